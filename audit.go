@@ -57,8 +57,6 @@ func (l *Listener) Audit(op string, err error, attrs ...slog.Attr) {
 }
 
 // auditMember notes a change that the member was asked for, such as one to the ensemble.
-//
-//go:noinline // lighter than in every place that calls it
 func (m *Member) auditMember(op string, err error, attrs ...slog.Attr) {
 	if m.cfg.Audit != nil {
 		m.audit(nil, op, nil, err, attrs...)
@@ -221,8 +219,6 @@ func auditedID(scheme, id string) string {
 }
 
 // asker says which session asks, and who it is.
-//
-//go:noinline // lighter than in every place that calls it
 func (l *handle) asker() []slog.Attr { return asker(l.id, l.identities()) }
 
 // asker has addresses apart from the other identities.

@@ -2,7 +2,11 @@
 
 package zk
 
-import "github.com/zk/zk/internal/state"
+import (
+	"fmt"
+
+	"github.com/zk/zk/internal/state"
+)
 
 // Members compare what they have become (P18): with each entry goes the leader's digest as of the last frame that it
 // had applied by then, so a member that has come to differ stops at the next entry or the one after. The digest is kept
@@ -54,7 +58,7 @@ func (c *checkpoints) newest() state.Checkpoint { return c.recent[c.last] }
 // ends there, has another log: it cannot hide by lagging.
 func (c *checkpoints) compare(leader state.Checkpoint, applied Zxid) error {
 	if applied < leader.Zxid {
-		return errorf("%w: the leader was at %v before this entry, and this member is at %v", ErrInconsistent, leader.Zxid, applied)
+		return fmt.Errorf("%w: the leader was at %v before this entry, and this member is at %v", ErrInconsistent, leader.Zxid, applied)
 	}
 	for i := range recentChecks {
 		have := c.recent[(c.last-i+recentChecks)%recentChecks]
@@ -62,9 +66,9 @@ func (c *checkpoints) compare(leader state.Checkpoint, applied Zxid) error {
 		case have.Zxid > leader.Zxid:
 			continue
 		case have.Zxid == leader.Zxid && have.Sum != leader.Sum:
-			return errorf("%w: the leader's digest at %v is %x, this member's %x", ErrInconsistent, leader.Zxid, leader.Sum, have.Sum)
+			return fmt.Errorf("%w: the leader's digest at %v is %x, this member's %x", ErrInconsistent, leader.Zxid, leader.Sum, have.Sum)
 		case have.Zxid != 0 && have.Zxid < leader.Zxid:
-			return errorf("%w: the leader has a frame that ends at %v, this member one at %v and none there", ErrInconsistent, leader.Zxid, have.Zxid)
+			return fmt.Errorf("%w: the leader has a frame that ends at %v, this member one at %v and none there", ErrInconsistent, leader.Zxid, have.Zxid)
 		}
 		break
 	}

@@ -4,6 +4,7 @@ package zk
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 )
@@ -91,7 +92,7 @@ func (m *Member) shutdown() {
 	if cause == nil {
 		cause = ErrClosed
 	} else {
-		cause = errorf("%w: %w", ErrClosed, public(cause))
+		cause = fmt.Errorf("%w: %w", ErrClosed, public(cause))
 	}
 	bound := time.Now().Add(closeBound)
 	ended := make(chan struct{})

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"math"
 	"net"
@@ -224,7 +225,6 @@ const (
 	maxSafeValue      = 3 << 19
 )
 
-//go:noinline // lighter than in every place that calls it
 func orDefault[T comparable](v *T, d T) {
 	var zero T
 	if *v == zero {
@@ -285,7 +285,7 @@ func (c *Config) marginOf(timeout time.Duration) time.Duration {
 
 // problem says what is wrong with a configuration that has its defaults.
 func (c *Config) problem() error {
-	bad := errorf
+	bad := fmt.Errorf
 	if len(c.ID) > maxIDBytes {
 		return bad("ID is longer than %d bytes", maxIDBytes)
 	}

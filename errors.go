@@ -5,7 +5,6 @@ package zk
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strconv"
 
 	"github.com/zk/zk/internal/ensemble"
@@ -133,8 +132,6 @@ func (e *Error) Error() string { return (*ensemble.Error)(e).Error() }
 func (e *Error) Unwrap() []error { return (*ensemble.Error)(e).Unwrap() }
 
 // public gives an error of the ensemble, and the one that it may wrap, the type that programs see.
-//
-//go:noinline // lighter than in every place that calls it
 func public(err error) error {
 	e, ok := err.(*ensemble.Error)
 	if !ok {
@@ -173,13 +170,3 @@ func MaybeApplied(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && e.MaybeApplied
 }
-
-// errorf is fmt.Errorf, which the compiler would copy to every place that calls it.
-//
-//go:noinline
-func errorf(format string, args ...any) error { return fmt.Errorf(format, args...) }
-
-// joined is errors.Join, which the compiler would copy to every place that calls it.
-//
-//go:noinline
-func joined(errs ...error) error { return errors.Join(errs...) }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/ensemble"
-	"github.com/zk/zk/internal/lock"
 	"github.com/zk/zk/internal/state"
 )
 
@@ -22,7 +21,7 @@ type fsm struct {
 	audits  bool         // who ends a session is told which ephemerals went with it
 	shown   atomic.Int64 // the newest time that Session.Now has returned
 
-	detaching lock.Mutex // one at a time takes a directory's listing; only under mu
+	detaching sync.Mutex // one at a time takes a directory's listing; only under mu
 
 	mu      sync.RWMutex // guards the fields below
 	st      *state.State

@@ -9,23 +9,8 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// guard is what the writes of a session's handle depend on. It is an interface so that only programs with guards carry their code.
-type guard interface {
-	// refused is the error of a write that is not let through: by the checks, or before they are asked. Then it may be nil.
-	refused(op, path string, checked bool) error
-
-	// with puts the checks before the steps of a write.
-	with(steps []state.Op) []state.Op
-
-	// own takes their results out of an outcome. Its code is ErrRolledBack where they have refused the write.
-	own(out state.Outcome) state.Outcome
-
-	// deleteTree is Session.DeleteTree.
-	deleteTree(ctx context.Context, s *Session, path string) error
-}
-
-// checks are the guard of Session.Guarded.
-type checks struct {
+// guard is what the writes of a handle from Session.Guarded depend on.
+type guard struct {
 	steps []state.Op // with whole paths
 	lost  func(refused bool) error
 }
@@ -45,8 +30,8 @@ func (s *Session) Guarded(lost func(refused bool) error, steps ...Op) *Session {
 	if lost == nil {
 		lost = func(bool) error { return nil }
 	}
-	g := &checks{lost: lost}
-	if outer, ok := s.guard.(*checks); ok {
+	g := &guard{lost: lost}
+	if outer := s.guard; outer != nil {
 		g.steps = slices.Clone(outer.steps)
 		g.lost = func(refused bool) error {
 			if err := outer.lost(false); err != nil {
@@ -75,7 +60,9 @@ func (s *Session) Guarded(lost func(refused bool) error, steps ...Op) *Session {
 // up after you have lost the right to everything else.
 func (s *Session) Unguarded() *Session { return &Session{handle: s.handle, prefix: s.prefix} }
 
-func (g *checks) refused(op, path string, checked bool) error {
+// refused returns the error of a write that the checks have failed. Without
+// checked it asks before the write is sent, and may return nil.
+func (g *guard) refused(op, path string, checked bool) error {
 	err := g.lost(checked)
 	if err == nil && checked {
 		err = reason("what the session's writes depend on does not hold")
@@ -86,9 +73,12 @@ func (g *checks) refused(op, path string, checked bool) error {
 	return &Error{Op: op, Path: path, Code: ErrRolledBack, Err: err}
 }
 
-func (g *checks) with(steps []state.Op) []state.Op { return slices.Concat(g.steps, steps) }
+// with puts the checks before the steps of a write.
+func (g *guard) with(steps []state.Op) []state.Op { return slices.Concat(g.steps, steps) }
 
-func (g *checks) own(out state.Outcome) state.Outcome {
+// own takes the results of the checks out of an outcome. Its code is
+// ErrRolledBack if they have failed.
+func (g *guard) own(out state.Outcome) state.Outcome {
 	if len(out.Steps) < len(g.steps) { // the session is over
 		return out
 	}
@@ -102,7 +92,7 @@ func (g *checks) own(out state.Outcome) state.Outcome {
 }
 
 // deleteTree has a step for each znode: the state takes none beside the one for all of them.
-func (g *checks) deleteTree(ctx context.Context, s *Session, path string) error {
+func (g *guard) deleteTree(ctx context.Context, s *Session, path string) error {
 	for last := 0; ; {
 		var steps []Op
 		err := s.View(ctx, func(v *View) error {

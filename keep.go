@@ -6,10 +6,10 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/zk/zk/internal/ensemble"
-	"github.com/zk/zk/internal/lock"
 )
 
 // keeper keeps this member's sessions alive: one heartbeat for all of them, thrice in the shortest timeout. New sessions have one at
@@ -17,7 +17,7 @@ import (
 type keeper struct {
 	wake chan struct{} // capacity 1: the fields below have changed
 
-	mu     lock.Mutex // guards the fields below
+	mu     sync.Mutex // guards the fields below
 	opened []*handle  // since the last heartbeat
 	all    bool       // the leader or a clock has changed: all sessions are due now
 }

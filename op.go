@@ -54,8 +54,6 @@ const (
 type Op struct{ of *state.Op } // never written to; a pointer, because transactions are put together in many places
 
 // step is what the Op does.
-//
-//go:noinline // lighter than in every place that calls it
 func (o Op) step() *state.Op {
 	if o.of == nil {
 		return &state.Op{}
@@ -64,22 +62,16 @@ func (o Op) step() *state.Op {
 }
 
 // OpCreate creates a znode (DM-40). Data is copied; nil is stored as null. The default ACL is OpenACL.
-//
-//go:noinline // lighter than in every place that calls it
 func OpCreate(path string, data []byte, mode CreateMode) Op {
 	return Op{&state.Op{Kind: state.Create, Path: path, Data: string(data), Null: data == nil, Mode: mode}}
 }
 
 // OpSet replaces a znode's data if its version is the one given, or AnyVersion (DM-42).
-//
-//go:noinline // lighter than in every place that calls it
 func OpSet(path string, data []byte, version int32) Op {
 	return Op{&state.Op{Kind: state.Set, Path: path, Data: string(data), Null: data == nil, Version: version}}
 }
 
 // OpDelete removes a znode without children if its version is the one given, or AnyVersion (DM-41).
-//
-//go:noinline // as OpSet
 func OpDelete(path string, version int32) Op {
 	return Op{&state.Op{Kind: state.Delete, Path: path, Version: version}}
 }
@@ -91,8 +83,6 @@ func OpCheck(path string, version int32) Op {
 
 // OpCheckCreated fails the transaction with ErrGuard unless the znode exists and was created at t. So it notices if somebody has
 // deleted the znode and created it again.
-//
-//go:noinline // as OpSet
 func OpCheckCreated(path string, t Token) Op {
 	return Op{&state.Op{Kind: state.CheckCreated, Path: path, Token: t}}
 }
@@ -104,8 +94,6 @@ func OpCheckAbsent(path string) Op {
 
 // OpCheckChildren fails the transaction with ErrGuard unless the number of the znode's children compares with n as cmp says. A
 // missing znode has none.
-//
-//go:noinline // lighter than in every place that calls it
 func OpCheckChildren(path string, cmp Cmp, n int) Op {
 	return Op{&state.Op{Kind: state.CheckChildren, Path: path, Cmp: cmp, N: int64(n)}}
 }

@@ -24,8 +24,6 @@ type reason string
 func (r reason) Error() string { return string(r) }
 
 // refuse makes an Error with what is to be said besides the code, if anything.
-//
-//go:noinline // lighter than in every place that calls it
 func refuse(op, path string, code Code, why string) error {
 	e := &Error{Op: op, Path: path, Code: code}
 	if why != "" {
@@ -151,8 +149,6 @@ func (l *handle) refused(op, path string, code Code) error {
 }
 
 // fit refuses identities that a session may not have. The state would as well, at everybody's cost.
-//
-//go:noinline // lighter than in every place that calls it
 func fit(op string, ids []state.Identity) error {
 	if state.Fit(ids) {
 		return nil

@@ -5,13 +5,14 @@ package zk
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk/internal/ensemble"
-	"github.com/zk/zk/internal/lock"
 	"github.com/zk/zk/internal/state"
 )
 
@@ -107,7 +108,7 @@ type Session struct {
 	_ noCopy
 	*handle
 	prefix string // of Sub; "" for the whole tree
-	guard  guard  // of Guarded; nil for most
+	guard  *guard // of Guarded; nil for most
 }
 
 // live is a member's half of a session, shared by all handles that Sub makes.
@@ -123,7 +124,7 @@ type handle struct {
 	external bool
 	readOnly bool          // of ReadOnlySession
 	scope    atomic.Uint32 // scopeEnsemble, scopeMember or scopeUpgrading; changed under order
-	order    lock.Mutex    // of a session that is not known: see hold; taken before all other locks
+	order    sync.Mutex    // of a session that is not known: see hold; taken before all other locks
 	limit    int64
 	sink     *receiver // of a listener; nil without SessionConfig.Events
 	ids      atomic.Pointer[[]state.Identity]
@@ -142,7 +143,7 @@ type handle struct {
 		may bool
 	}
 
-	mu       lock.Mutex // guards the fields below
+	mu       sync.Mutex // guards the fields below
 	state    State
 	err      error
 	deadline time.Time // the lease ends; monotonic
@@ -178,7 +179,6 @@ func (l *handle) start() {
 	}
 }
 
-//go:noinline // lighter than in every place that calls it
 func (l *handle) identities() []state.Identity { return *l.ids.Load() }
 
 func (l *handle) info() SessionInfo {
@@ -419,8 +419,6 @@ func (s *Session) Err() error {
 // Now returns the ensemble's time as far as this member knows it. That is the leader's stamp of the last entry, continued by the
 // local monotonic clock. It never goes back on one member. So after a time without a leader, or if the leader slows its stamps
 // down, it can be ahead of them. It then stands still until they have caught up (D19).
-//
-//go:noinline // lighter than in every place that calls it
 func (s *Session) Now() time.Time { return s.m.fsm.time() }
 
 // LastZxid returns the zxid of the last request that this member has applied.
@@ -436,8 +434,6 @@ func (s *Session) Sub(prefix string) *Session {
 }
 
 // full maps a path of this handle to the tree's.
-//
-//go:noinline // lighter than in every place that calls it
 func (s *Session) full(path string) string {
 	if s.prefix == "" {
 		return path
@@ -539,6 +535,6 @@ func (l *handle) unlessGone(why *Error) error {
 	case now != nil && now.Mark != l.mark:
 		return &Error{Op: why.Op, Code: ErrSessionMoved}
 	}
-	why.Err = joined(errorf("the session may live on until its timeout of %v", l.timeout), why.Err)
+	why.Err = errors.Join(fmt.Errorf("the session may live on until its timeout of %v", l.timeout), why.Err)
 	return why
 }

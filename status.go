@@ -4,6 +4,7 @@ package zk
 
 import (
 	"context"
+	"fmt"
 	"iter"
 	"strconv"
 	"strings"
@@ -53,7 +54,7 @@ func (r *Role) UnmarshalJSON(b []byte) error {
 		}
 	}
 	if text != RoleUnknown.String() {
-		return errorf("unknown role %s", b)
+		return fmt.Errorf("unknown role %s", b)
 	}
 	*r = RoleUnknown
 	return nil

@@ -49,7 +49,7 @@ func openStore(cfg storeConfig) (_ *ensemble.Store, err error) {
 	var opened releases
 	defer func() {
 		if err != nil {
-			err = storeError(cfg.Dir, joined(err, opened.release()))
+			err = storeError(cfg.Dir, errors.Join(err, opened.release()))
 		}
 	}()
 	parts := cfg.Storage
@@ -138,13 +138,12 @@ func (p *Storage) inDir(dir string, logger *slog.Logger, opened *releases) (err 
 // releases is what to undo, the oldest last: the directory's lock ends when nothing in it is open any more.
 type releases []func() error
 
-//go:noinline // lighter than in every place that calls it
 func (r releases) release() error {
 	var errs []error
 	for i := len(r) - 1; i >= 0; i-- {
 		errs = append(errs, raftstore.Protect(r[i]))
 	}
-	return joined(errs...)
+	return errors.Join(errs...)
 }
 
 // storeError gives an error of openStore its code.
@@ -163,7 +162,6 @@ func storeError(dir string, err error) error {
 	return &Error{Op: "open", Path: dir, Code: code, Err: err}
 }
 
-//go:noinline // lighter than in every place that calls it
 func hasType[E error](err error) bool {
 	_, ok := errors.AsType[E](err)
 	return ok

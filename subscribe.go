@@ -199,8 +199,6 @@ func (w *Watch) Close() { w.s.m.watches.end(w.r, nil) }
 // WatchValue yields a znode as it is now, and again after it has changed. You only get the newest state: a slow consumer skips
 // states, and never falls behind. Stat.Czxid is 0 if the znode does not exist. The loop ends with ctx or the session, and yields
 // their error.
-//
-//go:noinline // lighter than in every place that calls it
 func (s *Session) WatchValue(ctx context.Context, path string) iter.Seq2[Znode, error] {
 	return subscribe(s, ctx, path, WatchNode, func(ev EventType) bool { return ev != EventChildren }, func(ctx context.Context) (Znode, edition, error) {
 		data, st, err := s.GetString(ctx, path)

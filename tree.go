@@ -29,8 +29,6 @@ func ValidPath(path string) error {
 
 // Sequence returns the number at the end of a sequential znode's name. It is false if the name does not end in at least ten
 // digits.
-//
-//go:noinline // lighter than in every place that calls it
 func Sequence(path string) (seq int64, ok bool) { return state.Sequence(path) }
 
 // ReadOption says how fresh a read must be. The zero value is ReadYourWrites.

@@ -81,7 +81,6 @@ func (v *View) at(op, path string, fn func() Code) error {
 	return nil
 }
 
-//go:noinline // lighter than in every place that calls it
 func (v *View) full(path string) string {
 	if v.session == nil {
 		return path

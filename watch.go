@@ -5,8 +5,8 @@ package zk
 import (
 	"slices"
 	"strings"
+	"sync"
 
-	"github.com/zk/zk/internal/lock"
 	"github.com/zk/zk/internal/state"
 )
 
@@ -182,7 +182,7 @@ type watchTable struct {
 	overflowed func(path string, id SessionID)
 	beside     func(func()) bool // runs a function on a goroutine, if it can
 
-	mu        lock.Mutex
+	mu        sync.Mutex
 	data      *watchList // created, changed, deleted
 	child     *watchList // children changed, deleted
 	subtree   *watchList // at or below the path

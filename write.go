@@ -33,14 +33,11 @@ type Result struct {
 	Stat Stat   // after the step; zero for deletes and checks
 }
 
-//go:noinline // lighter than in every place that calls it
 func badContext(op string) error {
 	return refuse(op, "", ErrBadArguments, "nil context")
 }
 
 // ctxError reports that ctx ended before anything could have happened.
-//
-//go:noinline // lighter than in every place that calls it
 func ctxError(op, path string, ctx context.Context) error {
 	return &Error{Op: op, Path: path, Code: ErrUnavailable, Err: ensemble.Cause(ctx)}
 }
@@ -145,8 +142,6 @@ func (s *Session) Do(ctx context.Context, op Op) (Result, error) {
 // leave, and no reader sees a part of the transaction. If a step fails, errors.AsType finds a *TxnError. A transaction may have
 // no steps, and has at most Config.MaxTxnOps. They create at most 20,000 missing parents, and each counts once more for every 512
 // bytes of its path.
-//
-//go:noinline // lighter than in every place that calls it
 func (s *Session) Txn(ctx context.Context, ops ...Op) ([]Result, error) {
 	return s.transact(ctx, "txn", ops...)
 }

@@ -5,12 +5,13 @@ package zk
 import (
 	"context"
 	"crypto/rand"
+	"fmt"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk/internal/ensemble"
-	"github.com/zk/zk/internal/lock"
 	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/state"
 )
@@ -39,7 +40,7 @@ type Member struct {
 	hung chan struct{} // closed when the store holds up the end
 	done chan struct{} // closed when everything has ended
 
-	mu      lock.Mutex // guards the fields below
+	mu      sync.Mutex // guards the fields below
 	leaving bool       // Shutdown or Leave takes its leave: no more sessions are opened
 	shared  *Session
 	opening chan struct{} // closed when the shared session has been opened, or not; nil when nobody does
@@ -294,7 +295,7 @@ func (m *Member) identities(auth []Auth) ([]state.Identity, error) {
 		case state.SchemeIP, state.SchemeX509, state.SchemeSASL, state.SchemeSuper:
 			ids = append(ids, state.Identity{Scheme: a.Scheme, ID: string(a.Cred)})
 		default:
-			return nil, &Error{Op: "auth", Code: ErrAuthFailed, Err: errorf("unknown scheme %q", a.Scheme)}
+			return nil, &Error{Op: "auth", Code: ErrAuthFailed, Err: fmt.Errorf("unknown scheme %q", a.Scheme)}
 		}
 	}
 	return ids, nil

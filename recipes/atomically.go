@@ -400,8 +400,6 @@ func (tx *Tx) commit(ctx context.Context, t *turn) (again bool, err error) {
 }
 
 // split returns the path of the parent, and the last name: "" for the root.
-//
-//go:noinline // lighter than in every place that calls it
 func split(path string) (dir, name string) {
 	i := strings.LastIndexByte(path, '/')
 	return path[:max(i, 1)], path[i+1:]

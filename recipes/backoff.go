@@ -48,6 +48,4 @@ func (b Backoff) bound(attempt int) time.Duration {
 }
 
 // upTo returns a random time below d.
-//
-//go:noinline // lighter than in every place that calls it
 func upTo(d time.Duration) time.Duration { return rand.N(d) }

@@ -8,10 +8,10 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/lock"
 )
 
 // Cache is a copy of one znode, of a directory, or of a whole subtree, which follows the tree. You can read it at any time
@@ -38,7 +38,7 @@ type Cache struct {
 
 	now atomic.Pointer[image]
 
-	mu     lock.Mutex // guards the fields below
+	mu     sync.Mutex // guards the fields below
 	closed bool
 	cancel context.CancelFunc // not nil once started
 	primed chan struct{}      // closed when there is an image
@@ -367,7 +367,6 @@ func (b *backlog) note(ev zk.Event, ok bool) {
 	}
 }
 
-//go:noinline // lighter than in every place that calls it
 func (b *backlog) touch(path string) {
 	if b.whole {
 		return

@@ -19,13 +19,6 @@ type Codec[T any] interface {
 	Decode([]byte) (T, error)
 }
 
-// Generic code calls a codec through these two. Where it called the interface's methods the linker could not tell which type's are meant,
-// and kept every method of those names that a program has: 100 kB, most of them of encoding/gob.
-
-func encode[C Codec[T], T any](c C, x T) ([]byte, error) { return c.Encode(x) }
-
-func decode[C Codec[T], T any](c C, data []byte) (T, error) { return c.Decode(data) }
-
 // JSON is the default codec, for everything that encoding/json can store. It ignores fields that it does not know, so a program
 // may be older than the stored data. It has no state, and is safe for concurrent use.
 type JSON[T any] struct{}

@@ -6,15 +6,15 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/lock"
 )
 
 // combiner lets one write carry all changes of a znode that wait in one place: each is made of what the one before has left, on its
 // caller's own goroutine. The zero value is ready for use.
 type combiner struct {
-	mu      lock.Mutex // guards the fields below
+	mu      sync.Mutex // guards the fields below
 	carried bool       // a goroutine carries changes
 	waiting []*rider
 	aboard  int                // riders of the write under way that still wait for it

@@ -122,7 +122,7 @@ func (q *Queue[T]) read(ctx context.Context, s *zk.Session, e entry) (item T, z 
 	names := q.names()
 	items, err := names.unpack(data)
 	for i, raw := range items {
-		one, cannot := decode(q.codec(), []byte(raw))
+		one, cannot := q.codec().Decode([]byte(raw))
 		if cannot != nil {
 			if err == nil {
 				err = cannot

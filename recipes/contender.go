@@ -5,6 +5,7 @@ package recipes
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/zk/zk"
@@ -22,8 +23,6 @@ type contender struct {
 // enter makes a contender by a transaction whose last step creates its znode. Whatever becomes of ctx, the znode is
 // there if and only if enter returns without an error: if the outcome is not known in time it is deleted as soon as
 // it is (E10).
-//
-//go:noinline // lighter than in every place that calls it
 func enter(ctx context.Context, s *zk.Session, steps ...zk.Op) (*contender, error) {
 	return enterAll(ctx, s, 1, steps...)
 }
@@ -61,8 +60,6 @@ func explain(ctx context.Context, err error) error {
 }
 
 // znodes are the parts of a contender, each by itself.
-//
-//go:noinline // lighter than in every place that calls it
 func (c *contender) znodes() []contender {
 	list := []contender{{s: c.s, path: c.path, token: c.token}}
 	for _, path := range c.more {
@@ -71,7 +68,6 @@ func (c *contender) znodes() []contender {
 	return list
 }
 
-//go:noinline // lighter than in every place that calls it
 func (c *contender) guard() zk.Op { return zk.OpCheckCreated(c.path, c.token) }
 
 // guards make a transaction fail unless all the znodes are there.
@@ -105,7 +101,7 @@ func (c *contender) remove(ctx context.Context, besides ...zk.Op) error {
 	err = nil
 	if len(c.more) > 0 { // one is gone, which is no reason to leave the others
 		for _, z := range c.znodes() {
-			err = joined(err, z.remove(ctx))
+			err = errors.Join(err, z.remove(ctx))
 		}
 	}
 	return err
@@ -162,7 +158,7 @@ func (c *contender) mind(ctx context.Context, look func(watching context.Context
 			if c.s.State() != zk.StateActive {
 				why = zk.ErrSuspended
 			}
-			return errorf("%w: %w", why, err)
+			return fmt.Errorf("%w: %w", why, err)
 		}
 		if done {
 			return nil
@@ -228,10 +224,8 @@ func (l line) ahead(watching context.Context, c *contender) (blocked bool, w wai
 }
 
 // stray is the error about a znode that others would wait for, and that no session owns.
-//
-//go:noinline // lighter than in every place that calls it
 func stray(path string) error {
-	return errorf("%w: %s is in the way, and stays until somebody deletes it: no session owns it", ErrMismatch, path)
+	return fmt.Errorf("%w: %s is in the way, and stays until somebody deletes it: no session owns it", ErrMismatch, path)
 }
 
 // await returns the right to c's znode once nobody that has to go first is left in line before it and the session's
@@ -265,8 +259,6 @@ func (c *contender) take(ctx context.Context) (*right, error) {
 }
 
 // held returns a handle on c's right, or takes c out of the line if there is none.
-//
-//go:noinline // lighter than in every place that calls it
 func (c *contender) held(r *right, err error) (*Held, error) {
 	if err != nil {
 		c.leave()

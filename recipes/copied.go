@@ -12,8 +12,6 @@ func copied[T any](x T) T {
 }
 
 // unshareAt is copied for what p points to.
-//
-//go:noinline // lighter than in every place that calls it
 func unshareAt(p any) { unshare(reflect.ValueOf(p).Elem(), map[reference]reflect.Value{}) }
 
 // reference is what several parts of a value may have in common, itself included.

@@ -5,6 +5,7 @@ package recipes
 import (
 	"context"
 	"encoding/binary"
+	"fmt"
 	"iter"
 	"math"
 	"strconv"
@@ -83,7 +84,7 @@ func (e Encoding) decode(data string) (int64, error) {
 	case e == Int64BE && len(data) == 8:
 		return int64(binary.BigEndian.Uint64([]byte(data))), nil
 	}
-	return 0, errorf("%d bytes are not encoded as %v", len(data), e)
+	return 0, fmt.Errorf("%d bytes are not encoded as %v", len(data), e)
 }
 
 // plus adds; false where the encoding has no room for the sum.
@@ -122,9 +123,8 @@ func (c *Counter) begin(ctx context.Context, op string, values ...int64) (*zk.Se
 	return s, nil
 }
 
-//go:noinline // lighter than in every place that calls it
 func (c *Counter) overflow(v, delta int64) error {
-	return errorf("%w: %d%+d at %s does not fit into %v", ErrOverflow, v, delta, c.Path, c.Encoding)
+	return fmt.Errorf("%w: %d%+d at %s does not fit into %v", ErrOverflow, v, delta, c.Path, c.Encoding)
 }
 
 // Get returns the value that this member knows, which may be behind that of others. Without a znode it returns Initial. Errors:

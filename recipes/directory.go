@@ -5,6 +5,7 @@ package recipes
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 
 	"github.com/zk/zk"
@@ -62,7 +63,7 @@ func full(ctx context.Context, s *zk.Session, dir string, children, most int, st
 		if !stays(name) {
 			goes--
 		} else if most--; most < 0 {
-			return errorf("%w: %s is full of znodes that stay until somebody deletes them, such as %s", ErrMismatch, dir, name)
+			return fmt.Errorf("%w: %s is full of znodes that stay until somebody deletes them, such as %s", ErrMismatch, dir, name)
 		}
 		if goes <= 0 {
 			break
@@ -125,8 +126,6 @@ func (d *directory) advance() error {
 }
 
 // entries is what the function of that name returns, as of this state.
-//
-//go:noinline // lighter than in every place that calls it
 func (d *directory) entries() (list []zk.Znode) {
 	d.now.tree.ascend(func(z zk.Znode) bool {
 		if z.Path != d.cache.Root {

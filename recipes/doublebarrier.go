@@ -8,9 +8,9 @@ import (
 	"fmt"
 	"hash/fnv"
 	"slices"
+	"sync"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/lock"
 )
 
 // DoubleBarrier lets its members begin together and end together, in rounds.
@@ -34,7 +34,7 @@ type DoubleBarrier struct {
 	// too. It must be the same for all members.
 	AllowLate bool
 
-	mu        lock.Mutex // guards the field below
+	mu        sync.Mutex // guards the field below
 	abandoned []string   // znodes of Enters that gave up, and that may not be gone yet
 }
 
@@ -155,7 +155,6 @@ func (b *DoubleBarrier) outwait(ctx context.Context, s *zk.Session, path string)
 	}
 }
 
-//go:noinline // lighter than in every place that calls it
 func (b *DoubleBarrier) ready() string { return join(b.Path, "ready") }
 
 // gather waits for the round to begin. Whoever comes last begins it, so that nobody has to watch the others come: its

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"sync"
 	"time"
@@ -224,7 +225,7 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 	case l.Token != 0:
 		return l, nil
 	case z.Stat.Czxid != 0:
-		return l, errorf("%w: %w", ErrNoLeader, stray(z.Path))
+		return l, fmt.Errorf("%w: %w", ErrNoLeader, stray(z.Path))
 	}
 	return Leader{}, ErrNoLeader
 }

@@ -193,7 +193,7 @@ func (*curatorNames) unpack(data string) (items []string, err error) {
 		return nil, errors.New("no version of Curator's items")
 	}
 	if v := number(); v != itemsVersion {
-		return nil, errorf("version %#08x of Curator's items, want %#08x", v, itemsVersion)
+		return nil, fmt.Errorf("version %#08x of Curator's items, want %#08x", v, itemsVersion)
 	}
 	for len(rest) > 0 {
 		mark := rest[0]
@@ -204,7 +204,7 @@ func (*curatorNames) unpack(data string) (items []string, err error) {
 		case mark == itemsEnd:
 			return items, nil
 		case mark != itemMark:
-			return nil, errorf("mark %#02x is none of Curator's", mark)
+			return nil, fmt.Errorf("mark %#02x is none of Curator's", mark)
 		case len(rest) < 4:
 			return nil, errTruncated
 		}

@@ -58,7 +58,7 @@ func ended(ctx context.Context) error {
 	if errors.Is(cause, err) {
 		return cause
 	}
-	return errorf("%w: %w", err, cause)
+	return fmt.Errorf("%w: %w", err, cause)
 }
 
 // Ended reports whether err only says that ctx has ended, as a loop does when its program is told to stop. There is nothing to
@@ -85,17 +85,13 @@ func tells(err, cause error) bool {
 	return true
 }
 
-//go:noinline // lighter than in every place that calls it
 func badArgument(op, path, why string) error {
 	return &zk.Error{Op: op, Path: path, Code: zk.ErrBadArguments, Err: errors.New(why)}
 }
 
-//go:noinline // lighter than in every place that calls it
 func refuse(op, path string, code zk.Code) error { return &zk.Error{Op: op, Path: path, Code: code} }
 
 // untold is the error of a write whose caller stops waiting for its outcome.
-//
-//go:noinline // lighter than in every place that calls it
 func untold(ctx context.Context, op, path string) error {
 	return &zk.Error{Op: op, Path: path, Code: zk.ErrUnavailable, MaybeApplied: true, Err: ended(ctx)}
 }
@@ -113,8 +109,6 @@ func checkContext(ctx context.Context, op, path string) error {
 }
 
 // noNode reports whether err says that there is no such znode.
-//
-//go:noinline // lighter than in every place that calls it
 func noNode(err error) bool { return errors.Is(err, zk.ErrNoNode) }
 
 // session is the first step of every call.
@@ -145,13 +139,3 @@ func replaced(ctx context.Context, src zk.SessionSource, err error) bool {
 	_, err = src.Session(ctx)
 	return err == nil || ctx.Err() != nil && errors.Is(err, ctx.Err())
 }
-
-// errorf is fmt.Errorf, which the compiler would copy to every place that calls it.
-//
-//go:noinline
-func errorf(format string, args ...any) error { return fmt.Errorf(format, args...) }
-
-// joined is errors.Join, which the compiler would copy to every place that calls it.
-//
-//go:noinline
-func joined(errs ...error) error { return errors.Join(errs...) }

@@ -97,8 +97,6 @@ func (l *Lock) record(ctx context.Context, c *contender, old grace) error {
 }
 
 // clearing are the steps that take our own grace away, besides leaving.
-//
-//go:noinline // lighter than in every place that calls it
 func (l *Lock) clearing() []zk.Op {
 	if l.Grace <= 0 {
 		return nil

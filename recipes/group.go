@@ -7,7 +7,6 @@ import (
 	"context"
 	"iter"
 	"slices"
-	"sort"
 	"strings"
 	"time"
 
@@ -97,8 +96,8 @@ func (g *Group) members(list []zk.Znode) (all []Member) {
 			all = append(all, Member{ID: id, Data: []byte(z.Data), Token: zk.Token(z.Stat.Czxid)})
 		}
 	}
-	sort.Slice(all, func(i, j int) bool {
-		return cmp.Or(strings.Compare(all[i].ID, all[j].ID), cmp.Compare(all[i].Token, all[j].Token)) < 0
+	slices.SortFunc(all, func(a, b Member) int {
+		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Token, b.Token))
 	})
 	return all
 }

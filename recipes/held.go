@@ -5,12 +5,12 @@ package recipes
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/lock"
 )
 
 // noCopy makes go vet refuse copies. What has one cannot be compared either, which spares programs the code for it.
@@ -49,7 +49,7 @@ type right struct {
 
 	acking atomic.Bool // the holder is deleting the znode: that is no loss
 
-	mu      lock.Mutex   // guards the fields below
+	mu      sync.Mutex   // guards the fields below
 	owed    int          // releases
 	parting func() error // what an orderly release does instead of deleting the znodes; may be nil
 	orderly bool         // it was released, not lost
@@ -146,7 +146,7 @@ func (r *right) lost() error {
 	if errors.Is(cause, context.Canceled) || r.acking.Load() && errors.Is(cause, zk.ErrNoNode) {
 		return ErrReleased
 	}
-	return errorf("%w: %w", ErrLost, cause)
+	return fmt.Errorf("%w: %w", ErrLost, cause)
 }
 
 // Lost returns a channel that is closed when the right ends for any reason, even by a release, like a context's Done. It needs no
@@ -154,8 +154,6 @@ func (r *right) lost() error {
 func (h *Held) Lost() <-chan struct{} { return h.right.ctx.Done() }
 
 // Err returns nil while you hold the right, ErrReleased after you have given it back, or ErrLost with the cause.
-//
-//go:noinline // lighter than in every place that calls it
 func (h *Held) Err() error {
 	if err := h.right.lost(); err != nil {
 		return err
@@ -177,21 +175,15 @@ func (h *Held) Token() zk.Token { return h.right.fence }
 func (h *Held) Session() *zk.Session { return h.right.s }
 
 // Path returns the znode of the right, or the first one if it has several.
-//
-//go:noinline // lighter than in every place that calls it
 func (h *Held) Path() string { return h.right.path }
 
 // Guard returns a step that makes a transaction fail with zk.ErrGuard if the znode at Path is gone, or another one has taken its
 // place (HELD-S3). Put it first. Use it with Session, or with a session of the same prefix. A right from LockAll or
 // Semaphore.AcquireN has several znodes, and Guards returns a step for each.
-//
-//go:noinline // lighter than in every place that calls it
 func (h *Held) Guard() zk.Op { return h.right.guard() }
 
 // Guards returns the steps that make a transaction fail with zk.ErrGuard unless all znodes of the right still exist: Guard, and
 // more of its kind if there are more znodes.
-//
-//go:noinline // lighter than in every place that calls it
 func (h *Held) Guards() []zk.Op { return h.right.guards() }
 
 // Fenced returns the session with a check of the right in every write. Create, Txn and all other writes are refused unless you
@@ -218,7 +210,7 @@ func (h *Held) Fenced() *zk.Session {
 }
 
 // errDeleted does not wrap zk.ErrNoNode: whoever writes would take that for the absence of what was to be written, and create it.
-var errDeleted = errorf("%w: its znode was deleted", ErrLost)
+var errDeleted = fmt.Errorf("%w: its znode was deleted", ErrLost)
 
 // Verify asks the leader whether you still have the right, in one round of messages. So it notices that the znode was deleted
 // even if this member does not know it yet. It returns nil, the error of Err, or that of the read. The answer was true at some
@@ -237,7 +229,7 @@ func (h *Held) Verify(ctx context.Context) error {
 			return err
 		}
 		if !ok || zk.Token(st.Czxid) != z.token {
-			return errorf("%w: %w", ErrLost, zk.ErrNoNode)
+			return fmt.Errorf("%w: %w", ErrLost, zk.ErrNoNode)
 		}
 		opts = nil // this member has heard of all that the first read has seen
 	}
@@ -366,9 +358,9 @@ func (h *Held) do(ctx context.Context, fn func(context.Context) error, end func(
 		if err != nil && ctx.Err() == nil {
 			err = &interrupted{err}
 		}
-		err = joined(err, lost)
+		err = errors.Join(err, lost)
 	}
-	return joined(err, finish(end))
+	return errors.Join(err, finish(end))
 }
 
 // interrupted is what a function returned whose right was lost. That its own context was cancelled does not pass for the end of the

@@ -65,8 +65,6 @@ func (l *Latch) remaining(z zk.Znode) (int, error) {
 }
 
 // text is how a count is stored.
-//
-//go:noinline // lighter than in every place that calls it
 func (l *Latch) text(n int) []byte { return strconv.AppendInt([]byte("+"), int64(n), 10) }
 
 // CountDown counts once, and returns the remaining count. At zero it does nothing (LATCH-S1). Errors: ErrMismatch if the stored

@@ -83,8 +83,6 @@ func (l *Lock) line() line {
 
 // turn is what a contender of this lock does until the lock is its own: it waits in line, and for the grace of a crashed
 // holder. parting is then what a release does besides.
-//
-//go:noinline // lighter than in every place that calls it
 func (l *Lock) turn(ctx context.Context, c *contender, parting *[]zk.Op) func(watching context.Context) (bool, wait, error) {
 	var g grace
 	return func(watching context.Context) (done bool, w wait, err error) {

@@ -6,10 +6,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/lock"
 )
 
 // Message is an item that was received. It is claimed until Ack or Nack, or until the claim is lost: then another consumer may
@@ -33,7 +33,7 @@ type Message[T any] struct {
 	stored stored
 	times  int
 
-	mu      lock.Mutex
+	mu      sync.Mutex
 	pending *ack // of which nobody knows the outcome yet; nil if there is none
 }
 
@@ -124,7 +124,7 @@ func (m *Message[T]) refused(err error, own int) error {
 		}
 		return err
 	case txn.Index == 0:
-		return errorf("%w: %w", ErrLost, zk.ErrNoNode)
+		return fmt.Errorf("%w: %w", ErrLost, zk.ErrNoNode)
 	case txn.Index < own && (errors.Is(err, zk.ErrGuard) || noNode(err)):
 		m.right.free()
 		return ErrBroken

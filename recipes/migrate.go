@@ -105,7 +105,6 @@ type migration struct {
 
 func (m *migration) record(i int) string { return join(m.id, fmt.Sprintf("meta-%010d", i)) }
 
-//go:noinline // lighter than in every place that calls it
 func (m *migration) failed(i int, name string, err error) error {
 	return &StepError{m.record(i), name, err}
 }
@@ -122,7 +121,7 @@ func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err er
 				}
 				list = append(list, z)
 			} else if _, numbered := zk.Sequence(name); numbered && strings.HasPrefix(name, "meta-") {
-				return m.failed(len(list), "", errorf("%w: there is %s", ErrBroken, name))
+				return m.failed(len(list), "", fmt.Errorf("%w: there is %s", ErrBroken, name))
 			}
 			return nil
 		})
@@ -139,11 +138,11 @@ func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err er
 			return 0, m.failed(i, "", &DecodeError{z.Path, z.Stat.Mzxid, err})
 		}
 		if i >= len(m.steps) {
-			return 0, m.failed(i, was.Step, errorf("%w: this program has only %d steps", ErrMismatch, len(m.steps)))
+			return 0, m.failed(i, was.Step, fmt.Errorf("%w: this program has only %d steps", ErrMismatch, len(m.steps)))
 		}
 		step := m.steps[i]
 		if was.Step != step.Name {
-			return 0, m.failed(i, step.Name, errorf("%w: step %q was taken there", ErrMismatch, was.Step))
+			return 0, m.failed(i, step.Name, fmt.Errorf("%w: step %q was taken there", ErrMismatch, was.Step))
 		}
 		var ops []zk.Op
 		if !step.Reads && step.sum(nil) != was.Sum { // what changed nothing here has worked elsewhere, and is not to do so again
@@ -152,7 +151,7 @@ func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err er
 			}
 		}
 		if step.sum(ops) != was.Sum {
-			return 0, m.failed(i, step.Name, errorf("%w: it does something else than what was done", ErrMismatch))
+			return 0, m.failed(i, step.Name, fmt.Errorf("%w: it does something else than what was done", ErrMismatch))
 		}
 	}
 	return len(list), nil

@@ -5,6 +5,7 @@ package recipes
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"strings"
 
@@ -128,8 +129,8 @@ func (m Model[T]) Check(path string, data []byte) error {
 	if err := m.fits(path); err != nil {
 		return err
 	}
-	if _, err := decode((&Value[T]{Codec: m.Codec}).codec(), data); err != nil {
-		return errorf("it cannot be decoded: %w", err)
+	if _, err := (&Value[T]{Codec: m.Codec}).codec().Decode(data); err != nil {
+		return fmt.Errorf("it cannot be decoded: %w", err)
 	}
 	return nil
 }

@@ -76,8 +76,6 @@ func (k kind) layout(name string) (Layout, bool) {
 }
 
 // contends reports whether a name is a contender of this kind.
-//
-//go:noinline // lighter than in every place that calls it
 func (k kind) contends(name string) bool {
 	_, ok := k.layout(name)
 	return ok
@@ -112,8 +110,6 @@ func newUUID() string {
 }
 
 // join returns the path of a child.
-//
-//go:noinline // lighter than in every place that calls it
 func join(dir, name string) string {
 	if dir == "/" {
 		return "/" + name
@@ -122,11 +118,7 @@ func join(dir, name string) string {
 }
 
 // distinct returns names sorted, each once.
-//
-//go:noinline // lighter than in every place that calls it
 func distinct(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
 
 // base returns the last name of a path.
-//
-//go:noinline // lighter than in every place that calls it
 func base(path string) string { return path[strings.LastIndexByte(path, '/')+1:] }

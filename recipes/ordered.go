@@ -42,8 +42,6 @@ func comparePaths(a, b string) int {
 func beyondPath(path string) string { return path + "\x01" }
 
 // above tells which of two nodes is nearer to the root of a treap.
-//
-//go:noinline // lighter than in every place that calls it
 func (t *ordered) above(o *ordered) bool {
 	return t.rank > o.rank || t.rank == o.rank && comparePaths(t.z.Path, o.z.Path) < 0
 }

@@ -12,10 +12,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/lock"
 )
 
 // Partitioner shares a fixed set of items among all who take part. One member works on each item. When somebody comes or goes,
@@ -50,7 +50,7 @@ type Partitioner struct {
 	// and go, there is at most one assignment in that time (PART-L2).
 	Quiet time.Duration
 
-	mu      lock.Mutex // guards the fields below
+	mu      sync.Mutex // guards the fields below
 	running bool
 	owned   map[string]bool
 }
@@ -183,9 +183,9 @@ func (p *Partitioner) share(ctx context.Context, party *Group, mark string, item
 			panic(panicked)
 		}
 		if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
-			err = joined(ended(ctx), err)
+			err = errors.Join(ended(ctx), err)
 		}
-		err = joined(err, late)
+		err = errors.Join(err, late)
 	}()
 	quiet := cmp.Or(p.Quiet, time.Second)
 	still := time.NewTimer(quiet)
@@ -296,7 +296,7 @@ func (f *workers) clear() (panicked any, err error) {
 		end(errMoved)
 	}
 	for len(f.at) > 0 {
-		err = joined(err, f.note(<-f.left))
+		err = errors.Join(err, f.note(<-f.left))
 	}
 	return f.panicked, err
 }

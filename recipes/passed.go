@@ -4,10 +4,10 @@ package recipes
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/lock"
 )
 
 const (
@@ -29,7 +29,7 @@ type passed struct {
 	upto  map[string]string // by where a look begins: the last entry that it has passed over
 	ids   map[int]string    // by priority: the last one that a look for items with ids has passed over; it goes by numbers
 
-	mu    lock.Mutex // guards the fields below; it is taken under the state's lock
+	mu    sync.Mutex // guards the fields below; it is taken under the state's lock
 	last  string     // what happens to later ones is seen by the next look anyway, if their numbers follow this one as well:
 	count int64
 	again map[string]bool // to which something has happened
@@ -67,8 +67,6 @@ func (p *passed) tell(name string, there bool) {
 }
 
 // later tells whether the next look comes to an entry by itself.
-//
-//go:noinline // lighter than in every place that calls it
 func (p *passed) later(name string) bool {
 	seq, _ := zk.Sequence(name)
 	return name > p.last && seq > p.count

@@ -7,11 +7,11 @@ import (
 	"errors"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/lock"
 )
 
 // ErrNoInstance means that a service has no instance that could be picked: none is registered, enabled, and without too many
@@ -37,7 +37,7 @@ type Provider[T any] struct {
 	service  string
 	pick     Strategy[T]
 
-	mu     lock.Mutex // guards the fields below
+	mu     sync.Mutex // guards the fields below
 	closed bool
 	known  map[string]decoded[T]       // by path
 	errs   map[incarnation][]time.Time // the newest, at most Threshold
@@ -217,7 +217,7 @@ func Random[T any]() Strategy[T] {
 // and inner's. It looks through the instances, which takes time in proportion to their number. It calls inner under its own lock,
 // so it is safe for concurrent use even if inner is not, and inner must not call it.
 func Sticky[T any](inner Strategy[T]) Strategy[T] {
-	var mu lock.Mutex // guards what follows
+	var mu sync.Mutex // guards what follows
 	var last string
 	taken := false
 	return func(instances []Instance[T]) int {

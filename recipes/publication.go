@@ -7,10 +7,10 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/lock"
 )
 
 // publication keeps a znode in the tree from when it runs until it is stopped, whatever becomes of sessions and
@@ -37,7 +37,7 @@ type publication struct {
 	waits   time.Time // since when another's znode is in the way; zero: it is not
 	told    bool      // that it is
 
-	mu     lock.Mutex // guards the fields below
+	mu     sync.Mutex // guards the fields below
 	data   []byte     // that the znode has, or will have
 	asked  *asking    // nil: no change of it
 	own    *contender // the last znode; nil before the first
@@ -332,7 +332,7 @@ func (p *publication) set(ctx context.Context, data []byte) error {
 
 // publisher has one publication after the other. The zero value is ready for use.
 type publisher struct {
-	mu   lock.Mutex // guards the field below
+	mu   sync.Mutex // guards the field below
 	last *publication
 }
 

@@ -6,10 +6,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/lock"
 )
 
 // Queue passes items from producers to consumers, each item to one of them. Items wait in the order of their priority, then of
@@ -49,7 +49,7 @@ type Queue[T any] struct {
 	space ctxMutex // of the producers that find the queue full
 	shard *shard   // what makes it one of several; nil for most
 
-	mu    lock.Mutex // guards the fields below
+	mu    sync.Mutex // guards the fields below
 	under map[string]bool
 	bad   map[string]zk.Zxid // entries that could not be decoded, and as of when
 	known *passed            // entries that need not be looked at; nil while there are few
@@ -197,9 +197,9 @@ func (q *Queue[T]) steps(prefix string, missing zk.CreateMode, items []T) ([]zk.
 		ops = also(ops, zk.OpCheckChildren(q.entries(), zk.LessEq, q.MaxItems-len(items)))
 	}
 	for _, item := range items {
-		data, err := encode(q.codec(), item)
+		data, err := q.codec().Encode(item)
 		if err != nil {
-			return nil, errorf("recipes: encoding an item for %s: %w", q.Path, err)
+			return nil, fmt.Errorf("recipes: encoding an item for %s: %w", q.Path, err)
 		}
 		ops = also(ops, zk.OpCreate(join(q.entries(), prefix), q.names().pack(data), zk.Sequential|missing))
 	}

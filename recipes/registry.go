@@ -10,10 +10,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/lock"
 )
 
 // Registry is where services are found. Instances register under the name of their service, with an address and whatever else T
@@ -117,7 +117,7 @@ type Registration[T any] struct {
 	publisher publisher
 	turn      ctxMutex // of those who update
 
-	mu lock.Mutex // guards the field below
+	mu sync.Mutex // guards the field below
 	in Instance[T]
 }
 
@@ -155,7 +155,7 @@ func (r *Registry[T]) Register(ctx context.Context, in Instance[T]) (*Registrati
 	if err := zk.ValidPath(k.path); err != nil {
 		return nil, err
 	}
-	data, err := encode(r.codec(), in)
+	data, err := r.codec().Encode(in)
 	if err != nil {
 		return nil, err
 	}
@@ -211,7 +211,7 @@ func (k *Registration[T]) Update(ctx context.Context, in Instance[T]) error {
 	if in.Name != was.Name || in.ID != was.ID || in.Type != was.Type || !in.Registered.Equal(was.Registered) {
 		return badArgument("update", k.path, "an update of another instance")
 	}
-	data, err := encode(k.registry.codec(), in)
+	data, err := k.registry.codec().Encode(in)
 	if err != nil {
 		return err
 	}
@@ -290,7 +290,7 @@ func (r *Registry[T]) Instances(ctx context.Context, service string) (all []Inst
 
 // decode reads an instance; the error is a *DecodeError.
 func (r *Registry[T]) decode(z zk.Znode) (in Instance[T], err error) {
-	if in, err = decode(r.codec(), []byte(z.Data)); err != nil {
+	if in, err = r.codec().Decode([]byte(z.Data)); err != nil {
 		return in, &DecodeError{Path: z.Path, Zxid: z.Stat.Mzxid, Err: err}
 	}
 	return in, nil

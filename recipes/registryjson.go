@@ -5,6 +5,7 @@ package recipes
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -63,7 +64,7 @@ func (*curatorInstances[T]) Encode(in Instance[T]) ([]byte, error) {
 	}
 	if _, empty := any(in.Payload).(struct{}); !empty {
 		if j.Payload, err = json.Marshal(in.Payload); err != nil {
-			return nil, errorf("the payload: %w", err)
+			return nil, fmt.Errorf("the payload: %w", err)
 		}
 	}
 	return json.Marshal(j)
@@ -80,11 +81,11 @@ func (*curatorInstances[T]) Decode(b []byte) (in Instance[T], err error) {
 	}
 	kind := slices.Index(instanceTypes[:], j.Type)
 	if kind < 0 {
-		return in, errorf("unknown type %q", j.Type)
+		return in, fmt.Errorf("unknown type %q", j.Type)
 	}
 	payload, err := decodePayload[T](j.Payload)
 	if err != nil {
-		return in, errorf("the payload: %w", err)
+		return in, fmt.Errorf("the payload: %w", err)
 	}
 	return Instance[T]{
 		Name: j.Name, ID: j.ID, Address: deref(j.Address, ""), Port: deref(j.Port, 0), TLS: deref(j.TLS, 0), Payload: payload,

@@ -234,7 +234,7 @@ func (r *Rule) allows(op zk.Op, path string) error {
 			is      bool
 		}{{"ephemeral", r.Ephemeral, op.Mode()&zk.Ephemeral != 0}, {"sequential", r.Sequential, op.Mode()&zk.Sequential != 0}} {
 			if is.allowed == Must && !is.is || is.allowed == Cannot && is.is {
-				return errorf("it %v be %s", is.allowed, is.what)
+				return fmt.Errorf("it %v be %s", is.allowed, is.what)
 			}
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 )
 
@@ -45,7 +46,7 @@ func (SchemaJSON) Encode(x *Schema) ([]byte, error) {
 	list := []ruleJSON{}
 	for _, r := range x.Rules {
 		if r.Name == "" || r.Check != nil && r.Validator == "" {
-			return nil, errorf("the rule for %s has no name, or none for its check", r.Pattern)
+			return nil, fmt.Errorf("the rule for %s has no name, or none for its check", r.Pattern)
 		}
 		j := ruleJSON{r.Name, r.Pattern, r.Regexp, r.Validator, r.Doc, r.Ephemeral, r.Sequential, r.Watched, !r.NoDelete, r.Metadata}
 		if !r.Regexp && !exact(r.Pattern) {
@@ -74,18 +75,18 @@ func (c SchemaJSON) Decode(b []byte) (*Schema, error) {
 	x := &Schema{}
 	for i, j := range list {
 		if j.Name == "" || j.Path == "" {
-			return nil, errorf("rule %d has no name or no path", i)
+			return nil, fmt.Errorf("rule %d has no name or no path", i)
 		}
 		r := Rule{
 			Pattern: j.Path, Regexp: j.IsRegex, Ephemeral: j.Ephemeral, Sequential: j.Sequential, Watched: j.Watched,
 			NoDelete: !j.CanBeDeleted, Name: j.Name, Validator: j.Validator, Doc: j.Doc, Metadata: j.Metadata,
 		}
 		if !r.Regexp && !exact(r.Pattern) { // with nothing to stand for something else, as there
-			return nil, errorf("rule %q: %s is a pattern, not a path", j.Name, j.Path)
+			return nil, fmt.Errorf("rule %q: %s is a pattern, not a path", j.Name, j.Path)
 		}
 		if j.Validator != "" {
 			if r.Check = c.Checks[j.Validator]; r.Check == nil {
-				return nil, errorf("rule %q: unknown validator %q", j.Name, j.Validator)
+				return nil, fmt.Errorf("rule %q: unknown validator %q", j.Name, j.Validator)
 			}
 		}
 		x.Rules = append(x.Rules, r)

@@ -56,7 +56,6 @@ func NewSemaphore(s zk.SessionSource, path string, limit int) *Semaphore {
 
 func (m *Semaphore) locks() string { return join(m.Path, "locks") }
 
-//go:noinline // lighter than in every place that calls it
 func (m *Semaphore) leases() string { return join(m.Path, "leases") }
 
 // line is that of everybody who waits.
@@ -194,7 +193,7 @@ func (m *Semaphore) terms(ctx context.Context, s *zk.Session) (t terms, err erro
 	switch {
 	case absent || data == "":
 		if t.limit = m.Limit; t.limit == 0 {
-			return t, errorf("%w: no limit is stored at %s, and none is given", ErrMismatch, m.Path)
+			return t, fmt.Errorf("%w: no limit is stored at %s, and none is given", ErrMismatch, m.Path)
 		}
 		text := strconv.AppendInt(nil, int64(min(t.limit, math.MaxInt32)), 10)
 		if absent {
@@ -236,7 +235,7 @@ func (m *Semaphore) parse(data string, st zk.Stat) (limit int, err error) {
 		err = strconv.ErrRange
 	}
 	if err != nil {
-		return 0, &DecodeError{Path: m.Path, Zxid: st.Mzxid, Err: errorf("%w: %w", ErrMismatch, err)}
+		return 0, &DecodeError{Path: m.Path, Zxid: st.Mzxid, Err: fmt.Errorf("%w: %w", ErrMismatch, err)}
 	}
 	return limit, nil
 }
@@ -258,8 +257,6 @@ func (m *Semaphore) enterFirst(ctx context.Context, c *contender, t terms, n int
 }
 
 // room makes a transaction fail unless there is room for n. That the limit is the one of t is checked before.
-//
-//go:noinline // lighter than in every place that calls it
 func (m *Semaphore) capacity(t terms, n int) zk.Op {
 	return zk.OpCheckChildren(m.leases(), zk.LessEq, t.limit-n)
 }

@@ -10,8 +10,6 @@ import (
 )
 
 // eachSession is onSession for functions that do not say themselves that ctx has ended.
-//
-//go:noinline // lighter than in every place that calls it
 func eachSession(ctx context.Context, src zk.SessionSource, op, path string, fn func(s *zk.Session) error) error {
 	return onSession(ctx, src, op, path, func(s *zk.Session) error { return explain(ctx, fn(s)) })
 }

@@ -7,10 +7,10 @@ import (
 	"errors"
 	"math/rand/v2"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/lock"
 )
 
 // ShardedQueue spreads items over several queues, its shards. Use it only to share PATH with Curator's QueueSharder. A Queue does
@@ -44,7 +44,7 @@ type ShardedQueue[T any] struct {
 
 	idle idle // the consumers that wait
 
-	mu     lock.Mutex           // guards the field below
+	mu     sync.Mutex           // guards the field below
 	shards map[string]*Queue[T] // by name
 }
 

@@ -6,10 +6,10 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/lock"
 )
 
 // timed is a right by the clock.
@@ -17,7 +17,7 @@ type timed struct {
 	held  *Held
 	timer *time.Timer
 
-	mu  lock.Mutex  // guards the fields below
+	mu  sync.Mutex  // guards the fields below
 	end time.Time   // the ensemble's time
 	s   *zk.Session // wrote end last
 	at  zk.Zxid     // when it did

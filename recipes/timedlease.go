@@ -5,6 +5,7 @@ package recipes
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"strconv"
 	"sync"
 	"time"
@@ -207,13 +208,13 @@ func (t *TimedLease) look(ctx context.Context, s *zk.Session, dir string) (*slot
 	p.stat = st
 	p.steps = also(p.steps, unchanged(p.path, zk.Token(st.Czxid), st.Version)...)
 	if err = json.Unmarshal(data, &p.leaseRecord); err == nil && p.Version != leaseVersion {
-		err = errorf("version %d", p.Version)
+		err = fmt.Errorf("version %d", p.Version)
 	}
 	if err == nil {
 		p.end, err = time.Parse(leaseTime, p.End)
 	}
 	if err != nil {
-		return nil, &DecodeError{Path: p.path, Zxid: st.Mzxid, Err: errorf("%w: %w", ErrMismatch, err)}
+		return nil, &DecodeError{Path: p.path, Zxid: st.Mzxid, Err: fmt.Errorf("%w: %w", ErrMismatch, err)}
 	}
 	return p, nil
 }

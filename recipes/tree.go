@@ -5,9 +5,9 @@ package recipes
 import (
 	"context"
 	"iter"
+	"sync"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/lock"
 )
 
 // Tree reads and writes the znodes below a path on whatever session its source has. So you have no session to keep, to look
@@ -26,7 +26,7 @@ type Tree struct {
 	src  zk.SessionSource
 	path string
 
-	mu    lock.Mutex // guards the fields below
+	mu    sync.Mutex // guards the fields below
 	whole *zk.Session
 	below *zk.Session // the same one, for paths below
 }

@@ -4,10 +4,10 @@ package recipes
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/lock"
 )
 
 // turn is the part of one call among all that change the same data at once, on whatever member: without it whoever is nearest to the
@@ -43,7 +43,7 @@ type teamKey struct {
 
 // teams has those of this process that have a call, or had one a moment ago.
 var teams struct {
-	lock.Mutex
+	sync.Mutex
 	all map[teamKey]*team
 }
 
@@ -116,8 +116,6 @@ func busy() bool {
 }
 
 // lined tells whether somebody stands in line at dir.
-//
-//go:noinline // lighter than in every place that calls it
 func lined(ctx context.Context, s *zk.Session, dir string) bool {
 	st, _, _ := s.Exists(ctx, dir)
 	return st.NumChildren > 0
@@ -194,8 +192,6 @@ func (t *turn) leaving() []zk.Op {
 }
 
 // made notes that the change is made, or that the team has lost its place.
-//
-//go:noinline // lighter than in every place that calls it
 func (t *turn) made() {
 	if t.of == nil {
 		return

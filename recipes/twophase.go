@@ -276,7 +276,6 @@ func (p *Proposal) attend(ctx context.Context, s *zk.Session) error {
 	}
 }
 
-//go:noinline // lighter than in every place that calls it
 func (p *Proposal) at(name string) string { return join(p.path, name) }
 
 // ID returns the proposal's id.

@@ -5,6 +5,7 @@ package recipes
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 
 	"github.com/zk/zk"
@@ -75,16 +76,16 @@ func (v *Value[T]) codec() Codec[T] {
 }
 
 func (v *Value[T]) encode(x T) ([]byte, error) {
-	data, err := encode(v.codec(), x)
+	data, err := v.codec().Encode(x)
 	if err != nil {
-		return nil, errorf("recipes: encoding the value of %s: %w", v.Path, err)
+		return nil, fmt.Errorf("recipes: encoding the value of %s: %w", v.Path, err)
 	}
 	return data, nil
 }
 
 func (v *Value[T]) decode(z zk.Znode) (x T, err error) {
 	if !unwritten(z.Stat) {
-		if x, err = decode(v.codec(), []byte(z.Data)); err == nil {
+		if x, err = v.codec().Decode([]byte(z.Data)); err == nil {
 			return x, nil
 		}
 		if z.Stat.Version > 0 || z.Data != "" { // else somebody has created it and left the value to us

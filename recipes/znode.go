@@ -99,35 +99,25 @@ func replace(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, beside
 }
 
 // also is append.
-//
-//go:noinline // lighter than in every place that calls it
 func also(steps []zk.Op, more ...zk.Op) []zk.Op { return append(steps, more...) }
 
 // deleting are the steps that delete a znode, that incarnation in that version only.
-//
-//go:noinline // lighter than in every place that calls it
 func deleting(path string, created zk.Token, version int32) []zk.Op {
 	return []zk.Op{zk.OpCheckCreated(path, created), zk.OpDelete(path, version)}
 }
 
 // unchanged makes a transaction fail unless a znode is that incarnation in that version.
-//
-//go:noinline // lighter than in every place that calls it
 func unchanged(path string, created zk.Token, version int32) []zk.Op {
 	return []zk.Op{zk.OpCheckCreated(path, created), zk.OpCheck(path, version)}
 }
 
 // touching leaves nothing in the tree but a trace in a znode's Cversion, which grows by two.
-//
-//go:noinline // lighter than in every place that calls it
 func touching(path string) []zk.Op {
 	mark := join(path, "claimed")
 	return []zk.Op{zk.OpCreate(mark, nil, zk.Persistent), zk.OpDelete(mark, zk.AnyVersion)}
 }
 
 // unwritten tells whether there is no value in a znode: it is not there, or is somebody's parent and nothing else.
-//
-//go:noinline // lighter than in every place that calls it
 func unwritten(st zk.Stat) bool {
 	return st.Czxid == 0 || st.Version == 0 && st.DataLength == 0 && st.Cversion != 0
 }

@@ -23,44 +23,32 @@ var (
 )
 
 // AppendUvarint appends x in groups of seven bits, lowest first.
-//
-//go:noinline
 func AppendUvarint(b []byte, x uint64) []byte {
 	return binary.AppendUvarint(b, x)
 }
 
 // AppendVarint appends x so that numbers near zero, of either sign, are short.
-//
-//go:noinline
 func AppendVarint(b []byte, x int64) []byte {
 	return binary.AppendVarint(b, x)
 }
 
 // AppendString appends the length of s, as a uvarint, and s.
-//
-//go:noinline
 func AppendString(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
 // AppendBytes appends the length of p, as a uvarint, and p. Nil and empty are
 // the same.
-//
-//go:noinline
 func AppendBytes(b, p []byte) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(p))), p...)
 }
 
 // AppendByte appends one byte.
-//
-//go:noinline // lighter than in every place that calls it
 func AppendByte(b []byte, x byte) []byte {
 	return append(b, x)
 }
 
 // AppendBool appends 1 for true and 0 for false.
-//
-//go:noinline // lighter than in every place that calls it
 func AppendBool(b []byte, x bool) []byte {
 	if x {
 		return append(b, 1)
@@ -69,15 +57,11 @@ func AppendBool(b []byte, x bool) []byte {
 }
 
 // AppendUint64 appends x in eight bytes, big-endian.
-//
-//go:noinline
 func AppendUint64(b []byte, x uint64) []byte {
 	return binary.BigEndian.AppendUint64(b, x)
 }
 
 // AppendUint32 appends x in four bytes, big-endian.
-//
-//go:noinline // lighter than in every place that calls it
 func AppendUint32(b []byte, x uint32) []byte {
 	return binary.BigEndian.AppendUint32(b, x)
 }
@@ -96,8 +80,6 @@ func NewReader(b []byte) Reader {
 }
 
 // Uvarint reads what AppendUvarint wrote.
-//
-//go:noinline // lighter than in every place that calls it
 func (r *Reader) Uvarint() uint64 {
 	x, n := binary.Uvarint(r.b)
 	switch {
@@ -115,16 +97,12 @@ func (r *Reader) Uvarint() uint64 {
 }
 
 // Varint reads what AppendVarint wrote.
-//
-//go:noinline
 func (r *Reader) Varint() int64 {
 	x := r.Uvarint()
 	return int64(x>>1) ^ -int64(x&1)
 }
 
 // Int32 reads what AppendVarint wrote and refuses what an int32 cannot hold.
-//
-//go:noinline // lighter than in every place that calls it
 func (r *Reader) Int32() int32 {
 	x := r.Varint()
 	if x < math.MinInt32 || x > math.MaxInt32 {
@@ -135,8 +113,6 @@ func (r *Reader) Int32() int32 {
 }
 
 // String reads what AppendString wrote. It is a copy.
-//
-//go:noinline
 func (r *Reader) String() string {
 	return string(r.Bytes())
 }
@@ -144,8 +120,6 @@ func (r *Reader) String() string {
 // Bytes reads what AppendBytes wrote. The result is a part of the input, cut
 // so that appending to it leaves the input alone. It is nil after an error
 // and not otherwise.
-//
-//go:noinline // lighter than in every place that calls it
 func (r *Reader) Bytes() []byte {
 	n := r.Uvarint()
 	if r.err != nil {
@@ -159,8 +133,6 @@ func (r *Reader) Bytes() []byte {
 }
 
 // Byte reads one byte.
-//
-//go:noinline // lighter than in every place that calls it
 func (r *Reader) Byte() byte {
 	p := r.take(1)
 	if p == nil {
@@ -170,8 +142,6 @@ func (r *Reader) Byte() byte {
 }
 
 // Bool reads what AppendBool wrote.
-//
-//go:noinline // lighter than in every place that calls it
 func (r *Reader) Bool() bool {
 	x := r.Byte()
 	if x > 1 {
@@ -182,8 +152,6 @@ func (r *Reader) Bool() bool {
 }
 
 // Uint64 reads what AppendUint64 wrote.
-//
-//go:noinline // lighter than in every place that calls it
 func (r *Reader) Uint64() uint64 {
 	p := r.take(8)
 	if p == nil {
@@ -193,8 +161,6 @@ func (r *Reader) Uint64() uint64 {
 }
 
 // Uint32 reads what AppendUint32 wrote.
-//
-//go:noinline // lighter than in every place that calls it
 func (r *Reader) Uint32() uint32 {
 	p := r.take(4)
 	if p == nil {
@@ -206,8 +172,6 @@ func (r *Reader) Uint32() uint32 {
 // Count reads a uvarint that says how many elements follow, each of them at
 // least min bytes long (min below 1 counts as 1). A number that the rest of
 // the input cannot hold is an error, so a caller may allocate by it.
-//
-//go:noinline // lighter than in every place that calls it
 func (r *Reader) Count(min int) int {
 	if min < 1 {
 		min = 1
@@ -221,22 +185,16 @@ func (r *Reader) Count(min int) int {
 }
 
 // Len returns how many bytes are left to read: none after an error.
-//
-//go:noinline // lighter than in every place that calls it
 func (r *Reader) Len() int {
 	return len(r.b)
 }
 
 // Err returns the first error.
-//
-//go:noinline // lighter than in every place that calls it
 func (r *Reader) Err() error {
 	return r.err
 }
 
 // Done returns the first error, or ErrTrailing when input is left.
-//
-//go:noinline // lighter than in every place that calls it
 func (r *Reader) Done() error {
 	if r.err == nil && len(r.b) > 0 {
 		r.fail(ErrTrailing)
@@ -246,8 +204,6 @@ func (r *Reader) Done() error {
 
 // take cuts n bytes off the front. It returns nil when there are too few or
 // an error happened before, and only then.
-//
-//go:noinline
 func (r *Reader) take(n int) []byte {
 	if r.err != nil {
 		return nil
@@ -266,8 +222,6 @@ func (r *Reader) take(n int) []byte {
 
 // fail keeps err unless one is kept already. Dropping the input makes every
 // later read come out empty.
-//
-//go:noinline
 func (r *Reader) fail(err error) {
 	if r.err == nil {
 		r.err = err
@@ -276,6 +230,4 @@ func (r *Reader) fail(err error) {
 }
 
 // Rest returns what has not been read, aliasing the input, and reads it.
-//
-//go:noinline // lighter than in every place that calls it
 func (r *Reader) Rest() []byte { return r.take(r.Len()) }

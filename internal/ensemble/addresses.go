@@ -5,17 +5,18 @@ package ensemble
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net"
 	"slices"
+	"sync"
 
-	"github.com/zk/zk/internal/lock"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
 )
 
 // addressBook knows where members are and who they said they are.
 type addressBook struct {
-	mu      lock.Mutex
+	mu      sync.Mutex
 	hints   map[string]string           // from Config.Peers
 	known   map[string]raftnet.Identity // from handshakes: the newest incarnation of each
 	members []string                    // other members of the committed configuration
@@ -60,19 +61,17 @@ func (e *Ensemble) resolve(ctx context.Context, id string) ([]string, error) {
 	})
 	var addrs []string
 	for _, addr := range said {
-		if Reachable(addr) && !contains(addrs, addr) {
+		if Reachable(addr) && !slices.Contains(addrs, addr) {
 			addrs = append(addrs, addr)
 		}
 	}
 	if len(addrs) == 0 {
-		return nil, errorf("member %q has no known address", id)
+		return nil, fmt.Errorf("member %q has no known address", id)
 	}
 	return addrs, nil
 }
 
 // AddrOf is where a member most likely is, "" if nobody knows.
-//
-//go:noinline // lighter than in every place that calls it
 func (e *Ensemble) AddrOf(ctx context.Context, id string) string {
 	addrs, err := e.resolve(ctx, id)
 	if err != nil {
@@ -95,11 +94,6 @@ func (e *Ensemble) lastKnown(id string) (addr string) {
 	defer e.peers.mu.Unlock()
 	return cmp.Or(e.peers.known[id].Addr, addr, e.peers.hints[id])
 }
-
-// contains is slices.Contains, which the compiler would copy to every place that calls it.
-//
-//go:noinline
-func contains(list []string, s string) bool { return slices.Contains(list, s) }
 
 // Reachable reports whether others can mean anything by an address: to listen on all interfaces is not to be somewhere.
 func Reachable(addr string) bool {

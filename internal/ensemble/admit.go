@@ -3,6 +3,7 @@
 package ensemble
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/hashicorp/raft"
@@ -11,8 +12,6 @@ import (
 )
 
 // identity is what this member announces on every stream.
-//
-//go:noinline // lighter than in every place that calls it
 func (e *Ensemble) identity() raftnet.Identity {
 	return raftnet.Identity{Cluster: e.cluster(), ID: e.cfg.ID, Storage: e.store.StorageID, Incarnation: e.store.Incarnation, Addr: e.cfg.Advertise}
 }
@@ -35,13 +34,13 @@ func (e *Ensemble) admit(remote raftnet.Identity) error {
 		if remote.Incarnation == e.store.Incarnation {
 			return nil // it asks itself, at an address that it did not know for its own
 		}
-		return errorf("%w: it calls itself %q, which is this member's id", state.ErrBadArguments, remote.ID)
+		return fmt.Errorf("%w: it calls itself %q, which is this member's id", state.ErrBadArguments, remote.ID)
 	case mine != "" && remote.Cluster != "" && mine != remote.Cluster:
 		return e.mismatch(remote)
 	case storage != "" && storage != remote.Storage:
 		return nil // a stranger, who may ask the leader for the place of its namesake
 	case removed && !e.lead.Load().dismisses(remote.ID):
-		return errorf("%w: %q was removed", state.ErrNotMember, remote.ID)
+		return fmt.Errorf("%w: %q was removed", state.ErrNotMember, remote.ID)
 	case predates(remote.Incarnation, run):
 		return olderCopy(remote.ID)
 	}
@@ -53,7 +52,7 @@ func (e *Ensemble) admit(remote raftnet.Identity) error {
 	}
 	if !met && len(e.peers.known) >= maxKnown {
 		for id := range e.peers.known {
-			if !contains(e.peers.members, id) {
+			if !slices.Contains(e.peers.members, id) {
 				delete(e.peers.known, id)
 			}
 		}
@@ -81,7 +80,7 @@ func (e *Ensemble) storageOf(id string) (storage string) {
 	if storage == "" {
 		storage = e.peers.logged[id].Storage
 	}
-	if storage == "" && contains(e.peers.members, id) {
+	if storage == "" && slices.Contains(e.peers.members, id) {
 		storage = e.peers.known[id].Storage
 	}
 	return storage
@@ -89,8 +88,6 @@ func (e *Ensemble) storageOf(id string) (storage string) {
 
 // addressOf is what the configuration has for a member's address: its storage, or its id where that was not known, and in
 // ensembles of an earlier format.
-//
-//go:noinline // lighter than in every place that calls it
 func (e *Ensemble) addressOf(id string) raft.ServerAddress {
 	for _, s := range e.configuration() {
 		if string(s.ID) == id {
@@ -103,14 +100,12 @@ func (e *Ensemble) addressOf(id string) raft.ServerAddress {
 // meant refuses who answers where this member looks for its namesake.
 func (e *Ensemble) meant(remote raftnet.Identity) error {
 	if storage := e.storageOf(remote.ID); storage != "" && storage != remote.Storage {
-		return errorf("%w: another storage than that of %q answers", state.ErrUnavailable, remote.ID)
+		return fmt.Errorf("%w: another storage than that of %q answers", state.ErrUnavailable, remote.ID)
 	}
 	return nil
 }
 
 // succeeds reports whether another storage can take a member's place yet: all members have to know how.
-//
-//go:noinline // lighter than in every place that calls it
 func (e *Ensemble) succeeds() (can bool) {
 	e.machine.Read(func(st *state.State) { can = st.Feature >= state.FormatSuccessors })
 	return can
@@ -127,9 +122,8 @@ func predates(run, newest uint64) bool {
 	return run < newest || run > newest+1<<16 && run>>32 == newest>>32
 }
 
-//go:noinline // lighter than in every place that calls it
 func olderCopy(id string) error {
-	return errorf("%w: %q runs on an older copy of its directory, and has forgotten what it said since: empty that, and start it again", state.ErrWiped, id)
+	return fmt.Errorf("%w: %q runs on an older copy of its directory, and has forgotten what it said since: empty that, and start it again", state.ErrWiped, id)
 }
 
 // maxKnown bounds how many members, strangers included, are remembered from handshakes.
@@ -172,10 +166,10 @@ func (e *Ensemble) admitRaft(remote raftnet.Identity, rpc any) error {
 		election = false
 	}
 	if last > 1 && e.lastIndex() == 0 && !e.store.Voted() {
-		return errorf("%w: it may have lost its memory, and votes for founders alone", state.ErrUnavailable)
+		return fmt.Errorf("%w: it may have lost its memory, and votes for founders alone", state.ErrUnavailable)
 	}
 	if !e.belongs(remote) || election && e.isServer(remote.ID) && !e.isVoter(remote.ID) {
-		return errorf("%w: %q", state.ErrNotMember, remote.ID)
+		return fmt.Errorf("%w: %q", state.ErrNotMember, remote.ID)
 	}
 	err := e.hear(remote, rpc)
 	if a, ok := rpc.(*raft.AppendEntriesRequest); ok && err == nil && a.LeaderCommitIndex > e.told.Load() {
@@ -226,5 +220,5 @@ func (e *Ensemble) hear(remote raftnet.Identity, rpc any) error {
 }
 
 func (e *Ensemble) mismatch(remote raftnet.Identity) error {
-	return errorf("%w: %q has the log of %s and %q that of %s: to change over a member needs an empty directory", state.ErrClusterMismatch, e.cfg.ID, e.cluster(), remote.ID, remote.Cluster)
+	return fmt.Errorf("%w: %q has the log of %s and %q that of %s: to change over a member needs an empty directory", state.ErrClusterMismatch, e.cfg.ID, e.cluster(), remote.ID, remote.Cluster)
 }

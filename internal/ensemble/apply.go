@@ -5,6 +5,7 @@ package ensemble
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"runtime/debug"
 	"time"
@@ -110,7 +111,7 @@ func (a *applier) tell(origin string) {
 func (a *applier) entry(l *raft.Log) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = &Error{Op: "apply", Code: state.ErrSystem, Err: errorf("entry %d: %v\n%s", l.Index, p, debug.Stack())}
+			err = &Error{Op: "apply", Code: state.ErrSystem, Err: fmt.Errorf("entry %d: %v\n%s", l.Index, p, debug.Stack())}
 		}
 	}()
 	if l.Type == raft.LogConfiguration {
@@ -140,7 +141,7 @@ func (a *applier) entry(l *raft.Log) (err error) {
 		case errors.Is(err, state.ErrInconsistent):
 			code = state.ErrInconsistent
 		}
-		return &Error{Op: "apply", Code: code, Err: errorf("entry %d: %w", l.Index, err)}
+		return &Error{Op: "apply", Code: code, Err: fmt.Errorf("entry %d: %w", l.Index, err)}
 	}
 	return nil
 }
@@ -252,7 +253,7 @@ func (a *applier) Restore(rc io.ReadCloser) (err error) {
 	}
 	defer func() {
 		if p := recover(); p != nil {
-			err = &Error{Op: "restore", Code: state.ErrSystem, Err: errorf("%v\n%s", p, debug.Stack())}
+			err = &Error{Op: "restore", Code: state.ErrSystem, Err: fmt.Errorf("%v\n%s", p, debug.Stack())}
 		}
 		if err != nil {
 			a.failed = err

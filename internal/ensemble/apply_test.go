@@ -5,6 +5,7 @@ package ensemble
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -130,8 +131,8 @@ func TestApplyFails(t *testing.T) {
 		fails error
 		code  state.Code
 	}{
-		"another state than the leader's": {fails: errorf("%w: digests", state.ErrInconsistent), code: state.ErrInconsistent},
-		"a newer format":                  {fails: errorf("frame: %w", state.ErrFormat), code: state.ErrUnimplemented},
+		"another state than the leader's": {fails: fmt.Errorf("%w: digests", state.ErrInconsistent), code: state.ErrInconsistent},
+		"a newer format":                  {fails: fmt.Errorf("frame: %w", state.ErrFormat), code: state.ErrUnimplemented},
 		"anything else":                   {fails: errFull, code: state.ErrSystem},
 		"nothing":                         {entry: func(x *machinery) *raft.Log { return x.entry(nil) }, code: state.ErrSystem},
 		"no stamp": {entry: func(x *machinery) *raft.Log {

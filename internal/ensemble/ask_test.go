@@ -23,10 +23,10 @@ func TestAnswers(t *testing.T) {
 	if r, err := readAnswer(answer(nil, []byte("body"))); err != nil || !bytes.Equal(r.Rest(), []byte("body")) {
 		t.Errorf("what was asked for: %v", err)
 	}
-	if _, err := readAnswer(answer(errorf("late: %w", errNotLeader), nil)); err != errNotLeader {
+	if _, err := readAnswer(answer(fmt.Errorf("late: %w", errNotLeader), nil)); err != errNotLeader {
 		t.Errorf("not the leader: %v", err)
 	}
-	said := answer(errorf("%w: go away", state.ErrNotMember), nil)
+	said := answer(fmt.Errorf("%w: go away", state.ErrNotMember), nil)
 	if _, err := readAnswer(said); state.CodeOf(err) != state.ErrNotMember || err.Error() != state.ErrNotMember.Error()+": go away" {
 		t.Errorf("an error: %v", err)
 	}
@@ -43,7 +43,7 @@ func TestWhyRefused(t *testing.T) {
 		for _, err := range []error{
 			&raftnet.RefusedError{Reason: "no", Cause: code}, &raftnet.RefusedError{Reason: code.Error() + ": no"}, &raftnet.RefusedError{Reason: "hello: " + code.Error()},
 		} {
-			if got := refusalOf(errorf("call: %w", err)); got != code {
+			if got := refusalOf(fmt.Errorf("call: %w", err)); got != code {
 				t.Errorf("%v is taken for %v", err, got)
 			}
 		}

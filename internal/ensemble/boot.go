@@ -3,11 +3,12 @@
 package ensemble
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
-	"sort"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -32,7 +33,7 @@ func (e *Ensemble) afterConfig(servers []state.Server) {
 	e.peers.mu.Lock()
 	var gone []string // another storage may come under their ids
 	for _, id := range e.peers.members {
-		if !contains(others, id) {
+		if !slices.Contains(others, id) {
 			delete(e.peers.known, id)
 			delete(e.peers.lost, id)
 			gone = append(gone, id)
@@ -73,7 +74,7 @@ func (e *Ensemble) foundingMembers() []state.Member {
 			list = append(list, state.Member{ID: id, Storage: k.Storage, Addr: k.Addr})
 		}
 	}
-	sort.Slice(list, func(i, j int) bool { return list[i].ID < list[j].ID })
+	slices.SortFunc(list, func(a, b state.Member) int { return cmp.Compare(a.ID, b.ID) })
 	return list
 }
 
@@ -193,7 +194,7 @@ func (e *Ensemble) boot(ctx context.Context) (err error) {
 			return err
 		}
 		e.work.Go(func() { e.net.TimeoutNow(e.life, nil) })
-	case len(e.cfg.Join) > 0 && (fresh || !e.cfg.NonVoter && !contains(voters, e.cfg.ID)):
+	case len(e.cfg.Join) > 0 && (fresh || !e.cfg.NonVoter && !slices.Contains(voters, e.cfg.ID)):
 		e.work.Go(func() { e.join(nil) }) // again, if it was stopped before it had its vote
 	case r.LastIndex() == 0 || e.cfg.Discover != nil:
 		e.work.Go(e.settle)
@@ -213,7 +214,7 @@ func (e *Ensemble) runsElsewhere(ctx context.Context) error {
 		}
 		_, who, _ := e.net.CallAddr(ctx, addr, kindHello, nil) // who is known even if it refuses
 		if who.Storage == e.store.StorageID && who.Incarnation != e.store.Incarnation {
-			return &Error{Op: "open", Path: e.cfg.Dir, Code: state.ErrLocked, Err: errorf("%q runs on it at %s, or on a copy of it: stop that one first, or start this one with an empty directory and an id of its own", e.cfg.ID, addr)}
+			return &Error{Op: "open", Path: e.cfg.Dir, Code: state.ErrLocked, Err: fmt.Errorf("%q runs on it at %s, or on a copy of it: stop that one first, or start this one with an empty directory and an id of its own", e.cfg.ID, addr)}
 		}
 	}
 	return nil
@@ -230,7 +231,7 @@ func (e *Ensemble) begin() (voters []string) {
 		}
 		e.afterConfig(servers)
 	}
-	if voters = e.voterIDs(); contains(voters, e.cfg.ID) {
+	if voters = e.voterIDs(); slices.Contains(voters, e.cfg.ID) {
 		e.warnOfTwo(len(voters))
 	}
 	return voters

@@ -236,8 +236,6 @@ func (l *leadership) endChange() {
 }
 
 // shaped is the index of the newest configuration entry that was applied, 0 before the first.
-//
-//go:noinline // lighter than in every place that calls it
 func (e *Ensemble) shaped() uint64 {
 	if s := e.shape.Load(); s != nil {
 		return s.index
@@ -269,7 +267,7 @@ func (l *leadership) reshape(ctx context.Context, change func(since uint64) raft
 	case l.over.Err() != nil:
 		return errNotLeader // the next leader looks again
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return errorf("%w: %w", state.ErrNoQuorumForConfig, err)
+		return fmt.Errorf("%w: %w", state.ErrNoQuorumForConfig, err)
 	}
 	return err
 }
@@ -286,10 +284,10 @@ func (l *leadership) add(ctx context.Context, rec state.Member, voter bool) erro
 	b, who, err := l.net.CallAddr(reach, rec.Addr, kindFounder, nil)
 	cancel()
 	if err != nil {
-		return errorf("%w: %q at %s: %w", cmp.Or(refusalOf(err), state.ErrNoQuorumForConfig), rec.ID, rec.Addr, err)
+		return fmt.Errorf("%w: %q at %s: %w", cmp.Or(refusalOf(err), state.ErrNoQuorumForConfig), rec.ID, rec.Addr, err)
 	}
 	if who.ID != rec.ID {
-		return errorf("%w: %q answers at %s", state.ErrBadArguments, who.ID, rec.Addr)
+		return fmt.Errorf("%w: %q answers at %s", state.ErrBadArguments, who.ID, rec.Addr)
 	}
 	storage := l.storageOf(rec.ID)
 	another := storage != "" && storage != who.Storage
@@ -299,9 +297,9 @@ func (l *leadership) add(ctx context.Context, rec state.Member, voter bool) erro
 		case err != nil:
 			return err
 		case f.last > 0 && another:
-			return errorf("%w: another storage has the place of %q: empty this one's directory, and start it again", state.ErrWiped, rec.ID)
+			return fmt.Errorf("%w: another storage has the place of %q: empty this one's directory, and start it again", state.ErrWiped, rec.ID)
 		case f.last > 0:
-			return errorf("%w: %q has founded one of its own: empty its directory, and start it again", state.ErrClusterMismatch, rec.ID)
+			return fmt.Errorf("%w: %q has founded one of its own: empty its directory, and start it again", state.ErrClusterMismatch, rec.ID)
 		}
 	}
 	another = another && l.isServer(rec.ID)
@@ -343,7 +341,7 @@ func (l *leadership) add(ctx context.Context, rec state.Member, voter bool) erro
 			return errNotLeader
 		}
 		if l.pause(ctx, 10*time.Millisecond) != nil {
-			return errorf("%w: %q does not catch up", state.ErrUnavailable, rec.ID)
+			return fmt.Errorf("%w: %q does not catch up", state.ErrUnavailable, rec.ID)
 		}
 	}
 	return l.setVote(ctx, rec.ID, true)
@@ -371,7 +369,7 @@ func (l *leadership) vacant(ctx context.Context, id string) error {
 // runs says what to do about two storages of one id that run. Nobody is to remove a member because another instance was given its id by
 // mistake.
 func runs(id string) error {
-	return errorf("%w, or was given the id of another: the member %q runs, so give this one an id of its own", state.ErrWiped, id)
+	return fmt.Errorf("%w, or was given the id of another: the member %q runs, so give this one an id of its own", state.ErrWiped, id)
 }
 
 // enlist makes a member that the state knows an observer.
@@ -416,7 +414,7 @@ func (l *leadership) remove(ctx context.Context, id string) error {
 	case !is:
 		return nil
 	case voters == 0:
-		return errorf("%w: %q is the last voter", state.ErrNoQuorumForConfig, id)
+		return fmt.Errorf("%w: %q is the last voter", state.ErrNoQuorumForConfig, id)
 	case id == l.cfg.ID:
 		if err := l.transfer(ctx, ""); err != nil {
 			return err
@@ -515,7 +513,7 @@ func (e *Ensemble) spare(ctx context.Context, id string) error {
 		}
 	}
 	if up <= voters/2 {
-		return errorf("%w: of the %d voters that would be left %d answer", state.ErrNoQuorumForConfig, voters, up)
+		return fmt.Errorf("%w: of the %d voters that would be left %d answer", state.ErrNoQuorumForConfig, voters, up)
 	}
 	return nil
 }

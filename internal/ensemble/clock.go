@@ -4,10 +4,10 @@ package ensemble
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/zk/zk/internal/lock"
 	"github.com/zk/zk/internal/state"
 )
 
@@ -15,7 +15,7 @@ import (
 type clock struct {
 	began time.Time // from here on the monotonic time is counted
 
-	mu   lock.Mutex
+	mu   sync.Mutex
 	line timeline
 }
 
@@ -84,8 +84,6 @@ func (e *Ensemble) newestStamp() int64 {
 }
 
 // lastStamp is the newest one that was applied.
-//
-//go:noinline // lighter than in every place that calls it
 func (e *Ensemble) lastStamp() (now int64) {
 	e.machine.Read(func(st *state.State) { now = st.Now })
 	return now

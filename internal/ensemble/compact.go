@@ -5,6 +5,7 @@ package ensemble
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -47,7 +48,7 @@ func (e *Ensemble) room() error {
 	if quiet, ok := e.noRoom.Tell(); ok {
 		e.log.Warn("snapshot is put off: the log goes on growing", "err", err, "more", quiet)
 	}
-	return errorf("snapshot put off: %w", err)
+	return fmt.Errorf("snapshot put off: %w", err)
 }
 
 // size is about how many bytes a snapshot takes.

@@ -6,18 +6,19 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
+	"fmt"
 	"runtime"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/zk/zk/internal/lock"
 	"github.com/zk/zk/internal/state"
 )
 
 // confirmer runs confirm rounds (D15): proof that this member still led after the round began. Everybody who waits
 // shares the next round; a caller never joins one that has begun.
 type confirmer struct {
-	mu      lock.Mutex
+	mu      sync.Mutex
 	next    *round
 	running bool
 }
@@ -134,8 +135,6 @@ func (l *leadership) runRound() (state.Zxid, error) {
 }
 
 // why is the reason for an error under a leadership: often that it is over.
-//
-//go:noinline // lighter than in every place that calls it
 func (l *leadership) why(err error) error {
 	if err != nil && l.over.Err() != nil {
 		return errNotLeader
@@ -207,10 +206,10 @@ func (e *Ensemble) Ready(ctx context.Context) error {
 // whyWaited is the error of a call whose context ended while it waited for the ensemble.
 func (e *Ensemble) whyWaited(ctx context.Context) error {
 	if why := e.Leaderless(); why != "" {
-		return errorf("%w; %s", Cause(ctx), why)
+		return fmt.Errorf("%w; %s", Cause(ctx), why)
 	}
 	if has, all := e.applied.Load(), e.told.Load(); has+caughtUp < all {
-		return errorf("%w; this member is catching up: it has applied %d of %d entries of the log", Cause(ctx), has, all)
+		return fmt.Errorf("%w; this member is catching up: it has applied %d of %d entries of the log", Cause(ctx), has, all)
 	}
 	return Cause(ctx)
 }
@@ -231,8 +230,6 @@ func (e *Ensemble) Leaderless() string {
 }
 
 // pause returns nil when the time has passed, or why it is over before: state.ErrClosed if the member stops.
-//
-//go:noinline // lighter than in every place that calls it
 func (e *Ensemble) pause(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):

@@ -3,10 +3,9 @@
 package ensemble
 
 import (
-	"sort"
+	"slices"
+	"sync"
 	"time"
-
-	"github.com/zk/zk/internal/lock"
 )
 
 // A write is done when a majority has it on disk. Where one follower is away or slow, that takes the leader's disk, and a slow one
@@ -14,7 +13,7 @@ import (
 
 // pace remembers what the last writes to the disk took. The zero value is ready to use.
 type pace struct {
-	mu   lock.Mutex
+	mu   sync.Mutex
 	last [15]paced
 	n    int
 }
@@ -47,7 +46,7 @@ func (p *pace) recent() time.Duration {
 	if len(have) == 0 {
 		return 0
 	}
-	sort.Slice(have, func(i, j int) bool { return have[i] < have[j] })
+	slices.Sort(have)
 	return have[len(have)/2]
 }
 
@@ -63,7 +62,7 @@ const (
 // slowness decides when a slow disk is reason enough for its member to hand leadership over. Disks that are slow by turns do not
 // keep it going round: each time the member rests for longer before it does so again. The zero value is ready to use.
 type slowness struct {
-	mu    lock.Mutex    // guards the fields below
+	mu    sync.Mutex    // guards the fields below
 	began time.Time     // when it was found slow; zero if it is not
 	moved time.Time     // when that was reason enough last
 	rest  time.Duration // how long that is to be the last time

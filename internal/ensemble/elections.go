@@ -3,16 +3,16 @@
 package ensemble
 
 import (
+	"sync"
 	"time"
 
-	"github.com/zk/zk/internal/lock"
 	"github.com/zk/zk/internal/measure"
 )
 
 // Elections measures for how long this member has no leader, and for how long it then lags. The zero value is a member
 // that has not begun.
 type Elections struct {
-	mu       lock.Mutex // guards the fields below
+	mu       sync.Mutex // guards the fields below
 	leader   string     // as it was known last; "" while the member looks for one
 	lost     time.Time  // when it was lost
 	found    time.Time  // when one was known again; zero while none is

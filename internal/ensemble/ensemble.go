@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/zk/zk/internal/lock"
 	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/raftstore"
@@ -115,7 +114,7 @@ type Ensemble struct {
 	kill context.CancelFunc
 	work sync.WaitGroup // every goroutine of the member; see Spawn
 
-	mu        lock.Mutex // guards the fields below
+	mu        sync.Mutex // guards the fields below
 	cause     error      // why the member stopped by itself
 	closing   bool
 	parting   int  // callers that have this member removed; they are answered before it stops
@@ -163,8 +162,6 @@ func (e *Ensemble) Start(ctx context.Context, cfg Config, store *Store, machine 
 }
 
 // booting reports whether raft is not there yet.
-//
-//go:noinline // lighter than in every place that calls it
 func (e *Ensemble) booting() bool {
 	select {
 	case <-e.booted:
@@ -216,8 +213,6 @@ func (e *Ensemble) Running(op string) error {
 }
 
 // Role returns the role, the term and the leader as this member knows them.
-//
-//go:noinline // lighter than in every place that calls it
 func (e *Ensemble) Role() RoleInfo {
 	info, _ := e.RoleNow()
 	return info
@@ -269,16 +264,12 @@ func (e *Ensemble) Refusals() int64 { return e.net.Refusals() }
 func (e *Ensemble) Current() bool { return e.current.Load() }
 
 // Applied returns the zxid of the last request applied here.
-//
-//go:noinline // lighter than in every place that calls it
 func (e *Ensemble) Applied() (z state.Zxid) {
 	e.machine.Read(func(st *state.State) { z = st.Zxid })
 	return z
 }
 
 // waitZxid returns once everything up to zxid is applied here.
-//
-//go:noinline // lighter than in every place that calls it
 func (e *Ensemble) waitZxid(ctx context.Context, stop <-chan struct{}, zxid state.Zxid) error {
 	return e.machine.Wait(ctx, stop, func(st *state.State) bool { return st.Zxid >= zxid })
 }

@@ -66,8 +66,6 @@ func Unreadable(op string, err error) error {
 
 // UnlessCode returns what err says besides its code: nothing if it is a bare Code, and the cause of an Error that was made
 // without an operation.
-//
-//go:noinline // lighter than in every place that calls it
 func UnlessCode(err error) error {
 	if _, bare := err.(state.Code); bare {
 		return nil
@@ -84,12 +82,10 @@ func Cause(ctx context.Context) error {
 	if err == nil || errors.Is(cause, err) {
 		return cause
 	}
-	return errorf("%w: %w", err, cause)
+	return fmt.Errorf("%w: %w", err, cause)
 }
 
 // Pause is false if ctx ends before the time has passed.
-//
-//go:noinline // lighter than in every place that calls it
 func Pause(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -100,23 +96,14 @@ func Pause(ctx context.Context, d time.Duration) bool {
 }
 
 // Backoff spreads attempts while there is no leader to be found: from 5 ms to 100 ms.
-//
-//go:noinline // lighter than in every place that calls it
 func Backoff(attempt int) time.Duration {
 	return min(5*time.Millisecond<<min(attempt, 5), 100*time.Millisecond)
 }
 
 // Signal says something to whoever listens to a channel of capacity 1.
-//
-//go:noinline // lighter than in every place that calls it
 func Signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
 	}
 }
-
-// errorf is fmt.Errorf, which the compiler would copy to every place that calls it.
-//
-//go:noinline
-func errorf(format string, args ...any) error { return fmt.Errorf(format, args...) }

@@ -92,8 +92,6 @@ func (l *leadership) excuse(last, now time.Time) {
 }
 
 // grant gives a deadline to the sessions that have none yet and forgets those that are gone.
-//
-//go:noinline // lighter than in every place that calls it
 func (l *leadership) grant(now time.Time) {
 	l.machine.Read(func(st *state.State) {
 		l.mu.Lock()
@@ -181,8 +179,6 @@ func (l *leadership) reap(after string) string {
 
 // touch is the leader's half of a heartbeat: it notes who is alive, and returns the sessions that are not
 // acknowledged: unknown, killed, or already being expired.
-//
-//go:noinline // lighter than in every place that calls it
 func (l *leadership) vouch(ids []state.SessionID, received time.Time) (refused []state.SessionID) {
 	l.machine.Read(func(st *state.State) {
 		l.mu.Lock()

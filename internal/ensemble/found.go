@@ -3,18 +3,17 @@
 package ensemble
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"sort"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk/internal/codec"
-	"github.com/zk/zk/internal/lock"
 	"github.com/zk/zk/internal/state"
 )
 
@@ -125,7 +124,7 @@ func (e *Ensemble) consult() map[string]founder {
 	ctx, cancel := context.WithTimeout(e.life, time.Second)
 	defer cancel()
 	answers := map[string]founder{e.cfg.ID: e.founder()}
-	var mu lock.Mutex
+	var mu sync.Mutex
 	var all sync.WaitGroup
 	for _, p := range e.cfg.Peers {
 		if p.ID == e.cfg.ID {
@@ -209,7 +208,7 @@ func (e *Ensemble) joinSettled(members []string) error {
 		case of == "" || of == ensemble:
 		case ensemble != "":
 			e.peers.mu.Unlock()
-			return errorf("%w: %q", state.ErrClusterMismatch, members)
+			return fmt.Errorf("%w: %q", state.ErrClusterMismatch, members)
 		default:
 			ensemble, at = of, id
 		}
@@ -227,7 +226,7 @@ func (e *Ensemble) joinSettled(members []string) error {
 func (e *Ensemble) outnumbered(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, e.cfg.Election/2) // raft stands by itself after that
 	defer cancel()
-	var mu lock.Mutex
+	var mu sync.Mutex
 	var all sync.WaitGroup
 	elsewhere := map[string][]string{} // members by their ensemble
 	for _, p := range e.cfg.Peers {
@@ -244,7 +243,7 @@ func (e *Ensemble) outnumbered(ctx context.Context) error {
 	for of, members := range elsewhere {
 		if of != "" && of != e.cluster() && len(members) > len(e.cfg.Peers)/2 {
 			slices.Sort(members)
-			return &Error{Op: "open", Path: e.cfg.Dir, Code: state.ErrClusterMismatch, Err: errorf("%q have founded another ensemble while this member was away: decide which to keep, empty the directories of the other one, and start its members again", members)}
+			return &Error{Op: "open", Path: e.cfg.Dir, Code: state.ErrClusterMismatch, Err: fmt.Errorf("%q have founded another ensemble while this member was away: decide which to keep, empty the directories of the other one, and start its members again", members)}
 		}
 	}
 	return nil
@@ -292,7 +291,6 @@ func (e *Ensemble) lack(since time.Time, what string, attrs ...any) {
 	}
 }
 
-//go:noinline // lighter than in every place that calls it
 func (e *Ensemble) isFounder() bool {
 	return slices.ContainsFunc(e.cfg.Peers, func(p Peer) bool { return p.ID == e.cfg.ID && p.Voter })
 }
@@ -322,7 +320,7 @@ func firstConfiguration(peers []Peer) (c raft.Configuration) {
 		}
 		c.Servers = append(c.Servers, s)
 	}
-	sort.Slice(c.Servers, func(i, j int) bool { return c.Servers[i].ID < c.Servers[j].ID })
+	slices.SortFunc(c.Servers, func(a, b raft.Server) int { return cmp.Compare(a.ID, b.ID) })
 	return c
 }
 

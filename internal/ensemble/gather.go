@@ -13,7 +13,6 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk/internal/codec"
-	"github.com/zk/zk/internal/lock"
 	"github.com/zk/zk/internal/raftnet"
 )
 
@@ -44,7 +43,7 @@ type gathering struct {
 	wake chan struct{} // somebody has asked who had not before
 	lost string        // storage of the founder that this instance has backed last, if it backs itself again
 
-	mu    lock.Mutex // guards the fields below
+	mu    sync.Mutex // guards the fields below
 	backs backing
 	left  []string             // storages of founders that it has backed, and others since
 	also  map[string]time.Time // who asks, or is backed by others, and when that was heard last: they may not be shown
@@ -188,7 +187,7 @@ func (g *gathering) ask(e *Ensemble) ([]voice, error) {
 	}
 	all.Wait()
 	if time.Since(began) > electedIn {
-		err = errorf("this process was paused, so what they have answered is old")
+		err = fmt.Errorf("this process was paused, so what they have answered is old")
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()

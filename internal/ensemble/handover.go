@@ -3,10 +3,11 @@
 package ensemble
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
-	"sort"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -48,14 +49,14 @@ func (l *leadership) transfer(ctx context.Context, id string) error {
 		return err
 	}
 	if !l.handOver(to) && id != "" && l.successorNow() != id {
-		return errorf("%w: leadership is being handed over to another member", state.ErrUnavailable)
+		return fmt.Errorf("%w: leadership is being handed over to another member", state.ErrUnavailable)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*l.cfg.Election)
 	defer cancel()
 	select {
 	case <-l.over.Done():
 	case <-ctx.Done():
-		return errorf("%w: %q did not take over leadership", state.ErrUnavailable, to)
+		return fmt.Errorf("%w: %q did not take over leadership", state.ErrUnavailable, to)
 	}
 	for { // until the next leader is known nobody can be asked for anything
 		info, changed := l.RoleNow()
@@ -90,11 +91,11 @@ func (e *Ensemble) chooseSuccessor(ctx context.Context, id string) (string, erro
 		})
 		if len(candidates) == 0 {
 			if id == "" {
-				return "", errorf("%w: no other voter", state.ErrNoQuorumForConfig)
+				return "", fmt.Errorf("%w: no other voter", state.ErrNoQuorumForConfig)
 			}
-			return "", errorf("%w: %q is not a voter", state.ErrBadArguments, id)
+			return "", fmt.Errorf("%w: %q is not a voter", state.ErrBadArguments, id)
 		}
-		sort.SliceStable(candidates, func(i, j int) bool { return e.net.Matched(candidates[i]) > e.net.Matched(candidates[j]) })
+		slices.SortStableFunc(candidates, func(a, b string) int { return cmp.Compare(e.net.Matched(b), e.net.Matched(a)) })
 		var why []error
 		for _, v := range candidates {
 			err := e.ready(ctx, v, began)
@@ -104,7 +105,7 @@ func (e *Ensemble) chooseSuccessor(ctx context.Context, id string) (string, erro
 			why = append(why, err)
 		}
 		if !Pause(catchUp, askAgain) {
-			return "", errorf("%w: %w", state.ErrUnavailable, errors.Join(why...))
+			return "", fmt.Errorf("%w: %w", state.ErrUnavailable, errors.Join(why...))
 		}
 	}
 }
@@ -113,10 +114,10 @@ func (e *Ensemble) chooseSuccessor(ctx context.Context, id string) (string, erro
 func (e *Ensemble) ready(ctx context.Context, id string, began uint64) error {
 	has, last := e.net.Matched(id), e.raft.LastIndex()
 	if has < began || has+caughtUp < last {
-		return errorf("%q has not caught up: it has %d of %d entries", id, has, last)
+		return fmt.Errorf("%q has not caught up: it has %d of %d entries", id, has, last)
 	}
 	if err := e.reach(ctx, id); err != nil {
-		return errorf("%q does not answer: %w", id, err)
+		return fmt.Errorf("%q does not answer: %w", id, err)
 	}
 	return nil
 }

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/zk/zk/internal/lock"
 	"github.com/zk/zk/internal/state"
 )
 
@@ -30,7 +29,7 @@ type leadership struct {
 	feature    atomic.Uint64                        // the newest format that all members are known to know
 	conditions atomic.Pointer[map[string]condition] // of the others, as of the last survey; nil before the first
 
-	mu        lock.Mutex // guards the fields below
+	mu        sync.Mutex // guards the fields below
 	deadlines map[state.SessionID]deadline
 	closing   map[state.SessionID]bool // an expiry was proposed: never acknowledged again
 	changing  bool                     // a membership change is under way
@@ -277,8 +276,6 @@ func (e *Ensemble) votes() bool {
 }
 
 // isVoter asks raft's newest configuration.
-//
-//go:noinline // lighter than in every place that calls it
 func (e *Ensemble) isVoter(id string) bool {
 	for _, s := range e.configuration() {
 		if string(s.ID) == id {

@@ -5,6 +5,7 @@ package ensemble
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -71,7 +72,7 @@ func readAnswer(b []byte) (codec.Reader, error) {
 	}
 	e := &remoteError{state.Code(r.Int32()), r.String()}
 	if err := r.Done(); err != nil {
-		return r, errorf("%w: answer: %w", state.ErrMarshalling, err)
+		return r, fmt.Errorf("%w: answer: %w", state.ErrMarshalling, err)
 	}
 	return r, e
 }
@@ -161,13 +162,13 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 	}
 	r := codec.NewReader(req)
 	if kind != kindHello && kind != kindFounder && !e.belongs(from) && !joins(kind, r, from) {
-		return answer(errorf("%w: %q", state.ErrNotMember, from.ID), nil)
+		return answer(fmt.Errorf("%w: %q", state.ErrNotMember, from.ID), nil)
 	}
 	switch kind {
 	case kindHello:
 		err := e.admit(from) // the stream may be older than the removal
 		if err == nil && e.outside(from) {
-			err = errorf("%w: %q", state.ErrNotMember, from.ID)
+			err = fmt.Errorf("%w: %q", state.ErrNotMember, from.ID)
 		}
 		if errors.Is(err, state.ErrNotMember) {
 			return answer(err, nil)
@@ -256,8 +257,6 @@ func (e *Ensemble) forwarded(ctx context.Context, from raftnet.Identity, data []
 
 // regressed tells a member, as its leader, that its log ends before what it had acknowledged: it must not vote any more. (One of
 // the first release does not listen.)
-//
-//go:noinline // lighter than in every place that calls it
 func (e *Ensemble) regressed(id string, _ uint64) {
 	e.Spawn(func() {
 		e.log.Error("a member has lost what it had acknowledged", "member", id, "err", olderCopy(id))

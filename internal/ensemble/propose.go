@@ -4,6 +4,7 @@ package ensemble
 
 import (
 	"context"
+	"fmt"
 	"reflect"
 	"runtime"
 	"sync"
@@ -11,7 +12,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/zk/zk/internal/lock"
 	"github.com/zk/zk/internal/state"
 )
 
@@ -33,7 +33,7 @@ type proposer struct {
 
 	vain, passes int // of run: for how many frames not to regroup, when that was in vain last, and of those that are left
 
-	mu     lock.Mutex // guards the fields below
+	mu     sync.Mutex // guards the fields below
 	queue  []*Call
 	bytes  int
 	space  chan struct{} // closed when the queue has shrunk; nil while nobody waits
@@ -69,8 +69,6 @@ type Call struct {
 }
 
 // NewCall returns a call for a request.
-//
-//go:noinline // lighter than in every place that calls it
 func NewCall(raw []byte) *Call { return &Call{Raw: raw, Done: make(chan struct{})} }
 
 // MaybeApplied tells of a call that has failed whether it may be applied all the same.
@@ -191,7 +189,7 @@ func (p *proposer) jumped(last uint64) {
 	p.flight, p.acked = nil, f.Number
 	p.mu.Unlock()
 	for _, c := range f.calls {
-		c.finish(state.Outcome{}, errorf("%w: results of frame %d are missing", state.ErrSystem, f.Number))
+		c.finish(state.Outcome{}, fmt.Errorf("%w: results of frame %d are missing", state.ErrSystem, f.Number))
 	}
 	close(f.done)
 }
@@ -371,7 +369,7 @@ func (l *leadership) see(ctx context.Context, fr *state.Frame, future raft.Apply
 func whenRefused(future raft.Future, refuse context.CancelCauseFunc) (stop func()) {
 	look := func() {
 		if err := future.Error(); err != nil {
-			refuse(errorf("%w: raft: %w", state.ErrUnavailable, err))
+			refuse(fmt.Errorf("%w: raft: %w", state.ErrUnavailable, err))
 		}
 	}
 	f := reflect.ValueOf(future)

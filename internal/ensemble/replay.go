@@ -5,6 +5,7 @@ package ensemble
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/hashicorp/raft"
@@ -61,7 +62,7 @@ func ReplayEach(ctx context.Context, s *Store, tell func(*Entry) error) (st *sta
 		}
 	}
 	if index == 0 && (damaged != nil || first > 1) {
-		st, damaged = nil, errors.Join(state.ErrDataInconsistency, errorf("no snapshot goes with the log"), damaged)
+		st, damaged = nil, errors.Join(state.ErrDataInconsistency, fmt.Errorf("no snapshot goes with the log"), damaged)
 	}
 	next := index + 1
 	if tell != nil {

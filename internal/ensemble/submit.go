@@ -5,6 +5,7 @@ package ensemble
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/zk/zk/internal/state"
@@ -20,7 +21,7 @@ const maxRawBytes = state.MaxEntryBytes - 4<<10
 func (e *Ensemble) Enqueue(ctx context.Context, c *Call, wait bool) error {
 	p := e.writes
 	if len(c.Raw) > maxRawBytes {
-		return &Error{Code: state.ErrTooLarge, Err: errorf("bytes of one request: at most %d", maxRawBytes)} // no leader would take the frame
+		return &Error{Code: state.ErrTooLarge, Err: fmt.Errorf("bytes of one request: at most %d", maxRawBytes)} // no leader would take the frame
 	}
 	for {
 		p.mu.Lock()
@@ -46,7 +47,7 @@ func (e *Ensemble) Enqueue(ctx context.Context, c *Call, wait bool) error {
 		select {
 		case <-space:
 		case <-ctx.Done():
-			return &Error{Code: state.ErrThrottled, Err: errorf("%w: %w", errQueueFull, Cause(ctx))}
+			return &Error{Code: state.ErrThrottled, Err: fmt.Errorf("%w: %w", errQueueFull, Cause(ctx))}
 		case <-e.stop:
 			return state.ErrClosed
 		}

@@ -4,11 +4,11 @@ package ensemble
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
 	"github.com/zk/zk/internal/codec"
-	"github.com/zk/zk/internal/lock"
 	"github.com/zk/zk/internal/state"
 )
 
@@ -95,7 +95,7 @@ func (l *leadership) common(answers map[string]condition, but string) uint64 {
 func (l *leadership) understands(ctx context.Context, id, addr string, format uint64) error {
 	b, _, err := l.net.CallAddr(ctx, addr, kindCondition, nil)
 	if err != nil {
-		return errorf("%w: %q at %s: %w", state.ErrUnavailable, id, addr, err)
+		return fmt.Errorf("%w: %q at %s: %w", state.ErrUnavailable, id, addr, err)
 	}
 	c, err := answeredCondition(readAnswer(b))
 	if err != nil {
@@ -104,7 +104,7 @@ func (l *leadership) understands(ctx context.Context, id, addr string, format ui
 	format = max(format, l.feature.Load())
 	l.machine.Read(func(st *state.State) { format = max(format, st.Feature) })
 	if c.format < format {
-		return errorf("%w: the ensemble has format %d, and %q knows %d: %w", state.ErrUnimplemented, format, id, c.format, state.ErrFormat)
+		return fmt.Errorf("%w: the ensemble has format %d, and %q knows %d: %w", state.ErrUnimplemented, format, id, c.format, state.ErrFormat)
 	}
 	return nil
 }
@@ -126,7 +126,7 @@ func answeredCondition(r codec.Reader, err error) (condition, error) {
 func (e *Ensemble) survey(ctx context.Context) map[string]condition {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	var mu lock.Mutex
+	var mu sync.Mutex
 	var all sync.WaitGroup
 	answers, away := map[string]condition{}, []byte(nil)
 	if e.Leading() {

@@ -3,6 +3,7 @@
 package ensemble
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/hashicorp/raft"
@@ -47,7 +48,7 @@ func (e *Ensemble) unfounded(last uint64, voices []voice) bool {
 	voters, without := e.voterIDs(), 0
 	for _, v := range voices {
 		others := strings.Split(strings.ReplaceAll(v.peers, observing, ""), ", ")
-		if v.err == nil && contains(voters, v.who.ID) && (v.last == 0 || v.who.Cluster != "" && !contains(others, e.cfg.ID)) {
+		if v.err == nil && slices.Contains(voters, v.who.ID) && (v.last == 0 || v.who.Cluster != "" && !slices.Contains(others, e.cfg.ID)) {
 			without++
 		}
 	}

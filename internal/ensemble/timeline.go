@@ -2,7 +2,7 @@
 
 package ensemble
 
-import "sort"
+import "slices"
 
 // timeline is the time of a leader's stamps, and how it is steered towards that of the clocks (D19). All is in milliseconds;
 // the steady clock, by which the caller says when something is, may begin anywhere.
@@ -35,7 +35,7 @@ func middle(clocks []int64, voters int) (goal int64, ok bool) {
 	if len(clocks) <= voters/2 {
 		return 0, false
 	}
-	sort.Slice(clocks, func(i, j int) bool { return clocks[i] < clocks[j] })
+	slices.Sort(clocks)
 	return clocks[(len(clocks)-1)/2], true
 }
 

@@ -73,8 +73,6 @@ type presence struct {
 }
 
 // note takes down whether a member has answered. Who has not answered since the leadership began counts as away from then on.
-//
-//go:noinline // lighter than in every place that calls it
 func (a attendance) note(now time.Time, id string, here bool) {
 	p := a[id]
 	if p == nil {
@@ -255,7 +253,7 @@ func (l *leadership) setVote(ctx context.Context, id string, gets bool) error {
 // the fewest others, and of these the newest. That one still answers: whoever is gone already keepVoters replaces.
 func (l *leadership) substitute(ctx context.Context, id string) error {
 	voters := l.voterIDs()
-	if len(voters) > l.cfg.Voters || !contains(voters, id) {
+	if len(voters) > l.cfg.Voters || !slices.Contains(voters, id) {
 		return nil
 	}
 	answers, next, least := l.survey(ctx), "", 0

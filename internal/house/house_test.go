@@ -118,15 +118,13 @@ func TestImports(t *testing.T) {
 	}{
 		{"the root has no idea that they exist", root, local("wire", "admin", "recipes", "zktest", "cmd", "examples")},
 		{"the root knows nothing of HTTP", root, func(p string) bool { return under(p, "net/http") }},
-		{"what the root rests on does not know it", in("internal/codec", "internal/state", "internal/raftnet", "internal/raftstore", "internal/ensemble", "internal/lock", "internal/logging", "internal/measure"), func(p string) bool {
+		{"what the root rests on does not know it", in("internal/codec", "internal/state", "internal/raftnet", "internal/raftstore", "internal/ensemble", "internal/hostclock", "internal/logging", "internal/measure"), func(p string) bool {
 			dir, ok := m.local(p)
 			return ok && !under(dir, "internal")
 		}},
 		{"they do not know who agrees through them", in("internal/codec", "internal/state", "internal/raftnet", "internal/raftstore"), local("internal/ensemble")},
 		{"a transport imports nothing of ours", in("transport"), func(p string) bool { _, ours := m.local(p); return ours }},
-		{"it sees the public API alone", in("recipes", "wire", "admin", "examples", "zktest", "cmd"), func(p string) bool {
-			return local("internal")(p) && !local("internal/lock")(p) // a mutex that makes programs smaller
-		}},
+		{"it sees the public API alone", in("recipes", "wire", "admin", "examples", "zktest", "cmd"), local("internal")},
 		{"no importer is to link what the command line tool needs", func(f *file) bool { return !under(f.dir, "cmd") }, func(p string) bool {
 			return under(p, "github.com/spf13") || under(p, "github.com/peterh")
 		}},
@@ -134,7 +132,7 @@ func TestImports(t *testing.T) {
 		{"listener and console do not know each other", in("admin"), local("wire")},
 		{"recipes know nothing but the root", in("recipes"), func(p string) bool {
 			dir, ours := m.local(p)
-			return ours && dir != "." && !under(dir, "recipes") && !under(dir, "internal/lock")
+			return ours && dir != "." && !under(dir, "recipes")
 		}},
 		{"it belongs to tests: import it from _test.go", product, func(p string) bool {
 			return under(p, "github.com/anishathalye/porcupine") || under(p, "pgregory.net/rapid") || under(p, "go.uber.org/goleak")

@@ -7,10 +7,10 @@ import (
 	"io"
 	"log"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/zk/zk/internal/lock"
 )
 
 // Quiet is the logger of a member: the user's, or slog.Default for warnings and errors alone.
@@ -56,7 +56,7 @@ const Every = 10 * time.Second
 
 // Limit says when to warn of what may happen often. The zero value is ready to use.
 type Limit struct {
-	mu    lock.Mutex
+	mu    sync.Mutex
 	last  time.Time
 	quiet int
 }
@@ -88,7 +88,6 @@ func ForRaft(l *slog.Logger) hclog.Logger {
 	return &raftLog{log: l.With("component", "raft"), name: "raft"}
 }
 
-//go:noinline // lighter than in every place that calls it
 func (r *raftLog) write(level slog.Level, msg string, args []any) {
 	r.log.Log(context.Background(), level, msg, args...)
 }

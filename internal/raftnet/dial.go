@@ -5,6 +5,7 @@ package raftnet
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -28,7 +29,7 @@ func (n *Net) open(ctx context.Context, class byte, id, addr string) (*stream, I
 	if addr == "" {
 		var err error
 		if addrs, err = n.cfg.Resolve(ctx, id); err != nil {
-			return nil, Identity{}, n.explain(outer, errorf("resolve: %w", err))
+			return nil, Identity{}, n.explain(outer, fmt.Errorf("resolve: %w", err))
 		}
 	}
 	var o opened
@@ -57,7 +58,7 @@ func (n *Net) openAt(ctx context.Context, class byte, id, addr string) opened {
 	conn, err := n.cfg.Transport.Dial(ctx, addr)
 	if err != nil {
 		n.noteDistrust(addr, false, err)
-		return opened{err: errorf("dial %s: %w", addr, err)}
+		return opened{err: fmt.Errorf("dial %s: %w", addr, err)}
 	}
 	s := newStream(conn)
 	s.class = class
@@ -73,7 +74,7 @@ func (n *Net) openAt(ctx context.Context, class byte, id, addr string) opened {
 	if err != nil {
 		n.noteDistrust(addr, false, err)
 		n.drop(s)
-		return opened{remote: s.remote, err: errorf("open stream to %s: %w", addr, err)}
+		return opened{remote: s.remote, err: fmt.Errorf("open stream to %s: %w", addr, err)}
 	}
 	n.mu.Lock()
 	n.at[s.remote.ID] = addr

@@ -5,17 +5,16 @@ package raftnet
 import (
 	"context"
 	"log/slog"
-	"sort"
+	"slices"
 	"strings"
+	"sync"
 	"time"
-
-	"github.com/zk/zk/internal/lock"
 )
 
 // complaints logs failures without repeating itself.
 type complaints struct {
 	log   *slog.Logger
-	mu    lock.Mutex
+	mu    sync.Mutex
 	about map[party]*complaint
 }
 
@@ -77,7 +76,7 @@ func (n *Net) Unreached() string {
 			list = append(list, who.id+": "+was.err.Error())
 		}
 	}
-	sort.Strings(list)
+	slices.Sort(list)
 	return strings.Join(list, "; ")
 }
 

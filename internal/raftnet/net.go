@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/zk/zk/internal/lock"
 )
 
 const (
@@ -231,7 +230,7 @@ type Net struct {
 	sentTerm   atomic.Uint64 // newest term an AppendEntries was sent in
 	installing atomic.Int32  // snapshots that raft is at
 
-	mu      lock.Mutex // guards the fields below; never held during I/O or a callback
+	mu      sync.Mutex // guards the fields below; never held during I/O or a callback
 	closed  bool
 	streams map[*stream]struct{} // all open ones
 	peers   map[string]*peer     // whom we have called
@@ -366,7 +365,7 @@ func (n *Net) Call(ctx context.Context, id string, kind byte, req []byte) ([]byt
 	}
 	resp, _, err := n.do(ctx, &n.peer(id).calls, nil, 0, kind, req, n.cfg.MaxFrame)
 	if err != nil {
-		return nil, errorf("raftnet: call %q: %w", id, err)
+		return nil, fmt.Errorf("raftnet: call %q: %w", id, err)
 	}
 	return resp, nil
 }
@@ -380,12 +379,12 @@ func (n *Net) CallAddr(ctx context.Context, addr string, kind byte, req []byte) 
 	}
 	s, remote, err := n.open(ctx, classCalls, "", addr)
 	if err != nil {
-		return nil, remote, errorf("raftnet: call %s: %w", addr, err)
+		return nil, remote, fmt.Errorf("raftnet: call %s: %w", addr, err)
 	}
 	defer n.drop(s)
 	resp, err := s.call(ctx, 0, kind, req, n.cfg.MaxFrame, false)
 	if err != nil {
-		return nil, remote, errorf("raftnet: call %s: %w", addr, n.explain(ctx, err))
+		return nil, remote, fmt.Errorf("raftnet: call %s: %w", addr, n.explain(ctx, err))
 	}
 	return resp, remote, nil
 }
@@ -397,7 +396,7 @@ func (n *Net) CallAddr(ctx context.Context, addr string, kind byte, req []byte) 
 func (n *Net) Probe(ctx context.Context, id string) (Identity, error) {
 	s, remote, err := n.open(ctx, classCalls, id, n.lastAddr(id))
 	if err != nil {
-		return remote, errorf("raftnet: probe %q: %w", id, err)
+		return remote, fmt.Errorf("raftnet: probe %q: %w", id, err)
 	}
 	n.drop(s)
 	return remote, nil
@@ -405,10 +404,10 @@ func (n *Net) Probe(ctx context.Context, id string) (Identity, error) {
 
 func (n *Net) checkRequest(kind byte, req []byte) error {
 	if kind >= kindReserved {
-		return errorf("raftnet: call kind %#x is reserved", kind)
+		return fmt.Errorf("raftnet: call kind %#x is reserved", kind)
 	}
 	if len(req) > n.cfg.MaxFrame {
-		return errorf("%w: request of %d bytes", ErrTooLarge, len(req))
+		return fmt.Errorf("%w: request of %d bytes", ErrTooLarge, len(req))
 	}
 	return nil
 }

@@ -6,9 +6,8 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"sync"
 	"time"
-
-	"github.com/zk/zk/internal/lock"
 )
 
 // A pool holds the idle streams to one member and dials when they do not
@@ -18,7 +17,7 @@ type pool struct {
 	id    string
 	class byte
 
-	mu      lock.Mutex // never held during I/O
+	mu      sync.Mutex // never held during I/O
 	idle    []*stream  // last used last
 	waiting []chan lent
 	open    int // idle, lent or being dialled

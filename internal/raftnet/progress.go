@@ -3,10 +3,10 @@
 package raftnet
 
 import (
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/zk/zk/internal/lock"
 )
 
 // carriedSoon is for how long an AppendEntries under way is taken to be about
@@ -16,7 +16,7 @@ const carriedSoon = 50 * time.Millisecond
 // progress is what one member has been told, and has acknowledged, of this
 // member's log.
 type progress struct {
-	mu lock.Mutex
+	mu sync.Mutex
 
 	term    uint64 // what matched and known are about
 	matched uint64 // entries acknowledged

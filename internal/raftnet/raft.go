@@ -5,6 +5,7 @@ package raftnet
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"time"
@@ -110,7 +111,7 @@ func (t *RaftTransport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, ar
 func (t *RaftTransport) InstallSnapshot(id raft.ServerID, _ raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	if err := t.net.sendSnapshot(string(id), args, resp, data); err != nil {
 		t.net.outlast(t.net.peer(string(id)), args.Term)
-		return errorf("raftnet: send snapshot to %q: %w", id, err)
+		return fmt.Errorf("raftnet: send snapshot to %q: %w", id, err)
 	}
 	return nil
 }
@@ -145,7 +146,7 @@ func (n *Net) ask(id raft.ServerID, addr raft.ServerAddress, kind byte, header r
 		err = p.vouched(addr, from)
 	}
 	if err != nil {
-		return errorf("raftnet: ask %q: %w", id, err)
+		return fmt.Errorf("raftnet: ask %q: %w", id, err)
 	}
 	return decodeResponse(b, string(id), resp)
 }
@@ -154,7 +155,7 @@ func (n *Net) ask(id raft.ServerID, addr raft.ServerAddress, kind byte, header r
 // since the latter stands for the former.
 func (n *Net) checkSender(header raft.RPCHeader) error {
 	if id := n.cfg.Local().ID; string(header.ID) != id || string(header.Addr) != id {
-		return errorf("raftnet: %q at %q cannot speak for %q", header.ID, header.Addr, id)
+		return fmt.Errorf("raftnet: %q at %q cannot speak for %q", header.ID, header.Addr, id)
 	}
 	return nil
 }
@@ -212,7 +213,7 @@ func (n *Net) startAppend(p *peer, addr raft.ServerAddress, args *raft.AppendEnt
 			n.sendNotice(p)
 		}
 		if err != nil {
-			return errorf("raftnet: append to %q: %w", p.id, err)
+			return fmt.Errorf("raftnet: append to %q: %w", p.id, err)
 		}
 		return nil
 	}, nil
@@ -306,7 +307,7 @@ func (n *Net) sendContents(s *stream, data io.Reader, size int64) ([]byte, error
 	buf := make([]byte, 128<<10)
 	k, err := io.CopyBuffer(&contentsWriter{n, s}, io.LimitReader(data, size), buf)
 	if err == nil && k < size {
-		err = errorf("snapshot ends after %d of %d bytes: %w", k, size, io.ErrUnexpectedEOF)
+		err = fmt.Errorf("snapshot ends after %d of %d bytes: %w", k, size, io.ErrUnexpectedEOF)
 	}
 	if err != nil {
 		return nil, err

@@ -4,6 +4,7 @@ package raftnet
 
 import (
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"time"
@@ -59,13 +60,13 @@ func decodeRequest(kind byte, b []byte, from string) (any, error) {
 	case kindTimeoutNow:
 		req = &raft.TimeoutNowRequest{RPCHeader: header}
 	default:
-		return nil, errorf("%w: raft request %#x", errViolation, kind)
+		return nil, fmt.Errorf("%w: raft request %#x", errViolation, kind)
 	}
 	if err == nil {
 		err = r.Done()
 	}
 	if err != nil {
-		return nil, errorf("%w: raft request %#x: %w", errViolation, kind, err)
+		return nil, fmt.Errorf("%w: raft request %#x: %w", errViolation, kind, err)
 	}
 	return req, nil
 }
@@ -86,7 +87,7 @@ func appendRequest(b []byte, req any) ([]byte, error) {
 		return codec.AppendUvarint(b, req.LastLogTerm), nil
 	case *raft.InstallSnapshotRequest:
 		if req.SnapshotVersion != raft.SnapshotVersionMax || req.Size < 0 || len(req.Configuration) > maxConfig {
-			return nil, errorf("raftnet: cannot send a snapshot of version %d and size %d with a configuration of %d bytes",
+			return nil, fmt.Errorf("raftnet: cannot send a snapshot of version %d and size %d with a configuration of %d bytes",
 				req.SnapshotVersion, req.Size, len(req.Configuration))
 		}
 		b = codec.AppendUvarint(b, uint64(req.ProtocolVersion))
@@ -100,7 +101,7 @@ func appendRequest(b []byte, req any) ([]byte, error) {
 	case *raft.TimeoutNowRequest:
 		return codec.AppendUvarint(b, uint64(req.ProtocolVersion)), nil
 	}
-	return nil, errorf("raftnet: cannot send %T", req)
+	return nil, fmt.Errorf("raftnet: cannot send %T", req)
 }
 
 // committed is what a request with so many of its entries may say is committed:
@@ -121,7 +122,7 @@ func appendAppendEntries(b []byte, req *raft.AppendEntriesRequest, target int) (
 	count, size := 0, rest
 	for i, e := range req.Entries {
 		if e.Index != req.PrevLogEntry+1+uint64(i) {
-			return nil, 0, errorf("raftnet: entry %d follows %d", e.Index, req.PrevLogEntry+uint64(i))
+			return nil, 0, fmt.Errorf("raftnet: entry %d follows %d", e.Index, req.PrevLogEntry+uint64(i))
 		}
 		more := rest + len(e.Data) + len(e.Extensions)
 		if count == maxEntries || count > 0 && size+more > target {
@@ -145,7 +146,7 @@ func appendAppendEntries(b []byte, req *raft.AppendEntriesRequest, target int) (
 		b = codec.AppendBytes(b, e.Extensions)
 	}
 	if len(b) > maxRaftFrame {
-		return nil, 0, errorf("%w: log entry %d", ErrTooLarge, req.PrevLogEntry+1)
+		return nil, 0, fmt.Errorf("%w: log entry %d", ErrTooLarge, req.PrevLogEntry+1)
 	}
 	return b, count, nil
 }
@@ -162,9 +163,9 @@ func decodeAppendEntries(r *codec.Reader, a *raft.AppendEntriesRequest) error {
 	case a.Term == 0:
 		return errors.New("no term")
 	case count > maxEntries, uint64(count) > math.MaxUint64-a.PrevLogEntry:
-		return errorf("%d entries after %d", count, a.PrevLogEntry)
+		return fmt.Errorf("%d entries after %d", count, a.PrevLogEntry)
 	case a.PrevLogTerm > a.Term:
-		return errorf("previous entry of term %d in term %d", a.PrevLogTerm, a.Term)
+		return fmt.Errorf("previous entry of term %d in term %d", a.PrevLogTerm, a.Term)
 	}
 	a.LeaderCommitIndex = committed(a, count)
 	if count == 0 {
@@ -185,7 +186,7 @@ func decodeAppendEntries(r *codec.Reader, a *raft.AppendEntriesRequest) error {
 			return r.Err()
 		}
 		if e.Term < term || e.Term == 0 || e.Term > a.Term {
-			return errorf("entry %d of term %d after one of term %d, in term %d", e.Index, e.Term, term, a.Term)
+			return fmt.Errorf("entry %d of term %d after one of term %d, in term %d", e.Index, e.Term, term, a.Term)
 		}
 		term = e.Term
 		switch e.Type {
@@ -195,7 +196,7 @@ func decodeAppendEntries(r *codec.Reader, a *raft.AppendEntriesRequest) error {
 				return err
 			}
 		default:
-			return errorf("entry %d of type %d", e.Index, e.Type)
+			return fmt.Errorf("entry %d of type %d", e.Index, e.Type)
 		}
 		a.Entries[i] = e
 	}
@@ -214,13 +215,13 @@ func decodeInstallSnapshot(r *codec.Reader, s *raft.InstallSnapshotRequest) erro
 	case r.Err() != nil:
 		return r.Err()
 	case s.SnapshotVersion != raft.SnapshotVersionMax:
-		return errorf("snapshot version %d", s.SnapshotVersion)
+		return fmt.Errorf("snapshot version %d", s.SnapshotVersion)
 	case s.Term == 0 || s.LastLogTerm > s.Term:
-		return errorf("snapshot of term %d in term %d", s.LastLogTerm, s.Term)
+		return fmt.Errorf("snapshot of term %d in term %d", s.LastLogTerm, s.Term)
 	case s.LastLogIndex == 0 || s.ConfigurationIndex > s.LastLogIndex:
-		return errorf("snapshot at index %d with a configuration of %d", s.LastLogIndex, s.ConfigurationIndex)
+		return fmt.Errorf("snapshot at index %d with a configuration of %d", s.LastLogIndex, s.ConfigurationIndex)
 	case size > math.MaxInt64:
-		return errorf("snapshot of %d bytes", size)
+		return fmt.Errorf("snapshot of %d bytes", size)
 	}
 	s.Size = int64(size)
 	return checkConfiguration(s.Configuration)
@@ -230,11 +231,11 @@ func decodeInstallSnapshot(r *codec.Reader, s *raft.InstallSnapshotRequest) erro
 // for a quorum in it.
 func checkConfiguration(b []byte) (err error) {
 	if len(b) > maxConfig {
-		return errorf("configuration of %d bytes", len(b))
+		return fmt.Errorf("configuration of %d bytes", len(b))
 	}
 	defer func() {
 		if p := recover(); p != nil { // how DecodeConfiguration reports errors
-			err = errorf("%v", p)
+			err = fmt.Errorf("%v", p)
 		}
 	}()
 	voters := 0
@@ -242,11 +243,11 @@ func checkConfiguration(b []byte) (err error) {
 	for _, m := range raft.DecodeConfiguration(b).Servers {
 		switch {
 		case m.ID == "" || len(m.ID) > maxIdentityString || m.Address == "" || len(m.Address) > maxIdentityString:
-			return errorf("configuration with member %.32q at %.32q", m.ID, m.Address)
+			return fmt.Errorf("configuration with member %.32q at %.32q", m.ID, m.Address)
 		case m.Suffrage != raft.Voter && m.Suffrage != raft.Nonvoter:
-			return errorf("configuration with suffrage %d", m.Suffrage)
+			return fmt.Errorf("configuration with suffrage %d", m.Suffrage)
 		case seen[m.ID]:
-			return errorf("configuration with member %q twice", m.ID)
+			return fmt.Errorf("configuration with member %q twice", m.ID)
 		}
 		seen[m.ID] = true
 		if m.Suffrage == raft.Voter {
@@ -283,7 +284,7 @@ func appendResponse(b []byte, resp any) ([]byte, error) {
 	case *raft.TimeoutNowResponse:
 		return codec.AppendUvarint(b, uint64(resp.ProtocolVersion)), nil
 	}
-	return nil, errorf("raftnet: cannot answer with %T", resp)
+	return nil, fmt.Errorf("raftnet: cannot answer with %T", resp)
 }
 
 // decodeResponse decodes into resp what a member answered. An error leaves
@@ -309,10 +310,10 @@ func decodeResponse(b []byte, from string, resp any) error {
 		got := raft.TimeoutNowResponse{RPCHeader: header}
 		set = func() { *resp = got }
 	default:
-		return errorf("raftnet: cannot receive %T", resp)
+		return fmt.Errorf("raftnet: cannot receive %T", resp)
 	}
 	if err := r.Done(); err != nil {
-		return errorf("%w: raft response: %w", errViolation, err)
+		return fmt.Errorf("%w: raft response: %w", errViolation, err)
 	}
 	set()
 	return nil

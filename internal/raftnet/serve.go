@@ -5,6 +5,7 @@ package raftnet
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -246,7 +247,7 @@ func (n *Net) answer(ctx context.Context, s *stream, kind byte, req []byte) (byt
 		return n.answerRaft(ctx, s, kind, req)
 	}
 	if kind >= kindReserved {
-		return 0, nil, errorf("%w: call kind %#x", errViolation, kind)
+		return 0, nil, fmt.Errorf("%w: call kind %#x", errViolation, kind)
 	}
 	if n.cfg.Handle == nil {
 		return statusError, []byte("calls are not answered here"), nil
@@ -313,7 +314,6 @@ func encodeAnswer(got raft.RPCResponse) (byte, []byte, error) {
 	return statusOK, resp, nil
 }
 
-//go:noinline // lighter than in every place that calls it
 func errorText(err error) []byte {
 	return []byte(clip(err.Error(), maxText))
 }
@@ -361,7 +361,7 @@ func (n *Net) serveSnapshot(ctx context.Context, s *stream, req []byte) error {
 	case <-ctx.Done():
 		return errAbandoned
 	case <-timer.C:
-		return errorf("%w: raft is not listening", errAbandoned)
+		return fmt.Errorf("%w: raft is not listening", errAbandoned)
 	}
 	if err := s.respond(n.cfg.CallTimeout, statusOngoing, nil); err != nil {
 		return err
@@ -390,7 +390,7 @@ func (n *Net) serveSnapshot(ctx context.Context, s *stream, req []byte) error {
 					return err
 				}
 			case time.Since(since) > stallTimeout+ongoingEvery:
-				return errorf("%w: raft does not read the snapshot", errAbandoned)
+				return fmt.Errorf("%w: raft does not read the snapshot", errAbandoned)
 			}
 		case <-ctx.Done():
 			return errAbandoned

@@ -96,10 +96,10 @@ func decodeIdentity(b []byte) (Identity, error) {
 	r := codec.NewReader(b)
 	id := Identity{Cluster: r.String(), ID: r.String(), Storage: r.String(), Incarnation: r.Uvarint(), Addr: r.String()}
 	if err := r.Done(); err != nil {
-		return Identity{}, errorf("%w: identity: %w", errViolation, err)
+		return Identity{}, fmt.Errorf("%w: identity: %w", errViolation, err)
 	}
 	if err := id.check(); err != nil {
-		return Identity{}, errorf("%w: %w", errViolation, err)
+		return Identity{}, fmt.Errorf("%w: %w", errViolation, err)
 	}
 	return id, nil
 }
@@ -271,10 +271,10 @@ func (s *stream) readHello(class *byte) (Identity, error) {
 	case head[0] == tlsAlert || head[0] == tlsHandshake:
 		return Identity{}, errTLS
 	case head[0] != magic:
-		return Identity{}, errorf("%w: not a member", errViolation)
+		return Identity{}, fmt.Errorf("%w: not a member", errViolation)
 	}
 	if head[1] != version {
-		return Identity{}, errorf("%w: version %d, not %d", errViolation, head[1], version)
+		return Identity{}, fmt.Errorf("%w: version %d, not %d", errViolation, head[1], version)
 	}
 	if class != nil {
 		c, err := s.in.ReadByte()
@@ -282,7 +282,7 @@ func (s *stream) readHello(class *byte) (Identity, error) {
 			return Identity{}, short(err)
 		}
 		if c != classRaft && c != classCalls {
-			return Identity{}, errorf("%w: class %d", errViolation, c)
+			return Identity{}, fmt.Errorf("%w: class %d", errViolation, c)
 		}
 		*class = c
 	}
@@ -338,7 +338,7 @@ func (s *stream) readSized(limit int) ([]byte, error) {
 	}
 	size := int(binary.BigEndian.Uint16(head[:]))
 	if size > limit {
-		return nil, errorf("%w: %d bytes where %d are allowed", errViolation, size, limit)
+		return nil, fmt.Errorf("%w: %d bytes where %d are allowed", errViolation, size, limit)
 	}
 	b := make([]byte, size)
 	if _, err := io.ReadFull(s.in, b); err != nil {
@@ -375,7 +375,7 @@ func (s *stream) call(ctx context.Context, step time.Duration, kind byte, req []
 		return nil, err
 	}
 	if status != statusOK {
-		return nil, errorf("%w: status %d", errViolation, status)
+		return nil, fmt.Errorf("%w: status %d", errViolation, status)
 	}
 	s.calls++
 	return resp, nil
@@ -416,7 +416,7 @@ func (s *stream) readResponse(step time.Duration, limit int) (byte, []byte, erro
 		s.calls++
 		return 0, nil, &RemoteError{Text: clip(string(body), maxText)}
 	}
-	return 0, nil, errorf("%w: status %d", errViolation, status)
+	return 0, nil, fmt.Errorf("%w: status %d", errViolation, status)
 }
 
 // writeFrame sends a request or response. With a step, each chunk of a large
@@ -456,7 +456,7 @@ func (s *stream) readFrame(step time.Duration, limit int, heard *bool) (byte, []
 	}
 	kind, size := head[4], uint64(binary.BigEndian.Uint32(head[:]))
 	if size > uint64(limit) {
-		return 0, nil, errorf("%w: frame of %d bytes where %d are allowed", errViolation, size, limit)
+		return 0, nil, fmt.Errorf("%w: frame of %d bytes where %d are allowed", errViolation, size, limit)
 	}
 	var body []byte
 	for left := int(size); left > 0; {
@@ -475,8 +475,6 @@ func (s *stream) readFrame(step time.Duration, limit int, heard *bool) (byte, []
 }
 
 // short turns an end of input inside a message into what it is.
-//
-//go:noinline // lighter than in every place that calls it
 func short(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF

@@ -4,6 +4,7 @@ package raftnet
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -32,7 +33,6 @@ func (n *Net) takeTurn(ctx context.Context) error {
 	}
 }
 
-//go:noinline // lighter than in every place that calls it
 func (n *Net) endTurn() {
 	n.begin(work{})
 	<-n.turn
@@ -158,7 +158,7 @@ func (n *Net) install(ctx context.Context, w work, cmd *raft.InstallSnapshotRequ
 		got.Response = &raft.InstallSnapshotResponse{RPCHeader: has.RPCHeader, Term: has.Term, Success: has.Success}
 		return got, nil
 	case n.cfg.Applied() >= cmd.LastLogIndex:
-		got.Error = errorf("the snapshot ends at entry %d, and %d are applied", cmd.LastLogIndex, n.cfg.Applied())
+		got.Error = fmt.Errorf("the snapshot ends at entry %d, and %d are applied", cmd.LastLogIndex, n.cfg.Applied())
 		return got, nil
 	}
 	n.installing.Add(1)
@@ -200,7 +200,7 @@ func (n *Net) appendOwn(ctx context.Context, w work, a *raft.AppendEntriesReques
 	}
 	r, ok := got.Response.(*raft.AppendEntriesResponse)
 	if !ok {
-		return nil, errorf("raftnet: raft answers an AppendEntries with %T", got.Response)
+		return nil, fmt.Errorf("raftnet: raft answers an AppendEntries with %T", got.Response)
 	}
 	return r, nil
 }

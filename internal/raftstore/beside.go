@@ -131,8 +131,6 @@ func (s *Store) writeWaiting() {
 }
 
 // Flushed returns when the disk has the log up to index, and an error if the store has failed or is closed.
-//
-//go:noinline // lighter than in every place that calls it
 func (s *Store) Flushed(index uint64) error { return s.until(func() bool { return false }, index) }
 
 // until returns when enough is true or the disk has the log up to index, and an error if the store has failed or is closed.

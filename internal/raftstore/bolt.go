@@ -20,40 +20,9 @@ import (
 // boltWait is how long opening waits for a lock on the file itself, which only a foreign tool can hold.
 const boltWait = time.Second
 
-// Bolt keeps terms, votes and the member's identity in a file of raft-boltdb. It has that one's methods as functions: with a
-// *raftboltdb.BoltStore in a field a program would link in all of them, and what they need for a log.
-type Bolt struct {
-	get   func(key []byte) ([]byte, error)
-	set   func(key, val []byte) error
-	close func() error
-}
-
-// Get returns the value of a key, or an error that reads "not found".
-func (b *Bolt) Get(key []byte) ([]byte, error) { return b.get(key) }
-
-// Set stores a value.
-func (b *Bolt) Set(key, val []byte) error { return b.set(key, val) }
-
-// GetUint64 returns the number of a key, or an error that reads "not found".
-func (b *Bolt) GetUint64(key []byte) (uint64, error) {
-	v, err := b.get(key)
-	if err != nil {
-		return 0, err
-	}
-	return binary.BigEndian.Uint64(v), nil
-}
-
-// SetUint64 stores a number.
-func (b *Bolt) SetUint64(key []byte, v uint64) error {
-	return b.set(key, binary.BigEndian.AppendUint64(nil, v))
-}
-
-// Close ends the use of the file.
-func (b *Bolt) Close() error { return b.close() }
-
 // OpenBolt checks a file in a directory and opens it. If it is not there it is made. The log is in segments in the folder log beside it: a log
 // that is in the file itself, as in the first releases, moves there. With log "" it is elsewhere.
-func OpenBolt(dir, name, log string) (*Bolt, error) {
+func OpenBolt(dir, name, log string) (*raftboltdb.BoltStore, error) {
 	d, tmp := &directory{dir}, name+tmpSuffix // becomes the file when it is complete
 	if err := d.remove(tmp); err != nil {
 		return nil, err
@@ -91,7 +60,7 @@ func OpenBolt(dir, name, log string) (*Bolt, error) {
 
 // bolt opens a file that is checked. Every fsync is on. The list of free pages is not stored, which would be one more write for each
 // change, but found at open.
-func (d *directory) bolt(name string) (*Bolt, error) {
+func (d *directory) bolt(name string) (*raftboltdb.BoltStore, error) {
 	var s *raftboltdb.BoltStore
 	err := Protect(func() (err error) {
 		s, err = raftboltdb.New(raftboltdb.Options{
@@ -102,7 +71,7 @@ func (d *directory) bolt(name string) (*Bolt, error) {
 	if errors.Is(err, bolterrors.ErrTimeout) {
 		err = &LockedError{Path: d.path(name)}
 	}
-	return &Bolt{s.Get, s.Set, s.Close}, err
+	return s, err
 }
 
 // makeBolt makes a file with the values of another store.

@@ -61,7 +61,6 @@ func CheckBolt(r io.ReaderAt, size int64, each func(bucket string, key, val []by
 	return nil
 }
 
-//go:noinline // lighter than in every place that calls it
 func corruptFile(format string, args ...any) error {
 	return &CorruptError{Reason: "file: " + fmt.Sprintf(format, args...)}
 }

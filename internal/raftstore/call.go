@@ -4,6 +4,7 @@ package raftstore
 
 import (
 	"errors"
+	"fmt"
 	"runtime"
 	"time"
 )
@@ -76,7 +77,7 @@ func (s *Store) attempt(op string, limit time.Duration, f func() error) error {
 		return err
 	}
 	if _, stalled := errors.AsType[*StallError](err); !stalled { // a StallError has it
-		err = errorf("%s: %w", op, err)
+		err = fmt.Errorf("%s: %w", op, err)
 	}
 	return s.fail(err)
 }

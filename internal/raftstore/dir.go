@@ -4,6 +4,7 @@ package raftstore
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -32,7 +33,7 @@ func LockDir(path string) (io.Closer, error) {
 		return nil, err
 	}
 	if err := sign(f); err != nil {
-		return nil, joined(errorf("%s: %w", name, err), f.Close())
+		return nil, errors.Join(fmt.Errorf("%s: %w", name, err), f.Close())
 	}
 	return f, nil
 }

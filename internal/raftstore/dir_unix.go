@@ -5,6 +5,7 @@
 package raftstore
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -28,7 +29,7 @@ func lockFile(name string) (*os.File, error) {
 	if err == syscall.EWOULDBLOCK {
 		return nil, errHeld
 	}
-	return nil, errorf("locking %s: %w", name, err)
+	return nil, fmt.Errorf("locking %s: %w", name, err)
 }
 
 func flock(f *os.File, how int) error { return syscall.Flock(int(f.Fd()), how|syscall.LOCK_NB) }

@@ -98,13 +98,3 @@ func Protect(f func() error) (err error) {
 	}()
 	return f()
 }
-
-// errorf is fmt.Errorf, which the compiler would copy to every place that calls it.
-//
-//go:noinline
-func errorf(format string, args ...any) error { return fmt.Errorf(format, args...) }
-
-// joined is errors.Join, which the compiler would copy to every place that calls it.
-//
-//go:noinline
-func joined(errs ...error) error { return errors.Join(errs...) }

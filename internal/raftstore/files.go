@@ -10,12 +10,12 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
-	"sort"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/hashicorp/raft"
-	"github.com/zk/zk/internal/lock"
 )
 
 const (
@@ -46,7 +46,7 @@ type Files struct {
 	free   func() (bytes uint64, ok bool) // nil: there is always room
 	logger *slog.Logger
 
-	mu     lock.Mutex
+	mu     sync.Mutex
 	number uint64 // of the newest file
 }
 
@@ -75,7 +75,7 @@ func (s *Files) Room(bytes int64) error {
 		return nil
 	}
 	if free, ok := s.free(); ok && free < uint64(bytes)+roomBeside {
-		return errorf("%w of some %d MiB: %d MiB are free", ErrNoRoom, bytes>>20, free>>20)
+		return fmt.Errorf("%w of some %d MiB: %d MiB are free", ErrNoRoom, bytes>>20, free>>20)
 	}
 	return nil
 }
@@ -108,7 +108,6 @@ func openFiles(f folder, logger *slog.Logger) (*Files, error) {
 // snapName is the name of a file. It tells what is lost when the file cannot be read.
 type snapName struct{ term, index, number uint64 }
 
-//go:noinline // lighter than in every place that calls it
 func (n snapName) String() string {
 	return fmt.Sprintf("%d-%d-%d%s", n.term, n.index, n.number, snapSuffix)
 }
@@ -139,9 +138,8 @@ func (s *Files) names() ([]snapName, error) {
 			list = append(list, n)
 		}
 	}
-	sort.Slice(list, func(i, j int) bool {
-		a, b := list[i], list[j]
-		return cmp.Or(cmp.Compare(a.term, b.term), cmp.Compare(a.index, b.index), cmp.Compare(a.number, b.number)) > 0
+	slices.SortFunc(list, func(a, b snapName) int {
+		return cmp.Or(cmp.Compare(b.term, a.term), cmp.Compare(b.index, a.index), cmp.Compare(b.number, a.number))
 	})
 	return list, nil
 }
@@ -173,7 +171,7 @@ func (s *Files) List() ([]*raft.SnapshotMeta, error) {
 func (s *Files) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	n, ok := parseSnapName(id)
 	if !ok {
-		return nil, nil, errorf("%q is not a snapshot", id)
+		return nil, nil, fmt.Errorf("%q is not a snapshot", id)
 	}
 	r, size, err := s.folder.open(id)
 	if err != nil {
@@ -292,5 +290,5 @@ func (k *sink) Cancel() error {
 		return nil
 	}
 	k.done = true
-	return joined(k.w.Close(), k.files.folder.remove(k.meta.ID+tmpSuffix))
+	return errors.Join(k.w.Close(), k.files.folder.remove(k.meta.ID+tmpSuffix))
 }

@@ -11,8 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-
-	"github.com/zk/zk/internal/lock"
+	"sync"
 )
 
 // folder holds files.
@@ -38,7 +37,6 @@ type reader interface {
 // directory is a folder on disk.
 type directory struct{ dir string }
 
-//go:noinline // lighter than in every place that calls it
 func (d *directory) path(name string) string { return filepath.Join(d.dir, name) }
 
 func (d *directory) list() (names []string, err error) {
@@ -96,7 +94,7 @@ func (d *directory) sync() error { return SyncDir(d.dir) }
 
 // memory is a folder that ends with the process.
 type memory struct {
-	mu    lock.Mutex
+	mu    sync.Mutex
 	files map[string][]byte
 }
 

@@ -22,8 +22,6 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // checksum continues a CRC-32C, which begins with 0.
-//
-//go:noinline // lighter than in every place that calls it
 func checksum(sum uint32, b []byte) uint32 { return crc32.Update(sum, castagnoli, b) }
 
 // entrySum is the checksum of a log entry. Lengths are part of it, so that no

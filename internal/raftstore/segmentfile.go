@@ -42,7 +42,6 @@ const (
 	bodyDeletion = 3 // the first and the last index of a range that is deleted
 )
 
-//go:noinline // lighter than in every place that calls it
 func segmentName(n uint64) string { return strconv.FormatUint(n, 10) + segmentSuffix }
 
 // segmentNumber returns the number in a segment's name, 0 if it is none.

@@ -12,10 +12,10 @@ import (
 	"io/fs"
 	"math"
 	"strings"
+	"sync"
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk/internal/codec"
-	"github.com/zk/zk/internal/lock"
 )
 
 const (
@@ -45,7 +45,7 @@ type Segments struct {
 	sealed uint32 // the number there
 	failed bool   // nothing is written any more
 
-	mu     lock.Mutex // guards the fields below
+	mu     sync.Mutex // guards the fields below
 	first  uint64     // index of the oldest entry
 	places []place    // of the entries
 	from   uint64     // the segment that reader reads, 0 if there is none
@@ -113,7 +113,7 @@ func openSegments(f editable, size int, fresh bool) (*Segments, error) {
 		err = g.reap()
 	}
 	if err != nil {
-		return nil, joined(err, g.Close())
+		return nil, errors.Join(err, g.Close())
 	}
 	return g, nil
 }

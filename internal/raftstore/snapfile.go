@@ -5,6 +5,7 @@ package raftstore
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash/crc32"
 	"io"
 
@@ -93,10 +94,10 @@ func readTail(r io.ReaderAt, size int64) (m raft.SnapshotMeta, covered int64, su
 		return m, 0, 0, errors.New("checksum mismatch in its description")
 	}
 	if m, err = readMeta(meta); err != nil {
-		return m, 0, 0, errorf("its description: %w", err)
+		return m, 0, 0, fmt.Errorf("its description: %w", err)
 	}
 	if m.Size != at-n {
-		return m, 0, 0, errorf("it has %d bytes of data instead of %d", at-n, m.Size)
+		return m, 0, 0, fmt.Errorf("it has %d bytes of data instead of %d", at-n, m.Size)
 	}
 	return m, at + 8, binary.BigEndian.Uint32(tail[8:]), nil
 }

@@ -9,9 +9,9 @@ import (
 	"io"
 	"io/fs"
 	"slices"
+	"sync"
 
 	"github.com/hashicorp/raft"
-	"github.com/zk/zk/internal/lock"
 )
 
 // snapshots stands between raft and a raft.SnapshotStore: an error is fatal for
@@ -21,7 +21,7 @@ type snapshots struct {
 	store *Store
 	under raft.SnapshotStore
 
-	mu      lock.Mutex
+	mu      sync.Mutex
 	damaged []string // ids
 }
 
@@ -32,7 +32,7 @@ type snapshots struct {
 func (s *Store) GuardSnapshots(under raft.SnapshotStore) (raft.SnapshotStore, error) {
 	var metas []*raft.SnapshotMeta
 	if err := s.direct("", func() (err error) { metas, err = under.List(); return err }); err != nil {
-		return nil, errorf("listing the snapshots: %w", err)
+		return nil, fmt.Errorf("listing the snapshots: %w", err)
 	}
 	var newest uint64
 	if len(metas) > 0 {
@@ -128,7 +128,7 @@ func (s *snapshots) Open(id string) (meta *raft.SnapshotMeta, data io.ReadCloser
 	if err == nil {
 		return meta, data, nil
 	}
-	err = errorf("opening snapshot %s: %w", id, err)
+	err = fmt.Errorf("opening snapshot %s: %w", id, err)
 	if errors.Is(err, ErrClosed) || errors.Is(err, fs.ErrNotExist) {
 		return nil, nil, err
 	}

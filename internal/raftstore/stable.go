@@ -53,7 +53,7 @@ func (s *Store) readOrEnd(key []byte, err error) error {
 	if err == nil || err == errNotFound || err == ErrClosed {
 		return err
 	}
-	return s.orEnd(errorf("reading %s: %w", key, err))
+	return s.orEnd(fmt.Errorf("reading %s: %w", key, err))
 }
 
 // Set stores a value. The candidate of a vote is stored with the term that came before it, in one record: no crash
@@ -64,7 +64,7 @@ func (s *Store) Set(key, val []byte) error {
 	}
 	now := s.known()
 	if !now.voting {
-		return s.orEnd(errorf("a vote for %q without a term", val))
+		return s.orEnd(fmt.Errorf("a vote for %q without a term", val))
 	}
 	vote := binary.BigEndian.AppendUint64(make([]byte, 0, 8+len(val)), now.voteTerm)
 	return s.orEnd(s.set(keyVote, append(vote, val...), func() { s.voting, s.voted = false, true }))
@@ -85,7 +85,7 @@ func (s *Store) SetUint64(key []byte, v uint64) error {
 			return nil // raft stores at its start what it has read
 		}
 		if v < have {
-			return s.orEnd(errorf("the current term goes back from %d to %d", have, v))
+			return s.orEnd(fmt.Errorf("the current term goes back from %d to %d", have, v))
 		}
 		if err := s.Flushed(everything); err != nil { // it may follow from now on, and answer for what it has
 			return s.orEnd(err)

@@ -120,8 +120,6 @@ func (s *Store) known() facts {
 }
 
 // Term returns the newest term that raft knows of, or is about to.
-//
-//go:noinline // lighter than in every place that calls it
 func (s *Store) Term() uint64 { return s.known().term }
 
 // position is an entry's place in the log, which no two entries share.
@@ -179,10 +177,10 @@ func Open(cfg Config) (*Store, error) {
 func (s *Store) scan(read func(*raft.Log)) error {
 	var first, last uint64
 	if err := Protect(func() (err error) { first, err = s.log.FirstIndex(); return err }); err != nil {
-		return errorf("reading the log's first index: %w", err)
+		return fmt.Errorf("reading the log's first index: %w", err)
 	}
 	if err := Protect(func() (err error) { last, err = s.log.LastIndex(); return err }); err != nil {
-		return errorf("reading the log's last index: %w", err)
+		return fmt.Errorf("reading the log's last index: %w", err)
 	}
 	if (first == 0) != (last == 0) || first > last {
 		return &CorruptError{Reason: fmt.Sprintf("the log reaches from %d to %d", first, last)}
@@ -331,7 +329,7 @@ func (s *Store) ReadLog(index uint64, out *raft.Log) error {
 		if err == ErrClosed {
 			return err
 		}
-		return s.fail(errorf("reading log entry %d: %w", index, err))
+		return s.fail(fmt.Errorf("reading log entry %d: %w", index, err))
 	}
 }
 
@@ -377,7 +375,7 @@ func (s *Store) append(logs []*raft.Log) error {
 	stored := make([]*raft.Log, len(logs))
 	for i, l := range logs {
 		if l.Index == 0 || l.Index != logs[0].Index+uint64(i) {
-			return errorf("entry %d is not in line after %d", l.Index, logs[0].Index)
+			return fmt.Errorf("entry %d is not in line after %d", l.Index, logs[0].Index)
 		}
 		sealed[i] = sealEntry(l)
 		stored[i] = &sealed[i]
@@ -390,7 +388,7 @@ func (s *Store) append(logs []*raft.Log) error {
 		switch from := logs[0].Index; {
 		case last == 0 || from == last+1:
 		case from <= last:
-			return errorf("entry %d is there already", from)
+			return fmt.Errorf("entry %d is there already", from)
 		default: // a snapshot covers the gap, and all that is before it
 			if err := s.delete(first, last, s.known().covered); err != nil {
 				return err
@@ -408,7 +406,6 @@ func (s *Store) append(logs []*raft.Log) error {
 	})
 }
 
-//go:noinline // lighter than in every place that calls it
 func (s *Store) bounds() (first, last uint64) {
 	now := s.known()
 	return now.first, now.last
@@ -477,7 +474,7 @@ func (s *Store) delete(from, to uint64, before position) error {
 	case last == 0 || from > to:
 		return nil
 	case from > first && to < last:
-		return errorf("%d to %d would be a hole in the log, %d to %d", from, to, first, last)
+		return fmt.Errorf("%d to %d would be a hole in the log, %d to %d", from, to, first, last)
 	}
 	s.forget(from, to, before)
 	return s.log.DeleteRange(from, to)

@@ -3,10 +3,11 @@
 package state
 
 import (
+	"cmp"
 	"crypto/sha1"
 	"encoding/base64"
 	"net/netip"
-	"sort"
+	"slices"
 	"strings"
 )
 
@@ -110,13 +111,13 @@ func newACLList(entries []ACL) *AccessList {
 	}
 	if len(entries) > 1 {
 		l.sorted = append([]ACL{}, entries...)
-		sort.Slice(l.sorted, func(i, j int) bool { return l.sorted[i].before(l.sorted[j].Scheme, l.sorted[j].ID) })
+		slices.SortFunc(l.sorted, func(a, b ACL) int { return compareGrantee(a, Identity{b.Scheme, b.ID}) })
 	}
 	return l
 }
 
-func (a *ACL) before(scheme, id string) bool {
-	return a.Scheme < scheme || a.Scheme == scheme && a.ID < id
+func compareGrantee(a ACL, id Identity) int {
+	return cmp.Or(cmp.Compare(a.Scheme, id.Scheme), cmp.Compare(a.ID, id.ID))
 }
 
 // Entries returns the list as it was given.
@@ -151,7 +152,7 @@ func (l *AccessList) grants(want Perm, id Identity) bool {
 		}
 		return false
 	}
-	first := sort.Search(len(l.sorted), func(i int) bool { return !l.sorted[i].before(id.Scheme, id.ID) })
+	first, _ := slices.BinarySearchFunc(l.sorted, id, compareGrantee)
 	for _, e := range l.sorted[first:] {
 		if e.Scheme != id.Scheme || e.ID != id.ID {
 			return false
@@ -190,8 +191,6 @@ const (
 
 // MeasureACL returns how many entries a list has as it is stored for a session with these identities, and how many bytes
 // their schemes and ids have. It does not look for duplicates.
-//
-//go:noinline // lighter than in every place that calls it
 func MeasureACL(list []ACL, ids []Identity) (count, size int) {
 	selves, selvesSize := 0, 0
 	for _, id := range ids {

@@ -88,13 +88,12 @@ func (c Code) Is(target error) bool {
 }
 
 // CodeOf returns the code in err: 0 for nil, and ErrSystem for an error that has none.
-//
-//go:noinline // lighter than in every place that calls it
 func CodeOf(err error) Code {
 	if err == nil {
 		return 0
 	}
-	code := ErrSystem
-	errors.As(err, &code) // lighter than another AsType
-	return code
+	if code, ok := errors.AsType[Code](err); ok {
+		return code
+	}
+	return ErrSystem
 }

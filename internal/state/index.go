@@ -13,7 +13,6 @@ type index struct {
 // sweptAtOnce is how many marked znodes each request takes out.
 const sweptAtOnce = 256
 
-//go:noinline // lighter than in every place that calls it
 func (x *index) get(path string) *Znode {
 	if n := x.all[path]; n != nil && !n.deleted {
 		return n

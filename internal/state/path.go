@@ -68,8 +68,6 @@ func lightPath(path string) bool {
 }
 
 // ParentPath returns everything before the last slash; the root's children have parent "/".
-//
-//go:noinline // lighter than in every place that calls it
 func ParentPath(path string) string {
 	if i := strings.LastIndexByte(path, '/'); i > 0 {
 		return path[:i]
@@ -80,7 +78,6 @@ func ParentPath(path string) string {
 // BaseName returns what follows the last slash.
 func BaseName(path string) string { return path[strings.LastIndexByte(path, '/')+1:] }
 
-//go:noinline // lighter than in every place that calls it
 func joinPath(dir, name string) string {
 	if dir == "/" {
 		return "/" + name
@@ -89,8 +86,6 @@ func joinPath(dir, name string) string {
 }
 
 // Within reports whether path is root or below it.
-//
-//go:noinline // lighter than in every place that calls it
 func Within(root, path string) bool {
 	return root == "/" || strings.HasPrefix(path, root) && (len(path) == len(root) || path[len(root)] == '/')
 }

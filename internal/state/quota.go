@@ -10,8 +10,6 @@ import (
 
 // quotaRoot returns the path whose quota path is about, where path is .../zookeeper/quota/ROOT/name (DM-70).
 // A quota on the root is not supported (DM-77).
-//
-//go:noinline // lighter than in every place that calls it
 func quotaRoot(path, name string) (root string, ok bool) {
 	if !strings.HasPrefix(path, QuotaPath+"/") || !strings.HasSuffix(path, "/"+name) || len(path) == len(QuotaPath)+1+len(name) {
 		return "", false

@@ -3,8 +3,8 @@
 package state
 
 import (
+	"cmp"
 	"slices"
-	"sort"
 	"strconv"
 	"strings"
 
@@ -121,8 +121,6 @@ func (s *State) Checkpoint() Checkpoint {
 }
 
 // Session finds a session, nil if there is none. Who reads must not change it.
-//
-//go:noinline // lighter than in every place that calls it
 func (s *State) Session(id SessionID) *Session {
 	sess, _ := s.sessions.Get(&Session{ID: id})
 	return sess
@@ -148,8 +146,8 @@ func (s *State) EphemeralsOf(id SessionID, fn func(path string)) {
 
 // Origin finds what is remembered of a member's requests, nil if there is nothing.
 func (s *State) Origin(member string) *origin {
-	i := sort.Search(len(s.origins), func(i int) bool { return s.origins[i].member >= member })
-	if i == len(s.origins) || s.origins[i].member != member {
+	i, ok := slices.BinarySearchFunc(s.origins, member, func(o origin, id string) int { return cmp.Compare(o.member, id) })
+	if !ok {
 		return nil
 	}
 	return &s.origins[i]
@@ -157,16 +155,14 @@ func (s *State) Origin(member string) *origin {
 
 // Member finds what was recorded of a member, nil if there is nothing.
 func (s *State) Member(id string) *Member {
-	i := sort.Search(len(s.members), func(i int) bool { return s.members[i].ID >= id })
-	if i == len(s.members) || s.members[i].ID != id {
+	i, ok := slices.BinarySearchFunc(s.members, id, func(m Member, id string) int { return cmp.Compare(m.ID, id) })
+	if !ok {
 		return nil
 	}
 	return &s.members[i]
 }
 
 // Server finds a member in the ensemble's configuration.
-//
-//go:noinline // lighter than in every place that calls it
 func (s *State) Server(id string) (voter, ok bool) {
 	for _, v := range s.Servers {
 		if v.ID == id {
@@ -231,7 +227,7 @@ func (s *State) recordMember(m Member) Code {
 		return 0
 	}
 	s.members = append(s.members, m)
-	sort.Slice(s.members, func(i, j int) bool { return s.members[i].ID < s.members[j].ID })
+	slices.SortFunc(s.members, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
 	return 0
 }
 
@@ -283,7 +279,7 @@ func ValidClients(addr string) bool {
 // Configure takes over a committed configuration: it shows in the config znode (DM-15), and requests of members
 // that are no longer in it are refused from here on. Whose address was taken off before is forgotten, and may come back as itself.
 func (s *State) Configure(servers []Server) {
-	sort.Slice(servers, func(i, j int) bool { return servers[i].ID < servers[j].ID })
+	slices.SortFunc(servers, func(a, b Server) int { return cmp.Compare(a.ID, b.ID) })
 	if slices.Equal(servers, s.Servers) {
 		return
 	}
@@ -341,7 +337,7 @@ func (s *State) Begin(f *Frame) bool {
 	o := s.Origin(f.Origin)
 	if o == nil {
 		s.origins = append(s.origins, origin{member: f.Origin, Incarnation: f.Incarnation})
-		sort.Slice(s.origins, func(i, j int) bool { return s.origins[i].member < s.origins[j].member })
+		slices.SortFunc(s.origins, func(a, b origin) int { return cmp.Compare(a.member, b.member) })
 		o = s.Origin(f.Origin)
 	}
 	if f.Incarnation > o.Incarnation {
@@ -483,8 +479,6 @@ func IdentityBytes(ids []Identity) (size int) {
 }
 
 // Joined are identities with those added that are new, until they are too many to fit. It leaves both lists alone.
-//
-//go:noinline // lighter than in every place that calls it
 func Joined(have, more []Identity) []Identity {
 	have = slices.Clip(have)
 	for _, id := range more {

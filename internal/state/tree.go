@@ -54,8 +54,6 @@ func (c *Content) write(data string, null bool) {
 }
 
 // NumChildren counts them.
-//
-//go:noinline // lighter than in every place that calls it
 func (c *Content) NumChildren() int {
 	if c.children == nil {
 		return 0
@@ -195,8 +193,6 @@ func (t *tree) link(n, p *Znode) {
 }
 
 // updateSum brings n's part of the digest up to date after a change.
-//
-//go:noinline // lighter than in every place that calls it
 func (t *tree) updateSum(n *Znode) {
 	t.sum -= n.sum
 	n.sum = n.Content.hash(n.Path)
@@ -224,8 +220,6 @@ func (c *Content) hash(path string) uint64 {
 }
 
 // checksum reads s where it lies: values can be large.
-//
-//go:noinline // lighter than in every place that calls it
 func checksum(s string) uint32 {
 	return crc32.Checksum(unsafe.Slice(unsafe.StringData(s), len(s)), castagnoli)
 }

@@ -3,15 +3,21 @@
 package zk
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/measure"
+	"github.com/zk/zk/internal/state"
 )
 
 // Role is what a member is in its ensemble.
@@ -205,3 +211,191 @@ func (m *Member) ready(ctx context.Context, op string) error {
 
 // barrier returns once this member has applied everything that was answered anywhere before the call.
 func (m *Member) barrier(ctx context.Context) error { return public(m.ensemble.Barrier(ctx)) }
+
+// summarize fills in what the summaries have, and what is counted along with them.
+func (c *counters) summarize(st *Stats) {
+	writes := c.Latency.Summary()
+	st.WriteP50, st.WriteP99 = writes.P50, writes.P99
+	for _, s := range [...]struct {
+		to   *Summary[time.Duration]
+		from *measure.Recorder[time.Duration]
+	}{{&st.Commits, &c.Commit}, {&st.Applies, &c.Apply}, {&st.Propagation, &c.Propagation}, {&st.LogWrites, &c.Written}, {&st.Snapshots, &c.Snapshots}} {
+		*s.to = Summary[time.Duration](s.from.Summary())
+	}
+	st.CommitP50, st.CommitP99, st.ApplyP50, st.ApplyP99 = st.Commits.P50, st.Commits.P99, st.Applies.P50, st.Applies.P99
+	st.Proposals, st.LastProposal = Summary[int64](c.Proposals.Summary()), c.Proposals.Last()
+	st.SnapshotsSent, st.Waiting = c.SnapshotsSent.Load(), c.Waiting.Load()
+	st.Loading, st.Loaded = time.Duration(c.Loading.Load()), c.Loaded.Load()
+	st.Expired, st.TTLReaped = c.Expired.Load(), c.Reaped.Load()
+	st.DigestMismatches, st.Faults = c.Mismatches.Load(), c.Faults.Load()
+	c.Elections.Read(func(since time.Time, losses int64, election, catchUp, outage, leading measure.Summary[time.Duration]) {
+		st.LeaderSince, st.LeaderLosses = since, losses
+		st.Elections, st.CatchUps, st.Outages, st.LeaderOutages = Summary[time.Duration](election), Summary[time.Duration](catchUp), Summary[time.Duration](outage), Summary[time.Duration](leading)
+	})
+}
+
+// Summary sums up measurements of one quantity: how long something took, how large it was, how many there were. Quantiles are too
+// small by less than a quarter. Without measurements everything is 0.
+type Summary[T ~int64] struct {
+	Count               int64
+	Sum, Min, Max       T
+	P50, P95, P99, P999 T
+}
+
+// Recorder takes measurements for a Summary. The zero value is ready for use, and takes 2 KiB. It is safe for concurrent use, and
+// takes no locks. The counters of Stats are made of it. A program that measures more, as package wire does, may use it too.
+type Recorder[T ~int64] struct{ r measure.Recorder[T] }
+
+// Add counts one measurement; one below 0 counts as 0.
+func (r *Recorder[T]) Add(measured T) { r.r.Add(measured) }
+
+// Last returns the measurement that was added last, or -1 if there is none.
+func (r *Recorder[T]) Last() T { return r.r.Last() }
+
+// Summary sums up what was added. A measurement that arrives meanwhile may be in one field and not yet in another.
+func (r *Recorder[T]) Summary() Summary[T] { return Summary[T](r.r.Summary()) }
+
+// Health says how the member is, for whoever decides whether to restart its process, and whether to send it requests.
+type Health struct {
+	Live  error // why to restart the process; nil while that would not help. Other members have no part in it
+	Ready error // why to send requests elsewhere for now; nil while this member serves them
+}
+
+// healthTime bounds what Health asks of others.
+const healthTime = time.Second
+
+// Health returns how the member is. It is not live if it has stopped by itself, for example because of a disk error. A member
+// that was closed or removed is live. It is ready if it knows a leader, has caught up since it was opened, and is not shutting
+// down. After the start Health asks the leader once, for at most a second, and after that it asks nobody.
+func (m *Member) Health(ctx context.Context) (h Health) {
+	if ctx == nil {
+		return Health{Ready: badContext("health")}
+	}
+	if err := m.Err(); !errors.Is(err, ErrNotMember) {
+		h.Live = err
+	}
+	h.Ready = m.serves(ctx)
+	return h
+}
+
+func (m *Member) serves(ctx context.Context) error {
+	if err := m.opens("health"); err != nil {
+		return err
+	}
+	e := m.ensemble
+	if !e.Current() {
+		ctx, cancel := context.WithTimeout(ctx, healthTime)
+		defer cancel()
+		if err := m.ready(ctx, "health"); err != nil {
+			return err
+		}
+	}
+	if why := e.Leaderless(); why != "" {
+		return refuse("health", "", ErrUnavailable, why)
+	}
+	return nil
+}
+
+// WriteTimes returns how long writes of this member took, from the call to the answer.
+func (m *Member) WriteTimes() Summary[time.Duration] {
+	return Summary[time.Duration](m.stats.Latency.Summary())
+}
+
+// WatchInfo is one watch on this member. Watches are not replicated: each member knows only those of its own sessions.
+type WatchInfo struct {
+	Path    string
+	Session SessionID
+	Type    WatchType // data, children, persistent or recursive
+}
+
+// Watches lists the watches on this member by path, session and type, each once. ZooKeeper's own commands leave out those of type
+// WatchTypeChildren (WT-39). It is for operators: the list is as long as there are watches.
+func (m *Member) Watches(ctx context.Context) ([]WatchInfo, error) {
+	if ctx == nil {
+		return nil, badContext("watches")
+	}
+	if err := m.running("watches"); err != nil {
+		return nil, err
+	}
+	list := m.watches.list()
+	slices.SortFunc(list, func(a, b WatchInfo) int {
+		return cmp.Or(cmp.Compare(a.Path, b.Path), cmp.Compare(a.Session, b.Session), cmp.Compare(a.Type, b.Type))
+	})
+	return slices.Compact(list), nil
+}
+
+// Listed reports whether everybody can find a path by listing what is above it, because no access control list hides its name.
+// The path need not exist.
+func (m *Member) Listed(path string) bool {
+	listed := strings.HasPrefix(path, "/")
+	m.fsm.reading(func() {
+		for listed && path != "/" {
+			path = state.ParentPath(path)
+			n := m.fsm.st.Find(path)
+			listed = n == nil || n.ACL.Allows(PermRead, nil)
+		}
+	})
+	return listed
+}
+
+// list goes through the tables a little at a time: what is registered or dropped meanwhile may or may not show.
+func (t *watchTable) list() (list []WatchInfo) {
+	for _, l := range [...]*watchList{t.data, t.child, t.subtree} {
+		t.mu.Lock()
+		paths := slices.Collect(maps.Keys(l.at))
+		t.mu.Unlock()
+		for page := range slices.Chunk(paths, state.Chunk) {
+			t.mu.Lock()
+			for _, p := range page {
+				if ends := l.at[p]; ends != nil {
+					for w := ends.first; w != nil; w = w.next {
+						if kind := w.kind(); kind != 0 {
+							list = append(list, WatchInfo{p, w.to.session.id, kind})
+						}
+					}
+				}
+			}
+			t.mu.Unlock()
+		}
+	}
+	return list
+}
+
+// kind is a watch's type; 0 for the second entry of a persistent watch, which has one in either table.
+func (w *watch) kind() WatchType {
+	switch {
+	case w.mode == watchRecursive:
+		return WatchTypePersistentRecursive
+	case w.mode == watchChildSet, w.mode == watchOnce && w.list.child:
+		return WatchTypeChildren
+	case w.mode == watchOnce:
+		return WatchTypeData
+	case w.list.child:
+		return 0
+	}
+	return WatchTypePersistent
+}
+
+// Ephemerals lists the ephemerals of a session, on whatever member it is, by path. Error: ErrUnknownSession.
+func (m *Member) Ephemerals(ctx context.Context, id SessionID) (paths []string, err error) {
+	if ctx == nil {
+		return nil, badContext("ephemerals")
+	}
+	if err := m.running("ephemerals"); err != nil {
+		return nil, err
+	}
+	known := false
+	m.fsm.reading(func() {
+		known = m.fsm.st.Session(id) != nil
+		m.fsm.st.EphemeralsOf(id, func(path string) { paths = append(paths, path) })
+	})
+	if !known {
+		return nil, &Error{Op: "ephemerals", Code: ErrUnknownSession}
+	}
+	return paths, nil
+}
+
+// SessionTimeouts returns the limits for the timeouts of this member's sessions (SS-4).
+func (m *Member) SessionTimeouts() (least, most time.Duration) {
+	return m.cfg.MinTimeout, m.cfg.MaxTimeout
+}

@@ -1,508 +1,470 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package zk_test
+package zk
 
 import (
-	"context"
+	"bytes"
+	"errors"
 	"fmt"
-	"runtime"
+	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/zk/zk"
-	"github.com/zk/zk/zktest"
+	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/state"
+	"pgregory.net/rapid"
 )
 
-// printed is an event as the traces write it: its number and its path, or the state that a session ended in.
-func printed(ev zk.Event) string {
-	if ev.Type == zk.EventSession {
-		return "session:" + ev.State.String()
-	}
-	return fmt.Sprintf("%d:%s", ev.Type, ev.Path)
+// watched is a state with what surrounds it on a member: the leader's stamp, watches, and the handles of sessions.
+type watched struct {
+	*state.State
+	stamp state.Stamp
+	table *watchTable
+	lives map[SessionID]*handle
 }
 
-// hears takes what has been delivered, without waiting; "end" stands for a closed channel.
-func hears(ch <-chan zk.Event) string {
-	var got []string
-	for {
-		select {
-		case ev, ok := <-ch:
-			if !ok {
-				return strings.Join(append(got, "end"), " ")
+func newWatched() *watched { return newWatchedOf(state.NewestFormat) }
+
+func newWatchedOf(format uint64) *watched {
+	w := &watched{State: state.New(), table: newWatchTable(), lives: map[SessionID]*handle{}}
+	w.stamp = state.Stamp{Now: 1000, Feature: format, Term: 1}
+	w.OpenEpoch(state.Epoch{Cluster: "c", Members: []state.Member{{ID: "m1", Storage: "s1", Addr: "a1"}}}, w.stamp)
+	w.reshape(state.Server{ID: "m1", Voter: true})
+	return w
+}
+
+// reshape gives the ensemble another configuration.
+func (w *watched) reshape(servers ...state.Server) {
+	w.Configure(servers)
+	w.settle()
+}
+
+// settle carries out the effects of what was applied, as the state machine does.
+func (w *watched) settle() {
+	for _, c := range w.Changes {
+		w.table.fire([]state.Change{c}, w.Zxid)
+	}
+	w.Changes = nil
+	for _, id := range w.Ended {
+		if l := w.lives[id]; l != nil && w.Session(id) == nil {
+			delete(w.lives, id)
+			w.table.endSession(l, StateExpired)
+		}
+	}
+	w.Ended = nil
+}
+
+func (w *watched) do(q state.Request) state.Outcome {
+	w.Advance(w.stamp)
+	out := w.Apply(state.AppendRequest(nil, &q), "m1", w.stamp)
+	w.settle()
+	return out
+}
+
+// handle is what a member has of a session.
+func (w *watched) handle(id SessionID, ids ...state.Identity) *handle {
+	l := &handle{id: id, mayWatch: defaultWatches}
+	l.ids.Store(&ids)
+	w.lives[id] = l
+	return l
+}
+
+func (w *watched) open() SessionID {
+	out := w.do(state.Request{Kind: state.ReqOpen, Timeout: 10_000, Password: "pw"})
+	w.handle(out.ID)
+	return out.ID
+}
+
+func (w *watched) txn(id SessionID, ops ...Op) state.Outcome {
+	return w.do(state.Request{Kind: state.ReqTxn, Session: id, Mark: w.Session(id).Mark, Ops: steps(ops...)})
+}
+
+// steps are the state's own.
+func steps(ops ...Op) []state.Op {
+	list := make([]state.Op, len(ops))
+	for i := range ops {
+		list[i] = *ops[i].step()
+	}
+	return list
+}
+
+// tester is what a testing.TB and a rapid.T have in common.
+type tester interface {
+	Helper()
+	Fatal(args ...any)
+	Fatalf(format string, args ...any)
+}
+
+func written(t tester, s *state.State) []byte {
+	t.Helper()
+	var b bytes.Buffer
+	f := s.Freeze()
+	if _, err := f.Write(&b, func(fn func()) { fn() }); err != nil {
+		t.Fatal(err)
+	}
+	for f.View.Close(7) {
+	}
+	return b.Bytes()
+}
+
+// restored is the state after a snapshot and its restoration, which verify each other.
+func restored(t tester, s *state.State) *state.State {
+	t.Helper()
+	got, err := state.ReadSnapshot(bytes.NewReader(written(t, s)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got.Digest() != s.Digest() {
+		t.Fatalf("the state is not what its znodes make it")
+	}
+	return got
+}
+
+// listing prints everything that clients can see of all znodes, in order.
+func listing(s *state.State) (out []string) {
+	var visit func(n *state.Znode) bool
+	visit = func(n *state.Znode) bool {
+		st := n.Stat()
+		out = append(out, fmt.Sprintf("%s %q null=%v %+v acl=%v", n.Path, n.Data, n.Null, publicStat(st), n.ACL.Entries()))
+		state.ChildrenAfter(&n.Content, n.Path, "", visit)
+		return true
+	}
+	visit(s.Find("/"))
+	return out
+}
+
+func sameListing(t testing.TB, got, want []string) {
+	t.Helper()
+	if !slices.Equal(got, want) {
+		t.Fatalf("znodes differ:\n got %q\nwant %q", got, want)
+	}
+}
+
+// nothingKept tests that closed views have left nothing behind.
+func nothingKept(t testing.TB, s *state.State) {
+	t.Helper()
+	if n := s.Size(); n.Kept != 0 {
+		t.Fatalf("%d bytes are kept", n.Kept)
+	}
+}
+
+// A watch's error is known when the last event is, although the handle ends a moment later (WT-40).
+func TestWatchErrWaitsForHandle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &Member{ensemble: ensemble.New(new(ensemble.Counters)), watches: newWatchTable()}
+		m.clock.Start(time.Now)
+		l := newHandle(m, 1, 1, SessionConfig{Timeout: time.Minute}, time.Now())
+		w := &Watch{s: &Session{handle: l}, ctx: t.Context(), r: &receiver{session: l, ch: make(chan Event, 3)}}
+		m.watches.register(w.r, "/x", false, watchPersistent)
+		got := make(chan error, 1)
+		go func() {
+			for range w.Events() {
 			}
-			got = append(got, printed(ev))
-		default:
-			return strings.Join(got, " ")
+			got <- w.Err()
+		}()
+		m.watches.endSession(l, StateExpired)
+		synctest.Wait()
+		l.finish(StateExpired, ErrSessionExpired)
+		if err := <-got; !errors.Is(err, ErrSessionExpired) {
+			t.Error(err)
 		}
-	}
+	})
 }
 
-// setter sets one kind of watch.
-type setter func(ctx context.Context, s *zk.Session, path string) (<-chan zk.Event, error)
-
-func getW(ctx context.Context, s *zk.Session, path string) (<-chan zk.Event, error) {
-	_, _, ch, err := s.GetW(ctx, path)
-	return ch, err
-}
-
-func existsW(ctx context.Context, s *zk.Session, path string) (<-chan zk.Event, error) {
-	_, _, ch, err := s.ExistsW(ctx, path)
-	return ch, err
-}
-
-func childrenW(ctx context.Context, s *zk.Session, path string) (<-chan zk.Event, error) {
-	_, _, ch, err := s.ChildrenW(ctx, path)
-	return ch, err
-}
-
-func persistent(kind zk.WatchKind) setter {
-	return func(ctx context.Context, s *zk.Session, path string) (<-chan zk.Event, error) {
-		w, err := s.Watch(ctx, path, kind)
-		if err != nil {
-			return nil, err
+// Whoever receives an overflow marker reads again, and sees the whole request of which it is. So it is told no more of that, even if it has room again,
+// and all of what comes later (WT-20).
+func TestOverflowIsOfTheWholeRequest(t *testing.T) {
+	m := &Member{ensemble: ensemble.New(new(ensemble.Counters)), watches: newWatchTable()}
+	l := newHandle(m, 1, 1, SessionConfig{Timeout: time.Minute}, time.Now())
+	slow := &receiver{session: l, ch: make(chan Event, 5)}
+	var told []Event
+	marked := false
+	reads := &receiver{session: l, sink: func(Event) { // once there is a marker it reads for the other one, while the request goes on
+		for marked = marked || len(slow.ch) == cap(slow.ch)-1; marked && len(slow.ch) > 0; {
+			told = append(told, <-slow.ch)
 		}
-		return w.Events(), nil
+	}}
+	m.watches.register(slow, "/", false, watchRecursive)
+	m.watches.register(reads, "/", false, watchRecursive)
+	for zxid := range Zxid(2) {
+		changes := make([]state.Change, 10)
+		for i := range changes {
+			changes[i] = state.Change{Kind: state.Created, Path: fmt.Sprintf("/%d-%d", zxid, i)}
+		}
+		m.watches.fire(changes, zxid)
+	}
+	var got []string
+	for _, ev := range told {
+		got = append(got, ev.Type.String()+" "+ev.Path)
+	}
+	want := []string{"created /0-0", "created /0-1", "created /0-2", "overflow /0-3", "created /1-0", "created /1-1", "created /1-2", "created /1-3", "created /1-4", "created /1-5", "created /1-6", "created /1-7", "created /1-8", "created /1-9"}
+	if !slices.Equal(got, want) {
+		t.Errorf("it was told %q", got)
 	}
 }
 
-var setters = []struct {
-	name  string
-	count int64 // entries it makes
-	set   setter
-}{
-	{"D", 1, getW}, {"E", 1, existsW}, {"C", 1, childrenW},
-	{"P", 2, persistent(zk.WatchNode)}, {"S", 1, persistent(zk.WatchChildSet)}, {"R", 1, persistent(zk.WatchSubtree)},
-}
-
-// stage is where one row of the trigger table is played: a directory of its own, so that paths read as in the rules.
-type stage struct {
-	t    *testing.T
-	ctx  context.Context
-	base string
-	s    *zk.Session // whose paths start below base
-}
-
-func (x *stage) do(ops ...zk.Op) {
-	x.t.Helper()
-	for _, o := range ops {
-		_, err := x.s.Do(x.ctx, o)
-		must(x.t, err)
+// observed is what a watch of each kind is to keep its owner informed of.
+func observed(s *state.State, kind, path string) string {
+	n := s.Find(path)
+	children := func(n *state.Znode) string {
+		var names []string
+		state.ChildrenAfter(&n.Content, n.Path, "", func(c *state.Znode) bool {
+			names = append(names, fmt.Sprintf("%s:%d", c.Path, c.Czxid))
+			return true
+		})
+		return strings.Join(names, " ")
 	}
-}
-
-func (x *stage) refused(code zk.Code, ops ...zk.Op) {
-	x.t.Helper()
-	_, err := x.s.Txn(x.ctx, ops...)
-	wants(x.t, err, code)
-}
-
-// The trigger table: what each kind of watch on /a/b, and on its parent, hears of each operation, and which are consumed.
-// D is set by GetW, E by ExistsW, C by ChildrenW; P is WatchNode, S WatchChildSet, R WatchSubtree; "p" stands for the
-// parent's (WT-1 to WT-10, WT-12 to WT-15).
-func TestTriggers(t *testing.T) {
-	node := func(path string) zk.Op { return zk.OpCreate(path, nil, zk.Persistent) }
-	set := func(path string) zk.Op { return zk.OpSet(path, []byte("x"), zk.AnyVersion) }
-	del := func(path string) zk.Op { return zk.OpDelete(path, zk.AnyVersion) }
-	const (
-		made    = "E 1:/a/b end, P 1:/a/b, R 1:/a/b, pC 4:/a end, pP 4:/a, pS 4:/a, pR 1:/a/b"
-		changed = "D 3:/a/b end, E 3:/a/b end, P 3:/a/b, R 3:/a/b, pR 3:/a/b"
-		gone    = "D 2:/a/b end, E 2:/a/b end, C 2:/a/b end, P 2:/a/b, R 2:/a/b, pC 4:/a end, pP 4:/a, pS 4:/a, pR 2:/a/b"
-		nothing = ""
-	)
-	var owner *zk.Session // of an ephemeral /a/b
-	owned := func(x *stage) {
-		owner = session(x.t, x.ctx, x.s.Member())
-		create(x.t, x.ctx, owner, x.base+"/a/b", zk.Ephemeral)
+	if n == nil && kind != "recursive" {
+		return ""
 	}
-	existing := func(x *stage) { x.do(node("/a/b")) }
-	parental := func(x *stage) { x.do(node("/a/b"), node("/a/b/k")) }
-	for _, tc := range []struct {
-		name        string
-		before, act func(*stage)
-		want        string
-	}{
-		{"create", nil, func(x *stage) { x.do(node("/a/b")) }, made},
-		{"create with parents", nil, func(x *stage) { x.do(zk.OpCreate("/a/b/k", nil, zk.Parents)) },
-			"E 1:/a/b end, P 1:/a/b 4:/a/b, S 4:/a/b, R 1:/a/b 1:/a/b/k, pC 4:/a end, pP 4:/a, pS 4:/a, pR 1:/a/b 1:/a/b/k"},
-		{"set", existing, func(x *stage) { x.do(set("/a/b")) }, changed},
-		{"set the same", func(x *stage) { x.do(node("/a/b"), set("/a/b")) }, func(x *stage) { x.do(set("/a/b")) }, changed}, // WT-12
-		{"delete", existing, func(x *stage) { x.do(del("/a/b")) }, gone},                                                    // WT-14
-		{"its session is closed", owned, func(x *stage) { must(x.t, owner.Close()) }, gone},
-		{"its session expires", owned, func(x *stage) {
-			must(x.t, x.s.Member().KillSession(x.ctx, owner.ID()))
-			<-owner.Done()
-		}, gone},
-		{"a container is reaped", func(x *stage) { x.do(zk.OpCreate("/a/b", nil, zk.Container), node("/a/b/k"), del("/a/b/k")) },
-			func(*stage) { time.Sleep(2 * time.Minute) }, gone},
-		{"a TTL znode is reaped", func(x *stage) { x.do(node("/a/b").WithTTL(time.Second)) }, func(*stage) { time.Sleep(2 * time.Minute) }, gone},
-		{"delete the tree", parental, func(x *stage) { must(x.t, x.s.DeleteTree(x.ctx, "/a/b")) },
-			"D 2:/a/b end, E 2:/a/b end, C 4:/a/b end, P 4:/a/b 2:/a/b, S 4:/a/b, R 2:/a/b/k 2:/a/b, pC 4:/a end, pP 4:/a, pS 4:/a, pR 2:/a/b/k 2:/a/b"},
-		{"create a child", existing, func(x *stage) { x.do(node("/a/b/k")) }, "C 4:/a/b end, P 4:/a/b, S 4:/a/b, R 1:/a/b/k, pR 1:/a/b/k"}, // WT-6
-		{"set a child", parental, func(x *stage) { x.do(set("/a/b/k")) }, "R 3:/a/b/k, pR 3:/a/b/k"},                                       // WT-7
-		{"delete a child", parental, func(x *stage) { x.do(del("/a/b/k")) }, "C 4:/a/b end, P 4:/a/b, S 4:/a/b, R 2:/a/b/k, pR 2:/a/b/k"},
-		{"create a grandchild", parental, func(x *stage) { x.do(node("/a/b/k/j")) }, "R 1:/a/b/k/j, pR 1:/a/b/k/j"},
-		{"create a sibling", existing, func(x *stage) { x.do(node("/a/bb")) }, "pC 4:/a end, pP 4:/a, pS 4:/a, pR 1:/a/bb"}, // WT-1
-		{"delete and create", existing, func(x *stage) {
-			_, err := x.s.Txn(x.ctx, del("/a/b"), node("/a/b"))
-			must(x.t, err)
-		}, "D 2:/a/b end, E 2:/a/b end, C 2:/a/b end, P 2:/a/b 1:/a/b, R 2:/a/b 1:/a/b, pC 4:/a end, pP 4:/a, pS 4:/a, pR 2:/a/b 1:/a/b"},
-		{"set the ACL", existing, func(x *stage) {
-			_, err := x.s.SetACL(x.ctx, "/a/b", zk.OpenACL(), zk.AnyVersion)
-			must(x.t, err)
-		}, nothing},
-		{"set the parent", existing, func(x *stage) { x.do(set("/a")) }, "pD 3:/a end, pE 3:/a end, pP 3:/a, pR 3:/a"},
-		{"checks and reads", existing, func(x *stage) {
-			x.do(zk.OpCheck("/a/b", zk.AnyVersion), zk.OpCheckAbsent("/a/c"))
-			_, _, err := x.s.Children(x.ctx, "/a/b")
-			must(x.t, err)
-			must(x.t, x.s.Sync(x.ctx))
-		}, nothing},
-		{"a refused set", existing, func(x *stage) { x.refused(zk.ErrBadVersion, zk.OpSet("/a/b", nil, 7)) }, nothing},
-		{"a refused transaction", existing, func(x *stage) { x.refused(zk.ErrNoNode, set("/a/b"), node("/a/b/k"), del("/a/c")) }, nothing},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				m := c.Member(0)
-				w := session(t, ctx, m)
-				x := &stage{t: t, ctx: ctx, base: "/stage", s: session(t, ctx, m).Sub("/stage")}
-				x.do(zk.OpCreate("/a", nil, zk.Parents))
-				if tc.before != nil {
-					tc.before(x)
+	switch kind {
+	case "data":
+		return fmt.Sprint(n.Czxid, n.Mzxid)
+	case "child":
+		return fmt.Sprint(n.Czxid, children(n))
+	case "childset":
+		return children(n)
+	case "persistent":
+		return fmt.Sprint(n.Czxid, n.Mzxid, children(n))
+	}
+	var all []string
+	var visit func(n *state.Znode) bool
+	visit = func(n *state.Znode) bool {
+		all = append(all, fmt.Sprint(n.Path, n.Czxid, n.Mzxid))
+		state.ChildrenAfter(&n.Content, n.Path, "", visit)
+		return true
+	}
+	if n != nil {
+		visit(n)
+	}
+	return strings.Join(all, " ")
+}
+
+// Whatever happened between two states, each watch whose owner would read something else hears of it when a snapshot
+// replaces one by the other, and a watch where nothing happened hears nothing (WT-34, WT-35).
+func TestDifference(t *testing.T) {
+	kinds := []string{"data", "child", "persistent", "recursive", "childset"}
+	paths := []string{"/", "/a", "/a/b", "/a/b/c", "/a/d", "/e"}
+	rapid.Check(t, func(t *rapid.T) {
+		w := newWatched()
+		id := w.open()
+		act := func(label string) {
+			for range rapid.IntRange(0, 12).Draw(t, label) {
+				path := rapid.SampledFrom(paths[1:]).Draw(t, "path")
+				w.txn(id, rapid.SampledFrom([]Op{
+					OpCreate(path, nil, Persistent), OpCreate(path, nil, Parents), OpSet(path, nil, AnyVersion), OpDelete(path, AnyVersion),
+					{&state.Op{Kind: state.DeleteTree, Path: path}},
+				}).Draw(t, "op"))
+			}
+		}
+		act("before")
+		old := restored(t, w.State)
+		act("meanwhile")
+		// Any set of watches, each with a receiver of its own: some walks cover others.
+		table := newWatchTable()
+		l := &handle{id: id, mayWatch: defaultWatches}
+		l.ids.Store(&[]state.Identity{})
+		type ear struct {
+			kind, path string
+			events     []Event
+		}
+		var ears []*ear
+		for _, path := range paths {
+			for _, kind := range kinds {
+				if !rapid.Bool().Draw(t, kind+path) {
+					continue
 				}
-				watching, cancel := context.WithCancel(ctx)
-				defer cancel()
-				type ear struct {
-					name  string
-					count int64
-					ch    <-chan zk.Event
+				if kind == "child" && old.Find(path) == nil {
+					continue // there is no such watch
 				}
-				var ears []ear
-				var entries int64
-				for _, at := range []struct{ prefix, path string }{{"", "/a/b"}, {"p", "/a"}} {
-					for _, k := range setters {
-						ch, err := k.set(watching, w.Sub("/stage"), at.path)
-						if tc.before == nil && at.prefix == "" && (k.name == "D" || k.name == "C") {
-							wants(t, err, zk.ErrNoNode) // and nothing is left, see the count below
-							continue
-						}
-						must(t, err)
-						ears = append(ears, ear{at.prefix + k.name, k.count, ch})
-						entries += k.count
+				e := &ear{kind: kind, path: path}
+				ears = append(ears, e)
+				r := &receiver{session: l, sink: func(ev Event) { e.events = append(e.events, ev) }}
+				for _, k := range watchKeys(kind, path) {
+					table.register(r, k.path, k.child, k.mode)
+				}
+			}
+		}
+		table.difference(old, w.State)
+		for _, e := range ears {
+			before, after := observed(old, e.kind, e.path), observed(w.State, e.kind, e.path)
+			if before != after && len(e.events) == 0 {
+				t.Fatalf("%s on %s heard nothing: %q became %q", e.kind, e.path, before, after)
+			}
+			for _, ev := range e.events {
+				if ev.Zxid != w.Zxid { // WT-18
+					t.Fatalf("%s on %s: event %+v, the state is of %v", e.kind, e.path, ev, w.Zxid)
+				}
+			}
+		}
+	})
+}
+
+// Who watches hears the same of a tree that is deleted at once as of its znodes one by one, also where there is no room for all of it.
+func TestDeletedTreeIsTold(t *testing.T) {
+	kinds := []string{"data", "child", "persistent", "recursive"}
+	paths := []string{"/", "/a", "/a/b", "/a/b/c", "/a/b/d", "/a/e", "/a/e/c", "/f"}
+	rapid.Check(t, func(t *rapid.T) {
+		w := newWatched()
+		id := w.open()
+		l := &handle{id: id, mayWatch: defaultWatches}
+		l.ids.Store(&[]state.Identity{})
+		tables := [2]*watchTable{newWatchTable(), newWatchTable()}
+		var heard [2][]string
+		var channels [2][]chan Event
+		for range rapid.IntRange(1, 4).Draw(t, "rounds") {
+			for _, path := range paths[1:] {
+				switch rapid.IntRange(0, 2).Draw(t, "make "+path) {
+				case 1:
+					w.txn(id, OpCreate(path, nil, Parents))
+				case 2:
+					w.txn(id, OpCreate(path, nil, Parents).WithACL(ACL{PermAll &^ PermRead, "world", "anyone"}))
+				}
+			}
+			for range rapid.IntRange(0, 6).Draw(t, "watches") {
+				kind, path := rapid.SampledFrom(kinds).Draw(t, "kind"), rapid.SampledFrom(paths).Draw(t, "path")
+				room := rapid.IntRange(0, 6).Draw(t, "room")
+				for i, table := range tables {
+					r := &receiver{session: l, sink: func(ev Event) { heard[i] = append(heard[i], fmt.Sprintf("%s %s: %+v", kind, path, ev)) }}
+					if room > 2 {
+						r = &receiver{session: l, ch: make(chan Event, room)}
+						channels[i] = append(channels[i], r.ch)
+					}
+					for _, k := range watchKeys(kind, path) {
+						table.register(r, k.path, k.child, k.mode)
 					}
 				}
-				if n := m.Stats().Watches; n != entries { // WT-39
-					t.Errorf("%d entries, want %d", n, entries)
+			}
+			w.Advance(w.stamp)
+			deletion := state.Op{Kind: state.DeleteTree, Path: rapid.SampledFrom(paths[1:]).Draw(t, "gone")}
+			w.Apply(state.AppendRequest(nil, &state.Request{Kind: state.ReqTxn, Session: id, Mark: w.Session(id).Mark, Ops: []state.Op{deletion}}), "m1", w.stamp)
+			tables[0].fire(w.Changes, w.Zxid)
+			var single []state.Change
+			for _, c := range w.Changes {
+				c.Each(func(one state.Change) {
+					single = append(single, state.Change{Kind: one.Kind, Path: one.Path, ACL: one.ACL})
+				})
+			}
+			w.Changes = nil
+			tables[1].fire(single, w.Zxid)
+			for i, list := range channels {
+				for k, ch := range list {
+					for len(ch) > 0 {
+						heard[i] = append(heard[i], fmt.Sprintf("channel %d: %+v", k, <-ch))
+					}
 				}
-				tc.act(x)
-				synctest.Wait()
+			}
+			if !slices.Equal(heard[0], heard[1]) {
+				t.Fatalf("of the tree %q, one by one %q", heard[0], heard[1])
+			}
+		}
+		if len(tables[0].dirs.paths) > 0 != (len(tables[0].data.at)+len(tables[0].child.at)+len(tables[0].subtree.at) > 0) {
+			t.Fatalf("of %d watches it knows the directories %v", tables[0].count, tables[0].dirs.paths)
+		}
+	})
+}
+
+// The differences, one by one (WT-34).
+func TestDifferences(t *testing.T) {
+	for _, tc := range []struct{ name, before, meanwhile, want string }{
+		{"nothing", "+/a +/a/b", "", ""},
+		{"elsewhere", "+/a", "+/e", ""},
+		{"set twice", "+/a", "=/a =/a", "data 3:/a, persistent 3:/a, recursive 3:/a"},
+		{"created", "", "+/a", "data 1:/a, persistent 1:/a, recursive 1:/a"},
+		{"created and set", "", "+/a =/a", "data 1:/a, persistent 1:/a, recursive 1:/a"},
+		{"created and deleted", "", "+/a -/a", ""},
+		{"deleted", "+/a", "-/a", "data 2:/a, child 2:/a, persistent 2:/a, recursive 2:/a"},
+		{"created again", "+/a", "-/a +/a", "data 2:/a, child 2:/a, persistent 2:/a 1:/a, recursive 2:/a 1:/a"},
+		{"with a child", "", "+/a +/a/b", "data 1:/a, persistent 1:/a 4:/a, recursive 1:/a 1:/a/b, childset 4:/a"},
+		{"a child created", "+/a", "+/a/b", "child 4:/a, persistent 4:/a, recursive 1:/a/b, childset 4:/a"},
+		{"a child created and deleted", "+/a", "+/a/b -/a/b", "child 4:/a, persistent 4:/a, childset 4:/a"},
+		{"a child set", "+/a +/a/b", "=/a/b", "recursive 3:/a/b"},
+		{"a child created again", "+/a +/a/b", "-/a/b +/a/b", "child 4:/a, persistent 4:/a, recursive 2:/a/b 1:/a/b, childset 4:/a"},
+		{"an ACL set", "+/a", "!/a", ""},
+		{"deleted with a child", "+/a +/a/b", "-/a/b -/a", "data 2:/a, child 4:/a, persistent 4:/a 2:/a, recursive 2:/a/b 2:/a, childset 4:/a"},
+		{"created again without its child", "+/a +/a/b", "-/a/b -/a +/a",
+			"data 2:/a, child 4:/a, persistent 4:/a 2:/a 1:/a, recursive 2:/a/b 2:/a 1:/a, childset 4:/a"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			w := newWatched()
+			id := w.open()
+			play := func(script string) {
+				for _, step := range strings.Fields(script) {
+					path := step[1:]
+					out := w.txn(id, map[byte]Op{
+						'+': OpCreate(path, nil, Persistent), '=': OpSet(path, nil, AnyVersion), '-': OpDelete(path, AnyVersion),
+						'!': OpSetACL(path, OpenACL(), AnyVersion),
+					}[step[0]])
+					if out.Code != 0 {
+						t.Fatalf("%s: %v", step, out.Code)
+					}
+				}
+			}
+			play(tc.before)
+			old := restored(t, w.State)
+			play(tc.meanwhile)
+			// Each kind by itself, and all together: a walk that comes by anyway fires the same.
+			for _, together := range []bool{false, true} {
+				table := newWatchTable()
+				l := &handle{id: id, mayWatch: defaultWatches}
+				l.ids.Store(&[]state.Identity{})
 				var got []string
-				for _, e := range ears {
-					if h := hears(e.ch); h != "" {
-						got = append(got, e.name+" "+h)
-						if strings.HasSuffix(h, "end") {
-							entries -= e.count
-						}
+				heard := map[string][]string{}
+				kinds := []string{"data", "child", "persistent", "recursive", "childset"}
+				for _, kind := range kinds {
+					if kind == "child" && old.Find("/a") == nil {
+						continue // there is no such watch
+					}
+					r := &receiver{session: l, sink: func(ev Event) { heard[kind] = append(heard[kind], fmt.Sprintf("%d:%s", ev.Type, ev.Path)) }}
+					for _, k := range watchKeys(kind, "/a") {
+						table.register(r, k.path, k.child, k.mode)
+					}
+					if !together {
+						table.difference(old, w.State)
+						table = newWatchTable()
+					}
+				}
+				table.difference(old, w.State)
+				for _, kind := range kinds {
+					if heard[kind] != nil {
+						got = append(got, kind+" "+strings.Join(heard[kind], " "))
 					}
 				}
 				if got := strings.Join(got, ", "); got != tc.want {
-					t.Errorf("\n got: %s\nwant: %s", got, tc.want)
+					t.Errorf("together %v\n got: %s\nwant: %s", together, got, tc.want)
 				}
-				if n := m.Stats().Watches; n != entries { // WT-8
-					t.Errorf("%d entries are left, want %d", n, entries)
-				}
-				cancel()
-				synctest.Wait()
-				if n := m.Stats().Watches; n != 0 { // WT-44
-					t.Errorf("%d entries are left at the end", n)
-				}
-			})
+			}
 		})
 	}
 }
 
-// Whoever reads a change on a member finds its event delivered, whichever goroutine reads and however; so does the one
-// that made the change (WT-20, WT-21, WT-43).
-func TestEventBeforeData(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s, o := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
-		create(t, ctx, s, "/x", zk.Persistent)
-		tree, err := s.Watch(ctx, "/x", zk.WatchSubtree)
-		must(t, err)
-		version := []func() (int32, error){
-			func() (int32, error) {
-				_, st, err := o.Get(ctx, "/x", zk.Local)
-				return st.Version, err
-			},
-			func() (int32, error) {
-				_, st, err := s.Children(ctx, "/x")
-				return st.Version, err
-			},
-			func() (v int32, err error) {
-				err = c.Member(0).View(ctx, func(view *zk.View) error {
-					z, err := view.Get("/x")
-					v = z.Stat.Version
-					return err
-				})
-				return v, err
-			},
-		}
-		for range 300 {
-			_, st, once, err := s.GetW(ctx, "/x")
-			must(t, err)
-			var all sync.WaitGroup
-			for _, read := range version {
-				all.Go(func() {
-					for {
-						switch v, err := read(); {
-						case err != nil:
-							t.Error(err)
-							return
-						case v != st.Version:
-							if len(once) == 0 || len(tree.Events()) == 0 { // WT-20, WT-43
-								t.Error("the change was read before its event was there")
-							}
-							return
-						}
-						runtime.Gosched()
-					}
-				})
-			}
-			now, err := o.Set(ctx, "/x", nil, zk.AnyVersion)
-			must(t, err)
-			if len(once) == 0 || len(tree.Events()) == 0 { // WT-21
-				t.Error("the write was answered before its event")
-			}
-			all.Wait()
-			if ev := <-once; ev.Zxid != now.Mzxid || ev != <-tree.Events() {
-				t.Errorf("event %+v of %+v", ev, now)
-			}
-		}
-	})
-}
-
-// Events have ZooKeeper's numbers and their transaction's zxid, and no data: reading again shows at least what they tell
-// of. What happens between a one-shot's event and its renewal is not reported (WT-17 to WT-19, WT-22, WT-23, WT-45).
-func TestEventContents(t *testing.T) {
-	if zk.EventCreated != 1 || zk.EventDeleted != 2 || zk.EventChanged != 3 || zk.EventChildren != 4 { // WT-17
-		t.Error("the numbers are not ZooKeeper's")
+// Two configurations may have been committed at one zxid: their difference is one all the same (WT-34).
+func TestConfigDifference(t *testing.T) {
+	w := newWatched()
+	l := &handle{id: w.open(), mayWatch: defaultWatches}
+	l.ids.Store(&[]state.Identity{})
+	w.reshape(state.Server{ID: "m1", Voter: true}, state.Server{ID: "m2", Voter: true})
+	old := restored(t, w.State)
+	w.reshape(state.Server{ID: "m1", Voter: true})
+	if old.Zxid != w.Zxid {
+		t.Fatalf("zxid %v was %v", w.Zxid, old.Zxid)
 	}
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		l := leader(t, ctx, c)
-		s, o := session(t, ctx, c.Member((l+1)%3)), session(t, ctx, c.Member((l+2)%3))
-		create(t, ctx, o, "/before", zk.Persistent)
-		must(t, s.Sync(ctx))
-		tree, err := s.Watch(ctx, "/", zk.WatchSubtree)
-		must(t, err)
-		if tree.From() != s.LastZxid() { // WT-45
-			t.Errorf("from %v, applied %v", tree.From(), s.LastZxid())
+	for _, kind := range []string{"data", "persistent", "recursive"} {
+		var heard []Event
+		table := newWatchTable()
+		r := &receiver{session: l, sink: func(ev Event) { heard = append(heard, ev) }}
+		for _, k := range watchKeys(kind, "/zookeeper/config") {
+			table.register(r, k.path, k.child, k.mode)
 		}
-		made := create(t, ctx, o, "/x", zk.Persistent).Stat.Czxid
-		results, err := o.Txn(ctx, zk.OpSet("/x", nil, zk.AnyVersion), zk.OpCreate("/x/1", nil, zk.Persistent), zk.OpCreate("/x/2", nil, zk.Persistent))
-		must(t, err)
-		txn := results[0].Stat.Mzxid
-		must(t, o.Delete(ctx, "/x/1", zk.AnyVersion))
-		for _, want := range []zk.Event{ // WT-18, WT-22
-			{Type: zk.EventCreated, Path: "/x", Zxid: made}, {Type: zk.EventChanged, Path: "/x", Zxid: txn},
-			{Type: zk.EventCreated, Path: "/x/1", Zxid: txn}, {Type: zk.EventCreated, Path: "/x/2", Zxid: txn},
-			{Type: zk.EventDeleted, Path: "/x/1", Zxid: o.LastZxid()},
-		} {
-			ev := next(t, tree.Events())
-			if ev != want {
-				t.Errorf("event %+v, want %+v", ev, want)
-			}
-			if s.LastZxid() < ev.Zxid { // WT-19
-				t.Errorf("event %+v at %v", ev, s.LastZxid())
-			}
+		table.difference(old, w.State)
+		if want := []Event{{Type: EventChanged, Path: "/zookeeper/config", Zxid: w.Zxid}}; !slices.Equal(heard, want) {
+			t.Errorf("%s heard %+v", kind, heard)
 		}
-		_, _, once, err := s.GetW(ctx, "/x")
-		must(t, err)
-		for i := range 5 {
-			_, err := o.Set(ctx, "/x", fmt.Append(nil, i), zk.AnyVersion)
-			must(t, err)
-		}
-		next(t, once)
-		must(t, s.Sync(ctx))
-		data, _, once, err := s.GetW(ctx, "/x")
-		must(t, err)
-		if got := hears(once); string(data) != "4" || got != "" { // WT-23
-			t.Errorf("read %q, heard %q", data, got)
-		}
-	})
-}
-
-// Each call is a receiver of its own, and each watch on a path lives by itself (WT-3, WT-4, WT-38).
-func TestReceivers(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
-		create(t, ctx, s, "/x", zk.Persistent)
-		var ears []<-chan zk.Event
-		for _, k := range setters {
-			for range 2 {
-				ch, err := k.set(ctx, s, "/x")
-				must(t, err)
-				ears = append(ears, ch)
-			}
-		}
-		if n := c.Member(0).Stats().Watches; n != 14 { // WT-3, WT-39
-			t.Errorf("%d entries", n)
-		}
-		one, err := s.Watch(ctx, "/x", zk.WatchNode)
-		must(t, err)
-		one.Close()
-		_, err = s.Txn(ctx, zk.OpSet("/x", nil, zk.AnyVersion), zk.OpCreate("/x/k", nil, zk.Persistent), zk.OpSet("/x", nil, zk.AnyVersion))
-		must(t, err)
-		var got []string
-		for _, ch := range ears {
-			got = append(got, hears(ch))
-		}
-		d, ch, p, r := "3:/x end", "4:/x end", "3:/x 4:/x 3:/x", "3:/x 1:/x/k 3:/x"
-		want := []string{d, d, d, d, ch, ch, p, p, "4:/x", "4:/x", r, r}
-		if strings.Join(got, ", ") != strings.Join(want, ", ") { // WT-4
-			t.Errorf("\n got: %q\nwant: %q", got, want)
-		}
-	})
-}
-
-// Who may not read a znode hears nothing of it: by its own ACL when it is created or changed, its last one when it is
-// deleted, its parent's for the parent's children. A one-shot that is filtered is consumed (WT-24).
-func TestEventPermission(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		m := c.Member(0)
-		alice, err := m.NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("alice:pw")}}})
-		must(t, err)
-		bob := session(t, ctx, m)
-		secret := []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("alice:pw")}}
-		var names []string
-		ears := map[string]<-chan zk.Event{}
-		watch := func(name string, s *zk.Session, path string, set setter) {
-			t.Helper()
-			ch, err := set(ctx, s, path)
-			must(t, err)
-			if ears[name] == nil {
-				names = append(names, name)
-			}
-			ears[name] = ch
-		}
-		heard := func(want string) {
-			t.Helper()
-			var got []string
-			for _, n := range names {
-				if h := hears(ears[n]); h != "" {
-					got = append(got, n+" "+h)
-				}
-			}
-			if got := strings.Join(got, ", "); got != want {
-				t.Errorf("\n got: %s\nwant: %s", got, want)
-			}
-		}
-		create := func(path string, acl []zk.ACL) {
-			t.Helper()
-			o := zk.OpCreate(path, nil, zk.Persistent)
-			if acl != nil {
-				o = o.WithACL(acl...)
-			}
-			_, err := alice.Do(ctx, o)
-			must(t, err)
-		}
-		acl := func(acl []zk.ACL) {
-			t.Helper()
-			_, err := alice.SetACL(ctx, "/s", acl, zk.AnyVersion)
-			must(t, err)
-		}
-		set := func() {
-			t.Helper()
-			_, err := alice.Set(ctx, "/s", nil, zk.AnyVersion)
-			must(t, err)
-		}
-		// WT-5: nobody asks for a permission, or for the znode.
-		watch("aE", alice, "/s", existsW)
-		watch("aP", alice, "/s", persistent(zk.WatchNode))
-		watch("bE", bob, "/s", existsW)
-		watch("bP", bob, "/s", persistent(zk.WatchNode))
-		watch("bR", bob, "/s", persistent(zk.WatchSubtree))
-		watch("bS", bob, "/s", persistent(zk.WatchChildSet))
-		watch("b/", bob, "/", persistent(zk.WatchNode))
-		create("/s", secret)
-		heard("aE 1:/s end, aP 1:/s, bE end, b/ 4:/")
-		delete(ears, "aE")
-		delete(ears, "bE")
-		names = []string{"aP", "bP", "bR", "bS", "b/"}
-		entries := m.Stats().Watches
-		for _, k := range setters[:3] {
-			_, err := k.set(ctx, bob, "/s")
-			wants(t, err, zk.ErrNoAuth)
-		}
-		if n := m.Stats().Watches; n != entries {
-			t.Errorf("%d entries, want %d: a read that failed left a watch", n, entries)
-		}
-		set()
-		heard("aP 3:/s")
-		create("/s/open", nil)
-		heard("aP 4:/s, bR 1:/s/open")
-		acl(zk.OpenACL())
-		set()
-		heard("aP 3:/s, bP 3:/s, bR 3:/s")
-		create("/s/secret", secret)
-		heard("aP 4:/s, bP 4:/s, bS 4:/s")
-		must(t, alice.Delete(ctx, "/s/secret", zk.AnyVersion))
-		heard("aP 4:/s, bP 4:/s, bS 4:/s")
-		acl(secret)
-		must(t, alice.Delete(ctx, "/s/open", zk.AnyVersion))
-		heard("aP 4:/s, bR 2:/s/open")
-		must(t, alice.Delete(ctx, "/s", zk.AnyVersion))
-		heard("aP 2:/s, b/ 4:/")
-	})
-}
-
-// A new configuration changes the config znode, also for watches, whatever its zxid (the last row of the trigger table).
-func TestWatchConfig(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
-		var ears []<-chan zk.Event
-		for _, k := range setters {
-			ch, err := k.set(ctx, s, "/zookeeper/config")
-			must(t, err)
-			ears = append(ears, ch)
-		}
-		i, err := c.Add(ctx, false)
-		must(t, err)
-		must(t, c.Member(i).Ready(ctx))
-		for n, ch := range ears {
-			k, want := setters[n].name, ""
-			switch k {
-			case "D", "E":
-				want = "3:/zookeeper/config end"
-			case "P", "R":
-				want = "3:/zookeeper/config"
-			}
-			if got := hears(ch); got != want {
-				t.Errorf("%s heard %q, want %q", k, got, want)
-			}
-		}
-	})
-}
-
-// A function hears of everything, however much, before the write is answered, and of the end of its session.
-func TestWatchFunc(t *testing.T) {
-	ctx, _, s := single(t, zk.Config{WatchBuffer: 1})
-	var heard []zk.Event
-	some, cancel := context.WithCancel(ctx)
-	defer cancel()
-	must(t, s.Sub("/app").WatchFunc(some, "/d", zk.WatchSubtree, func(ev zk.Event) { heard = append(heard, ev) }))
-	create(t, ctx, s, "/app/d", zk.Parents)
-	for i := range 200 {
-		z := create(t, ctx, s, "/app/d/n-", zk.Sequential)
-		if last := heard[len(heard)-1]; len(heard) != i+2 || "/app"+last.Path != z.Path || last.Type != zk.EventCreated || last.Zxid != z.Stat.Czxid {
-			t.Fatalf("%d events after %s, the last is %+v", len(heard), z.Path, last)
+		table.difference(w.State, restored(t, w.State))
+		if len(heard) != 1 {
+			t.Errorf("%s heard %+v of nothing", kind, heard[1:])
 		}
 	}
-	must(t, s.Close())
-	if last := heard[len(heard)-1]; last.Type != zk.EventSession {
-		t.Errorf("the last event is %+v", last)
-	}
-	wants(t, s.WatchFunc(ctx, "/", zk.WatchNode, nil), zk.ErrBadArguments)
-	wants(t, s.WatchFunc(ctx, "/", zk.WatchNode, func(zk.Event) {}), zk.ErrClosed)
 }

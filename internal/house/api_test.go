@@ -14,9 +14,11 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "write the listings below api/ anew")
+const listings = "internal/house/testdata/api"
 
-// TestAPI compares what each public package exports with its listing, api/NAME.txt: nobody changes the API without
+var update = flag.Bool("update", false, "write the listings below testdata/api/ anew")
+
+// TestAPI compares what each public package exports with its listing, testdata/api/NAME.txt: nobody changes the API without
 // saying so, and a review shows how.
 func TestAPI(t *testing.T) {
 	m := source(t)
@@ -33,7 +35,7 @@ func TestAPI(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		name := "api/" + pkg.Name() + ".txt"
+		name := listings + "/" + pkg.Name() + ".txt"
 		if listed[name] {
 			t.Errorf("two packages are called %s: give one of them another listing", pkg.Name())
 		}
@@ -55,7 +57,7 @@ func TestAPI(t *testing.T) {
 		}
 	}
 	for _, name := range m.texts {
-		if under(name, "api") && !listed[name] {
+		if under(name, listings) && !listed[name] {
 			t.Errorf("%s is the listing of no public package: remove it", name)
 		}
 	}

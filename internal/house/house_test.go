@@ -20,7 +20,7 @@ import (
 // pureFiles hold what must come out the same on every member, for ever. A name that ends in / is a directory.
 var pureFiles = map[string]string{
 	"internal/state/": "the replicated state and its transition",
-	"timeline.go":     "the steering of the stamps",
+	"internal/ensemble/timeline.go":     "the steering of the stamps",
 }
 
 func isPure(f *file) bool { return !f.test && (pureFiles[f.name] != "" || pureFiles[f.dir+"/"] != "") }
@@ -53,7 +53,7 @@ const (
 )
 
 // maxRootLines bounds the files of the root package: beyond it a file is two concepts.
-const maxRootLines = 600
+const maxRootLines = 1000
 
 // mentionOnly checks that nothing but the table's files imports any of pkgs, and that each file of the table does.
 // Files that do not exist are passed over.

@@ -1,0 +1,453 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package apitest
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/zk/zk"
+)
+
+// visitor is who asks to be let in.
+type visitor struct {
+	*zk.Session
+	auth []zk.Auth
+
+	mu    sync.Mutex
+	heard []zk.Event // by the watches of its listener
+}
+
+// took returns what its listener has heard of a path, and forgets all events.
+func (v *visitor) took(path string) error {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	about := func(ev zk.Event) bool { return ev.Path == path }
+	defer func() { v.heard = nil }()
+	return seen(slices.ContainsFunc(v.heard, about))
+}
+
+// seen says in one way that something was not told, whether by an error or by silence.
+func seen(ok bool) error {
+	if !ok {
+		return zk.ErrNoAuth
+	}
+	return nil
+}
+
+// door is a way to learn something about a znode, or to change it.
+type door struct {
+	needs zk.Perm // any of them, on the znode whose list it is
+	free  string  // why it needs none
+	try   func(v *visitor, p string) error
+}
+
+// What lets in without asking, and what holds nothing that a list could keep from anybody.
+const (
+	// The program that has a Member is trusted: it names identities that nobody checks (SECURITY.md).
+	trusted = `Member.AddMember Member.Addr Member.Applied Member.Backup Member.Close Member.ClusterID Member.Compact Member.Digest
+		Member.Digests Member.Done Member.Ephemerals Member.Err Member.ExpectMember Member.Health Member.ID Member.KillSession Member.Leader Member.Leave Member.Listed Member.Members Member.OfferClientAddr
+		Member.Ready Member.RemoveMember Member.Restore Member.Role Member.RoleInfo Member.Roles Member.SessionTimeouts Member.Sessions
+		Member.SetClientAddr Member.Shutdown Member.Stats Member.TransferLeadership Member.View Member.WaitZxid Member.Watches
+		Member.WriteTimes`
+
+	// These tell a session about itself. Its ephemerals are its own.
+	itself = `Session.Close Session.Context Session.Deadline Session.Done Session.Err Session.ID Session.LastZxid Session.Listener
+		Session.Member Session.Now Session.Session Session.State Session.States Session.Sync Session.Timeout View.Zxid Watch.Close Watch.Err
+		Watch.From Listener.Audit Listener.Detach Listener.Ended Listener.Ephemerals Listener.Identities Listener.Password Listener.Touch Listener.Upgrade`
+)
+
+// doors returns every way through the API to a znode that the sessions of a program meet; each is named by what it calls.
+// owner may do everything. The znode has a number, one child, and older and younger siblings.
+func doors(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Session) map[string]door {
+	change := func(p string) {
+		t.Helper()
+		_, err := owner.Set(ctx, p, []byte("changed"), zk.AnyVersion)
+		must(t, err)
+	}
+	do := func(op func(p string) zk.Op) func(*visitor, string) error {
+		return func(v *visitor, p string) error { _, err := v.Do(ctx, op(p)); return err }
+	}
+	view := func(fn func(v *zk.View, p string) error) func(*visitor, string) error {
+		return func(v *visitor, p string) error {
+			return v.View(ctx, func(view *zk.View) error { return fn(view, p) })
+		}
+	}
+	opens := func(open func(zk.SessionConfig) (*zk.Session, error)) func(*visitor, string) error {
+		return func(v *visitor, p string) error {
+			s, err := open(zk.SessionConfig{Auth: v.auth})
+			must(t, err)
+			defer s.Close()
+			_, _, err = s.Get(ctx, p)
+			return err
+		}
+	}
+	// tells watches a path, changes the znode, and waits for the event, which is there before the write is answered (WT-21).
+	tells := func(kind zk.WatchKind, at func(p string) string) func(*visitor, string) error {
+		return func(v *visitor, p string) error {
+			w, err := v.Watch(ctx, at(p), kind)
+			must(t, err)
+			defer w.Close()
+			if change(p); kind == zk.WatchChildSet {
+				must(t, owner.Delete(ctx, create(t, ctx, owner, p+"/more", zk.Persistent).Path, zk.AnyVersion))
+			}
+			return seen(len(w.Events()) > 0)
+		}
+	}
+	itself := func(p string) string { return p }
+	sibling := func(p string) string { return create(t, ctx, owner, path.Dir(p)+"/n-", zk.Sequential).Path }
+	stat := func(p string) zk.Stat {
+		t.Helper()
+		st, _, err := owner.Exists(ctx, p)
+		must(t, err)
+		return st
+	}
+	return map[string]door{
+		// Its data, Stat and existence.
+		"Session.Get":       {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, err := v.Get(ctx, p); return err }},
+		"Session.GetString": {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, err := v.GetString(ctx, p); return err }},
+		"Session.GetW":      {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, _, err := v.GetW(ctx, p); return err }},
+		"Session.Exists":    {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, err := v.Exists(ctx, p); return err }},
+		"Session.ExistsW":   {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, _, err := v.ExistsW(ctx, p); return err }},
+		"Session.Sub":       {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, err := v.Sub(p).Get(ctx, "/"); return err }},
+		"Session.Guarded": {needs: zk.PermWrite, try: func(v *visitor, p string) error {
+			_, err := v.Guarded(nil).Set(ctx, p, nil, zk.AnyVersion)
+			return err
+		}},
+		"Session.Unguarded": {needs: zk.PermWrite, try: func(v *visitor, p string) error {
+			_, err := v.Unguarded().Set(ctx, p, nil, zk.AnyVersion)
+			return err
+		}},
+		"Session.WatchFunc": {needs: zk.PermRead, try: func(v *visitor, p string) error {
+			some, cancel := context.WithCancel(ctx)
+			defer cancel()
+			heard := false
+			must(t, v.WatchFunc(some, p, zk.WatchNode, func(ev zk.Event) { heard = heard || ev.Path == p }))
+			change(p)
+			return seen(heard)
+		}},
+		"Session.WatchValue": {needs: zk.PermRead, try: func(v *visitor, p string) error {
+			for _, err := range v.WatchValue(ctx, p) {
+				return err
+			}
+			return nil
+		}},
+		"Session.ContextWhile": {needs: zk.PermRead, try: func(v *visitor, p string) error {
+			_, cancel, err := v.ContextWhile(ctx, p, zk.Token(stat(p).Czxid))
+			if err == nil {
+				cancel()
+			}
+			return err
+		}},
+		"Session.Walk": {needs: zk.PermRead, try: func(v *visitor, p string) error {
+			found := false
+			for z, err := range v.Walk(ctx, path.Dir(p)) {
+				must(t, err)
+				found = found || strings.HasPrefix(z.Path, p)
+			}
+			return seen(found)
+		}},
+		"Session.Sequential its siblings": {needs: zk.PermRead, try: func(v *visitor, p string) error {
+			found := false
+			for z, err := range v.Sequential(ctx, path.Dir(p)) {
+				must(t, err)
+				found = found || z.Path == p
+			}
+			return seen(found)
+		}},
+		"Session.Preceding a sibling": {needs: zk.PermRead, try: func(v *visitor, p string) error {
+			z, ok, err := v.Preceding(ctx, sibling(p), func(name string) bool { return name == path.Base(p) })
+			if must(t, err); !ok || z.Path != p { // its name is its parent's to tell
+				t.Errorf("%+v, %v", z, ok)
+			}
+			return seen(z.Stat.Czxid != 0 || z.Data != "")
+		}},
+		"Listener.Read":    {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, _, err := v.Listener().Read(ctx, p, false); return err }},
+		"Listener.Stat":    {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, _, err := v.Listener().Stat(ctx, p, false); return err }},
+		"Listener.Allowed": {needs: zk.PermRead, try: func(v *visitor, p string) error { return v.Listener().Allowed(ctx, p, zk.PermRead) }},
+		"Listener.MultiRead": {needs: zk.PermRead, try: func(v *visitor, p string) error {
+			got, _, err := v.Listener().MultiRead(ctx, zk.ReadRequest{Path: p}, zk.ReadRequest{Path: p, Children: true})
+			must(t, err)
+			if got[0].Code != got[1].Code || (got[0].Code == 0) != (len(got[0].Data) > 0 && len(got[1].Names) > 0 && got[1].Stat.Czxid > 0) {
+				t.Errorf("%+v", got)
+			}
+			if got[0].Code == 0 {
+				return nil
+			}
+			return got[0].Code
+		}},
+		"OpCheck":         {needs: zk.PermRead, try: do(func(p string) zk.Op { return zk.OpCheck(p, zk.AnyVersion) })},
+		"OpCheckCreated":  {needs: zk.PermRead, try: do(func(p string) zk.Op { return zk.OpCheckCreated(p, zk.Token(stat(p).Czxid)) })},
+		"OpCheckChildren": {needs: zk.PermRead, try: do(func(p string) zk.Op { return zk.OpCheckChildren(p, zk.Equal, 1) })},
+		"OpCheckAbsent": {needs: zk.PermRead, try: func(v *visitor, p string) error {
+			if _, err := v.Do(ctx, zk.OpCheckAbsent(p)); !errors.Is(err, zk.ErrGuard) { // who may read is told that it is there
+				return err
+			}
+			return nil
+		}},
+
+		// The names and the number of what is below.
+		"Session.Children":        {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, err := v.Children(ctx, p); return err }},
+		"Session.ChildrenSeq":     {needs: zk.PermRead, try: func(v *visitor, p string) error { return lastError(v.ChildrenSeq(ctx, p, "")) }},
+		"Session.ChildrenW":       {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, _, err := v.ChildrenW(ctx, p); return err }},
+		"Session.Sequential":      {needs: zk.PermRead, try: func(v *visitor, p string) error { return lastError(v.Sequential(ctx, p)) }},
+		"Session.SequentialAfter": {needs: zk.PermRead, try: func(v *visitor, p string) error { return lastError(v.SequentialAfter(ctx, p, "")) }},
+		"Listener.List":           {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, _, err := v.Listener().List(ctx, p, false); return err }},
+		"Listener.Descendants":    {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, err := v.Listener().Descendants(ctx, p); return err }},
+		"Session.Preceding one": {needs: zk.PermRead, try: func(v *visitor, p string) error {
+			_, _, err := v.Preceding(ctx, p+"/x", func(string) bool { return true })
+			return err
+		}},
+		"Session.WatchChildren": {needs: zk.PermRead, try: func(v *visitor, p string) error {
+			for _, err := range v.WatchChildren(ctx, p) {
+				return err
+			}
+			return nil
+		}},
+
+		// All of that in a View.
+		"Session.View":  {needs: zk.PermRead, try: view(func(v *zk.View, p string) error { _, err := v.Get(p); return err })},
+		"View.Get":      {needs: zk.PermRead, try: view(func(v *zk.View, p string) error { _, err := v.Get(p); return err })},
+		"View.Children": {needs: zk.PermRead, try: view(func(v *zk.View, p string) error { return lastError(v.Children(p)) })},
+		"View.Prev":     {needs: zk.PermRead, try: view(func(v *zk.View, p string) error { _, _, err := v.Prev(p, "z"); return err })},
+		"View.Walk":     {needs: zk.PermRead, try: view(func(v *zk.View, p string) error { return lastError(v.Walk(p)) })},
+
+		// Who may do what there.
+		"Session.GetACL": {needs: zk.PermRead | zk.PermAdmin, try: func(v *visitor, p string) error { _, _, err := v.GetACL(ctx, p); return err }},
+		"Listener.ACL":   {needs: zk.PermRead | zk.PermAdmin, try: func(v *visitor, p string) error { _, _, _, err := v.Listener().ACL(ctx, p); return err }},
+
+		// That something happens to it (DM-115).
+		"Watch.Events":                {needs: zk.PermRead, try: tells(zk.WatchNode, itself)},
+		"Session.Watch its subtree":   {needs: zk.PermRead, try: tells(zk.WatchSubtree, itself)},
+		"Session.Watch from above":    {needs: zk.PermRead, try: tells(zk.WatchSubtree, path.Dir)},
+		"Session.Watch its children":  {needs: zk.PermRead, try: tells(zk.WatchChildSet, itself)},
+		"Listener.AddWatch":           {needs: zk.PermRead, try: func(v *visitor, p string) error { return listens(t, v, p, false, change) }},
+		"Listener.AddWatch recursive": {needs: zk.PermRead, try: func(v *visitor, p string) error { return listens(t, v, p, true, change) }},
+		"Watch.All": {needs: zk.PermRead, try: func(v *visitor, p string) error {
+			some, cancel := context.WithCancel(ctx)
+			w, err := v.Watch(some, p, zk.WatchNode)
+			must(t, err)
+			change(p)
+			cancel()
+			for ev := range w.All() {
+				return seen(ev.Path == p)
+			}
+			return zk.ErrNoAuth
+		}},
+		"Listener.SetWatches": {free: "as in ZooKeeper it tells who comes back what he has missed (WT-33)", try: func(v *visitor, p string) error {
+			must(t, v.Listener().SetWatches(0, zk.WatchSet{Data: []string{p}}))
+			return v.took(p)
+		}},
+		"Listener.CheckWatches":  {free: "as in ZooKeeper a watch is used up by what it may not tell (WT-24)", try: func(v *visitor, p string) error { return usedUp(t, v, p, change, v.Listener().CheckWatches) }},
+		"Listener.RemoveWatches": {free: "as CheckWatches", try: func(v *visitor, p string) error { return usedUp(t, v, p, change, v.Listener().RemoveWatches) }},
+
+		// Changes.
+		"Session.Set": {needs: zk.PermWrite, try: func(v *visitor, p string) error { _, err := v.Set(ctx, p, []byte("x"), zk.AnyVersion); return err }},
+		"Session.Txn": {needs: zk.PermWrite, try: func(v *visitor, p string) error {
+			_, err := v.Txn(ctx, set("/d"), zk.OpSet(p, []byte("x"), zk.AnyVersion))
+			return err
+		}},
+		"Session.TxnLate": {needs: zk.PermWrite, try: func(v *visitor, p string) error {
+			_, err := v.TxnLate(ctx, func([]zk.Result, error) {}, zk.OpSet(p, []byte("x"), zk.AnyVersion))
+			return err
+		}},
+		"Listener.Go": {needs: zk.PermWrite, try: func(v *visitor, p string) error {
+			return (<-v.Listener().Go(ctx, nil, zk.OpSet(p, []byte("x"), zk.AnyVersion)).Done).Error
+		}},
+		"Session.Do":     {needs: zk.PermWrite, try: do(func(p string) zk.Op { return zk.OpSet(p, []byte("x"), zk.AnyVersion) })},
+		"OpSet":          {needs: zk.PermWrite, try: do(func(p string) zk.Op { return zk.OpSet(p, []byte("x"), zk.AnyVersion) })},
+		"Session.Create": {needs: zk.PermCreate, try: func(v *visitor, p string) error { return passing(t, ctx, owner, v.Create, p+"/n-", zk.Sequential) }},
+		"OpCreate":       {needs: zk.PermCreate, try: func(v *visitor, p string) error { return passing(t, ctx, owner, v.Create, p+"/a/b", zk.Parents) }},
+		"OpDelete": {needs: zk.PermDelete, try: func(v *visitor, p string) error {
+			create(t, ctx, owner, p+"/gone", zk.Persistent)
+			_, err := v.Do(ctx, del(p+"/gone"))
+			return left(t, owner.Delete(ctx, p+"/gone", zk.AnyVersion), err)
+		}},
+		"Session.Delete": {needs: zk.PermDelete, try: func(v *visitor, p string) error {
+			create(t, ctx, owner, p+"/gone", zk.Persistent)
+			err := v.Delete(ctx, p+"/gone", zk.AnyVersion)
+			return left(t, owner.Delete(ctx, p+"/gone", zk.AnyVersion), err)
+		}},
+		"Session.DeleteTree": {needs: zk.PermDelete, try: func(v *visitor, p string) error {
+			create(t, ctx, owner, p+"/gone/below", zk.Parents)
+			err := v.DeleteTree(ctx, p+"/gone")
+			return left(t, owner.DeleteTree(ctx, p+"/gone"), err)
+		}},
+		"Session.DeleteTree from above": {needs: zk.PermDelete, try: func(v *visitor, p string) error {
+			acl, _, err := owner.GetACL(ctx, p)
+			must(t, err)
+			create(t, ctx, owner, "/above", zk.Persistent)
+			withACL(t, ctx, owner, "/above/it", acl...)
+			create(t, ctx, owner, "/above/it/below", zk.Persistent)
+			err = v.DeleteTree(ctx, "/above")
+			return left(t, owner.DeleteTree(ctx, "/above"), err)
+		}},
+		"OpSetACL": {needs: zk.PermAdmin, try: func(v *visitor, p string) error {
+			acl, _, err := owner.GetACL(ctx, p)
+			must(t, err)
+			_, err = v.Do(ctx, zk.OpSetACL(p, acl, zk.AnyVersion))
+			return err
+		}},
+		"Session.SetACL": {needs: zk.PermAdmin, try: func(v *visitor, p string) error {
+			acl, _, err := owner.GetACL(ctx, p)
+			must(t, err)
+			_, err = v.SetACL(ctx, p, acl, zk.AnyVersion)
+			return err
+		}},
+
+		// How much is below it, which a quota counts, and how much may be (DM-79).
+		"OpCreate its usage": {needs: zk.PermAdmin, try: func(v *visitor, p string) error {
+			return passing(t, ctx, owner, v.Create, "/zookeeper/quota"+p+"/zookeeper_stats", zk.Parents)
+		}},
+		"OpCreate its limits": {needs: zk.PermAdmin, try: func(v *visitor, p string) error {
+			return passing(t, ctx, owner, v.Create, "/zookeeper/quota"+p+"/zookeeper_limits", zk.Parents)
+		}},
+
+		// Ways to a session: it is who it says, and nobody else.
+		"Member.NewSession":   {needs: zk.PermRead, try: opens(func(cfg zk.SessionConfig) (*zk.Session, error) { return m.NewSession(ctx, cfg) })},
+		"Member.LocalSession": {needs: zk.PermRead, try: opens(m.LocalSession)},
+		"Member.LocalSession writes": {needs: zk.PermWrite, try: func(v *visitor, p string) error {
+			s, err := m.LocalSession(zk.SessionConfig{Auth: v.auth})
+			must(t, err)
+			defer s.Close()
+			_, err = s.Set(ctx, p, nil, zk.AnyVersion)
+			return err
+		}},
+		"Member.ReadOnlySession": {needs: zk.PermRead, try: opens(m.ReadOnlySession)},
+		"Member.Attach": {needs: zk.PermRead, try: opens(func(cfg zk.SessionConfig) (*zk.Session, error) {
+			s, err := m.NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{auth("super", "")}})
+			must(t, err)
+			return m.Attach(ctx, s.ID(), s.Listener().Password(), cfg) // DM-112
+		})},
+		"Member.AttachLocal": {needs: zk.PermRead, try: opens(func(cfg zk.SessionConfig) (*zk.Session, error) {
+			s, err := m.LocalSession(zk.SessionConfig{Auth: []zk.Auth{auth("super", "")}})
+			must(t, err)
+			return m.AttachLocal(s.ID(), s.Listener().Password(), cfg)
+		})},
+		"Listener.AddAuth": {needs: zk.PermRead, try: opens(func(cfg zk.SessionConfig) (*zk.Session, error) {
+			s := session(t, ctx, m)
+			return s, s.Listener().AddAuth(ctx, cfg.Auth...)
+		})},
+	}
+}
+
+// passing creates a znode and takes it away again.
+func passing(t *testing.T, ctx context.Context, owner *zk.Session, create func(context.Context, string, []byte, zk.CreateMode) (zk.Znode, error), p string, mode zk.CreateMode) error {
+	z, err := create(ctx, p, nil, mode)
+	if err == nil {
+		must(t, owner.Delete(ctx, z.Path, zk.AnyVersion))
+		if mode == zk.Parents {
+			must(t, owner.Delete(ctx, path.Dir(z.Path), zk.AnyVersion))
+		}
+	}
+	return err
+}
+
+// left returns the error of somebody who tried to delete what the owner has deleted since: it was there if and only if he
+// was refused.
+func left(t *testing.T, owner, err error) error {
+	t.Helper()
+	if (owner == nil) != (err != nil) {
+		t.Errorf("refused with %v, and then the owner with %v", err, owner)
+	}
+	return err
+}
+
+func listens(t *testing.T, v *visitor, p string, recursive bool, change func(string)) error {
+	l, kind := v.Listener(), zk.WatchTypePersistent
+	if recursive {
+		kind = zk.WatchTypePersistentRecursive
+	}
+	must(t, l.AddWatch(p, recursive))
+	change(p)
+	must(t, l.RemoveWatches(p, kind))
+	return v.took(p)
+}
+
+// usedUp asks for a one-shot watch of a znode that has changed since it was set.
+func usedUp(t *testing.T, v *visitor, p string, change func(string), ask func(string, zk.WatchType) error) error {
+	must(t, v.Listener().SetWatches(v.Member().Applied(), zk.WatchSet{Data: []string{p}}))
+	must(t, v.Listener().CheckWatches(p, zk.WatchTypeData))
+	change(p)
+	v.took(p)
+	return seen(errors.Is(ask(p, zk.WatchTypeData), zk.ErrNoWatch))
+}
+
+// Every way to a znode lets in who has the permission that it needs there: nobody without an identity, nobody with a wrong
+// one, and the right one if its entry in the list says so (DM-101, DM-102).
+func TestAccess(t *testing.T) {
+	ctx, m, _ := single(t, zk.Config{})
+	visit := func(list ...zk.Auth) *visitor {
+		v := &visitor{auth: list}
+		s, err := m.NewSession(ctx, zk.SessionConfig{Auth: list, Events: func(ev zk.Event) {
+			v.mu.Lock()
+			defer v.mu.Unlock()
+			v.heard = append(v.heard, ev)
+		}})
+		must(t, err)
+		v.Session = s
+		return v
+	}
+	nobody, wrong, right, super := visit(), visit(auth("digest", "alice:wrong"), auth("sasl", "alice")), visit(auth("digest", "alice:right")), visit(auth("super", ""))
+	owner := super.Session
+	all := doors(t, ctx, m, owner)
+	create(t, ctx, owner, "/d", zk.Persistent)
+	for bit := zk.PermRead; bit <= zk.PermAdmin; bit <<= 1 {
+		for _, perm := range []zk.Perm{bit, zk.PermAll &^ bit} {
+			p := create(t, ctx, owner, "/d/n-", zk.Sequential).Path
+			create(t, ctx, owner, p+"/x", zk.Persistent)
+			_, err := owner.SetACL(ctx, p, []zk.ACL{{Perm: perm, Scheme: "digest", ID: zk.DigestID("alice:right")}}, zk.AnyVersion)
+			must(t, err)
+			for name, d := range all {
+				for who, v := range map[string]*visitor{"nobody": nobody, "the wrong one": wrong, "the right one": right, "super": super} {
+					_, err := owner.Set(ctx, p, []byte("secret"), zk.AnyVersion)
+					must(t, err)
+					err = d.try(v, p)
+					if want := d.free != "" || v == super || v == right && perm&d.needs != 0; want != (err == nil) || err != nil && !errors.Is(err, fs.ErrPermission) {
+						t.Errorf("%s, where the list has %v: %s gets %v", name, perm, who, err)
+					}
+				}
+			}
+		}
+	}
+	p := create(t, ctx, owner, "/d/n-", zk.Sequential).Path
+	_, err := owner.SetACL(ctx, p, []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("alice:right")}}, zk.AnyVersion)
+	must(t, err)
+	shared, err := m.Session(ctx)
+	must(t, err)
+	_, _, err = shared.Get(ctx, p)
+	wants(t, err, zk.ErrNoAuth) // Member.Session is the one of the whole program, and nobody
+
+	// What is new in the API has to be looked at: is it a door?
+	known := append(strings.Fields(trusted+" "+itself), "Member.Session")
+	for name := range all {
+		name, _, _ = strings.Cut(name, " ")
+		known = append(known, name)
+	}
+	api, err := os.ReadFile("../house/testdata/api/zk.txt")
+	must(t, err)
+	listed := []string{}
+	for _, f := range regexp.MustCompile(`(?m)^\s*func (?:\(\*(\w+)\) (\w+)|(Op[A-Z]\w*))\(`).FindAllStringSubmatch(string(api), -1) {
+		if !slices.Contains([]string{"Error", "TxnError", "Recorder", "Role"}, f[1]) {
+			listed = append(listed, f[3]+strings.TrimPrefix(f[1]+"."+f[2], "."))
+		}
+	}
+	for _, name := range listed {
+		if !slices.Contains(known, name) {
+			t.Errorf("%s is in no list of who is let in", name)
+		}
+	}
+	for _, name := range known {
+		if !slices.Contains(listed, name) {
+			t.Errorf("%s is not in the API", name)
+		}
+	}
+}

@@ -1,0 +1,659 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package apitest
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/discover"
+	"github.com/zk/zk/transport/memnet"
+	"github.com/zk/zk/zktest"
+)
+
+// said collects what members log.
+type said struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (s *said) Write(p []byte) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.text.Write(p)
+}
+
+func (s *said) has(text string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return strings.Contains(s.text.String(), text)
+}
+
+func (s *said) logger() *slog.Logger {
+	return slog.New(slog.NewTextHandler(s, &slog.HandlerOptions{Level: slog.LevelWarn}))
+}
+
+// voters are members with these names, at addresses of the same name.
+func voters(names ...string) (peers []zk.Peer) {
+	for _, name := range names {
+		peers = append(peers, zk.Peer{ID: name, Addr: name, Voter: true})
+	}
+	return peers
+}
+
+// A member that starts for the first time while the others do not answer founds nothing, however long that takes: it is
+// taken in when they are back, and has what they have (D26).
+func TestFirstStartWhileOthersAreAway(t *testing.T) {
+	quietHours(t)
+	for name, away := range map[string]func(c *zktest.Cluster, i int){
+		"down":   func(c *zktest.Cluster, i int) { c.Crash(i) },
+		"silent": func(c *zktest.Cluster, i int) { c.Network().Isolate(zktest.Name(i)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			var log said
+			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				create(t, ctx, session(t, ctx, c.Member(0)), "/there", zk.Persistent)
+				for i := range 3 {
+					away(c, i)
+				}
+				i, err := c.Start(ctx, func(cfg *zk.Config) {
+					cfg.Join, cfg.Peers, cfg.Logger = nil, voters("m0", "m1", "m2", "m3"), log.logger()
+				})
+				must(t, err)
+				time.Sleep(time.Minute)
+				if !log.has("some of its first voters do not answer") || !log.has("m0 m1 m2") || !log.has("Addr:m0") {
+					t.Error("it does not say for whom it waits")
+				}
+				c.Heal()
+				for i := range 3 {
+					must(t, c.Restart(ctx, i))
+				}
+				time.Sleep(time.Minute)
+				if !log.has("there is an ensemble already, add this member to it") {
+					t.Error("it does not say what is to be done")
+				}
+				must(t, c.Member(leader(t, ctx, c)).AddMember(ctx, zk.Peer{ID: "m3", Addr: "m3", Voter: true}))
+				must(t, c.Member(i).Ready(ctx))
+				if _, ok, err := session(t, ctx, c.Member(i)).Exists(ctx, "/there"); !ok || err != nil {
+					t.Errorf("it does not have what the others have: %v", err)
+				}
+			})
+		})
+	}
+}
+
+// Members whose Peers differ found nothing and say who differs; as soon as one of them starts with the right list they do.
+func TestPeersDiffer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		network := memnet.New(1)
+		var log said
+		open := func(id string, peers []zk.Peer) *zk.Member {
+			m, err := zk.Open(ctx, zk.Config{ID: id, Peers: peers, Transport: network.Host(id), Logger: log.logger()})
+			must(t, err)
+			return m
+		}
+		a, b := open("a", voters("a", "b", "c")), open("b", voters("a", "b", "c"))
+		c := open("c", voters("a", "c"))
+		defer a.Close()
+		defer b.Close()
+		short, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		wants(t, a.Ready(short), zk.ErrUnavailable)
+		if a.ClusterID() != "" || b.ClusterID() != "" || c.ClusterID() != "" {
+			t.Error("an ensemble was founded")
+		}
+		if !log.has("members were given other Peers") || !log.has(`differ="[c: a, c]"`) {
+			t.Error("nobody says who differs")
+		}
+		must(t, c.Close())
+		c = open("c", voters("a", "b", "c"))
+		defer c.Close()
+		for _, m := range []*zk.Member{a, b, c} {
+			must(t, m.Ready(ctx))
+		}
+		if a.ClusterID() != b.ClusterID() || a.ClusterID() != c.ClusterID() {
+			t.Error("there are several ensembles")
+		}
+	})
+}
+
+// A majority of the first voters goes ahead without the last one, but not at once: it may have a log.
+func TestFoundedByMajority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		network := memnet.New(1)
+		began := time.Now()
+		for _, id := range []string{"a", "b"} {
+			m, err := zk.Open(ctx, zk.Config{ID: id, Peers: voters("a", "b", "c"), Transport: network.Host(id)})
+			must(t, err)
+			defer m.Close()
+			if id == "b" {
+				must(t, m.Ready(ctx))
+			}
+		}
+		if took := time.Since(began); took < 10*time.Second || took > 15*time.Second {
+			t.Errorf("they waited for %v", took)
+		}
+	})
+}
+
+// A member that has founded an ensemble of its own is not added to another one, and neither of them suffers (D27).
+func TestFoundedApart(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		alone, err := zk.Open(ctx, zk.Config{ID: "x", Transport: c.Network().Host("x"), Logger: slog.New(slog.DiscardHandler)})
+		must(t, err)
+		defer alone.Close()
+		must(t, alone.Ready(ctx))
+		short, cancel := context.WithTimeout(ctx, 20*time.Second)
+		defer cancel()
+		err = c.Member(0).AddMember(short, zk.Peer{ID: "x", Addr: "x", Voter: true})
+		if !errors.Is(err, zk.ErrClusterMismatch) || !strings.Contains(err.Error(), "an empty directory") {
+			t.Errorf("to add it: %v", err)
+		}
+		create(t, ctx, session(t, ctx, alone), "/apart", zk.Persistent)
+		create(t, ctx, session(t, ctx, c.Member(0)), "/together", zk.Persistent)
+		must(t, c.Quiesce(ctx))
+	})
+}
+
+// A member that runs on an older copy of its directory has forgotten what it acknowledged since. The others notice, be it by
+// the count of its starts or by what its log lacks, and it stops instead of voting (D27).
+func TestOlderCopy(t *testing.T) {
+	for name, c := range map[string]struct{ restarted, everybody bool }{
+		"of a former run":                      {true, false},
+		"of the same run":                      {false, false},
+		"of a former run, the others new, too": {true, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 3, zktest.Config{Base: zk.Config{Logger: slog.New(slog.DiscardHandler)}}, func(t *testing.T, ctx context.Context, e *zktest.Cluster) {
+				l := leader(t, ctx, e)
+				i := (l + 1) % 3
+				restore, err := e.CopyDisk(i)
+				must(t, err)
+				if c.restarted {
+					must(t, e.Crash(i))
+					must(t, e.Restart(ctx, i))
+					must(t, e.Member(i).Ready(ctx))
+				}
+				s := session(t, ctx, e.Member(i))
+				for range 10 {
+					_, err := s.Create(ctx, "/n-", nil, zk.Sequential)
+					must(t, err)
+				}
+				must(t, e.Quiesce(ctx))
+				must(t, e.Crash(i))
+				if c.everybody {
+					for j := range 3 {
+						must(t, e.Crash(j))
+					}
+				}
+				must(t, restore())
+				for j := range 3 {
+					must(t, e.Restart(ctx, j))
+				}
+				m := e.Member(i)
+				select {
+				case <-m.Done():
+				case <-ctx.Done():
+					t.Fatal("it goes on")
+				}
+				wants(t, m.Err(), zk.ErrWiped)
+				if !strings.Contains(m.Err().Error(), "empty that, and start it again") {
+					t.Errorf("it does not say what to do: %v", m.Err())
+				}
+				create(t, ctx, session(t, ctx, e.Member((i+1)%3)), "/after", zk.Persistent)
+			})
+		})
+	}
+}
+
+// All members come back on addresses that none of them has seen, with the new ones in Peers, and a snapshot that has the old
+// ones. What the state recorded does not win for good, nor does what Peers says: one of them was given the old list (D18).
+func TestAllMove(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		network := memnet.New(1)
+		at := func(place string) (peers []zk.Peer) {
+			for _, p := range voters("a", "b", "c") {
+				peers = append(peers, zk.Peer{ID: p.ID, Addr: p.ID + place, Voter: true})
+			}
+			return peers
+		}
+		for _, place := range []string{" here", " there"} {
+			var members []*zk.Member
+			for i, p := range at(place) {
+				cfg := zk.Config{ID: p.ID, Dir: dir + "/" + p.ID, Peers: at(place), Transport: network.Host(p.Addr), Logger: slog.New(slog.DiscardHandler)}
+				if i == 0 {
+					cfg.Peers = at(" here")
+				}
+				m, err := zk.Open(ctx, cfg)
+				must(t, err)
+				members = append(members, m)
+			}
+			began := time.Now()
+			for _, m := range members {
+				must(t, m.Ready(ctx))
+			}
+			if took := time.Since(began); took > 10*time.Second {
+				t.Errorf("%s it took them %v to come together", place, took)
+			}
+			create(t, ctx, session(t, ctx, members[0]), "/"+strings.TrimSpace(place), zk.Persistent)
+			time.Sleep(5 * time.Second) // by then the state has all addresses
+			for _, m := range members {
+				must(t, m.Compact(ctx))
+				must(t, m.Close())
+			}
+		}
+	})
+}
+
+// Two new members were told of one member of an ensemble that is down, and found another ensemble with that one in its
+// configuration. When it comes back it has not read its log yet, and must not take theirs (D27).
+func TestFoundedWithMemberOfAnother(t *testing.T) {
+	var follows sync.Map
+	hooks := zk.Hooks{RoleChanged: func(r zk.RoleInfo) { follows.Store(r.Leader, true) }}
+	bubble(t, 3, zktest.Config{Base: zk.Config{Hooks: hooks}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		create(t, ctx, session(t, ctx, c.Member(0)), "/together", zk.Persistent)
+		must(t, c.Quiesce(ctx))
+		for i := range 3 {
+			must(t, c.Crash(i))
+		}
+		var apart []*zk.Member
+		for _, id := range []string{"x", "y"} {
+			m, err := zk.Open(ctx, zk.Config{ID: id, Peers: voters("m0", "x", "y"), Transport: c.Network().Host(id), Logger: slog.New(slog.DiscardHandler)})
+			must(t, err)
+			defer m.Close()
+			apart = append(apart, m)
+		}
+		must(t, apart[0].Ready(ctx))
+		must(t, c.Restart(ctx, 0))
+		time.Sleep(10 * time.Second) // they are the only ones that it hears
+		for _, m := range apart {
+			if _, ok := follows.Load(m.ID()); ok {
+				t.Errorf("it has followed %s", m.ID())
+			}
+		}
+		must(t, c.Restart(ctx, 1))
+		must(t, c.Restart(ctx, 2))
+		for i := range 3 {
+			s := session(t, ctx, c.Member(i))
+			if _, there, err := s.Exists(ctx, "/together"); err != nil || !there {
+				t.Errorf("m%d has what was written: %v, %v", i, there, err)
+			}
+		}
+	})
+}
+
+// Whoever a new member asks to be added may be cut off before it answers. The member asks others meanwhile, and so does who
+// handed a change on to a leader that is none any more.
+func TestAskedMemberIsCutOff(t *testing.T) {
+	for name, ask := range map[string]func(t *testing.T, ctx context.Context, c *zktest.Cluster, l int) error{
+		"a new member": func(t *testing.T, ctx context.Context, c *zktest.Cluster, l int) error {
+			i, err := c.Start(ctx, func(cfg *zk.Config) { cfg.Join = []string{zktest.Name(l), zktest.Name((l + 1) % 3)} })
+			must(t, err)
+			return c.Member(i).Ready(ctx)
+		},
+		"who hands on": func(t *testing.T, ctx context.Context, c *zktest.Cluster, l int) error {
+			return c.Member((l+1)%3).RemoveMember(ctx, zktest.Name(l))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				l := leader(t, ctx, c)
+				c.SlowDisk(l, time.Second) // it has heard, and is at it
+				time.AfterFunc(500*time.Millisecond, func() { c.Isolate(l) })
+				began := time.Now()
+				must(t, ask(t, ctx, c, l))
+				if took := time.Since(began); took > 15*time.Second {
+					t.Errorf("it waited for %v", took)
+				}
+			})
+		})
+	}
+}
+
+// All who founded the ensemble have left it. The others know the addresses of those alone from their configuration; where they
+// themselves were is in their logs, and they find each other after all have been down.
+func TestFoundersAreGone(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		create(t, ctx, session(t, ctx, c.Member(0)), "/kept", zk.Persistent)
+		for range 3 {
+			_, err := c.Start(ctx, func(cfg *zk.Config) { cfg.Join = []string{"m0"} })
+			must(t, err)
+		}
+		for i := 1; i < 4; i++ {
+			must(t, c.Member(i).Ready(ctx))
+			eventually(t, "it is a voter", func() bool { return c.Member(i).RoleInfo().Role != zk.RoleNonVoter })
+		}
+		must(t, c.Remove(ctx, 0))
+		for i := 1; i < 4; i++ {
+			must(t, c.Crash(i))
+		}
+		for i := 1; i < 4; i++ {
+			must(t, c.Restart(ctx, i))
+		}
+		for i := 1; i < 4; i++ {
+			_, there, err := session(t, ctx, c.Member(i)).Exists(ctx, "/kept")
+			if err != nil || !there {
+				t.Errorf("m%d has what was written: %v, %v", i, there, err)
+			}
+		}
+	})
+}
+
+// Members that have each run alone, and are then given the same Peers, have an ensemble each. Their logs say so, and what to do: then they are one.
+func TestEachRanAlone(t *testing.T) {
+	var log said
+	var emptied atomic.Bool
+	cfg := zktest.Config{Base: zk.Config{Logger: log.logger()}, Configure: func(i int, cfg *zk.Config) {
+		if i > 0 && emptied.Load() {
+			cfg.Storage = zk.Storage{}
+		}
+	}}
+	bubble(t, 0, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		var peers []zk.Peer
+		for i := range 3 {
+			_, err := c.Start(ctx, func(cfg *zk.Config) { cfg.Peers = peers })
+			must(t, err)
+			create(t, ctx, session(t, ctx, c.Member(i)), "/of-"+zktest.Name(i), zk.Persistent)
+			must(t, c.Crash(i))
+		}
+		peers = voters("m0", "m1", "m2")
+		for i := range 3 {
+			must(t, c.Restart(ctx, i))
+		}
+		time.Sleep(2 * time.Minute)
+		for i := range 3 {
+			if !log.has(`there are two ensembles: stop the members of the one to give up, empty their directories, and start them again" zk=` + zktest.Name(i)) {
+				t.Errorf("m%d does not say it", i)
+			}
+		}
+		must(t, c.Crash(1))
+		must(t, c.Crash(2))
+		emptied.Store(true)
+		must(t, c.Restart(ctx, 1))
+		must(t, c.Restart(ctx, 2))
+		for i := range 3 {
+			must(t, c.Member(i).Ready(ctx))
+			if _, ok, err := session(t, ctx, c.Member(i)).Exists(ctx, "/of-m0"); !ok || err != nil {
+				t.Errorf("m%d does not have what m0 had: %v", i, err)
+			}
+		}
+	})
+}
+
+// A member that has run alone comes when the others of its Peers have founded without it. It does not serve beside them, and says what to do.
+func TestComesAfterTheFounding(t *testing.T) {
+	var emptied atomic.Bool
+	cfg := zktest.Config{Configure: func(i int, cfg *zk.Config) {
+		if i == 0 && emptied.Load() {
+			cfg.Storage = zk.Storage{}
+		}
+	}}
+	bubble(t, 0, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		var peers []zk.Peer
+		start := func() {
+			t.Helper()
+			_, err := c.Start(ctx, func(cfg *zk.Config) { cfg.Peers = peers })
+			must(t, err)
+		}
+		start()
+		create(t, ctx, session(t, ctx, c.Member(0)), "/old", zk.Persistent)
+		must(t, c.Crash(0))
+		must(t, c.Restart(ctx, 0)) // nobody else is there: it serves
+		must(t, c.Member(0).Ready(ctx))
+		must(t, c.Crash(0))
+		peers = voters("m0", "m1", "m2")
+		start()
+		start()
+		create(t, ctx, session(t, ctx, c.Member(1)), "/new", zk.Persistent)
+		must(t, c.Member(2).Ready(ctx)) // both know of which ensemble they are
+		err := c.Restart(ctx, 0)
+		if !errors.Is(err, zk.ErrClusterMismatch) || !strings.Contains(err.Error(), "decide which to keep") {
+			t.Fatalf("it opens: %v", err)
+		}
+		emptied.Store(true)
+		must(t, c.Restart(ctx, 0))
+		must(t, c.Member(0).Ready(ctx))
+		if _, ok, err := session(t, ctx, c.Member(0)).Exists(ctx, "/new"); !ok || err != nil {
+			t.Errorf("with an empty directory it does not have what the others have: %v", err)
+		}
+	})
+}
+
+// An ensemble of one grows to the Peers that its member and new ones are given, in whatever order they start (D26).
+func TestGrowsToItsPeers(t *testing.T) {
+	for name, order := range map[string][]string{"the old one first": {"a", "b", "c"}, "between": {"b", "a", "c"}, "last": {"c", "b", "a"}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			dir, network := t.TempDir(), memnet.New(1)
+			open := func(id string, peers []zk.Peer) *zk.Member {
+				m, err := zk.Open(t.Context(), zk.Config{ID: id, Dir: filepath.Join(dir, id), Peers: peers, Transport: network.Host(id), Logger: slog.New(slog.DiscardHandler)})
+				must(t, err)
+				return m
+			}
+			alone := open("a", nil)
+			s, err := alone.Session(t.Context())
+			must(t, err)
+			create(t, t.Context(), s, "/there", zk.Persistent)
+			ensemble := alone.ClusterID()
+			must(t, alone.Close())
+			var members []*zk.Member
+			for _, id := range order {
+				m := open(id, voters("a", "b", "c"))
+				defer m.Close()
+				members = append(members, m)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+			defer cancel()
+			for _, m := range members {
+				must(t, m.Ready(ctx))
+				for have := []zk.MemberInfo(nil); len(have) != 3 || !have[0].Voter || !have[1].Voter || !have[2].Voter; {
+					have, err = m.Members(ctx)
+					must(t, err)
+				}
+				s, err := m.Session(ctx)
+				must(t, err)
+				if _, ok, err := s.Exists(ctx, "/there"); !ok || err != nil || m.ClusterID() != ensemble {
+					t.Errorf("%s is of ensemble %s, and not of %s: %v", m.ID(), m.ClusterID(), ensemble, err)
+				}
+			}
+		})
+	}
+}
+
+// service has instances that come and go, and shows where they are.
+type service struct {
+	t       *testing.T
+	network *memnet.Network
+	mu      sync.Mutex
+	at      map[string]bool
+}
+
+func (s *service) addrs(context.Context) ([]string, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Sorted(maps.Keys(s.at)), nil
+}
+
+// start runs an instance at an address. All have the same configuration but for the place of their disks, if they have any.
+func (s *service) start(addr, dir string) *zk.Member {
+	s.t.Helper()
+	m, err := zk.Open(s.t.Context(), zk.Config{Dir: dir, Discover: discover.Func(s.addrs), Transport: s.network.Host(addr), Logger: slog.New(slog.DiscardHandler)})
+	must(s.t, err)
+	s.t.Cleanup(func() { m.Close() })
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.at[addr] = true
+	return m
+}
+
+func (s *service) gone(addr string) {
+	s.network.Crash(addr)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.at, addr)
+}
+
+// Instances with one and the same configuration, without names, lists and disks: they found an ensemble, whoever comes later joins it, and all are
+// replaced one after the other. One that ends without a word is replaced as a voter.
+func TestDiscover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &service{t: t, network: memnet.New(1), at: map[string]bool{}}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Hour)
+		defer cancel()
+		members := map[string]*zk.Member{}
+		for _, addr := range []string{"1", "2", "3", "4"} {
+			members[addr] = s.start(addr, "")
+		}
+		began := time.Now()
+		for _, m := range members {
+			must(t, m.Ready(ctx))
+		}
+		if took := time.Since(began); took > 2*time.Second {
+			t.Errorf("it took them %v", took)
+		}
+		create(t, ctx, session(t, ctx, members["1"]), "/kept", zk.Persistent)
+		for i, old := range []string{"1", "2", "3", "4"} {
+			next := []string{"5", "6", "7", "8"}[i]
+			members[next] = s.start(next, "")
+			must(t, members[next].Ready(ctx))
+			must(t, members[old].Shutdown(ctx))
+			s.gone(old)
+		}
+		count := func() (all, votes int) {
+			list, err := members["8"].Members(ctx)
+			must(t, err)
+			for _, m := range list {
+				if m.Voter && m.Role != zk.RoleUnknown {
+					votes++
+				}
+			}
+			return len(list), votes
+		}
+		eventually(t, "not three of four have a vote after all were replaced", func() bool { all, votes := count(); return all == 4 && votes == 3 })
+		s.gone("5")
+		must(t, members["5"].Close())
+		members["9"] = s.start("9", "")
+		must(t, members["9"].Ready(ctx))
+		time.Sleep(2 * time.Minute)
+		if all, votes := count(); all != 5 || votes != 3 {
+			t.Errorf("%d of %d members have a vote after one was lost", votes, all)
+		}
+		if _, ok, err := session(t, ctx, members["9"]).Exists(ctx, "/kept"); !ok || err != nil {
+			t.Errorf("what was written is gone: %v", err)
+		}
+	})
+}
+
+// All instances come back with their disks, each where nobody knows it.
+func TestDiscoverAfterMove(t *testing.T) {
+	dirs := []string{t.TempDir(), t.TempDir(), t.TempDir()}
+	synctest.Test(t, func(t *testing.T) {
+		s := &service{t: t, network: memnet.New(1), at: map[string]bool{}}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		var names []string
+		for round, at := range [][]string{{"1", "2", "3"}, {"4", "5", "6"}, {"3", "1", "2"}} {
+			var members []*zk.Member
+			for i, addr := range at {
+				members = append(members, s.start(addr, dirs[i]))
+			}
+			began := time.Now()
+			for i, m := range members {
+				must(t, m.Ready(ctx))
+				if names = append(names, m.ID()); m.ID() != names[i] {
+					t.Errorf("%s calls itself %s now", names[i], m.ID())
+				}
+			}
+			if took := time.Since(began); took > 10*time.Second {
+				t.Errorf("it took them %v", took)
+			}
+			own := session(t, ctx, members[round])
+			create(t, ctx, own, "/n-", zk.Sequential)
+			if list, _, err := own.Children(ctx, "/"); len(list) != round+2 || err != nil { // and /zookeeper
+				t.Errorf("they have %q: %v", list, err)
+			}
+			time.Sleep(5 * time.Second)
+			for i, m := range members {
+				must(t, m.Close())
+				s.gone(at[i])
+			}
+		}
+	})
+}
+
+// An ensemble of one grows to three, whoever starts first, and keeps what it has.
+func TestDiscoverGrows(t *testing.T) {
+	for _, order := range []string{"abc", "bac", "bca"} {
+		dir := t.TempDir()
+		synctest.Test(t, func(t *testing.T) {
+			s := &service{t: t, network: memnet.New(1), at: map[string]bool{}}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+			defer cancel()
+			alone, err := zk.Open(ctx, zk.Config{Dir: dir})
+			must(t, err)
+			create(t, ctx, session(t, ctx, alone), "/there", zk.Persistent)
+			must(t, alone.Close())
+			var members []*zk.Member
+			for _, addr := range strings.Split(order, "") {
+				if addr == "a" {
+					members = append(members, s.start(addr, dir))
+				} else {
+					members = append(members, s.start(addr, ""))
+				}
+				time.Sleep(15 * time.Second)
+			}
+			for _, m := range members {
+				must(t, m.Ready(ctx))
+				if _, ok, err := session(t, ctx, m).Exists(ctx, "/there"); !ok || err != nil {
+					t.Errorf("%s: one of them has lost what was there: %v", order, err)
+				}
+			}
+			eventually(t, order+": not all have a vote", func() bool {
+				list, err := members[0].Members(ctx)
+				return err == nil && len(list) == 3 && list[0].Voter && list[1].Voter && list[2].Voter
+			})
+		})
+	}
+}
+
+// What cannot work is refused at once.
+func TestBadDiscover(t *testing.T) {
+	for _, x := range []struct {
+		says string
+		cfg  zk.Config
+	}{
+		{"Discover: nil function", zk.Config{Addr: "127.0.0.1:0", Discover: discover.Func(nil)}},
+		{"Discover: no name to look up", zk.Config{Addr: "127.0.0.1:0", Discover: discover.Names(" ")}},
+		{`Discover: "app" is neither host:port nor`, zk.Config{Addr: "127.0.0.1:0", Discover: discover.Names("app")}},
+		{`Discover: "app:0" is neither host:port nor`, zk.Config{Addr: "127.0.0.1:0", Discover: discover.Names("a:1 app:0")}},
+		{"an ensemble of several needs an Addr", zk.Config{Discover: discover.Names("a:1")}},
+		{"Peers, Join and Discover exclude each other", zk.Config{Addr: "127.0.0.1:0", Discover: discover.Names("a:1"), Join: []string{"b:1"}}},
+		{"Peers, Join and Discover exclude each other", zk.Config{Addr: "127.0.0.1:0", Discover: discover.Names("a:1"), ID: "a", Peers: voters("a")}},
+	} {
+		m, err := zk.Open(t.Context(), x.cfg)
+		if err == nil {
+			m.Close()
+		}
+		if wants(t, err, zk.ErrBadArguments); err != nil && !strings.Contains(err.Error(), x.says) {
+			t.Errorf("%v, without %q", err, x.says)
+		}
+	}
+}

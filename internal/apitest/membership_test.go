@@ -1,0 +1,538 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package apitest
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"log/slog"
+	"math/big"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/transport"
+	"github.com/zk/zk/zktest"
+)
+
+// One membership change at a time, and never one that would cost quorum or names the wrong member (DM-54).
+func TestMembershipRefusals(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := leader(t, ctx, c)
+		m := c.Member((l + 1) % 3)
+		s := session(t, ctx, m)
+		before, _, err := s.GetString(ctx, "/zookeeper/config")
+		must(t, err)
+
+		// A host that takes streams and never says who it is.
+		silent := c.Network().Host("silent")
+		defer silent.Close()
+		first := make(chan error, 1)
+		go func() { first <- m.AddMember(ctx, zk.Peer{ID: "x", Addr: "silent", Voter: true}) }()
+		synctest.Wait()
+		for i := range 3 {
+			wants(t, c.Member(i).RemoveMember(ctx, zktest.Name(l)), zk.ErrReconfigInProgress)
+		}
+		wants(t, <-first, zk.ErrNoQuorumForConfig)
+
+		wants(t, m.AddMember(ctx, zk.Peer{ID: "x", Addr: "nowhere"}), zk.ErrNoQuorumForConfig)
+		wants(t, m.AddMember(ctx, zk.Peer{ID: "x", Addr: zktest.Name((l + 2) % 3)}), zk.ErrBadArguments) // another member answers there
+		wants(t, m.AddMember(ctx, zk.Peer{Addr: "silent"}), zk.ErrBadArguments)
+		wants(t, m.AddMember(ctx, zk.Peer{ID: "x"}), zk.ErrBadArguments)
+		wants(t, m.RemoveMember(ctx, ""), zk.ErrBadArguments)
+		wants(t, m.TransferLeadership(ctx, "nobody"), zk.ErrBadArguments)
+		must(t, m.RemoveMember(ctx, "nobody")) // it is not there: as wanted
+		if now, _, err := s.GetString(ctx, "/zookeeper/config", zk.Linearizable); err != nil || now != before {
+			t.Errorf("the configuration is %s, %v", now, err)
+		}
+
+		// Without a majority no change is made, and who asked is told so.
+		must(t, c.Quiesce(ctx))
+		must(t, c.Crash((l+1)%3))
+		must(t, c.Crash((l+2)%3))
+		err = c.Member(l).RemoveMember(ctx, zktest.Name((l+1)%3))
+		wants(t, err, zk.ErrNoQuorumForConfig)
+		must(t, c.Restart(ctx, (l+1)%3))
+		must(t, c.Restart(ctx, (l+2)%3))
+		must(t, c.Member(l).Ready(ctx))
+	})
+}
+
+// The only voter stays.
+func TestLastVoter(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		m := c.Member(0)
+		wants(t, m.RemoveMember(ctx, "m0"), zk.ErrNoQuorumForConfig)
+		wants(t, m.Leave(ctx), zk.ErrNoQuorumForConfig)
+		wants(t, m.TransferLeadership(ctx, ""), zk.ErrNoQuorumForConfig)
+		create(t, ctx, session(t, ctx, m), "/still", zk.Persistent)
+		o, err := c.Add(ctx, false) // an observer is no voter
+		must(t, err)
+		must(t, c.Member(o).Ready(ctx))
+		wants(t, m.Leave(ctx), zk.ErrNoQuorumForConfig)
+		wants(t, m.TransferLeadership(ctx, zktest.Name(o)), zk.ErrBadArguments)
+		create(t, ctx, session(t, ctx, c.Member(o)), "/through-the-observer", zk.Persistent)
+	})
+}
+
+// Who leaves takes its sessions along at once, and leadership is handed over first. It does not come back, but
+// another instance may have its id.
+func TestLeave(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := leader(t, ctx, c)
+		s, o := session(t, ctx, c.Member(l)), session(t, ctx, c.Member((l+1)%3))
+		create(t, ctx, s, "/e", zk.Ephemeral)
+		must(t, o.Sync(ctx))
+		_, _, gone, err := o.ExistsW(ctx, "/e")
+		must(t, err)
+		config, err := o.Watch(ctx, "/zookeeper/config", zk.WatchNode)
+		must(t, err)
+		began := time.Now()
+		must(t, c.Member(l).Leave(ctx))
+		if ev := next(t, gone); ev.Type != zk.EventDeleted || time.Since(began) >= s.Timeout()/2 {
+			t.Errorf("%+v after %v", ev, time.Since(began))
+		}
+		if ev := next(t, config.Events()); ev.Type != zk.EventChanged {
+			t.Errorf("%+v", ev)
+		}
+		if text, st, err := o.GetString(ctx, "/zookeeper/config"); err != nil || strings.Contains(text, zktest.Name(l)) || strings.Count(text, "server.") != 2 || st.Version != -1 { // DM-15
+			t.Errorf("the configuration is %s, version %d, %v", text, st.Version, err)
+		}
+		create(t, ctx, o, "/after", zk.Persistent)
+		must(t, c.Crash(l)) // it has stopped already
+		must(t, c.Restart(ctx, l))
+		<-c.Member(l).Done()
+		wants(t, c.Member(l).Err(), zk.ErrNotMember)
+		must(t, c.Crash(l))
+		m, err := zk.Open(ctx, zk.Config{
+			ID: zktest.Name(l), Transport: c.Network().Host(zktest.Name(l)), Join: []string{zktest.Name((l + 1) % 3)}, Logger: slog.New(slog.DiscardHandler),
+		})
+		must(t, err)
+		defer m.Close()
+		must(t, m.Ready(ctx))
+		create(t, ctx, session(t, ctx, m), "/still", zk.Persistent)
+	})
+}
+
+// Observers have no vote: the voters' majority alone decides, with or without them.
+func TestObserversDoNotVote(t *testing.T) {
+	bubble(t, 5, zktest.Config{NonVoters: 2}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(4))
+		create(t, ctx, s, "/a", zk.Persistent)
+		l := leader(t, ctx, c)
+		if l > 2 {
+			t.Fatalf("observer %d leads", l)
+		}
+		must(t, c.Crash(3))
+		must(t, c.Crash(4))
+		must(t, c.Crash((l+1)%3))
+		w := session(t, ctx, c.Member(l))
+		create(t, ctx, w, "/two-voters", zk.Persistent)
+		must(t, c.Restart(ctx, 3))
+		must(t, c.Restart(ctx, 4))
+		must(t, c.Member(4).Ready(ctx))
+		must(t, c.Crash((l+2)%3))
+		short, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
+		if _, err := w.Create(short, "/one-voter", nil, zk.Persistent); !zk.MaybeApplied(err) {
+			t.Errorf("one voter and two observers: %v", err)
+		}
+		must(t, c.Restart(ctx, (l+1)%3))
+		must(t, c.Restart(ctx, (l+2)%3))
+		must(t, c.Quiesce(ctx))
+	})
+}
+
+// An observer can be added before it runs: it takes part as soon as it comes (OP-43).
+func TestAddObserverThatDoesNotRunYet(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		m := c.Member(0)
+		late := zktest.Name(3)
+		wants(t, m.AddMember(ctx, zk.Peer{ID: late, Addr: late}), zk.ErrNoQuorumForConfig)
+		wants(t, m.ExpectMember(ctx, zk.Peer{ID: late, Addr: late, Voter: true}), zk.ErrBadArguments)
+		must(t, m.ExpectMember(ctx, zk.Peer{ID: late, Addr: late}))
+		must(t, m.ExpectMember(ctx, zk.Peer{ID: late, Addr: late}))
+		create(t, ctx, session(t, ctx, m), "/x", zk.Persistent)
+		i, err := c.Add(ctx, false)
+		must(t, err)
+		must(t, c.Member(i).Ready(ctx))
+		if c.Member(i).ID() != late || c.Member(i).Role() != zk.RoleNonVoter {
+			t.Errorf("%s is %v", c.Member(i).ID(), c.Member(i).Role())
+		}
+		if _, ok, err := session(t, ctx, c.Member(i)).Exists(ctx, "/x"); !ok || err != nil {
+			t.Errorf("it does not see what was written before it came: %v", err)
+		}
+	})
+}
+
+// A removed member learns of it and stops, whatever its network did at that time, and although its streams to the others
+// are older than its removal.
+func TestRemovedMemberLearns(t *testing.T) {
+	for name, fault := range map[string]func(c *zktest.Cluster, i int){
+		"no fault": func(*zktest.Cluster, int) {},
+		"isolated": func(c *zktest.Cluster, i int) { c.Isolate(i) },
+		"held":     func(c *zktest.Cluster, i int) { c.Network().Hold(zktest.Name(i)) },
+		"mute":     func(c *zktest.Cluster, i int) { c.Network().Cut(zktest.Name(i), zktest.Name(0)) },
+	} {
+		for _, voter := range []bool{true, false} {
+			t.Run(name, func(t *testing.T) {
+				bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+					i, err := c.Add(ctx, voter)
+					must(t, err)
+					m := c.Member(i)
+					must(t, m.Ready(ctx))
+					create(t, ctx, session(t, ctx, m), "/a", zk.Persistent)
+					time.Sleep(2 * time.Second)
+					_, err = m.Members(ctx) // opens streams
+					must(t, err)
+					l := leader(t, ctx, c)
+					if l == i {
+						must(t, m.TransferLeadership(ctx, zktest.Name(0)))
+						l = leader(t, ctx, c)
+					}
+					fault(c, i)
+					must(t, c.Member(l).RemoveMember(ctx, zktest.Name(i)))
+					c.Heal()
+					c.Network().Release(zktest.Name(i))
+					select {
+					case <-m.Done():
+					case <-ctx.Done():
+						t.Fatal("it never learnt")
+					}
+					wants(t, m.Err(), zk.ErrNotMember)
+				})
+			})
+		}
+	}
+}
+
+// A lost voter is replaced by a member that may vote, never by one that was told not to; and who was given a vote by hand keeps it.
+func TestWhoReplacesVoters(t *testing.T) {
+	quietHours(t)
+	bubble(t, 3, zktest.Config{Base: zk.Config{Voters: 3}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		vote := func() (ids string) {
+			t.Helper()
+			list, err := c.Member(0).Members(ctx)
+			must(t, err)
+			for _, m := range list {
+				if m.Voter {
+					ids += strings.TrimPrefix(m.ID, "m")
+				}
+			}
+			return ids
+		}
+		never, err := c.Add(ctx, false)
+		must(t, err)
+		must(t, c.Crash(1))
+		time.Sleep(5 * time.Minute)
+		if got := vote(); got != "012" {
+			t.Errorf("%s have a vote, and m%d was told to have none", got, never)
+		}
+		_, err = c.Add(ctx, true)
+		must(t, err)
+		time.Sleep(time.Minute)
+		if got := vote(); got != "024" {
+			t.Errorf("%s have a vote after one was replaced", got)
+		}
+		must(t, c.Restart(ctx, 1))
+		time.Sleep(time.Minute)
+		if got := vote(); got != "024" {
+			t.Errorf("%s have a vote after the lost one came back", got)
+		}
+		must(t, c.Member(0).AddMember(ctx, zk.Peer{ID: "m1", Addr: "m1", Voter: true}))
+		time.Sleep(5 * time.Minute)
+		if got := vote(); got != "0124" {
+			t.Errorf("%s have a vote after one was given one", got)
+		}
+	})
+}
+
+// Clients tell configurations apart by the zxid of the config znode: each change has one of its own although nobody writes
+// in between (DM-15).
+func TestConfigVersions(t *testing.T) {
+	bubble(t, 5, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := leader(t, ctx, c)
+		changes := configChanges(t, ctx, c.Member(l))
+		must(t, c.Remove(ctx, (l+1)%5))
+		must(t, c.Remove(ctx, (l+2)%5))
+		i, err := c.Add(ctx, true)
+		must(t, err)
+		eventually(t, "it has a vote", func() bool { return c.Member(i).RoleInfo().Role == zk.RoleFollower })
+		eventually(t, "it is removed", func() bool { return c.Remove(ctx, i) == nil })
+		var last zk.Zxid
+		all := changes()
+		for _, z := range all {
+			if z <= last {
+				t.Errorf("a change has zxid %v after %v", z, last)
+			}
+			last = z
+		}
+		if len(all) < 6 { // two removed; an address, a member, a voter, and removed
+			t.Errorf("%d changes", len(all))
+		}
+	})
+}
+
+// A member may tell where it serves clients at the moment of a change: what the config znode shows in the end has a zxid of
+// its own all the same (DM-15).
+func TestConfigVersionsBesideAddresses(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := leader(t, ctx, c)
+		changes := configChanges(t, ctx, c.Member(l))
+		for range 20 {
+			i, err := c.Add(ctx, false)
+			must(t, err)
+			must(t, c.Member(i).Ready(ctx))
+			telling, stop := context.WithCancel(ctx)
+			told := make(chan struct{})
+			go func() {
+				defer close(told)
+				for n := 0; telling.Err() == nil; n++ {
+					c.Member((l+1)%3).SetClientAddr(ctx, []string{"a:1", "b:1"}[n%2])
+					time.Sleep(time.Microsecond)
+				}
+			}()
+			eventually(t, "it is removed", func() bool { return c.Remove(ctx, i) == nil })
+			stop()
+			<-told
+			all := changes() // but for those that say the same while one waits to be received
+			st, _, err := session(t, ctx, c.Member(l)).Exists(ctx, "/zookeeper/config")
+			must(t, err)
+			if all[len(all)-2] == st.Mzxid {
+				t.Errorf("the last two changes have zxid %v", st.Mzxid)
+			}
+		}
+	})
+}
+
+// configChanges watches the config znode. The function returned lists the zxids of its changes.
+func configChanges(t *testing.T, ctx context.Context, m *zk.Member) func() []zk.Zxid {
+	t.Helper()
+	w, err := session(t, ctx, m).Watch(ctx, "/zookeeper/config", zk.WatchNode)
+	must(t, err)
+	var all []zk.Zxid
+	go func() {
+		for ev := range w.Events() {
+			switch ev.Type {
+			case zk.EventOverflow:
+				t.Error("not all changes are seen")
+			case zk.EventChanged:
+				all = append(all, ev.Zxid)
+			}
+		}
+	}()
+	return func() []zk.Zxid {
+		synctest.Wait()
+		return all
+	}
+}
+
+// Voters that are all in one zone give votes to others, while writes go on. Then nothing changes any more, and each zone may be lost.
+func TestZones(t *testing.T) {
+	quietHours(t)
+	var changes atomic.Int64
+	hooks := zk.Hooks{MembersChanged: func([]zk.Peer) { changes.Add(1) }}
+	cfg := zktest.Config{NonVoters: 3, Base: zk.Config{Voters: 3, Hooks: hooks}, Configure: func(i int, cfg *zk.Config) { cfg.Zone = fmt.Sprint(i / 2) }}
+	bubble(t, 6, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Hour)
+		defer cancel()
+		spread := func() bool { // a voter in each zone
+			voters, zones := votersOf(t, ctx, c.Member(leader(t, ctx, c))), map[rune]bool{}
+			for _, v := range voters {
+				zones[(v-'0')/2] = true
+			}
+			return len(voters) == 3 && len(zones) == 3
+		}
+		if spread() {
+			t.Fatal("they are spread already")
+		}
+		s := session(t, ctx, c.Member(5))
+		for began := time.Now(); !spread(); time.Sleep(time.Second) {
+			if _, err := s.Create(ctx, "/n-", nil, zk.Sequential); err != nil || time.Since(began) > 3*time.Minute {
+				t.Fatalf("they have votes after %v: %s, %v", time.Since(began), votersOf(t, ctx, c.Member(0)), err)
+			}
+		}
+		before := changes.Load()
+		time.Sleep(3 * time.Minute)
+		if n := changes.Load() - before; n != 0 || !spread() {
+			t.Errorf("%d more changes, and %s have a vote", n, votersOf(t, ctx, c.Member(0)))
+		}
+		must(t, c.Crash(0))
+		must(t, c.Crash(1))
+		create(t, ctx, session(t, ctx, c.Member(5)), "/after", zk.Persistent)
+		time.Sleep(3 * time.Minute)
+		if got := votersOf(t, ctx, c.Member(5)); len(got) != 3 {
+			t.Errorf("%s have a vote after a zone was lost", got)
+		}
+		must(t, c.Restart(ctx, 0))
+		must(t, c.Restart(ctx, 1))
+		time.Sleep(3 * time.Minute)
+		if !spread() {
+			t.Errorf("%s have a vote after the zone is back", votersOf(t, ctx, c.Member(5)))
+		}
+	})
+}
+
+// Whoever has a member removed is answered when the member that was asked shows the new configuration, also if that is the
+// one that goes, and leads: it stops soon after (DM-54).
+func TestRemovalShowsWhereItWasAsked(t *testing.T) {
+	for name, pick := range map[string]func(l int) (asked, gone int){
+		"the leader by itself":   func(l int) (int, int) { return l, l },
+		"a follower by itself":   func(l int) (int, int) { return (l + 1) % 3, (l + 1) % 3 },
+		"a follower by another":  func(l int) (int, int) { return (l + 1) % 3, (l + 2) % 3 },
+		"the leader by another":  func(l int) (int, int) { return (l + 1) % 3, l },
+		"a follower by its boss": func(l int) (int, int) { return l, (l + 1) % 3 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				l := leader(t, ctx, c)
+				asked, gone := pick(l)
+				m := c.Member(asked)
+				s := session(t, ctx, m)
+				must(t, m.RemoveMember(ctx, zktest.Name(gone)))
+				text, _, err := s.GetString(ctx, "/zookeeper/config")
+				must(t, err)
+				if strings.Contains(text, zktest.Name(gone)) || strings.Count(text, "server.") != 2 {
+					t.Errorf("the configuration is %s", text)
+				}
+				began := time.Now()
+				select {
+				case <-c.Member(gone).Done():
+				case <-ctx.Done():
+					t.Fatal("it never learnt")
+				}
+				if d := time.Since(began); d > 2*time.Second {
+					t.Errorf("it stopped after %v", d)
+				}
+				wants(t, c.Member(gone).Err(), zk.ErrNotMember)
+			})
+		})
+	}
+}
+
+// authority signs members' certificates.
+type authority struct {
+	cert *x509.Certificate
+	key  ed25519.PrivateKey
+}
+
+func newAuthority(t *testing.T) *authority {
+	t.Helper()
+	_, key, err := ed25519.GenerateKey(rand.Reader)
+	must(t, err)
+	a := &authority{&x509.Certificate{IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}, key}
+	a.cert, err = x509.ParseCertificate(a.sign(t, a.cert, key.Public()))
+	must(t, err)
+	return a
+}
+
+func (a *authority) sign(t *testing.T, c *x509.Certificate, public any) []byte {
+	t.Helper()
+	c.SerialNumber, c.NotBefore, c.NotAfter = big.NewInt(1), time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
+	der, err := x509.CreateCertificate(rand.Reader, c, a.cert, public, a.key)
+	must(t, err)
+	return der
+}
+
+// transport listens on loopback, with a certificate for a member.
+func (a *authority) transport(t *testing.T, id string) zk.Transport {
+	t.Helper()
+	public, private, err := ed25519.GenerateKey(rand.Reader)
+	must(t, err)
+	der := a.sign(t, &x509.Certificate{
+		URIs: []*url.URL{{Scheme: "zk", Path: "/" + id}}, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+	}, public)
+	pool := x509.NewCertPool()
+	pool.AddCert(a.cert)
+	tr, err := transport.TLS(":0", &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: private}}, RootCAs: pool})
+	must(t, err)
+	return tr
+}
+
+// writes checks that a member serves.
+func writes(t *testing.T, m *zk.Member, path string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	s, err := m.NewSession(ctx, zk.SessionConfig{})
+	must(t, err)
+	create(t, ctx, s, path, zk.Persistent)
+	must(t, s.Close())
+}
+
+// Members with certificates of one authority find each other, whatever their ids are made of, and the leader names who
+// joins.
+func TestAnyIDOverTLS(t *testing.T) {
+	var log logLines
+	ca := newAuthority(t)
+	var first *zk.Member
+	for i, id := range []string{"Zähler", "pool/a", "a@host:1?%41"} {
+		cfg := zk.Config{ID: id, Transport: ca.transport(t, id), Logger: auditTo(&log)}
+		if i > 0 {
+			cfg.Join = []string{first.Addr()}
+		}
+		m := open(t, cfg)
+		writes(t, m, fmt.Sprint("/", i))
+		if i == 0 {
+			first = m
+		} else if n := log.count(`"a member joins the ensemble" zk=Zähler member=` + id + " addr=" + m.Addr() + " voter=true"); n != 1 {
+			t.Errorf("the leader names %s %d times: %s", id, n, log.take())
+		}
+	}
+}
+
+// Who has a certificate of another authority, or none, stays outside: both ends say why, once, and count.
+func TestStrangersStayOutside(t *testing.T) {
+	plain, err := transport.TCP(":0")
+	must(t, err)
+	for name, c := range map[string]struct {
+		with        zk.Transport
+		hears, says string
+	}{
+		"another authority": {newAuthority(t).transport(t, "stranger"), "peer does not trust this member's certificate", "peer's certificate is not trusted"},
+		"no certificate":    {plain, "peer does not speak TLS, and this member does", "peer speaks TLS, and this member does not"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var inside, outside logLines
+			m := open(t, zk.Config{ID: "a", Transport: newAuthority(t).transport(t, "a"), Logger: auditTo(&inside)})
+			must(t, m.Ready(t.Context()))
+			stranger := open(t, zk.Config{ID: "stranger", Transport: c.with, Join: []string{m.Addr()}, Logger: auditTo(&outside)})
+			eventually(t, "both count each time", func() bool { return m.Stats().Refusals > 2 && stranger.Stats().Refusals > 2 })
+			if inside.count(c.hears) != 1 || inside.count("level=WARN") != 1 || outside.count(c.says) != 1 || outside.count("level=WARN") != 1 {
+				t.Errorf("not one warning on each side: %s%s", inside.take(), outside.take())
+			}
+			if list, err := m.Members(t.Context()); err != nil || len(list) != 1 {
+				t.Errorf("%v, %v", list, err)
+			}
+		})
+	}
+}
+
+// exposed is a transport that says that it lets anybody in.
+type exposed struct{ zk.Transport }
+
+func (exposed) Exposed() bool { return true }
+
+// A member whose port lets anybody in says so once, with the remedy; one on loopback says nothing.
+func TestExposedMemberWarns(t *testing.T) {
+	for want, wrap := range []func(zk.Transport) zk.Transport{
+		func(tr zk.Transport) zk.Transport { return tr },
+		func(tr zk.Transport) zk.Transport { return exposed{tr} },
+	} {
+		var log logLines
+		tr, err := transport.TCP(":0")
+		must(t, err)
+		must(t, open(t, zk.Config{Transport: wrap(tr), Logger: auditTo(&log)}).Ready(t.Context()))
+		if n := log.count("give all members the same Secret"); n != want {
+			t.Errorf("%d warnings, not %d: %s", n, want, log.take())
+		}
+	}
+}

@@ -1,0 +1,249 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package apitest
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/zktest"
+)
+
+// firstRelease is a member's network where one of the others does not know the question of the leader's survey, as members
+// of the first release do not.
+type firstRelease struct {
+	zk.Transport
+	old *atomic.Pointer[string] // its address
+}
+
+func (t firstRelease) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	c, err := t.Transport.Dial(ctx, addr)
+	if old := t.old.Load(); err == nil && old != nil && *old == addr {
+		return deafConn{c}, nil
+	}
+	return c, err
+}
+
+type deafConn struct{ net.Conn }
+
+func (c deafConn) Write(p []byte) (int, error) {
+	const condition = 9 // what the leader asks; the length of its empty body stands before
+	if bytes.Equal(p, []byte{0, 0, 0, 0, condition}) {
+		p = []byte{0, 0, 0, 0, 0x7f}
+	}
+	return c.Conn.Write(p)
+}
+
+// formatOf returns the format that an ensemble has agreed on, which is that of its backups.
+func formatOf(t *testing.T, ctx context.Context, m *zk.Member) byte {
+	t.Helper()
+	var b bytes.Buffer
+	_, err := m.Backup(ctx, &b)
+	must(t, err)
+	return b.Bytes()[len("zk snapshot\n")]
+}
+
+// collected creates a znode below a new parent, has write change the parent, deletes the child, and tells whether the
+// parent goes within a few minutes.
+func collected(t *testing.T, ctx context.Context, s *zk.Session, parent string, write func()) bool {
+	t.Helper()
+	create(t, ctx, s, parent+"/child", zk.Parents)
+	write()
+	must(t, s.Delete(ctx, parent+"/child", zk.AnyVersion))
+	for range 10 {
+		time.Sleep(time.Minute)
+		if _, found, err := s.Exists(ctx, parent); err != nil || !found {
+			must(t, err)
+			return true
+		}
+	}
+	return false
+}
+
+// D35: an ensemble writes the first format until all members know the next one, observers too; and then that one for good.
+// What was written to a parent stays at all times (DM-88).
+func TestUpgradeOfMembers(t *testing.T) {
+	quietHours(t)
+	var old atomic.Pointer[string]
+	cfg := zktest.Config{NonVoters: 1, Configure: func(_ int, cfg *zk.Config) { cfg.Transport = firstRelease{cfg.Transport, &old} }}
+	old.Store(new("m3"))
+	bubble(t, 4, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Hour)
+		defer cancel()
+		m := c.Member(leader(t, ctx, c))
+		s := session(t, ctx, m)
+		for _, parent := range []string{"/orders", "/config"} {
+			if collected(t, ctx, s, parent, func() { _, err := s.Set(ctx, parent, []byte("1000"), zk.AnyVersion); must(t, err) }) {
+				t.Errorf("%s is gone", parent)
+			}
+		}
+		if !collected(t, ctx, s, "/bare", func() {}) {
+			t.Error("a parent that nobody has written to stays")
+		}
+		if f := formatOf(t, ctx, m); f != 1 {
+			t.Fatalf("format %d, which one member does not know", f)
+		}
+
+		old.Store(nil)
+		must(t, c.Crash(3))
+		must(t, c.Restart(ctx, 3))
+		eventually(t, "the format stays", func() bool {
+			_, err := s.Set(ctx, "/config", nil, zk.AnyVersion)
+			must(t, err)
+			return formatOf(t, ctx, m) == 3
+		})
+		for _, parent := range []string{"/orders", "/config"} {
+			if collected(t, ctx, s, parent, func() {}) {
+				t.Errorf("%s is gone", parent)
+			}
+		}
+
+		// From now on a member of the first release is refused.
+		old.Store(new("m4"))
+		i, err := c.Add(ctx, false)
+		must(t, err)
+		<-c.Member(i).Done()
+		wants(t, c.Member(i).Err(), zk.ErrUnimplemented)
+		if text := c.Member(i).Err().Error(); !strings.Contains(text, "a newer release of this module is needed") {
+			t.Error(text)
+		}
+		members, err := m.Members(ctx)
+		must(t, err)
+		if slices.ContainsFunc(members, func(i zk.MemberInfo) bool { return i.ID == "m4" }) {
+			t.Errorf("it is a member: %v", members)
+		}
+	})
+}
+
+// A new ensemble is at the newest format before anybody can have written much.
+func TestFormatOfNewEnsemble(t *testing.T) {
+	for _, members := range []int{1, 3} {
+		bubble(t, members, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			began := time.Now()
+			m := c.Member(leader(t, ctx, c))
+			s := session(t, ctx, m)
+			for formatOf(t, ctx, m) != 3 {
+				_, err := s.Set(ctx, "/", nil, zk.AnyVersion)
+				must(t, err)
+				time.Sleep(time.Millisecond)
+			}
+			if took := time.Since(began); took > time.Second {
+				t.Errorf("%d members: after %v", members, took)
+			}
+		})
+	}
+}
+
+// Ten instances without disks are replaced one after the other, the new one first, as a Deployment does it. Nothing that was written
+// is lost, sessions on other instances go on, and nobody waits for longer than when leadership is handed over.
+func TestRollingReplacement(t *testing.T) {
+	quietHours(t)
+	diskless := func(_ int, cfg *zk.Config) { cfg.Storage = zk.Storage{} }
+	bubble(t, 10, zktest.Config{NonVoters: 7, Configure: diskless, Base: zk.Config{Voters: 3}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		c.Network().Latency(100*time.Microsecond, time.Millisecond)
+		replace := func(i int) (next int) {
+			t.Helper()
+			next, err := c.Add(ctx, true)
+			must(t, err)
+			must(t, c.Member(next).Ready(ctx))
+			brief, cancel := context.WithTimeout(ctx, 10*time.Second)
+			defer cancel()
+			must(t, c.Member(i).Shutdown(brief))
+			return next
+		}
+		s := session(t, ctx, c.Member(replace(9)))
+		create(t, ctx, s, "/here", zk.Ephemeral)
+
+		writing, stop := context.WithCancel(ctx)
+		var writer sync.WaitGroup
+		written := 0
+		var longest atomic.Int64
+		writer.Go(func() {
+			for writing.Err() == nil {
+				began := time.Now()
+				if _, err := s.Create(ctx, fmt.Sprint("/all/", written), nil, zk.Parents); err != nil {
+					t.Error(err)
+					return
+				}
+				written++
+				longest.Store(max(longest.Load(), int64(time.Since(began))))
+				time.Sleep(time.Millisecond)
+			}
+		})
+		for i := range 9 {
+			replace(i)
+			time.Sleep(time.Second)
+		}
+		rolling := longest.Swap(0)
+		must(t, s.Member().TransferLeadership(ctx, ""))
+		time.Sleep(time.Second)
+		if planned := longest.Load(); rolling > 2*planned {
+			t.Errorf("a write took %v, and %v when leadership was handed over", time.Duration(rolling), time.Duration(planned))
+		}
+		stop()
+		writer.Wait()
+		list, err := s.Member().Members(ctx)
+		must(t, err)
+		vote := 0
+		for _, m := range list {
+			if m.Voter {
+				vote++
+			}
+		}
+		if len(list) != 10 || vote != 3 {
+			t.Errorf("%d of %d have a vote", vote, len(list))
+		}
+		last := session(t, ctx, c.Member(c.Len()-1))
+		names, _, err := last.Children(ctx, "/all")
+		must(t, err)
+		if _, ok, err := last.Exists(ctx, "/here"); !ok || err != nil || len(names) != written {
+			t.Errorf("%d of %d znodes are left, and the ephemeral: %v, %v", len(names), written, ok, err)
+		}
+	})
+}
+
+// Where all new instances are there before the first old one goes, the old ones may go at once.
+func TestReplacedAtOnce(t *testing.T) {
+	diskless := func(_ int, cfg *zk.Config) { cfg.Storage = zk.Storage{} }
+	bubble(t, 5, zktest.Config{NonVoters: 2, Configure: diskless, Base: zk.Config{Voters: 3}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		c.Network().Latency(100*time.Microsecond, time.Millisecond)
+		create(t, ctx, session(t, ctx, c.Member(0)), "/there", zk.Persistent)
+		for range 5 {
+			n, err := c.Add(ctx, true)
+			must(t, err)
+			must(t, c.Member(n).Ready(ctx))
+		}
+		time.Sleep(time.Second)
+		var all sync.WaitGroup
+		for i := range 5 {
+			all.Go(func() {
+				brief, cancel := context.WithTimeout(ctx, 10*time.Second)
+				defer cancel()
+				if err := c.Member(i).Shutdown(brief); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		all.Wait()
+		for i := 5; i < 10; i++ {
+			s := session(t, ctx, c.Member(i))
+			if _, ok, err := s.Exists(ctx, "/there"); !ok || err != nil {
+				t.Errorf("m%d has lost it: %v", i, err)
+			}
+		}
+		list, err := c.Member(5).Members(ctx)
+		must(t, err)
+		if len(list) != 5 {
+			t.Errorf("%+v", list)
+		}
+	})
+}

@@ -12,6 +12,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -26,6 +27,7 @@ type disk struct {
 	life   int           // of the incarnation that may write
 	paused chan struct{} // not nil while paused; closed by resume
 	slow   time.Duration // what each write takes
+	size   int64         // capacity in bytes; 0 for no limit
 }
 
 // content is what is on a disk.
@@ -34,7 +36,22 @@ type content struct {
 	values map[string][]byte // term, vote and identity
 	snaps  []snapshot        // the two newest complete ones, the newest first
 	made   int               // snapshots that were begun
+
+	logBytes     int64 // what the log takes
+	partialBytes int64 // what incomplete snapshots take
 }
+
+// used returns how many bytes the log and the snapshots take.
+func (c *content) used() int64 {
+	n := c.logBytes + c.partialBytes
+	for _, s := range c.snaps {
+		n += int64(len(s.data))
+	}
+	return n
+}
+
+// entryBytes returns what an entry takes on a disk, with its index and term.
+func entryBytes(l *raft.Log) int64 { return int64(len(l.Data)+len(l.Extensions)) + 16 }
 
 type snapshot struct {
 	meta raft.SnapshotMeta
@@ -89,11 +106,32 @@ func (d *disk) slowDown(by time.Duration) {
 	d.slow = by
 }
 
+func (d *disk) resize(bytes int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.size = bytes
+}
+
+func (d *disk) used() int64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.has.used()
+}
+
+// checkSpaceLocked fails as a volume does if so many more bytes do not fit.
+func (d *disk) checkSpaceLocked(bytes int64) error {
+	if d.size > 0 && d.has.used()+bytes > d.size {
+		return fmt.Errorf("zktest: %w", syscall.ENOSPC)
+	}
+	return nil
+}
+
 // open gives the disk to the next incarnation.
 func (d *disk) open() zk.Storage {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.life++
+	d.has.partialBytes = 0 // a member removes incomplete snapshots when it opens
 	h := &head{disk: d, life: d.life}
 	return zk.Storage{Log: h, Stable: h, Snapshots: &headSnapshots{h}}
 }
@@ -178,12 +216,30 @@ func (h *head) GetLog(i uint64, l *raft.Log) error {
 
 func (h *head) StoreLog(l *raft.Log) error { return h.StoreLogs([]*raft.Log{l}) }
 
-func (h *head) StoreLogs(l []*raft.Log) error {
-	return h.write(func(c *content) error { return c.log.StoreLogs(l) })
+func (h *head) StoreLogs(logs []*raft.Log) error {
+	var bytes int64
+	for _, l := range logs {
+		bytes += entryBytes(l)
+	}
+	return h.write(func(c *content) error {
+		if err := h.disk.checkSpaceLocked(bytes); err != nil {
+			return err
+		}
+		c.logBytes += bytes
+		return c.log.StoreLogs(logs)
+	})
 }
 
 func (h *head) DeleteRange(min, max uint64) error {
-	return h.write(func(c *content) error { return c.log.DeleteRange(min, max) })
+	return h.write(func(c *content) error {
+		for i := min; i <= max; i++ {
+			var l raft.Log
+			if c.log.GetLog(i, &l) == nil {
+				c.logBytes -= entryBytes(&l)
+			}
+		}
+		return c.log.DeleteRange(min, max)
+	})
 }
 
 func (h *head) Set(k, v []byte) error {
@@ -215,6 +271,23 @@ func (h *head) GetUint64(k []byte) (uint64, error) {
 }
 
 type headSnapshots struct{ head *head }
+
+// Free returns the free bytes, if the disk has a capacity. Like a volume, it
+// answers at once even while writes hang.
+func (s *headSnapshots) Free() (bytes int64, ok bool) {
+	d := s.head.disk
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return max(d.size-d.has.used(), 0), d.size > 0
+}
+
+// Room returns an error if a snapshot of so many bytes does not fit.
+func (s *headSnapshots) Room(bytes int64) error {
+	if free, ok := s.Free(); ok && free < bytes {
+		return fmt.Errorf("zktest: %w", syscall.ENOSPC)
+	}
+	return nil
+}
 
 func (s *headSnapshots) Create(v raft.SnapshotVersion, index, term uint64, conf raft.Configuration, at uint64, _ raft.Transport) (raft.SnapshotSink, error) {
 	k := &sink{head: s.head}
@@ -263,7 +336,15 @@ type sink struct {
 }
 
 func (s *sink) Write(p []byte) (int, error) {
-	if err := s.head.write(func(*content) error { s.data = append(s.data, p...); return nil }); err != nil {
+	err := s.head.write(func(c *content) error {
+		if err := s.head.disk.checkSpaceLocked(int64(len(p))); err != nil {
+			return err
+		}
+		c.partialBytes += int64(len(p))
+		s.data = append(s.data, p...)
+		return nil
+	})
+	if err != nil {
 		return 0, err
 	}
 	return len(p), nil
@@ -276,6 +357,7 @@ func (s *sink) Close() error {
 	s.done = true
 	return s.head.write(func(c *content) error {
 		s.meta.Size = int64(len(s.data))
+		c.partialBytes -= s.meta.Size
 		c.snaps = append([]snapshot{{s.meta, s.data}}, c.snaps...)
 		slices.SortStableFunc(c.snaps, func(a, b snapshot) int { // one that was begun long ago may end behind a newer one
 			return cmp.Or(cmp.Compare(b.meta.Term, a.meta.Term), cmp.Compare(b.meta.Index, a.meta.Index))
@@ -288,6 +370,15 @@ func (s *sink) Close() error {
 func (s *sink) ID() string { return s.meta.ID }
 
 func (s *sink) Cancel() error {
+	if s.done {
+		return nil
+	}
 	s.done = true
+	d := s.head.disk
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.life == s.head.life {
+		d.has.partialBytes -= int64(len(s.data))
+	}
 	return nil
 }

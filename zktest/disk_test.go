@@ -4,6 +4,8 @@ package zktest_test
 
 import (
 	"context"
+	"errors"
+	"syscall"
 	"testing"
 	"time"
 
@@ -44,6 +46,40 @@ func TestSlowDisk(t *testing.T) {
 			}
 			time.Sleep(time.Second) // what was under way is written
 		}
+	})
+}
+
+// TestResizeDisk: log and snapshots count against the capacity, and a member
+// whose disk was filled opens again once there is space.
+func TestResizeDisk(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(ctx context.Context, c *zktest.Cluster) {
+		s, err := c.Member(0).Session(ctx)
+		if err == nil {
+			_, err = s.Create(ctx, "/a", make([]byte, 100_000), zk.Persistent)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		logged := c.DiskUsage(0)
+		if err := c.Member(0).Compact(ctx); err != nil {
+			t.Fatal(err)
+		}
+		if both := c.DiskUsage(0); logged/100_000 != 1 || both/100_000 != 2 {
+			t.Errorf("100 kB take %d bytes in the log, and %d with a snapshot", logged, both)
+		}
+		c.ResizeDisk(0, 1)
+		if err := s.Delete(ctx, "/a", zk.AnyVersion); err == nil {
+			t.Fatal("a write fits on a full disk")
+		}
+		<-c.Member(0).Done()
+		if err := c.Member(0).Err(); !errors.Is(err, syscall.ENOSPC) {
+			t.Errorf("the member stopped with %v", err)
+		}
+		c.ResizeDisk(0, 0)
+		if err := c.Restart(ctx, 0); err != nil {
+			t.Fatal(err)
+		}
+		write(t, ctx, c.Member(0), "/b")
 	})
 }
 

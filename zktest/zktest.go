@@ -302,6 +302,16 @@ func (c *Cluster) Resume(i int) {
 // log, votes, and each part of a snapshot. With OnDisk it does nothing.
 func (c *Cluster) SlowDisk(i int, each time.Duration) { c.slot(i).disk.slowDown(each) }
 
+// ResizeDisk sets the capacity of member i's disk in bytes; 0 means no limit,
+// as at first. The log and the snapshots count against it, and a write that
+// does not fit fails with syscall.ENOSPC. A capacity at or below DiskUsage is a
+// volume that another program has filled. With OnDisk it does nothing.
+func (c *Cluster) ResizeDisk(i int, bytes int64) { c.slot(i).disk.resize(bytes) }
+
+// DiskUsage returns how many bytes the log and the snapshots of member i take.
+// With OnDisk it is 0.
+func (c *Cluster) DiskUsage(i int) int64 { return c.slot(i).disk.used() }
+
 // CopyDisk copies what member i has on its disk now. restore puts that copy back, as if a virtual machine or the member's
 // directory were reset to an older state. You can call it any number of times, while the member is down. With OnDisk it is an
 // error: copy the files instead.

@@ -99,8 +99,9 @@ var (
 	_ SessionSource = (*Member)(nil)
 )
 
-// noCopy makes go vet refuse copies. What has one cannot be compared either, which spares programs the code for it.
-type noCopy struct{ _ [0]func() }
+// noCopy makes go vet report copies. It has no fields, so a struct that has one
+// stays comparable.
+type noCopy struct{}
 
 func (*noCopy) Lock()   {}
 func (*noCopy) Unlock() {}

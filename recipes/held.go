@@ -13,8 +13,9 @@ import (
 	"github.com/zk/zk"
 )
 
-// noCopy makes go vet refuse copies. What has one cannot be compared either, which spares programs the code for it.
-type noCopy struct{ _ [0]func() }
+// noCopy makes go vet report copies. It has no fields, so a struct that has one
+// stays comparable.
+type noCopy struct{}
 
 func (*noCopy) Lock()   {}
 func (*noCopy) Unlock() {}

@@ -70,7 +70,7 @@ func public(m *module, dir string) bool {
 }
 
 // exported lists what a package exports, sorted: a line for each constant with its value, variable, function and type,
-// and below a type one for each field and each method, promoted ones too.
+// and below a type one for each field and each method, promoted ones too. A struct says whether it is comparable.
 func exported(pkg *types.Package) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "package %s // import %q\n", pkg.Name(), pkg.Path())
@@ -108,7 +108,7 @@ func writeType(b *strings.Builder, o *types.TypeName, in types.Qualifier) {
 	fmt.Fprintf(b, "type %s ", types.TypeString(o.Type(), in))
 	switch u := o.Type().Underlying().(type) {
 	case *types.Struct:
-		fmt.Fprintln(b, "struct")
+		fmt.Fprintln(b, "struct"+comparability(named))
 		writeFields(b, u, in)
 	case *types.Interface:
 		kind := "interface"
@@ -142,6 +142,21 @@ func writeType(b *strings.Builder, o *types.TypeName, in types.Qualifier) {
 		}
 		fmt.Fprintf(b, "\tfunc (%s%s) %s%s\n", receiver, o.Name(), f.Name(), signature(s.Type().(*types.Signature), in))
 	}
+}
+
+// comparability marks a struct that programs may compare with == and use as a
+// map's key. One hidden field can take that away, and no other line would show
+// it. A generic type is judged with comparable type arguments.
+func comparability(named *types.Named) string {
+	var t types.Type = named
+	if n := named.TypeParams().Len(); n > 0 && named.TypeArgs().Len() == 0 {
+		args := slices.Repeat([]types.Type{types.Typ[types.Int]}, n)
+		t, _ = types.Instantiate(nil, named, args, false) // only validation can fail
+	}
+	if types.Comparable(t) {
+		return ", comparable"
+	}
+	return ""
 }
 
 // signature is what follows a function's name. Results that the compiler has named for its own ends have no name.

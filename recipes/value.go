@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"sync/atomic"
 
 	"github.com/zk/zk"
 )
@@ -31,7 +32,15 @@ type Value[T any] struct {
 	Codec   Codec[T] // default: []byte and string as they are, everything else as JSON
 	Default T        // the value while there is none: no znode, or one that is only the parent of others. Each caller gets a copy
 
-	updates combiner
+	updates atomic.Pointer[combiner] // a pointer keeps Value comparable
+}
+
+// combiner returns the one that all updates of this Value share.
+func (v *Value[T]) combiner() *combiner {
+	if v.updates.Load() == nil {
+		v.updates.CompareAndSwap(nil, new(combiner))
+	}
+	return v.updates.Load()
 }
 
 // NewValue returns the value at path.
@@ -149,7 +158,7 @@ func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err 
 	if fn == nil {
 		return x, badArgument("update value", v.Path, "nil function")
 	}
-	err = v.updates.change(ctx, v.Session, "update value", v.Path, func(z zk.Znode) ([]byte, bool, error) {
+	err = v.combiner().change(ctx, v.Session, "update value", v.Path, func(z zk.Znode) ([]byte, bool, error) {
 		old, err := v.decode(z)
 		if err != nil {
 			return nil, false, err

@@ -102,7 +102,7 @@ type Config struct {
 	Election  time.Duration // raft's election timeout; default 1 s, at least 500 ms
 
 	MaxValueSize    int // bytes; default 1 MiB, at most 1.5 MiB
-	MaxTxnOps       int // steps of a transaction; default 1024, at most 65,536
+	MaxTxnOps       int // steps of a transaction, except on the ZooKeeper port; default 1024, at most 65,536
 	MaxQueuedWrites int // requests that wait on this member; default 65,536
 	MaxQueuedBytes  int // bytes of these requests; default 64 MiB
 	WatchBuffer     int // unread events that a watch has room for, 40 bytes each; default 128, at most 2^20

@@ -139,6 +139,9 @@ type Call struct {
 // The replicated state checks the paths. A request that it refuses takes a zxid, and gets the code that ZooKeeper's order of
 // checks gives it (DM-37, DM-40 to DM-44). A listener may set an undefined bit in a create's mode, for a flag that it does not
 // know. Such a create is refused with ErrBadArguments before anything else is checked (DM-17).
+//
+// As in ZooKeeper, only its size limits a transaction. Config.MaxTxnOps does not
+// apply.
 func (l *Listener) Go(ctx context.Context, done chan *Call, ops ...Op) *Call {
 	if done == nil {
 		done = make(chan *Call, 1)
@@ -200,6 +203,7 @@ const (
 )
 
 func (t WatchType) keys(path string) []watchKey {
+	path = watchedPath(path)
 	data, child := watchKey{path, false, watchOnce}, watchKey{path, true, watchOnce}
 	persistent, persistentChild := watchKey{path, false, watchPersistent}, watchKey{path, true, watchPersistent}
 	recursive := watchKey{path, false, watchRecursive}
@@ -306,6 +310,7 @@ func (l *Listener) observe(ctx context.Context, op, path string, watch bool, fn 
 		*z = t.Zxid
 		code, key := fn(t)
 		if code == 0 && watch {
+			key.path = watchedPath(key.path)
 			code = l.register(key)
 		}
 		return code
@@ -318,16 +323,14 @@ func (l *Listener) read(ctx context.Context, op, path string, fn func(*state.Sta
 	return l.s.read(ctx, op, path, nil, fn)
 }
 
-// register adds a watch, unless nothing can ever happen at its path (WT-5).
+// register adds a watch, whose path comes from watchedPath.
 func (l *Listener) register(key watchKey) Code {
-	if state.BadPath(key.path) != "" {
-		return ErrBadArguments
-	}
 	return l.s.m.watches.register(l.s.handle.sink, key.path, key.child, key.mode)
 }
 
-// AddWatch registers a persistent watch, or a persistent recursive one (WT-5). The path need not exist,
-// but must be one that could.
+// AddWatch registers a persistent watch, or a persistent recursive one.
+// The path need not exist. As in ZooKeeper it need not even be valid: such
+// a watch counts towards the session's limit, and never fires.
 func (l *Listener) AddWatch(path string, recursive bool) error {
 	if err := l.sink("add watch"); err != nil {
 		return err
@@ -415,11 +418,7 @@ func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 	}
 	passed := 0
 	tell := func(t EventType, path string) { r.sink(Event{Type: t, Path: path, Zxid: -1}) }
-	add := func(path string, child bool, mode watchMode) {
-		if state.BadPath(path) == "" {
-			w.addLocked(r, path, child, mode)
-		}
-	}
+	add := func(path string, child bool, mode watchMode) { w.addLocked(r, watchedPath(path), child, mode) }
 	for _, kind := range [...]struct {
 		paths []string
 		again func(path string, n *state.Znode)

@@ -366,11 +366,11 @@ func (w *watch) kind() WatchType {
 	switch {
 	case w.mode == watchRecursive:
 		return WatchTypePersistentRecursive
-	case w.mode == watchChildSet, w.mode == watchOnce && w.list.child:
+	case w.mode == watchChildSet, w.mode == watchOnce && w.child:
 		return WatchTypeChildren
 	case w.mode == watchOnce:
 		return WatchTypeData
-	case w.list.child:
+	case w.child:
 		return 0
 	}
 	return WatchTypePersistent

@@ -4,6 +4,7 @@ package zk
 
 import (
 	"context"
+	"crypto/sha256"
 	"iter"
 	"slices"
 	"strings"
@@ -74,15 +75,15 @@ const (
 // watch is one entry of a table: a receiver wants to hear of a path.
 type watch struct {
 	to         *receiver
-	list       *watchList
+	list       *watchList // nil for a path that no znode can have
 	path       string
+	child      bool
 	mode       watchMode
 	prev, next *watch
 }
 
 // watchList maps paths to the watches on them, the oldest first.
 type watchList struct {
-	child bool
 	at    map[string]*watchEnds
 	above state.Trail // of at
 	dirs  *watchedDirs
@@ -198,11 +199,24 @@ type watchTable struct {
 
 func newWatchTable() *watchTable {
 	t := &watchTable{dirs: watchedDirs{paths: map[string]int{}}}
-	list := func(child bool) *watchList {
-		return &watchList{child: child, at: map[string]*watchEnds{}, dirs: &t.dirs}
-	}
-	t.data, t.child, t.subtree = list(false), list(true), list(false)
+	list := func() *watchList { return &watchList{at: map[string]*watchEnds{}, dirs: &t.dirs} }
+	t.data, t.child, t.subtree = list(), list(), list()
 	return t
+}
+
+// neverFires begins the key of a watch on an invalid path.
+const neverFires = "!"
+
+// watchedPath returns the path under which the table keeps a listener's watch.
+// ZooKeeper accepts a watch on any text (WT-5). On an invalid path it can never
+// fire, but the client may check or remove it. A hash is enough for that, and
+// stays small if the path has a megabyte.
+func watchedPath(path string) string {
+	if state.BadPath(path) == "" {
+		return path
+	}
+	sum := sha256.Sum256([]byte(path))
+	return neverFires + string(sum[:])
 }
 
 // register adds a watch for a receiver; the caller holds the fsm's read lock, so that no change slips between the
@@ -234,8 +248,9 @@ func (t *watchTable) addLocked(r *receiver, path string, child bool, mode watchM
 	}
 	l.receivers[r] = struct{}{}
 	l.watching += state.Weight(path)
-	w := &watch{to: r, path: path, mode: mode}
+	w := &watch{to: r, path: path, child: child, mode: mode}
 	switch {
+	case strings.HasPrefix(path, neverFires): // the receiver alone knows it
 	case mode == watchRecursive:
 		t.subtree.add(w)
 	case child:
@@ -258,7 +273,7 @@ func (t *watchTable) addLocked(r *receiver, path string, child bool, mode watchM
 	r.watches[key] = w
 }
 
-func (w *watch) key() watchKey { return watchKey{w.path, w.list.child, w.mode} }
+func (w *watch) key() watchKey { return watchKey{w.path, w.child, w.mode} }
 
 func (t *watchTable) drop(w *watch) {
 	if w.to.one == w {

@@ -197,7 +197,7 @@ func (s *Session) encodeChecked(ctx context.Context, op, path string, ops []Op) 
 }
 
 // encode checks a transaction and puts it into bytes. What it refuses never reaches the log. With paths, it also
-// refuses bad paths; without, the state is left to do so, in its own order. What a local session sends is decided here:
+// refuses bad paths and too many steps; without, the state checks paths, in its own order. What a local session sends is decided here:
 // see hold.
 func (s *Session) encode(ctx context.Context, op, path string, ops []Op, paths bool) ([]byte, error) {
 	if s.guard != nil {
@@ -212,10 +212,10 @@ func (s *Session) encode(ctx context.Context, op, path string, ops []Op, paths b
 		return nil, refuse(op, path, ErrNotReadOnly, readOnlyText)
 	}
 	cfg := &s.m.cfg
-	if len(ops) > cfg.MaxTxnOps {
+	if paths && len(ops) > cfg.MaxTxnOps {
 		return nil, tooLarge(op, "", "%d steps, at most %d are allowed (Config.MaxTxnOps)", len(ops), cfg.MaxTxnOps)
 	}
-	size := 0
+	size, lists := 0, int64(0)
 	steps := make([]state.Op, len(ops))
 	for i := range ops {
 		steps[i] = *ops[i].step()
@@ -238,8 +238,14 @@ func (s *Session) encode(ctx context.Context, op, path string, ops []Op, paths b
 			return nil, tooLarge(op, path, "value of %d bytes, at most %d are allowed (Config.MaxValueSize)", len(o.Data), cfg.MaxValueSize)
 		}
 		if o.ACL != nil {
-			if count, size := state.MeasureACL(o.ACL, s.identities()); count > state.MaxACL || size > state.MaxACLBytes {
+			count, size := state.MeasureACL(o.ACL, s.identities())
+			if count > state.MaxACL || size > state.MaxACLBytes {
 				return nil, tooLarge(op, path, "ACL of %d entries, whose schemes and ids have %d bytes, at most 1024 of 65536 are allowed", count, size)
+			}
+			// auth expands, so the request's size does not bound what its lists take.
+			lists += int64(max(size, count*(state.MaxACLBytes/state.MaxACL)))
+			if most := max(cfg.MaxTxnOps, 1024); lists > int64(most)*state.MaxACLBytes {
+				return nil, tooLarge(op, "", "ACLs as long as %d of the longest, at most %d are allowed", int(lists/state.MaxACLBytes)+1, most)
 			}
 		}
 		_, listed := state.MeasureACL(o.ACL, nil)

@@ -34,9 +34,6 @@ var allowances = []struct {
 	{"check-watches-path", "WT-27", func(d *difference) bool {
 		return d.what == "code" && d.step.op == opCheckWatches && d.real.header.code == zk.ErrMarshalling && zk.ValidPath(full("", d.step.path)) != nil
 	}},
-	{"watch-on-no-path", "WT-5", func(d *difference) bool {
-		return d.what == "code" && (d.step.op == opExists || d.step.op == opAddWatch) && d.our.header.code == zk.ErrBadArguments && zk.ValidPath(full("/root", d.step.path)) != nil
-	}},
 	{"multi-create-stat", "WP-31", func(d *difference) bool {
 		return d.what == "answer" && d.step.op == opMulti && d.step.has(func(s step) bool { return s.op == opCreate2 || s.op == opCreateContainer && s.flags == 0 })
 	}},

@@ -227,7 +227,7 @@ func (c *conn) tryPush(r *request) (bool, error) {
 	switch {
 	case c.draining:
 		return false, errShutdown
-	case n > 0 && (n >= limits.Requests || c.queue.bytes+r.size > limits.Queued || outstanding.Load() >= int64(limits.InFlight)):
+	case n > 0 && (n >= limits.Requests || c.queue.bytes+r.weight() > limits.Queued || outstanding.Load() >= int64(limits.InFlight)):
 		c.waiting = true
 		return false, nil
 	}

@@ -30,7 +30,8 @@ type Limits struct {
 	InFlight int
 
 	// Queued is how many bytes may wait on one connection; default 4 MiB. If its requests have more, the server stops reading from it. If
-	// the events that the client does not read have more, it closes the connection (WT-26).
+	// the events that the client does not read have more, it closes the connection (WT-26). Each further step of a multi counts
+	// as 256 bytes more.
 	Queued int
 
 	// Handshake is how long a client may take from connecting to its first request, TLS included; default 10 s (WP-17). After that it may

@@ -9,6 +9,7 @@ import (
 	"flag"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"runtime"
 	"slices"
 	"strings"
@@ -205,40 +206,108 @@ func TestClientWatchesAreBounded(t *testing.T) {
 	o.want(zk.ErrNoNode, opExists, pathWatch("/z", true))
 }
 
-// A watch on a path that can never exist is refused, and its memory is free again (WT-5).
-func TestNoWatchOnImpossiblePath(t *testing.T) {
-	m := member(t, zk.Config{})
-	c := open(t, serve(t, &Server{Member: m}))
-	for _, p := range []string{"/" + strings.Repeat("x", 1_000_000), strings.Repeat("/x", 1000), "/a/", "a"} {
-		c.want(zk.ErrBadArguments, opExists, pathWatch(p, true))
-		c.want(zk.ErrBadArguments, opAddWatch, pathVersion(p, 1))
-		c.want(zk.ErrNoNode, opExists, pathWatch(p, false))
-		c.want(0, opSetWatches, watchesBody(0, nil, []string{p}, nil)) // a client's others are set
-	}
-	if n := m.Stats().Watches; n != 0 {
-		t.Errorf("%d watches", n)
-	}
-}
+// The port accepts what ZooKeeper accepts: watches on invalid paths, which
+// never fire (WT-5), and a multi of as many steps as fit its frame (DM-62).
+func TestAcceptedAsByZooKeeper(t *testing.T) {
+	test := func(t *testing.T, c *raw) {
+		const dataWatch, anyWatch = 2, 3
+		invalid := []string{"/a/", "a", "//", "/a//b", "/a/.", "/a/..", "/a\x01", strings.Repeat("/x", 1000), "/" + strings.Repeat("x", 20_000)}
+		for _, p := range invalid {
+			c.want(zk.ErrNoNode, opGetData, pathWatch(p, true))
+			c.want(zk.ErrNoNode, opGetChildren, pathWatch(p, true))
+			c.want(zk.ErrNoWatch, opRemoveWatches, pathVersion(p, anyWatch))
+			c.want(zk.ErrNoNode, opExists, pathWatch(p, true))
+			c.want(zk.ErrNoWatch, opRemoveWatches, pathVersion(p+"/", anyWatch))
+			c.want(0, opRemoveWatches, pathVersion(p, dataWatch))
+			c.want(0, opSetWatches, watchesBody(0, nil, []string{p}, nil))
+			c.want(0, opRemoveWatches, pathVersion(p, dataWatch))
+			c.want(0, opAddWatch, pathVersion(p, 0))
+			c.want(0, opRemoveWatches, pathVersion(p, anyWatch))
+			c.want(0, opAddWatch, pathVersion(p, 1))
+		}
+		c.want(0, opAddWatch, pathVersion("", 1))
+		c.do("+/a", "+/a/b")
+		if got := c.heard(); got != "" {
+			t.Errorf("events %q", got)
+		}
 
-// A transaction of a client has as many steps as one of the program, and takes no zxid beyond (DM-62).
-func TestStepsAreBounded(t *testing.T) {
-	m := member(t, zk.Config{})
-	ctx, c := newTestClient(t, ClientConfig{Servers: []string{serve(t, &Server{Member: m})}})
-	ops := slices.Repeat([]Op{OpCheck("/", -1)}, 20_000)
-	_, err := c.Txn(ctx, ops[:1024]...)
-	must(t, err)
-	before := m.Applied()
-	refused := func(n int) {
-		if _, err := c.Txn(ctx, ops[:n]...); !errors.Is(err, zk.ErrBadArguments) || m.Applied() != before {
-			t.Errorf("%d: %v, %d zxids", n, err, m.Applied()-before)
+		creates := multiOf(10_000, opCreate, func(i int) []byte { return createBody(fmt.Sprint("/a/b/", i), "", 0) })
+		c.want(0, opMulti, creates)
+		if p := c.want(0, opCountChildren, path("/a/b")); p.int() != 10_000 {
+			t.Errorf("not all are created: %x", p.raw)
+		}
+		const check = 9 + 4 + len("/") + 4
+		most := (maxFrame - 8 - 9) / check
+		p := c.want(0, opMulti, multiOf(most, opCheck, func(int) []byte { return pathVersion("/", -1) }))
+		if want := multiEnd.append(bytes.Repeat(multiHeader{op: opCheck}.append(nil), most)); !bytes.Equal(p.b, want) {
+			t.Errorf("%d checks: an answer of %d bytes, want %d", most, len(p.b), len(want))
 		}
 	}
-	refused(1025)
-	_, patient := newTestClient(t, ClientConfig{Servers: []string{serve(t, &Server{Member: member(t, zk.Config{MaxTxnOps: len(ops)})})}})
-	costsNoMore(t, func() { refused(len(ops)) }, func() {
-		_, err := patient.Txn(ctx, ops...)
-		must(t, err)
-	})
+	t.Run("zk", func(t *testing.T) { test(t, open(t, ourServer(t))) })
+	t.Run("ZooKeeper", func(t *testing.T) { test(t, open(t, realZooKeeper(t))) })
+}
+
+// multiOf is the body of a multi of n steps.
+func multiOf(n int, op opcode, step func(i int) []byte) (b []byte) {
+	for i := range n {
+		b = append(multiHeader{op: op, code: -1}.append(b), step(i)...)
+	}
+	return multiEnd.append(b)
+}
+
+// heapInUse is how many bytes are reachable.
+func heapInUse() int64 {
+	var st runtime.MemStats
+	runtime.GC()
+	runtime.GC() // empties the pools
+	runtime.ReadMemStats(&st)
+	return int64(st.HeapAlloc)
+}
+
+// A watch on an invalid path counts towards the limit, and the server does not
+// keep the path (WT-5, WT-46).
+func TestWatchesOnInvalidPathsAreBounded(t *testing.T) {
+	const n, size = 32, 1_000_000
+	m := member(t, zk.Config{})
+	c := open(t, serve(t, &Server{Member: m, Limits: Limits{Watches: n}}))
+	before := heapInUse()
+	for i := range n {
+		c.want(zk.ErrNoNode, opExists, pathWatch(fmt.Sprint("/", strings.Repeat("x", size), i), true))
+	}
+	c.want(zk.ErrThrottled, opExists, pathWatch("a", true))
+	if grown := heapInUse() - before; grown > n*size/4 {
+		t.Errorf("%d watches take %d bytes", n, grown)
+	}
+	c.want(0, opCloseSession, nil)
+	eventually(t, "the watches are gone", func() bool { return m.Stats().Watches == 0 })
+}
+
+// A multi may take far more memory than its frame has bytes: by its steps, and
+// by what auth stands for. Both are bounded (DM-62, WP-71).
+func TestLongMultiIsBounded(t *testing.T) {
+	m := member(t, zk.Config{})
+	s := &Server{Member: m, Limits: Limits{Queued: 1 << 20}}
+	c := open(t, serve(t, s))
+	c.want(0, opAuth, appendBuffer(appendString(appendInt(nil, 0), "digest"), []byte(strings.Repeat("u", 60_000)+":word")))
+	before := m.Applied()
+	c.want(zk.ErrBadArguments, opMulti, multiOf(2000, opCreate, func(i int) []byte {
+		q := createRequest{path: fmt.Sprint("/", i), acl: []zk.ACL{{Perm: zk.Perm(i), Scheme: "auth"}}}
+		return q.append(nil, opCreate)
+	}))
+	if m.Applied() != before {
+		t.Error("the refusal took a zxid")
+	}
+
+	// Nothing answers this connection's requests, so they stay in its queue.
+	stuck := newConn(s, c.nc, netip.Addr{}, portPlain)
+	defer stuck.cancel(nil)
+	defer stuck.abandon()
+	frame := append(requestHeader{1, opMulti}.append(nil), multiOf(3000, opCheck, func(int) []byte { return pathVersion("/", -1) })...)
+	for i, r := range []request{{kind: kindRead}, decodeRequest(frame), decodeRequest(frame)} {
+		if queued, err := stuck.tryPush(&r); err != nil || queued != (i < 2) {
+			t.Errorf("request %d, of %d bytes: queued %t, %v", i, r.size, queued, err)
+		}
+	}
 }
 
 // Answers of one request that are longer than clients take are refused before they are made (DM-66).

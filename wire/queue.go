@@ -12,9 +12,16 @@ import (
 type queue struct {
 	list   []request
 	first  int
-	bytes  int // of the requests' frames
+	bytes  int // the requests' weights
 	unsent int // no write before this place is still to be handed over
 }
+
+// stepBytes is about what a step of a multi takes in memory with its result,
+// beyond the 17 bytes or more that it has in the frame.
+const stepBytes = 256
+
+// weight is what a request counts towards Limits.Queued.
+func (r *request) weight() int { return r.size + stepBytes*max(len(r.ops)-1, 0) }
 
 func (q *queue) len() int { return len(q.list) - q.first }
 
@@ -27,7 +34,7 @@ func (q *queue) push(r *request) {
 		q.list, q.first = q.list[:n], 0
 	}
 	q.list = append(q.list, *r)
-	q.bytes += r.size
+	q.bytes += r.weight()
 }
 
 // keepQueue is how many places an idle connection keeps.
@@ -37,7 +44,7 @@ func (q *queue) pop() request {
 	r := q.list[q.first]
 	q.list[q.first] = request{}
 	q.first++
-	q.bytes -= r.size
+	q.bytes -= r.weight()
 	q.unsent = max(q.unsent-1, 0)
 	if q.first == len(q.list) {
 		q.first = 0

@@ -68,8 +68,9 @@ func TestLimits(t *testing.T) {
 		{"steps", 1024, 1025, 100_000, zk.ErrTooLarge, 0, func(n int) func() error {
 			return txn(slices.Repeat([]zk.Op{zk.OpCheck("/", zk.AnyVersion)}, n)...)
 		}},
-		{"steps of a listener", 1024, 1025, 100_000, zk.ErrTooLarge, 0, func(n int) func() error {
-			ops := slices.Repeat([]zk.Op{zk.OpCheck("/", zk.AnyVersion)}, n)
+		{"bytes of a listener's steps", 1<<20 + 64<<10, 1<<20 + 65<<10, 4 << 20, zk.ErrTooLarge, 0, func(n int) func() error {
+			const step = 107 // bytes, with its value
+			ops := slices.Repeat([]zk.Op{zk.OpSet("/v", make([]byte, 100), zk.AnyVersion)}, n/step-1)
 			return func() error { return (<-s.Listener().Go(ctx, nil, ops...).Done).Error }
 		}},
 		{"parents made on the way", 20_000, 20_001, 200_000, zk.ErrTooLarge, 1, func(n int) func() error {

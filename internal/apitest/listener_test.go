@@ -383,7 +383,7 @@ func TestRemoveWatches(t *testing.T) {
 			must(t, w.s.Close())
 		}
 		other.expect(t, "the other connection", strings.TrimSpace(strings.Repeat("3:/a 4:/a 4:/a ", 5))) // WT-29
-		wants(t, other.l.AddWatch("no path", false), zk.ErrBadArguments)                                 // WT-5
+		must(t, other.l.AddWatch("no path", false))                                                      // WT-5
 		// Without SessionConfig.Events there is nobody to tell.
 		wants(t, c.Listener().AddWatch("/a", false), zk.ErrBadArguments)
 		_, _, _, err := c.Listener().Read(ctx, "/a", true)

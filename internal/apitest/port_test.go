@@ -48,7 +48,7 @@ func TestListenerLeavesChecksToTheState(t *testing.T) {
 		t.Errorf("set ACL: %+v", call)
 	}
 	many := slices.Repeat([]zk.Op{zk.OpCheck("/a", zk.AnyVersion)}, 5000)
-	wants(t, (<-l.Go(ctx, nil, many...).Done).Error, zk.ErrTooLarge)                      // DM-62
+	must(t, (<-l.Go(ctx, nil, many...).Done).Error)                                       // DM-62
 	if _, _, _, err := l.Stat(ctx, "/a\x00", true); !errors.Is(err, zk.ErrBadArguments) { // DM-45
 		t.Errorf("exists with NUL: %v", err)
 	}

@@ -318,11 +318,11 @@ func (a *app) sessionsCommand() *cobra.Command {
 // readConnections reads lines such as " /127.0.0.1:5000[1](queued=0,...,sid=0x1,...,est=1700000000000,to=10000,...)".
 func readConnections(text, server string, of func(id string) *sessionInfo) {
 	for line := range strings.Lines(text) {
-		client, rest, _ := strings.Cut(strings.TrimSpace(line), "[")
-		_, rest, ok := strings.Cut(rest, "(")
+		client, rest, ok := strings.Cut(strings.TrimSpace(line), "](")
 		if !ok {
 			continue
 		}
+		client = client[:max(strings.LastIndexByte(client, '['), 0)] // an IPv6 address has brackets too
 		fields := map[string]string{}
 		for f := range strings.SplitSeq(strings.TrimSuffix(rest, ")"), ",") {
 			key, value, _ := strings.Cut(f, "=")

@@ -10,7 +10,9 @@ import (
 	"log/slog"
 	"math"
 	"net"
+	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/zk/zk/internal/ensemble"
@@ -54,7 +56,8 @@ type Config struct {
 	Transport Transport
 
 	// Advertise is the address under which other members reach this one; "" means Transport.Addr. If it has no port, that is the
-	// port of Transport.Addr. If it has no host, or means all interfaces, the host is found.
+	// port of Transport.Addr. If it has no host, or means all interfaces, the host is found:
+	// its IPv4 address, or that of IPv6 if it has none.
 	Advertise string
 
 	// Peers are the first members of a new ensemble, including this one. Give all of them the same list. They found the ensemble
@@ -356,43 +359,29 @@ func (c *Config) problem() error {
 
 var errNilFunction = errors.New("nil function")
 
-// advertised is the address that peers are given: Advertise, or the transport's own. Where that says nothing, as [::]:7000 does, it is the one from Peers, or
-// one of this host.
-func advertised(cfg *Config) string {
+// advertised is the address that peers are given: Advertise, or the transport's
+// own. If that names no host, as [::]:7000 does, it is the address from Peers,
+// or the one that findHost returns for the transport's.
+func advertised(cfg *Config, findHost func(bound netip.Addr) netip.Addr) string {
 	addr := cmp.Or(cfg.Advertise, cfg.Transport.Addr())
-	if !ensemble.Reachable(addr) {
-		for _, p := range cfg.Peers {
-			if p.ID == cfg.ID && ensemble.Reachable(p.Addr) {
-				return p.Addr
-			}
-		}
+	boundHost, boundPort, unbound := net.SplitHostPort(cfg.Transport.Addr())
+	if _, _, err := net.SplitHostPort(addr); err != nil && unbound == nil { // Advertise is a host alone
+		addr = net.JoinHostPort(strings.Trim(addr, "[]"), boundPort)
 	}
-	host, port, err := net.SplitHostPort(addr)
-	if err != nil { // Advertise may be a host alone
-		host = addr
-		_, port, err = net.SplitHostPort(cfg.Transport.Addr())
-	} else if !ensemble.Reachable(addr) {
-		host = hostAddress()
-	}
-	if err != nil || host == "" {
+	if ensemble.Reachable(addr) {
 		return addr
 	}
-	return net.JoinHostPort(host, port)
-}
-
-// hostAddress is the address from which this host reaches others, "" if it has none but loopback. Nothing is sent to the address it
-// asks about, which is nobody's.
-func hostAddress() string {
-	conn, err := net.Dial("udp", "192.0.2.1:9")
+	for _, p := range cfg.Peers {
+		if p.ID == cfg.ID && ensemble.Reachable(p.Addr) {
+			return p.Addr
+		}
+	}
+	_, port, err := net.SplitHostPort(addr)
 	if err != nil {
-		return ""
+		return addr
 	}
-	defer conn.Close()
-	host, _, _ := net.SplitHostPort(conn.LocalAddr().String())
-	if ip := net.ParseIP(host); ip == nil || !ip.IsGlobalUnicast() {
-		return ""
-	}
-	return host
+	bound, _ := netip.ParseAddr(boundHost) // zero for a network of the program's own
+	return net.JoinHostPort(findHost(bound).String(), port)
 }
 
 // listen opens Addr for other members.

@@ -6,7 +6,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
+	"net/netip"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -228,27 +228,35 @@ func (l listening) Addr() string { return l.addr }
 // Nobody is told to reach a member at an address that means all interfaces, as long as there is a better one.
 func TestAdvertisedAddress(t *testing.T) {
 	peers := []Peer{{ID: "a", Addr: "a.example:7000"}}
-	for _, listens := range []string{"[::]:7000", "0.0.0.0:7000", ":7000"} {
-		if got := advertised(&Config{ID: "a", Peers: peers, Transport: listening{addr: listens}}); got != "a.example:7000" {
-			t.Errorf("%s is told as %s, and not as in Peers", listens, got)
+	findHost := func(bound netip.Addr) netip.Addr {
+		if bound.Is4() {
+			return netip.MustParseAddr("10.0.0.9")
 		}
-		got := advertised(&Config{ID: "b", Peers: peers, Transport: listening{addr: listens}})
-		if host, port, err := net.SplitHostPort(got); hostAddress() != "" && (host != hostAddress() || port != "7000" || err != nil || !ensemble.Reachable(got)) {
-			t.Errorf("%s is told as %s", listens, got)
-		}
+		return netip.MustParseAddr("fd00::9")
 	}
-	for advertise, want := range map[string]string{
-		"": "10.0.0.1:7000", "app.example:9000": "app.example:9000", "app.example": "app.example:7000", "fd00::1": "[fd00::1]:7000",
-		"0.0.0.0:9000": "a.example:7000", ":9000": "a.example:7000",
+	for _, tc := range []struct{ id, listens, advertise, want string }{
+		{"a", "[::]:7000", "", "a.example:7000"},
+		{"a", "0.0.0.0:7000", "", "a.example:7000"},
+		{"a", ":7000", "", "a.example:7000"},
+		{"b", "[::]:7000", "", "[fd00::9]:7000"},
+		{"b", "0.0.0.0:7000", "", "10.0.0.9:7000"},
+		{"b", ":7000", "", "[fd00::9]:7000"},
+		{"a", "10.0.0.1:7000", "", "10.0.0.1:7000"},
+		{"a", "[fd00::1]:7000", "", "[fd00::1]:7000"},
+		{"a", "10.0.0.1:7000", "app.example:9000", "app.example:9000"},
+		{"a", "10.0.0.1:7000", "app.example", "app.example:7000"},
+		{"a", "10.0.0.1:7000", "fd00::1", "[fd00::1]:7000"},
+		{"a", "10.0.0.1:7000", "[fd00::1]", "[fd00::1]:7000"},
+		{"a", "10.0.0.1:7000", "0.0.0.0:9000", "a.example:7000"},
+		{"a", "10.0.0.1:7000", ":9000", "a.example:7000"},
+		{"b", "10.0.0.1:7000", ":9000", "10.0.0.9:9000"},
+		{"b", "[::]:7000", "::", "[fd00::9]:7000"},
+		{"b", "[::]:7000", "0.0.0.0", "[fd00::9]:7000"},
+		{"b", "memory", "m0", "m0"},
 	} {
-		if got := advertised(&Config{ID: "a", Peers: peers, Advertise: advertise, Transport: listening{addr: "10.0.0.1:7000"}}); got != want {
-			t.Errorf("Advertise %q is told as %s, not %s", advertise, got, want)
+		cfg := Config{ID: tc.id, Peers: peers, Advertise: tc.advertise, Transport: listening{addr: tc.listens}}
+		if got := advertised(&cfg, findHost); got != tc.want {
+			t.Errorf("%+v: %s", tc, got)
 		}
-	}
-	if got := advertised(&Config{Advertise: ":9000", Transport: listening{addr: "10.0.0.1:7000"}}); hostAddress() != "" && got != net.JoinHostPort(hostAddress(), "9000") {
-		t.Errorf("Advertise without a host is told as %s", got)
-	}
-	if got := advertised(&Config{Advertise: "m0", Transport: listening{addr: "memory"}}); got != "m0" {
-		t.Errorf("the address of a member in memory is told as %s", got)
 	}
 }

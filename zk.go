@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/hostaddr"
 	"github.com/zk/zk/internal/hostclock"
 	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/state"
@@ -102,7 +103,7 @@ func (m *Member) open(ctx context.Context) (err error) {
 	}
 	if m.cfg.Transport != nil {
 		m.warnIfExposed()
-		if m.cfg.Advertise = advertised(&m.cfg); m.cfg.Advertise != m.cfg.Transport.Addr() {
+		if m.cfg.Advertise = advertised(&m.cfg, hostaddr.Find); m.cfg.Advertise != m.cfg.Transport.Addr() {
 			m.log.Info("other members are told to reach this one elsewhere than it listens", "at", m.cfg.Advertise, "listens", m.cfg.Transport.Addr())
 		}
 	}

@@ -7,10 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/hostaddr"
 )
 
 // Func returns the addresses of all instances, each as "host:port". It may leave out the caller's own. The member calls it again
@@ -28,8 +31,8 @@ func (f Func) Gathering() (ensemble.Gathering, error) {
 // Names says where the instances are. It is one name, or several that are separated by white space. Each is looked up again when
 // needed.
 //
-//   - "app:7000" is port 7000 at every address that app has in the DNS: its IPv4 addresses, or those of IPv6 if there are none.
-//     It can also be the name of a single host, or an address.
+//   - "app:7000" is port 7000 at every address that app has in the DNS: its IPv4 addresses, or those of IPv6 if there are none
+//     or this host has no route to them. It can also be the name of a single host, or an address.
 //   - "_zk._tcp.app" stands for the hosts and ports in its SRV records.
 //
 // A fixed list has a name for each instance: "a.example:7000 b.example:7000 c.example:7000".
@@ -50,23 +53,25 @@ func (n Names) Gathering() (ensemble.Gathering, error) {
 			return nil, fmt.Errorf("%q is neither host:port nor the name of SRV records, such as _zk._tcp.app", name)
 		}
 	}
-	return ensemble.Gather(n.lookUp), nil
+	return ensemble.Gather(func(ctx context.Context) ([]string, error) { return n.lookUp(ctx, hasRoute), nil }), nil
 }
+
+func hasRoute(to netip.Addr) bool { return hostaddr.Source(to.Unmap()).IsValid() }
 
 // lookUp finds all addresses of all names. Of a name that has none, or cannot be looked up, it returns the name itself: nobody answers there, and so
 // nobody takes what is left for the whole.
-func (n Names) lookUp(ctx context.Context) (addrs []string, _ error) {
+func (n Names) lookUp(ctx context.Context, routed func(netip.Addr) bool) (addrs []string) {
 	for name := range strings.FieldsSeq(string(n)) {
-		found := addressesOf(ctx, name)
+		found := addressesOf(ctx, name, routed)
 		if len(found) == 0 {
 			found = []string{name}
 		}
 		addrs = append(addrs, found...)
 	}
-	return addrs, nil
+	return addrs
 }
 
-func addressesOf(ctx context.Context, name string) (addrs []string) {
+func addressesOf(ctx context.Context, name string, routed func(netip.Addr) bool) (addrs []string) {
 	if strings.HasPrefix(name, "_") {
 		_, records, _ := net.DefaultResolver.LookupSRV(ctx, "", "", name)
 		for _, r := range records {
@@ -75,14 +80,18 @@ func addressesOf(ctx context.Context, name string) (addrs []string) {
 		return addrs
 	}
 	host, port, _ := net.SplitHostPort(name)
-	for _, network := range [...]string{"ip4", "ip6"} { // an instance that has both is one
-		ips, _ := net.DefaultResolver.LookupNetIP(ctx, network, host)
-		for _, ip := range ips {
-			addrs = append(addrs, net.JoinHostPort(ip.Unmap().String(), port))
+	if ip, err := netip.ParseAddr(host); err == nil { // the resolver would drop its zone
+		return []string{net.JoinHostPort(ip.Unmap().String(), port)}
+	}
+	// An instance that has both families must count once, so only one is used.
+	ips, _ := net.DefaultResolver.LookupNetIP(ctx, "ip4", host)
+	if !slices.ContainsFunc(ips, routed) {
+		if six, _ := net.DefaultResolver.LookupNetIP(ctx, "ip6", host); len(ips) == 0 || slices.ContainsFunc(six, routed) {
+			ips = six
 		}
-		if len(addrs) > 0 {
-			break
-		}
+	}
+	for _, ip := range ips {
+		addrs = append(addrs, net.JoinHostPort(ip.Unmap().String(), port))
 	}
 	return addrs
 }

@@ -65,13 +65,35 @@ func TestNames(t *testing.T) {
 		"_zk._tcp.app.example.":                         "a.example:7001 b.example:7002",
 		"none.example.:7000":                            "none.example.:7000",
 		"_none._tcp.example.":                           "_none._tcp.example.",
+		"[fe80::1%eth0]:1 [FD00:0::4]:2":                "[fd00::4]:2 [fe80::1%eth0]:1",
 		"10.0.0.3:1 [fd00::4]:2":                        "10.0.0.3:1 [fd00::4]:2",
 		" app.example.:1\tnone.example.:2\n10.0.0.3:3 ": "10.0.0.1:1 10.0.0.2:1 10.0.0.3:3 none.example.:2",
 	} {
-		got, err := Names(names).lookUp(t.Context())
+		got := Names(names).lookUp(t.Context(), netip.Addr.IsValid)
 		slices.Sort(got)
-		if _, bad := Names(names).Gathering(); strings.Join(got, " ") != want || err != nil || bad != nil {
-			t.Errorf("%s: %q, %v, %v", names, got, err, bad)
+		if _, bad := Names(names).Gathering(); strings.Join(got, " ") != want || bad != nil {
+			t.Errorf("%s: %q, %v", names, got, bad)
+		}
+	}
+}
+
+// Of a name with both families a host uses one that it can reach.
+func TestFamilyWithRoute(t *testing.T) {
+	serve(t, map[string]map[uint16][][]byte{
+		"both.example": {typeA: {ip("127.0.0.1")}, typeAAAA: {ip("::1")}},
+		"four.example": {typeA: {ip("127.0.0.2")}},
+	})
+	for host, tc := range map[string]struct {
+		routed func(netip.Addr) bool
+		want   string
+	}{
+		"both":      {hasRoute, "127.0.0.1:1 127.0.0.2:2"},
+		"IPv6 only": {func(a netip.Addr) bool { return a.Unmap().Is6() }, "[::1]:1 127.0.0.2:2"},
+		"no route":  {func(netip.Addr) bool { return false }, "127.0.0.1:1 127.0.0.2:2"},
+	} {
+		got := Names("both.example.:1 four.example.:2").lookUp(t.Context(), tc.routed)
+		if strings.Join(got, " ") != tc.want {
+			t.Errorf("%s: %q, want %s", host, got, tc.want)
 		}
 	}
 }

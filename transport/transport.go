@@ -7,7 +7,6 @@ import (
 	"errors"
 	"net"
 	"runtime"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -69,8 +68,9 @@ type accepted struct {
 	err  error
 }
 
-// TCP listens on addr, which is "host:port". Without a host it is loopback, 127.0.0.1. To be reached from other hosts, name an
-// address, or 0.0.0.0 for all of them. Port 0 takes any free port, which Addr returns. Idle connections are probed every 15
+// TCP listens on addr, which is "host:port". Without a host it is loopback: 127.0.0.1, or ::1 on a host that lacks it.
+// To be reached from other hosts, name an address, or 0.0.0.0 for all of them, those of IPv6 too.
+// Port 0 takes any free port, which Addr returns. Idle connections are probed every 15
 // seconds, and small writes are sent at once. Streams are not encrypted, and nobody is authenticated, so use TLS between hosts.
 // At most 4096 accepted streams are open at a time. The error is the listener's.
 func TCP(addr string) (*Transport, error) {
@@ -103,11 +103,23 @@ func wrap(l net.Listener, dial func(ctx context.Context, addr string) (net.Conn,
 }
 
 func listen(addr string) (net.Listener, error) {
-	if strings.HasPrefix(addr, ":") {
-		addr = "127.0.0.1" + addr
-	}
 	lc := net.ListenConfig{KeepAlive: keepAlive}
-	return lc.Listen(context.Background(), "tcp", addr)
+	return listenWith(lc.Listen, addr)
+}
+
+// listenWith listens on loopback if addr has no host: on that of IPv6 if the
+// host has no IPv4 at all.
+func listenWith(open func(ctx context.Context, network, addr string) (net.Listener, error), addr string) (net.Listener, error) {
+	ctx := context.Background()
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil || host != "" {
+		return open(ctx, "tcp", addr)
+	}
+	l, err := open(ctx, "tcp", net.JoinHostPort("127.0.0.1", port))
+	if errors.Is(err, syscall.EADDRNOTAVAIL) || errors.Is(err, syscall.EAFNOSUPPORT) {
+		return open(ctx, "tcp", net.JoinHostPort("::1", port))
+	}
+	return l, err
 }
 
 // Addr returns where the listener listens, as "host:port". Other members reach this one there, unless they are given another

@@ -458,3 +458,29 @@ func (p *pipes) Close() error {
 }
 
 func (p *pipes) Addr() net.Addr { return &net.TCPAddr{} }
+
+// Only a host without IPv4 listens on the loopback of IPv6. A port that is in
+// use stays an error.
+func TestLoopbackWithoutIPv4(t *testing.T) {
+	for _, tc := range []struct {
+		addr  string
+		fault error
+		want  string
+	}{
+		{":7000", nil, "127.0.0.1:7000"},
+		{":7000", syscall.EADDRINUSE, "127.0.0.1:7000"},
+		{":7000", syscall.EADDRNOTAVAIL, "127.0.0.1:7000 [::1]:7000"},
+		{":7000", syscall.EAFNOSUPPORT, "127.0.0.1:7000 [::1]:7000"},
+		{"127.0.0.1:7000", syscall.EADDRNOTAVAIL, "127.0.0.1:7000"},
+		{"::1:7000", nil, "::1:7000"}, // the error must name what the caller wrote
+	} {
+		var tried []string
+		_, err := listenWith(func(_ context.Context, _, addr string) (net.Listener, error) {
+			tried = append(tried, addr)
+			return nil, tc.fault
+		}, tc.addr)
+		if got := strings.Join(tried, " "); got != tc.want || err != tc.fault {
+			t.Errorf("%s with %v: tried %s, %v", tc.addr, tc.fault, got, err)
+		}
+	}
+}

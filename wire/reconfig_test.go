@@ -160,6 +160,8 @@ func TestAnnouncedAddress(t *testing.T) {
 		{"10.0.0.1:7001", map[port]string{portPlain: "10.0.0.9:2181"}, "10.0.0.9:2181"},
 		{"db1.example:7001", map[port]string{portPlain: "0.0.0.0:2181", portTLS: "0.0.0.0:2281"}, "db1.example:2181"},
 		{"[fe80::1]:7001", map[port]string{portTLS: "[::]:2281"}, "[fe80::1]:2281"},
+		{"[fd00::1]:7001", map[port]string{portPlain: "[fd00::9]:2181"}, "[fd00::9]:2181"},
+		{"[fd00::1]:7001", map[port]string{portPlain: "0.0.0.0:2181"}, ""}, // tcp4: a listener on both families says [::]
 		{"db1.example:7001", nil, ""},
 		{"a name of the program's", map[port]string{portPlain: "10.0.0.9:2181"}, ""},
 	} {

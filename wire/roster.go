@@ -147,6 +147,8 @@ func reachable(member string, listeners map[net.Listener]port) string {
 	}
 	if !at.IP.IsUnspecified() {
 		host = at.IP.String()
+	} else if at.IP.To4() != nil && strings.Contains(host, ":") {
+		return "" // members dial IPv6, and the port listens on IPv4 alone
 	}
 	return net.JoinHostPort(host, strconv.Itoa(at.Port))
 }

@@ -71,7 +71,7 @@ func TestAccess(t *testing.T) {
 			code := answer.code
 			if w.op == opMulti || w.op == opMultiRead { // the only step tells
 				var h multiHeader
-				if h.decode(&answer.decoder); h.op == opError {
+				if h.decode(answer.Decoder); h.op == opError {
 					code = h.code
 				}
 			}

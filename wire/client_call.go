@@ -8,6 +8,7 @@ import (
 	"fmt"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/jute"
 )
 
 var (
@@ -25,7 +26,7 @@ type clientRequest struct {
 	read bool   // changes nothing: may be repeated
 
 	body   func([]byte) []byte // appends the body; called under the client's lock
-	decode func(*decoder)      // reads the body of a good reply; nil if there is none
+	decode func(*jute.Decoder) // reads the body of a good reply; nil if there is none
 
 	// register sets the watch that the request asked for. It is called under the client's lock, before any event
 	// that follows the reply is looked at. watch is the path of that watch.
@@ -42,7 +43,7 @@ type clientCall struct {
 	xid      int32
 	size     int // what it takes of the window; 0 for the client's own
 	sent     bool
-	decode   func(*decoder)
+	decode   func(*jute.Decoder)
 	register func(zk.Code)
 	watch    string
 	accepted func()

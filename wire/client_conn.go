@@ -258,7 +258,7 @@ func clientHandshake(nc net.Conn, q *connectRequest) (r connectResponse, err err
 	if err = cmp.Or(err, lost); err != nil {
 		return r, err
 	}
-	return r, r.decode(&decoder{b: b})
+	return r, r.decode(newDecoder(b))
 }
 
 // serve runs a connection until it breaks and fails what is still under way on it.
@@ -394,17 +394,17 @@ func readReplyFrame(r io.Reader, buf []byte, limit int) (frame, next []byte, err
 
 // handle acts on one frame. An error ends the connection.
 func (c *Client) handle(cn *clientConn, frame []byte) error {
-	d := &decoder{b: frame}
+	d := newDecoder(frame)
 	var h replyHeader
 	h.decode(d)
-	if d.err != nil {
-		return d.err
+	if d.Err() != nil {
+		return d.Err()
 	}
 	if h.xid == xidEvent {
 		var e watcherEvent
 		e.decode(d)
-		if d.err != nil {
-			return d.err
+		if d.Err() != nil {
+			return d.Err()
 		}
 		if ev, ok := e.event(h.zxid); ok {
 			c.mu.Lock()
@@ -426,8 +426,8 @@ func (c *Client) handle(cn *clientConn, frame []byte) error {
 
 	call.code, call.zxid = h.code, zk.Zxid(h.zxid)
 	if h.code == 0 && call.decode != nil {
-		if call.decode(d); d.err != nil {
-			call.err = d.err
+		if call.decode(d); d.Err() != nil {
+			call.err = d.Err()
 		}
 	}
 	c.mu.Lock()

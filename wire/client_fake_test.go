@@ -42,7 +42,7 @@ func (f *fake) accept(timeout time.Duration) (*raw, connectRequest) {
 	r := use(f.t, <-f.conns)
 	r.bound = 0
 	var q connectRequest
-	must(f.t, q.decode(&decoder{b: r.receive()}))
+	must(f.t, q.decode(newDecoder(r.receive())))
 	res := connectResponse{timeout: int32(timeout.Milliseconds()), session: 7, password: bytes.Repeat([]byte{9}, passwordSize), hasRO: true}
 	r.send(res.append(nil))
 	return r, q

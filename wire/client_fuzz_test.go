@@ -107,11 +107,11 @@ func FuzzConnectResponse(f *testing.F) {
 	f.Add(frameOf("00000000 00000000 0000000000000000 00000010 00000000000000000000000000000000 00"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var r connectResponse
-		if r.decode(&decoder{b: b}) != nil {
+		if r.decode(newDecoder(b)) != nil {
 			return
 		}
 		var again connectResponse
-		must(t, again.decode(&decoder{b: r.append(nil)}))
+		must(t, again.decode(newDecoder(r.append(nil))))
 		if again.session != r.session || again.timeout != r.timeout || !bytes.Equal(again.password, r.password) || again.readOnly != r.readOnly {
 			t.Errorf("%+v became %+v", r, again)
 		}

@@ -58,7 +58,7 @@ func (c *recorded) Write(b []byte) (int, error) {
 
 // asked are the opcodes of a request and of its steps.
 func asked(frame []byte) []opcode {
-	d := &decoder{b: frame}
+	d := newDecoder(frame)
 	var h requestHeader
 	h.decode(d)
 	ops := []opcode{h.op}
@@ -67,7 +67,7 @@ func asked(frame []byte) []opcode {
 	}
 	for {
 		var step multiHeader
-		if step.decode(d); d.err != nil || step.done {
+		if step.decode(d); d.Err() != nil || step.done {
 			return ops
 		}
 		ops = append(ops, step.op)
@@ -75,15 +75,15 @@ func asked(frame []byte) []opcode {
 		case opCreate, opCreate2, opCreateContainer, opCreateTTL:
 			new(createRequest).decode(d, step.op)
 		case opSetData:
-			d.string()
-			d.buffer()
-			d.int()
+			d.Text()
+			d.Buffer()
+			d.Int()
 		case opDelete, opCheck:
-			d.string()
-			d.int()
+			d.Text()
+			d.Int()
 		default: // a read
-			d.string()
-			d.bool()
+			d.Text()
+			d.Bool()
 		}
 	}
 }

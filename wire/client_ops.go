@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/jute"
 )
 
 // full puts the chroot before a path.
@@ -75,7 +76,7 @@ func (c *Client) get(ctx context.Context, path string, watch bool) ([]byte, zk.S
 		return nil, zk.Stat{}, nil, err
 	}
 	q.read, q.body = true, pathWatchBody(c.full(path), watch)
-	q.decode = func(d *decoder) { r.data, r.st = bytes.Clone(d.buffer()), d.stat() }
+	q.decode = func(d *jute.Decoder) { r.data, r.st = bytes.Clone(d.Buffer()), d.Stat() }
 	if watch {
 		c.watchOnce(ctx, &q, func(zk.Code) int { return watchData }, &r.w)
 	}
@@ -107,7 +108,7 @@ func (c *Client) exists(ctx context.Context, path string, watch bool) (zk.Stat, 
 		return zk.Stat{}, false, nil, err
 	}
 	q.read, q.body = true, pathWatchBody(c.full(path), watch)
-	q.decode = func(d *decoder) { r.st = d.stat() }
+	q.decode = func(d *jute.Decoder) { r.st = d.Stat() }
 	if watch {
 		c.watchOnce(ctx, &q, func(code zk.Code) int {
 			if code == zk.ErrNoNode {
@@ -154,9 +155,9 @@ func (c *Client) children(ctx context.Context, path string, watch bool) ([]strin
 		return nil, zk.Stat{}, nil, err
 	}
 	q.read, q.body = true, pathWatchBody(c.full(path), watch)
-	q.decode = func(d *decoder) {
-		if r.names = d.strings(); op == opGetChildren2 {
-			r.st = d.stat()
+	q.decode = func(d *jute.Decoder) {
+		if r.names = d.Texts(); op == opGetChildren2 {
+			r.st = d.Stat()
 		}
 	}
 	if watch {
@@ -176,7 +177,7 @@ func (c *Client) Descendants(ctx context.Context, path string) (int, error) {
 		return 0, err
 	}
 	var n int32
-	q.read, q.body, q.decode = true, pathBody(c.full(path)), func(d *decoder) { n = d.int() }
+	q.read, q.body, q.decode = true, pathBody(c.full(path)), func(d *jute.Decoder) { n = d.Int() }
 	if err := c.do(ctx, q); err != nil {
 		return 0, err
 	}
@@ -187,7 +188,7 @@ func (c *Client) Descendants(ctx context.Context, path string) (int, error) {
 func (c *Client) Ephemerals(ctx context.Context, prefix string) ([]string, error) {
 	var paths []string
 	q := clientRequest{op: opGetEphemerals, name: "ephemerals", path: prefix, size: len(prefix), read: true,
-		body: pathBody(c.chroot + prefix), decode: func(d *decoder) { paths = d.strings() }}
+		body: pathBody(c.chroot + prefix), decode: func(d *jute.Decoder) { paths = d.Texts() }}
 	if err := c.do(ctx, q); err != nil {
 		return nil, err
 	}
@@ -209,7 +210,7 @@ func (c *Client) GetACL(ctx context.Context, path string) ([]zk.ACL, zk.Stat, er
 		acl []zk.ACL
 		st  zk.Stat
 	}
-	q.read, q.body, q.decode = true, pathBody(c.full(path)), func(d *decoder) { r.acl, r.st = d.acl(), d.stat() }
+	q.read, q.body, q.decode = true, pathBody(c.full(path)), func(d *jute.Decoder) { r.acl, r.st = d.ACL(), d.Stat() }
 	if err := c.do(ctx, q); err != nil {
 		return nil, zk.Stat{}, err
 	}
@@ -230,7 +231,7 @@ func (c *Client) SetACL(ctx context.Context, path string, acl []zk.ACL, version 
 		q.size += 12 + len(a.Scheme) + len(a.ID)
 	}
 	q.body = func(b []byte) []byte { return appendInt(appendACL(appendString(b, full), acl), version) }
-	q.decode = func(d *decoder) { st = d.stat() }
+	q.decode = func(d *jute.Decoder) { st = d.Stat() }
 	if err := c.do(ctx, q); err != nil {
 		return zk.Stat{}, err
 	}
@@ -239,7 +240,7 @@ func (c *Client) SetACL(ctx context.Context, path string, acl []zk.ACL, version 
 
 // Sync returns once the server has applied everything that was answered anywhere before the call (DM-51).
 func (c *Client) Sync(ctx context.Context) error {
-	return c.do(ctx, clientRequest{op: opSync, name: "sync", read: true, body: pathBody(c.full("/")), decode: func(d *decoder) { d.string() }})
+	return c.do(ctx, clientRequest{op: opSync, name: "sync", read: true, body: pathBody(c.full("/")), decode: func(d *jute.Decoder) { d.Text() }})
 }
 
 // Ping returns once the server has answered, after all requests that were sent before (WP-26).
@@ -272,10 +273,10 @@ func authBody(a zk.Auth) func([]byte) []byte {
 // Identities returns the identities that the server has for this client (DM-52).
 func (c *Client) Identities(ctx context.Context) ([]zk.Identity, error) {
 	var ids []zk.Identity
-	q := clientRequest{op: opWhoAmI, name: "who am i", read: true, body: noBody, decode: func(d *decoder) {
+	q := clientRequest{op: opWhoAmI, name: "who am i", read: true, body: noBody, decode: func(d *jute.Decoder) {
 		ids = nil
-		for range max(d.count(8), 0) {
-			ids = append(ids, zk.Identity{Scheme: d.nullable(), ID: d.nullable()})
+		for range max(d.Count(8), 0) {
+			ids = append(ids, zk.Identity{Scheme: d.NullableText(), ID: d.NullableText()})
 		}
 	}}
 	if err := c.do(ctx, q); err != nil {
@@ -290,7 +291,7 @@ func (c *Client) SASL(ctx context.Context, token []byte) ([]byte, error) {
 	token = append([]byte{}, token...) // never null: ZooKeeper 3.8.0 would close the connection
 	var answer []byte
 	q := clientRequest{op: opSASL, name: "sasl", size: len(token), body: func(b []byte) []byte { return appendBuffer(b, token) },
-		decode: func(d *decoder) { answer = bytes.Clone(d.buffer()) }}
+		decode: func(d *jute.Decoder) { answer = bytes.Clone(d.Buffer()) }}
 	if err := c.do(ctx, q); err != nil {
 		return nil, err
 	}
@@ -307,7 +308,7 @@ func (c *Client) Config(ctx context.Context) (string, zk.Stat, error) {
 		st   zk.Stat
 	}
 	q := clientRequest{op: opGetData, name: "config", path: configPath, read: true, body: pathWatchBody(configPath, false),
-		decode: func(d *decoder) { r.text, r.st = d.nullable(), d.stat() }}
+		decode: func(d *jute.Decoder) { r.text, r.st = d.NullableText(), d.Stat() }}
 	if err := c.do(ctx, q); err != nil {
 		return "", zk.Stat{}, err
 	}
@@ -332,7 +333,7 @@ func (c *Client) Reconfig(ctx context.Context, joining, leaving, members []strin
 	joining, leaving, members = slices.Clone(joining), slices.Clone(leaving), slices.Clone(members)
 	q := clientRequest{op: opReconfig, name: "reconfig", path: configPath,
 		body:   func(b []byte) []byte { return appendLong(list(list(list(b, joining), leaving), members), from) },
-		decode: func(d *decoder) { r.text, r.st = d.nullable(), d.stat() }}
+		decode: func(d *jute.Decoder) { r.text, r.st = d.NullableText(), d.Stat() }}
 	if err := c.do(ctx, q); err != nil {
 		return "", zk.Stat{}, err
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/jute"
 )
 
 // Op is one step of a Client's transaction. Make it with the functions below, which are those of zk.Op as far as the protocol
@@ -131,15 +132,15 @@ func (c *Client) prepare(o *Op) (opcode, func([]byte) []byte, int, error) {
 }
 
 // result reads the outcome of a step that went well.
-func (c *Client) result(d *decoder, op opcode) (r zk.Result) {
+func (c *Client) result(d *jute.Decoder, op opcode) (r zk.Result) {
 	switch op {
 	case opCreate:
-		r.Path = c.local(d.string())
+		r.Path = c.local(d.Text())
 	case opCreate2, opCreateContainer, opCreateTTL:
-		r.Path = c.local(d.string())
-		r.Stat = d.stat()
+		r.Path = c.local(d.Text())
+		r.Stat = d.Stat()
 	case opSetData:
-		r.Stat = d.stat()
+		r.Stat = d.Stat()
 	}
 	return r
 }
@@ -158,7 +159,7 @@ func (c *Client) Do(ctx context.Context, op Op) (zk.Result, error) {
 		return zk.Result{}, &zk.Error{Op: op.name(), Path: op.path, Code: zk.ErrBadArguments, Err: err}
 	}
 	var r zk.Result
-	err = c.do(ctx, clientRequest{op: code, name: op.name(), path: op.path, size: size, body: body, decode: func(d *decoder) { r = c.result(d, code) }})
+	err = c.do(ctx, clientRequest{op: code, name: op.name(), path: op.path, size: size, body: body, decode: func(d *jute.Decoder) { r = c.result(d, code) }})
 	if err != nil {
 		return zk.Result{}, err
 	}
@@ -201,12 +202,12 @@ type clientStep struct {
 }
 
 // steps reads the results of a multi (section 5 of docs/spec/wire-protocol.md).
-func (c *Client) steps(d *decoder, want int) (steps []clientStep) {
+func (c *Client) steps(d *jute.Decoder, want int) (steps []clientStep) {
 	for {
 		var h multiHeader
 		h.decode(d)
-		if d.err != nil || h.done != (len(steps) == want) {
-			d.fail()
+		if d.Err() != nil || h.done != (len(steps) == want) {
+			d.Fail()
 			return nil
 		}
 		if h.done {
@@ -214,7 +215,7 @@ func (c *Client) steps(d *decoder, want int) (steps []clientStep) {
 		}
 		var s clientStep
 		if h.op == opError {
-			s.code = zk.Code(d.int())
+			s.code = zk.Code(d.Int())
 		} else {
 			s.Result = c.result(d, h.op)
 		}
@@ -246,7 +247,7 @@ func (c *Client) Txn(ctx context.Context, ops ...Op) ([]zk.Result, error) {
 		return multiEnd.append(b)
 	}
 	var steps []clientStep
-	q.decode = func(d *decoder) { steps = c.steps(d, len(ops)) }
+	q.decode = func(d *jute.Decoder) { steps = c.steps(d, len(ops)) }
 	if err := c.do(ctx, q); err != nil {
 		return nil, err
 	}
@@ -304,7 +305,7 @@ func (c *Client) MultiRead(ctx context.Context, reads ...zk.ReadRequest) ([]zk.R
 		return multiEnd.append(b)
 	}
 	var results []zk.ReadResult
-	q.decode = func(d *decoder) { results = readResults(d, len(reads)) }
+	q.decode = func(d *jute.Decoder) { results = readResults(d, len(reads)) }
 	if err := c.do(ctx, q); err != nil {
 		return nil, err
 	}
@@ -312,12 +313,12 @@ func (c *Client) MultiRead(ctx context.Context, reads ...zk.ReadRequest) ([]zk.R
 }
 
 // readResults reads the results of a multiRead.
-func readResults(d *decoder, want int) (results []zk.ReadResult) {
+func readResults(d *jute.Decoder, want int) (results []zk.ReadResult) {
 	for {
 		var h multiHeader
 		h.decode(d)
-		if d.err != nil || h.done != (len(results) == want) {
-			d.fail()
+		if d.Err() != nil || h.done != (len(results) == want) {
+			d.Fail()
 			return nil
 		}
 		if h.done {
@@ -326,14 +327,14 @@ func readResults(d *decoder, want int) (results []zk.ReadResult) {
 		var r zk.ReadResult
 		switch h.op {
 		case opError:
-			r.Code = zk.Code(d.int())
+			r.Code = zk.Code(d.Int())
 		case opGetData:
-			r.Data, r.Stat = bytes.Clone(d.buffer()), d.stat()
+			r.Data, r.Stat = bytes.Clone(d.Buffer()), d.Stat()
 		case opGetChildren:
-			r.Names = d.strings()
+			r.Names = d.Texts()
 			slices.Sort(r.Names)
 		default:
-			d.fail()
+			d.Fail()
 		}
 		results = append(results, r)
 	}

@@ -39,7 +39,7 @@ func (c *conn) open() bool {
 	var q connectRequest
 	frame, err := c.in.next()
 	if err == nil {
-		err = q.decode(&decoder{b: frame})
+		err = q.decode(newDecoder(frame))
 	}
 	if err != nil {
 		if c.ctx.Err() == nil {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/jute"
 )
 
 // peerConn is one client connection of the comparison, on the level of frames.
@@ -50,7 +51,7 @@ func (p *peerConn) connect(timeout time.Duration) error {
 		return err
 	}
 	var answer connectResponse
-	if err := answer.decode(&decoder{b: frame}); err != nil {
+	if err := answer.decode(newDecoder(frame)); err != nil {
 		return err
 	}
 	if answer.session == 0 {
@@ -101,18 +102,18 @@ func (p *peerConn) ask(xid int32, op opcode, body []byte) (header replyHeader, r
 		if err != nil {
 			return header, nil, events, err
 		}
-		d := &decoder{b: frame}
+		d := newDecoder(frame)
 		header.decode(d)
 		if header.xid != xidEvent {
 			if header.zxid > 0 {
 				p.zxid = header.zxid
 			}
-			return header, d.b, events, d.err
+			return header, d.Rest(), events, d.Err()
 		}
 		var e watcherEvent
 		e.decode(d)
-		if d.err != nil {
-			return header, nil, events, d.err
+		if d.Err() != nil {
+			return header, nil, events, d.Err()
 		}
 		events = append(events, peerEvent(e))
 	}
@@ -156,32 +157,32 @@ func (v *values) acl(acl []zk.ACL) {
 
 // reply decodes a reply's body. Sets are sorted: ZooKeeper gives them in the order of a hash table.
 func (v *values) reply(op opcode, body []byte, who func(zk.SessionID) string) {
-	d := &decoder{b: body}
+	d := newDecoder(body)
 	switch op {
 	case opCreate, opSync:
-		v.say("path %s", d.string())
+		v.say("path %s", d.Text())
 	case opCreate2, opCreateContainer, opCreateTTL:
-		v.say("path %s", d.string())
-		v.stat(d.stat(), who)
+		v.say("path %s", d.Text())
+		v.stat(d.Stat(), who)
 	case opExists, opSetData, opSetACL:
-		v.stat(d.stat(), who)
+		v.stat(d.Stat(), who)
 	case opGetData:
-		v.data(d.buffer())
-		v.stat(d.stat(), who)
+		v.data(d.Buffer())
+		v.stat(d.Stat(), who)
 	case opGetACL:
-		v.acl(d.acl())
-		v.stat(d.stat(), who)
+		v.acl(d.ACL())
+		v.stat(d.Stat(), who)
 	case opGetChildren, opGetEphemerals:
-		v.set(d.strings())
+		v.set(d.Texts())
 	case opGetChildren2:
-		v.set(d.strings())
-		v.stat(d.stat(), who)
+		v.set(d.Texts())
+		v.stat(d.Stat(), who)
 	case opCountChildren, opAddWatch:
-		v.say("%d", d.int())
+		v.say("%d", d.Int())
 	case opWhoAmI:
 		var ids []string
-		for range d.count(8) {
-			ids = append(ids, d.nullable()+":"+d.nullable())
+		for range d.Count(8) {
+			ids = append(ids, d.NullableText()+":"+d.NullableText())
 		}
 		v.set(ids)
 	case opMulti, opMultiRead:
@@ -189,35 +190,35 @@ func (v *values) reply(op opcode, body []byte, who func(zk.SessionID) string) {
 			var h multiHeader
 			h.decode(d)
 			v.say("step(%d,%t,%d)", h.op, h.done, h.code)
-			if d.err != nil || h.done {
+			if d.Err() != nil || h.done {
 				break
 			}
 			switch {
 			case h.op == opError:
-				v.say("code %d", d.int())
+				v.say("code %d", d.Int())
 			case h.op == opDelete || h.op == opCheck:
 			default:
 				v.stepResult(h.op, d, who)
 			}
 		}
 	}
-	v.say("rest %d, %v", len(d.b), d.err)
+	v.say("rest %d, %v", len(d.Rest()), d.Err())
 }
 
-func (v *values) stepResult(op opcode, d *decoder, who func(zk.SessionID) string) {
+func (v *values) stepResult(op opcode, d *jute.Decoder, who func(zk.SessionID) string) {
 	switch op {
 	case opCreate:
-		v.say("path %s", d.string())
+		v.say("path %s", d.Text())
 	case opCreate2:
-		v.say("path %s", d.string())
-		v.stat(d.stat(), who)
+		v.say("path %s", d.Text())
+		v.stat(d.Stat(), who)
 	case opSetData:
-		v.stat(d.stat(), who)
+		v.stat(d.Stat(), who)
 	case opGetData:
-		v.data(d.buffer())
-		v.stat(d.stat(), who)
+		v.data(d.Buffer())
+		v.stat(d.Stat(), who)
 	case opGetChildren:
-		v.set(d.strings())
+		v.set(d.Texts())
 	}
 }
 

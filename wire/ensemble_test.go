@@ -162,7 +162,7 @@ func TestSessionMoves(t *testing.T) {
 		if ev := y.heard(); ev != "3:/x" { // WT-32
 			t.Errorf("catching up: %q", ev)
 		}
-		if p := y.want(0, opGetEphemerals, path("/")); fmt.Sprint(p.strings()) != "[/e]" {
+		if p := y.want(0, opGetEphemerals, path("/")); fmt.Sprint(p.Texts()) != "[/e]" {
 			t.Error("the ephemeral is not the session's")
 		}
 		// x may have been told already: its events come first, and no answer (WP-34).
@@ -170,7 +170,7 @@ func TestSessionMoves(t *testing.T) {
 		b := append(requestHeader{9, opSetData}.append(nil), setBody("/x", "stale", -1)...)
 		x.nc.Write(append(appendInt(nil, int32(len(b))), b...))
 		for b := x.receive(); b != nil; b = x.receive() {
-			if p := (&decoder{b: b}).int(); p != xidEvent {
+			if p := newDecoder(b).Int(); p != xidEvent {
 				t.Errorf("the old connection was answered: %x", b)
 			}
 		}
@@ -200,7 +200,7 @@ func TestLeaderCrash(t *testing.T) {
 		lost.ended() // the server saw that its member stopped
 		kept.want(0, opCreate, createBody("/later", "", 0))
 		again := e.attach((l+2)%3, lost, seen)
-		if p := again.want(0, opGetEphemerals, path("/")); fmt.Sprint(p.strings()) != "[/lost]" {
+		if p := again.want(0, opGetEphemerals, path("/")); fmt.Sprint(p.Texts()) != "[/lost]" {
 			t.Error("the ephemeral is gone")
 		}
 		if ev := kept.heard(); ev != "1:/later" {
@@ -275,7 +275,7 @@ func TestReadOnly(t *testing.T) {
 		if !r.connect(connectRequest{timeout: 10_000, readOnly: true, hasRO: true}) || !r.readOnly || r.session == 0 || r.timeout != 10_000 {
 			t.Fatalf("no read-only session: %+v", r)
 		}
-		if p := r.want(0, opGetData, pathWatch("/x", true)); string(p.buffer()) != "data" {
+		if p := r.want(0, opGetData, pathWatch("/x", true)); string(p.Buffer()) != "data" {
 			t.Error("other data")
 		}
 		r.want(zk.ErrNoNode, opExists, pathWatch("/none", true))
@@ -283,7 +283,7 @@ func TestReadOnly(t *testing.T) {
 		r.want(0, opAddWatch, pathVersion("/x", 0))
 		r.want(0, opSetWatches, watchesBody(1<<40, []string{"/x"}, nil, nil))
 		r.want(0, opAuth, authBodyOf("digest", "u:p"))
-		if p := r.want(0, opGetEphemerals, path("/")); p.count(4) != 0 {
+		if p := r.want(0, opGetEphemerals, path("/")); p.Count(4) != 0 {
 			t.Error("a local session has ephemerals")
 		}
 		multi := append(multiHeader{opDelete, false, -1}.append(nil), pathVersion("/x", -1)...)

@@ -44,7 +44,7 @@ func FuzzConnectRequest(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var q connectRequest
 		var err error
-		if n := allocated(func() { err = q.decode(&decoder{b: b}) }); n > allowance(len(b)) {
+		if n := allocated(func() { err = q.decode(newDecoder(b)) }); n > allowance(len(b)) {
 			t.Fatalf("%d bytes allocated for %d", n, len(b))
 		}
 		if err != nil {

@@ -73,7 +73,7 @@ func TestGoldenRefusal(t *testing.T) {
 	}
 	c.ended()
 	c = open(t, addr)
-	if p := c.want(0, opMulti, multiEnd.append(nil)); hex.EncodeToString(p.b) != "ffffffff01ffffffff" { // DM-60
-		t.Errorf("empty multi %x", p.b)
+	if p := c.want(0, opMulti, multiEnd.append(nil)); hex.EncodeToString(p.Rest()) != "ffffffff01ffffffff" { // DM-60
+		t.Errorf("empty multi %x", p.Rest())
 	}
 }

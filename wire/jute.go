@@ -5,13 +5,13 @@ package wire
 import (
 	"encoding/binary"
 	"errors"
-	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/jute"
 )
 
 // Jute is the protocol's encoding: big-endian integers, and strings, buffers and vectors behind a 32-bit length of
-// which -1 means null (section 2 of docs/spec/wire-protocol.md).
+// which -1 means null (section 2 of docs/spec/wire-protocol.md). This file writes it, and package jute reads it.
 
 var errMalformed = errors.New("wire: malformed record")
 
@@ -69,116 +69,5 @@ func appendStat(b []byte, st zk.Stat) []byte {
 	return appendLong(b, int64(st.Pzxid))
 }
 
-// decoder reads jute with a sticky error. What it returns aliases nothing of the frame but for buffer.
-type decoder struct {
-	b   []byte
-	err error
-}
-
-func (d *decoder) take(n int) []byte {
-	if d.err != nil || n < 0 || n > len(d.b) {
-		d.fail()
-		return nil
-	}
-	p := d.b[:n:n]
-	d.b = d.b[n:]
-	return p
-}
-
-func (d *decoder) fail() {
-	if d.err == nil {
-		d.err = errMalformed
-	}
-	d.b = nil
-}
-
-func (d *decoder) byte() byte {
-	if p := d.take(1); p != nil {
-		return p[0]
-	}
-	return 0
-}
-
-func (d *decoder) bool() bool { return d.byte() != 0 }
-
-func (d *decoder) int() int32 {
-	if p := d.take(4); p != nil {
-		return int32(binary.BigEndian.Uint32(p))
-	}
-	return 0
-}
-
-func (d *decoder) long() int64 {
-	if p := d.take(8); p != nil {
-		return int64(binary.BigEndian.Uint64(p))
-	}
-	return 0
-}
-
-// string reads a string that must be there: null is malformed.
-func (d *decoder) string() string { return string(d.take(int(d.int()))) }
-
-// nullable reads a string that may be null, and is then empty.
-func (d *decoder) nullable() string {
-	p := d.buffer()
-	return string(p)
-}
-
-// buffer returns nil for null, and a slice of the frame otherwise.
-func (d *decoder) buffer() []byte {
-	n := d.int()
-	if n == -1 {
-		return nil
-	}
-	return d.take(int(n))
-}
-
-// count reads a vector's length, null as -1. Each item takes at least size bytes, so that a false
-// length allocates nothing.
-func (d *decoder) count(size int) int {
-	n := int(d.int())
-	if d.err != nil || n == -1 {
-		return n
-	}
-	if n < 0 || n > len(d.b)/size {
-		d.fail()
-		return 0
-	}
-	return n
-}
-
-// strings reads a vector of strings; null is an empty one.
-func (d *decoder) strings() []string {
-	n := d.count(4)
-	if n <= 0 {
-		return nil
-	}
-	ss := make([]string, 0, n)
-	for range n {
-		ss = append(ss, d.string())
-	}
-	return ss
-}
-
-// acl reads a vector of ACL entries; null is an empty one, which no znode may be given (DM-103).
-func (d *decoder) acl() []zk.ACL {
-	n := d.count(12)
-	if n <= 0 {
-		return nil
-	}
-	acl := make([]zk.ACL, 0, n)
-	for range n {
-		acl = append(acl, zk.ACL{Perm: zk.Perm(d.int()), Scheme: d.nullable(), ID: d.nullable()})
-	}
-	return acl
-}
-
-func (d *decoder) stat() (st zk.Stat) {
-	st.Czxid, st.Mzxid = zk.Zxid(d.long()), zk.Zxid(d.long())
-	st.Ctime, st.Mtime = time.UnixMilli(d.long()), time.UnixMilli(d.long())
-	st.Version, st.Cversion, st.Aversion = d.int(), d.int(), d.int()
-	st.EphemeralOwner = zk.SessionID(d.long())
-	st.DataLength, st.NumChildren = int(d.int()), int(d.int())
-	st.Pzxid = zk.Zxid(d.long())
-	return st
-}
+// newDecoder reads a frame.
+func newDecoder(frame []byte) *jute.Decoder { return jute.NewDecoder(frame, errMalformed) }

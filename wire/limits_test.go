@@ -155,7 +155,7 @@ func backpressure(t *testing.T, limits Limits) {
 		t.Errorf("%d bytes were taken for answers that nobody takes", taken)
 	}
 	for i := range int32(n) {
-		if p := c.reply(); p.xid != i || p.code != 0 || len(p.buffer()) != len(data) {
+		if p := c.reply(); p.xid != i || p.code != 0 || len(p.Buffer()) != len(data) {
 			t.Fatalf("answer %d: xid %d, code %d", i, p.xid, p.code)
 		}
 	}
@@ -233,14 +233,14 @@ func TestAcceptedAsByZooKeeper(t *testing.T) {
 
 		creates := multiOf(10_000, opCreate, func(i int) []byte { return createBody(fmt.Sprint("/a/b/", i), "", 0) })
 		c.want(0, opMulti, creates)
-		if p := c.want(0, opCountChildren, path("/a/b")); p.int() != 10_000 {
+		if p := c.want(0, opCountChildren, path("/a/b")); p.Int() != 10_000 {
 			t.Errorf("not all are created: %x", p.raw)
 		}
 		const check = 9 + 4 + len("/") + 4
 		most := (maxFrame - 8 - 9) / check
 		p := c.want(0, opMulti, multiOf(most, opCheck, func(int) []byte { return pathVersion("/", -1) }))
-		if want := multiEnd.append(bytes.Repeat(multiHeader{op: opCheck}.append(nil), most)); !bytes.Equal(p.b, want) {
-			t.Errorf("%d checks: an answer of %d bytes, want %d", most, len(p.b), len(want))
+		if want := multiEnd.append(bytes.Repeat(multiHeader{op: opCheck}.append(nil), most)); !bytes.Equal(p.Rest(), want) {
+			t.Errorf("%d checks: an answer of %d bytes, want %d", most, len(p.Rest()), len(want))
 		}
 	}
 	t.Run("zk", func(t *testing.T) { test(t, open(t, ourServer(t))) })

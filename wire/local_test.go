@@ -54,19 +54,19 @@ func codes(t *testing.T, p *reply) string {
 	var list []string
 	for {
 		var h multiHeader
-		h.decode(&p.decoder)
-		if h.done || p.err != nil {
-			must(t, p.err)
+		h.decode(p.Decoder)
+		if h.done || p.Err() != nil {
+			must(t, p.Err())
 			return strings.Join(list, " ")
 		}
 		code := int32(0)
 		switch h.op {
 		case opError:
-			code = p.int()
+			code = p.Int()
 		case opCreate:
-			p.string()
+			p.Text()
 		case opSetData:
-			p.stat()
+			p.Stat()
 		}
 		list = append(list, fmt.Sprint(code))
 	}
@@ -131,7 +131,7 @@ func TestLocalSessions(t *testing.T) {
 			t.Errorf("multi: %s", got)
 		}
 		c.want(zk.ErrNoNode, opExists, pathWatch("/x", false))
-		if p := c.want(0, opGetEphemerals, path("/")); p.count(4) != 0 {
+		if p := c.want(0, opGetEphemerals, path("/")); p.Count(4) != 0 {
 			t.Error("a local session has ephemerals")
 		}
 		applied := m.Applied()
@@ -203,7 +203,7 @@ func TestLocalSessionsAreUpgraded(t *testing.T) {
 				t.Fatalf("answer %d: %x", i, p.raw)
 			}
 			if last = p.zxid; i == 5 {
-				if got := strings.Join(p.strings(), " "); got != "/e /w/s0000000002" {
+				if got := strings.Join(p.Texts(), " "); got != "/e /w/s0000000002" {
 					t.Errorf("ephemerals %q", got)
 				}
 			}
@@ -241,7 +241,7 @@ func TestLocalSessionsAreUpgraded(t *testing.T) {
 		c.events = nil
 		for b := c.receive(); b != nil; b = c.receive() {
 		}
-		if p := d.want(0, opGetEphemerals, path("/")); strings.Join(p.strings(), " ") != "/e /w/s0000000002" {
+		if p := d.want(0, opGetEphemerals, path("/")); strings.Join(p.Texts(), " ") != "/e /w/s0000000002" {
 			t.Error("other ephemerals after a move")
 		}
 		must(t, e.Crash(0))
@@ -377,7 +377,7 @@ func TestLocalSessionsShutdown(t *testing.T) {
 		}
 		e.refused(1, c)
 		moved := e.attach(1, up, 0)
-		if p := moved.want(0, opGetEphemerals, path("/")); len(p.strings()) != n {
+		if p := moved.want(0, opGetEphemerals, path("/")); len(p.Texts()) != n {
 			t.Error("ephemerals are missing")
 		}
 		s := &Server{Member: e.Member(0), Logger: slog.New(slog.DiscardHandler), LocalSessions: true}

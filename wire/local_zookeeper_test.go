@@ -29,7 +29,7 @@ func localScript(t *testing.T, root, here, elsewhere string) (lines []string) {
 			text += ": " + codes(t, &p)
 		}
 		if op == opGetEphemerals && p.code == 0 {
-			paths := p.strings()
+			paths := p.Texts()
 			slices.Sort(paths) // DM-49
 			text += ": " + strings.Join(paths, " ")
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/jute"
 )
 
 // opcode says what a request asks for (section 4 of docs/spec/wire-protocol.md).
@@ -89,13 +90,13 @@ func (r *connectRequest) append(b []byte) []byte {
 	return b
 }
 
-func (r *connectRequest) decode(d *decoder) error {
-	r.version, r.lastZxid, r.timeout, r.session = d.int(), d.long(), d.int(), d.long()
-	r.password = d.buffer()
-	if r.hasRO = d.err == nil && len(d.b) > 0; r.hasRO {
-		r.readOnly = d.bool()
+func (r *connectRequest) decode(d *jute.Decoder) error {
+	r.version, r.lastZxid, r.timeout, r.session = d.Int(), d.Long(), d.Int(), d.Long()
+	r.password = d.Buffer()
+	if r.hasRO = d.Err() == nil && len(d.Rest()) > 0; r.hasRO {
+		r.readOnly = d.Bool()
 	}
-	return d.err
+	return d.Err()
 }
 
 // connectResponse is the first frame of a server. The zero value, with a zero password, refuses a session (WP-14).
@@ -118,13 +119,13 @@ func (r *connectResponse) append(b []byte) []byte {
 	return b
 }
 
-func (r *connectResponse) decode(d *decoder) error {
-	d.int()
-	r.timeout, r.session, r.password = d.int(), d.long(), d.buffer()
-	if r.hasRO = d.err == nil && len(d.b) > 0; r.hasRO {
-		r.readOnly = d.bool()
+func (r *connectResponse) decode(d *jute.Decoder) error {
+	d.Int()
+	r.timeout, r.session, r.password = d.Int(), d.Long(), d.Buffer()
+	if r.hasRO = d.Err() == nil && len(d.Rest()) > 0; r.hasRO {
+		r.readOnly = d.Bool()
 	}
-	return d.err
+	return d.Err()
 }
 
 type requestHeader struct {
@@ -134,7 +135,7 @@ type requestHeader struct {
 
 func (h requestHeader) append(b []byte) []byte { return appendInt(appendInt(b, h.xid), int32(h.op)) }
 
-func (h *requestHeader) decode(d *decoder) { h.xid, h.op = d.int(), opcode(d.int()) }
+func (h *requestHeader) decode(d *jute.Decoder) { h.xid, h.op = d.Int(), opcode(d.Int()) }
 
 type replyHeader struct {
 	xid  int32
@@ -148,7 +149,9 @@ func (h replyHeader) append(b []byte) []byte {
 	return appendInt(appendLong(appendInt(b, h.xid), h.zxid), int32(h.code))
 }
 
-func (h *replyHeader) decode(d *decoder) { h.xid, h.zxid, h.code = d.int(), d.long(), zk.Code(d.int()) }
+func (h *replyHeader) decode(d *jute.Decoder) {
+	h.xid, h.zxid, h.code = d.Int(), d.Long(), zk.Code(d.Int())
+}
 
 // createRequest is the body of create, create2, createContainer and, with a ttl, of createTTL.
 type createRequest struct {
@@ -168,10 +171,10 @@ func (r *createRequest) append(b []byte, op opcode) []byte {
 	return b
 }
 
-func (r *createRequest) decode(d *decoder, op opcode) {
-	r.path, r.data, r.acl, r.flags = d.string(), d.buffer(), d.acl(), d.int()
+func (r *createRequest) decode(d *jute.Decoder, op opcode) {
+	r.path, r.data, r.acl, r.flags = d.Text(), d.Buffer(), d.ACL(), d.Int()
 	if op == opCreateTTL {
-		r.ttl = d.long()
+		r.ttl = d.Long()
 	}
 }
 
@@ -188,8 +191,8 @@ func (h multiHeader) append(b []byte) []byte {
 	return appendInt(appendBool(appendInt(b, int32(h.op)), h.done), int32(h.code))
 }
 
-func (h *multiHeader) decode(d *decoder) {
-	h.op, h.done, h.code = opcode(d.int()), d.bool(), zk.Code(d.int())
+func (h *multiHeader) decode(d *jute.Decoder) {
+	h.op, h.done, h.code = opcode(d.Int()), d.Bool(), zk.Code(d.Int())
 }
 
 // watcherEvent is the body of a frame with xid -1.
@@ -206,7 +209,9 @@ func (e *watcherEvent) append(b []byte) []byte {
 	return appendString(appendInt(appendInt(b, e.kind), e.state), e.path)
 }
 
-func (e *watcherEvent) decode(d *decoder) { e.kind, e.state, e.path = d.int(), d.int(), d.string() }
+func (e *watcherEvent) decode(d *jute.Decoder) {
+	e.kind, e.state, e.path = d.Int(), d.Int(), d.Text()
+}
 
 // event turns what the protocol calls a change into ours; types that concern the session are none.
 func (e *watcherEvent) event(zxid int64) (zk.Event, bool) {

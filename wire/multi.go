@@ -2,16 +2,19 @@
 
 package wire
 
-import "github.com/zk/zk"
+import (
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/jute"
+)
 
 // decodeMulti reads the steps of a multi up to its end. A step that may not be there makes the whole undecodable
 // (DM-55, WP-33). The opcodes of the steps are kept for the answer.
-func decodeMulti(d *decoder, r *request) {
+func decodeMulti(d *jute.Decoder, r *request) {
 	var kinds []opcode
 	for {
 		var h multiHeader
 		h.decode(d)
-		if d.err != nil || h.done {
+		if d.Err() != nil || h.done {
 			break
 		}
 		switch h.op {
@@ -19,20 +22,20 @@ func decodeMulti(d *decoder, r *request) {
 			var q createRequest
 			q.decode(d, h.op)
 			if h.op = stepOpcode(h.op, q.flags); h.op == opError {
-				d.fail()
+				d.Fail()
 			}
 			r.ops = append(r.ops, createOp(&q, h.op))
 		case opDelete:
-			path, version := d.string(), d.int()
+			path, version := d.Text(), d.Int()
 			r.ops = append(r.ops, zk.OpDelete(path, version))
 		case opSetData:
-			path, data, version := d.string(), d.buffer(), d.int()
+			path, data, version := d.Text(), d.Buffer(), d.Int()
 			r.ops = append(r.ops, zk.OpSet(path, data, version))
 		case opCheck:
-			path, version := d.string(), d.int()
+			path, version := d.Text(), d.Int()
 			r.ops = append(r.ops, zk.OpCheck(path, version))
 		default:
-			d.fail()
+			d.Fail()
 		}
 		kinds = append(kinds, h.op)
 	}
@@ -86,20 +89,20 @@ func appendStepError(b []byte, code zk.Code) []byte {
 }
 
 // decodeMultiRead reads the parts of a multiRead; their watch flags are ignored (DM-55).
-func decodeMultiRead(d *decoder, r *request) {
+func decodeMultiRead(d *jute.Decoder, r *request) {
 	var reads []zk.ReadRequest
 	for {
 		var h multiHeader
 		h.decode(d)
-		if d.err != nil || h.done {
+		if d.Err() != nil || h.done {
 			break
 		}
 		if h.op != opGetData && h.op != opGetChildren {
-			d.fail()
+			d.Fail()
 			break
 		}
-		reads = append(reads, zk.ReadRequest{Path: d.string(), Children: h.op == opGetChildren})
-		d.bool()
+		reads = append(reads, zk.ReadRequest{Path: d.Text(), Children: h.op == opGetChildren})
+		d.Bool()
 	}
 	r.body = reads
 }

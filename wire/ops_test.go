@@ -61,19 +61,19 @@ func TestOpcodes(t *testing.T) {
 	}
 	done := func(p *reply) {
 		t.Helper()
-		if p.err != nil || len(p.b) > 0 {
-			t.Errorf("answer to %d: %v, %d bytes are left", p.xid, p.err, len(p.b))
+		if p.Err() != nil || len(p.Rest()) > 0 {
+			t.Errorf("answer to %d: %v, %d bytes are left", p.xid, p.Err(), len(p.Rest()))
 		}
 	}
 	tested := map[opcode]func(){
 		opCreate: func() {
 			p := c.want(0, opCreate, createBody("/n", "one", 0))
-			same("path", p.string(), "/n")
+			same("path", p.Text(), "/n")
 			done(&p) // WP-25: no Stat
 			p = c.want(0, opCreate, createBody("/n/s-", "", 2))
-			same("path", p.string(), "/n/s-0000000000")
+			same("path", p.Text(), "/n/s-0000000000")
 			p = c.want(0, opCreate, createBody("/n/", "", 3)) // DM-9
-			same("path", p.string(), "/n/0000000001")
+			same("path", p.Text(), "/n/0000000001")
 			c.want(0, opCreate, createBody("/n/e", "", 1))
 			c.want(zk.ErrNoChildrenForEphemerals, opCreate, createBody("/n/e/x", "", 0))
 			c.want(zk.ErrNodeExists, opCreate, createBody("/n", "", 0))
@@ -95,7 +95,7 @@ func TestOpcodes(t *testing.T) {
 				p := fmt.Sprint("/ip", i)
 				c.want(0, opCreate, createACL(p, []zk.ACL{{Perm: 31, Scheme: "ip", ID: ip}, {Perm: 31, Scheme: "world", ID: "anyone"}}, 0))
 				got := c.want(0, opGetACL, path(p))
-				same("address", got.acl()[0].ID, []string{"127.0.0.1", "127.0.0.1/24", "127.0.0.1/0"}[i])
+				same("address", got.ACL()[0].ID, []string{"127.0.0.1", "127.0.0.1/24", "127.0.0.1/0"}[i])
 			}
 			for _, ip := range []string{"127.0.0.256", "127.0.0", "127.0.0.1/33", "127.0.0.x", "127.0.0.1/", "-1.0.0.1"} {
 				c.want(zk.ErrInvalidACL, opCreate, createACL("/ip", []zk.ACL{{Perm: 31, Scheme: "ip", ID: ip}}, 0))
@@ -104,19 +104,19 @@ func TestOpcodes(t *testing.T) {
 		},
 		opCreate2: func() {
 			p := c.want(0, opCreate2, createBody("/n/two", "12345", 0))
-			same("path", p.string(), "/n/two")
-			st := p.stat()
+			same("path", p.Text(), "/n/two")
+			st := p.Stat()
 			same("stat", fmt.Sprint(st.Czxid, st.Mzxid, st.DataLength, st.EphemeralOwner), fmt.Sprint(zk.Zxid(p.zxid), zk.Zxid(p.zxid), 5, zk.SessionID(0)))
 			done(&p)
 			p = c.want(0, opCreate2, createBody("/n/mine", "", 1))
-			p.string()
-			same("owner", p.stat().EphemeralOwner, zk.SessionID(c.session))
+			p.Text()
+			same("owner", p.Stat().EphemeralOwner, zk.SessionID(c.session))
 		},
 		opCreateContainer: func() {
 			for i, flags := range []int32{0, 4} { // DM-21: the opcode decides
 				p := c.want(0, opCreateContainer, createBody(fmt.Sprint("/n/c", i), "", flags))
-				p.string()
-				same("owner", p.stat().EphemeralOwner, zk.SessionID(0)) // DM-18
+				p.Text()
+				same("owner", p.Stat().EphemeralOwner, zk.SessionID(0)) // DM-18
 				done(&p)
 			}
 			for _, flags := range []int32{1, 2, 3, 8} { // DM-22
@@ -125,11 +125,11 @@ func TestOpcodes(t *testing.T) {
 		},
 		opCreateTTL: func() {
 			p := c.want(0, opCreateTTL, createTTL("/n/ttl", 5, 1000))
-			same("path", p.string(), "/n/ttl")
-			same("owner", p.stat().EphemeralOwner, zk.SessionID(0))
+			same("path", p.Text(), "/n/ttl")
+			same("owner", p.Stat().EphemeralOwner, zk.SessionID(0))
 			done(&p)
 			p = c.want(0, opCreateTTL, createTTL("/n/ttl-", 6, 1<<40-1)) // DM-19
-			if s := p.string(); !strings.HasPrefix(s, "/n/ttl-00000") {
+			if s := p.Text(); !strings.HasPrefix(s, "/n/ttl-00000") {
 				t.Error(s)
 			}
 			for _, ttl := range []int64{0, -1, -1 << 62, 1 << 40, 1 << 62} {
@@ -140,7 +140,7 @@ func TestOpcodes(t *testing.T) {
 		},
 		opExists: func() {
 			p := c.want(0, opExists, pathWatch("/n", false))
-			same("data length", p.stat().DataLength, 3)
+			same("data length", p.Stat().DataLength, 3)
 			done(&p)
 			c.want(zk.ErrNoNode, opExists, pathWatch("/none", true)) // WP-24
 			c.want(0, opCreate, createBody("/none", "", 0))
@@ -152,21 +152,21 @@ func TestOpcodes(t *testing.T) {
 		},
 		opGetData: func() {
 			p := c.want(0, opGetData, pathWatch("/n", false))
-			same("data", string(p.buffer()), "one")
-			same("data length", p.stat().DataLength, 3)
+			same("data", string(p.Buffer()), "one")
+			same("data length", p.Stat().DataLength, 3)
 			done(&p)
 			q := createRequest{path: "/n/null", acl: openACL} // DM-24
 			c.want(0, opCreate, q.append(nil, opCreate))
 			p = c.want(0, opGetData, pathWatch("/n/null", false))
-			same("null data", p.buffer() == nil, true)
+			same("null data", p.Buffer() == nil, true)
 			p = c.want(0, opGetData, pathWatch("/n/e", false))
-			same("empty data is null", p.buffer() == nil, false)
+			same("empty data is null", p.Buffer() == nil, false)
 			c.want(zk.ErrNoNode, opGetData, pathWatch("/n/", false))
 			c.want(0, opGetData, pathWatch("", false))
 		},
 		opSetData: func() {
 			p := c.want(0, opSetData, setBody("/n", "four", 0))
-			st := p.stat()
+			st := p.Stat()
 			same("stat", fmt.Sprint(st.Version, st.DataLength, st.Mzxid), fmt.Sprint(1, 4, zk.Zxid(p.zxid)))
 			done(&p)
 			c.want(zk.ErrBadVersion, opSetData, setBody("/n", "", 0))
@@ -188,7 +188,7 @@ func TestOpcodes(t *testing.T) {
 		opSetACL: func() {
 			c.want(0, opCreate, createBody("/acl", "", 0))
 			p := c.want(0, opSetACL, setACLBody("/acl", []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("u:p")}, {Perm: zk.PermRead, Scheme: "world", ID: "anyone"}}, 0))
-			same("aversion", p.stat().Aversion, 1)
+			same("aversion", p.Stat().Aversion, 1)
 			done(&p)
 			c.want(zk.ErrNoAuth, opSetACL, setACLBody("/acl", openACL, -1))
 			c.want(zk.ErrInvalidACL, opSetACL, setACLBody("/acl", nil, -1))
@@ -196,8 +196,8 @@ func TestOpcodes(t *testing.T) {
 		},
 		opGetACL: func() {
 			p := c.want(0, opGetACL, path("/acl"))
-			same("masked", fmt.Sprint(p.acl()), fmt.Sprint([]zk.ACL{{Perm: 31, Scheme: "digest", ID: "u:x"}, {Perm: 1, Scheme: "world", ID: "anyone"}})) // DM-50
-			same("aversion", p.stat().Aversion, 1)
+			same("masked", fmt.Sprint(p.ACL()), fmt.Sprint([]zk.ACL{{Perm: 31, Scheme: "digest", ID: "u:x"}, {Perm: 1, Scheme: "world", ID: "anyone"}})) // DM-50
+			same("aversion", p.Stat().Aversion, 1)
 			done(&p)
 			c.want(zk.ErrNoNode, opGetACL, path("/none"))
 		},
@@ -206,7 +206,7 @@ func TestOpcodes(t *testing.T) {
 			same("zxid", p.zxid, 0) // WP-40
 			done(&p)
 			p = c.want(0, opGetACL, path("/acl"))
-			same("unmasked", p.acl()[0].ID, zk.DigestID("u:p"))
+			same("unmasked", p.ACL()[0].ID, zk.DigestID("u:p"))
 			c.want(0, opSetACL, setACLBody("/acl", openACL, 1))
 			c.want(0, opAuth, authBodyOf("ip", "1.2.3.4")) // DM-111: nothing happens
 			c.want(0, opAuth, authBodyOf("digest", "no colon"))
@@ -219,45 +219,45 @@ func TestOpcodes(t *testing.T) {
 		opWhoAmI: func() {
 			p := c.want(0, opWhoAmI, nil) // DM-52
 			ids := map[string]string{}
-			for range p.count(8) {
-				ids[p.string()] += p.string() + " "
+			for range p.Count(8) {
+				ids[p.Text()] += p.Text() + " "
 			}
 			same("who", ids, map[string]string{"digest": "u no colon ", "ip": "127.0.0.1 "})
 			done(&p)
 		},
 		opGetChildren: func() {
 			p := c.want(0, opGetChildren, pathWatch("/zookeeper", false))
-			same("children", p.strings(), []string{"config", "quota"})
+			same("children", p.Texts(), []string{"config", "quota"})
 			done(&p)
 			p = c.want(0, opGetChildren, pathWatch("/n/ttl", false))
-			same("no children", p.count(4), 0)
+			same("no children", p.Count(4), 0)
 			c.want(zk.ErrNoNode, opGetChildren, pathWatch("/none", false))
 		},
 		opGetChildren2: func() {
 			p := c.want(0, opGetChildren2, pathWatch("/zookeeper", false))
-			same("children", p.strings(), []string{"config", "quota"})
-			st := p.stat()
+			same("children", p.Texts(), []string{"config", "quota"})
+			st := p.Stat()
 			same("stat", fmt.Sprint(st.NumChildren, st.Cversion), "2 -2") // DM-14
 			done(&p)
 		},
 		opCountChildren: func() {
 			p := c.want(0, opCountChildren, path("/zookeeper"))
-			same("descendants", p.int(), 2)
+			same("descendants", p.Int(), 2)
 			done(&p)
 			c.want(zk.ErrNoNode, opCountChildren, path("/none"))
 		},
 		opGetEphemerals: func() {
 			for prefix, want := range map[string]int{"/n/m": 1, "/": 3, "": 3, "  ": 3, "/x": 0} { // DM-49
 				p := c.want(0, opGetEphemerals, path(prefix))
-				same("ephemerals of "+prefix, len(p.strings()), want)
+				same("ephemerals of "+prefix, len(p.Texts()), want)
 				done(&p)
 			}
 			p := c.want(0, opGetEphemerals, appendInt(nil, -1))
-			same("ephemerals of null", len(p.strings()), 3)
+			same("ephemerals of null", len(p.Texts()), 3)
 		},
 		opSync: func() {
 			p := c.want(0, opSync, path("any text")) // DM-51
-			same("path", p.string(), "any text")
+			same("path", p.Text(), "any text")
 			done(&p)
 		},
 		opPing: func() {
@@ -280,19 +280,19 @@ func TestOpcodes(t *testing.T) {
 			var got []string
 			for {
 				var h multiHeader
-				h.decode(&p.decoder)
+				h.decode(p.Decoder)
 				if h.done {
 					break
 				}
 				text := fmt.Sprint(h.op)
 				switch h.op {
 				case opCreate:
-					text += p.string()
+					text += p.Text()
 				case opCreate2: // WP-31: those that have a Stat
-					text += p.string()
-					p.stat()
+					text += p.Text()
+					p.Stat()
 				case opSetData:
-					text += fmt.Sprint(" version ", p.stat().Version)
+					text += fmt.Sprint(" version ", p.Stat().Version)
 				}
 				got = append(got, text)
 			}
@@ -305,13 +305,13 @@ func TestOpcodes(t *testing.T) {
 			b = append(multiHeader{opGetChildren, false, -1}.append(b), pathWatch("/zookeeper", true)...)
 			p := c.want(0, opMultiRead, multiEnd.append(b)) // DM-66
 			var h multiHeader
-			h.decode(&p.decoder)
-			same("data", fmt.Sprint(h.op, string(p.buffer()), p.stat().Version), "4four1")
-			h.decode(&p.decoder)
-			same("error", fmt.Sprint(int(h.op), int(h.code), p.int()), "-1 -101 -101") // WP-32
-			h.decode(&p.decoder)
-			same("names", fmt.Sprint(h.op, p.strings()), "8 [config quota]")
-			h.decode(&p.decoder)
+			h.decode(p.Decoder)
+			same("data", fmt.Sprint(h.op, string(p.Buffer()), p.Stat().Version), "4four1")
+			h.decode(p.Decoder)
+			same("error", fmt.Sprint(int(h.op), int(h.code), p.Int()), "-1 -101 -101") // WP-32
+			h.decode(p.Decoder)
+			same("names", fmt.Sprint(h.op, p.Texts()), "8 [config quota]")
+			h.decode(p.Decoder)
 			same("end", h, multiEnd)
 			done(&p)
 			c.want(0, opSetData, setBody("/n", "one", -1))
@@ -319,7 +319,7 @@ func TestOpcodes(t *testing.T) {
 		},
 		opAddWatch: func() {
 			p := c.want(0, opAddWatch, pathVersion("/w", 0)) // WT-5
-			same("body", p.int(), 0)
+			same("body", p.Int(), 0)
 			done(&p)
 			c.want(zk.ErrBadArguments, opAddWatch, pathVersion("no path", 1))
 			c.want(zk.ErrMarshalling, opAddWatch, pathVersion("/w", 2))
@@ -360,7 +360,7 @@ func TestOpcodes(t *testing.T) {
 			o := open(t, addr)
 			p := o.call(opSASL, appendBuffer(nil, []byte("token"))) // WP-47
 			same("code", p.code, zk.ErrAuthFailed)
-			same("null token", p.buffer() == nil, true)
+			same("null token", p.Buffer() == nil, true)
 			same("zxid", p.zxid, 0)
 			done(&p)
 			o.ended()

@@ -58,7 +58,7 @@ func TestLongestFrame(t *testing.T) {
 	q.data = bytes.Repeat([]byte("x"), maxFrame-8-len(q.append(nil, opCreate)))
 	c.want(0, opCreate, q.append(nil, opCreate))
 	p := c.want(0, opGetData, pathWatch("/long", false))
-	if data := p.buffer(); !bytes.Equal(data, q.data) {
+	if data := p.Buffer(); !bytes.Equal(data, q.data) {
 		t.Errorf("%d bytes came back, of %d", len(data), len(q.data))
 	}
 	if n := s.Stats().Large; n != 1 {
@@ -104,8 +104,8 @@ func TestBadBodies(t *testing.T) {
 		"a multiRead without an end":     {opMultiRead, step(opGetData, pathWatch("/", false))},
 		"a multi that fails and is torn": {opMulti, append(step(opDelete, pathVersion("/x", -1)), 0, 0)},
 	} {
-		if p := c.call(q.op, q.body); p.code != zk.ErrMarshalling || len(p.b) > 0 || p.zxid != int64(before) {
-			t.Errorf("%s: code %d, zxid %d, body %x", what, p.code, p.zxid, p.b)
+		if p := c.call(q.op, q.body); p.code != zk.ErrMarshalling || len(p.Rest()) > 0 || p.zxid != int64(before) {
+			t.Errorf("%s: code %d, zxid %d, body %x", what, p.code, p.zxid, p.Rest())
 		}
 	}
 	if z := m.Applied(); z != before {
@@ -113,7 +113,7 @@ func TestBadBodies(t *testing.T) {
 	}
 	c.want(0, opExists, append(pathWatch("/", false), "trailing bytes"...)) // WP-6
 	p := c.want(0, opCreate, append(createBody("/x", "", 0), 1, 2, 3))
-	if p.string() != "/x" {
+	if p.Text() != "/x" {
 		t.Error("trailing bytes changed a create")
 	}
 }
@@ -128,7 +128,7 @@ func TestUnknownOpcodes(t *testing.T) {
 		c := open(t, addr)
 		c.send(append(requestHeader{5, op}.append(nil), pathVersion("/c", -1)...))
 		c.send(append(requestHeader{6, opDelete}.append(nil), pathVersion("/c", -1)...)) // not looked at
-		if p := c.reply(); p.xid != 5 || p.code != zk.ErrUnimplemented || len(p.b) > 0 {
+		if p := c.reply(); p.xid != 5 || p.code != zk.ErrUnimplemented || len(p.Rest()) > 0 {
 			t.Errorf("opcode %d: %x", op, p.raw)
 		}
 		c.ended()
@@ -160,7 +160,7 @@ func TestConnect(t *testing.T) {
 		c.send(tc.q.append(nil))
 		b := c.receive()
 		var res connectResponse
-		must(t, res.decode(&decoder{b: b}))
+		must(t, res.decode(newDecoder(b)))
 		if len(b) != tc.size || res.timeout != tc.timeout || res.session == 0 || len(res.password) != 16 || res.readOnly {
 			t.Errorf("a client %s: %x", tc.what, b)
 		}
@@ -229,7 +229,7 @@ func TestAttach(t *testing.T) {
 		}
 		c.ended()
 		p := d.want(0, opGetEphemerals, path(""))
-		if list := p.strings(); fmt.Sprint(list) != "[/e]" {
+		if list := p.Texts(); fmt.Sprint(list) != "[/e]" {
 			t.Errorf("ephemerals %v", list)
 		}
 		c = d
@@ -333,11 +333,11 @@ func TestPipelining(t *testing.T) {
 		last = p.zxid
 		switch i % 5 {
 		case 0, 1, 3:
-			if sets++; p.stat().Version != sets {
+			if sets++; p.Stat().Version != sets {
 				t.Fatalf("answer %d: not the version of set %d", i, sets)
 			}
 		case 2:
-			if p.buffer(); p.stat().Version != sets {
+			if p.Buffer(); p.Stat().Version != sets {
 				t.Fatalf("answer %d: a read after %d sets shows another", i, sets)
 			}
 		}
@@ -362,7 +362,7 @@ func TestBehindClose(t *testing.T) {
 		}
 	}
 	for xid := range int32(2) {
-		if p := c.reply(); p.xid != xid+1 || p.code != 0 || len(p.b) > 0 && xid == 1 {
+		if p := c.reply(); p.xid != xid+1 || p.code != 0 || len(p.Rest()) > 0 && xid == 1 {
 			t.Errorf("answer %x", p.raw)
 		}
 	}
@@ -381,16 +381,16 @@ func TestMultiCodes(t *testing.T) {
 		t.Helper()
 		for {
 			var h multiHeader
-			h.decode(&p.decoder)
+			h.decode(p.Decoder)
 			if h.done {
 				break
 			}
-			if code := zk.Code(p.int()); h.op != opError || code != h.code {
+			if code := zk.Code(p.Int()); h.op != opError || code != h.code {
 				t.Errorf("%x", p.raw)
 			}
 			list = append(list, h.code)
 		}
-		if p.err != nil || len(p.b) > 0 {
+		if p.Err() != nil || len(p.Rest()) > 0 {
 			t.Errorf("%x", p.raw)
 		}
 		return list

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/jute"
 )
 
 // patience bounds every wait of these tests; nothing takes nearly as long.
@@ -156,7 +157,7 @@ func (r *raw) connected() bool {
 		return false
 	}
 	var res connectResponse
-	must(r.t, res.decode(&decoder{b: b}))
+	must(r.t, res.decode(newDecoder(b)))
 	r.session, r.password, r.timeout, r.readOnly = res.session, append([]byte{}, res.password...), res.timeout, res.readOnly
 	return true
 }
@@ -171,7 +172,7 @@ func (r *raw) ended() {
 
 type reply struct {
 	replyHeader
-	decoder
+	*jute.Decoder
 	raw []byte
 }
 
@@ -183,13 +184,13 @@ func (r *raw) reply() reply {
 		if b == nil {
 			r.t.Fatal("closed instead of an answer")
 		}
-		p := reply{raw: b, decoder: decoder{b: b}}
-		p.replyHeader.decode(&p.decoder)
+		p := reply{raw: b, Decoder: newDecoder(b)}
+		p.replyHeader.decode(p.Decoder)
 		if p.xid != xidEvent {
 			return p
 		}
 		var e watcherEvent
-		e.decode(&p.decoder)
+		e.decode(p.Decoder)
 		r.events = append(r.events, fmt.Sprintf("%d:%s", e.kind, e.path))
 		if p.code != 0 || e.state != stateConnected {
 			r.t.Errorf("event %x", b)
@@ -216,7 +217,7 @@ func (r *raw) want(code zk.Code, op opcode, body []byte) reply {
 	if p.code != code {
 		r.t.Fatalf("request of type %d: code %d, want %d", op, int32(p.code), int32(code))
 	}
-	if code != 0 && len(p.b) > 0 { // WP-20
+	if code != 0 && len(p.Rest()) > 0 { // WP-20
 		r.t.Fatalf("request of type %d: an error with a body: %x", op, p.raw)
 	}
 	return p

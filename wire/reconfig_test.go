@@ -22,8 +22,8 @@ func TestReconfig(t *testing.T) {
 		c.want(0, opGetData, pathWatch("/zookeeper/config", true))
 		read := func() (string, int64) {
 			p := c.want(0, opGetData, pathWatch("/zookeeper/config", false))
-			text := string(p.buffer())
-			return text, int64(p.stat().Mzxid)
+			text := string(p.Buffer())
+			return text, int64(p.Stat().Mzxid)
 		}
 		text, version := read()
 		if !strings.HasSuffix(text, fmt.Sprintf("\nversion=%x", version)) || strings.Count(text, ":participant") != 3 {
@@ -34,7 +34,7 @@ func TestReconfig(t *testing.T) {
 		if !strings.Contains(text, "#name."+gone+"="+name+"\n") || !strings.Contains(text, "server."+gone+"="+name+":0:1:participant\n") {
 			t.Fatalf("config %q", text)
 		}
-		if p := c.want(0, opExists, pathWatch("/zookeeper/config", false)); p.stat().DataLength != len(text) {
+		if p := c.want(0, opExists, pathWatch("/zookeeper/config", false)); p.Stat().DataLength != len(text) {
 			t.Error("exists tells of another length than there is to read")
 		}
 		c.want(zk.ErrNoAuth, opReconfig, reconfigBody("", gone, "", -1))
@@ -44,8 +44,8 @@ func TestReconfig(t *testing.T) {
 		c.want(zk.ErrBadArguments, opReconfig, reconfigBody("server."+gone+"=127.0.0.1:1:1:observer", "", "", -1))
 		c.want(zk.ErrBadArguments, opReconfig, reconfigBody("server."+name+"=127.0.0.1:1:1:observer", "", "", -1))
 		p := c.want(0, opReconfig, reconfigBody("", gone, "", version))
-		text = string(p.buffer())
-		if st := p.stat(); int64(st.Mzxid) <= version || st.Version != -1 || strings.Contains(text, "server."+gone+"=") || strings.Count(text, ":participant") != 2 {
+		text = string(p.Buffer())
+		if st := p.Stat(); int64(st.Mzxid) <= version || st.Version != -1 || strings.Contains(text, "server."+gone+"=") || strings.Count(text, ":participant") != 2 {
 			t.Errorf("config %q, %+v", text, st)
 		}
 		if ev := c.heard(); ev != "3:/zookeeper/config" {
@@ -54,7 +54,7 @@ func TestReconfig(t *testing.T) {
 		c.want(0, opReconfig, reconfigBody("", "nobody", "", -1)) // OP-44
 		c.want(zk.ErrNoQuorumForConfig, opReconfig, reconfigBody("server.7=nowhere:1:2:participant", "", "", -1))
 		p = c.want(0, opReconfig, reconfigBody("server.7=nowhere:1:2:observer;2181", "", "", -1)) // which starts later
-		if text := string(p.buffer()); !strings.Contains(text, "server.7=nowhere:1:2:observer\n") {
+		if text := string(p.Buffer()); !strings.Contains(text, "server.7=nowhere:1:2:observer\n") {
 			t.Errorf("config %q", text)
 		}
 	})
@@ -79,8 +79,8 @@ func TestReconfigItself(t *testing.T) {
 			c := e.open(i)
 			c.want(0, opAuth, authBodyOf("digest", "super:secret"))
 			p := c.want(0, opReconfig, reconfigBody("", zktest.Name(i), "", -1))
-			text := string(p.buffer())
-			if st := p.stat(); !strings.HasSuffix(text, fmt.Sprintf("\nversion=%x", int64(st.Mzxid))) || st.Mzxid == 0 || strings.Contains(text, "="+zktest.Name(i)+"\n") || strings.Count(text, ":participant") != 2 {
+			text := string(p.Buffer())
+			if st := p.Stat(); !strings.HasSuffix(text, fmt.Sprintf("\nversion=%x", int64(st.Mzxid))) || st.Mzxid == 0 || strings.Contains(text, "="+zktest.Name(i)+"\n") || strings.Count(text, ":participant") != 2 {
 				t.Errorf("config %q, %+v", text, st)
 			}
 			for b := c.receive(); b != nil; b = c.receive() {

@@ -27,7 +27,7 @@ func TestReconfigOrder(t *testing.T) {
 			c := e.open(l)
 			read := func() string {
 				p := c.want(0, opGetData, pathWatch("/zookeeper/config", false))
-				return string(p.buffer())
+				return string(p.Buffer())
 			}
 			before := read()
 			gone := zktest.Name((l + 1) % 3)

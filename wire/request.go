@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/jute"
 )
 
 // kind says how a request goes through its connection.
@@ -45,7 +46,7 @@ type operation struct {
 	kind   kind
 	last   bool
 	slow   bool // it waits for others: what can be sent is sent before
-	decode func(d *decoder, r *request)
+	decode func(d *jute.Decoder, r *request)
 
 	// read runs a request and appends the body of its answer. The zxid is that of the state it looked at, 0 if it
 	// did not.
@@ -91,9 +92,9 @@ var operations = map[opcode]*operation{
 // decodeRequest reads a frame of at least 8 bytes. What it cannot make sense of it answers by itself: an unknown
 // opcode with -6, a bad body with -5 (WP-5, WP-6, WP-23). Bytes after the body are ignored.
 func decodeRequest(frame []byte) (r request) {
-	d := decoder{b: frame}
+	d := newDecoder(frame)
 	var h requestHeader
-	h.decode(&d)
+	h.decode(d)
 	r.xid, r.op, r.size = h.xid, h.op, len(frame)
 	if r.op == opPing {
 		r.xid = xidPing // WP-22
@@ -107,8 +108,8 @@ func decodeRequest(frame []byte) (r request) {
 	if o.decode == nil {
 		return r
 	}
-	o.decode(&d, &r)
-	if d.err != nil {
+	o.decode(d, &r)
+	if d.Err() != nil {
 		return request{xid: r.xid, op: r.op, size: r.size, code: zk.ErrMarshalling}
 	}
 	return r
@@ -157,21 +158,21 @@ func (r *request) ephemeral() bool {
 	return false
 }
 
-func decodePath(d *decoder, r *request) { r.path = d.string() }
+func decodePath(d *jute.Decoder, r *request) { r.path = d.Text() }
 
-func decodePathWatch(d *decoder, r *request) { r.path, r.watch = d.string(), d.bool() }
+func decodePathWatch(d *jute.Decoder, r *request) { r.path, r.watch = d.Text(), d.Bool() }
 
-func decodePathNumber(d *decoder, r *request) { r.path, r.number = d.string(), d.int() }
+func decodePathNumber(d *jute.Decoder, r *request) { r.path, r.number = d.Text(), d.Int() }
 
-func decodePrefix(d *decoder, r *request) {
-	if r.path = d.nullable(); strings.TrimSpace(r.path) == "" { // DM-49
+func decodePrefix(d *jute.Decoder, r *request) {
+	if r.path = d.NullableText(); strings.TrimSpace(r.path) == "" { // DM-49
 		r.path = ""
 	}
 }
 
-func decodeAddWatch(d *decoder, r *request) {
+func decodeAddWatch(d *jute.Decoder, r *request) {
 	if decodePathNumber(d, r); r.number != 0 && r.number != 1 { // WT-5
-		d.fail()
+		d.Fail()
 	}
 }
 
@@ -221,24 +222,24 @@ func createOp(q *createRequest, op opcode) zk.Op {
 	return o
 }
 
-func decodeCreate(d *decoder, r *request) {
+func decodeCreate(d *jute.Decoder, r *request) {
 	var q createRequest
 	q.decode(d, r.op)
 	r.ops = []zk.Op{createOp(&q, r.op)}
 }
 
-func decodeDelete(d *decoder, r *request) {
-	path, version := d.string(), d.int()
+func decodeDelete(d *jute.Decoder, r *request) {
+	path, version := d.Text(), d.Int()
 	r.ops = []zk.Op{zk.OpDelete(path, version)}
 }
 
-func decodeSetData(d *decoder, r *request) {
-	path, data, version := d.string(), d.buffer(), d.int()
+func decodeSetData(d *jute.Decoder, r *request) {
+	path, data, version := d.Text(), d.Buffer(), d.Int()
 	r.ops = []zk.Op{zk.OpSet(path, data, version)}
 }
 
-func decodeSetACL(d *decoder, r *request) {
-	path, acl, version := d.string(), d.acl(), d.int()
+func decodeSetACL(d *jute.Decoder, r *request) {
+	path, acl, version := d.Text(), d.ACL(), d.Int()
 	r.ops = []zk.Op{zk.OpSetACL(path, plainAddresses(acl), version)}
 }
 
@@ -275,11 +276,11 @@ type watchSet struct {
 	set   zk.WatchSet
 }
 
-func decodeSetWatches(d *decoder, r *request) {
-	w := watchSet{since: zk.Zxid(d.long())}
-	w.set.Data, w.set.Exist, w.set.Child = d.strings(), d.strings(), d.strings()
+func decodeSetWatches(d *jute.Decoder, r *request) {
+	w := watchSet{since: zk.Zxid(d.Long())}
+	w.set.Data, w.set.Exist, w.set.Child = d.Texts(), d.Texts(), d.Texts()
 	if r.op == opSetWatches2 {
-		w.set.Persistent, w.set.Recursive = d.strings(), d.strings()
+		w.set.Persistent, w.set.Recursive = d.Texts(), d.Texts()
 	}
 	r.body = &w
 }
@@ -290,10 +291,10 @@ type authPacket struct {
 	data   []byte
 }
 
-func decodeAuth(d *decoder, r *request) {
-	d.int() // its type means nothing (WP-41)
-	a := authPacket{scheme: d.nullable()}
-	a.data = append(a.data, d.buffer()...)
+func decodeAuth(d *jute.Decoder, r *request) {
+	d.Int() // its type means nothing (WP-41)
+	a := authPacket{scheme: d.NullableText()}
+	a.data = append(a.data, d.Buffer()...)
 	r.body = &a
 }
 
@@ -303,8 +304,8 @@ type reconfigRequest struct {
 	version                   int64
 }
 
-func decodeReconfig(d *decoder, r *request) {
-	r.body = &reconfigRequest{d.nullable(), d.nullable(), d.nullable(), d.long()}
+func decodeReconfig(d *jute.Decoder, r *request) {
+	r.body = &reconfigRequest{d.NullableText(), d.NullableText(), d.NullableText(), d.Long()}
 }
 
 func appendPath(b []byte, _ *request, results []zk.Result) []byte {

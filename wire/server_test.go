@@ -17,7 +17,7 @@ func TestFirst(t *testing.T) {
 	c := open(t, addr)
 	c.want(0, opCreate, createBody("/a", "x", 0))
 	p := c.want(0, opGetData, pathWatch("/a", false))
-	if data := p.buffer(); string(data) != "x" {
+	if data := p.Buffer(); string(data) != "x" {
 		t.Errorf("data %q", data)
 	}
 	c.want(0, opPing, nil)

@@ -101,9 +101,9 @@ func TestTLS(t *testing.T) {
 	who := func(c *raw) map[string]string {
 		p := c.want(0, opWhoAmI, nil)
 		ids := map[string]string{}
-		for range p.count(8) {
-			scheme := p.string()
-			ids[scheme] = p.string()
+		for range p.Count(8) {
+			scheme := p.Text()
+			ids[scheme] = p.Text()
 		}
 		return ids
 	}

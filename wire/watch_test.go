@@ -131,8 +131,8 @@ func TestTracesOnTheWire(t *testing.T) {
 	get(w, "/x", 0)
 	w.send(append(requestHeader{77, opSetData}.append(nil), setBody("/x", "", -1)...))
 	for _, want := range []int32{xidEvent, 77} {
-		d := decoder{b: w.receive()}
-		if xid, zxid := d.int(), d.long(); xid != want || zxid != int64(m.Applied()) { // WT-18
+		d := newDecoder(w.receive())
+		if xid, zxid := d.Int(), d.Long(); xid != want || zxid != int64(m.Applied()) { // WT-18
 			t.Errorf("TR-20: xid %d, zxid %d", xid, zxid)
 		}
 	}
@@ -146,12 +146,12 @@ func TestEventUnasked(t *testing.T) {
 	for _, change := range []string{"+/x", "=/x", "-/x"} {
 		c.do(change)
 		var e watcherEvent
-		d := decoder{b: w.receive()}
-		if xid := d.int(); xid != xidEvent {
+		d := newDecoder(w.receive())
+		if xid := d.Int(); xid != xidEvent {
 			t.Errorf("xid %d", xid)
 		}
-		d.take(12)
-		if e.decode(&d); e.path != "/x" || d.err != nil {
+		d.Take(12)
+		if e.decode(d); e.path != "/x" || d.Err() != nil {
 			t.Errorf("%+v", e)
 		}
 	}
@@ -232,15 +232,15 @@ func eventOrder(t *testing.T, window int) {
 	go io.Copy(io.Discard, b.nc) // its answers, until the test closes it
 	events, last, heard, version := int32(0), int64(0), int64(0), int32(0)
 	for answers := int32(0); answers < n; {
-		p := reply{decoder: decoder{b: a.receive()}}
-		p.replyHeader.decode(&p.decoder)
+		p := reply{Decoder: newDecoder(a.receive())}
+		p.replyHeader.decode(p.Decoder)
 		if p.zxid < last {
 			t.Fatalf("zxid %d after %d", p.zxid, last)
 		}
 		last = p.zxid
 		if p.xid == xidEvent {
 			var e watcherEvent
-			if e.decode(&p.decoder); e.path == "/r" {
+			if e.decode(p.Decoder); e.path == "/r" {
 				events++
 			}
 			heard = p.zxid
@@ -251,12 +251,12 @@ func eventOrder(t *testing.T, window int) {
 			t.Fatalf("answer %d: xid %d, code %d", i, p.xid, p.code)
 		case i%4 == 1:
 		case i%16 == 3:
-			p.buffer()
-			if version = p.stat().Version; version > events {
+			p.Buffer()
+			if version = p.Stat().Version; version > events {
 				t.Fatalf("version %d was read after %d events", version, events)
 			}
 		default:
-			if own := int64(p.stat().Mzxid); own < heard {
+			if own := int64(p.Stat().Mzxid); own < heard {
 				t.Fatalf("the answer of %d came after an event of %d", own, heard)
 			}
 		}

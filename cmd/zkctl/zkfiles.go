@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"cmp"
 	"compress/gzip"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/adler32"
@@ -20,6 +19,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/jute"
 )
 
 // What a ZooKeeper server has stored is read as the server itself does when it starts: the newest snapshot, and then the log from
@@ -65,51 +65,7 @@ func (n *stoppedNode) lasting() (container, ephemeral bool, ttl time.Duration) {
 	return container, ephemeral, ttl
 }
 
-// jute reads ZooKeeper's records. After the first error all is zero.
-type jute struct {
-	b   []byte
-	err error
-}
-
 var errEnds = errors.New("it ends early")
-
-func (j *jute) take(n int) []byte {
-	if j.err == nil && (n < 0 || n > len(j.b)) {
-		j.err = errEnds
-	}
-	if j.err != nil {
-		return make([]byte, min(max(n, 0), 8))
-	}
-	b := j.b[:n:n]
-	j.b = j.b[n:]
-	return b
-}
-
-func (j *jute) bool() bool   { return j.take(1)[0] != 0 }
-func (j *jute) int() int32   { return int32(binary.BigEndian.Uint32(j.take(4))) }
-func (j *jute) long() int64  { return int64(binary.BigEndian.Uint64(j.take(8))) }
-func (j *jute) text() string { return string(j.buffer()) }
-
-// buffer is nil for null.
-func (j *jute) buffer() []byte {
-	n := j.int()
-	if n == -1 || j.err != nil {
-		return nil
-	}
-	return j.take(int(n))
-}
-
-// acls is a list of access control lists' entries, whose count is checked against what is there.
-func (j *jute) acls() (list []zk.ACL) {
-	n := j.int()
-	if int(n) > len(j.b)/12 {
-		j.err = cmp.Or(j.err, errEnds)
-	}
-	for i := int32(0); i < n && j.err == nil; i++ {
-		list = append(list, zk.ACL{Perm: zk.Perm(j.int()), Scheme: j.text(), ID: j.text()})
-	}
-	return list
-}
 
 const (
 	zkSnapshotMagic = "ZKSN"
@@ -117,48 +73,48 @@ const (
 	zkFileVersion   = 2
 )
 
-// head reads the beginning of either kind of file.
-func (j *jute) head(magic string) error {
-	if string(j.take(4)) != magic || j.err != nil {
+// readHead reads the beginning of either kind of file.
+func readHead(j *jute.Decoder, magic string) error {
+	if string(j.Take(4)) != magic || j.Err() != nil {
 		return fmt.Errorf("it does not begin with %s", magic)
 	}
-	if v := j.int(); v != zkFileVersion && j.err == nil {
+	if v := j.Int(); v != zkFileVersion && j.Err() == nil {
 		return fmt.Errorf("it has version %d instead of %d", v, zkFileVersion)
 	}
-	j.long()
-	return j.err
+	j.Long()
+	return j.Err()
 }
 
 // readZKSnapshot reads a snapshot and checks its checksum. What newer servers write behind that is not needed.
 func readZKSnapshot(b []byte) (*stoppedTree, error) {
-	j := &jute{b: b}
-	if err := j.head(zkSnapshotMagic); err != nil {
+	j := jute.NewDecoder(b, errEnds)
+	if err := readHead(j, zkSnapshotMagic); err != nil {
 		return nil, err
 	}
 	t, lists := newStoppedTree(), map[int64][]zk.ACL{-1: zk.OpenACL()}
-	for n := j.int(); n > 0 && j.err == nil; n-- { // sessions
-		j.long()
-		j.int()
+	for n := j.Int(); n > 0 && j.Err() == nil; n-- { // sessions
+		j.Long()
+		j.Int()
 	}
-	for n := j.int(); n > 0 && j.err == nil; n-- {
-		key := j.long()
-		lists[key] = j.acls()
+	for n := j.Int(); n > 0 && j.Err() == nil; n-- {
+		key := j.Long()
+		lists[key] = j.ACL()
 	}
-	for j.err == nil {
-		path := j.text()
+	for j.Err() == nil {
+		path := j.NullableText()
 		if path == "/" {
 			break
 		}
-		n := &stoppedNode{data: j.buffer()}
-		acl, known := lists[j.long()]
+		n := &stoppedNode{data: j.Buffer()}
+		acl, known := lists[j.Long()]
 		n.acl = acl
-		j.take(8 + 8 + 8 + 8 + 4) // czxid, mzxid, ctime, mtime, version
-		n.creates = j.int()
-		j.int() // aversion
-		n.owner = j.long()
-		j.long() // pzxid
+		j.Take(8 + 8 + 8 + 8 + 4) // czxid, mzxid, ctime, mtime, version
+		n.creates = j.Int()
+		j.Int() // aversion
+		n.owner = j.Long()
+		j.Long() // pzxid
 		switch {
-		case j.err != nil:
+		case j.Err() != nil:
 		case !known:
 			return nil, fmt.Errorf("%q has an access control list that is not there", path)
 		case path != "" && t.nodes[parentOf(path)] == nil:
@@ -167,11 +123,11 @@ func readZKSnapshot(b []byte) (*stoppedTree, error) {
 			t.put(path, n)
 		}
 	}
-	if j.err != nil {
-		return nil, j.err
+	if j.Err() != nil {
+		return nil, j.Err()
 	}
-	sum := adler32.Checksum(b[:len(b)-len(j.b)])
-	if want := j.long(); j.err != nil || want != int64(sum) {
+	sum := adler32.Checksum(b[:len(b)-len(j.Rest())])
+	if want := j.Long(); j.Err() != nil || want != int64(sum) {
 		return nil, errors.New("its checksum is another")
 	}
 	if t.nodes[""] == nil {
@@ -233,39 +189,39 @@ const (
 )
 
 // apply makes the change of one entry.
-func (t *stoppedTree) apply(kind int32, session int64, j *jute) error {
+func (t *stoppedTree) apply(kind int32, session int64, j *jute.Decoder) error {
 	switch kind {
 	case txnCreate, txnCreate2, txnCreateContainer, txnCreateTTL:
-		path := j.text()
-		n := &stoppedNode{data: j.buffer(), acl: j.acls()}
+		path := j.NullableText()
+		n := &stoppedNode{data: j.Buffer(), acl: j.ACL()}
 		if kind == txnCreate || kind == txnCreate2 {
-			if j.bool() {
+			if j.Bool() {
 				n.owner = session
 			}
 		}
 		creates := int32(-1)
-		if len(j.b) >= 4 {
-			creates = j.int()
+		if len(j.Rest()) >= 4 {
+			creates = j.Int()
 		}
 		switch kind {
 		case txnCreateContainer:
 			n.owner = ownerContainer
 		case txnCreateTTL:
-			n.owner = ownerTTL | j.long()&ownerTTLBits
+			n.owner = ownerTTL | j.Long()&ownerTTLBits
 		}
-		if j.err == nil {
+		if j.Err() == nil {
 			t.create(path, n, creates)
 		}
 	case txnDelete, txnDeleteContainer:
-		t.remove(j.text())
+		t.remove(j.NullableText())
 	case txnSet, txnReconfig:
-		path, data := strings.TrimSuffix(j.text(), "/"), j.buffer()
-		if n := t.nodes[path]; n != nil && j.err == nil {
+		path, data := strings.TrimSuffix(j.NullableText(), "/"), j.Buffer()
+		if n := t.nodes[path]; n != nil && j.Err() == nil {
 			n.data = data
 		}
 	case txnSetACL:
-		path, acl := strings.TrimSuffix(j.text(), "/"), j.acls()
-		if n := t.nodes[path]; n != nil && j.err == nil {
+		path, acl := strings.TrimSuffix(j.NullableText(), "/"), j.ACL()
+		if n := t.nodes[path]; n != nil && j.Err() == nil {
 			n.acl = acl
 		}
 	case txnCloseSession:
@@ -279,20 +235,20 @@ func (t *stoppedTree) apply(kind int32, session int64, j *jute) error {
 	default:
 		return fmt.Errorf("it has an entry of an unknown kind, %d", kind)
 	}
-	return j.err
+	return j.Err()
 }
 
 // multi applies a transaction. One that was refused says so in its steps.
-func (t *stoppedTree) multi(session int64, j *jute) error {
+func (t *stoppedTree) multi(session int64, j *jute.Decoder) error {
 	type step struct {
 		kind int32
 		data []byte
 	}
 	var steps []step
-	for n := j.int(); n > 0 && j.err == nil; n-- {
-		s := step{j.int(), j.buffer()}
+	for n := j.Int(); n > 0 && j.Err() == nil; n-- {
+		s := step{j.Int(), j.Buffer()}
 		if s.kind == txnError {
-			return j.err
+			return j.Err()
 		}
 		if s.kind == txnMulti {
 			return errors.New("it has a transaction within another")
@@ -300,55 +256,56 @@ func (t *stoppedTree) multi(session int64, j *jute) error {
 		steps = append(steps, s)
 	}
 	for _, s := range steps {
-		if j.err != nil {
+		if j.Err() != nil {
 			break
 		}
-		if err := t.apply(s.kind, session, &jute{b: s.data}); err != nil {
+		if err := t.apply(s.kind, session, jute.NewDecoder(s.data, errEnds)); err != nil {
 			return err
 		}
 	}
-	return j.err
+	return j.Err()
 }
 
 // readLog applies what a file of the log has after t.zxid. The file is made larger before it is needed, so behind its last entry there are
 // zeros. An entry without its end was being written when the server stopped, and was told to nobody.
 func (t *stoppedTree) readLog(b []byte) error {
-	j := &jute{b: b}
+	j := jute.NewDecoder(b, errEnds)
 	if len(b) == 0 { // made, and never written
 		return nil
 	}
-	if err := j.head(zkLogMagic); err != nil {
+	if err := readHead(j, zkLogMagic); err != nil {
 		return err
 	}
-	for len(bytes.TrimLeft(j.b[:min(8, len(j.b))], "\x00")) > 0 {
-		at := len(b) - len(j.b)
-		sum, entry := j.long(), j.buffer()
-		if end := j.take(1); j.err != nil {
+	for len(bytes.TrimLeft(j.Rest()[:min(8, len(j.Rest()))], "\x00")) > 0 {
+		at := len(b) - len(j.Rest())
+		sum, entry := j.Long(), j.Buffer()
+		if end := j.Byte(); j.Err() != nil {
 			return fmt.Errorf("it ends in the middle of the entry at byte %d: was it copied whole?", at)
-		} else if end[0] == 0 && len(bytes.TrimLeft(j.b, "\x00")) == 0 {
+		} else if end == 0 && len(bytes.TrimLeft(j.Rest(), "\x00")) == 0 {
 			return nil
-		} else if end[0] != 'B' {
+		} else if end != 'B' {
 			return fmt.Errorf("the entry at byte %d is damaged: it has no end", at)
 		}
 		if sum != int64(adler32.Checksum(entry)) {
 			return fmt.Errorf("the entry at byte %d is damaged: its checksum is another", at)
 		}
-		e := &jute{b: entry}
-		session, _, zxid := e.long(), e.int(), e.long()
-		e.long() // time
-		kind := e.int()
-		if e.err == nil && zxid <= t.zxid {
+		e := jute.NewDecoder(entry, errEnds)
+		session, _, zxid := e.Long(), e.Int(), e.Long()
+		e.Long() // time
+		kind := e.Int()
+		if e.Err() == nil && zxid <= t.zxid {
 			continue
 		}
-		if epoch, last := zxid>>32, t.zxid>>32; e.err == nil && (epoch == last && zxid != t.zxid+1 || epoch > last && int32(zxid) > 1) {
+		if epoch, last := zxid>>32, t.zxid>>32; e.Err() == nil && (epoch == last && zxid != t.zxid+1 || epoch > last && int32(zxid) > 1) {
 			return fmt.Errorf("the entries between 0x%x and 0x%x are missing", t.zxid, zxid)
 		}
-		if e.err == nil {
+		err := e.Err()
+		if err == nil {
 			t.zxid = zxid
-			e.err = t.apply(kind, session, e)
+			err = t.apply(kind, session, e)
 		}
-		if e.err != nil {
-			return fmt.Errorf("the entry at byte %d, zxid 0x%x: %w", at, zxid, e.err)
+		if err != nil {
+			return fmt.Errorf("the entry at byte %d, zxid 0x%x: %w", at, zxid, err)
 		}
 	}
 	return nil

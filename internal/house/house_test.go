@@ -19,8 +19,8 @@ import (
 
 // pureFiles hold what must come out the same on every member, for ever. A name that ends in / is a directory.
 var pureFiles = map[string]string{
-	"internal/state/": "the replicated state and its transition",
-	"internal/ensemble/timeline.go":     "the steering of the stamps",
+	"internal/state/":               "the replicated state and its transition",
+	"internal/ensemble/timeline.go": "the steering of the stamps",
 }
 
 func isPure(f *file) bool { return !f.test && (pureFiles[f.name] != "" || pureFiles[f.dir+"/"] != "") }
@@ -124,7 +124,11 @@ func TestImports(t *testing.T) {
 		}},
 		{"they do not know who agrees through them", in("internal/codec", "internal/state", "internal/raftnet", "internal/raftstore"), local("internal/ensemble")},
 		{"a transport imports nothing of ours", in("transport"), func(p string) bool { _, ours := m.local(p); return ours }},
-		{"it sees the public API alone", in("recipes", "wire", "admin", "examples", "zktest", "cmd"), local("internal")},
+		{"it sees the public API alone", in("recipes", "wire", "admin", "examples", "zktest", "cmd"), func(p string) bool {
+			return local("internal")(p) && !local("internal/jute")(p) // which has no more than the public API itself
+		}},
+		{"the decoder of ZooKeeper's records sees the public API alone", in("internal/jute"), local("internal")},
+		{"examples show what a program elsewhere can import", in("examples"), local("internal/jute")},
 		{"no importer is to link what the command line tool needs", func(f *file) bool { return !under(f.dir, "cmd") }, func(p string) bool {
 			return under(p, "github.com/spf13") || under(p, "github.com/peterh")
 		}},

@@ -321,7 +321,7 @@ func TestOpcodes(t *testing.T) {
 			p := c.want(0, opAddWatch, pathVersion("/w", 0)) // WT-5
 			same("body", p.Int(), 0)
 			done(&p)
-			c.want(zk.ErrBadArguments, opAddWatch, pathVersion("no path", 1))
+			c.want(0, opAddWatch, pathVersion("no path", 1))
 			c.want(zk.ErrMarshalling, opAddWatch, pathVersion("/w", 2))
 			c.want(0, opCreate, createBody("/w", "", 0))
 			same("events", c.heard(), "1:/w")

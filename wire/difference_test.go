@@ -35,7 +35,7 @@ type observation struct {
 	values
 	header replyHeader
 	closed bool
-	events [2][]peerEvent
+	events [2][]rawEvent
 }
 
 func (o *observation) String() string {
@@ -44,7 +44,8 @@ func (o *observation) String() string {
 
 // side is one of the two servers, with two sessions of a run.
 type side struct {
-	conns [2]*peerConn
+	addr  string
+	conns [2]*raw
 	names map[zk.SessionID]string
 	zxids []int64 // in the header of each step's reply, for setWatches
 }
@@ -52,9 +53,9 @@ type side struct {
 const sessionTimeout = 20 * time.Second
 
 func newSide(addr string) (*side, error) {
-	s := &side{names: map[zk.SessionID]string{0: "none"}}
+	s := &side{addr: addr, names: map[zk.SessionID]string{0: "none"}}
 	for i := range s.conns {
-		s.conns[i] = &peerConn{addr: addr}
+		s.conns[i] = &raw{bound: patience}
 		if err := s.begin(i); err != nil {
 			return nil, err
 		}
@@ -62,9 +63,29 @@ func newSide(addr string) (*side, error) {
 	return s, nil
 }
 
+// begin gives a client a new connection, on which it resumes its session if it has one.
 func (s *side) begin(i int) error {
-	if err := s.conns[i].connect(sessionTimeout); err != nil {
+	nc, err := net.DialTimeout("tcp", s.addr, patience)
+	if err != nil {
 		return err
+	}
+	c := s.conns[i]
+	if c.nc != nil {
+		c.nc.Close()
+	}
+	c.nc = nc
+	q := connectRequest{lastZxid: c.zxid, timeout: int32(sessionTimeout.Milliseconds()), session: c.session, password: c.password, hasRO: true}
+	if c.session == 0 {
+		q.password = make([]byte, passwordSize)
+	}
+	if err := c.trySend(q.append(nil)); err != nil {
+		return err
+	}
+	if err := c.tryConnected(); err != nil {
+		return err
+	}
+	if c.session == 0 {
+		return fmt.Errorf("session %#x is refused", q.session)
 	}
 	s.names[zk.SessionID(s.conns[i].session)] = fmt.Sprint("session ", i)
 	return nil
@@ -75,52 +96,51 @@ func (s *side) name(id zk.SessionID) string { return cmp.Or(s.names[id], "a stra
 // end closes both sessions, so that nothing of the run expires later.
 func (s *side) end() {
 	for _, c := range s.conns {
-		if c.conn != nil {
-			c.ask(1, opCloseSession, nil)
-			c.close()
-		}
+		c.tryCall(1, opCloseSession, nil)
+		c.nc.Close()
 	}
 }
 
 // do performs a step and observes what it did, on both connections. Its error is a fault of the comparison.
 func (s *side) do(st step, root string) (o observation, err error) {
 	c, other := s.conns[st.who], s.conns[1-st.who]
-	var own []peerEvent
+	var p reply
+	var own []rawEvent
 	switch st.life {
 	case reconnect:
 		if err := s.begin(st.who); err != nil {
 			return o, err
 		}
 	case renew:
-		if o.header, _, own, err = c.ask(c.next(), opCloseSession, nil); err != nil {
+		if p, own, err = c.tryCall(c.nextXid(), opCloseSession, nil); err != nil {
 			return o, err
 		}
-		if _, err := c.in.ReadByte(); err == nil {
+		o.header = p.replyHeader
+		if _, err := c.tryReceive(); err != errEnded {
 			return o, fmt.Errorf("not closed after closeSession")
 		}
-		*c = peerConn{addr: c.addr, zxid: c.zxid}
+		c.session, c.xid = 0, 0
 		if err := s.begin(st.who); err != nil {
 			return o, err
 		}
-		slices.SortFunc(own, func(a, b peerEvent) int { return strings.Compare(a.String(), b.String()) })
+		slices.SortFunc(own, func(a, b rawEvent) int { return strings.Compare(a.String(), b.String()) })
 	default:
 		xid := st.xid
 		if xid == 0 {
-			xid = c.next()
+			xid = c.nextXid()
 		}
 		var since int64
 		if n := len(s.zxids) - 1 - st.since; n >= 0 {
 			since = s.zxids[n]
 		}
-		var body []byte
-		o.header, body, own, err = c.ask(xid, st.op, st.body(root, since))
-		o.closed = err != nil
-		if err == nil && len(body) > 0 {
-			o.reply(st.op, body, s.name)
+		p, own, err = c.tryCall(xid, st.op, st.body(root, since))
+		o.header, o.closed = p.replyHeader, err != nil
+		if err == nil && len(p.Rest()) > 0 {
+			o.reply(st.op, p.Rest(), s.name)
 		}
 		if err == nil && o.header.code != 0 && st.mayClose() { // ZooKeeper closes some time after the answer
 			for until := time.Now().Add(2 * time.Second); !o.closed && time.Now().Before(until); {
-				more, err := c.flush()
+				more, err := c.tryPing()
 				own = append(own, more...)
 				o.closed = err != nil
 			}
@@ -131,12 +151,12 @@ func (s *side) do(st step, root string) (o observation, err error) {
 			}
 		}
 	}
-	more, err := c.flush()
+	more, err := c.tryPing()
 	if err != nil {
 		return o, fmt.Errorf("ping: %w", err)
 	}
 	o.events[st.who] = append(own, more...)
-	if o.events[1-st.who], err = other.flush(); err != nil {
+	if o.events[1-st.who], err = other.tryPing(); err != nil {
 		return o, fmt.Errorf("ping of the other session: %w", err)
 	}
 	if st.life == renew { // its ephemerals go in the order of a hash table there
@@ -146,11 +166,6 @@ func (s *side) do(st step, root string) (o observation, err error) {
 	}
 	s.zxids = append(s.zxids, c.zxid)
 	return o, nil
-}
-
-func (p *peerConn) next() int32 {
-	p.xid++
-	return p.xid
 }
 
 // writes says whether the step may change the tree.
@@ -360,25 +375,8 @@ func realZooKeeper(t *testing.T) string {
 // ourServer serves a single member's port.
 func ourServer(t *testing.T) string {
 	t.Helper()
-	m, err := zk.Open(t.Context(), zk.Config{ReapInterval: 24 * time.Hour, MaxTimeout: 30 * time.Second})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { m.Close() })
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	s := &Server{Member: m, Limits: Limits{PerAddress: -1}}
-	done := make(chan error, 1)
-	go func() { done <- s.Serve(l) }()
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-		defer cancel()
-		s.Shutdown(ctx)
-		<-done
-	})
-	return l.Addr().String()
+	m := member(t, zk.Config{ReapInterval: 24 * time.Hour, MaxTimeout: 30 * time.Second})
+	return serve(t, &Server{Member: m, Limits: Limits{PerAddress: -1}})
 }
 
 // TestDifference asks a real ZooKeeper and zk the same, and compares every answer, error, Stat, name and event. What
@@ -505,21 +503,16 @@ func lyingProxy(t *testing.T, to string, lie func([]byte) []byte) string {
 			})
 			work.Go(func() {
 				defer c.Close()
-				p := &peerConn{conn: s, in: nil}
+				server, client := &raw{nc: s}, &raw{nc: c, bound: patience}
 				for first := true; ; first = false {
-					var head [4]byte
-					if _, err := io.ReadFull(s, head[:]); err != nil {
-						return
-					}
-					frame := make([]byte, binary.BigEndian.Uint32(head[:]))
-					if _, err := io.ReadFull(s, frame); err != nil {
+					frame, err := server.tryReceive()
+					if err != nil {
 						return
 					}
 					if !first {
 						frame = lie(frame)
 					}
-					p.conn = c
-					if frame != nil && p.send(frame) != nil {
+					if frame != nil && client.trySend(frame) != nil {
 						return
 					}
 				}

@@ -66,7 +66,9 @@ func serveOn(t *testing.T, s *Server, serve func(net.Listener) error) string {
 	return l.Addr().String()
 }
 
-// raw is a client that sends and receives frames as they are.
+// raw is a client that sends and receives frames as they are. The methods whose
+// names begin with try return what goes wrong, and need no t. The others fail
+// the test.
 type raw struct {
 	t        *testing.T
 	nc       net.Conn
@@ -74,8 +76,9 @@ type raw struct {
 	password []byte
 	timeout  int32
 	readOnly bool
-	events   []string // "zxid type:path" of those that came before what was waited for
+	events   []string // "type:path" of those that came before what was waited for
 	xid      int32
+	zxid     int64         // the newest in an answer's header
 	bound    time.Duration // of each wait; 0 for none
 }
 
@@ -112,33 +115,49 @@ func open(t *testing.T, addr string) *raw {
 	return r
 }
 
+func (r *raw) tryWrite(b []byte) error {
+	r.wait()
+	_, err := r.nc.Write(b)
+	return err
+}
+
 func (r *raw) write(b []byte) {
 	r.t.Helper()
-	r.wait()
-	if _, err := r.nc.Write(b); err != nil {
-		r.t.Fatal(err)
-	}
+	must(r.t, r.tryWrite(b))
+}
+
+func (r *raw) trySend(frame []byte) error {
+	return r.tryWrite(append(appendInt(nil, int32(len(frame))), frame...))
 }
 
 func (r *raw) send(frame []byte) {
 	r.t.Helper()
-	r.write(append(appendInt(nil, int32(len(frame))), frame...))
+	must(r.t, r.trySend(frame))
+}
+
+var errEnded = errors.New("closed instead of a frame")
+
+// tryReceive returns the next frame, or errEnded at the end of the connection.
+func (r *raw) tryReceive() ([]byte, error) {
+	r.wait()
+	var head [4]byte
+	if _, err := io.ReadFull(r.nc, head[:]); err != nil {
+		if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
+			return nil, errors.New("neither a frame nor the end")
+		}
+		return nil, errEnded
+	}
+	b := make([]byte, binary.BigEndian.Uint32(head[:]))
+	_, err := io.ReadFull(r.nc, b)
+	return b, err
 }
 
 // receive returns the next frame, or nil at the end of the connection.
 func (r *raw) receive() []byte {
 	r.t.Helper()
-	r.wait()
-	var head [4]byte
-	if _, err := io.ReadFull(r.nc, head[:]); err != nil {
-		if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
-			r.t.Fatal("neither a frame nor the end")
-		}
-		return nil
-	}
-	b := make([]byte, binary.BigEndian.Uint32(head[:]))
-	if _, err := io.ReadFull(r.nc, b); err != nil {
-		r.t.Fatal(err)
+	b, err := r.tryReceive()
+	if err != errEnded {
+		must(r.t, err)
 	}
 	return b
 }
@@ -150,16 +169,25 @@ func (r *raw) connect(q connectRequest) bool {
 	return r.connected()
 }
 
-func (r *raw) connected() bool {
-	r.t.Helper()
-	b := r.receive()
-	if b == nil {
-		return false
+// tryConnected reads the response to a connectRequest.
+func (r *raw) tryConnected() error {
+	b, err := r.tryReceive()
+	if err != nil {
+		return err
 	}
 	var res connectResponse
-	must(r.t, res.decode(newDecoder(b)))
+	err = res.decode(newDecoder(b))
 	r.session, r.password, r.timeout, r.readOnly = res.session, append([]byte{}, res.password...), res.timeout, res.readOnly
-	return true
+	return err
+}
+
+func (r *raw) connected() bool {
+	r.t.Helper()
+	err := r.tryConnected()
+	if err != errEnded {
+		must(r.t, err)
+	}
+	return err == nil
 }
 
 // ended fails unless the connection is closed without another frame.
@@ -176,33 +204,75 @@ type reply struct {
 	raw []byte
 }
 
+// rawEvent is an event as it was received, with the code of its header.
+type rawEvent struct {
+	watcherEvent
+	code zk.Code
+}
+
+func (e rawEvent) String() string {
+	return fmt.Sprintf("event(%d,%d,%s,%d)", e.kind, e.state, e.path, e.code)
+}
+
+// tryReply returns the next answer and the events before it.
+func (r *raw) tryReply() (p reply, events []rawEvent, err error) {
+	for {
+		b, err := r.tryReceive()
+		if err != nil {
+			return reply{}, events, err
+		}
+		p = reply{raw: b, Decoder: newDecoder(b)}
+		if p.replyHeader.decode(p.Decoder); p.xid != xidEvent {
+			if p.zxid > 0 {
+				r.zxid = p.zxid
+			}
+			return p, events, p.Err()
+		}
+		e := rawEvent{code: p.code}
+		if e.decode(p.Decoder); p.Err() != nil {
+			return p, events, p.Err()
+		}
+		events = append(events, e)
+	}
+}
+
 // reply returns the next answer and notes the events before it.
 func (r *raw) reply() reply {
 	r.t.Helper()
-	for {
-		b := r.receive()
-		if b == nil {
-			r.t.Fatal("closed instead of an answer")
-		}
-		p := reply{raw: b, Decoder: newDecoder(b)}
-		p.replyHeader.decode(p.Decoder)
-		if p.xid != xidEvent {
-			return p
-		}
-		var e watcherEvent
-		e.decode(p.Decoder)
+	p, events, err := r.tryReply()
+	for _, e := range events {
 		r.events = append(r.events, fmt.Sprintf("%d:%s", e.kind, e.path))
-		if p.code != 0 || e.state != stateConnected {
-			r.t.Errorf("event %x", b)
+		if e.code != 0 || e.state != stateConnected {
+			r.t.Error(e)
 		}
 	}
+	must(r.t, err)
+	return p
+}
+
+// tryCall sends a request and returns its answer, and the events before it.
+func (r *raw) tryCall(xid int32, op opcode, body []byte) (reply, []rawEvent, error) {
+	if err := r.trySend(append(requestHeader{xid, op}.append(nil), body...)); err != nil {
+		return reply{}, nil, err
+	}
+	return r.tryReply()
+}
+
+// tryPing returns the events that are under way: the answer comes after them (WP-26).
+func (r *raw) tryPing() ([]rawEvent, error) {
+	_, events, err := r.tryCall(xidPing, opPing, nil)
+	return events, err
+}
+
+func (r *raw) nextXid() int32 {
+	r.xid++
+	return r.xid
 }
 
 // call sends one request and returns its answer.
 func (r *raw) call(op opcode, body []byte) reply {
 	r.t.Helper()
-	r.xid++
-	r.send(append(requestHeader{r.xid, op}.append(nil), body...))
+	r.send(append(requestHeader{r.nextXid(), op}.append(nil), body...))
 	p := r.reply()
 	if want := r.xid; p.xid != want && op != opPing {
 		r.t.Fatalf("answer to %d instead of %d", p.xid, want)

@@ -32,10 +32,53 @@ func (l *Listener) Touch() {
 	l.s.touched = time.Now()
 }
 
-// Attach takes over a session that was opened anywhere in the ensemble. From then on it lives on this member, with these
-// identities and this timeout. Requests through its former handle fail with ErrSessionMoved (SS-15, SS-18), and a former handle
-// on this member is closed. A local session can only be attached on its own member, and stays local (SS-22). Errors:
-// ErrSessionExpired for an unknown session, ErrAuthFailed for a wrong password.
+// Renew is Touch with a confirmation: it returns once the leader has extended
+// the session. No leader then expires it within Timeout of the call. Use it
+// before you tell a client how long its session lasts. It costs one round
+// through the leader and no log entry; a local session needs neither. Errors:
+// ErrSessionExpired if the session is over, killed or about to expire;
+// ErrUnavailable if ctx ends before a leader answers; ErrSessionMoved;
+// ErrClosed.
+func (l *Listener) Renew(ctx context.Context) error {
+	s := l.s
+	if err := s.begin(ctx, "renew", ""); err != nil {
+		return err
+	}
+	l.Touch()
+	if s.readOnly || s.scope.Load() == scopeMember {
+		return nil
+	}
+	if s.scope.Load() == scopeUpgrading {
+		// The leader refuses a session until its upgrade has been applied.
+		known := func(st *state.State) bool { return st.Session(s.id) != nil || s.scope.Load() != scopeUpgrading }
+		if s.m.fsm.Wait(ctx, s.done, known) != nil {
+			return s.begin(ctx, "renew", "")
+		}
+	}
+	sent, err := s.m.ensemble.Renew(ctx, s.id)
+	switch {
+	case err == nil:
+		s.renew(sent)
+		return nil
+	case ctx.Err() != nil:
+		return ctxError("renew", "", ctx)
+	}
+	return &Error{Op: "renew", Code: CodeOf(err)}
+}
+
+// Attach takes over a session that was opened anywhere in the ensemble. From
+// then on it lives on this member, with these identities. Requests through its
+// former handle fail with ErrSessionMoved, and a former handle on this member
+// is closed. A local session can only be attached on its own member, and stays
+// local.
+//
+// Attach can lengthen the timeout of a session that the ensemble knows, but
+// does not shorten it, even if it exceeds this member's MaxTimeout: the former
+// owner may be partitioned and still rely on its lease. Session.Timeout returns
+// the result.
+//
+// Errors: ErrSessionExpired for an unknown session, ErrAuthFailed for a wrong
+// password.
 func (m *Member) Attach(ctx context.Context, id SessionID, password []byte, cfg SessionConfig) (*Session, error) {
 	s, err := m.attach(ctx, id, password, cfg)
 	m.auditAttach(id, cfg.Auth, s, err)
@@ -57,16 +100,43 @@ func (m *Member) attach(ctx context.Context, id SessionID, password []byte, cfg 
 	if s, here, err := m.attachLocal(id, string(password), cfg, ids); here {
 		return s, err
 	}
-	q := state.Request{Kind: state.ReqAttach, Session: id, Timeout: cfg.Timeout.Milliseconds(), Password: string(password), IDs: ids}
-	sent := time.Now()
-	out, err := m.request(ctx, "attach", &q)
-	if err != nil {
-		if out.Code == ErrAuthFailed {
-			err = notItsPassword()
+	// The request carries the timeout, so every leader honours it, also one
+	// that is elected later or runs an earlier release.
+	timeout, known := m.sessionTimeout(id)
+	if !known { // this member may lag behind the one that opened it
+		if err := m.barrier(ctx); err != nil {
+			return nil, &Error{Op: "attach", Code: CodeOf(err), Err: err}
 		}
-		return nil, err
+		timeout, _ = m.sessionTimeout(id)
 	}
-	return m.adopt("attach", out.ID, out.Zxid, cfg, string(password), ids, sent)
+	for {
+		cfg.Timeout = max(cfg.Timeout, timeout)
+		q := state.Request{
+			Kind: state.ReqAttach, Session: id, Timeout: cfg.Timeout.Milliseconds(), Password: string(password), IDs: ids,
+		}
+		sent := time.Now()
+		out, err := m.request(ctx, "attach", &q)
+		switch {
+		case out.Code == ErrAuthFailed:
+			return nil, notItsPassword()
+		case err != nil:
+			return nil, err
+		case out.Shortened == 0:
+			return m.adopt("attach", out.ID, out.Zxid, cfg, string(password), ids, sent)
+		}
+		// A concurrent Attach had just lengthened the timeout: restore that.
+		timeout = time.Duration(out.Shortened) * time.Millisecond
+	}
+}
+
+// sessionTimeout returns a session's timeout as this member has applied it.
+func (m *Member) sessionTimeout(id SessionID) (timeout time.Duration, known bool) {
+	m.fsm.reading(func() {
+		if rec := m.fsm.st.Session(id); rec != nil {
+			timeout, known = time.Duration(rec.Timeout)*time.Millisecond, true
+		}
+	})
+	return timeout, known
 }
 
 // Detach lets go of the session without closing it. The session lives on until its timeout, and may be attached again, here or

@@ -3,6 +3,8 @@
 package wire
 
 import (
+	"time"
+
 	"errors"
 	"log/slog"
 	"strings"
@@ -54,7 +56,14 @@ func answerGetEphemerals(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error)
 	return appendStrings(b, paths), z, err
 }
 
+// answerSync also confirms the lease, which the answer to a ping cannot: the
+// session lasts for two thirds of its timeout from when the sync was sent.
 func answerSync(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
+	if time.Until(c.session.Deadline()) < c.timeout*2/3 {
+		if err := c.listener.Renew(c.ctx); err != nil {
+			return b, 0, err
+		}
+	}
 	return appendString(b, r.path), 0, c.session.Sync(c.ctx)
 }
 

@@ -62,7 +62,8 @@ const (
 	// These tell a session about itself. Its ephemerals are its own.
 	itself = `Session.Close Session.Context Session.Deadline Session.Done Session.Err Session.ID Session.LastZxid Session.Listener
 		Session.Member Session.Now Session.Session Session.State Session.States Session.Sync Session.Timeout View.Zxid Watch.Close Watch.Err
-		Watch.From Listener.Audit Listener.Detach Listener.Ended Listener.Ephemerals Listener.Identities Listener.Password Listener.Touch Listener.Upgrade`
+		Watch.From Listener.Audit Listener.Detach Listener.Ended Listener.Ephemerals Listener.Identities Listener.Password
+		Listener.Renew Listener.Touch Listener.Upgrade`
 )
 
 // doors returns every way through the API to a znode that the sessions of a program meet; each is named by what it calls.

@@ -24,10 +24,39 @@ func (e *Ensemble) Vouched(id state.SessionID, most time.Duration, was time.Time
 	return was
 }
 
+// Renew asks the leader to acknowledge one session, until a leader answers or
+// ctx ends. The session then lives for its timeout from the time returned.
+func (e *Ensemble) Renew(ctx context.Context, id state.SessionID) (time.Time, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(e.life, cancel)()
+	for attempt := 0; ; attempt++ {
+		sent := time.Now()
+		round, stop := context.WithTimeout(ctx, roundTimeout)
+		refused, err := e.sendHeartbeat(round, []state.SessionID{id})
+		stop()
+		switch {
+		case err == nil && len(refused) > 0:
+			return time.Time{}, state.ErrSessionExpired
+		case err == nil:
+			return sent, nil
+		case Pause(ctx, Backoff(attempt)):
+		case e.life.Err() != nil:
+			return time.Time{}, state.ErrClosed
+		default:
+			return time.Time{}, state.ErrUnavailable
+		}
+	}
+}
+
 // Heartbeat asks the leader to acknowledge the sessions. It is given up after the interval, when the next one is due.
 func (e *Ensemble) Heartbeat(ids []state.SessionID, interval time.Duration) (refused []state.SessionID, err error) {
 	ctx, cancel := context.WithTimeout(e.life, max(interval, 50*time.Millisecond))
 	defer cancel()
+	return e.sendHeartbeat(ctx, ids)
+}
+
+func (e *Ensemble) sendHeartbeat(ctx context.Context, ids []state.SessionID) (refused []state.SessionID, err error) {
 	if l := e.lead.Load(); l != nil {
 		return l.acknowledge(ctx, ids)
 	}

@@ -284,6 +284,10 @@ type Outcome struct {
 	Code  Code
 	Steps []Result
 	ID    SessionID // of a session opened
+
+	// Shortened is the former timeout, in milliseconds, of a session that an
+	// attach has given a shorter one. It is not part of a snapshot.
+	Shortened int64
 }
 
 func appendOutcome(b []byte, o *Outcome) []byte {

@@ -429,6 +429,9 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 				out.Code = ErrSessionExpired
 				break
 			}
+			if q.Timeout < sess.Timeout {
+				out.Shortened = sess.Timeout
+			}
 			changed := *sess
 			changed.Mark, changed.Member, changed.IDs, changed.Timeout = s.Zxid, from, q.IDs, q.Timeout
 			s.sessions.ReplaceOrInsert(&changed)

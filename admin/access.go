@@ -49,9 +49,13 @@ var (
 	errWho     = &zk.Error{Op: "http", Code: zk.ErrAuthFailed, Err: errors.New("a name and a password are needed")}
 )
 
-// Local lets in callers from this host, and nobody else. It refuses those that come through a proxy, or use a name under which a
-// page from elsewhere could reach this host. But if a proxy on this host does not say for whom it asks, its callers look local.
-// Behind such a proxy use Password, or a function of your own.
+// Local lets in callers from this host, and nobody else. It refuses requests
+// with a proxy's headers, such as X-Forwarded-For, and those that use a name
+// under which a page from elsewhere could reach this host.
+//
+// Do not use it, not even within [Any], if a proxy, a tunnel or a service mesh
+// sidecar on this host forwards to the handler. Many of them add no header, so
+// all their callers look local. Use [Password] or a function of your own there.
 func Local(access Access) func(*http.Request) (Caller, error) {
 	return func(r *http.Request) (Caller, error) {
 		if !local(r) {

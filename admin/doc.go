@@ -15,5 +15,6 @@
 //   - znodes/v1 and sessions/v1, for clients of ZooKeeper's own REST gateway.
 //
 // Everybody who reaches the handler gets health and metrics. Everything else is for callers from this host, who may only read, unless
-// [Handler.Auth] says otherwise.
+// [Handler.Auth] says otherwise. Set it if a proxy on this host forwards to the
+// handler, because all callers of that proxy can look local.
 package admin

@@ -167,7 +167,7 @@ func (c *call) oldBody() ([]byte, error) {
 		return nil, refuse(http.StatusUnsupportedMediaType, "MediaType", "data is sent as application/octet-stream")
 	}
 	data, err := c.body(maxData)
-	if c.r.URL.Query().Get("null") == "true" {
+	if c.has("null") {
 		data = nil
 	}
 	return data, err
@@ -188,11 +188,19 @@ func (c *call) getOld() error {
 	if c.r.URL.Query().Has("callback") {
 		return badRequest("there is no callback: it would let pages of other sites read")
 	}
+	view, err := c.choice("view", "data", "children")
+	if err != nil {
+		return err
+	}
+	format, err := c.choice("dataformat", "base64", "utf8")
+	if err != nil {
+		return err
+	}
 	s, err := c.oldSession()
 	if err != nil {
 		return err
 	}
-	if c.r.URL.Query().Get("view") == "children" {
+	if view == "children" {
 		names, _, err := s.Children(c.r.Context(), path)
 		if err != nil {
 			return err
@@ -213,7 +221,7 @@ func (c *call) getOld() error {
 	var shown []element
 	switch {
 	case data == nil:
-	case c.r.URL.Query().Get("dataformat") == "utf8":
+	case format == "utf8":
 		shown = []element{{"dataUtf8", string(data)}}
 	default:
 		shown = []element{{"data64", base64.StdEncoding.EncodeToString(data)}}
@@ -244,11 +252,11 @@ func (c *call) postOld() error {
 		return err
 	}
 	mode := zk.Persistent
-	if q.Get("sequence") == "true" {
+	if c.has("sequence") {
 		mode |= zk.Sequential
 	}
-	if q.Get("ephemeral") == "true" {
-		if mode |= zk.Ephemeral; !q.Has("session") {
+	if c.has("ephemeral") {
+		if mode |= zk.Ephemeral; q.Get("session") == "" {
 			return badRequest("an ephemeral znode needs the parameter session")
 		}
 	}
@@ -304,8 +312,14 @@ func (c *call) openOld() error {
 }
 
 func (c *call) touchOld() error {
-	if _, ok := c.h.sessions.use(c.gatewayKey(c.argument())); !ok {
+	s, ok := c.h.sessions.use(c.gatewayKey(c.argument()))
+	if !ok {
 		return noSession(http.StatusNotFound)
+	}
+	if err := c.renew(s); zk.CodeOf(err) == zk.ErrSessionExpired {
+		return noSession(http.StatusNotFound)
+	} else if err != nil {
+		return err
 	}
 	c.w.WriteHeader(http.StatusOK)
 	return nil

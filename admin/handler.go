@@ -23,7 +23,8 @@ type Handler struct {
 
 	// Auth says who makes a request, and what they may do. If it returns an error, the request is refused. With zk.ErrAuthFailed the
 	// browser asks for a name and a password. Auth is not called for health and metrics, which are for everybody. Nil means
-	// Local(Read). See also [Password] and [Any].
+	// Local(Read), which is not safe behind a proxy on the same host: see [Local],
+	// [Password] and [Any].
 	Auth func(*http.Request) (Caller, error)
 
 	// ZooKeeper is a *wire.Server of the same member, or nil. It adds the commands of ZooKeeper's AdminServer below commands/, and
@@ -45,6 +46,12 @@ type call struct {
 	old    bool   // it is, or would be, one of ZooKeeper's REST gateway
 	rest   string // what the route's path leaves open
 	caller Caller
+
+	enabled []string // the boolean parameters that are true
+
+	// reconfirm is set by a route whose answer promises a lease. It renews the
+	// lease before that answer is replayed for an Idempotency-Key.
+	reconfirm func(*call) error
 }
 
 // route is something that can be asked for. A star at the end of its path stands for whatever follows.
@@ -116,6 +123,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	head.Set("Referrer-Policy", "no-referrer")
 	head.Set("Cache-Control", "no-store")
 	if err := c.admit(); err != nil {
+		c.fail(err)
+	} else if err := c.checkQuery(); err != nil {
 		c.fail(err)
 	} else if err := c.catchUp(); err != nil {
 		c.fail(err)

@@ -52,7 +52,7 @@ func (c *call) readyz() error {
 	}
 	h := m.Health(c.r.Context())
 	checks := []check{checked("started", nil), checked("live", h.Live), checked("ready", h.Ready)}
-	if c.r.URL.Query().Get("linearizable") == "true" && h.Ready == nil {
+	if c.has("linearizable") && h.Ready == nil {
 		ctx, cancel := context.WithTimeout(c.r.Context(), linearTime)
 		defer cancel()
 		checks = append(checks, checked("linearizable", m.Ready(ctx)))
@@ -87,7 +87,7 @@ func (c *call) health(checks ...check) error {
 	}
 	c.w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	c.w.WriteHeader(status)
-	if status == http.StatusOK && !c.r.URL.Query().Has("verbose") {
+	if status == http.StatusOK && !c.has("verbose") {
 		text.Reset()
 		text.WriteString("ok\n")
 	}

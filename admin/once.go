@@ -51,6 +51,7 @@ type answer struct {
 	status              int // 0 if there is nothing to keep
 	head                http.Header
 	body                bytes.Buffer
+	reconfirm           func(*call) error // see call.reconfirm
 }
 
 // Header is that of the answer.
@@ -148,6 +149,11 @@ func (c *call) serve() error {
 			return &zk.Error{Op: "http", Code: zk.ErrUnavailable, Err: context.Cause(c.r.Context())}
 		}
 		if a.status != 0 {
+			if a.reconfirm != nil {
+				if err := a.reconfirm(c); err != nil {
+					return err
+				}
+			}
 			c.w.Header().Set("Idempotency-Replayed", "true")
 			a.give(c.w)
 			return nil
@@ -170,7 +176,7 @@ func (c *call) first(a *answer, data []byte) error {
 		again = !p.MaybeApplied && (p.Status >= http.StatusInternalServerError || p.Status == http.StatusTooManyRequests)
 		inner.fail(err)
 	} else {
-		again = false
+		again, a.reconfirm = false, inner.reconfirm
 	}
 	a.give(c.w)
 	return nil

@@ -7,7 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
+	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -17,10 +20,51 @@ import (
 
 // What requests say besides their path, read strictly: what cannot be understood is refused.
 
-func (c *call) has(name string) bool {
-	v := c.r.URL.Query()[name]
-	return len(v) > 0 && v[0] != "false" && v[0] != "0"
+// booleans lists the boolean parameters by the path of their routes.
+var booleans = map[string][]string{
+	"livez":            {"verbose"},
+	"startupz":         {"verbose"},
+	"readyz":           {"verbose", "linearizable"},
+	"healthz":          {"verbose", "linearizable"},
+	"znodes/v1/*":      {"null", "sequence", "ephemeral"},
+	"api/v1/znodes/*":  {"raw", "stat", "data", "create", "parents", "sequential", "recursive"},
+	"api/v1/recipes/*": {"here"},
+	"api/v1/members/*": {"force"},
 }
+
+// checkQuery reads the boolean parameters before the route runs. It refuses a
+// query that has no single meaning, since net/url would drop a malformed
+// parameter, and with it perhaps the condition of a write.
+func (c *call) checkQuery() error {
+	query, err := url.ParseQuery(c.r.URL.RawQuery)
+	if err != nil {
+		return badRequest("the query cannot be read: " + err.Error())
+	}
+	for _, name := range slices.Sorted(maps.Keys(query)) {
+		values := query[name]
+		if len(slices.Compact(values)) > 1 {
+			return badRequest(fmt.Sprintf("%q is given more than once, with different values", name))
+		}
+		if !slices.Contains(booleans[c.route.path], name) {
+			continue
+		}
+		switch strings.ToLower(values[0]) {
+		case "":
+			if !c.old { // ZooKeeper's gateway takes a bare name as false
+				c.enabled = append(c.enabled, name)
+			}
+		case "true", "t", "1", "yes", "y", "on":
+			c.enabled = append(c.enabled, name)
+		case "false", "f", "0", "no", "n", "off":
+		default:
+			return badRequest(name + " is true or false")
+		}
+	}
+	return nil
+}
+
+// has reports whether a parameter that booleans lists is true.
+func (c *call) has(name string) bool { return slices.Contains(c.enabled, name) }
 
 // number is a count from 1 to most; 0 is allowed where it is what counts without one.
 func (c *call) number(name string, otherwise, most int) (int, error) {

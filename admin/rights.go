@@ -21,7 +21,7 @@ type rightJSON struct {
 	Path  string `json:"path"`
 	Token string `json:"token"`          // for fencing: it strictly increases from holder to holder
 	Lock  string `json:"lock,omitempty"` // the secret that proves who holds it, for the header Zk-Lock
-	TTLMs int64  `json:"ttlMs"`          // after so long without a sign of life it is lost
+	TTLMs int64  `json:"ttlMs"`          // the leader keeps it for so long without a renewal
 }
 
 func (c *call) takeLock() error {
@@ -76,6 +76,11 @@ func (c *call) take(acquire func(context.Context, *zk.Session, string, []byte) (
 		held, err = acquire(ctx, s, path, data)
 		return err
 	})
+	c.reconfirm = func(c *call) error { return c.confirmHolder(path, secret) }
+	if err == nil {
+		// The last heartbeat may be old after a wait, and ttlMs counts from now.
+		err = c.reconfirm(c)
+	}
 	if err != nil {
 		s.Close()
 		if errors.Is(err, recipes.ErrNotAcquired) {
@@ -97,8 +102,17 @@ func (c *call) busy(path string) error {
 	return p
 }
 
+// confirmHolder renews a session, and checks that it still holds path.
+func (c *call) confirmHolder(path, secret string) error {
+	s, err := c.renewed(secret)
+	if err == nil {
+		_, err = c.token(s, path)
+	}
+	return err
+}
+
 // own returns the session of the right that the caller holds at the path, and the right's token.
-func (c *call) own() (s *zk.Session, right rightJSON, err error) {
+func (c *call) own(find func(secret string) (*zk.Session, error)) (s *zk.Session, right rightJSON, err error) {
 	if right.Path, err = c.path(); err != nil {
 		return nil, right, err
 	}
@@ -106,29 +120,38 @@ func (c *call) own() (s *zk.Session, right rightJSON, err error) {
 	if secret == "" {
 		return nil, right, badRequest("the header Zk-Lock has to say who holds it: it is what POST has answered as lock")
 	}
-	if s, err = c.attach(secret); err != nil {
+	if s, err = find(secret); err != nil {
 		return nil, right, err
 	}
 	right.TTLMs = s.Timeout().Milliseconds()
+	right.Token, err = c.token(s, right.Path)
+	return s, right, err
+}
+
+// token returns the fencing token of the session's znode below path.
+func (c *call) token(s *zk.Session, path string) (string, error) {
 	paths, err := c.h.Member.Ephemerals(c.r.Context(), s.ID())
 	for _, p := range paths {
-		if name, ok := strings.CutPrefix(p, strings.TrimSuffix(right.Path, "/")+"/"); ok && !strings.Contains(name, "/") && recipes.PartOf(name) != recipes.PartNone {
-			st, there, err := s.Exists(c.r.Context(), p)
-			if err == nil && there {
-				right.Token = st.Czxid.String()
-				return s, right, nil
+		name, ok := strings.CutPrefix(p, join(path, ""))
+		if ok && !strings.Contains(name, "/") && recipes.PartOf(name) != recipes.PartNone {
+			if st, there, err := s.Exists(c.r.Context(), p); err == nil && there {
+				return st.Czxid.String(), nil
 			}
 		}
 	}
 	if err == nil {
 		err = refuse(http.StatusGone, "Lost", "somebody has taken it away")
 	}
-	return s, right, err
+	return "", err
 }
 
-// keepRight is a sign of life.
+// keepRight renews the caller's lock or leadership.
 func (c *call) keepRight() error {
-	_, right, err := c.own()
+	c.reconfirm = func(c *call) error {
+		_, _, err := c.own(c.renewed)
+		return err
+	}
+	_, right, err := c.own(c.renewed)
 	if err != nil {
 		return err
 	}
@@ -136,7 +159,7 @@ func (c *call) keepRight() error {
 }
 
 func (c *call) giveRight() error {
-	s, _, err := c.own()
+	s, _, err := c.own(c.attach)
 	if err == nil {
 		err = s.Close()
 	}

@@ -5,6 +5,7 @@ package admin
 import (
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -130,20 +131,44 @@ func (c *call) attach(secret string) (*zk.Session, error) {
 	if err != nil || no != nil || len(password) == 0 {
 		return nil, errNoSecret
 	}
-	timeout := time.Duration(0)
-	list, err := c.h.Member.Sessions(c.r.Context())
-	for _, info := range list {
-		if info.ID == zk.SessionID(id) {
-			timeout = info.Timeout
-		}
-	}
-	if err != nil {
-		return nil, err
-	}
 	return c.h.sessions.keep(func() (string, *zk.Session, error) {
-		s, err := c.h.Member.Attach(c.r.Context(), zk.SessionID(id), password, c.config(timeout))
+		// Attach never shortens a timeout, so the session keeps its own.
+		s, err := c.h.Member.Attach(c.r.Context(), zk.SessionID(id), password, c.config(time.Millisecond))
 		return key, s, err
 	})
+}
+
+// renewTimeout bounds how long a renewal waits for a leader.
+const renewTimeout = 5 * time.Second
+
+// renew has the leader extend a session, and brings this member up to date.
+// Every answer that promises a time to live depends on it: a sign of life that
+// only this member has seen is lost if the member stops or is partitioned.
+func (c *call) renew(s *zk.Session) error {
+	ctx, cancel := context.WithTimeout(c.r.Context(), min(renewTimeout, s.Timeout()))
+	defer cancel()
+	if err := s.Listener().Renew(ctx); err != nil {
+		return err
+	}
+	if err := s.Sync(ctx); err != nil {
+		return err
+	}
+	_, err := s.Session(ctx) // it may have ended or moved in what was just applied
+	return err
+}
+
+// renewed is attach followed by renew.
+func (c *call) renewed(secret string) (*zk.Session, error) {
+	for retried := false; ; retried = true {
+		s, err := c.attach(secret)
+		if err == nil {
+			err = c.renew(s)
+		}
+		// A member that lags learns only now that the session had moved away.
+		if retried || !errors.Is(err, zk.ErrSessionMoved) {
+			return s, err
+		}
+	}
 }
 
 // vouch keeps a session alive while fn runs.
@@ -300,13 +325,21 @@ func (c *call) openSession() error {
 	if err != nil {
 		return err
 	}
+	c.reconfirm = func(c *call) error {
+		_, err := c.renewed(secret)
+		return err
+	}
 	c.w.Header().Set("Location", "sessions/"+s.ID().String())
 	return c.answer(http.StatusCreated, map[string]any{"id": s.ID().String(), "session": secret, "ttlMs": s.Timeout().Milliseconds()})
 }
 
-// touchSession is a sign of life.
+// touchSession renews the caller's session.
 func (c *call) touchSession() error {
-	s, err := c.owned()
+	c.reconfirm = func(c *call) error {
+		_, err := c.owned(c.renewed)
+		return err
+	}
+	s, err := c.owned(c.renewed)
 	if err != nil {
 		return err
 	}
@@ -314,7 +347,7 @@ func (c *call) touchSession() error {
 }
 
 // owned is the session of the path, which the header Zk-Session has to prove.
-func (c *call) owned() (*zk.Session, error) {
+func (c *call) owned(find func(secret string) (*zk.Session, error)) (*zk.Session, error) {
 	id, err := c.sessionID()
 	if err != nil {
 		return nil, err
@@ -323,7 +356,7 @@ func (c *call) owned() (*zk.Session, error) {
 	if secret == "" {
 		return nil, badRequest("the header Zk-Session has to say whose session it is")
 	}
-	s, err := c.attach(secret)
+	s, err := find(secret)
 	if err == nil && s.ID() != id {
 		return nil, badRequest("the header Zk-Session is of another session")
 	}
@@ -333,7 +366,7 @@ func (c *call) owned() (*zk.Session, error) {
 // endSession closes the caller's own session, or, without proof that it is, asks for the end of somebody's.
 func (c *call) endSession() error {
 	if c.r.Header.Get("Zk-Session") != "" {
-		s, err := c.owned()
+		s, err := c.owned(c.attach)
 		if err == nil {
 			err = s.Close()
 		}

@@ -124,6 +124,12 @@ func (c *call) getZnode() error {
 	if err != nil {
 		return err
 	}
+	encoding := ""
+	if c.r.URL.Query().Has("encoding") {
+		if encoding, err = c.choice("encoding", "utf8", "base64"); err != nil {
+			return err
+		}
+	}
 	path, s, err := c.about()
 	if err != nil {
 		return err
@@ -144,6 +150,11 @@ func (c *call) getZnode() error {
 		}
 		return c.answer(http.StatusOK, aclJSON{path, showACL(acl), st.Aversion})
 	case "count":
+		if len(opt) > 0 { // Descendants takes no read options
+			if err := s.Sync(c.r.Context()); err != nil {
+				return err
+			}
+		}
 		n, _, err := s.Listener().Descendants(c.r.Context(), path)
 		if err != nil {
 			return err
@@ -173,12 +184,6 @@ func (c *call) getZnode() error {
 		}
 		fmt.Fprint(c.w, data)
 		return nil
-	}
-	encoding := ""
-	if c.r.URL.Query().Has("encoding") {
-		if encoding, err = c.choice("encoding", "utf8", "base64"); err != nil {
-			return err
-		}
 	}
 	text, encoding := showData(data, encoding)
 	return c.answer(http.StatusOK, znodeJSON{path, text, encoding, showStat(st)})

@@ -27,7 +27,7 @@ func mounted(m *zk.Member) http.Handler {
 
 func forAlice(m *zk.Member) http.Handler {
 	return &admin.Handler{Member: m, Auth: admin.Any(
-		admin.Local(admin.Operate),
+		admin.Password("root", os.Getenv("ROOT"), admin.Caller{Access: admin.Operate}),
 		admin.Password("alice", os.Getenv("ALICE"), admin.Caller{Access: admin.Write, Auth: []zk.Auth{{Scheme: "sasl", Cred: []byte("alice")}}}),
 	)}
 }
@@ -37,6 +37,7 @@ func asZooKeeper(m *zk.Member) http.Handler {
 }
 
 func TestAdminPage(t *testing.T) {
+	t.Setenv("ROOT", "secret of root")
 	t.Setenv("ALICE", "secret of alice")
 	m, err := zk.Open(t.Context(), zk.Config{})
 	must(t, err)
@@ -52,6 +53,8 @@ func TestAdminPage(t *testing.T) {
 		{mounted(m), "PUT", "/zk/api/v1/znodes/a?create", "", "127.0.0.1:1", 403, ""},
 		{forAlice(m), "PUT", "/api/v1/znodes/a?create", "alice", "192.0.2.1:1", 201, ""},
 		{forAlice(m), "PUT", "/api/v1/znodes/b?create", "", "192.0.2.1:1", 401, ""},
+		{forAlice(m), "GET", "/api/v1/backup", "", "127.0.0.1:1", 401, ""}, // as from a proxy that adds no header
+		{forAlice(m), "GET", "/api/v1/backup", "root", "127.0.0.1:1", 200, ""},
 		{asZooKeeper(m), "GET", "/commands/ruok", "", "127.0.0.1:1", 200, "ruok"},
 	} {
 		r := httptest.NewRequest(row.method, "http://127.0.0.1"+row.path, strings.NewReader("x"))

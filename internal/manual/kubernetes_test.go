@@ -105,7 +105,7 @@ func newPods(t *testing.T, program, kind string) *pods {
 	server, stop, err := ports.ServeNames(s.addresses)
 	must(t, err)
 	t.Cleanup(stop)
-	s.env = append(os.Environ(), "ZK_SECRET="+rand.Text()+rand.Text(), "NAME_SERVER="+server)
+	s.env = append(os.Environ(), "ZK_SECRET="+rand.Text()+rand.Text(), "ZK_ADMIN=password", "NAME_SERVER="+server)
 	return s
 }
 
@@ -186,7 +186,7 @@ func (s *pods) loseVoters(t *testing.T) {
 	t.Helper()
 	send := func(i int, method, path, body string) {
 		t.Helper()
-		req, err := http.NewRequest(method, fmt.Sprintf("http://%s:8080/api/v1/%s", s.at(i), path), strings.NewReader(body))
+		req, err := http.NewRequest(method, fmt.Sprintf("http://root:password@%s:8080/api/v1/%s", s.at(i), path), strings.NewReader(body))
 		must(t, err)
 		resp, err := s.client.Do(req)
 		must(t, err)
@@ -243,7 +243,7 @@ func (s *pods) up() []int {
 }
 
 func (s *pods) get(i int, path string) (status int, body string) {
-	resp, err := s.client.Get(fmt.Sprintf("http://%s:%s%s", s.at(i), s.value(`readinessProbe: .*port: (\d+)`), path))
+	resp, err := s.client.Get(fmt.Sprintf("http://root:password@%s:%s%s", s.at(i), s.value(`readinessProbe: .*port: (\d+)`), path))
 	if err != nil {
 		return 0, ""
 	}

@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"encoding/json"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/zk/zk"
+)
+
+func TestBooleans(t *testing.T) {
+	_, m, _ := single(t, zk.Config{})
+	h := &Handler{Member: m, Auth: Local(Write)}
+	for status, values := range map[int][]string{
+		204: {"", "=", "=true", "=True", "=1", "=yes", "=ON", "=1&recursive=1"},
+		409: {"=false", "=False", "=FALSE", "=0", "=no", "=off"},
+		400: {"=None", "=null", "=2", "=%20", "=true&recursive=false", "&version=%zz", "&version=1;x"},
+	} {
+		for _, value := range values {
+			ask(h, "PUT", "/api/v1/znodes/app/config?create&parents", "x")
+			if r := ask(h, "DELETE", "/api/v1/znodes/app?recursive"+value, ""); r.StatusCode != status {
+				t.Errorf("recursive%s: status %d, want %d", value, r.StatusCode, status)
+			}
+			if gone := ask(h, "GET", "/api/v1/znodes/app/config", "").StatusCode == 404; gone != (status == 204) {
+				t.Errorf("recursive%s: deleted is %v", value, gone)
+			}
+		}
+	}
+	for query, want := range map[string]bool{"verbose=False": false, "verbose&linearizable=True": true} {
+		if r := ask(h, "GET", "/readyz?"+query, ""); strings.Contains(r.body, "[+]") != want ||
+			strings.Contains(r.body, "linearizable") != want {
+			t.Errorf("%s: %q", query, r.body)
+		}
+	}
+	for query, want := range map[string]string{"sequence=True": "/n0", "sequence": `/n"`} {
+		r := ask(h, "POST", "/znodes/v1/?name=n&"+query, "", "Content-Type", "application/octet-stream")
+		if !strings.Contains(r.body, want) {
+			t.Errorf("%s: %s", query, r.body)
+		}
+	}
+}
+
+// Every boolean and enumerated parameter refuses a value that it does not know.
+func TestUnknownValuesAreRefused(t *testing.T) {
+	requests := []string{
+		"GET /livez?verbose", "GET /startupz?verbose", "GET /readyz?linearizable", "GET /healthz?linearizable",
+		"GET /znodes/v1/?view", "GET /znodes/v1/?dataformat", "PUT /znodes/v1/a?null", "POST /znodes/v1/?op",
+		"POST /znodes/v1/?sequence", "POST /znodes/v1/?ephemeral", "POST /sessions/v1?op",
+	}
+	listed := len(requests)
+	var api struct {
+		Paths map[string]map[string]struct {
+			Parameters []struct {
+				Name   string
+				Schema struct {
+					Type string
+					Enum []string
+				}
+			}
+		}
+	}
+	b, err := os.ReadFile("openapi.json")
+	must(t, err)
+	must(t, json.Unmarshal(b, &api))
+	for path, methods := range api.Paths {
+		path = strings.NewReplacer("{path}", "a", "{id}", "a").Replace(path)
+		for method, op := range methods {
+			for _, p := range op.Parameters {
+				if p.Schema.Type == "boolean" || p.Schema.Enum != nil {
+					requests = append(requests, strings.ToUpper(method)+" /api/v1"+path+"?"+p.Name)
+				}
+			}
+		}
+	}
+	if len(requests) == listed {
+		t.Fatal("openapi.json has no such parameters")
+	}
+	_, m, _ := single(t, zk.Config{})
+	h := &Handler{Member: m, Auth: Local(Operate)}
+	for _, request := range requests {
+		method, target, _ := strings.Cut(request, " ")
+		_, name, _ := strings.Cut(target, "?")
+		r := ask(h, method, target+"=perhaps", "", "Content-Type", "application/octet-stream")
+		if r.StatusCode != 400 || !strings.Contains(r.body, name+" is ") {
+			t.Errorf("%s=perhaps: status %d: %s", request, r.StatusCode, r.body)
+		}
+	}
+}

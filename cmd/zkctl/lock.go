@@ -10,11 +10,10 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"os/signal"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
+	"sync"
 	"text/tabwriter"
 	"time"
 
@@ -40,7 +39,8 @@ func (a *app) lockCommand() *cobra.Command {
 		Short: "Run a command under a lock, or show who holds it",
 		Long: "Wait for the lock at PATH, run COMMAND, and release the lock when it ends. The exit code is that of\n" +
 			"COMMAND. In $ZK_TOKEN it finds a number that grows with every holder. If the lock is lost, for example\n" +
-			"because no server can be reached, COMMAND is stopped.\n" +
+			"because no server can be reached, COMMAND and all processes that it has started are stopped. The lock\n" +
+			"is kept until its background processes have ended too, except for daemons.\n" +
 			"\n" +
 			"Without COMMAND, show who holds the lock and who waits for it, and since when. This also shows who leads\n" +
 			"an election.\n" +
@@ -92,10 +92,7 @@ func (a *app) lockCommand() *cobra.Command {
 			if err := a.queue(ctx, c, args[0], me, try); err != nil {
 				return err
 			}
-			child := exec.Command(program, command[1:]...)
-			child.Stdin, child.Stdout, child.Stderr = a.in, a.out, a.err
-			child.Env = append(os.Environ(), "ZK_TOKEN="+strconv.FormatInt(int64(token), 10))
-			return underLock(cmd.Context(), c, child)
+			return a.runLocked(cmd.Context(), c, me, token, append([]string{program}, command[1:]...))
 		},
 		ValidArgsFunction: a.complete,
 	}
@@ -121,7 +118,8 @@ func (a *app) contenders(ctx context.Context, c *wire.Client, args []string) err
 		return err
 	}
 	names = slices.DeleteFunc(names, func(n string) bool {
-		return !slices.Contains([]recipes.Part{recipes.PartLocker, recipes.PartReader, recipes.PartWriter, recipes.PartCandidate}, recipes.PartOf(n))
+		return lockNumber(n) < 0 &&
+			!slices.Contains([]recipes.Part{recipes.PartReader, recipes.PartWriter, recipes.PartCandidate}, recipes.PartOf(n))
 	})
 	slices.SortFunc(names, func(a, b string) int { return cmp.Compare(sequence(a), sequence(b)) })
 	list, shared := []contender{}, true
@@ -217,27 +215,39 @@ func uuid() string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
 }
 
+// lockNumber returns the place of a contender for a lock, from its name. It is
+// -1 for other znodes.
+func lockNumber(name string) int64 {
+	prefix := strings.TrimRight(name, "0123456789")
+	n, err := strconv.ParseInt(name[len(prefix):], 10, 64)
+	if err != nil || !strings.HasSuffix(prefix, "lock-") && recipes.PartOf(name) != recipes.PartLocker {
+		return -1
+	}
+	return n
+}
+
+var errDeleted = codedError{errors.New("somebody has deleted the znode that waited for the lock"), zk.ErrSessionExpired}
+
 // queue waits until me is first in line.
 func (a *app) queue(ctx context.Context, c *wire.Client, path, me string, try bool) error {
-	number := func(name string) int64 {
-		_, digits, _ := strings.Cut(name, "lock-")
-		n, err := strconv.ParseInt(digits, 10, 64)
-		if err != nil {
-			return -1
-		}
-		return n
+	name := me[strings.LastIndexByte(me, '/')+1:]
+	mine := lockNumber(name)
+	if mine < 0 { // ZooKeeper's counter has overflowed
+		return fmt.Errorf("%s has no valid sequence number: delete %s, so that the numbers start again", me, path)
 	}
-	mine := number(me)
 	for {
 		names, _, err := c.Children(ctx, path)
 		if err != nil {
 			return held(ctx, err)
 		}
-		before := slices.DeleteFunc(names, func(n string) bool { return number(n) < 0 || number(n) >= mine })
+		if !slices.Contains(names, name) {
+			return errDeleted
+		}
+		before := slices.DeleteFunc(names, func(n string) bool { return lockNumber(n) < 0 || lockNumber(n) >= mine })
 		if len(before) == 0 {
 			return nil
 		}
-		last := slices.MaxFunc(before, func(a, b string) int { return cmp.Compare(number(a), number(b)) })
+		last := slices.MaxFunc(before, func(a, b string) int { return cmp.Compare(lockNumber(a), lockNumber(b)) })
 		st, ok, gone, err := c.ExistsW(ctx, path+"/"+last)
 		switch {
 		case err != nil:
@@ -268,71 +278,80 @@ func held(ctx context.Context, err error) error {
 	return err
 }
 
-// underLock runs a command until it ends, and not for longer than the session is sure to live.
-func underLock(ctx context.Context, c *wire.Client, child *exec.Cmd) error {
-	signals := make(chan os.Signal, 4) // an interrupt reaches the child by itself, and is its matter
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	defer signal.Stop(signals)
-	if err := child.Start(); err != nil {
-		return usageError{err}
-	}
-	ended := make(chan error, 1)
-	go func() { ended <- child.Wait() }()
-	states := make(chan zk.State, 1)
-	following, stop := context.WithCancel(context.Background())
-	defer stop()
-	go func() {
-		for s, err := range c.States(following) {
-			if err != nil {
-				return
-			}
-			select {
-			case <-states:
-			default:
-			}
-			states <- s
+// runLocked runs a command for as long as the znode me is sure to exist.
+func (a *app) runLocked(ctx context.Context, c *wire.Client, me string, token zk.Zxid, command []string) error {
+	var first lease
+	err := a.brief(ctx, func(ctx context.Context) (err error) {
+		for err == nil && time.Until(first.Term) < c.Timeout()/4 { // a slow answer leaves too little of it
+			first, err = confirmLock(ctx, c, me, token)
 		}
-	}()
-	// A connection may have been dead for two thirds of the timeout before that shows: what is left is one third.
-	lost := time.NewTimer(time.Hour)
-	lost.Stop()
-	kill := time.NewTimer(time.Hour)
-	kill.Stop()
-	gone := false
-	for {
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	// An interrupt is the command's matter, so it must not end the renewals.
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	leases := make(chan lease)
+	var renewing sync.WaitGroup
+	defer renewing.Wait()
+	defer cancel()
+	renewing.Go(func() { renewLock(ctx, c, me, token, leases) })
+	env := append(os.Environ(), "ZK_TOKEN="+strconv.FormatInt(int64(token), 10))
+	return a.runSupervised(command, env, first, leases)
+}
+
+// confirmLock returns a lease if the holder's znode still exists.
+//
+// A connection proves nothing, because a partitioned server goes on answering
+// pings. A sync reaches the leader, and the session then lasts for two thirds
+// of its timeout. The lease ends early enough for the command to stop by then.
+func confirmLock(ctx context.Context, c *wire.Client, me string, token zk.Zxid) (lease, error) {
+	sent, timeout := time.Now(), c.Timeout()
+	if err := c.Sync(ctx); err != nil {
+		return lease{}, err
+	}
+	st, ok, err := c.Exists(ctx, me)
+	if err != nil {
+		return lease{}, err
+	}
+	if !ok || st.Czxid != token {
+		return lease{}, errDeleted
+	}
+	timeout = min(timeout, c.Timeout()) // a new connection negotiates it again
+	// The supervisor sees wall clock times only, so follow a clock that was set.
+	now := time.Now()
+	term := now.Add(timeout/2 - now.Sub(sent))
+	return lease{Term: term, Kill: term.Add(timeout / 12)}, nil
+}
+
+// renewLock sends leases until ctx ends or the lock is lost. In the second case
+// the last one ends at once.
+func renewLock(ctx context.Context, c *wire.Client, me string, token zk.Zxid, leases chan<- lease) {
+	var changed <-chan zk.Event
+	for ctx.Err() == nil {
+		if changed == nil { // if this fails, the next confirmation notices a deletion
+			_, _, changed, _ = c.ExistsW(ctx, me)
+		}
+		l, err := confirmLock(ctx, c, me, token)
+		lost := errors.Is(err, zk.ErrSessionExpired) || c.Err() != nil
+		if lost {
+			l = lease{Term: time.Now(), Kill: time.Now().Add(c.Timeout() / 12)}
+		}
+		if lost || err == nil {
+			select {
+			case leases <- l:
+			case <-ctx.Done():
+			}
+		}
+		if lost {
+			return
+		}
 		select {
-		case err := <-ended:
-			switch exit, ok := errors.AsType[*exec.ExitError](err); {
-			case gone:
-				return codedError{errors.New("the lock was lost, so the command was ended"), zk.ErrSessionExpired}
-			case ok:
-				return childStatus(max(exit.ExitCode(), 1))
-			default:
-				return err
-			}
-		case s := <-states:
-			switch {
-			case s == zk.StateActive && !gone:
-				lost.Stop()
-			case s == zk.StateSuspended:
-				lost.Reset(c.Timeout() / 4)
-			case s > zk.StateSuspended:
-				lost.Reset(0)
-			}
-		case <-lost.C:
-			gone = true
-			if child.Process.Signal(syscall.SIGTERM) != nil {
-				child.Process.Kill()
-			}
-			kill.Reset(c.Timeout() / 12)
-		case <-kill.C:
-			child.Process.Kill()
-		case s := <-signals:
-			if s != os.Interrupt {
-				child.Process.Signal(s)
-			}
+		case <-changed:
+			changed = nil
+		case <-time.After(c.Timeout() / 12):
 		case <-ctx.Done():
-			ctx = context.Background()
 		}
 	}
 }

@@ -110,3 +110,35 @@ func TestLockBesideRecipes(t *testing.T) {
 	must(t, err)
 	must(t, held.Release(t.Context()))
 }
+
+// A lock excludes others whatever its path is, and whichever client holds it.
+func TestLockExcludes(t *testing.T) {
+	_, addr := serve(t)
+	t.Setenv("ZK_SERVERS", addr)
+	for _, path := range []string{"/jobs/block-import", "/locks/lock-1"} {
+		zkctl(t, "", "lock", path, program, "lock", "--try", path, "echo", "no").want(t, exitNodeExists, "")
+	}
+	zkctl(t, "", "create", "/l").want(t, 0, "/l\n")
+	for _, name := range []string{"lock-", "block-a-lock-", strings.Repeat("a", 32) + "__lock__"} {
+		holder := start(t, "create", "-e", "-s", "/l/"+name)
+		holder.line()
+		zkctl(t, "", "lock", "--try", "/l", "echo", "no").want(t, exitNodeExists, "")
+		holder.end(sigterm)
+	}
+
+	// A waiter whose znode was deleted does not get the lock.
+	holder := start(t, "create", "-e", "-s", "/l/lock-")
+	holder.line()
+	waiter := start(t, "lock", "/l", "echo", "no")
+	var names []string
+	eventually(t, "two in line", func() bool {
+		names = strings.Fields(zkctl(t, "", "ls", "/l").out)
+		return len(names) == 2
+	})
+	zkctl(t, "", "delete", "/l/"+names[0]).want(t, 0, "")
+	holder.end(sigterm)
+	<-waiter.ended
+	if line, ran := <-waiter.lines; ran || waiter.cmd.ProcessState.ExitCode() != exitExpired {
+		t.Errorf("it printed %q, and ended with %v", line, waiter.cmd.ProcessState)
+	}
+}

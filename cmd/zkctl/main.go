@@ -12,8 +12,11 @@ import (
 )
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	a := &app{in: os.Stdin, out: os.Stdout, err: os.Stderr}
+	if len(os.Args) > 3 && os.Args[1] == supervisorArg {
+		os.Exit(a.report(a.supervise(os.Args[2], os.Args[3:])))
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	code := a.run(ctx, os.Args[1:])
 	stop()
 	os.Exit(code)

@@ -112,7 +112,8 @@ func (m *Member) attach(ctx context.Context, id SessionID, password []byte, cfg 
 	for {
 		cfg.Timeout = max(cfg.Timeout, timeout)
 		q := state.Request{
-			Kind: state.ReqAttach, Session: id, Timeout: cfg.Timeout.Milliseconds(), Password: string(password), IDs: ids,
+			Kind: state.ReqAttach, Session: id, Timeout: cfg.Timeout.Milliseconds(),
+			Password: string(password), IDs: ids,
 		}
 		sent := time.Now()
 		out, err := m.request(ctx, "attach", &q)

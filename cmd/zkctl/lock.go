@@ -117,9 +117,9 @@ func (a *app) contenders(ctx context.Context, c *wire.Client, args []string) err
 	if err != nil {
 		return err
 	}
+	others := []recipes.Part{recipes.PartReader, recipes.PartWriter, recipes.PartCandidate}
 	names = slices.DeleteFunc(names, func(n string) bool {
-		return lockNumber(n) < 0 &&
-			!slices.Contains([]recipes.Part{recipes.PartReader, recipes.PartWriter, recipes.PartCandidate}, recipes.PartOf(n))
+		return lockNumber(n) < 0 && !slices.Contains(others, recipes.PartOf(n))
 	})
 	slices.SortFunc(names, func(a, b string) int { return cmp.Compare(sequence(a), sequence(b)) })
 	list, shared := []contender{}, true

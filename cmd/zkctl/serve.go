@@ -101,7 +101,9 @@ func serveCommand(a *app) *cobra.Command {
 	flags.StringVar(&f.secretFile, "secret-file", "", "`file` with a secret that all members share. They then use TLS among themselves, without certificates; see zkctl secret")
 	flags.BoolVar(&f.plainToo, "plain-too", false, "with --tls-cert: also accept connections without TLS on the client port")
 	flags.StringVar(&f.adminAddr, "admin-addr", "", "`host:port` for the console, REST, metrics and health over HTTP; without a host, only this machine can connect")
-	flags.StringVar(&f.adminAccess, "admin-access", "read", "what callers from this machine may do at --admin-addr: read, write or operate. That includes all callers of a proxy on this machine. Others only see health and metrics")
+	flags.StringVar(&f.adminAccess, "admin-access", "read", "what callers from this machine may do at --admin-addr: "+
+		"read, write or operate. That includes all callers of a proxy on this machine. "+
+		"Others only see health and metrics")
 	flags.StringVar(&f.logLevel, "log-level", "warn", "what to log: debug, info, warn, error or off")
 	flags.IntVar(&f.dev, "dev-cluster", 0, "run a whole ensemble of `N` members in this process, to try things out")
 	return cmd

@@ -92,6 +92,18 @@ func (d *directory) remove(name string) error {
 
 func (d *directory) sync() error { return SyncDir(d.dir) }
 
+func (d *directory) free() (uint64, bool) { return freeIn(d.dir) }
+
+// freeOf returns the free bytes of a folder's volume, if it is on one.
+func freeOf(f folder) (bytes int64, known bool) {
+	volume, ok := f.(interface{ free() (uint64, bool) })
+	if !ok {
+		return 0, false
+	}
+	free, known := volume.free()
+	return int64(min(free, 1<<60)), known
+}
+
 // memory is a folder that ends with the process.
 type memory struct {
 	mu    sync.Mutex

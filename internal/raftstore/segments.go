@@ -13,6 +13,7 @@ import (
 	"math"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk/internal/codec"
@@ -21,6 +22,16 @@ import (
 const (
 	// segmentSize is what is written before it is used. The next segment is made when one is half full, so that nobody waits.
 	segmentSize = 4 << 20
+
+	// On a volume that is short of space a segment takes this part of what is
+	// free, but not less than minSegment. So the log can use the last bytes, and
+	// does not take those of a snapshot all at once.
+	segmentShare = 32
+	minSegment   = 16 << 10
+
+	// emptyFor is how long one compaction may empty segments. That takes flushes,
+	// and a call that runs for too long ends the member.
+	emptyFor = time.Second
 
 	// groupMost is about how much is flushed at once.
 	groupMost = 1 << 20
@@ -31,11 +42,12 @@ const (
 //
 // One call at a time may change it. GetLog may run beside that.
 type Segments struct {
-	folder editable
-	size   int    // of a new segment
-	oldest uint64 // segment
-	newest uint64
-	next   <-chan error // the segment after the newest is made; nil if nobody has begun to
+	folder  editable
+	size    int    // of a new segment
+	oldest  uint64 // segment
+	emptied uint64 // the newest segment that reap has emptied
+	newest  uint64
+	next    <-chan error // the segment after the newest is made; nil if nobody has begun to
 
 	// Of the newest segment.
 	file   editor // nil if it is not open
@@ -96,12 +108,12 @@ func openSegments(f editable, size int, fresh bool) (*Segments, error) {
 				g.oldest = n
 			}
 		} else if strings.HasSuffix(name, tmpSuffix) {
-			err = cmp.Or(err, f.remove(name))
+			f.remove(name) // or write does, when it needs the name
 		}
 	}
 	if g.oldest == 0 {
 		g.oldest, last = 1, 1
-		if fresh && err == nil {
+		if fresh {
 			err = g.make(1, 0)
 		}
 	}
@@ -120,11 +132,27 @@ func openSegments(f editable, size int, fresh bool) (*Segments, error) {
 
 // make makes a segment that has room for so many bytes at least.
 func (g *Segments) make(n uint64, room int) error {
-	b := make([]byte, max(g.size, room+5*headSize))
+	size := g.size
+	if free, known := freeOf(g.folder); known {
+		size = int(min(int64(size), max(free/segmentShare, minSegment)))
+	}
+	return g.write(n, max(size, room+5*headSize), nil)
+}
+
+// write writes a whole segment, with one group behind its opening unless that
+// is nil.
+func (g *Segments) write(n uint64, size int, group []byte) error {
+	b := make([]byte, size)
 	rand.Read(b[:keySize])
 	putHead(b, b[:keySize], 0, nil)
 	body := codec.AppendUvarint(codec.AppendUvarint(append(b[2*headSize:2*headSize], bodyOpening), n), uint64(len(b)))
 	putHead(b[headSize:], b[:keySize], uint32(len(body)), body)
+	if group != nil {
+		rest := b[2*headSize+len(body):]
+		putHead(rest, b[:keySize], uint32(len(group)), group)
+		copy(rest[headSize:], group)
+		putHead(rest[headSize+len(group):], b[:keySize], 0, nil)
+	}
 	name := segmentName(n)
 	tmp := name + tmpSuffix
 	if err := g.folder.remove(tmp); err != nil {
@@ -139,10 +167,11 @@ func (g *Segments) make(n uint64, room int) error {
 	if err == nil {
 		err = g.folder.rename(tmp, name)
 	}
-	if err == nil {
-		err = g.folder.sync()
+	if err != nil {
+		g.folder.remove(tmp) // it may hold the last free bytes of the volume
+		return err
 	}
-	return err
+	return g.folder.sync()
 }
 
 // enter leaves the newest segment and goes on in the next one, after it has read it.
@@ -338,8 +367,18 @@ func (g *Segments) reap() (err error) {
 		err = g.reader.Close()
 		g.from, g.reader = 0, nil
 	}
-	for ; g.oldest < keep && err == nil; g.oldest++ {
-		err = g.folder.remove(segmentName(g.oldest))
+	for g.oldest < keep && g.folder.remove(segmentName(g.oldest)) == nil {
+		g.oldest++
+	}
+	// Windows does not remove a file that another program has open. The log may
+	// have no gap, so the segments behind that one stay until it is gone. They
+	// give up their space all the same: each becomes a deletion of all before it.
+	deletion := codec.AppendUvarint(codec.AppendUvarint([]byte{bodyDeletion}, 0), math.MaxInt64)
+	began := time.Now()
+	for n := max(g.oldest, g.emptied) + 1; n < keep && time.Since(began) < emptyFor; n++ {
+		if g.write(n, 8*headSize, deletion) == nil { // else it is in use too, and stays as it is
+			g.emptied = n
+		}
 	}
 	return err
 }

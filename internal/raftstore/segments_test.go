@@ -639,3 +639,82 @@ func FuzzSegments(f *testing.F) {
 		open(p)
 	})
 }
+
+// inUse is a folder that can neither remove nor replace some files.
+type inUse struct {
+	*platter
+	names []string
+}
+
+func (f *inUse) remove(name string) error {
+	if slices.Contains(f.names, name) {
+		return fs.ErrPermission
+	}
+	return f.platter.remove(name)
+}
+
+func (f *inUse) rename(from, to string) error {
+	if slices.Contains(f.names, to) && f.files()[to] != nil {
+		return fs.ErrPermission
+	}
+	return f.platter.rename(from, to)
+}
+
+// Segments that another program holds open stop neither the log nor its
+// compaction, and go once they are released (P21).
+func TestSegmentsInUse(t *testing.T) {
+	for _, held := range [][]string{{"1.segment"}, {"2.segment"}, {"1.segment", "3.segment", "4.segment"}} {
+		disk := &inUse{newPlatter(1 << 30), held}
+		g, err := openSegments(disk, smallSegment, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, c := range lifeOf() {
+			if err := c.do(g); err != nil {
+				t.Fatalf("%v, %s: %v", held, c.name, err)
+			}
+			for after := range disk.crashed {
+				again, err := openSegments(&inUse{after, held}, smallSegment, false)
+				if err != nil || !same(readAll(t, again), c.log) {
+					t.Fatalf("%v: another log after %s and a crash: %v", held, c.name, err)
+				}
+				again.Close()
+			}
+		}
+		for name, data := range disk.files() {
+			dead := segmentNumber(name) > 0 && segmentNumber(name) < uint64(g.places[0].segment)
+			if dead && !slices.Contains(held, name) && len(data) >= smallSegment {
+				t.Errorf("%v: %s still takes %d bytes", held, name, len(data))
+			}
+		}
+		g.Close()
+		if g, err = openSegments(disk.platter, smallSegment, false); err != nil {
+			t.Fatal(err)
+		}
+		if g.Close(); disk.files()[held[0]] != nil {
+			t.Errorf("%s stays after its release", held[0])
+		}
+	}
+}
+
+// tight is a folder on a volume with so many free bytes.
+type tight struct {
+	*platter
+	bytes uint64
+}
+
+func (f tight) free() (uint64, bool) { return f.bytes, true }
+
+// On a volume that is nearly full the log makes small segments.
+func TestSegmentsShrink(t *testing.T) {
+	for free, want := range map[uint64]int{1 << 30: segmentSize, 32 << 20: 1 << 20, 100 << 10: minSegment} {
+		disk := tight{newPlatter(1 << 30), free}
+		g, err := openSegments(disk, segmentSize, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if g.Close(); len(disk.files()["1.segment"]) != want {
+			t.Errorf("with %d bytes free a segment has %d", free, len(disk.files()["1.segment"]))
+		}
+	}
+}

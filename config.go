@@ -116,7 +116,17 @@ type Config struct {
 
 	// SnapshotBytes is how much log is written between snapshots. The default is 64 MiB, or as much as a snapshot takes if that is more.
 	// The last 128 entries before a snapshot stay in the log, for followers that are a little behind.
+	// Where the disk is short of space, snapshots come sooner and fewer entries stay.
 	SnapshotBytes int64
+
+	// MaxDataBytes limits the size of the tree: its paths, data and ACLs, with 64
+	// bytes for each znode and 256 for each session. Writes that would exceed it
+	// fail with ErrNoSpace. Reads, deletes, sessions, locks and writes that do
+	// not grow the tree go on. The smallest limit among the voters counts.
+	//
+	// A disk sets a limit too, because it has to hold two snapshots and some
+	// log: 416 MiB on a volume of 1 GiB. With the default, 0, that is the only one.
+	MaxDataBytes int64
 
 	// ReapInterval is how often the leader looks for empty containers and overdue TTL znodes; default 1 min.
 	ReapInterval time.Duration
@@ -307,6 +317,7 @@ func (c *Config) problem() error {
 		{"MaxQueuedBytes", int64(c.MaxQueuedBytes), 2 * int64(c.MaxValueSize), math.MaxInt64},
 		{"WatchBuffer", int64(c.WatchBuffer), 1, 1 << 20},
 		{"SnapshotBytes", c.SnapshotBytes, 0, math.MaxInt64},
+		{"MaxDataBytes", c.MaxDataBytes, 0, math.MaxInt64},
 		{"Voters", int64(c.Voters), 0, 15},
 		{"ReapInterval", int64(c.ReapInterval), 1, math.MaxInt64},
 	} {

@@ -112,6 +112,11 @@ const (
 	ErrStale Code = -1011
 	// ErrStream means that the caller's reader or writer failed. The error wraps that one's own.
 	ErrStream Code = -1012
+	// ErrNoSpace means that a write was refused, and has changed nothing,
+	// because the tree is at its size limit or a voter's disk is nearly full.
+	// See Config.MaxDataBytes. Clients of the ZooKeeper port get
+	// ErrQuotaExceeded.
+	ErrNoSpace Code = -1013
 )
 
 // Error is what every method of this package returns. errors.Is finds its Code and its cause.

@@ -114,6 +114,11 @@ type Stats struct {
 	Refusals          int64                  // streams between members that an end refused because of a certificate, or of none
 	Created, Deleted  Summary[int64]         // watchers told of a creation, of a deletion; changes without a watcher do not count
 	Changed, Children Summary[int64]         // and of a change of data, of children
+
+	SizeBytes      int64 // of the tree, as Config.MaxDataBytes counts it
+	SizeLimitBytes int64 // the smallest limit of this member and the voters; -1 if there is none
+	DiskFreeBytes  int64 // of this member's volume; -1 if that is unknown
+	NoSpaceWrites  int64 // writes that this member refused with ErrNoSpace
 }
 
 // counters are written from everywhere.
@@ -140,6 +145,8 @@ func (m *Member) Stats() Stats {
 			}
 		}
 	})
+	st.SizeBytes, st.SizeLimitBytes, st.DiskFreeBytes = m.ensemble.Space()
+	st.NoSpaceWrites = c.NoSpace.Load()
 	st.Committed = max(st.Applied, Zxid(m.stats.Committed.Load()))
 	n, overflows := m.watches.counts()
 	st.Watches, st.WatchOverflows = int64(n), overflows

@@ -30,6 +30,12 @@ type Storage struct {
 	// Snapshots keeps whole states, the two newest at least. A snapshot counts once its sink is closed; List has the
 	// newest first. If it has a method Room(bytes int64) error, that is asked before each snapshot whether there is room
 	// for one of about that size; an error puts it off.
+	//
+	// If it has a method Free() (bytes int64, known bool), the member takes that
+	// for the free space of one volume with the log and the snapshots, and keeps
+	// it from filling up: see Config.MaxDataBytes. If it also has Prune() error,
+	// the member calls that to remove all snapshots but the newest when space is
+	// short.
 	Snapshots raft.SnapshotStore
 }
 

@@ -90,8 +90,8 @@ func (s *Session) checkPath(op, path, full string) error {
 
 // Create creates a znode and returns it. Its path includes the sequence number, if you asked for one. Data is copied, and nil is
 // stored as null. The ACL is OpenACL. For another ACL, or a time to live, use OpCreate and Do. Errors: ErrNodeExists, ErrNoNode
-// (parent), ErrNoChildrenForEphemerals, ErrNoAuth, ErrQuotaExceeded, ErrTooLarge, ErrThrottled, ErrBadArguments, and those of
-// every write.
+// (parent), ErrNoChildrenForEphemerals, ErrNoAuth, ErrQuotaExceeded, ErrTooLarge, ErrThrottled, ErrBadArguments,
+// ErrNoSpace, and those of every write.
 func (s *Session) Create(ctx context.Context, path string, data []byte, mode CreateMode) (Znode, error) {
 	o := OpCreate(path, data, mode)
 	r, err := s.Do(ctx, o)
@@ -102,7 +102,7 @@ func (s *Session) Create(ctx context.Context, path string, data []byte, mode Cre
 }
 
 // Set replaces a znode's data if its version is the one given, or AnyVersion. Errors: ErrNoNode, ErrBadVersion,
-// ErrNoAuth, ErrQuotaExceeded, ErrTooLarge, and those of every write.
+// ErrNoAuth, ErrQuotaExceeded, ErrTooLarge, ErrNoSpace, and those of every write.
 func (s *Session) Set(ctx context.Context, path string, data []byte, version int32) (Stat, error) {
 	r, err := s.Do(ctx, OpSet(path, data, version))
 	return r.Stat, err

@@ -117,7 +117,7 @@ func (m *Member) agreement() ensemble.Config {
 		ID: c.ID, Dir: c.Dir, Advertise: c.Advertise, Join: c.Join, NonVoter: c.NonVoter, Voters: c.Voters, Zone: c.Zone, Resolve: c.Resolve,
 		Heartbeat: c.Heartbeat, Election: c.Election, MaxQueuedWrites: c.MaxQueuedWrites, MaxQueuedBytes: c.MaxQueuedBytes, SnapshotBytes: c.SnapshotBytes,
 		ReapInterval: c.ReapInterval, EnforceQuota: c.EnforceQuota, RefuseTTL: c.RefuseTTL, DisableCommitNotice: c.DisableCommitNotice,
-		Now: c.Now, Margin: c.marginOf, Log: m.log,
+		Now: c.Now, Margin: c.marginOf, Log: m.log, MaxDataBytes: c.MaxDataBytes,
 	}
 	if c.Transport != nil { // a nil Transport is no nil raftnet.Transport
 		a.Transport = c.Transport

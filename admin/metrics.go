@@ -77,6 +77,11 @@ func figures(ctx context.Context, m *zk.Member) []metric {
 	gauge("zk_data_bytes", "Bytes of paths and data.", float64(st.DataBytes))
 	gauge("zk_kept_bytes", "Bytes of old versions kept for open Views.", float64(st.KeptBytes))
 	gauge("zk_log_size_bytes", "Bytes of the log on disk.", float64(st.LogBytes))
+	gauge("zk_size_bytes", "Size of the tree as it counts against its limit.", float64(st.SizeBytes))
+	gauge("zk_size_limit_bytes", "Size above which the tree may not grow; -1 for none.", float64(st.SizeLimitBytes))
+	if st.DiskFreeBytes >= 0 {
+		gauge("zk_disk_free_bytes", "Free bytes of the member's volume.", float64(st.DiskFreeBytes))
+	}
 	gauge("zk_sessions", "Sessions of the ensemble.", float64(st.Sessions))
 	gauge("zk_local_sessions", "Sessions that this member alone knows.", float64(st.LocalSessions))
 	gauge("zk_watches", "Watches on this member.", float64(st.Watches))
@@ -86,6 +91,7 @@ func figures(ctx context.Context, m *zk.Member) []metric {
 	counter("zk_linearizable_reads_total", "Reads and syncs that asked the leader.", st.LinearReads)
 	counter("zk_scanned_znodes_total", "Znodes that lists and walks went over.", st.Scanned)
 	counter("zk_write_failures_total", "Writes that were refused.", st.Failures)
+	counter("zk_no_space_writes_total", "Writes refused at the size limit, or near a full disk.", st.NoSpaceWrites)
 	counter("zk_entries_total", "Log entries that this member made of its writes.", st.Frames)
 	counter("zk_entries_forwarded_total", "Log entries sent to another member, the leader.", st.Forwards)
 	counter("zk_entries_repeated_total", "Log entries sent more than once.", st.Redrives)

@@ -68,6 +68,7 @@ var statuses = map[zk.Code]struct {
 	zk.ErrStale:                   {503, "Stale"},
 	zk.ErrViewExpired:             {503, "ViewExpired"},
 	zk.ErrQuotaExceeded:           {507, "QuotaExceeded"},
+	zk.ErrNoSpace:                 {507, "NoSpace"},
 }
 
 // conflicts are the errors of package recipes that callers can do something about.

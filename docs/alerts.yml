@@ -44,6 +44,15 @@ groups:
         expr: increase(zk_watch_events_dropped_total[15m]) > 0
         labels: {severity: warning}
         annotations: {summary: "A watch on {{ $labels.instance }} overflowed: its consumer reads everything again each time."}
+      - alert: ZkSpaceLow
+        expr: zk_size_bytes / zk_size_limit_bytes > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "The tree takes {{ $value | humanizePercentage }} of its size limit: delete znodes, or enlarge the smallest volume or MaxDataBytes."}
+      - alert: ZkNoSpace
+        expr: increase(zk_no_space_writes_total[5m]) > 0
+        labels: {severity: critical}
+        annotations: {summary: "The member on {{ $labels.instance }} refuses writes for lack of space: its log names the limit or the disk."}
       - alert: ZkMuchData
         expr: zk_data_bytes > 2e9
         for: 15m

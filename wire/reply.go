@@ -28,6 +28,8 @@ func visible(code zk.Code) zk.Code {
 	switch {
 	case code == zk.ErrTooLarge:
 		return zk.ErrBadArguments
+	case code == zk.ErrNoSpace:
+		return zk.ErrQuotaExceeded
 	case code <= -1000:
 		return zk.ErrSystem
 	}

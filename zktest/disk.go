@@ -281,12 +281,12 @@ func (s *headSnapshots) Free() (bytes int64, ok bool) {
 	return max(d.size-d.has.used(), 0), d.size > 0
 }
 
-// Room returns an error if a snapshot of so many bytes does not fit.
-func (s *headSnapshots) Room(bytes int64) error {
-	if free, ok := s.Free(); ok && free < bytes {
-		return fmt.Errorf("zktest: %w", syscall.ENOSPC)
-	}
-	return nil
+// Prune removes all snapshots but the newest.
+func (s *headSnapshots) Prune() error {
+	return s.head.write(func(c *content) error {
+		c.snaps = c.snaps[:min(1, len(c.snaps))]
+		return nil
+	})
 }
 
 func (s *headSnapshots) Create(v raft.SnapshotVersion, index, term uint64, conf raft.Configuration, at uint64, _ raft.Transport) (raft.SnapshotSink, error) {

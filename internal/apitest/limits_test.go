@@ -3,10 +3,14 @@
 package apitest
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"iter"
 	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
 	"runtime"
 	"slices"
 	"strconv"
@@ -17,6 +21,8 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/admin"
+	"github.com/zk/zk/wire"
 	"github.com/zk/zk/zktest"
 )
 
@@ -523,4 +529,76 @@ func firstError[T any](seq iter.Seq2[T, error]) error {
 		return err
 	}
 	return nil
+}
+
+// At the size limit every door refuses growth with an error that its callers
+// know, and lets them delete (P21).
+func TestNoSpaceThroughEveryDoor(t *testing.T) {
+	const limit = 100_000
+	ctx, m, s := single(t, zk.Config{MaxDataBytes: limit, Logger: slog.New(slog.DiscardHandler)})
+	value := make([]byte, 60_000)
+	_, err := s.Create(ctx, "/a", value, zk.Persistent)
+	must(t, err)
+	var backup bytes.Buffer
+	_, err = m.Backup(ctx, &backup)
+	must(t, err)
+
+	before := m.Applied()
+	_, err = s.Create(ctx, "/b", value, zk.Persistent)
+	wants(t, err, zk.ErrNoSpace)
+	if zk.MaybeApplied(err) || m.Applied() != before || !strings.Contains(err.Error(), "Config.MaxDataBytes") {
+		t.Errorf("%v, at %v after %v", err, m.Applied(), before)
+	}
+	_, err = s.Create(ctx, "/a", value, zk.Persistent)
+	wants(t, err, zk.ErrNodeExists)
+
+	// Pipelined calls keep their order, and only the one that is too much fails.
+	done, l := make(chan *zk.Call, 3), s.Listener()
+	calls := []*zk.Call{
+		l.Go(ctx, done, node("/1")), l.Go(ctx, done, zk.OpSet("/1", value, -1)), l.Go(ctx, done, del("/1")),
+	}
+	for i, want := range []zk.Code{0, zk.ErrNoSpace, 0} {
+		if c := <-done; c != calls[i] || zk.CodeOf(c.Error) != want {
+			t.Errorf("answer %d: %v to %v", i, c.Error, c.Ops[0].Name())
+		}
+	}
+
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	server := &wire.Server{Member: m}
+	defer server.Close()
+	go server.Serve(listener)
+	client, err := wire.Dial(ctx, wire.ClientConfig{Servers: []string{listener.Addr().String()}})
+	must(t, err)
+	defer client.Close()
+	_, err = client.Create(ctx, "/b", value, zk.Persistent)
+	wants(t, err, zk.ErrQuotaExceeded)
+	_, err = client.Txn(ctx, wire.OpCreate("/c", nil, zk.Persistent), wire.OpCreate("/b", value, zk.Persistent))
+	wants(t, err, zk.ErrQuotaExceeded)
+
+	handler := &admin.Handler{Member: m, Auth: func(*http.Request) (admin.Caller, error) {
+		return admin.Caller{Access: admin.Operate}, nil
+	}}
+	answer := httptest.NewRecorder()
+	put := httptest.NewRequest("PUT", "http://localhost/api/v1/znodes/b?create", bytes.NewReader(value))
+	handler.ServeHTTP(answer, put)
+	if answer.Code != 507 || !strings.Contains(answer.Body.String(), `"NoSpace"`) {
+		t.Errorf("over HTTP: %d %s", answer.Code, answer.Body)
+	}
+	answer = httptest.NewRecorder()
+	handler.ServeHTTP(answer, httptest.NewRequest("GET", "http://localhost/metrics", nil))
+	for _, line := range []string{"zk_no_space_writes_total 5", "zk_size_limit_bytes 100000"} {
+		if !strings.Contains(answer.Body.String(), line+"\n") {
+			t.Errorf("the metrics lack %q", line)
+		}
+	}
+
+	must(t, client.Delete(ctx, "/a", zk.AnyVersion))
+	_, err = client.Create(ctx, "/b", value, zk.Persistent)
+	must(t, err)
+
+	// A backup replaces the tree, so it has to fit by itself.
+	_, small, _ := single(t, zk.Config{MaxDataBytes: limit / 2, Logger: slog.New(slog.DiscardHandler)})
+	wants(t, small.Restore(ctx, bytes.NewReader(backup.Bytes())), zk.ErrNoSpace)
+	must(t, m.Restore(ctx, &backup))
 }

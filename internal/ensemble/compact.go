@@ -17,12 +17,14 @@ func (e *Ensemble) Snapshot() error {
 	if err := e.awaitUnstaged(); err != nil {
 		return err
 	}
+	e.space.compacting.Lock()
+	defer e.space.compacting.Unlock()
 	if err := e.room(); err != nil {
 		return err
 	}
 	began := time.Now()
 	e.persisted.Store(&SnapshotInfo{Zxid: e.Applied()})
-	err := e.raft.Snapshot().Error()
+	err := e.writeSnapshot()
 	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
 		return nil
 	}
@@ -39,9 +41,40 @@ func (e *Ensemble) Snapshot() error {
 	return err
 }
 
+// writeSnapshot has raft write a snapshot, and cuts the log down to what the
+// disk can afford.
+func (e *Ensemble) writeSnapshot() error {
+	s := e.space
+	estimate := e.size() - s.unmeasured.Load()
+	s.setWriting(true)
+	defer e.measureSpace()
+	defer s.setWriting(false)
+	if err := e.raft.Snapshot().Error(); err != nil {
+		return err
+	}
+	s.unmeasured.Store(max(e.persisted.Load().Bytes-estimate, 0))
+	return e.trimLog()
+}
+
+// trimLog deletes as much of the log before the snapshot as the disk needs.
+func (e *Ensemble) trimLog() error {
+	if v, known := e.measureSpace(); known {
+		return e.store.Trim(v.trailing(e.size()))
+	}
+	return nil
+}
+
+// snapshotLags reports whether a snapshot would have more than the last one.
+// After a start it would not, until a leader has said what is committed.
+func (e *Ensemble) snapshotLags() bool { return e.applied.Load() > e.store.Covered() }
+
 // room asks whether there is room for a snapshot: one that fails on the way ends the member.
 func (e *Ensemble) room() error {
-	err := e.store.Room(e.size())
+	size := e.size()
+	err := e.store.Room(size)
+	if v, known := e.measureSpace(); err == nil && known && !v.fits(size) {
+		err = fmt.Errorf("%w: it takes about %d bytes, and %d are free", state.ErrNoSpace, size, v.Free)
+	}
 	if err == nil {
 		return nil
 	}
@@ -49,16 +82,6 @@ func (e *Ensemble) room() error {
 		e.log.Warn("snapshot is put off: the log goes on growing", "err", err, "more", quiet)
 	}
 	return fmt.Errorf("snapshot put off: %w", err)
-}
-
-// size is about how many bytes a snapshot takes.
-func (e *Ensemble) size() (bytes int64) {
-	const each = 64 // of a znode besides its path and data, or so
-	e.machine.Read(func(st *state.State) {
-		s := st.Size()
-		bytes = s.Bytes + each*int64(s.Znodes)
-	})
-	return bytes
 }
 
 // leastLog is how much log there is between snapshots if the state is small.
@@ -84,18 +107,26 @@ func (e *Ensemble) logBound(first bool) int64 {
 	return bound
 }
 
-// compact takes a snapshot whenever enough log has been written, or as soon as it can be taken after that.
+// compact takes a snapshot whenever the log has grown enough since the last one,
+// and sooner if the disk needs it.
 func (e *Ensemble) compact() {
 	tick := time.NewTicker(time.Second)
-	done, first := -e.store.LogBytes(), true // bytes that the last snapshot covers
-	for {
+	for first := true; ; {
 		select {
 		case <-tick.C:
-			if written := e.store.AppendedBytes(); written-done >= e.logBound(first) && e.Snapshot() == nil {
-				done, first = written, false
+			bound := e.logBound(first)
+			if e.store.LogBytes() < bound || e.store.AppendedBytes()-e.store.AppendedAt(e.store.Covered()) < bound {
+				continue
 			}
+		case <-e.space.due:
 		case <-e.stop:
 			return
+		}
+		if e.snapshotLags() {
+			first = e.Snapshot() != nil && first
+		} else if e.applied.Load() == e.store.Covered() {
+			e.trimLog()                   // a failure ends the member
+			Pause(e.life, spaceBusyEvery) // its measurement may have asked again
 		}
 	}
 }

@@ -33,6 +33,7 @@ type Config struct {
 	MaxQueuedWrites         int
 	MaxQueuedBytes          int
 	SnapshotBytes           int64 // 0 is for logBound to choose
+	MaxDataBytes            int64 // 0 for no limit but the disk
 	ReapInterval            time.Duration
 	EnforceQuota, RefuseTTL bool
 	DisableCommitNotice     bool
@@ -100,6 +101,7 @@ type Ensemble struct {
 	clock     clock
 	pace      pace
 	slow      slowness
+	space     *space
 	peers     addressBook
 
 	logged    memory                       // what the log said while it was opened
@@ -128,6 +130,7 @@ func New(stats *Counters) *Ensemble {
 	e := &Ensemble{stats: stats, booted: make(chan struct{}), reshaped: make(chan struct{}, 1), changed: make(chan struct{})}
 	e.life, e.kill = context.WithCancel(context.Background())
 	e.stop = e.life.Done()
+	e.space = newSpace()
 	stats.Elections.start()
 	return e
 }
@@ -153,7 +156,9 @@ func (e *Ensemble) Start(ctx context.Context, cfg Config, store *Store, machine 
 	if err := e.boot(ctx); err != nil {
 		return err
 	}
-	e.noteRole() // so that nobody sees it without one; from now on follow does
+	e.noteRole()     // so that nobody sees it without one; from now on follow does
+	e.measureSpace() // before the first write
+	e.work.Go(e.monitorSpace)
 	e.work.Go(e.writes.run)
 	e.work.Go(e.follow)
 	e.work.Go(e.compact)

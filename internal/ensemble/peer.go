@@ -205,6 +205,8 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 		return e.administered(ctx, from, &r)
 	case kindStatus:
 		return answer(nil, e.appendStatus(nil))
+	case kindSpace:
+		return e.answerSpace(from.ID, &r)
 	case kindFounder:
 		return e.asFounder(from.Addr)
 	case kindForgot:

@@ -63,6 +63,7 @@ func FuzzHandle(f *testing.F) {
 	f.Add(byte(kindAdmin), codec.AppendString([]byte{adminTransfer}, ""))
 	f.Add(byte(kindAdmin), codec.AppendBool(state.AppendMember([]byte{adminJoin}, state.Member{ID: "x", Addr: "y"}), true))
 	f.Add(byte(kindStatus), []byte{})
+	f.Add(byte(kindSpace), appendBudget(nil, noBudget, 1))
 	f.Add(byte(99), []byte{1})
 	f.Fuzz(func(t *testing.T, kind byte, body []byte) {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Millisecond)

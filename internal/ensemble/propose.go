@@ -33,6 +33,9 @@ type proposer struct {
 
 	vain, passes int // of run: for how many frames not to regroup, when that was in vain last, and of those that are left
 
+	screening bool      // of run: space is short, so only admitted calls are packed
+	stalled   time.Time // of run: since when writes wait for space; zero if they do not
+
 	mu     sync.Mutex // guards the fields below
 	queue  []*Call
 	bytes  int
@@ -64,8 +67,9 @@ type Call struct {
 	Err  error
 	Gone []string // ephemerals that went with the session that it ended, if somebody asks for that
 
-	framed bool // may be applied from here on
-	ended  atomic.Bool
+	admitted bool // there is space for it; belongs to the proposer's goroutine
+	framed   bool // may be applied from here on
+	ended    atomic.Bool
 }
 
 // NewCall returns a call for a request.
@@ -91,7 +95,7 @@ func (p *proposer) leave(c *Call, late func(state.Outcome, error)) bool {
 		return false
 	default:
 	}
-	if p.closed != nil {
+	if p.closed != nil || !c.framed { // one that is in no frame is being rejected
 		return false
 	}
 	if late != nil {
@@ -125,15 +129,23 @@ func (p *proposer) roomLocked() {
 	}
 }
 
+// batchLocked returns how many calls from the head of the queue go into a frame,
+// and their bytes.
+func (p *proposer) batchLocked(admittedOnly bool) (n, size int) {
+	for _, c := range p.queue[:min(len(p.queue), state.MaxFrameRequests)] {
+		if n > 0 && size+len(c.Raw) > state.MaxFrameBytes || admittedOnly && !c.admitted {
+			break
+		}
+		n, size = n+1, size+len(c.Raw)
+	}
+	return n, size
+}
+
 // pack makes a frame of what waits.
 func (p *proposer) pack() *flight {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	n, size := 0, 0
-	for n < len(p.queue) && n < state.MaxFrameRequests && (n == 0 || size+len(p.queue[n].Raw) <= state.MaxFrameBytes) {
-		size += len(p.queue[n].Raw)
-		n++
-	}
+	n, size := p.batchLocked(p.screening)
 	if n == 0 {
 		return nil
 	}
@@ -217,7 +229,11 @@ func (p *proposer) run() {
 		case <-p.e.stop:
 			return
 		}
-		for f := p.pack(); f != nil; f = p.pack() {
+		for p.admit() {
+			f := p.pack()
+			if f == nil { // the caller has withdrawn it
+				continue
+			}
 			began := time.Now()
 			if !p.drive(f) {
 				return

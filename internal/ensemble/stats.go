@@ -18,7 +18,7 @@ type Counters struct {
 	Linear, Writes, Failures, Forwards, Redrives, Frames, Packed atomic.Int64
 	Committed                                                    atomic.Int64 // zxid, as the leader told it
 	Waiting, SnapshotsSent, Expired, Reaped                      atomic.Int64
-	Faults, Mismatches                                           atomic.Int64
+	Faults, Mismatches, NoSpace                                  atomic.Int64
 	Loading, Loaded                                              atomic.Int64
 	Latency, Commit, Apply, Propagation, Written, Snapshots      measure.Recorder[time.Duration]
 	Proposals                                                    measure.Recorder[int64]

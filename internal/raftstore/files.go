@@ -28,9 +28,6 @@ const (
 	// gigabyte.
 	syncEvery = 8 << 20
 
-	// roomBeside is what a snapshot must leave free, for the log above all.
-	roomBeside = 32 << 20
-
 	snapSuffix = ".snapshot"
 	tmpSuffix  = ".tmp"
 )
@@ -43,7 +40,6 @@ const (
 // Open says what is wrong.
 type Files struct {
 	folder folder
-	free   func() (bytes uint64, ok bool) // nil: there is always room
 	logger *slog.Logger
 
 	mu     sync.Mutex
@@ -57,28 +53,14 @@ func OpenFiles(dir string, logger *slog.Logger) (*Files, error) {
 	if err := makeDir(dir); err != nil {
 		return nil, err
 	}
-	s, err := openFiles(&directory{dir}, logger)
-	if err != nil {
-		return nil, err
-	}
-	s.free = func() (uint64, bool) { return freeIn(dir) }
-	return s, nil
+	return openFiles(&directory{dir}, logger)
 }
 
-// ErrNoRoom is returned when there is no room for another snapshot.
-var ErrNoRoom = errors.New("no room for a snapshot")
+// Free returns how many bytes may still be written to the volume, if that is known.
+func (s *Files) Free() (bytes int64, known bool) { return freeOf(s.folder) }
 
-// Room returns an error that wraps ErrNoRoom if a snapshot of about so many bytes would fill the disk. A snapshot that
-// fails for that ends the member, which can go on for a while without it.
-func (s *Files) Room(bytes int64) error {
-	if s.free == nil {
-		return nil
-	}
-	if free, ok := s.free(); ok && free < uint64(bytes)+roomBeside {
-		return fmt.Errorf("%w of some %d MiB: %d MiB are free", ErrNoRoom, bytes>>20, free>>20)
-	}
-	return nil
-}
+// Prune removes all snapshots but the newest.
+func (s *Files) Prune() error { return s.reap(1) }
 
 // NewMemory returns a store that ends with the process.
 func NewMemory(logger *slog.Logger) *Files {
@@ -96,9 +78,7 @@ func openFiles(f folder, logger *slog.Logger) (*Files, error) {
 		if n, ok := parseSnapName(strings.TrimSuffix(name, tmpSuffix)); ok {
 			s.number = max(s.number, n.number)
 			if strings.HasSuffix(name, tmpSuffix) {
-				if err := f.remove(name); err != nil {
-					return nil, err
-				}
+				s.remove(name)
 			}
 		}
 	}
@@ -210,19 +190,28 @@ func (s *Files) Create(v raft.SnapshotVersion, index, term uint64, c raft.Config
 	return &sink{files: s, w: w, meta: meta}, nil
 }
 
-// reap removes all but the newest. What cannot be removed, because it is being
-// read on Windows, is tried again next time.
-func (s *Files) reap() error {
+// reap removes all but so many of the newest, once those are sure to outlive a
+// crash.
+func (s *Files) reap(keep int) error {
 	names, err := s.names()
+	if err == nil {
+		err = s.folder.sync()
+	}
 	if err != nil {
 		return err
 	}
-	for _, n := range names[min(len(names), keepSnapshots):] {
-		if err := s.folder.remove(n.String()); err != nil {
-			s.logger.Debug("removing an old snapshot", "err", err)
-		}
+	for _, n := range names[min(len(names), keep):] {
+		s.remove(n.String())
 	}
 	return nil
+}
+
+// remove removes a file that the member does not need. Windows refuses that
+// while another program reads it: then it is tried again next time.
+func (s *Files) remove(name string) {
+	if err := s.folder.remove(name); err != nil {
+		s.logger.Debug("removing an old snapshot", "err", err)
+	}
 }
 
 // sink writes one snapshot. Raft closes it, or cancels it, more than once.
@@ -278,9 +267,7 @@ func (k *sink) Close() error {
 		k.files.folder.remove(k.meta.ID + tmpSuffix)
 		return k.err
 	}
-	if k.err = k.files.folder.sync(); k.err == nil {
-		k.err = k.files.reap()
-	}
+	k.err = k.files.reap(keepSnapshots)
 	return k.err
 }
 

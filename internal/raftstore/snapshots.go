@@ -21,8 +21,10 @@ type snapshots struct {
 	store *Store
 	under raft.SnapshotStore
 
-	mu      sync.Mutex
-	damaged []string // ids
+	mu      sync.Mutex // guards the fields below
+	damaged []string   // ids
+	usage   Usage      // but for the log
+	known   bool       // usage.Free is
 }
 
 // GuardSnapshots returns a store of snapshots for the same raft, on top of
@@ -70,7 +72,9 @@ func (s *Store) GuardSnapshots(under raft.SnapshotStore) (raft.SnapshotStore, er
 			}
 		}
 	}
-	return &snapshots{store: s, under: under}, nil
+	s.snapshots = &snapshots{store: s, under: under}
+	s.snapshots.noteSizes(metas)
+	return s.snapshots, nil
 }
 
 // cover notes a complete snapshot. One that raft began before it installed
@@ -86,21 +90,34 @@ func (s *Store) cover(end position) {
 	}
 }
 
+// list lists all snapshots, and notes their sizes.
+func (s *snapshots) list() (metas []*raft.SnapshotMeta, err error) {
+	err = s.store.attempt("listing the snapshots", -1, func() (err error) { metas, err = s.under.List(); return err })
+	if err == nil {
+		s.noteSizes(metas)
+	}
+	return metas, err
+}
+
+func (s *snapshots) isDamaged(id string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Contains(s.damaged, id)
+}
+
 // List leaves out what is damaged, and an older snapshot that the log does not
 // lead on from: raft restores the first that can be opened.
-func (s *snapshots) List() (metas []*raft.SnapshotMeta, err error) {
-	err = s.store.attempt("listing the snapshots", -1, func() (err error) { metas, err = s.under.List(); return err })
+func (s *snapshots) List() ([]*raft.SnapshotMeta, error) {
+	metas, err := s.list()
 	if err != nil {
 		return nil, err
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	usable := metas[:0:0]
 	for i, m := range metas {
 		if i > 0 && !s.store.covers(metas[i-1], m) {
 			break
 		}
-		if !slices.Contains(s.damaged, m.ID) {
+		if !s.isDamaged(m.ID) {
 			usable = append(usable, m)
 		}
 	}
@@ -159,7 +176,7 @@ func (s *snapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Co
 	if err != nil {
 		return nil, err
 	}
-	return &guardedSink{s.store, k, position{index, term}}, nil
+	return &guardedSink{store: s.store, of: s, under: k, end: position{index, term}}, nil
 }
 
 // guardedSink is a sink whose errors are fatal.
@@ -167,6 +184,8 @@ type guardedSink struct {
 	store *Store
 	under raft.SnapshotSink
 	end   position
+	of    *snapshots
+	bytes int64 // that count as Usage.Partial
 }
 
 func (k *guardedSink) ID() string { return k.under.ID() }
@@ -181,6 +200,8 @@ func (k *guardedSink) Write(p []byte) (n int, err error) {
 	if err := k.attempt("writing a snapshot", func() error { _, err := k.under.Write(p); return err }); err != nil {
 		return 0, err
 	}
+	k.bytes += int64(len(p))
+	k.of.addPartial(int64(len(p)))
 	return len(p), nil
 }
 
@@ -190,11 +211,15 @@ func (k *guardedSink) Close() error {
 	if err == nil {
 		k.store.cover(k.end)
 	}
+	k.of.endPartial(k.bytes, err == nil)
+	k.bytes = 0
 	return err
 }
 
 // Cancel drops the snapshot.
 func (k *guardedSink) Cancel() error {
 	k.end = position{} // whatever Close says now
+	k.of.endPartial(k.bytes, false)
+	k.bytes = 0
 	return k.attempt("dropping a snapshot", k.under.Cancel)
 }

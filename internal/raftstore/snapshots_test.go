@@ -343,3 +343,34 @@ func TestSnapshotWriteCopies(t *testing.T) {
 		close(broken.hang)
 	})
 }
+
+// Prune and Trim leave the newest snapshot and the end of the log, and Usage
+// follows them.
+func TestPruneAndTrim(t *testing.T) {
+	s, _ := logged(t, 1, 10, 1)
+	files, err := openFiles(tight{newPlatter(1 << 30), 5000}, quiet)
+	if err != nil {
+		t.Fatal(err)
+	}
+	store := guarded(t, s, files)
+	for _, index := range []uint64{4, 8} {
+		k, err := store.Create(1, index, 1, raft.Configuration{}, 1, nil)
+		if err == nil {
+			_, err = k.Write(make([]byte, 100*index))
+		}
+		if u, _ := s.Usage(); err != nil || u.Partial != int64(100*index) || k.Close() != nil || k.Close() != nil {
+			t.Fatalf("%+v, %v", u, err)
+		}
+	}
+	if u, ok := s.Usage(); !ok || u != (Usage{Free: 5000, Log: s.LogBytes(), Newest: 800, Older: 400}) {
+		t.Errorf("%+v, %v", u, ok)
+	}
+	if err := errors.Join(s.Prune(), s.Trim(s.AppendedAt(8)-s.AppendedAt(6))); err != nil {
+		t.Fatal(err)
+	}
+	metas, _ := files.List()
+	first, _ := s.FirstIndex()
+	if u, _ := s.Usage(); len(metas) != 1 || metas[0].Index != 8 || first != 7 || u.Newest != 800 || u.Older != 0 {
+		t.Errorf("%d snapshots, the log begins at %d: %+v", len(metas), first, u)
+	}
+}

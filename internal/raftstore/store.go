@@ -82,8 +82,10 @@ type Store struct {
 	idle    chan struct{} // closed when the store is, and nothing runs any more
 	applied atomic.Uint64 // index up to which the state machine has the log
 	ended   chan struct{} // closed when Close has closeErr
+	appends chan struct{} // capacity 1: the log has grown
 
-	closeErr error
+	snapshots *snapshots // set by GuardSnapshots
+	closeErr  error
 
 	mu     sync.RWMutex // guards the fields below; never held across a call of log or stable
 	moved  sync.Cond    // on mu: something that waited is on the disk, or the store has failed or is closed
@@ -153,7 +155,7 @@ func Open(cfg Config) (*Store, error) {
 	s := &Store{
 		log: cfg.Log, stable: cfg.Stable, onFail: cfg.Fail, onWrite: cfg.Wrote, stall: cfg.Stall, logger: cfg.Logger,
 		release: cfg.Release, writing: make(chan struct{}, 1), dead: make(chan struct{}), idle: make(chan struct{}), ended: make(chan struct{}),
-		cache: cache{limit: cfg.CacheBytes},
+		cache: cache{limit: cfg.CacheBytes}, appends: make(chan struct{}, 1),
 	}
 	s.moved.L = &s.mu
 	if s.stall == 0 {
@@ -243,6 +245,10 @@ func (s *Store) extend(l *raft.Log) {
 	s.bytes += m.size()
 	s.appended += m.size()
 	s.cache.push(bareEntry(l))
+	select {
+	case s.appends <- struct{}{}:
+	default:
+	}
 }
 
 // FirstIndex returns the index of the oldest entry, 0 if there is none.

@@ -96,6 +96,7 @@ type tree struct {
 	acls     map[string]*AccessList              // equal lists are shared
 
 	bytes      int64 // of paths and data (DM-123)
+	aclBytes   int64 // of the ACLs of all znodes, each counted by itself
 	ephemerals int
 	sum        uint64 // of all znodes' sums: the digest, whatever the order of changes
 
@@ -161,6 +162,7 @@ func (t *tree) link(n, p *Znode) {
 	n.since, n.dataSum = t.vers.epoch, checksum(n.Data)
 	t.nodes.put(n)
 	t.bytes += int64(len(n.Path) + len(n.Data))
+	t.aclBytes += n.ACL.size()
 	if n.Path == "/" {
 		t.root = n
 	} else {
@@ -232,9 +234,13 @@ func mix(x uint64) uint64 {
 	return bits.RotateLeft64(x^x>>31, 17)
 }
 
+func isOpenACL(list []ACL) bool {
+	return len(list) == 1 && list[0] == ACL{PermAll, SchemeWorld, "anyone"}
+}
+
 // shareACL stores a list. The open ACL is nil, in both forms.
 func (t *tree) shareACL(list []ACL) *AccessList {
-	if list == nil || len(list) == 1 && list[0] == (ACL{PermAll, SchemeWorld, "anyone"}) {
+	if list == nil || isOpenACL(list) {
 		return nil
 	}
 	key := string(appendACL(nil, list))
@@ -329,8 +335,10 @@ func (t *tree) tellParents() {
 func (t *tree) setACL(n *Znode, acl []ACL) {
 	t.beforeChange(n)
 	t.keep(n)
+	t.aclBytes -= n.ACL.size()
 	t.dropACL(n.ACL)
 	n.ACL = t.shareACL(acl)
+	t.aclBytes += n.ACL.size()
 	n.aversion = nextVersion(n.aversion)
 	t.updateSum(n)
 }
@@ -359,6 +367,7 @@ func (t *tree) remove(n *Znode, zxid Zxid) {
 func (t *tree) unlink(n *Znode) {
 	t.nodes.mark(n)
 	t.bytes -= int64(len(n.Path) + len(n.Data))
+	t.aclBytes -= n.ACL.size()
 	t.sum -= n.sum
 	switch n.kind {
 	case nodeEphemeral:

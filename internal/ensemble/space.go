@@ -1,0 +1,351 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/raftstore"
+	"github.com/zk/zk/internal/state"
+)
+
+// Invariant: every voter has room for its next snapshot, so compaction can
+// always free space (D43).
+//
+// A volume has to hold the newest snapshot, the next one, the log between them
+// and a reserve. From that each member derives a budget. The leader collects
+// the budgets of the voters and sends every member the smallest. A member
+// checks its own writes against it before it proposes them (see admission.go),
+// so the state machine knows nothing of all this.
+
+// kindSpace carries the voters' budget from the leader, and a member's own
+// back. Earlier releases answer ErrUnimplemented, and then set no limit.
+const kindSpace = 32
+
+const (
+	unlimited  = math.MaxInt64 / 4 // leaves room for sums
+	maxReserve = 64 << 20
+
+	spaceBusyEvery = 100 * time.Millisecond // between measurements while the log grows
+	budgetLife     = 5 * time.Second        // of a budget that is not renewed
+
+	// scarceBytes is more than the log grows between two polls at the idle
+	// pace. With less room the leader polls at the busy pace.
+	scarceBytes = 512 << 20
+)
+
+// budget is what a member can still take, in bytes.
+type budget struct {
+	limit int64  // of the state's size
+	why   string // what sets limit
+
+	member string // the one with the least room
+	room   int64  // for more log and the next snapshot together
+	soon   int64  // room that a write can expect if it waits for compaction
+	spare  int64  // for small writes, when there is no room for a snapshot
+}
+
+var noBudget = budget{limit: unlimited, room: unlimited, soon: unlimited, spare: unlimited}
+
+// spend returns the budget after so many more bytes of log. It leaves soon as
+// it is, since compaction gets these bytes back.
+func (b budget) spend(bytes int64) budget {
+	b.room, b.spare = b.room-bytes, b.spare-bytes
+	return b
+}
+
+// restrict returns what both budgets allow.
+func (b budget) restrict(o budget) budget {
+	if o.limit < b.limit {
+		b.limit, b.why = o.limit, o.why
+	}
+	if o.room < b.room {
+		b.room, b.member = o.room, o.member
+	}
+	b.soon, b.spare = min(b.soon, o.soon), min(b.spare, o.spare)
+	return b
+}
+
+// appendBudget encodes the budget of a log that ends at index. A reader ignores
+// what a later release puts behind.
+func appendBudget(to []byte, b budget, index uint64) []byte {
+	to = codec.AppendUvarint(to, index)
+	for _, v := range [...]int64{b.limit, b.room, b.soon, b.spare} {
+		to = codec.AppendVarint(to, v)
+	}
+	return codec.AppendString(codec.AppendString(to, b.why), b.member)
+}
+
+func readBudget(r *codec.Reader) (b budget, index uint64, err error) {
+	index = r.Uvarint()
+	for _, v := range [...]*int64{&b.limit, &b.room, &b.soon, &b.spare} {
+		*v = min(max(r.Varint(), -unlimited), unlimited)
+	}
+	b.why, b.member = r.String(), r.String()
+	return b, index, r.Err()
+}
+
+// heldBudget is a budget, and when it was true.
+type heldBudget struct {
+	budget
+	appended int64 // the store's AppendedBytes then
+	at       time.Time
+}
+
+// fromLeader is the key of the budget that the leader has sent. No member has
+// this id.
+const fromLeader = ""
+
+// token is a lock that may be held across calls of the disk. Unlike a mutex, it
+// lets the clock of a testing/synctest bubble advance while others wait for it.
+type token chan struct{}
+
+func (t token) Lock()   { t <- struct{}{} }
+func (t token) Unlock() { <-t }
+
+// space is what a member knows of its own disk and of the voters'.
+type space struct {
+	due     chan struct{} // capacity 1: the disk needs a snapshot
+	changed chan struct{} // capacity 1: a budget was renewed
+	warned  logging.Limit // of refused writes
+
+	compacting token // held from the check for room until the snapshot is done
+
+	unmeasured atomic.Int64 // by how much the last snapshot exceeded its estimate
+	free       atomic.Int64 // as last measured; -1 if unknown
+
+	measuring token // orders measurements, and guards the fields below
+	capacity  int64
+	writing   bool // a snapshot is under way
+
+	mu      sync.Mutex // guards the fields below
+	own     heldBudget
+	others  map[string]heldBudget // by member, or fromLeader
+	polling map[string]bool       // members whose answer the leader waits for
+}
+
+func newSpace() *space {
+	s := &space{
+		due: make(chan struct{}, 1), changed: make(chan struct{}, 1),
+		compacting: make(token, 1), measuring: make(token, 1),
+		own: heldBudget{budget: noBudget}, others: map[string]heldBudget{}, polling: map[string]bool{},
+	}
+	s.free.Store(-1)
+	return s
+}
+
+// setWriting notes that a snapshot begins or has ended. It answers an earlier
+// request for one.
+func (s *space) setWriting(is bool) {
+	s.measuring.Lock()
+	defer s.measuring.Unlock()
+	s.writing = is
+	select {
+	case <-s.due:
+	default:
+	}
+}
+
+// size is about how many bytes a snapshot takes.
+func (e *Ensemble) size() (bytes int64) {
+	e.machine.Read(func(st *state.State) { bytes = st.Footprint() })
+	return bytes + e.space.unmeasured.Load()
+}
+
+// volume is a member's disk. Its capacity is what the member has or can have of
+// it: what other programs take does not count.
+type volume struct {
+	raftstore.Usage
+	capacity int64
+}
+
+// reserve is kept free for deletes, leases, and writes that are under way.
+func (v volume) reserve() int64 { return min(v.capacity/16, maxReserve) }
+
+// limit is the largest state of which two snapshots fit, with the reserve and
+// twice as much for the log.
+func (v volume) limit() int64 { return (v.capacity - 3*v.reserve()) / 2 }
+
+// fits reports whether a snapshot can be written now. The margin is small for a
+// small state, whose snapshot is the only way out of a volume full of log.
+func (v volume) fits(size int64) bool { return v.Free >= size+min(size, v.reserve())/8 }
+
+// trailing is how much of the log may stay after a snapshot.
+func (v volume) trailing(size int64) int64 { return max(v.capacity-2*size-v.reserve(), 0) / 4 }
+
+// measureVolume measures the disk, and removes the older snapshot once the
+// member takes half of its capacity. It is false if the free space is unknown.
+// The caller holds space.measuring.
+func (e *Ensemble) measureVolume() (volume, bool) {
+	u, ok := e.store.Usage()
+	if ok && u.Older > 0 && u.Log+u.Newest+u.Older+u.Partial > u.Free && e.store.Prune() == nil {
+		u, ok = e.store.Usage()
+	}
+	if !ok {
+		e.space.free.Store(-1)
+		return volume{}, false
+	}
+	e.space.free.Store(u.Free)
+	// While compaction removes files the parts do not add up.
+	if !e.space.writing || e.space.capacity == 0 {
+		e.space.capacity = u.Free + u.Log + u.Newest + u.Older + u.Partial
+	}
+	return volume{u, e.space.capacity}, true
+}
+
+// measureSpace renews the member's own budget, and asks for a snapshot when the
+// log has taken half of the room that it has.
+func (e *Ensemble) measureSpace() (v volume, known bool) {
+	s := e.space
+	s.measuring.Lock()
+	defer s.measuring.Unlock()
+	own := heldBudget{budget: noBudget, appended: e.store.AppendedBytes()}
+	own.member = e.cfg.ID
+	if e.cfg.MaxDataBytes > 0 {
+		own.limit, own.why = min(e.cfg.MaxDataBytes, unlimited), fmt.Sprintf("Config.MaxDataBytes of %q", e.cfg.ID)
+	}
+	if v, known = e.measureVolume(); known {
+		size, restoring := e.size(), false
+		e.machine.Read(func(st *state.State) { restoring = st.Restoring() })
+		if v.limit() < own.limit {
+			own.limit, own.why = v.limit(), fmt.Sprintf("the disk of %q", e.cfg.ID)
+		}
+		own.room = v.Free + v.Older + v.Partial - v.reserve()
+		own.soon, own.spare = own.room, v.Free-v.reserve()/4
+		gain := v.Log + v.Newest - size
+		if s.writing {
+			own.soon = max(own.room, v.capacity-size-v.reserve())
+			own.spare -= max(size-v.Partial, 0)
+		} else if gain >= max(own.room-size, v.reserve()/8) && v.fits(size) && !restoring {
+			own.soon += gain
+			Signal(s.due)
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.own = own
+	Signal(s.changed)
+	return v, known
+}
+
+// budget returns what this member and the voters can take now. The budget that
+// the leader has sent counts only if relayed.
+func (e *Ensemble) budget(relayed bool) budget {
+	s, appended := e.space, e.store.AppendedBytes()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	b := s.own.spend(appended - s.own.appended)
+	for id, o := range s.others {
+		if time.Since(o.at) > budgetLife {
+			delete(s.others, id)
+		} else if relayed || id != fromLeader {
+			b = b.restrict(o.spend(appended - o.appended))
+		}
+	}
+	return b
+}
+
+// monitorSpace measures the disk, and on the leader polls the other members.
+func (e *Ensemble) monitorSpace() {
+	var polled time.Time
+	for grew := false; Pause(e.life, spaceBusyEvery); {
+		e.measureSpace()
+		b := e.budget(false)
+		scarce := b.room-e.size() < scarceBytes
+		if e.Leading() && (scarce || time.Since(polled) >= surveyEvery) {
+			polled = time.Now()
+			e.pollSpace(b)
+		}
+		// One more round passes on what this one brings in.
+		if grew || b.soon > b.room {
+			grew = b.soon > b.room
+			continue
+		}
+		select {
+		case <-e.store.Appends():
+			grew = true
+		case <-time.After(time.Second - spaceBusyEvery):
+		case <-e.stop:
+		}
+	}
+}
+
+// pollSpace sends the voters' budget to every other member, and notes those of
+// the voters as they answer. An observer that runs out of space stops alone.
+func (e *Ensemble) pollSpace(b budget) {
+	s := e.space
+	last, _ := e.store.LastIndex()
+	request := appendBudget(nil, b, last)
+	others := e.peers.others()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, id := range others {
+		if s.polling[id] {
+			continue
+		}
+		s.polling[id] = true
+		e.work.Go(func() {
+			ctx, cancel := context.WithTimeout(e.life, time.Second)
+			defer cancel()
+			var held heldBudget
+			r, err := e.ask(ctx, id, kindSpace, request)
+			if err == nil {
+				held, err = e.holdBudget(&r)
+			}
+			counts := err == nil && e.isVoter(id)
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			delete(s.polling, id)
+			delete(s.others, id)
+			if counts {
+				s.others[id] = held
+				delete(s.others, fromLeader)
+			}
+			Signal(s.changed)
+		})
+	}
+}
+
+// holdBudget reads another member's budget. Whatever this member's log has
+// beyond that member's will be charged to it.
+func (e *Ensemble) holdBudget(r *codec.Reader) (heldBudget, error) {
+	b, index, err := readBudget(r)
+	if err != nil {
+		return heldBudget{}, fmt.Errorf("%w: %w", state.ErrMarshalling, err)
+	}
+	return heldBudget{b, e.store.AppendedAt(index), time.Now()}, nil
+}
+
+// answerSpace notes the leader's budget, and answers with this member's own.
+func (e *Ensemble) answerSpace(from string, r *codec.Reader) []byte {
+	held, err := e.holdBudget(r)
+	if err != nil {
+		return answer(err, nil)
+	}
+	last, _ := e.store.LastIndex()
+	s, appended, leads := e.space, e.store.AppendedBytes(), from == e.Role().Leader
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if leads {
+		clear(s.others)
+		s.others[fromLeader] = held
+		Signal(s.changed)
+	}
+	return answer(nil, appendBudget(nil, s.own.spend(appended-s.own.appended), last))
+}
+
+// Space returns the size of the state, its limit, and the free bytes of this
+// member's disk. The last two are -1 if there is no limit, or it is unknown.
+func (e *Ensemble) Space() (size, limit, free int64) {
+	if limit = e.budget(true).limit; limit == unlimited {
+		limit = -1
+	}
+	return e.size(), limit, e.space.free.Load()
+}

@@ -125,7 +125,8 @@ type Config struct {
 	// not grow the tree go on. The smallest limit among the voters counts.
 	//
 	// A disk sets a limit too, because it has to hold two snapshots and some
-	// log: 416 MiB on a volume of 1 GiB. With the default, 0, that is the only one.
+	// log: about 400 MiB on a volume of 1 GiB. With the default, 0, that is the
+	// only one.
 	MaxDataBytes int64
 
 	// ReapInterval is how often the leader looks for empty containers and overdue TTL znodes; default 1 min.

@@ -85,8 +85,8 @@ func streamError(op string, ctx context.Context, err error) error {
 // backup of this ensemble or of another. The ensemble keeps its id, its members and their configuration.
 //
 // Every session ends with ErrSessionExpired, so that everybody who held a right notices. The backup's own sessions and ephemerals
-// do not come back. Watchers first get the differences as events. Znodes keep the zxids and versions of the backup. But the next
-// zxid is 2^32 above everything that this ensemble or that of the backup has given out, so fencing tokens never repeat (D10).
+// do not come back. Watchers first get the differences as events. Znodes keep the zxids and versions of the backup. But new
+// zxids, and so fencing tokens, are above all that either ensemble has given out, provided that the clocks are right.
 //
 // Restore reads and checks the whole backup before it changes anything. That takes about twice the backup's size in memory on
 // every member, and at most 8 GiB. Writes wait while members take it over. Only one restore can be under way at a time, and
@@ -603,7 +603,7 @@ func establish(ctx context.Context, st *state.State, cfg Config) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(aside)) }()
-	m, err := Open(ctx, Config{ID: cfg.ID, Dir: aside, Logger: cfg.Logger, SnapshotBytes: math.MaxInt64})
+	m, err := Open(ctx, Config{ID: cfg.ID, Dir: aside, Logger: cfg.Logger, Now: cfg.Now, SnapshotBytes: math.MaxInt64})
 	if err != nil {
 		return err
 	}

@@ -123,7 +123,7 @@ func TestRestore(t *testing.T) {
 
 		must(t, c.Member(f).Restore(ctx, iotest.HalfReader(bytes.NewReader(saved))))
 		restored := c.Member(f).Applied()
-		if restored < before+1<<32 {
+		if restored <= before {
 			t.Errorf("zxid %v after %v", restored, before)
 		}
 		sameEverywhere(t, ctx, c)
@@ -298,7 +298,7 @@ func TestRestoreIntoAnotherEnsemble(t *testing.T) {
 	if text, st := readAll(t, ctx, to, "/zookeeper/config"); text != "" || st.Version != 0 && st.Version != -1 {
 		t.Errorf("config shows %q, %+v", text, st)
 	}
-	if to.Applied() <= from.Applied()+1<<32-1 {
+	if to.Applied() <= from.Applied() {
 		t.Errorf("zxid is %v after %v", to.Applied(), from.Applied())
 	}
 }
@@ -740,7 +740,7 @@ func TestRecover(t *testing.T) {
 		if len(names) != 300 || string(data) != "acknowledged" || m.ClusterID() == old {
 			t.Errorf("%s has %d znodes, %q, and is of %s", m.ID(), len(names), data, m.ClusterID())
 		}
-		if st := create(t, ctx, s, "/after-"+m.ID(), zk.Persistent).Stat; st.Czxid < last.Mzxid+1<<32 {
+		if st := create(t, ctx, s, "/after-"+m.ID(), zk.Persistent).Stat; st.Czxid <= last.Mzxid {
 			t.Errorf("%v comes after %v", st.Czxid, last.Mzxid)
 		}
 	}

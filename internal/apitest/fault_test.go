@@ -1068,7 +1068,7 @@ func TestTokensIncrease(t *testing.T) {
 				before := c.Member(l).Applied()
 				must(t, c.Member(l).TransferLeadership(ctx, ""))
 				s := session(t, ctx, c.Member((l+1)%3))
-				if after := s.LastZxid(); after <= before || after > before+10 || after>>32 != 0 {
+				if after := s.LastZxid(); after <= before || after > before+10 {
 					t.Errorf("zxid %v before the new leadership, %v after", before, after)
 				}
 			case 2:

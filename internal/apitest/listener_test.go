@@ -263,7 +263,7 @@ func TestSetWatches(t *testing.T) {
 		m := cl.Member(0)
 		c := session(t, ctx, m)
 		doAll(t, ctx, c, node("/x"), node("/t"))
-		const far = 1 << 40
+		const far = 1 << 60
 		for _, tc := range []struct {
 			name   string
 			before []zk.Op // then the client leaves
@@ -329,7 +329,7 @@ func TestSetWatches(t *testing.T) {
 		doAll(t, ctx, c, set("/secret"))
 		w.expect(t, "secret", "3:/secret")
 		// WT-24: a one-shot that may not be told is consumed.
-		must(t, w.l.SetWatches(1<<40, zk.WatchSet{Data: []string{"/secret"}}))
+		must(t, w.l.SetWatches(1<<60, zk.WatchSet{Data: []string{"/secret"}}))
 		must(t, w.l.CheckWatches("/secret", zk.WatchTypeData))
 		doAll(t, ctx, c, set("/secret"))
 		w.expect(t, "secret", "")

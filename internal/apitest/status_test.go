@@ -173,7 +173,7 @@ func TestDigests(t *testing.T) {
 	bubble(t, 2, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		a, b := cl.Member(0), cl.Member(1)
 		s := session(t, ctx, a)
-		if d := a.Digests(); len(d) != 0 {
+		if d := a.Digests(); len(d) != 1 { // the jump to the clock counts as 128 requests
 			t.Errorf("a fresh member has the digests %v", d)
 		}
 		create(t, ctx, s, "/a", zk.Persistent)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/zktest"
 )
 
@@ -99,7 +100,7 @@ func TestUpgradeOfMembers(t *testing.T) {
 		eventually(t, "the format stays", func() bool {
 			_, err := s.Set(ctx, "/config", nil, zk.AnyVersion)
 			must(t, err)
-			return formatOf(t, ctx, m) == 3
+			return formatOf(t, ctx, m) == state.NewestFormat
 		})
 		for _, parent := range []string{"/orders", "/config"} {
 			if collected(t, ctx, s, parent, func() {}) {
@@ -124,23 +125,36 @@ func TestUpgradeOfMembers(t *testing.T) {
 	})
 }
 
-// A new ensemble is at the newest format before anybody can have written much.
-func TestFormatOfNewEnsemble(t *testing.T) {
-	for _, members := range []int{1, 3} {
-		bubble(t, members, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-			began := time.Now()
-			m := c.Member(leader(t, ctx, c))
-			s := session(t, ctx, m)
-			for formatOf(t, ctx, m) != 3 {
-				_, err := s.Set(ctx, "/", nil, zk.AnyVersion)
+// A new ensemble is at the newest format from its first write, so its tokens are
+// above those of the ensemble before it. A first voter that is late does not
+// change that (P13).
+func TestTokensOfNewEnsemble(t *testing.T) {
+	bubble(t, 0, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		var last zk.Zxid
+		for _, size := range []struct{ voters, running int }{{1, 1}, {3, 3}, {3, 2}, {1, 1}} {
+			first := c.Len()
+			var peers []zk.Peer
+			for i := range size.voters {
+				peers = append(peers, zk.Peer{ID: zktest.Name(first + i), Addr: zktest.Name(first + i), Voter: true})
+			}
+			for range size.running {
+				_, err := c.Start(ctx, func(cfg *zk.Config) { cfg.Peers = peers })
 				must(t, err)
-				time.Sleep(time.Millisecond)
 			}
-			if took := time.Since(began); took > time.Second {
-				t.Errorf("%d members: after %v", members, took)
+			m := c.Member(first)
+			s := session(t, ctx, m)
+			if z := s.LastZxid(); z <= last || z >= 1<<53 || formatOf(t, ctx, m) != state.NewestFormat {
+				t.Errorf("%+v begins at %v, after %v", size, z, last)
 			}
-		})
-	}
+			for range 100 {
+				last = create(t, ctx, s, "/n-", zk.Sequential).Stat.Czxid
+			}
+			for i := range size.running {
+				must(t, c.Crash(first+i))
+			}
+			time.Sleep(time.Millisecond)
+		}
+	})
 }
 
 // Ten instances without disks are replaced one after the other, the new one first, as a Deployment does it. Nothing that was written

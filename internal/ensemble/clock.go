@@ -57,17 +57,35 @@ func (l *leadership) stamp() state.Stamp {
 }
 
 // date begins the time of a leadership. It goes on from the last stamp until a majority of the voters has said what its
-// clocks say, which an ensemble of one has at once. Where there is no stamp yet it waits for them, for a second at most.
-func (e *Ensemble) date(ctx context.Context) {
-	newest := e.newestStamp()
-	if newest == 0 {
-		var ok bool
-		if newest, ok = e.clocks(e.survey(ctx)); !ok {
-			newest = e.cfg.Now().UnixMilli()
+// clocks say, which an ensemble of one has at once. Where there is no stamp yet it waits for them.
+func (l *leadership) date(ctx context.Context) {
+	newest := l.newestStamp()
+	for newest == 0 && ctx.Err() == nil {
+		answers := l.survey(ctx)
+		format, voters, answered := uint64(state.NewestFormat), l.voterIDs(), 0
+		for _, c := range answers {
+			format = min(format, c.format)
 		}
+		for _, id := range voters {
+			if _, ok := answers[id]; ok || id == l.cfg.ID {
+				answered++
+			}
+		}
+		if answered <= len(voters)/2 { // nothing could be committed either
+			Pause(ctx, askAgain)
+			continue
+		}
+		// The first token must already come from the clock, so a new ensemble
+		// does not wait for absent members to learn which formats they know.
+		l.feature.Store(format)
+		var ok bool
+		if newest, ok = l.clocks(answers); !ok {
+			newest = l.cfg.Now().UnixMilli()
+		}
+		break
 	}
-	e.clock.begin(newest)
-	e.steer(nil)
+	l.clock.begin(newest)
+	l.steer(nil)
 }
 
 // newestStamp returns the time up to which this member's log goes, applied or not; 0 if nothing has ever been written.

@@ -18,7 +18,7 @@ const (
 
 	// formatVersion is the newest format this build knows. A member that meets a newer one stops: what it would skip,
 	// the others apply. What is written has the format that the state is at, which all members know (D35).
-	NewestFormat = 3
+	NewestFormat = 4
 
 	// commandVersion is the format of stamps and commands themselves, which all formats share.
 	commandVersion = 1
@@ -29,6 +29,10 @@ const (
 	// FormatSuccessors is the first format in which another storage can take the place of a member's, and in which an access control list
 	// keeps what is in it twice because auth stands for it.
 	FormatSuccessors = 3
+
+	// formatClockZxids is the first format in which zxids begin at the clock's
+	// reading, so that a new ensemble gives out higher ones than its predecessor.
+	formatClockZxids = 4
 )
 
 // Bounds on one log entry (docs/design.md, D9).

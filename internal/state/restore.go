@@ -24,7 +24,8 @@ const (
 	// parts are forgotten.
 	restoreStall = 60_000
 
-	// restoreLeap is by how much a restore raises the zxid above everything that was given out before (D10).
+	// restoreLeap is how far a restore skips ahead where the clock is no guide. The
+	// backup's ensemble may have gone on, but not for so many writes (D10).
 	restoreLeap = 1 << 32
 )
 
@@ -141,9 +142,13 @@ func (s *State) ToFormat(format uint64) {
 // long gone.
 func (s *State) adopt(b *State) {
 	old := *s
-	b.Zxid = max(s.Zxid, b.Zxid) + restoreLeap
+	zxid := max(s.Zxid, b.Zxid) + restoreLeap
+	if now := zxidAt(s.Now); s.Feature >= formatClockZxids && now > b.Zxid {
+		zxid = max(s.Zxid, now) + 1 // a leap would run ahead of the ensemble that comes next
+	}
 	b.Term, b.Cluster = s.Term, s.Cluster
 	b.raise(s.Feature)
+	b.Zxid = zxid
 	b.Taken = b.Now
 	b.Now, b.lastID = max(s.Now, b.Now), max(s.lastID, b.lastID)
 	b.origins, b.members, b.Servers = s.origins, s.members, s.Servers

@@ -64,14 +64,14 @@ func TestSnapshotOfMany(t *testing.T) {
 }
 
 // A restore takes over the znodes and nothing else: what belongs to the ensemble stays, sessions and ephemerals of
-// either state are gone, and the zxid leaps above both (D10).
+// either state are gone, and the zxid goes above both (D10).
 func TestRestoreOfTheState(t *testing.T) {
 	for name, behind := range map[string]bool{"of an older state": false, "of a state that went further": true} {
 		t.Run(name, func(t *testing.T) {
 			from := sampleWorldOf(1) // which goes on in the ensemble's format
 			from.Cluster, from.lastID = "another", from.lastID+1000
 			if behind {
-				from.Zxid += 5000
+				from.Zxid += 5_000_000 // ahead of the clock
 			}
 			w := newWorld()
 			w.Configure([]Server{{"m1", true}, {"m2", true}})
@@ -85,7 +85,10 @@ func TestRestoreOfTheState(t *testing.T) {
 					t.Fatalf("part %d: %v", i, code)
 				}
 			}
-			want := max(w.Zxid+1, from.Zxid) + restoreLeap
+			want := w.Zxid + 2
+			if behind {
+				want = from.Zxid + restoreLeap
+			}
 			if w.nodes.get("/here") == nil || w.Session(id) == nil {
 				t.Fatal("parts alone have changed something")
 			}
@@ -191,4 +194,24 @@ func TestRestoreRefusals(t *testing.T) {
 	sameListing(t, listing(w.State), before)
 	check(t, w.State)
 	wantCode("whole", whole(6, parts...), 0)
+}
+
+// Zxids begin at the clock when the ensemble reaches format 4, and return to it
+// at a restore. Earlier formats keep their numbers, as their releases do (D10).
+func TestZxidsFollowTheClock(t *testing.T) {
+	for _, tc := range []struct {
+		format          uint64
+		first, restored Zxid
+	}{{3, 0, 2 + restoreLeap}, {4, 1_000_000, 9_000_001}} {
+		w := newWorldOf(tc.format)
+		parts := backedUp(t, w.State, 1<<20)
+		w.stamp.Now = 9000
+		if w.Advance(w.stamp); w.Zxid != tc.first {
+			t.Errorf("format %d begins at %v", tc.format, w.Zxid)
+		}
+		w.part(5, 0, parts[0])
+		if code, zxid := w.restoreCode(5, 1); code != 0 || zxid != tc.restored {
+			t.Errorf("format %d restores at %v: %v", tc.format, zxid, code)
+		}
+	}
 }

@@ -192,8 +192,16 @@ func (s *State) raise(feature uint64) {
 	if s.Feature < formatParents && feature >= formatParents {
 		s.tellParents()
 	}
+	if s.Feature < formatClockZxids && feature >= formatClockZxids {
+		s.Zxid = max(s.Zxid, zxidAt(s.Now))
+	}
 	s.Feature = max(s.Feature, feature)
 }
+
+// zxidAt turns a stamp into a zxid: microseconds since 1970. No ensemble writes
+// that fast, so its zxids stay behind the clock. They also stay below 2^53, and
+// so survive a float64 in JavaScript or Lua.
+func zxidAt(millis int64) Zxid { return Zxid(min(max(millis, 0), 1<<52) * 1000) }
 
 // OpenEpoch begins a leadership.
 func (s *State) OpenEpoch(e Epoch, st Stamp) {

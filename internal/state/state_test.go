@@ -230,7 +230,7 @@ func TestMemberRecords(t *testing.T) {
 	w.settle()
 	id := w.open()
 	show := func() string { return w.nodes.get(configPath).Data }
-	want := "server.m1=a1:participant\nserver.m2=:observer\nversion=0"
+	want := "server.m1=a1:participant\nserver.m2=:observer\nversion=f4240" // the clock, in microseconds
 	if show() != want {
 		t.Fatalf("config shows %q, want %q", show(), want)
 	}

@@ -87,7 +87,7 @@ type Config struct {
 
 	// Discover finds the other instances, so that all can have the same Config, without names and without a list: give it
 	// discover.Names("app:7000"), where app is a name in the DNS that has all their addresses. Voters is 3 then if it is 0. Once as many instances
-	// are there, and all that are shown agree, they found the ensemble, and everybody else joins it. It goes without Peers and Join.
+	// are there, and every discovered address has answered, they bootstrap the ensemble, and all others join it. It excludes Peers and Join.
 	Discover Discovery
 
 	// NonVoter makes a joining member an observer for good: it has all data and all functions, and no vote.
@@ -299,7 +299,8 @@ func (c *Config) marginOf(timeout time.Duration) time.Duration {
 
 // problem says what is wrong with a configuration that has its defaults.
 func (c *Config) problem() error {
-	bad := fmt.Errorf
+	// These messages begin with the name of a field, and so in upper case.
+	bad := func(format string, args ...any) error { return fmt.Errorf(format, args...) }
 	if len(c.ID) > maxIDBytes {
 		return bad("ID is longer than %d bytes", maxIDBytes)
 	}

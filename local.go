@@ -287,6 +287,9 @@ func (m *Member) upgraded(l *handle, code Code, sent time.Time) {
 // is. Writes, Sync and Linearizable fail with ErrNotReadOnly. It is never suspended. It lives until it or its member is closed,
 // and cannot be attached elsewhere. Its Timeout is negotiated as in NewSession, and the listener has to enforce it. Errors:
 // ErrAuthFailed, ErrBadArguments, ErrClosed.
+//
+// A member that has not caught up since it started does not know which of its log
+// is committed. Until it has, reads fail with ErrUnavailable.
 func (m *Member) ReadOnlySession(cfg SessionConfig) (*Session, error) {
 	if err := m.running("read-only session"); err != nil {
 		return nil, err

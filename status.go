@@ -300,6 +300,9 @@ func (m *Member) serves(ctx context.Context) error {
 	if why := e.Leaderless(); why != "" {
 		return refuse("health", "", ErrUnavailable, why)
 	}
+	if why := e.Outnumbered(); why != "" {
+		return refuse("health", "", ErrClusterMismatch, why)
+	}
 	return nil
 }
 
@@ -389,6 +392,9 @@ func (m *Member) Ephemerals(ctx context.Context, id SessionID) (paths []string, 
 		return nil, badContext("ephemerals")
 	}
 	if err := m.running("ephemerals"); err != nil {
+		return nil, err
+	}
+	if err := m.readable(ctx, "ephemerals", ""); err != nil {
 		return nil, err
 	}
 	known := false

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/state"
 )
 
@@ -68,11 +69,23 @@ func (s *Session) read(ctx context.Context, op, path string, opts []ReadOption, 
 			}
 		}
 	}
+	if err := s.m.readable(ctx, op, path); err != nil {
+		return err
+	}
 	code := Code(0)
 	s.m.fsm.reading(func() { code = fn(s.m.fsm.st) })
 	s.m.stats.reads.Add(1)
 	if code != 0 {
 		return s.refused(op, path, code)
+	}
+	return nil
+}
+
+// readable keeps a member that has just started from reporting committed data as
+// missing.
+func (m *Member) readable(ctx context.Context, op, path string) error {
+	if err := m.ensemble.Readable(ctx); err != nil {
+		return &Error{Op: op, Path: path, Code: CodeOf(err), Err: public(ensemble.UnlessCode(err))}
 	}
 	return nil
 }
@@ -421,6 +434,8 @@ func (s *Session) View(ctx context.Context, fn func(*View) error, opt ...ReadOpt
 }
 
 // View calls fn with a frozen picture of the whole tree. It checks no permissions, so it is for trusted code.
+// After a start it waits until the member has caught up, and fails with
+// ErrUnavailable if there is no leader.
 func (m *Member) View(ctx context.Context, fn func(*View) error) error {
 	if ctx == nil {
 		return badContext("view")
@@ -429,6 +444,9 @@ func (m *Member) View(ctx context.Context, fn func(*View) error) error {
 		return &Error{Op: "view", Code: ErrBadArguments, Err: errNilFunction}
 	}
 	if err := m.running("view"); err != nil {
+		return err
+	}
+	if err := m.readable(ctx, "view", ""); err != nil {
 		return err
 	}
 	return (&View{fsm: m.fsm, stats: &m.stats}).run(fn)

@@ -3,6 +3,7 @@
 package zk
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -396,6 +397,9 @@ func (m *Member) Sessions(ctx context.Context) ([]SessionInfo, error) {
 	if err := m.running("sessions"); err != nil {
 		return nil, err
 	}
+	if err := m.readable(ctx, "sessions", ""); err != nil {
+		return nil, err
+	}
 	var list []SessionInfo
 	m.fsm.reading(func() { list = sessionsOf(m.fsm.st) })
 	return list, nil
@@ -516,13 +520,16 @@ func (m *Member) Close() error {
 	}
 }
 
-// Shutdown stops the member without making the others wait. It closes its sessions, so that their ephemerals are gone at once,
-// hands over leadership, and then closes the member. It does not close External sessions, because their clients attach them to
-// another member. ctx limits the farewell, but not the close. The farewell is shorter if there is no leader, for example because
-// the whole ensemble stops.
+// Shutdown stops the member gracefully. It closes its sessions, so that their
+// ephemerals are gone at once, and transfers leadership. It leaves External
+// sessions open, because their clients attach them to another member. ctx bounds
+// the handoff; the member always closes.
 //
-// With Config.Voters, a member that has its state only in memory also leaves the ensemble, as in Leave, because it cannot come
-// back.
+// With Config.Voters it also hands its vote to the members that stay, and waits
+// up to 30 s for a leader to do that. Only the last three members with a Dir keep
+// their votes. A member that has its state only in memory leaves the ensemble too.
+// Errors: ErrNoQuorumForConfig if the vote could not be handed over, and those of
+// Close.
 func (m *Member) Shutdown(ctx context.Context) error {
 	if ctx == nil {
 		return badContext("shutdown")
@@ -531,34 +538,29 @@ func (m *Member) Shutdown(ctx context.Context) error {
 		return m.Close()
 	}
 	m.takeLeave(true)
-	farewellCtx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var farewell, watching sync.WaitGroup
-	watching.Go(func() {
-		m.ensemble.AwaitLeaderless(farewellCtx)
-		cancel()
-	})
+	led, stop := m.ensemble.WhileLeaderKnown(ctx)
+	defer stop()
+	var closing sync.WaitGroup
 	for _, l := range m.fsm.sessions() {
 		if l.external {
 			l.letGo()
 			continue
 		}
-		farewell.Go(func() {
-			ctx, cancel := context.WithTimeout(farewellCtx, l.timeout) // after that the ensemble closes it by itself
+		closing.Go(func() {
+			ctx, cancel := context.WithTimeout(led, l.timeout) // after that the ensemble closes it by itself
 			defer cancel()
 			l.close(ctx)
 		})
 	}
-	farewell.Wait()
+	closing.Wait()
 	if m.ensemble.Leading() {
-		m.TransferLeadership(farewellCtx, "")
+		m.TransferLeadership(led, "")
 	}
-	if m.cfg.Voters > 0 && m.cfg.Dir == "" && m.cfg.Storage.Log == nil { // it never comes back
-		m.ensemble.Leave(farewellCtx)
+	var err error
+	if m.cfg.Voters > 0 {
+		err = public(m.ensemble.Depart(ctx, m.cfg.Dir != "" || m.cfg.Storage.Log != nil))
 	}
-	cancel()
-	watching.Wait()
-	return m.Close()
+	return cmp.Or(m.Close(), err)
 }
 
 // takeLeave has no more sessions opened here: what keeps znodes in the tree must not open one for them now.
@@ -566,6 +568,7 @@ func (m *Member) takeLeave(now bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.leaving = now
+	m.ensemble.SetStopping(now)
 }
 
 // shutdown ends everything, in the order in which one part needs the next.

@@ -5,6 +5,7 @@ package apitest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"path/filepath"
@@ -656,4 +657,43 @@ func TestBadDiscover(t *testing.T) {
 			t.Errorf("%v, without %q", err, x.says)
 		}
 	}
+}
+
+// Of two ensembles that meet, the smaller one is not ready until the other is gone.
+func TestHealthOfTwoEnsembles(t *testing.T) {
+	bubble(t, 0, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		var met atomic.Bool
+		for _, group := range [][]string{{"m0", "m1", "m2"}, {"m3"}} {
+			for range group {
+				_, err := c.Start(ctx, func(cfg *zk.Config) {
+					cfg.Voters = len(group)
+					cfg.Discover = discover.Func(func(context.Context) ([]string, error) {
+						if met.Load() {
+							return []string{"m0", "m1", "m2", "m3"}, nil
+						}
+						return group, nil
+					})
+				})
+				must(t, err)
+			}
+		}
+		ready := func() string {
+			time.Sleep(15 * time.Second)
+			var codes []zk.Code
+			for i := range 4 {
+				codes = append(codes, zk.CodeOf(c.Member(i).Health(ctx).Ready))
+			}
+			return fmt.Sprintf("%d", codes)
+		}
+		for _, meet := range []bool{false, true, false} {
+			met.Store(meet)
+			want := []zk.Code{0, 0, 0, 0}
+			if meet {
+				want[3] = zk.ErrClusterMismatch
+			}
+			if got := ready(); got != fmt.Sprintf("%d", want) {
+				t.Errorf("they meet: %t: %s", meet, got)
+			}
+		}
+	})
 }

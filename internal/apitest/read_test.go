@@ -634,3 +634,41 @@ func TestBackup(t *testing.T) {
 		t.Errorf("with an ended context: %v", err)
 	}
 }
+
+// A member that starts without a quorum has not applied its log. It must not say
+// that committed data is missing (P7).
+func TestReadsAfterRestartWithoutQuorum(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		owner := session(t, ctx, c.Member(0))
+		create(t, ctx, owner, "/conf", zk.Persistent)
+		must(t, c.Quiesce(ctx))
+		for i := range 3 {
+			must(t, c.Crash(i))
+		}
+		must(t, c.Restart(ctx, 0))
+		m := c.Member(0)
+		local, err := m.LocalSession(zk.SessionConfig{Timeout: time.Minute})
+		must(t, err)
+		readOnly, err := m.ReadOnlySession(zk.SessionConfig{})
+		must(t, err)
+		reads := map[string]func() error{
+			"local":      func() error { _, _, err := local.Get(ctx, "/conf"); return err },
+			"read-only":  func() error { _, _, err := readOnly.Children(ctx, "/conf", zk.Local); return err },
+			"view":       func() error { return m.View(ctx, func(*zk.View) error { return nil }) },
+			"sessions":   func() error { _, err := m.Sessions(ctx); return err },
+			"ephemerals": func() error { _, err := m.Ephemerals(ctx, owner.ID()); return err },
+		}
+		for name, read := range reads {
+			if err := read(); zk.CodeOf(err) != zk.ErrUnavailable {
+				t.Errorf("%s: %v", name, err)
+			}
+		}
+		must(t, c.Restart(ctx, 1))
+		leader(t, ctx, c)
+		for name, read := range reads {
+			if err := read(); err != nil {
+				t.Errorf("%s, with a quorum: %v", name, err)
+			}
+		}
+	})
+}

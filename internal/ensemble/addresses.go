@@ -16,23 +16,32 @@ import (
 
 // addressBook knows where members are and who they said they are.
 type addressBook struct {
-	mu      sync.Mutex
-	hints   map[string]string           // from Config.Peers
-	known   map[string]raftnet.Identity // from handshakes: the newest incarnation of each
-	members []string                    // other members of the committed configuration
-	lost    map[string]uint64           // members whose streams broke: the newest such incarnation
-	doubted uint64                      // the term whose leader is being suspected
-	self    string
+	mu       sync.Mutex
+	hints    map[string]string           // from Config.Peers
+	known    map[string]raftnet.Identity // from handshakes: the newest incarnation of each
+	members  []string                    // other members of the committed configuration
+	lost     map[string]uint64           // members whose streams broke: the newest such incarnation
+	replaced map[string]bool             // members under whose id another storage has called last
+	doubted  uint64                      // the term whose leader is being suspected
+	self     string
 
 	ensemble string                  // whose log this member has, or began to take, before the state says it
 	logged   map[string]state.Member // the others by the log, as it was opened
 }
 
 func (a *addressBook) start(cfg *Config, log memory) {
-	a.ensemble, a.logged = log.ensemble, log.members
+	a.ensemble, a.logged, a.replaced = log.ensemble, log.members, map[string]bool{}
 	a.hints, a.known, a.lost, a.self = map[string]string{}, map[string]raftnet.Identity{}, map[string]uint64{}, cfg.ID
 	for _, p := range cfg.Peers {
 		a.hints[p.ID] = p.Addr
+	}
+}
+
+func (a *addressBook) noteReplaced(id string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if slices.Contains(a.members, id) {
+		a.replaced[id] = true
 	}
 }
 

@@ -38,6 +38,7 @@ func (e *Ensemble) admit(remote raftnet.Identity) error {
 	case mine != "" && remote.Cluster != "" && mine != remote.Cluster:
 		return e.mismatch(remote)
 	case storage != "" && storage != remote.Storage:
+		e.peers.noteReplaced(remote.ID)
 		return nil // a stranger, who may ask the leader for the place of its namesake
 	case removed && !e.lead.Load().dismisses(remote.ID):
 		return fmt.Errorf("%w: %q was removed", state.ErrNotMember, remote.ID)
@@ -58,6 +59,7 @@ func (e *Ensemble) admit(remote raftnet.Identity) error {
 		}
 	}
 	e.peers.known[remote.ID] = remote
+	delete(e.peers.replaced, remote.ID)
 	return nil
 }
 
@@ -155,12 +157,13 @@ func (e *Ensemble) admitRaft(remote raftnet.Identity, rpc any) error {
 	case <-e.stop:
 		return state.ErrUnavailable
 	}
-	election, last := true, uint64(0)
+	election, last, lastTerm := true, uint64(0), uint64(0)
+	var candidate *raft.RPCHeader
 	switch rpc := rpc.(type) {
 	case *raft.RequestVoteRequest:
-		last = rpc.LastLogIndex
+		candidate, last, lastTerm = &rpc.RPCHeader, rpc.LastLogIndex, rpc.LastLogTerm
 	case *raft.RequestPreVoteRequest:
-		last = rpc.LastLogIndex
+		candidate, last, lastTerm = &rpc.RPCHeader, rpc.LastLogIndex, rpc.LastLogTerm
 	case *raft.TimeoutNowRequest:
 	default:
 		election = false
@@ -168,7 +171,11 @@ func (e *Ensemble) admitRaft(remote raftnet.Identity, rpc any) error {
 	if last > 1 && e.lastIndex() == 0 && !e.store.Voted() {
 		return fmt.Errorf("%w: it may have lost its memory, and votes for founders alone", state.ErrUnavailable)
 	}
-	if !e.belongs(remote) || election && e.isServer(remote.ID) && !e.isVoter(remote.ID) {
+	if !e.belongs(remote) {
+		return fmt.Errorf("%w: %q", state.ErrNotMember, remote.ID)
+	}
+	votes := !election || e.isVoter(remote.ID) || candidate != nil && e.vouchForCandidate(candidate, last, lastTerm)
+	if !votes && e.isServer(remote.ID) {
 		return fmt.Errorf("%w: %q", state.ErrNotMember, remote.ID)
 	}
 	err := e.hear(remote, rpc)

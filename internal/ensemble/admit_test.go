@@ -353,11 +353,11 @@ func TestSurvey(t *testing.T) {
 		}
 		x := condition{format: 2, clock: 3, write: 4, stands: true, zone: "z"}
 		whole := appendCondition(nil, x)
-		for _, b := range [][]byte{whole, append(slices.Clone(whole), 7, 7), whole[:len(whole)-2], whole[:len(whole)-3], whole[:1]} { // of this release, a later one, two earlier ones, and cut
+		for _, b := range [][]byte{whole, append(slices.Clone(whole), 7, 7), whole[:len(whole)-2], whole[:len(whole)-4], whole[:len(whole)-5], whole[:1]} { // of this release, a later one, three earlier ones, and cut
 			r, want := answer(nil, b), x
 			got, err := answeredCondition(readAnswer(r))
-			want.heard, want.stands = got.heard, len(b) >= len(whole)-2
-			if len(b) < len(whole) {
+			want.heard, want.stands = got.heard, len(b) >= len(whole)-4
+			if len(b) < len(whole)-2 {
 				want.zone = ""
 			}
 			if (err != nil) != (len(b) == 1) || err == nil && got != want {

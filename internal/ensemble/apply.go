@@ -178,6 +178,7 @@ func (a *applier) frame(data []byte, st state.Stamp) error {
 		}
 		a.tell(fr.Origin)
 		if w.Own {
+			a.e.current.Store(true) // it has all that was acknowledged before it sent this
 			a.e.writes.applied(fr.Number, from, w.Outcomes[from:], w.Gone, w.Over)
 		}
 	}
@@ -272,6 +273,7 @@ func (a *applier) Restore(rc io.ReadCloser) (err error) {
 	servers, term := st.Servers, st.Term
 	a.e.machine.Replace(st)
 	for _, k := range answered {
+		a.e.current.Store(true)
 		a.e.writes.applied(k.Number, 0, k.Outcomes, nil, true)
 	}
 	a.e.writes.jumped(last)

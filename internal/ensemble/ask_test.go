@@ -267,7 +267,7 @@ func TestSilence(t *testing.T) {
 		}{
 			"survey":    {time.Second, func() bool { return len(a.survey(ctx)) > 0 }},
 			"consult":   {time.Second, func() bool { return len(a.consult()) > 1 }}, // it asks itself as well
-			"reach":     {time.Second, func() bool { return a.reach(ctx, "b") == nil }},
+			"reach":     {time.Second, func() bool { _, err := a.reach(ctx, "b"); return err == nil }},
 			"spare":     {time.Second, func() bool { return a.spare(ctx, "c") == nil }},
 			"outnumber": {a.cfg.Election / 2, func() bool { return a.outnumbered(ctx) != nil }},
 			"witnessed": {witnessTimeout, func() bool { return a.witnessed(ctx, a.voterIDs(), "x", 1, 1) }},

@@ -36,6 +36,7 @@ func (e *Ensemble) afterConfig(servers []state.Server) {
 		if !slices.Contains(others, id) {
 			delete(e.peers.known, id)
 			delete(e.peers.lost, id)
+			delete(e.peers.replaced, id)
 			gone = append(gone, id)
 		}
 	}
@@ -173,7 +174,7 @@ func (e *Ensemble) boot(ctx context.Context) (err error) {
 	e.store.Lead(raft.ServerID(e.cfg.ID), r)
 	e.stats.Loading.Add(int64(time.Since(began)))
 	e.stats.Loaded.Store(int64(e.old) - int64(r.AppliedIndex()))
-	e.raft = r
+	e.raft, e.restored = r, r.AppliedIndex() > 0 && r.AppliedIndex() >= e.store.LastCommand(e.old)
 	if !fresh {
 		if err := e.runsElsewhere(ctx); err != nil {
 			return err
@@ -259,6 +260,7 @@ func (t *transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, arg
 			args.Entries = append(args.Entries, l)
 		}
 	}
+	t.e.withholdConfig(string(id), args)
 	return t.RaftTransport.AppendEntries(id, addr, args, resp)
 }
 

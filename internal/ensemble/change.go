@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/autopilot"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
 )
@@ -21,6 +22,7 @@ const (
 	adminRemove
 	adminTransfer
 	adminExpect
+	adminDepart
 )
 
 const (
@@ -201,6 +203,12 @@ func (e *Ensemble) change(ctx context.Context, r *codec.Reader) error {
 			return state.ErrMarshalling
 		}
 		return l.expect(ctx, rec)
+	case adminDepart:
+		d := autopilot.Departure{ID: r.String(), Durable: r.Bool()}
+		if r.Done() != nil {
+			return state.ErrMarshalling
+		}
+		return l.release(ctx, d)
 	case adminRemove:
 		id := r.String()
 		if r.Done() != nil {
@@ -344,19 +352,22 @@ func (l *leadership) add(ctx context.Context, rec state.Member, voter bool) erro
 			return fmt.Errorf("%w: %q does not catch up", state.ErrUnavailable, rec.ID)
 		}
 	}
+	if c, err := l.reach(ctx, rec.ID); err != nil || c.stopping { // it would take the vote along
+		return fmt.Errorf("%w: %q is stopping, or does not answer", state.ErrUnavailable, rec.ID)
+	}
 	return l.setVote(ctx, rec.ID, true)
 }
 
 // vacant tells why a member's place cannot be given to another storage, if it cannot. One that runs stays: then the other was given its id
 // by mistake. Whoever has not answered for a moment only may be about to come back.
 func (l *leadership) vacant(ctx context.Context, id string) error {
-	answers := l.reach(ctx, id) == nil
+	_, err := l.reach(ctx, id)
 	l.mu.Lock()
 	p := l.present[id]
 	gone := p != nil && time.Since(p.last) >= steadyFor
 	l.mu.Unlock()
 	switch {
-	case answers:
+	case err == nil:
 		return runs(id)
 	case !gone:
 		return &remoteError{state.ErrUnavailable, fmt.Sprintf("the place of %q is free when that has not answered for %v", id, steadyFor)}

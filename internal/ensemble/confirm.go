@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"runtime"
 	"sync"
@@ -174,6 +175,24 @@ func (e *Ensemble) Barrier(ctx context.Context) error {
 	}
 }
 
+// Readable returns once local reads show what the ensemble has committed, if
+// perhaps not the latest of it. A member that has just started has applied only
+// its snapshot: no log entry counts before a leader says so. If none is known for
+// the time of an election, the error is ErrUnavailable.
+func (e *Ensemble) Readable(ctx context.Context) error {
+	if e.current.Load() || e.restored {
+		return nil
+	}
+	led, stop := e.WhileLeaderKnown(ctx)
+	defer stop()
+	err := e.Barrier(led)
+	if err != nil && ctx.Err() == nil && led.Err() != nil {
+		why := "this member has not caught up since it started; " + e.Leaderless()
+		return &Error{Code: state.ErrUnavailable, Err: errors.New(why)}
+	}
+	return err
+}
+
 // newsPatience is how long a read waits for what a leader has said to be committed.
 const newsPatience = time.Millisecond
 
@@ -225,6 +244,9 @@ func (e *Ensemble) Leaderless() string {
 	}
 	if peers := e.net.Unreached(); peers != "" {
 		why += "; " + peers
+	}
+	if text := e.diagnosis.Load(); text != nil {
+		why += "; " + *text
 	}
 	return why
 }

@@ -116,7 +116,7 @@ func (e *Ensemble) stand(ctx context.Context, leader string, term uint64) bool {
 // which they vote for nobody else. If they have a new leader, or cannot be reached, nothing happens.
 func (e *Ensemble) regain(term uint64) {
 	for e.raft.State() == raft.Follower && e.follows("", term) && e.isVoter(e.cfg.ID) {
-		if e.preferred(term) {
+		if e.load.busySamples.Load() < 2 && e.preferred(term) { // a busy host would only hand over again
 			if e.stand(e.life, "", term) {
 				e.log.Info("a leader that was paused stands again", "term", term)
 			}

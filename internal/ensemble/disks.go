@@ -62,10 +62,9 @@ const (
 // slowness decides when a slow disk is reason enough for its member to hand leadership over. Disks that are slow by turns do not
 // keep it going round: each time the member rests for longer before it does so again. The zero value is ready to use.
 type slowness struct {
-	mu    sync.Mutex    // guards the fields below
-	began time.Time     // when it was found slow; zero if it is not
-	moved time.Time     // when that was reason enough last
-	rest  time.Duration // how long that is to be the last time
+	mu    sync.Mutex // guards the fields below
+	began time.Time  // when it was found slow; zero if it is not
+	rest  cooldown
 }
 
 // successor is told with each survey what a write takes here, and at those who can take over; 0 stands for an unknown time. It
@@ -86,16 +85,11 @@ func (s *slowness) successor(now time.Time, here time.Duration, there map[string
 	if s.began.IsZero() {
 		s.began = now
 	}
-	since := now.Sub(s.moved)
-	if now.Sub(s.began) < slowFor || since < s.rest {
+	if now.Sub(s.began) < slowFor || !s.rest.over(now) {
 		return ""
 	}
-	if since > 10*s.rest {
-		s.rest = restLeast
-	} else {
-		s.rest = min(2*s.rest, restMost)
-	}
-	s.began, s.moved = time.Time{}, now
+	s.began, s.rest.shortest, s.rest.longest = time.Time{}, restLeast, restMost
+	s.rest.begin(now)
 	return best
 }
 
@@ -103,7 +97,7 @@ func (s *slowness) successor(now time.Time, here time.Duration, there map[string
 func (l *leadership) spareDisk(others map[string]condition) {
 	here, there := l.pace.recent(), map[string]time.Duration{}
 	for _, id := range l.voterIDs() {
-		if c, ok := others[id]; ok && l.net.Matched(id)+caughtUp >= l.raft.LastIndex() {
+		if c, ok := others[id]; ok && !c.stopping && c.delay < busyDelay && l.net.Matched(id)+caughtUp >= l.raft.LastIndex() {
 			there[id] = c.write
 		}
 	}

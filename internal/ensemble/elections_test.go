@@ -84,7 +84,7 @@ func TestTellsThatThereIsNoLeader(t *testing.T) {
 		const says = "no leader is known, so calls wait"
 		time.Sleep(time.Minute)
 		network.Isolate("b")
-		b.AwaitLeaderless(ctx)
+		b.awaitLeaderless(ctx)
 		time.Sleep(tellAfter - 2*time.Second)
 		if text.count(says) != 0 {
 			t.Error("it says so at once")
@@ -222,7 +222,7 @@ func TestAwaitLeaderless(t *testing.T) {
 		brief, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
 		began := time.Now()
-		if b.AwaitLeaderless(brief); time.Since(began) != time.Minute {
+		if b.awaitLeaderless(brief); time.Since(began) != time.Minute {
 			t.Errorf("there is a leader, and it returns after %v", time.Since(began))
 		}
 		lost := make(chan time.Time, 1)
@@ -233,7 +233,7 @@ func TestAwaitLeaderless(t *testing.T) {
 			lost <- time.Now()
 		}()
 		network.Partition([]string{"a"}, []string{"b"}, []string{"c"})
-		b.AwaitLeaderless(ctx)
+		b.awaitLeaderless(ctx)
 		if late := time.Since(<-lost); late != b.cfg.Election {
 			t.Errorf("it returns %v after the leader was lost", late)
 		}
@@ -279,7 +279,7 @@ func TestChoosesASuccessor(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		chosen := func(id string) (string, time.Duration, error) {
 			began := time.Now()
-			got, err := a.chooseSuccessor(ctx, id)
+			got, err := a.chooseSuccessor(ctx, id, nil)
 			return got, time.Since(began), err
 		}
 		if id, took, err := chosen(""); id != "b" || err != nil || took > 0 {
@@ -314,14 +314,14 @@ func TestChoosesASuccessor(t *testing.T) {
 		disk.each.Store(int64(3 * time.Second))
 		index := a.raft.LastIndex()
 		for range caughtUp + 1 {
-			if err := a.ready(ctx, "b", index); err != nil {
+			if _, err := a.ready(ctx, "b", index); err != nil {
 				t.Fatalf("%d of %d entries are missing, which is little: %v", a.raft.LastIndex()-index, caughtUp, err)
 			}
 			if err := a.write(ctx, "/x-"); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if err := a.ready(ctx, "b", index); err == nil || a.raft.LastIndex() != index+caughtUp+1 {
+		if _, err := a.ready(ctx, "b", index); err == nil || a.raft.LastIndex() != index+caughtUp+1 {
 			t.Errorf("%d entries are missing, and it may take over", a.raft.LastIndex()-index)
 		}
 		disk.each.Store(0)

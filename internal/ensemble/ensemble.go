@@ -38,6 +38,7 @@ type Config struct {
 	EnforceQuota, RefuseTTL bool
 	DisableCommitNotice     bool
 	Now                     func() time.Time
+	Yield                   func()                                    // waits for a turn on a processor; nil is runtime.Gosched
 	Margin                  func(timeout time.Duration) time.Duration // by how much a lease ends before the session's timeout
 	Log                     *slog.Logger
 	Hooks                   Hooks
@@ -98,6 +99,10 @@ type Ensemble struct {
 	current   atomic.Bool             // it has been up to date since it was opened
 	led       atomic.Bool             // it has known a leader since it was opened
 	noted     atomic.Bool             // the ensemble's id is kept beside the log, or about to be
+	stopping  atomic.Bool             // it shuts down
+	rival     atomic.Pointer[string]  // see Outnumbered
+	diagnosis atomic.Pointer[string]  // of an outage; nil while there is a leader
+	load      hostLoad
 	clock     clock
 	pace      pace
 	slow      slowness
@@ -106,6 +111,7 @@ type Ensemble struct {
 
 	logged    memory                       // what the log said while it was opened
 	old       uint64                       // index of the newest entry that was in the log at the start
+	restored  bool                         // its snapshot had all of that log
 	applied   atomic.Uint64                // index of the newest entry applied
 	told      atomic.Uint64                // index up to which a leader has said that the log is committed
 	shape     atomic.Pointer[reshaped]     // nil before the first configuration
@@ -163,6 +169,9 @@ func (e *Ensemble) Start(ctx context.Context, cfg Config, store *Store, machine 
 	e.work.Go(e.follow)
 	e.work.Go(e.compact)
 	e.work.Go(beside)
+	if cfg.Transport != nil {
+		e.work.Go(e.watchLoad)
+	}
 	return nil
 }
 
@@ -245,8 +254,19 @@ func (e *Ensemble) Heard() time.Duration {
 	return time.Since(last)
 }
 
-// AwaitLeaderless returns once no leader was known for the time of an election, or when ctx ends.
-func (e *Ensemble) AwaitLeaderless(ctx context.Context) {
+// WhileLeaderKnown returns a context that ends when this member has known no
+// leader for the time of an election. stop waits for the goroutine behind it.
+func (e *Ensemble) WhileLeaderKnown(ctx context.Context) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		e.awaitLeaderless(ctx)
+		cancel()
+	})
+	return ctx, func() { cancel(); watching.Wait() }
+}
+
+func (e *Ensemble) awaitLeaderless(ctx context.Context) {
 	for ctx.Err() == nil {
 		info, changed := e.RoleNow()
 		var late <-chan time.Time

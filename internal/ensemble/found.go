@@ -249,20 +249,6 @@ func (e *Ensemble) outnumbered(ctx context.Context) error {
 	return nil
 }
 
-// lookForStrangers does for members with Peers what a gathering does for others: each may have an ensemble of its own, as when all have run alone before.
-func (l *leadership) lookForStrangers() {
-	for _, p := range l.cfg.Peers {
-		ctx, cancel := context.WithTimeout(l.over, time.Second)
-		_, _, err := l.net.CallAddr(ctx, p.Addr, kindFounder, nil)
-		cancel()
-		if refusalOf(err) == state.ErrClusterMismatch {
-			if quiet, ok := l.unsettled.Tell(); ok {
-				l.log.Error("there are two ensembles: stop the members of the one to give up, empty their directories, and start them again", "err", err, "more", quiet)
-			}
-		}
-	}
-}
-
 // tellWaiting says what a member waits for that belongs to no ensemble yet, and what to do about it.
 func (e *Ensemble) tellWaiting(since time.Time, c *council, refused error) {
 	switch {

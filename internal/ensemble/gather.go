@@ -23,11 +23,12 @@ import (
 // foundingPatience, and does not vote for the first one any more. A founder needs the backing of everybody it is shown, and of as many as are to
 // vote. So two of them cannot both found an ensemble if anybody at all is shown to both.
 //
-// After foundingPatience a founder does without those that are silent, if they are fewer than half of the voters. More of them could be an
-// ensemble.
+// An address that does not answer stops the bootstrap, however long that takes. A
+// member of an ensemble may be paused there, and one member can be a whole ensemble.
 
 // Gathering is how instances find each other. Gather makes one for each member.
 type Gathering interface {
+	lookUp(context.Context) ([]string, error)
 	run(e *Ensemble)                                    // until the member stops
 	answer(founder []byte, from string) []byte          // to a member at that address, which asks about founding
 	hasLeft(e *Ensemble, founder raftnet.Identity) bool // it belongs to no ensemble, and this instance has backed it, and another one since
@@ -49,6 +50,8 @@ type gathering struct {
 	also  map[string]time.Time // who asks, or is backed by others, and when that was heard last: they may not be shown
 }
 
+func (g *gathering) lookUp(ctx context.Context) ([]string, error) { return g.find(ctx) }
+
 // backing says whom an instance wants to found the ensemble.
 type backing struct {
 	founder string // since when that one waits, and its storage: the least goes first; "" for nobody
@@ -57,11 +60,10 @@ type backing struct {
 }
 
 const (
-	gatherEvery   = time.Second            // how often instances ask each other that wait for long
-	strangerEvery = time.Minute            // how often a leader looks for another ensemble
-	heardFor      = 5 * time.Second        // for how long who was not shown is asked
-	foundedIn     = 100 * time.Millisecond // what a new ensemble has sent its log to its founders in
-	electedIn     = 5 * time.Second        // what a founder is elected in, if ever: nobody has given it up by then
+	gatherEvery = time.Second            // how often instances ask each other that wait for long
+	heardFor    = 5 * time.Second        // for how long who was not shown is asked
+	foundedIn   = 100 * time.Millisecond // what a new ensemble has sent its log to its founders in
+	electedIn   = 5 * time.Second        // what a founder is elected in, if ever: nobody has given it up by then
 )
 
 // storage of the founder. In front of it stands since when that waits, and each time that it begins anew that is another time.
@@ -192,14 +194,16 @@ func (g *gathering) ask(e *Ensemble) ([]voice, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	heard, named := map[string]bool{e.store.StorageID: true}, map[string]bool{e.cfg.ID: true}
+	announced := map[string]bool{} // by instances that have answered, perhaps at another address
 	for i := range voices {
 		v := &voices[i]
+		announced[v.who.Addr] = true
 		if !heard[v.who.Storage] && v.who.ID != "" {
 			v.twin, named[v.who.ID] = named[v.who.ID], true
 		}
 	}
 	return slices.DeleteFunc(voices, func(v voice) bool {
-		again := v.addr == "" || heard[v.who.Storage]
+		again := v.addr == "" || heard[v.who.Storage] || v.who.ID == "" && announced[v.addr] && !slices.Contains(shown, v.addr)
 		heard[v.who.Storage] = v.who.Storage != ""
 		if v.err == nil && v.backs.addr != "" && !asked[v.backs.addr] {
 			g.also[v.backs.addr] = time.Now()
@@ -264,7 +268,7 @@ func (v *view) next(self bool, backs backing, voters int, patient bool) step {
 		return waits
 	case v.elder.founder != "" && v.elder.founder < backs.founder:
 		return yields
-	case backs.votes && len(v.apart) == 0 && len(v.with)+1 >= voters && (len(v.silent) == 0 || patient && len(v.silent) <= (voters-1)/2):
+	case backs.votes && len(v.apart) == 0 && len(v.with)+1 >= voters && len(v.silent) == 0:
 		return founds
 	}
 	return waits
@@ -277,7 +281,7 @@ func (g *gathering) run(e *Ensemble) {
 	for attempt := 0; ; attempt++ {
 		wait, wake := min(5*time.Millisecond<<min(attempt, 10), gatherEvery), g.wake
 		leader := e.Role().Leader
-		if leader == "" || leader == e.cfg.ID {
+		if leader == "" {
 			voices, err := g.ask(e)
 			one := e.warnOfStrangers(voices)
 			v := look(g.backs, voices)
@@ -298,9 +302,6 @@ func (g *gathering) run(e *Ensemble) {
 		if leader != "" {
 			led = time.Now()
 			wait, wake = gatherEvery, nil
-			if e.cluster() != "" { // else that leader may be gone before there is an ensemble
-				wait = strangerEvery
-			}
 		}
 		if wait == 0 {
 			continue
@@ -329,7 +330,6 @@ type assembly struct {
 type standing struct {
 	founder string
 	present bool // that is
-	with    int  // who back this instance
 }
 
 // decide does what is to be done, and returns when the others are to be asked again, less than 0 for some time.
@@ -337,9 +337,6 @@ func (a *assembly) decide(v view, err error) time.Duration {
 	e := a.e
 	self := strings.HasSuffix(a.backs.founder, e.store.StorageID)
 	now := standing{founder: a.backs.founder, present: v.present}
-	if self {
-		now.with = len(v.with)
-	}
 	if now != a.was {
 		a.was, a.since = now, time.Now()
 	}
@@ -376,7 +373,10 @@ func (a *assembly) decide(v view, err error) time.Duration {
 
 // tell says what this instance waits for.
 func (a *assembly) tell(v *view, err error) {
-	why := fmt.Sprintf("it takes %d instances, and an answer from all that are shown, so start them or take them off the list: %d agree", a.e.cfg.Voters, len(v.with)+1)
+	why := fmt.Sprintf("it takes %d instances, and %d agree", a.e.cfg.Voters, len(v.with)+1)
+	if len(v.silent) > 0 {
+		why += "; an address that does not answer may have an ensemble, so start it or take it off the list"
+	}
 	switch {
 	case err != nil:
 		why = "the other instances cannot be looked up: " + err.Error()
@@ -442,8 +442,6 @@ func (e *Ensemble) warnOfStrangers(voices []voice) (one bool) {
 	if len(at) <= 1 {
 		return true
 	}
-	if quiet, ok := e.unsettled.Tell(); ok {
-		e.log.Error("there are two ensembles: stop the members of the one to give up, empty their directories, and start them again", "members", at, "more", quiet)
-	}
+	e.logRivals(at)
 	return false
 }

@@ -89,7 +89,7 @@ func TestGatherWaits(t *testing.T) {
 		time.Sleep(time.Second) // it is to found, and knows more than the others
 		b := gather(t, network, "b", new(lines), shown("a", "b"))
 		time.Sleep(time.Minute)
-		if a.raft.LastIndex()+b.raft.LastIndex() != 0 || said.count(`2 agree; c: connection refused; d: connection refused; e: connection refused`) < 5 {
+		if a.raft.LastIndex()+b.raft.LastIndex() != 0 || said.count(`take it off the list; c: connection refused; d: connection refused; e: connection refused`) < 5 {
 			t.Errorf("%d, %s", a.raft.LastIndex(), said.b.String())
 		}
 		warned := said.count("WARN")
@@ -106,14 +106,18 @@ func TestGatherWaits(t *testing.T) {
 		if a.raft.LastIndex() != 0 {
 			t.Error("two who are silent may have an ensemble")
 		}
-		began := time.Now()
 		d := gather(t, network, "d", new(lines), shown("a", "b"))
-		united(t, a, b, c, d)
-		if took := time.Since(began); took < foundingPatience || took > foundingPatience+2*time.Second {
-			t.Errorf("with one who is silent it took %v", took)
+		time.Sleep(6 * foundingPatience)
+		if a.raft.LastIndex() != 0 {
+			t.Error("one who is silent may be an ensemble")
+		}
+		began := time.Now()
+		united(t, a, b, c, d, gather(t, network, "e", new(lines), shown("a")))
+		if took := time.Since(began); took > 2*time.Second {
+			t.Errorf("when all answer it takes %v", took)
 		}
 		began = time.Now()
-		united(t, a, gather(t, network, "e", new(lines), shown("b")))
+		united(t, a, gather(t, network, "f", new(lines), shown("b")))
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("to join took %v", took)
 		}
@@ -149,7 +153,7 @@ func TestGatherFoundElsewhere(t *testing.T) {
 	})
 }
 
-// Instances that wait look for others in every second, and go on at once when one comes. In an ensemble the leader alone does, once a minute.
+// Instances that wait look for others in every second, and go on at once when one comes. In an ensemble the leader alone does, for other ensembles.
 func TestGatherRests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New(1)
@@ -169,11 +173,11 @@ func TestGatherRests(t *testing.T) {
 		if took := time.Since(began); took > 200*time.Millisecond {
 			t.Errorf("the third one comes, and it takes %v", took)
 		}
-		time.Sleep(strangerEvery)
+		time.Sleep(rivalsEvery)
 		looked.Store(0)
-		time.Sleep(10 * strangerEvery)
+		time.Sleep(10 * rivalsEvery)
 		if n := looked.Load(); n < 9 || n > 11 {
-			t.Errorf("in ten minutes they look %d times", n)
+			t.Errorf("in ten rounds they look %d times", n)
 		}
 	})
 }
@@ -188,7 +192,7 @@ func TestGatherLate(t *testing.T) {
 			if time.Since(began) < 2*time.Minute {
 				return []string{"a", "b", "c", "gone", "away"}, nil
 			}
-			return []string{"a", "b", "c", "gone"}, nil
+			return []string{"a", "b", "c"}, nil
 		}
 		united(t, gather(t, network, "a", new(lines), find), gather(t, network, "b", new(lines), find), gather(t, network, "c", new(lines), find))
 	})
@@ -254,10 +258,10 @@ func TestGatherLookUpHangs(t *testing.T) {
 func TestFounderGoes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New(1)
-		find := shown("a", "b", "c", "d")
+		find := shown("b", "c", "d")
 		a := gather(t, network, "a", new(lines), find)
 		time.Sleep(time.Second)
-		b, c := gather(t, network, "b", new(lines), shown("a", "b", "c", "d")), gather(t, network, "c", new(lines), find)
+		b, c := gather(t, network, "b", new(lines), find), gather(t, network, "c", new(lines), find)
 		time.Sleep(time.Second)
 		network.Isolate("a")
 		began := time.Now()
@@ -294,10 +298,19 @@ func TestGatherBetweenTwo(t *testing.T) {
 		}
 		united(t, one...)
 		united(t, two...)
-		time.Sleep(3 * strangerEvery)
+		time.Sleep(time.Minute + 2*rivalsEvery)
 		const says = "there are two ensembles: stop the members of the one to give up, empty their directories, and start them again"
 		if n := said.count(says); n < 2 {
 			t.Errorf("it was told %d times: %s", n, said.b.String())
+		}
+		larger, smaller := one, two
+		if two[0].cluster() < one[0].cluster() {
+			larger, smaller = two, one
+		}
+		for i := range 3 {
+			if larger[i].Outnumbered() != "" || !strings.Contains(smaller[i].Outnumbered(), says) {
+				t.Errorf("of two of one size exactly one is to yield: %q and %q", larger[i].Outnumbered(), smaller[i].Outnumbered())
+			}
 		}
 		said = new(lines)
 		m := gather(t, network, "m", said, shown("a", "x"))

@@ -195,9 +195,6 @@ func (m *gatherModel) next(w crowd, to func(w crowd, i int, does string, j int))
 					m.stand(&then, i)
 					to(then, i, rose, int(w.backs[i].who))
 				case founds:
-					if len(v.silent) > 0 && then.lost[i] != 0 {
-						continue // nothing that it hears is older than a second, and it has been patient for ten
-					}
 					then.with[i] = 1 << i
 					for _, p := range v.with[:min(len(v.with), m.voters-1)] {
 						then.with[i] |= 1 << (p.ID[0] - 'a')
@@ -251,7 +248,8 @@ func (m *gatherModel) explore() (n int, two, stuck string) {
 		logs := slices.Clone(list[n].log[:len(m.shown)])
 		slices.Sort(logs)
 		logs = slices.Compact(logs)
-		if len(logs) == 1 && logs[0] != 0 {
+		takesBack := m.again == 0 && list[n].with != [4]uint8{} // which this model has no steps for
+		if len(logs) == 1 && logs[0] != 0 || takesBack {
 			good = append(good, n)
 		}
 		if len(logs) > 2 || len(logs) == 2 && logs[0] != 0 {

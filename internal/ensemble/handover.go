@@ -44,7 +44,7 @@ func (l *leadership) transfer(ctx context.Context, id string) error {
 	if id == l.cfg.ID {
 		return nil
 	}
-	to, err := l.chooseSuccessor(ctx, id)
+	to, err := l.chooseSuccessor(ctx, id, nil)
 	if err != nil {
 		return err
 	}
@@ -77,11 +77,16 @@ const catchUpWait = time.Second
 // chooseSuccessor returns the voter of that id, or if it is "" the one that is furthest, as soon as it can take over. Raft takes no
 // entries while it brings a successor up to date, however long that takes; so writes go on here until the successor has all that was in
 // the log when this began, and lacks little of what came since. Nobody is chosen who does not answer, or of whose vote a
-// majority does not know yet.
-func (e *Ensemble) chooseSuccessor(ctx context.Context, id string) (string, error) {
+// majority does not know yet. A member that is stopping or busy comes last. If
+// suits is not nil, it has to accept the member too.
+func (e *Ensemble) chooseSuccessor(ctx context.Context, id string, suits func(condition) bool) (string, error) {
 	catchUp, cancel := context.WithTimeout(ctx, catchUpWait)
 	defer cancel()
-	for began := e.raft.LastIndex(); ; {
+	began := e.raft.LastIndex()
+	if suits != nil {
+		began = e.raft.CommitIndex() // there is one look only, and writes go on
+	}
+	for {
 		candidates := e.voterIDs()
 		e.machine.Read(func(st *state.State) {
 			candidates = slices.DeleteFunc(candidates, func(v string) bool {
@@ -97,12 +102,25 @@ func (e *Ensemble) chooseSuccessor(ctx context.Context, id string) (string, erro
 		}
 		slices.SortStableFunc(candidates, func(a, b string) int { return cmp.Compare(e.net.Matched(b), e.net.Matched(a)) })
 		var why []error
+		var lastResort string
 		for _, v := range candidates {
-			err := e.ready(ctx, v, began)
-			if err == nil {
+			c, err := e.ready(ctx, v, began)
+			switch {
+			case err != nil:
+				why = append(why, err)
+			case suits != nil && !suits(c):
+				why = append(why, fmt.Errorf("%q would do no better", v))
+			case !c.stopping && c.delay < busyDelay:
 				return v, nil
+			case lastResort == "" || !c.stopping:
+				lastResort = v
 			}
-			why = append(why, err)
+		}
+		if lastResort != "" {
+			return lastResort, nil
+		}
+		if suits != nil {
+			cancel() // the caller looks again later
 		}
 		if !Pause(catchUp, askAgain) {
 			return "", fmt.Errorf("%w: %w", state.ErrUnavailable, errors.Join(why...))
@@ -111,21 +129,14 @@ func (e *Ensemble) chooseSuccessor(ctx context.Context, id string) (string, erro
 }
 
 // ready tells why a member cannot take over leadership at once, if it cannot.
-func (e *Ensemble) ready(ctx context.Context, id string, began uint64) error {
+func (e *Ensemble) ready(ctx context.Context, id string, began uint64) (condition, error) {
 	has, last := e.net.Matched(id), e.raft.LastIndex()
 	if has < began || has+caughtUp < last {
-		return fmt.Errorf("%q has not caught up: it has %d of %d entries", id, has, last)
+		return condition{}, fmt.Errorf("%q has not caught up: it has %d of %d entries", id, has, last)
 	}
-	if err := e.reach(ctx, id); err != nil {
-		return fmt.Errorf("%q does not answer: %w", id, err)
+	c, err := e.reach(ctx, id)
+	if err != nil {
+		err = fmt.Errorf("%q does not answer: %w", id, err)
 	}
-	return nil
-}
-
-// reach asks a member whether it is there.
-func (e *Ensemble) reach(ctx context.Context, id string) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	_, err := e.ask(ctx, id, kindHello, nil)
-	return err
+	return c, err
 }

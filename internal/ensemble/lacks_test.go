@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -55,7 +56,9 @@ func TestWhoWaitsHearsWhy(t *testing.T) {
 // is, and go on once one of them has gone.
 func TestGatherWithNamesakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, find := memnet.New(1), shown("a", "b", "b2", "c")
+		network, addrs := memnet.New(1), new(atomic.Pointer[[]string])
+		addrs.Store(&[]string{"a", "b", "b2", "c"})
+		find := func(context.Context) ([]string, error) { return *addrs.Load(), nil }
 		var members []*member
 		var said []*lines
 		for _, at := range []string{"a", "b", "b2", "c"} {
@@ -71,6 +74,7 @@ func TestGatherWithNamesakes(t *testing.T) {
 			}
 		}
 		members[2].Close()
+		addrs.Store(&[]string{"a", "b", "c"})
 		united(t, members[0], members[1], members[3])
 	})
 }

@@ -74,6 +74,7 @@ func (e *Ensemble) follow() {
 	for n := 0; ; n++ {
 		if _, leader := e.raft.LeaderWithID(); leader != "" {
 			led = time.Now()
+			e.diagnosis.Store(nil)
 		}
 		select {
 		case <-tick.C:
@@ -121,8 +122,13 @@ func (e *Ensemble) tellLeaderless(since time.Time) {
 	if time.Since(since) < tellAfter || e.lastIndex() == 0 {
 		return
 	}
+	attrs := []any{"voters", e.voterIDs(), "unreached", e.net.Unreached()}
+	if text := e.diagnoseQuorum(time.Since(since)); text != "" {
+		e.diagnosis.Store(&text)
+		attrs = append(attrs, "advice", text)
+	}
 	if quiet, ok := e.noLeader.Tell(); ok {
-		e.log.Warn("no leader is known, so calls wait: more than half of the voters have to run and to reach each other", "voters", e.voterIDs(), "unreached", e.net.Unreached(), "more", quiet)
+		e.log.Warn("no leader is known, so calls wait: more than half of the voters have to run and to reach each other", append(attrs, "more", quiet)...)
 	}
 }
 
@@ -192,7 +198,9 @@ func (e *Ensemble) stopLeading(l *leadership) {
 func (l *leadership) runLeadership() {
 	defer close(l.ended)
 	defer l.end()
-	l.date(l.over)
+	if l.date(l.over); l.over.Err() != nil {
+		return
+	}
 	data := state.AppendEpoch(nil, &state.Epoch{Cluster: newID(), Members: l.foundingMembers()})
 	for {
 		l.raft.ApplyLog(raft.Log{Data: data, Extensions: state.AppendStamp(nil, l.stamp())}, time.Second)

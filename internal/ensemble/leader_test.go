@@ -328,7 +328,7 @@ func TestRoles(t *testing.T) {
 		for i, changed := b.RoleNow(); i.Leader == "" || i.Leader == "a"; i, changed = b.RoleNow() {
 			<-changed
 		}
-		a.AwaitLeaderless(ctx)
+		a.awaitLeaderless(ctx)
 		if a.Role().Leader != "" || a.Heard() < time.Second {
 			t.Errorf("who is cut off follows %+v", a.Role())
 		}

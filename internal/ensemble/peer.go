@@ -213,8 +213,8 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 		e.fail(&Error{Op: "member", Code: state.ErrWiped, Err: olderCopy(e.cfg.ID)})
 		return answer(nil, nil)
 	case kindCondition:
-		if from.ID == e.Role().Leader { // it says nothing if all answer, or if it is of an earlier release
-			e.away.Store(readAbsence(&r, time.Now()))
+		if from.ID == e.Role().Leader {
+			e.hearLeader(&r)
 		}
 		return answer(nil, appendCondition(nil, e.condition()))
 	}

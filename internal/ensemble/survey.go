@@ -20,6 +20,9 @@ type condition struct {
 	stands bool          // it takes a vote if the leader gives it one
 	zone   string        // what fails together with it; "" if it does not say
 
+	stopping bool          // it shuts down
+	delay    time.Duration // how long its goroutines wait for a processor
+
 	heard time.Time // when it answered
 }
 
@@ -28,7 +31,8 @@ func appendCondition(b []byte, c condition) []byte {
 	b = codec.AppendUvarint(b, c.format)
 	b = codec.AppendVarint(b, c.clock)
 	b = codec.AppendVarint(b, int64(c.write))
-	return codec.AppendString(codec.AppendBool(b, c.stands), c.zone)
+	b = codec.AppendString(codec.AppendBool(b, c.stands), c.zone)
+	return codec.AppendVarint(codec.AppendBool(b, c.stopping), int64(c.delay))
 }
 
 func readCondition(r *codec.Reader) (condition, error) {
@@ -39,11 +43,18 @@ func readCondition(r *codec.Reader) (condition, error) {
 	if r.Len() > 0 {
 		c.zone = r.String()
 	}
+	if r.Len() > 0 {
+		c.stopping, c.delay = r.Bool(), time.Duration(r.Varint())
+	}
 	return c, r.Err()
 }
 
 func (e *Ensemble) condition() condition {
-	return condition{format: state.NewestFormat, clock: e.cfg.Now().UnixMilli(), write: e.pace.recent(), stands: e.cfg.Voters > 0 && !e.cfg.NonVoter, zone: e.cfg.Zone}
+	stopping := e.stopping.Load()
+	return condition{
+		format: state.NewestFormat, clock: e.cfg.Now().UnixMilli(), write: e.pace.recent(), zone: e.cfg.Zone,
+		stands: e.cfg.Voters > 0 && !e.cfg.NonVoter && !stopping, stopping: stopping, delay: e.load.latest(),
+	}
 }
 
 // surveyEvery is how often a leader asks the others for their condition. At first it asks more often: members of a new
@@ -56,11 +67,10 @@ const (
 // attend is what a leader does for the ensemble as a whole, until its leadership ends.
 func (l *leadership) attend() {
 	for n, wait := 0, surveySoon; l.over.Err() == nil; n, wait = n+1, min(2*wait, surveyEvery) {
-		if n%int(strangerEvery/surveyEvery) == 0 {
-			l.Spawn(l.lookForStrangers)
-		}
 		answers := l.survey(l.over)
-		l.conditions.Store(&answers)
+		if l.conditions.Store(&answers); n == 0 {
+			l.Spawn(l.watchRivals)
+		}
 		l.agree(answers)
 		l.steer(answers)
 		l.spareDisk(answers)
@@ -124,23 +134,47 @@ func answeredCondition(r codec.Reader, err error) (condition, error) {
 // survey asks all other members of the ensemble at once, each for a second at most. Whoever does not answer is missing in the
 // result.
 func (e *Ensemble) survey(ctx context.Context) map[string]condition {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
+	answers, _ := e.poll(ctx)
+	return answers
+}
+
+// poll is survey, and also returns why the others have not answered.
+func (e *Ensemble) poll(ctx context.Context) (answers map[string]condition, failures map[string]error) {
 	var mu sync.Mutex
 	var all sync.WaitGroup
-	answers, away := map[string]condition{}, []byte(nil)
-	if e.Leading() {
-		away = e.away.Load().append(nil, time.Now())
-	}
+	answers, failures = map[string]condition{}, map[string]error{}
 	for _, id := range e.peers.others() {
 		all.Go(func() {
-			if c, err := answeredCondition(e.ask(ctx, id, kindCondition, away)); err == nil {
-				mu.Lock()
-				defer mu.Unlock()
+			c, err := e.reach(ctx, id)
+			mu.Lock()
+			defer mu.Unlock()
+			if err == nil {
 				answers[id] = c
+			} else {
+				failures[id] = err
 			}
 		})
 	}
 	all.Wait()
-	return answers
+	return answers, failures
+}
+
+// reach asks one member for its condition. A leader sends along what the next
+// leader has to know. On a busy host the answer gets more time to be read.
+func (e *Ensemble) reach(ctx context.Context, id string) (condition, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second+min(4*e.load.latest(), 4*time.Second))
+	defer cancel()
+	var news []byte
+	if away, rival := e.away.Load(), e.Outnumbered(); e.Leading() && (away != nil && len(away.last) > 0 || rival != "") {
+		news = codec.AppendString(away.append(nil, time.Now()), rival)
+	}
+	return answeredCondition(e.ask(ctx, id, kindCondition, news))
+}
+
+// hearLeader takes over what the leader sends along with a health poll. Earlier
+// releases send less, or nothing.
+func (e *Ensemble) hearLeader(r *codec.Reader) {
+	e.away.Store(readAbsence(r, time.Now()))
+	rival := r.String()
+	e.rival.Store(&rival)
 }

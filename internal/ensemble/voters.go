@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/autopilot"
 	"github.com/zk/zk/internal/state"
 )
 
@@ -32,8 +33,8 @@ type absence struct {
 
 // Whoever reads it ignores what a later release puts behind.
 func (a *absence) append(b []byte, now time.Time) []byte {
-	if a == nil || len(a.last) == 0 {
-		return b
+	if a == nil {
+		return codec.AppendUvarint(b, 0)
 	}
 	b = codec.AppendUvarint(b, uint64(len(a.last)))
 	for id, last := range a.last {
@@ -56,8 +57,16 @@ func readAbsence(r *codec.Reader, now time.Time) *absence {
 
 // attendance is what a leader begins with. What was told long ago may not be true any more.
 func (a *absence) attendance(now time.Time) attendance {
+	if a == nil || now.Sub(a.told) >= steadyFor {
+		return attendance{}
+	}
+	return a.known()
+}
+
+// known is what the last leader has said, however long ago.
+func (a *absence) known() attendance {
 	present := attendance{}
-	if a != nil && now.Sub(a.told) < steadyFor {
+	if a != nil {
 		for id, last := range a.last {
 			present[id] = &presence{last: last}
 		}
@@ -70,6 +79,7 @@ type presence struct {
 	since, last time.Time
 	zone        string // what it named last
 	leads       bool
+	ineligible  bool // it has said last that it takes no vote
 }
 
 // note takes down whether a member has answered. Who has not answered since the leadership began counts as away from then on.
@@ -96,7 +106,10 @@ func (a attendance) note(now time.Time, id string, here bool) {
 func (a attendance) see(now time.Time, id string, answers map[string]condition) {
 	c, here := answers[id]
 	if a.note(now, id, here); here {
-		a[id].zone = c.zone
+		a[id].zone, a[id].ineligible = c.zone, !c.stands
+	}
+	if c.stopping { // nobody needs to wait a minute to know that it is away
+		a[id].since, a[id].last = time.Time{}, now.Add(-awayFor)
 	}
 }
 
@@ -156,6 +169,31 @@ func (a attendance) vote(now time.Time, want int, voters, spare []string) (id st
 	return "", false
 }
 
+// observe records the answers to a health poll, and describes the members.
+func (l *leadership) observe(answers map[string]condition) []autopilot.Server {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.noteLocked(time.Now(), answers)
+	return l.describe(l.present, answers)
+}
+
+func (l *leadership) noteLocked(now time.Time, answers map[string]condition) {
+	l.present.note(now, l.cfg.ID, true)
+	l.present[l.cfg.ID].zone, l.present[l.cfg.ID].leads = l.cfg.Zone, true
+	for _, s := range l.configuration() {
+		if id := string(s.ID); id != l.cfg.ID {
+			l.present.see(now, id, answers)
+		}
+	}
+	away := &absence{told: now, last: map[string]time.Time{}}
+	for id, p := range l.present {
+		if p.last != now {
+			away.last[id] = p.last
+		}
+	}
+	l.away.Store(away)
+}
+
 // keepVoters notes who is there. Where Config.Voters asks for it it gives and takes votes, so that so many members have one that are there,
 // and forgets observers that stay away.
 func (l *leadership) keepVoters(answers map[string]condition) {
@@ -163,12 +201,12 @@ func (l *leadership) keepVoters(answers map[string]condition) {
 	var voters, spare []string
 	lost, format := "", uint64(state.NewestFormat) // that all know who were there within the hour
 	l.mu.Lock()
-	l.present.note(now, l.cfg.ID, true)
-	l.present[l.cfg.ID].zone, l.present[l.cfg.ID].leads = l.cfg.Zone, true
-	for _, s := range l.configuration() {
+	servers := l.configuration()
+	l.noteLocked(now, answers)
+	for _, s := range servers {
 		id := string(s.ID)
-		if id != l.cfg.ID {
-			l.present.see(now, id, answers)
+		if l.present[id] == nil { // it was removed just now
+			continue
 		}
 		l.net.Observes(id, !isVoterSuffrage(s))
 		if isVoterSuffrage(s) {
@@ -185,13 +223,6 @@ func (l *leadership) keepVoters(answers map[string]condition) {
 	}
 	slices.Sort(voters)
 	id, gets := l.present.vote(now, l.cfg.Voters, voters, spare)
-	away := &absence{told: now, last: map[string]time.Time{}}
-	for id, p := range l.present {
-		if p.last != now {
-			away.last[id] = p.last
-		}
-	}
-	l.away.Store(away)
 	l.mu.Unlock()
 	if now.Sub(l.began) < steadyFor { // what others have counted it has to see for itself
 		return
@@ -205,6 +236,11 @@ func (l *leadership) keepVoters(answers map[string]condition) {
 	defer l.endChange()
 	if !slices.Equal(voters, l.voterIDs()) || !l.isServer(cmp.Or(id, lost)) { // somebody has changed that since
 		return
+	}
+	if gets {
+		if c, err := l.reach(l.over, id); err != nil || !c.stands { // it may have begun to stop since the poll
+			return
+		}
 	}
 	if id == "" {
 		if err := l.forget(l.over, lost); err == nil {
@@ -256,18 +292,8 @@ func (l *leadership) substitute(ctx context.Context, id string) error {
 	if len(voters) > l.cfg.Voters || !slices.Contains(voters, id) {
 		return nil
 	}
-	answers, next, least := l.survey(ctx), "", 0
-	others := slices.DeleteFunc(slices.Clone(voters), func(v string) bool { return v == id })
-	l.mu.Lock()
-	for _, s := range l.configuration() {
-		if o := string(s.ID); !isVoterSuffrage(s) && l.stands(o, answers) {
-			l.present.see(time.Now(), o, answers)
-			if n := l.present.crowd(o, others); next == "" || n <= least {
-				next, least = o, n
-			}
-		}
-	}
-	l.mu.Unlock()
+	answers := l.survey(ctx)
+	next := autopilot.Substitute(slices.DeleteFunc(l.observe(answers), func(s autopilot.Server) bool { return s.ID == id }))
 	if _, here := answers[id]; !here || next == "" {
 		return nil
 	}

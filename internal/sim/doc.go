@@ -24,6 +24,9 @@
 //
 // A third one, TestGather, is about instances that know nothing but what discovery shows them, and have to found one ensemble.
 //
+// TestOrchestrator operates a service as Kubernetes does. It draws rolling updates, scaling, evictions and emptied volumes during
+// pauses, partitions and full disks. It checks one ensemble, acknowledged writes, one holder, growing tokens, and recovery.
+//
 // A seed fixes the faults and the work, not how goroutines interleave nor raft's own jitter: a failure is
 // diagnosed from the record and the histories that it leaves behind, in a directory that it names or where -artifacts
 // puts them, and a seed is worth running many times.

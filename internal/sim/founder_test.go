@@ -15,8 +15,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// TestFounderFails has an instance fail at every moment at which an ensemble is founded, most often the founder. The others go on without it, and in the
-// end all are in one ensemble.
+// TestFounderFails has an instance fail at every moment at which an ensemble is founded, most often the founder. In the end all are in one
+// ensemble.
 func TestFounderFails(t *testing.T) {
 	t.Parallel()
 	sizes, step := []int{4}, 5*time.Millisecond
@@ -67,7 +67,9 @@ func founderFails(t *testing.T, size, who int, at time.Duration, fails func(cont
 	var c *zktest.Cluster
 	find := func(context.Context) (addrs []string, _ error) {
 		for i := range c.Len() {
-			addrs = append(addrs, zktest.Name(i))
+			if i != who || c.Len() <= size { // else it was replaced
+				addrs = append(addrs, zktest.Name(i))
+			}
 		}
 		return addrs, nil
 	}

@@ -39,9 +39,9 @@ func TestGather(t *testing.T) {
 
 func gather(t *testing.T, seed uint64) {
 	random, h := rand.New(rand.NewPCG(seed, 6)), newHistory()
-	var mu sync.Mutex       // guards the fields below
-	var begun []time.Time   // of each instance
-	nobody := int(seed % 3) // addresses that are shown and that nobody has
+	var mu sync.Mutex               // guards the fields below
+	var begun []time.Time           // of each instance
+	nobody := max(int(seed%5)-2, 0) // addresses that are shown and that nobody has
 	find := func(context.Context) (addrs []string, _ error) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -116,7 +116,7 @@ func gather(t *testing.T, seed uint64) {
 	time.Sleep(time.Duration(random.Int64N(int64(time.Minute))))
 	one()
 	mu.Lock()
-	nobody = min(nobody, 1) // more than one of them may be an ensemble
+	nobody = 0 // each of them may be an ensemble
 	mu.Unlock()
 	for i := range size {
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)

@@ -1,0 +1,54 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package apitest
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/zktest"
+)
+
+// The last three members with disks keep their votes. So they stop quickly, and
+// any two of them can start the ensemble again.
+func TestShutdownOfWholeEnsemble(t *testing.T) {
+	for _, size := range []int{3, 5} {
+		for first := range size {
+			cfg := zktest.Config{Base: zk.Config{Voters: 3}, NonVoters: size - 3}
+			bubble(t, size, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				session(t, ctx, c.Member(0))
+				for n := range size {
+					i, began := (first+n)%size, time.Now()
+					must(t, c.Member(i).Shutdown(ctx))
+					must(t, c.Crash(i))
+					if took := time.Since(began); took > 5*time.Second {
+						t.Errorf("m%d of %d takes %v to stop", i, size, took)
+					}
+				}
+				for n := range size - 1 { // all but the one that has stopped last
+					must(t, c.Restart(ctx, (first+n)%size))
+				}
+				session(t, ctx, c.Member(first))
+			})
+		}
+	}
+}
+
+// Shutdown uses its time, and then says that the vote is lost.
+func TestShutdownThatCannotHandOver(t *testing.T) {
+	cfg := zktest.Config{Base: zk.Config{Voters: 3}, Configure: func(_ int, cfg *zk.Config) { cfg.Storage = zk.Storage{} }}
+	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		c.Partition([]int{0}, []int{1}, []int{2})
+		for i, limit := range []time.Duration{20 * time.Second, time.Hour} {
+			grace, cancel := context.WithTimeout(ctx, limit)
+			defer cancel()
+			began := time.Now()
+			wants(t, c.Member(i).Shutdown(grace), zk.ErrNoQuorumForConfig)
+			if took, want := time.Since(began), min(limit, 30*time.Second); took < want || took > want+5*time.Second || c.Up(i) {
+				t.Errorf("it gives up after %v of %v", took, limit)
+			}
+		}
+	})
+}

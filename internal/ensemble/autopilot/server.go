@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package autopilot
+
+// Server is what the leader knows about one member of the configuration.
+type Server struct {
+	ID    string
+	Zone  string // "" if it names none
+	Voter bool
+
+	Responsive bool // it has answered the latest health poll
+	CaughtUp   bool // it has nearly all of the leader's log
+	Ineligible bool // it has said that it takes no vote
+	Stopping   bool // it is shutting down
+	Gone       bool // it has shut down, or has not answered for long
+}
+
+// staying reports whether the ensemble can count on a member.
+func (s Server) staying() bool { return s.Responsive && !s.Stopping }
+
+// promotable reports whether an observer could vote at once.
+func (s Server) promotable() bool { return !s.Voter && s.staying() && s.CaughtUp && !s.Ineligible }
+
+// Kind says what an Action does.
+type Kind int
+
+const (
+	None    Kind = iota // there is nothing to do
+	Wait                // something has to change, but cannot yet
+	Promote             // give an observer a vote
+	Demote              // make a voter an observer
+)
+
+// Action is one change of the configuration.
+type Action struct {
+	Kind Kind
+	ID   string
+}
+
+func count(servers []Server, is func(Server) bool) (n int) {
+	for _, s := range servers {
+		if is(s) {
+			n++
+		}
+	}
+	return n
+}
+
+// votersIn counts the voters of a zone. Members that name none are in none.
+func votersIn(servers []Server, zone string) int {
+	return count(servers, func(s Server) bool { return s.Voter && zone != "" && s.Zone == zone })
+}

@@ -1,0 +1,70 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk/transport/memnet"
+)
+
+// busyHosts opens three members whose goroutines wait for a processor as long as
+// the returned delays say.
+func busyHosts(t *testing.T, network *memnet.Network) ([]*member, map[string]*atomic.Int64) {
+	delays := map[string]*atomic.Int64{"a": {}, "b": {}, "c": {}}
+	return several(t, t.Context(), network, "a b c", func(p *plan) {
+		delay := delays[p.ID]
+		p.Yield = func() { time.Sleep(time.Duration(delay.Load())) }
+	}), delays
+}
+
+// A leader on a busy host hands over within 5 s, to a member that is not busy.
+func TestBusyLeaderHandsOver(t *testing.T) {
+	for _, delay := range []time.Duration{2 * busyDelay, 400 * time.Millisecond, time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			network := memnet.New(1)
+			m, delays := busyHosts(t, network)
+			delays["a"].Store(int64(delay))
+			delays["b"].Store(int64(delay))
+			for _, id := range []string{"b", "c"} { // its messages wait too
+				network.Slow("a", id, min(delay, 400*time.Millisecond)/2)
+			}
+			time.Sleep(5 * time.Second)
+			if !m[2].Leading() {
+				t.Errorf("with a delay of %v the leader is %q", delay, m[2].Role().Leader)
+			}
+		})
+	}
+}
+
+func TestBusyLeaderStays(t *testing.T) {
+	for name, load := range map[string]func(delays map[string]*atomic.Int64){
+		"all hosts are busy": func(delays map[string]*atomic.Int64) {
+			for _, d := range delays {
+				d.Store(int64(4 * busyDelay))
+			}
+		},
+		"it is only a little slow": func(delays map[string]*atomic.Int64) { delays["a"].Store(int64(busyDelay - 1)) },
+		"it stalls now and then": func(delays map[string]*atomic.Int64) {
+			for range 10 {
+				delays["a"].Store(int64(2 * time.Second))
+				time.Sleep(loadEvery + time.Millisecond)
+				delays["a"].Store(0)
+				time.Sleep(5 * time.Second)
+			}
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m, delays := busyHosts(t, memnet.New(1))
+			term := m[0].Role().Term
+			load(delays)
+			time.Sleep(10 * time.Second)
+			if role := m[0].Role(); role.Role != RoleLeader || role.Term != term {
+				t.Errorf("%s: %+v", name, role)
+			}
+		})
+	}
+}

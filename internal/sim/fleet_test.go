@@ -1,0 +1,325 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package sim
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/discover"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+// workload says what the pods of a fleet keep when they are replaced.
+type workload int
+
+const (
+	deployment     workload = iota // nothing
+	statefulSet                    // their volumes and their ids
+	unnamedVolumes                 // their volumes; zk generates the ids
+)
+
+// pod is one instance of the service. It keeps its slot, and so its address,
+// for as long as it keeps its volume.
+type pod struct {
+	id      string // "" has zk generate one
+	slot    int    // -1 while it has no volume
+	stopApp func() // nil while it does not run
+	removed time.Time
+}
+
+func (p *pod) String() string { return zktest.Name(p.slot) + p.id }
+
+// grant is one turn at the lock. until is the last moment at which the holder
+// was told that it held it.
+type grant struct {
+	holder      string
+	token       zk.Token
+	from, until time.Time
+}
+
+// fleet runs the pods of a service that embeds zk as docs/kubernetes.md shows.
+// Each pod writes, and competes for one lock.
+type fleet struct {
+	t        *testing.T
+	seed     uint64
+	workload workload
+	c        *zktest.Cluster
+	h        *history
+
+	mu     sync.Mutex // guards the fields below, and those of the pods
+	pods   []*pod
+	writes []string // acknowledged since the data was last lost
+	grants []grant
+}
+
+func newFleet(t *testing.T, seed uint64, w workload) *fleet {
+	f := &fleet{t: t, seed: seed, workload: w, h: newHistory()}
+	var err error
+	f.c, err = zktest.Open(t.Context(), 0, zktest.Config{Seed: seed, Base: zk.Config{
+		Discover: discover.Func(f.lookUp), SnapshotBytes: 64 << 10, SessionTimeout: 4 * time.Second,
+		Logger: slog.New(slog.NewTextHandler(recordWriter{f.h}, nil)),
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.c.Network().Latency(100*time.Microsecond, time.Millisecond<<(seed/3%5))
+	return f
+}
+
+func (f *fleet) close() {
+	f.heal()
+	for _, p := range f.running() {
+		f.kill(p)
+	}
+	if f.c.Close(); f.t.Failed() {
+		path := filepath.Join(place(f.t, f.seed), "record.txt")
+		f.t.Log("what happened is in", path, os.WriteFile(path, []byte(f.h.text()), 0o644))
+	}
+}
+
+// lookUp is the DNS of a headless service. It drops a pod a little late.
+func (f *fleet) lookUp(context.Context) (addrs []string, _ error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, p := range f.pods {
+		if p.slot >= 0 && (p.stopApp != nil || time.Since(p.removed) < 2*time.Second) {
+			addrs = append(addrs, zktest.Name(p.slot))
+		}
+	}
+	return addrs, nil
+}
+
+func (f *fleet) running() []*pod {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(f.pods), func(p *pod) bool { return p.stopApp == nil })
+}
+
+// leaderView returns the voters that run, the leader first, and how many voters
+// the leader counts in all. Without a leader it returns nothing.
+func (f *fleet) leaderView() (voters []*pod, total int) {
+	var leader *zk.Member
+	term, byID := uint64(0), map[string]*pod{}
+	for _, p := range f.running() {
+		m := f.c.Member(p.slot)
+		if info := m.RoleInfo(); info.Term > term || info.Term == term && info.Role == zk.RoleLeader {
+			leader, term = m, info.Term
+		}
+		if f.c.Up(p.slot) {
+			byID[m.ID()+m.Addr()] = p
+		}
+	}
+	if leader == nil || leader.Role() != zk.RoleLeader {
+		return nil, 0
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel() // the list is enough, without the members' answers
+	members, _ := leader.Members(ctx)
+	for _, m := range members {
+		if !m.Voter {
+			continue
+		}
+		total++
+		if p := byID[m.ID+m.Addr]; m.ID == leader.ID() {
+			voters = slices.Insert(voters, 0, p)
+		} else if p != nil {
+			voters = append(voters, p)
+		}
+	}
+	return voters, total
+}
+
+func (f *fleet) voters() []*pod {
+	voters, _ := f.leaderView()
+	return voters
+}
+
+// start starts one more pod. With volumes it is the last one that has stopped.
+func (f *fleet) start() {
+	f.mu.Lock()
+	var p *pod
+	for _, old := range f.pods {
+		if f.workload != deployment && old.stopApp == nil && (p == nil || old.removed.After(p.removed)) {
+			p = old
+		}
+	}
+	if p == nil {
+		p = &pod{slot: -1}
+		if f.workload == statefulSet {
+			p.id = fmt.Sprint("/app-", len(f.pods))
+		}
+		f.pods = append(f.pods, p)
+	}
+	fresh := p.slot < 0
+	if fresh {
+		p.slot = f.c.Len()
+	}
+	p.removed = time.Now() // the DNS has it from now on
+	f.mu.Unlock()
+
+	f.h.note("start %v", p)
+	var err error
+	if fresh {
+		_, err = f.c.Start(f.t.Context(), func(cfg *zk.Config) {
+			if cfg.ID = p.id; f.workload == deployment {
+				cfg.Storage = zk.Storage{}
+			}
+		})
+	} else {
+		f.c.ResizeDisk(p.slot, 0) // a pod on a full volume would crash until there is room
+		err = f.c.Restart(f.t.Context(), p.slot)
+	}
+	if err != nil {
+		f.t.Fatalf("%v does not start: %v", p, err)
+	}
+	f.runApp(p)
+}
+
+// restart starts a pod again whose member has stopped by itself.
+func (f *fleet) restart(p *pod) {
+	f.h.note("%v has stopped: %v", p, f.c.Member(p.slot).Err())
+	f.kill(p)
+	time.Sleep(time.Second)
+	f.start()
+}
+
+func (f *fleet) runApp(p *pod) {
+	ctx, cancel := context.WithCancel(context.Background())
+	m, name := f.c.Member(p.slot), p.String()
+	var app sync.WaitGroup
+	app.Go(func() { f.write(ctx, m) })
+	app.Go(func() { f.compete(ctx, m, name) })
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	p.stopApp = func() { cancel(); app.Wait() }
+}
+
+func (f *fleet) write(ctx context.Context, m *zk.Member) {
+	for ; ctx.Err() == nil; sleep(ctx, 500*time.Millisecond) {
+		s, err := m.Session(ctx)
+		if err != nil {
+			continue
+		}
+		name := fmt.Sprint(f.h.now())
+		if _, err := s.Create(ctx, "/set/"+name, nil, zk.Parents); err == nil {
+			f.mu.Lock()
+			f.writes = append(f.writes, name)
+			f.mu.Unlock()
+		}
+	}
+}
+
+func (f *fleet) compete(ctx context.Context, m *zk.Member, name string) {
+	lock := recipes.NewLock(m, "/job")
+	for ; ctx.Err() == nil; sleep(ctx, 100*time.Millisecond) {
+		lock.Do(ctx, func(held context.Context, h *recipes.Held) error {
+			g := grant{holder: name, token: h.Token(), from: time.Now()}
+			for n := 0; n < 5 && h.Valid(); n++ {
+				g.until = time.Now()
+				sleep(held, 100*time.Millisecond)
+			}
+			if !g.until.IsZero() {
+				f.mu.Lock()
+				f.grants = append(f.grants, g)
+				f.mu.Unlock()
+			}
+			return nil
+		})
+	}
+}
+
+// shutDown stops a pod gracefully, and returns the error of Shutdown.
+func (f *fleet) shutDown(p *pod) error {
+	f.h.note("terminate %v", p)
+	ctx, cancel := context.WithTimeout(context.Background(), gracePeriod)
+	defer cancel()
+	m := f.c.Member(p.slot)
+	err := m.Err() // one that has stopped by itself cannot hand over its vote
+	if err == nil {
+		err = m.Shutdown(ctx)
+	}
+	f.h.note("Shutdown of %v: %v", p, err)
+	f.kill(p)
+	return err
+}
+
+func (f *fleet) kill(p *pod) {
+	f.c.Crash(p.slot)
+	p.stopApp()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	p.stopApp, p.removed = nil, time.Now()
+}
+
+// destroy kills a pod, and loses its volume.
+func (f *fleet) destroy(p *pod) {
+	f.h.note("destroy %v", p)
+	f.kill(p)
+	f.deleteVolume(p)
+}
+
+func (f *fleet) deleteVolume(p *pod) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	p.slot = -1
+}
+
+// forgetData deletes all volumes, when no pod runs.
+func (f *fleet) forgetData() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.pods, f.writes = nil, nil
+}
+
+// pause holds a pod's traffic. Its timers go on, unlike those of a process that
+// is stopped.
+func (f *fleet) pause(p *pod) {
+	f.fault("pause", p, func(i int) { f.c.Network().Hold(zktest.Name(i)) })
+}
+
+func (f *fleet) isolate(p *pod) { f.fault("isolate", p, f.c.Isolate) }
+
+func (f *fleet) fillDisk(p *pod) {
+	f.fault("fill the disk of", p, func(i int) { f.c.ResizeDisk(i, f.c.DiskUsage(i)+int64(f.seed%4)<<10) })
+}
+
+func (f *fleet) fault(what string, p *pod, begin func(slot int)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if p.slot >= 0 {
+		f.h.note("%s %v", what, p)
+		begin(p.slot)
+	}
+}
+
+func (f *fleet) heal() {
+	f.h.note("heal")
+	f.c.Heal()
+	for i := range f.c.Len() {
+		f.c.Resume(i)
+		f.c.ResizeDisk(i, 0)
+	}
+}
+
+func (f *fleet) allWrites() []string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Clone(f.writes)
+}
+
+// allGrants returns the finished turns at the lock, in the order of their starts.
+func (f *fleet) allGrants() []grant {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.SortedFunc(slices.Values(f.grants), func(a, b grant) int { return a.from.Compare(b.from) })
+}

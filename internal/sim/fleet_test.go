@@ -249,6 +249,9 @@ func (f *fleet) shutDown(p *pod) error {
 		err = m.Shutdown(ctx)
 	}
 	f.h.note("Shutdown of %v: %v", p, err)
+	if err != nil {
+		f.t.Logf("Shutdown of %v: %.200v", p, err)
+	}
 	f.kill(p)
 	return err
 }

@@ -331,6 +331,7 @@ func (o *orchestrator) check() {
 		if !strings.Contains(err.Error(), "Recover") {
 			o.t.Fatal("the quorum is gone, and nobody names the way out: ", err)
 		}
+		o.t.Log("the quorum is lost, after a Shutdown has failed")
 		o.startAnew()
 		o.check()
 		return

@@ -38,6 +38,7 @@ var elsewhere = map[string]string{
 	"docs/admin.md sh":               "TestCurl",
 	"docs/kubernetes.md yaml":        "TestKubernetes",
 	"README.md sh":                   "TestPublished; the others are what CI runs",
+	"docs/CONTRIBUTING.md sh":        "they are what CI runs",
 
 	"registry.MustRegister(zkprom.New(&admin.Handler{Member: m}))": "TestCollector of internal/e2e",
 	"go install github.com/zk/zk/cmd/zkctl@latest":      "TestPublished",

@@ -16,7 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/ports"
+	"github.com/zk/zk/internal/testproc"
 	"github.com/zk/zk/internal/zookeeper"
 	"github.com/zk/zk/transport"
 )
@@ -81,7 +81,7 @@ func openEtcd(tb testing.TB) (clients []*clientv3.Client) {
 func freeAddrs(tb testing.TB) (addrs []string) {
 	tb.Helper()
 	for range members {
-		port, err := ports.Free("127.0.0.1")
+		port, err := testproc.FreePort("127.0.0.1")
 		if err != nil {
 			tb.Fatal(err)
 		}

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/zk/zk/internal/ports"
+	"github.com/zk/zk/internal/testproc"
 	"go.uber.org/goleak"
 )
 
@@ -25,7 +25,7 @@ const (
 
 // serve has the resolver ask a table: for each name and type what its records hold.
 func serve(t *testing.T, table map[string]map[uint16][][]byte) {
-	addr, stop, err := ports.ServeNames(func(name string, kind uint16) ([][]byte, bool) {
+	addr, stop, err := testproc.ServeNames(func(name string, kind uint16) ([][]byte, bool) {
 		records, ok := table[name]
 		return records[kind], ok
 	})

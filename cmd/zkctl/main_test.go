@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/zk/zk/internal/child"
+	"github.com/zk/zk/internal/testproc"
 	"go.uber.org/goleak"
 )
 
@@ -85,10 +85,9 @@ type process struct {
 func start(t *testing.T, args ...string) *process {
 	t.Helper()
 	p := &process{t: t, cmd: exec.Command(program, args...), lines: make(chan string, 1000), ended: make(chan struct{})}
-	out, err := p.cmd.StdoutPipe()
-	must(t, err)
-	errOut, err := p.cmd.StderrPipe()
-	must(t, err)
+	out, stdout := io.Pipe()
+	errOut, stderr := io.Pipe()
+	p.cmd.Stdin, p.cmd.Stdout, p.cmd.Stderr = strings.NewReader(""), stdout, stderr
 	var readers sync.WaitGroup
 	readers.Go(func() {
 		for s := bufio.NewScanner(out); s.Scan(); {
@@ -103,11 +102,15 @@ func start(t *testing.T, args ...string) *process {
 			p.mu.Unlock()
 		}
 	})
-	must(t, child.Start(p.cmd, func() {
+	proc, err := testproc.Launch(p.cmd)
+	must(t, err)
+	go func() {
+		<-proc.Done()
+		stdout.Close()
+		stderr.Close()
 		readers.Wait()
-		p.cmd.Wait()
 		close(p.ended)
-	}))
+	}()
 	t.Cleanup(func() {
 		p.cmd.Process.Kill()
 		<-p.ended

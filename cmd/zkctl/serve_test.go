@@ -25,7 +25,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/zk/zk/internal/ports"
+	"github.com/zk/zk/internal/testproc"
 	"github.com/zk/zk/transport"
 )
 
@@ -362,7 +362,7 @@ func TestVoters(t *testing.T) {
 func freeAddrs(t *testing.T, n int) (addrs []string) {
 	t.Helper()
 	for range n {
-		port, err := ports.Free("127.0.0.1")
+		port, err := testproc.FreePort("127.0.0.1")
 		must(t, err)
 		addrs = append(addrs, "127.0.0.1:"+strconv.Itoa(port))
 	}

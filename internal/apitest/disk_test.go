@@ -22,8 +22,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/ports"
 	"github.com/zk/zk/internal/raftstore"
+	"github.com/zk/zk/internal/testproc"
 	"github.com/zk/zk/transport"
 	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
@@ -46,7 +46,7 @@ func three(t *testing.T, dir string, base zk.Config) []*zk.Member {
 	var peers []zk.Peer
 	var trs []zk.Transport
 	for i := range 3 {
-		port, err := ports.Free("127.0.0.1")
+		port, err := testproc.FreePort("127.0.0.1")
 		must(t, err)
 		tr, err := transport.TCP(fmt.Sprint("127.0.0.1:", port))
 		must(t, err)

@@ -3,7 +3,6 @@
 package bench
 
 import (
-	"bytes"
 	"context"
 	"net"
 	"os/exec"
@@ -14,7 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	spawn "github.com/zk/zk/internal/child"
+	"github.com/zk/zk/internal/testproc"
 	"github.com/zk/zk/wire"
 )
 
@@ -23,18 +22,13 @@ type command struct {
 	b             *testing.B
 	program, file string
 	server        string
-	running       *exec.Cmd
+	running       *testproc.Process
 	args          []string
-	said          bytes.Buffer
-	ended         chan struct{}
 }
 
 func newCommand(b *testing.B, m *zk.Member) *command {
 	b.Helper()
-	c := &command{b: b, program: filepath.Join(b.TempDir(), "zkctl"), file: filepath.Join(b.TempDir(), "backup")}
-	if out, err := exec.Command("go", "build", "-o", c.program, "../../cmd/zkctl").CombinedOutput(); err != nil {
-		b.Fatalf("go build: %v\n%s", err, out)
-	}
+	c := &command{b: b, program: testproc.Build(b, "../../cmd/zkctl"), file: filepath.Join(b.TempDir(), "backup")}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		b.Fatal(err)
@@ -57,7 +51,7 @@ func newCommand(b *testing.B, m *zk.Member) *command {
 // wake lets a command that was stopped make up for the time that it has lost, before anything is measured.
 func (c *command) wake() {
 	if c.running != nil {
-		c.running.Process.Signal(syscall.SIGCONT)
+		c.running.Signal(syscall.SIGCONT)
 		time.Sleep(operatingTurn)
 	}
 }
@@ -69,33 +63,29 @@ func (c *command) run(ctx context.Context, args ...string) {
 	}
 	for ctx.Err() == nil {
 		if c.running == nil {
-			c.said.Reset()
-			c.args, c.ended = args, make(chan struct{})
-			cmd, ended := exec.Command(c.program, append([]string{"--server", c.server}, args...)...), c.ended
-			cmd.Stderr = &c.said
-			if err := spawn.Start(cmd, func() { cmd.Wait(); close(ended) }); err != nil {
+			p, err := testproc.Launch(exec.Command(c.program, append([]string{"--server", c.server}, args...)...))
+			if err != nil {
 				c.b.Error(err)
 				return
 			}
-			c.running = cmd
+			c.running, c.args = p, args
 		}
 		select {
-		case <-c.ended:
-			if !c.running.ProcessState.Success() {
-				c.b.Errorf("zkctl: %s", c.said.String())
+		case <-c.running.Done():
+			if c.running.ExitCode() != 0 {
+				c.b.Errorf("%s", c.running)
 				return
 			}
 			c.running = nil
 		case <-ctx.Done():
-			c.running.Process.Signal(syscall.SIGSTOP)
+			c.running.Signal(syscall.SIGSTOP)
 		}
 	}
 }
 
 func (c *command) stop() {
 	if c.running != nil {
-		c.running.Process.Kill()
-		<-c.ended
+		c.running.Kill()
 		c.running = nil
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/zk/zk/internal/ports"
+	"github.com/zk/zk/internal/testproc"
 	"github.com/zk/zk/internal/zookeeper"
 )
 
@@ -207,5 +207,5 @@ var host = fmt.Sprintf("127.%d.%d.%d", 1+os.Getpid()>>16&0x3f, os.Getpid()>>8&0x
 
 func freePort(t *testing.T) int {
 	t.Helper()
-	return must(ports.Free(host))(t)
+	return must(testproc.FreePort(host))(t)
 }

@@ -23,7 +23,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/zk/zk/internal/ports"
+	"github.com/zk/zk/internal/testproc"
 )
 
 // TestKubernetes does with processes what Kubernetes does with the pods of docs/kubernetes.md: it starts them all at once, waits until they are ready, and then
@@ -102,7 +102,7 @@ func newPods(t *testing.T, program, kind string) *pods {
 	var err error
 	s.replicas, err = strconv.Atoi(s.value(`replicas: (\d+)`))
 	must(t, err)
-	server, stop, err := ports.ServeNames(s.addresses)
+	server, stop, err := testproc.ServeNames(s.addresses)
 	must(t, err)
 	t.Cleanup(stop)
 	s.env = append(os.Environ(), "ZK_SECRET="+rand.Text()+rand.Text(), "ZK_ADMIN=password", "NAME_SERVER="+server)

@@ -17,8 +17,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/zk/zk/internal/child"
-	"github.com/zk/zk/internal/ports"
+	"github.com/zk/zk/internal/testproc"
 )
 
 // jars are the class path of Debian's package; the last one only decides where log lines go.
@@ -58,9 +57,8 @@ type Options struct {
 type Server struct {
 	Addr string // of the client port
 
-	cmd  *exec.Cmd
+	proc *testproc.Process
 	log  *os.File
-	done chan struct{}
 	temp string
 }
 
@@ -70,7 +68,7 @@ func Start(ctx context.Context, o Options) (_ *Server, err error) {
 	if err := Installed(); err != nil {
 		return nil, err
 	}
-	s := &Server{done: make(chan struct{})}
+	s := &Server{}
 	if o.Dir == "" {
 		if o.Dir, err = os.MkdirTemp("", "zookeeper-"); err != nil {
 			return nil, err
@@ -83,7 +81,7 @@ func Start(ctx context.Context, o Options) (_ *Server, err error) {
 		}
 	}()
 	if s.Addr = o.Addr; s.Addr == "" {
-		port, err := ports.Free("127.0.0.1")
+		port, err := testproc.FreePort("127.0.0.1")
 		if err != nil {
 			return nil, err
 		}
@@ -125,13 +123,12 @@ func Start(ctx context.Context, o Options) (_ *Server, err error) {
 		args = append(args, "-D"+p)
 	}
 	args = append(args, "org.apache.zookeeper.server.quorum.QuorumPeerMain", cfg)
-	s.cmd = exec.Command("java", args...)
-	s.cmd.Dir, s.cmd.Stdout, s.cmd.Stderr = o.Dir, s.log, s.log
-	if err := child.Start(s.cmd, func() { s.cmd.Wait(); close(s.done) }); err != nil {
-		s.cmd = nil
+	cmd := exec.Command("java", args...)
+	cmd.Dir, cmd.Stdout, cmd.Stderr = o.Dir, s.log, s.log
+	if s.proc, err = testproc.Launch(cmd); err != nil {
 		return nil, err
 	}
-	if err := s.ready(ctx); err != nil {
+	if err := s.proc.Await(ctx, s.serves); err != nil {
 		text, _ := os.ReadFile(s.log.Name())
 		return nil, fmt.Errorf("zookeeper did not start: %w\n%s", err, text)
 	}
@@ -146,7 +143,7 @@ func StartEnsemble(ctx context.Context, n int, o Options) (servers []*Server, er
 		for i := range n {
 			var own [2]int
 			for k := range own {
-				if own[k], err = ports.Free("127.0.0.1"); err != nil {
+				if own[k], err = testproc.FreePort("127.0.0.1"); err != nil {
 					return nil, err
 				}
 			}
@@ -177,23 +174,11 @@ func StartEnsemble(ctx context.Context, n int, o Options) (servers []*Server, er
 }
 
 // Pid is the server's process.
-func (s *Server) Pid() int { return s.cmd.Process.Pid }
+func (s *Server) Pid() int { return s.proc.Pid() }
 
-func (s *Server) ready(ctx context.Context) error {
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		if answer, err := s.Word("srvr"); err == nil && strings.Contains(answer, "Mode: ") {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-s.done:
-			return errors.New("its process ended")
-		case <-tick.C:
-		}
-	}
+func (s *Server) serves() bool {
+	answer, err := s.Word("srvr")
+	return err == nil && strings.Contains(answer, "Mode: ")
 }
 
 // Word sends a four-letter word and returns the answer.
@@ -213,9 +198,8 @@ func (s *Server) Word(word string) (string, error) {
 
 // Stop kills the server, waits for its end and removes a temporary directory.
 func (s *Server) Stop() {
-	if s.cmd != nil {
-		s.cmd.Process.Kill()
-		<-s.done
+	if s.proc != nil {
+		s.proc.Kill()
 	}
 	if s.log != nil {
 		s.log.Close()

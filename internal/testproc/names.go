@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package ports
+package testproc
 
 import (
 	"encoding/binary"
@@ -8,9 +8,10 @@ import (
 	"strings"
 )
 
-// ServeNames runs a name server on loopback, at addr, until stop is called. lookUp is asked for the data of all records of a name, without its last dot, of one
-// type; ok is false if there is no such name.
-func ServeNames(lookUp func(name string, kind uint16) (records [][]byte, ok bool)) (addr string, stop func(), err error) {
+// ServeNames runs a DNS server on loopback, at addr, until stop is called.
+// lookUp returns the data of a name's records of one type, and false if there
+// is no such name. The name comes without its last dot.
+func ServeNames(lookUp func(name string, kind uint16) ([][]byte, bool)) (addr string, stop func(), err error) {
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		return "", nil, err

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package ports
+package testproc
 
 import (
 	"fmt"
@@ -9,10 +9,10 @@ import (
 )
 
 // Each port is another one, nobody listens there, and no connection is given it.
-func TestFree(t *testing.T) {
+func TestFreePort(t *testing.T) {
 	given := map[int]bool{}
 	for range 200 {
-		port, err := Free("127.0.0.1")
+		port, err := FreePort("127.0.0.1")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -30,7 +30,7 @@ func TestFree(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer any.Close()
-		if p := any.Addr().(*net.TCPAddr).Port; p >= first && p < first+count {
+		if p := any.Addr().(*net.TCPAddr).Port; p >= firstPort && p < firstPort+portCount {
 			t.Errorf("port %d is given to whoever asks for any", p)
 		}
 	}

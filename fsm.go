@@ -287,6 +287,17 @@ func (f *fsm) time() time.Time {
 	return time.UnixMilli(max(now, f.shown.Load()))
 }
 
+// sessions lists the handles of this member.
+func (f *fsm) sessions() []*handle {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	list := make([]*handle, 0, len(f.handles))
+	for _, l := range f.handles {
+		list = append(list, l)
+	}
+	return list
+}
+
 func (f *fsm) cluster() (id string) {
 	f.reading(func() { id = f.st.Cluster })
 	return id

@@ -311,6 +311,33 @@ func (m *Member) WriteTimes() Summary[time.Duration] {
 	return Summary[time.Duration](m.stats.Latency.Summary())
 }
 
+// Members lists the members that this one knows, with what each of them answers. A member that does not answer within a second
+// has RoleUnknown, and zero Applied and LastSeen.
+func (m *Member) Members(ctx context.Context) ([]MemberInfo, error) {
+	if ctx == nil {
+		return nil, badContext("members")
+	}
+	if err := m.running("members"); err != nil {
+		return nil, err
+	}
+	known, err := m.ensemble.Members(ctx)
+	list := make([]MemberInfo, 0, len(known))
+	for _, i := range known {
+		list = append(list, MemberInfo{Peer: Peer(i.Peer), Role: Role(i.Role), Applied: i.Applied, LastSeen: i.LastSeen, ClientAddr: i.Client})
+	}
+	return list, public(err)
+}
+
+// MemberInfo is what this member knows of another.
+type MemberInfo struct {
+	Peer
+	Role     Role
+	Applied  Zxid
+	LastSeen time.Time // zero if it did not answer
+
+	ClientAddr string // where it serves clients, as Member.SetClientAddr said; "" if it does not
+}
+
 // WatchInfo is one watch on this member. Watches are not replicated: each member knows only those of its own sessions.
 type WatchInfo struct {
 	Path    string
@@ -411,4 +438,31 @@ func (m *Member) Ephemerals(ctx context.Context, id SessionID) (paths []string, 
 // SessionTimeouts returns the limits for the timeouts of this member's sessions (SS-4).
 func (m *Member) SessionTimeouts() (least, most time.Duration) {
 	return m.cfg.MinTimeout, m.cfg.MaxTimeout
+}
+
+// overSoft runs on raft's goroutine alone.
+func (m *Member) overSoft(path string) {
+	if !m.ensemble.Leading() {
+		return
+	}
+	if quiet, ok := m.overQuota.Tell(); ok {
+		m.log.Warn("soft quota exceeded", "path", path, "more", quiet)
+	}
+}
+
+// watchOverflow runs under the watch table's lock.
+func (m *Member) watchOverflow(path string, id SessionID) {
+	if quiet, ok := m.overflowed.Tell(); ok {
+		m.log.Warn("watch overflow: its consumer is too slow", "session", id, "path", path, "more", quiet)
+	}
+	if hook := m.cfg.Hooks.WatchOverflow; hook != nil {
+		hook(path, id)
+	}
+}
+
+func (m *Member) slowApply(took time.Duration, z Zxid) {
+	m.log.Warn("slow apply", "took", took, "zxid", z)
+	if hook := m.cfg.Hooks.SlowApply; hook != nil {
+		hook(took, z)
+	}
 }

@@ -5,7 +5,6 @@ package zk
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -182,213 +181,6 @@ func (m *Member) Err() error { return public(m.ensemble.Failure()) }
 // running returns the error of a call on a member that has stopped.
 func (m *Member) running(op string) error { return public(m.ensemble.Running(op)) }
 
-// NewSession opens a session of its own. This is a write: it returns once the ensemble knows the session. Most programs use the
-// shared one, which Session returns.
-func (m *Member) NewSession(ctx context.Context, cfg SessionConfig) (*Session, error) {
-	if ctx == nil {
-		return nil, badContext("new session")
-	}
-	if err := m.opens("new session"); err != nil {
-		return nil, err
-	}
-	cfg, ids, err := m.negotiate("new session", cfg)
-	if err != nil {
-		return nil, err
-	}
-	password := randomPassword()
-	q := state.Request{Kind: state.ReqOpen, Timeout: cfg.Timeout.Milliseconds(), Password: password, Name: cfg.Name, IDs: ids, Limit: int64(cfg.MaxEphemerals)}
-	sent := time.Now()
-	out, err := m.request(ctx, "new session", &q)
-	if err != nil {
-		return nil, err
-	}
-	return m.adopt("new session", out.ID, out.Zxid, cfg, password, ids, sent)
-}
-
-// opens returns the error of a call that opens a session on a member that has stopped, or takes its leave.
-func (m *Member) opens(op string) error {
-	m.mu.Lock()
-	leaving := m.leaving
-	m.mu.Unlock()
-	if err := m.running(op); err != nil || !leaving {
-		return err
-	}
-	return &Error{Op: op, Code: ErrClosed}
-}
-
-// negotiate checks what is asked of a session and fills it in (SS-4).
-func (m *Member) negotiate(op string, cfg SessionConfig) (SessionConfig, []state.Identity, error) {
-	if len(cfg.Name) > state.MaxSessionName || cfg.MaxEphemerals < 0 || cfg.MaxWatches < 0 || cfg.Timeout < 0 {
-		return cfg, nil, refuse(op, "", ErrBadArguments, "Name has more than 256 bytes, or Timeout, MaxEphemerals or MaxWatches is negative")
-	}
-	ids, err := m.identities(cfg.Auth)
-	if err != nil && op != "attach" { // which has a record in any case
-		m.auditMember(op, err, slog.String("auth", schemes(cfg.Auth)))
-	}
-	orDefault(&cfg.MaxEphemerals, m.cfg.MaxEphemerals)
-	orDefault(&cfg.Timeout, m.cfg.SessionTimeout)
-	asked := cfg.Timeout
-	cfg.Timeout = min(max(asked, m.cfg.MinTimeout), m.cfg.MaxTimeout)
-	if cfg.Timeout != asked && !cfg.External { // a listener tells its client
-		about := &m.tooShort
-		if asked > cfg.Timeout {
-			about = &m.tooLong
-		}
-		if quiet, ok := about.Tell(); ok {
-			m.log.Warn("session timeout brought within Config.MinTimeout and MaxTimeout", "session", cfg.Name, "asked", asked, "given", cfg.Timeout, "more", quiet)
-		}
-	}
-	cfg.Timeout = cfg.Timeout.Truncate(time.Millisecond)
-	if err == nil {
-		err = fit(op, ids)
-	}
-	return cfg, ids, err
-}
-
-// randomPassword is what proves a session's owner when it is attached (SS-2).
-func randomPassword() string {
-	b := make([]byte, 16)
-	rand.Read(b)
-	return string(b)
-}
-
-// adopt makes the handle of a session that the state has.
-func (m *Member) adopt(op string, id SessionID, mark Zxid, cfg SessionConfig, password string, ids []state.Identity, sent time.Time) (*Session, error) {
-	if third := cfg.Timeout / 3; time.Since(sent) > third { // it waited for a leader: its lease, which counts from sent, may be over
-		sent = m.ensemble.Vouched(id, third, sent)
-	}
-	l := newHandle(m, id, mark, cfg, sent)
-	l.password = password
-	l.ids.Store(&ids)
-	m.fsm.mu.Lock()
-	rec := m.fsm.st.Session(id)
-	ok := rec != nil && rec.Mark == mark
-	if ok {
-		l.created = rec.Created
-		m.fsm.handles[id] = l
-	}
-	m.fsm.mu.Unlock()
-	if !ok {
-		return nil, &Error{Op: op, Code: ErrSessionExpired}
-	}
-	l.start()
-	if m.running("") != nil { // it was opened while the member was closing
-		m.watches.endSession(l, StateClosed)
-		l.finish(StateClosed, ErrClosed)
-	}
-	m.keeper.add(l)
-	if hook := m.cfg.Hooks.SessionOpened; hook != nil {
-		hook(l.info())
-	}
-	m.log.Debug("session opened", "session", id, "name", cfg.Name)
-	return &Session{handle: l}, nil
-}
-
-// identities turns credentials into what ACLs are compared with.
-func (m *Member) identities(auth []Auth) ([]state.Identity, error) {
-	ids := make([]state.Identity, 0, len(auth))
-	for _, a := range auth {
-		switch a.Scheme {
-		case state.SchemeDigest:
-			id := DigestID(string(a.Cred))
-			if m.cfg.SuperDigest != "" && id == m.cfg.SuperDigest {
-				ids = append(ids, state.Identity{Scheme: state.SchemeSuper, ID: ""})
-			}
-			ids = append(ids, state.Identity{Scheme: state.SchemeDigest, ID: id})
-		case state.SchemeIP, state.SchemeX509, state.SchemeSASL, state.SchemeSuper:
-			ids = append(ids, state.Identity{Scheme: a.Scheme, ID: string(a.Cred)})
-		default:
-			return nil, &Error{Op: "auth", Code: ErrAuthFailed, Err: fmt.Errorf("unknown scheme %q", a.Scheme)}
-		}
-	}
-	return ids, nil
-}
-
-// Session returns the session that all parts of the program share. If there is none yet, or the last one has ended, it opens a
-// new one. Do not close it.
-func (m *Member) Session(ctx context.Context) (*Session, error) {
-	if ctx == nil {
-		return nil, badContext("session")
-	}
-	for {
-		m.mu.Lock()
-		if s := m.shared; s != nil && s.Err() == nil && !s.closing.Load() {
-			m.mu.Unlock()
-			return s, nil
-		}
-		wait := m.opening
-		if wait == nil {
-			wait = make(chan struct{})
-			m.opening = wait
-			m.mu.Unlock()
-			s, err := m.NewSession(ctx, SessionConfig{Name: sharedName})
-			if err == nil {
-				m.succeed(ctx)
-			}
-			m.mu.Lock()
-			m.opening = nil
-			if err == nil {
-				m.shared = s
-			}
-			m.mu.Unlock()
-			close(wait)
-			return s, err
-		}
-		m.mu.Unlock()
-		select {
-		case <-wait:
-		case <-ctx.Done():
-			return nil, ctxError("session", "", ctx)
-		case <-m.ensemble.Life().Done():
-			return nil, &Error{Op: "session", Code: ErrClosed}
-		}
-	}
-}
-
-// sharedName is what the sessions of Member.Session are called.
-const sharedName = "shared"
-
-// succeed closes the shared sessions that this member has had before: what died with its last process, or was given up here, is free
-// at once and not when their timeouts are over. Nobody else can have them: a member's directory has one process, and the ensemble
-// takes nothing from an earlier one any more (D27). Those of listeners' clients, who may come back, have other names.
-func (m *Member) succeed(ctx context.Context) {
-	var before []state.Request
-	m.fsm.reading(func() {
-		m.fsm.st.EachSession(func(s *state.Session) bool {
-			if s.Member == m.cfg.ID && s.Name == sharedName && m.fsm.handles[s.ID] == nil {
-				before = append(before, state.Request{Kind: state.ReqClose, Session: s.ID, Mark: s.Mark})
-			}
-			return true
-		})
-	})
-	for _, q := range before {
-		c := ensemble.NewCall(state.AppendRequest(nil, &q))
-		if out, err := m.submit(ctx, "session", "", c, nil); err == nil { // else it ends at its timeout
-			m.auditGone(q.Session, c.Gone, out)
-		}
-	}
-}
-
-// forget drops a handle whose close could not be confirmed: the ensemble will expire the session.
-func (m *Member) forget(l *handle) {
-	m.fsm.mu.Lock()
-	if m.fsm.handles[l.id] == l {
-		m.fsm.dropLocked(l, StateClosed, ErrClosed)
-	}
-	m.fsm.mu.Unlock()
-}
-
-// sessions lists the handles of this member.
-func (f *fsm) sessions() []*handle {
-	f.mu.RLock()
-	defer f.mu.RUnlock()
-	list := make([]*handle, 0, len(f.handles))
-	for _, l := range f.handles {
-		list = append(list, l)
-	}
-	return list
-}
-
 // Sessions lists all sessions of the ensemble, by id.
 func (m *Member) Sessions(ctx context.Context) ([]SessionInfo, error) {
 	if ctx == nil {
@@ -431,50 +223,6 @@ func (m *Member) KillSession(ctx context.Context, id SessionID) error {
 	return err
 }
 
-func (m *Member) sessionEnded(info SessionInfo) {
-	m.log.Info("session ended", "session", info.ID, "name", info.Name)
-	if hook := m.cfg.Hooks.SessionEnded; hook != nil {
-		hook(info)
-	}
-}
-
-// overSoft runs on raft's goroutine alone.
-func (m *Member) overSoft(path string) {
-	if !m.ensemble.Leading() {
-		return
-	}
-	if quiet, ok := m.overQuota.Tell(); ok {
-		m.log.Warn("soft quota exceeded", "path", path, "more", quiet)
-	}
-}
-
-// watchOverflow runs under the watch table's lock.
-func (m *Member) watchOverflow(path string, id SessionID) {
-	if quiet, ok := m.overflowed.Tell(); ok {
-		m.log.Warn("watch overflow: its consumer is too slow", "session", id, "path", path, "more", quiet)
-	}
-	if hook := m.cfg.Hooks.WatchOverflow; hook != nil {
-		hook(path, id)
-	}
-}
-
-// sessionSuspended tells of a lease that lapsed. That of an External session says no more than that its client is silent.
-func (m *Member) sessionSuspended(l *handle) {
-	if l.external || l.closing.Load() {
-		return
-	}
-	if quiet, ok := m.suspended.Tell(); ok {
-		m.log.Warn("session suspended: no leader has acknowledged it in time", "session", l.id, "name", l.name, "more", quiet)
-	}
-}
-
-func (m *Member) slowApply(took time.Duration, z Zxid) {
-	m.log.Warn("slow apply", "took", took, "zxid", z)
-	if hook := m.cfg.Hooks.SlowApply; hook != nil {
-		hook(took, z)
-	}
-}
-
 // Compact takes a snapshot now, and drops the log before it.
 func (m *Member) Compact(ctx context.Context) error {
 	if ctx == nil {
@@ -496,6 +244,113 @@ func (m *Member) Compact(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctxError("compact", "", ctx)
 	}
+}
+
+// AddMember adds a member that runs with Config.Join at p.Addr. It is an observer at first. If p.Voter is set, it becomes a voter
+// once it is up to date. You can call AddMember on any member, and again. It refuses a voter that cannot be reached, because that
+// would cost quorum. A member that was removed needs an empty directory to come back. Errors: ErrNotMember,
+// ErrReconfigInProgress, ErrNoQuorumForConfig, ErrWiped, ErrClusterMismatch if it has a log of its own, ErrUnavailable.
+func (m *Member) AddMember(ctx context.Context, p Peer) error {
+	err := m.adminCheck(ctx, "add member", p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != "", "a member has an ID, of at most 128 bytes, and an Addr")
+	if err == nil {
+		err = public(m.ensemble.AddMember(ctx, "add member", ensemble.Peer(p)))
+	}
+	m.auditMember("add member", err, slog.String("member", p.ID))
+	return err
+}
+
+// ExpectMember is AddMember for an observer that does not run yet. It takes part as soon as it comes. It costs no quorum, but
+// nobody has checked p.Addr. Errors: those of AddMember, and ErrUnimplemented from a leader of an earlier release.
+func (m *Member) ExpectMember(ctx context.Context, p Peer) error {
+	err := m.adminCheck(ctx, "expect member", p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != "" && !p.Voter, "an observer has an ID, of at most 128 bytes, an Addr, and no vote")
+	if err == nil {
+		err = public(m.ensemble.ExpectMember(ctx, "expect member", ensemble.Peer(p)))
+	}
+	m.auditMember("expect member", err, slog.String("member", p.ID))
+	return err
+}
+
+// RemoveMember removes a member. A leader hands over first. The removed member learns of it and stops with ErrNotMember. If you
+// ask the member itself, it stops a second later, so that it can still answer. Removing a member that does not exist is fine.
+func (m *Member) RemoveMember(ctx context.Context, id string) error {
+	err := m.adminCheck(ctx, "remove member", id != "", "no id")
+	if err == nil {
+		err = public(m.ensemble.RemoveMember(ctx, "remove member", id))
+	}
+	m.auditMember("remove member", err, slog.String("member", id))
+	return err
+}
+
+// TransferLeadership makes another voter the leader. If toID is "", it takes the one with the longest log. It waits until that
+// one is up to date, while writes go on, and returns once this ensemble has another leader. Errors: ErrNoQuorumForConfig,
+// ErrBadArguments, and ErrUnavailable, which says what it was waiting for.
+func (m *Member) TransferLeadership(ctx context.Context, toID string) error {
+	err := m.adminCheck(ctx, "transfer leadership", true, "")
+	if err == nil {
+		err = public(m.ensemble.Transfer(ctx, "transfer leadership", toID))
+	}
+	m.auditMember("transfer leadership", err, slog.String("member", toID))
+	return err
+}
+
+// SetClientAddr tells the ensemble where this member serves clients through the ZooKeeper port, as "host:port", or "" if it no
+// longer does. Members shows the address, and so does the config znode, where clients look for other members (WP-87). It stays
+// until you change it. Errors: ErrBadArguments, ErrNotMember, and those of every write.
+func (m *Member) SetClientAddr(ctx context.Context, addr string) error {
+	err := m.adminCheck(ctx, "set client address", state.ValidClients(addr), "the address is not host:port")
+	if err == nil {
+		m.clientAddr.Store(&addr)
+		_, err = m.request(ctx, "set client address", &state.Request{Kind: state.ReqClients, Addr: addr})
+	}
+	m.auditMember("set client address", err, slog.String("addr", addr))
+	return err
+}
+
+// Leave removes this member from the ensemble and shuts it down. Its sessions end as in Shutdown. The last voter cannot leave.
+func (m *Member) Leave(ctx context.Context) error {
+	err := m.depart(ctx)
+	m.auditMember("leave", err, slog.String("member", m.cfg.ID))
+	if err != nil {
+		return err
+	}
+	return m.Close()
+}
+
+func (m *Member) depart(ctx context.Context) error {
+	if err := m.adminCheck(ctx, "leave", true, ""); err != nil {
+		return err
+	}
+	if m.ensemble.OnlyVoter() {
+		return refuse("leave", "", ErrNoQuorumForConfig, "the only voter cannot leave")
+	}
+	if m.ensemble.Leading() {
+		if err := m.TransferLeadership(ctx, ""); err != nil {
+			return err
+		}
+	}
+	m.takeLeave(true)
+	for _, l := range m.fsm.sessions() {
+		if l.external {
+			l.letGo()
+		} else {
+			l.close(ctx)
+		}
+	}
+	err := public(m.ensemble.Leave(ctx))
+	if err != nil {
+		m.takeLeave(false)
+	}
+	return err
+}
+
+func (m *Member) adminCheck(ctx context.Context, op string, ok bool, or string) error {
+	if ctx == nil {
+		return badContext(op)
+	}
+	if !ok {
+		return refuse(op, "", ErrBadArguments, or)
+	}
+	return m.running(op)
 }
 
 // closeBound is how long Close waits for a store call that hangs.
@@ -561,14 +416,6 @@ func (m *Member) Shutdown(ctx context.Context) error {
 		err = public(m.ensemble.Depart(ctx, m.cfg.Dir != "" || m.cfg.Storage.Log != nil))
 	}
 	return cmp.Or(m.Close(), err)
-}
-
-// takeLeave has no more sessions opened here: what keeps znodes in the tree must not open one for them now.
-func (m *Member) takeLeave(now bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.leaving = now
-	m.ensemble.SetStopping(now)
 }
 
 // shutdown ends everything, in the order in which one part needs the next.

@@ -1,0 +1,766 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package zk
+
+import (
+	"cmp"
+	"context"
+	cryptorand "crypto/rand"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/state"
+)
+
+// NewSession opens a session of its own. This is a write: it returns once the ensemble knows the session. Most programs use the
+// shared one, which Session returns.
+func (m *Member) NewSession(ctx context.Context, cfg SessionConfig) (*Session, error) {
+	if ctx == nil {
+		return nil, badContext("new session")
+	}
+	if err := m.opens("new session"); err != nil {
+		return nil, err
+	}
+	cfg, ids, err := m.negotiate("new session", cfg)
+	if err != nil {
+		return nil, err
+	}
+	password := randomPassword()
+	q := state.Request{Kind: state.ReqOpen, Timeout: cfg.Timeout.Milliseconds(), Password: password, Name: cfg.Name, IDs: ids, Limit: int64(cfg.MaxEphemerals)}
+	sent := time.Now()
+	out, err := m.request(ctx, "new session", &q)
+	if err != nil {
+		return nil, err
+	}
+	return m.adopt("new session", out.ID, out.Zxid, cfg, password, ids, sent)
+}
+
+// opens returns the error of a call that opens a session on a member that has stopped, or takes its leave.
+func (m *Member) opens(op string) error {
+	m.mu.Lock()
+	leaving := m.leaving
+	m.mu.Unlock()
+	if err := m.running(op); err != nil || !leaving {
+		return err
+	}
+	return &Error{Op: op, Code: ErrClosed}
+}
+
+// takeLeave has no more sessions opened here: what keeps znodes in the tree must not open one for them now.
+func (m *Member) takeLeave(now bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.leaving = now
+	m.ensemble.SetStopping(now)
+}
+
+// negotiate checks what is asked of a session and fills it in (SS-4).
+func (m *Member) negotiate(op string, cfg SessionConfig) (SessionConfig, []state.Identity, error) {
+	if len(cfg.Name) > state.MaxSessionName || cfg.MaxEphemerals < 0 || cfg.MaxWatches < 0 || cfg.Timeout < 0 {
+		return cfg, nil, refuse(op, "", ErrBadArguments, "Name has more than 256 bytes, or Timeout, MaxEphemerals or MaxWatches is negative")
+	}
+	ids, err := m.identities(cfg.Auth)
+	if err != nil && op != "attach" { // which has a record in any case
+		m.auditMember(op, err, slog.String("auth", schemes(cfg.Auth)))
+	}
+	orDefault(&cfg.MaxEphemerals, m.cfg.MaxEphemerals)
+	orDefault(&cfg.Timeout, m.cfg.SessionTimeout)
+	asked := cfg.Timeout
+	cfg.Timeout = min(max(asked, m.cfg.MinTimeout), m.cfg.MaxTimeout)
+	if cfg.Timeout != asked && !cfg.External { // a listener tells its client
+		about := &m.tooShort
+		if asked > cfg.Timeout {
+			about = &m.tooLong
+		}
+		if quiet, ok := about.Tell(); ok {
+			m.log.Warn("session timeout brought within Config.MinTimeout and MaxTimeout", "session", cfg.Name, "asked", asked, "given", cfg.Timeout, "more", quiet)
+		}
+	}
+	cfg.Timeout = cfg.Timeout.Truncate(time.Millisecond)
+	if err == nil {
+		err = fit(op, ids)
+	}
+	return cfg, ids, err
+}
+
+// randomPassword is what proves a session's owner when it is attached (SS-2).
+func randomPassword() string {
+	b := make([]byte, 16)
+	cryptorand.Read(b)
+	return string(b)
+}
+
+// adopt makes the handle of a session that the state has.
+func (m *Member) adopt(op string, id SessionID, mark Zxid, cfg SessionConfig, password string, ids []state.Identity, sent time.Time) (*Session, error) {
+	if third := cfg.Timeout / 3; time.Since(sent) > third { // it waited for a leader: its lease, which counts from sent, may be over
+		sent = m.ensemble.Vouched(id, third, sent)
+	}
+	l := newHandle(m, id, mark, cfg, sent)
+	l.password = password
+	l.ids.Store(&ids)
+	m.fsm.mu.Lock()
+	rec := m.fsm.st.Session(id)
+	ok := rec != nil && rec.Mark == mark
+	if ok {
+		l.created = rec.Created
+		m.fsm.handles[id] = l
+	}
+	m.fsm.mu.Unlock()
+	if !ok {
+		return nil, &Error{Op: op, Code: ErrSessionExpired}
+	}
+	l.start()
+	if m.running("") != nil { // it was opened while the member was closing
+		m.watches.endSession(l, StateClosed)
+		l.finish(StateClosed, ErrClosed)
+	}
+	m.keeper.add(l)
+	if hook := m.cfg.Hooks.SessionOpened; hook != nil {
+		hook(l.info())
+	}
+	m.log.Debug("session opened", "session", id, "name", cfg.Name)
+	return &Session{handle: l}, nil
+}
+
+// identities turns credentials into what ACLs are compared with.
+func (m *Member) identities(auth []Auth) ([]state.Identity, error) {
+	ids := make([]state.Identity, 0, len(auth))
+	for _, a := range auth {
+		switch a.Scheme {
+		case state.SchemeDigest:
+			id := DigestID(string(a.Cred))
+			if m.cfg.SuperDigest != "" && id == m.cfg.SuperDigest {
+				ids = append(ids, state.Identity{Scheme: state.SchemeSuper, ID: ""})
+			}
+			ids = append(ids, state.Identity{Scheme: state.SchemeDigest, ID: id})
+		case state.SchemeIP, state.SchemeX509, state.SchemeSASL, state.SchemeSuper:
+			ids = append(ids, state.Identity{Scheme: a.Scheme, ID: string(a.Cred)})
+		default:
+			return nil, &Error{Op: "auth", Code: ErrAuthFailed, Err: fmt.Errorf("unknown scheme %q", a.Scheme)}
+		}
+	}
+	return ids, nil
+}
+
+// Session returns the session that all parts of the program share. If there is none yet, or the last one has ended, it opens a
+// new one. Do not close it.
+func (m *Member) Session(ctx context.Context) (*Session, error) {
+	if ctx == nil {
+		return nil, badContext("session")
+	}
+	for {
+		m.mu.Lock()
+		if s := m.shared; s != nil && s.Err() == nil && !s.closing.Load() {
+			m.mu.Unlock()
+			return s, nil
+		}
+		wait := m.opening
+		if wait == nil {
+			wait = make(chan struct{})
+			m.opening = wait
+			m.mu.Unlock()
+			s, err := m.NewSession(ctx, SessionConfig{Name: sharedName})
+			if err == nil {
+				m.succeed(ctx)
+			}
+			m.mu.Lock()
+			m.opening = nil
+			if err == nil {
+				m.shared = s
+			}
+			m.mu.Unlock()
+			close(wait)
+			return s, err
+		}
+		m.mu.Unlock()
+		select {
+		case <-wait:
+		case <-ctx.Done():
+			return nil, ctxError("session", "", ctx)
+		case <-m.ensemble.Life().Done():
+			return nil, &Error{Op: "session", Code: ErrClosed}
+		}
+	}
+}
+
+// sharedName is what the sessions of Member.Session are called.
+const sharedName = "shared"
+
+// succeed closes the shared sessions that this member has had before: what died with its last process, or was given up here, is free
+// at once and not when their timeouts are over. Nobody else can have them: a member's directory has one process, and the ensemble
+// takes nothing from an earlier one any more (D27). Those of listeners' clients, who may come back, have other names.
+func (m *Member) succeed(ctx context.Context) {
+	var before []state.Request
+	m.fsm.reading(func() {
+		m.fsm.st.EachSession(func(s *state.Session) bool {
+			if s.Member == m.cfg.ID && s.Name == sharedName && m.fsm.handles[s.ID] == nil {
+				before = append(before, state.Request{Kind: state.ReqClose, Session: s.ID, Mark: s.Mark})
+			}
+			return true
+		})
+	})
+	for _, q := range before {
+		c := ensemble.NewCall(state.AppendRequest(nil, &q))
+		if out, err := m.submit(ctx, "session", "", c, nil); err == nil { // else it ends at its timeout
+			m.auditGone(q.Session, c.Gone, out)
+		}
+	}
+}
+
+// forget drops a handle whose close could not be confirmed: the ensemble will expire the session.
+func (m *Member) forget(l *handle) {
+	m.fsm.mu.Lock()
+	if m.fsm.handles[l.id] == l {
+		m.fsm.dropLocked(l, StateClosed, ErrClosed)
+	}
+	m.fsm.mu.Unlock()
+}
+
+func (m *Member) sessionEnded(info SessionInfo) {
+	m.log.Info("session ended", "session", info.ID, "name", info.Name)
+	if hook := m.cfg.Hooks.SessionEnded; hook != nil {
+		hook(info)
+	}
+}
+
+// sessionSuspended tells of a lease that lapsed. That of an External session says no more than that its client is silent.
+func (m *Member) sessionSuspended(l *handle) {
+	if l.external || l.closing.Load() {
+		return
+	}
+	if quiet, ok := m.suspended.Tell(); ok {
+		m.log.Warn("session suspended: no leader has acknowledged it in time", "session", l.id, "name", l.name, "more", quiet)
+	}
+}
+
+// Attach takes over a session that was opened anywhere in the ensemble. From
+// then on it lives on this member, with these identities. Requests through its
+// former handle fail with ErrSessionMoved, and a former handle on this member
+// is closed. A local session can only be attached on its own member, and stays
+// local.
+//
+// Attach can lengthen the timeout of a session that the ensemble knows, but
+// does not shorten it, even if it exceeds this member's MaxTimeout: the former
+// owner may be partitioned and still rely on its lease. Session.Timeout returns
+// the result.
+//
+// Errors: ErrSessionExpired for an unknown session, ErrAuthFailed for a wrong
+// password.
+func (m *Member) Attach(ctx context.Context, id SessionID, password []byte, cfg SessionConfig) (*Session, error) {
+	s, err := m.attach(ctx, id, password, cfg)
+	m.auditAttach(id, cfg.Auth, s, err)
+	return s, err
+}
+
+func (m *Member) attach(ctx context.Context, id SessionID, password []byte, cfg SessionConfig) (*Session, error) {
+	if ctx == nil {
+		return nil, badContext("attach")
+	}
+	if err := m.running("attach"); err != nil {
+		return nil, err
+	}
+	cfg, ids, err := m.negotiate("attach", cfg)
+	if err != nil {
+		return nil, err
+	}
+	password = password[:min(len(password), 32)] // ours have 16 bytes: a longer one is as wrong without its end, and takes less of the log
+	if s, here, err := m.attachLocal(id, string(password), cfg, ids); here {
+		return s, err
+	}
+	// The request carries the timeout, so every leader honours it, also one
+	// that is elected later or runs an earlier release.
+	timeout, known := m.sessionTimeout(id)
+	if !known { // this member may lag behind the one that opened it
+		if err := m.barrier(ctx); err != nil {
+			return nil, &Error{Op: "attach", Code: CodeOf(err), Err: err}
+		}
+		timeout, _ = m.sessionTimeout(id)
+	}
+	for {
+		cfg.Timeout = max(cfg.Timeout, timeout)
+		q := state.Request{
+			Kind: state.ReqAttach, Session: id, Timeout: cfg.Timeout.Milliseconds(),
+			Password: string(password), IDs: ids,
+		}
+		sent := time.Now()
+		out, err := m.request(ctx, "attach", &q)
+		switch {
+		case out.Code == ErrAuthFailed:
+			return nil, notItsPassword()
+		case err != nil:
+			return nil, err
+		case out.Shortened == 0:
+			return m.adopt("attach", out.ID, out.Zxid, cfg, string(password), ids, sent)
+		}
+		// A concurrent Attach had just lengthened the timeout: restore that.
+		timeout = time.Duration(out.Shortened) * time.Millisecond
+	}
+}
+
+// sessionTimeout returns a session's timeout as this member has applied it.
+func (m *Member) sessionTimeout(id SessionID) (timeout time.Duration, known bool) {
+	m.fsm.reading(func() {
+		if rec := m.fsm.st.Session(id); rec != nil {
+			timeout, known = time.Duration(rec.Timeout)*time.Millisecond, true
+		}
+	})
+	return timeout, known
+}
+
+// A local session is known to its member alone (SS-22): nothing in the log opens, renews, expires or closes it. What it
+// writes travels without a session, under its identities. It has the mark 0, which no attachment gives, so when it is
+// upgraded, requests that were made before anybody knew how that ends are still the session's (SS-24).
+
+// What a session is to the ensemble. It only ever goes from local to rising to known; a session that is opened by a
+// request is known from the beginning.
+const (
+	scopeEnsemble  uint32 = iota // the state has it
+	scopeMember                  // its member alone has it
+	scopeUpgrading               // its upgrade is in the queue, or in a frame
+)
+
+// hold keeps the upgrade of a local session, its being attached anew and its end away, until release is called. A session
+// that the ensemble knows needs none of that.
+func (l *handle) hold() (release func()) {
+	if l.scope.Load() == scopeEnsemble {
+		return func() {}
+	}
+	l.order.Lock()
+	return l.order.Unlock
+}
+
+// LocalSession opens a session that only this member knows, for a listener's client that needs no ephemerals (SS-22). Opening,
+// renewing, expiring and closing it costs no log entry. It reads, watches and writes like every session. But creating an
+// ephemeral fails with ErrEphemeralOnLocalSession, until Listener.Upgrade has made the session known to the ensemble.
+//
+// The session is External. If Listener.Touch was not called for its Timeout, this member ends it, at most a third of the shortest
+// timeout later. Until then Attach returns it, but only on this member. It is suspended while no leader confirms its member, and
+// ends with its member. Errors: ErrAuthFailed, ErrBadArguments, ErrTooLarge, ErrClosed.
+func (m *Member) LocalSession(cfg SessionConfig) (*Session, error) {
+	if err := m.opens("local session"); err != nil {
+		return nil, err
+	}
+	cfg, ids, err := m.negotiate("local session", cfg)
+	if err != nil {
+		return nil, err
+	}
+	l := m.newLocal(state.LocalID|SessionID(rand.Int64N(1<<56)), cfg, randomPassword(), ids)
+	m.fsm.locked(func() {
+		for m.fsm.handles[l.id] != nil || m.fsm.st.Session(l.id) != nil {
+			l.id++
+		}
+		m.fsm.handles[l.id] = l
+	})
+	return m.startLocal("local session", l)
+}
+
+func (m *Member) newLocal(id SessionID, cfg SessionConfig, password string, ids []state.Identity) *handle {
+	cfg.External = true
+	l := newHandle(m, id, 0, cfg, time.Now())
+	l.created, l.password = m.fsm.time().UnixMilli(), password
+	l.ids.Store(&ids)
+	l.scope.Store(scopeMember)
+	return l
+}
+
+func (m *Member) startLocal(op string, l *handle) (*Session, error) {
+	if err := m.running(op); err != nil { // it stopped meanwhile
+		m.forget(l)
+		return nil, err
+	}
+	l.start()
+	m.keeper.add(l)
+	if hook := m.cfg.Hooks.SessionOpened; hook != nil {
+		hook(l.info())
+	}
+	m.log.Debug("local session opened", "session", l.id, "name", l.name)
+	return &Session{handle: l}, nil
+}
+
+// attachLocal is Attach for a local session of this member; here is false where there is none of that id.
+func (m *Member) attachLocal(id SessionID, password string, cfg SessionConfig, ids []state.Identity) (s *Session, here bool, err error) {
+	for {
+		var old *handle
+		m.fsm.reading(func() { old = m.fsm.handles[id] })
+		if old == nil {
+			return nil, false, nil
+		}
+		var again bool
+		if s, here, again, err = m.replaceLocal(old, password, cfg, ids); !again {
+			return s, here, err
+		}
+	}
+}
+
+// AttachLocal is Attach for a listener that serves reads without a quorum, when the ensemble cannot be asked. It returns a
+// session that only this member knows. Errors: ErrSessionExpired for a local session that is not here, ErrUnavailable for a
+// session that the ensemble may have, ErrAuthFailed, ErrBadArguments, ErrClosed.
+func (m *Member) AttachLocal(id SessionID, password []byte, cfg SessionConfig) (s *Session, err error) {
+	defer func() { m.auditAttach(id, cfg.Auth, s, err) }()
+	if err := m.running("attach"); err != nil {
+		return nil, err
+	}
+	cfg, ids, err := m.negotiate("attach", cfg)
+	if err != nil {
+		return nil, err
+	}
+	s, here, err := m.attachLocal(id, string(password), cfg, ids)
+	if here {
+		return s, err
+	}
+	known := id&state.LocalID == 0
+	m.fsm.reading(func() { known = known || m.fsm.handles[id] != nil || m.fsm.st.Session(id) != nil })
+	if known {
+		return nil, &Error{Op: "attach", Code: ErrUnavailable}
+	}
+	return nil, &Error{Op: "attach", Code: ErrSessionExpired}
+}
+
+func (m *Member) replaceLocal(old *handle, password string, cfg SessionConfig, ids []state.Identity) (s *Session, here, again bool, err error) {
+	defer old.hold()()
+	switch {
+	case old.scope.Load() != scopeMember:
+		return nil, false, false, nil
+	case password != old.password:
+		return nil, true, false, notItsPassword()
+	case time.Until(old.silentAt()) <= 0:
+		m.endLocal(old)
+		return nil, true, false, &Error{Op: "attach", Code: ErrSessionExpired}
+	}
+	l := m.newLocal(old.id, cfg, password, ids)
+	m.fsm.locked(func() {
+		if again = m.fsm.handles[old.id] != old; !again {
+			m.fsm.dropLocked(old, StateClosed, ErrSessionMoved)
+			m.fsm.handles[l.id] = l
+		}
+	})
+	if again { // it was attached, or has ended, while this one waited
+		return nil, false, true, nil
+	}
+	s, err = m.startLocal("attach", l)
+	return s, true, false, err
+}
+
+// rest ends the handle of a local session and keeps the session, to be attached again, until its timeout. It reports
+// whether the session is a local one; its order is held.
+func (l *handle) rest() bool {
+	if l.scope.Load() != scopeMember {
+		return false
+	}
+	l.m.watches.endSession(l, StateClosed)
+	l.finish(StateClosed, ErrClosed)
+	return true
+}
+
+// closeLocal closes a local session; it reports whether it was one. One that was attached anew is another handle's.
+func (l *handle) closeLocal() (local bool, err error) {
+	defer l.hold()()
+	if l.scope.Load() != scopeMember {
+		return false, nil
+	}
+	l.closing.Store(true)
+	ended := l.m.endLocal(l)
+	l.m.fsm.reading(func() {
+		if l.m.fsm.handles[l.id] != nil {
+			err = &Error{Op: "close session", Code: ErrSessionMoved}
+		}
+	})
+	if ended || err != nil {
+		l.auditedClose(state.Outcome{}, err)
+	}
+	return true, err
+}
+
+// silentAt is when a local session expires unless its listener vouches for it.
+func (l *handle) silentAt() time.Time {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.touched.Add(l.timeout)
+}
+
+// expireLocal ends the local sessions whose clients have been silent for their timeout, and returns when the next one
+// may be; zero if there is none.
+func (m *Member) expireLocal(lives []*handle) (next time.Time) {
+	for _, l := range lives {
+		if l.scope.Load() != scopeMember {
+			continue
+		}
+		at := l.silentAt()
+		if time.Until(at) > 0 {
+			if next.IsZero() || at.Before(next) {
+				next = at
+			}
+			continue
+		}
+		func() {
+			defer l.hold()()
+			if l.scope.Load() == scopeMember && time.Until(l.silentAt()) <= 0 {
+				m.endLocal(l)
+			}
+		}()
+	}
+	return next
+}
+
+// endLocal ends a local session that is closed or fell silent; it reports whether it had not ended yet. Its order is held.
+func (m *Member) endLocal(l *handle) (ended bool) {
+	m.fsm.locked(func() {
+		if ended = m.fsm.handles[l.id] == l; ended {
+			m.fsm.endLocked(l, nil)
+		}
+	})
+	return ended
+}
+
+// addLocal is AddAuth for a local session; it reports whether it was one.
+func (l *handle) addLocal(ids []state.Identity) (bool, error) {
+	defer l.hold()()
+	if l.scope.Load() != scopeMember {
+		return false, nil
+	}
+	err := fit("auth", state.Joined(l.identities(), ids))
+	if err == nil {
+		l.addIdentities(ids)
+	}
+	return true, err
+}
+
+// Upgrade makes a local session known to the ensemble, under the same id and password and with its watches. It may then own
+// ephemerals, and be attached on other members (SS-23). Upgrade returns at once. Its request comes before all that are made after
+// it has returned. If the request is refused, the session is over. For a session that is not local, Upgrade does nothing. Errors:
+// ErrThrottled, and those of a session that is over; the session then stays local.
+func (l *Listener) Upgrade(ctx context.Context) error {
+	s := l.s
+	if s.scope.Load() == scopeEnsemble {
+		return nil
+	}
+	defer s.hold()()
+	if s.scope.Load() != scopeMember {
+		return nil
+	}
+	if err := s.begin(ctx, "upgrade", ""); err != nil {
+		return err
+	}
+	q := state.Request{
+		Kind: state.ReqOpen, Session: s.id, Timeout: s.timeout.Milliseconds(), Password: s.password, Name: s.name,
+		IDs: s.identities(), Limit: s.limit,
+	}
+	sent := time.Now()
+	c := ensemble.NewCall(state.AppendRequest(nil, &q))
+	c.After = func(out state.Outcome, err error) {
+		if err == nil { // else the member stops
+			s.m.upgraded(s.handle, out.Code, sent)
+		}
+	}
+	s.scope.Store(scopeUpgrading) // before it can be applied: from then on the leader has to acknowledge it (D28)
+	if err := s.m.ensemble.Enqueue(ctx, c, false); err != nil {
+		s.scope.Store(scopeMember)
+		return &Error{Op: "upgrade", Code: CodeOf(err), Err: ensemble.UnlessCode(err)}
+	}
+	return nil
+}
+
+// upgraded is called when an upgrade was applied, with its code; the session may be over again by now.
+func (m *Member) upgraded(l *handle, code Code, sent time.Time) {
+	m.fsm.locked(func() {
+		l.scope.Store(scopeEnsemble)
+		if m.fsm.handles[l.id] != l {
+			return // it was let go of, and may have been attached meanwhile
+		}
+		rec := m.fsm.st.Session(l.id)
+		if code != 0 {
+			rec = nil
+		}
+		m.fsm.endLocked(l, rec) // unless it is there
+	})
+	l.renew(sent) // heartbeats that came too early were refused; the leader counts from later than this
+	m.keeper.hurry()
+	m.log.Debug("local session upgraded", "session", l.id, "name", l.name)
+}
+
+// ReadOnlySession opens a session that only this member knows, for the clients that a listener serves while there is no quorum
+// (SS-26 to SS-30). It has no log entry, heartbeat or ephemerals. Reads and watches show what this member has, however old that
+// is. Writes, Sync and Linearizable fail with ErrNotReadOnly. It is never suspended. It lives until it or its member is closed,
+// and cannot be attached elsewhere. Its Timeout is negotiated as in NewSession, and the listener has to enforce it. Errors:
+// ErrAuthFailed, ErrBadArguments, ErrClosed.
+//
+// A member that has not caught up since it started does not know which of its log
+// is committed. Until it has, reads fail with ErrUnavailable.
+func (m *Member) ReadOnlySession(cfg SessionConfig) (*Session, error) {
+	if err := m.running("read-only session"); err != nil {
+		return nil, err
+	}
+	cfg, ids, err := m.negotiate("read-only session", cfg)
+	if err != nil {
+		return nil, err
+	}
+	l := newHandle(m, state.LocalID|SessionID(rand.Int64N(1<<56)), 0, cfg, time.Now())
+	l.readOnly, l.password = true, randomPassword()
+	l.ids.Store(&ids)
+	m.fsm.locked(func() {
+		for m.fsm.handles[l.id] != nil {
+			l.id++
+		}
+		m.fsm.handles[l.id] = l
+	})
+	if err := m.running("read-only session"); err != nil { // it stopped meanwhile
+		m.forget(l)
+		return nil, err
+	}
+	return &Session{handle: l}, nil
+}
+
+// keeper keeps this member's sessions alive: one heartbeat for all of them, thrice in the shortest timeout. New sessions have one at
+// once, which costs nothing for the others.
+type keeper struct {
+	wake  chan struct{} // capacity 1: the fields below have changed
+	doubt atomic.Bool   // a session has seen the wall clock jump since the last heartbeat
+
+	mu     sync.Mutex // guards the fields below
+	opened []*handle  // since the last heartbeat
+	all    bool       // the leader or a clock has changed: all sessions are due now
+}
+
+// add makes a new session due.
+func (k *keeper) add(l *handle) {
+	k.mu.Lock()
+	k.opened = append(k.opened, l)
+	k.mu.Unlock()
+	ensemble.Signal(k.wake)
+}
+
+// hurry makes all sessions due.
+func (k *keeper) hurry() {
+	k.mu.Lock()
+	k.all = true
+	k.mu.Unlock()
+	ensemble.Signal(k.wake)
+}
+
+func (k *keeper) take() (opened []*handle, all bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	opened, all = k.opened, k.all
+	k.opened, k.all = nil, false
+	return opened, all
+}
+
+// keep is the keeper's goroutine.
+func (m *Member) keep() {
+	vouched := map[SessionID]time.Time{} // external sessions: the touch that the last heartbeat carried
+	doubt := false                       // the clock was set, or the host was paused: the leader is asked about all sessions
+	failures := 0
+	var next time.Time // when all sessions are due
+	for {
+		sessions, all := m.keeper.take()
+		if all = all || time.Until(next) <= 0; all {
+			sessions = m.fsm.sessions()
+			now := m.clock.Now() // read first: a jump of the clock is noticed by all of them now, or the next time
+			for _, l := range sessions {
+				l.current()
+			}
+			m.clock.Mark(now)
+			if m.keeper.doubt.Swap(false) {
+				doubt = true
+				if quiet, ok := m.set.Tell(); ok {
+					m.log.Warn("the wall clock was set ahead, or this machine was paused: asking the leader whether sessions are alive", "more", quiet)
+				}
+			}
+			if doubt {
+				clear(vouched)
+			}
+		}
+		silent := m.expireLocal(sessions)
+		interval, ids, lives := m.due(sessions, vouched)
+		if all && len(vouched) > len(sessions) {
+			maps.DeleteFunc(vouched, func(id SessionID, _ time.Time) bool {
+				_, found := slices.BinarySearchFunc(sessions, id, func(l *handle, id SessionID) int { return cmp.Compare(l.id, id) })
+				return !found
+			})
+		}
+		sent := time.Now()
+		again := sent.Add(interval)
+		if len(lives) > 0 {
+			refused, err := m.ensemble.Heartbeat(ids, interval)
+			if err == nil {
+				failures, doubt = 0, doubt && !all
+				for _, l := range lives {
+					_, asked := slices.BinarySearch(ids, l.id)
+					_, no := slices.BinarySearch(refused, l.id)
+					if asked && !no || !asked && l.scope.Load() == scopeMember { // not if the leader may count its time by now
+						l.renew(sent)
+					}
+				}
+			} else {
+				for _, l := range lives {
+					delete(vouched, l.id)
+				}
+				again = time.Now().Add(min(ensemble.Backoff(failures), interval))
+				failures++
+			}
+		}
+		if all || again.Before(next) {
+			next = again
+		}
+		if !silent.IsZero() && silent.Before(next) {
+			next = silent
+		}
+		t := time.NewTimer(max(time.Until(next), 0))
+		select {
+		case <-t.C:
+		case <-m.keeper.wake:
+			t.Stop()
+		case <-m.ensemble.Life().Done():
+			t.Stop()
+			return
+		}
+	}
+}
+
+// due sorts the sessions by id, picks those that need a heartbeat now, and tells how soon they need the next: as the one asks that needs it
+// most. Of local ones the leader is told nothing: that it confirms this member is enough, since they are this member's to expire.
+func (m *Member) due(all []*handle, vouched map[SessionID]time.Time) (interval time.Duration, ids []SessionID, lives []*handle) {
+	interval = m.cfg.SessionTimeout / 3
+	slices.SortFunc(all, func(a, b *handle) int { return cmp.Compare(a.id, b.id) })
+	for _, l := range all {
+		if l.readOnly {
+			continue
+		}
+		interval = min(interval, l.every())
+		if l.closing.Load() {
+			continue
+		}
+		if l.external {
+			l.mu.Lock()
+			touched := l.touched
+			l.mu.Unlock()
+			if touched.Equal(vouched[l.id]) {
+				continue
+			}
+			vouched[l.id] = touched
+		}
+		if l.scope.Load() != scopeMember {
+			ids = append(ids, l.id)
+		}
+		lives = append(lives, l)
+	}
+	return interval, ids, lives
+}
+
+// every is how often to vouch for the session: thrice in its timeout. A client that has nothing to ask says so as often, and
+// its word waits for the next heartbeat; where the margin is a large part of a short timeout both together would outlast
+// the lease.
+func (l *handle) every() time.Duration {
+	third := l.timeout / 3
+	if l.external {
+		return max(min(third, (2*third-l.margin)*3/4), third/4)
+	}
+	return third
+}

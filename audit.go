@@ -15,8 +15,14 @@ import (
 // is known, and one for each znode that the ensemble takes away by itself (OP-30 to OP-36). A transaction that was applied
 // gives one for each of its changes, one that was refused gives one for the whole. Data and passwords are never in them.
 
-// audit notes one change; who is nil where the member itself was asked.
-func (m *Member) audit(who []slog.Attr, op string, out *state.Outcome, err error, attrs ...slog.Attr) {
+// auditLog writes the records of Config.Audit.
+type auditLog struct {
+	log   *slog.Logger      // nil if the member keeps no audit log
+	spawn func(func()) bool // runs a function on a goroutine, unless the member is stopping
+}
+
+// record notes one change; who is nil where the member itself was asked.
+func (a *auditLog) record(who []slog.Attr, op string, out *state.Outcome, err error, attrs ...slog.Attr) {
 	code := Code(0)
 	if err != nil {
 		code = CodeOf(err)
@@ -31,12 +37,12 @@ func (m *Member) audit(who []slog.Attr, op string, out *state.Outcome, err error
 		result = "failure"
 	}
 	all := make([]any, 0, 8)
-	for _, a := range who {
-		all = append(all, a)
+	for _, attr := range who {
+		all = append(all, attr)
 	}
 	all = append(all, slog.String("op", op))
-	for _, a := range attrs {
-		all = append(all, a)
+	for _, attr := range attrs {
+		all = append(all, attr)
 	}
 	all = append(all, slog.String("result", result))
 	if code != 0 {
@@ -45,27 +51,27 @@ func (m *Member) audit(who []slog.Attr, op string, out *state.Outcome, err error
 	if out != nil && out.Zxid != 0 {
 		all = append(all, slog.String("zxid", out.Zxid.String()))
 	}
-	m.cfg.Audit.Log(context.Background(), slog.LevelInfo, "audit", all...)
+	a.log.Log(context.Background(), slog.LevelInfo, "audit", all...)
 }
 
 // Audit writes a record to Config.Audit about a change that a listener makes or refuses by itself, without asking the session
 // (OP-35). Requests to the session or the member have their records already.
 func (l *Listener) Audit(op string, err error, attrs ...slog.Attr) {
-	if l.s.m.cfg.Audit != nil {
-		l.s.m.audit(l.s.asker(), op, nil, err, attrs...)
+	if l.s.audit.log != nil {
+		l.s.audit.record(l.s.asker(), op, nil, err, attrs...)
 	}
 }
 
-// auditMember notes a change that the member was asked for, such as one to the ensemble.
-func (m *Member) auditMember(op string, err error, attrs ...slog.Attr) {
-	if m.cfg.Audit != nil {
-		m.audit(nil, op, nil, err, attrs...)
+// recordAdmin notes a change that the member was asked for, such as one to the ensemble.
+func (a *auditLog) recordAdmin(op string, err error, attrs ...slog.Attr) {
+	if a.log != nil {
+		a.record(nil, op, nil, err, attrs...)
 	}
 }
 
 // audited notes what became of a transaction, if it was to change anything.
 func (s *Session) audited(op string, ops []Op, out state.Outcome, err error) {
-	if s.m.cfg.Audit == nil {
+	if s.audit.log == nil {
 		return
 	}
 	if s.guard != nil {
@@ -82,13 +88,13 @@ func (s *Session) audited(op string, ops []Op, out state.Outcome, err error) {
 		if len(out.Steps) == 1 && out.Code == 0 && out.Steps[0].Path != "" {
 			path = out.Steps[0].Path
 		}
-		s.m.audit(s.asker(), ops[0].Name(), &out, err, auditedStep(ops[0].step(), path)...)
+		s.audit.record(s.asker(), ops[0].Name(), &out, err, auditedStep(ops[0].step(), path)...)
 	case err != nil || out.Code != 0:
-		s.m.audit(s.asker(), op, &out, err)
+		s.audit.record(s.asker(), op, &out, err)
 	default:
 		for i := range ops {
 			if changes(ops[i].step()) {
-				s.m.audit(s.asker(), ops[i].Name(), &out, nil, auditedStep(ops[i].step(), out.Steps[i].Path)...)
+				s.audit.record(s.asker(), ops[i].Name(), &out, nil, auditedStep(ops[i].step(), out.Steps[i].Path)...)
 			}
 		}
 	}
@@ -96,7 +102,7 @@ func (s *Session) audited(op string, ops []Op, out state.Outcome, err error) {
 
 // auditedLate gives a transaction whose caller stopped waiting the record that it is still owed; nil without an audit log.
 func (s *Session) auditedLate(op string, ops []Op) func(state.Outcome, error) {
-	if s.m.cfg.Audit == nil {
+	if s.audit.log == nil {
 		return nil
 	}
 	ops = append([]Op{}, ops...) // which are the caller's again by then
@@ -109,62 +115,60 @@ func (s *Session) auditedLate(op string, ops []Op) func(state.Outcome, error) {
 
 // auditedClose notes the end of a session that was asked for.
 func (l *handle) auditedClose(out state.Outcome, err error) {
-	if l.m.cfg.Audit != nil {
-		l.m.audit(l.asker(), "close session", &out, err)
+	if l.audit.log != nil {
+		l.audit.record(l.asker(), "close session", &out, err)
 	}
 }
 
-// auditGone notes the ephemerals that went with their session. The member does it whose request has ended the session: the
+// recordEphemerals notes the ephemerals that went with their session. The member does it whose request has ended the session: the
 // state applies that once, whoever leads.
-func (m *Member) auditGone(id SessionID, gone []string, out state.Outcome) {
+func (a *auditLog) recordEphemerals(id SessionID, gone []string, out state.Outcome) {
 	for _, path := range gone {
-		m.audit([]slog.Attr{slog.String("session", id.String())}, "delete ephemeral", &out, nil, slog.String("path", path))
+		a.record([]slog.Attr{slog.String("session", id.String())}, "delete ephemeral", &out, nil, slog.String("path", path))
 	}
 }
 
-// auditSwept notes what the leader had taken away because its time was over. It runs on raft's goroutine, which a session
+// recordSweep notes what the leader had taken away because its time was over. It runs on raft's goroutine, which a session
 // with many ephemerals must not keep.
-func (m *Member) auditSwept(q *state.Request, gone []string, out state.Outcome) {
+func (a *auditLog) recordSweep(q *state.Request, gone []string, out state.Outcome) {
 	switch {
-	case m.cfg.Audit == nil:
+	case a.log == nil:
 	case q.Kind == state.ReqReap:
-		m.audit(nil, "reap", &out, nil, slog.String("path", q.Path))
+		a.record(nil, "reap", &out, nil, slog.String("path", q.Path))
 	case len(gone) > 0:
 		id := q.Session
-		if write := func() { m.auditGone(id, gone, out) }; !m.ensemble.Spawn(write) {
+		if write := func() { a.recordEphemerals(id, gone, out) }; !a.spawn(write) {
 			write()
 		}
 	}
 }
 
-// auditAuth notes identities that were added, or refused: those by their schemes alone, since nobody knows whose they are.
-func (m *Member) auditAuth(l *handle, auth []Auth, out state.Outcome, err error) {
-	if m.cfg.Audit == nil {
+// recordAuth notes identities that were added, or refused: those by their schemes alone, since nobody knows whose they are.
+func (a *auditLog) recordAuth(l *handle, auth []Auth, ids []state.Identity, out state.Outcome, err error) {
+	if a.log == nil {
 		return
 	}
 	added := schemes(auth)
 	if err == nil {
 		var list []string
-		ids, _ := m.identities(auth)
 		for _, id := range ids {
 			list = append(list, id.Scheme+":"+auditedID(id.Scheme, id.ID))
 		}
 		added = strings.Join(list, ",")
 	}
-	m.audit(l.asker(), "add auth", &out, err, slog.String("auth", added))
+	a.record(l.asker(), "add auth", &out, err, slog.String("auth", added))
 }
 
-// auditAttach notes that a session has other identities from here on, or who tried to take it over.
-func (m *Member) auditAttach(id SessionID, auth []Auth, s *Session, err error) {
-	if m.cfg.Audit == nil {
+// recordAttach notes that a session has other identities from here on, or who tried to take it over.
+func (a *auditLog) recordAttach(id SessionID, ids []state.Identity, l *handle, err error) {
+	if a.log == nil {
 		return
 	}
-	ids, _ := m.identities(auth)
 	var out state.Outcome
 	if err == nil {
-		out.Zxid = s.mark
+		out.Zxid = l.mark
 	}
-	m.audit(asker(id, ids), "attach", &out, err)
+	a.record(asker(id, ids), "attach", &out, err)
 }
 
 func schemes(auth []Auth) string {

@@ -35,8 +35,8 @@ func (m *Member) Backup(ctx context.Context, w io.Writer) (Zxid, error) {
 		return 0, err
 	}
 	if !m.ensemble.Current() { // until it has been up to date once, it may have nothing at all
-		if err := m.barrier(ctx); err != nil {
-			return 0, &Error{Op: "backup", Code: CodeOf(err), Err: err}
+		if err := awaitCommitted(ctx, m.ensemble, "backup", ""); err != nil {
+			return 0, err
 		}
 	}
 	var frozen *state.Frozen
@@ -94,7 +94,7 @@ func streamError(op string, ctx context.Context, err error) error {
 // if its format is newer, ErrStream with the error of r, ErrTooLarge, and those of every write. If MaybeApplied is true, it may
 // still take effect.
 func (m *Member) Restore(ctx context.Context, r io.Reader) (err error) {
-	defer func() { m.auditMember("restore", err) }()
+	defer func() { m.audit.recordAdmin("restore", err) }()
 	if ctx == nil {
 		return badContext("restore")
 	}
@@ -110,7 +110,7 @@ func (m *Member) Restore(ctx context.Context, r io.Reader) (err error) {
 	}
 	q := state.Request{Kind: state.ReqPart, Restore: ensemble.Nonce()}
 	send := func() error {
-		out, err := m.request(ctx, "restore", &q)
+		out, err := request(ctx, m.ensemble, "restore", &q)
 		if out.Code == ErrThrottled {
 			err = refuse("restore", "", out.Code, "another restore is under way")
 		}

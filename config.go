@@ -398,16 +398,16 @@ func advertised(cfg *Config, findHost func(bound netip.Addr) netip.Addr) string 
 }
 
 // listen opens Addr for other members.
-func (m *Member) listen() (*transport.Transport, error) {
-	if m.cfg.Secret == nil {
-		return transport.TCP(m.cfg.Addr)
+func (c *Config) listen() (*transport.Transport, error) {
+	if c.Secret == nil {
+		return transport.TCP(c.Addr)
 	}
-	return m.cfg.Secret.Listen(m.cfg.ID, m.cfg.Addr)
+	return c.Secret.Listen(c.ID, c.Addr)
 }
 
 // warnIfExposed warns of a port that lets in whoever reaches it, if others than this host can.
-func (m *Member) warnIfExposed() {
-	if t, ok := m.cfg.Transport.(interface{ Exposed() bool }); ok && t.Exposed() {
-		m.log.Warn("whoever reaches this member's port can join the ensemble, read everything and vote: give all members the same Secret, or zkctl serve --secret-file", "addr", m.cfg.Transport.Addr())
+func (c *Config) warnIfExposed(log *slog.Logger) {
+	if t, ok := c.Transport.(interface{ Exposed() bool }); ok && t.Exposed() {
+		log.Warn("whoever reaches this member's port can join the ensemble, read everything and vote: give all members the same Secret, or zkctl serve --secret-file", "addr", c.Transport.Addr())
 	}
 }

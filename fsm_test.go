@@ -52,7 +52,7 @@ func TestManyAreListedWithoutTheLock(t *testing.T) {
 		t.Fatal(err)
 	}
 	var names []string
-	m.fsm.locked(func() { names = l.all(m) })
+	m.fsm.locked(func() { names = l.all(&m.stats) })
 	if len(names) != countAtOnce+1 || names[0] != "00000" || names[countAtOnce] != fmt.Sprintf("%05d", countAtOnce) {
 		t.Errorf("%d names, %q to %q", len(names), names[0], names[len(names)-1])
 	}

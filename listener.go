@@ -20,7 +20,9 @@ import (
 type Listener struct{ s *Session }
 
 // Listener returns what a network listener needs of the session.
-func (s *Session) Listener() *Listener { return &Listener{&Session{handle: s.handle}} }
+func (s *Session) Listener() *Listener {
+	return &Listener{&Session{handle: s.handle, member: s.member}}
+}
 
 // Password returns what another member asks for before it attaches the session.
 func (l *Listener) Password() []byte { return []byte(l.s.password) }
@@ -94,8 +96,8 @@ func (m *Member) OfferClientAddr(ctx context.Context, addr string) error {
 	if err != nil || known {
 		return err
 	}
-	_, err = m.request(ctx, "offer client address", &state.Request{Kind: state.ReqClients, Addr: addr})
-	m.auditMember("offer client address", err, slog.String("addr", addr))
+	_, err = request(ctx, m.ensemble, "offer client address", &state.Request{Kind: state.ReqClients, Addr: addr})
+	m.audit.recordAdmin("offer client address", err, slog.String("addr", addr))
 	if said := m.clientAddr.Load(); said != nil { // meanwhile, and perhaps before the offer
 		return m.SetClientAddr(ctx, *said)
 	}
@@ -293,7 +295,7 @@ func (l *Listener) List(ctx context.Context, path string, watch bool) (names []s
 	if err != nil {
 		return nil, Stat{}, z, err
 	}
-	return list.all(l.s.m), publicStat(inner), z, nil
+	return list.all(l.s.m.stats), publicStat(inner), z, nil
 }
 
 // observe reads under the lock and registers the watch there.
@@ -683,7 +685,8 @@ func (m *multiRead) take(i int, path string, c *state.Content, most int) Code {
 // only pass on digest credentials from a client, and has to state the other schemes itself (DM-111).
 func (l *Listener) AddAuth(ctx context.Context, auth ...Auth) error {
 	out, err := l.addAuth(ctx, auth)
-	l.s.m.auditAuth(l.s.handle, auth, out, err)
+	ids, _ := l.s.m.identities(auth)
+	l.s.audit.recordAuth(l.s.handle, auth, ids, out, err)
 	return err
 }
 
@@ -705,7 +708,7 @@ func (l *Listener) addAuth(ctx context.Context, auth []Auth) (out state.Outcome,
 		l.s.addIdentities(ids)
 		return out, nil
 	}
-	out, err = l.s.m.request(ctx, "auth", &state.Request{Kind: state.ReqAuth, Session: l.s.id, Mark: l.s.mark, IDs: ids})
+	out, err = request(ctx, l.s.m.ensemble, "auth", &state.Request{Kind: state.ReqAuth, Session: l.s.id, Mark: l.s.mark, IDs: ids})
 	if err == nil {
 		l.s.addIdentities(ids)
 	}

@@ -16,71 +16,110 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/hostclock"
+	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/state"
 )
 
-// NewSession opens a session of its own. This is a write: it returns once the ensemble knows the session. Most programs use the
-// shared one, which Session returns.
-func (m *Member) NewSession(ctx context.Context, cfg SessionConfig) (*Session, error) {
+// sessionManager opens, attaches and renews the sessions that this member
+// hosts. Each of them is in fsm.handles, under the state's lock, so the state
+// machine ends it in the same step as the request that closes or moves it.
+type sessionManager struct {
+	cfg      *Config // does not change once the member is open
+	log      *slog.Logger
+	audit    *auditLog
+	stats    *counters
+	ensemble *ensemble.Ensemble
+	fsm      *fsm
+	watches  *watchTable
+
+	clock  hostclock.Clock
+	keeper keeper
+
+	suspended, tooShort, tooLong logging.Limit // of the warnings
+
+	mu      sync.Mutex // guards the fields below
+	leaving bool       // Shutdown or Leave is under way, so no session may be opened
+	shared  *Session
+	opening chan struct{} // closed when the attempt to open shared ends; nil without one
+}
+
+func newSessionManager(
+	cfg *Config, log *slog.Logger, audit *auditLog, stats *counters, e *ensemble.Ensemble, f *fsm,
+) *sessionManager {
+	sm := &sessionManager{cfg: cfg, log: log, audit: audit, stats: stats, ensemble: e, fsm: f, watches: f.watches}
+	sm.clock.Start(cfg.Now)
+	sm.keeper = keeper{
+		ensemble: e, clock: &sm.clock, log: log, interval: cfg.SessionTimeout / 3,
+		list: f.sessions, expireLocal: sm.expireLocal, wake: make(chan struct{}, 1),
+	}
+	return sm
+}
+
+// open implements Member.NewSession.
+func (sm *sessionManager) open(ctx context.Context, cfg SessionConfig) (*handle, error) {
 	if ctx == nil {
 		return nil, badContext("new session")
 	}
-	if err := m.opens("new session"); err != nil {
+	if err := sm.opens("new session"); err != nil {
 		return nil, err
 	}
-	cfg, ids, err := m.negotiate("new session", cfg)
+	cfg, ids, err := sm.negotiate("new session", cfg)
 	if err != nil {
 		return nil, err
 	}
 	password := randomPassword()
 	q := state.Request{Kind: state.ReqOpen, Timeout: cfg.Timeout.Milliseconds(), Password: password, Name: cfg.Name, IDs: ids, Limit: int64(cfg.MaxEphemerals)}
 	sent := time.Now()
-	out, err := m.request(ctx, "new session", &q)
+	out, err := request(ctx, sm.ensemble, "new session", &q)
 	if err != nil {
 		return nil, err
 	}
-	return m.adopt("new session", out.ID, out.Zxid, cfg, password, ids, sent)
+	return sm.adopt("new session", out.ID, out.Zxid, cfg, password, ids, sent)
 }
 
+// running returns the error of a call on a member that has stopped.
+func (sm *sessionManager) running(op string) error { return public(sm.ensemble.Running(op)) }
+
 // opens returns the error of a call that opens a session on a member that has stopped, or takes its leave.
-func (m *Member) opens(op string) error {
-	m.mu.Lock()
-	leaving := m.leaving
-	m.mu.Unlock()
-	if err := m.running(op); err != nil || !leaving {
+func (sm *sessionManager) opens(op string) error {
+	sm.mu.Lock()
+	leaving := sm.leaving
+	sm.mu.Unlock()
+	if err := sm.running(op); err != nil || !leaving {
 		return err
 	}
 	return &Error{Op: op, Code: ErrClosed}
 }
 
 // takeLeave has no more sessions opened here: what keeps znodes in the tree must not open one for them now.
-func (m *Member) takeLeave(now bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.leaving = now
-	m.ensemble.SetStopping(now)
+func (sm *sessionManager) takeLeave(now bool) {
+	sm.mu.Lock()
+	defer sm.mu.Unlock()
+	sm.leaving = now
+	sm.ensemble.SetStopping(now)
 }
 
 // negotiate checks what is asked of a session and fills it in (SS-4).
-func (m *Member) negotiate(op string, cfg SessionConfig) (SessionConfig, []state.Identity, error) {
+func (sm *sessionManager) negotiate(op string, cfg SessionConfig) (SessionConfig, []state.Identity, error) {
 	if len(cfg.Name) > state.MaxSessionName || cfg.MaxEphemerals < 0 || cfg.MaxWatches < 0 || cfg.Timeout < 0 {
 		return cfg, nil, refuse(op, "", ErrBadArguments, "Name has more than 256 bytes, or Timeout, MaxEphemerals or MaxWatches is negative")
 	}
-	ids, err := m.identities(cfg.Auth)
+	ids, err := sm.identities(cfg.Auth)
 	if err != nil && op != "attach" { // which has a record in any case
-		m.auditMember(op, err, slog.String("auth", schemes(cfg.Auth)))
+		sm.audit.recordAdmin(op, err, slog.String("auth", schemes(cfg.Auth)))
 	}
-	orDefault(&cfg.MaxEphemerals, m.cfg.MaxEphemerals)
-	orDefault(&cfg.Timeout, m.cfg.SessionTimeout)
+	orDefault(&cfg.MaxEphemerals, sm.cfg.MaxEphemerals)
+	orDefault(&cfg.Timeout, sm.cfg.SessionTimeout)
 	asked := cfg.Timeout
-	cfg.Timeout = min(max(asked, m.cfg.MinTimeout), m.cfg.MaxTimeout)
+	cfg.Timeout = min(max(asked, sm.cfg.MinTimeout), sm.cfg.MaxTimeout)
 	if cfg.Timeout != asked && !cfg.External { // a listener tells its client
-		about := &m.tooShort
+		about := &sm.tooShort
 		if asked > cfg.Timeout {
-			about = &m.tooLong
+			about = &sm.tooLong
 		}
 		if quiet, ok := about.Tell(); ok {
-			m.log.Warn("session timeout brought within Config.MinTimeout and MaxTimeout", "session", cfg.Name, "asked", asked, "given", cfg.Timeout, "more", quiet)
+			sm.log.Warn("session timeout brought within Config.MinTimeout and MaxTimeout", "session", cfg.Name, "asked", asked, "given", cfg.Timeout, "more", quiet)
 		}
 	}
 	cfg.Timeout = cfg.Timeout.Truncate(time.Millisecond)
@@ -98,45 +137,45 @@ func randomPassword() string {
 }
 
 // adopt makes the handle of a session that the state has.
-func (m *Member) adopt(op string, id SessionID, mark Zxid, cfg SessionConfig, password string, ids []state.Identity, sent time.Time) (*Session, error) {
+func (sm *sessionManager) adopt(op string, id SessionID, mark Zxid, cfg SessionConfig, password string, ids []state.Identity, sent time.Time) (*handle, error) {
 	if third := cfg.Timeout / 3; time.Since(sent) > third { // it waited for a leader: its lease, which counts from sent, may be over
-		sent = m.ensemble.Vouched(id, third, sent)
+		sent = sm.ensemble.Vouched(id, third, sent)
 	}
-	l := newHandle(m, id, mark, cfg, sent)
+	l := newHandle(sm, id, mark, cfg, sent)
 	l.password = password
 	l.ids.Store(&ids)
-	m.fsm.mu.Lock()
-	rec := m.fsm.st.Session(id)
+	sm.fsm.mu.Lock()
+	rec := sm.fsm.st.Session(id)
 	ok := rec != nil && rec.Mark == mark
 	if ok {
 		l.created = rec.Created
-		m.fsm.handles[id] = l
+		sm.fsm.handles[id] = l
 	}
-	m.fsm.mu.Unlock()
+	sm.fsm.mu.Unlock()
 	if !ok {
 		return nil, &Error{Op: op, Code: ErrSessionExpired}
 	}
 	l.start()
-	if m.running("") != nil { // it was opened while the member was closing
-		m.watches.endSession(l, StateClosed)
+	if sm.running("") != nil { // it was opened while the member was closing
+		sm.watches.endSession(l, StateClosed)
 		l.finish(StateClosed, ErrClosed)
 	}
-	m.keeper.add(l)
-	if hook := m.cfg.Hooks.SessionOpened; hook != nil {
+	sm.keeper.add(l)
+	if hook := sm.cfg.Hooks.SessionOpened; hook != nil {
 		hook(l.info())
 	}
-	m.log.Debug("session opened", "session", id, "name", cfg.Name)
-	return &Session{handle: l}, nil
+	sm.log.Debug("session opened", "session", id, "name", cfg.Name)
+	return l, nil
 }
 
 // identities turns credentials into what ACLs are compared with.
-func (m *Member) identities(auth []Auth) ([]state.Identity, error) {
+func (sm *sessionManager) identities(auth []Auth) ([]state.Identity, error) {
 	ids := make([]state.Identity, 0, len(auth))
 	for _, a := range auth {
 		switch a.Scheme {
 		case state.SchemeDigest:
 			id := DigestID(string(a.Cred))
-			if m.cfg.SuperDigest != "" && id == m.cfg.SuperDigest {
+			if sm.cfg.SuperDigest != "" && id == sm.cfg.SuperDigest {
 				ids = append(ids, state.Identity{Scheme: state.SchemeSuper, ID: ""})
 			}
 			ids = append(ids, state.Identity{Scheme: state.SchemeDigest, ID: id})
@@ -149,42 +188,44 @@ func (m *Member) identities(auth []Auth) ([]state.Identity, error) {
 	return ids, nil
 }
 
-// Session returns the session that all parts of the program share. If there is none yet, or the last one has ended, it opens a
-// new one. Do not close it.
-func (m *Member) Session(ctx context.Context) (*Session, error) {
+// openShared implements Member.Session. Concurrent callers share one call of
+// open.
+func (sm *sessionManager) openShared(
+	ctx context.Context, open func(context.Context, SessionConfig) (*Session, error),
+) (*Session, error) {
 	if ctx == nil {
 		return nil, badContext("session")
 	}
 	for {
-		m.mu.Lock()
-		if s := m.shared; s != nil && s.Err() == nil && !s.closing.Load() {
-			m.mu.Unlock()
+		sm.mu.Lock()
+		if s := sm.shared; s != nil && s.Err() == nil && !s.closing.Load() {
+			sm.mu.Unlock()
 			return s, nil
 		}
-		wait := m.opening
+		wait := sm.opening
 		if wait == nil {
 			wait = make(chan struct{})
-			m.opening = wait
-			m.mu.Unlock()
-			s, err := m.NewSession(ctx, SessionConfig{Name: sharedName})
+			sm.opening = wait
+			sm.mu.Unlock()
+			s, err := open(ctx, SessionConfig{Name: sharedName})
 			if err == nil {
-				m.succeed(ctx)
+				sm.succeed(ctx)
 			}
-			m.mu.Lock()
-			m.opening = nil
+			sm.mu.Lock()
+			sm.opening = nil
 			if err == nil {
-				m.shared = s
+				sm.shared = s
 			}
-			m.mu.Unlock()
+			sm.mu.Unlock()
 			close(wait)
 			return s, err
 		}
-		m.mu.Unlock()
+		sm.mu.Unlock()
 		select {
 		case <-wait:
 		case <-ctx.Done():
 			return nil, ctxError("session", "", ctx)
-		case <-m.ensemble.Life().Done():
+		case <-sm.ensemble.Life().Done():
 			return nil, &Error{Op: "session", Code: ErrClosed}
 		}
 	}
@@ -196,11 +237,11 @@ const sharedName = "shared"
 // succeed closes the shared sessions that this member has had before: what died with its last process, or was given up here, is free
 // at once and not when their timeouts are over. Nobody else can have them: a member's directory has one process, and the ensemble
 // takes nothing from an earlier one any more (D27). Those of listeners' clients, who may come back, have other names.
-func (m *Member) succeed(ctx context.Context) {
+func (sm *sessionManager) succeed(ctx context.Context) {
 	var before []state.Request
-	m.fsm.reading(func() {
-		m.fsm.st.EachSession(func(s *state.Session) bool {
-			if s.Member == m.cfg.ID && s.Name == sharedName && m.fsm.handles[s.ID] == nil {
+	sm.fsm.reading(func() {
+		sm.fsm.st.EachSession(func(s *state.Session) bool {
+			if s.Member == sm.cfg.ID && s.Name == sharedName && sm.fsm.handles[s.ID] == nil {
 				before = append(before, state.Request{Kind: state.ReqClose, Session: s.ID, Mark: s.Mark})
 			}
 			return true
@@ -208,80 +249,74 @@ func (m *Member) succeed(ctx context.Context) {
 	})
 	for _, q := range before {
 		c := ensemble.NewCall(state.AppendRequest(nil, &q))
-		if out, err := m.submit(ctx, "session", "", c, nil); err == nil { // else it ends at its timeout
-			m.auditGone(q.Session, c.Gone, out)
+		if out, err := submit(ctx, sm.ensemble, "session", "", c, nil); err == nil { // else it ends at its timeout
+			sm.audit.recordEphemerals(q.Session, c.Gone, out)
 		}
 	}
 }
 
 // forget drops a handle whose close could not be confirmed: the ensemble will expire the session.
-func (m *Member) forget(l *handle) {
-	m.fsm.mu.Lock()
-	if m.fsm.handles[l.id] == l {
-		m.fsm.dropLocked(l, StateClosed, ErrClosed)
+func (sm *sessionManager) forget(l *handle) {
+	sm.fsm.mu.Lock()
+	if sm.fsm.handles[l.id] == l {
+		sm.fsm.dropLocked(l, StateClosed, ErrClosed)
 	}
-	m.fsm.mu.Unlock()
+	sm.fsm.mu.Unlock()
 }
 
-func (m *Member) sessionEnded(info SessionInfo) {
-	m.log.Info("session ended", "session", info.ID, "name", info.Name)
-	if hook := m.cfg.Hooks.SessionEnded; hook != nil {
+// endAll ends the handles of all sessions, because the member is stopping. It
+// sends no request, so the ensemble lets the sessions expire.
+func (sm *sessionManager) endAll() {
+	for _, l := range sm.fsm.sessions() {
+		sm.watches.endSession(l, StateClosed)
+		l.finish(StateClosed, ErrClosed)
+	}
+}
+
+func (sm *sessionManager) sessionEnded(info SessionInfo) {
+	sm.log.Info("session ended", "session", info.ID, "name", info.Name)
+	if hook := sm.cfg.Hooks.SessionEnded; hook != nil {
 		hook(info)
 	}
 }
 
 // sessionSuspended tells of a lease that lapsed. That of an External session says no more than that its client is silent.
-func (m *Member) sessionSuspended(l *handle) {
+func (sm *sessionManager) sessionSuspended(l *handle) {
 	if l.external || l.closing.Load() {
 		return
 	}
-	if quiet, ok := m.suspended.Tell(); ok {
-		m.log.Warn("session suspended: no leader has acknowledged it in time", "session", l.id, "name", l.name, "more", quiet)
+	if quiet, ok := sm.suspended.Tell(); ok {
+		sm.log.Warn("session suspended: no leader has acknowledged it in time", "session", l.id, "name", l.name, "more", quiet)
 	}
 }
 
-// Attach takes over a session that was opened anywhere in the ensemble. From
-// then on it lives on this member, with these identities. Requests through its
-// former handle fail with ErrSessionMoved, and a former handle on this member
-// is closed. A local session can only be attached on its own member, and stays
-// local.
-//
-// Attach can lengthen the timeout of a session that the ensemble knows, but
-// does not shorten it, even if it exceeds this member's MaxTimeout: the former
-// owner may be partitioned and still rely on its lease. Session.Timeout returns
-// the result.
-//
-// Errors: ErrSessionExpired for an unknown session, ErrAuthFailed for a wrong
-// password.
-func (m *Member) Attach(ctx context.Context, id SessionID, password []byte, cfg SessionConfig) (*Session, error) {
-	s, err := m.attach(ctx, id, password, cfg)
-	m.auditAttach(id, cfg.Auth, s, err)
-	return s, err
-}
-
-func (m *Member) attach(ctx context.Context, id SessionID, password []byte, cfg SessionConfig) (*Session, error) {
+// attach implements Member.Attach.
+func (sm *sessionManager) attach(
+	ctx context.Context, id SessionID, password []byte, cfg SessionConfig,
+) (s *handle, err error) {
+	defer func() { sm.auditAttach(id, cfg.Auth, s, err) }()
 	if ctx == nil {
 		return nil, badContext("attach")
 	}
-	if err := m.running("attach"); err != nil {
+	if err := sm.running("attach"); err != nil {
 		return nil, err
 	}
-	cfg, ids, err := m.negotiate("attach", cfg)
+	cfg, ids, err := sm.negotiate("attach", cfg)
 	if err != nil {
 		return nil, err
 	}
 	password = password[:min(len(password), 32)] // ours have 16 bytes: a longer one is as wrong without its end, and takes less of the log
-	if s, here, err := m.attachLocal(id, string(password), cfg, ids); here {
+	if s, here, err := sm.attachLocal(id, string(password), cfg, ids); here {
 		return s, err
 	}
 	// The request carries the timeout, so every leader honours it, also one
 	// that is elected later or runs an earlier release.
-	timeout, known := m.sessionTimeout(id)
+	timeout, known := sm.sessionTimeout(id)
 	if !known { // this member may lag behind the one that opened it
-		if err := m.barrier(ctx); err != nil {
-			return nil, &Error{Op: "attach", Code: CodeOf(err), Err: err}
+		if err := awaitCommitted(ctx, sm.ensemble, "attach", ""); err != nil {
+			return nil, err
 		}
-		timeout, _ = m.sessionTimeout(id)
+		timeout, _ = sm.sessionTimeout(id)
 	}
 	for {
 		cfg.Timeout = max(cfg.Timeout, timeout)
@@ -290,24 +325,29 @@ func (m *Member) attach(ctx context.Context, id SessionID, password []byte, cfg 
 			Password: string(password), IDs: ids,
 		}
 		sent := time.Now()
-		out, err := m.request(ctx, "attach", &q)
+		out, err := request(ctx, sm.ensemble, "attach", &q)
 		switch {
 		case out.Code == ErrAuthFailed:
 			return nil, notItsPassword()
 		case err != nil:
 			return nil, err
 		case out.Shortened == 0:
-			return m.adopt("attach", out.ID, out.Zxid, cfg, string(password), ids, sent)
+			return sm.adopt("attach", out.ID, out.Zxid, cfg, string(password), ids, sent)
 		}
 		// A concurrent Attach had just lengthened the timeout: restore that.
 		timeout = time.Duration(out.Shortened) * time.Millisecond
 	}
 }
 
+func (sm *sessionManager) auditAttach(id SessionID, auth []Auth, l *handle, err error) {
+	ids, _ := sm.identities(auth)
+	sm.audit.recordAttach(id, ids, l, err)
+}
+
 // sessionTimeout returns a session's timeout as this member has applied it.
-func (m *Member) sessionTimeout(id SessionID) (timeout time.Duration, known bool) {
-	m.fsm.reading(func() {
-		if rec := m.fsm.st.Session(id); rec != nil {
+func (sm *sessionManager) sessionTimeout(id SessionID) (timeout time.Duration, known bool) {
+	sm.fsm.reading(func() {
+		if rec := sm.fsm.st.Session(id); rec != nil {
 			timeout, known = time.Duration(rec.Timeout)*time.Millisecond, true
 		}
 	})
@@ -336,94 +376,86 @@ func (l *handle) hold() (release func()) {
 	return l.order.Unlock
 }
 
-// LocalSession opens a session that only this member knows, for a listener's client that needs no ephemerals (SS-22). Opening,
-// renewing, expiring and closing it costs no log entry. It reads, watches and writes like every session. But creating an
-// ephemeral fails with ErrEphemeralOnLocalSession, until Listener.Upgrade has made the session known to the ensemble.
-//
-// The session is External. If Listener.Touch was not called for its Timeout, this member ends it, at most a third of the shortest
-// timeout later. Until then Attach returns it, but only on this member. It is suspended while no leader confirms its member, and
-// ends with its member. Errors: ErrAuthFailed, ErrBadArguments, ErrTooLarge, ErrClosed.
-func (m *Member) LocalSession(cfg SessionConfig) (*Session, error) {
-	if err := m.opens("local session"); err != nil {
+// openLocal implements Member.LocalSession.
+func (sm *sessionManager) openLocal(cfg SessionConfig) (*handle, error) {
+	if err := sm.opens("local session"); err != nil {
 		return nil, err
 	}
-	cfg, ids, err := m.negotiate("local session", cfg)
+	cfg, ids, err := sm.negotiate("local session", cfg)
 	if err != nil {
 		return nil, err
 	}
-	l := m.newLocal(state.LocalID|SessionID(rand.Int64N(1<<56)), cfg, randomPassword(), ids)
-	m.fsm.locked(func() {
-		for m.fsm.handles[l.id] != nil || m.fsm.st.Session(l.id) != nil {
+	l := sm.newLocal(state.LocalID|SessionID(rand.Int64N(1<<56)), cfg, randomPassword(), ids)
+	sm.fsm.locked(func() {
+		for sm.fsm.handles[l.id] != nil || sm.fsm.st.Session(l.id) != nil {
 			l.id++
 		}
-		m.fsm.handles[l.id] = l
+		sm.fsm.handles[l.id] = l
 	})
-	return m.startLocal("local session", l)
+	return sm.startLocal("local session", l)
 }
 
-func (m *Member) newLocal(id SessionID, cfg SessionConfig, password string, ids []state.Identity) *handle {
+func (sm *sessionManager) newLocal(id SessionID, cfg SessionConfig, password string, ids []state.Identity) *handle {
 	cfg.External = true
-	l := newHandle(m, id, 0, cfg, time.Now())
-	l.created, l.password = m.fsm.time().UnixMilli(), password
+	l := newHandle(sm, id, 0, cfg, time.Now())
+	l.created, l.password = sm.fsm.time().UnixMilli(), password
 	l.ids.Store(&ids)
 	l.scope.Store(scopeMember)
 	return l
 }
 
-func (m *Member) startLocal(op string, l *handle) (*Session, error) {
-	if err := m.running(op); err != nil { // it stopped meanwhile
-		m.forget(l)
+func (sm *sessionManager) startLocal(op string, l *handle) (*handle, error) {
+	if err := sm.running(op); err != nil { // it stopped meanwhile
+		sm.forget(l)
 		return nil, err
 	}
 	l.start()
-	m.keeper.add(l)
-	if hook := m.cfg.Hooks.SessionOpened; hook != nil {
+	sm.keeper.add(l)
+	if hook := sm.cfg.Hooks.SessionOpened; hook != nil {
 		hook(l.info())
 	}
-	m.log.Debug("local session opened", "session", l.id, "name", l.name)
-	return &Session{handle: l}, nil
+	sm.log.Debug("local session opened", "session", l.id, "name", l.name)
+	return l, nil
 }
 
 // attachLocal is Attach for a local session of this member; here is false where there is none of that id.
-func (m *Member) attachLocal(id SessionID, password string, cfg SessionConfig, ids []state.Identity) (s *Session, here bool, err error) {
+func (sm *sessionManager) attachLocal(id SessionID, password string, cfg SessionConfig, ids []state.Identity) (s *handle, here bool, err error) {
 	for {
 		var old *handle
-		m.fsm.reading(func() { old = m.fsm.handles[id] })
+		sm.fsm.reading(func() { old = sm.fsm.handles[id] })
 		if old == nil {
 			return nil, false, nil
 		}
 		var again bool
-		if s, here, again, err = m.replaceLocal(old, password, cfg, ids); !again {
+		if s, here, again, err = sm.replaceLocal(old, password, cfg, ids); !again {
 			return s, here, err
 		}
 	}
 }
 
-// AttachLocal is Attach for a listener that serves reads without a quorum, when the ensemble cannot be asked. It returns a
-// session that only this member knows. Errors: ErrSessionExpired for a local session that is not here, ErrUnavailable for a
-// session that the ensemble may have, ErrAuthFailed, ErrBadArguments, ErrClosed.
-func (m *Member) AttachLocal(id SessionID, password []byte, cfg SessionConfig) (s *Session, err error) {
-	defer func() { m.auditAttach(id, cfg.Auth, s, err) }()
-	if err := m.running("attach"); err != nil {
+// attachOffline implements Member.AttachLocal.
+func (sm *sessionManager) attachOffline(id SessionID, password []byte, cfg SessionConfig) (s *handle, err error) {
+	defer func() { sm.auditAttach(id, cfg.Auth, s, err) }()
+	if err := sm.running("attach"); err != nil {
 		return nil, err
 	}
-	cfg, ids, err := m.negotiate("attach", cfg)
+	cfg, ids, err := sm.negotiate("attach", cfg)
 	if err != nil {
 		return nil, err
 	}
-	s, here, err := m.attachLocal(id, string(password), cfg, ids)
+	s, here, err := sm.attachLocal(id, string(password), cfg, ids)
 	if here {
 		return s, err
 	}
 	known := id&state.LocalID == 0
-	m.fsm.reading(func() { known = known || m.fsm.handles[id] != nil || m.fsm.st.Session(id) != nil })
+	sm.fsm.reading(func() { known = known || sm.fsm.handles[id] != nil || sm.fsm.st.Session(id) != nil })
 	if known {
 		return nil, &Error{Op: "attach", Code: ErrUnavailable}
 	}
 	return nil, &Error{Op: "attach", Code: ErrSessionExpired}
 }
 
-func (m *Member) replaceLocal(old *handle, password string, cfg SessionConfig, ids []state.Identity) (s *Session, here, again bool, err error) {
+func (sm *sessionManager) replaceLocal(old *handle, password string, cfg SessionConfig, ids []state.Identity) (s *handle, here, again bool, err error) {
 	defer old.hold()()
 	switch {
 	case old.scope.Load() != scopeMember:
@@ -431,20 +463,20 @@ func (m *Member) replaceLocal(old *handle, password string, cfg SessionConfig, i
 	case password != old.password:
 		return nil, true, false, notItsPassword()
 	case time.Until(old.silentAt()) <= 0:
-		m.endLocal(old)
+		sm.endLocal(old)
 		return nil, true, false, &Error{Op: "attach", Code: ErrSessionExpired}
 	}
-	l := m.newLocal(old.id, cfg, password, ids)
-	m.fsm.locked(func() {
-		if again = m.fsm.handles[old.id] != old; !again {
-			m.fsm.dropLocked(old, StateClosed, ErrSessionMoved)
-			m.fsm.handles[l.id] = l
+	l := sm.newLocal(old.id, cfg, password, ids)
+	sm.fsm.locked(func() {
+		if again = sm.fsm.handles[old.id] != old; !again {
+			sm.fsm.dropLocked(old, StateClosed, ErrSessionMoved)
+			sm.fsm.handles[l.id] = l
 		}
 	})
 	if again { // it was attached, or has ended, while this one waited
 		return nil, false, true, nil
 	}
-	s, err = m.startLocal("attach", l)
+	s, err = sm.startLocal("attach", l)
 	return s, true, false, err
 }
 
@@ -487,7 +519,7 @@ func (l *handle) silentAt() time.Time {
 
 // expireLocal ends the local sessions whose clients have been silent for their timeout, and returns when the next one
 // may be; zero if there is none.
-func (m *Member) expireLocal(lives []*handle) (next time.Time) {
+func (sm *sessionManager) expireLocal(lives []*handle) (next time.Time) {
 	for _, l := range lives {
 		if l.scope.Load() != scopeMember {
 			continue
@@ -502,7 +534,7 @@ func (m *Member) expireLocal(lives []*handle) (next time.Time) {
 		func() {
 			defer l.hold()()
 			if l.scope.Load() == scopeMember && time.Until(l.silentAt()) <= 0 {
-				m.endLocal(l)
+				sm.endLocal(l)
 			}
 		}()
 	}
@@ -510,10 +542,10 @@ func (m *Member) expireLocal(lives []*handle) (next time.Time) {
 }
 
 // endLocal ends a local session that is closed or fell silent; it reports whether it had not ended yet. Its order is held.
-func (m *Member) endLocal(l *handle) (ended bool) {
-	m.fsm.locked(func() {
-		if ended = m.fsm.handles[l.id] == l; ended {
-			m.fsm.endLocked(l, nil)
+func (sm *sessionManager) endLocal(l *handle) (ended bool) {
+	sm.fsm.locked(func() {
+		if ended = sm.fsm.handles[l.id] == l; ended {
+			sm.fsm.endLocked(l, nil)
 		}
 	})
 	return ended
@@ -568,58 +600,59 @@ func (l *Listener) Upgrade(ctx context.Context) error {
 }
 
 // upgraded is called when an upgrade was applied, with its code; the session may be over again by now.
-func (m *Member) upgraded(l *handle, code Code, sent time.Time) {
-	m.fsm.locked(func() {
+func (sm *sessionManager) upgraded(l *handle, code Code, sent time.Time) {
+	sm.fsm.locked(func() {
 		l.scope.Store(scopeEnsemble)
-		if m.fsm.handles[l.id] != l {
+		if sm.fsm.handles[l.id] != l {
 			return // it was let go of, and may have been attached meanwhile
 		}
-		rec := m.fsm.st.Session(l.id)
+		rec := sm.fsm.st.Session(l.id)
 		if code != 0 {
 			rec = nil
 		}
-		m.fsm.endLocked(l, rec) // unless it is there
+		sm.fsm.endLocked(l, rec) // unless it is there
 	})
 	l.renew(sent) // heartbeats that came too early were refused; the leader counts from later than this
-	m.keeper.hurry()
-	m.log.Debug("local session upgraded", "session", l.id, "name", l.name)
+	sm.keeper.hurry()
+	sm.log.Debug("local session upgraded", "session", l.id, "name", l.name)
 }
 
-// ReadOnlySession opens a session that only this member knows, for the clients that a listener serves while there is no quorum
-// (SS-26 to SS-30). It has no log entry, heartbeat or ephemerals. Reads and watches show what this member has, however old that
-// is. Writes, Sync and Linearizable fail with ErrNotReadOnly. It is never suspended. It lives until it or its member is closed,
-// and cannot be attached elsewhere. Its Timeout is negotiated as in NewSession, and the listener has to enforce it. Errors:
-// ErrAuthFailed, ErrBadArguments, ErrClosed.
-//
-// A member that has not caught up since it started does not know which of its log
-// is committed. Until it has, reads fail with ErrUnavailable.
-func (m *Member) ReadOnlySession(cfg SessionConfig) (*Session, error) {
-	if err := m.running("read-only session"); err != nil {
+// openReadOnly implements Member.ReadOnlySession.
+func (sm *sessionManager) openReadOnly(cfg SessionConfig) (*handle, error) {
+	if err := sm.running("read-only session"); err != nil {
 		return nil, err
 	}
-	cfg, ids, err := m.negotiate("read-only session", cfg)
+	cfg, ids, err := sm.negotiate("read-only session", cfg)
 	if err != nil {
 		return nil, err
 	}
-	l := newHandle(m, state.LocalID|SessionID(rand.Int64N(1<<56)), 0, cfg, time.Now())
+	l := newHandle(sm, state.LocalID|SessionID(rand.Int64N(1<<56)), 0, cfg, time.Now())
 	l.readOnly, l.password = true, randomPassword()
 	l.ids.Store(&ids)
-	m.fsm.locked(func() {
-		for m.fsm.handles[l.id] != nil {
+	sm.fsm.locked(func() {
+		for sm.fsm.handles[l.id] != nil {
 			l.id++
 		}
-		m.fsm.handles[l.id] = l
+		sm.fsm.handles[l.id] = l
 	})
-	if err := m.running("read-only session"); err != nil { // it stopped meanwhile
-		m.forget(l)
+	if err := sm.running("read-only session"); err != nil { // it stopped meanwhile
+		sm.forget(l)
 		return nil, err
 	}
-	return &Session{handle: l}, nil
+	return l, nil
 }
 
 // keeper keeps this member's sessions alive: one heartbeat for all of them, thrice in the shortest timeout. New sessions have one at
 // once, which costs nothing for the others.
 type keeper struct {
+	ensemble    *ensemble.Ensemble
+	clock       *hostclock.Clock
+	log         *slog.Logger
+	interval    time.Duration // between heartbeats, unless a session needs them more often
+	list        func() []*handle
+	expireLocal func([]*handle) (next time.Time)
+	clockSet    logging.Limit // of the warning
+
 	wake  chan struct{} // capacity 1: the fields below have changed
 	doubt atomic.Bool   // a session has seen the wall clock jump since the last heartbeat
 
@@ -652,33 +685,33 @@ func (k *keeper) take() (opened []*handle, all bool) {
 	return opened, all
 }
 
-// keep is the keeper's goroutine.
-func (m *Member) keep() {
+// run is the keeper's goroutine.
+func (k *keeper) run() {
 	vouched := map[SessionID]time.Time{} // external sessions: the touch that the last heartbeat carried
 	doubt := false                       // the clock was set, or the host was paused: the leader is asked about all sessions
 	failures := 0
 	var next time.Time // when all sessions are due
 	for {
-		sessions, all := m.keeper.take()
+		sessions, all := k.take()
 		if all = all || time.Until(next) <= 0; all {
-			sessions = m.fsm.sessions()
-			now := m.clock.Now() // read first: a jump of the clock is noticed by all of them now, or the next time
+			sessions = k.list()
+			now := k.clock.Now() // read first: a jump of the clock is noticed by all of them now, or the next time
 			for _, l := range sessions {
 				l.current()
 			}
-			m.clock.Mark(now)
-			if m.keeper.doubt.Swap(false) {
+			k.clock.Mark(now)
+			if k.doubt.Swap(false) {
 				doubt = true
-				if quiet, ok := m.set.Tell(); ok {
-					m.log.Warn("the wall clock was set ahead, or this machine was paused: asking the leader whether sessions are alive", "more", quiet)
+				if quiet, ok := k.clockSet.Tell(); ok {
+					k.log.Warn("the wall clock was set ahead, or this machine was paused: asking the leader whether sessions are alive", "more", quiet)
 				}
 			}
 			if doubt {
 				clear(vouched)
 			}
 		}
-		silent := m.expireLocal(sessions)
-		interval, ids, lives := m.due(sessions, vouched)
+		silent := k.expireLocal(sessions)
+		interval, ids, lives := k.due(sessions, vouched)
 		if all && len(vouched) > len(sessions) {
 			maps.DeleteFunc(vouched, func(id SessionID, _ time.Time) bool {
 				_, found := slices.BinarySearchFunc(sessions, id, func(l *handle, id SessionID) int { return cmp.Compare(l.id, id) })
@@ -688,7 +721,7 @@ func (m *Member) keep() {
 		sent := time.Now()
 		again := sent.Add(interval)
 		if len(lives) > 0 {
-			refused, err := m.ensemble.Heartbeat(ids, interval)
+			refused, err := k.ensemble.Heartbeat(ids, interval)
 			if err == nil {
 				failures, doubt = 0, doubt && !all
 				for _, l := range lives {
@@ -715,9 +748,9 @@ func (m *Member) keep() {
 		t := time.NewTimer(max(time.Until(next), 0))
 		select {
 		case <-t.C:
-		case <-m.keeper.wake:
+		case <-k.wake:
 			t.Stop()
-		case <-m.ensemble.Life().Done():
+		case <-k.ensemble.Life().Done():
 			t.Stop()
 			return
 		}
@@ -726,8 +759,8 @@ func (m *Member) keep() {
 
 // due sorts the sessions by id, picks those that need a heartbeat now, and tells how soon they need the next: as the one asks that needs it
 // most. Of local ones the leader is told nothing: that it confirms this member is enough, since they are this member's to expire.
-func (m *Member) due(all []*handle, vouched map[SessionID]time.Time) (interval time.Duration, ids []SessionID, lives []*handle) {
-	interval = m.cfg.SessionTimeout / 3
+func (k *keeper) due(all []*handle, vouched map[SessionID]time.Time) (interval time.Duration, ids []SessionID, lives []*handle) {
+	interval = k.interval
 	slices.SortFunc(all, func(a, b *handle) int { return cmp.Compare(a.id, b.id) })
 	for _, l := range all {
 		if l.readOnly {

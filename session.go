@@ -109,13 +109,15 @@ func (*noCopy) Unlock() {}
 type Session struct {
 	_ noCopy
 	*handle
-	prefix string // of Sub; "" for the whole tree
-	guard  *guard // of Guarded; nil for most
+	member *Member // only for Session.Member: all calls go through the handle
+	prefix string  // of Sub; "" for the whole tree
+	guard  *guard  // of Guarded; nil for most
 }
 
 // live is a member's half of a session, shared by all handles that Sub makes.
 type handle struct {
-	m        *Member
+	m        *sessionManager
+	audit    *auditLog
 	id       SessionID
 	mark     Zxid
 	timeout  time.Duration
@@ -157,10 +159,10 @@ type handle struct {
 	lapse    context.CancelCauseFunc
 }
 
-func newHandle(m *Member, id SessionID, mark Zxid, cfg SessionConfig, sent time.Time) *handle {
+func newHandle(m *sessionManager, id SessionID, mark Zxid, cfg SessionConfig, sent time.Time) *handle {
 	orDefault(&cfg.MaxWatches, defaultWatches)
 	l := &handle{
-		m: m, id: id, mark: mark, timeout: cfg.Timeout, margin: m.cfg.marginOf(cfg.Timeout), name: cfg.Name, external: cfg.External,
+		m: m, audit: m.audit, id: id, mark: mark, timeout: cfg.Timeout, margin: m.cfg.marginOf(cfg.Timeout), name: cfg.Name, external: cfg.External,
 		limit: int64(cfg.MaxEphemerals), mayWatch: cfg.MaxWatches, changed: make(chan struct{}), done: make(chan struct{}), touched: sent,
 	}
 	l.deadline = sent.Add(l.timeout - l.margin)
@@ -288,7 +290,7 @@ func (s *Session) Session(ctx context.Context) (*Session, error) {
 func (s *Session) ID() SessionID { return s.id }
 
 // Member returns the member on which the session lives.
-func (s *Session) Member() *Member { return s.m }
+func (s *Session) Member() *Member { return s.member }
 
 // Timeout returns the session's timeout after negotiation.
 func (s *Session) Timeout() time.Duration { return s.timeout }
@@ -424,7 +426,7 @@ func (s *Session) Err() error {
 func (s *Session) Now() time.Time { return s.m.fsm.time() }
 
 // LastZxid returns the zxid of the last request that this member has applied.
-func (s *Session) LastZxid() Zxid { return s.m.Applied() }
+func (s *Session) LastZxid() Zxid { return s.m.fsm.applied() }
 
 // Sub returns a handle on the same session whose paths start below prefix: for Sub("/app") the znode /app/config is /config.
 // Closing it closes the session.
@@ -432,7 +434,7 @@ func (s *Session) Sub(prefix string) *Session {
 	if prefix == "/" {
 		prefix = ""
 	}
-	return &Session{handle: s.handle, prefix: s.prefix + prefix, guard: s.guard}
+	return &Session{handle: s.handle, member: s.member, prefix: s.prefix + prefix, guard: s.guard}
 }
 
 // full maps a path of this handle to the tree's.
@@ -493,16 +495,16 @@ func (l *handle) close(ctx context.Context) error {
 	}
 	l.mu.Unlock()
 	if over {
-		return l.closedBefore(&Error{Op: "close session", Code: ErrClosed, Err: l.m.Err()})
+		return l.closedBefore(&Error{Op: "close session", Code: ErrClosed, Err: public(l.m.ensemble.Failure())})
 	}
 	c := ensemble.NewCall(state.AppendRequest(nil, &state.Request{Kind: state.ReqClose, Session: l.id, Mark: l.mark}))
 	known := func(out state.Outcome, err error) {
 		if err == nil {
 			l.auditedClose(out, nil)
-			l.m.auditGone(l.id, c.Gone, out)
+			l.m.audit.recordEphemerals(l.id, c.Gone, out)
 		}
 	}
-	out, err := l.m.submit(ctx, "close session", "", c, known)
+	out, err := submit(ctx, l.m.ensemble, "close session", "", c, known)
 	if known(out, err); err != nil {
 		l.auditedClose(out, err)
 	}

@@ -13,9 +13,16 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/state"
 )
+
+// idleManager returns a session manager without an ensemble, which therefore
+// sends no heartbeats.
+func idleManager(cfg Config) *sessionManager {
+	cfg.Now = time.Now
+	log := slog.New(slog.DiscardHandler)
+	return newSessionManager(&cfg, log, &auditLog{}, &counters{}, nil, newFSM(newWatchTable()))
+}
 
 // A lease ends when the clock says so, whether or not a timer has run; at once where the host has slept for more than the
 // margin; and not for a clock that was set back (SS-36, D28).
@@ -35,7 +42,7 @@ func TestLeaseByClock(t *testing.T) {
 		{"set back", 0, -time.Hour, StateActive},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			m := &Member{ensemble: ensemble.New(new(ensemble.Counters)), cfg: Config{LeaseMargin: margin}, log: slog.New(slog.DiscardHandler)}
+			m := idleManager(Config{LeaseMargin: margin})
 			var slept, step time.Duration
 			m.clock.Slept = func() (time.Duration, bool) { return slept, true }
 			m.clock.Start(func() time.Time { return time.Now().Add(step) })
@@ -130,7 +137,7 @@ func TestUpgradeIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	q := state.Request{Kind: state.ReqOpen, Session: s.id, Timeout: 60_000} // a session that has the same id by chance
-	if out, err := m.request(ctx, "open", &q); err != nil || out.Code != 0 {
+	if out, err := request(ctx, m.ensemble, "open", &q); err != nil || out.Code != 0 {
 		t.Fatal(out.Code, err)
 	}
 	m.fsm.locked(func() { m.fsm.st.Session(s.id).Member = "m2" })

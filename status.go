@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"log/slog"
 	"maps"
 	"slices"
 	"strconv"
@@ -16,6 +17,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/measure"
 	"github.com/zk/zk/internal/state"
 )
@@ -216,9 +218,6 @@ func (m *Member) ready(ctx context.Context, op string) error {
 	return nil
 }
 
-// barrier returns once this member has applied everything that was answered anywhere before the call.
-func (m *Member) barrier(ctx context.Context) error { return public(m.ensemble.Barrier(ctx)) }
-
 // summarize fills in what the summaries have, and what is counted along with them.
 func (c *counters) summarize(st *Stats) {
 	writes := c.Latency.Summary()
@@ -286,7 +285,7 @@ func (m *Member) Health(ctx context.Context) (h Health) {
 }
 
 func (m *Member) serves(ctx context.Context) error {
-	if err := m.opens("health"); err != nil {
+	if err := m.sessions.opens("health"); err != nil {
 		return err
 	}
 	e := m.ensemble
@@ -421,7 +420,7 @@ func (m *Member) Ephemerals(ctx context.Context, id SessionID) (paths []string, 
 	if err := m.running("ephemerals"); err != nil {
 		return nil, err
 	}
-	if err := m.readable(ctx, "ephemerals", ""); err != nil {
+	if err := awaitReadable(ctx, m.ensemble, "ephemerals", ""); err != nil {
 		return nil, err
 	}
 	known := false
@@ -440,29 +439,39 @@ func (m *Member) SessionTimeouts() (least, most time.Duration) {
 	return m.cfg.MinTimeout, m.cfg.MaxTimeout
 }
 
+// reporter passes the warnings of the state machine and the watch table on to
+// the log and the hooks. Its methods return at once.
+type reporter struct {
+	log     *slog.Logger
+	hooks   *Hooks
+	leading func() bool
+
+	overQuota, overflowed logging.Limit
+}
+
 // overSoft runs on raft's goroutine alone.
-func (m *Member) overSoft(path string) {
-	if !m.ensemble.Leading() {
+func (r *reporter) overSoft(path string) {
+	if !r.leading() {
 		return
 	}
-	if quiet, ok := m.overQuota.Tell(); ok {
-		m.log.Warn("soft quota exceeded", "path", path, "more", quiet)
+	if quiet, ok := r.overQuota.Tell(); ok {
+		r.log.Warn("soft quota exceeded", "path", path, "more", quiet)
 	}
 }
 
 // watchOverflow runs under the watch table's lock.
-func (m *Member) watchOverflow(path string, id SessionID) {
-	if quiet, ok := m.overflowed.Tell(); ok {
-		m.log.Warn("watch overflow: its consumer is too slow", "session", id, "path", path, "more", quiet)
+func (r *reporter) watchOverflow(path string, id SessionID) {
+	if quiet, ok := r.overflowed.Tell(); ok {
+		r.log.Warn("watch overflow: its consumer is too slow", "session", id, "path", path, "more", quiet)
 	}
-	if hook := m.cfg.Hooks.WatchOverflow; hook != nil {
+	if hook := r.hooks.WatchOverflow; hook != nil {
 		hook(path, id)
 	}
 }
 
-func (m *Member) slowApply(took time.Duration, z Zxid) {
-	m.log.Warn("slow apply", "took", took, "zxid", z)
-	if hook := m.cfg.Hooks.SlowApply; hook != nil {
+func (r *reporter) slowApply(took time.Duration, z Zxid) {
+	r.log.Warn("slow apply", "took", took, "zxid", z)
+	if hook := r.hooks.SlowApply; hook != nil {
 		hook(took, z)
 	}
 }

@@ -64,12 +64,12 @@ func (s *Session) read(ctx context.Context, op, path string, opts []ReadOption, 
 			if s.readOnly {
 				return refuse(op, path, ErrNotReadOnly, readOnlyText)
 			}
-			if err := s.m.barrier(ctx); err != nil {
-				return &Error{Op: op, Path: path, Code: CodeOf(err), Err: err}
+			if err := awaitCommitted(ctx, s.m.ensemble, op, path); err != nil {
+				return err
 			}
 		}
 	}
-	if err := s.m.readable(ctx, op, path); err != nil {
+	if err := awaitReadable(ctx, s.m.ensemble, op, path); err != nil {
 		return err
 	}
 	code := Code(0)
@@ -81,10 +81,19 @@ func (s *Session) read(ctx context.Context, op, path string, opts []ReadOption, 
 	return nil
 }
 
-// readable keeps a member that has just started from reporting committed data as
+// awaitCommitted returns once this member has applied every write that was
+// acknowledged anywhere before the call.
+func awaitCommitted(ctx context.Context, e *ensemble.Ensemble, op, path string) error {
+	if err := public(e.Barrier(ctx)); err != nil {
+		return &Error{Op: op, Path: path, Code: CodeOf(err), Err: err}
+	}
+	return nil
+}
+
+// awaitReadable keeps a member that has just started from reporting committed data as
 // missing.
-func (m *Member) readable(ctx context.Context, op, path string) error {
-	if err := m.ensemble.Readable(ctx); err != nil {
+func awaitReadable(ctx context.Context, e *ensemble.Ensemble, op, path string) error {
+	if err := e.Readable(ctx); err != nil {
 		return &Error{Op: op, Path: path, Code: CodeOf(err), Err: public(ensemble.UnlessCode(err))}
 	}
 	return nil
@@ -175,7 +184,7 @@ func (s *Session) children(ctx context.Context, op, path string, opts []ReadOpti
 		}
 		return 0
 	})
-	return l.all(s.m), st, err
+	return l.all(s.m.stats), st, err
 }
 
 // lister has the names of a znode's children. Those of a large directory it reads when the lock is free again: nobody waits for it.
@@ -203,11 +212,11 @@ func (l *lister) read(c *state.Content) {
 	})
 }
 
-func (l *lister) all(m *Member) []string {
+func (l *lister) all(stats *counters) []string {
 	if l.rest != nil {
 		l.read(l.rest)
 	}
-	m.stats.scanned.Add(int64(len(l.names)))
+	stats.scanned.Add(int64(len(l.names)))
 	return l.names
 }
 
@@ -377,8 +386,8 @@ func (s *Session) Sync(ctx context.Context) error {
 	if s.readOnly {
 		return refuse("sync", "", ErrNotReadOnly, readOnlyText)
 	}
-	if err := s.m.barrier(ctx); err != nil {
-		return &Error{Op: "sync", Code: CodeOf(err), Err: err}
+	if err := awaitCommitted(ctx, s.m.ensemble, "sync", ""); err != nil {
+		return err
 	}
 	return nil
 }
@@ -423,7 +432,7 @@ type View struct {
 
 // View calls fn with a frozen picture of everything that the session may read.
 func (s *Session) View(ctx context.Context, fn func(*View) error, opt ...ReadOption) error {
-	v := &View{fsm: s.m.fsm, stats: &s.m.stats, session: s}
+	v := &View{fsm: s.m.fsm, stats: s.m.stats, session: s}
 	if fn == nil {
 		return &Error{Op: "view", Code: ErrBadArguments, Err: errNilFunction}
 	}
@@ -446,7 +455,7 @@ func (m *Member) View(ctx context.Context, fn func(*View) error) error {
 	if err := m.running("view"); err != nil {
 		return err
 	}
-	if err := m.readable(ctx, "view", ""); err != nil {
+	if err := awaitReadable(ctx, m.ensemble, "view", ""); err != nil {
 		return err
 	}
 	return (&View{fsm: m.fsm, stats: &m.stats}).run(fn)

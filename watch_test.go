@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/state"
 	"pgregory.net/rapid"
 )
@@ -153,8 +152,7 @@ func nothingKept(t testing.TB, s *state.State) {
 // A watch's error is known when the last event is, although the handle ends a moment later (WT-40).
 func TestWatchErrWaitsForHandle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &Member{ensemble: ensemble.New(new(ensemble.Counters)), watches: newWatchTable()}
-		m.clock.Start(time.Now)
+		m := idleManager(Config{})
 		l := newHandle(m, 1, 1, SessionConfig{Timeout: time.Minute}, time.Now())
 		w := &Watch{s: &Session{handle: l}, ctx: t.Context(), r: &receiver{session: l, ch: make(chan Event, 3)}}
 		m.watches.register(w.r, "/x", false, watchPersistent)
@@ -176,7 +174,7 @@ func TestWatchErrWaitsForHandle(t *testing.T) {
 // Whoever receives an overflow marker reads again, and sees the whole request of which it is. So it is told no more of that, even if it has room again,
 // and all of what comes later (WT-20).
 func TestOverflowIsOfTheWholeRequest(t *testing.T) {
-	m := &Member{ensemble: ensemble.New(new(ensemble.Counters)), watches: newWatchTable()}
+	m := idleManager(Config{})
 	l := newHandle(m, 1, 1, SessionConfig{Timeout: time.Minute}, time.Now())
 	slow := &receiver{session: l, ch: make(chan Event, 5)}
 	var told []Event

@@ -44,15 +44,19 @@ func ctxError(op, path string, ctx context.Context) error {
 	return &Error{Op: op, Path: path, Code: ErrUnavailable, Err: ensemble.Cause(ctx)}
 }
 
-// submit carries a call to its outcome: see Ensemble.Submit.
-func (m *Member) submit(ctx context.Context, op, path string, c *ensemble.Call, late func(state.Outcome, error)) (state.Outcome, error) {
-	out, err := m.ensemble.Submit(ctx, op, path, c, late)
+// submit sends a call and waits for its outcome. If the caller stops waiting
+// first, late gets the outcome instead.
+func submit(
+	ctx context.Context, e *ensemble.Ensemble, op, path string, c *ensemble.Call, late func(state.Outcome, error),
+) (state.Outcome, error) {
+	out, err := e.Submit(ctx, op, path, c, late)
 	return out, public(err)
 }
 
-// request makes one request, which is refused with an error that has the outcome's code.
-func (m *Member) request(ctx context.Context, op string, q *state.Request) (state.Outcome, error) {
-	out, err := m.ensemble.Request(ctx, op, q)
+// request sends one request and waits for its outcome. If the state rejects it,
+// the error has the outcome's code.
+func request(ctx context.Context, e *ensemble.Ensemble, op string, q *state.Request) (state.Outcome, error) {
+	out, err := e.Request(ctx, op, q)
 	return out, public(err)
 }
 
@@ -67,7 +71,7 @@ func (s *Session) begin(ctx context.Context, op, path string) error {
 	if err := s.Err(); err != nil {
 		e := &Error{Op: op, Path: path, Code: CodeOf(err)}
 		if e.Code == ErrClosed {
-			e.Err = s.m.Err() // why the member stopped, if it did
+			e.Err = public(s.m.ensemble.Failure()) // why the member stopped, if it did
 		}
 		return e
 	}
@@ -157,7 +161,7 @@ func (s *Session) TxnLate(ctx context.Context, late func([]Result, error), ops .
 	var out state.Outcome
 	raw, err := s.encodeChecked(ctx, "txn", "", ops)
 	if err == nil {
-		out, err = s.m.submit(ctx, "txn", "", ensemble.NewCall(raw), func(out state.Outcome, err error) {
+		out, err = submit(ctx, s.m.ensemble, "txn", "", ensemble.NewCall(raw), func(out state.Outcome, err error) {
 			if err != nil {
 				late(nil, &Error{Op: "txn", Code: CodeOf(err), MaybeApplied: true, Err: ensemble.UnlessCode(err)})
 				return
@@ -181,7 +185,7 @@ func (s *Session) transact(ctx context.Context, op string, ops ...Op) ([]Result,
 	var out state.Outcome
 	raw, err := s.encodeChecked(ctx, op, path, ops)
 	if err == nil {
-		out, err = s.m.submit(ctx, op, path, ensemble.NewCall(raw), s.auditedLate(op, ops))
+		out, err = submit(ctx, s.m.ensemble, op, path, ensemble.NewCall(raw), s.auditedLate(op, ops))
 	}
 	s.audited(op, ops, out, err)
 	if err != nil {
@@ -211,7 +215,7 @@ func (s *Session) encode(ctx context.Context, op, path string, ops []Op, paths b
 	if s.readOnly {
 		return nil, refuse(op, path, ErrNotReadOnly, readOnlyText)
 	}
-	cfg := &s.m.cfg
+	cfg := s.m.cfg
 	if paths && len(ops) > cfg.MaxTxnOps {
 		return nil, tooLarge(op, "", "%d steps, at most %d are allowed (Config.MaxTxnOps)", len(ops), cfg.MaxTxnOps)
 	}
@@ -546,12 +550,14 @@ func (s *Session) Guarded(lost func(refused bool) error, steps ...Op) *Session {
 		}
 		g.steps = append(g.steps, o)
 	}
-	return &Session{handle: s.handle, prefix: s.prefix, guard: g}
+	return &Session{handle: s.handle, member: s.member, prefix: s.prefix, guard: g}
 }
 
 // Unguarded returns a handle on the same session and for the same paths, without the checks of Guarded. Use it to give something
 // up after you have lost the right to everything else.
-func (s *Session) Unguarded() *Session { return &Session{handle: s.handle, prefix: s.prefix} }
+func (s *Session) Unguarded() *Session {
+	return &Session{handle: s.handle, member: s.member, prefix: s.prefix}
+}
 
 // refused returns the error of a write that the checks have failed. Without
 // checked it asks before the write is sent, and may return nil.

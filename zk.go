@@ -13,7 +13,6 @@ import (
 
 	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/hostaddr"
-	"github.com/zk/zk/internal/hostclock"
 	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/state"
 )
@@ -29,23 +28,12 @@ type Member struct {
 	ensemble   *ensemble.Ensemble
 	fsm        *fsm
 	watches    *watchTable
-	clock      hostclock.Clock
-	keeper     keeper
-	overQuota  logging.Limit // what was warned of
-	overflowed logging.Limit
-	suspended  logging.Limit
-	set        logging.Limit // the clock
-	tooShort   logging.Limit // session timeouts
-	tooLong    logging.Limit
+	sessions   *sessionManager
+	audit      *auditLog
 	clientAddr atomic.Pointer[string] // as SetClientAddr was told last
 
 	hung chan struct{} // closed when the store holds up the end
 	done chan struct{} // closed when everything has ended
-
-	mu      sync.Mutex // guards the fields below
-	leaving bool       // Shutdown or Leave takes its leave: no more sessions are opened
-	shared  *Session
-	opening chan struct{} // closed when the shared session has been opened, or not; nil when nobody does
 }
 
 // Open starts a member, with the state that it finds in Dir. It does not wait for a quorum: Ready does that. ctx limits only Open
@@ -87,27 +75,30 @@ func (m *Member) open(ctx context.Context) (err error) {
 	m.stats.Loading.Add(int64(time.Since(began)))
 	m.cfg.ID = m.store.ID
 	m.log = m.log.With("zk", m.cfg.ID)
-	m.clock.Start(m.cfg.Now)
+	report := &reporter{log: m.log, hooks: &m.cfg.Hooks, leading: e.Leading}
+	m.audit = &auditLog{log: m.cfg.Audit, spawn: e.Spawn}
 	m.watches = newWatchTable()
-	m.watches.overflowed, m.watches.beside = m.watchOverflow, e.Spawn
+	m.watches.overflowed, m.watches.beside = report.watchOverflow, e.Spawn
 	m.fsm = newFSM(m.watches)
-	m.fsm.events = fsmEvents{expired: m.sessionEnded, slow: m.slowApply, overSoft: m.overSoft, restored: e.Restored}
+	m.sessions = newSessionManager(&m.cfg, m.log, m.audit, &m.stats, e, m.fsm)
+	m.fsm.events = fsmEvents{
+		expired: m.sessions.sessionEnded, slow: report.slowApply, overSoft: report.overSoft, restored: e.Restored,
+	}
 	m.fsm.audits = m.cfg.Audit != nil
-	m.keeper.wake = make(chan struct{}, 1)
 	if m.cfg.Transport == nil && m.cfg.Addr != "" {
-		tr, err := m.listen()
+		tr, err := m.cfg.listen()
 		if err != nil {
 			return &Error{Op: "open", Code: ErrBadArguments, Err: err}
 		}
 		m.cfg.Transport = tr // not before: a nil *transport.Transport is no nil Transport
 	}
 	if m.cfg.Transport != nil {
-		m.warnIfExposed()
+		m.cfg.warnIfExposed(m.log)
 		if m.cfg.Advertise = advertised(&m.cfg, hostaddr.Find); m.cfg.Advertise != m.cfg.Transport.Addr() {
 			m.log.Info("other members are told to reach this one elsewhere than it listens", "at", m.cfg.Advertise, "listens", m.cfg.Transport.Addr())
 		}
 	}
-	return public(e.Start(ctx, m.agreement(), m.store, m.fsm, m.keep))
+	return public(e.Start(ctx, m.agreement(), m.store, m.fsm, m.sessions.keeper.run))
 }
 
 // agreement is what the ensemble needs of the configuration, and how it tells this member.
@@ -129,7 +120,7 @@ func (m *Member) agreement() ensemble.Config {
 		a.Peers = append(a.Peers, ensemble.Peer(p))
 	}
 	h := &c.Hooks
-	a.Hooks = ensemble.Hooks{Stop: func() { go m.shutdown() }, Led: m.keeper.hurry, Swept: m.auditSwept}
+	a.Hooks = ensemble.Hooks{Stop: func() { go m.shutdown() }, Led: m.sessions.keeper.hurry, Swept: m.audit.recordSweep}
 	if h.RoleChanged != nil {
 		a.Hooks.RoleChanged = func(i ensemble.RoleInfo) { h.RoleChanged(publicRole(i)) }
 	}
@@ -181,6 +172,73 @@ func (m *Member) Err() error { return public(m.ensemble.Failure()) }
 // running returns the error of a call on a member that has stopped.
 func (m *Member) running(op string) error { return public(m.ensemble.Running(op)) }
 
+// NewSession opens a session of its own. This is a write: it returns once the ensemble knows the session. Most programs use the
+// shared one, which Session returns.
+func (m *Member) NewSession(ctx context.Context, cfg SessionConfig) (*Session, error) {
+	return m.wrap(m.sessions.open(ctx, cfg))
+}
+
+// Session returns the session that all parts of the program share. If there is none yet, or the last one has ended, it opens a
+// new one. Do not close it.
+func (m *Member) Session(ctx context.Context) (*Session, error) {
+	return m.sessions.openShared(ctx, m.NewSession)
+}
+
+// Attach takes over a session that was opened anywhere in the ensemble. From
+// then on it lives on this member, with these identities. Requests through its
+// former handle fail with ErrSessionMoved, and a former handle on this member
+// is closed. A local session can only be attached on its own member, and stays
+// local.
+//
+// Attach can lengthen the timeout of a session that the ensemble knows, but
+// does not shorten it, even if it exceeds this member's MaxTimeout: the former
+// owner may be partitioned and still rely on its lease. Session.Timeout returns
+// the result.
+//
+// Errors: ErrSessionExpired for an unknown session, ErrAuthFailed for a wrong
+// password.
+func (m *Member) Attach(ctx context.Context, id SessionID, password []byte, cfg SessionConfig) (*Session, error) {
+	return m.wrap(m.sessions.attach(ctx, id, password, cfg))
+}
+
+// LocalSession opens a session that only this member knows, for a listener's client that needs no ephemerals (SS-22). Opening,
+// renewing, expiring and closing it costs no log entry. It reads, watches and writes like every session. But creating an
+// ephemeral fails with ErrEphemeralOnLocalSession, until Listener.Upgrade has made the session known to the ensemble.
+//
+// The session is External. If Listener.Touch was not called for its Timeout, this member ends it, at most a third of the shortest
+// timeout later. Until then Attach returns it, but only on this member. It is suspended while no leader confirms its member, and
+// ends with its member. Errors: ErrAuthFailed, ErrBadArguments, ErrTooLarge, ErrClosed.
+func (m *Member) LocalSession(cfg SessionConfig) (*Session, error) {
+	return m.wrap(m.sessions.openLocal(cfg))
+}
+
+// AttachLocal is Attach for a listener that serves reads without a quorum, when the ensemble cannot be asked. It returns a
+// session that only this member knows. Errors: ErrSessionExpired for a local session that is not here, ErrUnavailable for a
+// session that the ensemble may have, ErrAuthFailed, ErrBadArguments, ErrClosed.
+func (m *Member) AttachLocal(id SessionID, password []byte, cfg SessionConfig) (s *Session, err error) {
+	return m.wrap(m.sessions.attachOffline(id, password, cfg))
+}
+
+// ReadOnlySession opens a session that only this member knows, for the clients that a listener serves while there is no quorum
+// (SS-26 to SS-30). It has no log entry, heartbeat or ephemerals. Reads and watches show what this member has, however old that
+// is. Writes, Sync and Linearizable fail with ErrNotReadOnly. It is never suspended. It lives until it or its member is closed,
+// and cannot be attached elsewhere. Its Timeout is negotiated as in NewSession, and the listener has to enforce it. Errors:
+// ErrAuthFailed, ErrBadArguments, ErrClosed.
+//
+// A member that has not caught up since it started does not know which of its log
+// is committed. Until it has, reads fail with ErrUnavailable.
+func (m *Member) ReadOnlySession(cfg SessionConfig) (*Session, error) {
+	return m.wrap(m.sessions.openReadOnly(cfg))
+}
+
+// wrap turns what the session manager has opened into a Session of this member.
+func (m *Member) wrap(l *handle, err error) (*Session, error) {
+	if err != nil {
+		return nil, err
+	}
+	return &Session{handle: l, member: m}, nil
+}
+
 // Sessions lists all sessions of the ensemble, by id.
 func (m *Member) Sessions(ctx context.Context) ([]SessionInfo, error) {
 	if ctx == nil {
@@ -189,7 +247,7 @@ func (m *Member) Sessions(ctx context.Context) ([]SessionInfo, error) {
 	if err := m.running("sessions"); err != nil {
 		return nil, err
 	}
-	if err := m.readable(ctx, "sessions", ""); err != nil {
+	if err := awaitReadable(ctx, m.ensemble, "sessions", ""); err != nil {
 		return nil, err
 	}
 	var list []SessionInfo
@@ -214,12 +272,12 @@ func (m *Member) KillSession(ctx context.Context, id SessionID) error {
 	err := m.adminCheck(ctx, "kill session", true, "")
 	if err == nil {
 		var out state.Outcome
-		out, err = m.request(ctx, "kill session", &state.Request{Kind: state.ReqKill, Session: id})
+		out, err = request(ctx, m.ensemble, "kill session", &state.Request{Kind: state.ReqKill, Session: id})
 		if out.Code != 0 {
 			err = &Error{Op: "kill session", Code: ErrUnknownSession}
 		}
 	}
-	m.auditMember("kill session", err, slog.String("session", id.String()))
+	m.audit.recordAdmin("kill session", err, slog.String("session", id.String()))
 	return err
 }
 
@@ -255,7 +313,7 @@ func (m *Member) AddMember(ctx context.Context, p Peer) error {
 	if err == nil {
 		err = public(m.ensemble.AddMember(ctx, "add member", ensemble.Peer(p)))
 	}
-	m.auditMember("add member", err, slog.String("member", p.ID))
+	m.audit.recordAdmin("add member", err, slog.String("member", p.ID))
 	return err
 }
 
@@ -266,7 +324,7 @@ func (m *Member) ExpectMember(ctx context.Context, p Peer) error {
 	if err == nil {
 		err = public(m.ensemble.ExpectMember(ctx, "expect member", ensemble.Peer(p)))
 	}
-	m.auditMember("expect member", err, slog.String("member", p.ID))
+	m.audit.recordAdmin("expect member", err, slog.String("member", p.ID))
 	return err
 }
 
@@ -277,7 +335,7 @@ func (m *Member) RemoveMember(ctx context.Context, id string) error {
 	if err == nil {
 		err = public(m.ensemble.RemoveMember(ctx, "remove member", id))
 	}
-	m.auditMember("remove member", err, slog.String("member", id))
+	m.audit.recordAdmin("remove member", err, slog.String("member", id))
 	return err
 }
 
@@ -289,7 +347,7 @@ func (m *Member) TransferLeadership(ctx context.Context, toID string) error {
 	if err == nil {
 		err = public(m.ensemble.Transfer(ctx, "transfer leadership", toID))
 	}
-	m.auditMember("transfer leadership", err, slog.String("member", toID))
+	m.audit.recordAdmin("transfer leadership", err, slog.String("member", toID))
 	return err
 }
 
@@ -300,16 +358,16 @@ func (m *Member) SetClientAddr(ctx context.Context, addr string) error {
 	err := m.adminCheck(ctx, "set client address", state.ValidClients(addr), "the address is not host:port")
 	if err == nil {
 		m.clientAddr.Store(&addr)
-		_, err = m.request(ctx, "set client address", &state.Request{Kind: state.ReqClients, Addr: addr})
+		_, err = request(ctx, m.ensemble, "set client address", &state.Request{Kind: state.ReqClients, Addr: addr})
 	}
-	m.auditMember("set client address", err, slog.String("addr", addr))
+	m.audit.recordAdmin("set client address", err, slog.String("addr", addr))
 	return err
 }
 
 // Leave removes this member from the ensemble and shuts it down. Its sessions end as in Shutdown. The last voter cannot leave.
 func (m *Member) Leave(ctx context.Context) error {
 	err := m.depart(ctx)
-	m.auditMember("leave", err, slog.String("member", m.cfg.ID))
+	m.audit.recordAdmin("leave", err, slog.String("member", m.cfg.ID))
 	if err != nil {
 		return err
 	}
@@ -328,7 +386,7 @@ func (m *Member) depart(ctx context.Context) error {
 			return err
 		}
 	}
-	m.takeLeave(true)
+	m.sessions.takeLeave(true)
 	for _, l := range m.fsm.sessions() {
 		if l.external {
 			l.letGo()
@@ -338,7 +396,7 @@ func (m *Member) depart(ctx context.Context) error {
 	}
 	err := public(m.ensemble.Leave(ctx))
 	if err != nil {
-		m.takeLeave(false)
+		m.sessions.takeLeave(false)
 	}
 	return err
 }
@@ -392,7 +450,7 @@ func (m *Member) Shutdown(ctx context.Context) error {
 	if m.running("shutdown") != nil {
 		return m.Close()
 	}
-	m.takeLeave(true)
+	m.sessions.takeLeave(true)
 	led, stop := m.ensemble.WhileLeaderKnown(ctx)
 	defer stop()
 	var closing sync.WaitGroup
@@ -444,10 +502,7 @@ func (m *Member) shutdown() {
 		hung = true
 		close(m.hung)
 	}
-	for _, l := range m.fsm.sessions() {
-		m.watches.endSession(l, StateClosed)
-		l.finish(StateClosed, ErrClosed)
-	}
+	m.sessions.endAll()
 	m.ensemble.Abort(cause)
 	if hung {
 		m.log.Error("a store call does not return: the directory stays locked", "dir", m.cfg.Dir)

@@ -160,13 +160,13 @@ func (a *auditLog) recordAuth(l *handle, auth []Auth, ids []state.Identity, out 
 }
 
 // recordAttach notes that a session has other identities from here on, or who tried to take it over.
-func (a *auditLog) recordAttach(id SessionID, ids []state.Identity, l *handle, err error) {
+func (a *auditLog) recordAttach(id SessionID, ids []state.Identity, h *hostedSession, err error) {
 	if a.log == nil {
 		return
 	}
 	var out state.Outcome
 	if err == nil {
-		out.Zxid = l.mark
+		out.Zxid = h.mark
 	}
 	a.record(asker(id, ids), "attach", &out, err)
 }

@@ -211,7 +211,7 @@ func atMost(what string, n int) string { return what + ": at most " + strconv.It
 
 // why explains the refusal of a step; "" where there is nothing to add. alone says that the step was the whole transaction.
 // What the session may not read is not told.
-func (s *Session) why(o *state.Op, code Code, zxid Zxid, alone bool) (text string) {
+func (s *Session) why(o *state.Op, code Code, zxid Zxid, alone bool) string {
 	full := s.full(o.Path)
 	switch code {
 	case ErrInvalidACL:
@@ -230,32 +230,18 @@ func (s *Session) why(o *state.Op, code Code, zxid Zxid, alone bool) (text strin
 	case ErrUnimplemented:
 		return "the leader takes no times to live (Config.RefuseTTL)"
 	case ErrThrottled:
-		return atMost("ephemerals of one session (SessionConfig.MaxEphemerals, Config.MaxEphemerals)", int(s.limit))
+		return atMost("ephemerals of one session (SessionConfig.MaxEphemerals, Config.MaxEphemerals)", s.limits.ephemerals)
 	case ErrTooLarge:
 		if o.Kind == state.DeleteTree {
 			return "more than 100000 znodes"
 		}
 		return "it makes more than 20000 missing parents, where long paths count more than once"
 	case ErrBadVersion, ErrQuotaExceeded:
-		s.m.fsm.reading(func() { text = s.met(s.m.fsm.st, o, full, code, zxid, alone) })
+		step := *o
+		step.Path = full
+		return s.backend.explain(step, code, zxid, alone)
 	}
-	return text
-}
-
-// met tells what in the state a step has run into. The version is told if it was not set since.
-func (s *Session) met(st *state.State, o *state.Op, full string, code Code, zxid Zxid, alone bool) string {
-	if code == ErrBadVersion {
-		text := "version " + strconv.Itoa(int(o.Version)) + " was expected"
-		if n, code := s.node(st, full); code == 0 && alone && o.Kind != state.SetACL && n.Mzxid <= zxid {
-			text += ", it is " + strconv.Itoa(int(n.Version))
-		}
-		return text
-	}
-	root, limits := st.Limits(full)
-	if _, code := s.node(st, state.QuotaPath+root+"/"+state.LimitsName); code != 0 {
-		return "quota of " + root
-	}
-	return "quota of " + root + ": " + limits
+	return ""
 }
 
 // needed is the permission that each step takes (DM-40 to DM-44).
@@ -307,7 +293,7 @@ func (l *handle) refused(op, path string, code Code) error {
 	why := ""
 	switch code {
 	case ErrThrottled:
-		why = atMost("watches of one session (SessionConfig.MaxWatches)", l.mayWatch)
+		why = atMost("watches of one session (SessionConfig.MaxWatches)", l.limits.watches)
 	case ErrTooLarge:
 		why = "the answers have more than 64 MiB"
 	case ErrBadArguments:

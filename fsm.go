@@ -27,7 +27,7 @@ type fsm struct {
 	mu      sync.RWMutex // guards the fields below
 	st      *state.State
 	stamped time.Time // when st.now was last raised
-	handles map[SessionID]*handle
+	handles map[SessionID]*hostedSession
 	checks  checkpoints
 	moved   chan struct{} // closed when the state has moved on; nil while nobody waits
 }
@@ -46,7 +46,7 @@ type fsmEvents struct {
 const slowApply = 100 * time.Millisecond
 
 func newFSM(watches *watchTable) *fsm {
-	return &fsm{watches: watches, st: state.New(), handles: map[SessionID]*handle{}}
+	return &fsm{watches: watches, st: state.New(), handles: map[SessionID]*hostedSession{}}
 }
 
 // locked runs fn as the one writer. A panic in it does not leave the lock behind.
@@ -159,8 +159,8 @@ func (f *fsm) carryOutLocked(zxid Zxid) {
 		f.st.TTLs = 0
 	}
 	for _, id := range f.st.Ended {
-		if l := f.handles[id]; l != nil {
-			f.endLocked(l, f.st.Session(id))
+		if h := f.handles[id]; h != nil {
+			f.endLocked(h, f.st.Session(id))
 		}
 	}
 	f.st.Ended = f.st.Ended[:0]
@@ -170,34 +170,34 @@ func (f *fsm) carryOutLocked(zxid Zxid) {
 // sessions that are not there any more.
 func (f *fsm) replacedLocked(old *state.State) {
 	f.watches.difference(old, f.st)
-	for id, l := range f.handles {
-		if !l.readOnly && l.scope.Load() == scopeEnsemble { // the state has nothing of the others
-			f.endLocked(l, f.st.Session(id))
+	for id, h := range f.handles {
+		if !h.readOnly && h.scope.Load() == scopeEnsemble { // the state has nothing of the others
+			f.endLocked(h, f.st.Session(id))
 		}
 	}
 }
 
 // endLocked ends this member's handle of a session that is closed, expired, or attached anew; unless it is not.
-func (f *fsm) endLocked(l *handle, now *state.Session) {
-	if now != nil && now.Mark == l.mark {
+func (f *fsm) endLocked(h *hostedSession, now *state.Session) {
+	if now != nil && now.Mark == h.mark {
 		return
 	}
 	st, err := StateExpired, error(ErrSessionExpired)
 	switch {
 	case now != nil:
 		st, err = StateClosed, ErrSessionMoved
-	case l.closing.Load():
+	case h.closing.Load():
 		st, err = StateClosed, ErrClosed
 	}
-	f.dropLocked(l, st, err)
-	f.events.expired(l.info())
+	f.dropLocked(h, st, err)
+	f.events.expired(h.info())
 }
 
 // dropLocked ends a handle for good.
-func (f *fsm) dropLocked(l *handle, st State, err error) {
-	delete(f.handles, l.id)
-	f.watches.endSession(l, st)
-	l.finish(st, err)
+func (f *fsm) dropLocked(h *hostedSession, st State, err error) {
+	delete(f.handles, h.id)
+	f.watches.endSession(h, st)
+	h.finish(st, err)
 }
 
 // moveLocked wakes those who wait for the state to reach a point.
@@ -288,12 +288,12 @@ func (f *fsm) time() time.Time {
 }
 
 // sessions lists the handles of this member.
-func (f *fsm) sessions() []*handle {
+func (f *fsm) sessions() []*hostedSession {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	list := make([]*handle, 0, len(f.handles))
-	for _, l := range f.handles {
-		list = append(list, l)
+	list := make([]*hostedSession, 0, len(f.handles))
+	for _, h := range f.handles {
+		list = append(list, h)
 	}
 	return list
 }

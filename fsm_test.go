@@ -218,7 +218,7 @@ func TestGolden(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			now, err := script.Play(string(text), &audience{table: newWatchTable(), lives: map[SessionID]*handle{}, ears: map[string]*ear{}}, func(*state.State) error { return nil })
+			now, err := script.Play(string(text), &audience{table: newWatchTable(), lives: map[SessionID]*hostedSession{}, ears: map[string]*ear{}}, func(*state.State) error { return nil })
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -236,7 +236,7 @@ func TestGolden(t *testing.T) {
 // audience has the watches of a script.
 type audience struct {
 	table *watchTable
-	lives map[SessionID]*handle
+	lives map[SessionID]*hostedSession
 	ears  map[string]*ear
 }
 
@@ -247,7 +247,7 @@ type ear struct {
 }
 
 func (a *audience) Opened(id SessionID, ids []state.Identity) {
-	a.lives[id] = &handle{id: id, mayWatch: defaultWatches}
+	a.lives[id] = newWatcher(id)
 	a.Identified(id, ids)
 }
 
@@ -562,7 +562,7 @@ func TestViewExpires(t *testing.T) {
 		if !ok || err != nil || name != "00" {
 			t.Errorf("listing: %q, %v", name, err)
 		}
-		expire := func(is bool) { m.fsm.locked(func() { old.view.Expired = is }) }
+		expire := func(is bool) { m.fsm.locked(func() { old.source.(*hostedView).view.Expired = is }) }
 		expire(true)
 		defer expire(false)
 		expired(old)

@@ -17,21 +17,24 @@ import (
 // Listener has what a network listener, such as the ZooKeeper port, needs of a session and applications do not. It says from
 // outside whether a client is alive, moves sessions between members, has watches that belong to a connection, and answers writes
 // in order without a goroutine for each. It works with absolute paths. Its methods are safe for concurrent use.
-type Listener struct{ s *Session }
+type Listener struct {
+	s *Session       // without a prefix or a guard
+	h *hostedSession // the backend of s
+}
 
 // Listener returns what a network listener needs of the session.
 func (s *Session) Listener() *Listener {
-	return &Listener{&Session{handle: s.handle, member: s.member}}
+	return &Listener{&Session{handle: s.handle, member: s.member}, s.backend.(*hostedSession)}
 }
 
 // Password returns what another member asks for before it attaches the session.
-func (l *Listener) Password() []byte { return []byte(l.s.password) }
+func (l *Listener) Password() []byte { return []byte(l.h.password) }
 
 // Touch says that the client of an External session is alive: the next heartbeat includes the session (SS-6).
 func (l *Listener) Touch() {
-	l.s.mu.Lock()
-	defer l.s.mu.Unlock()
-	l.s.touched = time.Now()
+	l.h.mu.Lock()
+	defer l.h.mu.Unlock()
+	l.h.touched = time.Now()
 }
 
 // Renew is Touch with a confirmation: it returns once the leader has extended
@@ -42,25 +45,25 @@ func (l *Listener) Touch() {
 // ErrUnavailable if ctx ends before a leader answers; ErrSessionMoved;
 // ErrClosed.
 func (l *Listener) Renew(ctx context.Context) error {
-	s := l.s
-	if err := s.begin(ctx, "renew", ""); err != nil {
+	h := l.h
+	if err := l.s.begin(ctx, "renew", ""); err != nil {
 		return err
 	}
 	l.Touch()
-	if s.readOnly || s.scope.Load() == scopeMember {
+	if h.readOnly || h.scope.Load() == scopeMember {
 		return nil
 	}
-	if s.scope.Load() == scopeUpgrading {
+	if h.scope.Load() == scopeUpgrading {
 		// The leader refuses a session until its upgrade has been applied.
-		known := func(st *state.State) bool { return st.Session(s.id) != nil || s.scope.Load() != scopeUpgrading }
-		if s.m.fsm.Wait(ctx, s.done, known) != nil {
-			return s.begin(ctx, "renew", "")
+		known := func(st *state.State) bool { return st.Session(h.id) != nil || h.scope.Load() != scopeUpgrading }
+		if h.sm.fsm.Wait(ctx, h.done, known) != nil {
+			return l.s.begin(ctx, "renew", "")
 		}
 	}
-	sent, err := s.m.ensemble.Renew(ctx, s.id)
+	sent, err := h.sm.ensemble.Renew(ctx, h.id)
 	switch {
 	case err == nil:
-		s.renew(sent)
+		h.renew(sent)
 		return nil
 	case ctx.Err() != nil:
 		return ctxError("renew", "", ctx)
@@ -70,18 +73,10 @@ func (l *Listener) Renew(ctx context.Context) error {
 
 // Detach lets go of the session without closing it. The session lives on until its timeout, and may be attached again, here or
 // elsewhere; a local one only here. Its watches are gone (WT-2).
-func (l *Listener) Detach() { l.s.letGo() }
+func (l *Listener) Detach() { l.h.letGo() }
 
 // Ended returns the zxid of the request by which Session.Close ended the session; 0 if there was none, as for a local session.
-func (l *Listener) Ended() Zxid { return Zxid(l.s.ended.Load()) }
-
-func (l *handle) letGo() {
-	defer l.hold()()
-	l.closing.Store(true)
-	if !l.rest() {
-		l.m.forget(l)
-	}
-}
+func (l *Listener) Ended() Zxid { return Zxid(l.h.ended.Load()) }
 
 // OfferClientAddr is SetClientAddr for a listener. A listener knows where it listens, but not whether clients can reach it there.
 // So an address that the program has set with SetClientAddr, in this run or an earlier one, takes precedence. OfferClientAddr
@@ -116,6 +111,41 @@ func (m *Member) WaitZxid(ctx context.Context, z Zxid) error {
 			return &Error{Op: "wait", Code: ErrClosed}
 		}
 		return ctxError("wait", "", ctx)
+	}
+	return nil
+}
+
+// Upgrade makes a local session known to the ensemble, under the same id and password and with its watches. It may then own
+// ephemerals, and be attached on other members (SS-23). Upgrade returns at once. Its request comes before all that are made after
+// it has returned. If the request is refused, the session is over. For a session that is not local, Upgrade does nothing. Errors:
+// ErrThrottled, and those of a session that is over; the session then stays local.
+func (l *Listener) Upgrade(ctx context.Context) error {
+	h := l.h
+	if h.scope.Load() == scopeEnsemble {
+		return nil
+	}
+	defer h.hold()()
+	if h.scope.Load() != scopeMember {
+		return nil
+	}
+	if err := l.s.begin(ctx, "upgrade", ""); err != nil {
+		return err
+	}
+	q := state.Request{
+		Kind: state.ReqOpen, Session: h.id, Timeout: h.timeout.Milliseconds(), Password: h.password, Name: h.name,
+		IDs: h.identities(), Limit: int64(h.limits.ephemerals),
+	}
+	sent := time.Now()
+	c := ensemble.NewCall(state.AppendRequest(nil, &q))
+	c.After = func(out state.Outcome, err error) {
+		if err == nil { // else the member stops
+			h.sm.upgraded(h, out.Code, sent)
+		}
+	}
+	h.scope.Store(scopeUpgrading) // before it can be applied: from then on the leader has to acknowledge it (D28)
+	if err := h.sm.ensemble.Enqueue(ctx, c, false); err != nil {
+		h.scope.Store(scopeMember)
+		return &Error{Op: "upgrade", Code: CodeOf(err), Err: ensemble.UnlessCode(err)}
 	}
 	return nil
 }
@@ -157,7 +187,7 @@ func (l *Listener) Go(ctx context.Context, done chan *Call, ops ...Op) *Call {
 			c.Error = &Error{Op: op, Code: CodeOf(err), MaybeApplied: w.MaybeApplied(), Err: ensemble.UnlessCode(err)}
 			l.s.audited(op, ops, state.Outcome{}, c.Error)
 		} else {
-			l.s.m.ensemble.Answered(op, len(w.Raw), time.Since(began), out.Code)
+			l.h.sm.ensemble.Answered(op, len(w.Raw), time.Since(began), out.Code)
 			l.s.audited(op, ops, out, nil)
 			c.Zxid = out.Zxid
 			for _, s := range out.Steps {
@@ -170,11 +200,14 @@ func (l *Listener) Go(ctx context.Context, done chan *Call, ops ...Op) *Call {
 		default:
 		}
 	}
-	release := l.s.hold()
+	release := l.h.hold()
 	defer release()
-	var err error
-	if w.Raw, err = l.s.encode(ctx, op, "", ops, false); err == nil {
-		if err = l.s.m.ensemble.Enqueue(ctx, w, false); err != nil {
+	t, err := l.s.prepare(ctx, op, "", ops, false)
+	if err == nil {
+		w.Raw, err = l.h.encode(t)
+	}
+	if err == nil {
+		if err = l.h.sm.ensemble.Enqueue(ctx, w, false); err != nil {
 			err = &Error{Op: op, Code: CodeOf(err), Err: ensemble.UnlessCode(err)}
 		}
 	}
@@ -230,7 +263,7 @@ func orRoot(path string) string {
 }
 
 func (l *Listener) sink(op string) error {
-	if l.s.handle.sink == nil {
+	if l.h.sink == nil {
 		return refuse(op, "", ErrBadArguments, "the session has no SessionConfig.Events")
 	}
 	return nil
@@ -244,7 +277,7 @@ func (l *Listener) Read(ctx context.Context, path string, watch bool) (data []by
 	var s string
 	var inner state.Stat
 	err = l.observe(ctx, "get", path, watch, func(t *state.State) (Code, watchKey) {
-		n, code := l.s.node(t, path)
+		n, code := l.h.find(t, path)
 		if code == 0 {
 			s, null, inner = n.Data, n.Null, n.Stat()
 		}
@@ -264,7 +297,7 @@ func (l *Listener) Stat(ctx context.Context, path string, watch bool) (st Stat, 
 	}
 	var inner state.Stat
 	err = l.observe(ctx, "exists", path, watch, func(t *state.State) (Code, watchKey) {
-		n, code := l.s.node(t, path)
+		n, code := l.h.find(t, path)
 		if code == 0 {
 			inner, ok = n.Stat(), true
 		}
@@ -285,17 +318,17 @@ func (l *Listener) List(ctx context.Context, path string, watch bool) (names []s
 	var inner state.Stat
 	var list lister
 	err = l.observe(ctx, "children", path, watch, func(t *state.State) (Code, watchKey) {
-		n, code := l.s.node(t, path)
+		n, code := l.h.find(t, path)
 		if code == 0 {
 			inner = n.Stat()
-			list.take(l.s.m.fsm, n)
+			list.take(l.h.sm.fsm, n)
 		}
 		return code, watchKey{path, true, watchOnce}
 	}, &z)
 	if err != nil {
 		return nil, Stat{}, z, err
 	}
-	return list.all(l.s.m.stats), publicStat(inner), z, nil
+	return list.all(l.h.sm.stats), publicStat(inner), z, nil
 }
 
 // observe reads under the lock and registers the watch there.
@@ -316,15 +349,32 @@ func (l *Listener) observe(ctx context.Context, op, path string, watch bool, fn 
 	})
 }
 
-// read is Session.read for a client that may have seen elsewhere what this member is about to apply.
+// read runs fn on the state. It lets the member catch up first, because the client may have seen a write on another member that this one is about to apply.
 func (l *Listener) read(ctx context.Context, op, path string, fn func(*state.State) Code) error {
-	l.s.m.ensemble.CatchUp(ctx)
-	return l.s.read(ctx, op, path, nil, fn)
+	l.h.sm.ensemble.CatchUp(ctx)
+	if err := l.s.begin(ctx, op, path); err != nil {
+		return err
+	}
+	return l.h.read(ctx, op, path, fn)
+}
+
+// view calls fn with the present state pinned, for reads that are too large to
+// make under one hold of the lock.
+func (l *Listener) view(ctx context.Context, fn func(*hostedView) error) error {
+	if err := l.s.begin(ctx, "view", ""); err != nil {
+		return err
+	}
+	v, err := l.h.pin(ctx)
+	if err != nil {
+		return err
+	}
+	defer v.release()
+	return fn(v)
 }
 
 // register adds a watch, whose path comes from watchedPath.
 func (l *Listener) register(key watchKey) Code {
-	return l.s.m.watches.register(l.s.handle.sink, key.path, key.child, key.mode)
+	return l.h.sm.watches.register(l.h.sink, key.path, key.child, key.mode)
 }
 
 // AddWatch registers a persistent watch, or a persistent recursive one.
@@ -339,12 +389,12 @@ func (l *Listener) AddWatch(path string, recursive bool) error {
 		t = WatchTypePersistentRecursive
 	}
 	code := Code(0)
-	l.s.m.fsm.reading(func() {
+	l.h.sm.fsm.reading(func() {
 		keys := t.keys(path)
 		for i, k := range keys {
 			if code = l.register(k); code != 0 {
 				for _, k := range keys[:i] { // all or nothing
-					l.s.m.watches.remove(l.s.handle.sink, k, false)
+					l.h.sm.watches.remove(l.h.sink, k, false)
 				}
 				return
 			}
@@ -368,9 +418,9 @@ func (l *Listener) watches(path string, t WatchType, dry bool) error {
 		return &Error{Op: "watches", Path: path, Code: ErrMarshalling}
 	}
 	found := false
-	if l.s.handle.sink != nil {
+	if l.h.sink != nil {
 		for _, k := range keys {
-			found = l.s.m.watches.remove(l.s.handle.sink, k, dry) || found
+			found = l.h.sm.watches.remove(l.h.sink, k, dry) || found
 		}
 	}
 	if !found {
@@ -391,14 +441,14 @@ func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 	if err := l.sink("set watches"); err != nil {
 		return err
 	}
-	w, r := l.s.m.watches, l.s.handle.sink
+	w, r := l.h.sm.watches, l.h.sink
 	more := 0
 	for _, list := range [...][]string{set.Data, set.Exist, set.Child, set.Persistent, set.Persistent, set.Recursive} {
 		for _, p := range list {
 			more += state.Weight(p)
 		}
 	}
-	f := l.s.m.fsm
+	f := l.h.sm.fsm
 	lock := func() Code {
 		f.mu.RLock()
 		if w.mu.Lock(); r.ended || r.session.over {
@@ -412,7 +462,7 @@ func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 	}
 	defer unlock()
 	code := lock()
-	if code == 0 && r.session.watching+more > r.session.mayWatch {
+	if code == 0 && r.session.watching+more > r.session.limits.watches {
 		code = ErrThrottled
 	}
 	passed := 0
@@ -478,8 +528,15 @@ func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 // ACL is Read for the access control list, as Session.GetACL shows it (DM-50).
 func (l *Listener) ACL(ctx context.Context, path string) ([]ACL, Stat, Zxid, error) {
 	path = orRoot(path)
-	l.s.m.ensemble.CatchUp(ctx)
-	return l.s.acl(ctx, path, path, nil)
+	l.h.sm.ensemble.CatchUp(ctx)
+	if err := l.s.begin(ctx, "get acl", path); err != nil {
+		return nil, Stat{}, 0, err
+	}
+	acl, st, z, err := l.h.getACL(ctx, target{"get acl", path, path})
+	if err != nil {
+		return nil, Stat{}, z, err
+	}
+	return listedACL(acl), publicStat(st), z, nil
 }
 
 // Allowed reports whether the session has any of the wanted permissions on a znode (DM-101). A listener needs it if it does
@@ -522,7 +579,7 @@ func (l *Listener) Descendants(ctx context.Context, path string) (count int, z Z
 	few := true
 	err = l.read(ctx, "descendants", path, func(t *state.State) Code {
 		z = t.Zxid
-		n, code := l.s.node(t, path)
+		n, code := l.h.find(t, path)
 		switch {
 		case code != 0:
 			return code
@@ -534,16 +591,21 @@ func (l *Listener) Descendants(ctx context.Context, path string) (count int, z Z
 			count++
 			return count < countAtOnce
 		})
-		l.s.m.stats.scanned.Add(int64(count))
+		l.h.sm.stats.scanned.Add(int64(count))
 		return 0
 	})
 	if err != nil || few {
 		return count, z, err
 	}
 	count = -1 // the walk begins with the znode itself
-	err = l.s.View(ctx, func(v *View) error {
-		z = v.Zxid()
-		return v.each(path, func(*state.Znode, *state.Content) { count++ })
+	err = l.view(ctx, func(v *hostedView) error {
+		z = v.zxid()
+		w := hostedWalker{view: v, root: target{"walk", path, path}}
+		for {
+			if more, err := w.visit(func(*state.Znode, *state.Content) { count++ }); !more {
+				return err
+			}
+		}
 	})
 	return max(count, 0), z, err
 }
@@ -574,7 +636,7 @@ func (l *Listener) MultiRead(ctx context.Context, reads ...ReadRequest) (results
 		z = t.Zxid
 		for i := 0; i < len(reads) && few; i++ {
 			path := orRoot(reads[i].Path)
-			n, code := l.s.node(t, path)
+			n, code := l.h.find(t, path)
 			if few = i < 4*state.Chunk && (code != 0 || !reads[i].Children || m.names+n.NumChildren() <= countAtOnce); !few {
 				break
 			}
@@ -588,12 +650,12 @@ func (l *Listener) MultiRead(ctx context.Context, reads ...ReadRequest) (results
 	})
 	if err == nil && !few { // once more, a little at a time
 		m = multiRead{reads: reads, results: make([]ReadResult, len(reads)), found: make([]*string, len(reads))}
-		err = l.s.View(ctx, func(v *View) error {
-			z = v.Zxid()
+		err = l.view(ctx, func(v *hostedView) error {
+			z = v.zxid()
 			return m.run(ctx, v)
 		})
 	}
-	l.s.m.stats.scanned.Add(int64(m.names))
+	l.h.sm.stats.scanned.Add(int64(m.names))
 	if err != nil {
 		return nil, z, err
 	}
@@ -615,15 +677,15 @@ type multiRead struct {
 }
 
 // run answers all requests from a View.
-func (m *multiRead) run(ctx context.Context, v *View) error {
+func (m *multiRead) run(ctx context.Context, v *hostedView) error {
 	for i := 0; i < len(m.reads); {
 		if ctx.Err() != nil {
 			return ctxError("multi read", "", ctx)
 		}
-		err := v.at("multi read", "", func() Code {
+		err := v.read("multi read", "", func() Code {
 			for room := state.Chunk; i < len(m.reads) && room > 0; room-- {
 				path := orRoot(m.reads[i].Path)
-				_, c, code := v.find(path)
+				c, code := v.find(target{path: path, full: path})
 				if code == ErrBadArguments {
 					code = ErrNoNode // nothing can be there
 				}
@@ -685,7 +747,7 @@ func (m *multiRead) take(i int, path string, c *state.Content, most int) Code {
 // only pass on digest credentials from a client, and has to state the other schemes itself (DM-111).
 func (l *Listener) AddAuth(ctx context.Context, auth ...Auth) error {
 	out, err := l.addAuth(ctx, auth)
-	ids, _ := l.s.m.identities(auth)
+	ids, _ := l.h.sm.identities(auth)
 	l.s.audit.recordAuth(l.s.handle, auth, ids, out, err)
 	return err
 }
@@ -694,11 +756,11 @@ func (l *Listener) addAuth(ctx context.Context, auth []Auth) (out state.Outcome,
 	if err := l.s.begin(ctx, "auth", ""); err != nil {
 		return out, err
 	}
-	ids, err := l.s.m.identities(auth)
+	ids, err := l.h.sm.identities(auth)
 	if err != nil {
 		return out, err
 	}
-	if local, err := l.s.addLocal(ids); local {
+	if local, err := l.h.addLocal(ids); local {
 		return out, err
 	}
 	if err := fit("auth", state.Joined(l.s.identities(), ids)); err != nil {
@@ -708,7 +770,7 @@ func (l *Listener) addAuth(ctx context.Context, auth []Auth) (out state.Outcome,
 		l.s.addIdentities(ids)
 		return out, nil
 	}
-	out, err = request(ctx, l.s.m.ensemble, "auth", &state.Request{Kind: state.ReqAuth, Session: l.s.id, Mark: l.s.mark, IDs: ids})
+	out, err = request(ctx, l.h.sm.ensemble, "auth", &state.Request{Kind: state.ReqAuth, Session: l.s.id, Mark: l.h.mark, IDs: ids})
 	if err == nil {
 		l.s.addIdentities(ids)
 	}

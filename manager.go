@@ -57,7 +57,7 @@ func newSessionManager(
 }
 
 // open implements Member.NewSession.
-func (sm *sessionManager) open(ctx context.Context, cfg SessionConfig) (*handle, error) {
+func (sm *sessionManager) open(ctx context.Context, cfg SessionConfig) (*hostedSession, error) {
 	if ctx == nil {
 		return nil, badContext("new session")
 	}
@@ -137,35 +137,35 @@ func randomPassword() string {
 }
 
 // adopt makes the handle of a session that the state has.
-func (sm *sessionManager) adopt(op string, id SessionID, mark Zxid, cfg SessionConfig, password string, ids []state.Identity, sent time.Time) (*handle, error) {
+func (sm *sessionManager) adopt(op string, id SessionID, mark Zxid, cfg SessionConfig, password string, ids []state.Identity, sent time.Time) (*hostedSession, error) {
 	if third := cfg.Timeout / 3; time.Since(sent) > third { // it waited for a leader: its lease, which counts from sent, may be over
 		sent = sm.ensemble.Vouched(id, third, sent)
 	}
-	l := newHandle(sm, id, mark, cfg, sent)
-	l.password = password
-	l.ids.Store(&ids)
+	h := newHosted(sm, id, mark, cfg, sent)
+	h.password = password
+	h.ids.Store(&ids)
 	sm.fsm.mu.Lock()
 	rec := sm.fsm.st.Session(id)
 	ok := rec != nil && rec.Mark == mark
 	if ok {
-		l.created = rec.Created
-		sm.fsm.handles[id] = l
+		h.created = rec.Created
+		sm.fsm.handles[id] = h
 	}
 	sm.fsm.mu.Unlock()
 	if !ok {
 		return nil, &Error{Op: op, Code: ErrSessionExpired}
 	}
-	l.start()
+	h.start()
 	if sm.running("") != nil { // it was opened while the member was closing
-		sm.watches.endSession(l, StateClosed)
-		l.finish(StateClosed, ErrClosed)
+		sm.watches.endSession(h, StateClosed)
+		h.finish(StateClosed, ErrClosed)
 	}
-	sm.keeper.add(l)
+	sm.keeper.add(h)
 	if hook := sm.cfg.Hooks.SessionOpened; hook != nil {
-		hook(l.info())
+		hook(h.info())
 	}
 	sm.log.Debug("session opened", "session", id, "name", cfg.Name)
-	return l, nil
+	return h, nil
 }
 
 // identities turns credentials into what ACLs are compared with.
@@ -256,10 +256,10 @@ func (sm *sessionManager) succeed(ctx context.Context) {
 }
 
 // forget drops a handle whose close could not be confirmed: the ensemble will expire the session.
-func (sm *sessionManager) forget(l *handle) {
+func (sm *sessionManager) forget(h *hostedSession) {
 	sm.fsm.mu.Lock()
-	if sm.fsm.handles[l.id] == l {
-		sm.fsm.dropLocked(l, StateClosed, ErrClosed)
+	if sm.fsm.handles[h.id] == h {
+		sm.fsm.dropLocked(h, StateClosed, ErrClosed)
 	}
 	sm.fsm.mu.Unlock()
 }
@@ -267,9 +267,9 @@ func (sm *sessionManager) forget(l *handle) {
 // endAll ends the handles of all sessions, because the member is stopping. It
 // sends no request, so the ensemble lets the sessions expire.
 func (sm *sessionManager) endAll() {
-	for _, l := range sm.fsm.sessions() {
-		sm.watches.endSession(l, StateClosed)
-		l.finish(StateClosed, ErrClosed)
+	for _, h := range sm.fsm.sessions() {
+		sm.watches.endSession(h, StateClosed)
+		h.finish(StateClosed, ErrClosed)
 	}
 }
 
@@ -281,20 +281,20 @@ func (sm *sessionManager) sessionEnded(info SessionInfo) {
 }
 
 // sessionSuspended tells of a lease that lapsed. That of an External session says no more than that its client is silent.
-func (sm *sessionManager) sessionSuspended(l *handle) {
-	if l.external || l.closing.Load() {
+func (sm *sessionManager) sessionSuspended(h *hostedSession) {
+	if h.external || h.closing.Load() {
 		return
 	}
 	if quiet, ok := sm.suspended.Tell(); ok {
-		sm.log.Warn("session suspended: no leader has acknowledged it in time", "session", l.id, "name", l.name, "more", quiet)
+		sm.log.Warn("session suspended: no leader has acknowledged it in time", "session", h.id, "name", h.name, "more", quiet)
 	}
 }
 
 // attach implements Member.Attach.
 func (sm *sessionManager) attach(
 	ctx context.Context, id SessionID, password []byte, cfg SessionConfig,
-) (s *handle, err error) {
-	defer func() { sm.auditAttach(id, cfg.Auth, s, err) }()
+) (h *hostedSession, err error) {
+	defer func() { sm.auditAttach(id, cfg.Auth, h, err) }()
 	if ctx == nil {
 		return nil, badContext("attach")
 	}
@@ -306,8 +306,8 @@ func (sm *sessionManager) attach(
 		return nil, err
 	}
 	password = password[:min(len(password), 32)] // ours have 16 bytes: a longer one is as wrong without its end, and takes less of the log
-	if s, here, err := sm.attachLocal(id, string(password), cfg, ids); here {
-		return s, err
+	if h, here, err := sm.attachLocal(id, string(password), cfg, ids); here {
+		return h, err
 	}
 	// The request carries the timeout, so every leader honours it, also one
 	// that is elected later or runs an earlier release.
@@ -339,9 +339,9 @@ func (sm *sessionManager) attach(
 	}
 }
 
-func (sm *sessionManager) auditAttach(id SessionID, auth []Auth, l *handle, err error) {
+func (sm *sessionManager) auditAttach(id SessionID, auth []Auth, h *hostedSession, err error) {
 	ids, _ := sm.identities(auth)
-	sm.audit.recordAttach(id, ids, l, err)
+	sm.audit.recordAttach(id, ids, h, err)
 }
 
 // sessionTimeout returns a session's timeout as this member has applied it.
@@ -368,16 +368,16 @@ const (
 
 // hold keeps the upgrade of a local session, its being attached anew and its end away, until release is called. A session
 // that the ensemble knows needs none of that.
-func (l *handle) hold() (release func()) {
-	if l.scope.Load() == scopeEnsemble {
+func (h *hostedSession) hold() (release func()) {
+	if h.scope.Load() == scopeEnsemble {
 		return func() {}
 	}
-	l.order.Lock()
-	return l.order.Unlock
+	h.order.Lock()
+	return h.order.Unlock
 }
 
 // openLocal implements Member.LocalSession.
-func (sm *sessionManager) openLocal(cfg SessionConfig) (*handle, error) {
+func (sm *sessionManager) openLocal(cfg SessionConfig) (*hostedSession, error) {
 	if err := sm.opens("local session"); err != nil {
 		return nil, err
 	}
@@ -385,57 +385,57 @@ func (sm *sessionManager) openLocal(cfg SessionConfig) (*handle, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := sm.newLocal(state.LocalID|SessionID(rand.Int64N(1<<56)), cfg, randomPassword(), ids)
+	h := sm.newLocal(state.LocalID|SessionID(rand.Int64N(1<<56)), cfg, randomPassword(), ids)
 	sm.fsm.locked(func() {
-		for sm.fsm.handles[l.id] != nil || sm.fsm.st.Session(l.id) != nil {
-			l.id++
+		for sm.fsm.handles[h.id] != nil || sm.fsm.st.Session(h.id) != nil {
+			h.id++
 		}
-		sm.fsm.handles[l.id] = l
+		sm.fsm.handles[h.id] = h
 	})
-	return sm.startLocal("local session", l)
+	return sm.startLocal("local session", h)
 }
 
-func (sm *sessionManager) newLocal(id SessionID, cfg SessionConfig, password string, ids []state.Identity) *handle {
+func (sm *sessionManager) newLocal(id SessionID, cfg SessionConfig, password string, ids []state.Identity) *hostedSession {
 	cfg.External = true
-	l := newHandle(sm, id, 0, cfg, time.Now())
-	l.created, l.password = sm.fsm.time().UnixMilli(), password
-	l.ids.Store(&ids)
-	l.scope.Store(scopeMember)
-	return l
+	h := newHosted(sm, id, 0, cfg, time.Now())
+	h.created, h.password = sm.fsm.time().UnixMilli(), password
+	h.ids.Store(&ids)
+	h.scope.Store(scopeMember)
+	return h
 }
 
-func (sm *sessionManager) startLocal(op string, l *handle) (*handle, error) {
+func (sm *sessionManager) startLocal(op string, h *hostedSession) (*hostedSession, error) {
 	if err := sm.running(op); err != nil { // it stopped meanwhile
-		sm.forget(l)
+		sm.forget(h)
 		return nil, err
 	}
-	l.start()
-	sm.keeper.add(l)
+	h.start()
+	sm.keeper.add(h)
 	if hook := sm.cfg.Hooks.SessionOpened; hook != nil {
-		hook(l.info())
+		hook(h.info())
 	}
-	sm.log.Debug("local session opened", "session", l.id, "name", l.name)
-	return l, nil
+	sm.log.Debug("local session opened", "session", h.id, "name", h.name)
+	return h, nil
 }
 
 // attachLocal is Attach for a local session of this member; here is false where there is none of that id.
-func (sm *sessionManager) attachLocal(id SessionID, password string, cfg SessionConfig, ids []state.Identity) (s *handle, here bool, err error) {
+func (sm *sessionManager) attachLocal(id SessionID, password string, cfg SessionConfig, ids []state.Identity) (h *hostedSession, here bool, err error) {
 	for {
-		var old *handle
+		var old *hostedSession
 		sm.fsm.reading(func() { old = sm.fsm.handles[id] })
 		if old == nil {
 			return nil, false, nil
 		}
 		var again bool
-		if s, here, again, err = sm.replaceLocal(old, password, cfg, ids); !again {
-			return s, here, err
+		if h, here, again, err = sm.replaceLocal(old, password, cfg, ids); !again {
+			return h, here, err
 		}
 	}
 }
 
 // attachOffline implements Member.AttachLocal.
-func (sm *sessionManager) attachOffline(id SessionID, password []byte, cfg SessionConfig) (s *handle, err error) {
-	defer func() { sm.auditAttach(id, cfg.Auth, s, err) }()
+func (sm *sessionManager) attachOffline(id SessionID, password []byte, cfg SessionConfig) (h *hostedSession, err error) {
+	defer func() { sm.auditAttach(id, cfg.Auth, h, err) }()
 	if err := sm.running("attach"); err != nil {
 		return nil, err
 	}
@@ -443,9 +443,9 @@ func (sm *sessionManager) attachOffline(id SessionID, password []byte, cfg Sessi
 	if err != nil {
 		return nil, err
 	}
-	s, here, err := sm.attachLocal(id, string(password), cfg, ids)
+	h, here, err := sm.attachLocal(id, string(password), cfg, ids)
 	if here {
-		return s, err
+		return h, err
 	}
 	known := id&state.LocalID == 0
 	sm.fsm.reading(func() { known = known || sm.fsm.handles[id] != nil || sm.fsm.st.Session(id) != nil })
@@ -455,7 +455,7 @@ func (sm *sessionManager) attachOffline(id SessionID, password []byte, cfg Sessi
 	return nil, &Error{Op: "attach", Code: ErrSessionExpired}
 }
 
-func (sm *sessionManager) replaceLocal(old *handle, password string, cfg SessionConfig, ids []state.Identity) (s *handle, here, again bool, err error) {
+func (sm *sessionManager) replaceLocal(old *hostedSession, password string, cfg SessionConfig, ids []state.Identity) (h *hostedSession, here, again bool, err error) {
 	defer old.hold()()
 	switch {
 	case old.scope.Load() != scopeMember:
@@ -466,65 +466,65 @@ func (sm *sessionManager) replaceLocal(old *handle, password string, cfg Session
 		sm.endLocal(old)
 		return nil, true, false, &Error{Op: "attach", Code: ErrSessionExpired}
 	}
-	l := sm.newLocal(old.id, cfg, password, ids)
+	h = sm.newLocal(old.id, cfg, password, ids)
 	sm.fsm.locked(func() {
 		if again = sm.fsm.handles[old.id] != old; !again {
 			sm.fsm.dropLocked(old, StateClosed, ErrSessionMoved)
-			sm.fsm.handles[l.id] = l
+			sm.fsm.handles[h.id] = h
 		}
 	})
 	if again { // it was attached, or has ended, while this one waited
 		return nil, false, true, nil
 	}
-	s, err = sm.startLocal("attach", l)
-	return s, true, false, err
+	h, err = sm.startLocal("attach", h)
+	return h, true, false, err
 }
 
 // rest ends the handle of a local session and keeps the session, to be attached again, until its timeout. It reports
 // whether the session is a local one; its order is held.
-func (l *handle) rest() bool {
-	if l.scope.Load() != scopeMember {
+func (h *hostedSession) rest() bool {
+	if h.scope.Load() != scopeMember {
 		return false
 	}
-	l.m.watches.endSession(l, StateClosed)
-	l.finish(StateClosed, ErrClosed)
+	h.sm.watches.endSession(h, StateClosed)
+	h.finish(StateClosed, ErrClosed)
 	return true
 }
 
 // closeLocal closes a local session; it reports whether it was one. One that was attached anew is another handle's.
-func (l *handle) closeLocal() (local bool, err error) {
-	defer l.hold()()
-	if l.scope.Load() != scopeMember {
+func (h *hostedSession) closeLocal() (local bool, err error) {
+	defer h.hold()()
+	if h.scope.Load() != scopeMember {
 		return false, nil
 	}
-	l.closing.Store(true)
-	ended := l.m.endLocal(l)
-	l.m.fsm.reading(func() {
-		if l.m.fsm.handles[l.id] != nil {
+	h.closing.Store(true)
+	ended := h.sm.endLocal(h)
+	h.sm.fsm.reading(func() {
+		if h.sm.fsm.handles[h.id] != nil {
 			err = &Error{Op: "close session", Code: ErrSessionMoved}
 		}
 	})
 	if ended || err != nil {
-		l.auditedClose(state.Outcome{}, err)
+		h.auditedClose(state.Outcome{}, err)
 	}
 	return true, err
 }
 
 // silentAt is when a local session expires unless its listener vouches for it.
-func (l *handle) silentAt() time.Time {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.touched.Add(l.timeout)
+func (h *hostedSession) silentAt() time.Time {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.touched.Add(h.timeout)
 }
 
 // expireLocal ends the local sessions whose clients have been silent for their timeout, and returns when the next one
 // may be; zero if there is none.
-func (sm *sessionManager) expireLocal(lives []*handle) (next time.Time) {
-	for _, l := range lives {
-		if l.scope.Load() != scopeMember {
+func (sm *sessionManager) expireLocal(lives []*hostedSession) (next time.Time) {
+	for _, h := range lives {
+		if h.scope.Load() != scopeMember {
 			continue
 		}
-		at := l.silentAt()
+		at := h.silentAt()
 		if time.Until(at) > 0 {
 			if next.IsZero() || at.Before(next) {
 				next = at
@@ -532,9 +532,9 @@ func (sm *sessionManager) expireLocal(lives []*handle) (next time.Time) {
 			continue
 		}
 		func() {
-			defer l.hold()()
-			if l.scope.Load() == scopeMember && time.Until(l.silentAt()) <= 0 {
-				sm.endLocal(l)
+			defer h.hold()()
+			if h.scope.Load() == scopeMember && time.Until(h.silentAt()) <= 0 {
+				sm.endLocal(h)
 			}
 		}()
 	}
@@ -542,83 +542,48 @@ func (sm *sessionManager) expireLocal(lives []*handle) (next time.Time) {
 }
 
 // endLocal ends a local session that is closed or fell silent; it reports whether it had not ended yet. Its order is held.
-func (sm *sessionManager) endLocal(l *handle) (ended bool) {
+func (sm *sessionManager) endLocal(h *hostedSession) (ended bool) {
 	sm.fsm.locked(func() {
-		if ended = sm.fsm.handles[l.id] == l; ended {
-			sm.fsm.endLocked(l, nil)
+		if ended = sm.fsm.handles[h.id] == h; ended {
+			sm.fsm.endLocked(h, nil)
 		}
 	})
 	return ended
 }
 
 // addLocal is AddAuth for a local session; it reports whether it was one.
-func (l *handle) addLocal(ids []state.Identity) (bool, error) {
-	defer l.hold()()
-	if l.scope.Load() != scopeMember {
+func (h *hostedSession) addLocal(ids []state.Identity) (bool, error) {
+	defer h.hold()()
+	if h.scope.Load() != scopeMember {
 		return false, nil
 	}
-	err := fit("auth", state.Joined(l.identities(), ids))
+	err := fit("auth", state.Joined(h.identities(), ids))
 	if err == nil {
-		l.addIdentities(ids)
+		h.addIdentities(ids)
 	}
 	return true, err
 }
 
-// Upgrade makes a local session known to the ensemble, under the same id and password and with its watches. It may then own
-// ephemerals, and be attached on other members (SS-23). Upgrade returns at once. Its request comes before all that are made after
-// it has returned. If the request is refused, the session is over. For a session that is not local, Upgrade does nothing. Errors:
-// ErrThrottled, and those of a session that is over; the session then stays local.
-func (l *Listener) Upgrade(ctx context.Context) error {
-	s := l.s
-	if s.scope.Load() == scopeEnsemble {
-		return nil
-	}
-	defer s.hold()()
-	if s.scope.Load() != scopeMember {
-		return nil
-	}
-	if err := s.begin(ctx, "upgrade", ""); err != nil {
-		return err
-	}
-	q := state.Request{
-		Kind: state.ReqOpen, Session: s.id, Timeout: s.timeout.Milliseconds(), Password: s.password, Name: s.name,
-		IDs: s.identities(), Limit: s.limit,
-	}
-	sent := time.Now()
-	c := ensemble.NewCall(state.AppendRequest(nil, &q))
-	c.After = func(out state.Outcome, err error) {
-		if err == nil { // else the member stops
-			s.m.upgraded(s.handle, out.Code, sent)
-		}
-	}
-	s.scope.Store(scopeUpgrading) // before it can be applied: from then on the leader has to acknowledge it (D28)
-	if err := s.m.ensemble.Enqueue(ctx, c, false); err != nil {
-		s.scope.Store(scopeMember)
-		return &Error{Op: "upgrade", Code: CodeOf(err), Err: ensemble.UnlessCode(err)}
-	}
-	return nil
-}
-
 // upgraded is called when an upgrade was applied, with its code; the session may be over again by now.
-func (sm *sessionManager) upgraded(l *handle, code Code, sent time.Time) {
+func (sm *sessionManager) upgraded(h *hostedSession, code Code, sent time.Time) {
 	sm.fsm.locked(func() {
-		l.scope.Store(scopeEnsemble)
-		if sm.fsm.handles[l.id] != l {
+		h.scope.Store(scopeEnsemble)
+		if sm.fsm.handles[h.id] != h {
 			return // it was let go of, and may have been attached meanwhile
 		}
-		rec := sm.fsm.st.Session(l.id)
+		rec := sm.fsm.st.Session(h.id)
 		if code != 0 {
 			rec = nil
 		}
-		sm.fsm.endLocked(l, rec) // unless it is there
+		sm.fsm.endLocked(h, rec) // unless it is there
 	})
-	l.renew(sent) // heartbeats that came too early were refused; the leader counts from later than this
+	h.renew(sent) // heartbeats that came too early were refused; the leader counts from later than this
 	sm.keeper.hurry()
-	sm.log.Debug("local session upgraded", "session", l.id, "name", l.name)
+	sm.log.Debug("local session upgraded", "session", h.id, "name", h.name)
 }
 
 // openReadOnly implements Member.ReadOnlySession.
-func (sm *sessionManager) openReadOnly(cfg SessionConfig) (*handle, error) {
+func (sm *sessionManager) openReadOnly(cfg SessionConfig) (*hostedSession, error) {
 	if err := sm.running("read-only session"); err != nil {
 		return nil, err
 	}
@@ -626,20 +591,20 @@ func (sm *sessionManager) openReadOnly(cfg SessionConfig) (*handle, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := newHandle(sm, state.LocalID|SessionID(rand.Int64N(1<<56)), 0, cfg, time.Now())
-	l.readOnly, l.password = true, randomPassword()
-	l.ids.Store(&ids)
+	h := newHosted(sm, state.LocalID|SessionID(rand.Int64N(1<<56)), 0, cfg, time.Now())
+	h.readOnly, h.password = true, randomPassword()
+	h.ids.Store(&ids)
 	sm.fsm.locked(func() {
-		for sm.fsm.handles[l.id] != nil {
-			l.id++
+		for sm.fsm.handles[h.id] != nil {
+			h.id++
 		}
-		sm.fsm.handles[l.id] = l
+		sm.fsm.handles[h.id] = h
 	})
 	if err := sm.running("read-only session"); err != nil { // it stopped meanwhile
-		sm.forget(l)
+		sm.forget(h)
 		return nil, err
 	}
-	return l, nil
+	return h, nil
 }
 
 // keeper keeps this member's sessions alive: one heartbeat for all of them, thrice in the shortest timeout. New sessions have one at
@@ -649,22 +614,22 @@ type keeper struct {
 	clock       *hostclock.Clock
 	log         *slog.Logger
 	interval    time.Duration // between heartbeats, unless a session needs them more often
-	list        func() []*handle
-	expireLocal func([]*handle) (next time.Time)
+	list        func() []*hostedSession
+	expireLocal func([]*hostedSession) (next time.Time)
 	clockSet    logging.Limit // of the warning
 
 	wake  chan struct{} // capacity 1: the fields below have changed
 	doubt atomic.Bool   // a session has seen the wall clock jump since the last heartbeat
 
-	mu     sync.Mutex // guards the fields below
-	opened []*handle  // since the last heartbeat
-	all    bool       // the leader or a clock has changed: all sessions are due now
+	mu     sync.Mutex       // guards the fields below
+	opened []*hostedSession // since the last heartbeat
+	all    bool             // the leader or a clock has changed: all sessions are due now
 }
 
 // add makes a new session due.
-func (k *keeper) add(l *handle) {
+func (k *keeper) add(h *hostedSession) {
 	k.mu.Lock()
-	k.opened = append(k.opened, l)
+	k.opened = append(k.opened, h)
 	k.mu.Unlock()
 	ensemble.Signal(k.wake)
 }
@@ -677,7 +642,7 @@ func (k *keeper) hurry() {
 	ensemble.Signal(k.wake)
 }
 
-func (k *keeper) take() (opened []*handle, all bool) {
+func (k *keeper) take() (opened []*hostedSession, all bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	opened, all = k.opened, k.all
@@ -696,8 +661,8 @@ func (k *keeper) run() {
 		if all = all || time.Until(next) <= 0; all {
 			sessions = k.list()
 			now := k.clock.Now() // read first: a jump of the clock is noticed by all of them now, or the next time
-			for _, l := range sessions {
-				l.current()
+			for _, h := range sessions {
+				h.current()
 			}
 			k.clock.Mark(now)
 			if k.doubt.Swap(false) {
@@ -714,7 +679,7 @@ func (k *keeper) run() {
 		interval, ids, lives := k.due(sessions, vouched)
 		if all && len(vouched) > len(sessions) {
 			maps.DeleteFunc(vouched, func(id SessionID, _ time.Time) bool {
-				_, found := slices.BinarySearchFunc(sessions, id, func(l *handle, id SessionID) int { return cmp.Compare(l.id, id) })
+				_, found := slices.BinarySearchFunc(sessions, id, func(h *hostedSession, id SessionID) int { return cmp.Compare(h.id, id) })
 				return !found
 			})
 		}
@@ -724,16 +689,16 @@ func (k *keeper) run() {
 			refused, err := k.ensemble.Heartbeat(ids, interval)
 			if err == nil {
 				failures, doubt = 0, doubt && !all
-				for _, l := range lives {
-					_, asked := slices.BinarySearch(ids, l.id)
-					_, no := slices.BinarySearch(refused, l.id)
-					if asked && !no || !asked && l.scope.Load() == scopeMember { // not if the leader may count its time by now
-						l.renew(sent)
+				for _, h := range lives {
+					_, asked := slices.BinarySearch(ids, h.id)
+					_, no := slices.BinarySearch(refused, h.id)
+					if asked && !no || !asked && h.scope.Load() == scopeMember { // not if the leader may count its time by now
+						h.renew(sent)
 					}
 				}
 			} else {
-				for _, l := range lives {
-					delete(vouched, l.id)
+				for _, h := range lives {
+					delete(vouched, h.id)
 				}
 				again = time.Now().Add(min(ensemble.Backoff(failures), interval))
 				failures++
@@ -759,30 +724,30 @@ func (k *keeper) run() {
 
 // due sorts the sessions by id, picks those that need a heartbeat now, and tells how soon they need the next: as the one asks that needs it
 // most. Of local ones the leader is told nothing: that it confirms this member is enough, since they are this member's to expire.
-func (k *keeper) due(all []*handle, vouched map[SessionID]time.Time) (interval time.Duration, ids []SessionID, lives []*handle) {
+func (k *keeper) due(all []*hostedSession, vouched map[SessionID]time.Time) (interval time.Duration, ids []SessionID, lives []*hostedSession) {
 	interval = k.interval
-	slices.SortFunc(all, func(a, b *handle) int { return cmp.Compare(a.id, b.id) })
-	for _, l := range all {
-		if l.readOnly {
+	slices.SortFunc(all, func(a, b *hostedSession) int { return cmp.Compare(a.id, b.id) })
+	for _, h := range all {
+		if h.readOnly {
 			continue
 		}
-		interval = min(interval, l.every())
-		if l.closing.Load() {
+		interval = min(interval, h.every())
+		if h.closing.Load() {
 			continue
 		}
-		if l.external {
-			l.mu.Lock()
-			touched := l.touched
-			l.mu.Unlock()
-			if touched.Equal(vouched[l.id]) {
+		if h.external {
+			h.mu.Lock()
+			touched := h.touched
+			h.mu.Unlock()
+			if touched.Equal(vouched[h.id]) {
 				continue
 			}
-			vouched[l.id] = touched
+			vouched[h.id] = touched
 		}
-		if l.scope.Load() != scopeMember {
-			ids = append(ids, l.id)
+		if h.scope.Load() != scopeMember {
+			ids = append(ids, h.id)
 		}
-		lives = append(lives, l)
+		lives = append(lives, h)
 	}
 	return interval, ids, lives
 }
@@ -790,10 +755,10 @@ func (k *keeper) due(all []*handle, vouched map[SessionID]time.Time) (interval t
 // every is how often to vouch for the session: thrice in its timeout. A client that has nothing to ask says so as often, and
 // its word waits for the next heartbeat; where the margin is a large part of a short timeout both together would outlast
 // the lease.
-func (l *handle) every() time.Duration {
-	third := l.timeout / 3
-	if l.external {
-		return max(min(third, (2*third-l.margin)*3/4), third/4)
+func (h *hostedSession) every() time.Duration {
+	third := h.timeout / 3
+	if h.external {
+		return max(min(third, (2*third-h.margin)*3/4), third/4)
 	}
 	return third
 }

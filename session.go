@@ -4,15 +4,12 @@ package zk
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"iter"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/hostclock"
 	"github.com/zk/zk/internal/state"
 )
@@ -109,49 +106,29 @@ func (*noCopy) Unlock() {}
 type Session struct {
 	_ noCopy
 	*handle
-	member *Member // only for Session.Member: all calls go through the handle
+	member *Member // only for Session.Member: all calls go to the handle's backend
 	prefix string  // of Sub; "" for the whole tree
 	guard  *guard  // of Guarded; nil for most
 }
 
-// live is a member's half of a session, shared by all handles that Sub makes.
+// handle is the identity and the lease of a session. All Sessions that Sub and
+// Guarded derive from one another share it.
 type handle struct {
-	m        *sessionManager
+	backend  backend
+	clock    *hostclock.Clock
 	audit    *auditLog
 	id       SessionID
-	mark     Zxid
 	timeout  time.Duration
-	margin   time.Duration
-	name     string
-	password string
-	created  int64
-	external bool
-	readOnly bool          // of ReadOnlySession
-	scope    atomic.Uint32 // scopeEnsemble, scopeMember or scopeUpgrading; changed under order
-	order    sync.Mutex    // of a session that is not known: see hold; taken before all other locks
-	limit    int64
-	sink     *receiver // of a listener; nil without SessionConfig.Events
+	margin   time.Duration // by which the lease is shorter than the timeout
+	limits   limits
+	readOnly bool // of ReadOnlySession
 	ids      atomic.Pointer[[]state.Identity]
 	closing  atomic.Bool
-	written  atomic.Int64 // zxid of the last write that was answered
-	ended    atomic.Int64 // zxid of the request that closed it
-
-	// Guarded by the watch table's mutex.
-	receivers map[*receiver]struct{}
-	watching  int // what its watches weigh
-	mayWatch  int // never changed
-	over      bool
-	asked     struct { // what reads has answered last
-		acl *state.AccessList
-		ids *[]state.Identity
-		may bool
-	}
 
 	mu       sync.Mutex // guards the fields below
 	state    State
 	err      error
 	deadline time.Time // the lease ends; monotonic
-	touched  time.Time // when a listener last vouched for it
 	timer    *time.Timer
 	changed  chan struct{} // closed at the next change of state
 	done     chan struct{}
@@ -159,19 +136,17 @@ type handle struct {
 	lapse    context.CancelCauseFunc
 }
 
-func newHandle(m *sessionManager, id SessionID, mark Zxid, cfg SessionConfig, sent time.Time) *handle {
-	orDefault(&cfg.MaxWatches, defaultWatches)
-	l := &handle{
-		m: m, audit: m.audit, id: id, mark: mark, timeout: cfg.Timeout, margin: m.cfg.marginOf(cfg.Timeout), name: cfg.Name, external: cfg.External,
-		limit: int64(cfg.MaxEphemerals), mayWatch: cfg.MaxWatches, changed: make(chan struct{}), done: make(chan struct{}), touched: sent,
-	}
+// limits are the Max fields of Config and SessionConfig that apply to one
+// session, and Config.WatchBuffer.
+type limits struct {
+	ephemerals, watches, txnOps, valueSize, watchBuffer int
+}
+
+// grantLease gives a new handle its first lease, which counts from sent.
+func (l *handle) grantLease(sent time.Time) {
+	l.changed, l.done = make(chan struct{}), make(chan struct{})
 	l.deadline = sent.Add(l.timeout - l.margin)
 	l.lease, l.lapse = context.WithCancelCause(context.Background())
-	if cfg.Events != nil {
-		l.sink = &receiver{session: l, sink: cfg.Events}
-		l.receivers = map[*receiver]struct{}{l.sink: {}} // it hears of the end, even if it never watches anything
-	}
-	return l
 }
 
 // start arms the lease's timer.
@@ -185,22 +160,15 @@ func (l *handle) start() {
 
 func (l *handle) identities() []state.Identity { return *l.ids.Load() }
 
-func (l *handle) info() SessionInfo {
-	return SessionInfo{ID: l.id, Name: l.name, Member: l.m.cfg.ID, Timeout: l.timeout, Created: time.UnixMilli(l.created)}
-}
-
 // current returns the state after having looked at the clock: whoever asks after a pause is told at once.
 func (l *handle) current() State {
-	how := l.m.clock.Jump(l.margin)
+	how := l.clock.Jump(l.margin)
 	st, lapsed := l.look(how)
 	if how != hostclock.None { // after the look, or the keeper may have asked the leader before it
-		if how == hostclock.Set {
-			l.m.keeper.doubt.Store(true)
-		}
-		l.m.keeper.hurry()
+		l.backend.renewNow(how)
 	}
 	if lapsed {
-		l.m.sessionSuspended(l)
+		l.backend.reportSuspended()
 	}
 	return st
 }
@@ -359,37 +327,26 @@ func (s *Session) ContextWhile(ctx context.Context, path string, t Token) (held 
 	lease := s.Context()
 	under, end := context.WithCancelCause(lease)
 	held = &whileContext{under, ctx}
-	r := &receiver{session: s.handle, sink: func(ev Event) {
+	r := &receiver{sink: func(ev Event) {
 		if ev.Type == EventDeleted {
 			end(ErrNoNode)
 		}
 	}, trusted: true} // the end of the session ends the lease, with the reason
-	code := Code(0)
-	s.m.fsm.reading(func() {
-		var n *state.Znode
-		if n, code = s.node(s.m.fsm.st, full); code != 0 {
-			return
-		}
-		if Token(n.Czxid) != t {
-			code = ErrNoNode
-		} else {
-			code = s.m.watches.register(r, full, false, watchPersistent)
-		}
-	})
+	code := s.backend.watchCreated(full, t, r)
 	if code == 0 && lease.Err() != nil {
 		code = CodeOf(context.Cause(lease))
 	}
 	if code != 0 {
-		s.m.watches.end(r, nil)
+		s.backend.unwatch(r)
 		end(nil)
 		return nil, nil, s.refused("context while", path, code)
 	}
 	follow := context.AfterFunc(ctx, func() { end(context.Cause(ctx)) })
-	unwatch := context.AfterFunc(held, func() { s.m.watches.end(r, nil) })
+	unwatch := context.AfterFunc(held, func() { s.backend.unwatch(r) })
 	return held, func() {
 		follow()
 		if unwatch() {
-			s.m.watches.end(r, nil)
+			s.backend.unwatch(r)
 		}
 		end(context.Canceled)
 	}, nil
@@ -423,10 +380,10 @@ func (s *Session) Err() error {
 // Now returns the ensemble's time as far as this member knows it. That is the leader's stamp of the last entry, continued by the
 // local monotonic clock. It never goes back on one member. So after a time without a leader, or if the leader slows its stamps
 // down, it can be ahead of them. It then stands still until they have caught up (D19).
-func (s *Session) Now() time.Time { return s.m.fsm.time() }
+func (s *Session) Now() time.Time { return s.backend.now() }
 
 // LastZxid returns the zxid of the last request that this member has applied.
-func (s *Session) LastZxid() Zxid { return s.m.fsm.applied() }
+func (s *Session) LastZxid() Zxid { return s.backend.lastZxid() }
 
 // Sub returns a handle on the same session whose paths start below prefix: for Sub("/app") the znode /app/config is /config.
 // Closing it closes the session.
@@ -438,22 +395,26 @@ func (s *Session) Sub(prefix string) *Session {
 }
 
 // full maps a path of this handle to the tree's.
-func (s *Session) full(path string) string {
-	if s.prefix == "" {
-		return path
-	}
-	if path == "/" {
-		return s.prefix
-	}
-	return s.prefix + path
-}
+func (s *Session) full(path string) string { return addPrefix(s.prefix, path) }
 
 // local maps a path of the tree to this handle's.
-func (s *Session) local(path string) string {
-	if s.prefix == "" {
+func (s *Session) local(path string) string { return trimPrefix(s.prefix, path) }
+
+func addPrefix(prefix, path string) string {
+	switch {
+	case prefix == "":
+		return path
+	case path == "/":
+		return prefix
+	}
+	return prefix + path
+}
+
+func trimPrefix(prefix, path string) string {
+	if prefix == "" {
 		return path
 	}
-	if path = strings.TrimPrefix(path, s.prefix); path == "" {
+	if path = strings.TrimPrefix(path, prefix); path == "" {
 		return "/"
 	}
 	return path
@@ -469,76 +430,5 @@ func (s *Session) Close() error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), s.timeout)
 	defer cancel()
-	return s.close(ctx)
-}
-
-func (l *handle) close(ctx context.Context) error {
-	if l.readOnly {
-		l.letGo()
-		return nil
-	}
-	if local, err := l.closeLocal(); local {
-		return err
-	}
-	if l.closing.Swap(true) {
-		select {
-		case <-l.done:
-			return l.closedBefore(&Error{Op: "close session", Code: ErrClosed, MaybeApplied: true})
-		case <-ctx.Done():
-			return l.closedBefore(&Error{Op: "close session", Code: ErrUnavailable, MaybeApplied: true, Err: ensemble.Cause(ctx)})
-		}
-	}
-	l.mu.Lock()
-	over := l.state > StateSuspended
-	if !over {
-		l.lapse(ErrClosed) // the local end comes first (HELD-S5)
-	}
-	l.mu.Unlock()
-	if over {
-		return l.closedBefore(&Error{Op: "close session", Code: ErrClosed, Err: public(l.m.ensemble.Failure())})
-	}
-	c := ensemble.NewCall(state.AppendRequest(nil, &state.Request{Kind: state.ReqClose, Session: l.id, Mark: l.mark}))
-	known := func(out state.Outcome, err error) {
-		if err == nil {
-			l.auditedClose(out, nil)
-			l.m.audit.recordEphemerals(l.id, c.Gone, out)
-		}
-	}
-	out, err := submit(ctx, l.m.ensemble, "close session", "", c, known)
-	if known(out, err); err != nil {
-		l.auditedClose(out, err)
-	}
-	l.ended.Store(int64(out.Zxid))
-	l.m.forget(l)
-	if e, ok := errors.AsType[*Error](err); ok {
-		return l.unlessGone(e)
-	}
-	if out.Code != 0 && out.Code != ErrSessionExpired {
-		return &Error{Op: "close session", Code: out.Code}
-	}
-	return nil
-}
-
-// closedBefore is unlessGone for a session that nothing more is asked for: only that it may live on is worth a record.
-func (l *handle) closedBefore(why *Error) error {
-	err := l.unlessGone(why)
-	if err != nil {
-		l.auditedClose(state.Outcome{}, err)
-	}
-	return err
-}
-
-// unlessGone returns nil if the state shows that the session is over, whoever has ended it. Otherwise nobody here knows: it
-// returns why, and what that means.
-func (l *handle) unlessGone(why *Error) error {
-	var now *state.Session
-	l.m.fsm.reading(func() { now = l.m.fsm.st.Session(l.id) })
-	switch {
-	case now == nil && l.scope.Load() == scopeEnsemble:
-		return nil
-	case now != nil && now.Mark != l.mark:
-		return &Error{Op: why.Op, Code: ErrSessionMoved}
-	}
-	why.Err = errors.Join(fmt.Errorf("the session may live on until its timeout of %v", l.timeout), why.Err)
-	return why
+	return s.backend.close(ctx)
 }

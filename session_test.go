@@ -46,9 +46,9 @@ func TestLeaseByClock(t *testing.T) {
 			var slept, step time.Duration
 			m.clock.Slept = func() (time.Duration, bool) { return slept, true }
 			m.clock.Start(func() time.Time { return time.Now().Add(step) })
-			l := newHandle(m, 1, 1, SessionConfig{Timeout: timeout}, time.Now().Add(-tc.ago)) // without its timer
+			l := newHosted(m, 1, 1, SessionConfig{Timeout: timeout}, time.Now().Add(-tc.ago)) // without its timer
 			defer l.finish(StateClosed, ErrClosed)
-			s := &Session{handle: l}
+			s := &Session{handle: &l.handle}
 			lease := s.Context()
 			step = tc.step
 			slept = max(tc.step, 0)
@@ -163,7 +163,8 @@ func TestSilentLocalSession(t *testing.T) {
 	}
 	before := m.Applied()
 	s.mu.Lock()
-	s.touched = s.touched.Add(-s.timeout)
+	h := s.backend.(*hostedSession)
+	h.touched = h.touched.Add(-s.timeout)
 	s.mu.Unlock()
 	_, err = m.Attach(ctx, s.id, s.Listener().Password(), SessionConfig{})
 	if !errors.Is(err, ErrSessionExpired) || m.Applied() != before || m.Stats().LocalSessions != 0 {

@@ -141,8 +141,8 @@ func (m *Member) Stats() Stats {
 		size := m.fsm.st.Size()
 		st.Applied, st.Znodes, st.Ephemerals, st.Sessions = m.fsm.st.Zxid, size.Znodes, size.Ephemerals, size.Sessions
 		st.DataBytes, st.KeptBytes = size.Bytes, size.Kept
-		for _, l := range m.fsm.handles {
-			if l.readOnly || l.scope.Load() != scopeEnsemble {
+		for _, h := range m.fsm.handles {
+			if h.readOnly || h.scope.Load() != scopeEnsemble {
 				st.LocalSessions++
 			}
 		}

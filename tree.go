@@ -5,7 +5,6 @@ package zk
 import (
 	"context"
 	"iter"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -49,37 +48,34 @@ const (
 // Fresh makes a local read fail with ErrStale if this member has heard of no leader for longer than d (P8).
 func Fresh(d time.Duration) ReadOption { return -ReadOption(max(d, 1)) }
 
-// read runs fn on the state, under the read lock, as fresh as the options ask for.
-func (s *Session) read(ctx context.Context, op, path string, opts []ReadOption, fn func(st *state.State) Code) error {
-	if err := s.begin(ctx, op, path); err != nil {
+// beginRead checks a read of at.path, maps that path to at.full, and waits until
+// the backend is as fresh as opts demand.
+func (s *Session) beginRead(ctx context.Context, at *target, opts []ReadOption) error {
+	at.full = s.full(at.path)
+	if err := s.checkPath(at.op, at.path, at.full); err != nil {
 		return err
 	}
-	for _, o := range opts {
-		switch {
-		case o < 0:
-			if heard := s.m.ensemble.Heard(); heard > time.Duration(-o) {
-				return &Error{Op: op, Path: path, Code: ErrStale}
-			}
-		case o == Linearizable:
-			if s.readOnly {
-				return refuse(op, path, ErrNotReadOnly, readOnlyText)
-			}
-			if err := awaitCommitted(ctx, s.m.ensemble, op, path); err != nil {
-				return err
-			}
+	if err := s.begin(ctx, at.op, at.path); err != nil || len(opts) == 0 {
+		return err
+	}
+	return s.awaitFresh(ctx, at, opts)
+}
+
+// awaitFresh applies the options of a read, in order.
+func (s *Session) awaitFresh(ctx context.Context, at *target, opts []ReadOption) error {
+	for _, opt := range opts {
+		if opt == ReadYourWrites || opt == Local { // every read is that fresh
+			continue
 		}
-	}
-	if err := awaitReadable(ctx, s.m.ensemble, op, path); err != nil {
-		return err
-	}
-	code := Code(0)
-	s.m.fsm.reading(func() { code = fn(s.m.fsm.st) })
-	s.m.stats.reads.Add(1)
-	if code != 0 {
-		return s.refused(op, path, code)
+		if err := s.backend.sync(ctx, *at, opt); err != nil {
+			return err
+		}
 	}
 	return nil
 }
+
+// znode gives a backend's znode the path that the caller knows it by.
+func (s *Session) znode(n *node) Znode { return Znode{s.local(n.path), n.data, publicStat(n.stat)} }
 
 // awaitCommitted returns once this member has applied every write that was
 // acknowledged anywhere before the call.
@@ -99,30 +95,6 @@ func awaitReadable(ctx context.Context, e *ensemble.Ensemble, op, path string) e
 	return nil
 }
 
-// node finds a znode and checks that the session may read it (DM-46).
-func (s *Session) node(st *state.State, full string) (*state.Znode, Code) {
-	return st.Get(full, s.identities())
-}
-
-func (s *Session) get(ctx context.Context, op, path string, opts []ReadOption, also func(full string, n *state.Znode) Code) (data string, null bool, st state.Stat, err error) {
-	full := s.full(path)
-	if err = s.checkPath(op, path, full); err != nil {
-		return
-	}
-	err = s.read(ctx, op, path, opts, func(t *state.State) Code {
-		n, code := s.node(t, full)
-		if code != 0 {
-			return code
-		}
-		data, null, st = n.Data, n.Null, n.Stat()
-		if also != nil {
-			return also(full, n)
-		}
-		return 0
-	})
-	return
-}
-
 func copied(data string, null bool) []byte {
 	if null {
 		return nil
@@ -132,7 +104,15 @@ func copied(data string, null bool) []byte {
 
 // Get returns a copy of a znode's data, or nil if it is null, and its Stat. Errors: ErrNoNode, ErrNoAuth.
 func (s *Session) Get(ctx context.Context, path string, opt ...ReadOption) ([]byte, Stat, error) {
-	data, null, st, err := s.get(ctx, "get", path, opt, nil)
+	return s.get(ctx, path, opt, nil)
+}
+
+func (s *Session) get(ctx context.Context, path string, opts []ReadOption, w *receiver) ([]byte, Stat, error) {
+	at := target{op: "get", path: path}
+	if err := s.beginRead(ctx, &at, opts); err != nil {
+		return nil, Stat{}, err
+	}
+	data, null, st, err := s.backend.get(ctx, at, w)
 	if err != nil {
 		return nil, Stat{}, err
 	}
@@ -141,7 +121,11 @@ func (s *Session) Get(ctx context.Context, path string, opt ...ReadOption) ([]by
 
 // GetString is Get without the copy.
 func (s *Session) GetString(ctx context.Context, path string, opt ...ReadOption) (string, Stat, error) {
-	data, _, st, err := s.get(ctx, "get", path, opt, nil)
+	at := target{op: "get", path: path}
+	if err := s.beginRead(ctx, &at, opt); err != nil {
+		return "", Stat{}, err
+	}
+	data, _, st, err := s.backend.get(ctx, at, nil)
 	if err != nil {
 		return "", Stat{}, err
 	}
@@ -150,11 +134,16 @@ func (s *Session) GetString(ctx context.Context, path string, opt ...ReadOption)
 
 // Exists returns a znode's Stat. It is false if there is no such znode. Error: ErrNoAuth (DM-45).
 func (s *Session) Exists(ctx context.Context, path string, opt ...ReadOption) (Stat, bool, error) {
-	_, _, st, err := s.get(ctx, "exists", path, opt, nil)
-	if err != nil {
-		if isCode(err, ErrNoNode) {
-			err = nil
-		}
+	return s.exists(ctx, path, opt, nil)
+}
+
+func (s *Session) exists(ctx context.Context, path string, opts []ReadOption, w *receiver) (Stat, bool, error) {
+	at := target{op: "exists", path: path}
+	if err := s.beginRead(ctx, &at, opts); err != nil {
+		return Stat{}, false, err
+	}
+	st, ok, err := s.backend.exists(ctx, at, w)
+	if err != nil || !ok {
 		return Stat{}, false, err
 	}
 	return publicStat(st), true, nil
@@ -168,67 +157,19 @@ func isCode(err error, c Code) bool {
 // Children returns the names of a znode's children in byte order, and its Stat. Errors: ErrNoNode, ErrNoAuth. For
 // large directories use ChildrenSeq.
 func (s *Session) Children(ctx context.Context, path string, opt ...ReadOption) ([]string, Stat, error) {
-	names, st, err := s.children(ctx, "children", path, opt, nil)
+	return s.children(ctx, path, opt, nil)
+}
+
+func (s *Session) children(ctx context.Context, path string, opts []ReadOption, w *receiver) ([]string, Stat, error) {
+	at := target{op: "children", path: path}
+	if err := s.beginRead(ctx, &at, opts); err != nil {
+		return nil, Stat{}, err
+	}
+	names, st, err := s.backend.children(ctx, at, w)
 	if err != nil {
 		return nil, Stat{}, err
 	}
 	return names, publicStat(st), nil
-}
-
-func (s *Session) children(ctx context.Context, op, path string, opts []ReadOption, also func(full string, n *state.Znode) Code) (names []string, st state.Stat, err error) {
-	var l lister
-	_, _, st, err = s.get(ctx, op, path, opts, func(full string, n *state.Znode) Code {
-		l.take(s.m.fsm, n)
-		if also != nil {
-			return also(full, n)
-		}
-		return 0
-	})
-	return l.all(s.m.stats), st, err
-}
-
-// lister has the names of a znode's children. Those of a large directory it reads when the lock is free again: nobody waits for it.
-type lister struct {
-	names []string
-	rest  *state.Content
-}
-
-// take needs the lock for reading.
-func (l *lister) take(f *fsm, n *state.Znode) {
-	if n.NumChildren() <= countAtOnce {
-		l.read(&n.Content)
-		return
-	}
-	f.detaching.Lock()
-	defer f.detaching.Unlock()
-	l.rest = n.Detached()
-}
-
-func (l *lister) read(c *state.Content) {
-	l.names = make([]string, 0, c.NumChildren())
-	state.ChildrenAfter(c, "", "", func(n *state.Znode) bool {
-		l.names = append(l.names, state.BaseName(n.Path))
-		return true
-	})
-}
-
-func (l *lister) all(stats *counters) []string {
-	if l.rest != nil {
-		l.read(l.rest)
-	}
-	stats.scanned.Add(int64(len(l.names)))
-	return l.names
-}
-
-// firstPage is how many children are read at first, so that who looks for the first of a kind goes over few others;
-// nextPage grows from there.
-const firstPage = 8
-
-func nextPage[T any](page []T, most int) []T {
-	if cap(page) >= most {
-		return page[:0]
-	}
-	return make([]T, 0, min(4*cap(page), most))
 }
 
 // ChildrenSeq yields the names of a znode's children in byte order, from the one after the name after, or all for "". It reads
@@ -236,28 +177,27 @@ func nextPage[T any](page []T, most int) []T {
 // once.
 func (s *Session) ChildrenSeq(ctx context.Context, path, after string, opt ...ReadOption) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
-		for page := make([]string, 0, firstPage); ; page = nextPage(page, 4*state.Chunk) {
-			_, _, _, err := s.get(ctx, "children", path, opt, func(full string, n *state.Znode) Code {
-				state.ChildrenAfter(&n.Content, full, after, func(c *state.Znode) bool {
-					page = append(page, state.BaseName(c.Path))
-					return len(page) < cap(page)
-				})
-				s.m.stats.scanned.Add(int64(len(page)))
-				return 0
-			})
+		at := target{op: "children", path: path}
+		for buf := []string(nil); ; {
+			if err := s.beginRead(ctx, &at, opt); err != nil {
+				yield("", err)
+				return
+			}
+			p, err := s.backend.scanNames(ctx, at, after, buf)
 			if err != nil {
 				yield("", err)
 				return
 			}
-			for _, name := range page {
+			names := p.slots()
+			for _, name := range names[:p.n] {
 				if !yield(name, nil) {
 					return
 				}
 			}
-			if len(page) < cap(page) {
+			if p.n < len(names) {
 				return
 			}
-			after, opt = page[len(page)-1], nil
+			after, opt, buf = names[p.n-1], nil, p.nextBuffer(4*state.Chunk)
 		}
 	}
 }
@@ -271,38 +211,27 @@ func (s *Session) Sequential(ctx context.Context, path string, opt ...ReadOption
 // SequentialAfter is Sequential for the children that follow one called after in that order, whether it is still there or not; "" for all.
 func (s *Session) SequentialAfter(ctx context.Context, path, after string, opt ...ReadOption) iter.Seq2[Znode, error] {
 	return func(yield func(Znode, error) bool) {
-		var last *state.Znode
-		if after != "" {
-			last = &state.Znode{Path: strings.TrimSuffix(s.full(path), "/") + "/" + after}
-		}
-		for page := make([]Znode, 0, firstPage); ; page = nextPage(page, state.Chunk) {
-			_, _, _, err := s.get(ctx, "children", path, opt, func(full string, n *state.Znode) Code {
-				passed := int64(0)
-				n.Numbered(last, func(c *state.Znode) bool {
-					passed++
-					if c.ACL.Allows(PermRead, s.identities()) {
-						st := c.Stat()
-						page = append(page, Znode{s.local(c.Path), c.Data, publicStat(st)})
-					}
-					last = c
-					return len(page) < cap(page)
-				})
-				s.m.stats.scanned.Add(passed)
-				return 0
-			})
+		at, last := target{op: "children", path: path}, after
+		for buf := []node(nil); ; {
+			if err := s.beginRead(ctx, &at, opt); err != nil {
+				yield(Znode{}, err)
+				return
+			}
+			p, err := s.backend.scanNumbered(ctx, at, last, buf)
 			if err != nil {
 				yield(Znode{}, err)
 				return
 			}
-			for _, z := range page {
-				if !yield(z, nil) {
+			nodes := p.slots()
+			for i := range p.n {
+				if !yield(s.znode(&nodes[i]), nil) {
 					return
 				}
 			}
-			if len(page) < cap(page) {
+			if p.n < len(nodes) {
 				return
 			}
-			opt = nil
+			last, opt, buf = state.BaseName(nodes[p.n-1].path), nil, p.nextBuffer(state.Chunk)
 		}
 	}
 }
@@ -312,69 +241,35 @@ func (s *Session) SequentialAfter(ctx context.Context, path, after string, opt .
 // it must only look at the name. If the session may not read the sibling, it gets only its path, which Children shows too.
 // Errors: ErrNoNode if path is gone, ErrNoAuth.
 func (s *Session) Preceding(ctx context.Context, path string, match func(name string) bool, opt ...ReadOption) (Znode, bool, error) {
-	var found Znode
-	ok := false
-	full := s.full(path)
 	if match == nil {
 		return Znode{}, false, &Error{Op: "preceding", Path: path, Code: ErrBadArguments, Err: errNilFunction}
 	}
-	if err := s.checkPath("preceding", path, full); err != nil {
+	at := target{op: "preceding", path: path}
+	if err := s.beginRead(ctx, &at, opt); err != nil {
 		return Znode{}, false, err
 	}
-	err := s.read(ctx, "preceding", path, opt, func(t *state.State) Code {
-		if full == "/" {
-			return ErrNoNode
-		}
-		n, code := s.node(t, full)
-		if code != 0 {
-			return code
-		}
-		if _, code = s.node(t, state.ParentPath(full)); code != 0 {
-			return code
-		}
-		passed := int64(0)
-		o := t.Precedes(n, func(name string) bool {
-			passed++
-			return match(name)
-		})
-		s.m.stats.scanned.Add(passed)
-		if o != nil {
-			ok = true
-			found.Path = s.local(o.Path)
-			if o.ACL.Allows(PermRead, s.identities()) {
-				st := o.Stat()
-				found.Data, found.Stat = o.Data, publicStat(st)
-			}
-		}
-		return 0
-	})
-	return found, ok, err
+	n, readable, err := s.backend.preceding(ctx, at, match)
+	switch {
+	case err != nil || n.path == "":
+		return Znode{}, false, err
+	case !readable:
+		return Znode{Path: s.local(n.path)}, true, nil
+	}
+	return s.znode(&n), true, nil
 }
 
 // GetACL returns a znode's access control list. Without PermAdmin the hashes of digest identities are hidden
 // (DM-50). Errors: ErrNoNode, ErrNoAuth.
 func (s *Session) GetACL(ctx context.Context, path string, opt ...ReadOption) ([]ACL, Stat, error) {
-	full := s.full(path)
-	if err := s.checkPath("get acl", path, full); err != nil {
+	at := target{op: "get acl", path: path}
+	if err := s.beginRead(ctx, &at, opt); err != nil {
 		return nil, Stat{}, err
 	}
-	acl, st, _, err := s.acl(ctx, path, full, opt)
-	return acl, st, err
-}
-
-func (s *Session) acl(ctx context.Context, path, full string, opts []ReadOption) (acl []ACL, st Stat, z Zxid, err error) {
-	var list []state.ACL
-	var inner state.Stat
-	err = s.read(ctx, "get acl", path, opts, func(t *state.State) Code {
-		z = t.Zxid
-		var code Code
-		list, inner, code = t.GetACL(full, s.identities())
-		return code
-	})
+	acl, st, _, err := s.backend.getACL(ctx, at)
 	if err != nil {
-		return nil, Stat{}, z, err
+		return nil, Stat{}, err
 	}
-	return listedACL(list), publicStat(inner), z, nil
+	return listedACL(acl), publicStat(st), nil
 }
 
 // Sync returns once this member has applied everything that was answered anywhere before the call. A read after it is
@@ -383,13 +278,7 @@ func (s *Session) Sync(ctx context.Context) error {
 	if err := s.begin(ctx, "sync", ""); err != nil {
 		return err
 	}
-	if s.readOnly {
-		return refuse("sync", "", ErrNotReadOnly, readOnlyText)
-	}
-	if err := awaitCommitted(ctx, s.m.ensemble, "sync", ""); err != nil {
-		return err
-	}
-	return nil
+	return s.backend.sync(ctx, target{op: "sync"}, Linearizable)
 }
 
 // Walk yields root and everything below it as it was at one zxid, with the children of each directory in order. If the session
@@ -423,22 +312,27 @@ func (s *Session) Walk(ctx context.Context, root string, opt ...ReadOption) iter
 // together may keep 256 MiB of that. Beyond it the oldest View ends, and its methods fail with ErrViewExpired. A View is for one
 // goroutine.
 type View struct {
-	fsm     *fsm
-	stats   *counters
-	view    *state.View
-	session *Session // whose permissions and paths apply; nil for trusted code
-	done    atomic.Bool
+	source viewSource
+	prefix string // of the Session, see Session.Sub
+	done   atomic.Bool
 }
 
 // View calls fn with a frozen picture of everything that the session may read.
 func (s *Session) View(ctx context.Context, fn func(*View) error, opt ...ReadOption) error {
-	v := &View{fsm: s.m.fsm, stats: s.m.stats, session: s}
 	if fn == nil {
 		return &Error{Op: "view", Code: ErrBadArguments, Err: errNilFunction}
 	}
-	if err := s.read(ctx, "view", "", opt, func(*state.State) Code { return 0 }); err != nil {
+	if err := s.begin(ctx, "view", ""); err != nil {
 		return err
 	}
+	if err := s.awaitFresh(ctx, &target{op: "view"}, opt); err != nil {
+		return err
+	}
+	v, err := s.backend.openView(ctx)
+	if err != nil {
+		return err
+	}
+	v.prefix = s.prefix
 	return v.run(fn)
 }
 
@@ -458,215 +352,100 @@ func (m *Member) View(ctx context.Context, fn func(*View) error) error {
 	if err := awaitReadable(ctx, m.ensemble, "view", ""); err != nil {
 		return err
 	}
-	return (&View{fsm: m.fsm, stats: &m.stats}).run(fn)
+	return pinView(m.fsm, &m.stats, nil).public.run(fn)
 }
 
 func (v *View) run(fn func(*View) error) error {
-	v.fsm.locked(func() { v.view = v.fsm.st.OpenView(v.fsm.st.Zxid, v.fsm.st.Now, false) })
-	defer v.fsm.Thaw(v.view)
+	defer v.source.release()
 	defer v.done.Store(true)
 	return fn(v)
 }
 
-// at runs fn while the tree stands still.
-func (v *View) at(op, path string, fn func() Code) error {
+// checkOpen rejects a call after the function that was given the View has
+// returned.
+func (v *View) checkOpen(op, path string) error {
 	if v.done.Load() {
 		return &Error{Op: op, Path: path, Code: ErrClosed}
-	}
-	code := Code(0)
-	v.fsm.reading(func() {
-		if v.view.Expired {
-			code = ErrViewExpired
-		} else {
-			code = fn()
-		}
-	})
-	if code != 0 {
-		why := ""
-		switch code {
-		case ErrBadArguments:
-			why = state.BadPath(path)
-		case ErrViewExpired:
-			why = "it was open while more than 256 MiB were changed"
-		}
-		return refuse(op, path, code, why)
 	}
 	return nil
 }
 
-func (v *View) full(path string) string {
-	if v.session == nil {
-		return path
-	}
-	return v.session.full(path)
-}
+func (v *View) target(op, path string) target { return target{op, path, addPrefix(v.prefix, path)} }
 
-func (v *View) znode(n *state.Znode, c *state.Content) Znode {
-	st := c.Stat()
-	path := n.Path
-	if v.session != nil {
-		path = v.session.local(path)
-	}
-	return Znode{path, c.Data, publicStat(st)}
-}
-
-func (v *View) readable(c *state.Content) bool {
-	return v.session == nil || c.ACL.Allows(PermRead, v.session.identities())
-}
-
-// find returns a znode and its content in the view.
-func (v *View) find(path string) (*state.Znode, *state.Content, Code) {
-	full := v.full(path)
-	if state.BadPath(path) != "" || state.BadPath(full) != "" {
-		return nil, nil, ErrBadArguments
-	}
-	n, c := v.view.Get(full)
-	switch {
-	case c == nil:
-		return nil, nil, ErrNoNode
-	case !v.readable(c):
-		return nil, nil, ErrNoAuth
-	}
-	return n, c, 0
+func (v *View) znode(n *node) Znode {
+	return Znode{trimPrefix(v.prefix, n.path), n.data, publicStat(n.stat)}
 }
 
 // Zxid returns the zxid whose state the View shows.
-func (v *View) Zxid() Zxid { return v.view.Zxid }
+func (v *View) Zxid() Zxid { return v.source.zxid() }
 
 // Get returns a znode. Errors: ErrNoNode, ErrNoAuth, ErrViewExpired, ErrBadArguments.
 func (v *View) Get(path string) (z Znode, err error) {
-	err = v.at("get", path, func() Code {
-		n, c, code := v.find(path)
-		if code == 0 {
-			z = v.znode(n, c)
-		}
-		return code
-	})
-	return z, err
+	if err := v.checkOpen("get", path); err != nil {
+		return Znode{}, err
+	}
+	n, err := v.source.get(v.target("get", path))
+	if err != nil {
+		return Znode{}, err
+	}
+	return v.znode(&n), nil
 }
 
 // Children yields the names of a znode's children in byte order.
 func (v *View) Children(path string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
-		after, page := "", make([]string, 0, state.Chunk)
-		for more := true; more; {
-			page = page[:0]
-			err := v.at("children", path, func() Code {
-				_, c, code := v.find(path)
-				if code == 0 {
-					state.ChildrenAfter(c, v.full(path), after, func(n *state.Znode) bool {
-						page = append(page, state.BaseName(n.Path))
-						return len(page) < cap(page)
-					})
-					v.stats.scanned.Add(int64(len(page)))
-				}
-				return code
-			})
+		for at, after := v.target("children", path), ""; ; {
+			if err := v.checkOpen(at.op, path); err != nil {
+				yield("", err)
+				return
+			}
+			names, n, err := v.source.scanNames(at, after)
 			if err != nil {
 				yield("", err)
 				return
 			}
-			for _, name := range page {
+			for _, name := range names[:n] {
 				if !yield(name, nil) {
 					return
 				}
 			}
-			if more = len(page) == cap(page); more {
-				after = page[len(page)-1]
+			if n < len(names) {
+				return
 			}
+			after = names[n-1]
 		}
 	}
 }
 
 // Prev returns the name of the child of path that comes before name in byte order. It is false if there is none.
 func (v *View) Prev(path, name string) (prev string, ok bool, err error) {
-	err = v.at("prev", path, func() Code {
-		_, c, code := v.find(path)
-		if code == 0 {
-			if n := state.ChildBefore(c, v.full(path), name); n != nil {
-				prev, ok = state.BaseName(n.Path), true
-				v.stats.scanned.Add(1)
-			}
-		}
-		return code
-	})
-	return prev, ok, err
-}
-
-// each calls fn for root and everything below it, whether or not it can be read. fn runs under the lock.
-func (v *View) each(root string, fn func(*state.Znode, *state.Content)) error {
-	var walk *state.Walker
-	for more := true; more; {
-		err := v.at("walk", root, func() Code {
-			if walk == nil {
-				if _, _, code := v.find(root); code != 0 {
-					return code
-				}
-				walk = state.NewWalker(v.view, v.full(root))
-			}
-			passed := int64(0)
-			for range state.Chunk {
-				n, c := walk.Next()
-				if more = n != nil; !more {
-					break
-				}
-				passed++
-				fn(n, c)
-			}
-			v.stats.scanned.Add(passed)
-			return 0
-		})
-		if err != nil {
-			return err
-		}
+	if err := v.checkOpen("prev", path); err != nil {
+		return "", false, err
 	}
-	return nil
+	return v.source.prev(v.target("prev", path), name)
 }
 
 // Walk yields root and everything below it, parents before their children, with the children of each directory in byte order. If
 // the session may not read a znode, it leaves out that znode and everything below it.
 func (v *View) Walk(root string) iter.Seq2[Znode, error] {
 	return func(yield func(Znode, error) bool) {
-		var walk *state.Walker
-		page := make([]Znode, 0, state.Chunk)
-		hidden := ""
-		for more := true; more; {
-			page = page[:0]
-			err := v.at("walk", root, func() Code {
-				if walk == nil {
-					if _, _, code := v.find(root); code != 0 {
-						return code
-					}
-					walk = state.NewWalker(v.view, v.full(root))
-				}
-				passed := int64(0)
-				for range state.Chunk {
-					n, c := walk.Next()
-					if n == nil {
-						more = false
-						break
-					}
-					passed++
-					if hidden != "" && state.Within(hidden, n.Path) {
-						continue
-					}
-					if !v.readable(c) {
-						hidden = n.Path
-						continue
-					}
-					page = append(page, v.znode(n, c))
-				}
-				v.stats.scanned.Add(passed)
-				return 0
-			})
+		for w := v.source.walk(v.target("walk", root)); ; {
+			if err := v.checkOpen("walk", root); err != nil {
+				yield(Znode{}, err)
+				return
+			}
+			nodes, more, err := w.next()
 			if err != nil {
 				yield(Znode{}, err)
 				return
 			}
-			for _, z := range page {
-				if !yield(z, nil) {
+			for i := range nodes {
+				if !yield(v.znode(&nodes[i]), nil) {
 					return
 				}
+			}
+			if !more {
+				return
 			}
 		}
 	}

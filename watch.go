@@ -156,7 +156,7 @@ func (w *watch) unlink() {
 
 // receiver is where events go: a channel of its own, or a sink that a listener or the engine provides.
 type receiver struct {
-	session *handle
+	session *hostedSession      // set by the backend
 	watches map[watchKey]*watch // guarded by the table's mutex, like everything below
 	one     *watch              // the only watch of most receivers; watches is nil then
 	ch      chan Event
@@ -170,8 +170,8 @@ type receiver struct {
 	dropping bool   // since an overflow marker was sent
 	missed   uint64 // the batch in which it was so: whoever receives the marker and reads again sees the whole batch
 	ended    bool
-	lost     bool   // it ended with its session
-	ending   func() // called once, when the receiver has ended
+	lost     bool        // it ended with its session
+	ending   func() bool // detaches it from the context of endWith
 }
 
 type watchKey struct {
@@ -225,11 +225,11 @@ func watchedPath(path string) string {
 func (t *watchTable) register(r *receiver, path string, child bool, mode watchMode) Code {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	l := r.session
-	if r.ended || l.over {
+	h := r.session
+	if r.ended || h.over {
 		return ErrSessionExpired
 	}
-	if key := (watchKey{path, child, mode}); r.watches[key] == nil && (r.one == nil || r.one.key() != key) && l.watching+state.Weight(path) > l.mayWatch {
+	if key := (watchKey{path, child, mode}); r.watches[key] == nil && (r.one == nil || r.one.key() != key) && h.watching+state.Weight(path) > h.limits.watches {
 		return ErrThrottled
 	}
 	t.addLocked(r, path, child, mode)
@@ -239,15 +239,15 @@ func (t *watchTable) register(r *receiver, path string, child bool, mode watchMo
 // addLocked adds a watch for a receiver that lives and may have it. That it is there already is fine: registration is a set
 // operation (WT-3).
 func (t *watchTable) addLocked(r *receiver, path string, child bool, mode watchMode) {
-	l, key := r.session, watchKey{path, child, mode}
+	h, key := r.session, watchKey{path, child, mode}
 	if r.watches[key] != nil || r.one != nil && r.one.key() == key {
 		return
 	}
-	if l.receivers == nil {
-		l.receivers = map[*receiver]struct{}{}
+	if h.receivers == nil {
+		h.receivers = map[*receiver]struct{}{}
 	}
-	l.receivers[r] = struct{}{}
-	l.watching += state.Weight(path)
+	h.receivers[r] = struct{}{}
+	h.watching += state.Weight(path)
 	w := &watch{to: r, path: path, child: child, mode: mode}
 	switch {
 	case strings.HasPrefix(path, neverFires): // the receiver alone knows it
@@ -400,11 +400,11 @@ func (t *watchTable) tell(l *watchList, path string, ev Event, acl *state.Access
 }
 
 // reads tells whether the session may read what has that list. The znodes of a large change have few lists.
-func (l *handle) reads(acl *state.AccessList) bool {
-	if ids := l.ids.Load(); l.asked.acl != acl || l.asked.ids != ids {
-		l.asked.acl, l.asked.ids, l.asked.may = acl, ids, acl.Allows(PermRead, *ids)
+func (h *hostedSession) reads(acl *state.AccessList) bool {
+	if ids := h.ids.Load(); h.asked.acl != acl || h.asked.ids != ids {
+		h.asked.acl, h.asked.ids, h.asked.may = acl, ids, acl.Allows(PermRead, *ids)
 	}
-	return l.asked.may
+	return h.asked.may
 }
 
 // post hands one event over; it never blocks.
@@ -453,6 +453,29 @@ func (t *watchTable) end(r *receiver, last *Event) {
 	t.endLocked(r, last)
 }
 
+// endWith ends a receiver when ctx is canceled. No goroutine waits for that.
+func (t *watchTable) endWith(ctx context.Context, r *receiver) {
+	if ctx.Done() == nil {
+		return
+	}
+	stop := context.AfterFunc(ctx, func() { t.end(r, nil) })
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if r.ended {
+		stop()
+		return
+	}
+	r.ending = stop
+}
+
+// hasEnded reports whether a receiver has ended, and whether it did so with its
+// session.
+func (t *watchTable) hasEnded(r *receiver) (ended, lost bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return r.ended, r.lost
+}
+
 func (t *watchTable) endLocked(r *receiver, last *Event) {
 	if r.ended {
 		return
@@ -484,20 +507,20 @@ func (t *watchTable) endLocked(r *receiver, last *Event) {
 
 // endSession ends every receiver of a session; each hears the state it ended in (D30). Where there are many it is done
 // beside, for the caller holds everybody up; events are not told to them any more.
-func (t *watchTable) endSession(l *handle, st State) {
+func (t *watchTable) endSession(h *hostedSession, st State) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	l.over = true
+	h.over = true
 	last := Event{Type: EventSession, State: st}
-	if l.watching > countAtOnce && t.beside != nil && t.beside(func() { t.endMany(l, last) }) {
+	if h.watching > countAtOnce && t.beside != nil && t.beside(func() { t.endMany(h, last) }) {
 		return
 	}
-	for r := range l.receivers {
+	for r := range h.receivers {
 		t.endLocked(r, &last)
 	}
 }
 
-func (t *watchTable) endMany(l *handle, last Event) {
+func (t *watchTable) endMany(h *hostedSession, last Event) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	passed := 0
@@ -507,7 +530,7 @@ func (t *watchTable) endMany(l *handle, last Event) {
 			t.mu.Lock()
 		}
 	}
-	for r := range l.receivers {
+	for r := range h.receivers {
 		watches := r.watches
 		r.watches = nil
 		t.endLocked(r, &last)
@@ -568,35 +591,8 @@ func (t *watchTable) difference(old, now *state.State) {
 	}
 }
 
-// one sets a one-shot watch; the caller holds the read lock.
-func (s *Session) one(r *receiver, full string, child bool) Code {
-	return s.m.watches.register(r, full, child, watchOnce)
-}
-
 func (s *Session) oneShot() *receiver {
-	return &receiver{session: s.handle, ch: make(chan Event, 1), once: true, prefix: s.prefix}
-}
-
-// until ends a receiver when ctx does; no goroutine waits for that.
-func (s *Session) until(ctx context.Context, r *receiver) {
-	if ctx.Done() == nil {
-		return
-	}
-	stop := context.AfterFunc(ctx, func() { s.m.watches.end(r, nil) })
-	t := s.m.watches
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if r.ended {
-		stop()
-		return
-	}
-	before := r.ending
-	r.ending = func() {
-		stop()
-		if before != nil {
-			before()
-		}
-	}
+	return &receiver{ch: make(chan Event, 1), once: true, prefix: s.prefix}
 }
 
 // GetW is Get with a one-shot watch on the znode's data. The channel yields one event and is then closed. The event comes when
@@ -604,39 +600,21 @@ func (s *Session) until(ctx context.Context, r *receiver) {
 // event. If Get fails, no watch is left.
 func (s *Session) GetW(ctx context.Context, path string) ([]byte, Stat, <-chan Event, error) {
 	r := s.oneShot()
-	data, null, st, err := s.get(ctx, "get", path, nil, func(full string, _ *state.Znode) Code { return s.one(r, full, false) })
+	data, st, err := s.get(ctx, path, nil, r)
 	if err != nil {
 		return nil, Stat{}, nil, err
 	}
-	s.until(ctx, r)
-	return copied(data, null), publicStat(st), r.ch, nil
+	return data, st, r.ch, nil
 }
 
 // ExistsW is Exists with a one-shot watch, which it sets whether or not the znode exists. The channel yields one event when the
 // znode is created, changed or deleted. Otherwise it works as GetW.
 func (s *Session) ExistsW(ctx context.Context, path string) (Stat, bool, <-chan Event, error) {
 	r := s.oneShot()
-	full := s.full(path)
-	if err := s.checkPath("exists", path, full); err != nil {
-		return Stat{}, false, nil, err
-	}
-	var st Stat
-	ok := false
-	err := s.read(ctx, "exists", path, nil, func(t *state.State) Code {
-		n, code := s.node(t, full)
-		switch code {
-		case 0:
-			inner := n.Stat()
-			st, ok = publicStat(inner), true
-		case ErrNoAuth:
-			return code
-		}
-		return s.one(r, full, false)
-	})
+	st, ok, err := s.exists(ctx, path, nil, r)
 	if err != nil {
 		return Stat{}, false, nil, err
 	}
-	s.until(ctx, r)
 	return st, ok, r.ch, nil
 }
 
@@ -644,12 +622,11 @@ func (s *Session) ExistsW(ctx context.Context, path string) (Stat, bool, <-chan 
 // deleted, or the znode itself is deleted. Otherwise it works as GetW.
 func (s *Session) ChildrenW(ctx context.Context, path string) ([]string, Stat, <-chan Event, error) {
 	r := s.oneShot()
-	names, st, err := s.children(ctx, "children", path, nil, func(full string, _ *state.Znode) Code { return s.one(r, full, true) })
+	names, st, err := s.children(ctx, path, nil, r)
 	if err != nil {
 		return nil, Stat{}, nil, err
 	}
-	s.until(ctx, r)
-	return names, publicStat(st), r.ch, nil
+	return names, st, r.ch, nil
 }
 
 // Watch is a persistent watch. It survives a change of leader, and the deletion and creation of its path. It ends with its
@@ -665,7 +642,7 @@ type Watch struct {
 // Watch reports what happens to path, which need not exist. It ends with ctx, with Close, or with the session. At most
 // Config.WatchBuffer events wait for a slow consumer, which then gets an EventOverflow.
 func (s *Session) Watch(ctx context.Context, path string, kind WatchKind) (*Watch, error) {
-	return s.watch(ctx, path, kind, &receiver{ch: make(chan Event, s.m.cfg.WatchBuffer+2)})
+	return s.watch(ctx, path, kind, &receiver{ch: make(chan Event, s.limits.watchBuffer+2)})
 }
 
 // WatchFunc is Watch for consumers that must not lose an event. It calls fn with each event, in order, before any read can show
@@ -687,28 +664,15 @@ func (s *Session) watch(ctx context.Context, path string, kind WatchKind, r *rec
 	if kind > WatchChildSet {
 		return nil, refuse("watch", path, ErrBadArguments, "unknown kind of watch")
 	}
-	r.session, r.prefix = s.handle, s.prefix
-	w := &Watch{s: s, ctx: ctx, r: r}
-	err := s.read(ctx, "watch", path, nil, func(t *state.State) Code {
-		w.from = t.Zxid
-		switch kind {
-		case WatchSubtree:
-			return s.m.watches.register(w.r, full, false, watchRecursive)
-		case WatchChildSet:
-			return s.m.watches.register(w.r, full, true, watchChildSet)
-		}
-		code := s.m.watches.register(w.r, full, false, watchPersistent)
-		if code == 0 {
-			code = s.m.watches.register(w.r, full, true, watchPersistent)
-		}
-		return code
-	})
-	if err != nil {
-		w.Close() // of two watches one may be there
+	if err := s.begin(ctx, "watch", path); err != nil {
 		return nil, err
 	}
-	s.until(ctx, w.r)
-	return w, nil
+	r.prefix = s.prefix
+	from, err := s.backend.watch(ctx, target{"watch", path, full}, kind, r)
+	if err != nil {
+		return nil, err
+	}
+	return &Watch{s: s, ctx: ctx, r: r, from: from}, nil
 }
 
 // Events returns the channel of events, in the order of zxids. Equal events in a row come as one. The watch closes the channel:
@@ -720,10 +684,7 @@ func (w *Watch) From() Zxid { return w.from }
 
 // Err returns why Events was closed: ctx's error, ErrSessionExpired, or ErrClosed after Close. Before that it is nil.
 func (w *Watch) Err() error {
-	t := w.s.m.watches
-	t.mu.Lock()
-	ended, lost := w.r.ended, w.r.lost
-	t.mu.Unlock()
+	ended, lost := w.s.backend.watchEnded(w.r)
 	switch {
 	case !ended:
 		return nil
@@ -753,7 +714,7 @@ func (w *Watch) All() iter.Seq2[Event, error] {
 }
 
 // Close ends the watch. You may close twice.
-func (w *Watch) Close() { w.s.m.watches.end(w.r, nil) }
+func (w *Watch) Close() { w.s.backend.unwatch(w.r) }
 
 // WatchValue yields a znode as it is now, and again after it has changed. You only get the newest state: a slow consumer skips
 // states, and never falls behind. Stat.Czxid is 0 if the znode does not exist. The loop ends with ctx or the session, and yields

@@ -21,13 +21,13 @@ type watched struct {
 	*state.State
 	stamp state.Stamp
 	table *watchTable
-	lives map[SessionID]*handle
+	lives map[SessionID]*hostedSession
 }
 
 func newWatched() *watched { return newWatchedOf(state.NewestFormat) }
 
 func newWatchedOf(format uint64) *watched {
-	w := &watched{State: state.New(), table: newWatchTable(), lives: map[SessionID]*handle{}}
+	w := &watched{State: state.New(), table: newWatchTable(), lives: map[SessionID]*hostedSession{}}
 	w.stamp = state.Stamp{Now: 1000, Feature: format, Term: 1}
 	w.OpenEpoch(state.Epoch{Cluster: "c", Members: []state.Member{{ID: "m1", Storage: "s1", Addr: "a1"}}}, w.stamp)
 	w.reshape(state.Server{ID: "m1", Voter: true})
@@ -62,9 +62,14 @@ func (w *watched) do(q state.Request) state.Outcome {
 	return out
 }
 
+// newWatcher returns as much of a session as a watch table needs.
+func newWatcher(id SessionID) *hostedSession {
+	return &hostedSession{handle: handle{id: id, limits: limits{watches: defaultWatches}}}
+}
+
 // handle is what a member has of a session.
-func (w *watched) handle(id SessionID, ids ...state.Identity) *handle {
-	l := &handle{id: id, mayWatch: defaultWatches}
+func (w *watched) handle(id SessionID, ids ...state.Identity) *hostedSession {
+	l := newWatcher(id)
 	l.ids.Store(&ids)
 	w.lives[id] = l
 	return l
@@ -153,8 +158,8 @@ func nothingKept(t testing.TB, s *state.State) {
 func TestWatchErrWaitsForHandle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := idleManager(Config{})
-		l := newHandle(m, 1, 1, SessionConfig{Timeout: time.Minute}, time.Now())
-		w := &Watch{s: &Session{handle: l}, ctx: t.Context(), r: &receiver{session: l, ch: make(chan Event, 3)}}
+		l := newHosted(m, 1, 1, SessionConfig{Timeout: time.Minute}, time.Now())
+		w := &Watch{s: &Session{handle: &l.handle}, ctx: t.Context(), r: &receiver{session: l, ch: make(chan Event, 3)}}
 		m.watches.register(w.r, "/x", false, watchPersistent)
 		got := make(chan error, 1)
 		go func() {
@@ -175,7 +180,7 @@ func TestWatchErrWaitsForHandle(t *testing.T) {
 // and all of what comes later (WT-20).
 func TestOverflowIsOfTheWholeRequest(t *testing.T) {
 	m := idleManager(Config{})
-	l := newHandle(m, 1, 1, SessionConfig{Timeout: time.Minute}, time.Now())
+	l := newHosted(m, 1, 1, SessionConfig{Timeout: time.Minute}, time.Now())
 	slow := &receiver{session: l, ch: make(chan Event, 5)}
 	var told []Event
 	marked := false
@@ -262,7 +267,7 @@ func TestDifference(t *testing.T) {
 		act("meanwhile")
 		// Any set of watches, each with a receiver of its own: some walks cover others.
 		table := newWatchTable()
-		l := &handle{id: id, mayWatch: defaultWatches}
+		l := newWatcher(id)
 		l.ids.Store(&[]state.Identity{})
 		type ear struct {
 			kind, path string
@@ -307,7 +312,7 @@ func TestDeletedTreeIsTold(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := newWatched()
 		id := w.open()
-		l := &handle{id: id, mayWatch: defaultWatches}
+		l := newWatcher(id)
 		l.ids.Store(&[]state.Identity{})
 		tables := [2]*watchTable{newWatchTable(), newWatchTable()}
 		var heard [2][]string
@@ -406,7 +411,7 @@ func TestDifferences(t *testing.T) {
 			// Each kind by itself, and all together: a walk that comes by anyway fires the same.
 			for _, together := range []bool{false, true} {
 				table := newWatchTable()
-				l := &handle{id: id, mayWatch: defaultWatches}
+				l := newWatcher(id)
 				l.ids.Store(&[]state.Identity{})
 				var got []string
 				heard := map[string][]string{}
@@ -441,7 +446,7 @@ func TestDifferences(t *testing.T) {
 // Two configurations may have been committed at one zxid: their difference is one all the same (WT-34).
 func TestConfigDifference(t *testing.T) {
 	w := newWatched()
-	l := &handle{id: w.open(), mayWatch: defaultWatches}
+	l := newWatcher(w.open())
 	l.ids.Store(&[]state.Identity{})
 	w.reshape(state.Server{ID: "m1", Voter: true}, state.Server{ID: "m2", Voter: true})
 	old := restored(t, w.State)

@@ -71,7 +71,7 @@ func (s *Session) begin(ctx context.Context, op, path string) error {
 	if err := s.Err(); err != nil {
 		e := &Error{Op: op, Path: path, Code: CodeOf(err)}
 		if e.Code == ErrClosed {
-			e.Err = public(s.m.ensemble.Failure()) // why the member stopped, if it did
+			e.Err = s.backend.failure()
 		}
 		return e
 	}
@@ -159,9 +159,9 @@ func (s *Session) Txn(ctx context.Context, ops ...Op) ([]Result, error) {
 // stopping, writes in late are refused with ErrClosed.
 func (s *Session) TxnLate(ctx context.Context, late func([]Result, error), ops ...Op) ([]Result, error) {
 	var out state.Outcome
-	raw, err := s.encodeChecked(ctx, "txn", "", ops)
+	t, err := s.prepare(ctx, "txn", "", ops, true)
 	if err == nil {
-		out, err = submit(ctx, s.m.ensemble, "txn", "", ensemble.NewCall(raw), func(out state.Outcome, err error) {
+		out, err = s.backend.submit(ctx, t, func(out state.Outcome, err error) {
 			if err != nil {
 				late(nil, &Error{Op: "txn", Code: CodeOf(err), MaybeApplied: true, Err: ensemble.UnlessCode(err)})
 				return
@@ -183,9 +183,9 @@ func (s *Session) transact(ctx context.Context, op string, ops ...Op) ([]Result,
 		path = ops[0].step().Path
 	}
 	var out state.Outcome
-	raw, err := s.encodeChecked(ctx, op, path, ops)
+	t, err := s.prepare(ctx, op, path, ops, true)
 	if err == nil {
-		out, err = submit(ctx, s.m.ensemble, op, path, ensemble.NewCall(raw), s.auditedLate(op, ops))
+		out, err = s.backend.submit(ctx, t, s.auditedLate(op, ops))
 	}
 	s.audited(op, ops, out, err)
 	if err != nil {
@@ -194,30 +194,23 @@ func (s *Session) transact(ctx context.Context, op string, ops ...Op) ([]Result,
 	return s.results(op, ops, out, true)
 }
 
-// encodeChecked is encode with paths.
-func (s *Session) encodeChecked(ctx context.Context, op, path string, ops []Op) ([]byte, error) {
-	defer s.hold()()
-	return s.encode(ctx, op, path, ops, true)
-}
-
-// encode checks a transaction and puts it into bytes. What it refuses never reaches the log. With paths, it also
-// refuses bad paths and too many steps; without, the state checks paths, in its own order. What a local session sends is decided here:
-// see hold.
-func (s *Session) encode(ctx context.Context, op, path string, ops []Op, paths bool) ([]byte, error) {
+// prepare validates a transaction, so that what it rejects never reaches the
+// log, and adds the guard's checks. With paths it also rejects bad paths and
+// too many steps. Without, the state checks paths, in ZooKeeper's order.
+func (s *Session) prepare(ctx context.Context, op, path string, ops []Op, paths bool) (txn, error) {
 	if s.guard != nil {
 		if err := s.guard.refused(op, path, false); err != nil {
-			return nil, err
+			return txn{}, err
 		}
 	}
 	if err := s.begin(ctx, op, path); err != nil {
-		return nil, err
+		return txn{}, err
 	}
 	if s.readOnly {
-		return nil, refuse(op, path, ErrNotReadOnly, readOnlyText)
+		return txn{}, refuse(op, path, ErrNotReadOnly, readOnlyText)
 	}
-	cfg := s.m.cfg
-	if paths && len(ops) > cfg.MaxTxnOps {
-		return nil, tooLarge(op, "", "%d steps, at most %d are allowed (Config.MaxTxnOps)", len(ops), cfg.MaxTxnOps)
+	if paths && len(ops) > s.limits.txnOps {
+		return txn{}, tooLarge(op, "", "%d steps, at most %d are allowed (Config.MaxTxnOps)", len(ops), s.limits.txnOps)
 	}
 	size, lists := 0, int64(0)
 	steps := make([]state.Op, len(ops))
@@ -231,25 +224,25 @@ func (s *Session) encode(ctx context.Context, op, path string, ops []Op, paths b
 			test += "0" // DM-10
 		}
 		if o.Kind == 0 || o.Kind == state.DeleteTree && len(ops) > 1 {
-			return nil, refuse(op, path, ErrBadArguments, "not a valid step")
+			return txn{}, refuse(op, path, ErrBadArguments, "not a valid step")
 		}
 		if paths {
 			if err := s.checkPath(op, path, test); err != nil {
-				return nil, err
+				return txn{}, err
 			}
 		}
-		if len(o.Data) > cfg.MaxValueSize {
-			return nil, tooLarge(op, path, "value of %d bytes, at most %d are allowed (Config.MaxValueSize)", len(o.Data), cfg.MaxValueSize)
+		if len(o.Data) > s.limits.valueSize {
+			return txn{}, tooLarge(op, path, "value of %d bytes, at most %d are allowed (Config.MaxValueSize)", len(o.Data), s.limits.valueSize)
 		}
 		if o.ACL != nil {
 			count, size := state.MeasureACL(o.ACL, s.identities())
 			if count > state.MaxACL || size > state.MaxACLBytes {
-				return nil, tooLarge(op, path, "ACL of %d entries, whose schemes and ids have %d bytes, at most 1024 of 65536 are allowed", count, size)
+				return txn{}, tooLarge(op, path, "ACL of %d entries, whose schemes and ids have %d bytes, at most 1024 of 65536 are allowed", count, size)
 			}
 			// auth expands, so the request's size does not bound what its lists take.
 			lists += int64(max(size, count*(state.MaxACLBytes/state.MaxACL)))
-			if most := max(cfg.MaxTxnOps, 1024); lists > int64(most)*state.MaxACLBytes {
-				return nil, tooLarge(op, "", "ACLs as long as %d of the longest, at most %d are allowed", int(lists/state.MaxACLBytes)+1, most)
+			if most := max(s.limits.txnOps, 1024); lists > int64(most)*state.MaxACLBytes {
+				return txn{}, tooLarge(op, "", "ACLs as long as %d of the longest, at most %d are allowed", int(lists/state.MaxACLBytes)+1, most)
 			}
 		}
 		_, listed := state.MeasureACL(o.ACL, nil)
@@ -258,28 +251,11 @@ func (s *Session) encode(ctx context.Context, op, path string, ops []Op, paths b
 	if s.guard != nil {
 		steps = s.guard.with(steps)
 	}
-	q := state.Request{Kind: state.ReqTxn, Session: s.id, Mark: s.mark, Ops: steps}
-	if s.scope.Load() == scopeMember {
-		q = state.Request{Kind: state.ReqLocal, IDs: s.identities(), Ops: steps}
-	}
-	limit := max(maxRequestBytes, cfg.MaxValueSize+maxRequestExtra)
-	if size <= limit { // else it would be copied in vain
-		raw := state.AppendRequest(make([]byte, 0, size+32*len(ops)+64), &q)
-		if size = len(raw); size <= limit {
-			return raw, nil
-		}
-	}
-	return nil, tooLarge(op, path, "transaction of %d bytes, at most %d are allowed", size, limit)
+	return txn{op: op, path: path, steps: steps, size: size}, nil
 }
-
-const (
-	maxRequestBytes = 1 << 20
-	maxRequestExtra = 64 << 10 // for paths and lists around one large value
-)
 
 // results turns an outcome into what the caller sees, if asked for with the reasons of a refusal.
 func (s *Session) results(op string, ops []Op, out state.Outcome, why bool) ([]Result, error) {
-	s.wrote(out.Zxid)
 	if s.guard != nil {
 		if out = s.guard.own(out); out.Code == ErrRolledBack {
 			path := ""
@@ -329,15 +305,6 @@ func (s *Session) results(op string, ops []Op, out state.Outcome, why bool) ([]R
 		}
 	}
 	return results, nil
-}
-
-func (l *handle) wrote(z Zxid) {
-	for {
-		have := l.written.Load()
-		if int64(z) <= have || l.written.CompareAndSwap(have, int64(z)) {
-			return
-		}
-	}
 }
 
 // Zxid orders every write of the ensemble. It is the replicated state's own counter, and every write request takes one, even if
@@ -596,7 +563,7 @@ func (g *guard) deleteTree(ctx context.Context, s *Session, path string) error {
 		var steps []Op
 		err := s.View(ctx, func(v *View) error {
 			for z, err := range v.Walk(path) {
-				if err != nil || len(steps) > s.m.cfg.MaxTxnOps {
+				if err != nil || len(steps) > s.limits.txnOps {
 					return err
 				}
 				steps = append(steps, OpDelete(z.Path, AnyVersion))

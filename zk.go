@@ -232,11 +232,11 @@ func (m *Member) ReadOnlySession(cfg SessionConfig) (*Session, error) {
 }
 
 // wrap turns what the session manager has opened into a Session of this member.
-func (m *Member) wrap(l *handle, err error) (*Session, error) {
+func (m *Member) wrap(h *hostedSession, err error) (*Session, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Session{handle: l, member: m}, nil
+	return &Session{handle: &h.handle, member: m}, nil
 }
 
 // Sessions lists all sessions of the ensemble, by id.
@@ -387,11 +387,11 @@ func (m *Member) depart(ctx context.Context) error {
 		}
 	}
 	m.sessions.takeLeave(true)
-	for _, l := range m.fsm.sessions() {
-		if l.external {
-			l.letGo()
+	for _, h := range m.fsm.sessions() {
+		if h.external {
+			h.letGo()
 		} else {
-			l.close(ctx)
+			h.close(ctx)
 		}
 	}
 	err := public(m.ensemble.Leave(ctx))
@@ -454,15 +454,15 @@ func (m *Member) Shutdown(ctx context.Context) error {
 	led, stop := m.ensemble.WhileLeaderKnown(ctx)
 	defer stop()
 	var closing sync.WaitGroup
-	for _, l := range m.fsm.sessions() {
-		if l.external {
-			l.letGo()
+	for _, h := range m.fsm.sessions() {
+		if h.external {
+			h.letGo()
 			continue
 		}
 		closing.Go(func() {
-			ctx, cancel := context.WithTimeout(led, l.timeout) // after that the ensemble closes it by itself
+			ctx, cancel := context.WithTimeout(led, h.timeout) // after that the ensemble closes it by itself
 			defer cancel()
-			l.close(ctx)
+			h.close(ctx)
 		})
 	}
 	closing.Wait()

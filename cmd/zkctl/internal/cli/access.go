@@ -1,0 +1,117 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/wire"
+	"github.com/spf13/cobra"
+)
+
+// jsonACL is an access control list as --output json prints it, each entry as ACL arguments have it.
+type jsonACL struct {
+	Path string    `json:"path"`
+	ACL  []string  `json:"acl"`
+	Stat *jsonStat `json:"stat,omitempty"`
+}
+
+// aclText is the list as an argument would say it.
+func aclText(acl []zk.ACL) (list []string) {
+	for _, e := range acl {
+		list = append(list, fmt.Sprintf("%s:%s:%v", e.Scheme, e.ID, e.Perm))
+	}
+	return list
+}
+
+func (a *app) getACLCommand() *cobra.Command {
+	var withStat bool
+	cmd := &cobra.Command{
+		Use:   "getAcl [-s] PATH",
+		Short: "Print who may do what with a znode",
+		Long: "Print the access control list of a znode, one scheme:id:perms a line, as setAcl and create take\n" +
+			"them. Password hashes are hidden, unless you may administer the znode.",
+		Args: arguments(1, 1),
+		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+			acl, st, err := c.GetACL(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			if a.output == "json" {
+				return a.printJSON(jsonACL{args[0], aclText(acl), toJSON(st)})
+			}
+			text := strings.Join(aclText(acl), "\n") + "\n"
+			if withStat {
+				text += statText(st)
+			}
+			return a.print(text)
+		}),
+		ValidArgsFunction: a.complete,
+	}
+	cmd.Flags().BoolVarP(&withStat, "stat", "s", false, "also print the znode's Stat")
+	return cmd
+}
+
+func (a *app) setACLCommand() *cobra.Command {
+	version := zk.AnyVersion
+	var withStat, deep bool
+	cmd := &cobra.Command{
+		Use:   "setAcl [-s] [-v VERSION] [-R] PATH ACL",
+		Short: "Change who may do what with a znode",
+		Long: "Replace the access control list of a znode. ACL is a list such as world:anyone:r,auth::cdrwa, with\n" +
+			"the letters c(reate), d(elete), r(ead), w(rite) and a(dmin).",
+		Example: "  zkctl setAcl --auth digest:ann:secret /app world:anyone:r,auth::cdrwa    # all may read, and ann may do everything",
+		Args:    arguments(2, 2),
+		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+			acl, err := parseACL(args[1])
+			if err != nil {
+				return err
+			}
+			if deep {
+				paths, err := a.subtree(ctx, c, args[0])
+				if err != nil {
+					return err
+				}
+				for i := len(paths) - 1; i > 0; i-- { // from below: the new list may hide what is below
+					if _, err := c.SetACL(ctx, paths[i], acl, version); err != nil && zk.CodeOf(err) != zk.ErrNoNode {
+						return err
+					}
+				}
+			}
+			st, err := c.SetACL(ctx, args[0], acl, version)
+			if err != nil || !withStat && a.output != "json" {
+				return err
+			}
+			return a.printStat(args[0], st)
+		}),
+		ValidArgsFunction: a.complete,
+	}
+	cmd.Flags().Int32VarP(&version, "version", "v", version, "change it only if its aclVersion is this `number`; -1 for any")
+	cmd.Flags().BoolVarP(&withStat, "stat", "s", false, "print the new Stat")
+	cmd.Flags().BoolVarP(&deep, "recursive", "R", false, "also change everything below it, one by one")
+	return cmd
+}
+
+func (a *app) whoAmICommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "whoami",
+		Short: "Print your identities, as the server sees them",
+		Args:  arguments(0, 0),
+		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+			ids, err := c.Identities(ctx)
+			if err != nil {
+				return err
+			}
+			list := []string{}
+			for _, id := range ids {
+				list = append(list, id.Scheme+":"+id.ID)
+			}
+			slices.Sort(list)
+			return a.printNames(list, nil)
+		}),
+	}
+}

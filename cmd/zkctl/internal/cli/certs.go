@@ -1,0 +1,193 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/zk/zk/transport"
+)
+
+const (
+	lookEvery = time.Second    // at the files, at most
+	lookIdle  = time.Hour      // at least, so that no certificate expires unnoticed because nobody connects
+	sayEvery  = 24 * time.Hour // that a certificate expires
+)
+
+// certFiles say how an end of a connection authenticates itself and others. Those without a name are not there.
+type certFiles struct{ cert, key, clientCA, peerCA, secret textFile }
+
+// certs is what zkctl serve has made of its files. It looks at them again while it serves.
+type certs struct {
+	id  string // this member's
+	log *slog.Logger
+	now atomic.Pointer[loaded]
+
+	mu      sync.Mutex // held while the files are read; guards what is below
+	looked  time.Time
+	files   certFiles            // what now was made of
+	failure string               // logged last; "" if all is well
+	said    map[string]time.Time // what was said of certificates that expire, and when
+}
+
+// loaded is what one state of the files came to.
+type loaded struct {
+	clients  *tls.Config // nil without TLS
+	ensemble *tls.Config // between members; nil on plain TCP
+	expiring []certFrom  // those whose end is to be told
+}
+
+type certFrom struct {
+	*x509.Certificate
+	file string
+}
+
+// load reads the files for the first time.
+func (c *certs) load(files certFiles) (err error) {
+	if c.files, err = files.read(); err != nil {
+		return err
+	}
+	l, err := c.files.parse(c.id)
+	c.now.Store(l)
+	return err
+}
+
+// read returns the files as they are now.
+func (f certFiles) read() (certFiles, error) {
+	for _, file := range [...]*textFile{&f.cert, &f.key, &f.clientCA, &f.peerCA, &f.secret} {
+		if file.name == "" {
+			continue
+		}
+		var err error
+		if *file, err = readText(file.name); err != nil {
+			return f, err
+		}
+	}
+	return f, nil
+}
+
+func (f certFiles) parse(id string) (*loaded, error) {
+	l := &loaded{}
+	if f.cert.name != "" {
+		if err := l.certificates(f); err != nil {
+			return nil, err
+		}
+	}
+	if f.secret.name != "" {
+		var err error
+		if l.ensemble, err = transport.Secret(f.secret.text).Config(id); err != nil {
+			return nil, usagef("--secret-file %s: %w", f.secret.name, err)
+		}
+	}
+	return l, nil
+}
+
+func (l *loaded) certificates(f certFiles) error {
+	mine, err := pair(f.cert, f.key)
+	if err != nil {
+		return err
+	}
+	l.expiring = append(l.expiring, certFrom{mine.Leaf, f.cert.name})
+	l.clients = &tls.Config{Certificates: []tls.Certificate{mine}}
+	for _, ca := range [...]textFile{f.clientCA, f.peerCA} {
+		if ca.name == "" {
+			continue
+		}
+		list, err := ca.certificates()
+		if err != nil {
+			return err
+		}
+		for _, c := range list {
+			l.expiring = append(l.expiring, certFrom{c, ca.name})
+		}
+		l.ensemble = &tls.Config{Certificates: l.clients.Certificates, RootCAs: poolOf(list)}
+		if ca == f.clientCA {
+			l.clients.ClientCAs, l.clients.ClientAuth = l.ensemble.RootCAs, tls.RequireAndVerifyClientCert
+			l.clients.SessionTicketsDisabled = true // or who has a ticket gets in by authorities of the past
+		}
+	}
+	return nil
+}
+
+// current returns what a connection that begins now goes by. While one looks at the files, the others take what there is.
+func (c *certs) current() *loaded {
+	if c.mu.TryLock() {
+		defer c.mu.Unlock()
+		if now := time.Now(); now.Sub(c.looked) >= lookEvery {
+			c.looked = now
+			c.look()
+			c.warn(now)
+		}
+	}
+	return c.now.Load()
+}
+
+// look takes up files that have changed, if they are good. c.mu is held.
+func (c *certs) look() {
+	files, err := c.files.read()
+	changed := err == nil && files != c.files
+	var l *loaded
+	if changed {
+		l, err = files.parse(c.id)
+	}
+	if err != nil {
+		if text := err.Error(); text != c.failure {
+			c.failure = text
+			c.log.Warn("certificate files have changed and cannot be used: what was read before stays in use", "err", err)
+		}
+		return
+	}
+	if changed {
+		c.files, c.said = files, nil
+		c.now.Store(l)
+		c.log.Info("certificate files have changed: new connections go by them")
+	}
+	if c.failure != "" {
+		c.failure = ""
+		c.log.Warn("certificate files can be used again")
+	}
+}
+
+// warn tells of certificates that have expired or soon will, of each once a day. c.mu is held.
+func (c *certs) warn(now time.Time) {
+	for _, cert := range c.now.Load().expiring {
+		life, left := cert.NotAfter.Sub(cert.NotBefore), cert.NotAfter.Sub(now)
+		text := "a certificate expires soon: renew its file"
+		if left <= 0 {
+			text = "a certificate has expired, and connections that need it fail: renew its file"
+		} else if left > min(life/5, 30*24*time.Hour) { // what renews itself does so sooner, be its life a day or a year
+			continue
+		}
+		date := cert.NotAfter.UTC().Format(time.RFC3339)
+		key := text + cert.file + cert.Subject.String() + date
+		if last, ok := c.said[key]; ok && now.Sub(last) < sayEvery {
+			continue
+		}
+		if c.said == nil {
+			c.said = map[string]time.Time{}
+		}
+		c.said[key] = now
+		c.log.Warn(text, "file", cert.file, "subject", cert.Subject.String(), "expires", date)
+	}
+}
+
+// forClients is the configuration of the client port.
+func (c *certs) forClients() *tls.Config {
+	if c.now.Load().clients == nil {
+		return nil
+	}
+	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return c.current().clients, nil }}
+}
+
+// listen carries the streams between members.
+func (c *certs) listen(addr string) (*transport.Transport, error) {
+	if c.now.Load().ensemble == nil {
+		return transport.TCP(addr)
+	}
+	return transport.TLSFunc(addr, func() (*tls.Config, error) { return c.current().ensemble, nil })
+}

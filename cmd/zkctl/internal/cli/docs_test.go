@@ -1,0 +1,174 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+)
+
+// TestTasks does with an ensemble of three what docs/zkctl.md says of four tasks.
+func TestTasks(t *testing.T) {
+	text, err := os.ReadFile("../../../../docs/zkctl.md")
+	must(t, err)
+	dir, ids := t.TempDir(), []string{"a", "b", "c"}
+	t.Setenv("PATH", filepath.Dir(program)+string(os.PathListSeparator)+os.Getenv("PATH"))
+	flags := []string{"--reconfig", "--super-digest", "super:" + digestOf("super:secret")}
+	peers := freeAddrs(t, len(ids))
+	for i, id := range ids {
+		flags = append(flags, "--member", id+"="+peers[i])
+	}
+	members := map[string]*process{}
+	for _, id := range ids { // each prints its line once a majority is there
+		members[id] = start(t, append([]string{"serve", "--client-addr", "127.0.0.1:0", "--id", id, "--dir", filepath.Join(dir, id)}, flags...)...)
+	}
+	var clients []string
+	for _, id := range ids {
+		clients = append(clients, field(t, members[id].line(), "client"))
+	}
+	t.Setenv("ZK_SERVERS", strings.Join(clients[:2], ","))
+	here := strings.NewReplacer("HERE:7001", "127.0.0.1:0 --client-addr 127.0.0.1:0", "THERE:7001", peers[0], "/var/lib/zk", filepath.Join(dir, "d"), "PASSWORD", "secret")
+	// run does what a row of the table has for zkctl, and returns what the last command printed.
+	run := func(task string, between func()) string {
+		t.Helper()
+		row := regexp.MustCompile(`(?m)^\| ` + task + `[^|]* \| ([^|]*) \|`).FindSubmatch(text)
+		if row == nil {
+			t.Fatalf("the page does not say how to %s", task)
+		}
+		printed := ""
+		for i, command := range regexp.MustCompile("`(zkctl [^`]*)`").FindAllSubmatch(row[1], -1) {
+			if i > 0 {
+				between()
+			}
+			words := here.Replace(string(command[1]))
+			if strings.HasPrefix(words, "zkctl serve ") {
+				start(t, strings.Fields(words)[1:]...).line()
+				continue
+			}
+			cmd := exec.Command("sh", "-c", words)
+			cmd.Dir = dir
+			out, err := cmd.CombinedOutput()
+			if printed = string(out); err != nil {
+				t.Fatalf("%s: %v\n%s", words, err, out)
+			}
+		}
+		return printed
+	}
+
+	holder := start(t, "lock", "/locks/report", "sh", "-c", "echo held; exec sleep 1000")
+	t.Cleanup(func() { holder.end(sigterm) }) // a kill would leave its command behind
+	holder.line()
+	if got := run("who holds", nil); !strings.HasPrefix(got, "holds") {
+		t.Errorf("it prints %q", got)
+	}
+	zkctl(t, "", "create", "-p", "/app/config", "off").want(t, 0, "/app/config\n")
+	run("change a value", func() {})
+	zkctl(t, "", "get", "/app/config").want(t, 0, "on\n")
+	zkctl(t, "", "set", "-v", "0", "/app/config", "off").want(t, exitBadVersion, "")
+	zkctl(t, "", "create", "/other").want(t, 0, "/other\n")
+	run("put one subtree", func() {
+		zkctl(t, "", "deleteall", "--yes", "/app").want(t, 0, "")
+		zkctl(t, "", "create", "-p", "/app/wrong").want(t, 0, "/app/wrong\n")
+		zkctl(t, "", "set", "/other", "new").want(t, 0, "")
+	})
+	zkctl(t, "", "ls", "-R", "/app").want(t, 0, "/app\n/app/config\n")
+	zkctl(t, "", "get", "/other").want(t, 0, "new\n")
+	members["c"].cmd.Process.Kill()
+	<-members["c"].ended
+	run("replace a dead member", func() {})
+	eventually(t, "d is in the place of c", func() bool {
+		var has []string
+		for _, line := range strings.Split(strings.TrimSpace(zkctl(t, "", "members").out), "\n") {
+			id, _, _ := strings.Cut(line, " ")
+			has = append(has, id)
+		}
+		return strings.Join(has, "") == "abd"
+	})
+}
+
+// TestDocs runs what docs/zkctl.md shows, and compares what it says is printed (DOC-2).
+func TestDocs(t *testing.T) {
+	text, err := os.ReadFile("../../../../docs/zkctl.md")
+	must(t, err)
+	_, addr := serve(t)
+	t.Setenv("ZK_SERVERS", addr)
+	t.Setenv("PATH", filepath.Dir(program)+string(os.PathListSeparator)+os.Getenv("PATH"))
+	blocks := regexp.MustCompile("(?ms)^```console\n(.*?)^```$").FindAllSubmatch(text, -1)
+	if len(blocks) < 2 {
+		t.Fatal("the page shows too little")
+	}
+	for _, b := range blocks {
+		for step := range strings.SplitSeq(strings.TrimPrefix(string(b[1]), "$ "), "\n$ ") {
+			command, want, _ := strings.Cut(strings.TrimSuffix(step, "\n"), "\n")
+			out, err := exec.Command("sh", "-c", command).CombinedOutput()
+			if got := strings.TrimSuffix(string(out), "\n"); err != nil || got != want {
+				t.Errorf("$ %s\n%s\n%v, want\n%s", command, got, err, want)
+			}
+		}
+	}
+	// Every command is on the page, and every flag of serve.
+	for _, command := range regexp.MustCompile(`(?m)^  (\w+) +`).FindAllStringSubmatch(zkctl(t, "", "--help").out, -1) {
+		if name := command[1]; name != "help" && !strings.Contains(string(text), "`"+name) && !strings.Contains(string(text), "zkctl "+name) {
+			t.Errorf("docs/zkctl.md does not mention %s", name)
+		}
+	}
+	help := zkctl(t, "", "serve", "--help").out
+	for _, flag := range regexp.MustCompile(`(?m)^ +(--[a-z-]+)`).FindAllStringSubmatch(help[:strings.Index(help, "Global Flags")], -1) {
+		if !strings.Contains(string(text), "`"+flag[1]) && !strings.Contains(string(text), " "+flag[1]+" ") {
+			t.Errorf("docs/zkctl.md does not mention %s", flag[1])
+		}
+	}
+}
+
+// TestExamples runs what the help shows, if it can run by itself, each command's lines one after the other on a tree of their own.
+func TestExamples(t *testing.T) {
+	_, addr := serve(t, "--words", "mntr")
+	dir := t.TempDir()
+	t.Setenv("PATH", filepath.Dir(program)+string(os.PathListSeparator)+os.Getenv("PATH"))
+	must(t, os.WriteFile(filepath.Join(dir, "config.yml"), []byte("workers: 4\n"), 0o600))
+	must(t, os.WriteFile(filepath.Join(dir, "report.sh"), []byte("#!/bin/sh\ntest -n \"$ZK_TOKEN\"\n"), 0o700))
+	run := func(command string) {
+		t.Helper()
+		cmd := exec.Command("sh", "-c", command)
+		cmd.Dir = dir
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Errorf("%s: %v\n%s", command, err, out)
+		}
+	}
+	elsewhere := map[string]string{
+		"zkctl": "TestDocs", "serve": "TestServe of internal/manual", "members": "TestTasks", "add": "TestMembers", "reconfig": "TestMembers", "status": "TestStatus",
+		"migrate": "TestMigrate", "recover": "TestRecover", "inspect": "TestInspect", "watch": "TestWatch", "setquota": "TestCommands: there is none below a chroot",
+	}
+	ran := 0
+	var all func(cmd *cobra.Command)
+	all = func(cmd *cobra.Command) {
+		for _, sub := range cmd.Commands() {
+			all(sub)
+		}
+		if cmd.Example == "" || elsewhere[cmd.Name()] != "" {
+			return
+		}
+		t.Setenv("ZK_SERVERS", addr)
+		run("printf 'create -p /%s on\\n' " + strings.ReplaceAll("ROOT/app/config ROOT/app/jobs ROOT/app/old/er ROOT/app/logo", "ROOT", cmd.Name()) + " | zkctl")
+		t.Setenv("ZK_SERVERS", addr+"/"+cmd.Name())
+		run("zkctl backup last-night.gz && zkctl export /app > app.json")
+		for line := range strings.Lines(cmd.Example) {
+			line = strings.TrimSpace(line)
+			if strings.HasPrefix(line, "zkctl deleteall /") || strings.HasPrefix(line, "zkctl restore --delete") || strings.HasPrefix(line, "zkctl import --to") {
+				line += " --yes" // there is no terminal to ask on
+			}
+			run(line)
+			ran++
+		}
+	}
+	all((&app{}).commands())
+	if ran < 20 {
+		t.Errorf("the help has %d examples to run", ran)
+	}
+}

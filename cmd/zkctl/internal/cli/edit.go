@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path"
+
+	"github.com/zk/zk"
+	"github.com/spf13/cobra"
+)
+
+func (a *app) editCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "edit PATH",
+		Short: "Edit the data of a znode in your editor",
+		Long: "Open the data of a znode in $VISUAL, $EDITOR or vi, and write back what you save. If somebody else\n" +
+			"changes the znode in the meantime, nothing is written, and the error says which file has your text.",
+		Args: arguments(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			ctx := context.WithoutCancel(cmd.Context()) // an interrupt is the editor's matter
+			_, cancel, c, err := a.dial(ctx)
+			if err != nil {
+				return err
+			}
+			cancel()
+			var old []byte
+			var st zk.Stat
+			if err := a.brief(ctx, func(ctx context.Context) (err error) { old, st, err = c.Get(ctx, args[0]); return err }); err != nil {
+				return err
+			}
+			f, err := os.CreateTemp("", "zkctl-*"+path.Ext(args[0])) // editors go by the extension
+			if err != nil {
+				return err
+			}
+			_, err = f.Write(old)
+			if closed := f.Close(); err == nil {
+				err = closed
+			}
+			var saved []byte
+			if err == nil {
+				saved, err = a.edit(f.Name())
+			}
+			if !bytes.HasSuffix(old, []byte("\n")) { // many editors end the last line, whether it was ended or not
+				saved = bytes.TrimSuffix(saved, []byte("\n"))
+			}
+			if err != nil || bytes.Equal(saved, old) {
+				os.Remove(f.Name())
+				if err == nil {
+					fmt.Fprintln(a.err, "zkctl: nothing was changed")
+				}
+				return err
+			}
+			if err := a.brief(ctx, func(ctx context.Context) error { _, err := c.Set(ctx, args[0], saved, st.Version); return err }); err != nil {
+				return fmt.Errorf("%w; your text is in %s", err, f.Name())
+			}
+			return os.Remove(f.Name())
+		},
+		ValidArgsFunction: a.complete,
+	}
+}
+
+// edit opens a file in the user's editor, and returns what it has afterwards.
+func (a *app) edit(file string) ([]byte, error) {
+	words, err := splitWords(envOr("VISUAL", envOr("EDITOR", "vi")))
+	if err != nil || len(words) == 0 {
+		return nil, usagef("$VISUAL or $EDITOR is no command")
+	}
+	editor := exec.Command(words[0], append(words[1:], file)...)
+	editor.Stdin, editor.Stdout, editor.Stderr = a.in, a.out, a.err
+	if err := editor.Run(); err != nil {
+		return nil, usagef("%s: %w", words[0], err)
+	}
+	return os.ReadFile(file)
+}

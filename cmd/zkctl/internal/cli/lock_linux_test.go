@@ -1,0 +1,151 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"bufio"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+// family prints the pids of its supervisor, a child, an orphan, a daemon, and a
+// child that ignores SIGTERM.
+const family = `echo $PPID
+sleep 100 & echo $!
+(sleep 100 & echo $!)
+(setsid sh -c 'echo $$; exec sleep 100' &)
+sh -c 'trap "" TERM; echo $$; exec sleep 100'
+echo never`
+
+func pidLine(t *testing.T, p *process) int {
+	t.Helper()
+	pid, err := strconv.Atoi(p.line())
+	must(t, err)
+	handle, err := os.FindProcess(pid)
+	must(t, err)
+	t.Cleanup(func() { handle.Kill() })
+	return pid
+}
+
+func running(pids ...int) bool {
+	for _, pid := range pids {
+		if _, alive := readProcess(pid); alive {
+			return true
+		}
+	}
+	return false
+}
+
+// However a lock is lost, every process of its command stops.
+func TestLostLockStopsTree(t *testing.T) {
+	server := start(t, "serve", "--client-addr", "127.0.0.1:0", "--tick", "200ms",
+		"--admin-addr", "127.0.0.1:0", "--admin-access", "operate")
+	line := server.line()
+	addr, console := field(t, line, "client"), field(t, line, "admin")
+	for _, how := range []string{"znode-deleted", "session-killed", "killed", "stopped", "supervisor-killed"} {
+		t.Run(how, func(t *testing.T) {
+			t.Parallel()
+			path := "/" + how
+			holder := start(t, "--server", addr, "--timeout", "3s", "lock", path, "sh", "-c", family)
+			supervisor := pidLine(t, holder)
+			pids := []int{pidLine(t, holder), pidLine(t, holder), pidLine(t, holder), pidLine(t, holder)}
+			znode := path + "/" + strings.TrimSpace(zkctl(t, "", "--server", addr, "ls", path).out)
+			switch how {
+			case "znode-deleted":
+				zkctl(t, "", "--server", addr, "delete", znode).want(t, 0, "")
+				eventually(t, "the command stops", func() bool { return !running(pids...) })
+			case "session-killed":
+				_, owner, _ := strings.Cut(zkctl(t, "", "--server", addr, "stat", znode).out, "ephemeralOwner = ")
+				url := "http://" + strings.Trim(strings.TrimPrefix(console, "http://"), "/") + "/api/v1/sessions/"
+				r, err := http.NewRequest("DELETE", url+strings.Fields(owner)[0], nil)
+				must(t, err)
+				r.Close = true
+				answer, err := http.DefaultClient.Do(r)
+				must(t, err)
+				answer.Body.Close()
+			case "killed":
+				must(t, holder.cmd.Process.Kill())
+			case "stopped":
+				must(t, holder.cmd.Process.Signal(syscall.SIGSTOP))
+			case "supervisor-killed":
+				must(t, syscall.Kill(supervisor, syscall.SIGKILL))
+			}
+			// The next holder prints the processes that it still finds alive.
+			check := "for p in " + strings.Trim(fmt.Sprint(pids), "[]") + "; do grep -s ') [^Z]' /proc/$p/stat; done; :"
+			zkctl(t, "", "--server", addr, "lock", path, "sh", "-c", check).want(t, 0, "")
+			holder.cmd.Process.Signal(syscall.SIGCONT)
+			<-holder.ended
+			want := map[string]int{"killed": -1, "supervisor-killed": exitInternal}[how]
+			if want == 0 {
+				want = exitExpired
+			}
+			if code := holder.cmd.ProcessState.ExitCode(); code != want {
+				t.Errorf("exit code %d, want %d", code, want)
+			}
+		})
+	}
+}
+
+// The lock outlasts a command's background processes, but not its daemons.
+func TestLockWaitsForTree(t *testing.T) {
+	_, addr := serve(t)
+	t.Setenv("ZK_SERVERS", addr)
+	holder := start(t, "lock", "/l", "sh", "-c", `sleep 100 & echo $!
+		setsid sh -c 'echo $$; exec sleep 100 >&- 2>&-' &
+		exit 42`)
+	background, daemon := pidLine(t, holder), pidLine(t, holder)
+	holder.says("keeping the lock")
+	zkctl(t, "", "lock", "--try", "/l", "echo", "no").want(t, exitNodeExists, "")
+	if code := holder.end(sigterm); code != 42 || running(background) || !running(daemon) {
+		t.Errorf("exit code %d, background process %v, daemon %v", code, running(background), running(daemon))
+	}
+
+	// SIGTERM ends the step that a script is in, too.
+	holder = start(t, "lock", "/l", "sh", "-c", `sh -c 'echo $$; exec sleep 100 >&- 2>&-'; echo never`)
+	step := pidLine(t, holder)
+	if holder.end(sigterm); running(step) {
+		t.Error("the step goes on")
+	}
+}
+
+// A command under a lock reads its terminal, gets its interrupts, and inherits
+// the caller's descriptors.
+func TestLockOnTerminal(t *testing.T) {
+	_, addr := serve(t)
+	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
+	if err != nil {
+		t.Skip(err)
+	}
+	defer master.Close()
+	must(t, unix.IoctlSetPointerInt(int(master.Fd()), unix.TIOCSPTLCK, 0))
+	n, err := unix.IoctlGetInt(int(master.Fd()), unix.TIOCGPTN)
+	must(t, err)
+	terminal, err := os.OpenFile(fmt.Sprint("/dev/pts/", n), os.O_RDWR|syscall.O_NOCTTY, 0)
+	must(t, err)
+	extra, err := os.Create(filepath.Join(t.TempDir(), "extra"))
+	must(t, err)
+	defer extra.Close()
+	cmd := exec.CommandContext(t.Context(), program, "--server", addr, "lock", "/l", "sh", "-c",
+		`trap 'exit 7' INT; read word </dev/tty; echo $word >&3; echo got $word; while :; do sleep 0.01; done`)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = terminal, terminal, terminal, []*os.File{extra}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
+	must(t, cmd.Start())
+	terminal.Close()
+	fmt.Fprintln(master, "hello")
+	for lines := bufio.NewScanner(master); lines.Scan() && !strings.Contains(lines.Text(), "got hello"); {
+	}
+	fmt.Fprint(master, "\x03")
+	cmd.Wait()
+	if b, _ := os.ReadFile(extra.Name()); string(b) != "hello\n" || cmd.ProcessState.ExitCode() != 7 {
+		t.Errorf("it wrote %q, and ended with %v", b, cmd.ProcessState)
+	}
+}

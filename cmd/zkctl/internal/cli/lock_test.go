@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"encoding/json"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/wire"
+)
+
+// TestLock runs commands one at a time, and ends one that has lost its lock.
+func TestLock(t *testing.T) {
+	p, addr := serve(t, "--tick", "100ms")
+	t.Setenv("ZK_SERVERS", addr)
+	token := func(r result) int {
+		t.Helper()
+		n, err := strconv.Atoi(strings.TrimSpace(r.out))
+		if err != nil || r.code != 0 {
+			t.Fatalf("code %d, %q: %s", r.code, r.out, r.err)
+		}
+		return n
+	}
+	first := token(zkctl(t, "", "lock", "/locks/a", "sh", "-c", "echo $ZK_TOKEN"))
+	if next := token(zkctl(t, "", "lock", "/locks/a", "--", "sh", "-c", "echo $ZK_TOKEN")); next <= first {
+		t.Errorf("token %d after %d", next, first)
+	}
+	zkctl(t, "", "lock", "/locks/a", "sh", "-c", "exit 42").want(t, 42, "")
+	zkctl(t, "", "lock", "/locks/a", "no-such-program").want(t, exitUsage, "")
+	zkctl(t, "", "lock", "/locks/a", "--").want(t, exitUsage, "")
+	if r := zkctl(t, "", "lock", "/locks/a"); r.code != 0 || r.out != "" || !strings.Contains(r.err, "nobody") {
+		t.Errorf("a lock that is free: %+v", r)
+	}
+
+	stray := "/locks/b/_c_00000000-0000-4000-8000-000000000000-lock-0000000000"
+	zkctl(t, "", "create", "-p", stray).want(t, 0, stray+"\n")
+	// Else it would wait for ever, or say that somebody holds it.
+	for _, flag := range []string{"--wait=1h", "--try"} {
+		if r := zkctl(t, "", "lock", flag, "/locks/b", "echo", "no"); r.code != exitInternal || !strings.Contains(r.err, stray) {
+			t.Errorf("%s: %+v", flag, r)
+		}
+	}
+	if r := zkctl(t, "", "lock", "/locks/b"); !strings.Contains(r.out, "stray") || strings.Contains(r.out, "holds") {
+		t.Errorf("behind a znode that no session owns: %+v", r)
+	}
+
+	end := filepath.Join(t.TempDir(), "end")
+	holder := start(t, "lock", "--timeout", "2s", "/locks/a", "sh", "-c", "echo in; while [ ! -e "+end+" ]; do sleep 0.01; done; echo out")
+	if l := holder.line(); l != "in" {
+		t.Fatal(l)
+	}
+	zkctl(t, "", "lock", "--try", "/locks/a", "echo", "no").want(t, exitNodeExists, "")
+	zkctl(t, "", "lock", "--wait", "100ms", "/locks/a", "echo", "no").want(t, exitNodeExists, "")
+	waiter := start(t, "lock", "/locks/a", "sh", "-c", "cat "+end+"; echo mine; exec sleep 1000")
+	eventually(t, "two in line", func() bool { return strings.Count(zkctl(t, "", "ls", "/locks/a").out, "-lock-") == 2 })
+	var line []contender
+	must(t, json.Unmarshal([]byte(zkctl(t, "", "lock", "-o", "json", "/locks/a").out), &line))
+	if len(line) != 2 || !line[0].Holds || line[1].Holds || line[0].Session == line[1].Session || !strings.HasSuffix(line[0].Data, " "+strconv.Itoa(holder.cmd.Process.Pid)) {
+		t.Errorf("%+v", line)
+	}
+	must(t, os.WriteFile(end, []byte("after it\n"), 0o600))
+	if l := holder.line(); l != "out" {
+		t.Error(l)
+	}
+	if l := waiter.line() + waiter.line(); l != "after itmine" {
+		t.Error(l)
+	}
+	p.cmd.Process.Kill()
+	<-waiter.ended
+	if code := waiter.cmd.ProcessState.ExitCode(); code != exitExpired {
+		t.Errorf("without a server it ended with %d: %s", code, waiter.errors())
+	}
+}
+
+// TestLockBesideRecipes takes turns with a program that embeds zk.
+func TestLockBesideRecipes(t *testing.T) {
+	m, err := zk.Open(t.Context(), zk.Config{Logger: slog.New(slog.DiscardHandler)})
+	must(t, err)
+	defer m.Close()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	s := &wire.Server{Member: m}
+	ended := make(chan error, 1)
+	go func() { ended <- s.Serve(l) }()
+	defer func() {
+		s.Close()
+		<-ended
+	}()
+	must(t, s.Ready(t.Context()))
+	t.Setenv("ZK_SERVERS", l.Addr().String())
+	lock := recipes.NewLock(m, "/shared")
+	held, err := lock.Acquire(t.Context())
+	must(t, err)
+	zkctl(t, "", "lock", "--try", "/shared", "echo", "no").want(t, exitNodeExists, "")
+	p := start(t, "lock", "/shared", "sh", "-c", "echo $ZK_TOKEN; read line")
+	eventually(t, "two in line", func() bool { return strings.Count(zkctl(t, "", "ls", "/shared").out, "\n") == 2 })
+	must(t, held.Release(t.Context()))
+	if token, err := strconv.ParseInt(p.line(), 10, 64); err != nil || zk.Token(token) <= held.Token() {
+		t.Errorf("token %v after %v, %v", token, held.Token(), err)
+	}
+	held, err = lock.Acquire(t.Context()) // once its standard input has ended, and so the command
+	must(t, err)
+	must(t, held.Release(t.Context()))
+}
+
+// A lock excludes others whatever its path is, and whichever client holds it.
+func TestLockExcludes(t *testing.T) {
+	_, addr := serve(t)
+	t.Setenv("ZK_SERVERS", addr)
+	for _, path := range []string{"/jobs/block-import", "/locks/lock-1"} {
+		zkctl(t, "", "lock", path, program, "lock", "--try", path, "echo", "no").want(t, exitNodeExists, "")
+	}
+	zkctl(t, "", "create", "/l").want(t, 0, "/l\n")
+	for _, name := range []string{"lock-", "block-a-lock-", strings.Repeat("a", 32) + "__lock__"} {
+		holder := start(t, "create", "-e", "-s", "/l/"+name)
+		holder.line()
+		zkctl(t, "", "lock", "--try", "/l", "echo", "no").want(t, exitNodeExists, "")
+		holder.end(sigterm)
+	}
+
+	// A waiter whose znode was deleted does not get the lock.
+	holder := start(t, "create", "-e", "-s", "/l/lock-")
+	holder.line()
+	waiter := start(t, "lock", "/l", "echo", "no")
+	var names []string
+	eventually(t, "two in line", func() bool {
+		names = strings.Fields(zkctl(t, "", "ls", "/l").out)
+		return len(names) == 2
+	})
+	zkctl(t, "", "delete", "/l/"+names[0]).want(t, 0, "")
+	holder.end(sigterm)
+	<-waiter.ended
+	if line, ran := <-waiter.lines; ran || waiter.cmd.ProcessState.ExitCode() != exitExpired {
+		t.Errorf("it printed %q, and ended with %v", line, waiter.cmd.ProcessState)
+	}
+}

@@ -1,0 +1,315 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/zk/zk/wire"
+	"github.com/spf13/cobra"
+)
+
+// server is a line of the ensemble's configuration.
+type server struct {
+	ID      string `json:"id"`
+	Number  string `json:"number"`            // what ZooKeeper's clients call it
+	Addr    string `json:"addr"`              // for other members
+	Role    string `json:"role"`              // participant or observer
+	Clients string `json:"clients,omitempty"` // host:port
+
+	line string
+}
+
+// serversOf reads a configuration: "server.N=HOST:PORT:PORT:ROLE;CLIENT" a line, and "#name.N=ID" for members whose id is no
+// number.
+func serversOf(config string) (list []server, version string) {
+	names := map[string]string{}
+	for line := range strings.Lines(config) {
+		line = strings.TrimSpace(line)
+		key, value, _ := strings.Cut(line, "=")
+		if n, ok := strings.CutPrefix(key, "#name."); ok {
+			names[n] = value
+		}
+		if key == "version" {
+			version = value
+		}
+		n, ok := strings.CutPrefix(key, "server.")
+		if !ok {
+			continue
+		}
+		s := server{ID: n, Number: n, Role: "participant", line: line}
+		value, s.Clients, _ = strings.Cut(value, ";")
+		if rest, ok := strings.CutSuffix(value, ":observer"); ok {
+			value, s.Role = rest, "observer"
+		}
+		value = strings.TrimSuffix(value, ":participant")
+		if i := strings.LastIndexByte(value, ':'); i > 0 {
+			value = value[:i] // the port for elections
+		}
+		s.Addr = value
+		list = append(list, s)
+	}
+	for i := range list {
+		if name := names[list[i].Number]; name != "" {
+			list[i].ID = name
+		}
+	}
+	return list, version
+}
+
+func (a *app) configCommand() *cobra.Command {
+	var clients, watch, withStat bool
+	cmd := &cobra.Command{
+		Use:   "config [-c] [-w] [-s]",
+		Short: "Print the ensemble's configuration",
+		Long:  "Print the ensemble's configuration, in the form that ZooKeeper's clients read.",
+		Args:  arguments(0, 0),
+	}
+	cmd.RunE = a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+		text, st, err := c.Config(ctx)
+		if err != nil {
+			return err
+		}
+		list, version := serversOf(text)
+		switch {
+		case a.output == "json":
+			err = a.printJSON(struct {
+				Version string    `json:"version"`
+				Servers []server  `json:"servers"`
+				Stat    *jsonStat `json:"stat"`
+			}{version, append([]server{}, list...), toJSON(st)})
+		case clients:
+			var addrs []string
+			for _, s := range list {
+				if s.Clients != "" {
+					addrs = append(addrs, s.Clients)
+				}
+			}
+			err = a.print(version + " " + strings.Join(addrs, ",") + "\n")
+		default:
+			if withStat {
+				text += "\n" + strings.TrimSuffix(statText(st), "\n")
+			}
+			err = a.print(text + "\n")
+		}
+		if err != nil || !watch {
+			return err
+		}
+		if strings.Contains(a.servers, "/") {
+			return usagef("-w: the configuration is outside of the chroot: give --server without one")
+		}
+		_, _, ch, err := c.GetW(a.lasting(cmd), "/zookeeper/config")
+		return a.hear(cmd, ch, err)
+	})
+	flags := cmd.Flags()
+	flags.BoolVarP(&clients, "clients", "c", false, "print only the version and the addresses for clients")
+	flags.BoolVarP(&watch, "watch", "w", false, watchHelp)
+	flags.BoolVarP(&withStat, "stat", "s", false, "also print the Stat")
+	return cmd
+}
+
+func (a *app) reconfigCommand() *cobra.Command {
+	var add, remove, members, version, file string
+	var withStat bool
+	cmd := &cobra.Command{
+		Use:   "reconfig [-s] [-v VERSION] {[--add SERVERS] [--remove IDS] | --members SERVERS | --file FILE}",
+		Short: "Change the members, as ZooKeeper's own tool does",
+		Long: "Change the members of the ensemble, as ZooKeeper's own tool does. zkctl members is easier.\n" +
+			"\n" +
+			"SERVERS is a list of server.ID=HOST:PORT:PORT[:ROLE];[HOST:]PORT, and IDS a list of ids, with commas\n" +
+			"between them. FILE has one server a line, as zkctl config prints them. The flags may also have one\n" +
+			"dash: -add, -remove, -members, -file.",
+		Example: "  zkctl reconfig -remove 3 -add 'server.4=10.0.0.4:2888:3888;2181'",
+		Args:    arguments(0, 0),
+	}
+	cmd.RunE = a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+		from := int64(-1)
+		if version != "" {
+			v, err := strconv.ParseInt(strings.TrimPrefix(version, "0x"), 16, 64)
+			if err != nil {
+				return usagef("-v %s: it is the version that config prints, in hex", version)
+			}
+			from = v
+		}
+		if file != "" {
+			text, err := readText(file)
+			if err != nil {
+				return err
+			}
+			list, _ := serversOf(text.text)
+			for _, s := range list {
+				members += s.line + ","
+			}
+			if len(list) == 0 {
+				return usagef("%s has no server.ID=...", file)
+			}
+		}
+		if members == "" == (add == "" && remove == "") {
+			return usagef("usage: zkctl %s", cmd.Use)
+		}
+		split := func(s string) []string {
+			return strings.FieldsFunc(s, func(r rune) bool { return r == ',' })
+		}
+		return a.reconfigure(ctx, c, split(add), split(remove), split(members), from, withStat)
+	})
+	flags := cmd.Flags()
+	flags.StringVar(&add, "add", "", "`servers` to add or to change")
+	flags.StringVar(&remove, "remove", "", "`ids` of servers to remove")
+	flags.StringVar(&members, "members", "", "the complete list of `servers`")
+	flags.StringVar(&file, "file", "", "`file` with the complete list of servers")
+	flags.StringVarP(&version, "version", "v", "", "change it only if the configuration has this version, in hex")
+	flags.BoolVarP(&withStat, "stat", "s", false, "also print the new Stat")
+	return cmd
+}
+
+func (a *app) reconfigure(ctx context.Context, c *wire.Client, add, remove, members []string, from int64, withStat bool) error {
+	text, st, err := c.Reconfig(ctx, add, remove, members, from)
+	if err != nil {
+		return err
+	}
+	if a.output == "json" {
+		list, _ := serversOf(text)
+		return a.printJSON(list)
+	}
+	if text += "\n"; withStat {
+		text += statText(st)
+	}
+	return a.print(text)
+}
+
+func (a *app) membersCommand() *cobra.Command {
+	list := func(ctx context.Context, c *wire.Client) ([]server, error) {
+		text, _, err := c.Config(ctx)
+		list, _ := serversOf(text)
+		return list, err
+	}
+	cmd := &cobra.Command{
+		Use:   "members",
+		Short: "List, add, remove or promote members",
+		Long: "List the members of the ensemble, one a line.\n" +
+			"\n" +
+			"To change them, you need the right to write /zookeeper/config, and servers that allow it: start them\n" +
+			"with zkctl serve --reconfig, or with reconfigEnabled=true in ZooKeeper.",
+		Example: "  zkctl members\n" +
+			"  zkctl members remove c --auth digest:super:secret",
+		Args: arguments(0, 0),
+		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+			members, err := list(ctx, c)
+			if err != nil {
+				return err
+			}
+			if a.output == "json" {
+				return a.printJSON(append([]server{}, members...))
+			}
+			if len(members) == 0 {
+				fmt.Fprintln(a.err, "zkctl: a server alone has no list of members")
+			}
+			return a.table("ID\tROLE\tMEMBERS AT\tCLIENTS AT", func(w *tabwriter.Writer) {
+				for _, m := range members {
+					fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", m.ID, m.Role, m.Addr, orDash(m.Clients))
+				}
+			})
+		}),
+	}
+	var observer bool
+	add := &cobra.Command{
+		Use:   "add [--observer] ID=HOST:PORT",
+		Short: "Add a member",
+		Long: "Add a member at the address where the others reach it. It has to run already, unless you add it as an\n" +
+			"observer. For Apache ZooKeeper, write ID=HOST:PORT:PORT;CLIENTPORT.",
+		Example: "  zkctl members add d=10.0.0.4:7001\n" +
+			"  zkctl members add --observer e=10.0.0.5:7001",
+		Args: arguments(1, 1),
+		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+			id, addr, ok := strings.Cut(args[0], "=")
+			addr, client, _ := strings.Cut(addr, ";")
+			if host, port, err := net.SplitHostPort(addr); err == nil && ok && host != "" { // one port, as zk's members have
+				n, err := strconv.ParseUint(port, 10, 16)
+				if err != nil || n == 0 {
+					return usagef("%s has no port between 1 and 65535", addr)
+				}
+				addr += ":" + strconv.Itoa(int(n%65535)+1)
+			}
+			if !ok || id == "" || strings.Count(addr, ":") < 2 {
+				return usagef("%q is not ID=HOST:PORT", args[0])
+			}
+			role := "participant"
+			if observer {
+				role = "observer"
+			}
+			line := "server." + id + "=" + addr + ":" + role
+			if client != "" {
+				line += ";" + client
+			}
+			return a.reconfigure(ctx, c, []string{line}, nil, nil, -1, false)
+		}),
+	}
+	add.Flags().BoolVar(&observer, "observer", false, "add it without a vote")
+	change := func(use, short string, do func(ctx context.Context, c *wire.Client, m server) error) *cobra.Command {
+		return &cobra.Command{
+			Use: use + " ID", Short: short, Args: arguments(1, 1),
+			RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+				members, err := list(ctx, c)
+				if err != nil {
+					return err
+				}
+				for _, m := range members {
+					if m.ID == args[0] || m.Number == args[0] {
+						return do(ctx, c, m)
+					}
+				}
+				return usagef("there is no member %q", args[0])
+			}),
+			ValidArgsFunction: func(cmd *cobra.Command, args []string, typed string) (ids []string, _ cobra.ShellCompDirective) {
+				ctx, cancel, c, err := a.dial(a.contextOf(cmd))
+				if err == nil && len(args) == 0 {
+					defer cancel()
+					members, _ := list(ctx, c)
+					for _, m := range members {
+						ids = append(ids, m.ID)
+					}
+				}
+				return ids, cobra.ShellCompDirectiveNoFileComp
+			},
+		}
+	}
+	cmd.AddCommand(add,
+		change("remove", "Remove a member for good", func(ctx context.Context, c *wire.Client, m server) error {
+			return a.reconfigure(ctx, c, nil, []string{m.Number}, nil, -1, false)
+		}),
+		change("promote", "Give an observer a vote", func(ctx context.Context, c *wire.Client, m server) error {
+			if m.Role != "observer" {
+				return usagef("%s has a vote already", m.ID)
+			}
+			return a.reconfigure(ctx, c, []string{strings.Replace(m.line, ":observer", ":participant", 1)}, nil, nil, -1, false)
+		}))
+	return cmd
+}
+
+func orDash(s string) string {
+	if s == "" {
+		return "-"
+	}
+	return s
+}
+
+// table prints lines in columns, with a heading if somebody reads along.
+func (a *app) table(heading string, rows func(*tabwriter.Writer)) error {
+	w := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
+	if a.out == os.Stdout && isTerminalFile(os.Stdout) {
+		fmt.Fprintln(w, heading)
+	}
+	rows(w)
+	return w.Flush()
+}
+
+func isTerminalFile(f *os.File) bool {
+	info, err := f.Stat()
+	return err == nil && info.Mode()&os.ModeCharDevice != 0
+}

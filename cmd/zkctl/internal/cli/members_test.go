@@ -1,0 +1,137 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/zk/zk/internal/zookeeper"
+)
+
+// TestMembers replaces a member of an ensemble: the new one joins as an observer, and gets the vote of the one that goes.
+func TestMembers(t *testing.T) {
+	super := "super:" + digestOf("super:secret")
+	_, addrs := serve(t, "--dev-cluster", "3", "--reconfig", "--super-digest", super, "--words", "*")
+	t.Setenv("ZK_SERVERS", addrs)
+	members := func() string {
+		t.Helper()
+		var list []server
+		must(t, json.Unmarshal([]byte(zkctl(t, "", "members", "-o", "json").out), &list))
+		text := ""
+		for _, m := range list {
+			text += m.ID + " " + m.Role + "\n"
+		}
+		return text
+	}
+	if got := members(); got != "m1 participant\nm2 participant\nm3 participant\n" {
+		t.Fatal(got)
+	}
+	var list []server
+	must(t, json.Unmarshal([]byte(zkctl(t, "", "members", "-o", "json").out), &list))
+	new := start(t, "serve", "--id", "m4", "--observer", "--join", list[0].Addr, "--join", list[1].Addr, "--dir", filepath.Join(t.TempDir(), "m4"),
+		"--peer-addr", "127.0.0.1:0", "--client-addr", "127.0.0.1:0")
+	client := field(t, new.line(), "client")
+	eventually(t, "m4 is an observer that serves clients", func() bool {
+		return strings.HasSuffix(members(), "m4 observer\n") && strings.Contains(zkctl(t, "", "members").out, client)
+	})
+	zkctl(t, "", "members", "remove", "m3").want(t, exitAuth, "")
+	zkctl(t, "", "members", "promote", "m1").want(t, exitUsage, "")
+	if r := zkctl(t, "", "members", "promote", "m4", "--auth", "digest:super:secret"); r.code != 0 || !strings.Contains(r.out, ":participant;"+client) {
+		t.Errorf("promote: %+v", r)
+	}
+	if r := zkctl(t, "", "members", "remove", "m3", "--auth", "digest:super:secret"); r.code != 0 {
+		t.Errorf("remove: %+v", r)
+	}
+	eventually(t, "m4 in the place of m3", func() bool { return members() == "m1 participant\nm2 participant\nm4 participant\n" })
+	zkctl(t, "", "members", "add", "m5=127.0.0.1:1", "--auth", "digest:super:secret").want(t, exitNoQuorum, "") // nobody is there
+	if r := zkctl(t, "", "members", "add", "--observer", "m5=127.0.0.1:1", "--auth", "digest:super:secret"); r.code != 0 {
+		t.Errorf("add: %+v", r)
+	}
+}
+
+// TestStatus tells how servers are, and who is connected.
+func TestStatus(t *testing.T) {
+	_, addr := serve(t, "--words", "*")
+	t.Setenv("ZK_SERVERS", addr)
+	owner := start(t, "create", "-e", "/mine")
+	owner.line()
+	r := zkctl(t, "", "status")
+	if r.code != 0 || !strings.HasPrefix(r.out, addr+"  standalone  0x") {
+		t.Errorf("%+v", r)
+	}
+	var sessions []sessionInfo
+	must(t, json.Unmarshal([]byte(zkctl(t, "", "sessions", "-o", "json").out), &sessions))
+	if len(sessions) != 1 || sessions[0].Timeout != "10s" || sessions[0].Server != addr || strings.Join(sessions[0].Ephemerals, " ") != "/mine" || !strings.HasPrefix(sessions[0].Client, "127.0.0.1:") {
+		t.Errorf("%+v", sessions)
+	}
+	dead := freeAddrs(t, 1)[0]
+	r = zkctl(t, "", "status", "--server", addr+","+dead)
+	if r.code != exitUnreachable || !strings.Contains(r.out, dead+"  down ") || !strings.Contains(r.out, "standalone") || !strings.Contains(r.err, dead) {
+		t.Errorf("%+v", r)
+	}
+	zkctl(t, "", "4lw", "ruok").want(t, 0, "imok\n")
+	zkctl(t, "", "4lw", "ruok", "--server", addr+","+dead).want(t, exitUnreachable, addr+":\nimok\n")
+	zkctl(t, "", "4lw", "-o", "json", "ruok").want(t, 0, fmt.Sprintf("[{\"server\":%q,\"answer\":\"imok\"}]\n", addr))
+	zkctl(t, "", "4lw", "mntr\n").want(t, exitUsage, "")
+	if r := zkctl(t, "", "get", "--timeout", "1m", "--server", dead, "/"); r.code != exitUnreachable || !strings.Contains(r.err, "refused") { // at once, or the test takes a minute
+		t.Errorf("%+v", r)
+	}
+	top := start(t, "top", "--every", "100ms", "--count", "3")
+	for range 3 {
+		if l := strings.Fields(top.line()); len(l) != 8 || l[0] != addr || l[1] != "standalone" || l[2] == "-" || l[3] == "-" {
+			t.Errorf("top shows %q", l)
+		}
+	}
+	if <-top.ended; top.cmd.ProcessState.ExitCode() != 0 {
+		t.Error(top.errors())
+	}
+	_, quiet := serve(t)
+	if r := zkctl(t, "", "sessions", "--server", quiet); r.code != 1 || !strings.Contains(r.err, "--words") {
+		t.Errorf("%+v", r)
+	}
+	if r := zkctl(t, "", "--version"); r.code != 0 || !strings.HasPrefix(r.out, "zkctl ") {
+		t.Errorf("%+v", r)
+	}
+}
+
+// TestMembersZooKeeper changes the members of an ensemble of Apache ZooKeeper.
+func TestMembersZooKeeper(t *testing.T) {
+	if err := zookeeper.Installed(); err != nil {
+		t.Skipf("SKIPPED: %v", err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	servers, err := zookeeper.StartEnsemble(ctx, 3, zookeeper.Options{Config: []string{"reconfigEnabled=true", "skipACL=yes", "standaloneEnabled=false"}})
+	must(t, err)
+	for _, s := range servers {
+		defer s.Stop()
+	}
+	t.Setenv("ZK_SERVERS", servers[0].Addr)
+	r := zkctl(t, "", "members")
+	if r.code != 0 || strings.Count(r.out, "  participant  127.0.0.1:") != 3 || !strings.HasPrefix(r.out, "1  ") {
+		t.Fatalf("%+v", r)
+	}
+	for { // a server of its kind may close its connections while the ensemble changes: the outcome is unknown then
+		r := zkctl(t, "", "members", "remove", "3")
+		if r.code == exitUnreachable && ctx.Err() == nil {
+			continue
+		}
+		if strings.Contains(r.out, "server.3=") || r.code != 0 && !strings.Contains(r.err, `no member "3"`) {
+			t.Errorf("remove: %+v", r)
+		}
+		break
+	}
+	if r := zkctl(t, "", "members"); strings.Count(r.out, "\n") != 2 {
+		t.Errorf("%+v", r)
+	}
+	version, _, _ := strings.Cut(zkctl(t, "", "config", "-c").out, " ")
+	zkctl(t, "", "reconfig", "-v", "1", "-remove", "2").want(t, exitBadVersion, "")
+	if r := zkctl(t, "", "reconfig", "-v", version, "-add", "server.3=127.0.0.1:1:2:observer;3"); r.code != 0 || !strings.Contains(r.out, "server.3=127.0.0.1:1:2:observer") {
+		t.Errorf("reconfig: %+v", r)
+	}
+}

@@ -1,0 +1,274 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/wire"
+)
+
+// plan is what has to be done to a tree until it is as records say.
+type plan struct {
+	changes    []change
+	overwrites int              // steps by which something that is there is lost
+	counts     map[string]int64 // by path, the least number that the next sequential child may have
+}
+
+// change is one step.
+type change struct {
+	op    wire.Op
+	alone func(context.Context) error // instead of op, what no transaction can do with others
+	text  string
+	size  int
+}
+
+func (p *plan) add(size int, text string, op wire.Op) {
+	p.changes = append(p.changes, change{op: op, text: text, size: size + 200})
+}
+
+// text lists the steps, one a line.
+func (p *plan) text() string {
+	var b strings.Builder
+	for _, c := range p.changes {
+		b.WriteString(c.text + "\n")
+	}
+	return b.String()
+}
+
+// parentOf is the path above, "" of the root and of what is in it.
+func parentOf(path string) string { return path[:max(strings.LastIndexByte(path, '/'), 0)] }
+
+// sequence is the number at the end of a sequential znode's name, -1 if there is none.
+func sequence(path string) int64 {
+	name := path[strings.LastIndexByte(path, '/')+1:]
+	digits := name[len(strings.TrimRight(name, "0123456789")):]
+	n, err := strconv.ParseInt(digits, 10, 64)
+	if len(digits) < 10 || err != nil {
+		return -1
+	}
+	return n
+}
+
+// plan compares the records, each at its place, with the tree. With prune, what else is below root is to go.
+func (a *app) plan(ctx context.Context, c *wire.Client, root string, list []*record, place func(string) string, prune bool) (*plan, error) {
+	p := &plan{counts: map[string]int64{}}
+	there := &picture{a: a, c: c, bare: !slices.ContainsFunc(list, func(r *record) bool { return len(r.ACL) > 0 }), znodes: map[string]*record{}}
+	wanted, above := map[string]bool{}, map[string]bool{}
+	for _, r := range list {
+		wanted[place(r.Path)] = true
+	}
+	for path := range wanted {
+		for up := parentOf(path); up != "" && !wanted[up] && !above[up]; up = parentOf(up) {
+			above[up] = true
+		}
+	}
+	if err := there.read(ctx, slices.Collect(maps.Keys(wanted))); err != nil {
+		return nil, err
+	}
+	parents := &picture{a: a, c: c, bare: true, znodes: map[string]*record{}}
+	if err := parents.read(ctx, slices.Collect(maps.Keys(above))); err != nil {
+		return nil, err
+	}
+	for _, path := range slices.SortedFunc(maps.Keys(above), comparePaths) {
+		if parents.znodes[path] == nil && !within(path, "/zookeeper") {
+			p.add(0, "create "+path, wire.OpCreate(path, nil, zk.Persistent))
+		}
+	}
+	var lists []change // last, since they may take away the permission for the rest
+	for _, r := range list {
+		path := place(r.Path)
+		if within(path, "/zookeeper") {
+			continue
+		}
+		op, err := r.op(path)
+		if err != nil {
+			return nil, err
+		}
+		if r.creates > 0 {
+			p.counts[path] = max(p.counts[path], r.creates)
+		}
+		data, _ := r.data()
+		old := there.znodes[path]
+		if old == nil {
+			p.add(len(data), "create "+path, op)
+			if n := sequence(path); n >= 0 {
+				up := cmp.Or(parentOf(path), "/")
+				p.counts[up] = max(p.counts[up], n+1)
+			}
+			continue
+		}
+		if have, _ := old.data(); !bytes.Equal(have, data) {
+			p.overwrites++
+			p.add(len(data), "set "+path, wire.OpSet(path, data, zk.AnyVersion))
+		}
+		if len(r.ACL) > 0 && !slices.Equal(old.ACL, r.ACL) {
+			acl, _ := r.acl()
+			p.overwrites++
+			lists = append(lists, change{text: "setAcl " + path, alone: func(ctx context.Context) error {
+				_, err := c.SetACL(ctx, path, acl, zk.AnyVersion)
+				return err
+			}})
+		}
+	}
+	if prune {
+		now, err := a.subtree(ctx, c, root)
+		if err != nil && !errors.Is(err, zk.ErrNoNode) {
+			return nil, err
+		}
+		if err := a.planDeletes(ctx, c, p, slices.DeleteFunc(now, func(path string) bool { return wanted[path] })); err != nil {
+			return nil, err
+		}
+	}
+	p.changes = append(p.changes, lists...)
+	return p, nil
+}
+
+// planDeletes adds the deletion of those paths that are there, ephemeral znodes not among them.
+func (a *app) planDeletes(ctx context.Context, c *wire.Client, p *plan, paths []string) error {
+	there := &picture{a: a, c: c, bare: true, znodes: map[string]*record{}}
+	if err := there.read(ctx, paths); err != nil {
+		return err
+	}
+	for _, r := range slices.Backward(there.sorted()) {
+		if r.Path != "/" {
+			p.overwrites++
+			p.add(0, "delete "+r.Path, wire.OpDelete(r.Path, zk.AnyVersion))
+		}
+	}
+	return nil
+}
+
+// agree asks before anything that is there is changed or deleted, unless yes was said.
+func (a *app) agree(yes bool, plans ...*plan) error {
+	changes, overwrites := 0, 0
+	for _, p := range plans {
+		changes += len(p.changes)
+		overwrites += p.overwrites
+	}
+	if overwrites == 0 || yes {
+		return nil
+	}
+	return a.confirm(fmt.Sprintf("%d changes, of which %d change or delete what is there. Go on?", changes, overwrites))
+}
+
+// apply makes the changes, in as few transactions as there can be.
+func (a *app) apply(ctx context.Context, c *wire.Client, p *plan) error {
+	defer a.progress("")
+	for done := 0; done < len(p.changes); {
+		next := p.changes[done:]
+		n, size := 0, 0
+		for n < len(next) && next[n].alone == nil && n < deleteBatch && (n == 0 || size+next[n].size < 512<<10) {
+			size += next[n].size
+			n++
+		}
+		err := a.brief(ctx, func(ctx context.Context) error {
+			if n == 0 {
+				n = 1
+				return next[0].alone(ctx)
+			}
+			ops := make([]wire.Op, n)
+			for i := range ops {
+				ops[i] = next[i].op
+			}
+			_, err := c.Txn(ctx, ops...)
+			return err
+		})
+		if err != nil {
+			return fmt.Errorf("after %d of %d changes: %w; run it again to go on", done, len(p.changes), err)
+		}
+		done += n
+		a.progress(fmt.Sprintf("%d of %d changes", done, len(p.changes)))
+	}
+	return a.advance(ctx, c, p.counts)
+}
+
+// advance makes sure that the next sequential children come after those that were ever there. Their number is how many children a
+// znode ever had, so some are created and deleted at once.
+func (a *app) advance(ctx context.Context, c *wire.Client, counts map[string]int64) error {
+	for some := range slices.Chunk(slices.Sorted(maps.Keys(counts)), dumpBatch) {
+		missing := make([]int64, len(some))
+		errs := make([]error, len(some))
+		var all sync.WaitGroup
+		for i, path := range some {
+			all.Go(func() {
+				errs[i] = a.brief(ctx, func(ctx context.Context) error {
+					st, there, err := c.Exists(ctx, path)
+					if there {
+						missing[i] = counts[path] - (int64(st.Cversion)+int64(st.NumChildren))/2
+					}
+					return err
+				})
+			})
+		}
+		all.Wait()
+		if err := cmp.Or(errs...); err != nil {
+			return err
+		}
+		var ops []wire.Op // all in one transaction, where they are few
+		for i, path := range some {
+			if len(ops) <= deleteBatch {
+				ops = append(ops, passing(path, min(missing[i], deleteBatch))...)
+			}
+		}
+		if len(ops) == 0 {
+			continue
+		}
+		if len(ops) <= deleteBatch {
+			err := a.brief(ctx, func(ctx context.Context) error { _, err := c.Txn(ctx, ops...); return err })
+			if code := zk.CodeOf(err); err == nil {
+				continue
+			} else if code != zk.ErrNoAuth && code != zk.ErrNoNode {
+				return err
+			}
+		}
+		for i, path := range some {
+			if err := a.pass(ctx, c, path, missing[i]); errors.Is(err, zk.ErrNoAuth) {
+				fmt.Fprintf(a.err, "zkctl: sequential znodes below %s begin anew: nobody here may create any\n", path)
+			} else if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// passing creates and deletes as many children of a znode.
+func passing(path string, children int64) (ops []wire.Op) {
+	child := strings.TrimSuffix(path, "/") + "/zkctl-" + uuid()
+	for range children {
+		ops = append(ops, wire.OpCreate(child, nil, zk.Persistent), wire.OpDelete(child, zk.AnyVersion))
+	}
+	return ops
+}
+
+// pass does so for any number of them.
+func (a *app) pass(ctx context.Context, c *wire.Client, path string, children int64) error {
+	defer a.progress("")
+	for children > 0 {
+		n := min(children, deleteBatch/2)
+		if err := a.brief(ctx, func(ctx context.Context) error { _, err := c.Txn(ctx, passing(path, n)...); return err }); err != nil {
+			return err
+		}
+		children -= n
+		a.progress(fmt.Sprintf("%s: %d numbers to pass over", path, children))
+	}
+	return nil
+}
+
+// brief gives one request of a long command --timeout.
+func (a *app) brief(ctx context.Context, fn func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	return fn(ctx)
+}

@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/spf13/cobra"
+)
+
+// recoverCommand makes a new ensemble of what the last survivor of an old one has.
+func recoverCommand(a *app) *cobra.Command {
+	var id string
+	cmd := &cobra.Command{
+		Use:   "recover FROM DIR",
+		Short: "Start a new ensemble from what is left of an old one",
+		Long: "Start a new ensemble when most voters of the old one are lost for good. FROM is the directory of a member\n" +
+			"that has stopped, or a backup of Member.Backup. It is not changed. DIR becomes the directory of a new\n" +
+			"member, which is an ensemble of its own.\n" +
+			"\n" +
+			"If several members are left, zkctl inspect shows the last entry of each. Take the one with the highest\n" +
+			"term, and of these the one with the highest index.",
+		Example: "  zkctl recover /var/lib/zk /var/lib/zk-new",
+		Args:    arguments(2, 2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			log := slog.New(slog.NewTextHandler(a.err, &slog.HandlerOptions{Level: slog.LevelError}))
+			found, err := zk.Recover(cmd.Context(), args[0], zk.Config{ID: id, Dir: args[1], Logger: log})
+			if err != nil {
+				return err
+			}
+			if a.output == "json" {
+				return a.printJSON(found)
+			}
+			_, err = fmt.Fprintf(a.out, "recovered %d znodes, last written %s, zxid %v, term %d, index %d\n",
+				found.Znodes, found.Time.UTC().Format(time.RFC3339), found.Zxid, found.Term, found.Index)
+			return err
+		},
+	}
+	cmd.Flags().StringVar(&id, "id", "", "`name` of the new member (default: the name of the old one)")
+	return cmd
+}

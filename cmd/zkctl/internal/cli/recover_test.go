@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"github.com/zk/zk"
+)
+
+// What is left of an ensemble of three is served again, by one of them alone.
+func TestRecover(t *testing.T) {
+	dir := t.TempDir()
+	p, addr := serve(t, "--dev-cluster", "3", "--dir", dir)
+	if r := zkctl(t, "", "--server", addr, "create", "/kept", "data"); r.code != exitOK {
+		t.Fatal(r)
+	}
+	if r := zkctl(t, "", "recover", filepath.Join(dir, "m2"), filepath.Join(dir, "new")); r.code == exitOK {
+		t.Fatalf("a directory in use is read: %v", r)
+	}
+	p.end(os.Interrupt)
+	r := zkctl(t, "", "recover", filepath.Join(dir, "m2"), filepath.Join(dir, "new"))
+	if r.code != exitOK || r.err != "" || !regexp.MustCompile(`^recovered \d+ znodes, last written \S+Z, zxid \S+, term \d+, index \d+\n$`).MatchString(r.out) {
+		t.Fatal(r)
+	}
+	_, addr = serve(t, "--dir", filepath.Join(dir, "new"))
+	if r := zkctl(t, "", "--server", addr, "get", "/kept"); r.out != "data\n" {
+		t.Fatal(r)
+	}
+	var found zk.Recovered
+	r = zkctl(t, "", "recover", "-o", "json", "--id", "other", filepath.Join(dir, "m1"), filepath.Join(dir, "newer"))
+	if err := json.Unmarshal([]byte(r.out), &found); err != nil || found.Member != "m1" || found.Index == 0 {
+		t.Fatal(r, err)
+	}
+	if r := zkctl(t, "", "recover", filepath.Join(dir, "m1"), filepath.Join(dir, "newer")); r.code != exitNodeExists {
+		t.Fatal(r)
+	}
+}

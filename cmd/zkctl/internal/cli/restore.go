@@ -1,0 +1,296 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"bytes"
+	"compress/gzip"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/zk/zk"
+	"github.com/spf13/cobra"
+)
+
+func (a *app) backupCommand() *cobra.Command {
+	var bare bool
+	var pace func() (*pace, error)
+	cmd := &cobra.Command{
+		Use:   "backup [--no-acl] [--rate N] FILE [PATH]",
+		Short: "Save znodes to a file",
+		Long: "Save all znodes, or those below PATH, to FILE: their data and access control lists, all as of one\n" +
+			"moment. Others can go on writing. Ephemeral znodes and /zookeeper are left out.\n" +
+			"\n" +
+			"If FILE ends in .gz, it is compressed. - is the standard output.",
+		Example: "  zkctl backup last-night.gz\n" +
+			"  zkctl backup app.gz /app",
+		Args: arguments(1, 2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			root := "/"
+			if len(args) > 1 {
+				root = args[1]
+			}
+			p, err := a.takePicture(cmd, root, bare, pace)
+			if err != nil {
+				return err
+			}
+			if !p.settled {
+				fmt.Fprintln(a.err, "zkctl: the backup is whole, but not of one moment: the tree changes too fast, or --legacy is on")
+			}
+			if err := a.writeFile(args[0], func(w io.Writer) error { return p.write(w, true) }); err != nil {
+				return err
+			}
+			fmt.Fprintf(a.err, "zkctl: %d znodes\n", len(p.znodes))
+			return nil
+		},
+	}
+	cmd.Flags().BoolVar(&bare, "no-acl", false, bareHelp)
+	pace = paceFlag(cmd, "")
+	cmd.ValidArgsFunction = a.completeAfterFile
+	return cmd
+}
+
+// completeAfterFile offers files first, and then paths.
+func (a *app) completeAfterFile(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+	if len(args) == 0 {
+		return nil, cobra.ShellCompDirectiveDefault
+	}
+	return a.complete(cmd, args[1:], typed)
+}
+
+const bareHelp = "leave out access control lists, so that putting the znodes back keeps those that are there"
+
+func (a *app) exportCommand() *cobra.Command {
+	var bare bool
+	var pace func() (*pace, error)
+	cmd := &cobra.Command{
+		Use:   "export [--no-acl] [--rate N] [PATH]",
+		Short: "Print znodes as JSON, to read or to edit",
+		Long: "Print all znodes, or those below PATH, as JSON, one a line. You can read them, edit them, and give them\n" +
+			"to zkctl import. Ephemeral znodes and /zookeeper are left out.",
+		Example: "  zkctl export /app > app.json",
+		Args:    arguments(0, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			root := "/"
+			if len(args) > 0 {
+				root = args[0]
+			}
+			p, err := a.takePicture(cmd, root, bare, pace)
+			if err != nil {
+				return err
+			}
+			return p.write(a.out, false)
+		},
+		ValidArgsFunction: a.complete,
+	}
+	cmd.Flags().BoolVar(&bare, "no-acl", false, bareHelp)
+	pace = paceFlag(cmd, "")
+	return cmd
+}
+
+// takePicture is capture with a session that has room for what changes meanwhile.
+func (a *app) takePicture(cmd *cobra.Command, root string, bare bool, pace func() (*pace, error)) (*picture, error) {
+	at, err := pace()
+	if err != nil {
+		return nil, err
+	}
+	a.watchBuffer = 1 << 18
+	_, cancel, c, err := a.dial(cmd.Context())
+	if err != nil {
+		return nil, err
+	}
+	cancel()
+	var lists map[string]listed
+	if !bare {
+		lists = map[string]listed{}
+	}
+	return a.capture(cmd.Context(), c, root, bare, lists, at)
+}
+
+// writeFile writes a file whole or not at all. Only its owner may read it: it has what access control lists protect.
+func (a *app) writeFile(name string, write func(io.Writer) error) (err error) {
+	if name == "-" {
+		return write(a.out)
+	}
+	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.part")
+	if err != nil {
+		return usageError{err}
+	}
+	defer func() {
+		if f.Close(); err != nil {
+			os.Remove(f.Name())
+		}
+	}()
+	w := io.Writer(f)
+	if strings.HasSuffix(name, ".gz") {
+		z := gzip.NewWriter(f)
+		if err := write(z); err != nil {
+			return err
+		}
+		err = z.Close()
+	} else {
+		err = write(w)
+	}
+	if err == nil {
+		err = f.Sync()
+	}
+	if err == nil {
+		err = f.Close()
+	}
+	if err != nil {
+		return err
+	}
+	return os.Rename(f.Name(), name)
+}
+
+// readFile reads a file, or the standard input, and unpacks it.
+func (a *app) readFile(name string) (b []byte, err error) {
+	if name == "-" {
+		b, err = io.ReadAll(a.in)
+	} else {
+		b, err = os.ReadFile(name)
+	}
+	if err != nil {
+		return nil, usageError{err}
+	}
+	if bytes.HasPrefix(b, []byte{0x1f, 0x8b}) {
+		z, err := gzip.NewReader(bytes.NewReader(b))
+		if err == nil {
+			b, err = io.ReadAll(z)
+		}
+		if err != nil {
+			return nil, usagef("%s: %w", name, err)
+		}
+	}
+	return b, nil
+}
+
+// putting is how records are put into the tree.
+type putting struct {
+	to              string
+	prune, dry, yes bool
+}
+
+func (p *putting) flags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&p.to, "to", "", "put the znodes below this `path`, not where they were")
+	cmd.Flags().BoolVar(&p.dry, "dry-run", false, "only print what would be done")
+	cmd.Flags().BoolVarP(&p.yes, "yes", "y", false, "do not ask before changing or deleting znodes")
+}
+
+func (a *app) restoreCommand() *cobra.Command {
+	p := &putting{}
+	cmd := &cobra.Command{
+		Use:   "restore [--to PATH] [--delete] [--dry-run] [--yes] FILE [PATH]",
+		Short: "Put back znodes from a backup",
+		Long: "Put back what is in a backup, or the part of it below PATH. Missing znodes are created, and those that\n" +
+			"differ are changed. Znodes that are not in the backup stay, unless you give --delete.\n" +
+			"\n" +
+			"Up to 500 changes are made in one transaction. If the file is damaged, nothing is changed.",
+		Example: "  zkctl restore --dry-run last-night.gz\n" +
+			"  zkctl restore --delete last-night.gz /app",
+		Args: arguments(1, 2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			b, err := a.readFile(args[0])
+			if err != nil {
+				return err
+			}
+			h, list, err := readBackup(b)
+			if err != nil {
+				return fmt.Errorf("%s: %w", args[0], err)
+			}
+			root := h.Root
+			if len(args) > 1 {
+				root = args[1]
+				list = slices.DeleteFunc(list, func(r *record) bool { return !within(r.Path, root) })
+				if len(list) == 0 {
+					return &zk.Error{Op: "restore", Path: root, Code: zk.ErrNoNode, Err: fmt.Errorf("%s has nothing there", args[0])}
+				}
+			}
+			return a.put(cmd, root, list, p)
+		},
+	}
+	p.flags(cmd)
+	cmd.ValidArgsFunction = a.completeAfterFile
+	cmd.Flags().BoolVar(&p.prune, "delete", false, "delete znodes that the backup does not have, except ephemeral ones")
+	return cmd
+}
+
+func (a *app) importCommand() *cobra.Command {
+	p := &putting{}
+	cmd := &cobra.Command{
+		Use:   "import [--to PATH] [--dry-run] [--yes] FILE",
+		Short: "Create and change znodes from JSON",
+		Long: "Create and change znodes from a file with JSON objects, as zkctl export prints them, or with an array of\n" +
+			"such objects. {\"path\": \"/app/config\", \"data\": \"on\"} is enough. Znodes that are not in the file stay.\n" +
+			"\n" +
+			"- is the standard input.",
+		Example: "  zkctl import --dry-run app.json\n" +
+			"  zkctl import --to /copy app.json",
+		Args: arguments(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			b, err := a.readFile(args[0])
+			if err != nil {
+				return err
+			}
+			text, err := plainText(args[0], b)
+			if err != nil {
+				return err
+			}
+			list, err := readRecords([]byte(text))
+			if err == nil && len(list) == 0 {
+				err = usagef("there is no znode in it")
+			}
+			if err != nil {
+				return fmt.Errorf("%s: %w", args[0], err)
+			}
+			return a.put(cmd, "/", list, p)
+		},
+	}
+	p.flags(cmd)
+	return cmd
+}
+
+// within tells whether path is root or below it.
+func within(path, root string) bool {
+	return path == root || root == "/" || strings.HasPrefix(path, root+"/")
+}
+
+// put makes the tree below root as the records say.
+func (a *app) put(cmd *cobra.Command, root string, list []*record, p *putting) error {
+	place := func(path string) string { return path }
+	if p.to != "" {
+		if err := zk.ValidPath(p.to); err != nil {
+			return usagef("--to: %w", err)
+		}
+		place = func(path string) string {
+			if path = strings.TrimPrefix(strings.TrimPrefix(path, strings.TrimSuffix(root, "/")), "/"); path == "" {
+				return p.to
+			}
+			return strings.TrimSuffix(p.to, "/") + "/" + path
+		}
+	}
+	_, cancel, c, err := a.dial(cmd.Context())
+	if err != nil {
+		return err
+	}
+	cancel()
+	todo, err := a.plan(cmd.Context(), c, place(root), list, place, p.prune)
+	if err != nil {
+		return err
+	}
+	if p.dry {
+		return a.print(todo.text())
+	}
+	if err := a.agree(p.yes, todo); err != nil {
+		return err
+	}
+	if err := a.apply(cmd.Context(), c, todo); err != nil {
+		return err
+	}
+	fmt.Fprintf(a.err, "zkctl: %d znodes, %d changes\n", len(list), len(todo.changes))
+	return nil
+}

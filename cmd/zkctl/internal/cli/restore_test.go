@@ -1,0 +1,147 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/wire"
+)
+
+// TestBackupAndRestore takes a subtree away and puts it back, whole and in part (BAK-2, BAK-3, BAK-5).
+func TestBackupAndRestore(t *testing.T) {
+	_, addr := serve(t)
+	t.Setenv("ZK_SERVERS", addr)
+	dir := t.TempDir()
+	file, bad := filepath.Join(dir, "night.gz"), filepath.Join(dir, "bad")
+	run := func(code int, out string, args ...string) {
+		t.Helper()
+		zkctl(t, "", args...).want(t, code, out)
+	}
+	run(0, "/app/config/db\n", "create", "-p", "/app/config/db", "host=1")
+	run(0, "/app/raw\n", "create", "/app/raw", "0xff00")
+	run(0, "/app/hers\n", "create", "/app/hers", "", "digest:ann:"+digestOf("ann:1")+":cdrwa,world:anyone:r")
+	zkctl(t, "create -e /app/passing\nbackup "+file+" /app\n").want(t, exitAuth, "/app/passing\n") // a list that is hidden is not put back
+	if _, err := os.Stat(file); err == nil {
+		t.Error("half a backup is left")
+	}
+	zkctl(t, "create -e /app/passing\nbackup "+file+" /app\n", "--auth", "digest:ann:1").want(t, 0, "/app/passing\n")
+	if info, err := os.Stat(file); err != nil || info.Mode().Perm() != 0o600 {
+		t.Errorf("the backup: %v, %v", info, err)
+	}
+	before := zkctl(t, "", "export", "--auth", "digest:ann:1", "/app").out
+
+	run(0, "", "set", "/app/config/db", "host=2")
+	run(0, "", "delete", "/app/raw")
+	run(0, "/app/new\n", "create", "/app/new")
+	run(exitUsage, "", "restore", file, "--auth", "digest:ann:1") // it would change something, and nobody can be asked
+	run(0, "set /app/config/db\ncreate /app/raw\n", "restore", "--dry-run", file, "--auth", "digest:ann:1")
+	run(0, "", "restore", "--yes", "--auth", "digest:ann:1", file, "/app/config") // a part
+	run(0, "host=1\n", "get", "/app/config/db")
+	run(exitNoNode, "", "get", "/app/raw")
+	run(exitNoNode, "", "restore", "--auth", "digest:ann:1", file, "/app/none")
+	run(0, "", "restore", "--yes", "--delete", "--auth", "digest:ann:1", file)
+	run(0, before, "export", "--auth", "digest:ann:1", "/app")
+	run(0, "", "restore", "--to", "/copy/of", "--auth", "digest:ann:1", file, "/app/config")
+	run(0, "/copy\n/copy/of\n/copy/of/db\n", "ls", "-R", "/copy")
+	if r := zkctl(t, "", "__complete", "backup", file, "/copy/"); !strings.HasPrefix(r.out, "/copy/of\n") {
+		t.Errorf("completion offers %q", r.out)
+	}
+
+	// What is damaged changes nothing.
+	packed, err := os.ReadFile(file)
+	must(t, err)
+	must(t, os.WriteFile(bad, packed[:len(packed)/2], 0o600))
+	run(exitUsage, "", "restore", "--yes", bad)
+	whole := zkctl(t, "", "backup", "--auth", "digest:ann:1", "-", "/app").out
+	for _, text := range [...]string{"", "{}", "no JSON", strings.Replace(whole, "host=1", "host=3", 1), whole[:strings.LastIndex(strings.TrimSpace(whole), "\n")], before} {
+		must(t, os.WriteFile(bad, []byte(text), 0o600))
+		run(exitUsage, "", "restore", "--yes", bad)
+	}
+	run(0, before, "export", "--auth", "digest:ann:1", "/app")
+}
+
+// TestImport reads JSON as people write and save it.
+func TestImport(t *testing.T) {
+	_, addr := serve(t)
+	t.Setenv("ZK_SERVERS", addr)
+	text := "[{\"path\": \"/a\", \"data\": \"grüß dich\"},\r\n  {\"path\": \"/a/b\", \"data\": \"AP8=\", \"encoding\": \"base64\"}]\r\n"
+	for name, in := range map[string]string{
+		"lines": strings.NewReplacer("[", "", "]", "", "},", "}").Replace(text), "array": text, "BOM": "\ufeff" + text, "UTF-16": utf16Of("\ufeff"+text, binary.LittleEndian), "UTF-16, the other way": utf16Of("\ufeff"+text, binary.BigEndian),
+	} {
+		zkctl(t, in, "import", "-").want(t, 0, "")
+		zkctl(t, "", "get", "/a").want(t, 0, "grüß dich\n")
+		zkctl(t, "", "get", "-b", "/a/b").want(t, 0, "AP8=\n")
+		if zkctl(t, "", "deleteall", "--yes", "/a").code != 0 {
+			t.Fatal(name)
+		}
+	}
+	for _, in := range []string{`{"path":"a"}`, `{"path":"/a"}{"path":"/a"}`, `{"path":"/a"`, `{"path":"/a","data":1}`, `{"path":"/a","acl":["x"]}`, `{"path":"/a","data":"?","encoding":"base64"}`,
+		`{"path":"/a","data":"?","encoding":"rot13"}`, `[{"path":"/a"}`, `{"path":"/ok"} nonsense`} {
+		if r := zkctl(t, in, "import", "-"); r.code != exitUsage || !strings.Contains(r.err, "line 1") {
+			t.Errorf("%s: code %d, %s", in, r.code, r.err)
+		}
+	}
+	if r := zkctl(t, "[{\"path\":\"/a\"},\n]", "import", "-"); r.code != exitUsage || !strings.Contains(r.err, "line 2") {
+		t.Errorf("a comma too many: %+v", r)
+	}
+	zkctl(t, "", "import", "-").want(t, exitUsage, "") // as a failed export leaves it
+	zkctl(t, "", "ls", "/").want(t, 0, "zookeeper\n")
+}
+
+// TestBackupIsOfOneMoment takes backups while transactions go on that change many znodes alike (BAK-1).
+func TestBackupIsOfOneMoment(t *testing.T) {
+	_, addr := serve(t)
+	t.Setenv("ZK_SERVERS", addr)
+	c, err := wire.Dial(t.Context(), wire.ClientConfig{Servers: []string{addr}})
+	must(t, err)
+	defer c.Close()
+	const n = 100 // more than one request reads
+	all := func(op func(path string) wire.Op) (ops []wire.Op) {
+		for i := range n {
+			ops = append(ops, op(fmt.Sprint("/n", i)))
+		}
+		return ops
+	}
+	_, err = c.Txn(t.Context(), all(func(p string) wire.Op { return wire.OpCreate(p, []byte("0"), zk.Persistent) })...)
+	must(t, err)
+	busy, stop := context.WithCancel(t.Context())
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	defer stop()
+	writer.Go(func() {
+		for i := 1; busy.Err() == nil; i++ {
+			// Few at a time, so that the last ones can be read at once; a pair is always the same.
+			k := i % (n / 2)
+			c.Txn(busy, wire.OpSet(fmt.Sprint("/n", 2*k), fmt.Append(nil, i), zk.AnyVersion), wire.OpSet(fmt.Sprint("/n", 2*k+1), fmt.Append(nil, i), zk.AnyVersion))
+		}
+	})
+	for range 10 {
+		r := zkctl(t, "", "backup", "-")
+		data := map[string]string{}
+		for line := range strings.Lines(r.out) {
+			var z record
+			must(t, json.Unmarshal([]byte(line), &z))
+			if z.Data != nil {
+				data[z.Path] = *z.Data
+			}
+		}
+		for i := range n / 2 {
+			if a, b := data[fmt.Sprint("/n", 2*i)], data[fmt.Sprint("/n", 2*i+1)]; a != b || a == "" {
+				t.Errorf("znodes that change together are %q and %q", a, b)
+			}
+		}
+		if r.code != 0 || strings.Contains(r.err, "not of one moment") {
+			t.Errorf("code %d: %s", r.code, r.err)
+		}
+	}
+}

@@ -1,0 +1,574 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"math/big"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/transport"
+)
+
+// TestBadFlags refuses what cannot work, before anything is opened.
+func TestBadFlags(t *testing.T) {
+	dir := t.TempDir()
+	here := filepath.Join(dir, "never")
+	cert, key := filepath.Join(dir, "cert"), filepath.Join(dir, "key")
+	must(t, os.WriteFile(cert, []byte("nonsense"), 0o600))
+	must(t, os.WriteFile(key, []byte("nonsense"), 0o600))
+	three := "--member a=127.0.0.1:7001 --member b=127.0.0.1:7002 --member c=127.0.0.1:7003 "
+	for args, says := range map[string]string{
+		"--nonsense":                "unknown flag",
+		"extra":                     "usage: zkctl serve",
+		"--client-addr nonsense":    "--client-addr",
+		"--client-addr x:99999":     "no port between",
+		"--peer-addr nonsense":      "--peer-addr",
+		"--tick 0s":                 "--tick",
+		"--tick nonsense":           "tick",
+		"--min-session-timeout -1s": "--min-session-timeout",
+		"--min-session-timeout 9s --max-session-timeout 3s": "longer than",
+		"--container-check-interval 0s":                     "--container-check-interval",
+		"--max-connections-per-address -1":                  "--max-connections-per-address",
+		"--words stat,toolong":                              "four letters",
+		"--super-digest nonsense":                           "user:base64hash",
+		"--super-digest :" + digestOf("super:secret"):       "user:base64hash",
+		"--upgrade-local-sessions":                          "needs --local-sessions",
+		"--log-level loud":                                  "--log-level",
+		"--dev-cluster 0":                                   "from 1 to 7",
+		"--voters 0 --id a":                                 "from 1 to 15",
+		"--voters 3":                                        "needs --id",
+		"--voters 3 --id d --dir x --member a=h:1":          "needs --peer-addr",
+		"--discover a":                                      "neither host:port nor",
+		"--discover a:1":                                    "needs --peer-addr",
+		"--discover a:1 --peer-addr b:1 --join c:1":         "leave --member and --join away",
+		"--observer":                                        "needs --join or --discover",
+		"--dev-cluster 99":                                  "from 1 to 7",
+		"--dev-cluster 3 --id a":                            "leave --id away",
+		"--member a":                                        "id=host:port",
+		"--member a=nonsense":                               "host:port",
+		"--member a=127.0.0.1:0 --id a":                     "have to know the port",
+		"--member a=127.0.0.1:7001 --member a=127.0.0.1:7002 --id a": "twice",
+		"--member a=127.0.0.1:7001 --member b=127.0.0.1:7001 --id a": "twice",
+		three + "--dir " + here:                    "needs --id",
+		three + "--id d --dir " + here:             "not among",
+		three + "--id a":                           "needs --dir",
+		"--tls-cert " + cert:                       "go together",
+		"--tls-ca " + cert:                         "needs --tls-cert",
+		"--peer-ca " + cert:                        "needs --tls-cert",
+		"--secret-file " + cert:                    "needs --id",
+		"--id a --secret-file " + cert:             "shorter than 32",
+		"--id a --secret-file " + here:             "no such file",
+		"--plain-too":                              "for a port with TLS",
+		"--tls-cert " + cert + " --tls-key " + key: "has no certificate in PEM",
+		"--tls-cert " + filepath.Join(dir, "none") + " --tls-key " + key: "no such file",
+		"--id a\x01b": "ID",
+	} {
+		t.Run(args, func(t *testing.T) {
+			r := zkctl(t, "", append([]string{"serve", "--client-addr", "127.0.0.1:0"}, strings.Fields(args)...)...)
+			if r.want(t, exitUsage, ""); !strings.Contains(r.err, says) {
+				t.Errorf("it says %q, without %q", r.err, says)
+			}
+		})
+	}
+	if _, err := os.Stat(here); err == nil {
+		t.Error("a refused command has made a directory")
+	}
+}
+
+// TestServeEnds stops on SIGTERM, cleanly, and finds its state again.
+func TestServeEnds(t *testing.T) {
+	dir := t.TempDir()
+	p, addr := serve(t, "--id", "a", "--dir", dir, "--client-addr", freeAddrs(t, 1)[0]) // to come back to
+	t.Setenv("ZK_SERVERS", addr)
+	zkctl(t, "", "create", "/kept", "x").want(t, 0, "/kept\n")
+	w := start(t, "watch", "--timeout", "4s", "/")
+	w.says("watching") // a client that is connected does not hold it up
+	if code := p.end(sigterm); code != 0 || p.errors() != "" {
+		t.Errorf("code %d, the log says\n%s", code, p.errors())
+	}
+	if l, open := <-p.lines; open {
+		t.Errorf("it printed %q", l)
+	}
+	w.end(os.Interrupt)
+	second := start(t, "serve", "--id", "a", "--dir", dir, "--client-addr", addr)
+	if l := second.line(); l != "serving id=a client="+addr {
+		t.Errorf("printed %q", l)
+	}
+	zkctl(t, "", "get", "/kept").want(t, 0, "x\n")
+	// A directory and an address that are in use.
+	if r := zkctl(t, "", "serve", "--id", "a", "--dir", dir, "--client-addr", "127.0.0.1:0"); r.code != exitInternal || !strings.Contains(r.err, "in use") {
+		t.Errorf("code %d: %s", r.code, r.err)
+	}
+	if r := zkctl(t, "", "serve", "--client-addr", addr); r.code != exitInternal || !strings.Contains(r.err, "in use") {
+		t.Errorf("code %d: %s", r.code, r.err)
+	}
+	if code := second.end(os.Interrupt); code != 0 {
+		t.Errorf("code %d after an interrupt", code)
+	}
+}
+
+// TestServeStopsByItself says why once, whether the member was removed while it ran or before it came back.
+func TestServeStopsByItself(t *testing.T) {
+	peer := freeAddrs(t, 1)[0]
+	_, addr := serve(t, "--id", "a", "--dir", t.TempDir(), "--peer-addr", peer, "--member", "a="+peer, "--reconfig", "--super-digest", "super:"+digestOf("super:secret"))
+	t.Setenv("ZK_SERVERS", addr)
+	second := []string{"--id", "b", "--observer", "--dir", t.TempDir(), "--peer-addr", "127.0.0.1:0", "--join", peer, "--log-level", "off"}
+	b, _ := serve(t, second...)
+	if r := zkctl(t, "", "members", "remove", "b", "--auth", "digest:super:secret"); r.code != 0 {
+		t.Fatalf("remove: %+v", r)
+	}
+	<-b.ended
+	again := start(t, append([]string{"serve", "--client-addr", "127.0.0.1:0"}, second...)...)
+	<-again.ended
+	for _, p := range []*process{b, again} {
+		if said := p.errors(); p.cmd.ProcessState.ExitCode() == 0 || strings.Count(said, "\n") != 1 || strings.Count(said, "removed") != 1 {
+			t.Errorf("code %d, it says\n%s", p.cmd.ProcessState.ExitCode(), said)
+		}
+	}
+}
+
+// TestServeFlags looks at what flags do to a server.
+func TestServeFlags(t *testing.T) {
+	_, addr := serve(t, "--tick", "500ms", "--words", "conf,ruok", "--max-connections-per-address", "3", "--enforce-quota", "--container-check-interval", "100ms",
+		"--super-digest", "super:"+digestOf("super:secret"))
+	t.Setenv("ZK_SERVERS", addr)
+	conf := word(addr, "conf")
+	for _, line := range [...]string{"tickTime=500\n", "minSessionTimeout=1000\n", "maxSessionTimeout=10000\n"} {
+		if !strings.Contains(conf, line) {
+			t.Errorf("conf has no %q:\n%s", line, conf)
+		}
+	}
+	if got := word(addr, "ruok"); got != "imok" {
+		t.Errorf("ruok: %q", got)
+	}
+	if got := word(addr, "srvr"); !strings.Contains(got, "whitelist") {
+		t.Errorf("srvr: %q", got)
+	}
+	zkctl(t, "create -c /box\ncreate /box/x\ndelete /box/x\n").want(t, 0, "/box\n/box/x\n")
+	eventually(t, "the container goes", func() bool { return zkctl(t, "", "stat", "/box").code == exitNoNode })
+	zkctl(t, "create /q\ncreate -p /zookeeper/quota/q/zookeeper_limits 'count=-1,bytes=-1=;countHardLimit=1'\ncreate /zookeeper/quota/q/zookeeper_stats\n").want(t, 0, "/q\n/zookeeper/quota/q/zookeeper_limits\n/zookeeper/quota/q/zookeeper_stats\n")
+	if r := zkctl(t, "", "create", "/q/x"); r.code == 0 {
+		t.Error("a quota is not enforced")
+	}
+	var conns []net.Conn
+	for range 3 {
+		nc, err := net.Dial("tcp", addr)
+		must(t, err)
+		conns = append(conns, nc)
+	}
+	nc, err := net.Dial("tcp", addr)
+	must(t, err)
+	nc.SetDeadline(time.Now().Add(patience))
+	if n, err := nc.Read(make([]byte, 1)); n != 0 || err == nil || os.IsTimeout(err) {
+		t.Errorf("a fourth connection: %d, %v", n, err)
+	}
+	for _, c := range append(conns, nc) {
+		c.Close()
+	}
+}
+
+// TestDigest makes a digest from what is typed or piped, that --super-digest takes.
+func TestDigest(t *testing.T) {
+	want := "super:" + digestOf("super:secret:1") + "\n"
+	zkctl(t, "", "digest", "super:secret:1").want(t, 0, want)
+	zkctl(t, "super:secret:1\r\n", "digest").want(t, 0, want)
+	zkctl(t, "super:secret:1", "digest").want(t, 0, want)
+	for _, text := range []string{"secret", ":secret", ""} {
+		zkctl(t, "", "digest", text).want(t, exitUsage, "")
+	}
+	_, addr := serve(t, "--super-digest", strings.TrimSpace(want))
+	zkctl(t, "", "create", "--server", addr, "/a", "x", "digest:nobody:"+digestOf("x")+":r").want(t, 0, "/a\n")
+	zkctl(t, "", "get", "--server", addr, "/a").want(t, exitAuth, "")
+	zkctl(t, "", "get", "--server", addr, "--auth", "digest:super:secret:1", "/a").want(t, 0, "x\n")
+}
+
+// TestLocalSessions asks for ephemerals where new sessions are local (SS-22, SS-23).
+func TestLocalSessions(t *testing.T) {
+	script := "create /a\ncreate -e /a/e\nls /a\n"
+	_, addr := serve(t, "--local-sessions")
+	t.Setenv("ZK_SERVERS", addr)
+	r := zkctl(t, script)
+	if r.code == 0 || r.out != "/a\n" || !strings.Contains(r.err, "ephemeral on a local session") {
+		t.Errorf("without an upgrade: %+v", r)
+	}
+	_, addr = serve(t, "--local-sessions", "--upgrade-local-sessions", "--words", "mntr")
+	t.Setenv("ZK_SERVERS", addr)
+	zkctl(t, script).want(t, 0, "/a\n/a/e\ne\n")
+	if text := word(addr, "mntr"); !strings.Contains(text, "zk_global_sessions\t0\n") || !strings.Contains(text, "zk_local_sessions\t0\n") {
+		t.Errorf("mntr:\n%s", text)
+	}
+}
+
+// TestDevCluster plays with three members in one process.
+func TestDevCluster(t *testing.T) {
+	dir := t.TempDir()
+	p, addrs := serve(t, "--dev-cluster", "3", "--dir", dir)
+	list := strings.Split(addrs, ",")
+	if len(list) != 3 {
+		t.Fatalf("addresses %q", addrs)
+	}
+	zkctl(t, "", "create", "--server", list[0], "/a", "x").want(t, 0, "/a\n")
+	for _, addr := range list {
+		// Local reads may be behind.
+		eventually(t, "it is everywhere", func() bool { return zkctl(t, "", "get", "--server", addr, "/a").code == 0 })
+	}
+	eventually(t, "one leader and two followers", func() bool {
+		modes := map[string]int{}
+		for _, addr := range list {
+			modes[mode(addr)]++
+		}
+		return modes["leader"] == 1 && modes["follower"] == 2
+	})
+	eventually(t, "all ports are in the configuration", func() bool { // WP-87
+		config := zkctl(t, "", "get", "--server", list[2], "/zookeeper/config").out
+		return !slices.ContainsFunc(list, func(addr string) bool { return !strings.Contains(config, ";"+addr+"\n") })
+	})
+	if code := p.end(sigterm); code != 0 {
+		t.Errorf("code %d", code)
+	}
+	_, addrs = serve(t, "--dev-cluster", "3", "--dir", dir) // on other ports
+	zkctl(t, "", "get", "--server", addrs, "/a").want(t, 0, "x\n")
+	if r := zkctl(t, "", "sessions", "--server", addrs); r.code != 0 { // it needs words that have to be allowed elsewhere
+		t.Errorf("sessions: %s", r.err)
+	}
+}
+
+// mode is what a server says it is.
+func mode(addr string) string {
+	_, rest, _ := strings.Cut(word(addr, "srvr"), "Mode: ")
+	mode, _, _ := strings.Cut(rest, "\n")
+	return mode
+}
+
+// TestThreeProcesses kills the leader of an ensemble of three processes under a client that watches.
+func TestThreeProcesses(t *testing.T) {
+	ids := []string{"a", "b", "c"}
+	var flags []string
+	for i, addr := range freeAddrs(t, 3) {
+		flags = append(flags, "--member", ids[i]+"="+addr)
+	}
+	clients := freeAddrs(t, 3)
+	members := map[string]*process{}
+	for i, id := range ids {
+		members[id] = start(t, append([]string{"serve", "--id", id, "--dir", filepath.Join(t.TempDir(), id), "--client-addr", clients[i], "--log-level", "error"}, flags...)...)
+	}
+	for _, id := range ids {
+		if l := members[id].line(); field(t, l, "id") != id || field(t, l, "peer") == "" {
+			t.Errorf("printed %q", l)
+		}
+	}
+	t.Setenv("ZK_SERVERS", strings.Join(clients, ","))
+	holder := start(t, "create", "-e", "/mine")
+	holder.line()
+	w := start(t, "watch", "/")
+	w.says("watching")
+	leader := ""
+	eventually(t, "a leader", func() bool {
+		for i, addr := range clients {
+			if mode(addr) == "leader" {
+				leader = ids[i]
+			}
+		}
+		return leader != ""
+	})
+	must(t, members[leader].cmd.Process.Kill())
+	r := zkctl(t, "", "create", "/after")
+	for r.code == exitUnreachable { // its outcome is unknown
+		r = zkctl(t, "", "create", "/after")
+	}
+	if r.code != 0 && r.code != exitNodeExists {
+		t.Fatalf("code %d: %s", r.code, r.err)
+	}
+	zkctl(t, "", "ls", "/").want(t, 0, "after\nmine\nzookeeper\n") // the session has moved, or never was there
+	zkctl(t, "", "create", "/end").want(t, 0, "/end\n")
+	for l := w.line(); !strings.HasPrefix(l, "created /end"); l = w.line() {
+	}
+	for _, id := range ids {
+		if id != leader {
+			if code := members[id].end(sigterm); code != 0 {
+				t.Errorf("%s ended with %d", id, code)
+			}
+		}
+	}
+}
+
+// Members that have nothing but the same names to look up, and no names of their own, make one ensemble.
+func TestServeDiscover(t *testing.T) {
+	peers := freeAddrs(t, 4)
+	flags := []string{"--discover", strings.Join(peers[:3], " "), "--peer-addr"}
+	var members []*process
+	for _, peer := range peers[:3] {
+		members = append(members, start(t, append([]string{"serve", "--client-addr", "127.0.0.1:0"}, append(slices.Clone(flags), peer)...)...))
+	}
+	_, last := serve(t, append(flags, peers[3], "--observer")...)
+	t.Setenv("ZK_SERVERS", last)
+	zkctl(t, "", "create", "/there", "x").want(t, 0, "/there\n")
+	for _, p := range members {
+		t.Setenv("ZK_SERVERS", field(t, p.line(), "client"))
+		zkctl(t, "", "sync", "/").want(t, 0, "")
+		zkctl(t, "", "get", "/there").want(t, 0, "x\n")
+	}
+}
+
+// All instances have the same flags but for their id. With --voters those beyond that number follow, also one that is in no list.
+func TestVoters(t *testing.T) {
+	p, addrs := serve(t, "--dev-cluster", "3", "--voters", "1")
+	shape := func(addr string) string {
+		roles := map[string]int{}
+		var list []server
+		json.Unmarshal([]byte(zkctl(t, "", "--server", addr, "members", "-o", "json").out), &list)
+		for _, s := range list {
+			roles[s.Role]++
+		}
+		return fmt.Sprint(roles["participant"], " and ", roles["observer"])
+	}
+	eventually(t, "one votes and two follow", func() bool { return shape(addrs) == "1 and 2" })
+	p.end(os.Interrupt)
+
+	flags := []string{"--voters", "1", "--member", "a=" + freeAddrs(t, 1)[0]}
+	clients := map[string]string{}
+	for _, id := range []string{"a", "b"} {
+		mine := append([]string{"--id", id, "--dir", filepath.Join(t.TempDir(), id)}, flags...)
+		if id == "b" {
+			mine = append(mine, "--peer-addr", "127.0.0.1:0")
+		}
+		_, clients[id] = serve(t, mine...)
+	}
+	eventually(t, "the second one has joined and follows", func() bool { return shape(clients["b"]) == "1 and 1" })
+	zkctl(t, "", "--server", clients["b"], "create", "/a").want(t, 0, "/a\n")
+}
+
+// freeAddrs returns loopback addresses that nobody listens on at the moment.
+func freeAddrs(t *testing.T, n int) (addrs []string) {
+	t.Helper()
+	for range n {
+		port, err := testproc.FreePort("127.0.0.1")
+		must(t, err)
+		addrs = append(addrs, "127.0.0.1:"+strconv.Itoa(port))
+	}
+	return addrs
+}
+
+// authority signs certificates.
+type authority struct {
+	t    *testing.T
+	dir  string
+	cert *x509.Certificate
+	key  *ecdsa.PrivateKey
+	file string
+}
+
+func newAuthority(t *testing.T) *authority {
+	t.Helper()
+	a := &authority{t: t, dir: t.TempDir()}
+	a.file, _ = a.issue("ca")
+	return a
+}
+
+// issue writes a certificate for a name, and its key, and returns the files. The first is the authority's own.
+func (a *authority) issue(name string) (cert, key string) {
+	a.t.Helper()
+	return a.issueFor(name, time.Hour)
+}
+
+// issueFor does so with the time that is left to the certificate, which began an hour ago.
+func (a *authority) issueFor(name string, left time.Duration) (cert, key string) {
+	a.t.Helper()
+	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	must(a.t, err)
+	c := &x509.Certificate{
+		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name}, DNSNames: []string{name, "localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(left),
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+	}
+	parent, signer := a.cert, a.key
+	if parent == nil {
+		c.IsCA, c.BasicConstraintsValid, c.KeyUsage, c.ExtKeyUsage = true, true, x509.KeyUsageCertSign, nil
+		parent, signer = c, k
+	}
+	der, err := x509.CreateCertificate(rand.Reader, c, parent, &k.PublicKey, signer)
+	must(a.t, err)
+	if a.cert == nil {
+		a.cert, err = x509.ParseCertificate(der)
+		must(a.t, err)
+		a.key = k
+	}
+	keyDER, err := x509.MarshalPKCS8PrivateKey(k)
+	must(a.t, err)
+	write := func(suffix, kind string, b []byte) string {
+		file := filepath.Join(a.dir, name+suffix)
+		must(a.t, os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: b}), 0o600))
+		return file
+	}
+	return write(".crt", "CERTIFICATE", der), write(".key", "PRIVATE KEY", keyDER)
+}
+
+// TestHostless listens on loopback where no host is named, and says so.
+func TestHostless(t *testing.T) {
+	for addr, want := range map[string]string{":2181": "127.0.0.1:2181", "127.0.0.1:2181": "", "0.0.0.0:2181": "", "[::1]:2181": ""} {
+		f := serveFlags{clientAddr: addr}
+		if said := f.hostless(); (said != "") != (want != "") || want != "" && (f.clientAddr != want || !strings.Contains(said, "0.0.0.0:2181")) {
+			t.Errorf("%s: %s, %q", addr, f.clientAddr, said)
+		}
+	}
+	p := start(t, "serve", "--client-addr", ":0")
+	if line := p.line(); !strings.Contains(line, "client=127.0.0.1:") {
+		t.Errorf("it says %q", line)
+	}
+}
+
+// TestPeerCA lets members in by an authority of their own: a client's certificate is good for the client port alone.
+func TestPeerCA(t *testing.T) {
+	clients, peers := newAuthority(t), newAuthority(t)
+	cert, key := peers.issue("a")
+	userCert, userKey := clients.issue("user")
+	user, err := tls.LoadX509KeyPair(userCert, userKey)
+	must(t, err)
+	tr, err := transport.TLS("127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{user}, RootCAs: poolOf([]*x509.Certificate{peers.cert})})
+	must(t, err)
+	defer tr.Close()
+	for _, flags := range [][]string{{"--tls-ca", clients.file}, nil} {
+		p := start(t, append([]string{"serve", "--id", "a", "--client-addr", "127.0.0.1:0", "--peer-addr", "127.0.0.1:0",
+			"--tls-cert", cert, "--tls-key", key, "--peer-ca", peers.file}, flags...)...)
+		line := p.line()
+		zkctl(t, "", "ls", "--server", field(t, line, "client"), "--ca", peers.file, "--cert", userCert, "--key", userKey, "/").want(t, 0, "zookeeper\n")
+		c, err := tr.Dial(t.Context(), field(t, line, "peer"))
+		must(t, err)
+		if _, err := c.Read(make([]byte, 1)); err == nil || !strings.Contains(err.Error(), "unknown certificate authority") {
+			t.Errorf("with %q a member says to a client's certificate: %v", flags, err)
+		}
+	}
+}
+
+// TestSecretFile runs two members that have nothing but a secret in common, which zkctl has made.
+func TestSecretFile(t *testing.T) {
+	r := zkctl(t, "", "secret")
+	if again := zkctl(t, "", "secret"); r.code != 0 || len(r.out) < 33 || r.out == again.out {
+		t.Fatalf("two secrets: %q, %q", r.out, again.out)
+	}
+	file := filepath.Join(t.TempDir(), "secret")
+	must(t, os.WriteFile(file, []byte(r.out), 0o600))
+	addrs := freeAddrs(t, 2)
+	var both []*process
+	for _, id := range []string{"a", "b"} {
+		both = append(both, start(t, "serve", "--id", id, "--dir", filepath.Join(t.TempDir(), id), "--client-addr", "127.0.0.1:0", "--secret-file", file,
+			"--member", "a="+addrs[0], "--member", "b="+addrs[1]))
+	}
+	zkctl(t, "", "create", "--server", field(t, both[0].line(), "client"), "/x").want(t, 0, "/x\n")
+	both[1].line()
+	other, err := transport.NewSecret().Config("a")
+	must(t, err)
+	stranger, err := transport.TLS("127.0.0.1:0", other)
+	must(t, err)
+	defer stranger.Close()
+	if _, err := stranger.Dial(t.Context(), addrs[0]); !errors.As(err, new(x509.UnknownAuthorityError)) {
+		t.Errorf("a stranger dials: %v", err)
+	}
+}
+
+// TestTLS serves over TLS: with the server's certificate alone, with clients' certificates, and with plain connections
+// on the same port (WP-50, WP-51).
+func TestTLS(t *testing.T) {
+	ca := newAuthority(t)
+	cert, key := ca.issue("a")
+	userCert, userKey := ca.issue("user")
+
+	_, addr := serve(t, "--tls-cert", cert, "--tls-key", key)
+	hopeless := func(says string, args ...string) { // it does not take its time
+		t.Helper()
+		r := zkctl(t, "", append([]string{"ls", "--server", addr, "--timeout", "1h", "/"}, args...)...)
+		if r.want(t, exitUnreachable, ""); !strings.Contains(r.err, says) {
+			t.Errorf("it says %q, without %q", r.err, says)
+		}
+	}
+	zkctl(t, "", "create", "--server", addr, "--ca", ca.file, "/a").want(t, 0, "/a\n")
+	hopeless("the server speaks TLS")
+	hopeless("zkctl --ca", "--ca", newAuthority(t).file)
+
+	_, addr = serve(t, "--tls-cert", cert, "--tls-key", key, "--tls-ca", ca.file)
+	hopeless("zkctl --cert and --key", "--ca", ca.file)
+	zkctl(t, "", "create", "--server", addr, "--ca", ca.file, "--cert", userCert, "--key", userKey, "/user", "x", "x509:CN=user:r").want(t, 0, "/user\n")
+	zkctl(t, "", "get", "--server", addr, "--ca", ca.file, "--cert", userCert, "--key", userKey, "/user").want(t, 0, "x\n")
+	zkctl(t, "", "get", "--server", addr, "--ca", ca.file, "--cert", cert, "--key", key, "/user").want(t, exitAuth, "")
+
+	_, addr = serve(t)
+	hopeless("the server does not speak TLS", "--ca", ca.file)
+
+	_, addr = serve(t, "--tls-cert", cert, "--tls-key", key, "--plain-too")
+	zkctl(t, "", "create", "--server", addr, "--ca", ca.file, "/a").want(t, 0, "/a\n")
+	zkctl(t, "", "ls", "--server", addr, "/").want(t, 0, "a\nzookeeper\n")
+
+	// Members authenticate each other.
+	ids := []string{"a", "b"}
+	var flags []string
+	for i, addr := range freeAddrs(t, 2) {
+		flags = append(flags, "--member", ids[i]+"="+addr)
+	}
+	var both []*process
+	for _, id := range ids {
+		cert, key := ca.issue(id)
+		both = append(both, start(t, append([]string{"serve", "--id", id, "--dir", filepath.Join(t.TempDir(), id), "--client-addr", "127.0.0.1:0",
+			"--tls-cert", cert, "--tls-key", key, "--tls-ca", ca.file, "--log-level", "error"}, flags...)...))
+	}
+	for _, p := range both {
+		addr := field(t, p.line(), "client")
+		zkctl(t, "", "ls", "--server", addr, "--ca", ca.file, "--cert", userCert, "--key", userKey, "/").want(t, 0, "zookeeper\n")
+	}
+}
+
+// TestAdmin opens the console, which callers from this host may use as far as they are allowed.
+func TestAdmin(t *testing.T) {
+	p := start(t, "serve", "--client-addr", "127.0.0.1:0", "--admin-addr", ":0", "--admin-access", "write")
+	line := p.line()
+	page := field(t, line, "admin")
+	ask := func(method, path, body string) (int, string) {
+		t.Helper()
+		q, err := http.NewRequestWithContext(t.Context(), method, page+path, strings.NewReader(body))
+		must(t, err)
+		r, err := http.DefaultClient.Do(q)
+		must(t, err)
+		defer r.Body.Close()
+		b, err := io.ReadAll(r.Body)
+		must(t, err)
+		return r.StatusCode, string(b)
+	}
+	defer http.DefaultClient.CloseIdleConnections()
+	if code, body := ask("GET", "livez", ""); code != 200 || body != "ok\n" {
+		t.Errorf("livez: %d, %q", code, body)
+	}
+	if code, body := ask("GET", "", ""); code != 200 || !strings.Contains(body, "<html") {
+		t.Errorf("console: %d, %.100q", code, body)
+	}
+	if code, body := ask("POST", "api/v1/znodes/from-http", "hello"); code != 201 {
+		t.Errorf("create: %d, %q", code, body)
+	}
+	zkctl(t, "", "--server", field(t, line, "client"), "get", "/from-http").want(t, 0, "hello\n")
+	if code, _ := ask("GET", "api/v1/backup", ""); code != 403 {
+		t.Errorf("backup: %d", code)
+	}
+	if code := p.end(sigterm); code != 0 {
+		t.Errorf("code %d: %s", code, p.errors())
+	}
+	zkctl(t, "", "serve", "--admin-addr", "nonsense").want(t, exitUsage, "")
+	zkctl(t, "", "serve", "--admin-access", "all").want(t, exitUsage, "")
+}

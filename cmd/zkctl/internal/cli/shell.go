@@ -1,0 +1,370 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/peterh/liner"
+	"github.com/zk/zk"
+	"github.com/zk/zk/wire"
+	"github.com/spf13/cobra"
+)
+
+// runShell reads commands until the input ends: with a line editor on a terminal, and as a script otherwise, which
+// ends at the first command that fails.
+func (a *app) runShell() error {
+	a.shell = true
+	a.letInterruptsBe() // they end a command
+	ctx := a.life
+	if a.file != "" || !isTerminal(a.in) {
+		return a.script(ctx)
+	}
+	line := liner.NewLiner()
+	defer line.Close()
+	a.ask = line.Prompt
+	line.SetCtrlCAborts(true)
+	line.SetTabCompletionStyle(liner.TabPrints)
+	line.SetWordCompleter(func(text string, pos int) (string, []string, string) { return a.completeWord(ctx, text, pos) })
+	history := historyFile()
+	if f, err := os.Open(history); err == nil {
+		line.ReadHistory(f)
+		f.Close()
+	}
+	defer func() {
+		if f, err := os.OpenFile(history, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600); err == nil {
+			line.WriteHistory(f)
+			f.Close()
+		}
+	}()
+	fmt.Fprintf(a.err, "zkctl on %s; help shows the commands, quit ends it\n", a.servers)
+	for {
+		text, err := line.Prompt("zk> ")
+		switch {
+		case errors.Is(err, liner.ErrPromptAborted):
+			continue
+		case errors.Is(err, io.EOF):
+			fmt.Fprintln(a.err)
+			return nil
+		case err != nil:
+			return err
+		}
+		words, err := splitWords(text)
+		if err == nil && len(words) == 0 {
+			continue
+		}
+		if len(words) > 0 && words[0] != "addauth" { // secrets are not kept
+			line.AppendHistory(text)
+			a.history = append(a.history, text)
+		}
+		if err == nil {
+			if words[0] == "quit" || words[0] == "exit" {
+				return nil
+			}
+			err = a.line(ctx, words)
+		}
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err != nil {
+			fmt.Fprintf(a.err, "%v\n", err)
+		}
+	}
+}
+
+// script runs the commands of --file, or of the standard input, one by one as they come. A file may be saved as editors on Windows do.
+func (a *app) script(ctx context.Context) error {
+	in := bufio.NewReader(a.in)
+	if a.file != "" {
+		f, err := readText(a.file)
+		if err != nil {
+			return err
+		}
+		in = bufio.NewReader(strings.NewReader(f.text))
+	} else if first, _ := in.Peek(2); string(first) == "\xff\xfe" || string(first) == "\xfe\xff" { // UTF-16
+		b, err := io.ReadAll(in)
+		if err != nil {
+			return err
+		}
+		text, err := plainText("the standard input", b)
+		if err != nil {
+			return err
+		}
+		in = bufio.NewReader(strings.NewReader(text))
+	} else if first, _ := in.Peek(3); string(first) == "\ufeff" {
+		in.Discard(3)
+	}
+	lines := bufio.NewScanner(in)
+	lines.Buffer(nil, 2<<20) // a znode's data fits
+	for n := 1; lines.Scan(); n++ {
+		words, err := splitWords(lines.Text())
+		if err == nil && len(words) > 0 {
+			if words[0] == "quit" || words[0] == "exit" {
+				return nil
+			}
+			err = a.line(ctx, words)
+		}
+		if err != nil {
+			return fmt.Errorf("line %d: %w", n, err)
+		}
+	}
+	return lines.Err()
+}
+
+// line runs one command of a shell. An interrupt ends it, not the shell.
+func (a *app) line(ctx context.Context, words []string) error {
+	ctx, stop := signal.NotifyContext(ctx, os.Interrupt)
+	defer stop()
+	err := a.execute(ctx, words)
+	if ctx.Err() != nil && isTerminal(a.in) {
+		return nil
+	}
+	return err
+}
+
+func (a *app) connectCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "connect HOST:PORT[,HOST:PORT...][/CHROOT]", Short: "Connect to other servers, in a new session", Args: arguments(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			before := a.servers
+			a.close()
+			a.servers = args[0]
+			_, cancel, _, err := a.dial(cmd.Context())
+			if err != nil {
+				a.servers = before
+				return err
+			}
+			cancel()
+			return nil
+		},
+	}
+}
+
+func (a *app) closeCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "close", Short: "Close the session, and with it its ephemeral znodes", Args: arguments(0, 0),
+		RunE: func(*cobra.Command, []string) error { a.close(); return nil },
+	}
+}
+
+func (a *app) historyCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "history", Short: "List earlier commands, with their numbers", Args: arguments(0, 0),
+		RunE: func(*cobra.Command, []string) error {
+			var b strings.Builder
+			for i, text := range a.history {
+				fmt.Fprintf(&b, "%d %s\n", i, text)
+			}
+			return a.print(b.String())
+		},
+	}
+}
+
+func (a *app) redoCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "redo NUMBER", Short: "Run an earlier command again", Args: arguments(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			n, err := strconv.Atoi(args[0])
+			if err != nil || n < 0 || n >= len(a.history) {
+				return usagef("there is no command %s: see history", args[0])
+			}
+			words, err := splitWords(a.history[n])
+			if err != nil || words[0] == "redo" {
+				return errors.Join(err, usagef("%q cannot be run again", a.history[n]))
+			}
+			return a.execute(cmd.Context(), words)
+		},
+	}
+}
+
+func (a *app) printWatchesCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "printwatches on|off", Short: "Choose whether changes found by -w are printed", Args: arguments(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if args[0] != "on" && args[0] != "off" {
+				return usagef("usage: %s", cmd.Use)
+			}
+			a.quiet.Store(args[0] == "off")
+			return nil
+		},
+	}
+}
+
+func (a *app) addWatchCommand() *cobra.Command {
+	var mode string
+	cmd := &cobra.Command{
+		Use:   "addWatch [-m PERSISTENT|PERSISTENT_RECURSIVE] PATH",
+		Short: "Print what happens to a znode, and below it, while you go on",
+		Args:  arguments(1, 1),
+		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+			kind, ok := map[string]zk.WatchKind{"PERSISTENT": zk.WatchNode, "PERSISTENT_RECURSIVE": zk.WatchSubtree}[strings.ToUpper(mode)]
+			if !ok {
+				return usagef("-m %s: it is PERSISTENT or PERSISTENT_RECURSIVE", mode)
+			}
+			if err := c.Ping(ctx); err != nil { // --timeout is about this much; the watch is for long
+				return err
+			}
+			w, err := c.Watch(a.life, args[0], kind)
+			if err != nil {
+				return err
+			}
+			go func() {
+				for ev := range w.Events() {
+					a.tell(ev)
+				}
+			}()
+			return nil
+		}),
+		ValidArgsFunction: a.complete,
+	}
+	cmd.Flags().StringVarP(&mode, "mode", "m", "PERSISTENT_RECURSIVE", "PERSISTENT for the znode and its list of children alone")
+	return cmd
+}
+
+const watchHelp = "then wait for the next change, and print it; in the shell you can go on meanwhile"
+
+// lasting is the context of a watch that a command leaves behind in a shell.
+func (a *app) lasting(cmd *cobra.Command) context.Context {
+	if a.shell {
+		return a.life
+	}
+	return cmd.Context()
+}
+
+// hear prints the event of a one-shot watch: at once when it comes, in a shell, which goes on meanwhile.
+func (a *app) hear(cmd *cobra.Command, event <-chan zk.Event, err error) error {
+	if err != nil {
+		return err
+	}
+	if a.shell {
+		go func() {
+			if ev, ok := <-event; ok {
+				a.tell(ev)
+			}
+		}()
+		return nil
+	}
+	ev, ok := <-event
+	switch {
+	case !ok:
+		return context.Cause(cmd.Context())
+	case ev.Type == zk.EventSession:
+		return zk.ErrSessionExpired
+	}
+	return a.printEvent(ev)
+}
+
+// tell prints an event that comes while something else goes on.
+func (a *app) tell(ev zk.Event) {
+	if !a.quiet.Load() && ev.State != zk.StateClosed { // as it is when the shell ends
+		fmt.Fprintln(a.err, "\nwatch:", ev.Type, ev.Path, zxidText(ev.Zxid))
+	}
+}
+
+func (a *app) addAuthCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "addauth SCHEME CREDENTIAL",
+		Short: "Add an identity, such as digest user:password",
+		Args:  arguments(2, 2),
+		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+			if err := c.AddAuth(ctx, zk.Auth{Scheme: args[0], Cred: []byte(args[1])}); err != nil {
+				return err
+			}
+			a.auth = append(a.auth, args[0]+":"+args[1]) // for the next session, should this one expire
+			return nil
+		}),
+	}
+}
+
+// completeWord offers commands for the first word of a line, and paths for the others.
+func (a *app) completeWord(ctx context.Context, text string, pos int) (head string, list []string, tail string) {
+	start := strings.LastIndexAny(text[:pos], " \t") + 1
+	head, word, tail := text[:start], text[start:pos], text[pos:]
+	if strings.TrimSpace(head) != "" {
+		if strings.HasPrefix(word, "-") {
+			return head, nil, tail
+		}
+		return head, a.pathsLike(ctx, word), tail
+	}
+	for _, cmd := range a.commands().Commands() {
+		if strings.HasPrefix(cmd.Name(), word) && !cmd.Hidden {
+			list = append(list, cmd.Name()+" ")
+		}
+	}
+	return head, list, tail
+}
+
+func historyFile() string {
+	if f := os.Getenv("ZKCTL_HISTORY"); f != "" {
+		return f
+	}
+	home, err := os.UserHomeDir()
+	if err != nil {
+		return os.DevNull
+	}
+	return filepath.Join(home, ".zkctl_history")
+}
+
+// isTerminal reports whether in is the standard input and that is a terminal.
+func isTerminal(in io.Reader) bool {
+	if in != os.Stdin {
+		return false
+	}
+	_, err := liner.TerminalMode()
+	return err == nil
+}
+
+// splitWords splits a line as a POSIX shell does, without expansions: quotes of both kinds, backslashes, and comments
+// from a # that begins a word.
+func splitWords(line string) ([]string, error) {
+	var words []string
+	var word strings.Builder
+	inWord, quote, escaped := false, rune(0), false
+	for _, r := range line {
+		switch {
+		case escaped:
+			if quote == '"' && r != '"' && r != '\\' {
+				word.WriteByte('\\')
+			}
+			word.WriteRune(r)
+			escaped = false
+		case r == '\\' && quote != '\'':
+			escaped, inWord = true, true
+		case quote != 0:
+			if r == quote {
+				quote = 0
+			} else {
+				word.WriteRune(r)
+			}
+		case r == '\'' || r == '"':
+			quote, inWord = r, true
+		case r == ' ' || r == '\t' || r == '\r':
+			if inWord {
+				words = append(words, word.String())
+				word.Reset()
+				inWord = false
+			}
+		case r == '#' && !inWord:
+			return words, nil
+		default:
+			word.WriteRune(r)
+			inWord = true
+		}
+	}
+	if quote != 0 || escaped {
+		return nil, usagef("a quote is not closed: %s", line)
+	}
+	if inWord {
+		words = append(words, word.String())
+	}
+	return words, nil
+}

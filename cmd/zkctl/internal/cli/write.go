@@ -1,0 +1,366 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"bufio"
+	"context"
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/wire"
+	"github.com/spf13/cobra"
+)
+
+const dataHelp = "DATA is text, @FILE for the contents of a file, - for the standard input, or 0x... or base64:... for\n" +
+	"bytes. If your text begins like one of these, write text:... before it."
+
+func (a *app) createCommand() *cobra.Command {
+	var sequential, ephemeral, container, parents bool
+	var ttl string
+	cmd := &cobra.Command{
+		Use:   "create [-s] [-e] [-c] [-t TTL] [-p] PATH [DATA [ACL]]",
+		Short: "Create a znode",
+		Long: "Create a znode and print its path.\n" +
+			"\n" +
+			dataHelp + "\n" +
+			"\n" +
+			"ACL is a list such as world:anyone:r,auth::cdrwa, with the letters c(reate), d(elete), r(ead),\n" +
+			"w(rite) and a(dmin).\n" +
+			"\n" +
+			"An ephemeral znode lasts until you interrupt the command; in the shell, until the session ends.",
+		Example: "  zkctl create /app/workers 8\n" +
+			"  zkctl create -p /app/eu/config @config.yml\n" +
+			"  zkctl create -s /app/jobs/job- 'resize cat.jpg'\n" +
+			"  zkctl create -t 90s /app/maintenance",
+		Args: arguments(1, 3),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if a.legacy && (container || cmd.Flags().Changed("ttl")) {
+				return usagef("--legacy: servers before ZooKeeper 3.5 have no containers and no times to live")
+			}
+			mode := zk.Persistent
+			for m, on := range map[zk.CreateMode]bool{zk.Sequential: sequential, zk.Ephemeral: ephemeral, zk.Container: container} {
+				if on {
+					mode |= m
+				}
+			}
+			var data []byte
+			if len(args) > 1 {
+				var err error
+				if data, err = a.data(args[1]); err != nil {
+					return err
+				}
+			}
+			op := wire.OpCreate(args[0], data, mode)
+			if ttl != "" {
+				d, err := parseTTL(ttl)
+				if err != nil {
+					return err
+				}
+				op = op.WithTTL(d)
+			}
+			if len(args) > 2 {
+				acl, err := parseACL(args[2])
+				if err != nil {
+					return err
+				}
+				op = op.WithACL(acl...)
+			}
+			ctx, cancel, c, err := a.dial(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cancel()
+			if parents {
+				if err := createParents(ctx, c, args[0]); err != nil {
+					return err
+				}
+			}
+			r, err := c.Do(ctx, op)
+			if zk.CodeOf(err) == zk.ErrNoNode {
+				return fmt.Errorf("%w: its parent is missing, and -p creates it", err)
+			}
+			if err != nil {
+				return err
+			}
+			if err := a.printPath(r.Path, r.Stat); err != nil {
+				return err
+			}
+			if given := c.Timeout(); ephemeral && given != a.timeout && !a.told {
+				a.told = true // a shell may create many
+				fmt.Fprintf(a.err, "zkctl: the session's timeout is %v, not %v: the server has its bounds\n", given, a.timeout)
+			}
+			if ephemeral && !a.shell {
+				select {
+				case <-cmd.Context().Done():
+				case <-c.Done():
+					return c.Err()
+				}
+			}
+			return nil
+		},
+		ValidArgsFunction: a.complete,
+	}
+	flags := cmd.Flags()
+	flags.BoolVarP(&sequential, "sequential", "s", false, "append a number to the name, which grows each time")
+	flags.BoolVarP(&ephemeral, "ephemeral", "e", false, "delete it when the session ends")
+	flags.BoolVarP(&container, "container", "c", false, "delete it some time after its last child is gone")
+	flags.StringVarP(&ttl, "ttl", "t", "", "delete it after this `time` without children and changes: 90s, or a number of ms")
+	flags.BoolVarP(&parents, "parents", "p", false, "also create missing parents")
+	return cmd
+}
+
+// parseTTL reads a duration, or milliseconds, as ZooKeeper's own command line tool has them.
+func parseTTL(text string) (time.Duration, error) {
+	if ms, err := strconv.ParseInt(text, 10, 32); err == nil {
+		return time.Duration(ms) * time.Millisecond, nil
+	}
+	d, err := time.ParseDuration(text)
+	if err != nil {
+		return 0, usagef("-t %s: it is a duration, such as 90s, or a number of milliseconds", text)
+	}
+	return d, nil
+}
+
+// createParents creates the persistent znodes above path that are missing.
+func createParents(ctx context.Context, c *wire.Client, path string) error {
+	for i := 1; i < len(path); i++ {
+		if path[i] != '/' {
+			continue
+		}
+		if _, err := c.Create(ctx, path[:i], nil, zk.Persistent); err != nil && !errors.Is(err, zk.ErrNodeExists) {
+			return err
+		}
+	}
+	return nil
+}
+
+func (a *app) setCommand() *cobra.Command {
+	version := zk.AnyVersion
+	var withStat bool
+	var encoded bool
+	cmd := &cobra.Command{
+		Use:   "set [-v VERSION] [-s] [-b] PATH DATA",
+		Short: "Change the data of a znode",
+		Long: "Change the data of a znode.\n" +
+			"\n" +
+			dataHelp,
+		Example: "  zkctl set /app/config 'workers: 8'\n" +
+			"  zkctl set /app/config @config.yml\n" +
+			"  zkctl set -v 2 /app/config 'workers: 9'    # fails if somebody has changed it since version 2",
+		Args: arguments(2, 2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			text := args[1]
+			if encoded {
+				text = "base64:" + text
+			}
+			data, err := a.data(text)
+			if err != nil {
+				return err
+			}
+			ctx, cancel, c, err := a.dial(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cancel()
+			st, err := c.Set(ctx, args[0], data, version)
+			if err != nil || !withStat && a.output != "json" {
+				return err
+			}
+			return a.printStat(args[0], st)
+		},
+		ValidArgsFunction: a.complete,
+	}
+	cmd.Flags().Int32VarP(&version, "version", "v", version, "change it only if its version is this `number`; -1 for any")
+	cmd.Flags().BoolVarP(&withStat, "stat", "s", false, "print the new Stat")
+	cmd.Flags().BoolVarP(&encoded, "base64", "b", false, "DATA is in base64")
+	return cmd
+}
+
+func (a *app) deleteCommand() *cobra.Command {
+	version := zk.AnyVersion
+	cmd := &cobra.Command{
+		Use:   "delete [-v VERSION] PATH",
+		Short: "Delete a znode that has no children",
+		Args:  arguments(1, 1),
+		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+			return c.Delete(ctx, args[0], version)
+		}),
+		ValidArgsFunction: a.complete,
+	}
+	cmd.Flags().Int32VarP(&version, "version", "v", version, "delete it only if its version is this `number`; -1 for any")
+	return cmd
+}
+
+// deleteBatch is how many znodes one transaction deletes, or changes.
+const deleteBatch = 500
+
+func (a *app) deleteAllCommand() *cobra.Command {
+	var yes, dry bool
+	batch := deleteBatch
+	cmd := &cobra.Command{
+		Use:     "deleteall [--yes] [--dry-run] [-b SIZE] PATH",
+		Aliases: []string{"rmr"},
+		Short:   "Delete a znode and everything below it",
+		Long: "Delete a znode and everything below it, in transactions of at most 500 znodes. It asks first. If\n" +
+			"there is no terminal to ask on, it needs --yes.",
+		Example: "  zkctl deleteall --dry-run /app/old\n" +
+			"  zkctl deleteall /app/old",
+		Args: arguments(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if batch < 1 || batch > 1000 {
+				return usagef("-b %d: from 1 to 1000", batch)
+			}
+			ctx, cancel, c, err := a.dial(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cancel()
+			paths, err := a.subtree(ctx, c, args[0])
+			if err != nil {
+				return err
+			}
+			if dry {
+				return a.printNames(paths, nil)
+			}
+			if !yes {
+				if err := a.confirm(fmt.Sprintf("Delete %s and what is below it, %d znodes in all?", args[0], len(paths))); err != nil {
+					return err
+				}
+				cancel() // the answer took its time
+				if ctx, cancel, c, err = a.dial(cmd.Context()); err != nil {
+					return err
+				}
+				defer cancel()
+			}
+			return a.deleteAll(ctx, c, paths, batch)
+		},
+		ValidArgsFunction: a.complete,
+	}
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask first")
+	cmd.Flags().BoolVar(&dry, "dry-run", false, "only print what would be deleted")
+	cmd.Flags().IntVarP(&batch, "batch", "b", batch, "how many znodes to delete in one transaction")
+	return cmd
+}
+
+// deleteAll deletes the paths, children before their parents. Where somebody else changes the tree meanwhile it looks
+// again, a few times.
+func (a *app) deleteAll(ctx context.Context, c *wire.Client, paths []string, size int) error {
+	root := paths[0]
+	for try := 0; ; try++ {
+		slices.Reverse(paths)
+		err := error(nil)
+		for batch := range slices.Chunk(paths, size) {
+			ops := make([]wire.Op, len(batch))
+			for i, p := range batch {
+				ops[i] = wire.OpDelete(p, zk.AnyVersion)
+			}
+			if _, err = c.Txn(ctx, ops...); err != nil {
+				break
+			}
+		}
+		if err == nil || try == 10 || !errors.Is(err, zk.ErrNoNode) && !errors.Is(err, zk.ErrNotEmpty) {
+			return err
+		}
+		if paths, err = a.subtree(ctx, c, root); errors.Is(err, zk.ErrNoNode) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+}
+
+// confirm asks on a terminal.
+func (a *app) confirm(question string) error {
+	question += " [y/N] "
+	var line string
+	var err error
+	switch {
+	case a.ask != nil:
+		line, err = a.ask(question)
+	case isTerminal(a.in):
+		fmt.Fprint(a.err, question)
+		line, err = bufio.NewReader(a.in).ReadString('\n')
+	default:
+		return usagef("nobody can be asked here: give --yes")
+	}
+	if err != nil && err != io.EOF {
+		return err
+	}
+	switch strings.ToLower(strings.TrimSpace(line)) {
+	case "y", "yes":
+		return nil
+	}
+	return usagef("not done")
+}
+
+// data is what a DATA argument means.
+func (a *app) data(text string) ([]byte, error) {
+	switch {
+	case text == "-":
+		if a.shell {
+			return nil, usagef("- is the standard input, from which the commands come")
+		}
+		return io.ReadAll(a.in)
+	case strings.HasPrefix(text, "@"):
+		b, err := os.ReadFile(text[1:])
+		if err != nil {
+			return nil, usageError{err}
+		}
+		return b, nil
+	case strings.HasPrefix(text, "text:"):
+		return []byte(text[len("text:"):]), nil
+	case strings.HasPrefix(text, "0x"):
+		b, err := hex.DecodeString(text[2:])
+		if err != nil {
+			return nil, usagef("%s: %w", text, err)
+		}
+		return b, nil
+	case strings.HasPrefix(text, "base64:"):
+		b, err := base64.StdEncoding.DecodeString(text[len("base64:"):])
+		if err != nil {
+			return nil, usagef("%s: %w", text, err)
+		}
+		return b, nil
+	}
+	return []byte(text), nil
+}
+
+// parseACL reads scheme:id:perms,... The id may have colons in it.
+func parseACL(text string) ([]zk.ACL, error) {
+	var acl []zk.ACL
+	for entry := range strings.SplitSeq(text, ",") {
+		e, err := parseACLEntry(entry)
+		if err != nil {
+			return nil, err
+		}
+		acl = append(acl, e)
+	}
+	return acl, nil
+}
+
+func parseACLEntry(text string) (e zk.ACL, err error) {
+	scheme, rest, _ := strings.Cut(text, ":")
+	colon := strings.LastIndexByte(rest, ':')
+	if colon < 0 {
+		return e, usagef("ACL %q: it is scheme:id:perms", text)
+	}
+	e = zk.ACL{Scheme: scheme, ID: rest[:colon]}
+	for _, letter := range rest[colon+1:] {
+		p, ok := map[rune]zk.Perm{'c': zk.PermCreate, 'd': zk.PermDelete, 'r': zk.PermRead, 'w': zk.PermWrite, 'a': zk.PermAdmin}[letter]
+		if !ok {
+			return e, usagef("ACL %q: permissions are the letters c, d, r, w and a", text)
+		}
+		e.Perm |= p
+	}
+	return e, nil
+}

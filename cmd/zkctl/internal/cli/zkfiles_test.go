@@ -1,0 +1,302 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"archive/zip"
+	"bytes"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"maps"
+	"math/rand"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zookeeper"
+	"github.com/zk/zk/wire"
+)
+
+var update = flag.Bool("update", false, "write testdata anew, with the ZooKeeper that is installed")
+
+// storedSample has the files of an Apache ZooKeeper 3.8, and what zkctl export printed of it while it ran.
+const storedSample = "testdata/zookeeper.zip"
+
+// fill gives a ZooKeeper everything that it writes into its files, in an order that has no system.
+func fill(t *testing.T, addr string) {
+	t.Helper()
+	ctx := t.Context()
+	var clients []*wire.Client
+	dial := func() *wire.Client {
+		c, err := wire.Dial(ctx, wire.ClientConfig{Servers: []string{addr}, Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("ann:1")}}})
+		must(t, err)
+		return c
+	}
+	for range 3 {
+		clients = append(clients, dial())
+	}
+	r := rand.New(rand.NewSource(1))
+	for i := range 400 {
+		k := r.Intn(len(clients))
+		c, dir, name := clients[k], fmt.Sprint("/d", r.Intn(4)), fmt.Sprint("/n", r.Intn(6))
+		var err error
+		switch r.Intn(12) {
+		case 0, 1:
+			_, err = c.Create(ctx, dir, nil, zk.Persistent)
+		case 2:
+			_, err = c.Create(ctx, dir+"/job-", fmt.Append(nil, i), zk.Sequential)
+		case 3, 4:
+			_, err = c.Create(ctx, dir+name, []byte{byte(i), 0xff}, zk.Persistent)
+		case 5:
+			_, err = c.Create(ctx, dir+name, nil, zk.Ephemeral)
+		case 6:
+			_, err = c.Set(ctx, dir+name, fmt.Append(nil, "é ", i), zk.AnyVersion)
+		case 7:
+			err = c.Delete(ctx, dir+name, zk.AnyVersion)
+		case 8:
+			_, err = c.SetACL(ctx, dir+name, []zk.ACL{{Perm: zk.PermRead, Scheme: "world", ID: "anyone"}, {Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("ann:1")}}, zk.AnyVersion)
+		case 9:
+			_, err = c.Txn(ctx, wire.OpCreate(dir+name+"x", nil, zk.Persistent), wire.OpDelete(dir+name+"x", 0), wire.OpCheck("/", zk.AnyVersion), wire.OpSet(dir, fmt.Append(nil, i), zk.AnyVersion))
+		case 10:
+			_, err = c.Do(ctx, wire.OpCreate(dir+"/box", nil, zk.Container))
+			if err == nil {
+				_, err = c.Do(ctx, wire.OpCreate(dir+"/ttl", nil, zk.Persistent).WithTTL(time.Hour))
+			}
+		case 11:
+			c.Close()
+			clients[k] = dial()
+		}
+		if _, refused := errors.AsType[zk.Code](err); err != nil && !refused {
+			t.Fatal(err)
+		}
+	}
+	for _, c := range clients {
+		c.Close() // its session may be over on a busy machine
+	}
+}
+
+// export prints what a server has, without what it does not keep.
+func export(t *testing.T, addr string) string {
+	t.Helper()
+	r := zkctl(t, "", "--server", addr, "--auth", "digest:ann:1", "export")
+	if r.code != 0 {
+		t.Fatalf("%+v", r)
+	}
+	return r.out
+}
+
+// What a ZooKeeper had when it was stopped is copied from its files, and is what it said while it ran (MIG-3).
+func TestMigrateFromFiles(t *testing.T) {
+	if err := zookeeper.Installed(); err != nil {
+		t.Skip(err)
+	}
+	ctx, dir := t.Context(), t.TempDir()
+	starting, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	s, err := zookeeper.Start(starting, zookeeper.Options{Dir: dir, Properties: []string{"zookeeper.preAllocSize=16", "zookeeper.snapCount=100"}})
+	must(t, err)
+	defer s.Stop()
+	fill(t, s.Addr)
+	zkctl(t, "", "--server", s.Addr, "setquota", "-N", "77", "/d1").want(t, 0, "")
+	c, err := wire.Dial(ctx, wire.ClientConfig{Servers: []string{s.Addr}})
+	must(t, err)
+	created := map[string]int32{}
+	for i := range 4 {
+		path := fmt.Sprint("/d", i)
+		st, _, err := c.Exists(ctx, path)
+		must(t, err)
+		created[path] = st.Cversion + int32(st.NumChildren)
+	}
+	must(t, c.Close())
+	data := filepath.Join(dir, "data")
+	_, early := serve(t) // gets what it has so far from the files, and the rest from the server
+	zkctl(t, "", "--server", early, "migrate", "--from-dir", data, "--auth", "digest:ann:1").want(t, 0, "")
+	zkctl(t, "", "--server", s.Addr, "set", "/d1", "later").want(t, 0, "")
+	zkctl(t, "", "--server", early, "migrate", "--yes", "--from", s.Addr, "--auth", "digest:ann:1").want(t, 0, "")
+	said := export(t, s.Addr)
+	if export(t, early) != said {
+		t.Error("what came after the files were read is missing")
+	}
+	s.Stop()
+	if *update {
+		var b bytes.Buffer
+		w := zip.NewWriter(&b)
+		must(t, w.AddFS(os.DirFS(data)))
+		f, err := w.Create("export")
+		must(t, err)
+		io.WriteString(f, said)
+		must(t, w.Close())
+		must(t, os.MkdirAll(filepath.Dir(storedSample), 0o755))
+		must(t, os.WriteFile(storedSample, b.Bytes(), 0o644))
+	}
+
+	kept := filepath.Join(t.TempDir(), "m")
+	p, ours := serve(t, "--dir", kept)
+	t.Setenv("ZK_SERVERS", ours)
+	for range 2 { // the second time there is nothing to do
+		if r := zkctl(t, "", "migrate", "--from-dir", data, "--auth", "digest:ann:1"); r.code != 0 || !strings.Contains(r.err, "both are the same") {
+			t.Fatalf("%+v", r)
+		}
+	}
+	if got := export(t, ours); got != said {
+		t.Errorf("there is\n%s\ninstead of\n%s", got, said)
+	}
+	if got := zkctl(t, "", "listquota", "/d1").out; !strings.Contains(got, "countHardLimit = 77\n") {
+		t.Errorf("the quota is\n%s", got)
+	}
+	c, err = wire.Dial(ctx, wire.ClientConfig{Servers: []string{ours}})
+	must(t, err)
+	defer c.Close()
+	for path, want := range created {
+		if st, _, err := c.Exists(ctx, path); err != nil || st.Cversion+int32(st.NumChildren) != want {
+			t.Errorf("%s has %+v, %v: its next sequential znode has another number", path, st, err)
+		}
+	}
+	p.end(os.Interrupt)
+	asked := zkctl(t, "", "inspect", "--log", kept).out
+	for _, want := range []string{"/ttl null ttl 3600000", "/box null container"} {
+		if strings.Contains(said, strings.Fields(want)[0]) != strings.Contains(asked, want) {
+			t.Errorf("%s: not in\n%s", want, asked)
+		}
+	}
+	zkctl(t, "", "migrate", "--from-dir", data, "--follow").want(t, exitUsage, "")
+	zkctl(t, "", "migrate", "--from-dir", data, "--from", ours).want(t, exitUsage, "")
+	zkctl(t, "", "migrate", "--from-dir", filepath.Join(dir, "none")).want(t, exitUsage, "")
+}
+
+// stoppedSample unpacks the sample and returns the data directory and what the server had said of it.
+func stoppedSample(t testing.TB) (dir, said string) {
+	t.Helper()
+	z, err := zip.OpenReader(storedSample)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer z.Close()
+	dir = t.TempDir()
+	if err := os.CopyFS(dir, z); err != nil {
+		t.Fatal(err)
+	}
+	b, err := os.ReadFile(filepath.Join(dir, "export"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir, string(b)
+}
+
+// stoppedExport is what export would print of a server with these files.
+func stoppedExport(dir string) (text, warnings string, err error) {
+	var out, errOut bytes.Buffer
+	a := &app{out: &out, err: &errOut}
+	tree, err := a.readStopped([]string{dir})
+	if err != nil {
+		return "", errOut.String(), err
+	}
+	list, err := tree.records("/")
+	if err != nil {
+		return "", errOut.String(), err
+	}
+	for _, r := range list {
+		r.Container, r.TTL = false, ""
+		if err := a.printJSON(r); err != nil {
+			return "", "", err
+		}
+	}
+	return out.String(), errOut.String(), nil
+}
+
+// The files of a real server come to what it said. Of damaged ones the error tells which it is, and a damaged snapshot costs nothing as long as there
+// is an older one, and the log from there on.
+func TestStoppedServer(t *testing.T) {
+	dir, said := stoppedSample(t)
+	if got, warnings, err := stoppedExport(dir); got != said || warnings != "" || err != nil {
+		t.Fatalf("%s%v, there is\n%s\ninstead of\n%s", warnings, err, got, said)
+	}
+	snapshots, err := storedFiles([]string{dir}, "snapshot")
+	must(t, err)
+	logs, err := storedFiles([]string{dir}, "log")
+	must(t, err)
+	if len(snapshots) < 3 || len(logs) < 3 {
+		t.Fatalf("%v, %v: the sample shows too little", snapshots, logs)
+	}
+	with := func(f storedFile, change func([]byte) []byte, check func(got, warnings string, err error)) {
+		t.Helper()
+		whole, err := os.ReadFile(f.path)
+		must(t, err)
+		must(t, os.WriteFile(f.path, change(bytes.Clone(whole)), 0o600))
+		check(stoppedExport(dir))
+		must(t, os.WriteFile(f.path, whole, 0o600))
+	}
+	r := rand.New(rand.NewSource(1))
+	for range 15 {
+		newest := snapshots[len(snapshots)-1]
+		for _, change := range []func([]byte) []byte{
+			func(b []byte) []byte { b[r.Intn(len(b)-60)] ^= 1 << r.Intn(8); return b }, // the end has what nobody reads
+			func(b []byte) []byte { return b[:r.Intn(len(b)-60)] },
+		} {
+			with(newest, change, func(got, warnings string, err error) {
+				if got != said || !strings.Contains(warnings, newest.path) || err != nil {
+					t.Errorf("a damaged snapshot: %s%v", warnings, err)
+				}
+			})
+		}
+		last := logs[len(logs)-1]
+		with(last, func(b []byte) []byte {
+			used := len(bytes.TrimRight(b, "\x00"))
+			b[16+r.Intn(used-17)] ^= 1 << r.Intn(8)
+			return b
+		}, func(got, _ string, err error) {
+			if got == said || err == nil || !strings.Contains(err.Error(), last.path) {
+				t.Errorf("a damaged log: %v", err)
+			}
+		})
+	}
+	with(logs[len(logs)-1], func(b []byte) []byte { return b[:len(bytes.TrimRight(b, "\x00"))-5] }, func(_, _ string, err error) {
+		if err == nil || !strings.Contains(err.Error(), "was it copied whole?") {
+			t.Errorf("a log that is cut: %v", err)
+		}
+	})
+	must(t, os.Remove(logs[len(logs)-2].path))
+	must(t, os.Remove(snapshots[len(snapshots)-1].path))
+	if _, _, err := stoppedExport(dir); err == nil || !strings.Contains(err.Error(), "are missing") {
+		t.Errorf("without a part of the log: %v", err)
+	}
+}
+
+// Whatever is in a file, reading it ends, with a tree that holds together or an error.
+func FuzzStoppedServer(f *testing.F) {
+	dir, _ := stoppedSample(f)
+	for _, kind := range []string{"snapshot", "log"} {
+		files, err := storedFiles([]string{dir}, kind)
+		if err != nil {
+			f.Fatal(err)
+		}
+		for _, file := range files {
+			b, err := file.read()
+			if err != nil {
+				f.Fatal(err)
+			}
+			f.Add(kind == "log", bytes.TrimRight(b, "\x00"))
+		}
+	}
+	f.Fuzz(func(t *testing.T, log bool, b []byte) {
+		tree := newStoppedTree()
+		tree.nodes[""] = &stoppedNode{}
+		if log {
+			tree.readLog(b)
+		} else if read, err := readZKSnapshot(b); err == nil {
+			tree = read
+		}
+		for _, path := range slices.Sorted(maps.Keys(tree.nodes)) {
+			if tree.nodes[path] == nil {
+				t.Errorf("%q is nothing", path)
+			}
+		}
+	})
+}

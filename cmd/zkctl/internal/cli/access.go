@@ -4,7 +4,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -18,14 +17,6 @@ type jsonACL struct {
 	Path string    `json:"path"`
 	ACL  []string  `json:"acl"`
 	Stat *jsonStat `json:"stat,omitempty"`
-}
-
-// aclText is the list as an argument would say it.
-func aclText(acl []zk.ACL) (list []string) {
-	for _, e := range acl {
-		list = append(list, fmt.Sprintf("%s:%s:%v", e.Scheme, e.ID, e.Perm))
-	}
-	return list
 }
 
 func (a *app) getACLCommand() *cobra.Command {

@@ -4,42 +4,20 @@ package cli
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"net"
 	"os"
 	"os/signal"
 	"runtime/debug"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
-	"github.com/zk/zk"
 	"github.com/zk/zk/wire"
 	"github.com/spf13/cobra"
-)
-
-// Exit codes.
-const (
-	exitOK          = 0
-	exitInternal    = 1
-	exitUsage       = 2
-	exitUnreachable = 3
-	exitNoNode      = 4
-	exitNodeExists  = 5
-	exitBadVersion  = 6
-	exitNotEmpty    = 7
-	exitAuth        = 8
-	exitExpired     = 9
-	exitNoQuorum    = 10
-	exitDiffers     = 11
-	exitInterrupted = 130
 )
 
 // app is one run of the program. A shell runs many commands, one after the other, on one client.
@@ -68,21 +46,6 @@ type app struct {
 	shown           time.Time                           // when progress was last shown
 	ask             func(prompt string) (string, error) // of a shell's line editor
 }
-
-// usageError is a mistake in the command line.
-type usageError struct{ error }
-
-func (e usageError) Unwrap() error { return e.error }
-
-// codedError is an error that says all there is to say, with a code for the exit code.
-type codedError struct {
-	error
-	code zk.Code
-}
-
-func (e codedError) Unwrap() []error { return []error{e.error, e.code} }
-
-func usagef(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
 
 // Main runs the program with its arguments, and returns the exit code.
 func Main(args []string) int {
@@ -122,13 +85,6 @@ func (a *app) execute(ctx context.Context, args []string) error {
 	return root.ExecuteContext(ctx)
 }
 
-func (a *app) close() {
-	if a.client != nil {
-		a.client.Close() // what fails here has been told by the command before
-		a.client = nil
-	}
-}
-
 // report tells of an error and returns its exit code.
 func (a *app) report(err error) int {
 	code := exitCode(err)
@@ -139,49 +95,6 @@ func (a *app) report(err error) int {
 		fmt.Fprintf(a.err, "zkctl: %v\n", err)
 	}
 	return code
-}
-
-func exitCode(err error) int {
-	if err == nil {
-		return exitOK
-	}
-	if s, ok := errors.AsType[childStatus](err); ok {
-		return int(s)
-	}
-	if errors.Is(err, errDiffers) {
-		return exitDiffers
-	}
-	if errors.Is(err, context.Canceled) {
-		return exitInterrupted
-	}
-	if _, ok := errors.AsType[usageError](err); ok {
-		return exitUsage
-	}
-	code, _ := errors.AsType[zk.Code](err)
-	switch code {
-	case zk.ErrNoNode:
-		return exitNoNode
-	case zk.ErrNodeExists:
-		return exitNodeExists
-	case zk.ErrBadVersion:
-		return exitBadVersion
-	case zk.ErrNotEmpty:
-		return exitNotEmpty
-	case zk.ErrNoAuth, zk.ErrAuthFailed, zk.ErrAuthRequired:
-		return exitAuth
-	case zk.ErrSessionExpired, zk.ErrSessionMoved, zk.ErrClosed:
-		return exitExpired
-	case zk.ErrNotReadOnly, zk.ErrNoQuorumForConfig:
-		return exitNoQuorum
-	case zk.ErrUnavailable, zk.ErrTimeout:
-		return exitUnreachable
-	case zk.ErrBadArguments, zk.ErrInvalidACL, zk.ErrTooLarge:
-		return exitUsage
-	}
-	if errors.Is(err, context.DeadlineExceeded) {
-		return exitUnreachable
-	}
-	return exitInternal
 }
 
 // commands is the tree of commands, which one-shot use, scripts and the shell have in common.
@@ -308,147 +221,4 @@ func arguments(from, to int) cobra.PositionalArgs {
 		}
 		return nil
 	}
-}
-
-// connected makes a command's function of one that needs a client, and bounds it by --timeout.
-func (a *app) connected(fn func(ctx context.Context, c *wire.Client, args []string) error) func(*cobra.Command, []string) error {
-	return func(cmd *cobra.Command, args []string) error {
-		ctx, cancel, c, err := a.dial(cmd.Context())
-		if err != nil {
-			return err
-		}
-		defer cancel()
-		return fn(ctx, c, args)
-	}
-}
-
-// contextOf is the context of a command that is being completed, which may have none.
-func (a *app) contextOf(cmd *cobra.Command) context.Context {
-	if ctx := cmd.Context(); ctx != nil {
-		return ctx
-	}
-	return context.Background()
-}
-
-// print writes data, which goes to the standard output alone.
-func (a *app) print(text string) error {
-	_, err := io.WriteString(a.out, text)
-	return err
-}
-
-// dial returns the client, connected, and a context for one command.
-func (a *app) dial(ctx context.Context) (context.Context, context.CancelFunc, *wire.Client, error) {
-	ctx, cancel := context.WithTimeout(ctx, a.timeout)
-	if a.client != nil && a.client.Err() == nil {
-		return ctx, cancel, a.client, nil
-	}
-	cfg, err := a.clientConfig()
-	if err == nil {
-		a.client, err = a.connect(ctx, cfg)
-	}
-	if err != nil {
-		cancel()
-		a.client = nil
-		return nil, nil, nil, err
-	}
-	return ctx, cancel, a.client, nil
-}
-
-// connect opens a session.
-func (a *app) connect(ctx context.Context, cfg wire.ClientConfig) (*wire.Client, error) {
-	trying, giveUp := context.WithCancelCause(ctx)
-	defer giveUp(nil)
-	if !a.wait {
-		cfg.Dial = impatient(len(cfg.Servers), giveUp)
-	}
-	c, err := wire.Dial(trying, cfg)
-	if cause := context.Cause(trying); err != nil && cause != nil && ctx.Err() == nil {
-		err = codedError{cause, zk.ErrUnavailable}
-	}
-	return c, err
-}
-
-// impatient dials, and gives up as soon as nobody listens at any of so many servers: to try again would not help a command that is
-// typed.
-func impatient(servers int, giveUp context.CancelCauseFunc) func(context.Context, string) (net.Conn, error) {
-	var mu sync.Mutex
-	dead := map[string]error{}
-	return func(ctx context.Context, addr string) (net.Conn, error) {
-		var d net.Dialer
-		nc, err := d.DialContext(ctx, "tcp", addr)
-		mu.Lock()
-		defer mu.Unlock()
-		unknown, _ := errors.AsType[*net.DNSError](err)
-		if err == nil || !errors.Is(err, syscall.ECONNREFUSED) && (unknown == nil || !unknown.IsNotFound) {
-			delete(dead, addr)
-			return nc, err
-		}
-		if dead[addr] = err; len(dead) == servers {
-			list := []error{}
-			for _, addr := range slices.Sorted(maps.Keys(dead)) {
-				list = append(list, dead[addr])
-			}
-			giveUp(errors.Join(list...))
-		}
-		return nc, err
-	}
-}
-
-func (a *app) clientConfig() (cfg wire.ClientConfig, err error) {
-	servers, chroot, _ := strings.Cut(a.servers, "/")
-	if chroot != "" {
-		cfg.Chroot = "/" + chroot
-	}
-	for s := range strings.SplitSeq(servers, ",") {
-		if err := hostPort(s); err != nil {
-			return cfg, usagef("--server: %w", err)
-		}
-		cfg.Servers = append(cfg.Servers, s)
-	}
-	for _, text := range a.auth {
-		scheme, cred, ok := strings.Cut(text, ":")
-		if !ok || scheme == "" {
-			return cfg, usagef("--auth: it is scheme:credential, such as digest:user:password")
-		}
-		cfg.Auth = append(cfg.Auth, zk.Auth{Scheme: scheme, Cred: []byte(cred)})
-	}
-	cfg.Timeout, cfg.WatchBuffer = a.timeout, a.watchBuffer
-	cfg.ReadOnly = a.readOnly
-	cfg.Legacy = a.legacy
-	cfg.TLS, err = a.tls.client()
-	return cfg, err
-}
-
-// tlsFiles name PEM files.
-type tlsFiles struct{ ca, cert, key string }
-
-// client returns nil where no file is named.
-func (f tlsFiles) client() (*tls.Config, error) {
-	if f == (tlsFiles{}) {
-		return nil, nil
-	}
-	cfg := &tls.Config{}
-	if f.ca != "" {
-		file, err := readText(f.ca)
-		if err != nil {
-			return nil, err
-		}
-		list, err := file.certificates()
-		if err != nil {
-			return nil, err
-		}
-		cfg.RootCAs = poolOf(list)
-	}
-	if f.cert != "" {
-		files, err := certFiles{cert: textFile{name: f.cert}, key: textFile{name: f.key}}.read()
-		if err != nil {
-			return nil, err
-		}
-		mine, err := pair(files.cert, files.key)
-		if err != nil {
-			return nil, err
-		}
-		cfg.Certificates = []tls.Certificate{mine}
-	}
-	return cfg, nil
 }

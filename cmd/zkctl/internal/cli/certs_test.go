@@ -121,39 +121,3 @@ func TestBrokenFiles(t *testing.T) {
 		}
 	})
 }
-
-// TestRenewal replaces the authority of an ensemble and of its clients, and all certificates, while it serves.
-func TestRenewal(t *testing.T) {
-	old, next := newAuthority(t), newAuthority(t)
-	ca := filepath.Join(t.TempDir(), "ca")
-	must(t, os.WriteFile(ca, []byte(read(t, old.file)), 0o600))
-	ids, addrs := []string{"a", "b"}, freeAddrs(t, 2)
-	var args [][]string
-	var members []*process
-	for i, id := range ids {
-		cert, key := old.issue(id)
-		args = append(args, []string{"serve", "--id", id, "--dir", filepath.Join(t.TempDir(), id), "--client-addr", "127.0.0.1:0", "--tls-cert", cert, "--tls-key", key, "--tls-ca", ca,
-			"--member", "a=" + addrs[0], "--member", "b=" + addrs[1]})
-		members = append(members, start(t, args[i]...))
-	}
-	addr := field(t, members[0].line(), "client")
-	members[1].line()
-	userCert, userKey := next.issue("user")
-	user := []string{"--server", addr, "--ca", next.file, "--cert", userCert, "--key", userKey}
-	if r := zkctl(t, "", append(user, "ls", "/")...); r.code != exitUnreachable {
-		t.Errorf("the next authority is trusted already: %+v", r)
-	}
-	must(t, os.WriteFile(ca, []byte(read(t, old.file)+read(t, next.file)), 0o600))
-	for _, id := range ids {
-		cert, key := next.issue(id)
-		must(t, os.Rename(cert, filepath.Join(old.dir, id+".crt")))
-		must(t, os.Rename(key, filepath.Join(old.dir, id+".key")))
-	}
-	eventually(t, "clients of the next authority are served", func() bool { return zkctl(t, "", append(user, "ls", "/")...).code == 0 })
-	// b comes back with a certificate that a did not know when it started, and without b nothing can be written.
-	if code := members[1].end(sigterm); code != 0 {
-		t.Errorf("code %d", code)
-	}
-	start(t, args[1]...).line()
-	zkctl(t, "", append(user, "create", "/x")...).want(t, 0, "/x\n")
-}

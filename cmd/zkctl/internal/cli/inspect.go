@@ -5,7 +5,6 @@ package cli
 import (
 	"cmp"
 	"fmt"
-	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -65,33 +64,6 @@ func inspectCommand(a *app) *cobra.Command {
 	flags.StringVar(&to, "to", "", "with --log: stop at this `place`")
 	flags.StringVar(&below, "path", "", "with --log: only requests about this `path` and what is below it")
 	return cmd
-}
-
-// inspect is zk.Inspect, and knows the backups of zkctl too.
-func (a *app) inspect(cmd *cobra.Command, name string) (in zk.Inspection, err error) {
-	if f, err := os.Open(name); err == nil {
-		begin := make([]byte, 2)
-		f.Read(begin)
-		f.Close()
-		if string(begin) == "\x1f\x8b" || begin[0] == '{' {
-			b, err := a.readFile(name)
-			if err != nil {
-				return in, err
-			}
-			h, list, err := readBackup(b)
-			if err != nil {
-				return in, fmt.Errorf("%s: %w", name, err)
-			}
-			zxid, _ := strconv.ParseUint(h.Zxid, 0, 64)
-			in = zk.Inspection{Kind: "backup of " + h.Root, Format: h.Backup, Zxid: zk.Zxid(zxid), Time: h.Time, Znodes: len(list)}
-			for _, r := range list {
-				data, _ := r.data()
-				in.Bytes += int64(len(r.Path) + len(data))
-			}
-			return in, nil
-		}
-	}
-	return zk.Inspect(cmd.Context(), name, nil)
 }
 
 // placeInLog returns how a request compares with a place: less than 0 is before it.

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"os"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -290,26 +289,4 @@ func (a *app) membersCommand() *cobra.Command {
 			return a.reconfigure(ctx, c, []string{strings.Replace(m.line, ":observer", ":participant", 1)}, nil, nil, -1, false)
 		}))
 	return cmd
-}
-
-func orDash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
-}
-
-// table prints lines in columns, with a heading if somebody reads along.
-func (a *app) table(heading string, rows func(*tabwriter.Writer)) error {
-	w := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
-	if a.out == os.Stdout && isTerminalFile(os.Stdout) {
-		fmt.Fprintln(w, heading)
-	}
-	rows(w)
-	return w.Flush()
-}
-
-func isTerminalFile(f *os.File) bool {
-	info, err := f.Stat()
-	return err == nil && info.Mode()&os.ModeCharDevice != 0
 }

@@ -4,23 +4,12 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
-	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/wire"
-	"github.com/spf13/cobra"
 )
-
-// settleTime is for how long changes of a followed ensemble are collected before they are copied together.
-const settleTime = 50 * time.Millisecond
-
-// sweepBatch is how many znodes are compared at a time after changes were missed: what changes then does not wait for all of them.
-const sweepBatch = 2000
 
 // migration copies a subtree from one ensemble to another.
 type migration struct {
@@ -44,75 +33,6 @@ type migration struct {
 }
 
 func here(path string) string { return path }
-
-func (a *app) migrateCommand() *cobra.Command {
-	var from string
-	var auth, dirs []string
-	var follow, verify, prune, yes bool
-	var pace func() (*pace, error)
-	cmd := &cobra.Command{
-		Use:   "migrate --from SERVERS|--from-dir DIR [--follow] [--verify] [--delete] [--rate N] [--yes] [PATH]",
-		Short: "Copy znodes from another ensemble",
-		Long: "Copy all znodes, or those below PATH, from another ensemble to the one in --server, and compare the two\n" +
-			"at the end. The exit code is 11 if they differ.\n" +
-			"\n" +
-			"It copies data, access control lists, quotas, and the next numbers of sequential znodes. It does not copy\n" +
-			"ephemeral znodes: the clients create those again. You can run it as often as you like, since it only\n" +
-			"copies what has changed.\n" +
-			"\n" +
-			"With --from-dir it reads the files of an Apache ZooKeeper instead. Only then does it copy containers and\n" +
-			"times to live, because servers do not tell which znodes have them.",
-		Example: "  zkctl --server new:2181 migrate --from old:2181 --follow\n" +
-			"  zkctl --server new:2181 migrate --from-dir /var/lib/zookeeper",
-		Args: arguments(0, 1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			m := &migration{a: a, root: "/", prune: prune, lists: map[string]listed{}}
-			if len(args) > 0 {
-				m.root = args[0]
-			}
-			if (from == "") == (dirs == nil) || follow && (verify || dirs != nil) {
-				return usagef("usage: zkctl %s", cmd.Use)
-			}
-			if dirs != nil {
-				t, err := a.readStopped(dirs)
-				if err != nil {
-					return fmt.Errorf("--from-dir: %w", err)
-				}
-				if m.stored, err = t.records(m.root); err != nil {
-					return fmt.Errorf("--from-dir: %w", err)
-				}
-				m.limits = t.limits(m.root)
-			}
-			if follow && a.legacy {
-				return usagef("--legacy: servers before ZooKeeper 3.6 do not tell what changes")
-			}
-			var err error
-			if m.pace, err = pace(); err != nil {
-				return err
-			}
-			a.watchBuffer = 1 << 18
-			m.source, m.auth = from, auth
-			defer m.close()
-			if err := m.connect(cmd.Context()); err != nil {
-				return err
-			}
-			if verify {
-				return m.verify(cmd.Context(), false)
-			}
-			return m.run(cmd.Context(), follow, yes)
-		},
-	}
-	flags := cmd.Flags()
-	flags.StringVar(&from, "from", "", "`servers` to copy from, host:port,...[/chroot]")
-	flags.StringArrayVar(&dirs, "from-dir", nil, "data `directory` of an Apache ZooKeeper to copy from; repeat it for dataLogDir, if there is one")
-	flags.StringArrayVar(&auth, "from-auth", nil, "identity to use at --from, `digest:user:password` (default: those of --auth)")
-	flags.BoolVar(&follow, "follow", false, "keep copying changes, until interrupted")
-	flags.BoolVar(&verify, "verify", false, "copy nothing: only print what is missing or differs")
-	flags.BoolVar(&prune, "delete", false, "delete znodes that --from does not have, except ephemeral ones")
-	flags.BoolVarP(&yes, "yes", "y", false, "do not ask before changing or deleting znodes")
-	pace = paceFlag(cmd, " at --from")
-	return cmd
-}
 
 // connect opens a session with each of the two ensembles, unless there is a live one, and reaches their quotas.
 func (m *migration) connect(ctx context.Context) error {
@@ -146,22 +66,6 @@ func (m *migration) close() {
 			c.Close()
 		}
 	}
-}
-
-// dialOther connects to another ensemble than that of --server.
-func (a *app) dialOther(ctx context.Context, servers string, auth []string) (*wire.Client, error) {
-	ctx, cancel := context.WithTimeout(ctx, a.timeout)
-	defer cancel()
-	was, ids := a.servers, a.auth
-	defer func() { a.servers, a.auth = was, ids }()
-	if a.servers = servers; auth != nil {
-		a.auth = auth
-	}
-	cfg, err := a.clientConfig()
-	if err != nil {
-		return nil, err
-	}
-	return a.connect(ctx, cfg)
 }
 
 // run copies, and follows if asked to.
@@ -253,158 +157,6 @@ func (m *migration) difference(ctx context.Context, following bool) (*plan, erro
 	}
 	return m.a.plan(ctx, m.to, m.root, list, here, m.prune)
 }
-
-// follow copies what changes until ctx ends, and then what was written by that time.
-func (m *migration) follow(ctx context.Context, f *follower) error {
-	for failing := (time.Time{}); ; {
-		pause, ended := settleTime, ctx.Err() != nil
-		if ended {
-			m.a.letInterruptsBe() // another one ends the command at once
-		}
-		err := f.turn(context.WithoutCancel(ctx), ended)
-		switch code := zk.CodeOf(err); {
-		case err == nil && ended:
-			return nil
-		case err == nil:
-			failing = time.Time{}
-		case slices.Contains([]zk.Code{zk.ErrNoNode, zk.ErrNodeExists, zk.ErrNotEmpty}, code): // a copy's containers and overdue znodes go by themselves
-			if failing.IsZero() {
-				failing = time.Now()
-			}
-			if time.Since(failing) > m.a.timeout {
-				return err
-			}
-		case slices.Contains([]zk.Code{zk.ErrUnavailable, zk.ErrTimeout, zk.ErrSessionExpired}, code) && !ended: // it may take long until servers are back
-			if pause = time.Second; failing.IsZero() {
-				failing = time.Now()
-				fmt.Fprintf(m.a.err, "zkctl: %v; trying again\n", err)
-			}
-		default:
-			return err
-		}
-		interrupt := ctx.Done()
-		if ended {
-			interrupt = nil
-		}
-		select {
-		case <-time.After(pause):
-		case <-interrupt:
-		}
-	}
-}
-
-// follower copies changes.
-type follower struct {
-	m      *migration
-	w      *wire.Watch     // nil if its session is over
-	dirty  map[string]bool // what has changed there and is not copied yet
-	left   []string        // what may have changed besides
-	missed bool            // left is to be made anew
-}
-
-// lose notes that events may be missing, and why. The error is that of a session that is over.
-func (f *follower) lose(why error) error {
-	if why == nil {
-		return nil
-	}
-	if f.missed = true; f.m.from.Err() == nil {
-		return nil
-	}
-	f.w = nil
-	return why
-}
-
-// turn copies what has changed, and some, or all, of what may have.
-func (f *follower) turn(ctx context.Context, all bool) error {
-	m := f.m
-	if f.w == nil || m.to.Err() != nil {
-		if err := m.connect(ctx); err != nil {
-			return err
-		}
-	}
-	if f.w == nil {
-		w, err := m.from.Watch(ctx, m.root, zk.WatchSubtree)
-		if err != nil {
-			return err
-		}
-		f.w, f.missed = w, true
-	}
-	if all {
-		if err := m.a.brief(ctx, m.from.Sync); err != nil {
-			return fmt.Errorf("--from: %w", err)
-		}
-	}
-	if err := f.lose(changed(f.w.Events(), f.dirty, nil)); err != nil {
-		return fmt.Errorf("--from: %w", err)
-	}
-	if f.missed {
-		left, err := m.everything(ctx)
-		if err != nil {
-			return err
-		}
-		f.left, f.missed = left, false
-	}
-	for {
-		n := min(len(f.left), sweepBatch)
-		if !all {
-			n = m.pace.within(settleTime, n)
-		}
-		for _, path := range f.left[:n] {
-			f.dirty[path] = true
-		}
-		f.left = f.left[n:]
-		if err := m.catchUp(ctx, f.dirty); err != nil {
-			return err
-		}
-		if clear(f.dirty); !all || len(f.left) == 0 {
-			return nil
-		}
-	}
-}
-
-// everything lists what there is, and before that, from the leaves up, what there was.
-func (m *migration) everything(ctx context.Context) ([]string, error) {
-	paths, err := m.a.subtree(ctx, m.from, m.root)
-	if err != nil && !errors.Is(err, zk.ErrNoNode) {
-		return nil, fmt.Errorf("--from: %w", err)
-	}
-	gone := maps.Clone(m.known)
-	for _, path := range paths {
-		delete(gone, path)
-	}
-	return append(slices.SortedFunc(maps.Keys(gone), func(a, b string) int { return comparePaths(b, a) }), paths...), nil
-}
-
-// catchUp copies some paths.
-func (m *migration) catchUp(ctx context.Context, dirty map[string]bool) error {
-	if len(dirty) == 0 {
-		return nil
-	}
-	p := &picture{a: m.a, c: m.from, znodes: map[string]*record{}, lists: m.lists}
-	paths := slices.Collect(maps.Keys(dirty))
-	if err := p.read(ctx, slices.Clone(paths)); err != nil {
-		return fmt.Errorf("--from: %w", err)
-	}
-	todo, err := m.a.plan(ctx, m.to, m.root, p.sorted(), here, false)
-	if err != nil {
-		return err
-	}
-	gone := slices.DeleteFunc(paths, func(path string) bool { return p.znodes[path] != nil })
-	if err := m.a.planDeletes(ctx, m.to, todo, gone); err != nil {
-		return err
-	}
-	for path := range dirty {
-		if p.znodes[path] != nil {
-			m.known[path] = true
-		} else {
-			delete(m.known, path)
-		}
-	}
-	return m.a.apply(ctx, m.to, todo)
-}
-
-// errDiffers is why verify ends with a code of its own.
-var errDiffers = errors.New("the two ensembles differ")
 
 // verify compares the two subtrees, and prints what would make them the same. At the end of a migration sequential znodes get the
 // numbers that those have left which came and went meanwhile.

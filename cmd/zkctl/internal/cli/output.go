@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"text/tabwriter"
 	"time"
 	"unicode/utf8"
 
@@ -161,4 +162,32 @@ func zxidText(z zk.Zxid) string {
 		return ""
 	}
 	return z.String()
+}
+
+// print writes data, which goes to the standard output alone.
+func (a *app) print(text string) error {
+	_, err := io.WriteString(a.out, text)
+	return err
+}
+
+// table prints lines in columns, with a heading if somebody reads along.
+func (a *app) table(heading string, rows func(*tabwriter.Writer)) error {
+	w := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
+	if a.out == os.Stdout && isTerminalFile(os.Stdout) {
+		fmt.Fprintln(w, heading)
+	}
+	rows(w)
+	return w.Flush()
+}
+
+func orDash(s string) string {
+	if s == "" {
+		return "-"
+	}
+	return s
+}
+
+func isTerminalFile(f *os.File) bool {
+	info, err := f.Stat()
+	return err == nil && info.Mode()&os.ModeCharDevice != 0
 }

@@ -6,8 +6,6 @@ import (
 	"context"
 	"sync"
 	"time"
-
-	"github.com/spf13/cobra"
 )
 
 // readRate is how many znodes a second a command reads that goes through a whole tree, while others write to it: on two cores, where
@@ -29,20 +27,6 @@ type pace struct {
 	mu    sync.Mutex
 	began time.Time
 	spent time.Duration // for what was read since then
-}
-
-// paceFlag adds the flag that says how fast a command reads. The function that it returns is for when flags are known.
-func paceFlag(cmd *cobra.Command, from string) func() (*pace, error) {
-	rate := cmd.Flags().Int("rate", readRate, "how many `znodes` a second to read"+from+", so that writers hardly notice; 0 for as many as possible")
-	return func() (*pace, error) {
-		switch {
-		case *rate < 0 || *rate > int(time.Second):
-			return nil, usagef("--rate %d: it is a number of znodes a second, or 0", *rate)
-		case *rate == 0:
-			return nil, nil
-		}
-		return &pace{each: time.Second / time.Duration(*rate)}, nil
-	}
 }
 
 // wait returns when it is the turn of so many znodes more.

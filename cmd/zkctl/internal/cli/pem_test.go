@@ -9,17 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"unicode/utf16"
 )
-
-// utf16Of saves text as editors on Windows do.
-func utf16Of(text string, order binary.AppendByteOrder) string {
-	b := order.AppendUint16(nil, 0xfeff)
-	for _, u := range utf16.Encode([]rune(text)) {
-		b = order.AppendUint16(b, u)
-	}
-	return string(b)
-}
 
 // TestBundles reads all certificates of a file, however it was saved, or none and says where the trouble is.
 func TestBundles(t *testing.T) {
@@ -108,11 +98,4 @@ func TestPairs(t *testing.T) {
 			t.Errorf("%s: %v, want %q", c.name, err, c.says)
 		}
 	}
-}
-
-func read(t *testing.T, name string) string {
-	t.Helper()
-	b, err := os.ReadFile(name)
-	must(t, err)
-	return string(b)
 }

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 
@@ -44,20 +43,6 @@ func (p *plan) text() string {
 		b.WriteString(c.text + "\n")
 	}
 	return b.String()
-}
-
-// parentOf is the path above, "" of the root and of what is in it.
-func parentOf(path string) string { return path[:max(strings.LastIndexByte(path, '/'), 0)] }
-
-// sequence is the number at the end of a sequential znode's name, -1 if there is none.
-func sequence(path string) int64 {
-	name := path[strings.LastIndexByte(path, '/')+1:]
-	digits := name[len(strings.TrimRight(name, "0123456789")):]
-	n, err := strconv.ParseInt(digits, 10, 64)
-	if len(digits) < 10 || err != nil {
-		return -1
-	}
-	return n
 }
 
 // plan compares the records, each at its place, with the tree. With prune, what else is below root is to go.
@@ -264,11 +249,4 @@ func (a *app) pass(ctx context.Context, c *wire.Client, path string, children in
 		a.progress(fmt.Sprintf("%s: %d numbers to pass over", path, children))
 	}
 	return nil
-}
-
-// brief gives one request of a long command --timeout.
-func (a *app) brief(ctx context.Context, fn func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, a.timeout)
-	defer cancel()
-	return fn(ctx)
 }

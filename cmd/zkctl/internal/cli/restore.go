@@ -3,14 +3,11 @@
 package cli
 
 import (
-	"bytes"
-	"compress/gzip"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/spf13/cobra"
@@ -52,14 +49,6 @@ func (a *app) backupCommand() *cobra.Command {
 	pace = paceFlag(cmd, "")
 	cmd.ValidArgsFunction = a.completeAfterFile
 	return cmd
-}
-
-// completeAfterFile offers files first, and then paths.
-func (a *app) completeAfterFile(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
-	if len(args) == 0 {
-		return nil, cobra.ShellCompDirectiveDefault
-	}
-	return a.complete(cmd, args[1:], typed)
 }
 
 const bareHelp = "leave out access control lists, so that putting the znodes back keeps those that are there"
@@ -109,64 +98,6 @@ func (a *app) takePicture(cmd *cobra.Command, root string, bare bool, pace func(
 		lists = map[string]listed{}
 	}
 	return a.capture(cmd.Context(), c, root, bare, lists, at)
-}
-
-// writeFile writes a file whole or not at all. Only its owner may read it: it has what access control lists protect.
-func (a *app) writeFile(name string, write func(io.Writer) error) (err error) {
-	if name == "-" {
-		return write(a.out)
-	}
-	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.part")
-	if err != nil {
-		return usageError{err}
-	}
-	defer func() {
-		if f.Close(); err != nil {
-			os.Remove(f.Name())
-		}
-	}()
-	w := io.Writer(f)
-	if strings.HasSuffix(name, ".gz") {
-		z := gzip.NewWriter(f)
-		if err := write(z); err != nil {
-			return err
-		}
-		err = z.Close()
-	} else {
-		err = write(w)
-	}
-	if err == nil {
-		err = f.Sync()
-	}
-	if err == nil {
-		err = f.Close()
-	}
-	if err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), name)
-}
-
-// readFile reads a file, or the standard input, and unpacks it.
-func (a *app) readFile(name string) (b []byte, err error) {
-	if name == "-" {
-		b, err = io.ReadAll(a.in)
-	} else {
-		b, err = os.ReadFile(name)
-	}
-	if err != nil {
-		return nil, usageError{err}
-	}
-	if bytes.HasPrefix(b, []byte{0x1f, 0x8b}) {
-		z, err := gzip.NewReader(bytes.NewReader(b))
-		if err == nil {
-			b, err = io.ReadAll(z)
-		}
-		if err != nil {
-			return nil, usagef("%s: %w", name, err)
-		}
-	}
-	return b, nil
 }
 
 // putting is how records are put into the tree.
@@ -254,11 +185,6 @@ func (a *app) importCommand() *cobra.Command {
 	return cmd
 }
 
-// within tells whether path is root or below it.
-func within(path, root string) bool {
-	return path == root || root == "/" || strings.HasPrefix(path, root+"/")
-}
-
 // put makes the tree below root as the records say.
 func (a *app) put(cmd *cobra.Command, root string, list []*record, p *putting) error {
 	place := func(path string) string { return path }
@@ -293,4 +219,87 @@ func (a *app) put(cmd *cobra.Command, root string, list []*record, p *putting) e
 	}
 	fmt.Fprintf(a.err, "zkctl: %d znodes, %d changes\n", len(list), len(todo.changes))
 	return nil
+}
+
+func (a *app) migrateCommand() *cobra.Command {
+	var from string
+	var auth, dirs []string
+	var follow, verify, prune, yes bool
+	var pace func() (*pace, error)
+	cmd := &cobra.Command{
+		Use:   "migrate --from SERVERS|--from-dir DIR [--follow] [--verify] [--delete] [--rate N] [--yes] [PATH]",
+		Short: "Copy znodes from another ensemble",
+		Long: "Copy all znodes, or those below PATH, from another ensemble to the one in --server, and compare the two\n" +
+			"at the end. The exit code is 11 if they differ.\n" +
+			"\n" +
+			"It copies data, access control lists, quotas, and the next numbers of sequential znodes. It does not copy\n" +
+			"ephemeral znodes: the clients create those again. You can run it as often as you like, since it only\n" +
+			"copies what has changed.\n" +
+			"\n" +
+			"With --from-dir it reads the files of an Apache ZooKeeper instead. Only then does it copy containers and\n" +
+			"times to live, because servers do not tell which znodes have them.",
+		Example: "  zkctl --server new:2181 migrate --from old:2181 --follow\n" +
+			"  zkctl --server new:2181 migrate --from-dir /var/lib/zookeeper",
+		Args: arguments(0, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			m := &migration{a: a, root: "/", prune: prune, lists: map[string]listed{}}
+			if len(args) > 0 {
+				m.root = args[0]
+			}
+			if (from == "") == (dirs == nil) || follow && (verify || dirs != nil) {
+				return usagef("usage: zkctl %s", cmd.Use)
+			}
+			if dirs != nil {
+				t, err := a.readStopped(dirs)
+				if err != nil {
+					return fmt.Errorf("--from-dir: %w", err)
+				}
+				if m.stored, err = t.records(m.root); err != nil {
+					return fmt.Errorf("--from-dir: %w", err)
+				}
+				m.limits = t.limits(m.root)
+			}
+			if follow && a.legacy {
+				return usagef("--legacy: servers before ZooKeeper 3.6 do not tell what changes")
+			}
+			var err error
+			if m.pace, err = pace(); err != nil {
+				return err
+			}
+			a.watchBuffer = 1 << 18
+			m.source, m.auth = from, auth
+			defer m.close()
+			if err := m.connect(cmd.Context()); err != nil {
+				return err
+			}
+			if verify {
+				return m.verify(cmd.Context(), false)
+			}
+			return m.run(cmd.Context(), follow, yes)
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&from, "from", "", "`servers` to copy from, host:port,...[/chroot]")
+	flags.StringArrayVar(&dirs, "from-dir", nil, "data `directory` of an Apache ZooKeeper to copy from; repeat it for dataLogDir, if there is one")
+	flags.StringArrayVar(&auth, "from-auth", nil, "identity to use at --from, `digest:user:password` (default: those of --auth)")
+	flags.BoolVar(&follow, "follow", false, "keep copying changes, until interrupted")
+	flags.BoolVar(&verify, "verify", false, "copy nothing: only print what is missing or differs")
+	flags.BoolVar(&prune, "delete", false, "delete znodes that --from does not have, except ephemeral ones")
+	flags.BoolVarP(&yes, "yes", "y", false, "do not ask before changing or deleting znodes")
+	pace = paceFlag(cmd, " at --from")
+	return cmd
+}
+
+// paceFlag adds the flag that says how fast a command reads. The function that it returns is for when flags are known.
+func paceFlag(cmd *cobra.Command, from string) func() (*pace, error) {
+	rate := cmd.Flags().Int("rate", readRate, "how many `znodes` a second to read"+from+", so that writers hardly notice; 0 for as many as possible")
+	return func() (*pace, error) {
+		switch {
+		case *rate < 0 || *rate > int(time.Second):
+			return nil, usagef("--rate %d: it is a number of znodes a second, or 0", *rate)
+		case *rate == 0:
+			return nil, nil
+		}
+		return &pace{each: time.Second / time.Duration(*rate)}, nil
+	}
 }

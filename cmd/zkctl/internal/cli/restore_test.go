@@ -9,12 +9,15 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/wire"
+	"github.com/spf13/cobra"
 )
 
 // TestBackupAndRestore takes a subtree away and puts it back, whole and in part (BAK-2, BAK-3, BAK-5).
@@ -143,5 +146,75 @@ func TestBackupIsOfOneMoment(t *testing.T) {
 		if r.code != 0 || strings.Contains(r.err, "not of one moment") {
 			t.Errorf("code %d: %s", r.code, r.err)
 		}
+	}
+}
+
+func TestPaceFlag(t *testing.T) {
+	for text, want := range map[string]time.Duration{"": time.Second / readRate, "0": 0, "10": 100 * time.Millisecond, "-1": -1, "2000000000": -1} {
+		cmd := &cobra.Command{}
+		pace := paceFlag(cmd, "")
+		if text != "" {
+			must(t, cmd.Flags().Set("rate", text))
+		}
+		p, err := pace()
+		got := time.Duration(0)
+		if p != nil {
+			got = p.each
+		} else if err != nil {
+			got = -1
+		}
+		if got != want {
+			t.Errorf("--rate %s: %v, %v", text, got, err)
+		}
+	}
+}
+
+// TestBackupAtAPace reads slowly while much changes and connections break: the backup is whole and of one moment.
+func TestBackupAtAPace(t *testing.T) {
+	_, addr := serve(t)
+	between := relay(t, addr)
+	c, err := wire.Dial(t.Context(), wire.ClientConfig{Servers: []string{addr}})
+	must(t, err)
+	defer c.Close()
+	const znodes = 300
+	var ops []wire.Op
+	for i := range znodes {
+		ops = append(ops, wire.OpCreate(fmt.Sprint("/n", i), []byte("0"), zk.Persistent))
+	}
+	_, err = c.Txn(t.Context(), ops...)
+	must(t, err)
+	began := time.Now()
+	backup := start(t, "--server", between.addr, "backup", "--rate", "300", "-")
+	eventually(t, "it is connected", func() bool { return len(between.all()) > 0 })
+	for i, done := 0, false; !done; i++ { // one after the other, again and again
+		_, err := c.Set(t.Context(), fmt.Sprint("/n", i%znodes), fmt.Append(nil, i/znodes), zk.AnyVersion)
+		must(t, err)
+		if i == znodes/2 {
+			between.cut(false)
+		}
+		select {
+		case <-backup.ended:
+			done = true
+		default:
+		}
+	}
+	values := map[string]int{}
+	for l := range backup.lines {
+		var r record
+		must(t, json.Unmarshal([]byte(l), &r))
+		if r.Data != nil {
+			values[r.Path], _ = strconv.Atoi(*r.Data)
+		}
+	}
+	for i := range znodes - 1 {
+		if a, b := values[fmt.Sprint("/n", i)], values[fmt.Sprint("/n", i+1)]; b > a || values["/n0"] > b+1 {
+			t.Errorf("/n%d has %d and the next one %d, the first %d", i, a, b, values["/n0"])
+		}
+	}
+	if code := backup.cmd.ProcessState.ExitCode(); code != 0 || len(values) != znodes+1 || strings.Contains(backup.errors(), "not of one moment") {
+		t.Errorf("code %d, %d znodes: %s", code, len(values), backup.errors())
+	}
+	if took := time.Since(began); took < 800*time.Millisecond {
+		t.Errorf("it took %v", took)
 	}
 }

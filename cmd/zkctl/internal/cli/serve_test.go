@@ -3,18 +3,12 @@
 package cli
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/json"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
-	"math/big"
 	"net"
 	"net/http"
 	"os"
@@ -369,60 +363,6 @@ func freeAddrs(t *testing.T, n int) (addrs []string) {
 	return addrs
 }
 
-// authority signs certificates.
-type authority struct {
-	t    *testing.T
-	dir  string
-	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
-	file string
-}
-
-func newAuthority(t *testing.T) *authority {
-	t.Helper()
-	a := &authority{t: t, dir: t.TempDir()}
-	a.file, _ = a.issue("ca")
-	return a
-}
-
-// issue writes a certificate for a name, and its key, and returns the files. The first is the authority's own.
-func (a *authority) issue(name string) (cert, key string) {
-	a.t.Helper()
-	return a.issueFor(name, time.Hour)
-}
-
-// issueFor does so with the time that is left to the certificate, which began an hour ago.
-func (a *authority) issueFor(name string, left time.Duration) (cert, key string) {
-	a.t.Helper()
-	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	must(a.t, err)
-	c := &x509.Certificate{
-		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name}, DNSNames: []string{name, "localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(left),
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-	}
-	parent, signer := a.cert, a.key
-	if parent == nil {
-		c.IsCA, c.BasicConstraintsValid, c.KeyUsage, c.ExtKeyUsage = true, true, x509.KeyUsageCertSign, nil
-		parent, signer = c, k
-	}
-	der, err := x509.CreateCertificate(rand.Reader, c, parent, &k.PublicKey, signer)
-	must(a.t, err)
-	if a.cert == nil {
-		a.cert, err = x509.ParseCertificate(der)
-		must(a.t, err)
-		a.key = k
-	}
-	keyDER, err := x509.MarshalPKCS8PrivateKey(k)
-	must(a.t, err)
-	write := func(suffix, kind string, b []byte) string {
-		file := filepath.Join(a.dir, name+suffix)
-		must(a.t, os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: b}), 0o600))
-		return file
-	}
-	return write(".crt", "CERTIFICATE", der), write(".key", "PRIVATE KEY", keyDER)
-}
-
 // TestHostless listens on loopback where no host is named, and says so.
 func TestHostless(t *testing.T) {
 	for addr, want := range map[string]string{":2181": "127.0.0.1:2181", "127.0.0.1:2181": "", "0.0.0.0:2181": "", "[::1]:2181": ""} {
@@ -571,4 +511,40 @@ func TestAdmin(t *testing.T) {
 	}
 	zkctl(t, "", "serve", "--admin-addr", "nonsense").want(t, exitUsage, "")
 	zkctl(t, "", "serve", "--admin-access", "all").want(t, exitUsage, "")
+}
+
+// TestRenewal replaces the authority of an ensemble and of its clients, and all certificates, while it serves.
+func TestRenewal(t *testing.T) {
+	old, next := newAuthority(t), newAuthority(t)
+	ca := filepath.Join(t.TempDir(), "ca")
+	must(t, os.WriteFile(ca, []byte(read(t, old.file)), 0o600))
+	ids, addrs := []string{"a", "b"}, freeAddrs(t, 2)
+	var args [][]string
+	var members []*process
+	for i, id := range ids {
+		cert, key := old.issue(id)
+		args = append(args, []string{"serve", "--id", id, "--dir", filepath.Join(t.TempDir(), id), "--client-addr", "127.0.0.1:0", "--tls-cert", cert, "--tls-key", key, "--tls-ca", ca,
+			"--member", "a=" + addrs[0], "--member", "b=" + addrs[1]})
+		members = append(members, start(t, args[i]...))
+	}
+	addr := field(t, members[0].line(), "client")
+	members[1].line()
+	userCert, userKey := next.issue("user")
+	user := []string{"--server", addr, "--ca", next.file, "--cert", userCert, "--key", userKey}
+	if r := zkctl(t, "", append(user, "ls", "/")...); r.code != exitUnreachable {
+		t.Errorf("the next authority is trusted already: %+v", r)
+	}
+	must(t, os.WriteFile(ca, []byte(read(t, old.file)+read(t, next.file)), 0o600))
+	for _, id := range ids {
+		cert, key := next.issue(id)
+		must(t, os.Rename(cert, filepath.Join(old.dir, id+".crt")))
+		must(t, os.Rename(key, filepath.Join(old.dir, id+".key")))
+	}
+	eventually(t, "clients of the next authority are served", func() bool { return zkctl(t, "", append(user, "ls", "/")...).code == 0 })
+	// b comes back with a certificate that a did not know when it started, and without b nothing can be written.
+	if code := members[1].end(sigterm); code != 0 {
+		t.Errorf("code %d", code)
+	}
+	start(t, args[1]...).line()
+	zkctl(t, "", append(user, "create", "/x")...).want(t, 0, "/x\n")
 }

@@ -3,76 +3,17 @@
 package cli
 
 import (
-	"bufio"
-	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"os"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"text/tabwriter"
 	"time"
 
-	"github.com/zk/zk"
 	"github.com/spf13/cobra"
 )
-
-// word asks one server for a four-letter word.
-func (a *app) word(ctx context.Context, addr, word string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, min(a.timeout, 5*time.Second))
-	defer cancel()
-	conf, err := a.tls.client()
-	if err != nil {
-		return "", err
-	}
-	var nc net.Conn
-	if conf == nil {
-		var d net.Dialer
-		nc, err = d.DialContext(ctx, "tcp", addr)
-	} else {
-		d := tls.Dialer{Config: conf}
-		nc, err = d.DialContext(ctx, "tcp", addr)
-	}
-	if err != nil {
-		return "", codedError{err, zk.ErrUnavailable}
-	}
-	defer nc.Close()
-	defer context.AfterFunc(ctx, func() { nc.Close() })()
-	if _, err := io.WriteString(nc, word); err != nil {
-		return "", codedError{err, zk.ErrUnavailable}
-	}
-	b, err := io.ReadAll(nc)
-	switch {
-	case err != nil && len(b) == 0:
-		return "", codedError{err, zk.ErrUnavailable}
-	case strings.Contains(string(b), "is not in the whitelist"):
-		return "", fmt.Errorf("the server does not answer the word %s: allow it with zkctl serve --words, wire.Server.Words or ZooKeeper's 4lw.commands.whitelist", word)
-	case strings.Contains(string(b), "not currently serving requests"):
-		return "", codedError{errors.New("it has no quorum, or has just started"), zk.ErrNotReadOnly}
-	}
-	return string(b), nil
-}
-
-// each asks all servers of --server at once.
-func (a *app) each(ctx context.Context, word string) (addrs, answers []string, errs []error, err error) {
-	cfg, err := a.clientConfig()
-	if err != nil {
-		return nil, nil, nil, err
-	}
-	addrs = cfg.Servers
-	answers, errs = make([]string, len(addrs)), make([]error, len(addrs))
-	var all sync.WaitGroup
-	for i, addr := range addrs {
-		all.Go(func() { answers[i], errs[i] = a.word(ctx, addr, word) })
-	}
-	all.Wait()
-	return addrs, answers, errs, nil
-}
 
 func (a *app) wordCommand() *cobra.Command {
 	return &cobra.Command{
@@ -113,47 +54,6 @@ func (a *app) wordCommand() *cobra.Command {
 			return errors.Join(append([]error{err}, errs...)...)
 		},
 	}
-}
-
-// serverStatus is what a server says of itself.
-type serverStatus struct {
-	Server      string `json:"server"`
-	Mode        string `json:"mode,omitempty"`
-	Zxid        string `json:"zxid,omitempty"`
-	Znodes      string `json:"znodes,omitempty"`
-	Connections string `json:"connections,omitempty"`
-	Outstanding string `json:"outstanding,omitempty"`
-	Received    string `json:"received,omitempty"` // requests
-	Latency     string `json:"latency,omitempty"`  // of requests in ms: least/average/most
-	Version     string `json:"version,omitempty"`
-	Error       string `json:"error,omitempty"`
-}
-
-// statuses asks each server of --server how it is. Each error names its server.
-func (a *app) statuses(ctx context.Context) ([]serverStatus, []error, error) {
-	addrs, answers, errs, err := a.each(ctx, "srvr")
-	if err != nil {
-		return nil, nil, err
-	}
-	list := make([]serverStatus, len(addrs))
-	for i, addr := range addrs {
-		s := &list[i]
-		s.Server = addr
-		if errs[i] != nil {
-			s.Error = strings.ReplaceAll(errs[i].Error(), "\n", ": ")
-			errs[i] = fmt.Errorf("%s: %w", addr, errs[i])
-			continue
-		}
-		fields := map[string]*string{"Mode": &s.Mode, "Zxid": &s.Zxid, "Node count": &s.Znodes, "Connections": &s.Connections, "Outstanding": &s.Outstanding,
-			"Received": &s.Received, "Latency min/avg/max": &s.Latency, "Zookeeper version": &s.Version}
-		for line := range strings.Lines(answers[i]) {
-			key, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
-			if f := fields[key]; f != nil {
-				*f, _, _ = strings.Cut(value, ",")
-			}
-		}
-	}
-	return list, errs, nil
 }
 
 func (a *app) statusCommand() *cobra.Command {
@@ -256,16 +156,6 @@ func (a *app) showRates(list, before []serverStatus, seconds float64) error {
 	})
 }
 
-// sessionInfo is a session as the words cons and dump show it.
-type sessionInfo struct {
-	ID         string   `json:"id"`
-	Client     string   `json:"client,omitempty"` // "" while it has no connection to the servers that were asked
-	Server     string   `json:"server,omitempty"`
-	Timeout    string   `json:"timeout,omitempty"`
-	Since      string   `json:"since,omitempty"` // of the connection
-	Ephemerals []string `json:"ephemerals,omitempty"`
-}
-
 func (a *app) sessionsCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "sessions",
@@ -312,55 +202,5 @@ func (a *app) sessionsCommand() *cobra.Command {
 				}
 			})
 		},
-	}
-}
-
-// readConnections reads lines such as " /127.0.0.1:5000[1](queued=0,...,sid=0x1,...,est=1700000000000,to=10000,...)".
-func readConnections(text, server string, of func(id string) *sessionInfo) {
-	for line := range strings.Lines(text) {
-		client, rest, ok := strings.Cut(strings.TrimSpace(line), "](")
-		if !ok {
-			continue
-		}
-		client = client[:max(strings.LastIndexByte(client, '['), 0)] // an IPv6 address has brackets too
-		fields := map[string]string{}
-		for f := range strings.SplitSeq(strings.TrimSuffix(rest, ")"), ",") {
-			key, value, _ := strings.Cut(f, "=")
-			fields[key] = value
-		}
-		if fields["sid"] == "" || fields["sid"] == "0x0" { // this very question, for one
-			continue
-		}
-		s := of(fields["sid"])
-		s.Client, s.Server = strings.TrimPrefix(client, "/"), server
-		if ms, err := time.ParseDuration(fields["to"] + "ms"); err == nil {
-			s.Timeout = ms.String()
-		}
-		if ms, err := time.ParseDuration(fields["est"] + "ms"); err == nil {
-			s.Since = time.UnixMilli(ms.Milliseconds()).UTC().Format(time.RFC3339)
-		}
-	}
-}
-
-// readDump reads the sessions of the word dump, and below each of those that have some its ephemerals.
-func readDump(text string, of func(id string) *sessionInfo) {
-	_, owners, _ := strings.Cut(text, "Sessions with Ephemerals")
-	var s *sessionInfo
-	for lines := bufio.NewScanner(strings.NewReader(owners)); lines.Scan(); {
-		line := lines.Text()
-		switch {
-		case strings.HasPrefix(line, "Connections dump:"):
-			return
-		case strings.HasPrefix(line, "0x"):
-			s = of(strings.TrimSuffix(line, ":"))
-		case s != nil && strings.HasPrefix(line, "\t/"):
-			s.Ephemerals = append(s.Ephemerals, line[1:])
-		}
-	}
-	before, _, _ := strings.Cut(text, "ephemeral nodes dump:")
-	for word := range strings.FieldsSeq(before) {
-		if strings.HasPrefix(word, "0x") {
-			of(word)
-		}
 	}
 }

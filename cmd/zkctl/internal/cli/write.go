@@ -3,18 +3,8 @@
 package cli
 
 import (
-	"bufio"
 	"context"
-	"encoding/base64"
-	"encoding/hex"
-	"errors"
 	"fmt"
-	"io"
-	"os"
-	"slices"
-	"strconv"
-	"strings"
-	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/wire"
@@ -119,31 +109,6 @@ func (a *app) createCommand() *cobra.Command {
 	return cmd
 }
 
-// parseTTL reads a duration, or milliseconds, as ZooKeeper's own command line tool has them.
-func parseTTL(text string) (time.Duration, error) {
-	if ms, err := strconv.ParseInt(text, 10, 32); err == nil {
-		return time.Duration(ms) * time.Millisecond, nil
-	}
-	d, err := time.ParseDuration(text)
-	if err != nil {
-		return 0, usagef("-t %s: it is a duration, such as 90s, or a number of milliseconds", text)
-	}
-	return d, nil
-}
-
-// createParents creates the persistent znodes above path that are missing.
-func createParents(ctx context.Context, c *wire.Client, path string) error {
-	for i := 1; i < len(path); i++ {
-		if path[i] != '/' {
-			continue
-		}
-		if _, err := c.Create(ctx, path[:i], nil, zk.Persistent); err != nil && !errors.Is(err, zk.ErrNodeExists) {
-			return err
-		}
-	}
-	return nil
-}
-
 func (a *app) setCommand() *cobra.Command {
 	version := zk.AnyVersion
 	var withStat bool
@@ -201,9 +166,6 @@ func (a *app) deleteCommand() *cobra.Command {
 	return cmd
 }
 
-// deleteBatch is how many znodes one transaction deletes, or changes.
-const deleteBatch = 500
-
 func (a *app) deleteAllCommand() *cobra.Command {
 	var yes, dry bool
 	batch := deleteBatch
@@ -250,117 +212,4 @@ func (a *app) deleteAllCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&dry, "dry-run", false, "only print what would be deleted")
 	cmd.Flags().IntVarP(&batch, "batch", "b", batch, "how many znodes to delete in one transaction")
 	return cmd
-}
-
-// deleteAll deletes the paths, children before their parents. Where somebody else changes the tree meanwhile it looks
-// again, a few times.
-func (a *app) deleteAll(ctx context.Context, c *wire.Client, paths []string, size int) error {
-	root := paths[0]
-	for try := 0; ; try++ {
-		slices.Reverse(paths)
-		err := error(nil)
-		for batch := range slices.Chunk(paths, size) {
-			ops := make([]wire.Op, len(batch))
-			for i, p := range batch {
-				ops[i] = wire.OpDelete(p, zk.AnyVersion)
-			}
-			if _, err = c.Txn(ctx, ops...); err != nil {
-				break
-			}
-		}
-		if err == nil || try == 10 || !errors.Is(err, zk.ErrNoNode) && !errors.Is(err, zk.ErrNotEmpty) {
-			return err
-		}
-		if paths, err = a.subtree(ctx, c, root); errors.Is(err, zk.ErrNoNode) {
-			return nil
-		} else if err != nil {
-			return err
-		}
-	}
-}
-
-// confirm asks on a terminal.
-func (a *app) confirm(question string) error {
-	question += " [y/N] "
-	var line string
-	var err error
-	switch {
-	case a.ask != nil:
-		line, err = a.ask(question)
-	case isTerminal(a.in):
-		fmt.Fprint(a.err, question)
-		line, err = bufio.NewReader(a.in).ReadString('\n')
-	default:
-		return usagef("nobody can be asked here: give --yes")
-	}
-	if err != nil && err != io.EOF {
-		return err
-	}
-	switch strings.ToLower(strings.TrimSpace(line)) {
-	case "y", "yes":
-		return nil
-	}
-	return usagef("not done")
-}
-
-// data is what a DATA argument means.
-func (a *app) data(text string) ([]byte, error) {
-	switch {
-	case text == "-":
-		if a.shell {
-			return nil, usagef("- is the standard input, from which the commands come")
-		}
-		return io.ReadAll(a.in)
-	case strings.HasPrefix(text, "@"):
-		b, err := os.ReadFile(text[1:])
-		if err != nil {
-			return nil, usageError{err}
-		}
-		return b, nil
-	case strings.HasPrefix(text, "text:"):
-		return []byte(text[len("text:"):]), nil
-	case strings.HasPrefix(text, "0x"):
-		b, err := hex.DecodeString(text[2:])
-		if err != nil {
-			return nil, usagef("%s: %w", text, err)
-		}
-		return b, nil
-	case strings.HasPrefix(text, "base64:"):
-		b, err := base64.StdEncoding.DecodeString(text[len("base64:"):])
-		if err != nil {
-			return nil, usagef("%s: %w", text, err)
-		}
-		return b, nil
-	}
-	return []byte(text), nil
-}
-
-// parseACL reads scheme:id:perms,... The id may have colons in it.
-func parseACL(text string) ([]zk.ACL, error) {
-	var acl []zk.ACL
-	for entry := range strings.SplitSeq(text, ",") {
-		e, err := parseACLEntry(entry)
-		if err != nil {
-			return nil, err
-		}
-		acl = append(acl, e)
-	}
-	return acl, nil
-}
-
-func parseACLEntry(text string) (e zk.ACL, err error) {
-	scheme, rest, _ := strings.Cut(text, ":")
-	colon := strings.LastIndexByte(rest, ':')
-	if colon < 0 {
-		return e, usagef("ACL %q: it is scheme:id:perms", text)
-	}
-	e = zk.ACL{Scheme: scheme, ID: rest[:colon]}
-	for _, letter := range rest[colon+1:] {
-		p, ok := map[rune]zk.Perm{'c': zk.PermCreate, 'd': zk.PermDelete, 'r': zk.PermRead, 'w': zk.PermWrite, 'a': zk.PermAdmin}[letter]
-		if !ok {
-			return e, usagef("ACL %q: permissions are the letters c, d, r, w and a", text)
-		}
-		e.Perm |= p
-	}
-	return e, nil
 }

@@ -1,0 +1,174 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"bufio"
+	"bytes"
+	"compress/gzip"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/spf13/cobra"
+)
+
+// header is the first line of a backup, and footer the last: its sum is of all lines before it.
+type header struct {
+	Backup int       `json:"backup"` // the version of the format
+	Root   string    `json:"root"`
+	Zxid   string    `json:"zxid"`
+	Time   time.Time `json:"time"`
+}
+
+type footer struct {
+	Znodes int    `json:"znodes"`
+	Sum    string `json:"sha256"`
+}
+
+const backupFormat = 1
+
+// write writes the records, and around them what makes them a backup.
+func (p *picture) write(w io.Writer, backup bool) error {
+	sum := sha256.New()
+	out := bufio.NewWriter(io.MultiWriter(w, sum))
+	e := json.NewEncoder(out)
+	e.SetEscapeHTML(false)
+	list := p.sorted()
+	if backup {
+		if err := e.Encode(header{backupFormat, p.root, p.c.LastZxid().String(), time.Now().UTC().Truncate(time.Second)}); err != nil {
+			return err
+		}
+	}
+	for _, r := range list {
+		if err := e.Encode(r); err != nil {
+			return err
+		}
+	}
+	if err := out.Flush(); err != nil || !backup {
+		return err
+	}
+	e = json.NewEncoder(w)
+	return e.Encode(footer{len(list), hex.EncodeToString(sum.Sum(nil))})
+}
+
+// readBackup reads a whole backup, and checks that it is one.
+func readBackup(b []byte) (h header, list []*record, err error) {
+	damaged := func(format string, args ...any) error {
+		return usagef("this is no whole backup of zkctl: "+format, args...)
+	}
+	b = bytes.TrimRight(b, "\n")
+	i := bytes.LastIndexByte(b, '\n') + 1
+	var f footer
+	if i == 0 || json.Unmarshal(b[i:], &f) != nil || f.Sum == "" {
+		return h, nil, damaged("its last line is missing")
+	}
+	sum := sha256.Sum256(b[:i])
+	if f.Sum != hex.EncodeToString(sum[:]) {
+		return h, nil, damaged("its checksum is another; zkctl import takes files that were changed")
+	}
+	first, rest, _ := bytes.Cut(b[:i], []byte("\n"))
+	if json.Unmarshal(first, &h) != nil || h.Backup == 0 {
+		return h, nil, damaged("its first line is missing")
+	}
+	if h.Backup > backupFormat {
+		return h, nil, usagef("a newer zkctl has written this backup: its format is %d", h.Backup)
+	}
+	if list, err = readRecords(rest); err == nil && len(list) != f.Znodes {
+		err = damaged("%d znodes instead of %d", len(list), f.Znodes)
+	}
+	return h, list, err
+}
+
+// inspect is zk.Inspect, and knows the backups of zkctl too.
+func (a *app) inspect(cmd *cobra.Command, name string) (in zk.Inspection, err error) {
+	if f, err := os.Open(name); err == nil {
+		begin := make([]byte, 2)
+		f.Read(begin)
+		f.Close()
+		if string(begin) == "\x1f\x8b" || begin[0] == '{' {
+			b, err := a.readFile(name)
+			if err != nil {
+				return in, err
+			}
+			h, list, err := readBackup(b)
+			if err != nil {
+				return in, fmt.Errorf("%s: %w", name, err)
+			}
+			zxid, _ := strconv.ParseUint(h.Zxid, 0, 64)
+			in = zk.Inspection{Kind: "backup of " + h.Root, Format: h.Backup, Zxid: zk.Zxid(zxid), Time: h.Time, Znodes: len(list)}
+			for _, r := range list {
+				data, _ := r.data()
+				in.Bytes += int64(len(r.Path) + len(data))
+			}
+			return in, nil
+		}
+	}
+	return zk.Inspect(cmd.Context(), name, nil)
+}
+
+// writeFile writes a file whole or not at all. Only its owner may read it: it has what access control lists protect.
+func (a *app) writeFile(name string, write func(io.Writer) error) (err error) {
+	if name == "-" {
+		return write(a.out)
+	}
+	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.part")
+	if err != nil {
+		return usageError{err}
+	}
+	defer func() {
+		if f.Close(); err != nil {
+			os.Remove(f.Name())
+		}
+	}()
+	w := io.Writer(f)
+	if strings.HasSuffix(name, ".gz") {
+		z := gzip.NewWriter(f)
+		if err := write(z); err != nil {
+			return err
+		}
+		err = z.Close()
+	} else {
+		err = write(w)
+	}
+	if err == nil {
+		err = f.Sync()
+	}
+	if err == nil {
+		err = f.Close()
+	}
+	if err != nil {
+		return err
+	}
+	return os.Rename(f.Name(), name)
+}
+
+// readFile reads a file, or the standard input, and unpacks it.
+func (a *app) readFile(name string) (b []byte, err error) {
+	if name == "-" {
+		b, err = io.ReadAll(a.in)
+	} else {
+		b, err = os.ReadFile(name)
+	}
+	if err != nil {
+		return nil, usageError{err}
+	}
+	if bytes.HasPrefix(b, []byte{0x1f, 0x8b}) {
+		z, err := gzip.NewReader(bytes.NewReader(b))
+		if err == nil {
+			b, err = io.ReadAll(z)
+		}
+		if err != nil {
+			return nil, usagef("%s: %w", name, err)
+		}
+	}
+	return b, nil
+}

@@ -1,0 +1,112 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/wire"
+)
+
+// A quota on /a is two znodes: /zookeeper/quota/a/zookeeper_limits says what may be, zookeeper_stats what is. Servers keep the
+// latter up to date.
+const quotaRoot = "/zookeeper/quota"
+
+// quotaLimits are the limits that a quota may have; -1 is none.
+var quotaLimits = [...]struct{ flag, name, help string }{
+	{"n", "count", "soft limit on the number of znodes, PATH included"},
+	{"b", "bytes", "soft limit on the bytes of data"},
+	{"N", "countHardLimit", "hard limit on the number of znodes, PATH included"},
+	{"B", "byteHardLimit", "hard limit on the bytes of data"},
+}
+
+// parseQuota reads the text of either znode.
+func parseQuota(text string) map[string]int64 {
+	q := map[string]int64{}
+	for f := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ',' || r == ';' }) {
+		name, value, _ := strings.Cut(f, "=")
+		if n, err := strconv.ParseInt(strings.TrimRight(value, "="), 10, 64); err == nil {
+			q[name] = n
+		}
+	}
+	return q
+}
+
+// limitsOf is parseQuota with -1 for the limits that the text does not have.
+func limitsOf(text string) map[string]int64 {
+	q := parseQuota(text)
+	for _, l := range quotaLimits {
+		if _, ok := q[l.name]; !ok {
+			q[l.name] = -1
+		}
+	}
+	return q
+}
+
+// limitsText is what zookeeper_limits has, in the form that old servers read too.
+func limitsText(q map[string]int64) string {
+	return fmt.Sprintf("count=%d,bytes=%d=;byteHardLimit=%d;countHardLimit=%d", q["count"], q["bytes"], q["byteHardLimit"], q["countHardLimit"])
+}
+
+// createQuota makes the znodes of a quota, and those above them: all or nothing, since it may not be allowed.
+func createQuota(ctx context.Context, c *wire.Client, at, limits string) error {
+	var ops []wire.Op
+	for i := len(quotaRoot) + 1; i <= len(at); i++ {
+		if i < len(at) && at[i] != '/' {
+			continue
+		}
+		if _, ok, err := c.Exists(ctx, at[:i]); err != nil {
+			return err
+		} else if !ok {
+			ops = append(ops, wire.OpCreate(at[:i], nil, zk.Persistent))
+		}
+	}
+	ops = append(ops, wire.OpCreate(at+"/zookeeper_limits", []byte(limits), zk.Persistent), wire.OpCreate(at+"/zookeeper_stats", []byte("count=0,bytes=0"), zk.Persistent))
+	_, err := c.Txn(ctx, ops...)
+	return err
+}
+
+// deleteQuota deletes the znodes of a quota, and those above them that nothing else needs.
+func deleteQuota(ctx context.Context, c *wire.Client, at string, version int32) error {
+	if _, err := c.Txn(ctx, wire.OpDelete(at+"/zookeeper_limits", version), wire.OpDelete(at+"/zookeeper_stats", zk.AnyVersion)); err != nil {
+		return err
+	}
+	for ; at != quotaRoot; at = at[:strings.LastIndexByte(at, '/')] {
+		if err := c.Delete(ctx, at, zk.AnyVersion); err != nil {
+			if errors.Is(err, zk.ErrNotEmpty) || errors.Is(err, zk.ErrNoNode) {
+				return nil
+			}
+			return err
+		}
+	}
+	return nil
+}
+
+// noNestedQuota refuses a quota above or below another: servers count for the innermost alone.
+func noNestedQuota(ctx context.Context, c *wire.Client, at string) error {
+	for i := len(quotaRoot) + 1; i < len(at); i++ {
+		if at[i] != '/' {
+			continue
+		}
+		if _, ok, err := c.Exists(ctx, at[:i]+"/zookeeper_limits"); err != nil {
+			return err
+		} else if ok {
+			return usagef("%s has a quota already, and there is none within another", at[len(quotaRoot):i])
+		}
+	}
+	names, _, err := c.Children(ctx, at)
+	if errors.Is(err, zk.ErrNoNode) {
+		return nil
+	}
+	for _, n := range names {
+		if n != "zookeeper_limits" && n != "zookeeper_stats" {
+			return usagef("something below %s has a quota already, and there is none within another", at[len(quotaRoot):])
+		}
+	}
+	return err
+}

@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"context"
+	"errors"
+	"os"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/wire"
+)
+
+// runLocked runs a command for as long as the znode me is sure to exist.
+func (a *app) runLocked(ctx context.Context, c *wire.Client, me string, token zk.Zxid, command []string) error {
+	var first lease
+	err := a.brief(ctx, func(ctx context.Context) (err error) {
+		for err == nil && time.Until(first.Term) < c.Timeout()/4 { // a slow answer leaves too little of it
+			first, err = confirmLock(ctx, c, me, token)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	// An interrupt is the command's matter, so it must not end the renewals.
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	leases := make(chan lease)
+	var renewing sync.WaitGroup
+	defer renewing.Wait()
+	defer cancel()
+	renewing.Go(func() { renewLock(ctx, c, me, token, leases) })
+	env := append(os.Environ(), "ZK_TOKEN="+strconv.FormatInt(int64(token), 10))
+	return a.runSupervised(command, env, first, leases)
+}
+
+// confirmLock returns a lease if the holder's znode still exists.
+//
+// A connection proves nothing, because a partitioned server goes on answering
+// pings. A sync reaches the leader, and the session then lasts for two thirds
+// of its timeout. The lease ends early enough for the command to stop by then.
+func confirmLock(ctx context.Context, c *wire.Client, me string, token zk.Zxid) (lease, error) {
+	sent, timeout := time.Now(), c.Timeout()
+	if err := c.Sync(ctx); err != nil {
+		return lease{}, err
+	}
+	st, ok, err := c.Exists(ctx, me)
+	if err != nil {
+		return lease{}, err
+	}
+	if !ok || st.Czxid != token {
+		return lease{}, errDeleted
+	}
+	timeout = min(timeout, c.Timeout()) // a new connection negotiates it again
+	// The supervisor sees wall clock times only, so follow a clock that was set.
+	now := time.Now()
+	term := now.Add(timeout/2 - now.Sub(sent))
+	return lease{Term: term, Kill: term.Add(timeout / 12)}, nil
+}
+
+// renewLock sends leases until ctx ends or the lock is lost. In the second case
+// the last one ends at once.
+func renewLock(ctx context.Context, c *wire.Client, me string, token zk.Zxid, leases chan<- lease) {
+	var changed <-chan zk.Event
+	for ctx.Err() == nil {
+		if changed == nil { // if this fails, the next confirmation notices a deletion
+			_, _, changed, _ = c.ExistsW(ctx, me)
+		}
+		l, err := confirmLock(ctx, c, me, token)
+		lost := errors.Is(err, zk.ErrSessionExpired) || c.Err() != nil
+		if lost {
+			l = lease{Term: time.Now(), Kill: time.Now().Add(c.Timeout() / 12)}
+		}
+		if lost || err == nil {
+			select {
+			case leases <- l:
+			case <-ctx.Done():
+			}
+		}
+		if lost {
+			return
+		}
+		select {
+		case <-changed:
+			changed = nil
+		case <-time.After(c.Timeout() / 12):
+		case <-ctx.Done():
+		}
+	}
+}

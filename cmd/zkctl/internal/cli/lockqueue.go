@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/wire"
+	"github.com/spf13/cobra"
+)
+
+// lockMark is between the unique part and the number of a contender's znode, as Curator's InterProcessMutex and recipes.Lock have it.
+const lockMark = "-lock-"
+
+// contender holds a lock or waits for it.
+type contender struct {
+	Holds   bool      `json:"holds"`
+	Since   time.Time `json:"since"`
+	Session string    `json:"session"`
+	Data    string    `json:"data"`
+	Name    string    `json:"name"`
+}
+
+var errHeld = codedError{errors.New("somebody else holds the lock"), zk.ErrNodeExists}
+
+var errDeleted = codedError{errors.New("somebody has deleted the znode that waited for the lock"), zk.ErrSessionExpired}
+
+// enter puts this session into the line for a lock. A znode whose creation was not answered is found by its unique name.
+func (a *app) enter(cmd *cobra.Command, c *wire.Client, path string) (me string, token zk.Zxid, err error) {
+	unique := "_c_" + uuid() + lockMark
+	err = a.brief(cmd.Context(), func(ctx context.Context) error {
+		if err := createParents(ctx, c, path); err != nil {
+			return err
+		}
+		mode := zk.Container
+		if a.legacy {
+			mode = zk.Persistent
+		}
+		for {
+			if _, err := c.Create(ctx, path, nil, mode); err != nil && !errors.Is(err, zk.ErrNodeExists) {
+				return err
+			}
+			host, _ := os.Hostname()
+			r, err := c.Do(ctx, wire.OpCreate(path+"/"+unique, []byte(host+" "+strconv.Itoa(os.Getpid())), zk.Ephemeral|zk.Sequential))
+			e, _ := errors.AsType[*zk.Error](err)
+			switch {
+			case err == nil:
+				me = r.Path
+			case errors.Is(err, zk.ErrNoNode): // the empty container was reaped
+				continue
+			case e != nil && e.MaybeApplied && ctx.Err() == nil:
+				names, _, err := c.Children(ctx, path)
+				if err != nil {
+					return err
+				}
+				i := slices.IndexFunc(names, func(n string) bool { return strings.HasPrefix(n, unique) })
+				if i < 0 {
+					continue
+				}
+				me = path + "/" + names[i]
+			default:
+				return err
+			}
+			st, ok, err := c.Exists(ctx, me)
+			if err == nil && !ok {
+				err = zk.ErrSessionExpired
+			}
+			token = st.Czxid
+			return err
+		}
+	})
+	return me, token, err
+}
+
+// lockNumber returns the place of a contender for a lock, from its name. It is
+// -1 for other znodes.
+func lockNumber(name string) int64 {
+	prefix := strings.TrimRight(name, "0123456789")
+	n, err := strconv.ParseInt(name[len(prefix):], 10, 64)
+	if err != nil || !strings.HasSuffix(prefix, "lock-") && recipes.PartOf(name) != recipes.PartLocker {
+		return -1
+	}
+	return n
+}
+
+// queue waits until me is first in line.
+func (a *app) queue(ctx context.Context, c *wire.Client, path, me string, try bool) error {
+	name := me[strings.LastIndexByte(me, '/')+1:]
+	mine := lockNumber(name)
+	if mine < 0 { // ZooKeeper's counter has overflowed
+		return fmt.Errorf("%s has no valid sequence number: delete %s, so that the numbers start again", me, path)
+	}
+	for {
+		names, _, err := c.Children(ctx, path)
+		if err != nil {
+			return held(ctx, err)
+		}
+		if !slices.Contains(names, name) {
+			return errDeleted
+		}
+		before := slices.DeleteFunc(names, func(n string) bool { return lockNumber(n) < 0 || lockNumber(n) >= mine })
+		if len(before) == 0 {
+			return nil
+		}
+		last := slices.MaxFunc(before, func(a, b string) int { return cmp.Compare(lockNumber(a), lockNumber(b)) })
+		st, ok, gone, err := c.ExistsW(ctx, path+"/"+last)
+		switch {
+		case err != nil:
+			return held(ctx, err)
+		case !ok:
+			continue
+		case st.EphemeralOwner == 0:
+			return fmt.Errorf("%s/%s is in the way, and stays until somebody deletes it: no session owns it", path, last)
+		case try:
+			return errHeld
+		}
+		select {
+		case ev := <-gone:
+			if ev.Type == zk.EventSession {
+				return c.Err()
+			}
+		case <-ctx.Done():
+			return held(ctx, context.Cause(ctx))
+		}
+	}
+}
+
+// held says that it was --wait that ended the waiting.
+func held(ctx context.Context, err error) error {
+	if errors.Is(context.Cause(ctx), errHeld) {
+		return errHeld
+	}
+	return err
+}

@@ -1,0 +1,97 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/wire"
+)
+
+// quotas are all that an ensemble has, which are outside of a chroot.
+type quotas struct {
+	c  *wire.Client
+	at string // where those are that clients with the chroot would look for in quotaRoot
+}
+
+// quotasOf reaches the quotas of the ensemble that c has a session with.
+func (a *app) quotasOf(ctx context.Context, c *wire.Client, servers string, auth []string) (quotas, error) {
+	hosts, chroot, _ := strings.Cut(servers, "/")
+	if chroot = strings.TrimSuffix(chroot, "/"); chroot == "" {
+		return quotas{c, quotaRoot}, nil
+	}
+	c, err := a.dialOther(ctx, hosts, auth)
+	return quotas{c, quotaRoot + "/" + chroot}, err
+}
+
+// read returns the limits at root and below, by the path that they are about.
+func (q quotas) read(ctx context.Context, a *app, root string) (map[string]string, error) {
+	limits := map[string]string{}
+	paths, err := a.subtree(ctx, q.c, q.at+strings.TrimSuffix(root, "/"))
+	if errors.Is(err, zk.ErrNoNode) {
+		return limits, nil
+	} else if err != nil {
+		return nil, err
+	}
+	paths = slices.DeleteFunc(paths, func(path string) bool { return !strings.HasSuffix(path, "/zookeeper_limits") })
+	for batch := range slices.Chunk(paths, dumpBatch) {
+		var results []zk.ReadResult
+		err := a.brief(ctx, func(ctx context.Context) (err error) { results, err = a.datas(ctx, q.c, batch); return err })
+		if err != nil {
+			return nil, err
+		}
+		for i, r := range results {
+			switch r.Code {
+			case 0:
+				limits[parentOf(batch[i])[len(q.at):]] = limitsText(limitsOf(string(r.Data)))
+			case zk.ErrNoNode: // it has just gone
+			default:
+				return nil, &zk.Error{Op: "read", Path: batch[i], Code: r.Code}
+			}
+		}
+	}
+	return limits, nil
+}
+
+// plan is what has to be done until the limits are those wanted. With prune, others are to go.
+func (q quotas) plan(have, want map[string]string, prune bool) *plan {
+	p := &plan{}
+	add := func(path, text string, fn func(ctx context.Context, at string) error) {
+		if _, there := have[path]; there {
+			p.overwrites++
+		}
+		p.changes = append(p.changes, change{text: text + " " + cmp.Or(path, "/"), alone: func(ctx context.Context) error { return fn(ctx, q.at+path) }})
+	}
+	for _, path := range slices.Sorted(maps.Keys(want)) {
+		limits := want[path]
+		if have[path] == limits || q.at+path == quotaRoot { // the root has none
+			continue
+		}
+		text := "setquota"
+		for _, l := range quotaLimits {
+			if v := limitsOf(limits)[l.name]; v >= 0 {
+				text += fmt.Sprintf(" -%s %d", l.flag, v)
+			}
+		}
+		add(path, text, func(ctx context.Context, at string) error {
+			_, err := q.c.Set(ctx, at+"/zookeeper_limits", []byte(limits), zk.AnyVersion)
+			if errors.Is(err, zk.ErrNoNode) {
+				err = createQuota(ctx, q.c, at, limits)
+			}
+			return err
+		})
+	}
+	for _, path := range slices.Sorted(maps.Keys(have)) {
+		if _, wanted := want[path]; prune && !wanted {
+			add(path, "delquota", func(ctx context.Context, at string) error { return deleteQuota(ctx, q.c, at, zk.AnyVersion) })
+		}
+	}
+	return p
+}

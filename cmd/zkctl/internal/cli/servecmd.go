@@ -1,0 +1,117 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/transport"
+	"github.com/spf13/cobra"
+)
+
+func serveCommand(a *app) *cobra.Command {
+	f := &serveFlags{}
+	cmd := &cobra.Command{
+		Use:   "serve [flags]",
+		Short: "Run a member of an ensemble",
+		Long: "Run a member of an ensemble, and serve ZooKeeper's clients, until it is interrupted or gets a SIGTERM.\n" +
+			"When it is ready, it prints one line with its addresses.",
+		Example: "  zkctl serve --dev-cluster 3 --admin-addr :8080\n" +
+			"  zkctl serve --dir /var/lib/zk\n" +
+			"  zkctl serve --dir /var/lib/zk --peer-addr 10.0.0.1:7001 --discover app.internal:7001",
+		Args: arguments(0, 0),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := f.check(cmd.Flags().Changed); err != nil {
+				return err
+			}
+			return f.serve(cmd.Context(), a.out, a.err)
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&f.id, "id", "", "`name` of this member, which it keeps for good")
+	flags.StringVar(&f.dir, "dir", "", "`directory` for its data; without one, everything stays in memory")
+	flags.StringVar(&f.peerAddr, "peer-addr", "", "`host:port` to listen on for other members (default: its own in --member)")
+	flags.StringVar(&f.clientAddr, "client-addr", "127.0.0.1:2181", "`host:port` to listen on for clients; without a host, only this machine can connect")
+	flags.StringArrayVar(&f.members, "member", nil, "`id=host:port` of a member; repeat it for each one, including this one. Without it, this member is alone")
+	flags.StringArrayVar(&f.join, "join", nil, "`host:port` of a running member, whose ensemble to join; can be repeated")
+	flags.StringVar(&f.discover, "discover", "", "DNS `names` by which the members find each other, instead of --member: host:port, or a name with SRV records. A list of addresses works too. It must be the same for all members")
+	flags.StringVar(&f.zone, "zone", "", "`name` of what fails together with this member, such as its data centre. Votes are spread over zones, with --voters or --discover")
+	flags.IntVar(&f.voters, "voters", 0, "keep `N` members with a vote. The others follow, and one of them takes over when a voter has been gone for a minute. It must be the same for all members")
+	flags.BoolVar(&f.observer, "observer", false, "with --join: join without a vote")
+	flags.DurationVar(&f.tick, "tick", 2*time.Second, "ZooKeeper's tickTime, on which the bounds of session timeouts depend")
+	flags.DurationVar(&f.minTimeout, "min-session-timeout", 0, "shortest session timeout (default 2 ticks)")
+	flags.DurationVar(&f.maxTimeout, "max-session-timeout", 0, "longest session timeout (default 20 ticks)")
+	flags.StringVar(&f.superDigest, "super-digest", "", "`user:base64hash` of the super user, who may do everything; see zkctl digest")
+	flags.BoolVar(&f.enforceQuota, "enforce-quota", false, "refuse writes that go over a hard quota")
+	flags.DurationVar(&f.reapInterval, "container-check-interval", time.Minute, "how often to look for empty containers and expired TTL znodes")
+	flags.IntVar(&f.perAddress, "max-connections-per-address", 60, "how many connections to accept from one address; 0 means any number")
+	flags.StringSliceVar(&f.words, "words", nil, "four-letter words to answer, or * for all (default srvr, isro with --read-only-mode, and all with --dev-cluster)")
+	flags.BoolVar(&f.readOnly, "read-only-mode", false, "keep serving reads while there is no leader, to clients that ask for it")
+	flags.BoolVar(&f.local, "local-sessions", false, "keep new sessions on this member alone. They cost the ensemble nothing, but cannot have ephemeral znodes")
+	flags.BoolVar(&f.upgradeLocal, "upgrade-local-sessions", false, "with --local-sessions: make a session an ordinary one when it creates its first ephemeral znode")
+	flags.BoolVar(&f.reconfig, "reconfig", false, "let clients change the members, if they may write /zookeeper/config")
+	flags.StringVar(&f.tls.cert, "tls-cert", "", "certificate, a PEM `file`: clients then connect over TLS; needs --tls-key")
+	flags.StringVar(&f.tls.key, "tls-key", "", "private key of --tls-cert, a PEM `file`")
+	flags.StringVar(&f.tls.ca, "tls-ca", "", "PEM `file` with authorities. Clients need a certificate from them, and members use TLS among themselves")
+	flags.StringVar(&f.peerCA, "peer-ca", "", "PEM `file` with authorities for members alone, so that nobody can join with a client's certificate")
+	flags.StringVar(&f.secretFile, "secret-file", "", "`file` with a secret that all members share. They then use TLS among themselves, without certificates; see zkctl secret")
+	flags.BoolVar(&f.plainToo, "plain-too", false, "with --tls-cert: also accept connections without TLS on the client port")
+	flags.StringVar(&f.adminAddr, "admin-addr", "", "`host:port` for the console, REST, metrics and health over HTTP; without a host, only this machine can connect")
+	flags.StringVar(&f.adminAccess, "admin-access", "read", "what callers from this machine may do at --admin-addr: "+
+		"read, write or operate. That includes all callers of a proxy on this machine. "+
+		"Others only see health and metrics")
+	flags.StringVar(&f.logLevel, "log-level", "warn", "what to log: debug, info, warn, error or off")
+	flags.IntVar(&f.dev, "dev-cluster", 0, "run a whole ensemble of `N` members in this process, to try things out")
+	return cmd
+}
+
+// secretCommand makes what --secret-file wants.
+func secretCommand(a *app) *cobra.Command {
+	return &cobra.Command{
+		Use:   "secret",
+		Short: "Print a new secret for serve --secret-file",
+		Long: "Print a new secret. Give all members the same one, with zkctl serve --secret-file: they then accept each\n" +
+			"other, and nobody else.",
+		Example: "  zkctl secret > secret",
+		Args:    arguments(0, 0),
+		RunE: func(*cobra.Command, []string) error {
+			_, err := fmt.Fprintln(a.out, transport.NewSecret())
+			return err
+		},
+	}
+}
+
+// digestCommand makes what --super-digest wants, and ACLs.
+func digestCommand(a *app) *cobra.Command {
+	return &cobra.Command{
+		Use:   "digest [USER:PASSWORD]",
+		Short: "Hash a password for ACLs and for serve --super-digest",
+		Long: "Print user:base64hash, which access control lists and zkctl serve --super-digest take instead of a\n" +
+			"password. Without an argument it reads the standard input, so that the password does not get into the\n" +
+			"history of your shell.",
+		Example: "  zkctl digest super:secret",
+		Args:    arguments(0, 1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var text string
+			if len(args) > 0 {
+				text = args[0]
+			} else {
+				line, err := bufio.NewReader(a.in).ReadString('\n')
+				if err != nil && err != io.EOF {
+					return err
+				}
+				text = strings.TrimRight(line, "\r\n")
+			}
+			if user, _, ok := strings.Cut(text, ":"); !ok || user == "" {
+				return usagef("it is user:password")
+			}
+			_, err := fmt.Fprintln(a.out, zk.DigestID(text))
+			return err
+		},
+	}
+}

@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"crypto/tls"
+)
+
+// tlsFiles name PEM files.
+type tlsFiles struct{ ca, cert, key string }
+
+// client returns nil where no file is named.
+func (f tlsFiles) client() (*tls.Config, error) {
+	if f == (tlsFiles{}) {
+		return nil, nil
+	}
+	cfg := &tls.Config{}
+	if f.ca != "" {
+		file, err := readText(f.ca)
+		if err != nil {
+			return nil, err
+		}
+		list, err := file.certificates()
+		if err != nil {
+			return nil, err
+		}
+		cfg.RootCAs = poolOf(list)
+	}
+	if f.cert != "" {
+		files, err := certFiles{cert: textFile{name: f.cert}, key: textFile{name: f.key}}.read()
+		if err != nil {
+			return nil, err
+		}
+		mine, err := pair(files.cert, files.key)
+		if err != nil {
+			return nil, err
+		}
+		cfg.Certificates = []tls.Certificate{mine}
+	}
+	return cfg, nil
+}

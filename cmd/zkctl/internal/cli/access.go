@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/wire"
 	"github.com/spf13/cobra"
 )
 
@@ -19,7 +18,7 @@ type jsonACL struct {
 	Stat *jsonStat `json:"stat,omitempty"`
 }
 
-func (a *app) getACLCommand() *cobra.Command {
+func (g *znodeCommands) getACLCommand() *cobra.Command {
 	var withStat bool
 	cmd := &cobra.Command{
 		Use:   "getAcl [-s] PATH",
@@ -27,27 +26,27 @@ func (a *app) getACLCommand() *cobra.Command {
 		Long: "Print the access control list of a znode, one scheme:id:perms a line, as setAcl and create take\n" +
 			"them. Password hashes are hidden, unless you may administer the znode.",
 		Args: arguments(1, 1),
-		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
 			acl, st, err := c.GetACL(ctx, args[0])
 			if err != nil {
 				return err
 			}
-			if a.output == "json" {
-				return a.printJSON(jsonACL{args[0], aclText(acl), toJSON(st)})
+			if g.out.output == "json" {
+				return g.out.printJSON(jsonACL{args[0], aclText(acl), toJSON(st)})
 			}
 			text := strings.Join(aclText(acl), "\n") + "\n"
 			if withStat {
 				text += statText(st)
 			}
-			return a.print(text)
+			return g.out.print(text)
 		}),
-		ValidArgsFunction: a.complete,
+		ValidArgsFunction: g.conn.complete,
 	}
 	cmd.Flags().BoolVarP(&withStat, "stat", "s", false, "also print the znode's Stat")
 	return cmd
 }
 
-func (a *app) setACLCommand() *cobra.Command {
+func (g *znodeCommands) setACLCommand() *cobra.Command {
 	version := zk.AnyVersion
 	var withStat, deep bool
 	cmd := &cobra.Command{
@@ -57,13 +56,13 @@ func (a *app) setACLCommand() *cobra.Command {
 			"the letters c(reate), d(elete), r(ead), w(rite) and a(dmin).",
 		Example: "  zkctl setAcl --auth digest:ann:secret /app world:anyone:r,auth::cdrwa    # all may read, and ann may do everything",
 		Args:    arguments(2, 2),
-		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
 			acl, err := parseACL(args[1])
 			if err != nil {
 				return err
 			}
 			if deep {
-				paths, err := a.subtree(ctx, c, args[0])
+				paths, err := c.subtree(ctx, args[0])
 				if err != nil {
 					return err
 				}
@@ -74,12 +73,12 @@ func (a *app) setACLCommand() *cobra.Command {
 				}
 			}
 			st, err := c.SetACL(ctx, args[0], acl, version)
-			if err != nil || !withStat && a.output != "json" {
+			if err != nil || !withStat && g.out.output != "json" {
 				return err
 			}
-			return a.printStat(args[0], st)
+			return g.out.printStat(args[0], st)
 		}),
-		ValidArgsFunction: a.complete,
+		ValidArgsFunction: g.conn.complete,
 	}
 	cmd.Flags().Int32VarP(&version, "version", "v", version, "change it only if its aclVersion is this `number`; -1 for any")
 	cmd.Flags().BoolVarP(&withStat, "stat", "s", false, "print the new Stat")
@@ -87,12 +86,12 @@ func (a *app) setACLCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) whoAmICommand() *cobra.Command {
+func (g *znodeCommands) whoAmICommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "whoami",
 		Short: "Print your identities, as the server sees them",
 		Args:  arguments(0, 0),
-		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
 			ids, err := c.Identities(ctx)
 			if err != nil {
 				return err
@@ -102,7 +101,7 @@ func (a *app) whoAmICommand() *cobra.Command {
 				list = append(list, id.Scheme+":"+id.ID)
 			}
 			slices.Sort(list)
-			return a.printNames(list, nil)
+			return g.out.printNames(list, nil)
 		}),
 	}
 }

@@ -12,60 +12,61 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 
-	"github.com/zk/zk/wire"
 	"github.com/spf13/cobra"
 )
 
-// app is one run of the program. A shell runs many commands, one after the other, on one client.
+// app is one run of the program. It builds the parts and the tree of commands.
 type app struct {
-	in       io.Reader
-	out, err io.Writer
+	conn   *connector
+	out    *printer
+	stdin  *input
+	events *eventPrinter
+	shell  *shell
 
-	servers  string
-	timeout  time.Duration
-	wait     bool
-	file     string
-	auth     []string
-	output   string
-	readOnly bool
-	legacy   bool
-	tls      tlsFiles
+	letInterruptsBe func() // stops the program's own handling of interrupts
+}
 
-	life            context.Context // of the program: an interrupt does not end it
-	letInterruptsBe func()          // makes interrupts somebody else's matter
-	client          *wire.Client    // opened by the first command that needs it
-	shell           bool
-	told            bool                                // that the session's timeout is not --timeout
-	watchBuffer     int                                 // of the client; 0 for its default
-	quiet           atomic.Bool                         // a shell does not print events: see printwatches
-	history         []string                            // of a shell
-	shown           time.Time                           // when progress was last shown
-	ask             func(prompt string) (string, error) // of a shell's line editor
+// newApp builds the parts. life ends with the program, and not with an interrupt.
+func newApp(life context.Context, letInterruptsBe func(), in io.Reader, out, errOut io.Writer) *app {
+	p := &printer{out: out, err: errOut}
+	a := &app{
+		conn: &connector{}, out: p, stdin: &input{in: in, prompts: errOut}, events: &eventPrinter{out: p},
+		letInterruptsBe: letInterruptsBe,
+	}
+	a.shell = &shell{
+		conn: a.conn, out: a.out, stdin: a.stdin, events: a.events,
+		life: life, letInterruptsBe: letInterruptsBe, commands: a.commands, execute: a.execute,
+	}
+	return a
 }
 
 // Main runs the program with its arguments, and returns the exit code.
 func Main(args []string) int {
-	a := &app{in: os.Stdin, out: os.Stdout, err: os.Stderr}
 	if len(args) > 2 && args[0] == supervisorArg {
-		return a.report(a.supervise(args[1], args[2:]))
+		return report(supervise(args[1], args[2:]))
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	life, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	return a.run(ctx, args)
+	ctx, letInterruptsBe := signal.NotifyContext(life, os.Interrupt)
+	a := newApp(life, letInterruptsBe, os.Stdin, os.Stdout, os.Stderr)
+	defer a.conn.close()
+	defer letInterruptsBe()
+	return report(a.execute(ctx, args))
 }
 
-// run executes the command line and returns the exit code.
-func (a *app) run(ctx context.Context, args []string) int {
-	defer a.close()
-	a.life = ctx
-	ctx, stop := signal.NotifyContext(ctx, os.Interrupt)
-	defer stop()
-	a.letInterruptsBe = stop
-	return a.report(a.execute(ctx, args))
+// report tells of an error and returns its exit code.
+func report(err error) int {
+	code := exitCode(err)
+	if _, ok := errors.AsType[childStatus](err); ok {
+		return code
+	}
+	if err != nil && code != exitInterrupted {
+		fmt.Fprintf(os.Stderr, "zkctl: %v\n", err)
+	}
+	return code
 }
 
 func (a *app) execute(ctx context.Context, args []string) error {
@@ -79,22 +80,10 @@ func (a *app) execute(ctx context.Context, args []string) error {
 		}
 	}
 	root.SetArgs(args)
-	root.SetIn(a.in)
-	root.SetOut(a.out)
-	root.SetErr(a.err)
+	root.SetIn(a.stdin.in)
+	root.SetOut(a.out.out)
+	root.SetErr(a.out.err)
 	return root.ExecuteContext(ctx)
-}
-
-// report tells of an error and returns its exit code.
-func (a *app) report(err error) int {
-	code := exitCode(err)
-	if _, ok := errors.AsType[childStatus](err); ok {
-		return code
-	}
-	if err != nil && code != exitInterrupted {
-		fmt.Fprintf(a.err, "zkctl: %v\n", err)
-	}
-	return code
 }
 
 // commands is the tree of commands, which one-shot use, scripts and the shell have in common.
@@ -121,30 +110,30 @@ func (a *app) commands() *cobra.Command {
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if a.shell {
+			if a.shell.running {
 				return nil
 			}
-			return a.runShell()
+			return a.shell.runShell()
 		},
 		Version: version(),
 	}
 	root.SuggestionsMinimumDistance = 2
 	root.SetVersionTemplate("zkctl {{.Version}}\n")
-	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error { return usageError{err} })
-	root.CompletionOptions.HiddenDefaultCmd = a.shell
-	if !a.shell {
+	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error { return asUsage(err) })
+	root.CompletionOptions.HiddenDefaultCmd = a.shell.running
+	if !a.shell.running {
 		flags := root.PersistentFlags()
-		flags.StringVar(&a.servers, "server", envOr("ZK_SERVERS", "127.0.0.1:2181"), "servers to connect to, `host:port,...[/chroot]`; $ZK_SERVERS sets the default")
-		flags.BoolVar(&a.wait, "wait-for-server", false, "keep trying until --timeout if no server is listening")
-		root.Flags().StringVarP(&a.file, "file", "f", "", "run the commands in this `file`")
-		flags.DurationVar(&a.timeout, "timeout", 10*time.Second, "how long a command may take, and the session timeout to ask for")
-		flags.StringArrayVar(&a.auth, "auth", nil, "identity to use, `digest:user:password`; can be repeated")
-		flags.StringVarP(&a.output, "output", "o", "text", "output `format`: text, json or raw")
-		flags.StringVar(&a.tls.ca, "ca", "", "connect over TLS, and trust the authorities in this PEM `file`")
-		flags.StringVar(&a.tls.cert, "cert", "", "client certificate, a PEM `file`; needs --key")
-		flags.BoolVar(&a.readOnly, "read-only", false, "accept a server that has lost its quorum and only serves reads")
-		flags.BoolVar(&a.legacy, "legacy", false, "use only what ZooKeeper 3.4 knows, for servers older than 3.6")
-		flags.StringVar(&a.tls.key, "key", "", "private key of --cert, a PEM `file`")
+		flags.StringVar(&a.conn.servers, "server", envOr("ZK_SERVERS", "127.0.0.1:2181"), "servers to connect to, `host:port,...[/chroot]`; $ZK_SERVERS sets the default")
+		flags.BoolVar(&a.conn.wait, "wait-for-server", false, "keep trying until --timeout if no server is listening")
+		root.Flags().StringVarP(&a.shell.file, "file", "f", "", "run the commands in this `file`")
+		flags.DurationVar(&a.conn.timeout, "timeout", 10*time.Second, "how long a command may take, and the session timeout to ask for")
+		flags.StringArrayVar(&a.conn.auth, "auth", nil, "identity to use, `digest:user:password`; can be repeated")
+		flags.StringVarP(&a.out.output, "output", "o", "text", "output `format`: text, json or raw")
+		flags.StringVar(&a.conn.tls.ca, "ca", "", "connect over TLS, and trust the authorities in this PEM `file`")
+		flags.StringVar(&a.conn.tls.cert, "cert", "", "client certificate, a PEM `file`; needs --key")
+		flags.BoolVar(&a.conn.readOnly, "read-only", false, "accept a server that has lost its quorum and only serves reads")
+		flags.BoolVar(&a.conn.legacy, "legacy", false, "use only what ZooKeeper 3.4 knows, for servers older than 3.6")
+		flags.StringVar(&a.conn.tls.key, "key", "", "private key of --cert, a PEM `file`")
 		root.PersistentPreRunE = func(*cobra.Command, []string) error { return a.check() }
 	}
 	add := func(title string, commands ...*cobra.Command) {
@@ -157,19 +146,23 @@ func (a *app) commands() *cobra.Command {
 			}
 		}
 	}
-	add("Znodes", a.lsCommand(), a.getCommand(), a.statCommand(), a.watchCommand(),
-		a.createCommand(), a.setCommand(), a.editCommand(), a.deleteCommand(), a.deleteAllCommand(),
-		a.getACLCommand(), a.setACLCommand(), a.setQuotaCommand(), a.listQuotaCommand(), a.delQuotaCommand(),
-		a.countCommand(), a.ephemeralsCommand(), a.syncCommand())
-	add("Locks, backups and copies", a.lockCommand(), a.backupCommand(), a.restoreCommand(), a.exportCommand(), a.importCommand(), a.migrateCommand())
-	add("Servers and members", a.statusCommand(), a.topCommand(), a.membersCommand(), a.sessionsCommand(), a.wordCommand(),
-		a.configCommand(), a.reconfigCommand(), a.whoAmICommand())
-	if a.shell {
-		add("This shell", a.addAuthCommand(), a.addWatchCommand(), a.removeWatchesCommand(), a.connectCommand(), a.closeCommand(), a.historyCommand(), a.redoCommand(), a.printWatchesCommand())
+	znodes := &znodeCommands{a.conn, a.out, a.stdin, a.events}
+	jobs := &jobCommands{a.conn, a.out, a.stdin, a.letInterruptsBe}
+	ensemble := &ensembleCommands{a.conn, a.out, a.events}
+	local := &localCommands{a.out, a.stdin}
+	add("Znodes", znodes.lsCommand(), znodes.getCommand(), znodes.statCommand(), znodes.watchCommand(),
+		znodes.createCommand(), znodes.setCommand(), znodes.editCommand(), znodes.deleteCommand(), znodes.deleteAllCommand(),
+		znodes.getACLCommand(), znodes.setACLCommand(), znodes.setQuotaCommand(), znodes.listQuotaCommand(), znodes.delQuotaCommand(),
+		znodes.countCommand(), znodes.ephemeralsCommand(), znodes.syncCommand())
+	add("Locks, backups and copies", jobs.lockCommand(), jobs.backupCommand(), jobs.restoreCommand(), jobs.exportCommand(), jobs.importCommand(), jobs.migrateCommand())
+	add("Servers and members", ensemble.statusCommand(), ensemble.topCommand(), ensemble.membersCommand(), ensemble.sessionsCommand(), ensemble.wordCommand(),
+		ensemble.configCommand(), ensemble.reconfigCommand(), znodes.whoAmICommand())
+	if a.shell.running {
+		add("This shell", a.shell.addAuthCommand(), a.shell.addWatchCommand(), znodes.removeWatchesCommand(), a.shell.connectCommand(), a.shell.closeCommand(), a.shell.historyCommand(), a.shell.redoCommand(), a.shell.printWatchesCommand())
 	} else {
-		add("Run a member", serveCommand(a), secretCommand(a), digestCommand(a), inspectCommand(a), recoverCommand(a))
+		add("Run a member", local.serveCommand(), local.secretCommand(), local.digestCommand(), local.inspectCommand(), local.recoverCommand())
 	}
-	root.AddCommand(versionCommand(a))
+	root.AddCommand(a.versionCommand())
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", ".FlagUsagesWrapped 110 "))
 	return root
 }
@@ -183,24 +176,24 @@ func version() string {
 	return info.Main.Version + " " + info.GoVersion
 }
 
-func versionCommand(a *app) *cobra.Command {
+func (a *app) versionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "version", Short: "Print the version", Args: arguments(0, 0),
-		RunE: func(*cobra.Command, []string) error { return a.print("zkctl " + version() + "\n") },
+		RunE: func(*cobra.Command, []string) error { return a.out.print("zkctl " + version() + "\n") },
 	}
 }
 
 // check looks at the flags that all commands have.
 func (a *app) check() error {
-	switch a.output {
+	switch a.out.output {
 	case "text", "json", "raw":
 	default:
-		return usagef("--output %s: it is text, json or raw", a.output)
+		return usagef("--output %s: it is text, json or raw", a.out.output)
 	}
-	if a.timeout <= 0 {
-		return usagef("--timeout %v: it must be positive", a.timeout)
+	if a.conn.timeout <= 0 {
+		return usagef("--timeout %v: it must be positive", a.conn.timeout)
 	}
-	if (a.tls.cert == "") != (a.tls.key == "") {
+	if (a.conn.tls.cert == "") != (a.conn.tls.key == "") {
 		return usagef("--cert and --key go together")
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"bytes"
 	"compress/gzip"
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -18,7 +19,6 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/spf13/cobra"
 )
 
 // header is the first line of a backup, and footer the last: its sum is of all lines before it.
@@ -89,13 +89,13 @@ func readBackup(b []byte) (h header, list []*record, err error) {
 }
 
 // inspect is zk.Inspect, and knows the backups of zkctl too.
-func (a *app) inspect(cmd *cobra.Command, name string) (in zk.Inspection, err error) {
+func inspect(ctx context.Context, name string, stdin io.Reader) (in zk.Inspection, err error) {
 	if f, err := os.Open(name); err == nil {
 		begin := make([]byte, 2)
 		f.Read(begin)
 		f.Close()
 		if string(begin) == "\x1f\x8b" || begin[0] == '{' {
-			b, err := a.readFile(name)
+			b, err := readFile(name, stdin)
 			if err != nil {
 				return in, err
 			}
@@ -112,17 +112,17 @@ func (a *app) inspect(cmd *cobra.Command, name string) (in zk.Inspection, err er
 			return in, nil
 		}
 	}
-	return zk.Inspect(cmd.Context(), name, nil)
+	return zk.Inspect(ctx, name, nil)
 }
 
 // writeFile writes a file whole or not at all. Only its owner may read it: it has what access control lists protect.
-func (a *app) writeFile(name string, write func(io.Writer) error) (err error) {
+func writeFile(name string, stdout io.Writer, write func(io.Writer) error) (err error) {
 	if name == "-" {
-		return write(a.out)
+		return write(stdout)
 	}
 	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.part")
 	if err != nil {
-		return usageError{err}
+		return asUsage(err)
 	}
 	defer func() {
 		if f.Close(); err != nil {
@@ -152,14 +152,14 @@ func (a *app) writeFile(name string, write func(io.Writer) error) (err error) {
 }
 
 // readFile reads a file, or the standard input, and unpacks it.
-func (a *app) readFile(name string) (b []byte, err error) {
+func readFile(name string, stdin io.Reader) (b []byte, err error) {
 	if name == "-" {
-		b, err = io.ReadAll(a.in)
+		b, err = io.ReadAll(stdin)
 	} else {
 		b, err = os.ReadFile(name)
 	}
 	if err != nil {
-		return nil, usageError{err}
+		return nil, asUsage(err)
 	}
 	if bytes.HasPrefix(b, []byte{0x1f, 0x8b}) {
 		z, err := gzip.NewReader(bytes.NewReader(b))

@@ -47,6 +47,27 @@ type certFrom struct {
 	file string
 }
 
+// open reads the files of the member id. The CA in files is that of the clients.
+// An empty name means that there is no such file.
+func (c *certs) open(id string, files tlsFiles, peerCA, secret string) error {
+	c.id = id
+	return c.load(certFiles{
+		cert: textFile{name: files.cert}, key: textFile{name: files.key},
+		clientCA: textFile{name: files.ca}, peerCA: textFile{name: peerCA},
+		secret: textFile{name: secret},
+	})
+}
+
+// start sets the logger and warns of certificates that expire. The caller calls
+// it before the first connection.
+func (c *certs) start(log *slog.Logger) {
+	c.log = log
+	c.refresh()
+}
+
+// refresh checks the files without waiting for a connection.
+func (c *certs) refresh() { c.current() }
+
 // load reads the files for the first time.
 func (c *certs) load(files certFiles) (err error) {
 	if c.files, err = files.read(); err != nil {
@@ -98,7 +119,7 @@ func (l *loaded) certificates(f certFiles) error {
 		if ca.name == "" {
 			continue
 		}
-		list, err := ca.certificates()
+		list, err := parseCertificates(ca)
 		if err != nil {
 			return err
 		}

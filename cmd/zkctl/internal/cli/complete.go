@@ -12,7 +12,7 @@ import (
 )
 
 // contextOf is the context of a command that is being completed, which may have none.
-func (a *app) contextOf(cmd *cobra.Command) context.Context {
+func contextOf(cmd *cobra.Command) context.Context {
 	if ctx := cmd.Context(); ctx != nil {
 		return ctx
 	}
@@ -20,36 +20,33 @@ func (a *app) contextOf(cmd *cobra.Command) context.Context {
 }
 
 // complete offers the children of the directory that is being typed.
-func (a *app) complete(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+func (cn *connector) complete(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	ctx := cmd.Context()
-	if ctx == nil {
-		ctx = context.Background()
-	}
+	ctx := contextOf(cmd)
 	defer func() {
-		if !a.shell {
-			a.close()
+		if !cn.shared {
+			cn.close()
 		}
 	}()
-	return a.pathsLike(ctx, typed), cobra.ShellCompDirectiveNoSpace | cobra.ShellCompDirectiveNoFileComp
+	return cn.pathsLike(ctx, typed), cobra.ShellCompDirectiveNoSpace | cobra.ShellCompDirectiveNoFileComp
 }
 
 // completeAfterFile offers files first, and then paths.
-func (a *app) completeAfterFile(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+func (cn *connector) completeAfterFile(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 	if len(args) == 0 {
 		return nil, cobra.ShellCompDirectiveDefault
 	}
-	return a.complete(cmd, args[1:], typed)
+	return cn.complete(cmd, args[1:], typed)
 }
 
 // pathsLike lists the paths that begin as typed does, as far as the next segment.
-func (a *app) pathsLike(ctx context.Context, typed string) []string {
+func (cn *connector) pathsLike(ctx context.Context, typed string) []string {
 	if !strings.HasPrefix(typed, "/") {
 		return []string{"/"}
 	}
-	ctx, cancel, c, err := a.dial(ctx)
+	ctx, cancel, c, err := cn.dial(ctx)
 	if err != nil {
 		return nil
 	}

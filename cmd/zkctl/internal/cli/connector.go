@@ -11,34 +11,52 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/wire"
 	"github.com/spf13/cobra"
 )
 
+// connector owns the flags that say how to connect, and the session that they
+// lead to. The commands of a shell share that session.
+type connector struct {
+	servers     string
+	timeout     time.Duration
+	wait        bool
+	auth        []string
+	readOnly    bool
+	legacy      bool
+	tls         tlsFiles
+	watchBuffer int // of the next session; 0 for the default
+
+	client        *treeClient // opened by the first command that needs it
+	shared        bool        // the session outlives the command, as in a shell
+	warnedTimeout bool        // the user knows that the session's timeout is not --timeout
+}
+
 // dial returns the client, connected, and a context for one command.
-func (a *app) dial(ctx context.Context) (context.Context, context.CancelFunc, *wire.Client, error) {
-	ctx, cancel := context.WithTimeout(ctx, a.timeout)
-	if a.client != nil && a.client.Err() == nil {
-		return ctx, cancel, a.client, nil
+func (cn *connector) dial(ctx context.Context) (context.Context, context.CancelFunc, *treeClient, error) {
+	ctx, cancel := context.WithTimeout(ctx, cn.timeout)
+	if cn.client != nil && cn.client.Err() == nil {
+		return ctx, cancel, cn.client, nil
 	}
-	cfg, err := a.clientConfig()
+	cfg, err := cn.clientConfig()
 	if err == nil {
-		a.client, err = a.connect(ctx, cfg)
+		cn.client, err = cn.connect(ctx, cfg)
 	}
 	if err != nil {
 		cancel()
-		a.client = nil
+		cn.client = nil
 		return nil, nil, nil, err
 	}
-	return ctx, cancel, a.client, nil
+	return ctx, cancel, cn.client, nil
 }
 
 // connected makes a command's function of one that needs a client, and bounds it by --timeout.
-func (a *app) connected(fn func(ctx context.Context, c *wire.Client, args []string) error) func(*cobra.Command, []string) error {
+func (cn *connector) connected(fn func(ctx context.Context, c *treeClient, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		ctx, cancel, c, err := a.dial(cmd.Context())
+		ctx, cancel, c, err := cn.dial(cmd.Context())
 		if err != nil {
 			return err
 		}
@@ -47,34 +65,54 @@ func (a *app) connected(fn func(ctx context.Context, c *wire.Client, args []stri
 	}
 }
 
-// dialOther connects to another ensemble than that of --server.
-func (a *app) dialOther(ctx context.Context, servers string, auth []string) (*wire.Client, error) {
-	ctx, cancel := context.WithTimeout(ctx, a.timeout)
-	defer cancel()
-	was, ids := a.servers, a.auth
-	defer func() { a.servers, a.auth = was, ids }()
-	if a.servers = servers; auth != nil {
-		a.auth = auth
+// session is dial for a long command, which bounds each request by itself.
+func (cn *connector) session(ctx context.Context) (*treeClient, error) {
+	_, cancel, c, err := cn.dial(ctx)
+	if err == nil {
+		cancel()
 	}
-	cfg, err := a.clientConfig()
+	return c, err
+}
+
+// dialOther opens a session with other servers than those of --server.
+func (cn *connector) dialOther(ctx context.Context, servers string, auth []string) (*treeClient, error) {
+	ctx, cancel := context.WithTimeout(ctx, cn.timeout)
+	defer cancel()
+	other := *cn
+	if other.servers = servers; auth != nil {
+		other.auth = auth
+	}
+	cfg, err := other.clientConfig()
 	if err != nil {
 		return nil, err
 	}
-	return a.connect(ctx, cfg)
+	return cn.connect(ctx, cfg)
+}
+
+// monitor returns a client for the four-letter words of the servers in --server.
+func (cn *connector) monitor() (*monitor, error) {
+	cfg, err := cn.clientConfig()
+	if err != nil {
+		return nil, err
+	}
+	return &monitor{addrs: cfg.Servers, timeout: cn.timeout, tls: cn.tls}, nil
 }
 
 // connect opens a session.
-func (a *app) connect(ctx context.Context, cfg wire.ClientConfig) (*wire.Client, error) {
+func (cn *connector) connect(ctx context.Context, cfg wire.ClientConfig) (*treeClient, error) {
 	trying, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
-	if !a.wait {
+	if !cn.wait {
 		cfg.Dial = impatient(len(cfg.Servers), giveUp)
 	}
 	c, err := wire.Dial(trying, cfg)
 	if cause := context.Cause(trying); err != nil && cause != nil && ctx.Err() == nil {
-		err = codedError{cause, zk.ErrUnavailable}
+		err = withCode(cause, zk.ErrUnavailable)
 	}
-	return c, err
+	if err != nil {
+		return nil, err
+	}
+	return &treeClient{Client: c, timeout: cn.timeout, legacy: cn.legacy}, nil
 }
 
 // impatient dials, and gives up as soon as nobody listens at any of so many servers: to try again would not help a command that is
@@ -103,8 +141,8 @@ func impatient(servers int, giveUp context.CancelCauseFunc) func(context.Context
 	}
 }
 
-func (a *app) clientConfig() (cfg wire.ClientConfig, err error) {
-	servers, chroot, _ := strings.Cut(a.servers, "/")
+func (cn *connector) clientConfig() (cfg wire.ClientConfig, err error) {
+	servers, chroot, _ := strings.Cut(cn.servers, "/")
 	if chroot != "" {
 		cfg.Chroot = "/" + chroot
 	}
@@ -114,23 +152,23 @@ func (a *app) clientConfig() (cfg wire.ClientConfig, err error) {
 		}
 		cfg.Servers = append(cfg.Servers, s)
 	}
-	for _, text := range a.auth {
+	for _, text := range cn.auth {
 		scheme, cred, ok := strings.Cut(text, ":")
 		if !ok || scheme == "" {
 			return cfg, usagef("--auth: it is scheme:credential, such as digest:user:password")
 		}
 		cfg.Auth = append(cfg.Auth, zk.Auth{Scheme: scheme, Cred: []byte(cred)})
 	}
-	cfg.Timeout, cfg.WatchBuffer = a.timeout, a.watchBuffer
-	cfg.ReadOnly = a.readOnly
-	cfg.Legacy = a.legacy
-	cfg.TLS, err = a.tls.client()
+	cfg.Timeout, cfg.WatchBuffer = cn.timeout, cn.watchBuffer
+	cfg.ReadOnly = cn.readOnly
+	cfg.Legacy = cn.legacy
+	cfg.TLS, err = cn.tls.client()
 	return cfg, err
 }
 
-func (a *app) close() {
-	if a.client != nil {
-		a.client.Close() // what fails here has been told by the command before
-		a.client = nil
+func (cn *connector) close() {
+	if cn.client != nil {
+		cn.client.Close() // what fails here has been told by the command before
+		cn.client = nil
 	}
 }

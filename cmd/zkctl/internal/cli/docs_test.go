@@ -167,7 +167,7 @@ func TestExamples(t *testing.T) {
 			ran++
 		}
 	}
-	all((&app{}).commands())
+	all(newApp(t.Context(), nil, nil, nil, nil).commands())
 	if ran < 20 {
 		t.Errorf("the help has %d examples to run", ran)
 	}

@@ -14,14 +14,13 @@ import (
 	"sync"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/wire"
 )
 
 // picture is a subtree as it is at one moment, got by the means of ZooKeeper's clients: a watch tells what changes while all of it is
 // read, and that is read again until one request covers it.
 type picture struct {
-	a       *app
-	c       *wire.Client
+	report  reporter
+	c       *treeClient
 	root    string
 	mu      sync.Mutex // guards znodes, and what is shown of progress
 	znodes  map[string]*record
@@ -43,21 +42,33 @@ type listed struct {
 // errHidden is why a list is not copied: put back, it would lock everybody out.
 var errHidden = errors.New("its access control list is hidden: --auth must be who may administer it, or leave lists out with --no-acl")
 
-// capture reads a subtree without its ephemerals, and without /zookeeper. Each request may take --timeout.
-func (a *app) capture(ctx context.Context, c *wire.Client, root string, bare bool, lists map[string]listed, pace *pace) (*picture, error) {
-	p := &picture{a: a, c: c, root: root, bare: bare, lists: lists, pace: pace}
-	if a.legacy {
-		return p, p.readAll(ctx)
+// dumpTree reads a subtree without its ephemerals, and without /zookeeper. Each request may take --timeout.
+func dumpTree(ctx context.Context, c *treeClient, root string, bare bool, pace *pace, report reporter) (*picture, error) {
+	p := &picture{report: report, c: c, root: root, bare: bare, pace: pace}
+	if !bare {
+		p.lists = map[string]listed{}
 	}
-	w, err := c.Watch(ctx, root, zk.WatchSubtree)
+	return p, p.capture(ctx)
+}
+
+// len returns the number of znodes.
+func (p *picture) len() int { return len(p.znodes) }
+
+// capture reads the subtree under a watch. It starts again, twice at most, if
+// events were lost.
+func (p *picture) capture(ctx context.Context) error {
+	if p.c.legacy {
+		return p.readAll(ctx)
+	}
+	w, err := p.c.Watch(ctx, p.root, zk.WatchSubtree)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer w.Close()
 	for try := 1; ; try++ {
 		lost, err := p.settle(ctx, w.Events())
 		if err != nil || lost == nil || try == 3 || zk.CodeOf(lost) != zk.ErrUnavailable {
-			return p, cmp.Or(err, lost)
+			return cmp.Or(err, lost)
 		}
 	}
 }
@@ -128,7 +139,7 @@ func changed(events <-chan zk.Event, paths map[string]bool, until <-chan struct{
 		case !ok || ev.Type == zk.EventSession:
 			return zk.ErrSessionExpired
 		case ev.Type == zk.EventOverflow:
-			lost = codedError{errors.New("the connection was lost, or too much changed, while the znodes were read: try again"), zk.ErrUnavailable}
+			lost = withCode(errors.New("the connection was lost, or too much changed, while the znodes were read: try again"), zk.ErrUnavailable)
 		default:
 			paths[ev.Path] = true
 		}
@@ -138,7 +149,7 @@ func changed(events <-chan zk.Event, paths map[string]bool, until <-chan struct{
 // readAll reads everything at root and below, each znode as it is when its turn comes.
 func (p *picture) readAll(ctx context.Context) error {
 	p.znodes = map[string]*record{}
-	paths, err := p.a.subtreeAt(ctx, p.c, p.root, p.pace)
+	paths, err := p.c.subtreeAt(ctx, p.root, p.pace)
 	if err != nil {
 		return err
 	}
@@ -149,7 +160,7 @@ func (p *picture) readAll(ctx context.Context) error {
 func (p *picture) read(ctx context.Context, paths []string) error {
 	paths = slices.DeleteFunc(paths, func(path string) bool { return path == "/zookeeper" || strings.HasPrefix(path, "/zookeeper/") })
 	slices.Sort(paths)
-	defer p.a.progress("")
+	defer p.report.progress("")
 	done := 0
 	return inParts(paths, p.together(slices.Values(paths)), func(batch []string) error {
 		if err := p.pace.wait(ctx, len(batch)); err != nil {
@@ -159,7 +170,7 @@ func (p *picture) read(ctx context.Context, paths []string) error {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		done += len(batch)
-		p.a.progress(fmt.Sprintf("%d of %d znodes read", done, len(paths)))
+		p.report.progress(fmt.Sprintf("%d of %d znodes read", done, len(paths)))
 		return err
 	})
 }
@@ -180,7 +191,7 @@ func (p *picture) together(paths iter.Seq[string]) int {
 }
 
 func (p *picture) readBatch(ctx context.Context, batch []string) error {
-	ctx, cancel := context.WithTimeout(ctx, p.a.timeout)
+	ctx, cancel := context.WithTimeout(ctx, p.c.timeout)
 	defer cancel()
 	var all sync.WaitGroup
 	lists := make([]listed, len(batch))
@@ -205,7 +216,7 @@ func (p *picture) readBatch(ctx context.Context, batch []string) error {
 		}
 		p.mu.Unlock()
 	}
-	results, err := p.a.datas(ctx, p.c, batch)
+	results, err := p.c.datas(ctx, batch)
 	if err != nil {
 		cancel()
 	}
@@ -251,4 +262,12 @@ func (p *picture) sorted() []*record {
 	list := slices.Collect(maps.Values(p.znodes))
 	slices.SortFunc(list, func(a, b *record) int { return comparePaths(a.Path, b.Path) })
 	return list
+}
+
+// reporter shows the user how a long operation is doing.
+type reporter interface {
+	// progress replaces the line that shows how far it is. "" removes the line.
+	progress(text string)
+	// notef prints a line that stays.
+	notef(format string, args ...any)
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func (a *app) editCommand() *cobra.Command {
+func (g *znodeCommands) editCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "edit PATH",
 		Short: "Edit the data of a znode in your editor",
@@ -23,14 +23,13 @@ func (a *app) editCommand() *cobra.Command {
 		Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx := context.WithoutCancel(cmd.Context()) // an interrupt is the editor's matter
-			_, cancel, c, err := a.dial(ctx)
+			c, err := g.conn.session(ctx)
 			if err != nil {
 				return err
 			}
-			cancel()
 			var old []byte
 			var st zk.Stat
-			if err := a.brief(ctx, func(ctx context.Context) (err error) { old, st, err = c.Get(ctx, args[0]); return err }); err != nil {
+			if err := c.brief(ctx, func(ctx context.Context) (err error) { old, st, err = c.Get(ctx, args[0]); return err }); err != nil {
 				return err
 			}
 			f, err := os.CreateTemp("", "zkctl-*"+path.Ext(args[0])) // editors go by the extension
@@ -43,7 +42,7 @@ func (a *app) editCommand() *cobra.Command {
 			}
 			var saved []byte
 			if err == nil {
-				saved, err = a.edit(f.Name())
+				saved, err = g.edit(f.Name())
 			}
 			if !bytes.HasSuffix(old, []byte("\n")) { // many editors end the last line, whether it was ended or not
 				saved = bytes.TrimSuffix(saved, []byte("\n"))
@@ -51,27 +50,27 @@ func (a *app) editCommand() *cobra.Command {
 			if err != nil || bytes.Equal(saved, old) {
 				os.Remove(f.Name())
 				if err == nil {
-					fmt.Fprintln(a.err, "zkctl: nothing was changed")
+					g.out.notef("nothing was changed")
 				}
 				return err
 			}
-			if err := a.brief(ctx, func(ctx context.Context) error { _, err := c.Set(ctx, args[0], saved, st.Version); return err }); err != nil {
+			if err := c.brief(ctx, func(ctx context.Context) error { _, err := c.Set(ctx, args[0], saved, st.Version); return err }); err != nil {
 				return fmt.Errorf("%w; your text is in %s", err, f.Name())
 			}
 			return os.Remove(f.Name())
 		},
-		ValidArgsFunction: a.complete,
+		ValidArgsFunction: g.conn.complete,
 	}
 }
 
 // edit opens a file in the user's editor, and returns what it has afterwards.
-func (a *app) edit(file string) ([]byte, error) {
+func (g *znodeCommands) edit(file string) ([]byte, error) {
 	words, err := splitWords(envOr("VISUAL", envOr("EDITOR", "vi")))
 	if err != nil || len(words) == 0 {
 		return nil, usagef("$VISUAL or $EDITOR is no command")
 	}
 	editor := exec.Command(words[0], append(words[1:], file)...)
-	editor.Stdin, editor.Stdout, editor.Stderr = a.in, a.out, a.err
+	editor.Stdin, editor.Stdout, editor.Stderr = g.stdin.in, g.out.out, g.out.err
 	if err := editor.Run(); err != nil {
 		return nil, usagef("%s: %w", words[0], err)
 	}

@@ -5,30 +5,39 @@ package cli
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/zk/zk"
 	"github.com/spf13/cobra"
 )
 
+// eventPrinter prints the events of watches. A single command waits for its
+// event; a shell prints it in the background.
+type eventPrinter struct {
+	out        *printer
+	background context.Context // bounds the watches of a shell; nil outside one
+	quiet      atomic.Bool     // see printwatches
+}
+
 const watchHelp = "then wait for the next change, and print it; in the shell you can go on meanwhile"
 
 // lasting is the context of a watch that a command leaves behind in a shell.
-func (a *app) lasting(cmd *cobra.Command) context.Context {
-	if a.shell {
-		return a.life
+func (e *eventPrinter) lasting(cmd *cobra.Command) context.Context {
+	if e.background != nil {
+		return e.background
 	}
 	return cmd.Context()
 }
 
 // hear prints the event of a one-shot watch: at once when it comes, in a shell, which goes on meanwhile.
-func (a *app) hear(cmd *cobra.Command, event <-chan zk.Event, err error) error {
+func (e *eventPrinter) hear(cmd *cobra.Command, event <-chan zk.Event, err error) error {
 	if err != nil {
 		return err
 	}
-	if a.shell {
+	if e.background != nil {
 		go func() {
 			if ev, ok := <-event; ok {
-				a.tell(ev)
+				e.tell(ev)
 			}
 		}()
 		return nil
@@ -40,12 +49,12 @@ func (a *app) hear(cmd *cobra.Command, event <-chan zk.Event, err error) error {
 	case ev.Type == zk.EventSession:
 		return zk.ErrSessionExpired
 	}
-	return a.printEvent(ev)
+	return e.out.printEvent(ev)
 }
 
 // tell prints an event that comes while something else goes on.
-func (a *app) tell(ev zk.Event) {
-	if !a.quiet.Load() && ev.State != zk.StateClosed { // as it is when the shell ends
-		fmt.Fprintln(a.err, "\nwatch:", ev.Type, ev.Path, zxidText(ev.Zxid))
+func (e *eventPrinter) tell(ev zk.Event) {
+	if !e.quiet.Load() && ev.State != zk.StateClosed { // as it is when the shell ends
+		fmt.Fprintln(e.out.err, "\nwatch:", ev.Type, ev.Path, zxidText(ev.Zxid))
 	}
 }

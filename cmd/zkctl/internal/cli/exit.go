@@ -92,3 +92,9 @@ func exitCode(err error) int {
 	}
 	return exitInternal
 }
+
+// asUsage marks err as a mistake in the command line, or in a file that it names.
+func asUsage(err error) error { return usageError{err} }
+
+// withCode gives err the exit code of a ZooKeeper error, and keeps its text.
+func withCode(err error, code zk.Code) error { return codedError{err, code} }

@@ -25,7 +25,7 @@ func (m *migration) follow(ctx context.Context, f *follower) error {
 	for failing := (time.Time{}); ; {
 		pause, ended := settleTime, ctx.Err() != nil
 		if ended {
-			m.a.letInterruptsBe() // another one ends the command at once
+			m.onInterrupt() // another one ends the command at once
 		}
 		err := f.turn(context.WithoutCancel(ctx), ended)
 		switch code := zk.CodeOf(err); {
@@ -37,13 +37,13 @@ func (m *migration) follow(ctx context.Context, f *follower) error {
 			if failing.IsZero() {
 				failing = time.Now()
 			}
-			if time.Since(failing) > m.a.timeout {
+			if time.Since(failing) > m.to.timeout {
 				return err
 			}
 		case slices.Contains([]zk.Code{zk.ErrUnavailable, zk.ErrTimeout, zk.ErrSessionExpired}, code) && !ended: // it may take long until servers are back
 			if pause = time.Second; failing.IsZero() {
 				failing = time.Now()
-				fmt.Fprintf(m.a.err, "zkctl: %v; trying again\n", err)
+				m.report.notef("%v; trying again", err)
 			}
 		default:
 			return err
@@ -96,7 +96,7 @@ func (f *follower) turn(ctx context.Context, all bool) error {
 		f.w, f.missed = w, true
 	}
 	if all {
-		if err := m.a.brief(ctx, m.from.Sync); err != nil {
+		if err := m.from.brief(ctx, m.from.Sync); err != nil {
 			return fmt.Errorf("--from: %w", err)
 		}
 	}
@@ -130,7 +130,7 @@ func (f *follower) turn(ctx context.Context, all bool) error {
 
 // everything lists what there is, and before that, from the leaves up, what there was.
 func (m *migration) everything(ctx context.Context) ([]string, error) {
-	paths, err := m.a.subtree(ctx, m.from, m.root)
+	paths, err := m.from.subtree(ctx, m.root)
 	if err != nil && !errors.Is(err, zk.ErrNoNode) {
 		return nil, fmt.Errorf("--from: %w", err)
 	}
@@ -146,17 +146,17 @@ func (m *migration) catchUp(ctx context.Context, dirty map[string]bool) error {
 	if len(dirty) == 0 {
 		return nil
 	}
-	p := &picture{a: m.a, c: m.from, znodes: map[string]*record{}, lists: m.lists}
+	p := &picture{report: m.report, c: m.from, znodes: map[string]*record{}, lists: m.lists}
 	paths := slices.Collect(maps.Keys(dirty))
 	if err := p.read(ctx, slices.Clone(paths)); err != nil {
 		return fmt.Errorf("--from: %w", err)
 	}
-	todo, err := m.a.plan(ctx, m.to, m.root, p.sorted(), here, false)
+	todo, err := m.target().plan(ctx, m.root, p.sorted(), here, false)
 	if err != nil {
 		return err
 	}
 	gone := slices.DeleteFunc(paths, func(path string) bool { return p.znodes[path] != nil })
-	if err := m.a.planDeletes(ctx, m.to, todo, gone); err != nil {
+	if err := m.target().planDeletes(ctx, todo, gone); err != nil {
 		return err
 	}
 	for path := range dirty {
@@ -166,5 +166,5 @@ func (m *migration) catchUp(ctx context.Context, dirty map[string]bool) error {
 			delete(m.known, path)
 		}
 	}
-	return m.a.apply(ctx, m.to, todo)
+	return m.target().apply(ctx, todo)
 }

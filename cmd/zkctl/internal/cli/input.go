@@ -14,17 +14,26 @@ import (
 	"github.com/peterh/liner"
 )
 
+// input owns the standard input, from which data, answers and the commands of a
+// shell may come.
+type input struct {
+	in          io.Reader
+	prompts     io.Writer
+	hasCommands bool                                // a shell runs, so commands cannot take data from in
+	ask         func(prompt string) (string, error) // the line editor of a shell, if there is one
+}
+
 // confirm asks on a terminal.
-func (a *app) confirm(question string) error {
+func (i *input) confirm(question string) error {
 	question += " [y/N] "
 	var line string
 	var err error
 	switch {
-	case a.ask != nil:
-		line, err = a.ask(question)
-	case isTerminal(a.in):
-		fmt.Fprint(a.err, question)
-		line, err = bufio.NewReader(a.in).ReadString('\n')
+	case i.ask != nil:
+		line, err = i.ask(question)
+	case isTerminal(i.in):
+		fmt.Fprint(i.prompts, question)
+		line, err = bufio.NewReader(i.in).ReadString('\n')
 	default:
 		return usagef("nobody can be asked here: give --yes")
 	}
@@ -39,17 +48,17 @@ func (a *app) confirm(question string) error {
 }
 
 // data is what a DATA argument means.
-func (a *app) data(text string) ([]byte, error) {
+func (i *input) data(text string) ([]byte, error) {
 	switch {
 	case text == "-":
-		if a.shell {
+		if i.hasCommands {
 			return nil, usagef("- is the standard input, from which the commands come")
 		}
-		return io.ReadAll(a.in)
+		return io.ReadAll(i.in)
 	case strings.HasPrefix(text, "@"):
 		b, err := os.ReadFile(text[1:])
 		if err != nil {
-			return nil, usageError{err}
+			return nil, asUsage(err)
 		}
 		return b, nil
 	case strings.HasPrefix(text, "text:"):
@@ -77,4 +86,12 @@ func isTerminal(in io.Reader) bool {
 	}
 	_, err := liner.TerminalMode()
 	return err == nil
+}
+
+// confirmUnless returns confirm, or a function that agrees if --yes was given.
+func (i *input) confirmUnless(yes bool) func(question string) error {
+	if yes {
+		return func(string) error { return nil }
+	}
+	return i.confirm
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // inspectCommand looks into what is stored, without a server.
-func inspectCommand(a *app) *cobra.Command {
+func (g *localCommands) inspectCommand() *cobra.Command {
 	var log bool
 	var from, to, below string
 	cmd := &cobra.Command{
@@ -44,15 +44,15 @@ func inspectCommand(a *app) *cobra.Command {
 					if after(r) < 0 || before(r) > 0 || below != "" && !touches(r, below) {
 						return nil
 					}
-					return a.printRequest(r)
+					return g.out.printRequest(r)
 				})
 				return err
 			}
-			in, err := a.inspect(cmd, args[0])
+			in, err := inspect(cmd.Context(), args[0], g.stdin.in)
 			if in.Kind == "" {
 				return err
 			}
-			if no := a.printInspection(in, err); no != nil {
+			if no := g.out.printInspection(in, err); no != nil {
 				return no
 			}
 			return err
@@ -140,7 +140,7 @@ func errorText(err error) string {
 	return err.Error()
 }
 
-func (a *app) printInspection(in zk.Inspection, damage error) error {
+func (p *printer) printInspection(in zk.Inspection, damage error) error {
 	s := stored{
 		Kind: in.Kind, Running: in.Running, Member: in.Member, Ensemble: in.Ensemble, Layout: in.Layout, Format: in.Format, First: in.First, Last: in.Last, Index: in.Index, Term: in.Term,
 		Zxid: zxidText(in.Zxid), Time: in.Time.UTC(), Znodes: in.Znodes, Ephemerals: in.Ephemerals, Bytes: in.Bytes, Error: errorText(damage),
@@ -158,10 +158,10 @@ func (a *app) printInspection(in zk.Inspection, damage error) error {
 	for _, i := range in.Snapshots {
 		s.Snapshots = append(s.Snapshots, storedSnapshot{i.Name, i.Index, i.Term, i.Bytes, errorText(i.Err)})
 	}
-	if a.output == "json" {
-		return a.printJSON(s)
+	if p.output == "json" {
+		return p.printJSON(s)
 	}
-	return a.print(s.text())
+	return p.print(s.text())
 }
 
 // text has a line for each thing that is known.
@@ -228,7 +228,7 @@ type loggedRequest struct {
 	Error   string    `json:"error,omitempty"`
 }
 
-func (a *app) printRequest(r zk.LoggedRequest) error {
+func (p *printer) printRequest(r zk.LoggedRequest) error {
 	l := loggedRequest{Index: r.Index, Term: r.Term, Zxid: zxidText(r.Zxid), Time: r.Time.UTC(), Member: r.Member, What: r.What}
 	if r.Session != 0 {
 		l.Session = r.Session.String()
@@ -243,8 +243,8 @@ func (a *app) printRequest(r zk.LoggedRequest) error {
 	if r.Code != 0 {
 		l.Error = r.Code.Error()
 	}
-	if a.output == "json" {
-		return a.printJSON(l)
+	if p.output == "json" {
+		return p.printJSON(l)
 	}
 	when := "-"
 	if !l.Time.IsZero() {
@@ -257,7 +257,7 @@ func (a *app) printRequest(r zk.LoggedRequest) error {
 	if l.Error != "" {
 		text += ": " + l.Error
 	}
-	_, err := fmt.Fprintln(a.out, l.Index, orDash(l.Zxid), when, orDash(l.Session), text)
+	_, err := fmt.Fprintln(p.out, l.Index, orDash(l.Zxid), when, orDash(l.Session), text)
 	return err
 }
 

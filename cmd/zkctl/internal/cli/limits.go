@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"strconv"
 	"strings"
 
@@ -54,7 +55,7 @@ func limitsText(q map[string]int64) string {
 }
 
 // createQuota makes the znodes of a quota, and those above them: all or nothing, since it may not be allowed.
-func createQuota(ctx context.Context, c *wire.Client, at, limits string) error {
+func createQuota(ctx context.Context, c *treeClient, at, limits string) error {
 	var ops []wire.Op
 	for i := len(quotaRoot) + 1; i <= len(at); i++ {
 		if i < len(at) && at[i] != '/' {
@@ -72,7 +73,7 @@ func createQuota(ctx context.Context, c *wire.Client, at, limits string) error {
 }
 
 // deleteQuota deletes the znodes of a quota, and those above them that nothing else needs.
-func deleteQuota(ctx context.Context, c *wire.Client, at string, version int32) error {
+func deleteQuota(ctx context.Context, c *treeClient, at string, version int32) error {
 	if _, err := c.Txn(ctx, wire.OpDelete(at+"/zookeeper_limits", version), wire.OpDelete(at+"/zookeeper_stats", zk.AnyVersion)); err != nil {
 		return err
 	}
@@ -88,7 +89,7 @@ func deleteQuota(ctx context.Context, c *wire.Client, at string, version int32) 
 }
 
 // noNestedQuota refuses a quota above or below another: servers count for the innermost alone.
-func noNestedQuota(ctx context.Context, c *wire.Client, at string) error {
+func noNestedQuota(ctx context.Context, c *treeClient, at string) error {
 	for i := len(quotaRoot) + 1; i < len(at); i++ {
 		if at[i] != '/' {
 			continue
@@ -108,5 +109,63 @@ func noNestedQuota(ctx context.Context, c *wire.Client, at string) error {
 			return usagef("something below %s has a quota already, and there is none within another", at[len(quotaRoot):])
 		}
 	}
+	return err
+}
+
+// setQuota sets the given limits of the quota on path, and keeps its others.
+func setQuota(ctx context.Context, c *treeClient, path string, given map[string]int64) error {
+	at := quotaRoot + path
+	if _, ok, err := c.Exists(ctx, path); err != nil || !ok {
+		return errors.Join(err, &zk.Error{Op: "set quota", Path: path, Code: zk.ErrNoNode})
+	}
+	if err := noNestedQuota(ctx, c, at); err != nil {
+		return err
+	}
+	text, st, err := c.Get(ctx, at+"/zookeeper_limits")
+	if errors.Is(err, zk.ErrNoNode) {
+		limits := limitsOf("")
+		maps.Copy(limits, given)
+		return createQuota(ctx, c, at, limitsText(limits))
+	}
+	if err != nil {
+		return err
+	}
+	limits := limitsOf(string(text))
+	maps.Copy(limits, given)
+	_, err = c.Set(ctx, at+"/zookeeper_limits", []byte(limitsText(limits)), st.Version)
+	return err
+}
+
+// readQuota returns the limits of the quota on path, and how much is used.
+func readQuota(ctx context.Context, c *treeClient, path string) (limits, used map[string]int64, err error) {
+	at := quotaRoot + path
+	results, err := c.MultiRead(ctx, zk.ReadRequest{Path: at + "/zookeeper_limits"}, zk.ReadRequest{Path: at + "/zookeeper_stats"})
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, r := range results {
+		if r.Code != 0 {
+			return nil, nil, &zk.Error{Op: "list quota", Path: path, Code: r.Code}
+		}
+	}
+	return limitsOf(string(results[0].Data)), parseQuota(string(results[1].Data)), nil
+}
+
+// removeQuota removes the named limits of the quota on path. Without names it
+// removes the whole quota.
+func removeQuota(ctx context.Context, c *treeClient, path string, names []string) error {
+	at := quotaRoot + path
+	text, st, err := c.Get(ctx, at+"/zookeeper_limits")
+	if err != nil {
+		return err
+	}
+	if len(names) == 0 {
+		return deleteQuota(ctx, c, at, st.Version)
+	}
+	limits := limitsOf(string(text))
+	for _, name := range names {
+		limits[name] = -1
+	}
+	_, err = c.Set(ctx, at+"/zookeeper_limits", []byte(limitsText(limits)), st.Version)
 	return err
 }

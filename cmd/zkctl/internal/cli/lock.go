@@ -6,20 +6,18 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"os"
 	"os/exec"
-	"slices"
 	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/recipes"
-	"github.com/zk/zk/wire"
 	"github.com/spf13/cobra"
 )
 
-func (a *app) lockCommand() *cobra.Command {
+func (g *jobCommands) lockCommand() *cobra.Command {
 	var try bool
 	var wait time.Duration
 	cmd := &cobra.Command{
@@ -45,7 +43,7 @@ func (a *app) lockCommand() *cobra.Command {
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 1 {
-				return a.connected(a.contenders)(cmd, args)
+				return g.conn.connected(g.contenders)(cmd, args)
 			}
 			command := args[1:]
 			if command[0] == "--" {
@@ -53,36 +51,21 @@ func (a *app) lockCommand() *cobra.Command {
 			}
 			program, err := exec.LookPath(command[0])
 			if err != nil {
-				return usageError{err}
+				return asUsage(err)
 			}
 			if wait < 0 {
 				return usagef("--wait %v: it must not be negative", wait)
 			}
-			_, cancel, c, err := a.dial(cmd.Context())
+			c, err := g.conn.session(cmd.Context())
 			if err != nil {
 				return err
 			}
-			cancel()
-			ctx := cmd.Context()
-			if wait > 0 {
-				ctx, cancel = context.WithTimeoutCause(ctx, wait, errHeld)
-				defer cancel()
-			}
-			me, token, err := a.enter(cmd, c, args[0])
-			if err != nil {
-				return err
-			}
-			defer func() { // also after an interrupt; else it goes with the session
-				ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-				defer cancel()
-				c.Delete(ctx, me, zk.AnyVersion)
-			}()
-			if err := a.queue(ctx, c, args[0], me, try); err != nil {
-				return err
-			}
-			return a.runLocked(cmd.Context(), c, me, token, append([]string{program}, command[1:]...))
+			return runUnderLock(cmd.Context(), c, args[0], try, wait, lockedCommand{
+				args: append([]string{program}, command[1:]...), env: os.Environ(),
+				stdin: g.stdin.in, stdout: g.out.out, stderr: g.out.err,
+			})
 		},
-		ValidArgsFunction: a.complete,
+		ValidArgsFunction: g.conn.complete,
 	}
 	cmd.Flags().SetInterspersed(false) // what follows belongs to COMMAND
 	cmd.Flags().BoolVar(&try, "try", false, "do not wait: exit with code 5 if somebody else holds the lock")
@@ -91,43 +74,19 @@ func (a *app) lockCommand() *cobra.Command {
 }
 
 // contenders prints who holds a lock, and who waits for it.
-func (a *app) contenders(ctx context.Context, c *wire.Client, args []string) error {
-	names, _, err := c.Children(ctx, args[0])
+func (g *jobCommands) contenders(ctx context.Context, c *treeClient, args []string) error {
+	list, err := listContenders(ctx, c, args[0])
 	if err != nil {
 		return err
 	}
-	others := []recipes.Part{recipes.PartReader, recipes.PartWriter, recipes.PartCandidate}
-	names = slices.DeleteFunc(names, func(n string) bool {
-		return lockNumber(n) < 0 && !slices.Contains(others, recipes.PartOf(n))
-	})
-	slices.SortFunc(names, func(a, b string) int { return cmp.Compare(sequence(a), sequence(b)) })
-	list, shared := []contender{}, true
-	for some := range slices.Chunk(names, dumpBatch) {
-		paths := make([]string, len(some))
-		for i, name := range some {
-			paths[i] = strings.TrimSuffix(args[0], "/") + "/" + name
-		}
-		results, err := a.datas(ctx, c, paths)
-		if err != nil {
-			return err
-		}
-		for i, r := range results {
-			if r.Code == zk.ErrNoNode { // it has just gone
-				continue
-			}
-			reads := recipes.PartOf(some[i]) == recipes.PartReader
-			shared = shared && reads
-			list = append(list, contender{(len(list) == 0 || shared) && r.Stat.EphemeralOwner != 0, r.Stat.Ctime.UTC(), r.Stat.EphemeralOwner.String(), strings.ToValidUTF8(string(r.Data), "\uFFFD"), some[i]})
-		}
-	}
-	if a.output == "json" {
-		return a.printJSON(list)
+	if g.out.output == "json" {
+		return g.out.printJSON(list)
 	}
 	if len(list) == 0 {
-		fmt.Fprintln(a.err, "zkctl: nobody holds it")
+		g.out.notef("nobody holds it")
 		return nil
 	}
-	return a.table("STATE\tSINCE\tSESSION\tWHO", func(w *tabwriter.Writer) {
+	return g.out.table("STATE\tSINCE\tSESSION\tWHO", func(w *tabwriter.Writer) {
 		for _, one := range list {
 			state := map[bool]string{true: "holds", false: "waits"}[one.Holds]
 			if one.Session == zk.SessionID(0).String() {

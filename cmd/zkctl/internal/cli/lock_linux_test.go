@@ -38,7 +38,8 @@ func pidLine(t *testing.T, p *process) int {
 
 func running(pids ...int) bool {
 	for _, pid := range pids {
-		if _, alive := readProcess(pid); alive {
+		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+		if err == nil && !strings.Contains(string(stat), ") Z ") { // a zombie has ended
 			return true
 		}
 	}

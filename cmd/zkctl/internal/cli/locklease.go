@@ -5,19 +5,43 @@ package cli
 import (
 	"context"
 	"errors"
-	"os"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/wire"
 )
 
+// runUnderLock acquires the lock at path, runs the command, and releases the
+// lock. With try it does not wait for another holder; a positive wait bounds the
+// wait.
+func runUnderLock(ctx context.Context, c *treeClient, path string, try bool, wait time.Duration, command lockedCommand) error {
+	waiting := ctx
+	if wait > 0 {
+		var cancel context.CancelFunc
+		waiting, cancel = context.WithTimeoutCause(ctx, wait, errHeld)
+		defer cancel()
+	}
+	me, token, err := enter(ctx, c, path)
+	if err != nil {
+		return err
+	}
+	defer func() { // also after an interrupt; if it fails, the session's end deletes the znode
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		c.Delete(ctx, me, zk.AnyVersion)
+	}()
+	if err := queue(waiting, c, path, me, try); err != nil {
+		return err
+	}
+	return runLocked(ctx, c, me, token, command)
+}
+
 // runLocked runs a command for as long as the znode me is sure to exist.
-func (a *app) runLocked(ctx context.Context, c *wire.Client, me string, token zk.Zxid, command []string) error {
+func runLocked(ctx context.Context, c *treeClient, me string, token zk.Zxid, command lockedCommand) error {
 	var first lease
-	err := a.brief(ctx, func(ctx context.Context) (err error) {
+	err := c.brief(ctx, func(ctx context.Context) (err error) {
 		for err == nil && time.Until(first.Term) < c.Timeout()/4 { // a slow answer leaves too little of it
 			first, err = confirmLock(ctx, c, me, token)
 		}
@@ -33,8 +57,8 @@ func (a *app) runLocked(ctx context.Context, c *wire.Client, me string, token zk
 	defer renewing.Wait()
 	defer cancel()
 	renewing.Go(func() { renewLock(ctx, c, me, token, leases) })
-	env := append(os.Environ(), "ZK_TOKEN="+strconv.FormatInt(int64(token), 10))
-	return a.runSupervised(command, env, first, leases)
+	command.env = append(slices.Clip(command.env), "ZK_TOKEN="+strconv.FormatInt(int64(token), 10))
+	return runSupervised(command, first, leases)
 }
 
 // confirmLock returns a lease if the holder's znode still exists.
@@ -42,7 +66,7 @@ func (a *app) runLocked(ctx context.Context, c *wire.Client, me string, token zk
 // A connection proves nothing, because a partitioned server goes on answering
 // pings. A sync reaches the leader, and the session then lasts for two thirds
 // of its timeout. The lease ends early enough for the command to stop by then.
-func confirmLock(ctx context.Context, c *wire.Client, me string, token zk.Zxid) (lease, error) {
+func confirmLock(ctx context.Context, c *treeClient, me string, token zk.Zxid) (lease, error) {
 	sent, timeout := time.Now(), c.Timeout()
 	if err := c.Sync(ctx); err != nil {
 		return lease{}, err
@@ -63,7 +87,7 @@ func confirmLock(ctx context.Context, c *wire.Client, me string, token zk.Zxid) 
 
 // renewLock sends leases until ctx ends or the lock is lost. In the second case
 // the last one ends at once.
-func renewLock(ctx context.Context, c *wire.Client, me string, token zk.Zxid, leases chan<- lease) {
+func renewLock(ctx context.Context, c *treeClient, me string, token zk.Zxid, leases chan<- lease) {
 	var changed <-chan zk.Event
 	for ctx.Err() == nil {
 		if changed == nil { // if this fails, the next confirmation notices a deletion

@@ -16,7 +16,6 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/wire"
-	"github.com/spf13/cobra"
 )
 
 // lockMark is between the unique part and the number of a contender's znode, as Curator's InterProcessMutex and recipes.Lock have it.
@@ -31,19 +30,19 @@ type contender struct {
 	Name    string    `json:"name"`
 }
 
-var errHeld = codedError{errors.New("somebody else holds the lock"), zk.ErrNodeExists}
+var errHeld = withCode(errors.New("somebody else holds the lock"), zk.ErrNodeExists)
 
-var errDeleted = codedError{errors.New("somebody has deleted the znode that waited for the lock"), zk.ErrSessionExpired}
+var errDeleted = withCode(errors.New("somebody has deleted the znode that waited for the lock"), zk.ErrSessionExpired)
 
 // enter puts this session into the line for a lock. A znode whose creation was not answered is found by its unique name.
-func (a *app) enter(cmd *cobra.Command, c *wire.Client, path string) (me string, token zk.Zxid, err error) {
+func enter(ctx context.Context, c *treeClient, path string) (me string, token zk.Zxid, err error) {
 	unique := "_c_" + uuid() + lockMark
-	err = a.brief(cmd.Context(), func(ctx context.Context) error {
+	err = c.brief(ctx, func(ctx context.Context) error {
 		if err := createParents(ctx, c, path); err != nil {
 			return err
 		}
 		mode := zk.Container
-		if a.legacy {
+		if c.legacy {
 			mode = zk.Persistent
 		}
 		for {
@@ -94,7 +93,7 @@ func lockNumber(name string) int64 {
 }
 
 // queue waits until me is first in line.
-func (a *app) queue(ctx context.Context, c *wire.Client, path, me string, try bool) error {
+func queue(ctx context.Context, c *treeClient, path, me string, try bool) error {
 	name := me[strings.LastIndexByte(me, '/')+1:]
 	mine := lockNumber(name)
 	if mine < 0 { // ZooKeeper's counter has overflowed
@@ -141,4 +140,43 @@ func held(ctx context.Context, err error) error {
 		return errHeld
 	}
 	return err
+}
+
+// listContenders returns the holders and the waiters of a lock, in their order.
+func listContenders(ctx context.Context, c *treeClient, path string) ([]contender, error) {
+	names, _, err := c.Children(ctx, path)
+	if err != nil {
+		return nil, err
+	}
+	others := []recipes.Part{recipes.PartReader, recipes.PartWriter, recipes.PartCandidate}
+	names = slices.DeleteFunc(names, func(n string) bool {
+		return lockNumber(n) < 0 && !slices.Contains(others, recipes.PartOf(n))
+	})
+	slices.SortFunc(names, func(a, b string) int { return cmp.Compare(sequence(a), sequence(b)) })
+	list, shared := []contender{}, true
+	for some := range slices.Chunk(names, dumpBatch) {
+		paths := make([]string, len(some))
+		for i, name := range some {
+			paths[i] = strings.TrimSuffix(path, "/") + "/" + name
+		}
+		results, err := c.datas(ctx, paths)
+		if err != nil {
+			return nil, err
+		}
+		for i, r := range results {
+			if r.Code == zk.ErrNoNode { // it has just gone
+				continue
+			}
+			reads := recipes.PartOf(some[i]) == recipes.PartReader
+			shared = shared && reads
+			list = append(list, contender{
+				Holds:   (len(list) == 0 || shared) && r.Stat.EphemeralOwner != 0,
+				Since:   r.Stat.Ctime.UTC(),
+				Session: r.Stat.EphemeralOwner.String(),
+				Data:    strings.ToValidUTF8(string(r.Data), "\uFFFD"),
+				Name:    some[i],
+			})
+		}
+	}
+	return list, nil
 }

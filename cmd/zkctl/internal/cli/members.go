@@ -10,7 +10,6 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/zk/zk/wire"
 	"github.com/spf13/cobra"
 )
 
@@ -23,6 +22,13 @@ type server struct {
 	Clients string `json:"clients,omitempty"` // host:port
 
 	line string
+}
+
+// ensembleCommands show the servers and change the members.
+type ensembleCommands struct {
+	conn   *connector
+	out    *printer
+	events *eventPrinter
 }
 
 // serversOf reads a configuration: "server.N=HOST:PORT:PORT:ROLE;CLIENT" a line, and "#name.N=ID" for members whose id is no
@@ -62,7 +68,7 @@ func serversOf(config string) (list []server, version string) {
 	return list, version
 }
 
-func (a *app) configCommand() *cobra.Command {
+func (g *ensembleCommands) configCommand() *cobra.Command {
 	var clients, watch, withStat bool
 	cmd := &cobra.Command{
 		Use:   "config [-c] [-w] [-s]",
@@ -70,15 +76,15 @@ func (a *app) configCommand() *cobra.Command {
 		Long:  "Print the ensemble's configuration, in the form that ZooKeeper's clients read.",
 		Args:  arguments(0, 0),
 	}
-	cmd.RunE = a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+	cmd.RunE = g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
 		text, st, err := c.Config(ctx)
 		if err != nil {
 			return err
 		}
 		list, version := serversOf(text)
 		switch {
-		case a.output == "json":
-			err = a.printJSON(struct {
+		case g.out.output == "json":
+			err = g.out.printJSON(struct {
 				Version string    `json:"version"`
 				Servers []server  `json:"servers"`
 				Stat    *jsonStat `json:"stat"`
@@ -90,21 +96,21 @@ func (a *app) configCommand() *cobra.Command {
 					addrs = append(addrs, s.Clients)
 				}
 			}
-			err = a.print(version + " " + strings.Join(addrs, ",") + "\n")
+			err = g.out.print(version + " " + strings.Join(addrs, ",") + "\n")
 		default:
 			if withStat {
 				text += "\n" + strings.TrimSuffix(statText(st), "\n")
 			}
-			err = a.print(text + "\n")
+			err = g.out.print(text + "\n")
 		}
 		if err != nil || !watch {
 			return err
 		}
-		if strings.Contains(a.servers, "/") {
+		if strings.Contains(g.conn.servers, "/") {
 			return usagef("-w: the configuration is outside of the chroot: give --server without one")
 		}
-		_, _, ch, err := c.GetW(a.lasting(cmd), "/zookeeper/config")
-		return a.hear(cmd, ch, err)
+		_, _, ch, err := c.GetW(g.events.lasting(cmd), "/zookeeper/config")
+		return g.events.hear(cmd, ch, err)
 	})
 	flags := cmd.Flags()
 	flags.BoolVarP(&clients, "clients", "c", false, "print only the version and the addresses for clients")
@@ -113,7 +119,7 @@ func (a *app) configCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) reconfigCommand() *cobra.Command {
+func (g *ensembleCommands) reconfigCommand() *cobra.Command {
 	var add, remove, members, version, file string
 	var withStat bool
 	cmd := &cobra.Command{
@@ -127,7 +133,7 @@ func (a *app) reconfigCommand() *cobra.Command {
 		Example: "  zkctl reconfig -remove 3 -add 'server.4=10.0.0.4:2888:3888;2181'",
 		Args:    arguments(0, 0),
 	}
-	cmd.RunE = a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+	cmd.RunE = g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
 		from := int64(-1)
 		if version != "" {
 			v, err := strconv.ParseInt(strings.TrimPrefix(version, "0x"), 16, 64)
@@ -155,7 +161,7 @@ func (a *app) reconfigCommand() *cobra.Command {
 		split := func(s string) []string {
 			return strings.FieldsFunc(s, func(r rune) bool { return r == ',' })
 		}
-		return a.reconfigure(ctx, c, split(add), split(remove), split(members), from, withStat)
+		return g.reconfigure(ctx, c, split(add), split(remove), split(members), from, withStat)
 	})
 	flags := cmd.Flags()
 	flags.StringVar(&add, "add", "", "`servers` to add or to change")
@@ -167,23 +173,23 @@ func (a *app) reconfigCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) reconfigure(ctx context.Context, c *wire.Client, add, remove, members []string, from int64, withStat bool) error {
+func (g *ensembleCommands) reconfigure(ctx context.Context, c *treeClient, add, remove, members []string, from int64, withStat bool) error {
 	text, st, err := c.Reconfig(ctx, add, remove, members, from)
 	if err != nil {
 		return err
 	}
-	if a.output == "json" {
+	if g.out.output == "json" {
 		list, _ := serversOf(text)
-		return a.printJSON(list)
+		return g.out.printJSON(list)
 	}
 	if text += "\n"; withStat {
 		text += statText(st)
 	}
-	return a.print(text)
+	return g.out.print(text)
 }
 
-func (a *app) membersCommand() *cobra.Command {
-	list := func(ctx context.Context, c *wire.Client) ([]server, error) {
+func (g *ensembleCommands) membersCommand() *cobra.Command {
+	list := func(ctx context.Context, c *treeClient) ([]server, error) {
 		text, _, err := c.Config(ctx)
 		list, _ := serversOf(text)
 		return list, err
@@ -198,18 +204,18 @@ func (a *app) membersCommand() *cobra.Command {
 		Example: "  zkctl members\n" +
 			"  zkctl members remove c --auth digest:super:secret",
 		Args: arguments(0, 0),
-		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
 			members, err := list(ctx, c)
 			if err != nil {
 				return err
 			}
-			if a.output == "json" {
-				return a.printJSON(append([]server{}, members...))
+			if g.out.output == "json" {
+				return g.out.printJSON(append([]server{}, members...))
 			}
 			if len(members) == 0 {
-				fmt.Fprintln(a.err, "zkctl: a server alone has no list of members")
+				g.out.notef("a server alone has no list of members")
 			}
-			return a.table("ID\tROLE\tMEMBERS AT\tCLIENTS AT", func(w *tabwriter.Writer) {
+			return g.out.table("ID\tROLE\tMEMBERS AT\tCLIENTS AT", func(w *tabwriter.Writer) {
 				for _, m := range members {
 					fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", m.ID, m.Role, m.Addr, orDash(m.Clients))
 				}
@@ -225,7 +231,7 @@ func (a *app) membersCommand() *cobra.Command {
 		Example: "  zkctl members add d=10.0.0.4:7001\n" +
 			"  zkctl members add --observer e=10.0.0.5:7001",
 		Args: arguments(1, 1),
-		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
 			id, addr, ok := strings.Cut(args[0], "=")
 			addr, client, _ := strings.Cut(addr, ";")
 			if host, port, err := net.SplitHostPort(addr); err == nil && ok && host != "" { // one port, as zk's members have
@@ -246,14 +252,14 @@ func (a *app) membersCommand() *cobra.Command {
 			if client != "" {
 				line += ";" + client
 			}
-			return a.reconfigure(ctx, c, []string{line}, nil, nil, -1, false)
+			return g.reconfigure(ctx, c, []string{line}, nil, nil, -1, false)
 		}),
 	}
 	add.Flags().BoolVar(&observer, "observer", false, "add it without a vote")
-	change := func(use, short string, do func(ctx context.Context, c *wire.Client, m server) error) *cobra.Command {
+	change := func(use, short string, do func(ctx context.Context, c *treeClient, m server) error) *cobra.Command {
 		return &cobra.Command{
 			Use: use + " ID", Short: short, Args: arguments(1, 1),
-			RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+			RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
 				members, err := list(ctx, c)
 				if err != nil {
 					return err
@@ -266,7 +272,7 @@ func (a *app) membersCommand() *cobra.Command {
 				return usagef("there is no member %q", args[0])
 			}),
 			ValidArgsFunction: func(cmd *cobra.Command, args []string, typed string) (ids []string, _ cobra.ShellCompDirective) {
-				ctx, cancel, c, err := a.dial(a.contextOf(cmd))
+				ctx, cancel, c, err := g.conn.dial(contextOf(cmd))
 				if err == nil && len(args) == 0 {
 					defer cancel()
 					members, _ := list(ctx, c)
@@ -279,14 +285,14 @@ func (a *app) membersCommand() *cobra.Command {
 		}
 	}
 	cmd.AddCommand(add,
-		change("remove", "Remove a member for good", func(ctx context.Context, c *wire.Client, m server) error {
-			return a.reconfigure(ctx, c, nil, []string{m.Number}, nil, -1, false)
+		change("remove", "Remove a member for good", func(ctx context.Context, c *treeClient, m server) error {
+			return g.reconfigure(ctx, c, nil, []string{m.Number}, nil, -1, false)
 		}),
-		change("promote", "Give an observer a vote", func(ctx context.Context, c *wire.Client, m server) error {
+		change("promote", "Give an observer a vote", func(ctx context.Context, c *treeClient, m server) error {
 			if m.Role != "observer" {
 				return usagef("%s has a vote already", m.ID)
 			}
-			return a.reconfigure(ctx, c, []string{strings.Replace(m.line, ":observer", ":participant", 1)}, nil, nil, -1, false)
+			return g.reconfigure(ctx, c, []string{strings.Replace(m.line, ":observer", ":participant", 1)}, nil, nil, -1, false)
 		}))
 	return cmd
 }

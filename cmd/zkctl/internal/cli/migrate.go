@@ -5,55 +5,87 @@ package cli
 import (
 	"context"
 	"fmt"
+	"io"
 	"strings"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/wire"
 )
 
-// migration copies a subtree from one ensemble to another.
+// dialer opens the sessions of a migration, also after one has expired.
+type dialer interface {
+	// session returns a live session with the destination. The dialer closes it.
+	session(ctx context.Context) (*treeClient, error)
+	// dialOther opens a new session, which the caller closes. A nil auth means
+	// the identities of the destination.
+	dialOther(ctx context.Context, servers string, auth []string) (*treeClient, error)
+}
+
+// migration copies a subtree from one ensemble to another. It runs once.
 type migration struct {
-	a        *app
-	source   string   // the servers to copy from, "" for files
-	auth     []string // who the command is there
-	from, to *wire.Client
-	root     string
-	prune    bool
-	followed bool // all changes until the end are to be copied
-	pace     *pace
+	source     string   // the servers to copy from, "" for files
+	auth       []string // the identities to use at the source
+	dest       string   // the servers to copy to
+	root       string
+	prune      bool // delete what the source does not have
+	following  bool // keep copying changes until the context is canceled
+	verifyOnly bool // only compare
+	pace       *pace
 
-	known map[string]bool   // the paths that there were at --from when it was read last
-	lists map[string]listed // their access control lists
-
-	fromQuotas, toQuotas quotas
-
-	// What it copies, if that comes from files and not from a server.
+	// What to copy, if it comes from files and not from a server.
 	stored []*record
 	limits map[string]string
+
+	dialer      dialer
+	report      reporter
+	out         io.Writer                   // receives the differences
+	confirm     func(question string) error // is asked before data is overwritten
+	onInterrupt func()                      // is called when following stops and the last changes are copied
+
+	from, to             *treeClient
+	fromQuotas, toQuotas quotas
+	followed             bool              // all changes until the end are to be copied
+	known                map[string]bool   // the paths that the source had when it was last read
+	lists                map[string]listed // their access control lists
 }
+
+// run copies the subtree and then compares both sides. The error wraps
+// errDiffers if they differ.
+func (m *migration) run(ctx context.Context) error {
+	m.lists = map[string]listed{}
+	defer m.close()
+	if err := m.connect(ctx); err != nil {
+		return err
+	}
+	if m.verifyOnly {
+		return m.verify(ctx, false)
+	}
+	return m.copyTree(ctx)
+}
+
+// target wraps the current session with the destination.
+func (m *migration) target() target { return target{m.to, m.report} }
 
 func here(path string) string { return path }
 
 // connect opens a session with each of the two ensembles, unless there is a live one, and reaches their quotas.
 func (m *migration) connect(ctx context.Context) error {
-	_, cancel, c, err := m.a.dial(ctx)
+	c, err := m.dialer.session(ctx)
 	if err != nil {
 		return err
 	}
-	cancel()
 	m.to = c
 	if m.toQuotas.c == nil || m.toQuotas.c.Err() != nil {
-		if m.toQuotas, err = m.a.quotasOf(ctx, c, m.a.servers, nil); err != nil {
+		if m.toQuotas, err = m.quotasOf(ctx, c, m.dest, nil); err != nil {
 			return err
 		}
 	}
 	if m.source != "" && (m.from == nil || m.from.Err() != nil) {
-		if m.from, err = m.a.dialOther(ctx, m.source, m.auth); err != nil {
+		if m.from, err = m.dialer.dialOther(ctx, m.source, m.auth); err != nil {
 			return fmt.Errorf("--from: %w", err)
 		}
 	}
 	if m.source != "" && (m.fromQuotas.c == nil || m.fromQuotas.c.Err() != nil) {
-		if m.fromQuotas, err = m.a.quotasOf(ctx, m.from, m.source, m.auth); err != nil {
+		if m.fromQuotas, err = m.quotasOf(ctx, m.from, m.source, m.auth); err != nil {
 			return fmt.Errorf("--from: %w", err)
 		}
 	}
@@ -61,36 +93,36 @@ func (m *migration) connect(ctx context.Context) error {
 }
 
 func (m *migration) close() {
-	for _, c := range [...]*wire.Client{m.from, m.fromQuotas.c, m.toQuotas.c} {
+	for _, c := range [...]*treeClient{m.from, m.fromQuotas.c, m.toQuotas.c} {
 		if c != nil && c != m.to {
 			c.Close()
 		}
 	}
 }
 
-// run copies, and follows if asked to.
-func (m *migration) run(ctx context.Context, follow, yes bool) error {
+// copyTree copies, and follows if asked to.
+func (m *migration) copyTree(ctx context.Context) error {
 	f := &follower{m: m}
 	var limits *plan
 	copy := func() error {
-		todo, err := m.difference(ctx, follow)
+		todo, err := m.difference(ctx, m.following)
 		if err != nil {
 			return err
 		}
 		if limits, err = m.quotas(ctx); err != nil {
 			return err
 		}
-		if err := m.a.agree(yes, todo, limits); err != nil {
+		if err := agree(m.confirm, todo, limits); err != nil {
 			return err
 		}
-		if err := m.a.apply(ctx, m.to, todo); err != nil {
+		if err := m.target().apply(ctx, todo); err != nil {
 			return err
 		}
-		fmt.Fprintf(m.a.err, "zkctl: %d changes copied\n", len(todo.changes))
+		m.report.notef("%d changes copied", len(todo.changes))
 		return nil
 	}
 	var err error
-	if follow { // from before anything is read
+	if m.following { // from before anything is read
 		if f.w, err = m.from.Watch(context.WithoutCancel(ctx), m.root, zk.WatchSubtree); err != nil {
 			return err
 		}
@@ -103,8 +135,8 @@ func (m *migration) run(ctx context.Context, follow, yes bool) error {
 	if err != nil {
 		return err
 	}
-	if follow {
-		fmt.Fprintln(m.a.err, "zkctl: following; an interrupt ends it")
+	if m.following {
+		m.report.notef("following; an interrupt ends it")
 		if err := m.follow(ctx, f); err != nil {
 			return err
 		}
@@ -114,7 +146,7 @@ func (m *migration) run(ctx context.Context, follow, yes bool) error {
 		}
 	}
 	// They are last, since they might refuse what comes in another order than it came there.
-	if err := m.a.apply(ctx, m.toQuotas.c, limits); err != nil {
+	if err := (target{m.toQuotas.c, m.report}).apply(ctx, limits); err != nil {
 		return fmt.Errorf("quotas: %w", err)
 	}
 	return m.verify(ctx, true)
@@ -125,11 +157,11 @@ func (m *migration) quotas(ctx context.Context) (*plan, error) {
 	want := m.limits
 	if m.from != nil {
 		var err error
-		if want, err = m.fromQuotas.read(ctx, m.a, m.root); err != nil {
+		if want, err = m.fromQuotas.read(ctx, m.root); err != nil {
 			return nil, fmt.Errorf("--from: %w", err)
 		}
 	}
-	have, err := m.toQuotas.read(ctx, m.a, m.root)
+	have, err := m.toQuotas.read(ctx, m.root)
 	if err != nil {
 		return nil, err
 	}
@@ -140,11 +172,12 @@ func (m *migration) quotas(ctx context.Context) (*plan, error) {
 func (m *migration) difference(ctx context.Context, following bool) (*plan, error) {
 	list := m.stored
 	if m.from != nil {
-		p, err := &picture{a: m.a, c: m.from, root: m.root, lists: m.lists, pace: m.pace}, error(nil)
+		p := &picture{report: m.report, c: m.from, root: m.root, lists: m.lists, pace: m.pace}
+		var err error
 		if following {
 			err = p.readAll(ctx)
 		} else {
-			p, err = m.a.capture(ctx, m.from, m.root, false, m.lists, m.pace)
+			err = p.capture(ctx)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("--from: %w", err)
@@ -155,7 +188,7 @@ func (m *migration) difference(ctx context.Context, following bool) (*plan, erro
 			m.known[r.Path] = true
 		}
 	}
-	return m.a.plan(ctx, m.to, m.root, list, here, m.prune)
+	return m.target().plan(ctx, m.root, list, here, m.prune)
 }
 
 // verify compares the two subtrees, and prints what would make them the same. At the end of a migration sequential znodes get the
@@ -163,12 +196,12 @@ func (m *migration) difference(ctx context.Context, following bool) (*plan, erro
 func (m *migration) verify(ctx context.Context, migrated bool) error {
 	todo, err := m.difference(ctx, false)
 	if err == nil && m.followed && len(todo.changes) > 0 { // no watch tells of access control lists
-		if err = m.a.apply(ctx, m.to, todo); err == nil {
+		if err = m.target().apply(ctx, todo); err == nil {
 			todo, err = m.difference(ctx, false)
 		}
 	}
 	if err == nil && migrated {
-		err = m.a.advance(ctx, m.to, todo.counts)
+		err = m.target().advance(ctx, todo.counts)
 	}
 	if err != nil {
 		return err
@@ -179,10 +212,10 @@ func (m *migration) verify(ctx context.Context, migrated bool) error {
 	}
 	todo.changes = append(todo.changes, limits.changes...)
 	if len(todo.changes) == 0 {
-		fmt.Fprintln(m.a.err, "zkctl: both are the same")
+		m.report.notef("both are the same")
 		return nil
 	}
-	if err := m.a.print(todo.text()); err != nil {
+	if _, err := io.WriteString(m.out, todo.text()); err != nil {
 		return err
 	}
 	return fmt.Errorf("%w: %d changes are missing, such as %s", errDiffers, len(todo.changes), strings.TrimSpace(todo.changes[0].text))

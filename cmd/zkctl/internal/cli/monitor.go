@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -17,11 +18,18 @@ import (
 	"github.com/zk/zk"
 )
 
+// monitor asks servers for four-letter words, which need no session.
+type monitor struct {
+	addrs   []string
+	timeout time.Duration
+	tls     tlsFiles
+}
+
 // word asks one server for a four-letter word.
-func (a *app) word(ctx context.Context, addr, word string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, min(a.timeout, 5*time.Second))
+func (m *monitor) word(ctx context.Context, addr, word string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, min(m.timeout, 5*time.Second))
 	defer cancel()
-	conf, err := a.tls.client()
+	conf, err := m.tls.client()
 	if err != nil {
 		return "", err
 	}
@@ -34,39 +42,34 @@ func (a *app) word(ctx context.Context, addr, word string) (string, error) {
 		nc, err = d.DialContext(ctx, "tcp", addr)
 	}
 	if err != nil {
-		return "", codedError{err, zk.ErrUnavailable}
+		return "", withCode(err, zk.ErrUnavailable)
 	}
 	defer nc.Close()
 	defer context.AfterFunc(ctx, func() { nc.Close() })()
 	if _, err := io.WriteString(nc, word); err != nil {
-		return "", codedError{err, zk.ErrUnavailable}
+		return "", withCode(err, zk.ErrUnavailable)
 	}
 	b, err := io.ReadAll(nc)
 	switch {
 	case err != nil && len(b) == 0:
-		return "", codedError{err, zk.ErrUnavailable}
+		return "", withCode(err, zk.ErrUnavailable)
 	case strings.Contains(string(b), "is not in the whitelist"):
 		return "", fmt.Errorf("the server does not answer the word %s: allow it with zkctl serve --words, wire.Server.Words or ZooKeeper's 4lw.commands.whitelist", word)
 	case strings.Contains(string(b), "not currently serving requests"):
-		return "", codedError{errors.New("it has no quorum, or has just started"), zk.ErrNotReadOnly}
+		return "", withCode(errors.New("it has no quorum, or has just started"), zk.ErrNotReadOnly)
 	}
 	return string(b), nil
 }
 
 // each asks all servers of --server at once.
-func (a *app) each(ctx context.Context, word string) (addrs, answers []string, errs []error, err error) {
-	cfg, err := a.clientConfig()
-	if err != nil {
-		return nil, nil, nil, err
-	}
-	addrs = cfg.Servers
-	answers, errs = make([]string, len(addrs)), make([]error, len(addrs))
+func (m *monitor) each(ctx context.Context, word string) (answers []string, errs []error) {
+	answers, errs = make([]string, len(m.addrs)), make([]error, len(m.addrs))
 	var all sync.WaitGroup
-	for i, addr := range addrs {
-		all.Go(func() { answers[i], errs[i] = a.word(ctx, addr, word) })
+	for i, addr := range m.addrs {
+		all.Go(func() { answers[i], errs[i] = m.word(ctx, addr, word) })
 	}
 	all.Wait()
-	return addrs, answers, errs, nil
+	return answers, errs
 }
 
 // serverStatus is what a server says of itself.
@@ -84,13 +87,10 @@ type serverStatus struct {
 }
 
 // statuses asks each server of --server how it is. Each error names its server.
-func (a *app) statuses(ctx context.Context) ([]serverStatus, []error, error) {
-	addrs, answers, errs, err := a.each(ctx, "srvr")
-	if err != nil {
-		return nil, nil, err
-	}
-	list := make([]serverStatus, len(addrs))
-	for i, addr := range addrs {
+func (m *monitor) statuses(ctx context.Context) ([]serverStatus, []error) {
+	answers, errs := m.each(ctx, "srvr")
+	list := make([]serverStatus, len(m.addrs))
+	for i, addr := range m.addrs {
 		s := &list[i]
 		s.Server = addr
 		if errs[i] != nil {
@@ -107,7 +107,7 @@ func (a *app) statuses(ctx context.Context) ([]serverStatus, []error, error) {
 			}
 		}
 	}
-	return list, errs, nil
+	return list, errs
 }
 
 // sessionInfo is a session as the words cons and dump show it.
@@ -168,4 +168,34 @@ func readDump(text string, of func(id string) *sessionInfo) {
 			of(word)
 		}
 	}
+}
+
+// sessions lists the sessions by id. Each server knows only its own connections,
+// so all of them are asked.
+func (m *monitor) sessions(ctx context.Context) ([]*sessionInfo, error) {
+	cons, errs := m.each(ctx, "cons")
+	sessions := map[string]*sessionInfo{}
+	of := func(id string) *sessionInfo {
+		if sessions[id] == nil {
+			sessions[id] = &sessionInfo{ID: id}
+		}
+		return sessions[id]
+	}
+	for i, addr := range m.addrs {
+		if errs[i] != nil {
+			return nil, fmt.Errorf("%s: %w", addr, errs[i])
+		}
+		readConnections(cons[i], addr, of)
+	}
+	dump, err := m.word(ctx, m.addrs[0], "dump")
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", m.addrs[0], err)
+	}
+	readDump(dump, of)
+	list := []*sessionInfo{}
+	for _, s := range sessions {
+		list = append(list, s)
+	}
+	slices.SortFunc(list, func(a, b *sessionInfo) int { return strings.Compare(a.ID, b.ID) })
+	return list, nil
 }

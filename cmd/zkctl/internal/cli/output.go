@@ -16,6 +16,19 @@ import (
 	"github.com/zk/zk"
 )
 
+// printer owns the output. Data goes to out and everything else to err, so that
+// a script can read the former.
+type printer struct {
+	out, err io.Writer
+	output   string    // the format: text, json or raw
+	shown    time.Time // when progress was last shown
+}
+
+// notef prints a line for the user that is not data.
+func (p *printer) notef(format string, args ...any) {
+	fmt.Fprintf(p.err, "zkctl: %s\n", fmt.Sprintf(format, args...))
+}
+
 // jsonStat is a Stat as --output json prints it.
 type jsonStat struct {
 	Czxid          string `json:"czxid"`
@@ -44,21 +57,21 @@ type jsonZnode struct {
 	Stat     *jsonStat `json:"stat,omitempty"`
 }
 
-func (a *app) printJSON(v any) error {
-	e := json.NewEncoder(a.out)
+func (p *printer) printJSON(v any) error {
+	e := json.NewEncoder(p.out)
 	e.SetEscapeHTML(false)
 	return e.Encode(v)
 }
 
 // progress shows how far a long command is, in one line of a terminal; "" takes it away.
-func (a *app) progress(text string) {
-	if a.err != os.Stderr || !isTerminalFile(os.Stderr) || text != "" && time.Since(a.shown) < 200*time.Millisecond {
+func (p *printer) progress(text string) {
+	if p.err != os.Stderr || !isTerminalFile(os.Stderr) || text != "" && time.Since(p.shown) < 200*time.Millisecond {
 		return
 	}
-	if text != "" || !a.shown.IsZero() {
-		fmt.Fprintf(a.err, "\r\x1b[K%s", text)
+	if text != "" || !p.shown.IsZero() {
+		fmt.Fprintf(p.err, "\r\x1b[K%s", text)
 	}
-	a.shown = time.Now()
+	p.shown = time.Now()
 }
 
 func statText(st zk.Stat) string {
@@ -76,12 +89,12 @@ func statText(st zk.Stat) string {
 	return b.String()
 }
 
-func (a *app) printNames(names []string, st *zk.Stat) error {
-	if a.output == "json" {
+func (p *printer) printNames(names []string, st *zk.Stat) error {
+	if p.output == "json" {
 		if st == nil {
-			return a.printJSON(append([]string{}, names...))
+			return p.printJSON(append([]string{}, names...))
 		}
-		return a.printJSON(struct {
+		return p.printJSON(struct {
 			Children []string  `json:"children"`
 			Stat     *jsonStat `json:"stat"`
 		}{append([]string{}, names...), toJSON(*st)})
@@ -94,12 +107,12 @@ func (a *app) printNames(names []string, st *zk.Stat) error {
 	if st != nil {
 		b.WriteString(statText(*st))
 	}
-	_, err := b.WriteTo(a.out)
+	_, err := b.WriteTo(p.out)
 	return err
 }
 
-func (a *app) printZnode(path string, data []byte, st zk.Stat, withStat bool) error {
-	if a.output == "json" {
+func (p *printer) printZnode(path string, data []byte, st zk.Stat, withStat bool) error {
+	if p.output == "json" {
 		z := jsonZnode{Path: path, Stat: toJSON(st)}
 		if data != nil {
 			text := string(data)
@@ -108,51 +121,51 @@ func (a *app) printZnode(path string, data []byte, st zk.Stat, withStat bool) er
 			}
 			z.Data = &text
 		}
-		return a.printJSON(z)
+		return p.printJSON(z)
 	}
-	if a.output == "text" && !bytes.HasSuffix(data, []byte("\n")) {
+	if p.output == "text" && !bytes.HasSuffix(data, []byte("\n")) {
 		data = append(data, '\n')
 	}
-	if _, err := a.out.Write(data); err != nil || !withStat {
+	if _, err := p.out.Write(data); err != nil || !withStat {
 		return err
 	}
-	_, err := io.WriteString(a.out, statText(st))
+	_, err := io.WriteString(p.out, statText(st))
 	return err
 }
 
-func (a *app) printStat(path string, st zk.Stat) error {
-	if a.output == "json" {
-		return a.printJSON(struct {
+func (p *printer) printStat(path string, st zk.Stat) error {
+	if p.output == "json" {
+		return p.printJSON(struct {
 			Path string    `json:"path"`
 			Stat *jsonStat `json:"stat"`
 		}{path, toJSON(st)})
 	}
-	_, err := io.WriteString(a.out, statText(st))
+	_, err := io.WriteString(p.out, statText(st))
 	return err
 }
 
-func (a *app) printPath(path string, st zk.Stat) error {
-	if a.output == "json" && a.legacy { // the answer had no Stat
-		return a.printJSON(struct {
+func (p *printer) printPath(path string, st zk.Stat, hasStat bool) error {
+	if p.output == "json" && !hasStat {
+		return p.printJSON(struct {
 			Path string `json:"path"`
 		}{path})
 	}
-	if a.output == "json" {
-		return a.printStat(path, st)
+	if p.output == "json" {
+		return p.printStat(path, st)
 	}
-	_, err := fmt.Fprintln(a.out, path)
+	_, err := fmt.Fprintln(p.out, path)
 	return err
 }
 
-func (a *app) printEvent(ev zk.Event) error {
-	if a.output == "json" {
-		return a.printJSON(struct {
+func (p *printer) printEvent(ev zk.Event) error {
+	if p.output == "json" {
+		return p.printJSON(struct {
 			Type string `json:"type"`
 			Path string `json:"path"`
 			Zxid string `json:"zxid,omitempty"`
 		}{ev.Type.String(), ev.Path, zxidText(ev.Zxid)})
 	}
-	_, err := fmt.Fprintln(a.out, ev.Type, ev.Path, zxidText(ev.Zxid))
+	_, err := fmt.Fprintln(p.out, ev.Type, ev.Path, zxidText(ev.Zxid))
 	return err
 }
 
@@ -165,15 +178,15 @@ func zxidText(z zk.Zxid) string {
 }
 
 // print writes data, which goes to the standard output alone.
-func (a *app) print(text string) error {
-	_, err := io.WriteString(a.out, text)
+func (p *printer) print(text string) error {
+	_, err := io.WriteString(p.out, text)
 	return err
 }
 
 // table prints lines in columns, with a heading if somebody reads along.
-func (a *app) table(heading string, rows func(*tabwriter.Writer)) error {
-	w := tabwriter.NewWriter(a.out, 0, 0, 2, ' ', 0)
-	if a.out == os.Stdout && isTerminalFile(os.Stdout) {
+func (p *printer) table(heading string, rows func(*tabwriter.Writer)) error {
+	w := tabwriter.NewWriter(p.out, 0, 0, 2, ' ', 0)
+	if p.out == os.Stdout && isTerminalFile(os.Stdout) {
 		fmt.Fprintln(w, heading)
 	}
 	rows(w)

@@ -67,3 +67,14 @@ func (p *pace) within(d time.Duration, some int) int {
 	}
 	return min(some, max(int(d/p.each), 1))
 }
+
+// newPace returns a limit of rate znodes a second. A rate of 0 is no limit.
+func newPace(rate int) (*pace, error) {
+	switch {
+	case rate < 0 || rate > int(time.Second):
+		return nil, usagef("--rate %d: it is a number of znodes a second, or 0", rate)
+	case rate == 0:
+		return nil, nil
+	}
+	return &pace{each: time.Second / time.Duration(rate)}, nil
+}

@@ -20,8 +20,8 @@ type pemBlock struct {
 // marker is the first or last line of a block, or was meant to be: word processors make long dashes, and copies lack some.
 var marker = regexp.MustCompile(`^[-–—]+(BEGIN|END) [A-Z0-9 ]+[-–—]`)
 
-// blocks returns all PEM blocks, and an error where there is one that cannot be read: package pem would pass over it.
-func (f textFile) blocks() (list []pemBlock, err error) {
+// parseBlocks returns all PEM blocks, and an error where there is one that cannot be read: package pem would pass over it.
+func parseBlocks(f textFile) (list []pemBlock, err error) {
 	begin := 0 // the line of the block that has not ended
 	var open strings.Builder
 	for i, line := range strings.Split(f.text, "\n") {
@@ -58,9 +58,9 @@ func (f textFile) blocks() (list []pemBlock, err error) {
 	return list, nil
 }
 
-// certificates returns all certificates of a file, of which there is at least one. Keys and the like may stand beside them.
-func (f textFile) certificates() (list []*x509.Certificate, err error) {
-	blocks, err := f.blocks()
+// parseCertificates returns all certificates of a file, of which there is at least one. Keys and the like may stand beside them.
+func parseCertificates(f textFile) (list []*x509.Certificate, err error) {
+	blocks, err := parseBlocks(f)
 	if err != nil {
 		return nil, err
 	}
@@ -82,9 +82,9 @@ func (f textFile) certificates() (list []*x509.Certificate, err error) {
 	return list, nil
 }
 
-// key returns the first private key of a file.
-func (f textFile) key() (*pem.Block, error) {
-	blocks, err := f.blocks()
+// parseKey returns the first private key of a file.
+func parseKey(f textFile) (*pem.Block, error) {
+	blocks, err := parseBlocks(f)
 	if err != nil {
 		return nil, err
 	}
@@ -102,11 +102,11 @@ func (f textFile) key() (*pem.Block, error) {
 
 // pair returns a certificate, with those between it and its authority, and its key.
 func pair(cert, key textFile) (tls.Certificate, error) {
-	list, err := cert.certificates()
+	list, err := parseCertificates(cert)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	private, err := key.key()
+	private, err := parseKey(key)
 	if err != nil {
 		return tls.Certificate{}, err
 	}

@@ -58,7 +58,7 @@ func TestBundles(t *testing.T) {
 			must(t, os.WriteFile(name, []byte(c.text), 0o600))
 			f, err := readText(name)
 			if err == nil {
-				list, e := f.certificates()
+				list, e := parseCertificates(f)
 				if err = e; err == nil && (len(list) != 2 || !list[0].Equal(first.cert) || !list[1].Equal(second.cert)) {
 					t.Errorf("read %d certificates", len(list))
 				}

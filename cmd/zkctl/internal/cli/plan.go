@@ -17,6 +17,12 @@ import (
 	"github.com/zk/zk/wire"
 )
 
+// target is the ensemble that plans are made for and applied to.
+type target struct {
+	c      *treeClient
+	report reporter
+}
+
 // plan is what has to be done to a tree until it is as records say.
 type plan struct {
 	changes    []change
@@ -36,6 +42,9 @@ func (p *plan) add(size int, text string, op wire.Op) {
 	p.changes = append(p.changes, change{op: op, text: text, size: size + 200})
 }
 
+// len returns the number of changes.
+func (p *plan) len() int { return len(p.changes) }
+
 // text lists the steps, one a line.
 func (p *plan) text() string {
 	var b strings.Builder
@@ -46,9 +55,9 @@ func (p *plan) text() string {
 }
 
 // plan compares the records, each at its place, with the tree. With prune, what else is below root is to go.
-func (a *app) plan(ctx context.Context, c *wire.Client, root string, list []*record, place func(string) string, prune bool) (*plan, error) {
+func (t target) plan(ctx context.Context, root string, list []*record, place func(string) string, prune bool) (*plan, error) {
 	p := &plan{counts: map[string]int64{}}
-	there := &picture{a: a, c: c, bare: !slices.ContainsFunc(list, func(r *record) bool { return len(r.ACL) > 0 }), znodes: map[string]*record{}}
+	there := &picture{report: t.report, c: t.c, bare: !slices.ContainsFunc(list, func(r *record) bool { return len(r.ACL) > 0 }), znodes: map[string]*record{}}
 	wanted, above := map[string]bool{}, map[string]bool{}
 	for _, r := range list {
 		wanted[place(r.Path)] = true
@@ -61,7 +70,7 @@ func (a *app) plan(ctx context.Context, c *wire.Client, root string, list []*rec
 	if err := there.read(ctx, slices.Collect(maps.Keys(wanted))); err != nil {
 		return nil, err
 	}
-	parents := &picture{a: a, c: c, bare: true, znodes: map[string]*record{}}
+	parents := &picture{report: t.report, c: t.c, bare: true, znodes: map[string]*record{}}
 	if err := parents.read(ctx, slices.Collect(maps.Keys(above))); err != nil {
 		return nil, err
 	}
@@ -101,17 +110,17 @@ func (a *app) plan(ctx context.Context, c *wire.Client, root string, list []*rec
 			acl, _ := r.acl()
 			p.overwrites++
 			lists = append(lists, change{text: "setAcl " + path, alone: func(ctx context.Context) error {
-				_, err := c.SetACL(ctx, path, acl, zk.AnyVersion)
+				_, err := t.c.SetACL(ctx, path, acl, zk.AnyVersion)
 				return err
 			}})
 		}
 	}
 	if prune {
-		now, err := a.subtree(ctx, c, root)
+		now, err := t.c.subtree(ctx, root)
 		if err != nil && !errors.Is(err, zk.ErrNoNode) {
 			return nil, err
 		}
-		if err := a.planDeletes(ctx, c, p, slices.DeleteFunc(now, func(path string) bool { return wanted[path] })); err != nil {
+		if err := t.planDeletes(ctx, p, slices.DeleteFunc(now, func(path string) bool { return wanted[path] })); err != nil {
 			return nil, err
 		}
 	}
@@ -120,8 +129,8 @@ func (a *app) plan(ctx context.Context, c *wire.Client, root string, list []*rec
 }
 
 // planDeletes adds the deletion of those paths that are there, ephemeral znodes not among them.
-func (a *app) planDeletes(ctx context.Context, c *wire.Client, p *plan, paths []string) error {
-	there := &picture{a: a, c: c, bare: true, znodes: map[string]*record{}}
+func (t target) planDeletes(ctx context.Context, p *plan, paths []string) error {
+	there := &picture{report: t.report, c: t.c, bare: true, znodes: map[string]*record{}}
 	if err := there.read(ctx, paths); err != nil {
 		return err
 	}
@@ -135,21 +144,21 @@ func (a *app) planDeletes(ctx context.Context, c *wire.Client, p *plan, paths []
 }
 
 // agree asks before anything that is there is changed or deleted, unless yes was said.
-func (a *app) agree(yes bool, plans ...*plan) error {
+func agree(confirm func(question string) error, plans ...*plan) error {
 	changes, overwrites := 0, 0
 	for _, p := range plans {
 		changes += len(p.changes)
 		overwrites += p.overwrites
 	}
-	if overwrites == 0 || yes {
+	if overwrites == 0 {
 		return nil
 	}
-	return a.confirm(fmt.Sprintf("%d changes, of which %d change or delete what is there. Go on?", changes, overwrites))
+	return confirm(fmt.Sprintf("%d changes, of which %d change or delete what is there. Go on?", changes, overwrites))
 }
 
 // apply makes the changes, in as few transactions as there can be.
-func (a *app) apply(ctx context.Context, c *wire.Client, p *plan) error {
-	defer a.progress("")
+func (t target) apply(ctx context.Context, p *plan) error {
+	defer t.report.progress("")
 	for done := 0; done < len(p.changes); {
 		next := p.changes[done:]
 		n, size := 0, 0
@@ -157,7 +166,7 @@ func (a *app) apply(ctx context.Context, c *wire.Client, p *plan) error {
 			size += next[n].size
 			n++
 		}
-		err := a.brief(ctx, func(ctx context.Context) error {
+		err := t.c.brief(ctx, func(ctx context.Context) error {
 			if n == 0 {
 				n = 1
 				return next[0].alone(ctx)
@@ -166,29 +175,29 @@ func (a *app) apply(ctx context.Context, c *wire.Client, p *plan) error {
 			for i := range ops {
 				ops[i] = next[i].op
 			}
-			_, err := c.Txn(ctx, ops...)
+			_, err := t.c.Txn(ctx, ops...)
 			return err
 		})
 		if err != nil {
 			return fmt.Errorf("after %d of %d changes: %w; run it again to go on", done, len(p.changes), err)
 		}
 		done += n
-		a.progress(fmt.Sprintf("%d of %d changes", done, len(p.changes)))
+		t.report.progress(fmt.Sprintf("%d of %d changes", done, len(p.changes)))
 	}
-	return a.advance(ctx, c, p.counts)
+	return t.advance(ctx, p.counts)
 }
 
 // advance makes sure that the next sequential children come after those that were ever there. Their number is how many children a
 // znode ever had, so some are created and deleted at once.
-func (a *app) advance(ctx context.Context, c *wire.Client, counts map[string]int64) error {
+func (t target) advance(ctx context.Context, counts map[string]int64) error {
 	for some := range slices.Chunk(slices.Sorted(maps.Keys(counts)), dumpBatch) {
 		missing := make([]int64, len(some))
 		errs := make([]error, len(some))
 		var all sync.WaitGroup
 		for i, path := range some {
 			all.Go(func() {
-				errs[i] = a.brief(ctx, func(ctx context.Context) error {
-					st, there, err := c.Exists(ctx, path)
+				errs[i] = t.c.brief(ctx, func(ctx context.Context) error {
+					st, there, err := t.c.Exists(ctx, path)
 					if there {
 						missing[i] = counts[path] - (int64(st.Cversion)+int64(st.NumChildren))/2
 					}
@@ -210,7 +219,7 @@ func (a *app) advance(ctx context.Context, c *wire.Client, counts map[string]int
 			continue
 		}
 		if len(ops) <= deleteBatch {
-			err := a.brief(ctx, func(ctx context.Context) error { _, err := c.Txn(ctx, ops...); return err })
+			err := t.c.brief(ctx, func(ctx context.Context) error { _, err := t.c.Txn(ctx, ops...); return err })
 			if code := zk.CodeOf(err); err == nil {
 				continue
 			} else if code != zk.ErrNoAuth && code != zk.ErrNoNode {
@@ -218,8 +227,8 @@ func (a *app) advance(ctx context.Context, c *wire.Client, counts map[string]int
 			}
 		}
 		for i, path := range some {
-			if err := a.pass(ctx, c, path, missing[i]); errors.Is(err, zk.ErrNoAuth) {
-				fmt.Fprintf(a.err, "zkctl: sequential znodes below %s begin anew: nobody here may create any\n", path)
+			if err := t.pass(ctx, path, missing[i]); errors.Is(err, zk.ErrNoAuth) {
+				t.report.notef("sequential znodes below %s begin anew: nobody here may create any", path)
 			} else if err != nil {
 				return err
 			}
@@ -238,15 +247,30 @@ func passing(path string, children int64) (ops []wire.Op) {
 }
 
 // pass does so for any number of them.
-func (a *app) pass(ctx context.Context, c *wire.Client, path string, children int64) error {
-	defer a.progress("")
+func (t target) pass(ctx context.Context, path string, children int64) error {
+	defer t.report.progress("")
 	for children > 0 {
 		n := min(children, deleteBatch/2)
-		if err := a.brief(ctx, func(ctx context.Context) error { _, err := c.Txn(ctx, passing(path, n)...); return err }); err != nil {
+		if err := t.c.brief(ctx, func(ctx context.Context) error { _, err := t.c.Txn(ctx, passing(path, n)...); return err }); err != nil {
 			return err
 		}
 		children -= n
-		a.progress(fmt.Sprintf("%s: %d numbers to pass over", path, children))
+		t.report.progress(fmt.Sprintf("%s: %d numbers to pass over", path, children))
 	}
 	return nil
+}
+
+// planRestore plans to put back the records, which are at root and below. If to
+// is not empty, it takes the place of root in their paths.
+func (t target) planRestore(ctx context.Context, list []*record, root, to string, prune bool) (*plan, error) {
+	place := here
+	if to != "" {
+		place = func(path string) string {
+			if path = strings.TrimPrefix(strings.TrimPrefix(path, strings.TrimSuffix(root, "/")), "/"); path == "" {
+				return to
+			}
+			return strings.TrimSuffix(to, "/") + "/" + path
+		}
+	}
+	return t.plan(ctx, place(root), list, place, prune)
 }

@@ -12,29 +12,28 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/wire"
 )
 
 // quotas are all that an ensemble has, which are outside of a chroot.
 type quotas struct {
-	c  *wire.Client
+	c  *treeClient
 	at string // where those are that clients with the chroot would look for in quotaRoot
 }
 
 // quotasOf reaches the quotas of the ensemble that c has a session with.
-func (a *app) quotasOf(ctx context.Context, c *wire.Client, servers string, auth []string) (quotas, error) {
+func (m *migration) quotasOf(ctx context.Context, c *treeClient, servers string, auth []string) (quotas, error) {
 	hosts, chroot, _ := strings.Cut(servers, "/")
 	if chroot = strings.TrimSuffix(chroot, "/"); chroot == "" {
 		return quotas{c, quotaRoot}, nil
 	}
-	c, err := a.dialOther(ctx, hosts, auth)
+	c, err := m.dialer.dialOther(ctx, hosts, auth)
 	return quotas{c, quotaRoot + "/" + chroot}, err
 }
 
 // read returns the limits at root and below, by the path that they are about.
-func (q quotas) read(ctx context.Context, a *app, root string) (map[string]string, error) {
+func (q quotas) read(ctx context.Context, root string) (map[string]string, error) {
 	limits := map[string]string{}
-	paths, err := a.subtree(ctx, q.c, q.at+strings.TrimSuffix(root, "/"))
+	paths, err := q.c.subtree(ctx, q.at+strings.TrimSuffix(root, "/"))
 	if errors.Is(err, zk.ErrNoNode) {
 		return limits, nil
 	} else if err != nil {
@@ -43,7 +42,7 @@ func (q quotas) read(ctx context.Context, a *app, root string) (map[string]strin
 	paths = slices.DeleteFunc(paths, func(path string) bool { return !strings.HasSuffix(path, "/zookeeper_limits") })
 	for batch := range slices.Chunk(paths, dumpBatch) {
 		var results []zk.ReadResult
-		err := a.brief(ctx, func(ctx context.Context) (err error) { results, err = a.datas(ctx, q.c, batch); return err })
+		err := q.c.brief(ctx, func(ctx context.Context) (err error) { results, err = q.c.datas(ctx, batch); return err })
 		if err != nil {
 			return nil, err
 		}

@@ -6,14 +6,20 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/hex"
-	"fmt"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/wire"
 	"github.com/spf13/cobra"
 )
 
-func (a *app) lsCommand() *cobra.Command {
+// znodeCommands read and change znodes, their ACLs and their quotas.
+type znodeCommands struct {
+	conn   *connector
+	out    *printer
+	stdin  *input
+	events *eventPrinter
+}
+
+func (g *znodeCommands) lsCommand() *cobra.Command {
 	var deep, withStat, watch bool
 	var cmd *cobra.Command
 	cmd = &cobra.Command{
@@ -23,24 +29,24 @@ func (a *app) lsCommand() *cobra.Command {
 		Example: "  zkctl ls /\n" +
 			"  zkctl ls -R /app",
 		Args: arguments(1, 1),
-		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
 			if deep {
-				paths, err := a.subtree(ctx, c, args[0])
+				paths, err := c.subtree(ctx, args[0])
 				if err != nil {
 					return err
 				}
-				return a.printNames(paths, nil)
+				return g.out.printNames(paths, nil)
 			}
 			var names []string
 			var st zk.Stat
 			var event <-chan zk.Event
 			var err error
 			if watch {
-				names, st, event, err = c.ChildrenW(a.lasting(cmd), args[0])
+				names, st, event, err = c.ChildrenW(g.events.lasting(cmd), args[0])
 			} else {
 				names, st, err = c.Children(ctx, args[0])
 			}
-			if err == nil && withStat && a.legacy { // the answer has none
+			if err == nil && withStat && g.conn.legacy { // the answer has none
 				st, _, err = c.Exists(ctx, args[0])
 			}
 			if err != nil {
@@ -50,12 +56,12 @@ func (a *app) lsCommand() *cobra.Command {
 			if !withStat {
 				shown = nil
 			}
-			if err := a.printNames(names, shown); err != nil || !watch {
+			if err := g.out.printNames(names, shown); err != nil || !watch {
 				return err
 			}
-			return a.hear(cmd, event, nil)
+			return g.events.hear(cmd, event, nil)
 		}),
-		ValidArgsFunction: a.complete,
+		ValidArgsFunction: g.conn.complete,
 	}
 	cmd.Flags().BoolVarP(&deep, "recursive", "R", false, "list PATH and everything below it, with full paths")
 	cmd.Flags().BoolVarP(&withStat, "stat", "s", false, "also print the znode's Stat")
@@ -63,7 +69,7 @@ func (a *app) lsCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) getCommand() *cobra.Command {
+func (g *znodeCommands) getCommand() *cobra.Command {
 	var withStat, watch, encode, dump bool
 	var cmd *cobra.Command
 	cmd = &cobra.Command{
@@ -75,7 +81,7 @@ func (a *app) getCommand() *cobra.Command {
 			"  zkctl get -s /app/config\n" +
 			"  zkctl get -o raw /app/logo > logo.png",
 		Args: arguments(1, 1),
-		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
 			if encode && dump {
 				return usagef("-b and -x: one of them")
 			}
@@ -84,7 +90,7 @@ func (a *app) getCommand() *cobra.Command {
 			var event <-chan zk.Event
 			var err error
 			if watch {
-				data, st, event, err = c.GetW(a.lasting(cmd), args[0])
+				data, st, event, err = c.GetW(g.events.lasting(cmd), args[0])
 			} else {
 				data, st, err = c.Get(ctx, args[0])
 			}
@@ -96,12 +102,12 @@ func (a *app) getCommand() *cobra.Command {
 			case dump:
 				data = []byte(hex.Dump(data))
 			}
-			if err := a.printZnode(args[0], data, st, withStat); err != nil || !watch {
+			if err := g.out.printZnode(args[0], data, st, withStat); err != nil || !watch {
 				return err
 			}
-			return a.hear(cmd, event, nil)
+			return g.events.hear(cmd, event, nil)
 		}),
-		ValidArgsFunction: a.complete,
+		ValidArgsFunction: g.conn.complete,
 	}
 	cmd.Flags().BoolVarP(&withStat, "stat", "s", false, "also print the znode's Stat")
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, watchHelp)
@@ -110,43 +116,43 @@ func (a *app) getCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) statCommand() *cobra.Command {
+func (g *znodeCommands) statCommand() *cobra.Command {
 	var watch bool
 	var cmd *cobra.Command
 	cmd = &cobra.Command{
 		Use:   "stat [-w] PATH",
 		Short: "Print the versions, times and size of a znode",
 		Args:  arguments(1, 1),
-		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
 			var st zk.Stat
 			var ok bool
 			var event <-chan zk.Event
 			var err error
 			if watch {
-				st, ok, event, err = c.ExistsW(a.lasting(cmd), args[0])
+				st, ok, event, err = c.ExistsW(g.events.lasting(cmd), args[0])
 			} else {
 				st, ok, err = c.Exists(ctx, args[0])
 			}
 			if err == nil && ok {
-				err = a.printStat(args[0], st)
+				err = g.out.printStat(args[0], st)
 			}
 			switch {
 			case err != nil:
 				return err
 			case watch: // also for a znode to come
-				return a.hear(cmd, event, nil)
+				return g.events.hear(cmd, event, nil)
 			case !ok:
 				return &zk.Error{Op: "stat", Path: args[0], Code: zk.ErrNoNode}
 			}
 			return nil
 		}),
-		ValidArgsFunction: a.complete,
+		ValidArgsFunction: g.conn.complete,
 	}
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, watchHelp)
 	return cmd
 }
 
-func (a *app) watchCommand() *cobra.Command {
+func (g *znodeCommands) watchCommand() *cobra.Command {
 	var kind string
 	var count int
 	cmd := &cobra.Command{
@@ -166,10 +172,10 @@ func (a *app) watchCommand() *cobra.Command {
 			if count < 0 {
 				return usagef("--count %d: it must not be negative", count)
 			}
-			if a.legacy {
+			if g.conn.legacy {
 				return usagef("--legacy: servers before ZooKeeper 3.6 have no watches that last")
 			}
-			ctx, cancel, c, err := a.dial(cmd.Context())
+			ctx, cancel, c, err := g.conn.dial(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -182,7 +188,7 @@ func (a *app) watchCommand() *cobra.Command {
 				return err
 			}
 			defer w.Close()
-			fmt.Fprintf(a.err, "zkctl: watching %s\n", args[0])
+			g.out.notef("watching %s", args[0])
 			seen := 0
 			for ev, err := range w.All() {
 				if err != nil {
@@ -191,7 +197,7 @@ func (a *app) watchCommand() *cobra.Command {
 				if ev.Type == zk.EventSession {
 					continue // the error follows
 				}
-				if err := a.printEvent(ev); err != nil {
+				if err := g.out.printEvent(ev); err != nil {
 					return err
 				}
 				if seen++; seen == count {
@@ -200,7 +206,7 @@ func (a *app) watchCommand() *cobra.Command {
 			}
 			return nil
 		},
-		ValidArgsFunction: a.complete,
+		ValidArgsFunction: g.conn.complete,
 	}
 	cmd.Flags().StringVar(&kind, "kind", "subtree", "what to watch: node, subtree or children")
 	cmd.Flags().IntVar(&count, "count", 0, "stop after this many changes; 0 means never")

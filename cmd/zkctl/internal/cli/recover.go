@@ -12,7 +12,7 @@ import (
 )
 
 // recoverCommand makes a new ensemble of what the last survivor of an old one has.
-func recoverCommand(a *app) *cobra.Command {
+func (g *localCommands) recoverCommand() *cobra.Command {
 	var id string
 	cmd := &cobra.Command{
 		Use:   "recover FROM DIR",
@@ -26,15 +26,15 @@ func recoverCommand(a *app) *cobra.Command {
 		Example: "  zkctl recover /var/lib/zk /var/lib/zk-new",
 		Args:    arguments(2, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			log := slog.New(slog.NewTextHandler(a.err, &slog.HandlerOptions{Level: slog.LevelError}))
+			log := slog.New(slog.NewTextHandler(g.out.err, &slog.HandlerOptions{Level: slog.LevelError}))
 			found, err := zk.Recover(cmd.Context(), args[0], zk.Config{ID: id, Dir: args[1], Logger: log})
 			if err != nil {
 				return err
 			}
-			if a.output == "json" {
-				return a.printJSON(found)
+			if g.out.output == "json" {
+				return g.out.printJSON(found)
 			}
-			_, err = fmt.Fprintf(a.out, "recovered %d znodes, last written %s, zxid %v, term %d, index %d\n",
+			_, err = fmt.Fprintf(g.out.out, "recovered %d znodes, last written %s, zxid %v, term %d, index %d\n",
 				found.Znodes, found.Time.UTC().Format(time.RFC3339), found.Zxid, found.Term, found.Index)
 			return err
 		},

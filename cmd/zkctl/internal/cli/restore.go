@@ -6,14 +6,20 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/zk/zk"
 	"github.com/spf13/cobra"
 )
 
-func (a *app) backupCommand() *cobra.Command {
+// jobCommands may run for long: locks, backups and migrations.
+type jobCommands struct {
+	conn            *connector
+	out             *printer
+	stdin           *input
+	letInterruptsBe func()
+}
+
+func (g *jobCommands) backupCommand() *cobra.Command {
 	var bare bool
 	var pace func() (*pace, error)
 	cmd := &cobra.Command{
@@ -31,29 +37,32 @@ func (a *app) backupCommand() *cobra.Command {
 			if len(args) > 1 {
 				root = args[1]
 			}
-			p, err := a.takePicture(cmd, root, bare, pace)
+			p, err := g.takePicture(cmd, root, bare, pace)
 			if err != nil {
 				return err
 			}
 			if !p.settled {
-				fmt.Fprintln(a.err, "zkctl: the backup is whole, but not of one moment: the tree changes too fast, or --legacy is on")
+				g.out.notef("the backup is whole, but not of one moment: the tree changes too fast, or --legacy is on")
 			}
-			if err := a.writeFile(args[0], func(w io.Writer) error { return p.write(w, true) }); err != nil {
+			if err := writeFile(args[0], g.out.out, func(w io.Writer) error { return p.write(w, true) }); err != nil {
 				return err
 			}
-			fmt.Fprintf(a.err, "zkctl: %d znodes\n", len(p.znodes))
+			g.out.notef("%d znodes", p.len())
 			return nil
 		},
 	}
 	cmd.Flags().BoolVar(&bare, "no-acl", false, bareHelp)
 	pace = paceFlag(cmd, "")
-	cmd.ValidArgsFunction = a.completeAfterFile
+	cmd.ValidArgsFunction = g.conn.completeAfterFile
 	return cmd
 }
 
+// transferWatchBuffer has room for the events that arrive while a tree is read.
+const transferWatchBuffer = 1 << 18
+
 const bareHelp = "leave out access control lists, so that putting the znodes back keeps those that are there"
 
-func (a *app) exportCommand() *cobra.Command {
+func (g *jobCommands) exportCommand() *cobra.Command {
 	var bare bool
 	var pace func() (*pace, error)
 	cmd := &cobra.Command{
@@ -68,13 +77,13 @@ func (a *app) exportCommand() *cobra.Command {
 			if len(args) > 0 {
 				root = args[0]
 			}
-			p, err := a.takePicture(cmd, root, bare, pace)
+			p, err := g.takePicture(cmd, root, bare, pace)
 			if err != nil {
 				return err
 			}
-			return p.write(a.out, false)
+			return p.write(g.out.out, false)
 		},
-		ValidArgsFunction: a.complete,
+		ValidArgsFunction: g.conn.complete,
 	}
 	cmd.Flags().BoolVar(&bare, "no-acl", false, bareHelp)
 	pace = paceFlag(cmd, "")
@@ -82,22 +91,17 @@ func (a *app) exportCommand() *cobra.Command {
 }
 
 // takePicture is capture with a session that has room for what changes meanwhile.
-func (a *app) takePicture(cmd *cobra.Command, root string, bare bool, pace func() (*pace, error)) (*picture, error) {
+func (g *jobCommands) takePicture(cmd *cobra.Command, root string, bare bool, pace func() (*pace, error)) (*picture, error) {
 	at, err := pace()
 	if err != nil {
 		return nil, err
 	}
-	a.watchBuffer = 1 << 18
-	_, cancel, c, err := a.dial(cmd.Context())
+	g.conn.watchBuffer = transferWatchBuffer
+	c, err := g.conn.session(cmd.Context())
 	if err != nil {
 		return nil, err
 	}
-	cancel()
-	var lists map[string]listed
-	if !bare {
-		lists = map[string]listed{}
-	}
-	return a.capture(cmd.Context(), c, root, bare, lists, at)
+	return dumpTree(cmd.Context(), c, root, bare, at, g.out)
 }
 
 // putting is how records are put into the tree.
@@ -112,7 +116,7 @@ func (p *putting) flags(cmd *cobra.Command) {
 	cmd.Flags().BoolVarP(&p.yes, "yes", "y", false, "do not ask before changing or deleting znodes")
 }
 
-func (a *app) restoreCommand() *cobra.Command {
+func (g *jobCommands) restoreCommand() *cobra.Command {
 	p := &putting{}
 	cmd := &cobra.Command{
 		Use:   "restore [--to PATH] [--delete] [--dry-run] [--yes] FILE [PATH]",
@@ -125,7 +129,7 @@ func (a *app) restoreCommand() *cobra.Command {
 			"  zkctl restore --delete last-night.gz /app",
 		Args: arguments(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			b, err := a.readFile(args[0])
+			b, err := readFile(args[0], g.stdin.in)
 			if err != nil {
 				return err
 			}
@@ -141,16 +145,16 @@ func (a *app) restoreCommand() *cobra.Command {
 					return &zk.Error{Op: "restore", Path: root, Code: zk.ErrNoNode, Err: fmt.Errorf("%s has nothing there", args[0])}
 				}
 			}
-			return a.put(cmd, root, list, p)
+			return g.put(cmd, root, list, p)
 		},
 	}
 	p.flags(cmd)
-	cmd.ValidArgsFunction = a.completeAfterFile
+	cmd.ValidArgsFunction = g.conn.completeAfterFile
 	cmd.Flags().BoolVar(&p.prune, "delete", false, "delete znodes that the backup does not have, except ephemeral ones")
 	return cmd
 }
 
-func (a *app) importCommand() *cobra.Command {
+func (g *jobCommands) importCommand() *cobra.Command {
 	p := &putting{}
 	cmd := &cobra.Command{
 		Use:   "import [--to PATH] [--dry-run] [--yes] FILE",
@@ -163,7 +167,7 @@ func (a *app) importCommand() *cobra.Command {
 			"  zkctl import --to /copy app.json",
 		Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			b, err := a.readFile(args[0])
+			b, err := readFile(args[0], g.stdin.in)
 			if err != nil {
 				return err
 			}
@@ -178,7 +182,7 @@ func (a *app) importCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("%s: %w", args[0], err)
 			}
-			return a.put(cmd, "/", list, p)
+			return g.put(cmd, "/", list, p)
 		},
 	}
 	p.flags(cmd)
@@ -186,42 +190,35 @@ func (a *app) importCommand() *cobra.Command {
 }
 
 // put makes the tree below root as the records say.
-func (a *app) put(cmd *cobra.Command, root string, list []*record, p *putting) error {
-	place := func(path string) string { return path }
+func (g *jobCommands) put(cmd *cobra.Command, root string, list []*record, p *putting) error {
 	if p.to != "" {
 		if err := zk.ValidPath(p.to); err != nil {
 			return usagef("--to: %w", err)
 		}
-		place = func(path string) string {
-			if path = strings.TrimPrefix(strings.TrimPrefix(path, strings.TrimSuffix(root, "/")), "/"); path == "" {
-				return p.to
-			}
-			return strings.TrimSuffix(p.to, "/") + "/" + path
-		}
 	}
-	_, cancel, c, err := a.dial(cmd.Context())
+	c, err := g.conn.session(cmd.Context())
 	if err != nil {
 		return err
 	}
-	cancel()
-	todo, err := a.plan(cmd.Context(), c, place(root), list, place, p.prune)
+	dest := target{c: c, report: g.out}
+	todo, err := dest.planRestore(cmd.Context(), list, root, p.to, p.prune)
 	if err != nil {
 		return err
 	}
 	if p.dry {
-		return a.print(todo.text())
+		return g.out.print(todo.text())
 	}
-	if err := a.agree(p.yes, todo); err != nil {
+	if err := agree(g.stdin.confirmUnless(p.yes), todo); err != nil {
 		return err
 	}
-	if err := a.apply(cmd.Context(), c, todo); err != nil {
+	if err := dest.apply(cmd.Context(), todo); err != nil {
 		return err
 	}
-	fmt.Fprintf(a.err, "zkctl: %d znodes, %d changes\n", len(list), len(todo.changes))
+	g.out.notef("%d znodes, %d changes", len(list), todo.len())
 	return nil
 }
 
-func (a *app) migrateCommand() *cobra.Command {
+func (g *jobCommands) migrateCommand() *cobra.Command {
 	var from string
 	var auth, dirs []string
 	var follow, verify, prune, yes bool
@@ -242,7 +239,12 @@ func (a *app) migrateCommand() *cobra.Command {
 			"  zkctl --server new:2181 migrate --from-dir /var/lib/zookeeper",
 		Args: arguments(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			m := &migration{a: a, root: "/", prune: prune, lists: map[string]listed{}}
+			m := &migration{
+				source: from, auth: auth, dest: g.conn.servers, root: "/",
+				prune: prune, following: follow, verifyOnly: verify,
+				dialer: g.conn, report: g.out, out: g.out.out,
+				confirm: g.stdin.confirmUnless(yes), onInterrupt: g.letInterruptsBe,
+			}
 			if len(args) > 0 {
 				m.root = args[0]
 			}
@@ -250,7 +252,7 @@ func (a *app) migrateCommand() *cobra.Command {
 				return usagef("usage: zkctl %s", cmd.Use)
 			}
 			if dirs != nil {
-				t, err := a.readStopped(dirs)
+				t, err := readStopped(dirs, g.out)
 				if err != nil {
 					return fmt.Errorf("--from-dir: %w", err)
 				}
@@ -259,23 +261,15 @@ func (a *app) migrateCommand() *cobra.Command {
 				}
 				m.limits = t.limits(m.root)
 			}
-			if follow && a.legacy {
+			if follow && g.conn.legacy {
 				return usagef("--legacy: servers before ZooKeeper 3.6 do not tell what changes")
 			}
 			var err error
 			if m.pace, err = pace(); err != nil {
 				return err
 			}
-			a.watchBuffer = 1 << 18
-			m.source, m.auth = from, auth
-			defer m.close()
-			if err := m.connect(cmd.Context()); err != nil {
-				return err
-			}
-			if verify {
-				return m.verify(cmd.Context(), false)
-			}
-			return m.run(cmd.Context(), follow, yes)
+			g.conn.watchBuffer = transferWatchBuffer
+			return m.run(cmd.Context())
 		},
 	}
 	flags := cmd.Flags()
@@ -294,12 +288,6 @@ func (a *app) migrateCommand() *cobra.Command {
 func paceFlag(cmd *cobra.Command, from string) func() (*pace, error) {
 	rate := cmd.Flags().Int("rate", readRate, "how many `znodes` a second to read"+from+", so that writers hardly notice; 0 for as many as possible")
 	return func() (*pace, error) {
-		switch {
-		case *rate < 0 || *rate > int(time.Second):
-			return nil, usagef("--rate %d: it is a number of znodes a second, or 0", *rate)
-		case *rate == 0:
-			return nil, nil
-		}
-		return &pace{each: time.Second / time.Duration(*rate)}, nil
+		return newPace(*rate)
 	}
 }

@@ -159,7 +159,7 @@ func TestPaceFlag(t *testing.T) {
 		p, err := pace()
 		got := time.Duration(0)
 		if p != nil {
-			got = p.each
+			got = time.Second / time.Duration(p.within(time.Second, 1<<30))
 		} else if err != nil {
 			got = -1
 		}

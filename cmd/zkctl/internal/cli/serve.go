@@ -99,8 +99,7 @@ func (f *serveFlags) serve(ctx context.Context, out, errOut io.Writer) (err erro
 	if advice := f.hostless(); advice != "" {
 		log.Warn(advice)
 	}
-	f.certs.log = log
-	f.certs.current() // says what has expired
+	f.certs.start(log)
 	idle := time.NewTicker(lookIdle)
 	defer idle.Stop()
 	list, err := f.seats(ctx, log)
@@ -167,7 +166,7 @@ func (f *serveFlags) serve(ctx context.Context, out, errOut io.Writer) (err erro
 			}
 			return fmt.Errorf("the client port has ended: %w", err)
 		case <-idle.C:
-			f.certs.current()
+			f.certs.refresh()
 		case <-ctx.Done():
 			return nil
 		}

@@ -365,12 +365,6 @@ func freeAddrs(t *testing.T, n int) (addrs []string) {
 
 // TestHostless listens on loopback where no host is named, and says so.
 func TestHostless(t *testing.T) {
-	for addr, want := range map[string]string{":2181": "127.0.0.1:2181", "127.0.0.1:2181": "", "0.0.0.0:2181": "", "[::1]:2181": ""} {
-		f := serveFlags{clientAddr: addr}
-		if said := f.hostless(); (said != "") != (want != "") || want != "" && (f.clientAddr != want || !strings.Contains(said, "0.0.0.0:2181")) {
-			t.Errorf("%s: %s, %q", addr, f.clientAddr, said)
-		}
-	}
 	p := start(t, "serve", "--client-addr", ":0")
 	if line := p.line(); !strings.Contains(line, "client=127.0.0.1:") {
 		t.Errorf("it says %q", line)

@@ -14,7 +14,13 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func serveCommand(a *app) *cobra.Command {
+// localCommands run a member or work on its files. They need no session.
+type localCommands struct {
+	out   *printer
+	stdin *input
+}
+
+func (g *localCommands) serveCommand() *cobra.Command {
 	f := &serveFlags{}
 	cmd := &cobra.Command{
 		Use:   "serve [flags]",
@@ -29,7 +35,7 @@ func serveCommand(a *app) *cobra.Command {
 			if err := f.check(cmd.Flags().Changed); err != nil {
 				return err
 			}
-			return f.serve(cmd.Context(), a.out, a.err)
+			return f.serve(cmd.Context(), g.out.out, g.out.err)
 		},
 	}
 	flags := cmd.Flags()
@@ -71,7 +77,7 @@ func serveCommand(a *app) *cobra.Command {
 }
 
 // secretCommand makes what --secret-file wants.
-func secretCommand(a *app) *cobra.Command {
+func (g *localCommands) secretCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "secret",
 		Short: "Print a new secret for serve --secret-file",
@@ -80,14 +86,14 @@ func secretCommand(a *app) *cobra.Command {
 		Example: "  zkctl secret > secret",
 		Args:    arguments(0, 0),
 		RunE: func(*cobra.Command, []string) error {
-			_, err := fmt.Fprintln(a.out, transport.NewSecret())
+			_, err := fmt.Fprintln(g.out.out, transport.NewSecret())
 			return err
 		},
 	}
 }
 
 // digestCommand makes what --super-digest wants, and ACLs.
-func digestCommand(a *app) *cobra.Command {
+func (g *localCommands) digestCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "digest [USER:PASSWORD]",
 		Short: "Hash a password for ACLs and for serve --super-digest",
@@ -101,7 +107,7 @@ func digestCommand(a *app) *cobra.Command {
 			if len(args) > 0 {
 				text = args[0]
 			} else {
-				line, err := bufio.NewReader(a.in).ReadString('\n')
+				line, err := bufio.NewReader(g.stdin.in).ReadString('\n')
 				if err != nil && err != io.EOF {
 					return err
 				}
@@ -110,7 +116,7 @@ func digestCommand(a *app) *cobra.Command {
 			if user, _, ok := strings.Cut(text, ":"); !ok || user == "" {
 				return usagef("it is user:password")
 			}
-			_, err := fmt.Fprintln(a.out, zk.DigestID(text))
+			_, err := fmt.Fprintln(g.out.out, zk.DigestID(text))
 			return err
 		},
 	}

@@ -225,11 +225,7 @@ func (f *serveFlags) checkTLS() error {
 	case f.secretFile != "" && f.id == "":
 		return usagef("--secret-file needs --id")
 	}
-	f.certs.id = f.id
-	return f.certs.load(certFiles{
-		cert: textFile{name: f.tls.cert}, key: textFile{name: f.tls.key}, clientCA: textFile{name: f.tls.ca}, peerCA: textFile{name: f.peerCA},
-		secret: textFile{name: f.secretFile},
-	})
+	return f.certs.open(f.id, f.tls, f.peerCA, f.secretFile)
 }
 
 func (f *serveFlags) logger(w io.Writer) *slog.Logger {

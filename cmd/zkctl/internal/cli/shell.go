@@ -16,25 +16,41 @@ import (
 
 	"github.com/peterh/liner"
 	"github.com/zk/zk"
-	"github.com/zk/zk/wire"
 	"github.com/spf13/cobra"
 )
 
+// shell runs many commands, one after the other, in one session.
+type shell struct {
+	conn   *connector
+	out    *printer
+	stdin  *input
+	events *eventPrinter
+
+	life            context.Context // of the program: an interrupt does not cancel it
+	letInterruptsBe func()
+	commands        func() *cobra.Command
+	execute         func(ctx context.Context, args []string) error
+
+	file    string // --file
+	running bool
+	history []string
+}
+
 // runShell reads commands until the input ends: with a line editor on a terminal, and as a script otherwise, which
 // ends at the first command that fails.
-func (a *app) runShell() error {
-	a.shell = true
-	a.letInterruptsBe() // they end a command
-	ctx := a.life
-	if a.file != "" || !isTerminal(a.in) {
-		return a.script(ctx)
+func (s *shell) runShell() error {
+	s.running, s.conn.shared, s.stdin.hasCommands, s.events.background = true, true, true, s.life
+	s.letInterruptsBe() // they end a command
+	ctx := s.life
+	if s.file != "" || !isTerminal(s.stdin.in) {
+		return s.script(ctx)
 	}
 	line := liner.NewLiner()
 	defer line.Close()
-	a.ask = line.Prompt
+	s.stdin.ask = line.Prompt
 	line.SetCtrlCAborts(true)
 	line.SetTabCompletionStyle(liner.TabPrints)
-	line.SetWordCompleter(func(text string, pos int) (string, []string, string) { return a.completeWord(ctx, text, pos) })
+	line.SetWordCompleter(func(text string, pos int) (string, []string, string) { return s.completeWord(ctx, text, pos) })
 	history := historyFile()
 	if f, err := os.Open(history); err == nil {
 		line.ReadHistory(f)
@@ -46,14 +62,14 @@ func (a *app) runShell() error {
 			f.Close()
 		}
 	}()
-	fmt.Fprintf(a.err, "zkctl on %s; help shows the commands, quit ends it\n", a.servers)
+	fmt.Fprintf(s.out.err, "zkctl on %s; help shows the commands, quit ends it\n", s.conn.servers)
 	for {
 		text, err := line.Prompt("zk> ")
 		switch {
 		case errors.Is(err, liner.ErrPromptAborted):
 			continue
 		case errors.Is(err, io.EOF):
-			fmt.Fprintln(a.err)
+			fmt.Fprintln(s.out.err)
 			return nil
 		case err != nil:
 			return err
@@ -64,28 +80,28 @@ func (a *app) runShell() error {
 		}
 		if len(words) > 0 && words[0] != "addauth" { // secrets are not kept
 			line.AppendHistory(text)
-			a.history = append(a.history, text)
+			s.history = append(s.history, text)
 		}
 		if err == nil {
 			if words[0] == "quit" || words[0] == "exit" {
 				return nil
 			}
-			err = a.line(ctx, words)
+			err = s.line(ctx, words)
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		if err != nil {
-			fmt.Fprintf(a.err, "%v\n", err)
+			fmt.Fprintf(s.out.err, "%v\n", err)
 		}
 	}
 }
 
 // script runs the commands of --file, or of the standard input, one by one as they come. A file may be saved as editors on Windows do.
-func (a *app) script(ctx context.Context) error {
-	in := bufio.NewReader(a.in)
-	if a.file != "" {
-		f, err := readText(a.file)
+func (s *shell) script(ctx context.Context) error {
+	in := bufio.NewReader(s.stdin.in)
+	if s.file != "" {
+		f, err := readText(s.file)
 		if err != nil {
 			return err
 		}
@@ -111,7 +127,7 @@ func (a *app) script(ctx context.Context) error {
 			if words[0] == "quit" || words[0] == "exit" {
 				return nil
 			}
-			err = a.line(ctx, words)
+			err = s.line(ctx, words)
 		}
 		if err != nil {
 			return fmt.Errorf("line %d: %w", n, err)
@@ -121,26 +137,26 @@ func (a *app) script(ctx context.Context) error {
 }
 
 // line runs one command of a shell. An interrupt ends it, not the shell.
-func (a *app) line(ctx context.Context, words []string) error {
+func (s *shell) line(ctx context.Context, words []string) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt)
 	defer stop()
-	err := a.execute(ctx, words)
-	if ctx.Err() != nil && isTerminal(a.in) {
+	err := s.execute(ctx, words)
+	if ctx.Err() != nil && isTerminal(s.stdin.in) {
 		return nil
 	}
 	return err
 }
 
-func (a *app) connectCommand() *cobra.Command {
+func (s *shell) connectCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "connect HOST:PORT[,HOST:PORT...][/CHROOT]", Short: "Connect to other servers, in a new session", Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			before := a.servers
-			a.close()
-			a.servers = args[0]
-			_, cancel, _, err := a.dial(cmd.Context())
+			before := s.conn.servers
+			s.conn.close()
+			s.conn.servers = args[0]
+			_, cancel, _, err := s.conn.dial(cmd.Context())
 			if err != nil {
-				a.servers = before
+				s.conn.servers = before
 				return err
 			}
 			cancel()
@@ -149,63 +165,63 @@ func (a *app) connectCommand() *cobra.Command {
 	}
 }
 
-func (a *app) closeCommand() *cobra.Command {
+func (s *shell) closeCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "close", Short: "Close the session, and with it its ephemeral znodes", Args: arguments(0, 0),
-		RunE: func(*cobra.Command, []string) error { a.close(); return nil },
+		RunE: func(*cobra.Command, []string) error { s.conn.close(); return nil },
 	}
 }
 
-func (a *app) historyCommand() *cobra.Command {
+func (s *shell) historyCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "history", Short: "List earlier commands, with their numbers", Args: arguments(0, 0),
 		RunE: func(*cobra.Command, []string) error {
 			var b strings.Builder
-			for i, text := range a.history {
+			for i, text := range s.history {
 				fmt.Fprintf(&b, "%d %s\n", i, text)
 			}
-			return a.print(b.String())
+			return s.out.print(b.String())
 		},
 	}
 }
 
-func (a *app) redoCommand() *cobra.Command {
+func (s *shell) redoCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "redo NUMBER", Short: "Run an earlier command again", Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			n, err := strconv.Atoi(args[0])
-			if err != nil || n < 0 || n >= len(a.history) {
+			if err != nil || n < 0 || n >= len(s.history) {
 				return usagef("there is no command %s: see history", args[0])
 			}
-			words, err := splitWords(a.history[n])
+			words, err := splitWords(s.history[n])
 			if err != nil || words[0] == "redo" {
-				return errors.Join(err, usagef("%q cannot be run again", a.history[n]))
+				return errors.Join(err, usagef("%q cannot be run again", s.history[n]))
 			}
-			return a.execute(cmd.Context(), words)
+			return s.execute(cmd.Context(), words)
 		},
 	}
 }
 
-func (a *app) printWatchesCommand() *cobra.Command {
+func (s *shell) printWatchesCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "printwatches on|off", Short: "Choose whether changes found by -w are printed", Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if args[0] != "on" && args[0] != "off" {
 				return usagef("usage: %s", cmd.Use)
 			}
-			a.quiet.Store(args[0] == "off")
+			s.events.quiet.Store(args[0] == "off")
 			return nil
 		},
 	}
 }
 
-func (a *app) addWatchCommand() *cobra.Command {
+func (s *shell) addWatchCommand() *cobra.Command {
 	var mode string
 	cmd := &cobra.Command{
 		Use:   "addWatch [-m PERSISTENT|PERSISTENT_RECURSIVE] PATH",
 		Short: "Print what happens to a znode, and below it, while you go on",
 		Args:  arguments(1, 1),
-		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+		RunE: s.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
 			kind, ok := map[string]zk.WatchKind{"PERSISTENT": zk.WatchNode, "PERSISTENT_RECURSIVE": zk.WatchSubtree}[strings.ToUpper(mode)]
 			if !ok {
 				return usagef("-m %s: it is PERSISTENT or PERSISTENT_RECURSIVE", mode)
@@ -213,49 +229,49 @@ func (a *app) addWatchCommand() *cobra.Command {
 			if err := c.Ping(ctx); err != nil { // --timeout is about this much; the watch is for long
 				return err
 			}
-			w, err := c.Watch(a.life, args[0], kind)
+			w, err := c.Watch(s.life, args[0], kind)
 			if err != nil {
 				return err
 			}
 			go func() {
 				for ev := range w.Events() {
-					a.tell(ev)
+					s.events.tell(ev)
 				}
 			}()
 			return nil
 		}),
-		ValidArgsFunction: a.complete,
+		ValidArgsFunction: s.conn.complete,
 	}
 	cmd.Flags().StringVarP(&mode, "mode", "m", "PERSISTENT_RECURSIVE", "PERSISTENT for the znode and its list of children alone")
 	return cmd
 }
 
-func (a *app) addAuthCommand() *cobra.Command {
+func (s *shell) addAuthCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "addauth SCHEME CREDENTIAL",
 		Short: "Add an identity, such as digest user:password",
 		Args:  arguments(2, 2),
-		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+		RunE: s.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
 			if err := c.AddAuth(ctx, zk.Auth{Scheme: args[0], Cred: []byte(args[1])}); err != nil {
 				return err
 			}
-			a.auth = append(a.auth, args[0]+":"+args[1]) // for the next session, should this one expire
+			s.conn.auth = append(s.conn.auth, args[0]+":"+args[1]) // for the next session, should this one expire
 			return nil
 		}),
 	}
 }
 
 // completeWord offers commands for the first word of a line, and paths for the others.
-func (a *app) completeWord(ctx context.Context, text string, pos int) (head string, list []string, tail string) {
+func (s *shell) completeWord(ctx context.Context, text string, pos int) (head string, list []string, tail string) {
 	start := strings.LastIndexAny(text[:pos], " \t") + 1
 	head, word, tail := text[:start], text[start:pos], text[pos:]
 	if strings.TrimSpace(head) != "" {
 		if strings.HasPrefix(word, "-") {
 			return head, nil, tail
 		}
-		return head, a.pathsLike(ctx, word), tail
+		return head, s.conn.pathsLike(ctx, word), tail
 	}
-	for _, cmd := range a.commands().Commands() {
+	for _, cmd := range s.commands().Commands() {
 		if strings.HasPrefix(cmd.Name(), word) && !cmd.Hidden {
 			list = append(list, cmd.Name()+" ")
 		}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -15,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func (a *app) wordCommand() *cobra.Command {
+func (g *ensembleCommands) wordCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "4lw WORD",
 		Short: "Send a four-letter word to each server",
@@ -27,10 +26,12 @@ func (a *app) wordCommand() *cobra.Command {
 			if len(args[0]) != 4 {
 				return usagef("%q has not four letters", args[0])
 			}
-			addrs, answers, errs, err := a.each(cmd.Context(), args[0])
+			servers, err := g.conn.monitor()
 			if err != nil {
 				return err
 			}
+			addrs := servers.addrs
+			answers, errs := servers.each(cmd.Context(), args[0])
 			type answer struct {
 				Server string `json:"server"`
 				Answer string `json:"answer"`
@@ -46,17 +47,17 @@ func (a *app) wordCommand() *cobra.Command {
 				}
 				text += strings.TrimSuffix(answers[i], "\n") + "\n"
 			}
-			if a.output == "json" {
-				err = a.printJSON(list)
+			if g.out.output == "json" {
+				err = g.out.printJSON(list)
 			} else {
-				err = a.print(text)
+				err = g.out.print(text)
 			}
 			return errors.Join(append([]error{err}, errs...)...)
 		},
 	}
 }
 
-func (a *app) statusCommand() *cobra.Command {
+func (g *ensembleCommands) statusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
 		Short: "Show how each server is doing",
@@ -67,14 +68,15 @@ func (a *app) statusCommand() *cobra.Command {
 		Example: "  zkctl --server zk1:2181,zk2:2181,zk3:2181 status",
 		Args:    arguments(0, 0),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			list, errs, err := a.statuses(cmd.Context())
+			servers, err := g.conn.monitor()
 			if err != nil {
 				return err
 			}
-			if a.output == "json" {
-				err = a.printJSON(list)
+			list, errs := servers.statuses(cmd.Context())
+			if g.out.output == "json" {
+				err = g.out.printJSON(list)
 			} else {
-				err = a.table("SERVER\tMODE\tZXID\tZNODES\tCONNECTIONS\tLATENCY ms\tVERSION", func(w *tabwriter.Writer) {
+				err = g.out.table("SERVER\tMODE\tZXID\tZNODES\tCONNECTIONS\tLATENCY ms\tVERSION", func(w *tabwriter.Writer) {
 					for _, s := range list {
 						if s.Error != "" {
 							fmt.Fprintf(w, "%s\tdown\t-\t-\t-\t-\t-\n", s.Server)
@@ -89,7 +91,7 @@ func (a *app) statusCommand() *cobra.Command {
 	}
 }
 
-func (a *app) topCommand() *cobra.Command {
+func (g *ensembleCommands) topCommand() *cobra.Command {
 	var every time.Duration
 	var count int
 	cmd := &cobra.Command{
@@ -106,17 +108,18 @@ func (a *app) topCommand() *cobra.Command {
 			defer tick.Stop()
 			var before []serverStatus
 			for n, at := 0, time.Now(); ; n++ {
-				list, _, err := a.statuses(cmd.Context())
+				servers, err := g.conn.monitor()
 				if err != nil {
 					return err
 				}
+				list, _ := servers.statuses(cmd.Context())
 				took := time.Since(at).Seconds()
 				at = time.Now()
 				if n > 0 {
-					if a.out == os.Stdout && isTerminalFile(os.Stdout) {
-						fmt.Fprint(a.out, "\x1b[H\x1b[J")
+					if g.out.out == os.Stdout && isTerminalFile(os.Stdout) {
+						fmt.Fprint(g.out.out, "\x1b[H\x1b[J")
 					}
-					if err := a.showRates(list, before, took); err != nil || n == count {
+					if err := g.out.showRates(list, before, took); err != nil || n == count {
 						return err
 					}
 				}
@@ -135,7 +138,7 @@ func (a *app) topCommand() *cobra.Command {
 }
 
 // showRates prints what servers did in the seconds since they were asked before.
-func (a *app) showRates(list, before []serverStatus, seconds float64) error {
+func (p *printer) showRates(list, before []serverStatus, seconds float64) error {
 	rate := func(now, then string) string {
 		n, err := strconv.ParseInt(now, 0, 64)
 		m, err2 := strconv.ParseInt(then, 0, 64)
@@ -144,7 +147,7 @@ func (a *app) showRates(list, before []serverStatus, seconds float64) error {
 		}
 		return strconv.FormatFloat(float64(n-m)/seconds, 'f', 0, 64)
 	}
-	return a.table("SERVER\tMODE\tREQUESTS/s\tWRITES/s\tWAITING\tCONNECTIONS\tZNODES\tLATENCY ms", func(w *tabwriter.Writer) {
+	return p.table("SERVER\tMODE\tREQUESTS/s\tWRITES/s\tWAITING\tCONNECTIONS\tZNODES\tLATENCY ms", func(w *tabwriter.Writer) {
 		for i, s := range list {
 			mode := s.Mode
 			if s.Error != "" {
@@ -156,7 +159,7 @@ func (a *app) showRates(list, before []serverStatus, seconds float64) error {
 	})
 }
 
-func (a *app) sessionsCommand() *cobra.Command {
+func (g *ensembleCommands) sessionsCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "sessions",
 		Short: "List sessions, with their clients and ephemeral znodes",
@@ -166,37 +169,18 @@ func (a *app) sessionsCommand() *cobra.Command {
 			"dump: zkctl serve --words.",
 		Args: arguments(0, 0),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			addrs, cons, errs, err := a.each(cmd.Context(), "cons")
+			servers, err := g.conn.monitor()
 			if err != nil {
 				return err
 			}
-			sessions := map[string]*sessionInfo{}
-			of := func(id string) *sessionInfo {
-				if sessions[id] == nil {
-					sessions[id] = &sessionInfo{ID: id}
-				}
-				return sessions[id]
-			}
-			for i, addr := range addrs {
-				if errs[i] != nil {
-					return fmt.Errorf("%s: %w", addr, errs[i])
-				}
-				readConnections(cons[i], addr, of)
-			}
-			dump, err := a.word(cmd.Context(), addrs[0], "dump")
+			list, err := servers.sessions(cmd.Context())
 			if err != nil {
-				return fmt.Errorf("%s: %w", addrs[0], err)
+				return err
 			}
-			readDump(dump, of)
-			list := []*sessionInfo{}
-			for _, s := range sessions {
-				list = append(list, s)
+			if g.out.output == "json" {
+				return g.out.printJSON(list)
 			}
-			slices.SortFunc(list, func(a, b *sessionInfo) int { return strings.Compare(a.ID, b.ID) })
-			if a.output == "json" {
-				return a.printJSON(list)
-			}
-			return a.table("SESSION\tTIMEOUT\tCLIENT\tSERVER\tEPHEMERALS", func(w *tabwriter.Writer) {
+			return g.out.table("SESSION\tTIMEOUT\tCLIENT\tSERVER\tEPHEMERALS", func(w *tabwriter.Writer) {
 				for _, s := range list {
 					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", s.ID, orDash(s.Timeout), orDash(s.Client), orDash(s.Server), orDash(strings.Join(s.Ephemerals, " ")))
 				}

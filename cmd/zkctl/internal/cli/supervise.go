@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -30,7 +31,7 @@ const supervisorArg = "__supervise"
 // pollInterval is how often the supervisor looks for processes that remain.
 const pollInterval = 50 * time.Millisecond
 
-var errLost = codedError{errors.New("the lock was lost, so the command was ended"), zk.ErrSessionExpired}
+var errLost = withCode(errors.New("the lock was lost, so the command was ended"), zk.ErrSessionExpired)
 
 // lease bounds how long a command may run. The times are absolute, so that a
 // lease does not grow while it waits in the pipe.
@@ -46,9 +47,17 @@ type order struct {
 	Signal syscall.Signal
 }
 
+// lockedCommand is a program to run under a lease.
+type lockedCommand struct {
+	args           []string // the program's path comes first
+	env            []string
+	stdin          io.Reader
+	stdout, stderr io.Writer
+}
+
 // runSupervised runs a command until all its processes have ended. It passes on
 // the leases that extend or end the first one.
-func (a *app) runSupervised(command, env []string, first lease, leases <-chan lease) error {
+func runSupervised(command lockedCommand, first lease, leases <-chan lease) error {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
@@ -63,9 +72,10 @@ func (a *app) runSupervised(command, env []string, first lease, leases <-chan le
 	}
 	defer w.Close()
 	supervisor := exec.Command(executable())
-	supervisor.Stdin, supervisor.Stdout, supervisor.Stderr, supervisor.Env = a.in, a.out, a.err, env
+	supervisor.Stdin, supervisor.Stdout, supervisor.Stderr = command.stdin, command.stdout, command.stderr
+	supervisor.Env = command.env
 	err = startWithPipe(supervisor, r, func(fd uintptr) []string {
-		return append([]string{os.Args[0], supervisorArg, fmt.Sprint(fd)}, command...)
+		return append([]string{os.Args[0], supervisorArg, fmt.Sprint(fd)}, command.args...)
 	})
 	r.Close()
 	if err != nil {
@@ -110,7 +120,7 @@ func executable() string {
 }
 
 // supervise is the supervisor's main function.
-func (a *app) supervise(pipe string, command []string) error {
+func supervise(pipe string, command []string) error {
 	fd, err := strconv.ParseUint(pipe, 10, 32)
 	if err != nil {
 		return usagef("%s is for zkctl lock alone", supervisorArg)
@@ -144,14 +154,14 @@ func (a *app) supervise(pipe string, command []string) error {
 	child := exec.Command(command[0], command[1:]...)
 	child.Stdin, child.Stdout, child.Stderr = os.Stdin, os.Stdout, os.Stderr
 	if err := child.Start(); err != nil {
-		return usageError{err}
+		return asUsage(err)
 	}
-	return a.enforceLease(tree, child.Process, *first.Lease, orders)
+	return enforceLease(tree, child.Process, *first.Lease, orders)
 }
 
 // enforceLease waits for a command's processes, and stops them when the lease
 // ends.
-func (a *app) enforceLease(tree *processTree, child *os.Process, current lease, orders <-chan order) error {
+func enforceLease(tree *processTree, child *os.Process, current lease, orders <-chan order) error {
 	exited := waitChild(child)
 	expiry := time.NewTimer(time.Until(current.Term))
 	grace := current.Kill.Sub(current.Term)
@@ -187,7 +197,7 @@ func (a *app) enforceLease(tree *processTree, child *os.Process, current lease, 
 			if pause = min(2*pause, time.Second); !told {
 				told = true
 				// A full pipe must not hold up the end of the lease.
-				go fmt.Fprintln(a.err, "zkctl: keeping the lock until the command's background processes end")
+				go fmt.Fprintln(os.Stderr, "zkctl: keeping the lock until the command's background processes end")
 			}
 		}
 		if exited != nil {

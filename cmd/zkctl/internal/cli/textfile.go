@@ -18,7 +18,7 @@ type textFile struct{ name, text string }
 func readText(name string) (textFile, error) {
 	b, err := os.ReadFile(name)
 	if err != nil {
-		return textFile{}, usageError{err}
+		return textFile{}, asUsage(err)
 	}
 	text, err := plainText(name, b)
 	return textFile{name, text}, err

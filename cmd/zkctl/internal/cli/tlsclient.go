@@ -20,7 +20,7 @@ func (f tlsFiles) client() (*tls.Config, error) {
 		if err != nil {
 			return nil, err
 		}
-		list, err := file.certificates()
+		list, err := parseCertificates(file)
 		if err != nil {
 			return nil, err
 		}

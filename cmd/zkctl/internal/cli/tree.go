@@ -7,45 +7,44 @@ import (
 	"fmt"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/wire"
 	"github.com/spf13/cobra"
 )
 
-func (a *app) syncCommand() *cobra.Command {
+func (g *znodeCommands) syncCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:               "sync [PATH]",
 		Short:             "Wait until the server has caught up",
 		Long:              "Wait until the server shows every write that was finished before this command.",
 		Args:              arguments(0, 1),
-		RunE:              a.connected(func(ctx context.Context, c *wire.Client, args []string) error { return c.Sync(ctx) }),
-		ValidArgsFunction: a.complete,
+		RunE:              g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error { return c.Sync(ctx) }),
+		ValidArgsFunction: g.conn.complete,
 	}
 }
 
-func (a *app) countCommand() *cobra.Command {
+func (g *znodeCommands) countCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "getAllChildrenNumber PATH",
 		Short: "Count the znodes below a path",
 		Args:  arguments(1, 1),
-		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
 			n, err := c.Descendants(ctx, args[0])
 			if err != nil {
 				return err
 			}
-			return a.print(fmt.Sprintln(n))
+			return g.out.print(fmt.Sprintln(n))
 		}),
-		ValidArgsFunction: a.complete,
+		ValidArgsFunction: g.conn.complete,
 	}
 }
 
-func (a *app) ephemeralsCommand() *cobra.Command {
+func (g *znodeCommands) ephemeralsCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "getEphemerals [PATH]",
 		Short: "List the ephemeral znodes of this session",
 		Long: "List the ephemeral znodes of this session, or those whose paths begin with PATH. For those of all\n" +
 			"sessions, see zkctl sessions.",
 		Args: arguments(0, 1),
-		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
 			prefix := "/"
 			if len(args) > 0 {
 				prefix = args[0]
@@ -54,19 +53,19 @@ func (a *app) ephemeralsCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.printNames(paths, nil)
+			return g.out.printNames(paths, nil)
 		}),
-		ValidArgsFunction: a.complete,
+		ValidArgsFunction: g.conn.complete,
 	}
 }
 
-func (a *app) removeWatchesCommand() *cobra.Command {
+func (g *znodeCommands) removeWatchesCommand() *cobra.Command {
 	var child, data, any, local bool
 	cmd := &cobra.Command{
 		Use:   "removewatches [-c|-d|-a] [-l] PATH",
 		Short: "Remove this session's watches on a znode",
 		Args:  arguments(1, 1),
-		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
 			kind := zk.WatchTypeAny
 			switch {
 			case child && data || any && (child || data):
@@ -81,7 +80,7 @@ func (a *app) removeWatchesCommand() *cobra.Command {
 			}
 			return c.RemoveWatches(ctx, args[0], kind)
 		}),
-		ValidArgsFunction: a.complete,
+		ValidArgsFunction: g.conn.complete,
 	}
 	cmd.Flags().BoolVarP(&child, "children", "c", false, "only those on its children")
 	cmd.Flags().BoolVarP(&data, "data", "d", false, "only those on its data")

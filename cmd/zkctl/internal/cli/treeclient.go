@@ -10,14 +10,22 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/wire"
 )
 
+// treeClient is a session that also works on whole subtrees.
+type treeClient struct {
+	*wire.Client
+	timeout time.Duration // bounds each request of a long command
+	legacy  bool          // the server may know only the requests of ZooKeeper 3.4
+}
+
 // brief gives one request of a long command --timeout.
-func (a *app) brief(ctx context.Context, fn func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+func (c *treeClient) brief(ctx context.Context, fn func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	return fn(ctx)
 }
@@ -60,12 +68,12 @@ func inParts[T any](list []T, size int, fn func(part []T) error) error {
 
 // subtree lists root and everything below it, parents before their children, directories in byte order. What goes
 // meanwhile may or may not be in it.
-func (a *app) subtree(ctx context.Context, c *wire.Client, root string) ([]string, error) {
-	return a.subtreeAt(ctx, c, root, nil)
+func (c *treeClient) subtree(ctx context.Context, root string) ([]string, error) {
+	return c.subtreeAt(ctx, root, nil)
 }
 
 // subtreeAt is subtree at a pace.
-func (a *app) subtreeAt(ctx context.Context, c *wire.Client, root string, pace *pace) ([]string, error) {
+func (c *treeClient) subtreeAt(ctx context.Context, root string, pace *pace) ([]string, error) {
 	if _, ok, err := c.Exists(ctx, root); err != nil {
 		return nil, err
 	} else if !ok {
@@ -77,14 +85,14 @@ func (a *app) subtreeAt(ctx context.Context, c *wire.Client, root string, pace *
 		var below []string
 		err := inParts(level, readBatch, func(batch []string) error {
 			cost := len(batch) / namesPerZnode
-			if a.legacy { // each takes a request
+			if c.legacy { // each takes a request
 				cost = len(batch)
 			}
 			if err := pace.wait(ctx, cost); err != nil {
 				return err
 			}
 			var results []zk.ReadResult
-			err := a.brief(ctx, func(ctx context.Context) (err error) { results, err = a.children(ctx, c, batch); return err })
+			err := c.brief(ctx, func(ctx context.Context) (err error) { results, err = c.children(ctx, batch); return err })
 			mu.Lock()
 			defer mu.Unlock()
 			for i, r := range results {
@@ -110,8 +118,8 @@ func (a *app) subtreeAt(ctx context.Context, c *wire.Client, root string, pace *
 }
 
 // children lists the children of each path: in one request, where the server can.
-func (a *app) children(ctx context.Context, c *wire.Client, paths []string) ([]zk.ReadResult, error) {
-	if !a.legacy {
+func (c *treeClient) children(ctx context.Context, paths []string) ([]zk.ReadResult, error) {
+	if !c.legacy {
 		reads := make([]zk.ReadRequest, len(paths))
 		for i, p := range paths {
 			reads[i] = zk.ReadRequest{Path: p, Children: true}
@@ -134,11 +142,11 @@ func (a *app) children(ctx context.Context, c *wire.Client, paths []string) ([]z
 }
 
 // datas reads znodes: in one request, where the server can.
-func (a *app) datas(ctx context.Context, c *wire.Client, paths []string) ([]zk.ReadResult, error) {
+func (c *treeClient) datas(ctx context.Context, paths []string) ([]zk.ReadResult, error) {
 	if len(paths) == 0 {
 		return nil, nil
 	}
-	if !a.legacy {
+	if !c.legacy {
 		reads := make([]zk.ReadRequest, len(paths))
 		for i, p := range paths {
 			reads[i] = zk.ReadRequest{Path: p}
@@ -157,7 +165,7 @@ func (a *app) datas(ctx context.Context, c *wire.Client, paths []string) ([]zk.R
 }
 
 // createParents creates the persistent znodes above path that are missing.
-func createParents(ctx context.Context, c *wire.Client, path string) error {
+func createParents(ctx context.Context, c *treeClient, path string) error {
 	for i := 1; i < len(path); i++ {
 		if path[i] != '/' {
 			continue
@@ -171,7 +179,7 @@ func createParents(ctx context.Context, c *wire.Client, path string) error {
 
 // deleteAll deletes the paths, children before their parents. Where somebody else changes the tree meanwhile it looks
 // again, a few times.
-func (a *app) deleteAll(ctx context.Context, c *wire.Client, paths []string, size int) error {
+func (c *treeClient) deleteAll(ctx context.Context, paths []string, size int) error {
 	root := paths[0]
 	for try := 0; ; try++ {
 		slices.Reverse(paths)
@@ -188,7 +196,7 @@ func (a *app) deleteAll(ctx context.Context, c *wire.Client, paths []string, siz
 		if err == nil || try == 10 || !errors.Is(err, zk.ErrNoNode) && !errors.Is(err, zk.ErrNotEmpty) {
 			return err
 		}
-		if paths, err = a.subtree(ctx, c, root); errors.Is(err, zk.ErrNoNode) {
+		if paths, err = c.subtree(ctx, root); errors.Is(err, zk.ErrNoNode) {
 			return nil
 		} else if err != nil {
 			return err

@@ -14,7 +14,7 @@ import (
 const dataHelp = "DATA is text, @FILE for the contents of a file, - for the standard input, or 0x... or base64:... for\n" +
 	"bytes. If your text begins like one of these, write text:... before it."
 
-func (a *app) createCommand() *cobra.Command {
+func (g *znodeCommands) createCommand() *cobra.Command {
 	var sequential, ephemeral, container, parents bool
 	var ttl string
 	cmd := &cobra.Command{
@@ -34,7 +34,7 @@ func (a *app) createCommand() *cobra.Command {
 			"  zkctl create -t 90s /app/maintenance",
 		Args: arguments(1, 3),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if a.legacy && (container || cmd.Flags().Changed("ttl")) {
+			if g.conn.legacy && (container || cmd.Flags().Changed("ttl")) {
 				return usagef("--legacy: servers before ZooKeeper 3.5 have no containers and no times to live")
 			}
 			mode := zk.Persistent
@@ -46,7 +46,7 @@ func (a *app) createCommand() *cobra.Command {
 			var data []byte
 			if len(args) > 1 {
 				var err error
-				if data, err = a.data(args[1]); err != nil {
+				if data, err = g.stdin.data(args[1]); err != nil {
 					return err
 				}
 			}
@@ -65,7 +65,7 @@ func (a *app) createCommand() *cobra.Command {
 				}
 				op = op.WithACL(acl...)
 			}
-			ctx, cancel, c, err := a.dial(cmd.Context())
+			ctx, cancel, c, err := g.conn.dial(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -82,14 +82,14 @@ func (a *app) createCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := a.printPath(r.Path, r.Stat); err != nil {
+			if err := g.out.printPath(r.Path, r.Stat, !g.conn.legacy); err != nil {
 				return err
 			}
-			if given := c.Timeout(); ephemeral && given != a.timeout && !a.told {
-				a.told = true // a shell may create many
-				fmt.Fprintf(a.err, "zkctl: the session's timeout is %v, not %v: the server has its bounds\n", given, a.timeout)
+			if given := c.Timeout(); ephemeral && given != g.conn.timeout && !g.conn.warnedTimeout {
+				g.conn.warnedTimeout = true // a shell may create many
+				g.out.notef("the session's timeout is %v, not %v: the server has its bounds", given, g.conn.timeout)
 			}
-			if ephemeral && !a.shell {
+			if ephemeral && !g.conn.shared {
 				select {
 				case <-cmd.Context().Done():
 				case <-c.Done():
@@ -98,7 +98,7 @@ func (a *app) createCommand() *cobra.Command {
 			}
 			return nil
 		},
-		ValidArgsFunction: a.complete,
+		ValidArgsFunction: g.conn.complete,
 	}
 	flags := cmd.Flags()
 	flags.BoolVarP(&sequential, "sequential", "s", false, "append a number to the name, which grows each time")
@@ -109,7 +109,7 @@ func (a *app) createCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) setCommand() *cobra.Command {
+func (g *znodeCommands) setCommand() *cobra.Command {
 	version := zk.AnyVersion
 	var withStat bool
 	var encoded bool
@@ -128,22 +128,22 @@ func (a *app) setCommand() *cobra.Command {
 			if encoded {
 				text = "base64:" + text
 			}
-			data, err := a.data(text)
+			data, err := g.stdin.data(text)
 			if err != nil {
 				return err
 			}
-			ctx, cancel, c, err := a.dial(cmd.Context())
+			ctx, cancel, c, err := g.conn.dial(cmd.Context())
 			if err != nil {
 				return err
 			}
 			defer cancel()
 			st, err := c.Set(ctx, args[0], data, version)
-			if err != nil || !withStat && a.output != "json" {
+			if err != nil || !withStat && g.out.output != "json" {
 				return err
 			}
-			return a.printStat(args[0], st)
+			return g.out.printStat(args[0], st)
 		},
-		ValidArgsFunction: a.complete,
+		ValidArgsFunction: g.conn.complete,
 	}
 	cmd.Flags().Int32VarP(&version, "version", "v", version, "change it only if its version is this `number`; -1 for any")
 	cmd.Flags().BoolVarP(&withStat, "stat", "s", false, "print the new Stat")
@@ -151,22 +151,22 @@ func (a *app) setCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) deleteCommand() *cobra.Command {
+func (g *znodeCommands) deleteCommand() *cobra.Command {
 	version := zk.AnyVersion
 	cmd := &cobra.Command{
 		Use:   "delete [-v VERSION] PATH",
 		Short: "Delete a znode that has no children",
 		Args:  arguments(1, 1),
-		RunE: a.connected(func(ctx context.Context, c *wire.Client, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
 			return c.Delete(ctx, args[0], version)
 		}),
-		ValidArgsFunction: a.complete,
+		ValidArgsFunction: g.conn.complete,
 	}
 	cmd.Flags().Int32VarP(&version, "version", "v", version, "delete it only if its version is this `number`; -1 for any")
 	return cmd
 }
 
-func (a *app) deleteAllCommand() *cobra.Command {
+func (g *znodeCommands) deleteAllCommand() *cobra.Command {
 	var yes, dry bool
 	batch := deleteBatch
 	cmd := &cobra.Command{
@@ -182,31 +182,31 @@ func (a *app) deleteAllCommand() *cobra.Command {
 			if batch < 1 || batch > 1000 {
 				return usagef("-b %d: from 1 to 1000", batch)
 			}
-			ctx, cancel, c, err := a.dial(cmd.Context())
+			ctx, cancel, c, err := g.conn.dial(cmd.Context())
 			if err != nil {
 				return err
 			}
 			defer cancel()
-			paths, err := a.subtree(ctx, c, args[0])
+			paths, err := c.subtree(ctx, args[0])
 			if err != nil {
 				return err
 			}
 			if dry {
-				return a.printNames(paths, nil)
+				return g.out.printNames(paths, nil)
 			}
 			if !yes {
-				if err := a.confirm(fmt.Sprintf("Delete %s and what is below it, %d znodes in all?", args[0], len(paths))); err != nil {
+				if err := g.stdin.confirm(fmt.Sprintf("Delete %s and what is below it, %d znodes in all?", args[0], len(paths))); err != nil {
 					return err
 				}
 				cancel() // the answer took its time
-				if ctx, cancel, c, err = a.dial(cmd.Context()); err != nil {
+				if ctx, cancel, c, err = g.conn.dial(cmd.Context()); err != nil {
 					return err
 				}
 				defer cancel()
 			}
-			return a.deleteAll(ctx, c, paths, batch)
+			return c.deleteAll(ctx, paths, batch)
 		},
-		ValidArgsFunction: a.complete,
+		ValidArgsFunction: g.conn.complete,
 	}
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask first")
 	cmd.Flags().BoolVar(&dry, "dry-run", false, "only print what would be deleted")

@@ -5,6 +5,8 @@ package cli
 import (
 	"archive/zip"
 	"bytes"
+	"encoding/json"
+	"fmt"
 	"maps"
 	"math/rand"
 	"os"
@@ -33,11 +35,17 @@ func stoppedSample(t testing.TB) (dir, said string) {
 	return dir, string(b)
 }
 
+// notes collects what a reader reports.
+type notes struct{ strings.Builder }
+
+func (n *notes) progress(string)                  {}
+func (n *notes) notef(format string, args ...any) { fmt.Fprintf(n, format+"\n", args...) }
+
 // stoppedExport is what export would print of a server with these files.
 func stoppedExport(dir string) (text, warnings string, err error) {
-	var out, errOut bytes.Buffer
-	a := &app{out: &out, err: &errOut}
-	tree, err := a.readStopped([]string{dir})
+	var out bytes.Buffer
+	var errOut notes
+	tree, err := readStopped([]string{dir}, &errOut)
 	if err != nil {
 		return "", errOut.String(), err
 	}
@@ -45,9 +53,11 @@ func stoppedExport(dir string) (text, warnings string, err error) {
 	if err != nil {
 		return "", errOut.String(), err
 	}
+	e := json.NewEncoder(&out)
+	e.SetEscapeHTML(false)
 	for _, r := range list {
 		r.Container, r.TTL = false, ""
-		if err := a.printJSON(r); err != nil {
+		if err := e.Encode(r); err != nil {
 			return "", "", err
 		}
 	}

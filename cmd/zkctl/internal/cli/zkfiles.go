@@ -325,7 +325,7 @@ func storedFiles(dirs []string, kind string) (list []storedFile, err error) {
 		}
 		entries, err := os.ReadDir(dir)
 		if err != nil {
-			return nil, usageError{err}
+			return nil, asUsage(err)
 		}
 		for _, e := range entries {
 			name, ok := strings.CutPrefix(e.Name(), kind+".")
@@ -358,7 +358,7 @@ func (f storedFile) read() ([]byte, error) {
 }
 
 // readStopped reads the tree of a ZooKeeper server that has stopped. A snapshot that is damaged is told of, and an older one taken.
-func (a *app) readStopped(dirs []string) (*stoppedTree, error) {
+func readStopped(dirs []string, report reporter) (*stoppedTree, error) {
 	snapshots, err := storedFiles(dirs, "snapshot")
 	if err != nil {
 		return nil, err
@@ -381,7 +381,7 @@ func (a *app) readStopped(dirs []string) (*stoppedTree, error) {
 			t.zxid = f.zxid
 			break
 		}
-		fmt.Fprintf(a.err, "zkctl: %s is passed over: %v\n", f.path, err)
+		report.notef("%s is passed over: %v", f.path, err)
 	}
 	if t == nil {
 		return nil, usagef("%s: no whole snapshot of a ZooKeeper server is there", strings.Join(dirs, ", "))
@@ -397,9 +397,9 @@ func (a *app) readStopped(dirs []string) (*stoppedTree, error) {
 		if err != nil {
 			return nil, usagef("%s: %w", f.path, err)
 		}
-		a.progress(fmt.Sprintf("%d znodes read, up to zxid 0x%x", len(t.nodes), t.zxid))
+		report.progress(fmt.Sprintf("%d znodes read, up to zxid 0x%x", len(t.nodes), t.zxid))
 	}
-	a.progress("")
+	report.progress("")
 	return t, nil
 }
 

@@ -31,10 +31,10 @@ func (g *znodeCommands) getACLCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if g.out.output == "json" {
-				return g.out.printJSON(jsonACL{args[0], aclText(acl), toJSON(st)})
+			if g.out.format == "json" {
+				return g.out.printJSON(jsonACL{args[0], formatACL(acl), toJSON(st)})
 			}
-			text := strings.Join(aclText(acl), "\n") + "\n"
+			text := strings.Join(formatACL(acl), "\n") + "\n"
 			if withStat {
 				text += statText(st)
 			}
@@ -62,7 +62,7 @@ func (g *znodeCommands) setACLCommand() *cobra.Command {
 				return err
 			}
 			if deep {
-				paths, err := c.subtree(ctx, args[0])
+				paths, err := c.listSubtree(ctx, args[0])
 				if err != nil {
 					return err
 				}
@@ -73,7 +73,7 @@ func (g *znodeCommands) setACLCommand() *cobra.Command {
 				}
 			}
 			st, err := c.SetACL(ctx, args[0], acl, version)
-			if err != nil || !withStat && g.out.output != "json" {
+			if err != nil || !withStat && g.out.format != "json" {
 				return err
 			}
 			return g.out.printStat(args[0], st)

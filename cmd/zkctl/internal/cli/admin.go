@@ -23,7 +23,7 @@ type console struct {
 }
 
 // openConsole listens for callers of HTTP: on loopback, if the address has no host.
-func (f *serveFlags) openConsole(s *seat, log *slog.Logger) (*console, error) {
+func (f *serveFlags) openConsole(s *instance, log *slog.Logger) (*console, error) {
 	addr := f.adminAddr
 	if strings.HasPrefix(addr, ":") {
 		addr = "127.0.0.1" + addr

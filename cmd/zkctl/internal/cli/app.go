@@ -26,19 +26,19 @@ type app struct {
 	events *eventPrinter
 	shell  *shell
 
-	letInterruptsBe func() // stops the program's own handling of interrupts
+	releaseInterrupts func() // stops the program's own handling of interrupts
 }
 
 // newApp builds the parts. life ends with the program, and not with an interrupt.
-func newApp(life context.Context, letInterruptsBe func(), in io.Reader, out, errOut io.Writer) *app {
+func newApp(life context.Context, releaseInterrupts func(), in io.Reader, out, errOut io.Writer) *app {
 	p := &printer{out: out, err: errOut}
 	a := &app{
 		conn: &connector{}, out: p, stdin: &input{in: in, prompts: errOut}, events: &eventPrinter{out: p},
-		letInterruptsBe: letInterruptsBe,
+		releaseInterrupts: releaseInterrupts,
 	}
 	a.shell = &shell{
 		conn: a.conn, out: a.out, stdin: a.stdin, events: a.events,
-		life: life, letInterruptsBe: letInterruptsBe, commands: a.commands, execute: a.execute,
+		life: life, releaseInterrupts: releaseInterrupts, commands: a.commands, execute: a.execute,
 	}
 	return a
 }
@@ -50,10 +50,10 @@ func Main(args []string) int {
 	}
 	life, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	ctx, letInterruptsBe := signal.NotifyContext(life, os.Interrupt)
-	a := newApp(life, letInterruptsBe, os.Stdin, os.Stdout, os.Stderr)
+	ctx, releaseInterrupts := signal.NotifyContext(life, os.Interrupt)
+	a := newApp(life, releaseInterrupts, os.Stdin, os.Stdout, os.Stderr)
 	defer a.conn.close()
-	defer letInterruptsBe()
+	defer releaseInterrupts()
 	return report(a.execute(ctx, args))
 }
 
@@ -113,7 +113,7 @@ func (a *app) commands() *cobra.Command {
 			if a.shell.running {
 				return nil
 			}
-			return a.shell.runShell()
+			return a.shell.run()
 		},
 		Version: version(),
 	}
@@ -128,13 +128,13 @@ func (a *app) commands() *cobra.Command {
 		root.Flags().StringVarP(&a.shell.file, "file", "f", "", "run the commands in this `file`")
 		flags.DurationVar(&a.conn.timeout, "timeout", 10*time.Second, "how long a command may take, and the session timeout to ask for")
 		flags.StringArrayVar(&a.conn.auth, "auth", nil, "identity to use, `digest:user:password`; can be repeated")
-		flags.StringVarP(&a.out.output, "output", "o", "text", "output `format`: text, json or raw")
+		flags.StringVarP(&a.out.format, "output", "o", "text", "output `format`: text, json or raw")
 		flags.StringVar(&a.conn.tls.ca, "ca", "", "connect over TLS, and trust the authorities in this PEM `file`")
 		flags.StringVar(&a.conn.tls.cert, "cert", "", "client certificate, a PEM `file`; needs --key")
 		flags.BoolVar(&a.conn.readOnly, "read-only", false, "accept a server that has lost its quorum and only serves reads")
 		flags.BoolVar(&a.conn.legacy, "legacy", false, "use only what ZooKeeper 3.4 knows, for servers older than 3.6")
 		flags.StringVar(&a.conn.tls.key, "key", "", "private key of --cert, a PEM `file`")
-		root.PersistentPreRunE = func(*cobra.Command, []string) error { return a.check() }
+		root.PersistentPreRunE = func(*cobra.Command, []string) error { return a.checkFlags() }
 	}
 	add := func(title string, commands ...*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
@@ -147,7 +147,7 @@ func (a *app) commands() *cobra.Command {
 		}
 	}
 	znodes := &znodeCommands{a.conn, a.out, a.stdin, a.events}
-	jobs := &jobCommands{a.conn, a.out, a.stdin, a.letInterruptsBe}
+	jobs := &jobCommands{a.conn, a.out, a.stdin, a.releaseInterrupts}
 	ensemble := &ensembleCommands{a.conn, a.out, a.events}
 	local := &localCommands{a.out, a.stdin}
 	add("Znodes", znodes.lsCommand(), znodes.getCommand(), znodes.statCommand(), znodes.watchCommand(),
@@ -183,12 +183,12 @@ func (a *app) versionCommand() *cobra.Command {
 	}
 }
 
-// check looks at the flags that all commands have.
-func (a *app) check() error {
-	switch a.out.output {
+// checkFlags looks at the flags that all commands have.
+func (a *app) checkFlags() error {
+	switch a.out.format {
 	case "text", "json", "raw":
 	default:
-		return usagef("--output %s: it is text, json or raw", a.out.output)
+		return usagef("--output %s: it is text, json or raw", a.out.format)
 	}
 	if a.conn.timeout <= 0 {
 		return usagef("--timeout %v: it must be positive", a.conn.timeout)

@@ -37,7 +37,7 @@ type footer struct {
 const backupFormat = 1
 
 // write writes the records, and around them what makes them a backup.
-func (p *picture) write(w io.Writer, backup bool) error {
+func (p *dump) write(w io.Writer, backup bool) error {
 	sum := sha256.New()
 	out := bufio.NewWriter(io.MultiWriter(w, sum))
 	e := json.NewEncoder(out)
@@ -106,7 +106,7 @@ func inspect(ctx context.Context, name string, stdin io.Reader) (in zk.Inspectio
 			zxid, _ := strconv.ParseUint(h.Zxid, 0, 64)
 			in = zk.Inspection{Kind: "backup of " + h.Root, Format: h.Backup, Zxid: zk.Zxid(zxid), Time: h.Time, Znodes: len(list)}
 			for _, r := range list {
-				data, _ := r.data()
+				data, _ := r.decodeData()
 				in.Bytes += int64(len(r.Path) + len(data))
 			}
 			return in, nil

@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	lookEvery = time.Second    // at the files, at most
-	lookIdle  = time.Hour      // at least, so that no certificate expires unnoticed because nobody connects
-	sayEvery  = 24 * time.Hour // that a certificate expires
+	checkInterval     = time.Second    // at the files, at most
+	idleCheckInterval = time.Hour      // at least, so that no certificate expires unnoticed because nobody connects
+	warnInterval      = 24 * time.Hour // that a certificate expires
 )
 
 // certFiles say how an end of a connection authenticates itself and others. Those without a name are not there.
@@ -24,19 +24,19 @@ type certFiles struct{ cert, key, clientCA, peerCA, secret textFile }
 
 // certs is what zkctl serve has made of its files. It looks at them again while it serves.
 type certs struct {
-	id  string // this member's
-	log *slog.Logger
-	now atomic.Pointer[loaded]
+	id     string // this member's
+	log    *slog.Logger
+	active atomic.Pointer[configs]
 
 	mu      sync.Mutex // held while the files are read; guards what is below
-	looked  time.Time
+	checked time.Time
 	files   certFiles            // what now was made of
 	failure string               // logged last; "" if all is well
-	said    map[string]time.Time // what was said of certificates that expire, and when
+	warned  map[string]time.Time // what was said of certificates that expire, and when
 }
 
-// loaded is what one state of the files came to.
-type loaded struct {
+// configs is what one state of the files came to.
+type configs struct {
 	clients  *tls.Config // nil without TLS
 	ensemble *tls.Config // between members; nil on plain TCP
 	expiring []certFrom  // those whose end is to be told
@@ -74,7 +74,7 @@ func (c *certs) load(files certFiles) (err error) {
 		return err
 	}
 	l, err := c.files.parse(c.id)
-	c.now.Store(l)
+	c.active.Store(l)
 	return err
 }
 
@@ -92,10 +92,10 @@ func (f certFiles) read() (certFiles, error) {
 	return f, nil
 }
 
-func (f certFiles) parse(id string) (*loaded, error) {
-	l := &loaded{}
+func (f certFiles) parse(id string) (*configs, error) {
+	l := &configs{}
 	if f.cert.name != "" {
-		if err := l.certificates(f); err != nil {
+		if err := l.addCertificates(f); err != nil {
 			return nil, err
 		}
 	}
@@ -108,8 +108,8 @@ func (f certFiles) parse(id string) (*loaded, error) {
 	return l, nil
 }
 
-func (l *loaded) certificates(f certFiles) error {
-	mine, err := pair(f.cert, f.key)
+func (l *configs) addCertificates(f certFiles) error {
+	mine, err := parseKeyPair(f.cert, f.key)
 	if err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func (l *loaded) certificates(f certFiles) error {
 		for _, c := range list {
 			l.expiring = append(l.expiring, certFrom{c, ca.name})
 		}
-		l.ensemble = &tls.Config{Certificates: l.clients.Certificates, RootCAs: poolOf(list)}
+		l.ensemble = &tls.Config{Certificates: l.clients.Certificates, RootCAs: newPool(list)}
 		if ca == f.clientCA {
 			l.clients.ClientCAs, l.clients.ClientAuth = l.ensemble.RootCAs, tls.RequireAndVerifyClientCert
 			l.clients.SessionTicketsDisabled = true // or who has a ticket gets in by authorities of the past
@@ -136,23 +136,23 @@ func (l *loaded) certificates(f certFiles) error {
 }
 
 // current returns what a connection that begins now goes by. While one looks at the files, the others take what there is.
-func (c *certs) current() *loaded {
+func (c *certs) current() *configs {
 	if c.mu.TryLock() {
 		defer c.mu.Unlock()
-		if now := time.Now(); now.Sub(c.looked) >= lookEvery {
-			c.looked = now
-			c.look()
-			c.warn(now)
+		if now := time.Now(); now.Sub(c.checked) >= checkInterval {
+			c.checked = now
+			c.reload()
+			c.warnExpiry(now)
 		}
 	}
-	return c.now.Load()
+	return c.active.Load()
 }
 
-// look takes up files that have changed, if they are good. c.mu is held.
-func (c *certs) look() {
+// reload takes up files that have changed, if they are good. c.mu is held.
+func (c *certs) reload() {
 	files, err := c.files.read()
 	changed := err == nil && files != c.files
-	var l *loaded
+	var l *configs
 	if changed {
 		l, err = files.parse(c.id)
 	}
@@ -164,8 +164,8 @@ func (c *certs) look() {
 		return
 	}
 	if changed {
-		c.files, c.said = files, nil
-		c.now.Store(l)
+		c.files, c.warned = files, nil
+		c.active.Store(l)
 		c.log.Info("certificate files have changed: new connections go by them")
 	}
 	if c.failure != "" {
@@ -174,9 +174,9 @@ func (c *certs) look() {
 	}
 }
 
-// warn tells of certificates that have expired or soon will, of each once a day. c.mu is held.
-func (c *certs) warn(now time.Time) {
-	for _, cert := range c.now.Load().expiring {
+// warnExpiry tells of certificates that have expired or soon will, of each once a day. c.mu is held.
+func (c *certs) warnExpiry(now time.Time) {
+	for _, cert := range c.active.Load().expiring {
 		life, left := cert.NotAfter.Sub(cert.NotBefore), cert.NotAfter.Sub(now)
 		text := "a certificate expires soon: renew its file"
 		if left <= 0 {
@@ -186,20 +186,20 @@ func (c *certs) warn(now time.Time) {
 		}
 		date := cert.NotAfter.UTC().Format(time.RFC3339)
 		key := text + cert.file + cert.Subject.String() + date
-		if last, ok := c.said[key]; ok && now.Sub(last) < sayEvery {
+		if last, ok := c.warned[key]; ok && now.Sub(last) < warnInterval {
 			continue
 		}
-		if c.said == nil {
-			c.said = map[string]time.Time{}
+		if c.warned == nil {
+			c.warned = map[string]time.Time{}
 		}
-		c.said[key] = now
+		c.warned[key] = now
 		c.log.Warn(text, "file", cert.file, "subject", cert.Subject.String(), "expires", date)
 	}
 }
 
-// forClients is the configuration of the client port.
-func (c *certs) forClients() *tls.Config {
-	if c.now.Load().clients == nil {
+// clientPortConfig is the configuration of the client port.
+func (c *certs) clientPortConfig() *tls.Config {
+	if c.active.Load().clients == nil {
 		return nil
 	}
 	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return c.current().clients, nil }}
@@ -207,7 +207,7 @@ func (c *certs) forClients() *tls.Config {
 
 // listen carries the streams between members.
 func (c *certs) listen(addr string) (*transport.Transport, error) {
-	if c.now.Load().ensemble == nil {
+	if c.active.Load().ensemble == nil {
 		return transport.TCP(addr)
 	}
 	return transport.TLSFunc(addr, func() (*tls.Config, error) { return c.current().ensemble, nil })

@@ -37,7 +37,7 @@ func TestExpiryIsTold(t *testing.T) {
 			t.Helper()
 			for range 3 {
 				c.current()
-				time.Sleep(lookEvery)
+				time.Sleep(checkInterval)
 			}
 			text := log.String()
 			log.Reset()
@@ -96,7 +96,7 @@ func TestBrokenFiles(t *testing.T) {
 		} {
 			must(t, step.do())
 			for range 5 {
-				time.Sleep(lookEvery)
+				time.Sleep(checkInterval)
 				if c.current() != good {
 					t.Errorf("%s: it is in use", step.name)
 				}
@@ -112,7 +112,7 @@ func TestBrokenFiles(t *testing.T) {
 		if c.current() != good {
 			t.Error("it looked twice in a second")
 		}
-		time.Sleep(lookEvery)
+		time.Sleep(checkInterval)
 		if now := c.current(); now == good || now.clients.ClientCAs.Equal(good.clients.ClientCAs) {
 			t.Error("good files are not in use")
 		}

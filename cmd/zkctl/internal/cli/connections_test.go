@@ -8,7 +8,7 @@ import "testing"
 func TestClientAddressOfConnection(t *testing.T) {
 	for _, client := range []string{"10.0.0.1:5000", "[fd00::1]:5000", "0:0:0:0:0:0:0:1:5000"} {
 		var s sessionInfo
-		readConnections(" /"+client+"[1](queued=0,sid=0x1,to=10000)\n", "server", func(string) *sessionInfo { return &s })
+		parseConnections(" /"+client+"[1](queued=0,sid=0x1,to=10000)\n", "server", func(string) *sessionInfo { return &s })
 		if s.Client != client || s.Timeout != "10s" {
 			t.Errorf("%s: %+v", client, s)
 		}

@@ -103,7 +103,7 @@ func (cn *connector) connect(ctx context.Context, cfg wire.ClientConfig) (*treeC
 	trying, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
 	if !cn.wait {
-		cfg.Dial = impatient(len(cfg.Servers), giveUp)
+		cfg.Dial = failFastDialer(len(cfg.Servers), giveUp)
 	}
 	c, err := wire.Dial(trying, cfg)
 	if cause := context.Cause(trying); err != nil && cause != nil && ctx.Err() == nil {
@@ -112,12 +112,12 @@ func (cn *connector) connect(ctx context.Context, cfg wire.ClientConfig) (*treeC
 	if err != nil {
 		return nil, err
 	}
-	return &treeClient{Client: c, timeout: cn.timeout, legacy: cn.legacy}, nil
+	return &treeClient{Client: c, requestTimeout: cn.timeout, legacy: cn.legacy}, nil
 }
 
-// impatient dials, and gives up as soon as nobody listens at any of so many servers: to try again would not help a command that is
+// failFastDialer dials, and gives up as soon as nobody listens at any of so many servers: to try again would not help a command that is
 // typed.
-func impatient(servers int, giveUp context.CancelCauseFunc) func(context.Context, string) (net.Conn, error) {
+func failFastDialer(servers int, giveUp context.CancelCauseFunc) func(context.Context, string) (net.Conn, error) {
 	var mu sync.Mutex
 	dead := map[string]error{}
 	return func(ctx context.Context, addr string) (net.Conn, error) {
@@ -147,7 +147,7 @@ func (cn *connector) clientConfig() (cfg wire.ClientConfig, err error) {
 		cfg.Chroot = "/" + chroot
 	}
 	for s := range strings.SplitSeq(servers, ",") {
-		if err := hostPort(s); err != nil {
+		if err := checkAddr(s); err != nil {
 			return cfg, usagef("--server: %w", err)
 		}
 		cfg.Servers = append(cfg.Servers, s)
@@ -162,7 +162,7 @@ func (cn *connector) clientConfig() (cfg wire.ClientConfig, err error) {
 	cfg.Timeout, cfg.WatchBuffer = cn.timeout, cn.watchBuffer
 	cfg.ReadOnly = cn.readOnly
 	cfg.Legacy = cn.legacy
-	cfg.TLS, err = cn.tls.client()
+	cfg.TLS, err = cn.tls.clientConfig()
 	return cfg, err
 }
 

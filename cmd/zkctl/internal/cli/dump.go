@@ -16,24 +16,24 @@ import (
 	"github.com/zk/zk"
 )
 
-// picture is a subtree as it is at one moment, got by the means of ZooKeeper's clients: a watch tells what changes while all of it is
+// dump is a subtree as it is at one moment, got by the means of ZooKeeper's clients: a watch tells what changes while all of it is
 // read, and that is read again until one request covers it.
-type picture struct {
-	report  reporter
-	c       *treeClient
-	root    string
-	mu      sync.Mutex // guards znodes, and what is shown of progress
-	znodes  map[string]*record
-	settled bool // it is of one moment
-	bare    bool // without access control lists
-	pace    *pace
+type dump struct {
+	report     reporter
+	c          *treeClient
+	root       string
+	mu         sync.Mutex // guards znodes, and what is shown of progress
+	znodes     map[string]*record
+	consistent bool // it is of one moment
+	noACL      bool // without access control lists
+	limiter    *limiter
 
-	// lists are the access control lists read before, if they are to be remembered: each takes a request of its own.
-	lists map[string]listed
+	// acls are the access control lists read before, if they are to be remembered: each takes a request of its own.
+	acls map[string]cachedACL
 }
 
-// listed is the access control list that a znode has as long as neither of the two numbers is another.
-type listed struct {
+// cachedACL is the access control list that a znode has as long as neither of the two numbers is another.
+type cachedACL struct {
 	czxid   zk.Zxid
 	version int32
 	acl     []string
@@ -43,20 +43,20 @@ type listed struct {
 var errHidden = errors.New("its access control list is hidden: --auth must be who may administer it, or leave lists out with --no-acl")
 
 // dumpTree reads a subtree without its ephemerals, and without /zookeeper. Each request may take --timeout.
-func dumpTree(ctx context.Context, c *treeClient, root string, bare bool, pace *pace, report reporter) (*picture, error) {
-	p := &picture{report: report, c: c, root: root, bare: bare, pace: pace}
-	if !bare {
-		p.lists = map[string]listed{}
+func dumpTree(ctx context.Context, c *treeClient, root string, noACL bool, limit *limiter, report reporter) (*dump, error) {
+	p := &dump{report: report, c: c, root: root, noACL: noACL, limiter: limit}
+	if !noACL {
+		p.acls = map[string]cachedACL{}
 	}
 	return p, p.capture(ctx)
 }
 
 // len returns the number of znodes.
-func (p *picture) len() int { return len(p.znodes) }
+func (p *dump) len() int { return len(p.znodes) }
 
 // capture reads the subtree under a watch. It starts again, twice at most, if
 // events were lost.
-func (p *picture) capture(ctx context.Context) error {
+func (p *dump) capture(ctx context.Context) error {
 	if p.c.legacy {
 		return p.readAll(ctx)
 	}
@@ -66,38 +66,38 @@ func (p *picture) capture(ctx context.Context) error {
 	}
 	defer w.Close()
 	for try := 1; ; try++ {
-		lost, err := p.settle(ctx, w.Events())
+		lost, err := p.readConsistent(ctx, w.Events())
 		if err != nil || lost == nil || try == 3 || zk.CodeOf(lost) != zk.ErrUnavailable {
 			return cmp.Or(err, lost)
 		}
 	}
 }
 
-// paced is how many changed znodes are read at once without a rest.
-const paced = 1000
+// maxUnthrottled is how many changed znodes are read at once without a rest.
+const maxUnthrottled = 1000
 
-// settle reads everything, and what has changed meanwhile until all is of one moment. lost says why that cannot be known: then it is to be
+// readConsistent reads everything, and what has changed meanwhile until all is of one moment. lost says why that cannot be known: then it is to be
 // called again.
-func (p *picture) settle(ctx context.Context, changes <-chan zk.Event) (lost, err error) {
-	defer func(was *pace) { p.pace = was }(p.pace)
-	dirty, lost, err := during(changes, func() error { return p.readAll(ctx) })
-	for round, before := 0, len(p.znodes); round < 1000 && !p.settled && lost == nil && err == nil; round++ {
-		if lost = changed(changes, dirty, nil); lost != nil {
+func (p *dump) readConsistent(ctx context.Context, changes <-chan zk.Event) (lost, err error) {
+	defer func(was *limiter) { p.limiter = was }(p.limiter)
+	dirty, lost, err := collectDuring(changes, func() error { return p.readAll(ctx) })
+	for round, before := 0, len(p.znodes); round < 1000 && !p.consistent && lost == nil && err == nil; round++ {
+		if lost = collectEvents(changes, dirty, nil); lost != nil {
 			break
 		}
-		if len(dirty) <= paced || len(dirty) > before/2 { // else it might never catch up
-			p.pace = nil
+		if len(dirty) <= maxUnthrottled || len(dirty) > before/2 { // else it might never catch up
+			p.limiter = nil
 		}
 		before = len(dirty)
-		atOnce := len(dirty) <= p.together(maps.Keys(dirty))
+		oneRequest := len(dirty) <= p.batchSize(maps.Keys(dirty))
 		var later map[string]bool
-		later, lost, err = during(changes, func() error { return p.read(ctx, slices.Collect(maps.Keys(dirty))) })
+		later, lost, err = collectDuring(changes, func() error { return p.read(ctx, slices.Collect(maps.Keys(dirty))) })
 		// One request has read all that had changed. If nothing else has changed by then, all is as it was at that moment.
-		p.settled = atOnce && lost == nil
+		p.consistent = oneRequest && lost == nil
 		for path := range later {
-			p.settled = p.settled && dirty[path]
+			p.consistent = p.consistent && dirty[path]
 		}
-		if len(dirty)+len(later) > paced {
+		if len(dirty)+len(later) > maxUnthrottled {
 			clear(dirty)
 		}
 		maps.Copy(dirty, later) // beside those that keep changing, as long as one request can read them all
@@ -105,20 +105,20 @@ func (p *picture) settle(ctx context.Context, changes <-chan zk.Event) (lost, er
 	return lost, err
 }
 
-// during calls fn, and returns the paths of the events that come meanwhile, which may be more than the watch has room for. lost says
+// collectDuring calls fn, and returns the paths of the events that come meanwhile, which may be more than the watch has room for. lost says
 // why these are not all.
-func during(events <-chan zk.Event, fn func() error) (paths map[string]bool, lost, err error) {
+func collectDuring(events <-chan zk.Event, fn func() error) (paths map[string]bool, lost, err error) {
 	paths = map[string]bool{}
-	until, heard := make(chan struct{}), make(chan error)
-	go func() { heard <- changed(events, paths, until) }()
+	until, done := make(chan struct{}), make(chan error)
+	go func() { done <- collectEvents(events, paths, until) }()
 	err = fn()
 	close(until)
-	return paths, <-heard, err
+	return paths, <-done, err
 }
 
-// changed collects the paths of the events that have come, and of those that come until then, if that is not nil. They come before the
+// collectEvents collects the paths of the events that have come, and of those that come until then, if that is not nil. They come before the
 // answers to what is asked later.
-func changed(events <-chan zk.Event, paths map[string]bool, until <-chan struct{}) (lost error) {
+func collectEvents(events <-chan zk.Event, paths map[string]bool, until <-chan struct{}) (lost error) {
 	for {
 		var ev zk.Event
 		var ok bool
@@ -147,9 +147,9 @@ func changed(events <-chan zk.Event, paths map[string]bool, until <-chan struct{
 }
 
 // readAll reads everything at root and below, each znode as it is when its turn comes.
-func (p *picture) readAll(ctx context.Context) error {
+func (p *dump) readAll(ctx context.Context) error {
 	p.znodes = map[string]*record{}
-	paths, err := p.c.subtreeAt(ctx, p.root, p.pace)
+	paths, err := p.c.listSubtreeLimited(ctx, p.root, p.limiter)
 	if err != nil {
 		return err
 	}
@@ -157,13 +157,13 @@ func (p *picture) readAll(ctx context.Context) error {
 }
 
 // read brings the records of paths up to date.
-func (p *picture) read(ctx context.Context, paths []string) error {
+func (p *dump) read(ctx context.Context, paths []string) error {
 	paths = slices.DeleteFunc(paths, func(path string) bool { return path == "/zookeeper" || strings.HasPrefix(path, "/zookeeper/") })
 	slices.Sort(paths)
 	defer p.report.progress("")
 	done := 0
-	return inParts(paths, p.together(slices.Values(paths)), func(batch []string) error {
-		if err := p.pace.wait(ctx, len(batch)); err != nil {
+	return forEachBatch(paths, p.batchSize(slices.Values(paths)), func(batch []string) error {
+		if err := p.limiter.wait(ctx, len(batch)); err != nil {
 			return err
 		}
 		err := p.readBatch(ctx, batch)
@@ -175,26 +175,26 @@ func (p *picture) read(ctx context.Context, paths []string) error {
 	})
 }
 
-// together is how many of the znodes one request reads: all, where they were few and small before.
-func (p *picture) together(paths iter.Seq[string]) int {
+// batchSize is how many of the znodes one request reads: all, where they were few and small before.
+func (p *dump) batchSize(paths iter.Seq[string]) int {
 	n, size := 0, 0
 	for path := range paths {
 		z := p.znodes[path]
 		if z == nil || z.Data != nil && len(*z.Data) > 1024 {
 			size++
 		}
-		if n++; n > paced || size > dumpBatch {
-			return dumpBatch
+		if n++; n > maxUnthrottled || size > dataBatch {
+			return dataBatch
 		}
 	}
-	return max(n, dumpBatch)
+	return max(n, dataBatch)
 }
 
-func (p *picture) readBatch(ctx context.Context, batch []string) error {
-	ctx, cancel := context.WithTimeout(ctx, p.c.timeout)
+func (p *dump) readBatch(ctx context.Context, batch []string) error {
+	ctx, cancel := context.WithTimeout(ctx, p.c.requestTimeout)
 	defer cancel()
 	var all sync.WaitGroup
-	lists := make([]listed, len(batch))
+	lists := make([]cachedACL, len(batch))
 	asked := make([]bool, len(batch)) // or known from before
 	errs := make([]error, len(batch))
 	list := func(i int) {
@@ -203,20 +203,20 @@ func (p *picture) readBatch(ctx context.Context, batch []string) error {
 			if slices.ContainsFunc(acl, func(e zk.ACL) bool { return e.Scheme == "digest" && strings.HasSuffix(e.ID, ":x") }) {
 				err = &zk.Error{Op: "read", Path: batch[i], Code: zk.ErrNoAuth, Err: errHidden}
 			}
-			lists[i], errs[i] = listed{st.Czxid, st.Aversion, aclText(acl)}, err
+			lists[i], errs[i] = cachedACL{st.Czxid, st.Aversion, formatACL(acl)}, err
 		})
 	}
-	if p.lists != nil { // these are znodes that are there: the list need not wait for the data
+	if p.acls != nil { // these are znodes that are there: the list need not wait for the data
 		p.mu.Lock()
 		for i, path := range batch {
-			if lists[i], asked[i] = p.lists[path]; !asked[i] {
+			if lists[i], asked[i] = p.acls[path]; !asked[i] {
 				asked[i] = true
 				list(i)
 			}
 		}
 		p.mu.Unlock()
 	}
-	results, err := p.c.datas(ctx, batch)
+	results, err := p.c.readData(ctx, batch)
 	if err != nil {
 		cancel()
 	}
@@ -225,7 +225,7 @@ func (p *picture) readBatch(ctx context.Context, batch []string) error {
 		return err
 	}
 	for i, r := range results {
-		if r.Code == 0 && errs[i] == nil && !p.bare && (!asked[i] || r.Stat.Czxid != lists[i].czxid || r.Stat.Aversion != lists[i].version) {
+		if r.Code == 0 && errs[i] == nil && !p.noACL && (!asked[i] || r.Stat.Czxid != lists[i].czxid || r.Stat.Aversion != lists[i].version) {
 			list(i)
 		}
 	}
@@ -233,14 +233,14 @@ func (p *picture) readBatch(ctx context.Context, batch []string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	size := 0
-	defer func() { p.pace.take(size / bytesPerZnode) }()
+	defer func() { p.limiter.reserve(size / bytesPerZnode) }()
 	for i, r := range results {
 		path := batch[i]
 		size += len(r.Data)
 		switch {
 		case r.Code == zk.ErrNoNode || r.Stat.EphemeralOwner != 0 || errors.Is(errs[i], zk.ErrNoNode):
 			delete(p.znodes, path)
-			delete(p.lists, path)
+			delete(p.acls, path)
 			continue
 		case r.Code != 0:
 			return &zk.Error{Op: "read", Path: path, Code: r.Code}
@@ -249,8 +249,8 @@ func (p *picture) readBatch(ctx context.Context, batch []string) error {
 		}
 		z := &record{Path: path, ACL: lists[i].acl, creates: (int64(r.Stat.Cversion) + int64(r.Stat.NumChildren)) / 2}
 		z.setData(r.Data)
-		if p.lists != nil {
-			p.lists[path] = lists[i]
+		if p.acls != nil {
+			p.acls[path] = lists[i]
 		}
 		p.znodes[path] = z
 	}
@@ -258,7 +258,7 @@ func (p *picture) readBatch(ctx context.Context, batch []string) error {
 }
 
 // sorted lists the records, parents before their children.
-func (p *picture) sorted() []*record {
+func (p *dump) sorted() []*record {
 	list := slices.Collect(maps.Values(p.znodes))
 	slices.SortFunc(list, func(a, b *record) int { return comparePaths(a.Path, b.Path) })
 	return list

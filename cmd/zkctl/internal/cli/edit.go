@@ -29,7 +29,7 @@ func (g *znodeCommands) editCommand() *cobra.Command {
 			}
 			var old []byte
 			var st zk.Stat
-			if err := c.brief(ctx, func(ctx context.Context) (err error) { old, st, err = c.Get(ctx, args[0]); return err }); err != nil {
+			if err := c.withTimeout(ctx, func(ctx context.Context) (err error) { old, st, err = c.Get(ctx, args[0]); return err }); err != nil {
 				return err
 			}
 			f, err := os.CreateTemp("", "zkctl-*"+path.Ext(args[0])) // editors go by the extension
@@ -54,7 +54,7 @@ func (g *znodeCommands) editCommand() *cobra.Command {
 				}
 				return err
 			}
-			if err := c.brief(ctx, func(ctx context.Context) error { _, err := c.Set(ctx, args[0], saved, st.Version); return err }); err != nil {
+			if err := c.withTimeout(ctx, func(ctx context.Context) error { _, err := c.Set(ctx, args[0], saved, st.Version); return err }); err != nil {
 				return fmt.Errorf("%w; your text is in %s", err, f.Name())
 			}
 			return os.Remove(f.Name())

@@ -21,23 +21,23 @@ type eventPrinter struct {
 
 const watchHelp = "then wait for the next change, and print it; in the shell you can go on meanwhile"
 
-// lasting is the context of a watch that a command leaves behind in a shell.
-func (e *eventPrinter) lasting(cmd *cobra.Command) context.Context {
+// watchContext is the context of a watch that a command leaves behind in a shell.
+func (e *eventPrinter) watchContext(cmd *cobra.Command) context.Context {
 	if e.background != nil {
 		return e.background
 	}
 	return cmd.Context()
 }
 
-// hear prints the event of a one-shot watch: at once when it comes, in a shell, which goes on meanwhile.
-func (e *eventPrinter) hear(cmd *cobra.Command, event <-chan zk.Event, err error) error {
+// awaitEvent prints the event of a one-shot watch: at once when it comes, in a shell, which goes on meanwhile.
+func (e *eventPrinter) awaitEvent(cmd *cobra.Command, event <-chan zk.Event, err error) error {
 	if err != nil {
 		return err
 	}
 	if e.background != nil {
 		go func() {
 			if ev, ok := <-event; ok {
-				e.tell(ev)
+				e.notify(ev)
 			}
 		}()
 		return nil
@@ -52,8 +52,8 @@ func (e *eventPrinter) hear(cmd *cobra.Command, event <-chan zk.Event, err error
 	return e.out.printEvent(ev)
 }
 
-// tell prints an event that comes while something else goes on.
-func (e *eventPrinter) tell(ev zk.Event) {
+// notify prints an event that comes while something else goes on.
+func (e *eventPrinter) notify(ev zk.Event) {
 	if !e.quiet.Load() && ev.State != zk.StateClosed { // as it is when the shell ends
 		fmt.Fprintln(e.out.err, "\nwatch:", ev.Type, ev.Path, zxidText(ev.Zxid))
 	}

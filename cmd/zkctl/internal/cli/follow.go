@@ -14,8 +14,8 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// settleTime is for how long changes of a followed ensemble are collected before they are copied together.
-const settleTime = 50 * time.Millisecond
+// linger is for how long changes of a followed ensemble are collected before they are copied together.
+const linger = 50 * time.Millisecond
 
 // sweepBatch is how many znodes are compared at a time after changes were missed: what changes then does not wait for all of them.
 const sweepBatch = 2000
@@ -23,11 +23,11 @@ const sweepBatch = 2000
 // follow copies what changes until ctx ends, and then what was written by that time.
 func (m *migration) follow(ctx context.Context, f *follower) error {
 	for failing := (time.Time{}); ; {
-		pause, ended := settleTime, ctx.Err() != nil
+		pause, ended := linger, ctx.Err() != nil
 		if ended {
 			m.onInterrupt() // another one ends the command at once
 		}
-		err := f.turn(context.WithoutCancel(ctx), ended)
+		err := f.copyChanges(context.WithoutCancel(ctx), ended)
 		switch code := zk.CodeOf(err); {
 		case err == nil && ended:
 			return nil
@@ -37,7 +37,7 @@ func (m *migration) follow(ctx context.Context, f *follower) error {
 			if failing.IsZero() {
 				failing = time.Now()
 			}
-			if time.Since(failing) > m.to.timeout {
+			if time.Since(failing) > m.to.requestTimeout {
 				return err
 			}
 		case slices.Contains([]zk.Code{zk.ErrUnavailable, zk.ErrTimeout, zk.ErrSessionExpired}, code) && !ended: // it may take long until servers are back
@@ -61,15 +61,15 @@ func (m *migration) follow(ctx context.Context, f *follower) error {
 
 // follower copies changes.
 type follower struct {
-	m      *migration
-	w      *wire.Watch     // nil if its session is over
-	dirty  map[string]bool // what has changed there and is not copied yet
-	left   []string        // what may have changed besides
-	missed bool            // left is to be made anew
+	m         *migration
+	w         *wire.Watch     // nil if its session is over
+	dirty     map[string]bool // what has changed there and is not copied yet
+	unchecked []string        // what may have changed besides
+	missed    bool            // left is to be made anew
 }
 
-// lose notes that events may be missing, and why. The error is that of a session that is over.
-func (f *follower) lose(why error) error {
+// noteLoss notes that events may be missing, and why. The error is that of a session that is over.
+func (f *follower) noteLoss(why error) error {
 	if why == nil {
 		return nil
 	}
@@ -80,8 +80,8 @@ func (f *follower) lose(why error) error {
 	return why
 }
 
-// turn copies what has changed, and some, or all, of what may have.
-func (f *follower) turn(ctx context.Context, all bool) error {
+// copyChanges copies what has changed, and some, or all, of what may have.
+func (f *follower) copyChanges(ctx context.Context, all bool) error {
 	m := f.m
 	if f.w == nil || m.to.Err() != nil {
 		if err := m.connect(ctx); err != nil {
@@ -96,41 +96,41 @@ func (f *follower) turn(ctx context.Context, all bool) error {
 		f.w, f.missed = w, true
 	}
 	if all {
-		if err := m.from.brief(ctx, m.from.Sync); err != nil {
+		if err := m.from.withTimeout(ctx, m.from.Sync); err != nil {
 			return fmt.Errorf("--from: %w", err)
 		}
 	}
-	if err := f.lose(changed(f.w.Events(), f.dirty, nil)); err != nil {
+	if err := f.noteLoss(collectEvents(f.w.Events(), f.dirty, nil)); err != nil {
 		return fmt.Errorf("--from: %w", err)
 	}
 	if f.missed {
-		left, err := m.everything(ctx)
+		left, err := m.listCandidates(ctx)
 		if err != nil {
 			return err
 		}
-		f.left, f.missed = left, false
+		f.unchecked, f.missed = left, false
 	}
 	for {
-		n := min(len(f.left), sweepBatch)
+		n := min(len(f.unchecked), sweepBatch)
 		if !all {
-			n = m.pace.within(settleTime, n)
+			n = m.limiter.allowance(linger, n)
 		}
-		for _, path := range f.left[:n] {
+		for _, path := range f.unchecked[:n] {
 			f.dirty[path] = true
 		}
-		f.left = f.left[n:]
+		f.unchecked = f.unchecked[n:]
 		if err := m.catchUp(ctx, f.dirty); err != nil {
 			return err
 		}
-		if clear(f.dirty); !all || len(f.left) == 0 {
+		if clear(f.dirty); !all || len(f.unchecked) == 0 {
 			return nil
 		}
 	}
 }
 
-// everything lists what there is, and before that, from the leaves up, what there was.
-func (m *migration) everything(ctx context.Context) ([]string, error) {
-	paths, err := m.from.subtree(ctx, m.root)
+// listCandidates lists what there is, and before that, from the leaves up, what there was.
+func (m *migration) listCandidates(ctx context.Context) ([]string, error) {
+	paths, err := m.from.listSubtree(ctx, m.root)
 	if err != nil && !errors.Is(err, zk.ErrNoNode) {
 		return nil, fmt.Errorf("--from: %w", err)
 	}
@@ -146,12 +146,12 @@ func (m *migration) catchUp(ctx context.Context, dirty map[string]bool) error {
 	if len(dirty) == 0 {
 		return nil
 	}
-	p := &picture{report: m.report, c: m.from, znodes: map[string]*record{}, lists: m.lists}
+	p := &dump{report: m.report, c: m.from, znodes: map[string]*record{}, acls: m.acls}
 	paths := slices.Collect(maps.Keys(dirty))
 	if err := p.read(ctx, slices.Clone(paths)); err != nil {
 		return fmt.Errorf("--from: %w", err)
 	}
-	todo, err := m.target().plan(ctx, m.root, p.sorted(), here, false)
+	todo, err := m.target().plan(ctx, m.root, p.sorted(), samePath, false)
 	if err != nil {
 		return err
 	}

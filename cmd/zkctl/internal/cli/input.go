@@ -47,8 +47,8 @@ func (i *input) confirm(question string) error {
 	return usagef("not done")
 }
 
-// data is what a DATA argument means.
-func (i *input) data(text string) ([]byte, error) {
+// parseData is what a DATA argument means.
+func (i *input) parseData(text string) ([]byte, error) {
 	switch {
 	case text == "-":
 		if i.hasCommands {

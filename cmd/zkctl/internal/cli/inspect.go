@@ -158,7 +158,7 @@ func (p *printer) printInspection(in zk.Inspection, damage error) error {
 	for _, i := range in.Snapshots {
 		s.Snapshots = append(s.Snapshots, storedSnapshot{i.Name, i.Index, i.Term, i.Bytes, errorText(i.Err)})
 	}
-	if p.output == "json" {
+	if p.format == "json" {
 		return p.printJSON(s)
 	}
 	return p.print(s.text())
@@ -243,7 +243,7 @@ func (p *printer) printRequest(r zk.LoggedRequest) error {
 	if r.Code != 0 {
 		l.Error = r.Code.Error()
 	}
-	if p.output == "json" {
+	if p.format == "json" {
 		return p.printJSON(l)
 	}
 	when := "-"

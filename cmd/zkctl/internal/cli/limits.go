@@ -38,8 +38,8 @@ func parseQuota(text string) map[string]int64 {
 	return q
 }
 
-// limitsOf is parseQuota with -1 for the limits that the text does not have.
-func limitsOf(text string) map[string]int64 {
+// parseLimits is parseQuota with -1 for the limits that the text does not have.
+func parseLimits(text string) map[string]int64 {
 	q := parseQuota(text)
 	for _, l := range quotaLimits {
 		if _, ok := q[l.name]; !ok {
@@ -49,8 +49,8 @@ func limitsOf(text string) map[string]int64 {
 	return q
 }
 
-// limitsText is what zookeeper_limits has, in the form that old servers read too.
-func limitsText(q map[string]int64) string {
+// formatLimits is what zookeeper_limits has, in the form that old servers read too.
+func formatLimits(q map[string]int64) string {
 	return fmt.Sprintf("count=%d,bytes=%d=;byteHardLimit=%d;countHardLimit=%d", q["count"], q["bytes"], q["byteHardLimit"], q["countHardLimit"])
 }
 
@@ -88,8 +88,8 @@ func deleteQuota(ctx context.Context, c *treeClient, at string, version int32) e
 	return nil
 }
 
-// noNestedQuota refuses a quota above or below another: servers count for the innermost alone.
-func noNestedQuota(ctx context.Context, c *treeClient, at string) error {
+// checkNotNested refuses a quota above or below another: servers count for the innermost alone.
+func checkNotNested(ctx context.Context, c *treeClient, at string) error {
 	for i := len(quotaRoot) + 1; i < len(at); i++ {
 		if at[i] != '/' {
 			continue
@@ -118,21 +118,21 @@ func setQuota(ctx context.Context, c *treeClient, path string, given map[string]
 	if _, ok, err := c.Exists(ctx, path); err != nil || !ok {
 		return errors.Join(err, &zk.Error{Op: "set quota", Path: path, Code: zk.ErrNoNode})
 	}
-	if err := noNestedQuota(ctx, c, at); err != nil {
+	if err := checkNotNested(ctx, c, at); err != nil {
 		return err
 	}
 	text, st, err := c.Get(ctx, at+"/zookeeper_limits")
 	if errors.Is(err, zk.ErrNoNode) {
-		limits := limitsOf("")
+		limits := parseLimits("")
 		maps.Copy(limits, given)
-		return createQuota(ctx, c, at, limitsText(limits))
+		return createQuota(ctx, c, at, formatLimits(limits))
 	}
 	if err != nil {
 		return err
 	}
-	limits := limitsOf(string(text))
+	limits := parseLimits(string(text))
 	maps.Copy(limits, given)
-	_, err = c.Set(ctx, at+"/zookeeper_limits", []byte(limitsText(limits)), st.Version)
+	_, err = c.Set(ctx, at+"/zookeeper_limits", []byte(formatLimits(limits)), st.Version)
 	return err
 }
 
@@ -148,7 +148,7 @@ func readQuota(ctx context.Context, c *treeClient, path string) (limits, used ma
 			return nil, nil, &zk.Error{Op: "list quota", Path: path, Code: r.Code}
 		}
 	}
-	return limitsOf(string(results[0].Data)), parseQuota(string(results[1].Data)), nil
+	return parseLimits(string(results[0].Data)), parseQuota(string(results[1].Data)), nil
 }
 
 // removeQuota removes the named limits of the quota on path. Without names it
@@ -162,10 +162,10 @@ func removeQuota(ctx context.Context, c *treeClient, path string, names []string
 	if len(names) == 0 {
 		return deleteQuota(ctx, c, at, st.Version)
 	}
-	limits := limitsOf(string(text))
+	limits := parseLimits(string(text))
 	for _, name := range names {
 		limits[name] = -1
 	}
-	_, err = c.Set(ctx, at+"/zookeeper_limits", []byte(limitsText(limits)), st.Version)
+	_, err = c.Set(ctx, at+"/zookeeper_limits", []byte(formatLimits(limits)), st.Version)
 	return err
 }

@@ -43,7 +43,7 @@ func (g *jobCommands) lockCommand() *cobra.Command {
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 1 {
-				return g.conn.connected(g.contenders)(cmd, args)
+				return g.conn.connected(g.printContenders)(cmd, args)
 			}
 			command := args[1:]
 			if command[0] == "--" {
@@ -73,13 +73,13 @@ func (g *jobCommands) lockCommand() *cobra.Command {
 	return cmd
 }
 
-// contenders prints who holds a lock, and who waits for it.
-func (g *jobCommands) contenders(ctx context.Context, c *treeClient, args []string) error {
+// printContenders prints who holds a lock, and who waits for it.
+func (g *jobCommands) printContenders(ctx context.Context, c *treeClient, args []string) error {
 	list, err := listContenders(ctx, c, args[0])
 	if err != nil {
 		return err
 	}
-	if g.out.output == "json" {
+	if g.out.format == "json" {
 		return g.out.printJSON(list)
 	}
 	if len(list) == 0 {

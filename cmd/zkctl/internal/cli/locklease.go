@@ -23,7 +23,7 @@ func runUnderLock(ctx context.Context, c *treeClient, path string, try bool, wai
 		waiting, cancel = context.WithTimeoutCause(ctx, wait, errHeld)
 		defer cancel()
 	}
-	me, token, err := enter(ctx, c, path)
+	me, token, err := enqueue(ctx, c, path)
 	if err != nil {
 		return err
 	}
@@ -32,7 +32,7 @@ func runUnderLock(ctx context.Context, c *treeClient, path string, try bool, wai
 		defer cancel()
 		c.Delete(ctx, me, zk.AnyVersion)
 	}()
-	if err := queue(waiting, c, path, me, try); err != nil {
+	if err := awaitTurn(waiting, c, path, me, try); err != nil {
 		return err
 	}
 	return runLocked(ctx, c, me, token, command)
@@ -41,7 +41,7 @@ func runUnderLock(ctx context.Context, c *treeClient, path string, try bool, wai
 // runLocked runs a command for as long as the znode me is sure to exist.
 func runLocked(ctx context.Context, c *treeClient, me string, token zk.Zxid, command lockedCommand) error {
 	var first lease
-	err := c.brief(ctx, func(ctx context.Context) (err error) {
+	err := c.withTimeout(ctx, func(ctx context.Context) (err error) {
 		for err == nil && time.Until(first.Term) < c.Timeout()/4 { // a slow answer leaves too little of it
 			first, err = confirmLock(ctx, c, me, token)
 		}

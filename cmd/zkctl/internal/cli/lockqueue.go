@@ -34,10 +34,10 @@ var errHeld = withCode(errors.New("somebody else holds the lock"), zk.ErrNodeExi
 
 var errDeleted = withCode(errors.New("somebody has deleted the znode that waited for the lock"), zk.ErrSessionExpired)
 
-// enter puts this session into the line for a lock. A znode whose creation was not answered is found by its unique name.
-func enter(ctx context.Context, c *treeClient, path string) (me string, token zk.Zxid, err error) {
+// enqueue puts this session into the line for a lock. A znode whose creation was not answered is found by its unique name.
+func enqueue(ctx context.Context, c *treeClient, path string) (me string, token zk.Zxid, err error) {
 	unique := "_c_" + uuid() + lockMark
-	err = c.brief(ctx, func(ctx context.Context) error {
+	err = c.withTimeout(ctx, func(ctx context.Context) error {
 		if err := createParents(ctx, c, path); err != nil {
 			return err
 		}
@@ -92,8 +92,8 @@ func lockNumber(name string) int64 {
 	return n
 }
 
-// queue waits until me is first in line.
-func queue(ctx context.Context, c *treeClient, path, me string, try bool) error {
+// awaitTurn waits until me is first in line.
+func awaitTurn(ctx context.Context, c *treeClient, path, me string, try bool) error {
 	name := me[strings.LastIndexByte(me, '/')+1:]
 	mine := lockNumber(name)
 	if mine < 0 { // ZooKeeper's counter has overflowed
@@ -102,7 +102,7 @@ func queue(ctx context.Context, c *treeClient, path, me string, try bool) error 
 	for {
 		names, _, err := c.Children(ctx, path)
 		if err != nil {
-			return held(ctx, err)
+			return explainTimeout(ctx, err)
 		}
 		if !slices.Contains(names, name) {
 			return errDeleted
@@ -115,7 +115,7 @@ func queue(ctx context.Context, c *treeClient, path, me string, try bool) error 
 		st, ok, gone, err := c.ExistsW(ctx, path+"/"+last)
 		switch {
 		case err != nil:
-			return held(ctx, err)
+			return explainTimeout(ctx, err)
 		case !ok:
 			continue
 		case st.EphemeralOwner == 0:
@@ -129,13 +129,13 @@ func queue(ctx context.Context, c *treeClient, path, me string, try bool) error 
 				return c.Err()
 			}
 		case <-ctx.Done():
-			return held(ctx, context.Cause(ctx))
+			return explainTimeout(ctx, context.Cause(ctx))
 		}
 	}
 }
 
-// held says that it was --wait that ended the waiting.
-func held(ctx context.Context, err error) error {
+// explainTimeout says that it was --wait that ended the waiting.
+func explainTimeout(ctx context.Context, err error) error {
 	if errors.Is(context.Cause(ctx), errHeld) {
 		return errHeld
 	}
@@ -154,12 +154,12 @@ func listContenders(ctx context.Context, c *treeClient, path string) ([]contende
 	})
 	slices.SortFunc(names, func(a, b string) int { return cmp.Compare(sequence(a), sequence(b)) })
 	list, shared := []contender{}, true
-	for some := range slices.Chunk(names, dumpBatch) {
+	for some := range slices.Chunk(names, dataBatch) {
 		paths := make([]string, len(some))
 		for i, name := range some {
 			paths[i] = strings.TrimSuffix(path, "/") + "/" + name
 		}
-		results, err := c.datas(ctx, paths)
+		results, err := c.readData(ctx, paths)
 		if err != nil {
 			return nil, err
 		}

@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// server is a line of the ensemble's configuration.
-type server struct {
+// configMember is a line of the ensemble's configuration.
+type configMember struct {
 	ID      string `json:"id"`
 	Number  string `json:"number"`            // what ZooKeeper's clients call it
 	Addr    string `json:"addr"`              // for other members
@@ -31,9 +31,9 @@ type ensembleCommands struct {
 	events *eventPrinter
 }
 
-// serversOf reads a configuration: "server.N=HOST:PORT:PORT:ROLE;CLIENT" a line, and "#name.N=ID" for members whose id is no
+// parseConfig reads a configuration: "server.N=HOST:PORT:PORT:ROLE;CLIENT" a line, and "#name.N=ID" for members whose id is no
 // number.
-func serversOf(config string) (list []server, version string) {
+func parseConfig(config string) (list []configMember, version string) {
 	names := map[string]string{}
 	for line := range strings.Lines(config) {
 		line = strings.TrimSpace(line)
@@ -48,7 +48,7 @@ func serversOf(config string) (list []server, version string) {
 		if !ok {
 			continue
 		}
-		s := server{ID: n, Number: n, Role: "participant", line: line}
+		s := configMember{ID: n, Number: n, Role: "participant", line: line}
 		value, s.Clients, _ = strings.Cut(value, ";")
 		if rest, ok := strings.CutSuffix(value, ":observer"); ok {
 			value, s.Role = rest, "observer"
@@ -81,14 +81,14 @@ func (g *ensembleCommands) configCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		list, version := serversOf(text)
+		list, version := parseConfig(text)
 		switch {
-		case g.out.output == "json":
+		case g.out.format == "json":
 			err = g.out.printJSON(struct {
-				Version string    `json:"version"`
-				Servers []server  `json:"servers"`
-				Stat    *jsonStat `json:"stat"`
-			}{version, append([]server{}, list...), toJSON(st)})
+				Version string         `json:"version"`
+				Servers []configMember `json:"servers"`
+				Stat    *jsonStat      `json:"stat"`
+			}{version, append([]configMember{}, list...), toJSON(st)})
 		case clients:
 			var addrs []string
 			for _, s := range list {
@@ -109,8 +109,8 @@ func (g *ensembleCommands) configCommand() *cobra.Command {
 		if strings.Contains(g.conn.servers, "/") {
 			return usagef("-w: the configuration is outside of the chroot: give --server without one")
 		}
-		_, _, ch, err := c.GetW(g.events.lasting(cmd), "/zookeeper/config")
-		return g.events.hear(cmd, ch, err)
+		_, _, ch, err := c.GetW(g.events.watchContext(cmd), "/zookeeper/config")
+		return g.events.awaitEvent(cmd, ch, err)
 	})
 	flags := cmd.Flags()
 	flags.BoolVarP(&clients, "clients", "c", false, "print only the version and the addresses for clients")
@@ -147,7 +147,7 @@ func (g *ensembleCommands) reconfigCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			list, _ := serversOf(text.text)
+			list, _ := parseConfig(text.text)
 			for _, s := range list {
 				members += s.line + ","
 			}
@@ -178,8 +178,8 @@ func (g *ensembleCommands) reconfigure(ctx context.Context, c *treeClient, add, 
 	if err != nil {
 		return err
 	}
-	if g.out.output == "json" {
-		list, _ := serversOf(text)
+	if g.out.format == "json" {
+		list, _ := parseConfig(text)
 		return g.out.printJSON(list)
 	}
 	if text += "\n"; withStat {
@@ -189,9 +189,9 @@ func (g *ensembleCommands) reconfigure(ctx context.Context, c *treeClient, add, 
 }
 
 func (g *ensembleCommands) membersCommand() *cobra.Command {
-	list := func(ctx context.Context, c *treeClient) ([]server, error) {
+	list := func(ctx context.Context, c *treeClient) ([]configMember, error) {
 		text, _, err := c.Config(ctx)
-		list, _ := serversOf(text)
+		list, _ := parseConfig(text)
 		return list, err
 	}
 	cmd := &cobra.Command{
@@ -209,8 +209,8 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if g.out.output == "json" {
-				return g.out.printJSON(append([]server{}, members...))
+			if g.out.format == "json" {
+				return g.out.printJSON(append([]configMember{}, members...))
 			}
 			if len(members) == 0 {
 				g.out.notef("a server alone has no list of members")
@@ -256,7 +256,7 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 		}),
 	}
 	add.Flags().BoolVar(&observer, "observer", false, "add it without a vote")
-	change := func(use, short string, do func(ctx context.Context, c *treeClient, m server) error) *cobra.Command {
+	change := func(use, short string, do func(ctx context.Context, c *treeClient, m configMember) error) *cobra.Command {
 		return &cobra.Command{
 			Use: use + " ID", Short: short, Args: arguments(1, 1),
 			RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
@@ -285,10 +285,10 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 		}
 	}
 	cmd.AddCommand(add,
-		change("remove", "Remove a member for good", func(ctx context.Context, c *treeClient, m server) error {
+		change("remove", "Remove a member for good", func(ctx context.Context, c *treeClient, m configMember) error {
 			return g.reconfigure(ctx, c, nil, []string{m.Number}, nil, -1, false)
 		}),
-		change("promote", "Give an observer a vote", func(ctx context.Context, c *treeClient, m server) error {
+		change("promote", "Give an observer a vote", func(ctx context.Context, c *treeClient, m configMember) error {
 			if m.Role != "observer" {
 				return usagef("%s has a vote already", m.ID)
 			}

@@ -20,7 +20,7 @@ func TestMembers(t *testing.T) {
 	t.Setenv("ZK_SERVERS", addrs)
 	members := func() string {
 		t.Helper()
-		var list []server
+		var list []configMember
 		must(t, json.Unmarshal([]byte(zkctl(t, "", "members", "-o", "json").out), &list))
 		text := ""
 		for _, m := range list {
@@ -31,7 +31,7 @@ func TestMembers(t *testing.T) {
 	if got := members(); got != "m1 participant\nm2 participant\nm3 participant\n" {
 		t.Fatal(got)
 	}
-	var list []server
+	var list []configMember
 	must(t, json.Unmarshal([]byte(zkctl(t, "", "members", "-o", "json").out), &list))
 	new := start(t, "serve", "--id", "m4", "--observer", "--join", list[0].Addr, "--join", list[1].Addr, "--dir", filepath.Join(t.TempDir(), "m4"),
 		"--peer-addr", "127.0.0.1:0", "--client-addr", "127.0.0.1:0")

@@ -23,17 +23,17 @@ type dialer interface {
 // migration copies a subtree from one ensemble to another. It runs once.
 type migration struct {
 	source     string   // the servers to copy from, "" for files
-	auth       []string // the identities to use at the source
+	sourceAuth []string // the identities to use at the source
 	dest       string   // the servers to copy to
 	root       string
 	prune      bool // delete what the source does not have
 	following  bool // keep copying changes until the context is canceled
 	verifyOnly bool // only compare
-	pace       *pace
+	limiter    *limiter
 
 	// What to copy, if it comes from files and not from a server.
-	stored []*record
-	limits map[string]string
+	records []*record
+	limits  map[string]string
 
 	dialer      dialer
 	report      reporter
@@ -43,15 +43,15 @@ type migration struct {
 
 	from, to             *treeClient
 	fromQuotas, toQuotas quotas
-	followed             bool              // all changes until the end are to be copied
-	known                map[string]bool   // the paths that the source had when it was last read
-	lists                map[string]listed // their access control lists
+	followed             bool                 // all changes until the end are to be copied
+	known                map[string]bool      // the paths that the source had when it was last read
+	acls                 map[string]cachedACL // their access control lists
 }
 
 // run copies the subtree and then compares both sides. The error wraps
 // errDiffers if they differ.
 func (m *migration) run(ctx context.Context) error {
-	m.lists = map[string]listed{}
+	m.acls = map[string]cachedACL{}
 	defer m.close()
 	if err := m.connect(ctx); err != nil {
 		return err
@@ -65,7 +65,7 @@ func (m *migration) run(ctx context.Context) error {
 // target wraps the current session with the destination.
 func (m *migration) target() target { return target{m.to, m.report} }
 
-func here(path string) string { return path }
+func samePath(path string) string { return path }
 
 // connect opens a session with each of the two ensembles, unless there is a live one, and reaches their quotas.
 func (m *migration) connect(ctx context.Context) error {
@@ -75,17 +75,17 @@ func (m *migration) connect(ctx context.Context) error {
 	}
 	m.to = c
 	if m.toQuotas.c == nil || m.toQuotas.c.Err() != nil {
-		if m.toQuotas, err = m.quotasOf(ctx, c, m.dest, nil); err != nil {
+		if m.toQuotas, err = m.openQuotas(ctx, c, m.dest, nil); err != nil {
 			return err
 		}
 	}
 	if m.source != "" && (m.from == nil || m.from.Err() != nil) {
-		if m.from, err = m.dialer.dialOther(ctx, m.source, m.auth); err != nil {
+		if m.from, err = m.dialer.dialOther(ctx, m.source, m.sourceAuth); err != nil {
 			return fmt.Errorf("--from: %w", err)
 		}
 	}
 	if m.source != "" && (m.fromQuotas.c == nil || m.fromQuotas.c.Err() != nil) {
-		if m.fromQuotas, err = m.quotasOf(ctx, m.from, m.source, m.auth); err != nil {
+		if m.fromQuotas, err = m.openQuotas(ctx, m.from, m.source, m.sourceAuth); err != nil {
 			return fmt.Errorf("--from: %w", err)
 		}
 	}
@@ -105,14 +105,14 @@ func (m *migration) copyTree(ctx context.Context) error {
 	f := &follower{m: m}
 	var limits *plan
 	copy := func() error {
-		todo, err := m.difference(ctx, m.following)
+		todo, err := m.planCopy(ctx, m.following)
 		if err != nil {
 			return err
 		}
-		if limits, err = m.quotas(ctx); err != nil {
+		if limits, err = m.planQuotas(ctx); err != nil {
 			return err
 		}
-		if err := agree(m.confirm, todo, limits); err != nil {
+		if err := confirmOverwrites(m.confirm, todo, limits); err != nil {
 			return err
 		}
 		if err := m.target().apply(ctx, todo); err != nil {
@@ -127,8 +127,8 @@ func (m *migration) copyTree(ctx context.Context) error {
 			return err
 		}
 		var lost error
-		f.dirty, lost, err = during(f.w.Events(), copy)
-		f.lose(lost)
+		f.dirty, lost, err = collectDuring(f.w.Events(), copy)
+		f.noteLoss(lost)
 	} else {
 		err = copy()
 	}
@@ -140,8 +140,8 @@ func (m *migration) copyTree(ctx context.Context) error {
 		if err := m.follow(ctx, f); err != nil {
 			return err
 		}
-		ctx, m.followed, m.pace = context.WithoutCancel(ctx), true, nil // those who write wait for the end
-		if limits, err = m.quotas(ctx); err != nil {
+		ctx, m.followed, m.limiter = context.WithoutCancel(ctx), true, nil // those who write wait for the end
+		if limits, err = m.planQuotas(ctx); err != nil {
 			return err
 		}
 	}
@@ -152,8 +152,8 @@ func (m *migration) copyTree(ctx context.Context) error {
 	return m.verify(ctx, true)
 }
 
-// quotas is what has to be done to the quotas of the copy.
-func (m *migration) quotas(ctx context.Context) (*plan, error) {
+// planQuotas is what has to be done to the quotas of the copy.
+func (m *migration) planQuotas(ctx context.Context) (*plan, error) {
 	want := m.limits
 	if m.from != nil {
 		var err error
@@ -168,11 +168,11 @@ func (m *migration) quotas(ctx context.Context) (*plan, error) {
 	return m.toQuotas.plan(have, want, m.prune), nil
 }
 
-// difference is what has to be done to the copy. Who follows need not wait for a moment at which nothing changes there.
-func (m *migration) difference(ctx context.Context, following bool) (*plan, error) {
-	list := m.stored
+// planCopy is what has to be done to the copy. Who follows need not wait for a moment at which nothing changes there.
+func (m *migration) planCopy(ctx context.Context, following bool) (*plan, error) {
+	list := m.records
 	if m.from != nil {
-		p := &picture{report: m.report, c: m.from, root: m.root, lists: m.lists, pace: m.pace}
+		p := &dump{report: m.report, c: m.from, root: m.root, acls: m.acls, limiter: m.limiter}
 		var err error
 		if following {
 			err = p.readAll(ctx)
@@ -188,25 +188,25 @@ func (m *migration) difference(ctx context.Context, following bool) (*plan, erro
 			m.known[r.Path] = true
 		}
 	}
-	return m.target().plan(ctx, m.root, list, here, m.prune)
+	return m.target().plan(ctx, m.root, list, samePath, m.prune)
 }
 
 // verify compares the two subtrees, and prints what would make them the same. At the end of a migration sequential znodes get the
 // numbers that those have left which came and went meanwhile.
 func (m *migration) verify(ctx context.Context, migrated bool) error {
-	todo, err := m.difference(ctx, false)
+	todo, err := m.planCopy(ctx, false)
 	if err == nil && m.followed && len(todo.changes) > 0 { // no watch tells of access control lists
 		if err = m.target().apply(ctx, todo); err == nil {
-			todo, err = m.difference(ctx, false)
+			todo, err = m.planCopy(ctx, false)
 		}
 	}
 	if err == nil && migrated {
-		err = m.target().advance(ctx, todo.counts)
+		err = m.target().advanceSequences(ctx, todo.counts)
 	}
 	if err != nil {
 		return err
 	}
-	limits, err := m.quotas(ctx)
+	limits, err := m.planQuotas(ctx)
 	if err != nil {
 		return err
 	}

@@ -25,11 +25,11 @@ type monitor struct {
 	tls     tlsFiles
 }
 
-// word asks one server for a four-letter word.
-func (m *monitor) word(ctx context.Context, addr, word string) (string, error) {
+// query asks one server for a four-letter word.
+func (m *monitor) query(ctx context.Context, addr, word string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, min(m.timeout, 5*time.Second))
 	defer cancel()
-	conf, err := m.tls.client()
+	conf, err := m.tls.clientConfig()
 	if err != nil {
 		return "", err
 	}
@@ -61,12 +61,12 @@ func (m *monitor) word(ctx context.Context, addr, word string) (string, error) {
 	return string(b), nil
 }
 
-// each asks all servers of --server at once.
-func (m *monitor) each(ctx context.Context, word string) (answers []string, errs []error) {
+// queryAll asks all servers of --server at once.
+func (m *monitor) queryAll(ctx context.Context, word string) (answers []string, errs []error) {
 	answers, errs = make([]string, len(m.addrs)), make([]error, len(m.addrs))
 	var all sync.WaitGroup
 	for i, addr := range m.addrs {
-		all.Go(func() { answers[i], errs[i] = m.word(ctx, addr, word) })
+		all.Go(func() { answers[i], errs[i] = m.query(ctx, addr, word) })
 	}
 	all.Wait()
 	return answers, errs
@@ -88,7 +88,7 @@ type serverStatus struct {
 
 // statuses asks each server of --server how it is. Each error names its server.
 func (m *monitor) statuses(ctx context.Context) ([]serverStatus, []error) {
-	answers, errs := m.each(ctx, "srvr")
+	answers, errs := m.queryAll(ctx, "srvr")
 	list := make([]serverStatus, len(m.addrs))
 	for i, addr := range m.addrs {
 		s := &list[i]
@@ -120,8 +120,8 @@ type sessionInfo struct {
 	Ephemerals []string `json:"ephemerals,omitempty"`
 }
 
-// readConnections reads lines such as " /127.0.0.1:5000[1](queued=0,...,sid=0x1,...,est=1700000000000,to=10000,...)".
-func readConnections(text, server string, of func(id string) *sessionInfo) {
+// parseConnections reads lines such as " /127.0.0.1:5000[1](queued=0,...,sid=0x1,...,est=1700000000000,to=10000,...)".
+func parseConnections(text, server string, of func(id string) *sessionInfo) {
 	for line := range strings.Lines(text) {
 		client, rest, ok := strings.Cut(strings.TrimSpace(line), "](")
 		if !ok {
@@ -147,8 +147,8 @@ func readConnections(text, server string, of func(id string) *sessionInfo) {
 	}
 }
 
-// readDump reads the sessions of the word dump, and below each of those that have some its ephemerals.
-func readDump(text string, of func(id string) *sessionInfo) {
+// parseDump reads the sessions of the word dump, and below each of those that have some its ephemerals.
+func parseDump(text string, of func(id string) *sessionInfo) {
 	_, owners, _ := strings.Cut(text, "Sessions with Ephemerals")
 	var s *sessionInfo
 	for lines := bufio.NewScanner(strings.NewReader(owners)); lines.Scan(); {
@@ -173,7 +173,7 @@ func readDump(text string, of func(id string) *sessionInfo) {
 // sessions lists the sessions by id. Each server knows only its own connections,
 // so all of them are asked.
 func (m *monitor) sessions(ctx context.Context) ([]*sessionInfo, error) {
-	cons, errs := m.each(ctx, "cons")
+	cons, errs := m.queryAll(ctx, "cons")
 	sessions := map[string]*sessionInfo{}
 	of := func(id string) *sessionInfo {
 		if sessions[id] == nil {
@@ -185,13 +185,13 @@ func (m *monitor) sessions(ctx context.Context) ([]*sessionInfo, error) {
 		if errs[i] != nil {
 			return nil, fmt.Errorf("%s: %w", addr, errs[i])
 		}
-		readConnections(cons[i], addr, of)
+		parseConnections(cons[i], addr, of)
 	}
-	dump, err := m.word(ctx, m.addrs[0], "dump")
+	dump, err := m.query(ctx, m.addrs[0], "dump")
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", m.addrs[0], err)
 	}
-	readDump(dump, of)
+	parseDump(dump, of)
 	list := []*sessionInfo{}
 	for _, s := range sessions {
 		list = append(list, s)

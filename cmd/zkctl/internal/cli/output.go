@@ -20,7 +20,7 @@ import (
 // a script can read the former.
 type printer struct {
 	out, err io.Writer
-	output   string    // the format: text, json or raw
+	format   string    // the format: text, json or raw
 	shown    time.Time // when progress was last shown
 }
 
@@ -90,7 +90,7 @@ func statText(st zk.Stat) string {
 }
 
 func (p *printer) printNames(names []string, st *zk.Stat) error {
-	if p.output == "json" {
+	if p.format == "json" {
 		if st == nil {
 			return p.printJSON(append([]string{}, names...))
 		}
@@ -112,7 +112,7 @@ func (p *printer) printNames(names []string, st *zk.Stat) error {
 }
 
 func (p *printer) printZnode(path string, data []byte, st zk.Stat, withStat bool) error {
-	if p.output == "json" {
+	if p.format == "json" {
 		z := jsonZnode{Path: path, Stat: toJSON(st)}
 		if data != nil {
 			text := string(data)
@@ -123,7 +123,7 @@ func (p *printer) printZnode(path string, data []byte, st zk.Stat, withStat bool
 		}
 		return p.printJSON(z)
 	}
-	if p.output == "text" && !bytes.HasSuffix(data, []byte("\n")) {
+	if p.format == "text" && !bytes.HasSuffix(data, []byte("\n")) {
 		data = append(data, '\n')
 	}
 	if _, err := p.out.Write(data); err != nil || !withStat {
@@ -134,7 +134,7 @@ func (p *printer) printZnode(path string, data []byte, st zk.Stat, withStat bool
 }
 
 func (p *printer) printStat(path string, st zk.Stat) error {
-	if p.output == "json" {
+	if p.format == "json" {
 		return p.printJSON(struct {
 			Path string    `json:"path"`
 			Stat *jsonStat `json:"stat"`
@@ -145,12 +145,12 @@ func (p *printer) printStat(path string, st zk.Stat) error {
 }
 
 func (p *printer) printPath(path string, st zk.Stat, hasStat bool) error {
-	if p.output == "json" && !hasStat {
+	if p.format == "json" && !hasStat {
 		return p.printJSON(struct {
 			Path string `json:"path"`
 		}{path})
 	}
-	if p.output == "json" {
+	if p.format == "json" {
 		return p.printStat(path, st)
 	}
 	_, err := fmt.Fprintln(p.out, path)
@@ -158,7 +158,7 @@ func (p *printer) printPath(path string, st zk.Stat, hasStat bool) error {
 }
 
 func (p *printer) printEvent(ev zk.Event) error {
-	if p.output == "json" {
+	if p.format == "json" {
 		return p.printJSON(struct {
 			Type string `json:"type"`
 			Path string `json:"path"`

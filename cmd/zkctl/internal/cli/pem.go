@@ -100,8 +100,8 @@ func parseKey(f textFile) (*pem.Block, error) {
 	return nil, usagef("%s has no private key in PEM", f.name)
 }
 
-// pair returns a certificate, with those between it and its authority, and its key.
-func pair(cert, key textFile) (tls.Certificate, error) {
+// parseKeyPair returns a certificate, with those between it and its authority, and its key.
+func parseKeyPair(cert, key textFile) (tls.Certificate, error) {
 	list, err := parseCertificates(cert)
 	if err != nil {
 		return tls.Certificate{}, err
@@ -121,7 +121,7 @@ func pair(cert, key textFile) (tls.Certificate, error) {
 	return p, nil
 }
 
-func poolOf(list []*x509.Certificate) *x509.CertPool {
+func newPool(list []*x509.Certificate) *x509.CertPool {
 	pool := x509.NewCertPool()
 	for _, c := range list {
 		pool.AddCert(c)

@@ -93,7 +93,7 @@ func TestPairs(t *testing.T) {
 		must(t, os.WriteFile(names.key.name, []byte(c.key), 0o600))
 		files, err := names.read()
 		must(t, err)
-		p, err := pair(files.cert, files.key)
+		p, err := parseKeyPair(files.cert, files.key)
 		if c.says == "" && (err != nil || p.Leaf.Subject.CommonName != "a") || c.says != "" && (err == nil || !strings.Contains(err.Error(), c.says)) {
 			t.Errorf("%s: %v, want %q", c.name, err, c.says)
 		}

@@ -32,10 +32,10 @@ type plan struct {
 
 // change is one step.
 type change struct {
-	op    wire.Op
-	alone func(context.Context) error // instead of op, what no transaction can do with others
-	text  string
-	size  int
+	op   wire.Op
+	run  func(context.Context) error // instead of op, what no transaction can do with others
+	text string
+	size int
 }
 
 func (p *plan) add(size int, text string, op wire.Op) {
@@ -57,7 +57,7 @@ func (p *plan) text() string {
 // plan compares the records, each at its place, with the tree. With prune, what else is below root is to go.
 func (t target) plan(ctx context.Context, root string, list []*record, place func(string) string, prune bool) (*plan, error) {
 	p := &plan{counts: map[string]int64{}}
-	there := &picture{report: t.report, c: t.c, bare: !slices.ContainsFunc(list, func(r *record) bool { return len(r.ACL) > 0 }), znodes: map[string]*record{}}
+	there := &dump{report: t.report, c: t.c, noACL: !slices.ContainsFunc(list, func(r *record) bool { return len(r.ACL) > 0 }), znodes: map[string]*record{}}
 	wanted, above := map[string]bool{}, map[string]bool{}
 	for _, r := range list {
 		wanted[place(r.Path)] = true
@@ -70,7 +70,7 @@ func (t target) plan(ctx context.Context, root string, list []*record, place fun
 	if err := there.read(ctx, slices.Collect(maps.Keys(wanted))); err != nil {
 		return nil, err
 	}
-	parents := &picture{report: t.report, c: t.c, bare: true, znodes: map[string]*record{}}
+	parents := &dump{report: t.report, c: t.c, noACL: true, znodes: map[string]*record{}}
 	if err := parents.read(ctx, slices.Collect(maps.Keys(above))); err != nil {
 		return nil, err
 	}
@@ -85,14 +85,14 @@ func (t target) plan(ctx context.Context, root string, list []*record, place fun
 		if within(path, "/zookeeper") {
 			continue
 		}
-		op, err := r.op(path)
+		op, err := r.createOp(path)
 		if err != nil {
 			return nil, err
 		}
 		if r.creates > 0 {
 			p.counts[path] = max(p.counts[path], r.creates)
 		}
-		data, _ := r.data()
+		data, _ := r.decodeData()
 		old := there.znodes[path]
 		if old == nil {
 			p.add(len(data), "create "+path, op)
@@ -102,21 +102,21 @@ func (t target) plan(ctx context.Context, root string, list []*record, place fun
 			}
 			continue
 		}
-		if have, _ := old.data(); !bytes.Equal(have, data) {
+		if have, _ := old.decodeData(); !bytes.Equal(have, data) {
 			p.overwrites++
 			p.add(len(data), "set "+path, wire.OpSet(path, data, zk.AnyVersion))
 		}
 		if len(r.ACL) > 0 && !slices.Equal(old.ACL, r.ACL) {
-			acl, _ := r.acl()
+			acl, _ := r.parseACL()
 			p.overwrites++
-			lists = append(lists, change{text: "setAcl " + path, alone: func(ctx context.Context) error {
+			lists = append(lists, change{text: "setAcl " + path, run: func(ctx context.Context) error {
 				_, err := t.c.SetACL(ctx, path, acl, zk.AnyVersion)
 				return err
 			}})
 		}
 	}
 	if prune {
-		now, err := t.c.subtree(ctx, root)
+		now, err := t.c.listSubtree(ctx, root)
 		if err != nil && !errors.Is(err, zk.ErrNoNode) {
 			return nil, err
 		}
@@ -130,7 +130,7 @@ func (t target) plan(ctx context.Context, root string, list []*record, place fun
 
 // planDeletes adds the deletion of those paths that are there, ephemeral znodes not among them.
 func (t target) planDeletes(ctx context.Context, p *plan, paths []string) error {
-	there := &picture{report: t.report, c: t.c, bare: true, znodes: map[string]*record{}}
+	there := &dump{report: t.report, c: t.c, noACL: true, znodes: map[string]*record{}}
 	if err := there.read(ctx, paths); err != nil {
 		return err
 	}
@@ -143,8 +143,8 @@ func (t target) planDeletes(ctx context.Context, p *plan, paths []string) error 
 	return nil
 }
 
-// agree asks before anything that is there is changed or deleted, unless yes was said.
-func agree(confirm func(question string) error, plans ...*plan) error {
+// confirmOverwrites asks before anything that is there is changed or deleted, unless yes was said.
+func confirmOverwrites(confirm func(question string) error, plans ...*plan) error {
 	changes, overwrites := 0, 0
 	for _, p := range plans {
 		changes += len(p.changes)
@@ -162,14 +162,14 @@ func (t target) apply(ctx context.Context, p *plan) error {
 	for done := 0; done < len(p.changes); {
 		next := p.changes[done:]
 		n, size := 0, 0
-		for n < len(next) && next[n].alone == nil && n < deleteBatch && (n == 0 || size+next[n].size < 512<<10) {
+		for n < len(next) && next[n].run == nil && n < txnBatch && (n == 0 || size+next[n].size < 512<<10) {
 			size += next[n].size
 			n++
 		}
-		err := t.c.brief(ctx, func(ctx context.Context) error {
+		err := t.c.withTimeout(ctx, func(ctx context.Context) error {
 			if n == 0 {
 				n = 1
-				return next[0].alone(ctx)
+				return next[0].run(ctx)
 			}
 			ops := make([]wire.Op, n)
 			for i := range ops {
@@ -184,19 +184,19 @@ func (t target) apply(ctx context.Context, p *plan) error {
 		done += n
 		t.report.progress(fmt.Sprintf("%d of %d changes", done, len(p.changes)))
 	}
-	return t.advance(ctx, p.counts)
+	return t.advanceSequences(ctx, p.counts)
 }
 
-// advance makes sure that the next sequential children come after those that were ever there. Their number is how many children a
+// advanceSequences makes sure that the next sequential children come after those that were ever there. Their number is how many children a
 // znode ever had, so some are created and deleted at once.
-func (t target) advance(ctx context.Context, counts map[string]int64) error {
-	for some := range slices.Chunk(slices.Sorted(maps.Keys(counts)), dumpBatch) {
+func (t target) advanceSequences(ctx context.Context, counts map[string]int64) error {
+	for some := range slices.Chunk(slices.Sorted(maps.Keys(counts)), dataBatch) {
 		missing := make([]int64, len(some))
 		errs := make([]error, len(some))
 		var all sync.WaitGroup
 		for i, path := range some {
 			all.Go(func() {
-				errs[i] = t.c.brief(ctx, func(ctx context.Context) error {
+				errs[i] = t.c.withTimeout(ctx, func(ctx context.Context) error {
 					st, there, err := t.c.Exists(ctx, path)
 					if there {
 						missing[i] = counts[path] - (int64(st.Cversion)+int64(st.NumChildren))/2
@@ -211,15 +211,15 @@ func (t target) advance(ctx context.Context, counts map[string]int64) error {
 		}
 		var ops []wire.Op // all in one transaction, where they are few
 		for i, path := range some {
-			if len(ops) <= deleteBatch {
-				ops = append(ops, passing(path, min(missing[i], deleteBatch))...)
+			if len(ops) <= txnBatch {
+				ops = append(ops, skipOps(path, min(missing[i], txnBatch))...)
 			}
 		}
 		if len(ops) == 0 {
 			continue
 		}
-		if len(ops) <= deleteBatch {
-			err := t.c.brief(ctx, func(ctx context.Context) error { _, err := t.c.Txn(ctx, ops...); return err })
+		if len(ops) <= txnBatch {
+			err := t.c.withTimeout(ctx, func(ctx context.Context) error { _, err := t.c.Txn(ctx, ops...); return err })
 			if code := zk.CodeOf(err); err == nil {
 				continue
 			} else if code != zk.ErrNoAuth && code != zk.ErrNoNode {
@@ -227,7 +227,7 @@ func (t target) advance(ctx context.Context, counts map[string]int64) error {
 			}
 		}
 		for i, path := range some {
-			if err := t.pass(ctx, path, missing[i]); errors.Is(err, zk.ErrNoAuth) {
+			if err := t.skipNumbers(ctx, path, missing[i]); errors.Is(err, zk.ErrNoAuth) {
 				t.report.notef("sequential znodes below %s begin anew: nobody here may create any", path)
 			} else if err != nil {
 				return err
@@ -237,8 +237,8 @@ func (t target) advance(ctx context.Context, counts map[string]int64) error {
 	return nil
 }
 
-// passing creates and deletes as many children of a znode.
-func passing(path string, children int64) (ops []wire.Op) {
+// skipOps creates and deletes as many children of a znode.
+func skipOps(path string, children int64) (ops []wire.Op) {
 	child := strings.TrimSuffix(path, "/") + "/zkctl-" + uuid()
 	for range children {
 		ops = append(ops, wire.OpCreate(child, nil, zk.Persistent), wire.OpDelete(child, zk.AnyVersion))
@@ -246,12 +246,12 @@ func passing(path string, children int64) (ops []wire.Op) {
 	return ops
 }
 
-// pass does so for any number of them.
-func (t target) pass(ctx context.Context, path string, children int64) error {
+// skipNumbers does so for any number of them.
+func (t target) skipNumbers(ctx context.Context, path string, children int64) error {
 	defer t.report.progress("")
 	for children > 0 {
-		n := min(children, deleteBatch/2)
-		if err := t.c.brief(ctx, func(ctx context.Context) error { _, err := t.c.Txn(ctx, passing(path, n)...); return err }); err != nil {
+		n := min(children, txnBatch/2)
+		if err := t.c.withTimeout(ctx, func(ctx context.Context) error { _, err := t.c.Txn(ctx, skipOps(path, n)...); return err }); err != nil {
 			return err
 		}
 		children -= n
@@ -263,7 +263,7 @@ func (t target) pass(ctx context.Context, path string, children int64) error {
 // planRestore plans to put back the records, which are at root and below. If to
 // is not empty, it takes the place of root in their paths.
 func (t target) planRestore(ctx context.Context, list []*record, root, to string, prune bool) (*plan, error) {
-	place := here
+	place := samePath
 	if to != "" {
 		place = func(path string) string {
 			if path = strings.TrimPrefix(strings.TrimPrefix(path, strings.TrimSuffix(root, "/")), "/"); path == "" {

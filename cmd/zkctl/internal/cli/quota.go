@@ -71,7 +71,7 @@ func (g *znodeCommands) listQuotaCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if g.out.output == "json" {
+			if g.out.format == "json" {
 				return g.out.printJSON(struct {
 					Path   string           `json:"path"`
 					Limits map[string]int64 `json:"limits"`

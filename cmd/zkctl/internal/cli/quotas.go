@@ -20,8 +20,8 @@ type quotas struct {
 	at string // where those are that clients with the chroot would look for in quotaRoot
 }
 
-// quotasOf reaches the quotas of the ensemble that c has a session with.
-func (m *migration) quotasOf(ctx context.Context, c *treeClient, servers string, auth []string) (quotas, error) {
+// openQuotas reaches the quotas of the ensemble that c has a session with.
+func (m *migration) openQuotas(ctx context.Context, c *treeClient, servers string, auth []string) (quotas, error) {
 	hosts, chroot, _ := strings.Cut(servers, "/")
 	if chroot = strings.TrimSuffix(chroot, "/"); chroot == "" {
 		return quotas{c, quotaRoot}, nil
@@ -33,23 +33,23 @@ func (m *migration) quotasOf(ctx context.Context, c *treeClient, servers string,
 // read returns the limits at root and below, by the path that they are about.
 func (q quotas) read(ctx context.Context, root string) (map[string]string, error) {
 	limits := map[string]string{}
-	paths, err := q.c.subtree(ctx, q.at+strings.TrimSuffix(root, "/"))
+	paths, err := q.c.listSubtree(ctx, q.at+strings.TrimSuffix(root, "/"))
 	if errors.Is(err, zk.ErrNoNode) {
 		return limits, nil
 	} else if err != nil {
 		return nil, err
 	}
 	paths = slices.DeleteFunc(paths, func(path string) bool { return !strings.HasSuffix(path, "/zookeeper_limits") })
-	for batch := range slices.Chunk(paths, dumpBatch) {
+	for batch := range slices.Chunk(paths, dataBatch) {
 		var results []zk.ReadResult
-		err := q.c.brief(ctx, func(ctx context.Context) (err error) { results, err = q.c.datas(ctx, batch); return err })
+		err := q.c.withTimeout(ctx, func(ctx context.Context) (err error) { results, err = q.c.readData(ctx, batch); return err })
 		if err != nil {
 			return nil, err
 		}
 		for i, r := range results {
 			switch r.Code {
 			case 0:
-				limits[parentOf(batch[i])[len(q.at):]] = limitsText(limitsOf(string(r.Data)))
+				limits[parentOf(batch[i])[len(q.at):]] = formatLimits(parseLimits(string(r.Data)))
 			case zk.ErrNoNode: // it has just gone
 			default:
 				return nil, &zk.Error{Op: "read", Path: batch[i], Code: r.Code}
@@ -66,7 +66,7 @@ func (q quotas) plan(have, want map[string]string, prune bool) *plan {
 		if _, there := have[path]; there {
 			p.overwrites++
 		}
-		p.changes = append(p.changes, change{text: text + " " + cmp.Or(path, "/"), alone: func(ctx context.Context) error { return fn(ctx, q.at+path) }})
+		p.changes = append(p.changes, change{text: text + " " + cmp.Or(path, "/"), run: func(ctx context.Context) error { return fn(ctx, q.at+path) }})
 	}
 	for _, path := range slices.Sorted(maps.Keys(want)) {
 		limits := want[path]
@@ -75,7 +75,7 @@ func (q quotas) plan(have, want map[string]string, prune bool) *plan {
 		}
 		text := "setquota"
 		for _, l := range quotaLimits {
-			if v := limitsOf(limits)[l.name]; v >= 0 {
+			if v := parseLimits(limits)[l.name]; v >= 0 {
 				text += fmt.Sprintf(" -%s %d", l.flag, v)
 			}
 		}

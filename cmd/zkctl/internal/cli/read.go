@@ -31,7 +31,7 @@ func (g *znodeCommands) lsCommand() *cobra.Command {
 		Args: arguments(1, 1),
 		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
 			if deep {
-				paths, err := c.subtree(ctx, args[0])
+				paths, err := c.listSubtree(ctx, args[0])
 				if err != nil {
 					return err
 				}
@@ -42,7 +42,7 @@ func (g *znodeCommands) lsCommand() *cobra.Command {
 			var event <-chan zk.Event
 			var err error
 			if watch {
-				names, st, event, err = c.ChildrenW(g.events.lasting(cmd), args[0])
+				names, st, event, err = c.ChildrenW(g.events.watchContext(cmd), args[0])
 			} else {
 				names, st, err = c.Children(ctx, args[0])
 			}
@@ -59,7 +59,7 @@ func (g *znodeCommands) lsCommand() *cobra.Command {
 			if err := g.out.printNames(names, shown); err != nil || !watch {
 				return err
 			}
-			return g.events.hear(cmd, event, nil)
+			return g.events.awaitEvent(cmd, event, nil)
 		}),
 		ValidArgsFunction: g.conn.complete,
 	}
@@ -90,7 +90,7 @@ func (g *znodeCommands) getCommand() *cobra.Command {
 			var event <-chan zk.Event
 			var err error
 			if watch {
-				data, st, event, err = c.GetW(g.events.lasting(cmd), args[0])
+				data, st, event, err = c.GetW(g.events.watchContext(cmd), args[0])
 			} else {
 				data, st, err = c.Get(ctx, args[0])
 			}
@@ -105,7 +105,7 @@ func (g *znodeCommands) getCommand() *cobra.Command {
 			if err := g.out.printZnode(args[0], data, st, withStat); err != nil || !watch {
 				return err
 			}
-			return g.events.hear(cmd, event, nil)
+			return g.events.awaitEvent(cmd, event, nil)
 		}),
 		ValidArgsFunction: g.conn.complete,
 	}
@@ -129,7 +129,7 @@ func (g *znodeCommands) statCommand() *cobra.Command {
 			var event <-chan zk.Event
 			var err error
 			if watch {
-				st, ok, event, err = c.ExistsW(g.events.lasting(cmd), args[0])
+				st, ok, event, err = c.ExistsW(g.events.watchContext(cmd), args[0])
 			} else {
 				st, ok, err = c.Exists(ctx, args[0])
 			}
@@ -140,7 +140,7 @@ func (g *znodeCommands) statCommand() *cobra.Command {
 			case err != nil:
 				return err
 			case watch: // also for a znode to come
-				return g.events.hear(cmd, event, nil)
+				return g.events.awaitEvent(cmd, event, nil)
 			case !ok:
 				return &zk.Error{Op: "stat", Path: args[0], Code: zk.ErrNoNode}
 			}

@@ -42,7 +42,7 @@ func (r *record) setData(b []byte) {
 	r.Data = &text
 }
 
-func (r *record) data() ([]byte, error) {
+func (r *record) decodeData() ([]byte, error) {
 	switch {
 	case r.Data == nil:
 		return nil, nil
@@ -58,9 +58,9 @@ func (r *record) data() ([]byte, error) {
 	return nil, usagef("%s: unknown encoding %q", r.Path, r.Encoding)
 }
 
-// op creates the znode.
-func (r *record) op(path string) (wire.Op, error) {
-	data, err := r.data()
+// createOp creates the znode.
+func (r *record) createOp(path string) (wire.Op, error) {
+	data, err := r.decodeData()
 	if err != nil {
 		return wire.Op{}, err
 	}
@@ -68,7 +68,7 @@ func (r *record) op(path string) (wire.Op, error) {
 	if r.Container {
 		mode = zk.Container
 	}
-	acl, err := r.acl()
+	acl, err := r.parseACL()
 	op := wire.OpCreate(path, data, mode).WithACL(acl...)
 	if r.TTL != "" && err == nil {
 		var ttl time.Duration
@@ -80,7 +80,7 @@ func (r *record) op(path string) (wire.Op, error) {
 	return op, err
 }
 
-func (r *record) acl() ([]zk.ACL, error) {
+func (r *record) parseACL() ([]zk.ACL, error) {
 	if len(r.ACL) == 0 {
 		return zk.OpenACL(), nil
 	}
@@ -125,7 +125,7 @@ func readRecords(b []byte) (list []*record, err error) {
 		if seen[r.Path] {
 			return nil, usagef("line %d: %s is there twice", at(), r.Path)
 		}
-		if _, err := r.op(r.Path); err != nil {
+		if _, err := r.createOp(r.Path); err != nil {
 			return nil, fmt.Errorf("line %d: %w", at(), err)
 		}
 		seen[r.Path] = true

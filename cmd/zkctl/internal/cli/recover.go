@@ -31,7 +31,7 @@ func (g *localCommands) recoverCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if g.out.output == "json" {
+			if g.out.format == "json" {
 				return g.out.printJSON(found)
 			}
 			_, err = fmt.Fprintf(g.out.out, "recovered %d znodes, last written %s, zxid %v, term %d, index %d\n",

@@ -13,15 +13,15 @@ import (
 
 // jobCommands may run for long: locks, backups and migrations.
 type jobCommands struct {
-	conn            *connector
-	out             *printer
-	stdin           *input
-	letInterruptsBe func()
+	conn              *connector
+	out               *printer
+	stdin             *input
+	releaseInterrupts func()
 }
 
 func (g *jobCommands) backupCommand() *cobra.Command {
-	var bare bool
-	var pace func() (*pace, error)
+	var noACL bool
+	var rate func() (*limiter, error)
 	cmd := &cobra.Command{
 		Use:   "backup [--no-acl] [--rate N] FILE [PATH]",
 		Short: "Save znodes to a file",
@@ -37,11 +37,11 @@ func (g *jobCommands) backupCommand() *cobra.Command {
 			if len(args) > 1 {
 				root = args[1]
 			}
-			p, err := g.takePicture(cmd, root, bare, pace)
+			p, err := g.dump(cmd, root, noACL, rate)
 			if err != nil {
 				return err
 			}
-			if !p.settled {
+			if !p.consistent {
 				g.out.notef("the backup is whole, but not of one moment: the tree changes too fast, or --legacy is on")
 			}
 			if err := writeFile(args[0], g.out.out, func(w io.Writer) error { return p.write(w, true) }); err != nil {
@@ -51,8 +51,8 @@ func (g *jobCommands) backupCommand() *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&bare, "no-acl", false, bareHelp)
-	pace = paceFlag(cmd, "")
+	cmd.Flags().BoolVar(&noACL, "no-acl", false, noACLHelp)
+	rate = rateFlag(cmd, "")
 	cmd.ValidArgsFunction = g.conn.completeAfterFile
 	return cmd
 }
@@ -60,11 +60,11 @@ func (g *jobCommands) backupCommand() *cobra.Command {
 // transferWatchBuffer has room for the events that arrive while a tree is read.
 const transferWatchBuffer = 1 << 18
 
-const bareHelp = "leave out access control lists, so that putting the znodes back keeps those that are there"
+const noACLHelp = "leave out access control lists, so that putting the znodes back keeps those that are there"
 
 func (g *jobCommands) exportCommand() *cobra.Command {
-	var bare bool
-	var pace func() (*pace, error)
+	var noACL bool
+	var rate func() (*limiter, error)
 	cmd := &cobra.Command{
 		Use:   "export [--no-acl] [--rate N] [PATH]",
 		Short: "Print znodes as JSON, to read or to edit",
@@ -77,7 +77,7 @@ func (g *jobCommands) exportCommand() *cobra.Command {
 			if len(args) > 0 {
 				root = args[0]
 			}
-			p, err := g.takePicture(cmd, root, bare, pace)
+			p, err := g.dump(cmd, root, noACL, rate)
 			if err != nil {
 				return err
 			}
@@ -85,14 +85,14 @@ func (g *jobCommands) exportCommand() *cobra.Command {
 		},
 		ValidArgsFunction: g.conn.complete,
 	}
-	cmd.Flags().BoolVar(&bare, "no-acl", false, bareHelp)
-	pace = paceFlag(cmd, "")
+	cmd.Flags().BoolVar(&noACL, "no-acl", false, noACLHelp)
+	rate = rateFlag(cmd, "")
 	return cmd
 }
 
-// takePicture is capture with a session that has room for what changes meanwhile.
-func (g *jobCommands) takePicture(cmd *cobra.Command, root string, bare bool, pace func() (*pace, error)) (*picture, error) {
-	at, err := pace()
+// dump is capture with a session that has room for what changes meanwhile.
+func (g *jobCommands) dump(cmd *cobra.Command, root string, noACL bool, rate func() (*limiter, error)) (*dump, error) {
+	limit, err := rate()
 	if err != nil {
 		return nil, err
 	}
@@ -101,23 +101,23 @@ func (g *jobCommands) takePicture(cmd *cobra.Command, root string, bare bool, pa
 	if err != nil {
 		return nil, err
 	}
-	return dumpTree(cmd.Context(), c, root, bare, at, g.out)
+	return dumpTree(cmd.Context(), c, root, noACL, limit, g.out)
 }
 
-// putting is how records are put into the tree.
-type putting struct {
+// restoreFlags is how records are put into the tree.
+type restoreFlags struct {
 	to              string
 	prune, dry, yes bool
 }
 
-func (p *putting) flags(cmd *cobra.Command) {
+func (p *restoreFlags) flags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&p.to, "to", "", "put the znodes below this `path`, not where they were")
 	cmd.Flags().BoolVar(&p.dry, "dry-run", false, "only print what would be done")
 	cmd.Flags().BoolVarP(&p.yes, "yes", "y", false, "do not ask before changing or deleting znodes")
 }
 
 func (g *jobCommands) restoreCommand() *cobra.Command {
-	p := &putting{}
+	p := &restoreFlags{}
 	cmd := &cobra.Command{
 		Use:   "restore [--to PATH] [--delete] [--dry-run] [--yes] FILE [PATH]",
 		Short: "Put back znodes from a backup",
@@ -145,7 +145,7 @@ func (g *jobCommands) restoreCommand() *cobra.Command {
 					return &zk.Error{Op: "restore", Path: root, Code: zk.ErrNoNode, Err: fmt.Errorf("%s has nothing there", args[0])}
 				}
 			}
-			return g.put(cmd, root, list, p)
+			return g.restore(cmd, root, list, p)
 		},
 	}
 	p.flags(cmd)
@@ -155,7 +155,7 @@ func (g *jobCommands) restoreCommand() *cobra.Command {
 }
 
 func (g *jobCommands) importCommand() *cobra.Command {
-	p := &putting{}
+	p := &restoreFlags{}
 	cmd := &cobra.Command{
 		Use:   "import [--to PATH] [--dry-run] [--yes] FILE",
 		Short: "Create and change znodes from JSON",
@@ -182,15 +182,15 @@ func (g *jobCommands) importCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("%s: %w", args[0], err)
 			}
-			return g.put(cmd, "/", list, p)
+			return g.restore(cmd, "/", list, p)
 		},
 	}
 	p.flags(cmd)
 	return cmd
 }
 
-// put makes the tree below root as the records say.
-func (g *jobCommands) put(cmd *cobra.Command, root string, list []*record, p *putting) error {
+// restore makes the tree below root as the records say.
+func (g *jobCommands) restore(cmd *cobra.Command, root string, list []*record, p *restoreFlags) error {
 	if p.to != "" {
 		if err := zk.ValidPath(p.to); err != nil {
 			return usagef("--to: %w", err)
@@ -208,7 +208,7 @@ func (g *jobCommands) put(cmd *cobra.Command, root string, list []*record, p *pu
 	if p.dry {
 		return g.out.print(todo.text())
 	}
-	if err := agree(g.stdin.confirmUnless(p.yes), todo); err != nil {
+	if err := confirmOverwrites(g.stdin.confirmUnless(p.yes), todo); err != nil {
 		return err
 	}
 	if err := dest.apply(cmd.Context(), todo); err != nil {
@@ -222,7 +222,7 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 	var from string
 	var auth, dirs []string
 	var follow, verify, prune, yes bool
-	var pace func() (*pace, error)
+	var rate func() (*limiter, error)
 	cmd := &cobra.Command{
 		Use:   "migrate --from SERVERS|--from-dir DIR [--follow] [--verify] [--delete] [--rate N] [--yes] [PATH]",
 		Short: "Copy znodes from another ensemble",
@@ -240,10 +240,10 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 		Args: arguments(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			m := &migration{
-				source: from, auth: auth, dest: g.conn.servers, root: "/",
+				source: from, sourceAuth: auth, dest: g.conn.servers, root: "/",
 				prune: prune, following: follow, verifyOnly: verify,
 				dialer: g.conn, report: g.out, out: g.out.out,
-				confirm: g.stdin.confirmUnless(yes), onInterrupt: g.letInterruptsBe,
+				confirm: g.stdin.confirmUnless(yes), onInterrupt: g.releaseInterrupts,
 			}
 			if len(args) > 0 {
 				m.root = args[0]
@@ -252,11 +252,11 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 				return usagef("usage: zkctl %s", cmd.Use)
 			}
 			if dirs != nil {
-				t, err := readStopped(dirs, g.out)
+				t, err := loadTree(dirs, g.out)
 				if err != nil {
 					return fmt.Errorf("--from-dir: %w", err)
 				}
-				if m.stored, err = t.records(m.root); err != nil {
+				if m.records, err = t.records(m.root); err != nil {
 					return fmt.Errorf("--from-dir: %w", err)
 				}
 				m.limits = t.limits(m.root)
@@ -265,7 +265,7 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 				return usagef("--legacy: servers before ZooKeeper 3.6 do not tell what changes")
 			}
 			var err error
-			if m.pace, err = pace(); err != nil {
+			if m.limiter, err = rate(); err != nil {
 				return err
 			}
 			g.conn.watchBuffer = transferWatchBuffer
@@ -280,14 +280,14 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 	flags.BoolVar(&verify, "verify", false, "copy nothing: only print what is missing or differs")
 	flags.BoolVar(&prune, "delete", false, "delete znodes that --from does not have, except ephemeral ones")
 	flags.BoolVarP(&yes, "yes", "y", false, "do not ask before changing or deleting znodes")
-	pace = paceFlag(cmd, " at --from")
+	rate = rateFlag(cmd, " at --from")
 	return cmd
 }
 
-// paceFlag adds the flag that says how fast a command reads. The function that it returns is for when flags are known.
-func paceFlag(cmd *cobra.Command, from string) func() (*pace, error) {
-	rate := cmd.Flags().Int("rate", readRate, "how many `znodes` a second to read"+from+", so that writers hardly notice; 0 for as many as possible")
-	return func() (*pace, error) {
-		return newPace(*rate)
+// rateFlag adds the flag that says how fast a command reads. The function that it returns is for when flags are known.
+func rateFlag(cmd *cobra.Command, from string) func() (*limiter, error) {
+	rate := cmd.Flags().Int("rate", defaultRate, "how many `znodes` a second to read"+from+", so that writers hardly notice; 0 for as many as possible")
+	return func() (*limiter, error) {
+		return newLimiter(*rate)
 	}
 }

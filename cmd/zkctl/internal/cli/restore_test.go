@@ -150,16 +150,16 @@ func TestBackupIsOfOneMoment(t *testing.T) {
 }
 
 func TestPaceFlag(t *testing.T) {
-	for text, want := range map[string]time.Duration{"": time.Second / readRate, "0": 0, "10": 100 * time.Millisecond, "-1": -1, "2000000000": -1} {
+	for text, want := range map[string]time.Duration{"": time.Second / defaultRate, "0": 0, "10": 100 * time.Millisecond, "-1": -1, "2000000000": -1} {
 		cmd := &cobra.Command{}
-		pace := paceFlag(cmd, "")
+		pace := rateFlag(cmd, "")
 		if text != "" {
 			must(t, cmd.Flags().Set("rate", text))
 		}
 		p, err := pace()
 		got := time.Duration(0)
 		if p != nil {
-			got = time.Second / time.Duration(p.within(time.Second, 1<<30))
+			got = time.Second / time.Duration(p.allowance(time.Second, 1<<30))
 		} else if err != nil {
 			got = -1
 		}

@@ -18,15 +18,15 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// seat is one member with its port.
-type seat struct {
+// instance is one member with its port.
+type instance struct {
 	member *zk.Member
 	server *wire.Server
 	client net.Listener
 }
 
 // open opens a member and listens for clients.
-func (f *serveFlags) open(ctx context.Context, cfg zk.Config, clientAddr string) (*seat, error) {
+func (f *serveFlags) open(ctx context.Context, cfg zk.Config, clientAddr string) (*instance, error) {
 	client, err := net.Listen("tcp", clientAddr)
 	if err != nil {
 		if cfg.Transport != nil {
@@ -44,18 +44,18 @@ func (f *serveFlags) open(ctx context.Context, cfg zk.Config, clientAddr string)
 		return nil, err
 	}
 	s := &wire.Server{
-		Member: m, TLS: f.certs.forClients(), OnePort: f.plainToo, Words: f.words, Tick: f.tick, ReadOnly: f.readOnly, Reconfig: f.reconfig, Logger: cfg.Logger,
-		LocalSessions: f.local, UpgradeLocalSessions: f.upgradeLocal,
+		Member: m, TLS: f.certs.clientPortConfig(), OnePort: f.plainToo, Words: f.words, Tick: f.tick, ReadOnly: f.readOnly, Reconfig: f.reconfig, Logger: cfg.Logger,
+		LocalSessions: f.localSessions, UpgradeLocalSessions: f.upgradeLocalSessions,
 		Limits: wire.Limits{PerAddress: f.perAddress},
 	}
 	if f.perAddress == 0 {
 		s.Limits.PerAddress = -1
 	}
-	return &seat{m, s, client}, nil
+	return &instance{m, s, client}, nil
 }
 
-// seats opens what the flags describe.
-func (f *serveFlags) seats(ctx context.Context, log *slog.Logger) (list []*seat, err error) {
+// openInstances opens what the flags describe.
+func (f *serveFlags) openInstances(ctx context.Context, log *slog.Logger) (list []*instance, err error) {
 	defer func() {
 		if err != nil {
 			for _, s := range list {
@@ -65,8 +65,8 @@ func (f *serveFlags) seats(ctx context.Context, log *slog.Logger) (list []*seat,
 			list = nil
 		}
 	}()
-	if f.dev > 0 {
-		return f.devSeats(ctx, log)
+	if f.devCluster > 0 {
+		return f.openDevCluster(ctx, log)
 	}
 	cfg := zk.Config{ID: f.id, Dir: f.dir, Peers: f.peers, Join: f.join, NonVoter: f.observer, Zone: f.zone, Logger: log}
 	if f.discover != "" {
@@ -90,19 +90,19 @@ func (f *serveFlags) seats(ctx context.Context, log *slog.Logger) (list []*seat,
 	if err != nil {
 		return nil, err
 	}
-	return []*seat{s}, nil
+	return []*instance{s}, nil
 }
 
 // serve runs the seats until ctx ends or a member stops by itself.
 func (f *serveFlags) serve(ctx context.Context, out, errOut io.Writer) (err error) {
 	log := f.logger(errOut)
-	if advice := f.hostless(); advice != "" {
+	if advice := f.defaultClientHost(); advice != "" {
 		log.Warn(advice)
 	}
 	f.certs.start(log)
-	idle := time.NewTicker(lookIdle)
+	idle := time.NewTicker(idleCheckInterval)
 	defer idle.Stop()
-	list, err := f.seats(ctx, log)
+	list, err := f.openInstances(ctx, log)
 	if err != nil {
 		return err
 	}
@@ -139,7 +139,7 @@ func (f *serveFlags) serve(ctx context.Context, out, errOut io.Writer) (err erro
 	defer cancel()
 	go func() {
 		for _, s := range list {
-			err := s.announce(waiting)
+			err := s.advertise(waiting)
 			if s.member.Err() != nil { // it has stopped by itself: then its port ends too, and says why
 				return
 			}
@@ -159,7 +159,7 @@ func (f *serveFlags) serve(ctx context.Context, out, errOut io.Writer) (err erro
 			case err != nil:
 				return err
 			}
-			fmt.Fprintln(out, f.announcement(list)+page)
+			fmt.Fprintln(out, f.readyLine(list)+page)
 		case err := <-failed:
 			if running--; running > 0 && errors.Is(err, zk.ErrNotMember) { // of several in this process: it was removed
 				continue
@@ -173,8 +173,8 @@ func (f *serveFlags) serve(ctx context.Context, out, errOut io.Writer) (err erro
 	}
 }
 
-// announce waits until the seat serves and tells the ensemble where, also if it was elsewhere before.
-func (s *seat) announce(ctx context.Context) error {
+// advertise waits until the seat serves and tells the ensemble where, also if it was elsewhere before.
+func (s *instance) advertise(ctx context.Context) error {
 	if err := s.server.Ready(ctx); err != nil {
 		return err
 	}
@@ -189,13 +189,13 @@ func (s *seat) announce(ctx context.Context) error {
 	return s.member.SetClientAddr(ctx, net.JoinHostPort(host, strconv.Itoa(addr.Port)))
 }
 
-// announcement is the line that says that it serves.
-func (f *serveFlags) announcement(list []*seat) string {
+// readyLine is the line that says that it serves.
+func (f *serveFlags) readyLine(list []*instance) string {
 	var clients []string
 	for _, s := range list {
 		clients = append(clients, s.client.Addr().String())
 	}
-	if f.dev > 0 {
+	if f.devCluster > 0 {
 		return fmt.Sprintf("serving members=%d client=%s", len(list), strings.Join(clients, ","))
 	}
 	line := fmt.Sprintf("serving id=%s client=%s", list[0].member.ID(), clients[0])
@@ -205,14 +205,14 @@ func (f *serveFlags) announcement(list []*seat) string {
 	return line
 }
 
-// shutdownPatience bounds the farewell to clients and to the ensemble.
-const shutdownPatience = 5 * time.Second
+// shutdownTimeout bounds the farewell to clients and to the ensemble.
+const shutdownTimeout = 5 * time.Second
 
 // shutdown ends the ports and then the members, all at a time.
-func shutdown(list []*seat) error {
-	ctx, cancel := context.WithTimeout(context.Background(), shutdownPatience)
+func shutdown(list []*instance) error {
+	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
-	each := func(fn func(*seat) error) error {
+	each := func(fn func(*instance) error) error {
 		results := make(chan error, len(list))
 		for _, s := range list {
 			go func() { results <- fn(s) }()
@@ -223,6 +223,6 @@ func shutdown(list []*seat) error {
 		}
 		return err
 	}
-	err := each(func(s *seat) error { return s.server.Shutdown(ctx) })
-	return errors.Join(err, each(func(s *seat) error { return s.member.Shutdown(ctx) }))
+	err := each(func(s *instance) error { return s.server.Shutdown(ctx) })
+	return errors.Join(err, each(func(s *instance) error { return s.member.Shutdown(ctx) }))
 }

@@ -329,7 +329,7 @@ func TestVoters(t *testing.T) {
 	p, addrs := serve(t, "--dev-cluster", "3", "--voters", "1")
 	shape := func(addr string) string {
 		roles := map[string]int{}
-		var list []server
+		var list []configMember
 		json.Unmarshal([]byte(zkctl(t, "", "--server", addr, "members", "-o", "json").out), &list)
 		for _, s := range list {
 			roles[s.Role]++
@@ -378,7 +378,7 @@ func TestPeerCA(t *testing.T) {
 	userCert, userKey := clients.issue("user")
 	user, err := tls.LoadX509KeyPair(userCert, userKey)
 	must(t, err)
-	tr, err := transport.TLS("127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{user}, RootCAs: poolOf([]*x509.Certificate{peers.cert})})
+	tr, err := transport.TLS("127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{user}, RootCAs: newPool([]*x509.Certificate{peers.cert})})
 	must(t, err)
 	defer tr.Close()
 	for _, flags := range [][]string{{"--tls-ca", clients.file}, nil} {

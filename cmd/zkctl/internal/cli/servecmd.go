@@ -58,8 +58,8 @@ func (g *localCommands) serveCommand() *cobra.Command {
 	flags.IntVar(&f.perAddress, "max-connections-per-address", 60, "how many connections to accept from one address; 0 means any number")
 	flags.StringSliceVar(&f.words, "words", nil, "four-letter words to answer, or * for all (default srvr, isro with --read-only-mode, and all with --dev-cluster)")
 	flags.BoolVar(&f.readOnly, "read-only-mode", false, "keep serving reads while there is no leader, to clients that ask for it")
-	flags.BoolVar(&f.local, "local-sessions", false, "keep new sessions on this member alone. They cost the ensemble nothing, but cannot have ephemeral znodes")
-	flags.BoolVar(&f.upgradeLocal, "upgrade-local-sessions", false, "with --local-sessions: make a session an ordinary one when it creates its first ephemeral znode")
+	flags.BoolVar(&f.localSessions, "local-sessions", false, "keep new sessions on this member alone. They cost the ensemble nothing, but cannot have ephemeral znodes")
+	flags.BoolVar(&f.upgradeLocalSessions, "upgrade-local-sessions", false, "with --local-sessions: make a session an ordinary one when it creates its first ephemeral znode")
 	flags.BoolVar(&f.reconfig, "reconfig", false, "let clients change the members, if they may write /zookeeper/config")
 	flags.StringVar(&f.tls.cert, "tls-cert", "", "certificate, a PEM `file`: clients then connect over TLS; needs --tls-key")
 	flags.StringVar(&f.tls.key, "tls-key", "", "private key of --tls-cert, a PEM `file`")
@@ -72,7 +72,7 @@ func (g *localCommands) serveCommand() *cobra.Command {
 		"read, write or operate. That includes all callers of a proxy on this machine. "+
 		"Others only see health and metrics")
 	flags.StringVar(&f.logLevel, "log-level", "warn", "what to log: debug, info, warn, error or off")
-	flags.IntVar(&f.dev, "dev-cluster", 0, "run a whole ensemble of `N` members in this process, to try things out")
+	flags.IntVar(&f.devCluster, "dev-cluster", 0, "run a whole ensemble of `N` members in this process, to try things out")
 	return cmd
 }
 

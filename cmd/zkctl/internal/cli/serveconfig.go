@@ -17,38 +17,38 @@ import (
 
 // serveFlags say what zkctl serve runs.
 type serveFlags struct {
-	id, dir              string
-	peerAddr, clientAddr string
-	members, join        []string
-	discover, zone       string
-	observer             bool
-	voters               int
-	tick                 time.Duration
-	minTimeout           time.Duration
-	maxTimeout           time.Duration
-	superDigest          string
-	enforceQuota         bool
-	reapInterval         time.Duration
-	perAddress           int
-	words                []string
-	readOnly             bool
-	local, upgradeLocal  bool
-	reconfig             bool
-	tls                  tlsFiles
-	peerCA, secretFile   string
-	plainToo             bool
-	logLevel             string
-	dev                  int
-	adminAddr            string
-	adminAccess          string
+	id, dir                             string
+	peerAddr, clientAddr                string
+	members, join                       []string
+	discover, zone                      string
+	observer                            bool
+	voters                              int
+	tick                                time.Duration
+	minTimeout                          time.Duration
+	maxTimeout                          time.Duration
+	superDigest                         string
+	enforceQuota                        bool
+	reapInterval                        time.Duration
+	perAddress                          int
+	words                               []string
+	readOnly                            bool
+	localSessions, upgradeLocalSessions bool
+	reconfig                            bool
+	tls                                 tlsFiles
+	peerCA, secretFile                  string
+	plainToo                            bool
+	logLevel                            string
+	devCluster                          int
+	adminAddr                           string
+	adminAccess                         string
 
 	peers []zk.Peer
 	level slog.Level
 	certs certs
 }
 
-// hostPort checks an address. A missing host is fine.
-func hostPort(s string) error {
+// checkAddr checks an address. A missing host is fine.
+func checkAddr(s string) error {
 	_, port, err := net.SplitHostPort(s)
 	if err != nil {
 		return fmt.Errorf("%q is not host:port", s)
@@ -59,9 +59,9 @@ func hostPort(s string) error {
 	return nil
 }
 
-// hostless puts loopback in the place of a missing host in --client-addr, as for members, and says so: who meant all
+// defaultClientHost puts loopback in the place of a missing host in --client-addr, as for members, and says so: who meant all
 // interfaces, which it once was, has to name them. It returns "" if there is a host.
-func (f *serveFlags) hostless() string {
+func (f *serveFlags) defaultClientHost() string {
 	if !strings.HasPrefix(f.clientAddr, ":") {
 		return ""
 	}
@@ -72,11 +72,11 @@ func (f *serveFlags) hostless() string {
 
 // check finds mistakes before anything is opened.
 func (f *serveFlags) check(given func(string) bool) error {
-	if err := hostPort(f.clientAddr); err != nil {
+	if err := checkAddr(f.clientAddr); err != nil {
 		return usagef("--client-addr: %w", err)
 	}
 	if f.adminAddr != "" {
-		if err := hostPort(f.adminAddr); err != nil {
+		if err := checkAddr(f.adminAddr); err != nil {
 			return usagef("--admin-addr: %w", err)
 		}
 	}
@@ -84,7 +84,7 @@ func (f *serveFlags) check(given func(string) bool) error {
 		return usagef("--admin-access %s: it is read, write or operate", f.adminAccess)
 	}
 	if f.peerAddr != "" {
-		if err := hostPort(f.peerAddr); err != nil {
+		if err := checkAddr(f.peerAddr); err != nil {
 			return usagef("--peer-addr: %w", err)
 		}
 	}
@@ -110,7 +110,7 @@ func (f *serveFlags) check(given func(string) bool) error {
 			return usagef("--words %q: they have four letters", w)
 		}
 	}
-	if f.upgradeLocal && !f.local {
+	if f.upgradeLocalSessions && !f.localSessions {
 		return usagef("--upgrade-local-sessions needs --local-sessions")
 	}
 	if user, hash, ok := strings.Cut(f.superDigest, ":"); f.superDigest != "" && (!ok || user == "" || hash == "") {
@@ -131,10 +131,10 @@ func (f *serveFlags) checkMembers(given func(string) bool) error {
 	if f.voters < 0 || f.voters > 15 || f.voters == 0 && given("voters") {
 		return usagef("--voters %d: from 1 to 15, best an odd number", f.voters)
 	}
-	if f.dev < 0 || f.dev > 7 || f.dev == 0 && given("dev-cluster") {
-		return usagef("--dev-cluster %d: from 1 to 7 members", f.dev)
+	if f.devCluster < 0 || f.devCluster > 7 || f.devCluster == 0 && given("dev-cluster") {
+		return usagef("--dev-cluster %d: from 1 to 7 members", f.devCluster)
 	}
-	if f.dev > 0 {
+	if f.devCluster > 0 {
 		for _, name := range [...]string{"member", "id", "peer-addr", "join", "discover"} {
 			if given(name) {
 				return usagef("--dev-cluster names its members by itself: leave --%s away", name)
@@ -164,7 +164,7 @@ func (f *serveFlags) checkMembers(given func(string) bool) error {
 		return usagef("--voters needs --id, and --member or --join")
 	}
 	for _, addr := range f.join {
-		if err := hostPort(addr); err != nil {
+		if err := checkAddr(addr); err != nil {
 			return usagef("--join: %w", err)
 		}
 	}
@@ -185,7 +185,7 @@ func (f *serveFlags) checkMembers(given func(string) bool) error {
 		if !ok || id == "" {
 			return usagef("--member %q: it is id=host:port", m)
 		}
-		if err := hostPort(addr); err != nil {
+		if err := checkAddr(addr); err != nil {
 			return usagef("--member %s: %w", m, err)
 		}
 		if _, port, _ := net.SplitHostPort(addr); port == "0" {

@@ -11,7 +11,7 @@ import (
 func TestDefaultHost(t *testing.T) {
 	for addr, want := range map[string]string{":2181": "127.0.0.1:2181", "127.0.0.1:2181": "", "0.0.0.0:2181": "", "[::1]:2181": ""} {
 		f := serveFlags{clientAddr: addr}
-		if said := f.hostless(); (said != "") != (want != "") || want != "" && (f.clientAddr != want || !strings.Contains(said, "0.0.0.0:2181")) {
+		if said := f.defaultClientHost(); (said != "") != (want != "") || want != "" && (f.clientAddr != want || !strings.Contains(said, "0.0.0.0:2181")) {
 			t.Errorf("%s: %s, %q", addr, f.clientAddr, said)
 		}
 	}

@@ -26,24 +26,24 @@ type shell struct {
 	stdin  *input
 	events *eventPrinter
 
-	life            context.Context // of the program: an interrupt does not cancel it
-	letInterruptsBe func()
-	commands        func() *cobra.Command
-	execute         func(ctx context.Context, args []string) error
+	life              context.Context // of the program: an interrupt does not cancel it
+	releaseInterrupts func()
+	commands          func() *cobra.Command
+	execute           func(ctx context.Context, args []string) error
 
 	file    string // --file
 	running bool
 	history []string
 }
 
-// runShell reads commands until the input ends: with a line editor on a terminal, and as a script otherwise, which
+// run reads commands until the input ends: with a line editor on a terminal, and as a script otherwise, which
 // ends at the first command that fails.
-func (s *shell) runShell() error {
+func (s *shell) run() error {
 	s.running, s.conn.shared, s.stdin.hasCommands, s.events.background = true, true, true, s.life
-	s.letInterruptsBe() // they end a command
+	s.releaseInterrupts() // they end a command
 	ctx := s.life
 	if s.file != "" || !isTerminal(s.stdin.in) {
-		return s.script(ctx)
+		return s.runScript(ctx)
 	}
 	line := liner.NewLiner()
 	defer line.Close()
@@ -86,7 +86,7 @@ func (s *shell) runShell() error {
 			if words[0] == "quit" || words[0] == "exit" {
 				return nil
 			}
-			err = s.line(ctx, words)
+			err = s.runLine(ctx, words)
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -97,8 +97,8 @@ func (s *shell) runShell() error {
 	}
 }
 
-// script runs the commands of --file, or of the standard input, one by one as they come. A file may be saved as editors on Windows do.
-func (s *shell) script(ctx context.Context) error {
+// runScript runs the commands of --file, or of the standard input, one by one as they come. A file may be saved as editors on Windows do.
+func (s *shell) runScript(ctx context.Context) error {
 	in := bufio.NewReader(s.stdin.in)
 	if s.file != "" {
 		f, err := readText(s.file)
@@ -127,7 +127,7 @@ func (s *shell) script(ctx context.Context) error {
 			if words[0] == "quit" || words[0] == "exit" {
 				return nil
 			}
-			err = s.line(ctx, words)
+			err = s.runLine(ctx, words)
 		}
 		if err != nil {
 			return fmt.Errorf("line %d: %w", n, err)
@@ -136,8 +136,8 @@ func (s *shell) script(ctx context.Context) error {
 	return lines.Err()
 }
 
-// line runs one command of a shell. An interrupt ends it, not the shell.
-func (s *shell) line(ctx context.Context, words []string) error {
+// runLine runs one command of a shell. An interrupt ends it, not the shell.
+func (s *shell) runLine(ctx context.Context, words []string) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt)
 	defer stop()
 	err := s.execute(ctx, words)
@@ -235,7 +235,7 @@ func (s *shell) addWatchCommand() *cobra.Command {
 			}
 			go func() {
 				for ev := range w.Events() {
-					s.events.tell(ev)
+					s.events.notify(ev)
 				}
 			}()
 			return nil

@@ -31,7 +31,7 @@ func (g *ensembleCommands) wordCommand() *cobra.Command {
 				return err
 			}
 			addrs := servers.addrs
-			answers, errs := servers.each(cmd.Context(), args[0])
+			answers, errs := servers.queryAll(cmd.Context(), args[0])
 			type answer struct {
 				Server string `json:"server"`
 				Answer string `json:"answer"`
@@ -47,7 +47,7 @@ func (g *ensembleCommands) wordCommand() *cobra.Command {
 				}
 				text += strings.TrimSuffix(answers[i], "\n") + "\n"
 			}
-			if g.out.output == "json" {
+			if g.out.format == "json" {
 				err = g.out.printJSON(list)
 			} else {
 				err = g.out.print(text)
@@ -73,7 +73,7 @@ func (g *ensembleCommands) statusCommand() *cobra.Command {
 				return err
 			}
 			list, errs := servers.statuses(cmd.Context())
-			if g.out.output == "json" {
+			if g.out.format == "json" {
 				err = g.out.printJSON(list)
 			} else {
 				err = g.out.table("SERVER\tMODE\tZXID\tZNODES\tCONNECTIONS\tLATENCY ms\tVERSION", func(w *tabwriter.Writer) {
@@ -119,7 +119,7 @@ func (g *ensembleCommands) topCommand() *cobra.Command {
 					if g.out.out == os.Stdout && isTerminalFile(os.Stdout) {
 						fmt.Fprint(g.out.out, "\x1b[H\x1b[J")
 					}
-					if err := g.out.showRates(list, before, took); err != nil || n == count {
+					if err := g.out.printRates(list, before, took); err != nil || n == count {
 						return err
 					}
 				}
@@ -137,8 +137,8 @@ func (g *ensembleCommands) topCommand() *cobra.Command {
 	return cmd
 }
 
-// showRates prints what servers did in the seconds since they were asked before.
-func (p *printer) showRates(list, before []serverStatus, seconds float64) error {
+// printRates prints what servers did in the seconds since they were asked before.
+func (p *printer) printRates(list, before []serverStatus, seconds float64) error {
 	rate := func(now, then string) string {
 		n, err := strconv.ParseInt(now, 0, 64)
 		m, err2 := strconv.ParseInt(then, 0, 64)
@@ -177,7 +177,7 @@ func (g *ensembleCommands) sessionsCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if g.out.output == "json" {
+			if g.out.format == "json" {
 				return g.out.printJSON(list)
 			}
 			return g.out.table("SESSION\tTIMEOUT\tCLIENT\tSERVER\tEPHEMERALS", func(w *tabwriter.Writer) {

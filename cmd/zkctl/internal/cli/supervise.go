@@ -31,7 +31,7 @@ const supervisorArg = "__supervise"
 // pollInterval is how often the supervisor looks for processes that remain.
 const pollInterval = 50 * time.Millisecond
 
-var errLost = withCode(errors.New("the lock was lost, so the command was ended"), zk.ErrSessionExpired)
+var errLockLost = withCode(errors.New("the lock was lost, so the command was ended"), zk.ErrSessionExpired)
 
 // lease bounds how long a command may run. The times are absolute, so that a
 // lease does not grow while it waits in the pipe.
@@ -40,9 +40,9 @@ type lease struct {
 	Kill time.Time // when they get SIGKILL
 }
 
-// order is a message to the supervisor: a new lease, or a signal that zkctl
+// message is a message to the supervisor: a new lease, or a signal that zkctl
 // lock has received.
-type order struct {
+type message struct {
 	Lease  *lease
 	Signal syscall.Signal
 }
@@ -83,15 +83,15 @@ func runSupervised(command lockedCommand, first lease, leases <-chan lease) erro
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- supervisor.Wait() }()
-	orders := json.NewEncoder(w) // a write fails only if the supervisor has ended
-	orders.Encode(order{Lease: &first})
+	messages := json.NewEncoder(w) // a write fails only if the supervisor has ended
+	messages.Encode(message{Lease: &first})
 	for {
 		select {
 		case l := <-leases:
-			orders.Encode(order{Lease: &l})
+			messages.Encode(message{Lease: &l})
 			tree.track()
 		case s := <-signals:
-			orders.Encode(order{Signal: s.(syscall.Signal)})
+			messages.Encode(message{Signal: s.(syscall.Signal)})
 		case err := <-ended:
 			// Processes remain only if the supervisor has died before them.
 			code := supervisor.ProcessState.ExitCode()
@@ -132,20 +132,20 @@ func supervise(pipe string, command []string) error {
 			signal.Notify(make(chan os.Signal, 1), s)
 		}
 	}
-	orders := make(chan order)
+	messages := make(chan message)
 	go func() {
-		defer close(orders)
+		defer close(messages)
 		for d := json.NewDecoder(openPipe(uintptr(fd))); ; {
-			var o order
+			var o message
 			if d.Decode(&o) != nil {
 				return
 			}
-			orders <- o
+			messages <- o
 		}
 	}()
-	first := <-orders
+	first := <-messages
 	if first.Lease == nil || time.Until(first.Lease.Term) <= 0 {
-		return errLost
+		return errLockLost
 	}
 	tree, err := newProcessTree()
 	if err != nil {
@@ -156,12 +156,12 @@ func supervise(pipe string, command []string) error {
 	if err := child.Start(); err != nil {
 		return asUsage(err)
 	}
-	return enforceLease(tree, child.Process, *first.Lease, orders)
+	return enforceLease(tree, child.Process, *first.Lease, messages)
 }
 
 // enforceLease waits for a command's processes, and stops them when the lease
 // ends.
-func enforceLease(tree *processTree, child *os.Process, current lease, orders <-chan order) error {
+func enforceLease(tree *processTree, child *os.Process, current lease, messages <-chan message) error {
 	exited := waitChild(child)
 	expiry := time.NewTimer(time.Until(current.Term))
 	grace := current.Kill.Sub(current.Term)
@@ -170,14 +170,14 @@ func enforceLease(tree *processTree, child *os.Process, current lease, orders <-
 		poll     <-chan time.Time
 		code     int  // of the child, once exited is nil
 		stopping bool // a signal has asked for the end, and the rest of the tree has not had it yet
-		told     bool // that the lock is kept
+		notified bool // that the lock is kept
 		pause    = 2 * pollInterval
 	)
 	for {
 		select {
 		case <-expiry.C:
 			return stopAll(tree, killAt)
-		case o, ok := <-orders:
+		case o, ok := <-messages:
 			switch {
 			case !ok: // zkctl lock has died, so the lease will not be renewed
 				return stopAll(tree, time.Now().Add(min(grace, time.Until(killAt))))
@@ -194,8 +194,8 @@ func enforceLease(tree *processTree, child *os.Process, current lease, orders <-
 		case code = <-exited:
 			exited = nil
 		case <-poll:
-			if pause = min(2*pause, time.Second); !told {
-				told = true
+			if pause = min(2*pause, time.Second); !notified {
+				notified = true
 				// A full pipe must not hold up the end of the lease.
 				go fmt.Fprintln(os.Stderr, "zkctl: keeping the lock until the command's background processes end")
 			}
@@ -212,7 +212,7 @@ func enforceLease(tree *processTree, child *os.Process, current lease, orders <-
 			return childStatus(max(code, 1))
 		}
 		if stopping {
-			stopping, told, pause = false, true, pollInterval
+			stopping, notified, pause = false, true, pollInterval
 			signalAll(left, syscall.SIGTERM)
 		}
 		poll = time.After(pause)
@@ -226,7 +226,7 @@ func stopAll(tree *processTree, killAt time.Time) error {
 		time.Sleep(min(pollInterval, time.Until(killAt)))
 	}
 	killAll(tree, true)
-	return errLost
+	return errLockLost
 }
 
 // killAll repeats the kill, because a process may fork before it dies.

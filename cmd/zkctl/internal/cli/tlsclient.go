@@ -9,8 +9,8 @@ import (
 // tlsFiles name PEM files.
 type tlsFiles struct{ ca, cert, key string }
 
-// client returns nil where no file is named.
-func (f tlsFiles) client() (*tls.Config, error) {
+// clientConfig returns nil where no file is named.
+func (f tlsFiles) clientConfig() (*tls.Config, error) {
 	if f == (tlsFiles{}) {
 		return nil, nil
 	}
@@ -24,14 +24,14 @@ func (f tlsFiles) client() (*tls.Config, error) {
 		if err != nil {
 			return nil, err
 		}
-		cfg.RootCAs = poolOf(list)
+		cfg.RootCAs = newPool(list)
 	}
 	if f.cert != "" {
 		files, err := certFiles{cert: textFile{name: f.cert}, key: textFile{name: f.key}}.read()
 		if err != nil {
 			return nil, err
 		}
-		mine, err := pair(files.cert, files.key)
+		mine, err := parseKeyPair(files.cert, files.key)
 		if err != nil {
 			return nil, err
 		}

@@ -19,34 +19,34 @@ import (
 // treeClient is a session that also works on whole subtrees.
 type treeClient struct {
 	*wire.Client
-	timeout time.Duration // bounds each request of a long command
-	legacy  bool          // the server may know only the requests of ZooKeeper 3.4
+	requestTimeout time.Duration // bounds each request of a long command
+	legacy         bool          // the server may know only the requests of ZooKeeper 3.4
 }
 
-// brief gives one request of a long command --timeout.
-func (c *treeClient) brief(ctx context.Context, fn func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+// withTimeout gives one request of a long command --timeout.
+func (c *treeClient) withTimeout(ctx context.Context, fn func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, c.requestTimeout)
 	defer cancel()
 	return fn(ctx)
 }
 
-// dumpBatch is how many znodes one request reads: with 1 MiB each the answer is still one that the client takes.
-const dumpBatch = 32
+// dataBatch is how many znodes one request reads: with 1 MiB each the answer is still one that the client takes.
+const dataBatch = 32
 
-// readBatch is how many lists of children one request asks for.
-const readBatch = 128
+// childrenBatch is how many lists of children one request asks for.
+const childrenBatch = 128
 
-// deleteBatch is how many znodes one transaction deletes, or changes.
-const deleteBatch = 500
+// txnBatch is how many znodes one transaction deletes, or changes.
+const txnBatch = 500
 
-// atOnce is how many such requests are under way: a tree of many znodes does not wait for each answer.
-const atOnce = 16
+// maxInflight is how many such requests are under way: a tree of many znodes does not wait for each answer.
+const maxInflight = 16
 
-// inParts calls fn for parts of a list, several at the same time, until one fails.
-func inParts[T any](list []T, size int, fn func(part []T) error) error {
+// forEachBatch calls fn for parts of a list, several at the same time, until one fails.
+func forEachBatch[T any](list []T, size int, fn func(part []T) error) error {
 	parts := make(chan []T)
 	var workers sync.WaitGroup
-	var errs [atOnce]error
+	var errs [maxInflight]error
 	var failed atomic.Bool
 	for i := range errs {
 		workers.Go(func() {
@@ -66,14 +66,14 @@ func inParts[T any](list []T, size int, fn func(part []T) error) error {
 	return cmp.Or(errs[:]...)
 }
 
-// subtree lists root and everything below it, parents before their children, directories in byte order. What goes
+// listSubtree lists root and everything below it, parents before their children, directories in byte order. What goes
 // meanwhile may or may not be in it.
-func (c *treeClient) subtree(ctx context.Context, root string) ([]string, error) {
-	return c.subtreeAt(ctx, root, nil)
+func (c *treeClient) listSubtree(ctx context.Context, root string) ([]string, error) {
+	return c.listSubtreeLimited(ctx, root, nil)
 }
 
-// subtreeAt is subtree at a pace.
-func (c *treeClient) subtreeAt(ctx context.Context, root string, pace *pace) ([]string, error) {
+// listSubtreeLimited is subtree at a pace.
+func (c *treeClient) listSubtreeLimited(ctx context.Context, root string, limit *limiter) ([]string, error) {
 	if _, ok, err := c.Exists(ctx, root); err != nil {
 		return nil, err
 	} else if !ok {
@@ -83,16 +83,16 @@ func (c *treeClient) subtreeAt(ctx context.Context, root string, pace *pace) ([]
 	for level := paths; len(level) > 0; {
 		var mu sync.Mutex // guards below
 		var below []string
-		err := inParts(level, readBatch, func(batch []string) error {
+		err := forEachBatch(level, childrenBatch, func(batch []string) error {
 			cost := len(batch) / namesPerZnode
 			if c.legacy { // each takes a request
 				cost = len(batch)
 			}
-			if err := pace.wait(ctx, cost); err != nil {
+			if err := limit.wait(ctx, cost); err != nil {
 				return err
 			}
 			var results []zk.ReadResult
-			err := c.brief(ctx, func(ctx context.Context) (err error) { results, err = c.children(ctx, batch); return err })
+			err := c.withTimeout(ctx, func(ctx context.Context) (err error) { results, err = c.readChildren(ctx, batch); return err })
 			mu.Lock()
 			defer mu.Unlock()
 			for i, r := range results {
@@ -117,8 +117,8 @@ func (c *treeClient) subtreeAt(ctx context.Context, root string, pace *pace) ([]
 	return paths, nil
 }
 
-// children lists the children of each path: in one request, where the server can.
-func (c *treeClient) children(ctx context.Context, paths []string) ([]zk.ReadResult, error) {
+// readChildren lists the children of each path: in one request, where the server can.
+func (c *treeClient) readChildren(ctx context.Context, paths []string) ([]zk.ReadResult, error) {
 	if !c.legacy {
 		reads := make([]zk.ReadRequest, len(paths))
 		for i, p := range paths {
@@ -141,8 +141,8 @@ func (c *treeClient) children(ctx context.Context, paths []string) ([]zk.ReadRes
 	return results, nil
 }
 
-// datas reads znodes: in one request, where the server can.
-func (c *treeClient) datas(ctx context.Context, paths []string) ([]zk.ReadResult, error) {
+// readData reads znodes: in one request, where the server can.
+func (c *treeClient) readData(ctx context.Context, paths []string) ([]zk.ReadResult, error) {
 	if len(paths) == 0 {
 		return nil, nil
 	}
@@ -196,7 +196,7 @@ func (c *treeClient) deleteAll(ctx context.Context, paths []string, size int) er
 		if err == nil || try == 10 || !errors.Is(err, zk.ErrNoNode) && !errors.Is(err, zk.ErrNotEmpty) {
 			return err
 		}
-		if paths, err = c.subtree(ctx, root); errors.Is(err, zk.ErrNoNode) {
+		if paths, err = c.listSubtree(ctx, root); errors.Is(err, zk.ErrNoNode) {
 			return nil
 		} else if err != nil {
 			return err

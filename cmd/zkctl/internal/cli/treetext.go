@@ -11,8 +11,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// aclText is the list as an argument would say it.
-func aclText(acl []zk.ACL) (list []string) {
+// formatACL is the list as an argument would say it.
+func formatACL(acl []zk.ACL) (list []string) {
 	for _, e := range acl {
 		list = append(list, fmt.Sprintf("%s:%s:%v", e.Scheme, e.ID, e.Perm))
 	}

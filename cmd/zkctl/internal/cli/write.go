@@ -46,7 +46,7 @@ func (g *znodeCommands) createCommand() *cobra.Command {
 			var data []byte
 			if len(args) > 1 {
 				var err error
-				if data, err = g.stdin.data(args[1]); err != nil {
+				if data, err = g.stdin.parseData(args[1]); err != nil {
 					return err
 				}
 			}
@@ -128,7 +128,7 @@ func (g *znodeCommands) setCommand() *cobra.Command {
 			if encoded {
 				text = "base64:" + text
 			}
-			data, err := g.stdin.data(text)
+			data, err := g.stdin.parseData(text)
 			if err != nil {
 				return err
 			}
@@ -138,7 +138,7 @@ func (g *znodeCommands) setCommand() *cobra.Command {
 			}
 			defer cancel()
 			st, err := c.Set(ctx, args[0], data, version)
-			if err != nil || !withStat && g.out.output != "json" {
+			if err != nil || !withStat && g.out.format != "json" {
 				return err
 			}
 			return g.out.printStat(args[0], st)
@@ -168,7 +168,7 @@ func (g *znodeCommands) deleteCommand() *cobra.Command {
 
 func (g *znodeCommands) deleteAllCommand() *cobra.Command {
 	var yes, dry bool
-	batch := deleteBatch
+	batch := txnBatch
 	cmd := &cobra.Command{
 		Use:     "deleteall [--yes] [--dry-run] [-b SIZE] PATH",
 		Aliases: []string{"rmr"},
@@ -187,7 +187,7 @@ func (g *znodeCommands) deleteAllCommand() *cobra.Command {
 				return err
 			}
 			defer cancel()
-			paths, err := c.subtree(ctx, args[0])
+			paths, err := c.listSubtree(ctx, args[0])
 			if err != nil {
 				return err
 			}

@@ -45,7 +45,7 @@ func (n *notes) notef(format string, args ...any) { fmt.Fprintf(n, format+"\n", 
 func stoppedExport(dir string) (text, warnings string, err error) {
 	var out bytes.Buffer
 	var errOut notes
-	tree, err := readStopped([]string{dir}, &errOut)
+	tree, err := loadTree([]string{dir}, &errOut)
 	if err != nil {
 		return "", errOut.String(), err
 	}
@@ -71,9 +71,9 @@ func TestStoppedServer(t *testing.T) {
 	if got, warnings, err := stoppedExport(dir); got != said || warnings != "" || err != nil {
 		t.Fatalf("%s%v, there is\n%s\ninstead of\n%s", warnings, err, got, said)
 	}
-	snapshots, err := storedFiles([]string{dir}, "snapshot")
+	snapshots, err := listFiles([]string{dir}, "snapshot")
 	must(t, err)
-	logs, err := storedFiles([]string{dir}, "log")
+	logs, err := listFiles([]string{dir}, "log")
 	must(t, err)
 	if len(snapshots) < 3 || len(logs) < 3 {
 		t.Fatalf("%v, %v: the sample shows too little", snapshots, logs)
@@ -126,7 +126,7 @@ func TestStoppedServer(t *testing.T) {
 func FuzzStoppedServer(f *testing.F) {
 	dir, _ := stoppedSample(f)
 	for _, kind := range []string{"snapshot", "log"} {
-		files, err := storedFiles([]string{dir}, kind)
+		files, err := listFiles([]string{dir}, kind)
 		if err != nil {
 			f.Fatal(err)
 		}
@@ -139,11 +139,11 @@ func FuzzStoppedServer(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, log bool, b []byte) {
-		tree := newStoppedTree()
-		tree.nodes[""] = &stoppedNode{}
+		tree := newStoredTree()
+		tree.nodes[""] = &storedNode{}
 		if log {
 			tree.readLog(b)
-		} else if read, err := readZKSnapshot(b); err == nil {
+		} else if read, err := readSnapshot(b); err == nil {
 			tree = read
 		}
 		for _, path := range slices.Sorted(maps.Keys(tree.nodes)) {

@@ -25,18 +25,18 @@ import (
 // What a ZooKeeper server has stored is read as the server itself does when it starts: the newest snapshot, and then the log from
 // there on. A snapshot is written while others write, so it has some of what follows in the log already, and not all of it.
 
-// stoppedTree is a tree out of the files of a server.
-type stoppedTree struct {
-	nodes map[string]*stoppedNode   // the root is ""
+// storedTree is a tree out of the files of a server.
+type storedTree struct {
+	nodes map[string]*storedNode    // the root is ""
 	owned map[int64]map[string]bool // the ephemerals of each session
 	zxid  int64                     // of the last entry that is in it
 }
 
-func newStoppedTree() *stoppedTree {
-	return &stoppedTree{nodes: map[string]*stoppedNode{}, owned: map[int64]map[string]bool{}}
+func newStoredTree() *storedTree {
+	return &storedTree{nodes: map[string]*storedNode{}, owned: map[int64]map[string]bool{}}
 }
 
-type stoppedNode struct {
+type storedNode struct {
 	data    []byte
 	acl     []zk.ACL
 	owner   int64
@@ -51,8 +51,8 @@ const (
 	ownerMarkBits  = 0xffff << 40 // a session's id has the time there
 )
 
-// lasting tells how long a znode lasts.
-func (n *stoppedNode) lasting() (container, ephemeral bool, ttl time.Duration) {
+// lifetime tells how long a znode lasts.
+func (n *storedNode) lifetime() (container, ephemeral bool, ttl time.Duration) {
 	switch {
 	case n.owner == 0:
 	case n.owner == ownerContainer:
@@ -65,7 +65,7 @@ func (n *stoppedNode) lasting() (container, ephemeral bool, ttl time.Duration) {
 	return container, ephemeral, ttl
 }
 
-var errEnds = errors.New("it ends early")
+var errTruncated = errors.New("it ends early")
 
 const (
 	zkSnapshotMagic = "ZKSN"
@@ -73,8 +73,8 @@ const (
 	zkFileVersion   = 2
 )
 
-// readHead reads the beginning of either kind of file.
-func readHead(j *jute.Decoder, magic string) error {
+// readHeader reads the beginning of either kind of file.
+func readHeader(j *jute.Decoder, magic string) error {
 	if string(j.Take(4)) != magic || j.Err() != nil {
 		return fmt.Errorf("it does not begin with %s", magic)
 	}
@@ -85,13 +85,13 @@ func readHead(j *jute.Decoder, magic string) error {
 	return j.Err()
 }
 
-// readZKSnapshot reads a snapshot and checks its checksum. What newer servers write behind that is not needed.
-func readZKSnapshot(b []byte) (*stoppedTree, error) {
-	j := jute.NewDecoder(b, errEnds)
-	if err := readHead(j, zkSnapshotMagic); err != nil {
+// readSnapshot reads a snapshot and checks its checksum. What newer servers write behind that is not needed.
+func readSnapshot(b []byte) (*storedTree, error) {
+	j := jute.NewDecoder(b, errTruncated)
+	if err := readHeader(j, zkSnapshotMagic); err != nil {
 		return nil, err
 	}
-	t, lists := newStoppedTree(), map[int64][]zk.ACL{-1: zk.OpenACL()}
+	t, lists := newStoredTree(), map[int64][]zk.ACL{-1: zk.OpenACL()}
 	for n := j.Int(); n > 0 && j.Err() == nil; n-- { // sessions
 		j.Long()
 		j.Int()
@@ -105,7 +105,7 @@ func readZKSnapshot(b []byte) (*stoppedTree, error) {
 		if path == "/" {
 			break
 		}
-		n := &stoppedNode{data: j.Buffer()}
+		n := &storedNode{data: j.Buffer()}
 		acl, known := lists[j.Long()]
 		n.acl = acl
 		j.Take(8 + 8 + 8 + 8 + 4) // czxid, mzxid, ctime, mtime, version
@@ -136,9 +136,9 @@ func readZKSnapshot(b []byte) (*stoppedTree, error) {
 	return t, nil
 }
 
-func (t *stoppedTree) put(path string, n *stoppedNode) {
+func (t *storedTree) put(path string, n *storedNode) {
 	t.nodes[path] = n
-	if _, ephemeral, _ := n.lasting(); ephemeral {
+	if _, ephemeral, _ := n.lifetime(); ephemeral {
 		if t.owned[n.owner] == nil {
 			t.owned[n.owner] = map[string]bool{}
 		}
@@ -146,7 +146,7 @@ func (t *stoppedTree) put(path string, n *stoppedNode) {
 	}
 }
 
-func (t *stoppedTree) remove(path string) {
+func (t *storedTree) remove(path string) {
 	if n := t.nodes[path]; n != nil {
 		delete(t.nodes, path)
 		delete(t.owned[n.owner], path)
@@ -154,7 +154,7 @@ func (t *stoppedTree) remove(path string) {
 }
 
 // create makes a znode as the log says. Where it is there already, the snapshot was written after that, and may have a later state of it.
-func (t *stoppedTree) create(path string, n *stoppedNode, creates int32) {
+func (t *storedTree) create(path string, n *storedNode, creates int32) {
 	parent := t.nodes[parentOf(path)]
 	if parent == nil {
 		return // deleted later, before the snapshot came to it
@@ -189,11 +189,11 @@ const (
 )
 
 // apply makes the change of one entry.
-func (t *stoppedTree) apply(kind int32, session int64, j *jute.Decoder) error {
+func (t *storedTree) apply(kind int32, session int64, j *jute.Decoder) error {
 	switch kind {
 	case txnCreate, txnCreate2, txnCreateContainer, txnCreateTTL:
 		path := j.NullableText()
-		n := &stoppedNode{data: j.Buffer(), acl: j.ACL()}
+		n := &storedNode{data: j.Buffer(), acl: j.ACL()}
 		if kind == txnCreate || kind == txnCreate2 {
 			if j.Bool() {
 				n.owner = session
@@ -230,7 +230,7 @@ func (t *stoppedTree) apply(kind int32, session int64, j *jute.Decoder) error {
 		}
 		delete(t.owned, session)
 	case txnMulti:
-		return t.multi(session, j)
+		return t.applyMulti(session, j)
 	case txnError, txnCheck, txnCreateSession:
 	default:
 		return fmt.Errorf("it has an entry of an unknown kind, %d", kind)
@@ -238,8 +238,8 @@ func (t *stoppedTree) apply(kind int32, session int64, j *jute.Decoder) error {
 	return j.Err()
 }
 
-// multi applies a transaction. One that was refused says so in its steps.
-func (t *stoppedTree) multi(session int64, j *jute.Decoder) error {
+// applyMulti applies a transaction. One that was refused says so in its steps.
+func (t *storedTree) applyMulti(session int64, j *jute.Decoder) error {
 	type step struct {
 		kind int32
 		data []byte
@@ -259,7 +259,7 @@ func (t *stoppedTree) multi(session int64, j *jute.Decoder) error {
 		if j.Err() != nil {
 			break
 		}
-		if err := t.apply(s.kind, session, jute.NewDecoder(s.data, errEnds)); err != nil {
+		if err := t.apply(s.kind, session, jute.NewDecoder(s.data, errTruncated)); err != nil {
 			return err
 		}
 	}
@@ -268,12 +268,12 @@ func (t *stoppedTree) multi(session int64, j *jute.Decoder) error {
 
 // readLog applies what a file of the log has after t.zxid. The file is made larger before it is needed, so behind its last entry there are
 // zeros. An entry without its end was being written when the server stopped, and was told to nobody.
-func (t *stoppedTree) readLog(b []byte) error {
-	j := jute.NewDecoder(b, errEnds)
+func (t *storedTree) readLog(b []byte) error {
+	j := jute.NewDecoder(b, errTruncated)
 	if len(b) == 0 { // made, and never written
 		return nil
 	}
-	if err := readHead(j, zkLogMagic); err != nil {
+	if err := readHeader(j, zkLogMagic); err != nil {
 		return err
 	}
 	for len(bytes.TrimLeft(j.Rest()[:min(8, len(j.Rest()))], "\x00")) > 0 {
@@ -289,7 +289,7 @@ func (t *stoppedTree) readLog(b []byte) error {
 		if sum != int64(adler32.Checksum(entry)) {
 			return fmt.Errorf("the entry at byte %d is damaged: its checksum is another", at)
 		}
-		e := jute.NewDecoder(entry, errEnds)
+		e := jute.NewDecoder(entry, errTruncated)
 		session, _, zxid := e.Long(), e.Int(), e.Long()
 		e.Long() // time
 		kind := e.Int()
@@ -317,8 +317,8 @@ type storedFile struct {
 	zxid int64
 }
 
-// storedFiles lists those of one kind in directories, or in their version-2, the oldest first.
-func storedFiles(dirs []string, kind string) (list []storedFile, err error) {
+// listFiles lists those of one kind in directories, or in their version-2, the oldest first.
+func listFiles(dirs []string, kind string) (list []storedFile, err error) {
 	for _, dir := range dirs {
 		if _, err := os.Stat(filepath.Join(dir, "version-2")); err == nil {
 			dir = filepath.Join(dir, "version-2")
@@ -357,25 +357,25 @@ func (f storedFile) read() ([]byte, error) {
 	return b, nil
 }
 
-// readStopped reads the tree of a ZooKeeper server that has stopped. A snapshot that is damaged is told of, and an older one taken.
-func readStopped(dirs []string, report reporter) (*stoppedTree, error) {
-	snapshots, err := storedFiles(dirs, "snapshot")
+// loadTree reads the tree of a ZooKeeper server that has stopped. A snapshot that is damaged is told of, and an older one taken.
+func loadTree(dirs []string, report reporter) (*storedTree, error) {
+	snapshots, err := listFiles(dirs, "snapshot")
 	if err != nil {
 		return nil, err
 	}
-	logs, err := storedFiles(dirs, "log")
+	logs, err := listFiles(dirs, "log")
 	if err != nil {
 		return nil, err
 	}
-	var t *stoppedTree
+	var t *storedTree
 	if len(snapshots) == 0 && len(logs) > 0 { // early servers wrote none before they had something
-		t = newStoppedTree()
-		t.nodes[""] = &stoppedNode{acl: zk.OpenACL()}
+		t = newStoredTree()
+		t.nodes[""] = &storedNode{acl: zk.OpenACL()}
 	}
 	for _, f := range slices.Backward(snapshots) {
 		b, err := f.read()
 		if err == nil {
-			t, err = readZKSnapshot(b)
+			t, err = readSnapshot(b)
 		}
 		if err == nil {
 			t.zxid = f.zxid
@@ -404,13 +404,13 @@ func readStopped(dirs []string, report reporter) (*stoppedTree, error) {
 }
 
 // records are those at root and below, without ephemerals and /zookeeper.
-func (t *stoppedTree) records(root string) (list []*record, err error) {
+func (t *storedTree) records(root string) (list []*record, err error) {
 	for path, n := range t.nodes {
-		container, ephemeral, ttl := n.lasting()
+		container, ephemeral, ttl := n.lifetime()
 		if path = cmp.Or(path, "/"); ephemeral || !within(path, root) || within(path, "/zookeeper") {
 			continue
 		}
-		r := &record{Path: path, ACL: aclText(n.acl), Container: container, creates: int64(n.creates)}
+		r := &record{Path: path, ACL: formatACL(n.acl), Container: container, creates: int64(n.creates)}
 		if ttl > 0 {
 			r.TTL = ttl.String()
 		}
@@ -425,12 +425,12 @@ func (t *stoppedTree) records(root string) (list []*record, err error) {
 }
 
 // limits are those of the quotas at root and below, by the path that they are about.
-func (t *stoppedTree) limits(root string) map[string]string {
+func (t *storedTree) limits(root string) map[string]string {
 	limits := map[string]string{}
 	for at, n := range t.nodes {
 		if path, ok := strings.CutPrefix(at, quotaRoot); ok && strings.HasSuffix(path, "/zookeeper_limits") {
 			if path = parentOf(path); within(path, root) {
-				limits[path] = limitsText(limitsOf(string(n.data)))
+				limits[path] = formatLimits(parseLimits(string(n.data)))
 			}
 		}
 	}

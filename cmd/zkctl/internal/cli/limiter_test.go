@@ -15,7 +15,7 @@ import (
 // Several that read at the same time keep to the rate together, also after a pause.
 func TestPace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &pace{each: time.Millisecond}
+		p := &limiter{perZnode: time.Millisecond}
 		for range 2 {
 			var read, most atomic.Int64
 			began := time.Now()
@@ -37,13 +37,13 @@ func TestPace(t *testing.T) {
 			}
 			time.Sleep(time.Hour)
 		}
-		p.take(1000)
+		p.reserve(1000)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		if err := p.wait(ctx, 1); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a wait that was given up: %v", err)
 		}
-		if n := p.within(10*time.Millisecond, 100); n != 10 {
+		if n := p.allowance(10*time.Millisecond, 100); n != 10 {
 			t.Errorf("%d znodes in 10 ms", n)
 		}
 	})

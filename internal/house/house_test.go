@@ -132,6 +132,12 @@ func TestImports(t *testing.T) {
 		{"no importer is to link what the command line tool needs", func(f *file) bool { return !under(f.dir, "cmd") }, func(p string) bool {
 			return under(p, "github.com/spf13") || under(p, "github.com/peterh")
 		}},
+		{"the parts of zkctl know no command line", func(f *file) bool {
+			return under(f.dir, "cmd/zkctl/internal") && f.dir != "cmd/zkctl/internal/cli"
+		}, func(p string) bool {
+			return under(p, "github.com/spf13") || under(p, "github.com/peterh") || local("cmd/zkctl/internal/cli")(p)
+		}},
+		{"it belongs to tests: import it from _test.go", product, local("cmd/zkctl/internal/certs/certstest")},
 		{"listener and console do not know each other", in("wire"), local("admin")},
 		{"listener and console do not know each other", in("admin"), local("wire")},
 		{"recipes know nothing but the root", in("recipes"), func(p string) bool {

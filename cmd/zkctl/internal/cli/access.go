@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/spf13/cobra"
 )
 
@@ -26,15 +27,15 @@ func (g *znodeCommands) getACLCommand() *cobra.Command {
 		Long: "Print the access control list of a znode, one scheme:id:perms a line, as setAcl and create take\n" +
 			"them. Password hashes are hidden, unless you may administer the znode.",
 		Args: arguments(1, 1),
-		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 			acl, st, err := c.GetACL(ctx, args[0])
 			if err != nil {
 				return err
 			}
 			if g.out.format == "json" {
-				return g.out.printJSON(jsonACL{args[0], formatACL(acl), toJSON(st)})
+				return g.out.printJSON(jsonACL{args[0], tree.FormatACL(acl), toJSON(st)})
 			}
-			text := strings.Join(formatACL(acl), "\n") + "\n"
+			text := strings.Join(tree.FormatACL(acl), "\n") + "\n"
 			if withStat {
 				text += statText(st)
 			}
@@ -56,13 +57,13 @@ func (g *znodeCommands) setACLCommand() *cobra.Command {
 			"the letters c(reate), d(elete), r(ead), w(rite) and a(dmin).",
 		Example: "  zkctl setAcl --auth digest:ann:secret /app world:anyone:r,auth::cdrwa    # all may read, and ann may do everything",
 		Args:    arguments(2, 2),
-		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
-			acl, err := parseACL(args[1])
+		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
+			acl, err := tree.ParseACL(args[1])
 			if err != nil {
 				return err
 			}
 			if deep {
-				paths, err := c.listSubtree(ctx, args[0])
+				paths, err := c.ListSubtree(ctx, args[0])
 				if err != nil {
 					return err
 				}
@@ -91,7 +92,7 @@ func (g *znodeCommands) whoAmICommand() *cobra.Command {
 		Use:   "whoami",
 		Short: "Print your identities, as the server sees them",
 		Args:  arguments(0, 0),
-		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 			ids, err := c.Identities(ctx)
 			if err != nil {
 				return err

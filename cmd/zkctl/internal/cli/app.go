@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/supervisor"
 	"github.com/spf13/cobra"
 )
 
@@ -45,8 +47,8 @@ func newApp(life context.Context, releaseInterrupts func(), in io.Reader, out, e
 
 // Main runs the program with its arguments, and returns the exit code.
 func Main(args []string) int {
-	if len(args) > 2 && args[0] == supervisorArg {
-		return report(supervise(args[1], args[2:]))
+	if len(args) > 2 && args[0] == supervisor.Arg {
+		return report(supervisor.Main(args[1], args[2:]))
 	}
 	life, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
@@ -59,11 +61,11 @@ func Main(args []string) int {
 
 // report tells of an error and returns its exit code.
 func report(err error) int {
-	code := exitCode(err)
-	if _, ok := errors.AsType[childStatus](err); ok {
+	code := exit.Code(err)
+	if _, ok := errors.AsType[exit.Status](err); ok {
 		return code
 	}
-	if err != nil && code != exitInterrupted {
+	if err != nil && code != exit.Interrupted {
 		fmt.Fprintf(os.Stderr, "zkctl: %v\n", err)
 	}
 	return code
@@ -103,9 +105,9 @@ func (a *app) commands() *cobra.Command {
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				if like := cmd.SuggestionsFor(args[0]); len(like) > 0 {
-					return usagef("there is no command %q: do you mean %s?", args[0], strings.Join(like, " or "))
+					return exit.Usagef("there is no command %q: do you mean %s?", args[0], strings.Join(like, " or "))
 				}
-				return usagef("there is no command %q; see zkctl help", args[0])
+				return exit.Usagef("there is no command %q; see zkctl help", args[0])
 			}
 			return nil
 		},
@@ -119,7 +121,7 @@ func (a *app) commands() *cobra.Command {
 	}
 	root.SuggestionsMinimumDistance = 2
 	root.SetVersionTemplate("zkctl {{.Version}}\n")
-	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error { return asUsage(err) })
+	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error { return exit.AsUsage(err) })
 	root.CompletionOptions.HiddenDefaultCmd = a.shell.running
 	if !a.shell.running {
 		flags := root.PersistentFlags()
@@ -129,11 +131,11 @@ func (a *app) commands() *cobra.Command {
 		flags.DurationVar(&a.conn.timeout, "timeout", 10*time.Second, "how long a command may take, and the session timeout to ask for")
 		flags.StringArrayVar(&a.conn.auth, "auth", nil, "identity to use, `digest:user:password`; can be repeated")
 		flags.StringVarP(&a.out.format, "output", "o", "text", "output `format`: text, json or raw")
-		flags.StringVar(&a.conn.tls.ca, "ca", "", "connect over TLS, and trust the authorities in this PEM `file`")
-		flags.StringVar(&a.conn.tls.cert, "cert", "", "client certificate, a PEM `file`; needs --key")
+		flags.StringVar(&a.conn.tls.CA, "ca", "", "connect over TLS, and trust the authorities in this PEM `file`")
+		flags.StringVar(&a.conn.tls.Cert, "cert", "", "client certificate, a PEM `file`; needs --key")
 		flags.BoolVar(&a.conn.readOnly, "read-only", false, "accept a server that has lost its quorum and only serves reads")
 		flags.BoolVar(&a.conn.legacy, "legacy", false, "use only what ZooKeeper 3.4 knows, for servers older than 3.6")
-		flags.StringVar(&a.conn.tls.key, "key", "", "private key of --cert, a PEM `file`")
+		flags.StringVar(&a.conn.tls.Key, "key", "", "private key of --cert, a PEM `file`")
 		root.PersistentPreRunE = func(*cobra.Command, []string) error { return a.checkFlags() }
 	}
 	add := func(title string, commands ...*cobra.Command) {
@@ -188,13 +190,13 @@ func (a *app) checkFlags() error {
 	switch a.out.format {
 	case "text", "json", "raw":
 	default:
-		return usagef("--output %s: it is text, json or raw", a.out.format)
+		return exit.Usagef("--output %s: it is text, json or raw", a.out.format)
 	}
 	if a.conn.timeout <= 0 {
-		return usagef("--timeout %v: it must be positive", a.conn.timeout)
+		return exit.Usagef("--timeout %v: it must be positive", a.conn.timeout)
 	}
-	if (a.conn.tls.cert == "") != (a.conn.tls.key == "") {
-		return usagef("--cert and --key go together")
+	if (a.conn.tls.Cert == "") != (a.conn.tls.Key == "") {
+		return exit.Usagef("--cert and --key go together")
 	}
 	return nil
 }
@@ -210,7 +212,7 @@ func envOr(name, def string) string {
 func arguments(from, to int) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) < from || len(args) > to {
-			return usagef("usage: zkctl %s", cmd.Use)
+			return exit.Usagef("usage: zkctl %s", cmd.Use)
 		}
 		return nil
 	}

@@ -14,6 +14,11 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/certs"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/monitor"
+	"github.com/zk/zk/cmd/zkctl/internal/server"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/wire"
 	"github.com/spf13/cobra"
 )
@@ -27,16 +32,16 @@ type connector struct {
 	auth        []string
 	readOnly    bool
 	legacy      bool
-	tls         tlsFiles
+	tls         certs.Files
 	watchBuffer int // of the next session; 0 for the default
 
-	client        *treeClient // opened by the first command that needs it
-	shared        bool        // the session outlives the command, as in a shell
-	warnedTimeout bool        // the user knows that the session's timeout is not --timeout
+	client        *tree.Client // opened by the first command that needs it
+	shared        bool         // the session outlives the command, as in a shell
+	warnedTimeout bool         // the user knows that the session's timeout is not --timeout
 }
 
 // dial returns the client, connected, and a context for one command.
-func (cn *connector) dial(ctx context.Context) (context.Context, context.CancelFunc, *treeClient, error) {
+func (cn *connector) dial(ctx context.Context) (context.Context, context.CancelFunc, *tree.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, cn.timeout)
 	if cn.client != nil && cn.client.Err() == nil {
 		return ctx, cancel, cn.client, nil
@@ -54,7 +59,7 @@ func (cn *connector) dial(ctx context.Context) (context.Context, context.CancelF
 }
 
 // connected makes a command's function of one that needs a client, and bounds it by --timeout.
-func (cn *connector) connected(fn func(ctx context.Context, c *treeClient, args []string) error) func(*cobra.Command, []string) error {
+func (cn *connector) connected(fn func(ctx context.Context, c *tree.Client, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		ctx, cancel, c, err := cn.dial(cmd.Context())
 		if err != nil {
@@ -65,8 +70,8 @@ func (cn *connector) connected(fn func(ctx context.Context, c *treeClient, args 
 	}
 }
 
-// session is dial for a long command, which bounds each request by itself.
-func (cn *connector) session(ctx context.Context) (*treeClient, error) {
+// Session is dial for a long command, which bounds each request by itself.
+func (cn *connector) Session(ctx context.Context) (*tree.Client, error) {
 	_, cancel, c, err := cn.dial(ctx)
 	if err == nil {
 		cancel()
@@ -74,8 +79,8 @@ func (cn *connector) session(ctx context.Context) (*treeClient, error) {
 	return c, err
 }
 
-// dialOther opens a session with other servers than those of --server.
-func (cn *connector) dialOther(ctx context.Context, servers string, auth []string) (*treeClient, error) {
+// DialOther opens a session with other servers than those of --server.
+func (cn *connector) DialOther(ctx context.Context, servers string, auth []string) (*tree.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, cn.timeout)
 	defer cancel()
 	other := *cn
@@ -90,16 +95,16 @@ func (cn *connector) dialOther(ctx context.Context, servers string, auth []strin
 }
 
 // monitor returns a client for the four-letter words of the servers in --server.
-func (cn *connector) monitor() (*monitor, error) {
+func (cn *connector) monitor() (*monitor.Client, error) {
 	cfg, err := cn.clientConfig()
 	if err != nil {
 		return nil, err
 	}
-	return &monitor{addrs: cfg.Servers, timeout: cn.timeout, tls: cn.tls}, nil
+	return &monitor.Client{Addrs: cfg.Servers, Timeout: cn.timeout, TLS: cn.tls}, nil
 }
 
 // connect opens a session.
-func (cn *connector) connect(ctx context.Context, cfg wire.ClientConfig) (*treeClient, error) {
+func (cn *connector) connect(ctx context.Context, cfg wire.ClientConfig) (*tree.Client, error) {
 	trying, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
 	if !cn.wait {
@@ -107,12 +112,12 @@ func (cn *connector) connect(ctx context.Context, cfg wire.ClientConfig) (*treeC
 	}
 	c, err := wire.Dial(trying, cfg)
 	if cause := context.Cause(trying); err != nil && cause != nil && ctx.Err() == nil {
-		err = withCode(cause, zk.ErrUnavailable)
+		err = exit.WithCode(cause, zk.ErrUnavailable)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return &treeClient{Client: c, requestTimeout: cn.timeout, legacy: cn.legacy}, nil
+	return &tree.Client{Client: c, RequestTimeout: cn.timeout, Legacy: cn.legacy}, nil
 }
 
 // failFastDialer dials, and gives up as soon as nobody listens at any of so many servers: to try again would not help a command that is
@@ -147,22 +152,22 @@ func (cn *connector) clientConfig() (cfg wire.ClientConfig, err error) {
 		cfg.Chroot = "/" + chroot
 	}
 	for s := range strings.SplitSeq(servers, ",") {
-		if err := checkAddr(s); err != nil {
-			return cfg, usagef("--server: %w", err)
+		if err := server.CheckAddr(s); err != nil {
+			return cfg, exit.Usagef("--server: %w", err)
 		}
 		cfg.Servers = append(cfg.Servers, s)
 	}
 	for _, text := range cn.auth {
 		scheme, cred, ok := strings.Cut(text, ":")
 		if !ok || scheme == "" {
-			return cfg, usagef("--auth: it is scheme:credential, such as digest:user:password")
+			return cfg, exit.Usagef("--auth: it is scheme:credential, such as digest:user:password")
 		}
 		cfg.Auth = append(cfg.Auth, zk.Auth{Scheme: scheme, Cred: []byte(cred)})
 	}
 	cfg.Timeout, cfg.WatchBuffer = cn.timeout, cn.watchBuffer
 	cfg.ReadOnly = cn.readOnly
 	cfg.Legacy = cn.legacy
-	cfg.TLS, err = cn.tls.clientConfig()
+	cfg.TLS, err = cn.tls.ClientConfig()
 	return cfg, err
 }
 

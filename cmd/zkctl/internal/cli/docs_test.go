@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/spf13/cobra"
 )
 
@@ -70,7 +71,7 @@ func TestTasks(t *testing.T) {
 	zkctl(t, "", "create", "-p", "/app/config", "off").want(t, 0, "/app/config\n")
 	run("change a value", func() {})
 	zkctl(t, "", "get", "/app/config").want(t, 0, "on\n")
-	zkctl(t, "", "set", "-v", "0", "/app/config", "off").want(t, exitBadVersion, "")
+	zkctl(t, "", "set", "-v", "0", "/app/config", "off").want(t, exit.BadVersion, "")
 	zkctl(t, "", "create", "/other").want(t, 0, "/other\n")
 	run("put one subtree", func() {
 		zkctl(t, "", "deleteall", "--yes", "/app").want(t, 0, "")

@@ -11,6 +11,7 @@ import (
 	"path"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/spf13/cobra"
 )
 
@@ -23,13 +24,13 @@ func (g *znodeCommands) editCommand() *cobra.Command {
 		Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx := context.WithoutCancel(cmd.Context()) // an interrupt is the editor's matter
-			c, err := g.conn.session(ctx)
+			c, err := g.conn.Session(ctx)
 			if err != nil {
 				return err
 			}
 			var old []byte
 			var st zk.Stat
-			if err := c.withTimeout(ctx, func(ctx context.Context) (err error) { old, st, err = c.Get(ctx, args[0]); return err }); err != nil {
+			if err := c.WithTimeout(ctx, func(ctx context.Context) (err error) { old, st, err = c.Get(ctx, args[0]); return err }); err != nil {
 				return err
 			}
 			f, err := os.CreateTemp("", "zkctl-*"+path.Ext(args[0])) // editors go by the extension
@@ -50,11 +51,11 @@ func (g *znodeCommands) editCommand() *cobra.Command {
 			if err != nil || bytes.Equal(saved, old) {
 				os.Remove(f.Name())
 				if err == nil {
-					g.out.notef("nothing was changed")
+					g.out.Notef("nothing was changed")
 				}
 				return err
 			}
-			if err := c.withTimeout(ctx, func(ctx context.Context) error { _, err := c.Set(ctx, args[0], saved, st.Version); return err }); err != nil {
+			if err := c.WithTimeout(ctx, func(ctx context.Context) error { _, err := c.Set(ctx, args[0], saved, st.Version); return err }); err != nil {
 				return fmt.Errorf("%w; your text is in %s", err, f.Name())
 			}
 			return os.Remove(f.Name())
@@ -67,12 +68,12 @@ func (g *znodeCommands) editCommand() *cobra.Command {
 func (g *znodeCommands) edit(file string) ([]byte, error) {
 	words, err := splitWords(envOr("VISUAL", envOr("EDITOR", "vi")))
 	if err != nil || len(words) == 0 {
-		return nil, usagef("$VISUAL or $EDITOR is no command")
+		return nil, exit.Usagef("$VISUAL or $EDITOR is no command")
 	}
 	editor := exec.Command(words[0], append(words[1:], file)...)
 	editor.Stdin, editor.Stdout, editor.Stderr = g.stdin.in, g.out.out, g.out.err
 	if err := editor.Run(); err != nil {
-		return nil, usagef("%s: %w", words[0], err)
+		return nil, exit.Usagef("%s: %w", words[0], err)
 	}
 	return os.ReadFile(file)
 }

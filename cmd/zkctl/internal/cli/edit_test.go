@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
 // What is saved in the editor is written, unless somebody else was quicker: then the text is kept.
@@ -37,13 +39,13 @@ func TestEdit(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	editor("exit 1")
-	zkctl(t, "", "edit", "/a").want(t, exitUsage, "")
+	zkctl(t, "", "edit", "/a").want(t, exit.Usage, "")
 	if !strings.Contains(zkctl(t, "", "stat", "/a").out, "dataVersion = 1\n") || left() != 0 {
 		t.Errorf("something was written, or %d files are left", left())
 	}
 	editor(`"$ZKCTL" set /a color=green; echo color=black > "$1"`)
 	r := zkctl(t, "", "edit", "/a")
-	r.want(t, exitBadVersion, "")
+	r.want(t, exit.BadVersion, "")
 	kept := regexp.MustCompile(`your text is in (\S+)`).FindStringSubmatch(r.err)
 	if kept == nil {
 		t.Fatalf("it does not say where the text is: %s", r.err)
@@ -52,5 +54,5 @@ func TestEdit(t *testing.T) {
 		t.Errorf("%q, %v", text, err)
 	}
 	zkctl(t, "", "get", "/a").want(t, 0, "color=green\n")
-	zkctl(t, "", "edit", "/none").want(t, exitNoNode, "")
+	zkctl(t, "", "edit", "/none").want(t, exit.NoNode, "")
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/peterh/liner"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
 // input owns the standard input, from which data, answers and the commands of a
@@ -35,7 +36,7 @@ func (i *input) confirm(question string) error {
 		fmt.Fprint(i.prompts, question)
 		line, err = bufio.NewReader(i.in).ReadString('\n')
 	default:
-		return usagef("nobody can be asked here: give --yes")
+		return exit.Usagef("nobody can be asked here: give --yes")
 	}
 	if err != nil && err != io.EOF {
 		return err
@@ -44,7 +45,7 @@ func (i *input) confirm(question string) error {
 	case "y", "yes":
 		return nil
 	}
-	return usagef("not done")
+	return exit.Usagef("not done")
 }
 
 // parseData is what a DATA argument means.
@@ -52,13 +53,13 @@ func (i *input) parseData(text string) ([]byte, error) {
 	switch {
 	case text == "-":
 		if i.hasCommands {
-			return nil, usagef("- is the standard input, from which the commands come")
+			return nil, exit.Usagef("- is the standard input, from which the commands come")
 		}
 		return io.ReadAll(i.in)
 	case strings.HasPrefix(text, "@"):
 		b, err := os.ReadFile(text[1:])
 		if err != nil {
-			return nil, asUsage(err)
+			return nil, exit.AsUsage(err)
 		}
 		return b, nil
 	case strings.HasPrefix(text, "text:"):
@@ -66,13 +67,13 @@ func (i *input) parseData(text string) ([]byte, error) {
 	case strings.HasPrefix(text, "0x"):
 		b, err := hex.DecodeString(text[2:])
 		if err != nil {
-			return nil, usagef("%s: %w", text, err)
+			return nil, exit.Usagef("%s: %w", text, err)
 		}
 		return b, nil
 	case strings.HasPrefix(text, "base64:"):
 		b, err := base64.StdEncoding.DecodeString(text[len("base64:"):])
 		if err != nil {
-			return nil, usagef("%s: %w", text, err)
+			return nil, exit.Usagef("%s: %w", text, err)
 		}
 		return b, nil
 	}

@@ -11,6 +11,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/transfer"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/spf13/cobra"
 )
 
@@ -48,7 +51,7 @@ func (g *localCommands) inspectCommand() *cobra.Command {
 				})
 				return err
 			}
-			in, err := inspect(cmd.Context(), args[0], g.stdin.in)
+			in, err := transfer.Inspect(cmd.Context(), args[0], g.stdin.in)
 			if in.Kind == "" {
 				return err
 			}
@@ -79,14 +82,14 @@ func placeInLog(flag, text string) (func(zk.LoggedRequest) int, error) {
 	}
 	t, err := time.Parse(time.RFC3339, text)
 	if err != nil {
-		return nil, usagef("--%s %s: it is the number of an entry, a zxid such as 0x1f, or a time such as 2026-01-31T03:00:00Z", flag, text)
+		return nil, exit.Usagef("--%s %s: it is the number of an entry, a zxid such as 0x1f, or a time such as 2026-01-31T03:00:00Z", flag, text)
 	}
 	return func(r zk.LoggedRequest) int { return r.Time.Compare(t) }, nil
 }
 
 func touches(r zk.LoggedRequest, below string) bool {
 	for _, o := range r.Ops {
-		if within(o.Path(), below) {
+		if tree.Within(o.Path(), below) {
 			return true
 		}
 	}

@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
 // The directory of a member is shown while it runs and afterwards, and what its log has asked for (CLI-2).
@@ -19,7 +21,7 @@ func TestInspect(t *testing.T) {
 	t.Setenv("ZK_SERVERS", addr)
 	zkctl(t, "", "create", "/app", "é \"1\"").want(t, 0, "/app\n")
 	zkctl(t, "", "create", "-s", "-t", "1h", "/app/a job-", strings.Repeat("é", 100)).want(t, 0, "/app/a job-0000000000\n")
-	zkctl(t, "", "set", "-v", "7", "/app", "2").want(t, exitBadVersion, "")
+	zkctl(t, "", "set", "-v", "7", "/app", "2").want(t, exit.BadVersion, "")
 	zkctl(t, "", "create", "/other").want(t, 0, "/other\n")
 	zkctl(t, "", "backup", backup).want(t, 0, "")
 	has := func(args string, lines ...string) {
@@ -60,14 +62,14 @@ func TestInspect(t *testing.T) {
 		t.Errorf("%+v", q)
 	}
 
-	zkctl(t, "", "inspect", "--from", "soon", data).want(t, exitUsage, "")
-	zkctl(t, "", "inspect", filepath.Join(dir, "none")).want(t, exitNoNode, "")
+	zkctl(t, "", "inspect", "--from", "soon", data).want(t, exit.Usage, "")
+	zkctl(t, "", "inspect", filepath.Join(dir, "none")).want(t, exit.NoNode, "")
 	segment := filepath.Join(data, "log", "1.segment")
 	b, err := os.ReadFile(segment)
 	must(t, err)
 	b[200] ^= 1
 	must(t, os.WriteFile(segment, b, 0o600))
-	if r := zkctl(t, "", "inspect", data); r.code != exitInternal || !strings.Contains(r.out, "do not hold") || !strings.Contains(r.err, "1.segment is damaged") {
+	if r := zkctl(t, "", "inspect", data); r.code != exit.Internal || !strings.Contains(r.out, "do not hold") || !strings.Contains(r.err, "1.segment is damaged") {
 		t.Errorf("%+v", r)
 	}
 }

@@ -14,6 +14,10 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/lock"
+	"github.com/zk/zk/cmd/zkctl/internal/supervisor"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/spf13/cobra"
 )
 
@@ -37,7 +41,7 @@ func (g *jobCommands) lockCommand() *cobra.Command {
 			"  zkctl lock /locks/report",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) < 1 || len(args) == 2 && args[1] == "--" {
-				return usagef("usage: zkctl %s", cmd.Use)
+				return exit.Usagef("usage: zkctl %s", cmd.Use)
 			}
 			return nil
 		},
@@ -51,18 +55,18 @@ func (g *jobCommands) lockCommand() *cobra.Command {
 			}
 			program, err := exec.LookPath(command[0])
 			if err != nil {
-				return asUsage(err)
+				return exit.AsUsage(err)
 			}
 			if wait < 0 {
-				return usagef("--wait %v: it must not be negative", wait)
+				return exit.Usagef("--wait %v: it must not be negative", wait)
 			}
-			c, err := g.conn.session(cmd.Context())
+			c, err := g.conn.Session(cmd.Context())
 			if err != nil {
 				return err
 			}
-			return runUnderLock(cmd.Context(), c, args[0], try, wait, lockedCommand{
-				args: append([]string{program}, command[1:]...), env: os.Environ(),
-				stdin: g.stdin.in, stdout: g.out.out, stderr: g.out.err,
+			return lock.Run(cmd.Context(), c, args[0], try, wait, supervisor.Command{
+				Args: append([]string{program}, command[1:]...), Env: os.Environ(),
+				Stdin: g.stdin.in, Stdout: g.out.out, Stderr: g.out.err,
 			})
 		},
 		ValidArgsFunction: g.conn.complete,
@@ -74,8 +78,8 @@ func (g *jobCommands) lockCommand() *cobra.Command {
 }
 
 // printContenders prints who holds a lock, and who waits for it.
-func (g *jobCommands) printContenders(ctx context.Context, c *treeClient, args []string) error {
-	list, err := listContenders(ctx, c, args[0])
+func (g *jobCommands) printContenders(ctx context.Context, c *tree.Client, args []string) error {
+	list, err := lock.Contenders(ctx, c, args[0])
 	if err != nil {
 		return err
 	}
@@ -83,7 +87,7 @@ func (g *jobCommands) printContenders(ctx context.Context, c *treeClient, args [
 		return g.out.printJSON(list)
 	}
 	if len(list) == 0 {
-		g.out.notef("nobody holds it")
+		g.out.Notef("nobody holds it")
 		return nil
 	}
 	return g.out.table("STATE\tSINCE\tSESSION\tWHO", func(w *tabwriter.Writer) {

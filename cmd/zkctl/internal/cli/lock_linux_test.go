@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"golang.org/x/sys/unix"
 )
 
@@ -85,9 +86,9 @@ func TestLostLockStopsTree(t *testing.T) {
 			zkctl(t, "", "--server", addr, "lock", path, "sh", "-c", check).want(t, 0, "")
 			holder.cmd.Process.Signal(syscall.SIGCONT)
 			<-holder.ended
-			want := map[string]int{"killed": -1, "supervisor-killed": exitInternal}[how]
+			want := map[string]int{"killed": -1, "supervisor-killed": exit.Internal}[how]
 			if want == 0 {
-				want = exitExpired
+				want = exit.Expired
 			}
 			if code := holder.cmd.ProcessState.ExitCode(); code != want {
 				t.Errorf("exit code %d, want %d", code, want)
@@ -105,7 +106,7 @@ func TestLockWaitsForTree(t *testing.T) {
 		exit 42`)
 	background, daemon := pidLine(t, holder), pidLine(t, holder)
 	holder.says("keeping the lock")
-	zkctl(t, "", "lock", "--try", "/l", "echo", "no").want(t, exitNodeExists, "")
+	zkctl(t, "", "lock", "--try", "/l", "echo", "no").want(t, exit.NodeExists, "")
 	if code := holder.end(sigterm); code != 42 || running(background) || !running(daemon) {
 		t.Errorf("exit code %d, background process %v, daemon %v", code, running(background), running(daemon))
 	}

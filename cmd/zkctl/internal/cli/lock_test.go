@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/lock"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/wire"
 )
@@ -34,8 +36,8 @@ func TestLock(t *testing.T) {
 		t.Errorf("token %d after %d", next, first)
 	}
 	zkctl(t, "", "lock", "/locks/a", "sh", "-c", "exit 42").want(t, 42, "")
-	zkctl(t, "", "lock", "/locks/a", "no-such-program").want(t, exitUsage, "")
-	zkctl(t, "", "lock", "/locks/a", "--").want(t, exitUsage, "")
+	zkctl(t, "", "lock", "/locks/a", "no-such-program").want(t, exit.Usage, "")
+	zkctl(t, "", "lock", "/locks/a", "--").want(t, exit.Usage, "")
 	if r := zkctl(t, "", "lock", "/locks/a"); r.code != 0 || r.out != "" || !strings.Contains(r.err, "nobody") {
 		t.Errorf("a lock that is free: %+v", r)
 	}
@@ -44,7 +46,7 @@ func TestLock(t *testing.T) {
 	zkctl(t, "", "create", "-p", stray).want(t, 0, stray+"\n")
 	// Else it would wait for ever, or say that somebody holds it.
 	for _, flag := range []string{"--wait=1h", "--try"} {
-		if r := zkctl(t, "", "lock", flag, "/locks/b", "echo", "no"); r.code != exitInternal || !strings.Contains(r.err, stray) {
+		if r := zkctl(t, "", "lock", flag, "/locks/b", "echo", "no"); r.code != exit.Internal || !strings.Contains(r.err, stray) {
 			t.Errorf("%s: %+v", flag, r)
 		}
 	}
@@ -57,11 +59,11 @@ func TestLock(t *testing.T) {
 	if l := holder.line(); l != "in" {
 		t.Fatal(l)
 	}
-	zkctl(t, "", "lock", "--try", "/locks/a", "echo", "no").want(t, exitNodeExists, "")
-	zkctl(t, "", "lock", "--wait", "100ms", "/locks/a", "echo", "no").want(t, exitNodeExists, "")
+	zkctl(t, "", "lock", "--try", "/locks/a", "echo", "no").want(t, exit.NodeExists, "")
+	zkctl(t, "", "lock", "--wait", "100ms", "/locks/a", "echo", "no").want(t, exit.NodeExists, "")
 	waiter := start(t, "lock", "/locks/a", "sh", "-c", "cat "+end+"; echo mine; exec sleep 1000")
 	eventually(t, "two in line", func() bool { return strings.Count(zkctl(t, "", "ls", "/locks/a").out, "-lock-") == 2 })
-	var line []contender
+	var line []lock.Contender
 	must(t, json.Unmarshal([]byte(zkctl(t, "", "lock", "-o", "json", "/locks/a").out), &line))
 	if len(line) != 2 || !line[0].Holds || line[1].Holds || line[0].Session == line[1].Session || !strings.HasSuffix(line[0].Data, " "+strconv.Itoa(holder.cmd.Process.Pid)) {
 		t.Errorf("%+v", line)
@@ -75,7 +77,7 @@ func TestLock(t *testing.T) {
 	}
 	p.cmd.Process.Kill()
 	<-waiter.ended
-	if code := waiter.cmd.ProcessState.ExitCode(); code != exitExpired {
+	if code := waiter.cmd.ProcessState.ExitCode(); code != exit.Expired {
 		t.Errorf("without a server it ended with %d: %s", code, waiter.errors())
 	}
 }
@@ -99,7 +101,7 @@ func TestLockBesideRecipes(t *testing.T) {
 	lock := recipes.NewLock(m, "/shared")
 	held, err := lock.Acquire(t.Context())
 	must(t, err)
-	zkctl(t, "", "lock", "--try", "/shared", "echo", "no").want(t, exitNodeExists, "")
+	zkctl(t, "", "lock", "--try", "/shared", "echo", "no").want(t, exit.NodeExists, "")
 	p := start(t, "lock", "/shared", "sh", "-c", "echo $ZK_TOKEN; read line")
 	eventually(t, "two in line", func() bool { return strings.Count(zkctl(t, "", "ls", "/shared").out, "\n") == 2 })
 	must(t, held.Release(t.Context()))
@@ -116,13 +118,13 @@ func TestLockExcludes(t *testing.T) {
 	_, addr := serve(t)
 	t.Setenv("ZK_SERVERS", addr)
 	for _, path := range []string{"/jobs/block-import", "/locks/lock-1"} {
-		zkctl(t, "", "lock", path, program, "lock", "--try", path, "echo", "no").want(t, exitNodeExists, "")
+		zkctl(t, "", "lock", path, program, "lock", "--try", path, "echo", "no").want(t, exit.NodeExists, "")
 	}
 	zkctl(t, "", "create", "/l").want(t, 0, "/l\n")
 	for _, name := range []string{"lock-", "block-a-lock-", strings.Repeat("a", 32) + "__lock__"} {
 		holder := start(t, "create", "-e", "-s", "/l/"+name)
 		holder.line()
-		zkctl(t, "", "lock", "--try", "/l", "echo", "no").want(t, exitNodeExists, "")
+		zkctl(t, "", "lock", "--try", "/l", "echo", "no").want(t, exit.NodeExists, "")
 		holder.end(sigterm)
 	}
 
@@ -138,7 +140,7 @@ func TestLockExcludes(t *testing.T) {
 	zkctl(t, "", "delete", "/l/"+names[0]).want(t, 0, "")
 	holder.end(sigterm)
 	<-waiter.ended
-	if line, ran := <-waiter.lines; ran || waiter.cmd.ProcessState.ExitCode() != exitExpired {
+	if line, ran := <-waiter.lines; ran || waiter.cmd.ProcessState.ExitCode() != exit.Expired {
 		t.Errorf("it printed %q, and ended with %v", line, waiter.cmd.ProcessState)
 	}
 }

@@ -10,6 +10,9 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/textfile"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/spf13/cobra"
 )
 
@@ -76,7 +79,7 @@ func (g *ensembleCommands) configCommand() *cobra.Command {
 		Long:  "Print the ensemble's configuration, in the form that ZooKeeper's clients read.",
 		Args:  arguments(0, 0),
 	}
-	cmd.RunE = g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
+	cmd.RunE = g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 		text, st, err := c.Config(ctx)
 		if err != nil {
 			return err
@@ -107,7 +110,7 @@ func (g *ensembleCommands) configCommand() *cobra.Command {
 			return err
 		}
 		if strings.Contains(g.conn.servers, "/") {
-			return usagef("-w: the configuration is outside of the chroot: give --server without one")
+			return exit.Usagef("-w: the configuration is outside of the chroot: give --server without one")
 		}
 		_, _, ch, err := c.GetW(g.events.watchContext(cmd), "/zookeeper/config")
 		return g.events.awaitEvent(cmd, ch, err)
@@ -133,30 +136,30 @@ func (g *ensembleCommands) reconfigCommand() *cobra.Command {
 		Example: "  zkctl reconfig -remove 3 -add 'server.4=10.0.0.4:2888:3888;2181'",
 		Args:    arguments(0, 0),
 	}
-	cmd.RunE = g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
+	cmd.RunE = g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 		from := int64(-1)
 		if version != "" {
 			v, err := strconv.ParseInt(strings.TrimPrefix(version, "0x"), 16, 64)
 			if err != nil {
-				return usagef("-v %s: it is the version that config prints, in hex", version)
+				return exit.Usagef("-v %s: it is the version that config prints, in hex", version)
 			}
 			from = v
 		}
 		if file != "" {
-			text, err := readText(file)
+			text, err := textfile.Read(file)
 			if err != nil {
 				return err
 			}
-			list, _ := parseConfig(text.text)
+			list, _ := parseConfig(text.Text)
 			for _, s := range list {
 				members += s.line + ","
 			}
 			if len(list) == 0 {
-				return usagef("%s has no server.ID=...", file)
+				return exit.Usagef("%s has no server.ID=...", file)
 			}
 		}
 		if members == "" == (add == "" && remove == "") {
-			return usagef("usage: zkctl %s", cmd.Use)
+			return exit.Usagef("usage: zkctl %s", cmd.Use)
 		}
 		split := func(s string) []string {
 			return strings.FieldsFunc(s, func(r rune) bool { return r == ',' })
@@ -173,7 +176,7 @@ func (g *ensembleCommands) reconfigCommand() *cobra.Command {
 	return cmd
 }
 
-func (g *ensembleCommands) reconfigure(ctx context.Context, c *treeClient, add, remove, members []string, from int64, withStat bool) error {
+func (g *ensembleCommands) reconfigure(ctx context.Context, c *tree.Client, add, remove, members []string, from int64, withStat bool) error {
 	text, st, err := c.Reconfig(ctx, add, remove, members, from)
 	if err != nil {
 		return err
@@ -189,7 +192,7 @@ func (g *ensembleCommands) reconfigure(ctx context.Context, c *treeClient, add, 
 }
 
 func (g *ensembleCommands) membersCommand() *cobra.Command {
-	list := func(ctx context.Context, c *treeClient) ([]configMember, error) {
+	list := func(ctx context.Context, c *tree.Client) ([]configMember, error) {
 		text, _, err := c.Config(ctx)
 		list, _ := parseConfig(text)
 		return list, err
@@ -204,7 +207,7 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 		Example: "  zkctl members\n" +
 			"  zkctl members remove c --auth digest:super:secret",
 		Args: arguments(0, 0),
-		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 			members, err := list(ctx, c)
 			if err != nil {
 				return err
@@ -213,7 +216,7 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 				return g.out.printJSON(append([]configMember{}, members...))
 			}
 			if len(members) == 0 {
-				g.out.notef("a server alone has no list of members")
+				g.out.Notef("a server alone has no list of members")
 			}
 			return g.out.table("ID\tROLE\tMEMBERS AT\tCLIENTS AT", func(w *tabwriter.Writer) {
 				for _, m := range members {
@@ -231,18 +234,18 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 		Example: "  zkctl members add d=10.0.0.4:7001\n" +
 			"  zkctl members add --observer e=10.0.0.5:7001",
 		Args: arguments(1, 1),
-		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 			id, addr, ok := strings.Cut(args[0], "=")
 			addr, client, _ := strings.Cut(addr, ";")
 			if host, port, err := net.SplitHostPort(addr); err == nil && ok && host != "" { // one port, as zk's members have
 				n, err := strconv.ParseUint(port, 10, 16)
 				if err != nil || n == 0 {
-					return usagef("%s has no port between 1 and 65535", addr)
+					return exit.Usagef("%s has no port between 1 and 65535", addr)
 				}
 				addr += ":" + strconv.Itoa(int(n%65535)+1)
 			}
 			if !ok || id == "" || strings.Count(addr, ":") < 2 {
-				return usagef("%q is not ID=HOST:PORT", args[0])
+				return exit.Usagef("%q is not ID=HOST:PORT", args[0])
 			}
 			role := "participant"
 			if observer {
@@ -256,10 +259,10 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 		}),
 	}
 	add.Flags().BoolVar(&observer, "observer", false, "add it without a vote")
-	change := func(use, short string, do func(ctx context.Context, c *treeClient, m configMember) error) *cobra.Command {
+	change := func(use, short string, do func(ctx context.Context, c *tree.Client, m configMember) error) *cobra.Command {
 		return &cobra.Command{
 			Use: use + " ID", Short: short, Args: arguments(1, 1),
-			RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
+			RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 				members, err := list(ctx, c)
 				if err != nil {
 					return err
@@ -269,7 +272,7 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 						return do(ctx, c, m)
 					}
 				}
-				return usagef("there is no member %q", args[0])
+				return exit.Usagef("there is no member %q", args[0])
 			}),
 			ValidArgsFunction: func(cmd *cobra.Command, args []string, typed string) (ids []string, _ cobra.ShellCompDirective) {
 				ctx, cancel, c, err := g.conn.dial(contextOf(cmd))
@@ -285,12 +288,12 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 		}
 	}
 	cmd.AddCommand(add,
-		change("remove", "Remove a member for good", func(ctx context.Context, c *treeClient, m configMember) error {
+		change("remove", "Remove a member for good", func(ctx context.Context, c *tree.Client, m configMember) error {
 			return g.reconfigure(ctx, c, nil, []string{m.Number}, nil, -1, false)
 		}),
-		change("promote", "Give an observer a vote", func(ctx context.Context, c *treeClient, m configMember) error {
+		change("promote", "Give an observer a vote", func(ctx context.Context, c *tree.Client, m configMember) error {
 			if m.Role != "observer" {
-				return usagef("%s has a vote already", m.ID)
+				return exit.Usagef("%s has a vote already", m.ID)
 			}
 			return g.reconfigure(ctx, c, []string{strings.Replace(m.line, ":observer", ":participant", 1)}, nil, nil, -1, false)
 		}))

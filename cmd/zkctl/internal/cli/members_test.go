@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/monitor"
 	"github.com/zk/zk/internal/zookeeper"
 )
 
@@ -39,8 +41,8 @@ func TestMembers(t *testing.T) {
 	eventually(t, "m4 is an observer that serves clients", func() bool {
 		return strings.HasSuffix(members(), "m4 observer\n") && strings.Contains(zkctl(t, "", "members").out, client)
 	})
-	zkctl(t, "", "members", "remove", "m3").want(t, exitAuth, "")
-	zkctl(t, "", "members", "promote", "m1").want(t, exitUsage, "")
+	zkctl(t, "", "members", "remove", "m3").want(t, exit.Auth, "")
+	zkctl(t, "", "members", "promote", "m1").want(t, exit.Usage, "")
 	if r := zkctl(t, "", "members", "promote", "m4", "--auth", "digest:super:secret"); r.code != 0 || !strings.Contains(r.out, ":participant;"+client) {
 		t.Errorf("promote: %+v", r)
 	}
@@ -48,7 +50,7 @@ func TestMembers(t *testing.T) {
 		t.Errorf("remove: %+v", r)
 	}
 	eventually(t, "m4 in the place of m3", func() bool { return members() == "m1 participant\nm2 participant\nm4 participant\n" })
-	zkctl(t, "", "members", "add", "m5=127.0.0.1:1", "--auth", "digest:super:secret").want(t, exitNoQuorum, "") // nobody is there
+	zkctl(t, "", "members", "add", "m5=127.0.0.1:1", "--auth", "digest:super:secret").want(t, exit.NoQuorum, "") // nobody is there
 	if r := zkctl(t, "", "members", "add", "--observer", "m5=127.0.0.1:1", "--auth", "digest:super:secret"); r.code != 0 {
 		t.Errorf("add: %+v", r)
 	}
@@ -64,21 +66,21 @@ func TestStatus(t *testing.T) {
 	if r.code != 0 || !strings.HasPrefix(r.out, addr+"  standalone  0x") {
 		t.Errorf("%+v", r)
 	}
-	var sessions []sessionInfo
+	var sessions []monitor.Session
 	must(t, json.Unmarshal([]byte(zkctl(t, "", "sessions", "-o", "json").out), &sessions))
 	if len(sessions) != 1 || sessions[0].Timeout != "10s" || sessions[0].Server != addr || strings.Join(sessions[0].Ephemerals, " ") != "/mine" || !strings.HasPrefix(sessions[0].Client, "127.0.0.1:") {
 		t.Errorf("%+v", sessions)
 	}
 	dead := freeAddrs(t, 1)[0]
 	r = zkctl(t, "", "status", "--server", addr+","+dead)
-	if r.code != exitUnreachable || !strings.Contains(r.out, dead+"  down ") || !strings.Contains(r.out, "standalone") || !strings.Contains(r.err, dead) {
+	if r.code != exit.Unreachable || !strings.Contains(r.out, dead+"  down ") || !strings.Contains(r.out, "standalone") || !strings.Contains(r.err, dead) {
 		t.Errorf("%+v", r)
 	}
 	zkctl(t, "", "4lw", "ruok").want(t, 0, "imok\n")
-	zkctl(t, "", "4lw", "ruok", "--server", addr+","+dead).want(t, exitUnreachable, addr+":\nimok\n")
+	zkctl(t, "", "4lw", "ruok", "--server", addr+","+dead).want(t, exit.Unreachable, addr+":\nimok\n")
 	zkctl(t, "", "4lw", "-o", "json", "ruok").want(t, 0, fmt.Sprintf("[{\"server\":%q,\"answer\":\"imok\"}]\n", addr))
-	zkctl(t, "", "4lw", "mntr\n").want(t, exitUsage, "")
-	if r := zkctl(t, "", "get", "--timeout", "1m", "--server", dead, "/"); r.code != exitUnreachable || !strings.Contains(r.err, "refused") { // at once, or the test takes a minute
+	zkctl(t, "", "4lw", "mntr\n").want(t, exit.Usage, "")
+	if r := zkctl(t, "", "get", "--timeout", "1m", "--server", dead, "/"); r.code != exit.Unreachable || !strings.Contains(r.err, "refused") { // at once, or the test takes a minute
 		t.Errorf("%+v", r)
 	}
 	top := start(t, "top", "--every", "100ms", "--count", "3")
@@ -118,7 +120,7 @@ func TestMembersZooKeeper(t *testing.T) {
 	}
 	for { // a server of its kind may close its connections while the ensemble changes: the outcome is unknown then
 		r := zkctl(t, "", "members", "remove", "3")
-		if r.code == exitUnreachable && ctx.Err() == nil {
+		if r.code == exit.Unreachable && ctx.Err() == nil {
 			continue
 		}
 		if strings.Contains(r.out, "server.3=") || r.code != 0 && !strings.Contains(r.err, `no member "3"`) {
@@ -130,7 +132,7 @@ func TestMembersZooKeeper(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	version, _, _ := strings.Cut(zkctl(t, "", "config", "-c").out, " ")
-	zkctl(t, "", "reconfig", "-v", "1", "-remove", "2").want(t, exitBadVersion, "")
+	zkctl(t, "", "reconfig", "-v", "1", "-remove", "2").want(t, exit.BadVersion, "")
 	if r := zkctl(t, "", "reconfig", "-v", version, "-add", "server.3=127.0.0.1:1:2:observer;3"); r.code != 0 || !strings.Contains(r.out, "server.3=127.0.0.1:1:2:observer") {
 		t.Errorf("reconfig: %+v", r)
 	}

@@ -16,6 +16,8 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/transfer"
 	"github.com/zk/zk/internal/zookeeper"
 	"github.com/zk/zk/wire"
 )
@@ -52,7 +54,7 @@ func TestMigrate(t *testing.T) {
 			run(way.from, 0, "", "setquota", "-n", "1000", root)
 			run(way.from, 0, "", "setquota", "-B", "99999", root)
 			limits := fmt.Sprintf("setquota -n 1000 -B 99999 %s\n", root)
-			run(way.to, exitDiffers, fmt.Sprintf("create %[1]s\ncreate %[1]s/hers\ncreate %[1]s/job-0000000002\ncreate %[1]s/job-0000000003\n", root)+limits,
+			run(way.to, exit.Differs, fmt.Sprintf("create %[1]s\ncreate %[1]s/hers\ncreate %[1]s/job-0000000002\ncreate %[1]s/job-0000000003\n", root)+limits,
 				"migrate", "--verify", "--from", way.from, "--auth", "digest:ann:1", root)
 
 			c, err := wire.Dial(t.Context(), wire.ClientConfig{Servers: []string{way.from}})
@@ -85,7 +87,7 @@ func TestMigrate(t *testing.T) {
 			if code := follower.end(os.Interrupt); code != 0 || !strings.Contains(follower.errors(), "both are the same") {
 				t.Errorf("code %d: %s", code, follower.errors())
 			}
-			run(way.to, exitAuth, "", "get", root+"/hers")
+			run(way.to, exit.Auth, "", "get", root+"/hers")
 			if r := zkctl(t, "", "--server", way.to, "create", "-s", root+"/job-"); r.out <= root+"/job-0000000003\n" {
 				t.Errorf("the next job is %q", r.out)
 			}
@@ -101,13 +103,13 @@ func TestMigrate(t *testing.T) {
 				t.Errorf("with a chroot the quota is\n%s", got)
 			}
 			run(way.from, 0, "", "delquota", root)
-			run(way.to+part, exitDiffers, "delquota /\n", "migrate", "--verify", "--delete", "--from", way.from+root, "--auth", "digest:ann:1")
+			run(way.to+part, exit.Differs, "delquota /\n", "migrate", "--verify", "--delete", "--from", way.from+root, "--auth", "digest:ann:1")
 			run(way.to+part, 0, "", "migrate", "--yes", "--delete", "--from", way.from+root, "--auth", "digest:ann:1")
-			run(way.to, exitNoNode, "", "listquota", part)
+			run(way.to, exit.NoNode, "", "listquota", part)
 		})
 	}
-	zkctl(t, "", "migrate", "/").want(t, exitUsage, "")
-	zkctl(t, "", "--server", ours, "migrate", "--from", "127.0.0.1:1").want(t, exitUnreachable, "")
+	zkctl(t, "", "migrate", "/").want(t, exit.Usage, "")
+	zkctl(t, "", "--server", ours, "migrate", "--from", "127.0.0.1:1").want(t, exit.Unreachable, "")
 }
 
 // A copy deletes empty containers and overdue znodes by itself, at about the time at which they go in the old ensemble.
@@ -157,7 +159,7 @@ func TestMigrateOverBrokenConnection(t *testing.T) {
 	c, err := wire.Dial(t.Context(), wire.ClientConfig{Servers: []string{old}})
 	must(t, err)
 	defer c.Close()
-	const znodes = sweepBatch + 100 // more than are compared at a time
+	const znodes = transfer.SweepBatch + 100 // more than are compared at a time
 	for i := 0; i < znodes; i += 100 {
 		ops := []wire.Op{wire.OpCreate(fmt.Sprintf("/d%d", i), nil, zk.Persistent)}
 		for k := range 99 {

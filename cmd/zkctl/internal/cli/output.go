@@ -24,8 +24,8 @@ type printer struct {
 	shown    time.Time // when progress was last shown
 }
 
-// notef prints a line for the user that is not data.
-func (p *printer) notef(format string, args ...any) {
+// Notef prints a line for the user that is not data.
+func (p *printer) Notef(format string, args ...any) {
 	fmt.Fprintf(p.err, "zkctl: %s\n", fmt.Sprintf(format, args...))
 }
 
@@ -63,8 +63,8 @@ func (p *printer) printJSON(v any) error {
 	return e.Encode(v)
 }
 
-// progress shows how far a long command is, in one line of a terminal; "" takes it away.
-func (p *printer) progress(text string) {
+// Progress shows how far a long command is, in one line of a terminal; "" takes it away.
+func (p *printer) Progress(text string) {
 	if p.err != os.Stderr || !isTerminalFile(os.Stderr) || text != "" && time.Since(p.shown) < 200*time.Millisecond {
 		return
 	}

@@ -8,22 +8,25 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/quota"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/spf13/cobra"
 )
 
 // checkQuotaPath rejects a path whose quota cannot exist or cannot be reached.
 func (g *znodeCommands) checkQuotaPath(path string) error {
 	if strings.Contains(g.conn.servers, "/") {
-		return usagef("quotas are outside of the chroot: give --server without one")
+		return exit.Usagef("quotas are outside of the chroot: give --server without one")
 	}
 	if err := zk.ValidPath(path); err != nil || path == "/" || path == "/zookeeper" || strings.HasPrefix(path, "/zookeeper/") {
-		return usagef("%s cannot have a quota", path)
+		return exit.Usagef("%s cannot have a quota", path)
 	}
 	return nil
 }
 
 func (g *znodeCommands) setQuotaCommand() *cobra.Command {
-	var values [len(quotaLimits)]int64
+	var values [len(quota.Limits)]int64
 	cmd := &cobra.Command{
 		Use:   "setquota -n|-b|-N|-B VALUE PATH",
 		Short: "Limit the znodes or the data below a path",
@@ -35,25 +38,25 @@ func (g *znodeCommands) setQuotaCommand() *cobra.Command {
 		Args:              arguments(1, 1),
 		ValidArgsFunction: g.conn.complete,
 	}
-	for i, l := range quotaLimits {
-		cmd.Flags().Int64VarP(&values[i], l.name, l.flag, -1, l.help)
+	for i, l := range quota.Limits {
+		cmd.Flags().Int64VarP(&values[i], l.Name, l.Flag, -1, l.Help)
 	}
-	cmd.RunE = g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
+	cmd.RunE = g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 		if err := g.checkQuotaPath(args[0]); err != nil {
 			return err
 		}
 		given := map[string]int64{}
-		for i, l := range quotaLimits {
-			if cmd.Flags().Changed(l.name) {
-				if given[l.name] = values[i]; values[i] < 0 {
-					return usagef("-%s %d: it must not be negative; delquota takes a limit away", l.flag, values[i])
+		for i, l := range quota.Limits {
+			if cmd.Flags().Changed(l.Name) {
+				if given[l.Name] = values[i]; values[i] < 0 {
+					return exit.Usagef("-%s %d: it must not be negative; delquota takes a limit away", l.Flag, values[i])
 				}
 			}
 		}
 		if len(given) == 0 {
-			return usagef("usage: zkctl %s", cmd.Use)
+			return exit.Usagef("usage: zkctl %s", cmd.Use)
 		}
-		return setQuota(ctx, c, args[0], given)
+		return quota.Set(ctx, c, args[0], given)
 	})
 	return cmd
 }
@@ -63,11 +66,11 @@ func (g *znodeCommands) listQuotaCommand() *cobra.Command {
 		Use:   "listquota PATH",
 		Short: "Print a quota, and how much of it is used",
 		Args:  arguments(1, 1),
-		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 			if err := g.checkQuotaPath(args[0]); err != nil {
 				return err
 			}
-			limits, used, err := readQuota(ctx, c, args[0])
+			limits, used, err := quota.Read(ctx, c, args[0])
 			if err != nil {
 				return err
 			}
@@ -86,27 +89,27 @@ func (g *znodeCommands) listQuotaCommand() *cobra.Command {
 }
 
 func (g *znodeCommands) delQuotaCommand() *cobra.Command {
-	var which [len(quotaLimits)]bool
+	var which [len(quota.Limits)]bool
 	cmd := &cobra.Command{
 		Use:               "delquota [-n|-b|-N|-B] PATH",
 		Short:             "Remove a quota, or one of its limits",
 		Args:              arguments(1, 1),
 		ValidArgsFunction: g.conn.complete,
 	}
-	for i, l := range quotaLimits {
-		cmd.Flags().BoolVarP(&which[i], l.name, l.flag, false, "remove only the "+l.help)
+	for i, l := range quota.Limits {
+		cmd.Flags().BoolVarP(&which[i], l.Name, l.Flag, false, "remove only the "+l.Help)
 	}
-	cmd.RunE = g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
+	cmd.RunE = g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 		if err := g.checkQuotaPath(args[0]); err != nil {
 			return err
 		}
 		var names []string
-		for i, l := range quotaLimits {
+		for i, l := range quota.Limits {
 			if which[i] {
-				names = append(names, l.name)
+				names = append(names, l.Name)
 			}
 		}
-		return removeQuota(ctx, c, args[0], names)
+		return quota.Remove(ctx, c, args[0], names)
 	})
 	return cmd
 }

@@ -8,6 +8,8 @@ import (
 	"encoding/hex"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/spf13/cobra"
 )
 
@@ -29,9 +31,9 @@ func (g *znodeCommands) lsCommand() *cobra.Command {
 		Example: "  zkctl ls /\n" +
 			"  zkctl ls -R /app",
 		Args: arguments(1, 1),
-		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 			if deep {
-				paths, err := c.listSubtree(ctx, args[0])
+				paths, err := c.ListSubtree(ctx, args[0])
 				if err != nil {
 					return err
 				}
@@ -81,9 +83,9 @@ func (g *znodeCommands) getCommand() *cobra.Command {
 			"  zkctl get -s /app/config\n" +
 			"  zkctl get -o raw /app/logo > logo.png",
 		Args: arguments(1, 1),
-		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 			if encode && dump {
-				return usagef("-b and -x: one of them")
+				return exit.Usagef("-b and -x: one of them")
 			}
 			var data []byte
 			var st zk.Stat
@@ -123,7 +125,7 @@ func (g *znodeCommands) statCommand() *cobra.Command {
 		Use:   "stat [-w] PATH",
 		Short: "Print the versions, times and size of a znode",
 		Args:  arguments(1, 1),
-		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 			var st zk.Stat
 			var ok bool
 			var event <-chan zk.Event
@@ -167,13 +169,13 @@ func (g *znodeCommands) watchCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			k, ok := map[string]zk.WatchKind{"node": zk.WatchNode, "subtree": zk.WatchSubtree, "children": zk.WatchChildSet}[kind]
 			if !ok {
-				return usagef("--kind %s: it is node, subtree or children", kind)
+				return exit.Usagef("--kind %s: it is node, subtree or children", kind)
 			}
 			if count < 0 {
-				return usagef("--count %d: it must not be negative", count)
+				return exit.Usagef("--count %d: it must not be negative", count)
 			}
 			if g.conn.legacy {
-				return usagef("--legacy: servers before ZooKeeper 3.6 have no watches that last")
+				return exit.Usagef("--legacy: servers before ZooKeeper 3.6 have no watches that last")
 			}
 			ctx, cancel, c, err := g.conn.dial(cmd.Context())
 			if err != nil {
@@ -188,7 +190,7 @@ func (g *znodeCommands) watchCommand() *cobra.Command {
 				return err
 			}
 			defer w.Close()
-			g.out.notef("watching %s", args[0])
+			g.out.Notef("watching %s", args[0])
 			seen := 0
 			for ev, err := range w.All() {
 				if err != nil {

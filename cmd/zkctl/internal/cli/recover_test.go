@@ -10,21 +10,22 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
 // What is left of an ensemble of three is served again, by one of them alone.
 func TestRecover(t *testing.T) {
 	dir := t.TempDir()
 	p, addr := serve(t, "--dev-cluster", "3", "--dir", dir)
-	if r := zkctl(t, "", "--server", addr, "create", "/kept", "data"); r.code != exitOK {
+	if r := zkctl(t, "", "--server", addr, "create", "/kept", "data"); r.code != exit.OK {
 		t.Fatal(r)
 	}
-	if r := zkctl(t, "", "recover", filepath.Join(dir, "m2"), filepath.Join(dir, "new")); r.code == exitOK {
+	if r := zkctl(t, "", "recover", filepath.Join(dir, "m2"), filepath.Join(dir, "new")); r.code == exit.OK {
 		t.Fatalf("a directory in use is read: %v", r)
 	}
 	p.end(os.Interrupt)
 	r := zkctl(t, "", "recover", filepath.Join(dir, "m2"), filepath.Join(dir, "new"))
-	if r.code != exitOK || r.err != "" || !regexp.MustCompile(`^recovered \d+ znodes, last written \S+Z, zxid \S+, term \d+, index \d+\n$`).MatchString(r.out) {
+	if r.code != exit.OK || r.err != "" || !regexp.MustCompile(`^recovered \d+ znodes, last written \S+Z, zxid \S+, term \d+, index \d+\n$`).MatchString(r.out) {
 		t.Fatal(r)
 	}
 	_, addr = serve(t, "--dir", filepath.Join(dir, "new"))
@@ -36,7 +37,7 @@ func TestRecover(t *testing.T) {
 	if err := json.Unmarshal([]byte(r.out), &found); err != nil || found.Member != "m1" || found.Index == 0 {
 		t.Fatal(r, err)
 	}
-	if r := zkctl(t, "", "recover", filepath.Join(dir, "m1"), filepath.Join(dir, "newer")); r.code != exitNodeExists {
+	if r := zkctl(t, "", "recover", filepath.Join(dir, "m1"), filepath.Join(dir, "newer")); r.code != exit.NodeExists {
 		t.Fatal(r)
 	}
 }

@@ -8,6 +8,11 @@ import (
 	"slices"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/textfile"
+	"github.com/zk/zk/cmd/zkctl/internal/transfer"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
 	"github.com/spf13/cobra"
 )
 
@@ -21,7 +26,7 @@ type jobCommands struct {
 
 func (g *jobCommands) backupCommand() *cobra.Command {
 	var noACL bool
-	var rate func() (*limiter, error)
+	var rate func() (*tree.Limiter, error)
 	cmd := &cobra.Command{
 		Use:   "backup [--no-acl] [--rate N] FILE [PATH]",
 		Short: "Save znodes to a file",
@@ -41,13 +46,13 @@ func (g *jobCommands) backupCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if !p.consistent {
-				g.out.notef("the backup is whole, but not of one moment: the tree changes too fast, or --legacy is on")
+			if !p.Consistent {
+				g.out.Notef("the backup is whole, but not of one moment: the tree changes too fast, or --legacy is on")
 			}
-			if err := writeFile(args[0], g.out.out, func(w io.Writer) error { return p.write(w, true) }); err != nil {
+			if err := transfer.WriteFile(args[0], g.out.out, func(w io.Writer) error { return p.Write(w, true) }); err != nil {
 				return err
 			}
-			g.out.notef("%d znodes", p.len())
+			g.out.Notef("%d znodes", p.Len())
 			return nil
 		},
 	}
@@ -64,7 +69,7 @@ const noACLHelp = "leave out access control lists, so that putting the znodes ba
 
 func (g *jobCommands) exportCommand() *cobra.Command {
 	var noACL bool
-	var rate func() (*limiter, error)
+	var rate func() (*tree.Limiter, error)
 	cmd := &cobra.Command{
 		Use:   "export [--no-acl] [--rate N] [PATH]",
 		Short: "Print znodes as JSON, to read or to edit",
@@ -81,7 +86,7 @@ func (g *jobCommands) exportCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return p.write(g.out.out, false)
+			return p.Write(g.out.out, false)
 		},
 		ValidArgsFunction: g.conn.complete,
 	}
@@ -91,17 +96,17 @@ func (g *jobCommands) exportCommand() *cobra.Command {
 }
 
 // dump is capture with a session that has room for what changes meanwhile.
-func (g *jobCommands) dump(cmd *cobra.Command, root string, noACL bool, rate func() (*limiter, error)) (*dump, error) {
+func (g *jobCommands) dump(cmd *cobra.Command, root string, noACL bool, rate func() (*tree.Limiter, error)) (*transfer.Dump, error) {
 	limit, err := rate()
 	if err != nil {
 		return nil, err
 	}
 	g.conn.watchBuffer = transferWatchBuffer
-	c, err := g.conn.session(cmd.Context())
+	c, err := g.conn.Session(cmd.Context())
 	if err != nil {
 		return nil, err
 	}
-	return dumpTree(cmd.Context(), c, root, noACL, limit, g.out)
+	return transfer.DumpTree(cmd.Context(), c, root, noACL, limit, g.out)
 }
 
 // restoreFlags is how records are put into the tree.
@@ -129,18 +134,18 @@ func (g *jobCommands) restoreCommand() *cobra.Command {
 			"  zkctl restore --delete last-night.gz /app",
 		Args: arguments(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			b, err := readFile(args[0], g.stdin.in)
+			b, err := transfer.ReadFile(args[0], g.stdin.in)
 			if err != nil {
 				return err
 			}
-			h, list, err := readBackup(b)
+			h, list, err := transfer.ReadBackup(b)
 			if err != nil {
 				return fmt.Errorf("%s: %w", args[0], err)
 			}
 			root := h.Root
 			if len(args) > 1 {
 				root = args[1]
-				list = slices.DeleteFunc(list, func(r *record) bool { return !within(r.Path, root) })
+				list = slices.DeleteFunc(list, func(r *transfer.Record) bool { return !tree.Within(r.Path, root) })
 				if len(list) == 0 {
 					return &zk.Error{Op: "restore", Path: root, Code: zk.ErrNoNode, Err: fmt.Errorf("%s has nothing there", args[0])}
 				}
@@ -167,17 +172,17 @@ func (g *jobCommands) importCommand() *cobra.Command {
 			"  zkctl import --to /copy app.json",
 		Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			b, err := readFile(args[0], g.stdin.in)
+			b, err := transfer.ReadFile(args[0], g.stdin.in)
 			if err != nil {
 				return err
 			}
-			text, err := plainText(args[0], b)
+			text, err := textfile.Decode(args[0], b)
 			if err != nil {
 				return err
 			}
-			list, err := readRecords([]byte(text))
+			list, err := transfer.ReadRecords([]byte(text))
 			if err == nil && len(list) == 0 {
-				err = usagef("there is no znode in it")
+				err = exit.Usagef("there is no znode in it")
 			}
 			if err != nil {
 				return fmt.Errorf("%s: %w", args[0], err)
@@ -190,31 +195,31 @@ func (g *jobCommands) importCommand() *cobra.Command {
 }
 
 // restore makes the tree below root as the records say.
-func (g *jobCommands) restore(cmd *cobra.Command, root string, list []*record, p *restoreFlags) error {
+func (g *jobCommands) restore(cmd *cobra.Command, root string, list []*transfer.Record, p *restoreFlags) error {
 	if p.to != "" {
 		if err := zk.ValidPath(p.to); err != nil {
-			return usagef("--to: %w", err)
+			return exit.Usagef("--to: %w", err)
 		}
 	}
-	c, err := g.conn.session(cmd.Context())
+	c, err := g.conn.Session(cmd.Context())
 	if err != nil {
 		return err
 	}
-	dest := target{c: c, report: g.out}
-	todo, err := dest.planRestore(cmd.Context(), list, root, p.to, p.prune)
+	dest := transfer.Target{C: c, Report: g.out}
+	todo, err := dest.PlanRestore(cmd.Context(), list, root, p.to, p.prune)
 	if err != nil {
 		return err
 	}
 	if p.dry {
-		return g.out.print(todo.text())
+		return g.out.print(todo.Text())
 	}
-	if err := confirmOverwrites(g.stdin.confirmUnless(p.yes), todo); err != nil {
+	if err := transfer.ConfirmOverwrites(g.stdin.confirmUnless(p.yes), todo); err != nil {
 		return err
 	}
-	if err := dest.apply(cmd.Context(), todo); err != nil {
+	if err := dest.Apply(cmd.Context(), todo); err != nil {
 		return err
 	}
-	g.out.notef("%d znodes, %d changes", len(list), todo.len())
+	g.out.Notef("%d znodes, %d changes", len(list), todo.Len())
 	return nil
 }
 
@@ -222,7 +227,7 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 	var from string
 	var auth, dirs []string
 	var follow, verify, prune, yes bool
-	var rate func() (*limiter, error)
+	var rate func() (*tree.Limiter, error)
 	cmd := &cobra.Command{
 		Use:   "migrate --from SERVERS|--from-dir DIR [--follow] [--verify] [--delete] [--rate N] [--yes] [PATH]",
 		Short: "Copy znodes from another ensemble",
@@ -239,37 +244,37 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 			"  zkctl --server new:2181 migrate --from-dir /var/lib/zookeeper",
 		Args: arguments(0, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			m := &migration{
-				source: from, sourceAuth: auth, dest: g.conn.servers, root: "/",
-				prune: prune, following: follow, verifyOnly: verify,
-				dialer: g.conn, report: g.out, out: g.out.out,
-				confirm: g.stdin.confirmUnless(yes), onInterrupt: g.releaseInterrupts,
+			m := &transfer.Migration{
+				Source: from, SourceAuth: auth, Dest: g.conn.servers, Root: "/",
+				Prune: prune, Following: follow, VerifyOnly: verify,
+				Dialer: g.conn, Report: g.out, Out: g.out.out,
+				Confirm: g.stdin.confirmUnless(yes), OnInterrupt: g.releaseInterrupts,
 			}
 			if len(args) > 0 {
-				m.root = args[0]
+				m.Root = args[0]
 			}
 			if (from == "") == (dirs == nil) || follow && (verify || dirs != nil) {
-				return usagef("usage: zkctl %s", cmd.Use)
+				return exit.Usagef("usage: zkctl %s", cmd.Use)
 			}
 			if dirs != nil {
-				t, err := loadTree(dirs, g.out)
+				t, err := zkdata.Load(dirs, g.out)
 				if err != nil {
 					return fmt.Errorf("--from-dir: %w", err)
 				}
-				if m.records, err = t.records(m.root); err != nil {
+				if m.Records, err = t.Records(m.Root); err != nil {
 					return fmt.Errorf("--from-dir: %w", err)
 				}
-				m.limits = t.limits(m.root)
+				m.Limits = t.Limits(m.Root)
 			}
 			if follow && g.conn.legacy {
-				return usagef("--legacy: servers before ZooKeeper 3.6 do not tell what changes")
+				return exit.Usagef("--legacy: servers before ZooKeeper 3.6 do not tell what changes")
 			}
 			var err error
-			if m.limiter, err = rate(); err != nil {
+			if m.Limiter, err = rate(); err != nil {
 				return err
 			}
 			g.conn.watchBuffer = transferWatchBuffer
-			return m.run(cmd.Context())
+			return m.Run(cmd.Context())
 		},
 	}
 	flags := cmd.Flags()
@@ -285,9 +290,9 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 }
 
 // rateFlag adds the flag that says how fast a command reads. The function that it returns is for when flags are known.
-func rateFlag(cmd *cobra.Command, from string) func() (*limiter, error) {
-	rate := cmd.Flags().Int("rate", defaultRate, "how many `znodes` a second to read"+from+", so that writers hardly notice; 0 for as many as possible")
-	return func() (*limiter, error) {
-		return newLimiter(*rate)
+func rateFlag(cmd *cobra.Command, from string) func() (*tree.Limiter, error) {
+	rate := cmd.Flags().Int("rate", tree.DefaultRate, "how many `znodes` a second to read"+from+", so that writers hardly notice; 0 for as many as possible")
+	return func() (*tree.Limiter, error) {
+		return tree.NewLimiter(*rate)
 	}
 }

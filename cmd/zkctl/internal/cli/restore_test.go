@@ -16,6 +16,9 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/transfer"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/wire"
 	"github.com/spf13/cobra"
 )
@@ -33,7 +36,7 @@ func TestBackupAndRestore(t *testing.T) {
 	run(0, "/app/config/db\n", "create", "-p", "/app/config/db", "host=1")
 	run(0, "/app/raw\n", "create", "/app/raw", "0xff00")
 	run(0, "/app/hers\n", "create", "/app/hers", "", "digest:ann:"+digestOf("ann:1")+":cdrwa,world:anyone:r")
-	zkctl(t, "create -e /app/passing\nbackup "+file+" /app\n").want(t, exitAuth, "/app/passing\n") // a list that is hidden is not put back
+	zkctl(t, "create -e /app/passing\nbackup "+file+" /app\n").want(t, exit.Auth, "/app/passing\n") // a list that is hidden is not put back
 	if _, err := os.Stat(file); err == nil {
 		t.Error("half a backup is left")
 	}
@@ -46,12 +49,12 @@ func TestBackupAndRestore(t *testing.T) {
 	run(0, "", "set", "/app/config/db", "host=2")
 	run(0, "", "delete", "/app/raw")
 	run(0, "/app/new\n", "create", "/app/new")
-	run(exitUsage, "", "restore", file, "--auth", "digest:ann:1") // it would change something, and nobody can be asked
+	run(exit.Usage, "", "restore", file, "--auth", "digest:ann:1") // it would change something, and nobody can be asked
 	run(0, "set /app/config/db\ncreate /app/raw\n", "restore", "--dry-run", file, "--auth", "digest:ann:1")
 	run(0, "", "restore", "--yes", "--auth", "digest:ann:1", file, "/app/config") // a part
 	run(0, "host=1\n", "get", "/app/config/db")
-	run(exitNoNode, "", "get", "/app/raw")
-	run(exitNoNode, "", "restore", "--auth", "digest:ann:1", file, "/app/none")
+	run(exit.NoNode, "", "get", "/app/raw")
+	run(exit.NoNode, "", "restore", "--auth", "digest:ann:1", file, "/app/none")
 	run(0, "", "restore", "--yes", "--delete", "--auth", "digest:ann:1", file)
 	run(0, before, "export", "--auth", "digest:ann:1", "/app")
 	run(0, "", "restore", "--to", "/copy/of", "--auth", "digest:ann:1", file, "/app/config")
@@ -64,11 +67,11 @@ func TestBackupAndRestore(t *testing.T) {
 	packed, err := os.ReadFile(file)
 	must(t, err)
 	must(t, os.WriteFile(bad, packed[:len(packed)/2], 0o600))
-	run(exitUsage, "", "restore", "--yes", bad)
+	run(exit.Usage, "", "restore", "--yes", bad)
 	whole := zkctl(t, "", "backup", "--auth", "digest:ann:1", "-", "/app").out
 	for _, text := range [...]string{"", "{}", "no JSON", strings.Replace(whole, "host=1", "host=3", 1), whole[:strings.LastIndex(strings.TrimSpace(whole), "\n")], before} {
 		must(t, os.WriteFile(bad, []byte(text), 0o600))
-		run(exitUsage, "", "restore", "--yes", bad)
+		run(exit.Usage, "", "restore", "--yes", bad)
 	}
 	run(0, before, "export", "--auth", "digest:ann:1", "/app")
 }
@@ -90,14 +93,14 @@ func TestImport(t *testing.T) {
 	}
 	for _, in := range []string{`{"path":"a"}`, `{"path":"/a"}{"path":"/a"}`, `{"path":"/a"`, `{"path":"/a","data":1}`, `{"path":"/a","acl":["x"]}`, `{"path":"/a","data":"?","encoding":"base64"}`,
 		`{"path":"/a","data":"?","encoding":"rot13"}`, `[{"path":"/a"}`, `{"path":"/ok"} nonsense`} {
-		if r := zkctl(t, in, "import", "-"); r.code != exitUsage || !strings.Contains(r.err, "line 1") {
+		if r := zkctl(t, in, "import", "-"); r.code != exit.Usage || !strings.Contains(r.err, "line 1") {
 			t.Errorf("%s: code %d, %s", in, r.code, r.err)
 		}
 	}
-	if r := zkctl(t, "[{\"path\":\"/a\"},\n]", "import", "-"); r.code != exitUsage || !strings.Contains(r.err, "line 2") {
+	if r := zkctl(t, "[{\"path\":\"/a\"},\n]", "import", "-"); r.code != exit.Usage || !strings.Contains(r.err, "line 2") {
 		t.Errorf("a comma too many: %+v", r)
 	}
-	zkctl(t, "", "import", "-").want(t, exitUsage, "") // as a failed export leaves it
+	zkctl(t, "", "import", "-").want(t, exit.Usage, "") // as a failed export leaves it
 	zkctl(t, "", "ls", "/").want(t, 0, "zookeeper\n")
 }
 
@@ -132,7 +135,7 @@ func TestBackupIsOfOneMoment(t *testing.T) {
 		r := zkctl(t, "", "backup", "-")
 		data := map[string]string{}
 		for line := range strings.Lines(r.out) {
-			var z record
+			var z transfer.Record
 			must(t, json.Unmarshal([]byte(line), &z))
 			if z.Data != nil {
 				data[z.Path] = *z.Data
@@ -150,7 +153,7 @@ func TestBackupIsOfOneMoment(t *testing.T) {
 }
 
 func TestPaceFlag(t *testing.T) {
-	for text, want := range map[string]time.Duration{"": time.Second / defaultRate, "0": 0, "10": 100 * time.Millisecond, "-1": -1, "2000000000": -1} {
+	for text, want := range map[string]time.Duration{"": time.Second / tree.DefaultRate, "0": 0, "10": 100 * time.Millisecond, "-1": -1, "2000000000": -1} {
 		cmd := &cobra.Command{}
 		pace := rateFlag(cmd, "")
 		if text != "" {
@@ -159,7 +162,7 @@ func TestPaceFlag(t *testing.T) {
 		p, err := pace()
 		got := time.Duration(0)
 		if p != nil {
-			got = time.Second / time.Duration(p.allowance(time.Second, 1<<30))
+			got = time.Second / time.Duration(p.Allowance(time.Second, 1<<30))
 		} else if err != nil {
 			got = -1
 		}
@@ -200,7 +203,7 @@ func TestBackupAtAPace(t *testing.T) {
 	}
 	values := map[string]int{}
 	for l := range backup.lines {
-		var r record
+		var r transfer.Record
 		must(t, json.Unmarshal([]byte(l), &r))
 		if r.Data != nil {
 			values[r.Path], _ = strconv.Atoi(*r.Data)

@@ -19,6 +19,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/zk/zk/cmd/zkctl/internal/certs"
+	"github.com/zk/zk/cmd/zkctl/internal/certs/certstest"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/internal/testproc"
 	"github.com/zk/zk/transport"
 )
@@ -79,7 +82,7 @@ func TestBadFlags(t *testing.T) {
 	} {
 		t.Run(args, func(t *testing.T) {
 			r := zkctl(t, "", append([]string{"serve", "--client-addr", "127.0.0.1:0"}, strings.Fields(args)...)...)
-			if r.want(t, exitUsage, ""); !strings.Contains(r.err, says) {
+			if r.want(t, exit.Usage, ""); !strings.Contains(r.err, says) {
 				t.Errorf("it says %q, without %q", r.err, says)
 			}
 		})
@@ -110,10 +113,10 @@ func TestServeEnds(t *testing.T) {
 	}
 	zkctl(t, "", "get", "/kept").want(t, 0, "x\n")
 	// A directory and an address that are in use.
-	if r := zkctl(t, "", "serve", "--id", "a", "--dir", dir, "--client-addr", "127.0.0.1:0"); r.code != exitInternal || !strings.Contains(r.err, "in use") {
+	if r := zkctl(t, "", "serve", "--id", "a", "--dir", dir, "--client-addr", "127.0.0.1:0"); r.code != exit.Internal || !strings.Contains(r.err, "in use") {
 		t.Errorf("code %d: %s", r.code, r.err)
 	}
-	if r := zkctl(t, "", "serve", "--client-addr", addr); r.code != exitInternal || !strings.Contains(r.err, "in use") {
+	if r := zkctl(t, "", "serve", "--client-addr", addr); r.code != exit.Internal || !strings.Contains(r.err, "in use") {
 		t.Errorf("code %d: %s", r.code, r.err)
 	}
 	if code := second.end(os.Interrupt); code != 0 {
@@ -159,7 +162,7 @@ func TestServeFlags(t *testing.T) {
 		t.Errorf("srvr: %q", got)
 	}
 	zkctl(t, "create -c /box\ncreate /box/x\ndelete /box/x\n").want(t, 0, "/box\n/box/x\n")
-	eventually(t, "the container goes", func() bool { return zkctl(t, "", "stat", "/box").code == exitNoNode })
+	eventually(t, "the container goes", func() bool { return zkctl(t, "", "stat", "/box").code == exit.NoNode })
 	zkctl(t, "create /q\ncreate -p /zookeeper/quota/q/zookeeper_limits 'count=-1,bytes=-1=;countHardLimit=1'\ncreate /zookeeper/quota/q/zookeeper_stats\n").want(t, 0, "/q\n/zookeeper/quota/q/zookeeper_limits\n/zookeeper/quota/q/zookeeper_stats\n")
 	if r := zkctl(t, "", "create", "/q/x"); r.code == 0 {
 		t.Error("a quota is not enforced")
@@ -188,11 +191,11 @@ func TestDigest(t *testing.T) {
 	zkctl(t, "super:secret:1\r\n", "digest").want(t, 0, want)
 	zkctl(t, "super:secret:1", "digest").want(t, 0, want)
 	for _, text := range []string{"secret", ":secret", ""} {
-		zkctl(t, "", "digest", text).want(t, exitUsage, "")
+		zkctl(t, "", "digest", text).want(t, exit.Usage, "")
 	}
 	_, addr := serve(t, "--super-digest", strings.TrimSpace(want))
 	zkctl(t, "", "create", "--server", addr, "/a", "x", "digest:nobody:"+digestOf("x")+":r").want(t, 0, "/a\n")
-	zkctl(t, "", "get", "--server", addr, "/a").want(t, exitAuth, "")
+	zkctl(t, "", "get", "--server", addr, "/a").want(t, exit.Auth, "")
 	zkctl(t, "", "get", "--server", addr, "--auth", "digest:super:secret:1", "/a").want(t, 0, "x\n")
 }
 
@@ -287,10 +290,10 @@ func TestThreeProcesses(t *testing.T) {
 	})
 	must(t, members[leader].cmd.Process.Kill())
 	r := zkctl(t, "", "create", "/after")
-	for r.code == exitUnreachable { // its outcome is unknown
+	for r.code == exit.Unreachable { // its outcome is unknown
 		r = zkctl(t, "", "create", "/after")
 	}
-	if r.code != 0 && r.code != exitNodeExists {
+	if r.code != 0 && r.code != exit.NodeExists {
 		t.Fatalf("code %d: %s", r.code, r.err)
 	}
 	zkctl(t, "", "ls", "/").want(t, 0, "after\nmine\nzookeeper\n") // the session has moved, or never was there
@@ -373,19 +376,19 @@ func TestHostless(t *testing.T) {
 
 // TestPeerCA lets members in by an authority of their own: a client's certificate is good for the client port alone.
 func TestPeerCA(t *testing.T) {
-	clients, peers := newAuthority(t), newAuthority(t)
-	cert, key := peers.issue("a")
-	userCert, userKey := clients.issue("user")
+	clients, peers := certstest.NewAuthority(t), certstest.NewAuthority(t)
+	cert, key := peers.Issue("a")
+	userCert, userKey := clients.Issue("user")
 	user, err := tls.LoadX509KeyPair(userCert, userKey)
 	must(t, err)
-	tr, err := transport.TLS("127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{user}, RootCAs: newPool([]*x509.Certificate{peers.cert})})
+	tr, err := transport.TLS("127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{user}, RootCAs: certs.NewPool([]*x509.Certificate{peers.Cert})})
 	must(t, err)
 	defer tr.Close()
-	for _, flags := range [][]string{{"--tls-ca", clients.file}, nil} {
+	for _, flags := range [][]string{{"--tls-ca", clients.File}, nil} {
 		p := start(t, append([]string{"serve", "--id", "a", "--client-addr", "127.0.0.1:0", "--peer-addr", "127.0.0.1:0",
-			"--tls-cert", cert, "--tls-key", key, "--peer-ca", peers.file}, flags...)...)
+			"--tls-cert", cert, "--tls-key", key, "--peer-ca", peers.File}, flags...)...)
 		line := p.line()
-		zkctl(t, "", "ls", "--server", field(t, line, "client"), "--ca", peers.file, "--cert", userCert, "--key", userKey, "/").want(t, 0, "zookeeper\n")
+		zkctl(t, "", "ls", "--server", field(t, line, "client"), "--ca", peers.File, "--cert", userCert, "--key", userKey, "/").want(t, 0, "zookeeper\n")
 		c, err := tr.Dial(t.Context(), field(t, line, "peer"))
 		must(t, err)
 		if _, err := c.Read(make([]byte, 1)); err == nil || !strings.Contains(err.Error(), "unknown certificate authority") {
@@ -423,33 +426,33 @@ func TestSecretFile(t *testing.T) {
 // TestTLS serves over TLS: with the server's certificate alone, with clients' certificates, and with plain connections
 // on the same port (WP-50, WP-51).
 func TestTLS(t *testing.T) {
-	ca := newAuthority(t)
-	cert, key := ca.issue("a")
-	userCert, userKey := ca.issue("user")
+	ca := certstest.NewAuthority(t)
+	cert, key := ca.Issue("a")
+	userCert, userKey := ca.Issue("user")
 
 	_, addr := serve(t, "--tls-cert", cert, "--tls-key", key)
 	hopeless := func(says string, args ...string) { // it does not take its time
 		t.Helper()
 		r := zkctl(t, "", append([]string{"ls", "--server", addr, "--timeout", "1h", "/"}, args...)...)
-		if r.want(t, exitUnreachable, ""); !strings.Contains(r.err, says) {
+		if r.want(t, exit.Unreachable, ""); !strings.Contains(r.err, says) {
 			t.Errorf("it says %q, without %q", r.err, says)
 		}
 	}
-	zkctl(t, "", "create", "--server", addr, "--ca", ca.file, "/a").want(t, 0, "/a\n")
+	zkctl(t, "", "create", "--server", addr, "--ca", ca.File, "/a").want(t, 0, "/a\n")
 	hopeless("the server speaks TLS")
-	hopeless("zkctl --ca", "--ca", newAuthority(t).file)
+	hopeless("zkctl --ca", "--ca", certstest.NewAuthority(t).File)
 
-	_, addr = serve(t, "--tls-cert", cert, "--tls-key", key, "--tls-ca", ca.file)
-	hopeless("zkctl --cert and --key", "--ca", ca.file)
-	zkctl(t, "", "create", "--server", addr, "--ca", ca.file, "--cert", userCert, "--key", userKey, "/user", "x", "x509:CN=user:r").want(t, 0, "/user\n")
-	zkctl(t, "", "get", "--server", addr, "--ca", ca.file, "--cert", userCert, "--key", userKey, "/user").want(t, 0, "x\n")
-	zkctl(t, "", "get", "--server", addr, "--ca", ca.file, "--cert", cert, "--key", key, "/user").want(t, exitAuth, "")
+	_, addr = serve(t, "--tls-cert", cert, "--tls-key", key, "--tls-ca", ca.File)
+	hopeless("zkctl --cert and --key", "--ca", ca.File)
+	zkctl(t, "", "create", "--server", addr, "--ca", ca.File, "--cert", userCert, "--key", userKey, "/user", "x", "x509:CN=user:r").want(t, 0, "/user\n")
+	zkctl(t, "", "get", "--server", addr, "--ca", ca.File, "--cert", userCert, "--key", userKey, "/user").want(t, 0, "x\n")
+	zkctl(t, "", "get", "--server", addr, "--ca", ca.File, "--cert", cert, "--key", key, "/user").want(t, exit.Auth, "")
 
 	_, addr = serve(t)
-	hopeless("the server does not speak TLS", "--ca", ca.file)
+	hopeless("the server does not speak TLS", "--ca", ca.File)
 
 	_, addr = serve(t, "--tls-cert", cert, "--tls-key", key, "--plain-too")
-	zkctl(t, "", "create", "--server", addr, "--ca", ca.file, "/a").want(t, 0, "/a\n")
+	zkctl(t, "", "create", "--server", addr, "--ca", ca.File, "/a").want(t, 0, "/a\n")
 	zkctl(t, "", "ls", "--server", addr, "/").want(t, 0, "a\nzookeeper\n")
 
 	// Members authenticate each other.
@@ -460,13 +463,13 @@ func TestTLS(t *testing.T) {
 	}
 	var both []*process
 	for _, id := range ids {
-		cert, key := ca.issue(id)
+		cert, key := ca.Issue(id)
 		both = append(both, start(t, append([]string{"serve", "--id", id, "--dir", filepath.Join(t.TempDir(), id), "--client-addr", "127.0.0.1:0",
-			"--tls-cert", cert, "--tls-key", key, "--tls-ca", ca.file, "--log-level", "error"}, flags...)...))
+			"--tls-cert", cert, "--tls-key", key, "--tls-ca", ca.File, "--log-level", "error"}, flags...)...))
 	}
 	for _, p := range both {
 		addr := field(t, p.line(), "client")
-		zkctl(t, "", "ls", "--server", addr, "--ca", ca.file, "--cert", userCert, "--key", userKey, "/").want(t, 0, "zookeeper\n")
+		zkctl(t, "", "ls", "--server", addr, "--ca", ca.File, "--cert", userCert, "--key", userKey, "/").want(t, 0, "zookeeper\n")
 	}
 }
 
@@ -503,36 +506,36 @@ func TestAdmin(t *testing.T) {
 	if code := p.end(sigterm); code != 0 {
 		t.Errorf("code %d: %s", code, p.errors())
 	}
-	zkctl(t, "", "serve", "--admin-addr", "nonsense").want(t, exitUsage, "")
-	zkctl(t, "", "serve", "--admin-access", "all").want(t, exitUsage, "")
+	zkctl(t, "", "serve", "--admin-addr", "nonsense").want(t, exit.Usage, "")
+	zkctl(t, "", "serve", "--admin-access", "all").want(t, exit.Usage, "")
 }
 
 // TestRenewal replaces the authority of an ensemble and of its clients, and all certificates, while it serves.
 func TestRenewal(t *testing.T) {
-	old, next := newAuthority(t), newAuthority(t)
+	old, next := certstest.NewAuthority(t), certstest.NewAuthority(t)
 	ca := filepath.Join(t.TempDir(), "ca")
-	must(t, os.WriteFile(ca, []byte(read(t, old.file)), 0o600))
+	must(t, os.WriteFile(ca, []byte(read(t, old.File)), 0o600))
 	ids, addrs := []string{"a", "b"}, freeAddrs(t, 2)
 	var args [][]string
 	var members []*process
 	for i, id := range ids {
-		cert, key := old.issue(id)
+		cert, key := old.Issue(id)
 		args = append(args, []string{"serve", "--id", id, "--dir", filepath.Join(t.TempDir(), id), "--client-addr", "127.0.0.1:0", "--tls-cert", cert, "--tls-key", key, "--tls-ca", ca,
 			"--member", "a=" + addrs[0], "--member", "b=" + addrs[1]})
 		members = append(members, start(t, args[i]...))
 	}
 	addr := field(t, members[0].line(), "client")
 	members[1].line()
-	userCert, userKey := next.issue("user")
-	user := []string{"--server", addr, "--ca", next.file, "--cert", userCert, "--key", userKey}
-	if r := zkctl(t, "", append(user, "ls", "/")...); r.code != exitUnreachable {
+	userCert, userKey := next.Issue("user")
+	user := []string{"--server", addr, "--ca", next.File, "--cert", userCert, "--key", userKey}
+	if r := zkctl(t, "", append(user, "ls", "/")...); r.code != exit.Unreachable {
 		t.Errorf("the next authority is trusted already: %+v", r)
 	}
-	must(t, os.WriteFile(ca, []byte(read(t, old.file)+read(t, next.file)), 0o600))
+	must(t, os.WriteFile(ca, []byte(read(t, old.File)+read(t, next.File)), 0o600))
 	for _, id := range ids {
-		cert, key := next.issue(id)
-		must(t, os.Rename(cert, filepath.Join(old.dir, id+".crt")))
-		must(t, os.Rename(key, filepath.Join(old.dir, id+".key")))
+		cert, key := next.Issue(id)
+		must(t, os.Rename(cert, filepath.Join(old.Dir, id+".crt")))
+		must(t, os.Rename(key, filepath.Join(old.Dir, id+".key")))
 	}
 	eventually(t, "clients of the next authority are served", func() bool { return zkctl(t, "", append(user, "ls", "/")...).code == 0 })
 	// b comes back with a certificate that a did not know when it started, and without b nothing can be written.

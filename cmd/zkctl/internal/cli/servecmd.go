@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/server"
 	"github.com/zk/zk/transport"
 	"github.com/spf13/cobra"
 )
@@ -21,7 +23,7 @@ type localCommands struct {
 }
 
 func (g *localCommands) serveCommand() *cobra.Command {
-	f := &serveFlags{}
+	f := &server.Config{}
 	cmd := &cobra.Command{
 		Use:   "serve [flags]",
 		Short: "Run a member of an ensemble",
@@ -32,47 +34,47 @@ func (g *localCommands) serveCommand() *cobra.Command {
 			"  zkctl serve --dir /var/lib/zk --peer-addr 10.0.0.1:7001 --discover app.internal:7001",
 		Args: arguments(0, 0),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := f.check(cmd.Flags().Changed); err != nil {
+			if err := f.Check(cmd.Flags().Changed); err != nil {
 				return err
 			}
-			return f.serve(cmd.Context(), g.out.out, g.out.err)
+			return f.Serve(cmd.Context(), g.out.out, g.out.err)
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&f.id, "id", "", "`name` of this member, which it keeps for good")
-	flags.StringVar(&f.dir, "dir", "", "`directory` for its data; without one, everything stays in memory")
-	flags.StringVar(&f.peerAddr, "peer-addr", "", "`host:port` to listen on for other members (default: its own in --member)")
-	flags.StringVar(&f.clientAddr, "client-addr", "127.0.0.1:2181", "`host:port` to listen on for clients; without a host, only this machine can connect")
-	flags.StringArrayVar(&f.members, "member", nil, "`id=host:port` of a member; repeat it for each one, including this one. Without it, this member is alone")
-	flags.StringArrayVar(&f.join, "join", nil, "`host:port` of a running member, whose ensemble to join; can be repeated")
-	flags.StringVar(&f.discover, "discover", "", "DNS `names` by which the members find each other, instead of --member: host:port, or a name with SRV records. A list of addresses works too. It must be the same for all members")
-	flags.StringVar(&f.zone, "zone", "", "`name` of what fails together with this member, such as its data centre. Votes are spread over zones, with --voters or --discover")
-	flags.IntVar(&f.voters, "voters", 0, "keep `N` members with a vote. The others follow, and one of them takes over when a voter has been gone for a minute. It must be the same for all members")
-	flags.BoolVar(&f.observer, "observer", false, "with --join: join without a vote")
-	flags.DurationVar(&f.tick, "tick", 2*time.Second, "ZooKeeper's tickTime, on which the bounds of session timeouts depend")
-	flags.DurationVar(&f.minTimeout, "min-session-timeout", 0, "shortest session timeout (default 2 ticks)")
-	flags.DurationVar(&f.maxTimeout, "max-session-timeout", 0, "longest session timeout (default 20 ticks)")
-	flags.StringVar(&f.superDigest, "super-digest", "", "`user:base64hash` of the super user, who may do everything; see zkctl digest")
-	flags.BoolVar(&f.enforceQuota, "enforce-quota", false, "refuse writes that go over a hard quota")
-	flags.DurationVar(&f.reapInterval, "container-check-interval", time.Minute, "how often to look for empty containers and expired TTL znodes")
-	flags.IntVar(&f.perAddress, "max-connections-per-address", 60, "how many connections to accept from one address; 0 means any number")
-	flags.StringSliceVar(&f.words, "words", nil, "four-letter words to answer, or * for all (default srvr, isro with --read-only-mode, and all with --dev-cluster)")
-	flags.BoolVar(&f.readOnly, "read-only-mode", false, "keep serving reads while there is no leader, to clients that ask for it")
-	flags.BoolVar(&f.localSessions, "local-sessions", false, "keep new sessions on this member alone. They cost the ensemble nothing, but cannot have ephemeral znodes")
-	flags.BoolVar(&f.upgradeLocalSessions, "upgrade-local-sessions", false, "with --local-sessions: make a session an ordinary one when it creates its first ephemeral znode")
-	flags.BoolVar(&f.reconfig, "reconfig", false, "let clients change the members, if they may write /zookeeper/config")
-	flags.StringVar(&f.tls.cert, "tls-cert", "", "certificate, a PEM `file`: clients then connect over TLS; needs --tls-key")
-	flags.StringVar(&f.tls.key, "tls-key", "", "private key of --tls-cert, a PEM `file`")
-	flags.StringVar(&f.tls.ca, "tls-ca", "", "PEM `file` with authorities. Clients need a certificate from them, and members use TLS among themselves")
-	flags.StringVar(&f.peerCA, "peer-ca", "", "PEM `file` with authorities for members alone, so that nobody can join with a client's certificate")
-	flags.StringVar(&f.secretFile, "secret-file", "", "`file` with a secret that all members share. They then use TLS among themselves, without certificates; see zkctl secret")
-	flags.BoolVar(&f.plainToo, "plain-too", false, "with --tls-cert: also accept connections without TLS on the client port")
-	flags.StringVar(&f.adminAddr, "admin-addr", "", "`host:port` for the console, REST, metrics and health over HTTP; without a host, only this machine can connect")
-	flags.StringVar(&f.adminAccess, "admin-access", "read", "what callers from this machine may do at --admin-addr: "+
+	flags.StringVar(&f.ID, "id", "", "`name` of this member, which it keeps for good")
+	flags.StringVar(&f.Dir, "dir", "", "`directory` for its data; without one, everything stays in memory")
+	flags.StringVar(&f.PeerAddr, "peer-addr", "", "`host:port` to listen on for other members (default: its own in --member)")
+	flags.StringVar(&f.ClientAddr, "client-addr", "127.0.0.1:2181", "`host:port` to listen on for clients; without a host, only this machine can connect")
+	flags.StringArrayVar(&f.Members, "member", nil, "`id=host:port` of a member; repeat it for each one, including this one. Without it, this member is alone")
+	flags.StringArrayVar(&f.Join, "join", nil, "`host:port` of a running member, whose ensemble to join; can be repeated")
+	flags.StringVar(&f.Discover, "discover", "", "DNS `names` by which the members find each other, instead of --member: host:port, or a name with SRV records. A list of addresses works too. It must be the same for all members")
+	flags.StringVar(&f.Zone, "zone", "", "`name` of what fails together with this member, such as its data centre. Votes are spread over zones, with --voters or --discover")
+	flags.IntVar(&f.Voters, "voters", 0, "keep `N` members with a vote. The others follow, and one of them takes over when a voter has been gone for a minute. It must be the same for all members")
+	flags.BoolVar(&f.Observer, "observer", false, "with --join: join without a vote")
+	flags.DurationVar(&f.Tick, "tick", 2*time.Second, "ZooKeeper's tickTime, on which the bounds of session timeouts depend")
+	flags.DurationVar(&f.MinTimeout, "min-session-timeout", 0, "shortest session timeout (default 2 ticks)")
+	flags.DurationVar(&f.MaxTimeout, "max-session-timeout", 0, "longest session timeout (default 20 ticks)")
+	flags.StringVar(&f.SuperDigest, "super-digest", "", "`user:base64hash` of the super user, who may do everything; see zkctl digest")
+	flags.BoolVar(&f.EnforceQuota, "enforce-quota", false, "refuse writes that go over a hard quota")
+	flags.DurationVar(&f.ReapInterval, "container-check-interval", time.Minute, "how often to look for empty containers and expired TTL znodes")
+	flags.IntVar(&f.PerAddress, "max-connections-per-address", 60, "how many connections to accept from one address; 0 means any number")
+	flags.StringSliceVar(&f.Words, "words", nil, "four-letter words to answer, or * for all (default srvr, isro with --read-only-mode, and all with --dev-cluster)")
+	flags.BoolVar(&f.ReadOnly, "read-only-mode", false, "keep serving reads while there is no leader, to clients that ask for it")
+	flags.BoolVar(&f.LocalSessions, "local-sessions", false, "keep new sessions on this member alone. They cost the ensemble nothing, but cannot have ephemeral znodes")
+	flags.BoolVar(&f.UpgradeLocalSessions, "upgrade-local-sessions", false, "with --local-sessions: make a session an ordinary one when it creates its first ephemeral znode")
+	flags.BoolVar(&f.Reconfig, "reconfig", false, "let clients change the members, if they may write /zookeeper/config")
+	flags.StringVar(&f.TLS.Cert, "tls-cert", "", "certificate, a PEM `file`: clients then connect over TLS; needs --tls-key")
+	flags.StringVar(&f.TLS.Key, "tls-key", "", "private key of --tls-cert, a PEM `file`")
+	flags.StringVar(&f.TLS.CA, "tls-ca", "", "PEM `file` with authorities. Clients need a certificate from them, and members use TLS among themselves")
+	flags.StringVar(&f.PeerCA, "peer-ca", "", "PEM `file` with authorities for members alone, so that nobody can join with a client's certificate")
+	flags.StringVar(&f.SecretFile, "secret-file", "", "`file` with a secret that all members share. They then use TLS among themselves, without certificates; see zkctl secret")
+	flags.BoolVar(&f.PlainToo, "plain-too", false, "with --tls-cert: also accept connections without TLS on the client port")
+	flags.StringVar(&f.AdminAddr, "admin-addr", "", "`host:port` for the console, REST, metrics and health over HTTP; without a host, only this machine can connect")
+	flags.StringVar(&f.AdminAccess, "admin-access", "read", "what callers from this machine may do at --admin-addr: "+
 		"read, write or operate. That includes all callers of a proxy on this machine. "+
 		"Others only see health and metrics")
-	flags.StringVar(&f.logLevel, "log-level", "warn", "what to log: debug, info, warn, error or off")
-	flags.IntVar(&f.devCluster, "dev-cluster", 0, "run a whole ensemble of `N` members in this process, to try things out")
+	flags.StringVar(&f.LogLevel, "log-level", "warn", "what to log: debug, info, warn, error or off")
+	flags.IntVar(&f.DevCluster, "dev-cluster", 0, "run a whole ensemble of `N` members in this process, to try things out")
 	return cmd
 }
 
@@ -114,7 +116,7 @@ func (g *localCommands) digestCommand() *cobra.Command {
 				text = strings.TrimRight(line, "\r\n")
 			}
 			if user, _, ok := strings.Cut(text, ":"); !ok || user == "" {
-				return usagef("it is user:password")
+				return exit.Usagef("it is user:password")
 			}
 			_, err := fmt.Fprintln(g.out.out, zk.DigestID(text))
 			return err

@@ -16,6 +16,9 @@ import (
 
 	"github.com/peterh/liner"
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/textfile"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/spf13/cobra"
 )
 
@@ -101,17 +104,17 @@ func (s *shell) run() error {
 func (s *shell) runScript(ctx context.Context) error {
 	in := bufio.NewReader(s.stdin.in)
 	if s.file != "" {
-		f, err := readText(s.file)
+		f, err := textfile.Read(s.file)
 		if err != nil {
 			return err
 		}
-		in = bufio.NewReader(strings.NewReader(f.text))
+		in = bufio.NewReader(strings.NewReader(f.Text))
 	} else if first, _ := in.Peek(2); string(first) == "\xff\xfe" || string(first) == "\xfe\xff" { // UTF-16
 		b, err := io.ReadAll(in)
 		if err != nil {
 			return err
 		}
-		text, err := plainText("the standard input", b)
+		text, err := textfile.Decode("the standard input", b)
 		if err != nil {
 			return err
 		}
@@ -191,11 +194,11 @@ func (s *shell) redoCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			n, err := strconv.Atoi(args[0])
 			if err != nil || n < 0 || n >= len(s.history) {
-				return usagef("there is no command %s: see history", args[0])
+				return exit.Usagef("there is no command %s: see history", args[0])
 			}
 			words, err := splitWords(s.history[n])
 			if err != nil || words[0] == "redo" {
-				return errors.Join(err, usagef("%q cannot be run again", s.history[n]))
+				return errors.Join(err, exit.Usagef("%q cannot be run again", s.history[n]))
 			}
 			return s.execute(cmd.Context(), words)
 		},
@@ -207,7 +210,7 @@ func (s *shell) printWatchesCommand() *cobra.Command {
 		Use: "printwatches on|off", Short: "Choose whether changes found by -w are printed", Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if args[0] != "on" && args[0] != "off" {
-				return usagef("usage: %s", cmd.Use)
+				return exit.Usagef("usage: %s", cmd.Use)
 			}
 			s.events.quiet.Store(args[0] == "off")
 			return nil
@@ -221,10 +224,10 @@ func (s *shell) addWatchCommand() *cobra.Command {
 		Use:   "addWatch [-m PERSISTENT|PERSISTENT_RECURSIVE] PATH",
 		Short: "Print what happens to a znode, and below it, while you go on",
 		Args:  arguments(1, 1),
-		RunE: s.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
+		RunE: s.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 			kind, ok := map[string]zk.WatchKind{"PERSISTENT": zk.WatchNode, "PERSISTENT_RECURSIVE": zk.WatchSubtree}[strings.ToUpper(mode)]
 			if !ok {
-				return usagef("-m %s: it is PERSISTENT or PERSISTENT_RECURSIVE", mode)
+				return exit.Usagef("-m %s: it is PERSISTENT or PERSISTENT_RECURSIVE", mode)
 			}
 			if err := c.Ping(ctx); err != nil { // --timeout is about this much; the watch is for long
 				return err
@@ -251,7 +254,7 @@ func (s *shell) addAuthCommand() *cobra.Command {
 		Use:   "addauth SCHEME CREDENTIAL",
 		Short: "Add an identity, such as digest user:password",
 		Args:  arguments(2, 2),
-		RunE: s.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
+		RunE: s.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 			if err := c.AddAuth(ctx, zk.Auth{Scheme: args[0], Cred: []byte(args[1])}); err != nil {
 				return err
 			}
@@ -328,7 +331,7 @@ func splitWords(line string) ([]string, error) {
 		}
 	}
 	if quote != 0 || escaped {
-		return nil, usagef("a quote is not closed: %s", line)
+		return nil, exit.Usagef("a quote is not closed: %s", line)
 	}
 	if inWord {
 		words = append(words, word.String())

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
 func digestOf(userPassword string) string {
@@ -51,13 +52,13 @@ func TestScript(t *testing.T) {
 	t.Setenv("ZK_SERVERS", addr)
 	zkctl(t, "create /a 'two words'\n\nget /a # why\ncreate -e /mine\nls /\nquit\nls /never\n").want(t, 0, "/a\ntwo words\n/mine\na\nmine\nzookeeper\n")
 	r := zkctl(t, "get /a\nget /none\nget /a\n")
-	if r.want(t, exitNoNode, "two words\n"); !strings.Contains(r.err, "line 2") {
+	if r.want(t, exit.NoNode, "two words\n"); !strings.Contains(r.err, "line 2") {
 		t.Errorf("the error is %q", r.err)
 	}
 	zkctl(t, "addauth digest ann:1\ncreate /ann x auth::cdrwa\nget /ann\n").want(t, 0, "/ann\nx\n")
-	zkctl(t, "get /ann\n").want(t, exitAuth, "")
-	zkctl(t, "serve\n").want(t, exitUsage, "")
-	zkctl(t, "get 'x\n").want(t, exitUsage, "")
+	zkctl(t, "get /ann\n").want(t, exit.Auth, "")
+	zkctl(t, "serve\n").want(t, exit.Usage, "")
+	zkctl(t, "get 'x\n").want(t, exit.Usage, "")
 }
 
 // terminal runs the program on a terminal of script(1).
@@ -194,6 +195,6 @@ func TestScriptEncodings(t *testing.T) {
 			zkctl(t, "", "-f", file).want(t, 0, "/a\nzwölf Äpfel\n")
 		})
 	}
-	zkctl(t, "", "-f", file+"-none").want(t, exitUsage, "")
-	zkctl(t, "\xff\xfel\x00s").want(t, exitUsage, "") // half a character
+	zkctl(t, "", "-f", file+"-none").want(t, exit.Usage, "")
+	zkctl(t, "\xff\xfel\x00s").want(t, exit.Usage, "") // half a character
 }

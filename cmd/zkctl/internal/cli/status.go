@@ -11,6 +11,8 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/monitor"
 	"github.com/spf13/cobra"
 )
 
@@ -24,14 +26,14 @@ func (g *ensembleCommands) wordCommand() *cobra.Command {
 		Args:    arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args[0]) != 4 {
-				return usagef("%q has not four letters", args[0])
+				return exit.Usagef("%q has not four letters", args[0])
 			}
 			servers, err := g.conn.monitor()
 			if err != nil {
 				return err
 			}
-			addrs := servers.addrs
-			answers, errs := servers.queryAll(cmd.Context(), args[0])
+			addrs := servers.Addrs
+			answers, errs := servers.QueryAll(cmd.Context(), args[0])
 			type answer struct {
 				Server string `json:"server"`
 				Answer string `json:"answer"`
@@ -72,7 +74,7 @@ func (g *ensembleCommands) statusCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			list, errs := servers.statuses(cmd.Context())
+			list, errs := servers.Statuses(cmd.Context())
 			if g.out.format == "json" {
 				err = g.out.printJSON(list)
 			} else {
@@ -102,17 +104,17 @@ func (g *ensembleCommands) topCommand() *cobra.Command {
 		Args: arguments(0, 0),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if every < 100*time.Millisecond || count < 0 {
-				return usagef("--every must be at least 100ms, and --count not negative")
+				return exit.Usagef("--every must be at least 100ms, and --count not negative")
 			}
 			tick := time.NewTicker(every)
 			defer tick.Stop()
-			var before []serverStatus
+			var before []monitor.Status
 			for n, at := 0, time.Now(); ; n++ {
 				servers, err := g.conn.monitor()
 				if err != nil {
 					return err
 				}
-				list, _ := servers.statuses(cmd.Context())
+				list, _ := servers.Statuses(cmd.Context())
 				took := time.Since(at).Seconds()
 				at = time.Now()
 				if n > 0 {
@@ -138,7 +140,7 @@ func (g *ensembleCommands) topCommand() *cobra.Command {
 }
 
 // printRates prints what servers did in the seconds since they were asked before.
-func (p *printer) printRates(list, before []serverStatus, seconds float64) error {
+func (p *printer) printRates(list, before []monitor.Status, seconds float64) error {
 	rate := func(now, then string) string {
 		n, err := strconv.ParseInt(now, 0, 64)
 		m, err2 := strconv.ParseInt(then, 0, 64)
@@ -173,7 +175,7 @@ func (g *ensembleCommands) sessionsCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			list, err := servers.sessions(cmd.Context())
+			list, err := servers.Sessions(cmd.Context())
 			if err != nil {
 				return err
 			}

@@ -7,6 +7,8 @@ import (
 	"fmt"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/spf13/cobra"
 )
 
@@ -16,7 +18,7 @@ func (g *znodeCommands) syncCommand() *cobra.Command {
 		Short:             "Wait until the server has caught up",
 		Long:              "Wait until the server shows every write that was finished before this command.",
 		Args:              arguments(0, 1),
-		RunE:              g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error { return c.Sync(ctx) }),
+		RunE:              g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error { return c.Sync(ctx) }),
 		ValidArgsFunction: g.conn.complete,
 	}
 }
@@ -26,7 +28,7 @@ func (g *znodeCommands) countCommand() *cobra.Command {
 		Use:   "getAllChildrenNumber PATH",
 		Short: "Count the znodes below a path",
 		Args:  arguments(1, 1),
-		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 			n, err := c.Descendants(ctx, args[0])
 			if err != nil {
 				return err
@@ -44,7 +46,7 @@ func (g *znodeCommands) ephemeralsCommand() *cobra.Command {
 		Long: "List the ephemeral znodes of this session, or those whose paths begin with PATH. For those of all\n" +
 			"sessions, see zkctl sessions.",
 		Args: arguments(0, 1),
-		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 			prefix := "/"
 			if len(args) > 0 {
 				prefix = args[0]
@@ -65,11 +67,11 @@ func (g *znodeCommands) removeWatchesCommand() *cobra.Command {
 		Use:   "removewatches [-c|-d|-a] [-l] PATH",
 		Short: "Remove this session's watches on a znode",
 		Args:  arguments(1, 1),
-		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 			kind := zk.WatchTypeAny
 			switch {
 			case child && data || any && (child || data):
-				return usagef("-c, -d and -a: one of them")
+				return exit.Usagef("-c, -d and -a: one of them")
 			case child:
 				kind = zk.WatchTypeChildren
 			case data:

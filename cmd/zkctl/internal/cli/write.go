@@ -7,6 +7,8 @@ import (
 	"fmt"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/wire"
 	"github.com/spf13/cobra"
 )
@@ -35,7 +37,7 @@ func (g *znodeCommands) createCommand() *cobra.Command {
 		Args: arguments(1, 3),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if g.conn.legacy && (container || cmd.Flags().Changed("ttl")) {
-				return usagef("--legacy: servers before ZooKeeper 3.5 have no containers and no times to live")
+				return exit.Usagef("--legacy: servers before ZooKeeper 3.5 have no containers and no times to live")
 			}
 			mode := zk.Persistent
 			for m, on := range map[zk.CreateMode]bool{zk.Sequential: sequential, zk.Ephemeral: ephemeral, zk.Container: container} {
@@ -52,14 +54,14 @@ func (g *znodeCommands) createCommand() *cobra.Command {
 			}
 			op := wire.OpCreate(args[0], data, mode)
 			if ttl != "" {
-				d, err := parseTTL(ttl)
+				d, err := tree.ParseTTL(ttl)
 				if err != nil {
 					return err
 				}
 				op = op.WithTTL(d)
 			}
 			if len(args) > 2 {
-				acl, err := parseACL(args[2])
+				acl, err := tree.ParseACL(args[2])
 				if err != nil {
 					return err
 				}
@@ -71,7 +73,7 @@ func (g *znodeCommands) createCommand() *cobra.Command {
 			}
 			defer cancel()
 			if parents {
-				if err := createParents(ctx, c, args[0]); err != nil {
+				if err := tree.CreateParents(ctx, c, args[0]); err != nil {
 					return err
 				}
 			}
@@ -87,7 +89,7 @@ func (g *znodeCommands) createCommand() *cobra.Command {
 			}
 			if given := c.Timeout(); ephemeral && given != g.conn.timeout && !g.conn.warnedTimeout {
 				g.conn.warnedTimeout = true // a shell may create many
-				g.out.notef("the session's timeout is %v, not %v: the server has its bounds", given, g.conn.timeout)
+				g.out.Notef("the session's timeout is %v, not %v: the server has its bounds", given, g.conn.timeout)
 			}
 			if ephemeral && !g.conn.shared {
 				select {
@@ -157,7 +159,7 @@ func (g *znodeCommands) deleteCommand() *cobra.Command {
 		Use:   "delete [-v VERSION] PATH",
 		Short: "Delete a znode that has no children",
 		Args:  arguments(1, 1),
-		RunE: g.conn.connected(func(ctx context.Context, c *treeClient, args []string) error {
+		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 			return c.Delete(ctx, args[0], version)
 		}),
 		ValidArgsFunction: g.conn.complete,
@@ -168,7 +170,7 @@ func (g *znodeCommands) deleteCommand() *cobra.Command {
 
 func (g *znodeCommands) deleteAllCommand() *cobra.Command {
 	var yes, dry bool
-	batch := txnBatch
+	batch := tree.TxnBatch
 	cmd := &cobra.Command{
 		Use:     "deleteall [--yes] [--dry-run] [-b SIZE] PATH",
 		Aliases: []string{"rmr"},
@@ -180,14 +182,14 @@ func (g *znodeCommands) deleteAllCommand() *cobra.Command {
 		Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if batch < 1 || batch > 1000 {
-				return usagef("-b %d: from 1 to 1000", batch)
+				return exit.Usagef("-b %d: from 1 to 1000", batch)
 			}
 			ctx, cancel, c, err := g.conn.dial(cmd.Context())
 			if err != nil {
 				return err
 			}
 			defer cancel()
-			paths, err := c.listSubtree(ctx, args[0])
+			paths, err := c.ListSubtree(ctx, args[0])
 			if err != nil {
 				return err
 			}
@@ -204,7 +206,7 @@ func (g *znodeCommands) deleteAllCommand() *cobra.Command {
 				}
 				defer cancel()
 			}
-			return c.deleteAll(ctx, paths, batch)
+			return c.DeleteAll(ctx, paths, batch)
 		},
 		ValidArgsFunction: g.conn.complete,
 	}

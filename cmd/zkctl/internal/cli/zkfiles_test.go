@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/internal/zookeeper"
 	"github.com/zk/zk/wire"
 )
@@ -25,7 +26,7 @@ import (
 var update = flag.Bool("update", false, "write testdata anew, with the ZooKeeper that is installed")
 
 // storedSample has the files of an Apache ZooKeeper 3.8, and what zkctl export printed of it while it ran.
-const storedSample = "testdata/zookeeper.zip"
+const storedSample = "../zkdata/testdata/zookeeper.zip"
 
 // fill gives a ZooKeeper everything that it writes into its files, in an order that has no system.
 func fill(t *testing.T, addr string) {
@@ -164,7 +165,7 @@ func TestMigrateFromFiles(t *testing.T) {
 			t.Errorf("%s: not in\n%s", want, asked)
 		}
 	}
-	zkctl(t, "", "migrate", "--from-dir", data, "--follow").want(t, exitUsage, "")
-	zkctl(t, "", "migrate", "--from-dir", data, "--from", ours).want(t, exitUsage, "")
-	zkctl(t, "", "migrate", "--from-dir", filepath.Join(dir, "none")).want(t, exitUsage, "")
+	zkctl(t, "", "migrate", "--from-dir", data, "--follow").want(t, exit.Usage, "")
+	zkctl(t, "", "migrate", "--from-dir", data, "--from", ours).want(t, exit.Usage, "")
+	zkctl(t, "", "migrate", "--from-dir", filepath.Join(dir, "none")).want(t, exit.Usage, "")
 }

@@ -1,0 +1,216 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package certs
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/textfile"
+	"github.com/zk/zk/transport"
+)
+
+const (
+	checkInterval     = time.Second    // at the files, at most
+	IdleCheckInterval = time.Hour      // at least, so that no certificate expires unnoticed because nobody connects
+	warnInterval      = 24 * time.Hour // that a certificate expires
+)
+
+// certFiles say how an end of a connection authenticates itself and others. Those without a name are not there.
+type certFiles struct{ cert, key, clientCA, peerCA, secret textfile.File }
+
+// Reloader is what zkctl serve has made of its files. It looks at them again while it serves.
+type Reloader struct {
+	id     string // this member's
+	log    *slog.Logger
+	active atomic.Pointer[configs]
+
+	mu      sync.Mutex // held while the files are read; guards what is below
+	checked time.Time
+	files   certFiles            // what now was made of
+	failure string               // logged last; "" if all is well
+	warned  map[string]time.Time // what was said of certificates that expire, and when
+}
+
+// configs is what one state of the files came to.
+type configs struct {
+	clients  *tls.Config // nil without TLS
+	ensemble *tls.Config // between members; nil on plain TCP
+	expiring []certFrom  // those whose end is to be told
+}
+
+type certFrom struct {
+	*x509.Certificate
+	file string
+}
+
+// Open reads the files of the member id. The CA in files is that of the clients.
+// An empty name means that there is no such file.
+func (c *Reloader) Open(id string, files Files, peerCA, secret string) error {
+	c.id = id
+	return c.load(certFiles{
+		cert: textfile.File{Name: files.Cert}, key: textfile.File{Name: files.Key},
+		clientCA: textfile.File{Name: files.CA}, peerCA: textfile.File{Name: peerCA},
+		secret: textfile.File{Name: secret},
+	})
+}
+
+// Start sets the logger and warns of certificates that expire. The caller calls
+// it before the first connection.
+func (c *Reloader) Start(log *slog.Logger) {
+	c.log = log
+	c.Refresh()
+}
+
+// Refresh checks the files without waiting for a connection.
+func (c *Reloader) Refresh() { c.current() }
+
+// load reads the files for the first time.
+func (c *Reloader) load(files certFiles) (err error) {
+	if c.files, err = files.read(); err != nil {
+		return err
+	}
+	l, err := c.files.parse(c.id)
+	c.active.Store(l)
+	return err
+}
+
+// read returns the files as they are now.
+func (f certFiles) read() (certFiles, error) {
+	for _, file := range [...]*textfile.File{&f.cert, &f.key, &f.clientCA, &f.peerCA, &f.secret} {
+		if file.Name == "" {
+			continue
+		}
+		var err error
+		if *file, err = textfile.Read(file.Name); err != nil {
+			return f, err
+		}
+	}
+	return f, nil
+}
+
+func (f certFiles) parse(id string) (*configs, error) {
+	l := &configs{}
+	if f.cert.Name != "" {
+		if err := l.addCertificates(f); err != nil {
+			return nil, err
+		}
+	}
+	if f.secret.Name != "" {
+		var err error
+		if l.ensemble, err = transport.Secret(f.secret.Text).Config(id); err != nil {
+			return nil, exit.Usagef("--secret-file %s: %w", f.secret.Name, err)
+		}
+	}
+	return l, nil
+}
+
+func (l *configs) addCertificates(f certFiles) error {
+	mine, err := parseKeyPair(f.cert, f.key)
+	if err != nil {
+		return err
+	}
+	l.expiring = append(l.expiring, certFrom{mine.Leaf, f.cert.Name})
+	l.clients = &tls.Config{Certificates: []tls.Certificate{mine}}
+	for _, ca := range [...]textfile.File{f.clientCA, f.peerCA} {
+		if ca.Name == "" {
+			continue
+		}
+		list, err := parseCertificates(ca)
+		if err != nil {
+			return err
+		}
+		for _, c := range list {
+			l.expiring = append(l.expiring, certFrom{c, ca.Name})
+		}
+		l.ensemble = &tls.Config{Certificates: l.clients.Certificates, RootCAs: NewPool(list)}
+		if ca == f.clientCA {
+			l.clients.ClientCAs, l.clients.ClientAuth = l.ensemble.RootCAs, tls.RequireAndVerifyClientCert
+			l.clients.SessionTicketsDisabled = true // or who has a ticket gets in by authorities of the past
+		}
+	}
+	return nil
+}
+
+// current returns what a connection that begins now goes by. While one looks at the files, the others take what there is.
+func (c *Reloader) current() *configs {
+	if c.mu.TryLock() {
+		defer c.mu.Unlock()
+		if now := time.Now(); now.Sub(c.checked) >= checkInterval {
+			c.checked = now
+			c.reload()
+			c.warnExpiry(now)
+		}
+	}
+	return c.active.Load()
+}
+
+// reload takes up files that have changed, if they are good. c.mu is held.
+func (c *Reloader) reload() {
+	files, err := c.files.read()
+	changed := err == nil && files != c.files
+	var l *configs
+	if changed {
+		l, err = files.parse(c.id)
+	}
+	if err != nil {
+		if text := err.Error(); text != c.failure {
+			c.failure = text
+			c.log.Warn("certificate files have changed and cannot be used: what was read before stays in use", "err", err)
+		}
+		return
+	}
+	if changed {
+		c.files, c.warned = files, nil
+		c.active.Store(l)
+		c.log.Info("certificate files have changed: new connections go by them")
+	}
+	if c.failure != "" {
+		c.failure = ""
+		c.log.Warn("certificate files can be used again")
+	}
+}
+
+// warnExpiry tells of certificates that have expired or soon will, of each once a day. c.mu is held.
+func (c *Reloader) warnExpiry(now time.Time) {
+	for _, cert := range c.active.Load().expiring {
+		life, left := cert.NotAfter.Sub(cert.NotBefore), cert.NotAfter.Sub(now)
+		text := "a certificate expires soon: renew its file"
+		if left <= 0 {
+			text = "a certificate has expired, and connections that need it fail: renew its file"
+		} else if left > min(life/5, 30*24*time.Hour) { // what renews itself does so sooner, be its life a day or a year
+			continue
+		}
+		date := cert.NotAfter.UTC().Format(time.RFC3339)
+		key := text + cert.file + cert.Subject.String() + date
+		if last, ok := c.warned[key]; ok && now.Sub(last) < warnInterval {
+			continue
+		}
+		if c.warned == nil {
+			c.warned = map[string]time.Time{}
+		}
+		c.warned[key] = now
+		c.log.Warn(text, "file", cert.file, "subject", cert.Subject.String(), "expires", date)
+	}
+}
+
+// ClientPortConfig is the configuration of the client port.
+func (c *Reloader) ClientPortConfig() *tls.Config {
+	if c.active.Load().clients == nil {
+		return nil
+	}
+	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return c.current().clients, nil }}
+}
+
+// Listen carries the streams between members.
+func (c *Reloader) Listen(addr string) (*transport.Transport, error) {
+	if c.active.Load().ensemble == nil {
+		return transport.TCP(addr)
+	}
+	return transport.TLSFunc(addr, func() (*tls.Config, error) { return c.current().ensemble, nil })
+}

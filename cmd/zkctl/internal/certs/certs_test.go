@@ -1,0 +1,126 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package certs
+
+import (
+	"bytes"
+	"crypto/tls"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk/cmd/zkctl/internal/certs/certstest"
+	"github.com/zk/zk/cmd/zkctl/internal/textfile"
+)
+
+// serving returns the certificates of zkctl serve and what it logs of them.
+func serving(t *testing.T, files certFiles) (*Reloader, *bytes.Buffer) {
+	t.Helper()
+	var log bytes.Buffer
+	c := &Reloader{id: "a", log: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))}
+	must(t, c.load(files))
+	return c, &log
+}
+
+// TestExpiryIsTold warns before a certificate expires and when it has, once a day and not with each connection, and stops
+// when the file was renewed.
+func TestExpiryIsTold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const day = 24 * time.Hour
+		ca := certstest.NewAuthority(t)
+		ca.Cert = nil // one that lives for longer
+		ca.File, _ = ca.IssueFor("ca", 3650*day)
+		cert, key := ca.IssueFor("a", 90*day)
+		c, log := serving(t, certFiles{cert: textfile.File{Name: cert}, key: textfile.File{Name: key}, clientCA: textfile.File{Name: ca.File}})
+		connect := func(says ...string) {
+			t.Helper()
+			for range 3 {
+				c.current()
+				time.Sleep(checkInterval)
+			}
+			text := log.String()
+			log.Reset()
+			if strings.Count(text, "\n") != min(len(says), 1) {
+				t.Errorf("the log says\n%s", text)
+			}
+			for _, s := range says {
+				if !strings.Contains(text, s) {
+					t.Errorf("the log does not say %q:\n%s", s, text)
+				}
+			}
+		}
+		ends := time.Now().Add(90 * day).UTC().Format(time.DateOnly)
+		connect()
+		time.Sleep(70 * day)
+		connect() // whoever renews with a quarter of the time left is not bothered
+		time.Sleep(3 * day)
+		connect("expires soon", cert, ends, "CN=a")
+		connect()
+		time.Sleep(day)
+		connect("expires soon")
+		time.Sleep(16 * day)
+		connect("has expired", cert, ends)
+		connect()
+		renewed, renewedKey := ca.IssueFor("renewed", 90*day)
+		must(t, os.Rename(renewed, cert))
+		must(t, os.Rename(renewedKey, key))
+		time.Sleep(day)
+		connect()
+	})
+}
+
+// TestBrokenFiles goes on with what it has while new files are broken, and says so once.
+func TestBrokenFiles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ca, next := certstest.NewAuthority(t), certstest.NewAuthority(t)
+		cert, key := ca.Issue("a")
+		secret := filepath.Join(t.TempDir(), "secret")
+		must(t, os.WriteFile(secret, []byte("\ufeff0123456789abcdef-DEADBEEF-unguessable\r\n"), 0o600))
+		c, log := serving(t, certFiles{cert: textfile.File{Name: cert}, key: textfile.File{Name: key}, clientCA: textfile.File{Name: ca.File}, secret: textfile.File{Name: secret}})
+		renewed, renewedKey := next.Issue("a")
+		good := c.current()
+		if good.clients.ClientAuth != tls.RequireAndVerifyClientCert || good.ensemble == nil {
+			t.Errorf("%+v", good)
+		}
+		was := read(t, secret)
+		for _, step := range []struct {
+			name string
+			do   func() error
+			says string
+		}{
+			{"a weak secret", func() error { return os.WriteFile(secret, []byte("secret"), 0o600) }, "shorter than 32"},
+			{"half an authority", func() error { return os.Truncate(ca.File, 100) }, "no end"},
+			{"a certificate without its key", func() error { return os.Rename(renewed, cert) }, "does not match"},
+			{"no authority", func() error { return os.Remove(ca.File) }, "no such file"},
+		} {
+			must(t, step.do())
+			for range 5 {
+				time.Sleep(checkInterval)
+				if c.current() != good {
+					t.Errorf("%s: it is in use", step.name)
+				}
+			}
+			if text := log.String(); strings.Count(text, "\n") != 1 || !strings.Contains(text, step.says) {
+				t.Errorf("%s: the log says\n%s", step.name, text)
+			}
+			log.Reset()
+		}
+		must(t, os.Rename(next.File, ca.File))
+		must(t, os.Rename(renewedKey, key))
+		must(t, os.WriteFile(secret, []byte(was), 0o600))
+		if c.current() != good {
+			t.Error("it looked twice in a second")
+		}
+		time.Sleep(checkInterval)
+		if now := c.current(); now == good || now.clients.ClientCAs.Equal(good.clients.ClientCAs) {
+			t.Error("good files are not in use")
+		}
+		if text := log.String(); !strings.Contains(text, "can be used again") {
+			t.Errorf("the log says\n%s", text)
+		}
+	})
+}

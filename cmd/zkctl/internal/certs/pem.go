@@ -1,0 +1,133 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package certs
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"regexp"
+	"strings"
+
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/textfile"
+)
+
+// pemBlock is a block with the line that it begins in.
+type pemBlock struct {
+	*pem.Block
+	line int
+}
+
+// marker is the first or last line of a block, or was meant to be: word processors make long dashes, and copies lack some.
+var marker = regexp.MustCompile(`^[-–—]+(BEGIN|END) [A-Z0-9 ]+[-–—]`)
+
+// parseBlocks returns all PEM blocks, and an error where there is one that cannot be read: package pem would pass over it.
+func parseBlocks(f textfile.File) (list []pemBlock, err error) {
+	begin := 0 // the line of the block that has not ended
+	var open strings.Builder
+	for i, line := range strings.Split(f.Text, "\n") {
+		// Files that were joined may lack a line's end between them.
+		for part := range strings.SplitSeq(strings.Replace(line, "----------BEGIN ", "-----\n-----BEGIN ", 1), "\n") {
+			part = strings.TrimSpace(part)
+			found := marker.FindStringSubmatch(part)
+			switch {
+			case found == nil && begin == 0:
+				continue
+			case found != nil && found[1] == "BEGIN" && begin == 0:
+				begin = i + 1
+			case found != nil && found[1] == "BEGIN":
+				return nil, exit.Usagef("%s: the PEM block of line %d has no end", f.Name, begin)
+			case begin == 0:
+				return nil, exit.Usagef("%s: the PEM block that ends in line %d has no beginning", f.Name, i+1)
+			}
+			open.WriteString(part + "\n")
+			if found == nil || found[1] == "BEGIN" {
+				continue
+			}
+			b, _ := pem.Decode([]byte(open.String()))
+			if b == nil {
+				return nil, exit.Usagef("%s: the PEM block of line %d is damaged", f.Name, begin)
+			}
+			list = append(list, pemBlock{b, begin})
+			begin = 0
+			open.Reset()
+		}
+	}
+	if begin != 0 {
+		return nil, exit.Usagef("%s: the PEM block of line %d has no end", f.Name, begin)
+	}
+	return list, nil
+}
+
+// parseCertificates returns all certificates of a file, of which there is at least one. Keys and the like may stand beside them.
+func parseCertificates(f textfile.File) (list []*x509.Certificate, err error) {
+	blocks, err := parseBlocks(f)
+	if err != nil {
+		return nil, err
+	}
+	for _, b := range blocks {
+		switch {
+		case b.Type == "CERTIFICATE":
+			c, err := x509.ParseCertificate(b.Bytes)
+			if err != nil {
+				return nil, exit.Usagef("%s: the certificate of line %d: %w", f.Name, b.line, err)
+			}
+			list = append(list, c)
+		case !strings.HasSuffix(b.Type, "KEY") && !strings.HasSuffix(b.Type, "PARAMETERS") && !strings.HasSuffix(b.Type, "CRL"):
+			return nil, exit.Usagef("%s: line %d begins a %s: it must be a CERTIFICATE", f.Name, b.line, b.Type)
+		}
+	}
+	if len(list) == 0 {
+		return nil, exit.Usagef("%s has no certificate in PEM", f.Name)
+	}
+	return list, nil
+}
+
+// parseKey returns the first private key of a file.
+func parseKey(f textfile.File) (*pem.Block, error) {
+	blocks, err := parseBlocks(f)
+	if err != nil {
+		return nil, err
+	}
+	for _, b := range blocks {
+		switch {
+		case !strings.HasSuffix(b.Type, "PRIVATE KEY"):
+		case b.Type == "ENCRYPTED PRIVATE KEY" || b.Headers["DEK-Info"] != "":
+			return nil, exit.Usagef("%s: the key of line %d is encrypted: openssl pkey decrypts it", f.Name, b.line)
+		default:
+			return b.Block, nil
+		}
+	}
+	return nil, exit.Usagef("%s has no private key in PEM", f.Name)
+}
+
+// parseKeyPair returns a certificate, with those between it and its authority, and its key.
+func parseKeyPair(cert, key textfile.File) (tls.Certificate, error) {
+	list, err := parseCertificates(cert)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	private, err := parseKey(key)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	var chain bytes.Buffer
+	for _, c := range list {
+		pem.Encode(&chain, &pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})
+	}
+	p, err := tls.X509KeyPair(chain.Bytes(), pem.EncodeToMemory(private))
+	if err != nil {
+		return p, exit.Usagef("%s with %s: %w", cert.Name, key.Name, err)
+	}
+	return p, nil
+}
+
+func NewPool(list []*x509.Certificate) *x509.CertPool {
+	pool := x509.NewCertPool()
+	for _, c := range list {
+		pool.AddCert(c)
+	}
+	return pool
+}

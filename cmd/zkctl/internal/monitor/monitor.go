@@ -1,0 +1,203 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package monitor
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/certs"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+)
+
+// Client asks servers for four-letter words, which need no session.
+type Client struct {
+	Addrs   []string
+	Timeout time.Duration
+	TLS     certs.Files
+}
+
+// query asks one server for a four-letter word.
+func (m *Client) query(ctx context.Context, addr, word string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, min(m.Timeout, 5*time.Second))
+	defer cancel()
+	conf, err := m.TLS.ClientConfig()
+	if err != nil {
+		return "", err
+	}
+	var nc net.Conn
+	if conf == nil {
+		var d net.Dialer
+		nc, err = d.DialContext(ctx, "tcp", addr)
+	} else {
+		d := tls.Dialer{Config: conf}
+		nc, err = d.DialContext(ctx, "tcp", addr)
+	}
+	if err != nil {
+		return "", exit.WithCode(err, zk.ErrUnavailable)
+	}
+	defer nc.Close()
+	defer context.AfterFunc(ctx, func() { nc.Close() })()
+	if _, err := io.WriteString(nc, word); err != nil {
+		return "", exit.WithCode(err, zk.ErrUnavailable)
+	}
+	b, err := io.ReadAll(nc)
+	switch {
+	case err != nil && len(b) == 0:
+		return "", exit.WithCode(err, zk.ErrUnavailable)
+	case strings.Contains(string(b), "is not in the whitelist"):
+		return "", fmt.Errorf("the server does not answer the word %s: allow it with zkctl serve --words, wire.Server.Words or ZooKeeper's 4lw.commands.whitelist", word)
+	case strings.Contains(string(b), "not currently serving requests"):
+		return "", exit.WithCode(errors.New("it has no quorum, or has just started"), zk.ErrNotReadOnly)
+	}
+	return string(b), nil
+}
+
+// QueryAll asks all servers of --server at once.
+func (m *Client) QueryAll(ctx context.Context, word string) (answers []string, errs []error) {
+	answers, errs = make([]string, len(m.Addrs)), make([]error, len(m.Addrs))
+	var all sync.WaitGroup
+	for i, addr := range m.Addrs {
+		all.Go(func() { answers[i], errs[i] = m.query(ctx, addr, word) })
+	}
+	all.Wait()
+	return answers, errs
+}
+
+// Status is what a server says of itself.
+type Status struct {
+	Server      string `json:"server"`
+	Mode        string `json:"mode,omitempty"`
+	Zxid        string `json:"zxid,omitempty"`
+	Znodes      string `json:"znodes,omitempty"`
+	Connections string `json:"connections,omitempty"`
+	Outstanding string `json:"outstanding,omitempty"`
+	Received    string `json:"received,omitempty"` // requests
+	Latency     string `json:"latency,omitempty"`  // of requests in ms: least/average/most
+	Version     string `json:"version,omitempty"`
+	Error       string `json:"error,omitempty"`
+}
+
+// Statuses asks each server of --server how it is. Each error names its server.
+func (m *Client) Statuses(ctx context.Context) ([]Status, []error) {
+	answers, errs := m.QueryAll(ctx, "srvr")
+	list := make([]Status, len(m.Addrs))
+	for i, addr := range m.Addrs {
+		s := &list[i]
+		s.Server = addr
+		if errs[i] != nil {
+			s.Error = strings.ReplaceAll(errs[i].Error(), "\n", ": ")
+			errs[i] = fmt.Errorf("%s: %w", addr, errs[i])
+			continue
+		}
+		fields := map[string]*string{"Mode": &s.Mode, "Zxid": &s.Zxid, "Node count": &s.Znodes, "Connections": &s.Connections, "Outstanding": &s.Outstanding,
+			"Received": &s.Received, "Latency min/avg/max": &s.Latency, "Zookeeper version": &s.Version}
+		for line := range strings.Lines(answers[i]) {
+			key, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
+			if f := fields[key]; f != nil {
+				*f, _, _ = strings.Cut(value, ",")
+			}
+		}
+	}
+	return list, errs
+}
+
+// Session is a session as the words cons and dump show it.
+type Session struct {
+	ID         string   `json:"id"`
+	Client     string   `json:"client,omitempty"` // "" while it has no connection to the servers that were asked
+	Server     string   `json:"server,omitempty"`
+	Timeout    string   `json:"timeout,omitempty"`
+	Since      string   `json:"since,omitempty"` // of the connection
+	Ephemerals []string `json:"ephemerals,omitempty"`
+}
+
+// parseConnections reads lines such as " /127.0.0.1:5000[1](queued=0,...,sid=0x1,...,est=1700000000000,to=10000,...)".
+func parseConnections(text, server string, of func(id string) *Session) {
+	for line := range strings.Lines(text) {
+		client, rest, ok := strings.Cut(strings.TrimSpace(line), "](")
+		if !ok {
+			continue
+		}
+		client = client[:max(strings.LastIndexByte(client, '['), 0)] // an IPv6 address has brackets too
+		fields := map[string]string{}
+		for f := range strings.SplitSeq(strings.TrimSuffix(rest, ")"), ",") {
+			key, value, _ := strings.Cut(f, "=")
+			fields[key] = value
+		}
+		if fields["sid"] == "" || fields["sid"] == "0x0" { // this very question, for one
+			continue
+		}
+		s := of(fields["sid"])
+		s.Client, s.Server = strings.TrimPrefix(client, "/"), server
+		if ms, err := time.ParseDuration(fields["to"] + "ms"); err == nil {
+			s.Timeout = ms.String()
+		}
+		if ms, err := time.ParseDuration(fields["est"] + "ms"); err == nil {
+			s.Since = time.UnixMilli(ms.Milliseconds()).UTC().Format(time.RFC3339)
+		}
+	}
+}
+
+// parseDump reads the sessions of the word dump, and below each of those that have some its ephemerals.
+func parseDump(text string, of func(id string) *Session) {
+	_, owners, _ := strings.Cut(text, "Sessions with Ephemerals")
+	var s *Session
+	for lines := bufio.NewScanner(strings.NewReader(owners)); lines.Scan(); {
+		line := lines.Text()
+		switch {
+		case strings.HasPrefix(line, "Connections dump:"):
+			return
+		case strings.HasPrefix(line, "0x"):
+			s = of(strings.TrimSuffix(line, ":"))
+		case s != nil && strings.HasPrefix(line, "\t/"):
+			s.Ephemerals = append(s.Ephemerals, line[1:])
+		}
+	}
+	before, _, _ := strings.Cut(text, "ephemeral nodes dump:")
+	for word := range strings.FieldsSeq(before) {
+		if strings.HasPrefix(word, "0x") {
+			of(word)
+		}
+	}
+}
+
+// Sessions lists the sessions by id. Each server knows only its own connections,
+// so all of them are asked.
+func (m *Client) Sessions(ctx context.Context) ([]*Session, error) {
+	cons, errs := m.QueryAll(ctx, "cons")
+	sessions := map[string]*Session{}
+	of := func(id string) *Session {
+		if sessions[id] == nil {
+			sessions[id] = &Session{ID: id}
+		}
+		return sessions[id]
+	}
+	for i, addr := range m.Addrs {
+		if errs[i] != nil {
+			return nil, fmt.Errorf("%s: %w", addr, errs[i])
+		}
+		parseConnections(cons[i], addr, of)
+	}
+	dump, err := m.query(ctx, m.Addrs[0], "dump")
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", m.Addrs[0], err)
+	}
+	parseDump(dump, of)
+	list := []*Session{}
+	for _, s := range sessions {
+		list = append(list, s)
+	}
+	slices.SortFunc(list, func(a, b *Session) int { return strings.Compare(a.ID, b.ID) })
+	return list, nil
+}

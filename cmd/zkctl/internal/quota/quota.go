@@ -1,0 +1,173 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package quota
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"strconv"
+	"strings"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/wire"
+)
+
+// A quota on /a is two znodes: /zookeeper/quota/a/zookeeper_limits says what may be, zookeeper_stats what is. Servers keep the
+// latter up to date.
+const Root = "/zookeeper/quota"
+
+// Limits are the limits that a quota may have; -1 is none.
+var Limits = [...]struct{ Flag, Name, Help string }{
+	{"n", "count", "soft limit on the number of znodes, PATH included"},
+	{"b", "bytes", "soft limit on the bytes of data"},
+	{"N", "countHardLimit", "hard limit on the number of znodes, PATH included"},
+	{"B", "byteHardLimit", "hard limit on the bytes of data"},
+}
+
+// parseQuota reads the text of either znode.
+func parseQuota(text string) map[string]int64 {
+	q := map[string]int64{}
+	for f := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ',' || r == ';' }) {
+		name, value, _ := strings.Cut(f, "=")
+		if n, err := strconv.ParseInt(strings.TrimRight(value, "="), 10, 64); err == nil {
+			q[name] = n
+		}
+	}
+	return q
+}
+
+// ParseLimits is parseQuota with -1 for the limits that the text does not have.
+func ParseLimits(text string) map[string]int64 {
+	q := parseQuota(text)
+	for _, l := range Limits {
+		if _, ok := q[l.Name]; !ok {
+			q[l.Name] = -1
+		}
+	}
+	return q
+}
+
+// FormatLimits is what zookeeper_limits has, in the form that old servers read too.
+func FormatLimits(q map[string]int64) string {
+	return fmt.Sprintf("count=%d,bytes=%d=;byteHardLimit=%d;countHardLimit=%d", q["count"], q["bytes"], q["byteHardLimit"], q["countHardLimit"])
+}
+
+// Create makes the znodes of a quota, and those above them: all or nothing, since it may not be allowed.
+func Create(ctx context.Context, c *tree.Client, at, limits string) error {
+	var ops []wire.Op
+	for i := len(Root) + 1; i <= len(at); i++ {
+		if i < len(at) && at[i] != '/' {
+			continue
+		}
+		if _, ok, err := c.Exists(ctx, at[:i]); err != nil {
+			return err
+		} else if !ok {
+			ops = append(ops, wire.OpCreate(at[:i], nil, zk.Persistent))
+		}
+	}
+	ops = append(ops, wire.OpCreate(at+"/zookeeper_limits", []byte(limits), zk.Persistent), wire.OpCreate(at+"/zookeeper_stats", []byte("count=0,bytes=0"), zk.Persistent))
+	_, err := c.Txn(ctx, ops...)
+	return err
+}
+
+// Delete deletes the znodes of a quota, and those above them that nothing else needs.
+func Delete(ctx context.Context, c *tree.Client, at string, version int32) error {
+	if _, err := c.Txn(ctx, wire.OpDelete(at+"/zookeeper_limits", version), wire.OpDelete(at+"/zookeeper_stats", zk.AnyVersion)); err != nil {
+		return err
+	}
+	for ; at != Root; at = at[:strings.LastIndexByte(at, '/')] {
+		if err := c.Delete(ctx, at, zk.AnyVersion); err != nil {
+			if errors.Is(err, zk.ErrNotEmpty) || errors.Is(err, zk.ErrNoNode) {
+				return nil
+			}
+			return err
+		}
+	}
+	return nil
+}
+
+// checkNotNested refuses a quota above or below another: servers count for the innermost alone.
+func checkNotNested(ctx context.Context, c *tree.Client, at string) error {
+	for i := len(Root) + 1; i < len(at); i++ {
+		if at[i] != '/' {
+			continue
+		}
+		if _, ok, err := c.Exists(ctx, at[:i]+"/zookeeper_limits"); err != nil {
+			return err
+		} else if ok {
+			return exit.Usagef("%s has a quota already, and there is none within another", at[len(Root):i])
+		}
+	}
+	names, _, err := c.Children(ctx, at)
+	if errors.Is(err, zk.ErrNoNode) {
+		return nil
+	}
+	for _, n := range names {
+		if n != "zookeeper_limits" && n != "zookeeper_stats" {
+			return exit.Usagef("something below %s has a quota already, and there is none within another", at[len(Root):])
+		}
+	}
+	return err
+}
+
+// Set sets the given limits of the quota on path, and keeps its others.
+func Set(ctx context.Context, c *tree.Client, path string, given map[string]int64) error {
+	at := Root + path
+	if _, ok, err := c.Exists(ctx, path); err != nil || !ok {
+		return errors.Join(err, &zk.Error{Op: "set quota", Path: path, Code: zk.ErrNoNode})
+	}
+	if err := checkNotNested(ctx, c, at); err != nil {
+		return err
+	}
+	text, st, err := c.Get(ctx, at+"/zookeeper_limits")
+	if errors.Is(err, zk.ErrNoNode) {
+		limits := ParseLimits("")
+		maps.Copy(limits, given)
+		return Create(ctx, c, at, FormatLimits(limits))
+	}
+	if err != nil {
+		return err
+	}
+	limits := ParseLimits(string(text))
+	maps.Copy(limits, given)
+	_, err = c.Set(ctx, at+"/zookeeper_limits", []byte(FormatLimits(limits)), st.Version)
+	return err
+}
+
+// Read returns the limits of the quota on path, and how much is used.
+func Read(ctx context.Context, c *tree.Client, path string) (limits, used map[string]int64, err error) {
+	at := Root + path
+	results, err := c.MultiRead(ctx, zk.ReadRequest{Path: at + "/zookeeper_limits"}, zk.ReadRequest{Path: at + "/zookeeper_stats"})
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, r := range results {
+		if r.Code != 0 {
+			return nil, nil, &zk.Error{Op: "list quota", Path: path, Code: r.Code}
+		}
+	}
+	return ParseLimits(string(results[0].Data)), parseQuota(string(results[1].Data)), nil
+}
+
+// Remove removes the named limits of the quota on path. Without names it
+// removes the whole quota.
+func Remove(ctx context.Context, c *tree.Client, path string, names []string) error {
+	at := Root + path
+	text, st, err := c.Get(ctx, at+"/zookeeper_limits")
+	if err != nil {
+		return err
+	}
+	if len(names) == 0 {
+		return Delete(ctx, c, at, st.Version)
+	}
+	limits := ParseLimits(string(text))
+	for _, name := range names {
+		limits[name] = -1
+	}
+	_, err = c.Set(ctx, at+"/zookeeper_limits", []byte(FormatLimits(limits)), st.Version)
+	return err
+}

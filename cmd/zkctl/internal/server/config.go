@@ -1,0 +1,238 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package server
+
+import (
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/certs"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/discover"
+)
+
+// Config say what zkctl serve runs.
+type Config struct {
+	ID, Dir                             string
+	PeerAddr, ClientAddr                string
+	Members, Join                       []string
+	Discover, Zone                      string
+	Observer                            bool
+	Voters                              int
+	Tick                                time.Duration
+	MinTimeout                          time.Duration
+	MaxTimeout                          time.Duration
+	SuperDigest                         string
+	EnforceQuota                        bool
+	ReapInterval                        time.Duration
+	PerAddress                          int
+	Words                               []string
+	ReadOnly                            bool
+	LocalSessions, UpgradeLocalSessions bool
+	Reconfig                            bool
+	TLS                                 certs.Files
+	PeerCA, SecretFile                  string
+	PlainToo                            bool
+	LogLevel                            string
+	DevCluster                          int
+	AdminAddr                           string
+	AdminAccess                         string
+
+	peers []zk.Peer
+	level slog.Level
+	certs certs.Reloader
+}
+
+// CheckAddr checks an address. A missing host is fine.
+func CheckAddr(s string) error {
+	_, port, err := net.SplitHostPort(s)
+	if err != nil {
+		return fmt.Errorf("%q is not host:port", s)
+	}
+	if n, err := strconv.Atoi(port); err != nil || n < 0 || n > 65535 {
+		return fmt.Errorf("%q has no port between 0 and 65535", s)
+	}
+	return nil
+}
+
+// defaultClientHost puts loopback in the place of a missing host in --client-addr, as for members, and says so: who meant all
+// interfaces, which it once was, has to name them. It returns "" if there is a host.
+func (f *Config) defaultClientHost() string {
+	if !strings.HasPrefix(f.ClientAddr, ":") {
+		return ""
+	}
+	port := f.ClientAddr
+	f.ClientAddr = "127.0.0.1" + port
+	return fmt.Sprintf("--client-addr %s is %s, for this host alone: say 0.0.0.0%[1]s for all interfaces", port, f.ClientAddr)
+}
+
+// Check finds mistakes before anything is opened.
+func (f *Config) Check(given func(string) bool) error {
+	if err := CheckAddr(f.ClientAddr); err != nil {
+		return exit.Usagef("--client-addr: %w", err)
+	}
+	if f.AdminAddr != "" {
+		if err := CheckAddr(f.AdminAddr); err != nil {
+			return exit.Usagef("--admin-addr: %w", err)
+		}
+	}
+	if _, ok := adminAccess[f.AdminAccess]; !ok {
+		return exit.Usagef("--admin-access %s: it is read, write or operate", f.AdminAccess)
+	}
+	if f.PeerAddr != "" {
+		if err := CheckAddr(f.PeerAddr); err != nil {
+			return exit.Usagef("--peer-addr: %w", err)
+		}
+	}
+	for name, d := range map[string]*time.Duration{"tick": &f.Tick, "min-session-timeout": &f.MinTimeout, "max-session-timeout": &f.MaxTimeout, "container-check-interval": &f.ReapInterval} {
+		if *d < 0 || *d == 0 && given(name) || *d > 0 && *d < time.Millisecond {
+			return exit.Usagef("--%s %v: it must be at least a millisecond", name, *d)
+		}
+	}
+	if f.MinTimeout == 0 {
+		f.MinTimeout = 2 * f.Tick
+	}
+	if f.MaxTimeout == 0 {
+		f.MaxTimeout = max(20*f.Tick, f.MinTimeout)
+	}
+	if f.MinTimeout > f.MaxTimeout {
+		return exit.Usagef("--min-session-timeout %v is longer than --max-session-timeout %v", f.MinTimeout, f.MaxTimeout)
+	}
+	if f.PerAddress < 0 {
+		return exit.Usagef("--max-connections-per-address %d: it must not be negative", f.PerAddress)
+	}
+	for _, w := range f.Words {
+		if w != "*" && len(w) != 4 {
+			return exit.Usagef("--words %q: they have four letters", w)
+		}
+	}
+	if f.UpgradeLocalSessions && !f.LocalSessions {
+		return exit.Usagef("--upgrade-local-sessions needs --local-sessions")
+	}
+	if user, hash, ok := strings.Cut(f.SuperDigest, ":"); f.SuperDigest != "" && (!ok || user == "" || hash == "") {
+		return exit.Usagef("--super-digest: it is user:base64hash, as zkctl digest prints it")
+	}
+	if f.LogLevel != "off" {
+		if err := f.level.UnmarshalText([]byte(f.LogLevel)); err != nil {
+			return exit.Usagef("--log-level %s: it is debug, info, warn, error or off", f.LogLevel)
+		}
+	}
+	if err := f.checkMembers(given); err != nil {
+		return err
+	}
+	return f.checkTLS()
+}
+
+func (f *Config) checkMembers(given func(string) bool) error {
+	if f.Voters < 0 || f.Voters > 15 || f.Voters == 0 && given("voters") {
+		return exit.Usagef("--voters %d: from 1 to 15, best an odd number", f.Voters)
+	}
+	if f.DevCluster < 0 || f.DevCluster > 7 || f.DevCluster == 0 && given("dev-cluster") {
+		return exit.Usagef("--dev-cluster %d: from 1 to 7 members", f.DevCluster)
+	}
+	if f.DevCluster > 0 {
+		for _, name := range [...]string{"member", "id", "peer-addr", "join", "discover"} {
+			if given(name) {
+				return exit.Usagef("--dev-cluster names its members by itself: leave --%s away", name)
+			}
+		}
+		if !given("words") {
+			f.Words = []string{"*"} // so that every command can be tried
+		}
+		return nil
+	}
+	if f.Observer && len(f.Join) == 0 && f.Discover == "" {
+		return exit.Usagef("--observer needs --join or --discover")
+	}
+	if f.Discover != "" {
+		if _, err := discover.Names(f.Discover).Gathering(); err != nil {
+			return exit.Usagef("--discover: %w", err)
+		}
+		switch {
+		case len(f.Members)+len(f.Join) > 0:
+			return exit.Usagef("--discover finds the members: leave --member and --join away")
+		case f.PeerAddr == "":
+			return exit.Usagef("--discover needs --peer-addr")
+		}
+		return nil
+	}
+	if f.Voters > 0 && f.ID == "" {
+		return exit.Usagef("--voters needs --id, and --member or --join")
+	}
+	for _, addr := range f.Join {
+		if err := CheckAddr(addr); err != nil {
+			return exit.Usagef("--join: %w", err)
+		}
+	}
+	if len(f.Join) > 0 {
+		switch {
+		case len(f.Members) > 0:
+			return exit.Usagef("--join and --member: the ensemble knows its members already")
+		case f.ID == "" || f.Dir == "" || f.PeerAddr == "":
+			return exit.Usagef("--join needs --id, --dir and --peer-addr")
+		}
+	}
+	if len(f.Members) == 0 {
+		return nil
+	}
+	seen := map[string]bool{}
+	for _, m := range f.Members {
+		id, addr, ok := strings.Cut(m, "=")
+		if !ok || id == "" {
+			return exit.Usagef("--member %q: it is id=host:port", m)
+		}
+		if err := CheckAddr(addr); err != nil {
+			return exit.Usagef("--member %s: %w", m, err)
+		}
+		if _, port, _ := net.SplitHostPort(addr); port == "0" {
+			return exit.Usagef("--member %s: the other members have to know the port", m)
+		}
+		if seen[id] || seen[addr] {
+			return exit.Usagef("--member %s: its id or address is there twice", m)
+		}
+		seen[id], seen[addr] = true, true
+		f.peers = append(f.peers, zk.Peer{ID: id, Addr: addr, Voter: true})
+	}
+	switch {
+	case f.ID == "":
+		return exit.Usagef("--member needs --id: which of them is this one?")
+	case !seen[f.ID] && f.Voters == 0:
+		return exit.Usagef("--id %s is not among the --member flags; with --voters it can join through them", f.ID)
+	case !seen[f.ID] && f.PeerAddr == "":
+		return exit.Usagef("--id %s is not among the --member flags: it needs --peer-addr", f.ID)
+	case f.Dir == "":
+		return exit.Usagef("--member needs --dir: a member that forgets its vote may break the ensemble")
+	}
+	return nil
+}
+
+func (f *Config) checkTLS() error {
+	switch {
+	case (f.TLS.Cert == "") != (f.TLS.Key == ""):
+		return exit.Usagef("--tls-cert and --tls-key go together")
+	case f.TLS.Cert == "" && f.TLS.CA != "":
+		return exit.Usagef("--tls-ca needs --tls-cert and --tls-key")
+	case f.TLS.Cert == "" && f.PeerCA != "":
+		return exit.Usagef("--peer-ca needs --tls-cert and --tls-key")
+	case f.TLS.Cert == "" && f.PlainToo:
+		return exit.Usagef("--plain-too is for a port with TLS")
+	case f.SecretFile != "" && f.PeerCA != "":
+		return exit.Usagef("--secret-file and --peer-ca are two ways to the same: leave one away")
+	case f.SecretFile != "" && f.ID == "":
+		return exit.Usagef("--secret-file needs --id")
+	}
+	return f.certs.Open(f.ID, f.TLS, f.PeerCA, f.SecretFile)
+}
+
+func (f *Config) logger(w io.Writer) *slog.Logger {
+	if f.LogLevel == "off" {
+		return slog.New(slog.DiscardHandler)
+	}
+	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: f.level}))
+}

@@ -1,0 +1,229 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/certs"
+	"github.com/zk/zk/discover"
+	"github.com/zk/zk/wire"
+)
+
+// instance is one member with its port.
+type instance struct {
+	member *zk.Member
+	server *wire.Server
+	client net.Listener
+}
+
+// open opens a member and listens for clients.
+func (f *Config) open(ctx context.Context, cfg zk.Config, clientAddr string) (*instance, error) {
+	client, err := net.Listen("tcp", clientAddr)
+	if err != nil {
+		if cfg.Transport != nil {
+			cfg.Transport.Close()
+		}
+		return nil, err
+	}
+	cfg.MinTimeout, cfg.MaxTimeout = f.MinTimeout, f.MaxTimeout
+	cfg.SessionTimeout = min(max(10*time.Second, f.MinTimeout), f.MaxTimeout)
+	cfg.Voters = f.Voters
+	cfg.SuperDigest, cfg.EnforceQuota, cfg.ReapInterval = f.SuperDigest, f.EnforceQuota, f.ReapInterval
+	m, err := zk.Open(ctx, cfg)
+	if err != nil {
+		client.Close()
+		return nil, err
+	}
+	s := &wire.Server{
+		Member: m, TLS: f.certs.ClientPortConfig(), OnePort: f.PlainToo, Words: f.Words, Tick: f.Tick, ReadOnly: f.ReadOnly, Reconfig: f.Reconfig, Logger: cfg.Logger,
+		LocalSessions: f.LocalSessions, UpgradeLocalSessions: f.UpgradeLocalSessions,
+		Limits: wire.Limits{PerAddress: f.PerAddress},
+	}
+	if f.PerAddress == 0 {
+		s.Limits.PerAddress = -1
+	}
+	return &instance{m, s, client}, nil
+}
+
+// openInstances opens what the flags describe.
+func (f *Config) openInstances(ctx context.Context, log *slog.Logger) (list []*instance, err error) {
+	defer func() {
+		if err != nil {
+			for _, s := range list {
+				s.client.Close()
+				s.member.Close()
+			}
+			list = nil
+		}
+	}()
+	if f.DevCluster > 0 {
+		return f.openDevCluster(ctx, log)
+	}
+	cfg := zk.Config{ID: f.ID, Dir: f.Dir, Peers: f.peers, Join: f.Join, NonVoter: f.Observer, Zone: f.Zone, Logger: log}
+	if f.Discover != "" {
+		cfg.Discover = discover.Names(f.Discover)
+	}
+	listen := f.PeerAddr
+	for _, p := range f.peers {
+		if p.ID != f.ID {
+			continue
+		}
+		if cfg.Advertise = p.Addr; listen == "" {
+			listen = p.Addr
+		}
+	}
+	if listen != "" {
+		if cfg.Transport, err = f.certs.Listen(listen); err != nil {
+			return nil, err
+		}
+	}
+	s, err := f.open(ctx, cfg, f.ClientAddr)
+	if err != nil {
+		return nil, err
+	}
+	return []*instance{s}, nil
+}
+
+// Serve runs the seats until ctx ends or a member stops by itself.
+func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
+	log := f.logger(errOut)
+	if advice := f.defaultClientHost(); advice != "" {
+		log.Warn(advice)
+	}
+	f.certs.Start(log)
+	idle := time.NewTicker(certs.IdleCheckInterval)
+	defer idle.Stop()
+	list, err := f.openInstances(ctx, log)
+	if err != nil {
+		return err
+	}
+	failed := make(chan error, len(list))
+	for _, s := range list {
+		serve := s.server.Serve
+		if s.server.TLS != nil && !f.PlainToo {
+			serve = s.server.ServeTLS
+		}
+		go func() { failed <- serve(s.client) }()
+	}
+	running := len(list)
+	defer func() {
+		err = errors.Join(err, shutdown(list))
+		for range running {
+			if e := <-failed; !errors.Is(e, wire.ErrServerClosed) && !errors.Is(e, zk.ErrClosed) {
+				err = errors.Join(err, e)
+			}
+		}
+	}()
+
+	page := ""
+	if f.AdminAddr != "" {
+		c, err := f.openConsole(list[0], log)
+		if err != nil {
+			return err
+		}
+		defer c.close()
+		page = " admin=http://" + c.listen.Addr().String() + "/"
+	}
+
+	ready := make(chan error, 1)
+	waiting, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		for _, s := range list {
+			err := s.advertise(waiting)
+			if s.member.Err() != nil { // it has stopped by itself: then its port ends too, and says why
+				return
+			}
+			if err != nil {
+				ready <- err
+				return
+			}
+		}
+		ready <- nil
+	}()
+	for {
+		select {
+		case err := <-ready:
+			switch {
+			case ctx.Err() != nil:
+				return nil
+			case err != nil:
+				return err
+			}
+			fmt.Fprintln(out, f.readyLine(list)+page)
+		case err := <-failed:
+			if running--; running > 0 && errors.Is(err, zk.ErrNotMember) { // of several in this process: it was removed
+				continue
+			}
+			return fmt.Errorf("the client port has ended: %w", err)
+		case <-idle.C:
+			f.certs.Refresh()
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// advertise waits until the seat serves and tells the ensemble where, also if it was elsewhere before.
+func (s *instance) advertise(ctx context.Context) error {
+	if err := s.server.Ready(ctx); err != nil {
+		return err
+	}
+	addr := s.client.Addr().(*net.TCPAddr)
+	host := addr.IP.String()
+	if addr.IP.IsUnspecified() { // no place to dial: take the host that other members dial
+		var err error
+		if host, _, err = net.SplitHostPort(s.member.Addr()); err != nil {
+			return nil // a member alone, whose clients have an address already
+		}
+	}
+	return s.member.SetClientAddr(ctx, net.JoinHostPort(host, strconv.Itoa(addr.Port)))
+}
+
+// readyLine is the line that says that it serves.
+func (f *Config) readyLine(list []*instance) string {
+	var clients []string
+	for _, s := range list {
+		clients = append(clients, s.client.Addr().String())
+	}
+	if f.DevCluster > 0 {
+		return fmt.Sprintf("serving members=%d client=%s", len(list), strings.Join(clients, ","))
+	}
+	line := fmt.Sprintf("serving id=%s client=%s", list[0].member.ID(), clients[0])
+	if peer := list[0].member.Addr(); peer != "" {
+		line += " peer=" + peer
+	}
+	return line
+}
+
+// shutdownTimeout bounds the farewell to clients and to the ensemble.
+const shutdownTimeout = 5 * time.Second
+
+// shutdown ends the ports and then the members, all at a time.
+func shutdown(list []*instance) error {
+	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
+	defer cancel()
+	each := func(fn func(*instance) error) error {
+		results := make(chan error, len(list))
+		for _, s := range list {
+			go func() { results <- fn(s) }()
+		}
+		var err error
+		for range list {
+			err = errors.Join(err, <-results)
+		}
+		return err
+	}
+	err := each(func(s *instance) error { return s.server.Shutdown(ctx) })
+	return errors.Join(err, each(func(s *instance) error { return s.member.Shutdown(ctx) }))
+}

@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package supervisor
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"syscall"
+	"unsafe"
+
+	"golang.org/x/sys/windows"
+)
+
+// processTree finds the processes that this one starts from now on, and all
+// their descendants. It is a job object that this process has joined.
+type processTree struct{ job windows.Handle }
+
+func newProcessTree() (*processTree, error) {
+	job, err := windows.CreateJobObject(nil, nil)
+	if err != nil {
+		return nil, fmt.Errorf("create a job for the command: %w", err)
+	}
+	var limits windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION
+	limits.BasicLimitInformation.LimitFlags = windows.JOB_OBJECT_LIMIT_BREAKAWAY_OK // how a daemon leaves
+	_, err = windows.SetInformationJobObject(job, windows.JobObjectExtendedLimitInformation,
+		uintptr(unsafe.Pointer(&limits)), uint32(unsafe.Sizeof(limits)))
+	if err == nil {
+		err = windows.AssignProcessToJobObject(job, windows.CurrentProcess())
+	}
+	if err != nil {
+		windows.CloseHandle(job)
+		return nil, fmt.Errorf("join a job for the command: %w", err)
+	}
+	return &processTree{job}, nil
+}
+
+func (t *processTree) close() { windows.CloseHandle(t.job) }
+
+// track has nothing to do: the system keeps the list.
+func (t *processTree) track() {}
+
+// list returns the pids that are alive, at most as many as one query holds. A
+// daemon has left the job, and cannot be included.
+func (t *processTree) list(bool) (pids []int) {
+	var info struct { // JOBOBJECT_BASIC_PROCESS_ID_LIST
+		assigned, listed uint32
+		ids              [1024]uintptr
+	}
+	// With ERROR_MORE_DATA the list is full. After other errors it is empty.
+	windows.QueryInformationJobObject(t.job, windows.JobObjectBasicProcessIdList,
+		uintptr(unsafe.Pointer(&info)), uint32(unsafe.Sizeof(info)), nil)
+	for _, id := range info.ids[:info.listed] {
+		if int(id) != os.Getpid() {
+			pids = append(pids, int(id))
+		}
+	}
+	return pids
+}
+
+// signalAll kills, since Windows has no signal that asks a process to end.
+func signalAll(pids []int, _ syscall.Signal) {
+	for _, pid := range pids {
+		if p, err := os.FindProcess(pid); err == nil {
+			p.Kill()
+			p.Release()
+		}
+	}
+}
+
+// waitChild delivers the child's exit code.
+func waitChild(child *os.Process) <-chan int {
+	exited := make(chan int, 1)
+	go func() {
+		state, _ := child.Wait()
+		exited <- state.ExitCode()
+	}()
+	return exited
+}
+
+// startWithPipe starts cmd with r open in it.
+func startWithPipe(cmd *exec.Cmd, r *os.File, args func(fd uintptr) []string) error {
+	h := syscall.Handle(r.Fd())
+	if err := syscall.SetHandleInformation(h, syscall.HANDLE_FLAG_INHERIT, syscall.HANDLE_FLAG_INHERIT); err != nil {
+		return err
+	}
+	cmd.SysProcAttr = &syscall.SysProcAttr{AdditionalInheritedHandles: []syscall.Handle{h}}
+	cmd.Args = args(uintptr(h))
+	return cmd.Start()
+}
+
+// openPipe is the other half of startWithPipe.
+func openPipe(fd uintptr) *os.File { return os.NewFile(fd, "leases") }

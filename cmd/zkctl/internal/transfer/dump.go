@@ -1,0 +1,275 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
+)
+
+// Dump is a subtree as it is at one moment, got by the means of ZooKeeper's clients: a watch tells what changes while all of it is
+// read, and that is read again until one request covers it.
+type Dump struct {
+	report     Reporter
+	c          *tree.Client
+	root       string
+	mu         sync.Mutex // guards znodes, and what is shown of progress
+	znodes     map[string]*Record
+	Consistent bool // it is of one moment
+	noACL      bool // without access control lists
+	limiter    *tree.Limiter
+
+	// acls are the access control lists read before, if they are to be remembered: each takes a request of its own.
+	acls map[string]cachedACL
+}
+
+// cachedACL is the access control list that a znode has as long as neither of the two numbers is another.
+type cachedACL struct {
+	czxid   zk.Zxid
+	version int32
+	acl     []string
+}
+
+// errHidden is why a list is not copied: put back, it would lock everybody out.
+var errHidden = errors.New("its access control list is hidden: --auth must be who may administer it, or leave lists out with --no-acl")
+
+// DumpTree reads a subtree without its ephemerals, and without /zookeeper. Each request may take --timeout.
+func DumpTree(ctx context.Context, c *tree.Client, root string, noACL bool, limit *tree.Limiter, report Reporter) (*Dump, error) {
+	p := &Dump{report: report, c: c, root: root, noACL: noACL, limiter: limit}
+	if !noACL {
+		p.acls = map[string]cachedACL{}
+	}
+	return p, p.capture(ctx)
+}
+
+// Len returns the number of znodes.
+func (p *Dump) Len() int { return len(p.znodes) }
+
+// capture reads the subtree under a watch. It starts again, twice at most, if
+// events were lost.
+func (p *Dump) capture(ctx context.Context) error {
+	if p.c.Legacy {
+		return p.readAll(ctx)
+	}
+	w, err := p.c.Watch(ctx, p.root, zk.WatchSubtree)
+	if err != nil {
+		return err
+	}
+	defer w.Close()
+	for try := 1; ; try++ {
+		lost, err := p.readConsistent(ctx, w.Events())
+		if err != nil || lost == nil || try == 3 || zk.CodeOf(lost) != zk.ErrUnavailable {
+			return cmp.Or(err, lost)
+		}
+	}
+}
+
+// maxUnthrottled is how many changed znodes are read at once without a rest.
+const maxUnthrottled = 1000
+
+// readConsistent reads everything, and what has changed meanwhile until all is of one moment. lost says why that cannot be known: then it is to be
+// called again.
+func (p *Dump) readConsistent(ctx context.Context, changes <-chan zk.Event) (lost, err error) {
+	defer func(was *tree.Limiter) { p.limiter = was }(p.limiter)
+	dirty, lost, err := collectDuring(changes, func() error { return p.readAll(ctx) })
+	for round, before := 0, len(p.znodes); round < 1000 && !p.Consistent && lost == nil && err == nil; round++ {
+		if lost = collectEvents(changes, dirty, nil); lost != nil {
+			break
+		}
+		if len(dirty) <= maxUnthrottled || len(dirty) > before/2 { // else it might never catch up
+			p.limiter = nil
+		}
+		before = len(dirty)
+		oneRequest := len(dirty) <= p.batchSize(maps.Keys(dirty))
+		var later map[string]bool
+		later, lost, err = collectDuring(changes, func() error { return p.read(ctx, slices.Collect(maps.Keys(dirty))) })
+		// One request has read all that had changed. If nothing else has changed by then, all is as it was at that moment.
+		p.Consistent = oneRequest && lost == nil
+		for path := range later {
+			p.Consistent = p.Consistent && dirty[path]
+		}
+		if len(dirty)+len(later) > maxUnthrottled {
+			clear(dirty)
+		}
+		maps.Copy(dirty, later) // beside those that keep changing, as long as one request can read them all
+	}
+	return lost, err
+}
+
+// collectDuring calls fn, and returns the paths of the events that come meanwhile, which may be more than the watch has room for. lost says
+// why these are not all.
+func collectDuring(events <-chan zk.Event, fn func() error) (paths map[string]bool, lost, err error) {
+	paths = map[string]bool{}
+	until, done := make(chan struct{}), make(chan error)
+	go func() { done <- collectEvents(events, paths, until) }()
+	err = fn()
+	close(until)
+	return paths, <-done, err
+}
+
+// collectEvents collects the paths of the events that have come, and of those that come until then, if that is not nil. They come before the
+// answers to what is asked later.
+func collectEvents(events <-chan zk.Event, paths map[string]bool, until <-chan struct{}) (lost error) {
+	for {
+		var ev zk.Event
+		var ok bool
+		select {
+		case ev, ok = <-events:
+		default:
+			if until == nil {
+				return lost
+			}
+			select {
+			case ev, ok = <-events:
+			case <-until:
+				until = nil
+				continue
+			}
+		}
+		switch {
+		case !ok || ev.Type == zk.EventSession:
+			return zk.ErrSessionExpired
+		case ev.Type == zk.EventOverflow:
+			lost = exit.WithCode(errors.New("the connection was lost, or too much changed, while the znodes were read: try again"), zk.ErrUnavailable)
+		default:
+			paths[ev.Path] = true
+		}
+	}
+}
+
+// readAll reads everything at root and below, each znode as it is when its turn comes.
+func (p *Dump) readAll(ctx context.Context) error {
+	p.znodes = map[string]*Record{}
+	paths, err := p.c.ListSubtreeLimited(ctx, p.root, p.limiter)
+	if err != nil {
+		return err
+	}
+	return p.read(ctx, paths)
+}
+
+// read brings the records of paths up to date.
+func (p *Dump) read(ctx context.Context, paths []string) error {
+	paths = slices.DeleteFunc(paths, func(path string) bool { return path == "/zookeeper" || strings.HasPrefix(path, "/zookeeper/") })
+	slices.Sort(paths)
+	defer p.report.Progress("")
+	done := 0
+	return tree.ForEachBatch(paths, p.batchSize(slices.Values(paths)), func(batch []string) error {
+		if err := p.limiter.Wait(ctx, len(batch)); err != nil {
+			return err
+		}
+		err := p.readBatch(ctx, batch)
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		done += len(batch)
+		p.report.Progress(fmt.Sprintf("%d of %d znodes read", done, len(paths)))
+		return err
+	})
+}
+
+// batchSize is how many of the znodes one request reads: all, where they were few and small before.
+func (p *Dump) batchSize(paths iter.Seq[string]) int {
+	n, size := 0, 0
+	for path := range paths {
+		z := p.znodes[path]
+		if z == nil || z.Data != nil && len(*z.Data) > 1024 {
+			size++
+		}
+		if n++; n > maxUnthrottled || size > tree.DataBatch {
+			return tree.DataBatch
+		}
+	}
+	return max(n, tree.DataBatch)
+}
+
+func (p *Dump) readBatch(ctx context.Context, batch []string) error {
+	ctx, cancel := context.WithTimeout(ctx, p.c.RequestTimeout)
+	defer cancel()
+	var all sync.WaitGroup
+	lists := make([]cachedACL, len(batch))
+	asked := make([]bool, len(batch)) // or known from before
+	errs := make([]error, len(batch))
+	list := func(i int) {
+		all.Go(func() {
+			acl, st, err := p.c.GetACL(ctx, batch[i])
+			if slices.ContainsFunc(acl, func(e zk.ACL) bool { return e.Scheme == "digest" && strings.HasSuffix(e.ID, ":x") }) {
+				err = &zk.Error{Op: "read", Path: batch[i], Code: zk.ErrNoAuth, Err: errHidden}
+			}
+			lists[i], errs[i] = cachedACL{st.Czxid, st.Aversion, tree.FormatACL(acl)}, err
+		})
+	}
+	if p.acls != nil { // these are znodes that are there: the list need not wait for the data
+		p.mu.Lock()
+		for i, path := range batch {
+			if lists[i], asked[i] = p.acls[path]; !asked[i] {
+				asked[i] = true
+				list(i)
+			}
+		}
+		p.mu.Unlock()
+	}
+	results, err := p.c.ReadData(ctx, batch)
+	if err != nil {
+		cancel()
+	}
+	all.Wait()
+	if err != nil {
+		return err
+	}
+	for i, r := range results {
+		if r.Code == 0 && errs[i] == nil && !p.noACL && (!asked[i] || r.Stat.Czxid != lists[i].czxid || r.Stat.Aversion != lists[i].version) {
+			list(i)
+		}
+	}
+	all.Wait()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	size := 0
+	defer func() { p.limiter.Reserve(size / tree.BytesPerZnode) }()
+	for i, r := range results {
+		path := batch[i]
+		size += len(r.Data)
+		switch {
+		case r.Code == zk.ErrNoNode || r.Stat.EphemeralOwner != 0 || errors.Is(errs[i], zk.ErrNoNode):
+			delete(p.znodes, path)
+			delete(p.acls, path)
+			continue
+		case r.Code != 0:
+			return &zk.Error{Op: "read", Path: path, Code: r.Code}
+		case errs[i] != nil:
+			return errs[i]
+		}
+		z := &Record{Path: path, ACL: lists[i].acl, Creates: (int64(r.Stat.Cversion) + int64(r.Stat.NumChildren)) / 2}
+		z.SetData(r.Data)
+		if p.acls != nil {
+			p.acls[path] = lists[i]
+		}
+		p.znodes[path] = z
+	}
+	return nil
+}
+
+// sorted lists the records, parents before their children.
+func (p *Dump) sorted() []*Record {
+	list := slices.Collect(maps.Values(p.znodes))
+	slices.SortFunc(list, func(a, b *Record) int { return tree.Compare(a.Path, b.Path) })
+	return list
+}
+
+// Reporter shows the user how a long operation is doing.
+type Reporter interface {
+	// Progress replaces the line that shows how far it is. "" removes the line.
+	Progress(text string)
+	// Notef prints a line that stays.
+	Notef(format string, args ...any)
+}

@@ -1,0 +1,171 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/wire"
+)
+
+// linger is for how long changes of a followed ensemble are collected before they are copied together.
+const linger = 50 * time.Millisecond
+
+// SweepBatch is how many znodes are compared at a time after changes were missed: what changes then does not wait for all of them.
+const SweepBatch = 2000
+
+// follow copies what changes until ctx ends, and then what was written by that time.
+func (m *Migration) follow(ctx context.Context, f *follower) error {
+	for failing := (time.Time{}); ; {
+		pause, ended := linger, ctx.Err() != nil
+		if ended {
+			m.OnInterrupt() // another one ends the command at once
+		}
+		err := f.copyChanges(context.WithoutCancel(ctx), ended)
+		switch code := zk.CodeOf(err); {
+		case err == nil && ended:
+			return nil
+		case err == nil:
+			failing = time.Time{}
+		case slices.Contains([]zk.Code{zk.ErrNoNode, zk.ErrNodeExists, zk.ErrNotEmpty}, code): // a copy's containers and overdue znodes go by themselves
+			if failing.IsZero() {
+				failing = time.Now()
+			}
+			if time.Since(failing) > m.to.RequestTimeout {
+				return err
+			}
+		case slices.Contains([]zk.Code{zk.ErrUnavailable, zk.ErrTimeout, zk.ErrSessionExpired}, code) && !ended: // it may take long until servers are back
+			if pause = time.Second; failing.IsZero() {
+				failing = time.Now()
+				m.Report.Notef("%v; trying again", err)
+			}
+		default:
+			return err
+		}
+		interrupt := ctx.Done()
+		if ended {
+			interrupt = nil
+		}
+		select {
+		case <-time.After(pause):
+		case <-interrupt:
+		}
+	}
+}
+
+// follower copies changes.
+type follower struct {
+	m         *Migration
+	w         *wire.Watch     // nil if its session is over
+	dirty     map[string]bool // what has changed there and is not copied yet
+	unchecked []string        // what may have changed besides
+	missed    bool            // left is to be made anew
+}
+
+// noteLoss notes that events may be missing, and why. The error is that of a session that is over.
+func (f *follower) noteLoss(why error) error {
+	if why == nil {
+		return nil
+	}
+	if f.missed = true; f.m.from.Err() == nil {
+		return nil
+	}
+	f.w = nil
+	return why
+}
+
+// copyChanges copies what has changed, and some, or all, of what may have.
+func (f *follower) copyChanges(ctx context.Context, all bool) error {
+	m := f.m
+	if f.w == nil || m.to.Err() != nil {
+		if err := m.connect(ctx); err != nil {
+			return err
+		}
+	}
+	if f.w == nil {
+		w, err := m.from.Watch(ctx, m.Root, zk.WatchSubtree)
+		if err != nil {
+			return err
+		}
+		f.w, f.missed = w, true
+	}
+	if all {
+		if err := m.from.WithTimeout(ctx, m.from.Sync); err != nil {
+			return fmt.Errorf("--from: %w", err)
+		}
+	}
+	if err := f.noteLoss(collectEvents(f.w.Events(), f.dirty, nil)); err != nil {
+		return fmt.Errorf("--from: %w", err)
+	}
+	if f.missed {
+		left, err := m.listCandidates(ctx)
+		if err != nil {
+			return err
+		}
+		f.unchecked, f.missed = left, false
+	}
+	for {
+		n := min(len(f.unchecked), SweepBatch)
+		if !all {
+			n = m.Limiter.Allowance(linger, n)
+		}
+		for _, path := range f.unchecked[:n] {
+			f.dirty[path] = true
+		}
+		f.unchecked = f.unchecked[n:]
+		if err := m.catchUp(ctx, f.dirty); err != nil {
+			return err
+		}
+		if clear(f.dirty); !all || len(f.unchecked) == 0 {
+			return nil
+		}
+	}
+}
+
+// listCandidates lists what there is, and before that, from the leaves up, what there was.
+func (m *Migration) listCandidates(ctx context.Context) ([]string, error) {
+	paths, err := m.from.ListSubtree(ctx, m.Root)
+	if err != nil && !errors.Is(err, zk.ErrNoNode) {
+		return nil, fmt.Errorf("--from: %w", err)
+	}
+	gone := maps.Clone(m.known)
+	for _, path := range paths {
+		delete(gone, path)
+	}
+	return append(slices.SortedFunc(maps.Keys(gone), func(a, b string) int { return tree.Compare(b, a) }), paths...), nil
+}
+
+// catchUp copies some paths.
+func (m *Migration) catchUp(ctx context.Context, dirty map[string]bool) error {
+	if len(dirty) == 0 {
+		return nil
+	}
+	p := &Dump{report: m.Report, c: m.from, znodes: map[string]*Record{}, acls: m.acls}
+	paths := slices.Collect(maps.Keys(dirty))
+	if err := p.read(ctx, slices.Clone(paths)); err != nil {
+		return fmt.Errorf("--from: %w", err)
+	}
+	todo, err := m.target().plan(ctx, m.Root, p.sorted(), samePath, false)
+	if err != nil {
+		return err
+	}
+	gone := slices.DeleteFunc(paths, func(path string) bool { return p.znodes[path] != nil })
+	if err := m.target().planDeletes(ctx, todo, gone); err != nil {
+		return err
+	}
+	for path := range dirty {
+		if p.znodes[path] != nil {
+			m.known[path] = true
+		} else {
+			delete(m.known, path)
+		}
+	}
+	return m.target().Apply(ctx, todo)
+}

@@ -1,0 +1,224 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package transfer
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
+)
+
+// Dialer opens the sessions of a migration, also after one has expired.
+type Dialer interface {
+	// Session returns a live session with the destination. The dialer closes it.
+	Session(ctx context.Context) (*tree.Client, error)
+	// DialOther opens a new session, which the caller closes. A nil auth means
+	// the identities of the destination.
+	DialOther(ctx context.Context, servers string, auth []string) (*tree.Client, error)
+}
+
+// Migration copies a subtree from one ensemble to another. It runs once.
+type Migration struct {
+	Source     string   // the servers to copy from, "" for files
+	SourceAuth []string // the identities to use at the source
+	Dest       string   // the servers to copy to
+	Root       string
+	Prune      bool // delete what the source does not have
+	Following  bool // keep copying changes until the context is canceled
+	VerifyOnly bool // only compare
+	Limiter    *tree.Limiter
+
+	// What to copy, if it comes from files and not from a server.
+	Records []*Record
+	Limits  map[string]string
+
+	Dialer      Dialer
+	Report      Reporter
+	Out         io.Writer                   // receives the differences
+	Confirm     func(question string) error // is asked before data is overwritten
+	OnInterrupt func()                      // is called when following stops and the last changes are copied
+
+	from, to             *tree.Client
+	fromQuotas, toQuotas quotas
+	followed             bool                 // all changes until the end are to be copied
+	known                map[string]bool      // the paths that the source had when it was last read
+	acls                 map[string]cachedACL // their access control lists
+}
+
+// Run copies the subtree and then compares both sides. The error wraps
+// errDiffers if they differ.
+func (m *Migration) Run(ctx context.Context) error {
+	m.acls = map[string]cachedACL{}
+	defer m.close()
+	if err := m.connect(ctx); err != nil {
+		return err
+	}
+	if m.VerifyOnly {
+		return m.verify(ctx, false)
+	}
+	return m.copyTree(ctx)
+}
+
+// target wraps the current session with the destination.
+func (m *Migration) target() Target { return Target{m.to, m.Report} }
+
+func samePath(path string) string { return path }
+
+// connect opens a session with each of the two ensembles, unless there is a live one, and reaches their quotas.
+func (m *Migration) connect(ctx context.Context) error {
+	c, err := m.Dialer.Session(ctx)
+	if err != nil {
+		return err
+	}
+	m.to = c
+	if m.toQuotas.c == nil || m.toQuotas.c.Err() != nil {
+		if m.toQuotas, err = m.openQuotas(ctx, c, m.Dest, nil); err != nil {
+			return err
+		}
+	}
+	if m.Source != "" && (m.from == nil || m.from.Err() != nil) {
+		if m.from, err = m.Dialer.DialOther(ctx, m.Source, m.SourceAuth); err != nil {
+			return fmt.Errorf("--from: %w", err)
+		}
+	}
+	if m.Source != "" && (m.fromQuotas.c == nil || m.fromQuotas.c.Err() != nil) {
+		if m.fromQuotas, err = m.openQuotas(ctx, m.from, m.Source, m.SourceAuth); err != nil {
+			return fmt.Errorf("--from: %w", err)
+		}
+	}
+	return nil
+}
+
+func (m *Migration) close() {
+	for _, c := range [...]*tree.Client{m.from, m.fromQuotas.c, m.toQuotas.c} {
+		if c != nil && c != m.to {
+			c.Close()
+		}
+	}
+}
+
+// copyTree copies, and follows if asked to.
+func (m *Migration) copyTree(ctx context.Context) error {
+	f := &follower{m: m}
+	var limits *Plan
+	copy := func() error {
+		todo, err := m.planCopy(ctx, m.Following)
+		if err != nil {
+			return err
+		}
+		if limits, err = m.planQuotas(ctx); err != nil {
+			return err
+		}
+		if err := ConfirmOverwrites(m.Confirm, todo, limits); err != nil {
+			return err
+		}
+		if err := m.target().Apply(ctx, todo); err != nil {
+			return err
+		}
+		m.Report.Notef("%d changes copied", len(todo.changes))
+		return nil
+	}
+	var err error
+	if m.Following { // from before anything is read
+		if f.w, err = m.from.Watch(context.WithoutCancel(ctx), m.Root, zk.WatchSubtree); err != nil {
+			return err
+		}
+		var lost error
+		f.dirty, lost, err = collectDuring(f.w.Events(), copy)
+		f.noteLoss(lost)
+	} else {
+		err = copy()
+	}
+	if err != nil {
+		return err
+	}
+	if m.Following {
+		m.Report.Notef("following; an interrupt ends it")
+		if err := m.follow(ctx, f); err != nil {
+			return err
+		}
+		ctx, m.followed, m.Limiter = context.WithoutCancel(ctx), true, nil // those who write wait for the end
+		if limits, err = m.planQuotas(ctx); err != nil {
+			return err
+		}
+	}
+	// They are last, since they might refuse what comes in another order than it came there.
+	if err := (Target{m.toQuotas.c, m.Report}).Apply(ctx, limits); err != nil {
+		return fmt.Errorf("quotas: %w", err)
+	}
+	return m.verify(ctx, true)
+}
+
+// planQuotas is what has to be done to the quotas of the copy.
+func (m *Migration) planQuotas(ctx context.Context) (*Plan, error) {
+	want := m.Limits
+	if m.from != nil {
+		var err error
+		if want, err = m.fromQuotas.read(ctx, m.Root); err != nil {
+			return nil, fmt.Errorf("--from: %w", err)
+		}
+	}
+	have, err := m.toQuotas.read(ctx, m.Root)
+	if err != nil {
+		return nil, err
+	}
+	return m.toQuotas.plan(have, want, m.Prune), nil
+}
+
+// planCopy is what has to be done to the copy. Who follows need not wait for a moment at which nothing changes there.
+func (m *Migration) planCopy(ctx context.Context, following bool) (*Plan, error) {
+	list := m.Records
+	if m.from != nil {
+		p := &Dump{report: m.Report, c: m.from, root: m.Root, acls: m.acls, limiter: m.Limiter}
+		var err error
+		if following {
+			err = p.readAll(ctx)
+		} else {
+			err = p.capture(ctx)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("--from: %w", err)
+		}
+		list = p.sorted()
+		m.known = make(map[string]bool, len(list))
+		for _, r := range list {
+			m.known[r.Path] = true
+		}
+	}
+	return m.target().plan(ctx, m.Root, list, samePath, m.Prune)
+}
+
+// verify compares the two subtrees, and prints what would make them the same. At the end of a migration sequential znodes get the
+// numbers that those have left which came and went meanwhile.
+func (m *Migration) verify(ctx context.Context, migrated bool) error {
+	todo, err := m.planCopy(ctx, false)
+	if err == nil && m.followed && len(todo.changes) > 0 { // no watch tells of access control lists
+		if err = m.target().Apply(ctx, todo); err == nil {
+			todo, err = m.planCopy(ctx, false)
+		}
+	}
+	if err == nil && migrated {
+		err = m.target().advanceSequences(ctx, todo.counts)
+	}
+	if err != nil {
+		return err
+	}
+	limits, err := m.planQuotas(ctx)
+	if err != nil {
+		return err
+	}
+	todo.changes = append(todo.changes, limits.changes...)
+	if len(todo.changes) == 0 {
+		m.Report.Notef("both are the same")
+		return nil
+	}
+	if _, err := io.WriteString(m.Out, todo.Text()); err != nil {
+		return err
+	}
+	return fmt.Errorf("%w: %d changes are missing, such as %s", exit.ErrDiffers, len(todo.changes), strings.TrimSpace(todo.changes[0].text))
+}

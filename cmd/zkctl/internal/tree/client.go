@@ -1,0 +1,205 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package tree
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/wire"
+)
+
+// Client is a session that also works on whole subtrees.
+type Client struct {
+	*wire.Client
+	RequestTimeout time.Duration // bounds each request of a long command
+	Legacy         bool          // the server may know only the requests of ZooKeeper 3.4
+}
+
+// WithTimeout gives one request of a long command --timeout.
+func (c *Client) WithTimeout(ctx context.Context, fn func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, c.RequestTimeout)
+	defer cancel()
+	return fn(ctx)
+}
+
+// DataBatch is how many znodes one request reads: with 1 MiB each the answer is still one that the client takes.
+const DataBatch = 32
+
+// childrenBatch is how many lists of children one request asks for.
+const childrenBatch = 128
+
+// TxnBatch is how many znodes one transaction deletes, or changes.
+const TxnBatch = 500
+
+// maxInflight is how many such requests are under way: a tree of many znodes does not wait for each answer.
+const maxInflight = 16
+
+// ForEachBatch calls fn for parts of a list, several at the same time, until one fails.
+func ForEachBatch[T any](list []T, size int, fn func(part []T) error) error {
+	parts := make(chan []T)
+	var workers sync.WaitGroup
+	var errs [maxInflight]error
+	var failed atomic.Bool
+	for i := range errs {
+		workers.Go(func() {
+			for part := range parts {
+				if !failed.Load() {
+					errs[i] = fn(part)
+					failed.CompareAndSwap(false, errs[i] != nil)
+				}
+			}
+		})
+	}
+	for part := range slices.Chunk(list, size) {
+		parts <- part
+	}
+	close(parts)
+	workers.Wait()
+	return cmp.Or(errs[:]...)
+}
+
+// ListSubtree lists root and everything below it, parents before their children, directories in byte order. What goes
+// meanwhile may or may not be in it.
+func (c *Client) ListSubtree(ctx context.Context, root string) ([]string, error) {
+	return c.ListSubtreeLimited(ctx, root, nil)
+}
+
+// ListSubtreeLimited is subtree at a pace.
+func (c *Client) ListSubtreeLimited(ctx context.Context, root string, limit *Limiter) ([]string, error) {
+	if _, ok, err := c.Exists(ctx, root); err != nil {
+		return nil, err
+	} else if !ok {
+		return nil, &zk.Error{Op: "list", Path: root, Code: zk.ErrNoNode}
+	}
+	paths := []string{root}
+	for level := paths; len(level) > 0; {
+		var mu sync.Mutex // guards below
+		var below []string
+		err := ForEachBatch(level, childrenBatch, func(batch []string) error {
+			cost := len(batch) / namesPerZnode
+			if c.Legacy { // each takes a request
+				cost = len(batch)
+			}
+			if err := limit.Wait(ctx, cost); err != nil {
+				return err
+			}
+			var results []zk.ReadResult
+			err := c.WithTimeout(ctx, func(ctx context.Context) (err error) { results, err = c.readChildren(ctx, batch); return err })
+			mu.Lock()
+			defer mu.Unlock()
+			for i, r := range results {
+				switch r.Code {
+				case 0:
+					for _, name := range r.Names {
+						below = append(below, strings.TrimSuffix(batch[i], "/")+"/"+name)
+					}
+				case zk.ErrNoNode: // it has just gone
+				default:
+					return &zk.Error{Op: "list", Path: batch[i], Code: r.Code}
+				}
+			}
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+		paths, level = append(paths, below...), below
+	}
+	slices.SortFunc(paths, Compare)
+	return paths, nil
+}
+
+// readChildren lists the children of each path: in one request, where the server can.
+func (c *Client) readChildren(ctx context.Context, paths []string) ([]zk.ReadResult, error) {
+	if !c.Legacy {
+		reads := make([]zk.ReadRequest, len(paths))
+		for i, p := range paths {
+			reads[i] = zk.ReadRequest{Path: p, Children: true}
+		}
+		return c.MultiRead(ctx, reads...)
+	}
+	results := make([]zk.ReadResult, len(paths))
+	for i, p := range paths {
+		names, _, err := c.Children(ctx, p)
+		switch {
+		case err == nil:
+			results[i].Names = names
+		case errors.Is(err, zk.ErrNoNode):
+			results[i].Code = zk.ErrNoNode
+		default:
+			return nil, err
+		}
+	}
+	return results, nil
+}
+
+// ReadData reads znodes: in one request, where the server can.
+func (c *Client) ReadData(ctx context.Context, paths []string) ([]zk.ReadResult, error) {
+	if len(paths) == 0 {
+		return nil, nil
+	}
+	if !c.Legacy {
+		reads := make([]zk.ReadRequest, len(paths))
+		for i, p := range paths {
+			reads[i] = zk.ReadRequest{Path: p}
+		}
+		return c.MultiRead(ctx, reads...)
+	}
+	results := make([]zk.ReadResult, len(paths))
+	for i, p := range paths {
+		data, st, err := c.Get(ctx, p)
+		if err != nil && !errors.Is(err, zk.ErrNoNode) {
+			return nil, err
+		}
+		results[i] = zk.ReadResult{Data: data, Stat: st, Code: zk.CodeOf(err)}
+	}
+	return results, nil
+}
+
+// CreateParents creates the persistent znodes above path that are missing.
+func CreateParents(ctx context.Context, c *Client, path string) error {
+	for i := 1; i < len(path); i++ {
+		if path[i] != '/' {
+			continue
+		}
+		if _, err := c.Create(ctx, path[:i], nil, zk.Persistent); err != nil && !errors.Is(err, zk.ErrNodeExists) {
+			return err
+		}
+	}
+	return nil
+}
+
+// DeleteAll deletes the paths, children before their parents. Where somebody else changes the tree meanwhile it looks
+// again, a few times.
+func (c *Client) DeleteAll(ctx context.Context, paths []string, size int) error {
+	root := paths[0]
+	for try := 0; ; try++ {
+		slices.Reverse(paths)
+		err := error(nil)
+		for batch := range slices.Chunk(paths, size) {
+			ops := make([]wire.Op, len(batch))
+			for i, p := range batch {
+				ops[i] = wire.OpDelete(p, zk.AnyVersion)
+			}
+			if _, err = c.Txn(ctx, ops...); err != nil {
+				break
+			}
+		}
+		if err == nil || try == 10 || !errors.Is(err, zk.ErrNoNode) && !errors.Is(err, zk.ErrNotEmpty) {
+			return err
+		}
+		if paths, err = c.ListSubtree(ctx, root); errors.Is(err, zk.ErrNoNode) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+}

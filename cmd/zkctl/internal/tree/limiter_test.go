@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package tree
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// Several that read at the same time keep to the rate together, also after a pause.
+func TestPace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &Limiter{perZnode: time.Millisecond}
+		for range 2 {
+			var read, most atomic.Int64
+			began := time.Now()
+			var readers sync.WaitGroup
+			for range 8 {
+				readers.Go(func() {
+					for range 25 {
+						if err := p.Wait(t.Context(), 50); err != nil {
+							t.Error(err)
+						}
+						ahead := read.Add(50) - time.Since(began).Milliseconds()
+						most.Store(max(most.Load(), ahead))
+					}
+				})
+			}
+			readers.Wait()
+			if took := time.Since(began); took < 9800*time.Millisecond || took > 10*time.Second || most.Load() > 150 {
+				t.Errorf("10,000 znodes in %v, and up to %d before their time", took, most.Load())
+			}
+			time.Sleep(time.Hour)
+		}
+		p.Reserve(1000)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		if err := p.Wait(ctx, 1); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("a wait that was given up: %v", err)
+		}
+		if n := p.Allowance(10*time.Millisecond, 100); n != 10 {
+			t.Errorf("%d znodes in 10 ms", n)
+		}
+	})
+}

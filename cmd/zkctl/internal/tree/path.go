@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package tree
+
+import (
+	"cmp"
+	"crypto/rand"
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// Within tells whether path is root or below it.
+func Within(path, root string) bool {
+	return path == root || root == "/" || strings.HasPrefix(path, root+"/")
+}
+
+// Parent is the path above, "" of the root and of what is in it.
+func Parent(path string) string { return path[:max(strings.LastIndexByte(path, '/'), 0)] }
+
+// Compare orders by segments: the separator comes before everything a name may have in it.
+func Compare(a, b string) int {
+	for i := range min(len(a), len(b)) {
+		switch {
+		case a[i] == b[i]:
+		case a[i] == '/':
+			return -1
+		case b[i] == '/':
+			return 1
+		default:
+			return cmp.Compare(a[i], b[i])
+		}
+	}
+	return cmp.Compare(len(a), len(b))
+}
+
+// Sequence is the number at the end of a sequential znode's name, -1 if there is none.
+func Sequence(path string) int64 {
+	name := path[strings.LastIndexByte(path, '/')+1:]
+	digits := name[len(strings.TrimRight(name, "0123456789")):]
+	n, err := strconv.ParseInt(digits, 10, 64)
+	if len(digits) < 10 || err != nil {
+		return -1
+	}
+	return n
+}
+
+func UUID() string {
+	var b [16]byte
+	rand.Read(b[:])
+	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
+}

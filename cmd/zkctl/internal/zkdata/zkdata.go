@@ -1,0 +1,442 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package zkdata
+
+import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"hash/adler32"
+	"io"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/quota"
+	"github.com/zk/zk/cmd/zkctl/internal/transfer"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/internal/jute"
+)
+
+// What a ZooKeeper server has stored is read as the server itself does when it starts: the newest snapshot, and then the log from
+// there on. A snapshot is written while others write, so it has some of what follows in the log already, and not all of it.
+
+// Tree is a tree out of the files of a server.
+type Tree struct {
+	nodes map[string]*storedNode    // the root is ""
+	owned map[int64]map[string]bool // the ephemerals of each session
+	zxid  int64                     // of the last entry that is in it
+}
+
+func newStoredTree() *Tree {
+	return &Tree{nodes: map[string]*storedNode{}, owned: map[int64]map[string]bool{}}
+}
+
+type storedNode struct {
+	data    []byte
+	acl     []zk.ACL
+	owner   int64
+	creates int32 // how many children were ever created
+}
+
+// Owners of znodes that no session owns.
+const (
+	ownerContainer = math.MinInt64
+	ownerTTL       = -1 << 56 // with the milliseconds in the last 40 bits; 3.5.3 had another mark
+	ownerTTLBits   = 1<<40 - 1
+	ownerMarkBits  = 0xffff << 40 // a session's id has the time there
+)
+
+// lifetime tells how long a znode lasts.
+func (n *storedNode) lifetime() (container, ephemeral bool, ttl time.Duration) {
+	switch {
+	case n.owner == 0:
+	case n.owner == ownerContainer:
+		container = true
+	case n.owner < 0 && n.owner&ownerMarkBits == 0:
+		ttl = time.Duration(n.owner&ownerTTLBits) * time.Millisecond
+	default:
+		ephemeral = true
+	}
+	return container, ephemeral, ttl
+}
+
+var errTruncated = errors.New("it ends early")
+
+const (
+	zkSnapshotMagic = "ZKSN"
+	zkLogMagic      = "ZKLG"
+	zkFileVersion   = 2
+)
+
+// readHeader reads the beginning of either kind of file.
+func readHeader(j *jute.Decoder, magic string) error {
+	if string(j.Take(4)) != magic || j.Err() != nil {
+		return fmt.Errorf("it does not begin with %s", magic)
+	}
+	if v := j.Int(); v != zkFileVersion && j.Err() == nil {
+		return fmt.Errorf("it has version %d instead of %d", v, zkFileVersion)
+	}
+	j.Long()
+	return j.Err()
+}
+
+// readSnapshot reads a snapshot and checks its checksum. What newer servers write behind that is not needed.
+func readSnapshot(b []byte) (*Tree, error) {
+	j := jute.NewDecoder(b, errTruncated)
+	if err := readHeader(j, zkSnapshotMagic); err != nil {
+		return nil, err
+	}
+	t, lists := newStoredTree(), map[int64][]zk.ACL{-1: zk.OpenACL()}
+	for n := j.Int(); n > 0 && j.Err() == nil; n-- { // sessions
+		j.Long()
+		j.Int()
+	}
+	for n := j.Int(); n > 0 && j.Err() == nil; n-- {
+		key := j.Long()
+		lists[key] = j.ACL()
+	}
+	for j.Err() == nil {
+		path := j.NullableText()
+		if path == "/" {
+			break
+		}
+		n := &storedNode{data: j.Buffer()}
+		acl, known := lists[j.Long()]
+		n.acl = acl
+		j.Take(8 + 8 + 8 + 8 + 4) // czxid, mzxid, ctime, mtime, version
+		n.creates = j.Int()
+		j.Int() // aversion
+		n.owner = j.Long()
+		j.Long() // pzxid
+		switch {
+		case j.Err() != nil:
+		case !known:
+			return nil, fmt.Errorf("%q has an access control list that is not there", path)
+		case path != "" && t.nodes[tree.Parent(path)] == nil:
+			return nil, fmt.Errorf("%q has no parent", path)
+		default:
+			t.put(path, n)
+		}
+	}
+	if j.Err() != nil {
+		return nil, j.Err()
+	}
+	sum := adler32.Checksum(b[:len(b)-len(j.Rest())])
+	if want := j.Long(); j.Err() != nil || want != int64(sum) {
+		return nil, errors.New("its checksum is another")
+	}
+	if t.nodes[""] == nil {
+		return nil, errors.New("it has no root")
+	}
+	return t, nil
+}
+
+func (t *Tree) put(path string, n *storedNode) {
+	t.nodes[path] = n
+	if _, ephemeral, _ := n.lifetime(); ephemeral {
+		if t.owned[n.owner] == nil {
+			t.owned[n.owner] = map[string]bool{}
+		}
+		t.owned[n.owner][path] = true
+	}
+}
+
+func (t *Tree) remove(path string) {
+	if n := t.nodes[path]; n != nil {
+		delete(t.nodes, path)
+		delete(t.owned[n.owner], path)
+	}
+}
+
+// create makes a znode as the log says. Where it is there already, the snapshot was written after that, and may have a later state of it.
+func (t *Tree) create(path string, n *storedNode, creates int32) {
+	parent := t.nodes[tree.Parent(path)]
+	if parent == nil {
+		return // deleted later, before the snapshot came to it
+	}
+	if creates == -1 { // of a server before 3.4
+		creates = parent.creates + 1
+	}
+	parent.creates = max(parent.creates, creates)
+	if old := t.nodes[path]; old != nil {
+		old.acl = n.acl
+		return
+	}
+	t.put(path, n)
+}
+
+// The kinds of entries in the log.
+const (
+	txnError           = -1
+	txnCreate          = 1
+	txnDelete          = 2
+	txnSet             = 5
+	txnSetACL          = 7
+	txnCheck           = 13
+	txnMulti           = 14
+	txnCreate2         = 15
+	txnReconfig        = 16
+	txnCreateContainer = 19
+	txnDeleteContainer = 20
+	txnCreateTTL       = 21
+	txnCreateSession   = -10
+	txnCloseSession    = -11
+)
+
+// apply makes the change of one entry.
+func (t *Tree) apply(kind int32, session int64, j *jute.Decoder) error {
+	switch kind {
+	case txnCreate, txnCreate2, txnCreateContainer, txnCreateTTL:
+		path := j.NullableText()
+		n := &storedNode{data: j.Buffer(), acl: j.ACL()}
+		if kind == txnCreate || kind == txnCreate2 {
+			if j.Bool() {
+				n.owner = session
+			}
+		}
+		creates := int32(-1)
+		if len(j.Rest()) >= 4 {
+			creates = j.Int()
+		}
+		switch kind {
+		case txnCreateContainer:
+			n.owner = ownerContainer
+		case txnCreateTTL:
+			n.owner = ownerTTL | j.Long()&ownerTTLBits
+		}
+		if j.Err() == nil {
+			t.create(path, n, creates)
+		}
+	case txnDelete, txnDeleteContainer:
+		t.remove(j.NullableText())
+	case txnSet, txnReconfig:
+		path, data := strings.TrimSuffix(j.NullableText(), "/"), j.Buffer()
+		if n := t.nodes[path]; n != nil && j.Err() == nil {
+			n.data = data
+		}
+	case txnSetACL:
+		path, acl := strings.TrimSuffix(j.NullableText(), "/"), j.ACL()
+		if n := t.nodes[path]; n != nil && j.Err() == nil {
+			n.acl = acl
+		}
+	case txnCloseSession:
+		for path := range t.owned[session] {
+			delete(t.nodes, path)
+		}
+		delete(t.owned, session)
+	case txnMulti:
+		return t.applyMulti(session, j)
+	case txnError, txnCheck, txnCreateSession:
+	default:
+		return fmt.Errorf("it has an entry of an unknown kind, %d", kind)
+	}
+	return j.Err()
+}
+
+// applyMulti applies a transaction. One that was refused says so in its steps.
+func (t *Tree) applyMulti(session int64, j *jute.Decoder) error {
+	type step struct {
+		kind int32
+		data []byte
+	}
+	var steps []step
+	for n := j.Int(); n > 0 && j.Err() == nil; n-- {
+		s := step{j.Int(), j.Buffer()}
+		if s.kind == txnError {
+			return j.Err()
+		}
+		if s.kind == txnMulti {
+			return errors.New("it has a transaction within another")
+		}
+		steps = append(steps, s)
+	}
+	for _, s := range steps {
+		if j.Err() != nil {
+			break
+		}
+		if err := t.apply(s.kind, session, jute.NewDecoder(s.data, errTruncated)); err != nil {
+			return err
+		}
+	}
+	return j.Err()
+}
+
+// readLog applies what a file of the log has after t.zxid. The file is made larger before it is needed, so behind its last entry there are
+// zeros. An entry without its end was being written when the server stopped, and was told to nobody.
+func (t *Tree) readLog(b []byte) error {
+	j := jute.NewDecoder(b, errTruncated)
+	if len(b) == 0 { // made, and never written
+		return nil
+	}
+	if err := readHeader(j, zkLogMagic); err != nil {
+		return err
+	}
+	for len(bytes.TrimLeft(j.Rest()[:min(8, len(j.Rest()))], "\x00")) > 0 {
+		at := len(b) - len(j.Rest())
+		sum, entry := j.Long(), j.Buffer()
+		if end := j.Byte(); j.Err() != nil {
+			return fmt.Errorf("it ends in the middle of the entry at byte %d: was it copied whole?", at)
+		} else if end == 0 && len(bytes.TrimLeft(j.Rest(), "\x00")) == 0 {
+			return nil
+		} else if end != 'B' {
+			return fmt.Errorf("the entry at byte %d is damaged: it has no end", at)
+		}
+		if sum != int64(adler32.Checksum(entry)) {
+			return fmt.Errorf("the entry at byte %d is damaged: its checksum is another", at)
+		}
+		e := jute.NewDecoder(entry, errTruncated)
+		session, _, zxid := e.Long(), e.Int(), e.Long()
+		e.Long() // time
+		kind := e.Int()
+		if e.Err() == nil && zxid <= t.zxid {
+			continue
+		}
+		if epoch, last := zxid>>32, t.zxid>>32; e.Err() == nil && (epoch == last && zxid != t.zxid+1 || epoch > last && int32(zxid) > 1) {
+			return fmt.Errorf("the entries between 0x%x and 0x%x are missing", t.zxid, zxid)
+		}
+		err := e.Err()
+		if err == nil {
+			t.zxid = zxid
+			err = t.apply(kind, session, e)
+		}
+		if err != nil {
+			return fmt.Errorf("the entry at byte %d, zxid 0x%x: %w", at, zxid, err)
+		}
+	}
+	return nil
+}
+
+// storedFile is a snapshot or a file of the log. Its name has a zxid.
+type storedFile struct {
+	path string
+	zxid int64
+}
+
+// listFiles lists those of one kind in directories, or in their version-2, the oldest first.
+func listFiles(dirs []string, kind string) (list []storedFile, err error) {
+	for _, dir := range dirs {
+		if _, err := os.Stat(filepath.Join(dir, "version-2")); err == nil {
+			dir = filepath.Join(dir, "version-2")
+		}
+		entries, err := os.ReadDir(dir)
+		if err != nil {
+			return nil, exit.AsUsage(err)
+		}
+		for _, e := range entries {
+			name, ok := strings.CutPrefix(e.Name(), kind+".")
+			number, _, _ := strings.Cut(name, ".") // behind it, how it is compressed
+			if zxid, err := strconv.ParseInt(number, 16, 64); ok && err == nil {
+				list = append(list, storedFile{filepath.Join(dir, e.Name()), zxid})
+			}
+		}
+	}
+	slices.SortFunc(list, func(a, b storedFile) int { return cmp.Compare(a.zxid, b.zxid) })
+	return list, nil
+}
+
+func (f storedFile) read() ([]byte, error) {
+	b, err := os.ReadFile(f.path)
+	if err != nil {
+		return nil, err
+	}
+	switch filepath.Ext(f.path) {
+	case ".snappy":
+		return nil, errors.New("it is compressed with snappy, which zkctl cannot read: start the server once without snapshot.compression.method, or migrate while it runs")
+	case ".gz":
+		z, err := gzip.NewReader(bytes.NewReader(b))
+		if err != nil {
+			return nil, err
+		}
+		return io.ReadAll(z)
+	}
+	return b, nil
+}
+
+// Load reads the tree of a ZooKeeper server that has stopped. A snapshot that is damaged is told of, and an older one taken.
+func Load(dirs []string, report transfer.Reporter) (*Tree, error) {
+	snapshots, err := listFiles(dirs, "snapshot")
+	if err != nil {
+		return nil, err
+	}
+	logs, err := listFiles(dirs, "log")
+	if err != nil {
+		return nil, err
+	}
+	var t *Tree
+	if len(snapshots) == 0 && len(logs) > 0 { // early servers wrote none before they had something
+		t = newStoredTree()
+		t.nodes[""] = &storedNode{acl: zk.OpenACL()}
+	}
+	for _, f := range slices.Backward(snapshots) {
+		b, err := f.read()
+		if err == nil {
+			t, err = readSnapshot(b)
+		}
+		if err == nil {
+			t.zxid = f.zxid
+			break
+		}
+		report.Notef("%s is passed over: %v", f.path, err)
+	}
+	if t == nil {
+		return nil, exit.Usagef("%s: no whole snapshot of a ZooKeeper server is there", strings.Join(dirs, ", "))
+	}
+	for i, f := range logs {
+		if i+1 < len(logs) && logs[i+1].zxid <= t.zxid+1 {
+			continue // all of it is in the snapshot
+		}
+		b, err := f.read()
+		if err == nil {
+			err = t.readLog(b)
+		}
+		if err != nil {
+			return nil, exit.Usagef("%s: %w", f.path, err)
+		}
+		report.Progress(fmt.Sprintf("%d znodes read, up to zxid 0x%x", len(t.nodes), t.zxid))
+	}
+	report.Progress("")
+	return t, nil
+}
+
+// Records are those at root and below, without ephemerals and /zookeeper.
+func (t *Tree) Records(root string) (list []*transfer.Record, err error) {
+	for path, n := range t.nodes {
+		container, ephemeral, ttl := n.lifetime()
+		if path = cmp.Or(path, "/"); ephemeral || !tree.Within(path, root) || tree.Within(path, "/zookeeper") {
+			continue
+		}
+		r := &transfer.Record{Path: path, ACL: tree.FormatACL(n.acl), Container: container, Creates: int64(n.creates)}
+		if ttl > 0 {
+			r.TTL = ttl.String()
+		}
+		r.SetData(n.data)
+		list = append(list, r)
+	}
+	if len(list) == 0 {
+		return nil, &zk.Error{Op: "migrate", Path: root, Code: zk.ErrNoNode, Err: errors.New("the files have nothing there")}
+	}
+	slices.SortFunc(list, func(a, b *transfer.Record) int { return tree.Compare(a.Path, b.Path) })
+	return list, nil
+}
+
+// Limits are those of the quotas at root and below, by the path that they are about.
+func (t *Tree) Limits(root string) map[string]string {
+	limits := map[string]string{}
+	for at, n := range t.nodes {
+		if path, ok := strings.CutPrefix(at, quota.Root); ok && strings.HasSuffix(path, "/zookeeper_limits") {
+			if path = tree.Parent(path); tree.Within(path, root) {
+				limits[path] = quota.FormatLimits(quota.ParseLimits(string(n.data)))
+			}
+		}
+	}
+	return limits
+}

@@ -16,15 +16,17 @@ import (
 )
 
 const (
-	checkInterval     = time.Second    // at the files, at most
-	IdleCheckInterval = time.Hour      // at least, so that no certificate expires unnoticed because nobody connects
-	warnInterval      = 24 * time.Hour // that a certificate expires
+	checkInterval     = time.Second    // between two reads of the files, at least
+	IdleCheckInterval = time.Hour      // so that an idle server also notices an expiry
+	warnInterval      = 24 * time.Hour // between two warnings of one certificate
 )
 
-// certFiles say how an end of a connection authenticates itself and others. Those without a name are not there.
+// certFiles are the files with which one end of a connection authenticates
+// itself and its peers. A file without a name is not used.
 type certFiles struct{ cert, key, clientCA, peerCA, secret textfile.File }
 
-// Reloader is what zkctl serve has made of its files. It looks at them again while it serves.
+// Reloader holds the TLS configurations of a server, and reloads them when
+// their files change. So certificates can be renewed without a restart.
 type Reloader struct {
 	id     string // this member's
 	log    *slog.Logger
@@ -32,16 +34,16 @@ type Reloader struct {
 
 	mu      sync.Mutex // held while the files are read; guards what is below
 	checked time.Time
-	files   certFiles            // what now was made of
+	files   certFiles            // the source of active
 	failure string               // logged last; "" if all is well
-	warned  map[string]time.Time // what was said of certificates that expire, and when
+	warned  map[string]time.Time // when each warning was last logged
 }
 
-// configs is what one state of the files came to.
+// configs are the TLS configurations from one version of the files.
 type configs struct {
 	clients  *tls.Config // nil without TLS
 	ensemble *tls.Config // between members; nil on plain TCP
-	expiring []certFrom  // those whose end is to be told
+	expiring []certFrom  // the certificates to warn of
 }
 
 type certFrom struct {
@@ -49,8 +51,8 @@ type certFrom struct {
 	file string
 }
 
-// Open reads the files of the member id. The CA in files is that of the clients.
-// An empty name means that there is no such file.
+// Open reads the files of the member id. The CA in files is that of the
+// clients. An empty name means that there is no such file.
 func (c *Reloader) Open(id string, files Files, peerCA, secret string) error {
 	c.id = id
 	return c.load(certFiles{
@@ -131,13 +133,16 @@ func (l *configs) addCertificates(f certFiles) error {
 		l.ensemble = &tls.Config{Certificates: l.clients.Certificates, RootCAs: NewPool(list)}
 		if ca == f.clientCA {
 			l.clients.ClientCAs, l.clients.ClientAuth = l.ensemble.RootCAs, tls.RequireAndVerifyClientCert
-			l.clients.SessionTicketsDisabled = true // or who has a ticket gets in by authorities of the past
+			// A ticket would bypass a CA that has been removed.
+			l.clients.SessionTicketsDisabled = true
 		}
 	}
 	return nil
 }
 
-// current returns what a connection that begins now goes by. While one looks at the files, the others take what there is.
+// current returns the configurations for a new connection. While one caller
+// checks the files, the others use the previous ones, so that a slow disk does
+// not block them.
 func (c *Reloader) current() *configs {
 	if c.mu.TryLock() {
 		defer c.mu.Unlock()
@@ -150,7 +155,8 @@ func (c *Reloader) current() *configs {
 	return c.active.Load()
 }
 
-// reload takes up files that have changed, if they are good. c.mu is held.
+// reload switches to changed files if they are valid. It logs each failure
+// once. The caller holds c.mu.
 func (c *Reloader) reload() {
 	files, err := c.files.read()
 	changed := err == nil && files != c.files
@@ -161,7 +167,8 @@ func (c *Reloader) reload() {
 	if err != nil {
 		if text := err.Error(); text != c.failure {
 			c.failure = text
-			c.log.Warn("certificate files have changed and cannot be used: what was read before stays in use", "err", err)
+			c.log.Warn("certificate files have changed and cannot be used: what was read before stays in use", "err",
+				err)
 		}
 		return
 	}
@@ -176,14 +183,16 @@ func (c *Reloader) reload() {
 	}
 }
 
-// warnExpiry tells of certificates that have expired or soon will, of each once a day. c.mu is held.
+// warnExpiry logs certificates that have expired or soon will, each once a day.
+// The caller holds c.mu.
 func (c *Reloader) warnExpiry(now time.Time) {
 	for _, cert := range c.active.Load().expiring {
 		life, left := cert.NotAfter.Sub(cert.NotBefore), cert.NotAfter.Sub(now)
 		text := "a certificate expires soon: renew its file"
 		if left <= 0 {
 			text = "a certificate has expired, and connections that need it fail: renew its file"
-		} else if left > min(life/5, 30*24*time.Hour) { // what renews itself does so sooner, be its life a day or a year
+		} else if left > min(life/5, 30*24*time.Hour) {
+			// Automatic renewal happens earlier than this.
 			continue
 		}
 		date := cert.NotAfter.UTC().Format(time.RFC3339)
@@ -199,15 +208,19 @@ func (c *Reloader) warnExpiry(now time.Time) {
 	}
 }
 
-// ClientPortConfig is the configuration of the client port.
+// ClientPortConfig returns the TLS configuration of the client port, or nil
+// without TLS.
 func (c *Reloader) ClientPortConfig() *tls.Config {
 	if c.active.Load().clients == nil {
 		return nil
 	}
-	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return c.current().clients, nil }}
+	return &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		return c.current().clients, nil
+	}}
 }
 
-// Listen carries the streams between members.
+// Listen opens the transport between members, with TLS if the files call for
+// it.
 func (c *Reloader) Listen(addr string) (*transport.Transport, error) {
 	if c.active.Load().ensemble == nil {
 		return transport.TCP(addr)

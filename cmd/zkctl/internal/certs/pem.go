@@ -20,10 +20,12 @@ type pemBlock struct {
 	line int
 }
 
-// marker is the first or last line of a block, or was meant to be: word processors make long dashes, and copies lack some.
+// marker is the first or last line of a block, or was meant to be: word
+// processors make long dashes, and copies lack some.
 var marker = regexp.MustCompile(`^[-–—]+(BEGIN|END) [A-Z0-9 ]+[-–—]`)
 
-// parseBlocks returns all PEM blocks, and an error where there is one that cannot be read: package pem would pass over it.
+// parseBlocks returns all PEM blocks. It rejects a damaged one, which package
+// pem would silently skip.
 func parseBlocks(f textfile.File) (list []pemBlock, err error) {
 	begin := 0 // the line of the block that has not ended
 	var open strings.Builder
@@ -61,7 +63,8 @@ func parseBlocks(f textfile.File) (list []pemBlock, err error) {
 	return list, nil
 }
 
-// parseCertificates returns all certificates of a file, of which there is at least one. Keys and the like may stand beside them.
+// parseCertificates returns all certificates of a file, of which there is at
+// least one. Keys and the like may stand beside them.
 func parseCertificates(f textfile.File) (list []*x509.Certificate, err error) {
 	blocks, err := parseBlocks(f)
 	if err != nil {
@@ -75,7 +78,8 @@ func parseCertificates(f textfile.File) (list []*x509.Certificate, err error) {
 				return nil, exit.Usagef("%s: the certificate of line %d: %w", f.Name, b.line, err)
 			}
 			list = append(list, c)
-		case !strings.HasSuffix(b.Type, "KEY") && !strings.HasSuffix(b.Type, "PARAMETERS") && !strings.HasSuffix(b.Type, "CRL"):
+		case !strings.HasSuffix(b.Type, "KEY") && !strings.HasSuffix(b.Type, "PARAMETERS") &&
+			!strings.HasSuffix(b.Type, "CRL"):
 			return nil, exit.Usagef("%s: line %d begins a %s: it must be a CERTIFICATE", f.Name, b.line, b.Type)
 		}
 	}
@@ -103,7 +107,7 @@ func parseKey(f textfile.File) (*pem.Block, error) {
 	return nil, exit.Usagef("%s has no private key in PEM", f.Name)
 }
 
-// parseKeyPair returns a certificate, with those between it and its authority, and its key.
+// parseKeyPair returns a certificate with its intermediates and its key.
 func parseKeyPair(cert, key textfile.File) (tls.Certificate, error) {
 	list, err := parseCertificates(cert)
 	if err != nil {

@@ -11,7 +11,8 @@ import (
 // Files name PEM files.
 type Files struct{ CA, Cert, Key string }
 
-// ClientConfig returns nil where no file is named.
+// ClientConfig returns a client's TLS configuration, or nil if no file is
+// named.
 func (f Files) ClientConfig() (*tls.Config, error) {
 	if f == (Files{}) {
 		return nil, nil

@@ -12,7 +12,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// jsonACL is an access control list as --output json prints it, each entry as ACL arguments have it.
+// jsonACL is an access control list as --output json prints it, each entry as
+// ACL arguments have it.
 type jsonACL struct {
 	Path string    `json:"path"`
 	ACL  []string  `json:"acl"`
@@ -55,8 +56,9 @@ func (g *znodeCommands) setACLCommand() *cobra.Command {
 		Short: "Change who may do what with a znode",
 		Long: "Replace the access control list of a znode. ACL is a list such as world:anyone:r,auth::cdrwa, with\n" +
 			"the letters c(reate), d(elete), r(ead), w(rite) and a(dmin).",
-		Example: "  zkctl setAcl --auth digest:ann:secret /app world:anyone:r,auth::cdrwa    # all may read, and ann may do everything",
-		Args:    arguments(2, 2),
+		Example: "  zkctl setAcl --auth digest:ann:secret /app world:anyone:r,auth::cdrwa    # all may read, " +
+			"and ann may do everything",
+		Args: arguments(2, 2),
 		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 			acl, err := tree.ParseACL(args[1])
 			if err != nil {
@@ -67,7 +69,8 @@ func (g *znodeCommands) setACLCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				for i := len(paths) - 1; i > 0; i-- { // from below: the new list may hide what is below
+				// From below: the new list may hide what is below.
+				for i := len(paths) - 1; i > 0; i-- {
 					if _, err := c.SetACL(ctx, paths[i], acl, version); err != nil && zk.CodeOf(err) != zk.ErrNoNode {
 						return err
 					}
@@ -81,7 +84,8 @@ func (g *znodeCommands) setACLCommand() *cobra.Command {
 		}),
 		ValidArgsFunction: g.conn.complete,
 	}
-	cmd.Flags().Int32VarP(&version, "version", "v", version, "change it only if its aclVersion is this `number`; -1 for any")
+	cmd.Flags().Int32VarP(&version, "version", "v", version,
+		"change it only if its aclVersion is this `number`; -1 for any")
 	cmd.Flags().BoolVarP(&withStat, "stat", "s", false, "print the new Stat")
 	cmd.Flags().BoolVarP(&deep, "recursive", "R", false, "also change everything below it, one by one")
 	return cmd

@@ -31,7 +31,8 @@ type app struct {
 	releaseInterrupts func() // stops the program's own handling of interrupts
 }
 
-// newApp builds the parts. life ends with the program, and not with an interrupt.
+// newApp builds the parts. life ends with the program, and not with an
+// interrupt.
 func newApp(life context.Context, releaseInterrupts func(), in io.Reader, out, errOut io.Writer) *app {
 	p := &printer{out: out, err: errOut}
 	a := &app{
@@ -59,7 +60,7 @@ func Main(args []string) int {
 	return report(a.execute(ctx, args))
 }
 
-// report tells of an error and returns its exit code.
+// report prints an error and returns its exit code.
 func report(err error) int {
 	code := exit.Code(err)
 	if _, ok := errors.AsType[exit.Status](err); ok {
@@ -73,10 +74,12 @@ func report(err error) int {
 
 func (a *app) execute(ctx context.Context, args []string) error {
 	root := a.commands()
-	if i := slices.Index(args, "reconfig"); i >= 0 { // ZooKeeper's own command line tool writes long flags with one dash
+	// ZooKeeper's own command line tool writes long flags with one dash.
+	if i := slices.Index(args, "reconfig"); i >= 0 {
 		args = slices.Clone(args)
 		for j := i; j < len(args); j++ {
-			if name, _, _ := strings.Cut(args[j], "="); slices.Contains([]string{"-add", "-remove", "-members", "-file"}, name) {
+			name, _, _ := strings.Cut(args[j], "=")
+			if slices.Contains([]string{"-add", "-remove", "-members", "-file"}, name) {
 				args[j] = "-" + args[j]
 			}
 		}
@@ -88,14 +91,17 @@ func (a *app) execute(ctx context.Context, args []string) error {
 	return root.ExecuteContext(ctx)
 }
 
-// commands is the tree of commands, which one-shot use, scripts and the shell have in common.
+// commands is the tree of commands, which one-shot use, scripts and the shell
+// have in common.
 func (a *app) commands() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "zkctl",
 		Short: "Work with a ZooKeeper ensemble, or run one",
-		Long: "zkctl reads and changes znodes, shows how an ensemble is doing, and manages its members. It works with\n" +
+		Long: "zkctl reads and changes znodes, shows how an ensemble is doing, and manages its members. " +
+			"It works with\n" +
 			"services that embed zk, and with Apache ZooKeeper.\n\n" +
-			"Without a command it starts a shell. If the standard input is not a terminal, it runs the commands that\n" +
+			"Without a command it starts a shell. If the standard input is not a terminal, " +
+			"it runs the commands that\n" +
 			"it reads there.",
 		Example: "  zkctl serve --dev-cluster 3    # an ensemble to try things out; leave it running\n" +
 			"  zkctl create /app 'hello, world'\n" +
@@ -125,15 +131,18 @@ func (a *app) commands() *cobra.Command {
 	root.CompletionOptions.HiddenDefaultCmd = a.shell.running
 	if !a.shell.running {
 		flags := root.PersistentFlags()
-		flags.StringVar(&a.conn.servers, "server", envOr("ZK_SERVERS", "127.0.0.1:2181"), "servers to connect to, `host:port,...[/chroot]`; $ZK_SERVERS sets the default")
+		flags.StringVar(&a.conn.servers, "server", envOr("ZK_SERVERS", "127.0.0.1:2181"),
+			"servers to connect to, `host:port,...[/chroot]`; $ZK_SERVERS sets the default")
 		flags.BoolVar(&a.conn.wait, "wait-for-server", false, "keep trying until --timeout if no server is listening")
 		root.Flags().StringVarP(&a.shell.file, "file", "f", "", "run the commands in this `file`")
-		flags.DurationVar(&a.conn.timeout, "timeout", 10*time.Second, "how long a command may take, and the session timeout to ask for")
+		flags.DurationVar(&a.conn.timeout, "timeout", 10*time.Second,
+			"how long a command may take, and the session timeout to ask for")
 		flags.StringArrayVar(&a.conn.auth, "auth", nil, "identity to use, `digest:user:password`; can be repeated")
 		flags.StringVarP(&a.out.format, "output", "o", "text", "output `format`: text, json or raw")
 		flags.StringVar(&a.conn.tls.CA, "ca", "", "connect over TLS, and trust the authorities in this PEM `file`")
 		flags.StringVar(&a.conn.tls.Cert, "cert", "", "client certificate, a PEM `file`; needs --key")
-		flags.BoolVar(&a.conn.readOnly, "read-only", false, "accept a server that has lost its quorum and only serves reads")
+		flags.BoolVar(&a.conn.readOnly, "read-only", false,
+			"accept a server that has lost its quorum and only serves reads")
 		flags.BoolVar(&a.conn.legacy, "legacy", false, "use only what ZooKeeper 3.4 knows, for servers older than 3.6")
 		flags.StringVar(&a.conn.tls.Key, "key", "", "private key of --cert, a PEM `file`")
 		root.PersistentPreRunE = func(*cobra.Command, []string) error { return a.checkFlags() }
@@ -152,17 +161,33 @@ func (a *app) commands() *cobra.Command {
 	jobs := &jobCommands{a.conn, a.out, a.stdin, a.releaseInterrupts}
 	ensemble := &ensembleCommands{a.conn, a.out, a.events}
 	local := &localCommands{a.out, a.stdin}
-	add("Znodes", znodes.lsCommand(), znodes.getCommand(), znodes.statCommand(), znodes.watchCommand(),
-		znodes.createCommand(), znodes.setCommand(), znodes.editCommand(), znodes.deleteCommand(), znodes.deleteAllCommand(),
-		znodes.getACLCommand(), znodes.setACLCommand(), znodes.setQuotaCommand(), znodes.listQuotaCommand(), znodes.delQuotaCommand(),
-		znodes.countCommand(), znodes.ephemeralsCommand(), znodes.syncCommand())
-	add("Locks, backups and copies", jobs.lockCommand(), jobs.backupCommand(), jobs.restoreCommand(), jobs.exportCommand(), jobs.importCommand(), jobs.migrateCommand())
-	add("Servers and members", ensemble.statusCommand(), ensemble.topCommand(), ensemble.membersCommand(), ensemble.sessionsCommand(), ensemble.wordCommand(),
-		ensemble.configCommand(), ensemble.reconfigCommand(), znodes.whoAmICommand())
+	add("Znodes",
+		znodes.lsCommand(), znodes.getCommand(), znodes.statCommand(), znodes.watchCommand(),
+		znodes.createCommand(), znodes.setCommand(), znodes.editCommand(), znodes.deleteCommand(),
+		znodes.deleteAllCommand(), znodes.getACLCommand(), znodes.setACLCommand(), znodes.setQuotaCommand(),
+		znodes.listQuotaCommand(), znodes.delQuotaCommand(), znodes.countCommand(),
+		znodes.ephemeralsCommand(), znodes.syncCommand(),
+	)
+	add("Locks, backups and copies",
+		jobs.lockCommand(), jobs.backupCommand(), jobs.restoreCommand(), jobs.exportCommand(),
+		jobs.importCommand(), jobs.migrateCommand(),
+	)
+	add("Servers and members",
+		ensemble.statusCommand(), ensemble.topCommand(), ensemble.membersCommand(),
+		ensemble.sessionsCommand(), ensemble.wordCommand(), ensemble.configCommand(),
+		ensemble.reconfigCommand(), znodes.whoAmICommand(),
+	)
 	if a.shell.running {
-		add("This shell", a.shell.addAuthCommand(), a.shell.addWatchCommand(), znodes.removeWatchesCommand(), a.shell.connectCommand(), a.shell.closeCommand(), a.shell.historyCommand(), a.shell.redoCommand(), a.shell.printWatchesCommand())
+		add("This shell",
+			a.shell.addAuthCommand(), a.shell.addWatchCommand(), znodes.removeWatchesCommand(),
+			a.shell.connectCommand(), a.shell.closeCommand(), a.shell.historyCommand(), a.shell.redoCommand(),
+			a.shell.printWatchesCommand(),
+		)
 	} else {
-		add("Run a member", local.serveCommand(), local.secretCommand(), local.digestCommand(), local.inspectCommand(), local.recoverCommand())
+		add("Run a member",
+			local.serveCommand(), local.secretCommand(), local.digestCommand(), local.inspectCommand(),
+			local.recoverCommand(),
+		)
 	}
 	root.AddCommand(a.versionCommand())
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", ".FlagUsagesWrapped 110 "))
@@ -208,7 +233,7 @@ func envOr(name, def string) string {
 	return def
 }
 
-// arguments makes a command take from so many arguments to so many.
+// arguments accepts between from and to arguments.
 func arguments(from, to int) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) < from || len(args) > to {

@@ -11,7 +11,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// contextOf is the context of a command that is being completed, which may have none.
+// contextOf is the context of a command that is being completed, which may have
+// none.
 func contextOf(cmd *cobra.Command) context.Context {
 	if ctx := cmd.Context(); ctx != nil {
 		return ctx
@@ -34,14 +35,17 @@ func (cn *connector) complete(cmd *cobra.Command, args []string, typed string) (
 }
 
 // completeAfterFile offers files first, and then paths.
-func (cn *connector) completeAfterFile(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+func (cn *connector) completeAfterFile(
+	cmd *cobra.Command, args []string, typed string,
+) ([]string, cobra.ShellCompDirective) {
 	if len(args) == 0 {
 		return nil, cobra.ShellCompDirectiveDefault
 	}
 	return cn.complete(cmd, args[1:], typed)
 }
 
-// pathsLike lists the paths that begin as typed does, as far as the next segment.
+// pathsLike lists the paths that begin as typed does, as far as the next
+// segment.
 func (cn *connector) pathsLike(ctx context.Context, typed string) []string {
 	if !strings.HasPrefix(typed, "/") {
 		return []string{"/"}

@@ -58,8 +58,11 @@ func (cn *connector) dial(ctx context.Context) (context.Context, context.CancelF
 	return ctx, cancel, cn.client, nil
 }
 
-// connected makes a command's function of one that needs a client, and bounds it by --timeout.
-func (cn *connector) connected(fn func(ctx context.Context, c *tree.Client, args []string) error) func(*cobra.Command, []string) error {
+// sessionFunc is the body of a command that needs a session.
+type sessionFunc func(ctx context.Context, c *tree.Client, args []string) error
+
+// connected wraps a command that needs a session, and bounds it by --timeout.
+func (cn *connector) connected(fn sessionFunc) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		ctx, cancel, c, err := cn.dial(cmd.Context())
 		if err != nil {
@@ -94,7 +97,8 @@ func (cn *connector) DialOther(ctx context.Context, servers string, auth []strin
 	return cn.connect(ctx, cfg)
 }
 
-// monitor returns a client for the four-letter words of the servers in --server.
+// monitor returns a client for the four-letter words of the servers in
+// --server.
 func (cn *connector) monitor() (*monitor.Client, error) {
 	cfg, err := cn.clientConfig()
 	if err != nil {
@@ -120,8 +124,8 @@ func (cn *connector) connect(ctx context.Context, cfg wire.ClientConfig) (*tree.
 	return &tree.Client{Client: c, RequestTimeout: cn.timeout, Legacy: cn.legacy}, nil
 }
 
-// failFastDialer dials, and gives up as soon as nobody listens at any of so many servers: to try again would not help a command that is
-// typed.
+// failFastDialer dials, and gives up once each of so many servers has refused
+// or has an unknown name. Retrying would only keep the user waiting.
 func failFastDialer(servers int, giveUp context.CancelCauseFunc) func(context.Context, string) (net.Conn, error) {
 	var mu sync.Mutex
 	dead := map[string]error{}

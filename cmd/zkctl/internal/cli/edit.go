@@ -30,7 +30,10 @@ func (g *znodeCommands) editCommand() *cobra.Command {
 			}
 			var old []byte
 			var st zk.Stat
-			if err := c.WithTimeout(ctx, func(ctx context.Context) (err error) { old, st, err = c.Get(ctx, args[0]); return err }); err != nil {
+			if err := c.WithTimeout(ctx, func(ctx context.Context) (err error) {
+				old, st, err = c.Get(ctx, args[0])
+				return err
+			}); err != nil {
 				return err
 			}
 			f, err := os.CreateTemp("", "zkctl-*"+path.Ext(args[0])) // editors go by the extension
@@ -45,7 +48,8 @@ func (g *znodeCommands) editCommand() *cobra.Command {
 			if err == nil {
 				saved, err = g.edit(f.Name())
 			}
-			if !bytes.HasSuffix(old, []byte("\n")) { // many editors end the last line, whether it was ended or not
+			// Many editors end the last line, whether it was ended or not.
+			if !bytes.HasSuffix(old, []byte("\n")) {
 				saved = bytes.TrimSuffix(saved, []byte("\n"))
 			}
 			if err != nil || bytes.Equal(saved, old) {
@@ -55,7 +59,10 @@ func (g *znodeCommands) editCommand() *cobra.Command {
 				}
 				return err
 			}
-			if err := c.WithTimeout(ctx, func(ctx context.Context) error { _, err := c.Set(ctx, args[0], saved, st.Version); return err }); err != nil {
+			if err := c.WithTimeout(ctx, func(ctx context.Context) error {
+				_, err := c.Set(ctx, args[0], saved, st.Version)
+				return err
+			}); err != nil {
 				return fmt.Errorf("%w; your text is in %s", err, f.Name())
 			}
 			return os.Remove(f.Name())

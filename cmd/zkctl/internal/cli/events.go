@@ -21,7 +21,8 @@ type eventPrinter struct {
 
 const watchHelp = "then wait for the next change, and print it; in the shell you can go on meanwhile"
 
-// watchContext is the context of a watch that a command leaves behind in a shell.
+// watchContext is the context of a watch that a command leaves behind in a
+// shell.
 func (e *eventPrinter) watchContext(cmd *cobra.Command) context.Context {
 	if e.background != nil {
 		return e.background
@@ -29,7 +30,8 @@ func (e *eventPrinter) watchContext(cmd *cobra.Command) context.Context {
 	return cmd.Context()
 }
 
-// awaitEvent prints the event of a one-shot watch: at once when it comes, in a shell, which goes on meanwhile.
+// awaitEvent prints the event of a one-shot watch. In a shell it returns at
+// once and prints in the background.
 func (e *eventPrinter) awaitEvent(cmd *cobra.Command, event <-chan zk.Event, err error) error {
 	if err != nil {
 		return err
@@ -52,7 +54,8 @@ func (e *eventPrinter) awaitEvent(cmd *cobra.Command, event <-chan zk.Event, err
 	return e.out.printEvent(ev)
 }
 
-// notify prints an event that comes while something else goes on.
+// notify prints an event in a shell. It uses the standard error, to stay out of
+// the running command's data.
 func (e *eventPrinter) notify(ev zk.Event) {
 	if !e.quiet.Load() && ev.State != zk.StateClosed { // as it is when the shell ends
 		fmt.Fprintln(e.out.err, "\nwatch:", ev.Type, ev.Path, zxidText(ev.Zxid))

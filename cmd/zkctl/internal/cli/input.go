@@ -20,7 +20,7 @@ import (
 type input struct {
 	in          io.Reader
 	prompts     io.Writer
-	hasCommands bool                                // a shell runs, so commands cannot take data from in
+	hasCommands bool                                // a shell reads its commands here
 	ask         func(prompt string) (string, error) // the line editor of a shell, if there is one
 }
 

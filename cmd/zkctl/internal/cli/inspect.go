@@ -28,7 +28,8 @@ func (g *localCommands) inspectCommand() *cobra.Command {
 			"snapshot, or a backup. It is only read, so the member may be running, and no server is needed. Access\n" +
 			"control lists do not apply: if you may read the file, you see everything.\n" +
 			"\n" +
-			"With --log, print the requests in the log, one a line: entry, zxid, time, session, request, and the error\n" +
+			"With --log, print the requests in the log, one a line: entry, zxid, time, session, request, " +
+			"and the error\n" +
 			"if it was refused. PLACE is the number of an entry, a zxid such as 0x1f, or a time.",
 		Example: "  zkctl inspect /var/lib/zk\n" +
 			"  zkctl inspect --log --path /app --from 2026-01-31T03:00:00Z /var/lib/zk",
@@ -69,7 +70,8 @@ func (g *localCommands) inspectCommand() *cobra.Command {
 	return cmd
 }
 
-// placeInLog returns how a request compares with a place: less than 0 is before it.
+// placeInLog returns how a request compares with a place: less than 0 is before
+// it.
 func placeInLog(flag, text string) (func(zk.LoggedRequest) int, error) {
 	if text == "" {
 		return func(zk.LoggedRequest) int { return 0 }, nil
@@ -82,7 +84,8 @@ func placeInLog(flag, text string) (func(zk.LoggedRequest) int, error) {
 	}
 	t, err := time.Parse(time.RFC3339, text)
 	if err != nil {
-		return nil, exit.Usagef("--%s %s: it is the number of an entry, a zxid such as 0x1f, or a time such as 2026-01-31T03:00:00Z", flag, text)
+		return nil, exit.Usagef("--%s %s: it is the number of an entry, a zxid such as 0x1f, "+
+			"or a time such as 2026-01-31T03:00:00Z", flag, text)
 	}
 	return func(r zk.LoggedRequest) int { return r.Time.Compare(t) }, nil
 }
@@ -145,8 +148,10 @@ func errorText(err error) string {
 
 func (p *printer) printInspection(in zk.Inspection, damage error) error {
 	s := stored{
-		Kind: in.Kind, Running: in.Running, Member: in.Member, Ensemble: in.Ensemble, Layout: in.Layout, Format: in.Format, First: in.First, Last: in.Last, Index: in.Index, Term: in.Term,
-		Zxid: zxidText(in.Zxid), Time: in.Time.UTC(), Znodes: in.Znodes, Ephemerals: in.Ephemerals, Bytes: in.Bytes, Error: errorText(damage),
+		Kind: in.Kind, Running: in.Running, Member: in.Member, Ensemble: in.Ensemble, Layout: in.Layout,
+		Format: in.Format, First: in.First, Last: in.Last, Index: in.Index, Term: in.Term,
+		Zxid: zxidText(in.Zxid), Time: in.Time.UTC(), Znodes: in.Znodes, Ephemerals: in.Ephemerals, Bytes: in.Bytes,
+		Error: errorText(damage),
 	}
 	for _, p := range in.Peers {
 		if p.Voter {
@@ -156,7 +161,8 @@ func (p *printer) printInspection(in zk.Inspection, damage error) error {
 		}
 	}
 	for _, i := range in.Sessions {
-		s.Sessions = append(s.Sessions, storedSession{i.ID.String(), i.Name, i.Member, i.Timeout.String(), i.Ephemerals})
+		s.Sessions = append(s.Sessions,
+			storedSession{i.ID.String(), i.Name, i.Member, i.Timeout.String(), i.Ephemerals})
 	}
 	for _, i := range in.Snapshots {
 		s.Snapshots = append(s.Snapshots, storedSnapshot{i.Name, i.Index, i.Term, i.Bytes, errorText(i.Err)})
@@ -177,7 +183,10 @@ func (s *stored) text() string {
 	if s.Running {
 		line("running", "a member runs on it, and may have written more since")
 	}
-	for _, f := range [...][2]string{{"member", s.Member}, {"ensemble", s.Ensemble}, {"voters", strings.Join(s.Voters, " ")}, {"observers", strings.Join(s.Observers, " ")}} {
+	for _, f := range [...][2]string{
+		{"member", s.Member}, {"ensemble", s.Ensemble}, {"voters", strings.Join(s.Voters, " ")},
+		{"observers", strings.Join(s.Observers, " ")},
+	} {
 		if f[1] != "" {
 			line(f[0], "%s", f[1])
 		}
@@ -232,7 +241,8 @@ type loggedRequest struct {
 }
 
 func (p *printer) printRequest(r zk.LoggedRequest) error {
-	l := loggedRequest{Index: r.Index, Term: r.Term, Zxid: zxidText(r.Zxid), Time: r.Time.UTC(), Member: r.Member, What: r.What}
+	l := loggedRequest{Index: r.Index, Term: r.Term, Zxid: zxidText(r.Zxid), Time: r.Time.UTC(), Member: r.Member,
+		What: r.What}
 	if r.Session != 0 {
 		l.Session = r.Session.String()
 	}

@@ -32,7 +32,8 @@ func (g *jobCommands) lockCommand() *cobra.Command {
 			"because no server can be reached, COMMAND and all processes that it has started are stopped. The lock\n" +
 			"is kept until its background processes have ended too, except for daemons.\n" +
 			"\n" +
-			"Without COMMAND, show who holds the lock and who waits for it, and since when. This also shows who leads\n" +
+			"Without COMMAND, show who holds the lock and who waits for it, and since when. " +
+			"This also shows who leads\n" +
 			"an election.\n" +
 			"\n" +
 			"It is the same lock as recipes.Lock, Curator's InterProcessMutex and go-zookeeper's Lock.",
@@ -96,7 +97,8 @@ func (g *jobCommands) printContenders(ctx context.Context, c *tree.Client, args 
 			if one.Session == zk.SessionID(0).String() {
 				state = "stray" // everybody behind it waits until somebody deletes it
 			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", state, one.Since.Format(time.RFC3339), one.Session, cmp.Or(strings.Trim(strconv.Quote(one.Data), `"`), one.Name))
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", state, one.Since.Format(time.RFC3339), one.Session,
+				cmp.Or(strings.Trim(strconv.Quote(one.Data), `"`), one.Name))
 		}
 	})
 }

@@ -34,8 +34,8 @@ type ensembleCommands struct {
 	events *eventPrinter
 }
 
-// parseConfig reads a configuration: "server.N=HOST:PORT:PORT:ROLE;CLIENT" a line, and "#name.N=ID" for members whose id is no
-// number.
+// parseConfig reads a configuration: "server.N=HOST:PORT:PORT:ROLE;CLIENT" a
+// line, and "#name.N=ID" for members whose id is no number.
 func parseConfig(config string) (list []configMember, version string) {
 	names := map[string]string{}
 	for line := range strings.Lines(config) {
@@ -176,7 +176,9 @@ func (g *ensembleCommands) reconfigCommand() *cobra.Command {
 	return cmd
 }
 
-func (g *ensembleCommands) reconfigure(ctx context.Context, c *tree.Client, add, remove, members []string, from int64, withStat bool) error {
+func (g *ensembleCommands) reconfigure(
+	ctx context.Context, c *tree.Client, add, remove, members []string, from int64, withStat bool,
+) error {
 	text, st, err := c.Reconfig(ctx, add, remove, members, from)
 	if err != nil {
 		return err
@@ -229,7 +231,8 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 	add := &cobra.Command{
 		Use:   "add [--observer] ID=HOST:PORT",
 		Short: "Add a member",
-		Long: "Add a member at the address where the others reach it. It has to run already, unless you add it as an\n" +
+		Long: "Add a member at the address where the others reach it. It has to run already, " +
+			"unless you add it as an\n" +
 			"observer. For Apache ZooKeeper, write ID=HOST:PORT:PORT;CLIENTPORT.",
 		Example: "  zkctl members add d=10.0.0.4:7001\n" +
 			"  zkctl members add --observer e=10.0.0.5:7001",
@@ -237,7 +240,8 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 			id, addr, ok := strings.Cut(args[0], "=")
 			addr, client, _ := strings.Cut(addr, ";")
-			if host, port, err := net.SplitHostPort(addr); err == nil && ok && host != "" { // one port, as zk's members have
+			// One port, as zk's members have.
+			if host, port, err := net.SplitHostPort(addr); err == nil && ok && host != "" {
 				n, err := strconv.ParseUint(port, 10, 16)
 				if err != nil || n == 0 {
 					return exit.Usagef("%s has no port between 1 and 65535", addr)
@@ -259,7 +263,8 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 		}),
 	}
 	add.Flags().BoolVar(&observer, "observer", false, "add it without a vote")
-	change := func(use, short string, do func(ctx context.Context, c *tree.Client, m configMember) error) *cobra.Command {
+	change := func(use, short string,
+		do func(ctx context.Context, c *tree.Client, m configMember) error) *cobra.Command {
 		return &cobra.Command{
 			Use: use + " ID", Short: short, Args: arguments(1, 1),
 			RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
@@ -274,7 +279,9 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 				}
 				return exit.Usagef("there is no member %q", args[0])
 			}),
-			ValidArgsFunction: func(cmd *cobra.Command, args []string, typed string) (ids []string, _ cobra.ShellCompDirective) {
+			ValidArgsFunction: func(cmd *cobra.Command, args []string, typed string) ([]string,
+				cobra.ShellCompDirective) {
+				var ids []string
 				ctx, cancel, c, err := g.conn.dial(contextOf(cmd))
 				if err == nil && len(args) == 0 {
 					defer cancel()
@@ -295,7 +302,8 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 			if m.Role != "observer" {
 				return exit.Usagef("%s has a vote already", m.ID)
 			}
-			return g.reconfigure(ctx, c, []string{strings.Replace(m.line, ":observer", ":participant", 1)}, nil, nil, -1, false)
+			return g.reconfigure(ctx, c, []string{strings.Replace(m.line, ":observer", ":participant", 1)}, nil, nil,
+				-1, false)
 		}))
 	return cmd
 }

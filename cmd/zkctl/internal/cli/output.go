@@ -45,7 +45,8 @@ type jsonStat struct {
 }
 
 func toJSON(st zk.Stat) *jsonStat {
-	return &jsonStat{st.Czxid.String(), st.Mzxid.String(), st.Pzxid.String(), st.Ctime.UTC().Format(time.RFC3339Nano), st.Mtime.UTC().Format(time.RFC3339Nano),
+	return &jsonStat{st.Czxid.String(), st.Mzxid.String(), st.Pzxid.String(), st.Ctime.UTC().Format(time.RFC3339Nano),
+		st.Mtime.UTC().Format(time.RFC3339Nano),
 		st.Version, st.Cversion, st.Aversion, st.EphemeralOwner.String(), st.DataLength, st.NumChildren}
 }
 
@@ -63,7 +64,8 @@ func (p *printer) printJSON(v any) error {
 	return e.Encode(v)
 }
 
-// Progress shows how far a long command is, in one line of a terminal; "" takes it away.
+// Progress shows how far a long command is, in one line of a terminal; "" takes
+// it away.
 func (p *printer) Progress(text string) {
 	if p.err != os.Stderr || !isTerminalFile(os.Stderr) || text != "" && time.Since(p.shown) < 200*time.Millisecond {
 		return
@@ -80,7 +82,8 @@ func statText(st zk.Stat) string {
 		name  string
 		value any
 	}{
-		{"cZxid", st.Czxid}, {"ctime", st.Ctime.UTC().Format(time.RFC3339Nano)}, {"mZxid", st.Mzxid}, {"mtime", st.Mtime.UTC().Format(time.RFC3339Nano)},
+		{"cZxid", st.Czxid}, {"ctime", st.Ctime.UTC().Format(time.RFC3339Nano)}, {"mZxid", st.Mzxid},
+		{"mtime", st.Mtime.UTC().Format(time.RFC3339Nano)},
 		{"pZxid", st.Pzxid}, {"cversion", st.Cversion}, {"dataVersion", st.Version}, {"aclVersion", st.Aversion},
 		{"ephemeralOwner", st.EphemeralOwner}, {"dataLength", st.DataLength}, {"numChildren", st.NumChildren},
 	} {
@@ -183,7 +186,8 @@ func (p *printer) print(text string) error {
 	return err
 }
 
-// table prints lines in columns, with a heading if somebody reads along.
+// table prints rows in columns. Only a terminal gets the heading, so that
+// scripts need not skip it.
 func (p *printer) table(heading string, rows func(*tabwriter.Writer)) error {
 	w := tabwriter.NewWriter(p.out, 0, 0, 2, ' ', 0)
 	if p.out == os.Stdout && isTerminalFile(os.Stdout) {

@@ -19,7 +19,8 @@ func (g *znodeCommands) checkQuotaPath(path string) error {
 	if strings.Contains(g.conn.servers, "/") {
 		return exit.Usagef("quotas are outside of the chroot: give --server without one")
 	}
-	if err := zk.ValidPath(path); err != nil || path == "/" || path == "/zookeeper" || strings.HasPrefix(path, "/zookeeper/") {
+	if err := zk.ValidPath(path); err != nil || path == "/" || path == "/zookeeper" ||
+		strings.HasPrefix(path, "/zookeeper/") {
 		return exit.Usagef("%s cannot have a quota", path)
 	}
 	return nil
@@ -49,7 +50,8 @@ func (g *znodeCommands) setQuotaCommand() *cobra.Command {
 		for i, l := range quota.Limits {
 			if cmd.Flags().Changed(l.Name) {
 				if given[l.Name] = values[i]; values[i] < 0 {
-					return exit.Usagef("-%s %d: it must not be negative; delquota takes a limit away", l.Flag, values[i])
+					return exit.Usagef("-%s %d: it must not be negative; delquota takes a limit away", l.Flag,
+						values[i])
 				}
 			}
 		}
@@ -81,8 +83,10 @@ func (g *znodeCommands) listQuotaCommand() *cobra.Command {
 					Used   map[string]int64 `json:"used"`
 				}{args[0], limits, used})
 			}
-			return g.out.print(fmt.Sprintf("count = %d\nbytes = %d\ncountLimit = %d\nbytesLimit = %d\ncountHardLimit = %d\nbytesHardLimit = %d\n",
-				used["count"], used["bytes"], limits["count"], limits["bytes"], limits["countHardLimit"], limits["byteHardLimit"]))
+			return g.out.print(fmt.Sprintf(
+				"count = %d\nbytes = %d\ncountLimit = %d\nbytesLimit = %d\ncountHardLimit = %d\nbytesHardLimit = %d\n",
+				used["count"], used["bytes"], limits["count"], limits["bytes"], limits["countHardLimit"],
+				limits["byteHardLimit"]))
 		}),
 		ValidArgsFunction: g.conn.complete,
 	}

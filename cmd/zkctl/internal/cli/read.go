@@ -167,7 +167,9 @@ func (g *znodeCommands) watchCommand() *cobra.Command {
 			"  zkctl watch --kind children --count 1 /app/jobs",
 		Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			k, ok := map[string]zk.WatchKind{"node": zk.WatchNode, "subtree": zk.WatchSubtree, "children": zk.WatchChildSet}[kind]
+			k, ok := map[string]zk.WatchKind{
+				"node": zk.WatchNode, "subtree": zk.WatchSubtree, "children": zk.WatchChildSet,
+			}[kind]
 			if !ok {
 				return exit.Usagef("--kind %s: it is node, subtree or children", kind)
 			}
@@ -182,7 +184,8 @@ func (g *znodeCommands) watchCommand() *cobra.Command {
 				return err
 			}
 			defer cancel()
-			if err := c.Ping(ctx); err != nil { // --timeout is about this much; the watch is for long
+			// --timeout is about this much; the watch is for long.
+			if err := c.Ping(ctx); err != nil {
 				return err
 			}
 			w, err := c.Watch(cmd.Context(), args[0], k)

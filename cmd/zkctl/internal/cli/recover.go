@@ -11,13 +11,15 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// recoverCommand makes a new ensemble of what the last survivor of an old one has.
+// recoverCommand makes a new ensemble of what the last survivor of an old one
+// has.
 func (g *localCommands) recoverCommand() *cobra.Command {
 	var id string
 	cmd := &cobra.Command{
 		Use:   "recover FROM DIR",
 		Short: "Start a new ensemble from what is left of an old one",
-		Long: "Start a new ensemble when most voters of the old one are lost for good. FROM is the directory of a member\n" +
+		Long: "Start a new ensemble when most voters of the old one are lost for good. " +
+			"FROM is the directory of a member\n" +
 			"that has stopped, or a backup of Member.Backup. It is not changed. DIR becomes the directory of a new\n" +
 			"member, which is an ensemble of its own.\n" +
 			"\n" +

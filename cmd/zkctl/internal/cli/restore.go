@@ -49,7 +49,9 @@ func (g *jobCommands) backupCommand() *cobra.Command {
 			if !p.Consistent {
 				g.out.Notef("the backup is whole, but not of one moment: the tree changes too fast, or --legacy is on")
 			}
-			if err := transfer.WriteFile(args[0], g.out.out, func(w io.Writer) error { return p.Write(w, true) }); err != nil {
+			if err := transfer.WriteFile(args[0], g.out.out, func(w io.Writer) error {
+				return p.Write(w, true)
+			}); err != nil {
 				return err
 			}
 			g.out.Notef("%d znodes", p.Len())
@@ -73,7 +75,8 @@ func (g *jobCommands) exportCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "export [--no-acl] [--rate N] [PATH]",
 		Short: "Print znodes as JSON, to read or to edit",
-		Long: "Print all znodes, or those below PATH, as JSON, one a line. You can read them, edit them, and give them\n" +
+		Long: "Print all znodes, or those below PATH, as JSON, one a line. You can read them, edit them, " +
+			"and give them\n" +
 			"to zkctl import. Ephemeral znodes and /zookeeper are left out.",
 		Example: "  zkctl export /app > app.json",
 		Args:    arguments(0, 1),
@@ -95,8 +98,10 @@ func (g *jobCommands) exportCommand() *cobra.Command {
 	return cmd
 }
 
-// dump is capture with a session that has room for what changes meanwhile.
-func (g *jobCommands) dump(cmd *cobra.Command, root string, noACL bool, rate func() (*tree.Limiter, error)) (*transfer.Dump, error) {
+// dump reads a subtree for backup or export.
+func (g *jobCommands) dump(
+	cmd *cobra.Command, root string, noACL bool, rate func() (*tree.Limiter, error),
+) (*transfer.Dump, error) {
 	limit, err := rate()
 	if err != nil {
 		return nil, err
@@ -109,7 +114,7 @@ func (g *jobCommands) dump(cmd *cobra.Command, root string, noACL bool, rate fun
 	return transfer.DumpTree(cmd.Context(), c, root, noACL, limit, g.out)
 }
 
-// restoreFlags is how records are put into the tree.
+// restoreFlags are the flags that restore and import share.
 type restoreFlags struct {
 	to              string
 	prune, dry, yes bool
@@ -126,7 +131,8 @@ func (g *jobCommands) restoreCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore [--to PATH] [--delete] [--dry-run] [--yes] FILE [PATH]",
 		Short: "Put back znodes from a backup",
-		Long: "Put back what is in a backup, or the part of it below PATH. Missing znodes are created, and those that\n" +
+		Long: "Put back what is in a backup, or the part of it below PATH. Missing znodes are created, " +
+			"and those that\n" +
 			"differ are changed. Znodes that are not in the backup stay, unless you give --delete.\n" +
 			"\n" +
 			"Up to 500 changes are made in one transaction. If the file is damaged, nothing is changed.",
@@ -147,7 +153,8 @@ func (g *jobCommands) restoreCommand() *cobra.Command {
 				root = args[1]
 				list = slices.DeleteFunc(list, func(r *transfer.Record) bool { return !tree.Within(r.Path, root) })
 				if len(list) == 0 {
-					return &zk.Error{Op: "restore", Path: root, Code: zk.ErrNoNode, Err: fmt.Errorf("%s has nothing there", args[0])}
+					return &zk.Error{Op: "restore", Path: root, Code: zk.ErrNoNode,
+						Err: fmt.Errorf("%s has nothing there", args[0])}
 				}
 			}
 			return g.restore(cmd, root, list, p)
@@ -164,8 +171,10 @@ func (g *jobCommands) importCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "import [--to PATH] [--dry-run] [--yes] FILE",
 		Short: "Create and change znodes from JSON",
-		Long: "Create and change znodes from a file with JSON objects, as zkctl export prints them, or with an array of\n" +
-			"such objects. {\"path\": \"/app/config\", \"data\": \"on\"} is enough. Znodes that are not in the file stay.\n" +
+		Long: "Create and change znodes from a file with JSON objects, as zkctl export prints them, " +
+			"or with an array of\n" +
+			"such objects. {\"path\": \"/app/config\", \"data\": \"on\"} is enough. " +
+			"Znodes that are not in the file stay.\n" +
 			"\n" +
 			"- is the standard input.",
 		Example: "  zkctl import --dry-run app.json\n" +
@@ -194,7 +203,7 @@ func (g *jobCommands) importCommand() *cobra.Command {
 	return cmd
 }
 
-// restore makes the tree below root as the records say.
+// restore makes the tree below root equal to the records.
 func (g *jobCommands) restore(cmd *cobra.Command, root string, list []*transfer.Record, p *restoreFlags) error {
 	if p.to != "" {
 		if err := zk.ValidPath(p.to); err != nil {
@@ -231,14 +240,17 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "migrate --from SERVERS|--from-dir DIR [--follow] [--verify] [--delete] [--rate N] [--yes] [PATH]",
 		Short: "Copy znodes from another ensemble",
-		Long: "Copy all znodes, or those below PATH, from another ensemble to the one in --server, and compare the two\n" +
+		Long: "Copy all znodes, or those below PATH, from another ensemble to the one in --server, " +
+			"and compare the two\n" +
 			"at the end. The exit code is 11 if they differ.\n" +
 			"\n" +
-			"It copies data, access control lists, quotas, and the next numbers of sequential znodes. It does not copy\n" +
+			"It copies data, access control lists, quotas, and the next numbers of sequential znodes. " +
+			"It does not copy\n" +
 			"ephemeral znodes: the clients create those again. You can run it as often as you like, since it only\n" +
 			"copies what has changed.\n" +
 			"\n" +
-			"With --from-dir it reads the files of an Apache ZooKeeper instead. Only then does it copy containers and\n" +
+			"With --from-dir it reads the files of an Apache ZooKeeper instead. " +
+			"Only then does it copy containers and\n" +
 			"times to live, because servers do not tell which znodes have them.",
 		Example: "  zkctl --server new:2181 migrate --from old:2181 --follow\n" +
 			"  zkctl --server new:2181 migrate --from-dir /var/lib/zookeeper",
@@ -279,8 +291,10 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&from, "from", "", "`servers` to copy from, host:port,...[/chroot]")
-	flags.StringArrayVar(&dirs, "from-dir", nil, "data `directory` of an Apache ZooKeeper to copy from; repeat it for dataLogDir, if there is one")
-	flags.StringArrayVar(&auth, "from-auth", nil, "identity to use at --from, `digest:user:password` (default: those of --auth)")
+	flags.StringArrayVar(&dirs, "from-dir", nil,
+		"data `directory` of an Apache ZooKeeper to copy from; repeat it for dataLogDir, if there is one")
+	flags.StringArrayVar(&auth, "from-auth", nil,
+		"identity to use at --from, `digest:user:password` (default: those of --auth)")
 	flags.BoolVar(&follow, "follow", false, "keep copying changes, until interrupted")
 	flags.BoolVar(&verify, "verify", false, "copy nothing: only print what is missing or differs")
 	flags.BoolVar(&prune, "delete", false, "delete znodes that --from does not have, except ephemeral ones")
@@ -289,9 +303,11 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 	return cmd
 }
 
-// rateFlag adds the flag that says how fast a command reads. The function that it returns is for when flags are known.
+// rateFlag adds the flag that says how fast a command reads. The function that
+// it returns is for when flags are known.
 func rateFlag(cmd *cobra.Command, from string) func() (*tree.Limiter, error) {
-	rate := cmd.Flags().Int("rate", tree.DefaultRate, "how many `znodes` a second to read"+from+", so that writers hardly notice; 0 for as many as possible")
+	rate := cmd.Flags().Int("rate", tree.DefaultRate,
+		"how many `znodes` a second to read"+from+", so that writers hardly notice; 0 for as many as possible")
 	return func() (*tree.Limiter, error) {
 		return tree.NewLimiter(*rate)
 	}

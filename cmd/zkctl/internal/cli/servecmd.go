@@ -27,7 +27,8 @@ func (g *localCommands) serveCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "serve [flags]",
 		Short: "Run a member of an ensemble",
-		Long: "Run a member of an ensemble, and serve ZooKeeper's clients, until it is interrupted or gets a SIGTERM.\n" +
+		Long: "Run a member of an ensemble, and serve ZooKeeper's clients, " +
+			"until it is interrupted or gets a SIGTERM.\n" +
 			"When it is ready, it prints one line with its addresses.",
 		Example: "  zkctl serve --dev-cluster 3 --admin-addr :8080\n" +
 			"  zkctl serve --dir /var/lib/zk\n" +
@@ -43,38 +44,61 @@ func (g *localCommands) serveCommand() *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringVar(&f.ID, "id", "", "`name` of this member, which it keeps for good")
 	flags.StringVar(&f.Dir, "dir", "", "`directory` for its data; without one, everything stays in memory")
-	flags.StringVar(&f.PeerAddr, "peer-addr", "", "`host:port` to listen on for other members (default: its own in --member)")
-	flags.StringVar(&f.ClientAddr, "client-addr", "127.0.0.1:2181", "`host:port` to listen on for clients; without a host, only this machine can connect")
-	flags.StringArrayVar(&f.Members, "member", nil, "`id=host:port` of a member; repeat it for each one, including this one. Without it, this member is alone")
-	flags.StringArrayVar(&f.Join, "join", nil, "`host:port` of a running member, whose ensemble to join; can be repeated")
-	flags.StringVar(&f.Discover, "discover", "", "DNS `names` by which the members find each other, instead of --member: host:port, or a name with SRV records. A list of addresses works too. It must be the same for all members")
-	flags.StringVar(&f.Zone, "zone", "", "`name` of what fails together with this member, such as its data centre. Votes are spread over zones, with --voters or --discover")
-	flags.IntVar(&f.Voters, "voters", 0, "keep `N` members with a vote. The others follow, and one of them takes over when a voter has been gone for a minute. It must be the same for all members")
+	flags.StringVar(&f.PeerAddr, "peer-addr", "",
+		"`host:port` to listen on for other members (default: its own in --member)")
+	flags.StringVar(&f.ClientAddr, "client-addr", "127.0.0.1:2181",
+		"`host:port` to listen on for clients; without a host, only this machine can connect")
+	flags.StringArrayVar(&f.Members, "member", nil,
+		"`id=host:port` of a member; repeat it for each one, including this one. Without it, this member is alone")
+	flags.StringArrayVar(&f.Join, "join", nil,
+		"`host:port` of a running member, whose ensemble to join; can be repeated")
+	flags.StringVar(&f.Discover, "discover", "", "DNS `names` by which the members find each other, instead of "+
+		"--member: host:port, or a name with SRV records. A list of addresses works too. "+
+		"It must be the same for all members")
+	flags.StringVar(&f.Zone, "zone", "", "`name` of what fails together with this member, "+
+		"such as its data centre. Votes are spread over zones, with --voters or --discover")
+	flags.IntVar(&f.Voters, "voters", 0, "keep `N` members with a vote. The others follow, "+
+		"and one of them takes over when a voter has been gone for a minute. It must be the same for all members")
 	flags.BoolVar(&f.Observer, "observer", false, "with --join: join without a vote")
-	flags.DurationVar(&f.Tick, "tick", 2*time.Second, "ZooKeeper's tickTime, on which the bounds of session timeouts depend")
+	flags.DurationVar(&f.Tick, "tick", 2*time.Second,
+		"ZooKeeper's tickTime, on which the bounds of session timeouts depend")
 	flags.DurationVar(&f.MinTimeout, "min-session-timeout", 0, "shortest session timeout (default 2 ticks)")
 	flags.DurationVar(&f.MaxTimeout, "max-session-timeout", 0, "longest session timeout (default 20 ticks)")
-	flags.StringVar(&f.SuperDigest, "super-digest", "", "`user:base64hash` of the super user, who may do everything; see zkctl digest")
+	flags.StringVar(&f.SuperDigest, "super-digest", "",
+		"`user:base64hash` of the super user, who may do everything; see zkctl digest")
 	flags.BoolVar(&f.EnforceQuota, "enforce-quota", false, "refuse writes that go over a hard quota")
-	flags.DurationVar(&f.ReapInterval, "container-check-interval", time.Minute, "how often to look for empty containers and expired TTL znodes")
-	flags.IntVar(&f.PerAddress, "max-connections-per-address", 60, "how many connections to accept from one address; 0 means any number")
-	flags.StringSliceVar(&f.Words, "words", nil, "four-letter words to answer, or * for all (default srvr, isro with --read-only-mode, and all with --dev-cluster)")
-	flags.BoolVar(&f.ReadOnly, "read-only-mode", false, "keep serving reads while there is no leader, to clients that ask for it")
-	flags.BoolVar(&f.LocalSessions, "local-sessions", false, "keep new sessions on this member alone. They cost the ensemble nothing, but cannot have ephemeral znodes")
-	flags.BoolVar(&f.UpgradeLocalSessions, "upgrade-local-sessions", false, "with --local-sessions: make a session an ordinary one when it creates its first ephemeral znode")
+	flags.DurationVar(&f.ReapInterval, "container-check-interval", time.Minute,
+		"how often to look for empty containers and expired TTL znodes")
+	flags.IntVar(&f.PerAddress, "max-connections-per-address", 60,
+		"how many connections to accept from one address; 0 means any number")
+	flags.StringSliceVar(&f.Words, "words", nil, "four-letter words to answer, or * for all (default srvr, "+
+		"isro with --read-only-mode, and all with --dev-cluster)")
+	flags.BoolVar(&f.ReadOnly, "read-only-mode", false,
+		"keep serving reads while there is no leader, to clients that ask for it")
+	flags.BoolVar(&f.LocalSessions, "local-sessions", false,
+		"keep new sessions on this member alone. They cost the ensemble nothing, but cannot have ephemeral znodes")
+	flags.BoolVar(&f.UpgradeLocalSessions, "upgrade-local-sessions", false,
+		"with --local-sessions: make a session an ordinary one when it creates its first ephemeral znode")
 	flags.BoolVar(&f.Reconfig, "reconfig", false, "let clients change the members, if they may write /zookeeper/config")
-	flags.StringVar(&f.TLS.Cert, "tls-cert", "", "certificate, a PEM `file`: clients then connect over TLS; needs --tls-key")
+	flags.StringVar(&f.TLS.Cert, "tls-cert", "",
+		"certificate, a PEM `file`: clients then connect over TLS; needs --tls-key")
 	flags.StringVar(&f.TLS.Key, "tls-key", "", "private key of --tls-cert, a PEM `file`")
-	flags.StringVar(&f.TLS.CA, "tls-ca", "", "PEM `file` with authorities. Clients need a certificate from them, and members use TLS among themselves")
-	flags.StringVar(&f.PeerCA, "peer-ca", "", "PEM `file` with authorities for members alone, so that nobody can join with a client's certificate")
-	flags.StringVar(&f.SecretFile, "secret-file", "", "`file` with a secret that all members share. They then use TLS among themselves, without certificates; see zkctl secret")
-	flags.BoolVar(&f.PlainToo, "plain-too", false, "with --tls-cert: also accept connections without TLS on the client port")
-	flags.StringVar(&f.AdminAddr, "admin-addr", "", "`host:port` for the console, REST, metrics and health over HTTP; without a host, only this machine can connect")
+	flags.StringVar(&f.TLS.CA, "tls-ca", "",
+		"PEM `file` with authorities. Clients need a certificate from them, and members use TLS among themselves")
+	flags.StringVar(&f.PeerCA, "peer-ca", "",
+		"PEM `file` with authorities for members alone, so that nobody can join with a client's certificate")
+	flags.StringVar(&f.SecretFile, "secret-file", "", "`file` with a secret that all members share. "+
+		"They then use TLS among themselves, without certificates; see zkctl secret")
+	flags.BoolVar(&f.PlainToo, "plain-too", false,
+		"with --tls-cert: also accept connections without TLS on the client port")
+	flags.StringVar(&f.AdminAddr, "admin-addr", "", "`host:port` for the console, REST, "+
+		"metrics and health over HTTP; without a host, only this machine can connect")
 	flags.StringVar(&f.AdminAccess, "admin-access", "read", "what callers from this machine may do at --admin-addr: "+
 		"read, write or operate. That includes all callers of a proxy on this machine. "+
 		"Others only see health and metrics")
 	flags.StringVar(&f.LogLevel, "log-level", "warn", "what to log: debug, info, warn, error or off")
-	flags.IntVar(&f.DevCluster, "dev-cluster", 0, "run a whole ensemble of `N` members in this process, to try things out")
+	flags.IntVar(&f.DevCluster, "dev-cluster", 0,
+		"run a whole ensemble of `N` members in this process, to try things out")
 	return cmd
 }
 
@@ -83,7 +107,8 @@ func (g *localCommands) secretCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "secret",
 		Short: "Print a new secret for serve --secret-file",
-		Long: "Print a new secret. Give all members the same one, with zkctl serve --secret-file: they then accept each\n" +
+		Long: "Print a new secret. Give all members the same one, with zkctl serve --secret-file: " +
+			"they then accept each\n" +
 			"other, and nobody else.",
 		Example: "  zkctl secret > secret",
 		Args:    arguments(0, 0),

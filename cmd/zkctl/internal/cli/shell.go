@@ -39,8 +39,8 @@ type shell struct {
 	history []string
 }
 
-// run reads commands until the input ends: with a line editor on a terminal, and as a script otherwise, which
-// ends at the first command that fails.
+// run reads commands until the input ends: with a line editor on a terminal,
+// and as a script otherwise, which ends at the first command that fails.
 func (s *shell) run() error {
 	s.running, s.conn.shared, s.stdin.hasCommands, s.events.background = true, true, true, s.life
 	s.releaseInterrupts() // they end a command
@@ -53,7 +53,9 @@ func (s *shell) run() error {
 	s.stdin.ask = line.Prompt
 	line.SetCtrlCAborts(true)
 	line.SetTabCompletionStyle(liner.TabPrints)
-	line.SetWordCompleter(func(text string, pos int) (string, []string, string) { return s.completeWord(ctx, text, pos) })
+	line.SetWordCompleter(func(text string, pos int) (string, []string, string) {
+		return s.completeWord(ctx, text, pos)
+	})
 	history := historyFile()
 	if f, err := os.Open(history); err == nil {
 		line.ReadHistory(f)
@@ -100,7 +102,8 @@ func (s *shell) run() error {
 	}
 }
 
-// runScript runs the commands of --file, or of the standard input, one by one as they come. A file may be saved as editors on Windows do.
+// runScript runs the commands of --file, or of the standard input, one by one
+// as they come. A file may be saved as editors on Windows do.
 func (s *shell) runScript(ctx context.Context) error {
 	in := bufio.NewReader(s.stdin.in)
 	if s.file != "" {
@@ -109,7 +112,8 @@ func (s *shell) runScript(ctx context.Context) error {
 			return err
 		}
 		in = bufio.NewReader(strings.NewReader(f.Text))
-	} else if first, _ := in.Peek(2); string(first) == "\xff\xfe" || string(first) == "\xfe\xff" { // UTF-16
+	} else if first, _ := in.Peek(2); string(first) == "\xff\xfe" || string(first) == "\xfe\xff" {
+		// UTF-16.
 		b, err := io.ReadAll(in)
 		if err != nil {
 			return err
@@ -152,7 +156,8 @@ func (s *shell) runLine(ctx context.Context, words []string) error {
 
 func (s *shell) connectCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "connect HOST:PORT[,HOST:PORT...][/CHROOT]", Short: "Connect to other servers, in a new session", Args: arguments(1, 1),
+		Use: "connect HOST:PORT[,HOST:PORT...][/CHROOT]", Short: "Connect to other servers, in a new session",
+		Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			before := s.conn.servers
 			s.conn.close()
@@ -225,11 +230,14 @@ func (s *shell) addWatchCommand() *cobra.Command {
 		Short: "Print what happens to a znode, and below it, while you go on",
 		Args:  arguments(1, 1),
 		RunE: s.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
-			kind, ok := map[string]zk.WatchKind{"PERSISTENT": zk.WatchNode, "PERSISTENT_RECURSIVE": zk.WatchSubtree}[strings.ToUpper(mode)]
+			kind, ok := map[string]zk.WatchKind{
+				"PERSISTENT": zk.WatchNode, "PERSISTENT_RECURSIVE": zk.WatchSubtree,
+			}[strings.ToUpper(mode)]
 			if !ok {
 				return exit.Usagef("-m %s: it is PERSISTENT or PERSISTENT_RECURSIVE", mode)
 			}
-			if err := c.Ping(ctx); err != nil { // --timeout is about this much; the watch is for long
+			// --timeout is about this much; the watch is for long.
+			if err := c.Ping(ctx); err != nil {
 				return err
 			}
 			w, err := c.Watch(s.life, args[0], kind)
@@ -245,7 +253,8 @@ func (s *shell) addWatchCommand() *cobra.Command {
 		}),
 		ValidArgsFunction: s.conn.complete,
 	}
-	cmd.Flags().StringVarP(&mode, "mode", "m", "PERSISTENT_RECURSIVE", "PERSISTENT for the znode and its list of children alone")
+	cmd.Flags().StringVarP(&mode, "mode", "m", "PERSISTENT_RECURSIVE",
+		"PERSISTENT for the znode and its list of children alone")
 	return cmd
 }
 
@@ -258,13 +267,15 @@ func (s *shell) addAuthCommand() *cobra.Command {
 			if err := c.AddAuth(ctx, zk.Auth{Scheme: args[0], Cred: []byte(args[1])}); err != nil {
 				return err
 			}
-			s.conn.auth = append(s.conn.auth, args[0]+":"+args[1]) // for the next session, should this one expire
+			// For the next session, should this one expire.
+			s.conn.auth = append(s.conn.auth, args[0]+":"+args[1])
 			return nil
 		}),
 	}
 }
 
-// completeWord offers commands for the first word of a line, and paths for the others.
+// completeWord offers commands for the first word of a line, and paths for the
+// others.
 func (s *shell) completeWord(ctx context.Context, text string, pos int) (head string, list []string, tail string) {
 	start := strings.LastIndexAny(text[:pos], " \t") + 1
 	head, word, tail := text[:start], text[start:pos], text[pos:]
@@ -293,8 +304,8 @@ func historyFile() string {
 	return filepath.Join(home, ".zkctl_history")
 }
 
-// splitWords splits a line as a POSIX shell does, without expansions: quotes of both kinds, backslashes, and comments
-// from a # that begins a word.
+// splitWords splits a line as a POSIX shell does, without expansions: quotes of
+// both kinds, backslashes, and comments from a # that begins a word.
 func splitWords(line string) ([]string, error) {
 	var words []string
 	var word strings.Builder

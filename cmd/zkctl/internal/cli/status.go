@@ -78,12 +78,14 @@ func (g *ensembleCommands) statusCommand() *cobra.Command {
 			if g.out.format == "json" {
 				err = g.out.printJSON(list)
 			} else {
-				err = g.out.table("SERVER\tMODE\tZXID\tZNODES\tCONNECTIONS\tLATENCY ms\tVERSION", func(w *tabwriter.Writer) {
+				const heading = "SERVER\tMODE\tZXID\tZNODES\tCONNECTIONS\tLATENCY ms\tVERSION"
+				err = g.out.table(heading, func(w *tabwriter.Writer) {
 					for _, s := range list {
 						if s.Error != "" {
 							fmt.Fprintf(w, "%s\tdown\t-\t-\t-\t-\t-\n", s.Server)
 						} else {
-							fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", s.Server, s.Mode, s.Zxid, s.Znodes, s.Connections, s.Latency, s.Version)
+							fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", s.Server, s.Mode, s.Zxid, s.Znodes,
+								s.Connections, s.Latency, s.Version)
 						}
 					}
 				})
@@ -139,7 +141,8 @@ func (g *ensembleCommands) topCommand() *cobra.Command {
 	return cmd
 }
 
-// printRates prints what servers did in the seconds since they were asked before.
+// printRates prints what servers did in the seconds since they were asked
+// before.
 func (p *printer) printRates(list, before []monitor.Status, seconds float64) error {
 	rate := func(now, then string) string {
 		n, err := strconv.ParseInt(now, 0, 64)
@@ -149,13 +152,15 @@ func (p *printer) printRates(list, before []monitor.Status, seconds float64) err
 		}
 		return strconv.FormatFloat(float64(n-m)/seconds, 'f', 0, 64)
 	}
-	return p.table("SERVER\tMODE\tREQUESTS/s\tWRITES/s\tWAITING\tCONNECTIONS\tZNODES\tLATENCY ms", func(w *tabwriter.Writer) {
+	const heading = "SERVER\tMODE\tREQUESTS/s\tWRITES/s\tWAITING\tCONNECTIONS\tZNODES\tLATENCY ms"
+	return p.table(heading, func(w *tabwriter.Writer) {
 		for i, s := range list {
 			mode := s.Mode
 			if s.Error != "" {
 				mode = "down"
 			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", s.Server, mode, rate(s.Received, before[i].Received), rate(s.Zxid, before[i].Zxid),
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", s.Server, mode, rate(s.Received, before[i].Received),
+				rate(s.Zxid, before[i].Zxid),
 				orDash(s.Outstanding), orDash(s.Connections), orDash(s.Znodes), orDash(s.Latency))
 		}
 	})
@@ -184,7 +189,8 @@ func (g *ensembleCommands) sessionsCommand() *cobra.Command {
 			}
 			return g.out.table("SESSION\tTIMEOUT\tCLIENT\tSERVER\tEPHEMERALS", func(w *tabwriter.Writer) {
 				for _, s := range list {
-					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", s.ID, orDash(s.Timeout), orDash(s.Client), orDash(s.Server), orDash(strings.Join(s.Ephemerals, " ")))
+					fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", s.ID, orDash(s.Timeout), orDash(s.Client),
+						orDash(s.Server), orDash(strings.Join(s.Ephemerals, " ")))
 				}
 			})
 		},

@@ -14,11 +14,13 @@ import (
 
 func (g *znodeCommands) syncCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:               "sync [PATH]",
-		Short:             "Wait until the server has caught up",
-		Long:              "Wait until the server shows every write that was finished before this command.",
-		Args:              arguments(0, 1),
-		RunE:              g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error { return c.Sync(ctx) }),
+		Use:   "sync [PATH]",
+		Short: "Wait until the server has caught up",
+		Long:  "Wait until the server shows every write that was finished before this command.",
+		Args:  arguments(0, 1),
+		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
+			return c.Sync(ctx)
+		}),
 		ValidArgsFunction: g.conn.complete,
 	}
 }
@@ -87,6 +89,7 @@ func (g *znodeCommands) removeWatchesCommand() *cobra.Command {
 	cmd.Flags().BoolVarP(&child, "children", "c", false, "only those on its children")
 	cmd.Flags().BoolVarP(&data, "data", "d", false, "only those on its data")
 	cmd.Flags().BoolVarP(&any, "all", "a", false, "all of them (default)")
-	cmd.Flags().BoolVarP(&local, "local", "l", false, "forget them here without asking the server, which may not answer")
+	cmd.Flags().BoolVarP(&local, "local", "l", false,
+		"forget them here without asking the server, which may not answer")
 	return cmd
 }

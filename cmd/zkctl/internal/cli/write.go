@@ -13,7 +13,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-const dataHelp = "DATA is text, @FILE for the contents of a file, - for the standard input, or 0x... or base64:... for\n" +
+const dataHelp = "DATA is text, @FILE for the contents of a file, - for the standard input, or 0x... " +
+	"or base64:... for\n" +
 	"bytes. If your text begins like one of these, write text:... before it."
 
 func (g *znodeCommands) createCommand() *cobra.Command {
@@ -40,7 +41,8 @@ func (g *znodeCommands) createCommand() *cobra.Command {
 				return exit.Usagef("--legacy: servers before ZooKeeper 3.5 have no containers and no times to live")
 			}
 			mode := zk.Persistent
-			for m, on := range map[zk.CreateMode]bool{zk.Sequential: sequential, zk.Ephemeral: ephemeral, zk.Container: container} {
+			for m, on := range map[zk.CreateMode]bool{zk.Sequential: sequential, zk.Ephemeral: ephemeral,
+				zk.Container: container} {
 				if on {
 					mode |= m
 				}
@@ -106,7 +108,8 @@ func (g *znodeCommands) createCommand() *cobra.Command {
 	flags.BoolVarP(&sequential, "sequential", "s", false, "append a number to the name, which grows each time")
 	flags.BoolVarP(&ephemeral, "ephemeral", "e", false, "delete it when the session ends")
 	flags.BoolVarP(&container, "container", "c", false, "delete it some time after its last child is gone")
-	flags.StringVarP(&ttl, "ttl", "t", "", "delete it after this `time` without children and changes: 90s, or a number of ms")
+	flags.StringVarP(&ttl, "ttl", "t", "",
+		"delete it after this `time` without children and changes: 90s, or a number of ms")
 	flags.BoolVarP(&parents, "parents", "p", false, "also create missing parents")
 	return cmd
 }
@@ -147,7 +150,8 @@ func (g *znodeCommands) setCommand() *cobra.Command {
 		},
 		ValidArgsFunction: g.conn.complete,
 	}
-	cmd.Flags().Int32VarP(&version, "version", "v", version, "change it only if its version is this `number`; -1 for any")
+	cmd.Flags().Int32VarP(&version, "version", "v", version,
+		"change it only if its version is this `number`; -1 for any")
 	cmd.Flags().BoolVarP(&withStat, "stat", "s", false, "print the new Stat")
 	cmd.Flags().BoolVarP(&encoded, "base64", "b", false, "DATA is in base64")
 	return cmd
@@ -164,7 +168,8 @@ func (g *znodeCommands) deleteCommand() *cobra.Command {
 		}),
 		ValidArgsFunction: g.conn.complete,
 	}
-	cmd.Flags().Int32VarP(&version, "version", "v", version, "delete it only if its version is this `number`; -1 for any")
+	cmd.Flags().Int32VarP(&version, "version", "v", version,
+		"delete it only if its version is this `number`; -1 for any")
 	return cmd
 }
 
@@ -197,7 +202,8 @@ func (g *znodeCommands) deleteAllCommand() *cobra.Command {
 				return g.out.printNames(paths, nil)
 			}
 			if !yes {
-				if err := g.stdin.confirm(fmt.Sprintf("Delete %s and what is below it, %d znodes in all?", args[0], len(paths))); err != nil {
+				question := fmt.Sprintf("Delete %s and what is below it, %d znodes in all?", args[0], len(paths))
+				if err := g.stdin.confirm(question); err != nil {
 					return err
 				}
 				cancel() // the answer took its time

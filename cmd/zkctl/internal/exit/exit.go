@@ -32,7 +32,7 @@ type usageError struct{ error }
 
 func (e usageError) Unwrap() error { return e.error }
 
-// codedError is an error that says all there is to say, with a code for the exit code.
+// codedError adds a code to an error without changing its text.
 type codedError struct {
 	error
 	code zk.Code
@@ -40,16 +40,19 @@ type codedError struct {
 
 func (e codedError) Unwrap() []error { return []error{e.error, e.code} }
 
+// Usagef formats an error that has the exit code Usage.
 func Usagef(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
 
-// Status is the exit code of a command that was run under a lock, which speaks for itself.
+// Status is the exit code of a command that ran under a lock. zkctl passes it
+// on and prints nothing, because the command reports its own errors.
 type Status int
 
 func (s Status) Error() string { return fmt.Sprintf("it ended with code %d", int(s)) }
 
-// ErrDiffers is why verify ends with a code of its own.
+// ErrDiffers means that a comparison has found differences.
 var ErrDiffers = errors.New("the two ensembles differ")
 
+// Code returns the exit code for err.
 func Code(err error) int {
 	if err == nil {
 		return OK
@@ -93,7 +96,8 @@ func Code(err error) int {
 	return Internal
 }
 
-// AsUsage marks err as a mistake in the command line, or in a file that it names.
+// AsUsage marks err as a mistake in the command line, or in a file that it
+// names.
 func AsUsage(err error) error { return usageError{err} }
 
 // WithCode gives err the exit code of a ZooKeeper error, and keeps its text.

@@ -15,10 +15,11 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 )
 
-// Run acquires the lock at path, runs the command, and releases the
-// lock. With try it does not wait for another holder; a positive wait bounds the
-// wait.
-func Run(ctx context.Context, c *tree.Client, path string, try bool, wait time.Duration, command supervisor.Command) error {
+// Run acquires the lock at path, runs the command, and releases the lock. With
+// try it does not wait for another holder; a positive wait bounds the wait.
+func Run(
+	ctx context.Context, c *tree.Client, path string, try bool, wait time.Duration, command supervisor.Command,
+) error {
 	waiting := ctx
 	if wait > 0 {
 		var cancel context.CancelFunc
@@ -44,7 +45,8 @@ func Run(ctx context.Context, c *tree.Client, path string, try bool, wait time.D
 func runLocked(ctx context.Context, c *tree.Client, me string, token zk.Zxid, command supervisor.Command) error {
 	var first supervisor.Lease
 	err := c.WithTimeout(ctx, func(ctx context.Context) (err error) {
-		for err == nil && time.Until(first.Term) < c.Timeout()/4 { // a slow answer leaves too little of it
+		// A slow answer leaves too little of it.
+		for err == nil && time.Until(first.Term) < c.Timeout()/4 {
 			first, err = confirmLock(ctx, c, me, token)
 		}
 		return err

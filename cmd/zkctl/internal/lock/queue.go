@@ -20,10 +20,11 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// lockMark is between the unique part and the number of a contender's znode, as Curator's InterProcessMutex and recipes.Lock have it.
+// lockMark is between the unique part and the number of a contender's znode, as
+// Curator's InterProcessMutex and recipes.Lock have it.
 const lockMark = "-lock-"
 
-// Contender holds a lock or waits for it.
+// Contender is a session that holds a lock or waits for it.
 type Contender struct {
 	Holds   bool      `json:"holds"`
 	Since   time.Time `json:"since"`
@@ -34,9 +35,11 @@ type Contender struct {
 
 var errHeld = exit.WithCode(errors.New("somebody else holds the lock"), zk.ErrNodeExists)
 
-var errDeleted = exit.WithCode(errors.New("somebody has deleted the znode that waited for the lock"), zk.ErrSessionExpired)
+var errDeleted = exit.WithCode(errors.New("somebody has deleted the znode that waited for the lock"),
+	zk.ErrSessionExpired)
 
-// enqueue puts this session into the line for a lock. A znode whose creation was not answered is found by its unique name.
+// enqueue creates this session's znode in the wait queue. If the outcome of the
+// creation is unknown, it looks for the znode by its unique name.
 func enqueue(ctx context.Context, c *tree.Client, path string) (me string, token zk.Zxid, err error) {
 	unique := "_c_" + tree.UUID() + lockMark
 	err = c.WithTimeout(ctx, func(ctx context.Context) error {
@@ -52,7 +55,8 @@ func enqueue(ctx context.Context, c *tree.Client, path string) (me string, token
 				return err
 			}
 			host, _ := os.Hostname()
-			r, err := c.Do(ctx, wire.OpCreate(path+"/"+unique, []byte(host+" "+strconv.Itoa(os.Getpid())), zk.Ephemeral|zk.Sequential))
+			r, err := c.Do(ctx,
+				wire.OpCreate(path+"/"+unique, []byte(host+" "+strconv.Itoa(os.Getpid())), zk.Ephemeral|zk.Sequential))
 			e, _ := errors.AsType[*zk.Error](err)
 			switch {
 			case err == nil:
@@ -94,7 +98,8 @@ func lockNumber(name string) int64 {
 	return n
 }
 
-// awaitTurn waits until me is first in line.
+// awaitTurn waits until me is first in the queue. It watches only its
+// predecessor, so that a release wakes one waiter.
 func awaitTurn(ctx context.Context, c *tree.Client, path, me string, try bool) error {
 	name := me[strings.LastIndexByte(me, '/')+1:]
 	mine := lockNumber(name)
@@ -121,7 +126,8 @@ func awaitTurn(ctx context.Context, c *tree.Client, path, me string, try bool) e
 		case !ok:
 			continue
 		case st.EphemeralOwner == 0:
-			return fmt.Errorf("%s/%s is in the way, and stays until somebody deletes it: no session owns it", path, last)
+			return fmt.Errorf("%s/%s is in the way, and stays until somebody deletes it: no session owns it", path,
+				last)
 		case try:
 			return errHeld
 		}
@@ -136,7 +142,7 @@ func awaitTurn(ctx context.Context, c *tree.Client, path, me string, try bool) e
 	}
 }
 
-// explainTimeout says that it was --wait that ended the waiting.
+// explainTimeout returns errHeld instead of err if --wait has expired.
 func explainTimeout(ctx context.Context, err error) error {
 	if errors.Is(context.Cause(ctx), errHeld) {
 		return errHeld

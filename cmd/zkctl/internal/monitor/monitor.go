@@ -56,14 +56,16 @@ func (m *Client) query(ctx context.Context, addr, word string) (string, error) {
 	case err != nil && len(b) == 0:
 		return "", exit.WithCode(err, zk.ErrUnavailable)
 	case strings.Contains(string(b), "is not in the whitelist"):
-		return "", fmt.Errorf("the server does not answer the word %s: allow it with zkctl serve --words, wire.Server.Words or ZooKeeper's 4lw.commands.whitelist", word)
+		return "", fmt.Errorf("the server does not answer the word %s: allow it with zkctl serve --words, "+
+			"wire.Server.Words or ZooKeeper's 4lw.commands.whitelist", word)
 	case strings.Contains(string(b), "not currently serving requests"):
 		return "", exit.WithCode(errors.New("it has no quorum, or has just started"), zk.ErrNotReadOnly)
 	}
 	return string(b), nil
 }
 
-// QueryAll asks all servers of --server at once.
+// QueryAll sends a word to all servers concurrently. The results are in the
+// order of Addrs.
 func (m *Client) QueryAll(ctx context.Context, word string) (answers []string, errs []error) {
 	answers, errs = make([]string, len(m.Addrs)), make([]error, len(m.Addrs))
 	var all sync.WaitGroup
@@ -74,7 +76,7 @@ func (m *Client) QueryAll(ctx context.Context, word string) (answers []string, e
 	return answers, errs
 }
 
-// Status is what a server says of itself.
+// Status is a server's response to the word srvr.
 type Status struct {
 	Server      string `json:"server"`
 	Mode        string `json:"mode,omitempty"`
@@ -100,7 +102,8 @@ func (m *Client) Statuses(ctx context.Context) ([]Status, []error) {
 			errs[i] = fmt.Errorf("%s: %w", addr, errs[i])
 			continue
 		}
-		fields := map[string]*string{"Mode": &s.Mode, "Zxid": &s.Zxid, "Node count": &s.Znodes, "Connections": &s.Connections, "Outstanding": &s.Outstanding,
+		fields := map[string]*string{"Mode": &s.Mode, "Zxid": &s.Zxid, "Node count": &s.Znodes,
+			"Connections": &s.Connections, "Outstanding": &s.Outstanding,
 			"Received": &s.Received, "Latency min/avg/max": &s.Latency, "Zookeeper version": &s.Version}
 		for line := range strings.Lines(answers[i]) {
 			key, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
@@ -114,22 +117,25 @@ func (m *Client) Statuses(ctx context.Context) ([]Status, []error) {
 
 // Session is a session as the words cons and dump show it.
 type Session struct {
-	ID         string   `json:"id"`
-	Client     string   `json:"client,omitempty"` // "" while it has no connection to the servers that were asked
+	ID string `json:"id"`
+	// "" while it has no connection to the servers that were asked.
+	Client     string   `json:"client,omitempty"`
 	Server     string   `json:"server,omitempty"`
 	Timeout    string   `json:"timeout,omitempty"`
 	Since      string   `json:"since,omitempty"` // of the connection
 	Ephemerals []string `json:"ephemerals,omitempty"`
 }
 
-// parseConnections reads lines such as " /127.0.0.1:5000[1](queued=0,...,sid=0x1,...,est=1700000000000,to=10000,...)".
+// parseConnections reads lines such as "
+// /127.0.0.1:5000[1](queued=0,...,sid=0x1,...,est=1700000000000,to=10000,...)".
 func parseConnections(text, server string, of func(id string) *Session) {
 	for line := range strings.Lines(text) {
 		client, rest, ok := strings.Cut(strings.TrimSpace(line), "](")
 		if !ok {
 			continue
 		}
-		client = client[:max(strings.LastIndexByte(client, '['), 0)] // an IPv6 address has brackets too
+		// An IPv6 address has brackets too.
+		client = client[:max(strings.LastIndexByte(client, '['), 0)]
 		fields := map[string]string{}
 		for f := range strings.SplitSeq(strings.TrimSuffix(rest, ")"), ",") {
 			key, value, _ := strings.Cut(f, "=")
@@ -149,7 +155,8 @@ func parseConnections(text, server string, of func(id string) *Session) {
 	}
 }
 
-// parseDump reads the sessions of the word dump, and below each of those that have some its ephemerals.
+// parseDump reads the sessions of the word dump, and below each of those that
+// have some its ephemerals.
 func parseDump(text string, of func(id string) *Session) {
 	_, owners, _ := strings.Cut(text, "Sessions with Ephemerals")
 	var s *Session
@@ -172,8 +179,8 @@ func parseDump(text string, of func(id string) *Session) {
 	}
 }
 
-// Sessions lists the sessions by id. Each server knows only its own connections,
-// so all of them are asked.
+// Sessions lists the sessions by id. Each server knows only its own
+// connections, so all of them are asked.
 func (m *Client) Sessions(ctx context.Context) ([]*Session, error) {
 	cons, errs := m.QueryAll(ctx, "cons")
 	sessions := map[string]*Session{}

@@ -16,8 +16,9 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// A quota on /a is two znodes: /zookeeper/quota/a/zookeeper_limits says what may be, zookeeper_stats what is. Servers keep the
-// latter up to date.
+// Root is where the quotas are. A quota on /a is two znodes below Root/a:
+// zookeeper_limits has the limits, and zookeeper_stats the usage, which the
+// servers maintain.
 const Root = "/zookeeper/quota"
 
 // Limits are the limits that a quota may have; -1 is none.
@@ -51,12 +52,15 @@ func ParseLimits(text string) map[string]int64 {
 	return q
 }
 
-// FormatLimits is what zookeeper_limits has, in the form that old servers read too.
+// FormatLimits returns the data of zookeeper_limits, in a form that old servers
+// also read.
 func FormatLimits(q map[string]int64) string {
-	return fmt.Sprintf("count=%d,bytes=%d=;byteHardLimit=%d;countHardLimit=%d", q["count"], q["bytes"], q["byteHardLimit"], q["countHardLimit"])
+	return fmt.Sprintf("count=%d,bytes=%d=;byteHardLimit=%d;countHardLimit=%d", q["count"], q["bytes"],
+		q["byteHardLimit"], q["countHardLimit"])
 }
 
-// Create makes the znodes of a quota, and those above them: all or nothing, since it may not be allowed.
+// Create creates the znodes of the quota at the path at, and their missing
+// parents. It uses one transaction, because an ACL may reject a part.
 func Create(ctx context.Context, c *tree.Client, at, limits string) error {
 	var ops []wire.Op
 	for i := len(Root) + 1; i <= len(at); i++ {
@@ -69,14 +73,17 @@ func Create(ctx context.Context, c *tree.Client, at, limits string) error {
 			ops = append(ops, wire.OpCreate(at[:i], nil, zk.Persistent))
 		}
 	}
-	ops = append(ops, wire.OpCreate(at+"/zookeeper_limits", []byte(limits), zk.Persistent), wire.OpCreate(at+"/zookeeper_stats", []byte("count=0,bytes=0"), zk.Persistent))
+	ops = append(ops, wire.OpCreate(at+"/zookeeper_limits", []byte(limits), zk.Persistent),
+		wire.OpCreate(at+"/zookeeper_stats", []byte("count=0,bytes=0"), zk.Persistent))
 	_, err := c.Txn(ctx, ops...)
 	return err
 }
 
-// Delete deletes the znodes of a quota, and those above them that nothing else needs.
+// Delete deletes the znodes of a quota, and those above them that nothing else
+// needs.
 func Delete(ctx context.Context, c *tree.Client, at string, version int32) error {
-	if _, err := c.Txn(ctx, wire.OpDelete(at+"/zookeeper_limits", version), wire.OpDelete(at+"/zookeeper_stats", zk.AnyVersion)); err != nil {
+	if _, err := c.Txn(ctx, wire.OpDelete(at+"/zookeeper_limits", version),
+		wire.OpDelete(at+"/zookeeper_stats", zk.AnyVersion)); err != nil {
 		return err
 	}
 	for ; at != Root; at = at[:strings.LastIndexByte(at, '/')] {
@@ -90,7 +97,8 @@ func Delete(ctx context.Context, c *tree.Client, at string, version int32) error
 	return nil
 }
 
-// checkNotNested refuses a quota above or below another: servers count for the innermost alone.
+// checkNotNested rejects a quota above or below another, because servers count
+// only for the innermost.
 func checkNotNested(ctx context.Context, c *tree.Client, at string) error {
 	for i := len(Root) + 1; i < len(at); i++ {
 		if at[i] != '/' {
@@ -108,7 +116,8 @@ func checkNotNested(ctx context.Context, c *tree.Client, at string) error {
 	}
 	for _, n := range names {
 		if n != "zookeeper_limits" && n != "zookeeper_stats" {
-			return exit.Usagef("something below %s has a quota already, and there is none within another", at[len(Root):])
+			return exit.Usagef("something below %s has a quota already, and there is none within another",
+				at[len(Root):])
 		}
 	}
 	return err
@@ -141,7 +150,8 @@ func Set(ctx context.Context, c *tree.Client, path string, given map[string]int6
 // Read returns the limits of the quota on path, and how much is used.
 func Read(ctx context.Context, c *tree.Client, path string) (limits, used map[string]int64, err error) {
 	at := Root + path
-	results, err := c.MultiRead(ctx, zk.ReadRequest{Path: at + "/zookeeper_limits"}, zk.ReadRequest{Path: at + "/zookeeper_stats"})
+	results, err := c.MultiRead(ctx, zk.ReadRequest{Path: at + "/zookeeper_limits"},
+		zk.ReadRequest{Path: at + "/zookeeper_stats"})
 	if err != nil {
 		return nil, nil, err
 	}

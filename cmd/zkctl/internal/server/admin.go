@@ -12,7 +12,8 @@ import (
 	"github.com/zk/zk/admin"
 )
 
-// adminAccess is what callers from this host may do, by the value of --admin-access.
+// adminAccess is what callers from this host may do, by the value of
+// --admin-access.
 var adminAccess = map[string]admin.Access{"read": admin.Read, "write": admin.Write, "operate": admin.Operate}
 
 // console serves a member's console, REST, metrics and health over HTTP.
@@ -22,7 +23,8 @@ type console struct {
 	ended  chan error
 }
 
-// openConsole listens for callers of HTTP: on loopback, if the address has no host.
+// openConsole listens for callers of HTTP: on loopback, if the address has no
+// host.
 func (f *Config) openConsole(s *instance, log *slog.Logger) (*console, error) {
 	addr := f.AdminAddr
 	if strings.HasPrefix(addr, ":") {
@@ -33,7 +35,9 @@ func (f *Config) openConsole(s *instance, log *slog.Logger) (*console, error) {
 		return nil, err
 	}
 	c := &console{listen: l, ended: make(chan error, 1), http: &http.Server{
-		Handler:           &admin.Handler{Member: s.member, ZooKeeper: s.server, Auth: admin.Local(adminAccess[f.AdminAccess])},
+		Handler: &admin.Handler{
+			Member: s.member, ZooKeeper: s.server, Auth: admin.Local(adminAccess[f.AdminAccess]),
+		},
 		ReadHeaderTimeout: 10 * time.Second,
 		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelWarn),
 	}}
@@ -41,7 +45,8 @@ func (f *Config) openConsole(s *instance, log *slog.Logger) (*console, error) {
 	return c, nil
 }
 
-// close cuts off everybody: whoever waits for changes would not end.
+// close does not shut down gracefully, because a request that watches for
+// changes never ends.
 func (c *console) close() {
 	c.http.Close()
 	<-c.ended

@@ -17,7 +17,7 @@ import (
 	"github.com/zk/zk/discover"
 )
 
-// Config say what zkctl serve runs.
+// Config holds the flags of zkctl serve. Errors name the flags.
 type Config struct {
 	ID, Dir                             string
 	PeerAddr, ClientAddr                string
@@ -61,18 +61,21 @@ func CheckAddr(s string) error {
 	return nil
 }
 
-// defaultClientHost puts loopback in the place of a missing host in --client-addr, as for members, and says so: who meant all
-// interfaces, which it once was, has to name them. It returns "" if there is a host.
+// defaultClientHost puts loopback in place of a missing host in --client-addr,
+// and returns a warning, or "" if there is a host. Such an address once meant
+// all interfaces, so the user has to learn how to ask for that.
 func (f *Config) defaultClientHost() string {
 	if !strings.HasPrefix(f.ClientAddr, ":") {
 		return ""
 	}
 	port := f.ClientAddr
 	f.ClientAddr = "127.0.0.1" + port
-	return fmt.Sprintf("--client-addr %s is %s, for this host alone: say 0.0.0.0%[1]s for all interfaces", port, f.ClientAddr)
+	return fmt.Sprintf("--client-addr %s is %s, for this host alone: say 0.0.0.0%[1]s for all interfaces", port,
+		f.ClientAddr)
 }
 
-// Check finds mistakes before anything is opened.
+// Check validates the flags, fills in defaults and reads the certificate files.
+// given reports whether the user has set a flag. Call it before Serve.
 func (f *Config) Check(given func(string) bool) error {
 	if err := CheckAddr(f.ClientAddr); err != nil {
 		return exit.Usagef("--client-addr: %w", err)
@@ -90,7 +93,10 @@ func (f *Config) Check(given func(string) bool) error {
 			return exit.Usagef("--peer-addr: %w", err)
 		}
 	}
-	for name, d := range map[string]*time.Duration{"tick": &f.Tick, "min-session-timeout": &f.MinTimeout, "max-session-timeout": &f.MaxTimeout, "container-check-interval": &f.ReapInterval} {
+	for name, d := range map[string]*time.Duration{
+		"tick": &f.Tick, "min-session-timeout": &f.MinTimeout, "max-session-timeout": &f.MaxTimeout,
+		"container-check-interval": &f.ReapInterval,
+	} {
 		if *d < 0 || *d == 0 && given(name) || *d > 0 && *d < time.Millisecond {
 			return exit.Usagef("--%s %v: it must be at least a millisecond", name, *d)
 		}
@@ -102,7 +108,8 @@ func (f *Config) Check(given func(string) bool) error {
 		f.MaxTimeout = max(20*f.Tick, f.MinTimeout)
 	}
 	if f.MinTimeout > f.MaxTimeout {
-		return exit.Usagef("--min-session-timeout %v is longer than --max-session-timeout %v", f.MinTimeout, f.MaxTimeout)
+		return exit.Usagef("--min-session-timeout %v is longer than --max-session-timeout %v", f.MinTimeout,
+			f.MaxTimeout)
 	}
 	if f.PerAddress < 0 {
 		return exit.Usagef("--max-connections-per-address %d: it must not be negative", f.PerAddress)

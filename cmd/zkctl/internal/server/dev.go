@@ -14,14 +14,15 @@ import (
 	"github.com/zk/zk/transport"
 )
 
-// openDevCluster opens a whole ensemble in this process. Its members are m1, m2, ..., each with its directory below --dir,
-// and its client port above that of --client-addr.
+// openDevCluster opens a whole ensemble in this process. Its members are m1,
+// m2, ..., each with its directory below --dir, and its client port above that
+// of --client-addr.
 func (f *Config) openDevCluster(ctx context.Context, log *slog.Logger) (list []*instance, err error) {
 	host, text, _ := net.SplitHostPort(f.ClientAddr)
 	port, _ := strconv.Atoi(text)
 	var transports []*transport.Transport
 	defer func() {
-		for _, t := range transports[len(list):] { // those of seats that were not opened
+		for _, t := range transports[len(list):] { // those that no member owns
 			t.Close()
 		}
 	}()
@@ -32,7 +33,8 @@ func (f *Config) openDevCluster(ctx context.Context, log *slog.Logger) (list []*
 			return list, err
 		}
 		transports = append(transports, t)
-		peers = append(peers, zk.Peer{ID: fmt.Sprintf("m%d", i+1), Addr: t.Addr(), Voter: f.Voters == 0 || i < f.Voters})
+		peers = append(peers,
+			zk.Peer{ID: fmt.Sprintf("m%d", i+1), Addr: t.Addr(), Voter: f.Voters == 0 || i < f.Voters})
 	}
 	for i, p := range peers {
 		cfg := zk.Config{ID: p.ID, Peers: peers, Transport: transports[i], Logger: log}

@@ -19,7 +19,7 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// instance is one member with its port.
+// instance is one member with its client port.
 type instance struct {
 	member *zk.Member
 	server *wire.Server
@@ -45,7 +45,8 @@ func (f *Config) open(ctx context.Context, cfg zk.Config, clientAddr string) (*i
 		return nil, err
 	}
 	s := &wire.Server{
-		Member: m, TLS: f.certs.ClientPortConfig(), OnePort: f.PlainToo, Words: f.Words, Tick: f.Tick, ReadOnly: f.ReadOnly, Reconfig: f.Reconfig, Logger: cfg.Logger,
+		Member: m, TLS: f.certs.ClientPortConfig(), OnePort: f.PlainToo, Words: f.Words, Tick: f.Tick,
+		ReadOnly: f.ReadOnly, Reconfig: f.Reconfig, Logger: cfg.Logger,
 		LocalSessions: f.LocalSessions, UpgradeLocalSessions: f.UpgradeLocalSessions,
 		Limits: wire.Limits{PerAddress: f.PerAddress},
 	}
@@ -69,7 +70,8 @@ func (f *Config) openInstances(ctx context.Context, log *slog.Logger) (list []*i
 	if f.DevCluster > 0 {
 		return f.openDevCluster(ctx, log)
 	}
-	cfg := zk.Config{ID: f.ID, Dir: f.Dir, Peers: f.peers, Join: f.Join, NonVoter: f.Observer, Zone: f.Zone, Logger: log}
+	cfg := zk.Config{ID: f.ID, Dir: f.Dir, Peers: f.peers, Join: f.Join, NonVoter: f.Observer, Zone: f.Zone,
+		Logger: log}
 	if f.Discover != "" {
 		cfg.Discover = discover.Names(f.Discover)
 	}
@@ -94,7 +96,8 @@ func (f *Config) openInstances(ctx context.Context, log *slog.Logger) (list []*i
 	return []*instance{s}, nil
 }
 
-// Serve runs the seats until ctx ends or a member stops by itself.
+// Serve runs the members until ctx is canceled or a member stops by itself. It
+// prints one line to out when they are ready, and logs to errOut.
 func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 	log := f.logger(errOut)
 	if advice := f.defaultClientHost(); advice != "" {
@@ -141,7 +144,7 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 	go func() {
 		for _, s := range list {
 			err := s.advertise(waiting)
-			if s.member.Err() != nil { // it has stopped by itself: then its port ends too, and says why
+			if s.member.Err() != nil { // the member has stopped, and its port reports why
 				return
 			}
 			if err != nil {
@@ -162,7 +165,8 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 			}
 			fmt.Fprintln(out, f.readyLine(list)+page)
 		case err := <-failed:
-			if running--; running > 0 && errors.Is(err, zk.ErrNotMember) { // of several in this process: it was removed
+			// A member of a dev cluster was removed.
+			if running--; running > 0 && errors.Is(err, zk.ErrNotMember) {
 				continue
 			}
 			return fmt.Errorf("the client port has ended: %w", err)
@@ -174,7 +178,8 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 	}
 }
 
-// advertise waits until the seat serves and tells the ensemble where, also if it was elsewhere before.
+// advertise waits until the instance is ready, and then publishes its client
+// address, which may have changed since the last start.
 func (s *instance) advertise(ctx context.Context) error {
 	if err := s.server.Ready(ctx); err != nil {
 		return err
@@ -190,7 +195,7 @@ func (s *instance) advertise(ctx context.Context) error {
 	return s.member.SetClientAddr(ctx, net.JoinHostPort(host, strconv.Itoa(addr.Port)))
 }
 
-// readyLine is the line that says that it serves.
+// readyLine returns the line that scripts wait for.
 func (f *Config) readyLine(list []*instance) string {
 	var clients []string
 	for _, s := range list {
@@ -206,10 +211,11 @@ func (f *Config) readyLine(list []*instance) string {
 	return line
 }
 
-// shutdownTimeout bounds the farewell to clients and to the ensemble.
+// shutdownTimeout bounds the graceful shutdown.
 const shutdownTimeout = 5 * time.Second
 
-// shutdown ends the ports and then the members, all at a time.
+// shutdown closes all client ports before any member, so that running requests
+// still find a quorum.
 func shutdown(list []*instance) error {
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()

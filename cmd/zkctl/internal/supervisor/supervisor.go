@@ -180,7 +180,8 @@ func enforceLease(tree *processTree, child *os.Process, current Lease, messages 
 				killAt = time.Now().Add(time.Until(o.Lease.Kill))
 				tree.track()
 				continue
-			case o.Signal == syscall.SIGTERM && exited != nil: // an interrupt reaches the child by itself
+			case o.Signal == syscall.SIGTERM && exited != nil:
+				// An interrupt reaches the child by itself.
 				tree.track()
 				child.Signal(o.Signal)
 			}

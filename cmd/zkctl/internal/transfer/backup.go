@@ -22,7 +22,7 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
-// Header is the first line of a backup, and footer the last: its sum is of all lines before it.
+// Header is the first line of a backup.
 type Header struct {
 	Backup int       `json:"backup"` // the version of the format
 	Root   string    `json:"root"`
@@ -30,6 +30,8 @@ type Header struct {
 	Time   time.Time `json:"time"`
 }
 
+// footer is the last line of a backup. Its checksum covers all lines before it,
+// so a truncated or edited file is rejected.
 type footer struct {
 	Znodes int    `json:"znodes"`
 	Sum    string `json:"sha256"`
@@ -37,7 +39,7 @@ type footer struct {
 
 const backupFormat = 1
 
-// Write writes the records, and around them what makes them a backup.
+// Write writes the records. For a backup it adds the header and the footer.
 func (p *Dump) Write(w io.Writer, backup bool) error {
 	sum := sha256.New()
 	out := bufio.NewWriter(io.MultiWriter(w, sum))
@@ -45,7 +47,8 @@ func (p *Dump) Write(w io.Writer, backup bool) error {
 	e.SetEscapeHTML(false)
 	list := p.sorted()
 	if backup {
-		if err := e.Encode(Header{backupFormat, p.root, p.c.LastZxid().String(), time.Now().UTC().Truncate(time.Second)}); err != nil {
+		h := Header{backupFormat, p.root, p.c.LastZxid().String(), time.Now().UTC().Truncate(time.Second)}
+		if err := e.Encode(h); err != nil {
 			return err
 		}
 	}
@@ -89,7 +92,7 @@ func ReadBackup(b []byte) (h Header, list []*Record, err error) {
 	return h, list, err
 }
 
-// Inspect is zk.Inspect, and knows the backups of zkctl too.
+// Inspect is zk.Inspect that also recognises the backups of zkctl.
 func Inspect(ctx context.Context, name string, stdin io.Reader) (in zk.Inspection, err error) {
 	if f, err := os.Open(name); err == nil {
 		begin := make([]byte, 2)
@@ -105,7 +108,8 @@ func Inspect(ctx context.Context, name string, stdin io.Reader) (in zk.Inspectio
 				return in, fmt.Errorf("%s: %w", name, err)
 			}
 			zxid, _ := strconv.ParseUint(h.Zxid, 0, 64)
-			in = zk.Inspection{Kind: "backup of " + h.Root, Format: h.Backup, Zxid: zk.Zxid(zxid), Time: h.Time, Znodes: len(list)}
+			in = zk.Inspection{Kind: "backup of " + h.Root, Format: h.Backup, Zxid: zk.Zxid(zxid), Time: h.Time,
+				Znodes: len(list)}
 			for _, r := range list {
 				data, _ := r.decodeData()
 				in.Bytes += int64(len(r.Path) + len(data))
@@ -116,7 +120,9 @@ func Inspect(ctx context.Context, name string, stdin io.Reader) (in zk.Inspectio
 	return zk.Inspect(ctx, name, nil)
 }
 
-// WriteFile writes a file whole or not at all. Only its owner may read it: it has what access control lists protect.
+// WriteFile writes a file atomically, and compresses it if its name ends in
+// .gz. Only its owner may read it, because it holds data that ACLs protect. The
+// name "-" means stdout.
 func WriteFile(name string, stdout io.Writer, write func(io.Writer) error) (err error) {
 	if name == "-" {
 		return write(stdout)
@@ -152,7 +158,8 @@ func WriteFile(name string, stdout io.Writer, write func(io.Writer) error) (err 
 	return os.Rename(f.Name(), name)
 }
 
-// ReadFile reads a file, or the standard input, and unpacks it.
+// ReadFile reads a file, or stdin for the name "-", and decompresses it if
+// needed.
 func ReadFile(name string, stdin io.Reader) (b []byte, err error) {
 	if name == "-" {
 		b, err = io.ReadAll(stdin)

@@ -18,34 +18,42 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 )
 
-// Dump is a subtree as it is at one moment, got by the means of ZooKeeper's clients: a watch tells what changes while all of it is
-// read, and that is read again until one request covers it.
+// Dump is a copy of a subtree at one moment. ZooKeeper's protocol has no
+// snapshot read, so a watch collects what changes during the read. Those znodes
+// are read again until a single request covers them all.
 type Dump struct {
 	report     Reporter
 	c          *tree.Client
 	root       string
-	mu         sync.Mutex // guards znodes, and what is shown of progress
+	mu         sync.Mutex // guards znodes, acls and the calls of Progress
 	znodes     map[string]*Record
 	Consistent bool // it is of one moment
 	noACL      bool // without access control lists
 	limiter    *tree.Limiter
 
-	// acls are the access control lists read before, if they are to be remembered: each takes a request of its own.
+	// acls are the access control lists read before, if they are to be
+	// remembered: each takes a request of its own.
 	acls map[string]cachedACL
 }
 
-// cachedACL is the access control list that a znode has as long as neither of the two numbers is another.
+// cachedACL is the ACL of a znode. It stays valid while the znode's czxid and
+// ACL version are the same, which saves a request.
 type cachedACL struct {
 	czxid   zk.Zxid
 	version int32
 	acl     []string
 }
 
-// errHidden is why a list is not copied: put back, it would lock everybody out.
-var errHidden = errors.New("its access control list is hidden: --auth must be who may administer it, or leave lists out with --no-acl")
+// errHidden rejects an ACL whose password hashes the server has masked.
+// Restoring it would lock every client out.
+var errHidden = errors.New("its access control list is hidden: --auth must be who may administer it, " +
+	"or leave lists out with --no-acl")
 
-// DumpTree reads a subtree without its ephemerals, and without /zookeeper. Each request may take --timeout.
-func DumpTree(ctx context.Context, c *tree.Client, root string, noACL bool, limit *tree.Limiter, report Reporter) (*Dump, error) {
+// DumpTree reads a subtree without its ephemerals and without /zookeeper. The
+// client's RequestTimeout bounds each request, not the whole.
+func DumpTree(
+	ctx context.Context, c *tree.Client, root string, noACL bool, limit *tree.Limiter, report Reporter,
+) (*Dump, error) {
 	p := &Dump{report: report, c: c, root: root, noACL: noACL, limiter: limit}
 	if !noACL {
 		p.acls = map[string]cachedACL{}
@@ -75,11 +83,13 @@ func (p *Dump) capture(ctx context.Context) error {
 	}
 }
 
-// maxUnthrottled is how many changed znodes are read at once without a rest.
+// maxUnthrottled is how many changed znodes are read again without the rate
+// limit.
 const maxUnthrottled = 1000
 
-// readConsistent reads everything, and what has changed meanwhile until all is of one moment. lost says why that cannot be known: then it is to be
-// called again.
+// readConsistent reads the subtree, and then what has changed, until the copy
+// is of one moment. If events were lost, it returns the reason as lost, and the
+// caller starts again.
 func (p *Dump) readConsistent(ctx context.Context, changes <-chan zk.Event) (lost, err error) {
 	defer func(was *tree.Limiter) { p.limiter = was }(p.limiter)
 	dirty, lost, err := collectDuring(changes, func() error { return p.readAll(ctx) })
@@ -94,7 +104,8 @@ func (p *Dump) readConsistent(ctx context.Context, changes <-chan zk.Event) (los
 		oneRequest := len(dirty) <= p.batchSize(maps.Keys(dirty))
 		var later map[string]bool
 		later, lost, err = collectDuring(changes, func() error { return p.read(ctx, slices.Collect(maps.Keys(dirty))) })
-		// One request has read all that had changed. If nothing else has changed by then, all is as it was at that moment.
+		// One request has read all that had changed. If nothing else has
+		// changed by then, all is as it was at that moment.
 		p.Consistent = oneRequest && lost == nil
 		for path := range later {
 			p.Consistent = p.Consistent && dirty[path]
@@ -102,13 +113,14 @@ func (p *Dump) readConsistent(ctx context.Context, changes <-chan zk.Event) (los
 		if len(dirty)+len(later) > maxUnthrottled {
 			clear(dirty)
 		}
-		maps.Copy(dirty, later) // beside those that keep changing, as long as one request can read them all
+		maps.Copy(dirty, later) // keep the busy znodes while one request can read them all
 	}
 	return lost, err
 }
 
-// collectDuring calls fn, and returns the paths of the events that come meanwhile, which may be more than the watch has room for. lost says
-// why these are not all.
+// collectDuring calls fn, and returns the paths of the events that arrive
+// meanwhile. It drains the watch concurrently, because its buffer may be too
+// small for them all. lost says why some may be missing.
 func collectDuring(events <-chan zk.Event, fn func() error) (paths map[string]bool, lost, err error) {
 	paths = map[string]bool{}
 	until, done := make(chan struct{}), make(chan error)
@@ -118,8 +130,9 @@ func collectDuring(events <-chan zk.Event, fn func() error) (paths map[string]bo
 	return paths, <-done, err
 }
 
-// collectEvents collects the paths of the events that have come, and of those that come until then, if that is not nil. They come before the
-// answers to what is asked later.
+// collectEvents adds the paths of the pending events to paths. If until is not
+// nil, it continues until that is closed. An event arrives before the response
+// to any later request, so none is missed after a read.
 func collectEvents(events <-chan zk.Event, paths map[string]bool, until <-chan struct{}) (lost error) {
 	for {
 		var ev zk.Event
@@ -141,14 +154,16 @@ func collectEvents(events <-chan zk.Event, paths map[string]bool, until <-chan s
 		case !ok || ev.Type == zk.EventSession:
 			return zk.ErrSessionExpired
 		case ev.Type == zk.EventOverflow:
-			lost = exit.WithCode(errors.New("the connection was lost, or too much changed, while the znodes were read: try again"), zk.ErrUnavailable)
+			lost = exit.WithCode(errors.New("the connection was lost, or too much changed, "+
+				"while the znodes were read: try again"), zk.ErrUnavailable)
 		default:
 			paths[ev.Path] = true
 		}
 	}
 }
 
-// readAll reads everything at root and below, each znode as it is when its turn comes.
+// readAll reads the root and everything below it. The result is not yet of one
+// moment.
 func (p *Dump) readAll(ctx context.Context) error {
 	p.znodes = map[string]*Record{}
 	paths, err := p.c.ListSubtreeLimited(ctx, p.root, p.limiter)
@@ -160,7 +175,9 @@ func (p *Dump) readAll(ctx context.Context) error {
 
 // read brings the records of paths up to date.
 func (p *Dump) read(ctx context.Context, paths []string) error {
-	paths = slices.DeleteFunc(paths, func(path string) bool { return path == "/zookeeper" || strings.HasPrefix(path, "/zookeeper/") })
+	paths = slices.DeleteFunc(paths, func(path string) bool {
+		return path == "/zookeeper" || strings.HasPrefix(path, "/zookeeper/")
+	})
 	slices.Sort(paths)
 	defer p.report.Progress("")
 	done := 0
@@ -177,7 +194,8 @@ func (p *Dump) read(ctx context.Context, paths []string) error {
 	})
 }
 
-// batchSize is how many of the znodes one request reads: all, where they were few and small before.
+// batchSize returns how many of the znodes one request reads. It is all of them
+// if they are few and were small, because only a single request is atomic.
 func (p *Dump) batchSize(paths iter.Seq[string]) int {
 	n, size := 0, 0
 	for path := range paths {
@@ -202,7 +220,8 @@ func (p *Dump) readBatch(ctx context.Context, batch []string) error {
 	list := func(i int) {
 		all.Go(func() {
 			acl, st, err := p.c.GetACL(ctx, batch[i])
-			if slices.ContainsFunc(acl, func(e zk.ACL) bool { return e.Scheme == "digest" && strings.HasSuffix(e.ID, ":x") }) {
+			masked := func(e zk.ACL) bool { return e.Scheme == "digest" && strings.HasSuffix(e.ID, ":x") }
+			if slices.ContainsFunc(acl, masked) {
 				err = &zk.Error{Op: "read", Path: batch[i], Code: zk.ErrNoAuth, Err: errHidden}
 			}
 			lists[i], errs[i] = cachedACL{st.Czxid, st.Aversion, tree.FormatACL(acl)}, err
@@ -227,7 +246,8 @@ func (p *Dump) readBatch(ctx context.Context, batch []string) error {
 		return err
 	}
 	for i, r := range results {
-		if r.Code == 0 && errs[i] == nil && !p.noACL && (!asked[i] || r.Stat.Czxid != lists[i].czxid || r.Stat.Aversion != lists[i].version) {
+		if r.Code == 0 && errs[i] == nil && !p.noACL &&
+			(!asked[i] || r.Stat.Czxid != lists[i].czxid || r.Stat.Aversion != lists[i].version) {
 			list(i)
 		}
 	}

@@ -15,13 +15,16 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// linger is for how long changes of a followed ensemble are collected before they are copied together.
+// linger is how long the follower collects changes, to copy them in one batch.
 const linger = 50 * time.Millisecond
 
-// SweepBatch is how many znodes are compared at a time after changes were missed: what changes then does not wait for all of them.
+// SweepBatch is how many znodes the follower compares at a time after it has
+// missed events. New changes are copied between two batches, and so do not wait
+// for the whole sweep.
 const SweepBatch = 2000
 
-// follow copies what changes until ctx ends, and then what was written by that time.
+// follow copies changes until ctx is canceled, and then all writes that the
+// source had acknowledged by that time.
 func (m *Migration) follow(ctx context.Context, f *follower) error {
 	for failing := (time.Time{}); ; {
 		pause, ended := linger, ctx.Err() != nil
@@ -34,14 +37,16 @@ func (m *Migration) follow(ctx context.Context, f *follower) error {
 			return nil
 		case err == nil:
 			failing = time.Time{}
-		case slices.Contains([]zk.Code{zk.ErrNoNode, zk.ErrNodeExists, zk.ErrNotEmpty}, code): // a copy's containers and overdue znodes go by themselves
+		case slices.Contains([]zk.Code{zk.ErrNoNode, zk.ErrNodeExists, zk.ErrNotEmpty}, code):
+			// The destination reaps containers and TTL znodes by itself.
 			if failing.IsZero() {
 				failing = time.Now()
 			}
 			if time.Since(failing) > m.to.RequestTimeout {
 				return err
 			}
-		case slices.Contains([]zk.Code{zk.ErrUnavailable, zk.ErrTimeout, zk.ErrSessionExpired}, code) && !ended: // it may take long until servers are back
+		case slices.Contains([]zk.Code{zk.ErrUnavailable, zk.ErrTimeout, zk.ErrSessionExpired}, code) && !ended:
+			// An outage may be long, so there is no deadline.
 			if pause = time.Second; failing.IsZero() {
 				failing = time.Now()
 				m.Report.Notef("%v; trying again", err)
@@ -60,16 +65,17 @@ func (m *Migration) follow(ctx context.Context, f *follower) error {
 	}
 }
 
-// follower copies changes.
+// follower tracks what has changed at the source and is not yet copied.
 type follower struct {
 	m         *Migration
 	w         *wire.Watch     // nil if its session is over
 	dirty     map[string]bool // what has changed there and is not copied yet
-	unchecked []string        // what may have changed besides
-	missed    bool            // left is to be made anew
+	unchecked []string        // what the sweep has yet to compare
+	missed    bool            // events were lost: unchecked must be listed again
 }
 
-// noteLoss notes that events may be missing, and why. The error is that of a session that is over.
+// noteLoss schedules a sweep if why is not nil. It returns why only if the
+// session has expired, since the watch must then be set again.
 func (f *follower) noteLoss(why error) error {
 	if why == nil {
 		return nil
@@ -81,7 +87,8 @@ func (f *follower) noteLoss(why error) error {
 	return why
 }
 
-// copyChanges copies what has changed, and some, or all, of what may have.
+// copyChanges copies the changed znodes, and one batch of the sweep. With all
+// it first syncs with the source's leader, and finishes the sweep.
 func (f *follower) copyChanges(ctx context.Context, all bool) error {
 	m := f.m
 	if f.w == nil || m.to.Err() != nil {
@@ -129,7 +136,9 @@ func (f *follower) copyChanges(ctx context.Context, all bool) error {
 	}
 }
 
-// listCandidates lists what there is, and before that, from the leaves up, what there was.
+// listCandidates lists the paths that a sweep compares. Those that the source
+// has deleted come first, children before parents, so that each deletion
+// succeeds.
 func (m *Migration) listCandidates(ctx context.Context) ([]string, error) {
 	paths, err := m.from.ListSubtree(ctx, m.Root)
 	if err != nil && !errors.Is(err, zk.ErrNoNode) {
@@ -139,10 +148,11 @@ func (m *Migration) listCandidates(ctx context.Context) ([]string, error) {
 	for _, path := range paths {
 		delete(gone, path)
 	}
-	return append(slices.SortedFunc(maps.Keys(gone), func(a, b string) int { return tree.Compare(b, a) }), paths...), nil
+	deleted := slices.SortedFunc(maps.Keys(gone), func(a, b string) int { return tree.Compare(b, a) })
+	return append(deleted, paths...), nil
 }
 
-// catchUp copies some paths.
+// catchUp makes the given paths at the destination equal to the source.
 func (m *Migration) catchUp(ctx context.Context, dirty map[string]bool) error {
 	if len(dirty) == 0 {
 		return nil

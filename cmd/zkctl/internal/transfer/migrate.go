@@ -41,7 +41,7 @@ type Migration struct {
 	Report      Reporter
 	Out         io.Writer                   // receives the differences
 	Confirm     func(question string) error // is asked before data is overwritten
-	OnInterrupt func()                      // is called when following stops and the last changes are copied
+	OnInterrupt func()                      // is called when following stops
 
 	from, to             *tree.Client
 	fromQuotas, toQuotas quotas
@@ -69,7 +69,7 @@ func (m *Migration) target() Target { return Target{m.to, m.Report} }
 
 func samePath(path string) string { return path }
 
-// connect opens a session with each of the two ensembles, unless there is a live one, and reaches their quotas.
+// connect opens the sessions that are missing or have expired.
 func (m *Migration) connect(ctx context.Context) error {
 	c, err := m.Dialer.Session(ctx)
 	if err != nil {
@@ -102,7 +102,8 @@ func (m *Migration) close() {
 	}
 }
 
-// copyTree copies, and follows if asked to.
+// copyTree copies the znodes, follows if asked to, copies the quotas, and
+// verifies the result.
 func (m *Migration) copyTree(ctx context.Context) error {
 	f := &follower{m: m}
 	var limits *Plan
@@ -142,19 +143,21 @@ func (m *Migration) copyTree(ctx context.Context) error {
 		if err := m.follow(ctx, f); err != nil {
 			return err
 		}
-		ctx, m.followed, m.Limiter = context.WithoutCancel(ctx), true, nil // those who write wait for the end
+		// Writers are waiting for the cutover.
+		ctx, m.followed, m.Limiter = context.WithoutCancel(ctx), true, nil
 		if limits, err = m.planQuotas(ctx); err != nil {
 			return err
 		}
 	}
-	// They are last, since they might refuse what comes in another order than it came there.
+	// Quotas come last: they could reject writes that arrive in another order
+	// than at the source.
 	if err := (Target{m.toQuotas.c, m.Report}).Apply(ctx, limits); err != nil {
 		return fmt.Errorf("quotas: %w", err)
 	}
 	return m.verify(ctx, true)
 }
 
-// planQuotas is what has to be done to the quotas of the copy.
+// planQuotas plans the changes to the destination's quotas.
 func (m *Migration) planQuotas(ctx context.Context) (*Plan, error) {
 	want := m.Limits
 	if m.from != nil {
@@ -170,7 +173,8 @@ func (m *Migration) planQuotas(ctx context.Context) (*Plan, error) {
 	return m.toQuotas.plan(have, want, m.Prune), nil
 }
 
-// planCopy is what has to be done to the copy. Who follows need not wait for a moment at which nothing changes there.
+// planCopy plans the changes to the destination's znodes. A follower needs no
+// consistent dump, because its watch reports what changes meanwhile.
 func (m *Migration) planCopy(ctx context.Context, following bool) (*Plan, error) {
 	list := m.Records
 	if m.from != nil {
@@ -193,11 +197,12 @@ func (m *Migration) planCopy(ctx context.Context, following bool) (*Plan, error)
 	return m.target().plan(ctx, m.Root, list, samePath, m.Prune)
 }
 
-// verify compares the two subtrees, and prints what would make them the same. At the end of a migration sequential znodes get the
-// numbers that those have left which came and went meanwhile.
+// verify compares both sides, and prints the changes that are missing. After a
+// migration it also advances the sequence counters, which znodes that were
+// created and deleted meanwhile have raised at the source.
 func (m *Migration) verify(ctx context.Context, migrated bool) error {
 	todo, err := m.planCopy(ctx, false)
-	if err == nil && m.followed && len(todo.changes) > 0 { // no watch tells of access control lists
+	if err == nil && m.followed && len(todo.changes) > 0 { // watches do not report ACL changes
 		if err = m.target().Apply(ctx, todo); err == nil {
 			todo, err = m.planCopy(ctx, false)
 		}
@@ -220,5 +225,6 @@ func (m *Migration) verify(ctx context.Context, migrated bool) error {
 	if _, err := io.WriteString(m.Out, todo.Text()); err != nil {
 		return err
 	}
-	return fmt.Errorf("%w: %d changes are missing, such as %s", exit.ErrDiffers, len(todo.changes), strings.TrimSpace(todo.changes[0].text))
+	return fmt.Errorf("%w: %d changes are missing, such as %s", exit.ErrDiffers, len(todo.changes),
+		strings.TrimSpace(todo.changes[0].text))
 }

@@ -24,17 +24,17 @@ type Target struct {
 	Report Reporter
 }
 
-// Plan is what has to be done to a tree until it is as records say.
+// Plan is the list of changes that make a tree equal to a list of records.
 type Plan struct {
 	changes    []change
-	overwrites int              // steps by which something that is there is lost
+	overwrites int              // changes that destroy existing data
 	counts     map[string]int64 // by path, the least number that the next sequential child may have
 }
 
 // change is one step.
 type change struct {
 	op   wire.Op
-	run  func(context.Context) error // instead of op, what no transaction can do with others
+	run  func(context.Context) error // replaces op for a change that cannot be in a transaction
 	text string
 	size int
 }
@@ -46,7 +46,7 @@ func (p *Plan) add(size int, text string, op wire.Op) {
 // Len returns the number of changes.
 func (p *Plan) Len() int { return len(p.changes) }
 
-// Text lists the steps, one a line.
+// Text lists the changes, one a line.
 func (p *Plan) Text() string {
 	var b strings.Builder
 	for _, c := range p.changes {
@@ -55,10 +55,14 @@ func (p *Plan) Text() string {
 	return b.String()
 }
 
-// plan compares the records, each at its place, with the tree. With prune, what else is below root is to go.
-func (t Target) plan(ctx context.Context, root string, list []*Record, place func(string) string, prune bool) (*Plan, error) {
+// plan compares the tree with the records, whose paths place translates. With
+// prune it also plans to delete the other znodes below root.
+func (t Target) plan(
+	ctx context.Context, root string, list []*Record, place func(string) string, prune bool,
+) (*Plan, error) {
 	p := &Plan{counts: map[string]int64{}}
-	there := &Dump{report: t.Report, c: t.C, noACL: !slices.ContainsFunc(list, func(r *Record) bool { return len(r.ACL) > 0 }), znodes: map[string]*Record{}}
+	hasACLs := slices.ContainsFunc(list, func(r *Record) bool { return len(r.ACL) > 0 })
+	there := &Dump{report: t.Report, c: t.C, noACL: !hasACLs, znodes: map[string]*Record{}}
 	wanted, above := map[string]bool{}, map[string]bool{}
 	for _, r := range list {
 		wanted[place(r.Path)] = true
@@ -121,7 +125,8 @@ func (t Target) plan(ctx context.Context, root string, list []*Record, place fun
 		if err != nil && !errors.Is(err, zk.ErrNoNode) {
 			return nil, err
 		}
-		if err := t.planDeletes(ctx, p, slices.DeleteFunc(now, func(path string) bool { return wanted[path] })); err != nil {
+		unwanted := slices.DeleteFunc(now, func(path string) bool { return wanted[path] })
+		if err := t.planDeletes(ctx, p, unwanted); err != nil {
 			return nil, err
 		}
 	}
@@ -129,7 +134,8 @@ func (t Target) plan(ctx context.Context, root string, list []*Record, place fun
 	return p, nil
 }
 
-// planDeletes adds the deletion of those paths that are there, ephemeral znodes not among them.
+// planDeletes plans to delete those paths that exist. It keeps ephemeral
+// znodes, which belong to live sessions.
 func (t Target) planDeletes(ctx context.Context, p *Plan, paths []string) error {
 	there := &Dump{report: t.Report, c: t.C, noACL: true, znodes: map[string]*Record{}}
 	if err := there.read(ctx, paths); err != nil {
@@ -144,7 +150,8 @@ func (t Target) planDeletes(ctx context.Context, p *Plan, paths []string) error 
 	return nil
 }
 
-// ConfirmOverwrites asks before anything that is there is changed or deleted, unless yes was said.
+// ConfirmOverwrites calls confirm if the plans would change or delete existing
+// data.
 func ConfirmOverwrites(confirm func(question string) error, plans ...*Plan) error {
 	changes, overwrites := 0, 0
 	for _, p := range plans {
@@ -157,7 +164,7 @@ func ConfirmOverwrites(confirm func(question string) error, plans ...*Plan) erro
 	return confirm(fmt.Sprintf("%d changes, of which %d change or delete what is there. Go on?", changes, overwrites))
 }
 
-// Apply makes the changes, in as few transactions as there can be.
+// Apply makes the changes, in as few transactions as their size allows.
 func (t Target) Apply(ctx context.Context, p *Plan) error {
 	defer t.Report.Progress("")
 	for done := 0; done < len(p.changes); {
@@ -188,8 +195,9 @@ func (t Target) Apply(ctx context.Context, p *Plan) error {
 	return t.advanceSequences(ctx, p.counts)
 }
 
-// advanceSequences makes sure that the next sequential children come after those that were ever there. Their number is how many children a
-// znode ever had, so some are created and deleted at once.
+// advanceSequences ensures that no sequence number is used twice. A server
+// takes it from the count of children that a znode ever had, which no request
+// can set. So this creates and deletes children until the count is high enough.
 func (t Target) advanceSequences(ctx context.Context, counts map[string]int64) error {
 	for some := range slices.Chunk(slices.Sorted(maps.Keys(counts)), tree.DataBatch) {
 		missing := make([]int64, len(some))
@@ -238,7 +246,7 @@ func (t Target) advanceSequences(ctx context.Context, counts map[string]int64) e
 	return nil
 }
 
-// skipOps creates and deletes as many children of a znode.
+// skipOps returns operations that create and delete a child so many times.
 func skipOps(path string, children int64) (ops []wire.Op) {
 	child := strings.TrimSuffix(path, "/") + "/zkctl-" + tree.UUID()
 	for range children {
@@ -247,12 +255,15 @@ func skipOps(path string, children int64) (ops []wire.Op) {
 	return ops
 }
 
-// skipNumbers does so for any number of them.
+// skipNumbers skips so many sequence numbers below path, in batches.
 func (t Target) skipNumbers(ctx context.Context, path string, children int64) error {
 	defer t.Report.Progress("")
 	for children > 0 {
 		n := min(children, tree.TxnBatch/2)
-		if err := t.C.WithTimeout(ctx, func(ctx context.Context) error { _, err := t.C.Txn(ctx, skipOps(path, n)...); return err }); err != nil {
+		if err := t.C.WithTimeout(ctx, func(ctx context.Context) error {
+			_, err := t.C.Txn(ctx, skipOps(path, n)...)
+			return err
+		}); err != nil {
 			return err
 		}
 		children -= n

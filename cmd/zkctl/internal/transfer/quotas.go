@@ -16,13 +16,15 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 )
 
-// quotas are all that an ensemble has, which are outside of a chroot.
+// quotas gives access to the quotas of an ensemble. They are outside any
+// chroot, so they may need a session of their own.
 type quotas struct {
 	c  *tree.Client
 	at string // where those are that clients with the chroot would look for in quotaRoot
 }
 
-// openQuotas reaches the quotas of the ensemble that c has a session with.
+// openQuotas uses c if servers has no chroot, and otherwise opens a session
+// without it.
 func (m *Migration) openQuotas(ctx context.Context, c *tree.Client, servers string, auth []string) (quotas, error) {
 	hosts, chroot, _ := strings.Cut(servers, "/")
 	if chroot = strings.TrimSuffix(chroot, "/"); chroot == "" {
@@ -44,7 +46,10 @@ func (q quotas) read(ctx context.Context, root string) (map[string]string, error
 	paths = slices.DeleteFunc(paths, func(path string) bool { return !strings.HasSuffix(path, "/zookeeper_limits") })
 	for batch := range slices.Chunk(paths, tree.DataBatch) {
 		var results []zk.ReadResult
-		err := q.c.WithTimeout(ctx, func(ctx context.Context) (err error) { results, err = q.c.ReadData(ctx, batch); return err })
+		err := q.c.WithTimeout(ctx, func(ctx context.Context) (err error) {
+			results, err = q.c.ReadData(ctx, batch)
+			return err
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -61,14 +66,18 @@ func (q quotas) read(ctx context.Context, root string) (map[string]string, error
 	return limits, nil
 }
 
-// plan is what has to be done until the limits are those wanted. With prune, others are to go.
+// plan returns the changes that turn the limits have into want. With prune it
+// also deletes the other quotas.
 func (q quotas) plan(have, want map[string]string, prune bool) *Plan {
 	p := &Plan{}
 	add := func(path, text string, fn func(ctx context.Context, at string) error) {
 		if _, there := have[path]; there {
 			p.overwrites++
 		}
-		p.changes = append(p.changes, change{text: text + " " + cmp.Or(path, "/"), run: func(ctx context.Context) error { return fn(ctx, q.at+path) }})
+		p.changes = append(p.changes,
+			change{text: text + " " + cmp.Or(path, "/"), run: func(ctx context.Context) error {
+				return fn(ctx, q.at+path)
+			}})
 	}
 	for _, path := range slices.Sorted(maps.Keys(want)) {
 		limits := want[path]
@@ -91,7 +100,9 @@ func (q quotas) plan(have, want map[string]string, prune bool) *Plan {
 	}
 	for _, path := range slices.Sorted(maps.Keys(have)) {
 		if _, wanted := want[path]; prune && !wanted {
-			add(path, "delquota", func(ctx context.Context, at string) error { return quota.Delete(ctx, q.c, at, zk.AnyVersion) })
+			add(path, "delquota", func(ctx context.Context, at string) error {
+				return quota.Delete(ctx, q.c, at, zk.AnyVersion)
+			})
 		}
 	}
 	return p

@@ -18,14 +18,14 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// Record is a znode in a backup or an export: one JSON object a line.
+// Record is a znode in a backup or an export, which has one JSON object a line.
 type Record struct {
 	Path     string   `json:"path"`
 	Data     *string  `json:"data"`               // null is null, not empty
 	Encoding string   `json:"encoding,omitempty"` // base64 where the data is not text
-	ACL      []string `json:"acl,omitempty"`      // left out where it is not known: it stays as it is then
+	ACL      []string `json:"acl,omitempty"`      // if omitted, an existing ACL stays
 
-	// How long it lasts, for a znode that is to be created. Servers do not tell that of theirs.
+	// These apply when the znode is created. Servers do not report them.
 	Container bool   `json:"container,omitempty"`
 	TTL       string `json:"ttl,omitempty"`
 
@@ -97,8 +97,8 @@ func (r *Record) parseACL() ([]zk.ACL, error) {
 	return acl, nil
 }
 
-// ReadRecords reads JSON objects, one after the other or in an array, as people write them. The first and last line of a backup are
-// passed over.
+// ReadRecords reads JSON objects, one after the other or in an array. It skips
+// the header and footer of a backup, so that an edited backup can be imported.
 func ReadRecords(b []byte) (list []*Record, err error) {
 	d := json.NewDecoder(bytes.NewReader(b))
 	at := func() int { // the line in which the next one begins

@@ -23,26 +23,28 @@ type Client struct {
 	Legacy         bool          // the server may know only the requests of ZooKeeper 3.4
 }
 
-// WithTimeout gives one request of a long command --timeout.
+// WithTimeout runs one request of a long command under RequestTimeout.
 func (c *Client) WithTimeout(ctx context.Context, fn func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, c.RequestTimeout)
 	defer cancel()
 	return fn(ctx)
 }
 
-// DataBatch is how many znodes one request reads: with 1 MiB each the answer is still one that the client takes.
+// DataBatch is how many znodes one request reads. With 1 MiB in each, the
+// response still fits the client's limit.
 const DataBatch = 32
 
 // childrenBatch is how many lists of children one request asks for.
 const childrenBatch = 128
 
-// TxnBatch is how many znodes one transaction deletes, or changes.
+// TxnBatch is how many znodes one transaction deletes or changes.
 const TxnBatch = 500
 
-// maxInflight is how many such requests are under way: a tree of many znodes does not wait for each answer.
+// maxInflight is how many requests run concurrently, so that a large tree does
+// not cost one round trip for each batch.
 const maxInflight = 16
 
-// ForEachBatch calls fn for parts of a list, several at the same time, until one fails.
+// ForEachBatch calls fn concurrently for batches of list, until a call fails.
 func ForEachBatch[T any](list []T, size int, fn func(part []T) error) error {
 	parts := make(chan []T)
 	var workers sync.WaitGroup
@@ -66,13 +68,13 @@ func ForEachBatch[T any](list []T, size int, fn func(part []T) error) error {
 	return cmp.Or(errs[:]...)
 }
 
-// ListSubtree lists root and everything below it, parents before their children, directories in byte order. What goes
-// meanwhile may or may not be in it.
+// ListSubtree lists root and everything below it, in the order of Compare. A
+// znode that is deleted meanwhile may or may not be listed.
 func (c *Client) ListSubtree(ctx context.Context, root string) ([]string, error) {
 	return c.ListSubtreeLimited(ctx, root, nil)
 }
 
-// ListSubtreeLimited is subtree at a pace.
+// ListSubtreeLimited is ListSubtree under a rate limit.
 func (c *Client) ListSubtreeLimited(ctx context.Context, root string, limit *Limiter) ([]string, error) {
 	if _, ok, err := c.Exists(ctx, root); err != nil {
 		return nil, err
@@ -92,7 +94,10 @@ func (c *Client) ListSubtreeLimited(ctx context.Context, root string, limit *Lim
 				return err
 			}
 			var results []zk.ReadResult
-			err := c.WithTimeout(ctx, func(ctx context.Context) (err error) { results, err = c.readChildren(ctx, batch); return err })
+			err := c.WithTimeout(ctx, func(ctx context.Context) (err error) {
+				results, err = c.readChildren(ctx, batch)
+				return err
+			})
 			mu.Lock()
 			defer mu.Unlock()
 			for i, r := range results {
@@ -117,7 +122,8 @@ func (c *Client) ListSubtreeLimited(ctx context.Context, root string, limit *Lim
 	return paths, nil
 }
 
-// readChildren lists the children of each path: in one request, where the server can.
+// readChildren lists the children of each path: in one request, where the
+// server can.
 func (c *Client) readChildren(ctx context.Context, paths []string) ([]zk.ReadResult, error) {
 	if !c.Legacy {
 		reads := make([]zk.ReadRequest, len(paths))
@@ -177,8 +183,9 @@ func CreateParents(ctx context.Context, c *Client, path string) error {
 	return nil
 }
 
-// DeleteAll deletes the paths, children before their parents. Where somebody else changes the tree meanwhile it looks
-// again, a few times.
+// DeleteAll deletes the paths that ListSubtree has returned, in transactions of
+// size znodes. If another client changes the subtree meanwhile, it lists it
+// again, up to ten times.
 func (c *Client) DeleteAll(ctx context.Context, paths []string, size int) error {
 	root := paths[0]
 	for try := 0; ; try++ {

@@ -10,20 +10,24 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
-// DefaultRate is how many znodes a second a command reads that goes through a whole tree, while others write to it: on two cores, where
-// the servers and zkctl have to share them, that costs the writers less than a twentieth (BenchmarkOperating).
+// DefaultRate is how many znodes a second a command reads of a whole tree. On
+// two cores that the servers and zkctl share, it costs writers less than 5%
+// (BenchmarkOperating).
 const DefaultRate = 3000
 
-// What else costs servers and zkctl as much as to read a znode and its access control list.
+// So many listed names, or bytes of data, cost as much as reading one znode
+// with its ACL.
 const (
 	namesPerZnode = 8
 	BytesPerZnode = 2048
 )
 
-// burstInterval is how often a command reads some znodes and then rests. To wake it and a server up for a few costs more than to read them.
+// burstInterval is how often a reader sends a burst of requests. Waking zkctl
+// and the server for a few znodes costs more than reading them.
 const burstInterval = 100 * time.Millisecond
 
-// Limiter spreads what is read over time. nil does not.
+// Limiter spreads the reads of several goroutines over time. A nil Limiter sets
+// no limit.
 type Limiter struct {
 	perZnode time.Duration // for one znode
 	mu       sync.Mutex
@@ -31,7 +35,7 @@ type Limiter struct {
 	spent    time.Duration // for what was read since then
 }
 
-// Wait returns when it is the turn of so many znodes more.
+// Wait blocks until the caller may read so many znodes.
 func (p *Limiter) Wait(ctx context.Context, znodes int) error {
 	if p == nil {
 		return nil
@@ -46,15 +50,15 @@ func (p *Limiter) Wait(ctx context.Context, znodes int) error {
 	}
 }
 
-// Reserve makes others wait for as long as so many znodes take, and returns when their turn is: at the last beat before the time of what
-// came first is over.
+// Reserve charges so many znodes to the limit, and returns when they may be
+// read: at the start of the burst in which the earlier reservations end.
 func (p *Limiter) Reserve(znodes int) (turn time.Time) {
 	if p == nil {
 		return turn
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if now := time.Now(); now.Sub(p.began) > p.spent { // nobody has asked for a while
+	if now := time.Now(); now.Sub(p.began) > p.spent { // an idle time earns no credit
 		p.began, p.spent = now, 0
 	}
 	turn = p.began.Add(p.spent.Truncate(burstInterval))
@@ -62,7 +66,8 @@ func (p *Limiter) Reserve(znodes int) (turn time.Time) {
 	return turn
 }
 
-// Allowance is how many of some znodes can be read in a time, at least one.
+// Allowance returns how many of some znodes may be read within d. It is at
+// least one, so that the caller makes progress.
 func (p *Limiter) Allowance(d time.Duration, some int) int {
 	if p == nil {
 		return some

@@ -10,15 +10,16 @@ import (
 	"strings"
 )
 
-// Within tells whether path is root or below it.
+// Within reports whether path is root or below it.
 func Within(path, root string) bool {
 	return path == root || root == "/" || strings.HasPrefix(path, root+"/")
 }
 
-// Parent is the path above, "" of the root and of what is in it.
+// Parent returns the parent's path. It is "" for the root and its children.
 func Parent(path string) string { return path[:max(strings.LastIndexByte(path, '/'), 0)] }
 
-// Compare orders by segments: the separator comes before everything a name may have in it.
+// Compare orders paths by segments, so that a subtree directly follows its
+// root.
 func Compare(a, b string) int {
 	for i := range min(len(a), len(b)) {
 		switch {
@@ -34,7 +35,7 @@ func Compare(a, b string) int {
 	return cmp.Compare(len(a), len(b))
 }
 
-// Sequence is the number at the end of a sequential znode's name, -1 if there is none.
+// Sequence returns the number that ends a sequential znode's name, or -1.
 func Sequence(path string) int64 {
 	name := path[strings.LastIndexByte(path, '/')+1:]
 	digits := name[len(strings.TrimRight(name, "0123456789")):]
@@ -45,6 +46,7 @@ func Sequence(path string) int64 {
 	return n
 }
 
+// UUID returns a random UUID, in the form that Curator puts into names.
 func UUID() string {
 	var b [16]byte
 	rand.Read(b[:])

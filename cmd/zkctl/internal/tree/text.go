@@ -12,7 +12,7 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
-// FormatACL is the list as an argument would say it.
+// FormatACL returns the entries as scheme:id:perms, which ParseACLEntry reads.
 func FormatACL(acl []zk.ACL) (list []string) {
 	for _, e := range acl {
 		list = append(list, fmt.Sprintf("%s:%s:%v", e.Scheme, e.ID, e.Perm))
@@ -33,6 +33,7 @@ func ParseACL(text string) ([]zk.ACL, error) {
 	return acl, nil
 }
 
+// ParseACLEntry reads one scheme:id:perms.
 func ParseACLEntry(text string) (e zk.ACL, err error) {
 	scheme, rest, _ := strings.Cut(text, ":")
 	colon := strings.LastIndexByte(rest, ':')
@@ -41,7 +42,9 @@ func ParseACLEntry(text string) (e zk.ACL, err error) {
 	}
 	e = zk.ACL{Scheme: scheme, ID: rest[:colon]}
 	for _, letter := range rest[colon+1:] {
-		p, ok := map[rune]zk.Perm{'c': zk.PermCreate, 'd': zk.PermDelete, 'r': zk.PermRead, 'w': zk.PermWrite, 'a': zk.PermAdmin}[letter]
+		p, ok := map[rune]zk.Perm{
+			'c': zk.PermCreate, 'd': zk.PermDelete, 'r': zk.PermRead, 'w': zk.PermWrite, 'a': zk.PermAdmin,
+		}[letter]
 		if !ok {
 			return e, exit.Usagef("ACL %q: permissions are the letters c, d, r, w and a", text)
 		}
@@ -50,7 +53,8 @@ func ParseACLEntry(text string) (e zk.ACL, err error) {
 	return e, nil
 }
 
-// ParseTTL reads a duration, or milliseconds, as ZooKeeper's own command line tool has them.
+// ParseTTL reads a duration, or milliseconds, as ZooKeeper's own command line
+// tool has them.
 func ParseTTL(text string) (time.Duration, error) {
 	if ms, err := strconv.ParseInt(text, 10, 32); err == nil {
 		return time.Duration(ms) * time.Millisecond, nil

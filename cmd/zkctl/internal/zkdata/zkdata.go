@@ -26,10 +26,12 @@ import (
 	"github.com/zk/zk/internal/jute"
 )
 
-// What a ZooKeeper server has stored is read as the server itself does when it starts: the newest snapshot, and then the log from
-// there on. A snapshot is written while others write, so it has some of what follows in the log already, and not all of it.
+// What a ZooKeeper server has stored is read as the server itself does when it
+// starts: the newest snapshot, and then the log from there on. A snapshot is
+// written while others write, so it has some of what follows in the log
+// already, and not all of it.
 
-// Tree is a tree out of the files of a server.
+// Tree is the data that a ZooKeeper server has stored.
 type Tree struct {
 	nodes map[string]*storedNode    // the root is ""
 	owned map[int64]map[string]bool // the ephemerals of each session
@@ -55,7 +57,8 @@ const (
 	ownerMarkBits  = 0xffff << 40 // a session's id has the time there
 )
 
-// lifetime tells how long a znode lasts.
+// lifetime decodes the owner field, in which ZooKeeper also marks containers
+// and times to live.
 func (n *storedNode) lifetime() (container, ephemeral bool, ttl time.Duration) {
 	switch {
 	case n.owner == 0:
@@ -89,7 +92,8 @@ func readHeader(j *jute.Decoder, magic string) error {
 	return j.Err()
 }
 
-// readSnapshot reads a snapshot and checks its checksum. What newer servers write behind that is not needed.
+// readSnapshot reads a snapshot and checks its checksum. What newer servers
+// write behind that is not needed.
 func readSnapshot(b []byte) (*Tree, error) {
 	j := jute.NewDecoder(b, errTruncated)
 	if err := readHeader(j, zkSnapshotMagic); err != nil {
@@ -157,7 +161,8 @@ func (t *Tree) remove(path string) {
 	}
 }
 
-// create makes a znode as the log says. Where it is there already, the snapshot was written after that, and may have a later state of it.
+// create applies a creation from the log. If the znode exists, the snapshot was
+// written later and may have newer data, which stays.
 func (t *Tree) create(path string, n *storedNode, creates int32) {
 	parent := t.nodes[tree.Parent(path)]
 	if parent == nil {
@@ -242,7 +247,8 @@ func (t *Tree) apply(kind int32, session int64, j *jute.Decoder) error {
 	return j.Err()
 }
 
-// applyMulti applies a transaction. One that was refused says so in its steps.
+// applyMulti applies a transaction. The log also has rejected ones, which
+// contain an error step and change nothing.
 func (t *Tree) applyMulti(session int64, j *jute.Decoder) error {
 	type step struct {
 		kind int32
@@ -270,8 +276,10 @@ func (t *Tree) applyMulti(session int64, j *jute.Decoder) error {
 	return j.Err()
 }
 
-// readLog applies what a file of the log has after t.zxid. The file is made larger before it is needed, so behind its last entry there are
-// zeros. An entry without its end was being written when the server stopped, and was told to nobody.
+// readLog applies the entries of a log file that follow t.zxid. The server
+// preallocates the file, so zeros follow the last entry. An entry without its
+// end mark was being written when the server stopped, and was never
+// acknowledged.
 func (t *Tree) readLog(b []byte) error {
 	j := jute.NewDecoder(b, errTruncated)
 	if len(b) == 0 { // made, and never written
@@ -300,7 +308,8 @@ func (t *Tree) readLog(b []byte) error {
 		if e.Err() == nil && zxid <= t.zxid {
 			continue
 		}
-		if epoch, last := zxid>>32, t.zxid>>32; e.Err() == nil && (epoch == last && zxid != t.zxid+1 || epoch > last && int32(zxid) > 1) {
+		if epoch, last := zxid>>32, t.zxid>>32; e.Err() == nil &&
+			(epoch == last && zxid != t.zxid+1 || epoch > last && int32(zxid) > 1) {
 			return fmt.Errorf("the entries between 0x%x and 0x%x are missing", t.zxid, zxid)
 		}
 		err := e.Err()
@@ -321,7 +330,8 @@ type storedFile struct {
 	zxid int64
 }
 
-// listFiles lists those of one kind in directories, or in their version-2, the oldest first.
+// listFiles lists the files of one kind in dirs or their version-2
+// subdirectories, oldest first.
 func listFiles(dirs []string, kind string) (list []storedFile, err error) {
 	for _, dir := range dirs {
 		if _, err := os.Stat(filepath.Join(dir, "version-2")); err == nil {
@@ -350,7 +360,8 @@ func (f storedFile) read() ([]byte, error) {
 	}
 	switch filepath.Ext(f.path) {
 	case ".snappy":
-		return nil, errors.New("it is compressed with snappy, which zkctl cannot read: start the server once without snapshot.compression.method, or migrate while it runs")
+		return nil, errors.New("it is compressed with snappy, which zkctl cannot read: " +
+			"start the server once without snapshot.compression.method, or migrate while it runs")
 	case ".gz":
 		z, err := gzip.NewReader(bytes.NewReader(b))
 		if err != nil {
@@ -361,7 +372,8 @@ func (f storedFile) read() ([]byte, error) {
 	return b, nil
 }
 
-// Load reads the tree of a ZooKeeper server that has stopped. A snapshot that is damaged is told of, and an older one taken.
+// Load reads the tree from a server's directories. If a snapshot is damaged, it
+// reports that and uses an older one, with more of the log.
 func Load(dirs []string, report transfer.Reporter) (*Tree, error) {
 	snapshots, err := listFiles(dirs, "snapshot")
 	if err != nil {
@@ -407,7 +419,8 @@ func Load(dirs []string, report transfer.Reporter) (*Tree, error) {
 	return t, nil
 }
 
-// Records are those at root and below, without ephemerals and /zookeeper.
+// Records returns the znodes at root and below, without ephemerals and
+// /zookeeper.
 func (t *Tree) Records(root string) (list []*transfer.Record, err error) {
 	for path, n := range t.nodes {
 		container, ephemeral, ttl := n.lifetime()
@@ -422,13 +435,15 @@ func (t *Tree) Records(root string) (list []*transfer.Record, err error) {
 		list = append(list, r)
 	}
 	if len(list) == 0 {
-		return nil, &zk.Error{Op: "migrate", Path: root, Code: zk.ErrNoNode, Err: errors.New("the files have nothing there")}
+		return nil, &zk.Error{
+			Op: "migrate", Path: root, Code: zk.ErrNoNode, Err: errors.New("the files have nothing there"),
+		}
 	}
 	slices.SortFunc(list, func(a, b *transfer.Record) int { return tree.Compare(a.Path, b.Path) })
 	return list, nil
 }
 
-// Limits are those of the quotas at root and below, by the path that they are about.
+// Limits returns the quotas at root and below, by the path that they limit.
 func (t *Tree) Limits(root string) map[string]string {
 	limits := map[string]string{}
 	for at, n := range t.nodes {

@@ -32,21 +32,25 @@ func NewAuthority(t TB) *Authority {
 	return a
 }
 
-// Issue writes a certificate for a name, and its key, and returns the files. The first is the authority's own.
+// Issue writes a certificate for a name, and its key, and returns the files.
+// The first is the authority's own.
 func (a *Authority) Issue(name string) (cert, key string) {
 	a.t.Helper()
 	return a.IssueFor(name, time.Hour)
 }
 
-// IssueFor does so with the time that is left to the certificate, which began an hour ago.
+// IssueFor does so with the time that is left to the certificate, which began
+// an hour ago.
 func (a *Authority) IssueFor(name string, left time.Duration) (cert, key string) {
 	a.t.Helper()
 	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	a.must(err)
 	c := &x509.Certificate{
-		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name}, DNSNames: []string{name, "localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name},
+		DNSNames: []string{name, "localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(left),
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+		KeyUsage:    x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
 	parent, signer := a.Cert, a.key
 	if parent == nil {

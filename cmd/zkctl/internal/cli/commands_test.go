@@ -21,12 +21,14 @@ import (
 
 // TestCommands runs every command once, and its refusals.
 func TestCommands(t *testing.T) {
+	t.Parallel()
 	_, addr := serve(t, "--super-digest", "super:"+digestOf("super:secret"))
 	testCommands(t, addr)
 }
 
 // TestCommandsZooKeeper does so with Apache ZooKeeper.
 func TestCommandsZooKeeper(t *testing.T) {
+	t.Parallel()
 	if err := zookeeper.Installed(); err != nil {
 		t.Skipf("SKIPPED: %v", err)
 	}
@@ -40,7 +42,7 @@ func TestCommandsZooKeeper(t *testing.T) {
 
 // testCommands checks what is printed, and where, and exit codes (CLI-3, CLI-4, CLI-7, CLI-8).
 func testCommands(t *testing.T, addr string) {
-	t.Setenv("ZK_SERVERS", addr)
+	useServers(t, addr)
 	file := filepath.Join(t.TempDir(), "data")
 	must(t, os.WriteFile(file, []byte("from a file"), 0o600))
 	for _, step := range []struct {
@@ -197,8 +199,9 @@ func testCommands(t *testing.T, addr string) {
 
 // TestWatch prints changes as they come, and survives its server.
 func TestWatch(t *testing.T) {
+	t.Parallel()
 	_, addr := serve(t)
-	t.Setenv("ZK_SERVERS", addr)
+	useServers(t, addr)
 	w := start(t, "watch", "/")
 	w.says("watching")
 	three := start(t, "watch", "-o", "json", "--kind", "children", "--count", "1", "/")
@@ -216,8 +219,8 @@ func TestWatch(t *testing.T) {
 	if ev.Type != "children" || ev.Path != "/" || ev.Zxid == "" {
 		t.Errorf("%+v", ev)
 	}
-	<-three.ended
-	if code := three.cmd.ProcessState.ExitCode(); code != 0 {
+	three.Wait(t)
+	if code := three.ExitCode(); code != 0 {
 		t.Errorf("after --count it ended with %d", code)
 	}
 	if code := w.end(os.Interrupt); code != exit.Interrupted {
@@ -227,8 +230,9 @@ func TestWatch(t *testing.T) {
 
 // TestEphemeral keeps an ephemeral znode as long as the command runs.
 func TestEphemeral(t *testing.T) {
+	t.Parallel()
 	_, addr := serve(t)
-	t.Setenv("ZK_SERVERS", addr)
+	useServers(t, addr)
 	p := start(t, "create", "-e", "/mine")
 	if l := p.line(); l != "/mine" {
 		t.Errorf("printed %q", l)
@@ -238,7 +242,7 @@ func TestEphemeral(t *testing.T) {
 		t.Errorf("code %d", code)
 	}
 	zkctl(t, "", "ls", "/").want(t, 0, "zookeeper\n") // closed, not expired
-	if e := p.errors(); e != "" {
+	if e := p.Stderr(); e != "" {
 		t.Errorf("it says %q", e)
 	}
 	p = start(t, "create", "-e", "--timeout", "1h", "/mine")
@@ -249,8 +253,9 @@ func TestEphemeral(t *testing.T) {
 // TestLegacy runs the commands with a server that, like ZooKeeper 3.4, closes the connection of who asks for what came
 // later (WP-83).
 func TestLegacy(t *testing.T) {
+	t.Parallel()
 	_, addr := serve(t)
-	t.Setenv("ZK_SERVERS", oldServer(t, addr))
+	useServers(t, oldServer(t, addr))
 	zkctl(t, "", "--timeout", "1s", "create", "/a").want(t, exit.Unreachable, "")
 	for _, step := range []struct {
 		stdin string

@@ -80,8 +80,7 @@ func TestTasks(t *testing.T) {
 	})
 	zkctl(t, "", "ls", "-R", "/app").want(t, 0, "/app\n/app/config\n")
 	zkctl(t, "", "get", "/other").want(t, 0, "new\n")
-	members["c"].cmd.Process.Kill()
-	<-members["c"].ended
+	members["c"].Kill()
 	run("replace a dead member", func() {})
 	eventually(t, "d is in the place of c", func() bool {
 		var has []string

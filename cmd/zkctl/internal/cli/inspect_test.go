@@ -15,10 +15,11 @@ import (
 
 // The directory of a member is shown while it runs and afterwards, and what its log has asked for (CLI-2).
 func TestInspect(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	data, backup := filepath.Join(dir, "m"), filepath.Join(dir, "backup.gz")
 	p, addr := serve(t, "--id", "a", "--dir", data)
-	t.Setenv("ZK_SERVERS", addr)
+	useServers(t, addr)
 	zkctl(t, "", "create", "/app", "é \"1\"").want(t, 0, "/app\n")
 	zkctl(t, "", "create", "-s", "-t", "1h", "/app/a job-", strings.Repeat("é", 100)).want(t, 0, "/app/a job-0000000000\n")
 	zkctl(t, "", "set", "-v", "7", "/app", "2").want(t, exit.BadVersion, "")

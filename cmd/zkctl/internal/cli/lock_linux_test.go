@@ -49,6 +49,7 @@ func running(pids ...int) bool {
 
 // However a lock is lost, every process of its command stops.
 func TestLostLockStopsTree(t *testing.T) {
+	t.Parallel()
 	server := start(t, "serve", "--client-addr", "127.0.0.1:0", "--tick", "200ms",
 		"--admin-addr", "127.0.0.1:0", "--admin-access", "operate")
 	line := server.line()
@@ -75,22 +76,22 @@ func TestLostLockStopsTree(t *testing.T) {
 				must(t, err)
 				answer.Body.Close()
 			case "killed":
-				must(t, holder.cmd.Process.Kill())
+				must(t, holder.Signal(os.Kill))
 			case "stopped":
-				must(t, holder.cmd.Process.Signal(syscall.SIGSTOP))
+				must(t, holder.Signal(syscall.SIGSTOP))
 			case "supervisor-killed":
 				must(t, syscall.Kill(supervisor, syscall.SIGKILL))
 			}
 			// The next holder prints the processes that it still finds alive.
 			check := "for p in " + strings.Trim(fmt.Sprint(pids), "[]") + "; do grep -s ') [^Z]' /proc/$p/stat; done; :"
 			zkctl(t, "", "--server", addr, "lock", path, "sh", "-c", check).want(t, 0, "")
-			holder.cmd.Process.Signal(syscall.SIGCONT)
-			<-holder.ended
+			holder.Signal(syscall.SIGCONT)
+			holder.Wait(t)
 			want := map[string]int{"killed": -1, "supervisor-killed": exit.Internal}[how]
 			if want == 0 {
 				want = exit.Expired
 			}
-			if code := holder.cmd.ProcessState.ExitCode(); code != want {
+			if code := holder.ExitCode(); code != want {
 				t.Errorf("exit code %d, want %d", code, want)
 			}
 		})
@@ -99,8 +100,9 @@ func TestLostLockStopsTree(t *testing.T) {
 
 // The lock outlasts a command's background processes, but not its daemons.
 func TestLockWaitsForTree(t *testing.T) {
+	t.Parallel()
 	_, addr := serve(t)
-	t.Setenv("ZK_SERVERS", addr)
+	useServers(t, addr)
 	holder := start(t, "lock", "/l", "sh", "-c", `sleep 100 & echo $!
 		setsid sh -c 'echo $$; exec sleep 100 >&- 2>&-' &
 		exit 42`)
@@ -122,6 +124,7 @@ func TestLockWaitsForTree(t *testing.T) {
 // A command under a lock reads its terminal, gets its interrupts, and inherits
 // the caller's descriptors.
 func TestLockOnTerminal(t *testing.T) {
+	t.Parallel()
 	_, addr := serve(t)
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
 	if err != nil {

@@ -21,8 +21,9 @@ import (
 
 // TestLock runs commands one at a time, and ends one that has lost its lock.
 func TestLock(t *testing.T) {
+	t.Parallel()
 	p, addr := serve(t, "--tick", "100ms")
-	t.Setenv("ZK_SERVERS", addr)
+	useServers(t, addr)
 	token := func(r result) int {
 		t.Helper()
 		n, err := strconv.Atoi(strings.TrimSpace(r.out))
@@ -65,7 +66,7 @@ func TestLock(t *testing.T) {
 	eventually(t, "two in line", func() bool { return strings.Count(zkctl(t, "", "ls", "/locks/a").out, "-lock-") == 2 })
 	var line []lock.Contender
 	must(t, json.Unmarshal([]byte(zkctl(t, "", "lock", "-o", "json", "/locks/a").out), &line))
-	if len(line) != 2 || !line[0].Holds || line[1].Holds || line[0].Session == line[1].Session || !strings.HasSuffix(line[0].Data, " "+strconv.Itoa(holder.cmd.Process.Pid)) {
+	if len(line) != 2 || !line[0].Holds || line[1].Holds || line[0].Session == line[1].Session || !strings.HasSuffix(line[0].Data, " "+strconv.Itoa(holder.Pid())) {
 		t.Errorf("%+v", line)
 	}
 	must(t, os.WriteFile(end, []byte("after it\n"), 0o600))
@@ -75,15 +76,16 @@ func TestLock(t *testing.T) {
 	if l := waiter.line() + waiter.line(); l != "after itmine" {
 		t.Error(l)
 	}
-	p.cmd.Process.Kill()
-	<-waiter.ended
-	if code := waiter.cmd.ProcessState.ExitCode(); code != exit.Expired {
-		t.Errorf("without a server it ended with %d: %s", code, waiter.errors())
+	p.Kill()
+	waiter.Wait(t)
+	if code := waiter.ExitCode(); code != exit.Expired {
+		t.Errorf("without a server it ended with %d: %s", code, waiter.Stderr())
 	}
 }
 
 // TestLockBesideRecipes takes turns with a program that embeds zk.
 func TestLockBesideRecipes(t *testing.T) {
+	t.Parallel()
 	m, err := zk.Open(t.Context(), zk.Config{Logger: slog.New(slog.DiscardHandler)})
 	must(t, err)
 	defer m.Close()
@@ -97,7 +99,7 @@ func TestLockBesideRecipes(t *testing.T) {
 		<-ended
 	}()
 	must(t, s.Ready(t.Context()))
-	t.Setenv("ZK_SERVERS", l.Addr().String())
+	useServers(t, l.Addr().String())
 	lock := recipes.NewLock(m, "/shared")
 	held, err := lock.Acquire(t.Context())
 	must(t, err)
@@ -115,8 +117,9 @@ func TestLockBesideRecipes(t *testing.T) {
 
 // A lock excludes others whatever its path is, and whichever client holds it.
 func TestLockExcludes(t *testing.T) {
+	t.Parallel()
 	_, addr := serve(t)
-	t.Setenv("ZK_SERVERS", addr)
+	useServers(t, addr)
 	for _, path := range []string{"/jobs/block-import", "/locks/lock-1"} {
 		zkctl(t, "", "lock", path, program, "lock", "--try", path, "echo", "no").want(t, exit.NodeExists, "")
 	}
@@ -139,8 +142,8 @@ func TestLockExcludes(t *testing.T) {
 	})
 	zkctl(t, "", "delete", "/l/"+names[0]).want(t, 0, "")
 	holder.end(sigterm)
-	<-waiter.ended
-	if line, ran := <-waiter.lines; ran || waiter.cmd.ProcessState.ExitCode() != exit.Expired {
-		t.Errorf("it printed %q, and ended with %v", line, waiter.cmd.ProcessState)
+	waiter.Wait(t)
+	if line := waiter.Stdout(); line != "" || waiter.ExitCode() != exit.Expired {
+		t.Errorf("it printed %q, and ended with %v", line, waiter.ExitCode())
 	}
 }

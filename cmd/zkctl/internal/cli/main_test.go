@@ -3,17 +3,12 @@
 package cli
 
 import (
-	"bufio"
-	"bytes"
-	"context"
 	"encoding/binary"
-	"errors"
-	"fmt"
 	"io"
 	"net"
 	"os"
 	"os/exec"
-	"path/filepath"
+	"path"
 	"strings"
 	"sync"
 	"syscall"
@@ -36,9 +31,8 @@ func TestMain(m *testing.M) {
 	if err != nil {
 		panic(err)
 	}
-	program = filepath.Join(dir, "zkctl")
-	if out, err := exec.Command("go", "build", "-ldflags=-s -w", "-o", program, "../..").CombinedOutput(); err != nil {
-		panic(fmt.Sprintf("go build: %v\n%s", err, out))
+	if program, err = testproc.BuildIn(dir, "../.."); err != nil {
+		panic(err)
 	}
 	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
 		os.RemoveAll(dir)
@@ -62,105 +56,63 @@ type result struct {
 // zkctl runs the program to its end.
 func zkctl(t *testing.T, stdin string, args ...string) result {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, program, args...)
-	var out, errOut bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &errOut
-	err := cmd.Run()
-	if _, ok := errors.AsType[*exec.ExitError](err); err != nil && !ok {
-		t.Fatal(err)
+	cmd := command(t, args...)
+	cmd.Stdin = strings.NewReader(stdin)
+	r := testproc.Run(t, cmd)
+	return result{r.Stdout, r.Stderr, r.Code}
+}
+
+// serversByTest has the $ZK_SERVERS of each running test, by the test's name.
+var serversByTest sync.Map
+
+// useServers sets $ZK_SERVERS for the runs of a test and its subtests. Unlike
+// t.Setenv it works in parallel tests.
+func useServers(t *testing.T, servers string) {
+	serversByTest.Store(t.Name(), servers)
+	t.Cleanup(func() { serversByTest.Delete(t.Name()) })
+}
+
+// command prepares a run of the program in the test's environment.
+func command(t *testing.T, args ...string) *exec.Cmd {
+	cmd := exec.Command(program, args...)
+	for name := t.Name(); name != "."; name = path.Dir(name) {
+		if servers, ok := serversByTest.Load(name); ok {
+			cmd.Env = append(os.Environ(), "ZK_SERVERS="+servers.(string))
+			break
+		}
 	}
-	return result{out.String(), errOut.String(), cmd.ProcessState.ExitCode()}
+	return cmd
 }
 
 // process is a run of the program that goes on.
 type process struct {
-	t     *testing.T
-	cmd   *exec.Cmd
-	lines chan string // of the standard output
-	ended chan struct{}
-	mu    sync.Mutex
-	log   bytes.Buffer // the standard error
+	*testproc.Process
+	t *testing.T
 }
 
 func start(t *testing.T, args ...string) *process {
 	t.Helper()
-	p := &process{t: t, cmd: exec.Command(program, args...), lines: make(chan string, 1000), ended: make(chan struct{})}
-	out, stdout := io.Pipe()
-	errOut, stderr := io.Pipe()
-	p.cmd.Stdin, p.cmd.Stdout, p.cmd.Stderr = strings.NewReader(""), stdout, stderr
-	var readers sync.WaitGroup
-	readers.Go(func() {
-		for s := bufio.NewScanner(out); s.Scan(); {
-			p.lines <- s.Text()
-		}
-		close(p.lines)
-	})
-	readers.Go(func() {
-		for s := bufio.NewScanner(errOut); s.Scan(); {
-			p.mu.Lock()
-			p.log.WriteString(s.Text() + "\n")
-			p.mu.Unlock()
-		}
-	})
-	proc, err := testproc.Launch(p.cmd)
-	must(t, err)
-	go func() {
-		<-proc.Done()
-		stdout.Close()
-		stderr.Close()
-		readers.Wait()
-		close(p.ended)
-	}()
-	t.Cleanup(func() {
-		p.cmd.Process.Kill()
-		<-p.ended
-		if t.Failed() {
-			t.Logf("zkctl %s:\n%s", strings.Join(args, " "), p.errors())
-		}
-	})
-	return p
-}
-
-func (p *process) errors() string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.log.String()
+	cmd := command(t, args...)
+	cmd.Stdin = strings.NewReader("")
+	return &process{testproc.Start(t, cmd), t}
 }
 
 // line returns the next line that the program prints.
 func (p *process) line() string {
 	p.t.Helper()
-	select {
-	case l, ok := <-p.lines:
-		if !ok {
-			<-p.ended
-			p.t.Fatalf("it ended with code %d:\n%s", p.cmd.ProcessState.ExitCode(), p.errors())
-		}
-		return l
-	case <-time.After(patience):
-		p.t.Fatalf("it prints nothing:\n%s", p.errors())
-	}
-	return ""
+	return p.Line(p.t)
 }
 
 // says waits until the standard error has text in it.
 func (p *process) says(text string) {
 	p.t.Helper()
-	eventually(p.t, text, func() bool { return strings.Contains(p.errors(), text) })
+	eventually(p.t, text, func() bool { return strings.Contains(p.Stderr(), text) })
 }
 
 // end sends a signal and returns the exit code.
 func (p *process) end(s os.Signal) int {
 	p.t.Helper()
-	must(p.t, p.cmd.Process.Signal(s))
-	select {
-	case <-p.ended:
-	case <-time.After(patience):
-		p.t.Fatalf("it does not end:\n%s", p.errors())
-	}
-	return p.cmd.ProcessState.ExitCode()
+	return p.Stop(p.t, s)
 }
 
 // field is the value of a key=value word of a line.

@@ -17,9 +17,10 @@ import (
 
 // TestMembers replaces a member of an ensemble: the new one joins as an observer, and gets the vote of the one that goes.
 func TestMembers(t *testing.T) {
+	t.Parallel()
 	super := "super:" + digestOf("super:secret")
 	_, addrs := serve(t, "--dev-cluster", "3", "--reconfig", "--super-digest", super, "--words", "*")
-	t.Setenv("ZK_SERVERS", addrs)
+	useServers(t, addrs)
 	members := func() string {
 		t.Helper()
 		var list []configMember
@@ -58,8 +59,9 @@ func TestMembers(t *testing.T) {
 
 // TestStatus tells how servers are, and who is connected.
 func TestStatus(t *testing.T) {
+	t.Parallel()
 	_, addr := serve(t, "--words", "*")
-	t.Setenv("ZK_SERVERS", addr)
+	useServers(t, addr)
 	owner := start(t, "create", "-e", "/mine")
 	owner.line()
 	r := zkctl(t, "", "status")
@@ -89,8 +91,8 @@ func TestStatus(t *testing.T) {
 			t.Errorf("top shows %q", l)
 		}
 	}
-	if <-top.ended; top.cmd.ProcessState.ExitCode() != 0 {
-		t.Error(top.errors())
+	if top.Wait(t) != 0 {
+		t.Error(top.Stderr())
 	}
 	_, quiet := serve(t)
 	if r := zkctl(t, "", "sessions", "--server", quiet); r.code != 1 || !strings.Contains(r.err, "--words") {
@@ -103,6 +105,7 @@ func TestStatus(t *testing.T) {
 
 // TestMembersZooKeeper changes the members of an ensemble of Apache ZooKeeper.
 func TestMembersZooKeeper(t *testing.T) {
+	t.Parallel()
 	if err := zookeeper.Installed(); err != nil {
 		t.Skipf("SKIPPED: %v", err)
 	}
@@ -113,7 +116,7 @@ func TestMembersZooKeeper(t *testing.T) {
 	for _, s := range servers {
 		defer s.Stop()
 	}
-	t.Setenv("ZK_SERVERS", servers[0].Addr)
+	useServers(t, servers[0].Addr)
 	r := zkctl(t, "", "members")
 	if r.code != 0 || strings.Count(r.out, "  participant  127.0.0.1:") != 3 || !strings.HasPrefix(r.out, "1  ") {
 		t.Fatalf("%+v", r)

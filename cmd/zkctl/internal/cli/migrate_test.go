@@ -24,6 +24,7 @@ import (
 
 // TestMigrate moves a tree from Apache ZooKeeper to zk while clients go on writing, and back again (MIG-1, MIG-2, MIG-4).
 func TestMigrate(t *testing.T) {
+	t.Parallel()
 	_, ours := serve(t)
 	theirs := ""
 	if err := zookeeper.Installed(); err != nil {
@@ -84,8 +85,8 @@ func TestMigrate(t *testing.T) {
 			eventually(t, "the quota alone is left for the end", func() bool {
 				return zkctl(t, "", "--server", way.to, "--auth", "digest:ann:1", "migrate", "--verify", "--delete", "--from", way.from, root).out == limits
 			})
-			if code := follower.end(os.Interrupt); code != 0 || !strings.Contains(follower.errors(), "both are the same") {
-				t.Errorf("code %d: %s", code, follower.errors())
+			if code := follower.end(os.Interrupt); code != 0 || !strings.Contains(follower.Stderr(), "both are the same") {
+				t.Errorf("code %d: %s", code, follower.Stderr())
 			}
 			run(way.to, exit.Auth, "", "get", root+"/hers")
 			if r := zkctl(t, "", "--server", way.to, "create", "-s", root+"/job-"); r.out <= root+"/job-0000000003\n" {
@@ -114,6 +115,7 @@ func TestMigrate(t *testing.T) {
 
 // A copy deletes empty containers and overdue znodes by itself, at about the time at which they go in the old ensemble.
 func TestMigrateWhileCopyChanges(t *testing.T) {
+	t.Parallel()
 	_, old := serve(t)
 	_, copied := serve(t)
 	var clients [2]*wire.Client
@@ -151,6 +153,7 @@ func TestMigrateWhileCopyChanges(t *testing.T) {
 
 // What changes while there is no connection to the old ensemble, or no session any more, is copied afterwards, and deletions with it.
 func TestMigrateOverBrokenConnection(t *testing.T) {
+	t.Parallel()
 	server := start(t, "serve", "--client-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0", "--admin-access", "operate")
 	line := server.line()
 	old, page := field(t, line, "client"), field(t, line, "admin")
@@ -185,8 +188,8 @@ func TestMigrateOverBrokenConnection(t *testing.T) {
 			return zkctl(t, "", "--server", copied, "migrate", "--verify", "--delete", "--from", old).out == "delete /ours\n"
 		})
 	}
-	if !strings.Contains(follower.errors(), "session expired; trying again") {
-		t.Errorf("it says %s", follower.errors())
+	if !strings.Contains(follower.Stderr(), "session expired; trying again") {
+		t.Errorf("it says %s", follower.Stderr())
 	}
 	zkctl(t, "", "--server", old, "setAcl", "/d300", "world:anyone:r").want(t, 0, "") // of which no watch tells
 	if code := follower.end(os.Interrupt); code != 0 {

@@ -15,6 +15,7 @@ import (
 
 // What is left of an ensemble of three is served again, by one of them alone.
 func TestRecover(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	p, addr := serve(t, "--dev-cluster", "3", "--dir", dir)
 	if r := zkctl(t, "", "--server", addr, "create", "/kept", "data"); r.code != exit.OK {

@@ -25,8 +25,9 @@ import (
 
 // TestBackupAndRestore takes a subtree away and puts it back, whole and in part (BAK-2, BAK-3, BAK-5).
 func TestBackupAndRestore(t *testing.T) {
+	t.Parallel()
 	_, addr := serve(t)
-	t.Setenv("ZK_SERVERS", addr)
+	useServers(t, addr)
 	dir := t.TempDir()
 	file, bad := filepath.Join(dir, "night.gz"), filepath.Join(dir, "bad")
 	run := func(code int, out string, args ...string) {
@@ -78,8 +79,9 @@ func TestBackupAndRestore(t *testing.T) {
 
 // TestImport reads JSON as people write and save it.
 func TestImport(t *testing.T) {
+	t.Parallel()
 	_, addr := serve(t)
-	t.Setenv("ZK_SERVERS", addr)
+	useServers(t, addr)
 	text := "[{\"path\": \"/a\", \"data\": \"grüß dich\"},\r\n  {\"path\": \"/a/b\", \"data\": \"AP8=\", \"encoding\": \"base64\"}]\r\n"
 	for name, in := range map[string]string{
 		"lines": strings.NewReplacer("[", "", "]", "", "},", "}").Replace(text), "array": text, "BOM": "\ufeff" + text, "UTF-16": utf16Of("\ufeff"+text, binary.LittleEndian), "UTF-16, the other way": utf16Of("\ufeff"+text, binary.BigEndian),
@@ -196,13 +198,13 @@ func TestBackupAtAPace(t *testing.T) {
 			between.cut(false)
 		}
 		select {
-		case <-backup.ended:
+		case <-backup.Done():
 			done = true
 		default:
 		}
 	}
 	values := map[string]int{}
-	for l := range backup.lines {
+	for l := range strings.Lines(backup.Stdout()) {
 		var r transfer.Record
 		must(t, json.Unmarshal([]byte(l), &r))
 		if r.Data != nil {
@@ -214,8 +216,8 @@ func TestBackupAtAPace(t *testing.T) {
 			t.Errorf("/n%d has %d and the next one %d, the first %d", i, a, b, values["/n0"])
 		}
 	}
-	if code := backup.cmd.ProcessState.ExitCode(); code != 0 || len(values) != znodes+1 || strings.Contains(backup.errors(), "not of one moment") {
-		t.Errorf("code %d, %d znodes: %s", code, len(values), backup.errors())
+	if code := backup.ExitCode(); code != 0 || len(values) != znodes+1 || strings.Contains(backup.Stderr(), "not of one moment") {
+		t.Errorf("code %d, %d znodes: %s", code, len(values), backup.Stderr())
 	}
 	if took := time.Since(began); took < 800*time.Millisecond {
 		t.Errorf("it took %v", took)

@@ -14,7 +14,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -28,6 +27,7 @@ import (
 
 // TestBadFlags refuses what cannot work, before anything is opened.
 func TestBadFlags(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	here := filepath.Join(dir, "never")
 	cert, key := filepath.Join(dir, "cert"), filepath.Join(dir, "key")
@@ -94,16 +94,17 @@ func TestBadFlags(t *testing.T) {
 
 // TestServeEnds stops on SIGTERM, cleanly, and finds its state again.
 func TestServeEnds(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	p, addr := serve(t, "--id", "a", "--dir", dir, "--client-addr", freeAddrs(t, 1)[0]) // to come back to
-	t.Setenv("ZK_SERVERS", addr)
+	useServers(t, addr)
 	zkctl(t, "", "create", "/kept", "x").want(t, 0, "/kept\n")
 	w := start(t, "watch", "--timeout", "4s", "/")
 	w.says("watching") // a client that is connected does not hold it up
-	if code := p.end(sigterm); code != 0 || p.errors() != "" {
-		t.Errorf("code %d, the log says\n%s", code, p.errors())
+	if code := p.end(sigterm); code != 0 || p.Stderr() != "" {
+		t.Errorf("code %d, the log says\n%s", code, p.Stderr())
 	}
-	if l, open := <-p.lines; open {
+	if l := p.Stdout(); l != "" {
 		t.Errorf("it printed %q", l)
 	}
 	w.end(os.Interrupt)
@@ -126,29 +127,31 @@ func TestServeEnds(t *testing.T) {
 
 // TestServeStopsByItself says why once, whether the member was removed while it ran or before it came back.
 func TestServeStopsByItself(t *testing.T) {
+	t.Parallel()
 	peer := freeAddrs(t, 1)[0]
 	_, addr := serve(t, "--id", "a", "--dir", t.TempDir(), "--peer-addr", peer, "--member", "a="+peer, "--reconfig", "--super-digest", "super:"+digestOf("super:secret"))
-	t.Setenv("ZK_SERVERS", addr)
+	useServers(t, addr)
 	second := []string{"--id", "b", "--observer", "--dir", t.TempDir(), "--peer-addr", "127.0.0.1:0", "--join", peer, "--log-level", "off"}
 	b, _ := serve(t, second...)
 	if r := zkctl(t, "", "members", "remove", "b", "--auth", "digest:super:secret"); r.code != 0 {
 		t.Fatalf("remove: %+v", r)
 	}
-	<-b.ended
+	b.Wait(t)
 	again := start(t, append([]string{"serve", "--client-addr", "127.0.0.1:0"}, second...)...)
-	<-again.ended
+	again.Wait(t)
 	for _, p := range []*process{b, again} {
-		if said := p.errors(); p.cmd.ProcessState.ExitCode() == 0 || strings.Count(said, "\n") != 1 || strings.Count(said, "removed") != 1 {
-			t.Errorf("code %d, it says\n%s", p.cmd.ProcessState.ExitCode(), said)
+		if said := p.Stderr(); p.ExitCode() == 0 || strings.Count(said, "\n") != 1 || strings.Count(said, "removed") != 1 {
+			t.Errorf("code %d, it says\n%s", p.ExitCode(), said)
 		}
 	}
 }
 
 // TestServeFlags looks at what flags do to a server.
 func TestServeFlags(t *testing.T) {
+	t.Parallel()
 	_, addr := serve(t, "--tick", "500ms", "--words", "conf,ruok", "--max-connections-per-address", "3", "--enforce-quota", "--container-check-interval", "100ms",
 		"--super-digest", "super:"+digestOf("super:secret"))
-	t.Setenv("ZK_SERVERS", addr)
+	useServers(t, addr)
 	conf := word(addr, "conf")
 	for _, line := range [...]string{"tickTime=500\n", "minSessionTimeout=1000\n", "maxSessionTimeout=10000\n"} {
 		if !strings.Contains(conf, line) {
@@ -186,6 +189,7 @@ func TestServeFlags(t *testing.T) {
 
 // TestDigest makes a digest from what is typed or piped, that --super-digest takes.
 func TestDigest(t *testing.T) {
+	t.Parallel()
 	want := "super:" + digestOf("super:secret:1") + "\n"
 	zkctl(t, "", "digest", "super:secret:1").want(t, 0, want)
 	zkctl(t, "super:secret:1\r\n", "digest").want(t, 0, want)
@@ -201,15 +205,16 @@ func TestDigest(t *testing.T) {
 
 // TestLocalSessions asks for ephemerals where new sessions are local (SS-22, SS-23).
 func TestLocalSessions(t *testing.T) {
+	t.Parallel()
 	script := "create /a\ncreate -e /a/e\nls /a\n"
 	_, addr := serve(t, "--local-sessions")
-	t.Setenv("ZK_SERVERS", addr)
+	useServers(t, addr)
 	r := zkctl(t, script)
 	if r.code == 0 || r.out != "/a\n" || !strings.Contains(r.err, "ephemeral on a local session") {
 		t.Errorf("without an upgrade: %+v", r)
 	}
 	_, addr = serve(t, "--local-sessions", "--upgrade-local-sessions", "--words", "mntr")
-	t.Setenv("ZK_SERVERS", addr)
+	useServers(t, addr)
 	zkctl(t, script).want(t, 0, "/a\n/a/e\ne\n")
 	if text := word(addr, "mntr"); !strings.Contains(text, "zk_global_sessions\t0\n") || !strings.Contains(text, "zk_local_sessions\t0\n") {
 		t.Errorf("mntr:\n%s", text)
@@ -218,6 +223,7 @@ func TestLocalSessions(t *testing.T) {
 
 // TestDevCluster plays with three members in one process.
 func TestDevCluster(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	p, addrs := serve(t, "--dev-cluster", "3", "--dir", dir)
 	list := strings.Split(addrs, ",")
@@ -259,6 +265,7 @@ func mode(addr string) string {
 
 // TestThreeProcesses kills the leader of an ensemble of three processes under a client that watches.
 func TestThreeProcesses(t *testing.T) {
+	t.Parallel()
 	ids := []string{"a", "b", "c"}
 	var flags []string
 	for i, addr := range freeAddrs(t, 3) {
@@ -274,7 +281,7 @@ func TestThreeProcesses(t *testing.T) {
 			t.Errorf("printed %q", l)
 		}
 	}
-	t.Setenv("ZK_SERVERS", strings.Join(clients, ","))
+	useServers(t, strings.Join(clients, ","))
 	holder := start(t, "create", "-e", "/mine")
 	holder.line()
 	w := start(t, "watch", "/")
@@ -288,7 +295,7 @@ func TestThreeProcesses(t *testing.T) {
 		}
 		return leader != ""
 	})
-	must(t, members[leader].cmd.Process.Kill())
+	must(t, members[leader].Signal(os.Kill))
 	r := zkctl(t, "", "create", "/after")
 	for r.code == exit.Unreachable { // its outcome is unknown
 		r = zkctl(t, "", "create", "/after")
@@ -311,6 +318,7 @@ func TestThreeProcesses(t *testing.T) {
 
 // Members that have nothing but the same names to look up, and no names of their own, make one ensemble.
 func TestServeDiscover(t *testing.T) {
+	t.Parallel()
 	peers := freeAddrs(t, 4)
 	flags := []string{"--discover", strings.Join(peers[:3], " "), "--peer-addr"}
 	var members []*process
@@ -318,10 +326,10 @@ func TestServeDiscover(t *testing.T) {
 		members = append(members, start(t, append([]string{"serve", "--client-addr", "127.0.0.1:0"}, append(slices.Clone(flags), peer)...)...))
 	}
 	_, last := serve(t, append(flags, peers[3], "--observer")...)
-	t.Setenv("ZK_SERVERS", last)
+	useServers(t, last)
 	zkctl(t, "", "create", "/there", "x").want(t, 0, "/there\n")
 	for _, p := range members {
-		t.Setenv("ZK_SERVERS", field(t, p.line(), "client"))
+		useServers(t, field(t, p.line(), "client"))
 		zkctl(t, "", "sync", "/").want(t, 0, "")
 		zkctl(t, "", "get", "/there").want(t, 0, "x\n")
 	}
@@ -329,6 +337,7 @@ func TestServeDiscover(t *testing.T) {
 
 // All instances have the same flags but for their id. With --voters those beyond that number follow, also one that is in no list.
 func TestVoters(t *testing.T) {
+	t.Parallel()
 	p, addrs := serve(t, "--dev-cluster", "3", "--voters", "1")
 	shape := func(addr string) string {
 		roles := map[string]int{}
@@ -359,15 +368,14 @@ func TestVoters(t *testing.T) {
 func freeAddrs(t *testing.T, n int) (addrs []string) {
 	t.Helper()
 	for range n {
-		port, err := testproc.FreePort("127.0.0.1")
-		must(t, err)
-		addrs = append(addrs, "127.0.0.1:"+strconv.Itoa(port))
+		addrs = append(addrs, testproc.FreeAddr(t))
 	}
 	return addrs
 }
 
 // TestHostless listens on loopback where no host is named, and says so.
 func TestHostless(t *testing.T) {
+	t.Parallel()
 	p := start(t, "serve", "--client-addr", ":0")
 	if line := p.line(); !strings.Contains(line, "client=127.0.0.1:") {
 		t.Errorf("it says %q", line)
@@ -376,6 +384,7 @@ func TestHostless(t *testing.T) {
 
 // TestPeerCA lets members in by an authority of their own: a client's certificate is good for the client port alone.
 func TestPeerCA(t *testing.T) {
+	t.Parallel()
 	clients, peers := certstest.NewAuthority(t), certstest.NewAuthority(t)
 	cert, key := peers.Issue("a")
 	userCert, userKey := clients.Issue("user")
@@ -399,6 +408,7 @@ func TestPeerCA(t *testing.T) {
 
 // TestSecretFile runs two members that have nothing but a secret in common, which zkctl has made.
 func TestSecretFile(t *testing.T) {
+	t.Parallel()
 	r := zkctl(t, "", "secret")
 	if again := zkctl(t, "", "secret"); r.code != 0 || len(r.out) < 33 || r.out == again.out {
 		t.Fatalf("two secrets: %q, %q", r.out, again.out)
@@ -426,6 +436,7 @@ func TestSecretFile(t *testing.T) {
 // TestTLS serves over TLS: with the server's certificate alone, with clients' certificates, and with plain connections
 // on the same port (WP-50, WP-51).
 func TestTLS(t *testing.T) {
+	t.Parallel()
 	ca := certstest.NewAuthority(t)
 	cert, key := ca.Issue("a")
 	userCert, userKey := ca.Issue("user")
@@ -475,6 +486,7 @@ func TestTLS(t *testing.T) {
 
 // TestAdmin opens the console, which callers from this host may use as far as they are allowed.
 func TestAdmin(t *testing.T) {
+	t.Parallel()
 	p := start(t, "serve", "--client-addr", "127.0.0.1:0", "--admin-addr", ":0", "--admin-access", "write")
 	line := p.line()
 	page := field(t, line, "admin")
@@ -504,7 +516,7 @@ func TestAdmin(t *testing.T) {
 		t.Errorf("backup: %d", code)
 	}
 	if code := p.end(sigterm); code != 0 {
-		t.Errorf("code %d: %s", code, p.errors())
+		t.Errorf("code %d: %s", code, p.Stderr())
 	}
 	zkctl(t, "", "serve", "--admin-addr", "nonsense").want(t, exit.Usage, "")
 	zkctl(t, "", "serve", "--admin-access", "all").want(t, exit.Usage, "")
@@ -512,6 +524,7 @@ func TestAdmin(t *testing.T) {
 
 // TestRenewal replaces the authority of an ensemble and of its clients, and all certificates, while it serves.
 func TestRenewal(t *testing.T) {
+	t.Parallel()
 	old, next := certstest.NewAuthority(t), certstest.NewAuthority(t)
 	ca := filepath.Join(t.TempDir(), "ca")
 	must(t, os.WriteFile(ca, []byte(read(t, old.File)), 0o600))

@@ -48,8 +48,9 @@ func TestSplitWords(t *testing.T) {
 
 // TestScript reads commands from the standard input: one session, one exit code (CLI-1).
 func TestScript(t *testing.T) {
+	t.Parallel()
 	_, addr := serve(t)
-	t.Setenv("ZK_SERVERS", addr)
+	useServers(t, addr)
 	zkctl(t, "create /a 'two words'\n\nget /a # why\ncreate -e /mine\nls /\nquit\nls /never\n").want(t, 0, "/a\ntwo words\n/mine\na\nmine\nzookeeper\n")
 	r := zkctl(t, "get /a\nget /none\nget /a\n")
 	if r.want(t, exit.NoNode, "two words\n"); !strings.Contains(r.err, "line 2") {
@@ -184,8 +185,9 @@ func TestShell(t *testing.T) {
 
 // Command files are read as people save them, from --file as from the standard input.
 func TestScriptEncodings(t *testing.T) {
+	t.Parallel()
 	_, addr := serve(t)
-	t.Setenv("ZK_SERVERS", addr)
+	useServers(t, addr)
 	text := "create /a 'zwölf Äpfel'\r\nget /a\r\ndelete /a\r\n"
 	file := filepath.Join(t.TempDir(), "commands")
 	for name, in := range map[string]string{"Windows": text, "BOM": "\ufeff" + text, "UTF-16": utf16Of("\ufeff"+text, binary.LittleEndian), "UTF-16, the other way": utf16Of("\ufeff"+text, binary.BigEndian)} {

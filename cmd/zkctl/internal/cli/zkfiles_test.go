@@ -93,6 +93,7 @@ func export(t *testing.T, addr string) string {
 
 // What a ZooKeeper had when it was stopped is copied from its files, and is what it said while it ran (MIG-3).
 func TestMigrateFromFiles(t *testing.T) {
+	t.Parallel()
 	if err := zookeeper.Installed(); err != nil {
 		t.Skip(err)
 	}
@@ -138,7 +139,7 @@ func TestMigrateFromFiles(t *testing.T) {
 
 	kept := filepath.Join(t.TempDir(), "m")
 	p, ours := serve(t, "--dir", kept)
-	t.Setenv("ZK_SERVERS", ours)
+	useServers(t, ours)
 	for range 2 { // the second time there is nothing to do
 		if r := zkctl(t, "", "migrate", "--from-dir", data, "--auth", "digest:ann:1"); r.code != 0 || !strings.Contains(r.err, "both are the same") {
 			t.Fatalf("%+v", r)

@@ -58,7 +58,7 @@ func (a *auditLog) record(who []slog.Attr, op string, out *state.Outcome, err er
 // (OP-35). Requests to the session or the member have their records already.
 func (l *Listener) Audit(op string, err error, attrs ...slog.Attr) {
 	if l.s.audit.log != nil {
-		l.s.audit.record(l.s.asker(), op, nil, err, attrs...)
+		l.s.audit.record(l.s.callerAttrs(), op, nil, err, attrs...)
 	}
 }
 
@@ -69,17 +69,17 @@ func (a *auditLog) recordAdmin(op string, err error, attrs ...slog.Attr) {
 	}
 }
 
-// audited notes what became of a transaction, if it was to change anything.
-func (s *Session) audited(op string, ops []Op, out state.Outcome, err error) {
+// auditTxn notes what became of a transaction, if it was to change anything.
+func (s *Session) auditTxn(op string, ops []Op, out state.Outcome, err error) {
 	if s.audit.log == nil {
 		return
 	}
 	if s.guard != nil {
-		out = s.guard.own(out)
+		out = s.guard.stripChecks(out)
 	}
 	some := false
 	for i := range ops {
-		some = some || changes(ops[i].step())
+		some = some || isChange(ops[i].step())
 	}
 	switch {
 	case !some:
@@ -88,35 +88,35 @@ func (s *Session) audited(op string, ops []Op, out state.Outcome, err error) {
 		if len(out.Steps) == 1 && out.Code == 0 && out.Steps[0].Path != "" {
 			path = out.Steps[0].Path
 		}
-		s.audit.record(s.asker(), ops[0].Name(), &out, err, auditedStep(ops[0].step(), path)...)
+		s.audit.record(s.callerAttrs(), ops[0].Name(), &out, err, stepAttrs(ops[0].step(), path)...)
 	case err != nil || out.Code != 0:
-		s.audit.record(s.asker(), op, &out, err)
+		s.audit.record(s.callerAttrs(), op, &out, err)
 	default:
 		for i := range ops {
-			if changes(ops[i].step()) {
-				s.audit.record(s.asker(), ops[i].Name(), &out, nil, auditedStep(ops[i].step(), out.Steps[i].Path)...)
+			if isChange(ops[i].step()) {
+				s.audit.record(s.callerAttrs(), ops[i].Name(), &out, nil, stepAttrs(ops[i].step(), out.Steps[i].Path)...)
 			}
 		}
 	}
 }
 
-// auditedLate gives a transaction whose caller stopped waiting the record that it is still owed; nil without an audit log.
-func (s *Session) auditedLate(op string, ops []Op) func(state.Outcome, error) {
+// auditLate gives a transaction whose caller stopped waiting the record that it is still owed; nil without an audit log.
+func (s *Session) auditLate(op string, ops []Op) func(state.Outcome, error) {
 	if s.audit.log == nil {
 		return nil
 	}
 	ops = append([]Op{}, ops...) // which are the caller's again by then
 	return func(out state.Outcome, err error) {
 		if err == nil {
-			s.audited(op, ops, out, nil)
+			s.auditTxn(op, ops, out, nil)
 		}
 	}
 }
 
-// auditedClose notes the end of a session that was asked for.
-func (l *handle) auditedClose(out state.Outcome, err error) {
+// auditClose notes the end of a session that was asked for.
+func (l *handle) auditClose(out state.Outcome, err error) {
 	if l.audit.log != nil {
-		l.audit.record(l.asker(), "close session", &out, err)
+		l.audit.record(l.callerAttrs(), "close session", &out, err)
 	}
 }
 
@@ -148,15 +148,15 @@ func (a *auditLog) recordAuth(l *handle, auth []Auth, ids []state.Identity, out 
 	if a.log == nil {
 		return
 	}
-	added := schemes(auth)
+	added := joinSchemes(auth)
 	if err == nil {
 		var list []string
 		for _, id := range ids {
-			list = append(list, id.Scheme+":"+auditedID(id.Scheme, id.ID))
+			list = append(list, id.Scheme+":"+formatID(id.Scheme, id.ID))
 		}
 		added = strings.Join(list, ",")
 	}
-	a.record(l.asker(), "add auth", &out, err, slog.String("auth", added))
+	a.record(l.callerAttrs(), "add auth", &out, err, slog.String("auth", added))
 }
 
 // recordAttach notes that a session has other identities from here on, or who tried to take it over.
@@ -168,10 +168,10 @@ func (a *auditLog) recordAttach(id SessionID, ids []state.Identity, h *hostedSes
 	if err == nil {
 		out.Zxid = h.mark
 	}
-	a.record(asker(id, ids), "attach", &out, err)
+	a.record(callerAttrs(id, ids), "attach", &out, err)
 }
 
-func schemes(auth []Auth) string {
+func joinSchemes(auth []Auth) string {
 	list := make([]string, len(auth))
 	for i, a := range auth {
 		list[i] = a.Scheme
@@ -179,8 +179,8 @@ func schemes(auth []Auth) string {
 	return strings.Join(list, ",")
 }
 
-// changes tells whether a step is not a mere check.
-func changes(o *state.Op) bool {
+// isChange tells whether a step is not a mere check.
+func isChange(o *state.Op) bool {
 	switch o.Kind {
 	case state.Check, state.CheckCreated, state.CheckAbsent, state.CheckChildren:
 		return false
@@ -188,7 +188,7 @@ func changes(o *state.Op) bool {
 	return true
 }
 
-func auditedStep(o *state.Op, path string) []slog.Attr {
+func stepAttrs(o *state.Op, path string) []slog.Attr {
 	attrs := []slog.Attr{slog.String("path", path)}
 	switch {
 	case o.Kind == state.Create && o.HasTTL:
@@ -196,37 +196,37 @@ func auditedStep(o *state.Op, path string) []slog.Attr {
 	case o.Kind == state.Create:
 		attrs = append(attrs, slog.String("mode", o.Mode.String()))
 	case o.Kind == state.SetACL:
-		attrs = append(attrs, slog.String("acl", auditedACL(o.ACL)))
+		attrs = append(attrs, slog.String("acl", formatACL(o.ACL)))
 	}
 	return attrs
 }
 
-func auditedACL(list []state.ACL) string {
+func formatACL(list []state.ACL) string {
 	parts := make([]string, len(list))
 	for i, a := range list {
 		perms := a.Perm.String()
 		if a.Perm&^PermAll != 0 {
 			perms = strconv.Itoa(int(a.Perm))
 		}
-		parts[i] = a.Scheme + ":" + auditedID(a.Scheme, a.ID) + ":" + perms
+		parts[i] = a.Scheme + ":" + formatID(a.Scheme, a.ID) + ":" + perms
 	}
 	return strings.Join(parts, ",")
 }
 
-// auditedID names an identity in a list. Anybody may call himself alice: only with its hash does a digest say who it is, as in
+// formatID names an identity in a list. Anybody may call himself alice: only with its hash does a digest say who it is, as in
 // an ACL. Its name must not look like two of the list.
-func auditedID(scheme, id string) string {
+func formatID(scheme, id string) string {
 	if scheme == state.SchemeDigest {
 		return strings.ReplaceAll(id, ",", `\,`)
 	}
 	return id
 }
 
-// asker says which session asks, and who it is.
-func (l *handle) asker() []slog.Attr { return asker(l.id, l.identities()) }
+// callerAttrs says which session asks, and who it is.
+func (l *handle) callerAttrs() []slog.Attr { return callerAttrs(l.id, l.identities()) }
 
-// asker has addresses apart from the other identities.
-func asker(session SessionID, ids []state.Identity) []slog.Attr {
+// callerAttrs has addresses apart from the other identities.
+func callerAttrs(session SessionID, ids []state.Identity) []slog.Attr {
 	var users, ips []string
 	for _, id := range ids {
 		switch id.Scheme {
@@ -235,7 +235,7 @@ func asker(session SessionID, ids []state.Identity) []slog.Attr {
 		case state.SchemeSuper:
 			users = append(users, state.SchemeSuper)
 		default:
-			users = append(users, auditedID(id.Scheme, id.ID))
+			users = append(users, formatID(id.Scheme, id.ID))
 		}
 	}
 	return []slog.Attr{slog.String("session", session.String()), slog.String("user", strings.Join(users, ",")), slog.String("ip", strings.Join(ips, ","))}

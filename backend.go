@@ -179,7 +179,7 @@ type hostedSession struct {
 	receivers map[*receiver]struct{}
 	watching  int // the weight of its watches
 	over      bool
-	asked     struct { // what reads has answered last
+	lastACL   struct { // what reads has answered last
 		acl *state.AccessList
 		ids *[]state.Identity
 		may bool
@@ -214,13 +214,13 @@ func (h *hostedSession) now() time.Time { return h.sm.fsm.time() }
 func (h *hostedSession) lastZxid() Zxid { return h.sm.fsm.applied() }
 func (h *hostedSession) failure() error { return public(h.sm.ensemble.Failure()) }
 
-func (h *hostedSession) reportSuspended() { h.sm.sessionSuspended(h) }
+func (h *hostedSession) reportSuspended() { h.sm.warnSuspended(h) }
 
 func (h *hostedSession) renewNow(jump hostclock.Jump) {
 	if jump == hostclock.Set {
-		h.sm.keeper.doubt.Store(true)
+		h.sm.heartbeater.clockJumped.Store(true)
 	}
-	h.sm.keeper.hurry()
+	h.sm.heartbeater.renewAll()
 }
 
 func (h *hostedSession) sync(ctx context.Context, at target, opt ReadOption) error {
@@ -228,7 +228,7 @@ func (h *hostedSession) sync(ctx context.Context, at target, opt ReadOption) err
 	case opt < 0 && h.sm.ensemble.Heard() > time.Duration(-opt):
 		return &Error{Op: at.op, Path: at.path, Code: ErrStale}
 	case opt == Linearizable && h.readOnly:
-		return refuse(at.op, at.path, ErrNotReadOnly, readOnlyText)
+		return reject(at.op, at.path, ErrNotReadOnly, readOnlyText)
 	case opt == Linearizable:
 		return awaitCommitted(ctx, h.sm.ensemble, at.op, at.path)
 	}
@@ -245,7 +245,7 @@ func (h *hostedSession) read(ctx context.Context, op, path string, fn func(*stat
 	f.reading(func() { code = fn(f.st) })
 	h.sm.stats.reads.Add(1)
 	if code != 0 {
-		return h.refused(op, path, code)
+		return h.rejectRead(op, path, code)
 	}
 	return nil
 }
@@ -475,7 +475,7 @@ func (h *hostedSession) unwatch(w *receiver) { h.sm.watches.end(w, nil) }
 func (h *hostedSession) watchEnded(w *receiver) (ended, lost bool) { return h.sm.watches.hasEnded(w) }
 
 func (h *hostedSession) submit(ctx context.Context, t txn, late func(state.Outcome, error)) (state.Outcome, error) {
-	release := h.hold()
+	release := h.lockOrder()
 	raw, err := h.encode(t)
 	release()
 	if err != nil {
@@ -528,7 +528,7 @@ func (h *hostedSession) explain(step state.Op, code Code, zxid Zxid, alone bool)
 
 func (h *hostedSession) close(ctx context.Context) error {
 	if h.readOnly {
-		h.letGo()
+		h.detach()
 		return nil
 	}
 	if local, err := h.closeLocal(); local {
@@ -537,9 +537,9 @@ func (h *hostedSession) close(ctx context.Context) error {
 	if h.closing.Swap(true) {
 		select {
 		case <-h.done:
-			return h.closedBefore(&Error{Op: "close session", Code: ErrClosed, MaybeApplied: true})
+			return h.finishClose(&Error{Op: "close session", Code: ErrClosed, MaybeApplied: true})
 		case <-ctx.Done():
-			return h.closedBefore(&Error{Op: "close session", Code: ErrUnavailable, MaybeApplied: true, Err: ensemble.Cause(ctx)})
+			return h.finishClose(&Error{Op: "close session", Code: ErrUnavailable, MaybeApplied: true, Err: ensemble.Cause(ctx)})
 		}
 	}
 	h.mu.Lock()
@@ -549,23 +549,23 @@ func (h *hostedSession) close(ctx context.Context) error {
 	}
 	h.mu.Unlock()
 	if over {
-		return h.closedBefore(&Error{Op: "close session", Code: ErrClosed, Err: h.failure()})
+		return h.finishClose(&Error{Op: "close session", Code: ErrClosed, Err: h.failure()})
 	}
 	c := ensemble.NewCall(state.AppendRequest(nil, &state.Request{Kind: state.ReqClose, Session: h.id, Mark: h.mark}))
 	known := func(out state.Outcome, err error) {
 		if err == nil {
-			h.auditedClose(out, nil)
+			h.auditClose(out, nil)
 			h.audit.recordEphemerals(h.id, c.Gone, out)
 		}
 	}
 	out, err := submit(ctx, h.sm.ensemble, "close session", "", c, known)
 	if known(out, err); err != nil {
-		h.auditedClose(out, err)
+		h.auditClose(out, err)
 	}
 	h.ended.Store(int64(out.Zxid))
-	h.sm.forget(h)
+	h.sm.dropHandle(h)
 	if e, ok := errors.AsType[*Error](err); ok {
-		return h.unlessGone(e)
+		return h.errUnlessGone(e)
 	}
 	if out.Code != 0 && out.Code != ErrSessionExpired {
 		return &Error{Op: "close session", Code: out.Code}
@@ -573,18 +573,18 @@ func (h *hostedSession) close(ctx context.Context) error {
 	return nil
 }
 
-// closedBefore is unlessGone for a session that nothing more is asked for: only that it may live on is worth a record.
-func (h *hostedSession) closedBefore(why *Error) error {
-	err := h.unlessGone(why)
+// finishClose is unlessGone for a session that nothing more is asked for: only that it may live on is worth a record.
+func (h *hostedSession) finishClose(why *Error) error {
+	err := h.errUnlessGone(why)
 	if err != nil {
-		h.auditedClose(state.Outcome{}, err)
+		h.auditClose(state.Outcome{}, err)
 	}
 	return err
 }
 
-// unlessGone returns nil if the state shows that the session is over, whoever has ended it. Otherwise nobody here knows: it
+// errUnlessGone returns nil if the state shows that the session is over, whoever has ended it. Otherwise nobody here knows: it
 // returns why, and what that means.
-func (h *hostedSession) unlessGone(why *Error) error {
+func (h *hostedSession) errUnlessGone(why *Error) error {
 	var now *state.Session
 	h.sm.fsm.reading(func() { now = h.sm.fsm.st.Session(h.id) })
 	switch {
@@ -597,11 +597,11 @@ func (h *hostedSession) unlessGone(why *Error) error {
 	return why
 }
 
-func (h *hostedSession) letGo() {
-	defer h.hold()()
+func (h *hostedSession) detach() {
+	defer h.lockOrder()()
 	h.closing.Store(true)
-	if !h.rest() {
-		h.sm.forget(h)
+	if !h.detachLocal() {
+		h.sm.dropHandle(h)
 	}
 }
 
@@ -653,11 +653,11 @@ func (v *hostedView) read(op, path string, fn func() Code) error {
 	case 0:
 		return nil
 	case ErrBadArguments:
-		return refuse(op, path, code, state.BadPath(path))
+		return reject(op, path, code, state.BadPath(path))
 	case ErrViewExpired:
-		return refuse(op, path, code, "it was open while more than 256 MiB were changed")
+		return reject(op, path, code, "it was open while more than 256 MiB were changed")
 	}
-	return refuse(op, path, code, "")
+	return reject(op, path, code, "")
 }
 
 func (v *hostedView) readable(c *state.Content) bool {

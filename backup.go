@@ -29,7 +29,7 @@ func (m *Member) Backup(ctx context.Context, w io.Writer) (Zxid, error) {
 		return 0, badContext("backup")
 	}
 	if w == nil {
-		return 0, refuse("backup", "", ErrBadArguments, "nil writer")
+		return 0, reject("backup", "", ErrBadArguments, "nil writer")
 	}
 	if err := m.running("backup"); err != nil {
 		return 0, err
@@ -99,7 +99,7 @@ func (m *Member) Restore(ctx context.Context, r io.Reader) (err error) {
 		return badContext("restore")
 	}
 	if r == nil {
-		return refuse("restore", "", ErrBadArguments, "nil reader")
+		return reject("restore", "", ErrBadArguments, "nil reader")
 	}
 	if err := m.running("restore"); err != nil {
 		return err
@@ -112,7 +112,7 @@ func (m *Member) Restore(ctx context.Context, r io.Reader) (err error) {
 	send := func() error {
 		out, err := request(ctx, m.ensemble, "restore", &q)
 		if out.Code == ErrThrottled {
-			err = refuse("restore", "", out.Code, "another restore is under way")
+			err = reject("restore", "", out.Code, "another restore is under way")
 		}
 		return err
 	}
@@ -144,7 +144,7 @@ func (m *Member) readBackup(ctx context.Context, r io.Reader) ([][]byte, error) 
 	case src.err != nil:
 		return nil, streamError("restore", ctx, src.err)
 	case src.size > state.RestoreMax:
-		return nil, refuse("restore", "", ErrTooLarge, "the backup has more than 8 GiB")
+		return nil, reject("restore", "", ErrTooLarge, "the backup has more than 8 GiB")
 	case err != nil:
 		return nil, public(ensemble.Unreadable("restore", err))
 	}
@@ -253,9 +253,9 @@ func Inspect(ctx context.Context, path string, each func(LoggedRequest) error) (
 		return in, inspectError(path, err)
 	}
 	began := false
-	tell := func(*ensemble.Entry) error { return nil }
+	visit := func(*ensemble.Entry) error { return nil }
 	if each != nil {
-		tell = func(e *ensemble.Entry) error {
+		visit = func(e *ensemble.Entry) error {
 			began = true
 			return eachRequest(e, each)
 		}
@@ -263,13 +263,13 @@ func Inspect(ctx context.Context, path string, each func(LoggedRequest) error) (
 	_, noVotes := os.Stat(filepath.Join(path, boltName))
 	switch {
 	case raftstore.IsSegment(path), info.IsDir() && noVotes != nil:
-		return in, inspectError(path, in.log(ctx, path, tell))
+		return in, inspectError(path, in.log(ctx, path, visit))
 	case !info.IsDir():
 		return in, inspectError(path, in.file(path))
 	}
 	for try := 0; ; try++ {
 		in = Inspection{Kind: "member", Running: raftstore.InUse(path)}
-		err = in.member(ctx, path, tell)
+		err = in.member(ctx, path, visit)
 		if err == nil || !in.Running || began || ctx.Err() != nil || try == 9 { // what is read while it is written can look damaged
 			return in, inspectError(path, err)
 		}
@@ -291,7 +291,7 @@ func inspectError(path string, err error) error {
 }
 
 // member reads a member's directory, each part of it whatever is wrong with the others.
-func (in *Inspection) member(ctx context.Context, dir string, tell func(*ensemble.Entry) error) error {
+func (in *Inspection) member(ctx context.Context, dir string, visit func(*ensemble.Entry) error) error {
 	snapshots, err := raftstore.ReadFiles(filepath.Join(dir, snapshotsName))
 	if err != nil {
 		return err
@@ -310,7 +310,7 @@ func (in *Inspection) member(ctx context.Context, dir string, tell func(*ensembl
 			return errors.Join(append(errs, lost, err, in.newest(snapshots))...)
 		}
 	}
-	if err := in.replay(ctx, parts, lost == nil, tell); err != nil {
+	if err := in.replay(ctx, parts, lost == nil, visit); err != nil {
 		errs = append(errs, err, in.newest(snapshots))
 	}
 	return errors.Join(append(errs, lost)...)
@@ -353,7 +353,7 @@ func (in *Inspection) newest(files *raftstore.Files) error {
 }
 
 // replay reads the log and applies it. Without its votes nobody can say whose it is, nor which snapshot it goes on from.
-func (in *Inspection) replay(ctx context.Context, parts Storage, votes bool, tell func(*ensemble.Entry) error) error {
+func (in *Inspection) replay(ctx context.Context, parts Storage, votes bool, visit func(*ensemble.Entry) error) error {
 	s, err := raftstore.Open(raftstore.Config{Log: parts.Log, Stable: parts.Stable, Fail: func(error) {}})
 	if err != nil {
 		return err
@@ -370,7 +370,7 @@ func (in *Inspection) replay(ctx context.Context, parts Storage, votes bool, tel
 			return err
 		}
 	}
-	st, term, index, err := ensemble.ReplayEach(ctx, &ensemble.Store{Store: s, Snapshots: parts.Snapshots}, tell)
+	st, term, index, err := ensemble.ReplayEach(ctx, &ensemble.Store{Store: s, Snapshots: parts.Snapshots}, visit)
 	if err == nil {
 		in.Term, in.Index = term, index
 		in.describe(st)
@@ -379,7 +379,7 @@ func (in *Inspection) replay(ctx context.Context, parts Storage, votes bool, tel
 }
 
 // log reads a log that has come alone. Unless it has everything there is no state for it.
-func (in *Inspection) log(ctx context.Context, path string, tell func(*ensemble.Entry) error) error {
+func (in *Inspection) log(ctx context.Context, path string, visit func(*ensemble.Entry) error) error {
 	log, err := raftstore.CopySegments(path)
 	if err != nil {
 		return err
@@ -390,7 +390,7 @@ func (in *Inspection) log(ctx context.Context, path string, tell func(*ensemble.
 		if e.Now > 0 {
 			in.Time = time.UnixMilli(e.Now)
 		}
-		return tell(e)
+		return visit(e)
 	})
 	if in.First > 1 && in.Index == in.Last {
 		return nil
@@ -526,23 +526,23 @@ func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
 		return Recovered{}, badContext(op)
 	}
 	if cfg.Dir == "" {
-		return Recovered{}, refuse(op, "", ErrBadArguments, "no Dir")
+		return Recovered{}, reject(op, "", ErrBadArguments, "no Dir")
 	}
 	there := func(name ...string) bool {
 		_, err := os.Stat(filepath.Join(cfg.Dir, filepath.Join(name...)))
 		return err == nil
 	}
-	if there(asideName, boltName) && !there(asideName, logName) && !there(boltName) { // establish was stopped half way
+	if there(stagingName, boltName) && !there(stagingName, logName) && !there(boltName) { // establish was stopped half way
 		if err := os.RemoveAll(filepath.Join(cfg.Dir, logName)); err != nil {
 			return Recovered{}, recoverError(cfg.Dir, err)
 		}
 	}
 	for _, name := range [...]string{boltName, logName, snapshotsName} {
 		if there(name) {
-			return Recovered{}, refuse(op, cfg.Dir, ErrNodeExists, "it has a member already, in "+name)
+			return Recovered{}, reject(op, cfg.Dir, ErrNodeExists, "it has a member already, in "+name)
 		}
 	}
-	found, st, err := survivor(ctx, from, logging.Quiet(cfg.Logger))
+	found, st, err := readSurvivor(ctx, from, logging.Quiet(cfg.Logger))
 	if err != nil {
 		return found, recoverError(from, err)
 	}
@@ -550,7 +550,7 @@ func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
 	if cfg.ID == "" {
 		cfg.ID = found.Member
 	}
-	return found, recoverError(cfg.Dir, establish(ctx, st, cfg))
+	return found, recoverError(cfg.Dir, bootstrapFrom(ctx, st, cfg))
 }
 
 func recoverError(path string, err error) error {
@@ -564,8 +564,8 @@ func recoverError(path string, err error) error {
 	return &Error{Op: "recover", Path: path, Code: code, Err: ensemble.UnlessCode(err)}
 }
 
-// survivor reads the state that a member's directory or a backup holds.
-func survivor(ctx context.Context, from string, logger *slog.Logger) (found Recovered, st *state.State, err error) {
+// readSurvivor reads the state that a member's directory or a backup holds.
+func readSurvivor(ctx context.Context, from string, logger *slog.Logger) (found Recovered, st *state.State, err error) {
 	info, err := os.Stat(from)
 	if err != nil {
 		return found, nil, err
@@ -592,18 +592,18 @@ func survivor(ctx context.Context, from string, logger *slog.Logger) (found Reco
 	return found, st, err
 }
 
-// asideName is where a member is made that is to have all its znodes at once.
-const asideName = "recovering"
+// stagingName is where a member is made that is to have all its znodes at once.
+const stagingName = "recovering"
 
-// establish founds an ensemble of one in cfg.Dir that has the znodes of st. It does so aside, and moves the log, which has
+// bootstrapFrom founds an ensemble of one in cfg.Dir that has the znodes of st. It does so aside, and moves the log, which has
 // everything, and then the votes: until then the directory has no member.
-func establish(ctx context.Context, st *state.State, cfg Config) (err error) {
-	aside := filepath.Join(cfg.Dir, asideName)
-	if err := os.RemoveAll(aside); err != nil {
+func bootstrapFrom(ctx context.Context, st *state.State, cfg Config) (err error) {
+	staging := filepath.Join(cfg.Dir, stagingName)
+	if err := os.RemoveAll(staging); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(aside)) }()
-	m, err := Open(ctx, Config{ID: cfg.ID, Dir: aside, Logger: cfg.Logger, Now: cfg.Now, SnapshotBytes: math.MaxInt64})
+	defer func() { err = errors.Join(err, os.RemoveAll(staging)) }()
+	m, err := Open(ctx, Config{ID: cfg.ID, Dir: staging, Logger: cfg.Logger, Now: cfg.Now, SnapshotBytes: math.MaxInt64})
 	if err != nil {
 		return err
 	}
@@ -623,13 +623,13 @@ func establish(ctx context.Context, st *state.State, cfg Config) (err error) {
 	if err = errors.Join(err, m.Close()); err != nil {
 		return err
 	}
-	if err := os.Rename(filepath.Join(aside, logName), filepath.Join(cfg.Dir, logName)); err != nil {
+	if err := os.Rename(filepath.Join(staging, logName), filepath.Join(cfg.Dir, logName)); err != nil {
 		return err
 	}
 	if err := raftstore.SyncDir(cfg.Dir); err != nil { // no vote without a log
 		return err
 	}
-	if err := os.Rename(filepath.Join(aside, boltName), filepath.Join(cfg.Dir, boltName)); err != nil {
+	if err := os.Rename(filepath.Join(staging, boltName), filepath.Join(cfg.Dir, boltName)); err != nil {
 		return errors.Join(err, os.RemoveAll(filepath.Join(cfg.Dir, logName)))
 	}
 	return raftstore.SyncDir(cfg.Dir)

@@ -283,7 +283,7 @@ func (c Config) withDefaults() (Config, error) {
 			c.Addr = p.Addr
 		}
 	}
-	if err := c.problem(); err != nil {
+	if err := c.validate(); err != nil {
 		return c, &Error{Op: "open", Code: ErrBadArguments, Err: err}
 	}
 	return c, nil
@@ -297,8 +297,8 @@ func (c *Config) marginOf(timeout time.Duration) time.Duration {
 	return min(max(timeout/10, 100*time.Millisecond), timeout/2)
 }
 
-// problem says what is wrong with a configuration that has its defaults.
-func (c *Config) problem() error {
+// validate says what is wrong with a configuration that has its defaults.
+func (c *Config) validate() error {
 	// These messages begin with the name of a field, and so in upper case.
 	bad := func(format string, args ...any) error { return fmt.Errorf(format, args...) }
 	if len(c.ID) > maxIDBytes {
@@ -310,8 +310,8 @@ func (c *Config) problem() error {
 		}
 	}
 	for _, v := range [...]struct {
-		name               string
-		value, least, most int64
+		name                string
+		value, lower, upper int64
 	}{
 		{"MaxValueSize", int64(c.MaxValueSize), 1, maxSafeValue},
 		{"MaxTxnOps", int64(c.MaxTxnOps), 1, 1 << 16},
@@ -323,8 +323,8 @@ func (c *Config) problem() error {
 		{"Voters", int64(c.Voters), 0, 15},
 		{"ReapInterval", int64(c.ReapInterval), 1, math.MaxInt64},
 	} {
-		if v.value < v.least || v.value > v.most {
-			return bad("%s %d is not between %d and %d", v.name, v.value, v.least, v.most)
+		if v.value < v.lower || v.value > v.upper {
+			return bad("%s %d is not between %d and %d", v.name, v.value, v.lower, v.upper)
 		}
 	}
 	switch {

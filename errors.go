@@ -191,8 +191,8 @@ type reason string
 
 func (r reason) Error() string { return string(r) }
 
-// refuse makes an Error with what is to be said besides the code, if anything.
-func refuse(op, path string, code Code, why string) error {
+// reject makes an Error with what is to be said besides the code, if anything.
+func reject(op, path string, code Code, why string) error {
 	e := &Error{Op: op, Path: path, Code: code}
 	if why != "" {
 		e.Err = reason(why)
@@ -202,27 +202,27 @@ func refuse(op, path string, code Code, why string) error {
 
 // tooLarge makes an Error from a size and what else the format asks for.
 func tooLarge(op, path, format string, n, more int) error {
-	return refuse(op, path, ErrTooLarge, fmt.Sprintf(format, n, more))
+	return reject(op, path, ErrTooLarge, fmt.Sprintf(format, n, more))
 }
 
 const readOnlyText = "the session is read-only"
 
 func atMost(what string, n int) string { return what + ": at most " + strconv.Itoa(n) }
 
-// why explains the refusal of a step; "" where there is nothing to add. alone says that the step was the whole transaction.
+// explainFailure explains the refusal of a step; "" where there is nothing to add. alone says that the step was the whole transaction.
 // What the session may not read is not told.
-func (s *Session) why(o *state.Op, code Code, zxid Zxid, alone bool) string {
+func (s *Session) explainFailure(o *state.Op, code Code, zxid Zxid, alone bool) string {
 	full := s.full(o.Path)
 	switch code {
 	case ErrInvalidACL:
 		return aclProblem(o.ACL, s.identities())
 	case ErrBadArguments:
-		return problem(o)
+		return stepProblem(o)
 	case ErrNoAuth:
 		if state.Within(state.QuotaPath, full) {
 			return "a quota takes PermAdmin on the znode that it limits, besides the usual permissions"
 		}
-		return needed[o.Kind]
+		return neededPermission[o.Kind]
 	case ErrNoNode:
 		if o.Kind == state.Create {
 			return "its parent " + max(o.Path[:strings.LastIndexByte(o.Path, '/')], "/") + " is missing: add zk.Parents to the mode to create it"
@@ -244,8 +244,8 @@ func (s *Session) why(o *state.Op, code Code, zxid Zxid, alone bool) string {
 	return ""
 }
 
-// needed is the permission that each step takes (DM-40 to DM-44).
-var needed = [...]string{
+// neededPermission is the permission that each step takes (DM-40 to DM-44).
+var neededPermission = [...]string{
 	state.Create: "it takes PermCreate on the parent", state.Set: "it takes PermWrite", state.Delete: "it takes PermDelete on the parent",
 	state.Check: "it takes PermRead", state.CheckCreated: "it takes PermRead", state.CheckAbsent: "it takes PermRead", state.CheckChildren: "it takes PermRead",
 	state.SetACL: "it takes PermAdmin", state.DeleteTree: "it takes PermDelete on the parent of each znode",
@@ -275,8 +275,8 @@ func aclProblem(list []state.ACL, ids []state.Identity) string {
 	return "no entries"
 }
 
-// problem says what the state finds wrong with a step whose path was right.
-func problem(o *state.Op) string {
+// stepProblem says what the state finds wrong with a step whose path was right.
+func stepProblem(o *state.Op) string {
 	switch {
 	case o.Kind != state.Create:
 		return "this znode cannot be deleted"
@@ -288,8 +288,8 @@ func problem(o *state.Op) string {
 	return "no such mode, or too long a path with its number"
 }
 
-// refused is the error of a read, or of a watch, whose code may come from a limit.
-func (l *handle) refused(op, path string, code Code) error {
+// rejectRead is the error of a read, or of a watch, whose code may come from a limit.
+func (l *handle) rejectRead(op, path string, code Code) error {
 	why := ""
 	switch code {
 	case ErrThrottled:
@@ -299,16 +299,16 @@ func (l *handle) refused(op, path string, code Code) error {
 	case ErrBadArguments:
 		why = state.BadPath(path)
 	}
-	return refuse(op, path, code, why)
+	return reject(op, path, code, why)
 }
 
-// fit refuses identities that a session may not have. The state would as well, at everybody's cost.
-func fit(op string, ids []state.Identity) error {
+// checkIdentities refuses identities that a session may not have. The state would as well, at everybody's cost.
+func checkIdentities(op string, ids []state.Identity) error {
 	if state.Fit(ids) {
 		return nil
 	}
 	return tooLarge(op, "", "%d identities of %d bytes, at most 256 of 65536 are allowed", len(ids), state.IdentityBytes(ids))
 }
 
-// notItsPassword is the error of an attempt to attach a session.
-func notItsPassword() error { return refuse("attach", "", ErrAuthFailed, "not the session's password") }
+// wrongPassword is the error of an attempt to attach a session.
+func wrongPassword() error { return reject("attach", "", ErrAuthFailed, "not the session's password") }

@@ -115,7 +115,7 @@ func (f *fsm) Apply(w *ensemble.Work) (err error) {
 				f.checks.add(f.st.Checkpoint())
 			}
 		}
-		f.moveLocked()
+		f.wakeLocked()
 	})
 	if took := time.Since(began); err == nil && took > slowApply && len(w.Outcomes) > from {
 		f.events.slow(took, w.Outcomes[len(w.Outcomes)-1].Zxid)
@@ -169,7 +169,7 @@ func (f *fsm) carryOutLocked(zxid Zxid) {
 // replacedLocked tells of the differences between the state before and the present one, and ends the handles of
 // sessions that are not there any more.
 func (f *fsm) replacedLocked(old *state.State) {
-	f.watches.difference(old, f.st)
+	f.watches.fireDifferences(old, f.st)
 	for id, h := range f.handles {
 		if !h.readOnly && h.scope.Load() == scopeEnsemble { // the state has nothing of the others
 			f.endLocked(h, f.st.Session(id))
@@ -200,8 +200,8 @@ func (f *fsm) dropLocked(h *hostedSession, st State, err error) {
 	h.finish(st, err)
 }
 
-// moveLocked wakes those who wait for the state to reach a point.
-func (f *fsm) moveLocked() {
+// wakeLocked wakes those who wait for the state to reach a point.
+func (f *fsm) wakeLocked() {
 	if f.moved != nil {
 		close(f.moved)
 		f.moved = nil
@@ -209,7 +209,7 @@ func (f *fsm) moveLocked() {
 }
 
 // Wake implements ensemble.Machine.
-func (f *fsm) Wake() { f.locked(f.moveLocked) }
+func (f *fsm) Wake() { f.locked(f.wakeLocked) }
 
 // Wait implements ensemble.Machine.
 func (f *fsm) Wait(ctx context.Context, stop <-chan struct{}, reached func(*state.State) bool) error {
@@ -275,7 +275,7 @@ func (f *fsm) Replace(st *state.State) {
 		f.st, f.stamped = st, time.Now()
 		f.checks = checkpoints{}
 		f.replacedLocked(old)
-		f.moveLocked()
+		f.wakeLocked()
 	})
 }
 

@@ -265,7 +265,7 @@ func (a *audience) Changed(s *state.State) {
 	}
 }
 
-func (a *audience) Replaced(old, now *state.State) { a.table.difference(old, now) }
+func (a *audience) Replaced(old, now *state.State) { a.table.fireDifferences(old, now) }
 
 // Heard lists what the watchers have heard, session by session.
 func (a *audience) Heard() (list []string) {

@@ -73,7 +73,7 @@ func (l *Listener) Renew(ctx context.Context) error {
 
 // Detach lets go of the session without closing it. The session lives on until its timeout, and may be attached again, here or
 // elsewhere; a local one only here. Its watches are gone (WT-2).
-func (l *Listener) Detach() { l.h.letGo() }
+func (l *Listener) Detach() { l.h.detach() }
 
 // Ended returns the zxid of the request by which Session.Close ended the session; 0 if there was none, as for a local session.
 func (l *Listener) Ended() Zxid { return Zxid(l.h.ended.Load()) }
@@ -82,7 +82,7 @@ func (l *Listener) Ended() Zxid { return Zxid(l.h.ended.Load()) }
 // So an address that the program has set with SetClientAddr, in this run or an earlier one, takes precedence. OfferClientAddr
 // only replaces an address that has the same host and another port. If nothing has changed, it costs no log entry.
 func (m *Member) OfferClientAddr(ctx context.Context, addr string) error {
-	err := m.adminCheck(ctx, "offer client address", state.ValidClients(addr), "the address is not host:port")
+	err := m.checkAdminCall(ctx, "offer client address", state.ValidClients(addr), "the address is not host:port")
 	known := m.clientAddr.Load() != nil
 	m.fsm.reading(func() {
 		r := m.fsm.st.Member(m.cfg.ID)
@@ -93,8 +93,8 @@ func (m *Member) OfferClientAddr(ctx context.Context, addr string) error {
 	}
 	_, err = request(ctx, m.ensemble, "offer client address", &state.Request{Kind: state.ReqClients, Addr: addr})
 	m.audit.recordAdmin("offer client address", err, slog.String("addr", addr))
-	if said := m.clientAddr.Load(); said != nil { // meanwhile, and perhaps before the offer
-		return m.SetClientAddr(ctx, *said)
+	if explicit := m.clientAddr.Load(); explicit != nil { // meanwhile, and perhaps before the offer
+		return m.SetClientAddr(ctx, *explicit)
 	}
 	return err
 }
@@ -124,7 +124,7 @@ func (l *Listener) Upgrade(ctx context.Context) error {
 	if h.scope.Load() == scopeEnsemble {
 		return nil
 	}
-	defer h.hold()()
+	defer h.lockOrder()()
 	if h.scope.Load() != scopeMember {
 		return nil
 	}
@@ -139,7 +139,7 @@ func (l *Listener) Upgrade(ctx context.Context) error {
 	c := ensemble.NewCall(state.AppendRequest(nil, &q))
 	c.After = func(out state.Outcome, err error) {
 		if err == nil { // else the member stops
-			h.sm.upgraded(h, out.Code, sent)
+			h.sm.finishUpgrade(h, out.Code, sent)
 		}
 	}
 	h.scope.Store(scopeUpgrading) // before it can be applied: from then on the leader has to acknowledge it (D28)
@@ -185,10 +185,10 @@ func (l *Listener) Go(ctx context.Context, done chan *Call, ops ...Op) *Call {
 	w.After = func(out state.Outcome, err error) {
 		if err != nil {
 			c.Error = &Error{Op: op, Code: CodeOf(err), MaybeApplied: w.MaybeApplied(), Err: ensemble.UnlessCode(err)}
-			l.s.audited(op, ops, state.Outcome{}, c.Error)
+			l.s.auditTxn(op, ops, state.Outcome{}, c.Error)
 		} else {
 			l.h.sm.ensemble.Answered(op, len(w.Raw), time.Since(began), out.Code)
-			l.s.audited(op, ops, out, nil)
+			l.s.auditTxn(op, ops, out, nil)
 			c.Zxid = out.Zxid
 			for _, s := range out.Steps {
 				c.Codes = append(c.Codes, s.Code)
@@ -200,7 +200,7 @@ func (l *Listener) Go(ctx context.Context, done chan *Call, ops ...Op) *Call {
 		default:
 		}
 	}
-	release := l.h.hold()
+	release := l.h.lockOrder()
 	defer release()
 	t, err := l.s.prepare(ctx, op, "", ops, false)
 	if err == nil {
@@ -213,7 +213,7 @@ func (l *Listener) Go(ctx context.Context, done chan *Call, ops ...Op) *Call {
 	}
 	if err != nil {
 		c.Error = err
-		l.s.audited(op, ops, state.Outcome{}, err)
+		l.s.auditTxn(op, ops, state.Outcome{}, err)
 		select {
 		case done <- c:
 		default:
@@ -264,7 +264,7 @@ func orRoot(path string) string {
 
 func (l *Listener) sink(op string) error {
 	if l.h.sink == nil {
-		return refuse(op, "", ErrBadArguments, "the session has no SessionConfig.Events")
+		return reject(op, "", ErrBadArguments, "the session has no SessionConfig.Events")
 	}
 	return nil
 }
@@ -286,14 +286,14 @@ func (l *Listener) Read(ctx context.Context, path string, watch bool) (data []by
 	if err != nil {
 		return nil, Stat{}, z, err
 	}
-	return copied(s, null), publicStat(inner), z, nil
+	return copyData(s, null), publicStat(inner), z, nil
 }
 
 // Stat is Read for exists: it sets the watch whether or not the znode exists. A path with a NUL byte is ErrBadArguments (DM-45).
 func (l *Listener) Stat(ctx context.Context, path string, watch bool) (st Stat, ok bool, z Zxid, err error) {
 	path = orRoot(path)
 	if strings.IndexByte(path, 0) >= 0 {
-		return Stat{}, false, 0, l.s.refused("exists", path, ErrBadArguments)
+		return Stat{}, false, 0, l.s.rejectRead("exists", path, ErrBadArguments)
 	}
 	var inner state.Stat
 	err = l.observe(ctx, "exists", path, watch, func(t *state.State) (Code, watchKey) {
@@ -401,7 +401,7 @@ func (l *Listener) AddWatch(path string, recursive bool) error {
 		}
 	})
 	if code != 0 {
-		return l.s.refused("add watch", path, code)
+		return l.s.rejectRead("add watch", path, code)
 	}
 	return nil
 }
@@ -466,7 +466,7 @@ func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 		code = ErrThrottled
 	}
 	passed := 0
-	tell := func(t EventType, path string) { r.sink(Event{Type: t, Path: path, Zxid: -1}) }
+	notify := func(t EventType, path string) { r.sink(Event{Type: t, Path: path, Zxid: -1}) }
 	add := func(path string, child bool, mode watchMode) { w.addLocked(r, watchedPath(path), child, mode) }
 	for _, kind := range [...]struct {
 		paths []string
@@ -475,16 +475,16 @@ func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 		{set.Data, func(p string, n *state.Znode) {
 			switch {
 			case n == nil:
-				tell(EventDeleted, p)
+				notify(EventDeleted, p)
 			case n.Mzxid > since:
-				tell(EventChanged, p)
+				notify(EventChanged, p)
 			default:
 				add(p, false, watchOnce)
 			}
 		}},
 		{set.Exist, func(p string, n *state.Znode) {
 			if n != nil {
-				tell(EventCreated, p)
+				notify(EventCreated, p)
 			} else {
 				add(p, false, watchOnce)
 			}
@@ -492,9 +492,9 @@ func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 		{set.Child, func(p string, n *state.Znode) {
 			switch {
 			case n == nil:
-				tell(EventDeleted, p)
+				notify(EventDeleted, p)
 			case n.Pzxid > since:
-				tell(EventChildren, p)
+				notify(EventChildren, p)
 			default:
 				add(p, true, watchOnce)
 			}
@@ -520,7 +520,7 @@ func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 		}
 	}
 	if code != 0 {
-		return l.s.refused("set watches", "", code)
+		return l.s.rejectRead("set watches", "", code)
 	}
 	return nil
 }
@@ -710,7 +710,7 @@ func (m *multiRead) run(ctx context.Context, v *hostedView) error {
 }
 
 // take answers one request, or, with ErrThrottled, goes on answering it: with so many names at most.
-func (m *multiRead) take(i int, path string, c *state.Content, most int) Code {
+func (m *multiRead) take(i int, path string, c *state.Content, limit int) Code {
 	r, inner := &m.results[i], c.Stat()
 	r.Stat = publicStat(inner)
 	if !m.reads[i].Children {
@@ -730,8 +730,8 @@ func (m *multiRead) take(i int, path string, c *state.Content, most int) Code {
 			r.Names = append(r.Names, state.BaseName(n.Path))
 			m.names++
 			m.size += len(n.Path) - len(path)
-			most--
-			return m.size <= maxMultiRead && most > 0
+			limit--
+			return m.size <= maxMultiRead && limit > 0
 		})
 	}
 	switch {
@@ -763,7 +763,7 @@ func (l *Listener) addAuth(ctx context.Context, auth []Auth) (out state.Outcome,
 	if local, err := l.h.addLocal(ids); local {
 		return out, err
 	}
-	if err := fit("auth", state.Joined(l.s.identities(), ids)); err != nil {
+	if err := checkIdentities("auth", state.Joined(l.s.identities(), ids)); err != nil {
 		return out, err
 	}
 	if l.s.readOnly {

@@ -33,8 +33,8 @@ type sessionManager struct {
 	fsm      *fsm
 	watches  *watchTable
 
-	clock  hostclock.Clock
-	keeper keeper
+	clock       hostclock.Clock
+	heartbeater heartbeater
 
 	suspended, tooShort, tooLong logging.Limit // of the warnings
 
@@ -49,7 +49,7 @@ func newSessionManager(
 ) *sessionManager {
 	sm := &sessionManager{cfg: cfg, log: log, audit: audit, stats: stats, ensemble: e, fsm: f, watches: f.watches}
 	sm.clock.Start(cfg.Now)
-	sm.keeper = keeper{
+	sm.heartbeater = heartbeater{
 		ensemble: e, clock: &sm.clock, log: log, interval: cfg.SessionTimeout / 3,
 		list: f.sessions, expireLocal: sm.expireLocal, wake: make(chan struct{}, 1),
 	}
@@ -61,7 +61,7 @@ func (sm *sessionManager) open(ctx context.Context, cfg SessionConfig) (*hostedS
 	if ctx == nil {
 		return nil, badContext("new session")
 	}
-	if err := sm.opens("new session"); err != nil {
+	if err := sm.checkOpen("new session"); err != nil {
 		return nil, err
 	}
 	cfg, ids, err := sm.negotiate("new session", cfg)
@@ -75,14 +75,14 @@ func (sm *sessionManager) open(ctx context.Context, cfg SessionConfig) (*hostedS
 	if err != nil {
 		return nil, err
 	}
-	return sm.adopt("new session", out.ID, out.Zxid, cfg, password, ids, sent)
+	return sm.addSession("new session", out.ID, out.Zxid, cfg, password, ids, sent)
 }
 
 // running returns the error of a call on a member that has stopped.
 func (sm *sessionManager) running(op string) error { return public(sm.ensemble.Running(op)) }
 
-// opens returns the error of a call that opens a session on a member that has stopped, or takes its leave.
-func (sm *sessionManager) opens(op string) error {
+// checkOpen returns the error of a call that opens a session on a member that has stopped, or takes its leave.
+func (sm *sessionManager) checkOpen(op string) error {
 	sm.mu.Lock()
 	leaving := sm.leaving
 	sm.mu.Unlock()
@@ -92,8 +92,8 @@ func (sm *sessionManager) opens(op string) error {
 	return &Error{Op: op, Code: ErrClosed}
 }
 
-// takeLeave has no more sessions opened here: what keeps znodes in the tree must not open one for them now.
-func (sm *sessionManager) takeLeave(now bool) {
+// setLeaving has no more sessions opened here: what keeps znodes in the tree must not open one for them now.
+func (sm *sessionManager) setLeaving(now bool) {
 	sm.mu.Lock()
 	defer sm.mu.Unlock()
 	sm.leaving = now
@@ -103,28 +103,28 @@ func (sm *sessionManager) takeLeave(now bool) {
 // negotiate checks what is asked of a session and fills it in (SS-4).
 func (sm *sessionManager) negotiate(op string, cfg SessionConfig) (SessionConfig, []state.Identity, error) {
 	if len(cfg.Name) > state.MaxSessionName || cfg.MaxEphemerals < 0 || cfg.MaxWatches < 0 || cfg.Timeout < 0 {
-		return cfg, nil, refuse(op, "", ErrBadArguments, "Name has more than 256 bytes, or Timeout, MaxEphemerals or MaxWatches is negative")
+		return cfg, nil, reject(op, "", ErrBadArguments, "Name has more than 256 bytes, or Timeout, MaxEphemerals or MaxWatches is negative")
 	}
 	ids, err := sm.identities(cfg.Auth)
 	if err != nil && op != "attach" { // which has a record in any case
-		sm.audit.recordAdmin(op, err, slog.String("auth", schemes(cfg.Auth)))
+		sm.audit.recordAdmin(op, err, slog.String("auth", joinSchemes(cfg.Auth)))
 	}
 	orDefault(&cfg.MaxEphemerals, sm.cfg.MaxEphemerals)
 	orDefault(&cfg.Timeout, sm.cfg.SessionTimeout)
-	asked := cfg.Timeout
-	cfg.Timeout = min(max(asked, sm.cfg.MinTimeout), sm.cfg.MaxTimeout)
-	if cfg.Timeout != asked && !cfg.External { // a listener tells its client
+	requested := cfg.Timeout
+	cfg.Timeout = min(max(requested, sm.cfg.MinTimeout), sm.cfg.MaxTimeout)
+	if cfg.Timeout != requested && !cfg.External { // a listener tells its client
 		about := &sm.tooShort
-		if asked > cfg.Timeout {
+		if requested > cfg.Timeout {
 			about = &sm.tooLong
 		}
 		if quiet, ok := about.Tell(); ok {
-			sm.log.Warn("session timeout brought within Config.MinTimeout and MaxTimeout", "session", cfg.Name, "asked", asked, "given", cfg.Timeout, "more", quiet)
+			sm.log.Warn("session timeout brought within Config.MinTimeout and MaxTimeout", "session", cfg.Name, "asked", requested, "given", cfg.Timeout, "more", quiet)
 		}
 	}
 	cfg.Timeout = cfg.Timeout.Truncate(time.Millisecond)
 	if err == nil {
-		err = fit(op, ids)
+		err = checkIdentities(op, ids)
 	}
 	return cfg, ids, err
 }
@@ -136,8 +136,8 @@ func randomPassword() string {
 	return string(b)
 }
 
-// adopt makes the handle of a session that the state has.
-func (sm *sessionManager) adopt(op string, id SessionID, mark Zxid, cfg SessionConfig, password string, ids []state.Identity, sent time.Time) (*hostedSession, error) {
+// addSession makes the handle of a session that the state has.
+func (sm *sessionManager) addSession(op string, id SessionID, mark Zxid, cfg SessionConfig, password string, ids []state.Identity, sent time.Time) (*hostedSession, error) {
 	if third := cfg.Timeout / 3; time.Since(sent) > third { // it waited for a leader: its lease, which counts from sent, may be over
 		sent = sm.ensemble.Vouched(id, third, sent)
 	}
@@ -155,12 +155,12 @@ func (sm *sessionManager) adopt(op string, id SessionID, mark Zxid, cfg SessionC
 	if !ok {
 		return nil, &Error{Op: op, Code: ErrSessionExpired}
 	}
-	h.start()
+	h.startTimer()
 	if sm.running("") != nil { // it was opened while the member was closing
 		sm.watches.endSession(h, StateClosed)
 		h.finish(StateClosed, ErrClosed)
 	}
-	sm.keeper.add(h)
+	sm.heartbeater.add(h)
 	if hook := sm.cfg.Hooks.SessionOpened; hook != nil {
 		hook(h.info())
 	}
@@ -209,7 +209,7 @@ func (sm *sessionManager) openShared(
 			sm.mu.Unlock()
 			s, err := open(ctx, SessionConfig{Name: sharedName})
 			if err == nil {
-				sm.succeed(ctx)
+				sm.closeStaleShared(ctx)
 			}
 			sm.mu.Lock()
 			sm.opening = nil
@@ -234,10 +234,10 @@ func (sm *sessionManager) openShared(
 // sharedName is what the sessions of Member.Session are called.
 const sharedName = "shared"
 
-// succeed closes the shared sessions that this member has had before: what died with its last process, or was given up here, is free
+// closeStaleShared closes the shared sessions that this member has had before: what died with its last process, or was given up here, is free
 // at once and not when their timeouts are over. Nobody else can have them: a member's directory has one process, and the ensemble
 // takes nothing from an earlier one any more (D27). Those of listeners' clients, who may come back, have other names.
-func (sm *sessionManager) succeed(ctx context.Context) {
+func (sm *sessionManager) closeStaleShared(ctx context.Context) {
 	var before []state.Request
 	sm.fsm.reading(func() {
 		sm.fsm.st.EachSession(func(s *state.Session) bool {
@@ -255,8 +255,8 @@ func (sm *sessionManager) succeed(ctx context.Context) {
 	}
 }
 
-// forget drops a handle whose close could not be confirmed: the ensemble will expire the session.
-func (sm *sessionManager) forget(h *hostedSession) {
+// dropHandle drops a handle whose close could not be confirmed: the ensemble will expire the session.
+func (sm *sessionManager) dropHandle(h *hostedSession) {
 	sm.fsm.mu.Lock()
 	if sm.fsm.handles[h.id] == h {
 		sm.fsm.dropLocked(h, StateClosed, ErrClosed)
@@ -273,15 +273,15 @@ func (sm *sessionManager) endAll() {
 	}
 }
 
-func (sm *sessionManager) sessionEnded(info SessionInfo) {
+func (sm *sessionManager) reportEnded(info SessionInfo) {
 	sm.log.Info("session ended", "session", info.ID, "name", info.Name)
 	if hook := sm.cfg.Hooks.SessionEnded; hook != nil {
 		hook(info)
 	}
 }
 
-// sessionSuspended tells of a lease that lapsed. That of an External session says no more than that its client is silent.
-func (sm *sessionManager) sessionSuspended(h *hostedSession) {
+// warnSuspended tells of a lease that lapsed. That of an External session says no more than that its client is silent.
+func (sm *sessionManager) warnSuspended(h *hostedSession) {
 	if h.external || h.closing.Load() {
 		return
 	}
@@ -328,11 +328,11 @@ func (sm *sessionManager) attach(
 		out, err := request(ctx, sm.ensemble, "attach", &q)
 		switch {
 		case out.Code == ErrAuthFailed:
-			return nil, notItsPassword()
+			return nil, wrongPassword()
 		case err != nil:
 			return nil, err
 		case out.Shortened == 0:
-			return sm.adopt("attach", out.ID, out.Zxid, cfg, string(password), ids, sent)
+			return sm.addSession("attach", out.ID, out.Zxid, cfg, string(password), ids, sent)
 		}
 		// A concurrent Attach had just lengthened the timeout: restore that.
 		timeout = time.Duration(out.Shortened) * time.Millisecond
@@ -366,9 +366,9 @@ const (
 	scopeUpgrading               // its upgrade is in the queue, or in a frame
 )
 
-// hold keeps the upgrade of a local session, its being attached anew and its end away, until release is called. A session
+// lockOrder keeps the upgrade of a local session, its being attached anew and its end away, until release is called. A session
 // that the ensemble knows needs none of that.
-func (h *hostedSession) hold() (release func()) {
+func (h *hostedSession) lockOrder() (release func()) {
 	if h.scope.Load() == scopeEnsemble {
 		return func() {}
 	}
@@ -378,7 +378,7 @@ func (h *hostedSession) hold() (release func()) {
 
 // openLocal implements Member.LocalSession.
 func (sm *sessionManager) openLocal(cfg SessionConfig) (*hostedSession, error) {
-	if err := sm.opens("local session"); err != nil {
+	if err := sm.checkOpen("local session"); err != nil {
 		return nil, err
 	}
 	cfg, ids, err := sm.negotiate("local session", cfg)
@@ -406,11 +406,11 @@ func (sm *sessionManager) newLocal(id SessionID, cfg SessionConfig, password str
 
 func (sm *sessionManager) startLocal(op string, h *hostedSession) (*hostedSession, error) {
 	if err := sm.running(op); err != nil { // it stopped meanwhile
-		sm.forget(h)
+		sm.dropHandle(h)
 		return nil, err
 	}
-	h.start()
-	sm.keeper.add(h)
+	h.startTimer()
+	sm.heartbeater.add(h)
 	if hook := sm.cfg.Hooks.SessionOpened; hook != nil {
 		hook(h.info())
 	}
@@ -456,13 +456,13 @@ func (sm *sessionManager) attachOffline(id SessionID, password []byte, cfg Sessi
 }
 
 func (sm *sessionManager) replaceLocal(old *hostedSession, password string, cfg SessionConfig, ids []state.Identity) (h *hostedSession, here, again bool, err error) {
-	defer old.hold()()
+	defer old.lockOrder()()
 	switch {
 	case old.scope.Load() != scopeMember:
 		return nil, false, false, nil
 	case password != old.password:
-		return nil, true, false, notItsPassword()
-	case time.Until(old.silentAt()) <= 0:
+		return nil, true, false, wrongPassword()
+	case time.Until(old.expiresAt()) <= 0:
 		sm.endLocal(old)
 		return nil, true, false, &Error{Op: "attach", Code: ErrSessionExpired}
 	}
@@ -480,9 +480,9 @@ func (sm *sessionManager) replaceLocal(old *hostedSession, password string, cfg 
 	return h, true, false, err
 }
 
-// rest ends the handle of a local session and keeps the session, to be attached again, until its timeout. It reports
+// detachLocal ends the handle of a local session and keeps the session, to be attached again, until its timeout. It reports
 // whether the session is a local one; its order is held.
-func (h *hostedSession) rest() bool {
+func (h *hostedSession) detachLocal() bool {
 	if h.scope.Load() != scopeMember {
 		return false
 	}
@@ -493,7 +493,7 @@ func (h *hostedSession) rest() bool {
 
 // closeLocal closes a local session; it reports whether it was one. One that was attached anew is another handle's.
 func (h *hostedSession) closeLocal() (local bool, err error) {
-	defer h.hold()()
+	defer h.lockOrder()()
 	if h.scope.Load() != scopeMember {
 		return false, nil
 	}
@@ -505,13 +505,13 @@ func (h *hostedSession) closeLocal() (local bool, err error) {
 		}
 	})
 	if ended || err != nil {
-		h.auditedClose(state.Outcome{}, err)
+		h.auditClose(state.Outcome{}, err)
 	}
 	return true, err
 }
 
-// silentAt is when a local session expires unless its listener vouches for it.
-func (h *hostedSession) silentAt() time.Time {
+// expiresAt is when a local session expires unless its listener vouches for it.
+func (h *hostedSession) expiresAt() time.Time {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.touched.Add(h.timeout)
@@ -519,12 +519,12 @@ func (h *hostedSession) silentAt() time.Time {
 
 // expireLocal ends the local sessions whose clients have been silent for their timeout, and returns when the next one
 // may be; zero if there is none.
-func (sm *sessionManager) expireLocal(lives []*hostedSession) (next time.Time) {
-	for _, h := range lives {
+func (sm *sessionManager) expireLocal(sessions []*hostedSession) (next time.Time) {
+	for _, h := range sessions {
 		if h.scope.Load() != scopeMember {
 			continue
 		}
-		at := h.silentAt()
+		at := h.expiresAt()
 		if time.Until(at) > 0 {
 			if next.IsZero() || at.Before(next) {
 				next = at
@@ -532,8 +532,8 @@ func (sm *sessionManager) expireLocal(lives []*hostedSession) (next time.Time) {
 			continue
 		}
 		func() {
-			defer h.hold()()
-			if h.scope.Load() == scopeMember && time.Until(h.silentAt()) <= 0 {
+			defer h.lockOrder()()
+			if h.scope.Load() == scopeMember && time.Until(h.expiresAt()) <= 0 {
 				sm.endLocal(h)
 			}
 		}()
@@ -553,19 +553,19 @@ func (sm *sessionManager) endLocal(h *hostedSession) (ended bool) {
 
 // addLocal is AddAuth for a local session; it reports whether it was one.
 func (h *hostedSession) addLocal(ids []state.Identity) (bool, error) {
-	defer h.hold()()
+	defer h.lockOrder()()
 	if h.scope.Load() != scopeMember {
 		return false, nil
 	}
-	err := fit("auth", state.Joined(h.identities(), ids))
+	err := checkIdentities("auth", state.Joined(h.identities(), ids))
 	if err == nil {
 		h.addIdentities(ids)
 	}
 	return true, err
 }
 
-// upgraded is called when an upgrade was applied, with its code; the session may be over again by now.
-func (sm *sessionManager) upgraded(h *hostedSession, code Code, sent time.Time) {
+// finishUpgrade is called when an upgrade was applied, with its code; the session may be over again by now.
+func (sm *sessionManager) finishUpgrade(h *hostedSession, code Code, sent time.Time) {
 	sm.fsm.locked(func() {
 		h.scope.Store(scopeEnsemble)
 		if sm.fsm.handles[h.id] != h {
@@ -578,7 +578,7 @@ func (sm *sessionManager) upgraded(h *hostedSession, code Code, sent time.Time) 
 		sm.fsm.endLocked(h, rec) // unless it is there
 	})
 	h.renew(sent) // heartbeats that came too early were refused; the leader counts from later than this
-	sm.keeper.hurry()
+	sm.heartbeater.renewAll()
 	sm.log.Debug("local session upgraded", "session", h.id, "name", h.name)
 }
 
@@ -601,15 +601,15 @@ func (sm *sessionManager) openReadOnly(cfg SessionConfig) (*hostedSession, error
 		sm.fsm.handles[h.id] = h
 	})
 	if err := sm.running("read-only session"); err != nil { // it stopped meanwhile
-		sm.forget(h)
+		sm.dropHandle(h)
 		return nil, err
 	}
 	return h, nil
 }
 
-// keeper keeps this member's sessions alive: one heartbeat for all of them, thrice in the shortest timeout. New sessions have one at
+// heartbeater keeps this member's sessions alive: one heartbeat for all of them, thrice in the shortest timeout. New sessions have one at
 // once, which costs nothing for the others.
-type keeper struct {
+type heartbeater struct {
 	ensemble    *ensemble.Ensemble
 	clock       *hostclock.Clock
 	log         *slog.Logger
@@ -618,8 +618,8 @@ type keeper struct {
 	expireLocal func([]*hostedSession) (next time.Time)
 	clockSet    logging.Limit // of the warning
 
-	wake  chan struct{} // capacity 1: the fields below have changed
-	doubt atomic.Bool   // a session has seen the wall clock jump since the last heartbeat
+	wake        chan struct{} // capacity 1: the fields below have changed
+	clockJumped atomic.Bool   // a session has seen the wall clock jump since the last heartbeat
 
 	mu     sync.Mutex       // guards the fields below
 	opened []*hostedSession // since the last heartbeat
@@ -627,78 +627,78 @@ type keeper struct {
 }
 
 // add makes a new session due.
-func (k *keeper) add(h *hostedSession) {
-	k.mu.Lock()
-	k.opened = append(k.opened, h)
-	k.mu.Unlock()
-	ensemble.Signal(k.wake)
+func (hb *heartbeater) add(h *hostedSession) {
+	hb.mu.Lock()
+	hb.opened = append(hb.opened, h)
+	hb.mu.Unlock()
+	ensemble.Signal(hb.wake)
 }
 
-// hurry makes all sessions due.
-func (k *keeper) hurry() {
-	k.mu.Lock()
-	k.all = true
-	k.mu.Unlock()
-	ensemble.Signal(k.wake)
+// renewAll makes all sessions due.
+func (hb *heartbeater) renewAll() {
+	hb.mu.Lock()
+	hb.all = true
+	hb.mu.Unlock()
+	ensemble.Signal(hb.wake)
 }
 
-func (k *keeper) take() (opened []*hostedSession, all bool) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	opened, all = k.opened, k.all
-	k.opened, k.all = nil, false
+func (hb *heartbeater) takeDue() (opened []*hostedSession, all bool) {
+	hb.mu.Lock()
+	defer hb.mu.Unlock()
+	opened, all = hb.opened, hb.all
+	hb.opened, hb.all = nil, false
 	return opened, all
 }
 
 // run is the keeper's goroutine.
-func (k *keeper) run() {
-	vouched := map[SessionID]time.Time{} // external sessions: the touch that the last heartbeat carried
-	doubt := false                       // the clock was set, or the host was paused: the leader is asked about all sessions
+func (hb *heartbeater) run() {
+	renewed := map[SessionID]time.Time{} // external sessions: the touch that the last heartbeat carried
+	clockJumped := false                 // the clock was set, or the host was paused: the leader is asked about all sessions
 	failures := 0
 	var next time.Time // when all sessions are due
 	for {
-		sessions, all := k.take()
+		sessions, all := hb.takeDue()
 		if all = all || time.Until(next) <= 0; all {
-			sessions = k.list()
-			now := k.clock.Now() // read first: a jump of the clock is noticed by all of them now, or the next time
+			sessions = hb.list()
+			now := hb.clock.Now() // read first: a jump of the clock is noticed by all of them now, or the next time
 			for _, h := range sessions {
-				h.current()
+				h.checkState()
 			}
-			k.clock.Mark(now)
-			if k.doubt.Swap(false) {
-				doubt = true
-				if quiet, ok := k.clockSet.Tell(); ok {
-					k.log.Warn("the wall clock was set ahead, or this machine was paused: asking the leader whether sessions are alive", "more", quiet)
+			hb.clock.Mark(now)
+			if hb.clockJumped.Swap(false) {
+				clockJumped = true
+				if quiet, ok := hb.clockSet.Tell(); ok {
+					hb.log.Warn("the wall clock was set ahead, or this machine was paused: asking the leader whether sessions are alive", "more", quiet)
 				}
 			}
-			if doubt {
-				clear(vouched)
+			if clockJumped {
+				clear(renewed)
 			}
 		}
-		silent := k.expireLocal(sessions)
-		interval, ids, lives := k.due(sessions, vouched)
-		if all && len(vouched) > len(sessions) {
-			maps.DeleteFunc(vouched, func(id SessionID, _ time.Time) bool {
+		nextExpiry := hb.expireLocal(sessions)
+		interval, ids, due := hb.selectDue(sessions, renewed)
+		if all && len(renewed) > len(sessions) {
+			maps.DeleteFunc(renewed, func(id SessionID, _ time.Time) bool {
 				_, found := slices.BinarySearchFunc(sessions, id, func(h *hostedSession, id SessionID) int { return cmp.Compare(h.id, id) })
 				return !found
 			})
 		}
 		sent := time.Now()
 		again := sent.Add(interval)
-		if len(lives) > 0 {
-			refused, err := k.ensemble.Heartbeat(ids, interval)
+		if len(due) > 0 {
+			refused, err := hb.ensemble.Heartbeat(ids, interval)
 			if err == nil {
-				failures, doubt = 0, doubt && !all
-				for _, h := range lives {
-					_, asked := slices.BinarySearch(ids, h.id)
-					_, no := slices.BinarySearch(refused, h.id)
-					if asked && !no || !asked && h.scope.Load() == scopeMember { // not if the leader may count its time by now
+				failures, clockJumped = 0, clockJumped && !all
+				for _, h := range due {
+					_, named := slices.BinarySearch(ids, h.id)
+					_, rejected := slices.BinarySearch(refused, h.id)
+					if named && !rejected || !named && h.scope.Load() == scopeMember { // not if the leader may count its time by now
 						h.renew(sent)
 					}
 				}
 			} else {
-				for _, h := range lives {
-					delete(vouched, h.id)
+				for _, h := range due {
+					delete(renewed, h.id)
 				}
 				again = time.Now().Add(min(ensemble.Backoff(failures), interval))
 				failures++
@@ -707,31 +707,31 @@ func (k *keeper) run() {
 		if all || again.Before(next) {
 			next = again
 		}
-		if !silent.IsZero() && silent.Before(next) {
-			next = silent
+		if !nextExpiry.IsZero() && nextExpiry.Before(next) {
+			next = nextExpiry
 		}
 		t := time.NewTimer(max(time.Until(next), 0))
 		select {
 		case <-t.C:
-		case <-k.wake:
+		case <-hb.wake:
 			t.Stop()
-		case <-k.ensemble.Life().Done():
+		case <-hb.ensemble.Life().Done():
 			t.Stop()
 			return
 		}
 	}
 }
 
-// due sorts the sessions by id, picks those that need a heartbeat now, and tells how soon they need the next: as the one asks that needs it
+// selectDue sorts the sessions by id, picks those that need a heartbeat now, and tells how soon they need the next: as the one asks that needs it
 // most. Of local ones the leader is told nothing: that it confirms this member is enough, since they are this member's to expire.
-func (k *keeper) due(all []*hostedSession, vouched map[SessionID]time.Time) (interval time.Duration, ids []SessionID, lives []*hostedSession) {
-	interval = k.interval
+func (hb *heartbeater) selectDue(all []*hostedSession, renewed map[SessionID]time.Time) (interval time.Duration, ids []SessionID, due []*hostedSession) {
+	interval = hb.interval
 	slices.SortFunc(all, func(a, b *hostedSession) int { return cmp.Compare(a.id, b.id) })
 	for _, h := range all {
 		if h.readOnly {
 			continue
 		}
-		interval = min(interval, h.every())
+		interval = min(interval, h.renewInterval())
 		if h.closing.Load() {
 			continue
 		}
@@ -739,23 +739,23 @@ func (k *keeper) due(all []*hostedSession, vouched map[SessionID]time.Time) (int
 			h.mu.Lock()
 			touched := h.touched
 			h.mu.Unlock()
-			if touched.Equal(vouched[h.id]) {
+			if touched.Equal(renewed[h.id]) {
 				continue
 			}
-			vouched[h.id] = touched
+			renewed[h.id] = touched
 		}
 		if h.scope.Load() != scopeMember {
 			ids = append(ids, h.id)
 		}
-		lives = append(lives, h)
+		due = append(due, h)
 	}
-	return interval, ids, lives
+	return interval, ids, due
 }
 
-// every is how often to vouch for the session: thrice in its timeout. A client that has nothing to ask says so as often, and
+// renewInterval is how often to vouch for the session: thrice in its timeout. A client that has nothing to ask says so as often, and
 // its word waits for the next heartbeat; where the margin is a large part of a short timeout both together would outlast
 // the lease.
-func (h *hostedSession) every() time.Duration {
+func (h *hostedSession) renewInterval() time.Duration {
 	third := h.timeout / 3
 	if h.external {
 		return max(min(third, (2*third-h.margin)*3/4), third/4)

@@ -149,21 +149,21 @@ func (l *handle) grantLease(sent time.Time) {
 	l.lease, l.lapse = context.WithCancelCause(context.Background())
 }
 
-// start arms the lease's timer.
-func (l *handle) start() {
+// startTimer arms the lease's timer.
+func (l *handle) startTimer() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.timer == nil && l.state == StateActive {
-		l.timer = time.AfterFunc(time.Until(l.deadline), func() { l.current() })
+		l.timer = time.AfterFunc(time.Until(l.deadline), func() { l.checkState() })
 	}
 }
 
 func (l *handle) identities() []state.Identity { return *l.ids.Load() }
 
-// current returns the state after having looked at the clock: whoever asks after a pause is told at once.
-func (l *handle) current() State {
+// checkState returns the state after having looked at the clock: whoever asks after a pause is told at once.
+func (l *handle) checkState() State {
 	how := l.clock.Jump(l.margin)
-	st, lapsed := l.look(how)
+	st, lapsed := l.checkLease(how)
 	if how != hostclock.None { // after the look, or the keeper may have asked the leader before it
 		l.backend.renewNow(how)
 	}
@@ -173,7 +173,7 @@ func (l *handle) current() State {
 	return st
 }
 
-func (l *handle) look(how hostclock.Jump) (st State, lapsed bool) {
+func (l *handle) checkLease(how hostclock.Jump) (st State, lapsed bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.state == StateActive && !l.readOnly {
@@ -211,7 +211,7 @@ func (l *handle) renew(sent time.Time) {
 		l.setLocked(StateActive, nil)
 	}
 	if l.timer == nil {
-		l.timer = time.AfterFunc(left, func() { l.current() })
+		l.timer = time.AfterFunc(left, func() { l.checkState() })
 	} else {
 		l.timer.Reset(left)
 	}
@@ -245,7 +245,7 @@ func (s *Session) Session(ctx context.Context) (*Session, error) {
 	}
 	if err := s.Err(); err != nil {
 		if s.guard != nil {
-			if lost := s.guard.refused("session", "", false); lost != nil {
+			if lost := s.guard.rejectWrite("session", "", false); lost != nil {
 				return nil, lost
 			}
 		}
@@ -265,7 +265,7 @@ func (s *Session) Timeout() time.Duration { return s.timeout }
 
 // State returns the state that the session knows, without I/O or waiting. It looks at the clock, so a program that was paused for
 // longer than its lease learns it from the first call.
-func (s *Session) State() State { return s.current() }
+func (s *Session) State() State { return s.checkState() }
 
 // States yields the state, and then every change of it. A slow consumer gets only the newest. It ends after a final state, or
 // with ctx's error.
@@ -276,7 +276,7 @@ func (s *Session) States(ctx context.Context) iter.Seq2[State, error] {
 			return
 		}
 		for last, first := StateClosed, true; ; first = false {
-			s.current()
+			s.checkState()
 			s.mu.Lock()
 			st, changed := s.state, s.changed
 			s.mu.Unlock()
@@ -305,7 +305,7 @@ func (s *Session) Deadline() time.Time {
 // Context returns a context that ends when the lease ends or the session is over. Its cause is the reason. If the session
 // recovers from a suspension, it has a new context, and the old one stays ended.
 func (s *Session) Context() context.Context {
-	s.current()
+	s.checkState()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.lease
@@ -339,7 +339,7 @@ func (s *Session) ContextWhile(ctx context.Context, path string, t Token) (held 
 	if code != 0 {
 		s.backend.unwatch(r)
 		end(nil)
-		return nil, nil, s.refused("context while", path, code)
+		return nil, nil, s.rejectRead("context while", path, code)
 	}
 	follow := context.AfterFunc(ctx, func() { end(context.Cause(ctx)) })
 	unwatch := context.AfterFunc(held, func() { s.backend.unwatch(r) })

@@ -154,7 +154,7 @@ func (m *Member) Stats() Stats {
 	st.Watches, st.WatchOverflows = int64(n), overflows
 	c.summarize(&st)
 	for kind, to := range map[EventType]*Summary[int64]{EventCreated: &st.Created, EventDeleted: &st.Deleted, EventChanged: &st.Changed, EventChildren: &st.Children} {
-		*to = Summary[int64](m.watches.told[kind].Summary())
+		*to = Summary[int64](m.watches.notified[kind].Summary())
 	}
 	return st
 }
@@ -280,12 +280,12 @@ func (m *Member) Health(ctx context.Context) (h Health) {
 	if err := m.Err(); !errors.Is(err, ErrNotMember) {
 		h.Live = err
 	}
-	h.Ready = m.serves(ctx)
+	h.Ready = m.checkReady(ctx)
 	return h
 }
 
-func (m *Member) serves(ctx context.Context) error {
-	if err := m.sessions.opens("health"); err != nil {
+func (m *Member) checkReady(ctx context.Context) error {
+	if err := m.sessions.checkOpen("health"); err != nil {
 		return err
 	}
 	e := m.ensemble
@@ -297,10 +297,10 @@ func (m *Member) serves(ctx context.Context) error {
 		}
 	}
 	if why := e.Leaderless(); why != "" {
-		return refuse("health", "", ErrUnavailable, why)
+		return reject("health", "", ErrUnavailable, why)
 	}
 	if why := e.Outnumbered(); why != "" {
-		return refuse("health", "", ErrClusterMismatch, why)
+		return reject("health", "", ErrClusterMismatch, why)
 	}
 	return nil
 }
@@ -449,8 +449,8 @@ type reporter struct {
 	overQuota, overflowed logging.Limit
 }
 
-// overSoft runs on raft's goroutine alone.
-func (r *reporter) overSoft(path string) {
+// warnSoftQuota runs on raft's goroutine alone.
+func (r *reporter) warnSoftQuota(path string) {
 	if !r.leading() {
 		return
 	}
@@ -459,8 +459,8 @@ func (r *reporter) overSoft(path string) {
 	}
 }
 
-// watchOverflow runs under the watch table's lock.
-func (r *reporter) watchOverflow(path string, id SessionID) {
+// warnOverflow runs under the watch table's lock.
+func (r *reporter) warnOverflow(path string, id SessionID) {
 	if quiet, ok := r.overflowed.Tell(); ok {
 		r.log.Warn("watch overflow: its consumer is too slow", "session", id, "path", path, "more", quiet)
 	}
@@ -469,7 +469,7 @@ func (r *reporter) watchOverflow(path string, id SessionID) {
 	}
 }
 
-func (r *reporter) slowApply(took time.Duration, z Zxid) {
+func (r *reporter) warnSlowApply(took time.Duration, z Zxid) {
 	r.log.Warn("slow apply", "took", took, "zxid", z)
 	if hook := r.hooks.SlowApply; hook != nil {
 		hook(took, z)

@@ -23,7 +23,7 @@ type Znode struct {
 // segments, and without the characters ZooKeeper refuses (DM-1 to DM-5). The error is ErrBadArguments.
 func ValidPath(path string) error {
 	if why := state.BadPath(path); why != "" {
-		return refuse("path", path, ErrBadArguments, why)
+		return reject("path", path, ErrBadArguments, why)
 	}
 	return nil
 }
@@ -95,7 +95,7 @@ func awaitReadable(ctx context.Context, e *ensemble.Ensemble, op, path string) e
 	return nil
 }
 
-func copied(data string, null bool) []byte {
+func copyData(data string, null bool) []byte {
 	if null {
 		return nil
 	}
@@ -116,7 +116,7 @@ func (s *Session) get(ctx context.Context, path string, opts []ReadOption, w *re
 	if err != nil {
 		return nil, Stat{}, err
 	}
-	return copied(data, null), publicStat(st), nil
+	return copyData(data, null), publicStat(st), nil
 }
 
 // GetString is Get without the copy.

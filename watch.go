@@ -183,7 +183,7 @@ type watchKey struct {
 // watchTable knows who watches what on this member. It is not replicated. Lock order: the fsm's lock, then this.
 type watchTable struct {
 	overflowed func(path string, id SessionID)
-	beside     func(func()) bool // runs a function on a goroutine, if it can
+	spawn      func(func()) bool // runs a function on a goroutine, if it can
 
 	mu        sync.Mutex
 	data      *watchList // created, changed, deleted
@@ -194,7 +194,7 @@ type watchTable struct {
 	batch     uint64 // counts the changes that become visible together as one
 	count     int
 	overflows int64
-	told      [EventChildren + 1]Recorder[int64] // how many watchers each change was told to, by its kind
+	notified  [EventChildren + 1]Recorder[int64] // how many watchers each change was told to, by its kind
 }
 
 func newWatchTable() *watchTable {
@@ -306,36 +306,36 @@ func (t *watchTable) fire(changes []state.Change, zxid Zxid) {
 func (t *watchTable) fireLocked(c state.Change, zxid Zxid) {
 	t.serial++
 	ev := Event{Type: EventType(c.Kind), Path: c.Path, Zxid: zxid}
-	told := 0
-	switch quiet := t.quiet(&c); {
+	notified := 0
+	switch quiet := t.isUnwatched(&c); {
 	case quiet && (ev.Type == EventChildren || t.dirs.missed == t.batch):
 		return
 	case quiet:
-		if told = t.tellAbove(ev, c.Dir, c.ACL); told == 0 && t.missedAbove(c.Dir) {
+		if notified = t.notifyAbove(ev, c.Dir, c.ACL); notified == 0 && t.droppedAbove(c.Dir) {
 			t.dirs.missed = t.batch
 		}
 	case ev.Type == EventChildren:
-		told = t.tell(t.child, c.Path, ev, c.ACL)
+		notified = t.notifyAt(t.child, c.Path, ev, c.ACL)
 	default:
-		told = t.tell(t.data, c.Path, ev, c.ACL)
+		notified = t.notifyAt(t.data, c.Path, ev, c.ACL)
 		if ev.Type == EventDeleted {
-			told += t.tell(t.child, c.Path, ev, c.ACL)
+			notified += t.notifyAt(t.child, c.Path, ev, c.ACL)
 		}
-		told += t.tellAbove(ev, c.Path, c.ACL)
+		notified += t.notifyAbove(ev, c.Path, c.ACL)
 	}
-	if told > 0 {
-		t.told[c.Kind].Add(int64(told))
+	if notified > 0 {
+		t.notified[c.Kind].Add(int64(notified))
 	}
 }
 
-// missedAbove reports whether nobody hears more of this batch who watches the subtree at a path or above it.
-func (t *watchTable) missedAbove(path string) bool {
+// droppedAbove reports whether nobody hears more of this batch who watches the subtree at a path or above it.
+func (t *watchTable) droppedAbove(path string) bool {
 	return !slices.ContainsFunc(t.subtree.trail(path), func(n int) bool { return t.subtree.at[path[:n]].missed != t.batch })
 }
 
-// quiet reports whether nobody watches what a change is about, but perhaps all that is below some directory above it. It only looks
+// isUnwatched reports whether nobody watches what a change is about, but perhaps all that is below some directory above it. It only looks
 // where a tree was deleted.
-func (t *watchTable) quiet(c *state.Change) bool {
+func (t *watchTable) isUnwatched(c *state.Change) bool {
 	d := &t.dirs
 	switch {
 	case c.Dir == "":
@@ -346,12 +346,12 @@ func (t *watchTable) quiet(c *state.Change) bool {
 	return d.empty
 }
 
-// tellAbove tells the subtree watches at a path and above it.
-func (t *watchTable) tellAbove(ev Event, path string, acl *state.AccessList) (told int) {
+// notifyAbove tells the subtree watches at a path and above it.
+func (t *watchTable) notifyAbove(ev Event, path string, acl *state.AccessList) (notified int) {
 	for _, n := range slices.Backward(t.subtree.trail(path)) {
-		told += t.tell(t.subtree, path[:n], ev, acl)
+		notified += t.notifyAt(t.subtree, path[:n], ev, acl)
 	}
-	return told
+	return notified
 }
 
 // trail says which paths at and above path are watched.
@@ -362,30 +362,30 @@ func (l *watchList) trail(path string) []int {
 	return l.above.Follow(path, func(path string) bool { return l.at[path] != nil })
 }
 
-// tell returns how many it told.
-func (t *watchTable) tell(l *watchList, path string, ev Event, acl *state.AccessList) (told int) {
+// notifyAt returns how many it told.
+func (t *watchTable) notifyAt(l *watchList, path string, ev Event, acl *state.AccessList) (notified int) {
 	ends := l.at[path]
 	if ends == nil || ends.missed == t.batch {
 		return 0
 	}
-	hears := false
+	listening := false
 	for w := ends.first; w != nil; {
 		next, r := w.next, w.to
 		if r.session.over || r.missed == t.batch {
 			w = next
 			continue
 		}
-		hears = true
+		listening = true
 		if w.mode == watchOnce {
 			t.drop(w)
 		}
 		if w.mode != watchChildSet || ev.Type == EventChildren {
 			// A filtered one-shot watch is consumed all the same (WT-24).
-			readable := acl == nil || r.trusted || r.session.reads(acl)
+			readable := acl == nil || r.trusted || r.session.mayRead(acl)
 			if readable && r.serial != t.serial && (ev.Type != EventChildren || l != t.subtree || r.sink == nil) {
 				r.serial = t.serial
-				t.post(r, ev)
-				told++
+				t.deliver(r, ev)
+				notified++
 			}
 		}
 		if r.once && !r.ended {
@@ -393,22 +393,22 @@ func (t *watchTable) tell(l *watchList, path string, ev Event, acl *state.Access
 		}
 		w = next
 	}
-	if !hears {
+	if !listening {
 		ends.missed = t.batch
 	}
-	return told
+	return notified
 }
 
-// reads tells whether the session may read what has that list. The znodes of a large change have few lists.
-func (h *hostedSession) reads(acl *state.AccessList) bool {
-	if ids := h.ids.Load(); h.asked.acl != acl || h.asked.ids != ids {
-		h.asked.acl, h.asked.ids, h.asked.may = acl, ids, acl.Allows(PermRead, *ids)
+// mayRead tells whether the session may read what has that list. The znodes of a large change have few lists.
+func (h *hostedSession) mayRead(acl *state.AccessList) bool {
+	if ids := h.ids.Load(); h.lastACL.acl != acl || h.lastACL.ids != ids {
+		h.lastACL.acl, h.lastACL.ids, h.lastACL.may = acl, ids, acl.Allows(PermRead, *ids)
 	}
-	return h.asked.may
+	return h.lastACL.may
 }
 
-// post hands one event over; it never blocks.
-func (t *watchTable) post(r *receiver, ev Event) {
+// deliver hands one event over; it never blocks.
+func (t *watchTable) deliver(r *receiver, ev Event) {
 	if r.prefix != "" {
 		ev.Path = strings.TrimPrefix(ev.Path, r.prefix)
 		if ev.Path == "" {
@@ -512,7 +512,7 @@ func (t *watchTable) endSession(h *hostedSession, st State) {
 	defer t.mu.Unlock()
 	h.over = true
 	last := Event{Type: EventSession, State: st}
-	if h.watching > countAtOnce && t.beside != nil && t.beside(func() { t.endMany(h, last) }) {
+	if h.watching > countAtOnce && t.spawn != nil && t.spawn(func() { t.endMany(h, last) }) {
 		return
 	}
 	for r := range h.receivers {
@@ -562,9 +562,9 @@ func (t *watchTable) counts() (watches int, overflows int64) {
 	return t.count, t.overflows
 }
 
-// difference tells every watcher what changed between two states when a snapshot replaces the tree. Changes in
+// fireDifferences tells every watcher what changed between two states when a snapshot replaces the tree. Changes in
 // between collapse (WT-34), but none is lost.
-func (t *watchTable) difference(old, now *state.State) {
+func (t *watchTable) fireDifferences(old, now *state.State) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.batch++
@@ -583,7 +583,7 @@ func (t *watchTable) difference(old, now *state.State) {
 	for _, p := range slices.Backward(paths) {
 		now.Differences(old, p, t.subtree.at[p] != nil, func(c state.Change, silent bool) {
 			if silent { // clients of the port do not expect it (WT-6)
-				t.tellAbove(Event{Type: EventType(c.Kind), Path: c.Path, Zxid: now.Zxid}, c.Path, c.ACL)
+				t.notifyAbove(Event{Type: EventType(c.Kind), Path: c.Path, Zxid: now.Zxid}, c.Path, c.ACL)
 			} else {
 				t.fireLocked(c, now.Zxid)
 			}
@@ -650,7 +650,7 @@ func (s *Session) Watch(ctx context.Context, path string, kind WatchKind) (*Watc
 // EventSession, fn is called no more.
 func (s *Session) WatchFunc(ctx context.Context, path string, kind WatchKind, fn func(Event)) error {
 	if fn == nil {
-		return refuse("watch", path, ErrBadArguments, "nil function")
+		return reject("watch", path, ErrBadArguments, "nil function")
 	}
 	_, err := s.watch(ctx, path, kind, &receiver{sink: fn})
 	return err
@@ -662,7 +662,7 @@ func (s *Session) watch(ctx context.Context, path string, kind WatchKind, r *rec
 		return nil, err
 	}
 	if kind > WatchChildSet {
-		return nil, refuse("watch", path, ErrBadArguments, "unknown kind of watch")
+		return nil, reject("watch", path, ErrBadArguments, "unknown kind of watch")
 	}
 	if err := s.begin(ctx, "watch", path); err != nil {
 		return nil, err

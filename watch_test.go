@@ -290,7 +290,7 @@ func TestDifference(t *testing.T) {
 				}
 			}
 		}
-		table.difference(old, w.State)
+		table.fireDifferences(old, w.State)
 		for _, e := range ears {
 			before, after := observed(old, e.kind, e.path), observed(w.State, e.kind, e.path)
 			if before != after && len(e.events) == 0 {
@@ -425,11 +425,11 @@ func TestDifferences(t *testing.T) {
 						table.register(r, k.path, k.child, k.mode)
 					}
 					if !together {
-						table.difference(old, w.State)
+						table.fireDifferences(old, w.State)
 						table = newWatchTable()
 					}
 				}
-				table.difference(old, w.State)
+				table.fireDifferences(old, w.State)
 				for _, kind := range kinds {
 					if heard[kind] != nil {
 						got = append(got, kind+" "+strings.Join(heard[kind], " "))
@@ -461,11 +461,11 @@ func TestConfigDifference(t *testing.T) {
 		for _, k := range watchKeys(kind, "/zookeeper/config") {
 			table.register(r, k.path, k.child, k.mode)
 		}
-		table.difference(old, w.State)
+		table.fireDifferences(old, w.State)
 		if want := []Event{{Type: EventChanged, Path: "/zookeeper/config", Zxid: w.Zxid}}; !slices.Equal(heard, want) {
 			t.Errorf("%s heard %+v", kind, heard)
 		}
-		table.difference(w.State, restored(t, w.State))
+		table.fireDifferences(w.State, restored(t, w.State))
 		if len(heard) != 1 {
 			t.Errorf("%s heard %+v of nothing", kind, heard[1:])
 		}

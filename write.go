@@ -36,7 +36,7 @@ type Result struct {
 }
 
 func badContext(op string) error {
-	return refuse(op, "", ErrBadArguments, "nil context")
+	return reject(op, "", ErrBadArguments, "nil context")
 }
 
 // ctxError reports that ctx ended before anything could have happened.
@@ -87,7 +87,7 @@ func (s *Session) checkPath(op, path, full string) error {
 		why = state.BadPath(path)
 	}
 	if why != "" {
-		return refuse(op, path, ErrBadArguments, why)
+		return reject(op, path, ErrBadArguments, why)
 	}
 	return nil
 }
@@ -166,11 +166,11 @@ func (s *Session) TxnLate(ctx context.Context, late func([]Result, error), ops .
 				late(nil, &Error{Op: "txn", Code: CodeOf(err), MaybeApplied: true, Err: ensemble.UnlessCode(err)})
 				return
 			}
-			s.audited("txn", ops, out, nil)
+			s.auditTxn("txn", ops, out, nil)
 			late(s.results("txn", ops, out, true))
 		})
 	}
-	s.audited("txn", ops, out, err)
+	s.auditTxn("txn", ops, out, err)
 	if err != nil {
 		return nil, err
 	}
@@ -185,9 +185,9 @@ func (s *Session) transact(ctx context.Context, op string, ops ...Op) ([]Result,
 	var out state.Outcome
 	t, err := s.prepare(ctx, op, path, ops, true)
 	if err == nil {
-		out, err = s.backend.submit(ctx, t, s.auditedLate(op, ops))
+		out, err = s.backend.submit(ctx, t, s.auditLate(op, ops))
 	}
-	s.audited(op, ops, out, err)
+	s.auditTxn(op, ops, out, err)
 	if err != nil {
 		return nil, err
 	}
@@ -199,7 +199,7 @@ func (s *Session) transact(ctx context.Context, op string, ops ...Op) ([]Result,
 // too many steps. Without, the state checks paths, in ZooKeeper's order.
 func (s *Session) prepare(ctx context.Context, op, path string, ops []Op, paths bool) (txn, error) {
 	if s.guard != nil {
-		if err := s.guard.refused(op, path, false); err != nil {
+		if err := s.guard.rejectWrite(op, path, false); err != nil {
 			return txn{}, err
 		}
 	}
@@ -207,7 +207,7 @@ func (s *Session) prepare(ctx context.Context, op, path string, ops []Op, paths 
 		return txn{}, err
 	}
 	if s.readOnly {
-		return txn{}, refuse(op, path, ErrNotReadOnly, readOnlyText)
+		return txn{}, reject(op, path, ErrNotReadOnly, readOnlyText)
 	}
 	if paths && len(ops) > s.limits.txnOps {
 		return txn{}, tooLarge(op, "", "%d steps, at most %d are allowed (Config.MaxTxnOps)", len(ops), s.limits.txnOps)
@@ -224,7 +224,7 @@ func (s *Session) prepare(ctx context.Context, op, path string, ops []Op, paths 
 			test += "0" // DM-10
 		}
 		if o.Kind == 0 || o.Kind == state.DeleteTree && len(ops) > 1 {
-			return txn{}, refuse(op, path, ErrBadArguments, "not a valid step")
+			return txn{}, reject(op, path, ErrBadArguments, "not a valid step")
 		}
 		if paths {
 			if err := s.checkPath(op, path, test); err != nil {
@@ -241,15 +241,15 @@ func (s *Session) prepare(ctx context.Context, op, path string, ops []Op, paths 
 			}
 			// auth expands, so the request's size does not bound what its lists take.
 			lists += int64(max(size, count*(state.MaxACLBytes/state.MaxACL)))
-			if most := max(s.limits.txnOps, 1024); lists > int64(most)*state.MaxACLBytes {
-				return txn{}, tooLarge(op, "", "ACLs as long as %d of the longest, at most %d are allowed", int(lists/state.MaxACLBytes)+1, most)
+			if limit := max(s.limits.txnOps, 1024); lists > int64(limit)*state.MaxACLBytes {
+				return txn{}, tooLarge(op, "", "ACLs as long as %d of the longest, at most %d are allowed", int(lists/state.MaxACLBytes)+1, limit)
 			}
 		}
 		_, listed := state.MeasureACL(o.ACL, nil)
 		size += len(o.Path) + len(o.Data) + listed
 	}
 	if s.guard != nil {
-		steps = s.guard.with(steps)
+		steps = s.guard.prependChecks(steps)
 	}
 	return txn{op: op, path: path, steps: steps, size: size}, nil
 }
@@ -257,21 +257,21 @@ func (s *Session) prepare(ctx context.Context, op, path string, ops []Op, paths 
 // results turns an outcome into what the caller sees, if asked for with the reasons of a refusal.
 func (s *Session) results(op string, ops []Op, out state.Outcome, why bool) ([]Result, error) {
 	if s.guard != nil {
-		if out = s.guard.own(out); out.Code == ErrRolledBack {
+		if out = s.guard.stripChecks(out); out.Code == ErrRolledBack {
 			path := ""
 			if len(ops) == 1 {
 				path = ops[0].step().Path
 			}
-			return nil, s.guard.refused(op, path, true)
+			return nil, s.guard.rejectWrite(op, path, true)
 		}
 	}
 	if out.Code != 0 {
 		refused := func(op string, i int) error {
 			text := ""
 			if why {
-				text = s.why(ops[i].step(), out.Code, out.Zxid, len(ops) == 1)
+				text = s.explainFailure(ops[i].step(), out.Code, out.Zxid, len(ops) == 1)
 			}
-			return refuse(op, ops[i].step().Path, out.Code, text)
+			return reject(op, ops[i].step().Path, out.Code, text)
 		}
 		e := &Error{Op: op, Code: out.Code}
 		switch {
@@ -509,8 +509,8 @@ func (s *Session) Guarded(lost func(refused bool) error, steps ...Op) *Session {
 		path := o.Path
 		o.Path = s.full(path)
 		err := s.checkPath("guard", path, o.Path)
-		if err == nil && changes(&o) {
-			err = refuse("guard", path, ErrBadArguments, "not a check")
+		if err == nil && isChange(&o) {
+			err = reject("guard", path, ErrBadArguments, "not a check")
 		}
 		if err != nil {
 			g.lost = func(bool) error { return err }
@@ -526,9 +526,9 @@ func (s *Session) Unguarded() *Session {
 	return &Session{handle: s.handle, member: s.member, prefix: s.prefix}
 }
 
-// refused returns the error of a write that the checks have failed. Without
+// rejectWrite returns the error of a write that the checks have failed. Without
 // checked it asks before the write is sent, and may return nil.
-func (g *guard) refused(op, path string, checked bool) error {
+func (g *guard) rejectWrite(op, path string, checked bool) error {
 	err := g.lost(checked)
 	if err == nil && checked {
 		err = reason("what the session's writes depend on does not hold")
@@ -539,12 +539,12 @@ func (g *guard) refused(op, path string, checked bool) error {
 	return &Error{Op: op, Path: path, Code: ErrRolledBack, Err: err}
 }
 
-// with puts the checks before the steps of a write.
-func (g *guard) with(steps []state.Op) []state.Op { return slices.Concat(g.steps, steps) }
+// prependChecks puts the checks before the steps of a write.
+func (g *guard) prependChecks(steps []state.Op) []state.Op { return slices.Concat(g.steps, steps) }
 
-// own takes the results of the checks out of an outcome. Its code is
+// stripChecks takes the results of the checks out of an outcome. Its code is
 // ErrRolledBack if they have failed.
-func (g *guard) own(out state.Outcome) state.Outcome {
+func (g *guard) stripChecks(out state.Outcome) state.Outcome {
 	if len(out.Steps) < len(g.steps) { // the session is over
 		return out
 	}

@@ -56,7 +56,7 @@ func Open(ctx context.Context, cfg Config) (*Member, error) {
 	m := &Member{cfg: cfg, log: logging.Quiet(cfg.Logger), hung: make(chan struct{}), done: make(chan struct{})}
 	m.ensemble = ensemble.New(&m.stats.Counters)
 	if err := m.open(ctx); err != nil {
-		m.abandon()
+		m.abortOpen()
 		return nil, err
 	}
 	if cfg.SuperDigest != "" && !state.IsDigestID(cfg.SuperDigest) { // it may be a password: not shown
@@ -78,11 +78,11 @@ func (m *Member) open(ctx context.Context) (err error) {
 	report := &reporter{log: m.log, hooks: &m.cfg.Hooks, leading: e.Leading}
 	m.audit = &auditLog{log: m.cfg.Audit, spawn: e.Spawn}
 	m.watches = newWatchTable()
-	m.watches.overflowed, m.watches.beside = report.watchOverflow, e.Spawn
+	m.watches.overflowed, m.watches.spawn = report.warnOverflow, e.Spawn
 	m.fsm = newFSM(m.watches)
 	m.sessions = newSessionManager(&m.cfg, m.log, m.audit, &m.stats, e, m.fsm)
 	m.fsm.events = fsmEvents{
-		expired: m.sessions.sessionEnded, slow: report.slowApply, overSoft: report.overSoft, restored: e.Restored,
+		expired: m.sessions.reportEnded, slow: report.warnSlowApply, overSoft: report.warnSoftQuota, restored: e.Restored,
 	}
 	m.fsm.audits = m.cfg.Audit != nil
 	if m.cfg.Transport == nil && m.cfg.Addr != "" {
@@ -98,11 +98,11 @@ func (m *Member) open(ctx context.Context) (err error) {
 			m.log.Info("other members are told to reach this one elsewhere than it listens", "at", m.cfg.Advertise, "listens", m.cfg.Transport.Addr())
 		}
 	}
-	return public(e.Start(ctx, m.agreement(), m.store, m.fsm, m.sessions.keeper.run))
+	return public(e.Start(ctx, m.ensembleConfig(), m.store, m.fsm, m.sessions.heartbeater.run))
 }
 
-// agreement is what the ensemble needs of the configuration, and how it tells this member.
-func (m *Member) agreement() ensemble.Config {
+// ensembleConfig is what the ensemble needs of the configuration, and how it tells this member.
+func (m *Member) ensembleConfig() ensemble.Config {
 	c := &m.cfg
 	a := ensemble.Config{
 		ID: c.ID, Dir: c.Dir, Advertise: c.Advertise, Join: c.Join, NonVoter: c.NonVoter, Voters: c.Voters, Zone: c.Zone, Resolve: c.Resolve,
@@ -120,7 +120,7 @@ func (m *Member) agreement() ensemble.Config {
 		a.Peers = append(a.Peers, ensemble.Peer(p))
 	}
 	h := &c.Hooks
-	a.Hooks = ensemble.Hooks{Stop: func() { go m.shutdown() }, Led: m.sessions.keeper.hurry, Swept: m.audit.recordSweep}
+	a.Hooks = ensemble.Hooks{Stop: func() { go m.shutdown() }, Led: m.sessions.heartbeater.renewAll, Swept: m.audit.recordSweep}
 	if h.RoleChanged != nil {
 		a.Hooks.RoleChanged = func(i ensemble.RoleInfo) { h.RoleChanged(publicRole(i)) }
 	}
@@ -269,7 +269,7 @@ func sessionsOf(st *state.State) (list []SessionInfo) {
 // KillSession ends a session from outside. Its heartbeats are no longer acknowledged, so its owner is suspended, and the session
 // expires a full timeout later. Holders of rights notice before others get them. Error: ErrUnknownSession.
 func (m *Member) KillSession(ctx context.Context, id SessionID) error {
-	err := m.adminCheck(ctx, "kill session", true, "")
+	err := m.checkAdminCall(ctx, "kill session", true, "")
 	if err == nil {
 		var out state.Outcome
 		out, err = request(ctx, m.ensemble, "kill session", &state.Request{Kind: state.ReqKill, Session: id})
@@ -309,7 +309,7 @@ func (m *Member) Compact(ctx context.Context) error {
 // would cost quorum. A member that was removed needs an empty directory to come back. Errors: ErrNotMember,
 // ErrReconfigInProgress, ErrNoQuorumForConfig, ErrWiped, ErrClusterMismatch if it has a log of its own, ErrUnavailable.
 func (m *Member) AddMember(ctx context.Context, p Peer) error {
-	err := m.adminCheck(ctx, "add member", p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != "", "a member has an ID, of at most 128 bytes, and an Addr")
+	err := m.checkAdminCall(ctx, "add member", p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != "", "a member has an ID, of at most 128 bytes, and an Addr")
 	if err == nil {
 		err = public(m.ensemble.AddMember(ctx, "add member", ensemble.Peer(p)))
 	}
@@ -320,7 +320,7 @@ func (m *Member) AddMember(ctx context.Context, p Peer) error {
 // ExpectMember is AddMember for an observer that does not run yet. It takes part as soon as it comes. It costs no quorum, but
 // nobody has checked p.Addr. Errors: those of AddMember, and ErrUnimplemented from a leader of an earlier release.
 func (m *Member) ExpectMember(ctx context.Context, p Peer) error {
-	err := m.adminCheck(ctx, "expect member", p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != "" && !p.Voter, "an observer has an ID, of at most 128 bytes, an Addr, and no vote")
+	err := m.checkAdminCall(ctx, "expect member", p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != "" && !p.Voter, "an observer has an ID, of at most 128 bytes, an Addr, and no vote")
 	if err == nil {
 		err = public(m.ensemble.ExpectMember(ctx, "expect member", ensemble.Peer(p)))
 	}
@@ -331,7 +331,7 @@ func (m *Member) ExpectMember(ctx context.Context, p Peer) error {
 // RemoveMember removes a member. A leader hands over first. The removed member learns of it and stops with ErrNotMember. If you
 // ask the member itself, it stops a second later, so that it can still answer. Removing a member that does not exist is fine.
 func (m *Member) RemoveMember(ctx context.Context, id string) error {
-	err := m.adminCheck(ctx, "remove member", id != "", "no id")
+	err := m.checkAdminCall(ctx, "remove member", id != "", "no id")
 	if err == nil {
 		err = public(m.ensemble.RemoveMember(ctx, "remove member", id))
 	}
@@ -343,7 +343,7 @@ func (m *Member) RemoveMember(ctx context.Context, id string) error {
 // one is up to date, while writes go on, and returns once this ensemble has another leader. Errors: ErrNoQuorumForConfig,
 // ErrBadArguments, and ErrUnavailable, which says what it was waiting for.
 func (m *Member) TransferLeadership(ctx context.Context, toID string) error {
-	err := m.adminCheck(ctx, "transfer leadership", true, "")
+	err := m.checkAdminCall(ctx, "transfer leadership", true, "")
 	if err == nil {
 		err = public(m.ensemble.Transfer(ctx, "transfer leadership", toID))
 	}
@@ -355,7 +355,7 @@ func (m *Member) TransferLeadership(ctx context.Context, toID string) error {
 // longer does. Members shows the address, and so does the config znode, where clients look for other members (WP-87). It stays
 // until you change it. Errors: ErrBadArguments, ErrNotMember, and those of every write.
 func (m *Member) SetClientAddr(ctx context.Context, addr string) error {
-	err := m.adminCheck(ctx, "set client address", state.ValidClients(addr), "the address is not host:port")
+	err := m.checkAdminCall(ctx, "set client address", state.ValidClients(addr), "the address is not host:port")
 	if err == nil {
 		m.clientAddr.Store(&addr)
 		_, err = request(ctx, m.ensemble, "set client address", &state.Request{Kind: state.ReqClients, Addr: addr})
@@ -366,7 +366,7 @@ func (m *Member) SetClientAddr(ctx context.Context, addr string) error {
 
 // Leave removes this member from the ensemble and shuts it down. Its sessions end as in Shutdown. The last voter cannot leave.
 func (m *Member) Leave(ctx context.Context) error {
-	err := m.depart(ctx)
+	err := m.leaveEnsemble(ctx)
 	m.audit.recordAdmin("leave", err, slog.String("member", m.cfg.ID))
 	if err != nil {
 		return err
@@ -374,39 +374,39 @@ func (m *Member) Leave(ctx context.Context) error {
 	return m.Close()
 }
 
-func (m *Member) depart(ctx context.Context) error {
-	if err := m.adminCheck(ctx, "leave", true, ""); err != nil {
+func (m *Member) leaveEnsemble(ctx context.Context) error {
+	if err := m.checkAdminCall(ctx, "leave", true, ""); err != nil {
 		return err
 	}
 	if m.ensemble.OnlyVoter() {
-		return refuse("leave", "", ErrNoQuorumForConfig, "the only voter cannot leave")
+		return reject("leave", "", ErrNoQuorumForConfig, "the only voter cannot leave")
 	}
 	if m.ensemble.Leading() {
 		if err := m.TransferLeadership(ctx, ""); err != nil {
 			return err
 		}
 	}
-	m.sessions.takeLeave(true)
+	m.sessions.setLeaving(true)
 	for _, h := range m.fsm.sessions() {
 		if h.external {
-			h.letGo()
+			h.detach()
 		} else {
 			h.close(ctx)
 		}
 	}
 	err := public(m.ensemble.Leave(ctx))
 	if err != nil {
-		m.sessions.takeLeave(false)
+		m.sessions.setLeaving(false)
 	}
 	return err
 }
 
-func (m *Member) adminCheck(ctx context.Context, op string, ok bool, or string) error {
+func (m *Member) checkAdminCall(ctx context.Context, op string, ok bool, problem string) error {
 	if ctx == nil {
 		return badContext(op)
 	}
 	if !ok {
-		return refuse(op, "", ErrBadArguments, or)
+		return reject(op, "", ErrBadArguments, problem)
 	}
 	return m.running(op)
 }
@@ -450,13 +450,13 @@ func (m *Member) Shutdown(ctx context.Context) error {
 	if m.running("shutdown") != nil {
 		return m.Close()
 	}
-	m.sessions.takeLeave(true)
+	m.sessions.setLeaving(true)
 	led, stop := m.ensemble.WhileLeaderKnown(ctx)
 	defer stop()
 	var closing sync.WaitGroup
 	for _, h := range m.fsm.sessions() {
 		if h.external {
-			h.letGo()
+			h.detach()
 			continue
 		}
 		closing.Go(func() {
@@ -532,8 +532,8 @@ func (m *Member) awaitLate(bound time.Time) {
 	}
 }
 
-// abandon undoes a failed open.
-func (m *Member) abandon() {
+// abortOpen undoes a failed open.
+func (m *Member) abortOpen() {
 	if !m.ensemble.Halt() && m.cfg.Transport != nil {
 		m.cfg.Transport.Close()
 	}

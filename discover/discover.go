@@ -53,16 +53,16 @@ func (n Names) Gathering() (ensemble.Gathering, error) {
 			return nil, fmt.Errorf("%q is neither host:port nor the name of SRV records, such as _zk._tcp.app", name)
 		}
 	}
-	return ensemble.Gather(func(ctx context.Context) ([]string, error) { return n.lookUp(ctx, hasRoute), nil }), nil
+	return ensemble.Gather(func(ctx context.Context) ([]string, error) { return n.resolveAll(ctx, hasRoute), nil }), nil
 }
 
 func hasRoute(to netip.Addr) bool { return hostaddr.Source(to.Unmap()).IsValid() }
 
-// lookUp finds all addresses of all names. Of a name that has none, or cannot be looked up, it returns the name itself: nobody answers there, and so
+// resolveAll finds all addresses of all names. Of a name that has none, or cannot be looked up, it returns the name itself: nobody answers there, and so
 // nobody takes what is left for the whole.
-func (n Names) lookUp(ctx context.Context, routed func(netip.Addr) bool) (addrs []string) {
+func (n Names) resolveAll(ctx context.Context, routed func(netip.Addr) bool) (addrs []string) {
 	for name := range strings.FieldsSeq(string(n)) {
-		found := addressesOf(ctx, name, routed)
+		found := resolveName(ctx, name, routed)
 		if len(found) == 0 {
 			found = []string{name}
 		}
@@ -71,7 +71,7 @@ func (n Names) lookUp(ctx context.Context, routed func(netip.Addr) bool) (addrs 
 	return addrs
 }
 
-func addressesOf(ctx context.Context, name string, routed func(netip.Addr) bool) (addrs []string) {
+func resolveName(ctx context.Context, name string, routed func(netip.Addr) bool) (addrs []string) {
 	if strings.HasPrefix(name, "_") {
 		_, records, _ := net.DefaultResolver.LookupSRV(ctx, "", "", name)
 		for _, r := range records {

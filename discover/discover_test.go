@@ -69,7 +69,7 @@ func TestNames(t *testing.T) {
 		"10.0.0.3:1 [fd00::4]:2":                        "10.0.0.3:1 [fd00::4]:2",
 		" app.example.:1\tnone.example.:2\n10.0.0.3:3 ": "10.0.0.1:1 10.0.0.2:1 10.0.0.3:3 none.example.:2",
 	} {
-		got := Names(names).lookUp(t.Context(), netip.Addr.IsValid)
+		got := Names(names).resolveAll(t.Context(), netip.Addr.IsValid)
 		slices.Sort(got)
 		if _, bad := Names(names).Gathering(); strings.Join(got, " ") != want || bad != nil {
 			t.Errorf("%s: %q, %v", names, got, bad)
@@ -91,7 +91,7 @@ func TestFamilyWithRoute(t *testing.T) {
 		"IPv6 only": {func(a netip.Addr) bool { return a.Unmap().Is6() }, "[::1]:1 127.0.0.2:2"},
 		"no route":  {func(netip.Addr) bool { return false }, "127.0.0.1:1 127.0.0.2:2"},
 	} {
-		got := Names("both.example.:1 four.example.:2").lookUp(t.Context(), tc.routed)
+		got := Names("both.example.:1 four.example.:2").resolveAll(t.Context(), tc.routed)
 		if strings.Join(got, " ") != tc.want {
 			t.Errorf("%s: %q, want %s", host, got, tc.want)
 		}

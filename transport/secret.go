@@ -20,7 +20,7 @@ import (
 
 // Certificates made from a secret do not expire, and are valid for hosts whose clocks are wrong: it is the secret that
 // says who is in.
-var since, until = time.Unix(0, 0).UTC(), time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
+var notBefore, notAfter = time.Unix(0, 0).UTC(), time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 
 // Secret is a text by which members know each other, without certificates. zk.Config.Secret takes one.
 //
@@ -113,7 +113,7 @@ func (a *signer) sign(c *x509.Certificate, public any) ([]byte, error) {
 	serial := make([]byte, 16)
 	rand.Read(serial)
 	serial[0] &= 0x7f
-	c.SerialNumber, c.NotBefore, c.NotAfter = new(big.Int).SetBytes(serial), since, until
+	c.SerialNumber, c.NotBefore, c.NotAfter = new(big.Int).SetBytes(serial), notBefore, notAfter
 	return x509.CreateCertificate(rand.Reader, c, a.cert, public, a.key)
 }
 
@@ -133,7 +133,7 @@ const (
 func (secret Secret) Check() error {
 	problem := "empty"
 	for s := range strings.FieldsSeq(string(secret)) {
-		if problem = weakness(s); problem != "" {
+		if problem = findWeakness(s); problem != "" {
 			break
 		}
 	}
@@ -143,7 +143,7 @@ func (secret Secret) Check() error {
 	return fmt.Errorf("%w: the secret is %s and could be guessed: make one with zkctl secret, or openssl rand -hex 32", ErrConfig, problem)
 }
 
-func weakness(s string) string {
+func findWeakness(s string) string {
 	if len(s) < minSecret {
 		return fmt.Sprintf("shorter than %d characters", minSecret)
 	}

@@ -53,9 +53,9 @@ type secured interface {
 	HandshakeContext(ctx context.Context) error
 }
 
-// face returns s as whoever uses it sees it. A connection that was TLS before it came here must still look like it:
+// asConn returns s as whoever uses it sees it. A connection that was TLS before it came here must still look like it:
 // otherwise it would pass for one that has nothing to check.
-func (s *stream) face() net.Conn {
+func (s *stream) asConn() net.Conn {
 	if c, ok := s.Conn.(secured); ok {
 		return &secureStream{stream: s, conn: c}
 	}

@@ -33,7 +33,7 @@ var ErrConfig = errors.New("transport: TLS configuration")
 // Handshakes hold up nobody. Accepted streams make theirs at the same time, at most 128 of them, and have 5 seconds for it. The
 // error matches ErrConfig, or is the listener's.
 func TLS(addr string, cfg *tls.Config) (*Transport, error) {
-	server, client, err := bothRoles(cfg)
+	server, client, err := splitConfig(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func TLS(addr string, cfg *tls.Config) (*Transport, error) {
 	if err != nil {
 		return nil, err
 	}
-	return wrap(l, nil, usual).secure(server, client), nil
+	return wrap(l, nil, defaultLimits).secure(server, client), nil
 }
 
 // TLSFunc is TLS with a configuration that may change, for example because certificates and authorities are renewed in their
@@ -53,7 +53,7 @@ func TLSFunc(addr string, config func() (*tls.Config, error)) (*Transport, error
 	if err != nil {
 		return nil, err
 	}
-	server, client, err := bothRoles(cfg)
+	server, client, err := splitConfig(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -61,8 +61,8 @@ func TLSFunc(addr string, config func() (*tls.Config, error)) (*Transport, error
 	if err != nil {
 		return nil, err
 	}
-	t := wrap(l, nil, usual)
-	t.renewal = &renewal{config: config, asked: time.Now()}
+	t := wrap(l, nil, defaultLimits)
+	t.renewal = &renewal{config: config, loaded: time.Now()}
 	return t.secure(server, client), nil
 }
 
@@ -73,20 +73,20 @@ type roles struct{ server, client *tls.Config }
 type renewal struct {
 	config func() (*tls.Config, error)
 	mu     sync.Mutex // held while config is asked; guards asked
-	asked  time.Time
+	loaded time.Time
 }
 
 // renewEvery is the least time between two questions.
 const renewEvery = time.Second
 
-// current returns what a handshake that begins now goes by. While one asks for news, the others take what there is.
-func (t *Transport) current() *roles {
+// currentRoles returns what a handshake that begins now goes by. While one asks for news, the others take what there is.
+func (t *Transport) currentRoles() *roles {
 	if r := t.renewal; r != nil && r.mu.TryLock() {
 		defer r.mu.Unlock()
-		if time.Since(r.asked) >= renewEvery {
-			r.asked = time.Now()
+		if time.Since(r.loaded) >= renewEvery {
+			r.loaded = time.Now()
 			if cfg, err := r.config(); err == nil {
-				if server, client, err := bothRoles(cfg); err == nil {
+				if server, client, err := splitConfig(cfg); err == nil {
 					t.roles.Store(&roles{server, client})
 				}
 			}
@@ -98,14 +98,14 @@ func (t *Transport) current() *roles {
 // secure makes t speak TLS. It comes before everything else.
 func (t *Transport) secure(server, client *tls.Config) *Transport {
 	t.roles.Store(&roles{server, client})
-	t.greet = t.clientHandshake
+	t.handshakeDialled = t.clientHandshake
 	t.ready = make(chan accepted)
-	t.work.Go(t.shake)
+	t.work.Go(t.acceptTLS)
 	return t
 }
 
-// bothRoles returns what the accepting and the dialling side need.
-func bothRoles(cfg *tls.Config) (server, client *tls.Config, err error) {
+// splitConfig returns what the accepting and the dialling side need.
+func splitConfig(cfg *tls.Config) (server, client *tls.Config, err error) {
 	if cfg == nil {
 		return nil, nil, fmt.Errorf("%w is missing", ErrConfig)
 	}
@@ -127,11 +127,11 @@ func bothRoles(cfg *tls.Config) (server, client *tls.Config, err error) {
 	case cfg.MaxVersion != 0 && cfg.MaxVersion < tls.VersionTLS13:
 		return nil, nil, fmt.Errorf("%w does not allow TLS 1.3: leave MaxVersion alone", ErrConfig)
 	}
-	return accepting(cfg, clients), dialling(cfg, roots), nil
+	return serverConfig(cfg, clients), clientConfig(cfg, roots), nil
 }
 
-// accepting returns cfg for the accepting side, which verifies certificates against clients.
-func accepting(cfg *tls.Config, clients *x509.CertPool) *tls.Config {
+// serverConfig returns cfg for the accepting side, which verifies certificates against clients.
+func serverConfig(cfg *tls.Config, clients *x509.CertPool) *tls.Config {
 	server := cfg.Clone()
 	server.MinVersion = tls.VersionTLS13
 	server.ClientAuth, server.ClientCAs = tls.RequireAndVerifyClientCert, clients
@@ -146,22 +146,22 @@ func accepting(cfg *tls.Config, clients *x509.CertPool) *tls.Config {
 			if pool == nil {
 				pool = clients
 			}
-			return accepting(picked, pool), nil
+			return serverConfig(picked, pool), nil
 		}
 	}
 	return server
 }
 
-// dialling returns cfg for the dialling side, which verifies certificates against roots.
-func dialling(cfg *tls.Config, roots *x509.CertPool) *tls.Config {
+// clientConfig returns cfg for the dialling side, which verifies certificates against roots.
+func clientConfig(cfg *tls.Config, roots *x509.CertPool) *tls.Config {
 	client := cfg.Clone()
 	client.MinVersion = tls.VersionTLS13
 	client.ClientSessionCache = nil
 	if client.GetClientCertificate == nil {
 		// By itself package tls shows none that the other end would refuse, and neither end learns what is wrong with it.
-		client.GetClientCertificate = func(asked *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		client.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			for i := range cfg.Certificates {
-				if asked.SupportsCertificate(&cfg.Certificates[i]) == nil {
+				if request.SupportsCertificate(&cfg.Certificates[i]) == nil {
 					return &cfg.Certificates[i], nil
 				}
 			}
@@ -209,7 +209,7 @@ func verify(cfg *tls.Config, roots *x509.CertPool, chain []*x509.Certificate) er
 func (t *Transport) clientHandshake(ctx context.Context, s *stream, addr string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, t.limits.handshake)
 	defer cancel()
-	c := tls.Client(s, t.current().client)
+	c := tls.Client(s, t.currentRoles().client)
 	if err := c.HandshakeContext(ctx); err != nil {
 		if errors.Is(err, io.EOF) { // so do members that speak no TLS
 			err = fmt.Errorf("%w: it hangs up, and may have no secret or certificate", err)
@@ -219,13 +219,13 @@ func (t *Transport) clientHandshake(ctx context.Context, s *stream, addr string)
 	return c, nil
 }
 
-// shake accepts streams, and lets each make its handshake by itself: a stuck one holds up nobody. The listener's
+// acceptTLS accepts streams, and lets each make its handshake by itself: a stuck one holds up nobody. The listener's
 // errors go to Accept, whose caller knows how long to pause.
-func (t *Transport) shake() {
+func (t *Transport) acceptTLS() {
 	var handshakes sync.WaitGroup
 	defer handshakes.Wait()
 	for t.life.Err() == nil {
-		s, err := t.next()
+		s, err := t.acceptStream()
 		if err != nil {
 			select {
 			case t.ready <- accepted{err: err}:
@@ -233,7 +233,7 @@ func (t *Transport) shake() {
 			}
 			continue
 		}
-		if !t.mayShake() {
+		if !t.reserveHandshake() {
 			s.Close()
 			continue
 		}
@@ -241,8 +241,8 @@ func (t *Transport) shake() {
 	}
 }
 
-// mayShake counts one more handshake, if the bound allows it.
-func (t *Transport) mayShake() bool {
+// reserveHandshake counts one more handshake, if the bound allows it.
+func (t *Transport) reserveHandshake() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.handshake >= t.limits.handshakes {
@@ -258,7 +258,7 @@ var alertUnexpected = []byte{0x15, 3, 3, 0, 2, 2, 10}
 // serverHandshake authenticates both ends of a stream that was accepted, and hands it to Accept.
 func (t *Transport) serverHandshake(s *stream) {
 	ctx, cancel := context.WithTimeout(t.life, t.limits.handshake)
-	c := tls.Server(s, t.current().server)
+	c := tls.Server(s, t.currentRoles().server)
 	err := c.HandshakeContext(ctx)
 	cancel()
 	t.mu.Lock()

@@ -357,11 +357,11 @@ func TestTLSFunc(t *testing.T) {
 			}
 			return nil, errors.New("no file")
 		}
-		server, client, err := bothRoles(old.config(t, "a"))
+		server, client, err := splitConfig(old.config(t, "a"))
 		must(t, err)
 		p := newPipes()
-		a := wrap(p, p.dial, usual)
-		a.renewal = &renewal{config: config, asked: time.Now()}
+		a := wrap(p, p.dial, defaultLimits)
+		a.renewal = &renewal{config: config, loaded: time.Now()}
 		echo(t, a.secure(server, client))
 		issuedBy := func(by *authority) net.Conn {
 			t.Helper()
@@ -376,7 +376,7 @@ func TestTLSFunc(t *testing.T) {
 			t.Errorf("asked %d times within a second", n)
 		}
 		time.Sleep(renewEvery)
-		a.current() // otherwise one end of the next stream asks, and the other one takes what there was
+		a.currentRoles() // otherwise one end of the next stream asks, and the other one takes what there was
 		issuedBy(next).Close()
 		for _, bad := range []*tls.Config{nil, {}} {
 			now.Store(bad)
@@ -472,7 +472,7 @@ func TestTLSFailuresAreTold(t *testing.T) {
 // Streams that were TLS before they came to Wrap look like it.
 func TestWrapShowsConnectionState(t *testing.T) {
 	ca := newAuthority(t)
-	server, client, err := bothRoles(ca.config(t, "a"))
+	server, client, err := splitConfig(ca.config(t, "a"))
 	must(t, err)
 	l, err := tls.Listen("tcp", "127.0.0.1:0", server)
 	must(t, err)
@@ -506,7 +506,7 @@ func TestWrapShowsConnectionState(t *testing.T) {
 // pipeTLS is a transport in a bubble.
 func pipeTLS(t testing.TB, cfg *tls.Config, lim limits) (*Transport, *pipes) {
 	t.Helper()
-	server, client, err := bothRoles(cfg)
+	server, client, err := splitConfig(cfg)
 	must(t, err)
 	p := newPipes()
 	return echo(t, wrap(p, p.dial, lim).secure(server, client)), p
@@ -516,7 +516,7 @@ func pipeTLS(t testing.TB, cfg *tls.Config, lim limits) (*Transport, *pipes) {
 func TestTLSStuckHandshakes(t *testing.T) {
 	ca := newAuthority(t)
 	synctest.Test(t, func(t *testing.T) {
-		a, p := pipeTLS(t, ca.config(t, "a"), usual)
+		a, p := pipeTLS(t, ca.config(t, "a"), defaultLimits)
 		began := time.Now()
 		var stuck []net.Conn
 		for range maxHandshakes - 1 {
@@ -555,10 +555,10 @@ func TestTLSStuckHandshakes(t *testing.T) {
 func TestTLSDialStuck(t *testing.T) {
 	ca := newAuthority(t)
 	synctest.Test(t, func(t *testing.T) {
-		server, client, err := bothRoles(ca.config(t, "a"))
+		server, client, err := splitConfig(ca.config(t, "a"))
 		must(t, err)
 		mute := newPipes()
-		a := wrap(newPipes(), mute.dial, usual).secure(server, client)
+		a := wrap(newPipes(), mute.dial, defaultLimits).secure(server, client)
 		var ends []net.Conn
 		dial := func(ctx context.Context) <-chan error {
 			done := make(chan error, 1)
@@ -595,10 +595,10 @@ func TestTLSDialStuck(t *testing.T) {
 func TestTLSCloseEndsHandshakes(t *testing.T) {
 	ca := newAuthority(t)
 	synctest.Test(t, func(t *testing.T) {
-		server, client, err := bothRoles(ca.config(t, "a"))
+		server, client, err := splitConfig(ca.config(t, "a"))
 		must(t, err)
 		p := newPipes()
-		a := wrap(p, p.dial, usual).secure(server, client)
+		a := wrap(p, p.dial, defaultLimits).secure(server, client)
 		stuck, err := p.dial(t.Context(), "")
 		must(t, err)
 		untaken, err := a.Dial(t.Context(), "itself")

@@ -35,17 +35,17 @@ type limits struct {
 	handshake            time.Duration
 }
 
-var usual = limits{accepted: maxAccepted, handshakes: maxHandshakes, handshake: handshakeTimeout}
+var defaultLimits = limits{accepted: maxAccepted, handshakes: maxHandshakes, handshake: handshakeTimeout}
 
 // Transport carries streams over a listener and a dial function. TCP, TLS and Wrap make one. It implements zk.Transport, and its
 // methods are safe for concurrent use.
 type Transport struct {
-	limits   limits
-	listener net.Listener
-	dial     func(ctx context.Context, addr string) (net.Conn, error)
-	roles    atomic.Pointer[roles]                                               // nil without TLS
-	renewal  *renewal                                                            // nil where the configuration stays
-	greet    func(ctx context.Context, s *stream, addr string) (net.Conn, error) // the TLS handshake of who dials
+	limits           limits
+	listener         net.Listener
+	dial             func(ctx context.Context, addr string) (net.Conn, error)
+	roles            atomic.Pointer[roles]                                               // nil without TLS
+	renewal          *renewal                                                            // nil where the configuration stays
+	handshakeDialled func(ctx context.Context, s *stream, addr string) (net.Conn, error) // the TLS handshake of who dials
 
 	life  context.Context // ends with Close
 	end   context.CancelFunc
@@ -89,7 +89,7 @@ func TCP(addr string) (*Transport, error) {
 // If l or dial give TLS connections, the streams show their ConnectionState. If you can, use TLS instead, which makes sure that
 // both ends are authenticated.
 func Wrap(l net.Listener, dial func(ctx context.Context, addr string) (net.Conn, error)) *Transport {
-	return wrap(l, dial, usual)
+	return wrap(l, dial, defaultLimits)
 }
 
 func wrap(l net.Listener, dial func(ctx context.Context, addr string) (net.Conn, error), lim limits) *Transport {
@@ -130,7 +130,7 @@ func (t *Transport) Addr() string { return t.listener.Addr().String() }
 // loopback. Package zk warns of that.
 func (t *Transport) Exposed() bool {
 	l, plain := t.listener.(*net.TCPListener)
-	return plain && t.greet == nil && beyondLoopback(l.Addr())
+	return plain && t.handshakeDialled == nil && beyondLoopback(l.Addr())
 }
 
 func beyondLoopback(addr net.Addr) bool {
@@ -160,17 +160,17 @@ func (t *Transport) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	}
 	c, err := t.dial(ctx, addr)
 	if err != nil {
-		return nil, t.orClosed(refusal(runtime.GOOS, err))
+		return nil, t.orClosed(normalizeRefused(runtime.GOOS, err))
 	}
 	s := t.track(c, false)
 	if s == nil {
 		c.Close()
 		return nil, net.ErrClosed
 	}
-	if t.greet == nil {
-		return s.face(), nil
+	if t.handshakeDialled == nil {
+		return s.asConn(), nil
 	}
-	tc, err := t.greet(ctx, s, addr)
+	tc, err := t.handshakeDialled(ctx, s, addr)
 	if err != nil {
 		s.Close()
 		return nil, t.orClosed(err)
@@ -189,12 +189,12 @@ func (t *Transport) orClosed(err error) error {
 // Accept waits for the next stream. After Close it returns net.ErrClosed. Any other error is the listener's, such as too many
 // open files, and may pass: call Accept again after a pause.
 func (t *Transport) Accept() (net.Conn, error) {
-	if t.greet == nil {
-		s, err := t.next()
+	if t.handshakeDialled == nil {
+		s, err := t.acceptStream()
 		if err != nil {
 			return nil, t.orClosed(err)
 		}
-		return s.face(), nil
+		return s.asConn(), nil
 	}
 	if t.life.Err() != nil {
 		return nil, net.ErrClosed
@@ -210,8 +210,8 @@ func (t *Transport) Accept() (net.Conn, error) {
 	}
 }
 
-// next accepts a stream and keeps the bound.
-func (t *Transport) next() (*stream, error) {
+// acceptStream accepts a stream and keeps the bound.
+func (t *Transport) acceptStream() (*stream, error) {
 	for {
 		c, err := t.listener.Accept()
 		if err != nil {
@@ -253,9 +253,9 @@ type refused struct{ error }
 func (r refused) Unwrap() error        { return r.error }
 func (r refused) Is(target error) bool { return target == syscall.ECONNREFUSED }
 
-// refusal makes err match syscall.ECONNREFUSED if that is what it means. On Windows it does not by itself: sockets
+// normalizeRefused makes err match syscall.ECONNREFUSED if that is what it means. On Windows it does not by itself: sockets
 // have numbers of their own there, and package syscall's ECONNREFUSED is invented.
-func refusal(goos string, err error) error {
+func normalizeRefused(goos string, err error) error {
 	const wsaeConnRefused = syscall.Errno(10061)
 	if goos == "windows" && errors.Is(err, wsaeConnRefused) {
 		return refused{err}

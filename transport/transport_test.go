@@ -161,13 +161,13 @@ func TestDial(t *testing.T) {
 // Windows numbers its socket errors otherwise.
 func TestRefusal(t *testing.T) {
 	err := error(&net.OpError{Op: "dial", Net: "tcp", Err: syscall.Errno(10061)})
-	if got := refusal("windows", err); !errors.Is(got, syscall.ECONNREFUSED) || !errors.Is(got, err) || got.Error() != err.Error() {
+	if got := normalizeRefused("windows", err); !errors.Is(got, syscall.ECONNREFUSED) || !errors.Is(got, err) || got.Error() != err.Error() {
 		t.Errorf("%v", got)
 	}
-	if got := refusal("windows", net.ErrClosed); got != net.ErrClosed {
+	if got := normalizeRefused("windows", net.ErrClosed); got != net.ErrClosed {
 		t.Errorf("%v", got)
 	}
-	if got := refusal("linux", err); got != err {
+	if got := normalizeRefused("linux", err); got != err {
 		t.Errorf("%v", got)
 	}
 }
@@ -301,7 +301,7 @@ func TestCloseBeforeDialled(t *testing.T) {
 func TestAcceptedAreBounded(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
-	few := usual
+	few := defaultLimits
 	few.accepted = 3
 	a, b := wrap(l, nil, few), newTCP(t)
 	echo(t, a)
@@ -398,7 +398,7 @@ func TestAcceptGoesOn(t *testing.T) {
 				p := newPipes()
 				tr := Wrap(p, p.dial)
 				if secure {
-					server, client, err := bothRoles(ca.config(t, "a"))
+					server, client, err := splitConfig(ca.config(t, "a"))
 					must(t, err)
 					tr.secure(server, client)
 				}

@@ -22,12 +22,12 @@ import (
 // disk is a member's storage in memory: what a call has written when it returns is there after a crash. A crashed
 // incarnation cannot write to it any more, and a paused one's calls do not return.
 type disk struct {
-	mu     sync.Mutex // guards all of it: a copy is of one moment
-	has    content
-	life   int           // of the incarnation that may write
-	paused chan struct{} // not nil while paused; closed by resume
-	slow   time.Duration // what each write takes
-	size   int64         // capacity in bytes; 0 for no limit
+	mu          sync.Mutex // guards all of it: a copy is of one moment
+	stored      content
+	incarnation int           // of the incarnation that may write
+	paused      chan struct{} // not nil while paused; closed by resume
+	slow        time.Duration // what each write takes
+	size        int64         // capacity in bytes; 0 for no limit
 }
 
 // content is what is on a disk.
@@ -59,7 +59,7 @@ type snapshot struct {
 }
 
 func newDisk() *disk {
-	return &disk{has: content{log: raft.NewInmemStore(), values: map[string][]byte{}}}
+	return &disk{stored: content{log: raft.NewInmemStore(), values: map[string][]byte{}}}
 }
 
 // copy copies what may change: entries, values and snapshots never do.
@@ -84,7 +84,7 @@ func (c content) copy() (content, error) {
 func (d *disk) copy() (content, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.has.copy()
+	return d.stored.copy()
 }
 
 // restore puts a copy in the place of what is there.
@@ -95,8 +95,8 @@ func (d *disk) restore(old content) error {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.has = now
-	d.life++ // whoever wrote here before has nothing to write any more
+	d.stored = now
+	d.incarnation++ // whoever wrote here before has nothing to write any more
 	return nil
 }
 
@@ -115,12 +115,12 @@ func (d *disk) resize(bytes int64) {
 func (d *disk) used() int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.has.used()
+	return d.stored.used()
 }
 
 // checkSpaceLocked fails as a volume does if so many more bytes do not fit.
 func (d *disk) checkSpaceLocked(bytes int64) error {
-	if d.size > 0 && d.has.used()+bytes > d.size {
+	if d.size > 0 && d.stored.used()+bytes > d.size {
 		return fmt.Errorf("zktest: %w", syscall.ENOSPC)
 	}
 	return nil
@@ -130,16 +130,16 @@ func (d *disk) checkSpaceLocked(bytes int64) error {
 func (d *disk) open() zk.Storage {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.life++
-	d.has.partialBytes = 0 // a member removes incomplete snapshots when it opens
-	h := &head{disk: d, life: d.life}
-	return zk.Storage{Log: h, Stable: h, Snapshots: &headSnapshots{h}}
+	d.incarnation++
+	d.stored.partialBytes = 0 // a member removes incomplete snapshots when it opens
+	m := &mount{disk: d, incarnation: d.incarnation}
+	return zk.Storage{Log: m, Stable: m, Snapshots: &mountSnapshots{m}}
 }
 
 func (d *disk) crash() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.life++
+	d.incarnation++
 	d.resumeLocked()
 }
 
@@ -166,63 +166,63 @@ func (d *disk) resumeLocked() {
 
 var errCrashed = errors.New("zktest: the member has crashed")
 
-// head is the disk as one incarnation sees it.
-type head struct {
-	disk *disk
-	life int
+// mount is the disk as one incarnation sees it.
+type mount struct {
+	disk        *disk
+	incarnation int
 }
 
 // do runs fn on the disk, unless this incarnation has crashed.
-func (h *head) do(fn func(*content) error) error {
-	d := h.disk
+func (m *mount) do(fn func(*content) error) error {
+	d := m.disk
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for d.life == h.life && d.paused != nil {
+	for d.incarnation == m.incarnation && d.paused != nil {
 		paused := d.paused
 		d.mu.Unlock()
 		<-paused
 		d.mu.Lock()
 	}
-	if d.life != h.life {
+	if d.incarnation != m.incarnation {
 		return errCrashed
 	}
-	return fn(&d.has)
+	return fn(&d.stored)
 }
 
 // write is do for what changes the disk. A crash before its end leaves nothing of it.
-func (h *head) write(fn func(*content) error) error {
-	h.disk.mu.Lock()
-	slow := h.disk.slow
-	h.disk.mu.Unlock()
+func (m *mount) write(fn func(*content) error) error {
+	m.disk.mu.Lock()
+	slow := m.disk.slow
+	m.disk.mu.Unlock()
 	if slow > 0 {
 		time.Sleep(slow)
 	}
-	return h.do(fn)
+	return m.do(fn)
 }
 
-func (h *head) FirstIndex() (i uint64, err error) {
-	err = h.do(func(c *content) error { i, err = c.log.FirstIndex(); return err })
+func (m *mount) FirstIndex() (i uint64, err error) {
+	err = m.do(func(c *content) error { i, err = c.log.FirstIndex(); return err })
 	return i, err
 }
 
-func (h *head) LastIndex() (i uint64, err error) {
-	err = h.do(func(c *content) error { i, err = c.log.LastIndex(); return err })
+func (m *mount) LastIndex() (i uint64, err error) {
+	err = m.do(func(c *content) error { i, err = c.log.LastIndex(); return err })
 	return i, err
 }
 
-func (h *head) GetLog(i uint64, l *raft.Log) error {
-	return h.do(func(c *content) error { return c.log.GetLog(i, l) })
+func (m *mount) GetLog(i uint64, l *raft.Log) error {
+	return m.do(func(c *content) error { return c.log.GetLog(i, l) })
 }
 
-func (h *head) StoreLog(l *raft.Log) error { return h.StoreLogs([]*raft.Log{l}) }
+func (m *mount) StoreLog(l *raft.Log) error { return m.StoreLogs([]*raft.Log{l}) }
 
-func (h *head) StoreLogs(logs []*raft.Log) error {
+func (m *mount) StoreLogs(logs []*raft.Log) error {
 	var bytes int64
 	for _, l := range logs {
 		bytes += entryBytes(l)
 	}
-	return h.write(func(c *content) error {
-		if err := h.disk.checkSpaceLocked(bytes); err != nil {
+	return m.write(func(c *content) error {
+		if err := m.disk.checkSpaceLocked(bytes); err != nil {
 			return err
 		}
 		c.logBytes += bytes
@@ -230,8 +230,8 @@ func (h *head) StoreLogs(logs []*raft.Log) error {
 	})
 }
 
-func (h *head) DeleteRange(min, max uint64) error {
-	return h.write(func(c *content) error {
+func (m *mount) DeleteRange(min, max uint64) error {
+	return m.write(func(c *content) error {
 		for i := min; i <= max; i++ {
 			var l raft.Log
 			if c.log.GetLog(i, &l) == nil {
@@ -242,56 +242,56 @@ func (h *head) DeleteRange(min, max uint64) error {
 	})
 }
 
-func (h *head) Set(k, v []byte) error {
+func (m *mount) Set(k, v []byte) error {
 	v = bytes.Clone(v)
-	return h.write(func(c *content) error {
+	return m.write(func(c *content) error {
 		c.values[string(k)] = v
 		return nil
 	})
 }
 
-func (h *head) Get(k []byte) (v []byte, err error) {
-	err = h.do(func(c *content) error {
+func (m *mount) Get(k []byte) (v []byte, err error) {
+	err = m.do(func(c *content) error {
 		v = c.values[string(k)]
 		return nil
 	})
 	return v, err
 }
 
-func (h *head) SetUint64(k []byte, v uint64) error {
-	return h.Set(k, binary.BigEndian.AppendUint64(nil, v))
+func (m *mount) SetUint64(k []byte, v uint64) error {
+	return m.Set(k, binary.BigEndian.AppendUint64(nil, v))
 }
 
-func (h *head) GetUint64(k []byte) (uint64, error) {
-	b, err := h.Get(k)
+func (m *mount) GetUint64(k []byte) (uint64, error) {
+	b, err := m.Get(k)
 	if err != nil || b == nil {
 		return 0, err
 	}
 	return binary.BigEndian.Uint64(b), nil
 }
 
-type headSnapshots struct{ head *head }
+type mountSnapshots struct{ mount *mount }
 
 // Free returns the free bytes, if the disk has a capacity. Like a volume, it
 // answers at once even while writes hang.
-func (s *headSnapshots) Free() (bytes int64, ok bool) {
-	d := s.head.disk
+func (s *mountSnapshots) Free() (bytes int64, ok bool) {
+	d := s.mount.disk
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return max(d.size-d.has.used(), 0), d.size > 0
+	return max(d.size-d.stored.used(), 0), d.size > 0
 }
 
 // Prune removes all snapshots but the newest.
-func (s *headSnapshots) Prune() error {
-	return s.head.write(func(c *content) error {
+func (s *mountSnapshots) Prune() error {
+	return s.mount.write(func(c *content) error {
 		c.snaps = c.snaps[:min(1, len(c.snaps))]
 		return nil
 	})
 }
 
-func (s *headSnapshots) Create(v raft.SnapshotVersion, index, term uint64, conf raft.Configuration, at uint64, _ raft.Transport) (raft.SnapshotSink, error) {
-	k := &sink{head: s.head}
-	err := s.head.do(func(c *content) error {
+func (s *mountSnapshots) Create(v raft.SnapshotVersion, index, term uint64, conf raft.Configuration, at uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+	k := &sink{mount: s.mount}
+	err := s.mount.do(func(c *content) error {
 		c.made++
 		k.meta = raft.SnapshotMeta{
 			Version: v, ID: fmt.Sprintf("%d-%d-%d", term, index, c.made), Index: index, Term: term, Configuration: conf, ConfigurationIndex: at,
@@ -304,8 +304,8 @@ func (s *headSnapshots) Create(v raft.SnapshotVersion, index, term uint64, conf 
 	return k, nil
 }
 
-func (s *headSnapshots) List() (metas []*raft.SnapshotMeta, err error) {
-	err = s.head.do(func(c *content) error {
+func (s *mountSnapshots) List() (metas []*raft.SnapshotMeta, err error) {
+	err = s.mount.do(func(c *content) error {
 		for _, one := range c.snaps {
 			metas = append(metas, &one.meta)
 		}
@@ -314,8 +314,8 @@ func (s *headSnapshots) List() (metas []*raft.SnapshotMeta, err error) {
 	return metas, err
 }
 
-func (s *headSnapshots) Open(id string) (meta *raft.SnapshotMeta, data io.ReadCloser, err error) {
-	err = s.head.do(func(c *content) error {
+func (s *mountSnapshots) Open(id string) (meta *raft.SnapshotMeta, data io.ReadCloser, err error) {
+	err = s.mount.do(func(c *content) error {
 		for _, one := range c.snaps {
 			if one.meta.ID == id {
 				meta, data = &one.meta, io.NopCloser(bytes.NewReader(one.data))
@@ -329,15 +329,15 @@ func (s *headSnapshots) Open(id string) (meta *raft.SnapshotMeta, data io.ReadCl
 
 // sink collects one snapshot; it counts once it is closed.
 type sink struct {
-	head *head
-	meta raft.SnapshotMeta
-	data []byte
-	done bool
+	mount *mount
+	meta  raft.SnapshotMeta
+	data  []byte
+	done  bool
 }
 
 func (s *sink) Write(p []byte) (int, error) {
-	err := s.head.write(func(c *content) error {
-		if err := s.head.disk.checkSpaceLocked(int64(len(p))); err != nil {
+	err := s.mount.write(func(c *content) error {
+		if err := s.mount.disk.checkSpaceLocked(int64(len(p))); err != nil {
 			return err
 		}
 		c.partialBytes += int64(len(p))
@@ -355,7 +355,7 @@ func (s *sink) Close() error {
 		return nil
 	}
 	s.done = true
-	return s.head.write(func(c *content) error {
+	return s.mount.write(func(c *content) error {
 		s.meta.Size = int64(len(s.data))
 		c.partialBytes -= s.meta.Size
 		c.snaps = append([]snapshot{{s.meta, s.data}}, c.snaps...)
@@ -374,11 +374,11 @@ func (s *sink) Cancel() error {
 		return nil
 	}
 	s.done = true
-	d := s.head.disk
+	d := s.mount.disk
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.life == s.head.life {
-		d.has.partialBytes -= int64(len(s.data))
+	if d.incarnation == s.mount.incarnation {
+		d.stored.partialBytes -= int64(len(s.data))
 	}
 	return nil
 }

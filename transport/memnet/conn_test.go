@@ -78,8 +78,8 @@ func bytesArrive(t *testing.T, a, b net.Conn) {
 	var all sync.WaitGroup
 	for i, ends := range [...][2]net.Conn{{a, b}, {b, a}} {
 		data := make([]byte, size)
-		chance := rand.NewChaCha8([32]byte{byte(i)})
-		chance.Read(data)
+		rng := rand.NewChaCha8([32]byte{byte(i)})
+		rng.Read(data)
 		want := crc32.ChecksumIEEE(data)
 		pieces := rand.New(rand.NewPCG(1, uint64(i)))
 		all.Go(func() {

@@ -12,7 +12,7 @@ func (n *Network) fault(change func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	change()
-	n.changed.raise()
+	n.changed.broadcast()
 }
 
 // Partition lets hosts talk only within their group. Hosts that are in no group form one more group. It replaces the last
@@ -123,13 +123,13 @@ func (n *Network) stalledLocked(from, to string) bool {
 }
 
 // delayLocked returns how long a chunk takes on l.
-func (n *Network) delayLocked(l link, chance *rand.Rand) time.Duration {
+func (n *Network) delayLocked(l link, rng *rand.Rand) time.Duration {
 	d := n.min + n.slow[l]
 	if n.max > n.min {
-		d += time.Duration(chance.Int64N(int64(n.max-n.min) + 1))
+		d += time.Duration(rng.Int64N(int64(n.max-n.min) + 1))
 	}
 	return d
 }
 
 // losesLocked decides whether something is lost.
-func (n *Network) losesLocked(chance *rand.Rand) bool { return n.drop > 0 && chance.Float64() < n.drop }
+func (n *Network) losesLocked(rng *rand.Rand) bool { return n.drop > 0 && rng.Float64() < n.drop }

@@ -18,7 +18,7 @@ const (
 // flow is one direction of a stream. The network's mutex guards it.
 type flow struct {
 	link
-	chance *rand.Rand
+	rng    *rand.Rand
 	moved  signal    // something has changed for its reader or its writer
 	chunks []chunk   // in order, and each due no earlier than the one before
 	bytes  int       // sent and not read, lost ones too
@@ -35,7 +35,7 @@ type chunk struct {
 	due  time.Time // zero: at once
 }
 
-func newFlow(l link, chance *rand.Rand) *flow { return &flow{link: l, chance: chance} }
+func newFlow(l link, rng *rand.Rand) *flow { return &flow{link: l, rng: rng} }
 
 // arrivesLocked reports whether bytes, and the news that the writer's end was closed, come through.
 func (f *flow) arrivesLocked(n *Network) bool { return !f.lost && !n.stalledLocked(f.from, f.to) }
@@ -46,7 +46,7 @@ func (f *flow) sendLocked(n *Network, p []byte) int {
 	if k <= 0 {
 		return 0
 	}
-	f.lost = f.lost || n.losesLocked(f.chance)
+	f.lost = f.lost || n.losesLocked(f.rng)
 	f.bytes += k
 	if f.lost || f.unread {
 		return k
@@ -58,14 +58,14 @@ func (f *flow) sendLocked(n *Network, p []byte) int {
 	}
 	f.chunks = append(f.chunks, chunk{data: append([]byte(nil), p[:k]...), due: due})
 	if len(f.chunks) == 1 {
-		f.moved.raise()
+		f.moved.broadcast()
 	}
 	return k
 }
 
 // dueLocked returns when what is sent now arrives.
 func (f *flow) dueLocked(n *Network) time.Time {
-	if d := n.delayLocked(f.link, f.chance); d > 0 {
+	if d := n.delayLocked(f.link, f.rng); d > 0 {
 		if due := time.Now().Add(d); due.After(f.last) {
 			f.last = due
 		}
@@ -89,14 +89,14 @@ func (f *flow) takeLocked(p []byte) (k int, due time.Time) {
 		}
 	}
 	if f.bytes >= window && k > 0 {
-		f.moved.raise()
+		f.moved.broadcast()
 	}
 	f.bytes -= k
 	return k, due
 }
 
-// forgetLocked drops what was not read.
-func (f *flow) forgetLocked() { f.chunks = nil }
+// discardLocked drops what was not read.
+func (f *flow) discardLocked() { f.chunks = nil }
 
 // reached reports whether t is not in the future.
 func reached(t time.Time) bool { return t.IsZero() || !time.Now().Before(t) }

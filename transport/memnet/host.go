@@ -61,8 +61,8 @@ func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	l := link{h.name, addr}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	chance := n.chanceLocked(l)
-	lost, heals := n.losesLocked(chance), n.heals
+	rng := n.newRandLocked(l)
+	lost, heals := n.losesLocked(rng), n.heals
 	for {
 		if h.closed {
 			return nil, net.ErrClosed
@@ -82,7 +82,7 @@ func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		}
 		n.mu.Lock()
 	}
-	if s := h.connectLocked(newFlow(l, chance), addr); s != nil {
+	if s := h.connectLocked(newFlow(l, rng), addr); s != nil {
 		return s, nil
 	}
 	return nil, &net.OpError{Op: "dial", Net: network, Source: address(h.name), Addr: address(addr), Err: syscall.ECONNREFUSED}
@@ -94,7 +94,7 @@ func (h *Host) connectLocked(out *flow, addr string) *stream {
 	if other == nil {
 		return nil
 	}
-	back := newFlow(link{addr, h.name}, h.net.chanceLocked(link{addr, h.name}))
+	back := newFlow(link{addr, h.name}, h.net.newRandLocked(link{addr, h.name}))
 	mine, theirs := &stream{host: h, out: out, in: back}, &stream{host: other, out: back, in: out}
 	select {
 	case other.backlog <- theirs:

@@ -57,8 +57,8 @@ func (n *Network) Host(name string) *Host {
 	return h
 }
 
-// chanceLocked returns the source of chance of the next stream on l.
-func (n *Network) chanceLocked(l link) *rand.Rand {
+// newRandLocked returns the source of chance of the next stream on l.
+func (n *Network) newRandLocked(l link) *rand.Rand {
 	n.dials[l]++
 	h := fnv.New64a()
 	h.Write([]byte(l.from + "\x00" + l.to + "\x00"))
@@ -77,7 +77,7 @@ func (s *signal) wait() <-chan struct{} {
 	return s.c
 }
 
-func (s *signal) raise() {
+func (s *signal) broadcast() {
 	if s.c != nil {
 		close(s.c)
 		s.c = nil

@@ -142,24 +142,24 @@ func (s *stream) closeLocked() {
 		s.out.ended = true
 		s.out.dueLocked(s.host.net)
 		s.in.unread = true
-		s.in.forgetLocked()
+		s.in.discardLocked()
 	}
-	s.moveLocked()
+	s.wakeLocked()
 }
 
 // resetLocked breaks the stream at both ends. What was under way is gone.
 func (s *stream) resetLocked() {
 	for _, f := range [...]*flow{s.in, s.out} {
 		f.reset = true
-		f.forgetLocked()
+		f.discardLocked()
 	}
-	s.moveLocked()
+	s.wakeLocked()
 }
 
-// moveLocked wakes all who wait at either end.
-func (s *stream) moveLocked() {
-	s.in.moved.raise()
-	s.out.moved.raise()
+// wakeLocked wakes all who wait at either end.
+func (s *stream) wakeLocked() {
+	s.in.moved.broadcast()
+	s.out.moved.broadcast()
 }
 
 // LocalAddr returns this end's host: its name, on the network "mem".
@@ -186,11 +186,11 @@ func (s *stream) setDeadlines(read, write *time.Time) error {
 	}
 	if read != nil {
 		s.readBy = *read
-		s.in.moved.raise()
+		s.in.moved.broadcast()
 	}
 	if write != nil {
 		s.writeBy = *write
-		s.out.moved.raise()
+		s.out.moved.broadcast()
 	}
 	return nil
 }

@@ -54,8 +54,8 @@ func (a *auditLog) record(who []slog.Attr, op string, out *state.Outcome, err er
 	a.log.Log(context.Background(), slog.LevelInfo, "audit", all...)
 }
 
-// Audit writes a record to Config.Audit about a change that a listener makes or refuses by itself, without asking the session
-// (OP-35). Requests to the session or the member have their records already.
+// Audit writes a record to Config.Audit about a change that a listener makes or refuses by itself, without asking the session.
+// Requests to the session or the member have their records already.
 func (l *Listener) Audit(op string, err error, attrs ...slog.Attr) {
 	if l.s.audit.log != nil {
 		l.s.audit.record(l.s.callerAttrs(), op, nil, err, attrs...)

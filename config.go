@@ -132,10 +132,10 @@ type Config struct {
 	// ReapInterval is how often the leader looks for empty containers and overdue TTL znodes; default 1 min.
 	ReapInterval time.Duration
 
-	// EnforceQuota makes hard quotas refuse writes (DM-74). The leader's setting counts.
+	// EnforceQuota makes hard quotas refuse writes. The leader's setting counts.
 	EnforceQuota bool
 
-	// RefuseTTL makes creates with a time to live fail with ErrUnimplemented (DM-20). The leader's setting counts.
+	// RefuseTTL makes creates with a time to live fail with ErrUnimplemented. The leader's setting counts.
 	RefuseTTL bool
 
 	// SuperDigest makes a session with this digest identity a super user. It is "user:base64hash", as DigestID returns it. With
@@ -152,16 +152,16 @@ type Config struct {
 	// Peers.
 	Resolve func(ctx context.Context, id string) (string, error)
 
-	// Now is this member's wall clock; default time.Now. Znodes' times follow the middle one of the voters' clocks (D19).
+	// Now is this member's wall clock; default time.Now. Znodes' times follow the middle one of the voters' clocks.
 	// If it runs ahead of the monotonic clock, the member asks the leader whether its sessions are alive.
 	Now func() time.Time
 
 	// Logger gets the log. If it is nil, warnings and errors go to slog.Default, and the rest is dropped.
 	Logger *slog.Logger
 
-	// Audit gets a record for each change that somebody asks this member for, even if it is refused (OP-30). It says who wanted what, the
+	// Audit gets a record for each change that somebody asks this member for, even if it is refused. It says who wanted what, the
 	// path and the outcome, but has neither data nor passwords. Digests are in it with their hashes, as in ACLs, since their names
-	// prove nothing. Set it on all members, because only one of them records that an ephemeral ended with its session (OP-36). Its
+	// prove nothing. Set it on all members, because only one of them records that an ephemeral ended with its session. Its
 	// handler should be quick, because writes wait for it. Nil means no records.
 	Audit *slog.Logger
 

@@ -16,6 +16,12 @@ import (
 // Code is a result code and an error. You can compare it, and use it with errors.Is. Values from -1 to -999 are ZooKeeper's own
 // (see the table in docs/spec/data-model.md, section 13). Values of -1000 and below are ours, and never leave through the
 // ZooKeeper port.
+//
+// Its methods are:
+//
+//	func (Code) Error() string        // the code in words, without operation or path
+//	func (Code) Is(target error) bool // lets errors.Is match fs.ErrNotExist and the like
+//	func (Code) String() string       // the same as Error
 type Code = state.Code
 
 // ZooKeeper's result codes.
@@ -155,7 +161,7 @@ func (e *Error) Is(target error) bool {
 	return target == ErrTimeout && errors.Is(e.Err, context.DeadlineExceeded)
 }
 
-// TxnError says which step of a transaction has failed (DM-58). errors.Is finds the error of that step.
+// TxnError says which step of a transaction has failed. errors.Is finds the error of that step.
 type TxnError struct {
 	Index int     // of the step that failed
 	Steps []error // one per step; ErrRolledBack for those that were fine

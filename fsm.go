@@ -398,7 +398,7 @@ type StateDigest struct {
 
 // Digests returns a digest for every 128 requests, the oldest first, for up to 1,024 of them. Each is as of the first log entry
 // after those requests. Members that have applied the same log have the same digests at the same zxids, so you can compare them
-// one by one (OP-77). They are kept in memory since the member started.
+// one by one. They are kept in memory since the member started.
 func (m *Member) Digests() (list []StateDigest) {
 	m.fsm.reading(func() {
 		for _, c := range m.fsm.checks.list() {

@@ -30,7 +30,7 @@ func (s *Session) Listener() *Listener {
 // Password returns what another member asks for before it attaches the session.
 func (l *Listener) Password() []byte { return []byte(l.h.password) }
 
-// Touch says that the client of an External session is alive: the next heartbeat includes the session (SS-6).
+// Touch says that the client of an External session is alive: the next heartbeat includes the session.
 func (l *Listener) Touch() {
 	l.h.mu.Lock()
 	defer l.h.mu.Unlock()
@@ -72,7 +72,7 @@ func (l *Listener) Renew(ctx context.Context) error {
 }
 
 // Detach lets go of the session without closing it. The session lives on until its timeout, and may be attached again, here or
-// elsewhere; a local one only here. Its watches are gone (WT-2).
+// elsewhere; a local one only here. Its watches are gone.
 func (l *Listener) Detach() { l.h.detach() }
 
 // Ended returns the zxid of the request by which Session.Close ended the session; 0 if there was none, as for a local session.
@@ -101,7 +101,7 @@ func (m *Member) OfferClientAddr(ctx context.Context, addr string) error {
 
 func hostOf(addr string) string { return addr[:max(strings.LastIndexByte(addr, ':'), 0)] }
 
-// WaitZxid returns once this member has applied everything up to z (SS-17).
+// WaitZxid returns once this member has applied everything up to z.
 func (m *Member) WaitZxid(ctx context.Context, z Zxid) error {
 	if ctx == nil {
 		return badContext("wait")
@@ -116,7 +116,7 @@ func (m *Member) WaitZxid(ctx context.Context, z Zxid) error {
 }
 
 // Upgrade makes a local session known to the ensemble, under the same id and password and with its watches. It may then own
-// ephemerals, and be attached on other members (SS-23). Upgrade returns at once. Its request comes before all that are made after
+// ephemerals, and be attached on other members. Upgrade returns at once. Its request comes before all that are made after
 // it has returned. If the request is refused, the session is over. For a session that is not local, Upgrade does nothing. Errors:
 // ErrThrottled, and those of a session that is over; the session then stays local.
 func (l *Listener) Upgrade(ctx context.Context) error {
@@ -154,7 +154,7 @@ func (l *Listener) Upgrade(ctx context.Context) error {
 type Call struct {
 	Ops     []Op
 	Results []Result // of a transaction that was applied
-	Codes   []Code   // one per step; the failing one's, 0 before it, ErrInconsistent after it (DM-58)
+	Codes   []Code   // one per step; the failing one's, 0 before it, ErrInconsistent after it
 	Zxid    Zxid     // of the request, applied or refused
 	Error   error
 	Done    chan *Call // receives the call when it is complete
@@ -166,8 +166,8 @@ type Call struct {
 // returned.
 //
 // The replicated state checks the paths. A request that it refuses takes a zxid, and gets the code that ZooKeeper's order of
-// checks gives it (DM-37, DM-40 to DM-44). A listener may set an undefined bit in a create's mode, for a flag that it does not
-// know. Such a create is refused with ErrBadArguments before anything else is checked (DM-17).
+// checks gives it. A listener may set an undefined bit in a create's mode, for a flag that it does not
+// know. Such a create is refused with ErrBadArguments before anything else is checked.
 //
 // As in ZooKeeper, only its size limits a transaction. Config.MaxTxnOps does not
 // apply.
@@ -222,7 +222,7 @@ func (l *Listener) Go(ctx context.Context, done chan *Call, ops ...Op) *Call {
 	return c
 }
 
-// WatchType says which watches to remove or to look for (WT-27).
+// WatchType says which watches to remove or to look for.
 type WatchType uint8
 
 // The types, with ZooKeeper's numbers.
@@ -270,7 +270,7 @@ func (l *Listener) sink(op string) error {
 }
 
 // Read reads a znode. If watch is set, it also sets a one-shot watch whose event goes to SessionConfig.Events. Null data is nil,
-// and empty data is not (DM-24). The zxid is that of the state that was read.
+// and empty data is not. The zxid is that of the state that was read.
 func (l *Listener) Read(ctx context.Context, path string, watch bool) (data []byte, st Stat, z Zxid, err error) {
 	path = orRoot(path)
 	var null bool
@@ -289,7 +289,7 @@ func (l *Listener) Read(ctx context.Context, path string, watch bool) (data []by
 	return copyData(s, null), publicStat(inner), z, nil
 }
 
-// Stat is Read for exists: it sets the watch whether or not the znode exists. A path with a NUL byte is ErrBadArguments (DM-45).
+// Stat is Read for exists: it sets the watch whether or not the znode exists. A path with a NUL byte is ErrBadArguments.
 func (l *Listener) Stat(ctx context.Context, path string, watch bool) (st Stat, ok bool, z Zxid, err error) {
 	path = orRoot(path)
 	if strings.IndexByte(path, 0) >= 0 {
@@ -312,7 +312,7 @@ func (l *Listener) Stat(ctx context.Context, path string, watch bool) (st Stat, 
 	return publicStat(inner), true, z, nil
 }
 
-// List is Read for the names of children (DM-47).
+// List is Read for the names of children.
 func (l *Listener) List(ctx context.Context, path string, watch bool) (names []string, st Stat, z Zxid, err error) {
 	path = orRoot(path)
 	var inner state.Stat
@@ -406,7 +406,7 @@ func (l *Listener) AddWatch(path string, recursive bool) error {
 	return nil
 }
 
-// RemoveWatches removes watches on path (WT-27). The error is ErrNoWatch if there were none.
+// RemoveWatches removes watches on path. The error is ErrNoWatch if there were none.
 func (l *Listener) RemoveWatches(path string, t WatchType) error { return l.watches(path, t, false) }
 
 // CheckWatches returns nil if there is such a watch, and ErrNoWatch if there is none.
@@ -429,14 +429,14 @@ func (l *Listener) watches(path string, t WatchType, dry bool) error {
 	return nil
 }
 
-// WatchSet has the watches that a client sets again after a reconnect (WT-30, WT-31).
+// WatchSet has the watches that a client sets again after a reconnect.
 type WatchSet struct {
 	Data, Exist, Child, Persistent, Recursive []string
 }
 
 // SetWatches sets watches again after a reconnect. A change since then is reported at once, with zxid -1, and its watch is not
-// set (WT-32). No permission is needed (WT-33). If the session may not have so many watches, nothing is reported or set, and the
-// error is ErrThrottled (WT-46).
+// set. No permission is needed. If the session may not have so many watches, nothing is reported or set, and the
+// error is ErrThrottled.
 func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 	if err := l.sink("set watches"); err != nil {
 		return err
@@ -525,7 +525,7 @@ func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 	return nil
 }
 
-// ACL is Read for the access control list, as Session.GetACL shows it (DM-50).
+// ACL is Read for the access control list, as Session.GetACL shows it.
 func (l *Listener) ACL(ctx context.Context, path string) ([]ACL, Stat, Zxid, error) {
 	path = orRoot(path)
 	l.h.sm.ensemble.CatchUp(ctx)
@@ -539,7 +539,7 @@ func (l *Listener) ACL(ctx context.Context, path string) ([]ACL, Stat, Zxid, err
 	return listedACL(acl), publicStat(st), z, nil
 }
 
-// Allowed reports whether the session has any of the wanted permissions on a znode (DM-101). A listener needs it if it does
+// Allowed reports whether the session has any of the wanted permissions on a znode. A listener needs it if it does
 // something of its own for a client. Errors: ErrNoNode, ErrNoAuth.
 func (l *Listener) Allowed(ctx context.Context, path string, want Perm) error {
 	return l.read(ctx, "allowed", path, func(t *state.State) Code {
@@ -554,7 +554,7 @@ func (l *Listener) Allowed(ctx context.Context, path string, want Perm) error {
 	})
 }
 
-// Ephemerals lists the paths of the session's ephemerals that start with prefix, compared as text (DM-49). The zxid is that of
+// Ephemerals lists the paths of the session's ephemerals that start with prefix, compared as text. The zxid is that of
 // the state that was read.
 func (l *Listener) Ephemerals(ctx context.Context, prefix string) (paths []string, z Zxid, err error) {
 	err = l.read(ctx, "ephemerals", prefix, func(t *state.State) Code {
@@ -572,7 +572,7 @@ func (l *Listener) Ephemerals(ctx context.Context, prefix string) (paths []strin
 // countAtOnce is how many descendants are counted while nothing is applied.
 const countAtOnce = 16 * state.Chunk
 
-// Descendants counts everything below path (DM-48). The zxid is that of the state that was read. Counting many znodes does not
+// Descendants counts everything below path. The zxid is that of the state that was read. Counting many znodes does not
 // hold up others.
 func (l *Listener) Descendants(ctx context.Context, path string) (count int, z Zxid, err error) {
 	path = orRoot(path)
@@ -627,7 +627,7 @@ type ReadResult struct {
 // maxMultiRead is how many bytes one MultiRead may answer with.
 const maxMultiRead = 64 << 20
 
-// MultiRead answers all requests from one state, each by itself (DM-66). The error is ErrTooLarge if the answers have more than
+// MultiRead answers all requests from one state, each by itself. The error is ErrTooLarge if the answers have more than
 // 64 MiB. Reading many znodes does not hold up others.
 func (l *Listener) MultiRead(ctx context.Context, reads ...ReadRequest) (results []ReadResult, z Zxid, err error) {
 	m := multiRead{reads: reads, results: make([]ReadResult, len(reads)), found: make([]*string, len(reads))}
@@ -743,8 +743,8 @@ func (m *multiRead) take(i int, path string, c *state.Content, limit int) Code {
 	return 0
 }
 
-// AddAuth adds identities to the session, for all its later requests (DM-112). It believes what it is given. So a listener may
-// only pass on digest credentials from a client, and has to state the other schemes itself (DM-111).
+// AddAuth adds identities to the session, for all its later requests. It believes what it is given. So a listener may
+// only pass on digest credentials from a client, and has to state the other schemes itself.
 func (l *Listener) AddAuth(ctx context.Context, auth ...Auth) error {
 	out, err := l.addAuth(ctx, auth)
 	ids, _ := l.h.sm.identities(auth)
@@ -784,7 +784,7 @@ func (l *handle) addIdentities(ids []state.Identity) {
 	l.ids.Store(&all)
 }
 
-// Identities returns who the session is (DM-52).
+// Identities returns who the session is.
 func (l *Listener) Identities() []Identity {
 	have := l.s.identities()
 	ids := make([]Identity, len(have))

@@ -19,7 +19,7 @@ type State uint8
 
 // A session starts Active, may be Suspended and Active again any number of times, and ends Expired or Closed.
 const (
-	// StateActive: the lease is valid. No leader can expire the session before the lease ends (P11).
+	// StateActive: the lease is valid. No leader can expire the session before the lease ends.
 	StateActive State = iota
 	// StateSuspended: the lease has ended. The session may have expired, or may recover.
 	StateSuspended
@@ -101,7 +101,7 @@ func (*noCopy) Lock()   {}
 func (*noCopy) Unlock() {}
 
 // Session says that its owner is alive, and is how you read and write znodes. It owns ephemerals and watches. Sequential calls
-// take effect in order, and a session sees its own writes (P4, P7). Sessions are cheap, have no goroutine of their own, and are
+// take effect in order, and a session sees its own writes. Sessions are cheap, have no goroutine of their own, and are
 // safe for concurrent use. A session ends with its member's process, unless a listener attaches it elsewhere in time.
 type Session struct {
 	_ noCopy
@@ -379,7 +379,7 @@ func (s *Session) Err() error {
 
 // Now returns the ensemble's time as far as this member knows it. That is the leader's stamp of the last entry, continued by the
 // local monotonic clock. It never goes back on one member. So after a time without a leader, or if the leader slows its stamps
-// down, it can be ahead of them. It then stands still until they have caught up (D19).
+// down, it can be ahead of them. It then stands still until they have caught up.
 func (s *Session) Now() time.Time { return s.backend.now() }
 
 // LastZxid returns the zxid of the last request that this member has applied.

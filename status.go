@@ -75,8 +75,8 @@ type Stats struct {
 	Term                                 uint64
 	Committed, Applied                   Zxid  // the newest that this member knows to be committed, and has applied
 	Znodes, Ephemerals, Sessions         int   // of the ensemble
-	LocalSessions                        int   // that this member alone knows, read-only ones among them (SS-25)
-	Watches, WatchOverflows              int64 // a watch of kind WatchNode is two, of data and of children (WT-39)
+	LocalSessions                        int   // that this member alone knows, read-only ones among them
+	Watches, WatchOverflows              int64 // a watch of kind WatchNode is two, of data and of children
 	DataBytes                            int64 // of paths and data
 	KeptBytes                            int64 // of old versions for open Views
 	Reads, LinearReads, Writes, Failures int64
@@ -345,7 +345,7 @@ type WatchInfo struct {
 }
 
 // Watches lists the watches on this member by path, session and type, each once. ZooKeeper's own commands leave out those of type
-// WatchTypeChildren (WT-39). It is for operators: the list is as long as there are watches.
+// WatchTypeChildren. It is for operators: the list is as long as there are watches.
 func (m *Member) Watches(ctx context.Context) ([]WatchInfo, error) {
 	if ctx == nil {
 		return nil, badContext("watches")
@@ -434,7 +434,7 @@ func (m *Member) Ephemerals(ctx context.Context, id SessionID) (paths []string, 
 	return paths, nil
 }
 
-// SessionTimeouts returns the limits for the timeouts of this member's sessions (SS-4).
+// SessionTimeouts returns the limits for the timeouts of this member's sessions.
 func (m *Member) SessionTimeouts() (least, most time.Duration) {
 	return m.cfg.MinTimeout, m.cfg.MaxTimeout
 }

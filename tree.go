@@ -20,7 +20,7 @@ type Znode struct {
 }
 
 // ValidPath reports whether path names a znode: absolute, without a trailing slash, empty, "." or ".."
-// segments, and without the characters ZooKeeper refuses (DM-1 to DM-5). The error is ErrBadArguments.
+// segments, and without the characters ZooKeeper refuses. The error is ErrBadArguments.
 func ValidPath(path string) error {
 	if why := state.BadPath(path); why != "" {
 		return reject("path", path, ErrBadArguments, why)
@@ -36,16 +36,16 @@ func Sequence(path string) (seq int64, ok bool) { return state.Sequence(path) }
 type ReadOption time.Duration
 
 const (
-	// ReadYourWrites is the default: local, never behind this session's own writes and events (P7).
+	// ReadYourWrites is the default: local, never behind this session's own writes and events.
 	ReadYourWrites ReadOption = iota
 	// Local reads whatever this member has: it never waits and works without a quorum.
 	Local
 	// Linearizable reads what is current: it reflects every write that was answered anywhere before the read
-	// began (P6). It costs one message round through the leader, no log entry.
+	// began. It costs one message round through the leader, no log entry.
 	Linearizable
 )
 
-// Fresh makes a local read fail with ErrStale if this member has heard of no leader for longer than d (P8).
+// Fresh makes a local read fail with ErrStale if this member has heard of no leader for longer than d.
 func Fresh(d time.Duration) ReadOption { return -ReadOption(max(d, 1)) }
 
 // beginRead checks a read of at.path, maps that path to at.full, and waits until
@@ -132,7 +132,7 @@ func (s *Session) GetString(ctx context.Context, path string, opt ...ReadOption)
 	return data, publicStat(st), nil
 }
 
-// Exists returns a znode's Stat. It is false if there is no such znode. Error: ErrNoAuth (DM-45).
+// Exists returns a znode's Stat. It is false if there is no such znode. Error: ErrNoAuth.
 func (s *Session) Exists(ctx context.Context, path string, opt ...ReadOption) (Stat, bool, error) {
 	return s.exists(ctx, path, opt, nil)
 }
@@ -258,8 +258,8 @@ func (s *Session) Preceding(ctx context.Context, path string, match func(name st
 	return s.znode(&n), true, nil
 }
 
-// GetACL returns a znode's access control list. Without PermAdmin the hashes of digest identities are hidden
-// (DM-50). Errors: ErrNoNode, ErrNoAuth.
+// GetACL returns a znode's access control list. Without PermAdmin the hashes of digest identities are hidden.
+// Errors: ErrNoNode, ErrNoAuth.
 func (s *Session) GetACL(ctx context.Context, path string, opt ...ReadOption) ([]ACL, Stat, error) {
 	at := target{op: "get acl", path: path}
 	if err := s.beginRead(ctx, &at, opt); err != nil {
@@ -273,7 +273,7 @@ func (s *Session) GetACL(ctx context.Context, path string, opt ...ReadOption) ([
 }
 
 // Sync returns once this member has applied everything that was answered anywhere before the call. A read after it is
-// linearizable (DM-51).
+// linearizable.
 func (s *Session) Sync(ctx context.Context) error {
 	if err := s.begin(ctx, "sync", ""); err != nil {
 		return err

@@ -16,7 +16,7 @@ import (
 // EventType says what happened to a znode.
 type EventType uint8
 
-// What an Event reports. The first four are ZooKeeper's (WT-17), with its numbers.
+// What an Event reports. The first four are ZooKeeper's, with its numbers.
 const (
 	EventCreated EventType = iota + 1
 	EventDeleted
@@ -38,7 +38,7 @@ func (t EventType) String() string {
 	return "none"
 }
 
-// Event is one change that a watch has seen. It carries no data (WT-19). Read again: the read shows at least this event's zxid.
+// Event is one change that a watch has seen. It carries no data. Read again: the read shows at least this event's zxid.
 type Event struct {
 	Type  EventType
 	Path  string
@@ -50,8 +50,8 @@ type Event struct {
 type WatchKind uint8
 
 const (
-	WatchNode     WatchKind = iota // created, deleted, changed, children of the path (WT-7)
-	WatchSubtree                   // created, deleted, changed at the path and below (WT-6); children where some came and went behind a snapshot
+	WatchNode     WatchKind = iota // created, deleted, changed, children of the path
+	WatchSubtree                   // created, deleted, changed at the path and below; children where some came and went behind a snapshot
 	WatchChildSet                  // children of the path only
 )
 

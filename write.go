@@ -129,7 +129,7 @@ func (s *Session) DeleteTree(ctx context.Context, path string) error {
 	return err
 }
 
-// SetACL replaces a znode's access control list if its aversion is the one given, or AnyVersion (DM-43).
+// SetACL replaces a znode's access control list if its aversion is the one given, or AnyVersion.
 func (s *Session) SetACL(ctx context.Context, path string, acl []ACL, version int32) (Stat, error) {
 	r, err := s.Do(ctx, OpSetACL(path, acl, version))
 	return r.Stat, err
@@ -144,7 +144,7 @@ func (s *Session) Do(ctx context.Context, op Op) (Result, error) {
 	return results[0], nil
 }
 
-// Txn performs all steps or none, under one zxid (DM-55 to DM-65). Each step is checked against what the earlier ones would
+// Txn performs all steps or none, under one zxid. Each step is checked against what the earlier ones would
 // leave, and no reader sees a part of the transaction. If a step fails, errors.AsType finds a *TxnError. A transaction may have
 // no steps, and has at most Config.MaxTxnOps. They create at most 20,000 missing parents, and each counts once more for every 512
 // bytes of its path.
@@ -155,7 +155,7 @@ func (s *Session) Txn(ctx context.Context, ops ...Op) ([]Result, error) {
 // TxnLate is Txn for callers that have to clean up after themselves. If ctx ends while nobody knows yet whether the transaction
 // is applied, TxnLate returns as Txn does, with MaybeApplied, and the member goes on with the transaction. When the outcome is
 // known, it calls late once, on a goroutine of its own, with what Txn would have returned. In all other cases it does not call
-// late (E10). The member's Close waits for late, within its limit, so late must not close the member. Once the member is
+// late. The member's Close waits for late, within its limit, so late must not close the member. Once the member is
 // stopping, writes in late are refused with ErrClosed.
 func (s *Session) TxnLate(ctx context.Context, late func([]Result, error), ops ...Op) ([]Result, error) {
 	var out state.Outcome
@@ -307,35 +307,49 @@ func (s *Session) results(op string, ops []Op, out state.Outcome, why bool) ([]R
 	return results, nil
 }
 
-// Zxid orders every write of the ensemble. It is the replicated state's own counter, and every write request takes one, even if
-// it fails (DM-37). It never repeats and never goes back, not even when a backup is restored. It prints as in ZooKeeper, as 0x
-// and lower-case hex.
+// Zxid is an int64 that orders every write of the ensemble. It is the replicated state's own counter, and every write request takes one, even if
+// it fails. It never repeats and never goes back, not even when a backup is restored.
+//
+// Its method is:
+//
+//	func (Zxid) String() string // 0x and lower-case hex, as in ZooKeeper
 type Zxid = state.Zxid
 
 // Token is the zxid that created a znode, used as a fencing token. It strictly increases from one holder of a right to the next,
-// for ever (HELD-S2).
+// for ever. It is an int64 without methods, so it prints in decimal.
 type Token = state.Token
 
-// SessionID names a session. No other session of the ensemble ever has the same one, and it is never 0 (SS-1). It prints as in
-// ZooKeeper, as 0x and lower-case hex.
+// SessionID names a session, as an int64. No other session of the ensemble ever has the same one, and it is never 0.
+//
+// Its method is:
+//
+//	func (SessionID) String() string // 0x and lower-case hex, as in ZooKeeper
 type SessionID = state.SessionID
 
 // CreateMode says what kind of znode to create.
+//
+// Its method is:
+//
+//	func (CreateMode) String() string // such as "ephemeral|sequential"
 type CreateMode = state.CreateMode
 
 // Modes can be combined: Ephemeral|Sequential|Parents. Container combines with Parents alone.
 const (
 	Persistent CreateMode = 0
 	Ephemeral  CreateMode = 1 << (iota - 1) // goes with its session
-	Sequential                              // a number from the parent is appended to the name (DM-25)
-	Container                               // goes once it has lost its last child (DM-81)
-	Parents                                 // missing parents are created in the same transaction; they go like containers until they are written to (DM-88)
+	Sequential                              // a number from the parent is appended to the name
+	Container                               // goes once it has lost its last child
+	Parents                                 // missing parents are created in the same transaction; they go like containers until they are written to
 )
 
 // AnyVersion, given as a version, matches every version.
 const AnyVersion int32 = -1
 
 // Cmp says how to compare a number with a limit.
+//
+// Its method is:
+//
+//	func (Cmp) String() string // the operator, such as "<="
 type Cmp = state.Cmp
 
 // The comparisons of OpCheckChildren.
@@ -359,22 +373,22 @@ func (o Op) step() *state.Op {
 	return o.of
 }
 
-// OpCreate creates a znode (DM-40). Data is copied; nil is stored as null. The default ACL is OpenACL.
+// OpCreate creates a znode. Data is copied; nil is stored as null. The default ACL is OpenACL.
 func OpCreate(path string, data []byte, mode CreateMode) Op {
 	return Op{&state.Op{Kind: state.Create, Path: path, Data: string(data), Null: data == nil, Mode: mode}}
 }
 
-// OpSet replaces a znode's data if its version is the one given, or AnyVersion (DM-42).
+// OpSet replaces a znode's data if its version is the one given, or AnyVersion.
 func OpSet(path string, data []byte, version int32) Op {
 	return Op{&state.Op{Kind: state.Set, Path: path, Data: string(data), Null: data == nil, Version: version}}
 }
 
-// OpDelete removes a znode without children if its version is the one given, or AnyVersion (DM-41).
+// OpDelete removes a znode without children if its version is the one given, or AnyVersion.
 func OpDelete(path string, version int32) Op {
 	return Op{&state.Op{Kind: state.Delete, Path: path, Version: version}}
 }
 
-// OpCheck fails the transaction unless the znode exists with that version, or AnyVersion (DM-44).
+// OpCheck fails the transaction unless the znode exists with that version, or AnyVersion.
 func OpCheck(path string, version int32) Op {
 	return Op{&state.Op{Kind: state.Check, Path: path, Version: version}}
 }
@@ -396,13 +410,13 @@ func OpCheckChildren(path string, cmp Cmp, n int) Op {
 	return Op{&state.Op{Kind: state.CheckChildren, Path: path, Cmp: cmp, N: int64(n)}}
 }
 
-// OpSetACL replaces a znode's access control list if its aversion is the one given, or AnyVersion (DM-43).
+// OpSetACL replaces a znode's access control list if its aversion is the one given, or AnyVersion.
 func OpSetACL(path string, acl []ACL, version int32) Op {
 	return Op{&state.Op{Kind: state.SetACL, Path: path, Version: version, ACL: storedACL(acl)}}
 }
 
 // WithTTL gives a create a time to live. The znode is deleted once it has no children and has not been Set for d, which is
-// between one millisecond and 34 years (DM-19, DM-82). It works only with Persistent and Sequential.
+// between one millisecond and 34 years. It works only with Persistent and Sequential.
 func (o Op) WithTTL(d time.Duration) Op {
 	step := *o.step()
 	step.N, step.HasTTL = d.Milliseconds(), true
@@ -589,8 +603,11 @@ func (g *guard) deleteTree(ctx context.Context, s *Session, path string) error {
 	}
 }
 
-// Perm is a set of permissions on one znode, which its children do not inherit (DM-100). It prints as letters in ZooKeeper's
-// order, c d r w a.
+// Perm is a set of permissions on one znode, which its children do not inherit.
+//
+// Its method is:
+//
+//	func (Perm) String() string // letters in ZooKeeper's order: cdrwa
 type Perm = state.Perm
 
 // The five permissions and their union.
@@ -642,5 +659,5 @@ func CreatorACL() []ACL { return []ACL{{PermAll, state.SchemeAuth, ""}} }
 // ReadACL lets everybody read and nobody change.
 func ReadACL() []ACL { return []ACL{{PermRead, state.SchemeWorld, "anyone"}} }
 
-// DigestID returns the identity for "user:password" as ZooKeeper computes it (DM-106).
+// DigestID returns the identity for "user:password" as ZooKeeper computes it.
 func DigestID(userPassword string) string { return state.DigestID(userPassword) }

@@ -201,7 +201,7 @@ func (m *Member) Attach(ctx context.Context, id SessionID, password []byte, cfg 
 	return m.wrap(m.sessions.attach(ctx, id, password, cfg))
 }
 
-// LocalSession opens a session that only this member knows, for a listener's client that needs no ephemerals (SS-22). Opening,
+// LocalSession opens a session that only this member knows, for a listener's client that needs no ephemerals. Opening,
 // renewing, expiring and closing it costs no log entry. It reads, watches and writes like every session. But creating an
 // ephemeral fails with ErrEphemeralOnLocalSession, until Listener.Upgrade has made the session known to the ensemble.
 //
@@ -219,8 +219,8 @@ func (m *Member) AttachLocal(id SessionID, password []byte, cfg SessionConfig) (
 	return m.wrap(m.sessions.attachOffline(id, password, cfg))
 }
 
-// ReadOnlySession opens a session that only this member knows, for the clients that a listener serves while there is no quorum
-// (SS-26 to SS-30). It has no log entry, heartbeat or ephemerals. Reads and watches show what this member has, however old that
+// ReadOnlySession opens a session that only this member knows, for the clients that a listener serves while there is no quorum.
+// It has no log entry, heartbeat or ephemerals. Reads and watches show what this member has, however old that
 // is. Writes, Sync and Linearizable fail with ErrNotReadOnly. It is never suspended. It lives until it or its member is closed,
 // and cannot be attached elsewhere. Its Timeout is negotiated as in NewSession, and the listener has to enforce it. Errors:
 // ErrAuthFailed, ErrBadArguments, ErrClosed.
@@ -352,7 +352,7 @@ func (m *Member) TransferLeadership(ctx context.Context, toID string) error {
 }
 
 // SetClientAddr tells the ensemble where this member serves clients through the ZooKeeper port, as "host:port", or "" if it no
-// longer does. Members shows the address, and so does the config znode, where clients look for other members (WP-87). It stays
+// longer does. Members shows the address, and so does the config znode, where clients look for other members. It stays
 // until you change it. Errors: ErrBadArguments, ErrNotMember, and those of every write.
 func (m *Member) SetClientAddr(ctx context.Context, addr string) error {
 	err := m.checkAdminCall(ctx, "set client address", state.ValidClients(addr), "the address is not host:port")

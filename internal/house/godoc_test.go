@@ -1,0 +1,127 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package house
+
+import (
+	"go/ast"
+	"go/doc"
+	"go/types"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// godoc returns what go doc shows of the package in dir, and its files.
+func godoc(t *testing.T, m *module, dir string) (*doc.Package, []*ast.File) {
+	t.Helper()
+	var files []*ast.File
+	for _, f := range m.own(func(f *file) bool { return f.dir == dir && !f.test }) {
+		files = append(files, reparse(t, m, f)) // package doc removes what is not exported
+	}
+	p, err := doc.NewFromFiles(m.fset, files, path.Join(m.path, dir), doc.PreserveAST)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p, files
+}
+
+// go doc shows no method or field of an alias whose type is internal. So the
+// alias's comment lists them in a code block, as the API listing writes them.
+func TestAliasesListTheirMethods(t *testing.T) {
+	m := source(t)
+	aliases := 0
+	for _, dir := range m.packages() {
+		if !public(m, dir) {
+			continue
+		}
+		p, _ := godoc(t, m, dir)
+		var pkg *types.Package
+		for _, ty := range p.Types {
+			if !ty.Decl.Specs[0].(*ast.TypeSpec).Assign.IsValid() {
+				continue
+			}
+			if pkg == nil {
+				var err error
+				if pkg, err = m.importer(t, "./"+dir).Import(p.ImportPath); err != nil {
+					t.Fatal(err)
+				}
+			}
+			alias := pkg.Scope().Lookup(ty.Name).(*types.TypeName)
+			named, ok := types.Unalias(alias.Type()).(*types.Named)
+			if !ok || named.Obj().Pkg() == nil || !strings.Contains(named.Obj().Pkg().Path(), "/internal/") {
+				continue
+			}
+			aliases++
+			var listing strings.Builder
+			writeType(&listing, alias, (*types.Package).Name)
+			if got, want := codeLines(ty.Doc), codeLines(listing.String()); !slices.Equal(got, want) {
+				t.Errorf("%s: the comment of %s lists %q, but the type has %q", m.at(ty.Decl), ty.Name, got, want)
+			}
+		}
+	}
+	if aliases == 0 {
+		t.Error("found no alias, not even zk.Zxid")
+	}
+}
+
+// codeLines returns the indented lines of text, sorted and without comments.
+func codeLines(text string) (lines []string) {
+	for line := range strings.Lines(text) {
+		code, _, _ := strings.Cut(line, "//")
+		if code = strings.Join(strings.Fields(code), " "); code != "" && line[0] == '\t' {
+			lines = append(lines, code)
+		}
+	}
+	slices.Sort(lines)
+	return lines
+}
+
+// decisionNumber matches a decision of docs/design.md.
+var decisionNumber = regexp.MustCompile(`\bD\d+\b`)
+
+// A reader of go doc does not have the specification at hand, so an exported
+// comment gives the rule itself and not its number.
+func TestExportedCommentsCiteNoRules(t *testing.T) {
+	m := source(t)
+	defined := rules(t, m)
+	for _, dir := range []string{".", "discover", "transport", "transport/memnet", "zktest"} {
+		for _, c := range exportedComments(godoc(t, m, dir)) {
+			cited := slices.DeleteFunc(cites(c.Text), func(rule string) bool { return defined[rule] == "" })
+			if cited = append(cited, decisionNumber.FindAllString(c.Text, -1)...); len(cited) > 0 {
+				t.Errorf("%s: an exported comment cites %s", m.at(c), strings.Join(cited, ", "))
+			}
+		}
+	}
+}
+
+// exportedComments returns each line of comment that go doc shows.
+func exportedComments(p *doc.Package, files []*ast.File) (list []*ast.Comment) {
+	collect := func(n ast.Node) {
+		ast.Inspect(n, func(n ast.Node) bool {
+			if c, ok := n.(*ast.Comment); ok {
+				list = append(list, c)
+			}
+			_, body := n.(*ast.BlockStmt)
+			return !body
+		})
+	}
+	for _, f := range files {
+		if f.Doc != nil {
+			collect(f.Doc)
+		}
+	}
+	values, funcs := slices.Concat(p.Consts, p.Vars), slices.Clone(p.Funcs)
+	for _, ty := range p.Types {
+		collect(ty.Decl)
+		values, funcs = slices.Concat(values, ty.Consts, ty.Vars), slices.Concat(funcs, ty.Funcs, ty.Methods)
+	}
+	for _, v := range values {
+		collect(v.Decl)
+	}
+	for _, f := range funcs {
+		collect(f.Decl)
+	}
+	return list
+}

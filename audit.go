@@ -11,8 +11,8 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Config.Audit gets one record for each change that somebody asked for, from the member that was asked, once the outcome
-// is known, and one for each znode that the ensemble takes away by itself (OP-30 to OP-36). A transaction that was applied
+// Config.Audit gets one record for each change that a caller requested, from the member that got the request, once the outcome
+// is known, and one for each znode that the ensemble deletes by itself (OP-30 to OP-36). A transaction that was applied
 // gives one for each of its changes, one that was refused gives one for the whole. Data and passwords are never in them.
 
 // auditLog writes the records of Config.Audit.
@@ -21,7 +21,7 @@ type auditLog struct {
 	spawn func(func()) bool // runs a function on a goroutine, unless the member is stopping
 }
 
-// record notes one change; who is nil where the member itself was asked.
+// record writes one record. who is nil if the caller was not a session.
 func (a *auditLog) record(who []slog.Attr, op string, out *state.Outcome, err error, attrs ...slog.Attr) {
 	code := Code(0)
 	if err != nil {
@@ -62,7 +62,8 @@ func (l *Listener) Audit(op string, err error, attrs ...slog.Attr) {
 	}
 }
 
-// recordAdmin notes a change that the member was asked for, such as one to the ensemble.
+// recordAdmin records a call on the member itself, such as a change of
+// membership.
 func (a *auditLog) recordAdmin(op string, err error, attrs ...slog.Attr) {
 	if a.log != nil {
 		a.record(nil, op, nil, err, attrs...)
@@ -100,12 +101,13 @@ func (s *Session) auditTxn(op string, ops []Op, out state.Outcome, err error) {
 	}
 }
 
-// auditLate gives a transaction whose caller stopped waiting the record that it is still owed; nil without an audit log.
+// auditLate returns a function that records a transaction's outcome after its
+// caller has stopped waiting; nil without an audit log.
 func (s *Session) auditLate(op string, ops []Op) func(state.Outcome, error) {
 	if s.audit.log == nil {
 		return nil
 	}
-	ops = append([]Op{}, ops...) // which are the caller's again by then
+	ops = append([]Op{}, ops...) // the caller may have reused the slice by then
 	return func(out state.Outcome, err error) {
 		if err == nil {
 			s.auditTxn(op, ops, out, nil)
@@ -113,23 +115,25 @@ func (s *Session) auditLate(op string, ops []Op) func(state.Outcome, error) {
 	}
 }
 
-// auditClose notes the end of a session that was asked for.
+// auditClose records a call of Close.
 func (l *handle) auditClose(out state.Outcome, err error) {
 	if l.audit.log != nil {
 		l.audit.record(l.callerAttrs(), "close session", &out, err)
 	}
 }
 
-// recordEphemerals notes the ephemerals that went with their session. The member does it whose request has ended the session: the
-// state applies that once, whoever leads.
+// recordEphemerals records the ephemerals that were deleted with their session.
+// Only the member whose request ended the session calls it, so each is recorded
+// once, even if the leader changes.
 func (a *auditLog) recordEphemerals(id SessionID, gone []string, out state.Outcome) {
 	for _, path := range gone {
 		a.record([]slog.Attr{slog.String("session", id.String())}, "delete ephemeral", &out, nil, slog.String("path", path))
 	}
 }
 
-// recordSweep notes what the leader had taken away because its time was over. It runs on raft's goroutine, which a session
-// with many ephemerals must not keep.
+// recordSweep records what the leader has expired or reaped. It runs on Raft's
+// goroutine, so it spawns another for a session's ephemerals, which may be
+// many.
 func (a *auditLog) recordSweep(q *state.Request, gone []string, out state.Outcome) {
 	switch {
 	case a.log == nil:
@@ -143,7 +147,8 @@ func (a *auditLog) recordSweep(q *state.Request, gone []string, out state.Outcom
 	}
 }
 
-// recordAuth notes identities that were added, or refused: those by their schemes alone, since nobody knows whose they are.
+// recordAuth records identities that were added. Rejected credentials prove no
+// identity, so it records only their schemes.
 func (a *auditLog) recordAuth(l *handle, auth []Auth, ids []state.Identity, out state.Outcome, err error) {
 	if a.log == nil {
 		return
@@ -159,7 +164,8 @@ func (a *auditLog) recordAuth(l *handle, auth []Auth, ids []state.Identity, out 
 	a.record(l.callerAttrs(), "add auth", &out, err, slog.String("auth", added))
 }
 
-// recordAttach notes that a session has other identities from here on, or who tried to take it over.
+// recordAttach records the identities that a session has from now on, or those
+// of a caller that failed to attach it.
 func (a *auditLog) recordAttach(id SessionID, ids []state.Identity, h *hostedSession, err error) {
 	if a.log == nil {
 		return
@@ -179,7 +185,7 @@ func joinSchemes(auth []Auth) string {
 	return strings.Join(list, ",")
 }
 
-// isChange tells whether a step is not a mere check.
+// isChange reports whether a step writes, and is not only a check.
 func isChange(o *state.Op) bool {
 	switch o.Kind {
 	case state.Check, state.CheckCreated, state.CheckAbsent, state.CheckChildren:
@@ -213,8 +219,9 @@ func formatACL(list []state.ACL) string {
 	return strings.Join(parts, ",")
 }
 
-// formatID names an identity in a list. Anybody may call himself alice: only with its hash does a digest say who it is, as in
-// an ACL. Its name must not look like two of the list.
+// formatID formats an identity for a comma-separated list. A digest keeps its
+// hash, because any client can claim the name alice. Its commas are escaped, so
+// that one name cannot pass for two.
 func formatID(scheme, id string) string {
 	if scheme == state.SchemeDigest {
 		return strings.ReplaceAll(id, ",", `\,`)
@@ -222,10 +229,11 @@ func formatID(scheme, id string) string {
 	return id
 }
 
-// callerAttrs says which session asks, and who it is.
+// callerAttrs returns the session's id and identities.
 func (l *handle) callerAttrs() []slog.Attr { return callerAttrs(l.id, l.identities()) }
 
-// callerAttrs has addresses apart from the other identities.
+// callerAttrs lists IP addresses apart from the other identities, as
+// ZooKeeper's audit log does.
 func callerAttrs(session SessionID, ids []state.Identity) []slog.Attr {
 	var users, ips []string
 	for _, id := range ids {

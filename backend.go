@@ -156,8 +156,8 @@ func (p *page[T]) nextBuffer(limit int) []T {
 	return make([]T, min(4*p.n, limit))
 }
 
-// firstPage is how many children are read at first, so that who looks for the first of a kind goes over few others;
-// nextBuffer grows from there.
+// firstPage is the size of a scan's first page. It is small, because many
+// callers stop at the first child that matches.
 const firstPage = 8
 
 // hostedSession is the backend of a session that lives on this member.
@@ -171,7 +171,7 @@ type hostedSession struct {
 	external bool
 	sink     *receiver     // of a listener; nil without SessionConfig.Events
 	scope    atomic.Uint32 // scopeEnsemble, scopeMember or scopeUpgrading; changed under order
-	order    sync.Mutex    // of a local session: see hold; taken before all other locks
+	order    sync.Mutex    // of a local session: see lockOrder; taken before all other locks
 	ended    atomic.Int64  // zxid of the request that closed it
 	touched  time.Time     // when a listener last called Touch; guarded by handle.mu
 
@@ -179,7 +179,7 @@ type hostedSession struct {
 	receivers map[*receiver]struct{}
 	watching  int // the weight of its watches
 	over      bool
-	lastACL   struct { // what reads has answered last
+	lastACL   struct { // mayRead's last answer
 		acl *state.AccessList
 		ids *[]state.Identity
 		may bool
@@ -305,7 +305,8 @@ func (h *hostedSession) children(ctx context.Context, at target, w *receiver) (_
 	return list.all(h.sm.stats), st, err
 }
 
-// lister has the names of a znode's children. Those of a large directory it reads when the lock is free again: nobody waits for it.
+// lister reads the names of a znode's children. It reads those of a large
+// directory after the lock is released, so that the listing delays no write.
 type lister struct {
 	names []string
 	rest  *state.Content
@@ -484,7 +485,7 @@ func (h *hostedSession) submit(ctx context.Context, t txn, late func(state.Outco
 	return submit(ctx, h.sm.ensemble, t.op, t.path, ensemble.NewCall(raw), late)
 }
 
-// encode builds the request of a transaction. The caller has called hold, so a
+// encode builds the request of a transaction. The caller has called lockOrder, so a
 // request names a local session only if its upgrade is already in the queue.
 func (h *hostedSession) encode(t txn) ([]byte, error) {
 	q := state.Request{Kind: state.ReqTxn, Session: h.id, Mark: h.mark, Ops: t.steps}
@@ -573,7 +574,8 @@ func (h *hostedSession) close(ctx context.Context) error {
 	return nil
 }
 
-// finishClose is unlessGone for a session that nothing more is asked for: only that it may live on is worth a record.
+// finishClose is errUnlessGone for a Close that sends no request of its own. It
+// audits only the case that the session may live on.
 func (h *hostedSession) finishClose(why *Error) error {
 	err := h.errUnlessGone(why)
 	if err != nil {
@@ -582,8 +584,9 @@ func (h *hostedSession) finishClose(why *Error) error {
 	return err
 }
 
-// errUnlessGone returns nil if the state shows that the session is over, whoever has ended it. Otherwise nobody here knows: it
-// returns why, and what that means.
+// errUnlessGone returns nil if the state shows that the session is over,
+// whatever ended it. Otherwise this member cannot know, and it returns why with
+// a note that the session may live on.
 func (h *hostedSession) errUnlessGone(why *Error) error {
 	var now *state.Session
 	h.sm.fsm.reading(func() { now = h.sm.fsm.st.Session(h.id) })

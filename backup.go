@@ -21,8 +21,7 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Backup writes the whole state as of one zxid to w, in the format of snapshots, and returns that zxid. Others can go on writing
-// meanwhile. It leaves out the passwords and identities of sessions, so that nobody can take over a session with a backup.
+// Backup writes the whole state as of one zxid to w, in the format of snapshots, and returns that zxid. Writes continue meanwhile. It leaves out the passwords and identities of sessions, so that a backup cannot be used to take over a session.
 // Errors: ErrStream with the error of w, ErrUnavailable with ctx's.
 func (m *Member) Backup(ctx context.Context, w io.Writer) (Zxid, error) {
 	if ctx == nil {
@@ -84,7 +83,7 @@ func streamError(op string, ctx context.Context, err error) error {
 // Restore replaces all znodes by those of a backup, on every member at once or on none. You can call it on any member, with a
 // backup of this ensemble or of another. The ensemble keeps its id, its members and their configuration.
 //
-// Every session ends with ErrSessionExpired, so that everybody who held a right notices. The backup's own sessions and ephemerals
+// Every session ends with ErrSessionExpired, so that every holder of a lock or lease notices. The backup's own sessions and ephemerals
 // do not come back. Watchers first get the differences as events. Znodes keep the zxids and versions of the backup. But new
 // zxids, and so fencing tokens, are above all that either ensemble has given out, provided that the clocks are right.
 //
@@ -194,7 +193,7 @@ func (s *source) Read(p []byte) (int, error) {
 type Inspection struct {
 	Kind    string // "member", "log", "snapshot" or "backup"
 	Running bool   // a member runs on the directory: it may have written more since
-	Layout  int    // of a member's directory: 1 has the log beside the votes, 2 in segments
+	Layout  int    // of a member's directory: 1 has the log in one file with the votes, 2 in segments
 	Format  int    // of what is stored
 	Member  string // whose directory it is
 
@@ -229,8 +228,7 @@ type LoggedRequest struct {
 	What        string // "txn", "open session", "leadership begins" and so on
 	Ops         []Op   // of a transaction
 
-	// Zxid, Code and Paths say what became of it. They are zero where the state before it is not known, since the snapshot that the log
-	// went on from is gone.
+	// Zxid, Code and Paths say what became of it. They are zero where the state before it is not known, since the snapshot that the log followed is gone.
 	Zxid  Zxid
 	Code  Code
 	Paths []string // of the steps, with the numbers of sequential znodes
@@ -352,7 +350,7 @@ func (in *Inspection) newest(files *raftstore.Files) error {
 	return nil
 }
 
-// replay reads the log and applies it. Without its votes nobody can say whose it is, nor which snapshot it goes on from.
+// replay reads the log and applies it. Without the votes it cannot identify the member, nor the snapshot that the log follows.
 func (in *Inspection) replay(ctx context.Context, parts Storage, votes bool, visit func(*ensemble.Entry) error) error {
 	s, err := raftstore.Open(raftstore.Config{Log: parts.Log, Stable: parts.Stable, Fail: func(error) {}})
 	if err != nil {
@@ -461,7 +459,7 @@ func eachRequest(e *ensemble.Entry, fn func(LoggedRequest) error) error {
 		r.What = "leadership begins"
 		return fn(r)
 	case e.Known && len(e.Outcomes) < len(e.Frame.Requests):
-		return nil // its member had sent it twice
+		return nil // a repeat, which was not applied
 	}
 	for i, raw := range e.Frame.Requests {
 		one := r
@@ -508,15 +506,14 @@ type Recovered struct {
 	Znodes      int
 }
 
-// Recover makes an ensemble of one member, with all znodes, from what is left of an ensemble that has lost more than half of its
-// voters for good. from is the directory of a member that has stopped, or a file that Member.Backup has written. It stays as it
+// Recover makes an ensemble of one member, with all znodes, from what is left of an ensemble that has permanently lost more than half of its voters. from is the directory of a member that has stopped, or a file that Member.Backup has written. It stays as it
 // is. cfg is what you will open the member with afterwards. Dir is a new directory, or one that has no member yet. ID is that of
 // the survivor, unless you give another. Logger is used too, and nothing else.
 //
 // The others come back with empty directories, under their old ids if you like, with the same Peers or through Join. Sessions and
 // ephemerals do not come back. New fencing tokens are above all that were given out, as after Member.Restore. This is a new
 // ensemble: a member of the old one that comes back with its old directory is refused with ErrClusterMismatch. But if more than
-// half of them come back, they go on as the old ensemble, so make sure that they are gone.
+// half of them come back, they resume as the old ensemble, so make sure that they are gone.
 //
 // Dir has a member if Recover returns no error, and has none otherwise. Errors: ErrNoNode if from is neither a member nor a file,
 // ErrNodeExists if Dir has a member, ErrLocked if from is in use, and those of Open and Restore.
@@ -532,7 +529,7 @@ func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
 		_, err := os.Stat(filepath.Join(cfg.Dir, filepath.Join(name...)))
 		return err == nil
 	}
-	if there(stagingName, boltName) && !there(stagingName, logName) && !there(boltName) { // establish was stopped half way
+	if there(stagingName, boltName) && !there(stagingName, logName) && !there(boltName) { // bootstrapFrom was interrupted
 		if err := os.RemoveAll(filepath.Join(cfg.Dir, logName)); err != nil {
 			return Recovered{}, recoverError(cfg.Dir, err)
 		}
@@ -592,11 +589,12 @@ func readSurvivor(ctx context.Context, from string, logger *slog.Logger) (found 
 	return found, st, err
 }
 
-// stagingName is where a member is made that is to have all its znodes at once.
+// stagingName is the directory in which Recover builds the new member.
 const stagingName = "recovering"
 
-// bootstrapFrom founds an ensemble of one in cfg.Dir that has the znodes of st. It does so aside, and moves the log, which has
-// everything, and then the votes: until then the directory has no member.
+// bootstrapFrom creates an ensemble of one in cfg.Dir that has the znodes of
+// st. It builds the member in a staging directory, then moves the log, and the
+// votes last. So a crash before that leaves cfg.Dir without a member.
 func bootstrapFrom(ctx context.Context, st *state.State, cfg Config) (err error) {
 	staging := filepath.Join(cfg.Dir, stagingName)
 	if err := os.RemoveAll(staging); err != nil {

@@ -20,8 +20,8 @@ import (
 	"github.com/zk/zk/transport"
 )
 
-// Secret opens Addr to members that have the same secret. It is an interface because the standard library's TLS is large, and
-// programs without a secret should not have to link it.
+// Secret opens Addr to members that have the same secret. transport.Secret
+// implements it.
 type Secret interface {
 	Check() error
 	Listen(id, addr string) (*transport.Transport, error)
@@ -30,8 +30,7 @@ type Secret interface {
 // Config describes a member. The zero value works: it is an ensemble of one, in memory and without a socket. Open reads a Config
 // and never changes it.
 type Config struct {
-	// ID is this member's name, which never changes. If you give none, it is generated once, and kept in Dir. In an ensemble of
-	// several, give each member one. It has at most 128 bytes, and no spaces, control characters or =.
+	// ID is this member's name, which never changes. If you give none, it is generated once, and kept in Dir. With Peers every member needs one, because the list names them. With Join or Discover a generated one will do. It has at most 128 bytes, and no spaces, control characters or =.
 	ID string
 
 	// Dir is the directory where the member keeps its state. With "" it keeps it in memory, and after a restart gets it from the
@@ -43,8 +42,8 @@ type Config struct {
 	// ensemble of one.
 	Addr string
 
-	// Secret lets in the members that have the same one, and nobody else. They speak TLS 1.3 on Addr and authenticate each other,
-	// without certificates. Without a Secret, whoever reaches Addr can join and read everything.
+	// Secret admits only the members that have the same one. They speak TLS 1.3 on Addr and authenticate each other,
+	// without certificates. Without a Secret, any process that reaches Addr can join and read everything.
 	//
 	// It is a transport.Secret, such as transport.Secret(os.Getenv("ZK_SECRET")). Make one with zkctl secret or openssl rand -hex 32;
 	// one that could be guessed is refused. Several may be valid at once, separated by white space. To replace one, first give
@@ -60,12 +59,10 @@ type Config struct {
 	// its IPv4 address, or that of IPv6 if it has none.
 	Advertise string
 
-	// Peers are the first members of a new ensemble, including this one. Give all of them the same list. They found the ensemble
-	// once all its voters have answered, or a majority has waited 10 s for the others. Later the list only helps to find them.
+	// Peers are the first members of a new ensemble, including this one. Give all of them the same list. They bootstrap the ensemble once all its voters have answered, or a majority has waited 10 s for the others. Later the list only helps to find them.
 	//
 	// If some of them already belong to an ensemble, and have the same Peers, they add this member. So an ensemble can grow from one
-	// to three. The one that has the data must start within 10 s of the others: two new ones found an ensemble without it then, and
-	// it does not start beside them. With Discover there is no such limit. If they have other Peers, this member waits until AddMember adds it.
+	// to three. The one that has the data must start within 10 s of the others: otherwise two new ones bootstrap an ensemble without it, and it refuses to join that one. With Discover there is no such limit. If they have other Peers, this member waits until AddMember adds it.
 	Peers []Peer
 
 	// Join are addresses of members of a running ensemble. A new member asks them to add it. Once it is added, Join has no meaning.
@@ -90,7 +87,7 @@ type Config struct {
 	// are there, and every discovered address has answered, they bootstrap the ensemble, and all others join it. It excludes Peers and Join.
 	Discover Discovery
 
-	// NonVoter makes a joining member an observer for good: it has all data and all functions, and no vote.
+	// NonVoter makes a joining member a permanent observer: it has all data and all functions, and no vote.
 	NonVoter bool
 
 	SessionTimeout time.Duration // default 10 s
@@ -152,14 +149,14 @@ type Config struct {
 	// Peers.
 	Resolve func(ctx context.Context, id string) (string, error)
 
-	// Now is this member's wall clock; default time.Now. Znodes' times follow the middle one of the voters' clocks.
+	// Now is this member's wall clock; default time.Now. Znodes' times follow the median of the voters' clocks.
 	// If it runs ahead of the monotonic clock, the member asks the leader whether its sessions are alive.
 	Now func() time.Time
 
 	// Logger gets the log. If it is nil, warnings and errors go to slog.Default, and the rest is dropped.
 	Logger *slog.Logger
 
-	// Audit gets a record for each change that somebody asks this member for, even if it is refused. It says who wanted what, the
+	// Audit gets a record for each change that a caller asks this member for, even if it is refused. It says who wanted what, the
 	// path and the outcome, but has neither data nor passwords. Digests are in it with their hashes, as in ACLs, since their names
 	// prove nothing. Set it on all members, because only one of them records that an ephemeral ended with its session. Its
 	// handler should be quick, because writes wait for it. Nil means no records.
@@ -175,7 +172,7 @@ type Peer struct {
 	Voter bool // false makes it an observer; in Config.Peers, if all are false, all have a vote
 }
 
-// Discovery shows a member where the others are. Package discover has it: discover.Names, and discover.Func for a function of yours.
+// Discovery finds the addresses of the other members. Package discover has it: discover.Names, and discover.Func for a function of yours.
 type Discovery interface {
 	Gathering() (ensemble.Gathering, error)
 }
@@ -266,7 +263,7 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Discover != nil {
 		orDefault(&c.Voters, 3)
 	}
-	if !slices.ContainsFunc(c.Peers, func(p Peer) bool { return p.Voter }) { // nobody wants an ensemble without one
+	if !slices.ContainsFunc(c.Peers, func(p Peer) bool { return p.Voter }) { // an ensemble needs a voter
 		c.Peers = slices.Clone(c.Peers)
 		for i := range c.Peers {
 			c.Peers[i].Voter = true
@@ -297,7 +294,7 @@ func (c *Config) marginOf(timeout time.Duration) time.Duration {
 	return min(max(timeout/10, 100*time.Millisecond), timeout/2)
 }
 
-// validate says what is wrong with a configuration that has its defaults.
+// validate checks a configuration that has its defaults.
 func (c *Config) validate() error {
 	// These messages begin with the name of a field, and so in upper case.
 	bad := func(format string, args ...any) error { return fmt.Errorf(format, args...) }
@@ -405,7 +402,8 @@ func (c *Config) listen() (*transport.Transport, error) {
 	return c.Secret.Listen(c.ID, c.Addr)
 }
 
-// warnIfExposed warns of a port that lets in whoever reaches it, if others than this host can.
+// warnIfExposed warns if other hosts can reach a port that authenticates no
+// peer.
 func (c *Config) warnIfExposed(log *slog.Logger) {
 	if t, ok := c.Transport.(interface{ Exposed() bool }); ok && t.Exposed() {
 		log.Warn("whoever reaches this member's port can join the ensemble, read everything and vote: give all members the same Secret, or zkctl serve --secret-file", "addr", c.Transport.Addr())

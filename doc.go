@@ -20,24 +20,23 @@
 //
 // # Sessions
 //
-// A [Session] says that its owner is alive. While the leader confirms that, the session is [StateActive], and nobody can take away
-// what it owns. It becomes [StateSuspended] before anybody else may take over, and ends as [StateExpired] or [StateClosed].
+// A [Session] says that its owner is alive. While the leader confirms that, the session is [StateActive], and keeps what it owns. It becomes [StateSuspended] before another session may take over, and ends as [StateExpired] or [StateClosed].
 //
 // # Guarantees
 //
-// A write is on the disks of a majority before it is answered, and it is applied exactly once, whatever happens to leaders and connections.
+// A write is on the disks of a majority before it is acknowledged, and it is applied exactly once, whatever happens to leaders and connections.
 // Writes of one session take effect in order. Reads are local. They always show the session's own writes and everything that its events
 // reported, but may be a moment behind other members. If that matters, ask for [Linearizable], or call [Session.Sync] first. A watch misses no
 // change, and reports it before any read on that member can show it. The numbered rules are in docs/spec.
 //
 // # Caveats
 //
-// No lock can stop a program that was paused while its lock went to somebody else. Put a guard such as [OpCheckCreated] into writes to the tree, and send the [Token]
+// No lock can stop a program that was paused while its lock went to another holder. Put a guard such as [OpCheckCreated] into writes to the tree, and send the [Token]
 // along with everything else. If a call's context ends when its write is already on the way, the [Error] has MaybeApplied set, and the
 // member still completes the write.
 //
 // # For operators and listeners
 //
-// [Member.Stats], [Member.Health], [Member.Members], [Member.Backup] and their neighbours are for those who run a service; package admin shows them over HTTP.
+// [Member.Stats], [Member.Health], [Member.Members], [Member.Backup] and their neighbours are for operators; package admin shows them over HTTP.
 // [Listener], [Member.Attach], [SessionConfig.External] and [Call] are for servers that give others access to the tree, as package wire does.
 package zk

@@ -184,11 +184,9 @@ func MaybeApplied(err error) bool {
 	return ok && e.MaybeApplied
 }
 
-// What the replicated state answers, and what is checked under a lock, gives a code. Here are the words for what the code
-// leaves open, found after the refusal by the member that was asked. Most are constants: every program that uses this
-// package carries them.
+// The replicated state returns only a code, and so do the checks that run under a lock. The functions below add the reason afterwards, on the member that got the call.
 
-// They name these limits in words. Another value does not compile.
+// Error messages spell out these limits, so a change of one must not compile.
 var _ = [1]struct{}{}[(state.MaxMade^20_000)|(state.MaxDeleteTree^100_000)|(state.MaxACL^1024)|(state.MaxACLBytes^65536)|(state.MaxIdentities^256)|(state.MaxIdentityBytes^65536)|
 	(state.MaxSessionName^256)|(maxIDBytes^128)|(maxMultiRead^64<<20)|(state.ViewBytesMax^256<<20)|(state.RestoreMax^8<<30)]
 
@@ -197,7 +195,7 @@ type reason string
 
 func (r reason) Error() string { return string(r) }
 
-// reject makes an Error with what is to be said besides the code, if anything.
+// reject returns an Error with the reason why, unless that is empty.
 func reject(op, path string, code Code, why string) error {
 	e := &Error{Op: op, Path: path, Code: code}
 	if why != "" {
@@ -215,8 +213,9 @@ const readOnlyText = "the session is read-only"
 
 func atMost(what string, n int) string { return what + ": at most " + strconv.Itoa(n) }
 
-// explainFailure explains the refusal of a step; "" where there is nothing to add. alone says that the step was the whole transaction.
-// What the session may not read is not told.
+// explainFailure returns the reason why a step has failed, or "" if the code
+// says all. alone says that the step was the whole transaction. The reason
+// reveals nothing that the session may not read.
 func (s *Session) explainFailure(o *state.Op, code Code, zxid Zxid, alone bool) string {
 	full := s.full(o.Path)
 	switch code {
@@ -281,7 +280,7 @@ func aclProblem(list []state.ACL, ids []state.Identity) string {
 	return "no entries"
 }
 
-// stepProblem says what the state finds wrong with a step whose path was right.
+// stepProblem says what the state finds wrong with a step whose path is valid.
 func stepProblem(o *state.Op) string {
 	switch {
 	case o.Kind != state.Create:
@@ -294,7 +293,8 @@ func stepProblem(o *state.Op) string {
 	return "no such mode, or too long a path with its number"
 }
 
-// rejectRead is the error of a read, or of a watch, whose code may come from a limit.
+// rejectRead returns the error of a read or a watch, and names the limit if one
+// caused it.
 func (l *handle) rejectRead(op, path string, code Code) error {
 	why := ""
 	switch code {
@@ -308,7 +308,8 @@ func (l *handle) rejectRead(op, path string, code Code) error {
 	return reject(op, path, code, why)
 }
 
-// checkIdentities refuses identities that a session may not have. The state would as well, at everybody's cost.
+// checkIdentities rejects more identities than a session may have. The state
+// would reject them too, but only after every member has logged them.
 func checkIdentities(op string, ids []state.Identity) error {
 	if state.Fit(ids) {
 		return nil
@@ -316,5 +317,6 @@ func checkIdentities(op string, ids []state.Identity) error {
 	return tooLarge(op, "", "%d identities of %d bytes, at most 256 of 65536 are allowed", len(ids), state.IdentityBytes(ids))
 }
 
-// wrongPassword is the error of an attempt to attach a session.
+// wrongPassword is the error of an Attach with another password than the
+// session's.
 func wrongPassword() error { return reject("attach", "", ErrAuthFailed, "not the session's password") }

@@ -19,7 +19,7 @@ type fsm struct {
 	watches *watchTable // locks itself; only ever after mu
 	events  fsmEvents
 	ttls    atomic.Int64 // TTL znodes created
-	audits  bool         // who ends a session is told which ephemerals went with it
+	audits  bool         // report the ephemerals that were deleted with a session, for the audit log
 	shown   atomic.Int64 // the newest time that Session.Now has returned
 
 	detaching sync.Mutex // one at a time takes a directory's listing; only under mu
@@ -29,12 +29,12 @@ type fsm struct {
 	stamped time.Time // when st.now was last raised
 	handles map[SessionID]*hostedSession
 	checks  checkpoints
-	moved   chan struct{} // closed when the state has moved on; nil while nobody waits
+	moved   chan struct{} // closed when the state has moved on; nil without waiters
 }
 
 var _ ensemble.Machine = (*fsm)(nil)
 
-// fsmEvents is how the state machine tells the member; every function returns at once.
+// fsmEvents are the state machine's callbacks; every function returns at once.
 type fsmEvents struct {
 	expired  func(SessionInfo)         // a session was closed or expired
 	slow     func(time.Duration, Zxid) // a chunk took long
@@ -133,7 +133,8 @@ func (f *fsm) deletedLocked() (paths []string) {
 	return paths
 }
 
-// changesKept bounds the room for changes that stays when they have been told: one transaction may make 40,000.
+// changesKept bounds the buffer of changes that is kept between requests,
+// because one transaction may make 40,000.
 const changesKept = 16 * state.Chunk
 
 // carryOutLocked performs the effects of what was applied: events first, then the end of sessions.
@@ -166,7 +167,7 @@ func (f *fsm) carryOutLocked(zxid Zxid) {
 	f.st.Ended = f.st.Ended[:0]
 }
 
-// replacedLocked tells of the differences between the state before and the present one, and ends the handles of
+// replacedLocked notifies watchers of the differences between the state before and the present one, and ends the handles of
 // sessions that are not there any more.
 func (f *fsm) replacedLocked(old *state.State) {
 	f.watches.fireDifferences(old, f.st)
@@ -193,14 +194,14 @@ func (f *fsm) endLocked(h *hostedSession, now *state.Session) {
 	f.events.expired(h.info())
 }
 
-// dropLocked ends a handle for good.
+// dropLocked ends a handle and removes it.
 func (f *fsm) dropLocked(h *hostedSession, st State, err error) {
 	delete(f.handles, h.id)
 	f.watches.endSession(h, st)
 	h.finish(st, err)
 }
 
-// wakeLocked wakes those who wait for the state to reach a point.
+// wakeLocked wakes the callers of Wait.
 func (f *fsm) wakeLocked() {
 	if f.moved != nil {
 		close(f.moved)
@@ -268,7 +269,7 @@ func (f *fsm) Now() int64 {
 	return f.st.Now + time.Since(f.stamped).Milliseconds()
 }
 
-// Replace implements ensemble.Machine. Watchers hear of the differences.
+// Replace implements ensemble.Machine. Watchers get the differences as events.
 func (f *fsm) Replace(st *state.State) {
 	f.locked(func() {
 		old := f.st
@@ -279,7 +280,8 @@ func (f *fsm) Replace(st *state.State) {
 	})
 }
 
-// time carries the newest stamp on by the local clock, and never goes back.
+// time returns the newest timestamp, advanced by the local clock. It never goes
+// back.
 func (f *fsm) time() time.Time {
 	now := f.Now()
 	for have := f.shown.Load(); now > have && !f.shown.CompareAndSwap(have, now); have = f.shown.Load() {
@@ -314,7 +316,7 @@ func (f *fsm) reading(fn func()) {
 	fn()
 }
 
-// Thaw lets go of a view, a little at a time.
+// Thaw releases a view in steps, so that it does not block readers for long.
 func (f *fsm) Thaw(v *state.View) {
 	for more := true; more; {
 		f.mu.Lock()
@@ -323,13 +325,12 @@ func (f *fsm) Thaw(v *state.View) {
 	}
 }
 
-// Members compare what they have become (P18): with each entry goes the leader's digest as of the last frame that it
+// Members compare their states, to notice when one diverges (P18): with each entry goes the leader's digest as of the last batch that it
 // had applied by then, so a member that has come to differ stops at the next entry or the one after. The digest is kept
-// up to date with every change, and a frame costs a comparison of two numbers.
+// up to date with every change, and a batch costs a comparison of two numbers.
 
 const (
-	// recentChecks is how far behind what it goes with the leader's digest may be, in frames. Each member has one frame
-	// under way at a time.
+	// recentChecks is how many batches the leader's digest may lag behind the entry that carries it. Each member has one batch in flight at a time.
 	recentChecks = 128
 
 	// checkpointEvery is how many requests lie between two digests that are kept for operators, and keptChecks how many
@@ -340,12 +341,12 @@ const (
 
 // checkpoints are the digests that a member remembers. The zero value is ready to use.
 type checkpoints struct {
-	recent [recentChecks]state.Checkpoint // after each of the last frames, a ring
+	recent [recentChecks]state.Checkpoint // after each of the last batches, a ring
 	last   int                            // the newest in it
 	kept   []state.Checkpoint             // one for every checkpointEvery requests, the newest last; up to twice keptChecks
 }
 
-// add remembers the one of a frame that took a zxid. A frame without requests must leave none: a configuration changes
+// add remembers the digest after a batch that took a zxid. A batch without requests must leave none: a configuration changes
 // the sum without a zxid, and a member that began with a snapshot since then has nothing else at that zxid.
 func (c *checkpoints) add(now state.Checkpoint) {
 	c.last = (c.last + 1) % recentChecks
@@ -369,7 +370,7 @@ func (c *checkpoints) list() []state.Checkpoint { return c.kept[max(0, len(c.kep
 func (c *checkpoints) newest() state.Checkpoint { return c.recent[c.last] }
 
 // compare compares the leader's digest with this member's as of the same zxid, if it remembers that. The leader had applied
-// no more than what lies before the entry that it goes with. So a member whose state is not that far, or that has no frame which
+// no more than what lies before the entry that it goes with. So a member whose state is not that far, or that has no batch which
 // ends there, has another log: it cannot hide by lagging.
 func (c *checkpoints) compare(leader state.Checkpoint, applied Zxid) error {
 	if applied < leader.Zxid {

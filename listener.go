@@ -71,7 +71,7 @@ func (l *Listener) Renew(ctx context.Context) error {
 	return &Error{Op: "renew", Code: CodeOf(err)}
 }
 
-// Detach lets go of the session without closing it. The session lives on until its timeout, and may be attached again, here or
+// Detach releases the session without closing it. The session lives on until its timeout, and may be attached again, here or
 // elsewhere; a local one only here. Its watches are gone.
 func (l *Listener) Detach() { l.h.detach() }
 
@@ -506,7 +506,7 @@ func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 		{set.Recursive, func(p string, _ *state.Znode) { add(p, false, watchRecursive) }},
 	} {
 		for _, p := range kind.paths {
-			if passed++; passed%countAtOnce == 0 { // others need not wait for all of it
+			if passed++; passed%countAtOnce == 0 { // let writes in between
 				unlock()
 				runtime.Gosched()
 				if again := lock(); code == 0 {
@@ -671,7 +671,7 @@ func (l *Listener) MultiRead(ctx context.Context, reads ...ReadRequest) (results
 type multiRead struct {
 	reads   []ReadRequest
 	results []ReadResult
-	found   []*string // data, copied when others need not wait for it
+	found   []*string // data, copied after the lock is released
 	size    int       // of the answers
 	names   int       // in them
 }
@@ -709,7 +709,8 @@ func (m *multiRead) run(ctx context.Context, v *hostedView) error {
 	return nil
 }
 
-// take answers one request, or, with ErrThrottled, goes on answering it: with so many names at most.
+// take answers request i with at most limit more names. It returns ErrThrottled
+// if there are more, and the caller then calls it again.
 func (m *multiRead) take(i int, path string, c *state.Content, limit int) Code {
 	r, inner := &m.results[i], c.Stat()
 	r.Stat = publicStat(inner)
@@ -784,7 +785,7 @@ func (l *handle) addIdentities(ids []state.Identity) {
 	l.ids.Store(&all)
 }
 
-// Identities returns who the session is.
+// Identities returns the session's identities.
 func (l *Listener) Identities() []Identity {
 	have := l.s.identities()
 	ids := make([]Identity, len(have))

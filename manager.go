@@ -81,7 +81,8 @@ func (sm *sessionManager) open(ctx context.Context, cfg SessionConfig) (*hostedS
 // running returns the error of a call on a member that has stopped.
 func (sm *sessionManager) running(op string) error { return public(sm.ensemble.Running(op)) }
 
-// checkOpen returns the error of a call that opens a session on a member that has stopped, or takes its leave.
+// checkOpen rejects a call that would open a session on a member that has
+// stopped or is shutting down.
 func (sm *sessionManager) checkOpen(op string) error {
 	sm.mu.Lock()
 	leaving := sm.leaving
@@ -92,7 +93,8 @@ func (sm *sessionManager) checkOpen(op string) error {
 	return &Error{Op: op, Code: ErrClosed}
 }
 
-// setLeaving has no more sessions opened here: what keeps znodes in the tree must not open one for them now.
+// setLeaving blocks or allows new sessions. During a graceful shutdown, a
+// recipe that keeps a znode alive must not open a session to create it again.
 func (sm *sessionManager) setLeaving(now bool) {
 	sm.mu.Lock()
 	defer sm.mu.Unlock()
@@ -100,20 +102,21 @@ func (sm *sessionManager) setLeaving(now bool) {
 	sm.ensemble.SetStopping(now)
 }
 
-// negotiate checks what is asked of a session and fills it in (SS-4).
+// negotiate validates a SessionConfig, fills in the defaults and brings the
+// timeout within this member's bounds (SS-4).
 func (sm *sessionManager) negotiate(op string, cfg SessionConfig) (SessionConfig, []state.Identity, error) {
 	if len(cfg.Name) > state.MaxSessionName || cfg.MaxEphemerals < 0 || cfg.MaxWatches < 0 || cfg.Timeout < 0 {
 		return cfg, nil, reject(op, "", ErrBadArguments, "Name has more than 256 bytes, or Timeout, MaxEphemerals or MaxWatches is negative")
 	}
 	ids, err := sm.identities(cfg.Auth)
-	if err != nil && op != "attach" { // which has a record in any case
+	if err != nil && op != "attach" { // Attach is audited in any case
 		sm.audit.recordAdmin(op, err, slog.String("auth", joinSchemes(cfg.Auth)))
 	}
 	orDefault(&cfg.MaxEphemerals, sm.cfg.MaxEphemerals)
 	orDefault(&cfg.Timeout, sm.cfg.SessionTimeout)
 	requested := cfg.Timeout
 	cfg.Timeout = min(max(requested, sm.cfg.MinTimeout), sm.cfg.MaxTimeout)
-	if cfg.Timeout != requested && !cfg.External { // a listener tells its client
+	if cfg.Timeout != requested && !cfg.External { // a listener reports the timeout to its client
 		about := &sm.tooShort
 		if requested > cfg.Timeout {
 			about = &sm.tooLong
@@ -136,9 +139,10 @@ func randomPassword() string {
 	return string(b)
 }
 
-// addSession makes the handle of a session that the state has.
+// addSession starts to host a session that the state has. Its lease counts from
+// sent.
 func (sm *sessionManager) addSession(op string, id SessionID, mark Zxid, cfg SessionConfig, password string, ids []state.Identity, sent time.Time) (*hostedSession, error) {
-	if third := cfg.Timeout / 3; time.Since(sent) > third { // it waited for a leader: its lease, which counts from sent, may be over
+	if third := cfg.Timeout / 3; time.Since(sent) > third { // the request waited for a leader, so the lease may be over
 		sent = sm.ensemble.Vouched(id, third, sent)
 	}
 	h := newHosted(sm, id, mark, cfg, sent)
@@ -234,9 +238,11 @@ func (sm *sessionManager) openShared(
 // sharedName is what the sessions of Member.Session are called.
 const sharedName = "shared"
 
-// closeStaleShared closes the shared sessions that this member has had before: what died with its last process, or was given up here, is free
-// at once and not when their timeouts are over. Nobody else can have them: a member's directory has one process, and the ensemble
-// takes nothing from an earlier one any more (D27). Those of listeners' clients, who may come back, have other names.
+// closeStaleShared closes this member's earlier shared sessions, so that the
+// locks of its last process are released at once and not after a timeout. No
+// other process can be using them: a directory has one process, and the
+// ensemble rejects requests of an earlier incarnation (D27). Sessions of a
+// listener's clients, which may reconnect, have other names.
 func (sm *sessionManager) closeStaleShared(ctx context.Context) {
 	var before []state.Request
 	sm.fsm.reading(func() {
@@ -280,7 +286,8 @@ func (sm *sessionManager) reportEnded(info SessionInfo) {
 	}
 }
 
-// warnSuspended tells of a lease that lapsed. That of an External session says no more than that its client is silent.
+// warnSuspended logs a lease that has lapsed. It skips External sessions, where
+// that may only mean that the client is idle.
 func (sm *sessionManager) warnSuspended(h *hostedSession) {
 	if h.external || h.closing.Load() {
 		return
@@ -305,7 +312,7 @@ func (sm *sessionManager) attach(
 	if err != nil {
 		return nil, err
 	}
-	password = password[:min(len(password), 32)] // ours have 16 bytes: a longer one is as wrong without its end, and takes less of the log
+	password = password[:min(len(password), 32)] // A password has 16 bytes. A longer one stays wrong when cut, and takes less of the log.
 	if h, here, err := sm.attachLocal(id, string(password), cfg, ids); here {
 		return h, err
 	}
@@ -356,18 +363,18 @@ func (sm *sessionManager) sessionTimeout(id SessionID) (timeout time.Duration, k
 
 // A local session is known to its member alone (SS-22): nothing in the log opens, renews, expires or closes it. What it
 // writes travels without a session, under its identities. It has the mark 0, which no attachment gives, so when it is
-// upgraded, requests that were made before anybody knew how that ends are still the session's (SS-24).
+// upgraded, requests that were made before the upgrade's outcome was known are still the session's (SS-24).
 
-// What a session is to the ensemble. It only ever goes from local to rising to known; a session that is opened by a
-// request is known from the beginning.
+// What a session is to the ensemble. A local session goes from scopeMember through scopeUpgrading to scopeEnsemble; all others begin there.
 const (
 	scopeEnsemble  uint32 = iota // the state has it
 	scopeMember                  // its member alone has it
-	scopeUpgrading               // its upgrade is in the queue, or in a frame
+	scopeUpgrading               // its upgrade is in the queue, or in flight
 )
 
-// lockOrder keeps the upgrade of a local session, its being attached anew and its end away, until release is called. A session
-// that the ensemble knows needs none of that.
+// lockOrder keeps a local session from being upgraded, attached anew or ended
+// until release is called. A session that the ensemble knows needs no lock,
+// because the log orders these.
 func (h *hostedSession) lockOrder() (release func()) {
 	if h.scope.Load() == scopeEnsemble {
 		return func() {}
@@ -480,8 +487,9 @@ func (sm *sessionManager) replaceLocal(old *hostedSession, password string, cfg 
 	return h, true, false, err
 }
 
-// detachLocal ends the handle of a local session and keeps the session, to be attached again, until its timeout. It reports
-// whether the session is a local one; its order is held.
+// detachLocal ends the handle of a local session, but keeps the session until
+// its timeout so that its client can attach it again. It reports whether the
+// session is local. The caller has called lockOrder.
 func (h *hostedSession) detachLocal() bool {
 	if h.scope.Load() != scopeMember {
 		return false
@@ -510,15 +518,14 @@ func (h *hostedSession) closeLocal() (local bool, err error) {
 	return true, err
 }
 
-// expiresAt is when a local session expires unless its listener vouches for it.
+// expiresAt is when a local session expires unless its listener calls Touch.
 func (h *hostedSession) expiresAt() time.Time {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.touched.Add(h.timeout)
 }
 
-// expireLocal ends the local sessions whose clients have been silent for their timeout, and returns when the next one
-// may be; zero if there is none.
+// expireLocal ends the local sessions that were not touched within their timeout, and returns when the next one may expire; zero if there is none.
 func (sm *sessionManager) expireLocal(sessions []*hostedSession) (next time.Time) {
 	for _, h := range sessions {
 		if h.scope.Load() != scopeMember {
@@ -541,7 +548,8 @@ func (sm *sessionManager) expireLocal(sessions []*hostedSession) (next time.Time
 	return next
 }
 
-// endLocal ends a local session that is closed or fell silent; it reports whether it had not ended yet. Its order is held.
+// endLocal ends a local session that was closed or has expired, and reports
+// whether it was still alive. The caller has called lockOrder.
 func (sm *sessionManager) endLocal(h *hostedSession) (ended bool) {
 	sm.fsm.locked(func() {
 		if ended = sm.fsm.handles[h.id] == h; ended {
@@ -569,7 +577,7 @@ func (sm *sessionManager) finishUpgrade(h *hostedSession, code Code, sent time.T
 	sm.fsm.locked(func() {
 		h.scope.Store(scopeEnsemble)
 		if sm.fsm.handles[h.id] != h {
-			return // it was let go of, and may have been attached meanwhile
+			return // it was detached, and may have been attached meanwhile
 		}
 		rec := sm.fsm.st.Session(h.id)
 		if code != 0 {
@@ -607,8 +615,9 @@ func (sm *sessionManager) openReadOnly(cfg SessionConfig) (*hostedSession, error
 	return h, nil
 }
 
-// heartbeater keeps this member's sessions alive: one heartbeat for all of them, thrice in the shortest timeout. New sessions have one at
-// once, which costs nothing for the others.
+// heartbeater renews the leases of this member's sessions, with one heartbeat
+// for all of them, three times in the shortest timeout. A new session gets a
+// heartbeat at once, which leaves out the others.
 type heartbeater struct {
 	ensemble    *ensemble.Ensemble
 	clock       *hostclock.Clock
@@ -650,17 +659,17 @@ func (hb *heartbeater) takeDue() (opened []*hostedSession, all bool) {
 	return opened, all
 }
 
-// run is the keeper's goroutine.
+// run sends heartbeats until the member stops.
 func (hb *heartbeater) run() {
 	renewed := map[SessionID]time.Time{} // external sessions: the touch that the last heartbeat carried
-	clockJumped := false                 // the clock was set, or the host was paused: the leader is asked about all sessions
+	clockJumped := false                 // until the leader has confirmed all sessions after a jump
 	failures := 0
 	var next time.Time // when all sessions are due
 	for {
 		sessions, all := hb.takeDue()
 		if all = all || time.Until(next) <= 0; all {
 			sessions = hb.list()
-			now := hb.clock.Now() // read first: a jump of the clock is noticed by all of them now, or the next time
+			now := hb.clock.Now() // read first, so that each session notices a jump now or in the next round
 			for _, h := range sessions {
 				h.checkState()
 			}
@@ -692,7 +701,7 @@ func (hb *heartbeater) run() {
 				for _, h := range due {
 					_, named := slices.BinarySearch(ids, h.id)
 					_, rejected := slices.BinarySearch(refused, h.id)
-					if named && !rejected || !named && h.scope.Load() == scopeMember { // not if the leader may count its time by now
+					if named && !rejected || !named && h.scope.Load() == scopeMember { // A session that was upgraded meanwhile is the leader's to renew.
 						h.renew(sent)
 					}
 				}
@@ -722,8 +731,10 @@ func (hb *heartbeater) run() {
 	}
 }
 
-// selectDue sorts the sessions by id, picks those that need a heartbeat now, and tells how soon they need the next: as the one asks that needs it
-// most. Of local ones the leader is told nothing: that it confirms this member is enough, since they are this member's to expire.
+// selectDue sorts the sessions by id and returns those that need a heartbeat
+// now, with the shortest interval that any session needs. ids leaves out local
+// sessions: this member expires them, so the leader only has to confirm the
+// member.
 func (hb *heartbeater) selectDue(all []*hostedSession, renewed map[SessionID]time.Time) (interval time.Duration, ids []SessionID, due []*hostedSession) {
 	interval = hb.interval
 	slices.SortFunc(all, func(a, b *hostedSession) int { return cmp.Compare(a.id, b.id) })
@@ -752,9 +763,10 @@ func (hb *heartbeater) selectDue(all []*hostedSession, renewed map[SessionID]tim
 	return interval, ids, due
 }
 
-// renewInterval is how often to vouch for the session: thrice in its timeout. A client that has nothing to ask says so as often, and
-// its word waits for the next heartbeat; where the margin is a large part of a short timeout both together would outlast
-// the lease.
+// renewInterval returns how often the session needs a heartbeat: three times in
+// its timeout. An idle client pings as often, and its ping then waits for the
+// next heartbeat. Where the margin is a large part of a short timeout, both
+// delays together would outlast the lease, so an External session gets more.
 func (h *hostedSession) renewInterval() time.Duration {
 	third := h.timeout / 3
 	if h.external {

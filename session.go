@@ -46,7 +46,7 @@ type SessionConfig struct {
 	// Name is shown by Sessions and in logs; at most 256 bytes.
 	Name string
 
-	// Auth has the identities for access control lists. Nobody checks them, because the program is trusted.
+	// Auth has the identities for access control lists. The member does not verify them, because the program is trusted.
 	Auth []Auth
 
 	// External leaves it to a listener to say that the session is alive: it lives as long as Listener.Touch is called.
@@ -160,11 +160,12 @@ func (l *handle) startTimer() {
 
 func (l *handle) identities() []state.Identity { return *l.ids.Load() }
 
-// checkState returns the state after having looked at the clock: whoever asks after a pause is told at once.
+// checkState returns the state after it has checked the clocks, so that a
+// program that was paused learns from its first call that its lease has lapsed.
 func (l *handle) checkState() State {
 	how := l.clock.Jump(l.margin)
 	st, lapsed := l.checkLease(how)
-	if how != hostclock.None { // after the look, or the keeper may have asked the leader before it
+	if how != hostclock.None { // after checkLease, which would shorten a lease that was just renewed
 		l.backend.renewNow(how)
 	}
 	if lapsed {
@@ -178,7 +179,7 @@ func (l *handle) checkLease(how hostclock.Jump) (st State, lapsed bool) {
 	defer l.mu.Unlock()
 	if l.state == StateActive && !l.readOnly {
 		if soon := time.Now().Add(l.margin); how == hostclock.Set && l.deadline.After(soon) {
-			l.deadline = soon // unless the leader says at once that all is well: see keep
+			l.deadline = soon // unless the heartbeat that checkState asks for renews it
 		}
 		left := time.Until(l.deadline)
 		if lapsed = left <= 0 || how == hostclock.Slept; lapsed {
@@ -223,7 +224,7 @@ func (l *handle) setLocked(st State, err error) {
 	l.changed = make(chan struct{})
 }
 
-// finish ends the handle for good.
+// finish puts the handle into a final state.
 func (l *handle) finish(st State, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -312,7 +313,7 @@ func (s *Session) Context() context.Context {
 }
 
 // ContextWhile returns a context that ends when ctx does, when the lease ends, or as soon as this member learns that the znode
-// created at t is gone. In the last case its cause is ErrNoNode. Recipes build their rights on it. It starts no goroutine. Call
+// created at t is gone. In the last case its cause is ErrNoNode. Recipes build their locks and leaderships on it. It starts no goroutine. Call
 // cancel to free it. Errors: ErrNoNode if that znode is not there now, ErrNoAuth if the session may not read it.
 func (s *Session) ContextWhile(ctx context.Context, path string, t Token) (held context.Context, cancel context.CancelFunc, err error) {
 	if err := s.begin(ctx, "context while", path); err != nil {
@@ -322,8 +323,7 @@ func (s *Session) ContextWhile(ctx context.Context, path string, t Token) (held 
 	if err := s.checkPath("context while", path, full); err != nil {
 		return nil, nil, err
 	}
-	// A child of the lease ends with it, not soon after: who closes a session has lost what it held before it says so to
-	// the ensemble, and not because the znode has gone (HELD-S5).
+	// A child of the lease ends with it, not soon after. So Close cancels what the session holds before the ensemble deletes its znodes (HELD-S5).
 	lease := s.Context()
 	under, end := context.WithCancelCause(lease)
 	held = &whileContext{under, ctx}
@@ -377,8 +377,8 @@ func (s *Session) Err() error {
 	return s.err
 }
 
-// Now returns the ensemble's time as far as this member knows it. That is the leader's stamp of the last entry, continued by the
-// local monotonic clock. It never goes back on one member. So after a time without a leader, or if the leader slows its stamps
+// Now returns the ensemble's time as far as this member knows it. That is the leader's timestamp of the last entry, continued by the
+// local monotonic clock. It never goes back on one member. So after a time without a leader, or if the leader slows its timestamps
 // down, it can be ahead of them. It then stands still until they have caught up.
 func (s *Session) Now() time.Time { return s.backend.now() }
 
@@ -422,7 +422,7 @@ func trimPrefix(prefix, path string) string {
 
 // Close ends the session. Before it returns, its ephemerals are deleted and its watches closed. It waits at most for the
 // session's timeout, after which the ensemble ends the session by itself. An error means that the session and its ephemerals may
-// live on until then, because no leader was found, the member has stopped, or a listener has let go of the session. You may close
+// live on until then, because no leader was found, the member has stopped, or a listener has detached the session. You may close
 // twice.
 func (s *Session) Close() error {
 	if s.guard != nil {

@@ -109,7 +109,7 @@ func TestClockSetAhead(t *testing.T) {
 		for _, s := range all {
 			leases = append(leases, s.Context())
 		}
-		synctest.Wait() // the keeper does not look just now
+		synctest.Wait() // the heartbeater is idle
 		step.Store(int64(time.Hour))
 		for range 2 {
 			for i, s := range all {

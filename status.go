@@ -90,7 +90,7 @@ type Stats struct {
 
 	Commits       Summary[time.Duration] // as CommitP50
 	Applies       Summary[time.Duration] // as ApplyP50
-	Propagation   Summary[time.Duration] // from the leader's stamp on an entry to its application here, by the two members' wall clocks
+	Propagation   Summary[time.Duration] // from the leader's timestamp on an entry to its application here, by the two members' wall clocks
 	Proposals     Summary[int64]         // bytes of the frames that this member handed to raft as the leader
 	LastProposal  int64                  // bytes of the newest of them; -1 before the first
 	LogWrites     Summary[time.Duration] // of log entries and votes, until they are on disk
@@ -114,7 +114,7 @@ type Stats struct {
 	DigestMismatches  int64                  // 1 if the member stopped because its state differs from the leader's
 	Faults            int64                  // 1 if it stopped by itself, other than by its removal
 	Refusals          int64                  // streams between members that an end refused because of a certificate, or of none
-	Created, Deleted  Summary[int64]         // watchers told of a creation, of a deletion; changes without a watcher do not count
+	Created, Deleted  Summary[int64]         // watchers notified of a creation, of a deletion; changes without a watcher do not count
 	Changed, Children Summary[int64]         // and of a change of data, of children
 
 	SizeBytes      int64 // of the tree, as Config.MaxDataBytes counts it
@@ -240,8 +240,7 @@ func (c *counters) summarize(st *Stats) {
 	})
 }
 
-// Summary sums up measurements of one quantity: how long something took, how large it was, how many there were. Quantiles are too
-// small by less than a quarter. Without measurements everything is 0.
+// Summary sums up measurements of one quantity: how long something took, how large it was, how many there were. Quantiles may be up to 25% too low. Without measurements everything is 0.
 type Summary[T ~int64] struct {
 	Count               int64
 	Sum, Min, Max       T
@@ -261,7 +260,7 @@ func (r *Recorder[T]) Last() T { return r.r.Last() }
 // Summary sums up what was added. A measurement that arrives meanwhile may be in one field and not yet in another.
 func (r *Recorder[T]) Summary() Summary[T] { return Summary[T](r.r.Summary()) }
 
-// Health says how the member is, for whoever decides whether to restart its process, and whether to send it requests.
+// Health says how the member is, for an orchestrator that decides whether to restart its process, and whether to send it requests.
 type Health struct {
 	Live  error // why to restart the process; nil while that would not help. Other members have no part in it
 	Ready error // why to send requests elsewhere for now; nil while this member serves them
@@ -272,7 +271,7 @@ const healthTime = time.Second
 
 // Health returns how the member is. It is not live if it has stopped by itself, for example because of a disk error. A member
 // that was closed or removed is live. It is ready if it knows a leader, has caught up since it was opened, and is not shutting
-// down. After the start Health asks the leader once, for at most a second, and after that it asks nobody.
+// down. After the start Health asks the leader once, for at most a second, and after that it sends no message.
 func (m *Member) Health(ctx context.Context) (h Health) {
 	if ctx == nil {
 		return Health{Ready: badContext("health")}
@@ -360,7 +359,7 @@ func (m *Member) Watches(ctx context.Context) ([]WatchInfo, error) {
 	return slices.Compact(list), nil
 }
 
-// Listed reports whether everybody can find a path by listing what is above it, because no access control list hides its name.
+// Listed reports whether a session without identities can find a path by listing what is above it, because no access control list hides its name.
 // The path need not exist.
 func (m *Member) Listed(path string) bool {
 	listed := strings.HasPrefix(path, "/")
@@ -449,7 +448,8 @@ type reporter struct {
 	overQuota, overflowed logging.Limit
 }
 
-// warnSoftQuota runs on raft's goroutine alone.
+// warnSoftQuota logs only on the leader, so that the ensemble warns once. It
+// runs on Raft's goroutine.
 func (r *reporter) warnSoftQuota(path string) {
 	if !r.leading() {
 		return

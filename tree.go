@@ -40,12 +40,12 @@ const (
 	ReadYourWrites ReadOption = iota
 	// Local reads whatever this member has: it never waits and works without a quorum.
 	Local
-	// Linearizable reads what is current: it reflects every write that was answered anywhere before the read
+	// Linearizable reads what is current: it reflects every write that was acknowledged anywhere before the read
 	// began. It costs one message round through the leader, no log entry.
 	Linearizable
 )
 
-// Fresh makes a local read fail with ErrStale if this member has heard of no leader for longer than d.
+// Fresh makes a local read fail with ErrStale if this member has had no contact with a leader for longer than d.
 func Fresh(d time.Duration) ReadOption { return -ReadOption(max(d, 1)) }
 
 // beginRead checks a read of at.path, maps that path to at.full, and waits until
@@ -272,7 +272,7 @@ func (s *Session) GetACL(ctx context.Context, path string, opt ...ReadOption) ([
 	return listedACL(acl), publicStat(st), nil
 }
 
-// Sync returns once this member has applied everything that was answered anywhere before the call. A read after it is
+// Sync returns once this member has applied everything that was acknowledged anywhere before the call. A read after it is
 // linearizable.
 func (s *Session) Sync(ctx context.Context) error {
 	if err := s.begin(ctx, "sync", ""); err != nil {
@@ -317,7 +317,7 @@ type View struct {
 	done   atomic.Bool
 }
 
-// View calls fn with a frozen picture of everything that the session may read.
+// View calls fn with a snapshot of everything that the session may read.
 func (s *Session) View(ctx context.Context, fn func(*View) error, opt ...ReadOption) error {
 	if fn == nil {
 		return &Error{Op: "view", Code: ErrBadArguments, Err: errNilFunction}
@@ -336,7 +336,7 @@ func (s *Session) View(ctx context.Context, fn func(*View) error, opt ...ReadOpt
 	return v.run(fn)
 }
 
-// View calls fn with a frozen picture of the whole tree. It checks no permissions, so it is for trusted code.
+// View calls fn with a snapshot of the whole tree. It checks no permissions, so it is for trusted code.
 // After a start it waits until the member has caught up, and fails with
 // ErrUnavailable if there is no leader.
 func (m *Member) View(ctx context.Context, fn func(*View) error) error {

@@ -72,7 +72,7 @@ const (
 	watchChildSet
 )
 
-// watch is one entry of a table: a receiver wants to hear of a path.
+// watch is one entry of a table: one receiver's interest in one path.
 type watch struct {
 	to         *receiver
 	list       *watchList // nil for a path that no znode can have
@@ -95,13 +95,13 @@ type watchedDirs struct {
 	paths  map[string]int // how many, in each of the tables
 	last   string         // looked up
 	empty  bool           // of watched paths
-	unread bool           // nobody watches its children
-	missed uint64         // the batch of which nobody hears more who watches all that is below it
+	unread bool           // no watch is on its children
+	missed uint64         // the batch whose further events all subtree watches above it drop
 }
 
 type watchEnds struct {
 	first, last *watch
-	missed      uint64 // the batch of which nobody here hears more
+	missed      uint64 // the batch whose further events all these watches drop
 }
 
 // changed notes that a path in a table is watched, or is not any more.
@@ -165,10 +165,10 @@ type receiver struct {
 	once    bool   // the first event is the last
 	trusted bool   // the engine's own: no permission is asked for
 
-	serial   uint64 // of the last change it heard of: one change, one event (WT-13)
+	serial   uint64 // of the last change it got: one change, one event (WT-13)
 	last     Event
 	dropping bool   // since an overflow marker was sent
-	missed   uint64 // the batch in which it was so: whoever receives the marker and reads again sees the whole batch
+	missed   uint64 // the last batch it dropped; a read after the marker shows all of that batch
 	ended    bool
 	lost     bool        // it ended with its session
 	ending   func() bool // detaches it from the context of endWith
@@ -180,7 +180,7 @@ type watchKey struct {
 	mode  watchMode
 }
 
-// watchTable knows who watches what on this member. It is not replicated. Lock order: the fsm's lock, then this.
+// watchTable has the watches of this member's sessions. It is not replicated. Lock order: the fsm's lock, then this.
 type watchTable struct {
 	overflowed func(path string, id SessionID)
 	spawn      func(func()) bool // runs a function on a goroutine, if it can
@@ -194,7 +194,7 @@ type watchTable struct {
 	batch     uint64 // counts the changes that become visible together as one
 	count     int
 	overflows int64
-	notified  [EventChildren + 1]Recorder[int64] // how many watchers each change was told to, by its kind
+	notified  [EventChildren + 1]Recorder[int64] // watchers notified of each change, by its kind
 }
 
 func newWatchTable() *watchTable {
@@ -290,7 +290,9 @@ func (t *watchTable) release(w *watch) {
 	t.count--
 }
 
-// fire tells the watchers of a request's changes. The caller holds the fsm's write lock: whoever reads a change later finds the event delivered (WT-20).
+// fire notifies the watchers of a request's changes. The caller holds the fsm's
+// write lock, so each event is delivered before a read can show its change
+// (WT-20).
 func (t *watchTable) fire(changes []state.Change, zxid Zxid) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -328,13 +330,15 @@ func (t *watchTable) fireLocked(c state.Change, zxid Zxid) {
 	}
 }
 
-// droppedAbove reports whether nobody hears more of this batch who watches the subtree at a path or above it.
+// droppedAbove reports whether all subtree watches at path and above it drop
+// the rest of this batch.
 func (t *watchTable) droppedAbove(path string) bool {
 	return !slices.ContainsFunc(t.subtree.trail(path), func(n int) bool { return t.subtree.at[path[:n]].missed != t.batch })
 }
 
-// isUnwatched reports whether nobody watches what a change is about, but perhaps all that is below some directory above it. It only looks
-// where a tree was deleted.
+// isUnwatched reports whether only subtree watches further up can match a
+// change. It checks only changes in a deleted tree, where one lookup serves a
+// whole directory.
 func (t *watchTable) isUnwatched(c *state.Change) bool {
 	d := &t.dirs
 	switch {
@@ -346,7 +350,7 @@ func (t *watchTable) isUnwatched(c *state.Change) bool {
 	return d.empty
 }
 
-// notifyAbove tells the subtree watches at a path and above it.
+// notifyAbove notifies the subtree watches at a path and above it.
 func (t *watchTable) notifyAbove(ev Event, path string, acl *state.AccessList) (notified int) {
 	for _, n := range slices.Backward(t.subtree.trail(path)) {
 		notified += t.notifyAt(t.subtree, path[:n], ev, acl)
@@ -362,7 +366,8 @@ func (l *watchList) trail(path string) []int {
 	return l.above.Follow(path, func(path string) bool { return l.at[path] != nil })
 }
 
-// notifyAt returns how many it told.
+// notifyAt delivers ev to the watches that l has at path, and returns how many
+// receivers it notified.
 func (t *watchTable) notifyAt(l *watchList, path string, ev Event, acl *state.AccessList) (notified int) {
 	ends := l.at[path]
 	if ends == nil || ends.missed == t.batch {
@@ -399,7 +404,8 @@ func (t *watchTable) notifyAt(l *watchList, path string, ev Event, acl *state.Ac
 	return notified
 }
 
-// mayRead tells whether the session may read what has that list. The znodes of a large change have few lists.
+// mayRead reports whether acl lets the session read. It caches the last answer,
+// because the znodes of a large change share few ACLs.
 func (h *hostedSession) mayRead(acl *state.AccessList) bool {
 	if ids := h.ids.Load(); h.lastACL.acl != acl || h.lastACL.ids != ids {
 		h.lastACL.acl, h.lastACL.ids, h.lastACL.may = acl, ids, acl.Allows(PermRead, *ids)
@@ -407,7 +413,8 @@ func (h *hostedSession) mayRead(acl *state.AccessList) bool {
 	return h.lastACL.may
 }
 
-// deliver hands one event over; it never blocks.
+// deliver hands one event to a receiver. It never blocks, because the caller
+// holds the state's lock.
 func (t *watchTable) deliver(r *receiver, ev Event) {
 	if r.prefix != "" {
 		ev.Path = strings.TrimPrefix(ev.Path, r.prefix)
@@ -505,8 +512,9 @@ func (t *watchTable) endLocked(r *receiver, last *Event) {
 	}
 }
 
-// endSession ends every receiver of a session; each hears the state it ended in (D30). Where there are many it is done
-// beside, for the caller holds everybody up; events are not told to them any more.
+// endSession ends every receiver of a session, with a last event that has the
+// state st (D30). The caller may hold the state's lock, so many watches are
+// removed on another goroutine; they get no more events meanwhile.
 func (t *watchTable) endSession(h *hostedSession, st State) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -562,7 +570,7 @@ func (t *watchTable) counts() (watches int, overflows int64) {
 	return t.count, t.overflows
 }
 
-// fireDifferences tells every watcher what changed between two states when a snapshot replaces the tree. Changes in
+// fireDifferences notifies every watcher of what changed between two states when a snapshot replaces the tree. Changes in
 // between collapse (WT-34), but none is lost.
 func (t *watchTable) fireDifferences(old, now *state.State) {
 	t.mu.Lock()
@@ -741,7 +749,7 @@ func (s *Session) WatchChildren(ctx context.Context, path string) iter.Seq2[[]st
 	})
 }
 
-// edition tells states of a znode apart. The config znode may change more than once at one zxid.
+// edition identifies a state of a znode. The config znode may change more than once at one zxid.
 type edition struct {
 	zxid Zxid
 	data string

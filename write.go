@@ -83,7 +83,7 @@ func (s *Session) begin(ctx context.Context, op, path string) error {
 
 func (s *Session) checkPath(op, path, full string) error {
 	why := state.BadPath(full)
-	if path == "" || path[0] != '/' { // what Sub puts in front must not make it right
+	if path == "" || path[0] != '/' { // what Sub puts in front must not make it valid
 		why = state.BadPath(path)
 	}
 	if why != "" {
@@ -119,7 +119,7 @@ func (s *Session) Delete(ctx context.Context, path string, version int32) error 
 	return err
 }
 
-// DeleteTree removes a znode and everything below it in one transaction, so nobody sees a part of it. It refuses more than
+// DeleteTree removes a znode and everything below it in one transaction, so no reader sees a part of it. It refuses more than
 // 100,000 znodes with ErrTooLarge, because readers have to wait meanwhile.
 func (s *Session) DeleteTree(ctx context.Context, path string) error {
 	if s.guard != nil {
@@ -152,8 +152,7 @@ func (s *Session) Txn(ctx context.Context, ops ...Op) ([]Result, error) {
 	return s.transact(ctx, "txn", ops...)
 }
 
-// TxnLate is Txn for callers that have to clean up after themselves. If ctx ends while nobody knows yet whether the transaction
-// is applied, TxnLate returns as Txn does, with MaybeApplied, and the member goes on with the transaction. When the outcome is
+// TxnLate is Txn for callers that have to clean up after themselves. If ctx ends while the transaction's outcome is unknown, TxnLate returns as Txn does, with MaybeApplied, and the member still completes the transaction. When the outcome is
 // known, it calls late once, on a goroutine of its own, with what Txn would have returned. In all other cases it does not call
 // late. The member's Close waits for late, within its limit, so late must not close the member. Once the member is
 // stopping, writes in late are refused with ErrClosed.
@@ -315,8 +314,7 @@ func (s *Session) results(op string, ops []Op, out state.Outcome, why bool) ([]R
 //	func (Zxid) String() string // 0x and lower-case hex, as in ZooKeeper
 type Zxid = state.Zxid
 
-// Token is the zxid that created a znode, used as a fencing token. It strictly increases from one holder of a right to the next,
-// for ever. It is an int64 without methods, so it prints in decimal.
+// Token is the zxid that created a znode, used as a fencing token. It strictly increases from one holder of a lock to the next, for ever. It is an int64 without methods, so it prints in decimal.
 type Token = state.Token
 
 // SessionID names a session, as an int64. No other session of the ensemble ever has the same one, and it is never 0.
@@ -393,8 +391,7 @@ func OpCheck(path string, version int32) Op {
 	return Op{&state.Op{Kind: state.Check, Path: path, Version: version}}
 }
 
-// OpCheckCreated fails the transaction with ErrGuard unless the znode exists and was created at t. So it notices if somebody has
-// deleted the znode and created it again.
+// OpCheckCreated fails the transaction with ErrGuard unless the znode exists and was created at t. So it notices if the znode was deleted and created again.
 func OpCheckCreated(path string, t Token) Op {
 	return Op{&state.Op{Kind: state.CheckCreated, Path: path, Token: t}}
 }
@@ -502,8 +499,7 @@ type guard struct {
 // returns. lost may be nil, and must not block. It is called before each write, since it may know earlier than the ensemble that
 // all is over. The write goes ahead if it returns nil. After the checks have failed it is called with refused.
 //
-// Through such a handle DeleteTree deletes at most Config.MaxTxnOps znodes. Close does nothing, because the session belongs to
-// somebody else.
+// Through such a handle DeleteTree deletes at most Config.MaxTxnOps znodes. Close does nothing, because the session belongs to the caller of Guarded.
 func (s *Session) Guarded(lost func(refused bool) error, steps ...Op) *Session {
 	if lost == nil {
 		lost = func(bool) error { return nil }
@@ -534,8 +530,7 @@ func (s *Session) Guarded(lost func(refused bool) error, steps ...Op) *Session {
 	return &Session{handle: s.handle, member: s.member, prefix: s.prefix, guard: g}
 }
 
-// Unguarded returns a handle on the same session and for the same paths, without the checks of Guarded. Use it to give something
-// up after you have lost the right to everything else.
+// Unguarded returns a handle on the same session and for the same paths, without the checks of Guarded. Use it to release something after the checks have stopped holding.
 func (s *Session) Unguarded() *Session {
 	return &Session{handle: s.handle, member: s.member, prefix: s.prefix}
 }
@@ -571,7 +566,7 @@ func (g *guard) stripChecks(out state.Outcome) state.Outcome {
 	return out
 }
 
-// deleteTree has a step for each znode: the state takes none beside the one for all of them.
+// deleteTree deletes each znode by a step of its own, because the state allows no check in one transaction with a DeleteTree step.
 func (g *guard) deleteTree(ctx context.Context, s *Session, path string) error {
 	for last := 0; ; {
 		var steps []Op
@@ -599,7 +594,7 @@ func (g *guard) deleteTree(ctx context.Context, s *Session, path string) error {
 			}
 			return err
 		}
-		last = len(steps) // somebody has changed the tree meanwhile, unless it looks the same again
+		last = len(steps) // the tree has changed meanwhile: retry, unless its size is the same again
 	}
 }
 
@@ -627,7 +622,7 @@ type ACL struct {
 	ID     string
 }
 
-// Identity says who a session is, in one scheme. A session may have several.
+// Identity identifies a session's user in one scheme. A session may have several.
 type Identity struct {
 	Scheme string
 	ID     string
@@ -650,13 +645,13 @@ func listedACL(list []state.ACL) []ACL {
 	return out
 }
 
-// OpenACL is the default: everybody may do everything.
+// OpenACL is the default: every session may do everything.
 func OpenACL() []ACL { return []ACL{{PermAll, state.SchemeWorld, "anyone"}} }
 
 // CreatorACL gives everything to the identities of the session that creates the znode, and nothing to others.
 func CreatorACL() []ACL { return []ACL{{PermAll, state.SchemeAuth, ""}} }
 
-// ReadACL lets everybody read and nobody change.
+// ReadACL lets every session read, and none write.
 func ReadACL() []ACL { return []ACL{{PermRead, state.SchemeWorld, "anyone"}} }
 
 // DigestID returns the identity for "user:password" as ZooKeeper computes it.

@@ -30,7 +30,7 @@ type Member struct {
 	watches    *watchTable
 	sessions   *sessionManager
 	audit      *auditLog
-	clientAddr atomic.Pointer[string] // as SetClientAddr was told last
+	clientAddr atomic.Pointer[string] // the last argument of SetClientAddr
 
 	hung chan struct{} // closed when the store holds up the end
 	done chan struct{} // closed when everything has ended
@@ -40,8 +40,7 @@ type Member struct {
 // itself. Errors: ErrBadArguments, ErrLocked if the directory is in use, or a copy of it, ErrDataInconsistency if its files are damaged,
 // ErrUnimplemented if a newer release has written them, and what the disk or the network reports.
 //
-// If Dir has the state of a member, Peers and Join only help to find the others. Otherwise the new member joins through Join, or
-// founds an ensemble with Peers, or is an ensemble of one. So you can always use the same Config.
+// If Dir has the state of a member, Peers and Join only help to find the others. Otherwise the new member joins through Join, or bootstraps an ensemble with Peers, or is an ensemble of one. So you can always use the same Config.
 func Open(ctx context.Context, cfg Config) (*Member, error) {
 	if ctx == nil {
 		return nil, badContext("open")
@@ -101,7 +100,8 @@ func (m *Member) open(ctx context.Context) (err error) {
 	return public(e.Start(ctx, m.ensembleConfig(), m.store, m.fsm, m.sessions.heartbeater.run))
 }
 
-// ensembleConfig is what the ensemble needs of the configuration, and how it tells this member.
+// ensembleConfig returns the ensemble's part of the configuration, with its
+// callbacks into this member.
 func (m *Member) ensembleConfig() ensemble.Config {
 	c := &m.cfg
 	a := ensemble.Config{
@@ -267,7 +267,7 @@ func sessionsOf(st *state.State) (list []SessionInfo) {
 }
 
 // KillSession ends a session from outside. Its heartbeats are no longer acknowledged, so its owner is suspended, and the session
-// expires a full timeout later. Holders of rights notice before others get them. Error: ErrUnknownSession.
+// expires a full timeout later. So the holder of a lock notices before another session gets it. Error: ErrUnknownSession.
 func (m *Member) KillSession(ctx context.Context, id SessionID) error {
 	err := m.checkAdminCall(ctx, "kill session", true, "")
 	if err == nil {
@@ -317,8 +317,7 @@ func (m *Member) AddMember(ctx context.Context, p Peer) error {
 	return err
 }
 
-// ExpectMember is AddMember for an observer that does not run yet. It takes part as soon as it comes. It costs no quorum, but
-// nobody has checked p.Addr. Errors: those of AddMember, and ErrUnimplemented from a leader of an earlier release.
+// ExpectMember is AddMember for an observer that does not run yet. It takes part as soon as it comes. It costs no quorum, but the leader cannot check p.Addr. Errors: those of AddMember, and ErrUnimplemented from a leader of an earlier release.
 func (m *Member) ExpectMember(ctx context.Context, p Peer) error {
 	err := m.checkAdminCall(ctx, "expect member", p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != "" && !p.Voter, "an observer has an ID, of at most 128 bytes, an Addr, and no vote")
 	if err == nil {
@@ -328,7 +327,7 @@ func (m *Member) ExpectMember(ctx context.Context, p Peer) error {
 	return err
 }
 
-// RemoveMember removes a member. A leader hands over first. The removed member learns of it and stops with ErrNotMember. If you
+// RemoveMember removes a member. A leader transfers leadership first. The removed member learns of it and stops with ErrNotMember. If you
 // ask the member itself, it stops a second later, so that it can still answer. Removing a member that does not exist is fine.
 func (m *Member) RemoveMember(ctx context.Context, id string) error {
 	err := m.checkAdminCall(ctx, "remove member", id != "", "no id")
@@ -340,7 +339,7 @@ func (m *Member) RemoveMember(ctx context.Context, id string) error {
 }
 
 // TransferLeadership makes another voter the leader. If toID is "", it takes the one with the longest log. It waits until that
-// one is up to date, while writes go on, and returns once this ensemble has another leader. Errors: ErrNoQuorumForConfig,
+// one is up to date, while writes continue, and returns once this ensemble has another leader. Errors: ErrNoQuorumForConfig,
 // ErrBadArguments, and ErrUnavailable, which says what it was waiting for.
 func (m *Member) TransferLeadership(ctx context.Context, toID string) error {
 	err := m.checkAdminCall(ctx, "transfer leadership", true, "")
@@ -426,7 +425,7 @@ func (m *Member) Close() error {
 	case <-m.hung:
 	}
 	select {
-	case <-m.done: // it came to its end after all
+	case <-m.done: // the store call has returned after all
 		return nil
 	default:
 		return &Error{Op: "close", Code: ErrStalled}
@@ -515,8 +514,7 @@ func (m *Member) shutdown() {
 	close(m.done)
 }
 
-// awaitLate waits for the functions of TxnLate, which have their outcomes by now. One that does not come back, against
-// what it is told, does not keep Close beyond its bound.
+// awaitLate waits for the functions of TxnLate, which have their outcomes by now. It gives up at bound, so that a function that blocks cannot make Close hang.
 func (m *Member) awaitLate(bound time.Time) {
 	ended := make(chan struct{})
 	go func() {

@@ -17,7 +17,7 @@ import (
 )
 
 // Func returns the addresses of all instances, each as "host:port". It may leave out the caller's own. The member calls it again
-// and again until it has found its place, and the leader once a minute. It should return within 5 seconds, because ctx ends then.
+// and again until it belongs to an ensemble, and the leader once a minute. It should return within 5 seconds, because ctx ends then.
 type Func func(ctx context.Context) ([]string, error)
 
 // Gathering is called by package zk.
@@ -58,8 +58,10 @@ func (n Names) Gathering() (ensemble.Gathering, error) {
 
 func hasRoute(to netip.Addr) bool { return hostaddr.Source(to.Unmap()).IsValid() }
 
-// resolveAll finds all addresses of all names. Of a name that has none, or cannot be looked up, it returns the name itself: nobody answers there, and so
-// nobody takes what is left for the whole.
+// resolveAll returns all addresses of all names. If a name has none, or its
+// lookup fails, it returns the name itself. No instance answers there, so the
+// members do not mistake the remaining addresses for the whole list and
+// bootstrap too early.
 func (n Names) resolveAll(ctx context.Context, routed func(netip.Addr) bool) (addrs []string) {
 	for name := range strings.FieldsSeq(string(n)) {
 		found := resolveName(ctx, name, routed)

@@ -7,7 +7,7 @@
 //
 //	tr, err := transport.TLS("0.0.0.0:7000", &tls.Config{
 //		Certificates: []tls.Certificate{mine}, // with this member's id as a DNS name
-//		RootCAs:      ensemble,                // who signs the members' certificates
+//		RootCAs:      ensemble,                // the CA of the members' certificates
 //	})
 //	m, err := zk.Open(ctx, zk.Config{ID: "a", Transport: tr, Advertise: "a.example:7000", ...})
 //
@@ -18,9 +18,8 @@
 //
 // # Identity
 //
-// Members are known by id, and their addresses change. So TLS verifies that the other end's certificate is signed by the ensemble's
-// authority and valid for its role, but does not check the host name. The layer above checks which member the certificate names, and
-// finds it in the stream's ConnectionState. Plain TCP authenticates nobody: use it on loopback, or if you trust everybody.
+// Members are known by id, and their addresses change. So TLS verifies that the other end's certificate is signed by the ensemble's CA and valid for its role, but does not check the host name. The layer above checks which member the certificate names, and
+// finds it in the stream's ConnectionState. Plain TCP authenticates no peer: use it on loopback, or on a network that you trust.
 //
 // # Limits
 //

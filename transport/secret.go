@@ -18,8 +18,7 @@ import (
 	"time"
 )
 
-// Certificates made from a secret do not expire, and are valid for hosts whose clocks are wrong: it is the secret that
-// says who is in.
+// Certificates made from a secret do not expire, and are valid for hosts whose clocks are wrong: the secret alone decides which members are admitted.
 var notBefore, notAfter = time.Unix(0, 0).UTC(), time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 
 // Secret is a text by which members know each other, without certificates. zk.Config.Secret takes one.
@@ -27,8 +26,7 @@ var notBefore, notAfter = time.Unix(0, 0).UTC(), time.Date(9999, 12, 31, 23, 59,
 // Several secrets may be valid at once, separated by white space. Two members understand each other if they have one in common.
 // To replace a secret, first give every member both. When all run with them, give them only the new one.
 //
-// A secret that can be guessed is refused, with an error that matches ErrConfig, because whoever reaches a member's port can test
-// very many guesses a second on a machine of their own. Each secret must have at least 32 characters, of two kinds among small
+// A secret that can be guessed is refused, with an error that matches ErrConfig, because an attacker who reaches a member's port can then test guesses offline, very many a second. Each secret must have at least 32 characters, of two kinds among small
 // letters, capitals and digits, and must not repeat itself. A long text can pass that test without being random, so use
 // NewSecret, zkctl secret or openssl rand -hex 32.
 type Secret string
@@ -42,7 +40,7 @@ func (secret Secret) Listen(id, addr string) (*Transport, error) {
 	return TLS(addr, cfg)
 }
 
-// Config returns the configuration that Listen gives to TLS. The key of an authority is derived from the secret. It signs a new
+// Config returns the configuration that Listen gives to TLS. The key of a CA is derived from the secret. It signs a new
 // certificate for the member id at each call.
 func (secret Secret) Config(id string) (*tls.Config, error) {
 	if err := secret.Check(); err != nil {
@@ -70,7 +68,7 @@ func (secret Secret) Config(id string) (*tls.Config, error) {
 		return nil, err
 	}
 	chain := [][]byte{leaf}
-	for _, a := range all[1:] { // so that who has only this secret trusts the first one's authority
+	for _, a := range all[1:] { // so a member with only this secret trusts the first one's CA
 		cross, err := a.sign(all[0].template(), all[0].key.Public())
 		if err != nil {
 			return nil, err
@@ -80,7 +78,7 @@ func (secret Secret) Config(id string) (*tls.Config, error) {
 	return &tls.Config{Certificates: []tls.Certificate{{Certificate: chain, PrivateKey: private}}, RootCAs: pool}, nil
 }
 
-// signer is the authority of one secret.
+// signer is the CA of one secret.
 type signer struct {
 	key  ed25519.PrivateKey
 	cert *x509.Certificate
@@ -100,7 +98,7 @@ func newSigner(secret string) (*signer, error) {
 	return a, err
 }
 
-// template names the authority after its public key, which tells one secret from another in logs.
+// template names the CA after its public key, so that logs distinguish secrets.
 func (a *signer) template() *x509.Certificate {
 	sum := sha256.Sum256(a.key.Public().(ed25519.PublicKey))
 	return &x509.Certificate{
@@ -126,7 +124,7 @@ func NewSecret() Secret {
 
 const (
 	minSecret = 32 // characters
-	minFresh  = 16 // of them, as weakness counts
+	minFresh  = 16 // of them, as findWeakness counts
 )
 
 // Check returns nil if the secret is accepted. Otherwise it says why not, without repeating the secret.
@@ -148,7 +146,7 @@ func findWeakness(s string) string {
 		return fmt.Sprintf("shorter than %d characters", minSecret)
 	}
 	var lower, upper, digit int
-	fresh := 0 // steps from one character to the next that neither were there before nor go on evenly, as in 1234 and aaaa
+	fresh := 0 // fresh counts pairs of characters that are new and continue no run such as 1234 or aaaa.
 	seen := map[[2]byte]bool{}
 	for i := range len(s) {
 		switch c := s[i]; {

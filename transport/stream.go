@@ -47,14 +47,16 @@ func (s *stream) Close() error {
 	return s.err
 }
 
-// secured is what *tls.Conn has beyond net.Conn that whoever checks identities asks for.
+// secured has the methods of *tls.Conn that the layer above needs to check a
+// peer's identity.
 type secured interface {
 	ConnectionState() tls.ConnectionState
 	HandshakeContext(ctx context.Context) error
 }
 
-// asConn returns s as whoever uses it sees it. A connection that was TLS before it came here must still look like it:
-// otherwise it would pass for one that has nothing to check.
+// asConn returns s for the caller of Dial or Accept. A connection that was
+// already TLS must still look like it, or the caller would skip the check of
+// the peer's identity.
 func (s *stream) asConn() net.Conn {
 	if c, ok := s.Conn.(secured); ok {
 		return &secureStream{stream: s, conn: c}
@@ -73,7 +75,7 @@ func (s *secureStream) HandshakeContext(ctx context.Context) error {
 	return s.conn.HandshakeContext(ctx)
 }
 
-// ConnectionState completes the handshake, within 5 seconds, and tells its outcome. If it failed there are no
+// ConnectionState completes the handshake, within 5 seconds, and returns its outcome. If it failed there are no
 // certificates in it.
 func (s *secureStream) ConnectionState() tls.ConnectionState {
 	ctx, cancel := context.WithTimeout(s.t.life, s.t.limits.handshake)

@@ -19,18 +19,17 @@ var ErrConfig = errors.New("transport: TLS configuration")
 
 // TLS is TCP with mutual authentication, TLS 1.3. The streams that it returns are *tls.Conn, with their handshake complete.
 //
-// cfg needs a certificate for both roles (extended key usages serverAuth and clientAuth), and the authorities that sign those of
+// cfg needs a certificate for both roles (extended key usages serverAuth and clientAuth), and the CAs that sign those of
 // the other members: RootCAs for members that it dials, ClientCAs for those that it accepts, or one of them for both. A member's
 // certificate must have its id, as a DNS name or as the URI zk:///id. The URI can hold every id, as in url.URL{Scheme: "zk",
-// Path: "/" + id}. The host name is not checked, because members are known by id and their addresses change. Whoever uses a
-// stream checks the id, in the PeerCertificates of its ConnectionState.
+// Path: "/" + id}. The host name is not checked, because members are known by id and their addresses change. The caller checks the id, in the PeerCertificates of its ConnectionState.
 //
 // cfg is copied. Its callbacks work: GetCertificate and GetClientCertificate can replace certificates, GetConfigForClient can
 // replace ClientCAs, VerifyConnection and VerifyPeerCertificate can add checks, and Time returns the time. To change RootCAs too,
 // or everything, see TLSFunc. None of them, nor InsecureSkipVerify or ClientAuth, can switch authentication off. Sessions are not
 // resumed, so each stream is verified in full.
 //
-// Handshakes hold up nobody. Accepted streams make theirs at the same time, at most 128 of them, and have 5 seconds for it. The
+// One handshake does not delay another. Accepted streams make theirs at the same time, at most 128 of them, and have 5 seconds for it. The
 // error matches ErrConfig, or is the listener's.
 func TLS(addr string, cfg *tls.Config) (*Transport, error) {
 	server, client, err := splitConfig(cfg)
@@ -44,7 +43,7 @@ func TLS(addr string, cfg *tls.Config) (*Transport, error) {
 	return wrap(l, nil, defaultLimits).secure(server, client), nil
 }
 
-// TLSFunc is TLS with a configuration that may change, for example because certificates and authorities are renewed in their
+// TLSFunc is TLS with a configuration that may change, for example because certificates and CAs are renewed in their
 // files. It calls config at once, and then when a handshake begins, but at most once a second, and never twice at the same time.
 // If config fails, or returns what TLS would refuse, new streams use the configuration before. Only config itself can report
 // that. Open streams stay.
@@ -69,17 +68,19 @@ func TLSFunc(addr string, config func() (*tls.Config, error)) (*Transport, error
 // roles are the configurations of the accepting and of the dialling side.
 type roles struct{ server, client *tls.Config }
 
-// renewal asks for a newer configuration.
+// renewal reloads the configuration.
 type renewal struct {
 	config func() (*tls.Config, error)
-	mu     sync.Mutex // held while config is asked; guards asked
+	mu     sync.Mutex // held while config runs; guards loaded
 	loaded time.Time
 }
 
-// renewEvery is the least time between two questions.
+// renewEvery is the least time between two reloads.
 const renewEvery = time.Second
 
-// currentRoles returns what a handshake that begins now goes by. While one asks for news, the others take what there is.
+// currentRoles returns the configurations for a handshake that begins now.
+// While one handshake reloads them, the others use the old ones and do not
+// wait.
 func (t *Transport) currentRoles() *roles {
 	if r := t.renewal; r != nil && r.mu.TryLock() {
 		defer r.mu.Unlock()
@@ -219,7 +220,7 @@ func (t *Transport) clientHandshake(ctx context.Context, s *stream, addr string)
 	return c, nil
 }
 
-// acceptTLS accepts streams, and lets each make its handshake by itself: a stuck one holds up nobody. The listener's
+// acceptTLS accepts streams, and runs each handshake on its own goroutine, so that a stuck one delays no other. The listener's
 // errors go to Accept, whose caller knows how long to pause.
 func (t *Transport) acceptTLS() {
 	var handshakes sync.WaitGroup

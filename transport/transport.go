@@ -19,7 +19,7 @@ const (
 	maxAccepted = 4096
 
 	// maxHandshakes bounds the TLS handshakes of accepted streams under way at a time, each of which is costly and
-	// was begun by someone not yet known.
+	// was begun by a peer that is not authenticated yet.
 	maxHandshakes = 128
 
 	// handshakeTimeout bounds one TLS handshake.
@@ -45,7 +45,7 @@ type Transport struct {
 	dial             func(ctx context.Context, addr string) (net.Conn, error)
 	roles            atomic.Pointer[roles]                                               // nil without TLS
 	renewal          *renewal                                                            // nil where the configuration stays
-	handshakeDialled func(ctx context.Context, s *stream, addr string) (net.Conn, error) // the TLS handshake of who dials
+	handshakeDialled func(ctx context.Context, s *stream, addr string) (net.Conn, error) // nil without TLS
 
 	life  context.Context // ends with Close
 	end   context.CancelFunc
@@ -71,7 +71,7 @@ type accepted struct {
 // TCP listens on addr, which is "host:port". Without a host it is loopback: 127.0.0.1, or ::1 on a host that lacks it.
 // To be reached from other hosts, name an address, or 0.0.0.0 for all of them, those of IPv6 too.
 // Port 0 takes any free port, which Addr returns. Idle connections are probed every 15
-// seconds, and small writes are sent at once. Streams are not encrypted, and nobody is authenticated, so use TLS between hosts.
+// seconds, and small writes are sent at once. Streams are not encrypted, and peers are not authenticated, so use TLS between hosts.
 // At most 4096 accepted streams are open at a time. The error is the listener's.
 func TCP(addr string) (*Transport, error) {
 	l, err := listen(addr)
@@ -126,7 +126,7 @@ func listenWith(open func(ctx context.Context, network, addr string) (net.Listen
 // address.
 func (t *Transport) Addr() string { return t.listener.Addr().String() }
 
-// Exposed reports whether anybody on another host may be let in, because the transport listens on plain TCP, and not only on
+// Exposed reports whether any process on another host may be let in, because the transport listens on plain TCP, and not only on
 // loopback. Package zk warns of that.
 func (t *Transport) Exposed() bool {
 	l, plain := t.listener.(*net.TCPListener)
@@ -148,7 +148,7 @@ func (t *Transport) OnFailedHandshake(fn func(addr string, err error)) {
 }
 
 // Dial opens a stream to addr, which is "host:port". Several goroutines may dial at the same time. It returns early when ctx
-// ends, and with net.ErrClosed if the transport is closed meanwhile. If nobody listens at the address, the error matches
+// ends, and with net.ErrClosed if the transport is closed meanwhile. If nothing listens at the address, the error matches
 // syscall.ECONNREFUSED, on every system. With TLS the other end has been authenticated when Dial returns, within 5 seconds.
 // Whether it accepts this end's certificate shows at the first Read.
 func (t *Transport) Dial(ctx context.Context, addr string) (net.Conn, error) {

@@ -96,7 +96,7 @@ func (d *disk) restore(old content) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.stored = now
-	d.incarnation++ // whoever wrote here before has nothing to write any more
+	d.incarnation++ // the earlier incarnation must not write to the restored disk
 	return nil
 }
 

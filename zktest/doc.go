@@ -7,6 +7,6 @@
 //	defer c.Close()
 //	s, err := c.Member(0).Session(ctx)
 //
-// Use it inside a testing/synctest bubble. An expiry or an election takes no real time there, and a goroutine that is left behind
+// Use it inside a testing/synctest bubble. An expiry or an election takes almost no real time there, and a goroutine that is left behind
 // fails the test by itself. It also works outside a bubble.
 package zktest

@@ -49,7 +49,7 @@ type Cluster struct {
 // slot is one member through all its incarnations.
 type slot struct {
 	name    string
-	begin   func(cfg *zk.Config) // says how it founds or joins an ensemble
+	begin   func(cfg *zk.Config) // says how it bootstraps or joins an ensemble
 	disk    *disk
 	member  *zk.Member
 	host    *host
@@ -200,7 +200,7 @@ func (c *Cluster) Restart(ctx context.Context, i int) error {
 	cfg := c.cfg.Base
 	cfg.ID, cfg.Peers, cfg.Join = s.name, nil, nil
 	s.host = &host{Host: c.net.Host(s.name)}
-	cfg.Transport, cfg.Advertise, cfg.Secret = s.host, s.name, nil // in memory there is nobody to keep out
+	cfg.Transport, cfg.Advertise, cfg.Secret = s.host, s.name, nil // the network in memory needs no secret
 	if c.cfg.OnDisk != "" {
 		cfg.Dir = filepath.Join(c.cfg.OnDisk, s.name)
 	} else {
@@ -234,7 +234,7 @@ func (c *Cluster) Add(ctx context.Context, voter bool) (int, error) {
 }
 
 // Start opens one more member, in the way that begin says. begin sets Peers or Join in a configuration that is otherwise
-// complete, now and whenever the member restarts. So a member can found an ensemble, or join one in any way, even a wrong one. If
+// complete, now and whenever the member restarts. So a member can bootstrap an ensemble, or join one in any way, even a wrong one. If
 // it cannot be opened, it is down, and Restart tries again.
 func (c *Cluster) Start(ctx context.Context, begin func(cfg *zk.Config)) (int, error) {
 	c.mu.Lock()
@@ -244,7 +244,7 @@ func (c *Cluster) Start(ctx context.Context, begin func(cfg *zk.Config)) (int, e
 	return i, c.Restart(ctx, i)
 }
 
-// Remove removes member i from the ensemble for good, and stops it. If it fails, the member may still belong to the ensemble.
+// Remove removes member i from the ensemble permanently, and stops it. If it fails, the member may still belong to the ensemble.
 // Call it again before you do anything else with that member.
 func (c *Cluster) Remove(ctx context.Context, i int) error {
 	s := c.slot(i)
@@ -266,7 +266,7 @@ func (c *Cluster) Remove(ctx context.Context, i int) error {
 	return c.Crash(i)
 }
 
-// Isolate cuts off member i from all others.
+// Isolate partitions member i from all others.
 func (c *Cluster) Isolate(i int) { c.net.Isolate(Name(i)) }
 
 // Partition lets members talk only to those in the same group.
@@ -342,7 +342,7 @@ func (c *Cluster) slot(i int) *slot {
 // instead of saying so.
 func (c *Cluster) DropForwards(i, n int) { c.slot(i).host.drop.Store(int64(n)) }
 
-// Expire makes a session expire, as if its owner had fallen silent, and waits for that. It takes the session's timeout, or twice
+// Expire makes a session expire, as if its owner had stopped renewing it, and waits for that. It takes the session's timeout, or twice
 // as long.
 func (c *Cluster) Expire(ctx context.Context, s *zk.Session) error {
 	if err := s.Member().KillSession(ctx, s.ID()); err != nil {

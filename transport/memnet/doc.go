@@ -23,8 +23,7 @@
 // What one Write sends, or as much of it as fits, is a chunk. Each chunk is delayed or lost as a whole. Nothing overtakes what was sent
 // earlier. A dial itself takes no time, however slow the link is.
 //
-// When one end is closed, the other reads what was sent and then io.EOF. Its writes fail with ECONNRESET once the news has arrived. That
-// news travels like bytes, and is delayed and stalled with them. A reset arrives at once, whatever is wrong with the link, and whatever
+// When one end is closed, the other reads what was sent and then io.EOF. Its writes fail with ECONNRESET once the close has arrived. The close travels like bytes, and is delayed and stalled with them. A reset arrives at once, whatever is wrong with the link, and whatever
 // was under way is lost.
 //
 // # Faults

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// fault changes what is wrong with the network, and wakes whoever waits for that.
+// fault changes what is wrong with the network, and wakes the dials, reads and writes that wait.
 func (n *Network) fault(change func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -61,7 +61,7 @@ func (n *Network) Slow(a, b string, d time.Duration) {
 }
 
 // Drop loses chunks and dials at that rate, from 0 for none to 1 for all. If a stream has lost something in one direction,
-// nothing more arrives there, not even the news that it was closed, until it is reset. Heal does that. A dial that is lost hangs
+// nothing more arrives there, not even its close, until it is reset. Heal does that. A dial that is lost hangs
 // until its context ends, or until Heal.
 func (n *Network) Drop(rate float64) { n.fault(func() { n.drop = rate }) }
 
@@ -93,7 +93,7 @@ func (n *Network) Crash(name string) {
 
 // Heal ends every fault: partitions, isolation, cuts, stalls, slow links and losses. It keeps Latency, which is what the network
 // is like without faults, and Hold, which only Release ends. Whatever was stalled is delivered, streams that have lost something
-// are reset, and dials that hang go on.
+// are reset, and dials that hang resume.
 func (n *Network) Heal() {
 	n.fault(func() {
 		n.heals++

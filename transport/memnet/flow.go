@@ -22,7 +22,7 @@ type flow struct {
 	moved  signal    // something has changed for its reader or its writer
 	chunks []chunk   // in order, and each due no earlier than the one before
 	bytes  int       // sent and not read, lost ones too
-	last   time.Time // when the last chunk is due, or the news that the writer's end was closed
+	last   time.Time // when the last chunk is due, or the writer's close
 	lost   bool      // something was lost: nothing arrives any more
 	ended  bool      // the writer's end was closed
 	unread bool      // the reader's end was closed: bytes are kept no more
@@ -37,7 +37,7 @@ type chunk struct {
 
 func newFlow(l link, rng *rand.Rand) *flow { return &flow{link: l, rng: rng} }
 
-// arrivesLocked reports whether bytes, and the news that the writer's end was closed, come through.
+// arrivesLocked reports whether bytes, and the writer's close, come through.
 func (f *flow) arrivesLocked(n *Network) bool { return !f.lost && !n.stalledLocked(f.from, f.to) }
 
 // sendLocked takes as much of p as there is room for.

@@ -114,7 +114,7 @@ func (h *Host) Close() error {
 	return nil
 }
 
-// endLocked takes the host off the network, and does with its streams what it is told.
+// endLocked takes the host off the network, and calls end for each of its streams.
 func (h *Host) endLocked(end func(*stream)) {
 	if h.closed {
 		return

@@ -57,7 +57,7 @@ func (n *Network) Host(name string) *Host {
 	return h
 }
 
-// newRandLocked returns the source of chance of the next stream on l.
+// newRandLocked returns the random source of the next stream on l.
 func (n *Network) newRandLocked(l link) *rand.Rand {
 	n.dials[l]++
 	h := fnv.New64a()
@@ -66,7 +66,7 @@ func (n *Network) newRandLocked(l link) *rand.Rand {
 	return rand.New(rand.NewPCG(n.seed, h.Sum64()))
 }
 
-// signal wakes whoever waits. The zero value is ready to use.
+// signal wakes all goroutines that wait for it. The zero value is ready to use.
 type signal struct{ c chan struct{} }
 
 // wait returns a channel that is closed by the next raise.

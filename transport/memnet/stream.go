@@ -156,7 +156,7 @@ func (s *stream) resetLocked() {
 	s.wakeLocked()
 }
 
-// wakeLocked wakes all who wait at either end.
+// wakeLocked wakes the readers and writers at both ends.
 func (s *stream) wakeLocked() {
 	s.in.moved.broadcast()
 	s.out.moved.broadcast()

@@ -95,7 +95,8 @@ func (s *Session) auditTxn(op string, ops []Op, out state.Outcome, err error) {
 	default:
 		for i := range ops {
 			if isChange(ops[i].step()) {
-				s.audit.record(s.callerAttrs(), ops[i].Name(), &out, nil, stepAttrs(ops[i].step(), out.Steps[i].Path)...)
+				s.audit.record(s.callerAttrs(), ops[i].Name(), &out, nil,
+					stepAttrs(ops[i].step(), out.Steps[i].Path)...)
 			}
 		}
 	}
@@ -127,7 +128,8 @@ func (l *handle) auditClose(out state.Outcome, err error) {
 // once, even if the leader changes.
 func (a *auditLog) recordEphemerals(id SessionID, gone []string, out state.Outcome) {
 	for _, path := range gone {
-		a.record([]slog.Attr{slog.String("session", id.String())}, "delete ephemeral", &out, nil, slog.String("path", path))
+		a.record([]slog.Attr{slog.String("session", id.String())}, "delete ephemeral", &out, nil,
+			slog.String("path", path))
 	}
 }
 
@@ -246,5 +248,8 @@ func callerAttrs(session SessionID, ids []state.Identity) []slog.Attr {
 			users = append(users, formatID(id.Scheme, id.ID))
 		}
 	}
-	return []slog.Attr{slog.String("session", session.String()), slog.String("user", strings.Join(users, ",")), slog.String("ip", strings.Join(ips, ","))}
+	return []slog.Attr{
+		slog.String("session", session.String()), slog.String("user", strings.Join(users, ",")),
+		slog.String("ip", strings.Join(ips, ",")),
+	}
 }

@@ -207,7 +207,9 @@ func newHosted(sm *sessionManager, id SessionID, mark Zxid, cfg SessionConfig, s
 }
 
 func (h *hostedSession) info() SessionInfo {
-	return SessionInfo{ID: h.id, Name: h.name, Member: h.sm.cfg.ID, Timeout: h.timeout, Created: time.UnixMilli(h.created)}
+	return SessionInfo{
+		ID: h.id, Name: h.name, Member: h.sm.cfg.ID, Timeout: h.timeout, Created: time.UnixMilli(h.created),
+	}
 }
 
 func (h *hostedSession) now() time.Time { return h.sm.fsm.time() }
@@ -540,7 +542,9 @@ func (h *hostedSession) close(ctx context.Context) error {
 		case <-h.done:
 			return h.finishClose(&Error{Op: "close session", Code: ErrClosed, MaybeApplied: true})
 		case <-ctx.Done():
-			return h.finishClose(&Error{Op: "close session", Code: ErrUnavailable, MaybeApplied: true, Err: ensemble.Cause(ctx)})
+			return h.finishClose(&Error{
+				Op: "close session", Code: ErrUnavailable, MaybeApplied: true, Err: ensemble.Cause(ctx),
+			})
 		}
 	}
 	h.mu.Lock()

@@ -268,7 +268,8 @@ func Inspect(ctx context.Context, path string, each func(LoggedRequest) error) (
 	for try := 0; ; try++ {
 		in = Inspection{Kind: "member", Running: raftstore.InUse(path)}
 		err = in.member(ctx, path, visit)
-		if err == nil || !in.Running || began || ctx.Err() != nil || try == 9 { // what is read while it is written can look damaged
+		// A file can look damaged while a running member writes it.
+		if err == nil || !in.Running || began || ctx.Err() != nil || try == 9 {
 			return in, inspectError(path, err)
 		}
 	}
@@ -383,7 +384,8 @@ func (in *Inspection) log(ctx context.Context, path string, visit func(*ensemble
 		return err
 	}
 	in.Kind = "log"
-	err = in.replay(ctx, Storage{Log: log, Stable: raftstore.CopyVotes(), Snapshots: raftstore.NewMemory(nil)}, false, func(e *ensemble.Entry) error {
+	parts := Storage{Log: log, Stable: raftstore.CopyVotes(), Snapshots: raftstore.NewMemory(nil)}
+	err = in.replay(ctx, parts, false, func(e *ensemble.Entry) error {
 		in.Term, in.Index = e.Term, e.Index
 		if e.Now > 0 {
 			in.Time = time.UnixMilli(e.Now)
@@ -466,9 +468,12 @@ func eachRequest(e *ensemble.Entry, fn func(LoggedRequest) error) error {
 		q, ok := state.ReadRequest(raw)
 		if one.What = "unknown"; ok {
 			one.What = [...]string{
-				state.ReqTxn: "txn", state.ReqLocal: "txn", state.ReqOpen: "open session", state.ReqClose: "close session", state.ReqExpire: "expire session",
-				state.ReqKill: "kill session", state.ReqAttach: "move session", state.ReqAuth: "add auth", state.ReqReap: "reap", state.ReqMember: "member " + q.Member.ID,
-				state.ReqClients: "clients at " + q.Addr, state.ReqPart: "part of a backup", state.ReqRestore: "restore", state.ReqAbandon: "abandon restore",
+				state.ReqTxn: "txn", state.ReqLocal: "txn", state.ReqOpen: "open session",
+				state.ReqClose: "close session", state.ReqExpire: "expire session",
+				state.ReqKill: "kill session", state.ReqAttach: "move session", state.ReqAuth: "add auth",
+				state.ReqReap: "reap", state.ReqMember: "member " + q.Member.ID,
+				state.ReqClients: "clients at " + q.Addr, state.ReqPart: "part of a backup",
+				state.ReqRestore: "restore", state.ReqAbandon: "abandon restore",
 			}[q.Kind]
 		}
 		one.Session = q.Session
@@ -529,7 +534,8 @@ func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
 		_, err := os.Stat(filepath.Join(cfg.Dir, filepath.Join(name...)))
 		return err == nil
 	}
-	if there(stagingName, boltName) && !there(stagingName, logName) && !there(boltName) { // bootstrapFrom was interrupted
+	// An interrupted bootstrapFrom may have moved the log, but not the votes.
+	if there(stagingName, boltName) && !there(stagingName, logName) && !there(boltName) {
 		if err := os.RemoveAll(filepath.Join(cfg.Dir, logName)); err != nil {
 			return Recovered{}, recoverError(cfg.Dir, err)
 		}
@@ -601,7 +607,9 @@ func bootstrapFrom(ctx context.Context, st *state.State, cfg Config) (err error)
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(staging)) }()
-	m, err := Open(ctx, Config{ID: cfg.ID, Dir: staging, Logger: cfg.Logger, Now: cfg.Now, SnapshotBytes: math.MaxInt64})
+	m, err := Open(ctx, Config{
+		ID: cfg.ID, Dir: staging, Logger: cfg.Logger, Now: cfg.Now, SnapshotBytes: math.MaxInt64,
+	})
 	if err != nil {
 		return err
 	}

@@ -30,7 +30,7 @@ type Secret interface {
 // Config describes a member. The zero value works: it is an ensemble of one, in memory and without a socket. Open reads a Config
 // and never changes it.
 type Config struct {
-	// ID is this member's name, which never changes. If you give none, it is generated once, and kept in Dir. With Peers every member needs one, because the list names them. With Join or Discover a generated one will do. It has at most 128 bytes, and no spaces, control characters or =.
+	// ID is this member's name, which never changes. If you give none, it is generated once, and kept in Dir. With Peers every member needs one, because the list names them. With Join or Discover a generated one will do, unless certificates of your own name the members. It has at most 128 bytes, and no spaces, control characters or =.
 	ID string
 
 	// Dir is the directory where the member keeps its state. With "" it keeps it in memory, and after a restart gets it from the
@@ -62,7 +62,7 @@ type Config struct {
 	// Peers are the first members of a new ensemble, including this one. Give all of them the same list. They bootstrap the ensemble once all its voters have answered, or a majority has waited 10 s for the others. Later the list only helps to find them.
 	//
 	// If some of them already belong to an ensemble, and have the same Peers, they add this member. So an ensemble can grow from one
-	// to three. The one that has the data must start within 10 s of the others: otherwise two new ones bootstrap an ensemble without it, and it refuses to join that one. With Discover there is no such limit. If they have other Peers, this member waits until AddMember adds it.
+	// to three. The one that has the data must start within 10 s of the others: otherwise two new ones bootstrap an ensemble without it, and it does not start alongside them. With Discover there is no such limit. If they have other Peers, this member waits until AddMember adds it.
 	Peers []Peer
 
 	// Join are addresses of members of a running ensemble. A new member asks them to add it. Once it is added, Join has no meaning.
@@ -328,7 +328,8 @@ func (c *Config) validate() error {
 	case c.MinTimeout < 10*time.Millisecond || c.MinTimeout > c.MaxTimeout:
 		return bad("MinTimeout %v and MaxTimeout %v do not bound a range", c.MinTimeout, c.MaxTimeout)
 	case c.SessionTimeout < c.MinTimeout || c.SessionTimeout > c.MaxTimeout:
-		return bad("SessionTimeout %v is not between MinTimeout %v and MaxTimeout %v", c.SessionTimeout, c.MinTimeout, c.MaxTimeout)
+		return bad("SessionTimeout %v is not between MinTimeout %v and MaxTimeout %v",
+			c.SessionTimeout, c.MinTimeout, c.MaxTimeout)
 	case c.LeaseMargin < 0 || c.LeaseMargin >= c.MinTimeout:
 		return bad("LeaseMargin %v is not below MinTimeout %v", c.LeaseMargin, c.MinTimeout)
 	case c.Heartbeat < 500*time.Millisecond || c.Election < c.Heartbeat:
@@ -406,6 +407,7 @@ func (c *Config) listen() (*transport.Transport, error) {
 // peer.
 func (c *Config) warnIfExposed(log *slog.Logger) {
 	if t, ok := c.Transport.(interface{ Exposed() bool }); ok && t.Exposed() {
-		log.Warn("whoever reaches this member's port can join the ensemble, read everything and vote: give all members the same Secret, or zkctl serve --secret-file", "addr", c.Transport.Addr())
+		log.Warn("whoever reaches this member's port can join the ensemble, read everything and vote: "+
+			"give all members the same Secret, or zkctl serve --secret-file", "addr", c.Transport.Addr())
 	}
 }

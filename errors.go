@@ -187,8 +187,10 @@ func MaybeApplied(err error) bool {
 // The replicated state returns only a code, and so do the checks that run under a lock. The functions below add the reason afterwards, on the member that got the call.
 
 // Error messages spell out these limits, so a change of one must not compile.
-var _ = [1]struct{}{}[(state.MaxMade^20_000)|(state.MaxDeleteTree^100_000)|(state.MaxACL^1024)|(state.MaxACLBytes^65536)|(state.MaxIdentities^256)|(state.MaxIdentityBytes^65536)|
-	(state.MaxSessionName^256)|(maxIDBytes^128)|(maxMultiRead^64<<20)|(state.ViewBytesMax^256<<20)|(state.RestoreMax^8<<30)]
+var _ = [1]struct{}{}[(state.MaxMade^20_000)|(state.MaxDeleteTree^100_000)|
+	(state.MaxACL^1024)|(state.MaxACLBytes^65536)|(state.MaxIdentities^256)|(state.MaxIdentityBytes^65536)|
+	(state.MaxSessionName^256)|(maxIDBytes^128)|(maxMultiRead^64<<20)|
+	(state.ViewBytesMax^256<<20)|(state.RestoreMax^8<<30)]
 
 // reason is what an error says besides its code.
 type reason string
@@ -230,12 +232,14 @@ func (s *Session) explainFailure(o *state.Op, code Code, zxid Zxid, alone bool) 
 		return neededPermission[o.Kind]
 	case ErrNoNode:
 		if o.Kind == state.Create {
-			return "its parent " + max(o.Path[:strings.LastIndexByte(o.Path, '/')], "/") + " is missing: add zk.Parents to the mode to create it"
+			parent := max(o.Path[:strings.LastIndexByte(o.Path, '/')], "/")
+			return "its parent " + parent + " is missing: add zk.Parents to the mode to create it"
 		}
 	case ErrUnimplemented:
 		return "the leader takes no times to live (Config.RefuseTTL)"
 	case ErrThrottled:
-		return atMost("ephemerals of one session (SessionConfig.MaxEphemerals, Config.MaxEphemerals)", s.limits.ephemerals)
+		return atMost("ephemerals of one session (SessionConfig.MaxEphemerals, Config.MaxEphemerals)",
+			s.limits.ephemerals)
 	case ErrTooLarge:
 		if o.Kind == state.DeleteTree {
 			return "more than 100000 znodes"
@@ -251,9 +255,15 @@ func (s *Session) explainFailure(o *state.Op, code Code, zxid Zxid, alone bool) 
 
 // neededPermission is the permission that each step takes (DM-40 to DM-44).
 var neededPermission = [...]string{
-	state.Create: "it takes PermCreate on the parent", state.Set: "it takes PermWrite", state.Delete: "it takes PermDelete on the parent",
-	state.Check: "it takes PermRead", state.CheckCreated: "it takes PermRead", state.CheckAbsent: "it takes PermRead", state.CheckChildren: "it takes PermRead",
-	state.SetACL: "it takes PermAdmin", state.DeleteTree: "it takes PermDelete on the parent of each znode",
+	state.Create:        "it takes PermCreate on the parent",
+	state.Set:           "it takes PermWrite",
+	state.Delete:        "it takes PermDelete on the parent",
+	state.Check:         "it takes PermRead",
+	state.CheckCreated:  "it takes PermRead",
+	state.CheckAbsent:   "it takes PermRead",
+	state.CheckChildren: "it takes PermRead",
+	state.SetACL:        "it takes PermAdmin",
+	state.DeleteTree:    "it takes PermDelete on the parent of each znode",
 }
 
 // aclProblem says which entry of a list is refused, and why. It does not show ids: one that is no digest may be a password.
@@ -314,7 +324,8 @@ func checkIdentities(op string, ids []state.Identity) error {
 	if state.Fit(ids) {
 		return nil
 	}
-	return tooLarge(op, "", "%d identities of %d bytes, at most 256 of 65536 are allowed", len(ids), state.IdentityBytes(ids))
+	return tooLarge(op, "", "%d identities of %d bytes, at most 256 of 65536 are allowed",
+		len(ids), state.IdentityBytes(ids))
 }
 
 // wrongPassword is the error of an Attach with another password than the

@@ -343,7 +343,7 @@ const (
 type checkpoints struct {
 	recent [recentChecks]state.Checkpoint // after each of the last batches, a ring
 	last   int                            // the newest in it
-	kept   []state.Checkpoint             // one for every checkpointEvery requests, the newest last; up to twice keptChecks
+	kept   []state.Checkpoint             // one per checkpointEvery requests, oldest first; up to 2*keptChecks
 }
 
 // add remembers the digest after a batch that took a zxid. A batch without requests must leave none: a configuration changes
@@ -374,7 +374,8 @@ func (c *checkpoints) newest() state.Checkpoint { return c.recent[c.last] }
 // ends there, has another log: it cannot hide by lagging.
 func (c *checkpoints) compare(leader state.Checkpoint, applied Zxid) error {
 	if applied < leader.Zxid {
-		return fmt.Errorf("%w: the leader was at %v before this entry, and this member is at %v", ErrInconsistent, leader.Zxid, applied)
+		return fmt.Errorf("%w: the leader was at %v before this entry, and this member is at %v",
+			ErrInconsistent, leader.Zxid, applied)
 	}
 	for i := range recentChecks {
 		have := c.recent[(c.last-i+recentChecks)%recentChecks]
@@ -382,9 +383,11 @@ func (c *checkpoints) compare(leader state.Checkpoint, applied Zxid) error {
 		case have.Zxid > leader.Zxid:
 			continue
 		case have.Zxid == leader.Zxid && have.Sum != leader.Sum:
-			return fmt.Errorf("%w: the leader's digest at %v is %x, this member's %x", ErrInconsistent, leader.Zxid, leader.Sum, have.Sum)
+			return fmt.Errorf("%w: the leader's digest at %v is %x, this member's %x",
+				ErrInconsistent, leader.Zxid, leader.Sum, have.Sum)
 		case have.Zxid != 0 && have.Zxid < leader.Zxid:
-			return fmt.Errorf("%w: the leader has a frame that ends at %v, this member one at %v and none there", ErrInconsistent, leader.Zxid, have.Zxid)
+			return fmt.Errorf("%w: the leader has a frame that ends at %v, this member one at %v and none there",
+				ErrInconsistent, leader.Zxid, have.Zxid)
 		}
 		break
 	}

@@ -106,7 +106,8 @@ func (m *Member) WaitZxid(ctx context.Context, z Zxid) error {
 	if ctx == nil {
 		return badContext("wait")
 	}
-	if err := m.fsm.Wait(ctx, m.ensemble.Life().Done(), func(st *state.State) bool { return st.Zxid >= z }); err != nil {
+	reached := func(st *state.State) bool { return st.Zxid >= z }
+	if err := m.fsm.Wait(ctx, m.ensemble.Life().Done(), reached); err != nil {
 		if errors.Is(err, ErrClosed) {
 			return &Error{Op: "wait", Code: ErrClosed}
 		}
@@ -332,7 +333,9 @@ func (l *Listener) List(ctx context.Context, path string, watch bool) (names []s
 }
 
 // observe reads under the lock and registers the watch there.
-func (l *Listener) observe(ctx context.Context, op, path string, watch bool, fn func(*state.State) (Code, watchKey), z *Zxid) error {
+func (l *Listener) observe(
+	ctx context.Context, op, path string, watch bool, fn func(*state.State) (Code, watchKey), z *Zxid,
+) error {
 	if watch {
 		if err := l.sink(op); err != nil {
 			return err
@@ -637,7 +640,8 @@ func (l *Listener) MultiRead(ctx context.Context, reads ...ReadRequest) (results
 		for i := 0; i < len(reads) && few; i++ {
 			path := orRoot(reads[i].Path)
 			n, code := l.h.find(t, path)
-			if few = i < 4*state.Chunk && (code != 0 || !reads[i].Children || m.names+n.NumChildren() <= countAtOnce); !few {
+			few = i < 4*state.Chunk && (code != 0 || !reads[i].Children || m.names+n.NumChildren() <= countAtOnce)
+			if !few {
 				break
 			}
 			if code != 0 {
@@ -771,7 +775,9 @@ func (l *Listener) addAuth(ctx context.Context, auth []Auth) (out state.Outcome,
 		l.s.addIdentities(ids)
 		return out, nil
 	}
-	out, err = request(ctx, l.h.sm.ensemble, "auth", &state.Request{Kind: state.ReqAuth, Session: l.s.id, Mark: l.h.mark, IDs: ids})
+	out, err = request(ctx, l.h.sm.ensemble, "auth", &state.Request{
+		Kind: state.ReqAuth, Session: l.s.id, Mark: l.h.mark, IDs: ids,
+	})
 	if err == nil {
 		l.s.addIdentities(ids)
 	}

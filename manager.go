@@ -69,7 +69,10 @@ func (sm *sessionManager) open(ctx context.Context, cfg SessionConfig) (*hostedS
 		return nil, err
 	}
 	password := randomPassword()
-	q := state.Request{Kind: state.ReqOpen, Timeout: cfg.Timeout.Milliseconds(), Password: password, Name: cfg.Name, IDs: ids, Limit: int64(cfg.MaxEphemerals)}
+	q := state.Request{
+		Kind: state.ReqOpen, Timeout: cfg.Timeout.Milliseconds(), Password: password, Name: cfg.Name, IDs: ids,
+		Limit: int64(cfg.MaxEphemerals),
+	}
 	sent := time.Now()
 	out, err := request(ctx, sm.ensemble, "new session", &q)
 	if err != nil {
@@ -106,7 +109,8 @@ func (sm *sessionManager) setLeaving(now bool) {
 // timeout within this member's bounds (SS-4).
 func (sm *sessionManager) negotiate(op string, cfg SessionConfig) (SessionConfig, []state.Identity, error) {
 	if len(cfg.Name) > state.MaxSessionName || cfg.MaxEphemerals < 0 || cfg.MaxWatches < 0 || cfg.Timeout < 0 {
-		return cfg, nil, reject(op, "", ErrBadArguments, "Name has more than 256 bytes, or Timeout, MaxEphemerals or MaxWatches is negative")
+		return cfg, nil, reject(op, "", ErrBadArguments,
+			"Name has more than 256 bytes, or Timeout, MaxEphemerals or MaxWatches is negative")
 	}
 	ids, err := sm.identities(cfg.Auth)
 	if err != nil && op != "attach" { // Attach is audited in any case
@@ -122,7 +126,8 @@ func (sm *sessionManager) negotiate(op string, cfg SessionConfig) (SessionConfig
 			about = &sm.tooLong
 		}
 		if quiet, ok := about.Tell(); ok {
-			sm.log.Warn("session timeout brought within Config.MinTimeout and MaxTimeout", "session", cfg.Name, "asked", requested, "given", cfg.Timeout, "more", quiet)
+			sm.log.Warn("session timeout brought within Config.MinTimeout and MaxTimeout",
+				"session", cfg.Name, "asked", requested, "given", cfg.Timeout, "more", quiet)
 		}
 	}
 	cfg.Timeout = cfg.Timeout.Truncate(time.Millisecond)
@@ -141,7 +146,9 @@ func randomPassword() string {
 
 // addSession starts to host a session that the state has. Its lease counts from
 // sent.
-func (sm *sessionManager) addSession(op string, id SessionID, mark Zxid, cfg SessionConfig, password string, ids []state.Identity, sent time.Time) (*hostedSession, error) {
+func (sm *sessionManager) addSession(
+	op string, id SessionID, mark Zxid, cfg SessionConfig, password string, ids []state.Identity, sent time.Time,
+) (*hostedSession, error) {
 	if third := cfg.Timeout / 3; time.Since(sent) > third { // the request waited for a leader, so the lease may be over
 		sent = sm.ensemble.Vouched(id, third, sent)
 	}
@@ -293,7 +300,8 @@ func (sm *sessionManager) warnSuspended(h *hostedSession) {
 		return
 	}
 	if quiet, ok := sm.suspended.Tell(); ok {
-		sm.log.Warn("session suspended: no leader has acknowledged it in time", "session", h.id, "name", h.name, "more", quiet)
+		sm.log.Warn("session suspended: no leader has acknowledged it in time",
+			"session", h.id, "name", h.name, "more", quiet)
 	}
 }
 
@@ -312,7 +320,8 @@ func (sm *sessionManager) attach(
 	if err != nil {
 		return nil, err
 	}
-	password = password[:min(len(password), 32)] // A password has 16 bytes. A longer one stays wrong when cut, and takes less of the log.
+	// A password has 16 bytes. A longer one stays wrong when cut, and takes less of the log.
+	password = password[:min(len(password), 32)]
 	if h, here, err := sm.attachLocal(id, string(password), cfg, ids); here {
 		return h, err
 	}
@@ -402,7 +411,9 @@ func (sm *sessionManager) openLocal(cfg SessionConfig) (*hostedSession, error) {
 	return sm.startLocal("local session", h)
 }
 
-func (sm *sessionManager) newLocal(id SessionID, cfg SessionConfig, password string, ids []state.Identity) *hostedSession {
+func (sm *sessionManager) newLocal(
+	id SessionID, cfg SessionConfig, password string, ids []state.Identity,
+) *hostedSession {
 	cfg.External = true
 	h := newHosted(sm, id, 0, cfg, time.Now())
 	h.created, h.password = sm.fsm.time().UnixMilli(), password
@@ -426,7 +437,9 @@ func (sm *sessionManager) startLocal(op string, h *hostedSession) (*hostedSessio
 }
 
 // attachLocal is Attach for a local session of this member; here is false where there is none of that id.
-func (sm *sessionManager) attachLocal(id SessionID, password string, cfg SessionConfig, ids []state.Identity) (h *hostedSession, here bool, err error) {
+func (sm *sessionManager) attachLocal(
+	id SessionID, password string, cfg SessionConfig, ids []state.Identity,
+) (h *hostedSession, here bool, err error) {
 	for {
 		var old *hostedSession
 		sm.fsm.reading(func() { old = sm.fsm.handles[id] })
@@ -441,7 +454,9 @@ func (sm *sessionManager) attachLocal(id SessionID, password string, cfg Session
 }
 
 // attachOffline implements Member.AttachLocal.
-func (sm *sessionManager) attachOffline(id SessionID, password []byte, cfg SessionConfig) (h *hostedSession, err error) {
+func (sm *sessionManager) attachOffline(
+	id SessionID, password []byte, cfg SessionConfig,
+) (h *hostedSession, err error) {
 	defer func() { sm.auditAttach(id, cfg.Auth, h, err) }()
 	if err := sm.running("attach"); err != nil {
 		return nil, err
@@ -462,7 +477,9 @@ func (sm *sessionManager) attachOffline(id SessionID, password []byte, cfg Sessi
 	return nil, &Error{Op: "attach", Code: ErrSessionExpired}
 }
 
-func (sm *sessionManager) replaceLocal(old *hostedSession, password string, cfg SessionConfig, ids []state.Identity) (h *hostedSession, here, again bool, err error) {
+func (sm *sessionManager) replaceLocal(
+	old *hostedSession, password string, cfg SessionConfig, ids []state.Identity,
+) (h *hostedSession, here, again bool, err error) {
 	defer old.lockOrder()()
 	switch {
 	case old.scope.Load() != scopeMember:
@@ -677,7 +694,8 @@ func (hb *heartbeater) run() {
 			if hb.clockJumped.Swap(false) {
 				clockJumped = true
 				if quiet, ok := hb.clockSet.Tell(); ok {
-					hb.log.Warn("the wall clock was set ahead, or this machine was paused: asking the leader whether sessions are alive", "more", quiet)
+					hb.log.Warn("the wall clock was set ahead, or this machine was paused: "+
+						"asking the leader whether sessions are alive", "more", quiet)
 				}
 			}
 			if clockJumped {
@@ -688,7 +706,9 @@ func (hb *heartbeater) run() {
 		interval, ids, due := hb.selectDue(sessions, renewed)
 		if all && len(renewed) > len(sessions) {
 			maps.DeleteFunc(renewed, func(id SessionID, _ time.Time) bool {
-				_, found := slices.BinarySearchFunc(sessions, id, func(h *hostedSession, id SessionID) int { return cmp.Compare(h.id, id) })
+				_, found := slices.BinarySearchFunc(sessions, id, func(h *hostedSession, id SessionID) int {
+					return cmp.Compare(h.id, id)
+				})
 				return !found
 			})
 		}
@@ -701,7 +721,8 @@ func (hb *heartbeater) run() {
 				for _, h := range due {
 					_, named := slices.BinarySearch(ids, h.id)
 					_, rejected := slices.BinarySearch(refused, h.id)
-					if named && !rejected || !named && h.scope.Load() == scopeMember { // A session that was upgraded meanwhile is the leader's to renew.
+					// A session that was upgraded meanwhile is the leader's to renew.
+					if named && !rejected || !named && h.scope.Load() == scopeMember {
 						h.renew(sent)
 					}
 				}
@@ -735,7 +756,9 @@ func (hb *heartbeater) run() {
 // now, with the shortest interval that any session needs. ids leaves out local
 // sessions: this member expires them, so the leader only has to confirm the
 // member.
-func (hb *heartbeater) selectDue(all []*hostedSession, renewed map[SessionID]time.Time) (interval time.Duration, ids []SessionID, due []*hostedSession) {
+func (hb *heartbeater) selectDue(
+	all []*hostedSession, renewed map[SessionID]time.Time,
+) (interval time.Duration, ids []SessionID, due []*hostedSession) {
 	interval = hb.interval
 	slices.SortFunc(all, func(a, b *hostedSession) int { return cmp.Compare(a.id, b.id) })
 	for _, h := range all {

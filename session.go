@@ -315,7 +315,9 @@ func (s *Session) Context() context.Context {
 // ContextWhile returns a context that ends when ctx does, when the lease ends, or as soon as this member learns that the znode
 // created at t is gone. In the last case its cause is ErrNoNode. Recipes build their locks and leaderships on it. It starts no goroutine. Call
 // cancel to free it. Errors: ErrNoNode if that znode is not there now, ErrNoAuth if the session may not read it.
-func (s *Session) ContextWhile(ctx context.Context, path string, t Token) (held context.Context, cancel context.CancelFunc, err error) {
+func (s *Session) ContextWhile(
+	ctx context.Context, path string, t Token,
+) (held context.Context, cancel context.CancelFunc, err error) {
 	if err := s.begin(ctx, "context while", path); err != nil {
 		return nil, nil, err
 	}

@@ -80,18 +80,18 @@ type Stats struct {
 	DataBytes                            int64 // of paths and data
 	KeptBytes                            int64 // of old versions for open Views
 	Reads, LinearReads, Writes, Failures int64
-	Scanned                              int64         // znodes that lists, walks and steps to a sibling went over; Reads has the calls
+	Scanned                              int64         // znodes that lists, walks and steps to a sibling went over
 	Frames, FramedWrites                 int64         // log entries this member made, and the writes they carried
-	Forwards, Redrives                   int64         // frames sent to another member, as the leader; frames sent more than once
+	Forwards, Redrives                   int64         // batches forwarded to the leader; batches sent more than once
 	WriteP50, WriteP99                   time.Duration // of this member's writes, from the call to the answer
-	CommitP50, CommitP99                 time.Duration // of frames that this member proposed as the leader, until it had applied them
-	ApplyP50, ApplyP99                   time.Duration // of frames, of whatever member, in the state machine
+	CommitP50, CommitP99                 time.Duration // of batches proposed as the leader, until applied here
+	ApplyP50, ApplyP99                   time.Duration // of batches, of whatever member, in the state machine
 	LogBytes                             int64
 
 	Commits       Summary[time.Duration] // as CommitP50
 	Applies       Summary[time.Duration] // as ApplyP50
-	Propagation   Summary[time.Duration] // from the leader's timestamp on an entry to its application here, by the two members' wall clocks
-	Proposals     Summary[int64]         // bytes of the frames that this member handed to raft as the leader
+	Propagation   Summary[time.Duration] // from the leader's timestamp until applied here, by the two wall clocks
+	Proposals     Summary[int64]         // bytes of the batches that this member handed to raft as the leader
 	LastProposal  int64                  // bytes of the newest of them; -1 before the first
 	LogWrites     Summary[time.Duration] // of log entries and votes, until they are on disk
 	Snapshots     Summary[time.Duration] // to write a snapshot
@@ -105,7 +105,7 @@ type Stats struct {
 	LeaderSince       time.Time              // since when this member leads; zero while it does not
 	LeaderLosses      int64                  // how often it had no leader to follow any more, Open included
 	Elections         Summary[time.Duration] // how long it then knew no leader
-	CatchUps          Summary[time.Duration] // as a follower, from there until it had applied the beginning of that leadership
+	CatchUps          Summary[time.Duration] // as a follower, from then until it applied that leader's first entry
 	Outages           Summary[time.Duration] // from the loss until it had
 	LeaderOutages     Summary[time.Duration] // of those, the ones that ended with this member as the leader
 	Expired           int64                  // sessions that this member let expire, as the leader
@@ -113,8 +113,8 @@ type Stats struct {
 	TTLReaped         int64                  // TTL znodes deleted because their time was over, as the leader
 	DigestMismatches  int64                  // 1 if the member stopped because its state differs from the leader's
 	Faults            int64                  // 1 if it stopped by itself, other than by its removal
-	Refusals          int64                  // streams between members that an end refused because of a certificate, or of none
-	Created, Deleted  Summary[int64]         // watchers notified of a creation, of a deletion; changes without a watcher do not count
+	Refusals          int64                  // streams between members rejected for a bad or missing certificate
+	Created, Deleted  Summary[int64]         // watchers notified of a creation, of a deletion, if there were any
 	Changed, Children Summary[int64]         // and of a change of data, of children
 
 	SizeBytes      int64 // of the tree, as Config.MaxDataBytes counts it
@@ -133,8 +133,10 @@ type counters struct {
 func (m *Member) Stats() Stats {
 	role, c := m.RoleInfo(), &m.stats
 	st := Stats{
-		Role: role.Role, Term: role.Term, Reads: c.reads.Load(), Scanned: c.scanned.Load(), LinearReads: c.Linear.Load(), Writes: c.Writes.Load(),
-		Failures: c.Failures.Load(), Frames: c.Frames.Load(), FramedWrites: c.Packed.Load(), Redrives: c.Redrives.Load(), Forwards: c.Forwards.Load(),
+		Role: role.Role, Term: role.Term, Reads: c.reads.Load(), Scanned: c.scanned.Load(),
+		LinearReads: c.Linear.Load(), Writes: c.Writes.Load(),
+		Failures: c.Failures.Load(), Frames: c.Frames.Load(), FramedWrites: c.Packed.Load(),
+		Redrives: c.Redrives.Load(), Forwards: c.Forwards.Load(),
 		LogBytes: m.store.LogBytes(), Refusals: m.ensemble.Refusals(), TTLCreated: m.fsm.ttls.Load(),
 	}
 	m.fsm.reading(func() {
@@ -153,7 +155,9 @@ func (m *Member) Stats() Stats {
 	n, overflows := m.watches.counts()
 	st.Watches, st.WatchOverflows = int64(n), overflows
 	c.summarize(&st)
-	for kind, to := range map[EventType]*Summary[int64]{EventCreated: &st.Created, EventDeleted: &st.Deleted, EventChanged: &st.Changed, EventChildren: &st.Children} {
+	for kind, to := range map[EventType]*Summary[int64]{
+		EventCreated: &st.Created, EventDeleted: &st.Deleted, EventChanged: &st.Changed, EventChildren: &st.Children,
+	} {
 		*to = Summary[int64](m.watches.notified[kind].Summary())
 	}
 	return st
@@ -225,18 +229,25 @@ func (c *counters) summarize(st *Stats) {
 	for _, s := range [...]struct {
 		to   *Summary[time.Duration]
 		from *measure.Recorder[time.Duration]
-	}{{&st.Commits, &c.Commit}, {&st.Applies, &c.Apply}, {&st.Propagation, &c.Propagation}, {&st.LogWrites, &c.Written}, {&st.Snapshots, &c.Snapshots}} {
+	}{
+		{&st.Commits, &c.Commit}, {&st.Applies, &c.Apply}, {&st.Propagation, &c.Propagation},
+		{&st.LogWrites, &c.Written}, {&st.Snapshots, &c.Snapshots},
+	} {
 		*s.to = Summary[time.Duration](s.from.Summary())
 	}
-	st.CommitP50, st.CommitP99, st.ApplyP50, st.ApplyP99 = st.Commits.P50, st.Commits.P99, st.Applies.P50, st.Applies.P99
+	st.CommitP50, st.CommitP99 = st.Commits.P50, st.Commits.P99
+	st.ApplyP50, st.ApplyP99 = st.Applies.P50, st.Applies.P99
 	st.Proposals, st.LastProposal = Summary[int64](c.Proposals.Summary()), c.Proposals.Last()
 	st.SnapshotsSent, st.Waiting = c.SnapshotsSent.Load(), c.Waiting.Load()
 	st.Loading, st.Loaded = time.Duration(c.Loading.Load()), c.Loaded.Load()
 	st.Expired, st.TTLReaped = c.Expired.Load(), c.Reaped.Load()
 	st.DigestMismatches, st.Faults = c.Mismatches.Load(), c.Faults.Load()
-	c.Elections.Read(func(since time.Time, losses int64, election, catchUp, outage, leading measure.Summary[time.Duration]) {
+	c.Elections.Read(func(
+		since time.Time, losses int64, election, catchUp, outage, leading measure.Summary[time.Duration],
+	) {
 		st.LeaderSince, st.LeaderLosses = since, losses
-		st.Elections, st.CatchUps, st.Outages, st.LeaderOutages = Summary[time.Duration](election), Summary[time.Duration](catchUp), Summary[time.Duration](outage), Summary[time.Duration](leading)
+		st.Elections, st.CatchUps = Summary[time.Duration](election), Summary[time.Duration](catchUp)
+		st.Outages, st.LeaderOutages = Summary[time.Duration](outage), Summary[time.Duration](leading)
 	})
 }
 
@@ -321,7 +332,9 @@ func (m *Member) Members(ctx context.Context) ([]MemberInfo, error) {
 	known, err := m.ensemble.Members(ctx)
 	list := make([]MemberInfo, 0, len(known))
 	for _, i := range known {
-		list = append(list, MemberInfo{Peer: Peer(i.Peer), Role: Role(i.Role), Applied: i.Applied, LastSeen: i.LastSeen, ClientAddr: i.Client})
+		list = append(list, MemberInfo{
+			Peer: Peer(i.Peer), Role: Role(i.Role), Applied: i.Applied, LastSeen: i.LastSeen, ClientAddr: i.Client,
+		})
 	}
 	return list, public(err)
 }

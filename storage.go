@@ -71,7 +71,10 @@ func openStore(cfg storeConfig) (_ *ensemble.Store, err error) {
 			return nil, err
 		}
 	}
-	s, err := raftstore.Open(raftstore.Config{Log: parts.Log, Stable: parts.Stable, Fail: cfg.Fail, Wrote: cfg.Wrote, Read: cfg.Read, Release: opened.release, Logger: cfg.Logger})
+	s, err := raftstore.Open(raftstore.Config{
+		Log: parts.Log, Stable: parts.Stable, Fail: cfg.Fail, Wrote: cfg.Wrote, Read: cfg.Read,
+		Release: opened.release, Logger: cfg.Logger,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +93,9 @@ func openStore(cfg storeConfig) (_ *ensemble.Store, err error) {
 	if r, ok := parts.Snapshots.(interface{ Room(bytes int64) error }); ok {
 		room = func(bytes int64) error { return raftstore.Protect(func() error { return r.Room(bytes) }) }
 	}
-	return &ensemble.Store{Store: s, Snapshots: snapshots, Room: room, ID: who.ID, StorageID: who.Storage, Incarnation: who.Incarnation}, nil
+	return &ensemble.Store{
+		Store: s, Snapshots: snapshots, Room: room, ID: who.ID, StorageID: who.Storage, Incarnation: who.Incarnation,
+	}, nil
 }
 
 // inMemory fills in what is missing.

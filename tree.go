@@ -240,7 +240,9 @@ func (s *Session) SequentialAfter(ctx context.Context, path, after string, opt .
 // is none. It takes O(log n) if the nearest one matches, copies nothing, and needs no list. match runs under the state's lock, so
 // it must only look at the name. If the session may not read the sibling, it gets only its path, which Children shows too.
 // Errors: ErrNoNode if path is gone, ErrNoAuth.
-func (s *Session) Preceding(ctx context.Context, path string, match func(name string) bool, opt ...ReadOption) (Znode, bool, error) {
+func (s *Session) Preceding(
+	ctx context.Context, path string, match func(name string) bool, opt ...ReadOption,
+) (Znode, bool, error) {
 	if match == nil {
 		return Znode{}, false, &Error{Op: "preceding", Path: path, Code: ErrBadArguments, Err: errNilFunction}
 	}

@@ -49,9 +49,11 @@ type Event struct {
 // WatchKind says which events a persistent watch receives.
 type WatchKind uint8
 
+// The kinds of watch. WatchSubtree also gets EventChildren where a snapshot has
+// hidden children that were created and deleted again.
 const (
 	WatchNode     WatchKind = iota // created, deleted, changed, children of the path
-	WatchSubtree                   // created, deleted, changed at the path and below; children where some came and went behind a snapshot
+	WatchSubtree                   // created, deleted, changed at the path and below
 	WatchChildSet                  // children of the path only
 )
 
@@ -229,7 +231,9 @@ func (t *watchTable) register(r *receiver, path string, child bool, mode watchMo
 	if r.ended || h.over {
 		return ErrSessionExpired
 	}
-	if key := (watchKey{path, child, mode}); r.watches[key] == nil && (r.one == nil || r.one.key() != key) && h.watching+state.Weight(path) > h.limits.watches {
+	key := watchKey{path, child, mode}
+	isNew := r.watches[key] == nil && (r.one == nil || r.one.key() != key)
+	if isNew && h.watching+state.Weight(path) > h.limits.watches {
 		return ErrThrottled
 	}
 	t.addLocked(r, path, child, mode)
@@ -333,7 +337,9 @@ func (t *watchTable) fireLocked(c state.Change, zxid Zxid) {
 // droppedAbove reports whether all subtree watches at path and above it drop
 // the rest of this batch.
 func (t *watchTable) droppedAbove(path string) bool {
-	return !slices.ContainsFunc(t.subtree.trail(path), func(n int) bool { return t.subtree.at[path[:n]].missed != t.batch })
+	return !slices.ContainsFunc(t.subtree.trail(path), func(n int) bool {
+		return t.subtree.at[path[:n]].missed != t.batch
+	})
 }
 
 // isUnwatched reports whether only subtree watches further up can match a
@@ -728,7 +734,8 @@ func (w *Watch) Close() { w.s.backend.unwatch(w.r) }
 // states, and never falls behind. Stat.Czxid is 0 if the znode does not exist. The loop ends with ctx or the session, and yields
 // their error.
 func (s *Session) WatchValue(ctx context.Context, path string) iter.Seq2[Znode, error] {
-	return subscribe(s, ctx, path, WatchNode, func(ev EventType) bool { return ev != EventChildren }, func(ctx context.Context) (Znode, edition, error) {
+	wanted := func(ev EventType) bool { return ev != EventChildren }
+	return subscribe(s, ctx, path, WatchNode, wanted, func(ctx context.Context) (Znode, edition, error) {
 		data, st, err := s.GetString(ctx, path)
 		if isCode(err, ErrNoNode) {
 			return Znode{Path: path}, edition{}, nil
@@ -740,7 +747,8 @@ func (s *Session) WatchValue(ctx context.Context, path string) iter.Seq2[Znode, 
 // WatchChildren yields the names of a znode's children in byte order, and yields them again after every change, as WatchValue
 // does. A missing znode has none.
 func (s *Session) WatchChildren(ctx context.Context, path string) iter.Seq2[[]string, error] {
-	return subscribe(s, ctx, path, WatchNode, func(ev EventType) bool { return ev != EventChanged }, func(ctx context.Context) ([]string, edition, error) {
+	wanted := func(ev EventType) bool { return ev != EventChanged }
+	return subscribe(s, ctx, path, WatchNode, wanted, func(ctx context.Context) ([]string, edition, error) {
 		names, st, err := s.Children(ctx, path)
 		if isCode(err, ErrNoNode) {
 			return nil, edition{}, nil
@@ -757,7 +765,10 @@ type edition struct {
 
 // subscribe turns events into states: it reads after having registered, and again after each event, once for all
 // events that have piled up. No state is yielded twice.
-func subscribe[T any](s *Session, ctx context.Context, path string, kind WatchKind, wanted func(EventType) bool, read func(context.Context) (T, edition, error)) iter.Seq2[T, error] {
+func subscribe[T any](
+	s *Session, ctx context.Context, path string, kind WatchKind, wanted func(EventType) bool,
+	read func(context.Context) (T, edition, error),
+) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var zero T
 		w, err := s.Watch(ctx, path, kind)

@@ -231,17 +231,21 @@ func (s *Session) prepare(ctx context.Context, op, path string, ops []Op, paths 
 			}
 		}
 		if len(o.Data) > s.limits.valueSize {
-			return txn{}, tooLarge(op, path, "value of %d bytes, at most %d are allowed (Config.MaxValueSize)", len(o.Data), s.limits.valueSize)
+			return txn{}, tooLarge(op, path, "value of %d bytes, at most %d are allowed (Config.MaxValueSize)",
+				len(o.Data), s.limits.valueSize)
 		}
 		if o.ACL != nil {
 			count, size := state.MeasureACL(o.ACL, s.identities())
 			if count > state.MaxACL || size > state.MaxACLBytes {
-				return txn{}, tooLarge(op, path, "ACL of %d entries, whose schemes and ids have %d bytes, at most 1024 of 65536 are allowed", count, size)
+				return txn{}, tooLarge(op, path,
+					"ACL of %d entries, whose schemes and ids have %d bytes, at most 1024 of 65536 are allowed",
+					count, size)
 			}
 			// auth expands, so the request's size does not bound what its lists take.
 			lists += int64(max(size, count*(state.MaxACLBytes/state.MaxACL)))
 			if limit := max(s.limits.txnOps, 1024); lists > int64(limit)*state.MaxACLBytes {
-				return txn{}, tooLarge(op, "", "ACLs as long as %d of the longest, at most %d are allowed", int(lists/state.MaxACLBytes)+1, limit)
+				return txn{}, tooLarge(op, "", "ACLs as long as %d of the longest, at most %d are allowed",
+					int(lists/state.MaxACLBytes)+1, limit)
 			}
 		}
 		_, listed := state.MeasureACL(o.ACL, nil)
@@ -299,7 +303,8 @@ func (s *Session) results(op string, ops []Op, out state.Outcome, why bool) ([]R
 	for i := range out.Steps {
 		r := &out.Steps[i]
 		results[i].Path = s.local(r.Path)
-		if r.Stat.Czxid != 0 || r.Stat.Pzxid != 0 || ops[i].step().Kind == state.Set || ops[i].step().Kind == state.SetACL {
+		if kind := ops[i].step().Kind; r.Stat.Czxid != 0 || r.Stat.Pzxid != 0 ||
+			kind == state.Set || kind == state.SetACL {
 			results[i].Stat = publicStat(r.Stat)
 		}
 	}
@@ -331,13 +336,13 @@ type SessionID = state.SessionID
 //	func (CreateMode) String() string // such as "ephemeral|sequential"
 type CreateMode = state.CreateMode
 
-// Modes can be combined: Ephemeral|Sequential|Parents. Container combines with Parents alone.
+// Modes can be combined: Ephemeral|Sequential|Parents. Container combines with Parents alone. The parents that Parents creates are deleted like containers, until they are written to.
 const (
 	Persistent CreateMode = 0
 	Ephemeral  CreateMode = 1 << (iota - 1) // goes with its session
 	Sequential                              // a number from the parent is appended to the name
 	Container                               // goes once it has lost its last child
-	Parents                                 // missing parents are created in the same transaction; they go like containers until they are written to
+	Parents                                 // creates missing parents in the same transaction
 )
 
 // AnyVersion, given as a version, matches every version.

@@ -67,7 +67,8 @@ func Open(ctx context.Context, cfg Config) (*Member, error) {
 func (m *Member) open(ctx context.Context) (err error) {
 	e, began := m.ensemble, time.Now()
 	if m.store, err = openStore(storeConfig{
-		ID: m.cfg.ID, Dir: m.cfg.Dir, Storage: m.cfg.Storage, Discovers: m.cfg.Discover != nil, Logger: m.log, Fail: e.StoreFailed, Wrote: e.Wrote, Read: e.Recall,
+		ID: m.cfg.ID, Dir: m.cfg.Dir, Storage: m.cfg.Storage, Discovers: m.cfg.Discover != nil, Logger: m.log,
+		Fail: e.StoreFailed, Wrote: e.Wrote, Read: e.Recall,
 	}); err != nil {
 		return err
 	}
@@ -81,7 +82,8 @@ func (m *Member) open(ctx context.Context) (err error) {
 	m.fsm = newFSM(m.watches)
 	m.sessions = newSessionManager(&m.cfg, m.log, m.audit, &m.stats, e, m.fsm)
 	m.fsm.events = fsmEvents{
-		expired: m.sessions.reportEnded, slow: report.warnSlowApply, overSoft: report.warnSoftQuota, restored: e.Restored,
+		expired: m.sessions.reportEnded, slow: report.warnSlowApply, overSoft: report.warnSoftQuota,
+		restored: e.Restored,
 	}
 	m.fsm.audits = m.cfg.Audit != nil
 	if m.cfg.Transport == nil && m.cfg.Addr != "" {
@@ -94,7 +96,8 @@ func (m *Member) open(ctx context.Context) (err error) {
 	if m.cfg.Transport != nil {
 		m.cfg.warnIfExposed(m.log)
 		if m.cfg.Advertise = advertised(&m.cfg, hostaddr.Find); m.cfg.Advertise != m.cfg.Transport.Addr() {
-			m.log.Info("other members are told to reach this one elsewhere than it listens", "at", m.cfg.Advertise, "listens", m.cfg.Transport.Addr())
+			m.log.Info("other members are told to reach this one elsewhere than it listens",
+				"at", m.cfg.Advertise, "listens", m.cfg.Transport.Addr())
 		}
 	}
 	return public(e.Start(ctx, m.ensembleConfig(), m.store, m.fsm, m.sessions.heartbeater.run))
@@ -105,10 +108,13 @@ func (m *Member) open(ctx context.Context) (err error) {
 func (m *Member) ensembleConfig() ensemble.Config {
 	c := &m.cfg
 	a := ensemble.Config{
-		ID: c.ID, Dir: c.Dir, Advertise: c.Advertise, Join: c.Join, NonVoter: c.NonVoter, Voters: c.Voters, Zone: c.Zone, Resolve: c.Resolve,
-		Heartbeat: c.Heartbeat, Election: c.Election, MaxQueuedWrites: c.MaxQueuedWrites, MaxQueuedBytes: c.MaxQueuedBytes, SnapshotBytes: c.SnapshotBytes,
-		ReapInterval: c.ReapInterval, EnforceQuota: c.EnforceQuota, RefuseTTL: c.RefuseTTL, DisableCommitNotice: c.DisableCommitNotice,
-		Now: c.Now, Margin: c.marginOf, Log: m.log, MaxDataBytes: c.MaxDataBytes,
+		ID: c.ID, Dir: c.Dir, Advertise: c.Advertise, Join: c.Join, Resolve: c.Resolve,
+		NonVoter: c.NonVoter, Voters: c.Voters, Zone: c.Zone,
+		Heartbeat: c.Heartbeat, Election: c.Election, DisableCommitNotice: c.DisableCommitNotice,
+		MaxQueuedWrites: c.MaxQueuedWrites, MaxQueuedBytes: c.MaxQueuedBytes,
+		SnapshotBytes: c.SnapshotBytes, MaxDataBytes: c.MaxDataBytes,
+		ReapInterval: c.ReapInterval, EnforceQuota: c.EnforceQuota, RefuseTTL: c.RefuseTTL,
+		Now: c.Now, Margin: c.marginOf, Log: m.log,
 	}
 	if c.Transport != nil { // a nil Transport is no nil raftnet.Transport
 		a.Transport = c.Transport
@@ -120,7 +126,9 @@ func (m *Member) ensembleConfig() ensemble.Config {
 		a.Peers = append(a.Peers, ensemble.Peer(p))
 	}
 	h := &c.Hooks
-	a.Hooks = ensemble.Hooks{Stop: func() { go m.shutdown() }, Led: m.sessions.heartbeater.renewAll, Swept: m.audit.recordSweep}
+	a.Hooks = ensemble.Hooks{
+		Stop: func() { go m.shutdown() }, Led: m.sessions.heartbeater.renewAll, Swept: m.audit.recordSweep,
+	}
 	if h.RoleChanged != nil {
 		a.Hooks.RoleChanged = func(i ensemble.RoleInfo) { h.RoleChanged(publicRole(i)) }
 	}
@@ -309,7 +317,8 @@ func (m *Member) Compact(ctx context.Context) error {
 // would cost quorum. A member that was removed needs an empty directory to come back. Errors: ErrNotMember,
 // ErrReconfigInProgress, ErrNoQuorumForConfig, ErrWiped, ErrClusterMismatch if it has a log of its own, ErrUnavailable.
 func (m *Member) AddMember(ctx context.Context, p Peer) error {
-	err := m.checkAdminCall(ctx, "add member", p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != "", "a member has an ID, of at most 128 bytes, and an Addr")
+	valid := p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != ""
+	err := m.checkAdminCall(ctx, "add member", valid, "a member has an ID, of at most 128 bytes, and an Addr")
 	if err == nil {
 		err = public(m.ensemble.AddMember(ctx, "add member", ensemble.Peer(p)))
 	}
@@ -319,7 +328,9 @@ func (m *Member) AddMember(ctx context.Context, p Peer) error {
 
 // ExpectMember is AddMember for an observer that does not run yet. It takes part as soon as it comes. It costs no quorum, but the leader cannot check p.Addr. Errors: those of AddMember, and ErrUnimplemented from a leader of an earlier release.
 func (m *Member) ExpectMember(ctx context.Context, p Peer) error {
-	err := m.checkAdminCall(ctx, "expect member", p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != "" && !p.Voter, "an observer has an ID, of at most 128 bytes, an Addr, and no vote")
+	valid := p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != "" && !p.Voter
+	err := m.checkAdminCall(ctx, "expect member", valid,
+		"an observer has an ID, of at most 128 bytes, an Addr, and no vote")
 	if err == nil {
 		err = public(m.ensemble.ExpectMember(ctx, "expect member", ensemble.Peer(p)))
 	}

@@ -88,7 +88,8 @@ func resolveName(ctx context.Context, name string, routed func(netip.Addr) bool)
 	// An instance that has both families must count once, so only one is used.
 	ips, _ := net.DefaultResolver.LookupNetIP(ctx, "ip4", host)
 	if !slices.ContainsFunc(ips, routed) {
-		if six, _ := net.DefaultResolver.LookupNetIP(ctx, "ip6", host); len(ips) == 0 || slices.ContainsFunc(six, routed) {
+		six, _ := net.DefaultResolver.LookupNetIP(ctx, "ip6", host)
+		if len(ips) == 0 || slices.ContainsFunc(six, routed) {
 			ips = six
 		}
 	}

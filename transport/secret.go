@@ -62,7 +62,8 @@ func (secret Secret) Config(id string) (*tls.Config, error) {
 	}
 	leaf, err := all[0].sign(&x509.Certificate{
 		Subject: pkix.Name{CommonName: "zk member"}, URIs: []*url.URL{{Scheme: "zk", Path: "/" + id}},
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+		KeyUsage:    x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}, public)
 	if err != nil {
 		return nil, err
@@ -138,7 +139,8 @@ func (secret Secret) Check() error {
 	if problem == "" {
 		return nil
 	}
-	return fmt.Errorf("%w: the secret is %s and could be guessed: make one with zkctl secret, or openssl rand -hex 32", ErrConfig, problem)
+	return fmt.Errorf("%w: the secret is %s and could be guessed: make one with zkctl secret, or openssl rand -hex 32",
+		ErrConfig, problem)
 }
 
 func findWeakness(s string) string {

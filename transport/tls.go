@@ -122,9 +122,12 @@ func splitConfig(cfg *tls.Config) (server, client *tls.Config, err error) {
 	case roots == nil:
 		return nil, nil, fmt.Errorf("%w has neither RootCAs nor ClientCAs", ErrConfig)
 	case len(cfg.Certificates) == 0 && cfg.GetCertificate == nil:
-		return nil, nil, fmt.Errorf("%w has no certificate for accepted streams: set Certificates or GetCertificate", ErrConfig)
+		return nil, nil, fmt.Errorf("%w has no certificate for accepted streams: set Certificates or GetCertificate",
+			ErrConfig)
 	case len(cfg.Certificates) == 0 && cfg.GetClientCertificate == nil:
-		return nil, nil, fmt.Errorf("%w has no certificate for dialled streams: set Certificates or GetClientCertificate", ErrConfig)
+		return nil, nil, fmt.Errorf(
+			"%w has no certificate for dialled streams: set Certificates or GetClientCertificate", ErrConfig,
+		)
 	case cfg.MaxVersion != 0 && cfg.MaxVersion < tls.VersionTLS13:
 		return nil, nil, fmt.Errorf("%w does not allow TLS 1.3: leave MaxVersion alone", ErrConfig)
 	}

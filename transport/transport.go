@@ -40,11 +40,12 @@ var defaultLimits = limits{accepted: maxAccepted, handshakes: maxHandshakes, han
 // Transport carries streams over a listener and a dial function. TCP, TLS and Wrap make one. It implements zk.Transport, and its
 // methods are safe for concurrent use.
 type Transport struct {
-	limits           limits
-	listener         net.Listener
-	dial             func(ctx context.Context, addr string) (net.Conn, error)
-	roles            atomic.Pointer[roles]                                               // nil without TLS
-	renewal          *renewal                                                            // nil where the configuration stays
+	limits   limits
+	listener net.Listener
+	dial     func(ctx context.Context, addr string) (net.Conn, error)
+	roles    atomic.Pointer[roles] // nil without TLS
+	renewal  *renewal              // nil without TLSFunc
+
 	handshakeDialled func(ctx context.Context, s *stream, addr string) (net.Conn, error) // nil without TLS
 
 	life  context.Context // ends with Close
@@ -109,7 +110,9 @@ func listen(addr string) (net.Listener, error) {
 
 // listenWith listens on loopback if addr has no host: on that of IPv6 if the
 // host has no IPv4 at all.
-func listenWith(open func(ctx context.Context, network, addr string) (net.Listener, error), addr string) (net.Listener, error) {
+func listenWith(
+	open func(ctx context.Context, network, addr string) (net.Listener, error), addr string,
+) (net.Listener, error) {
 	ctx := context.Background()
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil || host != "" {

@@ -289,12 +289,15 @@ func (s *mountSnapshots) Prune() error {
 	})
 }
 
-func (s *mountSnapshots) Create(v raft.SnapshotVersion, index, term uint64, conf raft.Configuration, at uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+func (s *mountSnapshots) Create(
+	v raft.SnapshotVersion, index, term uint64, conf raft.Configuration, at uint64, _ raft.Transport,
+) (raft.SnapshotSink, error) {
 	k := &sink{mount: s.mount}
 	err := s.mount.do(func(c *content) error {
 		c.made++
 		k.meta = raft.SnapshotMeta{
-			Version: v, ID: fmt.Sprintf("%d-%d-%d", term, index, c.made), Index: index, Term: term, Configuration: conf, ConfigurationIndex: at,
+			Version: v, ID: fmt.Sprintf("%d-%d-%d", term, index, c.made), Index: index, Term: term,
+			Configuration: conf, ConfigurationIndex: at,
 		}
 		return nil
 	})
@@ -359,7 +362,8 @@ func (s *sink) Close() error {
 		s.meta.Size = int64(len(s.data))
 		c.partialBytes -= s.meta.Size
 		c.snaps = append([]snapshot{{s.meta, s.data}}, c.snaps...)
-		slices.SortStableFunc(c.snaps, func(a, b snapshot) int { // one that was begun long ago may end behind a newer one
+		// An older snapshot may be completed after a newer one.
+		slices.SortStableFunc(c.snaps, func(a, b snapshot) int {
 			return cmp.Or(cmp.Compare(b.meta.Term, a.meta.Term), cmp.Compare(b.meta.Index, a.meta.Index))
 		})
 		c.snaps = c.snaps[:min(2, len(c.snaps))]

@@ -70,7 +70,8 @@ func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		if err := ctx.Err(); err != nil {
 			return nil, &net.OpError{Op: "dial", Net: network, Source: address(h.name), Addr: address(addr), Err: err}
 		}
-		if healed := n.heals != heals; (!lost || healed) && !n.stalledLocked(h.name, addr) && !n.stalledLocked(addr, h.name) {
+		healed := n.heals != heals
+		if (!lost || healed) && !n.stalledLocked(h.name, addr) && !n.stalledLocked(addr, h.name) {
 			break
 		}
 		changed := n.changed.wait()
@@ -85,7 +86,9 @@ func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if s := h.connectLocked(newFlow(l, rng), addr); s != nil {
 		return s, nil
 	}
-	return nil, &net.OpError{Op: "dial", Net: network, Source: address(h.name), Addr: address(addr), Err: syscall.ECONNREFUSED}
+	return nil, &net.OpError{
+		Op: "dial", Net: network, Source: address(h.name), Addr: address(addr), Err: syscall.ECONNREFUSED,
+	}
 }
 
 // connectLocked makes a stream whose way there is out, or nil if it is refused.

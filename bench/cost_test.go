@@ -85,7 +85,7 @@ func TestCost(t *testing.T) {
 // zkCost is what one use costs an ensemble of zk.
 func zkCost(t *testing.T, what string) cost {
 	t.Helper()
-	ms := openZK(t)
+	ms := openZK(t, members)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	session := func(i int) *zk.Session {

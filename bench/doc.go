@@ -1,12 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package bench measures the recipes of zk beside those of others in the same run: Curator's and kazoo's on a real
-// ZooKeeper, and those of etcd's client on etcd. It is a module of its own, so that nobody who uses zk depends on etcd.
+// Package bench measures zk with fsync on. In the same run it measures what zk
+// is built on (raft with an empty state machine, and the disk) and what it
+// replaces (ZooKeeper with Curator and kazoo, and etcd). Absolute figures do not
+// carry over to another machine; the ratios within one run do.
 //
+//	cd bench && go test -run '^$' -bench 'Writes|Raft' -benchtime 2s
 //	cd bench && go test -run '^$' -bench Rivals -benchtime 1x
-//	cd bench && go test -run '^$' -bench Counter -benchtime 300x
 //	cd bench && go test -run Cost -v
 //
-// All servers run on this machine, three of each with fsync on where it says so. Rivals has each in a process of its own; elsewhere zk's and
-// etcd's are in that of the benchmark. What is not installed is skipped.
+// All servers run on this machine, and a system that is not installed is
+// skipped. The package is a module of its own, so that users of zk do not depend
+// on etcd.
 package bench

@@ -41,14 +41,19 @@ type member struct {
 	queues sync.Map // by path: consumers in one process share one
 }
 
-func (s setup) openZK() (place, error) {
+// config is the configuration of zk's member.
+func (s setup) config() zk.Config {
 	cfg := zk.Config{ID: fmt.Sprint("m", s.N), Dir: s.Dir, Addr: s.Peers[s.N]}
 	for i, addr := range s.Peers {
 		cfg.Peers = append(cfg.Peers, zk.Peer{ID: fmt.Sprint("m", i), Addr: addr, Voter: true})
 	}
+	return cfg
+}
+
+func (s setup) openZK() (place, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	m, err := zk.Open(ctx, cfg)
+	m, err := zk.Open(ctx, s.config())
 	if err != nil {
 		return nil, err
 	}
@@ -143,12 +148,12 @@ func (silent) Printf(string, ...any) {}
 // client is a session over the port.
 type client struct{ c *gozk.Conn }
 
-var open = gozk.WorldACL(gozk.PermAll)
+var openACL = gozk.WorldACL(gozk.PermAll)
 
 func (s *client) close() { s.c.Close() }
 
 func (s *client) create(path string) error {
-	_, err := s.c.Create(path, nil, 0, open)
+	_, err := s.c.Create(path, nil, 0, openACL)
 	return err
 }
 
@@ -158,7 +163,7 @@ func (s *client) set(path string, value []byte) error {
 }
 
 func (s *client) lock(path string) func() error {
-	l := gozk.NewLock(s.c, path, open)
+	l := gozk.NewLock(s.c, path, openACL)
 	return func() error {
 		if err := l.Lock(); err != nil {
 			return err
@@ -169,10 +174,10 @@ func (s *client) lock(path string) func() error {
 
 // queue is the recipe of ZooKeeper's documentation: who deletes the first znode has the item.
 func (s *client) queue(path string) (put, take func() error) {
-	s.c.Create(path, nil, 0, open) // another caller may have been first
+	s.c.Create(path, nil, 0, openACL) // another caller may have been first
 	var seen []string
 	put = func() error {
-		_, err := s.c.Create(path+"/qn-", []byte("item"), gozk.FlagSequence, open)
+		_, err := s.c.Create(path+"/qn-", []byte("item"), gozk.FlagSequence, openACL)
 		return err
 	}
 	return put, func() error {

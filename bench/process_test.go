@@ -7,18 +7,18 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"os"
-	"os/exec"
-	"path/filepath"
-	"sync"
+	"runtime"
+	"runtime/debug"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/zk/zk/internal/testproc"
 )
 
-// processEnv makes the test binary a process with callers in it; it holds the setup.
-const processEnv = "ZK_BENCH_PROCESS"
+var jobsCommand = testproc.Role("jobs", serveJobs)
 
 // setup is what a process is told before it starts: which member it is, if it is one.
 type setup struct {
@@ -31,7 +31,7 @@ type setup struct {
 
 // job is what the callers in one process are to do for a while.
 type job struct {
-	Op      string // see callers
+	Op      string // see callers; "memory" only asks for the bytes in use
 	Callers int
 	Path    string // nobody has used it before
 	Addr    string // whom clients ask
@@ -56,37 +56,43 @@ type session interface {
 
 // serveJobs is the life of a process. It says "ready" when it can take jobs, and again when the callers of one have their sessions. At the next
 // line they begin, and then it prints how often they have done it.
-func serveJobs(text string, in io.Reader, out io.Writer) error {
-	var s setup
-	if err := json.Unmarshal([]byte(text), &s); err != nil {
-		return err
-	}
+func serveJobs(s setup) error {
 	p, err := s.open()
 	if err != nil {
 		return err
 	}
 	defer p.close()
-	fmt.Fprintln(out, "ready")
-	for lines := bufio.NewScanner(in); lines.Scan(); {
+	fmt.Println("ready")
+	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		var j job
 		if err := json.Unmarshal(lines.Bytes(), &j); err != nil {
 			return err
 		}
-		if err := j.serve(p, lines, out); err != nil {
+		if j.Op == "memory" {
+			fmt.Println(memoryInUse())
+		} else if err := j.serve(p, lines); err != nil {
 			return fmt.Errorf("%s: %w", j.Op, err)
 		}
 	}
 	return nil
 }
 
-func (j job) serve(p place, lines *bufio.Scanner, out io.Writer) error {
+// memoryInUse returns the bytes of heap and stacks after a garbage collection.
+func memoryInUse() uint64 {
+	var mem runtime.MemStats
+	debug.FreeOSMemory()
+	runtime.ReadMemStats(&mem)
+	return mem.HeapInuse + mem.StackInuse
+}
+
+func (j job) serve(p place, lines *bufio.Scanner) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	callers, sessions, err := j.callers(ctx, p)
 	if err != nil {
 		return err
 	}
-	fmt.Fprintln(out, "ready")
+	fmt.Println("ready")
 	lines.Scan()
 	n, err := j.run(callers, func() {
 		cancel()
@@ -95,7 +101,7 @@ func (j job) serve(p place, lines *bufio.Scanner, out io.Writer) error {
 		}
 	})
 	if err == nil {
-		fmt.Fprintln(out, n)
+		fmt.Println(n)
 	}
 	return err
 }
@@ -145,89 +151,98 @@ func (j job) callers(ctx context.Context, p place) (do []func() error, sessions 
 }
 
 // run has all callers at work, and counts once they have been for a fifth of the time. end lets those go that still wait then.
-func (j job) run(callers []func() error, end func()) (n int64, failed error) {
+func (j job) run(callers []func() error, end func()) (n int64, _ error) {
 	var done atomic.Int64
 	var over atomic.Bool
-	errs := make(chan error, len(callers))
-	var all sync.WaitGroup
-	for _, do := range callers {
-		all.Go(func() {
-			for !over.Load() {
-				if err := do(); err == nil {
-					done.Add(1)
-				} else if !over.Load() {
-					errs <- err
-					return
-				}
+	result := make(chan error)
+	go func() {
+		result <- repeat(len(callers), func(int) bool { return !over.Load() }, func(c, _ int) error {
+			if err := callers[c](); err != nil && !over.Load() {
+				return err
 			}
+			done.Add(1)
+			return nil
 		})
-	}
+	}()
 	time.Sleep(j.For / 5)
 	before := done.Load()
 	time.Sleep(j.For)
 	n = done.Load() - before
 	over.Store(true)
 	end()
-	all.Wait()
-	select {
-	case failed = <-errs:
-	default:
-	}
-	return n, failed
+	return n, <-result
 }
 
-// process is one that was started.
-type process struct {
-	in  io.WriteCloser
-	out *bufio.Scanner
-}
-
-// start starts a process, which ends with the benchmark.
-func (s setup) start(tb testing.TB) *process {
+// newSetups describes the n members of a new ensemble.
+func newSetups(tb testing.TB, system string, n int) (all []setup) {
 	tb.Helper()
-	text, err := json.Marshal(s)
-	if err != nil {
-		tb.Fatal(err)
+	var peers, clients []string
+	for range n {
+		peers, clients = append(peers, testproc.FreeAddr(tb)), append(clients, testproc.FreeAddr(tb))
 	}
-	cmd := exec.Command(os.Args[0])
-	cmd.Env, cmd.Stderr = append(os.Environ(), processEnv+"="+string(text), "ETCD_CLIENT_DEBUG=fatal"), os.Stderr // etcd's client warns of each call that ends with the job
-	in, err := cmd.StdinPipe()
-	if err != nil {
-		tb.Fatal(err)
+	for i := range n {
+		all = append(all, setup{system, i, tb.TempDir(), peers, clients})
 	}
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		tb.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		tb.Fatal(err)
-	}
-	tb.Cleanup(func() {
-		in.Close()
-		if err := cmd.Wait(); err != nil {
-			tb.Error(err)
-		}
-	})
-	return &process{in, bufio.NewScanner(out)}
+	return all
 }
 
-// startAll starts three processes of a system.
-func startAll(tb testing.TB, system string) (all []*process, clients []string) {
+// process is a started process that serves jobs.
+type process struct{ *testproc.Process }
+
+// startAll starts n processes of a system, which end with the benchmark. It
+// returns them with the addresses for their clients.
+func startAll(tb testing.TB, system string, n int) (all []process, clients []string) {
 	tb.Helper()
-	dir, peers := tb.TempDir(), freeAddrs(tb)
-	clients = freeAddrs(tb)
-	for i := range members {
-		all = append(all, setup{system, i, filepath.Join(dir, fmt.Sprint(i)), peers, clients}.start(tb))
+	setups := newSetups(tb, system, n)
+	for _, s := range setups {
+		cmd := jobsCommand(s)
+		// etcd's client warns of each call that ends with the job.
+		cmd.Env = append(cmd.Env, "ETCD_CLIENT_DEBUG=fatal")
+		p := testproc.Start(tb, cmd)
+		tb.Cleanup(func() { stop(tb, p) })
+		all = append(all, process{p})
 	}
 	for _, p := range all {
-		p.ready(tb)
+		awaitReady(tb, p.Process)
 	}
-	return all, clients
+	return all, setups[0].Clients
 }
 
-func (p *process) ready(tb testing.TB) {
+func (p process) send(tb testing.TB, j job) {
 	tb.Helper()
-	if !p.out.Scan() || p.out.Text() != "ready" {
-		tb.Fatalf("a process says %q", p.out.Text())
+	if err := json.NewEncoder(p.Stdin).Encode(j); err != nil {
+		tb.Fatal(err)
+	}
+}
+
+// result waits for the number with which the process ends a job.
+func (p process) result(tb testing.TB) float64 {
+	tb.Helper()
+	n, err := strconv.ParseFloat(p.Line(tb), 64)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return n
+}
+
+func (p process) memory(tb testing.TB) float64 {
+	tb.Helper()
+	p.send(tb, job{Op: "memory"})
+	return p.result(tb)
+}
+
+func awaitReady(tb testing.TB, p *testproc.Process) {
+	tb.Helper()
+	if line := p.Line(tb); line != "ready" {
+		tb.Fatalf("a process says %q", line)
+	}
+}
+
+// stop ends the input of a process, which must then exit without an error.
+func stop(tb testing.TB, p *testproc.Process) {
+	tb.Helper()
+	p.Stdin.Close()
+	if p.Wait(tb) != 0 {
+		tb.Error(p)
 	}
 }

@@ -54,7 +54,7 @@ func TestPrograms(t *testing.T) {
 	})
 	t.Run("Curator", func(t *testing.T) {
 		command := curator(t, "Programs")
-		if got := run(t, command, hosts(openZooKeeper(t, 1))); got != "ok" {
+		if got := run(t, command, openZooKeeper(t, 1)[0].Addr); got != "ok" {
 			t.Error(got)
 		}
 	})

@@ -3,7 +3,6 @@
 package bench
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,7 +16,7 @@ import (
 // rival is a system, with the processes that have its callers.
 type rival struct {
 	name  string
-	all   []*process
+	all   []process
 	addrs []string // whom the callers of each process ask, if they are clients
 }
 
@@ -29,48 +28,36 @@ func (r *rival) rate(tb testing.TB, op string, callers, turn int, while time.Dur
 	tb.Helper()
 	path := fmt.Sprint("/", op, jobs.Add(1))
 	for i, p := range r.all {
-		j := job{Op: op, Callers: (callers + (i+turn)%members) / members, Path: path, Addr: r.addrs[i], For: while}
-		line, err := json.Marshal(j)
-		if err != nil {
-			tb.Fatal(err)
-		}
-		fmt.Fprintf(p.in, "%s\n", line)
+		p.send(tb, job{Op: op, Callers: (callers + (i+turn)%members) / members, Path: path, Addr: r.addrs[i], For: while})
 	}
 	for _, p := range r.all {
-		p.ready(tb)
+		awaitReady(tb, p.Process)
 	}
 	for _, p := range r.all {
-		fmt.Fprintln(p.in)
+		fmt.Fprintln(p.Stdin)
 	}
-	sum := 0
+	sum := 0.0
 	for _, p := range r.all {
-		n := 0
-		if !p.out.Scan() {
-			tb.Fatalf("%s: %s ends a process", r.name, op)
-		}
-		if _, err := fmt.Sscan(p.out.Text(), &n); err != nil {
-			tb.Fatalf("%s: %s: %v", r.name, op, err)
-		}
-		sum += n
+		sum += p.result(tb)
 	}
-	return float64(sum) / while.Seconds()
+	return sum / while.Seconds()
 }
 
 // startRivals starts zk, alone or beside those that are installed.
 func startRivals(tb testing.TB, alone bool) []*rival {
 	tb.Helper()
-	zk, ports := startAll(tb, "zk")
-	clients, _ := startAll(tb, "")
+	zk, ports := startAll(tb, "zk", members)
+	clients, _ := startAll(tb, "", members)
 	rivals := []*rival{{"zk", zk, ports}, {"zk's port", clients, ports}}
 	if alone {
 		return rivals
 	}
 	if err := zookeeper.Installed(); err == nil {
-		rivals = append(rivals, &rival{"ZooKeeper", clients, strings.Split(hosts(openZooKeeper(tb, 3)), ",")})
+		rivals = append(rivals, &rival{"ZooKeeper", clients, clientAddrs(openZooKeeper(tb, members))})
 	} else {
 		tb.Log("SKIPPED: ", err)
 	}
-	servers, addrs := startAll(tb, "etcd")
+	servers, addrs := startAll(tb, "etcd", members)
 	return append(rivals, &rival{"etcd", servers, addrs})
 }
 

@@ -8,8 +8,8 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,10 +18,15 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/discover"
+	"github.com/zk/zk/internal/testproc"
 	"github.com/zk/zk/transport"
 )
 
-const instanceEnv = "ZK_BENCH_INSTANCE"
+// instanceDirs are where the instances register, and the data directory of one
+// of them if it has a disk.
+type instanceDirs struct{ Registry, Data string }
+
+var instanceCommand = testproc.Role("instance", runInstance)
 
 // registry shows where the instances of a service are: each has a file in this directory that is named after its port.
 func registry(dir string) discover.Func {
@@ -34,10 +39,13 @@ func registry(dir string) discover.Func {
 	}
 }
 
-// instance is one of a service, all of which have the same configuration. what is where they register, and its own directory if it has a disk. It
-// prints its address, and when its first write was answered. When its input ends it hands over and stops.
-func instance(what string) error {
-	at, dir, _ := strings.Cut(what, "\n")
+// runInstance is one instance of a service. It prints its address, when it
+// began, and when its first write was acknowledged. It shuts down gracefully
+// when its input ends.
+func runInstance(dirs instanceDirs) error {
+	// The clock starts here, because this binary first initializes etcd's packages.
+	began := time.Now()
+	at, dir := dirs.Registry, dirs.Data
 	tr, err := transport.TCP("127.0.0.1:0")
 	if err != nil {
 		return err
@@ -63,11 +71,11 @@ func instance(what string) error {
 	if _, err := s.Create(ctx, "/first-", nil, zk.Sequential); err != nil {
 		return err
 	}
-	fmt.Println(tr.Addr(), time.Now().UnixNano())
+	fmt.Println(tr.Addr(), began.UnixNano(), time.Now().UnixNano())
 	<-ctx.Done()
-	farewell, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	grace, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	return m.Shutdown(farewell)
+	return m.Shutdown(grace)
 }
 
 // service has its instances in processes of their own.
@@ -79,63 +87,48 @@ type service struct {
 }
 
 type started struct {
-	cmd  *exec.Cmd
-	in   io.Closer
-	out  io.Reader
-	addr string
+	*testproc.Process
+	addr           string
+	began, written int64 // Unix nanoseconds
 }
 
 // newService starts instances at the same time, and returns when all have written. first is how long it took until one of them had.
 func newService(b *testing.B, instances int, disk bool) (s *service, first time.Duration) {
 	b.Helper()
 	s = &service{b: b, at: b.TempDir(), disk: disk}
-	began := time.Now()
 	for range instances {
 		s.start()
 	}
-	first = time.Hour
+	var began, written []int64
 	for _, p := range s.all {
-		first = min(first, s.written(p).Sub(began))
+		s.awaitWrite(p)
+		began, written = append(began, p.began), append(written, p.written)
 	}
-	return s, first
+	return s, time.Duration(slices.Min(written) - slices.Min(began))
 }
 
 func (s *service) start() *started {
 	s.b.Helper()
-	p := &started{cmd: exec.Command(os.Args[0])}
-	what := s.at
+	dirs := instanceDirs{Registry: s.at}
 	if s.disk {
-		what += "\n" + s.b.TempDir()
+		dirs.Data = s.b.TempDir()
 	}
-	p.cmd.Env = append(os.Environ(), instanceEnv+"="+what)
-	p.cmd.Stderr = os.Stderr
-	var errs [3]error
-	p.in, errs[0] = p.cmd.StdinPipe()
-	p.out, errs[1] = p.cmd.StdoutPipe()
-	errs[2] = p.cmd.Start()
-	for _, err := range errs {
-		if err != nil {
-			s.b.Fatal(err)
-		}
-	}
+	p := &started{Process: testproc.Start(s.b, instanceCommand(dirs))}
 	s.all = append(s.all, p)
 	return p
 }
 
-// written waits for the first write of an instance, and returns when that was answered.
-func (s *service) written(p *started) time.Time {
+// awaitWrite waits for the first write of an instance.
+func (s *service) awaitWrite(p *started) {
 	s.b.Helper()
-	var at int64
-	if _, err := fmt.Fscanln(p.out, &p.addr, &at); err != nil {
+	if _, err := fmt.Sscan(p.Line(s.b), &p.addr, &p.began, &p.written); err != nil {
 		s.b.Fatal(err)
 	}
-	return time.Unix(0, at)
 }
 
 func (s *service) kill() {
 	for _, p := range s.all {
-		p.cmd.Process.Kill()
-		p.cmd.Wait() // which fails for those that have ended before
+		p.Kill()
 	}
 }
 
@@ -159,7 +152,7 @@ func BenchmarkForming(b *testing.B) {
 			s.kill()
 			took = append(took, first)
 		}
-		spread(b, "first-write", took)
+		reportSpread(b, "first-write", took)
 	})
 	// From the end of a voter's process until three have a vote again. There are four instances.
 	b.Run("a voter dies", func(b *testing.B) {
@@ -185,8 +178,7 @@ func BenchmarkForming(b *testing.B) {
 			voters, began := await(), time.Now()
 			for _, p := range s.all {
 				if voters[p.addr] {
-					p.cmd.Process.Kill()
-					p.cmd.Wait()
+					p.Kill()
 					break
 				}
 			}
@@ -195,7 +187,7 @@ func BenchmarkForming(b *testing.B) {
 			m.Close()
 			s.kill()
 		}
-		spread(b, "three-voters", took)
+		reportSpread(b, "three-voters", took)
 	})
 	// For how long one who writes all the time has no answer while leadership is handed over, and while ten instances without disks are replaced one
 	// after the other, the new one first.
@@ -204,9 +196,9 @@ func BenchmarkForming(b *testing.B) {
 		for range b.N {
 			s, _ := newService(b, 10, false)
 			m := s.watch()
-			own := session(b, m)
+			own := openSession(b, m)
 			var longest atomic.Int64
-			writing, stop := context.WithCancel(b.Context())
+			writing, cancel := context.WithCancel(b.Context())
 			var writer sync.WaitGroup
 			writer.Go(func() {
 				for last := time.Now(); writing.Err() == nil; {
@@ -233,19 +225,16 @@ func BenchmarkForming(b *testing.B) {
 			}))
 			rolling = append(rolling, gap(func() {
 				for _, old := range s.all {
-					s.written(s.start())
-					old.in.Close()
-					if err := old.cmd.Wait(); err != nil {
-						b.Error(err)
-					}
+					s.awaitWrite(s.start())
+					stop(b, old.Process)
 				}
 			}))
-			stop()
+			cancel()
 			writer.Wait()
 			m.Close()
 			s.kill()
 		}
-		spread(b, "leader-changes", planned)
-		spread(b, "all-replaced", rolling)
+		reportSpread(b, "leader-changes", planned)
+		reportSpread(b, "all-replaced", rolling)
 	})
 }

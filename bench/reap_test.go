@@ -14,9 +14,8 @@ import (
 // BenchmarkReap leaves b.N containers empty, as locks do of which there is one for each user, and tells how many of them go in a second once the
 // leader has begun.
 func BenchmarkReap(b *testing.B) {
-	members := open(b, b.TempDir(), 3, func(c *zk.Config) { c.ReapInterval = time.Second })
-	defer closeAll(members)
-	ctx, s := context.Background(), session(b, members[0])
+	members := openZK(b, 3, func(c *zk.Config) { c.ReapInterval = time.Second })
+	ctx, s := context.Background(), openSession(b, members[0])
 	if _, err := s.Create(ctx, "/locks", nil, zk.Persistent); err != nil {
 		b.Fatal(err)
 	}

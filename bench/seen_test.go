@@ -6,18 +6,15 @@ import (
 	"context"
 	"fmt"
 	"runtime"
-	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/zookeeper"
 	"github.com/zk/zk/wire"
 )
 
-// place is a member, to write through or to read on.
-type place struct {
+// endpoint is a member, to write through or to read on.
+type endpoint struct {
 	leads bool
 	set   func(value string) error
 	get   func() (string, error)
@@ -29,42 +26,34 @@ type place struct {
 func BenchmarkSeen(b *testing.B) {
 	ctx := b.Context()
 	b.Run("inside", func(b *testing.B) {
-		members := open(b, b.TempDir(), 3)
-		defer closeAll(members)
-		l := leader(b, members)
-		_, err := session(b, members[l]).Create(ctx, "/seen", nil, zk.Persistent)
+		members := openZK(b, 3)
+		l := awaitLeader(b, members)
+		_, err := openSession(b, members[l]).Create(ctx, "/seen", nil, zk.Persistent)
 		if err != nil {
 			b.Fatal(err)
 		}
-		var places []place
+		var endpoints []endpoint
 		for i, m := range members {
-			s := session(b, m)
-			places = append(places, place{i == l,
+			s := openSession(b, m)
+			endpoints = append(endpoints, endpoint{i == l,
 				func(v string) error { _, err := s.Set(ctx, "/seen", []byte(v), zk.AnyVersion); return err },
 				func() (string, error) { v, _, err := s.GetString(ctx, "/seen"); return v, err }})
 		}
-		seen(b, places)
+		seen(b, endpoints)
 	})
 	for _, server := range []string{"port", "zookeeper"} {
 		b.Run(server, func(b *testing.B) {
-			var addrs []string
-			if server == "port" {
-				for _, p := range startPorts(b, 3) {
-					addrs = append(addrs, p.addr)
-				}
-			} else {
-				addrs = startZooKeeper(b, 3)
-			}
-			var places []place
+			addrs, _ := startPorts(b, server, 3)
+			var endpoints []endpoint
 			for i, c := range dialAll(b, addrs, 3) {
 				defer c.Close()
-				mode, err := (&zookeeper.Server{Addr: addrs[i]}).Word("srvr")
-				if err != nil {
-					b.Fatal(err)
+				role := mode(addrs[i])
+				if role == "" {
+					b.Fatalf("%s does not serve", addrs[i])
 				}
-				places = append(places, place{strings.Contains(mode, "Mode: leader"), setter(ctx, c), getter(ctx, c)})
+				endpoints = append(endpoints, endpoint{role == "leader", setter(ctx, c), getter(ctx, c)})
 			}
-			seen(b, places)
+			seen(b, endpoints)
 		})
 	}
 }
@@ -77,8 +66,8 @@ func getter(ctx context.Context, c *wire.Client) func() (string, error) {
 	return func() (string, error) { v, _, err := c.Get(ctx, "/bench-0"); return string(v), err }
 }
 
-// seen takes all pairs of places in turn.
-func seen(b *testing.B, places []place) {
+// seen takes all pairs of endpoints in turn.
+func seen(b *testing.B, endpoints []endpoint) {
 	name := map[bool]string{true: "leader", false: "follower"}
 	stale, all := map[string]int{}, map[string]int{}
 	var took time.Duration
@@ -86,8 +75,8 @@ func seen(b *testing.B, places []place) {
 	n := 0
 	b.ResetTimer()
 	for range b.N {
-		for i, w := range places {
-			for k, r := range places {
+		for i, w := range endpoints {
+			for k, r := range endpoints {
 				if i == k {
 					continue
 				}
@@ -120,7 +109,6 @@ func seen(b *testing.B, places []place) {
 	for pair, n := range all {
 		b.ReportMetric(100*float64(stale[pair])/float64(n), pair+"-%")
 	}
-	slices.Sort(shown)
-	b.ReportMetric(float64(shown[len(shown)*99/100].Microseconds())/1000, "shown-p99-ms")
-	b.ReportMetric(float64(took.Microseconds())/1000/float64(n), "write-ms")
+	b.ReportMetric(percentile(shown, 99), "shown-p99-ms")
+	b.ReportMetric(millis(took)/float64(n), "write-ms")
 }

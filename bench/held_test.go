@@ -19,8 +19,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// crowd is how many znodes there are where no limit says how many there may be, and as many as one DeleteTree takes.
-const crowd = 100_000
+// manyZnodes stands in where no limit applies. One DeleteTree takes as many.
+const manyZnodes = 100_000
 
 // scene is an ensemble with somebody who makes a request, and others.
 type scene struct {
@@ -139,11 +139,11 @@ var largest = map[string]func(c *scene) func(){
 		return func() { _, err := s.Txn(c.ctx, ops...); c.must(err) }
 	},
 	"DeleteTree of 100,000": func(c *scene) func() {
-		c.fill(c.s, "/t", crowd-1, zk.Persistent)
+		c.fill(c.s, "/t", manyZnodes-1, zk.Persistent)
 		return func() { c.must(c.s.DeleteTree(c.ctx, "/t")) }
 	},
 	"DeleteTree of 100,000, with 100 subtree watches": func(c *scene) func() {
-		c.fill(c.s, "/t", crowd-1, zk.Persistent)
+		c.fill(c.s, "/t", manyZnodes-1, zk.Persistent)
 		for range 100 {
 			_, err := c.open(c.members[len(c.members)-1]).Watch(c.ctx, "/", zk.WatchSubtree)
 			c.must(err)
@@ -152,14 +152,14 @@ var largest = map[string]func(c *scene) func(){
 	},
 	"DeleteTree of 100,000, 500 levels deep, with quota and subtree watch": func(c *scene) func() {
 		dir := deepest(1000)
-		c.fill(c.s, dir, crowd-500, zk.Persistent)
+		c.fill(c.s, dir, manyZnodes-500, zk.Persistent)
 		c.quota("/x")
 		_, err := c.open(c.members[len(c.members)-1]).Watch(c.ctx, "/x", zk.WatchSubtree)
 		c.must(err)
 		return func() { c.must(c.s.DeleteTree(c.ctx, "/x")) }
 	},
 	"DeleteTree of 100,000, 500 levels deep, beside 1,000 watches elsewhere": func(c *scene) func() {
-		c.fill(c.s, deepest(1000), crowd-500, zk.Persistent)
+		c.fill(c.s, deepest(1000), manyZnodes-500, zk.Persistent)
 		var set zk.WatchSet
 		for i := range 500 {
 			set.Exist = append(set.Exist, fmt.Sprint("/missing-", i))
@@ -173,12 +173,12 @@ var largest = map[string]func(c *scene) func(){
 		_, err := s.Do(c.ctx, zk.OpCreate("/t", nil, zk.Persistent).WithACL(hugeACL()...))
 		c.must(err)
 		for i := range 10 { // one list for each request: it goes into the log with each step
-			c.fill(s, fmt.Sprint("/t/", i), crowd/10-2, zk.Persistent)
+			c.fill(s, fmt.Sprint("/t/", i), manyZnodes/10-2, zk.Persistent)
 		}
 		return func() { c.must(s.DeleteTree(c.ctx, "/t")) }
 	},
 	"a quota on 100,000": func(c *scene) func() {
-		c.fill(c.s, "/t", crowd, zk.Persistent)
+		c.fill(c.s, "/t", manyZnodes, zk.Persistent)
 		return func() { c.quota("/t") }
 	},
 	"the end of a session with 10,000 ephemerals": func(c *scene) func() {
@@ -220,22 +220,22 @@ var largest = map[string]func(c *scene) func(){
 		}
 	},
 	"MultiRead of 64 MiB of names": func(c *scene) func() {
-		c.fill(c.s, "/t", crowd, zk.Persistent)
+		c.fill(c.s, "/t", manyZnodes, zk.Persistent)
 		return func() {
-			_, _, err := c.s.Listener().MultiRead(c.ctx, slices.Repeat([]zk.ReadRequest{{Path: "/t", Children: true}}, (64<<20)/(8*crowd))...)
+			_, _, err := c.s.Listener().MultiRead(c.ctx, slices.Repeat([]zk.ReadRequest{{Path: "/t", Children: true}}, (64<<20)/(8*manyZnodes))...)
 			c.must(err)
 		}
 	},
 	"Children of 100,000": func(c *scene) func() {
-		c.fill(c.s, "/t", crowd, zk.Persistent)
+		c.fill(c.s, "/t", manyZnodes, zk.Persistent)
 		return func() { _, _, err := c.s.Children(c.ctx, "/t"); c.must(err) }
 	},
 	"Descendants, 100,000": func(c *scene) func() {
-		c.fill(c.s, "/t", crowd, zk.Persistent)
+		c.fill(c.s, "/t", manyZnodes, zk.Persistent)
 		return func() { _, _, err := c.s.Listener().Descendants(c.ctx, "/t"); c.must(err) }
 	},
 	"Walk over 100,000": func(c *scene) func() {
-		c.fill(c.s, "/t", crowd, zk.Persistent)
+		c.fill(c.s, "/t", manyZnodes, zk.Persistent)
 		return func() {
 			for _, err := range c.s.Walk(c.ctx, "/t") {
 				c.must(err)
@@ -243,15 +243,15 @@ var largest = map[string]func(c *scene) func(){
 		}
 	},
 	"a snapshot of 100,000": func(c *scene) func() {
-		c.fill(c.s, "/t", crowd, zk.Persistent)
+		c.fill(c.s, "/t", manyZnodes, zk.Persistent)
 		return func() { c.must(c.m.Compact(c.ctx)) }
 	},
 	"a backup of 100,000": func(c *scene) func() {
-		c.fill(c.s, "/t", crowd, zk.Persistent)
+		c.fill(c.s, "/t", manyZnodes, zk.Persistent)
 		return func() { _, err := c.m.Backup(c.ctx, io.Discard); c.must(err) }
 	},
 	"a restore of 100,000, with subtree watch": func(c *scene) func() {
-		c.fill(c.s, "/t", crowd, zk.Persistent)
+		c.fill(c.s, "/t", manyZnodes, zk.Persistent)
 		var saved bytes.Buffer
 		_, err := c.m.Backup(c.ctx, &saved)
 		c.must(err)
@@ -314,13 +314,13 @@ func BenchmarkHeldUp(b *testing.B) {
 		for _, name := range slices.Sorted(maps.Keys(largest)) {
 			b.Run(fmt.Sprintf("members=%d/%s", n, name), func(b *testing.B) {
 				for range b.N {
-					c := &scene{b: b, ctx: b.Context(), members: open(b, b.TempDir(), n)}
+					c := &scene{b: b, ctx: b.Context(), members: openZK(b, n)}
 					c.m = c.members[0]
-					c.s = session(b, c.m)
+					c.s = openSession(b, c.m)
 					g := c.beside(name, largest[name](c))
 					closeAll(c.members)
-					b.ReportMetric(float64(g.write.Microseconds())/1000, "write-ms")
-					b.ReportMetric(float64(g.read.Microseconds())/1000, "read-ms")
+					b.ReportMetric(millis(g.write), "write-ms")
+					b.ReportMetric(millis(g.read), "read-ms")
 					all = append(all, g)
 				}
 			})

@@ -5,54 +5,19 @@ package bench
 import (
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
-	"sync"
-	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/zk/zk"
 )
 
-const valueSize = 128
-
-// parallel runs do from many callers until b.N calls have been made, and returns the rate.
-func parallel(b *testing.B, callers int, do func(caller, i int) error) float64 {
-	var next atomic.Int64
-	var all sync.WaitGroup
-	b.ResetTimer()
-	began := time.Now()
-	for c := range callers {
-		all.Go(func() {
-			for {
-				i := int(next.Add(1))
-				if i > b.N {
-					return
-				}
-				if err := do(c, i); err != nil {
-					b.Error(err)
-					return
-				}
-			}
-		})
-	}
-	all.Wait()
-	b.StopTimer()
-	rate := float64(b.N) / time.Since(began).Seconds()
-	b.ReportMetric(rate, "writes/s")
-	return rate
-}
-
 // BenchmarkWrites sets znodes through sessions on all three members.
 func BenchmarkWrites(b *testing.B) {
-	members := open(b, b.TempDir(), 3)
-	defer closeAll(members)
+	members := openZK(b, 3)
 	ctx := context.Background()
 	var sessions []*zk.Session
 	for _, m := range members {
-		sessions = append(sessions, session(b, m))
+		sessions = append(sessions, openSession(b, m))
 	}
 	for k := range 1024 {
 		if _, err := sessions[0].Create(ctx, fmt.Sprintf("/bench/%d", k), nil, zk.Parents); err != nil {
@@ -63,7 +28,7 @@ func BenchmarkWrites(b *testing.B) {
 	for _, callers := range []int{1, 64, 1024} {
 		b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) {
 			before := frames(members)
-			parallel(b, callers, func(c, i int) error {
+			drive(b, callers, "writes/s", func(c, i int) error {
 				_, err := sessions[c%3].Set(ctx, fmt.Sprintf("/bench/%d", i%1024), value, zk.AnyVersion)
 				return err
 			})
@@ -84,44 +49,22 @@ func frames(members []*zk.Member) (n [2]int64) {
 
 // BenchmarkRaft applies entries of the same size through raft alone, on its leader, with an empty state machine.
 func BenchmarkRaft(b *testing.B) {
-	nodes, stop := rawRaft(b, b.TempDir(), 3)
+	nodes, stop := rawRaft(b, 3)
 	defer stop()
 	l := rawLeader(b, nodes)
 	value := make([]byte, valueSize)
 	for _, callers := range []int{1, 64, 1024} {
 		b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) {
-			parallel(b, callers, func(int, int) error { return l.Apply(value, 10*time.Second).Error() })
+			drive(b, callers, "writes/s", func(int, int) error { return l.Apply(value, 10*time.Second).Error() })
 		})
 	}
 }
 
-// BenchmarkFdatasync appends 4 KiB and syncs: what the disk allows at most, one after the other.
-func BenchmarkFdatasync(b *testing.B) {
-	f, err := os.Create(filepath.Join(b.TempDir(), "f"))
-	if err != nil {
-		b.Fatal(err)
-	}
-	defer f.Close()
-	page := make([]byte, 4096)
-	b.ResetTimer()
-	began := time.Now()
-	for range b.N {
-		if _, err := f.Write(page); err != nil {
-			b.Fatal(err)
-		}
-		if err := syscall.Fdatasync(int(f.Fd())); err != nil {
-			b.Fatal(err)
-		}
-	}
-	b.ReportMetric(float64(b.N)/time.Since(began).Seconds(), "syncs/s")
-}
-
 // BenchmarkReads reads locally, on one member, from all processors.
 func BenchmarkReads(b *testing.B) {
-	members := open(b, b.TempDir(), 3)
-	defer closeAll(members)
+	members := openZK(b, 3)
 	ctx := context.Background()
-	s := session(b, members[0])
+	s := openSession(b, members[0])
 	for k := range 1024 {
 		if _, err := s.Create(ctx, fmt.Sprintf("/bench/%d", k), make([]byte, valueSize), zk.Parents); err != nil {
 			b.Fatal(err)
@@ -158,11 +101,10 @@ func BenchmarkReads(b *testing.B) {
 
 // BenchmarkSingleWrite is one write at a time, through the leader's own member and through a follower, in turn.
 func BenchmarkSingleWrite(b *testing.B) {
-	members := open(b, b.TempDir(), 3)
-	defer closeAll(members)
+	members := openZK(b, 3)
 	ctx := context.Background()
-	l := leader(b, members)
-	at := []*zk.Session{session(b, members[l]), session(b, members[(l+1)%3])}
+	l := awaitLeader(b, members)
+	at := []*zk.Session{openSession(b, members[l]), openSession(b, members[(l+1)%3])}
 	if _, err := at[0].Create(ctx, "/one", nil, zk.Persistent); err != nil {
 		b.Fatal(err)
 	}
@@ -177,8 +119,8 @@ func BenchmarkSingleWrite(b *testing.B) {
 			took[i] = append(took[i], time.Since(began))
 		}
 	}
-	spread(b, "leader", took[0])
-	spread(b, "follower", took[1])
+	reportSpread(b, "leader", took[0])
+	reportSpread(b, "follower", took[1])
 	b.ReportMetric(float64(took[1][len(took[1])/2])/float64(took[0][len(took[0])/2]), "follower/leader")
 }
 
@@ -189,23 +131,23 @@ func BenchmarkFirstWrite(b *testing.B) {
 			var ours, theirs []time.Duration
 			for range 10 {
 				began := time.Now()
-				members := open(b, b.TempDir(), n)
-				if _, err := session(b, members[0]).Create(context.Background(), "/first", nil, zk.Persistent); err != nil {
+				members := openZK(b, n)
+				if _, err := openSession(b, members[0]).Create(context.Background(), "/first", nil, zk.Persistent); err != nil {
 					b.Fatal(err)
 				}
 				ours = append(ours, time.Since(began))
 				closeAll(members)
 
 				began = time.Now()
-				nodes, stop := rawRaft(b, b.TempDir(), n)
+				nodes, stop := rawRaft(b, n)
 				if err := rawLeader(b, nodes).Apply([]byte("first"), 10*time.Second).Error(); err != nil {
 					b.Fatal(err)
 				}
 				theirs = append(theirs, time.Since(began))
 				stop()
 			}
-			spread(b, "zk", ours)
-			spread(b, "raft", theirs)
+			reportSpread(b, "zk", ours)
+			reportSpread(b, "raft", theirs)
 		})
 	}
 }

@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
+//go:build unix
+
 package bench
 
 import (
@@ -28,7 +30,7 @@ type command struct {
 
 func newCommand(b *testing.B, m *zk.Member) *command {
 	b.Helper()
-	c := &command{b: b, program: testproc.Build(b, "../../cmd/zkctl"), file: filepath.Join(b.TempDir(), "backup")}
+	c := &command{b: b, program: testproc.Build(b, "../cmd/zkctl"), file: filepath.Join(b.TempDir(), "backup")}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		b.Fatal(err)

@@ -3,91 +3,16 @@
 package bench
 
 import (
-	"context"
 	"fmt"
 	"io"
-	"log/slog"
 	"path/filepath"
-	"slices"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	"github.com/zk/zk"
-	"github.com/zk/zk/transport"
 )
-
-// open starts n members in this process, each with its own files and a TCP port on loopback, and returns once a
-// leader is known. change may change their configuration.
-func open(tb testing.TB, dir string, n int, change ...func(*zk.Config)) []*zk.Member {
-	tb.Helper()
-	ctx := context.Background()
-	var peers []zk.Peer
-	var trs []*transport.Transport
-	for i := range n {
-		tr, err := transport.TCP("127.0.0.1:0")
-		if err != nil {
-			tb.Fatal(err)
-		}
-		trs = append(trs, tr)
-		peers = append(peers, zk.Peer{ID: fmt.Sprint("m", i), Addr: tr.Addr(), Voter: true})
-	}
-	members := make([]*zk.Member, n)
-	errs := make([]error, n)
-	var all sync.WaitGroup
-	for i := range n {
-		all.Go(func() {
-			cfg := zk.Config{ID: peers[i].ID, Dir: filepath.Join(dir, peers[i].ID), Transport: trs[i], Peers: peers, Logger: slog.New(slog.DiscardHandler)}
-			for _, c := range change {
-				c(&cfg)
-			}
-			members[i], errs[i] = zk.Open(ctx, cfg)
-		})
-	}
-	all.Wait()
-	for i := range n {
-		if errs[i] != nil {
-			tb.Fatal(errs[i])
-		}
-	}
-	return members
-}
-
-func closeAll(members []*zk.Member) {
-	var all sync.WaitGroup
-	for _, m := range members {
-		all.Go(func() { m.Close() })
-	}
-	all.Wait()
-}
-
-func session(tb testing.TB, m *zk.Member) *zk.Session {
-	tb.Helper()
-	s, err := m.Session(context.Background())
-	if err != nil {
-		tb.Fatal(err)
-	}
-	return s
-}
-
-func leader(tb testing.TB, members []*zk.Member) (l int) {
-	tb.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	for {
-		for i, m := range members {
-			if m.Role() == zk.RoleLeader {
-				return i
-			}
-		}
-		if err := members[0].Ready(ctx); err != nil {
-			tb.Fatal(err)
-		}
-	}
-}
 
 // empty is raft's state machine that does nothing.
 type empty struct{}
@@ -99,7 +24,7 @@ func (empty) Persist(s raft.SnapshotSink) error   { return s.Close() }
 func (empty) Release()                            {}
 
 // rawRaft starts n nodes of hashicorp/raft as its documentation does: TCP, a file of raft-boltdb, file snapshots, defaults.
-func rawRaft(tb testing.TB, dir string, n int) (nodes []*raft.Raft, stop func()) {
+func rawRaft(tb testing.TB, n int) (nodes []*raft.Raft, stop func()) {
 	tb.Helper()
 	var c raft.Configuration
 	var trs []*raft.NetworkTransport
@@ -170,11 +95,4 @@ func rawLeader(tb testing.TB, nodes []*raft.Raft) *raft.Raft {
 		tb.Fatal("raft elected no leader in 30 s")
 		return nil
 	}
-}
-
-// spread reports the median and the worst of some durations as metrics.
-func spread(b *testing.B, name string, d []time.Duration) {
-	slices.Sort(d)
-	b.ReportMetric(float64(d[len(d)/2].Microseconds())/1000, name+"-p50-ms")
-	b.ReportMetric(float64(d[len(d)-1].Microseconds())/1000, name+"-max-ms")
 }

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -23,12 +22,13 @@ const idleConnections = 5000
 // none of them, and measures what they cost: memory per connection, and the median latency of others, as a ratio
 // to that before. It is one measurement: -benchtime 1x.
 func BenchmarkIdleConnections(b *testing.B) {
-	p := startPorts(b, 1)[0]
+	all, addrs := startAll(b, "zk", 1)
+	p, addr := all[0], addrs[0]
 	ctx, cancel := context.WithTimeout(b.Context(), 5*time.Minute)
 	defer cancel()
 	var active []*wire.Client
 	for range 8 {
-		c, err := wire.Dial(ctx, wire.ClientConfig{Servers: []string{p.addr}, Timeout: time.Minute})
+		c, err := wire.Dial(ctx, wire.ClientConfig{Servers: []string{addr}, Timeout: time.Minute})
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -72,9 +72,7 @@ func BenchmarkIdleConnections(b *testing.B) {
 		if b.Failed() {
 			b.FailNow()
 		}
-		slices.Sort(reads)
-		slices.Sort(writes)
-		return float64(reads[len(reads)/2]), float64(writes[len(writes)/2])
+		return percentile(reads, 50), percentile(writes, 50)
 	}
 	median() // warm
 	for range b.N {
@@ -82,7 +80,7 @@ func BenchmarkIdleConnections(b *testing.B) {
 		before := p.memory(b)
 		var idle []net.Conn
 		for range idleConnections {
-			c, err := handshake(p.addr)
+			c, err := handshake(addr)
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -93,7 +91,7 @@ func BenchmarkIdleConnections(b *testing.B) {
 		b.ReportMetric(withRead/read, "read-with-idle-ratio")
 		b.ReportMetric(withWrite/write, "write-with-idle-ratio")
 
-		slow, err := handshake(p.addr)
+		slow, err := handshake(addr)
 		if err != nil {
 			b.Fatal(err)
 		}

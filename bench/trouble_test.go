@@ -11,14 +11,13 @@ import (
 	"os/exec"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/zookeeper"
+	"github.com/zk/zk/internal/testproc"
 	"github.com/zk/zk/wire"
 )
 
@@ -33,23 +32,13 @@ func BenchmarkTrouble(b *testing.B) {
 	const pause = 1500 * time.Millisecond
 	for _, system := range []string{"zk", "zookeeper"} {
 		b.Run(system, func(b *testing.B) {
-			var all []*zookeeper.Server
-			var pids []int
-			if system == "zk" {
-				for _, p := range startPorts(b, 3) {
-					all, pids = append(all, &zookeeper.Server{Addr: p.addr}), append(pids, p.pid)
-				}
-			} else {
-				for _, s := range zooKeepers(b, 3) {
-					all, pids = append(all, s), append(pids, s.Pid())
-				}
-			}
-			written := writeOn(b, all)
+			addrs, pids := startPorts(b, system, 3)
+			written := writeOn(b, addrs)
 			// who returns a server that leads, or one that does not.
 			who := func(leads bool) int {
 				for b.Context().Err() == nil {
-					for i, s := range all {
-						if text, err := s.Word("srvr"); err == nil && strings.Contains(text, "Mode: leader") == leads && strings.Contains(text, "Mode: ") {
+					for i, addr := range addrs {
+						if role := mode(addr); role != "" && (role == "leader") == leads {
 							return pids[i]
 						}
 					}
@@ -71,7 +60,7 @@ func BenchmarkTrouble(b *testing.B) {
 						written.in(4 * time.Second)
 						silent = append(silent, written.gap(began))
 					}
-					spread(b, "silent", silent)
+					reportSpread(b, "silent", silent)
 				})
 			}
 			for i, name := range [...]string{"leader", "follower"} {
@@ -96,13 +85,8 @@ func slowDisk(b *testing.B, pid int) (mend func()) {
 	cmd := exec.Command("strace", "-f", "-qq", "-o", os.DevNull, "-p", strconv.Itoa(pid), "-e", "trace=fsync,fdatasync",
 		"-e", fmt.Sprint("inject=fsync,fdatasync:delay_exit=", slowFsync.Microseconds()))
 	cmd.Stderr = os.Stderr
-	if err := cmd.Start(); err != nil {
-		b.Fatal(err)
-	}
-	return func() {
-		cmd.Process.Signal(os.Interrupt)
-		cmd.Wait()
-	}
+	p := testproc.Start(b, cmd)
+	return func() { p.Stop(b, os.Interrupt) }
 }
 
 // acknowledged has the times of all writes that were answered.
@@ -134,7 +118,7 @@ func (a *acknowledged) gap(since time.Time) (longest time.Duration) {
 }
 
 // writeOn has two clients write on each server until the benchmark ends.
-func writeOn(b *testing.B, servers []*zookeeper.Server) *acknowledged {
+func writeOn(b *testing.B, servers []string) *acknowledged {
 	ctx, cancel := context.WithCancel(b.Context())
 	var a acknowledged
 	var all sync.WaitGroup
@@ -145,7 +129,7 @@ func writeOn(b *testing.B, servers []*zookeeper.Server) *acknowledged {
 	for i := range 2 * len(servers) {
 		all.Go(func() {
 			for ctx.Err() == nil {
-				c, err := wire.Dial(ctx, wire.ClientConfig{Servers: []string{servers[i%len(servers)].Addr}})
+				c, err := wire.Dial(ctx, wire.ClientConfig{Servers: []string{servers[i%len(servers)]}})
 				if err != nil {
 					continue
 				}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"slices"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -50,12 +49,11 @@ var increments = []struct {
 // BenchmarkBusy has several loops change the same data, and tells how many changes there are in a second, and how many the loop with the fewest
 // makes for each 100 of the one with the most.
 func BenchmarkBusy(b *testing.B) {
-	members := open(b, b.TempDir(), 3)
-	defer closeAll(members)
-	if _, err := session(b, members[0]).Create(context.Background(), "/bench/number", []byte("0"), zk.Parents); err != nil {
+	members := openZK(b, 3)
+	if _, err := openSession(b, members[0]).Create(context.Background(), "/bench/number", []byte("0"), zk.Parents); err != nil {
 		b.Fatal(err)
 	}
-	l := leader(b, members)
+	l := awaitLeader(b, members)
 	first, second, third := members[l], members[(l+1)%3], members[(l+2)%3]
 	for _, inc := range increments {
 		for _, who := range []struct {
@@ -67,36 +65,19 @@ func BenchmarkBusy(b *testing.B) {
 			{"three-members", []*zk.Member{first, second, third}, 1}, {"three-members-8", []*zk.Member{first, second, third}, 8},
 		} {
 			b.Run(inc.name+"/"+who.name, func(b *testing.B) {
-				ctx, cancel := context.WithCancel(context.Background())
-				defer cancel()
-				left := atomic.Int64{}
-				left.Store(int64(b.N))
-				done := make([]atomic.Int64, len(who.at))
-				var all sync.WaitGroup
-				for i, m := range who.at {
-					count := inc.make(m)
-					for range who.loops {
-						all.Go(func() {
-							for ctx.Err() == nil {
-								if err := count(ctx); err == nil {
-									done[i].Add(1)
-								} else if ctx.Err() == nil {
-									b.Error(err)
-									cancel()
-								}
-								if left.Add(-1) <= 0 {
-									cancel()
-								}
-							}
-						})
-					}
+				var counts []func(context.Context) error
+				for _, m := range who.at {
+					counts = append(counts, inc.make(m))
 				}
-				all.Wait()
+				done := make([]atomic.Int64, len(who.at))
+				drive(b, len(who.at)*who.loops, "changes/s", func(c, _ int) error {
+					defer done[c%len(done)].Add(1)
+					return counts[c%len(counts)](b.Context())
+				})
 				var each []int64
 				for i := range done {
 					each = append(each, done[i].Load())
 				}
-				b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "changes/s")
 				b.ReportMetric(100*float64(slices.Min(each))/float64(slices.Max(each)), "least-%")
 				b.Logf("%v", each)
 			})

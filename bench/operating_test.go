@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
+//go:build unix
+
 package bench
 
 import (
@@ -33,9 +35,8 @@ const (
 func BenchmarkOperating(b *testing.B) {
 	const znodes = 1_000_000
 	ctx := context.Background()
-	members := open(b, b.TempDir(), 3)
-	defer func() { closeAll(members) }()
-	s := session(b, members[leader(b, members)])
+	members := openZK(b, 3)
+	s := openSession(b, members[awaitLeader(b, members)])
 	for i := 0; i < znodes; {
 		var ops []zk.Op
 		for range 1000 {
@@ -52,7 +53,7 @@ func BenchmarkOperating(b *testing.B) {
 		defer server.Close()
 		of = append(of, server)
 	}
-	next := (leader(b, members) + 1) % 3
+	next := (awaitLeader(b, members) + 1) % 3
 	follower := of[next]
 	ctl := newCommand(b, members[next])
 	get := func(ctx context.Context, server *httptest.Server, path string) {
@@ -101,25 +102,21 @@ func BenchmarkOperating(b *testing.B) {
 			ctl.wake()
 		}
 		var written atomic.Int64
-		var writers, operator sync.WaitGroup
+		var operator sync.WaitGroup
 		under, end := context.WithTimeout(ctx, operatingTurn)
 		defer end()
 		before, began := processorTime(b), time.Now()
 		if operate != nil {
 			operator.Go(func() { operate(under) })
 		}
-		for c := range 64 {
-			writers.Go(func() {
-				for under.Err() == nil {
-					if _, err := s.Set(ctx, fmt.Sprintf("/d0/n%d", c), make([]byte, valueSize), zk.AnyVersion); err != nil {
-						b.Error(err)
-						return
-					}
-					written.Add(1)
-				}
-			})
+		err := repeat(64, func(int) bool { return under.Err() == nil }, func(c, _ int) error {
+			defer written.Add(1)
+			_, err := s.Set(ctx, fmt.Sprintf("/d0/n%d", c), make([]byte, valueSize), zk.AnyVersion)
+			return err
+		})
+		if err != nil {
+			b.Error(err)
 		}
-		writers.Wait()
 		rate = float64(written.Load()) / time.Since(began).Seconds()
 		operator.Wait()
 		return rate, float64(processorTime(b)-before) / float64(written.Load())

@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/zk/zk/internal/testproc"
 )
 
 // compiled builds the example and returns a function that prepares a run of it, with a directory of its own for
@@ -25,13 +27,7 @@ func compiled(t *testing.T) func(args ...string) (cmd *exec.Cmd, temp string) {
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
-	binary := filepath.Join(t.TempDir(), "cluster")
-	if runtime.GOOS == "windows" {
-		binary += ".exe"
-	}
-	if out, err := exec.Command("go", "build", "-ldflags=-s -w", "-o", binary, ".").CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
+	binary := testproc.Build(t, ".")
 	return func(args ...string) (*exec.Cmd, string) {
 		temp := t.TempDir()
 		cmd := exec.Command(binary, args...)

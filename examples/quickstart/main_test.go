@@ -6,16 +6,14 @@ import (
 	"bytes"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"testing"
+
+	"github.com/zk/zk/internal/testproc"
 )
 
 // TestRunTwice runs the program as somebody does who tries it.
 func TestRunTwice(t *testing.T) {
-	program := filepath.Join(t.TempDir(), "quickstart")
-	if out, err := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", program, ".").CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
+	program := testproc.Build(t, ".")
 	dir := t.TempDir()
 	for i, want := range []string{"created /runs/run-0000000000\n", "created /runs/run-0000000001\n"} {
 		run := exec.Command(program)

@@ -5,13 +5,13 @@
 package e2e
 
 import (
-	"bufio"
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"sync"
 	"testing"
+
+	"github.com/zk/zk/internal/testproc"
 )
 
 // TestLanguages runs examples/languages: a program in Go, one in Python and one in Java count under one lock, and no number is lost.
@@ -21,24 +21,10 @@ func TestLanguages(t *testing.T) {
 	row := tried{t, newRow("the three programs of examples/languages, which share a lock")}
 	row.row.client, row.row.version = "Go, Python, Java", "as above"
 	row.run("count", func(t *testing.T) {
-		program := filepath.Join(t.TempDir(), "languages")
-		if out, err := exec.Command("go", "build", "-o", program, "github.com/zk/zk/examples/languages").CombinedOutput(); err != nil {
-			t.Fatalf("%v\n%s", err, out)
-		}
+		program := testproc.Build(t, "../../examples/languages")
 		t.Setenv("ZK_SERVERS", fmt.Sprintf("127.0.0.1:%d", freePort(t)))
-		counting := exec.CommandContext(t.Context(), program)
-		counting.Stderr = os.Stderr
-		out, err := counting.StdoutPipe()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := start(counting); err != nil {
-			t.Fatal(err)
-		}
-		lines := bufio.NewScanner(out)
-		if !lines.Scan() {
-			t.Fatal("it does not begin")
-		}
+		counting := testproc.Start(t, exec.Command(program))
+		counting.Line(t) // it has begun
 		var others sync.WaitGroup
 		for _, args := range [][]string{
 			{debianPython, "-B", "../../examples/languages/count.py"},
@@ -51,14 +37,13 @@ func TestLanguages(t *testing.T) {
 			})
 		}
 		others.Wait()
-		counting.Process.Signal(os.Interrupt)
-		lines.Scan()
-		var mine, sum int
-		if _, err := fmt.Sscanf(lines.Text(), "counted %d of %d", &mine, &sum); err != nil || mine == 0 || sum != mine+200 {
-			t.Errorf("%q, want 200 more: %v", lines.Text(), err)
+		if code := counting.Stop(t, os.Interrupt); code != 0 {
+			t.Errorf("exit code %d", code)
 		}
-		if err := counting.Wait(); err != nil {
-			t.Error(err)
+		line := counting.Line(t)
+		var mine, sum int
+		if _, err := fmt.Sscanf(line, "counted %d of %d", &mine, &sum); err != nil || mine == 0 || sum != mine+200 {
+			t.Errorf("%q, want 200 more: %v", line, err)
 		}
 	})
 }

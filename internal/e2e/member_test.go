@@ -6,7 +6,6 @@ package e2e
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -20,10 +19,11 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/wire"
+
+	"github.com/zk/zk/internal/testproc"
 )
 
-// memberEnv makes the test binary a member; it holds the memberSpec.
-const memberEnv = "ZK_E2E_MEMBER"
+var memberCommand = testproc.Role("member", serveMember)
 
 // memberSpec is what a member's process is told.
 type memberSpec struct {
@@ -33,12 +33,8 @@ type memberSpec struct {
 	TLS     string // directory with certificates; "" means plain connections only
 }
 
-// serveMember is the life of a member's process, until in ends.
-func serveMember(text string, in io.Reader) error {
-	var spec memberSpec
-	if err := json.Unmarshal([]byte(text), &spec); err != nil {
-		return err
-	}
+// serveMember is the life of a member's process, until its input ends.
+func serveMember(spec memberSpec) error {
 	cfg := zk.Config{ID: spec.ID, Dir: spec.Dir, Peers: spec.Peers, ReapInterval: 2 * time.Second}
 	for _, p := range spec.Peers {
 		if p.ID == spec.ID {
@@ -62,7 +58,7 @@ func serveMember(text string, in io.Reader) error {
 		}
 	}
 	go func() {
-		io.Copy(io.Discard, in)
+		io.Copy(io.Discard, os.Stdin)
 		s.Close()
 	}()
 	if err := s.Serve(l); !errors.Is(err, wire.ErrServerClosed) {
@@ -88,59 +84,29 @@ func zkServersWith(t *testing.T, certificates string) (list []*server, addrs []s
 	}
 	for i := range n {
 		spec := memberSpec{ID: peers[i].ID, Dir: filepath.Join(t.TempDir(), peers[i].ID), Peers: peers, Client: loopback(freePort(t)), TLS: certificates}
-		list = append(list, &server{addr: spec.Client, run: func(ctx context.Context) (func(), error) { return runMember(ctx, t, spec) }})
+		list = append(list, &server{addr: spec.Client, run: func(ctx context.Context) (func(), error) {
+			return runServer(ctx, t, memberCommand(spec), spec.Client)
+		}})
 	}
 	return list, addrs
 }
 
 func loopback(port int) string { return net.JoinHostPort(host, strconv.Itoa(port)) }
 
-// runMember starts a member's process and waits until it serves.
-func runMember(ctx context.Context, t *testing.T, spec memberSpec) (kill func(), err error) {
-	text, err := json.Marshal(spec)
-	if err != nil {
-		return nil, err
-	}
-	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), memberEnv+"="+string(text))
-	return runServer(ctx, t, cmd, spec.Client)
-}
-
 // runServer starts a server's process and waits until its client port serves.
 func runServer(ctx context.Context, t *testing.T, cmd *exec.Cmd, addr string) (kill func(), err error) {
-	var said safeBuffer
-	cmd.Stdout, cmd.Stderr = &said, &said
-	stdin, err := cmd.StdinPipe()
+	p, err := testproc.Launch(cmd)
 	if err != nil {
 		return nil, err
 	}
-	if err := start(cmd); err != nil {
-		return nil, err
+	if err := p.Await(ctx, func() bool { return (&server{addr: addr}).mode() != "" }); err != nil {
+		p.Kill()
+		return nil, fmt.Errorf("%s does not serve: %w", addr, err)
 	}
-	ended := make(chan struct{})
-	go func() {
-		cmd.Wait()
-		close(ended)
-	}()
-	kill = func() {
-		cmd.Process.Kill()
-		<-ended
-		stdin.Close()
-		if text := said.String(); text != "" {
+	return func() {
+		p.Kill()
+		if text := p.Stdout() + p.Stderr(); text != "" {
 			t.Logf("the server at %s said:\n%s", addr, text)
 		}
-	}
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for s := (&server{addr: addr}); s.mode() == ""; {
-		select {
-		case <-ctx.Done():
-			kill()
-			return nil, fmt.Errorf("%s does not serve: %w", addr, context.Cause(ctx))
-		case <-ended:
-			return nil, fmt.Errorf("%s ended: %s", addr, said.String())
-		case <-tick.C:
-		}
-	}
-	return kill, nil
+	}, nil
 }

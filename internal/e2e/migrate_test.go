@@ -21,6 +21,8 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/wire"
+
+	"github.com/zk/zk/internal/testproc"
 )
 
 var migrated = flag.Int("znodes", 2000, "how many znodes TestMigration moves; 100000 for a measurement")
@@ -33,7 +35,7 @@ func TestMigration(t *testing.T) {
 		t.Skip("SKIPPED: it needs both")
 	}
 	theirs := openServers(t, apacheServers(t), nil).connect()
-	program := buildZkctl(t)
+	program := testproc.Build(t, "../../cmd/zkctl")
 	ours := openServers(t, zkctlServers(t, program), nil).connect()
 	dial := func(servers string) *wire.Client {
 		c := must(wire.Dial(t.Context(), wire.ClientConfig{Servers: strings.Split(servers, ",")}))(t)
@@ -85,33 +87,13 @@ func TestMigration(t *testing.T) {
 	}
 
 	began := time.Now()
-	follower := exec.Command(program, "--server", ours, "migrate", "--follow", "--from", theirs)
-	var said safeBuffer
-	follower.Stderr = &said
-	if err := start(follower); err != nil {
-		t.Fatal(err)
-	}
-	ended := make(chan struct{})
-	go func() {
-		follower.Wait()
-		close(ended)
-	}()
-	t.Cleanup(func() {
-		follower.Process.Kill()
-		<-ended
-	})
+	follower := testproc.Start(t, exec.Command(program, "--server", ours, "migrate", "--follow", "--from", theirs))
 	says := func(text string) {
 		t.Helper()
-		for late := time.After(10 * bound); !strings.Contains(said.String(), text); {
-			select {
-			case <-late:
-				t.Fatalf("it never says %q: %s", text, said.String())
-			case <-ended:
-				if !strings.Contains(said.String(), text) {
-					t.Fatalf("it ended: %s", said.String())
-				}
-			case <-time.After(10 * time.Millisecond):
-			}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*bound)
+		defer cancel()
+		if err := follower.Await(ctx, func() bool { return strings.Contains(follower.Stderr(), text) }); err != nil {
+			t.Fatalf("it never says %q: %v", text, err)
 		}
 	}
 	says("following")
@@ -127,7 +109,7 @@ func TestMigration(t *testing.T) {
 		select {
 		case <-w.Events():
 		case <-time.After(10 * bound):
-			t.Fatalf("%s does not arrive: %s", p, said.String())
+			t.Fatalf("%s does not arrive: %s", p, follower.Stderr())
 		}
 		late = append(late, time.Since(sent))
 		w.Close()
@@ -139,12 +121,12 @@ func TestMigration(t *testing.T) {
 	stop()
 	writers.Wait()
 	began = time.Now()
-	follower.Process.Signal(os.Interrupt)
+	follower.Signal(os.Interrupt)
 	says("both are the same")
-	<-ended
+	code := follower.Wait(t)
 	verified := time.Since(began)
-	if code := follower.ProcessState.ExitCode(); code != 0 {
-		t.Errorf("code %d: %s", code, said.String())
+	if code != 0 {
+		t.Errorf("code %d: %s", code, follower.Stderr())
 	}
 	export := func(servers string) string {
 		return string(must(exec.CommandContext(t.Context(), program, "--server", servers, "export").Output())(t))

@@ -18,6 +18,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/zk/zk/internal/testproc"
 )
 
 // patroni is one instance of patroni with its PostgreSQL.
@@ -27,8 +29,7 @@ type patroni struct {
 	bin              string // directory of PostgreSQL's programs
 	rest, port       int
 	account          *syscall.Credential // nil: this process's
-	cmd              *exec.Cmd
-	ended            chan struct{}
+	proc             *testproc.Process
 	log              *os.File // not a pipe: PostgreSQL inherits it and outlives patroni
 	configFile, data string
 }
@@ -51,6 +52,9 @@ postgresql:
   authentication: {superuser: {username: admin, password: x}, replication: {username: replicator, password: x}, rewind: {username: rewind, password: x}}
   parameters: {unix_socket_directories: %[7]s, fsync: "off", shared_buffers: 16MB}
 `
+
+// keptOutput is how much of the end of a log a failed test shows.
+const keptOutput = 64 << 10
 
 // patroniProgram is what Debian's package patroni has in PATH.
 const patroniProgram = "/usr/bin/patroni"
@@ -80,22 +84,14 @@ func (p *patroni) command(ctx context.Context, name string, args ...string) *exe
 
 func (p *patroni) start() {
 	p.t.Helper()
-	p.cmd = p.command(context.Background(), debianPython, patroniProgram, p.configFile)
-	p.cmd.Stdout, p.cmd.Stderr = p.log, p.log
-	if err := start(p.cmd); err != nil {
-		p.t.Fatal(err)
-	}
-	p.ended = make(chan struct{})
-	go func() {
-		defer close(p.ended)
-		p.cmd.Wait()
-	}()
+	cmd := p.command(context.Background(), debianPython, patroniProgram, p.configFile)
+	cmd.Stdout, cmd.Stderr = p.log, p.log
+	p.proc = must(testproc.Launch(cmd))(p.t) // stop ends it gracefully
 }
 
 // kill ends patroni and its PostgreSQL without a word.
 func (p *patroni) kill() {
-	p.cmd.Process.Kill()
-	<-p.ended
+	p.proc.Kill()
 	if pid := p.postmaster(); pid != 0 {
 		syscall.Kill(pid, syscall.SIGQUIT)
 		for late := time.Now().Add(bound); runs(pid) && time.Now().Before(late); {
@@ -124,10 +120,10 @@ func (p *patroni) postmaster() int {
 
 // stop ends patroni, which ends its PostgreSQL.
 func (p *patroni) stop() {
-	if p.cmd != nil {
-		p.cmd.Process.Signal(syscall.SIGTERM)
+	if p.proc != nil {
+		p.proc.Signal(syscall.SIGTERM)
 		select {
-		case <-p.ended:
+		case <-p.proc.Done():
 		case <-time.After(bound):
 		}
 		p.kill()

@@ -5,8 +5,6 @@
 package e2e
 
 import (
-	"bufio"
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -18,6 +16,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/zk/zk/internal/testproc"
 )
 
 // programBound is how long a suite may run.
@@ -36,23 +36,15 @@ func program(t *testing.T, e *ensemble, row *row, name string, args ...string) {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Env = append(os.Environ(), "LC_ALL=C.UTF-8")
-	var complaints safeBuffer
-	cmd.Stderr = &complaints
 	cmd.WaitDelay = 5 * time.Second
-	stdin, err := cmd.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	stdout, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := start(cmd); err != nil {
-		t.Fatal(err)
-	}
+	p := testproc.Start(t, cmd)
 	began := time.Now()
-	for lines := bufio.NewScanner(stdout); lines.Scan(); {
-		word, rest, _ := strings.Cut(lines.Text(), " ")
+	for {
+		line, err := p.ReadLine(t.Context()) // ctx kills a program that hangs
+		if err != nil {
+			break
+		}
+		word, rest, _ := strings.Cut(line, " ")
 		first, reason, _ := strings.Cut(rest, " ")
 		switch word {
 		case "client":
@@ -69,21 +61,20 @@ func program(t *testing.T, e *ensemble, row *row, name string, args ...string) {
 		case "ask":
 			answer := e.answer(ctx, rest)
 			t.Logf("%6.2f s: %s: %s", time.Since(began).Seconds(), rest, answer)
-			fmt.Fprintln(stdin, answer)
+			fmt.Fprintln(p.Stdin, answer)
 		default:
-			t.Log(lines.Text())
+			t.Log(line)
 		}
 	}
-	stdin.Close()
-	if err := cmd.Wait(); err != nil {
+	if code := p.Wait(t); code != 0 {
 		row.failed++
-		t.Errorf("%s: %v", name, err)
+		t.Errorf("%s: exit code %d", name, code)
 	}
 	if row.passed+row.failed == 0 {
 		t.Error("no case was run")
 	}
-	if t.Failed() || testing.Verbose() {
-		t.Logf("its standard error:\n%s", complaints.String())
+	if !t.Failed() && testing.Verbose() { // testproc logs it for a failure
+		t.Logf("its standard error:\n%s", p.Stderr())
 	}
 }
 
@@ -177,28 +168,4 @@ func compareTable(document string) error {
 		}
 	}
 	return nil
-}
-
-// safeBuffer keeps the end of what a program says while others may read it.
-type safeBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-const keptOutput = 64 << 10
-
-func (b *safeBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.b.Write(p)
-	if over := b.b.Len() - keptOutput; over > 0 {
-		b.b.Next(over)
-	}
-	return len(p), nil
-}
-
-func (b *safeBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.b.String()
 }

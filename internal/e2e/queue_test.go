@@ -5,11 +5,9 @@
 package e2e
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os/exec"
 	"slices"
@@ -20,6 +18,8 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/wire"
+
+	"github.com/zk/zk/internal/testproc"
 )
 
 // text is a codec that stores strings as they are, as the program does.
@@ -30,10 +30,9 @@ func (text) Decode(b []byte) (string, error) { return string(b), nil }
 
 // peer is a program that works on the same queues with another library.
 type peer struct {
-	t     *testing.T
-	in    io.Writer
-	lines chan string
-	got   []string // messages that came before an answer
+	t    *testing.T
+	proc *testproc.Process
+	got  []string // messages that came before an answer
 }
 
 // run counts a part of a test in row.
@@ -46,26 +45,12 @@ func (p *peer) run(row tried, name string, f func(*testing.T)) {
 	})
 }
 
-func (p *peer) line() string {
-	p.t.Helper()
-	select {
-	case line, ok := <-p.lines:
-		if !ok {
-			p.t.Fatal("the program has ended")
-		}
-		return line
-	case <-time.After(time.Minute):
-		p.t.Fatal("the program says nothing")
-	}
-	return ""
-}
-
 // does makes the program do something and returns its answer.
 func (p *peer) does(words ...any) string {
 	p.t.Helper()
-	fmt.Fprintln(p.in, words...)
+	fmt.Fprintln(p.proc.Stdin, words...)
 	for {
-		line := p.line()
+		line := p.proc.Line(p.t)
 		if message, ok := strings.CutPrefix(line, "got "); ok {
 			p.got = append(p.got, message)
 			continue
@@ -82,7 +67,7 @@ func (p *peer) does(words ...any) string {
 func (p *peer) consumed(n int) (list []string) {
 	p.t.Helper()
 	for len(p.got) < n {
-		p.got = append(p.got, strings.TrimPrefix(p.line(), "got "))
+		p.got = append(p.got, strings.TrimPrefix(p.proc.Line(p.t), "got "))
 	}
 	list, p.got = p.got[:n], p.got[n:]
 	return list
@@ -122,33 +107,11 @@ func shared(t *testing.T, cmd ...string) (context.Context, *zk.Member, *peer) {
 	go port.Serve(l)
 	t.Cleanup(func() { port.Close() })
 
-	program := exec.CommandContext(ctx, cmd[0], append(cmd[1:], l.Addr().String())...)
-	stdin, err := program.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	stdout, err := program.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	var complaints safeBuffer
-	program.Stderr = &complaints
-	if err := start(program); err != nil {
-		t.Fatal(err)
-	}
-	p := &peer{t: t, in: stdin, lines: make(chan string, 1024)}
-	go func() {
-		defer close(p.lines)
-		for lines := bufio.NewScanner(stdout); lines.Scan(); {
-			p.lines <- lines.Text()
-		}
-	}()
+	p := &peer{t: t, proc: testproc.Start(t, exec.CommandContext(ctx, cmd[0], append(cmd[1:], l.Addr().String())...))}
 	t.Cleanup(func() {
-		stdin.Close()
-		for range p.lines { // until it has ended
-		}
-		if err := program.Wait(); err != nil || t.Failed() {
-			t.Logf("the program: %v\n%s", err, complaints.String())
+		p.proc.Stdin.Close()
+		if p.proc.Wait(t) != 0 {
+			t.Log(p.proc)
 		}
 	})
 	return ctx, m, p

@@ -5,25 +5,24 @@
 package e2e
 
 import (
-	"bufio"
+	"context"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
-	"time"
+
+	"github.com/zk/zk/internal/testproc"
 )
 
 const zkCliScript = "/usr/share/zookeeper/bin/zkCli.sh"
 
 // zkCli is a running zkCli.sh, which is told commands as a user would type them.
 type zkCli struct {
-	t     *testing.T
-	stdin io.WriteCloser
-	lines chan string
+	t    *testing.T
+	proc *testproc.Process
 
 	version string
 	events  []string // that came in the output of a command
@@ -34,42 +33,12 @@ const zkCliMark = "ZooKeeper CLI version: "
 
 func openCli(t *testing.T, e *ensemble) *zkCli {
 	t.Helper()
-	cmd := exec.Command(zkCliScript, "-server", e.connect(), "-timeout", "10000")
+	cmd := exec.Command("sh", "-c", `exec "$0" "$@" 2>&1`, zkCliScript, "-server", e.connect(), "-timeout", "10000")
 	cmd.Env = append(os.Environ(), "CLIENT_JVMFLAGS=-Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC", "ZOO_LOG_DIR="+t.TempDir())
-	stdin, err := cmd.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	out, in, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	cmd.Stdout, cmd.Stderr = in, in
-	if err := start(cmd); err != nil {
-		t.Fatal(err)
-	}
-	in.Close()
-	c := &zkCli{t: t, stdin: stdin, lines: make(chan string, 1024)}
-	ended := make(chan struct{})
-	go func() {
-		defer close(c.lines)
-		for lines := bufio.NewScanner(out); lines.Scan(); {
-			c.lines <- lines.Text()
-		}
-	}()
-	go func() {
-		defer close(ended)
-		cmd.Wait()
-	}()
+	c := &zkCli{t: t, proc: testproc.Start(t, cmd)}
 	t.Cleanup(func() {
-		stdin.Close() // the end of its input ends the script and the java under it
-		select {
-		case <-ended:
-		case <-time.After(bound):
-			t.Error("zkCli.sh does not end")
-			cmd.Process.Kill()
-		}
-		out.Close()
+		c.proc.Stdin.Close() // the end of its input ends the script and the java under it
+		c.proc.Wait(t)
 	})
 	c.do("ls /") // it is connected then
 	return c
@@ -78,30 +47,28 @@ func openCli(t *testing.T, e *ensemble) *zkCli {
 // do runs a command and returns what it printed.
 func (c *zkCli) do(command string) string {
 	c.t.Helper()
-	if _, err := fmt.Fprintf(c.stdin, "%s\nversion\n", command); err != nil {
+	if _, err := fmt.Fprintf(c.proc.Stdin, "%s\nversion\n", command); err != nil {
 		c.t.Fatal(err)
 	}
 	var said []string
-	for late := time.After(bound); ; {
-		select {
-		case line, ok := <-c.lines:
-			if !ok {
-				c.t.Fatalf("zkCli.sh ended: %s", strings.Join(said, "\n"))
-			}
-			if version, ok := strings.CutPrefix(line, zkCliMark); ok {
-				c.version, _, _ = strings.Cut(version, "-")
-				return strings.Join(said, "\n")
-			}
-			// Events come between, after "", "WATCHER::" and "".
-			if strings.HasPrefix(line, "WatchedEvent ") && len(said) >= 3 {
-				c.events = append(c.events, line)
-				said = said[:len(said)-3]
-				continue
-			}
-			said = append(said, line)
-		case <-late:
-			c.t.Fatalf("no answer to %q: %s", command, strings.Join(said, "\n"))
+	ctx, cancel := context.WithTimeout(c.t.Context(), bound)
+	defer cancel()
+	for {
+		line, err := c.proc.ReadLine(ctx)
+		if err != nil {
+			c.t.Fatalf("no answer to %q: %v: %s", command, err, strings.Join(said, "\n"))
 		}
+		if version, ok := strings.CutPrefix(line, zkCliMark); ok {
+			c.version, _, _ = strings.Cut(version, "-")
+			return strings.Join(said, "\n")
+		}
+		// Events come between, after "", "WATCHER::" and "".
+		if strings.HasPrefix(line, "WatchedEvent ") && len(said) >= 3 {
+			c.events = append(c.events, line)
+			said = said[:len(said)-3]
+			continue
+		}
+		said = append(said, line)
 	}
 }
 
@@ -122,15 +89,7 @@ func (c *zkCli) hears(pattern string) {
 	if slices.ContainsFunc(c.events, re.MatchString) {
 		return
 	}
-	for late := time.After(bound); ; {
-		select {
-		case line := <-c.lines:
-			if re.MatchString(line) {
-				return
-			}
-		case <-late:
-			c.t.Fatalf("does not hear %q", pattern)
-		}
+	for !re.MatchString(c.proc.Line(c.t)) {
 	}
 }
 
@@ -206,7 +165,7 @@ func TestZkCli(t *testing.T) {
 		c.expect("create -e /cli-e", "^Created")
 		w.expect("sync /", "^Sync is OK$")
 		w.expect("stat -w /cli-e", "ephemeralOwner = 0x[1-9a-f]")
-		fmt.Fprintln(c.stdin, "quit")
+		fmt.Fprintln(c.proc.Stdin, "quit")
 		w.hears("type:NodeDeleted path:/cli-e")
 	})
 	s.run("leader_kill", func(t *testing.T) {

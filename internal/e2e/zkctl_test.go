@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	gozk "github.com/go-zookeeper/zk"
+
+	"github.com/zk/zk/internal/testproc"
 )
 
 // zkctlServers describes three members that zkctl serve runs.
@@ -35,33 +37,19 @@ func zkctlServers(t *testing.T, program string) []*server {
 	return list
 }
 
-func buildZkctl(t *testing.T) (program string) {
-	t.Helper()
-	program = filepath.Join(t.TempDir(), "zkctl")
-	build := exec.Command("go", "build", "-o", program, ".")
-	build.Dir = filepath.Join("..", "..", "cmd", "zkctl")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("go build: %v\n%s", err, out)
-	}
-	return program
-}
-
 // TestZkctl runs the members that a user runs, and the commands that a user types.
 func TestZkctl(t *testing.T) {
 	if *against != "zk" {
 		t.Skip("SKIPPED: zkctl serve is zk's")
 	}
-	program := buildZkctl(t)
+	program := testproc.Build(t, "../../cmd/zkctl")
 	e := openServers(t, zkctlServers(t, program), nil)
 	s := tried{t, newRow("zkctl serve as three processes, its one-shot commands, a Go client across the kill of the leader")}
 	s.row.client, s.row.version = "zkctl", "this one"
 	run := func(t *testing.T, args ...string) string {
 		t.Helper()
-		out, err := exec.CommandContext(t.Context(), program, append([]string{"--server", e.connect()}, args...)...).Output()
-		if err != nil {
-			t.Fatalf("zkctl %v: %v\n%s", args, err, out)
-		}
-		return strings.TrimSpace(string(out))
+		cmd := exec.Command(program, append([]string{"--server", e.connect()}, args...)...)
+		return strings.TrimSpace(testproc.Output(t, cmd))
 	}
 	s.run("commands", func(t *testing.T) {
 		run(t, "create", "/zkctl", "one")

@@ -35,6 +35,7 @@ func TestKubernetes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("many processes")
 	}
+	t.Parallel()
 	// Pods have an address each, the same ports, and a name server of their own.
 	program := build(t, "docs/kubernetes.md", "admin.Handler", `"0.0.0.0:`, `os.Getenv("POD_IP")+":`, `"net/http"`, "\"net\"\n\t\"net/http\"", "func main() {", `func init() {
 	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -44,7 +45,8 @@ func TestKubernetes(t *testing.T) {
 
 func main() {`)
 	t.Run("StatefulSet", func(t *testing.T) {
-		s := newPods(t, program, "StatefulSet")
+		t.Parallel()
+		s := newPods(t, program, "StatefulSet", 101)
 		for i := range s.replicas {
 			s.start(i)
 		}
@@ -57,7 +59,8 @@ func main() {`)
 		s.whole(t)
 	})
 	t.Run("Deployment", func(t *testing.T) {
-		s := newPods(t, program, "Deployment")
+		t.Parallel()
+		s := newPods(t, program, "Deployment", 151)
 		for i := range s.replicas {
 			s.start(i)
 		}
@@ -79,19 +82,19 @@ type pods struct {
 	manifest string
 	replicas int
 	disks    string
-	net      string // where nobody else listens
+	first    int // the last part of the address of pod 0
 	env      []string
 	client   http.Client
 	ensemble string
 
-	mu      sync.Mutex        // guards the fields below
-	running map[int]*exec.Cmd // by the last part of the address
+	mu      sync.Mutex                // guards the fields below
+	running map[int]*testproc.Process // by the last part of the address
 }
 
-func newPods(t *testing.T, program, kind string) *pods {
+func newPods(t *testing.T, program, kind string, first int) *pods {
 	s := &pods{
-		t: t, program: program, disks: t.TempDir(), running: map[int]*exec.Cmd{},
-		net:    fmt.Sprintf("127.%d.%d.", 1+os.Getpid()>>8%250, os.Getpid()%256),
+		t: t, program: program, disks: t.TempDir(), running: map[int]*testproc.Process{},
+		first:  first,
 		client: http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}},
 	}
 	for _, b := range blocks(t) {
@@ -134,7 +137,7 @@ func (s *pods) addresses(name string, kind uint16) (list [][]byte, ok bool) {
 	return list, len(s.running) > 0
 }
 
-func (s *pods) at(i int) string { return fmt.Sprint(s.net, 101+i) }
+func (s *pods) at(i int) string { return fmt.Sprint(ownNet, s.first+i) }
 
 // start runs a pod. What the manifest tells each by itself is its name, and where its disk is.
 func (s *pods) start(i int) {
@@ -145,39 +148,30 @@ func (s *pods) start(i int) {
 		id := fmt.Sprintf("%s-%d", s.value(`metadata: \{name: (\w+)\}`), i)
 		cmd.Env = append(cmd.Env, "ZK_ID="+id, "ZK_DIR="+filepath.Join(s.disks, id, s.value(`ZK_DIR, value: ([^}]+)`)))
 	}
-	var log bytes.Buffer
-	cmd.Stderr = &log
-	must(s.t, cmd.Start())
-	s.t.Cleanup(func() {
-		cmd.Process.Kill()
-		cmd.Wait()
-		if s.t.Failed() {
-			s.t.Logf("pod %d:\n%s", i, &log)
-		}
-	})
+	p := testproc.Start(s.t, cmd)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.running[i] = cmd
+	s.running[i] = p
 }
 
 func (s *pods) stop(t *testing.T, i int) {
 	t.Helper()
 	s.mu.Lock()
-	cmd := s.running[i]
+	p := s.running[i]
 	s.mu.Unlock()
-	must(t, cmd.Process.Signal(syscall.SIGTERM))
-	must(t, cmd.Wait())
+	if code := p.Stop(t, syscall.SIGTERM); code != 0 {
+		t.Fatalf("pod %d: exit code %d", i, code)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.running, i)
 }
 
-// kill ends a pod without a farewell.
+// kill ends a pod without a graceful shutdown.
 func (s *pods) kill(i int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.running[i].Process.Kill()
-	s.running[i].Wait()
+	s.running[i].Kill()
 	delete(s.running, i)
 }
 

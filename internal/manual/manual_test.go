@@ -3,6 +3,7 @@
 package manual
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -13,6 +14,10 @@ import (
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// ownNet begins the loopback addresses of this process, so that another run does
+// not use the same. Tests that run in parallel differ in the last part or the port.
+var ownNet = fmt.Sprintf("127.%d.%d.", 1+os.Getpid()>>8%250, os.Getpid()%256)
 
 func must(t *testing.T, err error) {
 	t.Helper()

@@ -3,16 +3,18 @@
 package manual
 
 import (
-	"bufio"
-	"fmt"
+	"context"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
+
+	"github.com/zk/zk/internal/testproc"
 )
 
 // build makes a program of what a page shows from "package main" on, for one that has part in it.
@@ -22,13 +24,9 @@ func build(t *testing.T, page, part string, instead ...string) string {
 		if b.page != page || !strings.HasPrefix(b.text, "package main\n") || !strings.Contains(b.text, part) {
 			continue
 		}
-		dir := t.TempDir()
-		source, program := filepath.Join(dir, "main.go"), filepath.Join(dir, "program")
+		source := filepath.Join(t.TempDir(), "main.go")
 		must(t, os.WriteFile(source, []byte(strings.NewReplacer(instead...).Replace(b.text)), 0o600))
-		if out, err := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", program, source).CombinedOutput(); err != nil {
-			t.Fatalf("%s: %v\n%s", page, err, out)
-		}
-		return program
+		return testproc.Build(t, source)
 	}
 	t.Fatalf("%s has no program with %s", page, part)
 	return ""
@@ -39,6 +37,7 @@ func TestProgramsAreBuilt(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it links them")
 	}
+	t.Parallel()
 	programs := 0
 	for _, b := range blocks(t) {
 		if strings.HasPrefix(b.text, "package main\n") && b.language == "go" {
@@ -59,42 +58,35 @@ func TestReadmeJob(t *testing.T) {
 	if testing.Short() {
 		t.Skip("three processes")
 	}
-	own := fmt.Sprintf("127.%d.%d.1:", 1+os.Getpid()>>8%250, os.Getpid()%256) // where nobody else listens
+	t.Parallel()
+	own := ownNet + "1:"
 	program := build(t, "README.md", "recipes.NewLock", "127.0.0.1:", own)
 	dir := t.TempDir()
-	running := map[string]*exec.Cmd{}
-	says := make(chan string, 100) // the last line may come when nobody waits for it any more
+	running := map[string]*testproc.Process{}
 	for _, id := range []string{"7001", "7002", "7003"} {
 		cmd := exec.Command(program, "-port", id)
 		cmd.Dir = dir
-		out, err := cmd.StdoutPipe()
-		must(t, err)
-		must(t, cmd.Start())
-		running[id] = cmd
-		t.Cleanup(func() {
-			cmd.Process.Kill()
-			cmd.Wait()
-		})
-		go func() {
-			for lines := bufio.NewScanner(out); lines.Scan(); {
-				says <- lines.Text()
-			}
-		}()
+		running[id] = testproc.Start(t, cmd)
 	}
+	ctx, cancel := context.WithTimeout(t.Context(), 2*testproc.Timeout)
+	defer cancel()
 	for len(running) > 1 { // the last one has no majority
-		var line string
-		select {
-		case line = <-says:
-		case <-time.After(time.Minute):
-			t.Fatal("nobody runs the job")
+		var id string
+		anyOne := slices.Collect(maps.Values(running))[0]
+		must(t, anyOne.Await(ctx, func() bool {
+			for id = range running {
+				if running[id].Stdout() != "" {
+					return true
+				}
+			}
+			return false
+		}))
+		if line := running[id].Line(t); line != id+" runs the job" {
+			t.Fatalf("%s says %q, while %d run", id, line, len(running))
 		}
-		id, ok := strings.CutSuffix(line, " runs the job")
-		cmd := running[id]
-		if !ok || cmd == nil {
-			t.Fatalf("%q, while %d run", line, len(running))
+		if code := running[id].Stop(t, syscall.SIGTERM); code != 0 {
+			t.Fatalf("%s: exit code %d", id, code)
 		}
 		delete(running, id)
-		must(t, cmd.Process.Signal(syscall.SIGTERM))
-		must(t, cmd.Wait())
 	}
 }

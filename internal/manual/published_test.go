@@ -102,6 +102,7 @@ func TestPublished(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it compiles the module once more")
 	}
+	t.Parallel()
 	settings, err := exec.Command("go", "env", "GOMODCACHE", "GOPROXY").Output()
 	must(t, err)
 	cache, proxies, _ := strings.Cut(strings.TrimSpace(string(settings)), "\n")

@@ -3,7 +3,6 @@
 package manual
 
 import (
-	"bufio"
 	"fmt"
 	"os"
 	"os/exec"
@@ -11,7 +10,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"time"
+
+	"github.com/zk/zk/internal/testproc"
 )
 
 // TestServe runs the commands of the pages that start members, until they say that they serve.
@@ -22,49 +22,34 @@ func TestServe(t *testing.T) {
 	if testing.Short() {
 		t.Skip("many processes")
 	}
-	bin, home := t.TempDir(), t.TempDir()
-	if out, err := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", filepath.Join(bin, "zkctl"), "../../cmd/zkctl").CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	net := fmt.Sprintf("127.%d.%d.", 1+os.Getpid()>>8%250, os.Getpid()%256) // where nobody else listens
+	t.Parallel()
+	bin, home, net := filepath.Dir(testproc.Build(t, "../../cmd/zkctl")), t.TempDir(), ownNet
 	shell := func(command string) *exec.Cmd {
 		cmd := exec.Command("sh", "-c", "exec "+command)
 		cmd.Env = append(os.Environ(), "PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"), "ZK_SERVERS="+net+"11:2181")
 		return cmd
 	}
-	digest, err := shell("zkctl digest super:PASSWORD").Output()
-	must(t, err)
+	digest := strings.TrimSpace(testproc.Output(t, shell("zkctl digest super:PASSWORD")))
 
 	served := 0
-	serve := func(command string) (stop func()) {
+	serve := func(commands ...string) (stop func()) {
 		t.Helper()
-		cmd := shell(command)
-		out, err := cmd.StdoutPipe()
-		must(t, err)
-		var log strings.Builder
-		cmd.Stderr = &log
-		must(t, cmd.Start())
-		line := make(chan string, 1)
-		go func() {
-			s, _ := bufio.NewReader(out).ReadString('\n')
-			line <- s
-		}()
-		stop = func() {
-			cmd.Process.Signal(os.Interrupt)
-			cmd.Wait()
+		var all []*testproc.Process
+		for _, command := range commands {
+			all = append(all, testproc.Start(t, shell(command)))
 		}
-		select {
-		case s := <-line:
-			if !strings.HasPrefix(s, "serving ") {
-				stop()
-				t.Fatalf("%s\nprinted %q\n%s", command, s, &log)
+		for _, p := range all {
+			if line := p.Line(t); !strings.HasPrefix(line, "serving ") {
+				t.Fatalf("it printed %q: %s", line, p)
 			}
 			served++
-		case <-time.After(time.Minute):
-			stop()
-			t.Fatalf("%s\ndoes not serve\n%s", command, &log)
 		}
-		return stop
+		return func() {
+			for _, p := range all {
+				p.Signal(os.Interrupt) // a removed member has exited already
+				p.Wait(t)
+			}
+		}
 	}
 	for _, b := range blocks(t) {
 		if !strings.HasPrefix(b.text, "zkctl serve") {
@@ -78,22 +63,16 @@ func TestServe(t *testing.T) {
 			dir := filepath.Join(home, fmt.Sprint(served))
 			serve(strings.ReplaceAll(command, "/var/lib/zk", dir) + " --client-addr " + net + "1:2181")()
 		case strings.Contains(command, "--id a"): // one of three, and the other two
-			stopped := make(chan func(), 3)
+			var three []string
 			for i, id := range []string{"a", "b", "c"} {
 				own := strings.NewReplacer("--id a", "--id "+id, "/var/lib/zk", filepath.Join(home, id),
 					"--peer-addr "+net+"11", fmt.Sprintf("--peer-addr %s1%d", net, i+1), "--client-addr "+net+"11", fmt.Sprintf("--client-addr %s1%d", net, i+1))
-				go func() {
-					stopped <- serve(own.Replace(command) + " --reconfig --super-digest '" + strings.TrimSpace(string(digest)) + "'")
-				}()
+				three = append(three, own.Replace(command)+" --reconfig --super-digest '"+digest+"'")
 			}
-			for range 3 {
-				defer (<-stopped)()
-			}
+			defer serve(three...)()
 		default: // one that joins them, and what follows
 			defer serve(strings.ReplaceAll(command, "/var/lib/zk", filepath.Join(home, "d")))()
-			if out, err := shell(then).CombinedOutput(); err != nil {
-				t.Errorf("%s\n%v\n%s", then, err, out)
-			}
+			testproc.Output(t, shell(then))
 		}
 	}
 	if served != 7 {

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"os"
 	"reflect"
 	"runtime"
 	"slices"
@@ -16,13 +15,12 @@ import (
 
 	"github.com/hashicorp/raft"
 	"go.uber.org/goleak"
+
+	"github.com/zk/zk/internal/testproc"
 )
 
 func TestMain(m *testing.M) {
-	if dir := os.Getenv(lockChild); dir != "" {
-		lockAndWait(dir)
-		return
-	}
+	testproc.RunRole()
 	flag.Set("rapid.seed", "1")
 	goleak.VerifyTestMain(m)
 }

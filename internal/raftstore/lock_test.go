@@ -3,33 +3,31 @@
 package raftstore
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/zk/zk/internal/testproc"
 )
 
-// lockChild makes the test's binary lock a directory instead of testing.
-const lockChild = "RAFTSTORE_LOCK_CHILD"
+var lockCommand = testproc.Role("lock", lockAndWait)
 
 // lockAndWait locks a directory, says so, and holds it until its input ends.
-func lockAndWait(dir string) {
+func lockAndWait(dir string) error {
 	lock, err := LockDir(dir)
 	if err != nil {
-		fmt.Println(err)
-		return
+		return err
 	}
 	fmt.Println("locked")
 	io.Copy(io.Discard, os.Stdin)
-	lock.Close()
+	return lock.Close()
 }
 
 func held(t *testing.T, dir string, pid int) {
@@ -49,57 +47,29 @@ func TestLock(t *testing.T) {
 		t.Fatal(err)
 	}
 	held(t, dir, os.Getpid())
-	if out := strings.TrimSpace(child(t, dir).line); !strings.Contains(out, strconv.Itoa(os.Getpid())) {
+	if out := testproc.Run(t, lockCommand(dir)).Stderr; !strings.Contains(out, strconv.Itoa(os.Getpid())) {
 		t.Errorf("another process: %s", out)
 	}
 	if err := lock.Close(); err != nil {
 		t.Fatal(err)
 	}
-	for _, end := range []func(c *process){
-		func(c *process) { c.in.Close() },
-		func(c *process) { c.cmd.Process.Kill() },
+	for _, end := range []func(*testproc.Process){
+		func(p *testproc.Process) { p.Stdin.Close() },
+		(*testproc.Process).Kill,
 	} {
-		c := child(t, dir)
-		if c.line != "locked\n" {
-			t.Fatal(c.line)
+		p := testproc.Start(t, lockCommand(dir))
+		if line := p.Line(t); line != "locked" {
+			t.Fatal(line)
 		}
-		held(t, dir, c.cmd.Process.Pid)
-		end(c)
-		c.cmd.Wait()
+		held(t, dir, p.Pid())
+		end(p)
+		p.Wait(t)
 		lock, err := LockDir(dir)
 		if err != nil {
 			t.Fatal(err)
 		}
 		lock.Close()
 	}
-}
-
-type process struct {
-	cmd  *exec.Cmd
-	in   io.WriteCloser
-	line string // the first it said
-}
-
-func child(t *testing.T, dir string) *process {
-	t.Helper()
-	c := &process{cmd: exec.Command(os.Args[0])}
-	c.cmd.Env = append(os.Environ(), lockChild+"="+dir)
-	var err error
-	if c.in, err = c.cmd.StdinPipe(); err != nil {
-		t.Fatal(err)
-	}
-	out, err := c.cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := c.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { c.in.Close(); c.cmd.Wait() })
-	if c.line, err = bufio.NewReader(out).ReadString('\n'); err != nil {
-		t.Fatal(err)
-	}
-	return c
 }
 
 // A holder that has not said who it is, or not all of it, is another process.

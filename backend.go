@@ -17,6 +17,7 @@ import (
 	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/hostclock"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
 )
 
 // backend is all that a Session needs of the ensemble. The Session maps paths,
@@ -214,7 +215,7 @@ func (h *hostedSession) info() SessionInfo {
 
 func (h *hostedSession) now() time.Time { return h.sm.fsm.time() }
 func (h *hostedSession) lastZxid() Zxid { return h.sm.fsm.applied() }
-func (h *hostedSession) failure() error { return public(h.sm.ensemble.Failure()) }
+func (h *hostedSession) failure() error { return public(h.sm.ensemble.Life.Failure()) }
 
 func (h *hostedSession) reportSuspended() { h.sm.warnSuspended(h) }
 
@@ -227,7 +228,7 @@ func (h *hostedSession) renewNow(jump hostclock.Jump) {
 
 func (h *hostedSession) sync(ctx context.Context, at target, opt ReadOption) error {
 	switch {
-	case opt < 0 && h.sm.ensemble.Heard() > time.Duration(-opt):
+	case opt < 0 && h.sm.ensemble.Roles.SinceLeaderContact() > time.Duration(-opt):
 		return &Error{Op: at.op, Path: at.path, Code: ErrStale}
 	case opt == Linearizable && h.readOnly:
 		return reject(at.op, at.path, ErrNotReadOnly, readOnlyText)
@@ -543,7 +544,7 @@ func (h *hostedSession) close(ctx context.Context) error {
 			return h.finishClose(&Error{Op: "close session", Code: ErrClosed, MaybeApplied: true})
 		case <-ctx.Done():
 			return h.finishClose(&Error{
-				Op: "close session", Code: ErrUnavailable, MaybeApplied: true, Err: ensemble.Cause(ctx),
+				Op: "close session", Code: ErrUnavailable, MaybeApplied: true, Err: wait.Cause(ctx),
 			})
 		}
 	}
@@ -646,7 +647,7 @@ func pinView(f *fsm, stats *counters, reader *handle) *hostedView {
 }
 
 func (v *hostedView) zxid() Zxid { return v.view.Zxid }
-func (v *hostedView) release()   { v.fsm.Thaw(v.view) }
+func (v *hostedView) release()   { v.fsm.Release(v.view) }
 
 // read runs fn under the read lock, and turns its code into an error.
 func (v *hostedView) read(op, path string, fn func() Code) error {

@@ -33,14 +33,14 @@ func (m *Member) Backup(ctx context.Context, w io.Writer) (Zxid, error) {
 	if err := m.running("backup"); err != nil {
 		return 0, err
 	}
-	if !m.ensemble.Current() { // until it has been up to date once, it may have nothing at all
+	if !m.ensemble.Reads.Current() { // until it has been up to date once, it may have nothing at all
 		if err := awaitCommitted(ctx, m.ensemble, "backup", ""); err != nil {
 			return 0, err
 		}
 	}
 	var frozen *state.Frozen
 	m.fsm.locked(func() { frozen = m.fsm.st.Freeze() })
-	defer m.fsm.Thaw(frozen.View)
+	defer m.fsm.Release(frozen.View)
 	frozen.ForgetSecrets()
 	if _, err := frozen.Write(&stream{ctx, w, nil}, m.fsm.reading); err != nil {
 		return 0, streamError("backup", ctx, err)
@@ -118,7 +118,7 @@ func (m *Member) Restore(ctx context.Context, r io.Reader) (err error) {
 	for i, part := range parts {
 		q.Number, q.Data = uint64(i), string(part)
 		if err := send(); err != nil {
-			m.ensemble.AbandonRestore(q.Restore)
+			m.ensemble.Writes.AbandonRestore(q.Restore)
 			if e, ok := errors.AsType[*Error](err); ok {
 				e.MaybeApplied = false // parts alone change nothing
 			}
@@ -129,7 +129,7 @@ func (m *Member) Restore(ctx context.Context, r io.Reader) (err error) {
 	q.Kind, q.Number, q.Data = state.ReqRestore, uint64(len(parts)), ""
 	err = send()
 	if err != nil && !MaybeApplied(err) {
-		m.ensemble.AbandonRestore(q.Restore)
+		m.ensemble.Writes.AbandonRestore(q.Restore)
 	}
 	return err
 }

@@ -316,8 +316,8 @@ func (f *fsm) reading(fn func()) {
 	fn()
 }
 
-// Thaw releases a view in steps, so that it does not block readers for long.
-func (f *fsm) Thaw(v *state.View) {
+// Release releases a view in steps, so that it does not block readers for long.
+func (f *fsm) Release(v *state.View) {
 	for more := true; more; {
 		f.mu.Lock()
 		more = v.Close(16 * state.Chunk)

@@ -60,7 +60,7 @@ func (l *Listener) Renew(ctx context.Context) error {
 			return l.s.begin(ctx, "renew", "")
 		}
 	}
-	sent, err := h.sm.ensemble.Renew(ctx, h.id)
+	sent, err := h.sm.ensemble.Leases.Renew(ctx, h.id)
 	switch {
 	case err == nil:
 		h.renew(sent)
@@ -107,7 +107,7 @@ func (m *Member) WaitZxid(ctx context.Context, z Zxid) error {
 		return badContext("wait")
 	}
 	reached := func(st *state.State) bool { return st.Zxid >= z }
-	if err := m.fsm.Wait(ctx, m.ensemble.Life().Done(), reached); err != nil {
+	if err := m.fsm.Wait(ctx, m.ensemble.Life.Context().Done(), reached); err != nil {
 		if errors.Is(err, ErrClosed) {
 			return &Error{Op: "wait", Code: ErrClosed}
 		}
@@ -144,7 +144,7 @@ func (l *Listener) Upgrade(ctx context.Context) error {
 		}
 	}
 	h.scope.Store(scopeUpgrading) // before it can be applied: from then on the leader has to acknowledge it (D28)
-	if err := h.sm.ensemble.Enqueue(ctx, c, false); err != nil {
+	if err := h.sm.ensemble.Writes.Enqueue(ctx, c, false); err != nil {
 		h.scope.Store(scopeMember)
 		return &Error{Op: "upgrade", Code: CodeOf(err), Err: ensemble.UnlessCode(err)}
 	}
@@ -188,7 +188,7 @@ func (l *Listener) Go(ctx context.Context, done chan *Call, ops ...Op) *Call {
 			c.Error = &Error{Op: op, Code: CodeOf(err), MaybeApplied: w.MaybeApplied(), Err: ensemble.UnlessCode(err)}
 			l.s.auditTxn(op, ops, state.Outcome{}, c.Error)
 		} else {
-			l.h.sm.ensemble.Answered(op, len(w.Raw), time.Since(began), out.Code)
+			l.h.sm.ensemble.Writes.Record(op, len(w.Raw), time.Since(began), out.Code)
 			l.s.auditTxn(op, ops, out, nil)
 			c.Zxid = out.Zxid
 			for _, s := range out.Steps {
@@ -208,7 +208,7 @@ func (l *Listener) Go(ctx context.Context, done chan *Call, ops ...Op) *Call {
 		w.Raw, err = l.h.encode(t)
 	}
 	if err == nil {
-		if err = l.h.sm.ensemble.Enqueue(ctx, w, false); err != nil {
+		if err = l.h.sm.ensemble.Writes.Enqueue(ctx, w, false); err != nil {
 			err = &Error{Op: op, Code: CodeOf(err), Err: ensemble.UnlessCode(err)}
 		}
 	}
@@ -354,7 +354,7 @@ func (l *Listener) observe(
 
 // read runs fn on the state. It lets the member catch up first, because the client may have seen a write on another member that this one is about to apply.
 func (l *Listener) read(ctx context.Context, op, path string, fn func(*state.State) Code) error {
-	l.h.sm.ensemble.CatchUp(ctx)
+	l.h.sm.ensemble.Reads.CatchUp(ctx)
 	if err := l.s.begin(ctx, op, path); err != nil {
 		return err
 	}
@@ -531,7 +531,7 @@ func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 // ACL is Read for the access control list, as Session.GetACL shows it.
 func (l *Listener) ACL(ctx context.Context, path string) ([]ACL, Stat, Zxid, error) {
 	path = orRoot(path)
-	l.h.sm.ensemble.CatchUp(ctx)
+	l.h.sm.ensemble.Reads.CatchUp(ctx)
 	if err := l.s.begin(ctx, "get acl", path); err != nil {
 		return nil, Stat{}, 0, err
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/zk/zk/internal/hostclock"
 	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
 )
 
 // sessionManager opens, attaches and renews the sessions that this member
@@ -82,7 +83,7 @@ func (sm *sessionManager) open(ctx context.Context, cfg SessionConfig) (*hostedS
 }
 
 // running returns the error of a call on a member that has stopped.
-func (sm *sessionManager) running(op string) error { return public(sm.ensemble.Running(op)) }
+func (sm *sessionManager) running(op string) error { return public(sm.ensemble.Life.Running(op)) }
 
 // checkOpen rejects a call that would open a session on a member that has
 // stopped or is shutting down.
@@ -102,7 +103,7 @@ func (sm *sessionManager) setLeaving(now bool) {
 	sm.mu.Lock()
 	defer sm.mu.Unlock()
 	sm.leaving = now
-	sm.ensemble.SetStopping(now)
+	sm.ensemble.Membership.SetStopping(now)
 }
 
 // negotiate validates a SessionConfig, fills in the defaults and brings the
@@ -150,7 +151,7 @@ func (sm *sessionManager) addSession(
 	op string, id SessionID, mark Zxid, cfg SessionConfig, password string, ids []state.Identity, sent time.Time,
 ) (*hostedSession, error) {
 	if third := cfg.Timeout / 3; time.Since(sent) > third { // the request waited for a leader, so the lease may be over
-		sent = sm.ensemble.Vouched(id, third, sent)
+		sent = sm.ensemble.Leases.TryRenew(id, third, sent)
 	}
 	h := newHosted(sm, id, mark, cfg, sent)
 	h.password = password
@@ -236,7 +237,7 @@ func (sm *sessionManager) openShared(
 		case <-wait:
 		case <-ctx.Done():
 			return nil, ctxError("session", "", ctx)
-		case <-sm.ensemble.Life().Done():
+		case <-sm.ensemble.Life.Context().Done():
 			return nil, &Error{Op: "session", Code: ErrClosed}
 		}
 	}
@@ -657,7 +658,7 @@ func (hb *heartbeater) add(h *hostedSession) {
 	hb.mu.Lock()
 	hb.opened = append(hb.opened, h)
 	hb.mu.Unlock()
-	ensemble.Signal(hb.wake)
+	wait.Signal(hb.wake)
 }
 
 // renewAll makes all sessions due.
@@ -665,7 +666,7 @@ func (hb *heartbeater) renewAll() {
 	hb.mu.Lock()
 	hb.all = true
 	hb.mu.Unlock()
-	ensemble.Signal(hb.wake)
+	wait.Signal(hb.wake)
 }
 
 func (hb *heartbeater) takeDue() (opened []*hostedSession, all bool) {
@@ -715,7 +716,7 @@ func (hb *heartbeater) run() {
 		sent := time.Now()
 		again := sent.Add(interval)
 		if len(due) > 0 {
-			refused, err := hb.ensemble.Heartbeat(ids, interval)
+			refused, err := hb.ensemble.Leases.Heartbeat(ids, interval)
 			if err == nil {
 				failures, clockJumped = 0, clockJumped && !all
 				for _, h := range due {
@@ -730,7 +731,7 @@ func (hb *heartbeater) run() {
 				for _, h := range due {
 					delete(renewed, h.id)
 				}
-				again = time.Now().Add(min(ensemble.Backoff(failures), interval))
+				again = time.Now().Add(min(wait.Backoff(failures), interval))
 				failures++
 			}
 		}
@@ -745,7 +746,7 @@ func (hb *heartbeater) run() {
 		case <-t.C:
 		case <-hb.wake:
 			t.Stop()
-		case <-hb.ensemble.Life().Done():
+		case <-hb.ensemble.Life.Context().Done():
 			t.Stop()
 			return
 		}

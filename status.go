@@ -149,7 +149,7 @@ func (m *Member) Stats() Stats {
 			}
 		}
 	})
-	st.SizeBytes, st.SizeLimitBytes, st.DiskFreeBytes = m.ensemble.Space()
+	st.SizeBytes, st.SizeLimitBytes, st.DiskFreeBytes = m.ensemble.Space.Usage()
 	st.NoSpaceWrites = c.NoSpace.Load()
 	st.Committed = max(st.Applied, Zxid(m.stats.Committed.Load()))
 	n, overflows := m.watches.counts()
@@ -167,7 +167,7 @@ func (m *Member) Stats() Stats {
 func (m *Member) Role() Role { return m.RoleInfo().Role }
 
 // RoleInfo returns the role, the term and the leader that this member knows.
-func (m *Member) RoleInfo() RoleInfo { return publicRole(m.ensemble.Role()) }
+func (m *Member) RoleInfo() RoleInfo { return publicRole(m.ensemble.Roles.Role()) }
 
 // Leader returns the leader that this member knows. It is false if it knows none.
 func (m *Member) Leader() (Peer, bool) {
@@ -175,7 +175,7 @@ func (m *Member) Leader() (Peer, bool) {
 	if info.Leader == "" {
 		return Peer{}, false
 	}
-	return Peer{ID: info.Leader, Addr: m.ensemble.AddrOf(m.ensemble.Life(), info.Leader), Voter: true}, true
+	return Peer{ID: info.Leader, Addr: m.ensemble.Membership.AddrOf(m.ensemble.Life.Context(), info.Leader), Voter: true}, true
 }
 
 // Roles yields the role, and then every change of role, term or leader. A slow consumer gets only the newest. It ends after
@@ -186,7 +186,7 @@ func (m *Member) Roles(ctx context.Context) iter.Seq2[RoleInfo, error] {
 	}
 	return func(yield func(RoleInfo, error) bool) {
 		for {
-			now, changed := m.ensemble.RoleNow()
+			now, changed := m.ensemble.Roles.Watch()
 			info := publicRole(now)
 			if !yield(info, nil) || info.Role == RoleStopped {
 				return
@@ -216,7 +216,7 @@ func (m *Member) Ready(ctx context.Context) error {
 }
 
 func (m *Member) ready(ctx context.Context, op string) error {
-	if err := public(m.ensemble.Ready(ctx)); err != nil {
+	if err := public(m.ensemble.Reads.Ready(ctx)); err != nil {
 		return &Error{Op: op, Code: CodeOf(err), Err: err}
 	}
 	return nil
@@ -299,17 +299,17 @@ func (m *Member) checkReady(ctx context.Context) error {
 		return err
 	}
 	e := m.ensemble
-	if !e.Current() {
+	if !e.Reads.Current() {
 		ctx, cancel := context.WithTimeout(ctx, healthTime)
 		defer cancel()
 		if err := m.ready(ctx, "health"); err != nil {
 			return err
 		}
 	}
-	if why := e.Leaderless(); why != "" {
+	if why := e.Roles.Leaderless(); why != "" {
 		return reject("health", "", ErrUnavailable, why)
 	}
-	if why := e.Outnumbered(); why != "" {
+	if why := e.Membership.Outnumbered(); why != "" {
 		return reject("health", "", ErrClusterMismatch, why)
 	}
 	return nil
@@ -329,7 +329,7 @@ func (m *Member) Members(ctx context.Context) ([]MemberInfo, error) {
 	if err := m.running("members"); err != nil {
 		return nil, err
 	}
-	known, err := m.ensemble.Members(ctx)
+	known, err := m.ensemble.Membership.List(ctx)
 	list := make([]MemberInfo, 0, len(known))
 	for _, i := range known {
 		list = append(list, MemberInfo{

@@ -892,7 +892,7 @@ func TestNewerDirectory(t *testing.T) {
 	if _, err := s.Create(t.Context(), "/a", nil, Persistent); err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(m.ensemble.Snapshot(), m.Close()); err != nil {
+	if err := errors.Join(m.ensemble.Snapshots.Take(), m.Close()); err != nil {
 		t.Fatal(err)
 	}
 	for name, change := range newerSnapshots {
@@ -971,7 +971,7 @@ func TestNewerSnapshotIsSent(t *testing.T) {
 			}
 		}
 		m.fsm.locked(func() { m.fsm.st.Feature = state.NewestFormat + 1 })
-		if err := m.ensemble.Snapshot(); err != nil {
+		if err := m.ensemble.Snapshots.Take(); err != nil {
 			t.Fatal(err)
 		}
 		late, err := Open(ctx, Config{ID: "n", Join: []string{"m"}, NonVoter: true, Transport: net.Host("n"), Logger: slog.New(slog.DiscardHandler)})

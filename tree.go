@@ -80,7 +80,7 @@ func (s *Session) znode(n *node) Znode { return Znode{s.local(n.path), n.data, p
 // awaitCommitted returns once this member has applied every write that was
 // acknowledged anywhere before the call.
 func awaitCommitted(ctx context.Context, e *ensemble.Ensemble, op, path string) error {
-	if err := public(e.Barrier(ctx)); err != nil {
+	if err := public(e.Reads.Barrier(ctx)); err != nil {
 		return &Error{Op: op, Path: path, Code: CodeOf(err), Err: err}
 	}
 	return nil
@@ -89,7 +89,7 @@ func awaitCommitted(ctx context.Context, e *ensemble.Ensemble, op, path string) 
 // awaitReadable keeps a member that has just started from reporting committed data as
 // missing.
 func awaitReadable(ctx context.Context, e *ensemble.Ensemble, op, path string) error {
-	if err := e.Readable(ctx); err != nil {
+	if err := e.Reads.Readable(ctx); err != nil {
 		return &Error{Op: op, Path: path, Code: CodeOf(err), Err: public(ensemble.UnlessCode(err))}
 	}
 	return nil

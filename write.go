@@ -10,6 +10,7 @@ import (
 
 	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
 )
 
 // Stat is what a znode has besides its data (section 5 of docs/spec/data-model.md).
@@ -41,7 +42,7 @@ func badContext(op string) error {
 
 // ctxError reports that ctx ended before anything could have happened.
 func ctxError(op, path string, ctx context.Context) error {
-	return &Error{Op: op, Path: path, Code: ErrUnavailable, Err: ensemble.Cause(ctx)}
+	return &Error{Op: op, Path: path, Code: ErrUnavailable, Err: wait.Cause(ctx)}
 }
 
 // submit sends a call and waits for its outcome. If the caller stops waiting
@@ -49,14 +50,14 @@ func ctxError(op, path string, ctx context.Context) error {
 func submit(
 	ctx context.Context, e *ensemble.Ensemble, op, path string, c *ensemble.Call, late func(state.Outcome, error),
 ) (state.Outcome, error) {
-	out, err := e.Submit(ctx, op, path, c, late)
+	out, err := e.Writes.Submit(ctx, op, path, c, late)
 	return out, public(err)
 }
 
 // request sends one request and waits for its outcome. If the state rejects it,
 // the error has the outcome's code.
 func request(ctx context.Context, e *ensemble.Ensemble, op string, q *state.Request) (state.Outcome, error) {
-	out, err := e.Request(ctx, op, q)
+	out, err := e.Writes.Request(ctx, op, q)
 	return out, public(err)
 }
 

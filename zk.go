@@ -68,17 +68,17 @@ func (m *Member) open(ctx context.Context) (err error) {
 	e, began := m.ensemble, time.Now()
 	if m.store, err = openStore(storeConfig{
 		ID: m.cfg.ID, Dir: m.cfg.Dir, Storage: m.cfg.Storage, Discovers: m.cfg.Discover != nil, Logger: m.log,
-		Fail: e.StoreFailed, Wrote: e.Wrote, Read: e.Recall,
+		Fail: e.StoreFailed, Wrote: e.Wrote, Read: e.ScanEntry,
 	}); err != nil {
 		return err
 	}
 	m.stats.Loading.Add(int64(time.Since(began)))
 	m.cfg.ID = m.store.ID
 	m.log = m.log.With("zk", m.cfg.ID)
-	report := &reporter{log: m.log, hooks: &m.cfg.Hooks, leading: e.Leading}
-	m.audit = &auditLog{log: m.cfg.Audit, spawn: e.Spawn}
+	report := &reporter{log: m.log, hooks: &m.cfg.Hooks, leading: e.Roles.Leading}
+	m.audit = &auditLog{log: m.cfg.Audit, spawn: e.Life.Spawn}
 	m.watches = newWatchTable()
-	m.watches.overflowed, m.watches.spawn = report.warnOverflow, e.Spawn
+	m.watches.overflowed, m.watches.spawn = report.warnOverflow, e.Life.Spawn
 	m.fsm = newFSM(m.watches)
 	m.sessions = newSessionManager(&m.cfg, m.log, m.audit, &m.stats, e, m.fsm)
 	m.fsm.events = fsmEvents{
@@ -175,10 +175,10 @@ func (m *Member) Done() <-chan struct{} { return m.done }
 
 // Err returns why the member has stopped by itself, such as a disk error or its removal. It is nil while the member runs, and
 // after Close.
-func (m *Member) Err() error { return public(m.ensemble.Failure()) }
+func (m *Member) Err() error { return public(m.ensemble.Life.Failure()) }
 
 // running returns the error of a call on a member that has stopped.
-func (m *Member) running(op string) error { return public(m.ensemble.Running(op)) }
+func (m *Member) running(op string) error { return public(m.ensemble.Life.Running(op)) }
 
 // NewSession opens a session of its own. This is a write: it returns once the ensemble knows the session. Most programs use the
 // shared one, which Session returns.
@@ -298,7 +298,7 @@ func (m *Member) Compact(ctx context.Context) error {
 		return err
 	}
 	result := make(chan error, 1)
-	if !m.ensemble.Spawn(func() { result <- m.ensemble.Snapshot() }) {
+	if !m.ensemble.Life.Spawn(func() { result <- m.ensemble.Snapshots.Take() }) {
 		return m.running("compact")
 	}
 	select {
@@ -320,7 +320,7 @@ func (m *Member) AddMember(ctx context.Context, p Peer) error {
 	valid := p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != ""
 	err := m.checkAdminCall(ctx, "add member", valid, "a member has an ID, of at most 128 bytes, and an Addr")
 	if err == nil {
-		err = public(m.ensemble.AddMember(ctx, "add member", ensemble.Peer(p)))
+		err = public(m.ensemble.Membership.Add(ctx, "add member", ensemble.Peer(p)))
 	}
 	m.audit.recordAdmin("add member", err, slog.String("member", p.ID))
 	return err
@@ -332,7 +332,7 @@ func (m *Member) ExpectMember(ctx context.Context, p Peer) error {
 	err := m.checkAdminCall(ctx, "expect member", valid,
 		"an observer has an ID, of at most 128 bytes, an Addr, and no vote")
 	if err == nil {
-		err = public(m.ensemble.ExpectMember(ctx, "expect member", ensemble.Peer(p)))
+		err = public(m.ensemble.Membership.Expect(ctx, "expect member", ensemble.Peer(p)))
 	}
 	m.audit.recordAdmin("expect member", err, slog.String("member", p.ID))
 	return err
@@ -343,7 +343,7 @@ func (m *Member) ExpectMember(ctx context.Context, p Peer) error {
 func (m *Member) RemoveMember(ctx context.Context, id string) error {
 	err := m.checkAdminCall(ctx, "remove member", id != "", "no id")
 	if err == nil {
-		err = public(m.ensemble.RemoveMember(ctx, "remove member", id))
+		err = public(m.ensemble.Membership.Remove(ctx, "remove member", id))
 	}
 	m.audit.recordAdmin("remove member", err, slog.String("member", id))
 	return err
@@ -355,7 +355,7 @@ func (m *Member) RemoveMember(ctx context.Context, id string) error {
 func (m *Member) TransferLeadership(ctx context.Context, toID string) error {
 	err := m.checkAdminCall(ctx, "transfer leadership", true, "")
 	if err == nil {
-		err = public(m.ensemble.Transfer(ctx, "transfer leadership", toID))
+		err = public(m.ensemble.Membership.Transfer(ctx, "transfer leadership", toID))
 	}
 	m.audit.recordAdmin("transfer leadership", err, slog.String("member", toID))
 	return err
@@ -388,10 +388,10 @@ func (m *Member) leaveEnsemble(ctx context.Context) error {
 	if err := m.checkAdminCall(ctx, "leave", true, ""); err != nil {
 		return err
 	}
-	if m.ensemble.OnlyVoter() {
+	if m.ensemble.Membership.OnlyVoter() {
 		return reject("leave", "", ErrNoQuorumForConfig, "the only voter cannot leave")
 	}
-	if m.ensemble.Leading() {
+	if m.ensemble.Roles.Leading() {
 		if err := m.TransferLeadership(ctx, ""); err != nil {
 			return err
 		}
@@ -404,7 +404,7 @@ func (m *Member) leaveEnsemble(ctx context.Context) error {
 			h.close(ctx)
 		}
 	}
-	err := public(m.ensemble.Leave(ctx))
+	err := public(m.ensemble.Membership.Leave(ctx))
 	if err != nil {
 		m.sessions.setLeaving(false)
 	}
@@ -461,7 +461,7 @@ func (m *Member) Shutdown(ctx context.Context) error {
 		return m.Close()
 	}
 	m.sessions.setLeaving(true)
-	led, stop := m.ensemble.WhileLeaderKnown(ctx)
+	led, stop := m.ensemble.Roles.WhileLeaderKnown(ctx)
 	defer stop()
 	var closing sync.WaitGroup
 	for _, h := range m.fsm.sessions() {
@@ -476,12 +476,12 @@ func (m *Member) Shutdown(ctx context.Context) error {
 		})
 	}
 	closing.Wait()
-	if m.ensemble.Leading() {
+	if m.ensemble.Roles.Leading() {
 		m.TransferLeadership(led, "")
 	}
 	var err error
 	if m.cfg.Voters > 0 {
-		err = public(m.ensemble.Depart(ctx, m.cfg.Dir != "" || m.cfg.Storage.Log != nil))
+		err = public(m.ensemble.Membership.Depart(ctx, m.cfg.Dir != "" || m.cfg.Storage.Log != nil))
 	}
 	return cmp.Or(m.Close(), err)
 }
@@ -513,7 +513,7 @@ func (m *Member) shutdown() {
 		close(m.hung)
 	}
 	m.sessions.endAll()
-	m.ensemble.Abort(cause)
+	m.ensemble.Writes.Abort(cause)
 	if hung {
 		m.log.Error("a store call does not return: the directory stays locked", "dir", m.cfg.Dir)
 		<-ended
@@ -530,7 +530,7 @@ func (m *Member) awaitLate(bound time.Time) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		m.ensemble.AwaitLate()
+		m.ensemble.Writes.AwaitLate()
 	}()
 	t := time.NewTimer(time.Until(bound))
 	defer t.Stop()

@@ -25,7 +25,7 @@ func (f Func) Gathering() (ensemble.Gathering, error) {
 	if f == nil {
 		return nil, errors.New("nil function")
 	}
-	return ensemble.Gather(f), nil
+	return ensemble.Gathering(f), nil
 }
 
 // Names says where the instances are. It is one name, or several that are separated by white space. Each is looked up again when
@@ -53,7 +53,7 @@ func (n Names) Gathering() (ensemble.Gathering, error) {
 			return nil, fmt.Errorf("%q is neither host:port nor the name of SRV records, such as _zk._tcp.app", name)
 		}
 	}
-	return ensemble.Gather(func(ctx context.Context) ([]string, error) { return n.resolveAll(ctx, hasRoute), nil }), nil
+	return func(ctx context.Context) ([]string, error) { return n.resolveAll(ctx, hasRoute), nil }, nil
 }
 
 func hasRoute(to netip.Addr) bool { return hostaddr.Source(to.Unmap()).IsValid() }

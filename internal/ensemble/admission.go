@@ -4,9 +4,9 @@ package ensemble
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
+	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/state"
 )
 
@@ -69,78 +69,66 @@ func (a *allowance) charge(st *state.State, raw []byte) (wait bool, err error) {
 	return wait, nil
 }
 
-// admit returns once the call at the head of the queue may be packed, and
-// marks those behind it that may go along. It refuses calls that there is no
-// space for. It is false if the queue is empty, or the member stops.
-func (p *proposer) admit() bool {
-	e := p.e
-	for e.life.Err() == nil {
-		a := allowance{e.budget(true), e.size()}
-		if p.screening = !a.ample(); !p.screening {
-			p.stalled = time.Time{}
-			return p.waiting(1)
-		}
-		calls := p.head()
-		if len(calls) == 0 {
-			return false
-		}
-		patience := maxSpaceWait
-		if !p.stalled.IsZero() {
-			patience -= time.Since(p.stalled)
-		}
-		fits := a.size+int64(maxWriters*len(calls[0].Raw)) <= a.room
-		var wait bool
-		var err error
-		for _, c := range calls {
-			e.machine.Read(func(st *state.State) { wait, err = a.charge(st, c.Raw) })
-			if c.admitted = err == nil && (!wait || patience <= 0); !c.admitted {
-				break
-			}
-		}
-		switch {
-		case calls[0].admitted:
-			if fits {
-				p.stalled = time.Time{}
-			}
-			return true
-		case wait && patience > 0:
-			p.awaitSpace(patience)
-		default:
-			p.reject(calls[0], err)
+// admission is the proposer's gate. It runs on the proposer's goroutine.
+type admission struct {
+	node  *node
+	space *DiskSpace
+	stats *Counters
+
+	left    allowance // as of the last call of Ample
+	stalled time.Time // since when writes wait for space; zero if they do not
+	warned  logging.Limit
+}
+
+// Ample implements proposer.Gate.
+func (g *admission) Ample() bool {
+	if g.left = (allowance{g.space.budget(true), g.space.size()}); !g.left.ample() {
+		return false
+	}
+	g.stalled = time.Time{}
+	return true
+}
+
+// Admit implements proposer.Gate. If a compaction will make room, it waits for a
+// new budget.
+func (g *admission) Admit(calls []*Call) (n int, err error) {
+	a, timeout := g.left, maxSpaceWait
+	if !g.stalled.IsZero() {
+		timeout -= time.Since(g.stalled)
+	}
+	fits := a.size+int64(maxWriters*len(calls[0].Raw)) <= a.room
+	var wait bool
+	for ; n < len(calls); n++ {
+		g.node.machine.Read(func(st *state.State) { wait, err = a.charge(st, calls[n].Raw) })
+		if err != nil || wait && timeout > 0 {
+			break
 		}
 	}
-	return false
+	switch {
+	case n > 0:
+		if fits {
+			g.stalled = time.Time{}
+		}
+		return n, nil
+	case wait && timeout > 0:
+		g.awaitBudget(timeout)
+		return 0, nil
+	}
+	g.stats.NoSpace.Add(1)
+	g.stats.Failures.Add(1)
+	if more, ok := g.warned.Tell(); ok {
+		g.node.log.Warn("writes are refused for lack of space", "err", err, "more", more)
+	}
+	return 0, &Error{Code: state.ErrNoSpace, Err: err}
 }
 
-// head returns the calls that the next batch can have.
-func (p *proposer) head() []*Call {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	n, _ := p.batchLocked(false)
-	return slices.Clone(p.queue[:n])
-}
-
-// awaitSpace waits for a new budget.
-func (p *proposer) awaitSpace(patience time.Duration) {
-	if p.stalled.IsZero() {
-		p.stalled = time.Now()
+func (g *admission) awaitBudget(timeout time.Duration) {
+	if g.stalled.IsZero() {
+		g.stalled = time.Now()
 	}
 	select {
-	case <-p.e.space.changed:
-	case <-time.After(patience):
-	case <-p.e.stop:
+	case <-g.space.changed:
+	case <-time.After(timeout):
+	case <-g.node.life.done():
 	}
-}
-
-// reject answers a call with ErrNoSpace, unless its caller has withdrawn it.
-func (p *proposer) reject(c *Call, why error) {
-	if !p.withdraw(c) {
-		return
-	}
-	p.e.stats.NoSpace.Add(1)
-	p.e.stats.Failures.Add(1)
-	if quiet, ok := p.e.space.warned.Tell(); ok {
-		p.e.log.Warn("writes are refused for lack of space", "err", why, "more", quiet)
-	}
-	c.finish(state.Outcome{}, &Error{Code: state.ErrNoSpace, Err: why})
 }

@@ -3,229 +3,318 @@
 package ensemble
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/proposer"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
 )
 
-// identity is what this member announces on every stream.
-func (e *Ensemble) identity() raftnet.Identity {
-	return raftnet.Identity{Cluster: e.cluster(), ID: e.cfg.ID, Storage: e.store.StorageID, Incarnation: e.store.Incarnation, Addr: e.cfg.Advertise}
+// identity is what this member says of itself in every handshake.
+func (p *peers) identity() raftnet.Identity {
+	n := p.node
+	return raftnet.Identity{
+		Cluster: p.cluster(), ID: n.cfg.ID, Addr: n.cfg.Advertise,
+		Storage: n.store.StorageID, Incarnation: n.store.Incarnation,
+	}
 }
 
-// admit decides whether this member talks to another, before anything of raft is exchanged (D27).
-func (e *Ensemble) admit(remote raftnet.Identity) error {
-	mine, storage := e.cluster(), e.storageOf(remote.ID)
-	var run uint64
+// admit rejects a peer from another ensemble, one that was removed, and one that
+// was restored from an old copy of its disk. The last has forgotten its votes and
+// could vote twice in one term, so the check runs before any Raft message (D27).
+func (p *peers) admit(remote raftnet.Identity) error {
+	n := p.node
+	cluster, storage := p.cluster(), p.storageOf(remote.ID)
+	var incarnation uint64
 	removed := false
-	e.machine.Read(func(st *state.State) {
+	n.machine.Read(func(st *state.State) {
 		if r := st.Member(remote.ID); r != nil && r.Storage == remote.Storage {
 			removed = r.Removed
 			if o := st.Origin(remote.ID); o != nil {
-				run = o.Incarnation
+				incarnation = o.Incarnation
 			}
 		}
 	})
 	switch {
-	case remote.ID == e.cfg.ID:
-		if remote.Incarnation == e.store.Incarnation {
-			return nil // it asks itself, at an address that it did not know for its own
-		}
+	case remote.ID == n.cfg.ID && remote.Incarnation == n.store.Incarnation:
+		return nil // it has dialed an address that it did not know as its own
+	case remote.ID == n.cfg.ID:
 		return fmt.Errorf("%w: it calls itself %q, which is this member's id", state.ErrBadArguments, remote.ID)
-	case mine != "" && remote.Cluster != "" && mine != remote.Cluster:
-		return e.mismatch(remote)
+	case cluster != "" && remote.Cluster != "" && cluster != remote.Cluster:
+		return p.errOtherCluster(remote)
 	case storage != "" && storage != remote.Storage:
-		e.peers.noteReplaced(remote.ID)
-		return nil // a stranger, who may ask the leader for the place of its namesake
-	case removed && !e.lead.Load().dismisses(remote.ID):
+		p.noteReplaced(remote.ID)
+		return nil // a new replica, which may ask the leader for the place of the old one
+	case removed && !p.notifiesOfRemoval(remote.ID):
 		return fmt.Errorf("%w: %q was removed", state.ErrNotMember, remote.ID)
-	case predates(remote.Incarnation, run):
-		return olderCopy(remote.ID)
+	case predates(remote.Incarnation, incarnation):
+		return errOlderCopy(remote.ID)
 	}
-	e.peers.mu.Lock()
-	defer e.peers.mu.Unlock()
-	have, met := e.peers.known[remote.ID]
-	if have.Storage == remote.Storage && predates(remote.Incarnation, have.Incarnation) {
-		return olderCopy(remote.ID)
+	return p.remember(remote)
+}
+
+func (p *peers) noteReplaced(id string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if slices.Contains(p.members, id) {
+		p.replaced[id] = true
 	}
-	if !met && len(e.peers.known) >= maxKnown {
-		for id := range e.peers.known {
-			if !slices.Contains(e.peers.members, id) {
-				delete(e.peers.known, id)
-			}
-		}
+}
+
+// remember records a handshake, unless the peer has had a later incarnation.
+func (p *peers) remember(remote raftnet.Identity) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	last, met := p.known[remote.ID]
+	if last.Storage == remote.Storage && predates(remote.Incarnation, last.Incarnation) {
+		return errOlderCopy(remote.ID)
 	}
-	e.peers.known[remote.ID] = remote
-	delete(e.peers.replaced, remote.ID)
+	if !met && len(p.known) >= maxKnown {
+		maps.DeleteFunc(p.known, func(id string, _ raftnet.Identity) bool { return !slices.Contains(p.members, id) })
+	}
+	p.known[remote.ID] = remote
+	delete(p.replaced, remote.ID)
 	return nil
 }
 
-// storageOf is the storage that a member has: by the newest configuration, committed or not, else by the state, the log as it was opened,
-// or its last handshake. It is "" if nobody knows. Who has another one is not that member: it may have forgotten what that one
-// has voted and acknowledged.
-func (e *Ensemble) storageOf(id string) (storage string) {
-	if !e.booting() {
-		if addr := string(e.addressOf(id)); addr != id {
+// predates reports whether an incarnation cannot be newest or a later one. The
+// upper half counts starts and the lower half is random, so two starts from the
+// same copy differ. The first release adds 1 instead.
+func predates(incarnation, newest uint64) bool {
+	return incarnation < newest || incarnation > newest+1<<16 && incarnation>>32 == newest>>32
+}
+
+func errOlderCopy(id string) error {
+	return fmt.Errorf("%w: %q runs on an older copy of its directory, and has forgotten what it said since: "+
+		"empty that, and start it again", state.ErrWiped, id)
+}
+
+func (p *peers) errOtherCluster(remote raftnet.Identity) error {
+	return fmt.Errorf("%w: %q has the log of %s and %q that of %s: to change over a member needs an empty directory",
+		state.ErrClusterMismatch, p.node.cfg.ID, p.cluster(), remote.ID, remote.Cluster)
+}
+
+// storageOf returns a member's storage id, or "" if it is unknown. The newest
+// configuration knows best, then the state, the log, and the last handshake.
+func (p *peers) storageOf(id string) string {
+	if !p.node.life.booting() {
+		if addr := string(p.node.raftAddress(id)); addr != id {
 			return addr
 		}
 	}
-	e.machine.Read(func(st *state.State) {
-		if r := st.Member(id); r != nil {
-			storage = r.Storage
-		}
-	})
-	e.peers.mu.Lock()
-	defer e.peers.mu.Unlock()
-	if storage == "" {
-		storage = e.peers.logged[id].Storage
+	if storage := p.node.record(id).Storage; storage != "" {
+		return storage
 	}
-	if storage == "" && slices.Contains(e.peers.members, id) {
-		storage = e.peers.known[id].Storage
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if storage := p.logged[id].Storage; storage != "" || !slices.Contains(p.members, id) {
+		return storage
 	}
-	return storage
+	return p.known[id].Storage
 }
 
-// addressOf is what the configuration has for a member's address: its storage, or its id where that was not known, and in
-// ensembles of an earlier format.
-func (e *Ensemble) addressOf(id string) raft.ServerAddress {
-	for _, s := range e.configuration() {
-		if string(s.ID) == id {
-			return s.Address
-		}
-	}
-	return raft.ServerAddress(id)
-}
-
-// meant refuses who answers where this member looks for its namesake.
-func (e *Ensemble) meant(remote raftnet.Identity) error {
-	if storage := e.storageOf(remote.ID); storage != "" && storage != remote.Storage {
+// checkStorage rejects a peer that has a member's id but another storage. It does
+// not know what that member has voted for and acknowledged.
+func (p *peers) checkStorage(remote raftnet.Identity) error {
+	if storage := p.storageOf(remote.ID); storage != "" && storage != remote.Storage {
 		return fmt.Errorf("%w: another storage than that of %q answers", state.ErrUnavailable, remote.ID)
 	}
 	return nil
 }
 
-// succeeds reports whether another storage can take a member's place yet: all members have to know how.
-func (e *Ensemble) succeeds() (can bool) {
-	e.machine.Read(func(st *state.State) { can = st.Feature >= state.FormatSuccessors })
-	return can
-}
-
-// outside reports whether a member is to ask the leader for its place: it has none by what this one knows.
-func (e *Ensemble) outside(remote raftnet.Identity) bool {
-	return e.succeeds() && !e.booting() && (e.meant(remote) != nil || !e.isServer(remote.ID) && e.storageOf(remote.ID) != "")
-}
-
-// predates reports whether a run of a member cannot have come after another one of the same storage: it is the same or counts
-// further. Runs of one count differ by chance, but for those of the first release, which adds 1 to what it finds.
-func predates(run, newest uint64) bool {
-	return run < newest || run > newest+1<<16 && run>>32 == newest>>32
-}
-
-func olderCopy(id string) error {
-	return fmt.Errorf("%w: %q runs on an older copy of its directory, and has forgotten what it said since: empty that, and start it again", state.ErrWiped, id)
-}
-
-// maxKnown bounds how many members, strangers included, are remembered from handshakes.
-const maxKnown = 1024
-
-// belongs reports whether another is of this ensemble, as far as this member knows: it is in the configuration, or it
-// names the ensemble, which a member that lags behind has to take for an answer. A member without a configuration, which
-// has not joined yet, takes everybody's word, and so does one whose log does not say yet whose it is.
-func (e *Ensemble) belongs(remote raftnet.Identity) bool {
-	servers := e.configuration()
-	if g := e.cfg.Discover; g != nil && len(servers) == 0 && g.hasLeft(e, remote) {
-		return false // others may have founded without it
+// mustRejoin reports whether a peer has no place in the ensemble as this member
+// knows it, but could get one from the leader.
+func (p *peers) mustRejoin(remote raftnet.Identity) bool {
+	n := p.node
+	if !n.canReplace() || n.life.booting() {
+		return false
 	}
-	if len(servers) == 0 || slices.ContainsFunc(servers, func(s raft.Server) bool { return string(s.ID) == remote.ID }) {
+	return p.checkStorage(remote) != nil || !n.isServer(remote.ID) && p.storageOf(remote.ID) != ""
+}
+
+// handleHello tells a peer whether it is still a member, and whether this member
+// belongs to an ensemble.
+func (p *peers) handleHello(from raftnet.Identity) []byte {
+	err := p.admit(from) // the stream may be older than a removal
+	if err == nil && p.mustRejoin(from) {
+		err = fmt.Errorf("%w: %q", state.ErrNotMember, from.ID)
+	}
+	if errors.Is(err, state.ErrNotMember) {
+		return response(err, nil)
+	}
+	return response(nil, codec.AppendBool(nil, p.cluster() != ""))
+}
+
+// belongs reports whether a peer is of this ensemble. It is if the configuration
+// lists it. This member's configuration may be stale, so it is also enough that
+// the peer names the ensemble. A member without a configuration trusts any peer
+// but a bootstrapper that it has given up: others may have bootstrapped since.
+func (p *peers) belongs(remote raftnet.Identity) bool {
+	if len(p.node.servers()) == 0 {
+		last := p.lastHandshake(remote.ID) // the stream may be older than the ensemble
+		established := remote.Cluster != "" || last.Cluster != "" && last.Storage == remote.Storage
+		return established || p.gaveUp == nil || !p.gaveUp(remote.Storage)
+	}
+	if p.node.isServer(remote.ID) {
 		return true
 	}
-	mine := e.cluster()
-	return remote.Cluster != "" && (mine == "" || mine == remote.Cluster)
+	cluster := p.cluster()
+	return remote.Cluster != "" && (cluster == "" || cluster == remote.Cluster)
 }
 
-func (e *Ensemble) isServer(id string) bool {
-	return slices.ContainsFunc(e.configuration(), func(s raft.Server) bool { return string(s.ID) == id })
-}
-
-// admitRaft decides who may speak to raft: members of the ensemble, and of what concerns elections voters alone.
-func (e *Ensemble) admitRaft(remote raftnet.Identity, rpc any) error {
+// admitRaft decides which requests reach raft: those of members, and in elections
+// only those of voters.
+func (p *peers) admitRaft(remote raftnet.Identity, rpc any) error {
+	n := p.node
 	select {
-	case <-e.booted: // a vote that is refused now is not asked for again for a second
-	case <-e.stop:
+	case <-n.life.booted: // a candidate that is rejected now would wait for a second
+	case <-n.life.done():
 		return state.ErrUnavailable
 	}
-	election, last, lastTerm := true, uint64(0), uint64(0)
-	var candidate *raft.RPCHeader
+	var err error
 	switch rpc := rpc.(type) {
 	case *raft.RequestVoteRequest:
-		candidate, last, lastTerm = &rpc.RPCHeader, rpc.LastLogIndex, rpc.LastLogTerm
+		err = p.admitCandidate(remote, &rpc.RPCHeader, rpc.LastLogIndex, rpc.LastLogTerm)
 	case *raft.RequestPreVoteRequest:
-		candidate, last, lastTerm = &rpc.RPCHeader, rpc.LastLogIndex, rpc.LastLogTerm
+		err = p.admitCandidate(remote, &rpc.RPCHeader, rpc.LastLogIndex, rpc.LastLogTerm)
 	case *raft.TimeoutNowRequest:
-	default:
-		election = false
+		err = p.admitCandidate(remote, &rpc.RPCHeader, 0, 0)
 	}
-	if last > 1 && e.lastIndex() == 0 && !e.store.Voted() {
-		return fmt.Errorf("%w: it may have lost its memory, and votes for founders alone", state.ErrUnavailable)
+	if err == nil && !p.belongs(remote) {
+		err = fmt.Errorf("%w: %q", state.ErrNotMember, remote.ID)
 	}
-	if !e.belongs(remote) {
-		return fmt.Errorf("%w: %q", state.ErrNotMember, remote.ID)
+	if err == nil {
+		err = p.adoptCluster(remote, rpc)
 	}
-	votes := !election || e.isVoter(remote.ID) || candidate != nil && e.vouchForCandidate(candidate, last, lastTerm)
-	if !votes && e.isServer(remote.ID) {
-		return fmt.Errorf("%w: %q", state.ErrNotMember, remote.ID)
-	}
-	err := e.hear(remote, rpc)
-	if a, ok := rpc.(*raft.AppendEntriesRequest); ok && err == nil && a.LeaderCommitIndex > e.told.Load() {
-		e.told.Store(a.LeaderCommitIndex)
+	if a, ok := rpc.(*raft.AppendEntriesRequest); ok && err == nil && a.LeaderCommitIndex > n.leaderCommit.Load() {
+		n.leaderCommit.Store(a.LeaderCommitIndex)
 	}
 	return err
 }
 
-// ensemble is the id of the ensemble whose log this member has, "" if it has none or does not know.
-func (e *Ensemble) cluster() string {
-	if id := e.store.Ensemble(); id != "" {
-		return id
+// admitCandidate rejects an observer's part in an election. But a candidate whose
+// log is newer may have been promoted by an entry that this member has missed,
+// and raft would refuse it by the stale configuration (D45). Raft uses the id in
+// the header only for that check, so it gets a voter's. The vote itself goes to
+// the header's address.
+func (p *peers) admitCandidate(remote raftnet.Identity, header *raft.RPCHeader, lastIndex, lastTerm uint64) error {
+	n := p.node
+	if lastIndex > 1 && n.lastIndex() == 0 && !n.store.Voted() {
+		return fmt.Errorf("%w: it may have lost its memory, and votes for founders alone", state.ErrUnavailable)
 	}
-	e.peers.mu.Lock()
-	heard := e.peers.ensemble
-	e.peers.mu.Unlock()
-	if heard != "" {
-		return heard
+	index, term := n.store.Last()
+	switch voters := n.voters(); {
+	case len(voters) == 0 || slices.Contains(voters, remote.ID):
+	case lastTerm > term || lastTerm == term && lastIndex > index:
+		header.ID = []byte(voters[0])
+	case n.isServer(remote.ID):
+		return fmt.Errorf("%w: %q", state.ErrNotMember, remote.ID)
 	}
-	var id string
-	e.machine.Read(func(st *state.State) { id = st.Cluster })
-	return id
-}
-
-// hear keeps this member to the log of one ensemble. The first that sends it entries decides which, and no other is heard:
-// raft would take the first entry of one for that of another.
-func (e *Ensemble) hear(remote raftnet.Identity, rpc any) error {
-	mine := e.cluster()
-	if remote.Cluster == "" || mine == remote.Cluster {
-		return nil
-	}
-	if mine != "" {
-		return e.mismatch(remote)
-	}
-	switch rpc := rpc.(type) {
-	case *raft.AppendEntriesRequest:
-		if len(rpc.Entries) == 0 {
-			return nil
-		}
-	case *raft.InstallSnapshotRequest:
-	default:
-		return nil
-	}
-	e.peers.mu.Lock()
-	defer e.peers.mu.Unlock()
-	e.peers.ensemble = remote.Cluster
 	return nil
 }
 
-func (e *Ensemble) mismatch(remote raftnet.Identity) error {
-	return fmt.Errorf("%w: %q has the log of %s and %q that of %s: to change over a member needs an empty directory", state.ErrClusterMismatch, e.cfg.ID, e.cluster(), remote.ID, remote.Cluster)
+// adoptCluster keeps this member to the log of one ensemble: the first that sends
+// it entries. Raft would take the first entry of one ensemble for that of another.
+func (p *peers) adoptCluster(remote raftnet.Identity, rpc any) error {
+	cluster := p.cluster()
+	if remote.Cluster == "" || cluster == remote.Cluster {
+		return nil
+	}
+	if cluster != "" {
+		return p.errOtherCluster(remote)
+	}
+	entries, _ := rpc.(*raft.AppendEntriesRequest)
+	if _, snapshot := rpc.(*raft.InstallSnapshotRequest); snapshot || entries != nil && len(entries.Entries) > 0 {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.adopted = remote.Cluster
+	}
+	return nil
+}
+
+// streamRefused stops this member when a peer says that it has no place in the
+// ensemble. That a peer is of another ensemble does not say which is wrong. So
+// that alone stops no member that has had a leader, and none that discovers its
+// peers. A member that still boots is refused again later.
+func (p *peers) streamRefused(err *raftnet.RefusedError) {
+	n, code := p.node, refusalCode(err)
+	if code == 0 || n.life.booting() {
+		return
+	}
+	if code != state.ErrClusterMismatch || !n.hadLeader.Load() && n.cfg.Discover == nil {
+		n.life.fail(&Error{Op: "member", Code: code, Err: err})
+	}
+}
+
+// refusalCode returns why admit of a peer has refused a stream, or 0.
+func refusalCode(err error) state.Code {
+	refused, ok := errors.AsType[*raftnet.RefusedError](err)
+	if !ok {
+		return 0
+	}
+	if c, ok := refused.Cause.(state.Code); ok {
+		return c
+	}
+	for _, r := range [...]struct { // the first release sends only text
+		code state.Code
+		text string
+	}{
+		{state.ErrNotMember, state.ErrNotMember.Error()},
+		{state.ErrWiped, state.ErrWiped.Error()},
+		{state.ErrClusterMismatch, state.ErrClusterMismatch.Error()},
+		{state.ErrWiped, "an earlier incarnation of"},
+	} {
+		if strings.HasPrefix(refused.Reason, r.text) || strings.Contains(refused.Reason, ": "+r.text) {
+			return r.code
+		}
+	}
+	return 0
+}
+
+// notifyRegressed tells a follower to stop, because its log ends before an entry
+// that it has acknowledged. The first release does not know the call.
+func (p *peers) notifyRegressed(id string, _ uint64) {
+	n := p.node
+	n.life.Spawn(func() {
+		n.log.Error("a member has lost what it had acknowledged", "member", id, "err", errOlderCopy(id))
+		ctx, cancel := context.WithTimeout(n.life.ctx, 2*proposer.ResendAfter)
+		defer cancel()
+		for attempt := 0; ; attempt++ {
+			_, err := p.call(ctx, id, kindRegressed, nil)
+			if err == nil || state.CodeOf(err) == state.ErrUnimplemented || !wait.Sleep(ctx, wait.Backoff(attempt)) {
+				return
+			}
+		}
+	})
+}
+
+// checkNoCopyRuns fails if another process runs on this storage or on a copy of
+// it. The others would reject the process that came first, although its log has
+// more. So a member at a new address checks its old ones before it calls a peer.
+func (p *peers) checkNoCopyRuns(ctx context.Context) error {
+	n := p.node
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.Election/2) // after that raft campaigns by itself
+	defer cancel()
+	addrs, _ := p.resolve(ctx, n.cfg.ID)
+	for _, addr := range addrs {
+		if addr == n.cfg.Advertise {
+			continue
+		}
+		_, who, _ := p.net.CallAddr(ctx, addr, kindHello, nil) // who is known even if it refuses
+		if who.Storage == n.store.StorageID && who.Incarnation != n.store.Incarnation {
+			err := fmt.Errorf("%q runs on it at %s, or on a copy of it: stop that one first, "+
+				"or start this one with an empty directory and an id of its own", n.cfg.ID, addr)
+			return &Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrLocked, Err: err}
+		}
+	}
+	return nil
 }

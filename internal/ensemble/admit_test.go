@@ -22,23 +22,23 @@ import (
 // refused is told why, and what to do (D27).
 func TestAdmits(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
-		if err := errors.Join(b.write(ctx, "/b"), a.ExpectMember(ctx, "op", Peer{ID: "g", Addr: "g"})); err != nil {
+		if err := errors.Join(b.write(ctx, "/b"), a.Membership.Expect(ctx, "op", Peer{ID: "g", Addr: "g"})); err != nil {
 			t.Fatal(err)
 		}
 		is := func(what string, who raftnet.Identity, want state.Code, says string) {
 			t.Helper()
-			if err := a.admit(who); state.CodeOf(err) != want || err != nil && !strings.Contains(err.Error(), says) {
+			if err := a.peers.admit(who); state.CodeOf(err) != want || err != nil && !strings.Contains(err.Error(), says) {
 				t.Errorf("%s: %v", what, err)
 			}
 		}
 		like := func(m *member, change func(*raftnet.Identity)) raftnet.Identity {
-			who := m.identity()
+			who := m.peers.identity()
 			change(&who)
 			return who
 		}
-		is("b", b.identity(), 0, "")
+		is("b", b.peers.identity(), 0, "")
 		is("itself", like(b, func(i *raftnet.Identity) { i.ID = "a" }), state.ErrBadArguments, `"a", which is this member's id`)
-		is("another ensemble's b", like(b, func(i *raftnet.Identity) { i.Cluster = "other" }), state.ErrClusterMismatch, `"a" has the log of `+a.cluster()+` and "b" that of other: to change over a member needs an empty directory`)
+		is("another ensemble's b", like(b, func(i *raftnet.Identity) { i.Cluster = "other" }), state.ErrClusterMismatch, `"a" has the log of `+a.peers.cluster()+` and "b" that of other: to change over a member needs an empty directory`)
 		is("b, which does not know yet whose it is", like(b, func(i *raftnet.Identity) { i.Cluster = "" }), 0, "")
 		older := like(b, func(i *raftnet.Identity) { i.Incarnation-- })
 		const runsOnOlder = `"b" runs on an older copy of its directory`
@@ -48,7 +48,7 @@ func TestAdmits(t *testing.T) {
 		a.peers.mu.Unlock()
 		is("b in an older run, as it is recorded", older, state.ErrWiped, runsOnOlder)
 		is("b in a later run", like(b, func(i *raftnet.Identity) { i.Incarnation += 1 << 32 }), 0, "")
-		is("b, of which there was a later run", b.identity(), state.ErrWiped, runsOnOlder)
+		is("b, of which there was a later run", b.peers.identity(), state.ErrWiped, runsOnOlder)
 		for i := range 2 * maxKnown {
 			is("a stranger", raftnet.Identity{ID: fmt.Sprint("s", i%(maxKnown+9)), Storage: fmt.Sprint(i)}, 0, "")
 		}
@@ -57,7 +57,7 @@ func TestAdmits(t *testing.T) {
 			t.Errorf("%d members are remembered", n)
 		}
 		a.peers.mu.Unlock()
-		is("b, after many strangers", b.identity(), state.ErrWiped, runsOnOlder)
+		is("b, after many strangers", b.peers.identity(), state.ErrWiped, runsOnOlder)
 	})
 }
 
@@ -67,19 +67,19 @@ func TestAdmitsNoOtherStorage(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		is := func(what string, who raftnet.Identity, want state.Code, says string) {
 			t.Helper()
-			if err := a.admit(who); state.CodeOf(err) != want || err != nil && !strings.Contains(err.Error(), says) {
+			if err := a.peers.admit(who); state.CodeOf(err) != want || err != nil && !strings.Contains(err.Error(), says) {
 				t.Errorf("%s: %v", what, err)
 			}
 		}
-		other := b.identity()
+		other := b.peers.identity()
 		other.Storage, other.Incarnation = "other", 1
 		is("another b", other, 0, "")
-		if err := a.meant(other); !errors.Is(err, state.ErrUnavailable) || a.meant(b.identity()) != nil {
+		if err := a.peers.checkStorage(other); !errors.Is(err, state.ErrUnavailable) || a.peers.checkStorage(b.peers.identity()) != nil {
 			t.Errorf("another b where a looks for b: %v", err)
 		}
 		for format, want := range map[uint64]bool{state.FormatSuccessors - 1: false, state.FormatSuccessors: true} {
 			a.bare.change(func() { a.bare.st.Feature = format })
-			if a.outside(other) != want || a.outside(b.identity()) {
+			if a.peers.mustRejoin(other) != want || a.peers.mustRejoin(b.peers.identity()) {
 				t.Errorf("in format %d another b may ask for the place of b: %t", format, !want)
 			}
 		}
@@ -89,21 +89,21 @@ func TestAdmitsNoOtherStorage(t *testing.T) {
 		}
 		a.peers.mu.Unlock()
 		b.Close()
-		if err := a.RemoveMember(ctx, "op", "b"); err != nil {
+		if err := a.Membership.Remove(ctx, "op", "b"); err != nil {
 			t.Fatal(err)
 		}
-		gone := b.identity()
-		l := a.lead.Load()
-		for l.dismisses("b") {
+		gone := b.peers.identity()
+		l := a.leadership.Load()
+		for l.changes.isRemoving("b") {
 			time.Sleep(time.Millisecond)
 		}
-		l.leave("b", true)
+		l.changes.removing.Store("b", true)
 		is("b, while it is told of its removal", gone, 0, "")
-		l.leave("b", false)
+		l.changes.removing.Delete("b")
 		is("b, later", gone, state.ErrNotMember, `"b" was removed`)
 		is("another b, later", other, 0, "")
 		next := arrives(t, network, "b")
-		if err := a.AddMember(ctx, "op", Peer{ID: "b", Addr: "b"}); err != nil || a.storageOf("b") != next.store.StorageID {
+		if err := a.Membership.Add(ctx, "op", Peer{ID: "b", Addr: "b"}); err != nil || a.peers.storageOf("b") != next.store.StorageID {
 			t.Errorf("another b is not added: %v", err)
 		}
 	})
@@ -122,11 +122,11 @@ func TestAnnounces(t *testing.T) {
 			})
 		}
 		want := []state.Member{{ID: "a", Storage: a.store.StorageID, Addr: "a"}, {ID: "b", Storage: b.store.StorageID, Addr: "b"}, {ID: "c", Storage: c.store.StorageID, Addr: "c"}}
-		if got := b.foundingMembers(); !slices.Equal(got, want) {
+		if got := b.peers.firstMembers(); !slices.Equal(got, want) {
 			t.Errorf("the ensemble begins with %v", got)
 		}
 		index := a.raft.LastIndex()
-		b.announce()
+		b.Writes.announce()
 		synctest.Wait()
 		if now := a.raft.LastIndex(); now != index {
 			t.Errorf("%d entries for what is known", now-index)
@@ -134,7 +134,7 @@ func TestAnnounces(t *testing.T) {
 		for _, m := range []*member{a, b, c} {
 			m.bare.change(func() { m.bare.st.Member("b").Addr = "old" })
 		}
-		b.announce()
+		b.Writes.announce()
 		synctest.Wait()
 		a.bare.Read(func(st *state.State) {
 			if addr := st.Member("b").Addr; addr != "b" {
@@ -143,24 +143,24 @@ func TestAnnounces(t *testing.T) {
 		})
 		index = a.raft.LastIndex()
 		b.bare.change(func() { b.bare.st.Member("b").Storage = "another" })
-		b.announce()
+		b.Writes.announce()
 		synctest.Wait()
 		if now := a.raft.LastIndex(); now != index {
 			t.Error("b takes its place back from who has it now")
 		}
 		b.bare.change(func() { b.bare.st.Member("b").Storage = b.store.StorageID })
-		if time.Sleep(2 * lostTick); b.store.Ensemble() != a.cluster() || a.cluster() == "" {
+		if time.Sleep(2 * followTick); b.store.Ensemble() != a.peers.cluster() || a.peers.cluster() == "" {
 			t.Errorf("beside the log of b stands %q", b.store.Ensemble())
 		}
 		early := alone(t, Config{}) // which the first release may open again
 		early.bare.change(func() { early.bare.st.Feature = 1 })
-		if time.Sleep(2 * lostTick); early.store.Ensemble() != "" {
+		if time.Sleep(2 * followTick); early.store.Ensemble() != "" {
 			t.Errorf("beside a log of the first format stands %q", early.store.Ensemble())
 		}
 		c.bare.change(func() { c.bare.st.Origin("c").Incarnation += 1 << 32 })
-		c.announce()
+		c.Writes.announce()
 		<-c.done
-		if err := c.Failure(); !errors.Is(err, state.ErrWiped) || !strings.Contains(err.Error(), "older copy") {
+		if err := c.Life.Failure(); !errors.Is(err, state.ErrWiped) || !strings.Contains(err.Error(), "older copy") {
 			t.Errorf("c stops because of %v", err)
 		}
 	})
@@ -192,22 +192,22 @@ func TestHears(t *testing.T) {
 				m := arrives(t, memnet.New(1), "m")
 				one, two, none := raftnet.Identity{ID: "x", Cluster: "one"}, raftnet.Identity{ID: "y", Cluster: "two"}, raftnet.Identity{ID: "z"}
 				for _, who := range []raftnet.Identity{one, two, none} {
-					if err := errors.Join(m.admitRaft(who, &raft.AppendEntriesRequest{}), m.admitRaft(who, &raft.RequestVoteRequest{})); err != nil || m.cluster() != "" {
+					if err := errors.Join(m.peers.admitRaft(who, &raft.AppendEntriesRequest{}), m.peers.admitRaft(who, &raft.RequestVoteRequest{})); err != nil || m.peers.cluster() != "" {
 						t.Errorf("%s: a heartbeat or a vote decides: %v", name, err)
 					}
 				}
 				for last, want := range []error{nil, nil, state.ErrUnavailable} { // who has more than a founding may have had this member's help, which it has forgotten
 					for _, rpc := range []any{&raft.RequestVoteRequest{LastLogIndex: uint64(last)}, &raft.RequestPreVoteRequest{LastLogIndex: uint64(last)}} {
-						if err := m.admitRaft(none, rpc); !errors.Is(err, want) {
+						if err := m.peers.admitRaft(none, rpc); !errors.Is(err, want) {
 							t.Errorf("%s: a vote for a log of %d entries: %v", name, last, err)
 						}
 					}
 				}
-				if err := errors.Join(m.admitRaft(none, entries), m.admitRaft(two, first), m.admitRaft(two, entries), m.admitRaft(none, entries)); err != nil || m.cluster() != "two" {
-					t.Errorf("%s: it belongs to %q, %v", name, m.cluster(), err)
+				if err := errors.Join(m.peers.admitRaft(none, entries), m.peers.admitRaft(two, first), m.peers.admitRaft(two, entries), m.peers.admitRaft(none, entries)); err != nil || m.peers.cluster() != "two" {
+					t.Errorf("%s: it belongs to %q, %v", name, m.peers.cluster(), err)
 				}
 				for _, rpc := range []any{entries, first, &raft.AppendEntriesRequest{}} {
-					if err := m.admitRaft(one, rpc); !errors.Is(err, state.ErrClusterMismatch) {
+					if err := m.peers.admitRaft(one, rpc); !errors.Is(err, state.ErrClusterMismatch) {
 						t.Errorf("%s: another ensemble sends %T: %v", name, rpc, err)
 					}
 				}
@@ -216,54 +216,55 @@ func TestHears(t *testing.T) {
 	})
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, _, _ *member) {
 		o := arrives(t, network, "o")
-		if err := a.AddMember(ctx, "op", Peer{ID: "o", Addr: "o"}); err != nil {
+		if err := a.Membership.Add(ctx, "op", Peer{ID: "o", Addr: "o"}); err != nil {
 			t.Fatal(err)
 		}
-		stranger, lags := raftnet.Identity{ID: "x"}, raftnet.Identity{ID: "x", Cluster: a.cluster()}
+		stranger, lags := raftnet.Identity{ID: "x"}, raftnet.Identity{ID: "x", Cluster: a.peers.cluster()}
 		for _, c := range []struct {
 			who  raftnet.Identity
 			rpc  any
 			want state.Code
 		}{
-			{o.identity(), entries, 0}, {o.identity(), &raft.RequestVoteRequest{}, state.ErrNotMember}, {o.identity(), &raft.RequestPreVoteRequest{}, state.ErrNotMember}, {o.identity(), &raft.TimeoutNowRequest{}, state.ErrNotMember},
+			{o.peers.identity(), entries, 0}, {o.peers.identity(), &raft.RequestVoteRequest{}, state.ErrNotMember}, {o.peers.identity(), &raft.RequestPreVoteRequest{}, state.ErrNotMember}, {o.peers.identity(), &raft.TimeoutNowRequest{}, state.ErrNotMember},
 			{stranger, entries, state.ErrNotMember}, {stranger, &raft.RequestVoteRequest{}, state.ErrNotMember}, {lags, entries, 0}, {lags, &raft.RequestVoteRequest{}, 0}, // it may know of a newer configuration
 			{raftnet.Identity{ID: "x", Cluster: "other"}, entries, state.ErrNotMember}, {raftnet.Identity{ID: "b", Cluster: "other"}, entries, state.ErrClusterMismatch},
 		} {
-			if err := a.admitRaft(c.who, c.rpc); state.CodeOf(err) != c.want {
+			if err := a.peers.admitRaft(c.who, c.rpc); state.CodeOf(err) != c.want {
 				t.Errorf("%+v sends %T: %v", c.who, c.rpc, err)
 			}
 		}
 	})
-	e := New(new(Counters)) // raft is not there yet
-	e.kill()
-	if err := e.admitRaft(raftnet.Identity{}, entries); !errors.Is(err, state.ErrUnavailable) {
+	e := still(t) // raft is not there yet
+	e.Life.cancel()
+	if err := e.peers.admitRaft(raftnet.Identity{}, entries); !errors.Is(err, state.ErrUnavailable) {
 		t.Errorf("a member that stops before it has begun says %v", err)
 	}
 }
 
 // A member may be wherever anybody says, the likeliest place first. What is no address of one place does not count (D18).
 func TestResolve(t *testing.T) {
-	e, machine := New(new(Counters)), newBare()
-	e.cfg.Peers, e.machine = []Peer{{ID: "x", Addr: "given:1"}, {ID: "y", Addr: ":1"}, {ID: "z", Addr: "given:2"}}, machine
+	e := still(t)
+	machine := e.bare
+	e.cfg.Peers = []Peer{{ID: "x", Addr: "given:1"}, {ID: "y", Addr: ":1"}, {ID: "z", Addr: "given:2"}}
 	e.cfg.Resolve = func(_ context.Context, id string) (string, error) {
 		if id == "x" {
 			return "asked:1", nil
 		}
 		return "wrong:1", errors.New("not here")
 	}
-	e.Recall(&raft.Log{Type: raft.LogCommand, Data: state.AppendEpoch(nil, &state.Epoch{Members: []state.Member{{ID: "x", Addr: "logged:1"}, {ID: "z", Addr: "logged:2"}}})})
-	e.peers.start(&e.cfg, e.logged)
+	e.ScanEntry(&raft.Log{Type: raft.LogCommand, Data: state.AppendEpoch(nil, &state.Epoch{Members: []state.Member{{ID: "x", Addr: "logged:1"}, {ID: "z", Addr: "logged:2"}}})})
+	e.peers = newPeers(e.node, e.logged)
 	e.peers.known["x"] = raftnet.Identity{Addr: "announced:1"}
 	machine.st.OpenEpoch(state.Epoch{Members: []state.Member{{ID: "x", Addr: "recorded:1"}, {ID: "y", Addr: "0.0.0.0:1"}, {ID: "z", Addr: "given:2"}}}, state.Stamp{})
 	for id, want := range map[string][]string{"x": {"asked:1", "announced:1", "given:1", "recorded:1", "logged:1"}, "y": nil, "z": {"given:2", "logged:2"}} {
-		got, err := e.resolve(t.Context(), id)
-		if !slices.Equal(got, want) || (err == nil) != (want != nil) || err != nil && !strings.Contains(err.Error(), `"y" has no known address`) || e.AddrOf(t.Context(), id) != slices.Concat(want, []string{""})[0] {
-			t.Errorf("%s: %v, %v, first %q", id, got, err, e.AddrOf(t.Context(), id))
+		got, err := e.peers.resolve(t.Context(), id)
+		if !slices.Equal(got, want) || (err == nil) != (want != nil) || err != nil && !strings.Contains(err.Error(), `"y" has no known address`) || e.peers.addrOf(t.Context(), id) != slices.Concat(want, []string{""})[0] {
+			t.Errorf("%s: %v, %v, first %q", id, got, err, e.peers.addrOf(t.Context(), id))
 		}
 	}
 	e.cfg.ID, e.cfg.Advertise = "m", "here:1"
 	for id, want := range map[string]string{"m": "here:1", "x": "announced:1", "y": "0.0.0.0:1", "z": "given:2", "nobody": ""} {
-		if got := e.lastKnown(id); got != want {
+		if got := e.peers.lastAddr(id); got != want {
 			t.Errorf("%s was last at %q", id, got)
 		}
 	}
@@ -279,7 +280,7 @@ func TestStorageIsKnown(t *testing.T) {
 	}
 	m.bare.st.OpenEpoch(state.Epoch{Members: []state.Member{{ID: "s", Storage: "recorded"}}}, state.Stamp{})
 	for id, want := range map[string]string{"s": "recorded", "l": "logged", "k": "said", "stranger": "", "nobody": ""} {
-		if got := m.storageOf(id); got != want {
+		if got := m.peers.storageOf(id); got != want {
 			t.Errorf("%s has %q, want %q", id, got, want)
 		}
 	}
@@ -314,21 +315,20 @@ func TestMemory(t *testing.T) {
 		"the last entries of a long log":   {2, []raft.Log{epoch("three", at("c", "c:1")), frame(9, at("c", "c:2"), at("d", "d:1"))}, "", "c:2 d:1"},
 		"entries that say nothing of that": {1, []raft.Log{founding, {Type: raft.LogNoop}, {Type: raft.LogCommand, Data: []byte("?")}}, "", ""},
 	} {
-		e := New(new(Counters))
+		e := still(t)
 		for i := range c.log {
 			c.log[i].Index = c.first + uint64(i)
-			e.Recall(&c.log[i])
+			e.ScanEntry(&c.log[i])
 		}
-		e.machine = newBare()
-		e.peers.start(&e.cfg, e.logged)
+		e.peers = newPeers(e.node, e.logged)
 		var addrs []string
 		for _, id := range []string{"a", "b", "c", "d"} {
-			if addr := e.AddrOf(t.Context(), id); addr != "" {
+			if addr := e.peers.addrOf(t.Context(), id); addr != "" {
 				addrs = append(addrs, addr)
 			}
 		}
-		if e.peers.ensemble != c.ensemble || strings.Join(addrs, " ") != c.addrs {
-			t.Errorf("%s: of %q, with %v", name, e.peers.ensemble, addrs)
+		if e.peers.adopted != c.ensemble || strings.Join(addrs, " ") != c.addrs {
+			t.Errorf("%s: of %q, with %v", name, e.peers.adopted, addrs)
 		}
 	}
 }
@@ -336,7 +336,7 @@ func TestMemory(t *testing.T) {
 // The leader asks the others what they are like, and goes to a newer format once all know it. It never goes back.
 func TestSurvey(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
-		time.Sleep(2 * surveyEvery)
+		time.Sleep(2 * pollEvery)
 		if err := b.write(ctx, "/x"); err != nil {
 			t.Fatal(err)
 		}
@@ -347,16 +347,16 @@ func TestSurvey(t *testing.T) {
 		})
 		network.Isolate("c")
 		began := time.Now()
-		answers := a.survey(ctx)
-		if x := answers["b"]; len(answers) != 1 || x.format != state.NewestFormat || x.clock != began.UnixMilli()+5000 || !x.stands || !x.heard.Equal(began) || time.Since(began) != time.Second {
+		answers, _ := a.health.poll(ctx)
+		if x := answers["b"]; len(answers) != 1 || x.format != state.NewestFormat || x.clock != began.UnixMilli()+5000 || !x.eligible || !x.received.Equal(began) || time.Since(began) != time.Second {
 			t.Errorf("after %v: %+v", time.Since(began), answers)
 		}
-		x := condition{format: 2, clock: 3, write: 4, stands: true, zone: "z"}
-		whole := appendCondition(nil, x)
+		x := serverStats{format: 2, clock: 3, write: 4, eligible: true, zone: "z"}
+		whole := appendStats(nil, x)
 		for _, b := range [][]byte{whole, append(slices.Clone(whole), 7, 7), whole[:len(whole)-2], whole[:len(whole)-4], whole[:len(whole)-5], whole[:1]} { // of this release, a later one, three earlier ones, and cut
-			r, want := answer(nil, b), x
-			got, err := answeredCondition(readAnswer(r))
-			want.heard, want.stands = got.heard, len(b) >= len(whole)-4
+			r, want := response(nil, b), x
+			got, err := readStats(readResponse(r))
+			want.received, want.eligible = got.received, len(b) >= len(whole)-4
 			if len(b) < len(whole)-2 {
 				want.zone = ""
 			}
@@ -365,18 +365,18 @@ func TestSurvey(t *testing.T) {
 			}
 		}
 
-		l := &leadership{Ensemble: a.Ensemble}
+		l := new(leadership)
 		for i, step := range []struct {
-			answers  map[string]condition
+			answers  map[string]serverStats
 			changing bool
 			want     uint64
 		}{
-			{nil, false, 0}, {map[string]condition{"b": {format: 9}}, false, 0}, {map[string]condition{"b": {format: 1}, "c": {format: 9}}, false, 1},
-			{map[string]condition{"b": {format: 9}, "c": {format: 9}}, true, 1}, {map[string]condition{"b": {format: 9}, "c": {format: 9}}, false, state.NewestFormat}, {nil, false, state.NewestFormat},
+			{nil, false, 0}, {map[string]serverStats{"b": {format: 9}}, false, 0}, {map[string]serverStats{"b": {format: 1}, "c": {format: 9}}, false, 1},
+			{map[string]serverStats{"b": {format: 9}, "c": {format: 9}}, true, 1}, {map[string]serverStats{"b": {format: 9}, "c": {format: 9}}, false, state.NewestFormat}, {nil, false, state.NewestFormat},
 		} {
-			l.changing = step.changing
-			if l.agree(step.answers); l.feature.Load() != step.want {
-				t.Errorf("step %d: format %d, want %d", i, l.feature.Load(), step.want)
+			l.changes.running = step.changing
+			if a.pilot.raiseFormat(l, step.answers); l.format.Load() != step.want {
+				t.Errorf("step %d: format %d, want %d", i, l.format.Load(), step.want)
 			}
 		}
 	}, func(p *plan) {

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/zk/zk/internal/ensemble/autopilot"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -23,7 +24,7 @@ func busyHosts(t *testing.T, network *memnet.Network) ([]*member, map[string]*at
 
 // A leader on a busy host hands over within 5 s, to a member that is not busy.
 func TestBusyLeaderHandsOver(t *testing.T) {
-	for _, delay := range []time.Duration{2 * busyDelay, 400 * time.Millisecond, time.Second} {
+	for _, delay := range []time.Duration{2 * autopilot.BusyDelay, 400 * time.Millisecond, time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			network := memnet.New(1)
 			m, delays := busyHosts(t, network)
@@ -33,8 +34,8 @@ func TestBusyLeaderHandsOver(t *testing.T) {
 				network.Slow("a", id, min(delay, 400*time.Millisecond)/2)
 			}
 			time.Sleep(5 * time.Second)
-			if !m[2].Leading() {
-				t.Errorf("with a delay of %v the leader is %q", delay, m[2].Role().Leader)
+			if !m[2].Roles.Leading() {
+				t.Errorf("with a delay of %v the leader is %q", delay, m[2].Roles.Role().Leader)
 			}
 		})
 	}
@@ -44,10 +45,10 @@ func TestBusyLeaderStays(t *testing.T) {
 	for name, load := range map[string]func(delays map[string]*atomic.Int64){
 		"all hosts are busy": func(delays map[string]*atomic.Int64) {
 			for _, d := range delays {
-				d.Store(int64(4 * busyDelay))
+				d.Store(int64(4 * autopilot.BusyDelay))
 			}
 		},
-		"it is only a little slow": func(delays map[string]*atomic.Int64) { delays["a"].Store(int64(busyDelay - 1)) },
+		"it is only a little slow": func(delays map[string]*atomic.Int64) { delays["a"].Store(int64(autopilot.BusyDelay - 1)) },
 		"it stalls now and then": func(delays map[string]*atomic.Int64) {
 			for range 10 {
 				delays["a"].Store(int64(2 * time.Second))
@@ -59,10 +60,10 @@ func TestBusyLeaderStays(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			m, delays := busyHosts(t, memnet.New(1))
-			term := m[0].Role().Term
+			term := m[0].Roles.Role().Term
 			load(delays)
 			time.Sleep(10 * time.Second)
-			if role := m[0].Role(); role.Role != RoleLeader || role.Term != term {
+			if role := m[0].Roles.Role(); role.Role != RoleLeader || role.Term != term {
 				t.Errorf("%s: %+v", name, role)
 			}
 		})

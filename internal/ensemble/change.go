@@ -7,524 +7,322 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/autopilot"
-	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
 )
 
-// Membership changes are made by the leader; every member takes them and hands them on.
-const (
-	adminJoin byte = iota + 1
-	adminRemove
-	adminTransfer
-	adminExpect
-	adminDepart
-)
-
-const (
-	// adminTimeout bounds one attempt of a membership change, catching up included.
-	adminTimeout = 30 * time.Second
-
-	// caughtUp is how many entries a new voter may be behind.
-	caughtUp = 64
-)
-
-// AddMember adds a member that runs at an address: as a voter, if asked for, once it has caught up.
-func (e *Ensemble) AddMember(ctx context.Context, op string, p Peer) error {
-	body := codec.AppendByte(nil, adminJoin)
-	body = state.AppendMember(body, state.Member{ID: p.ID, Addr: p.Addr})
-	return e.administer(ctx, op, codec.AppendBool(body, p.Voter), func(s *state.State) bool {
-		voter, is := s.Server(p.ID)
-		r := s.Member(p.ID)
-		return is && (voter || !p.Voter) || r != nil && r.Removed
-	})
+// changer changes the configuration, on the leader.
+//
+// Invariant: one change runs at a time, and none removes a vote that the quorum
+// needs.
+type changer struct {
+	node      *node
+	peers     *peers
+	health    *health
+	writes    *Writer
+	transfers *transferer
 }
 
-// ExpectMember adds an observer that may not run yet.
-func (e *Ensemble) ExpectMember(ctx context.Context, op string, p Peer) error {
-	body := state.AppendMember(codec.AppendByte(nil, adminExpect), state.Member{ID: p.ID, Addr: p.Addr})
-	return e.administer(ctx, op, body, func(s *state.State) bool {
-		r := s.Member(p.ID)
-		return s.IsServer(p.ID) || r != nil && r.Removed
-	})
+// changeState is the changer's part of a leadership.
+type changeState struct {
+	mu       sync.Mutex // guards running
+	running  bool
+	removing sync.Map // ids of removed members that do not know it yet
+
+	// forwarding is held for reading while a forwarded batch is checked and
+	// appended. A member's replacement takes it to drain those of the old replica.
+	forwarding sync.RWMutex
 }
 
-// Transfer makes another voter the leader, the one that is furthest if id is "".
-func (e *Ensemble) Transfer(ctx context.Context, op, id string) error {
-	body := codec.AppendString(codec.AppendByte(nil, adminTransfer), id)
-	return e.administer(ctx, op, body, func(*state.State) bool { return true })
+// begin returns false while another change runs.
+func (s *changeState) begin() (ok bool) {
+	s.unlessRunning(func() { s.running, ok = true, true })
+	return ok
 }
 
-// Leave has this member removed, as soon as others that come or go have done so.
-func (e *Ensemble) Leave(ctx context.Context) error {
-	for {
-		err := e.RemoveMember(ctx, "leave", e.cfg.ID)
-		if state.CodeOf(err) != state.ErrReconfigInProgress || !Pause(ctx, askAgain) {
-			return err
-		}
+func (s *changeState) end() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.running = false
+}
+
+// unlessRunning calls fn if no change runs, and lets none begin meanwhile.
+func (s *changeState) unlessRunning(fn func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.running {
+		fn()
 	}
 }
 
-// RemoveMember has a member removed. If it is this one that goes, whoever asked is to be answered before it stops; and that it
-// learns of its removal is an answer too, which may come before the entry that removes it.
-func (e *Ensemble) RemoveMember(ctx context.Context, op, id string) error {
-	gone := func(s *state.State) bool { return !s.IsServer(id) }
-	self := id == e.cfg.ID
-	if self {
-		e.mu.Lock()
-		e.parting++
-		e.mu.Unlock()
-		defer func() {
-			e.mu.Lock()
-			e.parting--
-			e.mu.Unlock()
-		}()
-	}
-	err := e.administer(ctx, op, codec.AppendString(codec.AppendByte(nil, adminRemove), id), gone)
-	if !self || err == nil || !e.removed() {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, partingTime)
-	defer cancel()
-	_ = e.machine.Wait(ctx, e.stop, func(st *state.State) bool { return gone(st) }) // a read that follows is to see it, if it comes at all
-	return nil
+func (s *changeState) isRemoving(id string) bool {
+	_, is := s.removing.Load(id)
+	return is
 }
 
-// OnlyVoter tells whether nobody else has a vote.
-func (e *Ensemble) OnlyVoter() bool {
-	voters := e.voterIDs()
-	return len(voters) == 1 && voters[0] == e.cfg.ID
-}
-
-// removed tells whether this member knows that it does not belong to the ensemble any more.
-func (e *Ensemble) removed() bool {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.dismissed || errors.Is(e.cause, state.ErrNotMember)
-}
-
-// administer finds the leader and has it make the change, and returns once this member shows it: a read that follows is to
-// see what was done. Every change can be made twice, so a lost answer is asked for again.
-func (e *Ensemble) administer(ctx context.Context, op string, body []byte, shown func(*state.State) bool) error {
-	var why error // the last answer, which says more than that the time is over
-	for attempt := 0; ; attempt++ {
-		var err error
-		if e.Leading() {
-			r := codec.NewReader(body)
-			err = e.change(ctx, &r)
-		} else {
-			err = e.whileLed(ctx, func(ctx context.Context) error {
-				_, err := e.askLeader(ctx, kindAdmin, body)
-				return err
-			})
-		}
-		if err == nil {
-			err = e.machine.Wait(ctx, e.stop, func(st *state.State) bool { return shown(st) })
-		}
-		if err == nil {
-			return nil
-		}
-		if code := state.CodeOf(err); code != state.ErrSystem && code != state.ErrUnavailable && code != state.ErrClosed { // which may be the leader's
-			return &Error{Op: op, Code: code, Err: err}
-		}
-		if why == nil || ctx.Err() == nil {
-			why = err
-		}
-		switch cause := e.pause(ctx, Backoff(attempt)); {
-		case cause == state.ErrClosed:
-			return &Error{Op: op, Code: state.ErrClosed, MaybeApplied: true, Err: err}
-		case cause != nil:
-			return &Error{Op: op, Code: state.ErrUnavailable, MaybeApplied: true, Err: errors.Join(cause, why)}
-		}
-	}
-}
-
-// administered answers a change that another member hands on, or that a new member asks for.
-func (e *Ensemble) administered(ctx context.Context, from raftnet.Identity, r *codec.Reader) []byte {
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
-	defer cancel()
-	if !e.Leading() {
-		_, leader := e.raft.LeaderWithID()
-		switch string(leader) {
-		case "":
-			return answer(&remoteError{state.ErrUnavailable, e.Leaderless()}, nil)
-		case e.cfg.ID, from.ID:
-			if string(leader) == e.cfg.ID || e.meant(from) == nil { // else the leader's namesake asks, and is to hear that
-				return answer(errNotLeader, nil)
-			}
-		}
-		return answer(e.whileLed(ctx, func(ctx context.Context) error {
-			_, err := e.ask(ctx, string(leader), kindAdmin, r.Rest())
-			return err
-		}), nil)
-	}
-	return answer(e.change(ctx, r), nil)
-}
-
-// change makes one membership change, as the leader.
-func (e *Ensemble) change(ctx context.Context, r *codec.Reader) error {
-	l := e.lead.Load()
+// execute decodes a kindAdmin call, and makes the change.
+func (c *changer) execute(ctx context.Context, r *codec.Reader) error {
+	l := c.node.leadership.Load()
 	if l == nil {
 		return errNotLeader
 	}
-	if err := l.opened(ctx); err != nil {
+	if err := l.awaitEpoch(ctx); err != nil {
 		return err
 	}
-	what := r.Byte()
-	if what == adminTransfer { // it changes no configuration, and waits for none: a leader that stops hands over meanwhile
+	var change func() error
+	var m state.Member
+	kind := r.Byte()
+	switch kind {
+	case adminTransfer:
 		id := r.String()
-		if r.Done() != nil {
-			return state.ErrMarshalling
-		}
-		return l.transfer(ctx, id)
-	}
-	if !l.beginChange() {
-		return state.ErrReconfigInProgress
-	}
-	defer l.endChange()
-	switch what {
+		change = func() error { return c.transfers.transfer(ctx, l, id) }
 	case adminJoin:
-		rec := state.ReadMember(r)
+		m = state.ReadMember(r)
 		voter := r.Bool()
-		if r.Done() != nil || rec.ID == "" || len(rec.ID) > state.MaxMemberID {
-			return state.ErrMarshalling
-		}
-		if voter && rec.Storage != "" && e.cfg.Voters > 0 && len(e.voterIDs()) >= e.cfg.Voters && !e.isVoter(rec.ID) {
-			voter = false // it asks for itself, and there are enough; AddMember, which knows no storage, is obeyed
-		}
-		return l.add(ctx, rec, voter)
+		change = func() error { return c.add(ctx, l, m, voter && c.wantsVoter(m)) }
 	case adminExpect:
-		rec := state.ReadMember(r)
-		if r.Done() != nil || rec.ID == "" || len(rec.ID) > state.MaxMemberID {
-			return state.ErrMarshalling
-		}
-		return l.expect(ctx, rec)
+		m = state.ReadMember(r)
+		change = func() error { return c.expect(ctx, l, m) }
 	case adminDepart:
 		d := autopilot.Departure{ID: r.String(), Durable: r.Bool()}
-		if r.Done() != nil {
-			return state.ErrMarshalling
-		}
-		return l.release(ctx, d)
+		change = func() error { return c.release(ctx, l, d) }
 	case adminRemove:
 		id := r.String()
-		if r.Done() != nil {
-			return state.ErrMarshalling
-		}
-		if err := l.substitute(ctx, id); err != nil {
-			return err
-		}
-		if err := l.remove(ctx, id); err != nil {
-			return err
-		}
-		l.warnOfTwo(len(l.voterIDs()))
-		return nil
+		change = func() error { return c.substituteAndRemove(ctx, l, id) }
+	default:
+		return state.ErrUnimplemented
 	}
-	return state.ErrUnimplemented
-}
-
-// beginChange is false while another membership change is under way.
-func (l *leadership) beginChange() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.changing {
-		return false
+	if r.Done() != nil || (kind == adminJoin || kind == adminExpect) && (m.ID == "" || len(m.ID) > state.MaxMemberID) {
+		return state.ErrMarshalling
 	}
-	l.changing = true
-	return true
-}
-
-func (l *leadership) endChange() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.changing = false
-}
-
-// shaped is the index of the newest configuration entry that was applied, 0 before the first.
-func (e *Ensemble) shaped() uint64 {
-	if s := e.shape.Load(); s != nil {
-		return s.index
+	if kind != adminTransfer { // a leader that stops must hand over during another change too
+		if !l.changes.begin() {
+			return state.ErrReconfigInProgress
+		}
+		defer l.changes.end()
 	}
-	return 0
+	return change()
 }
 
-// reshape makes one change of raft's configuration, and returns once it is committed and ok holds. /zookeeper/config names
-// a configuration by the zxid of the last request, and the entries of raft's own take none: so a request that changes
-// nothing else comes first (DM-15). change is given the index of the configuration that it is to follow.
-func (l *leadership) reshape(ctx context.Context, change func(since uint64) raft.IndexFuture, ok func(*state.State) bool) error {
+// wantsVoter reports whether a member that asks for a vote gets one. An operator's
+// AddMember names no storage, and is always obeyed.
+func (c *changer) wantsVoter(m state.Member) bool {
+	n := c.node
+	return m.Storage == "" || n.cfg.Voters == 0 || len(n.voters()) < n.cfg.Voters || n.isVoter(m.ID)
+}
+
+// changeConfig makes one change in raft, and waits until it is applied and done is
+// true. change gets the index of the configuration that it is to follow.
+//
+// /zookeeper/config names a configuration by a zxid, and raft's own entries take
+// none. So a request that does nothing comes first (DM-15).
+func (c *changer) changeConfig(
+	ctx context.Context, l *leadership, change func(prev uint64) raft.IndexFuture, done func(*state.State) bool,
+) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	defer context.AfterFunc(l.over, cancel)()
-	before := l.shaped()
-	_, err := l.Request(ctx, "reconfigure", &state.Request{Kind: state.ReqAbandon, Restore: Nonce()})
+	defer context.AfterFunc(l.ctx, cancel)()
+	n, prev := c.node, c.node.configIndex()
+	_, err := c.writes.Request(ctx, "reconfigure", &state.Request{Kind: state.ReqAbandon, Restore: Nonce()})
 	if err == nil {
-		taken, refuse := context.WithCancelCause(ctx)
-		defer whenRefused(change(before), refuse)()
-		err = l.machine.Wait(taken, l.over.Done(), func(st *state.State) bool { return l.shaped() > before && ok(st) })
+		accepted, reject := context.WithCancelCause(ctx)
+		defer onRejected(change(prev), reject)()
+		err = l.await(accepted, func(st *state.State) bool { return n.configIndex() > prev && done(st) })
 	}
-	if err == nil && l.shape.Load().twice { // a member told an address in between: what shows now needs a zxid of its own
-		self := state.Member{ID: l.cfg.ID, Storage: l.store.StorageID, Addr: l.cfg.Advertise}
-		_, err = l.Request(ctx, "reconfigure", &state.Request{Kind: state.ReqMember, Member: self})
+	if err == nil && n.config.Load().sharesZxid { // a member has announced an address in between
+		err = c.record(ctx, "reconfigure", n.self())
 	}
-	switch {
-	case err == nil:
-		return nil
-	case l.over.Err() != nil:
-		return errNotLeader // the next leader looks again
-	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+	if err != nil && l.ctx.Err() == nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return fmt.Errorf("%w: %w", state.ErrNoQuorumForConfig, err)
 	}
+	return l.orDeposed(err) // the next leader looks again
+}
+
+// record writes a member's storage and address into the state.
+func (c *changer) record(ctx context.Context, op string, m state.Member) error {
+	_, err := c.writes.Request(ctx, op, &state.Request{Kind: state.ReqMember, Member: m})
 	return err
 }
 
-func (l *leadership) add(ctx context.Context, rec state.Member, voter bool) error {
-	if rec.ID == l.cfg.ID {
-		if rec.Storage != "" && rec.Storage != l.store.StorageID {
-			return runs(rec.ID)
+func (c *changer) promote(ctx context.Context, l *leadership, id string) error {
+	return c.changeConfig(ctx, l, func(prev uint64) raft.IndexFuture {
+		return c.node.raft.AddVoter(raft.ServerID(id), c.node.raftAddress(id), prev, time.Second)
+	}, func(s *state.State) bool { voter, _ := s.Server(id); return voter })
+}
+
+func (c *changer) demote(ctx context.Context, l *leadership, id string) error {
+	return c.changeConfig(ctx, l, func(prev uint64) raft.IndexFuture {
+		return c.node.raft.DemoteVoter(raft.ServerID(id), prev, time.Second)
+	}, func(s *state.State) bool { voter, _ := s.Server(id); return !voter })
+}
+
+// add adds a member as an observer, in place of its previous replica if there is
+// one. If voter is set it then waits for the member to catch up, and promotes it.
+func (c *changer) add(ctx context.Context, l *leadership, m state.Member, voter bool) error {
+	n := c.node
+	if m.ID == n.cfg.ID {
+		if m.Storage != "" && m.Storage != n.store.StorageID {
+			return errIDInUse(m.ID)
 		}
 		return nil
 	}
-	// Nobody becomes a member whom the leader cannot reach.
-	reach, cancel := context.WithTimeout(ctx, 5*time.Second)
-	b, who, err := l.net.CallAddr(reach, rec.Addr, kindFounder, nil)
-	cancel()
+	storage, replaces, err := c.inspect(ctx, m)
 	if err != nil {
-		return fmt.Errorf("%w: %q at %s: %w", cmp.Or(refusalOf(err), state.ErrNoQuorumForConfig), rec.ID, rec.Addr, err)
-	}
-	if who.ID != rec.ID {
-		return fmt.Errorf("%w: %q answers at %s", state.ErrBadArguments, who.ID, rec.Addr)
-	}
-	storage := l.storageOf(rec.ID)
-	another := storage != "" && storage != who.Storage
-	if another || who.Cluster == "" && storage == "" && !l.isServer(rec.ID) {
-		f, err := answeredFounder(readAnswer(b))
-		switch {
-		case err != nil:
-			return err
-		case f.last > 0 && another:
-			return fmt.Errorf("%w: another storage has the place of %q: empty this one's directory, and start it again", state.ErrWiped, rec.ID)
-		case f.last > 0:
-			return fmt.Errorf("%w: %q has founded one of its own: empty its directory, and start it again", state.ErrClusterMismatch, rec.ID)
-		}
-	}
-	another = another && l.isServer(rec.ID)
-	least := uint64(1)
-	if another {
-		if err := l.vacant(ctx, rec.ID); err != nil {
-			return err
-		}
-		least = state.FormatSuccessors
-	}
-	if err := l.understands(ctx, rec.ID, rec.Addr, least); err != nil {
 		return err
 	}
-	if another {
-		l.feature.Store(max(l.feature.Load(), least))
-		if err := l.remove(ctx, rec.ID); err != nil {
-			return err
-		}
-		l.passing.Lock() // what the old one has sent is in the log now, or never will be
-		l.log.Info("another storage takes a member's place", "member", rec.ID)
-		l.passing.Unlock()
+	if replaces {
+		err = c.removePreviousReplica(ctx, l, m)
+	} else {
+		err = c.checkFormat(ctx, l, m, 1)
 	}
-	rec.Storage = who.Storage
-	if _, err := l.Request(ctx, "add member", &state.Request{Kind: state.ReqMember, Member: rec}); err != nil {
+	if err != nil {
 		return err
 	}
-	var isVoter, is bool
-	l.machine.Read(func(st *state.State) { isVoter, is = st.Server(rec.ID) })
-	if !is {
-		if err := l.enlist(ctx, rec, voter); err != nil {
+	m.Storage = storage
+	if err := c.record(ctx, "add member", m); err != nil {
+		return err
+	}
+	var isVoter, listed bool
+	n.machine.Read(func(st *state.State) { isVoter, listed = st.Server(m.ID) })
+	if !listed {
+		if err := c.addNonvoter(ctx, l, m, voter); err != nil {
 			return err
 		}
 	}
 	if !voter || isVoter {
 		return nil
 	}
-	for l.net.Matched(rec.ID)+caughtUp < l.raft.LastIndex() || l.net.Matched(rec.ID) == 0 {
-		if l.over.Err() != nil {
+	for !c.peers.caughtUp(m.ID) || c.peers.net.Matched(m.ID) == 0 {
+		if l.ctx.Err() != nil {
 			return errNotLeader
 		}
-		if l.pause(ctx, 10*time.Millisecond) != nil {
-			return fmt.Errorf("%w: %q does not catch up", state.ErrUnavailable, rec.ID)
+		if n.life.sleep(ctx, retryEvery) != nil {
+			return fmt.Errorf("%w: %q does not catch up", state.ErrUnavailable, m.ID)
 		}
 	}
-	if c, err := l.reach(ctx, rec.ID); err != nil || c.stopping { // it would take the vote along
-		return fmt.Errorf("%w: %q is stopping, or does not answer", state.ErrUnavailable, rec.ID)
+	if stats, err := c.health.probe(ctx, m.ID); err != nil || stats.stopping { // it would take the vote along
+		return fmt.Errorf("%w: %q is stopping, or does not answer", state.ErrUnavailable, m.ID)
 	}
-	return l.setVote(ctx, rec.ID, true)
+	return c.promote(ctx, l, m.ID)
 }
 
-// vacant tells why a member's place cannot be given to another storage, if it cannot. One that runs stays: then the other was given its id
-// by mistake. Whoever has not answered for a moment only may be about to come back.
-func (l *leadership) vacant(ctx context.Context, id string) error {
-	_, err := l.reach(ctx, id)
-	l.mu.Lock()
-	p := l.present[id]
-	gone := p != nil && time.Since(p.last) >= steadyFor
-	l.mu.Unlock()
-	switch {
-	case err == nil:
-		return runs(id)
-	case !gone:
-		return &remoteError{state.ErrUnavailable, fmt.Sprintf("the place of %q is free when that has not answered for %v", id, steadyFor)}
-	case !l.succeeds() && l.common(*l.conditions.Load(), id) < state.FormatSuccessors:
-		return &remoteError{state.ErrUnavailable, fmt.Sprintf("%q can be replaced when all others run, and are upgraded", id)}
+// inspect checks that the leader can reach a new member, and that the member has no
+// log of its own. replaces reports that another storage is listed under its id.
+func (c *changer) inspect(ctx context.Context, m state.Member) (storage string, replaces bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	b, who, err := c.peers.net.CallAddr(ctx, m.Addr, kindBootstrap, nil)
+	if err != nil {
+		code := cmp.Or(refusalCode(err), state.ErrNoQuorumForConfig)
+		return "", false, fmt.Errorf("%w: %q at %s: %w", code, m.ID, m.Addr, err)
+	}
+	if who.ID != m.ID {
+		return "", false, fmt.Errorf("%w: %q answers at %s", state.ErrBadArguments, who.ID, m.Addr)
+	}
+	known, listed := c.peers.storageOf(m.ID), c.node.isServer(m.ID)
+	differs := known != "" && known != who.Storage
+	if differs || who.Cluster == "" && known == "" && !listed {
+		r, err := readResponse(b)
+		if state.CodeOf(err) == state.ErrUnimplemented { // the first release does not say
+			return who.Storage, differs && listed, nil
+		}
+		switch status, err := readStatus(&r, err); {
+		case err != nil:
+			return "", false, err
+		case status.LastIndex > 0 && differs:
+			return "", false, fmt.Errorf("%w: another storage has the place of %q: "+
+				"empty this one's directory, and start it again", state.ErrWiped, m.ID)
+		case status.LastIndex > 0:
+			return "", false, fmt.Errorf("%w: %q has founded one of its own: "+
+				"empty its directory, and start it again", state.ErrClusterMismatch, m.ID)
+		}
+	}
+	return who.Storage, differs && listed, nil
+}
+
+// checkFormat rejects a new member that would stop at the first entry, because it
+// does not know the ensemble's format, or minFormat.
+func (c *changer) checkFormat(ctx context.Context, l *leadership, m state.Member, minFormat uint64) error {
+	b, _, err := c.peers.net.CallAddr(ctx, m.Addr, kindHealth, nil)
+	if err != nil {
+		return fmt.Errorf("%w: %q at %s: %w", state.ErrUnavailable, m.ID, m.Addr, err)
+	}
+	stats, err := readStats(readResponse(b))
+	if err != nil {
+		return err
+	}
+	format := max(minFormat, l.format.Load())
+	c.node.machine.Read(func(st *state.State) { format = max(format, st.Feature) })
+	if stats.format < format {
+		return fmt.Errorf("%w: the ensemble has format %d, and %q knows %d: %w",
+			state.ErrUnimplemented, format, m.ID, stats.format, state.ErrFormat)
 	}
 	return nil
 }
 
-// runs says what to do about two storages of one id that run. Nobody is to remove a member because another instance was given its id by
-// mistake.
-func runs(id string) error {
-	return fmt.Errorf("%w, or was given the id of another: the member %q runs, so give this one an id of its own", state.ErrWiped, id)
+// removePreviousReplica frees a member's id for a new storage. A replica that runs
+// stays, since the new one was then given its id by mistake. One that has only just
+// gone silent may be restarting.
+func (c *changer) removePreviousReplica(ctx context.Context, l *leadership, m state.Member) error {
+	if _, err := c.health.probe(ctx, m.ID); err == nil {
+		return errIDInUse(m.ID)
+	}
+	if last, known := l.contacts.LastContact(m.ID); !known || time.Since(last) < autopilot.StableAfter {
+		text := fmt.Sprintf("the place of %q is free when that has not answered for %v", m.ID, autopilot.StableAfter)
+		return &remoteError{state.ErrUnavailable, text}
+	}
+	if poll := l.lastPoll.Load(); !c.node.canReplace() &&
+		(poll == nil || c.health.commonFormat(*poll, m.ID) < state.FormatSuccessors) {
+		text := fmt.Sprintf("%q can be replaced when all others run, and are upgraded", m.ID)
+		return &remoteError{state.ErrUnavailable, text}
+	}
+	if err := c.checkFormat(ctx, l, m, state.FormatSuccessors); err != nil {
+		return err
+	}
+	l.raiseFormat(state.FormatSuccessors)
+	if err := c.remove(ctx, l, m.ID); err != nil {
+		return err
+	}
+	l.changes.forwarding.Lock() // each batch of the old replica is now in the log, or never will be
+	defer l.changes.forwarding.Unlock()
+	c.node.log.Info("another storage takes a member's place", "member", m.ID)
+	return nil
 }
 
-// enlist makes a member that the state knows an observer.
-func (l *leadership) enlist(ctx context.Context, rec state.Member, voter bool) error {
-	l.net.Forget(rec.ID) // what its namesake had it may not have
-	err := l.reshape(ctx, func(since uint64) raft.IndexFuture {
-		addr := rec.ID
-		if l.succeeds() && rec.Storage != "" {
-			addr = rec.Storage
+func errIDInUse(id string) error {
+	return fmt.Errorf("%w, or was given the id of another: the member %q runs, so give this one an id of its own",
+		state.ErrWiped, id)
+}
+
+// addNonvoter lists a member that the state has a record of. voter is for the log.
+func (c *changer) addNonvoter(ctx context.Context, l *leadership, m state.Member, voter bool) error {
+	c.peers.net.Forget(m.ID) // the progress of its previous replica does not count
+	err := c.changeConfig(ctx, l, func(prev uint64) raft.IndexFuture {
+		addr := m.ID
+		if c.node.canReplace() && m.Storage != "" {
+			addr = m.Storage
 		}
-		return l.raft.AddNonvoter(raft.ServerID(rec.ID), raft.ServerAddress(addr), since, time.Second)
-	}, func(s *state.State) bool { return s.IsServer(rec.ID) })
+		return c.node.raft.AddNonvoter(raft.ServerID(m.ID), raft.ServerAddress(addr), prev, time.Second)
+	}, func(s *state.State) bool { return s.IsServer(m.ID) })
 	if err == nil {
-		l.log.Info("a member joins the ensemble", "member", rec.ID, "addr", rec.Addr, "voter", voter)
+		c.node.log.Info("a member joins the ensemble", "member", m.ID, "addr", m.Addr, "voter", voter)
 	}
 	return err
 }
 
-// expect adds an observer unseen, if it is not there.
-func (l *leadership) expect(ctx context.Context, rec state.Member) error {
-	if l.isServer(rec.ID) {
+// expect adds an observer without checking that it runs.
+func (c *changer) expect(ctx context.Context, l *leadership, m state.Member) error {
+	if c.node.isServer(m.ID) {
 		return nil
 	}
-	if _, err := l.Request(ctx, "expect member", &state.Request{Kind: state.ReqMember, Member: rec}); err != nil {
+	if err := c.record(ctx, "expect member", m); err != nil {
 		return err
 	}
-	return l.enlist(ctx, rec, false)
-}
-
-func (l *leadership) remove(ctx context.Context, id string) error {
-	var is bool
-	voters := 0
-	l.machine.Read(func(st *state.State) {
-		_, is = st.Server(id)
-		for _, v := range st.Servers {
-			if v.Voter && v.ID != id {
-				voters++
-			}
-		}
-	})
-	switch {
-	case !is:
-		return nil
-	case voters == 0:
-		return fmt.Errorf("%w: %q is the last voter", state.ErrNoQuorumForConfig, id)
-	case id == l.cfg.ID:
-		if err := l.transfer(ctx, ""); err != nil {
-			return err
-		}
-		return errNotLeader // the next leader does it
-	}
-	if l.isVoter(id) {
-		if err := l.spare(ctx, id); err != nil {
-			return err
-		}
-	}
-	l.leave(id, true)
-	err := l.reshape(ctx, func(since uint64) raft.IndexFuture {
-		return l.raft.RemoveServer(raft.ServerID(id), since, time.Second)
-	}, func(s *state.State) bool { return !s.IsServer(id) })
-	if err != nil {
-		l.leave(id, false)
-		return err
-	}
-	gone := l.shaped()
-	l.Spawn(func() { l.dismiss(id, gone) })
-	return nil
-}
-
-// leave notes that a member is being removed, or that this is over.
-func (l *leadership) leave(id string, begins bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if begins {
-		l.leaving[id] = true
-		delete(l.present, id) // if it comes back it begins anew
-	} else {
-		delete(l.leaving, id)
-	}
-}
-
-// dismisses tells whether a removed member may still be talked to, so that it hears of its removal.
-func (l *leadership) dismisses(id string) bool {
-	if l == nil {
-		return false
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.leaving[id]
-}
-
-// dismiss sends a removed member the entry that removes it, and what is missing before. Raft tries that once at most, and
-// does not say that the entry is committed.
-func (l *leadership) dismiss(id string, index uint64) {
-	defer func() {
-		l.leave(id, false)
-		if !l.isServer(id) {
-			l.net.Forget(id)
-		}
-	}()
-	self := []byte(l.cfg.ID)
-	args := raft.AppendEntriesRequest{Term: l.term, LeaderCommitIndex: index}
-	args.RPCHeader = raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: self, Addr: self}
-	for has := index - 1; has < index && index-has <= caughtUp && l.over.Err() == nil; {
-		entries := make([]raft.Log, index-has+1)
-		args.Entries = nil
-		for i := range entries {
-			if l.store.ReadLog(has+uint64(i), &entries[i]) != nil {
-				return
-			}
-			args.Entries = append(args.Entries, &entries[i])
-		}
-		args.PrevLogEntry, args.PrevLogTerm, args.Entries = has, entries[0].Term, args.Entries[1:]
-		var resp raft.AppendEntriesResponse
-		if l.net.Raft().AppendEntries(raft.ServerID(id), raft.ServerAddress(id), &args, &resp) != nil {
-			return
-		}
-		if resp.Success {
-			has += uint64(len(args.Entries))
-		} else {
-			has = min(has-1, resp.LastLog)
-		}
-	}
-}
-
-// spare makes sure that the ensemble has a quorum without one of its voters.
-func (e *Ensemble) spare(ctx context.Context, id string) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	members, err := e.Members(ctx)
-	if err != nil {
-		return err
-	}
-	up, voters := 0, 0
-	for _, i := range members {
-		if i.Voter && i.ID != id {
-			voters++
-			if !i.LastSeen.IsZero() {
-				up++
-			}
-		}
-	}
-	if up <= voters/2 {
-		return fmt.Errorf("%w: of the %d voters that would be left %d answer", state.ErrNoQuorumForConfig, voters, up)
-	}
-	return nil
+	return c.addNonvoter(ctx, l, m, false)
 }

@@ -39,7 +39,7 @@ func arrives(t *testing.T, network *memnet.Network, id string) *member {
 // needs. What would cost the ensemble its quorum is refused.
 func TestChanges(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
-		for range 3 * caughtUp {
+		for range 3 * maxLag {
 			if err := a.write(ctx, "/x-"); err != nil {
 				t.Fatal(err)
 			}
@@ -54,28 +54,28 @@ func TestChanges(t *testing.T) {
 			m.bare.Read(func(st *state.State) { voter, is = st.Server(id) })
 			return voter, is
 		}
-		refused("nobody is there", b.AddMember(ctx, "op", Peer{ID: "d", Addr: "d", Voter: true}), state.ErrNoQuorumForConfig)
+		refused("nobody is there", b.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d", Voter: true}), state.ErrNoQuorumForConfig)
 		d := arrives(t, network, "d")
-		refused("somebody else is there", b.AddMember(ctx, "op", Peer{ID: "e", Addr: "d"}), state.ErrBadArguments)
+		refused("somebody else is there", b.Membership.Add(ctx, "op", Peer{ID: "e", Addr: "d"}), state.ErrBadArguments)
 		alone := open(t, plan{Config: Config{ID: "f", Transport: network.Host("f")}})
 		if err := alone.write(ctx, "/mine"); err != nil {
 			t.Fatal(err)
 		}
-		refused("it has an ensemble of its own", b.AddMember(ctx, "op", Peer{ID: "f", Addr: "f"}), state.ErrClusterMismatch)
+		refused("it has an ensemble of its own", b.Membership.Add(ctx, "op", Peer{ID: "f", Addr: "f"}), state.ErrClusterMismatch)
 
-		if err := b.AddMember(ctx, "op", Peer{ID: "d", Addr: "d", Voter: true}); err != nil {
+		if err := b.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d", Voter: true}); err != nil {
 			t.Fatal(err)
 		}
-		if voter, _ := has(b, "d"); !voter || !slices.Equal(b.voterIDs(), []string{"a", "b", "c", "d"}) {
-			t.Errorf("the member that was asked does not show it: %v", b.voterIDs())
+		if voter, _ := has(b, "d"); !voter || !slices.Equal(b.voters(), []string{"a", "b", "c", "d"}) {
+			t.Errorf("the member that was asked does not show it: %v", b.voters())
 		}
-		if d.Applied()+caughtUp < a.Applied() {
-			t.Errorf("it has a vote, and is at %v of %v", d.Applied(), a.Applied())
+		if d.zxid()+maxLag < a.zxid() {
+			t.Errorf("it has a vote, and is at %v of %v", d.zxid(), a.zxid())
 		}
-		if err := errors.Join(b.AddMember(ctx, "op", Peer{ID: "d", Addr: "d", Voter: true}), c.RemoveMember(ctx, "op", "stranger"), b.AddMember(ctx, "op", Peer{ID: "a", Addr: "whoever leads is there"})); err != nil {
+		if err := errors.Join(b.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d", Voter: true}), c.Membership.Remove(ctx, "op", "stranger"), b.Membership.Add(ctx, "op", Peer{ID: "a", Addr: "whoever leads is there"})); err != nil {
 			t.Errorf("what is so already: %v", err)
 		}
-		if err := a.ExpectMember(ctx, "op", Peer{ID: "g", Addr: "g"}); err != nil {
+		if err := a.Membership.Expect(ctx, "op", Peer{ID: "g", Addr: "g"}); err != nil {
 			t.Error(err)
 		}
 		if voter, is := has(a, "g"); voter || !is {
@@ -83,7 +83,11 @@ func TestChanges(t *testing.T) {
 		}
 
 		for _, gets := range []bool{false, true} { // the next change follows at once, so this one must be there
-			if err := a.lead.Load().setVote(ctx, "d", gets); err != nil {
+			change := a.pilot.changes.demote
+			if gets {
+				change = a.pilot.changes.promote
+			}
+			if err := change(ctx, a.leadership.Load(), "d"); err != nil {
 				t.Fatal(err)
 			}
 			if voter, _ := has(a, "d"); voter != gets || a.isVoter("d") != gets {
@@ -91,30 +95,30 @@ func TestChanges(t *testing.T) {
 			}
 		}
 
-		if !a.lead.Load().beginChange() {
+		if !a.leadership.Load().changes.begin() {
 			t.Fatal("a change is under way")
 		}
-		refused("another change is under way", b.RemoveMember(ctx, "op", "d"), state.ErrReconfigInProgress)
-		a.lead.Load().endChange()
+		refused("another change is under way", b.Membership.Remove(ctx, "op", "d"), state.ErrReconfigInProgress)
+		a.leadership.Load().changes.end()
 
 		// The leader removes itself, and hears of it before it stops.
-		if err := a.RemoveMember(ctx, "op", "a"); err != nil {
+		if err := a.Membership.Remove(ctx, "op", "a"); err != nil {
 			t.Fatal(err)
 		}
 		<-a.done
-		if err := a.Failure(); !errors.Is(err, state.ErrNotMember) {
+		if err := a.Life.Failure(); !errors.Is(err, state.ErrNotMember) {
 			t.Errorf("a stopped because of %v", err)
 		}
 		network.Isolate("b")
-		refused("two of three would be left, one of them away", c.RemoveMember(ctx, "op", "d"), state.ErrNoQuorumForConfig)
+		refused("two of three would be left, one of them away", c.Membership.Remove(ctx, "op", "d"), state.ErrNoQuorumForConfig)
 		network.Heal()
 		for _, id := range []string{"b", "d"} {
-			if err := c.RemoveMember(ctx, "op", id); err != nil {
+			if err := c.Membership.Remove(ctx, "op", id); err != nil {
 				t.Fatal(err)
 			}
 		}
-		refused("nobody would be left", c.RemoveMember(ctx, "op", "c"), state.ErrNoQuorumForConfig)
-		if !c.OnlyVoter() || b.OnlyVoter() {
+		refused("nobody would be left", c.Membership.Remove(ctx, "op", "c"), state.ErrNoQuorumForConfig)
+		if !c.Membership.OnlyVoter() || b.Membership.OnlyVoter() {
 			t.Error("c does not know that it is alone")
 		}
 		if err := c.write(ctx, "/alone"); err != nil {
@@ -143,10 +147,10 @@ func TestChangesShow(t *testing.T) {
 			look()
 			told := make(chan error, 1)
 			go func() {
-				_, err := b.Request(ctx, "clients", &state.Request{Kind: state.ReqClients, Addr: "host:" + fmt.Sprint(1000+i)})
+				_, err := b.Writes.Request(ctx, "clients", &state.Request{Kind: state.ReqClients, Addr: "host:" + fmt.Sprint(1000+i)})
 				told <- err
 			}()
-			if err := errors.Join(a.AddMember(ctx, "op", Peer{ID: id, Addr: id}), <-told); err != nil {
+			if err := errors.Join(a.Membership.Add(ctx, "op", Peer{ID: id, Addr: id}), <-told); err != nil {
 				t.Fatal(err)
 			}
 			look()
@@ -165,18 +169,18 @@ func TestFoundingFails(t *testing.T) {
 			disk := &failing{InmemStore: raft.NewInmemStore(), left: 100}
 			store := m.openStore(t, "m", disk, nil)
 			disk.left = after
-			err := m.Start(t.Context(), defaults(Config{ID: "m"}), store, m.bare, func() { <-m.stop })
+			err := m.Start(t.Context(), defaults(Config{ID: "m"}), store, m.bare, func() { <-m.Life.done() })
 			if err == nil { // it was founded, and learns of the error with the first thing that it writes
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-				err = m.Barrier(ctx)
+				err = m.Reads.Barrier(ctx)
 				cancel()
 			}
-			if !errors.Is(err, errFull) && !errors.Is(m.Failure(), errFull) || disk.left >= 0 {
+			if !errors.Is(err, errFull) && !errors.Is(m.Life.Failure(), errFull) || disk.left >= 0 {
 				t.Errorf("after %d writes the disk is full, and the member says %v", after, err)
 			}
 			m.End()
 			m.Halt()
-			m.Abort(state.ErrClosed)
+			m.Writes.Abort(state.ErrClosed)
 			store.Close()
 		})
 	}

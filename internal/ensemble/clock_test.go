@@ -46,18 +46,18 @@ func TestClocks(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
 		now := time.Now().UnixMilli()
 		for name, c := range map[string]struct {
-			answers map[string]condition
+			answers map[string]serverStats
 			goal    int64
 			ok      bool
 		}{
 			"nobody else's":       {nil, 0, false},
-			"one that is unknown": {map[string]condition{"b": {}}, 0, false},
-			"one that is behind":  {map[string]condition{"b": {clock: now - 5000, heard: time.Now()}}, now - 5000, true},
-			"heard a while ago":   {map[string]condition{"b": {clock: now - 5000, heard: time.Now().Add(-time.Second)}}, now - 4000, true},
-			"a stranger's":        {map[string]condition{"x": {clock: now, heard: time.Now()}}, 0, false},
-			"the middle one":      {map[string]condition{"b": {clock: now + 5000, heard: time.Now()}, "c": {clock: now + 3000, heard: time.Now()}}, now + 3000, true},
+			"one that is unknown": {map[string]serverStats{"b": {}}, 0, false},
+			"one that is behind":  {map[string]serverStats{"b": {clock: now - 5000, received: time.Now()}}, now - 5000, true},
+			"heard a while ago":   {map[string]serverStats{"b": {clock: now - 5000, received: time.Now().Add(-time.Second)}}, now - 4000, true},
+			"a stranger's":        {map[string]serverStats{"x": {clock: now, received: time.Now()}}, 0, false},
+			"the middle one":      {map[string]serverStats{"b": {clock: now + 5000, received: time.Now()}, "c": {clock: now + 3000, received: time.Now()}}, now + 3000, true},
 		} {
-			if goal, ok := a.clocks(c.answers); goal != c.goal || ok != c.ok {
+			if goal, ok := a.health.medianClock(c.answers); goal != c.goal || ok != c.ok {
 				t.Errorf("%s: %d, %t, want %d", name, goal-now, ok, c.goal-now)
 			}
 		}
@@ -83,7 +83,7 @@ func TestRestoredClock(t *testing.T) {
 		if at := m.clock.now(); at != 32_000 {
 			t.Errorf("2 s after a backup of 30,000 it is %d", at)
 		}
-		m.clock.tell(func(line *timeline, now int64) {
+		m.clock.with(func(line *timeline, now int64) {
 			if old, young := line.lived(now, 8_000), line.lived(now, 31_000); old != 11_000 || young != 32_000 {
 				t.Errorf("what is of 8,000 in the backup is as old as at %d, what came since as at %d", old, young)
 			}

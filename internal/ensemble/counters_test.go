@@ -22,7 +22,7 @@ func TestWritesAreCounted(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		network.Latency(way, way)
 		for _, leader := range []*member{a, c, a} {
-			if err := b.Transfer(ctx, "op", leader.cfg.ID); err != nil {
+			if err := b.Membership.Transfer(ctx, "op", leader.cfg.ID); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(3 * time.Second)
@@ -37,7 +37,7 @@ func TestWritesAreCounted(t *testing.T) {
 				for _, code := range []state.Code{0, state.ErrNodeExists} {
 					began := time.Now()
 					raw := state.AppendRequest(nil, request(create(path)))
-					out, err := m.Submit(ctx, "create", path, NewCall(raw), nil)
+					out, err := m.Writes.Submit(ctx, "create", path, NewCall(raw), nil)
 					took := time.Since(began)
 					if err != nil || out.Code != code || took < least || took > least+70*time.Millisecond {
 						t.Fatalf("%s, where %s leads: %v, %v after %v, not %v", path, leader.cfg.ID, out.Code, err, took, least)
@@ -100,36 +100,42 @@ func TestCallsLeaveNothing(t *testing.T) {
 		session := b.session(t, time.Hour)
 		time.Sleep(time.Minute)
 		for _, m := range []*member{a, b} {
-			ctx, end := context.WithCancel(m.life)
+			ctx, end := context.WithCancel(m.Life.ctx)
 			question := codec.AppendUvarint(codec.AppendUvarint(codec.AppendUvarint(codec.AppendString(codec.AppendUvarint(nil, 1), "a"), 1), 1), 1)
 			transfer := codec.AppendString([]byte{adminTransfer}, "a")
 			for name, call := range map[string]func() error{
 				"write":     func() error { return m.write(ctx, "/x-") },
-				"barrier":   func() error { return m.Barrier(ctx) },
-				"heartbeat": func() error { _, err := m.Heartbeat([]state.SessionID{session}, time.Minute); return err },
-				"members":   func() error { _, err := m.Members(ctx); return err },
-				"snapshot":  m.Snapshot,
-				"transfer":  func() error { return m.Transfer(ctx, "op", "a") },
-				"successor": func() error { _, err := a.chooseSuccessor(ctx, "c", nil); return err },
-				"stand":     func() error { m.stand(ctx, "nobody", 0); return nil },
-				"suspect":   func() error { m.suspect("nobody", 0, 0); return nil },
-				"spare":     func() error { return m.spare(ctx, "c") },
-				"reach":     func() error { _, err := m.reach(ctx, "c"); return err },
-				"catch up":  func() error { m.told.Store(1 << 60); m.CatchUp(ctx); return nil },
-				"survey":    func() error { m.survey(ctx); return nil },
-				"consult":   func() error { m.consult(); return nil },
-				"outnumber": func() error { return m.outnumbered(ctx) },
-				"inquire":   func() error { m.inquire(0); return nil },
-				"join":      func() error { m.join(func() []string { return nil }); return nil },
-				"witness":   func() error { _, err := readAnswer(m.handle(ctx, c.identity(), kindWitness, question)); return err },
-				"admin":     func() error { _, err := readAnswer(m.handle(ctx, c.identity(), kindAdmin, transfer)); return err },
-				"witnessed": func() error { m.witnessed(ctx, m.voterIDs(), "nobody", 1, 1); return nil },
+				"barrier":   func() error { return m.Reads.Barrier(ctx) },
+				"heartbeat": func() error { _, err := m.Leases.Heartbeat([]state.SessionID{session}, time.Minute); return err },
+				"members":   func() error { _, err := m.Membership.List(ctx); return err },
+				"snapshot":  m.Snapshots.Take,
+				"transfer":  func() error { return m.Membership.Transfer(ctx, "op", "a") },
+				"successor": func() error { _, err := a.pilot.transfers.choose(ctx, "c"); return err },
+				"stand":     func() error { m.failover.campaign(ctx, "nobody", 0); return nil },
+				"suspect":   func() error { m.failover.replaceLeader("nobody", 0, 0); return nil },
+				"spare":     func() error { return m.pilot.changes.checkQuorumWithout(ctx, "c") },
+				"reach":     func() error { _, err := m.health.probe(ctx, "c"); return err },
+				"catch up":  func() error { m.leaderCommit.Store(1 << 60); m.Reads.CatchUp(ctx); return nil },
+				"survey":    func() error { m.health.poll(ctx); return nil },
+				"consult":   func() error { m.bootstrapper.probePeers(); return nil },
+				"outnumber": func() error { return m.bootstrapper.checkNotOutnumbered(ctx) },
+				"inquire":   func() error { m.bootstrapper.checkMembership(0); return nil },
+				"join":      func() error { m.bootstrapper.join(func() []string { return nil }); return nil },
+				"witness": func() error {
+					_, err := readResponse(m.handle(ctx, c.peers.identity(), kindLeaderDown, question))
+					return err
+				},
+				"admin": func() error {
+					_, err := readResponse(m.handle(ctx, c.peers.identity(), kindAdmin, transfer))
+					return err
+				},
+				"witnessed": func() error { m.failover.confirmLeaderDown(ctx, "nobody", 1, 1); return nil },
 				"forward": func() error {
 					c.bare.mu.RLock()
 					number := c.bare.st.Origin("c").Last + 1
 					c.bare.mu.RUnlock()
 					frame := state.AppendFrame(nil, &state.Frame{Origin: "c", Incarnation: c.store.Incarnation, Number: number})
-					_, err := readAnswer(m.handle(ctx, c.identity(), kindForward, frame))
+					_, err := readResponse(m.handle(ctx, c.peers.identity(), kindForward, frame))
 					if m == b && err == errNotLeader {
 						return nil
 					}
@@ -137,12 +143,12 @@ func TestCallsLeaveNothing(t *testing.T) {
 				},
 			} {
 				synctest.Wait()
-				before := held(reflect.ValueOf(m.life))
+				before := held(reflect.ValueOf(m.Life.ctx))
 				if err := call(); err != nil {
 					t.Errorf("%s at %s: %v", name, m.cfg.ID, err)
 				}
 				synctest.Wait()
-				if after := held(reflect.ValueOf(m.life)); after != before {
+				if after := held(reflect.ValueOf(m.Life.ctx)); after != before {
 					t.Errorf("%s at %s leaves %d contexts", name, m.cfg.ID, after-before)
 				}
 			}

@@ -1,9 +1,31 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package ensemble is how members agree: who founds an ensemble and joins it, who leads, and the way of a write into the log and back.
-// What they agree on is package state. The state itself, its lock and whoever watches it belong to a [Machine], which package
-// zk has, and a test may have a small one.
+// Package ensemble is how members agree: who bootstraps an ensemble or joins it,
+// who leads, and how a write gets into the log and back. What they agree on is
+// package state. The state's lock and its watchers belong to a [Machine].
 //
-// A member calls [New], opens its store, and then Start. From there on it submits requests, asks for confirm rounds and heartbeats, and
-// changes who belongs to the ensemble; any method may be called by several goroutines at once. Errors are of type [Error].
+// [Ensemble] only builds the parts, starts them, and routes events to them. Each
+// part owns its fields and its lock, and holds just the parts that it needs:
+//
+//	Lifecycle     goroutines, and why the member stops        lifecycle.go
+//	node          raft, the store and the configuration       node.go
+//	peers         who the others are, and calls to them       peers.go, admit.go, call.go
+//	RoleTracker   the role and the leader, for observers      role.go
+//	leadership    one term as the leader                      leadership.go
+//	clock         the leader's timestamps                     clock.go, timeline.go
+//	Writer        writes, up to the leader                    writer.go, proposer/
+//	applier       committed entries, down to the Machine      applier.go
+//	ReadIndex     linearizable reads                          readindex.go
+//	Leases        heartbeats and expiry of sessions           leases.go, lease/
+//	Snapshotter   compaction                                  snapshotter.go
+//	DiskSpace     the size limit                              space.go, admission.go
+//	health        health polls                                health.go
+//	transferer    transfers of leadership                     transfer.go
+//	Membership    changes of the configuration                membership.go, change.go
+//	pilot         the leader's loop for votes and formats     pilot.go, autopilot/
+//	failover      quick elections                             failover.go
+//	bootstrapper  the first start                             bootstrapper.go, discovery.go, bootstrap/
+//
+// A member calls [New], opens its store, and calls Start. All exported methods
+// are safe for concurrent use, and return errors of type [Error].
 package ensemble

@@ -84,8 +84,8 @@ func TestTellsThatThereIsNoLeader(t *testing.T) {
 		const says = "no leader is known, so calls wait"
 		time.Sleep(time.Minute)
 		network.Isolate("b")
-		b.awaitLeaderless(ctx)
-		time.Sleep(tellAfter - 2*time.Second)
+		b.Roles.awaitLeaderless(ctx)
+		time.Sleep(warnAfter - 2*time.Second)
 		if text.count(says) != 0 {
 			t.Error("it says so at once")
 		}
@@ -119,7 +119,7 @@ func TestWaitingWriteGoesAtOnce(t *testing.T) {
 			go func() { written <- b.write(ctx, "/x-") }()
 			time.Sleep(5 * time.Second)
 			network.Heal()
-			for i, changed := b.RoleNow(); i.Leader == ""; i, changed = b.RoleNow() {
+			for i, changed := b.Roles.Watch(); i.Leader == ""; i, changed = b.Roles.Watch() {
 				<-changed
 			}
 			known := time.Now()
@@ -143,7 +143,7 @@ func TestRefusedWriteGoesWithTheBeginning(t *testing.T) {
 				written, term := make(chan error, 1), m.store.Term()
 				go func() { written <- m.write(ctx, "/x-") }()
 				all.Go(func() {
-					err := m.bare.Wait(ctx, m.stop, func(st *state.State) bool { return st.Term > term })
+					err := m.bare.Wait(ctx, m.Life.done(), func(st *state.State) bool { return st.Term > term })
 					began := time.Now()
 					if err := errors.Join(err, <-written); err != nil || time.Since(began) > time.Millisecond {
 						t.Errorf("%s knows the next leader, and is served %v later: %v", m.cfg.ID, time.Since(began), err)
@@ -170,8 +170,8 @@ func TestTellsOfLeaders(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		time.Sleep(time.Second)
 		network.Latency(10*time.Millisecond, 10*time.Millisecond)
-		go a.Transfer(ctx, "op", "c")
-		for i, changed := b.RoleNow(); i.Leader != "c"; i, changed = b.RoleNow() {
+		go a.Membership.Transfer(ctx, "op", "c")
+		for i, changed := b.Roles.Watch(); i.Leader != "c"; i, changed = b.Roles.Watch() {
 			<-changed
 		}
 		synctest.Wait()
@@ -179,7 +179,7 @@ func TestTellsOfLeaders(t *testing.T) {
 			t.Errorf("it is told %v late that there is another leader", known.Sub(time.Unix(0, last.Load())))
 		}
 		term := b.store.Term()
-		if err := b.bare.Wait(ctx, b.stop, func(st *state.State) bool { return st.Term >= term }); err != nil {
+		if err := b.bare.Wait(ctx, b.Life.done(), func(st *state.State) bool { return st.Term >= term }); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
@@ -205,8 +205,8 @@ func TestRoleBeforeItBelongs(t *testing.T) {
 		} {
 			cfg.ID, cfg.Transport, cfg.Log = "m", network.Host("m"), text.logger()
 			m := open(t, plan{Config: cfg})
-			if time.Sleep(20 * time.Second); m.Role() != (RoleInfo{Role: want}) || m.Heard() != 1<<62 || m.Current() {
-				t.Errorf("%+v, which has heard of a leader %v ago", m.Role(), m.Heard())
+			if time.Sleep(20 * time.Second); m.Roles.Role() != (RoleInfo{Role: want}) || m.Roles.SinceLeaderContact() != 1<<62 || m.Reads.Current() {
+				t.Errorf("%+v, which has heard of a leader %v ago", m.Roles.Role(), m.Roles.SinceLeaderContact())
 			}
 			m.Close()
 		}
@@ -222,25 +222,25 @@ func TestAwaitLeaderless(t *testing.T) {
 		brief, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
 		began := time.Now()
-		if b.awaitLeaderless(brief); time.Since(began) != time.Minute {
+		if b.Roles.awaitLeaderless(brief); time.Since(began) != time.Minute {
 			t.Errorf("there is a leader, and it returns after %v", time.Since(began))
 		}
 		lost := make(chan time.Time, 1)
 		go func() {
-			for i, changed := b.RoleNow(); i.Leader != ""; i, changed = b.RoleNow() {
+			for i, changed := b.Roles.Watch(); i.Leader != ""; i, changed = b.Roles.Watch() {
 				<-changed
 			}
 			lost <- time.Now()
 		}()
 		network.Partition([]string{"a"}, []string{"b"}, []string{"c"})
-		b.awaitLeaderless(ctx)
+		b.Roles.awaitLeaderless(ctx)
 		if late := time.Since(<-lost); late != b.cfg.Election {
 			t.Errorf("it returns %v after the leader was lost", late)
 		}
-		if b.Heard() < time.Second || b.Heard() > 5*time.Second {
-			t.Errorf("it has heard of a leader %v ago", b.Heard())
+		if b.Roles.SinceLeaderContact() < time.Second || b.Roles.SinceLeaderContact() > 5*time.Second {
+			t.Errorf("it has heard of a leader %v ago", b.Roles.SinceLeaderContact())
 		}
-		for i, changed := b.RoleNow(); i.Role != RoleCandidate; i, changed = b.RoleNow() {
+		for i, changed := b.Roles.Watch(); i.Role != RoleCandidate; i, changed = b.Roles.Watch() {
 			<-changed
 		}
 	})
@@ -254,13 +254,13 @@ func TestCommitNotice(t *testing.T) {
 			network.Latency(way, way)
 			for range 5 {
 				time.Sleep(time.Second)
-				out, err := a.Request(ctx, "create", request(create("/x-")))
+				out, err := a.Writes.Request(ctx, "create", request(create("/x-")))
 				if err != nil {
 					t.Fatal(err)
 				}
 				began := time.Now()
 				for _, m := range []*member{b, c} {
-					if err := m.waitZxid(ctx, m.stop, out.Zxid); err != nil {
+					if err := m.await(ctx, func(st *state.State) bool { return st.Zxid >= out.Zxid }); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -279,7 +279,7 @@ func TestChoosesASuccessor(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		chosen := func(id string) (string, time.Duration, error) {
 			began := time.Now()
-			got, err := a.chooseSuccessor(ctx, id, nil)
+			got, err := a.pilot.transfers.choose(ctx, id)
 			return got, time.Since(began), err
 		}
 		if id, took, err := chosen(""); id != "b" || err != nil || took > 0 {
@@ -292,11 +292,11 @@ func TestChoosesASuccessor(t *testing.T) {
 		if id, took, err := chosen(""); id != "c" || err != nil || took > 0 {
 			t.Errorf("b is behind, and it is %q after %v, %v", id, took, err)
 		}
-		if id, took, err := chosen("b"); err == nil || !errors.Is(err, state.ErrUnavailable) || !strings.Contains(err.Error(), `"b" has not caught up: it has`) || took != catchUpWait {
+		if id, took, err := chosen("b"); err == nil || !errors.Is(err, state.ErrUnavailable) || !strings.Contains(err.Error(), `"b" has not caught up: it has`) || took != catchUpTimeout {
 			t.Errorf("b is behind, and asked for: %q after %v, %v", id, took, err)
 		}
-		time.AfterFunc(catchUpWait/2, network.Heal)
-		if id, took, err := chosen("b"); id != "b" || err != nil || took < catchUpWait/2 || took > catchUpWait {
+		time.AfterFunc(catchUpTimeout/2, network.Heal)
+		if id, took, err := chosen("b"); id != "b" || err != nil || took < catchUpTimeout/2 || took > catchUpTimeout {
 			t.Errorf("b comes back, and it is %q after %v, %v", id, took, err)
 		}
 		if _, took, err := chosen("a"); !errors.Is(err, state.ErrBadArguments) || took > 0 {
@@ -313,15 +313,15 @@ func TestChoosesASuccessor(t *testing.T) {
 		time.Sleep(time.Second)
 		disk.each.Store(int64(3 * time.Second))
 		index := a.raft.LastIndex()
-		for range caughtUp + 1 {
-			if _, err := a.ready(ctx, "b", index); err != nil {
-				t.Fatalf("%d of %d entries are missing, which is little: %v", a.raft.LastIndex()-index, caughtUp, err)
+		for range maxLag + 1 {
+			if _, err := a.pilot.transfers.checkReady(ctx, "b", index); err != nil {
+				t.Fatalf("%d of %d entries are missing, which is little: %v", a.raft.LastIndex()-index, maxLag, err)
 			}
 			if err := a.write(ctx, "/x-"); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if _, err := a.ready(ctx, "b", index); err == nil || a.raft.LastIndex() != index+caughtUp+1 {
+		if _, err := a.pilot.transfers.checkReady(ctx, "b", index); err == nil || a.raft.LastIndex() != index+maxLag+1 {
 			t.Errorf("%d entries are missing, and it may take over", a.raft.LastIndex()-index)
 		}
 		disk.each.Store(0)
@@ -335,7 +335,7 @@ func TestChoosesASuccessor(t *testing.T) {
 // Leadership is handed to one member at a time. Who does not take it in time leaves it where it is, and another one may have it then.
 func TestHandsOverOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
-		l := a.lead.Load()
+		l := a.leadership.Load()
 		if !a.leads("b", l.term) || a.leads("b", l.term+1) || a.leads("stranger", l.term) || b.leads("a", l.term) {
 			t.Error("it does not know whom it leads")
 		}
@@ -345,13 +345,13 @@ func TestHandsOverOnce(t *testing.T) {
 		began := time.Now()
 		first := make(chan error, 3)
 		for _, id := range []string{"b", "b", ""} { // who asks for the same has the same answer
-			go func() { first <- l.transfer(ctx, id) }()
+			go func() { first <- a.pilot.transfers.transfer(ctx, l, id) }()
 		}
 		synctest.Wait()
-		if l.successorNow() != "b" || a.leads("b", l.term) || !a.leads("c", l.term) || l.handOver("c") {
-			t.Errorf("leadership goes to %q", l.successorNow())
+		if l.transfer.to() != "b" || a.leads("b", l.term) || !a.leads("c", l.term) || a.pilot.transfers.begin(l, "c") {
+			t.Errorf("leadership goes to %q", l.transfer.to())
 		}
-		if err := l.transfer(ctx, "c"); !errors.Is(err, state.ErrUnavailable) || !strings.Contains(err.Error(), "to another member") {
+		if err := a.pilot.transfers.transfer(ctx, l, "c"); !errors.Is(err, state.ErrUnavailable) || !strings.Contains(err.Error(), "to another member") {
 			t.Errorf("to another one: %v", err)
 		}
 		for range cap(first) {
@@ -359,11 +359,11 @@ func TestHandsOverOnce(t *testing.T) {
 				t.Errorf("after %v: %v", time.Since(began), err)
 			}
 		}
-		if l.successorNow() != "" || !a.Leading() || b.Role().Role != RoleStopped {
-			t.Errorf("it goes to %q still", l.successorNow())
+		if l.transfer.to() != "" || !a.Roles.Leading() || b.Roles.Role().Role != RoleStopped {
+			t.Errorf("it goes to %q still", l.transfer.to())
 		}
-		if err := l.transfer(ctx, "c"); err != nil || a.Role().Leader != "c" {
-			t.Errorf("%q leads, %v", a.Role().Leader, err)
+		if err := a.pilot.transfers.transfer(ctx, l, "c"); err != nil || a.Roles.Role().Leader != "c" {
+			t.Errorf("%q leads, %v", a.Roles.Role().Leader, err)
 		}
 	})
 }
@@ -373,14 +373,14 @@ func TestSlowDiskDoesNotLead(t *testing.T) {
 	var text lines
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		began := time.Now()
-		for a.Leading() && time.Since(began) < time.Minute {
+		for a.Roles.Leading() && time.Since(began) < time.Minute {
 			if err := b.write(ctx, "/x-"); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
-		if took := time.Since(began); !c.Leading() || took < slowFor || took > slowFor+2*surveyEvery {
-			t.Errorf("after %v %q leads", took, b.Role().Leader)
+		if took := time.Since(began); !c.Roles.Leading() || took < 2*pollEvery || took > 4*pollEvery {
+			t.Errorf("after %v %q leads", took, b.Roles.Role().Leader)
 		}
 		if text.count("slow disk: leadership goes to a member with a faster one") != 1 || text.count("write=50ms to=c") != 1 || text.count("stays") != 0 || a.stats.Written.Summary().Max < 50*time.Millisecond {
 			t.Errorf("it says\n%s", text.b.String())
@@ -401,7 +401,7 @@ func TestWritesDoNotWaitForTheLeadersDisk(t *testing.T) {
 		if err := b.write(ctx, "/x"); err != nil {
 			t.Fatal(err)
 		}
-		if took := time.Since(began); took >= slow || !a.Leading() {
+		if took := time.Since(began); took >= slow || !a.Roles.Leading() {
 			t.Errorf("it took %v", took)
 		}
 		disk.each.Store(0)

@@ -5,9 +5,7 @@ package ensemble
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
-	"time"
 	"unicode/utf8"
 
 	"github.com/zk/zk/internal/state"
@@ -22,7 +20,8 @@ type Error struct {
 	Err          error
 }
 
-// Error returns "op path: code: cause", and the code once if the cause begins with it. Of a path that fills a screen it has the beginning.
+// Error returns "op path: code: cause". It does not repeat a code with which the
+// cause begins, and it cuts a very long path.
 func (e *Error) Error() string {
 	s := e.Op
 	if n := 500; len(e.Path) > n {
@@ -37,8 +36,11 @@ func (e *Error) Error() string {
 	if e.Err != nil {
 		why = ": " + e.Err.Error()
 	}
-	if code := ": " + e.Code.Error(); !strings.HasPrefix(why, code) && (e.Code != state.ErrUnavailable || !errors.Is(e.Err, context.Canceled) && !errors.Is(e.Err, context.DeadlineExceeded)) {
-		s += code // else the caller has stopped waiting, whoever leads; where nobody does Err says so
+	// A caller that has stopped waiting says nothing about the leader. If there is
+	// none, Err says so.
+	gaveUp := e.Code == state.ErrUnavailable && (errors.Is(e.Err, context.Canceled) || errors.Is(e.Err, context.DeadlineExceeded))
+	if code := ": " + e.Code.Error(); !strings.HasPrefix(why, code) && !gaveUp {
+		s += code
 	}
 	s += why
 	if e.MaybeApplied {
@@ -74,36 +76,4 @@ func UnlessCode(err error) error {
 		return e.Err
 	}
 	return err
-}
-
-// Cause joins the error of a context that has ended and its cause, so that both can be asked for.
-func Cause(ctx context.Context) error {
-	err, cause := ctx.Err(), context.Cause(ctx)
-	if err == nil || errors.Is(cause, err) {
-		return cause
-	}
-	return fmt.Errorf("%w: %w", err, cause)
-}
-
-// Pause is false if ctx ends before the time has passed.
-func Pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
-	}
-}
-
-// Backoff spreads attempts while there is no leader to be found: from 5 ms to 100 ms.
-func Backoff(attempt int) time.Duration {
-	return min(5*time.Millisecond<<min(attempt, 5), 100*time.Millisecond)
-}
-
-// Signal says something to whoever listens to a channel of capacity 1.
-func Signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/zk/zk/internal/ensemble/lease"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/transport/memnet"
 )
@@ -19,7 +20,7 @@ func TestStalledLeaderExpiresNobody(t *testing.T) {
 	const (
 		timeout = 3 * time.Second // so the margin is 300 ms
 		before  = 2900 * time.Millisecond
-		tick    = expiryTick
+		tick    = lease.Tick
 	)
 	for _, c := range []struct {
 		gap  time.Duration // between two ticks, the second one just before the session is to expire
@@ -36,16 +37,16 @@ func TestStalledLeaderExpiresNobody(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 				defer cancel()
 				a, b, _ := three(t, ctx, memnet.New(1))
-				l := a.lead.Load()
+				l := a.leadership.Load()
 				expired := func(id state.SessionID) {
 					t.Helper()
-					if err := b.bare.Wait(ctx, b.stop, func(st *state.State) bool { return st.Session(id) == nil }); err != nil {
+					if err := b.bare.Wait(ctx, b.Life.done(), func(st *state.State) bool { return st.Session(id) == nil }); err != nil {
 						t.Fatal(err)
 					}
 				}
 				heartbeat := func(id state.SessionID) time.Time {
 					t.Helper()
-					if refused, err := b.Heartbeat([]state.SessionID{id}, time.Second); err != nil || len(refused) > 0 {
+					if refused, err := b.Leases.Heartbeat([]state.SessionID{id}, time.Second); err != nil || len(refused) > 0 {
 						t.Fatal(refused, err)
 					}
 					return time.Now()
@@ -53,9 +54,9 @@ func TestStalledLeaderExpiresNobody(t *testing.T) {
 				id := b.session(t, timeout)
 				began := heartbeat(id)
 				time.Sleep(before)
-				l.sweep(time.Now().Add(-c.gap), time.Now())
+				a.Leases.expireSessions(l, time.Now().Add(-c.gap), time.Now())
 				expired(id)
-				if took := time.Since(began); took < c.want || took > c.want+expiryTick {
+				if took := time.Since(began); took < c.want || took > c.want+lease.Tick {
 					t.Errorf("it expired after %v, not %v", took, c.want)
 				}
 
@@ -66,10 +67,10 @@ func TestStalledLeaderExpiresNobody(t *testing.T) {
 				id = b.session(t, timeout)
 				heartbeat(id)
 				time.Sleep(before)
-				l.sweep(time.Now().Add(-c.gap), time.Now())
+				a.Leases.expireSessions(l, time.Now().Add(-c.gap), time.Now())
 				heard := heartbeat(id)
 				expired(id)
-				if took := time.Since(heard); took < timeout || took > timeout+expiryTick {
+				if took := time.Since(heard); took < timeout || took > timeout+lease.Tick {
 					t.Errorf("it expired %v after it was heard of", took)
 				}
 			})

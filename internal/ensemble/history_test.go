@@ -66,7 +66,7 @@ func (h *history) write(t *testing.T, ctx context.Context, rnd *rand.Rand, i int
 		path := fmt.Sprintf("/%s-%04d", name, n)
 		brief, cancel := context.WithTimeout(context.Background(), time.Duration(1+rnd.IntN(4000))*time.Millisecond)
 		call := NewCall(state.AppendRequest(nil, request(create(path))))
-		out, err := h.members[i].Load().Submit(brief, "create", path, call, func(out state.Outcome, err error) { h.note(t, path, out, err) })
+		out, err := h.members[i].Load().Writes.Submit(brief, "create", path, call, func(out state.Outcome, err error) { h.note(t, path, out, err) })
 		cancel()
 		h.note(t, path, out, err)
 		if err == nil && out.Zxid <= last {
@@ -83,8 +83,8 @@ func (h *history) read(t *testing.T, ctx context.Context, rnd *rand.Rand) {
 		m := h.members[rnd.IntN(3)].Load()
 		newest := state.Zxid(h.newest.Load())
 		brief, cancel := context.WithTimeout(context.Background(), time.Second)
-		if err := m.Barrier(brief); err == nil && m.Applied() < newest {
-			t.Errorf("%s is up to date with %v, where %v was answered before", m.cfg.ID, m.Applied(), newest)
+		if err := m.Reads.Barrier(brief); err == nil && m.zxid() < newest {
+			t.Errorf("%s is up to date with %v, where %v was answered before", m.cfg.ID, m.zxid(), newest)
 		}
 		cancel()
 	}
@@ -94,7 +94,7 @@ func (h *history) read(t *testing.T, ctx context.Context, rnd *rand.Rand) {
 func (h *history) harm(t *testing.T, ctx context.Context, network *memnet.Network, rnd *rand.Rand) {
 	i := rnd.IntN(3)
 	m := h.members[i].Load()
-	if l := h.members[(i+1)%3].Load(); l.Leading() { // most of all to leaders
+	if l := h.members[(i+1)%3].Load(); l.Roles.Leading() { // most of all to leaders
 		i, m = (i+1)%3, l
 	}
 	id, other := m.cfg.ID, h.members[(i+2)%3].Load().cfg.ID
@@ -116,10 +116,10 @@ func (h *history) harm(t *testing.T, ctx context.Context, network *memnet.Networ
 		network.Reset(id, other)
 	case 6:
 		brief, cancel := context.WithTimeout(ctx, while)
-		m.Transfer(brief, "op", "")
+		m.Membership.Transfer(brief, "op", "")
 		cancel()
 	case 7:
-		m.Snapshot()
+		m.Snapshots.Take()
 	}
 	network.Heal()
 }
@@ -160,7 +160,7 @@ func TestHistory(t *testing.T) {
 				var digest uint64
 				for i := range h.members {
 					m := h.members[i].Load()
-					if err := m.Barrier(ctx); err != nil {
+					if err := m.Reads.Barrier(ctx); err != nil {
 						t.Fatal(err)
 					}
 					m.bare.Read(func(st *state.State) {

@@ -22,7 +22,7 @@ import (
 // damaged one, a panic of its own (section 4 of docs/spec/reliability.md).
 func TestMemberStops(t *testing.T) {
 	good := func(m *member, change func(*state.Stamp)) []byte {
-		s := m.lead.Load().stamp()
+		s := m.leadership.Load().stamp()
 		change(&s)
 		return state.AppendStamp(nil, s)
 	}
@@ -68,14 +68,14 @@ func TestMemberStops(t *testing.T) {
 				t.Fatal(err)
 			}
 			l := c.entry(m)
-			before := m.Applied()
+			before := m.zxid()
 			m.raft.ApplyLog(l, time.Second)
 			select {
 			case <-m.done:
 			case <-time.After(20 * time.Second):
 				t.Fatal("it does not stop")
 			}
-			err := m.Failure()
+			err := m.Life.Failure()
 			if state.CodeOf(err) != c.code || !strings.Contains(err.Error(), c.says) || !strings.Contains(err.Error(), "entry ") {
 				t.Errorf("it stopped because of %.300v", err)
 			}
@@ -86,8 +86,8 @@ func TestMemberStops(t *testing.T) {
 			if !ok || e.MaybeApplied || !errors.Is(e, c.code) {
 				t.Errorf("a later call: %.200v", e)
 			}
-			if name != "panic" && m.Applied() != before {
-				t.Errorf("it went on from %v to %v", before, m.Applied())
+			if name != "panic" && m.zxid() != before {
+				t.Errorf("it went on from %v to %v", before, m.zxid())
 			}
 		})
 	}
@@ -99,7 +99,7 @@ var frameByte = state.AppendFrame(nil, &state.Frame{})[0]
 // An undecodable request inside a good frame harms nobody: it has its zxid and its code, like the others beside it (D9).
 func TestUndecodableRequest(t *testing.T) {
 	m := alone(t, Config{})
-	before := m.Applied()
+	before := m.zxid()
 	var codes []state.Code
 	done := make(chan struct{})
 	for i, raw := range [][]byte{{}, {99}, {byte(state.ReqTxn), 0, 0, 1}, state.AppendRequest(nil, &state.Request{Kind: state.ReqClose, Session: 12345})} {
@@ -112,14 +112,14 @@ func TestUndecodableRequest(t *testing.T) {
 				close(done)
 			}
 		}
-		if err := m.Enqueue(t.Context(), c, true); err != nil {
+		if err := m.Writes.Enqueue(t.Context(), c, true); err != nil {
 			t.Fatal(err)
 		}
 	}
 	<-done
 	want := fmt.Sprint([]state.Code{state.ErrMarshalling, state.ErrMarshalling, state.ErrMarshalling, state.ErrSessionExpired})
-	if fmt.Sprint(codes) != want || m.Applied() != before+4 {
-		t.Errorf("codes %v, %d zxids", codes, m.Applied()-before)
+	if fmt.Sprint(codes) != want || m.zxid() != before+4 {
+		t.Errorf("codes %v, %d zxids", codes, m.zxid()-before)
 	}
 	if err := m.write(t.Context(), "/fine"); err != nil {
 		t.Error(err)
@@ -136,7 +136,7 @@ func TestHostileFrames(t *testing.T) {
 			t.Fatal(err)
 		}
 		session := m.session(t, time.Minute)
-		evil, stranger := peer(t, network, "evil", m.cluster()), peer(t, network, "stranger", "")
+		evil, stranger := peer(t, network, "evil", m.peers.cluster()), peer(t, network, "stranger", "")
 		// asked returns the code of an answer.
 		asked := func(n *raftnet.Net, kind byte, body []byte) state.Code {
 			t.Helper()
@@ -146,7 +146,7 @@ func TestHostileFrames(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, err = readAnswer(b)
+			_, err = readResponse(b)
 			return state.CodeOf(err)
 		}
 		steal := state.AppendRequest(nil, request(state.Op{Kind: state.Delete, Path: "/before", Version: -1}))
@@ -174,15 +174,15 @@ func TestHostileFrames(t *testing.T) {
 				t.Errorf("a frame %s: %v, want %v", name, got, c.want)
 			}
 		}
-		for kind, body := range map[byte][]byte{kindHeartbeat: {0xff}, kindTerm: {1}, kindWitness: {0x80}, kindAdmin: {adminJoin, 0xff}, 99: nil} {
+		for kind, body := range map[byte][]byte{kindHeartbeat: {0xff}, kindTerm: {1}, kindLeaderDown: {0x80}, kindAdmin: {adminJoin, 0xff}, 99: nil} {
 			if got := asked(evil, kind, body); got == 0 {
 				t.Errorf("kind %d is answered", kind)
 			}
 		}
 		// Who does not name the ensemble and is no member of it may introduce itself, and ask to become one.
 		for kind, body := range map[byte][]byte{
-			kindForward: frameOf("stranger", 7, steal), kindHeartbeat: appendSessionIDs(nil, []state.SessionID{session}), kindConfirm: nil, kindTerm: make([]byte, 8), kindStatus: nil,
-			kindWitness: nil, kindAdmin: codec.AppendString([]byte{adminRemove}, "m"),
+			kindForward: frameOf("stranger", 7, steal), kindHeartbeat: appendSessionIDs(nil, []state.SessionID{session}), kindReadIndex: nil, kindTerm: make([]byte, 8), kindStatus: nil,
+			kindLeaderDown: nil, kindAdmin: codec.AppendString([]byte{adminRemove}, "m"),
 		} {
 			if got := asked(stranger, kind, body); got != state.ErrNotMember {
 				t.Errorf("kind %d of a stranger: %v", kind, got)
@@ -208,10 +208,10 @@ func TestHostileFrames(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r, err := readAnswer(b); err != nil || fmt.Sprint(readSessionIDs(&r)) != fmt.Sprint([]state.SessionID{1}) {
+		if r, err := readResponse(b); err != nil || fmt.Sprint(readSessionIDs(&r)) != fmt.Sprint([]state.SessionID{1}) {
 			t.Errorf("a heartbeat of a session that is not there: %v", err)
 		}
-		if err := errors.Join(m.Failure(), m.write(ctx, "/after")); err != nil {
+		if err := errors.Join(m.Life.Failure(), m.write(ctx, "/after")); err != nil {
 			t.Error(err)
 		}
 	})
@@ -236,11 +236,11 @@ func TestRefusals(t *testing.T) {
 		{state.ErrNotEmpty.Error() + " what it should contain", nil, 0},
 	} {
 		m := alone(t, Config{})
-		m.refused(&raftnet.RefusedError{ID: "other", Reason: said.text, Cause: said.cause})
+		m.peers.streamRefused(&raftnet.RefusedError{ID: "other", Reason: said.text, Cause: said.cause})
 		if said.want != 0 {
 			<-m.done
 		}
-		if got := m.Failure(); state.CodeOf(got) != said.want {
+		if got := m.Life.Failure(); state.CodeOf(got) != said.want {
 			t.Errorf("%q: %v", said.text, got)
 		}
 	}

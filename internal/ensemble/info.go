@@ -5,6 +5,7 @@ package ensemble
 import (
 	"time"
 
+	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/state"
 )
 
@@ -28,11 +29,8 @@ type RoleInfo struct {
 	Leader string // "" if unknown
 }
 
-// Peer is a member's name and address.
-type Peer struct {
-	ID, Addr string
-	Voter    bool
-}
+// Peer is a member's id and address.
+type Peer = bootstrap.Peer
 
 // MemberInfo is what is known of one member.
 type MemberInfo struct {

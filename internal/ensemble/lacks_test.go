@@ -21,7 +21,7 @@ func TestWhoWaitsHearsWhy(t *testing.T) {
 			t.Helper()
 			brief, cancel := context.WithTimeout(ctx, patience)
 			defer cancel()
-			err := m.Barrier(brief)
+			err := m.Reads.Barrier(brief)
 			for _, part := range parts {
 				if !strings.Contains(fmt.Sprint(err), part) {
 					t.Errorf("%s hears %v, without %q", m.cfg.ID, err, part)
@@ -37,7 +37,7 @@ func TestWhoWaitsHearsWhy(t *testing.T) {
 		hears(start("y", Config{Peers: peersOf("x y z")}), 2*time.Second, "members were given other Peers, make them the same; here: x, y, z; differ: [x: x, y]")
 
 		c.bare.slow.Store(int64(100 * time.Millisecond))
-		for i := range 2 * caughtUp {
+		for i := range 2 * maxLag {
 			if err := a.write(ctx, fmt.Sprint("/n", i)); err != nil {
 				t.Fatal(err)
 			}
@@ -64,7 +64,7 @@ func TestGatherWithNamesakes(t *testing.T) {
 		for _, at := range []string{"a", "b", "b2", "c"} {
 			log := new(lines)
 			said = append(said, log)
-			members = append(members, open(t, plan{Config: Config{ID: at[:1], Advertise: at, Voters: 3, Discover: Gather(find), Transport: network.Host(at), Log: log.logger()}}))
+			members = append(members, open(t, plan{Config: Config{ID: at[:1], Advertise: at, Voters: 3, Discover: find, Transport: network.Host(at), Log: log.logger()}}))
 			time.Sleep(time.Second)
 		}
 		time.Sleep(time.Minute)

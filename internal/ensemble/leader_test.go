@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/zk/zk/internal/ensemble/lease"
 	"github.com/zk/zk/internal/measure"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
@@ -39,11 +40,11 @@ func TestReaps(t *testing.T) {
 		container := create("/c/child")
 		container.Mode = state.Parents
 		ops = append(ops, container, state.Op{Kind: state.Delete, Path: "/c/child", Version: -1})
-		out, err := b.Request(ctx, "txn", request(ops...))
+		out, err := b.Writes.Request(ctx, "txn", request(ops...))
 		if err != nil || out.Code != 0 {
 			t.Fatal(out.Code, err)
 		}
-		time.Sleep(time.Minute + 5*expiryTick)
+		time.Sleep(time.Minute + 5*lease.Tick)
 		b.bare.Read(func(st *state.State) {
 			if n := st.Size().Znodes; st.Find("/kept") == nil || st.Find("/c") != nil || st.Find("/t00") != nil || st.Find(fmt.Sprintf("/t%02d", reapBatch+4)) != nil {
 				t.Errorf("%d znodes are left", n)
@@ -67,11 +68,11 @@ func TestHeartbeats(t *testing.T) {
 			b.bare.Read(func(st *state.State) { is = st.Session(id) != nil })
 			return is
 		}
-		if _, err := a.Request(ctx, "kill", &state.Request{Kind: state.ReqKill, Session: killed}); err != nil { // the leader's answer: it has applied it
+		if _, err := a.Writes.Request(ctx, "kill", &state.Request{Kind: state.ReqKill, Session: killed}); err != nil { // the leader's answer: it has applied it
 			t.Fatal(err)
 		}
 		for range 4 {
-			refused, err := b.Heartbeat([]state.SessionID{live, killed}, time.Second)
+			refused, err := b.Leases.Heartbeat([]state.SessionID{live, killed}, time.Second)
 			if err != nil || !slices.Equal(refused, []state.SessionID{killed}) {
 				t.Fatalf("%v, %v", refused, err)
 			}
@@ -80,25 +81,25 @@ func TestHeartbeats(t *testing.T) {
 		if !there(live) || there(silent) || there(killed) {
 			t.Error("the wrong sessions are over")
 		}
-		if refused, err := a.Heartbeat([]state.SessionID{silent, live}, time.Second); err != nil || !slices.Equal(refused, []state.SessionID{silent}) {
+		if refused, err := a.Leases.Heartbeat([]state.SessionID{silent, live}, time.Second); err != nil || !slices.Equal(refused, []state.SessionID{silent}) {
 			t.Errorf("%v, %v", refused, err)
 		}
 		if n := a.stats.Expired.Load(); n != 2 {
 			t.Errorf("%d sessions have expired", n)
 		}
 		time.Sleep(timeout - time.Second)
-		if err := a.Transfer(ctx, "op", "c"); err != nil {
+		if err := a.Membership.Transfer(ctx, "op", "c"); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(timeout - time.Second)
-		if !there(live) || !c.Leading() {
+		if !there(live) || !c.Roles.Leading() {
 			t.Error("the next leader did not give it a full timeout")
 		}
-		time.Sleep(time.Second + 2*expiryTick)
+		time.Sleep(time.Second + 2*lease.Tick)
 		if there(live) {
 			t.Error("it lives on")
 		}
-		if at := c.Vouched(live, time.Second, time.Time{}); !at.IsZero() {
+		if at := c.Leases.TryRenew(live, time.Second, time.Time{}); !at.IsZero() {
 			t.Error("the leader vouches for a session that is over")
 		}
 	})
@@ -110,10 +111,10 @@ func TestStampsFollowClocks(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
 		last := int64(0)
 		for _, to := range []string{"a", "b", "c", "a"} {
-			if err := b.Transfer(ctx, "op", to); err != nil {
+			if err := b.Membership.Transfer(ctx, "op", to); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(3 * surveyEvery)
+			time.Sleep(3 * pollEvery)
 			if err := b.write(ctx, "/x-"); err != nil {
 				t.Fatal(err)
 			}
@@ -160,7 +161,7 @@ func TestCompacts(t *testing.T) {
 		}
 		full.Store(false)
 		i := <-told
-		if first, _ := m.store.FirstIndex(); first < 200 || i.Err != nil || i.Zxid != m.Applied() || i.Bytes < 1000 {
+		if first, _ := m.store.FirstIndex(); first < 200 || i.Err != nil || i.Zxid != m.zxid() || i.Bytes < 1000 {
 			t.Errorf("the log begins at %d, and told was %+v", first, i)
 		}
 		grow()
@@ -179,7 +180,7 @@ func TestSubmit(t *testing.T) {
 			t.Helper()
 			brief, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
-			_, err := b.Submit(brief, "op", path, NewCall(state.AppendRequest(nil, request(create(path)))), late)
+			_, err := b.Writes.Submit(brief, "op", path, NewCall(state.AppendRequest(nil, request(create(path)))), late)
 			e, ok := errors.AsType[*Error](err)
 			if !ok || e.Op != "op" || e.Path != path || e.Code != state.ErrUnavailable || !errors.Is(err, context.DeadlineExceeded) {
 				t.Fatalf("%v", err)
@@ -194,12 +195,12 @@ func TestSubmit(t *testing.T) {
 		if e := gaveUp("/queued", func(state.Outcome, error) { t.Error("it was told of what was withdrawn") }); e.MaybeApplied || !strings.Contains(e.Error(), "no leader is known") {
 			t.Errorf("in the queue: %v", e)
 		}
-		raw := make([]byte, maxRawBytes+1)
-		if err := b.Enqueue(ctx, NewCall(raw), false); !errors.Is(err, state.ErrTooLarge) {
+		raw := make([]byte, maxRequestBytes+1)
+		if err := b.Writes.Enqueue(ctx, NewCall(raw), false); !errors.Is(err, state.ErrTooLarge) {
 			t.Errorf("too large: %v", err)
 		}
 		fill := func(size int) (n int) {
-			for ; b.Enqueue(ctx, NewCall(make([]byte, size)), false) == nil; n++ {
+			for ; b.Writes.Enqueue(ctx, NewCall(make([]byte, size)), false) == nil; n++ {
 			}
 			return n
 		}
@@ -209,7 +210,7 @@ func TestSubmit(t *testing.T) {
 		if n := fill(0); n != 1000-(1<<20)/2000 {
 			t.Errorf("%d more without any", n)
 		}
-		if err := b.Enqueue(ctx, NewCall(nil), false); !errors.Is(err, state.ErrThrottled) {
+		if err := b.Writes.Enqueue(ctx, NewCall(nil), false); !errors.Is(err, state.ErrThrottled) {
 			t.Errorf("the queue is full: %v", err)
 		}
 		network.Heal()
@@ -252,14 +253,14 @@ func TestOutagesAreMeasured(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		network.Isolate("a")
-		if err := errors.Join(b.write(ctx, "/x"), c.Barrier(ctx)); err != nil { // both have applied the beginning
+		if err := errors.Join(b.write(ctx, "/x"), c.Reads.Barrier(ctx)); err != nil { // both have applied the beginning
 			t.Fatal(err)
 		}
 		lost := time.Now()
 		synctest.Wait()
 		for _, m := range []*member{b, c} {
 			e := read(m)
-			leads := m.Role().Role == RoleLeader
+			leads := m.Roles.Role().Role == RoleLeader
 			if e.losses != 2 || e.outage.Count != 2 || e.outage.Max > 5*time.Second || (e.leading.Count != 0) != leads || e.catchUp.Count != 2-e.leading.Count || e.since.IsZero() == leads {
 				t.Errorf("%s, leading %t: %+v", m.cfg.ID, leads, e)
 			}
@@ -276,21 +277,21 @@ func TestOutagesAreMeasured(t *testing.T) {
 // Leadership goes to a voter that is there and up to date, and to nobody else.
 func TestTransfers(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
-		if err := b.Transfer(ctx, "op", "nobody"); !errors.Is(err, state.ErrBadArguments) {
+		if err := b.Membership.Transfer(ctx, "op", "nobody"); !errors.Is(err, state.ErrBadArguments) {
 			t.Errorf("to nobody: %v", err)
 		}
-		if err := b.Transfer(ctx, "op", "a"); err != nil || !a.Leading() {
+		if err := b.Membership.Transfer(ctx, "op", "a"); err != nil || !a.Roles.Leading() {
 			t.Errorf("to who leads: %v", err)
 		}
 		for _, to := range []*member{c, b, a} {
-			err := b.Transfer(ctx, "op", to.cfg.ID)
+			err := b.Membership.Transfer(ctx, "op", to.cfg.ID)
 			synctest.Wait() // b knows it, and the others are about to
-			if err != nil || to.Role().Leader != to.cfg.ID {
+			if err != nil || to.Roles.Role().Leader != to.cfg.ID {
 				t.Errorf("to %s: %v", to.cfg.ID, err)
 			}
 		}
 		single := alone(t, Config{})
-		if err := single.Transfer(ctx, "op", ""); !errors.Is(err, state.ErrNoQuorumForConfig) {
+		if err := single.Membership.Transfer(ctx, "op", ""); !errors.Is(err, state.ErrNoQuorumForConfig) {
 			t.Errorf("alone: %v", err)
 		}
 	})
@@ -311,26 +312,26 @@ func TestRoles(t *testing.T) {
 	told := map[RoleInfo]bool{}
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		o := arrives(t, network, "o")
-		if err := a.AddMember(ctx, "op", Peer{ID: "o", Addr: "o"}); err != nil {
+		if err := a.Membership.Add(ctx, "op", Peer{ID: "o", Addr: "o"}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
 		for m, want := range map[*member]Role{a: RoleLeader, b: RoleFollower, c: RoleFollower, o: RoleNonVoter} {
-			if i := m.Role(); i.Role != want || i.Leader != "a" || i.Term == 0 || m.Heard() > 500*time.Millisecond || !m.Current() && m != o {
-				t.Errorf("%s: %+v, heard of it %v ago", m.cfg.ID, i, m.Heard())
+			if i := m.Roles.Role(); i.Role != want || i.Leader != "a" || i.Term == 0 || m.Roles.SinceLeaderContact() > 500*time.Millisecond || !m.Reads.Current() && m != o {
+				t.Errorf("%s: %+v, heard of it %v ago", m.cfg.ID, i, m.Roles.SinceLeaderContact())
 			}
 		}
-		list, err := b.Members(ctx)
+		list, err := b.Membership.List(ctx)
 		if err != nil || len(list) != 4 || list[0].Role != RoleLeader || list[3].Voter || list[3].Role != RoleNonVoter || list[2].LastSeen.IsZero() || list[3].Applied == 0 {
 			t.Errorf("%+v, %v", list, err)
 		}
 		network.Isolate("a")
-		for i, changed := b.RoleNow(); i.Leader == "" || i.Leader == "a"; i, changed = b.RoleNow() {
+		for i, changed := b.Roles.Watch(); i.Leader == "" || i.Leader == "a"; i, changed = b.Roles.Watch() {
 			<-changed
 		}
-		a.awaitLeaderless(ctx)
-		if a.Role().Leader != "" || a.Heard() < time.Second {
-			t.Errorf("who is cut off follows %+v", a.Role())
+		a.Roles.awaitLeaderless(ctx)
+		if a.Roles.Role().Leader != "" || a.Roles.SinceLeaderContact() < time.Second {
+			t.Errorf("who is cut off follows %+v", a.Roles.Role())
 		}
 		mu.Lock()
 		defer mu.Unlock()
@@ -366,14 +367,14 @@ func TestFormatIsAgreedOn(t *testing.T) {
 			Transport: network.Host("old"),
 			Local:     func() raftnet.Identity { return raftnet.Identity{ID: "old", Storage: "x", Incarnation: 7, Addr: "old"} },
 			Handle: func(_ context.Context, _ raftnet.Identity, kind byte, _ []byte) []byte {
-				if kind == kindFounder || kind == kindCondition {
-					return answer(state.ErrUnimplemented, nil)
+				if kind == kindBootstrap || kind == kindHealth {
+					return response(state.ErrUnimplemented, nil)
 				}
-				return answer(nil, nil)
+				return response(nil, nil)
 			},
 		})
 		defer old.Close()
-		if err := m.AddMember(t.Context(), "op", Peer{ID: "old", Addr: "old"}); !errors.Is(err, state.ErrUnimplemented) || !strings.Contains(err.Error(), `"old" knows 1`) {
+		if err := m.Membership.Add(t.Context(), "op", Peer{ID: "old", Addr: "old"}); !errors.Is(err, state.ErrUnimplemented) || !strings.Contains(err.Error(), `"old" knows 1`) {
 			t.Errorf("%v", err)
 		}
 
@@ -383,8 +384,8 @@ func TestFormatIsAgreedOn(t *testing.T) {
 		for _, id := range []string{"a", "b"} {
 			m = open(t, plan{Config: Config{ID: id, Peers: peersOf("a b x"), Transport: network.Host(id)}})
 		}
-		time.Sleep(3 * surveyEvery)
-		if err := m.AddMember(t.Context(), "op", Peer{ID: "y", Addr: "y"}); err != nil || feature() != 1 {
+		time.Sleep(3 * pollEvery)
+		if err := m.Membership.Add(t.Context(), "op", Peer{ID: "y", Addr: "y"}); err != nil || feature() != 1 {
 			t.Errorf("in format %d: %v", feature(), err)
 		}
 	})

@@ -120,7 +120,7 @@ func (b *bare) Freeze() (f *state.Frozen) {
 	return f
 }
 
-func (b *bare) Thaw(v *state.View) {
+func (b *bare) Release(v *state.View) {
 	b.change(func() {
 		for v.Close(1000) {
 		}
@@ -137,6 +137,7 @@ func (b *bare) Now() (now int64) {
 // member is an ensemble's member without the rest of a program.
 type member struct {
 	*Ensemble
+	*node
 	bare *bare
 	plan plan
 	done chan struct{}
@@ -185,7 +186,7 @@ type disk interface {
 func (m *member) openStore(t testing.TB, id string, disk disk, snapshots raft.SnapshotStore) *Store {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
-	s, err := raftstore.Open(raftstore.Config{Log: disk, Stable: disk, Fail: m.StoreFailed, Wrote: m.Wrote, Read: m.Recall, Release: func() error { return nil }, Logger: log})
+	s, err := raftstore.Open(raftstore.Config{Log: disk, Stable: disk, Fail: m.StoreFailed, Wrote: m.Wrote, Read: m.ScanEntry, Release: func() error { return nil }, Logger: log})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -230,7 +231,8 @@ func start(t testing.TB, p plan) (*member, error) {
 	p.Hooks.Stop = func() { go m.Close() }
 	t.Cleanup(m.Close)
 	beside := make(chan struct{})
-	err := m.Start(t.Context(), defaults(p.Config), store, m.bare, func() { close(beside); <-m.stop })
+	err := m.Start(t.Context(), defaults(p.Config), store, m.bare, func() { close(beside); <-m.Life.done() })
+	m.node = m.Ensemble.node
 	if err == nil {
 		<-beside
 	}
@@ -248,15 +250,15 @@ func (m *member) crash(t testing.TB, network *memnet.Network, while time.Duratio
 }
 
 // still returns a member that has not begun: the test does what its goroutines and raft would.
-func still(t testing.TB) *member {
+func still(t testing.TB, change ...func(*Config)) *member {
 	t.Helper()
 	m := &member{bare: newBare(), Ensemble: New(new(Counters))}
-	m.cfg = defaults(Config{ID: "m"})
-	m.log, m.machine = m.cfg.Log, m.bare
-	m.store = m.openStore(t, "m", raft.NewInmemStore(), nil)
-	m.clock.began = time.Now()
-	m.peers.start(&m.cfg, memory{})
-	m.writes = newProposer(m.Ensemble)
+	cfg := defaults(Config{ID: "m"})
+	for _, change := range change {
+		change(&cfg)
+	}
+	m.build(&cfg, m.openStore(t, "m", raft.NewInmemStore(), nil), m.bare)
+	m.node = m.Ensemble.node
 	t.Cleanup(func() { m.Halt(); m.store.Close() })
 	return m
 }
@@ -266,9 +268,9 @@ func (m *member) Close() {
 	m.once.Do(func() {
 		cause, _ := m.End()
 		m.Halt()
-		m.Abort(cmp.Or(cause, error(state.ErrClosed)))
-		m.AwaitLate()
-		m.store.Close()
+		m.Writes.Abort(cmp.Or(cause, error(state.ErrClosed)))
+		m.Writes.AwaitLate()
+		m.Ensemble.node.store.Close()
 		close(m.done)
 	})
 	<-m.done
@@ -298,11 +300,11 @@ func several(t *testing.T, ctx context.Context, network *memnet.Network, ids str
 		members = append(members, open(t, p))
 	}
 	for _, m := range members {
-		if err := m.Barrier(ctx); err != nil {
+		if err := m.Reads.Barrier(ctx); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if !members[0].Leading() {
+	if !members[0].Roles.Leading() {
 		t.Fatal("the first of the voters does not lead")
 	}
 	return members
@@ -313,7 +315,7 @@ func alone(t testing.TB, cfg Config) *member {
 	t.Helper()
 	cfg.ID = cmp.Or(cfg.ID, "m")
 	m := open(t, plan{Config: cfg})
-	if err := m.Barrier(t.Context()); err != nil {
+	if err := m.Reads.Barrier(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	return m
@@ -338,14 +340,14 @@ func create(path string) state.Op {
 
 // write creates a znode.
 func (m *member) write(ctx context.Context, path string) error {
-	_, err := m.Request(ctx, "create", request(create(path)))
+	_, err := m.Writes.Request(ctx, "create", request(create(path)))
 	return err
 }
 
 // session opens one, of which nobody sends heartbeats.
 func (m *member) session(t *testing.T, timeout time.Duration) state.SessionID {
 	t.Helper()
-	out, err := m.Request(t.Context(), "open", &state.Request{Kind: state.ReqOpen, Timeout: timeout.Milliseconds()})
+	out, err := m.Writes.Request(t.Context(), "open", &state.Request{Kind: state.ReqOpen, Timeout: timeout.Milliseconds()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,6 +16,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/autopilot"
+	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/transport/memnet"
@@ -36,7 +38,7 @@ func TestJoins(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := a.Snapshot(); err != nil {
+		if err := a.Snapshots.Take(); err != nil {
 			t.Fatal(err)
 		}
 		began := time.Now()
@@ -49,19 +51,19 @@ func TestJoins(t *testing.T) {
 		network.Host("silent") // takes connections, and says nothing
 		n, _ := join(plan{Config: Config{ID: "n"}}, "nobody silent b c")
 		o, _ := join(plan{Config: Config{ID: "o", NonVoter: true}}, "b")
-		o.Barrier(ctx)
+		o.Reads.Barrier(ctx)
 		if voter, is := a.shows("o"); voter || !is || time.Since(began) > time.Second {
 			t.Errorf("after %v: o is there, %t, as a voter, %t", time.Since(began), is, voter)
 		}
 		if says.count("WARN") != 0 {
 			t.Errorf("who finds nobody says at once %s", says.b.String())
 		}
-		n.Barrier(ctx)
+		n.Reads.Barrier(ctx)
 		synctest.Wait()
-		if role := n.Role(); role != (RoleInfo{RoleFollower, a.Role().Term, "a"}) {
+		if role := n.Roles.Role(); role != (RoleInfo{RoleFollower, a.Roles.Role().Term, "a"}) {
 			t.Errorf("n is %+v", role)
 		}
-		if voter, _ := a.shows("n"); !voter || time.Since(began) < joinPatience || time.Since(began) > joinPatience+time.Second {
+		if voter, _ := a.shows("n"); !voter || time.Since(began) < joinStagger || time.Since(began) > joinStagger+time.Second {
 			t.Errorf("after %v: n has a vote, %t", time.Since(began), voter)
 		}
 
@@ -82,8 +84,8 @@ func TestJoins(t *testing.T) {
 		firstRelease(t, network, "old", true)
 		m, _ := join(plan{Config: Config{ID: "m"}}, "old")
 		<-m.done
-		if e, ok := errors.AsType[*Error](m.Failure()); !ok || e.Op != "join" || e.Code != state.ErrUnimplemented {
-			t.Errorf("who does not know the ensemble's format stops because of %v", m.Failure())
+		if e, ok := errors.AsType[*Error](m.Life.Failure()); !ok || e.Op != "join" || e.Code != state.ErrUnimplemented {
+			t.Errorf("who does not know the ensemble's format stops because of %v", m.Life.Failure())
 		}
 	})
 }
@@ -92,18 +94,17 @@ func TestJoins(t *testing.T) {
 func TestForgetsWhoMayReturn(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		o := open(t, plan{Config: Config{ID: "o", Join: []string{"a"}, Voters: 3, NonVoter: true, Transport: network.Host("o")}})
-		if err := o.Barrier(ctx); err != nil {
+		if err := o.Reads.Barrier(ctx); err != nil {
 			t.Fatal(err)
 		}
-		l := a.lead.Load()
-		time.Sleep(steadyFor) // a new leader looks first
+		l := a.leadership.Load()
+		time.Sleep(autopilot.StableAfter) // a new leader looks first
 		for _, format := range []uint64{state.FormatSuccessors - 1, state.FormatSuccessors} {
-			l.feature.Store(format)
+			l.format.Store(format)
 			a.bare.change(func() { a.bare.st.Feature = format })
-			l.mu.Lock()
-			l.present["o"] = &presence{last: time.Now().Add(-forgetFor)}
-			l.mu.Unlock()
-			l.keepVoters(map[string]condition{"b": {}, "c": {}})
+			l.contacts.Forget("o")
+			l.contacts.Record(time.Now().Add(-autopilot.RemoveAfter), "o", nil)
+			a.pilot.reconcile(l, map[string]serverStats{"b": {}, "c": {}})
 			if there := a.isServer("o"); there != (format < state.FormatSuccessors) {
 				t.Errorf("in format %d it is a member: %t", format, there)
 			}
@@ -119,7 +120,7 @@ func TestVotesMove(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		join := func(id string, never bool) *member {
 			m := open(t, plan{Config: Config{ID: id, Join: []string{"a"}, Voters: 3, NonVoter: never, Transport: network.Host(id)}})
-			if err := m.Barrier(ctx); err != nil {
+			if err := m.Reads.Barrier(ctx); err != nil {
 				t.Fatal(err)
 			}
 			return m
@@ -128,13 +129,13 @@ func TestVotesMove(t *testing.T) {
 		join("e", false)
 		votes := func(when string, want ...string) {
 			t.Helper()
-			if got := a.voterIDs(); !slices.Equal(got, want) {
+			if got := a.voters(); !slices.Equal(got, want) {
 				t.Errorf("%s: %v have a vote", when, got)
 			}
 		}
 		votes("there are enough", "a", "b", "c")
 		network.Isolate("c")
-		time.Sleep(awayFor - time.Second)
+		time.Sleep(autopilot.DemoteAfter - time.Second)
 		votes("one has been away for a little less than a minute", "a", "b", "c")
 		time.Sleep(10 * time.Second)
 		votes("it has been for more", "a", "b", "e")
@@ -144,20 +145,20 @@ func TestVotesMove(t *testing.T) {
 		network.Heal()
 		time.Sleep(time.Minute)
 		votes("it is back", "a", "b", "e")
-		if err := a.RemoveMember(ctx, "op", "b"); err != nil {
+		if err := a.Membership.Remove(ctx, "op", "b"); err != nil {
 			t.Fatal(err)
 		}
 		votes("another one has left", "a", "c", "e")
 		join("g", false)
-		if err := a.RemoveMember(ctx, "op", "d"); err != nil {
+		if err := a.Membership.Remove(ctx, "op", "d"); err != nil {
 			t.Fatal(err)
 		}
 		votes("an observer has left", "a", "c", "e")
-		if err := a.AddMember(ctx, "op", Peer{ID: arrives(t, network, "f").cfg.ID, Addr: "f", Voter: true}); err != nil {
+		if err := a.Membership.Add(ctx, "op", Peer{ID: arrives(t, network, "f").cfg.ID, Addr: "f", Voter: true}); err != nil {
 			t.Fatal(err)
 		}
 		votes("somebody wants it to have one", "a", "c", "e", "f")
-		if err := a.RemoveMember(ctx, "op", "e"); err != nil {
+		if err := a.Membership.Remove(ctx, "op", "e"); err != nil {
 			t.Fatal(err)
 		}
 		votes("there was one too many", "a", "c", "f")
@@ -165,7 +166,7 @@ func TestVotesMove(t *testing.T) {
 		if want := peersOf("a c f (g)"); !slices.Equal(told.Load().([]Peer), want) {
 			t.Errorf("told was %v", told.Load())
 		}
-		if err := errors.Join(a.RemoveMember(ctx, "op", "g"), a.RemoveMember(ctx, "op", "f")); err != nil {
+		if err := errors.Join(a.Membership.Remove(ctx, "op", "g"), a.Membership.Remove(ctx, "op", "f")); err != nil {
 			t.Fatal(err)
 		}
 		votes("nobody was there to take over", "a", "c")
@@ -184,15 +185,15 @@ func TestWhoGetsTheVoteOfALeaver(t *testing.T) {
 			t.Helper()
 			for _, o := range strings.Fields(joining) {
 				m := open(t, plan{Config: Config{ID: o[:1], Zone: o[1:], Join: []string{"a"}, Voters: 3, Transport: network.Host(o[:1])}})
-				if err := m.Barrier(ctx); err != nil {
+				if err := m.Reads.Barrier(ctx); err != nil {
 					t.Fatal(err)
 				}
 			}
-			if err := a.RemoveMember(ctx, "op", id); err != nil || !slices.Equal(a.voterIDs(), want) {
-				t.Errorf("%s leaves, and %v have a vote: %v", id, a.voterIDs(), err)
+			if err := a.Membership.Remove(ctx, "op", id); err != nil || !slices.Equal(a.voters(), want) {
+				t.Errorf("%s leaves, and %v have a vote: %v", id, a.voters(), err)
 			}
 		}
-		time.Sleep(2 * surveyEvery) // by then the leader knows the zones
+		time.Sleep(2 * pollEvery) // by then the leader knows the zones
 		leaves("b", "d2 e1", "a", "c", "d")
 		leaves("d", "f2 g2", "a", "c", "g")
 	}, func(p *plan) { p.Voters, p.Zone = 3, map[string]string{"a": "1", "b": "2", "c": "3"}[p.ID] })
@@ -203,15 +204,15 @@ func TestWhoGetsTheVoteOfALeaver(t *testing.T) {
 func TestLeaves(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		d, e := arrives(t, network, "d"), arrives(t, network, "e")
-		if err := errors.Join(a.AddMember(ctx, "op", Peer{ID: "d", Addr: "d", Voter: true}), a.AddMember(ctx, "op", Peer{ID: "e", Addr: "e", Voter: true})); err != nil {
+		if err := errors.Join(a.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d", Voter: true}), a.Membership.Add(ctx, "op", Peer{ID: "e", Addr: "e", Voter: true})); err != nil {
 			t.Fatal(err)
 		}
 		stopped := func(m *member, within time.Duration) {
 			t.Helper()
 			began := time.Now()
 			<-m.done
-			if took := time.Since(began); took > within || !errors.Is(m.Failure(), state.ErrNotMember) {
-				t.Errorf("%s stops %v later because of %v", m.cfg.ID, took, m.Failure())
+			if took := time.Since(began); took > within || !errors.Is(m.Life.Failure(), state.ErrNotMember) {
+				t.Errorf("%s stops %v later because of %v", m.cfg.ID, took, m.Life.Failure())
 			}
 		}
 		network.Slow("a", "d", 200*time.Millisecond)
@@ -220,7 +221,7 @@ func TestLeaves(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := a.RemoveMember(ctx, "op", "d"); err != nil {
+		if err := a.Membership.Remove(ctx, "op", "d"); err != nil {
 			t.Fatal(err)
 		}
 		stopped(d, time.Second)
@@ -228,53 +229,53 @@ func TestLeaves(t *testing.T) {
 			t.Error("d stops without the entry that removes it")
 		}
 
-		l := a.lead.Load()
-		l.beginChange()
-		time.AfterFunc(time.Second, l.endChange)
+		l := a.leadership.Load()
+		l.changes.begin()
+		time.AfterFunc(time.Second, l.changes.end)
 		began := time.Now()
-		if err := e.Leave(ctx); err != nil || time.Since(began) < time.Second || time.Since(began) > 1100*time.Millisecond || e.Running("op") != nil {
-			t.Errorf("after %v: %v, and it runs: %v", time.Since(began), err, e.Running("op"))
+		if err := e.Membership.Leave(ctx); err != nil || time.Since(began) < time.Second || time.Since(began) > 1100*time.Millisecond || e.Life.Running("op") != nil {
+			t.Errorf("after %v: %v, and it runs: %v", time.Since(began), err, e.Life.Running("op"))
 		}
 		if _, is := e.shows("e"); is {
 			t.Error("e does not show that it has left")
 		}
-		stopped(e, partingTime)
+		stopped(e, removalGrace)
 
 		network.Cut("a", "c")
 		time.AfterFunc(4*time.Second, network.Heal)
-		if err := c.Leave(ctx); err != nil {
+		if err := c.Membership.Leave(ctx); err != nil {
 			t.Errorf("whose answer was lost: %v", err)
 		}
-		stopped(c, partingTime)
+		stopped(c, removalGrace)
 
 		// Who was away hears of its removal when it is back.
 		g := arrives(t, network, "g")
-		if err := errors.Join(a.AddMember(ctx, "op", Peer{ID: "g", Addr: "g"}), g.Barrier(ctx)); err != nil {
+		if err := errors.Join(a.Membership.Add(ctx, "op", Peer{ID: "g", Addr: "g"}), g.Reads.Barrier(ctx)); err != nil {
 			t.Fatal(err)
 		}
 		network.Crash("g")
 		g.Close()
-		if err := a.RemoveMember(ctx, "op", "g"); err != nil {
+		if err := a.Membership.Remove(ctx, "op", "g"); err != nil {
 			t.Fatal(err)
 		}
-		stopped(g.crash(t, network, time.Minute), 4*lostTick)
+		stopped(g.crash(t, network, time.Minute), 4*followTick)
 
 		// Who was refused its own removal waits no longer than others when somebody else removes it.
 		f := arrives(t, network, "f")
-		if err := errors.Join(a.AddMember(ctx, "op", Peer{ID: "f", Addr: "f"}), f.Barrier(ctx)); err != nil { // without an entry it would not know that it belonged to anybody
+		if err := errors.Join(a.Membership.Add(ctx, "op", Peer{ID: "f", Addr: "f"}), f.Reads.Barrier(ctx)); err != nil { // without an entry it would not know that it belonged to anybody
 			t.Fatal(err)
 		}
-		l.beginChange()
-		if err := f.RemoveMember(ctx, "op", "f"); !errors.Is(err, state.ErrReconfigInProgress) {
+		l.changes.begin()
+		if err := f.Membership.Remove(ctx, "op", "f"); !errors.Is(err, state.ErrReconfigInProgress) {
 			t.Errorf("while another change is under way: %v", err)
 		}
-		l.endChange()
-		if err := a.RemoveMember(ctx, "op", "f"); err != nil {
+		l.changes.end()
+		if err := a.Membership.Remove(ctx, "op", "f"); err != nil {
 			t.Fatal(err)
 		}
-		stopped(f, partingTime/2)
-		if _, is := a.shows("c"); is || !slices.Equal(a.voterIDs(), []string{"a", "b"}) {
-			t.Errorf("%v have a vote", a.voterIDs())
+		stopped(f, removalGrace/2)
+		if _, is := a.shows("c"); is || !slices.Equal(a.voters(), []string{"a", "b"}) {
+			t.Errorf("%v have a vote", a.voters())
 		}
 	})
 }
@@ -283,8 +284,8 @@ func TestLeaves(t *testing.T) {
 // member that runs stops (D27).
 func TestReplacesLostDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
-		for !a.succeeds() {
-			time.Sleep(surveyEvery) // all members have to say that they know how, and the next entry carries it
+		for !a.canReplace() {
+			time.Sleep(pollEvery) // all members have to say that they know how, and the next entry carries it
 			if err := b.write(ctx, "/x-"); err != nil {
 				t.Fatal(err)
 			}
@@ -295,7 +296,7 @@ func TestReplacesLostDisk(t *testing.T) {
 		stops := func(m *member, says string) {
 			t.Helper()
 			<-m.done
-			if err := m.Failure(); !errors.Is(err, state.ErrWiped) || !strings.Contains(err.Error(), says) {
+			if err := m.Life.Failure(); !errors.Is(err, state.ErrWiped) || !strings.Contains(err.Error(), says) {
 				t.Errorf("it stops because of %v", err)
 			}
 		}
@@ -306,15 +307,15 @@ func TestReplacesLostDisk(t *testing.T) {
 		c.Close()
 		began := time.Now()
 		next := comes("c", "c")
-		if err := next.Barrier(ctx); err != nil {
+		if err := next.Reads.Barrier(ctx); err != nil {
 			t.Fatal(err)
 		}
-		if took := time.Since(began); took < steadyFor-surveyEvery || took > steadyFor+2*surveyEvery {
+		if took := time.Since(began); took < autopilot.StableAfter-pollEvery || took > autopilot.StableAfter+2*pollEvery {
 			t.Errorf("it has its place again after %v", took)
 		}
 		time.Sleep(time.Second)
-		if voter, _ := a.shows("c"); !voter || a.storageOf("c") != next.store.StorageID || next.Applied() != a.Applied() {
-			t.Errorf("it has a vote, %t, and is at %v of %v", voter, next.Applied(), a.Applied())
+		if voter, _ := a.shows("c"); !voter || a.peers.storageOf("c") != next.store.StorageID || next.zxid() != a.zxid() {
+			t.Errorf("it has a vote, %t, and is at %v of %v", voter, next.zxid(), a.zxid())
 		}
 		c.plan.Transport, c.plan.Advertise = network.Host("elsewhere"), "elsewhere"
 		stops(open(t, c.plan), "")
@@ -325,7 +326,7 @@ func TestReplacesLostDisk(t *testing.T) {
 func TestForgetsWhoHasLeft(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		d := observes(t, ctx, network, a, "d")
-		if err := errors.Join(a.Transfer(ctx, "op", "b"), a.write(ctx, "/x"), a.Transfer(ctx, "op", "a"), d.Barrier(ctx)); err != nil {
+		if err := errors.Join(a.Membership.Transfer(ctx, "op", "b"), a.write(ctx, "/x"), a.Membership.Transfer(ctx, "op", "a"), d.Reads.Barrier(ctx)); err != nil {
 			t.Fatal(err)
 		}
 		network.Reset("a", "d")
@@ -335,21 +336,22 @@ func TestForgetsWhoHasLeft(t *testing.T) {
 			m.peers.mu.Lock()
 			defer m.peers.mu.Unlock()
 			_, known := m.peers.known["d"]
-			_, lost := m.peers.lost["d"]
-			return known && m == b || lost || m.net.Matched("d") > 0 // a may meet it once more, to tell it
+			m.failover.mu.Lock()
+			defer m.failover.mu.Unlock()
+			_, lost := m.failover.lost["d"]
+			return known && m == b || lost || m.peers.net.Matched("d") > 0 // a may meet it once more, to tell it
 		}
 		if !kept(a) || !kept(b) {
 			t.Fatal("nobody knows it: this tests nothing")
 		}
-		if err := a.RemoveMember(ctx, "op", "d"); err != nil {
+		if err := a.Membership.Remove(ctx, "op", "d"); err != nil {
 			t.Fatal(err)
 		}
 		<-d.done
 		time.Sleep(time.Minute)
-		l := a.lead.Load()
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		if kept(a) || kept(b) || l.present["d"] != nil || l.leaving["d"] {
+		l := a.leadership.Load()
+		_, contact := l.contacts.LastContact("d")
+		if kept(a) || kept(b) || contact || l.changes.isRemoving("d") {
 			t.Errorf("a keeps something, %t, as b, %t", kept(a), kept(b))
 		}
 	})
@@ -365,11 +367,11 @@ func TestShows(t *testing.T) {
 				t.Errorf("%s is a member, %t, and a voter, %t: %v", id, i, v, err)
 			}
 		}
-		shows("d", false, true, b.AddMember(ctx, "op", Peer{ID: "d", Addr: "d"}))
-		shows("d", true, true, b.AddMember(ctx, "op", Peer{ID: "d", Addr: "d", Voter: true}))
-		shows("e", false, true, b.ExpectMember(ctx, "op", Peer{ID: "e", Addr: "e"}))
-		shows("e", false, false, b.RemoveMember(ctx, "op", "e"))
-		shows("d", false, false, b.RemoveMember(ctx, "op", "d"))
+		shows("d", false, true, b.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d"}))
+		shows("d", true, true, b.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d", Voter: true}))
+		shows("e", false, true, b.Membership.Expect(ctx, "op", Peer{ID: "e", Addr: "e"}))
+		shows("e", false, false, b.Membership.Remove(ctx, "op", "e"))
+		shows("d", false, false, b.Membership.Remove(ctx, "op", "d"))
 	}, func(p *plan) { p.DisableCommitNotice = true })
 }
 
@@ -383,7 +385,7 @@ func TestChangesFail(t *testing.T) {
 			}
 		}
 		index := a.raft.LastIndex()
-		evil := peer(t, network, "evil", a.cluster())
+		evil := peer(t, network, "evil", a.peers.cluster())
 		long := strings.Repeat("x", state.MaxMemberID+1)
 		named := func(kind byte, id string) []byte {
 			return state.AppendMember([]byte{kind}, state.Member{ID: id, Addr: "nobody"})
@@ -408,7 +410,7 @@ func TestChangesFail(t *testing.T) {
 			for _, at := range []string{"a", "b"} { // b hands it on
 				answer, err := evil.Call(ctx, at, kindAdmin, c.body)
 				if err == nil {
-					_, err = readAnswer(answer)
+					_, err = readResponse(answer)
 				}
 				if state.CodeOf(err) != c.want {
 					t.Errorf("%s: %v", name, err)
@@ -418,17 +420,17 @@ func TestChangesFail(t *testing.T) {
 		if now := a.raft.LastIndex(); now != index {
 			t.Errorf("%d entries were written", now-index)
 		}
-		if err := b.ExpectMember(ctx, "op", Peer{ID: long[1:], Addr: "x"}); err != nil {
+		if err := b.Membership.Expect(ctx, "op", Peer{ID: long[1:], Addr: "x"}); err != nil {
 			t.Errorf("the longest id: %v", err)
 		}
 		index = a.raft.LastIndex()
-		if err := errors.Join(b.ExpectMember(ctx, "op", Peer{ID: long[1:], Addr: "x"}), b.ExpectMember(ctx, "op", Peer{ID: "c", Addr: "x"}), b.RemoveMember(ctx, "op", "nobody")); err != nil || a.raft.LastIndex() != index {
+		if err := errors.Join(b.Membership.Expect(ctx, "op", Peer{ID: long[1:], Addr: "x"}), b.Membership.Expect(ctx, "op", Peer{ID: "c", Addr: "x"}), b.Membership.Remove(ctx, "op", "nobody")); err != nil || a.raft.LastIndex() != index {
 			t.Errorf("%d entries for what is so already, %v", a.raft.LastIndex()-index, err)
 		}
 
 		network.Host("silent") // takes connections, and says nothing
 		began := time.Now()
-		fails("who does not answer", a.AddMember(ctx, "op", Peer{ID: "silent", Addr: "silent"}), state.ErrNoQuorumForConfig, false, `"silent" at silent`)
+		fails("who does not answer", a.Membership.Add(ctx, "op", Peer{ID: "silent", Addr: "silent"}), state.ErrNoQuorumForConfig, false, `"silent" at silent`)
 		if took := time.Since(began); took != 5*time.Second {
 			t.Errorf("who does not answer is waited for %v", took)
 		}
@@ -437,21 +439,21 @@ func TestChangesFail(t *testing.T) {
 		firstRelease(t, network, "x", false)
 		open(t, plan{Config: Config{ID: "d", Peers: peersOf("d x"), Transport: network.Host("d")}})
 		time.Sleep(time.Second)
-		fails("who has founded with others", b.AddMember(ctx, "op", Peer{ID: "d", Addr: "d"}), state.ErrClusterMismatch, false, `"d" has founded one of its own: empty its directory, and start it again`)
+		fails("who has founded with others", b.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d"}), state.ErrClusterMismatch, false, `"d" has founded one of its own: empty its directory, and start it again`)
 
 		// Nobody leads: the caller waits as long as it likes.
 		network.Partition([]string{"a"}, []string{"b"}, []string{"c"})
 		time.Sleep(5 * time.Second)
 		brief, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
-		err := b.RemoveMember(brief, "op", "c")
+		err := b.Membership.Remove(brief, "op", "c")
 		fails("without a leader", err, state.ErrUnavailable, true, "no leader is known")
 		if !errors.Is(err, context.DeadlineExceeded) || brief.Err() == nil {
 			t.Errorf("it gave up by itself: %v", err)
 		}
 		time.AfterFunc(time.Second, b.Close)
-		fails("on a member that stops", b.RemoveMember(ctx, "op", "c"), state.ErrClosed, true, "")
-		fails("on a member that has stopped", b.RemoveMember(ctx, "op", "c"), state.ErrClosed, true, "")
+		fails("on a member that stops", b.Membership.Remove(ctx, "op", "c"), state.ErrClosed, true, "")
+		fails("on a member that has stopped", b.Membership.Remove(ctx, "op", "c"), state.ErrClosed, true, "")
 	})
 }
 
@@ -459,19 +461,19 @@ func TestChangesFail(t *testing.T) {
 func TestNewLeaderKnowsTheMembers(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, _, c *member) {
 		c.bare.slow.Store(int64(10 * time.Second))
-		if err := errors.Join(a.write(ctx, "/x"), a.ExpectMember(ctx, "op", Peer{ID: "o", Addr: "o"}), a.Transfer(ctx, "op", "c")); err != nil {
+		if err := errors.Join(a.write(ctx, "/x"), a.Membership.Expect(ctx, "op", Peer{ID: "o", Addr: "o"}), a.Membership.Transfer(ctx, "op", "c")); err != nil {
 			t.Fatal(err)
 		}
 		brief, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		if err := c.RemoveMember(brief, "op", "o"); !errors.Is(err, context.DeadlineExceeded) || !c.Leading() {
+		if err := c.Membership.Remove(brief, "op", "o"); !errors.Is(err, context.DeadlineExceeded) || !c.Roles.Leading() {
 			t.Errorf("it removes a member of which it does not know yet: %v", err)
 		}
 		if _, is := a.shows("o"); !is {
 			t.Error("it is gone")
 		}
 		c.bare.slow.Store(0)
-		if err := c.RemoveMember(ctx, "op", "o"); err != nil || c.isServer("o") {
+		if err := c.Membership.Remove(ctx, "op", "o"); err != nil || c.isServer("o") {
 			t.Errorf("later: %v", err)
 		}
 	})
@@ -481,17 +483,17 @@ func TestNewLeaderKnowsTheMembers(t *testing.T) {
 // leader gives up after a while, and a leader that is none any more says so.
 func TestReshape(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
-		l := a.lead.Load()
+		l := a.leadership.Load()
 		never := func(*state.State) bool { return false }
 		expects := func(id string, off uint64) func(uint64) raft.IndexFuture {
 			return func(since uint64) raft.IndexFuture {
-				return l.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(id), since+off, time.Second)
+				return a.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(id), since+off, time.Second)
 			}
 		}
 		took := func(least, most time.Duration, change func(uint64) raft.IndexFuture, ok func(*state.State) bool) error {
 			t.Helper()
 			began := time.Now()
-			err := l.reshape(ctx, change, ok)
+			err := a.pilot.changes.changeConfig(ctx, l, change, ok)
 			if took := time.Since(began); took < least || took > most {
 				t.Errorf("after %v: %v", took, err)
 			}
@@ -502,10 +504,10 @@ func TestReshape(t *testing.T) {
 		}
 		var told state.Zxid
 		if err := took(0, 0, func(since uint64) raft.IndexFuture {
-			if _, err := a.Request(ctx, "clients", &state.Request{Kind: state.ReqClients, Addr: "host:1"}); err != nil {
+			if _, err := a.Writes.Request(ctx, "clients", &state.Request{Kind: state.ReqClients, Addr: "host:1"}); err != nil {
 				t.Error(err)
 			}
-			told = a.Applied()
+			told = a.zxid()
 			return expects("w", 0)(since)
 		}, func(s *state.State) bool { return s.IsServer("w") }); err != nil {
 			t.Error(err)
@@ -521,7 +523,7 @@ func TestReshape(t *testing.T) {
 		if err := took(10*time.Second, 10*time.Second, expects("y", 0), never); !errors.Is(err, state.ErrNoQuorumForConfig) {
 			t.Errorf("it does not show: %v", err)
 		}
-		time.AfterFunc(time.Second, func() { a.Transfer(ctx, "op", "b") })
+		time.AfterFunc(time.Second, func() { a.Membership.Transfer(ctx, "op", "b") })
 		if err := took(time.Second, 2*time.Second, expects("z", 0), never); !errors.Is(err, errNotLeader) {
 			t.Errorf("another one leads: %v", err)
 		}
@@ -537,21 +539,21 @@ func TestCatchesUp(t *testing.T) {
 				return raftnet.Identity{ID: "mute", Storage: "x", Incarnation: 7, Addr: "mute"}
 			},
 			Handle: func(_ context.Context, _ raftnet.Identity, kind byte, _ []byte) []byte {
-				if kind == kindCondition {
-					return answer(nil, appendCondition(nil, condition{format: state.NewestFormat}))
+				if kind == kindHealth {
+					return response(nil, appendStats(nil, serverStats{format: state.NewestFormat}))
 				}
-				return answer(nil, appendFounder(nil, founder{}))
+				return response(nil, appendStatus(nil, bootstrap.Status{}))
 			},
 		})
 		defer mute.Close()
 		arrives(t, network, "away")
-		if err := a.AddMember(ctx, "op", Peer{ID: "away", Addr: "away", Voter: true}); err != nil {
+		if err := a.Membership.Add(ctx, "op", Peer{ID: "away", Addr: "away", Voter: true}); err != nil {
 			t.Fatal(err)
 		}
 		network.Isolate("away")
-		brief, cancel := context.WithTimeout(ctx, awayFor+2*surveyEvery)
+		brief, cancel := context.WithTimeout(ctx, autopilot.DemoteAfter+2*pollEvery)
 		defer cancel()
-		err := b.AddMember(brief, "op", Peer{ID: "mute", Addr: "mute", Voter: true})
+		err := b.Membership.Add(brief, "op", Peer{ID: "mute", Addr: "mute", Voter: true})
 		if voter, is := a.shows("mute"); !errors.Is(err, state.ErrUnavailable) || brief.Err() == nil || !strings.Contains(err.Error(), `"mute" does not catch up`) || voter || !is {
 			t.Errorf("it is there, %t, as a voter, %t: %v", is, voter, err)
 		}
@@ -561,22 +563,22 @@ func TestCatchesUp(t *testing.T) {
 			}
 		})
 		time.Sleep(100 * time.Millisecond) // by then the leader knows that nobody waits for it any more
-		if err := a.RemoveMember(ctx, "op", "mute"); err != nil {
+		if err := a.Membership.Remove(ctx, "op", "mute"); err != nil {
 			t.Error(err)
 		}
-		if time.Sleep(2 * surveyEvery); !a.isVoter("away") {
+		if time.Sleep(2 * pollEvery); !a.isVoter("away") {
 			t.Error("a member has lost its vote, and nobody has said how many there are to be")
 		}
 
 		arrives(t, network, "d")
 		network.Slow("a", "d", time.Second)
 		began := time.Now()
-		time.AfterFunc(9*time.Second, func() { a.Transfer(ctx, "op", "b") })
-		if err := a.AddMember(ctx, "op", Peer{ID: "d", Addr: "d", Voter: true}); err != nil {
+		time.AfterFunc(9*time.Second, func() { a.Membership.Transfer(ctx, "op", "b") })
+		if err := a.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d", Voter: true}); err != nil {
 			t.Error(err)
 		}
-		if voter, _ := a.shows("d"); !voter || !b.Leading() || time.Since(began) > 12*time.Second {
-			t.Errorf("after %v: d has a vote, %t, and %s leads", time.Since(began), voter, a.Role().Leader)
+		if voter, _ := a.shows("d"); !voter || !b.Roles.Leading() || time.Since(began) > 12*time.Second {
+			t.Errorf("after %v: d has a vote, %t, and %s leads", time.Since(began), voter, a.Roles.Role().Leader)
 		}
 	})
 }
@@ -587,21 +589,21 @@ func TestAddsWhoHasTheLog(t *testing.T) {
 		for id, c := range map[string]struct {
 			cluster string
 			want    state.Code
-		}{"x": {a.cluster(), 0}, "y": {"", state.ErrClusterMismatch}} {
+		}{"x": {a.peers.cluster(), 0}, "y": {"", state.ErrClusterMismatch}} {
 			n := raftnet.New(raftnet.Config{
 				Transport: network.Host(id),
 				Local: func() raftnet.Identity {
 					return raftnet.Identity{Cluster: c.cluster, ID: id, Storage: id, Incarnation: 7, Addr: id}
 				},
 				Handle: func(_ context.Context, _ raftnet.Identity, kind byte, _ []byte) []byte {
-					if kind == kindCondition {
-						return answer(nil, appendCondition(nil, condition{format: state.NewestFormat}))
+					if kind == kindHealth {
+						return response(nil, appendStats(nil, serverStats{format: state.NewestFormat}))
 					}
-					return answer(nil, appendFounder(nil, founder{last: 9}))
+					return response(nil, appendStatus(nil, bootstrap.Status{LastIndex: 9}))
 				},
 			})
 			defer n.Close()
-			if err := a.AddMember(ctx, "op", Peer{ID: id, Addr: id}); state.CodeOf(err) != c.want {
+			if err := a.Membership.Add(ctx, "op", Peer{ID: id, Addr: id}); state.CodeOf(err) != c.want {
 				t.Errorf("of ensemble %q: %v", c.cluster, err)
 			}
 		}
@@ -616,17 +618,17 @@ func TestCallsLetGo(t *testing.T) {
 		defer end()
 		for _, m := range []*member{a, b} {
 			for i, call := range []func() error{
-				func() error { return m.AddMember(on, "op", Peer{ID: "d", Addr: "d", Voter: true}) },
-				func() error { _, err := m.Members(on); return err },
-				func() error { return m.Transfer(on, "op", "c") },
-				func() error { return m.Transfer(on, "op", "a") },
-				func() error { return m.ExpectMember(on, "op", Peer{ID: "of " + m.cfg.ID, Addr: "e"}) },
-				func() error { return m.RemoveMember(on, "op", "of "+m.cfg.ID) },
-				func() error { return m.Barrier(on) },
+				func() error { return m.Membership.Add(on, "op", Peer{ID: "d", Addr: "d", Voter: true}) },
+				func() error { _, err := m.Membership.List(on); return err },
+				func() error { return m.Membership.Transfer(on, "op", "c") },
+				func() error { return m.Membership.Transfer(on, "op", "a") },
+				func() error { return m.Membership.Expect(on, "op", Peer{ID: "of " + m.cfg.ID, Addr: "e"}) },
+				func() error { return m.Membership.Remove(on, "op", "of "+m.cfg.ID) },
+				func() error { return m.Reads.Barrier(on) },
 				func() error { return m.write(on, "/x-") },
 				func() error {
 					r := codec.NewReader(codec.AppendString([]byte{adminRemove}, "nobody"))
-					_, err := readAnswer(m.administered(on, c.identity(), &r))
+					_, err := readResponse(m.Membership.handleAdmin(on, c.peers.identity(), &r))
 					return err
 				},
 			} {
@@ -642,21 +644,6 @@ func TestCallsLetGo(t *testing.T) {
 	})
 }
 
-// Nobody gets a vote while a voter does not answer: if that one is lost the ensemble would need the new one at once.
-func TestVotesWait(t *testing.T) {
-	now, a := time.Unix(1000, 0), attendance{}
-	for i := range 20 {
-		now = now.Add(surveyEvery)
-		for _, id := range []string{"a", "b", "c"} {
-			a.note(now, id, id != "a" || i < 10 || i > 15)
-		}
-		id, gets := a.vote(now, 3, []string{"a", "b"}, []string{"c"})
-		if want := i >= 5 && i < 10 || i > 15; (id == "c") != want || gets != want {
-			t.Errorf("%d: %q gets a vote, %t", i, id, gets)
-		}
-	}
-}
-
 // Observers do not make up for the last voter, which stays; a list of Peers with itself alone founds at once, as none does.
 func TestLastVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -669,7 +656,7 @@ func TestLastVoter(t *testing.T) {
 			t.Errorf("it serves after %v", took)
 		}
 		observes(t, ctx, network, m, "o")
-		if err := m.RemoveMember(ctx, "op", "m"); !errors.Is(err, state.ErrNoQuorumForConfig) || !strings.Contains(err.Error(), `"m" is the last voter`) {
+		if err := m.Membership.Remove(ctx, "op", "m"); !errors.Is(err, state.ErrNoQuorumForConfig) || !strings.Contains(err.Error(), `"m" is the last voter`) {
 			t.Errorf("to remove the last voter: %v", err)
 		}
 	})

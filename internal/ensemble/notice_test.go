@@ -112,7 +112,7 @@ func TestNewsLeavesBeforeTheAnswer(t *testing.T) {
 			var told map[string]uint64
 			var last uint64
 			c.After = func(state.Outcome, error) { told, last = s.committed(), a.raft.LastIndex() }
-			if _, err := a.Submit(t.Context(), "create", "", c, nil); err != nil {
+			if _, err := a.Writes.Submit(t.Context(), "create", "", c, nil); err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait()
@@ -161,7 +161,7 @@ func TestOthersHaveWhatIsAnswered(t *testing.T) {
 			for i := range 30 {
 				time.Sleep(100 * trip)
 				by, path := members[i%3], fmt.Sprint("/", i)
-				out, err := by.Request(t.Context(), "create", request(create(path)))
+				out, err := by.Writes.Request(t.Context(), "create", request(create(path)))
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -191,8 +191,8 @@ func TestCatchUp(t *testing.T) {
 		catchUp := func(what string, want time.Duration) {
 			t.Helper()
 			began := time.Now()
-			b.CatchUp(t.Context())
-			if took := time.Since(began).Round(newsPatience / 10); took != want {
+			b.Reads.CatchUp(t.Context())
+			if took := time.Since(began).Round(maxCatchUp / 10); took != want {
 				t.Errorf("%s: it takes %v, not %v", what, took, want)
 			}
 		}
@@ -202,15 +202,15 @@ func TestCatchUp(t *testing.T) {
 			slow, answer time.Duration
 			has          bool
 		}{
-			{"it is about to be applied", newsPatience / 4, newsPatience / 2, true}, // slow before the change and after it
-			{"it takes long to apply", 4 * newsPatience, newsPatience, false},
+			{"it is about to be applied", maxCatchUp / 4, maxCatchUp / 2, true}, // slow before the change and after it
+			{"it takes long to apply", 4 * maxCatchUp, maxCatchUp, false},
 		} {
 			var out state.Outcome
-			for late := 0; late == 0 || late <= rarely && b.told.Load() < a.raft.LastIndex(); late++ {
+			for late := 0; late == 0 || late <= rarely && b.leaderCommit.Load() < a.raft.LastIndex(); late++ {
 				time.Sleep(time.Second)
 				b.bare.slow.Store(int64(c.slow))
 				var err error
-				if out, err = a.Request(t.Context(), "create", request(create("/x-"))); err != nil {
+				if out, err = a.Writes.Request(t.Context(), "create", request(create("/x-"))); err != nil {
 					t.Fatal(err)
 				}
 				time.Sleep(trip + time.Microsecond)

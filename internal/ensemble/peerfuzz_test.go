@@ -31,17 +31,17 @@ func FuzzSessionIDs(f *testing.F) {
 }
 
 func FuzzAnswer(f *testing.F) {
-	f.Add(answer(nil, []byte("body")))
-	f.Add(answer(errNotLeader, nil))
-	f.Add(answer(&Error{Op: "x", Code: state.ErrNoAuth}, nil))
+	f.Add(response(nil, []byte("body")))
+	f.Add(response(errNotLeader, nil))
+	f.Add(response(&Error{Op: "x", Code: state.ErrNoAuth}, nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		r, err := readAnswer(b)
+		r, err := readResponse(b)
 		switch {
-		case err == nil && (len(b) == 0 || b[0] != answerOK || r.Len() != len(b)-1):
+		case err == nil && (len(b) == 0 || b[0] != responseOK || r.Len() != len(b)-1):
 			t.Fatalf("%x is taken for an answer", b)
 		case err != nil:
 			_ = err.Error()
-			if again, err2 := readAnswer(answer(err, nil)); err2 == nil || state.CodeOf(err2) != state.CodeOf(err) && !errors.Is(err, errNotLeader) {
+			if again, err2 := readResponse(response(err, nil)); err2 == nil || state.CodeOf(err2) != state.CodeOf(err) && !errors.Is(err, errNotLeader) {
 				t.Fatalf("%v becomes %v, %v", err, again, err2)
 			}
 		}
@@ -56,9 +56,9 @@ func FuzzHandle(f *testing.F) {
 	f.Add(byte(kindForward), state.AppendFrame(nil, strange))
 	f.Add(byte(kindForward), state.AppendFrame(nil, sampleFrame()))
 	f.Add(byte(kindHeartbeat), appendSessionIDs(nil, []state.SessionID{1, 2}))
-	f.Add(byte(kindConfirm), []byte{})
+	f.Add(byte(kindReadIndex), []byte{})
 	f.Add(byte(kindTerm), codec.AppendUint64(nil, 5))
-	f.Add(byte(kindWitness), []byte{1, 1, 'x', 1, 1, 1})
+	f.Add(byte(kindLeaderDown), []byte{1, 1, 'x', 1, 1, 1})
 	f.Add(byte(kindAdmin), codec.AppendString([]byte{adminRemove}, "m"))
 	f.Add(byte(kindAdmin), codec.AppendString([]byte{adminTransfer}, ""))
 	f.Add(byte(kindAdmin), codec.AppendBool(state.AppendMember([]byte{adminJoin}, state.Member{ID: "x", Addr: "y"}), true))
@@ -68,11 +68,11 @@ func FuzzHandle(f *testing.F) {
 	f.Fuzz(func(t *testing.T, kind byte, body []byte) {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Millisecond)
 		defer cancel()
-		b := m.handle(ctx, raftnet.Identity{Cluster: m.cluster(), ID: "x", Incarnation: 1}, kind, body)
-		if r, err := readAnswer(b); err == nil && len(b) == 0 || err != nil && r.Err() != nil {
+		b := m.handle(ctx, raftnet.Identity{Cluster: m.peers.cluster(), ID: "x", Incarnation: 1}, kind, body)
+		if r, err := readResponse(b); err == nil && len(b) == 0 || err != nil && r.Err() != nil {
 			t.Fatalf("%d %x is answered by %x", kind, body, b)
 		}
-		if err := m.Failure(); err != nil {
+		if err := m.Life.Failure(); err != nil {
 			t.Fatalf("%d %x stopped the member: %v", kind, body, err)
 		}
 	})
@@ -100,9 +100,12 @@ func FuzzEntry(f *testing.F) {
 	f.Add(st, []byte{})
 	f.Fuzz(func(t *testing.T, stamp, data []byte) {
 		m := alone(t, Config{})
-		a := &applier{e: m.Ensemble}
+		a := &applier{
+			node: m.node, peers: m.peers, writes: m.Writes, reads: m.Reads, stats: m.stats,
+			onConfig: m.configApplied, onEpoch: m.epochApplied,
+		}
 		for range 2 {
-			if err := a.entry(&raft.Log{Index: 100, Term: 1, Type: raft.LogCommand, Data: data, Extensions: stamp}); err != nil && strings.Contains(err.Error(), "goroutine") {
+			if err := a.applyEntry(&raft.Log{Index: 100, Term: 1, Type: raft.LogCommand, Data: data, Extensions: stamp}); err != nil && strings.Contains(err.Error(), "goroutine") {
 				t.Fatal(err)
 			}
 		}
@@ -117,9 +120,9 @@ func TestFormatsOfMessages(t *testing.T) {
 	line := func(name string, bytes []byte) { fmt.Fprintf(&b, "%s %x\n", name, bytes) }
 	ids := []state.SessionID{1 << 56, 1<<56 + 300}
 	line("sessions", appendSessionIDs(nil, ids))
-	line("answer", answer(nil, []byte("x")))
-	line("answer-not-leader", answer(errNotLeader, nil))
-	line("answer-error", answer(&Error{Op: "x", Code: state.ErrNotMember}, nil))
+	line("answer", response(nil, []byte("x")))
+	line("answer-not-leader", response(errNotLeader, nil))
+	line("answer-error", response(&Error{Op: "x", Code: state.ErrNotMember}, nil))
 	const name = "testdata/formats/messages-v1.txt"
 	if *update {
 		if err := os.WriteFile(name, b.Bytes(), 0o666); err != nil {

@@ -47,10 +47,10 @@ func TestElectionAfterMissedPromotion(t *testing.T) {
 			d := open(t, plan{Config: Config{ID: "d", Join: []string{"a"}, NonVoter: true, Transport: network.Host("d")}})
 			time.Sleep(time.Second)
 			network.Isolate("b")
-			if err := a.AddMember(ctx, "add", Peer{ID: "d", Addr: "d", Voter: true}); err != nil {
+			if err := a.Membership.Add(ctx, "add", Peer{ID: "d", Addr: "d", Voter: true}); err != nil {
 				t.Fatal(err)
 			}
-			if err := a.RemoveMember(ctx, "remove", "c"); err != nil {
+			if err := a.Membership.Remove(ctx, "remove", "c"); err != nil {
 				t.Fatal(err)
 			}
 			for _, m := range []*member{a, c} {

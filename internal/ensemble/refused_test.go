@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -32,7 +33,7 @@ func TestWriteDuringTransfer(t *testing.T) {
 		// The successor does not hear of it, and raft waits for the call to fail.
 		network.Hold("b")
 		began := time.Now()
-		a.lead.Load().handOver("b")
+		a.pilot.transfers.begin(a.leadership.Load(), "b")
 		time.Sleep(10 * time.Millisecond)
 		type result struct {
 			version int32
@@ -43,7 +44,7 @@ func TestWriteDuringTransfer(t *testing.T) {
 		for _, m := range writers {
 			go func() {
 				for range 2 {
-					out, err := m.Request(ctx, "set", request(state.Op{Kind: state.Set, Path: "/" + m.cfg.ID, Version: -1}))
+					out, err := m.Writes.Request(ctx, "set", request(state.Op{Kind: state.Set, Path: "/" + m.cfg.ID, Version: -1}))
 					r := result{err: err, took: time.Since(began)}
 					if err == nil {
 						r.version = out.Steps[0].Stat.Version
@@ -52,7 +53,7 @@ func TestWriteDuringTransfer(t *testing.T) {
 				}
 			}()
 		}
-		bound := time.Second + 2*Backoff(10) // raft waits for a second
+		bound := time.Second + 2*wait.Backoff(10) // raft waits for a second
 		seen := int32(0)
 		for range cap(results) {
 			r := <-results
@@ -64,7 +65,7 @@ func TestWriteDuringTransfer(t *testing.T) {
 		if seen != 6 { // 1 and 2 of each
 			t.Errorf("versions add up to %d", seen)
 		}
-		if !a.Leading() {
+		if !a.Roles.Leading() {
 			t.Error("leadership was handed over: this tests nothing")
 		}
 		for _, m := range writers {
@@ -85,7 +86,7 @@ func TestWhenRefused(t *testing.T) {
 		a, b, _ := three(t, ctx, network)
 		said := func(m *member) (context.Context, func()) {
 			ctx, refuse := context.WithCancelCause(ctx)
-			return ctx, whenRefused(m.raft.ApplyLog(raft.Log{Data: []byte("?")}, time.Second), refuse)
+			return ctx, onRejected(m.raft.ApplyLog(raft.Log{Data: []byte("?")}, time.Second), refuse)
 		}
 
 		hears, stop := said(b)
@@ -121,7 +122,7 @@ func (newerFuture[T]) Error() error { panic("asked, with no way to stop waiting"
 func TestFuturesOfAnotherForm(t *testing.T) {
 	refuse := func(err error) { t.Errorf("refused: %v", err) }
 	for _, future := range []raft.Future{new(newerFuture[chan int]), new(newerFuture[string]), &struct{ raft.Future }{}} {
-		whenRefused(future, refuse)()
+		onRejected(future, refuse)()
 	}
 }
 
@@ -150,21 +151,21 @@ func TestTransferToWhoIsGone(t *testing.T) {
 		time.Sleep(time.Minute)
 		for range 3 {
 			short, end := context.WithTimeout(ctx, 10*time.Millisecond)
-			if err := a.Transfer(short, "transfer", "b"); !errors.Is(err, state.ErrUnavailable) {
+			if err := a.Membership.Transfer(short, "transfer", "b"); !errors.Is(err, state.ErrUnavailable) {
 				t.Errorf("to hand over to a member that is gone: %v", err)
 			}
 			end()
 			writes(0)
 		}
 		for range 3 {
-			a.lead.Load().handOver("b")
-			writes(a.cfg.Election + 2*Backoff(10))
+			a.pilot.transfers.begin(a.leadership.Load(), "b")
+			writes(a.cfg.Election + 2*wait.Backoff(10))
 			time.Sleep(time.Minute)
 		}
-		if err := a.Transfer(ctx, "transfer", ""); err != nil { // not to b, which is the first
+		if err := a.Membership.Transfer(ctx, "transfer", ""); err != nil { // not to b, which is the first
 			t.Fatal(err)
 		}
-		if l := a.Role().Leader; l != "c" {
+		if l := a.Roles.Role().Leader; l != "c" {
 			t.Errorf("%q leads", l)
 		}
 	})
@@ -186,7 +187,7 @@ func TestAppliedEntryTakenBack(t *testing.T) {
 	first := last()
 	go m.store.DeleteRange(first, last()) // the store ends who asks for that
 	<-m.done
-	if err := m.Failure(); !errors.Is(err, state.ErrDataInconsistency) {
+	if err := m.Life.Failure(); !errors.Is(err, state.ErrDataInconsistency) {
 		t.Errorf("%v", err)
 	}
 }

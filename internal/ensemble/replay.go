@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
 )
 
 // Entry is what one entry of a log says.
@@ -24,14 +25,14 @@ type Entry struct {
 }
 
 // Replay applies all that a store has: what was acknowledged is in the log of a majority, but which of them know
-// that it is committed nobody can tell.
+// that it is committed no member can tell.
 func Replay(ctx context.Context, s *Store) (st *state.State, term, index uint64, err error) {
 	return ReplayEach(ctx, s, nil)
 }
 
-// ReplayEach is Replay. tell, unless it is nil, hears of every entry, of those from before the snapshots too. As many as can be are applied then, and a
-// log that has everything needs no snapshot. Where there is no state for the last ones, that is the error once tell has heard of all.
-func ReplayEach(ctx context.Context, s *Store, tell func(*Entry) error) (st *state.State, term, index uint64, err error) {
+// ReplayEach is Replay. visit, unless it is nil, hears of every entry, of those from before the snapshots too. As many as can be are applied then, and a
+// log that has everything needs no snapshot. Where there is no state for the last ones, that is the error once visit has heard of all.
+func ReplayEach(ctx context.Context, s *Store, visit func(*Entry) error) (st *state.State, term, index uint64, err error) {
 	st = state.New()
 	first, err := s.FirstIndex()
 	if err != nil {
@@ -45,7 +46,7 @@ func ReplayEach(ctx context.Context, s *Store, tell func(*Entry) error) (st *sta
 	if err != nil {
 		return nil, 0, 0, err
 	}
-	if tell != nil {
+	if visit != nil {
 		if first == 1 && (len(snapshots) == 0 || snapshots[0].Index <= last) {
 			snapshots = nil
 		}
@@ -65,14 +66,14 @@ func ReplayEach(ctx context.Context, s *Store, tell func(*Entry) error) (st *sta
 		st, damaged = nil, errors.Join(state.ErrDataInconsistency, fmt.Errorf("no snapshot goes with the log"), damaged)
 	}
 	next := index + 1
-	if tell != nil {
+	if visit != nil {
 		next = max(first, 1)
 	} else if st == nil {
 		return nil, 0, 0, damaged
 	}
 	for ; next <= last; next++ {
 		if ctx.Err() != nil {
-			return nil, 0, 0, &Error{Code: state.ErrUnavailable, Err: Cause(ctx)}
+			return nil, 0, 0, &Error{Code: state.ErrUnavailable, Err: wait.Cause(ctx)}
 		}
 		var l raft.Log
 		if err := s.ReadLog(next, &l); err != nil {
@@ -83,9 +84,9 @@ func ReplayEach(ctx context.Context, s *Store, tell func(*Entry) error) (st *sta
 			term, index = l.Term, l.Index
 			e.Outcomes, err = ReplayEntry(st, &l)
 		}
-		if err == nil && tell != nil {
+		if err == nil && visit != nil {
 			if err = e.read(&l); err == nil {
-				err = tell(&e)
+				err = visit(&e)
 			}
 		}
 		if err != nil {

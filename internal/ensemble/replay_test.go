@@ -80,7 +80,7 @@ func TestReplay(t *testing.T) {
 	write(10)
 	replayed("a log", snapshots, nil)
 	snapshot := func() {
-		if err := m.Snapshot(); err != nil {
+		if err := m.Snapshots.Take(); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -179,27 +179,27 @@ func TestSnapshotWaits(t *testing.T) {
 	told := make(chan SnapshotInfo, 10)
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		alien := arrives(t, network, "alien")
-		if err := alien.Snapshot(); err != nil || len(told) > 0 {
+		if err := alien.Snapshots.Take(); err != nil || len(told) > 0 {
 			t.Errorf("of nothing: %v", err)
 		}
 		part := func(n uint64) {
 			t.Helper()
-			if _, err := a.Request(ctx, "part", &state.Request{Kind: state.ReqPart, Restore: 5, Number: n, Data: "x"}); err != nil {
+			if _, err := a.Writes.Request(ctx, "part", &state.Request{Kind: state.ReqPart, Restore: 5, Number: n, Data: "x"}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		part(0)
 		began := time.Now()
 		time.AfterFunc(40*time.Second, func() { part(1) })
-		if err := a.Snapshot(); err != nil || time.Since(began) < 100*time.Second || time.Since(began) > 104*time.Second {
+		if err := a.Snapshots.Take(); err != nil || time.Since(began) < 100*time.Second || time.Since(began) > 104*time.Second {
 			t.Errorf("%v after %v", err, time.Since(began))
 		}
-		if i := <-told; i.Err != nil || i.Zxid != a.Applied() || i.Bytes == 0 || i.Took != 0 {
+		if i := <-told; i.Err != nil || i.Zxid != a.zxid() || i.Bytes == 0 || i.Took != 0 {
 			t.Errorf("told is %+v", i)
 		}
 		part(0)
 		said := make(chan error, 1)
-		go func() { said <- a.Snapshot() }()
+		go func() { said <- a.Snapshots.Take() }()
 		time.Sleep(time.Second)
 		a.Close()
 		if err := <-said; !errors.Is(err, state.ErrClosed) || len(told) > 0 {

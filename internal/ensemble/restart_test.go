@@ -24,7 +24,7 @@ func TestStartsAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		a = a.crash(t, network, 10*time.Second) // the others lead meanwhile
-		if err := errors.Join(c.write(ctx, "/6"), a.Barrier(ctx)); err != nil {
+		if err := errors.Join(c.write(ctx, "/6"), a.Reads.Barrier(ctx)); err != nil {
 			t.Fatal(err)
 		}
 		for _, m := range []*member{a, b} {
@@ -36,8 +36,8 @@ func TestStartsAgain(t *testing.T) {
 				}
 			})
 		}
-		if id := a.cluster(); id != b.cluster() || len(id) != 32 || id == alone(t, Config{}).cluster() {
-			t.Errorf("the ensemble is %q, and %q", id, b.cluster())
+		if id := a.peers.cluster(); id != b.peers.cluster() || len(id) != 32 || id == alone(t, Config{}).peers.cluster() {
+			t.Errorf("the ensemble is %q, and %q", id, b.peers.cluster())
 		}
 		if all, news := a.stats.Apply.Summary().Count, a.stats.Propagation.Summary().Count; news == 0 || news > all-5 {
 			t.Errorf("%d of %d frames were news", news, all)

@@ -5,15 +5,20 @@ package ensemble
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/zk/zk/internal/ensemble/bootstrap"
+	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/wait"
 )
 
-// Instances that could not discover each other may have bootstrapped two
-// ensembles, which both grant the same lock. Only an operator knows which data
-// to keep, so both go on. But both log it, and the smaller one is not ready. A
-// stray instance therefore never takes a healthy service out of rotation.
+// Instances that could not discover each other may have bootstrapped two ensembles,
+// which both grant the same lock. Only an operator knows which data to keep, so
+// both go on. But both log it, and the smaller one is not ready. A stray instance
+// therefore never takes a healthy service out of rotation.
 
 // rivalsEvery is how often a leader looks for another ensemble.
 const rivalsEvery = 10 * time.Second
@@ -21,53 +26,45 @@ const rivalsEvery = 10 * time.Second
 const twoEnsembles = "there are two ensembles: stop the members of the one to give up, " +
 	"empty their directories, and start them again"
 
-// Outnumbered describes a larger ensemble that this one has met. It is "" if
-// there is none.
-func (e *Ensemble) Outnumbered() string {
-	if text := e.rival.Load(); text != nil {
-		return *text
-	}
-	return ""
-}
-
 // watchRivals looks for other ensembles until the leadership ends.
-func (l *leadership) watchRivals() {
+func (p *pilot) watchRivals(l *leadership) {
 	for {
-		members := l.probeEnsembles(l.over)
-		if l.over.Err() != nil {
+		members := p.probeEnsembles(l)
+		if l.ctx.Err() != nil {
 			return
 		}
 		text := ""
 		if len(members) > 1 {
-			l.logRivals(members)
-			if larger := largestEnsemble(members); larger != l.cluster() {
+			logRivals(p.node.log, &p.warnedRivals, members)
+			if larger := bootstrap.Largest(members); larger != p.peers.cluster() {
 				text = fmt.Sprintf("%s; the other one is at %q", twoEnsembles, members[larger])
 			}
 		}
-		l.rival.Store(&text)
-		if !Pause(l.over, rivalsEvery) {
+		p.health.rival.Store(&text)
+		if !wait.Sleep(l.ctx, rivalsEvery) {
 			return
 		}
 	}
 }
 
-// probeEnsembles returns the addresses of the running members of each ensemble.
-// It calls only the addresses that the health poll has not reached.
-func (l *leadership) probeEnsembles(ctx context.Context) map[string][]string {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+// probeEnsembles returns the addresses of the running members of each ensemble. It
+// calls only the addresses that the last health poll has not reached.
+func (p *pilot) probeEnsembles(l *leadership) map[string][]string {
+	ctx, cancel := context.WithTimeout(l.ctx, 5*time.Second)
 	defer cancel()
+	cfg := p.node.cfg
 	var addrs []string
-	if l.cfg.Discover != nil {
-		addrs, _ = l.cfg.Discover.lookUp(ctx) // if it fails, the next round tries again
+	if cfg.Discover != nil {
+		addrs, _ = cfg.Discover(ctx) // if it fails, the next round tries again
 	}
-	for _, p := range l.cfg.Peers {
-		addrs = append(addrs, p.Addr)
+	for _, peer := range cfg.Peers {
+		addrs = append(addrs, peer.Addr)
 	}
-	own, seen := []string{l.cfg.Advertise}, map[string]bool{l.store.StorageID: true}
-	for id := range *l.conditions.Load() {
-		own, seen[l.storageOf(id)] = append(own, l.lastKnown(id)), true
+	own, seen := []string{cfg.Advertise}, map[string]bool{p.node.store.StorageID: true}
+	for id := range *l.lastPoll.Load() {
+		own, seen[p.peers.storageOf(id)] = append(own, p.peers.lastAddr(id)), true
 	}
-	members := map[string][]string{l.cluster(): slices.Clone(own)}
+	members := map[string][]string{p.peers.cluster(): slices.Clone(own)}
 	var mu sync.Mutex
 	var all sync.WaitGroup
 	for _, addr := range addrs {
@@ -75,7 +72,7 @@ func (l *leadership) probeEnsembles(ctx context.Context) map[string][]string {
 			continue
 		}
 		all.Go(func() {
-			_, who, _ := l.net.CallAddr(ctx, addr, kindHello, nil) // who is known even if it refuses
+			_, who, _ := p.peers.net.CallAddr(ctx, addr, kindHello, nil) // who is known even if it refuses
 			mu.Lock()
 			defer mu.Unlock()
 			if who.Cluster != "" && !seen[who.Storage] {
@@ -87,18 +84,8 @@ func (l *leadership) probeEnsembles(ctx context.Context) map[string][]string {
 	return members
 }
 
-// largestEnsemble breaks a tie by the ids, so that both sides pick the same.
-func largestEnsemble(members map[string][]string) (largest string) {
-	for id, addrs := range members {
-		if n := len(members[largest]); len(addrs) > n || len(addrs) == n && id < largest {
-			largest = id
-		}
-	}
-	return largest
-}
-
-func (e *Ensemble) logRivals(members map[string][]string) {
-	if quiet, ok := e.unsettled.Tell(); ok {
-		e.log.Error(twoEnsembles, "members", members, "more", quiet)
+func logRivals(log *slog.Logger, limit *logging.Limit, members map[string][]string) {
+	if more, ok := limit.Tell(); ok {
+		log.Error(twoEnsembles, "members", members, "more", more)
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/codec"
-	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
 )
 
 // Invariant: every voter has room for its next snapshot, so compaction can
@@ -24,10 +24,6 @@ import (
 // the budgets of the voters and sends every member the smallest. A member
 // checks its own writes against it before it proposes them (see admission.go),
 // so the state machine knows nothing of all this.
-
-// kindSpace carries the voters' budget from the leader, and a member's own
-// back. Earlier releases answer ErrUnimplemented, and then set no limit.
-const kindSpace = 32
 
 const (
 	unlimited  = math.MaxInt64 / 4 // leaves room for sums
@@ -110,11 +106,13 @@ type token chan struct{}
 func (t token) Lock()   { t <- struct{}{} }
 func (t token) Unlock() { <-t }
 
-// space is what a member knows of its own disk and of the voters'.
-type space struct {
+// DiskSpace is what a member knows of its own disk and of the voters'.
+type DiskSpace struct {
+	node  *node
+	peers *peers
+
 	due     chan struct{} // capacity 1: the disk needs a snapshot
 	changed chan struct{} // capacity 1: a budget was renewed
-	warned  logging.Limit // of refused writes
 
 	compacting token // held from the check for room until the snapshot is done
 
@@ -131,8 +129,9 @@ type space struct {
 	polling map[string]bool       // members whose answer the leader waits for
 }
 
-func newSpace() *space {
-	s := &space{
+func newDiskSpace(n *node, p *peers) *DiskSpace {
+	s := &DiskSpace{
+		node: n, peers: p,
 		due: make(chan struct{}, 1), changed: make(chan struct{}, 1),
 		compacting: make(token, 1), measuring: make(token, 1),
 		own: heldBudget{budget: noBudget}, others: map[string]heldBudget{}, polling: map[string]bool{},
@@ -143,7 +142,7 @@ func newSpace() *space {
 
 // setWriting notes that a snapshot begins or has ended. It answers an earlier
 // request for one.
-func (s *space) setWriting(is bool) {
+func (s *DiskSpace) setWriting(is bool) {
 	s.measuring.Lock()
 	defer s.measuring.Unlock()
 	s.writing = is
@@ -153,10 +152,18 @@ func (s *space) setWriting(is bool) {
 	}
 }
 
+// footprint is the state's own estimate of its snapshot.
+func (s *DiskSpace) footprint() (bytes int64) {
+	s.node.machine.Read(func(st *state.State) { bytes = st.Footprint() })
+	return bytes
+}
+
 // size is about how many bytes a snapshot takes.
-func (e *Ensemble) size() (bytes int64) {
-	e.machine.Read(func(st *state.State) { bytes = st.Footprint() })
-	return bytes + e.space.unmeasured.Load()
+func (s *DiskSpace) size() int64 { return s.footprint() + s.unmeasured.Load() }
+
+// correctEstimate takes the footprint of a state, and the size of its snapshot.
+func (s *DiskSpace) correctEstimate(footprint, written int64) {
+	s.unmeasured.Store(max(written-footprint, 0))
 }
 
 // volume is a member's disk. Its capacity is what the member has or can have of
@@ -182,40 +189,39 @@ func (v volume) trailing(size int64) int64 { return max(v.capacity-2*size-v.rese
 
 // measureVolume measures the disk, and removes the older snapshot once the
 // member takes half of its capacity. It is false if the free space is unknown.
-// The caller holds space.measuring.
-func (e *Ensemble) measureVolume() (volume, bool) {
-	u, ok := e.store.Usage()
-	if ok && u.Older > 0 && u.Log+u.Newest+u.Older+u.Partial > u.Free && e.store.Prune() == nil {
-		u, ok = e.store.Usage()
+// The caller holds measuring.
+func (s *DiskSpace) measureVolume() (volume, bool) {
+	u, ok := s.node.store.Usage()
+	if ok && u.Older > 0 && u.Log+u.Newest+u.Older+u.Partial > u.Free && s.node.store.Prune() == nil {
+		u, ok = s.node.store.Usage()
 	}
 	if !ok {
-		e.space.free.Store(-1)
+		s.free.Store(-1)
 		return volume{}, false
 	}
-	e.space.free.Store(u.Free)
+	s.free.Store(u.Free)
 	// While compaction removes files the parts do not add up.
-	if !e.space.writing || e.space.capacity == 0 {
-		e.space.capacity = u.Free + u.Log + u.Newest + u.Older + u.Partial
+	if !s.writing || s.capacity == 0 {
+		s.capacity = u.Free + u.Log + u.Newest + u.Older + u.Partial
 	}
-	return volume{u, e.space.capacity}, true
+	return volume{u, s.capacity}, true
 }
 
-// measureSpace renews the member's own budget, and asks for a snapshot when the
+// measure renews the member's own budget, and asks for a snapshot when the
 // log has taken half of the room that it has.
-func (e *Ensemble) measureSpace() (v volume, known bool) {
-	s := e.space
+func (s *DiskSpace) measure() (v volume, known bool) {
 	s.measuring.Lock()
 	defer s.measuring.Unlock()
-	own := heldBudget{budget: noBudget, appended: e.store.AppendedBytes()}
-	own.member = e.cfg.ID
-	if e.cfg.MaxDataBytes > 0 {
-		own.limit, own.why = min(e.cfg.MaxDataBytes, unlimited), fmt.Sprintf("Config.MaxDataBytes of %q", e.cfg.ID)
+	own := heldBudget{budget: noBudget, appended: s.node.store.AppendedBytes()}
+	own.member = s.node.cfg.ID
+	if s.node.cfg.MaxDataBytes > 0 {
+		own.limit, own.why = min(s.node.cfg.MaxDataBytes, unlimited), fmt.Sprintf("Config.MaxDataBytes of %q", s.node.cfg.ID)
 	}
-	if v, known = e.measureVolume(); known {
-		size, restoring := e.size(), false
-		e.machine.Read(func(st *state.State) { restoring = st.Restoring() })
+	if v, known = s.measureVolume(); known {
+		size, restoring := s.size(), false
+		s.node.machine.Read(func(st *state.State) { restoring = st.Restoring() })
 		if v.limit() < own.limit {
-			own.limit, own.why = v.limit(), fmt.Sprintf("the disk of %q", e.cfg.ID)
+			own.limit, own.why = v.limit(), fmt.Sprintf("the disk of %q", s.node.cfg.ID)
 		}
 		own.room = v.Free + v.Older + v.Partial - v.reserve()
 		own.soon, own.spare = own.room, v.Free-v.reserve()/4
@@ -225,20 +231,20 @@ func (e *Ensemble) measureSpace() (v volume, known bool) {
 			own.spare -= max(size-v.Partial, 0)
 		} else if gain >= max(own.room-size, v.reserve()/8) && v.fits(size) && !restoring {
 			own.soon += gain
-			Signal(s.due)
+			wait.Signal(s.due)
 		}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.own = own
-	Signal(s.changed)
+	wait.Signal(s.changed)
 	return v, known
 }
 
 // budget returns what this member and the voters can take now. The budget that
 // the leader has sent counts only if relayed.
-func (e *Ensemble) budget(relayed bool) budget {
-	s, appended := e.space, e.store.AppendedBytes()
+func (s *DiskSpace) budget(relayed bool) budget {
+	appended := s.node.store.AppendedBytes()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	b := s.own.spend(appended - s.own.appended)
@@ -252,16 +258,16 @@ func (e *Ensemble) budget(relayed bool) budget {
 	return b
 }
 
-// monitorSpace measures the disk, and on the leader polls the other members.
-func (e *Ensemble) monitorSpace() {
+// monitor measures the disk, and on the leader polls the other members.
+func (s *DiskSpace) monitor() {
 	var polled time.Time
-	for grew := false; Pause(e.life, spaceBusyEvery); {
-		e.measureSpace()
-		b := e.budget(false)
-		scarce := b.room-e.size() < scarceBytes
-		if e.Leading() && (scarce || time.Since(polled) >= surveyEvery) {
+	for grew := false; wait.Sleep(s.node.life.ctx, spaceBusyEvery); {
+		s.measure()
+		b := s.budget(false)
+		scarce := b.room-s.size() < scarceBytes
+		if s.node.leading() && (scarce || time.Since(polled) >= pollEvery) {
 			polled = time.Now()
-			e.pollSpace(b)
+			s.poll(b)
 		}
 		// One more round passes on what this one brings in.
 		if grew || b.soon > b.room {
@@ -269,21 +275,20 @@ func (e *Ensemble) monitorSpace() {
 			continue
 		}
 		select {
-		case <-e.store.Appends():
+		case <-s.node.store.Appends():
 			grew = true
 		case <-time.After(time.Second - spaceBusyEvery):
-		case <-e.stop:
+		case <-s.node.life.done():
 		}
 	}
 }
 
-// pollSpace sends the voters' budget to every other member, and notes those of
+// poll sends the voters' budget to every other member, and notes those of
 // the voters as they answer. An observer that runs out of space stops alone.
-func (e *Ensemble) pollSpace(b budget) {
-	s := e.space
-	last, _ := e.store.LastIndex()
+func (s *DiskSpace) poll(b budget) {
+	last, _ := s.node.store.LastIndex()
 	request := appendBudget(nil, b, last)
-	others := e.peers.others()
+	others := s.peers.others()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, id := range others {
@@ -291,15 +296,15 @@ func (e *Ensemble) pollSpace(b budget) {
 			continue
 		}
 		s.polling[id] = true
-		e.work.Go(func() {
-			ctx, cancel := context.WithTimeout(e.life, time.Second)
+		s.node.life.run(func() {
+			ctx, cancel := context.WithTimeout(s.node.life.ctx, time.Second)
 			defer cancel()
 			var held heldBudget
-			r, err := e.ask(ctx, id, kindSpace, request)
+			r, err := s.peers.call(ctx, id, kindSpace, request)
 			if err == nil {
-				held, err = e.holdBudget(&r)
+				held, err = s.holdBudget(&r)
 			}
-			counts := err == nil && e.isVoter(id)
+			counts := err == nil && s.node.isVoter(id)
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			delete(s.polling, id)
@@ -308,44 +313,44 @@ func (e *Ensemble) pollSpace(b budget) {
 				s.others[id] = held
 				delete(s.others, fromLeader)
 			}
-			Signal(s.changed)
+			wait.Signal(s.changed)
 		})
 	}
 }
 
 // holdBudget reads another member's budget. Whatever this member's log has
 // beyond that member's will be charged to it.
-func (e *Ensemble) holdBudget(r *codec.Reader) (heldBudget, error) {
+func (s *DiskSpace) holdBudget(r *codec.Reader) (heldBudget, error) {
 	b, index, err := readBudget(r)
 	if err != nil {
 		return heldBudget{}, fmt.Errorf("%w: %w", state.ErrMarshalling, err)
 	}
-	return heldBudget{b, e.store.AppendedAt(index), time.Now()}, nil
+	return heldBudget{b, s.node.store.AppendedAt(index), time.Now()}, nil
 }
 
-// answerSpace notes the leader's budget, and answers with this member's own.
-func (e *Ensemble) answerSpace(from string, r *codec.Reader) []byte {
-	held, err := e.holdBudget(r)
+// handlePoll notes the leader's budget, and answers with this member's own.
+func (s *DiskSpace) handlePoll(fromTheLeader bool, r *codec.Reader) []byte {
+	held, err := s.holdBudget(r)
 	if err != nil {
-		return answer(err, nil)
+		return response(err, nil)
 	}
-	last, _ := e.store.LastIndex()
-	s, appended, leads := e.space, e.store.AppendedBytes(), from == e.Role().Leader
+	last, _ := s.node.store.LastIndex()
+	appended := s.node.store.AppendedBytes()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if leads {
+	if fromTheLeader {
 		clear(s.others)
 		s.others[fromLeader] = held
-		Signal(s.changed)
+		wait.Signal(s.changed)
 	}
-	return answer(nil, appendBudget(nil, s.own.spend(appended-s.own.appended), last))
+	return response(nil, appendBudget(nil, s.own.spend(appended-s.own.appended), last))
 }
 
-// Space returns the size of the state, its limit, and the free bytes of this
+// Usage returns the size of the state, its limit, and the free bytes of this
 // member's disk. The last two are -1 if there is no limit, or it is unknown.
-func (e *Ensemble) Space() (size, limit, free int64) {
-	if limit = e.budget(true).limit; limit == unlimited {
+func (s *DiskSpace) Usage() (size, limit, free int64) {
+	if limit = s.budget(true).limit; limit == unlimited {
 		limit = -1
 	}
-	return e.size(), limit, e.space.free.Load()
+	return s.size(), limit, s.free.Load()
 }

@@ -48,10 +48,10 @@ func TestLoserOfAnElection(t *testing.T) {
 
 				// b stands, and nobody hears of it; c is elected in the same term.
 				network.Isolate("b")
-				if err := b.net.TimeoutNow(ctx, nil); err != nil {
+				if err := b.peers.net.TimeoutNow(ctx, nil); err != nil {
 					t.Fatal(err)
 				}
-				if err := a.Transfer(ctx, "transfer", "c"); err != nil {
+				if err := a.Membership.Transfer(ctx, "transfer", "c"); err != nil {
 					t.Fatal(err)
 				}
 				network.Heal()
@@ -68,7 +68,7 @@ func TestLoserOfAnElection(t *testing.T) {
 					t.Fatal(err)
 				}
 				if err := a.write(ctx, "/y"); err != nil {
-					t.Errorf("a: %+v, b: %+v: %v", a.Role(), b.Role(), err)
+					t.Errorf("a: %+v, b: %+v: %v", a.Roles.Role(), b.Roles.Role(), err)
 				}
 				if took := time.Since(began); took > c.bound {
 					t.Errorf("the next leader came after %v", took)
@@ -157,12 +157,12 @@ func TestReceiverOfASnapshotIsNoWitness(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := a.Snapshot(); err != nil {
+		if err := a.Snapshots.Take(); err != nil {
 			t.Fatal(err)
 		}
 		network.Heal()
 		<-g.held
-		leader, incarnation, term := c.net.Leader()
+		leader, incarnation, term := c.peers.net.Leader()
 		if leader != "a" {
 			t.Fatalf("%q leads", leader)
 		}
@@ -175,7 +175,7 @@ func TestReceiverOfASnapshotIsNoWitness(t *testing.T) {
 				question = codec.AppendUvarint(question, n)
 			}
 			r := codec.NewReader(question)
-			answer, err := readAnswer(m.witness(ctx, &r))
+			answer, err := readResponse(m.failover.handleLeaderDown(ctx, &r))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -190,7 +190,7 @@ func TestReceiverOfASnapshotIsNoWitness(t *testing.T) {
 			}
 			time.Sleep(500 * time.Millisecond)
 		}
-		if c.net.Hears(leader, incarnation) || !asks(b) {
+		if c.peers.net.Hears(leader, incarnation) || !asks(b) {
 			t.Error("nobody would be a witness: this tests nothing")
 		}
 		close(g.gate)

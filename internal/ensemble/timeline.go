@@ -29,9 +29,9 @@ const (
 	gapsKept = 32
 )
 
-// middle returns the middle one of the voters' clocks, the earlier of two, if more than half of them are known: no single
+// median returns the median of the voters' clocks, the earlier of two, if more than half of them are known: no single
 // clock that is ahead moves it, and one that is behind slows it at most.
-func middle(clocks []int64, voters int) (goal int64, ok bool) {
+func median(clocks []int64, voters int) (goal int64, ok bool) {
 	if len(clocks) <= voters/2 {
 		return 0, false
 	}

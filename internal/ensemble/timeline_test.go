@@ -31,7 +31,7 @@ func TestMiddleClock(t *testing.T) {
 		{[]int64{ahead, right, right, right}, 4, right, true},
 		{[]int64{ahead, right, right, ahead, right}, 5, right, true},
 	} {
-		if goal, ok := middle(c.clocks, c.voters); goal != c.goal || ok != c.ok {
+		if goal, ok := median(c.clocks, c.voters); goal != c.goal || ok != c.ok {
 			t.Errorf("%v of %d voters: %d, %v", c.clocks, c.voters, goal, ok)
 		}
 	}

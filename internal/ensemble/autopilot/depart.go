@@ -42,7 +42,7 @@ func Depart(servers []Server, d Departure, want int) Action {
 	// Silent voters go first, because each change needs a quorum of answers.
 	var goFirst []func(Server) bool
 	if d.MayKeepVote(servers) { // one vote too many: take it from a member that has left
-		goFirst = append(goFirst, func(s Server) bool { return s.Gone && !s.Responsive })
+		goFirst = append(goFirst, func(s Server) bool { return s.gone() && !s.Responsive })
 	}
 	if staying <= (voters-1)/2 {
 		goFirst = append(goFirst, func(s Server) bool { return !s.Responsive }, func(s Server) bool { return s.Stopping })
@@ -59,7 +59,7 @@ func Depart(servers []Server, d Departure, want int) Action {
 // handing over. Members that are only silent count, since they may be back soon.
 func (d Departure) MayKeepVote(servers []Server) bool {
 	remaining := count(servers, func(s Server) bool {
-		return s.ID != d.ID && !s.Stopping && !s.Gone && (s.Voter || !s.Ineligible)
+		return s.ID != d.ID && !s.Stopping && !s.gone() && (s.Voter || !s.Ineligible)
 	})
 	return remaining == 0 || d.Durable && remaining < minDurableVoters
 }

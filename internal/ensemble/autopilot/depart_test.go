@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
 )
@@ -20,10 +21,14 @@ func parse(text string) (servers []Server) {
 		word, zone, _ := strings.Cut(word, "/")
 		id, flags, _ := strings.Cut(word, ":")
 		has := func(f string) bool { return strings.ContainsAny(flags, f) }
-		servers = append(servers, Server{
-			ID: id, Zone: zone, Voter: has("v"), Responsive: !has("qg"), CaughtUp: !has("l"),
-			Ineligible: has("n"), Stopping: has("s"), Gone: has("g"),
-		})
+		s := Server{
+			ID: id, Zone: zone, Voter: has("v"), Leader: id == "a", Responsive: !has("qg"), CaughtUp: !has("l"),
+			Ineligible: has("n"), Stopping: has("s"), Stable: time.Hour,
+		}
+		if has("g") {
+			s.Silent = DemoteAfter
+		}
+		servers = append(servers, s)
 	}
 	return servers
 }

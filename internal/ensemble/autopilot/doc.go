@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package autopilot decides which members vote. Its functions are pure: the
-// leader collects the facts, asks for one Action, carries it out, and asks
-// again.
+// Package autopilot decides which members vote, and when the leader hands over.
+// It has no clock and no goroutine: the leader collects the facts, asks for one
+// Action, carries it out, and asks again.
 //
 // Invariant: no Action leaves a configuration in which the voters that answer
 // lack a quorum.

@@ -2,18 +2,26 @@
 
 package autopilot
 
+import "time"
+
 // Server is what the leader knows about one member of the configuration.
 type Server struct {
-	ID    string
-	Zone  string // "" if it names none
-	Voter bool
+	ID     string
+	Zone   string // "" if it names none
+	Voter  bool
+	Leader bool
 
 	Responsive bool // it has answered the latest health poll
 	CaughtUp   bool // it has nearly all of the leader's log
 	Ineligible bool // it has said that it takes no vote
 	Stopping   bool // it is shutting down
-	Gone       bool // it has shut down, or has not answered for long
+
+	Silent time.Duration // since its last answer
+	Stable time.Duration // for which it has answered without a break
 }
+
+// gone reports whether a member has shut down, or has not answered for long.
+func (s Server) gone() bool { return s.Silent >= DemoteAfter }
 
 // staying reports whether the ensemble can count on a member.
 func (s Server) staying() bool { return s.Responsive && !s.Stopping }
@@ -29,6 +37,7 @@ const (
 	Wait                // something has to change, but cannot yet
 	Promote             // give an observer a vote
 	Demote              // make a voter an observer
+	Remove              // take an observer off the list until it comes back
 )
 
 // Action is one change of the configuration.

@@ -1,0 +1,203 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"runtime/debug"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/state"
+)
+
+// applier is raft's state machine. It decodes committed entries, has the Machine
+// apply them, and hands the outcomes to their callers. It runs on raft's goroutine.
+//
+// Invariant: it never panics, and after its first error it changes nothing.
+type applier struct {
+	node      *node
+	peers     *peers
+	writes    *Writer
+	reads     *ReadIndex
+	snapshots *Snapshotter
+	stats     *Counters
+	onConfig  func([]state.Server)
+	onEpoch   func(term uint64)
+
+	failed error
+	unsent *raft.Log // the newest committed entry, until the others have its commit notice
+}
+
+// Apply is never called, because raft prefers ApplyBatch.
+func (a *applier) Apply(l *raft.Log) any { return a.ApplyBatch([]*raft.Log{l})[0] }
+
+// ApplyBatch applies committed entries in order.
+func (a *applier) ApplyBatch(logs []*raft.Log) []any {
+	last := logs[len(logs)-1]
+	a.unsent = last
+	for _, l := range logs {
+		if a.failed != nil {
+			break
+		}
+		if a.failed = a.applyEntry(l); a.failed != nil {
+			a.node.life.fail(a.failed)
+		}
+	}
+	if a.failed == nil {
+		a.sendCommitNotice("")
+		a.node.applied.Store(last.Index)
+		a.node.machine.Wake()
+		a.node.store.Applied(last.Index)
+	}
+	return make([]any, len(logs))
+}
+
+// sendCommitNotice has the leader tell the others what is committed, before any
+// caller gets an outcome (D13). The origin of the batch comes last, so that its
+// callers find their writes on other members too. The notice names the term that
+// this member has won, so it stays true if leadership is lost meanwhile.
+func (a *applier) sendCommitNotice(origin string) {
+	last, l := a.unsent, a.node.leadership.Load()
+	if a.unsent = nil; last == nil || l == nil || a.node.cfg.DisableCommitNotice {
+		return
+	}
+	others := a.peers.others()
+	for _, originsTurn := range [...]bool{false, true} {
+		for _, id := range others {
+			if (id == origin) == originsTurn {
+				a.peers.net.Notify(id, l.term, last.Index, last.Term, a.node.cfg.ID)
+			}
+		}
+	}
+}
+
+func (a *applier) applyEntry(l *raft.Log) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = &Error{Op: "apply", Code: state.ErrSystem, Err: fmt.Errorf("entry %d: %v\n%s", l.Index, p, debug.Stack())}
+		}
+	}()
+	if l.Type == raft.LogConfiguration {
+		servers := Servers(l)
+		a.node.config.Store(&appliedConfig{l.Index, a.node.machine.Configure(servers)})
+		a.onConfig(servers)
+		return nil
+	}
+	if err = a.applyCommand(l); err == nil {
+		return nil
+	}
+	code := state.ErrSystem
+	switch {
+	case errors.Is(err, state.ErrFormat):
+		code = state.ErrUnimplemented
+	case errors.Is(err, state.ErrInconsistent):
+		code = state.ErrInconsistent
+	}
+	return &Error{Op: "apply", Code: code, Err: fmt.Errorf("entry %d: %w", l.Index, err)}
+}
+
+// Servers decodes a configuration entry.
+func Servers(l *raft.Log) []state.Server { return toServers(raft.DecodeConfiguration(l.Data).Servers) }
+
+func toServers(list []raft.Server) (servers []state.Server) {
+	for _, s := range list {
+		servers = append(servers, state.Server{ID: string(s.ID), Voter: hasVote(s)})
+	}
+	return servers
+}
+
+func (a *applier) applyCommand(l *raft.Log) error {
+	stamp, err := state.ReadStamp(l.Extensions)
+	if err != nil {
+		return err
+	}
+	stamp.Term = l.Term
+	if len(l.Data) == 0 || l.Data[0] != state.CommandEpoch {
+		err = a.applyFrame(l.Data, stamp)
+		if l.Index > a.node.lastAtStart {
+			a.stats.Propagation.Add(time.Duration(a.node.cfg.Now().UnixMilli()-stamp.Now) * time.Millisecond)
+		}
+		return err
+	}
+	epoch, err := state.ReadEpoch(l.Data)
+	if err != nil {
+		return err
+	}
+	a.node.machine.Lead(epoch, stamp)
+	a.onEpoch(stamp.Term)
+	return nil
+}
+
+func (a *applier) applyFrame(data []byte, stamp state.Stamp) error {
+	f, err := state.ReadFrame(data)
+	if err != nil {
+		return err
+	}
+	n, began := a.node, time.Now()
+	own := f.Origin == n.cfg.ID && f.Incarnation == n.store.Incarnation
+	w := Work{Frame: &f, Stamp: stamp, Own: own, Outcomes: make([]state.Outcome, 0, len(f.Requests))}
+	for !w.Over {
+		first := len(w.Outcomes)
+		if err := n.machine.Apply(&w); err != nil {
+			return err
+		}
+		a.sendCommitNotice(f.Origin)
+		if w.Own {
+			a.reads.markCurrent() // it has all that was acknowledged before it sent this
+			a.writes.proposer.Applied(f.Number, first, w.Outcomes[first:], w.Gone, w.Over)
+		}
+	}
+	a.stats.Apply.Add(time.Since(began))
+	return nil
+}
+
+// Snapshot freezes the state. Raft writes it later, while entries are applied.
+func (a *applier) Snapshot() (raft.FSMSnapshot, error) {
+	if a.failed != nil {
+		return nil, a.failed
+	}
+	return a.snapshots.freeze()
+}
+
+// Restore replaces the state by a snapshot. It builds and checks the new state
+// first, so after an error the old one stays, and the member stops. Callers whose
+// batches are in the snapshot get their outcomes from it.
+func (a *applier) Restore(rc io.ReadCloser) (err error) {
+	defer rc.Close()
+	if a.failed != nil {
+		return a.failed // raft would go on with an older snapshot
+	}
+	n := a.node
+	defer func() {
+		if p := recover(); p != nil {
+			err = &Error{Op: "restore", Code: state.ErrSystem, Err: fmt.Errorf("%v\n%s", p, debug.Stack())}
+		}
+		if err != nil {
+			a.failed = err
+			n.life.fail(err)
+		}
+	}()
+	st, err := state.ReadSnapshot(rc)
+	if err != nil {
+		return Unreadable("read snapshot", err)
+	}
+	var kept []state.KeptFrame
+	var last uint64
+	if o := st.Origin(n.cfg.ID); o != nil && o.Incarnation == n.store.Incarnation {
+		kept, last = o.Kept, o.Last
+	}
+	servers, term := st.Servers, st.Term
+	n.machine.Replace(st)
+	for _, k := range kept {
+		a.reads.markCurrent()
+		a.writes.proposer.Applied(k.Number, 0, k.Outcomes, nil, true)
+	}
+	a.writes.proposer.Skipped(last)
+	a.onConfig(servers)
+	a.onEpoch(term)
+	return nil
+}

@@ -1,0 +1,370 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/zk/zk/internal/state"
+)
+
+// faulty is a machine that fails when it is told to.
+type faulty struct {
+	*bare
+	apply   error // from Apply
+	replace any   // panics in Replace
+	thawed  int
+}
+
+func (f *faulty) Apply(w *Work) error {
+	if f.apply != nil {
+		return f.apply
+	}
+	return f.bare.Apply(w)
+}
+
+func (f *faulty) Replace(st *state.State) {
+	if f.replace != nil {
+		panic(f.replace)
+	}
+	f.bare.Replace(st)
+}
+
+func (f *faulty) Release(v *state.View) {
+	f.thawed++
+	f.bare.Release(v)
+}
+
+// machinery is the state machine of m, a member that has not begun, in an ensemble with n.
+type machinery struct {
+	*member
+	fsm     *applier
+	machine *faulty
+	index   uint64
+}
+
+func newMachinery(t *testing.T) *machinery {
+	m := still(t)
+	x := &machinery{member: m, fsm: m.applier, machine: &faulty{bare: m.bare}}
+	m.node.machine = x.machine
+	x.fsm.ApplyBatch([]*raft.Log{
+		{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(firstConfiguration([]Peer{{ID: "m", Voter: true}, {ID: "n", Voter: true}}))},
+		x.entry(state.AppendEpoch(nil, &state.Epoch{Cluster: "c"})),
+	})
+	return x
+}
+
+// entry is the next one of the log.
+func (x *machinery) entry(data []byte) *raft.Log {
+	x.index = max(x.index, 1) + 1
+	return &raft.Log{Index: x.index, Term: 1, Data: data, Extensions: state.AppendStamp(nil, state.Stamp{Now: 1000, Feature: state.NewestFormat})}
+}
+
+// frame is an entry in which a run of a member creates znodes.
+func (x *machinery) frame(origin string, run, number uint64, paths ...string) *raft.Log {
+	f := state.Frame{Origin: origin, Incarnation: run, Number: number}
+	for _, path := range paths {
+		f.Requests = append(f.Requests, state.AppendRequest(nil, request(create(path))))
+	}
+	return x.entry(state.AppendFrame(nil, &f))
+}
+
+func (x *machinery) has(path string) (has bool) {
+	x.bare.Read(func(st *state.State) { has = st.Find(path) != nil })
+	return has
+}
+
+func done(c *Call) bool {
+	select {
+	case <-c.Done:
+		return true
+	default:
+		return false
+	}
+}
+
+// A caller has the outcome of its own request, in whatever parts its frame is applied. Frames of the last run of its member, and of
+// others, may have the same numbers (D11, D12).
+func TestAnswersOwnFrames(t *testing.T) {
+	x := newMachinery(t)
+	run := x.store.Incarnation
+	paths := []string{"/a", "/b", "/c", "/d", "/a", "/e", "/f", "/g"}
+	var calls []*Call
+	for _, path := range paths {
+		c := NewCall(state.AppendRequest(nil, request(create(path))))
+		calls = append(calls, c)
+		if err := x.Writes.Enqueue(t.Context(), c, false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	f := x.Writes.proposer.Next()
+	if len(f.Requests) != len(calls)+1 {
+		t.Fatalf("%d calls wait, and no word of this run of the member", len(f.Requests))
+	}
+	x.fsm.ApplyBatch([]*raft.Log{x.frame("m", run-1, 1, "/of the last run"), x.frame("n", run, 1, "/of another")})
+	if !x.has("/of the last run") || !x.has("/of another") || done(calls[0]) || x.Reads.Current() {
+		t.Error("a call is answered by another one's frame")
+	}
+	x.fsm.ApplyBatch([]*raft.Log{x.entry(f.Data)})
+	for i, c := range calls {
+		if !done(c) || c.Err != nil || (c.Out.Code != 0) != (i == 4) || i != 4 && c.Out.Steps[0].Path != paths[i] || i > 0 && c.Out.Zxid != calls[i-1].Out.Zxid+1 {
+			t.Errorf("%s has %+v, %v", paths[i], c.Out, c.Err)
+		}
+	}
+	if n := x.stats.Apply.Summary().Count; n != 3 {
+		t.Errorf("%d frames were applied", n)
+	}
+}
+
+// What cannot be applied stops the member, with a code that says what to do, and nothing that comes after it is applied, kept or
+// replaced. What came before it is.
+func TestApplyFails(t *testing.T) {
+	for name, c := range map[string]struct {
+		entry func(x *machinery) *raft.Log
+		fails error
+		code  state.Code
+	}{
+		"another state than the leader's": {fails: fmt.Errorf("%w: digests", state.ErrInconsistent), code: state.ErrInconsistent},
+		"a newer format":                  {fails: fmt.Errorf("frame: %w", state.ErrFormat), code: state.ErrUnimplemented},
+		"anything else":                   {fails: errFull, code: state.ErrSystem},
+		"nothing":                         {entry: func(x *machinery) *raft.Log { return x.entry(nil) }, code: state.ErrSystem},
+		"no stamp": {entry: func(x *machinery) *raft.Log {
+			l := x.frame("n", 1, 2, "/bad")
+			l.Extensions = nil
+			return l
+		}, code: state.ErrSystem},
+		"a cut epoch": {entry: func(x *machinery) *raft.Log { return x.entry(state.AppendEpoch(nil, &state.Epoch{Cluster: "c"})[:3]) }, code: state.ErrSystem},
+	} {
+		t.Run(name, func(t *testing.T) {
+			x := newMachinery(t)
+			good := x.frame("n", 1, 1, "/good")
+			x.fsm.ApplyBatch([]*raft.Log{good})
+			x.machine.apply = c.fails
+			bad := x.frame("n", 1, 2, "/bad")
+			if c.entry != nil {
+				bad = c.entry(x)
+			}
+			if answers := x.fsm.ApplyBatch([]*raft.Log{bad, x.frame("n", 1, 2, "/late")}); len(answers) != 2 {
+				t.Errorf("%d answers", len(answers))
+			}
+			err := x.Life.Failure()
+			if e, ok := errors.AsType[*Error](err); !ok || e.Code != c.code || e.Op != "apply" || !errors.Is(err, c.fails) && c.fails != nil || !strings.Contains(err.Error(), "entry ") || strings.Contains(err.Error(), "\n") {
+				t.Errorf("it fails with %v", err)
+			}
+			mismatches := int64(0)
+			if c.code == state.ErrInconsistent {
+				mismatches = 1
+			}
+			if x.stats.Faults.Load() != 1 || x.stats.Mismatches.Load() != mismatches {
+				t.Errorf("%d faults and %d mismatches are counted", x.stats.Faults.Load(), x.stats.Mismatches.Load())
+			}
+			x.machine.apply = nil
+			x.fsm.ApplyBatch([]*raft.Log{x.frame("n", 1, 2, "/late")})
+			if !x.has("/good") || x.has("/late") || x.applied.Load() != good.Index {
+				t.Errorf("it is at entry %d", x.applied.Load())
+			}
+			if _, now := x.fsm.Snapshot(); now != err {
+				t.Errorf("it takes a snapshot: %v", now)
+			}
+			from := &stream{}
+			if now := x.fsm.Restore(from); now != err || !from.closed {
+				t.Errorf("it takes over a snapshot: %v", now)
+			}
+		})
+	}
+}
+
+// stream is a snapshot that is being read.
+type stream struct {
+	bytes.Reader
+	closed bool
+}
+
+func (s *stream) Close() error {
+	s.closed = true
+	return nil
+}
+
+// sink is where a snapshot is written to.
+type sink struct {
+	bytes.Buffer
+	write, close      error
+	closed, cancelled bool
+}
+
+func (s *sink) ID() string { return "s" }
+
+func (s *sink) Write(p []byte) (int, error) {
+	if s.write != nil {
+		return 0, s.write
+	}
+	return s.Buffer.Write(p)
+}
+
+func (s *sink) Close() error {
+	s.closed = true
+	return s.close
+}
+
+func (s *sink) Cancel() error {
+	s.cancelled = true
+	return nil
+}
+
+// A snapshot is the state as it was when it was asked for. There is none before the ensemble has its name, nor while a backup is on
+// its way; one that cannot be written is given up, and what was kept for it let go of.
+func TestSnapshots(t *testing.T) {
+	if _, err := still(t).applier.Snapshot(); !errors.Is(err, raft.ErrNothingNewToSnapshot) {
+		t.Errorf("of nothing: %v", err)
+	}
+	x := newMachinery(t)
+	x.fsm.ApplyBatch([]*raft.Log{x.frame("n", 1, 1, "/early")})
+	take := func(s *sink) error {
+		t.Helper()
+		p, err := x.fsm.Snapshot()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer p.Release()
+		return p.Persist(s)
+	}
+	p, err := x.fsm.Snapshot()
+	if err != nil {
+		t.Fatal(err)
+	}
+	at := x.zxid()
+	x.fsm.ApplyBatch([]*raft.Log{x.frame("n", 1, 2, "/late")})
+	var good sink
+	if err := p.Persist(&good); err != nil || !good.closed || good.cancelled {
+		t.Errorf("%v", err)
+	}
+	if i := x.Snapshots.latest.Load(); i.Zxid != at || i.Bytes != int64(good.Len()) || x.stats.Snapshots.Summary().Count != 1 {
+		t.Errorf("told is %+v of %d bytes at %v", i, good.Len(), at)
+	}
+	if p.Release(); x.machine.thawed != 1 {
+		t.Error("what was kept for it stays")
+	}
+	if st, err := state.ReadSnapshot(&good.Buffer); err != nil || st.Find("/early") == nil || st.Find("/late") != nil {
+		t.Errorf("the snapshot is another one: %v", err)
+	}
+	full := sink{write: errFull}
+	if err := take(&full); !errors.Is(err, errFull) || !full.cancelled || full.closed {
+		t.Errorf("that cannot be written: %v", err)
+	}
+	if err := take(&sink{close: errFull}); !errors.Is(err, errFull) {
+		t.Errorf("that cannot be closed: %v", err)
+	}
+	part := state.AppendRequest(nil, &state.Request{Kind: state.ReqPart, Restore: 5, Data: "x"})
+	x.fsm.ApplyBatch([]*raft.Log{x.entry(state.AppendFrame(nil, &state.Frame{Origin: "n", Incarnation: 1, Number: 3, Requests: [][]byte{part}}))})
+	if _, err := x.fsm.Snapshot(); !errors.Is(err, state.ErrStaged) {
+		t.Errorf("beside a backup: %v", err)
+	}
+	x.bare.change(func() { x.bare.st = state.New(); x.bare.st.Cluster = "c" })
+	x.Life.cancel()
+	var late sink
+	if err := take(&late); !errors.Is(err, state.ErrClosed) || !late.cancelled {
+		t.Errorf("of a member that stops: %v", err)
+	}
+	if n := x.stats.Snapshots.Summary().Count; n != 1 {
+		t.Errorf("%d snapshots are counted", n)
+	}
+}
+
+// Callers whose frame lies in a snapshot that is taken over have their outcomes from it. A frame that it does not have is still on its
+// way; and where outcomes are missing, which cannot be, nobody waits for ever.
+func TestTakesOverASnapshot(t *testing.T) {
+	for name, c := range map[string]struct {
+		acked uint64 // by the frame that comes last
+		run   uint64 // by how much it is older
+		old   bool   // it has no frame of the member
+		want  error
+	}{
+		"with the outcome":    {},
+		"of an earlier run":   {run: 1},
+		"without the outcome": {acked: 1, want: state.ErrSystem},
+		"of long ago":         {old: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			x, far := newMachinery(t), newMachinery(t)
+			call := NewCall(state.AppendRequest(nil, request(create("/x-"))))
+			if err := x.Writes.Enqueue(t.Context(), call, false); err != nil {
+				t.Fatal(err)
+			}
+			f := x.Writes.proposer.Next()
+			f.Incarnation -= c.run
+			far.fsm.ApplyBatch([]*raft.Log{far.frame("n", 1, 1, "/x-"), far.frame("n", 1, 2, "/x-")})
+			if !c.old {
+				far.fsm.ApplyBatch([]*raft.Log{far.entry(state.AppendFrame(nil, &f.Frame))})
+			}
+			if c.acked > 0 {
+				far.fsm.ApplyBatch([]*raft.Log{far.entry(state.AppendFrame(nil, &state.Frame{Origin: "m", Incarnation: f.Incarnation, Number: 2, Acked: c.acked}))})
+			}
+			var s sink
+			p, err := far.fsm.Snapshot()
+			if err := errors.Join(err, p.Persist(&s)); err != nil {
+				t.Fatal(err)
+			}
+			from := &stream{Reader: *bytes.NewReader(s.Bytes())}
+			if err := x.fsm.Restore(from); err != nil || !from.closed || !x.has("/x-0000000001") || x.zxid() != far.zxid() {
+				t.Fatalf("%v", err)
+			}
+			answered := c.run == 0 && !c.old
+			if done(call) != answered || !errors.Is(call.Err, c.want) || answered && c.want == nil && call.Out.Steps[0].Path != "/x-0000000002" {
+				t.Errorf("it is answered %+v, %v", call.Out, call.Err)
+			}
+			if others := x.peers.others(); len(others) != 1 || others[0] != "n" || x.stats.Elections.epoch != 1 {
+				t.Errorf("it knows %q", others)
+			}
+		})
+	}
+}
+
+// A snapshot that cannot be read, or taken over, stops the member with the state that it had.
+func TestDamagedSnapshot(t *testing.T) {
+	x := newMachinery(t)
+	var s sink
+	p, err := x.fsm.Snapshot()
+	if err := errors.Join(err, p.Persist(&s)); err != nil {
+		t.Fatal(err)
+	}
+	good := s.Bytes()
+	for name, c := range map[string]struct {
+		snapshot []byte
+		panics   any
+		code     state.Code
+	}{
+		"cut":        {good[:len(good)/2], nil, state.ErrDataInconsistency},
+		"panics":     {good, "oh", state.ErrSystem},
+		"of a later": {append([]byte{good[0], 99}, good[2:]...), nil, 0},
+	} {
+		x := newMachinery(t)
+		x.fsm.ApplyBatch([]*raft.Log{x.frame("n", 1, 1, "/mine")})
+		x.machine.replace = c.panics
+		err := x.fsm.Restore(io.NopCloser(bytes.NewReader(c.snapshot)))
+		if e, ok := errors.AsType[*Error](err); !ok || c.code != 0 && e.Code != c.code || x.Life.Failure() != err || !x.has("/mine") {
+			t.Errorf("%s: %v, and the member says %v", name, err, x.Life.Failure())
+		}
+		x.fsm.ApplyBatch([]*raft.Log{x.frame("n", 1, 2, "/late")})
+		if x.has("/late") {
+			t.Errorf("%s: it goes on", name)
+		}
+	}
+}
+
+// How long news is on its way is measured by the clocks, and only for what is news.
+func TestPropagation(t *testing.T) {
+	x := newMachinery(t)
+	x.cfg.Now = func() time.Time { return time.UnixMilli(1250) }
+	x.lastAtStart = x.index + 1
+	x.fsm.ApplyBatch([]*raft.Log{x.frame("n", 1, 1, "/read from the log"), x.frame("n", 1, 2, "/news")})
+	if s := x.stats.Propagation.Summary(); s.Count != 1 || s.Sum != 250*time.Millisecond {
+		t.Errorf("%+v", s)
+	}
+}

@@ -1,0 +1,216 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package bootstrap
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// An instance without a list probes every address that it discovers. If it finds
+// an ensemble, it joins. Otherwise the instance that has waited longest
+// bootstraps one (D42).
+//
+// Each instance endorses one bootstrapper at a time, at first itself. It turns
+// to another only if that one has stepped back or has been silent for Timeout,
+// and then never votes for it. A bootstrapper needs the endorsement of every
+// instance that it discovers, and of as many as are to vote. So two instances
+// cannot both bootstrap if they both discover any third.
+//
+// An address that does not answer stops the bootstrap, however long that takes.
+// A member may be paused there, and one member can be a whole ensemble.
+
+// Endorsement names the instance that another one wants to bootstrap.
+type Endorsement struct {
+	Ticket  string // see Ticket; "" endorses no instance
+	Addr    string // of the endorsed instance
+	MayVote bool   // the endorsing instance may be a voter
+}
+
+// ticketTime is the length of the time at the front of a ticket.
+const ticketTime = 16
+
+// Ticket is an instance's claim to bootstrap: since when it waits, and its
+// storage id. The lowest ticket wins. One that may not vote sorts last.
+func Ticket(since time.Time, storage string, mayVote bool) string {
+	if !mayVote {
+		return "~" + storage
+	}
+	return fmt.Sprintf("%0*x%s", ticketTime, since.UnixNano(), storage)
+}
+
+// Storage returns the storage id of the endorsed instance.
+func (e Endorsement) Storage() string { return e.Ticket[min(len(e.Ticket), ticketTime):] }
+
+// Instance is what the handshake says of the instance at an address.
+type Instance struct {
+	ID, Storage, Addr string
+	Cluster           string // "" unless it belongs to an ensemble
+}
+
+// Probe is the result of probing one address.
+type Probe struct {
+	Addr string
+	Status
+	Instance  Instance // known even if it has then refused the stream
+	Endorses  Endorsement
+	Duplicate bool // another instance has its id
+	Err       error
+}
+
+// Obstacle says why the instance keeps the others from bootstrapping.
+func (p *Probe) Obstacle() string {
+	text := "waits for another founder"
+	if p.Duplicate {
+		text = fmt.Sprintf("another instance has the id %q too, give each its own", p.Instance.ID)
+	} else if p.Err != nil {
+		text = p.Err.Error()
+		if i := strings.LastIndex(text, p.Addr+": "); i >= 0 { // do not repeat the address
+			text = text[i+len(p.Addr)+2:]
+		}
+	}
+	return p.Addr + ": " + text
+}
+
+func (p *Probe) endorsesItself() bool {
+	return p.Err == nil && p.Endorses.Ticket != "" && strings.HasSuffix(p.Endorses.Ticket, p.Instance.Storage)
+}
+
+// Deduplicate keeps one probe for each instance other than self, and marks
+// instances that share an id. It drops a silent address that only an answering
+// instance has named as its own: that instance was reached elsewhere.
+func Deduplicate(self Instance, probes []Probe, discovered []string) []Probe {
+	ids, announced := map[string]bool{self.ID: true}, map[string]bool{}
+	for i := range probes {
+		p := &probes[i]
+		announced[p.Instance.Addr] = true
+		if p.Instance.ID != "" && p.Instance.Storage != self.Storage {
+			p.Duplicate, ids[p.Instance.ID] = ids[p.Instance.ID], true
+		}
+	}
+	seen := map[string]bool{self.Storage: true}
+	return slices.DeleteFunc(probes, func(p Probe) bool {
+		if p.Instance.Storage == "" {
+			return announced[p.Addr] && !slices.Contains(discovered, p.Addr)
+		}
+		again := seen[p.Instance.Storage]
+		seen[p.Instance.Storage] = true
+		return again
+	})
+}
+
+// View sorts the other instances by their answers.
+type View struct {
+	Established []string // addresses of members of an ensemble
+	Silent      []*Probe
+	Dissenting  []*Probe    // they endorse another instance or none, or share an id
+	Agreeing    []Peer      // they endorse the same instance as this one, and may vote
+	Oldest      Endorsement // the lowest ticket of those that endorse themselves
+
+	EndorsedAnswers bool // the instance that this one endorses has answered,
+	EndorsedStands  bool // and still endorses itself
+}
+
+// Observe builds the view of an instance that gives this endorsement.
+func Observe(own Endorsement, probes []Probe) (v View) {
+	for i := range probes {
+		p := &probes[i]
+		agrees := p.Err == nil && p.Endorses.Ticket == own.Ticket
+		switch {
+		case p.LastIndex > 1 || p.Instance.Cluster != "":
+			v.Established = append(v.Established, p.Addr)
+		case p.Err != nil && !p.Duplicate:
+			v.Silent = append(v.Silent, p)
+		case !agrees || p.LastIndex > 0 || p.Duplicate:
+			v.Dissenting = append(v.Dissenting, p)
+		case p.Endorses.MayVote:
+			v.Agreeing = append(v.Agreeing, Peer{ID: p.Instance.ID, Addr: p.Addr, Voter: true})
+		}
+		if p.endorsesItself() && p.LastIndex == 0 && (v.Oldest.Ticket == "" || p.Endorses.Ticket < v.Oldest.Ticket) {
+			v.Oldest = Endorsement{Ticket: p.Endorses.Ticket, Addr: p.Instance.Addr}
+		}
+		if p.Instance.Addr == own.Addr && p.Err == nil {
+			v.EndorsedAnswers, v.EndorsedStands = true, agrees && p.endorsesItself()
+		}
+	}
+	return v
+}
+
+// Step is what an instance does next.
+type Step int
+
+const (
+	Wait          Step = iota
+	Join               // the ensemble of the established members
+	EndorseOldest      // in place of itself
+	EndorseSelf        // again, with a new ticket
+	Bootstrap          // with the agreeing instances
+)
+
+// Decide returns the next step of an instance. self says that it endorses
+// itself, and timedOut that the endorsed instance has been silent for Timeout.
+func (v *View) Decide(own Endorsement, self, timedOut bool, voters int) Step {
+	switch {
+	case len(v.Established) > 0:
+		return Join
+	case !self && (v.EndorsedAnswers && !v.EndorsedStands || !v.EndorsedAnswers && timedOut):
+		return EndorseSelf
+	case !self:
+		return Wait
+	case v.Oldest.Ticket != "" && v.Oldest.Ticket < own.Ticket:
+		return EndorseOldest
+	case own.MayVote && len(v.Dissenting)+len(v.Silent) == 0 && len(v.Agreeing)+1 >= voters:
+		return Bootstrap
+	}
+	return Wait
+}
+
+// Reason says why an instance still waits.
+func (v *View) Reason(voters int) string {
+	why := fmt.Sprintf("it takes %d instances, and %d agree", voters, len(v.Agreeing)+1)
+	if len(v.Silent) > 0 {
+		why += "; an address that does not answer may have an ensemble, so start it or take it off the list"
+	}
+	for _, p := range slices.Concat(v.Silent, v.Dissenting) {
+		why += "; " + p.Obstacle()
+	}
+	return why
+}
+
+// Ensembles returns the addresses of the members of each ensemble, by its id.
+func Ensembles(probes []Probe) map[string][]string {
+	members := map[string][]string{}
+	for _, p := range probes {
+		if id := p.Instance.Cluster; id != "" {
+			members[id] = append(members[id], p.Addr)
+		}
+	}
+	return members
+}
+
+// Abandoned reports whether so many first voters lack the log of self that no
+// ensemble can come of it.
+func Abandoned(self string, voters []string, probes []Probe) bool {
+	lacking := 0
+	for _, p := range probes {
+		members := strings.Split(strings.ReplaceAll(p.Members, observerSuffix, ""), ", ")
+		elsewhere := p.Instance.Cluster != "" && !slices.Contains(members, self)
+		if p.Err == nil && slices.Contains(voters, p.Instance.ID) && (p.LastIndex == 0 || elsewhere) {
+			lacking++
+		}
+	}
+	return lacking > (len(voters)-1)/2
+}
+
+// Largest returns the ensemble with the most members. It breaks a tie by the ids,
+// so that both sides pick the same.
+func Largest(members map[string][]string) (largest string) {
+	for id, addrs := range members {
+		if n := len(members[largest]); len(addrs) > n || len(addrs) == n && id < largest {
+			largest = id
+		}
+	}
+	return largest
+}

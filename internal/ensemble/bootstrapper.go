@@ -1,0 +1,272 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/bootstrap"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+)
+
+// firstElectionSpacing keeps the first voters from splitting the vote (D26).
+const firstElectionSpacing = 300 * time.Millisecond
+
+// bootstrapper brings a member into an ensemble. It runs the protocol for Peers
+// here, that for Discover in discovery.go, and joins in join.go.
+//
+// Invariant: it writes a first entry only when package bootstrap says so.
+type bootstrapper struct {
+	node      *node
+	peers     *peers
+	roles     *RoleTracker
+	onConfig  func([]state.Server) // takes a configuration that raft does not apply
+	discovery *discovery           // nil without Discover
+}
+
+func newBootstrapper(n *node, p *peers, roles *RoleTracker, onConfig func([]state.Server)) *bootstrapper {
+	b := &bootstrapper{node: n, peers: p, roles: roles, onConfig: onConfig}
+	if n.cfg.Discover != nil {
+		b.discovery = newDiscovery(b)
+		p.gaveUp = b.discovery.gaveUp
+	}
+	return b
+}
+
+// start decides how a member begins whose raft has just started.
+func (b *bootstrapper) start(ctx context.Context, fresh bool) error {
+	n, cfg := b.node, b.node.cfg
+	switch voters := b.adoptConfig(); {
+	case len(voters) == 1 && voters[0] == cfg.ID:
+		n.hadLeader.Store(true) // itself, in a moment
+		if err := b.checkNotOutnumbered(ctx); err != nil {
+			return err
+		}
+		n.life.run(func() { b.peers.net.TimeoutNow(n.life.ctx, nil) })
+	case len(cfg.Join) > 0 && (fresh || !cfg.NonVoter && !slices.Contains(voters, cfg.ID)):
+		// It may have been stopped before it had its vote.
+		n.life.run(func() { b.join(func() []string { return cfg.Join }) })
+	case b.discovery != nil:
+		n.life.run(b.discovery.run)
+	case n.raft.LastIndex() == 0:
+		n.life.run(b.runWithPeers)
+	}
+	return nil
+}
+
+// adoptConfig takes over the configuration that raft starts with, and returns its
+// voters. Its entry may not be committed yet.
+func (b *bootstrapper) adoptConfig() (voters []string) {
+	n, applied := b.node, false
+	n.machine.Read(func(st *state.State) { applied = len(st.Servers) > 0 })
+	if !applied {
+		b.onConfig(toServers(n.servers()))
+	}
+	if voters = n.voters(); slices.Contains(voters, n.cfg.ID) {
+		n.warnOfFewVoters()
+	}
+	return voters
+}
+
+func appendStatus(b []byte, s bootstrap.Status) []byte {
+	b = codec.AppendString(codec.AppendUvarint(b, s.LastIndex), s.Members)
+	return codec.AppendString(b, s.Peers)
+}
+
+// readStatus decodes the result of a kindBootstrap call.
+func readStatus(r *codec.Reader, err error) (bootstrap.Status, error) {
+	if err != nil {
+		return bootstrap.Status{}, err
+	}
+	s := bootstrap.Status{LastIndex: r.Uvarint(), Members: r.String()}
+	if r.Len() > 0 {
+		s.Peers = r.String()
+	}
+	return s, r.Err()
+}
+
+func (b *bootstrapper) status() bootstrap.Status {
+	list := bootstrap.List(b.node.cfg.Peers)
+	s := bootstrap.Status{LastIndex: b.node.lastIndex(), Members: list, Peers: list}
+	if s.LastIndex > 0 {
+		var members []Peer
+		for _, m := range b.node.servers() {
+			members = append(members, Peer{ID: string(m.ID), Voter: hasVote(m)})
+		}
+		s.Members = bootstrap.List(members)
+	}
+	return s
+}
+
+// handleProbe responds to the instance at an address.
+func (b *bootstrapper) handleProbe(from string) []byte {
+	body := appendStatus(nil, b.status())
+	if b.discovery != nil {
+		body = b.discovery.appendEndorsement(body, from)
+	}
+	return response(nil, body)
+}
+
+// eachPeer calls fn for all other members of Peers at once, and waits for them.
+func (b *bootstrapper) eachPeer(fn func(id string)) {
+	var all sync.WaitGroup
+	for _, p := range b.node.cfg.Peers {
+		if p.ID != b.node.cfg.ID {
+			all.Go(func() { fn(p.ID) })
+		}
+	}
+	all.Wait()
+}
+
+// probePeers returns the statuses of the first members that answer in a second.
+func (b *bootstrapper) probePeers() map[string]bootstrap.Status {
+	ctx, cancel := context.WithTimeout(b.node.life.ctx, time.Second)
+	defer cancel()
+	answers := map[string]bootstrap.Status{b.node.cfg.ID: b.status()}
+	var mu sync.Mutex
+	b.eachPeer(func(id string) {
+		if s, err := b.probePeer(ctx, id); err == nil {
+			mu.Lock()
+			defer mu.Unlock()
+			answers[id] = s
+		}
+	})
+	return answers
+}
+
+func (b *bootstrapper) probePeer(ctx context.Context, id string) (bootstrap.Status, error) {
+	r, err := b.peers.call(ctx, id, kindBootstrap, nil)
+	if state.CodeOf(err) != state.ErrUnimplemented {
+		return readStatus(&r, err)
+	}
+	r, err = b.peers.call(ctx, id, kindHello, nil) // the first release says only whether it has an ensemble
+	if err == nil && r.Bool() {
+		return bootstrap.Status{LastIndex: 2}, nil
+	}
+	return bootstrap.Status{}, err
+}
+
+// runWithPeers bootstraps with the first members, or waits until their ensemble has
+// added this one.
+func (b *bootstrapper) runWithPeers() {
+	n, cfg := b.node, b.node.cfg
+	began := time.Now()
+	since, present, invited := began, 0, false
+	var joinErr error // a member that has asked to join goes on until it has its vote
+	for attempt := 0; n.raft.LastIndex() == 0 || joinErr != nil && !n.isVoter(cfg.ID); attempt++ {
+		t := bootstrap.Count(cfg.Peers, b.probePeers())
+		if len(t.Present) != present {
+			present, since = len(t.Present), time.Now()
+		}
+		// Raft refuses if it has voted for another bootstrapper, which then sends the entry.
+		if t.MayBootstrap(time.Since(since) >= bootstrap.Timeout) && cfg.isFirstVoter() && b.bootstrap(cfg.Peers) == nil {
+			b.electFirstLeader(b.adoptConfig())
+			return
+		}
+		// It waits for one round, in which an ensemble that lists it sends its log.
+		wasInvited := invited
+		invited = len(t.Established) > 0 && (t.Inviting == len(t.Established) || cfg.Voters > 0)
+		if invited && wasInvited {
+			joinErr = b.joinPeers(t.Established)
+		}
+		b.reportTally(began, &t, joinErr)
+		if !wait.Sleep(n.life.ctx, wait.Backoff(attempt)) {
+			return
+		}
+	}
+	if s := b.status(); s.Members == s.Peers { // another first voter was quicker
+		n.warnOfFewVoters()
+	}
+}
+
+func (b *bootstrapper) reportTally(since time.Time, t *bootstrap.Tally, joinErr error) {
+	report, peers := b.roles.reportWaiting, b.node.cfg.Peers
+	switch {
+	case joinErr != nil:
+		report(since, "not added to the ensemble yet", "members", t.Established, "err", joinErr)
+	case len(t.Established) > 0:
+		report(since, "waiting to be taken in: there is an ensemble already, "+
+			"add this member to it, or start its members with these Peers", "members", t.Established)
+	case len(t.Differing) > 0:
+		report(since, "no ensemble is founded: members were given other Peers, make them the same",
+			"here", bootstrap.List(peers), "differ", t.Differing)
+	default:
+		report(since, "no ensemble is founded yet: some of its first voters do not answer, start them",
+			"silent", t.Silent, "peers", peers)
+	}
+}
+
+// checkNotOutnumbered fails if this member has run alone, and a majority of Peers has
+// since bootstrapped without it. Both ensembles would grant the same lock.
+func (b *bootstrapper) checkNotOutnumbered(ctx context.Context) error {
+	cfg := b.node.cfg
+	ctx, cancel := context.WithTimeout(ctx, cfg.Election/2) // after that raft campaigns by itself
+	defer cancel()
+	var mu sync.Mutex
+	members := map[string][]string{} // by ensemble
+	b.eachPeer(func(id string) {
+		who, _ := b.peers.net.Probe(ctx, id) // who is known even if it refuses
+		mu.Lock()
+		defer mu.Unlock()
+		members[who.Cluster] = append(members[who.Cluster], id)
+	})
+	for cluster, ids := range members {
+		if cluster != "" && cluster != b.peers.cluster() && len(ids) > len(cfg.Peers)/2 {
+			slices.Sort(ids)
+			err := fmt.Errorf("%q have founded another ensemble while this member was away: decide which to keep, "+
+				"empty the directories of the other one, and start its members again", ids)
+			return &Error{Op: "open", Path: cfg.Dir, Code: state.ErrClusterMismatch, Err: err}
+		}
+	}
+	return nil
+}
+
+// bootstrap writes the first entry.
+func (b *bootstrapper) bootstrap(members []Peer) error {
+	return b.node.raft.BootstrapCluster(firstConfiguration(members)).Error()
+}
+
+// bootstrapAlone writes the first entry of an ensemble of one, before raft starts.
+func (b *bootstrapper) bootstrapAlone() error {
+	n, s := b.node, b.node.store
+	err := s.Guard(func() error {
+		alone := firstConfiguration([]Peer{{ID: n.cfg.ID, Voter: true}})
+		return raft.BootstrapCluster(n.raftConfig(), s.Store, s.Store, s.Snapshots, b.peers.net.Raft(), alone)
+	})
+	if err != nil && !errors.Is(err, raft.ErrCantBootstrap) {
+		return &Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrSystem, Err: err}
+	}
+	return nil
+}
+
+func firstConfiguration(members []Peer) (c raft.Configuration) {
+	for _, p := range members {
+		s := raft.Server{ID: raft.ServerID(p.ID), Address: raft.ServerAddress(p.ID), Suffrage: raft.Nonvoter}
+		if p.Voter {
+			s.Suffrage = raft.Voter
+		}
+		c.Servers = append(c.Servers, s)
+	}
+	slices.SortFunc(c.Servers, func(a, b raft.Server) int { return cmp.Compare(a.ID, b.ID) })
+	return c
+}
+
+// electFirstLeader spares a new ensemble raft's first timeout. The voters campaign
+// in the order of the list.
+func (b *bootstrapper) electFirstLeader(voters []string) {
+	n := b.node
+	rank := time.Duration(slices.Index(voters, n.cfg.ID))
+	if wait.Sleep(n.life.ctx, rank*firstElectionSpacing) && n.leader() == "" && n.store.Term() <= 1 {
+		n.checkHeartbeatTimeout()
+	}
+}

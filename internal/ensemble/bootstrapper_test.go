@@ -1,0 +1,428 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/bootstrap"
+	"github.com/zk/zk/internal/raftnet"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/transport/memnet"
+)
+
+// peersOf lists members with these names, at addresses of the same name. Those in brackets are observers.
+func peersOf(names string) (peers []Peer) {
+	for _, name := range strings.Fields(names) {
+		id := strings.Trim(name, "()")
+		peers = append(peers, Peer{ID: id, Addr: id, Voter: id == name})
+	}
+	return peers
+}
+
+// again closes a member and opens it on the same disks, with some of its configuration changed.
+func (m *member) again(t *testing.T, network *memnet.Network, change func(*Config)) *member {
+	t.Helper()
+	m.Close()
+	m.plan.Transport = network.Host(m.cfg.ID)
+	change(&m.plan.Config)
+	return open(t, m.plan)
+}
+
+// firstRelease is a member of that, which does not know most questions. It has state, or none.
+func firstRelease(t *testing.T, network *memnet.Network, id string, settled bool) {
+	n := raftnet.New(raftnet.Config{
+		Transport: network.Host(id),
+		Local:     func() raftnet.Identity { return raftnet.Identity{ID: id, Storage: id, Incarnation: 7, Addr: id} },
+		Handle: func(_ context.Context, _ raftnet.Identity, kind byte, _ []byte) []byte {
+			if kind == kindHello {
+				return response(nil, codec.AppendBool(nil, settled))
+			}
+			return response(state.ErrUnimplemented, nil)
+		},
+	})
+	t.Cleanup(func() { n.Close() })
+}
+
+// A majority of the first voters founds without the others, once it has been together for a while; who is silent is named
+// before. Whoever comes later is taken in.
+func TestFoundedWithoutOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, said := memnet.New(1), map[string]*lines{}
+		began := time.Now()
+		at := func(d time.Duration) { time.Sleep(time.Until(began.Add(d))) }
+		start := func(id, peers string) *member {
+			said[id] = new(lines)
+			return open(t, plan{Config: Config{ID: id, Peers: peersOf(peers), Transport: network.Host(id), Log: said[id].logger()}})
+		}
+		c := start("c", "a b c (o)")
+		at(warnAfter)
+		if said["c"].count("WARN") != 0 {
+			t.Error("it does not give the others the time to start")
+		}
+		const since = 8 * time.Second
+		at(since)
+		if said["c"].count("WARN") != 1 || said["c"].count(`some of its first voters do not answer, start them" silent="[a b]"`) != 1 {
+			t.Errorf("it says %s", said["c"].b.String())
+		}
+		b := start("b", "(o) c b a")
+		at(since + bootstrap.Timeout - time.Millisecond)
+		if b.raft.LastIndex()+c.raft.LastIndex() != 0 {
+			t.Error("they have waited for too short")
+		}
+		at(since + bootstrap.Timeout + 600*time.Millisecond)
+		leader := b.Roles.Role().Leader // b, if raft's own timeout does not come first
+		if leader == "" || c.Roles.Role().Leader != leader || b.Roles.Leading() == c.Roles.Leading() {
+			t.Errorf("b is %+v, c is %+v", b.Roles.Role(), c.Roles.Role())
+		}
+		a, o := start("a", "a b c (o)"), start("o", "a b c (o)")
+		time.Sleep(2 * time.Second)
+		for _, m := range []*member{a, b, c, o} {
+			want := RoleInfo{Role: RoleFollower, Term: b.Roles.Role().Term, Leader: leader}
+			switch m.cfg.ID {
+			case leader:
+				want.Role = RoleLeader
+			case "o":
+				want.Role = RoleNonVoter
+			}
+			if !slices.Equal(m.voters(), []string{"a", "b", "c"}) || m.Roles.Role() != want || m.zxid() != b.zxid() {
+				t.Errorf("%s: voters %v, %+v", m.cfg.ID, m.voters(), m.Roles.Role())
+			}
+		}
+	})
+}
+
+// Who was given another list founds nothing, nor do those who meet it. All say so, and not too often.
+func TestFoundersDiffer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, members := memnet.New(1), []*member(nil)
+		for id, c := range map[string]struct{ peers, says string }{
+			"a": {"a b c", `here="a, b, c" differ="[c: a, c]"`}, "b": {"b a c", `here="a, b, c" differ="[c: a, c]"`}, "c": {"a c", `here="a, c" differ="[a: a, b, c]"`},
+		} {
+			said := new(lines)
+			m := open(t, plan{Config: Config{ID: id, Peers: peersOf(c.peers), Transport: network.Host(id), Log: said.logger()}})
+			defer func() {
+				if n := said.count(`members were given other Peers, make them the same" ` + c.says); m.raft.LastIndex() != 0 || n < 5 || n > 6 {
+					t.Errorf("%s is at %d, and says %s", id, m.raft.LastIndex(), said.b.String())
+				}
+			}()
+			members = append(members, m)
+		}
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		for _, m := range members {
+			if n := held(reflect.ValueOf(m.Life.ctx)); n != 0 {
+				t.Errorf("%s keeps %d contexts", m.cfg.ID, n)
+			}
+		}
+	})
+}
+
+// An ensemble of two, or with one vote among many members, is founded, with a warning.
+func TestFoundingWarns(t *testing.T) {
+	for peers, says := range map[string]string{
+		"a b": "an ensemble of two stops", "a b (c)": "an ensemble of two stops", "a (b) (c)": "only one member has a vote: the ensemble stops when it does\" members=3",
+		"a (b)": "", "a b c": "",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			network, said := memnet.New(1), map[*member]*lines{}
+			list := peersOf(peers)
+			slices.Reverse(list)
+			for _, p := range list {
+				if p.ID == "a" {
+					time.Sleep(1003 * time.Millisecond) // the others wait then, and do not ask
+				}
+				text := new(lines)
+				said[open(t, plan{Config: Config{ID: p.ID, Peers: list, Transport: network.Host(p.ID), Log: text.logger()}})] = text
+			}
+			time.Sleep(time.Second)
+			for m, text := range said {
+				if n := text.count("WARN"); m.Roles.Role().Leader != "a" || n > 1 || (n == 1) != (says != "") || text.count(says) < n {
+					t.Errorf("%s: %s follows %q, and says %s", peers, m.cfg.ID, m.Roles.Role().Leader, text.b.String())
+				}
+			}
+		})
+	}
+}
+
+// A member of the first release says only whether it has state. It is founded with if it has none.
+func TestFoundersOfTheFirstRelease(t *testing.T) {
+	for _, settled := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			network, said := memnet.New(1), new(lines)
+			firstRelease(t, network, "x", false)
+			firstRelease(t, network, "y", settled)
+			m := open(t, plan{Config: Config{ID: "m", Peers: peersOf("m x y"), Transport: network.Host("m"), Log: said.logger()}})
+			time.Sleep(warnAfter + time.Second)
+			if founded := m.raft.LastIndex() == 1; founded == settled || settled != (said.count(`waiting to be taken in: there is an ensemble already, add this member to it, or start its members with these Peers" members=[y]`) == 1) {
+				t.Errorf("there is an ensemble, %t; it has founded one, %t, and says %s", settled, founded, said.b.String())
+			}
+			if settled {
+				return
+			}
+			// With whom it has founded it says when it comes back, whatever it is given then.
+			m.again(t, network, func(cfg *Config) { cfg.Peers = peersOf("m x") })
+			b, _, err := peer(t, network, "z", "").CallAddr(t.Context(), "m", kindBootstrap, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			r, err := readResponse(b)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if f, err := readStatus(&r, nil); err != nil || f != (bootstrap.Status{LastIndex: 1, Members: "m, x, y", Peers: "m, x"}) {
+				t.Errorf("it answers %+v, %v", f, err)
+			}
+			old := codec.NewReader(codec.AppendString(codec.AppendUvarint(nil, 3), "m, x")) // as an earlier release answers
+			if f, err := readStatus(&old, nil); err != nil || f != (bootstrap.Status{LastIndex: 3, Members: "m, x", Peers: ""}) {
+				t.Errorf("%+v, %v", f, err)
+			}
+		})
+	}
+}
+
+// An ensemble of one grows to the Peers that its member and the others are given, whoever starts first: voters get a vote and
+// observers none. Who is not given the same waits to be added, and so does who is invited into two ensembles.
+func TestGrows(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, said := memnet.New(1), new(lines)
+		founded := func(id, peers string) *member {
+			m := open(t, plan{Config: Config{ID: id, Transport: network.Host(id)}})
+			if err := m.write(t.Context(), "/"+id); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(2 * followTick) // by then its ensemble's name stands beside the log
+			return m.again(t, network, func(cfg *Config) { cfg.Peers = peersOf(peers) })
+		}
+		start := func(id, peers string) *member {
+			return open(t, plan{Config: Config{ID: id, Peers: peersOf(peers), Transport: network.Host(id), Log: said.logger()}})
+		}
+		b, c, other := start("b", "a b c d (o)"), start("c", "a b c d (o)"), start("n", "a b n")
+		time.Sleep(3 * time.Second)
+		a := founded("a", "(o) a b c d")
+		time.Sleep(time.Second)
+		d, o := start("d", "d c b a (o)"), start("o", "d c b a (o)")
+		time.Sleep(time.Second)
+		synctest.Wait()
+		for _, m := range []*member{a, b, c, d, o} {
+			there := false
+			m.bare.Read(func(st *state.State) { there = st.Find("/a") != nil })
+			if !there || !slices.Equal(m.voters(), []string{"a", "b", "c", "d"}) || !m.isServer("o") || m.peers.cluster() != a.peers.cluster() {
+				t.Errorf("%s has what was there, %t, and voters %v", m.cfg.ID, there, m.voters())
+			}
+			if n := held(reflect.ValueOf(m.Life.ctx)); n > 1 || n > 0 && m != a { // a leadership
+				t.Errorf("%s keeps %d contexts", m.cfg.ID, n)
+			}
+		}
+
+		founded("x", "x y z")
+		founded("y", "x y z")
+		between := start("z", "x y z")
+		time.Sleep(warnAfter + time.Second)
+		for _, m := range []*member{other, between} {
+			if m.raft.LastIndex() != 0 {
+				t.Errorf("%s was taken in", m.cfg.ID)
+			}
+		}
+		if said.count(`there is an ensemble already, add this member to it, or start its members with these Peers" members="[a b]"`) == 0 || said.count(`members="[x y]"`) != 1 {
+			t.Errorf("they say %s", said.b.String())
+		}
+	})
+}
+
+// Who has run alone, and is then given others, goes on alone unless most of them belong to another ensemble: both would grant the same lock. Where
+// there are two ensembles they say so.
+func TestHasRunAlone(t *testing.T) {
+	for _, c := range []struct {
+		peers, others string // it is given, and the others have an ensemble of
+		starts, warns bool
+	}{
+		{"a b c", "b c", false, false},
+		{"a b c d", "b c d", false, false},
+		{"a b c d", "b c", true, true},
+		{"a b c", "b", true, true},
+		{"a b", "b", true, true},
+		{"a b c", "", true, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			network, said := memnet.New(1), new(lines)
+			for _, p := range peersOf(c.others) {
+				open(t, plan{Config: Config{ID: p.ID, Peers: peersOf(c.others), Transport: network.Host(p.ID)}})
+			}
+			a := alone(t, Config{ID: "a"})
+			time.Sleep(2 * followTick) // by then the ensembles' names stand beside the logs
+			a.Close()
+			a.plan.Peers, a.plan.Transport, a.plan.Log = peersOf(c.peers), network.Host("a"), said.logger()
+			a, err := start(t, a.plan)
+			if (err == nil) != c.starts || err != nil && (!errors.Is(err, state.ErrClusterMismatch) || !strings.Contains(err.Error(), fmt.Sprintf("%q have founded another ensemble", strings.Fields(c.others)))) {
+				t.Errorf("%+v: %v", c, err)
+			}
+			time.Sleep(time.Second)
+			if c.starts && (!a.Roles.Leading() || a.Life.Failure() != nil) || (said.count("there are two ensembles") == 1) != c.warns {
+				t.Errorf("%+v: it stops because of %v, and says %s", c, a.Life.Failure(), said.b.String())
+			}
+		})
+	}
+}
+
+// unread is a disk that cannot be read any more after a while.
+type unread struct {
+	*raft.InmemStore
+	left int // reads that go well; negative for all
+}
+
+func (u *unread) Get(key []byte) ([]byte, error) {
+	if u.left == 0 {
+		return nil, errFull
+	}
+	u.left--
+	return u.InmemStore.Get(key)
+}
+
+// rotten has snapshots with something else in them.
+type rotten struct{ raft.SnapshotStore }
+
+func (r rotten) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	meta, _, err := r.SnapshotStore.Open(id)
+	return meta, io.NopCloser(strings.NewReader("rot")), err
+}
+
+// A member that cannot read what it has, or write the first entry, does not start, and says why.
+func TestStartFails(t *testing.T) {
+	start := func(t *testing.T, disk disk, left *int, n int, snapshots raft.SnapshotStore, want error, says string) {
+		t.Helper()
+		m := &member{bare: newBare(), done: make(chan struct{}), Ensemble: New(new(Counters))}
+		*left = 100
+		store := m.openStore(t, "m", disk, snapshots)
+		*left = n
+		stop := func() { t.Errorf("if the disk fails after %d calls it is told to stop before it has started", n) }
+		err := m.Start(t.Context(), defaults(Config{ID: "m", Dir: "/dir", Hooks: Hooks{Stop: stop}}), store, m.bare, func() { <-m.Life.done() })
+		if _, ok := errors.AsType[*Error](err); !ok || !errors.Is(err, want) || !strings.HasPrefix(err.Error(), says) {
+			t.Errorf("if the disk fails after %d calls: %v", n, err)
+		}
+		m.Close()
+	}
+	synctest.Test(t, func(t *testing.T) {
+		for n, says := range []string{"open /dir: damaged data: reading", "open /dir: system error: reading", "store: system error: reading"} {
+			disk := &unread{InmemStore: raft.NewInmemStore()}
+			start(t, disk, &disk.left, n, nil, errFull, says)
+		}
+		for n, says := range []string{"open /dir: system error: storing", "open /dir: system error: appending"} {
+			disk := &failing{InmemStore: raft.NewInmemStore()}
+			start(t, disk, &disk.left, n, nil, errFull, says)
+		}
+		disk := &unread{InmemStore: raft.NewInmemStore(), left: -1}
+		m := open(t, plan{Config: Config{ID: "m"}, disk: disk})
+		if err := errors.Join(m.write(t.Context(), "/x"), m.Snapshots.Take()); err != nil {
+			t.Fatal(err)
+		}
+		m.Close()
+		for n, says := range []string{"open /dir: damaged data: reading", "store: system error: reading"} {
+			start(t, disk, &disk.left, n, m.plan.snapshots, errFull, says)
+		}
+		start(t, disk, &disk.left, 100, rotten{m.plan.snapshots}, state.ErrDataInconsistency, "read snapshot: damaged data")
+	})
+}
+
+// Who finds an ensemble that was given the same Peers gives it a moment before it asks to be added: one that was founded just now has
+// it already, and a change of members that somebody asks for would meet another one.
+func TestInvited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, asked := memnet.New(1), make(chan time.Time, 10)
+		a := raftnet.New(raftnet.Config{
+			Transport: network.Host("a"),
+			Local: func() raftnet.Identity {
+				return raftnet.Identity{Cluster: "x", ID: "a", Storage: "a", Incarnation: 7, Addr: "a"}
+			},
+			Handle: func(_ context.Context, _ raftnet.Identity, kind byte, _ []byte) []byte {
+				if kind == kindAdmin {
+					asked <- time.Now()
+				}
+				return response(nil, appendStatus(nil, bootstrap.Status{LastIndex: 5, Members: "a, b", Peers: "a, b"}))
+			},
+		})
+		defer a.Close()
+		began := time.Now()
+		open(t, plan{Config: Config{ID: "b", Peers: peersOf("a b"), Transport: network.Host("b")}})
+		if took := (<-asked).Sub(began); took == 0 || took > 100*time.Millisecond {
+			t.Errorf("it asks after %v", took)
+		}
+	})
+}
+
+// Who is invited by a member that has not said yet of which ensemble it is waits for that.
+func TestInvitedWithoutAName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, said := memnet.New(1), new(lines)
+		a := raftnet.New(raftnet.Config{
+			Transport: network.Host("a"),
+			Local:     func() raftnet.Identity { return raftnet.Identity{ID: "a", Storage: "a", Incarnation: 7, Addr: "a"} },
+			Handle: func(context.Context, raftnet.Identity, byte, []byte) []byte {
+				return response(nil, appendStatus(nil, bootstrap.Status{LastIndex: 5, Members: "a, b", Peers: "a, b"}))
+			},
+		})
+		defer a.Close()
+		b := open(t, plan{Config: Config{ID: "b", Peers: peersOf("a b"), Transport: network.Host("b"), Log: said.logger()}})
+		time.Sleep(warnAfter + time.Second)
+		if b.Life.Failure() != nil || b.raft.LastIndex() != 0 || said.count(`not added to the ensemble yet" members=[a]`) != 1 {
+			t.Errorf("it says %s", said.b.String())
+		}
+	})
+}
+
+// An ensemble of one is there at once, and knows how much log it has read.
+func TestAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, began := open(t, plan{Config: Config{ID: "m"}}), time.Now()
+		for range 2 {
+			for range 5 {
+				if err := m.write(t.Context(), "/x-"); err != nil {
+					t.Fatal(err)
+				}
+			}
+			last := int64(m.raft.LastIndex())
+			if m = m.again(t, memnet.New(1), func(*Config) {}); m.stats.Loaded.Load() != last {
+				t.Errorf("it has read %d of %d entries", m.stats.Loaded.Load(), last)
+			}
+		}
+		if took := time.Since(began); took > 100*time.Millisecond {
+			t.Errorf("it took %v to start twice", took)
+		}
+	})
+	if took := alone(t, Config{}).stats.Loading.Load(); took <= 0 {
+		t.Errorf("to read the log took %d", took)
+	}
+}
+
+// Raft gets the timeouts of the configuration, keeps some log for those who are a little behind, and leaves the rest to the ensemble:
+// when snapshots are taken, what a removed member does, and where its words go.
+func TestRaftConfig(t *testing.T) {
+	e := node{log: slog.New(slog.DiscardHandler)}
+	e.cfg = &Config{ID: "m", Heartbeat: 3 * time.Second, Election: 4 * time.Second}
+	c := e.raftConfig()
+	if err := raft.ValidateConfig(c); err != nil || c.HeartbeatTimeout != 3*time.Second || c.ElectionTimeout != 4*time.Second || c.LeaderLeaseTimeout >= c.HeartbeatTimeout || c.LeaderLeaseTimeout < 2*time.Second {
+		t.Errorf("%v: %+v", err, c)
+	}
+	if c.TrailingLogs != trailingLogs || c.MaxAppendEntries*state.MaxEntryBytes > 64<<20 || c.SnapshotThreshold < 1<<40 || c.SnapshotInterval < time.Hour || c.ShutdownOnRemove || c.Logger == nil {
+		t.Errorf("%+v", c)
+	}
+}
+
+// Members with the same list write the same first entry.
+func TestFirstConfiguration(t *testing.T) {
+	if a, b := fmt.Sprint(firstConfiguration(peersOf("b a (o)"))), fmt.Sprint(firstConfiguration(peersOf("(o) a b"))); a != b {
+		t.Errorf("the first entry is %s or %s", a, b)
+	}
+}

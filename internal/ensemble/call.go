@@ -1,0 +1,112 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/state"
+)
+
+// The calls between members, besides raft's. Each is idempotent. A member
+// responds to a kind that it does not know with ErrUnimplemented.
+const (
+	kindHello      = iota + 1 // am I a member, and have you an ensemble?
+	kindForward               // a batch, to the leader
+	kindHeartbeat             // live sessions, to the leader
+	kindReadIndex             // the committed zxid, from the leader
+	kindTerm                  // your term, for a read index
+	kindLeaderDown            // has the leader's process ended for you too?
+	kindAdmin                 // a membership change, to the leader
+	kindStatus                // your role and your zxid
+	kindHealth                // your serverStats
+	kindBootstrap             // your bootstrap.Status
+	kindRegressed             // you have lost acknowledged entries
+
+	kindSpace = 32 // the voters' budget of disk space, and your own
+)
+
+// The first byte of every response.
+const (
+	responseOK byte = iota
+	responseNotLeader
+	responseError // a code and a text follow
+)
+
+// retryEvery is the pause of a loop that waits for another member to be ready.
+const retryEvery = 10 * time.Millisecond
+
+var (
+	errNotLeader = errors.New("not the leader")
+	errNoLeader  = errors.New("no leader is known")
+)
+
+// response encodes an error, or else a body.
+func response(err error, body []byte) []byte {
+	switch {
+	case err == nil:
+		return append([]byte{responseOK}, body...)
+	case errors.Is(err, errNotLeader):
+		return []byte{responseNotLeader}
+	}
+	b := codec.AppendVarint([]byte{responseError}, int64(state.CodeOf(err)))
+	return codec.AppendString(b, err.Error())
+}
+
+// remoteError is an error as it travels between members.
+type remoteError struct {
+	code state.Code
+	text string
+}
+
+func (e *remoteError) Error() string { return e.text }
+func (e *remoteError) Unwrap() error { return e.code }
+
+func readResponse(b []byte) (codec.Reader, error) {
+	r := codec.NewReader(b)
+	switch r.Byte() {
+	case responseOK:
+		return r, r.Err()
+	case responseNotLeader:
+		return r, errNotLeader
+	}
+	e := &remoteError{state.Code(r.Int32()), r.String()}
+	if err := r.Done(); err != nil {
+		return r, fmt.Errorf("%w: answer: %w", state.ErrMarshalling, err)
+	}
+	return r, e
+}
+
+// call calls another member.
+func (p *peers) call(ctx context.Context, id string, kind byte, body []byte) (codec.Reader, error) {
+	b, err := p.net.Call(ctx, id, kind, body)
+	if err != nil {
+		return codec.Reader{}, err
+	}
+	return readResponse(b)
+}
+
+// callLeader calls the leader, if one is known and it is not this member.
+func (p *peers) callLeader(ctx context.Context, kind byte, body []byte) (codec.Reader, error) {
+	switch id := p.node.leader(); id {
+	case "":
+		return codec.Reader{}, errNoLeader
+	case p.node.cfg.ID:
+		return codec.Reader{}, errNotLeader
+	default:
+		return p.call(ctx, id, kind, body)
+	}
+}
+
+// Nonce returns a random number that ties a response to its request.
+func Nonce() uint64 {
+	var b [8]byte
+	rand.Read(b[:])
+	return binary.BigEndian.Uint64(b[:])
+}

@@ -1,0 +1,508 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/proposer"
+	"github.com/zk/zk/internal/raftnet"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/transport/memnet"
+)
+
+// An answer says what the other member said: what was asked for, that it does not lead, or an error with its code and its words.
+func TestAnswers(t *testing.T) {
+	if r, err := readResponse(response(nil, []byte("body"))); err != nil || !bytes.Equal(r.Rest(), []byte("body")) {
+		t.Errorf("what was asked for: %v", err)
+	}
+	if _, err := readResponse(response(fmt.Errorf("late: %w", errNotLeader), nil)); err != errNotLeader {
+		t.Errorf("not the leader: %v", err)
+	}
+	said := response(fmt.Errorf("%w: go away", state.ErrNotMember), nil)
+	if _, err := readResponse(said); state.CodeOf(err) != state.ErrNotMember || err.Error() != state.ErrNotMember.Error()+": go away" {
+		t.Errorf("an error: %v", err)
+	}
+	for _, b := range [][]byte{nil, said[:len(said)-1], append(said, 0)} {
+		if _, err := readResponse(b); err == nil || state.CodeOf(err) == state.ErrNotMember {
+			t.Errorf("%q is read as %v", b, err)
+		}
+	}
+}
+
+// Why a peer has refused a stream it says by a code, or in words alone if it is of the first release.
+func TestWhyRefused(t *testing.T) {
+	for _, code := range []state.Code{state.ErrNotMember, state.ErrWiped, state.ErrClusterMismatch} {
+		for _, err := range []error{
+			&raftnet.RefusedError{Reason: "no", Cause: code}, &raftnet.RefusedError{Reason: code.Error() + ": no"}, &raftnet.RefusedError{Reason: "hello: " + code.Error()},
+		} {
+			if got := refusalCode(fmt.Errorf("call: %w", err)); got != code {
+				t.Errorf("%v is taken for %v", err, got)
+			}
+		}
+	}
+	for _, err := range []error{nil, errFull, state.ErrWiped, &raftnet.RefusedError{Reason: "no"}, &raftnet.RefusedError{Reason: "x" + state.ErrWiped.Error()}} {
+		if got := refusalCode(err); got != 0 {
+			t.Errorf("%v is taken for %v", err, got)
+		}
+	}
+	if refusalCode(&raftnet.RefusedError{Reason: `an earlier incarnation of "m"`}) != state.ErrWiped {
+		t.Error("an earlier incarnation is another reason")
+	}
+}
+
+// Who has never had a leader does not belong to the ensemble of those who refuse it. While it boots it cannot know yet.
+func TestRefusedFromTheStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		other := &raftnet.RefusedError{ID: "other", Reason: "no", Cause: state.ErrClusterMismatch}
+		m := still(t)
+		if m.peers.streamRefused(other); m.Life.Failure() != nil {
+			t.Errorf("while it boots it stops because of %v", m.Life.Failure())
+		}
+		m = open(t, plan{Config: Config{ID: "m"}})
+		m.peers.streamRefused(other)
+		if synctest.Wait(); m.Life.Failure() != nil {
+			t.Errorf("it leads itself, and stops because of %v", m.Life.Failure())
+		}
+		m = arrives(t, memnet.New(1), "m")
+		m.peers.streamRefused(other)
+		synctest.Wait()
+		if !errors.Is(m.Life.Failure(), state.ErrClusterMismatch) {
+			t.Errorf("it stops because of %v", m.Life.Failure())
+		}
+	})
+}
+
+// Who has had a leader stays with that one, whatever members of another ensemble say.
+func TestRefusedWhileLed(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
+		for _, m := range []*member{a, b} {
+			m.peers.streamRefused(&raftnet.RefusedError{ID: "other", Reason: "no", Cause: state.ErrClusterMismatch})
+			if synctest.Wait(); m.Life.Failure() != nil {
+				t.Errorf("%s stops because of %v", m.cfg.ID, m.Life.Failure())
+			}
+		}
+	})
+}
+
+// A request as large as it may be reaches the state from every member, and what is larger than that no leader would take.
+func TestLargestRequest(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
+		for _, m := range []*member{a, b} {
+			if out, err := m.Writes.Submit(ctx, "op", "", NewCall(make([]byte, maxRequestBytes)), nil); err != nil || out.Code != state.ErrMarshalling {
+				t.Errorf("%s: %v, %v", m.cfg.ID, out.Code, err)
+			}
+			if _, err := m.Writes.Submit(ctx, "op", "", NewCall(make([]byte, maxRequestBytes+1)), nil); !errors.Is(err, state.ErrTooLarge) {
+				t.Errorf("%s: %v", m.cfg.ID, err)
+			}
+		}
+		frame := state.Frame{Origin: "c", Incarnation: 1, Number: 1, Requests: [][]byte{make([]byte, maxRequestBytes)}}
+		room := state.MaxEntryBytes - len(state.AppendFrame(nil, &frame))
+		for more, want := range map[int]state.Code{0: state.ErrNoAuth, 1: state.ErrMarshalling} { // c has another incarnation
+			frame.Requests[0] = make([]byte, maxRequestBytes+room+more)
+			if err := a.Writes.handleForward(ctx, raftnet.Identity{ID: "c"}, state.AppendFrame(nil, &frame)); state.CodeOf(err) != want {
+				t.Errorf("a frame of %d bytes more than may be: %v", more, err)
+			}
+		}
+	})
+}
+
+// Who has asked the leader does not wait for its answer once another one leads, and for a heartbeat no longer than until the next one is
+// due.
+func TestAsksNoLongerThanItLeads(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		if _, err := a.peers.callLeader(ctx, kindReadIndex, nil); err != errNotLeader {
+			t.Errorf("the leader asks itself: %v", err)
+		}
+		session := b.session(t, time.Minute)
+		asked := make(chan error, 2)
+		for range cap(asked) {
+			go func() {
+				over := false
+				err := b.Roles.whileSameLeader(ctx, func(ctx context.Context) error {
+					<-ctx.Done()
+					time.Sleep(time.Millisecond)
+					over = true
+					return errFull
+				})
+				if !over {
+					t.Error("it returns, and asks on")
+				}
+				asked <- err
+			}()
+		}
+		synctest.Wait()
+		if err := a.Membership.Transfer(ctx, "op", "c"); err != nil {
+			t.Fatal(err)
+		}
+		began := time.Now()
+		for range cap(asked) {
+			if err := <-asked; err != errNotLeader || time.Since(began) > time.Millisecond {
+				t.Errorf("%v after %v", err, time.Since(began))
+			}
+		}
+		if err := b.Roles.whileSameLeader(ctx, func(context.Context) error { return errFull }); err != errFull {
+			t.Errorf("its answer is %v", err)
+		}
+
+		time.Sleep(time.Second)
+		network.Hold("c")
+		for interval, want := range map[time.Duration]time.Duration{0: 50 * time.Millisecond, 200 * time.Millisecond: 200 * time.Millisecond} {
+			began := time.Now()
+			if _, err := b.Leases.Heartbeat([]state.SessionID{session}, interval); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != want {
+				t.Errorf("%v, and the heartbeat returns after %v: %v", interval, time.Since(began), err)
+			}
+		}
+		was := time.Now().Add(-time.Hour)
+		if at := b.Leases.TryRenew(session, 100*time.Millisecond, was); at != was {
+			t.Errorf("nobody has answered, and it is vouched for at %v", at)
+		}
+		network.Release("c")
+		if at := b.Leases.TryRenew(session, 100*time.Millisecond, was); at != time.Now() {
+			t.Errorf("it is vouched for %v ago", time.Since(at))
+		}
+		if at := b.Leases.TryRenew(12345, 100*time.Millisecond, was); at != was {
+			t.Errorf("a session that nobody knows is vouched for at %v", at)
+		}
+
+		// It is asked for again, until somebody leads who answers.
+		began = time.Now()
+		network.Isolate("c")
+		if at := b.Leases.TryRenew(session, 10*time.Second, was); !at.After(began) || at != time.Now() {
+			t.Errorf("with the next leader it is vouched for %v after the last one went", at.Sub(began))
+		}
+		network.Isolate("b")
+		time.Sleep(20 * time.Second)
+		if _, err := b.peers.callLeader(ctx, kindReadIndex, nil); err != errNoLeader {
+			t.Errorf("without a leader: %v", err)
+		}
+		b.End()
+		if err := b.Roles.whileSameLeader(ctx, func(context.Context) error { return nil }); !errors.Is(err, state.ErrClosed) {
+			t.Errorf("as it stops: %v", err)
+		}
+		for kind, want := range map[byte]state.Code{kindHello: 0, kindStatus: state.ErrUnavailable, kindTerm: state.ErrUnavailable} {
+			if _, err := readResponse(b.handle(ctx, a.peers.identity(), kind, nil)); state.CodeOf(err) != want {
+				t.Errorf("as it stops it answers %d with %v", kind, err)
+			}
+		}
+	})
+}
+
+// A leader that does not answer, or does not get on, holds up nobody for longer than it takes to try again.
+func TestBounds(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		if err := errors.Join(b.write(ctx, "/b"), c.write(ctx, "/c")); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		type wait struct {
+			what string
+			most time.Duration
+			call func() error
+		}
+		try := func(waits ...wait) {
+			t.Helper()
+			var all sync.WaitGroup
+			began := time.Now()
+			for _, w := range waits {
+				all.Go(func() {
+					if err := w.call(); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != w.most {
+						t.Errorf("%s: %v after %v, not %v", w.what, err, time.Since(began), w.most)
+					}
+				})
+			}
+			all.Wait()
+		}
+		frame := state.Frame{Origin: "c", Incarnation: c.store.Incarnation, Number: 1000}
+		data := state.AppendFrame(nil, &frame)
+		a.bare.slow.Store(int64(10 * time.Second)) // a leader that applies nothing for a while
+		go b.write(ctx, "/x")
+		synctest.Wait()
+		try(
+			wait{"a frame that was forwarded", 2 * proposer.ResendAfter, func() error { return a.Writes.handleForward(ctx, c.peers.identity(), data) }},
+			wait{"a frame at the leader", 2 * proposer.ResendAfter, func() error { return a.Writes.send(&proposer.Batch{Frame: frame, Data: data}) }},
+			wait{"a round", roundTimeout, func() error { _, err := a.Reads.runRound(a.leadership.Load()); return err }},
+		)
+		a.bare.slow.Store(0)
+		time.Sleep(20 * time.Second)
+		b.bare.slow.Store(int64(10 * time.Second)) // a member that does not see its frame come down
+		redrives := b.stats.Redrives.Load()
+		go b.write(ctx, "/y")
+		for again, after := range []time.Duration{proposer.ResendAfter - 1, 1, proposer.ResendAfter - 1, 1} {
+			time.Sleep(after)
+			synctest.Wait()
+			if n := b.stats.Redrives.Load() - redrives; n != int64(again+1)/2 {
+				t.Errorf("a frame was sent %d times again", n)
+			}
+		}
+		b.bare.slow.Store(0)
+		time.Sleep(20 * time.Second)
+		network.Hold("a")
+		try(
+			wait{"a frame for the leader", 2 * proposer.ResendAfter, func() error { return b.Writes.send(&proposer.Batch{Data: data}) }},
+			wait{"a leader's word", roundTimeout, func() error { _, err := b.Reads.callLeader(ctx); return err }},
+		)
+		network.Release("a")
+	})
+}
+
+// Nobody waits for who is silent for longer than there is time for each question.
+func TestSilence(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		time.Sleep(time.Second)
+		network.Hold("b")
+		network.Hold("c")
+		var all sync.WaitGroup
+		began := time.Now()
+		for name, q := range map[string]struct {
+			most time.Duration
+			ask  func() bool // whether there was an answer
+		}{
+			"survey":    {time.Second, func() bool { answers, _ := a.health.poll(ctx); return len(answers) > 0 }},
+			"consult":   {time.Second, func() bool { return len(a.bootstrapper.probePeers()) > 1 }}, // it asks itself as well
+			"reach":     {time.Second, func() bool { _, err := a.health.probe(ctx, "b"); return err == nil }},
+			"spare":     {time.Second, func() bool { return a.pilot.changes.checkQuorumWithout(ctx, "c") == nil }},
+			"outnumber": {a.cfg.Election / 2, func() bool { return a.bootstrapper.checkNotOutnumbered(ctx) != nil }},
+			"witnessed": {leaderDownTimeout, func() bool { return a.failover.confirmLeaderDown(ctx, "x", 1, 1) }},
+		} {
+			all.Go(func() {
+				if answered := q.ask(); answered || time.Since(began) != q.most {
+					t.Errorf("%s: an answer, %t, after %v", name, answered, time.Since(began))
+				}
+			})
+		}
+		all.Wait()
+	}, func(p *plan) { p.Peers = peersOf("a b c") })
+}
+
+// Who says its term says to which question: an answer that comes late proves nothing now (D15).
+func TestTermsAreAskedFor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New(1)
+		m := alone(t, Config{Transport: network.Host("m")})
+		var reply func(nonce uint64) []byte
+		other := raftnet.New(raftnet.Config{
+			Transport: network.Host("other"),
+			Local: func() raftnet.Identity {
+				return raftnet.Identity{ID: "other", Storage: "x", Incarnation: 7, Addr: "other"}
+			},
+			Handle: func(_ context.Context, _ raftnet.Identity, _ byte, req []byte) []byte {
+				r := codec.NewReader(req)
+				return reply(r.Uint64())
+			},
+		})
+		defer other.Close()
+		if _, err := other.Call(t.Context(), "m", kindHello, nil); err != nil {
+			t.Fatal(err)
+		}
+		says := func(nonce, term uint64) []byte { return codec.AppendUvarint(codec.AppendUint64(nil, nonce), term) }
+		for name, c := range map[string]struct {
+			reply func(nonce uint64) []byte
+			term  uint64
+			err   error
+		}{
+			"its term":              {func(n uint64) []byte { return response(nil, says(n, 5)) }, 5, nil},
+			"to another question":   {func(n uint64) []byte { return response(nil, says(n+1, 5)) }, 0, state.ErrMarshalling},
+			"too much":              {func(n uint64) []byte { return response(nil, append(says(n, 5), 1)) }, 0, state.ErrMarshalling},
+			"that it cannot":        {func(n uint64) []byte { return response(state.ErrUnavailable, nil) }, 0, state.ErrUnavailable},
+			"that it does not lead": {func(n uint64) []byte { return response(errNotLeader, nil) }, 0, errNotLeader},
+		} {
+			reply = c.reply
+			if term, err := m.Reads.callTerm(t.Context(), "other"); term != c.term || !errors.Is(err, c.err) {
+				t.Errorf("who says %s is understood as %d, %v", name, term, err)
+			}
+		}
+	})
+}
+
+// Each question has its answer, from whom it is for. A leader alone answers for the ensemble.
+func TestQuestions(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, c *member) {
+		term := a.store.Term()
+		if err := a.write(ctx, "/x"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		number := codec.AppendUint64(nil, 7)
+		for _, q := range []struct {
+			kind             byte
+			body             []byte
+			leader, follower error // nil for an answer
+			answers          []byte
+		}{
+			{kindHello, nil, nil, nil, []byte{1}},
+			{kindHeartbeat, appendSessionIDs(nil, []state.SessionID{5}), nil, errNotLeader, appendSessionIDs(nil, []state.SessionID{5})},
+			{kindHeartbeat, []byte{3}, state.ErrMarshalling, state.ErrMarshalling, nil},
+			{kindReadIndex, nil, nil, errNotLeader, codec.AppendVarint(nil, int64(a.zxid()))},
+			{kindTerm, number, nil, nil, codec.AppendUvarint(codec.AppendUint64(nil, 7), term)},
+			{kindTerm, number[1:], state.ErrMarshalling, state.ErrMarshalling, nil},
+			{kindTerm, append(number[:8:8], 1), state.ErrMarshalling, state.ErrMarshalling, nil},
+			{kindLeaderDown, []byte{1}, state.ErrMarshalling, state.ErrMarshalling, nil},
+			{99, nil, state.ErrUnimplemented, state.ErrUnimplemented, nil},
+		} {
+			for m, want := range map[*member]error{a: q.leader, b: q.follower} {
+				r, err := readResponse(m.handle(ctx, c.peers.identity(), q.kind, q.body))
+				if !errors.Is(err, want) || want == nil && (err != nil || !bytes.Equal(r.Rest(), q.answers)) {
+					t.Errorf("%s answers %d with %v, %v, want %v, %v", m.cfg.ID, q.kind, r.Rest(), err, q.answers, want)
+				}
+			}
+		}
+		remove := codec.AppendString([]byte{adminRemove}, "stranger")
+		if _, err := readResponse(b.handle(ctx, a.peers.identity(), kindAdmin, remove)); err != errNotLeader {
+			t.Errorf("a change that the leader does not make itself is handed back to it: %v", err)
+		}
+		status := codec.AppendVarint(codec.AppendUvarint([]byte{byte(RoleFollower)}, term), int64(b.zxid()))
+		if r, err := readResponse(b.handle(ctx, c.peers.identity(), kindStatus, nil)); err != nil || !bytes.Equal(r.Rest(), status) {
+			t.Errorf("its status is %v, %v", r.Rest(), err)
+		}
+	})
+}
+
+// A member of the first release does not understand that it has forgotten something. It is told once.
+func TestForgetfulMemberOfTheFirstRelease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New(1)
+		m := alone(t, Config{Transport: network.Host("m")})
+		told := make(chan byte, 10)
+		old := raftnet.New(raftnet.Config{
+			Transport: network.Host("old"),
+			Local:     func() raftnet.Identity { return raftnet.Identity{ID: "old", Storage: "x", Incarnation: 7, Addr: "old"} },
+			Handle: func(_ context.Context, _ raftnet.Identity, kind byte, _ []byte) []byte {
+				told <- kind
+				return response(state.ErrUnimplemented, nil)
+			},
+		})
+		defer old.Close()
+		if _, err := old.Call(t.Context(), "m", kindHello, nil); err != nil {
+			t.Fatal(err)
+		}
+		m.peers.notifyRegressed("old", 7)
+		if time.Sleep(time.Minute); len(told) != 1 || <-told != kindRegressed {
+			t.Errorf("it is told %d times more", len(told))
+		}
+	})
+}
+
+// Everybody can tell who is there: it takes a second where somebody does not answer.
+func TestMembersAreListed(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		if _, err := b.Writes.Request(ctx, "clients", &state.Request{Kind: state.ReqClients, Addr: "host:1000"}); err != nil {
+			t.Fatal(err)
+		}
+		if err := a.Reads.Barrier(ctx); err != nil { // b may have applied it first
+			t.Fatal(err)
+		}
+		network.Isolate("c")
+		began := time.Now()
+		list, err := a.Membership.List(ctx)
+		if err != nil || len(list) != 3 || time.Since(began) != time.Second {
+			t.Fatalf("%+v after %v, %v", list, time.Since(began), err)
+		}
+		want := []MemberInfo{
+			{Peer: Peer{ID: "a", Addr: "a", Voter: true}, Role: RoleLeader, Applied: a.zxid(), LastSeen: began},
+			{Peer: Peer{ID: "b", Addr: "b", Voter: true}, Role: RoleFollower, Applied: b.zxid(), LastSeen: began, Client: "host:1000"},
+			{Peer: Peer{ID: "c", Addr: "c", Voter: true}, Role: RoleUnknown},
+		}
+		for i := range want {
+			if list[i] != want[i] {
+				t.Errorf("%+v, want %+v", list[i], want[i])
+			}
+		}
+		a.End()
+		if _, err := a.Membership.List(ctx); !errors.Is(err, state.ErrClosed) {
+			t.Errorf("of a closed member: %v", err)
+		}
+	})
+}
+
+// A member that has lost what it had acknowledged is told by its leader, as soon as it can be reached, and stops: it must not vote. For
+// the operator the leader says so as well (D27).
+func TestForgetfulMember(t *testing.T) {
+	var text lines
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		told := time.Now()
+		a.peers.notifyRegressed("c", c.store.Incarnation)
+		c = c.crash(t, network, time.Second)
+		<-c.done
+		if err := c.Life.Failure(); !errors.Is(err, state.ErrWiped) || time.Since(told) > time.Second+2*wait.Backoff(10) {
+			t.Errorf("it stops %v later because of %v", time.Since(told), err)
+		}
+		if text.count("a member has lost what it had acknowledged") != 1 || text.count("member=c") != 1 {
+			t.Errorf("the leader says\n%s", text.b.String())
+		}
+		if err := b.write(ctx, "/x"); err != nil {
+			t.Error(err)
+		}
+	}, func(p *plan) {
+		if p.ID == "a" {
+			p.Log = text.logger()
+		}
+	})
+}
+
+// Who was removed while it was away learns that from the others when it is back, and stops. An observer, which nobody asks for its vote,
+// asks by itself.
+func TestRemovedWhileAway(t *testing.T) {
+	for _, id := range []string{"c", "o"} {
+		for _, away := range []time.Duration{0, time.Minute} {
+			t.Run(fmt.Sprint(id, " for ", away), func(t *testing.T) {
+				inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, _, gone *member) {
+					if id == "o" {
+						gone = observes(t, ctx, network, a, id)
+					}
+					time.Sleep(time.Second)
+					network.Isolate(id)
+					if err := a.Membership.Remove(ctx, "op", id); err != nil {
+						t.Fatal(err)
+					}
+					if time.Sleep(away); gone.Life.Failure() != nil {
+						t.Error("it has stopped before anybody could tell it")
+					}
+					network.Heal()
+					back := time.Now()
+					<-gone.done
+					if err := gone.Life.Failure(); !errors.Is(err, state.ErrNotMember) || time.Since(back) > 5*time.Second || gone.stats.Faults.Load() != 0 {
+						t.Errorf("it stops %v later because of %v", time.Since(back), err)
+					}
+					if _, err := readResponse(a.handle(ctx, gone.peers.identity(), kindHello, nil)); state.CodeOf(err) != state.ErrNotMember {
+						t.Errorf("on a stream from before it is told %v", err)
+					}
+				})
+			})
+		}
+	}
+}
+
+// Whose id has another storage now is told that it does not belong to the ensemble, and asks the leader for its place.
+func TestNamesakeHasNoPlace(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
+		for !a.canReplace() {
+			time.Sleep(pollEvery) // all members have to say that they know how, and the next entry carries it
+			if err := b.write(ctx, "/x-"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for storage, want := range map[string]state.Code{b.store.StorageID: 0, "another": state.ErrNotMember} {
+			from := b.peers.identity()
+			from.Storage = storage
+			if _, err := readResponse(a.handle(ctx, from, kindHello, nil)); state.CodeOf(err) != want {
+				t.Errorf("storage %q is told %v", storage, err)
+			}
+		}
+		other, index := b.peers.identity(), a.raft.LastIndex()
+		other.Storage = "another"
+		frame := state.AppendFrame(nil, &state.Frame{Origin: "b", Incarnation: other.Incarnation, Number: 1000})
+		if err := a.Writes.handleForward(ctx, other, frame); !errors.Is(err, state.ErrUnavailable) || a.raft.LastIndex() != index {
+			t.Errorf("its frame is taken for one of the member: %v", err)
+		}
+	})
+}

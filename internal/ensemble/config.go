@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/raftnet"
+	"github.com/zk/zk/internal/raftstore"
+	"github.com/zk/zk/internal/state"
+)
+
+// Config is a member's configuration, with all defaults filled in. A field means
+// the same as the one of that name in zk.Config. The parts share it, and never
+// change it.
+type Config struct {
+	ID, Dir, Advertise      string
+	Zone                    string
+	Peers                   []Peer
+	Join                    []string
+	NonVoter                bool
+	Voters                  int
+	Discover                Gathering         // nil if Peers and Join name the others
+	Transport               raftnet.Transport // nil for none
+	Resolve                 func(ctx context.Context, id string) (string, error)
+	Heartbeat, Election     time.Duration
+	MaxQueuedWrites         int
+	MaxQueuedBytes          int
+	SnapshotBytes           int64 // 0 lets the snapshotter choose
+	MaxDataBytes            int64 // 0 for no limit but the disk
+	ReapInterval            time.Duration
+	EnforceQuota, RefuseTTL bool
+	DisableCommitNotice     bool
+	Now                     func() time.Time
+	Log                     *slog.Logger
+	Hooks                   Hooks
+
+	// Margin returns how long before a session's timeout its lease ends.
+	Margin func(timeout time.Duration) time.Duration
+
+	// Yield waits for a turn on a processor. Nil is runtime.Gosched.
+	Yield func()
+}
+
+// Gathering looks up the addresses of the instances. Users see it as an opaque
+// value, which package discover makes.
+type Gathering func(context.Context) ([]string, error)
+
+// Hooks are how an ensemble notifies its member. They must return at once.
+type Hooks struct {
+	Stop func() // the member has to stop, and Lifecycle.Failure says why
+	Led  func() // the leader may have changed
+
+	// Swept reports that the leader has expired a session or reaped a znode.
+	Swept func(q *state.Request, gone []string, out state.Outcome)
+
+	// These may be nil.
+	RoleChanged    func(RoleInfo)
+	MembersChanged func([]Peer)
+	SnapshotDone   func(SnapshotInfo)
+	OpDone         func(OpInfo)
+}
+
+// Store is a member's log, votes and snapshots, and the identity that they give it.
+type Store struct {
+	*raftstore.Store
+	Snapshots raft.SnapshotStore
+	Room      func(bytes int64) error // fails if another snapshot does not fit
+
+	ID          string // of the member
+	StorageID   string // of the directory
+	Incarnation uint64 // grows with each start
+}
+
+// Fresh reports whether the store has no term, no log and no snapshot.
+func (s *Store) Fresh() (fresh bool, err error) {
+	err = s.Guard(func() error {
+		has, err := raft.HasExistingState(s.Store, s.Store, s.Snapshots)
+		fresh = !has
+		return err
+	})
+	return fresh && err == nil, err
+}
+
+// Machine owns the state and its lock, applies what is committed, and notifies
+// watchers. One goroutine calls Freeze and the methods that change the state, in
+// the order of the log.
+type Machine interface {
+	// Read calls fn under the read lock.
+	Read(fn func(*state.State))
+
+	// Wait returns once reached is true. It calls reached under the read lock
+	// after every change. Closing stop ends it with ErrClosed.
+	Wait(ctx context.Context, stop <-chan struct{}, reached func(*state.State) bool) error
+
+	// Wake makes every Wait check its condition again.
+	Wake()
+
+	// Lead applies the first entry of a leadership.
+	Lead(state.Epoch, state.Stamp)
+
+	// Configure applies a configuration. shown reports that the config znode has
+	// already shown another one under the same zxid.
+	Configure([]state.Server) (shown bool)
+
+	// Apply applies the next part of a batch. After an error the state cannot be
+	// trusted.
+	Apply(*Work) error
+
+	// Replace installs the state of a snapshot.
+	Replace(*state.State)
+
+	// Freeze begins a snapshot, and Release releases the old content kept for it.
+	Freeze() *state.Frozen
+	Release(*state.View)
+
+	// Checkpoint returns the newest digest of the state.
+	Checkpoint() state.Checkpoint
+
+	// Now returns the newest stamp, advanced by the local clock.
+	Now() int64
+}
+
+// Work is a batch that is being applied. The Machine applies a part at a time,
+// so that readers never wait long for the lock.
+type Work struct {
+	Frame *state.Frame
+	Stamp state.Stamp
+	Own   bool // callers on this member wait for it; Apply clears it for a repeat
+
+	Outcomes []state.Outcome  // of the requests applied so far
+	Gone     map[int][]string // ephemerals of the sessions that they ended, for the audit log
+	Over     bool             // nothing is left to apply
+}

@@ -1,0 +1,338 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/bootstrap"
+	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+)
+
+const (
+	probeEvery = time.Second            // by an instance that has waited for long
+	callerLife = 5 * time.Second        // for so long a caller's address is probed too
+	firstLogIn = 100 * time.Millisecond // a new ensemble has sent its log to its first voters
+	electedIn  = 5 * time.Second        // a bootstrapper is elected, if ever; no instance gives it up sooner
+)
+
+// discovery is the loop around bootstrap.View, for an instance with Discover.
+//
+// Invariant: a caller that has heard this instance's endorsement can rely on it for
+// bootstrap.Timeout.
+type discovery struct {
+	node  *node
+	peers *peers
+	boot  *bootstrapper
+
+	newCaller    chan struct{}
+	warnedRivals logging.Limit
+
+	// These belong to run.
+	began        time.Time
+	silentSince  time.Time // when the endorsed instance was last heard of
+	lastTicket   string    // the endorsement, and whether that instance answered,
+	lastAnswered bool      // in the round before
+	foundAt      time.Time // when it met an ensemble; zero if there is none
+	lastEndorsed string    // storage of the instance that it has left to endorse itself
+
+	mu        sync.Mutex // guards the fields below; run reads own without it
+	own       bootstrap.Endorsement
+	abandoned []string             // storages that it has endorsed, and others since
+	callers   map[string]time.Time // addresses learned from peers, which Discover may not show
+}
+
+func newDiscovery(b *bootstrapper) *discovery {
+	return &discovery{node: b.node, peers: b.peers, boot: b, newCaller: make(chan struct{}, 1), callers: map[string]time.Time{}}
+}
+
+// run probes whenever this member knows no leader, until it stops. A member of an
+// ensemble learns the new addresses of the others that way.
+func (d *discovery) run() {
+	d.began = time.Now()
+	d.endorseSelf()
+	waitingSince := d.began // for a leader, with a log
+	for attempt := 0; ; attempt++ {
+		pause, wake := min(5*time.Millisecond<<min(attempt, 10), probeEvery), d.newCaller
+		if d.boot.roles.Role().Leader != "" {
+			waitingSince, pause, wake = time.Now(), probeEvery, nil
+		} else {
+			probes, err := d.probeAll()
+			one, last := d.checkOneEnsemble(probes), d.node.lastIndex()
+			switch {
+			case last == 0:
+				if waitingSince = time.Now(); one {
+					if next, acted := d.step(bootstrap.Observe(d.own, probes), err); acted {
+						attempt, pause = 0, next
+					}
+				}
+			case time.Since(waitingSince) > electedIn && d.cameToNothing(last, probes) && d.abortBootstrap(last):
+				d.endorseSelf()
+				attempt, pause = 0, 0
+			}
+		}
+		if pause == 0 {
+			continue
+		}
+		select {
+		case <-time.After(pause):
+		case <-wake:
+			attempt = 0
+		case <-d.node.life.done():
+			return
+		}
+	}
+}
+
+// step acts on one view. If it has changed something, it returns when to probe next.
+func (d *discovery) step(v bootstrap.View, lookUpErr error) (pause time.Duration, acted bool) {
+	cfg := d.node.cfg
+	self := strings.HasSuffix(d.own.Ticket, d.node.store.StorageID)
+	if len(v.Established) == 0 {
+		d.foundAt = time.Time{}
+	}
+	switch v.Decide(d.own, self, d.endorsedSilence(v.EndorsedAnswers) >= bootstrap.Timeout, cfg.Voters) {
+	case bootstrap.EndorseOldest:
+		d.endorse(bootstrap.Endorsement{Ticket: v.Oldest.Ticket, Addr: v.Oldest.Addr, MayVote: d.own.MayVote})
+		return 0, true
+	case bootstrap.EndorseSelf:
+		d.lastEndorsed = d.own.Storage()
+		d.endorseSelf()
+		return 0, true
+	case bootstrap.Bootstrap:
+		if lookUpErr == nil { // or it may have missed an instance
+			d.bootstrapWith(v.Agreeing)
+			return firstLogIn, true
+		}
+	case bootstrap.Join:
+		if d.foundAt.IsZero() {
+			d.foundAt = time.Now()
+			return firstLogIn, true // it may be one of the first voters
+		}
+		if time.Since(d.foundAt) >= firstLogIn {
+			d.join(v.Established)
+		}
+		if lookUpErr == nil {
+			return 0, false // join reports what is in its way
+		}
+	}
+	why := v.Reason(cfg.Voters)
+	if lookUpErr != nil {
+		why = "the other instances cannot be looked up: " + lookUpErr.Error()
+	}
+	d.boot.roles.reportWaiting(d.began, "no ensemble is founded yet", "why", why)
+	return 0, false
+}
+
+// endorsedSilence returns how long nothing has changed about the endorsed instance.
+// A probe from it counts too, since it has then heard the endorsement.
+func (d *discovery) endorsedSilence(answered bool) time.Duration {
+	if d.own.Ticket != d.lastTicket || answered != d.lastAnswered {
+		d.lastTicket, d.lastAnswered, d.silentSince = d.own.Ticket, answered, time.Now()
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if called := d.callers[d.own.Addr]; called.After(d.silentSince) {
+		d.silentSince = called
+	}
+	return time.Since(d.silentSince)
+}
+
+func (d *discovery) setEndorsement(e bootstrap.Endorsement) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.own = e
+}
+
+func (d *discovery) endorseSelf() {
+	cfg := d.node.cfg
+	ticket := bootstrap.Ticket(time.Now(), d.node.store.StorageID, !cfg.NonVoter)
+	d.setEndorsement(bootstrap.Endorsement{Ticket: ticket, Addr: cfg.Advertise, MayVote: !cfg.NonVoter})
+}
+
+// endorse turns to another instance. The one before it gets no vote from now on.
+func (d *discovery) endorse(e bootstrap.Endorsement) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.lastEndorsed != "" {
+		d.abandoned = append(d.abandoned, d.lastEndorsed)
+	}
+	d.abandoned = slices.DeleteFunc(d.abandoned, func(storage string) bool { return storage == e.Storage() })
+	d.own, d.lastEndorsed = e, ""
+}
+
+func (d *discovery) gaveUp(storage string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Contains(d.abandoned, storage)
+}
+
+// appendEndorsement completes the response to a probe from an address.
+func (d *discovery) appendEndorsement(b []byte, from string) []byte {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if _, known := d.callers[from]; !known {
+		wait.Signal(d.newCaller)
+	}
+	d.callers[from] = time.Now()
+	return codec.AppendBool(codec.AppendString(codec.AppendString(b, d.own.Ticket), d.own.Addr), d.own.MayVote)
+}
+
+// probe calls whichever instance is at an address.
+func (p *peers) probe(ctx context.Context, addr string) bootstrap.Probe {
+	b, who, err := p.net.CallAddr(ctx, addr, kindBootstrap, nil)
+	result := bootstrap.Probe{Addr: addr, Err: err}
+	result.Instance = bootstrap.Instance{ID: who.ID, Storage: who.Storage, Addr: who.Addr, Cluster: who.Cluster}
+	if err != nil {
+		return result
+	}
+	r, err := readResponse(b)
+	if result.Status, result.Err = readStatus(&r, err); result.Err == nil && r.Len() > 0 { // not from one with Peers
+		result.Endorses = bootstrap.Endorsement{Ticket: r.String(), Addr: r.String(), MayVote: r.Bool()}
+		result.Err = r.Err()
+	}
+	return result
+}
+
+// probeAll probes all known addresses at once, each for at most a second. The error
+// says that the result may be incomplete or stale.
+func (d *discovery) probeAll() ([]bootstrap.Probe, error) {
+	n := d.node
+	ctx, cancel := context.WithTimeout(n.life.ctx, 5*time.Second)
+	defer cancel()
+	discovered, err := n.cfg.Discover(ctx)
+	d.mu.Lock()
+	maps.DeleteFunc(d.callers, func(_ string, at time.Time) bool { return time.Since(at) > callerLife })
+	addrs := slices.Concat([]string{d.own.Addr}, discovered, slices.Collect(maps.Keys(d.callers)))
+	d.mu.Unlock()
+	probed := map[string]bool{"": true, n.cfg.Advertise: true}
+	addrs = slices.DeleteFunc(addrs, func(addr string) (again bool) {
+		again, probed[addr] = probed[addr], true
+		return again
+	})
+
+	began := time.Now()
+	ctx, cancel = context.WithTimeout(n.life.ctx, time.Second)
+	defer cancel()
+	probes := make([]bootstrap.Probe, len(addrs))
+	var all sync.WaitGroup
+	for i, addr := range addrs {
+		all.Go(func() { probes[i] = d.peers.probe(ctx, addr) })
+	}
+	all.Wait()
+	if time.Since(began) > electedIn {
+		err = errors.New("this process was paused, so what they have answered is old")
+	}
+
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, p := range probes {
+		if p.Err == nil && !probed[p.Endorses.Addr] {
+			d.callers[p.Endorses.Addr] = time.Now()
+		}
+	}
+	return bootstrap.Deduplicate(bootstrap.Instance{ID: n.cfg.ID, Storage: n.store.StorageID}, probes, discovered), err
+}
+
+// checkOneEnsemble logs it, and returns false, if the instances are of several.
+func (d *discovery) checkOneEnsemble(probes []bootstrap.Probe) bool {
+	members := bootstrap.Ensembles(probes)
+	if own := d.peers.cluster(); own != "" {
+		members[own] = slices.Insert(members[own], 0, d.node.cfg.Advertise)
+	}
+	if len(members) > 1 {
+		logRivals(d.node.log, &d.warnedRivals, members)
+	}
+	return len(members) <= 1
+}
+
+// join has the members at these addresses add this instance.
+func (d *discovery) join(members []string) {
+	d.setEndorsement(bootstrap.Endorsement{Addr: members[0]}) // leads others to the ensemble too
+	probed := time.Now()
+	d.boot.join(func() []string {
+		if time.Since(probed) > callerLife {
+			probes, _ := d.probeAll()
+			members, probed = bootstrap.Observe(d.own, probes).Established, time.Now()
+		}
+		return members[:min(len(members), 3)] // each of them forwards to the leader
+	})
+	d.endorseSelf()
+}
+
+// bootstrapWith writes the first entry, with as many of the others as are to vote.
+func (d *discovery) bootstrapWith(others []Peer) {
+	cfg := d.node.cfg
+	others = others[:min(len(others), cfg.Voters-1)]
+	d.peers.addHints(others)
+	voters := append([]Peer{{ID: cfg.ID, Voter: true}}, others...)
+	err := d.boot.bootstrap(voters)
+	if err == raft.ErrCantBootstrap {
+		err = d.bootstrapAgain(voters)
+	}
+	if err == nil { // or an ensemble has found this instance
+		d.boot.adoptConfig()
+		d.boot.electFirstLeader([]string{cfg.ID}) // no other instance has the entry
+	}
+}
+
+// bootstrapAgain writes the first entry where raft refuses to, because this instance
+// has voted before or has aborted a bootstrap.
+func (d *discovery) bootstrapAgain(voters []Peer) error {
+	data := raft.EncodeConfiguration(firstConfiguration(voters))
+	entry := &raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: data}
+	return d.peers.net.Append(d.node.life.ctx, d.unchanged(0), d.node.store.Term(), entry)
+}
+
+// unchanged returns a check that there is no leader, and that the log ends at last.
+func (d *discovery) unchanged(last uint64) func() bool {
+	return func() bool { return d.node.leader() == "" && d.node.lastIndex() == last }
+}
+
+// cameToNothing reports whether the log, which ends at last, is of a bootstrap that
+// has failed. No client has written to it, and no ensemble can come of it.
+func (d *discovery) cameToNothing(last uint64, probes []bootstrap.Probe) bool {
+	if d.peers.cluster() != "" {
+		return false
+	}
+	for i := uint64(2); i <= last; i++ {
+		var l raft.Log
+		if d.node.store.ReadLog(i, &l) != nil {
+			return false
+		}
+		if _, err := state.ReadEpoch(l.Data); err != nil && l.Type != raft.LogNoop {
+			return false
+		}
+	}
+	// A leader has two entries before any other member has one.
+	return last == 1 || bootstrap.Abandoned(d.node.cfg.ID, d.node.voters(), probes)
+}
+
+// abortBootstrap discards the log, which ends at last, unless there is a leader.
+//
+// Raft cannot empty a log, but it replaces entries by those of another term. So this
+// instance sends itself a first entry of term 0, which gives way to any leader's.
+// An empty message comes first, and makes a candidate a follower. If raft campaigns
+// again in between, its term is newer, and it rejects the entry.
+func (d *discovery) abortBootstrap(last uint64) bool {
+	n, net := d.node, d.peers.net
+	term, voters := n.store.Term(), n.voters()
+	if net.Append(n.life.ctx, d.unchanged(last), term) != nil ||
+		net.Append(n.life.ctx, d.unchanged(last), term, &raft.Log{Index: 1, Type: raft.LogNoop}) != nil {
+		return false
+	}
+	n.log.Info("no ensemble has come of a founding, so this instance looks for others again", "founders", voters)
+	d.boot.onConfig(nil)
+	return true
+}

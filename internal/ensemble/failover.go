@@ -1,0 +1,229 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+)
+
+const (
+	// leaderDownTimeout bounds one kindLeaderDown call, with the voter's own probe.
+	leaderDownTimeout = 500 * time.Millisecond
+
+	// campaignSpacing keeps the voters from campaigning at the same time.
+	campaignSpacing = 150 * time.Millisecond
+)
+
+// failover starts an election without waiting for raft's timeout (D17). A voter
+// notices that the leader's process has ended: its streams break, and its address
+// refuses connections. The voter asks the others whether they see the same.
+//
+// Invariant: a member campaigns early only if a quorum agrees, so it never deposes
+// a healthy leader.
+type failover struct {
+	node   *node
+	peers  *peers
+	health *health
+
+	mu        sync.Mutex        // guards the fields below
+	lost      map[string]uint64 // the newest incarnation of each member whose streams broke
+	suspected uint64            // the term whose leader is being checked
+}
+
+func newFailover(n *node, p *peers, h *health) *failover {
+	return &failover{node: n, peers: p, health: h, lost: map[string]uint64{}}
+}
+
+// streamLost reports that the last raft stream from a member has broken.
+func (f *failover) streamLost(id string, incarnation uint64) {
+	f.mu.Lock()
+	f.lost[id] = max(f.lost[id], incarnation)
+	f.mu.Unlock()
+	if !f.node.life.booting() {
+		f.suspectLeader()
+	}
+}
+
+// forget drops members that have left the ensemble.
+func (f *failover) forget(ids []string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, id := range ids {
+		delete(f.lost, id)
+	}
+}
+
+// suspectLeader checks on the leader if its streams have broken. Raft may learn of
+// a leader just after that, so each change of leader calls it too.
+func (f *failover) suspectLeader() {
+	leader, incarnation, term := f.peers.net.Leader()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if leader == "" || f.lost[leader] < incarnation || f.suspected == term {
+		return
+	}
+	f.suspected = term
+	f.node.life.Spawn(func() {
+		f.replaceLeader(leader, incarnation, term)
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if f.suspected == term {
+			f.suspected = 0
+		}
+	})
+}
+
+// processEnded reports whether a member's streams have broken, and its address
+// refuses connections or has a newer incarnation. Raft's last contact does not
+// help, because a busy raft reads the last messages long after the streams broke.
+// A process that is ending may still accept a connection, so callers try again.
+func (f *failover) processEnded(ctx context.Context, id string, incarnation uint64) bool {
+	f.mu.Lock()
+	lost, broke := f.lost[id]
+	f.mu.Unlock()
+	if !broke || lost < incarnation || f.peers.net.Hears(id, incarnation) {
+		return false
+	}
+	who, err := f.peers.net.Probe(ctx, id)
+	if who.ID == id {
+		return who.Incarnation != incarnation
+	}
+	return errors.Is(err, syscall.ECONNREFUSED)
+}
+
+// replaceLeader campaigns once a quorum confirms that the leader is down. It gives
+// up when the leader is back, or another term begins.
+func (f *failover) replaceLeader(leader string, incarnation, term uint64) {
+	n, net := f.node, f.peers.net
+	ctx, cancel := context.WithTimeout(n.life.ctx, 4*leaderDownTimeout)
+	defer cancel()
+	rank := slices.Index(slices.DeleteFunc(n.voters(), func(id string) bool { return id == leader }), n.cfg.ID)
+	if rank < 0 {
+		return
+	}
+	delay := time.Duration(rank) * campaignSpacing
+	for n.raft.State() == raft.Follower && f.follows(leader, term) && !net.Hears(leader, incarnation) {
+		if f.processEnded(ctx, leader, incarnation) && !net.Installing() {
+			if !wait.Sleep(ctx, delay) {
+				return
+			}
+			delay = 0
+			if f.confirmLeaderDown(ctx, leader, incarnation, term) && f.campaign(ctx, leader, term) {
+				n.log.Info("the leader's process is gone", "leader", leader, "term", term)
+			}
+		}
+		if !wait.Sleep(ctx, retryEvery) {
+			return
+		}
+	}
+}
+
+// campaign starts an election, unless this member has voted for another one since
+// it asked. It would only depose that one.
+func (f *failover) campaign(ctx context.Context, leader string, term uint64) bool {
+	ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+	defer cancel()
+	return f.peers.net.TimeoutNow(ctx, func() bool { return f.follows(leader, term) }) == nil
+}
+
+// follows reports whether this member is still in a term, and knows no leader but
+// this one. It may be a candidate that has lost: after TimeoutNow raft stays one.
+func (f *failover) follows(leader string, term uint64) bool {
+	role, known := f.node.raft.State(), f.node.leader()
+	return (role == raft.Follower || role == raft.Candidate) && (known == "" || known == leader) && f.node.store.Term() == term
+}
+
+// confirmLeaderDown asks the other voters whether the leader's process has ended,
+// and whether they would vote for this member's log.
+func (f *failover) confirmLeaderDown(ctx context.Context, leader string, incarnation, term uint64) bool {
+	n := f.node
+	lastIndex, lastTerm := n.store.Last()
+	body := codec.AppendString(codec.AppendUvarint(nil, term), leader)
+	for _, v := range [...]uint64{incarnation, lastTerm, lastIndex} {
+		body = codec.AppendUvarint(body, v)
+	}
+	return n.quorumAgrees(ctx, n.voters(), func(id string) bool {
+		if id == n.cfg.ID || id == leader {
+			return id == n.cfg.ID
+		}
+		ctx, cancel := context.WithTimeout(ctx, leaderDownTimeout)
+		defer cancel()
+		r, err := f.peers.call(ctx, id, kindLeaderDown, body)
+		return err == nil && r.Bool() && r.Done() == nil
+	})
+}
+
+// handleLeaderDown is the other voter's side of confirmLeaderDown.
+func (f *failover) handleLeaderDown(ctx context.Context, r *codec.Reader) []byte {
+	term, leader, incarnation, lastTerm, lastIndex := r.Uvarint(), r.String(), r.Uvarint(), r.Uvarint(), r.Uvarint()
+	if r.Done() != nil {
+		return response(state.ErrMarshalling, nil)
+	}
+	ctx, cancel := context.WithTimeout(ctx, leaderDownTimeout)
+	defer cancel()
+	canVote := func() bool { return f.follows(leader, term) && !f.peers.net.Installing() }
+	ownIndex, ownTerm := f.node.store.Last()
+	yes := (ownTerm < lastTerm || ownTerm == lastTerm && ownIndex <= lastIndex) && canVote()
+	for yes && !f.processEnded(ctx, leader, incarnation) {
+		yes = wait.Sleep(ctx, retryEvery) // this member's streams may be about to break too
+	}
+	return response(nil, codec.AppendBool(nil, yes && canVote()))
+}
+
+// regainLeadership has a leader campaign at once that raft has deposed after a
+// pause or a partition. The others may follow it for another second or two, and
+// vote for no other member until then. A busy host would only hand over again.
+func (f *failover) regainLeadership(term uint64) {
+	n := f.node
+	for n.raft.State() == raft.Follower && f.follows("", term) && n.isVoter(n.cfg.ID) {
+		if !f.health.busy.Load() && f.winsPreVote(term) {
+			if f.campaign(n.life.ctx, "", term) {
+				n.log.Info("a leader that was paused stands again", "term", term)
+			}
+			return
+		}
+		if !wait.Sleep(n.life.ctx, retryEvery) {
+			return
+		}
+	}
+}
+
+// winsPreVote reports whether a quorum is still in a term, and would vote for this
+// member.
+func (f *failover) winsPreVote(term uint64) bool {
+	n, self := f.node, []byte(f.node.cfg.ID)
+	request := raft.RequestPreVoteRequest{Term: term}
+	request.RPCHeader = raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: self, Addr: self}
+	request.LastLogIndex, request.LastLogTerm = n.store.Last()
+	return n.quorumAgrees(n.life.ctx, n.voters(), func(id string) bool {
+		if id == n.cfg.ID {
+			return true
+		}
+		var r raft.RequestPreVoteResponse
+		err := f.peers.net.Raft().RequestPreVote(raft.ServerID(id), raft.ServerAddress(id), &request, &r)
+		return err == nil && r.Granted
+	})
+}
+
+// unstickCandidate frees a candidate that believes in a dead leader. After
+// TimeoutNow raft stays a candidate even when it hears of another's victory. If
+// that leader then dies, raft believes in it for ever, and refuses every vote.
+// Another TimeoutNow makes it forget.
+func (f *failover) unstickCandidate() {
+	n := f.node
+	stuck := func() bool { return n.raft.State() == raft.Candidate && n.sinceLeaderContact() > n.cfg.Election }
+	if stuck() {
+		n.life.run(func() { f.peers.net.TimeoutNow(n.life.ctx, stuck) })
+	}
+}

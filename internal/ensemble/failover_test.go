@@ -1,0 +1,288 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/transport/memnet"
+)
+
+// observes opens a member, and has another one add it as an observer.
+func observes(t *testing.T, ctx context.Context, network *memnet.Network, m *member, id string) *member {
+	t.Helper()
+	time.Sleep(time.Second) // a founder may have asked to be added before it saw that it was there
+	o := arrives(t, network, id)
+	if err := m.Membership.Add(ctx, "op", Peer{ID: id, Addr: id}); err != nil {
+		t.Fatal(err)
+	}
+	return o
+}
+
+// who returns the member that leads.
+func who(members []*member) *member {
+	for _, m := range members {
+		if m.Roles.Leading() {
+			return m
+		}
+	}
+	return nil
+}
+
+// When the leader's process dies the next voter takes over at once, in one election, and who has no vote keeps out of it. It is all the
+// same whether the process stays away or is back at once, and how often that happens (D17).
+func TestCrashedLeader(t *testing.T) {
+	for _, c := range []struct {
+		voters string
+		away   time.Duration
+	}{{"a b c", 0}, {"a b c", 3 * time.Second}, {"a b c d", 0}, {"a b c d e", 3 * time.Second}} {
+		t.Run(fmt.Sprint(c.voters, " away for ", c.away), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+				defer cancel()
+				network := memnet.New(1)
+				members := several(t, ctx, network, c.voters)
+				observer := observes(t, ctx, network, members[0], "0")
+				network.Latency(time.Millisecond, time.Millisecond)
+				for range 3 {
+					time.Sleep(3 * time.Second)
+					old := who(members)
+					i, term := slices.Index(members, old), old.store.Term()
+					next := members[0]
+					if i == 0 {
+						next = members[1]
+					}
+					returned := make(chan *member, 1)
+					began := time.Now()
+					go func() { returned <- old.crash(t, network, c.away) }()
+					if err := observer.write(ctx, "/x-"); err != nil {
+						t.Fatal(err)
+					}
+					if took := time.Since(began); took > 60*time.Millisecond || !next.Roles.Leading() || next.store.Term() != term+1 {
+						t.Errorf("%v after %s crashed in term %d %s leads in %d", took, old.cfg.ID, term, next.Roles.Role().Leader, next.store.Term())
+					}
+					members[i] = <-returned
+				}
+			})
+		})
+	}
+}
+
+// A leader whose streams broke and who lives stays the leader. When it dies later, in the same term, it is missed as soon as any other
+// (D17).
+func TestBrokenStreamsDeposeNobody(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		term := a.store.Term()
+		for range 3 {
+			network.Reset("a", "b")
+			network.Reset("a", "c")
+			if err := b.write(ctx, "/x-"); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(10 * time.Second)
+		}
+		if !a.Roles.Leading() || a.store.Term() != term {
+			t.Errorf("%+v, after term %d", a.Roles.Role(), term)
+		}
+		network.Crash("a")
+		a.Close()
+		began := time.Now()
+		if err := b.write(ctx, "/y"); err != nil || time.Since(began) > 60*time.Millisecond {
+			t.Errorf("after %v: %v", time.Since(began), err)
+		}
+	})
+}
+
+// An observer never stands: nobody would vote for it, and its terms would depose whoever is elected later (D17).
+func TestObserverDoesNotStand(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		o := observes(t, ctx, network, a, "o")
+		time.Sleep(10 * time.Second)
+		term := o.store.Term()
+		network.Crash("c")
+		c.Close()
+		network.Crash("a")
+		a.Close() // b is a witness of that, and has no majority
+		time.Sleep(10 * time.Second)
+		if o.store.Term() != term || o.Roles.Role().Role != RoleNonVoter || b.store.Term() != term {
+			t.Errorf("it is %+v, and was in term %d", o.Roles.Role(), term)
+		}
+	})
+}
+
+// A voter whose log ends before that of another does not take over: it would be elected by nobody, and only hold up who can be. That one
+// stands when it is its turn (D17).
+func TestSuspectIsBehind(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		term := a.store.Term()
+		network.Stall("a", "b")
+		if err := c.write(ctx, "/x"); err != nil {
+			t.Fatal(err)
+		}
+		network.Crash("a")
+		network.Heal()
+		a.Close()
+		began := time.Now()
+		if err := b.write(ctx, "/y"); err != nil {
+			t.Fatal(err)
+		}
+		if took := time.Since(began); took < 150*time.Millisecond || took > 250*time.Millisecond || !c.Roles.Leading() || c.store.Term() != term+1 {
+			t.Errorf("after %v %s leads in term %d", took, b.Roles.Role().Leader, c.store.Term())
+		}
+	})
+}
+
+// A leader that was cut off for so long that it gave up, and no longer, leads on: the others would take another second to find that they
+// have none (D17). Chance has a say in it: now and then another one finds out first.
+func TestPausedLeaderLeadsOn(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		members := []*member{a, b, c}
+		again, outages := 0, time.Duration(0)
+		for range 10 {
+			time.Sleep(3 * time.Second)
+			leader := who(members)
+			network.Isolate(leader.cfg.ID)
+			for leader.Roles.Leading() {
+				time.Sleep(time.Millisecond)
+			}
+			network.Heal()
+			began := time.Now()
+			if err := b.write(ctx, "/x-"); err != nil {
+				t.Fatal(err)
+			}
+			if outages += time.Since(began); leader.Roles.Leading() {
+				again++
+			}
+		}
+		if again < 7 || outages > 3*time.Second {
+			t.Errorf("%d of 10 lead on, and writes waited for %v", again, outages)
+		}
+	})
+}
+
+// A process is gone if its streams broke and nobody answers in its place, or a later run does (D17).
+func TestGone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memnet.New(1)
+		m := alone(t, Config{Transport: network.Host("m"), Resolve: func(_ context.Context, id string) (string, error) { return id, nil }})
+		gone := func(run uint64, want bool) {
+			t.Helper()
+			if got := m.failover.processEnded(t.Context(), "x", run); got != want {
+				t.Errorf("run %d is gone: %t", run, got)
+			}
+		}
+		gone(1, false)
+		m.failover.streamLost("x", 5)
+		m.failover.streamLost("x", 3)
+		gone(5, true)
+		gone(6, false)
+		x := peer(t, network, "x", m.peers.cluster()) // its run has the number 7
+		gone(5, true)
+		m.failover.streamLost("x", 7)
+		gone(7, false)
+		x.Close()
+		gone(7, true)
+		network.Isolate("x")
+		brief, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if peer(t, network, "x", ""); m.failover.processEnded(brief, "x", 7) {
+			t.Error("who cannot be reached is gone")
+		}
+	})
+}
+
+// Whom a member follows, and for whose loss it is a witness: of its own leader's, in this term, and if its log is no longer than that of who
+// asks. It says no at once where it cannot change its mind (D17).
+func TestWitness(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		leader, run, term := b.peers.net.Leader()
+		if !b.failover.follows("a", term) || b.failover.follows("c", term) || b.failover.follows("a", term+1) || b.failover.follows("a", term-1) || a.failover.follows("a", term) {
+			t.Error("it does not know whom it follows")
+		}
+		lastIndex, lastTerm := c.store.Last()
+		asks := func(what string, leader string, run, term, lastTerm, lastIndex uint64, want bool, most time.Duration) {
+			t.Helper()
+			q := codec.AppendString(codec.AppendUvarint(nil, term), leader)
+			for _, n := range []uint64{run, lastTerm, lastIndex} {
+				q = codec.AppendUvarint(q, n)
+			}
+			began := time.Now()
+			r, err := readResponse(b.handle(ctx, c.peers.identity(), kindLeaderDown, q))
+			if got := r.Bool(); err != nil || r.Done() != nil || got != want || time.Since(began) != most {
+				t.Errorf("%s: %t after %v, %v", what, got, time.Since(began), err)
+			}
+		}
+		asks("a leader that lives", leader, run, term, lastTerm, lastIndex, false, leaderDownTimeout)
+		for _, m := range []*member{b, c} { // so that they do not stand themselves
+			m.failover.mu.Lock()
+			m.failover.suspected = term
+			m.failover.mu.Unlock()
+		}
+		network.Crash("a")
+		a.Close()
+		time.Sleep(10 * time.Millisecond)
+		if b.store.Term() != term {
+			t.Fatal("there was an election: this tests nothing")
+		}
+		asks("a leader that is gone", leader, run, term, lastTerm, lastIndex, true, 0)
+		asks("from who has more", leader, run, term, lastTerm, lastIndex+1, true, 0)
+		asks("from who has less, in a later term", leader, run, term, lastTerm+1, lastIndex-1, true, 0)
+		asks("from who has less", leader, run, term, lastTerm, lastIndex-1, false, 0)
+		asks("from who has more, of an earlier term", leader, run, term, lastTerm-1, lastIndex+1, false, 0)
+		asks("of another term", leader, run, term+1, lastTerm, lastIndex, false, 0)
+		asks("another's leader", "c", run, term, lastTerm, lastIndex, false, 0)
+	})
+}
+
+// A majority is more than half of the voters. Who asks says yes; who is left out, or does not answer, does not.
+func TestMajority(t *testing.T) {
+	for _, c := range []struct {
+		voters, but, yes string
+		want             bool
+	}{
+		{"m", "", "", true},
+		{"a m", "", "", false},
+		{"a m", "", "a", true},
+		{"a m", "a", "a", false},
+		{"a b m", "", "", false},
+		{"a b m", "", "b", true},
+		{"a b m", "a", "b", true},
+		{"a b m", "a", "a", false},
+		{"a b c m", "a", "b", false},
+		{"a b c m", "a", "b c", true},
+		{"a b c d m", "a", "b", false},
+		{"a b c d m", "a", "c d", true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := still(t)
+			asked := make(chan string, 10)
+			began := time.Now()
+			got := m.quorumAgrees(t.Context(), strings.Fields(c.voters), func(id string) bool {
+				if id == "m" || id == c.but {
+					return id == "m"
+				}
+				asked <- id
+				return strings.Contains(c.yes, id)
+			})
+			synctest.Wait()
+			if got != c.want || len(asked) != len(strings.Fields(c.voters))-1-len(c.but) || time.Since(began) > 0 {
+				t.Errorf("of %q without %q %q say yes: %t, and %d were asked", c.voters, c.but, c.yes, got, len(asked))
+			}
+		})
+	}
+	synctest.Test(t, func(t *testing.T) {
+		brief, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if still(t).quorumAgrees(brief, []string{"a", "b", "m"}, func(id string) bool { return id == "m" || wait.Sleep(context.Background(), time.Minute) }) {
+			t.Error("who has not answered in time says yes")
+		}
+	})
+}

@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// followTick is how often a member without a leader looks into that.
+const followTick = time.Second
+
+// follow routes raft's changes of role and leader to the parts. It is the only
+// goroutine that begins and ends leaderships, and it lets one end before the
+// next begins.
+func (e *Ensemble) follow() {
+	n := e.node
+	observed := make(chan raft.Observation, 1)
+	n.raft.RegisterObserver(raft.NewObserver(observed, false, func(o *raft.Observation) bool {
+		_, leader := o.Data.(raft.LeaderObservation)
+		_, state := o.Data.(raft.RaftState)
+		return leader || state
+	}))
+	var l *leadership // the latest
+	defer func() { n.stopLeading(l) }()
+	e.Roles.refresh()
+	tick := time.NewTicker(followTick)
+	lastLed := time.Now()
+	for round := 0; ; round++ {
+		if n.leader() != "" {
+			lastLed = time.Now()
+			e.Roles.diagnosis.Store(nil)
+		}
+		select {
+		case <-tick.C:
+			e.peers.persistCluster()
+			if n.leader() == "" {
+				e.bootstrapper.checkMembership(round)
+				e.Roles.explainOutage(time.Since(lastLed))
+			} else {
+				e.failover.unstickCandidate()
+			}
+		case <-n.raft.LeaderCh():
+			n.stopLeading(l)
+			if n.raft.State() == raft.Leader {
+				l = e.startLeading(n.store.Term(), l)
+			} else if l != nil {
+				term := l.term
+				e.Life.run(func() { e.failover.regainLeadership(term) })
+			}
+		case <-observed:
+		case <-e.Roles.reconfigured:
+		case <-e.Life.done():
+			return
+		}
+		e.Roles.refresh()
+		e.failover.suspectLeader()
+		e.leaderChanged()
+	}
+}
+
+// startLeading begins a leadership. last is the one before, or nil.
+func (e *Ensemble) startLeading(term uint64, last *leadership) *leadership {
+	l := newLeadership(e.node, e.clock, term, e.health.inherit(time.Now()))
+	if last != nil && last.term == term {
+		l.leases = last.leases.Restart()
+	}
+	e.pilot.raiseFormat(l, nil)
+	e.Life.run(func() {
+		defer close(l.ended)
+		defer l.cancel()
+		if !e.pilot.startClock(l) || !l.openEpoch(e.peers.firstMembers(), e.Writes.proposer.LeaderChanged) {
+			return
+		}
+		e.node.log.Info("leading", "term", l.term)
+		e.Life.run(func() { e.pilot.run(l) })
+		e.Leases.expire(l)
+	})
+	return l
+}

@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/raftnet"
+	"github.com/zk/zk/internal/state"
+)
+
+// handle routes a call of another member to the part that responds to it. It
+// runs on the goroutine of that member's stream.
+func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte, request []byte) []byte {
+	if kind == kindHello {
+		return e.peers.handleHello(from)
+	}
+	if e.Life.booting() || e.Life.Running("") != nil {
+		return response(state.ErrUnavailable, nil)
+	}
+	r := codec.NewReader(request)
+	if kind != kindBootstrap && !e.peers.belongs(from) && !isOwnJoin(kind, r, from) {
+		return response(fmt.Errorf("%w: %q", state.ErrNotMember, from.ID), nil)
+	}
+	switch kind {
+	case kindForward:
+		return response(e.Writes.handleForward(ctx, from, request), nil)
+	case kindHeartbeat:
+		return e.Leases.handleHeartbeat(ctx, &r)
+	case kindReadIndex:
+		return e.Reads.handleReadIndex(ctx)
+	case kindTerm:
+		return e.Reads.handleTerm(&r)
+	case kindLeaderDown:
+		return e.failover.handleLeaderDown(ctx, &r)
+	case kindAdmin:
+		return e.Membership.handleAdmin(ctx, from, &r)
+	case kindStatus:
+		return response(nil, e.Membership.appendStatus(nil))
+	case kindHealth:
+		return e.health.handlePoll(from.ID == e.Roles.Role().Leader, &r)
+	case kindSpace:
+		return e.Space.handlePoll(from.ID == e.Roles.Role().Leader, &r)
+	case kindBootstrap:
+		return e.bootstrapper.handleProbe(from.Addr)
+	case kindRegressed:
+		e.Life.fail(&Error{Op: "member", Code: state.ErrWiped, Err: errOlderCopy(e.node.cfg.ID)})
+		return response(nil, nil)
+	}
+	return response(state.ErrUnimplemented, nil)
+}
+
+// isOwnJoin reports whether an unknown peer asks to become a member itself.
+func isOwnJoin(kind byte, r codec.Reader, from raftnet.Identity) bool {
+	return kind == kindAdmin && r.Byte() == adminJoin && state.ReadMember(&r).ID == from.ID
+}

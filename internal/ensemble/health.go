@@ -1,0 +1,236 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/autopilot"
+	"github.com/zk/zk/internal/state"
+)
+
+// health polls the other members, and responds to their polls.
+//
+// Invariant: a member reads what it knows of a poll or a response, and ignores
+// what a later release has appended.
+type health struct {
+	node    *node
+	peers   *peers
+	latency *diskLatency
+
+	stopping atomic.Bool  // this member shuts down
+	delay    atomic.Int64 // how long a runnable goroutine has last waited
+	busy     atomic.Bool  // that was long, several times in a row
+
+	// The leader sends these with each poll.
+	absent atomic.Pointer[absentees]
+	rival  atomic.Pointer[string] // a larger ensemble that it has met
+}
+
+// serverStats is what a member says of itself in a poll.
+type serverStats struct {
+	format   uint64        // the newest that it knows
+	clock    int64         // its wall clock, in milliseconds
+	write    time.Duration // its disk latency; 0 if it has not written lately
+	eligible bool          // it takes a vote if the leader gives it one
+	zone     string
+	stopping bool
+	delay    time.Duration // how long its goroutines wait for a processor
+
+	received time.Time
+}
+
+func appendStats(b []byte, s serverStats) []byte {
+	b = codec.AppendUvarint(b, s.format)
+	b = codec.AppendVarint(b, s.clock)
+	b = codec.AppendVarint(b, int64(s.write))
+	b = codec.AppendString(codec.AppendBool(b, s.eligible), s.zone)
+	return codec.AppendVarint(codec.AppendBool(b, s.stopping), int64(s.delay))
+}
+
+// readStats decodes the result of a poll. The first release does not know the
+// call, and so has format 1. Later ones end after each of the checks below.
+func readStats(r codec.Reader, err error) (serverStats, error) {
+	if state.CodeOf(err) == state.ErrUnimplemented {
+		return serverStats{format: 1}, nil
+	}
+	if err != nil {
+		return serverStats{}, err
+	}
+	s := serverStats{format: r.Uvarint(), clock: r.Varint(), write: time.Duration(r.Varint()), received: time.Now()}
+	if r.Len() > 0 {
+		s.eligible = r.Bool()
+	}
+	if r.Len() > 0 {
+		s.zone = r.String()
+	}
+	if r.Len() > 0 {
+		s.stopping, s.delay = r.Bool(), time.Duration(r.Varint())
+	}
+	return s, r.Err()
+}
+
+// idle reports whether a member would make a good leader.
+func (s serverStats) idle() bool { return !s.stopping && s.delay < autopilot.BusyDelay }
+
+// absentees are the members that did not answer the leader's last poll. Every
+// member learns of them, so that the next leader goes on counting. An overloaded
+// ensemble may change its leader several times a minute.
+type absentees struct {
+	asOf        time.Time
+	lastContact map[string]time.Time
+}
+
+func appendAbsentees(b []byte, lastContact map[string]time.Time, now time.Time) []byte {
+	b = codec.AppendUvarint(b, uint64(len(lastContact)))
+	for id, last := range lastContact {
+		b = codec.AppendVarint(codec.AppendString(b, id), int64(now.Sub(last)))
+	}
+	return b
+}
+
+func readAbsentees(r *codec.Reader, now time.Time) *absentees {
+	a := &absentees{asOf: now, lastContact: map[string]time.Time{}}
+	for n := r.Uvarint(); n > 0 && r.Err() == nil; n-- {
+		id := r.String()
+		a.lastContact[id] = now.Add(-time.Duration(r.Varint()))
+	}
+	if r.Err() != nil {
+		return nil
+	}
+	return a
+}
+
+// lastAbsent returns the absentees as last known, however long ago that was.
+func (h *health) lastAbsent() map[string]time.Time {
+	if a := h.absent.Load(); a != nil {
+		return a.lastContact
+	}
+	return nil
+}
+
+// inherit returns the absentees for a new leader, unless they are stale.
+func (h *health) inherit(now time.Time) map[string]time.Time {
+	if a := h.absent.Load(); a != nil && now.Sub(a.asOf) < autopilot.StableAfter {
+		return a.lastContact
+	}
+	return nil
+}
+
+func (h *health) largerRival() string {
+	if text := h.rival.Load(); text != nil {
+		return *text
+	}
+	return ""
+}
+
+func (h *health) own() serverStats {
+	cfg, stopping := h.node.cfg, h.stopping.Load()
+	return serverStats{
+		format: state.NewestFormat, clock: cfg.Now().UnixMilli(), write: h.latency.median(), zone: cfg.Zone,
+		eligible: cfg.Voters > 0 && !cfg.NonVoter && !stopping, stopping: stopping, delay: time.Duration(h.delay.Load()),
+	}
+}
+
+// handlePoll responds with this member's stats. The body is empty if the leader
+// has nothing to report, or is of an earlier release.
+func (h *health) handlePoll(fromLeader bool, r *codec.Reader) []byte {
+	if fromLeader {
+		h.absent.Store(readAbsentees(r, time.Now()))
+		h.rival.Store(new(r.String()))
+	}
+	return response(nil, appendStats(nil, h.own()))
+}
+
+// probe polls one member. It waits for a second, and longer on a busy host, where
+// the response may lie unread.
+func (h *health) probe(ctx context.Context, id string) (serverStats, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second+4*min(time.Duration(h.delay.Load()), time.Second))
+	defer cancel()
+	var body []byte
+	if absent, rival := h.lastAbsent(), h.largerRival(); h.node.leading() && (len(absent) > 0 || rival != "") {
+		body = codec.AppendString(appendAbsentees(nil, absent, time.Now()), rival)
+	}
+	return readStats(h.peers.call(ctx, id, kindHealth, body))
+}
+
+// poll probes all other members at once. It returns the stats of those that have
+// answered, and the errors of the rest.
+func (h *health) poll(ctx context.Context) (answers map[string]serverStats, failures map[string]error) {
+	var mu sync.Mutex
+	var all sync.WaitGroup
+	answers, failures = map[string]serverStats{}, map[string]error{}
+	for _, id := range h.peers.others() {
+		all.Go(func() {
+			s, err := h.probe(ctx, id)
+			mu.Lock()
+			defer mu.Unlock()
+			if err == nil {
+				answers[id] = s
+			} else {
+				failures[id] = err
+			}
+		})
+	}
+	all.Wait()
+	return answers, failures
+}
+
+// observe records a leader's poll, and describes the members for the autopilot.
+func (h *health) observe(l *leadership, answers map[string]serverStats) []autopilot.Server {
+	now := time.Now()
+	servers := h.describe(now, l.contacts, answers)
+	h.absent.Store(&absentees{asOf: now, lastContact: l.contacts.Absent(now)})
+	return servers
+}
+
+// describe records a poll in contacts, and returns the members of the configuration.
+func (h *health) describe(now time.Time, contacts *autopilot.Health, answers map[string]serverStats) []autopilot.Server {
+	var servers []autopilot.Server
+	for _, r := range h.node.servers() {
+		id := string(r.ID)
+		stats, ok := answers[id]
+		self := id == h.node.cfg.ID
+		if self {
+			stats, ok = h.own(), true
+		}
+		var report *autopilot.Report
+		if ok {
+			report = &autopilot.Report{Zone: stats.zone, Ineligible: !stats.eligible, Stopping: stats.stopping}
+		}
+		s := contacts.Record(now, id, report)
+		s.Voter, s.Leader, s.CaughtUp = hasVote(r), self, self || h.peers.caughtUp(id)
+		servers = append(servers, s)
+	}
+	return servers
+}
+
+// medianClock returns the voters' time, if a quorum of their clocks is known.
+func (h *health) medianClock(answers map[string]serverStats) (millis int64, ok bool) {
+	var clocks []int64
+	voters := h.node.voters()
+	for _, id := range voters {
+		if id == h.node.cfg.ID {
+			clocks = append(clocks, h.node.cfg.Now().UnixMilli())
+		} else if s := answers[id]; s.clock != 0 {
+			clocks = append(clocks, s.clock+time.Since(s.received).Milliseconds())
+		}
+	}
+	return median(clocks, len(voters))
+}
+
+// commonFormat returns the newest format that all members know, except one. A
+// member that has not answered may know only the first.
+func (h *health) commonFormat(answers map[string]serverStats, except string) uint64 {
+	format := uint64(state.NewestFormat)
+	for _, s := range h.node.servers() {
+		if id := string(s.ID); id != h.node.cfg.ID && id != except {
+			format = min(format, answers[id].format)
+		}
+	}
+	return format
+}

@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/autopilot"
+	"github.com/zk/zk/transport/memnet"
+)
+
+// Whoever leads next knows for how long a member has been away, unless it was told that too long ago. Nobody else is believed (D38).
+func TestAbsenceIsHandedOn(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		c.Close()
+		gone := time.Now()
+		time.Sleep(40 * time.Second)
+		if err := a.Membership.Transfer(ctx, "op", "b"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(pollEvery)
+		l := b.leadership.Load()
+		last, _ := l.contacts.LastContact("c")
+		if off := last.Sub(gone).Abs(); off > 2*pollEvery {
+			t.Errorf("the next leader has its last answer %v off", off)
+		}
+
+		was := a.health.absent.Load()
+		lie := appendAbsentees(nil, map[string]time.Time{"b": gone}, time.Now())
+		a.handle(ctx, c.peers.identity(), kindHealth, lie)
+		if now := a.health.absent.Load(); now != was && !now.lastContact["b"].IsZero() {
+			t.Error("whoever does not lead is believed")
+		}
+		if a.handle(ctx, b.peers.identity(), kindHealth, []byte{200, 1}); a.health.absent.Load() != nil {
+			t.Error("what is cut is believed")
+		}
+	})
+	now := time.Unix(1000, 0)
+	told := appendAbsentees(nil, map[string]time.Time{"x": now.Add(-time.Hour)}, now)
+	r := codec.NewReader(told)
+	var h health
+	h.absent.Store(readAbsentees(&r, now))
+	if p := h.inherit(now.Add(autopilot.StableAfter - 1))["x"]; p != now.Add(-time.Hour) {
+		t.Errorf("it hears %+v", p)
+	}
+	if p := h.inherit(now.Add(autopilot.StableAfter))["x"]; !p.IsZero() {
+		t.Errorf("after a while it still believes %+v", p)
+	}
+}

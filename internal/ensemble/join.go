@@ -1,0 +1,117 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+)
+
+// joinStagger is how long a request to join runs before the next address is tried
+// too. The first member may have been partitioned before it could respond.
+const joinStagger = 5 * time.Second
+
+// join asks to be added, until this member is or addrs returns none.
+func (b *bootstrapper) join(addrs func() []string) {
+	life := b.node.life
+	ctx, added := context.WithCancel(life.ctx)
+	defer added()
+	began := time.Now()
+	for attempt := 0; ; attempt++ {
+		list := addrs()
+		for _, addr := range list {
+			stagger, responded := context.WithTimeout(ctx, joinStagger)
+			if !life.Spawn(func() {
+				defer responded()
+				if err := b.joinAt(ctx, addr, !b.node.cfg.NonVoter); err == nil {
+					added()
+				} else if ctx.Err() == nil {
+					b.roles.reportWaiting(began, "not added to the ensemble yet", "asked", addr, "err", err)
+				}
+			}) {
+				responded()
+				return
+			}
+			if <-stagger.Done(); ctx.Err() != nil {
+				return
+			}
+		}
+		if len(list) == 0 || !wait.Sleep(ctx, wait.Backoff(attempt)) {
+			return
+		}
+	}
+}
+
+// joinAt asks the member at an address to add this one. It stops this member if no
+// retry can help.
+func (b *bootstrapper) joinAt(ctx context.Context, addr string, voter bool) error {
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	defer cancel()
+	body, _, err := b.peers.net.CallAddr(ctx, addr, kindAdmin, joinRequest(b.node.self(), voter))
+	if err == nil {
+		_, err = readResponse(body)
+	}
+	switch code := state.CodeOf(err); code {
+	case state.ErrUnimplemented, // it does not know the ensemble's format, which never goes back
+		state.ErrWiped: // another storage has its id
+		b.node.life.fail(&Error{Op: "join", Code: code, Err: err})
+	}
+	b.node.log.Debug("join", "addr", addr, "err", err)
+	return err
+}
+
+// joinPeers joins the ensemble of these members of Peers. It has most often run
+// with one member, and is to grow. If they are of several ensembles it joins none.
+func (b *bootstrapper) joinPeers(members []string) error {
+	cluster, through := "", ""
+	for _, id := range members {
+		switch of := b.peers.lastHandshake(id).Cluster; { // "" if the handshake is older than the ensemble
+		case of == "" || of == cluster:
+		case cluster != "":
+			return fmt.Errorf("%w: %q", state.ErrClusterMismatch, members)
+		default:
+			cluster, through = of, id
+		}
+	}
+	addrs, err := b.peers.resolve(b.node.life.ctx, through)
+	if err != nil {
+		return err
+	}
+	return b.joinAt(b.node.life.ctx, addrs[0], b.node.cfg.isFirstVoter())
+}
+
+// checkMembership asks one peer whether this member still belongs to the ensemble.
+// No leader calls a member that was removed. round picks the peer and its address.
+func (b *bootstrapper) checkMembership(round int) {
+	life, others := b.node.life, b.peers.others()
+	if len(others) == 0 {
+		return
+	}
+	life.run(func() {
+		ctx, cancel := context.WithTimeout(life.ctx, followTick)
+		defer cancel()
+		addrs, _ := b.peers.resolve(ctx, others[round%len(others)])
+		if len(addrs) == 0 {
+			return
+		}
+		addr := addrs[round/len(others)%len(addrs)] // any member will do: all may have been replaced
+		body, _, err := b.peers.net.CallAddr(ctx, addr, kindHello, nil)
+		if err == nil {
+			_, err = readResponse(body)
+		}
+		if r, ok := errors.AsType[*remoteError](err); !ok || r.code != state.ErrNotMember {
+			return
+		}
+		// It was forgotten or replaced, or the peer lags. Only the leader knows.
+		ctx, cancel = context.WithTimeout(life.ctx, joinStagger)
+		defer cancel()
+		if err := b.joinAt(ctx, addr, false); state.CodeOf(err) == state.ErrNotMember {
+			life.fail(&Error{Op: "member", Code: state.ErrNotMember, Err: err})
+		}
+	})
+}

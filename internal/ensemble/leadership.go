@@ -1,0 +1,156 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"fmt"
+	"reflect"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/ensemble/autopilot"
+	"github.com/zk/zk/internal/ensemble/lease"
+	"github.com/zk/zk/internal/ensemble/proposer"
+	"github.com/zk/zk/internal/state"
+)
+
+// leadership is one term of this member as the leader. It appends entries, and
+// carries what the parts must forget when the term ends. Each of those things has
+// its own lock and one owner.
+//
+// Invariant: the epoch is the first entry that a leadership appends.
+type leadership struct {
+	node  *node
+	clock *clock
+	term  uint64
+	began time.Time
+
+	ctx    context.Context // canceled when the leadership is over
+	cancel context.CancelFunc
+	ended  chan struct{} // closed when its goroutine has returned
+
+	format atomic.Uint64 // the newest that all members are known to know
+
+	leases   *lease.Table                           // of Leases
+	contacts *autopilot.Health                      // of health
+	lastPoll atomic.Pointer[map[string]serverStats] // of pilot; nil before the first
+	changes  changeState                            // of changer
+	transfer transferState                          // of transferer
+}
+
+func newLeadership(n *node, c *clock, term uint64, absent map[string]time.Time) *leadership {
+	l := &leadership{
+		node: n, clock: c, term: term, began: time.Now(), ended: make(chan struct{}),
+		leases: lease.NewTable(), contacts: autopilot.NewHealth(absent),
+	}
+	l.ctx, l.cancel = context.WithCancel(n.life.ctx)
+	l.format.Store(1)
+	return l
+}
+
+// openEpoch appends the epoch, publishes the leadership, and waits until the entry
+// is applied. It returns false if the leadership ends first.
+func (l *leadership) openEpoch(members []state.Member, published func()) bool {
+	n := l.node
+	data := state.AppendEpoch(nil, &state.Epoch{Cluster: newClusterID(), Members: members})
+	for l.ctx.Err() == nil {
+		l.append(data)
+		// Raft has the entry now, ahead of all that is proposed from here on.
+		n.leadership.CompareAndSwap(nil, l)
+		published()
+		if n.raft.State() != raft.Leader || n.store.Term() != l.term {
+			n.leadership.CompareAndSwap(l, nil)
+			return false
+		}
+		ctx, cancel := context.WithTimeout(l.ctx, proposer.ResendAfter)
+		err := l.awaitEpoch(ctx)
+		cancel()
+		if err == nil {
+			l.clock.raise(n.appliedStamp()) // the whole log is applied by now
+			return true
+		}
+	}
+	return false
+}
+
+// newClusterID is an id for the ensemble. Only that of the first epoch counts.
+func newClusterID() string {
+	b := make([]byte, 16)
+	rand.Read(b)
+	return hex.EncodeToString(b)
+}
+
+// awaitEpoch waits until the epoch is applied. Before that the leader's state may
+// lack entries of earlier terms.
+func (l *leadership) awaitEpoch(ctx context.Context) error {
+	return l.await(ctx, func(st *state.State) bool { return st.Term >= l.term })
+}
+
+// await waits for a condition of the state, or until the leadership is over.
+func (l *leadership) await(ctx context.Context, reached func(*state.State) bool) error {
+	return l.orDeposed(l.node.machine.Wait(ctx, l.ctx.Done(), reached))
+}
+
+// orDeposed turns an error into errNotLeader if the leadership is over.
+func (l *leadership) orDeposed(err error) error {
+	if err != nil && l.ctx.Err() != nil {
+		return errNotLeader
+	}
+	return err
+}
+
+// raiseFormat has the stamps from now on name at least this format.
+func (l *leadership) raiseFormat(format uint64) { l.format.Store(max(l.format.Load(), format)) }
+
+// stamp is what the leader adds to an entry.
+func (l *leadership) stamp() state.Stamp {
+	n := l.node
+	return state.Stamp{
+		Now: l.clock.now(), Quota: n.cfg.EnforceQuota, NoTTL: n.cfg.RefuseTTL,
+		Feature: l.format.Load(), Check: n.machine.Checkpoint(),
+	}
+}
+
+// append hands a command to raft.
+func (l *leadership) append(data []byte) raft.ApplyFuture {
+	return l.node.raft.ApplyLog(raft.Log{Data: data, Extensions: state.AppendStamp(nil, l.stamp())}, time.Second)
+}
+
+// onRejected calls reject if raft does not take an entry: during a transfer, when
+// it is too busy, or when it no longer leads. stop ends the wait.
+//
+// A future's Error can block for ever, because raft forgets committed entries at
+// its shutdown. Futures have the field ShutdownCh for that, but raft leaves it nil
+// for entries, so this sets it. Without the field, the proposer's resend still
+// catches a rejected entry.
+func onRejected(future raft.Future, reject context.CancelCauseFunc) (stop func()) {
+	check := func() {
+		if err := future.Error(); err != nil {
+			reject(fmt.Errorf("%w: raft: %w", state.ErrUnavailable, err))
+		}
+	}
+	f := reflect.ValueOf(future)
+	if f.Kind() != reflect.Pointer { // rejected on the spot
+		check()
+		return func() {}
+	}
+	field := f.Elem().FieldByName("ShutdownCh")
+	if !field.CanSet() || field.Type() != reflect.TypeFor[chan struct{}]() {
+		return func() {}
+	}
+	stopped, ended := make(chan struct{}), make(chan struct{})
+	field.Set(reflect.ValueOf(stopped))
+	go func() {
+		defer close(ended)
+		check()
+	}()
+	return func() {
+		close(stopped)
+		<-ended
+	}
+}

@@ -1,0 +1,214 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/lease"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+)
+
+// reapBatch is how many znodes the leader reaps in one tick (DM-83).
+const reapBatch = 1000
+
+// Leases carries the heartbeats of sessions to the leader. On the leader it ends
+// the sessions and znodes whose time is over.
+//
+// Invariant: the leader acknowledges a heartbeat only after a quorum has confirmed
+// its leadership anew. So a deposed leader extends no lease (D28).
+type Leases struct {
+	node   *node
+	peers  *peers
+	roles  *RoleTracker
+	reads  *ReadIndex
+	writes *Writer
+	stats  *Counters
+}
+
+// Heartbeat asks the leader to renew sessions, and returns those that it rejects.
+// It gives up after interval, when the next heartbeat is due.
+func (s *Leases) Heartbeat(ids []state.SessionID, interval time.Duration) (rejected []state.SessionID, err error) {
+	ctx, cancel := context.WithTimeout(s.node.life.ctx, max(interval, 50*time.Millisecond))
+	defer cancel()
+	return s.send(ctx, ids)
+}
+
+// TryRenew renews one session within limit, and returns when it sent the heartbeat.
+// If that fails it returns last.
+func (s *Leases) TryRenew(id state.SessionID, limit time.Duration, last time.Time) time.Time {
+	for began := time.Now(); time.Since(began) < limit; {
+		sent := time.Now()
+		rejected, err := s.Heartbeat([]state.SessionID{id}, limit)
+		switch {
+		case err == nil && len(rejected) == 0:
+			return sent
+		case err == nil || !wait.Sleep(s.node.life.ctx, retryEvery): // a new leader may not respond yet
+			return last
+		}
+	}
+	return last
+}
+
+// Renew renews one session, and tries until a leader responds or ctx is canceled.
+// The session then lives for its timeout from the time returned.
+func (s *Leases) Renew(ctx context.Context, id state.SessionID) (time.Time, error) {
+	life := s.node.life.ctx
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(life, cancel)()
+	for attempt := 0; ; attempt++ {
+		sent := time.Now()
+		round, stop := context.WithTimeout(ctx, roundTimeout)
+		rejected, err := s.send(round, []state.SessionID{id})
+		stop()
+		switch {
+		case err == nil && len(rejected) > 0:
+			return time.Time{}, state.ErrSessionExpired
+		case err == nil:
+			return sent, nil
+		case wait.Sleep(ctx, wait.Backoff(attempt)):
+		case life.Err() != nil:
+			return time.Time{}, state.ErrClosed
+		default:
+			return time.Time{}, state.ErrUnavailable
+		}
+	}
+}
+
+func (s *Leases) send(ctx context.Context, ids []state.SessionID) (rejected []state.SessionID, err error) {
+	if l := s.node.leadership.Load(); l != nil {
+		return s.acknowledge(ctx, l, ids)
+	}
+	err = s.roles.whileSameLeader(ctx, func(ctx context.Context) error {
+		r, err := s.peers.callLeader(ctx, kindHeartbeat, appendSessionIDs(nil, ids))
+		if err != nil {
+			return err
+		}
+		rejected = readSessionIDs(&r)
+		return r.Done()
+	})
+	return rejected, err
+}
+
+func (s *Leases) handleHeartbeat(ctx context.Context, r *codec.Reader) []byte {
+	ids, l := readSessionIDs(r), s.node.leadership.Load()
+	switch {
+	case r.Done() != nil:
+		return response(state.ErrMarshalling, nil)
+	case l == nil:
+		return response(errNotLeader, nil)
+	}
+	rejected, err := s.acknowledge(ctx, l, ids)
+	return response(err, appendSessionIDs(nil, rejected))
+}
+
+// acknowledge is the leader's side of a heartbeat.
+func (s *Leases) acknowledge(ctx context.Context, l *leadership, ids []state.SessionID) ([]state.SessionID, error) {
+	if err := l.awaitEpoch(ctx); err != nil {
+		return nil, err
+	}
+	received := time.Now()
+	renew := func(st *state.State) { ids = l.leases.Renew(st, ids, received) }
+	s.node.machine.Read(renew)
+	_, term, err := s.reads.confirm(ctx)
+	if err == nil && term != l.term {
+		err = errNotLeader
+	}
+	if err == nil && len(ids) > 0 {
+		s.node.machine.Read(renew) // the sender may have applied a new session before the leader
+	}
+	return ids, err
+}
+
+// expire ticks until the leadership ends. It begins when the epoch is applied, so
+// every session gets a full timeout from a new leader (SS-11).
+func (s *Leases) expire(l *leadership) {
+	tick, last := time.NewTicker(lease.Tick), time.Now()
+	s.node.machine.Read(func(st *state.State) { l.leases.Grant(st, last) })
+	nextReap, reapAfter := last.Add(s.node.cfg.ReapInterval), ""
+	for {
+		select {
+		case <-tick.C:
+		case <-l.ctx.Done():
+			return
+		}
+		now := time.Now()
+		s.expireSessions(l, last, now)
+		if last = now; now.After(nextReap) {
+			if reapAfter = s.reap(l, reapAfter); reapAfter == "" {
+				nextReap = now.Add(s.node.cfg.ReapInterval)
+			}
+		}
+	}
+}
+
+// expireSessions runs one tick. last is the time of the tick before.
+func (s *Leases) expireSessions(l *leadership, last, now time.Time) {
+	var expired []state.Request
+	read := s.node.machine.Read // one pass at a time, so that the applier gets the lock in between
+	read(func(st *state.State) { l.leases.Grant(st, now) })
+	read(func(st *state.State) { l.leases.ExtendAfterStall(st, last, now, s.node.cfg.Margin) })
+	read(func(st *state.State) { expired = l.leases.Expired(st, now, l.term) })
+	for _, q := range expired {
+		s.propose(l, q, &s.stats.Expired)
+	}
+}
+
+// reap proposes to delete overdue containers and TTL znodes, from a path on. It
+// returns where to go on, or "" at the end.
+func (s *Leases) reap(l *leadership, after string) string {
+	var due []state.Overdue
+	lived := l.clock.lived()
+	s.node.machine.Read(func(st *state.State) { due, after = st.Overdues(after, reapBatch, lived) })
+	for _, z := range due {
+		var count *atomic.Int64
+		if z.TTL {
+			count = &s.stats.Reaped
+		}
+		s.propose(l, state.Request{Kind: state.ReqReap, Path: z.Path, Token: z.Token, Term: l.term}, count)
+	}
+	return after
+}
+
+// propose enqueues an expiry or a reap, and counts its success unless count is
+// nil. If the queue is full, a later tick tries again.
+func (s *Leases) propose(l *leadership, q state.Request, count *atomic.Int64) {
+	c := NewCall(state.AppendRequest(nil, &q))
+	c.After = func(out state.Outcome, err error) {
+		if err != nil || out.Code != 0 {
+			return
+		}
+		if count != nil {
+			count.Add(1)
+		}
+		s.node.cfg.Hooks.Swept(&q, c.Gone, out)
+	}
+	s.writes.Enqueue(l.ctx, c, false)
+}
+
+// appendSessionIDs encodes the differences between ids, which are small if the
+// list is sorted.
+func appendSessionIDs(b []byte, ids []state.SessionID) []byte {
+	b = codec.AppendUvarint(b, uint64(len(ids)))
+	last := state.SessionID(0)
+	for _, id := range ids {
+		b = codec.AppendUvarint(b, uint64(id-last))
+		last = id
+	}
+	return b
+}
+
+func readSessionIDs(r *codec.Reader) []state.SessionID {
+	ids := make([]state.SessionID, 0, r.Count(1))
+	last := state.SessionID(0)
+	for range cap(ids) {
+		last += state.SessionID(r.Uvarint())
+		ids = append(ids, last)
+	}
+	return ids
+}

@@ -1,0 +1,244 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/lease"
+	"github.com/zk/zk/internal/ensemble/proposer"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/transport/memnet"
+)
+
+// sessions opens many at once.
+func (m *member) sessions(t *testing.T, n int, timeout time.Duration) (ids []state.SessionID) {
+	t.Helper()
+	raw := state.AppendRequest(nil, &state.Request{Kind: state.ReqOpen, Timeout: timeout.Milliseconds()})
+	calls := make([]*Call, n)
+	for i := range calls {
+		calls[i] = NewCall(raw)
+		if err := m.Writes.Enqueue(t.Context(), calls[i], true); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, c := range calls {
+		<-c.Done
+		ids = append(ids, c.Out.ID)
+	}
+	return ids
+}
+
+func (m *member) expired(l *leadership, now time.Time) (list []state.Request) {
+	m.bare.Read(func(st *state.State) { list = l.leases.Expired(st, now, l.term) })
+	return list
+}
+
+func (m *member) renew(l *leadership, ids []state.SessionID, now time.Time) (rejected []state.SessionID) {
+	m.bare.Read(func(st *state.State) { rejected = l.leases.Renew(st, ids, now) })
+	return rejected
+}
+
+// When many sessions fall silent at once they expire some at a time. Who is chosen is not acknowledged any more, and is chosen again if
+// its expiry did not come through; nothing is remembered of those that are gone.
+func TestManyExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const timeout = 10 * time.Second
+		m := alone(t, Config{})
+		l := m.leadership.Load()
+		ids := m.sessions(t, lease.MaxExpiries+100, timeout)
+		now := time.Now()
+		m.bare.Read(func(st *state.State) { l.leases.Grant(st, now) })
+		if list := m.expired(l, now.Add(timeout)); len(list) != 0 {
+			t.Errorf("%d are silent for no longer than they may", len(list))
+		}
+		first := m.expired(l, now.Add(timeout+1))
+		if q := first[0]; len(first) != lease.MaxExpiries || q.Kind != state.ReqExpire || q.Session != ids[0] || q.Mark == 0 || q.Term != l.term {
+			t.Errorf("of %d sessions %d are chosen, with %+v", len(ids), len(first), q)
+		}
+		if refused := m.renew(l, ids, now); len(refused) != lease.MaxExpiries || !slices.Equal(refused, ids[:lease.MaxExpiries]) {
+			t.Errorf("%d are refused", len(refused))
+		}
+		if more := m.expired(l, now.Add(timeout+1)); len(more) != 100 {
+			t.Errorf("%d more are chosen", len(more))
+		}
+		if more := m.expired(l, now.Add(timeout+1+4*lease.Tick)); len(more) != 0 {
+			t.Errorf("%d are chosen again at once", len(more))
+		}
+		if n := m.stats.Expired.Load(); n != 0 {
+			t.Errorf("%d have expired", n)
+		}
+		time.Sleep(timeout + 20*lease.Tick) // the queue does not take all of them at once
+		if n := m.stats.Expired.Load(); n != int64(len(ids)) {
+			t.Errorf("%d have expired", n)
+		}
+	})
+}
+
+// A member that leads again in the same term remembers the expiries that it has
+// proposed (D28).
+func TestLeases(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const timeout = 10 * time.Second
+		m := alone(t, Config{})
+		l := m.leadership.Load()
+		id := m.session(t, timeout)
+		m.renew(l, []state.SessionID{id}, time.Now())
+		m.expired(l, time.Now().Add(time.Minute))
+		m.stopLeading(l)
+		if m.Roles.Leading() || l.ctx.Err() == nil {
+			t.Error("it goes on leading")
+		}
+		again := m.startLeading(l.term, l)
+		for !m.Roles.Leading() {
+			time.Sleep(time.Millisecond)
+		}
+		if refused, err := m.Leases.Heartbeat([]state.SessionID{id}, time.Second); err != nil || len(refused) != 1 {
+			t.Errorf("in the same term %v is refused, %v", refused, err)
+		}
+		m.stopLeading(again)
+		next := m.startLeading(l.term+1, again)
+		if len(m.renew(next, []state.SessionID{id}, time.Now())) != 0 {
+			t.Error("the next leadership remembers what can have no effect any more")
+		}
+		if <-next.ended; m.Roles.Leading() || next.ctx.Err() == nil {
+			t.Error("it leads in a term that is not there")
+		}
+	})
+}
+
+// A new leader that has yet to apply what was written before it acknowledges nobody until then: the session may have been killed (SS-11).
+func TestNewLeaderKnowsWhoWasKilled(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, c *member) {
+		id := b.session(t, time.Hour)
+		c.bare.slow.Store(int64(300 * time.Millisecond))
+		if _, err := a.Writes.Request(ctx, "kill", &state.Request{Kind: state.ReqKill, Session: id}); err != nil {
+			t.Fatal(err)
+		}
+		if err := a.Membership.Transfer(ctx, "op", "c"); err != nil || c.zxid() >= a.zxid() {
+			t.Fatalf("the next leader has applied it: this tests nothing, %v", err)
+		}
+		refused, err := b.Leases.Heartbeat([]state.SessionID{id}, 10*time.Second)
+		for err == errNotLeader || err == errNoLeader { // it is about to lead
+			time.Sleep(time.Millisecond)
+			refused, err = b.Leases.Heartbeat([]state.SessionID{id}, 10*time.Second)
+		}
+		if err != nil || len(refused) != 1 {
+			t.Errorf("%v is refused, %v", refused, err)
+		}
+	})
+}
+
+// A new leader that takes long to apply what was written before it leads all the same, and sessions expire once it has.
+func TestLateLeaderLeads(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, c *member) {
+		const timeout, late = 5 * time.Second, 5 * proposer.ResendAfter
+		id := b.session(t, timeout)
+		c.bare.slow.Store(int64(late))
+		err := a.write(ctx, "/x")
+		synctest.Wait() // c has begun with it
+		if err := errors.Join(err, a.Membership.Transfer(ctx, "op", "c")); err != nil {
+			t.Fatal(err)
+		}
+		c.bare.slow.Store(0)
+		began := time.Now()
+		if err := a.bare.Wait(ctx, a.Life.done(), func(st *state.State) bool { return st.Session(id) == nil }); err != nil {
+			t.Fatal(err)
+		}
+		if took := time.Since(began); !c.Roles.Leading() || took < late+timeout-100*time.Millisecond || took > late+timeout+lease.Tick {
+			t.Errorf("it expires after %v", took)
+		}
+	})
+}
+
+// A leadership that is over acknowledges nothing, also if its member leads again (D28).
+func TestFormerLeadershipExtendsNoLease(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
+		ids := []state.SessionID{b.session(t, time.Hour)}
+		former := a.leadership.Load()
+		if refused, err := a.Leases.acknowledge(ctx, former, ids); err != nil || len(refused) != 0 {
+			t.Fatal(refused, err)
+		}
+		if err := errors.Join(a.Membership.Transfer(ctx, "op", "b"), b.Membership.Transfer(ctx, "op", "a"), a.Reads.Barrier(ctx)); err != nil {
+			t.Fatal(err)
+		}
+		if refused, err := a.Leases.acknowledge(ctx, former, ids); err != errNotLeader {
+			t.Errorf("it refuses %v, %v", refused, err)
+		}
+		if refused, err := a.Leases.acknowledge(ctx, a.leadership.Load(), ids); err != nil || len(refused) != 0 {
+			t.Errorf("the next one refuses %v, %v", refused, err)
+		}
+	})
+}
+
+// What is overdue goes within the interval, not at once: to look costs time.
+func TestReapsAtIntervals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := alone(t, Config{})
+		began := time.Now()
+		for i := range 3 {
+			o := create("/t")
+			o.HasTTL, o.N = true, 100
+			if out, err := m.Writes.Request(t.Context(), "create", request(o)); err != nil {
+				t.Fatal(out, err)
+			}
+			if err := m.bare.Wait(t.Context(), m.Life.done(), func(st *state.State) bool { return st.Find("/t") == nil }); err != nil {
+				t.Fatal(err)
+			}
+			if at, due := time.Since(began), time.Duration(i+1)*m.cfg.ReapInterval; at < due || at > due+time.Duration(2*i+2)*lease.Tick {
+				t.Errorf("it goes after %v", at)
+			}
+		}
+		if n := m.stats.Reaped.Load(); n != 3 {
+			t.Errorf("%d are counted", n)
+		}
+		var count atomic.Int64
+		m.Leases.propose(m.leadership.Load(), state.Request{Kind: state.ReqExpire, Session: 12345, Term: m.store.Term()}, &count)
+		if synctest.Wait(); count.Load() != 0 {
+			t.Error("what was in vain is counted")
+		}
+	})
+}
+
+// The sessions of a heartbeat are written as differences, and read back as they were; what is cut is an error.
+func TestSessionIDs(t *testing.T) {
+	for _, ids := range [][]state.SessionID{{}, {7}, {1, 2, 3}, {5, 5}, {9, 4, state.LocalID, 1}} {
+		b := appendSessionIDs(nil, ids)
+		r := codec.NewReader(b)
+		if got := readSessionIDs(&r); !slices.Equal(got, ids) || r.Done() != nil {
+			t.Errorf("%v are read as %v", ids, got)
+		}
+		r = codec.NewReader(b[:len(b)-1])
+		if readSessionIDs(&r); r.Done() == nil {
+			t.Errorf("%v, cut, are read", ids)
+		}
+	}
+}
+
+// A leader sees to sessions after it has begun only: who it has deposed may have heard of them later than it has.
+func TestNextLeaderGrantsFullTimeouts(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		const timeout = 5 * time.Second
+		id := c.session(t, timeout)
+		time.Sleep(timeout - time.Second)
+		network.Crash("a")
+		a.Close()
+		if err := c.write(ctx, "/x"); err != nil {
+			t.Fatal(err)
+		}
+		began := time.Now()
+		if err := c.bare.Wait(ctx, c.Life.done(), func(st *state.State) bool { return st.Session(id) == nil }); err != nil {
+			t.Fatal(err)
+		}
+		if took := time.Since(began); took < timeout-10*time.Millisecond || took > timeout+lease.Tick+100*time.Millisecond || b.stats.Expired.Load() != 1 {
+			t.Errorf("it expires after %v", took)
+		}
+	})
+}

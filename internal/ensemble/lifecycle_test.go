@@ -1,0 +1,166 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk/internal/raftstore"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/transport/memnet"
+)
+
+// A member that has to stop says why, once: to whoever calls it, in its log, and in its figures. It begins nothing more.
+func TestStopsWithAReason(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var text lines
+		m := alone(t, Config{Log: text.logger()})
+		if err := m.Life.Running("op"); err != nil || m.Life.Failure() != nil || m.Life.Context().Err() != nil {
+			t.Errorf("it runs, and says %v", err)
+		}
+		_, changed := m.Roles.Watch()
+		m.StoreFailed(errFull)
+		m.Life.fail(errors.New("a later one"))
+		<-m.done
+		<-changed
+		if err := m.Life.Failure(); !errors.Is(err, errFull) || m.stats.Faults.Load() != 1 || m.stats.Mismatches.Load() != 0 {
+			t.Errorf("it has stopped %d times, because of %v", m.stats.Faults.Load(), err)
+		}
+		if text.count("member stops") != 1 || text.count(errFull.Error()) != 1 {
+			t.Errorf("its log has\n%s", text.b.String())
+		}
+		e, ok := errors.AsType[*Error](m.Life.Running("op"))
+		if !ok || e.Op != "op" || e.Code != state.ErrClosed || !errors.Is(e, errFull) {
+			t.Errorf("a later call: %v", e)
+		}
+		if m.Life.Spawn(func() { t.Error("it begins something") }) || m.Life.Context().Err() == nil || m.Roles.Role().Role != RoleStopped || m.Roles.Leading() {
+			t.Errorf("it is a %v", m.Roles.Role())
+		}
+		if _, first := m.End(); first {
+			t.Error("it ends twice")
+		}
+		if n := m.stats.Frames.Load(); m.write(t.Context(), "/x") == nil || m.stats.Frames.Load() != n {
+			t.Error("it writes")
+		}
+	})
+}
+
+// When a member stops nobody knows of a write that is on its way; what still waits in the queue was not applied, and is said to be so
+// (D25).
+func TestStopsWithWritesUnderWay(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		network.Isolate("b")
+		said := make(chan error, 20)
+		for range cap(said) {
+			go func() {
+				_, err := b.Writes.Submit(ctx, "op", "", NewCall(make([]byte, state.MaxFrameBytes/5)), nil)
+				said <- err
+			}()
+			synctest.Wait()
+		}
+		time.Sleep(time.Second)
+		b.Close()
+		unknown := 0
+		for range cap(said) {
+			e, ok := errors.AsType[*Error](<-said)
+			if !ok || e.Code != state.ErrClosed {
+				t.Errorf("it is answered %v", e)
+			}
+			if e.MaybeApplied {
+				unknown++
+			}
+		}
+		if unknown != 1 { // there was one when the frame was packed
+			t.Errorf("of %d calls that waited %d may be applied", cap(said), unknown)
+		}
+	})
+}
+
+// A member that is removed while somebody waits for just that goes on for a moment, so that the answer comes first. For any other reason it
+// stops at once.
+func TestParting(t *testing.T) {
+	for name, c := range map[string]struct {
+		parting int
+		then    error
+		after   time.Duration
+	}{"asked for": {1, nil, removalGrace}, "not asked for": {0, nil, 0}, "and its disk fails": {1, errFull, 0}} {
+		synctest.Test(t, func(t *testing.T) {
+			m := alone(t, Config{})
+			m.Life.leavers = c.parting
+			began := time.Now()
+			removed := &Error{Op: "member", Code: state.ErrNotMember}
+			m.Life.fail(removed)
+			m.Life.fail(removed)
+			if c.then != nil {
+				m.Life.fail(c.then)
+			}
+			if <-m.done; time.Since(began) != c.after || m.Life.Failure() == nil || (m.stats.Faults.Load() == 0) != (c.then == nil) {
+				t.Errorf("%s: it stops after %v because of %v", name, time.Since(began), m.Life.Failure())
+			}
+		})
+	}
+}
+
+// Whose fault it was the code says: a newer release is needed, what was stored is damaged, or neither.
+func TestStoreFails(t *testing.T) {
+	for code, err := range map[state.Code]error{
+		state.ErrUnimplemented:     fmt.Errorf("open: %w", &raftstore.NewerError{}),
+		state.ErrDataInconsistency: fmt.Errorf("read: %w", &raftstore.CorruptError{}),
+		state.ErrSystem:            errFull,
+	} {
+		m := still(t)
+		m.StoreFailed(err)
+		if e, ok := errors.AsType[*Error](m.Life.Failure()); !ok || e.Code != code || e.Op != "store" || !errors.Is(e, err) {
+			t.Errorf("%v stops it with %v", err, m.Life.Failure())
+		}
+		if m.Halt() {
+			t.Error("it was never started, and says that its transport is closed")
+		}
+	}
+}
+
+// An error has the operation, what it was about, its code and its cause. It says what it was that ended, and does not blame the ensemble
+// where the caller has stopped waiting.
+func TestErrors(t *testing.T) {
+	enough := errors.New("enough")
+	for want, e := range map[string]*Error{
+		"get /x: " + state.ErrNoNode.Error():                                    {Op: "get", Path: "/x", Code: state.ErrNoNode},
+		"get: " + state.ErrSystem.Error() + ": enough":                          {Op: "get", Code: state.ErrSystem, Err: enough},
+		"get: " + state.ErrUnavailable.Error() + ": enough":                     {Op: "get", Code: state.ErrUnavailable, Err: enough},
+		"set /x: context canceled (outcome unknown)":                            {Op: "set", Path: "/x", Code: state.ErrUnavailable, MaybeApplied: true, Err: context.Canceled},
+		"set: context deadline exceeded":                                        {Op: "set", Code: state.ErrUnavailable, Err: context.DeadlineExceeded},
+		"set: " + state.ErrSessionExpired.Error() + ": context canceled":        {Op: "set", Code: state.ErrSessionExpired, Err: context.Canceled},
+		"get /" + strings.Repeat("x", 499) + ": " + state.ErrNoNode.Error():     {Op: "get", Path: "/" + strings.Repeat("x", 499), Code: state.ErrNoNode},
+		"get /" + strings.Repeat("x", 499) + "...: " + state.ErrNoNode.Error():  {Op: "get", Path: "/" + strings.Repeat("x", 500), Code: state.ErrNoNode},
+		"get /x" + strings.Repeat("é", 249) + "...: " + state.ErrNoNode.Error(): {Op: "get", Path: "/x" + strings.Repeat("é", 249) + "€", Code: state.ErrNoNode},
+		"get /" + strings.Repeat("é", 249) + "...: " + state.ErrNoNode.Error():  {Op: "get", Path: "/" + strings.Repeat("é", 250), Code: state.ErrNoNode}, // no half of a letter
+	} {
+		if e.Error() != want || !errors.Is(e, e.Code) || e.Err != nil && !errors.Is(e, e.Err) {
+			t.Errorf("%q, want %q", e, want)
+		}
+	}
+	if err := UnlessCode(state.ErrClosed); err != nil {
+		t.Errorf("a bare code says %v besides", err)
+	}
+	if err := UnlessCode(&Error{Code: state.ErrThrottled, Err: enough}); err != enough {
+		t.Errorf("%v", err)
+	}
+	for _, err := range []error{enough, &Error{Op: "set", Code: state.ErrThrottled, Err: enough}} {
+		if got := UnlessCode(err); got != err {
+			t.Errorf("%v of %v", got, err)
+		}
+	}
+	damaged := Unreadable("read", &state.Fault{Code: state.ErrDataInconsistency, Err: enough}).(*Error)
+	if damaged.Op != "read" || damaged.Code != state.ErrDataInconsistency || damaged.Err != enough {
+		t.Errorf("%#v", damaged)
+	}
+	if e := Unreadable("read", errFull).(*Error); e.Code != state.ErrSystem || e.Err != errFull {
+		t.Errorf("%#v", e)
+	}
+}

@@ -1,0 +1,276 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/ensemble/autopilot"
+	"github.com/zk/zk/internal/raftnet"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+)
+
+// The first byte of a kindAdmin call.
+const (
+	adminJoin byte = iota + 1
+	adminRemove
+	adminTransfer
+	adminExpect
+	adminDepart
+)
+
+// adminTimeout bounds one attempt at a change, with the time for catching up.
+const adminTimeout = 30 * time.Second
+
+// Membership takes requests to change the ensemble on any member, and brings them
+// to the leader's changer.
+//
+// Invariant: every change is idempotent, so a lost response is asked for again.
+type Membership struct {
+	node    *node
+	peers   *peers
+	roles   *RoleTracker
+	health  *health
+	changes *changer
+}
+
+func joinRequest(m state.Member, voter bool) []byte {
+	return codec.AppendBool(state.AppendMember([]byte{adminJoin}, m), voter)
+}
+
+// Add adds a member that runs. It gets a vote, if p asks for one, once it has
+// caught up.
+func (m *Membership) Add(ctx context.Context, op string, p Peer) error {
+	return m.request(ctx, op, joinRequest(state.Member{ID: p.ID, Addr: p.Addr}, p.Voter), func(s *state.State) bool {
+		voter, listed := s.Server(p.ID)
+		r := s.Member(p.ID)
+		return listed && (voter || !p.Voter) || r != nil && r.Removed
+	})
+}
+
+// Expect adds an observer that may not run yet.
+func (m *Membership) Expect(ctx context.Context, op string, p Peer) error {
+	body := state.AppendMember([]byte{adminExpect}, state.Member{ID: p.ID, Addr: p.Addr})
+	return m.request(ctx, op, body, func(s *state.State) bool {
+		r := s.Member(p.ID)
+		return s.IsServer(p.ID) || r != nil && r.Removed
+	})
+}
+
+// Transfer makes another voter the leader, the best one if id is "".
+func (m *Membership) Transfer(ctx context.Context, op, id string) error {
+	return m.request(ctx, op, codec.AppendString([]byte{adminTransfer}, id), nil)
+}
+
+// Remove removes a member. If that is this one, it keeps running until the caller
+// has its result. It may learn of its removal before it has applied the entry, and
+// that counts as success too.
+func (m *Membership) Remove(ctx context.Context, op, id string) error {
+	gone := func(s *state.State) bool { return !s.IsServer(id) }
+	self := id == m.node.cfg.ID
+	if self {
+		defer m.node.life.expectRemoval()()
+	}
+	err := m.request(ctx, op, codec.AppendString([]byte{adminRemove}, id), gone)
+	if !self || err == nil || !m.node.life.wasRemoved() {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, removalGrace)
+	defer cancel()
+	m.node.await(ctx, gone) // a read that follows should see it, but the entry may never come
+	return nil
+}
+
+// Leave removes this member, and waits for other changes to finish first.
+func (m *Membership) Leave(ctx context.Context) error {
+	for {
+		err := m.Remove(ctx, "leave", m.node.cfg.ID)
+		if state.CodeOf(err) != state.ErrReconfigInProgress || !wait.Sleep(ctx, retryEvery) {
+			return err
+		}
+	}
+}
+
+// SetStopping tells the others that this member shuts down, so that they give it
+// neither a vote nor leadership. Call it before Depart. The leader polls afresh for
+// each departure, so of two members that stop together it knows of at least one
+// when it decides about the other.
+func (m *Membership) SetStopping(stopping bool) { m.health.stopping.Store(stopping) }
+
+// Depart hands this member's vote to the others, where the autopilot wants that
+// (D44). A member that is not durable leaves too. Depart tries until ctx is
+// canceled, or for adminTimeout. An error means that the member still votes, and
+// that the ensemble may need that vote.
+func (m *Membership) Depart(ctx context.Context, durable bool) error {
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	defer cancel()
+	n, d := m.node, autopilot.Departure{ID: m.node.cfg.ID, Durable: durable}
+	var why error
+	for attempt := 0; n.lastIndex() > 0; attempt++ {
+		err := m.tryDepart(ctx, d)
+		if err == nil || n.life.wasRemoved() || m.roles.Role().Leader == "" && m.mayKeepVote(ctx, d) {
+			return nil
+		}
+		if why == nil || ctx.Err() == nil {
+			why = err
+		}
+		if cause := n.life.sleep(ctx, wait.Backoff(attempt)); cause != nil {
+			if !n.isVoter(d.ID) {
+				return nil
+			}
+			n.log.Warn("this member stops and takes its vote along: the ensemble may lose its quorum", "err", why)
+			err := fmt.Errorf("the vote was not handed over: %w", errors.Join(cause, why))
+			return &Error{Op: "shutdown", Code: state.ErrNoQuorumForConfig, Err: err}
+		}
+	}
+	return nil
+}
+
+func (m *Membership) tryDepart(ctx context.Context, d autopilot.Departure) error {
+	ctx, stop := m.roles.WhileLeaderKnown(ctx)
+	defer stop()
+	err := m.request(ctx, "shutdown", codec.AppendBool(codec.AppendString([]byte{adminDepart}, d.ID), d.Durable), nil)
+	switch oldLeader := state.CodeOf(err) == state.ErrUnimplemented; {
+	case oldLeader && d.Durable:
+		return nil // it cannot demote on request
+	case oldLeader:
+		return m.Leave(ctx)
+	case err == nil && !d.Durable:
+		m.Leave(ctx) // if this fails, the leader removes the observer an hour later
+	}
+	return err
+}
+
+// mayKeepVote decides without a leader whether one is worth waiting for. It is not
+// when the whole ensemble stops.
+func (m *Membership) mayKeepVote(ctx context.Context, d autopilot.Departure) bool {
+	if !m.node.isVoter(d.ID) {
+		return true
+	}
+	answers, failures := m.health.poll(ctx)
+	servers := m.health.describe(time.Now(), autopilot.NewHealth(m.health.lastAbsent()), answers)
+	for i, s := range servers {
+		if errors.Is(failures[s.ID], syscall.ECONNREFUSED) {
+			servers[i].Silent = autopilot.DemoteAfter
+		}
+	}
+	return d.MayKeepVote(servers)
+}
+
+// OnlyVoter reports whether no other member has a vote.
+func (m *Membership) OnlyVoter() bool {
+	voters := m.node.voters()
+	return len(voters) == 1 && voters[0] == m.node.cfg.ID
+}
+
+// Outnumbered describes a larger ensemble that this one has met. It is "" if there
+// is none.
+func (m *Membership) Outnumbered() string { return m.health.largerRival() }
+
+// request has the leader make a change. It then waits until applied is true of this
+// member's state, so that a read sees the change. applied may be nil.
+func (m *Membership) request(ctx context.Context, op string, body []byte, applied func(*state.State) bool) error {
+	var why error // the last response, which says more than a timeout
+	for attempt := 0; ; attempt++ {
+		var err error
+		if m.node.leading() {
+			r := codec.NewReader(body)
+			err = m.changes.execute(ctx, &r)
+		} else {
+			err = m.roles.whileSameLeader(ctx, func(ctx context.Context) error {
+				_, err := m.peers.callLeader(ctx, kindAdmin, body)
+				return err
+			})
+		}
+		if err == nil && applied != nil {
+			err = m.node.await(ctx, applied)
+		}
+		switch code := state.CodeOf(err); code {
+		case 0:
+			return nil
+		case state.ErrSystem, state.ErrUnavailable, state.ErrClosed: // it may be the leader that has closed
+		default:
+			return &Error{Op: op, Code: code, Err: err}
+		}
+		if why == nil || ctx.Err() == nil {
+			why = err
+		}
+		switch cause := m.node.life.sleep(ctx, wait.Backoff(attempt)); {
+		case cause == state.ErrClosed:
+			return &Error{Op: op, Code: state.ErrClosed, MaybeApplied: true, Err: err}
+		case cause != nil:
+			return &Error{Op: op, Code: state.ErrUnavailable, MaybeApplied: true, Err: errors.Join(cause, why)}
+		}
+	}
+}
+
+// handleAdmin makes a change for another member, or forwards it to the leader.
+func (m *Membership) handleAdmin(ctx context.Context, from raftnet.Identity, r *codec.Reader) []byte {
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	defer cancel()
+	if m.node.leading() {
+		return response(m.changes.execute(ctx, r), nil)
+	}
+	leader := m.node.leader()
+	switch {
+	case leader == "":
+		return response(&remoteError{state.ErrUnavailable, m.roles.Leaderless()}, nil)
+	case leader == m.node.cfg.ID:
+		return response(errNotLeader, nil)
+	case leader == from.ID && m.peers.checkStorage(from) == nil: // another storage of that id must hear the leader's refusal
+		return response(errNotLeader, nil)
+	}
+	return response(m.roles.whileSameLeader(ctx, func(ctx context.Context) error {
+		_, err := m.peers.call(ctx, leader, kindAdmin, r.Rest())
+		return err
+	}), nil)
+}
+
+// AddrOf returns the likeliest address of a member, or "".
+func (m *Membership) AddrOf(ctx context.Context, id string) string { return m.peers.addrOf(ctx, id) }
+
+// List returns the members, with what each of them answers within a second.
+func (m *Membership) List(ctx context.Context) ([]MemberInfo, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	servers := m.node.servers()
+	list := make([]MemberInfo, len(servers))
+	var all sync.WaitGroup
+	for i, s := range servers {
+		id := string(s.ID)
+		list[i] = MemberInfo{
+			Peer: Peer{ID: id, Addr: m.peers.addrOf(ctx, id), Voter: hasVote(s)},
+			Role: RoleUnknown, Client: m.node.record(id).Client,
+		}
+		all.Add(1)
+		if !m.node.life.Spawn(func() { m.fetchStatus(ctx, &list[i]); all.Done() }) {
+			return nil, m.node.life.Running("members")
+		}
+	}
+	all.Wait()
+	return list, nil
+}
+
+func (m *Membership) fetchStatus(ctx context.Context, info *MemberInfo) {
+	r, err := codec.NewReader(m.appendStatus(nil)), error(nil)
+	if info.ID != m.node.cfg.ID {
+		r, err = m.peers.call(ctx, info.ID, kindStatus, nil)
+	}
+	role, _, applied := Role(r.Byte()), r.Uvarint(), state.Zxid(r.Varint())
+	if err == nil && r.Done() == nil {
+		info.Role, info.Applied, info.LastSeen = role, applied, time.Now()
+	}
+}
+
+func (m *Membership) appendStatus(b []byte) []byte {
+	info := m.roles.Role()
+	b = codec.AppendUvarint(codec.AppendByte(b, byte(info.Role)), info.Term)
+	return codec.AppendVarint(b, int64(m.node.zxid()))
+}

@@ -1,0 +1,291 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/state"
+)
+
+const (
+	// maxAppendEntries is how many entries raft reads at a time, of any size.
+	maxAppendEntries = 16
+
+	// trailingLogs stay after a snapshot, for followers that are a little behind.
+	trailingLogs = 128
+
+	// maxLag is how many entries a member may lack and still count as caught up.
+	maxLag = 64
+
+	// nudge is what the heartbeat timeout is shortened by to make raft check it.
+	nudge = time.Nanosecond
+)
+
+// node is this member as a Raft node: raft, its store, and the state. It answers
+// questions about them, and has no lock and no goroutine.
+//
+// Invariant: raft is set before Lifecycle.booting turns false, and not changed
+// afterwards.
+type node struct {
+	cfg     *Config
+	log     *slog.Logger
+	life    *Lifecycle
+	store   *Store
+	machine Machine
+	raft    *raft.Raft
+
+	lastAtStart uint64 // the log's last index when the member started
+
+	leadership   atomic.Pointer[leadership]    // nil while this member does not lead
+	applied      atomic.Uint64                 // index of the newest applied entry
+	config       atomic.Pointer[appliedConfig] // nil before the first
+	leaderCommit atomic.Uint64                 // the highest commit index that a leader has sent
+	hadLeader    atomic.Bool                   // since the member started
+}
+
+// appliedConfig describes the newest configuration entry that was applied.
+type appliedConfig struct {
+	index      uint64
+	sharesZxid bool // the config znode has shown another one under the same zxid
+}
+
+func (n *node) raftConfig() *raft.Config {
+	c := raft.DefaultConfig()
+	c.LocalID = raft.ServerID(n.cfg.ID)
+	c.HeartbeatTimeout, c.ElectionTimeout = n.cfg.Heartbeat, n.cfg.Election
+	c.LeaderLeaseTimeout = n.cfg.Heartbeat - nudge
+	c.MaxAppendEntries = maxAppendEntries
+	c.ShutdownOnRemove = false
+	c.SnapshotThreshold = 1 << 62 // the Snapshotter decides, by bytes
+	c.SnapshotInterval = 24 * time.Hour
+	c.TrailingLogs = trailingLogs
+	c.Logger = logging.ForRaft(n.log)
+	return c
+}
+
+// startRaft restores the newest snapshot into fsm, and starts raft.
+func (n *node) startRaft(fsm raft.FSM, t raft.Transport) error {
+	var r *raft.Raft
+	err := n.store.Guard(func() (err error) {
+		r, err = raft.NewRaft(n.raftConfig(), fsm, n.store.Store, n.store.Store, n.store.Snapshots, t)
+		return err
+	})
+	if err != nil {
+		if cause := n.life.Failure(); cause != nil { // raft only says that no snapshot was usable
+			return cause
+		}
+		if e, ok := errors.AsType[*Error](err); ok {
+			return e
+		}
+		return &Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrDataInconsistency, Err: err}
+	}
+	n.store.Lead(raft.ServerID(n.cfg.ID), r)
+	n.raft = r
+	return nil
+}
+
+// checkHeartbeatTimeout makes a follower's raft check at once whether it has heard
+// from a leader, and campaign after a pre-vote if it has not. A member that loses
+// then follows the winner. After TimeoutNow it would stay a candidate until its
+// election has timed out.
+func (n *node) checkHeartbeatTimeout() {
+	c := n.raft.ReloadableConfig()
+	for _, c.HeartbeatTimeout = range [...]time.Duration{n.cfg.Heartbeat, n.cfg.Heartbeat - nudge} {
+		if err := n.raft.ReloadConfig(c); err != nil {
+			n.log.Warn("an election is left to raft's timeout", "err", err)
+		}
+	}
+}
+
+// leader returns the id of the leader that raft knows, or "".
+func (n *node) leader() string {
+	_, id := n.raft.LeaderWithID()
+	return string(id)
+}
+
+func (n *node) leading() bool { return n.leadership.Load() != nil }
+
+// leads tells the network whether replication to a member is worth waiting for.
+// It is not for a transferee, because raft wants to hear soon whether that one
+// can take over.
+func (n *node) leads(id string, term uint64) bool {
+	if n.life.booting() || n.store.Term() != term || n.raft.State() != raft.Leader || !n.isServer(id) {
+		return false
+	}
+	l := n.leadership.Load()
+	return l == nil || l.transfer.to() != id
+}
+
+// stopLeading ends a leadership, and waits for its goroutine. l may be nil.
+func (n *node) stopLeading(l *leadership) {
+	if l == nil {
+		return
+	}
+	l.cancel()
+	n.leadership.CompareAndSwap(l, nil)
+	<-l.ended
+	n.leadership.CompareAndSwap(l, nil) // it may have been about to begin
+}
+
+// sinceLeaderContact returns how long ago this member last heard from a leader.
+func (n *node) sinceLeaderContact() time.Duration {
+	if n.leading() {
+		return 0
+	}
+	last := n.raft.LastContact()
+	if last.IsZero() {
+		return 1 << 62
+	}
+	return time.Since(last)
+}
+
+// servers returns raft's newest configuration, which may not be committed.
+func (n *node) servers() []raft.Server {
+	f := n.raft.GetConfiguration()
+	if f.Error() != nil {
+		return nil
+	}
+	return f.Configuration().Servers
+}
+
+func hasVote(s raft.Server) bool { return s.Suffrage == raft.Voter }
+
+func (n *node) server(id string) (raft.Server, bool) {
+	for _, s := range n.servers() {
+		if string(s.ID) == id {
+			return s, true
+		}
+	}
+	return raft.Server{}, false
+}
+
+func (n *node) isServer(id string) bool {
+	_, ok := n.server(id)
+	return ok
+}
+
+func (n *node) isVoter(id string) bool {
+	s, ok := n.server(id)
+	return ok && hasVote(s)
+}
+
+// voters returns the ids of the voters, sorted.
+func (n *node) voters() (ids []string) {
+	for _, s := range n.servers() {
+		if hasVote(s) {
+			ids = append(ids, string(s.ID))
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// raftAddress returns a member's address in the configuration. That is its
+// storage id. It is the member's id where the storage was not known, and in
+// ensembles of an earlier format.
+func (n *node) raftAddress(id string) raft.ServerAddress {
+	if s, ok := n.server(id); ok {
+		return s.Address
+	}
+	return raft.ServerAddress(id)
+}
+
+// lastIndex returns the index of the newest entry. It is 0 after an aborted
+// bootstrap, which leaves a placeholder entry.
+func (n *node) lastIndex() uint64 {
+	if len(n.servers()) == 0 {
+		return 0
+	}
+	return n.raft.LastIndex()
+}
+
+// configIndex returns the index of the newest applied configuration, or 0.
+func (n *node) configIndex() uint64 {
+	if c := n.config.Load(); c != nil {
+		return c.index
+	}
+	return 0
+}
+
+// warnOfFewVoters warns of an ensemble that is no more available than one member.
+func (n *node) warnOfFewVoters() {
+	switch voters, members := len(n.voters()), len(n.servers()); {
+	case voters == 2:
+		n.log.Warn("an ensemble of two stops when either member does: use one or three")
+	case voters == 1 && members > 2:
+		n.log.Warn("only one member has a vote: the ensemble stops when it does", "members", members)
+	}
+}
+
+// self is the record that the state should have of this member.
+func (n *node) self() state.Member {
+	return state.Member{ID: n.cfg.ID, Storage: n.store.StorageID, Addr: n.cfg.Advertise}
+}
+
+// record returns what the state has of a member; the zero value if nothing.
+func (n *node) record(id string) (m state.Member) {
+	n.machine.Read(func(st *state.State) {
+		if r := st.Member(id); r != nil {
+			m = *r
+		}
+	})
+	return m
+}
+
+// wasRemoved reports whether a configuration has removed this very storage.
+func (n *node) wasRemoved(servers []state.Server) bool {
+	r := n.record(n.cfg.ID)
+	listed := slices.ContainsFunc(servers, func(s state.Server) bool { return s.ID == n.cfg.ID })
+	return !listed && r.Removed && r.Storage == n.store.StorageID
+}
+
+// canReplace reports whether the format lets a new storage take a member's place.
+func (n *node) canReplace() (can bool) {
+	n.machine.Read(func(st *state.State) { can = st.Feature >= state.FormatSuccessors })
+	return can
+}
+
+// zxid returns the zxid of the last request that this member has applied.
+func (n *node) zxid() (z state.Zxid) {
+	n.machine.Read(func(st *state.State) { z = st.Zxid })
+	return z
+}
+
+// await waits for a condition of the state, or until the member stops.
+func (n *node) await(ctx context.Context, reached func(*state.State) bool) error {
+	return n.machine.Wait(ctx, n.life.done(), reached)
+}
+
+// quorumAgrees asks all voters at once, and returns as soon as a majority has said
+// yes. agrees runs on the caller's goroutine for this member.
+func (n *node) quorumAgrees(ctx context.Context, voters []string, agrees func(id string) bool) bool {
+	answers := make(chan bool, len(voters))
+	for _, id := range voters {
+		if id == n.cfg.ID {
+			answers <- agrees(id)
+		} else {
+			n.life.run(func() { answers <- agrees(id) })
+		}
+	}
+	yes := 0
+	for left := len(voters); left > 0 && yes <= len(voters)/2; left-- {
+		select {
+		case agreed := <-answers:
+			if agreed {
+				yes++
+			}
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return yes > len(voters)/2
+}

@@ -1,0 +1,216 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/zk/zk/internal/raftnet"
+	"github.com/zk/zk/internal/state"
+)
+
+// maxKnown bounds how many handshakes are remembered, of members and others.
+const maxKnown = 1024
+
+// peers knows who the other members are, and where. It admits their streams
+// (admit.go) and calls them (call.go).
+//
+// Invariant: raft sees only members of this ensemble that remember their votes.
+type peers struct {
+	node   *node
+	net    *raftnet.Net
+	logged map[string]state.Member // the members by the log, as it was at the start
+
+	// gaveUp reports whether this instance has endorsed a bootstrapper, and another
+	// one since. It is nil without Discover.
+	gaveUp func(storage string) bool
+
+	clusterPersisted atomic.Bool
+
+	mu       sync.Mutex                  // guards the fields below
+	hints    map[string]string           // addresses from Config.Peers, or from discovery
+	known    map[string]raftnet.Identity // the newest handshake of each peer
+	members  []string                    // the others in the committed configuration
+	replaced map[string]bool             // members under whose id another storage has called last
+	adopted  string                      // the ensemble whose log this is, until the state says it
+}
+
+func newPeers(n *node, log *logSummary) *peers {
+	p := &peers{
+		node: n, logged: log.members, adopted: log.cluster,
+		hints: map[string]string{}, known: map[string]raftnet.Identity{}, replaced: map[string]bool{},
+	}
+	p.addHints(n.cfg.Peers)
+	return p
+}
+
+func (p *peers) addHints(list []Peer) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, peer := range list {
+		p.hints[peer.ID] = peer.Addr
+	}
+}
+
+// others returns the other members of the committed configuration. The caller
+// must not change the list.
+func (p *peers) others() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.members
+}
+
+// lastHandshake returns what a peer has last said of itself.
+func (p *peers) lastHandshake(id string) raftnet.Identity {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.known[id]
+}
+
+// setMembers takes over a committed configuration, and returns the members that
+// have left it. It forgets those, because another storage may come under their ids.
+func (p *peers) setMembers(servers []state.Server) (left []string) {
+	var others []string
+	for _, s := range servers {
+		if s.ID != p.node.cfg.ID {
+			others = append(others, s.ID)
+		}
+	}
+	p.mu.Lock()
+	for _, id := range p.members {
+		if !slices.Contains(others, id) {
+			delete(p.known, id)
+			delete(p.replaced, id)
+			left = append(left, id)
+		}
+	}
+	p.members = others
+	p.mu.Unlock()
+	for _, id := range left {
+		if !p.notifiesOfRemoval(id) {
+			p.net.Forget(id)
+		}
+	}
+	return left
+}
+
+// notifiesOfRemoval reports whether this member leads, and still needs its streams
+// to a removed member to tell it so.
+func (p *peers) notifiesOfRemoval(id string) bool {
+	l := p.node.leadership.Load()
+	return l != nil && l.changes.isRemoving(id)
+}
+
+// replacedAmong returns those of the members that run with another storage.
+func (p *peers) replacedAmong(ids []string) []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return !p.replaced[id] })
+}
+
+// firstMembers returns the members that this one has met, for an epoch entry.
+func (p *peers) firstMembers() []state.Member {
+	list := []state.Member{p.node.self()}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, id := range p.members {
+		if k, ok := p.known[id]; ok {
+			list = append(list, state.Member{ID: id, Storage: k.Storage, Addr: k.Addr})
+		}
+	}
+	slices.SortFunc(list, func(a, b state.Member) int { return cmp.Compare(a.ID, b.ID) })
+	return list
+}
+
+// caughtUp reports whether a member has nearly all of this leader's log.
+func (p *peers) caughtUp(id string) bool { return p.net.Matched(id)+maxLag >= p.node.raft.LastIndex() }
+
+// cluster returns the id of the ensemble whose log this member has. It is "" if
+// the member has no log, or does not know yet.
+func (p *peers) cluster() (id string) {
+	if id = p.node.store.Ensemble(); id != "" {
+		return id
+	}
+	p.mu.Lock()
+	id = p.adopted
+	p.mu.Unlock()
+	if id == "" {
+		p.node.machine.Read(func(st *state.State) { id = st.Cluster })
+	}
+	return id
+}
+
+// persistCluster stores the ensemble's id beside the votes, so that the member
+// knows it at its next start before it has read the log. The first release cannot
+// open such a directory, so this waits for format 2, which it cannot read either.
+func (p *peers) persistCluster() {
+	if p.clusterPersisted.Load() {
+		return
+	}
+	var id string
+	p.node.machine.Read(func(st *state.State) {
+		if st.Feature > 1 {
+			id = st.Cluster
+		}
+	})
+	if id != "" && !p.clusterPersisted.Swap(true) {
+		p.node.life.Spawn(func() { p.node.store.SetEnsemble(id) }) // the disk may be slow
+	}
+}
+
+// resolve lists where a member may be, the likeliest address first. Any member may
+// come back on a new address, and each source may be out of date (D18).
+func (p *peers) resolve(ctx context.Context, id string) (addrs []string, _ error) {
+	var resolved string
+	if lookUp := p.node.cfg.Resolve; lookUp != nil {
+		if addr, err := lookUp(ctx, id); err == nil {
+			resolved = addr
+		}
+	}
+	p.mu.Lock()
+	announced, hint := p.known[id].Addr, p.hints[id]
+	p.mu.Unlock()
+	for _, addr := range [...]string{resolved, announced, hint, p.node.record(id).Addr, p.logged[id].Addr} {
+		if Reachable(addr) && !slices.Contains(addrs, addr) {
+			addrs = append(addrs, addr)
+		}
+	}
+	if len(addrs) == 0 {
+		return nil, fmt.Errorf("member %q has no known address", id)
+	}
+	return addrs, nil
+}
+
+// addrOf returns the likeliest address of a member, or "".
+func (p *peers) addrOf(ctx context.Context, id string) string {
+	addrs, err := p.resolve(ctx, id)
+	if err != nil {
+		return ""
+	}
+	return addrs[0]
+}
+
+// lastAddr is addrOf without Config.Resolve, so it never blocks.
+func (p *peers) lastAddr(id string) string {
+	if id == p.node.cfg.ID {
+		return p.node.cfg.Advertise
+	}
+	recorded := p.node.record(id).Addr
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return cmp.Or(p.known[id].Addr, recorded, p.hints[id])
+}
+
+// Reachable reports whether others can dial an address. One that stands for all
+// interfaces names no host.
+func Reachable(addr string) bool {
+	host, _, err := net.SplitHostPort(addr)
+	ip := net.ParseIP(host)
+	return addr != "" && (err != nil || host != "" && (ip == nil || !ip.IsUnspecified()))
+}

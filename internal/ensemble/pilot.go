@@ -1,0 +1,228 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"runtime"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/zk/zk/internal/ensemble/autopilot"
+	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+)
+
+const (
+	// pollEvery is how often the leader polls the others. It begins at pollSoon,
+	// because the members of a new ensemble start one after the other.
+	pollEvery = 2 * time.Second
+	pollSoon  = 50 * time.Millisecond
+
+	// loadEvery is how often a member on an idle host samples its load.
+	loadEvery = 500 * time.Millisecond
+)
+
+// pilot is what the leader does for the ensemble as a whole. It collects facts,
+// asks package autopilot, and acts on the result.
+//
+// Invariant: a format is used only once all members know it (D35).
+type pilot struct {
+	node      *node
+	peers     *peers
+	health    *health
+	changes   *changer
+	transfers *transferer
+
+	warnedRivals logging.Limit
+
+	mu       sync.Mutex // the loop of one leadership may overlap with the next
+	slowDisk autopilot.SlowDisk
+}
+
+// startClock begins the stamps of a leadership. They go on from the last one until
+// a quorum has reported its clocks. It returns false if the leadership is over.
+func (p *pilot) startClock(l *leadership) bool {
+	newest := p.node.newestStamp()
+	for newest == 0 && l.ctx.Err() == nil {
+		var ok bool
+		if newest, ok = p.startEnsemble(l); ok {
+			break
+		}
+		wait.Sleep(l.ctx, retryEvery)
+	}
+	l.clock.begin(newest)
+	p.steerClock(l, nil)
+	return l.ctx.Err() == nil
+}
+
+// startEnsemble finds the time and the format of a new ensemble. Its first token
+// must already come from the clock, so it does not wait for absent members to
+// learn which formats they know. It fails without a quorum of answers.
+func (p *pilot) startEnsemble(l *leadership) (now int64, ok bool) {
+	answers, _ := p.health.poll(l.ctx)
+	voters := p.node.voters()
+	silent := slices.DeleteFunc(slices.Clone(voters), func(id string) bool {
+		_, answered := answers[id]
+		return answered || id == p.node.cfg.ID
+	})
+	if len(silent) > (len(voters)-1)/2 {
+		return 0, false
+	}
+	format := uint64(state.NewestFormat)
+	for _, s := range answers {
+		format = min(format, s.format)
+	}
+	l.raiseFormat(format)
+	if now, ok = p.health.medianClock(answers); !ok { // the first release reports no clock
+		now = p.node.cfg.Now().UnixMilli()
+	}
+	return now, true
+}
+
+// run polls and acts until the leadership ends.
+func (p *pilot) run(l *leadership) {
+	for pause := pollSoon; l.ctx.Err() == nil; pause = min(2*pause, pollEvery) {
+		answers, _ := p.health.poll(l.ctx)
+		if l.lastPoll.Swap(&answers) == nil {
+			p.node.life.Spawn(func() { p.watchRivals(l) })
+		}
+		p.raiseFormat(l, answers)
+		p.steerClock(l, answers)
+		p.leaveSlowDisk(l, answers)
+		p.reconcile(l, answers)
+		wait.Sleep(l.ctx, pause)
+	}
+}
+
+// raiseFormat goes to the newest format that all members know, observers too. It
+// does not during a change, which checks a new member against the present format.
+func (p *pilot) raiseFormat(l *leadership, answers map[string]serverStats) {
+	l.changes.unlessRunning(func() { l.raiseFormat(p.health.commonFormat(answers, "")) })
+}
+
+func (p *pilot) steerClock(l *leadership, answers map[string]serverStats) {
+	if goal, ok := p.health.medianClock(answers); ok {
+		l.clock.steer(goal)
+	}
+}
+
+// reconcile makes the next change towards Config.Voters voters that answer.
+func (p *pilot) reconcile(l *leadership, answers map[string]serverStats) {
+	n, config := p.node, p.node.configIndex()
+	servers := p.health.observe(l, answers)
+	for _, s := range servers {
+		p.peers.net.Observes(s.ID, !s.Voter)
+	}
+	// A new leader first checks what it has inherited. One that stops leaves
+	// changes to the next.
+	if n.cfg.Voters == 0 || time.Since(l.began) < autopilot.StableAfter || p.health.stopping.Load() {
+		return
+	}
+	a := autopilot.Plan(servers, n.cfg.Voters)
+	if a.Kind == autopilot.None || !l.changes.begin() {
+		return
+	}
+	defer l.changes.end()
+	if n.configIndex() != config {
+		return
+	}
+	var err error
+	switch a.Kind {
+	case autopilot.Promote:
+		if stats, err := p.health.probe(l.ctx, a.ID); err != nil || !stats.eligible {
+			return // it has begun to stop since the poll
+		}
+		if err = p.changes.promote(l.ctx, l, a.ID); err == nil {
+			n.log.Info("an observer gets a vote", "member", a.ID)
+		}
+	case autopilot.Demote:
+		if err = p.changes.demote(l.ctx, l, a.ID); err == nil && answers[a.ID].eligible {
+			n.log.Info("a voter gives its vote to another zone", "member", a.ID)
+		} else if err == nil {
+			n.log.Warn("a voter has been away for long: it loses its vote until it is needed", "member", a.ID)
+		}
+	case autopilot.Remove:
+		if p.mayForget(l, servers, answers) && p.changes.forget(l.ctx, l, a.ID) == nil {
+			n.log.Warn("an observer has been away for long: it is forgotten until it comes back", "member", a.ID)
+		}
+	}
+	if err != nil {
+		n.log.Warn("votes stay as they are", "err", err)
+	}
+}
+
+// mayForget reports whether the members that remain know the format in which a
+// removed member can come back.
+func (p *pilot) mayForget(l *leadership, servers []autopilot.Server, answers map[string]serverStats) bool {
+	tooOld := func(s autopilot.Server) bool {
+		remains := s.Voter || s.Silent < autopilot.RemoveAfter
+		return remains && !s.Leader && answers[s.ID].format < state.FormatSuccessors
+	}
+	return p.node.canReplace() || l.format.Load() >= state.FormatSuccessors || !slices.ContainsFunc(servers, tooOld)
+}
+
+// leaveSlowDisk transfers leadership if another voter's disk is much faster.
+func (p *pilot) leaveSlowDisk(l *leadership, answers map[string]serverStats) {
+	own, others := p.health.latency.median(), map[string]time.Duration{}
+	for _, id := range p.node.voters() {
+		if s, ok := answers[id]; ok && s.idle() && p.peers.caughtUp(id) {
+			others[id] = s.write
+		}
+	}
+	p.mu.Lock()
+	id := p.slowDisk.Transferee(time.Now(), own, others)
+	p.mu.Unlock()
+	if id == "" {
+		return
+	}
+	log := p.node.log
+	log.Warn("slow disk: leadership goes to a member with a faster one", "write", own, "to", id, "its write", others[id])
+	if err := p.transfers.transfer(l.ctx, l, id); err != nil && l.ctx.Err() == nil {
+		log.Warn("leadership stays on a slow disk", "err", err)
+	}
+}
+
+// watchLoad samples how long a runnable goroutine waits, on every member and until
+// it stops. It does not wait for a poll, because on a busy host each step is slow.
+func (p *pilot) watchLoad() {
+	n, yield := p.node, p.node.cfg.Yield
+	if yield == nil {
+		yield = runtime.Gosched
+	}
+	var host autopilot.BusyHost
+	for pause := loadEvery; ; {
+		due := time.Now().Add(pause)
+		if !wait.Sleep(n.life.ctx, pause) {
+			return
+		}
+		// A late timer shows that the process lacks processors. But a timer's
+		// goroutine jumps Go's run queue, unlike one that the network wakes.
+		yield()
+		delay := time.Since(due)
+		busy, handOver := host.Sample(time.Now(), delay)
+		p.health.delay.Store(int64(delay))
+		p.health.busy.Store(busy)
+		pause = loadEvery
+		if l := n.leadership.Load(); l != nil && handOver {
+			if p.leaveBusyHost(l, delay) {
+				host.HandedOver(time.Now())
+			}
+		} else if delay >= autopilot.BusyDelay {
+			pause = autopilot.BusyDelay
+		}
+	}
+}
+
+// leaveBusyHost transfers leadership if a voter's host is much less busy.
+func (p *pilot) leaveBusyHost(l *leadership, delay time.Duration) bool {
+	for _, id := range p.transfers.candidates() {
+		stats, err := p.transfers.checkReady(l.ctx, id, p.node.raft.CommitIndex())
+		if err == nil && !stats.stopping && autopilot.LessBusy(stats.delay, delay) {
+			p.node.log.Warn("busy host: leadership goes to a member that is less busy", "delay", delay, "to", id)
+			return p.transfers.begin(l, id)
+		}
+	}
+	return false
+}

@@ -1,0 +1,299 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package proposer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+)
+
+// ErrFull is in the error of a call for which the queue has no room.
+var ErrFull = errors.New("as many writes wait as may (Config.MaxQueuedWrites, Config.MaxQueuedBytes)")
+
+// Config is all that a Proposer knows of its member.
+type Config struct {
+	Origin             string // the member's id
+	Incarnation        uint64
+	MaxCalls, MaxBytes int // of the queue
+
+	Term func() uint64      // the current term
+	Send func(*Batch) error // hands a batch to the leader; nil does not mean that it is applied
+	Go   func(func())       // starts a goroutine that the member waits for
+
+	// Gate keeps writes out of the log when space is short. It may be nil.
+	Gate Gate
+
+	Stats *Stats
+}
+
+// Gate decides which requests there is space for. The proposer asks it just
+// before it packs them, when all earlier batches are applied.
+type Gate interface {
+	// Ample reports whether every batch fits.
+	Ample() bool
+
+	// Admit returns how many calls from the front may be packed. If it is none,
+	// an error rejects the first one, and nil has the proposer ask again.
+	Admit(calls []*Call) (n int, err error)
+}
+
+// Stats counts batches, the requests in them, and batches that were sent again.
+type Stats struct{ Frames, Packed, Redrives atomic.Int64 }
+
+// Proposer queues the writes of one member. It is safe for concurrent use.
+type Proposer struct {
+	cfg  Config
+	life context.Context // ends when the member stops
+
+	wake      chan struct{} // the queue has grown
+	newEpoch  chan struct{} // the batch in flight may be dead
+	newLeader chan struct{} // a failed send is worth repeating now
+	epochTerm atomic.Uint64 // of the newest leadership that has begun
+
+	lingerBackoff, lingerSkips int // belong to Run; see linger
+
+	mu       sync.Mutex // guards the fields below
+	queue    []*Call
+	bytes    int
+	room     chan struct{} // closed when the queue shrinks; nil while no caller waits
+	number   uint64        // of the newest batch
+	acked    uint64        // all batches up to this one have their results
+	inflight *Batch
+	closed   error
+
+	late sync.WaitGroup // functions given to Abandon; none is added once closed is set
+}
+
+// Batch is the requests of one log entry.
+type Batch struct {
+	state.Frame
+	Data []byte // the encoded Frame
+
+	calls  []*Call
+	behind int // how many calls were queued when it was applied
+	done   chan struct{}
+}
+
+// New returns a proposer that works until life ends. The caller starts Run.
+func New(life context.Context, cfg Config) *Proposer {
+	return &Proposer{
+		cfg: cfg, life: life,
+		wake: make(chan struct{}, 1), newEpoch: make(chan struct{}, 1), newLeader: make(chan struct{}, 1),
+	}
+}
+
+// Enqueue appends a call to the queue. If that is full it waits, provided that
+// block is set and ctx can be canceled. Otherwise the error wraps ErrFull.
+func (p *Proposer) Enqueue(ctx context.Context, c *Call, block bool) error {
+	for {
+		p.mu.Lock()
+		if p.closed != nil {
+			defer p.mu.Unlock()
+			return p.closed
+		}
+		if len(p.queue) == 0 || len(p.queue) < p.cfg.MaxCalls && p.bytes+len(c.Raw) <= p.cfg.MaxBytes {
+			p.queue = append(p.queue, c)
+			p.bytes += len(c.Raw)
+			p.mu.Unlock()
+			wait.Signal(p.wake)
+			return nil
+		}
+		if p.room == nil {
+			p.room = make(chan struct{})
+		}
+		room := p.room
+		p.mu.Unlock()
+		if !block || ctx.Done() == nil {
+			return ErrFull
+		}
+		select {
+		case <-room:
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", ErrFull, wait.Cause(ctx))
+		case <-p.life.Done():
+			return state.ErrClosed
+		}
+	}
+}
+
+// Withdraw takes a call out of the queue. It fails once the call is in a batch.
+func (p *Proposer) Withdraw(c *Call) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	i := slices.Index(p.queue, c)
+	if i < 0 {
+		return false
+	}
+	p.queue = slices.Delete(p.queue, i, i+1)
+	p.bytes -= len(c.Raw)
+	p.signalRoomLocked()
+	return true
+}
+
+// Abandon lets a caller go whose call is in a batch. The proposer still brings
+// the call to its end, and then calls late, unless that is nil. Abandon returns
+// false, and never calls late, if the result is there or about to come.
+func (p *Proposer) Abandon(c *Call, late func(state.Outcome, error)) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	select {
+	case <-c.Done:
+		return false
+	default:
+	}
+	if p.closed != nil || !c.batched { // the gate is rejecting one that is in no batch
+		return false
+	}
+	if late != nil {
+		p.late.Go(func() {
+			<-c.Done
+			late(c.Out, c.Err)
+		})
+	}
+	return true
+}
+
+// AwaitLate waits for the functions that were given to Abandon. Call Close first.
+func (p *Proposer) AwaitLate() { p.late.Wait() }
+
+func (p *Proposer) signalRoomLocked() {
+	if p.room != nil {
+		close(p.room)
+		p.room = nil
+	}
+}
+
+// frontLocked returns how many calls from the front of the queue fit into a
+// batch, and their bytes.
+func (p *Proposer) frontLocked(admittedOnly bool) (n, size int) {
+	for _, c := range p.queue[:min(len(p.queue), state.MaxFrameRequests)] {
+		if n > 0 && size+len(c.Raw) > state.MaxFrameBytes || admittedOnly && !c.admitted {
+			break
+		}
+		n, size = n+1, size+len(c.Raw)
+	}
+	return n, size
+}
+
+// Next packs the next batch, and makes it the one in flight. It returns nil if
+// no call waits. Only Run calls it, or a test in its place.
+func (p *Proposer) Next() *Batch {
+	for p.life.Err() == nil {
+		if p.cfg.Gate == nil || p.cfg.Gate.Ample() {
+			return p.pack(false)
+		}
+		p.mu.Lock()
+		n, _ := p.frontLocked(false)
+		calls := slices.Clone(p.queue[:n])
+		p.mu.Unlock()
+		if n == 0 {
+			return nil
+		}
+		n, err := p.cfg.Gate.Admit(calls)
+		for i, c := range calls {
+			c.admitted = i < n
+		}
+		if b := p.pack(true); b != nil {
+			return b
+		}
+		if err != nil && p.Withdraw(calls[0]) {
+			calls[0].finish(state.Outcome{}, err)
+		}
+	}
+	return nil
+}
+
+func (p *Proposer) pack(admittedOnly bool) *Batch {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	n, size := p.frontLocked(admittedOnly)
+	if n == 0 {
+		return nil
+	}
+	p.number++
+	b := &Batch{
+		Frame: state.Frame{Origin: p.cfg.Origin, Incarnation: p.cfg.Incarnation, Number: p.number, Acked: p.acked},
+		calls: slices.Clone(p.queue[:n]), done: make(chan struct{}),
+	}
+	p.queue = append(p.queue[:0], p.queue[n:]...)
+	p.bytes -= size
+	for _, c := range b.calls {
+		c.batched = true
+		b.Requests = append(b.Requests, c.Raw)
+	}
+	b.Data = state.AppendFrame(make([]byte, 0, size+64+4*n), &b.Frame)
+	p.inflight = b
+	p.signalRoomLocked()
+	p.cfg.Stats.Frames.Add(1)
+	p.cfg.Stats.Packed.Add(int64(n))
+	return b
+}
+
+// Applied gives the calls of a batch their outcomes, from index first on. The
+// state machine calls it in order, and sets last with the final part. gone has
+// the ephemerals of ended sessions, by the index of the request that ended each.
+func (p *Proposer) Applied(number uint64, first int, outcomes []state.Outcome, gone map[int][]string, last bool) {
+	p.mu.Lock()
+	b := p.inflight
+	if b == nil || b.Number != number {
+		p.mu.Unlock()
+		return
+	}
+	if last {
+		p.inflight, p.acked, b.behind = nil, number, len(p.queue)
+	}
+	p.mu.Unlock()
+	for i := range outcomes {
+		c := b.calls[first+i]
+		c.Gone = gone[first+i]
+		c.finish(outcomes[i], nil)
+	}
+	if last {
+		close(b.done)
+	}
+}
+
+// Skipped fails the batch in flight if a snapshot shows it as applied but lacks
+// its results. The state keeps results until this member has acknowledged them,
+// so only a bug gets here. The callers must not wait for ever even then.
+func (p *Proposer) Skipped(applied uint64) {
+	p.mu.Lock()
+	b := p.inflight
+	if b == nil || b.Number > applied {
+		p.mu.Unlock()
+		return
+	}
+	p.inflight, p.acked = nil, b.Number
+	p.mu.Unlock()
+	for _, c := range b.calls {
+		c.finish(state.Outcome{}, fmt.Errorf("%w: results of frame %d are missing", state.ErrSystem, b.Number))
+	}
+	close(b.done)
+}
+
+// Close rejects new calls, and fails all that wait. Those in the queue were never
+// sent. The outcome of those in flight is unknown.
+func (p *Proposer) Close(cause error) {
+	p.mu.Lock()
+	if p.closed != nil {
+		p.mu.Unlock()
+		return
+	}
+	calls := p.queue
+	if p.inflight != nil {
+		calls = append(calls, p.inflight.calls...)
+	}
+	p.closed, p.queue, p.bytes, p.inflight = cause, nil, 0, nil
+	p.signalRoomLocked()
+	p.mu.Unlock()
+	for _, c := range calls {
+		c.finish(state.Outcome{}, cause)
+	}
+}

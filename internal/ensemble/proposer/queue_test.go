@@ -1,0 +1,154 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package proposer
+
+import (
+	"bytes"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk/internal/state"
+	"go.uber.org/goleak"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// The queue against a plain list: what waits goes into frames in its order, as much as fits at a time, each call is answered once,
+// and only of one that is in a frame may anybody think that it was applied (P3, P4, D9).
+func TestQueueModel(t *testing.T) {
+	zeros := make([]byte, state.MaxEntryBytes)
+	sizes := []int{0, 1, 1, 2, 100, 100, 3000, 3000, state.MaxFrameBytes / 2, state.MaxFrameBytes/2 + 1, state.MaxFrameBytes, state.MaxFrameBytes + 1}
+	for seed := range uint64(60) {
+		rnd := rand.New(rand.NewPCG(seed, 0))
+		p := New(t.Context(), Config{Origin: "m", Incarnation: 7, MaxCalls: 1000, MaxBytes: 1 << 20, Stats: new(Stats)})
+		var waiting, riding, ended []*Call // in the queue, in the frame, and answered since the last look
+		var want []*Call                   // to be answered by the last step
+		var f *Batch
+		first, frames, packed := 0, int64(0), int64(0)
+		size := func() (n int) {
+			for _, c := range waiting {
+				n += len(c.Raw)
+			}
+			return n
+		}
+		enqueue := func(size int) error {
+			c := NewCall(zeros[:size])
+			c.After = func(state.Outcome, error) { ended = append(ended, c) }
+			err := p.Enqueue(t.Context(), c, false)
+			if err == nil {
+				waiting = append(waiting, c)
+			}
+			return err
+		}
+		for range 80 {
+			switch step := rnd.IntN(10); {
+			case step < 4:
+				n, each := 1, sizes[rnd.IntN(len(sizes))]
+				if rnd.IntN(4) == 0 {
+					n, each = 600, rnd.IntN(3)
+				}
+				for range n {
+					fits := len(waiting) == 0 || len(waiting) < p.cfg.MaxCalls && size()+each <= p.cfg.MaxBytes
+					if err := enqueue(each); fits != (err == nil) || !fits && !errors.Is(err, ErrFull) {
+						t.Fatalf("%d more bytes beside %d calls with %d: %v", each, len(waiting), size(), err)
+					}
+				}
+			case step == 4 && len(waiting) > 0:
+				i := rnd.IntN(len(waiting))
+				c := waiting[i]
+				if !p.Withdraw(c) || p.Withdraw(c) || c.MaybeApplied() {
+					t.Fatal("a call that waits cannot be withdrawn, or twice")
+				}
+				waiting = slices.Delete(waiting, i, i+1)
+			case step < 7 && f == nil:
+				n, bytesOf := 0, 0
+				for n < len(waiting) && n < 512 {
+					if bytesOf += len(waiting[n].Raw); n > 0 && bytesOf > 256<<10 {
+						break
+					}
+					n++
+				}
+				if f = p.Next(); n == 0 {
+					if f != nil {
+						t.Fatal("a frame of nothing")
+					}
+					break
+				}
+				frames, packed = frames+1, packed+int64(n)
+				riding, waiting, first = waiting[:n:n], waiting[n:], 0
+				fr, err := state.ReadFrame(f.Data)
+				if err != nil || fr.Origin != "m" || fr.Incarnation != 7 || fr.Number != uint64(frames) || fr.Acked != uint64(frames-1) {
+					t.Fatalf("frame %d: %v, %+v", frames, err, f.Frame)
+				}
+				if !slices.Equal(f.calls, riding) || !slices.EqualFunc(fr.Requests, riding, func(raw []byte, c *Call) bool { return bytes.Equal(raw, c.Raw) }) {
+					t.Fatalf("%d calls are in a frame that should have %d", len(f.calls), n)
+				}
+				if p.Withdraw(riding[0]) || !riding[n-1].MaybeApplied() || len(waiting) > 0 && waiting[0].MaybeApplied() {
+					t.Fatal("the wrong calls may be applied")
+				}
+			case step < 9 && f != nil:
+				n := 1 + rnd.IntN(len(riding)-first)
+				outcomes := make([]state.Outcome, n)
+				outcomes[n-1].Zxid = 7
+				last := first+n == len(riding)
+				p.Applied(f.Number+1, first, outcomes, nil, true)
+				p.Applied(f.Number, first, outcomes, map[int][]string{first: {"/gone"}}, last)
+				want = riding[first : first+n]
+				if want[n-1].Out.Zxid != 7 || !slices.Equal(want[0].Gone, []string{"/gone"}) || n > 1 && want[1].Gone != nil {
+					t.Fatal("a call has another's outcome")
+				}
+				if first += n; last {
+					<-f.done
+					f = nil
+				}
+			case f != nil && first == 0:
+				p.Skipped(f.Number - 1)
+				if len(ended) > 0 {
+					t.Fatal("a frame that was not applied is answered")
+				}
+				p.Skipped(f.Number)
+				if want = riding; !errors.Is(want[0].Err, state.ErrSystem) {
+					t.Fatalf("lost results are %v", want[0].Err)
+				}
+				<-f.done
+				f = nil
+			}
+			if !slices.Equal(ended, want) {
+				t.Fatalf("%d calls are answered that should be %d", len(ended), len(want))
+			}
+			ended, want = nil, nil
+			if p.bytes != size() || p.cfg.Stats.Frames.Load() != frames || p.cfg.Stats.Packed.Load() != packed {
+				t.Fatalf("%d bytes wait, and are said to be %d", size(), p.bytes)
+			}
+		}
+		cause := errors.New("enough")
+		p.Close(cause)
+		p.Close(errors.New("later"))
+		if f != nil {
+			waiting = append(waiting, riding[first:]...)
+		}
+		if !slices.Equal(ended, waiting) || slices.ContainsFunc(waiting, func(c *Call) bool { return c.Err != cause }) {
+			t.Fatalf("%d of %d calls are answered at the end", len(ended), len(waiting))
+		}
+		if err := enqueue(1); err != cause || p.Next() != nil || p.bytes != 0 {
+			t.Fatalf("at the end it says %v", err)
+		}
+	}
+}
+
+// Where callers do not come back, others hardly wait for them.
+func TestNobodyComesBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, began := New(t.Context(), Config{}), time.Now()
+		for range 1000 {
+			p.linger(&Batch{calls: make([]*Call, 4)}, time.Second)
+		}
+		if took := time.Since(began); took < maxLinger || took > 25*maxLinger {
+			t.Errorf("waited for %v in 1000 frames", took)
+		}
+	})
+}

@@ -1,0 +1,246 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+)
+
+const (
+	// roundTimeout bounds one round.
+	roundTimeout = 2 * time.Second
+
+	// maxCatchUp is how long a local read waits for entries that are committed.
+	maxCatchUp = time.Millisecond
+)
+
+// ReadIndex finds out how far the log is committed, for linearizable reads and for
+// leases. In a round the leader notes its commit index, and a quorum confirms that
+// it still leads (D15).
+//
+// Invariant: a caller shares only a round that begins after its call.
+type ReadIndex struct {
+	node  *node
+	peers *peers
+	roles *RoleTracker
+	stats *Counters
+
+	wholeSnapshot bool        // the member has started from a snapshot of its whole log
+	current       atomic.Bool // it has been up to date since it started
+
+	mu      sync.Mutex // guards the fields below
+	next    *round
+	running bool
+}
+
+type round struct {
+	done chan struct{}
+	zxid state.Zxid
+	term uint64 // in which this member led; 0 if it called the leader
+	err  error
+}
+
+// Barrier returns once this member has applied every write that was acknowledged
+// anywhere before the call.
+func (r *ReadIndex) Barrier(ctx context.Context) error {
+	r.stats.Linear.Add(1)
+	r.stats.Waiting.Add(1)
+	defer r.stats.Waiting.Add(-1)
+	life := r.node.life
+	for attempt := 0; ; attempt++ {
+		zxid, _, err := r.confirm(ctx)
+		if err == nil {
+			r.stats.knowCommitted(zxid)
+			err = r.node.await(ctx, func(st *state.State) bool { return st.Zxid >= zxid })
+		}
+		switch {
+		case err == nil:
+			r.markCurrent()
+			return nil
+		case life.ctx.Err() != nil:
+			return state.ErrClosed
+		case ctx.Err() != nil:
+			return &Error{Op: "barrier", Code: state.ErrUnavailable, Err: r.roles.explainWait(ctx)}
+		}
+		life.sleep(ctx, wait.Backoff(attempt))
+	}
+}
+
+// Ready is Barrier, and also waits until the RoleTracker names the leader.
+func (r *ReadIndex) Ready(ctx context.Context) error {
+	for {
+		if err := r.Barrier(ctx); err != nil || r.roles.Role().Leader != "" {
+			return err
+		}
+		r.node.life.sleep(ctx, retryEvery)
+	}
+}
+
+// Current reports whether this member has been up to date since it started.
+func (r *ReadIndex) Current() bool { return r.current.Load() }
+
+func (r *ReadIndex) markCurrent() {
+	if !r.current.Load() { // every read loads it, so leave its cache line alone
+		r.current.Store(true)
+	}
+}
+
+// Readable returns once local reads show what the ensemble has committed, if
+// perhaps not the latest of it. A member that has just started has applied only
+// its snapshot: no log entry counts before a leader says so. If none is known for
+// the time of an election, the error is ErrUnavailable.
+func (r *ReadIndex) Readable(ctx context.Context) error {
+	if r.Current() || r.wholeSnapshot {
+		return nil
+	}
+	led, stop := r.roles.WhileLeaderKnown(ctx)
+	defer stop()
+	err := r.Barrier(led)
+	if err != nil && ctx.Err() == nil && led.Err() != nil {
+		why := "this member has not caught up since it started; " + r.roles.Leaderless()
+		return &Error{Code: state.ErrUnavailable, Err: errors.New(why)}
+	}
+	return err
+}
+
+// CatchUp waits a moment for entries that the leader has reported as committed. A
+// client that writes on another member, and then reads on this one, arrives a few
+// microseconds after the commit notice.
+func (r *ReadIndex) CatchUp(ctx context.Context) {
+	runtime.Gosched() // the goroutine that reads the notice may not have run yet
+	n := r.node
+	commit := n.leaderCommit.Load()
+	if commit <= n.applied.Load() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, maxCatchUp)
+	defer cancel()
+	last := n.store.LastCommand(commit)
+	if n.await(ctx, func(*state.State) bool { return n.applied.Load() >= last }) != nil {
+		n.leaderCommit.CompareAndSwap(commit, 0) // spare other reads the same wait
+	}
+}
+
+// confirm returns a zxid that covers all writes acknowledged before the call. term
+// is that of this member's leadership, or 0 if another member leads.
+func (r *ReadIndex) confirm(ctx context.Context) (zxid state.Zxid, term uint64, err error) {
+	r.mu.Lock()
+	if r.next == nil {
+		r.next = &round{done: make(chan struct{})}
+	}
+	next := r.next
+	if !r.running {
+		if r.running = r.node.life.Spawn(r.runRounds); !r.running {
+			r.mu.Unlock()
+			return 0, 0, state.ErrClosed
+		}
+	}
+	r.mu.Unlock()
+	select {
+	case <-next.done:
+		return next.zxid, next.term, next.err
+	case <-ctx.Done():
+		return 0, 0, wait.Cause(ctx)
+	}
+}
+
+// runRounds runs one round after the other, until no caller waits.
+func (r *ReadIndex) runRounds() {
+	for {
+		r.mu.Lock()
+		next := r.next
+		r.next, r.running = nil, next != nil
+		r.mu.Unlock()
+		if next == nil {
+			return
+		}
+		if l := r.node.leadership.Load(); l != nil {
+			next.term = l.term
+			next.zxid, next.err = r.runRound(l)
+		} else {
+			next.zxid, next.err = r.callLeader(r.node.life.ctx)
+		}
+		close(next.done)
+	}
+}
+
+func (r *ReadIndex) runRound(l *leadership) (zxid state.Zxid, err error) {
+	n := r.node
+	ctx, cancel := context.WithTimeout(l.ctx, roundTimeout)
+	defer cancel()
+	if err := l.awaitEpoch(ctx); err != nil {
+		return 0, err
+	}
+	committed := n.raft.CommitIndex()
+	confirmed := n.quorumAgrees(ctx, n.voters(), func(id string) bool {
+		if id == n.cfg.ID {
+			return n.store.Term() == l.term
+		}
+		// A canceled call costs its stream, so it may outlast the round.
+		ctx, cancel := context.WithTimeout(l.ctx, roundTimeout)
+		defer cancel()
+		term, err := r.callTerm(ctx, id)
+		return err == nil && term == l.term
+	})
+	if !confirmed {
+		return 0, l.orDeposed(cmp.Or(wait.Cause(ctx), errNotLeader))
+	}
+	index := n.store.LastCommand(committed)
+	err = l.await(ctx, func(st *state.State) bool {
+		zxid = st.Zxid
+		return n.applied.Load() >= index
+	})
+	return zxid, err
+}
+
+func (r *ReadIndex) callLeader(ctx context.Context) (state.Zxid, error) {
+	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
+	defer cancel()
+	body, err := r.peers.callLeader(ctx, kindReadIndex, nil)
+	if err != nil {
+		return 0, err
+	}
+	z := state.Zxid(body.Varint())
+	return z, body.Done()
+}
+
+func (r *ReadIndex) handleReadIndex(ctx context.Context) []byte {
+	if !r.node.leading() {
+		return response(errNotLeader, nil)
+	}
+	zxid, _, err := r.confirm(ctx)
+	return response(err, codec.AppendVarint(nil, int64(zxid)))
+}
+
+// callTerm asks a voter for its term. The nonce keeps a late response from
+// counting for a later round.
+func (r *ReadIndex) callTerm(ctx context.Context, id string) (uint64, error) {
+	nonce := Nonce()
+	body, err := r.peers.call(ctx, id, kindTerm, codec.AppendUint64(nil, nonce))
+	if err != nil {
+		return 0, err
+	}
+	echoed, term := body.Uint64(), body.Uvarint()
+	if body.Done() != nil || echoed != nonce {
+		return 0, state.ErrMarshalling
+	}
+	return term, nil
+}
+
+func (r *ReadIndex) handleTerm(body *codec.Reader) []byte {
+	nonce := body.Uint64()
+	if body.Done() != nil {
+		return response(state.ErrMarshalling, nil)
+	}
+	return response(nil, codec.AppendUvarint(codec.AppendUint64(nil, nonce), r.node.store.Term()))
+}

@@ -1,0 +1,157 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/ensemble/autopilot"
+	"github.com/zk/zk/internal/state"
+)
+
+// release changes the votes until a member that shuts down may go.
+func (c *changer) release(ctx context.Context, l *leadership, d autopilot.Departure) error {
+	answers, _ := c.health.poll(ctx)
+	servers := c.health.observe(l, answers)
+	for {
+		var err error
+		a := autopilot.Depart(servers, d, c.node.cfg.Voters)
+		switch {
+		case a.Kind == autopilot.None:
+			return nil
+		case a.Kind == autopilot.Wait:
+			return &remoteError{state.ErrUnavailable, "no member that stays can take the vote yet"}
+		case a.ID == c.node.cfg.ID:
+			return c.transfers.stepDown(ctx, l)
+		case a.Kind == autopilot.Promote:
+			err = c.promote(ctx, l, a.ID)
+		default:
+			err = c.demote(ctx, l, a.ID)
+		}
+		if err != nil {
+			return err
+		}
+		s := &servers[slices.IndexFunc(servers, func(s autopilot.Server) bool { return s.ID == a.ID })]
+		s.Voter = !s.Voter
+		c.node.log.Info("a vote changes because a member shuts down", "member", s.ID, "voter", s.Voter, "stopping", d.ID)
+	}
+}
+
+// substituteAndRemove removes a member. If that is a voter that still answers, and
+// Config.Voters needs its vote, an observer is promoted first. The pilot replaces
+// voters that are already gone.
+func (c *changer) substituteAndRemove(ctx context.Context, l *leadership, id string) error {
+	if voters := c.node.voters(); len(voters) <= c.node.cfg.Voters && slices.Contains(voters, id) {
+		answers, _ := c.health.poll(ctx)
+		others := slices.DeleteFunc(c.health.observe(l, answers), func(s autopilot.Server) bool { return s.ID == id })
+		_, answered := answers[id]
+		if next := autopilot.Substitute(others); answered && next != "" {
+			if err := c.promote(ctx, l, next); err != nil {
+				return err
+			}
+		}
+	}
+	if err := c.remove(ctx, l, id); err != nil {
+		return err
+	}
+	c.node.warnOfFewVoters()
+	return nil
+}
+
+// forget removes a member that may come back as itself. The state tells it from a
+// removed one by its empty address.
+func (c *changer) forget(ctx context.Context, l *leadership, id string) error {
+	l.raiseFormat(state.FormatSuccessors) // it may never have said which formats it knows
+	if err := c.record(ctx, "forget member", state.Member{ID: id, Storage: c.peers.storageOf(id)}); err != nil {
+		return err
+	}
+	return c.remove(ctx, l, id)
+}
+
+func (c *changer) remove(ctx context.Context, l *leadership, id string) error {
+	n := c.node
+	var listed, otherVoters bool
+	n.machine.Read(func(st *state.State) {
+		listed = st.IsServer(id)
+		otherVoters = slices.ContainsFunc(st.Servers, func(s state.Server) bool { return s.Voter && s.ID != id })
+	})
+	switch {
+	case !listed:
+		return nil
+	case !otherVoters:
+		return fmt.Errorf("%w: %q is the last voter", state.ErrNoQuorumForConfig, id)
+	case id == n.cfg.ID:
+		return c.transfers.stepDown(ctx, l)
+	case n.isVoter(id):
+		if err := c.checkQuorumWithout(ctx, id); err != nil {
+			return err
+		}
+	}
+	l.changes.removing.Store(id, true)
+	l.contacts.Forget(id)
+	err := c.changeConfig(ctx, l, func(prev uint64) raft.IndexFuture {
+		return n.raft.RemoveServer(raft.ServerID(id), prev, time.Second)
+	}, func(s *state.State) bool { return !s.IsServer(id) })
+	if err != nil {
+		l.changes.removing.Delete(id)
+		return err
+	}
+	index := n.configIndex()
+	n.life.Spawn(func() {
+		c.notifyRemoved(l, id, index)
+		l.changes.removing.Delete(id)
+		if !n.isServer(id) {
+			c.peers.net.Forget(id)
+		}
+	})
+	return nil
+}
+
+// checkQuorumWithout fails unless a majority of the other voters answers.
+func (c *changer) checkQuorumWithout(ctx context.Context, id string) error {
+	answers, _ := c.health.poll(ctx)
+	voters, up := slices.DeleteFunc(c.node.voters(), func(v string) bool { return v == id }), 0
+	for _, v := range voters {
+		if _, ok := answers[v]; ok || v == c.node.cfg.ID {
+			up++
+		}
+	}
+	if up <= len(voters)/2 {
+		return fmt.Errorf("%w: of the %d voters that would be left %d answer", state.ErrNoQuorumForConfig, len(voters), up)
+	}
+	return nil
+}
+
+// notifyRemoved sends a removed member the entry at index, which removes it, and
+// those before it that the member lacks. Raft tries that at most once, and does not
+// say that the entry is committed.
+func (c *changer) notifyRemoved(l *leadership, id string, index uint64) {
+	self := []byte(c.node.cfg.ID)
+	args := raft.AppendEntriesRequest{Term: l.term, LeaderCommitIndex: index}
+	args.RPCHeader = raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: self, Addr: self}
+	for has := index - 1; has < index && index-has <= maxLag && l.ctx.Err() == nil; {
+		entries := make([]raft.Log, index-has+1)
+		args.Entries = nil
+		for i := range entries {
+			if c.node.store.ReadLog(has+uint64(i), &entries[i]) != nil {
+				return
+			}
+			args.Entries = append(args.Entries, &entries[i])
+		}
+		args.PrevLogEntry, args.PrevLogTerm, args.Entries = has, entries[0].Term, args.Entries[1:]
+		var resp raft.AppendEntriesResponse
+		if c.peers.net.Raft().AppendEntries(raft.ServerID(id), raft.ServerAddress(id), &args, &resp) != nil {
+			return
+		}
+		if resp.Success {
+			has += uint64(len(args.Entries))
+		} else {
+			has = min(has-1, resp.LastLog)
+		}
+	}
+}

@@ -1,0 +1,262 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+)
+
+const (
+	// warnAfter is how long a member waits for the others before it logs that.
+	warnAfter = 4 * time.Second
+
+	// quorumLostAfter is how long it has no leader before it names the way out.
+	quorumLostAfter = 20 * time.Second
+)
+
+// RoleTracker publishes this member's role and its leader, and explains why there
+// is none.
+//
+// Invariant: hooks see the changes in order, and RoleStopped is the last.
+type RoleTracker struct {
+	node      *node
+	peers     *peers
+	elections *Elections
+
+	reconfigured chan struct{} // a configuration was applied, so the role may differ
+
+	waitingFor    atomic.Pointer[string] // before it belongs to an ensemble; nil if it never waited
+	diagnosis     atomic.Pointer[string] // of an outage; nil while there is a leader
+	warnedWaiting logging.Limit
+	warnedOutage  logging.Limit
+
+	mu      sync.Mutex // guards the fields below
+	role    RoleInfo
+	changed chan struct{} // closed at the next change of role or leader
+}
+
+func newRoleTracker(n *node, p *peers, e *Elections) *RoleTracker {
+	return &RoleTracker{node: n, peers: p, elections: e, reconfigured: make(chan struct{}, 1), changed: make(chan struct{})}
+}
+
+// Role returns the role, the term and the leader as this member knows them.
+func (t *RoleTracker) Role() RoleInfo {
+	info, _ := t.Watch()
+	return info
+}
+
+// Watch is Role, with a channel that is closed at the next change.
+func (t *RoleTracker) Watch() (RoleInfo, <-chan struct{}) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.role, t.changed
+}
+
+// Leading reports whether this member leads, as far as it knows.
+func (t *RoleTracker) Leading() bool { return t.node.leading() }
+
+// SinceLeaderContact returns how long ago this member last heard from a leader.
+func (t *RoleTracker) SinceLeaderContact() time.Duration { return t.node.sinceLeaderContact() }
+
+func (t *RoleTracker) configChanged() { wait.Signal(t.reconfigured) }
+
+// refresh publishes what raft says now.
+func (t *RoleTracker) refresh() {
+	n := t.node
+	info := RoleInfo{Term: n.store.Term(), Leader: n.leader()}
+	switch n.raft.State() {
+	case raft.Leader:
+		info.Role = RoleLeader
+	case raft.Candidate:
+		info.Role = RoleCandidate
+	case raft.Shutdown:
+		info.Role = RoleStopped
+	default:
+		if info.Role = RoleFollower; !t.votes() {
+			info.Role = RoleNonVoter
+		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.setLocked(info)
+}
+
+func (t *RoleTracker) stop() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.setLocked(RoleInfo{Role: RoleStopped, Term: t.role.Term})
+}
+
+func (t *RoleTracker) setLocked(info RoleInfo) {
+	if info == t.role || t.role.Role == RoleStopped {
+		return
+	}
+	if info.Leader != t.role.Leader && info.Leader != "" {
+		t.node.hadLeader.Store(true)
+		t.node.log.Info("leader", "leader", info.Leader, "term", info.Term)
+	}
+	t.role = info
+	t.elections.follow(info)
+	close(t.changed)
+	t.changed = make(chan struct{})
+	if hook := t.node.cfg.Hooks.RoleChanged; hook != nil {
+		hook(info)
+	}
+}
+
+// votes reports whether this member has a vote. One that starts after the
+// bootstrap has no configuration until a leader sends it, and goes by Peers.
+func (t *RoleTracker) votes() bool {
+	n := t.node
+	if len(n.servers()) > 0 {
+		return n.isVoter(n.cfg.ID)
+	}
+	return len(n.cfg.Join) == 0 && n.cfg.isFirstVoter()
+}
+
+// isFirstVoter reports whether Peers gives this member a vote.
+func (c *Config) isFirstVoter() bool {
+	return slices.ContainsFunc(c.Peers, func(p Peer) bool { return p.ID == c.ID && p.Voter })
+}
+
+// WhileLeaderKnown returns a context that is canceled when this member has known
+// no leader for the time of an election. stop waits for the goroutine behind it.
+func (t *RoleTracker) WhileLeaderKnown(ctx context.Context) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		t.awaitLeaderless(ctx)
+		cancel()
+	})
+	return ctx, func() { cancel(); watching.Wait() }
+}
+
+func (t *RoleTracker) awaitLeaderless(ctx context.Context) {
+	for ctx.Err() == nil {
+		info, changed := t.Watch()
+		var timeout <-chan time.Time
+		if info.Leader == "" {
+			timeout = time.After(t.node.cfg.Election)
+		}
+		select {
+		case <-changed:
+		case <-timeout:
+			return
+		case <-ctx.Done():
+		}
+	}
+}
+
+// whileSameLeader runs a call to the leader, and cancels it when the leader
+// changes. The old one may never respond.
+func (t *RoleTracker) whileSameLeader(ctx context.Context, call func(context.Context) error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	before, changed := t.Watch()
+	result := make(chan error, 1)
+	if !t.node.life.Spawn(func() { result <- call(ctx) }) {
+		return state.ErrClosed
+	}
+	for {
+		select {
+		case err := <-result:
+			return err
+		case <-changed:
+		}
+		var now RoleInfo
+		if now, changed = t.Watch(); now.Leader != before.Leader {
+			cancel()
+			<-result
+			return errNotLeader
+		}
+	}
+}
+
+// Leaderless says why no leader is known. It is "" if there is one.
+func (t *RoleTracker) Leaderless() string {
+	if t.Role().Leader != "" {
+		return ""
+	}
+	why := "no leader is known"
+	if text := t.waitingFor.Load(); text != nil && t.node.lastIndex() == 0 {
+		why += "; " + *text
+	}
+	if text := t.peers.net.Unreached(); text != "" {
+		why += "; " + text
+	}
+	if text := t.diagnosis.Load(); text != nil {
+		why += "; " + *text
+	}
+	return why
+}
+
+// explainWait is the error of a call whose context was canceled while it waited
+// for the ensemble.
+func (t *RoleTracker) explainWait(ctx context.Context) error {
+	cause := wait.Cause(ctx)
+	if why := t.Leaderless(); why != "" {
+		return fmt.Errorf("%w; %s", cause, why)
+	}
+	if has, all := t.node.applied.Load(), t.node.leaderCommit.Load(); has+maxLag < all {
+		return fmt.Errorf("%w; this member is catching up: it has applied %d of %d entries of the log", cause, has, all)
+	}
+	return cause
+}
+
+// reportWaiting records what a member without an ensemble waits for. Callers that
+// give up get it at once, and the log after warnAfter.
+func (t *RoleTracker) reportWaiting(since time.Time, what string, attrs ...any) {
+	text := what
+	for i := 0; i < len(attrs); i += 2 {
+		text += fmt.Sprintf("; %s: %v", attrs[i], attrs[i+1])
+	}
+	t.waitingFor.Store(&text)
+	if time.Since(since) > warnAfter {
+		if more, ok := t.warnedWaiting.Tell(); ok {
+			t.node.log.Warn(what, append(attrs, "more", more)...)
+		}
+	}
+}
+
+// explainOutage logs that a member of an ensemble has had no leader for so long.
+func (t *RoleTracker) explainOutage(length time.Duration) {
+	if length < warnAfter || t.node.lastIndex() == 0 {
+		return
+	}
+	voters := t.node.voters()
+	attrs := []any{"voters", voters, "unreached", t.peers.net.Unreached()}
+	if text := diagnoseQuorum(voters, t.peers.replacedAmong(voters), length); text != "" {
+		t.diagnosis.Store(&text)
+		attrs = append(attrs, "advice", text)
+	}
+	if more, ok := t.warnedOutage.Tell(); ok {
+		const text = "no leader is known, so calls wait: more than half of the voters have to run and to reach each other"
+		t.node.log.Warn(text, append(attrs, "more", more)...)
+	}
+}
+
+// diagnoseQuorum says what to do about an outage that may be permanent. It is ""
+// while an election may still end it.
+func diagnoseQuorum(voters, replaced []string, length time.Duration) string {
+	const wayOut = "make a new ensemble from a survivor, with Recover (zkctl recover), or with Backup and Restore"
+	switch {
+	case len(replaced) > (len(voters)-1)/2:
+		return fmt.Sprintf("quorum lost: of the voters %q, %q run with another storage and cannot vote; "+
+			"start them with their old directories, or %s", voters, replaced, wayOut)
+	case length >= quorumLostAfter:
+		return fmt.Sprintf("a quorum needs %d of the voters %q; if too many are gone for good, %s",
+			len(voters)/2+1, voters, wayOut)
+	}
+	return ""
+}

@@ -1,0 +1,223 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+)
+
+// minLogBytes is how much log there is between snapshots of a small state.
+const minLogBytes = 64 << 20
+
+// Snapshotter writes snapshots, and so keeps the log short.
+//
+// Invariant: it begins no snapshot that does not fit on the disk, because one that
+// fails half way stops the member.
+type Snapshotter struct {
+	node   *node
+	writes *Writer
+	space  *DiskSpace
+	stats  *Counters
+
+	latest       atomic.Pointer[SnapshotInfo] // written, or begun
+	warnedNoRoom logging.Limit
+}
+
+// Take writes a snapshot now, and drops the log before it.
+func (s *Snapshotter) Take() error {
+	if err := s.awaitNoRestore(); err != nil {
+		return err
+	}
+	s.space.compacting.Lock()
+	defer s.space.compacting.Unlock()
+	if err := s.checkRoom(); err != nil {
+		return err
+	}
+	n, began := s.node, time.Now()
+	s.latest.Store(&SnapshotInfo{Zxid: n.zxid()})
+	err := s.write()
+	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
+		return nil
+	}
+	info := *s.latest.Load()
+	info.Took, info.Err = time.Since(began), err
+	if err == nil {
+		n.log.Info("snapshot", "zxid", info.Zxid, "bytes", info.Bytes, "took", info.Took)
+	} else if n.life.Running("") == nil {
+		n.log.Warn("snapshot", "err", err)
+	}
+	if hook := n.cfg.Hooks.SnapshotDone; hook != nil {
+		hook(info)
+	}
+	return err
+}
+
+// write has raft write a snapshot, and cuts the log to what the disk can afford.
+func (s *Snapshotter) write() error {
+	estimate := s.space.footprint()
+	s.space.setWriting(true)
+	defer s.space.measure()
+	defer s.space.setWriting(false)
+	if err := s.node.raft.Snapshot().Error(); err != nil {
+		return err
+	}
+	s.space.correctEstimate(estimate, s.latest.Load().Bytes)
+	return s.trimLog()
+}
+
+// trimLog deletes as much of the log before the snapshot as the disk needs.
+func (s *Snapshotter) trimLog() error {
+	if v, known := s.space.measure(); known {
+		return s.node.store.Trim(v.trailing(s.space.size()))
+	}
+	return nil
+}
+
+func (s *Snapshotter) checkRoom() error {
+	size := s.space.size()
+	err := s.node.store.Room(size)
+	if v, known := s.space.measure(); err == nil && known && !v.fits(size) {
+		err = fmt.Errorf("%w: it takes about %d bytes, and %d are free", state.ErrNoSpace, size, v.Free)
+	}
+	if err == nil {
+		return nil
+	}
+	if more, ok := s.warnedNoRoom.Tell(); ok {
+		s.node.log.Warn("snapshot is put off: the log goes on growing", "err", err, "more", more)
+	}
+	return fmt.Errorf("snapshot put off: %w", err)
+}
+
+// logLimit returns how much log is written between snapshots. That is as much as a
+// snapshot takes, so a large state is not rewritten for every small change. Each
+// member takes its first snapshot after another fraction of that. So they take
+// turns from then on, and a quorum is never slowed down at once.
+func (s *Snapshotter) logLimit(first bool) int64 {
+	n, limit := s.node, s.node.cfg.SnapshotBytes
+	if limit == 0 {
+		limit = max(minLogBytes, s.space.size())
+	}
+	servers := n.servers()
+	if i := slices.IndexFunc(servers, func(s raft.Server) bool { return string(s.ID) == n.cfg.ID }); first && i > 0 {
+		limit -= limit / int64(len(servers)) * int64(i)
+	}
+	return limit
+}
+
+// run takes a snapshot whenever the log has grown enough, and sooner if the disk
+// needs it.
+func (s *Snapshotter) run() {
+	n, store := s.node, s.node.store
+	tick := time.NewTicker(time.Second)
+	for first := true; ; {
+		select {
+		case <-tick.C:
+			limit := s.logLimit(first)
+			if store.LogBytes() < limit || store.AppendedBytes()-store.AppendedAt(store.Covered()) < limit {
+				continue
+			}
+		case <-s.space.due:
+		case <-n.life.done():
+			return
+		}
+		// After a start nothing new is applied until a leader says what is committed.
+		if applied := n.applied.Load(); applied > store.Covered() {
+			first = s.Take() != nil && first
+		} else if applied == store.Covered() {
+			s.trimLog()                            // a failure stops the member
+			wait.Sleep(n.life.ctx, spaceBusyEvery) // its measurement may have asked again
+		}
+	}
+}
+
+// awaitNoRestore waits until no backup is on its way into the state. It abandons a
+// restore that has stalled.
+func (s *Snapshotter) awaitNoRestore() error {
+	n := s.node
+	for {
+		ctx, cancel := context.WithTimeout(n.life.ctx, time.Second)
+		err := n.await(ctx, func(st *state.State) bool { return !st.Restoring() })
+		cancel()
+		switch {
+		case err == nil:
+			return nil
+		case n.life.ctx.Err() != nil:
+			return state.ErrClosed
+		}
+		var id uint64
+		stalled, now := false, n.machine.Now()
+		n.machine.Read(func(st *state.State) { id, stalled = st.Abandoned(now) })
+		if stalled {
+			s.writes.AbandonRestore(id)
+		}
+	}
+}
+
+// freeze begins a snapshot, on raft's goroutine. There is none before the first
+// epoch, because the store cannot end a snapshot at the log's first entry. Nor is
+// there one during a restore, whose parts are only in the log.
+func (s *Snapshotter) freeze() (_ raft.FSMSnapshot, err error) {
+	s.node.machine.Read(func(st *state.State) {
+		if st.Cluster == "" {
+			err = raft.ErrNothingNewToSnapshot
+		} else if st.Restoring() {
+			err = state.ErrStaged
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &snapshot{s, s.node.machine.Freeze()}, nil
+}
+
+// snapshot is the state as it was when it was frozen.
+type snapshot struct {
+	owner  *Snapshotter
+	frozen *state.Frozen
+}
+
+// Persist writes the snapshot. An error leaves none behind.
+func (s *snapshot) Persist(sink raft.SnapshotSink) error {
+	n, began := s.owner.node, time.Now()
+	locked := func(fn func()) { n.machine.Read(func(*state.State) { fn() }) }
+	size, err := s.frozen.Write(&stoppable{sink, n.life.done()}, locked)
+	s.owner.latest.Store(&SnapshotInfo{Zxid: s.frozen.Zxid, Bytes: size})
+	if err != nil {
+		return errors.Join(err, sink.Cancel())
+	}
+	if err := sink.Close(); err != nil {
+		return err
+	}
+	s.owner.stats.Snapshots.Add(time.Since(began))
+	return nil
+}
+
+// Release frees the old content that was kept for the snapshot.
+func (s *snapshot) Release() { s.owner.node.machine.Release(s.frozen.View) }
+
+// stoppable is a writer that fails once the member stops.
+type stoppable struct {
+	w    io.Writer
+	stop <-chan struct{}
+}
+
+func (s *stoppable) Write(p []byte) (int, error) {
+	select {
+	case <-s.stop:
+		return 0, state.ErrClosed
+	default:
+		return s.w.Write(p)
+	}
+}

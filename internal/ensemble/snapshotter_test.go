@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/transport/memnet"
+)
+
+// Members write their snapshots one after the other, not all in the same moment.
+func TestSnapshotsTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var mu sync.Mutex
+		last, taken := "", map[string]int{}
+		began, at := time.Now(), time.Duration(0)
+		a := several(t, t.Context(), memnet.New(1), "a b c", func(p *plan) {
+			id := p.ID
+			p.SnapshotBytes, p.Hooks.SnapshotDone = 60_000, func(SnapshotInfo) {
+				mu.Lock()
+				defer mu.Unlock()
+				now := time.Since(began)
+				if last != "" && now-at < 1500*time.Millisecond {
+					t.Errorf("%s takes a snapshot %v after %s", id, now-at, last)
+				}
+				last, at = id, now
+				taken[id]++
+			}
+		})[0]
+		for i := range 300 { // 10 kB a second
+			if _, err := a.Writes.Request(t.Context(), "create", filled(fmt.Sprint("/", i), 950)); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if taken["a"] < 4 || taken["b"] < 4 || taken["c"] < 4 {
+			t.Errorf("snapshots: %v", taken)
+		}
+	})
+}
+
+// A large state is written after as much log as it takes itself, a small one after 64 MiB.
+func TestLargeStateIsWrittenRarely(t *testing.T) {
+	m := several(t, t.Context(), memnet.New(1), "a")[0]
+	if n := m.Snapshots.logLimit(false); n != minLogBytes {
+		t.Errorf("a small state is written after %d bytes", n)
+	}
+	const each, many = 900_000, 100
+	for i := range many {
+		if _, err := m.Writes.Request(t.Context(), "create", filled(fmt.Sprint("/", i), each)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if n := m.Snapshots.logLimit(false); n < each*many || n > each*many*11/10 {
+		t.Errorf("a state of %d bytes is written after %d", each*many, n)
+	}
+}
+
+// filled makes a znode with so many bytes of data.
+func filled(path string, bytes int) *state.Request {
+	o := create(path)
+	o.Data = string(make([]byte, bytes))
+	return request(o)
+}

@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"io"
+	"slices"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/raftnet"
+	"github.com/zk/zk/internal/wait"
+)
+
+// transport is how raft reaches the others. It adjusts what raft sends.
+type transport struct {
+	raftnet.RaftTransport
+	node  *node
+	stats *Counters
+}
+
+var _ raft.WithPreVote = (*transport)(nil) // raft would silently do without
+
+// AppendEntries changes args.Entries. Raft reads from args what was sent.
+func (t *transport) AppendEntries(
+	id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
+	t.addEntries(args)
+	t.withholdConfig(string(id), args)
+	return t.RaftTransport.AppendEntries(id, addr, args, resp)
+}
+
+// addEntries fills up a full request. A member that is far behind lacks thousands
+// of entries, and most of them are small.
+func (t *transport) addEntries(args *raft.AppendEntriesRequest) {
+	if len(args.Entries) != maxAppendEntries {
+		return
+	}
+	next, last := args.PrevLogEntry+maxAppendEntries+1, t.node.raft.LastIndex()
+	for size := 0; next <= last && len(args.Entries) < 8*maxAppendEntries && size < 1<<20; next++ {
+		l := new(raft.Log)
+		if t.node.store.GetLog(next, l) != nil {
+			return
+		}
+		size += len(l.Data)
+		args.Entries = append(args.Entries, l)
+	}
+}
+
+// withholdConfig keeps an uncommitted configuration from members that have no
+// vote in it. A voter that had the entry of its own demotion would neither
+// campaign nor vote for a shorter log. If the leader died then, the others might
+// still need that vote (D45). No commit waits for these members.
+func (t *transport) withholdConfig(id string, args *raft.AppendEntriesRequest) {
+	n := t.node
+	uncommitted := func(l *raft.Log) bool { return l.Type == raft.LogConfiguration && l.Index > n.raft.CommitIndex() }
+	i := slices.IndexFunc(args.Entries, uncommitted)
+	if i < 0 || n.isVoter(id) {
+		return
+	}
+	if i == 0 { // raft would call again at once
+		wait.Sleep(n.life.ctx, retryEvery)
+	}
+	if i = slices.IndexFunc(args.Entries, uncommitted); i >= 0 {
+		args.Entries = args.Entries[:i]
+	}
+}
+
+// InstallSnapshot counts the snapshots that were sent.
+func (t *transport) InstallSnapshot(
+	id raft.ServerID, addr raft.ServerAddress,
+	args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
+) error {
+	err := t.RaftTransport.InstallSnapshot(id, addr, args, resp, data)
+	if err == nil && resp.Success {
+		t.stats.SnapshotsSent.Add(1)
+	}
+	return err
+}

@@ -1,0 +1,222 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/ensemble/proposer"
+	"github.com/zk/zk/internal/raftnet"
+	"github.com/zk/zk/internal/state"
+)
+
+// maxRequestBytes leaves room for the header of a batch.
+const maxRequestBytes = state.MaxEntryBytes - 4<<10
+
+// Call is one request that waits for its outcome.
+type Call = proposer.Call
+
+// NewCall returns a call for an encoded request.
+func NewCall(raw []byte) *Call { return proposer.NewCall(raw) }
+
+// Writer takes the writes of this member to the leader, and on the leader those
+// of all members into the log.
+//
+// Invariant: an error says truly whether the write may have been applied.
+type Writer struct {
+	node     *node
+	peers    *peers
+	roles    *RoleTracker
+	stats    *Counters
+	proposer *proposer.Proposer
+}
+
+func newWriter(n *node, p *peers, roles *RoleTracker, space *DiskSpace, stats *Counters) *Writer {
+	w := &Writer{node: n, peers: p, roles: roles, stats: stats}
+	w.proposer = proposer.New(n.life.ctx, proposer.Config{
+		Origin: n.cfg.ID, Incarnation: n.store.Incarnation,
+		MaxCalls: n.cfg.MaxQueuedWrites, MaxBytes: n.cfg.MaxQueuedBytes,
+		Term: n.store.Term, Send: w.send, Go: n.life.run,
+		Gate: &admission{node: n, space: space, stats: stats}, Stats: &stats.Stats,
+	})
+	return w
+}
+
+// Enqueue appends a call to the queue. If that is full it waits, provided that
+// block is set and ctx can be canceled. Otherwise it fails with ErrThrottled.
+func (w *Writer) Enqueue(ctx context.Context, c *Call, block bool) error {
+	if len(c.Raw) > maxRequestBytes { // no leader would take the batch
+		return &Error{Code: state.ErrTooLarge, Err: fmt.Errorf("bytes of one request: at most %d", maxRequestBytes)}
+	}
+	err := w.proposer.Enqueue(ctx, c, block)
+	if errors.Is(err, proposer.ErrFull) {
+		return &Error{Code: state.ErrThrottled, Err: err}
+	}
+	return err
+}
+
+// Request submits one request. If the state rejects it, the error has its code.
+func (w *Writer) Request(ctx context.Context, op string, q *state.Request) (state.Outcome, error) {
+	out, err := w.Submit(ctx, op, "", NewCall(state.AppendRequest(nil, q)), nil)
+	if err == nil && out.Code != 0 {
+		err = &Error{Op: op, Code: out.Code}
+	}
+	return out, err
+}
+
+// Submit enqueues a call, and waits for its outcome. If ctx is canceled while the
+// outcome is unknown, late gets the outcome on a goroutine of its own, which
+// AwaitLate waits for. late may be nil.
+func (w *Writer) Submit(
+	ctx context.Context, op, path string, c *Call, late func(state.Outcome, error),
+) (state.Outcome, error) {
+	began := time.Now()
+	fail := func(code state.Code, maybeApplied bool, err error) (state.Outcome, error) {
+		return state.Outcome{}, &Error{Op: op, Path: path, Code: code, MaybeApplied: maybeApplied, Err: err}
+	}
+	if err := w.Enqueue(ctx, c, true); err != nil {
+		return fail(state.CodeOf(err), false, UnlessCode(err))
+	}
+	select {
+	case <-c.Done:
+	case <-ctx.Done():
+		if w.proposer.Withdraw(c) {
+			return fail(state.ErrUnavailable, false, w.roles.explainWait(ctx))
+		}
+		if w.proposer.Abandon(c, late) {
+			w.stats.Failures.Add(1)
+			return fail(state.ErrUnavailable, true, w.roles.explainWait(ctx))
+		}
+		<-c.Done
+	}
+	if c.Err != nil {
+		return fail(state.CodeOf(c.Err), c.MaybeApplied(), UnlessCode(c.Err))
+	}
+	w.Record(op, len(c.Raw), time.Since(began), c.Out.Code)
+	return c.Out, nil
+}
+
+// Record counts a write that has its outcome, and calls the hook.
+func (w *Writer) Record(op string, bytes int, took time.Duration, code state.Code) {
+	w.stats.Writes.Add(1)
+	if code != 0 {
+		w.stats.Failures.Add(1)
+	}
+	w.stats.Latency.Add(took)
+	if hook := w.node.cfg.Hooks.OpDone; hook != nil {
+		hook(OpInfo{Op: op, Bytes: bytes, Took: took, Forwarded: !w.node.leading(), Code: code})
+	}
+}
+
+// Abort fails all writes that still wait, and all later ones.
+func (w *Writer) Abort(cause error) { w.proposer.Close(cause) }
+
+// AwaitLate waits for the late functions of Submit. Call Abort first.
+func (w *Writer) AwaitLate() { w.proposer.AwaitLate() }
+
+// AbandonRestore frees the parts of a restore. If the request is lost, the state
+// drops them by itself a minute later.
+func (w *Writer) AbandonRestore(id uint64) {
+	w.post(&state.Request{Kind: state.ReqAbandon, Restore: id})
+}
+
+// post enqueues a request that no caller waits for. A full queue drops it.
+func (w *Writer) post(q *state.Request) {
+	w.Enqueue(w.node.life.ctx, NewCall(state.AppendRequest(nil, q)), false)
+}
+
+// announce records this member's storage, address and incarnation, unless the
+// state has them. Every member does so in each new term. Otherwise its disk could
+// be wiped or reset to an older copy, and no other member would notice.
+func (w *Writer) announce() {
+	n, self := w.node, w.node.self()
+	var recorded, replaced bool
+	var incarnation uint64
+	n.machine.Read(func(st *state.State) {
+		r := st.Member(self.ID)
+		replaced = r != nil && r.Storage != "" && r.Storage != self.Storage
+		if o := st.Origin(self.ID); o != nil {
+			incarnation = o.Incarnation
+		}
+		known := incarnation == n.store.Incarnation || len(st.Servers) == 1 // no peer could check a lone member
+		recorded = !st.IsServer(self.ID) || r != nil && r.Storage == self.Storage && r.Addr == self.Addr && !r.Removed && known
+	})
+	switch {
+	case replaced: // the record is of its previous replica, or of the next one
+	case predates(n.store.Incarnation, incarnation):
+		n.life.fail(&Error{Op: "member", Code: state.ErrWiped, Err: errOlderCopy(self.ID)})
+	case !recorded:
+		w.post(&state.Request{Kind: state.ReqMember, Member: self})
+	}
+}
+
+// send hands a batch of this member to the leader.
+func (w *Writer) send(b *proposer.Batch) error {
+	ctx, cancel := context.WithTimeout(w.node.life.ctx, 2*proposer.ResendAfter)
+	defer cancel()
+	if l := w.node.leadership.Load(); l != nil {
+		return w.awaitApplied(ctx, l, &b.Frame, w.appendBatch(l, b.Data))
+	}
+	w.stats.Forwards.Add(1)
+	_, err := w.peers.callLeader(ctx, kindForward, b.Data)
+	return err
+}
+
+// handleForward appends the batch of another member. It checks the batch's form
+// and sender, and leaves the requests to the state.
+func (w *Writer) handleForward(ctx context.Context, from raftnet.Identity, data []byte) error {
+	l := w.node.leadership.Load()
+	if l == nil {
+		return errNotLeader
+	}
+	if len(data) > state.MaxEntryBytes {
+		return state.ErrMarshalling
+	}
+	f, err := state.ReadFrame(data)
+	if err != nil {
+		return state.ErrMarshalling
+	}
+	if f.Origin != from.ID || f.Incarnation != from.Incarnation {
+		return state.ErrNoAuth
+	}
+	var future raft.ApplyFuture
+	l.changes.forwarding.RLock()
+	if err = w.peers.checkStorage(from); err == nil {
+		future = w.appendBatch(l, data)
+	}
+	l.changes.forwarding.RUnlock()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*proposer.ResendAfter)
+	defer cancel()
+	return w.awaitApplied(ctx, l, &f, future)
+}
+
+func (w *Writer) appendBatch(l *leadership, data []byte) raft.ApplyFuture {
+	w.stats.Proposals.Add(int64(len(data)))
+	return l.append(data)
+}
+
+// awaitApplied waits until the state has a batch, raft rejects it, or the
+// leadership ends. It does not ask raft about the commit, because another copy of
+// the batch may be the one that counts.
+func (w *Writer) awaitApplied(ctx context.Context, l *leadership, f *state.Frame, future raft.ApplyFuture) error {
+	ctx, reject := context.WithCancelCause(ctx)
+	defer reject(nil)
+	defer onRejected(future, reject)()
+	began := time.Now()
+	err := w.node.machine.Wait(ctx, l.ctx.Done(), func(st *state.State) bool {
+		o := st.Origin(f.Origin)
+		return o != nil && (o.Incarnation > f.Incarnation || o.Incarnation == f.Incarnation && o.Last >= f.Number)
+	})
+	if err == nil {
+		w.stats.Commit.Add(time.Since(began))
+	}
+	return err
+}

@@ -1,0 +1,168 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk/internal/ensemble/proposer"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/transport/memnet"
+)
+
+// Whoever waits for room in the queue goes on as soon as there is some, whatever made it, and as soon as that is in vain.
+func TestQueueHasRoomAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := still(t)
+		var last *Call
+		fill := func() {
+			for c := NewCall(nil); m.Writes.Enqueue(t.Context(), c, false) == nil; c = NewCall(nil) {
+				last = c
+			}
+		}
+		waits := func(ctx context.Context) <-chan error {
+			t.Helper()
+			fill()
+			said := make(chan error, 1)
+			go func() { said <- m.Writes.Enqueue(ctx, NewCall(nil), true) }()
+			synctest.Wait()
+			if len(said) > 0 {
+				t.Errorf("it does not wait: %v", <-said)
+			}
+			return said
+		}
+		said := waits(t.Context())
+		m.Writes.proposer.Withdraw(last)
+		if err := <-said; err != nil {
+			t.Errorf("after a withdrawal: %v", err)
+		}
+		said = waits(t.Context())
+		m.Writes.proposer.Next()
+		if err := <-said; err != nil {
+			t.Errorf("after a frame: %v", err)
+		}
+		why := errors.New("enough")
+		brief, cancel := context.WithTimeoutCause(t.Context(), time.Second, why)
+		defer cancel()
+		if err := <-waits(brief); !errors.Is(err, state.ErrThrottled) || !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, why) {
+			t.Errorf("after its time: %v", err)
+		}
+		fill()
+		if err := m.Writes.Enqueue(context.Background(), NewCall(nil), true); !errors.Is(err, state.ErrThrottled) {
+			t.Errorf("who would wait for ever: %v", err)
+		}
+		said = waits(t.Context())
+		m.Life.cancel()
+		if err := <-said; !errors.Is(err, state.ErrClosed) {
+			t.Errorf("as the member stops: %v", err)
+		}
+	})
+	synctest.Test(t, func(t *testing.T) {
+		m := still(t)
+		for m.Writes.Enqueue(t.Context(), NewCall(nil), false) == nil {
+		}
+		said := make(chan error, 1)
+		go func() { said <- m.Writes.Enqueue(t.Context(), NewCall(nil), true) }()
+		synctest.Wait()
+		m.Writes.Abort(errFull)
+		if err := <-said; err != errFull {
+			t.Errorf("as the queue closes: %v", err)
+		}
+	})
+}
+
+// ending is a context that ends as soon as somebody asks for its end, when something else has happened.
+type ending struct {
+	context.Context
+	first func()
+}
+
+func (e ending) Done() <-chan struct{} {
+	e.first()
+	ended := make(chan struct{})
+	close(ended)
+	return ended
+}
+
+func (e ending) Err() error { return context.Canceled }
+
+// Who gives up at the moment in which the answer comes has the answer, and nobody is told of it twice. In a frame that is on its way
+// it is told later (D25).
+func TestGivesUpAtTheLastMoment(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := still(t)
+		m.Roles.role.Leader = "x"
+		outcomes := []state.Outcome{{Zxid: 7}}
+		told := make(chan state.Outcome, 1)
+		late := func(out state.Outcome, err error) { told <- out }
+		for range 20 { // the two ends come at once, so chance decides which is seen
+			out, err := m.Writes.Submit(ending{t.Context(), func() { m.Writes.proposer.Applied(m.Writes.proposer.Next().Number, 0, outcomes, nil, true) }}, "op", "", NewCall(nil), late)
+			if err != nil || out.Zxid != 7 {
+				t.Fatalf("%v, %v", out, err)
+			}
+		}
+		var f *proposer.Batch
+		_, err := m.Writes.Submit(ending{t.Context(), func() { f = m.Writes.proposer.Next() }}, "op", "", NewCall(nil), late)
+		if e, ok := errors.AsType[*Error](err); !ok || !e.MaybeApplied || !errors.Is(err, context.Canceled) || len(told) > 0 {
+			t.Fatalf("in a frame: %v", err)
+		}
+		if w, f := m.stats.Writes.Load(), m.stats.Failures.Load(); w != 20 || f != 1 {
+			t.Errorf("%d writes and %d failures are counted", w, f)
+		}
+		m.Writes.proposer.Applied(f.Number, 0, outcomes, nil, true)
+		m.Writes.AwaitLate()
+		if len(told) != 1 || (<-told).Zxid != 7 {
+			t.Error("its outcome is not told")
+		}
+		_, err = m.Writes.Submit(ending{t.Context(), func() { m.Writes.proposer.Next(); m.Writes.Abort(errFull) }}, "op", "", NewCall(nil), late)
+		if e, ok := errors.AsType[*Error](err); !ok || !e.MaybeApplied || !errors.Is(err, errFull) || len(told) > 0 {
+			t.Errorf("as the member stops: %v", err)
+		}
+		if m.Writes.proposer.Abandon(NewCall(nil), late) { // it is about to be answered
+			t.Error("somebody is to be told later, and nobody waits for that")
+		}
+	})
+}
+
+// Callers that write again as soon as they are answered go on in one frame. In two that take turns each would wait twice as long. Those
+// in other processes need a moment.
+func TestCallersStayTogether(t *testing.T) {
+	t.Run("in this process", func(t *testing.T) { stayTogether(t, 0) })
+	t.Run("in others", func(t *testing.T) { stayTogether(t, 200*time.Microsecond) })
+}
+
+func stayTogether(t *testing.T, pause time.Duration) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+		if pause > 0 {
+			network.Latency(time.Millisecond, time.Millisecond)
+		}
+		const callers, rounds = 8, 50
+		for _, m := range []*member{a, b} {
+			least := int64(callers * rounds)
+			for range 10 { // who runs first is up to the scheduler, now and then
+				before := m.stats.Frames.Load()
+				var all sync.WaitGroup
+				for range callers {
+					all.Go(func() {
+						for range rounds {
+							if err := m.write(ctx, "/x-"); err != nil {
+								t.Error(err)
+							}
+							time.Sleep(pause)
+						}
+					})
+				}
+				all.Wait()
+				least = min(least, m.stats.Frames.Load()-before)
+			}
+			if least > rounds*3/2 {
+				t.Errorf("%s sends %d frames for %d rounds at best", m.cfg.ID, least, rounds)
+			}
+		}
+	})
+}

@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package wait
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// Sleep waits for d. It returns false if ctx is canceled first.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return ctx.Err() == nil
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// Backoff is the pause before another attempt to find a leader. It grows from
+// 5 ms to 100 ms.
+func Backoff(attempt int) time.Duration {
+	return min(5*time.Millisecond<<min(attempt, 5), 100*time.Millisecond)
+}
+
+// Signal wakes the receiver of a channel of capacity 1. It never blocks.
+func Signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// Cause joins the error of a canceled context and its cause, so that errors.Is
+// finds both.
+func Cause(ctx context.Context) error {
+	err, cause := ctx.Err(), context.Cause(ctx)
+	if err == nil || errors.Is(cause, err) {
+		return cause
+	}
+	return fmt.Errorf("%w: %w", err, cause)
+}

@@ -1,0 +1,57 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package wait
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/goleak"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// A pause is as long as it says, and ends with its context. Attempts come fast at first, and ten times a second in the end.
+func TestPauses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		brief, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		for _, c := range []struct {
+			d, took time.Duration
+			ok      bool
+		}{{0, 0, true}, {time.Second, time.Second, true}, {time.Minute, 2 * time.Second, false}, {0, 0, false}} {
+			began := time.Now()
+			if ok := Sleep(brief, c.d); ok != c.ok || time.Since(began) != c.took {
+				t.Errorf("a pause of %v takes %v, %t", c.d, time.Since(began), ok)
+			}
+		}
+	})
+	for attempt, want := range []time.Duration{5, 10, 20, 40, 80, 100, 100, 100} {
+		if got := Backoff(attempt); got != want*time.Millisecond {
+			t.Errorf("after attempt %d it waits for %v", attempt, got)
+		}
+	}
+	if Backoff(1000) != 100*time.Millisecond {
+		t.Error("after many attempts it waits for another time")
+	}
+}
+
+func TestCause(t *testing.T) {
+	enough := errors.New("enough")
+	ctx, end := context.WithCancelCause(t.Context())
+	if err := Cause(ctx); err != nil {
+		t.Errorf("it goes on, and says %v", err)
+	}
+	end(enough)
+	if err := Cause(ctx); !errors.Is(err, enough) || !errors.Is(err, context.Canceled) {
+		t.Errorf("%v", err)
+	}
+	plain, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := Cause(plain); err != context.Canceled {
+		t.Errorf("%v", err)
+	}
+}

@@ -30,28 +30,28 @@ func Again(ctx context.Context, fn func(ctx context.Context) error) error {
 	for attempt, dead := 0, 0; ; attempt++ {
 		began := time.Now()
 		err := fn(ctx)
-		if err == nil || ctx.Err() != nil || !regainable(err) {
+		if err == nil || ctx.Err() != nil || !isRecoverable(err) {
 			return err
 		}
 		switch took := time.Since(began); {
 		case took > time.Minute:
 			attempt, dead = 0, 0
-		case took < time.Second && (over(err) || errors.Is(err, ErrBroken)): // no session expires that soon, and what is gone for good stays so
+		case took < time.Second && (sessionOver(err) || errors.Is(err, ErrBroken)): // no session expires that soon, and what is gone for good stays so
 			dead++
 		}
 		if dead > 2 {
 			return err
 		}
-		if err := refusals.Wait(ctx, attempt); err != nil {
+		if err := retryBackoff.Wait(ctx, attempt); err != nil {
 			return err
 		}
 	}
 }
 
-// regainable tells whether what an error says was lost can be had again.
-func regainable(err error) bool {
+// isRecoverable tells whether what an error says was lost can be had again.
+func isRecoverable(err error) bool {
 	if errors.Is(err, zk.ErrClosed) {
 		return false
 	}
-	return over(err) || errors.Is(err, ErrLost) || errors.Is(err, ErrBroken) || errors.Is(err, zk.ErrSuspended)
+	return sessionOver(err) || errors.Is(err, ErrLost) || errors.Is(err, ErrBroken) || errors.Is(err, zk.ErrSuspended)
 }

@@ -41,8 +41,8 @@ func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt [
 	var t turn
 	defer t.end()
 	for conflicts := 0; ; {
-		t.looked = time.Now()
-		tx := &Tx{session: s, read: map[string]*seen{}}
+		t.readAt = time.Now()
+		tx := &Tx{session: s, read: map[string]*txNode{}}
 		err := s.View(ctx, func(v *zk.View) error {
 			tx.view = v
 			defer func() { tx.view = nil }()
@@ -54,7 +54,7 @@ func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt [
 		if err != nil {
 			return err
 		}
-		waited, err := tx.heed(ctx, &t)
+		waited, err := tx.awaitTurn(ctx, &t)
 		if err != nil {
 			return err
 		}
@@ -64,7 +64,7 @@ func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt [
 				return err
 			}
 			conflicts++
-			if _, err := t.await(ctx, s, lineFor(tx.met), conflicts); err != nil {
+			if _, err := t.await(ctx, s, conflictQueuePath(tx.conflictPath), conflicts); err != nil {
 				return err
 			}
 		}
@@ -72,24 +72,26 @@ func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt [
 	}
 }
 
-// atomicLines has the lines of those who change the same znodes at once.
-const atomicLines = "/atomically-lock"
+// atomicallyLockDir has the lines of those who change the same znodes at once.
+const atomicallyLockDir = "/atomically-lock"
 
-func lineFor(path string) string { return join(atomicLines, strings.ReplaceAll(path, "/", ":")) }
+func conflictQueuePath(path string) string {
+	return join(atomicallyLockDir, strings.ReplaceAll(path, "/", ":"))
+}
 
-// heed waits for a turn where others stand in line for something that the transaction rests on. It has to run again then.
-func (tx *Tx) heed(ctx context.Context, t *turn) (waited bool, err error) {
+// awaitTurn waits for a turn where others stand in line for something that the transaction rests on. It has to run again then.
+func (tx *Tx) awaitTurn(ctx context.Context, t *turn) (waited bool, err error) {
 	if len(tx.writes) == 0 {
 		return false, nil
 	}
 	conflicts := 0
-	if !lined(ctx, tx.session, atomicLines) {
-		if conflicts = -1; !busy() {
+	if !hasWaiters(ctx, tx.session, atomicallyLockDir) {
+		if conflicts = -1; !anyWriterGroup() {
 			return false, nil
 		}
 	}
-	for i := 0; i < len(tx.order) && t.of == nil && !waited && err == nil; i++ {
-		waited, err = t.await(ctx, tx.session, lineFor(tx.order[i].path), conflicts)
+	for i := 0; i < len(tx.order) && t.group == nil && !waited && err == nil; i++ {
+		waited, err = t.await(ctx, tx.session, conflictQueuePath(tx.order[i].path), conflicts)
 	}
 	return waited, err
 }
@@ -103,94 +105,94 @@ type Tx struct {
 	view    *zk.View
 	failed  error // of the view: the transaction cannot be trusted
 
-	read   map[string]*seen
-	order  []*seen // as they were read
-	rights []*Held
-	writes []zk.Op
-	met    string // the znode that has changed meanwhile
+	read         map[string]*txNode
+	order        []*txNode // as they were read
+	held         []*Held
+	writes       []zk.Op
+	conflictPath string // the znode that has changed meanwhile
 }
 
-// seen is what a transaction knows of a znode: as it was in the picture, and as its own writes have left it.
-type seen struct {
-	path  string
-	there bool // in the picture
-	was   zk.Stat
-	names []string // of its children, if they were listed
+// txNode is what a transaction knows of a znode: as it was in the picture, and as its own writes have left it.
+type txNode struct {
+	path    string
+	existed bool // in the picture
+	stat    zk.Stat
+	names   []string // of its children, if they were listed
 
 	listed    bool // the transaction depends on the set of children
 	versioned bool // it depends on the data
 
 	exists  bool
-	made    bool // by the transaction
+	created bool // by the transaction
 	written bool // by the transaction
 	data    string
 	owner   zk.SessionID
 	added   map[string]bool // children made by the transaction
-	gone    map[string]bool // children deleted by it
+	deleted map[string]bool // children deleted by it
 	unnamed int             // children made by it that have no name yet
 }
 
-// look finds a znode in the picture, and what the transaction has made of it. That it exists, or does not, counts as
+// lookupNode finds a znode in the picture, and what the transaction has made of it. That it exists, or does not, counts as
 // read.
-func (tx *Tx) look(op, path string) (*seen, error) {
+func (tx *Tx) lookupNode(op, path string) (*txNode, error) {
 	if tx.view == nil {
-		return nil, refuse(op, path, zk.ErrClosed)
+		return nil, opError(op, path, zk.ErrClosed)
 	}
 	if n := tx.read[path]; n != nil {
 		return n, nil
 	}
 	z, err := tx.view.Get(path)
 	if err != nil && !noNode(err) {
-		return nil, tx.broken(err)
+		return nil, tx.noteViewError(err)
 	}
-	n := &seen{path: path, there: err == nil, was: z.Stat, exists: err == nil, data: z.Data, owner: z.Stat.EphemeralOwner}
+	n := &txNode{path: path, existed: err == nil, stat: z.Stat, exists: err == nil, data: z.Data, owner: z.Stat.EphemeralOwner}
 	tx.read[path] = n
 	tx.order = append(tx.order, n)
 	return n, nil
 }
 
-// existing is look for a znode that must be there.
-func (tx *Tx) existing(op, path string) (*seen, error) {
-	n, err := tx.look(op, path)
+// lookupExisting is look for a znode that must be there.
+func (tx *Tx) lookupExisting(op, path string) (*txNode, error) {
+	n, err := tx.lookupNode(op, path)
 	if err == nil && !n.exists {
-		return nil, refuse(op, path, zk.ErrNoNode)
+		return nil, opError(op, path, zk.ErrNoNode)
 	}
 	return n, err
 }
 
-// broken notes that the picture is gone; nothing that fn does can hide that.
-func (tx *Tx) broken(err error) error {
+// noteViewError notes that the picture is gone; nothing that fn does can hide that.
+func (tx *Tx) noteViewError(err error) error {
 	if errors.Is(err, zk.ErrViewExpired) {
 		tx.failed = err
 	}
 	return err
 }
 
-// list reads the children in the picture. That each of them exists counts as read.
-func (tx *Tx) list(op string, n *seen) error {
-	if n.listed || !n.there {
+// listChildren reads the children in the picture. That each of them exists counts as read.
+func (tx *Tx) listChildren(op string, n *txNode) error {
+	if n.listed || !n.existed {
 		return nil
 	}
 	n.names = nil
 	err := childrenOf(tx.view, n.path, func(name string) error {
 		n.names = append(n.names, name)
-		_, err := tx.look(op, join(n.path, name))
+		_, err := tx.lookupNode(op, join(n.path, name))
 		return err
 	})
 	n.listed = err == nil
-	return tx.broken(err)
+	return tx.noteViewError(err)
 }
 
 // Get returns a znode as the transaction sees it, its own writes included. The Stat is that of the picture but for
 // DataLength; of a znode that the transaction has created it is otherwise zero, because nobody knows it yet. Errors:
 // zk.ErrNoNode, which is a read as well: the znode must still be absent when the transaction commits; zk.ErrNoAuth.
 func (tx *Tx) Get(path string) ([]byte, zk.Stat, error) {
-	n, err := tx.existing("get", path)
+	n, err := tx.lookupExisting("get", path)
 	if err != nil {
 		return nil, zk.Stat{}, err
 	}
-	st := n.was
-	if n.made {
+	st := n.stat
+	if n.created {
 		st = zk.Stat{EphemeralOwner: n.owner}
 	}
 	st.DataLength = len(n.data)
@@ -202,9 +204,9 @@ func (tx *Tx) Get(path string) ([]byte, zk.Stat, error) {
 // number: they have no name yet. When it commits the same children must be there, each the same incarnation. Errors:
 // zk.ErrNoNode; zk.ErrNoAuth, also where a child may not be read.
 func (tx *Tx) Children(path string) ([]string, error) {
-	n, err := tx.existing("children", path)
+	n, err := tx.lookupExisting("children", path)
 	if err == nil {
-		err = tx.list("children", n)
+		err = tx.listChildren("children", n)
 	}
 	if err != nil {
 		return nil, err
@@ -212,8 +214,8 @@ func (tx *Tx) Children(path string) ([]string, error) {
 	return n.children(), nil
 }
 
-func (n *seen) children() []string {
-	names := slices.DeleteFunc(slices.Clone(n.names), func(name string) bool { return n.gone[name] })
+func (n *txNode) children() []string {
+	names := slices.DeleteFunc(slices.Clone(n.names), func(name string) bool { return n.deleted[name] })
 	for name := range n.added {
 		names = append(names, name)
 	}
@@ -233,7 +235,7 @@ func (tx *Tx) Create(path string, data []byte, mode zk.CreateMode) error {
 	}
 	dir, name := split(at)
 	if name == "" {
-		return refuse("create", path, zk.ErrNodeExists)
+		return opError("create", path, zk.ErrNodeExists)
 	}
 	p, err := tx.parent(dir, mode&zk.Parents != 0)
 	if err != nil {
@@ -242,48 +244,48 @@ func (tx *Tx) Create(path string, data []byte, mode zk.CreateMode) error {
 	if mode&zk.Sequential != 0 {
 		p.unnamed++
 	} else {
-		n, err := tx.look("create", path)
+		n, err := tx.lookupNode("create", path)
 		if err != nil {
 			return err
 		}
 		if n.exists {
-			return refuse("create", path, zk.ErrNodeExists)
+			return opError("create", path, zk.ErrNodeExists)
 		}
-		n.exists, n.made, n.written, n.data = true, true, true, string(data)
+		n.exists, n.created, n.written, n.data = true, true, true, string(data)
 		if mode&zk.Ephemeral != 0 {
 			n.owner = tx.session.ID()
 		}
-		p.adopt(name)
+		p.addChild(name)
 	}
 	tx.writes = also(tx.writes, zk.OpCreate(path, data, mode))
 	return nil
 }
 
 // parent returns the znode below which one is created. With missing, it and what is above it need not exist.
-func (tx *Tx) parent(dir string, missing bool) (*seen, error) {
-	p, err := tx.look("create", dir)
+func (tx *Tx) parent(dir string, missing bool) (*txNode, error) {
+	p, err := tx.lookupNode("create", dir)
 	switch {
 	case err != nil:
 		return nil, err
 	case p.exists && p.owner != 0:
-		return nil, refuse("create", dir, zk.ErrNoChildrenForEphemerals)
+		return nil, opError("create", dir, zk.ErrNoChildrenForEphemerals)
 	case p.exists:
 		return p, nil
 	case !missing:
-		return nil, refuse("create", dir, zk.ErrNoNode)
+		return nil, opError("create", dir, zk.ErrNoNode)
 	}
 	if up, name := split(dir); name != "" {
 		above, err := tx.parent(up, true)
 		if err != nil {
 			return nil, err
 		}
-		above.adopt(name)
+		above.addChild(name)
 	}
-	p.exists, p.made, p.written = true, true, true
+	p.exists, p.created, p.written = true, true, true
 	return p, nil
 }
 
-func (n *seen) adopt(name string) {
+func (n *txNode) addChild(name string) {
 	if n.added == nil {
 		n.added = map[string]bool{}
 	}
@@ -292,7 +294,7 @@ func (n *seen) adopt(name string) {
 
 // Set replaces a znode's data, which does not count as reading it. Errors: zk.ErrNoNode, zk.ErrNoAuth.
 func (tx *Tx) Set(path string, data []byte) error {
-	n, err := tx.existing("set", path)
+	n, err := tx.lookupExisting("set", path)
 	if err != nil {
 		return err
 	}
@@ -303,30 +305,30 @@ func (tx *Tx) Set(path string, data []byte) error {
 
 // Delete deletes a znode without children. Errors: zk.ErrNoNode, zk.ErrNotEmpty, zk.ErrNoAuth.
 func (tx *Tx) Delete(path string) error {
-	n, err := tx.existing("delete", path)
+	n, err := tx.lookupExisting("delete", path)
 	if err == nil {
-		err = tx.list("delete", n)
+		err = tx.listChildren("delete", n)
 	}
 	if err != nil {
 		return err
 	}
 	if len(n.children()) > 0 || n.unnamed > 0 {
-		return refuse("delete", path, zk.ErrNotEmpty)
+		return opError("delete", path, zk.ErrNotEmpty)
 	}
 	dir, name := split(path)
 	if name == "" {
-		return refuse("delete", path, zk.ErrBadArguments) // the root stays
+		return opError("delete", path, zk.ErrBadArguments) // the root stays
 	}
-	p, err := tx.existing("delete", dir)
+	p, err := tx.lookupExisting("delete", dir)
 	if err != nil {
 		return err
 	}
 	delete(p.added, name)
-	if p.gone == nil {
-		p.gone = map[string]bool{}
+	if p.deleted == nil {
+		p.deleted = map[string]bool{}
 	}
-	p.gone[name] = true
-	n.exists, n.made, n.written, n.data, n.owner = false, false, true, "", 0
+	p.deleted[name] = true
+	n.exists, n.created, n.written, n.data, n.owner = false, false, true, "", 0
 	tx.writes = also(tx.writes, zk.OpDelete(path, zk.AnyVersion))
 	return nil
 }
@@ -334,21 +336,21 @@ func (tx *Tx) Delete(path string) error {
 // Guard makes the transaction depend on a right: it is applied only while h is held, and Atomically returns ErrLost or
 // ErrReleased otherwise. h must be of the same session, or of one whose paths start at the same place. With a guard
 // there is a write even if fn wrote nothing.
-func (tx *Tx) Guard(h *Held) { tx.rights = append(tx.rights, h) }
+func (tx *Tx) Guard(h *Held) { tx.held = append(tx.held, h) }
 
 // guards are the steps that fail if what was read has changed.
 func (tx *Tx) guards() []zk.Op {
 	var ops []zk.Op
 	for _, n := range tx.order {
-		if !n.there {
+		if !n.existed {
 			ops = also(ops, zk.OpCheckAbsent(n.path))
 			continue
 		}
-		if n.was.Czxid != 0 { // else it is the root, or as old
-			ops = also(ops, zk.OpCheckCreated(n.path, zk.Token(n.was.Czxid)))
+		if n.stat.Czxid != 0 { // else it is the root, or as old
+			ops = also(ops, zk.OpCheckCreated(n.path, zk.Token(n.stat.Czxid)))
 		}
 		if n.versioned {
-			ops = also(ops, zk.OpCheck(n.path, n.was.Version))
+			ops = also(ops, zk.OpCheck(n.path, n.stat.Version))
 		}
 		if n.listed { // with as many children as before, each of which is still there, there are no others
 			ops = also(ops, zk.OpCheckChildren(n.path, zk.Equal, len(n.names)))
@@ -359,17 +361,17 @@ func (tx *Tx) guards() []zk.Op {
 
 // commit applies what was written if what was read still holds; otherwise fn is to run again.
 func (tx *Tx) commit(ctx context.Context, t *turn) (again bool, err error) {
-	for _, h := range tx.rights {
+	for _, h := range tx.held {
 		if err := h.Err(); err != nil {
 			return false, err
 		}
 	}
-	if len(tx.writes) == 0 && len(tx.rights) == 0 {
+	if len(tx.writes) == 0 && len(tx.held) == 0 {
 		return false, nil
 	}
 	var ops []zk.Op
 	var of []*Held // of the first steps
-	for _, h := range tx.rights {
+	for _, h := range tx.held {
 		for _, step := range h.Guards() {
 			ops, of = also(ops, step), append(of, h)
 		}
@@ -378,14 +380,14 @@ func (tx *Tx) commit(ctx context.Context, t *turn) (again bool, err error) {
 	guards := len(ops)
 	ops = append(ops, tx.writes...)
 	writes := len(ops)
-	_, err = tx.session.Txn(ctx, also(ops, t.leaving()...)...)
+	_, err = tx.session.Txn(ctx, also(ops, t.dequeueOps()...)...)
 	txn, ok := errors.AsType[*zk.TxnError](err)
 	switch {
 	case err == nil:
-		t.made()
+		t.recordWrite()
 		return false, nil
 	case ok && txn.Index >= writes: // somebody has deleted our place in line
-		t.made()
+		t.recordWrite()
 		return true, nil
 	case !ok || txn.Index >= guards:
 		return false, err
@@ -395,7 +397,7 @@ func (tx *Tx) commit(ctx context.Context, t *turn) (again bool, err error) {
 		}
 		return false, err
 	}
-	tx.met = ops[txn.Index].Path()
+	tx.conflictPath = ops[txn.Index].Path()
 	return errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrBadVersion) || noNode(err), err
 }
 

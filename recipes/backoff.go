@@ -23,13 +23,13 @@ func (b Backoff) Wait(ctx context.Context, attempt int) error {
 	if err := checkContext(ctx, "backoff", ""); err != nil {
 		return err
 	}
-	t := time.NewTimer(upTo(b.bound(attempt)))
+	t := time.NewTimer(jitter(b.bound(attempt)))
 	defer t.Stop()
 	select {
 	case <-t.C:
 		return nil
 	case <-ctx.Done():
-		return ended(ctx)
+		return contextError(ctx)
 	}
 }
 
@@ -47,5 +47,5 @@ func (b Backoff) bound(attempt int) time.Duration {
 	return b.Base
 }
 
-// upTo returns a random time below d.
-func upTo(d time.Duration) time.Duration { return rand.N(d) }
+// jitter returns a random time below d.
+func jitter(d time.Duration) time.Duration { return rand.N(d) }

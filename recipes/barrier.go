@@ -27,7 +27,7 @@ type Barrier struct {
 	Path      string
 	Ephemeral bool // the barrier goes with the session that has set it; a barrier that is already up does not change
 
-	told sync.Once // that something is below the barrier
+	warnOnce sync.Once // that something is below the barrier
 }
 
 // NewBarrier returns a barrier at path.
@@ -45,7 +45,7 @@ func (b *Barrier) Set(ctx context.Context) error {
 // Lift takes the barrier down, whoever has set it. It returns nil if the barrier is already down. If ctx has already ended, it
 // still has a second. Errors: those of every write, and zk.ErrNotEmpty if somebody has put a znode below the barrier.
 func (b *Barrier) Lift(ctx context.Context) error {
-	ctx, cancel := parting(ctx)
+	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
 	err := onSession(ctx, b.Session, "lift barrier", b.Path, func(s *zk.Session) error { return s.Delete(ctx, b.Path, zk.AnyVersion) })
 	if noNode(err) {
@@ -76,7 +76,7 @@ func (b *Barrier) wait(ctx context.Context, s *zk.Session) error {
 			return err
 		}
 		if st.NumChildren > 0 { // perhaps it is no barrier at all, and only their parent
-			b.told.Do(func() { slog.Warn("a barrier cannot be lifted while there are znodes below it", "path", b.Path) })
+			b.warnOnce.Do(func() { slog.Warn("a barrier cannot be lifted while there are znodes below it", "path", b.Path) })
 		}
 		if ev := <-changed; ev.Type == zk.EventDeleted {
 			return nil
@@ -94,7 +94,7 @@ func (b *Barrier) Do(ctx context.Context, fn func(ctx context.Context) error) (e
 	if err = b.Set(ctx); err != nil && !zk.MaybeApplied(err) {
 		return err
 	}
-	defer func() { err = errors.Join(err, bounded(closeTime, b.Lift)) }()
+	defer func() { err = errors.Join(err, withTimeout(closeTimeout, b.Lift)) }()
 	if err != nil {
 		return err
 	}

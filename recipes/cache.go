@@ -36,7 +36,7 @@ type Cache struct {
 	// Filter, if not nil, says which znodes are shown. It is called on the reader's goroutine.
 	Filter func(path string) bool
 
-	now atomic.Pointer[image]
+	now atomic.Pointer[cacheSnapshot]
 
 	mu     sync.Mutex // guards the fields below
 	closed bool
@@ -48,8 +48,8 @@ type Cache struct {
 // NewCache returns a cache of root and everything below it. Call Start to fill it.
 func NewCache(s zk.SessionSource, root string) *Cache { return &Cache{Session: s, Root: root} }
 
-// image is the copy as of one zxid. It is never changed, but replaced.
-type image struct {
+// cacheSnapshot is the copy as of one zxid. It is never changed, but replaced.
+type cacheSnapshot struct {
 	tree     *ordered
 	zxid     zk.Zxid
 	walks    int           // how often it was made from scratch
@@ -108,7 +108,7 @@ func (c *Cache) Start(ctx context.Context) error {
 	c.mu.Lock()
 	if c.closed {
 		c.mu.Unlock()
-		return c.over()
+		return c.closedError()
 	}
 	if c.cancel == nil {
 		run, cancel := context.WithCancel(context.Background())
@@ -122,13 +122,13 @@ func (c *Cache) Start(ctx context.Context) error {
 	case <-ctx.Done():
 	}
 	if ctx.Err() != nil {
-		return ended(ctx)
+		return contextError(ctx)
 	}
 	return c.Err()
 }
 
-func (c *Cache) over() error {
-	return refuse("cache", c.Root, zk.ErrClosed)
+func (c *Cache) closedError() error {
+	return opError("cache", c.Root, zk.ErrClosed)
 }
 
 // Close stops the cache, and waits until it has stopped. You can still read what it had.
@@ -221,21 +221,21 @@ func (c *Cache) Changes(ctx context.Context) iter.Seq2[Change, error] {
 		select {
 		case <-primed:
 		case <-ctx.Done():
-			yield(Change{}, ended(ctx))
+			yield(Change{}, contextError(ctx))
 			return
 		}
 		at := c.now.Load()
-		var told *ordered
+		var yielded *ordered
 		for walks := at.walks; ; {
 			if at.walks != walks && !yield(Change{Kind: Reset}, nil) {
 				return
 			}
-			for _, change := range changes(told, at.tree) {
+			for _, change := range changes(yielded, at.tree) {
 				if c.shows(change.Path) && !yield(change, nil) {
 					return
 				}
 			}
-			told, walks = at.tree, at.walks
+			yielded, walks = at.tree, at.walks
 			if at.err != nil {
 				yield(Change{}, at.err)
 				return
@@ -244,7 +244,7 @@ func (c *Cache) Changes(ctx context.Context) iter.Seq2[Change, error] {
 			case <-at.replaced:
 				at = c.now.Load()
 			case <-ctx.Done():
-				yield(Change{}, ended(ctx))
+				yield(Change{}, contextError(ctx))
 				return
 			}
 		}
@@ -256,13 +256,13 @@ func (c *Cache) run(ctx context.Context) {
 	defer close(c.done)
 	err := eachSession(ctx, c.Session, "cache", c.Root, func(s *zk.Session) error { return c.follow(ctx, s) })
 	if ctx.Err() != nil {
-		err = c.over()
+		err = c.closedError()
 	}
-	c.show(image{tree: c.tree(), zxid: c.Zxid(), err: err})
+	c.publish(cacheSnapshot{tree: c.tree(), zxid: c.Zxid(), err: err})
 }
 
-// show replaces the image.
-func (c *Cache) show(next image) {
+// publish replaces the image.
+func (c *Cache) publish(next cacheSnapshot) {
 	last := c.now.Load()
 	next.replaced = make(chan struct{})
 	if last != nil {
@@ -295,7 +295,7 @@ func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 			// What has happened up to v is in the channel by now. It is done twice, because the same may have happened
 			// to it after v without another event: that only comes once the first has been received.
 			late.drain()
-			if todo.over || late.over { // before v, maybe, and then nobody has told what has happened in between
+			if todo.ended || late.ended { // before v, maybe, and then nobody has told what has happened in between
 				return nil
 			}
 			return c.update(v, todo, late)
@@ -304,14 +304,14 @@ func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 		case errors.Is(err, zk.ErrViewExpired):
 			todo.add(late)
 			todo.whole = true
-			if err = contention.Wait(ctx, attempt); err != nil {
+			if err = conflictBackoff.Wait(ctx, attempt); err != nil {
 				return err
 			}
 			attempt++
 			continue
 		case err != nil:
 			return err
-		case late.over || todo.over:
+		case late.ended || todo.ended:
 			return w.Err()
 		}
 		attempt, todo = 0, late
@@ -326,36 +326,36 @@ type backlog struct {
 	events <-chan zk.Event
 	paths  map[string]struct{}
 	whole  bool // anything may have
-	over   bool // the watch has ended
+	ended  bool // the watch has ended
 }
 
-// backlogMax bounds the paths of a backlog. Beyond it a walk is not much dearer.
-const backlogMax = 1 << 16
+// maxBacklog bounds the paths of a backlog. Beyond it a walk is not much dearer.
+const maxBacklog = 1 << 16
 
-func (b *backlog) pending() bool { return b.whole || b.over || len(b.paths) > 0 }
+func (b *backlog) pending() bool { return b.whole || b.ended || len(b.paths) > 0 }
 
 // wait notes at least one event.
 func (b *backlog) wait() {
 	ev, ok := <-b.events
-	b.note(ev, ok)
+	b.record(ev, ok)
 }
 
 // drain notes all events there are.
 func (b *backlog) drain() {
-	for !b.over {
+	for !b.ended {
 		select {
 		case ev, ok := <-b.events:
-			b.note(ev, ok)
+			b.record(ev, ok)
 		default:
 			return
 		}
 	}
 }
 
-func (b *backlog) note(ev zk.Event, ok bool) {
+func (b *backlog) record(ev zk.Event, ok bool) {
 	switch {
 	case !ok || ev.Type == zk.EventSession:
-		b.over = true
+		b.ended = true
 	case ev.Type == zk.EventOverflow:
 		b.whole = true
 	case ev.Type == zk.EventCreated || ev.Type == zk.EventDeleted:
@@ -374,7 +374,7 @@ func (b *backlog) touch(path string) {
 	if b.paths == nil {
 		b.paths = map[string]struct{}{}
 	}
-	if b.paths[path] = struct{}{}; len(b.paths) > backlogMax {
+	if b.paths[path] = struct{}{}; len(b.paths) > maxBacklog {
 		b.whole, b.paths = true, nil
 	}
 }
@@ -383,7 +383,7 @@ func (b *backlog) add(o *backlog) {
 	for path := range o.paths {
 		b.touch(path)
 	}
-	b.whole, b.over = b.whole || o.whole, b.over || o.over
+	b.whole, b.ended = b.whole || o.whole, b.ended || o.ended
 }
 
 // update makes the image that of a view. What happens meanwhile is noted in late, so that the watch does not overflow.
@@ -391,16 +391,16 @@ func (c *Cache) update(v *zk.View, todo, late *backlog) error {
 	all := &backlog{}
 	all.add(todo)
 	all.add(late)
-	looked := 0
+	visited := 0
 	pause := func() {
-		if looked++; looked%64 == 0 {
+		if visited++; visited%64 == 0 {
 			late.drain()
 		}
 	}
 	if all.whole {
 		tree, err := c.walk(v, pause)
 		if err == nil {
-			c.show(image{tree: tree, zxid: v.Zxid(), walks: 1})
+			c.publish(cacheSnapshot{tree: tree, zxid: v.Zxid(), walks: 1})
 		}
 		return err
 	}
@@ -427,7 +427,7 @@ func (c *Cache) update(v *zk.View, todo, late *backlog) error {
 			tree = tree.put(z)
 		}
 	}
-	c.show(image{tree: tree, zxid: v.Zxid()})
+	c.publish(cacheSnapshot{tree: tree, zxid: v.Zxid()})
 	return nil
 }
 

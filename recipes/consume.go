@@ -15,27 +15,27 @@ import (
 // maxBad bounds how many entries that cannot be decoded a Queue remembers; beyond it they are reported again.
 const maxBad = 4096
 
-// pick finds the next entry that is free. With mark no other consumer of this Queue gets it before unmark. Otherwise it
+// pickEntry finds the next entry that is free. With mark no other consumer of this Queue gets it before unmark. Otherwise it
 // says when to look again, if the time for that is known.
-func (q *Queue[T]) pick(ctx context.Context, s *zk.Session, mark bool) (e entry, next time.Time, err error) {
+func (q *Queue[T]) pickEntry(ctx context.Context, s *zk.Session, mark bool) (e entry, next time.Time, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	var failed error
-	h, over := q.dir(s), 0
-	if q.known != nil && !q.known.begin(s) {
-		q.known = nil
+	h, skipped := q.dir(s), 0
+	if q.skip != nil && !q.skip.beginScan(s) {
+		q.skip = nil
 	}
-	h.known = q.known
+	h.skip = q.skip
 	e, due, err := h.names.first(ctx, h, s.Now(), func(e entry) bool {
-		over++
-		if failed != nil || q.under[e.name] {
+		skipped++
+		if failed != nil || q.marked[e.name] {
 			return false
 		}
 		path := q.claimPath(e)
 		st, claimed, err := s.Exists(ctx, path)
 		if err == nil && claimed && st.EphemeralOwner == 0 && q.bad[path] != st.Czxid {
 			q.noteBad(path, st.Czxid)
-			err = &DecodeError{path, st.Czxid, stray(path)}
+			err = &DecodeError{path, st.Czxid, strayError(path)}
 		}
 		if err != nil {
 			failed = err
@@ -46,21 +46,21 @@ func (q *Queue[T]) pick(ctx context.Context, s *zk.Session, mark bool) (e entry,
 		err = failed
 	}
 	if err != nil {
-		if q.known != nil {
-			q.known.s = nil // it may have noted what nobody could look at
+		if q.skip != nil {
+			q.skip.s = nil // it may have noted what nobody could look at
 		}
 		return entry{}, next, err
 	}
-	if q.known == nil && over > manyPassed {
-		q.known = remember(s, q.entries(), q.claims())
-	} else if q.known != nil {
-		q.known.end()
+	if q.skip == nil && skipped > skipThreshold {
+		q.skip = newSkipCache(s, q.entries(), q.claims())
+	} else if q.skip != nil {
+		q.skip.endScan()
 	}
 	if e.name != "" && mark {
-		if q.under == nil {
-			q.under = map[string]bool{}
+		if q.marked == nil {
+			q.marked = map[string]bool{}
 		}
-		q.under[e.name] = true
+		q.marked[e.name] = true
 	}
 	if due > 0 {
 		next = time.UnixMilli(due)
@@ -69,15 +69,15 @@ func (q *Queue[T]) pick(ctx context.Context, s *zk.Session, mark bool) (e entry,
 }
 
 // unmark lets others have the entry again. If it was left it may be there still, and whoever watches has passed over it.
-func (q *Queue[T]) unmark(e entry, left bool, watching *idle) {
+func (q *Queue[T]) unmark(e entry, left bool, watching *idleConsumers) {
 	q.mu.Lock()
-	delete(q.under, e.name)
-	if q.known != nil {
-		q.known.tell(e.name, true)
+	delete(q.marked, e.name)
+	if q.skip != nil {
+		q.skip.recordChange(e.name, true)
 	}
 	q.mu.Unlock()
 	if left {
-		watching.given.notify()
+		watching.wake.notify()
 	}
 }
 
@@ -94,16 +94,16 @@ func (q *Queue[T]) knownBad(ctx context.Context, s *zk.Session, e entry) bool {
 	return st.Mzxid == as
 }
 
-// stored is an entry as it was read.
-type stored struct {
+// storedEntry is an entry as it was read.
+type storedEntry struct {
 	zk.Znode
 	alone []byte // its first item as an entry of its own
 	rest  []byte // the other items as an entry; nil where there are none
 }
 
 // removal are the steps that take the item away, as long as the entry has that version.
-func (e stored) removal(version int32) []zk.Op {
-	steps := deleting(e.Path, zk.Token(e.Stat.Czxid), version)
+func (e storedEntry) removal(version int32) []zk.Op {
+	steps := deleteOps(e.Path, zk.Token(e.Stat.Czxid), version)
 	if e.rest != nil { // a new znode, so that those who look for items hear of it, and Redelivered starts afresh
 		steps = also(steps, zk.OpCreate(e.Path, e.rest, zk.Persistent))
 	}
@@ -113,11 +113,11 @@ func (e stored) removal(version int32) []zk.Op {
 // read decodes an entry. One that cannot be decoded is reported once and then passed over; it stays where it is (Q-S7).
 // Of several items in one entry, as Curator may write them, the first that can be decoded counts: others do not wait
 // for one that cannot.
-func (q *Queue[T]) read(ctx context.Context, s *zk.Session, e entry) (item T, z stored, err error) {
+func (q *Queue[T]) read(ctx context.Context, s *zk.Session, e entry) (item T, z storedEntry, err error) {
 	path := q.entryPath(e)
 	data, st, err := s.GetString(ctx, path)
 	if err != nil {
-		return item, z, explain(ctx, err)
+		return item, z, preferContextError(ctx, err)
 	}
 	names := q.names()
 	items, err := names.unpack(data)
@@ -129,7 +129,7 @@ func (q *Queue[T]) read(ctx context.Context, s *zk.Session, e entry) (item T, z 
 			}
 			continue
 		}
-		z = stored{Znode: zk.Znode{Path: path, Data: data, Stat: st}, alone: names.pack([]byte(raw))}
+		z = storedEntry{Znode: zk.Znode{Path: path, Data: data, Stat: st}, alone: names.pack([]byte(raw))}
 		if len(items) > 1 {
 			var rest [][]byte
 			for j, raw := range items {
@@ -157,8 +157,8 @@ func (q *Queue[T]) noteBad(what string, as zk.Zxid) {
 
 // next waits for an entry that is free, and marks it.
 func (q *Queue[T]) next(ctx context.Context, s *zk.Session) (e entry, err error) {
-	err = q.idle.until(ctx, s, zk.WatchChildSet, [2]string{q.entries(), q.claims()}, func() (found bool, next time.Time, err error) {
-		e, next, err = q.pick(ctx, s, true)
+	err = q.idle.awaitEntry(ctx, s, zk.WatchChildSet, [2]string{q.entries(), q.claims()}, func() (found bool, next time.Time, err error) {
+		e, next, err = q.pickEntry(ctx, s, true)
 		return e.name != "", next, err
 	})
 	return e, err
@@ -169,7 +169,7 @@ func (q *Queue[T]) next(ctx context.Context, s *zk.Session) (e entry, err error)
 // is reported once and then passed over. After an error no claim is left.
 func (q *Queue[T]) Receive(ctx context.Context) (*Message[T], error) {
 	var m *Message[T]
-	err := q.each(ctx, "receive", func(s *zk.Session) error {
+	err := q.onSession(ctx, "receive", func(s *zk.Session) error {
 		for m == nil {
 			e, err := q.next(ctx, s)
 			if err == nil {
@@ -185,7 +185,7 @@ func (q *Queue[T]) Receive(ctx context.Context) (*Message[T], error) {
 }
 
 // claimMarked is claim for an entry that pick has marked for us; watching is where others wait. A codec that panics leaves it to them.
-func (q *Queue[T]) claimMarked(ctx context.Context, s *zk.Session, e entry, watching *idle) (m *Message[T], err error) {
+func (q *Queue[T]) claimMarked(ctx context.Context, s *zk.Session, e entry, watching *idleConsumers) (m *Message[T], err error) {
 	left := true
 	defer func() { q.unmark(e, left, watching) }()
 	m, err = q.claim(ctx, s, e)
@@ -204,21 +204,21 @@ func (q *Queue[T]) claim(ctx context.Context, s *zk.Session, e entry) (*Message[
 		return nil, err
 	}
 	data := fmt.Appendf(nil, "%s %v", s.Member().ID(), s.ID())
-	steps := append([]zk.Op{zk.OpCheckCreated(z.Path, zk.Token(z.Stat.Czxid))}, touching(z.Path)...)
-	c, err := enter(ctx, s, also(steps, zk.OpCreate(q.claimPath(e), data, zk.Ephemeral|q.names().missing()))...)
+	steps := append([]zk.Op{zk.OpCheckCreated(z.Path, zk.Token(z.Stat.Czxid))}, touchOps(z.Path)...)
+	c, err := createContender(ctx, s, also(steps, zk.OpCreate(q.claimPath(e), data, zk.Ephemeral|q.names().missing()))...)
 	switch {
 	case errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrNodeExists):
 		return nil, nil
 	case noNode(err):
-		return nil, explain(ctx, establish(ctx, s, q.claims(), zk.Persistent))
+		return nil, preferContextError(ctx, establish(ctx, s, q.claims(), zk.Persistent))
 	case err != nil:
 		return nil, err
 	}
-	r, err := grant(*c)
+	r, err := newGrant(*c)
 	switch {
 	case errors.Is(err, zk.ErrSuspended):
-		c.leave()
-		return nil, explain(ctx, recovered(ctx, s))
+		c.removeAsync()
+		return nil, preferContextError(ctx, awaitActive(ctx, s))
 	case noNode(err):
 		return nil, nil
 	case err != nil:
@@ -227,9 +227,9 @@ func (q *Queue[T]) claim(ctx context.Context, s *zk.Session, e entry) (*Message[
 	st, _, err := s.Exists(ctx, z.Path)
 	if err != nil {
 		r.free()
-		return nil, explain(ctx, err)
+		return nil, preferContextError(ctx, err)
 	}
-	return &Message[T]{Value: item, Held: &Held{right: r}, queue: q, entry: e, stored: z, times: int(st.Cversion / 2)}, nil
+	return &Message[T]{Value: item, Held: &Held{grant: r}, queue: q, entry: e, stored: z, deliveries: int(st.Cversion / 2)}, nil
 }
 
 // Messages yields what Receive returns, until ctx ends or there is an error. After a *DecodeError it goes on.
@@ -248,7 +248,7 @@ func (q *Queue[T]) Messages(ctx context.Context) iter.Seq2[*Message[T], error] {
 // Take waits for an item, removes it and returns it. If zk.MaybeApplied is true for the error, the item may be gone: this is why
 // Take delivers at most once. Other errors are as for Receive.
 func (q *Queue[T]) Take(ctx context.Context) (item T, err error) {
-	err = q.each(ctx, "take", func(s *zk.Session) error {
+	err = q.onSession(ctx, "take", func(s *zk.Session) error {
 		for ok := false; !ok; {
 			e, err := q.next(ctx, s)
 			if err == nil {
@@ -265,18 +265,18 @@ func (q *Queue[T]) Take(ctx context.Context) (item T, err error) {
 
 // TryTake is Take without waiting for an item. It is false if there is no item that is due, anywhere in the ensemble.
 func (q *Queue[T]) TryTake(ctx context.Context) (item T, ok bool, err error) {
-	err = q.each(ctx, "take", func(s *zk.Session) error {
+	err = q.onSession(ctx, "take", func(s *zk.Session) error {
 		for current := false; !ok; {
-			e, _, err := q.pick(ctx, s, true)
+			e, _, err := q.pickEntry(ctx, s, true)
 			switch {
 			case err != nil:
-				err = explain(ctx, err)
+				err = preferContextError(ctx, err)
 			case e.name != "":
 				item, ok, err = q.take(ctx, s, e)
 			case current:
 				return nil
 			default:
-				err, current = explain(ctx, s.Sync(ctx)), true
+				err, current = preferContextError(ctx, s.Sync(ctx)), true
 			}
 			if err != nil {
 				return err

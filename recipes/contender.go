@@ -20,15 +20,15 @@ type contender struct {
 	more  []string // further znodes that were created with the one at path
 }
 
-// enter makes a contender by a transaction whose last step creates its znode. Whatever becomes of ctx, the znode is
+// createContender makes a contender by a transaction whose last step creates its znode. Whatever becomes of ctx, the znode is
 // there if and only if enter returns without an error: if the outcome is not known in time it is deleted as soon as
 // it is (E10).
-func enter(ctx context.Context, s *zk.Session, steps ...zk.Op) (*contender, error) {
-	return enterAll(ctx, s, 1, steps...)
+func createContender(ctx context.Context, s *zk.Session, steps ...zk.Op) (*contender, error) {
+	return createContenderN(ctx, s, 1, steps...)
 }
 
-// enterAll is enter for a contender of n znodes, which the last n steps create.
-func enterAll(ctx context.Context, s *zk.Session, n int, steps ...zk.Op) (*contender, error) {
+// createContenderN is enter for a contender of n znodes, which the last n steps create.
+func createContenderN(ctx context.Context, s *zk.Session, n int, steps ...zk.Op) (*contender, error) {
 	made := func(results []zk.Result) *contender {
 		results = results[len(results)-n:]
 		c := &contender{s: s, path: results[0].Path, token: zk.Token(results[0].Stat.Czxid)}
@@ -39,22 +39,22 @@ func enterAll(ctx context.Context, s *zk.Session, n int, steps ...zk.Op) (*conte
 	}
 	results, err := s.TxnLate(ctx, func(results []zk.Result, err error) {
 		if err == nil {
-			made(results).quit()
+			made(results).removeDetached()
 		}
 	}, steps...)
 	if err != nil {
 		if e, ok := errors.AsType[*zk.Error](err); ok && ctx.Err() != nil && e.Code == zk.ErrUnavailable {
 			return nil, &zk.Error{Op: e.Op, Path: steps[len(steps)-1].Path(), Code: e.Code, Err: e.Err} // what was made of it does not stay
 		}
-		return nil, explain(ctx, err)
+		return nil, preferContextError(ctx, err)
 	}
 	return made(results), nil
 }
 
-// explain returns the error of a call under ctx: that of ctx where it is the reason.
-func explain(ctx context.Context, err error) error {
-	if err != nil && ctx.Err() != nil && !over(err) && !errors.Is(err, ctx.Err()) {
-		return ended(ctx)
+// preferContextError returns the error of a call under ctx: that of ctx where it is the reason.
+func preferContextError(ctx context.Context, err error) error {
+	if err != nil && ctx.Err() != nil && !sessionOver(err) && !errors.Is(err, ctx.Err()) {
+		return contextError(ctx)
 	}
 	return err
 }
@@ -78,8 +78,8 @@ func (c *contender) guards() (steps []zk.Op) {
 	return steps
 }
 
-// leaving are the steps that delete the znodes, those incarnations only.
-func (c *contender) leaving() []zk.Op {
+// deleteOps are the steps that delete the znodes, those incarnations only.
+func (c *contender) deleteOps() []zk.Op {
 	steps := c.guards()
 	for _, z := range c.znodes() {
 		steps = also(steps, zk.OpDelete(z.path, zk.AnyVersion))
@@ -89,9 +89,9 @@ func (c *contender) leaving() []zk.Op {
 
 // remove deletes the znodes, those incarnations only, and does something besides where that is possible. It is nil if
 // they are gone already.
-func (c *contender) remove(ctx context.Context, besides ...zk.Op) error {
-	own := c.leaving()
-	_, err := c.s.Txn(ctx, also(own, besides...)...)
+func (c *contender) remove(ctx context.Context, extra ...zk.Op) error {
+	own := c.deleteOps()
+	_, err := c.s.Txn(ctx, also(own, extra...)...)
 	if txn, ok := errors.AsType[*zk.TxnError](err); ok && txn.Index >= len(own) || errors.Is(err, zk.ErrRolledBack) {
 		_, err = c.s.Unguarded().Txn(ctx, own...) // what it was to do besides cannot be done, which is no reason to stay
 	}
@@ -107,18 +107,18 @@ func (c *contender) remove(ctx context.Context, besides ...zk.Op) error {
 	return err
 }
 
-// quit is remove under no context but the session's life, with which the znode goes anyway.
-func (c *contender) quit(besides ...zk.Op) error {
+// removeDetached is remove under no context but the session's life, with which the znode goes anyway.
+func (c *contender) removeDetached(extra ...zk.Op) error {
 	ctx, cancel := context.WithCancel(context.Background()) // that it can be cancelled makes it wait where too many do
 	defer cancel()
-	if err := c.remove(ctx, besides...); !over(err) {
+	if err := c.remove(ctx, extra...); !sessionOver(err) {
 		return err
 	}
 	return nil
 }
 
-// leave is quit in the background: the caller, or its context, has had enough.
-func (c *contender) leave(besides ...zk.Op) { go c.quit(besides...) }
+// removeAsync is quit in the background: the caller, or its context, has had enough.
+func (c *contender) removeAsync(extra ...zk.Op) { go c.removeDetached(extra...) }
 
 // check returns nil if the znode is there and ours; a name is not enough, because an earlier session of this process
 // may have made it.
@@ -129,29 +129,29 @@ func (c *contender) check(st zk.Stat) error {
 	return nil
 }
 
-// line says who has to go before a contender.
-type line struct {
-	blocks func(name string) bool // must whoever has that name go first? It must only look at the name
-	told   func()                 // is called after every look at the line; may be nil
+// waitQueue says who has to go before a contender.
+type waitQueue struct {
+	blocks    func(name string) bool // must whoever has that name go first? It must only look at the name
+	afterScan func()                 // is called after every look at the line; may be nil
 
-	// patience, if not 0, is how long after it has come somebody is waited for.
-	patience time.Duration
+	// timeout, if not 0, is how long after it has come somebody is waited for.
+	timeout time.Duration
 }
 
-// wait is what a contender waits for before it looks again, besides a change of its own znode.
-type wait struct {
+// wakeup is what a contender waits for before it looks again, besides a change of its own znode.
+type wakeup struct {
 	changed [2]<-chan zk.Event // nil where there is nothing
-	left    time.Duration      // 0: no time is to pass
+	after   time.Duration      // 0: no time is to pass
 }
 
-// mind calls look until it is done, again whenever c's own znode has changed or what look waits for has happened. What
+// awaitCondition calls look until it is done, again whenever c's own znode has changed or what look waits for has happened. What
 // look watches under the context it is given is forgotten when it is called again. The error is look's, or says that the
 // znode is gone, or the session, or ctx.
-func (c *contender) mind(ctx context.Context, look func(watching context.Context) (done bool, w wait, err error)) error {
+func (c *contender) awaitCondition(ctx context.Context, check func(watching context.Context) (done bool, w wakeup, err error)) error {
 	for {
-		done, err := c.lookOnce(ctx, look)
+		done, err := c.checkCondition(ctx, check)
 		if err != nil {
-			if err = c.failed(ctx, err); ctx.Err() == nil || over(err) {
+			if err = c.waitError(ctx, err); ctx.Err() == nil || sessionOver(err) {
 				return err
 			}
 			why := error(ErrNotAcquired)
@@ -166,7 +166,7 @@ func (c *contender) mind(ctx context.Context, look func(watching context.Context
 	}
 }
 
-func (c *contender) lookOnce(ctx context.Context, look func(watching context.Context) (done bool, w wait, err error)) (done bool, err error) {
+func (c *contender) checkCondition(ctx context.Context, check func(watching context.Context) (done bool, w wakeup, err error)) (done bool, err error) {
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
 	st, _, own, err := c.s.ExistsW(watching, c.path)
@@ -176,13 +176,13 @@ func (c *contender) lookOnce(ctx context.Context, look func(watching context.Con
 	if err != nil {
 		return false, err
 	}
-	done, w, err := look(watching)
+	done, w, err := check(watching)
 	if done || err != nil {
 		return done, err
 	}
 	var due <-chan time.Time
-	if w.left > 0 {
-		t := time.NewTimer(w.left)
+	if w.after > 0 {
+		t := time.NewTimer(w.after)
 		defer t.Stop()
 		due = t.C
 	}
@@ -192,28 +192,28 @@ func (c *contender) lookOnce(ctx context.Context, look func(watching context.Con
 	case <-w.changed[1]:
 	case <-due:
 	case <-ctx.Done():
-		return false, ended(ctx)
+		return false, contextError(ctx)
 	}
 	return false, nil
 }
 
-// ahead finds and watches the nearest one in line that has to go before c. It lists nothing. Local reads are enough:
+// watchPredecessor finds and watches the nearest one in line that has to go before c. It lists nothing. Local reads are enough:
 // who precedes was created earlier in the log, so it is visible here, or gone.
-func (l line) ahead(watching context.Context, c *contender) (blocked bool, w wait, err error) {
+func (l waitQueue) watchPredecessor(watching context.Context, c *contender) (blocked bool, w wakeup, err error) {
 	for {
 		nearest, blocked, err := c.s.Preceding(watching, c.path, l.blocks)
-		if l.told != nil {
-			l.told()
+		if l.afterScan != nil {
+			l.afterScan()
 		}
 		if err != nil || !blocked {
-			return false, wait{}, err
+			return false, wakeup{}, err
 		}
-		if l.patience > 0 {
-			if w.left = l.patience - c.s.Now().Sub(nearest.Stat.Ctime); w.left <= 0 {
-				return false, wait{}, nil // and nobody before it has come later
+		if l.timeout > 0 {
+			if w.after = l.timeout - c.s.Now().Sub(nearest.Stat.Ctime); w.after <= 0 {
+				return false, wakeup{}, nil // and nobody before it has come later
 			}
 		} else if nearest.Stat.Czxid != 0 && nearest.Stat.EphemeralOwner == 0 {
-			return false, wait{}, stray(nearest.Path)
+			return false, wakeup{}, strayError(nearest.Path)
 		}
 		_, ok, gone, err := c.s.ExistsW(watching, nearest.Path)
 		if err != nil || ok {
@@ -223,63 +223,63 @@ func (l line) ahead(watching context.Context, c *contender) (blocked bool, w wai
 	}
 }
 
-// stray is the error about a znode that others would wait for, and that no session owns.
-func stray(path string) error {
+// strayError is the error about a znode that others would wait for, and that no session owns.
+func strayError(path string) error {
 	return fmt.Errorf("%w: %s is in the way, and stays until somebody deletes it: no session owns it", ErrMismatch, path)
 }
 
-// await returns the right to c's znode once nobody that has to go first is left in line before it and the session's
+// acquire returns the right to c's znode once nobody that has to go first is left in line before it and the session's
 // lease is valid. It watches two znodes, its own and the nearest one before it, and polls nothing.
-func (c *contender) await(ctx context.Context, l line) (*right, error) {
-	err := c.mind(ctx, func(watching context.Context) (bool, wait, error) {
-		blocked, w, err := l.ahead(watching, c)
+func (c *contender) acquire(ctx context.Context, l waitQueue) (*grant, error) {
+	err := c.awaitCondition(ctx, func(watching context.Context) (bool, wakeup, error) {
+		blocked, w, err := l.watchPredecessor(watching, c)
 		return !blocked, w, err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return c.take(ctx)
+	return c.awaitGrant(ctx)
 }
 
-// take returns the right to c's znodes, which nobody has to go before any more: nobody ever will. A member that lags can
+// awaitGrant returns the right to c's znodes, which nobody has to go before any more: nobody ever will. A member that lags can
 // only delay a grant, never invent one, because the lease is checked last; without a lease take waits for the next one.
-func (c *contender) take(ctx context.Context) (*right, error) {
+func (c *contender) awaitGrant(ctx context.Context) (*grant, error) {
 	for {
-		r, err := grant(*c)
+		r, err := newGrant(*c)
 		if errors.Is(err, zk.ErrSuspended) {
-			if err = recovered(ctx, c.s); err == nil {
+			if err = awaitActive(ctx, c.s); err == nil {
 				continue
 			}
 		}
 		if err != nil {
-			return nil, c.failed(ctx, err)
+			return nil, c.waitError(ctx, err)
 		}
 		return r, nil
 	}
 }
 
 // held returns a handle on c's right, or takes c out of the line if there is none.
-func (c *contender) held(r *right, err error) (*Held, error) {
+func (c *contender) held(r *grant, err error) (*Held, error) {
 	if err != nil {
-		c.leave()
+		c.removeAsync()
 		return nil, err
 	}
-	return &Held{right: r}, nil
+	return &Held{grant: r}, nil
 }
 
-// failed says why a wait is over.
-func (c *contender) failed(ctx context.Context, err error) error {
+// waitError says why a wait is over.
+func (c *contender) waitError(ctx context.Context, err error) error {
 	if noNode(err) || errors.Is(err, ErrBroken) {
 		if _, err := c.s.Session(context.Background()); err != nil { // the znode went with the session, while we looked
 			return err
 		}
 		return ErrBroken
 	}
-	return explain(ctx, err)
+	return preferContextError(ctx, err)
 }
 
-// recovered returns once the session is active. It is the session's error if it ends instead.
-func recovered(ctx context.Context, s *zk.Session) error {
+// awaitActive returns once the session is active. It is the session's error if it ends instead.
+func awaitActive(ctx context.Context, s *zk.Session) error {
 	for st, err := range s.States(ctx) {
 		if err != nil {
 			return err

@@ -4,9 +4,9 @@ package recipes
 
 import "reflect"
 
-// copied returns x with maps, slices and pointers of its own: who changes it changes nobody else's. What only fields that are not
+// deepCopy returns x with maps, slices and pointers of its own: who changes it changes nobody else's. What only fields that are not
 // exported lead to stays shared.
-func copied[T any](x T) T {
+func deepCopy[T any](x T) T {
 	unshareAt(&x)
 	return x
 }

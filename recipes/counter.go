@@ -193,7 +193,7 @@ func (c *Counter) Add(ctx context.Context, delta int64) (before, after int64, er
 // Initial while there is no znode. If the stored data cannot be decoded, it yields a *DecodeError and goes on. It ends as
 // Value.Watch does.
 func (c *Counter) Watch(ctx context.Context) iter.Seq2[int64, error] {
-	return states(ctx, c.Session, "watch counter", c.Path, c.decode)
+	return watchDecoded(ctx, c.Session, "watch counter", c.Path, c.decode)
 }
 
 // Block is a range of a counter's values that nobody else gets. It is safe for concurrent use.

@@ -28,14 +28,14 @@ func childrenOf(v *zk.View, dir string, fn func(name string) error) error {
 	return nil
 }
 
-// numbered calls fn with the children of dir that have a sequence number, in that order, until it returns false; none where there is
+// forEachSequential calls fn with the children of dir that have a sequence number, in that order, until it returns false; none where there is
 // no directory.
-func numbered(ctx context.Context, s *zk.Session, dir string, fn func(z zk.Znode) bool) error {
-	return numberedAfter(ctx, s, dir, "", fn)
+func forEachSequential(ctx context.Context, s *zk.Session, dir string, fn func(z zk.Znode) bool) error {
+	return forEachSequentialAfter(ctx, s, dir, "", fn)
 }
 
-// numberedAfter is numbered for those that follow a name.
-func numberedAfter(ctx context.Context, s *zk.Session, dir, after string, fn func(z zk.Znode) bool) error {
+// forEachSequentialAfter is numbered for those that follow a name.
+func forEachSequentialAfter(ctx context.Context, s *zk.Session, dir, after string, fn func(z zk.Znode) bool) error {
 	for z, err := range s.SequentialAfter(ctx, dir, after) {
 		if noNode(err) {
 			return nil
@@ -50,9 +50,9 @@ func numberedAfter(ctx context.Context, s *zk.Session, dir, after string, fn fun
 	return nil
 }
 
-// full is an error if a directory with so many children has more than most that stay for ever.
-func full(ctx context.Context, s *zk.Session, dir string, children, most int, stays func(name string) bool) error {
-	goes := children - most // if so many go there is room
+// checkStrays is an error if a directory with so many children has more than most that stay for ever.
+func checkStrays(ctx context.Context, s *zk.Session, dir string, children, limit int, stays func(name string) bool) error {
+	goes := children - limit // if so many go there is room
 	for name, err := range s.ChildrenSeq(ctx, dir, "") {
 		if noNode(err) {
 			break
@@ -62,7 +62,7 @@ func full(ctx context.Context, s *zk.Session, dir string, children, most int, st
 		}
 		if !stays(name) {
 			goes--
-		} else if most--; most < 0 {
+		} else if limit--; limit < 0 {
 			return fmt.Errorf("%w: %s is full of znodes that stay until somebody deletes them, such as %s", ErrMismatch, dir, name)
 		}
 		if goes <= 0 {
@@ -72,9 +72,9 @@ func full(ctx context.Context, s *zk.Session, dir string, children, most int, st
 	return nil
 }
 
-// entries returns the children of a directory with their data, in byte order, as of one zxid; none where there is no
+// readChildren returns the children of a directory with their data, in byte order, as of one zxid; none where there is no
 // directory. Those that the session may not read are left out.
-func entries(ctx context.Context, s *zk.Session, dir string) (list []zk.Znode, err error) {
+func readChildren(ctx context.Context, s *zk.Session, dir string) (list []zk.Znode, err error) {
 	for attempt := 0; ; attempt++ {
 		list = nil
 		err := s.View(ctx, func(v *zk.View) error {
@@ -89,9 +89,9 @@ func entries(ctx context.Context, s *zk.Session, dir string) (list []zk.Znode, e
 			})
 		})
 		if !errors.Is(err, zk.ErrViewExpired) {
-			return list, explain(ctx, err)
+			return list, preferContextError(ctx, err)
 		}
-		if err := contention.Wait(ctx, attempt); err != nil {
+		if err := conflictBackoff.Wait(ctx, attempt); err != nil {
 			return nil, err
 		}
 	}
@@ -101,7 +101,7 @@ func entries(ctx context.Context, s *zk.Session, dir string) (list []zk.Znode, e
 // them, and so are its costs.
 type directory struct {
 	cache *Cache
-	now   *image
+	now   *cacheSnapshot
 }
 
 func openDirectory(ctx context.Context, src zk.SessionSource, path string) (*directory, error) {
@@ -136,9 +136,9 @@ func (d *directory) entries() (list []zk.Znode) {
 	return list
 }
 
-// directories yields what a directory has, and again whenever a child or its data has changed: the newest state only. It
+// watchDirectory yields what a directory has, and again whenever a child or its data has changed: the newest state only. It
 // ends with ctx, and with an error of reading; with the session only if src has no other one.
-func directories(ctx context.Context, src zk.SessionSource, op, path string) iter.Seq2[[]zk.Znode, error] {
+func watchDirectory(ctx context.Context, src zk.SessionSource, op, path string) iter.Seq2[[]zk.Znode, error] {
 	return func(yield func([]zk.Znode, error) bool) {
 		if _, err := session(ctx, src, op, path); err != nil {
 			yield(nil, err)
@@ -150,18 +150,18 @@ func directories(ctx context.Context, src zk.SessionSource, op, path string) ite
 			return
 		}
 		defer d.close()
-		for told := (*image)(nil); ; {
-			if told == nil || differs(told.tree, d.now.tree, path) {
+		for yielded := (*cacheSnapshot)(nil); ; {
+			if yielded == nil || differs(yielded.tree, d.now.tree, path) {
 				if !yield(d.entries(), nil) {
 					return
 				}
 			}
-			told = d.now
+			yielded = d.now
 			select {
 			case <-d.changed():
 				err = d.advance()
 			case <-ctx.Done():
-				err = ended(ctx)
+				err = contextError(ctx)
 			}
 			if err != nil {
 				yield(nil, err)

@@ -38,25 +38,25 @@ func Do[R Right](ctx context.Context, acquire func(context.Context) (R, error), 
 
 // Close is Release for callers whose context has ended, as when the program is told to stop: defer h.Close(). It waits for at
 // most the session's timeout. You may close twice.
-func (h *Held) Close() error { return bounded(h.right.s.Timeout(), h.Release) }
+func (h *Held) Close() error { return withTimeout(h.grant.s.Timeout(), h.Release) }
 
-// closeTime bounds what is given up without a context, where no session says how long it may take.
-const closeTime = 10 * time.Second
+// closeTimeout bounds what is given up without a context, where no session says how long it may take.
+const closeTimeout = 10 * time.Second
 
-// bounded calls fn with a context of its own.
-func bounded(d time.Duration, fn func(ctx context.Context) error) error {
+// withTimeout calls fn with a context of its own.
+func withTimeout(d time.Duration, fn func(ctx context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
 	return fn(ctx)
 }
 
-// partingTime is for what gives something up although its context has ended.
-const partingTime = time.Second
+// cleanupTimeout is for what gives something up although its context has ended.
+const cleanupTimeout = time.Second
 
-// parting returns ctx, or one that lives for a moment more if it has ended: what is given up when the program is told to stop must not stay.
-func parting(ctx context.Context) (context.Context, context.CancelFunc) {
+// cleanupContext returns ctx, or one that lives for a moment more if it has ended: what is given up when the program is told to stop must not stay.
+func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	if ctx == nil || ctx.Err() == nil {
 		return ctx, func() {}
 	}
-	return context.WithTimeoutCause(context.WithoutCancel(ctx), partingTime, ended(ctx))
+	return context.WithTimeoutCause(context.WithoutCancel(ctx), cleanupTimeout, contextError(ctx))
 }

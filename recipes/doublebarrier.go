@@ -54,8 +54,8 @@ type Membership struct {
 	barrier *DoubleBarrier
 	round   zk.Token // created the ready it entered by
 
-	turn ctxMutex // of those who call Leave
-	away bool     // it has left, but no Leave has seen the others go; for who has the turn
+	leaveMu ctxMutex // of those who call Leave
+	away    bool     // it has left, but no Leave has seen the others go; for who has the turn
 }
 
 // Enter returns once Size members were there at one moment (DB-S1). Errors: ctx's; the session's if it ends; ErrBroken if
@@ -78,23 +78,23 @@ func (b *DoubleBarrier) Enter(ctx context.Context) (*Membership, error) {
 		data = fmt.Appendf(nil, "%s %v", s.Member().ID(), s.ID())
 	}
 	path := join(b.Path, newUUID())
-	c, err := b.come(ctx, s, path, data)
+	c, err := b.createMember(ctx, s, path, data)
 	if err != nil {
 		return nil, err
 	}
-	m, err := b.gather(ctx, c)
+	m, err := b.awaitRound(ctx, c)
 	if err != nil {
-		c.leave()
+		c.removeAsync()
 		b.abandon(path)
 		return nil, err
 	}
 	return m, nil
 }
 
-// come creates a member's znode, in a transaction with the guard that none is there of those this DoubleBarrier has
+// createMember creates a member's znode, in a transaction with the guard that none is there of those this DoubleBarrier has
 // abandoned. That settles it for all of them: writes of a session take effect in their order, so none comes later. Of the
 // abandoned ones, each has been created after all before it were gone, so there is one at most.
-func (b *DoubleBarrier) come(ctx context.Context, s *zk.Session, path string, data []byte) (*contender, error) {
+func (b *DoubleBarrier) createMember(ctx context.Context, s *zk.Session, path string, data []byte) (*contender, error) {
 	for {
 		b.mu.Lock()
 		before := slices.Clone(b.abandoned[:min(len(b.abandoned), maxAbandoned)])
@@ -107,9 +107,9 @@ func (b *DoubleBarrier) come(ctx context.Context, s *zk.Session, path string, da
 		var err error
 		if len(before) == maxAbandoned {
 			_, err = s.Txn(ctx, steps...)
-			err = explain(ctx, err)
+			err = preferContextError(ctx, err)
 		} else {
-			c, err = enter(ctx, s, also(steps, zk.OpCreate(path, data, zk.Ephemeral|zk.Parents))...)
+			c, err = createContender(ctx, s, also(steps, zk.OpCreate(path, data, zk.Ephemeral|zk.Parents))...)
 		}
 		if err == nil {
 			b.mu.Lock()
@@ -127,7 +127,7 @@ func (b *DoubleBarrier) come(ctx context.Context, s *zk.Session, path string, da
 			}
 			return nil, err
 		}
-		if err := b.outwait(ctx, s, before[refused.Index]); err != nil {
+		if err := b.awaitDeletion(ctx, s, before[refused.Index]); err != nil {
 			return nil, err
 		}
 	}
@@ -139,27 +139,27 @@ func (b *DoubleBarrier) abandon(path string) {
 	b.abandoned = append(b.abandoned, path)
 }
 
-// outwait returns once a znode is gone.
-func (b *DoubleBarrier) outwait(ctx context.Context, s *zk.Session, path string) error {
+// awaitDeletion returns once a znode is gone.
+func (b *DoubleBarrier) awaitDeletion(ctx context.Context, s *zk.Session, path string) error {
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
 	_, there, changed, err := s.ExistsW(watching, path)
 	if err != nil || !there {
-		return explain(ctx, err)
+		return preferContextError(ctx, err)
 	}
 	select {
 	case <-changed:
 		return nil
 	case <-ctx.Done():
-		return ended(ctx)
+		return contextError(ctx)
 	}
 }
 
 func (b *DoubleBarrier) ready() string { return join(b.Path, "ready") }
 
-// gather waits for the round to begin. Whoever comes last begins it, so that nobody has to watch the others come: its
+// awaitRound waits for the round to begin. Whoever comes last begins it, so that nobody has to watch the others come: its
 // own znode is applied on its member, and with it all that were created earlier.
-func (b *DoubleBarrier) gather(ctx context.Context, c *contender) (*Membership, error) {
+func (b *DoubleBarrier) awaitRound(ctx context.Context, c *contender) (*Membership, error) {
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var own, ready, older, last <-chan zk.Event // nil where none is armed
@@ -172,14 +172,14 @@ func (b *DoubleBarrier) gather(ctx context.Context, c *contender) (*Membership, 
 				err = c.check(st)
 			}
 			if err != nil {
-				return nil, c.failed(ctx, err)
+				return nil, c.waitError(ctx, err)
 			}
 			own = ch
 		}
 		if ready == nil {
 			st, _, ch, err := c.s.ExistsW(watching, b.ready())
 			if err != nil {
-				return nil, c.failed(ctx, err)
+				return nil, c.waitError(ctx, err)
 			}
 			ready, round = ch, zk.Token(st.Czxid)
 		}
@@ -194,9 +194,9 @@ func (b *DoubleBarrier) gather(ctx context.Context, c *contender) (*Membership, 
 			m, err = b.admit(ctx, c, round)
 			again = true // the session was suspended meanwhile
 		case round != 0: // our round is the next one
-			again, older, err = b.outlast(ctx, watching, c, older)
+			again, older, err = b.watchPreviousRound(ctx, watching, c, older)
 		default:
-			again, last, err = b.begin(ctx, watching, c, last)
+			again, last, err = b.beginRound(ctx, watching, c, last)
 		}
 		if m != nil || err != nil {
 			return m, err
@@ -206,7 +206,7 @@ func (b *DoubleBarrier) gather(ctx context.Context, c *contender) (*Membership, 
 			case <-own:
 				own = nil
 			case ev := <-ready:
-				ready, begun = nil, began(ev)
+				ready, begun = nil, roundBegunBy(ev)
 			default:
 			}
 			continue
@@ -215,39 +215,39 @@ func (b *DoubleBarrier) gather(ctx context.Context, c *contender) (*Membership, 
 		case <-own:
 			own = nil
 		case ev := <-ready:
-			ready, begun = nil, began(ev)
+			ready, begun = nil, roundBegunBy(ev)
 		case <-older:
 			older = nil
 		case <-last:
 			last = nil
 		case <-ctx.Done():
-			return nil, ended(ctx)
+			return nil, contextError(ctx)
 		}
 	}
 }
 
-// began returns the round that a change of ready began, if it did. A member of kazoo's deletes ready when it starts to
+// roundBegunBy returns the round that a change of ready began, if it did. A member of kazoo's deletes ready when it starts to
 // leave: others may find it gone already.
-func began(ev zk.Event) zk.Token {
+func roundBegunBy(ev zk.Event) zk.Token {
 	if ev.Type == zk.EventCreated {
 		return zk.Token(ev.Zxid)
 	}
 	return 0
 }
 
-// begin creates ready if Size members are there. Of several that see so many the one that came last does it, and the
+// beginRound creates ready if Size members are there. Of several that see so many the one that came last does it, and the
 // others watch that one, in case it is gone before it has. Again means that something has changed meanwhile.
-func (b *DoubleBarrier) begin(ctx, watching context.Context, c *contender, last <-chan zk.Event) (again bool, watch <-chan zk.Event, err error) {
+func (b *DoubleBarrier) beginRound(ctx, watching context.Context, c *contender, last <-chan zk.Event) (again bool, watch <-chan zk.Event, err error) {
 	if last != nil {
 		return false, last, nil
 	}
 	st, _, err := c.s.Exists(ctx, b.Path)
 	if err != nil || st.NumChildren < b.Size {
-		return false, nil, explain(ctx, err)
+		return false, nil, preferContextError(ctx, err)
 	}
-	r, err := b.look(ctx, c.s, c.path, 0)
+	r, err := b.readState(ctx, c.s, c.path, 0)
 	if err != nil {
-		return false, nil, explain(ctx, err)
+		return false, nil, preferContextError(ctx, err)
 	}
 	if r.members < b.Size {
 		return false, nil, nil
@@ -257,25 +257,25 @@ func (b *DoubleBarrier) begin(ctx, watching context.Context, c *contender, last 
 		if noNode(err) {
 			return true, nil, nil
 		}
-		return false, watch, explain(ctx, err)
+		return false, watch, preferContextError(ctx, err)
 	}
 	data := fmt.Appendf(nil, "%d members %016x as of %v", r.members, r.digest, r.zxid)
 	_, err = c.s.Txn(ctx, c.guard(), zk.OpCheckAbsent(b.ready()), zk.OpCheckChildren(b.Path, zk.GreaterEq, b.Size+r.strays), zk.OpCreate(b.ready(), data, zk.Persistent))
 	if err != nil && !errors.Is(err, zk.ErrGuard) {
-		return false, nil, explain(ctx, err)
+		return false, nil, preferContextError(ctx, err)
 	}
 	return true, nil, nil
 }
 
-// outlast watches a member of the round that is under way, so that its end is seen even if all its members crash; when
+// watchPreviousRound watches a member of the round that is under way, so that its end is seen even if all its members crash; when
 // none is left it clears up after them.
-func (b *DoubleBarrier) outlast(ctx, watching context.Context, c *contender, older <-chan zk.Event) (again bool, watch <-chan zk.Event, err error) {
+func (b *DoubleBarrier) watchPreviousRound(ctx, watching context.Context, c *contender, older <-chan zk.Event) (again bool, watch <-chan zk.Event, err error) {
 	if older != nil {
 		return false, older, nil
 	}
-	r, err := b.look(ctx, c.s, c.path, 0)
+	r, err := b.readState(ctx, c.s, c.path, 0)
 	if err == nil && r.round != 0 && r.others == 0 {
-		return true, nil, explain(ctx, b.clear(ctx, c.s, r))
+		return true, nil, preferContextError(ctx, b.clearRound(ctx, c.s, r))
 	}
 	if err == nil && r.round != 0 {
 		_, _, watch, err = c.s.GetW(watching, r.lowest)
@@ -283,7 +283,7 @@ func (b *DoubleBarrier) outlast(ctx, watching context.Context, c *contender, old
 	if noNode(err) {
 		return true, nil, nil
 	}
-	return r.round == 0, watch, explain(ctx, err)
+	return r.round == 0, watch, preferContextError(ctx, err)
 }
 
 // barrierState is what the barrier's directory shows at one zxid.
@@ -301,8 +301,8 @@ type barrierState struct {
 	lowest, highest string // paths
 }
 
-// look takes in the room. Self is not among the others; those are of a round, or, if that is 0, of the one under way.
-func (b *DoubleBarrier) look(ctx context.Context, s *zk.Session, self string, round zk.Token) (r barrierState, err error) {
+// readState takes in the room. Self is not among the others; those are of a round, or, if that is 0, of the one under way.
+func (b *DoubleBarrier) readState(ctx context.Context, s *zk.Session, self string, round zk.Token) (r barrierState, err error) {
 	err = s.View(ctx, func(v *zk.View) error {
 		r = barrierState{zxid: v.Zxid()}
 		switch z, err := v.Get(b.ready()); {
@@ -351,17 +351,17 @@ func (b *DoubleBarrier) look(ctx context.Context, s *zk.Session, self string, ro
 	return r, err
 }
 
-// clear deletes the ready of a round that is over. With AllowLate nobody may have come in at the last moment.
-func (b *DoubleBarrier) clear(ctx context.Context, s *zk.Session, r barrierState) error {
-	_, err := s.Txn(ctx, b.clearing(r)...)
+// clearRound deletes the ready of a round that is over. With AllowLate nobody may have come in at the last moment.
+func (b *DoubleBarrier) clearRound(ctx context.Context, s *zk.Session, r barrierState) error {
+	_, err := s.Txn(ctx, b.clearOps(r)...)
 	if errors.Is(err, zk.ErrGuard) {
 		return nil
 	}
 	return err
 }
 
-func (b *DoubleBarrier) clearing(r barrierState) []zk.Op {
-	steps := deleting(b.ready(), r.round, zk.AnyVersion)
+func (b *DoubleBarrier) clearOps(r barrierState) []zk.Op {
+	steps := deleteOps(b.ready(), r.round, zk.AnyVersion)
 	if b.AllowLate {
 		steps = also(steps, zk.OpCheckChildren(b.Path, zk.Equal, r.strays))
 	}
@@ -370,17 +370,17 @@ func (b *DoubleBarrier) clearing(r barrierState) []zk.Op {
 
 // admit arms the membership. It returns neither membership nor error if the session was suspended and is active again.
 func (b *DoubleBarrier) admit(ctx context.Context, c *contender, round zk.Token) (*Membership, error) {
-	r, err := grant(*c)
+	r, err := newGrant(*c)
 	if errors.Is(err, zk.ErrSuspended) {
-		err = recovered(ctx, c.s)
+		err = awaitActive(ctx, c.s)
 	}
 	if err != nil {
-		return nil, c.failed(ctx, err)
+		return nil, c.waitError(ctx, err)
 	}
 	if r == nil {
 		return nil, nil
 	}
-	return &Membership{Held: &Held{right: r}, barrier: b, round: round}, nil
+	return &Membership{Held: &Held{grant: r}, barrier: b, round: round}, nil
 }
 
 // Leave gives up the membership, and returns once all members of the round have left or are gone. If ctx ends first, or the
@@ -391,27 +391,27 @@ func (m *Membership) Leave(ctx context.Context) error {
 	if ctx == nil {
 		return badArgument("leave", m.Path(), "nil context")
 	}
-	if err := m.turn.lock(ctx); err != nil {
+	if err := m.leaveMu.lock(ctx); err != nil {
 		return err
 	}
-	defer m.turn.unlock()
-	err := m.wait(ctx)
+	defer m.leaveMu.unlock()
+	err := m.leaveAndWait(ctx)
 	if err != nil {
-		m.right.free() // in the background: there is no time left
+		m.grant.free() // in the background: there is no time left
 	}
 	m.away = err != nil && (m.away || ctx.Err() != nil) && !errors.Is(m.Err(), ErrLost)
 	return err
 }
 
-// wait is the way out. Of those who are still inside the one with the lowest name goes last and the others wait for it,
+// leaveAndWait is the way out. Of those who are still inside the one with the lowest name goes last and the others wait for it,
 // having left; it waits for the highest, again and again. So one is woken for each that leaves, and all at the end.
-func (m *Membership) wait(ctx context.Context) error {
+func (m *Membership) leaveAndWait(ctx context.Context) error {
 	b, s := m.barrier, m.Session()
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
 	inside := !m.away
 	if !inside {
-		if err := m.out(ctx); err != nil { // that it has left may not have come to pass yet
+		if err := m.removeMember(ctx); err != nil { // that it has left may not have come to pass yet
 			return err
 		}
 	}
@@ -421,28 +421,28 @@ func (m *Membership) wait(ctx context.Context) error {
 				return err
 			}
 		}
-		room, err := b.look(ctx, s, m.Path(), m.round)
+		room, err := b.readState(ctx, s, m.Path(), m.round)
 		if err != nil {
-			return explain(ctx, err)
+			return preferContextError(ctx, err)
 		}
 		if room.others == 0 {
 			if room.round != m.round { // somebody has cleared up already
-				return m.out(ctx)
+				return m.removeMember(ctx)
 			}
 			if !inside {
-				err = b.clear(ctx, s, room)
+				err = b.clearRound(ctx, s, room)
 			} else {
-				m.right.onRelease(b.clearing(room))
-				err, inside = m.out(ctx), false
+				m.grant.onRelease(b.clearOps(room))
+				err, inside = m.removeMember(ctx), false
 			}
 			if err != nil {
-				return explain(ctx, err)
+				return preferContextError(ctx, err)
 			}
 			continue
 		}
 		next := room.highest
 		if inside && m.Path() > room.lowest {
-			if err := m.out(ctx); err != nil {
+			if err := m.removeMember(ctx); err != nil {
 				return err
 			}
 			inside = false
@@ -455,7 +455,7 @@ func (m *Membership) wait(ctx context.Context) error {
 			continue
 		}
 		if err != nil {
-			return explain(ctx, err)
+			return preferContextError(ctx, err)
 		}
 		var lost <-chan struct{}
 		if inside {
@@ -465,15 +465,15 @@ func (m *Membership) wait(ctx context.Context) error {
 		case <-gone:
 		case <-lost:
 		case <-ctx.Done():
-			return ended(ctx)
+			return contextError(ctx)
 		}
 	}
 }
 
-// out deletes the member's znode.
-func (m *Membership) out(ctx context.Context) error {
+// removeMember deletes the member's znode.
+func (m *Membership) removeMember(ctx context.Context) error {
 	if err := m.Release(ctx); err != nil {
-		return explain(ctx, err)
+		return preferContextError(ctx, err)
 	}
 	return nil
 }

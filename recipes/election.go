@@ -40,7 +40,7 @@ type Election struct {
 	Rest time.Duration
 
 	once  sync.Once
-	mixed mixture
+	mixed layoutMix
 }
 
 // NewElection returns an election at path.
@@ -58,19 +58,19 @@ func (e *Election) prefix() string {
 	return latchKind.prefix(e.Layout)
 }
 
-// stands tells whether a name is a candidate's, and in which layout.
-func stands(name string) (Layout, bool) {
+// candidateLayout tells whether a name is a candidate's, and in which layout.
+func candidateLayout(name string) (Layout, bool) {
 	if l, ok := latchKind.layout(name); ok {
 		return l, true
 	}
 	return Selector, lockKind.contends(name)
 }
 
-// line has every candidate.
-func (e *Election) line() line {
+// waitQueue has every candidate.
+func (e *Election) waitQueue() waitQueue {
 	e.once.Do(func() { e.mixed.what, e.mixed.path = "Election", e.Path })
-	return line{told: e.mixed.tell, blocks: func(name string) bool {
-		layout, ok := stands(name)
+	return waitQueue{afterScan: e.mixed.warnIfMixed, blocks: func(name string) bool {
+		layout, ok := candidateLayout(name)
 		if ok && layout != cmp.Or(e.Layout, Curator) {
 			e.mixed.found.Store(true)
 		}
@@ -92,16 +92,16 @@ func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, err
 	if revokes(value) {
 		return nil, badArgument("campaign", e.Path, "the value is a mark of revocation")
 	}
-	c, err := enter(ctx, s, zk.OpCreate(join(e.Path, e.prefix()), value, zk.Ephemeral|zk.Sequential|zk.Parents))
+	c, err := createContender(ctx, s, zk.OpCreate(join(e.Path, e.prefix()), value, zk.Ephemeral|zk.Sequential|zk.Parents))
 	if err != nil {
 		return nil, err
 	}
-	r, err := c.await(ctx, e.line())
+	r, err := c.acquire(ctx, e.waitQueue())
 	if err != nil {
-		c.leave()
+		c.removeAsync()
 		return nil, err
 	}
-	return &Leadership{&Held{right: r}}, nil
+	return &Leadership{&Held{grant: r}}, nil
 }
 
 func revokes(value []byte) bool { return string(value) == revokeData || string(value) == unlockData }
@@ -145,15 +145,15 @@ func (e *Election) Run(ctx context.Context, value []byte, lead func(ctx context.
 		switch {
 		case err == nil:
 			broken = 0
-			if err = e.term(ctx, l, lead); err != nil {
+			if err = e.runTerm(ctx, l, lead); err != nil {
 				return err
 			}
 		case ctx != nil && ctx.Err() != nil:
-			return ended(ctx)
+			return contextError(ctx)
 		case errors.Is(err, ErrBroken):
 			err = Backoff{}.Wait(ctx, broken)
 			broken++
-		case replaced(ctx, e.Session, err):
+		case sessionReplaced(ctx, e.Session, err):
 			err = nil
 		}
 		if err != nil {
@@ -162,22 +162,22 @@ func (e *Election) Run(ctx context.Context, value []byte, lead func(ctx context.
 	}
 }
 
-// leastTerm is how long Run lets a leadership last, and the pause after it, together.
-const leastTerm = 100 * time.Millisecond
+// minTerm is how long Run lets a leadership last, and the pause after it, together.
+const minTerm = 100 * time.Millisecond
 
-// term is one leadership of Run's. The error is what Run returns.
-func (e *Election) term(ctx context.Context, l *Leadership, lead func(ctx context.Context, l *Leadership) error) error {
-	rest := leastTerm
+// runTerm is one leadership of Run's. The error is what Run returns.
+func (e *Election) runTerm(ctx context.Context, l *Leadership, lead func(ctx context.Context, l *Leadership) error) error {
+	rest := minTerm
 	began := time.Now()
 	lost, err := l.serve(ctx, func(under context.Context) error { return lead(under, l) })
 	if rest -= time.Since(began); e.Rest > 0 {
-		rest = e.Rest + upTo(e.Rest/2+1)
+		rest = e.Rest + jitter(e.Rest/2+1)
 	}
 	switch {
 	case err != nil:
 		return err
 	case ctx.Err() != nil:
-		return ended(ctx)
+		return contextError(ctx)
 	case lost || rest <= 0:
 		return nil
 	}
@@ -187,7 +187,7 @@ func (e *Election) term(ctx context.Context, l *Leadership, lead func(ctx contex
 	case <-pause.C:
 		return nil
 	case <-ctx.Done():
-		return ended(ctx)
+		return contextError(ctx)
 	}
 }
 
@@ -219,13 +219,13 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 	}
 	z, err := e.first(ctx, s)
 	if err != nil {
-		return Leader{}, explain(ctx, err)
+		return Leader{}, preferContextError(ctx, err)
 	}
 	switch l := leaderOf(z); {
 	case l.Token != 0:
 		return l, nil
 	case z.Stat.Czxid != 0:
-		return l, fmt.Errorf("%w: %w", ErrNoLeader, stray(z.Path))
+		return l, fmt.Errorf("%w: %w", ErrNoLeader, strayError(z.Path))
 	}
 	return Leader{}, ErrNoLeader
 }
@@ -238,7 +238,7 @@ func (e *Election) Candidates(ctx context.Context) ([]Contender, error) {
 	if err != nil {
 		return nil, err
 	}
-	return contenders(ctx, s, e.Path, func(name string) bool { _, ok := stands(name); return ok })
+	return contenders(ctx, s, e.Path, func(name string) bool { _, ok := candidateLayout(name); return ok })
 }
 
 // Observe yields the leader, and then every change of the leader or its value. Token is 0 if nobody leads. A slow consumer skips
@@ -274,8 +274,8 @@ func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 
 // first returns the first candidate as it is at one moment; Czxid is 0 where there is none.
 func (e *Election) first(ctx context.Context, s *zk.Session) (first zk.Znode, err error) {
-	err = numbered(ctx, s, e.Path, func(z zk.Znode) bool {
-		_, ok := stands(base(z.Path))
+	err = forEachSequential(ctx, s, e.Path, func(z zk.Znode) bool {
+		_, ok := candidateLayout(base(z.Path))
 		if ok {
 			first = z
 		}
@@ -284,38 +284,38 @@ func (e *Election) first(ctx context.Context, s *zk.Session) (first zk.Znode, er
 	return first, err
 }
 
-// news tells that first may return something else from now on.
-type news struct {
+// leaderWatch tells that first may return something else from now on.
+type leaderWatch struct {
 	events <-chan zk.Event
 	stop   func()
 }
 
 // firstW is first, with a watch. It is on the first candidate alone, because nobody comes before it; on the directory
 // where there is none.
-func (e *Election) firstW(ctx context.Context, s *zk.Session) (zk.Znode, news, error) {
+func (e *Election) firstW(ctx context.Context, s *zk.Session) (zk.Znode, leaderWatch, error) {
 	for {
 		z, err := e.first(ctx, s)
 		if err != nil {
-			return z, news{}, err
+			return z, leaderWatch{}, err
 		}
 		if z.Stat.Czxid != 0 {
 			data, st, events, err := s.GetW(ctx, z.Path)
 			if noNode(err) {
 				continue // it left in between
 			}
-			return zk.Znode{Path: z.Path, Data: string(data), Stat: st}, news{events, func() {}}, err
+			return zk.Znode{Path: z.Path, Data: string(data), Stat: st}, leaderWatch{events, func() {}}, err
 		}
 		w, err := s.Watch(ctx, e.Path, zk.WatchChildSet)
 		if err != nil {
-			return z, news{}, err
+			return z, leaderWatch{}, err
 		}
 		z, err = e.first(ctx, s)
 		if err == nil && z.Stat.Czxid == 0 {
-			return z, news{w.Events(), w.Close}, nil
+			return z, leaderWatch{w.Events(), w.Close}, nil
 		}
 		w.Close() // somebody came in between
 		if err != nil {
-			return z, news{}, err
+			return z, leaderWatch{}, err
 		}
 	}
 }

@@ -22,15 +22,15 @@ type entry struct {
 // noPriority is the priority of what was put without one.
 const noPriority = math.MinInt
 
-// place says where in a queue an entry is to stand.
-type place struct {
+// placement says where in a queue an entry is to stand.
+type placement struct {
 	prio int
 	due  time.Time // zero: at once
 	id   string    // as it stands in a name; "": none
 }
 
-// naming is what a layout knows of a queue: the names of its entries, their order, and what they hold.
-type naming interface {
+// queueLayout is what a layout knows of a queue: the names of its entries, their order, and what they hold.
+type queueLayout interface {
 	// dirs returns the directories of the entries of the queue at path, and of the claims.
 	dirs(path string) (entries, claims string)
 
@@ -39,7 +39,7 @@ type naming interface {
 	missing() zk.CreateMode
 
 	// prefix makes the name of a new entry, up to its number. The error says what the layout has no name for.
-	prefix(p place, now time.Time) (string, error)
+	prefix(p placement, now time.Time) (string, error)
 
 	// id makes an id fit for a name.
 	id(id string) string
@@ -62,22 +62,22 @@ type naming interface {
 type entryDir struct {
 	s     *zk.Session
 	path  string
-	names naming
-	known *passed // entries that need not be looked at; nil: none
+	names queueLayout
+	skip  *skipCache // entries that need not be looked at; nil: none
 }
 
 // from yields the entries whose names follow after, in the order of their names.
 func (h entryDir) from(ctx context.Context, after string, fn func(entry) bool) error {
 	begin := after
-	if h.known != nil && h.known.upto[begin] != "" {
-		after = h.known.upto[begin]
-		for name := h.known.next(begin, after); name != ""; name = h.known.next(begin, after) {
+	if h.skip != nil && h.skip.upto[begin] != "" {
+		after = h.skip.upto[begin]
+		for name := h.skip.popDirty(begin, after); name != ""; name = h.skip.popDirty(begin, after) {
 			_, there, err := h.s.Exists(ctx, join(h.path, name))
 			if err != nil {
 				return err
 			}
 			if e, ok := h.names.parse(name); ok && there && !fn(e) {
-				h.known.tell(name, true)
+				h.skip.recordChange(name, true)
 				return nil
 			}
 		}
@@ -92,8 +92,8 @@ func (h entryDir) from(ctx context.Context, after string, fn func(entry) bool) e
 		if e, ok := h.names.parse(name); ok && !fn(e) {
 			return nil
 		}
-		if h.known != nil {
-			h.known.upto[begin] = name
+		if h.skip != nil {
+			h.skip.upto[begin] = name
 		}
 	}
 	return nil
@@ -101,22 +101,22 @@ func (h entryDir) from(ctx context.Context, after string, fn func(entry) bool) e
 
 // numbered yields the entries in the order of their numbers, whatever they are called.
 func (h entryDir) numbered(ctx context.Context, fn func(entry) bool) error {
-	return numbered(ctx, h.s, h.path, func(z zk.Znode) bool {
+	return forEachSequential(ctx, h.s, h.path, func(z zk.Znode) bool {
 		e, ok := h.names.parse(base(z.Path))
 		return !ok || fn(e)
 	})
 }
 
-// named tells whether an entry has an id, and no delay, in a priority.
-func (e entry) named(prio int) bool { return e.id != "" && e.prio == prio && e.due == 0 }
+// hasIDAt tells whether an entry has an id, and no delay, in a priority.
+func (e entry) hasIDAt(prio int) bool { return e.id != "" && e.prio == prio && e.due == 0 }
 
-// named returns the first entry of a priority with an id that is free, or best if that goes before it. By name they are in the order of
+// firstWithID returns the first entry of a priority with an id that is free, or best if that goes before it. By name they are in the order of
 // their ids, so it goes by the numbers of all entries.
-func (h entryDir) named(ctx context.Context, prio int, best entry, free func(entry) bool) (entry, error) {
+func (h entryDir) firstWithID(ctx context.Context, prio int, best entry, free func(entry) bool) (entry, error) {
 	after := ""
-	if h.known != nil {
-		after = h.known.ids[prio]
-		for e := h.known.nextID(h.names, prio); e.name != ""; e = h.known.nextID(h.names, prio) {
+	if h.skip != nil {
+		after = h.skip.ids[prio]
+		for e := h.skip.popDirtyID(h.names, prio); e.name != ""; e = h.skip.popDirtyID(h.names, prio) {
 			_, there, err := h.s.Exists(ctx, join(h.path, e.name))
 			if err != nil {
 				return best, err
@@ -125,13 +125,13 @@ func (h entryDir) named(ctx context.Context, prio int, best entry, free func(ent
 			if !there || sooner && !free(e) {
 				continue
 			}
-			if h.known.tell(e.name, true); sooner {
+			if h.skip.recordChange(e.name, true); sooner {
 				best = e
 			}
 			return best, nil
 		}
 	}
-	err := numberedAfter(ctx, h.s, h.path, after, func(z zk.Znode) bool {
+	err := forEachSequentialAfter(ctx, h.s, h.path, after, func(z zk.Znode) bool {
 		name := base(z.Path)
 		e, ok := h.names.parse(name)
 		if prio == noPriority && e.prio != prio { // its priority may look like a part of its number
@@ -140,12 +140,12 @@ func (h entryDir) named(ctx context.Context, prio int, best entry, free func(ent
 		if ok && best.name != "" && e.seq >= best.seq {
 			return false
 		}
-		if ok && e.named(prio) && free(e) {
+		if ok && e.hasIDAt(prio) && free(e) {
 			best = e
 			return false
 		}
-		if h.known != nil {
-			h.known.ids[prio] = name
+		if h.skip != nil {
+			h.skip.ids[prio] = name
 		}
 		return true
 	})

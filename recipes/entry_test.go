@@ -24,7 +24,7 @@ var kz = &kazooNames{}
 func parseEntry(name string) (entry, bool) { return kz.parse(name) }
 func escapeID(id string) string            { return kz.id(id) }
 
-func placed(t interface{ Fatal(...any) }, n naming, p place, now time.Time) string {
+func placed(t interface{ Fatal(...any) }, n queueLayout, p placement, now time.Time) string {
 	prefix, err := n.prefix(p, now)
 	if err != nil {
 		t.Fatal(err)
@@ -32,9 +32,11 @@ func placed(t interface{ Fatal(...any) }, n naming, p place, now time.Time) stri
 	return prefix
 }
 
-func idRun(prio int, id string) string { return run(prio, "="+escapeID(id)+"=-") }
+func idRun(prio int, id string) string { return namePrefix(prio, "="+escapeID(id)+"=-") }
 
-func dueRun(prio int, due time.Time) string { return run(prio, fmt.Sprintf("@%013d-", dueMillis(due))) }
+func dueRun(prio int, due time.Time) string {
+	return namePrefix(prio, fmt.Sprintf("@%013d-", dueMillis(due)))
+}
 
 // What is put under an id is found under it again, and under no other.
 func TestEntryIDs(t *testing.T) {
@@ -87,21 +89,21 @@ func FuzzParseEntry(f *testing.F) {
 		if e.name != name || e.prio < 0 || e.prio > maxPriority || e.seq < 0 || e.due < 0 {
 			t.Fatalf("%q: %+v", name, e)
 		}
-		lo := run(e.prio, "")
+		lo := namePrefix(e.prio, "")
 		switch {
 		case e.due > 0:
-			lo = run(e.prio, fmt.Sprintf("@%013d-", e.due))
+			lo = namePrefix(e.prio, fmt.Sprintf("@%013d-", e.due))
 			if e.id != "" {
 				lo += "=" + e.id + "=-"
 			}
 		case e.id != "":
-			lo = run(e.prio, "="+e.id+"=-")
+			lo = namePrefix(e.prio, "="+e.id+"=-")
 		default:
-			if hi := run(e.prio, "="); name >= hi {
+			if hi := namePrefix(e.prio, "="); name >= hi {
 				t.Fatalf("%q is plain and stands behind %q", name, hi)
 			}
 		}
-		if !strings.HasPrefix(name, lo) || name >= beyond(e.prio) || e.prio > 0 && name <= beyond(e.prio-1) {
+		if !strings.HasPrefix(name, lo) || name >= afterPriority(e.prio) || e.prio > 0 && name <= afterPriority(e.prio-1) {
 			t.Fatalf("%q: %+v is not below %q", name, e, lo)
 		}
 		if seq, ok := zk.Sequence(name); !ok || seq != e.seq {
@@ -153,7 +155,7 @@ func lowest(a, b entry) int {
 }
 
 // parsed returns the entries among names, in the order of what comes before their numbers, then of those.
-func parsed(n naming, names []string) (list []entry) {
+func parsed(n queueLayout, names []string) (list []entry) {
 	for _, name := range names {
 		if e, ok := n.parse(name); ok {
 			list = append(list, e)
@@ -199,7 +201,7 @@ func TestShelfFirst(t *testing.T) {
 			due := time.UnixMilli(rapid.Int64Range(1, 9).Draw(t, "due"))
 			switch rapid.IntRange(0, 8).Draw(t, "kind") {
 			case 0, 1:
-				add(run(prio, ""), zk.Sequential)
+				add(namePrefix(prio, ""), zk.Sequential)
 			case 2:
 				add(dueRun(prio, due), zk.Sequential)
 			case 3:
@@ -207,7 +209,7 @@ func TestShelfFirst(t *testing.T) {
 			case 4:
 				add(dueRun(prio, due)+rapid.SampledFrom([]string{"=a=-", "=z=-"}).Draw(t, "late id"), zk.Sequential)
 			case 5:
-				add(fmt.Sprint(run(prio, ""), far), zk.Persistent)
+				add(fmt.Sprint(namePrefix(prio, ""), far), zk.Persistent)
 			case 6:
 				add(fmt.Sprint(dueRun(prio, due), far), zk.Persistent)
 			case 7:

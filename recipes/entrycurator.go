@@ -37,7 +37,7 @@ func (*curatorNames) dirs(path string) (entries, claims string) { return path, p
 // missing is 0 because Curator creates both directories once, when it starts, and counts on them from then on.
 func (*curatorNames) missing() zk.CreateMode { return 0 }
 
-func (n *curatorNames) prefix(p place, now time.Time) (string, error) {
+func (n *curatorNames) prefix(p placement, now time.Time) (string, error) {
 	switch {
 	case !p.due.IsZero() && !n.delays:
 		return "", errors.New("in this layout an item has no delay: use CuratorDelay")
@@ -146,8 +146,8 @@ func (n *curatorNames) first(ctx context.Context, h entryDir, now time.Time, fre
 		return best, next, err
 	}
 	if best.prio == noPriority {
-		best, err = h.named(ctx, noPriority, best, free)
-	} else if first, failed := h.named(ctx, noPriority, entry{}, free); first.name != "" || failed != nil { // it goes before all priorities
+		best, err = h.firstWithID(ctx, noPriority, best, free)
+	} else if first, failed := h.firstWithID(ctx, noPriority, entry{}, free); first.name != "" || failed != nil { // it goes before all priorities
 		best, err = first, failed
 	}
 	return best, 0, err

@@ -71,7 +71,7 @@ func TestCuratorNames(t *testing.T) {
 		}
 	}
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	for want, p := range map[string]place{
+	for want, p := range map[string]placement{
 		"queue-":                  {prio: noPriority},
 		"queue-100000000":         {prio: 0},
 		"queue-1000003E7":         {prio: 999},
@@ -87,9 +87,9 @@ func TestCuratorNames(t *testing.T) {
 		}
 	}
 	for _, refused := range []struct {
-		n naming
-		p place
-	}{{ids, place{prio: noPriority, due: now}}, {delays, place{prio: 5}}, {delays, place{prio: noPriority, id: "x"}}} {
+		n queueLayout
+		p placement
+	}{{ids, placement{prio: noPriority, due: now}}, {delays, placement{prio: 5}}, {delays, placement{prio: noPriority, id: "x"}}} {
 		if got, err := refused.n.prefix(refused.p, now); err == nil {
 			t.Errorf("%+v is %q", refused.p, got)
 		}

@@ -34,7 +34,7 @@ func (*kazooNames) dirs(path string) (entries, claims string) {
 
 func (*kazooNames) missing() zk.CreateMode { return zk.Parents }
 
-func (*kazooNames) prefix(p place, _ time.Time) (string, error) {
+func (*kazooNames) prefix(p placement, _ time.Time) (string, error) {
 	if p.prio == noPriority {
 		p.prio = defaultPriority
 	}
@@ -45,7 +45,7 @@ func (*kazooNames) prefix(p place, _ time.Time) (string, error) {
 	if p.id != "" {
 		mark += "=" + p.id + "=-"
 	}
-	return run(p.prio, mark), nil
+	return namePrefix(p.prio, mark), nil
 }
 
 // id escapes =, which marks an id's end.
@@ -92,17 +92,19 @@ func (*kazooNames) parse(name string) (e entry, ok bool) {
 	return e, allDigits(rest)
 }
 
-// run is where the entries of a priority begin that have something before their number.
-func run(prio int, mark string) string { return fmt.Sprintf("%s%03d-%s", entryPrefix, prio, mark) }
+// namePrefix is where the entries of a priority begin that have something before their number.
+func namePrefix(prio int, mark string) string {
+	return fmt.Sprintf("%s%03d-%s", entryPrefix, prio, mark)
+}
 
-// beyond follows all entries of a priority.
-func beyond(prio int) string { return fmt.Sprintf("%s%03d.", entryPrefix, prio) }
+// afterPriority follows all entries of a priority.
+func afterPriority(prio int) string { return fmt.Sprintf("%s%03d.", entryPrefix, prio) }
 
 // first goes by priorities, then by numbers. Of those with a delay only the one that was due first is looked at. What it
 // takes does not depend on how many entries there are, but on how many are not free; only where a priority has entries
 // with ids those of other priorities that were put before them are passed over one by one.
 func (n *kazooNames) first(ctx context.Context, h entryDir, now time.Time, free func(entry) bool) (best entry, next int64, err error) {
-	for after := ""; ; after = beyond(best.prio) {
+	for after := ""; ; after = afterPriority(best.prio) {
 		head := entry{}
 		if err := h.from(ctx, after, func(e entry) bool { head = e; return false }); err != nil || head.name == "" {
 			return entry{}, next, err
@@ -127,7 +129,7 @@ func (*kazooNames) best(ctx context.Context, h entryDir, best *entry, next *int6
 		return err
 	}
 	var plain, delayed entry
-	err := h.from(ctx, run(prio, ""), func(e entry) bool {
+	err := h.from(ctx, namePrefix(prio, ""), func(e entry) bool {
 		if e.prio != prio || e.id != "" || e.due != 0 {
 			return false
 		}
@@ -140,7 +142,7 @@ func (*kazooNames) best(ctx context.Context, h entryDir, best *entry, next *int6
 	if err := take(plain, err); err != nil {
 		return err
 	}
-	err = h.from(ctx, run(prio, "@"), func(e entry) bool {
+	err = h.from(ctx, namePrefix(prio, "@"), func(e entry) bool {
 		switch {
 		case e.prio != prio:
 			return false
@@ -159,14 +161,14 @@ func (*kazooNames) best(ctx context.Context, h entryDir, best *entry, next *int6
 		return err
 	}
 	named := false
-	err = h.from(ctx, run(prio, "="), func(e entry) bool {
+	err = h.from(ctx, namePrefix(prio, "="), func(e entry) bool {
 		named = e.prio == prio && e.id != "" && e.due == 0
 		return false
 	})
 	if err != nil || !named {
 		return err
 	}
-	*best, err = h.named(ctx, prio, *best, free)
+	*best, err = h.firstWithID(ctx, prio, *best, free)
 	return err
 }
 
@@ -177,7 +179,7 @@ func (*kazooNames) withID(ctx context.Context, h entryDir, id string) (found []e
 		if err := h.from(ctx, after, func(e entry) bool { head = e; return false }); err != nil || head.name == "" {
 			return found, err
 		}
-		err := h.from(ctx, run(head.prio, "="+id+"=-"), func(e entry) bool {
+		err := h.from(ctx, namePrefix(head.prio, "="+id+"=-"), func(e entry) bool {
 			if e.prio != head.prio || e.id != id || e.due != 0 {
 				return false
 			}
@@ -185,7 +187,7 @@ func (*kazooNames) withID(ctx context.Context, h entryDir, id string) (found []e
 			return true
 		})
 		if err == nil {
-			err = h.from(ctx, run(head.prio, "@"), func(e entry) bool {
+			err = h.from(ctx, namePrefix(head.prio, "@"), func(e entry) bool {
 				if e.prio == head.prio && e.id == id {
 					found = append(found, e)
 				}
@@ -195,7 +197,7 @@ func (*kazooNames) withID(ctx context.Context, h entryDir, id string) (found []e
 		if err != nil {
 			return found, err
 		}
-		after = beyond(head.prio)
+		after = afterPriority(head.prio)
 	}
 }
 

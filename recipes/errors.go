@@ -52,8 +52,8 @@ func (e *DecodeError) Error() string {
 // Unwrap returns the codec's error.
 func (e *DecodeError) Unwrap() error { return e.Err }
 
-// ended is the error of a call whose context ended: the context's own, and its cause if that says more.
-func ended(ctx context.Context) error {
+// contextError is the error of a call whose context ended: the context's own, and its cause if that says more.
+func contextError(ctx context.Context) error {
 	err, cause := ctx.Err(), context.Cause(ctx)
 	if errors.Is(cause, err) {
 		return cause
@@ -64,17 +64,17 @@ func ended(ctx context.Context) error {
 // Ended reports whether err only says that ctx has ended, as a loop does when its program is told to stop. There is nothing to
 // log then. This includes errors which add that the call was still waiting for somebody, or for a majority. It is false for nil.
 func Ended(ctx context.Context, err error) bool {
-	return ctx != nil && ctx.Err() != nil && errors.Is(err, ctx.Err()) && !tells(err, context.Cause(ctx))
+	return ctx != nil && ctx.Err() != nil && errors.Is(err, ctx.Err()) && !hasOtherCause(err, context.Cause(ctx))
 }
 
-// tells reports whether an error has a part that is neither the end of a context nor a way to wait for it.
-func tells(err, cause error) bool {
+// hasOtherCause reports whether an error has a part that is neither the end of a context nor a way to wait for it.
+func hasOtherCause(err, cause error) bool {
 	switch e := err.(type) {
 	case interface{ Unwrap() []error }:
-		return slices.ContainsFunc(e.Unwrap(), func(part error) bool { return tells(part, cause) })
+		return slices.ContainsFunc(e.Unwrap(), func(part error) bool { return hasOtherCause(part, cause) })
 	case interface{ Unwrap() error }:
 		if inner := e.Unwrap(); inner != nil {
-			return tells(inner, cause)
+			return hasOtherCause(inner, cause)
 		}
 	}
 	for _, known := range []error{context.Canceled, context.DeadlineExceeded, cause, ErrNotAcquired, zk.ErrUnavailable, zk.ErrSuspended} {
@@ -89,11 +89,11 @@ func badArgument(op, path, why string) error {
 	return &zk.Error{Op: op, Path: path, Code: zk.ErrBadArguments, Err: errors.New(why)}
 }
 
-func refuse(op, path string, code zk.Code) error { return &zk.Error{Op: op, Path: path, Code: code} }
+func opError(op, path string, code zk.Code) error { return &zk.Error{Op: op, Path: path, Code: code} }
 
-// untold is the error of a write whose caller stops waiting for its outcome.
-func untold(ctx context.Context, op, path string) error {
-	return &zk.Error{Op: op, Path: path, Code: zk.ErrUnavailable, MaybeApplied: true, Err: ended(ctx)}
+// unknownOutcome is the error of a write whose caller stops waiting for its outcome.
+func unknownOutcome(ctx context.Context, op, path string) error {
+	return &zk.Error{Op: op, Path: path, Code: zk.ErrUnavailable, MaybeApplied: true, Err: contextError(ctx)}
 }
 
 // checkContext is the first check of every call but those that give something up: one whose context has ended does nothing
@@ -103,7 +103,7 @@ func checkContext(ctx context.Context, op, path string) error {
 		return badArgument(op, path, "nil context")
 	}
 	if ctx.Err() != nil {
-		return &zk.Error{Op: op, Path: path, Code: zk.ErrUnavailable, Err: ended(ctx)}
+		return &zk.Error{Op: op, Path: path, Code: zk.ErrUnavailable, Err: contextError(ctx)}
 	}
 	return nil
 }
@@ -125,15 +125,15 @@ func session(ctx context.Context, src zk.SessionSource, op, path string) (*zk.Se
 	return src.Session(ctx)
 }
 
-// over reports whether err says that nothing more can be written by the session: it is gone, and with it all its ephemerals, or the right is that
+// sessionOver reports whether err says that nothing more can be written by the session: it is gone, and with it all its ephemerals, or the right is that
 // it was fenced with.
-func over(err error) bool {
+func sessionOver(err error) bool {
 	return errors.Is(err, zk.ErrSessionExpired) || errors.Is(err, zk.ErrSessionMoved) || errors.Is(err, zk.ErrClosed) || errors.Is(err, zk.ErrRolledBack)
 }
 
-// replaced reports whether err says that the session is over while src has another one, or would have if ctx had not ended.
-func replaced(ctx context.Context, src zk.SessionSource, err error) bool {
-	if !over(err) || errors.Is(err, zk.ErrRolledBack) {
+// sessionReplaced reports whether err says that the session is over while src has another one, or would have if ctx had not ended.
+func sessionReplaced(ctx context.Context, src zk.SessionSource, err error) bool {
+	if !sessionOver(err) || errors.Is(err, zk.ErrRolledBack) {
 		return false
 	}
 	_, err = src.Session(ctx)

@@ -19,16 +19,16 @@ type grace struct {
 	Millis int64    `json:"millis"`          // to wait from the moment the vacancy was seen
 	Until  int64    `json:"until,omitempty"` // the moment it is over, once somebody has seen it; ensemble's time in ms
 
-	there   bool  // the znode exists, whatever it holds
+	exists  bool  // the znode exists, whatever it holds
 	version int32 // of it
 	fresh   bool  // Until is not in the tree yet
 }
 
 const graceSuffix = "-grace"
 
-// graceOf reads what a lock's last holder left behind, if anything. Whoever is first in line has seen the vacancy;
+// readGrace reads what a lock's last holder left behind, if anything. Whoever is first in line has seen the vacancy;
 // seen is the record as of the last time.
-func (l *Lock) graceOf(ctx context.Context, s *zk.Session, seen grace) (grace, error) {
+func (l *Lock) readGrace(ctx context.Context, s *zk.Session, seen grace) (grace, error) {
 	data, st, err := s.Get(ctx, l.Path+graceSuffix)
 	if noNode(err) {
 		return grace{}, nil
@@ -40,7 +40,7 @@ func (l *Lock) graceOf(ctx context.Context, s *zk.Session, seen grace) (grace, e
 	if json.Unmarshal(data, &g) != nil || g.Holder == 0 || g.Millis <= 0 {
 		g = grace{} // nobody's
 	}
-	g.there, g.version = true, st.Version
+	g.exists, g.version = true, st.Version
 	if g.fresh = g.Holder != 0 && g.Until == 0; g.fresh {
 		g.Until = s.Now().Add(time.Duration(g.Millis) * time.Millisecond).UnixMilli()
 		if seen.Holder == g.Holder {
@@ -50,16 +50,16 @@ func (l *Lock) graceOf(ctx context.Context, s *zk.Session, seen grace) (grace, e
 	return g, nil
 }
 
-// left is how long the grace goes on.
-func (g grace) left(s *zk.Session) time.Duration {
+// remaining is how long the grace goes on.
+func (g grace) remaining(s *zk.Session) time.Duration {
 	if g.Holder == 0 {
 		return 0
 	}
 	return time.UnixMilli(g.Until).Sub(s.Now())
 }
 
-// begin are the steps that leave word of when the grace is over, for those who do not wait for it in line.
-func (g grace) begin(path string) []zk.Op {
+// deadlineOps are the steps that leave word of when the grace is over, for those who do not wait for it in line.
+func (g grace) deadlineOps(path string) []zk.Op {
 	if !g.fresh {
 		return nil
 	}
@@ -70,9 +70,9 @@ func (g grace) begin(path string) []zk.Op {
 	return []zk.Op{zk.OpSet(path+graceSuffix, data, g.version)}
 }
 
-// record leaves our own grace with the lock, and takes away a predecessor's that is over. It is done by the first in
+// writeGrace leaves our own grace with the lock, and takes away a predecessor's that is over. It is done by the first in
 // line before it is granted the lock, so that no right is held without it.
-func (l *Lock) record(ctx context.Context, c *contender, old grace) error {
+func (l *Lock) writeGrace(ctx context.Context, c *contender, old grace) error {
 	var step zk.Op
 	switch path := l.Path + graceSuffix; {
 	case l.Grace > 0:
@@ -81,10 +81,10 @@ func (l *Lock) record(ctx context.Context, c *contender, old grace) error {
 			return err
 		}
 		step = zk.OpCreate(path, data, zk.Persistent|zk.Parents)
-		if old.there {
+		if old.exists {
 			step = zk.OpSet(path, data, zk.AnyVersion)
 		}
-	case old.there:
+	case old.exists:
 		step = zk.OpDelete(path, zk.AnyVersion)
 	default:
 		return nil
@@ -96,8 +96,8 @@ func (l *Lock) record(ctx context.Context, c *contender, old grace) error {
 	return err
 }
 
-// clearing are the steps that take our own grace away, besides leaving.
-func (l *Lock) clearing() []zk.Op {
+// clearGraceOps are the steps that take our own grace away, besides leaving.
+func (l *Lock) clearGraceOps() []zk.Op {
 	if l.Grace <= 0 {
 		return nil
 	}

@@ -128,7 +128,7 @@ func (g *Group) Members(ctx context.Context) ([]Member, error) {
 	if err != nil {
 		return nil, err
 	}
-	list, err := entries(ctx, s, g.Path)
+	list, err := readChildren(ctx, s, g.Path)
 	return g.members(list), err
 }
 
@@ -137,7 +137,7 @@ func (g *Group) Members(ctx context.Context) ([]Member, error) {
 // *zk.Session.
 func (g *Group) Watch(ctx context.Context) iter.Seq2[[]Member, error] {
 	return func(yield func([]Member, error) bool) {
-		for list, err := range directories(ctx, g.Session, "watch group", g.Path) {
+		for list, err := range watchDirectory(ctx, g.Session, "watch group", g.Path) {
 			if !yield(g.members(list), err) {
 				return
 			}
@@ -174,7 +174,7 @@ func (g *Group) Settled(ctx context.Context, quiet time.Duration) ([]Member, err
 		case <-still.C:
 			return now, nil
 		case <-ctx.Done():
-			return nil, ended(ctx)
+			return nil, contextError(ctx)
 		}
 	}
 }

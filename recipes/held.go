@@ -34,12 +34,12 @@ func (*noCopy) Unlock() {}
 // releases it. All methods are safe for concurrent use. Do not copy a Held: Retain makes another handle.
 type Held struct {
 	_        noCopy
-	right    *right
-	returned atomic.Bool // this handle was released
+	grant    *grant
+	released atomic.Bool // this handle was released
 }
 
-// right is what all handles of one grant share.
-type right struct {
+// grant is what all handles of one grant share.
+type grant struct {
 	contender
 	fence zk.Token        // what Held.Token shows
 	lease context.Context // in which it was granted
@@ -51,16 +51,16 @@ type right struct {
 	acking atomic.Bool // the holder is deleting the znode: that is no loss
 
 	mu      sync.Mutex   // guards the fields below
-	owed    int          // releases
-	parting func() error // what an orderly release does instead of deleting the znodes; may be nil
+	refs    int          // releases
+	release func() error // what an orderly release does instead of deleting the znodes; may be nil
 	orderly bool         // it was released, not lost
 	err     error        // of the removal; set before gone is closed
 	revoked chan struct{}
 }
 
-// grant arms the right to a contender's znodes. The error is zk.ErrNoNode if one of those incarnations is gone,
+// newGrant arms the right to a contender's znodes. The error is zk.ErrNoNode if one of those incarnations is gone,
 // zk.ErrSuspended if the lease is not valid, or that the session is over.
-func grant(c contender) (*right, error) {
+func newGrant(c contender) (*grant, error) {
 	lease := c.s.Context()
 	ctx := context.Background()
 	var frees []func()
@@ -79,58 +79,58 @@ func grant(c contender) (*right, error) {
 	}
 	if lease.Err() != nil { // the other one that began since is not what Valid looks at
 		free()
-		return nil, refuse("grant", c.path, zk.ErrSuspended)
+		return nil, opError("grant", c.path, zk.ErrSuspended)
 	}
-	r := &right{contender: c, fence: c.token, lease: lease, ctx: ctx, free: free, gone: make(chan struct{}), owed: 1}
-	context.AfterFunc(ctx, r.vacate)
+	r := &grant{contender: c, fence: c.token, lease: lease, ctx: ctx, free: free, gone: make(chan struct{}), refs: 1}
+	context.AfterFunc(ctx, r.cleanUp)
 	return r, nil
 }
 
-// vacate deletes the znodes of a right that has ended, by whatever cause, unless they are gone already. It runs once, in
+// cleanUp deletes the znodes of a right that has ended, by whatever cause, unless they are gone already. It runs once, in
 // the background and under no context but the session's life: a holder that stops waiting leaves nothing behind.
-func (r *right) vacate() {
+func (r *grant) cleanUp() {
 	defer close(r.gone)
 	r.free() // where a znode was deleted by another, that leaves what watched over the lease and over the others
 	switch cause := context.Cause(r.ctx); {
-	case over(cause), errors.Is(cause, zk.ErrNoNode) && len(r.more) == 0:
+	case sessionOver(cause), errors.Is(cause, zk.ErrNoNode) && len(r.more) == 0:
 		return
 	case errors.Is(cause, context.DeadlineExceeded), errors.Is(cause, ErrMismatch): // the znode says itself that it is over, or another's
 		return
 	}
 	r.mu.Lock()
-	depart := r.parting
-	if depart == nil || !r.orderly {
-		depart = func() error { return r.contender.quit() }
+	release := r.release
+	if release == nil || !r.orderly {
+		release = func() error { return r.contender.removeDetached() }
 	}
 	r.mu.Unlock()
-	err := depart()
+	err := release()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.err = err
 }
 
 // onRelease says what an orderly release does besides deleting the znodes.
-func (r *right) onRelease(steps []zk.Op) {
+func (r *grant) onRelease(steps []zk.Op) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.parting = func() error { return r.contender.quit(steps...) }
+	r.release = func() error { return r.contender.removeDetached(steps...) }
 }
 
-// departBy makes the end of the right, which is to come now, an orderly release that calls depart instead of deleting the
+// releaseWith makes the end of the right, which is to come now, an orderly release that calls depart instead of deleting the
 // znodes. It is false, and changes nothing, if h is not the only handle.
-func (h *Held) departBy(depart func() error) (alone bool) {
-	r := h.right
+func (h *Held) releaseWith(release func() error) (alone bool) {
+	r := h.grant
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.owed != 1 || h.returned.Swap(true) {
+	if r.refs != 1 || h.released.Swap(true) {
 		return false
 	}
-	r.owed, r.orderly, r.parting = 0, r.ctx.Err() == nil, depart
+	r.refs, r.orderly, r.release = 0, r.ctx.Err() == nil, release
 	return true
 }
 
 // lost returns nil while the right is valid, then why it is not.
-func (r *right) lost() error {
+func (r *grant) lost() error {
 	r.s.State() // looks at the clock: whoever was paused past the lease is told now
 	var cause error
 	switch {
@@ -152,14 +152,14 @@ func (r *right) lost() error {
 
 // Lost returns a channel that is closed when the right ends for any reason, even by a release, like a context's Done. It needs no
 // network: a local timer closes it at the end of the lease at the latest (HELD-L1).
-func (h *Held) Lost() <-chan struct{} { return h.right.ctx.Done() }
+func (h *Held) Lost() <-chan struct{} { return h.grant.ctx.Done() }
 
 // Err returns nil while you hold the right, ErrReleased after you have given it back, or ErrLost with the cause.
 func (h *Held) Err() error {
-	if err := h.right.lost(); err != nil {
+	if err := h.grant.lost(); err != nil {
 		return err
 	}
-	if h.returned.Load() {
+	if h.released.Load() {
 		return ErrReleased
 	}
 	return nil
@@ -170,22 +170,22 @@ func (h *Held) Valid() bool { return h.Err() == nil }
 
 // Token returns the zxid of the grant's znode. It strictly increases from one holder of a path to the next, for ever (HELD-S2).
 // Send it along with everything that you do outside the tree.
-func (h *Held) Token() zk.Token { return h.right.fence }
+func (h *Held) Token() zk.Token { return h.grant.fence }
 
 // Session returns the session of the right. Use Guard in its transactions.
-func (h *Held) Session() *zk.Session { return h.right.s }
+func (h *Held) Session() *zk.Session { return h.grant.s }
 
 // Path returns the znode of the right, or the first one if it has several.
-func (h *Held) Path() string { return h.right.path }
+func (h *Held) Path() string { return h.grant.path }
 
 // Guard returns a step that makes a transaction fail with zk.ErrGuard if the znode at Path is gone, or another one has taken its
 // place (HELD-S3). Put it first. Use it with Session, or with a session of the same prefix. A right from LockAll or
 // Semaphore.AcquireN has several znodes, and Guards returns a step for each.
-func (h *Held) Guard() zk.Op { return h.right.guard() }
+func (h *Held) Guard() zk.Op { return h.grant.guard() }
 
 // Guards returns the steps that make a transaction fail with zk.ErrGuard unless all znodes of the right still exist: Guard, and
 // more of its kind if there are more znodes.
-func (h *Held) Guards() []zk.Op { return h.right.guards() }
+func (h *Held) Guards() []zk.Op { return h.grant.guards() }
 
 // Fenced returns the session with a check of the right in every write. Create, Txn and all other writes are refused unless you
 // still have the right at that very moment. Give it to recipes in place of a *zk.Member, and their writes depend on the right
@@ -200,7 +200,7 @@ func (h *Held) Guards() []zk.Op { return h.right.guards() }
 //
 // Cost: one more step in each write for each znode of the right, and no message.
 func (h *Held) Fenced() *zk.Session {
-	r := h.right
+	r := h.grant
 	return r.s.Guarded(func(refused bool) error {
 		err := r.lost()
 		if err == nil && refused || noNode(err) {
@@ -217,11 +217,11 @@ var errDeleted = fmt.Errorf("%w: its znode was deleted", ErrLost)
 // even if this member does not know it yet. It returns nil, the error of Err, or that of the read. The answer was true at some
 // time after the call began. Only a guard can tell you at the moment of a write.
 func (h *Held) Verify(ctx context.Context) error {
-	if err := checkContext(ctx, "verify", h.right.path); err != nil {
+	if err := checkContext(ctx, "verify", h.grant.path); err != nil {
 		return err
 	}
 	opts := []zk.ReadOption{zk.Linearizable}
-	for _, z := range h.right.znodes() {
+	for _, z := range h.grant.znodes() {
 		st, ok, err := z.s.Exists(ctx, z.path, opts...)
 		if lost := h.Err(); lost != nil {
 			return lost
@@ -244,7 +244,7 @@ func (h *Held) Context(parent context.Context) (ctx context.Context, cancel cont
 		parent = context.Background()
 	}
 	ctx, end := context.WithCancelCause(parent)
-	stop := context.AfterFunc(h.right.ctx, func() { end(h.right.lost()) })
+	stop := context.AfterFunc(h.grant.ctx, func() { end(h.grant.lost()) })
 	if err := h.Err(); err != nil {
 		end(err)
 	}
@@ -257,15 +257,15 @@ func (h *Held) Context(parent context.Context) (ctx context.Context, cancel cont
 // Revoked returns a channel that is closed when somebody asks for the right, with Revoke or with Curator. This ends nothing by
 // itself (REV-S1). The first call starts a goroutine for each znode of the right, which ends with the right.
 func (h *Held) Revoked() <-chan struct{} {
-	r := h.right
+	r := h.grant
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.revoked == nil {
 		revoked := make(chan struct{})
 		r.revoked = revoked
-		asked := sync.OnceFunc(func() { close(revoked) })
+		onRevoke := sync.OnceFunc(func() { close(revoked) })
 		for _, z := range r.znodes() {
-			go z.heed(r.ctx, asked)
+			go z.watchRevocation(r.ctx, onRevoke)
 		}
 	}
 	return r.revoked
@@ -276,15 +276,15 @@ const (
 	unlockData = "unlock"     // of ZooKeeper's recipes page
 )
 
-// heed calls asked when the znode's data asks for it.
-func (c *contender) heed(ctx context.Context, asked func()) {
+// watchRevocation calls asked when the znode's data asks for it.
+func (c *contender) watchRevocation(ctx context.Context, onRevoke func()) {
 	for {
 		data, _, changed, err := c.s.GetW(ctx, c.path)
 		if err != nil {
 			return
 		}
 		if string(data) == revokeData || string(data) == unlockData {
-			asked()
+			onRevoke()
 			return
 		}
 		<-changed // closed at the latest with ctx
@@ -295,13 +295,13 @@ func (c *contender) heed(ctx context.Context, asked func()) {
 // is called while the right is held, and wants to keep it for longer than its caller. If the right has ended, or this handle was
 // released, the new handle is released too.
 func (h *Held) Retain() *Held {
-	again := &Held{right: h.right}
-	h.right.mu.Lock()
-	defer h.right.mu.Unlock()
-	if h.returned.Load() || h.right.owed == 0 {
-		again.returned.Store(true)
+	again := &Held{grant: h.grant}
+	h.grant.mu.Lock()
+	defer h.grant.mu.Unlock()
+	if h.released.Load() || h.grant.refs == 0 {
+		again.released.Store(true)
 	} else {
-		h.right.owed++
+		h.grant.refs++
 	}
 	return again
 }
@@ -312,14 +312,14 @@ func (h *Held) Retain() *Held {
 // release counts.
 func (h *Held) Release(ctx context.Context) error {
 	if ctx == nil {
-		return badArgument("release", h.right.path, "nil context")
+		return badArgument("release", h.grant.path, "nil context")
 	}
-	r := h.right
+	r := h.grant
 	r.mu.Lock()
-	if !h.returned.Swap(true) {
-		r.owed--
+	if !h.released.Swap(true) {
+		r.refs--
 	}
-	last := r.owed == 0
+	last := r.refs == 0
 	if last {
 		r.orderly = r.ctx.Err() == nil || r.orderly
 	}
@@ -334,14 +334,14 @@ func (h *Held) Release(ctx context.Context) error {
 		defer r.mu.Unlock()
 		return r.err
 	case <-ctx.Done():
-		return untold(ctx, "release", r.path)
+		return unknownOutcome(ctx, "release", r.path)
 	}
 }
 
 // do runs fn under a right and ends it with end, which gets a context that outlives ctx.
 func (h *Held) do(ctx context.Context, fn func(context.Context) error, end func(context.Context) error) (err error) {
 	finish := func(end func(context.Context) error) error {
-		rest, cancel := context.WithTimeout(context.WithoutCancel(ctx), h.right.s.Timeout())
+		rest, cancel := context.WithTimeout(context.WithoutCancel(ctx), h.grant.s.Timeout())
 		defer cancel()
 		return end(rest)
 	}
@@ -389,13 +389,13 @@ func (h *Held) serve(ctx context.Context, fn func(context.Context) error) (lost 
 		return nil
 	})
 	lost = loss != nil
-	if lost && lossMade(failure) || ctx.Err() != nil && (errors.Is(failure, ctx.Err()) || errors.Is(failure, context.Cause(ctx))) {
+	if lost && causedByLoss(failure) || ctx.Err() != nil && (errors.Is(failure, ctx.Err()) || errors.Is(failure, context.Cause(ctx))) {
 		return lost, nil
 	}
 	return lost, failure
 }
 
-// lossMade tells whether the loss of a right can have led to an error.
-func lossMade(err error) bool {
-	return errors.Is(err, context.Canceled) || errors.Is(err, ErrLost) || errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrSuspended) || over(err)
+// causedByLoss tells whether the loss of a right can have led to an error.
+func causedByLoss(err error) bool {
+	return errors.Is(err, context.Canceled) || errors.Is(err, ErrLost) || errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrSuspended) || sessionOver(err)
 }

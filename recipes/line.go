@@ -13,28 +13,28 @@ import (
 	"github.com/zk/zk"
 )
 
-// try enters c where nobody has to go before it, without waiting for anybody; join is the step that creates its znode in
+// tryJoin enters c where nobody has to go before it, without waiting for anybody; join is the step that creates its znode in
 // dir. The error is ErrNotAcquired if somebody does: no znode of this call is left then, now or later.
-func (l line) try(ctx context.Context, s *zk.Session, dir string, join zk.Op) (*contender, error) {
+func (l waitQueue) tryJoin(ctx context.Context, s *zk.Session, dir string, join zk.Op) (*contender, error) {
 	for current := false; ; {
-		busy, others, err := l.look(ctx, s, dir)
+		busy, others, err := l.scanDir(ctx, s, dir)
 		if err != nil {
-			return nil, explain(ctx, err)
+			return nil, preferContextError(ctx, err)
 		}
 		if busy {
 			if current {
 				return nil, ErrNotAcquired
 			}
 			if err := s.Sync(ctx); err != nil { // what this member knows may be old
-				return nil, explain(ctx, err)
+				return nil, preferContextError(ctx, err)
 			}
 			current = true
 			continue
 		}
 		if others {
-			return l.tryAmong(ctx, s, join)
+			return l.tryJoinAmong(ctx, s, join)
 		}
-		c, err := enter(ctx, s, zk.OpCheckChildren(dir, zk.Less, 1), join)
+		c, err := createContender(ctx, s, zk.OpCheckChildren(dir, zk.Less, 1), join)
 		if errors.Is(err, zk.ErrGuard) {
 			current = true // the refusal was applied here: what is seen now is as new
 			continue
@@ -43,12 +43,12 @@ func (l line) try(ctx context.Context, s *zk.Session, dir string, join zk.Op) (*
 	}
 }
 
-// look reports whether dir has anybody who blocks, and whether it has other children.
-func (l line) look(ctx context.Context, s *zk.Session, dir string) (busy, others bool, err error) {
+// scanDir reports whether dir has anybody who blocks, and whether it has other children.
+func (l waitQueue) scanDir(ctx context.Context, s *zk.Session, dir string) (busy, others bool, err error) {
 	var failed error
-	err = numbered(ctx, s, dir, func(z zk.Znode) bool {
+	err = forEachSequential(ctx, s, dir, func(z zk.Znode) bool {
 		if busy = l.blocks(base(z.Path)); busy && z.Stat.EphemeralOwner == 0 {
-			failed = stray(z.Path)
+			failed = strayError(z.Path)
 		}
 		return !busy
 	})
@@ -62,9 +62,9 @@ func (l line) look(ctx context.Context, s *zk.Session, dir string) (busy, others
 	return false, st.NumChildren > 0, err
 }
 
-// tryAmong tries where other children make a guard on their number useless: create, look, delete.
-func (l line) tryAmong(ctx context.Context, s *zk.Session, join zk.Op) (*contender, error) {
-	c, err := enter(ctx, s, join)
+// tryJoinAmong tries where other children make a guard on their number useless: create, look, delete.
+func (l waitQueue) tryJoinAmong(ctx context.Context, s *zk.Session, join zk.Op) (*contender, error) {
+	c, err := createContender(ctx, s, join)
 	if err != nil {
 		return nil, err
 	}
@@ -72,23 +72,23 @@ func (l line) tryAmong(ctx context.Context, s *zk.Session, join zk.Op) (*contend
 	if err == nil && !blocked {
 		return c, nil
 	}
-	return nil, c.give(ctx, err)
+	return nil, c.giveUp(ctx, err)
 }
 
-// give takes a contender that cannot have what it tried for out of its line. The error is ErrNotAcquired, or err if that
+// giveUp takes a contender that cannot have what it tried for out of its line. The error is ErrNotAcquired, or err if that
 // is the reason, or that of leaving, which then goes on in the background.
-func (c *contender) give(ctx context.Context, err error, besides ...zk.Op) error {
+func (c *contender) giveUp(ctx context.Context, err error, extra ...zk.Op) error {
 	if err == nil {
-		if err = c.remove(ctx, besides...); err == nil {
+		if err = c.remove(ctx, extra...); err == nil {
 			return ErrNotAcquired
 		}
 	}
-	c.leave()
-	return c.failed(ctx, err)
+	c.removeAsync()
+	return c.waitError(ctx, err)
 }
 
-// mixture tells, once, that a line has contenders of Curator's and of kazoo's layout.
-type mixture struct {
+// layoutMix tells, once, that a line has contenders of Curator's and of kazoo's layout.
+type layoutMix struct {
 	what   string
 	path   string
 	layout Layout
@@ -96,8 +96,8 @@ type mixture struct {
 	once   sync.Once
 }
 
-// of is kind.contends, but remembers contenders of another layout than ours. It only looks at the name.
-func (m *mixture) of(name string, kinds ...kind) bool {
+// contends is kind.contends, but remembers contenders of another layout than ours. It only looks at the name.
+func (m *layoutMix) contends(name string, kinds ...kind) bool {
 	for _, k := range kinds {
 		if layout, ok := k.layout(name); ok {
 			if layout != m.layout {
@@ -109,7 +109,7 @@ func (m *mixture) of(name string, kinds ...kind) bool {
 	return false
 }
 
-func (m *mixture) tell() {
+func (m *layoutMix) warnIfMixed() {
 	if m.found.Load() {
 		m.once.Do(func() {
 			slog.Warn("there are contenders of several layouts, which other programs do not keep apart: see recipes."+m.what, "path", m.path)
@@ -140,7 +140,7 @@ type Contender struct {
 // first one is said to be the holder.
 func contenders(ctx context.Context, s *zk.Session, dir string, contends func(name string) bool) ([]Contender, error) {
 	var list []Contender
-	err := numbered(ctx, s, dir, func(z zk.Znode) bool {
+	err := forEachSequential(ctx, s, dir, func(z zk.Znode) bool {
 		if name := base(z.Path); contends(name) {
 			seq, _ := zk.Sequence(name)
 			list = append(list, Contender{
@@ -150,13 +150,13 @@ func contenders(ctx context.Context, s *zk.Session, dir string, contends func(na
 		return true
 	})
 	if err != nil {
-		return nil, explain(ctx, err)
+		return nil, preferContextError(ctx, err)
 	}
 	return list, nil
 }
 
-// signed is the data of a contender: what the user wants, or who made it.
-func signed(s *zk.Session, data []byte) []byte {
+// contenderData is the data of a contender: what the user wants, or who made it.
+func contenderData(s *zk.Session, data []byte) []byte {
 	if data != nil {
 		return data
 	}

@@ -14,10 +14,10 @@ import (
 type Live[T any] struct {
 	_ noCopy
 
-	now atomic.Pointer[livePicture[T]]
+	now atomic.Pointer[liveSnapshot[T]]
 }
 
-type livePicture[T any] struct {
+type liveSnapshot[T any] struct {
 	value    T
 	err      error
 	replaced chan struct{}
@@ -36,7 +36,7 @@ func (v *Value[T]) Live(ctx context.Context) (*Live[T], error) {
 		if now := l.now.Load(); now == nil {
 			first <- err
 		} else if !Ended(ctx, err) {
-			l.show(now.value, err)
+			l.publish(now.value, err)
 			slog.Warn("a value is not followed any more", "path", v.Path, "err", err)
 		}
 	}()
@@ -57,29 +57,29 @@ func (l *Live[T]) follow(v *Value[T], ctx context.Context, first chan error) err
 			return err
 		case now == nil:
 			if bad {
-				x = copied(v.Default)
+				x = deepCopy(v.Default)
 			}
-			l.show(x, err)
+			l.publish(x, err)
 			first <- err
 		case !bad:
-			l.show(x, nil)
+			l.publish(x, nil)
 		default:
-			l.show(now.value, err)
+			l.publish(now.value, err)
 			slog.Warn("a value cannot be decoded: the last good one stays", "err", err)
 		}
 	}
 	return nil
 }
 
-func (l *Live[T]) show(x T, err error) {
-	last := l.now.Swap(&livePicture[T]{value: x, err: err, replaced: make(chan struct{})})
+func (l *Live[T]) publish(x T, err error) {
+	last := l.now.Swap(&liveSnapshot[T]{value: x, err: err, replaced: make(chan struct{})})
 	if last != nil {
 		close(last.replaced)
 	}
 }
 
 // Get returns the last good value. You may change it.
-func (l *Live[T]) Get() T { return copied(l.now.Load().value) }
+func (l *Live[T]) Get() T { return deepCopy(l.now.Load().value) }
 
 // Err returns nil while the value is followed and can be decoded. Otherwise it says why not, and Get may return an old value.
 func (l *Live[T]) Err() error { return l.now.Load().err }

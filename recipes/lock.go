@@ -39,7 +39,7 @@ type Lock struct {
 	Grace time.Duration
 
 	once  sync.Once
-	mixed mixture
+	mixed layoutMix
 }
 
 // NewLock returns a lock on path.
@@ -55,7 +55,7 @@ func (l *Lock) Acquire(ctx context.Context) (*Held, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := enter(ctx, s, l.contender(s))
+	c, err := createContender(ctx, s, l.createOp(s))
 	if err != nil {
 		return nil, err
 	}
@@ -70,37 +70,37 @@ func (l *Lock) session(ctx context.Context, op string) (*zk.Session, error) {
 	return session(ctx, l.Session, op, l.Path)
 }
 
-// contender is the step that joins the line.
-func (l *Lock) contender(s *zk.Session) zk.Op {
-	return zk.OpCreate(join(l.Path, lockKind.prefix(l.Layout)), signed(s, l.Data), zk.Ephemeral|zk.Sequential|zk.Parents)
+// createOp is the step that joins the line.
+func (l *Lock) createOp(s *zk.Session) zk.Op {
+	return zk.OpCreate(join(l.Path, lockKind.prefix(l.Layout)), contenderData(s, l.Data), zk.Ephemeral|zk.Sequential|zk.Parents)
 }
 
-// line has everybody who contends.
-func (l *Lock) line() line {
+// waitQueue has everybody who contends.
+func (l *Lock) waitQueue() waitQueue {
 	l.once.Do(func() { l.mixed.what, l.mixed.path, l.mixed.layout = "Lock", l.Path, cmp.Or(l.Layout, Curator) })
-	return line{blocks: func(name string) bool { return l.mixed.of(name, lockKind) }, told: l.mixed.tell}
+	return waitQueue{blocks: func(name string) bool { return l.mixed.contends(name, lockKind) }, afterScan: l.mixed.warnIfMixed}
 }
 
-// turn is what a contender of this lock does until the lock is its own: it waits in line, and for the grace of a crashed
+// turnCondition is what a contender of this lock does until the lock is its own: it waits in line, and for the grace of a crashed
 // holder. parting is then what a release does besides.
-func (l *Lock) turn(ctx context.Context, c *contender, parting *[]zk.Op) func(watching context.Context) (bool, wait, error) {
+func (l *Lock) turnCondition(ctx context.Context, c *contender, releaseOps *[]zk.Op) func(watching context.Context) (bool, wakeup, error) {
 	var g grace
-	return func(watching context.Context) (done bool, w wait, err error) {
-		blocked, w, err := l.line().ahead(watching, c)
+	return func(watching context.Context) (done bool, w wakeup, err error) {
+		blocked, w, err := l.waitQueue().watchPredecessor(watching, c)
 		if blocked || err != nil {
 			return false, w, err
 		}
 		for {
-			if g, err = l.graceOf(watching, c.s, g); err != nil {
-				return false, wait{}, err
+			if g, err = l.readGrace(watching, c.s, g); err != nil {
+				return false, wakeup{}, err
 			}
-			if left := g.left(c.s); left > 0 {
-				return false, wait{left: left}, nil
+			if left := g.remaining(c.s); left > 0 {
+				return false, wakeup{after: left}, nil
 			}
-			*parting = l.clearing() // even if it is not known whether there is something to clear
-			err = l.record(ctx, c, g)
+			*releaseOps = l.clearGraceOps() // even if it is not known whether there is something to clear
+			err = l.writeGrace(ctx, c, g)
 			if !noNode(err) && !errors.Is(err, zk.ErrNodeExists) { // an operator was faster
-				return err == nil, wait{}, err
+				return err == nil, wakeup{}, err
 			}
 		}
 	}
@@ -108,16 +108,16 @@ func (l *Lock) turn(ctx context.Context, c *contender, parting *[]zk.Op) func(wa
 
 // hold waits for the turn of a contender and returns its right.
 func (l *Lock) hold(ctx context.Context, c *contender) (*Held, error) {
-	var parting []zk.Op
-	err := c.mind(ctx, l.turn(ctx, c, &parting))
+	var releaseOps []zk.Op
+	err := c.awaitCondition(ctx, l.turnCondition(ctx, c, &releaseOps))
 	if err == nil {
-		var r *right
-		if r, err = c.take(ctx); err == nil {
-			r.onRelease(parting)
-			return &Held{right: r}, nil
+		var r *grant
+		if r, err = c.awaitGrant(ctx); err == nil {
+			r.onRelease(releaseOps)
+			return &Held{grant: r}, nil
 		}
 	}
-	c.leave(parting...)
+	c.removeAsync(releaseOps...)
 	return nil, err
 }
 
@@ -129,15 +129,15 @@ func (l *Lock) TryAcquire(ctx context.Context) (*Held, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := l.line().try(ctx, s, l.Path, l.contender(s))
+	c, err := l.waitQueue().tryJoin(ctx, s, l.Path, l.createOp(s))
 	if err != nil {
 		return nil, err
 	}
-	g, err := l.graceOf(ctx, s, grace{})
-	if err == nil && g.left(s) <= 0 {
+	g, err := l.readGrace(ctx, s, grace{})
+	if err == nil && g.remaining(s) <= 0 {
 		return l.hold(ctx, c)
 	}
-	return nil, c.give(ctx, err, g.begin(l.Path)...)
+	return nil, c.giveUp(ctx, err, g.deadlineOps(l.Path)...)
 }
 
 // Do acquires the lock, calls fn, and releases the lock, even if fn panics. fn's context ends when the lock is lost, or when ctx
@@ -172,7 +172,7 @@ func (l *Lock) Contenders(ctx context.Context) ([]Contender, error) {
 // Revoke.
 func (l *Lock) Break(ctx context.Context, c Contender) error {
 	err := onSession(ctx, l.Session, "break", c.Path, func(s *zk.Session) error {
-		_, err := s.Txn(ctx, deleting(c.Path, c.Token, zk.AnyVersion)...)
+		_, err := s.Txn(ctx, deleteOps(c.Path, c.Token, zk.AnyVersion)...)
 		return err
 	})
 	if errors.Is(err, zk.ErrGuard) {

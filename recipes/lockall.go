@@ -38,21 +38,21 @@ func LockAll(ctx context.Context, src zk.SessionSource, paths ...string) (*Held,
 			return nil, err
 		}
 		locks[i] = NewLock(s, path)
-		steps[i] = locks[i].contender(s)
+		steps[i] = locks[i].createOp(s)
 	}
-	c, err := enterAll(ctx, s, len(steps), steps...)
+	c, err := createContenderN(ctx, s, len(steps), steps...)
 	if err != nil {
 		return nil, err
 	}
-	var r *right
-	if err = standAll(ctx, c, locks); err == nil {
-		r, err = c.take(ctx)
+	var r *grant
+	if err = awaitAll(ctx, c, locks); err == nil {
+		r, err = c.awaitGrant(ctx)
 	}
 	return c.held(r, err)
 }
 
-// standAll waits until every znode of c is the first of its line. That one is gone is noticed at any time.
-func standAll(ctx context.Context, c *contender, locks []*Lock) error {
+// awaitAll waits until every znode of c is the first of its line. That one is gone is noticed at any time.
+func awaitAll(ctx context.Context, c *contender, locks []*Lock) error {
 	waiting, cancel := context.WithCancel(ctx)
 	first := make(chan error, 2*len(locks))
 	var all sync.WaitGroup
@@ -60,11 +60,11 @@ func standAll(ctx context.Context, c *contender, locks []*Lock) error {
 	defer cancel()
 	for i, z := range c.znodes() {
 		all.Go(func() {
-			var parting []zk.Op // nothing, because these locks have no grace of their own
-			err := z.mind(waiting, locks[i].turn(waiting, &z, &parting))
+			var releaseOps []zk.Op // nothing, because these locks have no grace of their own
+			err := z.awaitCondition(waiting, locks[i].turnCondition(waiting, &z, &releaseOps))
 			first <- err
 			if err == nil { // stay and look that it is not deleted while others wait
-				first <- z.mind(waiting, func(context.Context) (bool, wait, error) { return false, wait{}, nil })
+				first <- z.awaitCondition(waiting, func(context.Context) (bool, wakeup, error) { return false, wakeup{}, nil })
 			}
 		})
 	}

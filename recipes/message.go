@@ -28,10 +28,10 @@ type Message[T any] struct {
 	Value T
 	*Held
 
-	queue  *Queue[T]
-	entry  entry
-	stored stored
-	times  int
+	queue      *Queue[T]
+	entry      entry
+	stored     storedEntry
+	deliveries int
 
 	mu      sync.Mutex
 	pending *ack // of which nobody knows the outcome yet; nil if there is none
@@ -45,12 +45,12 @@ type ack struct {
 
 // Redelivered reports whether the item was claimed before by a consumer that did not acknowledge it. It is only a hint. Claims of
 // kazoo's and Curator's consumers leave no trace and are not counted, so one of those may have done the work even if it is false.
-func (m *Message[T]) Redelivered() bool { return m.times > 1 }
+func (m *Message[T]) Redelivered() bool { return m.deliveries > 1 }
 
 // Deliveries returns how often the item was claimed, including this time, with the limits that Redelivered mentions. A Nack with
 // a delay keeps the count, except for items that Curator has put into one entry with others. It then counts up to 100, and no
 // further.
-func (m *Message[T]) Deliveries() int { return m.times }
+func (m *Message[T]) Deliveries() int { return m.deliveries }
 
 // Ack removes the item for good. Errors: ErrLost if the claim was lost, so that the item will be received again, or has been;
 // ErrBroken if somebody has deleted the entry; and ctx's, with zk.MaybeApplied set if nobody knows the outcome: call Ack again to
@@ -63,7 +63,7 @@ func (m *Message[T]) AckWith(ctx context.Context, steps ...zk.Op) error {
 	if ctx == nil {
 		return badArgument("ack", m.Path(), "nil context")
 	}
-	ctx, cancel := parting(ctx)
+	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
 	m.mu.Lock()
 	pending := m.pending
@@ -72,7 +72,7 @@ func (m *Message[T]) AckWith(ctx context.Context, steps ...zk.Op) error {
 		select {
 		case <-pending.done:
 		case <-ctx.Done():
-			return untold(ctx, "ack", m.Path())
+			return unknownOutcome(ctx, "ack", m.Path())
 		}
 		m.mu.Lock()
 		m.pending = nil
@@ -84,7 +84,7 @@ func (m *Message[T]) AckWith(ctx context.Context, steps ...zk.Op) error {
 	if err := m.Err(); err != nil {
 		return err
 	}
-	r := m.right
+	r := m.grant
 	own := append([]zk.Op{r.guard()}, m.stored.removal(zk.AnyVersion)...)
 	own = also(own, zk.OpDelete(r.path, zk.AnyVersion))
 	late := &ack{done: make(chan struct{})}
@@ -109,11 +109,11 @@ func (m *Message[T]) AckWith(ctx context.Context, steps ...zk.Op) error {
 		return err
 	}
 	r.acking.Store(false)
-	return m.refused(err, len(own))
+	return m.ackError(err, len(own))
 }
 
-// refused says why an acknowledgement was refused.
-func (m *Message[T]) refused(err error, own int) error {
+// ackError says why an acknowledgement was refused.
+func (m *Message[T]) ackError(err error, own int) error {
 	txn, ok := errors.AsType[*zk.TxnError](err)
 	switch {
 	case zk.MaybeApplied(err): // the member stopped
@@ -126,7 +126,7 @@ func (m *Message[T]) refused(err error, own int) error {
 	case txn.Index == 0:
 		return fmt.Errorf("%w: %w", ErrLost, zk.ErrNoNode)
 	case txn.Index < own && (errors.Is(err, zk.ErrGuard) || noNode(err)):
-		m.right.free()
+		m.grant.free()
 		return ErrBroken
 	case txn.Index < own:
 		return err
@@ -142,11 +142,11 @@ func (m *Message[T]) Nack(ctx context.Context, after time.Duration) error {
 		return badArgument("nack", m.Path(), "nil context")
 	}
 	if after > 0 {
-		later, err := m.later(after)
+		later, err := m.delayOps(after)
 		if err != nil {
 			return err
 		}
-		m.right.onRelease(later)
+		m.grant.onRelease(later)
 	}
 	if err := m.Err(); err != nil && !errors.Is(err, ErrReleased) {
 		return err
@@ -154,13 +154,13 @@ func (m *Message[T]) Nack(ctx context.Context, after time.Duration) error {
 	return m.Release(ctx)
 }
 
-// mostDeliveries bounds how many claims an item's count takes along.
-const mostDeliveries = 100
+// maxDeliveries bounds how many claims an item's count takes along.
+const maxDeliveries = 100
 
-// later are the steps that put the item again, with a delay.
-func (m *Message[T]) later(after time.Duration) ([]zk.Op, error) {
-	q, now := m.queue, m.right.s.Now()
-	prefix, err := q.names().prefix(place{prio: m.entry.prio, due: now.Add(after), id: m.entry.id}, now)
+// delayOps are the steps that put the item again, with a delay.
+func (m *Message[T]) delayOps(after time.Duration) ([]zk.Op, error) {
+	q, now := m.queue, m.grant.s.Now()
+	prefix, err := q.names().prefix(placement{prio: m.entry.prio, due: now.Add(after), id: m.entry.id}, now)
 	if err != nil {
 		return nil, badArgument("nack", m.stored.Path, err.Error())
 	}
@@ -174,8 +174,8 @@ func (m *Message[T]) later(after time.Duration) ([]zk.Op, error) {
 	}
 	path := join(q.entries(), prefix+fmt.Sprintf("%010d", m.entry.seq)) // no other entry ever has this number
 	steps = also(steps, zk.OpCreate(path, m.stored.alone, q.names().missing()))
-	for range min(m.times, mostDeliveries) { // the marks of the claims so far
-		steps = also(steps, touching(path)...)
+	for range min(m.deliveries, maxDeliveries) { // the marks of the claims so far
+		steps = also(steps, touchOps(path)...)
 	}
 	return steps, nil
 }

@@ -88,10 +88,10 @@ func Migrate(ctx context.Context, src zk.SessionSource, id string, steps ...Step
 		if taken, err := m.check(ctx, s); err != nil || taken == len(steps) {
 			return err
 		}
-		return NewLock(s, id+promotedSuffix).Do(ctx, func(ctx context.Context, h *Held) error {
+		return NewLock(s, id+lockSuffix).Do(ctx, func(ctx context.Context, h *Held) error {
 			taken, err := m.check(ctx, h.Session()) // as new as the lock: what others did they did before
 			for ; err == nil && taken < len(steps); taken++ {
-				err = m.take(ctx, h, taken)
+				err = m.applyStep(ctx, h, taken)
 			}
 			return err
 		})
@@ -127,7 +127,7 @@ func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err er
 		})
 	})
 	if err != nil {
-		return 0, explain(ctx, err)
+		return 0, preferContextError(ctx, err)
 	}
 	for i, z := range list {
 		was, err := JSON[stepRecord]{}.Decode([]byte(z.Data))
@@ -172,8 +172,8 @@ func (x Step) sum(ops []zk.Op) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// take takes step i.
-func (m *migration) take(ctx context.Context, h *Held, i int) error {
+// applyStep takes step i.
+func (m *migration) applyStep(ctx context.Context, h *Held, i int) error {
 	step := m.steps[i]
 	ops, err := step.Ops(ctx, h.Session())
 	if err != nil {

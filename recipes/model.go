@@ -109,7 +109,7 @@ func (m Model[T]) Get(ctx context.Context, path string) (x T, st zk.Stat, err er
 		x, st, err = v.Get(ctx)
 	}
 	if err == nil && unwritten(st) {
-		err = refuse("get model", path, zk.ErrNoNode)
+		err = opError("get model", path, zk.ErrNoNode)
 	}
 	return x, st, err
 }
@@ -175,7 +175,7 @@ func (m Model[T]) znodes(ctx context.Context, opt ...zk.ReadOption) (list []zk.Z
 		list, err = find(v, "/", names, nil)
 		return err
 	}, opt...)
-	return list, explain(ctx, err)
+	return list, preferContextError(ctx, err)
 }
 
 // find appends what fits the names below path.

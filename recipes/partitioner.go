@@ -176,21 +176,21 @@ func (p *Partitioner) share(ctx context.Context, party *Group, mark string, item
 		return err
 	}
 	defer d.close()
-	f := &workers{p: p, own: own, left: make(chan departure), at: map[string]context.CancelCauseFunc{}}
+	f := &workers{p: p, own: own, exits: make(chan workerExit), cancels: map[string]context.CancelCauseFunc{}}
 	defer func() {
-		panicked, late := f.clear()
+		panicked, late := f.stopAll()
 		if panicked != nil {
 			panic(panicked)
 		}
 		if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
-			err = errors.Join(ended(ctx), err)
+			err = errors.Join(contextError(ctx), err)
 		}
 		err = errors.Join(err, late)
 	}()
 	quiet := cmp.Or(p.Quiet, time.Second)
 	still := time.NewTimer(quiet)
 	defer still.Stop()
-	told := false
+	warned := false
 	now, all := party.sharing(d.entries(), mark)
 	for {
 		select {
@@ -204,10 +204,10 @@ func (p *Partitioner) share(ctx context.Context, party *Group, mark string, item
 			}
 			now, all = next, same
 		case <-still.C:
-			if !all && !told {
+			if !all && !warned {
 				slog.Warn("members of a Partitioner were given different items: each list is shared among those who have it", "path", p.Path)
 			}
-			told = !all
+			warned = !all
 			assign := p.Assign
 			if assign == nil {
 				assign = Rendezvous
@@ -216,14 +216,14 @@ func (p *Partitioner) share(ctx context.Context, party *Group, mark string, item
 			for item, id := range assign(slices.Clone(now), slices.Clone(items)) {
 				f.wants[item] = id == p.ID && slices.Contains(items, item)
 			}
-			f.settle(ctx)
-		case gone := <-f.left:
-			if err := f.note(gone); err != nil || f.panicked != nil {
+			f.reconcile(ctx)
+		case gone := <-f.exits:
+			if err := f.recordExit(gone); err != nil || f.panicked != nil {
 				return err
 			}
-			f.settle(ctx)
+			f.reconcile(ctx)
 		case <-ctx.Done():
-			return ended(ctx)
+			return contextError(ctx)
 		}
 	}
 }
@@ -247,68 +247,68 @@ func (g *Group) sharing(list []zk.Znode, mark string) (ids []string, all bool) {
 
 // workers are where the items of one member are worked on, each by a goroutine.
 type workers struct {
-	p     *Partitioner
-	own   func(ctx context.Context, item string, h *Held) error
-	wants map[string]bool
-	at    map[string]context.CancelCauseFunc // of the goroutines
-	left  chan departure
+	p       *Partitioner
+	own     func(ctx context.Context, item string, h *Held) error
+	wants   map[string]bool
+	cancels map[string]context.CancelCauseFunc // of the goroutines
+	exits   chan workerExit
 
 	panicked any
 }
 
-// departure is the end of an item's goroutine.
-type departure struct {
+// workerExit is the end of an item's goroutine.
+type workerExit struct {
 	item     string
 	err      error
 	panicked any
 }
 
-// settle ends what is not wanted and begins what is. An item that is wanted again while it is being given up has to wait
+// reconcile ends what is not wanted and begins what is. An item that is wanted again while it is being given up has to wait
 // for that.
-func (f *workers) settle(ctx context.Context) {
-	for item, end := range f.at {
+func (f *workers) reconcile(ctx context.Context) {
+	for item, end := range f.cancels {
 		if !f.wants[item] {
 			end(errMoved)
 		}
 	}
 	for item, wanted := range f.wants {
-		if f.at[item] == nil && wanted {
+		if f.cancels[item] == nil && wanted {
 			ctx, end := context.WithCancelCause(ctx)
-			f.at[item] = end
+			f.cancels[item] = end
 			go f.work(ctx, item)
 		}
 	}
 }
 
-// note takes an item off the floor.
-func (f *workers) note(gone departure) error {
-	f.at[gone.item](nil)
-	delete(f.at, gone.item)
+// recordExit takes an item off the floor.
+func (f *workers) recordExit(gone workerExit) error {
+	f.cancels[gone.item](nil)
+	delete(f.cancels, gone.item)
 	if f.panicked == nil {
 		f.panicked = gone.panicked
 	}
 	return gone.err
 }
 
-// clear ends everything, and returns what one of the functions has panicked with, and what they have returned with.
-func (f *workers) clear() (panicked any, err error) {
-	for _, end := range f.at {
+// stopAll ends everything, and returns what one of the functions has panicked with, and what they have returned with.
+func (f *workers) stopAll() (panicked any, err error) {
+	for _, end := range f.cancels {
 		end(errMoved)
 	}
-	for len(f.at) > 0 {
-		err = errors.Join(err, f.note(<-f.left))
+	for len(f.cancels) > 0 {
+		err = errors.Join(err, f.recordExit(<-f.exits))
 	}
 	return f.panicked, err
 }
 
 // work has an item's lock, again and again, until ctx ends.
 func (f *workers) work(ctx context.Context, item string) {
-	gone := departure{item: item, err: errors.New("recipes: the item's function has ended its goroutine")}
+	gone := workerExit{item: item, err: errors.New("recipes: the item's function has ended its goroutine")}
 	defer func() {
 		if gone.panicked = recover(); gone.panicked != nil {
 			gone.err = nil
 		}
-		f.left <- gone
+		f.exits <- gone
 	}()
 	gone.err = f.repeat(ctx, item)
 }
@@ -326,7 +326,7 @@ func (f *workers) repeat(ctx context.Context, item string) error {
 		case errors.Is(err, ErrBroken):
 			err = Backoff{}.Wait(ctx, broken)
 			broken++
-		case replaced(ctx, f.p.Session, err):
+		case sessionReplaced(ctx, f.p.Session, err):
 			err = nil
 		}
 		if err != nil && ctx.Err() == nil {

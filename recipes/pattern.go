@@ -28,8 +28,8 @@ func exact(pattern string) bool {
 	return true
 }
 
-// expression turns a pattern into a regular expression for whole paths, which means the same in Go and in Java.
-func expression(pattern string) (string, error) {
+// patternRegexp turns a pattern into a regular expression for whole paths, which means the same in Go and in Java.
+func patternRegexp(pattern string) (string, error) {
 	if err := zk.ValidPath(pattern); err != nil {
 		return "", err
 	}
@@ -51,8 +51,8 @@ func expression(pattern string) (string, error) {
 	return b.String(), nil
 }
 
-// whole compiles a regular expression that has to match all of a path.
-func whole(expression string) (*regexp.Regexp, error) {
+// compileAnchored compiles a regular expression that has to match all of a path.
+func compileAnchored(expression string) (*regexp.Regexp, error) {
 	if _, err := regexp.Compile(expression); err != nil { // by itself, so that no parenthesis of it closes ours
 		return nil, err
 	}

@@ -70,13 +70,13 @@ func (p *Presence) Set(ctx context.Context, data []byte) error {
 }
 
 // ActualPath returns the path of the znode, or "" before there is one. In Sequential modes each new znode has another path.
-func (p *Presence) ActualPath() string { return p.publisher.actual() }
+func (p *Presence) ActualPath() string { return p.publisher.actualPath() }
 
 // Published returns a channel that has the newest state after each change: true when the znode is there, and false when it is
 // not, as far as this member knows. All calls from Start to Stop return the same channel. It is for one receiver, and is closed
 // at the end. Before Start it is nil.
 func (p *Presence) Published() <-chan bool {
-	if now := p.publisher.now(); now != nil {
+	if now := p.publisher.current(); now != nil {
 		return now.states
 	}
 	return nil
@@ -84,7 +84,7 @@ func (p *Presence) Published() <-chan bool {
 
 // Err returns nil while the znode is there, or while the presence waits for that of another session to go. Otherwise it says what
 // has refused the last attempt, which is tried again. Once the presence has ended, it is zk.ErrClosed or the session's error.
-func (p *Presence) Err() error { return p.publisher.why() }
+func (p *Presence) Err() error { return p.publisher.lastError() }
 
 // Stop deletes the znode, and only the one that this presence has created, and never a parent. Once it has returned, nothing more
 // is published (PRES-S3). If ctx ends first, it returns ctx's error, and the removal goes on. Call Stop again to wait for it. You
@@ -97,7 +97,7 @@ func (p *Presence) Stop(ctx context.Context) error {
 }
 
 // Close is Stop for callers whose context has ended. It waits for at most 10 s.
-func (p *Presence) Close() error { return bounded(closeTime, p.Stop) }
+func (p *Presence) Close() error { return withTimeout(closeTimeout, p.Stop) }
 
 // TTLPresence keeps a znode in the tree that does not belong to a session. After this process has gone, the znode stays for its
 // time to live, and a process that starts again within that time finds it there. Several processes may keep one znode together.
@@ -128,14 +128,14 @@ func NewTTLPresence(s zk.SessionSource, path string, ttl time.Duration) *TTLPres
 	return &TTLPresence{Session: s, Path: path, TTL: ttl}
 }
 
-const shortestTTL = 100 * time.Millisecond
+const minTTL = 100 * time.Millisecond
 
 // Start publishes the znode as Presence.Start does, and then keeps it alive until Stop.
 func (p *TTLPresence) Start(ctx context.Context) error {
 	if _, err := session(ctx, p.Session, "start presence", p.Path); err != nil {
 		return err
 	}
-	if p.TTL < shortestTTL {
+	if p.TTL < minTTL {
 		return badArgument("start presence", p.Path, "a time to live of less than 100 ms")
 	}
 	return p.publisher.start(ctx, func() *publication {
@@ -150,7 +150,7 @@ func (p *TTLPresence) Set(ctx context.Context, data []byte) error {
 }
 
 // Err returns nil while the znode is there, and otherwise says why not, as Presence.Err does.
-func (p *TTLPresence) Err() error { return p.publisher.why() }
+func (p *TTLPresence) Err() error { return p.publisher.lastError() }
 
 // Stop no longer keeps the znode, which stays until its time to live is over. If a write is under way, Stop waits for it, as
 // Presence.Stop does.
@@ -162,4 +162,4 @@ func (p *TTLPresence) Stop(ctx context.Context) error {
 }
 
 // Close is Stop for callers whose context has ended. It waits for at most 10 s.
-func (p *TTLPresence) Close() error { return bounded(closeTime, p.Stop) }
+func (p *TTLPresence) Close() error { return withTimeout(closeTimeout, p.Stop) }

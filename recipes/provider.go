@@ -90,18 +90,18 @@ func (p *Provider[T]) Pick(ctx context.Context) (in Instance[T], err error) {
 	if err != nil {
 		return in, err
 	}
-	dir, err := p.registry.where(p.service)
+	dir, err := p.registry.serviceDir(p.service)
 	if err == nil && (p.Threshold < 0 || p.Window < 0) {
 		err = badArgument("pick", dir, "a negative Threshold or Window")
 	}
 	if err != nil {
 		return in, err
 	}
-	list, err := entries(ctx, s, dir)
+	list, err := readChildren(ctx, s, dir)
 	if err != nil {
 		return in, err
 	}
-	fit, err := p.fit(list)
+	fit, err := p.eligible(list)
 	if err != nil {
 		return in, err
 	}
@@ -132,12 +132,12 @@ func (p *Provider[T]) Do(ctx context.Context, fn func(ctx context.Context, in In
 	return err
 }
 
-// fit are the instances that can be picked.
-func (p *Provider[T]) fit(list []zk.Znode) (fit []Instance[T], err error) {
+// eligible are the instances that can be picked.
+func (p *Provider[T]) eligible(list []zk.Znode) (fit []Instance[T], err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
-		return nil, refuse("pick", p.registry.Base, zk.ErrClosed)
+		return nil, opError("pick", p.registry.Base, zk.ErrClosed)
 	}
 	known := make(map[string]decoded[T], len(list)) // those that are gone are forgotten
 	for _, z := range list {

@@ -24,60 +24,60 @@ type publication struct {
 	ttl     time.Duration // of the znode, which is then shared with others; 0: none
 	replace bool          // what is there before the first
 
-	stop context.Context // ends when the znode is to go
-	halt context.CancelFunc
-	done chan struct{} // closed when nothing runs any more
-	turn ctxMutex      // of those who change the data
-	news notifier      // rung when there is something to write
+	stop  context.Context // ends when the znode is to go
+	halt  context.CancelFunc
+	done  chan struct{} // closed when nothing runs any more
+	setMu ctxMutex      // of those who change the data
+	wake  notifier      // rung when there is something to write
 
 	// Of the goroutine alone.
-	made    bool      // the znode was created here
-	written zk.Zxid   // the last write that is known to have come from here
-	began   time.Time // when that was begun
-	waits   time.Time // since when another's znode is in the way; zero: it is not
-	told    bool      // that it is
+	created      bool      // the znode was created here
+	written      zk.Zxid   // the last write that is known to have come from here
+	began        time.Time // when that was begun
+	blockedSince time.Time // since when another's znode is in the way; zero: it is not
+	warned       bool      // that it is
 
-	mu     sync.Mutex // guards the fields below
-	data   []byte     // that the znode has, or will have
-	asked  *asking    // nil: no change of it
-	own    *contender // the last znode; nil before the first
-	there  bool       // it is in the tree
-	shown  bool       // first is closed
-	first  chan struct{}
-	states chan bool // of there, the newest only
-	ended  bool
-	err    error // why it is not there; once it has ended, why that is
-	left   error // of the removal
+	mu            sync.Mutex  // guards the fields below
+	data          []byte      // that the znode has, or will have
+	pending       *setRequest // nil: no change of it
+	own           *contender  // the last znode; nil before the first
+	published     bool        // it is in the tree
+	everPublished bool        // first is closed
+	first         chan struct{}
+	states        chan bool // of there, the newest only
+	ended         bool
+	err           error // why it is not there; once it has ended, why that is
+	removeErr     error // of the removal
 }
 
-// asking is a change of the data that somebody waits for.
-type asking struct {
+// setRequest is a change of the data that somebody waits for.
+type setRequest struct {
 	data []byte
 	done chan struct{}
 	err  error
 }
 
-// refusals spreads further attempts after one that was refused for a reason that time may heal, such as a quota.
-var refusals = Backoff{Base: 100 * time.Millisecond, Max: 5 * time.Second}
+// retryBackoff spreads further attempts after one that was refused for a reason that time may heal, such as a quota.
+var retryBackoff = Backoff{Base: 100 * time.Millisecond, Max: 5 * time.Second}
 
 // run publishes until it is stopped, or cannot go on.
 func (p *publication) run() {
 	defer close(p.done)
-	err := eachSession(p.stop, p.src, p.op, p.path, p.under)
+	err := eachSession(p.stop, p.src, p.op, p.path, p.runSession)
 	if p.stop.Err() != nil {
-		err = refuse(p.op, p.path, zk.ErrClosed)
+		err = opError(p.op, p.path, zk.ErrClosed)
 	}
 	left := p.retire()
 	p.halt()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.ended, p.there, p.err, p.left = true, false, err, left
-	if !p.shown {
+	p.ended, p.published, p.err, p.removeErr = true, false, err, left
+	if !p.everPublished {
 		close(p.first)
 	}
 	close(p.states)
-	if a := p.asked; a != nil {
-		p.asked, a.err = nil, err
+	if a := p.pending; a != nil {
+		p.pending, a.err = nil, err
 		close(a.done)
 	}
 }
@@ -85,11 +85,11 @@ func (p *publication) run() {
 // retire deletes the last znode, that incarnation only. One that has a time to live is left to it, unless it was created
 // here and nobody was ever told of it.
 func (p *publication) retire() error {
-	if p.own == nil || p.ttl > 0 && (p.shown || !p.made) {
+	if p.own == nil || p.ttl > 0 && (p.everPublished || !p.created) {
 		return nil
 	}
 	if p.mode&zk.Ephemeral != 0 {
-		return p.own.quit()
+		return p.own.removeDetached()
 	}
 	ctx, cancel := context.WithCancel(context.Background()) // as in quit
 	defer cancel()
@@ -98,8 +98,8 @@ func (p *publication) retire() error {
 	})
 }
 
-// under publishes under one session. The error is that of the session, or a refusal of the first znode.
-func (p *publication) under(s *zk.Session) error {
+// runSession publishes under one session. The error is that of the session, or a refusal of the first znode.
+func (p *publication) runSession(s *zk.Session) error {
 	for attempt := 0; ; {
 		refused, err := p.refresh(s, attempt)
 		if err != nil {
@@ -115,40 +115,40 @@ func (p *publication) under(s *zk.Session) error {
 func (p *publication) refresh(s *zk.Session, attempt int) (refused bool, err error) {
 	watching, cancel := context.WithCancel(p.stop)
 	defer cancel()
-	again, w, err := p.attend(watching, s)
+	again, w, err := p.reconcile(watching, s)
 	switch {
 	case p.stop.Err() != nil:
-		return false, ended(p.stop)
-	case over(err):
-		p.show(false)
+		return false, contextError(p.stop)
+	case sessionOver(err):
+		p.setPublished(false)
 		return false, err
 	case err != nil:
-		if !p.refuse(err) {
+		if !p.recordFailure(err) {
 			return false, err
 		}
-		refused, w.left = true, refusals.bound(attempt)/2+upTo(refusals.bound(attempt))
+		refused, w.after = true, retryBackoff.bound(attempt)/2+jitter(retryBackoff.bound(attempt))
 	case again:
 		return false, nil
 	}
 	var due <-chan time.Time
-	if w.left > 0 {
-		t := time.NewTimer(w.left)
+	if w.after > 0 {
+		t := time.NewTimer(w.after)
 		defer t.Stop()
 		due = t.C
 	}
 	select {
 	case <-w.changed[0]:
-	case <-p.news.notified():
+	case <-p.wake.notified():
 	case <-due:
 	case <-p.stop.Done():
-		return false, ended(p.stop)
+		return false, contextError(p.stop)
 	}
 	return refused, nil
 }
 
-// attend looks at the znode, watches it, and brings it to what it is to be. With again it has written, and has to look
+// reconcile looks at the znode, watches it, and brings it to what it is to be. With again it has written, and has to look
 // at what became of that.
-func (p *publication) attend(watching context.Context, s *zk.Session) (again bool, w wait, err error) {
+func (p *publication) reconcile(watching context.Context, s *zk.Session) (again bool, w wakeup, err error) {
 	numbered := p.mode&zk.Sequential != 0
 	if numbered && p.own == nil {
 		return true, w, p.create(s)
@@ -168,21 +168,21 @@ func (p *publication) attend(watching context.Context, s *zk.Session) (again boo
 		// what has a time to live belongs to all who keep it, and what is to stay was left by this process before a restart
 		return p.maintain(s, path, st, w)
 	case !there:
-		p.show(false)
+		p.setPublished(false)
 		return true, w, p.create(s)
 	case p.own == nil && p.replace, p.own != nil && zk.Token(st.Czxid) <= p.own.token: // a restored backup may have brought it back
-		p.show(false)
-		return true, w, p.create(s, deleting(path, zk.Token(st.Czxid), zk.AnyVersion)...)
+		p.setPublished(false)
+		return true, w, p.create(s, deleteOps(path, zk.Token(st.Czxid), zk.AnyVersion)...)
 	}
 	if st.EphemeralOwner == 0 {
 		return false, w, &zk.Error{Op: p.op, Path: path, Code: zk.ErrNodeExists, Err: errStays}
 	}
-	p.show(false) // it belongs to another, and may go at any time: it is not taken for ours
-	if p.waits.IsZero() {
-		p.waits = time.Now()
+	p.setPublished(false) // it belongs to another, and may go at any time: it is not taken for ours
+	if p.blockedSince.IsZero() {
+		p.blockedSince = time.Now()
 	}
-	if w.left = 2*s.Timeout() - time.Since(p.waits); w.left <= 0 && !p.told { // a dead one would be gone
-		p.told = true
+	if w.after = 2*s.Timeout() - time.Since(p.blockedSince); w.after <= 0 && !p.warned { // a dead one would be gone
+		p.warned = true
 		slog.Warn("a znode is not published as long as there is another's at its path", "path", path, "session", st.EphemeralOwner)
 	}
 	return false, w, nil
@@ -192,11 +192,11 @@ var errStays = errors.New("no session owns it: it stays until somebody deletes i
 
 // maintain writes the znode that is there if its data is to change, if a restored backup has brought older data back, or
 // if its time to live has to be renewed.
-func (p *publication) maintain(s *zk.Session, path string, st zk.Stat, w wait) (again bool, _ wait, err error) {
+func (p *publication) maintain(s *zk.Session, path string, st zk.Stat, w wakeup) (again bool, _ wakeup, err error) {
 	own := &contender{s: s, path: path, token: zk.Token(st.Czxid)}
 	stale := false
 	if p.own == nil || p.own.token != own.token {
-		stale, p.made = true, false
+		stale, p.created = true, false
 	} else if p.own.s != s {
 		stale = st.Mzxid != p.written
 	}
@@ -204,88 +204,88 @@ func (p *publication) maintain(s *zk.Session, path string, st zk.Stat, w wait) (
 		// The last write is ours or a later one, so that it is no older than ours. A new leader's time may be behind what
 		// Now has made of the last one's, for as long as there was none: by that alone the znode were old again at once.
 		age := min(s.Now().Sub(st.Mtime), time.Since(p.began))
-		if w.left = p.ttl/3 - max(age, 0); st.Mzxid != p.written { // another goes on, as long as it can
-			w.left += upTo(p.ttl / 6)
+		if w.after = p.ttl/3 - max(age, 0); st.Mzxid != p.written { // another goes on, as long as it can
+			w.after += jitter(p.ttl / 6)
 		}
-		stale = stale || w.left <= 0
+		stale = stale || w.after <= 0
 	}
-	if data, asked := p.latest(); stale || asked != nil {
-		return true, w, p.write(asked, own, zk.OpSet(path, data, zk.AnyVersion), own.guard())
+	if data, req := p.latest(); stale || req != nil {
+		return true, w, p.write(req, own, zk.OpSet(path, data, zk.AnyVersion), own.guard())
 	}
-	p.waits, p.told = time.Time{}, false
+	p.blockedSince, p.warned = time.Time{}, false
 	p.mu.Lock()
 	p.own = own
 	p.mu.Unlock()
-	p.show(true)
+	p.setPublished(true)
 	return false, w, nil
 }
 
 // create makes the znode anew, after what has to be done first.
 func (p *publication) create(s *zk.Session, before ...zk.Op) error {
-	data, asked := p.latest()
+	data, req := p.latest()
 	op := zk.OpCreate(p.path, data, p.mode|zk.Parents)
 	if p.ttl > 0 {
 		op = op.WithTTL(p.ttl)
 	}
-	return p.write(asked, &contender{s: s}, op, before...)
+	return p.write(req, &contender{s: s}, op, before...)
 }
 
 // latest is what the znode is to have, and who waits for that.
-func (p *publication) latest() ([]byte, *asking) {
+func (p *publication) latest() ([]byte, *setRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.asked != nil {
-		return p.asked.data, p.asked
+	if p.pending != nil {
+		return p.pending.data, p.pending
 	}
 	return p.data, nil
 }
 
 // write does one step that writes the data, after others. Its context only ends with the write, so that it is always
 // known whether there is a znode (E1). A refusal that only says that the tree has changed is none.
-func (p *publication) write(asked *asking, own *contender, op zk.Op, before ...zk.Op) error {
+func (p *publication) write(req *setRequest, own *contender, op zk.Op, before ...zk.Op) error {
 	ctx, cancel := context.WithCancel(context.Background()) // as in quit
 	defer cancel()
 	began := time.Now()
 	results, err := own.s.Txn(ctx, also(before, op)...)
 	switch {
-	case conflicting(err) || noNode(err):
+	case isConflict(err) || noNode(err):
 		return nil
-	case over(err) || zk.MaybeApplied(err):
+	case sessionOver(err) || zk.MaybeApplied(err):
 		return err
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err == nil {
 		r := results[len(results)-1]
-		p.made = p.made || own.token == 0
+		p.created = p.created || own.token == 0
 		own.path, own.token = r.Path, zk.Token(r.Stat.Czxid)
 		p.own, p.written, p.began = own, r.Stat.Mzxid, began
 	}
-	if asked == nil {
+	if req == nil {
 		return err
 	}
-	if p.asked == asked {
-		p.asked = nil
+	if p.pending == req {
+		p.pending = nil
 	}
-	if asked.err = err; err == nil {
-		p.data = asked.data
+	if req.err = err; err == nil {
+		p.data = req.data
 	}
-	close(asked.done)
+	close(req.done)
 	return nil // what was published before still can be
 }
 
-// show tells whether the znode is there.
-func (p *publication) show(there bool) {
+// setPublished tells whether the znode is there.
+func (p *publication) setPublished(there bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if there {
 		p.err = nil
 	}
-	if there == p.there {
+	if there == p.published {
 		return
 	}
-	if p.there = there; !p.shown {
-		p.shown = true
+	if p.published = there; !p.everPublished {
+		p.everPublished = true
 		close(p.first)
 	}
 	select {
@@ -295,38 +295,38 @@ func (p *publication) show(there bool) {
 	p.states <- there
 }
 
-// refuse notes why the znode cannot be written. It is false if it never was there: then there is no point in trying on.
-func (p *publication) refuse(err error) bool {
-	p.show(false)
+// recordFailure notes why the znode cannot be written. It is false if it never was there: then there is no point in trying on.
+func (p *publication) recordFailure(err error) bool {
+	p.setPublished(false)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.shown && p.err == nil {
+	if p.everPublished && p.err == nil {
 		slog.Warn("a znode is not published any more", "path", p.path, "err", err)
 	}
 	p.err = err
-	return p.shown
+	return p.everPublished
 }
 
 // set changes the data, once the znode is there.
 func (p *publication) set(ctx context.Context, data []byte) error {
-	if err := p.turn.lock(ctx); err != nil {
+	if err := p.setMu.lock(ctx); err != nil {
 		return err
 	}
-	defer p.turn.unlock()
-	a := &asking{data: bytes.Clone(data), done: make(chan struct{})}
+	defer p.setMu.unlock()
+	a := &setRequest{data: bytes.Clone(data), done: make(chan struct{})}
 	p.mu.Lock()
 	if p.ended {
 		defer p.mu.Unlock()
 		return p.err
 	}
-	p.asked = a // instead of one that nobody waits for any more
+	p.pending = a // instead of one that nobody waits for any more
 	p.mu.Unlock()
-	p.news.notify()
+	p.wake.notify()
 	select {
 	case <-a.done:
 		return a.err
 	case <-ctx.Done():
-		return untold(ctx, p.op, p.path)
+		return unknownOutcome(ctx, p.op, p.path)
 	}
 }
 
@@ -342,7 +342,7 @@ func (k *publisher) start(ctx context.Context, fresh func() *publication) error 
 	for {
 		k.mu.Lock()
 		p, mine := k.last, false
-		if p == nil || p.over() {
+		if p == nil || p.finished() {
 			p, mine = fresh(), true
 			p.stop, p.halt = context.WithCancel(context.Background())
 			p.done, p.first, p.states = make(chan struct{}), make(chan struct{}), make(chan bool, 1)
@@ -356,43 +356,43 @@ func (k *publisher) start(ctx context.Context, fresh func() *publication) error 
 			case <-p.done:
 				continue
 			case <-ctx.Done():
-				return ended(ctx)
+				return contextError(ctx)
 			}
 		}
 		select {
 		case <-p.first:
-			if p.isShown() {
+			if p.wasPublished() {
 				return nil
 			}
 			if <-p.done; mine {
-				return p.why()
+				return p.lastError()
 			} // who has begun it may have given up: that is no reason for us
 		case <-ctx.Done():
 			if mine {
 				p.halt()
 			}
-			return ended(ctx)
+			return contextError(ctx)
 		}
 	}
 }
 
 // finish stops what is published and returns once its znode is gone. If ctx ends first that goes on.
 func (k *publisher) finish(ctx context.Context, op string) error {
-	p := k.now()
+	p := k.current()
 	if p == nil {
 		return nil
 	}
 	p.halt()
 	select {
 	case <-p.done:
-		return p.left
+		return p.removeErr
 	case <-ctx.Done():
-		return untold(ctx, op, p.path)
+		return unknownOutcome(ctx, op, p.path)
 	}
 }
 
-// now is the last publication; nil before the first.
-func (k *publisher) now() *publication {
+// current is the last publication; nil before the first.
+func (k *publisher) current() *publication {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.last
@@ -403,24 +403,24 @@ func (k *publisher) set(ctx context.Context, op, path string, data []byte) error
 	if err := checkContext(ctx, op, path); err != nil {
 		return err
 	}
-	p := k.now()
+	p := k.current()
 	if p == nil {
 		return badArgument(op, path, "it was not started")
 	}
 	return p.set(ctx, data)
 }
 
-// why is nil while the znode is in the tree, or nothing is to be there.
-func (k *publisher) why() error {
-	if p := k.now(); p != nil {
-		return p.why()
+// lastError is nil while the znode is in the tree, or nothing is to be there.
+func (k *publisher) lastError() error {
+	if p := k.current(); p != nil {
+		return p.lastError()
 	}
 	return nil
 }
 
-// actual is the path of the last znode, "" before the first.
-func (k *publisher) actual() string {
-	p := k.now()
+// actualPath is the path of the last znode, "" before the first.
+func (k *publisher) actualPath() string {
+	p := k.current()
 	if p == nil {
 		return ""
 	}
@@ -432,8 +432,8 @@ func (k *publisher) actual() string {
 	return p.own.path
 }
 
-// over reports whether nothing runs any more.
-func (p *publication) over() bool {
+// finished reports whether nothing runs any more.
+func (p *publication) finished() bool {
 	select {
 	case <-p.done:
 		return true
@@ -442,13 +442,13 @@ func (p *publication) over() bool {
 	}
 }
 
-func (p *publication) isShown() bool {
+func (p *publication) wasPublished() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.shown
+	return p.everPublished
 }
 
-func (p *publication) why() error {
+func (p *publication) lastError() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.err

@@ -45,14 +45,14 @@ type Queue[T any] struct {
 	MaxItems int      // how many entries there may be, claimed ones included; each put checks it; 0: any number. All producers give the same
 	Layout   Layout   // default Kazoo
 
-	idle  idle     // the consumers that wait
-	space ctxMutex // of the producers that find the queue full
-	shard *shard   // what makes it one of several; nil for most
+	idle  idleConsumers // the consumers that wait
+	space ctxMutex      // of the producers that find the queue full
+	shard *shard        // what makes it one of several; nil for most
 
-	mu    sync.Mutex // guards the fields below
-	under map[string]bool
-	bad   map[string]zk.Zxid // entries that could not be decoded, and as of when
-	known *passed            // entries that need not be looked at; nil while there are few
+	mu     sync.Mutex // guards the fields below
+	marked map[string]bool
+	bad    map[string]zk.Zxid // entries that could not be decoded, and as of when
+	skip   *skipCache         // entries that need not be looked at; nil while there are few
 }
 
 // NewQueue returns a queue at path.
@@ -73,7 +73,7 @@ func (q *Queue[T]) codec() Codec[T] {
 }
 
 // names is nil for a layout that queues do not have.
-func (q *Queue[T]) names() naming {
+func (q *Queue[T]) names() queueLayout {
 	switch q.Layout {
 	case 0, Kazoo:
 		return &kazooNames{}
@@ -94,8 +94,8 @@ func (q *Queue[T]) session(ctx context.Context, op string) (*zk.Session, error) 
 	return session(ctx, q.Session, op, q.Path)
 }
 
-// each is onSession for calls of the queue.
-func (q *Queue[T]) each(ctx context.Context, op string, fn func(s *zk.Session) error) error {
+// onSession is onSession for calls of the queue.
+func (q *Queue[T]) onSession(ctx context.Context, op string, fn func(s *zk.Session) error) error {
 	if _, err := q.session(ctx, op); err != nil {
 		return err
 	}
@@ -125,7 +125,7 @@ func (q *Queue[T]) dir(s *zk.Session) entryDir {
 // ends. Errors: the codec's, ctx's, and those of every write; ErrMismatch if the queue is full of znodes that are no items.
 // zk.MaybeApplied tells you whether the item may be in the queue.
 func (q *Queue[T]) Put(ctx context.Context, item T) error {
-	return q.put(ctx, place{prio: noPriority}, item)
+	return q.put(ctx, placement{prio: noPriority}, item)
 }
 
 // PutPriority is Put with a priority from 0 to 999. Lower ones go first. Error: zk.ErrBadArguments in layout CuratorDelay, which
@@ -134,7 +134,7 @@ func (q *Queue[T]) PutPriority(ctx context.Context, item T, prio int) error {
 	if prio < 0 || prio > maxPriority {
 		return badArgument("put", q.Path, fmt.Sprintf("priority %d is not between 0 and %d", prio, maxPriority))
 	}
-	return q.put(ctx, place{prio: prio}, item)
+	return q.put(ctx, placement{prio: prio}, item)
 }
 
 // PutAt is Put for an item that nobody may receive before a time, by the ensemble's clock (zk.Session.Now). Error:
@@ -143,7 +143,7 @@ func (q *Queue[T]) PutAt(ctx context.Context, item T, notBefore time.Time) error
 	if notBefore.IsZero() {
 		notBefore = time.UnixMilli(0)
 	}
-	return q.put(ctx, place{prio: noPriority, due: notBefore}, item)
+	return q.put(ctx, placement{prio: noPriority, due: notBefore}, item)
 }
 
 // PutAfter is PutAt for a time d from now. With a d of 0 or less the item is due at once, but still counts as one with a delay.
@@ -162,7 +162,7 @@ func (q *Queue[T]) PutID(ctx context.Context, item T, id string) error {
 	if id == "" || len(id) > maxIDBytes {
 		return badArgument("put", q.Path, fmt.Sprintf("an id has 1 to %d bytes", maxIDBytes))
 	}
-	p := place{prio: noPriority}
+	p := placement{prio: noPriority}
 	if n := q.names(); n != nil {
 		p.id = n.id(id)
 	}
@@ -173,7 +173,7 @@ func (q *Queue[T]) PutID(ctx context.Context, item T, id string) error {
 // (zk.Config.MaxTxnOps). Errors: those of Put, and zk.ErrBadArguments for more items than MaxItems. Without items it does
 // nothing.
 func (q *Queue[T]) PutAll(ctx context.Context, items ...T) error {
-	return q.put(ctx, place{prio: noPriority}, items...)
+	return q.put(ctx, placement{prio: noPriority}, items...)
 }
 
 // PutOps returns the steps of PutAll, for a transaction of your own. If MaxItems is set, the first is a guard that there is room.
@@ -184,7 +184,7 @@ func (q *Queue[T]) PutOps(items ...T) ([]zk.Op, error) {
 	if names == nil {
 		return nil, badArgument("put", q.Path, fmt.Sprintf("a queue has no layout %v", q.Layout))
 	}
-	prefix, err := names.prefix(place{prio: noPriority}, time.Time{})
+	prefix, err := names.prefix(placement{prio: noPriority}, time.Time{})
 	if err != nil {
 		return nil, badArgument("put", q.Path, err.Error())
 	}
@@ -206,7 +206,7 @@ func (q *Queue[T]) steps(prefix string, missing zk.CreateMode, items []T) ([]zk.
 	return ops, nil
 }
 
-func (q *Queue[T]) put(ctx context.Context, p place, items ...T) error {
+func (q *Queue[T]) put(ctx context.Context, p placement, items ...T) error {
 	s, err := q.session(ctx, "put")
 	if err != nil || len(items) == 0 {
 		return err
@@ -242,26 +242,26 @@ func (q *Queue[T]) put(ctx context.Context, p place, items ...T) error {
 }
 
 // waitRoom returns once there are at most so many entries.
-func (q *Queue[T]) waitRoom(ctx context.Context, s *zk.Session, most int) error {
+func (q *Queue[T]) waitRoom(ctx context.Context, s *zk.Session, limit int) error {
 	if err := q.space.lock(ctx); err != nil {
 		return err
 	}
 	defer q.space.unlock()
 	w, err := s.Watch(ctx, q.entries(), zk.WatchChildSet)
 	if err != nil {
-		return explain(ctx, err)
+		return preferContextError(ctx, err)
 	}
 	defer w.Close()
 	for {
 		st, _, err := s.Exists(ctx, q.entries())
-		if err == nil && st.NumChildren > most {
-			err = full(ctx, s, q.entries(), st.NumChildren, most, func(name string) bool { _, ok := q.names().parse(name); return !ok })
+		if err == nil && st.NumChildren > limit {
+			err = checkStrays(ctx, s, q.entries(), st.NumChildren, limit, func(name string) bool { _, ok := q.names().parse(name); return !ok })
 		}
-		if err != nil || st.NumChildren <= most {
-			return explain(ctx, err)
+		if err != nil || st.NumChildren <= limit {
+			return preferContextError(ctx, err)
 		}
 		if ev, ok := <-w.Events(); !ok || ev.Type == zk.EventSession {
-			return explain(ctx, w.Err())
+			return preferContextError(ctx, w.Err())
 		}
 	}
 }
@@ -286,7 +286,7 @@ func (q *Queue[T]) Peek(ctx context.Context) (item T, ok bool, err error) {
 		return item, false, err
 	}
 	for {
-		e, _, err := q.pick(ctx, s, false)
+		e, _, err := q.pickEntry(ctx, s, false)
 		if err != nil || e.name == "" {
 			return item, false, err
 		}
@@ -324,5 +324,5 @@ func (q *Queue[T]) Remove(ctx context.Context, id string) (removed int, err erro
 	if zk.MaybeApplied(err) {
 		return removed, err
 	}
-	return removed, explain(ctx, err)
+	return removed, preferContextError(ctx, err)
 }

@@ -49,7 +49,7 @@ func (r *Rate) Wait(ctx context.Context, n int) error {
 		select {
 		case <-due.C:
 		case <-ctx.Done():
-			return ended(ctx)
+			return contextError(ctx)
 		}
 	}
 	return nil

@@ -56,7 +56,7 @@ type Instance[T any] struct {
 
 // own returns the instance with a payload of its own.
 func (in Instance[T]) own() Instance[T] {
-	in.Payload = copied(in.Payload)
+	in.Payload = deepCopy(in.Payload)
 	return in
 }
 
@@ -115,7 +115,7 @@ type Registration[T any] struct {
 	registry  *Registry[T]
 	path      string
 	publisher publisher
-	turn      ctxMutex // of those who update
+	updateMu  ctxMutex // of those who update
 
 	mu sync.Mutex // guards the field below
 	in Instance[T]
@@ -191,10 +191,10 @@ func (k *Registration[T]) Update(ctx context.Context, in Instance[T]) error {
 	if err := checkContext(ctx, "update", k.path); err != nil {
 		return err
 	}
-	if err := k.turn.lock(ctx); err != nil {
+	if err := k.updateMu.lock(ctx); err != nil {
 		return err
 	}
-	defer k.turn.unlock()
+	defer k.updateMu.unlock()
 	was := k.Instance()
 	if in.Name == "" {
 		in.Name = was.Name
@@ -225,7 +225,7 @@ func (k *Registration[T]) Update(ctx context.Context, in Instance[T]) error {
 }
 
 // Err returns nil while the instance is registered, and otherwise says why not, as Presence.Err does.
-func (k *Registration[T]) Err() error { return k.publisher.why() }
+func (k *Registration[T]) Err() error { return k.publisher.lastError() }
 
 // Deregister removes the instance, and only that znode, whatever its type is. Once it has returned nil, the instance never comes
 // back (REG-S2). If its member has stopped, an ephemeral znode is listed until the session has expired. If ctx ends first, it
@@ -238,7 +238,7 @@ func (k *Registration[T]) Deregister(ctx context.Context) error {
 }
 
 // Close is Deregister for callers whose context has ended. It waits for at most 10 s.
-func (k *Registration[T]) Close() error { return bounded(closeTime, k.Deregister) }
+func (k *Registration[T]) Close() error { return withTimeout(closeTimeout, k.Deregister) }
 
 // Services returns the names of the services that have an instance, in byte order, all as of one zxid. This is what this member
 // knows, which may be behind others. Unlike Instances and Watch, it does not decode anything, so a znode there need not be an
@@ -249,7 +249,7 @@ func (r *Registry[T]) Services(ctx context.Context) (names []string, err error) 
 	if err != nil {
 		return nil, err
 	}
-	list, err := entries(ctx, s, r.Base)
+	list, err := readChildren(ctx, s, r.Base)
 	for _, z := range list {
 		if z.Stat.NumChildren > 0 {
 			names = append(names, base(z.Path))
@@ -258,8 +258,8 @@ func (r *Registry[T]) Services(ctx context.Context) (names []string, err error) 
 	return names, err
 }
 
-// where returns the directory of a service.
-func (r *Registry[T]) where(service string) (string, error) {
+// serviceDir returns the directory of a service.
+func (r *Registry[T]) serviceDir(service string) (string, error) {
 	if service == "" || strings.Contains(service, "/") {
 		return "", badArgument("instances", r.Base, "not a name of a service")
 	}
@@ -275,11 +275,11 @@ func (r *Registry[T]) Instances(ctx context.Context, service string) (all []Inst
 	if err != nil {
 		return nil, err
 	}
-	dir, err := r.where(service)
+	dir, err := r.serviceDir(service)
 	if err != nil {
 		return nil, err
 	}
-	list, err := entries(ctx, s, dir)
+	list, err := readChildren(ctx, s, dir)
 	for _, z := range list {
 		if in, err := r.decode(z); err == nil {
 			all = append(all, in)
@@ -301,13 +301,13 @@ func (r *Registry[T]) decode(z zk.Znode) (in Instance[T], err error) {
 // it. It ends with ctx, and with an error of reading. It ends with the session only if the registry was made with a *zk.Session.
 func (r *Registry[T]) Watch(ctx context.Context, service string) iter.Seq2[[]Instance[T], error] {
 	return func(yield func([]Instance[T], error) bool) {
-		dir, err := r.where(service)
+		dir, err := r.serviceDir(service)
 		if err != nil {
 			yield(nil, err)
 			return
 		}
-		var told []zk.Znode // which are no instances
-		for list, err := range directories(ctx, r.Session, "watch service", dir) {
+		var reported []zk.Znode // which are no instances
+		for list, err := range watchDirectory(ctx, r.Session, "watch service", dir) {
 			if err != nil {
 				yield(nil, err)
 				return
@@ -322,11 +322,11 @@ func (r *Registry[T]) Watch(ctx context.Context, service string) iter.Seq2[[]Ins
 				}
 				bad = append(bad, z)
 				same := func(o zk.Znode) bool { return o.Path == z.Path && o.Stat.Mzxid == z.Stat.Mzxid }
-				if !slices.ContainsFunc(told, same) && !yield(nil, err) {
+				if !slices.ContainsFunc(reported, same) && !yield(nil, err) {
 					return
 				}
 			}
-			if told = bad; !yield(all, nil) {
+			if reported = bad; !yield(all, nil) {
 				return
 			}
 		}

@@ -38,7 +38,7 @@ type RWLock struct {
 	Layout  Layout // Curator or Kazoo
 
 	once  sync.Once
-	mixed mixture
+	mixed layoutMix
 }
 
 // The kinds of contenders of an RWLock.
@@ -74,18 +74,18 @@ func (l *RWLock) TryLock(ctx context.Context) (*Held, error) {
 	return l.try(ctx, "try write lock", writeKind)
 }
 
-// line has those who go before a contender of kind k.
-func (l *RWLock) line(k kind) line {
+// waitQueue has those who go before a contender of kind k.
+func (l *RWLock) waitQueue(k kind) waitQueue {
 	l.once.Do(func() { l.mixed.what, l.mixed.path, l.mixed.layout = "RWLock", l.Path, cmp.Or(l.Layout, Curator) })
 	kinds := []kind{writeKind}
 	if k == writeKind {
 		kinds = append(kinds, readKind)
 	}
-	return line{blocks: func(name string) bool { return l.mixed.of(name, kinds...) }, told: l.mixed.tell}
+	return waitQueue{blocks: func(name string) bool { return l.mixed.contends(name, kinds...) }, afterScan: l.mixed.warnIfMixed}
 }
 
-func (l *RWLock) contender(s *zk.Session, k kind) zk.Op {
-	return zk.OpCreate(join(l.Path, k.prefix(l.Layout)), signed(s, l.Data), zk.Ephemeral|zk.Sequential|zk.Parents)
+func (l *RWLock) createOp(s *zk.Session, k kind) zk.Op {
+	return zk.OpCreate(join(l.Path, k.prefix(l.Layout)), contenderData(s, l.Data), zk.Ephemeral|zk.Sequential|zk.Parents)
 }
 
 func (l *RWLock) acquire(ctx context.Context, op string, k kind) (*Held, error) {
@@ -93,11 +93,11 @@ func (l *RWLock) acquire(ctx context.Context, op string, k kind) (*Held, error) 
 	if err != nil {
 		return nil, err
 	}
-	c, err := enter(ctx, s, l.contender(s, k))
+	c, err := createContender(ctx, s, l.createOp(s, k))
 	if err != nil {
 		return nil, err
 	}
-	r, err := c.await(ctx, l.line(k))
+	r, err := c.acquire(ctx, l.waitQueue(k))
 	return c.held(r, err)
 }
 
@@ -106,11 +106,11 @@ func (l *RWLock) try(ctx context.Context, op string, k kind) (*Held, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := l.line(k).try(ctx, s, l.Path, l.contender(s, k))
+	c, err := l.waitQueue(k).tryJoin(ctx, s, l.Path, l.createOp(s, k))
 	if err != nil {
 		return nil, err
 	}
-	r, err := c.take(ctx)
+	r, err := c.awaitGrant(ctx)
 	return c.held(r, err)
 }
 
@@ -134,16 +134,16 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 	if err := write.Err(); err != nil {
 		return nil, err
 	}
-	w := write.right
+	w := write.grant
 	number := strings.TrimPrefix(w.path, strings.TrimRight(w.path, "0123456789"))
-	steps := append(w.leaving(), zk.OpCreate(join(l.Path, readKind.prefix(l.Layout)+number), signed(w.s, l.Data), zk.Ephemeral))
+	steps := append(w.deleteOps(), zk.OpCreate(join(l.Path, readKind.prefix(l.Layout)+number), contenderData(w.s, l.Data), zk.Ephemeral))
 	var read *contender
 	var failure error // both are set once w.gone is closed
-	alone := write.departBy(func() error {
+	alone := write.releaseWith(func() error {
 		life, cancel := context.WithCancel(context.Background()) // as in quit
 		defer cancel()
-		if read, failure = enter(life, w.s, steps...); failure != nil {
-			return w.contender.quit()
+		if read, failure = createContender(life, w.s, steps...); failure != nil {
+			return w.contender.removeDetached()
 		}
 		return nil
 	})
@@ -160,10 +160,10 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 		go func() {
 			<-w.gone
 			if read != nil {
-				read.quit()
+				read.removeDetached()
 			}
 		}()
-		return nil, ended(ctx)
+		return nil, contextError(ctx)
 	}
 	switch {
 	case errors.Is(failure, zk.ErrGuard):
@@ -173,7 +173,7 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 	case read == nil: // it was lost before it could be downgraded
 		return nil, w.lost()
 	}
-	r, err := read.take(ctx)
+	r, err := read.awaitGrant(ctx)
 	if err == nil {
 		r.fence = w.fence
 	}

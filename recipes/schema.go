@@ -164,11 +164,11 @@ func (x *Schema) compile() error {
 			}
 			text, err := r.Pattern, error(nil)
 			if !r.Regexp {
-				text, err = expression(r.Pattern)
+				text, err = patternRegexp(r.Pattern)
 			}
 			var re *regexp.Regexp
 			if err == nil {
-				re, err = whole(text)
+				re, err = compileAnchored(text)
 			}
 			if err != nil {
 				x.err = badArgument("schema", r.Pattern, err.Error())

@@ -51,7 +51,7 @@ func (SchemaJSON) Encode(x *Schema) ([]byte, error) {
 		j := ruleJSON{r.Name, r.Pattern, r.Regexp, r.Validator, r.Doc, r.Ephemeral, r.Sequential, r.Watched, !r.NoDelete, r.Metadata}
 		if !r.Regexp && !exact(r.Pattern) {
 			var err error
-			if j.Path, err = expression(r.Pattern); err != nil {
+			if j.Path, err = patternRegexp(r.Pattern); err != nil {
 				return nil, err
 			}
 			j.IsRegex = true

@@ -58,8 +58,8 @@ func (m *Semaphore) locks() string { return join(m.Path, "locks") }
 
 func (m *Semaphore) leases() string { return join(m.Path, "leases") }
 
-// line is that of everybody who waits.
-func (m *Semaphore) line() line { return line{blocks: lockKind.contends} }
+// waitQueue is that of everybody who waits.
+func (m *Semaphore) waitQueue() waitQueue { return waitQueue{blocks: lockKind.contends} }
 
 // Acquire waits for one unit. Errors are those of Lock.Acquire; a *DecodeError that wraps ErrMismatch if the stored data is no
 // limit; and ErrMismatch if PATH/leases is full of znodes that no session owns, because they would stay for ever. Whatever the
@@ -75,20 +75,20 @@ func (m *Semaphore) AcquireN(ctx context.Context, n int) (*Held, error) {
 		return nil, err
 	}
 	for {
-		t, err := m.terms(ctx, s)
+		t, err := m.readState(ctx, s)
 		if err != nil {
-			return nil, explain(ctx, err)
+			return nil, preferContextError(ctx, err)
 		}
 		c, err := m.enterFree(ctx, s, t, n)
 		if err == nil && c != nil {
-			r, err := c.take(ctx)
+			r, err := c.awaitGrant(ctx)
 			return c.held(r, err)
 		}
-		if err != nil && !conflicting(err) {
+		if err != nil && !isConflict(err) {
 			return nil, err
 		}
-		c, err = enter(ctx, s, slices.Concat(t.steps, []zk.Op{m.waiter(s)})...)
-		if conflicting(err) {
+		c, err = createContender(ctx, s, slices.Concat(t.steps, []zk.Op{m.waiterOp(s)})...)
+		if isConflict(err) {
 			continue // the limit was changed meanwhile
 		}
 		if err != nil {
@@ -106,52 +106,52 @@ func (m *Semaphore) TryAcquire(ctx context.Context) (*Held, error) {
 		return nil, err
 	}
 	for current := false; ; {
-		t, err := m.terms(ctx, s)
+		t, err := m.readState(ctx, s)
 		if err != nil {
-			return nil, explain(ctx, err)
+			return nil, preferContextError(ctx, err)
 		}
 		if t.waiting > 0 {
-			return m.tryInLine(ctx, s)
+			return m.tryQueued(ctx, s)
 		}
 		c, err := m.enterFree(ctx, s, t, 1)
 		switch {
 		case err == nil && c != nil:
-			r, err := c.take(ctx)
+			r, err := c.awaitGrant(ctx)
 			return c.held(r, err)
-		case conflicting(err):
+		case isConflict(err):
 			current = true // the refusal was applied here: what is seen now is as new
 		case err != nil:
 			return nil, err
 		case current:
-			return nil, cmp.Or(m.full(ctx, s, t, 1), ErrNotAcquired)
+			return nil, cmp.Or(m.checkStrays(ctx, s, t, 1), ErrNotAcquired)
 		default:
 			if err := s.Sync(ctx); err != nil { // what this member knows may be old
-				return nil, explain(ctx, err)
+				return nil, preferContextError(ctx, err)
 			}
 			current = true
 		}
 	}
 }
 
-// tryInLine tries where there is somebody, or something, in PATH/locks.
-func (m *Semaphore) tryInLine(ctx context.Context, s *zk.Session) (*Held, error) {
-	c, err := m.line().try(ctx, s, m.locks(), m.waiter(s))
+// tryQueued tries where there is somebody, or something, in PATH/locks.
+func (m *Semaphore) tryQueued(ctx context.Context, s *zk.Session) (*Held, error) {
+	c, err := m.waitQueue().tryJoin(ctx, s, m.locks(), m.waiterOp(s))
 	if err != nil {
 		return nil, err
 	}
-	t, err := m.terms(ctx, s)
+	t, err := m.readState(ctx, s)
 	if err == nil {
 		lease, err := m.enterFirst(ctx, c, t, 1)
 		if err == nil && lease != nil {
-			r, err := lease.take(ctx)
+			r, err := lease.awaitGrant(ctx)
 			return lease.held(r, err)
 		}
-		if err == nil || conflicting(err) {
-			err = m.full(ctx, s, t, 1)
+		if err == nil || isConflict(err) {
+			err = m.checkStrays(ctx, s, t, 1)
 		}
-		return nil, c.give(ctx, err)
+		return nil, c.giveUp(ctx, err)
 	}
-	return nil, c.give(ctx, err)
+	return nil, c.giveUp(ctx, err)
 }
 
 // check is the first step of every call that takes units.
@@ -170,21 +170,21 @@ func (m *Semaphore) check(ctx context.Context, op string, n int) (*zk.Session, e
 	return s, nil
 }
 
-// waiter is the step that joins the line.
-func (m *Semaphore) waiter(s *zk.Session) zk.Op {
-	return zk.OpCreate(join(m.locks(), lockKind.prefix(Curator)), signed(s, m.Data), zk.Ephemeral|zk.Sequential|zk.Parents)
+// waiterOp is the step that joins the line.
+func (m *Semaphore) waiterOp(s *zk.Session) zk.Op {
+	return zk.OpCreate(join(m.locks(), lockKind.prefix(Curator)), contenderData(s, m.Data), zk.Ephemeral|zk.Sequential|zk.Parents)
 }
 
-// terms is what a member knows of a semaphore.
-type terms struct {
+// semaphoreState is what a member knows of a semaphore.
+type semaphoreState struct {
 	limit   int
 	steps   []zk.Op // make a transaction fail if the limit is another; they store it where none is
 	leases  int
 	waiting int // children of PATH/locks
 }
 
-// terms looks at the semaphore.
-func (m *Semaphore) terms(ctx context.Context, s *zk.Session) (t terms, err error) {
+// readState looks at the semaphore.
+func (m *Semaphore) readState(ctx context.Context, s *zk.Session) (t semaphoreState, err error) {
 	data, st, err := s.GetString(ctx, m.Path)
 	absent := noNode(err)
 	if err != nil && !absent {
@@ -209,7 +209,7 @@ func (m *Semaphore) terms(ctx context.Context, s *zk.Session) (t terms, err erro
 			t.limit = m.Limit
 			break
 		}
-		t.steps = unchanged(m.Path, zk.Token(st.Czxid), st.Version)
+		t.steps = unchangedOps(m.Path, zk.Token(st.Czxid), st.Version)
 	}
 	t.limit = min(t.limit, math.MaxInt32)
 	room, _, err := s.Exists(ctx, m.leases())
@@ -241,7 +241,7 @@ func (m *Semaphore) parse(data string, st zk.Stat) (limit int, err error) {
 }
 
 // enterFree creates n leases where there is room and nobody waits. It is nil without an error where there is none.
-func (m *Semaphore) enterFree(ctx context.Context, s *zk.Session, t terms, n int) (*contender, error) {
+func (m *Semaphore) enterFree(ctx context.Context, s *zk.Session, t semaphoreState, n int) (*contender, error) {
 	if t.waiting > 0 || t.leases > t.limit-n {
 		return nil, nil
 	}
@@ -249,23 +249,23 @@ func (m *Semaphore) enterFree(ctx context.Context, s *zk.Session, t terms, n int
 }
 
 // enterFirst replaces c, the first in line, by n leases, where there is room. It is nil without an error where there is none.
-func (m *Semaphore) enterFirst(ctx context.Context, c *contender, t terms, n int) (*contender, error) {
+func (m *Semaphore) enterFirst(ctx context.Context, c *contender, t semaphoreState, n int) (*contender, error) {
 	if t.leases > t.limit-n {
 		return nil, nil
 	}
-	return m.enter(ctx, c.s, n, slices.Concat(t.steps, []zk.Op{m.capacity(t, n)}, c.leaving()))
+	return m.enter(ctx, c.s, n, slices.Concat(t.steps, []zk.Op{m.capacity(t, n)}, c.deleteOps()))
 }
 
 // room makes a transaction fail unless there is room for n. That the limit is the one of t is checked before.
-func (m *Semaphore) capacity(t terms, n int) zk.Op {
+func (m *Semaphore) capacity(t semaphoreState, n int) zk.Op {
 	return zk.OpCheckChildren(m.leases(), zk.LessEq, t.limit-n)
 }
 
 func (m *Semaphore) enter(ctx context.Context, s *zk.Session, n int, steps []zk.Op) (*contender, error) {
 	for range n {
-		steps = also(steps, zk.OpCreate(join(m.leases(), leaseKind.prefix(Curator)), signed(s, m.Data), zk.Ephemeral|zk.Sequential|zk.Parents))
+		steps = also(steps, zk.OpCreate(join(m.leases(), leaseKind.prefix(Curator)), contenderData(s, m.Data), zk.Ephemeral|zk.Sequential|zk.Parents))
 	}
-	return enterAll(ctx, s, n, steps...)
+	return createContenderN(ctx, s, n, steps...)
 }
 
 // wait stands in line and goes in when it is the first and there is room. The first one watches what a transaction of its
@@ -273,52 +273,52 @@ func (m *Semaphore) enter(ctx context.Context, s *zk.Session, n int, steps []zk.
 func (m *Semaphore) wait(ctx context.Context, c *contender, n int) (*Held, error) {
 	var lease *contender
 	var due time.Time // to look for leases that never go; zero after that, until something changes
-	err := c.mind(ctx, func(watching context.Context) (bool, wait, error) {
-		blocked, w, err := m.line().ahead(watching, c)
+	err := c.awaitCondition(ctx, func(watching context.Context) (bool, wakeup, error) {
+		blocked, w, err := m.waitQueue().watchPredecessor(watching, c)
 		if blocked || err != nil {
 			return false, w, err
 		}
 		_, _, changed, err := c.s.ExistsW(watching, m.Path)
 		if err != nil {
-			return false, wait{}, err
+			return false, wakeup{}, err
 		}
 		leases, err := c.s.Watch(watching, m.leases(), zk.WatchChildSet)
 		if err != nil {
-			return false, wait{}, err
+			return false, wakeup{}, err
 		}
-		t, err := m.terms(ctx, c.s)
+		t, err := m.readState(ctx, c.s)
 		if err != nil {
-			return false, wait{}, err
+			return false, wakeup{}, err
 		}
 		lease, err = m.enterFirst(ctx, c, t, n)
-		if conflicting(err) {
+		if isConflict(err) {
 			err = nil // what has changed since is watched
 		}
 		w.changed = [2]<-chan zk.Event{changed, leases.Events()}
 		switch now := time.Now(); {
 		case lease != nil || err != nil:
 		case due.IsZero() || now.Before(due):
-			w.left = time.Second
-			due = now.Add(w.left)
+			w.after = time.Second
+			due = now.Add(w.after)
 		default:
-			due, err = time.Time{}, m.full(watching, c.s, t, n)
+			due, err = time.Time{}, m.checkStrays(watching, c.s, t, n)
 		}
 		return lease != nil, w, err
 	})
 	if err != nil {
-		c.leave()
+		c.removeAsync()
 		return nil, err
 	}
-	r, err := lease.take(ctx)
+	r, err := lease.awaitGrant(ctx)
 	return lease.held(r, err)
 }
 
-// full is an error if there is no room for n even once everybody has left.
-func (m *Semaphore) full(ctx context.Context, s *zk.Session, t terms, n int) error {
+// checkStrays is an error if there is no room for n even once everybody has left.
+func (m *Semaphore) checkStrays(ctx context.Context, s *zk.Session, t semaphoreState, n int) error {
 	if t.limit < n {
 		return nil
 	}
-	return full(ctx, s, m.leases(), t.leases, t.limit-n, func(name string) bool {
+	return checkStrays(ctx, s, m.leases(), t.leases, t.limit-n, func(name string) bool {
 		st, found, err := s.Exists(ctx, join(m.leases(), name))
 		return err == nil && found && st.EphemeralOwner == 0
 	})

@@ -11,7 +11,7 @@ import (
 
 // eachSession is onSession for functions that do not say themselves that ctx has ended.
 func eachSession(ctx context.Context, src zk.SessionSource, op, path string, fn func(s *zk.Session) error) error {
-	return onSession(ctx, src, op, path, func(s *zk.Session) error { return explain(ctx, fn(s)) })
+	return onSession(ctx, src, op, path, func(s *zk.Session) error { return preferContextError(ctx, fn(s)) })
 }
 
 // onSession calls fn with a session of src, and again with another one when that was over while src has a live one: a *zk.Member
@@ -19,7 +19,7 @@ func eachSession(ctx context.Context, src zk.SessionSource, op, path string, fn 
 func onSession(ctx context.Context, src zk.SessionSource, op, path string, fn func(s *zk.Session) error) error {
 	s, err := session(ctx, src, op, path)
 	for err == nil {
-		if err = fn(s); !over(err) || zk.MaybeApplied(err) {
+		if err = fn(s); !sessionOver(err) || zk.MaybeApplied(err) {
 			return err
 		}
 		next, gone := src.Session(ctx)

@@ -42,7 +42,7 @@ type ShardedQueue[T any] struct {
 	Threshold int      // entries in a shard before another is added; default 10,000
 	MaxShards int      // default 10
 
-	idle idle // the consumers that wait
+	idle idleConsumers // the consumers that wait
 
 	mu     sync.Mutex           // guards the field below
 	shards map[string]*Queue[T] // by name
@@ -58,8 +58,8 @@ func NewShardedQueue[T any](s zk.SessionSource, path string) *ShardedQueue[T] {
 	return &ShardedQueue[T]{Session: s, Path: path}
 }
 
-// each is onSession for calls of the queue.
-func (q *ShardedQueue[T]) each(ctx context.Context, op string, fn func(s *zk.Session) error) error {
+// onSession is onSession for calls of the queue.
+func (q *ShardedQueue[T]) onSession(ctx context.Context, op string, fn func(s *zk.Session) error) error {
 	if min(q.Threshold, q.MaxShards) < 0 {
 		return badArgument(op, q.Path, "a negative Threshold or MaxShards")
 	}
@@ -71,11 +71,11 @@ func (q *ShardedQueue[T]) locks() string { return q.Path + "-locks" }
 // Put puts an item at the end of a shard. Errors: the codec's, ctx's, and those of every write. zk.MaybeApplied tells you whether
 // the item may be in the queue.
 func (q *ShardedQueue[T]) Put(ctx context.Context, item T) error {
-	return q.each(ctx, "put", func(s *zk.Session) error {
+	return q.onSession(ctx, "put", func(s *zk.Session) error {
 		for {
 			shard, err := q.choose(ctx, s)
 			if err == nil {
-				err = shard.put(ctx, place{prio: noPriority}, item)
+				err = shard.put(ctx, placement{prio: noPriority}, item)
 			}
 			if !noNode(err) && !errors.Is(err, zk.ErrGuard) {
 				return err
@@ -103,17 +103,17 @@ func (q *ShardedQueue[T]) choose(ctx context.Context, s *zk.Session) (*Queue[T],
 		}
 		st, ok, err := s.Exists(ctx, shard.Path)
 		if err != nil {
-			return nil, explain(ctx, err)
+			return nil, preferContextError(ctx, err)
 		}
 		if ok && (best == nil || st.NumChildren < fewest) {
 			best, fewest = shard, st.NumChildren
 		}
 	}
-	most := q.MaxShards
-	if most <= 0 {
-		most = defaultShards
+	limit := q.MaxShards
+	if limit <= 0 {
+		limit = defaultShards
 	}
-	if best != nil && (fewest < threshold || len(shards) >= most) {
+	if best != nil && (fewest < threshold || len(shards) >= limit) {
 		return best, nil
 	}
 	name := curatorPrefix + newUUID()
@@ -128,7 +128,7 @@ func (q *ShardedQueue[T]) choose(ctx context.Context, s *zk.Session) (*Queue[T],
 func (q *ShardedQueue[T]) list(ctx context.Context, s *zk.Session) (shards []*Queue[T], children int, err error) {
 	names, _, err := s.Children(ctx, q.Path)
 	if err != nil && !noNode(err) {
-		return nil, 0, explain(ctx, err)
+		return nil, 0, preferContextError(ctx, err)
 	}
 	for _, name := range names {
 		if id, ok := strings.CutPrefix(name, curatorPrefix); ok && isUUID(id) {
@@ -160,11 +160,11 @@ func (q *ShardedQueue[T]) named(name string) *Queue[T] {
 // left.
 func (q *ShardedQueue[T]) Receive(ctx context.Context) (*Message[T], error) {
 	var m *Message[T]
-	err := q.each(ctx, "receive", func(s *zk.Session) error {
+	err := q.onSession(ctx, "receive", func(s *zk.Session) error {
 		for m == nil {
 			var shard *Queue[T]
 			var e entry
-			err := q.idle.until(ctx, s, zk.WatchSubtree, [2]string{q.Path, q.locks()}, func() (found bool, next time.Time, err error) {
+			err := q.idle.awaitEntry(ctx, s, zk.WatchSubtree, [2]string{q.Path, q.locks()}, func() (found bool, next time.Time, err error) {
 				shard, e, err = q.pick(ctx, s)
 				return shard != nil, next, err
 			})
@@ -189,7 +189,7 @@ func (q *ShardedQueue[T]) pick(ctx context.Context, s *zk.Session) (*Queue[T], e
 	first := rand.IntN(len(shards))
 	for i := range shards {
 		shard := shards[(first+i)%len(shards)]
-		if e, _, err := shard.pick(ctx, s, true); err != nil || e.name != "" {
+		if e, _, err := shard.pickEntry(ctx, s, true); err != nil || e.name != "" {
 			return shard, e, err
 		}
 	}

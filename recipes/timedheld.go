@@ -12,8 +12,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// timed is a right by the clock.
-type timed struct {
+// timedGrant is a right by the clock.
+type timedGrant struct {
 	held  *Held
 	timer *time.Timer
 
@@ -23,13 +23,13 @@ type timed struct {
 	at  zk.Zxid     // when it did
 }
 
-// grant makes a right of a znode that has been written, once its watch sees it: a session that ends before might end with
+// newTimedGrant makes a right of a znode that has been written, once its watch sees it: a session that ends before might end with
 // a restore that has undone the write.
-func (t *TimedLease) grant(caller context.Context, c contender, at zk.Zxid, end time.Time, left time.Duration) (*timed, error) {
+func (t *TimedLease) newTimedGrant(caller context.Context, c contender, at zk.Zxid, end time.Time, left time.Duration) (*timedGrant, error) {
 	began := time.Now()
 	ctx, cancel := context.WithCancelCause(context.Background())
-	g := &timed{timer: time.AfterFunc(left, func() { cancel(context.DeadlineExceeded) }), end: end, s: c.s, at: at}
-	r := &right{contender: c, fence: c.token, lease: context.Background(), ctx: ctx, gone: make(chan struct{}), owed: 1}
+	g := &timedGrant{timer: time.AfterFunc(left, func() { cancel(context.DeadlineExceeded) }), end: end, s: c.s, at: at}
+	r := &grant{contender: c, fence: c.token, lease: context.Background(), ctx: ctx, gone: make(chan struct{}), refs: 1}
 	r.free = func() {
 		g.timer.Stop()
 		cancel(context.Canceled)
@@ -42,22 +42,22 @@ func (t *TimedLease) grant(caller context.Context, c contender, at zk.Zxid, end 
 		}
 		return context.DeadlineExceeded
 	}
-	r.parting = func() error { // by another session, if ours has ended; the znode does not go with it
+	r.release = func() error { // by another session, if ours has ended; the znode does not go with it
 		ctx, cancel := context.WithCancel(context.Background()) // as in quit
 		defer cancel()
 		return eachSession(ctx, t.Session, "release", c.path, func(s *zk.Session) error {
 			return (&contender{s: s, path: c.path, token: c.token}).remove(ctx)
 		})
 	}
-	g.held = &Held{right: r}
-	context.AfterFunc(ctx, r.vacate)
-	looked := make(chan error, 1)
-	go g.watch(t.Session, t.Holder, cancel, looked)
+	g.held = &Held{grant: r}
+	context.AfterFunc(ctx, r.cleanUp)
+	started := make(chan error, 1)
+	go g.watch(t.Session, t.Holder, cancel, started)
 	var err error
 	select {
-	case err = <-looked:
+	case err = <-started:
 	case <-caller.Done():
-		err = ended(caller)
+		err = contextError(caller)
 	}
 	if err == nil {
 		if time.Since(began) >= left {
@@ -79,8 +79,8 @@ func uncertain(path string, err error) error {
 // watch ends a right whose znode somebody else deletes, replaces, or writes another holder into. What it cannot see, because
 // there is no session any more, ends the right if something has changed by then. The first that it sends to looked
 // is nil when it has begun to see, or why it never did.
-func (g *timed) watch(src zk.SessionSource, holder string, lose context.CancelCauseFunc, looked chan<- error) {
-	ctx, c, unread := g.held.right.ctx, g.held.right.contender, false
+func (g *timedGrant) watch(src zk.SessionSource, holder string, lose context.CancelCauseFunc, started chan<- error) {
+	ctx, c, unread := g.held.grant.ctx, g.held.grant.contender, false
 	err := eachSession(ctx, src, "timed lease", c.path, func(s *zk.Session) error {
 		for {
 			data, st, changed, err := s.GetW(ctx, c.path)
@@ -93,7 +93,7 @@ func (g *timed) watch(src zk.SessionSource, holder string, lose context.CancelCa
 			}
 			unread = false
 			select {
-			case looked <- nil:
+			case started <- nil:
 			default: // not for the first time
 			}
 			var now leaseRecord
@@ -117,24 +117,24 @@ func (g *timed) watch(src zk.SessionSource, holder string, lose context.CancelCa
 		}
 	})
 	select {
-	case looked <- err:
+	case started <- err:
 	default:
 	}
-	if unread && over(err) {
+	if unread && sessionOver(err) {
 		lose(err)
 	}
 }
 
 // extend gives a right more time, which s has written. It is false if that comes too late.
-func (g *timed) extend(s *zk.Session, at zk.Zxid, end time.Time, left time.Duration) bool {
+func (g *timedGrant) extend(s *zk.Session, at zk.Zxid, end time.Time, left time.Duration) bool {
 	if g.held.Err() != nil {
-		g.held.right.free()
+		g.held.grant.free()
 		return false
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if left <= 0 || !g.timer.Reset(left) {
-		g.held.right.free()
+		g.held.grant.free()
 		return false
 	}
 	g.end, g.s, g.at = end, s, at
@@ -143,7 +143,7 @@ func (g *timed) extend(s *zk.Session, at zk.Zxid, end time.Time, left time.Durat
 
 // shorten makes a right end when its znode says so, as s sees it, unless that is what was there before the last renewal. A restored
 // backup may have an older one, but it ends the session that has renewed it.
-func (g *timed) shorten(s *zk.Session, at zk.Zxid, end time.Time) {
+func (g *timedGrant) shorten(s *zk.Session, at zk.Zxid, end time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if end.Before(g.end) && (s != g.s || at > g.at) && g.timer.Stop() {

@@ -45,7 +45,7 @@ type TimedLease struct {
 
 	once    sync.Once
 	turn    chan struct{} // has an element while a call is under way
-	current *timed        // the last right; only whoever has the turn looks
+	current *timedGrant   // the last right; only whoever has the turn looks
 }
 
 // NewTimedLease returns a lease on path for a time d at once.
@@ -96,7 +96,7 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 	case t.turn <- struct{}{}:
 		defer func() { <-t.turn }()
 	case <-ctx.Done():
-		return nil, ended(ctx)
+		return nil, contextError(ctx)
 	}
 	late := false // the lease was renewed, and its time was over before we knew
 	failed := func(err error) error {
@@ -106,11 +106,11 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 		case late:
 			return uncertain(t.Path, err)
 		}
-		return explain(ctx, err)
+		return preferContextError(ctx, err)
 	}
-	var stamp time.Time // zero, or the ensemble's time since this call began: what this member knows may be ahead of that
+	var timestamp time.Time // zero, or the ensemble's time since this call began: what this member knows may be ahead of that
 	for current := false; ; {
-		now := stamp
+		now := timestamp
 		if now.IsZero() {
 			now = s.Now()
 		}
@@ -129,13 +129,13 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 			continue
 		}
 		var h *Held
-		if best.stat.Czxid != 0 && best.Holder != t.Holder && stamp.IsZero() {
-			stamp, err = best.ask(ctx, s)
+		if best.stat.Czxid != 0 && best.Holder != t.Holder && timestamp.IsZero() {
+			timestamp, err = best.fetchTime(ctx, s)
 		} else {
 			h, err = t.get(ctx, s, best)
 			late = late || h == nil && err == nil
 		}
-		if conflicting(err) {
+		if isConflict(err) {
 			current = true // the refusal was applied here: what is seen now is as new
 			continue
 		}
@@ -156,7 +156,7 @@ func (t *TimedLease) choose(ctx context.Context, s *zk.Session, now time.Time) (
 		if t.Slots > 1 {
 			dir = join(dir, strconv.Itoa(i))
 		}
-		p, err := t.look(ctx, s, dir)
+		p, err := t.readSlot(ctx, s, dir)
 		if err != nil {
 			return nil, err
 		}
@@ -179,8 +179,8 @@ func (t *TimedLease) renews(p *slot) bool {
 	return t.current != nil && t.current.held.Valid() && t.current.held.Path() == p.path && t.current.held.Token() == zk.Token(p.stat.Czxid)
 }
 
-// look reads a slot.
-func (t *TimedLease) look(ctx context.Context, s *zk.Session, dir string) (*slot, error) {
+// readSlot reads a slot.
+func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*slot, error) {
 	p := &slot{path: join(dir, leaseHolder)}
 	names, _, err := s.Children(ctx, dir)
 	if err != nil && !noNode(err) {
@@ -206,7 +206,7 @@ func (t *TimedLease) look(ctx context.Context, s *zk.Session, dir string) (*slot
 		return nil, err
 	}
 	p.stat = st
-	p.steps = also(p.steps, unchanged(p.path, zk.Token(st.Czxid), st.Version)...)
+	p.steps = also(p.steps, unchangedOps(p.path, zk.Token(st.Czxid), st.Version)...)
 	if err = json.Unmarshal(data, &p.leaseRecord); err == nil && p.Version != leaseVersion {
 		err = fmt.Errorf("version %d", p.Version)
 	}
@@ -219,11 +219,11 @@ func (t *TimedLease) look(ctx context.Context, s *zk.Session, dir string) (*slot
 	return p, nil
 }
 
-// ask learns the ensemble's time from the stamp of a write that leaves nothing behind. A member carries the last stamp on by
+// fetchTime learns the ensemble's time from the stamp of a write that leaves nothing behind. A member carries the last stamp on by
 // its own clock, and a new leader whose clock is behind goes on from that stamp: what the member knows is then ahead by as long
 // as nobody led, and whoever has the slot counts from a stamp that came later.
-func (p *slot) ask(ctx context.Context, s *zk.Session) (time.Time, error) {
-	results, err := s.Txn(ctx, also(p.steps, touching(p.path)...)...)
+func (p *slot) fetchTime(ctx context.Context, s *zk.Session) (time.Time, error) {
+	results, err := s.Txn(ctx, also(p.steps, touchOps(p.path)...)...)
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -264,7 +264,7 @@ func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, er
 		}
 		return nil, nil
 	}
-	g, err := t.grant(ctx, contender{s: s, path: p.path, token: zk.Token(st.Czxid)}, st.Mzxid, end, left)
+	g, err := t.newTimedGrant(ctx, contender{s: s, path: p.path, token: zk.Token(st.Czxid)}, st.Mzxid, end, left)
 	if err != nil {
 		return nil, err
 	}

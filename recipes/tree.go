@@ -115,5 +115,5 @@ func (t *Tree) Txn(ctx context.Context, ops ...zk.Op) (results []zk.Result, err 
 // Watch yields a znode as it is now, and again after it has changed. You only get the newest state, as with
 // zk.Session.WatchValue. It goes on with the next session, and ends with ctx.
 func (t *Tree) Watch(ctx context.Context, path string) iter.Seq2[zk.Znode, error] {
-	return states(ctx, t, "watch", path, func(z zk.Znode) (zk.Znode, error) { return z, nil })
+	return watchDecoded(ctx, t, "watch", path, func(z zk.Znode) (zk.Znode, error) { return z, nil })
 }

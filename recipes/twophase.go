@@ -57,12 +57,12 @@ var (
 )
 
 const (
-	decisionName = "decision"
-	aliveName    = "alive"
-	commitVote   = "commit"
-	abortVote    = "abort"
-	votesTime    = time.Minute
-	mostSites    = 500 // a decision is one transaction, with two guards for each of them
+	decisionName       = "decision"
+	aliveName          = "alive"
+	commitVote         = "commit"
+	abortVote          = "abort"
+	defaultVoteTimeout = time.Minute
+	maxSites           = 500 // a decision is one transaction, with two guards for each of them
 )
 
 var errVote = errors.New("neither commit nor abort")
@@ -113,7 +113,7 @@ func (t *TwoPhase) Propose(ctx context.Context, id string, request []byte, sites
 	if _, err := t.find(ctx, "propose"); err != nil {
 		return nil, err
 	}
-	if len(sites) == 0 || len(sites) > mostSites {
+	if len(sites) == 0 || len(sites) > maxSites {
 		return nil, badArgument("propose", t.Path, "not one to 500 sites")
 	}
 	if err := t.named("propose", id); err != nil {
@@ -162,7 +162,7 @@ func (t *TwoPhase) Find(ctx context.Context, id string) (*Proposal, error) {
 	}
 	z := zk.Znode{Path: join(t.Path, id)}
 	if z.Data, z.Stat, err = s.GetString(ctx, z.Path, zk.Linearizable); err != nil {
-		return nil, explain(ctx, err)
+		return nil, preferContextError(ctx, err)
 	}
 	return t.proposal(id, "", z), nil
 }
@@ -181,7 +181,7 @@ func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Propos
 			yield(nil, err)
 			return
 		}
-		told, stopped := map[string]zk.Token{}, false
+		yielded, stopped := map[string]zk.Token{}, false
 		err = eachSession(ctx, t.Session, "proposals", t.Path, func(s *zk.Session) error {
 			known := map[string]zk.Token{} // on this session
 			for _, err := range s.WatchChildren(ctx, t.Path) {
@@ -193,20 +193,20 @@ func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Propos
 					return err
 				}
 				for _, p := range list {
-					if err := p.attend(ctx, s); err != nil {
+					if err := p.markAlive(ctx, s); err != nil {
 						return err
 					}
-					if known[p.id] = p.token; told[p.id] == p.token {
+					if known[p.id] = p.token; yielded[p.id] == p.token {
 						continue
 					}
-					told[p.id] = p.token
+					yielded[p.id] = p.token
 					if stopped = !yield(p, nil); stopped {
 						return nil
 					}
 				}
-				for id := range told {
+				for id := range yielded {
 					if known[id] == 0 {
-						delete(told, id)
+						delete(yielded, id)
 					}
 				}
 			}
@@ -249,28 +249,28 @@ func (t *TwoPhase) list(ctx context.Context, s *zk.Session, site string, known m
 	return list, err
 }
 
-// attend says that the site is there, on this session, unless all is decided or gone. What an earlier session has left is
+// markAlive says that the site is there, on this session, unless all is decided or gone. What an earlier session has left is
 // replaced, because it will go.
-func (p *Proposal) attend(ctx context.Context, s *zk.Session) error {
+func (p *Proposal) markAlive(ctx context.Context, s *zk.Session) error {
 	alive := join(p.at(p.site), aliveName)
 	for {
 		z, err := peek(ctx, s, alive)
 		if err != nil || z.Stat.EphemeralOwner == s.ID() {
 			return err
 		}
-		steps := append(unchanged(p.at(decisionName), p.token, 0), zk.OpCheckCreated(p.at(p.site), p.token))
+		steps := append(unchangedOps(p.at(decisionName), p.token, 0), zk.OpCheckCreated(p.at(p.site), p.token))
 		if d, err := peek(ctx, s, p.at(decisionName)); err != nil || d.Stat.Version > 0 {
 			return err
 		}
 		needed := len(steps)
 		if z.Stat.Czxid != 0 {
-			steps = also(steps, deleting(alive, zk.Token(z.Stat.Czxid), zk.AnyVersion)...)
+			steps = also(steps, deleteOps(alive, zk.Token(z.Stat.Czxid), zk.AnyVersion)...)
 		}
 		_, err = s.Txn(ctx, also(steps, zk.OpCreate(alive, []byte{}, zk.Ephemeral))...)
 		if txn, ok := errors.AsType[*zk.TxnError](err); ok && txn.Index < needed {
 			return nil
 		}
-		if !conflicting(err) {
+		if !isConflict(err) {
 			return err
 		}
 	}
@@ -288,7 +288,7 @@ func (p *Proposal) Request() []byte { return []byte(p.request) }
 func (p *Proposal) Deadline() time.Time {
 	d := p.of.Timeout
 	if d == 0 {
-		d = votesTime
+		d = defaultVoteTimeout
 	}
 	return p.made.Add(d)
 }
@@ -329,7 +329,7 @@ func (p *Proposal) read(ctx context.Context, s *zk.Session, opt ...zk.ReadOption
 			alive, err := v.Get(join(z.Path, aliveName))
 			site.Alive = err == nil && alive.Stat.EphemeralOwner != 0
 			l.sites = append(l.sites, site)
-			l.guards = also(l.guards, unchanged(z.Path, p.token, z.Stat.Version)...)
+			l.guards = also(l.guards, unchangedOps(z.Path, p.token, z.Stat.Version)...)
 			return nil
 		})
 	}, opt...)
@@ -374,7 +374,7 @@ func (l *poll) outcome(late bool) (known, commit bool, guards []zk.Op) {
 
 // undecided make a transaction fail once there is a decision.
 func (p *Proposal) undecided() []zk.Op {
-	return unchanged(p.at(decisionName), p.token, 0)
+	return unchangedOps(p.at(decisionName), p.token, 0)
 }
 
 // Vote says whether this site can do what is proposed. If it votes to commit, it promises to do it if all others do too. It
@@ -397,7 +397,7 @@ func (p *Proposal) vote(ctx context.Context, s *zk.Session, commit bool) error {
 	for {
 		l, err := p.read(ctx, s)
 		if err != nil {
-			return explain(ctx, err)
+			return preferContextError(ctx, err)
 		}
 		i := slices.IndexFunc(l.sites, func(site Site) bool { return site.Name == p.site })
 		switch {
@@ -424,7 +424,7 @@ func (p *Proposal) vote(ctx context.Context, s *zk.Session, commit bool) error {
 			steps = also(steps, zk.OpSet(p.at(decisionName), ballotOf(committed), 0))
 		}
 		_, err = s.Txn(ctx, steps...)
-		if conflicting(err) || noNode(err) {
+		if isConflict(err) || noNode(err) {
 			continue // this member has applied what was in the way
 		}
 		if err == nil && !known {
@@ -447,14 +447,14 @@ func (p *Proposal) decide(ctx context.Context, s *zk.Session, late bool) error {
 		}
 		steps := append(p.undecided(), guards...)
 		_, err = s.Txn(ctx, also(steps, zk.OpSet(p.at(decisionName), ballotOf(commit), 0))...)
-		if !conflicting(err) && !noNode(err) {
+		if !isConflict(err) && !noNode(err) {
 			return err
 		}
 	}
 }
 
-// spread is within which time those who wait begin to decide once the deadline has passed: one of them is enough.
-const spread = 100 * time.Millisecond
+// decideJitter is within which time those who wait begin to decide once the deadline has passed: one of them is enough.
+const decideJitter = 100 * time.Millisecond
 
 // Decision waits until the proposal is decided, and returns the decision, which is the same for all, for ever (2PC-S1). When the
 // time for votes is over, it decides itself: unless all have voted for the proposal, it is aborted (2PC-L1). Errors: ctx's;
@@ -464,7 +464,7 @@ func (p *Proposal) Decision(ctx context.Context) (committed bool, err error) {
 	if _, err := p.of.find(ctx, "decision"); err != nil {
 		return false, err
 	}
-	after := upTo(spread)
+	after := jitter(decideJitter)
 	err = eachSession(ctx, p.of.Session, "decision", p.path, func(s *zk.Session) error {
 		for first := true; ; first = false {
 			left := p.Deadline().Add(after).Sub(s.Now())
@@ -503,7 +503,7 @@ func (p *Proposal) awaitDecision(ctx context.Context, s *zk.Session, left time.D
 	case <-changed:
 	case <-due.C:
 	case <-ctx.Done():
-		return false, ended(ctx)
+		return false, contextError(ctx)
 	}
 	return false, nil
 }
@@ -516,7 +516,7 @@ func (p *Proposal) Sites(ctx context.Context) ([]Site, error) {
 		return nil, err
 	}
 	l, err := p.read(ctx, s)
-	return l.sites, explain(ctx, err)
+	return l.sites, preferContextError(ctx, err)
 }
 
 // Forget deletes a proposal that was decided, or that somebody has broken. Call it once all sites have carried out the decision,
@@ -536,7 +536,7 @@ func (p *Proposal) forget(ctx context.Context, s *zk.Session) error {
 		switch {
 		case errors.Is(err, ErrBroken):
 		case err != nil:
-			return explain(ctx, err)
+			return preferContextError(ctx, err)
 		case l.decision.Stat.Version == 0 && fresh == nil: // as far as this member knows
 			fresh = []zk.ReadOption{zk.Linearizable}
 			continue
@@ -549,7 +549,7 @@ func (p *Proposal) forget(ctx context.Context, s *zk.Session) error {
 				return nil
 			}
 			if err != nil {
-				return explain(ctx, err)
+				return preferContextError(ctx, err)
 			}
 			steps = also(steps, zk.OpDelete(z.Path, zk.AnyVersion))
 		}

@@ -101,7 +101,7 @@ func (v *Value[T]) decode(z zk.Znode) (x T, err error) {
 			return *new(T), &DecodeError{z.Path, z.Stat.Mzxid, err}
 		}
 	}
-	return copied(v.Default), nil
+	return deepCopy(v.Default), nil
 }
 
 // Get returns the value and the Stat of its znode, as far as this member knows. If there is none, it returns Default and a zero
@@ -139,7 +139,7 @@ func (v *Value[T]) SetIf(ctx context.Context, x T, at zk.Stat) error {
 	}
 	return onSession(ctx, v.Session, "set value", v.Path, func(s *zk.Session) error {
 		_, err := replace(ctx, s, zk.Znode{Path: v.Path, Stat: at}, data)
-		if conflicting(err) {
+		if isConflict(err) {
 			return &zk.Error{Op: "set value", Path: v.Path, Code: zk.ErrBadVersion, Err: err}
 		}
 		return err
@@ -187,11 +187,11 @@ func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err 
 // *DecodeError and goes on. It ends with ctx, and with an error of reading. It ends with the session only if the value was made
 // with a *zk.Session; a *zk.Member opens another one.
 func (v *Value[T]) Watch(ctx context.Context) iter.Seq2[T, error] {
-	return states(ctx, v.Session, "watch value", v.Path, v.decode)
+	return watchDecoded(ctx, v.Session, "watch value", v.Path, v.decode)
 }
 
-// states yields what decode makes of a znode each time it has changed, as Value.Watch says.
-func states[T any](ctx context.Context, src zk.SessionSource, op, path string, decode func(zk.Znode) (T, error)) iter.Seq2[T, error] {
+// watchDecoded yields what decode makes of a znode each time it has changed, as Value.Watch says.
+func watchDecoded[T any](ctx context.Context, src zk.SessionSource, op, path string, decode func(zk.Znode) (T, error)) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		stopped, first := false, true
 		var last zk.Znode

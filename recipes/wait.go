@@ -28,7 +28,7 @@ func (b *ctxMutex) lock(ctx context.Context) error {
 	case b.c <- struct{}{}:
 		return nil
 	case <-ctx.Done():
-		return ended(ctx)
+		return contextError(ctx)
 	}
 }
 
@@ -52,48 +52,48 @@ func (b *notifier) notify() {
 	}
 }
 
-// idle is what those have in common who wait for an item. The zero value is ready for use.
-type idle struct {
-	watching ctxMutex // who has it watches for all
-	given    notifier // rung for it when something has changed in the tree, or an entry was given up without a trace there
+// idleConsumers is what those have in common who wait for an item. The zero value is ready for use.
+type idleConsumers struct {
+	watchMu ctxMutex // who has it watches for all
+	wake    notifier // rung for it when something has changed in the tree, or an entry was given up without a trace there
 }
 
-// until calls look until it has found something, whenever something has changed in one of two directories or the time
+// awaitEntry calls look until it has found something, whenever something has changed in one of two directories or the time
 // has come that look has named. Of all that wait one has the mutex and watches; when it has found something it
 // unlocks it.
-func (i *idle) until(ctx context.Context, s *zk.Session, kind zk.WatchKind, dirs [2]string, look func() (found bool, next time.Time, err error)) error {
-	found, _, err := look()
+func (i *idleConsumers) awaitEntry(ctx context.Context, s *zk.Session, kind zk.WatchKind, dirs [2]string, find func() (found bool, next time.Time, err error)) error {
+	found, _, err := find()
 	if found || err != nil {
-		return explain(ctx, err)
+		return preferContextError(ctx, err)
 	}
-	if err := i.watching.lock(ctx); err != nil {
+	if err := i.watchMu.lock(ctx); err != nil {
 		return err
 	}
-	defer i.watching.unlock()
+	defer i.watchMu.unlock()
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for _, dir := range dirs {
-		if err := s.WatchFunc(watching, dir, kind, func(zk.Event) { i.given.notify() }); err != nil {
-			return explain(ctx, err)
+		if err := s.WatchFunc(watching, dir, kind, func(zk.Event) { i.wake.notify() }); err != nil {
+			return preferContextError(ctx, err)
 		}
 	}
 	for {
-		found, next, err := look()
+		found, next, err := find()
 		if found || err != nil {
-			return explain(ctx, err)
+			return preferContextError(ctx, err)
 		}
 		var due <-chan time.Time
 		if !next.IsZero() {
 			due = time.After(next.Sub(s.Now()))
 		}
 		select {
-		case <-i.given.notified():
+		case <-i.wake.notified():
 		case <-due:
 		case <-s.Done():
 			_, err := s.Session(ctx)
-			return explain(ctx, err)
+			return preferContextError(ctx, err)
 		case <-ctx.Done():
-			return ended(ctx)
+			return contextError(ctx)
 		}
 	}
 }

@@ -19,15 +19,15 @@ type Retry[T any] struct {
 	Failed *Queue[T]     // needed if Times is set; on the same ensemble
 }
 
-// longestRetry bounds the time after which an item that has failed is received again.
-const longestRetry = time.Hour
+// maxRetryDelay bounds the time after which an item that has failed is received again.
+const maxRetryDelay = time.Hour
 
 func (r *Retry[T]) after(deliveries int) time.Duration {
 	first := r.After
 	if first == 0 {
 		first = time.Second
 	}
-	return Backoff{Base: first, Max: longestRetry}.bound(deliveries - 1)
+	return Backoff{Base: first, Max: maxRetryDelay}.bound(deliveries - 1)
 }
 
 // Work receives items until ctx ends, n at a time, and calls do for each. If do returns nil, the item is acknowledged, even if
@@ -51,10 +51,10 @@ func (q *Queue[T]) Work(ctx context.Context, n int, retry Retry[T], do func(ctx 
 	}
 	some, stop := context.WithCancel(ctx)
 	defer stop()
-	ends := make(chan departure, n)
+	ends := make(chan workerExit, n)
 	for range n {
 		go func() {
-			end := departure{err: errors.New("recipes: the item's function has ended its goroutine")}
+			end := workerExit{err: errors.New("recipes: the item's function has ended its goroutine")}
 			defer func() {
 				if end.panicked = recover(); end.panicked != nil {
 					end.err = nil
@@ -64,7 +64,7 @@ func (q *Queue[T]) Work(ctx context.Context, n int, retry Retry[T], do func(ctx 
 			end.err = Again(some, func(ctx context.Context) error { return q.work(ctx, retry, do) })
 		}()
 	}
-	var first departure
+	var first workerExit
 	for i := range n {
 		if end := <-ends; i == 0 {
 			first = end
@@ -108,7 +108,7 @@ func (q *Queue[T]) handle(ctx context.Context, m *Message[T], retry Retry[T], do
 	defer cancel()
 	failure := do(under, m)
 	returned = true
-	err := bounded(m.Session().Timeout(), func(rest context.Context) error {
+	err := withTimeout(m.Session().Timeout(), func(rest context.Context) error {
 		switch {
 		case failure == nil:
 			return m.Ack(rest)

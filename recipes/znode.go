@@ -10,11 +10,11 @@ import (
 	"github.com/zk/zk"
 )
 
-// promotedSuffix makes the path of the line of those who change a znode.
-const promotedSuffix = "-lock"
+// lockSuffix makes the path of the line of those who change a znode.
+const lockSuffix = "-lock"
 
-// contention spreads those who change one znode at once. A write takes a few milliseconds.
-var contention = Backoff{Base: 2 * time.Millisecond, Max: 200 * time.Millisecond}
+// conflictBackoff spreads those who change one znode at once. A write takes a few milliseconds.
+var conflictBackoff = Backoff{Base: 2 * time.Millisecond, Max: 200 * time.Millisecond}
 
 // peek reads a znode. Where there is none Czxid is 0; the root, which has no other, is nobody's value.
 func peek(ctx context.Context, s *zk.Session, path string, opt ...zk.ReadOption) (zk.Znode, error) {
@@ -34,14 +34,14 @@ func peek(ctx context.Context, s *zk.Session, path string, opt ...zk.ReadOption)
 // the call began; what is to be written need not be read so, because the write itself is guarded.
 //
 // It costs one write where nobody interferes, and one round of messages where nothing is written. After conflicts, or where others
-// have some, it stands in line at the path with promotedSuffix, which costs one more. The error is next's or that of the write.
+// have some, it stands in line at the path with lockSuffix, which costs one more. The error is next's or that of the write.
 func change(ctx context.Context, s *zk.Session, path string, next func(z zk.Znode) (data []byte, write bool, err error)) (zk.Stat, error) {
 	var t turn
 	defer t.end()
 	current := false
 	var fresh []zk.ReadOption
 	for conflicts := 0; ; {
-		if _, err := t.await(ctx, s, path+promotedSuffix, conflicts); err != nil {
+		if _, err := t.await(ctx, s, path+lockSuffix, conflicts); err != nil {
 			return zk.Stat{}, err
 		}
 		z, err := peek(ctx, s, path, fresh...)
@@ -56,14 +56,14 @@ func change(ctx context.Context, s *zk.Session, path string, next func(z zk.Znod
 			current, fresh = true, []zk.ReadOption{zk.Linearizable}
 			continue
 		}
-		st, err := replace(ctx, s, z, data, t.leaving()...)
+		st, err := replace(ctx, s, z, data, t.dequeueOps()...)
 		switch {
 		case err == nil:
-			t.made()
+			t.recordWrite()
 			return st, nil
 		case t.leaves && noNode(err): // somebody has deleted our place in line
-			t.made()
-		case !conflicting(err):
+			t.recordWrite()
+		case !isConflict(err):
 			return st, err
 		}
 		current, fresh = true, nil // this member has applied what was in the way: the next read is as new
@@ -83,7 +83,7 @@ func changeOn(ctx context.Context, src zk.SessionSource, op, path string, next f
 
 // replace writes data where z stands, that incarnation in that version only, and does something besides. What is created without data
 // is written once more, so that it does not pass for somebody's parent, and so is the + of a Latch, whose version counts.
-func replace(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, besides ...zk.Op) (zk.Stat, error) {
+func replace(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, extra ...zk.Op) (zk.Stat, error) {
 	steps := []zk.Op{zk.OpCheckCreated(z.Path, zk.Token(z.Stat.Czxid)), zk.OpSet(z.Path, data, z.Stat.Version)}
 	if z.Stat.Czxid == 0 {
 		steps[0] = zk.OpCreate(z.Path, data, zk.Persistent|zk.Parents)
@@ -91,7 +91,7 @@ func replace(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, beside
 			steps = steps[:1]
 		}
 	}
-	results, err := s.Txn(ctx, also(steps, besides...)...)
+	results, err := s.Txn(ctx, also(steps, extra...)...)
 	if err != nil {
 		return zk.Stat{}, err
 	}
@@ -101,18 +101,18 @@ func replace(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, beside
 // also is append.
 func also(steps []zk.Op, more ...zk.Op) []zk.Op { return append(steps, more...) }
 
-// deleting are the steps that delete a znode, that incarnation in that version only.
-func deleting(path string, created zk.Token, version int32) []zk.Op {
+// deleteOps are the steps that delete a znode, that incarnation in that version only.
+func deleteOps(path string, created zk.Token, version int32) []zk.Op {
 	return []zk.Op{zk.OpCheckCreated(path, created), zk.OpDelete(path, version)}
 }
 
-// unchanged makes a transaction fail unless a znode is that incarnation in that version.
-func unchanged(path string, created zk.Token, version int32) []zk.Op {
+// unchangedOps makes a transaction fail unless a znode is that incarnation in that version.
+func unchangedOps(path string, created zk.Token, version int32) []zk.Op {
 	return []zk.Op{zk.OpCheckCreated(path, created), zk.OpCheck(path, version)}
 }
 
-// touching leaves nothing in the tree but a trace in a znode's Cversion, which grows by two.
-func touching(path string) []zk.Op {
+// touchOps leaves nothing in the tree but a trace in a znode's Cversion, which grows by two.
+func touchOps(path string) []zk.Op {
 	mark := join(path, "claimed")
 	return []zk.Op{zk.OpCreate(mark, nil, zk.Persistent), zk.OpDelete(mark, zk.AnyVersion)}
 }
@@ -122,8 +122,8 @@ func unwritten(st zk.Stat) bool {
 	return st.Czxid == 0 || st.Version == 0 && st.DataLength == 0 && st.Cversion != 0
 }
 
-// conflicting tells whether a guarded write was refused because somebody else was faster.
-func conflicting(err error) bool {
+// isConflict tells whether a guarded write was refused because somebody else was faster.
+func isConflict(err error) bool {
 	return errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrBadVersion) || errors.Is(err, zk.ErrNodeExists)
 }
 
@@ -167,7 +167,7 @@ func establish(ctx context.Context, s *zk.Session, path string, mode zk.CreateMo
 		}
 		if found {
 			_, err = replace(ctx, s, zk.Znode{Path: path, Stat: st}, nil)
-			if !conflicting(err) {
+			if !isConflict(err) {
 				return err
 			}
 		}

@@ -10,13 +10,14 @@ import (
 	"github.com/zk/zk"
 )
 
-// Again calls fn, and calls it again whenever it has lost something that it can get back: its session has expired, its right was
-// lost, or somebody has deleted its znode. So whatever waits or holds something goes on after this instance was cut off from the
-// others:
+// Again calls fn, and calls it again after a recoverable loss: the session has
+// expired, a lock or leadership was lost, or another client has deleted the
+// recipe's znode. So code that waits for or holds something resumes after a
+// network partition:
 //
 //	err := recipes.Again(ctx, func(ctx context.Context) error { return lock.Do(ctx, work) })
 //
-// It returns nil as soon as fn does. It also returns any other error of fn, and fn's error once ctx has ended, which Ended
+// It returns nil as soon as fn does. It also returns any other error of fn, and fn's error once ctx is done, which Ended
 // recognises. fn may have been in the middle of something when it is called again, and whatever it has done stays done. Make the
 // recipes in fn with a *zk.Member or a Tree. A *zk.Session that has expired does not come back, and Again soon returns that
 // error. Cost: only fn's, and a pause of up to 5 s between calls.
@@ -36,7 +37,8 @@ func Again(ctx context.Context, fn func(ctx context.Context) error) error {
 		switch took := time.Since(began); {
 		case took > time.Minute:
 			attempt, dead = 0, 0
-		case took < time.Second && (sessionOver(err) || errors.Is(err, ErrBroken)): // no session expires that soon, and what is gone for good stays so
+		// No session expires that soon, so this one was already over.
+		case took < time.Second && (sessionOver(err) || errors.Is(err, ErrBroken)):
 			dead++
 		}
 		if dead > 2 {
@@ -48,7 +50,8 @@ func Again(ctx context.Context, fn func(ctx context.Context) error) error {
 	}
 }
 
-// isRecoverable tells whether what an error says was lost can be had again.
+// isRecoverable reports whether another attempt can regain what err says was
+// lost.
 func isRecoverable(err error) bool {
 	if errors.Is(err, zk.ErrClosed) {
 		return false

@@ -12,24 +12,29 @@ import (
 	"github.com/zk/zk"
 )
 
-// Atomically runs fn on a frozen picture of the tree and then applies what fn wrote, all of it or nothing, if what fn
-// has read is still as it was; otherwise it runs fn again on a newer picture. Transactions that were committed are
-// strictly serializable (STM-S1). fn runs on the caller's goroutine, several times where others interfere, and should
-// have no effect besides; an error or a panic of fn ends Atomically with nothing applied.
+// Atomically runs fn on a snapshot of the tree. It then applies all of fn's
+// writes if nothing that fn has read has changed, and otherwise runs fn again
+// on a newer snapshot. Committed transactions are strictly serializable. fn
+// runs on the caller's goroutine, several times if there are conflicts, so it
+// should have no side effects. An error or a panic of fn ends Atomically with
+// nothing applied.
 //
-// Layout: none; it works on any znodes. /atomically-lock has the lines of those who have got in each other's way, one for each znode
-// that they did so about, and is reaped when nobody does.
+// Layout: none; it works on any znodes. /atomically-lock has one wait queue for
+// each contended znode, and is reaped when it is empty.
 //
-// Cost: reads are local; committing is one write, with one or two guards for each znode read and one for each child
-// listed, of at most Config.MaxTxnOps steps. Where fn wrote nothing there is no write. A conflict costs one more write
-// (STM-L1). After two, or where other members have some, there is one more for a place in their line, which is good for
-// several transactions of this member.
+// Cost: reads are local. The commit is one write of at most Config.MaxTxnOps
+// operations, with one or two guards for each znode read and one for each child
+// listed. If fn wrote nothing, there is no write. A conflict costs one more
+// write. After two conflicts, or if other members are already queued, one more
+// write joins their wait queue. That place serves several transactions of this
+// member.
 //
-// The first picture is what this member knows, which may be behind others: that can cost a conflict, and an error of fn,
-// or a transaction that only reads, may be about an older state. With zk.Linearizable the first picture is current.
+// The first snapshot is this member's state, which may be stale. That can cost
+// a conflict, and an error of fn or a read-only transaction may reflect an
+// older state. With zk.Linearizable the first snapshot is current.
 //
-// Errors: fn's; ctx's; ErrLost or ErrReleased of a right given to Tx.Guard; zk.ErrViewExpired where fn took so long that
-// the picture could not be kept; and those of every write, zk.MaybeApplied included.
+// Errors: fn's; ctx's; ErrLost or ErrReleased of a Held given to Tx.Guard; zk.ErrViewExpired where fn took so long that
+// the snapshot could not be kept; and those of every write, zk.MaybeApplied included.
 func Atomically(ctx context.Context, src zk.SessionSource, fn func(tx *Tx) error, opt ...zk.ReadOption) error {
 	if fn == nil {
 		return badArgument("atomically", "", "nil function")
@@ -68,18 +73,19 @@ func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt [
 				return err
 			}
 		}
-		opt = nil // this member has applied what was in the way: the next picture is as new
+		opt = nil // this member has applied the conflicting write, so it is current
 	}
 }
 
-// atomicallyLockDir has the lines of those who change the same znodes at once.
+// atomicallyLockDir holds the wait queues of conflicting transactions.
 const atomicallyLockDir = "/atomically-lock"
 
 func conflictQueuePath(path string) string {
 	return join(atomicallyLockDir, strings.ReplaceAll(path, "/", ":"))
 }
 
-// awaitTurn waits for a turn where others stand in line for something that the transaction rests on. It has to run again then.
+// awaitTurn waits for a turn if other writers are queued for a znode that the
+// transaction has read. If it waited, the transaction must run again.
 func (tx *Tx) awaitTurn(ctx context.Context, t *turn) (waited bool, err error) {
 	if len(tx.writes) == 0 {
 		return false, nil
@@ -103,19 +109,20 @@ type Tx struct {
 
 	session *zk.Session
 	view    *zk.View
-	failed  error // of the view: the transaction cannot be trusted
+	failed  error // the snapshot has expired, so the reads cannot be trusted
 
 	read         map[string]*txNode
 	order        []*txNode // as they were read
 	held         []*Held
 	writes       []zk.Op
-	conflictPath string // the znode that has changed meanwhile
+	conflictPath string // the znode whose guard failed
 }
 
-// txNode is what a transaction knows of a znode: as it was in the picture, and as its own writes have left it.
+// txNode is what a transaction knows of a znode: its state in the snapshot, and
+// the effect of the transaction's own writes.
 type txNode struct {
 	path    string
-	existed bool // in the picture
+	existed bool // in the snapshot
 	stat    zk.Stat
 	names   []string // of its children, if they were listed
 
@@ -129,11 +136,11 @@ type txNode struct {
 	owner   zk.SessionID
 	added   map[string]bool // children made by the transaction
 	deleted map[string]bool // children deleted by it
-	unnamed int             // children made by it that have no name yet
+	unnamed int             // sequential children, which have no name yet
 }
 
-// lookupNode finds a znode in the picture, and what the transaction has made of it. That it exists, or does not, counts as
-// read.
+// lookupNode returns a znode as the transaction sees it. Its existence or
+// absence becomes part of the read set.
 func (tx *Tx) lookupNode(op, path string) (*txNode, error) {
 	if tx.view == nil {
 		return nil, opError(op, path, zk.ErrClosed)
@@ -151,7 +158,7 @@ func (tx *Tx) lookupNode(op, path string) (*txNode, error) {
 	return n, nil
 }
 
-// lookupExisting is look for a znode that must be there.
+// lookupExisting is lookupNode for a znode that must exist.
 func (tx *Tx) lookupExisting(op, path string) (*txNode, error) {
 	n, err := tx.lookupNode(op, path)
 	if err == nil && !n.exists {
@@ -160,7 +167,8 @@ func (tx *Tx) lookupExisting(op, path string) (*txNode, error) {
 	return n, err
 }
 
-// noteViewError notes that the picture is gone; nothing that fn does can hide that.
+// noteViewError records that the snapshot has expired, so that the transaction
+// fails even if fn ignores the error.
 func (tx *Tx) noteViewError(err error) error {
 	if errors.Is(err, zk.ErrViewExpired) {
 		tx.failed = err
@@ -168,7 +176,7 @@ func (tx *Tx) noteViewError(err error) error {
 	return err
 }
 
-// listChildren reads the children in the picture. That each of them exists counts as read.
+// listChildren reads the children in the snapshot. That each of them exists counts as read.
 func (tx *Tx) listChildren(op string, n *txNode) error {
 	if n.listed || !n.existed {
 		return nil
@@ -183,8 +191,8 @@ func (tx *Tx) listChildren(op string, n *txNode) error {
 	return tx.noteViewError(err)
 }
 
-// Get returns a znode as the transaction sees it, its own writes included. The Stat is that of the picture but for
-// DataLength; of a znode that the transaction has created it is otherwise zero, because nobody knows it yet. Errors:
+// Get returns a znode as the transaction sees it, its own writes included. The Stat is that of the snapshot, except for
+// DataLength; of a znode that the transaction has created it is otherwise zero, because it is not known before the commit. Errors:
 // zk.ErrNoNode, which is a read as well: the znode must still be absent when the transaction commits; zk.ErrNoAuth.
 func (tx *Tx) Get(path string) ([]byte, zk.Stat, error) {
 	n, err := tx.lookupExisting("get", path)
@@ -200,8 +208,7 @@ func (tx *Tx) Get(path string) ([]byte, zk.Stat, error) {
 	return []byte(n.data), st, nil
 }
 
-// Children returns the names of a znode's children in byte order, without those that the transaction creates with a
-// number: they have no name yet. When it commits the same children must be there, each the same incarnation. Errors:
+// Children returns the names of a znode's children in byte order, without those that the transaction creates with zk.Sequential: they have no name yet. When it commits the same children must be there, each the same incarnation. Errors:
 // zk.ErrNoNode; zk.ErrNoAuth, also where a child may not be read.
 func (tx *Tx) Children(path string) ([]string, error) {
 	n, err := tx.lookupExisting("children", path)
@@ -224,11 +231,11 @@ func (n *txNode) children() []string {
 }
 
 // Create creates a znode. Errors: zk.ErrNodeExists; zk.ErrNoNode without a parent, unless mode has zk.Parents;
-// zk.ErrNoChildrenForEphemerals; zk.ErrBadArguments. What else is wrong is told by Atomically.
+// zk.ErrNoChildrenForEphemerals; zk.ErrBadArguments. Atomically returns any other error.
 func (tx *Tx) Create(path string, data []byte, mode zk.CreateMode) error {
 	at := path
 	if mode&zk.Sequential != 0 {
-		at += "0000000000" // as it may become
+		at += "0000000000" // stands for the sequence number
 	}
 	if err := zk.ValidPath(at); err != nil {
 		return err
@@ -261,7 +268,8 @@ func (tx *Tx) Create(path string, data []byte, mode zk.CreateMode) error {
 	return nil
 }
 
-// parent returns the znode below which one is created. With missing, it and what is above it need not exist.
+// parent returns the parent of a znode that is being created. If missing is
+// set, the parent and its ancestors need not exist.
 func (tx *Tx) parent(dir string, missing bool) (*txNode, error) {
 	p, err := tx.lookupNode("create", dir)
 	switch {
@@ -333,12 +341,13 @@ func (tx *Tx) Delete(path string) error {
 	return nil
 }
 
-// Guard makes the transaction depend on a right: it is applied only while h is held, and Atomically returns ErrLost or
+// Guard makes the transaction depend on a lock or lease: it is applied only while h is held, and Atomically returns ErrLost or
 // ErrReleased otherwise. h must be of the same session, or of one whose paths start at the same place. With a guard
 // there is a write even if fn wrote nothing.
 func (tx *Tx) Guard(h *Held) { tx.held = append(tx.held, h) }
 
-// guards are the steps that fail if what was read has changed.
+// guards returns the operations that fail if anything in the read set has
+// changed.
 func (tx *Tx) guards() []zk.Op {
 	var ops []zk.Op
 	for _, n := range tx.order {
@@ -346,13 +355,15 @@ func (tx *Tx) guards() []zk.Op {
 			ops = also(ops, zk.OpCheckAbsent(n.path))
 			continue
 		}
-		if n.stat.Czxid != 0 { // else it is the root, or as old
+		if n.stat.Czxid != 0 { // 0 for znodes that every tree has, such as the root
 			ops = also(ops, zk.OpCheckCreated(n.path, zk.Token(n.stat.Czxid)))
 		}
 		if n.versioned {
 			ops = also(ops, zk.OpCheck(n.path, n.stat.Version))
 		}
-		if n.listed { // with as many children as before, each of which is still there, there are no others
+		// Each listed child has its own guard, so an unchanged count means that
+		// none was added.
+		if n.listed {
 			ops = also(ops, zk.OpCheckChildren(n.path, zk.Equal, len(n.names)))
 		}
 	}
@@ -370,7 +381,7 @@ func (tx *Tx) commit(ctx context.Context, t *turn) (again bool, err error) {
 		return false, nil
 	}
 	var ops []zk.Op
-	var of []*Held // of the first steps
+	var of []*Held // the Held that each of the first operations guards
 	for _, h := range tx.held {
 		for _, step := range h.Guards() {
 			ops, of = also(ops, step), append(of, h)
@@ -386,7 +397,7 @@ func (tx *Tx) commit(ctx context.Context, t *turn) (again bool, err error) {
 	case err == nil:
 		t.recordWrite()
 		return false, nil
-	case ok && txn.Index >= writes: // somebody has deleted our place in line
+	case ok && txn.Index >= writes: // another client deleted our wait queue znode
 		t.recordWrite()
 		return true, nil
 	case !ok || txn.Index >= guards:

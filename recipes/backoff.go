@@ -47,5 +47,5 @@ func (b Backoff) bound(attempt int) time.Duration {
 	return b.Base
 }
 
-// jitter returns a random time below d.
+// jitter returns a random duration below d.
 func jitter(d time.Duration) time.Duration { return rand.N(d) }

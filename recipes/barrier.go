@@ -11,15 +11,16 @@ import (
 	"github.com/zk/zk"
 )
 
-// Barrier makes everybody wait as long as it is set.
+// Barrier blocks all callers of Wait while it is set.
 //
 // Layout: the barrier is the znode PATH itself, as in Curator, kazoo and ZooKeeper's recipes.
 //
 // Cost: one write to set it, with a local read if it is up already, and one to lift it. Wait takes one round of messages, so that
-// it sees a barrier that was set anywhere before the call, and one local watch. Lifting wakes everybody who waits.
+// it sees a barrier that was set anywhere before the call, and one local watch. Lifting wakes all waiters.
 //
-// A barrier belongs to nobody: any call of Lift lifts it. Unless it is Ephemeral, it stays when the process that has set it dies,
-// until somebody lifts it. It does not stop those who have already passed Wait.
+// A barrier has no owner: any call of Lift lifts it. Unless it is Ephemeral, it
+// outlives the process that set it. It does not stop callers that have already
+// passed Wait.
 type Barrier struct {
 	_ noCopy
 
@@ -27,13 +28,13 @@ type Barrier struct {
 	Path      string
 	Ephemeral bool // the barrier goes with the session that has set it; a barrier that is already up does not change
 
-	warnOnce sync.Once // that something is below the barrier
+	warnOnce sync.Once // warns that the barrier has children
 }
 
 // NewBarrier returns a barrier at path.
 func NewBarrier(s zk.SessionSource, path string) *Barrier { return &Barrier{Session: s, Path: path} }
 
-// Set puts the barrier up. It returns nil if it is already up, whoever has set it. Errors: those of every write.
+// Set puts the barrier up. It returns nil if it is already up. Errors: those of every write.
 func (b *Barrier) Set(ctx context.Context) error {
 	mode := zk.Persistent
 	if b.Ephemeral {
@@ -42,8 +43,7 @@ func (b *Barrier) Set(ctx context.Context) error {
 	return onSession(ctx, b.Session, "set barrier", b.Path, func(s *zk.Session) error { return establish(ctx, s, b.Path, mode) })
 }
 
-// Lift takes the barrier down, whoever has set it. It returns nil if the barrier is already down. If ctx has already ended, it
-// still has a second. Errors: those of every write, and zk.ErrNotEmpty if somebody has put a znode below the barrier.
+// Lift takes the barrier down, even if another process set it. It returns nil if the barrier is already down. If ctx is already done, Lift still tries for one second. Errors: those of every write, and zk.ErrNotEmpty if the barrier has children.
 func (b *Barrier) Lift(ctx context.Context) error {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
@@ -54,8 +54,8 @@ func (b *Barrier) Lift(ctx context.Context) error {
 	return err
 }
 
-// Wait returns nil once the barrier was down at some moment after the call began (BAR-S1), even if it has been set again since
-// (BAR-S2). If there are znodes below the barrier, Lift fails, and the log says so once. Errors: ctx's, and that of a *zk.Session if it
+// Wait returns nil once the barrier was down at some moment after the call began, even if it has been set again since
+// . If there are znodes below the barrier, Lift fails, and the log says so once. Errors: ctx's, and that of a *zk.Session if it
 // ends.
 func (b *Barrier) Wait(ctx context.Context) error {
 	return eachSession(ctx, b.Session, "wait at barrier", b.Path, func(s *zk.Session) error { return b.wait(ctx, s) })
@@ -75,7 +75,7 @@ func (b *Barrier) wait(ctx context.Context, s *zk.Session) error {
 		if err != nil {
 			return err
 		}
-		if st.NumChildren > 0 { // perhaps it is no barrier at all, and only their parent
+		if st.NumChildren > 0 { // the znode may be only their parent, not a barrier
 			b.warnOnce.Do(func() { slog.Warn("a barrier cannot be lifted while there are znodes below it", "path", b.Path) })
 		}
 		if ev := <-changed; ev.Type == zk.EventDeleted {

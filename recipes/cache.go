@@ -19,7 +19,7 @@ import (
 //
 // Layout: none; it works on any znodes.
 //
-// Cost: no message and no write. It has one local watch, which zk.Stats counts as two if Depth is 1 (WT-39). It takes one local
+// Cost: no message and no write. It has one local watch, which zk.Stats counts as two if Depth is 1. It takes one local
 // read for each change. It reads everything again at the start, after a change of session, and if changes come faster than it can
 // follow. The copy shares its data with this member's tree, and takes some 250 bytes more for each znode. A consumer of Changes
 // that does not keep up keeps one old version of the copy alive.
@@ -41,19 +41,20 @@ type Cache struct {
 	mu     sync.Mutex // guards the fields below
 	closed bool
 	cancel context.CancelFunc // not nil once started
-	primed chan struct{}      // closed when there is an image
-	done   chan struct{}      // closed when nothing runs any more
+	primed chan struct{}      // closed when the first snapshot is published
+	done   chan struct{}      // closed when run has returned
 }
 
 // NewCache returns a cache of root and everything below it. Call Start to fill it.
 func NewCache(s zk.SessionSource, root string) *Cache { return &Cache{Session: s, Root: root} }
 
-// cacheSnapshot is the copy as of one zxid. It is never changed, but replaced.
+// cacheSnapshot is the copy as of one zxid. It is immutable: the cache replaces
+// it as a whole.
 type cacheSnapshot struct {
 	tree     *ordered
 	zxid     zk.Zxid
-	walks    int           // how often it was made from scratch
-	err      error         // why it is the last one
+	walks    int           // how often the tree was read from scratch
+	err      error         // why the cache stopped; set in the last snapshot only
 	replaced chan struct{} // closed when there is another
 }
 
@@ -68,7 +69,7 @@ const (
 	// consumer is slow, several writes become one Updated.
 	Updated
 
-	// Removed says that the znode at Path was deleted, by somebody or with its session. Old is its last state, and New is zero. If there
+	// Removed says that the znode at Path was deleted, by a client or with its session. Old is its last state, and New is zero. If there
 	// is another one now, Added follows.
 	Removed
 
@@ -94,7 +95,7 @@ type Change struct {
 	Old, New zk.Znode // zero where there is none: see the kinds
 }
 
-// Start fills the cache, and returns when that is done. If the root does not exist, the cache is empty until somebody creates it.
+// Start fills the cache, and returns when that is done. If the root does not exist, the cache is empty until it is created.
 // From then on the cache follows the tree on a goroutine of its own, until Close. If Session is a *zk.Session, it also ends with
 // that; a *zk.Member opens another one. ctx limits only Start. If it ends first, the cache goes on, and you can call Start again.
 // Errors: ctx's, zk.ErrClosed after Close, and the reason why the cache could not be filled.
@@ -251,7 +252,7 @@ func (c *Cache) Changes(ctx context.Context) iter.Seq2[Change, error] {
 	}
 }
 
-// run follows the tree under one session after the other.
+// run follows the tree, across sessions.
 func (c *Cache) run(ctx context.Context) {
 	defer close(c.done)
 	err := eachSession(ctx, c.Session, "cache", c.Root, func(s *zk.Session) error { return c.follow(ctx, s) })
@@ -261,7 +262,7 @@ func (c *Cache) run(ctx context.Context) {
 	c.publish(cacheSnapshot{tree: c.tree(), zxid: c.Zxid(), err: err})
 }
 
-// publish replaces the image.
+// publish makes next the current snapshot and wakes the consumers of Changes.
 func (c *Cache) publish(next cacheSnapshot) {
 	last := c.now.Load()
 	next.replaced = make(chan struct{})
@@ -276,7 +277,8 @@ func (c *Cache) publish(next cacheSnapshot) {
 	}
 }
 
-// follow brings the image up to date whenever something happens, until it cannot.
+// follow updates the snapshot after each event, until the watch ends or a read
+// fails.
 func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 	kind := zk.WatchSubtree
 	if c.Depth == 1 {
@@ -292,10 +294,12 @@ func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 		todo.drain()
 		late := &backlog{events: w.Events()}
 		err := s.View(ctx, func(v *zk.View) error {
-			// What has happened up to v is in the channel by now. It is done twice, because the same may have happened
-			// to it after v without another event: that only comes once the first has been received.
+			// The channel now has every event up to v. The late paths are read
+			// in this round and again in the next: the watch coalesces events,
+			// so a path may have changed again after v without a second event.
 			late.drain()
-			if todo.ended || late.ended { // before v, maybe, and then nobody has told what has happened in between
+			// The watch may have ended before v, so events may be missing.
+			if todo.ended || late.ended {
 				return nil
 			}
 			return c.update(v, todo, late)
@@ -321,26 +325,27 @@ func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 	}
 }
 
-// backlog is what is known to have changed.
+// backlog collects the paths that must be read again.
 type backlog struct {
 	events <-chan zk.Event
 	paths  map[string]struct{}
-	whole  bool // anything may have
+	whole  bool // read the whole tree again
 	ended  bool // the watch has ended
 }
 
-// maxBacklog bounds the paths of a backlog. Beyond it a walk is not much dearer.
+// maxBacklog bounds the paths of a backlog. Beyond it, a full walk costs little
+// more.
 const maxBacklog = 1 << 16
 
 func (b *backlog) pending() bool { return b.whole || b.ended || len(b.paths) > 0 }
 
-// wait notes at least one event.
+// wait records at least one event.
 func (b *backlog) wait() {
 	ev, ok := <-b.events
 	b.record(ev, ok)
 }
 
-// drain notes all events there are.
+// drain records the pending events without blocking.
 func (b *backlog) drain() {
 	for !b.ended {
 		select {
@@ -386,7 +391,8 @@ func (b *backlog) add(o *backlog) {
 	b.whole, b.ended = b.whole || o.whole, b.ended || o.ended
 }
 
-// update makes the image that of a view. What happens meanwhile is noted in late, so that the watch does not overflow.
+// update publishes a snapshot that matches v. It keeps draining events into
+// late, so that the watch does not overflow.
 func (c *Cache) update(v *zk.View, todo, late *backlog) error {
 	all := &backlog{}
 	all.add(todo)
@@ -431,7 +437,7 @@ func (c *Cache) update(v *zk.View, todo, late *backlog) error {
 	return nil
 }
 
-// covers tells whether a path belongs into the cache.
+// covers reports whether a path belongs into the cache.
 func (c *Cache) covers(path string) bool {
 	if !within(c.Root, path) {
 		return false

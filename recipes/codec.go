@@ -14,7 +14,7 @@ type Codec[T any] interface {
 	// and the caller gets an error that wraps it.
 	Encode(T) ([]byte, error)
 
-	// Decode gets bytes that it may keep and change. Anybody may have stored anything there, so it must not panic, but return an
+	// Decode gets bytes that it may keep and change. Any client may have stored anything there, so it must not panic, but return an
 	// error for what it does not understand. Callers get that wrapped in a *DecodeError.
 	Decode([]byte) (T, error)
 }
@@ -42,8 +42,9 @@ func (Raw) Encode(b []byte) ([]byte, error) { return b, nil }
 // Decode returns b.
 func (Raw) Decode(b []byte) ([]byte, error) { return b, nil }
 
-// withUnknown adds to next, the JSON of a changed value, what its type does not know of stored: known is what the type makes of that.
-// Lists are taken as they are.
+// withUnknown copies into next the JSON fields of stored that the Go type does
+// not know, so that an older program keeps what a newer one wrote. known is
+// stored after a round trip through the type. Arrays are not merged.
 func withUnknown(stored, known, next json.RawMessage) json.RawMessage {
 	var was, knew, now map[string]json.RawMessage
 	if json.Unmarshal(stored, &was) != nil || json.Unmarshal(known, &knew) != nil || json.Unmarshal(next, &now) != nil || now == nil {
@@ -59,7 +60,7 @@ func withUnknown(stored, known, next json.RawMessage) json.RawMessage {
 			if bytes.Equal(value, now[n]) {
 				continue
 			}
-		case found || stays: // taken away, or given by the change
+		case found || stays: // the update removed or set it
 			continue
 		default:
 			n = name

@@ -11,25 +11,26 @@ import (
 	"github.com/zk/zk"
 )
 
-// combiner lets one write carry all changes of a znode that wait in one place: each is made of what the one before has left, on its
-// caller's own goroutine. The zero value is ready for use.
+// combiner batches the concurrent updates of one znode into one write. Each
+// caller's function runs on that caller's goroutine, and gets the result of the
+// previous one. The zero value is ready for use.
 type combiner struct {
 	mu       sync.Mutex // guards the fields below
-	running  bool       // a goroutine carries changes
+	running  bool       // a goroutine is in runBatches
 	waiting  []*combinedCall
-	inflight int                // riders of the write under way that still wait for it
-	cancel   context.CancelFunc // of that write: called when nobody waits
+	inflight int                // callers that still wait for the current write
+	cancel   context.CancelFunc // cancels that write, once no caller waits
 }
 
-// combinedCall is one change.
+// combinedCall is one caller's update in a batch.
 type combinedCall struct {
-	input       chan zk.Znode     // what it is to be made of
-	output      chan changeResult // what it makes of that
-	done        chan error        // how it ended
+	input       chan zk.Znode     // the value to apply the function to
+	output      chan changeResult // the function's result
+	done        chan error        // the outcome of the call
 	canceled    <-chan struct{}
-	cancelError func() error // the error once that is closed
-	err         error        // the function's, of the last time it was asked
-	abandoned   bool         // its caller has left it; guarded by the combiner's mutex
+	cancelError func() error // the error once canceled is closed
+	err         error        // from the last run of the function
+	abandoned   bool         // the caller has stopped waiting; guarded by combiner.mu
 }
 
 type changeResult struct {
@@ -40,10 +41,11 @@ type changeResult struct {
 
 var (
 	errPanicked = errors.New("recipes: the function has panicked")
-	errNoChange = errors.New("recipes: no change is to be made") // each rider knows why
+	errNoChange = errors.New("recipes: no change is to be made") // each call has its own reason
 )
 
-// change replaces the data of a znode by what fn makes of it, as the function of that name does. op is for its error.
+// change is the function change, batched with concurrent calls. op names the
+// call in errors.
 func (c *combiner) change(ctx context.Context, src zk.SessionSource, op, path string, fn func(z zk.Znode) (data []byte, write bool, err error)) error {
 	late := func() error { return &zk.Error{Op: op, Path: path, Code: zk.ErrUnavailable, Err: contextError(ctx)} }
 	r := &combinedCall{input: make(chan zk.Znode), output: make(chan changeResult, 1), done: make(chan error, 1), canceled: ctx.Done(), cancelError: late}
@@ -66,7 +68,7 @@ func (c *combiner) change(ctx context.Context, src zk.SessionSource, op, path st
 	}
 }
 
-// apply answers, whatever becomes of fn.
+// apply runs fn and sends its result, even if fn panics.
 func (r *combinedCall) apply(z zk.Znode, fn func(z zk.Znode) (data []byte, write bool, err error)) {
 	result := changeResult{err: errPanicked}
 	defer func() { r.output <- result }()
@@ -74,7 +76,8 @@ func (r *combinedCall) apply(z zk.Znode, fn func(z zk.Znode) (data []byte, write
 	result = changeResult{data, write, err}
 }
 
-// abandonCall is for a caller who has had enough.
+// abandonCall withdraws the call of a caller whose context is done. If the call
+// is already part of a write, its outcome is unknown.
 func (c *combiner) abandonCall(ctx context.Context, op, path string, r *combinedCall) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -96,7 +99,8 @@ func (c *combiner) abandonCall(ctx context.Context, op, path string, r *combined
 	return err
 }
 
-// runBatches makes the changes that wait until there are none. It runs under no caller's context, because it works for all.
+// runBatches writes batches until no call waits. It serves all callers, so it
+// uses none of their contexts.
 func (c *combiner) runBatches(src zk.SessionSource, path string) {
 	for {
 		ctx, cancel := context.WithCancel(context.Background())
@@ -115,10 +119,11 @@ func (c *combiner) runBatches(src zk.SessionSource, path string) {
 	}
 }
 
-// writeBatch makes one write of the changes that wait by the time of its turn. If it is refused one of them may be the reason: then each goes alone.
+// writeBatch applies the waiting calls in one write. If the ensemble rejects
+// the write, a single call may be the cause, so each is retried alone.
 func (c *combiner) writeBatch(ctx context.Context, src zk.SessionSource, path string) {
 	var calls []*combinedCall
-	early := 0 // so many of them had called before what they were asked of was read
+	early := 0 // calls that began before the znode was read
 	enter := func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -130,9 +135,11 @@ func (c *combiner) writeBatch(ctx context.Context, src zk.SessionSource, path st
 		return applyCalls(calls, z)
 	})
 	if len(calls) == 0 && ctx.Err() == nil {
-		enter() // it has failed before anybody was asked
+		enter() // it failed before any function ran
 	}
-	if errors.Is(err, errNoChange) { // no write has shown that it was current when the others called
+	// Nothing was written, so nothing proves that the value was current for the
+	// calls that came after the read. They go into the next batch.
+	if errors.Is(err, errNoChange) {
 		c.mu.Lock()
 		c.waiting = append(slices.DeleteFunc(calls[early:], func(r *combinedCall) bool { return r.abandoned }), c.waiting...)
 		c.mu.Unlock()
@@ -144,7 +151,7 @@ func (c *combiner) writeBatch(ctx context.Context, src zk.SessionSource, path st
 		if alone {
 			_, end = change(ctx, s, path, func(z zk.Znode) ([]byte, bool, error) { return applyCalls([]*combinedCall{r}, z) })
 		}
-		if isSettled(end) { // else what the function said may be of a value that never was
+		if isSettled(end) { // otherwise the function may have seen a value that was never stored
 			end = r.err
 		}
 		c.mu.Lock()
@@ -155,10 +162,12 @@ func (c *combiner) writeBatch(ctx context.Context, src zk.SessionSource, path st
 	}
 }
 
-// isSettled tells whether what the riders were asked last was current, and is written where it was to be.
+// isSettled reports whether the functions last saw a current value, and their
+// changes, if any, were written.
 func isSettled(err error) bool { return err == nil || errors.Is(err, errNoChange) }
 
-// applyCalls has each rider make its change of what the one before has left. The error is errNoChange where that leaves nothing to write.
+// applyCalls runs each call's function on the result of the previous one. It
+// returns errNoChange if there is nothing to write.
 func applyCalls(calls []*combinedCall, z zk.Znode) (data []byte, write bool, err error) {
 	for _, r := range calls {
 		if r.err == errPanicked {

@@ -15,8 +15,9 @@ import (
 // maxBad bounds how many entries that cannot be decoded a Queue remembers; beyond it they are reported again.
 const maxBad = 4096
 
-// pickEntry finds the next entry that is free. With mark no other consumer of this Queue gets it before unmark. Otherwise it
-// says when to look again, if the time for that is known.
+// pickEntry finds the next entry that is due and unclaimed. If mark is set, the
+// other consumers of this Queue skip it until unmark. If there is none, next is
+// when a delayed entry is due, or zero.
 func (q *Queue[T]) pickEntry(ctx context.Context, s *zk.Session, mark bool) (e entry, next time.Time, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -47,7 +48,7 @@ func (q *Queue[T]) pickEntry(ctx context.Context, s *zk.Session, mark bool) (e e
 	}
 	if err != nil {
 		if q.skip != nil {
-			q.skip.s = nil // it may have noted what nobody could look at
+			q.skip.s = nil // the failed scan may have skipped entries that it did not check
 		}
 		return entry{}, next, err
 	}
@@ -68,7 +69,9 @@ func (q *Queue[T]) pickEntry(ctx context.Context, s *zk.Session, mark bool) (e e
 	return e, next, nil
 }
 
-// unmark lets others have the entry again. If it was left it may be there still, and whoever watches has passed over it.
+// unmark offers the entry to the other consumers again. left means that it may
+// still be in the queue: the watching consumer has skipped it, and no event
+// will wake that one.
 func (q *Queue[T]) unmark(e entry, left bool, watching *idleConsumers) {
 	q.mu.Lock()
 	delete(q.marked, e.name)
@@ -101,18 +104,20 @@ type storedEntry struct {
 	rest  []byte // the other items as an entry; nil where there are none
 }
 
-// removal are the steps that take the item away, as long as the entry has that version.
+// removal returns the operations that remove the item if the entry has that
+// version.
 func (e storedEntry) removal(version int32) []zk.Op {
 	steps := deleteOps(e.Path, zk.Token(e.Stat.Czxid), version)
-	if e.rest != nil { // a new znode, so that those who look for items hear of it, and Redelivered starts afresh
+	if e.rest != nil { // a new znode wakes consumers and resets Redelivered
 		steps = also(steps, zk.OpCreate(e.Path, e.rest, zk.Persistent))
 	}
 	return steps
 }
 
-// read decodes an entry. One that cannot be decoded is reported once and then passed over; it stays where it is (Q-S7).
-// Of several items in one entry, as Curator may write them, the first that can be decoded counts: others do not wait
-// for one that cannot.
+// read decodes an entry. If that fails, the entry is reported once, then
+// skipped, and stays in the tree (Q-S7). Curator may put several items into one
+// entry: read returns the first that decodes, so that a bad item does not block
+// the others.
 func (q *Queue[T]) read(ctx context.Context, s *zk.Session, e entry) (item T, z storedEntry, err error) {
 	path := q.entryPath(e)
 	data, st, err := s.GetString(ctx, path)
@@ -147,7 +152,8 @@ func (q *Queue[T]) read(ctx context.Context, s *zk.Session, e entry) (item T, z 
 	return item, z, &DecodeError{path, st.Mzxid, err}
 }
 
-// noteBad notes that something is about to be reported as it is.
+// noteBad records that this version of a znode is being reported, so that it is
+// reported only once.
 func (q *Queue[T]) noteBad(what string, as zk.Zxid) {
 	if q.bad == nil || len(q.bad) >= maxBad {
 		q.bad = map[string]zk.Zxid{}
@@ -184,7 +190,8 @@ func (q *Queue[T]) Receive(ctx context.Context) (*Message[T], error) {
 	return m, err
 }
 
-// claimMarked is claim for an entry that pick has marked for us; watching is where others wait. A codec that panics leaves it to them.
+// claimMarked claims an entry that pickEntry has marked, and unmarks it. If
+// that fails or the codec panics, it wakes the consumers in watching.
 func (q *Queue[T]) claimMarked(ctx context.Context, s *zk.Session, e entry, watching *idleConsumers) (m *Message[T], err error) {
 	left := true
 	defer func() { q.unmark(e, left, watching) }()
@@ -193,8 +200,8 @@ func (q *Queue[T]) claimMarked(ctx context.Context, s *zk.Session, e entry, watc
 	return m, err
 }
 
-// claim tries to get an entry. It returns nothing if another consumer was faster. Every claim touches the entry: that is how a
-// consumer knows that it is not the first to have it.
+// claim tries to claim an entry, and returns nil if another consumer was
+// faster. Each claim raises the entry's Cversion, which counts the deliveries.
 func (q *Queue[T]) claim(ctx context.Context, s *zk.Session, e entry) (*Message[T], error) {
 	item, z, err := q.read(ctx, s, e)
 	if noNode(err) {
@@ -287,7 +294,8 @@ func (q *Queue[T]) TryTake(ctx context.Context) (item T, ok bool, err error) {
 	return item, ok, err
 }
 
-// take removes a marked entry that nobody has claimed; false if somebody was faster.
+// take removes a marked, unclaimed entry. ok is false if another consumer was
+// faster.
 func (q *Queue[T]) take(ctx context.Context, s *zk.Session, e entry) (item T, ok bool, err error) {
 	left := true
 	defer func() { q.unmark(e, left, &q.idle) }()

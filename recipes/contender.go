@@ -11,8 +11,9 @@ import (
 	"github.com/zk/zk"
 )
 
-// contender is a znode of ours that stands in a line, or in a room, with those of others. It may be several znodes, made
-// by one transaction: they are one in all that follows.
+// contender is our znode in a wait queue, or among the holders of a semaphore.
+// It may consist of several znodes that one transaction created, which are then
+// treated as one.
 type contender struct {
 	s     *zk.Session
 	path  string
@@ -20,14 +21,16 @@ type contender struct {
 	more  []string // further znodes that were created with the one at path
 }
 
-// createContender makes a contender by a transaction whose last step creates its znode. Whatever becomes of ctx, the znode is
-// there if and only if enter returns without an error: if the outcome is not known in time it is deleted as soon as
-// it is (E10).
+// createContender runs a transaction whose last operation creates the
+// contender's znode. If it returns an error, no znode remains: if ctx ends
+// before the outcome is known, a znode that is created late is deleted at once
+// (E10).
 func createContender(ctx context.Context, s *zk.Session, steps ...zk.Op) (*contender, error) {
 	return createContenderN(ctx, s, 1, steps...)
 }
 
-// createContenderN is enter for a contender of n znodes, which the last n steps create.
+// createContenderN is createContender for n znodes, which the last n operations
+// create.
 func createContenderN(ctx context.Context, s *zk.Session, n int, steps ...zk.Op) (*contender, error) {
 	made := func(results []zk.Result) *contender {
 		results = results[len(results)-n:]
@@ -44,14 +47,16 @@ func createContenderN(ctx context.Context, s *zk.Session, n int, steps ...zk.Op)
 	}, steps...)
 	if err != nil {
 		if e, ok := errors.AsType[*zk.Error](err); ok && ctx.Err() != nil && e.Code == zk.ErrUnavailable {
-			return nil, &zk.Error{Op: e.Op, Path: steps[len(steps)-1].Path(), Code: e.Code, Err: e.Err} // what was made of it does not stay
+			// Drop MaybeApplied, because a late znode is deleted.
+			return nil, &zk.Error{Op: e.Op, Path: steps[len(steps)-1].Path(), Code: e.Code, Err: e.Err}
 		}
 		return nil, preferContextError(ctx, err)
 	}
 	return made(results), nil
 }
 
-// preferContextError returns the error of a call under ctx: that of ctx where it is the reason.
+// preferContextError returns ctx's error in place of err if ctx is done, unless
+// err already wraps it or says that the session is over.
 func preferContextError(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil && !sessionOver(err) && !errors.Is(err, ctx.Err()) {
 		return contextError(ctx)
@@ -59,7 +64,7 @@ func preferContextError(ctx context.Context, err error) error {
 	return err
 }
 
-// znodes are the parts of a contender, each by itself.
+// znodes returns one contender for each of c's znodes.
 func (c *contender) znodes() []contender {
 	list := []contender{{s: c.s, path: c.path, token: c.token}}
 	for _, path := range c.more {
@@ -78,7 +83,8 @@ func (c *contender) guards() (steps []zk.Op) {
 	return steps
 }
 
-// deleteOps are the steps that delete the znodes, those incarnations only.
+// deleteOps returns the operations that delete these incarnations of the
+// znodes.
 func (c *contender) deleteOps() []zk.Op {
 	steps := c.guards()
 	for _, z := range c.znodes() {
@@ -87,19 +93,19 @@ func (c *contender) deleteOps() []zk.Op {
 	return steps
 }
 
-// remove deletes the znodes, those incarnations only, and does something besides where that is possible. It is nil if
-// they are gone already.
+// remove deletes these incarnations of the znodes, and applies extra in the
+// same transaction if it can. It returns nil if they are already gone.
 func (c *contender) remove(ctx context.Context, extra ...zk.Op) error {
 	own := c.deleteOps()
 	_, err := c.s.Txn(ctx, also(own, extra...)...)
 	if txn, ok := errors.AsType[*zk.TxnError](err); ok && txn.Index >= len(own) || errors.Is(err, zk.ErrRolledBack) {
-		_, err = c.s.Unguarded().Txn(ctx, own...) // what it was to do besides cannot be done, which is no reason to stay
+		_, err = c.s.Unguarded().Txn(ctx, own...) // extra failed, but the znodes must still go
 	}
 	if !errors.Is(err, zk.ErrGuard) {
 		return err
 	}
 	err = nil
-	if len(c.more) > 0 { // one is gone, which is no reason to leave the others
+	if len(c.more) > 0 { // one znode is gone, so delete the others one by one
 		for _, z := range c.znodes() {
 			err = errors.Join(err, z.remove(ctx))
 		}
@@ -107,9 +113,12 @@ func (c *contender) remove(ctx context.Context, extra ...zk.Op) error {
 	return err
 }
 
-// removeDetached is remove under no context but the session's life, with which the znode goes anyway.
+// removeDetached is remove without a deadline. It returns at the latest when
+// the session ends, which deletes the znode too.
 func (c *contender) removeDetached(extra ...zk.Op) error {
-	ctx, cancel := context.WithCancel(context.Background()) // that it can be cancelled makes it wait where too many do
+	// With a context that can be canceled, the write waits when too many are
+	// pending. With context.Background it would fail.
+	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	if err := c.remove(ctx, extra...); !sessionOver(err) {
 		return err
@@ -117,7 +126,8 @@ func (c *contender) removeDetached(extra ...zk.Op) error {
 	return nil
 }
 
-// removeAsync is quit in the background: the caller, or its context, has had enough.
+// removeAsync is removeDetached in the background, for a caller that has
+// stopped waiting.
 func (c *contender) removeAsync(extra ...zk.Op) { go c.removeDetached(extra...) }
 
 // check returns nil if the znode is there and ours; a name is not enough, because an earlier session of this process
@@ -129,24 +139,28 @@ func (c *contender) check(st zk.Stat) error {
 	return nil
 }
 
-// waitQueue says who has to go before a contender.
+// waitQueue defines which znodes a contender must wait for.
 type waitQueue struct {
-	blocks    func(name string) bool // must whoever has that name go first? It must only look at the name
-	afterScan func()                 // is called after every look at the line; may be nil
+	// blocks reports whether an earlier znode with that name goes first. It may
+	// only look at the name.
+	blocks    func(name string) bool
+	afterScan func() // called after every scan; may be nil
 
-	// timeout, if not 0, is how long after it has come somebody is waited for.
+	// timeout, if not 0, is the age after which a predecessor no longer blocks.
 	timeout time.Duration
 }
 
-// wakeup is what a contender waits for before it looks again, besides a change of its own znode.
+// wakeup lists the events that make a contender check again, besides a change
+// of its own znode.
 type wakeup struct {
-	changed [2]<-chan zk.Event // nil where there is nothing
-	after   time.Duration      // 0: no time is to pass
+	changed [2]<-chan zk.Event // unused entries are nil
+	after   time.Duration      // 0: no timer
 }
 
-// awaitCondition calls look until it is done, again whenever c's own znode has changed or what look waits for has happened. What
-// look watches under the context it is given is forgotten when it is called again. The error is look's, or says that the
-// znode is gone, or the session, or ctx.
+// awaitCondition calls check until it reports done, and again whenever c's
+// znode changes or check's wakeup fires. The watches that check sets on its
+// context end before the next call. The error is check's, or says that the
+// znode, the session or ctx has ended.
 func (c *contender) awaitCondition(ctx context.Context, check func(watching context.Context) (done bool, w wakeup, err error)) error {
 	for {
 		done, err := c.checkCondition(ctx, check)
@@ -197,8 +211,9 @@ func (c *contender) checkCondition(ctx context.Context, check func(watching cont
 	return false, nil
 }
 
-// watchPredecessor finds and watches the nearest one in line that has to go before c. It lists nothing. Local reads are enough:
-// who precedes was created earlier in the log, so it is visible here, or gone.
+// watchPredecessor finds and watches the nearest earlier znode that blocks c,
+// without listing the directory. Local reads are enough: a predecessor was
+// created earlier in the log, so it is either visible here or deleted.
 func (l waitQueue) watchPredecessor(watching context.Context, c *contender) (blocked bool, w wakeup, err error) {
 	for {
 		nearest, blocked, err := c.s.Preceding(watching, c.path, l.blocks)
@@ -210,7 +225,7 @@ func (l waitQueue) watchPredecessor(watching context.Context, c *contender) (blo
 		}
 		if l.timeout > 0 {
 			if w.after = l.timeout - c.s.Now().Sub(nearest.Stat.Ctime); w.after <= 0 {
-				return false, wakeup{}, nil // and nobody before it has come later
+				return false, wakeup{}, nil // it has timed out, and so have all before it
 			}
 		} else if nearest.Stat.Czxid != 0 && nearest.Stat.EphemeralOwner == 0 {
 			return false, wakeup{}, strayError(nearest.Path)
@@ -223,13 +238,15 @@ func (l waitQueue) watchPredecessor(watching context.Context, c *contender) (blo
 	}
 }
 
-// strayError is the error about a znode that others would wait for, and that no session owns.
+// strayError reports a znode that blocks others and that no session owns, so
+// that it never goes away.
 func strayError(path string) error {
 	return fmt.Errorf("%w: %s is in the way, and stays until somebody deletes it: no session owns it", ErrMismatch, path)
 }
 
-// acquire returns the right to c's znode once nobody that has to go first is left in line before it and the session's
-// lease is valid. It watches two znodes, its own and the nearest one before it, and polls nothing.
+// acquire returns the grant once no predecessor blocks c and the session's
+// lease is valid. It watches c's znode and the nearest predecessor, and does
+// not poll.
 func (c *contender) acquire(ctx context.Context, l waitQueue) (*grant, error) {
 	err := c.awaitCondition(ctx, func(watching context.Context) (bool, wakeup, error) {
 		blocked, w, err := l.watchPredecessor(watching, c)
@@ -241,8 +258,9 @@ func (c *contender) acquire(ctx context.Context, l waitQueue) (*grant, error) {
 	return c.awaitGrant(ctx)
 }
 
-// awaitGrant returns the right to c's znodes, which nobody has to go before any more: nobody ever will. A member that lags can
-// only delay a grant, never invent one, because the lease is checked last; without a lease take waits for the next one.
+// awaitGrant returns the grant of a contender that has no predecessor left,
+// waiting for a valid lease if necessary. The lease is checked last, so a
+// lagging member can delay a grant but never make a wrong one.
 func (c *contender) awaitGrant(ctx context.Context) (*grant, error) {
 	for {
 		r, err := newGrant(*c)
@@ -258,7 +276,8 @@ func (c *contender) awaitGrant(ctx context.Context) (*grant, error) {
 	}
 }
 
-// held returns a handle on c's right, or takes c out of the line if there is none.
+// held returns a Held for r. If err is not nil, it removes c from the wait
+// queue instead.
 func (c *contender) held(r *grant, err error) (*Held, error) {
 	if err != nil {
 		c.removeAsync()
@@ -267,10 +286,11 @@ func (c *contender) held(r *grant, err error) (*Held, error) {
 	return &Held{grant: r}, nil
 }
 
-// waitError says why a wait is over.
+// waitError turns the error that ended a wait into the one for the caller.
 func (c *contender) waitError(ctx context.Context, err error) error {
 	if noNode(err) || errors.Is(err, ErrBroken) {
-		if _, err := c.s.Session(context.Background()); err != nil { // the znode went with the session, while we looked
+		// The znode may have been deleted with the session.
+		if _, err := c.s.Session(context.Background()); err != nil {
 			return err
 		}
 		return ErrBroken

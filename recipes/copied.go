@@ -4,8 +4,8 @@ package recipes
 
 import "reflect"
 
-// deepCopy returns x with maps, slices and pointers of its own: who changes it changes nobody else's. What only fields that are not
-// exported lead to stays shared.
+// deepCopy returns x with its own maps, slices and pointers, so that the caller
+// may change it. What is reachable only through unexported fields stays shared.
 func deepCopy[T any](x T) T {
 	unshareAt(&x)
 	return x
@@ -14,7 +14,8 @@ func deepCopy[T any](x T) T {
 // unshareAt is copied for what p points to.
 func unshareAt(p any) { unshare(reflect.ValueOf(p).Elem(), map[reference]reflect.Value{}) }
 
-// reference is what several parts of a value may have in common, itself included.
+// reference identifies a pointer, map or slice, so that the copy keeps aliases
+// and cycles.
 type reference struct {
 	at  uintptr
 	len int

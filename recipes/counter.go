@@ -17,15 +17,15 @@ import (
 // Counter is a number that all members share: a sequence of ids, a total, a version.
 //
 // Layout: the znode PATH itself, with data as Encoding says: that of Curator's DistributedAtomicLong by default, of its
-// SharedCount and DistributedAtomicInteger, or of kazoo's Counter. PATH-lock is a line that is used after several conflicts, and
+// SharedCount and DistributedAtomicInteger, or of kazoo's Counter. PATH-lock is a wait queue that is used after several conflicts, and
 // otherwise empty.
 //
 // Cost: Get is a local read. All calls of Add that wait on one Counter at the same time are one write. So share a Counter among
 // the goroutines of a process, and only processes compete. Set and CompareAndSwap are one write each. A CompareAndSwap that does
 // not swap is one round of messages. A conflict costs one more write. Watch is one local watch, of data and children, which
-// zk.Stats counts as two (WT-39).
+// zk.Stats counts as two.
 //
-// Every change takes effect once, whatever happens to leaders meanwhile (CNT-S1, CNT-S2). If the context of a call ends, the
+// Every change takes effect once, whatever happens to leaders meanwhile. If the context of a call ends, the
 // change may have taken effect: zk.MaybeApplied tells you. Add is fine for things that happen a few times a day. To number things
 // that happen a thousand times a second, take a Block.
 type Counter struct {
@@ -62,7 +62,7 @@ func (e Encoding) String() string {
 	return "unknown"
 }
 
-// fits tells whether the encoding has room for v.
+// fits reports whether the encoding has room for v.
 func (e Encoding) fits(v int64) bool { return e != Int32BE || int64(int32(v)) == v }
 
 func (e Encoding) encode(v int64) []byte {
@@ -196,7 +196,7 @@ func (c *Counter) Watch(ctx context.Context) iter.Seq2[int64, error] {
 	return watchDecoded(ctx, c.Session, "watch counter", c.Path, c.decode)
 }
 
-// Block is a range of a counter's values that nobody else gets. It is safe for concurrent use.
+// Block is a range of a counter's values that no other caller gets. It is safe for concurrent use.
 type Block struct {
 	_ noCopy
 

@@ -28,13 +28,14 @@ func childrenOf(v *zk.View, dir string, fn func(name string) error) error {
 	return nil
 }
 
-// forEachSequential calls fn with the children of dir that have a sequence number, in that order, until it returns false; none where there is
-// no directory.
+// forEachSequential calls fn with the children of dir that have a sequence
+// number, in that order, until fn returns false. A missing dir counts as empty.
 func forEachSequential(ctx context.Context, s *zk.Session, dir string, fn func(z zk.Znode) bool) error {
 	return forEachSequentialAfter(ctx, s, dir, "", fn)
 }
 
-// forEachSequentialAfter is numbered for those that follow a name.
+// forEachSequentialAfter is forEachSequential for the children that follow
+// after.
 func forEachSequentialAfter(ctx context.Context, s *zk.Session, dir, after string, fn func(z zk.Znode) bool) error {
 	for z, err := range s.SequentialAfter(ctx, dir, after) {
 		if noNode(err) {
@@ -50,9 +51,10 @@ func forEachSequentialAfter(ctx context.Context, s *zk.Session, dir, after strin
 	return nil
 }
 
-// checkStrays is an error if a directory with so many children has more than most that stay for ever.
+// checkStrays returns ErrMismatch if more than limit of dir's children will
+// never go away, so that waiting for room is pointless.
 func checkStrays(ctx context.Context, s *zk.Session, dir string, children, limit int, stays func(name string) bool) error {
-	goes := children - limit // if so many go there is room
+	goes := children - limit // there is room once this many are deleted
 	for name, err := range s.ChildrenSeq(ctx, dir, "") {
 		if noNode(err) {
 			break
@@ -119,13 +121,14 @@ func (d *directory) close() { d.cache.Close() }
 // changed is closed when there is another state.
 func (d *directory) changed() <-chan struct{} { return d.now.replaced }
 
-// advance goes on to the newest state. The error says that it is the last one.
+// advance moves to the newest state. It returns an error if the cache has
+// stopped.
 func (d *directory) advance() error {
 	d.now = d.cache.now.Load()
 	return d.now.err
 }
 
-// entries is what the function of that name returns, as of this state.
+// entries returns what readChildren would return, as of this state.
 func (d *directory) entries() (list []zk.Znode) {
 	d.now.tree.ascend(func(z zk.Znode) bool {
 		if z.Path != d.cache.Root {
@@ -136,8 +139,9 @@ func (d *directory) entries() (list []zk.Znode) {
 	return list
 }
 
-// watchDirectory yields what a directory has, and again whenever a child or its data has changed: the newest state only. It
-// ends with ctx, and with an error of reading; with the session only if src has no other one.
+// watchDirectory yields the children of a directory, and yields the newest
+// state again whenever a child or its data has changed. It ends with ctx or a
+// read error, and with the session only if src has no other.
 func watchDirectory(ctx context.Context, src zk.SessionSource, op, path string) iter.Seq2[[]zk.Znode, error] {
 	return func(yield func([]zk.Znode, error) bool) {
 		if _, err := session(ctx, src, op, path); err != nil {
@@ -171,7 +175,7 @@ func watchDirectory(ctx context.Context, src zk.SessionSource, op, path string) 
 	}
 }
 
-// differs tells whether the children, or their data, are not the same.
+// differs reports whether the children, or their data, are not the same.
 func differs(a, b *ordered, dir string) bool {
 	for _, c := range changes(a, b) {
 		if c.Path != dir {

@@ -7,20 +7,23 @@ import (
 	"time"
 )
 
-// Right is what Do gives back: a *Held, or a *Leadership, a *Membership or a *Message, which have one in them.
+// Right is what Do acquires and releases: a *Held, or a *Leadership,
+// *Membership or *Message, which embed one.
 type Right interface{ self() *Held }
 
 func (h *Held) self() *Held { return h }
 
-// Do gets a right, calls fn, and gives the right back, even if fn panics or ctx has ended. acquire is the method that gets the
-// right:
+// Do acquires a lock, lease or claim, calls fn, and releases it, even if fn
+// panics or ctx is done. acquire is the method that acquires it:
 //
 //	err := recipes.Do(ctx, semaphore.Acquire, func(ctx context.Context, h *recipes.Held) error { ... })
 //
-// fn's context ends when the right is lost, or when ctx does. The error is that of acquire. Otherwise it joins those of fn and of
-// the release, and ErrLost if the right was lost before fn returned. The release waits for at most the session's timeout, and
-// then goes on in the background. If the right is a message that fn has not acknowledged, it can be received again. Do costs what
-// acquire and Held.Release cost.
+// fn's context is canceled when the Held is lost or ctx is done. The error is
+// that of acquire. Otherwise it joins those of fn and of the release, and
+// ErrLost if the Held was lost before fn returned. The release waits for at
+// most the session's timeout, and then continues in the background. A message
+// that fn has not acknowledged can be received again. Do costs what acquire and
+// Held.Release cost.
 func Do[R Right](ctx context.Context, acquire func(context.Context) (R, error), fn func(ctx context.Context, right R) error) error {
 	if err := checkContext(ctx, "do", ""); err != nil {
 		return err
@@ -40,20 +43,21 @@ func Do[R Right](ctx context.Context, acquire func(context.Context) (R, error), 
 // most the session's timeout. You may close twice.
 func (h *Held) Close() error { return withTimeout(h.grant.s.Timeout(), h.Release) }
 
-// closeTimeout bounds what is given up without a context, where no session says how long it may take.
+// closeTimeout bounds a Close that has neither a context nor a session timeout.
 const closeTimeout = 10 * time.Second
 
-// withTimeout calls fn with a context of its own.
+// withTimeout calls fn with a new context that expires after d.
 func withTimeout(d time.Duration, fn func(ctx context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
 	return fn(ctx)
 }
 
-// cleanupTimeout is for what gives something up although its context has ended.
+// cleanupTimeout is the time for a cleanup whose context is already done.
 const cleanupTimeout = time.Second
 
-// cleanupContext returns ctx, or one that lives for a moment more if it has ended: what is given up when the program is told to stop must not stay.
+// cleanupContext returns ctx, or a short-lived context if ctx is already done,
+// so that a program that is shutting down can still clean up.
 func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	if ctx == nil || ctx.Err() == nil {
 		return ctx, func() {}

@@ -8,18 +8,18 @@
 //	})
 //
 // Begin with [Lock], [Election] or [Queue.Work] for a job that one instance does, with [Value.Live] for configuration, and with [Registry.Offer] and
-// [Provider.Do] for services. Put [Again] around work that should go on after this instance was cut off, and ask [Ended] before you log an error. These are all recipes:
+// [Provider.Do] for services. Put [Again] around work that should resume after a network partition, and ask [Ended] before you log an error. These are all recipes:
 //
 //   - Only one at a time, or at most N: [Lock], [RWLock], [LockAll], [Semaphore]; for a fixed time: [TimedLease].
 //   - One leader, and who it is: [Election].
 //   - Waiting for each other: [Barrier], [DoubleBarrier], [Latch].
 //   - Shared data: [Counter], [Value], [Cache], [Tree]; transactions that read before they write: [Atomically]; at most N times a second: [Rate].
-//   - Who is there: [Presence], [TTLPresence], [Group]; who offers a service: [Registry], [Provider].
-//   - Work for whoever has time: [Queue], [ShardedQueue]; a fixed set of items, shared among all: [Partitioner].
+//   - Membership: [Presence], [TTLPresence], [Group]; service discovery: [Registry], [Provider].
+//   - Job queues: [Queue], [ShardedQueue]; a fixed set of items, shared among all: [Partitioner].
 //   - All or nothing, by several participants: [TwoPhase].
 //   - The shape of the tree: [Schema], [Model], [Migrate].
 //
-// docs/recipes.md has a few lines of code for each problem, and the tests of each recipe.
+// docs/recipes.md has a few lines of code for each problem.
 //
 // # Making one
 //
@@ -34,20 +34,22 @@
 // Every call fails with zk.ErrBadArguments, and changes nothing, for a nil context, no session, a path that no znode can have, or
 // options that make no sense; a constructor checks nothing. A read may also return the context's error or its cause; zk.ErrSessionExpired,
 // zk.ErrSessionMoved and zk.ErrClosed if the session or the member has ended; and zk.ErrNoAuth. A write may also return zk.ErrUnavailable, which wraps the
-// context's error, zk.ErrQuotaExceeded, zk.ErrTooLarge and zk.ErrThrottled. A call that failed has done nothing, unless [zk.MaybeApplied] says that nobody knows.
+// context's error, zk.ErrQuotaExceeded, zk.ErrTooLarge and zk.ErrThrottled. A call that failed has done nothing, unless [zk.MaybeApplied] says that the outcome is unknown.
 //
-// # Rights
+// # Holding and losing
 //
-// A lock, an election or a semaphore grants a [Held], the right to something that others are kept from. It ends with its session. You hear that it is lost
-// before anybody else can have it: [Held.Lost] is closed, and [Held.Err] says why. It stays lost, even if the session recovers. No library can stop a
-// goroutine that was paused at that moment, so write to the tree through [Held.Fenced], which every recipe accepts, and send [Held.Token] along with everything else: the
-// receiver refuses a token lower than one it has seen.
+// A lock, an election or a semaphore returns a [Held], which ends with its
+// session. The invariant of this package is that the holder learns of the loss
+// before another can acquire: [Held.Lost] is closed, and [Held.Err] says why.
+// It stays lost, even if the session recovers. No library can stop a goroutine
+// that was paused at that moment, so write to the tree through [Held.Fenced],
+// which every recipe accepts, and send [Held.Token] along with everything else:
+// the receiver rejects a token lower than one it has seen.
 //
-// A context bounds the call that it is given to, never the right that the call returns: for that see [Held.Context]. A call whose context ends leaves
+// A context bounds the call that it is given to, never the Held that the call returns: for that see [Held.Context]. A call whose context ends leaves
 // nothing behind.
 //
 // # Others on the same paths
 //
-// Names and layouts are those of Apache Curator and kazoo, so that programs in other languages can take part. The rules and properties, cited as LOCK-S1 and
-// the like, are in docs/spec/recipes.md.
+// Names and layouts are those of Apache Curator and kazoo, so that programs in other languages can take part. The guarantees of each recipe are in docs/spec/recipes.md.
 package recipes

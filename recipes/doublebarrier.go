@@ -17,8 +17,8 @@ import (
 //
 // Layout: PATH/UUID, ephemeral, for each member, and PATH/ready, persistent, for the round that is under way. The data of ready
 // says who began the round. Children that no session owns are not members. This is the layout of Curator, kazoo and ZooKeeper's recipes, but ready is never counted as a member
-// (DB-S2), and a member that arrives while there is a ready belongs to the next round (DB-S3). Programs of all three can take
-// part. They do not tell rounds apart, so with them nobody may enter the next round before all have left the last one.
+// , and a member that arrives while there is a ready belongs to the next round. Programs of all three can take
+// part. They do not tell rounds apart, so with them no member may enter the next round before all have left the last one.
 //
 // Cost of a round of n: n+1 writes to enter, and n to leave. All members are woken once when the round begins, and once when it
 // has ended. The member with the lowest name is also woken each time that the highest leaves.
@@ -35,10 +35,11 @@ type DoubleBarrier struct {
 	AllowLate bool
 
 	mu        sync.Mutex // guards the field below
-	abandoned []string   // znodes of Enters that gave up, and that may not be gone yet
+	abandoned []string   // znodes of failed Enters, which may still exist
 }
 
-// maxAbandoned is of how many a member's creation can be guarded. Whoever has given up more often waits until they are gone.
+// maxAbandoned bounds the guards against abandoned znodes in one transaction.
+// With more, Enter first waits until they are gone.
 const maxAbandoned = 256
 
 // NewDoubleBarrier returns a double barrier of size members at path.
@@ -46,20 +47,20 @@ func NewDoubleBarrier(s zk.SessionSource, path string, size int) *DoubleBarrier 
 	return &DoubleBarrier{Session: s, Path: path, Size: size}
 }
 
-// Membership is a member's part in a round. Like every right, it is lost with its session or its znode. Releasing it means
+// Membership is a member's part in a round. Like every Held, it is lost with its session or its znode. Releasing it means
 // leaving without waiting for the others.
 type Membership struct {
 	*Held
 
 	barrier *DoubleBarrier
-	round   zk.Token // created the ready it entered by
+	round   zk.Token // the czxid of the round's ready znode
 
-	leaveMu ctxMutex // of those who call Leave
-	away    bool     // it has left, but no Leave has seen the others go; for who has the turn
+	leaveMu ctxMutex // serializes Leave
+	away    bool     // left, but still waits for the others; guarded by leaveMu
 }
 
-// Enter returns once Size members were there at one moment (DB-S1). Errors: ctx's; the session's if it ends; ErrBroken if
-// somebody deletes the member's znode. Whatever the error is, no member is left behind (DB-L1).
+// Enter returns once Size members were there at one moment. Errors: ctx's; the session's if it ends; ErrBroken if
+// another client deletes the member's znode. Whatever the error is, no member is left behind.
 //
 // If Enter gives up, its znode is deleted after it has returned. Until that is applied the znode counts. A round that begins in
 // that time takes it for a member that has left at once, like one that crashed just then. No guard can prevent that, because only
@@ -91,9 +92,10 @@ func (b *DoubleBarrier) Enter(ctx context.Context) (*Membership, error) {
 	return m, nil
 }
 
-// createMember creates a member's znode, in a transaction with the guard that none is there of those this DoubleBarrier has
-// abandoned. That settles it for all of them: writes of a session take effect in their order, so none comes later. Of the
-// abandoned ones, each has been created after all before it were gone, so there is one at most.
+// createMember creates the member's znode, guarded by the absence of the znodes
+// that this DoubleBarrier has abandoned. A session's writes apply in order, so
+// none of them can appear later. Each was created only after the earlier ones
+// were gone, so at most one exists.
 func (b *DoubleBarrier) createMember(ctx context.Context, s *zk.Session, path string, data []byte) (*contender, error) {
 	for {
 		b.mu.Lock()
@@ -123,7 +125,7 @@ func (b *DoubleBarrier) createMember(ctx context.Context, s *zk.Session, path st
 		refused, ok := errors.AsType[*zk.TxnError](err)
 		if !ok || !errors.Is(err, zk.ErrGuard) {
 			if len(before) < maxAbandoned {
-				b.abandon(path) // it may come to be all the same, for a moment
+				b.abandon(path) // it may still be created, briefly
 			}
 			return nil, err
 		}
@@ -157,14 +159,15 @@ func (b *DoubleBarrier) awaitDeletion(ctx context.Context, s *zk.Session, path s
 
 func (b *DoubleBarrier) ready() string { return join(b.Path, "ready") }
 
-// awaitRound waits for the round to begin. Whoever comes last begins it, so that nobody has to watch the others come: its
-// own znode is applied on its member, and with it all that were created earlier.
+// awaitRound waits for the round to begin. The last member to arrive begins it,
+// so no member has to watch the others arrive: once its own znode is applied
+// locally, so are all earlier ones.
 func (b *DoubleBarrier) awaitRound(ctx context.Context, c *contender) (*Membership, error) {
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var own, ready, older, last <-chan zk.Event // nil where none is armed
-	round := zk.Token(0)                        // that created the ready which stands
-	begun := zk.Token(0)                        // that created one since our znode is there, which may be gone
+	round := zk.Token(0)                        // the czxid of the current ready znode
+	begun := zk.Token(0)                        // the czxid of a ready created since we arrived, which may be gone
 	for {
 		if own == nil {
 			_, st, ch, err := c.s.GetW(watching, c.path)
@@ -226,8 +229,9 @@ func (b *DoubleBarrier) awaitRound(ctx context.Context, c *contender) (*Membersh
 	}
 }
 
-// roundBegunBy returns the round that a change of ready began, if it did. A member of kazoo's deletes ready when it starts to
-// leave: others may find it gone already.
+// roundBegunBy returns the round that an event on ready began, or 0. A kazoo
+// member deletes ready when it starts to leave, so the event may be the only
+// trace.
 func roundBegunBy(ev zk.Event) zk.Token {
 	if ev.Type == zk.EventCreated {
 		return zk.Token(ev.Zxid)
@@ -235,8 +239,9 @@ func roundBegunBy(ev zk.Event) zk.Token {
 	return 0
 }
 
-// beginRound creates ready if Size members are there. Of several that see so many the one that came last does it, and the
-// others watch that one, in case it is gone before it has. Again means that something has changed meanwhile.
+// beginRound creates ready if Size members are present. The newest member does
+// it, and the others watch that member in case it dies first. again means that
+// the state has changed and the caller must check again.
 func (b *DoubleBarrier) beginRound(ctx, watching context.Context, c *contender, last <-chan zk.Event) (again bool, watch <-chan zk.Event, err error) {
 	if last != nil {
 		return false, last, nil
@@ -267,8 +272,9 @@ func (b *DoubleBarrier) beginRound(ctx, watching context.Context, c *contender, 
 	return true, nil, nil
 }
 
-// watchPreviousRound watches a member of the round that is under way, so that its end is seen even if all its members crash; when
-// none is left it clears up after them.
+// watchPreviousRound watches a member of the round in progress, so that its end
+// is noticed even if all its members crash. Once none is left, it deletes
+// ready.
 func (b *DoubleBarrier) watchPreviousRound(ctx, watching context.Context, c *contender, older <-chan zk.Event) (again bool, watch <-chan zk.Event, err error) {
 	if older != nil {
 		return false, older, nil
@@ -289,19 +295,21 @@ func (b *DoubleBarrier) watchPreviousRound(ctx, watching context.Context, c *con
 // barrierState is what the barrier's directory shows at one zxid.
 type barrierState struct {
 	zxid    zk.Zxid
-	round   zk.Token // created the ready that stands; 0 if none does
+	round   zk.Token // the czxid of ready; 0 if there is none
 	members int
-	strays  int      // children that no session owns, which would never leave: they are no members
+	strays  int      // children without a session: they never leave, so they are not members
 	digest  uint64   // of the members' names
 	newest  string   // the member that came last
-	last    zk.Token // that created it
+	last    zk.Token // the czxid of newest
 
-	// The members of the round that was asked for, one excepted; with AllowLate all members while its ready stands.
+	// others counts the members of the requested round, except the caller. With
+	// AllowLate it counts all members while that round's ready exists.
 	others          int
 	lowest, highest string // paths
 }
 
-// readState takes in the room. Self is not among the others; those are of a round, or, if that is 0, of the one under way.
+// readState reads the barrier's directory. It counts as others the members of
+// round, or of the current round if that is 0, except self.
 func (b *DoubleBarrier) readState(ctx context.Context, s *zk.Session, self string, round zk.Token) (r barrierState, err error) {
 	err = s.View(ctx, func(v *zk.View) error {
 		r = barrierState{zxid: v.Zxid()}
@@ -351,7 +359,8 @@ func (b *DoubleBarrier) readState(ctx context.Context, s *zk.Session, self strin
 	return r, err
 }
 
-// clearRound deletes the ready of a round that is over. With AllowLate nobody may have come in at the last moment.
+// clearRound deletes the ready znode of a finished round. With AllowLate it
+// leaves ready alone if a member has just arrived.
 func (b *DoubleBarrier) clearRound(ctx context.Context, s *zk.Session, r barrierState) error {
 	_, err := s.Txn(ctx, b.clearOps(r)...)
 	if errors.Is(err, zk.ErrGuard) {
@@ -384,7 +393,7 @@ func (b *DoubleBarrier) admit(ctx context.Context, c *contender, round zk.Token)
 }
 
 // Leave gives up the membership, and returns once all members of the round have left or are gone. If ctx ends first, or the
-// membership is lost, it returns that error. The member has still left, and does not hold up the others (DB-L2, DB-L3). Call
+// membership is lost, it returns that error. The member has still left, and does not hold up the others. Call
 // Leave again to go on waiting for the others. Once it has returned nil, or after Release, the error is ErrReleased. If there are
 // several calls at the same time, one leaves, and the others wait for it.
 func (m *Membership) Leave(ctx context.Context) error {
@@ -397,21 +406,23 @@ func (m *Membership) Leave(ctx context.Context) error {
 	defer m.leaveMu.unlock()
 	err := m.leaveAndWait(ctx)
 	if err != nil {
-		m.grant.free() // in the background: there is no time left
+		m.grant.free() // deletes the znode in the background, as ctx may be done
 	}
 	m.away = err != nil && (m.away || ctx.Err() != nil) && !errors.Is(m.Err(), ErrLost)
 	return err
 }
 
-// leaveAndWait is the way out. Of those who are still inside the one with the lowest name goes last and the others wait for it,
-// having left; it waits for the highest, again and again. So one is woken for each that leaves, and all at the end.
+// leaveAndWait leaves the round and waits for the others. The member with the
+// lowest name leaves last, and repeatedly watches the highest. The others leave
+// at once and watch the lowest. So each departure wakes one member, and the
+// last wakes all.
 func (m *Membership) leaveAndWait(ctx context.Context) error {
 	b, s := m.barrier, m.Session()
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
 	inside := !m.away
 	if !inside {
-		if err := m.removeMember(ctx); err != nil { // that it has left may not have come to pass yet
+		if err := m.removeMember(ctx); err != nil { // the earlier deletion may still be pending
 			return err
 		}
 	}
@@ -426,7 +437,7 @@ func (m *Membership) leaveAndWait(ctx context.Context) error {
 			return preferContextError(ctx, err)
 		}
 		if room.others == 0 {
-			if room.round != m.round { // somebody has cleared up already
+			if room.round != m.round { // another member has deleted ready
 				return m.removeMember(ctx)
 			}
 			if !inside {

@@ -26,7 +26,7 @@ import (
 //
 // If a leader is paused for longer than its lease, it goes on until it checks. So write to the tree in transactions with
 // Leadership.Guard, and send Leadership.Token with everything else. Neither an election of the ensemble's own leader nor any
-// disturbance shorter than the lease changes who leads (ELEC-L2).
+// disturbance shorter than the lease changes who leads.
 type Election struct {
 	_ noCopy
 
@@ -58,7 +58,7 @@ func (e *Election) prefix() string {
 	return latchKind.prefix(e.Layout)
 }
 
-// candidateLayout tells whether a name is a candidate's, and in which layout.
+// candidateLayout reports whether a name is a candidate's, and in which layout.
 func candidateLayout(name string) (Layout, bool) {
 	if l, ok := latchKind.layout(name); ok {
 		return l, true
@@ -66,7 +66,7 @@ func candidateLayout(name string) (Layout, bool) {
 	return Selector, lockKind.contends(name)
 }
 
-// waitQueue has every candidate.
+// waitQueue makes a candidate wait for all earlier candidates, of any layout.
 func (e *Election) waitQueue() waitQueue {
 	e.once.Do(func() { e.mixed.what, e.mixed.path = "Election", e.Path })
 	return waitQueue{afterScan: e.mixed.warnIfMixed, blocks: func(name string) bool {
@@ -78,11 +78,12 @@ func (e *Election) waitQueue() waitQueue {
 	}}
 }
 
-// Leadership is the right to lead. It ends as every Held does: Lost is closed before anybody else leads.
+// Leadership is the Held of an elected leader. Lost is closed before another
+// candidate leads.
 type Leadership struct{ *Held }
 
 // Campaign becomes a candidate, and waits to lead. Observers see value. Errors: ctx's; zk.ErrSessionExpired, at once, if the
-// session ends; ErrBroken if somebody deletes the candidate's znode; zk.ErrBadArguments for a value that looks like the mark of
+// session ends; ErrBroken if another client deletes the candidate's znode; zk.ErrBadArguments for a value that looks like the mark of
 // Revoke; and those of every write. Whatever the error is, no candidate is left behind.
 func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, error) {
 	s, err := session(ctx, e.Session, "campaign", e.Path)
@@ -106,7 +107,7 @@ func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, err
 
 func revokes(value []byte) bool { return string(value) == revokeData || string(value) == unlockData }
 
-// Proclaim replaces the leader's value. It never takes effect once somebody else leads: the error is then ErrLost or ErrReleased.
+// Proclaim replaces the leader's value. It never takes effect once another candidate leads: the error is then ErrLost or ErrReleased.
 // Other errors are those of Campaign's value and of every write.
 func (l *Leadership) Proclaim(ctx context.Context, value []byte) error {
 	if err := l.Err(); err != nil {
@@ -122,7 +123,7 @@ func (l *Leadership) Proclaim(ctx context.Context, value []byte) error {
 	return err
 }
 
-// Resign gives the leadership back, as Release does. In Run just return from lead. Its context ends with the leadership, and a
+// Resign gives up the leadership, as Release does. In Run just return from lead. Its context ends with the leadership, and a
 // Resign with that context would end too.
 func (l *Leadership) Resign(ctx context.Context) error { return l.Release(ctx) }
 
@@ -162,10 +163,12 @@ func (e *Election) Run(ctx context.Context, value []byte, lead func(ctx context.
 	}
 }
 
-// minTerm is how long Run lets a leadership last, and the pause after it, together.
+// minTerm is the least time for a leadership and the pause after it, so that
+// Run does not spin.
 const minTerm = 100 * time.Millisecond
 
-// runTerm is one leadership of Run's. The error is what Run returns.
+// runTerm runs lead for one leadership, and then pauses. If it returns an
+// error, Run ends with that.
 func (e *Election) runTerm(ctx context.Context, l *Leadership, lead func(ctx context.Context, l *Leadership) error) error {
 	rest := minTerm
 	began := time.Now()
@@ -194,12 +197,12 @@ func (e *Election) runTerm(ctx context.Context, l *Leadership, lead func(ctx con
 // Leader is the leader as an observer sees it.
 type Leader struct {
 	Value   []byte   // of Campaign, or of the last Proclaim
-	Token   zk.Token // of the leadership; 0: nobody leads
+	Token   zk.Token // of the leadership; 0: there is no leader
 	Session zk.SessionID
 }
 
 func leaderOf(z zk.Znode) Leader {
-	if z.Stat.EphemeralOwner == 0 { // nobody, or what keeps everybody from leading
+	if z.Stat.EphemeralOwner == 0 { // no candidate, or a stray znode that blocks all
 		return Leader{}
 	}
 	l := Leader{Token: zk.Token(z.Stat.Czxid), Session: z.Stat.EphemeralOwner}
@@ -210,7 +213,7 @@ func leaderOf(z zk.Znode) Leader {
 }
 
 // Leader returns the leader that this member knows. It is a local read, however many candidates there are. The error is
-// ErrNoLeader if nobody leads, with ErrMismatch if nobody can, because the first candidate is a znode that no session owns; or that of a
+// ErrNoLeader if there is no leader, with ErrMismatch if there can be none, because the first candidate is a znode that no session owns; or that of a
 // read. The leader may have lost its place already. What it does with its token or guard then fails.
 func (e *Election) Leader(ctx context.Context) (Leader, error) {
 	s, err := session(ctx, e.Session, "leader", e.Path)
@@ -241,13 +244,13 @@ func (e *Election) Candidates(ctx context.Context) ([]Contender, error) {
 	return contenders(ctx, s, e.Path, func(name string) bool { _, ok := candidateLayout(name); return ok })
 }
 
-// Observe yields the leader, and then every change of the leader or its value. Token is 0 if nobody leads. A slow consumer skips
-// leaders, and never falls behind. Tokens never go back (ELEC-S3). It ends with ctx, and with an error of reading. It ends with
+// Observe yields the leader, and then every change of the leader or its value. Token is 0 if there is no leader. A slow consumer skips
+// leaders, and never falls behind. Tokens never go back. It ends with ctx, and with an error of reading. It ends with
 // the session only if the election was made with a *zk.Session; a *zk.Member opens another one.
 func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {
 		stopped := false
-		seen := zk.Zxid(-1) // the last change of who was yielded; 0: nobody
+		seen := zk.Zxid(-1) // the mzxid of the last leader yielded; 0: no leader
 		err := eachSession(ctx, e.Session, "observe", e.Path, func(s *zk.Session) error {
 			ctx, cancel := context.WithCancel(ctx)
 			defer cancel()
@@ -284,14 +287,14 @@ func (e *Election) first(ctx context.Context, s *zk.Session) (first zk.Znode, er
 	return first, err
 }
 
-// leaderWatch tells that first may return something else from now on.
+// leaderWatch fires when the first candidate may have changed.
 type leaderWatch struct {
 	events <-chan zk.Event
 	stop   func()
 }
 
-// firstW is first, with a watch. It is on the first candidate alone, because nobody comes before it; on the directory
-// where there is none.
+// firstW is first, with a watch. No candidate can get ahead of the first, so it
+// watches only that znode, or the directory if there is none.
 func (e *Election) firstW(ctx context.Context, s *zk.Session) (zk.Znode, leaderWatch, error) {
 	for {
 		z, err := e.first(ctx, s)
@@ -313,7 +316,7 @@ func (e *Election) firstW(ctx context.Context, s *zk.Session) (zk.Znode, leaderW
 		if err == nil && z.Stat.Czxid == 0 {
 			return z, leaderWatch{w.Events(), w.Close}, nil
 		}
-		w.Close() // somebody came in between
+		w.Close() // a candidate has just arrived
 		if err != nil {
 			return z, leaderWatch{}, err
 		}

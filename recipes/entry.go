@@ -16,35 +16,39 @@ type entry struct {
 	prio int // noPriority where its name has none
 	seq  int64
 	due  int64  // ms of the ensemble's time; 0: at once
-	id   string // as it stands in the name
+	id   string // escaped, as in the name
 }
 
 // noPriority is the priority of what was put without one.
 const noPriority = math.MinInt
 
-// placement says where in a queue an entry is to stand.
+// placement holds what determines a new entry's position in the queue.
 type placement struct {
 	prio int
 	due  time.Time // zero: at once
-	id   string    // as it stands in a name; "": none
+	id   string    // escaped, as in a name; "": none
 }
 
-// queueLayout is what a layout knows of a queue: the names of its entries, their order, and what they hold.
+// queueLayout defines the names of a queue's entries, their order, and their
+// data format.
 type queueLayout interface {
 	// dirs returns the directories of the entries of the queue at path, and of the claims.
 	dirs(path string) (entries, claims string)
 
-	// missing is how a directory that is not there comes to be: zk.Parents with what is created in it, or 0 where it
-	// has to be created first, to stay.
+	// missing returns the create mode for a missing directory: zk.Parents to
+	// create it with its first child, or 0 if it must be created beforehand as
+	// a persistent znode.
 	missing() zk.CreateMode
 
-	// prefix makes the name of a new entry, up to its number. The error says what the layout has no name for.
+	// prefix returns the name of a new entry, without its sequence number. It
+	// fails if the layout cannot express p.
 	prefix(p placement, now time.Time) (string, error)
 
-	// id makes an id fit for a name.
+	// id escapes an id for use in a name.
 	id(id string) string
 
-	// parse is false for names that are not entries; everybody passes over those.
+	// parse reports false for a name that is not an entry. Consumers skip
+	// those.
 	parse(name string) (entry, bool)
 
 	// first returns the first entry that is due now and free, and otherwise when the next one is due.
@@ -107,11 +111,12 @@ func (h entryDir) numbered(ctx context.Context, fn func(entry) bool) error {
 	})
 }
 
-// hasIDAt tells whether an entry has an id, and no delay, in a priority.
+// hasIDAt reports whether e has an id, no delay, and priority prio.
 func (e entry) hasIDAt(prio int) bool { return e.id != "" && e.prio == prio && e.due == 0 }
 
-// firstWithID returns the first entry of a priority with an id that is free, or best if that goes before it. By name they are in the order of
-// their ids, so it goes by the numbers of all entries.
+// firstWithID returns the first free entry with an id at priority prio, or best
+// if that is earlier. Such names sort by id, so it scans all entries by
+// sequence number.
 func (h entryDir) firstWithID(ctx context.Context, prio int, best entry, free func(entry) bool) (entry, error) {
 	after := ""
 	if h.skip != nil {
@@ -152,9 +157,11 @@ func (h entryDir) firstWithID(ctx context.Context, prio int, best entry, free fu
 	return best, err
 }
 
-// sooner returns the entry that goes first of e and those whose names differ from e's in the number alone; e is the
-// first of them by name. That is the lowest number as long as all have ten digits. Once they grow beyond, those with
-// fewer digits go first; they are few, and soon none, so that they are looked for one by one.
+// sooner returns the first free entry among e and those whose names differ from
+// e's only in the number. e is the first by name, and so has the lowest number
+// while all numbers have ten digits. Beyond that, an entry with fewer digits
+// sorts later but goes first. Such entries are few and soon consumed, so a
+// linear scan finds them.
 func (h entryDir) sooner(ctx context.Context, e entry, free func(entry) bool) (entry, error) {
 	shorter := int64(1e10) // the lowest number with as many digits as e's
 	if e.seq < shorter {

@@ -55,8 +55,8 @@ func (n *curatorNames) prefix(p placement, now time.Time) (string, error) {
 	return curatorPrefix, nil
 }
 
-// hexMillis keeps moments at as many hex digits as the present has: until the year 2527 that is all since 2004. With
-// more or fewer they would stand in the wrong place.
+// hexMillis clamps due to as many hex digits as now has, because other lengths
+// would sort wrongly. All times from 2004 to 2527 have the same length.
 func hexMillis(due, now time.Time) int64 {
 	low := int64(1)
 	for ; low <= now.UnixMilli()/16; low *= 16 {
@@ -147,7 +147,8 @@ func (n *curatorNames) first(ctx context.Context, h entryDir, now time.Time, fre
 	}
 	if best.prio == noPriority {
 		best, err = h.firstWithID(ctx, noPriority, best, free)
-	} else if first, failed := h.firstWithID(ctx, noPriority, entry{}, free); first.name != "" || failed != nil { // it goes before all priorities
+		// An entry with an id goes before all priorities.
+	} else if first, failed := h.firstWithID(ctx, noPriority, entry{}, free); first.name != "" || failed != nil {
 		best, err = first, failed
 	}
 	return best, 0, err
@@ -181,7 +182,7 @@ func (*curatorNames) pack(items ...[]byte) []byte {
 	return append(b, itemsEnd)
 }
 
-// unpack takes what Curator takes: it does not look at what follows the end mark.
+// unpack accepts what Curator accepts: it ignores what follows the end mark.
 func (*curatorNames) unpack(data string) (items []string, err error) {
 	rest := data
 	number := func() uint32 {

@@ -15,14 +15,14 @@ import (
 
 // An entry's name is entry-PPP-SEQ, as kazoo's LockingQueue has it. Ours may have something between the priority and
 // the number: =ID= for an entry that has an id, @MILLIS for one that is not due before that moment, or first the moment
-// and then the id. By name, the entries of a priority stand in three runs, because a digit comes before = and that
+// and then the id. By name, the entries of a priority sort into three runs, because a digit comes before = and that
 // before @.
 const (
 	entryPrefix     = "entry-"
 	defaultPriority = 100
 	maxPriority     = 999
 	maxIDBytes      = 512
-	maxDue          = 9_999_999_999_999 // in the year 2286; more digits would stand in the wrong place
+	maxDue          = 9_999_999_999_999 // in the year 2286; more digits would sort wrongly
 )
 
 // kazooNames is the layout of kazoo's LockingQueue.
@@ -92,17 +92,19 @@ func (*kazooNames) parse(name string) (e entry, ok bool) {
 	return e, allDigits(rest)
 }
 
-// namePrefix is where the entries of a priority begin that have something before their number.
+// namePrefix returns the common prefix of the entries with that priority and
+// mark.
 func namePrefix(prio int, mark string) string {
 	return fmt.Sprintf("%s%03d-%s", entryPrefix, prio, mark)
 }
 
-// afterPriority follows all entries of a priority.
+// afterPriority returns a name that sorts after all entries of a priority.
 func afterPriority(prio int) string { return fmt.Sprintf("%s%03d.", entryPrefix, prio) }
 
-// first goes by priorities, then by numbers. Of those with a delay only the one that was due first is looked at. What it
-// takes does not depend on how many entries there are, but on how many are not free; only where a priority has entries
-// with ids those of other priorities that were put before them are passed over one by one.
+// first orders by priority, then by number. Of the delayed entries it considers
+// only the one that was due first. Its cost grows with the number of claimed
+// entries, not with the length of the queue. The exception is a priority with
+// ids: earlier entries of other priorities are then skipped one by one.
 func (n *kazooNames) first(ctx context.Context, h entryDir, now time.Time, free func(entry) bool) (best entry, next int64, err error) {
 	for after := ""; ; after = afterPriority(best.prio) {
 		head := entry{}
@@ -172,7 +174,7 @@ func (*kazooNames) best(ctx context.Context, h entryDir, best *entry, next *int6
 	return err
 }
 
-// withID passes over the entries with a delay one by one: those stand in the order in which they are due.
+// withID scans the delayed entries one by one, because they sort by due time.
 func (*kazooNames) withID(ctx context.Context, h entryDir, id string) (found []entry, err error) {
 	for after := ""; ; {
 		head := entry{}
@@ -201,7 +203,7 @@ func (*kazooNames) withID(ctx context.Context, h entryDir, id string) (found []e
 	}
 }
 
-// pack is nothing: an entry is one item.
+// pack adds no framing: an entry is one item.
 func (*kazooNames) pack(items ...[]byte) []byte { return items[0] }
 
 func (*kazooNames) unpack(data string) ([]string, error) { return []string{data}, nil }

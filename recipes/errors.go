@@ -12,24 +12,24 @@ import (
 )
 
 var (
-	// ErrLost means that a right has ended, and its holder did not release it. It wraps the cause: zk.ErrSuspended, zk.ErrSessionExpired,
-	// zk.ErrClosed, or zk.ErrNoNode if somebody has deleted the znode.
+	// ErrLost means that a Held has ended, and its holder did not release it. It wraps the cause: zk.ErrSuspended, zk.ErrSessionExpired,
+	// zk.ErrClosed, or zk.ErrNoNode if another client has deleted the znode.
 	ErrLost = errors.New("recipes: right lost")
 
-	// ErrReleased means that the holder has given back the right.
+	// ErrReleased means that the holder has released the Held.
 	ErrReleased = errors.New("recipes: right released")
 
-	// ErrNotAcquired means that somebody else holds the right, or waits for it. No znode of the attempt is left.
+	// ErrNotAcquired means that another contender holds the lock or lease, or waits for it. No znode of the attempt is left.
 	ErrNotAcquired = errors.New("recipes: held by another")
 
-	// ErrBroken means that somebody else, such as an operator, has deleted a znode of this recipe.
+	// ErrBroken means that another client, such as an operator, has deleted a znode of this recipe.
 	ErrBroken = errors.New("recipes: znode removed by another party")
 
 	// ErrMismatch means that others use a znode of this recipe differently, for example with another limit, count or step, or that
-	// one is in the way which no session owns, so that it stays until somebody deletes it.
+	// one is in the way which no session owns, so that it stays until it is deleted.
 	ErrMismatch = errors.New("recipes: znode used differently by another party")
 
-	// ErrNoLeader means that nobody leads.
+	// ErrNoLeader means that the election has no leader.
 	ErrNoLeader = errors.New("recipes: nobody leads")
 
 	// ErrOverflow means that a counter's encoding has no room for the value. Nothing has changed.
@@ -62,12 +62,13 @@ func contextError(ctx context.Context) error {
 }
 
 // Ended reports whether err only says that ctx has ended, as a loop does when its program is told to stop. There is nothing to
-// log then. This includes errors which add that the call was still waiting for somebody, or for a majority. It is false for nil.
+// log then. This includes errors which add that the call was still waiting for another holder, or for a quorum. It is false for nil.
 func Ended(ctx context.Context, err error) bool {
 	return ctx != nil && ctx.Err() != nil && errors.Is(err, ctx.Err()) && !hasOtherCause(err, context.Cause(ctx))
 }
 
-// hasOtherCause reports whether an error has a part that is neither the end of a context nor a way to wait for it.
+// hasOtherCause reports whether err wraps anything besides the end of a context
+// and the errors that say what the call was waiting for.
 func hasOtherCause(err, cause error) bool {
 	switch e := err.(type) {
 	case interface{ Unwrap() []error }:
@@ -91,13 +92,13 @@ func badArgument(op, path, why string) error {
 
 func opError(op, path string, code zk.Code) error { return &zk.Error{Op: op, Path: path, Code: code} }
 
-// unknownOutcome is the error of a write whose caller stops waiting for its outcome.
+// unknownOutcome is the error of a write whose caller stopped waiting.
 func unknownOutcome(ctx context.Context, op, path string) error {
 	return &zk.Error{Op: op, Path: path, Code: zk.ErrUnavailable, MaybeApplied: true, Err: contextError(ctx)}
 }
 
-// checkContext is the first check of every call but those that give something up: one whose context has ended does nothing
-// (E10).
+// checkContext rejects a nil or finished context, so that such a call has no
+// effect (E10). Calls that release something do not use it.
 func checkContext(ctx context.Context, op, path string) error {
 	if ctx == nil {
 		return badArgument(op, path, "nil context")
@@ -125,13 +126,14 @@ func session(ctx context.Context, src zk.SessionSource, op, path string) (*zk.Se
 	return src.Session(ctx)
 }
 
-// sessionOver reports whether err says that nothing more can be written by the session: it is gone, and with it all its ephemerals, or the right is that
-// it was fenced with.
+// sessionOver reports whether err says that the session can write no more: it
+// has ended, with all its ephemerals, or the Held that fences it has ended.
 func sessionOver(err error) bool {
 	return errors.Is(err, zk.ErrSessionExpired) || errors.Is(err, zk.ErrSessionMoved) || errors.Is(err, zk.ErrClosed) || errors.Is(err, zk.ErrRolledBack)
 }
 
-// sessionReplaced reports whether err says that the session is over while src has another one, or would have if ctx had not ended.
+// sessionReplaced reports whether err says that the session is over while src
+// has another, or would have one if ctx were not done.
 func sessionReplaced(ctx context.Context, src zk.SessionSource, err error) bool {
 	if !sessionOver(err) || errors.Is(err, zk.ErrRolledBack) {
 		return false

@@ -11,13 +11,16 @@ import (
 	"github.com/zk/zk"
 )
 
-// grace is what PATH-grace holds while somebody with Lock.Grace has the lock. A release deletes it; a successor who finds
-// it knows that the holder vanished, and waits. It stands beside the lock's own znode, which is reaped when nobody
-// contends: after a crash the grace is kept until somebody has waited for it.
+// grace is the content of PATH-grace while a holder with Lock.Grace has the
+// lock. A release deletes it, so a successor that finds it knows that the
+// holder vanished, and waits. It is a sibling of the lock's znode, because that
+// container is reaped when it is empty, and the record must survive a crash.
 type grace struct {
 	Holder zk.Token `json:"holder"`
-	Millis int64    `json:"millis"`          // to wait from the moment the vacancy was seen
-	Until  int64    `json:"until,omitempty"` // the moment it is over, once somebody has seen it; ensemble's time in ms
+	Millis int64    `json:"millis"` // to wait from the moment the vacancy was seen
+	// Until is the end of the grace in ms of the ensemble's time. The first
+	// contender that sees the vacancy sets it.
+	Until int64 `json:"until,omitempty"`
 
 	exists  bool  // the znode exists, whatever it holds
 	version int32 // of it
@@ -26,8 +29,9 @@ type grace struct {
 
 const graceSuffix = "-grace"
 
-// readGrace reads what a lock's last holder left behind, if anything. Whoever is first in line has seen the vacancy;
-// seen is the record as of the last time.
+// readGrace reads the record that the last holder left, if any. The caller is
+// first in the wait queue, so it has seen the vacancy. seen is the result of
+// its previous call, whose deadline is kept.
 func (l *Lock) readGrace(ctx context.Context, s *zk.Session, seen grace) (grace, error) {
 	data, st, err := s.Get(ctx, l.Path+graceSuffix)
 	if noNode(err) {
@@ -38,7 +42,7 @@ func (l *Lock) readGrace(ctx context.Context, s *zk.Session, seen grace) (grace,
 	}
 	var g grace
 	if json.Unmarshal(data, &g) != nil || g.Holder == 0 || g.Millis <= 0 {
-		g = grace{} // nobody's
+		g = grace{} // not a valid record
 	}
 	g.exists, g.version = true, st.Version
 	if g.fresh = g.Holder != 0 && g.Until == 0; g.fresh {
@@ -50,7 +54,7 @@ func (l *Lock) readGrace(ctx context.Context, s *zk.Session, seen grace) (grace,
 	return g, nil
 }
 
-// remaining is how long the grace goes on.
+// remaining returns how much of the grace is left.
 func (g grace) remaining(s *zk.Session) time.Duration {
 	if g.Holder == 0 {
 		return 0
@@ -58,7 +62,8 @@ func (g grace) remaining(s *zk.Session) time.Duration {
 	return time.UnixMilli(g.Until).Sub(s.Now())
 }
 
-// deadlineOps are the steps that leave word of when the grace is over, for those who do not wait for it in line.
+// deadlineOps returns the operations that store the end of the grace, for
+// callers of TryAcquire, which do not stay in the wait queue.
 func (g grace) deadlineOps(path string) []zk.Op {
 	if !g.fresh {
 		return nil
@@ -70,8 +75,9 @@ func (g grace) deadlineOps(path string) []zk.Op {
 	return []zk.Op{zk.OpSet(path+graceSuffix, data, g.version)}
 }
 
-// writeGrace leaves our own grace with the lock, and takes away a predecessor's that is over. It is done by the first in
-// line before it is granted the lock, so that no right is held without it.
+// writeGrace stores our grace record, or deletes a predecessor's expired one.
+// The first contender calls it before the grant, so that the lock is never held
+// without the record.
 func (l *Lock) writeGrace(ctx context.Context, c *contender, old grace) error {
 	var step zk.Op
 	switch path := l.Path + graceSuffix; {
@@ -96,7 +102,7 @@ func (l *Lock) writeGrace(ctx context.Context, c *contender, old grace) error {
 	return err
 }
 
-// clearGraceOps are the steps that take our own grace away, besides leaving.
+// clearGraceOps returns the operations that delete our grace record on release.
 func (l *Lock) clearGraceOps() []zk.Op {
 	if l.Grace <= 0 {
 		return nil

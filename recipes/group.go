@@ -120,8 +120,8 @@ func (g *Group) Join(ctx context.Context, id string, data []byte) (*Presence, er
 	return p, nil
 }
 
-// Members returns who is there, sorted by id, all as of one zxid (GRP-S1). This is what this member of the ensemble knows, which
-// may be behind others. It leaves out members whose znode the session may not read. If there is no directory, nobody is there. It
+// Members returns who is there, sorted by id, all as of one zxid. This is what this member of the ensemble knows, which
+// may be behind others. It leaves out members whose znode the session may not read. If there is no directory, the group is empty. It
 // costs no message, but time and memory grow with the group. To follow a large group, use Watch. Errors: those of every read.
 func (g *Group) Members(ctx context.Context) ([]Member, error) {
 	s, err := session(ctx, g.Session, "members", g.Path)
@@ -132,7 +132,7 @@ func (g *Group) Members(ctx context.Context) ([]Member, error) {
 	return g.members(list), err
 }
 
-// Watch yields who is there, and yields it again after somebody has come or gone, or has changed their data. You only get the
+// Watch yields who is there, and yields it again after a member has joined, left or changed its data. You only get the
 // newest state. It ends with ctx, and with an error of reading. It ends with the session only if the group was made with a
 // *zk.Session.
 func (g *Group) Watch(ctx context.Context) iter.Seq2[[]Member, error] {
@@ -145,7 +145,7 @@ func (g *Group) Watch(ctx context.Context) iter.Seq2[[]Member, error] {
 	}
 }
 
-// Settled waits until nobody has come or gone for the time quiet, by the local clock, and then returns who is there. It does not
+// Settled waits until no member has joined or left for the time quiet, by the local clock, and then returns who is there. It does not
 // wait if quiet is 0 or less. Changed data does not count. If members keep coming and going, it goes on waiting until ctx ends.
 // It is kazoo's PatientChildrenWatch. It costs no message, but one local watch, and a goroutine while it waits. Errors: ctx's,
 // and those of every read.

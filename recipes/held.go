@@ -20,14 +20,16 @@ type noCopy struct{}
 func (*noCopy) Lock()   {}
 func (*noCopy) Unlock() {}
 
-// Held is a right that others are kept from, such as a lock. It belongs to a session and to a znode, or to several that were
-// created together. It ends when you release it, when the session's lease ends, or when one of the znodes is deleted. It then
-// stays ended, and it ends here before anybody else gets the right. A right from TimedLease ends by the clock, and not with the
+// Held is a lock, lease, leadership or claim that you hold. It belongs to a
+// session and to a znode, or to several that were created together. It ends
+// when you release it, when the session's lease ends, or when one of the znodes
+// is deleted. It then stays ended, and it ends here before another contender
+// acquires it. A Held from TimedLease ends by the clock, and not with the
 // session.
 //
-// HELD-S1: Valid is never true for two handles of one exclusive path at the same time, as long as the clocks of two members
-// differ by less than the lease margin in a timeout. HELD-S2: the tokens of successive grants strictly increase. If an operator
-// deletes a holder's znode, or calls Lock.Break, the first rule does not hold: until the holder's member has applied that, only
+// Valid is never true for two handles of one exclusive path at the same time, as long as the clocks of two members
+// differ by less than the lease margin in a timeout. The tokens of successive grants strictly increase. If an operator
+// deletes a holder's znode, or calls Lock.Break, the first guarantee does not hold: until the holder's member has applied that, only
 // tokens and guards protect.
 //
 // Cost: nothing while it is held, neither messages nor goroutines, except for those of TimedLease and of Revoked. One write
@@ -38,28 +40,29 @@ type Held struct {
 	released atomic.Bool // this handle was released
 }
 
-// grant is what all handles of one grant share.
+// grant is the state that all Helds of one acquisition share.
 type grant struct {
 	contender
-	fence zk.Token        // what Held.Token shows
-	lease context.Context // in which it was granted
-	ctx   context.Context // ends with the right
-	free  func()          // ends it, unless it has ended
-	gone  chan struct{}   // closed when the znodes are known to be gone, or nothing more can be done about it
-	stale func() error    // may know that the right is over before ctx does; may be nil
+	fence zk.Token        // what Held.Token returns
+	lease context.Context // the session's lease at the time of the grant
+	ctx   context.Context // canceled when the grant ends
+	free  func()          // ends the grant; may be called twice
+	gone  chan struct{}   // closed when cleanUp has finished
+	stale func() error    // may report the end before ctx does; may be nil
 
-	acking atomic.Bool // the holder is deleting the znode: that is no loss
+	acking atomic.Bool // the holder is deleting the znode, which is not a loss
 
 	mu      sync.Mutex   // guards the fields below
-	refs    int          // releases
-	release func() error // what an orderly release does instead of deleting the znodes; may be nil
+	refs    int          // Helds not yet released
+	release func() error // replaces the deletion in an orderly release; may be nil
 	orderly bool         // it was released, not lost
 	err     error        // of the removal; set before gone is closed
 	revoked chan struct{}
 }
 
-// newGrant arms the right to a contender's znodes. The error is zk.ErrNoNode if one of those incarnations is gone,
-// zk.ErrSuspended if the lease is not valid, or that the session is over.
+// newGrant returns a grant that lasts while the contender's znodes exist and
+// the lease is valid. It returns zk.ErrNoNode if one of those incarnations is
+// gone, zk.ErrSuspended if the lease is not valid, or the session's error.
 func newGrant(c contender) (*grant, error) {
 	lease := c.s.Context()
 	ctx := context.Background()
@@ -77,7 +80,7 @@ func newGrant(c contender) (*grant, error) {
 		}
 		ctx, frees = held, append(frees, f)
 	}
-	if lease.Err() != nil { // the other one that began since is not what Valid looks at
+	if lease.Err() != nil { // a new lease may have begun, but Valid checks this one
 		free()
 		return nil, opError("grant", c.path, zk.ErrSuspended)
 	}
@@ -86,15 +89,17 @@ func newGrant(c contender) (*grant, error) {
 	return r, nil
 }
 
-// cleanUp deletes the znodes of a right that has ended, by whatever cause, unless they are gone already. It runs once, in
-// the background and under no context but the session's life: a holder that stops waiting leaves nothing behind.
+// cleanUp deletes the znodes of a grant that has ended, unless they are already
+// gone. It runs once, in the background and without a deadline, so a holder
+// that stops waiting leaves nothing behind.
 func (r *grant) cleanUp() {
 	defer close(r.gone)
-	r.free() // where a znode was deleted by another, that leaves what watched over the lease and over the others
+	r.free() // if one znode was deleted, the lease and the others are still watched
 	switch cause := context.Cause(r.ctx); {
 	case sessionOver(cause), errors.Is(cause, zk.ErrNoNode) && len(r.more) == 0:
 		return
-	case errors.Is(cause, context.DeadlineExceeded), errors.Is(cause, ErrMismatch): // the znode says itself that it is over, or another's
+	// A timed lease has expired or has a new holder, so its znode stays.
+	case errors.Is(cause, context.DeadlineExceeded), errors.Is(cause, ErrMismatch):
 		return
 	}
 	r.mu.Lock()
@@ -109,15 +114,16 @@ func (r *grant) cleanUp() {
 	r.err = err
 }
 
-// onRelease says what an orderly release does besides deleting the znodes.
+// onRelease adds operations to the transaction of an orderly release.
 func (r *grant) onRelease(steps []zk.Op) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.release = func() error { return r.contender.removeDetached(steps...) }
 }
 
-// releaseWith makes the end of the right, which is to come now, an orderly release that calls depart instead of deleting the
-// znodes. It is false, and changes nothing, if h is not the only handle.
+// releaseWith makes the coming end of the grant an orderly release that calls
+// release instead of deleting the znodes. It reports false, and changes
+// nothing, if h is not the only handle.
 func (h *Held) releaseWith(release func() error) (alone bool) {
 	r := h.grant
 	r.mu.Lock()
@@ -129,9 +135,9 @@ func (h *Held) releaseWith(release func() error) (alone bool) {
 	return true
 }
 
-// lost returns nil while the right is valid, then why it is not.
+// lost returns nil while the grant is valid, and then why it is not.
 func (r *grant) lost() error {
-	r.s.State() // looks at the clock: whoever was paused past the lease is told now
+	r.s.State() // checks the clock, so that a holder paused past its lease finds out now
 	var cause error
 	switch {
 	case r.ctx.Err() != nil:
@@ -150,11 +156,12 @@ func (r *grant) lost() error {
 	return fmt.Errorf("%w: %w", ErrLost, cause)
 }
 
-// Lost returns a channel that is closed when the right ends for any reason, even by a release, like a context's Done. It needs no
-// network: a local timer closes it at the end of the lease at the latest (HELD-L1).
+// Lost returns a channel that is closed when the Held ends for any reason, even by a release, like a context's Done. It needs no
+// network: a local timer closes it at the end of the lease at the latest.
 func (h *Held) Lost() <-chan struct{} { return h.grant.ctx.Done() }
 
-// Err returns nil while you hold the right, ErrReleased after you have given it back, or ErrLost with the cause.
+// Err returns nil while the Held is valid, ErrReleased after you have released
+// it, or ErrLost with the cause.
 func (h *Held) Err() error {
 	if err := h.grant.lost(); err != nil {
 		return err
@@ -165,40 +172,41 @@ func (h *Held) Err() error {
 	return nil
 }
 
-// Valid reports whether you hold the right. It only looks at the local clock and lease, without I/O.
+// Valid reports whether you still hold it. It only looks at the local clock and lease, without I/O.
 func (h *Held) Valid() bool { return h.Err() == nil }
 
-// Token returns the zxid of the grant's znode. It strictly increases from one holder of a path to the next, for ever (HELD-S2).
+// Token returns the zxid of the grant's znode. It strictly increases from one holder of a path to the next, for ever.
 // Send it along with everything that you do outside the tree.
 func (h *Held) Token() zk.Token { return h.grant.fence }
 
-// Session returns the session of the right. Use Guard in its transactions.
+// Session returns the session of the Held. Use Guard in its transactions.
 func (h *Held) Session() *zk.Session { return h.grant.s }
 
-// Path returns the znode of the right, or the first one if it has several.
+// Path returns the znode of the Held, or the first one if it has several.
 func (h *Held) Path() string { return h.grant.path }
 
 // Guard returns a step that makes a transaction fail with zk.ErrGuard if the znode at Path is gone, or another one has taken its
-// place (HELD-S3). Put it first. Use it with Session, or with a session of the same prefix. A right from LockAll or
+// place. Put it first. Use it with Session, or with a session of the same prefix. A Held from LockAll or
 // Semaphore.AcquireN has several znodes, and Guards returns a step for each.
 func (h *Held) Guard() zk.Op { return h.grant.guard() }
 
-// Guards returns the steps that make a transaction fail with zk.ErrGuard unless all znodes of the right still exist: Guard, and
+// Guards returns the steps that make a transaction fail with zk.ErrGuard unless all znodes of the Held still exist: Guard, and
 // more of its kind if there are more znodes.
 func (h *Held) Guards() []zk.Op { return h.grant.guards() }
 
-// Fenced returns the session with a check of the right in every write. Create, Txn and all other writes are refused unless you
-// still have the right at that very moment. Give it to recipes in place of a *zk.Member, and their writes depend on the right
-// too:
+// Fenced returns the session with a check of the Held in every write. Create,
+// Txn and all other writes are rejected unless you still hold it at that very
+// moment. Give it to recipes in place of a *zk.Member, and their writes are
+// fenced too:
 //
 //	jobs := recipes.NewCounter(h.Fenced(), "/app/jobs")
 //
-// A write that is refused fails with the error of Err: ErrLost, or ErrReleased. No recipe tries it again. Reads and watches still
-// work. What you have created stays when the right ends, and ephemerals stay as long as the session. You can still give back
-// locks, claims and the like that you got through it. If you take a lock through it, the Fenced of that lock checks both rights.
+// A write that is rejected fails with the error of Err: ErrLost, or ErrReleased. No recipe tries it again. Reads and watches still
+// work. What you have created stays when the Held ends, and ephemerals stay as long as the session. You can still release
+// locks, claims and the like that you got through it. If you take a lock through it, the Fenced of that lock checks both.
 // Its Close does nothing.
 //
-// Cost: one more step in each write for each znode of the right, and no message.
+// Cost: one more step in each write for each znode of the Held, and no message.
 func (h *Held) Fenced() *zk.Session {
 	r := h.grant
 	return r.s.Guarded(func(refused bool) error {
@@ -210,10 +218,11 @@ func (h *Held) Fenced() *zk.Session {
 	}, r.guards()...)
 }
 
-// errDeleted does not wrap zk.ErrNoNode: whoever writes would take that for the absence of what was to be written, and create it.
+// errDeleted does not wrap zk.ErrNoNode, because a writer would conclude that
+// its target is missing, and create it.
 var errDeleted = fmt.Errorf("%w: its znode was deleted", ErrLost)
 
-// Verify asks the leader whether you still have the right, in one round of messages. So it notices that the znode was deleted
+// Verify asks the leader whether you still hold it, in one round of messages. So it notices that the znode was deleted
 // even if this member does not know it yet. It returns nil, the error of Err, or that of the read. The answer was true at some
 // time after the call began. Only a guard can tell you at the moment of a write.
 func (h *Held) Verify(ctx context.Context) error {
@@ -232,12 +241,12 @@ func (h *Held) Verify(ctx context.Context) error {
 		if !ok || zk.Token(st.Czxid) != z.token {
 			return fmt.Errorf("%w: %w", ErrLost, zk.ErrNoNode)
 		}
-		opts = nil // this member has heard of all that the first read has seen
+		opts = nil // this member is now as current as the first read
 	}
 	return nil
 }
 
-// Context returns a copy of parent that also ends when the right is lost or released. The error of Err is then its cause. Call
+// Context returns a copy of parent that also ends when the Held is lost or released. The error of Err is then its cause. Call
 // cancel when the work is done. A nil parent is context.Background.
 func (h *Held) Context(parent context.Context) (ctx context.Context, cancel context.CancelFunc) {
 	if parent == nil {
@@ -254,8 +263,9 @@ func (h *Held) Context(parent context.Context) (ctx context.Context, cancel cont
 	}
 }
 
-// Revoked returns a channel that is closed when somebody asks for the right, with Revoke or with Curator. This ends nothing by
-// itself (REV-S1). The first call starts a goroutine for each znode of the right, which ends with the right.
+// Revoked returns a channel that is closed when another client asks the holder
+// to release, with Revoke or with Curator. This ends nothing by itself. The
+// first call starts a goroutine for each znode, which ends with the Held.
 func (h *Held) Revoked() <-chan struct{} {
 	r := h.grant
 	r.mu.Lock()
@@ -276,7 +286,8 @@ const (
 	unlockData = "unlock"     // of ZooKeeper's recipes page
 )
 
-// watchRevocation calls asked when the znode's data asks for it.
+// watchRevocation calls onRevoke when the znode's data becomes a revocation
+// mark.
 func (c *contender) watchRevocation(ctx context.Context, onRevoke func()) {
 	for {
 		data, _, changed, err := c.s.GetW(ctx, c.path)
@@ -291,9 +302,10 @@ func (c *contender) watchRevocation(ctx context.Context, onRevoke func()) {
 	}
 }
 
-// Retain returns another handle on the same right, which ends when all its handles are released (REENT-S1). Use it in code that
-// is called while the right is held, and wants to keep it for longer than its caller. If the right has ended, or this handle was
-// released, the new handle is released too.
+// Retain returns another handle on the same lock or lease, which is held until
+// all its handles are released. Use it in code that is called under a lock and
+// wants to keep it for longer than its caller. If h has ended or was released,
+// the new handle is released too.
 func (h *Held) Retain() *Held {
 	again := &Held{grant: h.grant}
 	h.grant.mu.Lock()
@@ -306,9 +318,9 @@ func (h *Held) Retain() *Held {
 	return again
 }
 
-// Release gives the right back: first here, at once, and then in the ensemble (HELD-S5). It returns nil when the znode or the
-// session is gone, even if that was long ago. It deletes only the znode that it has created itself (HELD-S4). If ctx ends first,
-// it returns ctx's error, and the deletion goes on. Call Release again to wait for it (HELD-L2). After Retain only the last
+// Release ends the Held: first here, at once, and then in the ensemble. It returns nil when the znode or the
+// session is gone, even if that was long ago. It deletes only the znode that it has created itself. If ctx ends first,
+// it returns ctx's error, and the deletion goes on. Call Release again to wait for it. After Retain only the last
 // release counts.
 func (h *Held) Release(ctx context.Context) error {
 	if ctx == nil {
@@ -338,7 +350,8 @@ func (h *Held) Release(ctx context.Context) error {
 	}
 }
 
-// do runs fn under a right and ends it with end, which gets a context that outlives ctx.
+// do runs fn while h is held, and then calls end with a context that outlives
+// ctx.
 func (h *Held) do(ctx context.Context, fn func(context.Context) error, end func(context.Context) error) (err error) {
 	finish := func(end func(context.Context) error) error {
 		rest, cancel := context.WithTimeout(context.WithoutCancel(ctx), h.grant.s.Timeout())
@@ -364,8 +377,9 @@ func (h *Held) do(ctx context.Context, fn func(context.Context) error, end func(
 	return errors.Join(err, finish(end))
 }
 
-// interrupted is what a function returned whose right was lost. That its own context was cancelled does not pass for the end of the
-// caller's.
+// interrupted wraps the error of a function whose Held was lost. It hides
+// context.Canceled, so that the caller does not mistake the loss for the end of
+// its own context.
 type interrupted struct{ err error }
 
 func (e *interrupted) Error() string { return e.err.Error() }
@@ -374,14 +388,14 @@ func (e *interrupted) Is(target error) bool {
 }
 func (e *interrupted) As(target any) bool { return errors.As(e.err, target) }
 
-// serve runs fn under a right and gives the right back; what of that does not come through in time goes on in the
-// background. fn's context has ended by then. The error is fn's unless it comes of the end of that context, by ctx or by
-// the loss of the right; lost tells of the latter.
+// serve runs fn while h is held, and then releases h, in the background if that
+// takes too long. It returns fn's error, unless that results from the end of
+// ctx or the loss of h. lost reports the latter.
 func (h *Held) serve(ctx context.Context, fn func(context.Context) error) (lost bool, err error) {
 	var failure error
 	loss := h.do(ctx, func(ctx context.Context) error {
 		ctx, end := context.WithCancel(ctx)
-		defer end() // before the right ends
+		defer end() // before the release
 		failure = fn(ctx)
 		return nil
 	}, func(rest context.Context) error {
@@ -395,7 +409,7 @@ func (h *Held) serve(ctx context.Context, fn func(context.Context) error) (lost 
 	return lost, failure
 }
 
-// causedByLoss tells whether the loss of a right can have led to an error.
+// causedByLoss reports whether the loss of a Held can have caused err.
 func causedByLoss(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, ErrLost) || errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrSuspended) || sessionOver(err)
 }

@@ -10,23 +10,26 @@ import (
 	"github.com/zk/zk"
 )
 
-// Latch lets everybody wait until something has happened a number of times, anywhere.
+// Latch blocks all waiters until something has happened a number of times, in
+// any process.
 //
 // Layout: the znode PATH itself, with the remaining count as decimal text. If the text begins with a +, the znode's version is
 // the number of counts so far, and a new release may have another Count. The first user creates it. It stays when the count has
-// reached zero: delete it to use the path again. PATH-lock is a line that CountDown uses after conflicts, and otherwise empty.
+// reached zero: delete it to use the path again. PATH-lock is a wait queue that CountDown uses after conflicts, and otherwise empty.
 //
 // Cost: CountDown is one write, and one more for each conflict with others. Wait is one round of messages, one local watch, which
-// zk.Stats counts as two (WT-39), and a write if nobody has used the latch before. Each count wakes everybody who waits.
+// zk.Stats counts as two, and a write if the latch is new. Each count wakes all waiters.
 //
-// A latch cannot tell who has counted. If a process dies before it has counted, everybody waits. If it does its work again, it
+// A latch cannot tell who has counted. If a process dies before it has counted, the waiters stay blocked. If it does its work again, it
 // counts again. If that matters, use a DoubleBarrier.
 type Latch struct {
 	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
-	Count   int // at the beginning, 0 or more; all users give the same. A new release may give another: earlier counts still count
+	// Count is the initial count, 0 or more. All users give the same. A new
+	// release may give another: earlier counts still count.
+	Count int
 }
 
 // NewLatch returns a latch at path that opens after count calls of CountDown.
@@ -67,7 +70,7 @@ func (l *Latch) remaining(z zk.Znode) (int, error) {
 // text is how a count is stored.
 func (l *Latch) text(n int) []byte { return strconv.AppendInt([]byte("+"), int64(n), 10) }
 
-// CountDown counts once, and returns the remaining count. At zero it does nothing (LATCH-S1). Errors: ErrMismatch if the stored
+// CountDown counts once, and returns the remaining count. At zero it does nothing. Errors: ErrMismatch if the stored
 // count is higher than Count; *DecodeError for the stored data; and those of every write. A call that failed can only have
 // counted if zk.MaybeApplied is true.
 func (l *Latch) CountDown(ctx context.Context) (remaining int, err error) {
@@ -81,7 +84,7 @@ func (l *Latch) CountDown(ctx context.Context) (remaining int, err error) {
 			return nil, false, err
 		}
 		remaining = n - 1
-		if z.Data != "" && z.Data[0] != '+' { // its version does not say how often was counted
+		if z.Data != "" && z.Data[0] != '+' { // without the +, the version is not the number of counts
 			return l.text(remaining)[1:], true, nil
 		}
 		return l.text(remaining), true, nil
@@ -92,7 +95,7 @@ func (l *Latch) CountDown(ctx context.Context) (remaining int, err error) {
 	return remaining, nil
 }
 
-// Wait returns nil once the count is zero. Errors: ctx's; that of a *zk.Session if it ends; ErrBroken if somebody deletes the
+// Wait returns nil once the count is zero. Errors: ctx's; that of a *zk.Session if it ends; ErrBroken if another client deletes the
 // latch; ErrMismatch and *DecodeError as for CountDown; and those of a write.
 func (l *Latch) Wait(ctx context.Context) error {
 	if _, err := l.begin(ctx, "wait at latch"); err != nil {
@@ -102,7 +105,8 @@ func (l *Latch) Wait(ctx context.Context) error {
 }
 
 func (l *Latch) wait(ctx context.Context, s *zk.Session) error {
-	// What was there before the call may be gone by now, and another latch in its place.
+	// This member may still have an earlier latch at the same path, so read
+	// from the leader.
 	z, err := peek(ctx, s, l.Path, zk.Linearizable)
 	if err != nil {
 		return err

@@ -13,8 +13,9 @@ import (
 	"github.com/zk/zk"
 )
 
-// tryJoin enters c where nobody has to go before it, without waiting for anybody; join is the step that creates its znode in
-// dir. The error is ErrNotAcquired if somebody does: no znode of this call is left then, now or later.
+// tryJoin creates a contender in dir with the operation join, if no other would
+// block it. Otherwise it returns ErrNotAcquired and leaves no znode, now or
+// later.
 func (l waitQueue) tryJoin(ctx context.Context, s *zk.Session, dir string, join zk.Op) (*contender, error) {
 	for current := false; ; {
 		busy, others, err := l.scanDir(ctx, s, dir)
@@ -25,7 +26,7 @@ func (l waitQueue) tryJoin(ctx context.Context, s *zk.Session, dir string, join 
 			if current {
 				return nil, ErrNotAcquired
 			}
-			if err := s.Sync(ctx); err != nil { // what this member knows may be old
+			if err := s.Sync(ctx); err != nil { // this member may be stale
 				return nil, preferContextError(ctx, err)
 			}
 			current = true
@@ -36,14 +37,15 @@ func (l waitQueue) tryJoin(ctx context.Context, s *zk.Session, dir string, join 
 		}
 		c, err := createContender(ctx, s, zk.OpCheckChildren(dir, zk.Less, 1), join)
 		if errors.Is(err, zk.ErrGuard) {
-			current = true // the refusal was applied here: what is seen now is as new
+			current = true // the rejected write was applied here, so this member is current
 			continue
 		}
 		return c, err
 	}
 }
 
-// scanDir reports whether dir has anybody who blocks, and whether it has other children.
+// scanDir reports whether dir has a contender that blocks, and otherwise
+// whether it has any children.
 func (l waitQueue) scanDir(ctx context.Context, s *zk.Session, dir string) (busy, others bool, err error) {
 	var failed error
 	err = forEachSequential(ctx, s, dir, func(z zk.Znode) bool {
@@ -62,7 +64,9 @@ func (l waitQueue) scanDir(ctx context.Context, s *zk.Session, dir string) (busy
 	return false, st.NumChildren > 0, err
 }
 
-// tryJoinAmong tries where other children make a guard on their number useless: create, look, delete.
+// tryJoinAmong is tryJoin for a directory with other children, where a guard on
+// their number cannot work. It creates the znode, and deletes it if it is
+// blocked.
 func (l waitQueue) tryJoinAmong(ctx context.Context, s *zk.Session, join zk.Op) (*contender, error) {
 	c, err := createContender(ctx, s, join)
 	if err != nil {
@@ -75,8 +79,9 @@ func (l waitQueue) tryJoinAmong(ctx context.Context, s *zk.Session, join zk.Op) 
 	return nil, c.giveUp(ctx, err)
 }
 
-// giveUp takes a contender that cannot have what it tried for out of its line. The error is ErrNotAcquired, or err if that
-// is the reason, or that of leaving, which then goes on in the background.
+// giveUp removes a contender whose attempt has failed. It returns
+// ErrNotAcquired, or err if that is set, or the error of the removal, which
+// then continues in the background.
 func (c *contender) giveUp(ctx context.Context, err error, extra ...zk.Op) error {
 	if err == nil {
 		if err = c.remove(ctx, extra...); err == nil {
@@ -87,7 +92,8 @@ func (c *contender) giveUp(ctx context.Context, err error, extra ...zk.Op) error
 	return c.waitError(ctx, err)
 }
 
-// layoutMix tells, once, that a line has contenders of Curator's and of kazoo's layout.
+// layoutMix warns, once, that a wait queue has contenders of both Curator's and
+// kazoo's layout.
 type layoutMix struct {
 	what   string
 	path   string
@@ -96,7 +102,8 @@ type layoutMix struct {
 	once   sync.Once
 }
 
-// contends is kind.contends, but remembers contenders of another layout than ours. It only looks at the name.
+// contends is kind.contends for several kinds. It also records a contender of
+// another layout than ours.
 func (m *layoutMix) contends(name string, kinds ...kind) bool {
 	for _, k := range kinds {
 		if layout, ok := k.layout(name); ok {
@@ -117,23 +124,24 @@ func (m *layoutMix) warnIfMixed() {
 	}
 }
 
-// Contender is somebody who waits in a line or holds a right, as of the moment when it was listed. It is a plain value.
+// Contender is a waiter or a holder, as of the moment when it was listed. It is
+// a plain value.
 type Contender struct {
 	// Path is the contender's znode.
 	Path string
 
-	// Seq is the number in its name, which is its place in the line: lower ones go first. Never use it as a fencing token. It
+	// Seq is the number in its name, which is its place in the wait queue: lower ones go first. Never use it as a fencing token. It
 	// starts again at 0 when the directory has been reaped or deleted, and other programs may write any number.
 	Seq int64
 
 	// Token is the zxid that created the znode. Revoke and Lock.Break use it to find this very znode. It is also the holder's
-	// Held.Token, which strictly increases from one holder of a path to the next, for ever (HELD-S2). For a reader that was a
+	// Held.Token, which strictly increases from one holder of a path to the next, for ever. For a reader that was a
 	// writer (RWLock.Downgrade) it is higher than its Held.Token.
 	Token zk.Token
 
 	Session zk.SessionID // that owns the znode; 0 where it is not ephemeral
 	Data    []byte       // the znode's: what the contender says of itself, or the mark of Revoke
-	Holding bool         // it holds what the line is for, or is about to: its member grants it when it sees the same
+	Holding bool         // it is a holder, or will be once its own member sees the same
 }
 
 // contenders lists the children of dir that are contenders, in the order of their numbers, as this member knows it. The
@@ -155,7 +163,8 @@ func contenders(ctx context.Context, s *zk.Session, dir string, contends func(na
 	return list, nil
 }
 
-// contenderData is the data of a contender: what the user wants, or who made it.
+// contenderData returns the data of a contender's znode: the user's, or by
+// default the ids of the member and the session.
 func contenderData(s *zk.Session, data []byte) []byte {
 	if data != nil {
 		return data

@@ -25,7 +25,7 @@ type liveSnapshot[T any] struct {
 
 // Live reads the value and follows it until ctx ends, on a goroutine of its own. After that the last value stays. If the stored
 // bytes cannot be decoded, the log says so, and the last good value stays. The error is that of the first read. If it is a
-// *DecodeError, you get a Live all the same: it has Default until somebody writes a good value, so you can start with that.
+// *DecodeError, you get a Live all the same: it has Default until a good value is written, so you can start with that.
 //
 // Cost: that of Watch. Live.Get copies the value, and reads nothing.
 func (v *Value[T]) Live(ctx context.Context) (*Live[T], error) {
@@ -47,7 +47,8 @@ func (v *Value[T]) Live(ctx context.Context) (*Live[T], error) {
 	return l, err
 }
 
-// follow shows what a value becomes, and tells first how it began.
+// follow publishes each new value, and sends the result of the first read to
+// first.
 func (l *Live[T]) follow(v *Value[T], ctx context.Context, first chan error) error {
 	for x, err := range v.Watch(ctx) {
 		now := l.now.Load()

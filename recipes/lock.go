@@ -12,7 +12,7 @@ import (
 	"github.com/zk/zk"
 )
 
-// Lock is a mutual exclusion lock on a path. Contenders get it in the order in which they came (LOCK-S2).
+// Lock is a mutual exclusion lock on a path. Contenders get it in the order in which they came.
 //
 // Layout: PATH/_c_UUID-lock-SEQ, ephemeral. PATH is a container, created with the first contender and reaped after the last.
 // Programs that use Curator's InterProcessMutex, go-zookeeper's Lock, or kazoo's Lock on the same path take part. With kazoo, set
@@ -21,7 +21,7 @@ import (
 // Cost: one write to acquire and one to release. All reads are local. A waiter has two local watches and is woken once. A
 // TryAcquire of a busy lock costs one round of messages and no write.
 //
-// Goroutines have no identity: a second Acquire waits for the first, whoever calls it. Pass the Held on, or use Held.Retain. If a
+// Goroutines have no identity: a second Acquire waits for the first, even on the same goroutine. Pass the Held on, or use Held.Retain. If a
 // holder is paused for longer than its lease, it goes on until it checks. So write to the tree in transactions with Held.Guard,
 // and send Held.Token with everything else.
 type Lock struct {
@@ -33,7 +33,7 @@ type Lock struct {
 	Layout  Layout
 
 	// Grace keeps the lock closed for a while if its holder vanishes without a release, so that requests of the dead holder can
-	// still arrive. Others call it lock-delay. 0 means none. It begins when somebody sees that the holder is gone, however late
+	// still arrive. Others call it lock-delay. 0 means none. It begins when a contender sees that the holder is gone, however late
 	// that is, and lasts as long as the dead holder has asked for. It costs one more write for each grant, and while the lock
 	// is held the persistent znode PATH-grace.
 	Grace time.Duration
@@ -46,10 +46,9 @@ type Lock struct {
 func NewLock(s zk.SessionSource, path string) *Lock { return &Lock{Session: s, Path: path} }
 
 // Acquire waits for the lock. Errors: ctx's, with ErrNotAcquired if others had the lock all the time, and with zk.ErrSuspended or
-// zk.ErrUnavailable if there was no majority; zk.ErrSessionExpired, at once, if the session ends; ErrBroken if somebody deletes
-// the contender's znode; ErrMismatch if the first in line is a znode that no session owns, because it would stay for ever; and
-// those of every write. Whatever the error is, nothing is left in line. While the session is suspended, it keeps its place in
-// line, but does not get the lock.
+// zk.ErrUnavailable if there was no quorum; zk.ErrSessionExpired, at once, if the session ends; ErrBroken if another client deletes
+// the contender's znode; ErrMismatch if the first contender is a znode that no session owns, because it would stay for ever; and
+// those of every write. Whatever the error is, nothing is left in the wait queue. While the session is suspended, it keeps its place, but does not get the lock.
 func (l *Lock) Acquire(ctx context.Context) (*Held, error) {
 	s, err := l.session(ctx, "lock")
 	if err != nil {
@@ -70,19 +69,20 @@ func (l *Lock) session(ctx context.Context, op string) (*zk.Session, error) {
 	return session(ctx, l.Session, op, l.Path)
 }
 
-// createOp is the step that joins the line.
+// createOp returns the operation that joins the wait queue.
 func (l *Lock) createOp(s *zk.Session) zk.Op {
 	return zk.OpCreate(join(l.Path, lockKind.prefix(l.Layout)), contenderData(s, l.Data), zk.Ephemeral|zk.Sequential|zk.Parents)
 }
 
-// waitQueue has everybody who contends.
+// waitQueue makes a contender wait for all earlier ones.
 func (l *Lock) waitQueue() waitQueue {
 	l.once.Do(func() { l.mixed.what, l.mixed.path, l.mixed.layout = "Lock", l.Path, cmp.Or(l.Layout, Curator) })
 	return waitQueue{blocks: func(name string) bool { return l.mixed.contends(name, lockKind) }, afterScan: l.mixed.warnIfMixed}
 }
 
-// turnCondition is what a contender of this lock does until the lock is its own: it waits in line, and for the grace of a crashed
-// holder. parting is then what a release does besides.
+// turnCondition returns the check for awaitCondition that is done when c may
+// have the lock: c is first, and the grace of a crashed holder is over. It
+// stores in releaseOps what the release must also do.
 func (l *Lock) turnCondition(ctx context.Context, c *contender, releaseOps *[]zk.Op) func(watching context.Context) (bool, wakeup, error) {
 	var g grace
 	return func(watching context.Context) (done bool, w wakeup, err error) {
@@ -97,16 +97,16 @@ func (l *Lock) turnCondition(ctx context.Context, c *contender, releaseOps *[]zk
 			if left := g.remaining(c.s); left > 0 {
 				return false, wakeup{after: left}, nil
 			}
-			*releaseOps = l.clearGraceOps() // even if it is not known whether there is something to clear
+			*releaseOps = l.clearGraceOps() // set first: writeGrace may fail with an unknown outcome
 			err = l.writeGrace(ctx, c, g)
-			if !noNode(err) && !errors.Is(err, zk.ErrNodeExists) { // an operator was faster
+			if !noNode(err) && !errors.Is(err, zk.ErrNodeExists) { // otherwise an operator changed the record
 				return err == nil, wakeup{}, err
 			}
 		}
 	}
 }
 
-// hold waits for the turn of a contender and returns its right.
+// hold waits until c has the lock.
 func (l *Lock) hold(ctx context.Context, c *contender) (*Held, error) {
 	var releaseOps []zk.Op
 	err := c.awaitCondition(ctx, l.turnCondition(ctx, c, &releaseOps))
@@ -122,8 +122,8 @@ func (l *Lock) hold(ctx context.Context, c *contender) (*Held, error) {
 }
 
 // TryAcquire is Acquire without waiting for a holder. The error is ErrNotAcquired if there is one, or if the grace of a crashed
-// one is not over, and ErrMismatch if no session owns the znode that is first in line. No znode of this call is left then, now or
-// later (LOCK-S3).
+// one is not over, and ErrMismatch if no session owns the znode that is first in the wait queue. No znode of this call is left then, now or
+// later.
 func (l *Lock) TryAcquire(ctx context.Context) (*Held, error) {
 	s, err := l.session(ctx, "try lock")
 	if err != nil {
@@ -154,10 +154,10 @@ func (l *Lock) Do(ctx context.Context, fn func(ctx context.Context, h *Held) err
 	return h.do(ctx, func(ctx context.Context) error { return fn(ctx, h) }, h.Release)
 }
 
-// Contenders lists who is in line, the holder first. If it is empty, the lock is free, unless a Lock.Grace is not over. It is for
+// Contenders lists the wait queue, the holder first. If it is empty, the lock is free, unless a Lock.Grace is not over. It is for
 // operators, and for Revoke and Lock.Break, but not for deciding who may do something. It shows what this member knows, may or
 // may not show those who come or go meanwhile, and may be out of date when it returns. It costs no message, write or watch, but
-// time and memory grow with the line, so do not call it in a loop. Errors: those of every read.
+// time and memory grow with the queue, so do not call it in a loop. Errors: those of every read.
 func (l *Lock) Contenders(ctx context.Context) ([]Contender, error) {
 	s, err := session(ctx, l.Session, "contenders", l.Path)
 	if err != nil {
@@ -166,7 +166,7 @@ func (l *Lock) Contenders(ctx context.Context) ([]Contender, error) {
 	return contenders(ctx, s, l.Path, lockKind.contends)
 }
 
-// Break deletes a contender's znode, and only that one. It is for operators. If it is the holder's znode, the next in line gets
+// Break deletes a contender's znode, and only that one. It is for operators. If it is the holder's znode, the next contender gets
 // the lock. Until the holder's member has applied the deletion, only tokens and guards keep the two apart. It costs one write,
 // and returns nil if the znode is already gone. Only Path and Token of c count. Errors: those of every write. To ask first, see
 // Revoke.
@@ -181,17 +181,17 @@ func (l *Lock) Break(ctx context.Context, c Contender) error {
 	return err
 }
 
-// Revoke asks a contender to give back what it holds. Its Held.Revoked is closed as soon as its member has applied that (REV-L1).
-// This ends nothing by itself (REV-S1): a holder that does not look at Revoked keeps what it has. A contender that still waits
-// hears of it when it gets the right. Contenders come from Lock.Contenders, RWLock.Contenders, Semaphore.Holders and
-// Election.Candidates. Only Path and Token of c count, so nobody else is asked who came later under the same name.
+// Revoke asks a contender to release what it holds. Its Held.Revoked is closed as soon as its member has applied that.
+// This ends nothing by itself: a holder that does not look at Revoked keeps what it has. A contender that still waits
+// hears of it when it becomes the holder. Contenders come from Lock.Contenders, RWLock.Contenders, Semaphore.Holders and
+// Election.Candidates. Only Path and Token of c count, so a later contender with the same name is not asked.
 //
 // Layout: the data of the contender's znode becomes "__REVOKE__", the mark of Curator's Revoker. Our holders also understand
 // "unlock", the mark of ZooKeeper's recipes page. The mark replaces the old data. So Contender.Data is lost, and observers of an
 // Election see the mark as the leader's value. Whatever overwrites the mark hides it from those who have not seen it yet:
 // Leadership.Proclaim, and RWLock.Downgrade with its new znode.
 //
-// Cost: one write. A holder that has called Revoked has one local watch and one goroutine for each znode of its right.
+// Cost: one write. A holder that has called Revoked has one local watch and one goroutine for each znode of its Held.
 //
 // You cannot take it back, and you do not learn whether the holder obeys. Lock.Break uses force. Do not use Revoke on a
 // TimedLease: the data of its znode is the lease itself, so the holder would lose it (ErrLost, ErrMismatch) instead of being

@@ -9,20 +9,20 @@ import (
 	"github.com/zk/zk"
 )
 
-// LockAll acquires the locks on several paths: all of them or none (MULTI-S1). Each is a Lock of the default layout, and competes
+// LockAll acquires the locks on several paths: all of them or none. Each is a Lock of the default layout, and competes
 // with all its other users. You may give the paths in any order, and more than once. LockAll waits for the grace of a crashed
 // holder.
 //
-// One transaction joins all the lines. So two calls stand in the same order in every line that they share, and never wait for
-// each other, however their paths overlap (MULTI-L1). A program that takes the same locks one by one, and holds some while it
-// waits for others, can deadlock with a LockAll as with anybody else.
+// One transaction joins all the wait queues. So two calls are in the same order in every queue that they share, and never wait for
+// each other, however their paths overlap. A program that takes the same locks one by one, and holds some while it
+// waits for others, can deadlock with a LockAll as with any other holder.
 //
-// The right has a znode on each path, and ends as a whole. If one znode is deleted, Lost is closed, and the others are deleted
+// The Held has a znode on each path, and ends as a whole. If one znode is deleted, Lost is closed, and the others are deleted
 // too. Path and Guard are about the first path in byte order. Put all of Held.Guards into a transaction. The token is valid for
 // every path: on each, the next holder's is higher.
 //
 // Cost: one write to acquire and one to release, however many paths there are, and one wake-up on each path. While it waits it
-// has a goroutine for each path. Errors are those of Lock.Acquire. Whatever the error is, nothing is left in any line.
+// has a goroutine for each path. Errors are those of Lock.Acquire. Whatever the error is, nothing is left in any wait queue.
 func LockAll(ctx context.Context, src zk.SessionSource, paths ...string) (*Held, error) {
 	if len(paths) == 0 {
 		return nil, badArgument("lock all", "", "no paths")
@@ -51,7 +51,8 @@ func LockAll(ctx context.Context, src zk.SessionSource, paths ...string) (*Held,
 	return c.held(r, err)
 }
 
-// awaitAll waits until every znode of c is the first of its line. That one is gone is noticed at any time.
+// awaitAll waits until each znode of c is first in its wait queue. It fails as
+// soon as one of them is deleted.
 func awaitAll(ctx context.Context, c *contender, locks []*Lock) error {
 	waiting, cancel := context.WithCancel(ctx)
 	first := make(chan error, 2*len(locks))
@@ -63,7 +64,7 @@ func awaitAll(ctx context.Context, c *contender, locks []*Lock) error {
 			var releaseOps []zk.Op // nothing, because these locks have no grace of their own
 			err := z.awaitCondition(waiting, locks[i].turnCondition(waiting, &z, &releaseOps))
 			first <- err
-			if err == nil { // stay and look that it is not deleted while others wait
+			if err == nil { // keep watching for a deletion while the others wait
 				first <- z.awaitCondition(waiting, func(context.Context) (bool, wakeup, error) { return false, wakeup{}, nil })
 			}
 		})

@@ -20,7 +20,7 @@ import (
 // Cost: claiming it took one write. Ack, AckWith, Nack and Release are one write each, however long the queue is, and all reads
 // are local. While it is claimed, it costs what every Held costs: no message and no goroutine.
 //
-// An item may have been received before, and its work may be done already. A consumer that dies, or is cut off for longer than
+// An item may have been received before, and its work may be done already. A consumer that dies, or is partitioned for longer than
 // its lease, loses its claims without knowing in time. So put effects into AckWith, or send the claim's Token with them.
 // Redelivered is a hint. A message that you neither acknowledge nor give back stays claimed as long as the session lives. All
 // methods are safe for concurrent use. If there are several Acks and Nacks at the same time, one counts.
@@ -34,7 +34,7 @@ type Message[T any] struct {
 	deliveries int
 
 	mu      sync.Mutex
-	pending *ack // of which nobody knows the outcome yet; nil if there is none
+	pending *ack // an Ack whose outcome is still unknown, or nil
 }
 
 // ack is an acknowledgement whose caller stopped waiting.
@@ -52,9 +52,9 @@ func (m *Message[T]) Redelivered() bool { return m.deliveries > 1 }
 // further.
 func (m *Message[T]) Deliveries() int { return m.deliveries }
 
-// Ack removes the item for good. Errors: ErrLost if the claim was lost, so that the item will be received again, or has been;
-// ErrBroken if somebody has deleted the entry; and ctx's, with zk.MaybeApplied set if nobody knows the outcome: call Ack again to
-// find out. If ctx has already ended, as when the program is told to stop, Ack still has a second.
+// Ack removes the item permanently. Errors: ErrLost if the claim was lost, so that the item will be received again, or has been;
+// ErrBroken if another client has deleted the entry; and ctx's, with zk.MaybeApplied set if the outcome is unknown: call Ack again to
+// find out. If ctx is already done, as during shutdown, Ack still tries for one second.
 func (m *Message[T]) Ack(ctx context.Context) error { return m.AckWith(ctx) }
 
 // AckWith is Ack together with further steps, in one transaction: the item is removed if, and only if, they are done. If one of
@@ -100,7 +100,7 @@ func (m *Message[T]) AckWith(ctx context.Context, steps ...zk.Op) error {
 	}, also(own, steps...)...)
 	switch {
 	case err == nil:
-		r.free() // the claim has ended by itself; that leaves what watched over it
+		r.free() // the claim is deleted, but its watches remain
 		return nil
 	case zk.MaybeApplied(err) && ctx.Err() != nil:
 		m.mu.Lock()
@@ -112,7 +112,8 @@ func (m *Message[T]) AckWith(ctx context.Context, steps ...zk.Op) error {
 	return m.ackError(err, len(own))
 }
 
-// ackError says why an acknowledgement was refused.
+// ackError turns the error of a failed acknowledgement into the one for the
+// caller. own is the number of operations that precede the caller's.
 func (m *Message[T]) ackError(err error, own int) error {
 	txn, ok := errors.AsType[*zk.TxnError](err)
 	switch {
@@ -154,10 +155,10 @@ func (m *Message[T]) Nack(ctx context.Context, after time.Duration) error {
 	return m.Release(ctx)
 }
 
-// maxDeliveries bounds how many claims an item's count takes along.
+// maxDeliveries bounds the delivery count that a delayed item keeps.
 const maxDeliveries = 100
 
-// delayOps are the steps that put the item again, with a delay.
+// delayOps returns the operations that put the item again, with a delay.
 func (m *Message[T]) delayOps(after time.Duration) ([]zk.Op, error) {
 	q, now := m.queue, m.grant.s.Now()
 	prefix, err := q.names().prefix(placement{prio: m.entry.prio, due: now.Add(after), id: m.entry.id}, now)
@@ -165,7 +166,7 @@ func (m *Message[T]) delayOps(after time.Duration) ([]zk.Op, error) {
 		return nil, badArgument("nack", m.stored.Path, err.Error())
 	}
 	var steps []zk.Op
-	if m.stored.rest != nil && q.MaxItems > 0 { // it becomes an entry more
+	if m.stored.rest != nil && q.MaxItems > 0 { // this adds an entry
 		steps = also(steps, zk.OpCheckChildren(q.entries(), zk.Less, q.MaxItems))
 	}
 	steps = also(steps, m.stored.removal(zk.AnyVersion)...)
@@ -174,7 +175,7 @@ func (m *Message[T]) delayOps(after time.Duration) ([]zk.Op, error) {
 	}
 	path := join(q.entries(), prefix+fmt.Sprintf("%010d", m.entry.seq)) // no other entry ever has this number
 	steps = also(steps, zk.OpCreate(path, m.stored.alone, q.names().missing()))
-	for range min(m.deliveries, maxDeliveries) { // the marks of the claims so far
+	for range min(m.deliveries, maxDeliveries) { // restores the delivery count
 		steps = also(steps, touchOps(path)...)
 	}
 	return steps, nil

@@ -20,7 +20,7 @@ type Step struct {
 	Name string
 
 	// Ops returns the transaction that makes the step. It is called while the lock is held, with a context that ends with the
-	// lock, and with the session of the transaction. Unless Reads is set, everybody who calls Migrate later calls it again, without
+	// lock, and with the session of the transaction. Unless Reads is set, every later Migrate calls it again, without
 	// the lock, to compare a checksum. So it must always return the same, and do nothing else.
 	//
 	// A step that works elsewhere, such as on the tables of a database, does so in Ops, and returns no transaction. It is then
@@ -53,14 +53,13 @@ type stepRecord struct {
 	Sum  string `json:"sum"` // SHA-256 of the name and of what was done, in hex
 }
 
-// Migrate makes the steps that have not been made yet, in order. Each happens once in the life of the tree, whoever else calls
-// Migrate. All instances of a program call it when they start, and it returns once the tree is as they need it. id is the path of
+// Migrate makes the steps that have not been made yet, in order. Each happens once in the life of the tree, however many processes call Migrate. All instances of a program call it when they start, and it returns once the tree is as they need it. id is the path of
 // the records.
 //
-// Each step and its record are one transaction, under a lock that the transaction checks (MIG-S1). So a step happens as a whole
+// Each step and its record are one transaction, under a lock that the transaction checks. So a step happens as a whole
 // and once, even if the instance that makes it is stalled and another one goes on in its place. It stays, even if a later step
 // fails. The steps that have happened must be the first ones of the list, with the same checksums. Otherwise nothing is done
-// (MIG-S2). Add new steps at the end.
+// . Add new steps at the end.
 //
 // Layout: ID is a container of persistent records meta-0000000000, meta-0000000001, ..., and ID-lock is a Lock. The names are
 // those of the metadata of Curator's MigrationManager, but the records differ: each refuses what the other has done.
@@ -89,7 +88,7 @@ func Migrate(ctx context.Context, src zk.SessionSource, id string, steps ...Step
 			return err
 		}
 		return NewLock(s, id+lockSuffix).Do(ctx, func(ctx context.Context, h *Held) error {
-			taken, err := m.check(ctx, h.Session()) // as new as the lock: what others did they did before
+			taken, err := m.check(ctx, h.Session()) // current: earlier holders wrote before our grant
 			for ; err == nil && taken < len(steps); taken++ {
 				err = m.applyStep(ctx, h, taken)
 			}
@@ -145,7 +144,9 @@ func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err er
 			return 0, m.failed(i, step.Name, fmt.Errorf("%w: step %q was taken there", ErrMismatch, was.Step))
 		}
 		var ops []zk.Op
-		if !step.Reads && step.sum(nil) != was.Sum { // what changed nothing here has worked elsewhere, and is not to do so again
+		// A step without operations has worked outside the tree, and must not
+		// run again.
+		if !step.Reads && step.sum(nil) != was.Sum {
 			if ops, err = step.Ops(ctx, s); err != nil {
 				return 0, m.failed(i, step.Name, err)
 			}
@@ -172,7 +173,7 @@ func (x Step) sum(ops []zk.Op) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// applyStep takes step i.
+// applyStep applies step i and writes its record, in one transaction.
 func (m *migration) applyStep(ctx context.Context, h *Held, i int) error {
 	step := m.steps[i]
 	ops, err := step.Ops(ctx, h.Session())

@@ -58,7 +58,8 @@ func (k kind) prefix(l Layout) string {
 	return protected + newUUID() + k.curator
 }
 
-// layout says whose contender a name is; false where it is none of this kind, and everybody passes over it.
+// layout returns the layout of a contender's name. It reports false for other
+// names, which all contenders ignore.
 func (k kind) layout(name string) (Layout, bool) {
 	if _, ok := zk.Sequence(name); !ok {
 		return 0, false

@@ -38,7 +38,8 @@ func comparePaths(a, b string) int {
 	return cmp.Compare(len(a), len(b))
 }
 
-// beyondPath is a bound: after path and all below it, before all that follows. No path has this character (DM-2).
+// beyondPath returns a bound that sorts after path and its descendants, and
+// before every later path. No path has this character (DM-2).
 func beyondPath(path string) string { return path + "\x01" }
 
 // above tells which of two nodes is nearer to the root of a treap.
@@ -50,7 +51,7 @@ func newOrdered(z zk.Znode) *ordered {
 	return &ordered{z: z, rank: maphash.String(rankSeed, z.Path)}
 }
 
-// grow makes a map of znodes that are in order.
+// grow builds a treap from sorted znodes, in linear time.
 func grow(sorted []zk.Znode) *ordered {
 	var spine []*ordered // the right edge
 	for _, z := range sorted {
@@ -97,7 +98,7 @@ func (t *ordered) ceiling(bound string) (z zk.Znode, ok bool) {
 	return z, ok
 }
 
-// with is t with another node or children.
+// with returns a copy of t with other children.
 func (t *ordered) with(left, right *ordered) *ordered {
 	return &ordered{z: t.z, rank: t.rank, left: left, right: right}
 }

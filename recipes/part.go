@@ -10,11 +10,11 @@ type Part uint8
 // The parts.
 const (
 	PartNone      Part = iota
-	PartLocker         // stands in line for a Lock, a Semaphore, or an Election of kazoo's or Curator's LeaderSelector
+	PartLocker         // holds or awaits a Lock, a Semaphore, or a kazoo or LeaderSelector election
 	PartReader         // has or wants the read lock of an RWLock
 	PartWriter         // has or wants the write lock
-	PartCandidate      // stands for an Election
-	PartUnit           // is a unit of a Semaphore that somebody has
+	PartCandidate      // is a candidate in an Election
+	PartUnit           // is a held unit of a Semaphore
 	PartItem           // is an item of a Queue
 	PartTimed          // says who has a TimedLease
 )

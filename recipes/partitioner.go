@@ -18,7 +18,7 @@ import (
 	"github.com/zk/zk"
 )
 
-// Partitioner shares a fixed set of items among all who take part. One member works on each item. When somebody comes or goes,
+// Partitioner shares a fixed set of items among the members of a group. One member works on each item. When a member joins or leaves,
 // only those items move that have to.
 //
 // Layout, kazoo's SetPartitioner: PATH/party/HEX-ID, a Group of layout Shallow, and PATH/locks/ITEM, a Lock of layout Kazoo.
@@ -30,7 +30,7 @@ import (
 //
 // Give all members the same items; they must have the same Assign. While a new release with other items replaces the old one,
 // each list is shared among those who have it, and the log says so. If an item is in both lists, one of them works on it. Only
-// the locks decide who owns what. Members that see different parties, because one is behind or cut off, wait for each other's
+// the locks decide who owns what. Members that see different parties, because one is behind or partitioned, wait for each other's
 // items. If the work on an item is paused for longer than its lease, it goes on until it checks. So send the token of its Held
 // with everything that it does, or use the guard.
 type Partitioner struct {
@@ -43,11 +43,12 @@ type Partitioner struct {
 
 	// Assign returns for each item the id of the member that should have it. It gets both lists sorted and without duplicates.
 	// The default is Rendezvous. It is called on Run's goroutine, and must give the same result on all members. It may leave out
-	// items, which nobody then has.
+	// items, which then have no owner.
 	Assign func(members, items []string) map[string]string
 
-	// Quiet is for how long nobody must have come or gone before the items are assigned again; 0 means 1 s. However many come
-	// and go, there is at most one assignment in that time (PART-L2).
+	// Quiet is a debounce: the items are assigned again once no member has
+	// joined or left for that long; 0 means 1 s. There is at most one
+	// assignment in that time.
 	Quiet time.Duration
 
 	mu      sync.Mutex // guards the fields below
@@ -114,13 +115,13 @@ var errMoved = errors.New("recipes: the item is another member's now")
 
 // Run joins the party. It calls own for each item that is assigned to this member, as soon as it has the item's lock, each on a
 // goroutine of its own. own's context ends when the lock is lost, when the item goes to another member, or when ctx ends. The
-// lock is given back when own has returned, and not before (PART-S2). If own returns nil while the item still belongs to this
+// lock is released when own has returned, and not before. If own returns nil while the item still belongs to this
 // member, the member keeps the item. own is then called again only if the lock is lost. If an item is lost with a session, or
 // because of an operator, Run gets it back. Items that stay are not disturbed when others move.
 //
 // Run returns ctx's error when ctx ends. It returns an error of own, unless that comes from the end of its context. If own
 // panics, Run panics with the same value. It also returns an error of writing or reading that is not the end of a session. What
-// the other functions then return is joined to it. When Run returns, all functions have returned. All items have been given back
+// the other functions then return is joined to it. When Run returns, all functions have returned. All items have been released
 // and the party has been left, or that goes on in the background.
 func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, item string, h *Held) error) error {
 	s, err := session(ctx, p.Session, "partition", p.Path)
@@ -164,12 +165,13 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 	defer func() {
 		rest, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.Timeout())
 		defer cancel()
-		seat.Stop(rest) // what does not come through in time goes on in the background
+		seat.Stop(rest) // continues in the background after a timeout
 	}()
 	return p.share(ctx, party, mark, items, own)
 }
 
-// share follows the party and has the items worked on.
+// share follows the group's members, and runs the workers of the items that are
+// assigned to this one.
 func (p *Partitioner) share(ctx context.Context, party *Group, mark string, items []string, own func(ctx context.Context, item string, h *Held) error) (err error) {
 	d, err := openDirectory(ctx, p.Session, party.Path)
 	if err != nil {
@@ -228,11 +230,12 @@ func (p *Partitioner) share(ctx context.Context, party *Group, mark string, item
 	}
 }
 
-// itemsMark stands in a member's data between its id and a digest of its items.
+// itemsMark separates, in a member's data, its id from a digest of its items.
 const itemsMark = " items:"
 
-// sharing are the ids of the members that have the items of a mark, sorted, each once; all says that there are no others. Members of
-// earlier releases, and of kazoo's, say nothing of their items: they count.
+// sharing returns the sorted, distinct ids of the members whose item list has
+// the digest in mark. all reports that no member has another. Members of
+// earlier releases and of kazoo publish no digest, and count as sharing.
 func (g *Group) sharing(list []zk.Znode, mark string) (ids []string, all bool) {
 	all = true
 	for _, m := range g.members(list) {
@@ -245,7 +248,7 @@ func (g *Group) sharing(list []zk.Znode, mark string) (ids []string, all bool) {
 	return distinct(ids), all
 }
 
-// workers are where the items of one member are worked on, each by a goroutine.
+// workers runs one goroutine for each item of this member.
 type workers struct {
 	p       *Partitioner
 	own     func(ctx context.Context, item string, h *Held) error
@@ -256,15 +259,16 @@ type workers struct {
 	panicked any
 }
 
-// workerExit is the end of an item's goroutine.
+// workerExit reports how an item's goroutine ended.
 type workerExit struct {
 	item     string
 	err      error
 	panicked any
 }
 
-// reconcile ends what is not wanted and begins what is. An item that is wanted again while it is being given up has to wait
-// for that.
+// reconcile cancels the workers of unwanted items and starts the missing ones.
+// An item that is wanted again while its worker is stopping starts after that
+// worker's exit.
 func (f *workers) reconcile(ctx context.Context) {
 	for item, end := range f.cancels {
 		if !f.wants[item] {
@@ -280,7 +284,7 @@ func (f *workers) reconcile(ctx context.Context) {
 	}
 }
 
-// recordExit takes an item off the floor.
+// recordExit forgets a worker that has exited, and returns its error.
 func (f *workers) recordExit(gone workerExit) error {
 	f.cancels[gone.item](nil)
 	delete(f.cancels, gone.item)
@@ -290,7 +294,8 @@ func (f *workers) recordExit(gone workerExit) error {
 	return gone.err
 }
 
-// stopAll ends everything, and returns what one of the functions has panicked with, and what they have returned with.
+// stopAll cancels all workers and waits for them. It returns the first panic
+// and their joined errors.
 func (f *workers) stopAll() (panicked any, err error) {
 	for _, end := range f.cancels {
 		end(errMoved)

@@ -11,38 +11,44 @@ import (
 )
 
 const (
-	// skipThreshold is how many entries a look at a queue may pass over before the queue remembers them.
+	// skipThreshold is how many entries a scan may skip before the queue starts
+	// a skipCache.
 	skipThreshold = 64
 
-	// skipCacheTTL is how long it remembers them when nobody looks.
+	// skipCacheTTL is how long a skipCache lives after the last scan.
 	skipCacheTTL = time.Minute
 
-	// maxDirty is to how many of them something can happen meanwhile. Beyond it the queue looks at all entries again, which is not much dearer.
+	// maxDirty bounds the changed entries of a skipCache. Beyond it, a full
+	// scan costs little more.
 	maxDirty = 1024
 )
 
-// skipCache is what a queue remembers of entries that others have claimed: nobody looks at them again unless something has happened to them. So a look
-// takes time for what has happened since the last one, not for all that is claimed.
+// skipCache remembers the entries that earlier scans have skipped because they
+// were claimed. A scan checks them again only after a watch reports a change.
+// So its cost grows with the changes since the last scan, not with the number
+// of claims.
 type skipCache struct {
 	s     *zk.Session
-	timer *time.Timer       // ends the watches that tell what has happened
-	upto  map[string]string // by where a look begins: the last entry that it has passed over
-	ids   map[int]string    // by priority: the last one that a look for items with ids has passed over; it goes by numbers
+	timer *time.Timer       // ends the watches
+	upto  map[string]string // by a scan's starting name: the last entry skipped
+	ids   map[int]string    // by priority: the last entry that firstWithID skipped
 
-	mu    sync.Mutex // guards the fields below; it is taken under the state's lock
-	last  string     // what happens to later ones is seen by the next look anyway, if their numbers follow this one as well:
+	mu sync.Mutex // guards the fields below; taken under the state's lock
+	// The next scan reaches an entry anyway if its name is after last and its
+	// number after count.
+	last  string
 	count int64
-	dirty map[string]bool // to which something has happened
+	dirty map[string]bool // skipped entries that have changed
 }
 
-// newSkipCache begins to; nil if it cannot. What was looked at before does not count.
+// newSkipCache returns an empty cache, or nil if it cannot set its watches.
 func newSkipCache(s *zk.Session, entries, claims string) *skipCache {
 	watching, end := context.WithCancel(context.Background())
 	p := &skipCache{s: s, timer: time.AfterFunc(skipCacheTTL, end), upto: map[string]string{}, ids: map[int]string{}, dirty: map[string]bool{}}
 	for _, dir := range []string{entries, claims} {
 		if s.WatchFunc(watching, dir, zk.WatchSubtree, func(ev zk.Event) {
 			if ev.Type == zk.EventSession {
-				return // the next look is by another one
+				return // the next scan uses another session
 			}
 			if of, name := split(ev.Path); of == dir {
 				p.recordChange(name, dir == claims || ev.Type != zk.EventDeleted)
@@ -55,7 +61,7 @@ func newSkipCache(s *zk.Session, entries, claims string) *skipCache {
 	return p
 }
 
-// recordChange notes that something has happened to an entry, or that it is gone.
+// recordChange marks an entry as dirty, or forgets it if it is gone.
 func (p *skipCache) recordChange(name string, there bool) {
 	p.mu.Lock()
 	if !there {
@@ -66,13 +72,13 @@ func (p *skipCache) recordChange(name string, there bool) {
 	p.mu.Unlock()
 }
 
-// aheadOfScan tells whether the next look comes to an entry by itself.
+// aheadOfScan reports whether the next scan reaches the entry anyway.
 func (p *skipCache) aheadOfScan(name string) bool {
 	seq, _ := zk.Sequence(name)
 	return name > p.last && seq > p.count
 }
 
-// beginScan is called before a look. It is false if what is remembered is of no use any more.
+// beginScan prepares a scan. It reports false if the cache is no longer usable.
 func (p *skipCache) beginScan(s *zk.Session) bool {
 	p.mu.Lock()
 	p.last = "~" // after all entries
@@ -85,7 +91,7 @@ func (p *skipCache) beginScan(s *zk.Session) bool {
 	return p.timer.Reset(skipCacheTTL)
 }
 
-// endScan is called after a look.
+// endScan records how far the scan came.
 func (p *skipCache) endScan() {
 	last := ""
 	for _, name := range p.upto {
@@ -106,7 +112,7 @@ func (p *skipCache) endScan() {
 	p.mu.Unlock()
 }
 
-// popDirty takes the first entry between two to which something has happened; "" where there is none.
+// popDirty removes and returns the first dirty name in (after, upto], or "".
 func (p *skipCache) popDirty(after, upto string) (next string) {
 	p.mu.Lock()
 	for name := range p.dirty {
@@ -119,7 +125,8 @@ func (p *skipCache) popDirty(after, upto string) (next string) {
 	return next
 }
 
-// popDirtyID is next for the items with ids of a priority, in the order of their numbers.
+// popDirtyID is popDirty for the entries of a priority that have ids, by
+// sequence number.
 func (p *skipCache) popDirtyID(names queueLayout, prio int) (next entry) {
 	upto, _ := zk.Sequence(p.ids[prio])
 	p.mu.Lock()

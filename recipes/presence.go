@@ -9,14 +9,14 @@ import (
 	"github.com/zk/zk"
 )
 
-// Presence keeps a znode in the tree as long as this process lives and wants it. If the session expires, or somebody deletes the
+// Presence keeps a znode in the tree as long as this process lives and wants it. If the session expires, or another client deletes the
 // znode, it is created again with the data of the last Set.
 //
 // Layout: the znode PATH itself, or PATH followed by a number. Curator's PersistentNode on the same path takes turns with it.
 //
 // Cost: one write to publish, to Set and to Stop, one local read, one local watch, and a goroutine from Start to Stop.
 //
-// It says that somebody is there, but not that nobody else is. It stays published while its session is suspended, and after a
+// It announces a process, but excludes no other. It stays published while its session is suspended, and after a
 // crash until the session times out. To keep others out, use a Lock. If PATH belongs to another session, Start waits, because
 // that znode will go. With Replace it does not wait.
 type Presence struct {
@@ -31,8 +31,8 @@ type Presence struct {
 	// NewPresence, 0 means Ephemeral, and for a znode that stays you need Persistent|Parents.
 	Mode zk.CreateMode
 
-	// Replace replaces a znode that is there already, whoever owns it, in one transaction. It only does so with a znode that is
-	// older than its own. If somebody replaces its own later, it waits for that one to go, so that two do not replace each other
+	// Replace replaces a znode that is there already, even another session's, in one transaction. It only does so with a znode that is
+	// older than its own. If another process replaces its own later, it waits for that one to go, so that two do not replace each other
 	// for ever.
 	Replace bool
 
@@ -87,7 +87,7 @@ func (p *Presence) Published() <-chan bool {
 func (p *Presence) Err() error { return p.publisher.lastError() }
 
 // Stop deletes the znode, and only the one that this presence has created, and never a parent. Once it has returned, nothing more
-// is published (PRES-S3). If ctx ends first, it returns ctx's error, and the removal goes on. Call Stop again to wait for it. You
+// is published. If ctx ends first, it returns ctx's error, and the removal goes on. Call Stop again to wait for it. You
 // may stop a presence that has not started.
 func (p *Presence) Stop(ctx context.Context) error {
 	if ctx == nil {

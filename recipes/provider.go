@@ -132,7 +132,7 @@ func (p *Provider[T]) Do(ctx context.Context, fn func(ctx context.Context, in In
 	return err
 }
 
-// eligible are the instances that can be picked.
+// eligible returns the instances that Pick may return.
 func (p *Provider[T]) eligible(list []zk.Znode) (fit []Instance[T], err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -155,7 +155,7 @@ func (p *Provider[T]) eligible(list []zk.Znode) (fit []Instance[T], err error) {
 	return fit, nil
 }
 
-// failing tells whether an instance has had too many errors lately.
+// failing reports whether an instance has had too many errors lately.
 func (p *Provider[T]) failing(i incarnation) bool {
 	errs := p.errs[i]
 	return len(errs) >= p.threshold() && time.Since(errs[0]) < p.window()

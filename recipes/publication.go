@@ -13,51 +13,53 @@ import (
 	"github.com/zk/zk"
 )
 
-// publication keeps a znode in the tree from when it runs until it is stopped, whatever becomes of sessions and
-// operators meanwhile. One goroutine does all that is written, one thing after the other: what is created anew always
-// has the latest data, and when that goroutine has ended nothing of it comes later.
+// publication keeps a znode in the tree until it is stopped, across session
+// expiries and deletions. One goroutine does all the writes, in order. So a
+// recreated znode always has the latest data, and no write follows the end of
+// that goroutine.
 type publication struct {
 	src     zk.SessionSource
 	op      string
 	path    string
 	mode    zk.CreateMode
 	ttl     time.Duration // of the znode, which is then shared with others; 0: none
-	replace bool          // what is there before the first
+	replace bool          // replace a znode that exists at the start
 
-	stop  context.Context // ends when the znode is to go
+	stop  context.Context // canceled when the znode is to be removed
 	halt  context.CancelFunc
-	done  chan struct{} // closed when nothing runs any more
-	setMu ctxMutex      // of those who change the data
-	wake  notifier      // rung when there is something to write
+	done  chan struct{} // closed when run has returned
+	setMu ctxMutex      // serializes set
+	wake  notifier      // signals that there is something to write
 
-	// Of the goroutine alone.
+	// Only the goroutine of run uses these.
 	created      bool      // the znode was created here
-	written      zk.Zxid   // the last write that is known to have come from here
-	began        time.Time // when that was begun
-	blockedSince time.Time // since when another's znode is in the way; zero: it is not
-	warned       bool      // that it is
+	written      zk.Zxid   // our last write that is known to be applied
+	began        time.Time // when that write was sent
+	blockedSince time.Time // since when another session's znode is at path, or zero
+	warned       bool      // the log has said so
 
 	mu            sync.Mutex  // guards the fields below
 	data          []byte      // that the znode has, or will have
-	pending       *setRequest // nil: no change of it
+	pending       *setRequest // nil if no set is pending
 	own           *contender  // the last znode; nil before the first
 	published     bool        // it is in the tree
 	everPublished bool        // first is closed
 	first         chan struct{}
-	states        chan bool // of there, the newest only
+	states        chan bool // the newest value of published
 	ended         bool
-	err           error // why it is not there; once it has ended, why that is
+	err           error // why it is not published, or why it has ended
 	removeErr     error // of the removal
 }
 
-// setRequest is a change of the data that somebody waits for.
+// setRequest is a change of the data that a caller of set waits for.
 type setRequest struct {
 	data []byte
 	done chan struct{}
 	err  error
 }
 
-// retryBackoff spreads further attempts after one that was refused for a reason that time may heal, such as a quota.
+// retryBackoff spaces the attempts after a rejection that may be temporary,
+// such as a full quota.
 var retryBackoff = Backoff{Base: 100 * time.Millisecond, Max: 5 * time.Second}
 
 // run publishes until it is stopped, or cannot go on.
@@ -82,8 +84,8 @@ func (p *publication) run() {
 	}
 }
 
-// retire deletes the last znode, that incarnation only. One that has a time to live is left to it, unless it was created
-// here and nobody was ever told of it.
+// retire deletes the last incarnation of the znode. One with a TTL is left to
+// expire, unless it was created here and Start never reported it.
 func (p *publication) retire() error {
 	if p.own == nil || p.ttl > 0 && (p.everPublished || !p.created) {
 		return nil
@@ -91,14 +93,15 @@ func (p *publication) retire() error {
 	if p.mode&zk.Ephemeral != 0 {
 		return p.own.removeDetached()
 	}
-	ctx, cancel := context.WithCancel(context.Background()) // as in quit
+	ctx, cancel := context.WithCancel(context.Background()) // see removeDetached
 	defer cancel()
 	return eachSession(ctx, p.src, p.op, p.path, func(s *zk.Session) error {
 		return (&contender{s: s, path: p.own.path, token: p.own.token}).remove(ctx)
 	})
 }
 
-// runSession publishes under one session. The error is that of the session, or a refusal of the first znode.
+// runSession publishes on one session. It returns the session's error, or the
+// rejection of the first create.
 func (p *publication) runSession(s *zk.Session) error {
 	for attempt := 0; ; {
 		refused, err := p.refresh(s, attempt)
@@ -111,7 +114,7 @@ func (p *publication) runSession(s *zk.Session) error {
 	}
 }
 
-// refresh does what there is to do, and waits until there may be more.
+// refresh reconciles once, and then waits for a reason to do so again.
 func (p *publication) refresh(s *zk.Session, attempt int) (refused bool, err error) {
 	watching, cancel := context.WithCancel(p.stop)
 	defer cancel()
@@ -146,8 +149,9 @@ func (p *publication) refresh(s *zk.Session, attempt int) (refused bool, err err
 	return refused, nil
 }
 
-// reconcile looks at the znode, watches it, and brings it to what it is to be. With again it has written, and has to look
-// at what became of that.
+// reconcile reads and watches the znode, and creates or writes it if necessary.
+// again means that it has written, so the caller must call it again to see the
+// result.
 func (p *publication) reconcile(watching context.Context, s *zk.Session) (again bool, w wakeup, err error) {
 	numbered := p.mode&zk.Sequential != 0
 	if numbered && p.own == nil {
@@ -165,23 +169,25 @@ func (p *publication) reconcile(watching context.Context, s *zk.Session) (again 
 	ours := p.own != nil && there && zk.Token(st.Czxid) == p.own.token && (p.mode&zk.Ephemeral == 0 || st.EphemeralOwner == s.ID())
 	switch {
 	case ours, there && st.EphemeralOwner == 0 && (p.ttl > 0 || p.mode&zk.Ephemeral == 0 && p.own == nil && !p.replace):
-		// what has a time to live belongs to all who keep it, and what is to stay was left by this process before a restart
+		// A znode with a TTL is shared by all who keep it, and a persistent one
+		// was left by this process before a restart.
 		return p.maintain(s, path, st, w)
 	case !there:
 		p.setPublished(false)
 		return true, w, p.create(s)
-	case p.own == nil && p.replace, p.own != nil && zk.Token(st.Czxid) <= p.own.token: // a restored backup may have brought it back
+	// A restored backup may have brought back an older znode.
+	case p.own == nil && p.replace, p.own != nil && zk.Token(st.Czxid) <= p.own.token:
 		p.setPublished(false)
 		return true, w, p.create(s, deleteOps(path, zk.Token(st.Czxid), zk.AnyVersion)...)
 	}
 	if st.EphemeralOwner == 0 {
 		return false, w, &zk.Error{Op: p.op, Path: path, Code: zk.ErrNodeExists, Err: errStays}
 	}
-	p.setPublished(false) // it belongs to another, and may go at any time: it is not taken for ours
+	p.setPublished(false) // another session owns it and may delete it at any time
 	if p.blockedSince.IsZero() {
 		p.blockedSince = time.Now()
 	}
-	if w.after = 2*s.Timeout() - time.Since(p.blockedSince); w.after <= 0 && !p.warned { // a dead one would be gone
+	if w.after = 2*s.Timeout() - time.Since(p.blockedSince); w.after <= 0 && !p.warned { // a dead session would have expired
 		p.warned = true
 		slog.Warn("a znode is not published as long as there is another's at its path", "path", path, "session", st.EphemeralOwner)
 	}
@@ -201,10 +207,12 @@ func (p *publication) maintain(s *zk.Session, path string, st zk.Stat, w wakeup)
 		stale = st.Mzxid != p.written
 	}
 	if p.ttl > 0 {
-		// The last write is ours or a later one, so that it is no older than ours. A new leader's time may be behind what
-		// Now has made of the last one's, for as long as there was none: by that alone the znode were old again at once.
+		// The last write is no older than our own, so the local clock bounds
+		// its age. Now alone would not do: it runs on during an election, and a
+		// new leader's time may be behind it, so a fresh write would look old
+		// at once.
 		age := min(s.Now().Sub(st.Mtime), time.Since(p.began))
-		if w.after = p.ttl/3 - max(age, 0); st.Mzxid != p.written { // another goes on, as long as it can
+		if w.after = p.ttl/3 - max(age, 0); st.Mzxid != p.written { // another process renews it, so let that one go first
 			w.after += jitter(p.ttl / 6)
 		}
 		stale = stale || w.after <= 0
@@ -220,7 +228,7 @@ func (p *publication) maintain(s *zk.Session, path string, st zk.Stat, w wakeup)
 	return false, w, nil
 }
 
-// create makes the znode anew, after what has to be done first.
+// create creates the znode, after the operations in before.
 func (p *publication) create(s *zk.Session, before ...zk.Op) error {
 	data, req := p.latest()
 	op := zk.OpCreate(p.path, data, p.mode|zk.Parents)
@@ -230,7 +238,7 @@ func (p *publication) create(s *zk.Session, before ...zk.Op) error {
 	return p.write(req, &contender{s: s}, op, before...)
 }
 
-// latest is what the znode is to have, and who waits for that.
+// latest returns the data to write, and the request that waits for it, if any.
 func (p *publication) latest() ([]byte, *setRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -240,10 +248,11 @@ func (p *publication) latest() ([]byte, *setRequest) {
 	return p.data, nil
 }
 
-// write does one step that writes the data, after others. Its context only ends with the write, so that it is always
-// known whether there is a znode (E1). A refusal that only says that the tree has changed is none.
+// write applies before and then op, which writes the data. It cannot be
+// canceled, so that it always learns whether the znode exists (E1). A conflict
+// is not an error: the caller reconciles again.
 func (p *publication) write(req *setRequest, own *contender, op zk.Op, before ...zk.Op) error {
-	ctx, cancel := context.WithCancel(context.Background()) // as in quit
+	ctx, cancel := context.WithCancel(context.Background()) // see removeDetached
 	defer cancel()
 	began := time.Now()
 	results, err := own.s.Txn(ctx, also(before, op)...)
@@ -271,10 +280,11 @@ func (p *publication) write(req *setRequest, own *contender, op zk.Op, before ..
 		p.data = req.data
 	}
 	close(req.done)
-	return nil // what was published before still can be
+	return nil // the previous data can still be published
 }
 
-// setPublished tells whether the znode is there.
+// setPublished records whether the znode exists, and notifies Start and
+// Published.
 func (p *publication) setPublished(there bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -289,13 +299,14 @@ func (p *publication) setPublished(there bool) {
 		close(p.first)
 	}
 	select {
-	case <-p.states: // nobody has taken the last one
+	case <-p.states: // drop a state that was not received
 	default:
 	}
 	p.states <- there
 }
 
-// recordFailure notes why the znode cannot be written. It is false if it never was there: then there is no point in trying on.
+// recordFailure records why the znode cannot be written. It reports whether to
+// retry, which is false if the znode was never published.
 func (p *publication) recordFailure(err error) bool {
 	p.setPublished(false)
 	p.mu.Lock()
@@ -319,7 +330,7 @@ func (p *publication) set(ctx context.Context, data []byte) error {
 		defer p.mu.Unlock()
 		return p.err
 	}
-	p.pending = a // instead of one that nobody waits for any more
+	p.pending = a // replaces a request whose caller has stopped waiting
 	p.mu.Unlock()
 	p.wake.notify()
 	select {
@@ -330,14 +341,16 @@ func (p *publication) set(ctx context.Context, data []byte) error {
 	}
 }
 
-// publisher has one publication after the other. The zero value is ready for use.
+// publisher runs at most one publication at a time. The zero value is ready for
+// use.
 type publisher struct {
 	mu   sync.Mutex // guards the field below
 	last *publication
 }
 
-// start begins to publish p, unless something is being published, and returns once that is there. If ctx ends first what
-// this call has begun is undone.
+// start runs the publication that fresh returns, unless one is running, and
+// waits until the znode exists. If ctx ends first, it stops a publication that
+// this call has started.
 func (k *publisher) start(ctx context.Context, fresh func() *publication) error {
 	for {
 		k.mu.Lock()
@@ -366,7 +379,7 @@ func (k *publisher) start(ctx context.Context, fresh func() *publication) error 
 			}
 			if <-p.done; mine {
 				return p.lastError()
-			} // who has begun it may have given up: that is no reason for us
+			} // its starter may have given up, so start another
 		case <-ctx.Done():
 			if mine {
 				p.halt()
@@ -410,7 +423,7 @@ func (k *publisher) set(ctx context.Context, op, path string, data []byte) error
 	return p.set(ctx, data)
 }
 
-// lastError is nil while the znode is in the tree, or nothing is to be there.
+// lastError returns nil while the znode exists, and before the first start.
 func (k *publisher) lastError() error {
 	if p := k.current(); p != nil {
 		return p.lastError()
@@ -432,7 +445,7 @@ func (k *publisher) actualPath() string {
 	return p.own.path
 }
 
-// finished reports whether nothing runs any more.
+// finished reports whether run has returned.
 func (p *publication) finished() bool {
 	select {
 	case <-p.done:

@@ -39,15 +39,17 @@ import (
 type Queue[T any] struct {
 	_ noCopy
 
-	Session  zk.SessionSource
-	Path     string
-	Codec    Codec[T] // default JSON
-	MaxItems int      // how many entries there may be, claimed ones included; each put checks it; 0: any number. All producers give the same
-	Layout   Layout   // default Kazoo
+	Session zk.SessionSource
+	Path    string
+	Codec   Codec[T] // default JSON
+	// MaxItems limits the entries, claimed ones included; 0 means no limit.
+	// Each put checks it. All producers give the same.
+	MaxItems int
+	Layout   Layout // default Kazoo
 
 	idle  idleConsumers // the consumers that wait
-	space ctxMutex      // of the producers that find the queue full
-	shard *shard        // what makes it one of several; nil for most
+	space ctxMutex      // serializes the producers that find the queue full
+	shard *shard        // nil unless it is part of a ShardedQueue
 
 	mu     sync.Mutex // guards the fields below
 	marked map[string]bool
@@ -60,7 +62,7 @@ func NewQueue[T any](s zk.SessionSource, path string) *Queue[T] {
 	return &Queue[T]{Session: s, Path: path}
 }
 
-// shard is what a queue that is one of several does not have for itself.
+// shard holds what differs for a queue that is part of a ShardedQueue.
 type shard struct {
 	locks string // the directory of its claims
 }
@@ -137,7 +139,7 @@ func (q *Queue[T]) PutPriority(ctx context.Context, item T, prio int) error {
 	return q.put(ctx, placement{prio: prio}, item)
 }
 
-// PutAt is Put for an item that nobody may receive before a time, by the ensemble's clock (zk.Session.Now). Error:
+// PutAt is Put for an item that cannot be received before a time, by the ensemble's clock (zk.Session.Now). Error:
 // zk.ErrBadArguments in layout Curator, which has no delays.
 func (q *Queue[T]) PutAt(ctx context.Context, item T, notBefore time.Time) error {
 	if notBefore.IsZero() {
@@ -156,7 +158,7 @@ func (q *Queue[T]) PutAfter(ctx context.Context, item T, d time.Duration) error 
 	return q.PutAt(ctx, item, s.Now().Add(d))
 }
 
-// PutID is Put for an item that Remove can find by its id, which has 1 to 512 bytes. Ids need not be unique (Q-S6). Error:
+// PutID is Put for an item that Remove can find by its id, which has 1 to 512 bytes. Ids need not be unique. Error:
 // zk.ErrBadArguments in layout CuratorDelay, which has no ids.
 func (q *Queue[T]) PutID(ctx context.Context, item T, id string) error {
 	if id == "" || len(id) > maxIDBytes {
@@ -241,7 +243,7 @@ func (q *Queue[T]) put(ctx context.Context, p placement, items ...T) error {
 	})
 }
 
-// waitRoom returns once there are at most so many entries.
+// waitRoom returns once there are at most limit entries.
 func (q *Queue[T]) waitRoom(ctx context.Context, s *zk.Session, limit int) error {
 	if err := q.space.lock(ctx); err != nil {
 		return err
@@ -298,7 +300,7 @@ func (q *Queue[T]) Peek(ctx context.Context) (item T, ok bool, err error) {
 	}
 }
 
-// Remove deletes the entries that have this id and that nobody has claimed, and returns how many there were. Entries that were
+// Remove deletes the entries that have this id and are not claimed, and returns how many there were. Entries that were
 // given back with a delay are looked for one by one, among all that are not due. It is one write for each entry, and not one for
 // all. If it fails, removed entries are gone, and perhaps one more if zk.MaybeApplied is true. It finds the entries that this
 // member knows. Errors: those of every write.

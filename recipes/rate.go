@@ -12,7 +12,7 @@ import (
 
 // Rate limits how often something happens in all instances together, such as calls of a service that has a limit.
 //
-// Layout: the znode PATH itself. Its data is the time up to which everything is given away, in microseconds of the ensemble's
+// Layout: the znode PATH itself. Its data is the time up to which all events are reserved, in microseconds of the ensemble's
 // time.
 //
 // Cost: one write for each call of Wait or Take that is let through, however many events it asks for. Callers that have to wait
@@ -61,7 +61,9 @@ func (r *Rate) Take(ctx context.Context, n int) (ok bool, err error) {
 	return err == nil && !at.IsZero(), err
 }
 
-// reserve returns from when on n may happen; zero, and nothing is reserved, where that is later than now and later is false.
+// reserve reserves n events and returns when they may happen. It returns zero,
+// and reserves nothing, if that is after ctx's deadline, or in the future while
+// later is false.
 func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (at time.Time, s *zk.Session, err error) {
 	s, err = session(ctx, r.Session, op, r.Path)
 	if err != nil {

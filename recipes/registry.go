@@ -78,7 +78,7 @@ const (
 	DynamicSequential
 
 	// Static instances stay until Deregister, even if their process restarts or ends. The znode is persistent. A registration
-	// with the same id replaces it. We never remove one whose process is gone for good, but Curator's discovery server does,
+	// with the same id replaces it. We never remove one whose process is gone permanently, but Curator's discovery server does,
 	// after a time that you can set there.
 	Static
 
@@ -115,7 +115,7 @@ type Registration[T any] struct {
 	registry  *Registry[T]
 	path      string
 	publisher publisher
-	updateMu  ctxMutex // of those who update
+	updateMu  ctxMutex // serializes Update
 
 	mu sync.Mutex // guards the field below
 	in Instance[T]
@@ -216,7 +216,7 @@ func (k *Registration[T]) Update(ctx context.Context, in Instance[T]) error {
 		return err
 	}
 	err = k.publisher.set(ctx, "update", k.path, data)
-	if err == nil || zk.MaybeApplied(err) { // then it is still to be written
+	if err == nil || zk.MaybeApplied(err) { // the publisher will still write it
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		k.in = in.own()
@@ -228,7 +228,7 @@ func (k *Registration[T]) Update(ctx context.Context, in Instance[T]) error {
 func (k *Registration[T]) Err() error { return k.publisher.lastError() }
 
 // Deregister removes the instance, and only that znode, whatever its type is. Once it has returned nil, the instance never comes
-// back (REG-S2). If its member has stopped, an ephemeral znode is listed until the session has expired. If ctx ends first, it
+// back. If its member has stopped, an ephemeral znode is listed until the session has expired. If ctx ends first, it
 // returns ctx's error, and the removal goes on. Call Deregister again to wait for it.
 func (k *Registration[T]) Deregister(ctx context.Context) error {
 	if ctx == nil {
@@ -306,7 +306,7 @@ func (r *Registry[T]) Watch(ctx context.Context, service string) iter.Seq2[[]Ins
 			yield(nil, err)
 			return
 		}
-		var reported []zk.Znode // which are no instances
+		var reported []zk.Znode // znodes already reported as undecodable
 		for list, err := range watchDirectory(ctx, r.Session, "watch service", dir) {
 			if err != nil {
 				yield(nil, err)

@@ -12,8 +12,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// RWLock is a lock that one writer holds, or any number of readers. All stand in one line. A reader waits for the writers that
-// came before it, and a writer for everybody, so neither can starve the other (RW-L1).
+// RWLock is a lock that one writer holds, or any number of readers. All share one wait queue. A reader waits for the writers that
+// came before it, and a writer for all earlier contenders, so neither can starve the other.
 //
 // Layout: PATH/_c_UUID-__READ__SEQ and PATH/_c_UUID-__WRIT__SEQ, ephemeral, as in Curator's InterProcessReadWriteLock, or with
 // Layout: Kazoo the names of kazoo's ReadLock and WriteLock. We always understand both, but Curator and kazoo must not share a
@@ -51,13 +51,13 @@ var (
 func NewRWLock(s zk.SessionSource, path string) *RWLock { return &RWLock{Session: s, Path: path} }
 
 // RLock waits for a read lock, until every writer that came earlier has left. Errors are those of Lock.Acquire. Whatever the
-// error is, nothing is left in line.
+// error is, nothing is left in the wait queue.
 func (l *RWLock) RLock(ctx context.Context) (*Held, error) {
 	return l.acquire(ctx, "read lock", readKind)
 }
 
-// Lock waits for the write lock, until everybody who came earlier has left. Errors are those of Lock.Acquire. Whatever the error
-// is, nothing is left in line.
+// Lock waits for the write lock, until every earlier contender has left. Errors are those of Lock.Acquire. Whatever the error
+// is, nothing is left in the wait queue.
 func (l *RWLock) Lock(ctx context.Context) (*Held, error) {
 	return l.acquire(ctx, "write lock", writeKind)
 }
@@ -68,13 +68,14 @@ func (l *RWLock) TryRLock(ctx context.Context) (*Held, error) {
 	return l.try(ctx, "try read lock", readKind)
 }
 
-// TryLock is Lock without waiting. The error is ErrNotAcquired if anybody is there. No znode of this call is left then, now or
+// TryLock is Lock without waiting. The error is ErrNotAcquired if there is any contender. No znode of this call is left then, now or
 // later.
 func (l *RWLock) TryLock(ctx context.Context) (*Held, error) {
 	return l.try(ctx, "try write lock", writeKind)
 }
 
-// waitQueue has those who go before a contender of kind k.
+// waitQueue makes a reader wait for earlier writers, and a writer for all
+// earlier contenders.
 func (l *RWLock) waitQueue(k kind) waitQueue {
 	l.once.Do(func() { l.mixed.what, l.mixed.path, l.mixed.layout = "RWLock", l.Path, cmp.Or(l.Layout, Curator) })
 	kinds := []kind{writeKind}
@@ -114,13 +115,13 @@ func (l *RWLock) try(ctx context.Context, op string, k kind) (*Held, error) {
 	return c.held(r, err)
 }
 
-// Downgrade turns a write lock into a read lock in one step, so no waiting writer gets in between (RW-S2). Readers up to the next
+// Downgrade turns a write lock into a read lock in one step, so no waiting writer gets in between. Readers up to the next
 // writer join in. The read lock keeps the write lock's token, because a new one would be higher than those of writers who came
-// before (HELD-S2). It has a guard of its own.
+// before. It has a guard of its own.
 //
-// write ends as if you had released it, here before anybody else is let in (HELD-S5). If the error is zk.ErrBadArguments, nothing
+// write ends as if you had released it, here before another contender is let in. If the error is zk.ErrBadArguments, nothing
 // has changed: write is not a write lock of this path, or Retain has made other handles on it. With every other error you no
-// longer hold anything: ErrLost and ErrReleased if write had already ended, ErrBroken if somebody has deleted the znode, ctx's,
+// longer hold anything: ErrLost and ErrReleased if write had already ended, ErrBroken if another client has deleted the znode, ctx's,
 // and those of every write.
 func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 	switch {
@@ -140,7 +141,7 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 	var read *contender
 	var failure error // both are set once w.gone is closed
 	alone := write.releaseWith(func() error {
-		life, cancel := context.WithCancel(context.Background()) // as in quit
+		life, cancel := context.WithCancel(context.Background()) // see removeDetached
 		defer cancel()
 		if read, failure = createContender(life, w.s, steps...); failure != nil {
 			return w.contender.removeDetached()
@@ -180,9 +181,9 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 	return read.held(r, err)
 }
 
-// Contenders lists who is in line, in order. Holding is true for the writer or the readers that need not wait for anybody. If the
+// Contenders lists the wait queue, in order. Holding is true for the writer or the readers that need not wait. If the
 // list is empty, the lock is free. It shows what this member knows, and may or may not show those who come or go meanwhile. It
-// costs no message, but time and memory grow with the line. Errors: those of every read.
+// costs no message, but time and memory grow with the queue. Errors: those of every read.
 func (l *RWLock) Contenders(ctx context.Context) ([]Contender, error) {
 	s, err := session(ctx, l.Session, "contenders", l.Path)
 	if err != nil {

@@ -247,7 +247,7 @@ func (r *Rule) allows(op zk.Op, path string) error {
 // ValidateRead is Validate for a read, with a watch or without one.
 func (x *Schema) ValidateRead(path string, watch bool) error {
 	r, err := x.rule("read", path)
-	if !watch && err != nil { // what is read changes nothing
+	if !watch && err != nil { // a closed schema still allows plain reads
 		return x.err
 	}
 	if r == nil || err != nil {

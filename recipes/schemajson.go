@@ -81,7 +81,7 @@ func (c SchemaJSON) Decode(b []byte) (*Schema, error) {
 			Pattern: j.Path, Regexp: j.IsRegex, Ephemeral: j.Ephemeral, Sequential: j.Sequential, Watched: j.Watched,
 			NoDelete: !j.CanBeDeleted, Name: j.Name, Validator: j.Validator, Doc: j.Doc, Metadata: j.Metadata,
 		}
-		if !r.Regexp && !exact(r.Pattern) { // with nothing to stand for something else, as there
+		if !r.Regexp && !exact(r.Pattern) { // Curator has no wildcards in plain paths
 			return nil, fmt.Errorf("rule %q: %s is a pattern, not a path", j.Name, j.Path)
 		}
 		if j.Validator != "" {

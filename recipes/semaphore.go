@@ -17,8 +17,7 @@ import (
 )
 
 // Semaphore lets at most Limit holders in at a time. The limit is exact: the ensemble checks it whenever a lease is created. So
-// there are never more leases than the limit was when the last one came (SEM-S1). Those who have to wait stand in one line
-// (SEM-L1), and nobody overtakes, not even for fewer units.
+// there are never more leases than the limit was when the last one came. Waiters share one queue, and none overtakes, not even for fewer units.
 //
 // Layout: PATH/leases/_c_UUID-lease-SEQ, ephemeral, for each unit that is held, and PATH/locks/_c_UUID-lock-SEQ, ephemeral, for
 // each contender that waits, as in Curator's InterProcessSemaphoreV2, which can use the same path. PATH has the limit as decimal
@@ -27,8 +26,8 @@ import (
 // are containers, and reaped after use. With SharedLimit PATH is persistent, because the limit has to remain for an hour without
 // users.
 //
-// Cost: one write to acquire if there is room and nobody waits, two if you have to wait, and one to release. All reads are local.
-// A waiter has two local watches, and the first in line has three. A release wakes only the first in line. When that one goes in,
+// Cost: one write to acquire if there is room and no waiter, two if you have to wait, and one to release. All reads are local.
+// A waiter has two local watches, and the first waiter has three. A release wakes only the first waiter. When that one goes in,
 // the next becomes the first, and is woken for it. A TryAcquire without success costs one round of messages and no write.
 type Semaphore struct {
 	_ noCopy
@@ -58,17 +57,17 @@ func (m *Semaphore) locks() string { return join(m.Path, "locks") }
 
 func (m *Semaphore) leases() string { return join(m.Path, "leases") }
 
-// waitQueue is that of everybody who waits.
+// waitQueue makes a waiter wait for all earlier ones.
 func (m *Semaphore) waitQueue() waitQueue { return waitQueue{blocks: lockKind.contends} }
 
 // Acquire waits for one unit. Errors are those of Lock.Acquire; a *DecodeError that wraps ErrMismatch if the stored data is no
 // limit; and ErrMismatch if PATH/leases is full of znodes that no session owns, because they would stay for ever. Whatever the
-// error is, neither a place in line nor a lease is left.
+// error is, neither a place in the wait queue nor a lease is left.
 func (m *Semaphore) Acquire(ctx context.Context) (*Held, error) { return m.AcquireN(ctx, 1) }
 
-// AcquireN waits for n units, and takes them in one step: it never holds only a part of them (SEM-S2). They are released
+// AcquireN waits for n units, and takes them in one step: it never holds only a part of them. They are released
 // together. n must be at least 1, and at most Limit unless that is shared. With a shared limit, it waits until the limit is high
-// enough, and everybody who comes later waits too.
+// enough, and all later callers wait too.
 func (m *Semaphore) AcquireN(ctx context.Context, n int) (*Held, error) {
 	s, err := m.check(ctx, "acquire", n)
 	if err != nil {
@@ -98,7 +97,7 @@ func (m *Semaphore) AcquireN(ctx context.Context, n int) (*Held, error) {
 	}
 }
 
-// TryAcquire is Acquire without waiting. The error is ErrNotAcquired if others hold all units, or if somebody waits, and
+// TryAcquire is Acquire without waiting. The error is ErrNotAcquired if others hold all units, or if there is a waiter, and
 // ErrMismatch as for Acquire. Nothing of this call is left then, now or later.
 func (m *Semaphore) TryAcquire(ctx context.Context) (*Held, error) {
 	s, err := m.check(ctx, "try acquire", 1)
@@ -119,13 +118,13 @@ func (m *Semaphore) TryAcquire(ctx context.Context) (*Held, error) {
 			r, err := c.awaitGrant(ctx)
 			return c.held(r, err)
 		case isConflict(err):
-			current = true // the refusal was applied here: what is seen now is as new
+			current = true // the rejected write was applied here, so this member is current
 		case err != nil:
 			return nil, err
 		case current:
 			return nil, cmp.Or(m.checkStrays(ctx, s, t, 1), ErrNotAcquired)
 		default:
-			if err := s.Sync(ctx); err != nil { // what this member knows may be old
+			if err := s.Sync(ctx); err != nil { // this member may be stale
 				return nil, preferContextError(ctx, err)
 			}
 			current = true
@@ -133,7 +132,8 @@ func (m *Semaphore) TryAcquire(ctx context.Context) (*Held, error) {
 	}
 }
 
-// tryQueued tries where there is somebody, or something, in PATH/locks.
+// tryQueued is TryAcquire for when PATH/locks has children, which may not be
+// waiters.
 func (m *Semaphore) tryQueued(ctx context.Context, s *zk.Session) (*Held, error) {
 	c, err := m.waitQueue().tryJoin(ctx, s, m.locks(), m.waiterOp(s))
 	if err != nil {
@@ -170,20 +170,20 @@ func (m *Semaphore) check(ctx context.Context, op string, n int) (*zk.Session, e
 	return s, nil
 }
 
-// waiterOp is the step that joins the line.
+// waiterOp returns the operation that joins the wait queue.
 func (m *Semaphore) waiterOp(s *zk.Session) zk.Op {
 	return zk.OpCreate(join(m.locks(), lockKind.prefix(Curator)), contenderData(s, m.Data), zk.Ephemeral|zk.Sequential|zk.Parents)
 }
 
-// semaphoreState is what a member knows of a semaphore.
+// semaphoreState is a semaphore as this member sees it.
 type semaphoreState struct {
 	limit   int
-	steps   []zk.Op // make a transaction fail if the limit is another; they store it where none is
+	steps   []zk.Op // fail if the limit has changed; store it if there is none
 	leases  int
 	waiting int // children of PATH/locks
 }
 
-// readState looks at the semaphore.
+// readState reads the limit and counts the leases and the waiters.
 func (m *Semaphore) readState(ctx context.Context, s *zk.Session) (t semaphoreState, err error) {
 	data, st, err := s.GetString(ctx, m.Path)
 	absent := noNode(err)
@@ -240,7 +240,8 @@ func (m *Semaphore) parse(data string, st zk.Stat) (limit int, err error) {
 	return limit, nil
 }
 
-// enterFree creates n leases where there is room and nobody waits. It is nil without an error where there is none.
+// enterFree creates n leases if there is room and no waiter. Otherwise it
+// returns nil, nil.
 func (m *Semaphore) enterFree(ctx context.Context, s *zk.Session, t semaphoreState, n int) (*contender, error) {
 	if t.waiting > 0 || t.leases > t.limit-n {
 		return nil, nil
@@ -248,7 +249,8 @@ func (m *Semaphore) enterFree(ctx context.Context, s *zk.Session, t semaphoreSta
 	return m.enter(ctx, s, n, slices.Concat(t.steps, []zk.Op{zk.OpCheckChildren(m.locks(), zk.Equal, 0), m.capacity(t, n)}))
 }
 
-// enterFirst replaces c, the first in line, by n leases, where there is room. It is nil without an error where there is none.
+// enterFirst replaces c, the first waiter, by n leases if there is room.
+// Otherwise it returns nil, nil.
 func (m *Semaphore) enterFirst(ctx context.Context, c *contender, t semaphoreState, n int) (*contender, error) {
 	if t.leases > t.limit-n {
 		return nil, nil
@@ -256,7 +258,8 @@ func (m *Semaphore) enterFirst(ctx context.Context, c *contender, t semaphoreSta
 	return m.enter(ctx, c.s, n, slices.Concat(t.steps, []zk.Op{m.capacity(t, n)}, c.deleteOps()))
 }
 
-// room makes a transaction fail unless there is room for n. That the limit is the one of t is checked before.
+// capacity returns a guard that fails unless there is room for n. t.steps must
+// precede it, to check the limit.
 func (m *Semaphore) capacity(t semaphoreState, n int) zk.Op {
 	return zk.OpCheckChildren(m.leases(), zk.LessEq, t.limit-n)
 }
@@ -268,11 +271,12 @@ func (m *Semaphore) enter(ctx context.Context, s *zk.Session, n int, steps []zk.
 	return createContenderN(ctx, s, n, steps...)
 }
 
-// wait stands in line and goes in when it is the first and there is room. The first one watches what a transaction of its
-// own can fail by: the leases, the limit, and its own znode.
+// wait waits until c is the first waiter and there is room, and then takes n
+// units. The first waiter watches everything that can make its transaction
+// fail: the leases, the limit and its own znode.
 func (m *Semaphore) wait(ctx context.Context, c *contender, n int) (*Held, error) {
 	var lease *contender
-	var due time.Time // to look for leases that never go; zero after that, until something changes
+	var due time.Time // when to check for stray leases; zero after that, until a change
 	err := c.awaitCondition(ctx, func(watching context.Context) (bool, wakeup, error) {
 		blocked, w, err := m.waitQueue().watchPredecessor(watching, c)
 		if blocked || err != nil {
@@ -292,7 +296,7 @@ func (m *Semaphore) wait(ctx context.Context, c *contender, n int) (*Held, error
 		}
 		lease, err = m.enterFirst(ctx, c, t, n)
 		if isConflict(err) {
-			err = nil // what has changed since is watched
+			err = nil // a watch will report the change
 		}
 		w.changed = [2]<-chan zk.Event{changed, leases.Events()}
 		switch now := time.Now(); {
@@ -313,7 +317,8 @@ func (m *Semaphore) wait(ctx context.Context, c *contender, n int) (*Held, error
 	return lease.held(r, err)
 }
 
-// checkStrays is an error if there is no room for n even once everybody has left.
+// checkStrays returns an error if there would be no room for n even after all
+// holders have released.
 func (m *Semaphore) checkStrays(ctx context.Context, s *zk.Session, t semaphoreState, n int) error {
 	if t.limit < n {
 		return nil
@@ -324,8 +329,8 @@ func (m *Semaphore) checkStrays(ctx context.Context, s *zk.Session, t semaphoreS
 	})
 }
 
-// SetLimit stores another limit, 0 or more. A higher limit lets in those who wait. A lower one takes nothing away from anybody,
-// but keeps others out until there is room again (SEM-S3). It needs SharedLimit, otherwise the error is zk.ErrBadArguments. It
+// SetLimit stores another limit, 0 or more. A higher limit lets in those who wait. A lower one revokes no lease,
+// but keeps others out until there is room again. It needs SharedLimit, otherwise the error is zk.ErrBadArguments. It
 // costs one write. Other errors are those of every write.
 func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
 	switch _, err := session(ctx, m.Session, "set limit", m.Path); {

@@ -9,13 +9,15 @@ import (
 	"github.com/zk/zk"
 )
 
-// eachSession is onSession for functions that do not say themselves that ctx has ended.
+// eachSession is onSession for a function whose error may not say that ctx is
+// done.
 func eachSession(ctx context.Context, src zk.SessionSource, op, path string, fn func(s *zk.Session) error) error {
 	return onSession(ctx, src, op, path, func(s *zk.Session) error { return preferContextError(ctx, fn(s)) })
 }
 
-// onSession calls fn with a session of src, and again with another one when that was over while src has a live one: a *zk.Member
-// opens one, a *zk.Session does not. It returns fn's last error.
+// onSession calls fn with a session of src. If that session ends and fn's write
+// was not applied, it calls fn again with the next one: a *zk.Member opens one,
+// a *zk.Session does not. It returns fn's last error.
 func onSession(ctx context.Context, src zk.SessionSource, op, path string, fn func(s *zk.Session) error) error {
 	s, err := session(ctx, src, op, path)
 	for err == nil {
@@ -24,7 +26,7 @@ func onSession(ctx context.Context, src zk.SessionSource, op, path string, fn fu
 		}
 		next, gone := src.Session(ctx)
 		if gone != nil && ctx.Err() != nil && errors.Is(gone, ctx.Err()) {
-			return checkContext(ctx, op, path) // there was no next one in time
+			return checkContext(ctx, op, path) // ctx ended before a new session opened
 		}
 		if gone != nil || next == s {
 			return err

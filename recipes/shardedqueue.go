@@ -14,10 +14,10 @@ import (
 )
 
 // ShardedQueue spreads items over several queues, its shards. Use it only to share PATH with Curator's QueueSharder. A Queue does
-// not get slower with its backlog (Q-L3), so there is no other reason for shards.
+// not get slower with its backlog, so there is no other reason for shards.
 //
 // Items of one shard are received in the order in which they were put, and those of different shards in any order. As with Queue,
-// one consumer receives a message, Message.Ack removes it, and a consumer that dies loses its claims (Q-S1, Q-S2, Q-L1).
+// one consumer receives a message, Message.Ack removes it, and a consumer that dies loses its claims.
 // Message.Nack with a delay is refused with zk.ErrBadArguments.
 //
 // Layout: PATH/queue-UUID for each shard, persistent, with the entries of a Queue of layout Curator. Their claims are in
@@ -26,7 +26,7 @@ import (
 //
 // Put looks at two shards and takes the one with fewer entries. If that one has Threshold entries, it takes the shard with the
 // fewest of all. If that is full too, it adds a shard, until there are MaxShards. It does so in a transaction with a guard that
-// nobody else has added one meanwhile, so no leader is needed. If a QueueSharder shares PATH, its leader adds shards too, and may
+// no other producer has added one meanwhile, so no leader is needed. If a QueueSharder shares PATH, its leader adds shards too, and may
 // go beyond MaxShards. Shards stay when they are empty.
 //
 // Cost: one write to put, and one more to add a shard; two to receive and acknowledge, and two more for the first claim in a
@@ -79,12 +79,12 @@ func (q *ShardedQueue[T]) Put(ctx context.Context, item T) error {
 			}
 			if !noNode(err) && !errors.Is(err, zk.ErrGuard) {
 				return err
-			} // somebody removed the shard, or added one: what is seen now is as new
+			} // a shard was removed or added, and this member has now applied that
 		}
 	})
 }
 
-// choose returns the shard to put an item into. The error is zk.ErrGuard if somebody else has changed the shards.
+// choose returns the shard to put an item into. The error is zk.ErrGuard if another client has changed the shards.
 func (q *ShardedQueue[T]) choose(ctx context.Context, s *zk.Session) (*Queue[T], error) {
 	shards, children, err := q.list(ctx, s)
 	if err != nil {

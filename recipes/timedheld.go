@@ -12,19 +12,20 @@ import (
 	"github.com/zk/zk"
 )
 
-// timedGrant is a right by the clock.
+// timedGrant is a grant that ends by the clock.
 type timedGrant struct {
 	held  *Held
 	timer *time.Timer
 
 	mu  sync.Mutex  // guards the fields below
 	end time.Time   // the ensemble's time
-	s   *zk.Session // wrote end last
-	at  zk.Zxid     // when it did
+	s   *zk.Session // the session that last wrote end
+	at  zk.Zxid     // the zxid of that write
 }
 
-// newTimedGrant makes a right of a znode that has been written, once its watch sees it: a session that ends before might end with
-// a restore that has undone the write.
+// newTimedGrant returns the grant for a lease znode that was just written. It
+// first waits until its watch has seen the znode: if the session ends before
+// that, a restore may have undone the write.
 func (t *TimedLease) newTimedGrant(caller context.Context, c contender, at zk.Zxid, end time.Time, left time.Duration) (*timedGrant, error) {
 	began := time.Now()
 	ctx, cancel := context.WithCancelCause(context.Background())
@@ -42,8 +43,8 @@ func (t *TimedLease) newTimedGrant(caller context.Context, c contender, at zk.Zx
 		}
 		return context.DeadlineExceeded
 	}
-	r.release = func() error { // by another session, if ours has ended; the znode does not go with it
-		ctx, cancel := context.WithCancel(context.Background()) // as in quit
+	r.release = func() error { // the znode is persistent, so any session may delete it
+		ctx, cancel := context.WithCancel(context.Background()) // see removeDetached
 		defer cancel()
 		return eachSession(ctx, t.Session, "release", c.path, func(s *zk.Session) error {
 			return (&contender{s: s, path: c.path, token: c.token}).remove(ctx)
@@ -61,7 +62,7 @@ func (t *TimedLease) newTimedGrant(caller context.Context, c contender, at zk.Zx
 	}
 	if err == nil {
 		if time.Since(began) >= left {
-			cancel(context.DeadlineExceeded) // the timer may not have had its turn yet
+			cancel(context.DeadlineExceeded) // the timer may not have fired yet
 		}
 		return g, nil
 	}
@@ -76,9 +77,10 @@ func uncertain(path string, err error) error {
 	return &zk.Error{Op: "try lease", Path: path, Code: code, MaybeApplied: true, Err: err}
 }
 
-// watch ends a right whose znode somebody else deletes, replaces, or writes another holder into. What it cannot see, because
-// there is no session any more, ends the right if something has changed by then. The first that it sends to looked
-// is nil when it has begun to see, or why it never did.
+// watch ends the grant if another client deletes or replaces its znode, or
+// writes another holder into it. If the last session ends before a change could
+// be read, the grant ends too. watch sends nil to started after its first read,
+// or the error that prevented it.
 func (g *timedGrant) watch(src zk.SessionSource, holder string, lose context.CancelCauseFunc, started chan<- error) {
 	ctx, c, unread := g.held.grant.ctx, g.held.grant.contender, false
 	err := eachSession(ctx, src, "timed lease", c.path, func(s *zk.Session) error {
@@ -125,7 +127,8 @@ func (g *timedGrant) watch(src zk.SessionSource, holder string, lose context.Can
 	}
 }
 
-// extend gives a right more time, which s has written. It is false if that comes too late.
+// extend moves the end of the grant to what s has written. It reports false if
+// the grant has already ended.
 func (g *timedGrant) extend(s *zk.Session, at zk.Zxid, end time.Time, left time.Duration) bool {
 	if g.held.Err() != nil {
 		g.held.grant.free()
@@ -141,8 +144,10 @@ func (g *timedGrant) extend(s *zk.Session, at zk.Zxid, end time.Time, left time.
 	return true
 }
 
-// shorten makes a right end when its znode says so, as s sees it, unless that is what was there before the last renewal. A restored
-// backup may have an older one, but it ends the session that has renewed it.
+// shorten cuts the end of the grant down to the one that s has read, unless
+// that read predates the last renewal. Zxids are compared only within one
+// session, because a restored backup has older ones and ends the session that
+// renewed.
 func (g *timedGrant) shorten(s *zk.Session, at zk.Zxid, end time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

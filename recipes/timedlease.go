@@ -14,21 +14,22 @@ import (
 	"github.com/zk/zk"
 )
 
-// TimedLease is a right for a fixed time, whatever happens to its holder. If every instance starts a job at the full hour, one of
-// them does the work. Nobody else does it until the lease is over, even if that instance is restarted meanwhile. Nobody waits for
-// a TimedLease.
+// TimedLease is a lease for a fixed time, whatever happens to its holder. If
+// every instance starts a job at the full hour, one of them does the work. No
+// other does it until the lease is over, even if that instance is restarted
+// meanwhile. There is no wait queue.
 //
 // Layout, kazoo's NonBlockingLease: PATH/lease_holder, persistent, {"version":1,"holder":HOLDER,"end":TIME} with the time in UTC
 // to the second. With Slots it is kazoo's MultiNonBlockingLease: PATH/0/lease_holder and so on. kazoo's programs take part. They
-// lock PATH while they look, and as long as one does so nobody gets the lease here. Their clocks have to agree with the
+// lock PATH while they look, and as long as one does so Try fails. Their clocks have to agree with the
 // ensemble's time, which counts here. PATH is a container, and is reaped once the lease was released.
 //
 // Cost: one write to get it, to renew it and to release it, and one more if the lease of another holder is over. A Try without
-// success costs one round of messages and no write. Nobody is woken. The holder has a local watch and a goroutine.
+// success costs one round of messages and no write. It wakes no other process. The holder has a local watch and a goroutine.
 //
-// The right ends by the clock. Lost is closed when the time is over, by the ensemble's time as this member knows it, or by the
-// local clock since the lease was asked for, whichever is first. The right does not depend on the session's lease, so a member
-// that is cut off keeps it to the end. As long as Session gives a session that is alive, the holder notices if somebody has taken
+// The Held ends by the clock. Lost is closed when the time is over, by the ensemble's time as this member knows it, or by the
+// local clock since the lease was asked for, whichever is first. It does not depend on the session's lease, so a member
+// that is partitioned keeps it to the end. As long as Session gives a session that is alive, the holder notices if another holder has taken
 // the lease by force, under the same name, or for less time, or if a restore has undone it or its renewal.
 //
 // If a holder is paused beyond the end, it goes on until it checks. So write to the tree in transactions with Held.Guard, and
@@ -39,13 +40,15 @@ type TimedLease struct {
 
 	Session zk.SessionSource
 	Path    string
-	Holder  string        // who wants it: whoever has the same name counts as the same holder. Not empty, and UTF-8
-	For     time.Duration // how long, more than 0; rounded up to a second of the clock
-	Slots   int           // so many holders at a time; 0 means 1. It must be the same for all
+	// Holder names the holder, in UTF-8, and is not empty. All users of one
+	// name count as the same holder.
+	Holder string
+	For    time.Duration // how long, more than 0; rounded up to a second of the clock
+	Slots  int           // so many holders at a time; 0 means 1. It must be the same for all
 
 	once    sync.Once
 	turn    chan struct{} // has an element while a call is under way
-	current *timedGrant   // the last right; only whoever has the turn looks
+	current *timedGrant   // the last grant; guarded by turn
 }
 
 // NewTimedLease returns a lease on path for a time d at once.
@@ -69,15 +72,15 @@ type leaseRecord struct {
 // slot is a place for one holder, as this member sees it.
 type slot struct {
 	path  string  // of lease_holder
-	steps []zk.Op // make a transaction fail if what is seen here is not so any more
+	steps []zk.Op // fail if the slot has changed since it was read
 	stat  zk.Stat // of lease_holder; Czxid is 0 where there is none
 	busy  bool    // a kazoo program is looking at it
 	leaseRecord
 	end time.Time
 }
 
-// Try gets the lease if nobody has it, if its time is over, or if the holder is the same. It then lasts for For from now on. If
-// this TimedLease has it already, Try renews it, and returns the same right with a later end. If the lease was obtained under the
+// Try gets the lease if it is free, if its time is over, or if the holder is the same. It then lasts for For from now on. If
+// this TimedLease has it already, Try renews it, and returns the same Held with a later end. If the lease was obtained under the
 // same name elsewhere, or by an earlier process, Try takes it over with a new token, and the other one loses it.
 //
 // If others have the lease, the error is ErrNotAcquired, and nothing has changed. It is a *DecodeError that wraps ErrMismatch if
@@ -98,7 +101,7 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 	case <-ctx.Done():
 		return nil, contextError(ctx)
 	}
-	late := false // the lease was renewed, and its time was over before we knew
+	late := false // a renewal succeeded, but only after the grant had ended
 	failed := func(err error) error {
 		switch {
 		case zk.MaybeApplied(err):
@@ -108,7 +111,8 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 		}
 		return preferContextError(ctx, err)
 	}
-	var timestamp time.Time // zero, or the ensemble's time since this call began: what this member knows may be ahead of that
+	// Zero, or the time of a write during this call. s.Now may be ahead of it.
+	var timestamp time.Time
 	for current := false; ; {
 		now := timestamp
 		if now.IsZero() {
@@ -122,7 +126,7 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 			if current {
 				return nil, ErrNotAcquired
 			}
-			if err := s.Sync(ctx); err != nil { // what this member knows may be old
+			if err := s.Sync(ctx); err != nil { // this member may be stale
 				return nil, failed(err)
 			}
 			current = true
@@ -136,7 +140,7 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 			late = late || h == nil && err == nil
 		}
 		if isConflict(err) {
-			current = true // the refusal was applied here: what is seen now is as new
+			current = true // the rejected write was applied here, so this member is current
 			continue
 		}
 		if err != nil {
@@ -174,7 +178,7 @@ func (t *TimedLease) choose(ctx context.Context, s *zk.Session, now time.Time) (
 	return best, nil
 }
 
-// renews tells whether a slot has the lease that this TimedLease got.
+// renews reports whether a slot has the lease that this TimedLease got.
 func (t *TimedLease) renews(p *slot) bool {
 	return t.current != nil && t.current.held.Valid() && t.current.held.Path() == p.path && t.current.held.Token() == zk.Token(p.stat.Czxid)
 }
@@ -186,15 +190,16 @@ func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*
 	if err != nil && !noNode(err) {
 		return nil, err
 	}
-	p.steps = []zk.Op{zk.OpCheckChildren(dir, zk.LessEq, len(names))} // nobody of kazoo's has come
+	p.steps = []zk.Op{zk.OpCheckChildren(dir, zk.LessEq, len(names))} // no kazoo contender has arrived
 	for _, name := range names {
 		if path := join(dir, name); path != p.path {
 			st, _, err := s.Exists(ctx, path)
 			if err != nil {
 				return nil, err
 			}
-			p.busy = p.busy || lockKind.contends(name) && st.EphemeralOwner != 0 // else nobody's: it would stay for ever
-			p.steps = also(p.steps, zk.OpCheckCreated(path, zk.Token(st.Czxid))) // nor in the place of another
+			// A contender without a session would block the slot permanently.
+			p.busy = p.busy || lockKind.contends(name) && st.EphemeralOwner != 0
+			p.steps = also(p.steps, zk.OpCheckCreated(path, zk.Token(st.Czxid))) // nor replaced another
 		}
 	}
 	data, st, err := s.Get(ctx, p.path)
@@ -219,9 +224,11 @@ func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*
 	return p, nil
 }
 
-// fetchTime learns the ensemble's time from the stamp of a write that leaves nothing behind. A member carries the last stamp on by
-// its own clock, and a new leader whose clock is behind goes on from that stamp: what the member knows is then ahead by as long
-// as nobody led, and whoever has the slot counts from a stamp that came later.
+// fetchTime learns the ensemble's time from the timestamp of a write that
+// leaves nothing behind. Session.Now is not enough: a member extrapolates the
+// last timestamp by its own clock, while a new leader whose clock is behind
+// resumes from that timestamp. Now is then ahead by the length of the election,
+// and would end another holder's lease early.
 func (p *slot) fetchTime(ctx context.Context, s *zk.Session) (time.Time, error) {
 	results, err := s.Txn(ctx, also(p.steps, touchOps(p.path)...)...)
 	if err != nil {

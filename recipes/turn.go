@@ -10,27 +10,30 @@ import (
 	"github.com/zk/zk"
 )
 
-// turn is the part of one call among all that change the same data at once, on whatever member: without it whoever is nearest to the
-// leader wins nearly always. It is a hint; what keeps changes apart is the compare-and-set.
+// turn makes concurrent compare-and-set loops on the same data fair. Without
+// it, the member nearest to the leader wins nearly always. It is only a hint:
+// the compare-and-set provides the safety.
 type turn struct {
-	group    *writerGroup // whose turn it is; nil where nobody was in the way yet
-	readAt   time.Time    // since when what the change is made of is known
-	leaves   bool         // the change gives up the team's place
-	unqueued bool         // there is no line for this session, or whoever is before us in it hangs
+	group    *writerGroup // the group whose turn the call has; nil without contention
+	readAt   time.Time    // when the call last read the data
+	leaves   bool         // the write also gives up the group's place
+	unqueued bool         // the session cannot queue, or the call ahead hangs
 }
 
-// writerGroup has the calls that change the same data through one session. One after the other has its turn, which costs nothing. The team as a
-// whole stands in line with those of other members, and makes a few changes each time, so that few of them wait for news from elsewhere.
+// writerGroup holds the calls that change the same data through one session.
+// They take turns locally, which costs no write. The group queues as a whole
+// with those of other members, and makes several changes in each turn, so that
+// few calls wait for another member.
 type writerGroup struct {
 	writerGroupKey
-	turnMu ctxMutex // who has it has the turn; the others wait for it, first come, first served
+	turnMu ctxMutex // held by the call that has the turn; first come, first served
 
-	// Of who has next, and of nobody where there is no call.
-	place   *contender // nil where the team is not in line
-	first   time.Time  // since when it is the first in line
+	// Guarded by turnMu, and unused while there is no call.
+	place   *contender // nil if the group is not queued
+	first   time.Time  // when it became first in the wait queue
 	changed time.Time  // when the last of its calls has changed the data; zero before the first
 
-	// Guarded by teams.
+	// Guarded by writerGroups.
 	calls     int
 	ended     int // calls that had the turn
 	idleTimer *time.Timer
@@ -38,34 +41,39 @@ type writerGroup struct {
 
 type writerGroupKey struct {
 	s   *zk.Session
-	dir string // of the line
+	dir string // of the wait queue
 }
 
-// writerGroups has those of this process that have a call, or had one a moment ago.
+// writerGroups holds this process's groups that have a call, or just had one.
 var writerGroups struct {
 	sync.Mutex
 	all map[writerGroupKey]*writerGroup
 }
 
 const (
-	// maxConflicts is after how many conflicts a team stands in line.
+	// maxConflicts is the number of conflicts after which a group joins the
+	// wait queue.
 	maxConflicts = 2
 
-	// maxTurn is how long a team makes changes before it goes to the end of the line.
+	// maxTurn is how long a group makes changes before it goes to the end of
+	// the wait queue.
 	maxTurn = 20 * time.Millisecond
 
-	// groupLinger is how long a team keeps its place when nobody calls.
+	// groupLinger is how long an idle group keeps its place.
 	groupLinger = 2 * time.Millisecond
 
-	// turnTimeout is how long the others wait for one in line: what a crash in the middle of a change costs them.
+	// turnTimeout is how long writers wait for the one ahead. It bounds what a
+	// crash during a change costs them.
 	turnTimeout = time.Second
 )
 
-// await returns when it is this call's turn: at once where it has it, or where nobody else is about to change the data. conflicts are those
-// that the call has had; less than 0 means that nobody stands in any line. waited says that others may have changed the data meanwhile.
+// await returns when it is this call's turn: at once if it has the turn, or if
+// there is no contention. conflicts counts the call's conflicts so far; a
+// negative value means that all wait queues are known to be empty. waited
+// reports that others may have changed the data meanwhile.
 func (t *turn) await(ctx context.Context, s *zk.Session, dir string, conflicts int) (waited bool, err error) {
 	if t.group == nil || t.group.dir != dir {
-		t.end() // nobody waits for one turn while it has another: two could wait for each other
+		t.end() // holding one turn while waiting for another could deadlock
 		if !t.unqueued {
 			waited, err = t.join(ctx, writerGroupKey{s, dir}, conflicts > 0 || conflicts == 0 && hasWaiters(ctx, s, dir))
 		}
@@ -104,24 +112,25 @@ func (t *turn) await(ctx context.Context, s *zk.Session, dir string, conflicts i
 	if sessionOver(err) {
 		return false, err
 	}
-	t.unqueued = true // it goes without as well
+	t.unqueued = true // the turn is only a hint, so go on without it
 	return waited, nil
 }
 
-// anyWriterGroup tells whether there is any team.
+// anyWriterGroup reports whether this process has a writer group.
 func anyWriterGroup() bool {
 	writerGroups.Lock()
 	defer writerGroups.Unlock()
 	return len(writerGroups.all) > 0
 }
 
-// hasWaiters tells whether somebody stands in line at dir.
+// hasWaiters reports whether the wait queue at dir has a znode.
 func hasWaiters(ctx context.Context, s *zk.Session, dir string) bool {
 	st, _, _ := s.Exists(ctx, dir)
 	return st.NumChildren > 0
 }
 
-// join waits for the turn in a team. Where there is none it makes one if somebody was met, by a conflict or in the line.
+// join waits for the turn in a group. If there is no group, it creates one only
+// if met reports contention.
 func (t *turn) join(ctx context.Context, key writerGroupKey, met bool) (waited bool, err error) {
 	writerGroups.Lock()
 	m := writerGroups.all[key]
@@ -139,7 +148,7 @@ func (t *turn) join(ctx context.Context, key writerGroupKey, met bool) (waited b
 	}
 	m.calls++
 	m.idleTimer.Stop()
-	for before := -1; before != m.ended; { // else whoever has the turn hangs, or waits for us
+	for before := -1; before != m.ended; { // without progress, the holder hangs or waits for us
 		before = m.ended
 		writerGroups.Unlock()
 		some, cancel := context.WithTimeout(ctx, turnTimeout)
@@ -161,14 +170,14 @@ func (t *turn) join(ctx context.Context, key writerGroupKey, met bool) (waited b
 	return true, err
 }
 
-// removeCall takes a call out of the team.
+// removeCall takes a call out of the group. The caller holds writerGroups.
 func (m *writerGroup) removeCall() {
 	if m.calls--; m.calls == 0 {
 		m.idleTimer.Reset(groupLinger)
 	}
 }
 
-// dissolve ends a team that nobody has called for a while.
+// dissolve removes a group that has been idle for groupLinger.
 func (m *writerGroup) dissolve() {
 	writerGroups.Lock()
 	defer writerGroups.Unlock()
@@ -181,8 +190,9 @@ func (m *writerGroup) dissolve() {
 	}
 }
 
-// dequeueOps are the steps that end the team's turn together with the change, so that the next one sees both at once. A team whose
-// calls do not follow each other has a turn for each.
+// dequeueOps returns the operations that give up the group's place in the same
+// transaction as the change, so that the next writer sees both at once. The
+// first change of a group always does, so sporadic calls do not keep a place.
 func (t *turn) dequeueOps() []zk.Op {
 	m := t.group
 	if t.leaves = m != nil && m.place != nil && (m.changed.IsZero() || time.Since(m.first) > maxTurn); !t.leaves {
@@ -191,7 +201,8 @@ func (t *turn) dequeueOps() []zk.Op {
 	return []zk.Op{zk.OpDelete(m.place.path, zk.AnyVersion)}
 }
 
-// recordWrite notes that the change is made, or that the team has lost its place.
+// recordWrite records that the change was made, or that the group has lost its
+// place.
 func (t *turn) recordWrite() {
 	if t.group == nil {
 		return
@@ -201,7 +212,7 @@ func (t *turn) recordWrite() {
 	}
 }
 
-// end lets the next one have its turn.
+// end passes the turn to the next call.
 func (t *turn) end() {
 	m := t.group
 	if m == nil {

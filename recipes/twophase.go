@@ -18,7 +18,7 @@ import (
 
 // TwoPhase lets several sites agree to do something together, or not at all. A proposal is committed if every site has voted for
 // it in time, and aborted otherwise. It is the two-phased commit of ZooKeeper's recipes page, but does not wait for a coordinator
-// that has crashed: everybody who takes part can write the decision.
+// that has crashed: every participant can write the decision.
 //
 // Layout, all persistent except for alive: PATH/ID has the request. PATH/ID/SITE has the vote, which is empty at first and then
 // "commit" or "abort". PATH/ID/decision has the number of sites at first, and then the same words. PATH/ID/SITE/alive is
@@ -28,7 +28,7 @@ import (
 // Cost: Propose is one write, and so is Forget. Each site makes one write to say that it is there, and one for its vote. The last
 // vote, and a vote against, carry the decision with them. If the last votes come at the same moment, one more write decides. When
 // the time for votes is over, each party that still waits makes one. Waiting takes one local watch, only of decision, and no
-// message. The decision wakes everybody once. Proposals has one local watch, which zk.Stats counts as two (WT-39). For each new
+// message. The decision wakes each waiter once. Proposals has one local watch, which zk.Stats counts as two. For each new
 // proposal it reads the names under PATH again, locally, so Forget those that are done.
 //
 // A site that has voted to commit is bound by that until it knows the decision, whatever else fails. So keep on disk what you
@@ -74,7 +74,7 @@ type Proposal struct {
 	of      *TwoPhase
 	id      string
 	path    string
-	site    string // "": of whoever only looks on
+	site    string // "" for an observer that does not vote
 	token   zk.Token
 	request string
 	made    time.Time // by the ensemble's time
@@ -121,7 +121,8 @@ func (t *TwoPhase) Propose(ctx context.Context, id string, request []byte, sites
 	}
 	path := join(t.Path, id)
 	steps := []zk.Op{zk.OpCreate(path, request, zk.Persistent|zk.Parents), zk.OpCreate(join(path, decisionName), strconv.AppendInt(nil, int64(len(sites)), 10), zk.Persistent)}
-	// Checks are for their own sake: with as many steps as a decision has what cannot be decided cannot be proposed.
+	// The checks only pad the transaction to the size of a decision, so that a
+	// proposal too large to decide is rejected now.
 	steps = also(steps, zk.OpCheck(join(path, decisionName), 0))
 	for i, site := range sites {
 		if err := t.named("propose", site); err != nil {
@@ -150,7 +151,7 @@ func (t *TwoPhase) proposal(id, site string, z zk.Znode) *Proposal {
 	return &Proposal{of: t, id: id, path: z.Path, site: site, token: zk.Token(z.Stat.Czxid), request: z.Data, made: z.Stat.Ctime}
 }
 
-// Find returns a proposal for somebody who does not vote, such as a coordinator that was restarted. The error is zk.ErrNoNode if
+// Find returns a proposal for a caller that does not vote, such as a coordinator that was restarted. The error is zk.ErrNoNode if
 // there is none.
 func (t *TwoPhase) Find(ctx context.Context, id string) (*Proposal, error) {
 	s, err := t.find(ctx, "find proposal")
@@ -249,8 +250,9 @@ func (t *TwoPhase) list(ctx context.Context, s *zk.Session, site string, known m
 	return list, err
 }
 
-// markAlive says that the site is there, on this session, unless all is decided or gone. What an earlier session has left is
-// replaced, because it will go.
+// markAlive creates the site's alive znode on this session, unless the proposal
+// is decided or gone. It replaces that of an earlier session, which is about to
+// be deleted.
 func (p *Proposal) markAlive(ctx context.Context, s *zk.Session) error {
 	alive := join(p.at(p.site), aliveName)
 	for {
@@ -356,8 +358,9 @@ func ballotOf(commit bool) []byte {
 	return []byte(abortVote)
 }
 
-// outcome is what follows from the votes: nothing as long as some are missing and there is time for them. Under its guards it is
-// true to the votes.
+// outcome returns the decision that follows from the votes. known is false
+// while votes are missing and it is not late. The guards keep the votes as they
+// were read.
 func (l *poll) outcome(late bool) (known, commit bool, guards []zk.Op) {
 	voted := 0
 	for _, site := range l.sites {
@@ -372,14 +375,14 @@ func (l *poll) outcome(late bool) (known, commit bool, guards []zk.Op) {
 	return commit || late, commit, l.guards
 }
 
-// undecided make a transaction fail once there is a decision.
+// undecided returns guards that fail once there is a decision.
 func (p *Proposal) undecided() []zk.Op {
 	return unchangedOps(p.at(decisionName), p.token, 0)
 }
 
 // Vote says whether this site can do what is proposed. If it votes to commit, it promises to do it if all others do too. It
-// returns nil once the vote counts, or if it did before. A vote never changes (2PC-S2). Errors: ErrVoted if the site has voted
-// otherwise before; ErrDecided if the vote comes too late; ErrBroken if somebody has deleted the proposal, or the site's part of
+// returns nil once the vote counts, or if it did before. A vote never changes. Errors: ErrVoted if the site has voted
+// otherwise before; ErrDecided if the vote comes too late; ErrBroken if another client has deleted the proposal, or the site's part of
 // it; *DecodeError for a vote that cannot be read; and those of every write. The vote of a call that failed can only count if
 // zk.MaybeApplied is true: vote again to find out.
 func (p *Proposal) Vote(ctx context.Context, commit bool) error {
@@ -425,10 +428,12 @@ func (p *Proposal) vote(ctx context.Context, s *zk.Session, commit bool) error {
 		}
 		_, err = s.Txn(ctx, steps...)
 		if isConflict(err) || noNode(err) {
-			continue // this member has applied what was in the way
+			continue // this member has applied the conflicting write
 		}
 		if err == nil && !known {
-			p.decide(ctx, s, false) // another may have come at the same moment; whoever waits will see to it otherwise
+			// Another site may have voted at the same moment. If this fails, a
+			// caller of Decision decides.
+			p.decide(ctx, s, false)
 		}
 		return err
 	}
@@ -453,12 +458,13 @@ func (p *Proposal) decide(ctx context.Context, s *zk.Session, late bool) error {
 	}
 }
 
-// decideJitter is within which time those who wait begin to decide once the deadline has passed: one of them is enough.
+// decideJitter spreads the waiters' attempts to decide after the deadline,
+// because one is enough.
 const decideJitter = 100 * time.Millisecond
 
-// Decision waits until the proposal is decided, and returns the decision, which is the same for all, for ever (2PC-S1). When the
-// time for votes is over, it decides itself: unless all have voted for the proposal, it is aborted (2PC-L1). Errors: ctx's;
-// ErrBroken if somebody has deleted the proposal or the decision; *DecodeError for a decision that cannot be read; those of a
+// Decision waits until the proposal is decided, and returns the decision, which is the same for all, for ever. When the
+// time for votes is over, it decides itself: unless all have voted for the proposal, it is aborted. Errors: ctx's;
+// ErrBroken if another client has deleted the proposal or the decision; *DecodeError for a decision that cannot be read; those of a
 // write; and that of the session if it ends, but only with a *zk.Session.
 func (p *Proposal) Decision(ctx context.Context) (committed bool, err error) {
 	if _, err := p.of.find(ctx, "decision"); err != nil {
@@ -519,8 +525,8 @@ func (p *Proposal) Sites(ctx context.Context) ([]Site, error) {
 	return l.sites, preferContextError(ctx, err)
 }
 
-// Forget deletes a proposal that was decided, or that somebody has broken. Call it once all sites have carried out the decision,
-// because afterwards nobody can ask for it. It returns nil if the proposal is gone. Errors: ErrUndecided, and those of every
+// Forget deletes a proposal that was decided, or that another client has broken. Call it once all sites have carried out the decision,
+// because afterwards no site can look it up. It returns nil if the proposal is gone. Errors: ErrUndecided, and those of every
 // write.
 func (p *Proposal) Forget(ctx context.Context) error {
 	if _, err := p.of.find(ctx, "forget proposal"); err != nil {

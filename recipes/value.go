@@ -15,12 +15,12 @@ import (
 // Value is one value that all members share, can change atomically, and can follow: a configuration, a switch, a small document.
 //
 // Layout: the znode PATH itself, with what the codec makes of the value. Curator's SharedValue and DistributedAtomicValue and
-// kazoo's DataWatch use the same znode with the same bytes. PATH-lock is a line that Update uses after several conflicts, and
+// kazoo's DataWatch use the same znode with the same bytes. PATH-lock is a wait queue that Update uses after several conflicts, and
 // otherwise empty.
 //
-// Cost: Get is a local read. Set, SetIf and Update are one write each if nobody interferes. A conflict costs one more write.
+// Cost: Get is a local read. Set, SetIf and Update are one write each without contention. A conflict costs one more write.
 // Calls of Update that wait on one Value at the same time are one write, so share a Value among the goroutines of a process.
-// Watch takes one local watch, of data and children, which zk.Stats counts as two (WT-39), and one local read for each change.
+// Watch takes one local watch, of data and children, which zk.Stats counts as two, and one local read for each change.
 //
 // You read what this member knows, which may be behind others. If that matters, call zk.Session.Sync first. SetIf and Update
 // never build on an old value.
@@ -30,7 +30,9 @@ type Value[T any] struct {
 	Session zk.SessionSource
 	Path    string
 	Codec   Codec[T] // default: []byte and string as they are, everything else as JSON
-	Default T        // the value while there is none: no znode, or one that is only the parent of others. Each caller gets a copy
+	// Default is the value while there is none: no znode, or one that is only
+	// the parent of others. Each caller gets a copy.
+	Default T
 
 	updates atomic.Pointer[combiner] // a pointer keeps Value comparable
 }
@@ -97,7 +99,7 @@ func (v *Value[T]) decode(z zk.Znode) (x T, err error) {
 		if x, err = v.codec().Decode([]byte(z.Data)); err == nil {
 			return x, nil
 		}
-		if z.Stat.Version > 0 || z.Data != "" { // else somebody has created it and left the value to us
+		if z.Stat.Version > 0 || z.Data != "" { // otherwise it was created empty, so it has no value yet
 			return *new(T), &DecodeError{z.Path, z.Stat.Mzxid, err}
 		}
 	}
@@ -146,7 +148,7 @@ func (v *Value[T]) SetIf(ctx context.Context, x T, at zk.Stat) error {
 	})
 }
 
-// Update replaces the value by what fn makes of it, and returns the new one. Nothing can come in between (VAL-S2). fn runs on the
+// Update replaces the value by what fn makes of it, and returns the new one. Nothing can come in between. fn runs on the
 // caller's goroutine, and several times if others interfere or if it refuses, so it should do nothing else. If fn returns an
 // error, nothing is changed, and Update returns that error. It was made from a value that was current after the call began. With
 // the codec JSON, fields that T does not know stay as they are, so an older program loses nothing that a newer one has stored.

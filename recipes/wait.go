@@ -10,7 +10,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// ctxMutex is a mutex that can be waited for as long as a context says: one of many waits for all of them. The zero value is ready for use.
+// ctxMutex is a mutex whose lock can be canceled by a context. The zero value
+// is ready for use.
 type ctxMutex struct {
 	once sync.Once
 	c    chan struct{}
@@ -34,7 +35,8 @@ func (b *ctxMutex) lock(ctx context.Context) error {
 
 func (b *ctxMutex) unlock() { <-b.c }
 
-// notifier wakes the one who listens, now or when it next does. The zero value is ready for use.
+// notifier wakes one listener, now or when it next listens. The zero value is
+// ready for use.
 type notifier struct {
 	once sync.Once
 	c    chan struct{}
@@ -52,15 +54,16 @@ func (b *notifier) notify() {
 	}
 }
 
-// idleConsumers is what those have in common who wait for an item. The zero value is ready for use.
+// idleConsumers lets the waiting consumers of a queue share one pair of
+// watches. The zero value is ready for use.
 type idleConsumers struct {
-	watchMu ctxMutex // who has it watches for all
-	wake    notifier // rung for it when something has changed in the tree, or an entry was given up without a trace there
+	watchMu ctxMutex // its holder watches for all
+	wake    notifier // signals a change in the tree, or an entry that was unmarked
 }
 
-// awaitEntry calls look until it has found something, whenever something has changed in one of two directories or the time
-// has come that look has named. Of all that wait one has the mutex and watches; when it has found something it
-// unlocks it.
+// awaitEntry calls find until it succeeds: again after each change in dirs, and
+// at the time that find returns. Only the consumer that holds watchMu watches,
+// and it hands over once it has found an entry.
 func (i *idleConsumers) awaitEntry(ctx context.Context, s *zk.Session, kind zk.WatchKind, dirs [2]string, find func() (found bool, next time.Time, err error)) error {
 	found, _, err := find()
 	if found || err != nil {

@@ -14,9 +14,11 @@ import (
 // Retry says what happens to an item whose function has failed in Queue.Work. The zero value tries again for ever, the first time
 // after a second.
 type Retry[T any] struct {
-	After  time.Duration // until it is received again: twice as long after each delivery, an hour at most; 0 means a second
-	Times  int           // after so many deliveries it goes to Failed; 0: it never does
-	Failed *Queue[T]     // needed if Times is set; on the same ensemble
+	// After is the delay before the item is received again; 0 means a second.
+	// It doubles with each delivery, up to an hour.
+	After  time.Duration
+	Times  int       // deliveries before it goes to Failed; 0: no limit
+	Failed *Queue[T] // the dead-letter queue, on the same ensemble; needed with Times
 }
 
 // maxRetryDelay bounds the time after which an item that has failed is received again.
@@ -79,7 +81,7 @@ func (q *Queue[T]) Work(ctx context.Context, n int, retry Retry[T], do func(ctx 
 	return first.err
 }
 
-// work is one of those who work, on one session.
+// work is the loop of one worker, on one session.
 func (q *Queue[T]) work(ctx context.Context, retry Retry[T], do func(ctx context.Context, m *Message[T]) error) error {
 	for m, err := range q.Messages(ctx) {
 		if _, bad := errors.AsType[*DecodeError](err); bad {
@@ -96,7 +98,8 @@ func (q *Queue[T]) work(ctx context.Context, retry Retry[T], do func(ctx context
 	return nil
 }
 
-// handle has one message worked on. That its claim was lost, or that somebody was faster, is no error: others see to it.
+// handle runs do on one message, and acknowledges or retries it. A lost claim
+// is not an error, because another consumer gets the item.
 func (q *Queue[T]) handle(ctx context.Context, m *Message[T], retry Retry[T], do func(ctx context.Context, m *Message[T]) error) error {
 	returned := false
 	defer func() {
@@ -139,7 +142,7 @@ func (q *Queue[T]) handle(ctx context.Context, m *Message[T], retry Retry[T], do
 		return nil
 	}
 	if err != nil {
-		m.Close() // others may be allowed to do it
+		m.Close() // another consumer may have the permission
 	}
 	return err
 }

@@ -10,13 +10,15 @@ import (
 	"github.com/zk/zk"
 )
 
-// lockSuffix makes the path of the line of those who change a znode.
+// lockSuffix turns a znode's path into that of its writers' wait queue.
 const lockSuffix = "-lock"
 
-// conflictBackoff spreads those who change one znode at once. A write takes a few milliseconds.
+// conflictBackoff spreads the retries of concurrent writers. A write takes a
+// few milliseconds.
 var conflictBackoff = Backoff{Base: 2 * time.Millisecond, Max: 200 * time.Millisecond}
 
-// peek reads a znode. Where there is none Czxid is 0; the root, which has no other, is nobody's value.
+// peek reads a znode. Czxid is 0 if there is none. It rejects the znodes that
+// every tree has, whose Czxid is 0 too.
 func peek(ctx context.Context, s *zk.Session, path string, opt ...zk.ReadOption) (zk.Znode, error) {
 	data, st, err := s.GetString(ctx, path, opt...)
 	if noNode(err) {
@@ -28,13 +30,16 @@ func peek(ctx context.Context, s *zk.Session, path string, opt ...zk.ReadOption)
 	return zk.Znode{Path: path, Data: data, Stat: st}, err
 }
 
-// change replaces the data of a znode by what next makes of it, in one step that nothing comes between; where there is
-// no znode it is created. next runs on the caller's goroutine and may run several times: it is told the znode, and says
-// what to write, or that nothing is to be written. Such a refusal counts only if it is made of what was current after
-// the call began; what is to be written need not be read so, because the write itself is guarded.
+// change atomically replaces a znode's data by the result of next, and creates
+// the znode if it is missing. next runs on the caller's goroutine, possibly
+// several times. If it fails or declines to write, that counts only once it has
+// seen a value that was current after the call began. A write needs no such
+// read, because it is guarded.
 //
-// It costs one write where nobody interferes, and one round of messages where nothing is written. After conflicts, or where others
-// have some, it stands in line at the path with lockSuffix, which costs one more. The error is next's or that of the write.
+// It costs one write without contention, and one round of messages if nothing
+// is written. After conflicts, or if others are queued, it joins the wait queue
+// at path+lockSuffix, which costs one more write. The error is next's or that
+// of the write.
 func change(ctx context.Context, s *zk.Session, path string, next func(z zk.Znode) (data []byte, write bool, err error)) (zk.Stat, error) {
 	var t turn
 	defer t.end()
@@ -61,17 +66,18 @@ func change(ctx context.Context, s *zk.Session, path string, next func(z zk.Znod
 		case err == nil:
 			t.recordWrite()
 			return st, nil
-		case t.leaves && noNode(err): // somebody has deleted our place in line
+		case t.leaves && noNode(err): // another client deleted our wait queue znode
 			t.recordWrite()
 		case !isConflict(err):
 			return st, err
 		}
-		current, fresh = true, nil // this member has applied what was in the way: the next read is as new
+		current, fresh = true, nil // this member has applied the conflicting write, so it is current
 		conflicts++
 	}
 }
 
-// changeOn is change on whatever session src has. It returns the one that counts.
+// changeOn is change across the sessions of src. It returns the last session
+// used.
 func changeOn(ctx context.Context, src zk.SessionSource, op, path string, next func(z zk.Znode) (data []byte, write bool, err error)) (on *zk.Session, err error) {
 	err = onSession(ctx, src, op, path, func(s *zk.Session) error {
 		on = s
@@ -81,8 +87,10 @@ func changeOn(ctx context.Context, src zk.SessionSource, op, path string, next f
 	return on, err
 }
 
-// replace writes data where z stands, that incarnation in that version only, and does something besides. What is created without data
-// is written once more, so that it does not pass for somebody's parent, and so is the + of a Latch, whose version counts.
+// replace writes data if the znode still has z's incarnation and version, and
+// applies extra in the same transaction. A new znode with empty data is also
+// set once, so that it is not mistaken for a mere parent. So is a Latch's,
+// which begins with + and counts by its version.
 func replace(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, extra ...zk.Op) (zk.Stat, error) {
 	steps := []zk.Op{zk.OpCheckCreated(z.Path, zk.Token(z.Stat.Czxid)), zk.OpSet(z.Path, data, z.Stat.Version)}
 	if z.Stat.Czxid == 0 {
@@ -101,28 +109,33 @@ func replace(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, extra 
 // also is append.
 func also(steps []zk.Op, more ...zk.Op) []zk.Op { return append(steps, more...) }
 
-// deleteOps are the steps that delete a znode, that incarnation in that version only.
+// deleteOps returns the operations that delete that incarnation and version of
+// a znode.
 func deleteOps(path string, created zk.Token, version int32) []zk.Op {
 	return []zk.Op{zk.OpCheckCreated(path, created), zk.OpDelete(path, version)}
 }
 
-// unchangedOps makes a transaction fail unless a znode is that incarnation in that version.
+// unchangedOps returns guards that fail unless a znode has that incarnation and
+// version.
 func unchangedOps(path string, created zk.Token, version int32) []zk.Op {
 	return []zk.Op{zk.OpCheckCreated(path, created), zk.OpCheck(path, version)}
 }
 
-// touchOps leaves nothing in the tree but a trace in a znode's Cversion, which grows by two.
+// touchOps returns operations whose only effect is to raise a znode's Cversion
+// by two.
 func touchOps(path string) []zk.Op {
 	mark := join(path, "claimed")
 	return []zk.Op{zk.OpCreate(mark, nil, zk.Persistent), zk.OpDelete(mark, zk.AnyVersion)}
 }
 
-// unwritten tells whether there is no value in a znode: it is not there, or is somebody's parent and nothing else.
+// unwritten reports whether a znode holds no value: it is missing, or was only
+// created as a parent.
 func unwritten(st zk.Stat) bool {
 	return st.Czxid == 0 || st.Version == 0 && st.DataLength == 0 && st.Cversion != 0
 }
 
-// isConflict tells whether a guarded write was refused because somebody else was faster.
+// isConflict reports whether a guarded write failed because another writer was
+// faster.
 func isConflict(err error) bool {
 	return errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrBadVersion) || errors.Is(err, zk.ErrNodeExists)
 }
@@ -153,8 +166,10 @@ func putOn(ctx context.Context, src zk.SessionSource, op, path string, data []by
 	return onSession(ctx, src, op, path, func(s *zk.Session) error { return put(ctx, s, path, data) })
 }
 
-// establish creates a znode that is to stay, or stays with its session, unless it is there. As somebody's parent alone it
-// would go with its last child: a znode stays when it has been written to, and nothing else tells whether it has.
+// establish creates a znode unless it exists. If it exists only as an implicit
+// parent, it would be reaped with its last child, so establish writes to it: a
+// znode that was written to stays, and its Stat does not show whether it is a
+// container.
 func establish(ctx context.Context, s *zk.Session, path string, mode zk.CreateMode) error {
 	for {
 		_, err := s.Create(ctx, path, nil, mode|zk.Parents)

@@ -264,7 +264,7 @@ func (tx *Tx) Create(path string, data []byte, mode zk.CreateMode) error {
 		}
 		p.addChild(name)
 	}
-	tx.writes = also(tx.writes, zk.OpCreate(path, data, mode))
+	tx.writes = append(tx.writes, zk.OpCreate(path, data, mode))
 	return nil
 }
 
@@ -307,7 +307,7 @@ func (tx *Tx) Set(path string, data []byte) error {
 		return err
 	}
 	n.written, n.data = true, string(data)
-	tx.writes = also(tx.writes, zk.OpSet(path, data, zk.AnyVersion))
+	tx.writes = append(tx.writes, zk.OpSet(path, data, zk.AnyVersion))
 	return nil
 }
 
@@ -337,7 +337,7 @@ func (tx *Tx) Delete(path string) error {
 	}
 	p.deleted[name] = true
 	n.exists, n.created, n.written, n.data, n.owner = false, false, true, "", 0
-	tx.writes = also(tx.writes, zk.OpDelete(path, zk.AnyVersion))
+	tx.writes = append(tx.writes, zk.OpDelete(path, zk.AnyVersion))
 	return nil
 }
 
@@ -352,19 +352,19 @@ func (tx *Tx) guards() []zk.Op {
 	var ops []zk.Op
 	for _, n := range tx.order {
 		if !n.existed {
-			ops = also(ops, zk.OpCheckAbsent(n.path))
+			ops = append(ops, zk.OpCheckAbsent(n.path))
 			continue
 		}
 		if n.stat.Czxid != 0 { // 0 for znodes that every tree has, such as the root
-			ops = also(ops, zk.OpCheckCreated(n.path, zk.Token(n.stat.Czxid)))
+			ops = append(ops, zk.OpCheckCreated(n.path, zk.Token(n.stat.Czxid)))
 		}
 		if n.versioned {
-			ops = also(ops, zk.OpCheck(n.path, n.stat.Version))
+			ops = append(ops, zk.OpCheck(n.path, n.stat.Version))
 		}
 		// Each listed child has its own guard, so an unchanged count means that
 		// none was added.
 		if n.listed {
-			ops = also(ops, zk.OpCheckChildren(n.path, zk.Equal, len(n.names)))
+			ops = append(ops, zk.OpCheckChildren(n.path, zk.Equal, len(n.names)))
 		}
 	}
 	return ops
@@ -384,14 +384,14 @@ func (tx *Tx) commit(ctx context.Context, t *turn) (again bool, err error) {
 	var of []*Held // the Held that each of the first operations guards
 	for _, h := range tx.held {
 		for _, step := range h.Guards() {
-			ops, of = also(ops, step), append(of, h)
+			ops, of = append(ops, step), append(of, h)
 		}
 	}
 	ops = append(ops, tx.guards()...)
 	guards := len(ops)
 	ops = append(ops, tx.writes...)
 	writes := len(ops)
-	_, err = tx.session.Txn(ctx, also(ops, t.dequeueOps()...)...)
+	_, err = tx.session.Txn(ctx, append(ops, t.dequeueOps()...)...)
 	txn, ok := errors.AsType[*zk.TxnError](err)
 	switch {
 	case err == nil:

@@ -109,7 +109,7 @@ type storedEntry struct {
 func (e storedEntry) removal(version int32) []zk.Op {
 	steps := deleteOps(e.Path, zk.Token(e.Stat.Czxid), version)
 	if e.rest != nil { // a new znode wakes consumers and resets Redelivered
-		steps = also(steps, zk.OpCreate(e.Path, e.rest, zk.Persistent))
+		steps = append(steps, zk.OpCreate(e.Path, e.rest, zk.Persistent))
 	}
 	return steps
 }
@@ -212,7 +212,7 @@ func (q *Queue[T]) claim(ctx context.Context, s *zk.Session, e entry) (*Message[
 	}
 	data := fmt.Appendf(nil, "%s %v", s.Member().ID(), s.ID())
 	steps := append([]zk.Op{zk.OpCheckCreated(z.Path, zk.Token(z.Stat.Czxid))}, touchOps(z.Path)...)
-	c, err := createContender(ctx, s, also(steps, zk.OpCreate(q.claimPath(e), data, zk.Ephemeral|q.names().missing()))...)
+	c, err := createContender(ctx, s, append(steps, zk.OpCreate(q.claimPath(e), data, zk.Ephemeral|q.names().missing()))...)
 	switch {
 	case errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrNodeExists):
 		return nil, nil

@@ -78,7 +78,7 @@ func (c *contender) guard() zk.Op { return zk.OpCheckCreated(c.path, c.token) }
 // guards make a transaction fail unless all the znodes are there.
 func (c *contender) guards() (steps []zk.Op) {
 	for _, z := range c.znodes() {
-		steps = also(steps, z.guard())
+		steps = append(steps, z.guard())
 	}
 	return steps
 }
@@ -88,7 +88,7 @@ func (c *contender) guards() (steps []zk.Op) {
 func (c *contender) deleteOps() []zk.Op {
 	steps := c.guards()
 	for _, z := range c.znodes() {
-		steps = also(steps, zk.OpDelete(z.path, zk.AnyVersion))
+		steps = append(steps, zk.OpDelete(z.path, zk.AnyVersion))
 	}
 	return steps
 }
@@ -97,7 +97,7 @@ func (c *contender) deleteOps() []zk.Op {
 // same transaction if it can. It returns nil if they are already gone.
 func (c *contender) remove(ctx context.Context, extra ...zk.Op) error {
 	own := c.deleteOps()
-	_, err := c.s.Txn(ctx, also(own, extra...)...)
+	_, err := c.s.Txn(ctx, append(own, extra...)...)
 	if txn, ok := errors.AsType[*zk.TxnError](err); ok && txn.Index >= len(own) || errors.Is(err, zk.ErrRolledBack) {
 		_, err = c.s.Unguarded().Txn(ctx, own...) // extra failed, but the znodes must still go
 	}

@@ -7,12 +7,9 @@ import "reflect"
 // deepCopy returns x with its own maps, slices and pointers, so that the caller
 // may change it. What is reachable only through unexported fields stays shared.
 func deepCopy[T any](x T) T {
-	unshareAt(&x)
+	unshare(reflect.ValueOf(&x).Elem(), map[reference]reflect.Value{})
 	return x
 }
-
-// unshareAt is copied for what p points to.
-func unshareAt(p any) { unshare(reflect.ValueOf(p).Elem(), map[reference]reflect.Value{}) }
 
 // reference identifies a pointer, map or slice, so that the copy keeps aliases
 // and cycles.
@@ -69,7 +66,7 @@ func unshared(v reflect.Value, copies map[reference]reflect.Value, key reference
 	case reflect.Map:
 		own = reflect.MakeMapWithSize(v.Type(), v.Len())
 		copies[key] = own
-		for each := v.MapRange(); each.Next(); { // v.Seq2 makes a program link what calls functions by reflection
+		for each := v.MapRange(); each.Next(); {
 			value := reflect.New(v.Type().Elem()).Elem()
 			value.Set(each.Value())
 			unshare(value, copies)

@@ -103,7 +103,7 @@ func (b *DoubleBarrier) createMember(ctx context.Context, s *zk.Session, path st
 		b.mu.Unlock()
 		var steps []zk.Op
 		for _, path := range before {
-			steps = also(steps, zk.OpCheckAbsent(path))
+			steps = append(steps, zk.OpCheckAbsent(path))
 		}
 		var c *contender
 		var err error
@@ -111,7 +111,7 @@ func (b *DoubleBarrier) createMember(ctx context.Context, s *zk.Session, path st
 			_, err = s.Txn(ctx, steps...)
 			err = preferContextError(ctx, err)
 		} else {
-			c, err = createContender(ctx, s, also(steps, zk.OpCreate(path, data, zk.Ephemeral|zk.Parents))...)
+			c, err = createContender(ctx, s, append(steps, zk.OpCreate(path, data, zk.Ephemeral|zk.Parents))...)
 		}
 		if err == nil {
 			b.mu.Lock()
@@ -372,7 +372,7 @@ func (b *DoubleBarrier) clearRound(ctx context.Context, s *zk.Session, r barrier
 func (b *DoubleBarrier) clearOps(r barrierState) []zk.Op {
 	steps := deleteOps(b.ready(), r.round, zk.AnyVersion)
 	if b.AllowLate {
-		steps = also(steps, zk.OpCheckChildren(b.Path, zk.Equal, r.strays))
+		steps = append(steps, zk.OpCheckChildren(b.Path, zk.Equal, r.strays))
 	}
 	return steps
 }

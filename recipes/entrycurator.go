@@ -32,12 +32,12 @@ const (
 // curatorNames is the layout of Curator's queues.
 type curatorNames struct{ delays bool }
 
-func (*curatorNames) dirs(path string) (entries, claims string) { return path, path + "-locks" }
+func (curatorNames) dirs(path string) (entries, claims string) { return path, path + "-locks" }
 
 // missing is 0 because Curator creates both directories once, when it starts, and counts on them from then on.
-func (*curatorNames) missing() zk.CreateMode { return 0 }
+func (curatorNames) missing() zk.CreateMode { return 0 }
 
-func (n *curatorNames) prefix(p placement, now time.Time) (string, error) {
+func (n curatorNames) prefix(p placement, now time.Time) (string, error) {
 	switch {
 	case !p.due.IsZero() && !n.delays:
 		return "", errors.New("in this layout an item has no delay: use CuratorDelay")
@@ -69,9 +69,9 @@ func hexMillis(due, now time.Time) int64 {
 }
 
 // id is Curator's way to keep bars and slashes out of a name: two ids may become the same.
-func (*curatorNames) id(id string) string { return strings.NewReplacer("/", "_", "|", "_").Replace(id) }
+func (curatorNames) id(id string) string { return strings.NewReplacer("/", "_", "|", "_").Replace(id) }
 
-func (n *curatorNames) parse(name string) (e entry, ok bool) {
+func (n curatorNames) parse(name string) (e entry, ok bool) {
 	rest, ok := strings.CutPrefix(name, curatorPrefix)
 	if !ok {
 		return e, false
@@ -106,7 +106,7 @@ func (n *curatorNames) parse(name string) (e entry, ok bool) {
 
 // first goes by name among those without bars. Those with an id stand among those that have neither id nor priority, by
 // number; those with a delay follow the others in the order in which they are due.
-func (n *curatorNames) first(ctx context.Context, h entryDir, now time.Time, free func(entry) bool) (best entry, next int64, err error) {
+func (n curatorNames) first(ctx context.Context, h entryDir, now time.Time, free func(entry) bool) (best entry, next int64, err error) {
 	err = h.from(ctx, curatorPrefix, func(e entry) bool {
 		if e.due != 0 || e.id != "" {
 			return false
@@ -154,7 +154,7 @@ func (n *curatorNames) first(ctx context.Context, h entryDir, now time.Time, fre
 	return best, 0, err
 }
 
-func (n *curatorNames) withID(ctx context.Context, h entryDir, id string) (found []entry, err error) {
+func (n curatorNames) withID(ctx context.Context, h entryDir, id string) (found []entry, err error) {
 	err = h.from(ctx, curatorPrefix+curatorBar+id+curatorBar, func(e entry) bool {
 		if e.id != id {
 			return false
@@ -173,7 +173,7 @@ const (
 	itemsEnd     = 0x02
 )
 
-func (*curatorNames) pack(items ...[]byte) []byte {
+func (curatorNames) pack(items ...[]byte) []byte {
 	b := binary.BigEndian.AppendUint32(nil, itemsVersion)
 	for _, item := range items {
 		b = binary.BigEndian.AppendUint32(append(b, itemMark), uint32(len(item)))
@@ -183,7 +183,7 @@ func (*curatorNames) pack(items ...[]byte) []byte {
 }
 
 // unpack accepts what Curator accepts: it ignores what follows the end mark.
-func (*curatorNames) unpack(data string) (items []string, err error) {
+func (curatorNames) unpack(data string) (items []string, err error) {
 	rest := data
 	number := func() uint32 {
 		n := binary.BigEndian.Uint32([]byte(rest[:4]))

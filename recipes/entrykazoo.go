@@ -28,13 +28,13 @@ const (
 // kazooNames is the layout of kazoo's LockingQueue.
 type kazooNames struct{}
 
-func (*kazooNames) dirs(path string) (entries, claims string) {
+func (kazooNames) dirs(path string) (entries, claims string) {
 	return join(path, "entries"), join(path, "taken")
 }
 
-func (*kazooNames) missing() zk.CreateMode { return zk.Parents }
+func (kazooNames) missing() zk.CreateMode { return zk.Parents }
 
-func (*kazooNames) prefix(p placement, _ time.Time) (string, error) {
+func (kazooNames) prefix(p placement, _ time.Time) (string, error) {
 	if p.prio == noPriority {
 		p.prio = defaultPriority
 	}
@@ -49,7 +49,7 @@ func (*kazooNames) prefix(p placement, _ time.Time) (string, error) {
 }
 
 // id escapes =, which marks an id's end.
-func (*kazooNames) id(id string) string { return strings.ReplaceAll(url.PathEscape(id), "=", "%3D") }
+func (kazooNames) id(id string) string { return strings.ReplaceAll(url.PathEscape(id), "=", "%3D") }
 
 func dueMillis(due time.Time) int64 {
 	if due.Before(time.UnixMilli(maxDue)) {
@@ -58,7 +58,7 @@ func dueMillis(due time.Time) int64 {
 	return maxDue
 }
 
-func (*kazooNames) parse(name string) (e entry, ok bool) {
+func (kazooNames) parse(name string) (e entry, ok bool) {
 	rest, ok := strings.CutPrefix(name, entryPrefix)
 	if !ok {
 		return e, false
@@ -105,7 +105,7 @@ func afterPriority(prio int) string { return fmt.Sprintf("%s%03d.", entryPrefix,
 // only the one that was due first. Its cost grows with the number of claimed
 // entries, not with the length of the queue. The exception is a priority with
 // ids: earlier entries of other priorities are then skipped one by one.
-func (n *kazooNames) first(ctx context.Context, h entryDir, now time.Time, free func(entry) bool) (best entry, next int64, err error) {
+func (n kazooNames) first(ctx context.Context, h entryDir, now time.Time, free func(entry) bool) (best entry, next int64, err error) {
 	for after := ""; ; after = afterPriority(best.prio) {
 		head := entry{}
 		if err := h.from(ctx, after, func(e entry) bool { head = e; return false }); err != nil || head.name == "" {
@@ -119,7 +119,7 @@ func (n *kazooNames) first(ctx context.Context, h entryDir, now time.Time, free 
 }
 
 // best finds the first entry of a priority.
-func (*kazooNames) best(ctx context.Context, h entryDir, best *entry, next *int64, now int64, free func(entry) bool) error {
+func (kazooNames) best(ctx context.Context, h entryDir, best *entry, next *int64, now int64, free func(entry) bool) error {
 	prio := best.prio
 	take := func(e entry, err error) error {
 		if err == nil && e.name != "" {
@@ -175,7 +175,7 @@ func (*kazooNames) best(ctx context.Context, h entryDir, best *entry, next *int6
 }
 
 // withID scans the delayed entries one by one, because they sort by due time.
-func (*kazooNames) withID(ctx context.Context, h entryDir, id string) (found []entry, err error) {
+func (kazooNames) withID(ctx context.Context, h entryDir, id string) (found []entry, err error) {
 	for after := ""; ; {
 		head := entry{}
 		if err := h.from(ctx, after, func(e entry) bool { head = e; return false }); err != nil || head.name == "" {
@@ -204,6 +204,6 @@ func (*kazooNames) withID(ctx context.Context, h entryDir, id string) (found []e
 }
 
 // pack adds no framing: an entry is one item.
-func (*kazooNames) pack(items ...[]byte) []byte { return items[0] }
+func (kazooNames) pack(items ...[]byte) []byte { return items[0] }
 
-func (*kazooNames) unpack(data string) ([]string, error) { return []string{data}, nil }
+func (kazooNames) unpack(data string) ([]string, error) { return []string{data}, nil }

@@ -86,7 +86,7 @@ func (m *Message[T]) AckWith(ctx context.Context, steps ...zk.Op) error {
 	}
 	r := m.grant
 	own := append([]zk.Op{r.guard()}, m.stored.removal(zk.AnyVersion)...)
-	own = also(own, zk.OpDelete(r.path, zk.AnyVersion))
+	own = append(own, zk.OpDelete(r.path, zk.AnyVersion))
 	late := &ack{done: make(chan struct{})}
 	r.acking.Store(true)
 	_, err := r.s.TxnLate(ctx, func(_ []zk.Result, err error) {
@@ -97,7 +97,7 @@ func (m *Message[T]) AckWith(ctx context.Context, steps ...zk.Op) error {
 		}
 		late.err = err
 		close(late.done)
-	}, also(own, steps...)...)
+	}, append(own, steps...)...)
 	switch {
 	case err == nil:
 		r.free() // the claim is deleted, but its watches remain
@@ -167,16 +167,16 @@ func (m *Message[T]) delayOps(after time.Duration) ([]zk.Op, error) {
 	}
 	var steps []zk.Op
 	if m.stored.rest != nil && q.MaxItems > 0 { // this adds an entry
-		steps = also(steps, zk.OpCheckChildren(q.entries(), zk.Less, q.MaxItems))
+		steps = append(steps, zk.OpCheckChildren(q.entries(), zk.Less, q.MaxItems))
 	}
-	steps = also(steps, m.stored.removal(zk.AnyVersion)...)
+	steps = append(steps, m.stored.removal(zk.AnyVersion)...)
 	if m.stored.rest != nil {
-		return also(steps, zk.OpCreate(join(q.entries(), prefix), m.stored.alone, zk.Sequential|q.names().missing())), nil
+		return append(steps, zk.OpCreate(join(q.entries(), prefix), m.stored.alone, zk.Sequential|q.names().missing())), nil
 	}
 	path := join(q.entries(), prefix+fmt.Sprintf("%010d", m.entry.seq)) // no other entry ever has this number
-	steps = also(steps, zk.OpCreate(path, m.stored.alone, q.names().missing()))
+	steps = append(steps, zk.OpCreate(path, m.stored.alone, q.names().missing()))
 	for range min(m.deliveries, maxDeliveries) { // restores the delivery count
-		steps = also(steps, touchOps(path)...)
+		steps = append(steps, touchOps(path)...)
 	}
 	return steps, nil
 }

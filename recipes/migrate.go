@@ -185,7 +185,7 @@ func (m *migration) applyStep(ctx context.Context, h *Held, i int) error {
 		return m.failed(i, step.Name, err)
 	}
 	steps := append([]zk.Op{h.Guard()}, ops...)
-	_, err = h.Session().Txn(ctx, also(steps, zk.OpCreate(m.record(i), data, zk.Persistent|zk.Parents))...)
+	_, err = h.Session().Txn(ctx, append(steps, zk.OpCreate(m.record(i), data, zk.Persistent|zk.Parents))...)
 	if err != nil {
 		return m.failed(i, step.Name, err)
 	}

@@ -36,7 +36,7 @@ func PartOf(name string) Part {
 			return p.part
 		}
 	}
-	for _, n := range [...]queueLayout{&kazooNames{}, &curatorNames{}, &curatorNames{delays: true}} {
+	for _, n := range [...]queueLayout{kazooNames{}, curatorNames{}, curatorNames{delays: true}} {
 		if _, ok := n.parse(name); ok {
 			return PartItem
 		}

@@ -255,7 +255,7 @@ func (p *publication) write(req *setRequest, own *contender, op zk.Op, before ..
 	ctx, cancel := context.WithCancel(context.Background()) // see removeDetached
 	defer cancel()
 	began := time.Now()
-	results, err := own.s.Txn(ctx, also(before, op)...)
+	results, err := own.s.Txn(ctx, append(before, op)...)
 	switch {
 	case isConflict(err) || noNode(err):
 		return nil

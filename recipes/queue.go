@@ -78,9 +78,9 @@ func (q *Queue[T]) codec() Codec[T] {
 func (q *Queue[T]) names() queueLayout {
 	switch q.Layout {
 	case 0, Kazoo:
-		return &kazooNames{}
+		return kazooNames{}
 	case Curator, CuratorDelay:
-		return &curatorNames{delays: q.Layout == CuratorDelay}
+		return curatorNames{delays: q.Layout == CuratorDelay}
 	}
 	return nil
 }
@@ -196,14 +196,14 @@ func (q *Queue[T]) PutOps(items ...T) ([]zk.Op, error) {
 func (q *Queue[T]) steps(prefix string, missing zk.CreateMode, items []T) ([]zk.Op, error) {
 	var ops []zk.Op
 	if q.MaxItems > 0 {
-		ops = also(ops, zk.OpCheckChildren(q.entries(), zk.LessEq, q.MaxItems-len(items)))
+		ops = append(ops, zk.OpCheckChildren(q.entries(), zk.LessEq, q.MaxItems-len(items)))
 	}
 	for _, item := range items {
 		data, err := q.codec().Encode(item)
 		if err != nil {
 			return nil, fmt.Errorf("recipes: encoding an item for %s: %w", q.Path, err)
 		}
-		ops = also(ops, zk.OpCreate(join(q.entries(), prefix), q.names().pack(data), zk.Sequential|missing))
+		ops = append(ops, zk.OpCreate(join(q.entries(), prefix), q.names().pack(data), zk.Sequential|missing))
 	}
 	return ops, nil
 }

@@ -175,7 +175,7 @@ func (r *Registry[T]) codec() Codec[Instance[T]] {
 	if r.Codec != nil {
 		return r.Codec
 	}
-	return &curatorInstances[T]{}
+	return curatorInstances[T]{}
 }
 
 // Instance returns the instance as it was last registered or updated.

@@ -44,7 +44,7 @@ var (
 )
 
 // Encode implements Codec.
-func (*curatorInstances[T]) Encode(in Instance[T]) ([]byte, error) {
+func (curatorInstances[T]) Encode(in Instance[T]) ([]byte, error) {
 	j := curatorInstance{Name: in.Name, ID: in.ID, Registered: in.Registered.UnixMilli(), Type: in.Type.String(), Enabled: &in.Enabled}
 	if in.Name == "" || in.ID == "" {
 		return nil, errNoIdentity
@@ -71,7 +71,7 @@ func (*curatorInstances[T]) Encode(in Instance[T]) ([]byte, error) {
 }
 
 // Decode implements Codec.
-func (*curatorInstances[T]) Decode(b []byte) (in Instance[T], err error) {
+func (curatorInstances[T]) Decode(b []byte) (in Instance[T], err error) {
 	var j curatorInstance
 	if err := json.Unmarshal(b, &j); err != nil {
 		return in, err

@@ -266,7 +266,7 @@ func (m *Semaphore) capacity(t semaphoreState, n int) zk.Op {
 
 func (m *Semaphore) enter(ctx context.Context, s *zk.Session, n int, steps []zk.Op) (*contender, error) {
 	for range n {
-		steps = also(steps, zk.OpCreate(join(m.leases(), leaseKind.prefix(Curator)), contenderData(s, m.Data), zk.Ephemeral|zk.Sequential|zk.Parents))
+		steps = append(steps, zk.OpCreate(join(m.leases(), leaseKind.prefix(Curator)), contenderData(s, m.Data), zk.Ephemeral|zk.Sequential|zk.Parents))
 	}
 	return createContenderN(ctx, s, n, steps...)
 }

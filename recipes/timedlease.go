@@ -199,19 +199,19 @@ func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*
 			}
 			// A contender without a session would block the slot permanently.
 			p.busy = p.busy || lockKind.contends(name) && st.EphemeralOwner != 0
-			p.steps = also(p.steps, zk.OpCheckCreated(path, zk.Token(st.Czxid))) // nor replaced another
+			p.steps = append(p.steps, zk.OpCheckCreated(path, zk.Token(st.Czxid))) // nor replaced another
 		}
 	}
 	data, st, err := s.Get(ctx, p.path)
 	if noNode(err) {
-		p.steps = also(p.steps, zk.OpCheckAbsent(p.path))
+		p.steps = append(p.steps, zk.OpCheckAbsent(p.path))
 		return p, nil
 	}
 	if err != nil {
 		return nil, err
 	}
 	p.stat = st
-	p.steps = also(p.steps, unchangedOps(p.path, zk.Token(st.Czxid), st.Version)...)
+	p.steps = append(p.steps, unchangedOps(p.path, zk.Token(st.Czxid), st.Version)...)
 	if err = json.Unmarshal(data, &p.leaseRecord); err == nil && p.Version != leaseVersion {
 		err = fmt.Errorf("version %d", p.Version)
 	}
@@ -230,7 +230,7 @@ func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*
 // resumes from that timestamp. Now is then ahead by the length of the election,
 // and would end another holder's lease early.
 func (p *slot) fetchTime(ctx context.Context, s *zk.Session) (time.Time, error) {
-	results, err := s.Txn(ctx, also(p.steps, touchOps(p.path)...)...)
+	results, err := s.Txn(ctx, append(p.steps, touchOps(p.path)...)...)
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -250,12 +250,12 @@ func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, er
 	renews, steps := t.renews(p), p.steps
 	switch {
 	case renews:
-		steps = also(steps, zk.OpSet(p.path, data, zk.AnyVersion))
+		steps = append(steps, zk.OpSet(p.path, data, zk.AnyVersion))
 	case p.stat.Czxid != 0: // another znode, so that the token is a new one
-		steps = also(steps, zk.OpDelete(p.path, zk.AnyVersion))
+		steps = append(steps, zk.OpDelete(p.path, zk.AnyVersion))
 		fallthrough
 	default:
-		steps = also(steps, zk.OpCreate(p.path, data, zk.Persistent|zk.Parents))
+		steps = append(steps, zk.OpCreate(p.path, data, zk.Persistent|zk.Parents))
 	}
 	sent := time.Now()
 	results, err := s.Txn(ctx, steps...)

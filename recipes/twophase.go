@@ -123,7 +123,7 @@ func (t *TwoPhase) Propose(ctx context.Context, id string, request []byte, sites
 	steps := []zk.Op{zk.OpCreate(path, request, zk.Persistent|zk.Parents), zk.OpCreate(join(path, decisionName), strconv.AppendInt(nil, int64(len(sites)), 10), zk.Persistent)}
 	// The checks only pad the transaction to the size of a decision, so that a
 	// proposal too large to decide is rejected now.
-	steps = also(steps, zk.OpCheck(join(path, decisionName), 0))
+	steps = append(steps, zk.OpCheck(join(path, decisionName), 0))
 	for i, site := range sites {
 		if err := t.named("propose", site); err != nil {
 			return nil, err
@@ -131,7 +131,7 @@ func (t *TwoPhase) Propose(ctx context.Context, id string, request []byte, sites
 		if slices.Contains(sites[:i], site) {
 			return nil, badArgument("propose", t.Path, fmt.Sprintf("%q is named twice", site))
 		}
-		steps = also(steps, zk.OpCreate(join(path, site), []byte{}, zk.Persistent), zk.OpCheck(join(path, site), 0))
+		steps = append(steps, zk.OpCreate(join(path, site), []byte{}, zk.Persistent), zk.OpCheck(join(path, site), 0))
 	}
 	z := zk.Znode{Path: path, Data: string(request)}
 	err := onSession(ctx, t.Session, "propose", path, func(s *zk.Session) error {
@@ -266,9 +266,9 @@ func (p *Proposal) markAlive(ctx context.Context, s *zk.Session) error {
 		}
 		needed := len(steps)
 		if z.Stat.Czxid != 0 {
-			steps = also(steps, deleteOps(alive, zk.Token(z.Stat.Czxid), zk.AnyVersion)...)
+			steps = append(steps, deleteOps(alive, zk.Token(z.Stat.Czxid), zk.AnyVersion)...)
 		}
-		_, err = s.Txn(ctx, also(steps, zk.OpCreate(alive, []byte{}, zk.Ephemeral))...)
+		_, err = s.Txn(ctx, append(steps, zk.OpCreate(alive, []byte{}, zk.Ephemeral))...)
 		if txn, ok := errors.AsType[*zk.TxnError](err); ok && txn.Index < needed {
 			return nil
 		}
@@ -331,7 +331,7 @@ func (p *Proposal) read(ctx context.Context, s *zk.Session, opt ...zk.ReadOption
 			alive, err := v.Get(join(z.Path, aliveName))
 			site.Alive = err == nil && alive.Stat.EphemeralOwner != 0
 			l.sites = append(l.sites, site)
-			l.guards = also(l.guards, unchangedOps(z.Path, p.token, z.Stat.Version)...)
+			l.guards = append(l.guards, unchangedOps(z.Path, p.token, z.Stat.Version)...)
 			return nil
 		})
 	}, opt...)
@@ -422,9 +422,9 @@ func (p *Proposal) vote(ctx context.Context, s *zk.Session, commit bool) error {
 		if known { // it is the last vote, or decides by itself
 			steps = append(steps, guards...)
 		}
-		steps = also(steps, zk.OpCheckCreated(p.at(p.site), p.token), zk.OpSet(p.at(p.site), ballotOf(commit), 0))
+		steps = append(steps, zk.OpCheckCreated(p.at(p.site), p.token), zk.OpSet(p.at(p.site), ballotOf(commit), 0))
 		if known {
-			steps = also(steps, zk.OpSet(p.at(decisionName), ballotOf(committed), 0))
+			steps = append(steps, zk.OpSet(p.at(decisionName), ballotOf(committed), 0))
 		}
 		_, err = s.Txn(ctx, steps...)
 		if isConflict(err) || noNode(err) {
@@ -451,7 +451,7 @@ func (p *Proposal) decide(ctx context.Context, s *zk.Session, late bool) error {
 			return nil
 		}
 		steps := append(p.undecided(), guards...)
-		_, err = s.Txn(ctx, also(steps, zk.OpSet(p.at(decisionName), ballotOf(commit), 0))...)
+		_, err = s.Txn(ctx, append(steps, zk.OpSet(p.at(decisionName), ballotOf(commit), 0))...)
 		if !isConflict(err) && !noNode(err) {
 			return err
 		}
@@ -557,7 +557,7 @@ func (p *Proposal) forget(ctx context.Context, s *zk.Session) error {
 			if err != nil {
 				return preferContextError(ctx, err)
 			}
-			steps = also(steps, zk.OpDelete(z.Path, zk.AnyVersion))
+			steps = append(steps, zk.OpDelete(z.Path, zk.AnyVersion))
 		}
 		slices.Reverse(steps[1:])
 		_, err = s.Txn(ctx, steps...)

@@ -99,15 +99,12 @@ func replace(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, extra 
 			steps = steps[:1]
 		}
 	}
-	results, err := s.Txn(ctx, also(steps, extra...)...)
+	results, err := s.Txn(ctx, append(steps, extra...)...)
 	if err != nil {
 		return zk.Stat{}, err
 	}
 	return results[len(steps)-1].Stat, nil
 }
-
-// also is append.
-func also(steps []zk.Op, more ...zk.Op) []zk.Op { return append(steps, more...) }
 
 // deleteOps returns the operations that delete that incarnation and version of
 // a znode.

@@ -152,7 +152,14 @@ func (tx *Tx) lookupNode(op, path string) (*txNode, error) {
 	if err != nil && !noNode(err) {
 		return nil, tx.noteViewError(err)
 	}
-	n := &txNode{path: path, existed: err == nil, stat: z.Stat, exists: err == nil, data: z.Data, owner: z.Stat.EphemeralOwner}
+	n := &txNode{
+		path:    path,
+		existed: err == nil,
+		stat:    z.Stat,
+		exists:  err == nil,
+		data:    z.Data,
+		owner:   z.Stat.EphemeralOwner,
+	}
 	tx.read[path] = n
 	tx.order = append(tx.order, n)
 	return n, nil

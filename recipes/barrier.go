@@ -40,14 +40,18 @@ func (b *Barrier) Set(ctx context.Context) error {
 	if b.Ephemeral {
 		mode = zk.Ephemeral
 	}
-	return onSession(ctx, b.Session, "set barrier", b.Path, func(s *zk.Session) error { return establish(ctx, s, b.Path, mode) })
+	return onSession(ctx, b.Session, "set barrier", b.Path, func(s *zk.Session) error {
+		return establish(ctx, s, b.Path, mode)
+	})
 }
 
 // Lift takes the barrier down, even if another process set it. It returns nil if the barrier is already down. If ctx is already done, Lift still tries for one second. Errors: those of every write, and zk.ErrNotEmpty if the barrier has children.
 func (b *Barrier) Lift(ctx context.Context) error {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
-	err := onSession(ctx, b.Session, "lift barrier", b.Path, func(s *zk.Session) error { return s.Delete(ctx, b.Path, zk.AnyVersion) })
+	err := onSession(ctx, b.Session, "lift barrier", b.Path, func(s *zk.Session) error {
+		return s.Delete(ctx, b.Path, zk.AnyVersion)
+	})
 	if noNode(err) {
 		return nil
 	}
@@ -76,7 +80,9 @@ func (b *Barrier) wait(ctx context.Context, s *zk.Session) error {
 			return err
 		}
 		if st.NumChildren > 0 { // the znode may be only their parent, not a barrier
-			b.warnOnce.Do(func() { slog.Warn("a barrier cannot be lifted while there are znodes below it", "path", b.Path) })
+			b.warnOnce.Do(func() {
+				slog.Warn("a barrier cannot be lifted while there are znodes below it", "path", b.Path)
+			})
 		}
 		if ev := <-changed; ev.Type == zk.EventDeleted {
 			return nil

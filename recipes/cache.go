@@ -442,7 +442,8 @@ func (c *Cache) covers(path string) bool {
 	if !within(c.Root, path) {
 		return false
 	}
-	return c.Depth == 0 || strings.Count(strings.TrimSuffix(path, "/"), "/")-strings.Count(strings.TrimSuffix(c.Root, "/"), "/") < c.Depth
+	return c.Depth == 0 ||
+		strings.Count(strings.TrimSuffix(path, "/"), "/")-strings.Count(strings.TrimSuffix(c.Root, "/"), "/") < c.Depth
 }
 
 // walk reads what belongs into the cache.

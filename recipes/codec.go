@@ -47,7 +47,8 @@ func (Raw) Decode(b []byte) ([]byte, error) { return b, nil }
 // stored after a round trip through the type. Arrays are not merged.
 func withUnknown(stored, known, next json.RawMessage) json.RawMessage {
 	var was, knew, now map[string]json.RawMessage
-	if json.Unmarshal(stored, &was) != nil || json.Unmarshal(known, &knew) != nil || json.Unmarshal(next, &now) != nil || now == nil {
+	if json.Unmarshal(stored, &was) != nil || json.Unmarshal(known, &knew) != nil ||
+		json.Unmarshal(next, &now) != nil || now == nil {
 		return next
 	}
 	changed := false

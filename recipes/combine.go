@@ -46,9 +46,20 @@ var (
 
 // change is the function change, batched with concurrent calls. op names the
 // call in errors.
-func (c *combiner) change(ctx context.Context, src zk.SessionSource, op, path string, fn func(z zk.Znode) (data []byte, write bool, err error)) error {
+func (c *combiner) change(
+	ctx context.Context,
+	src zk.SessionSource,
+	op, path string,
+	fn func(z zk.Znode) (data []byte, write bool, err error),
+) error {
 	late := func() error { return &zk.Error{Op: op, Path: path, Code: zk.ErrUnavailable, Err: contextError(ctx)} }
-	r := &combinedCall{input: make(chan zk.Znode), output: make(chan changeResult, 1), done: make(chan error, 1), canceled: ctx.Done(), cancelError: late}
+	r := &combinedCall{
+		input:       make(chan zk.Znode),
+		output:      make(chan changeResult, 1),
+		done:        make(chan error, 1),
+		canceled:    ctx.Done(),
+		cancelError: late,
+	}
 	c.mu.Lock()
 	c.waiting = append(c.waiting, r)
 	if !c.running {
@@ -141,15 +152,19 @@ func (c *combiner) writeBatch(ctx context.Context, src zk.SessionSource, path st
 	// calls that came after the read. They go into the next batch.
 	if errors.Is(err, errNoChange) {
 		c.mu.Lock()
-		c.waiting = append(slices.DeleteFunc(calls[early:], func(r *combinedCall) bool { return r.abandoned }), c.waiting...)
+		retry := slices.DeleteFunc(calls[early:], func(r *combinedCall) bool { return r.abandoned })
+		c.waiting = append(retry, c.waiting...)
 		c.mu.Unlock()
 		calls = calls[:early]
 	}
-	alone := s != nil && len(calls) > 1 && !isSettled(err) && !sessionOver(err) && !zk.MaybeApplied(err) && !errors.Is(err, zk.ErrUnavailable)
+	alone := s != nil && len(calls) > 1 && !isSettled(err) && !sessionOver(err) && !zk.MaybeApplied(err) &&
+		!errors.Is(err, zk.ErrUnavailable)
 	for _, r := range calls {
 		end := err
 		if alone {
-			_, end = change(ctx, s, path, func(z zk.Znode) ([]byte, bool, error) { return applyCalls([]*combinedCall{r}, z) })
+			_, end = change(ctx, s, path, func(z zk.Znode) ([]byte, bool, error) {
+				return applyCalls([]*combinedCall{r}, z)
+			})
 		}
 		if isSettled(end) { // otherwise the function may have seen a value that was never stored
 			end = r.err

@@ -163,10 +163,11 @@ func (q *Queue[T]) noteBad(what string, as zk.Zxid) {
 
 // next waits for an entry that is free, and marks it.
 func (q *Queue[T]) next(ctx context.Context, s *zk.Session) (e entry, err error) {
-	err = q.idle.awaitEntry(ctx, s, zk.WatchChildSet, [2]string{q.entries(), q.claims()}, func() (found bool, next time.Time, err error) {
-		e, next, err = q.pickEntry(ctx, s, true)
-		return e.name != "", next, err
-	})
+	err = q.idle.awaitEntry(ctx, s, zk.WatchChildSet, [2]string{q.entries(), q.claims()},
+		func() (found bool, next time.Time, err error) {
+			e, next, err = q.pickEntry(ctx, s, true)
+			return e.name != "", next, err
+		})
 	return e, err
 }
 
@@ -192,7 +193,9 @@ func (q *Queue[T]) Receive(ctx context.Context) (*Message[T], error) {
 
 // claimMarked claims an entry that pickEntry has marked, and unmarks it. If
 // that fails or the codec panics, it wakes the consumers in watching.
-func (q *Queue[T]) claimMarked(ctx context.Context, s *zk.Session, e entry, watching *idleConsumers) (m *Message[T], err error) {
+func (q *Queue[T]) claimMarked(
+	ctx context.Context, s *zk.Session, e entry, watching *idleConsumers,
+) (m *Message[T], err error) {
 	left := true
 	defer func() { q.unmark(e, left, watching) }()
 	m, err = q.claim(ctx, s, e)
@@ -212,7 +215,8 @@ func (q *Queue[T]) claim(ctx context.Context, s *zk.Session, e entry) (*Message[
 	}
 	data := fmt.Appendf(nil, "%s %v", s.Member().ID(), s.ID())
 	steps := append([]zk.Op{zk.OpCheckCreated(z.Path, zk.Token(z.Stat.Czxid))}, touchOps(z.Path)...)
-	c, err := createContender(ctx, s, append(steps, zk.OpCreate(q.claimPath(e), data, zk.Ephemeral|q.names().missing()))...)
+	c, err := createContender(ctx, s,
+		append(steps, zk.OpCreate(q.claimPath(e), data, zk.Ephemeral|q.names().missing()))...)
 	switch {
 	case errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrNodeExists):
 		return nil, nil
@@ -236,7 +240,14 @@ func (q *Queue[T]) claim(ctx context.Context, s *zk.Session, e entry) (*Message[
 		r.free()
 		return nil, preferContextError(ctx, err)
 	}
-	return &Message[T]{Value: item, Held: &Held{grant: r}, queue: q, entry: e, stored: z, deliveries: int(st.Cversion / 2)}, nil
+	return &Message[T]{
+		Value:      item,
+		Held:       &Held{grant: r},
+		queue:      q,
+		entry:      e,
+		stored:     z,
+		deliveries: int(st.Cversion / 2),
+	}, nil
 }
 
 // Messages yields what Receive returns, until ctx ends or there is an error. After a *DecodeError it goes on.

@@ -161,7 +161,9 @@ type wakeup struct {
 // znode changes or check's wakeup fires. The watches that check sets on its
 // context end before the next call. The error is check's, or says that the
 // znode, the session or ctx has ended.
-func (c *contender) awaitCondition(ctx context.Context, check func(watching context.Context) (done bool, w wakeup, err error)) error {
+func (c *contender) awaitCondition(
+	ctx context.Context, check func(watching context.Context) (done bool, w wakeup, err error),
+) error {
 	for {
 		done, err := c.checkCondition(ctx, check)
 		if err != nil {
@@ -180,7 +182,9 @@ func (c *contender) awaitCondition(ctx context.Context, check func(watching cont
 	}
 }
 
-func (c *contender) checkCondition(ctx context.Context, check func(watching context.Context) (done bool, w wakeup, err error)) (done bool, err error) {
+func (c *contender) checkCondition(
+	ctx context.Context, check func(watching context.Context) (done bool, w wakeup, err error),
+) (done bool, err error) {
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
 	st, _, own, err := c.s.ExistsW(watching, c.path)
@@ -241,7 +245,8 @@ func (l waitQueue) watchPredecessor(watching context.Context, c *contender) (blo
 // strayError reports a znode that blocks others and that no session owns, so
 // that it never goes away.
 func strayError(path string) error {
-	return fmt.Errorf("%w: %s is in the way, and stays until somebody deletes it: no session owns it", ErrMismatch, path)
+	return fmt.Errorf("%w: %s is in the way, and stays until somebody deletes it: no session owns it",
+		ErrMismatch, path)
 }
 
 // acquire returns the grant once no predecessor blocks c and the session's

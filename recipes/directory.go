@@ -53,7 +53,9 @@ func forEachSequentialAfter(ctx context.Context, s *zk.Session, dir, after strin
 
 // checkStrays returns ErrMismatch if more than limit of dir's children will
 // never go away, so that waiting for room is pointless.
-func checkStrays(ctx context.Context, s *zk.Session, dir string, children, limit int, stays func(name string) bool) error {
+func checkStrays(
+	ctx context.Context, s *zk.Session, dir string, children, limit int, stays func(name string) bool,
+) error {
 	goes := children - limit // there is room once this many are deleted
 	for name, err := range s.ChildrenSeq(ctx, dir, "") {
 		if noNode(err) {
@@ -65,7 +67,8 @@ func checkStrays(ctx context.Context, s *zk.Session, dir string, children, limit
 		if !stays(name) {
 			goes--
 		} else if limit--; limit < 0 {
-			return fmt.Errorf("%w: %s is full of znodes that stay until somebody deletes them, such as %s", ErrMismatch, dir, name)
+			return fmt.Errorf("%w: %s is full of znodes that stay until somebody deletes them, such as %s",
+				ErrMismatch, dir, name)
 		}
 		if goes <= 0 {
 			break

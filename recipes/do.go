@@ -24,7 +24,9 @@ func (h *Held) self() *Held { return h }
 // most the session's timeout, and then continues in the background. A message
 // that fn has not acknowledged can be received again. Do costs what acquire and
 // Held.Release cost.
-func Do[R Right](ctx context.Context, acquire func(context.Context) (R, error), fn func(ctx context.Context, right R) error) error {
+func Do[R Right](
+	ctx context.Context, acquire func(context.Context) (R, error), fn func(ctx context.Context, right R) error,
+) error {
 	if err := checkContext(ctx, "do", ""); err != nil {
 		return err
 	}

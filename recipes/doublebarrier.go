@@ -115,7 +115,9 @@ func (b *DoubleBarrier) createMember(ctx context.Context, s *zk.Session, path st
 		}
 		if err == nil {
 			b.mu.Lock()
-			b.abandoned = slices.DeleteFunc(b.abandoned, func(path string) bool { return slices.Contains(before, path) })
+			b.abandoned = slices.DeleteFunc(b.abandoned, func(path string) bool {
+				return slices.Contains(before, path)
+			})
 			b.mu.Unlock()
 			if c != nil {
 				return c, nil
@@ -242,7 +244,9 @@ func roundBegunBy(ev zk.Event) zk.Token {
 // beginRound creates ready if Size members are present. The newest member does
 // it, and the others watch that member in case it dies first. again means that
 // the state has changed and the caller must check again.
-func (b *DoubleBarrier) beginRound(ctx, watching context.Context, c *contender, last <-chan zk.Event) (again bool, watch <-chan zk.Event, err error) {
+func (b *DoubleBarrier) beginRound(
+	ctx, watching context.Context, c *contender, last <-chan zk.Event,
+) (again bool, watch <-chan zk.Event, err error) {
 	if last != nil {
 		return false, last, nil
 	}
@@ -265,7 +269,8 @@ func (b *DoubleBarrier) beginRound(ctx, watching context.Context, c *contender, 
 		return false, watch, preferContextError(ctx, err)
 	}
 	data := fmt.Appendf(nil, "%d members %016x as of %v", r.members, r.digest, r.zxid)
-	_, err = c.s.Txn(ctx, c.guard(), zk.OpCheckAbsent(b.ready()), zk.OpCheckChildren(b.Path, zk.GreaterEq, b.Size+r.strays), zk.OpCreate(b.ready(), data, zk.Persistent))
+	_, err = c.s.Txn(ctx, c.guard(), zk.OpCheckAbsent(b.ready()),
+		zk.OpCheckChildren(b.Path, zk.GreaterEq, b.Size+r.strays), zk.OpCreate(b.ready(), data, zk.Persistent))
 	if err != nil && !errors.Is(err, zk.ErrGuard) {
 		return false, nil, preferContextError(ctx, err)
 	}
@@ -275,7 +280,9 @@ func (b *DoubleBarrier) beginRound(ctx, watching context.Context, c *contender, 
 // watchPreviousRound watches a member of the round in progress, so that its end
 // is noticed even if all its members crash. Once none is left, it deletes
 // ready.
-func (b *DoubleBarrier) watchPreviousRound(ctx, watching context.Context, c *contender, older <-chan zk.Event) (again bool, watch <-chan zk.Event, err error) {
+func (b *DoubleBarrier) watchPreviousRound(
+	ctx, watching context.Context, c *contender, older <-chan zk.Event,
+) (again bool, watch <-chan zk.Event, err error) {
 	if older != nil {
 		return false, older, nil
 	}
@@ -310,7 +317,9 @@ type barrierState struct {
 
 // readState reads the barrier's directory. It counts as others the members of
 // round, or of the current round if that is 0, except self.
-func (b *DoubleBarrier) readState(ctx context.Context, s *zk.Session, self string, round zk.Token) (r barrierState, err error) {
+func (b *DoubleBarrier) readState(
+	ctx context.Context, s *zk.Session, self string, round zk.Token,
+) (r barrierState, err error) {
 	err = s.View(ctx, func(v *zk.View) error {
 		r = barrierState{zxid: v.Zxid()}
 		switch z, err := v.Get(b.ready()); {

@@ -93,7 +93,8 @@ func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, err
 	if revokes(value) {
 		return nil, badArgument("campaign", e.Path, "the value is a mark of revocation")
 	}
-	c, err := createContender(ctx, s, zk.OpCreate(join(e.Path, e.prefix()), value, zk.Ephemeral|zk.Sequential|zk.Parents))
+	c, err := createContender(ctx, s,
+		zk.OpCreate(join(e.Path, e.prefix()), value, zk.Ephemeral|zk.Sequential|zk.Parents))
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +170,9 @@ const minTerm = 100 * time.Millisecond
 
 // runTerm runs lead for one leadership, and then pauses. If it returns an
 // error, Run ends with that.
-func (e *Election) runTerm(ctx context.Context, l *Leadership, lead func(ctx context.Context, l *Leadership) error) error {
+func (e *Election) runTerm(
+	ctx context.Context, l *Leadership, lead func(ctx context.Context, l *Leadership) error,
+) error {
 	rest := minTerm
 	began := time.Now()
 	lost, err := l.serve(ctx, func(under context.Context) error { return lead(under, l) })

@@ -106,7 +106,9 @@ func (n curatorNames) parse(name string) (e entry, ok bool) {
 
 // first goes by name among those without bars. Those with an id stand among those that have neither id nor priority, by
 // number; those with a delay follow the others in the order in which they are due.
-func (n curatorNames) first(ctx context.Context, h entryDir, now time.Time, free func(entry) bool) (best entry, next int64, err error) {
+func (n curatorNames) first(
+	ctx context.Context, h entryDir, now time.Time, free func(entry) bool,
+) (best entry, next int64, err error) {
 	err = h.from(ctx, curatorPrefix, func(e entry) bool {
 		if e.due != 0 || e.id != "" {
 			return false

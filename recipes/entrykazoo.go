@@ -105,7 +105,9 @@ func afterPriority(prio int) string { return fmt.Sprintf("%s%03d.", entryPrefix,
 // only the one that was due first. Its cost grows with the number of claimed
 // entries, not with the length of the queue. The exception is a priority with
 // ids: earlier entries of other priorities are then skipped one by one.
-func (n kazooNames) first(ctx context.Context, h entryDir, now time.Time, free func(entry) bool) (best entry, next int64, err error) {
+func (n kazooNames) first(
+	ctx context.Context, h entryDir, now time.Time, free func(entry) bool,
+) (best entry, next int64, err error) {
 	for after := ""; ; after = afterPriority(best.prio) {
 		head := entry{}
 		if err := h.from(ctx, after, func(e entry) bool { head = e; return false }); err != nil || head.name == "" {
@@ -119,7 +121,9 @@ func (n kazooNames) first(ctx context.Context, h entryDir, now time.Time, free f
 }
 
 // best finds the first entry of a priority.
-func (kazooNames) best(ctx context.Context, h entryDir, best *entry, next *int64, now int64, free func(entry) bool) error {
+func (kazooNames) best(
+	ctx context.Context, h entryDir, best *entry, next *int64, now int64, free func(entry) bool,
+) error {
 	prio := best.prio
 	take := func(e entry, err error) error {
 		if err == nil && e.name != "" {

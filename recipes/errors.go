@@ -78,7 +78,9 @@ func hasOtherCause(err, cause error) bool {
 			return hasOtherCause(inner, cause)
 		}
 	}
-	for _, known := range []error{context.Canceled, context.DeadlineExceeded, cause, ErrNotAcquired, zk.ErrUnavailable, zk.ErrSuspended} {
+	for _, known := range []error{
+		context.Canceled, context.DeadlineExceeded, cause, ErrNotAcquired, zk.ErrUnavailable, zk.ErrSuspended,
+	} {
 		if errors.Is(known, err) {
 			return false
 		}
@@ -129,7 +131,8 @@ func session(ctx context.Context, src zk.SessionSource, op, path string) (*zk.Se
 // sessionOver reports whether err says that the session can write no more: it
 // has ended, with all its ephemerals, or the Held that fences it has ended.
 func sessionOver(err error) bool {
-	return errors.Is(err, zk.ErrSessionExpired) || errors.Is(err, zk.ErrSessionMoved) || errors.Is(err, zk.ErrClosed) || errors.Is(err, zk.ErrRolledBack)
+	return errors.Is(err, zk.ErrSessionExpired) || errors.Is(err, zk.ErrSessionMoved) ||
+		errors.Is(err, zk.ErrClosed) || errors.Is(err, zk.ErrRolledBack)
 }
 
 // sessionReplaced reports whether err says that the session is over while src

@@ -403,7 +403,8 @@ func (h *Held) serve(ctx context.Context, fn func(context.Context) error) (lost 
 		return nil
 	})
 	lost = loss != nil
-	if lost && causedByLoss(failure) || ctx.Err() != nil && (errors.Is(failure, ctx.Err()) || errors.Is(failure, context.Cause(ctx))) {
+	if lost && causedByLoss(failure) ||
+		ctx.Err() != nil && (errors.Is(failure, ctx.Err()) || errors.Is(failure, context.Cause(ctx))) {
 		return lost, nil
 	}
 	return lost, failure
@@ -411,5 +412,6 @@ func (h *Held) serve(ctx context.Context, fn func(context.Context) error) (lost 
 
 // causedByLoss reports whether the loss of a Held can have caused err.
 func causedByLoss(err error) bool {
-	return errors.Is(err, context.Canceled) || errors.Is(err, ErrLost) || errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrSuspended) || sessionOver(err)
+	return errors.Is(err, context.Canceled) || errors.Is(err, ErrLost) || errors.Is(err, zk.ErrGuard) ||
+		errors.Is(err, zk.ErrSuspended) || sessionOver(err)
 }

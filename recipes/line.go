@@ -119,7 +119,8 @@ func (m *layoutMix) contends(name string, kinds ...kind) bool {
 func (m *layoutMix) warnIfMixed() {
 	if m.found.Load() {
 		m.once.Do(func() {
-			slog.Warn("there are contenders of several layouts, which other programs do not keep apart: see recipes."+m.what, "path", m.path)
+			slog.Warn("there are contenders of several layouts, "+
+				"which other programs do not keep apart: see recipes."+m.what, "path", m.path)
 		})
 	}
 }
@@ -152,7 +153,12 @@ func contenders(ctx context.Context, s *zk.Session, dir string, contends func(na
 		if name := base(z.Path); contends(name) {
 			seq, _ := zk.Sequence(name)
 			list = append(list, Contender{
-				Path: z.Path, Seq: seq, Token: zk.Token(z.Stat.Czxid), Session: z.Stat.EphemeralOwner, Data: []byte(z.Data), Holding: len(list) == 0,
+				Path:    z.Path,
+				Seq:     seq,
+				Token:   zk.Token(z.Stat.Czxid),
+				Session: z.Stat.EphemeralOwner,
+				Data:    []byte(z.Data),
+				Holding: len(list) == 0,
 			})
 		}
 		return true

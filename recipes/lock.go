@@ -71,19 +71,25 @@ func (l *Lock) session(ctx context.Context, op string) (*zk.Session, error) {
 
 // createOp returns the operation that joins the wait queue.
 func (l *Lock) createOp(s *zk.Session) zk.Op {
-	return zk.OpCreate(join(l.Path, lockKind.prefix(l.Layout)), contenderData(s, l.Data), zk.Ephemeral|zk.Sequential|zk.Parents)
+	return zk.OpCreate(join(l.Path, lockKind.prefix(l.Layout)), contenderData(s, l.Data),
+		zk.Ephemeral|zk.Sequential|zk.Parents)
 }
 
 // waitQueue makes a contender wait for all earlier ones.
 func (l *Lock) waitQueue() waitQueue {
 	l.once.Do(func() { l.mixed.what, l.mixed.path, l.mixed.layout = "Lock", l.Path, cmp.Or(l.Layout, Curator) })
-	return waitQueue{blocks: func(name string) bool { return l.mixed.contends(name, lockKind) }, afterScan: l.mixed.warnIfMixed}
+	return waitQueue{
+		blocks:    func(name string) bool { return l.mixed.contends(name, lockKind) },
+		afterScan: l.mixed.warnIfMixed,
+	}
 }
 
 // turnCondition returns the check for awaitCondition that is done when c may
 // have the lock: c is first, and the grace of a crashed holder is over. It
 // stores in releaseOps what the release must also do.
-func (l *Lock) turnCondition(ctx context.Context, c *contender, releaseOps *[]zk.Op) func(watching context.Context) (bool, wakeup, error) {
+func (l *Lock) turnCondition(
+	ctx context.Context, c *contender, releaseOps *[]zk.Op,
+) func(watching context.Context) (bool, wakeup, error) {
 	var g grace
 	return func(watching context.Context) (done bool, w wakeup, err error) {
 		blocked, w, err := l.waitQueue().watchPredecessor(watching, c)

@@ -65,7 +65,9 @@ func awaitAll(ctx context.Context, c *contender, locks []*Lock) error {
 			err := z.awaitCondition(waiting, locks[i].turnCondition(waiting, &z, &releaseOps))
 			first <- err
 			if err == nil { // keep watching for a deletion while the others wait
-				first <- z.awaitCondition(waiting, func(context.Context) (bool, wakeup, error) { return false, wakeup{}, nil })
+				first <- z.awaitCondition(waiting, func(context.Context) (bool, wakeup, error) {
+					return false, wakeup{}, nil
+				})
 			}
 		})
 	}

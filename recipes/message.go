@@ -133,7 +133,12 @@ func (m *Message[T]) ackError(err error, own int) error {
 		return err
 	}
 	e, _ := errors.AsType[*zk.Error](err)
-	return &zk.Error{Op: e.Op, Path: e.Path, Code: e.Code, Err: &zk.TxnError{Index: txn.Index - own, Steps: txn.Steps[own:]}}
+	return &zk.Error{
+		Op:   e.Op,
+		Path: e.Path,
+		Code: e.Code,
+		Err:  &zk.TxnError{Index: txn.Index - own, Steps: txn.Steps[own:]},
+	}
 }
 
 // Nack gives the item back. It can be received again at once, or after some time by the ensemble's clock, with the number,
@@ -171,7 +176,8 @@ func (m *Message[T]) delayOps(after time.Duration) ([]zk.Op, error) {
 	}
 	steps = append(steps, m.stored.removal(zk.AnyVersion)...)
 	if m.stored.rest != nil {
-		return append(steps, zk.OpCreate(join(q.entries(), prefix), m.stored.alone, zk.Sequential|q.names().missing())), nil
+		return append(steps,
+			zk.OpCreate(join(q.entries(), prefix), m.stored.alone, zk.Sequential|q.names().missing())), nil
 	}
 	path := join(q.entries(), prefix+fmt.Sprintf("%010d", m.entry.seq)) // no other entry ever has this number
 	steps = append(steps, zk.OpCreate(path, m.stored.alone, q.names().missing()))

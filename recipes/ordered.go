@@ -204,7 +204,8 @@ func changes(a, b *ordered) []Change {
 		}
 		c := Change{Kind: Added, Path: now.z.Path, New: now.z}
 		if old != nil {
-			if old.z.Stat.Mzxid == now.z.Stat.Mzxid && old.z.Stat.Version == now.z.Stat.Version && old.z.Data == now.z.Data {
+			if old.z.Stat.Mzxid == now.z.Stat.Mzxid && old.z.Stat.Version == now.z.Stat.Version &&
+				old.z.Data == now.z.Data {
 				return
 			}
 			c.Kind, c.Old = Updated, old.z

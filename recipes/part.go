@@ -31,7 +31,13 @@ func PartOf(name string) Part {
 	for _, p := range [...]struct {
 		kind kind
 		part Part
-	}{{lockKind, PartLocker}, {latchKind, PartCandidate}, {readKind, PartReader}, {writeKind, PartWriter}, {leaseKind, PartUnit}} {
+	}{
+		{lockKind, PartLocker},
+		{latchKind, PartCandidate},
+		{readKind, PartReader},
+		{writeKind, PartWriter},
+		{leaseKind, PartUnit},
+	} {
 		if p.kind.contends(name) {
 			return p.part
 		}

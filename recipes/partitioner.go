@@ -172,7 +172,13 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 
 // share follows the group's members, and runs the workers of the items that are
 // assigned to this one.
-func (p *Partitioner) share(ctx context.Context, party *Group, mark string, items []string, own func(ctx context.Context, item string, h *Held) error) (err error) {
+func (p *Partitioner) share(
+	ctx context.Context,
+	party *Group,
+	mark string,
+	items []string,
+	own func(ctx context.Context, item string, h *Held) error,
+) (err error) {
 	d, err := openDirectory(ctx, p.Session, party.Path)
 	if err != nil {
 		return err
@@ -207,7 +213,8 @@ func (p *Partitioner) share(ctx context.Context, party *Group, mark string, item
 			now, all = next, same
 		case <-still.C:
 			if !all && !warned {
-				slog.Warn("members of a Partitioner were given different items: each list is shared among those who have it", "path", p.Path)
+				slog.Warn("members of a Partitioner were given different items: "+
+					"each list is shared among those who have it", "path", p.Path)
 			}
 			warned = !all
 			assign := p.Assign

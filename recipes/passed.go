@@ -44,7 +44,13 @@ type skipCache struct {
 // newSkipCache returns an empty cache, or nil if it cannot set its watches.
 func newSkipCache(s *zk.Session, entries, claims string) *skipCache {
 	watching, end := context.WithCancel(context.Background())
-	p := &skipCache{s: s, timer: time.AfterFunc(skipCacheTTL, end), upto: map[string]string{}, ids: map[int]string{}, dirty: map[string]bool{}}
+	p := &skipCache{
+		s:     s,
+		timer: time.AfterFunc(skipCacheTTL, end),
+		upto:  map[string]string{},
+		ids:   map[int]string{},
+		dirty: map[string]bool{},
+	}
 	for _, dir := range []string{entries, claims} {
 		if s.WatchFunc(watching, dir, zk.WatchSubtree, func(ev zk.Event) {
 			if ev.Type == zk.EventSession {

@@ -166,7 +166,8 @@ func (p *publication) reconcile(watching context.Context, s *zk.Session) (again 
 		return false, w, err
 	}
 	w.changed[0] = changed
-	ours := p.own != nil && there && zk.Token(st.Czxid) == p.own.token && (p.mode&zk.Ephemeral == 0 || st.EphemeralOwner == s.ID())
+	ours := p.own != nil && there && zk.Token(st.Czxid) == p.own.token &&
+		(p.mode&zk.Ephemeral == 0 || st.EphemeralOwner == s.ID())
 	switch {
 	case ours, there && st.EphemeralOwner == 0 && (p.ttl > 0 || p.mode&zk.Ephemeral == 0 && p.own == nil && !p.replace):
 		// A znode with a TTL is shared by all who keep it, and a persistent one
@@ -187,9 +188,11 @@ func (p *publication) reconcile(watching context.Context, s *zk.Session) (again 
 	if p.blockedSince.IsZero() {
 		p.blockedSince = time.Now()
 	}
-	if w.after = 2*s.Timeout() - time.Since(p.blockedSince); w.after <= 0 && !p.warned { // a dead session would have expired
+	// Warn only once a dead session would have expired.
+	if w.after = 2*s.Timeout() - time.Since(p.blockedSince); w.after <= 0 && !p.warned {
 		p.warned = true
-		slog.Warn("a znode is not published as long as there is another's at its path", "path", path, "session", st.EphemeralOwner)
+		slog.Warn("a znode is not published as long as there is another's at its path",
+			"path", path, "session", st.EphemeralOwner)
 	}
 	return false, w, nil
 }
@@ -212,7 +215,8 @@ func (p *publication) maintain(s *zk.Session, path string, st zk.Stat, w wakeup)
 		// new leader's time may be behind it, so a fresh write would look old
 		// at once.
 		age := min(s.Now().Sub(st.Mtime), time.Since(p.began))
-		if w.after = p.ttl/3 - max(age, 0); st.Mzxid != p.written { // another process renews it, so let that one go first
+		// If another process wrote last, let it renew first.
+		if w.after = p.ttl/3 - max(age, 0); st.Mzxid != p.written {
 			w.after += jitter(p.ttl / 6)
 		}
 		stale = stale || w.after <= 0

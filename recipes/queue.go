@@ -257,7 +257,10 @@ func (q *Queue[T]) waitRoom(ctx context.Context, s *zk.Session, limit int) error
 	for {
 		st, _, err := s.Exists(ctx, q.entries())
 		if err == nil && st.NumChildren > limit {
-			err = checkStrays(ctx, s, q.entries(), st.NumChildren, limit, func(name string) bool { _, ok := q.names().parse(name); return !ok })
+			err = checkStrays(ctx, s, q.entries(), st.NumChildren, limit, func(name string) bool {
+				_, ok := q.names().parse(name)
+				return !ok
+			})
 		}
 		if err != nil || st.NumChildren <= limit {
 			return preferContextError(ctx, err)

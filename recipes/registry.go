@@ -163,7 +163,14 @@ func (r *Registry[T]) Register(ctx context.Context, in Instance[T]) (*Registrati
 		slog.Warn("an instance is registered that no Provider picks: Enabled is not set", "path", k.path)
 	}
 	err = k.publisher.start(ctx, func() *publication {
-		return &publication{src: r.Session, op: "registration", path: k.path, mode: in.Type.mode(), data: data, replace: true}
+		return &publication{
+			src:     r.Session,
+			op:      "registration",
+			path:    k.path,
+			mode:    in.Type.mode(),
+			data:    data,
+			replace: true,
+		}
 	})
 	if err != nil {
 		return nil, err

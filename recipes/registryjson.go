@@ -45,7 +45,13 @@ var (
 
 // Encode implements Codec.
 func (curatorInstances[T]) Encode(in Instance[T]) ([]byte, error) {
-	j := curatorInstance{Name: in.Name, ID: in.ID, Registered: in.Registered.UnixMilli(), Type: in.Type.String(), Enabled: &in.Enabled}
+	j := curatorInstance{
+		Name:       in.Name,
+		ID:         in.ID,
+		Registered: in.Registered.UnixMilli(),
+		Type:       in.Type.String(),
+		Enabled:    &in.Enabled,
+	}
 	if in.Name == "" || in.ID == "" {
 		return nil, errNoIdentity
 	}
@@ -88,8 +94,16 @@ func (curatorInstances[T]) Decode(b []byte) (in Instance[T], err error) {
 		return in, fmt.Errorf("the payload: %w", err)
 	}
 	return Instance[T]{
-		Name: j.Name, ID: j.ID, Address: deref(j.Address, ""), Port: deref(j.Port, 0), TLS: deref(j.TLS, 0), Payload: payload,
-		Type: InstanceType(kind), URISpec: j.URISpec.join(), Enabled: deref(j.Enabled, true), Registered: time.UnixMilli(j.Registered),
+		Name:       j.Name,
+		ID:         j.ID,
+		Address:    deref(j.Address, ""),
+		Port:       deref(j.Port, 0),
+		TLS:        deref(j.TLS, 0),
+		Payload:    payload,
+		Type:       InstanceType(kind),
+		URISpec:    j.URISpec.join(),
+		Enabled:    deref(j.Enabled, true),
+		Registered: time.UnixMilli(j.Registered),
 	}, nil
 }
 

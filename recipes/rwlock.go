@@ -82,11 +82,15 @@ func (l *RWLock) waitQueue(k kind) waitQueue {
 	if k == writeKind {
 		kinds = append(kinds, readKind)
 	}
-	return waitQueue{blocks: func(name string) bool { return l.mixed.contends(name, kinds...) }, afterScan: l.mixed.warnIfMixed}
+	return waitQueue{
+		blocks:    func(name string) bool { return l.mixed.contends(name, kinds...) },
+		afterScan: l.mixed.warnIfMixed,
+	}
 }
 
 func (l *RWLock) createOp(s *zk.Session, k kind) zk.Op {
-	return zk.OpCreate(join(l.Path, k.prefix(l.Layout)), contenderData(s, l.Data), zk.Ephemeral|zk.Sequential|zk.Parents)
+	return zk.OpCreate(join(l.Path, k.prefix(l.Layout)), contenderData(s, l.Data),
+		zk.Ephemeral|zk.Sequential|zk.Parents)
 }
 
 func (l *RWLock) acquire(ctx context.Context, op string, k kind) (*Held, error) {
@@ -130,14 +134,16 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 	case write == nil:
 		return nil, badArgument("downgrade", l.Path, "nil write lock")
 	case write.Path() != join(l.Path, base(write.Path())) || !writeKind.contends(base(write.Path())):
-		return nil, badArgument("downgrade", write.Path(), "it is no write lock of "+l.Path+"; from a read lock there is no upgrade either: release it and call Lock")
+		return nil, badArgument("downgrade", write.Path(),
+			"it is no write lock of "+l.Path+"; from a read lock there is no upgrade either: release it and call Lock")
 	}
 	if err := write.Err(); err != nil {
 		return nil, err
 	}
 	w := write.grant
 	number := strings.TrimPrefix(w.path, strings.TrimRight(w.path, "0123456789"))
-	steps := append(w.deleteOps(), zk.OpCreate(join(l.Path, readKind.prefix(l.Layout)+number), contenderData(w.s, l.Data), zk.Ephemeral))
+	steps := append(w.deleteOps(),
+		zk.OpCreate(join(l.Path, readKind.prefix(l.Layout)+number), contenderData(w.s, l.Data), zk.Ephemeral))
 	var read *contender
 	var failure error // both are set once w.gone is closed
 	alone := write.releaseWith(func() error {
@@ -189,7 +195,9 @@ func (l *RWLock) Contenders(ctx context.Context) ([]Contender, error) {
 	if err != nil {
 		return nil, err
 	}
-	list, err := contenders(ctx, s, l.Path, func(name string) bool { return readKind.contends(name) || writeKind.contends(name) })
+	list, err := contenders(ctx, s, l.Path, func(name string) bool {
+		return readKind.contends(name) || writeKind.contends(name)
+	})
 	for i := range list {
 		if i > 0 && !readKind.contends(base(list[i].Path)) {
 			break

@@ -151,7 +151,8 @@ func (x *Schema) compile() error {
 		for i := range x.Rules {
 			r := &x.Rules[i]
 			if names[r.Name] || patterns[r.Pattern] || max(r.Ephemeral, r.Sequential, r.Watched) > Cannot {
-				x.err = badArgument("schema", r.Pattern, "a name or a pattern that is there twice, or an unknown allowance")
+				x.err = badArgument("schema", r.Pattern,
+					"a name or a pattern that is there twice, or an unknown allowance")
 				return
 			}
 			names[r.Name], patterns[r.Pattern] = r.Name != "", true
@@ -232,7 +233,10 @@ func (r *Rule) allows(op zk.Op, path string) error {
 			what    string
 			allowed Allowance
 			is      bool
-		}{{"ephemeral", r.Ephemeral, op.Mode()&zk.Ephemeral != 0}, {"sequential", r.Sequential, op.Mode()&zk.Sequential != 0}} {
+		}{
+			{"ephemeral", r.Ephemeral, op.Mode()&zk.Ephemeral != 0},
+			{"sequential", r.Sequential, op.Mode()&zk.Sequential != 0},
+		} {
 			if is.allowed == Must && !is.is || is.allowed == Cannot && is.is {
 				return fmt.Errorf("it %v be %s", is.allowed, is.what)
 			}

@@ -48,7 +48,18 @@ func (SchemaJSON) Encode(x *Schema) ([]byte, error) {
 		if r.Name == "" || r.Check != nil && r.Validator == "" {
 			return nil, fmt.Errorf("the rule for %s has no name, or none for its check", r.Pattern)
 		}
-		j := ruleJSON{r.Name, r.Pattern, r.Regexp, r.Validator, r.Doc, r.Ephemeral, r.Sequential, r.Watched, !r.NoDelete, r.Metadata}
+		j := ruleJSON{
+			r.Name,
+			r.Pattern,
+			r.Regexp,
+			r.Validator,
+			r.Doc,
+			r.Ephemeral,
+			r.Sequential,
+			r.Watched,
+			!r.NoDelete,
+			r.Metadata,
+		}
 		if !r.Regexp && !exact(r.Pattern) {
 			var err error
 			if j.Path, err = patternRegexp(r.Pattern); err != nil {

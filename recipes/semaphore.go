@@ -172,7 +172,8 @@ func (m *Semaphore) check(ctx context.Context, op string, n int) (*zk.Session, e
 
 // waiterOp returns the operation that joins the wait queue.
 func (m *Semaphore) waiterOp(s *zk.Session) zk.Op {
-	return zk.OpCreate(join(m.locks(), lockKind.prefix(Curator)), contenderData(s, m.Data), zk.Ephemeral|zk.Sequential|zk.Parents)
+	return zk.OpCreate(join(m.locks(), lockKind.prefix(Curator)), contenderData(s, m.Data),
+		zk.Ephemeral|zk.Sequential|zk.Parents)
 }
 
 // semaphoreState is a semaphore as this member sees it.
@@ -246,7 +247,9 @@ func (m *Semaphore) enterFree(ctx context.Context, s *zk.Session, t semaphoreSta
 	if t.waiting > 0 || t.leases > t.limit-n {
 		return nil, nil
 	}
-	return m.enter(ctx, s, n, slices.Concat(t.steps, []zk.Op{zk.OpCheckChildren(m.locks(), zk.Equal, 0), m.capacity(t, n)}))
+	return m.enter(ctx, s, n, slices.Concat(t.steps, []zk.Op{
+		zk.OpCheckChildren(m.locks(), zk.Equal, 0), m.capacity(t, n),
+	}))
 }
 
 // enterFirst replaces c, the first waiter, by n leases if there is room.
@@ -266,7 +269,9 @@ func (m *Semaphore) capacity(t semaphoreState, n int) zk.Op {
 
 func (m *Semaphore) enter(ctx context.Context, s *zk.Session, n int, steps []zk.Op) (*contender, error) {
 	for range n {
-		steps = append(steps, zk.OpCreate(join(m.leases(), leaseKind.prefix(Curator)), contenderData(s, m.Data), zk.Ephemeral|zk.Sequential|zk.Parents))
+		steps = append(steps,
+			zk.OpCreate(join(m.leases(), leaseKind.prefix(Curator)), contenderData(s, m.Data),
+				zk.Ephemeral|zk.Sequential|zk.Parents))
 	}
 	return createContenderN(ctx, s, n, steps...)
 }

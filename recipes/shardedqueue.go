@@ -117,7 +117,8 @@ func (q *ShardedQueue[T]) choose(ctx context.Context, s *zk.Session) (*Queue[T],
 		return best, nil
 	}
 	name := curatorPrefix + newUUID()
-	_, err = s.Txn(ctx, zk.OpCheckChildren(q.Path, zk.Equal, children), zk.OpCreate(join(q.Path, name), nil, zk.Persistent|zk.Parents))
+	_, err = s.Txn(ctx, zk.OpCheckChildren(q.Path, zk.Equal, children),
+		zk.OpCreate(join(q.Path, name), nil, zk.Persistent|zk.Parents))
 	if err != nil {
 		return nil, err
 	}
@@ -145,7 +146,11 @@ func (q *ShardedQueue[T]) named(name string) *Queue[T] {
 	one := q.shards[name]
 	if one == nil {
 		one = &Queue[T]{
-			Session: q.Session, Path: join(q.Path, name), Codec: q.Codec, Layout: Curator, shard: &shard{locks: join(q.locks(), name)},
+			Session: q.Session,
+			Path:    join(q.Path, name),
+			Codec:   q.Codec,
+			Layout:  Curator,
+			shard:   &shard{locks: join(q.locks(), name)},
 		}
 		if q.shards == nil {
 			q.shards = map[string]*Queue[T]{}
@@ -164,10 +169,11 @@ func (q *ShardedQueue[T]) Receive(ctx context.Context) (*Message[T], error) {
 		for m == nil {
 			var shard *Queue[T]
 			var e entry
-			err := q.idle.awaitEntry(ctx, s, zk.WatchSubtree, [2]string{q.Path, q.locks()}, func() (found bool, next time.Time, err error) {
-				shard, e, err = q.pick(ctx, s)
-				return shard != nil, next, err
-			})
+			err := q.idle.awaitEntry(ctx, s, zk.WatchSubtree, [2]string{q.Path, q.locks()},
+				func() (found bool, next time.Time, err error) {
+					shard, e, err = q.pick(ctx, s)
+					return shard != nil, next, err
+				})
 			if err == nil {
 				m, err = shard.claimMarked(ctx, s, e, &q.idle)
 			}

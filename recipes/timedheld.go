@@ -26,7 +26,9 @@ type timedGrant struct {
 // newTimedGrant returns the grant for a lease znode that was just written. It
 // first waits until its watch has seen the znode: if the session ends before
 // that, a restore may have undone the write.
-func (t *TimedLease) newTimedGrant(caller context.Context, c contender, at zk.Zxid, end time.Time, left time.Duration) (*timedGrant, error) {
+func (t *TimedLease) newTimedGrant(
+	caller context.Context, c contender, at zk.Zxid, end time.Time, left time.Duration,
+) (*timedGrant, error) {
 	began := time.Now()
 	ctx, cancel := context.WithCancelCause(context.Background())
 	g := &timedGrant{timer: time.AfterFunc(left, func() { cancel(context.DeadlineExceeded) }), end: end, s: c.s, at: at}

@@ -92,7 +92,8 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 	case err != nil:
 		return nil, err
 	case t.Holder == "" || t.For <= 0 || t.Slots < 0 || !utf8.ValidString(t.Holder):
-		return nil, badArgument("try lease", t.Path, "a timed lease needs a holder whose name is text in UTF-8, a time, and not less than no slots")
+		return nil, badArgument("try lease", t.Path,
+			"a timed lease needs a holder whose name is text in UTF-8, a time, and not less than no slots")
 	}
 	t.once.Do(func() { t.turn = make(chan struct{}, 1) })
 	select {
@@ -180,7 +181,8 @@ func (t *TimedLease) choose(ctx context.Context, s *zk.Session, now time.Time) (
 
 // renews reports whether a slot has the lease that this TimedLease got.
 func (t *TimedLease) renews(p *slot) bool {
-	return t.current != nil && t.current.held.Valid() && t.current.held.Path() == p.path && t.current.held.Token() == zk.Token(p.stat.Czxid)
+	return t.current != nil && t.current.held.Valid() && t.current.held.Path() == p.path &&
+		t.current.held.Token() == zk.Token(p.stat.Czxid)
 }
 
 // readSlot reads a slot.

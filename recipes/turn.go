@@ -75,7 +75,8 @@ func (t *turn) await(ctx context.Context, s *zk.Session, dir string, conflicts i
 	if t.group == nil || t.group.dir != dir {
 		t.end() // holding one turn while waiting for another could deadlock
 		if !t.unqueued {
-			waited, err = t.join(ctx, writerGroupKey{s, dir}, conflicts > 0 || conflicts == 0 && hasWaiters(ctx, s, dir))
+			contended := conflicts > 0 || conflicts == 0 && hasWaiters(ctx, s, dir)
+			waited, err = t.join(ctx, writerGroupKey{s, dir}, contended)
 		}
 		if t.group == nil {
 			if conflicts > 0 && err == nil {

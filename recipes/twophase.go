@@ -39,7 +39,10 @@ type TwoPhase struct {
 
 	Session zk.SessionSource
 	Path    string
-	Timeout time.Duration // for the votes, by the ensemble's time since Propose; 0 means a minute. All users give the same
+
+	// Timeout is the time for votes, by the ensemble's time since Propose; 0
+	// means a minute. All users give the same.
+	Timeout time.Duration
 }
 
 // NewTwoPhase returns a two-phased commit for proposals under path.
@@ -120,7 +123,10 @@ func (t *TwoPhase) Propose(ctx context.Context, id string, request []byte, sites
 		return nil, err
 	}
 	path := join(t.Path, id)
-	steps := []zk.Op{zk.OpCreate(path, request, zk.Persistent|zk.Parents), zk.OpCreate(join(path, decisionName), strconv.AppendInt(nil, int64(len(sites)), 10), zk.Persistent)}
+	steps := []zk.Op{
+		zk.OpCreate(path, request, zk.Persistent|zk.Parents),
+		zk.OpCreate(join(path, decisionName), strconv.AppendInt(nil, int64(len(sites)), 10), zk.Persistent),
+	}
 	// The checks only pad the transaction to the size of a decision, so that a
 	// proposal too large to decide is rejected now.
 	steps = append(steps, zk.OpCheck(join(path, decisionName), 0))
@@ -148,7 +154,15 @@ func (t *TwoPhase) Propose(ctx context.Context, id string, request []byte, sites
 }
 
 func (t *TwoPhase) proposal(id, site string, z zk.Znode) *Proposal {
-	return &Proposal{of: t, id: id, path: z.Path, site: site, token: zk.Token(z.Stat.Czxid), request: z.Data, made: z.Stat.Ctime}
+	return &Proposal{
+		of:      t,
+		id:      id,
+		path:    z.Path,
+		site:    site,
+		token:   zk.Token(z.Stat.Czxid),
+		request: z.Data,
+		made:    z.Stat.Ctime,
+	}
 }
 
 // Find returns a proposal for a caller that does not vote, such as a coordinator that was restarted. The error is zk.ErrNoNode if
@@ -220,7 +234,9 @@ func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Propos
 }
 
 // list lists the proposals that name the site and are not known, and forgets those that are gone.
-func (t *TwoPhase) list(ctx context.Context, s *zk.Session, site string, known map[string]zk.Token) (list []*Proposal, err error) {
+func (t *TwoPhase) list(
+	ctx context.Context, s *zk.Session, site string, known map[string]zk.Token,
+) (list []*Proposal, err error) {
 	there := map[string]bool{}
 	err = s.View(ctx, func(v *zk.View) error {
 		return childrenOf(v, t.Path, func(id string) error {
@@ -489,7 +505,9 @@ func (p *Proposal) Decision(ctx context.Context) (committed bool, err error) {
 }
 
 // awaitDecision looks at the decision, and, if there is none, waits until there may be one or the time is over.
-func (p *Proposal) awaitDecision(ctx context.Context, s *zk.Session, left time.Duration, committed *bool) (decided bool, err error) {
+func (p *Proposal) awaitDecision(
+	ctx context.Context, s *zk.Session, left time.Duration, committed *bool,
+) (decided bool, err error) {
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
 	data, st, changed, err := s.GetW(watching, p.at(decisionName))
@@ -532,7 +550,9 @@ func (p *Proposal) Forget(ctx context.Context) error {
 	if _, err := p.of.find(ctx, "forget proposal"); err != nil {
 		return err
 	}
-	return onSession(ctx, p.of.Session, "forget proposal", p.path, func(s *zk.Session) error { return p.forget(ctx, s) })
+	return onSession(ctx, p.of.Session, "forget proposal", p.path, func(s *zk.Session) error {
+		return p.forget(ctx, s)
+	})
 }
 
 func (p *Proposal) forget(ctx context.Context, s *zk.Session) error {

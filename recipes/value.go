@@ -193,7 +193,9 @@ func (v *Value[T]) Watch(ctx context.Context) iter.Seq2[T, error] {
 }
 
 // watchDecoded yields what decode makes of a znode each time it has changed, as Value.Watch says.
-func watchDecoded[T any](ctx context.Context, src zk.SessionSource, op, path string, decode func(zk.Znode) (T, error)) iter.Seq2[T, error] {
+func watchDecoded[T any](
+	ctx context.Context, src zk.SessionSource, op, path string, decode func(zk.Znode) (T, error),
+) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		stopped, first := false, true
 		var last zk.Znode

@@ -64,7 +64,13 @@ type idleConsumers struct {
 // awaitEntry calls find until it succeeds: again after each change in dirs, and
 // at the time that find returns. Only the consumer that holds watchMu watches,
 // and it hands over once it has found an entry.
-func (i *idleConsumers) awaitEntry(ctx context.Context, s *zk.Session, kind zk.WatchKind, dirs [2]string, find func() (found bool, next time.Time, err error)) error {
+func (i *idleConsumers) awaitEntry(
+	ctx context.Context,
+	s *zk.Session,
+	kind zk.WatchKind,
+	dirs [2]string,
+	find func() (found bool, next time.Time, err error),
+) error {
 	found, _, err := find()
 	if found || err != nil {
 		return preferContextError(ctx, err)

@@ -44,7 +44,9 @@ func (r *Retry[T]) after(deliveries int) time.Duration {
 //
 // Cost: that of Receive and Ack, and n goroutines. Layout Curator has no delays. So there an item that has failed stays claimed
 // for that time, and takes up one of the n.
-func (q *Queue[T]) Work(ctx context.Context, n int, retry Retry[T], do func(ctx context.Context, m *Message[T]) error) error {
+func (q *Queue[T]) Work(
+	ctx context.Context, n int, retry Retry[T], do func(ctx context.Context, m *Message[T]) error,
+) error {
 	if _, err := q.session(ctx, "work"); err != nil {
 		return err
 	}
@@ -100,7 +102,9 @@ func (q *Queue[T]) work(ctx context.Context, retry Retry[T], do func(ctx context
 
 // handle runs do on one message, and acknowledges or retries it. A lost claim
 // is not an error, because another consumer gets the item.
-func (q *Queue[T]) handle(ctx context.Context, m *Message[T], retry Retry[T], do func(ctx context.Context, m *Message[T]) error) error {
+func (q *Queue[T]) handle(
+	ctx context.Context, m *Message[T], retry Retry[T], do func(ctx context.Context, m *Message[T]) error,
+) error {
 	returned := false
 	defer func() {
 		if !returned {
@@ -123,7 +127,8 @@ func (q *Queue[T]) handle(ctx context.Context, m *Message[T], retry Retry[T], do
 				err = m.AckWith(rest, steps...)
 			}
 			if err == nil || m.Err() != nil {
-				slog.Warn("an item has failed too often", "queue", q.Path, "now in", retry.Failed.Path, "deliveries", m.Deliveries(), "err", failure)
+				slog.Warn("an item has failed too often",
+					"queue", q.Path, "now in", retry.Failed.Path, "deliveries", m.Deliveries(), "err", failure)
 				return err
 			}
 			slog.Error("an item that has failed too often stays where it is", "queue", q.Path, "err", err)

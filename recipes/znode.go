@@ -40,7 +40,9 @@ func peek(ctx context.Context, s *zk.Session, path string, opt ...zk.ReadOption)
 // is written. After conflicts, or if others are queued, it joins the wait queue
 // at path+lockSuffix, which costs one more write. The error is next's or that
 // of the write.
-func change(ctx context.Context, s *zk.Session, path string, next func(z zk.Znode) (data []byte, write bool, err error)) (zk.Stat, error) {
+func change(
+	ctx context.Context, s *zk.Session, path string, next func(z zk.Znode) (data []byte, write bool, err error),
+) (zk.Stat, error) {
 	var t turn
 	defer t.end()
 	current := false
@@ -78,7 +80,12 @@ func change(ctx context.Context, s *zk.Session, path string, next func(z zk.Znod
 
 // changeOn is change across the sessions of src. It returns the last session
 // used.
-func changeOn(ctx context.Context, src zk.SessionSource, op, path string, next func(z zk.Znode) (data []byte, write bool, err error)) (on *zk.Session, err error) {
+func changeOn(
+	ctx context.Context,
+	src zk.SessionSource,
+	op, path string,
+	next func(z zk.Znode) (data []byte, write bool, err error),
+) (on *zk.Session, err error) {
 	err = onSession(ctx, src, op, path, func(s *zk.Session) error {
 		on = s
 		_, err := change(ctx, s, path, next)

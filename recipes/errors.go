@@ -113,34 +113,3 @@ func checkContext(ctx context.Context, op, path string) error {
 
 // noNode reports whether err says that there is no such znode.
 func noNode(err error) bool { return errors.Is(err, zk.ErrNoNode) }
-
-// session is the first step of every call.
-func session(ctx context.Context, src zk.SessionSource, op, path string) (*zk.Session, error) {
-	if err := checkContext(ctx, op, path); err != nil {
-		return nil, err
-	}
-	if m, ok := src.(*zk.Member); src == nil || ok && m == nil || src == zk.SessionSource((*zk.Session)(nil)) {
-		return nil, badArgument(op, path, "nil session source")
-	}
-	if err := zk.ValidPath(path); err != nil {
-		return nil, err
-	}
-	return src.Session(ctx)
-}
-
-// sessionOver reports whether err says that the session can write no more: it
-// has ended, with all its ephemerals, or the Held that fences it has ended.
-func sessionOver(err error) bool {
-	return errors.Is(err, zk.ErrSessionExpired) || errors.Is(err, zk.ErrSessionMoved) ||
-		errors.Is(err, zk.ErrClosed) || errors.Is(err, zk.ErrRolledBack)
-}
-
-// sessionReplaced reports whether err says that the session is over while src
-// has another, or would have one if ctx were not done.
-func sessionReplaced(ctx context.Context, src zk.SessionSource, err error) bool {
-	if !sessionOver(err) || errors.Is(err, zk.ErrRolledBack) {
-		return false
-	}
-	_, err = src.Session(ctx)
-	return err == nil || ctx.Err() != nil && errors.Is(err, ctx.Err())
-}

@@ -9,9 +9,48 @@ import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/zk/zk"
 )
+
+// waitQueue defines which znodes a contender must wait for.
+type waitQueue struct {
+	// blocks reports whether an earlier znode with that name goes first. It may
+	// only look at the name.
+	blocks    func(name string) bool
+	afterScan func() // called after every scan; may be nil
+
+	// timeout, if not 0, is the age after which a predecessor no longer blocks.
+	timeout time.Duration
+}
+
+// watchPredecessor finds and watches the nearest earlier znode that blocks c,
+// without listing the directory. Local reads are enough: a predecessor was
+// created earlier in the log, so it is either visible here or deleted.
+func (l waitQueue) watchPredecessor(watching context.Context, c *contender) (blocked bool, w wakeup, err error) {
+	for {
+		nearest, blocked, err := c.s.Preceding(watching, c.path, l.blocks)
+		if l.afterScan != nil {
+			l.afterScan()
+		}
+		if err != nil || !blocked {
+			return false, wakeup{}, err
+		}
+		if l.timeout > 0 {
+			if w.after = l.timeout - c.s.Now().Sub(nearest.Stat.Ctime); w.after <= 0 {
+				return false, wakeup{}, nil // it has timed out, and so have all before it
+			}
+		} else if nearest.Stat.Czxid != 0 && nearest.Stat.EphemeralOwner == 0 {
+			return false, wakeup{}, strayError(nearest.Path)
+		}
+		_, ok, gone, err := c.s.ExistsW(watching, nearest.Path)
+		if err != nil || ok {
+			w.changed[0] = gone
+			return true, w, err
+		}
+	}
+}
 
 // tryJoin creates a contender in dir with the operation join, if no other would
 // block it. Otherwise it returns ErrNotAcquired and leaves no znode, now or

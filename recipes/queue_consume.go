@@ -326,3 +326,56 @@ func (q *Queue[T]) take(ctx context.Context, s *zk.Session, e entry) (item T, ok
 	left = err != nil
 	return item, !left, err
 }
+
+// idleConsumers lets the waiting consumers of a queue share one pair of
+// watches. The zero value is ready for use.
+type idleConsumers struct {
+	watchMu ctxMutex // its holder watches for all
+	wake    notifier // signals a change in the tree, or an entry that was unmarked
+}
+
+// awaitEntry calls find until it succeeds: again after each change in dirs, and
+// at the time that find returns. Only the consumer that holds watchMu watches,
+// and it hands over once it has found an entry.
+func (i *idleConsumers) awaitEntry(
+	ctx context.Context,
+	s *zk.Session,
+	kind zk.WatchKind,
+	dirs [2]string,
+	find func() (found bool, next time.Time, err error),
+) error {
+	found, _, err := find()
+	if found || err != nil {
+		return preferContextError(ctx, err)
+	}
+	if err := i.watchMu.lock(ctx); err != nil {
+		return err
+	}
+	defer i.watchMu.unlock()
+	watching, cancel := context.WithCancel(ctx)
+	defer cancel()
+	for _, dir := range dirs {
+		if err := s.WatchFunc(watching, dir, kind, func(zk.Event) { i.wake.notify() }); err != nil {
+			return preferContextError(ctx, err)
+		}
+	}
+	for {
+		found, next, err := find()
+		if found || err != nil {
+			return preferContextError(ctx, err)
+		}
+		var due <-chan time.Time
+		if !next.IsZero() {
+			due = time.After(next.Sub(s.Now()))
+		}
+		select {
+		case <-i.wake.notified():
+		case <-due:
+		case <-s.Done():
+			_, err := s.Session(ctx)
+			return preferContextError(ctx, err)
+		case <-ctx.Done():
+			return contextError(ctx)
+		}
+	}
+}

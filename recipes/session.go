@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"context"
+	"errors"
+
+	"github.com/zk/zk"
+)
+
+// eachSession is onSession for a function whose error may not say that ctx is
+// done.
+func eachSession(ctx context.Context, src zk.SessionSource, op, path string, fn func(s *zk.Session) error) error {
+	return onSession(ctx, src, op, path, func(s *zk.Session) error { return preferContextError(ctx, fn(s)) })
+}
+
+// onSession calls fn with a session of src. If that session ends and fn's write
+// was not applied, it calls fn again with the next one: a *zk.Member opens one,
+// a *zk.Session does not. It returns fn's last error.
+func onSession(ctx context.Context, src zk.SessionSource, op, path string, fn func(s *zk.Session) error) error {
+	s, err := session(ctx, src, op, path)
+	for err == nil {
+		if err = fn(s); !sessionOver(err) || zk.MaybeApplied(err) {
+			return err
+		}
+		next, gone := src.Session(ctx)
+		if gone != nil && ctx.Err() != nil && errors.Is(gone, ctx.Err()) {
+			return checkContext(ctx, op, path) // ctx ended before a new session opened
+		}
+		if gone != nil || next == s {
+			return err
+		}
+		s, err = next, nil
+	}
+	return err
+}
+
+// session is the first step of every call.
+func session(ctx context.Context, src zk.SessionSource, op, path string) (*zk.Session, error) {
+	if err := checkContext(ctx, op, path); err != nil {
+		return nil, err
+	}
+	if m, ok := src.(*zk.Member); src == nil || ok && m == nil || src == zk.SessionSource((*zk.Session)(nil)) {
+		return nil, badArgument(op, path, "nil session source")
+	}
+	if err := zk.ValidPath(path); err != nil {
+		return nil, err
+	}
+	return src.Session(ctx)
+}
+
+// sessionOver reports whether err says that the session can write no more: it
+// has ended, with all its ephemerals, or the Held that fences it has ended.
+func sessionOver(err error) bool {
+	return errors.Is(err, zk.ErrSessionExpired) || errors.Is(err, zk.ErrSessionMoved) ||
+		errors.Is(err, zk.ErrClosed) || errors.Is(err, zk.ErrRolledBack)
+}
+
+// sessionReplaced reports whether err says that the session is over while src
+// has another, or would have one if ctx were not done.
+func sessionReplaced(ctx context.Context, src zk.SessionSource, err error) bool {
+	if !sessionOver(err) || errors.Is(err, zk.ErrRolledBack) {
+		return false
+	}
+	_, err = src.Session(ctx)
+	return err == nil || ctx.Err() != nil && errors.Is(err, ctx.Err())
+}

@@ -318,7 +318,7 @@ func TestNoStampede(t *testing.T) {
 		}
 		start := time.Now()
 		call("b", true)
-		if d := ap.dials(); d > poolMax || most.Load() != poolMax {
+		if d := ap.dials(); d > maxPoolStreams || most.Load() != maxPoolStreams {
 			t.Errorf("%d dials, %d calls at once", d, most.Load())
 		}
 		if took := time.Since(start); took > 8*time.Second {
@@ -698,9 +698,9 @@ func TestStreamsInAllAreBounded(t *testing.T) {
 func TestComplaints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var buf bytes.Buffer
-		c := complaints{log: slog.New(slog.NewTextHandler(&buf, nil)), about: make(map[party]*complaint)}
+		c := peerLog{log: slog.New(slog.NewTextHandler(&buf, nil)), entries: make(map[logKey]*peerLogEntry)}
 		lines := func() int { k := strings.Count(buf.String(), "\n"); buf.Reset(); return k }
-		b := party{id: "b"}
+		b := logKey{id: "b"}
 		for range 600 { // of which one is told
 			c.failed(slog.LevelWarn, b, "cannot reach peer", io.EOF)
 			time.Sleep(time.Second)
@@ -708,22 +708,22 @@ func TestComplaints(t *testing.T) {
 		if k := lines(); k != 1 {
 			t.Errorf("%d lines of the same failure", k)
 		}
-		c.fine(b)
-		c.fine(b)
+		c.recovered(b)
+		c.recovered(b)
 		if k := lines(); k != 1 {
 			t.Errorf("%d lines of a recovery", k)
 		}
 		for range 100 { // comes and goes in an instant
 			c.failed(slog.LevelWarn, b, "cannot reach peer", io.EOF)
-			c.fine(b)
+			c.recovered(b)
 		}
 		if k := lines(); k > 2 {
 			t.Errorf("%d lines of flapping", k)
 		}
-		for i := range 10 * complaintsMax {
-			c.failed(slog.LevelWarn, party{id: fmt.Sprint(i)}, "x", io.EOF)
+		for i := range 10 * maxLogEntries {
+			c.failed(slog.LevelWarn, logKey{id: fmt.Sprint(i)}, "x", io.EOF)
 		}
-		if k := len(c.about); k > complaintsMax {
+		if k := len(c.entries); k > maxLogEntries {
 			t.Errorf("remembers %d names", k)
 		}
 	})
@@ -794,7 +794,7 @@ func TestTimeoutNowHolds(t *testing.T) {
 			n := New(Config{Local: func() Identity { return Identity{ID: "a"} }})
 			term := atomic.Uint64{}
 			term.Store(1)
-			go n.deliver(t.Context(), work{}, &raft.RequestVoteRequest{Term: 2})
+			go n.deliver(t.Context(), raftRequest{}, &raft.RequestVoteRequest{Term: 2})
 			vote := <-n.Raft().Consumer()
 			result := make(chan error, 1)
 			go func() { result <- n.TimeoutNow(t.Context(), func() bool { return term.Load() == 1 }) }()

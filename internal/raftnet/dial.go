@@ -29,14 +29,14 @@ func (n *Net) open(ctx context.Context, class byte, id, addr string) (*stream, I
 	if addr == "" {
 		var err error
 		if addrs, err = n.cfg.Resolve(ctx, id); err != nil {
-			return nil, Identity{}, n.explain(outer, fmt.Errorf("resolve: %w", err))
+			return nil, Identity{}, n.preferCause(outer, fmt.Errorf("resolve: %w", err))
 		}
 	}
-	var o opened
+	var o dialResult
 	if len(addrs) == 1 {
 		o = n.openAt(ctx, class, id, addrs[0])
 	} else {
-		o = n.race(ctx, class, id, addrs)
+		o = n.dialFirst(ctx, class, id, addrs)
 	}
 	if o.err == nil {
 		return o.s, o.remote, nil
@@ -44,57 +44,57 @@ func (n *Net) open(ctx context.Context, class byte, id, addr string) (*stream, I
 	if refused, ok := errors.AsType[*RefusedError](o.err); ok {
 		n.cfg.Refused(refused)
 	}
-	return nil, o.remote, n.explain(outer, o.err)
+	return nil, o.remote, n.preferCause(outer, o.err)
 }
 
-// opened is what came of a dial.
-type opened struct {
+// dialResult is what came of a dial.
+type dialResult struct {
 	s      *stream // nil with an error
 	remote Identity
 	err    error
 }
 
-func (n *Net) openAt(ctx context.Context, class byte, id, addr string) opened {
+func (n *Net) openAt(ctx context.Context, class byte, id, addr string) dialResult {
 	conn, err := n.cfg.Transport.Dial(ctx, addr)
 	if err != nil {
-		n.noteDistrust(addr, false, err)
-		return opened{err: fmt.Errorf("dial %s: %w", addr, err)}
+		n.logDistrust(addr, false, err)
+		return dialResult{err: fmt.Errorf("dial %s: %w", addr, err)}
 	}
 	s := newStream(conn)
 	s.class = class
 	if !n.track(s) {
 		s.close()
-		return opened{err: ErrClosed}
+		return dialResult{err: ErrClosed}
 	}
 	stop := context.AfterFunc(ctx, func() { conn.SetDeadline(past) })
-	err = n.greet(ctx, s, id)
+	err = n.dialHandshake(ctx, s, id)
 	if !stop() && err == nil {
 		err = ctx.Err()
 	}
 	if err != nil {
-		n.noteDistrust(addr, false, err)
+		n.logDistrust(addr, false, err)
 		n.drop(s)
-		return opened{remote: s.remote, err: fmt.Errorf("open stream to %s: %w", addr, err)}
+		return dialResult{remote: s.remote, err: fmt.Errorf("open stream to %s: %w", addr, err)}
 	}
 	n.mu.Lock()
-	n.at[s.remote.ID] = addr
+	n.lastAddrs[s.remote.ID] = addr
 	n.mu.Unlock()
-	return opened{s: s, remote: s.remote}
+	return dialResult{s: s, remote: s.remote}
 }
 
 // lastAddr returns where a member has answered last, "" if it never has.
 func (n *Net) lastAddr(id string) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.at[id]
+	return n.lastAddrs[id]
 }
 
-// race opens a stream at whichever address the member answers first. An address
+// dialFirst opens a stream at whichever address the member answers first. An address
 // where somebody else is, or nobody, does not hold up the others.
-func (n *Net) race(ctx context.Context, class byte, id string, addrs []string) opened {
+func (n *Net) dialFirst(ctx context.Context, class byte, id string, addrs []string) dialResult {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	results := make(chan opened, len(addrs))
+	results := make(chan dialResult, len(addrs))
 	var won atomic.Bool
 	try := func(addr string) {
 		o := n.openAt(ctx, class, id, addr)
@@ -104,7 +104,7 @@ func (n *Net) race(ctx context.Context, class byte, id string, addrs []string) o
 		}
 		results <- o
 	}
-	last := opened{err: ErrClosed}
+	last := dialResult{err: ErrClosed}
 	for begun, ended := 0, 0; ended < len(addrs); {
 		var next <-chan time.Time
 		if begun < len(addrs) {
@@ -121,7 +121,7 @@ func (n *Net) race(ctx context.Context, class byte, id string, addrs []string) o
 			if o.err == nil {
 				return o
 			}
-			if ended++; ended == 1 || tells(o.err, id) > tells(last.err, id) {
+			if ended++; ended == 1 || rankError(o.err, id) > rankError(last.err, id) {
 				last = o
 			}
 		}
@@ -129,8 +129,8 @@ func (n *Net) race(ctx context.Context, class byte, id string, addrs []string) o
 	return last
 }
 
-// tells ranks the errors of several addresses by what they say about a member.
-func tells(err error, id string) int {
+// rankError ranks the errors of several addresses by what they say about a member.
+func rankError(err error, id string) int {
 	var refused *RefusedError
 	var identity *IdentityError
 	switch {

@@ -14,11 +14,11 @@ import (
 // trust each other's certificates.
 func (n *Net) Refusals() int64 { return n.refusals.Load() }
 
-// noteDistrust counts and logs err if it means that this member and who is at addr
+// logDistrust counts and logs err if it means that this member and who is at addr
 // do not trust each other. Nothing else tells of that: no member has said who
 // it is.
-func (n *Net) noteDistrust(addr string, caller bool, err error) {
-	why := distrust(err)
+func (n *Net) logDistrust(addr string, caller bool, err error) {
+	why := distrustReason(err)
 	if why == "" || n.ctx.Err() != nil {
 		return
 	}
@@ -26,12 +26,12 @@ func (n *Net) noteDistrust(addr string, caller bool, err error) {
 	if host, _, err := net.SplitHostPort(addr); err == nil && caller {
 		addr = host // its port is another one each time
 	}
-	n.log.failed(slog.LevelWarn, party{id: addr, caller: caller}, why, err)
+	n.log.failed(slog.LevelWarn, logKey{id: addr, caller: caller}, why, err)
 }
 
-// distrust says in what way the ends of a stream do not trust each other, ""
+// distrustReason says in what way the ends of a stream do not trust each other, ""
 // if err means anything else. That does not pass by itself.
-func distrust(err error) string {
+func distrustReason(err error) string {
 	var verification *tls.CertificateVerificationError
 	var header tls.RecordHeaderError
 	var remote *net.OpError

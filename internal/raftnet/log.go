@@ -11,20 +11,20 @@ import (
 	"time"
 )
 
-// complaints logs failures without repeating itself.
-type complaints struct {
-	log   *slog.Logger
-	mu    sync.Mutex
-	about map[party]*complaint
+// peerLog logs failures without repeating itself.
+type peerLog struct {
+	log     *slog.Logger
+	mu      sync.Mutex
+	entries map[logKey]*peerLogEntry
 }
 
-// party is who a complaint is about: a member we call, or one that calls us.
-type party struct {
+// logKey is who a complaint is about: a member we call, or one that calls us.
+type logKey struct {
 	id     string
 	caller bool
 }
 
-type complaint struct {
+type peerLogEntry struct {
 	what  string    // empty if all is well
 	at    time.Time // of the last line logged
 	since time.Time // unreachable; zero if not
@@ -32,21 +32,21 @@ type complaint struct {
 }
 
 const (
-	// patience is how long a member may be unreachable before anybody is told:
+	// unreachableAfter is how long a member may be unreachable before anybody is told:
 	// one that restarts is back by then, and so is an ensemble that stops as a
 	// whole.
-	patience = 5 * time.Second
+	unreachableAfter = 5 * time.Second
 
-	complaintEvery = 10 * time.Second
-	complaintsMax  = 256 // about so many; strangers may make up names
+	logInterval   = 10 * time.Second
+	maxLogEntries = 256 // about so many; strangers may make up names
 )
 
 // failed logs that something is wrong with someone: at the level given when it
 // is something new, else for debugging, and in any case at most once in 10 s.
-func (c *complaints) failed(level slog.Level, who party, what string, err error) {
+func (c *peerLog) failed(level slog.Level, key logKey, what string, err error) {
 	c.mu.Lock()
-	was := c.entryLocked(who)
-	quiet := !was.at.IsZero() && time.Since(was.at) < complaintEvery
+	was := c.entryLocked(key)
+	quiet := !was.at.IsZero() && time.Since(was.at) < logInterval
 	if was.what == what {
 		level = slog.LevelDebug
 	}
@@ -55,15 +55,15 @@ func (c *complaints) failed(level slog.Level, who party, what string, err error)
 	}
 	c.mu.Unlock()
 	if !quiet {
-		c.log.Log(context.Background(), level, what, "peer", who.id, "err", err)
+		c.log.Log(context.Background(), level, what, "peer", key.id, "err", err)
 	}
 }
 
-// note remembers why a member could not be reached.
-func (c *complaints) note(who party, err error) {
+// recordError remembers why a member could not be reached.
+func (c *peerLog) recordError(key logKey, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.entryLocked(who).err = err
+	c.entryLocked(key).err = err
 }
 
 // Unreached says why members could not be reached last, in the order of their ids; "" if all that were called were reached.
@@ -71,9 +71,9 @@ func (n *Net) Unreached() string {
 	n.log.mu.Lock()
 	defer n.log.mu.Unlock()
 	var list []string
-	for who, was := range n.log.about {
-		if was.err != nil && !who.caller {
-			list = append(list, who.id+": "+was.err.Error())
+	for key, was := range n.log.entries {
+		if was.err != nil && !key.caller {
+			list = append(list, key.id+": "+was.err.Error())
 		}
 	}
 	slices.Sort(list)
@@ -81,44 +81,44 @@ func (n *Net) Unreached() string {
 }
 
 // unreachable is failed for a member that is known and cannot be reached.
-func (c *complaints) unreachable(who party, err error) {
+func (c *peerLog) unreachable(key logKey, err error) {
 	c.mu.Lock()
-	was := c.entryLocked(who)
+	was := c.entryLocked(key)
 	if was.since.IsZero() {
 		was.since = time.Now()
 	}
-	early := time.Since(was.since) < patience
+	early := time.Since(was.since) < unreachableAfter
 	c.mu.Unlock()
 	if !early {
-		c.failed(slog.LevelWarn, who, "cannot reach peer", err)
+		c.failed(slog.LevelWarn, key, "cannot reach peer", err)
 	}
 }
 
-func (c *complaints) entryLocked(who party) *complaint {
-	was := c.about[who]
+func (c *peerLog) entryLocked(key logKey) *peerLogEntry {
+	was := c.entries[key]
 	if was == nil {
-		if len(c.about) >= complaintsMax {
-			clear(c.about)
+		if len(c.entries) >= maxLogEntries {
+			clear(c.entries)
 		}
-		was = new(complaint)
-		c.about[who] = was
+		was = new(peerLogEntry)
+		c.entries[key] = was
 	}
 	return was
 }
 
-// fine notes that all is well with someone.
-func (c *complaints) fine(who party) {
+// recovered notes that all is well with someone.
+func (c *peerLog) recovered(key logKey) {
 	c.mu.Lock()
-	was := c.about[who]
-	news := was != nil && was.what != ""
-	if news {
+	was := c.entries[key]
+	changed := was != nil && was.what != ""
+	if changed {
 		was.what = ""
 	}
 	if was != nil {
 		was.since, was.err = time.Time{}, nil
 	}
 	c.mu.Unlock()
-	if news {
-		c.log.Info("peer is back", "peer", who.id)
+	if changed {
+		c.log.Info("peer is back", "peer", key.id)
 	}
 }

@@ -34,10 +34,10 @@ const (
 	// for dead.
 	outboundIdle = time.Minute
 
-	// poolMax is how many streams of one pool are open at a time. Two pools
+	// maxPoolStreams is how many streams of one pool are open at a time. Two pools
 	// fit twice into what the other end accepts, so that a member that
 	// restarted is let in while the streams of its former life still fade.
-	poolMax = 16
+	maxPoolStreams = 16
 
 	maxInbound        = 1024 // accepted streams
 	maxInboundPerPeer = 64   // accepted streams of one member
@@ -218,7 +218,7 @@ type Config struct {
 // Net is a member's end of the network.
 type Net struct {
 	cfg      Config // with defaults, never changed
-	log      complaints
+	log      peerLog
 	refusals atomic.Int64 // see Refusals
 	consumer chan raft.RPC
 	ctx      context.Context // ends at Close
@@ -230,22 +230,22 @@ type Net struct {
 	sentTerm   atomic.Uint64 // newest term an AppendEntries was sent in
 	installing atomic.Int32  // snapshots that raft is at
 
-	mu      sync.Mutex // guards the fields below; never held during I/O or a callback
-	closed  bool
-	streams map[*stream]struct{} // all open ones
-	peers   map[string]*peer     // whom we have called
-	inbound int                  // accepted streams
-	opening int                  // of those, in handshake
-	perPeer map[string]int       // of those past it, by claimed id
-	raftIn  map[life]int         // of those, for raft
-	at      map[string]string    // where members have answered last, by id
-	leader  life                 // who led this member last
-	ledTerm uint64               // in which term
-	doing   work                 // what raft is at; zero if nothing
+	mu        sync.Mutex // guards the fields below; never held during I/O or a callback
+	closed    bool
+	streams   map[*stream]struct{}    // all open ones
+	peers     map[string]*peer        // whom we have called
+	inbound   int                     // accepted streams
+	opening   int                     // of those, in handshake
+	perPeer   map[string]int          // of those past it, by claimed id
+	raftIn    map[peerIncarnation]int // of those, for raft
+	lastAddrs map[string]string       // where members have answered last, by id
+	leader    peerIncarnation         // who led this member last
+	ledTerm   uint64                  // in which term
+	current   raftRequest             // what raft is at; zero if nothing
 }
 
-// life is one incarnation of a member.
-type life struct {
+// peerIncarnation is one incarnation of a member.
+type peerIncarnation struct {
 	id          string
 	incarnation uint64
 }
@@ -298,21 +298,21 @@ func New(cfg Config) *Net {
 		cfg.Stalled = func() bool { return false }
 	}
 	n := &Net{
-		cfg:      cfg,
-		log:      complaints{log: cfg.Logger, about: make(map[party]*complaint)},
-		consumer: make(chan raft.RPC),
-		turn:     make(chan struct{}, 1),
-		done:     make(chan struct{}),
-		streams:  make(map[*stream]struct{}),
-		peers:    make(map[string]*peer),
-		perPeer:  make(map[string]int),
-		raftIn:   make(map[life]int),
-		at:       make(map[string]string),
+		cfg:       cfg,
+		log:       peerLog{log: cfg.Logger, entries: make(map[logKey]*peerLogEntry)},
+		consumer:  make(chan raft.RPC),
+		turn:      make(chan struct{}, 1),
+		done:      make(chan struct{}),
+		streams:   make(map[*stream]struct{}),
+		peers:     make(map[string]*peer),
+		perPeer:   make(map[string]int),
+		raftIn:    make(map[peerIncarnation]int),
+		lastAddrs: make(map[string]string),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	if cfg.Transport != nil {
 		if t, ok := cfg.Transport.(interface{ OnFailedHandshake(func(string, error)) }); ok {
-			t.OnFailedHandshake(func(addr string, err error) { n.noteDistrust(addr, true, err) })
+			t.OnFailedHandshake(func(addr string, err error) { n.logDistrust(addr, true, err) })
 		}
 		n.spawn(n.accept)
 		n.spawn(n.prune)
@@ -384,7 +384,7 @@ func (n *Net) CallAddr(ctx context.Context, addr string, kind byte, req []byte) 
 	defer n.drop(s)
 	resp, err := s.call(ctx, 0, kind, req, n.cfg.MaxFrame, false)
 	if err != nil {
-		return nil, remote, fmt.Errorf("raftnet: call %s: %w", addr, n.explain(ctx, err))
+		return nil, remote, fmt.Errorf("raftnet: call %s: %w", addr, n.preferCause(ctx, err))
 	}
 	return resp, remote, nil
 }
@@ -415,37 +415,37 @@ func (n *Net) checkRequest(kind byte, req []byte) error {
 // do makes a call on a pooled stream, and also returns who answered. A step
 // above zero is how long it may stand still; with zero the context is the only
 // bound. Where the request has been written to a stream already, that is s.
-func (n *Net) do(ctx context.Context, p *pool, s *stream, step time.Duration, kind byte, req []byte, limit int) (resp []byte, _ Identity, err error) {
+func (n *Net) do(ctx context.Context, p *pool, s *stream, timeout time.Duration, kind byte, req []byte, limit int) (resp []byte, _ Identity, err error) {
 	for again := false; ; again = true {
 		written := s != nil
 		if !written {
-			if s, err = p.get(ctx, step); err != nil {
-				return nil, Identity{}, n.explain(ctx, err)
+			if s, err = p.get(ctx, timeout); err != nil {
+				return nil, Identity{}, n.preferCause(ctx, err)
 			}
 		}
-		reused := s.rested || s.calls > 0
-		resp, err = s.call(ctx, step, kind, req, limit, written)
-		if err == nil || answered(err) {
+		reused := s.wasIdle || s.calls > 0
+		resp, err = s.call(ctx, timeout, kind, req, limit, written)
+		if err == nil || isRemoteError(err) {
 			from := s.remote
 			p.put(s)
 			return resp, from, err
 		}
-		heard := s.heard
+		heard := s.responseBegun
 		p.discard(s)
 		if timedOut(err) && ctx.Err() == nil {
 			p.flush() // where one stream is stuck the idle ones may be
 		}
 		if again || heard || !reused || timedOut(err) || ctx.Err() != nil || n.ctx.Err() != nil {
-			return nil, Identity{}, n.explain(ctx, err)
+			return nil, Identity{}, n.preferCause(ctx, err)
 		}
 		p.flush() // the others are as old as this one
 		s = nil
 	}
 }
 
-// explain prefers the cause to its consequence: a stream that breaks because
+// preferCause prefers the cause to its consequence: a stream that breaks because
 // the caller or the Net has had enough reports the latter.
-func (n *Net) explain(ctx context.Context, err error) error {
+func (n *Net) preferCause(ctx context.Context, err error) error {
 	switch {
 	case n.ctx.Err() != nil:
 		return ErrClosed
@@ -455,20 +455,20 @@ func (n *Net) explain(ctx context.Context, err error) error {
 	return err
 }
 
-// answered reports whether err is the other end's answer rather than a
+// isRemoteError reports whether err is the other end's answer rather than a
 // failure to get one.
-func answered(err error) bool {
+func isRemoteError(err error) bool {
 	var remote *RemoteError
 	return errors.As(err, &remote)
 }
 
 // A peer is a member as seen by its caller.
 type peer struct {
-	id    string
-	calls pool
-	raft  pool
-	said  progress
-	over  atomic.Bool // see Forget
+	id        string
+	calls     pool
+	raft      pool
+	progress  progress
+	forgotten atomic.Bool // see Forget
 }
 
 // Forget lets go of a member that has left, with its streams. What it still
@@ -479,7 +479,7 @@ func (n *Net) Forget(id string) {
 	delete(n.peers, id)
 	n.mu.Unlock()
 	if p != nil {
-		p.over.Store(true)
+		p.forgotten.Store(true)
 		n.spawn(func() { // to close a stream may take a while
 			p.calls.flush()
 			p.raft.flush()
@@ -487,16 +487,16 @@ func (n *Net) Forget(id string) {
 	}
 }
 
-// errSucceeded is what raft gets for the answer of a member whose place another
+// errReplaced is what raft gets for the answer of a member whose place another
 // storage has.
-var errSucceeded = errors.New("raftnet: another storage has this member's place")
+var errReplaced = errors.New("raftnet: another storage has this member's place")
 
-// vouched checks that an answer came from the storage that raft means. It has
+// checkStorage checks that an answer came from the storage that raft means. It has
 // a member's storage for its address, or the id where that is not known.
-func (p *peer) vouched(addr raft.ServerAddress, from Identity) error {
-	if p.over.Load() || string(addr) != p.id && string(addr) != from.Storage {
+func (p *peer) checkStorage(addr raft.ServerAddress, from Identity) error {
+	if p.forgotten.Load() || string(addr) != p.id && string(addr) != from.Storage {
 		p.raft.flush()
-		return errSucceeded
+		return errReplaced
 	}
 	return nil
 }

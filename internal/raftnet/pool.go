@@ -19,32 +19,32 @@ type pool struct {
 
 	mu      sync.Mutex // never held during I/O
 	idle    []*stream  // last used last
-	waiting []chan lent
+	waiting []chan poolResult
 	open    int // idle, lent or being dialled
 	dialing bool
 	known   bool // has been reached before
 }
 
-type lent struct {
+type poolResult struct {
 	s   *stream
 	err error
 }
 
 // get takes an idle stream or waits for one to be dialled or put back. Past
 // step, if that is above zero, it gives up.
-func (p *pool) get(ctx context.Context, step time.Duration) (*stream, error) {
+func (p *pool) get(ctx context.Context, timeout time.Duration) (*stream, error) {
 	p.mu.Lock()
 	if s := p.idleLocked(); s != nil {
 		p.mu.Unlock()
 		return s, nil
 	}
-	w := make(chan lent, 1)
+	w := make(chan poolResult, 1)
 	p.waiting = append(p.waiting, w)
 	p.mu.Unlock()
 
-	if step > 0 {
+	if timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, step)
+		ctx, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
 	p.dial()
@@ -55,7 +55,7 @@ func (p *pool) get(ctx context.Context, step time.Duration) (*stream, error) {
 	case <-p.net.ctx.Done():
 	}
 	p.mu.Lock()
-	p.waiting = slices.DeleteFunc(p.waiting, func(o chan lent) bool { return o == w })
+	p.waiting = slices.DeleteFunc(p.waiting, func(o chan poolResult) bool { return o == w })
 	p.mu.Unlock()
 	select {
 	case l := <-w: // it came before we left
@@ -86,8 +86,8 @@ func (p *pool) send(kind byte, req []byte) *stream {
 	s := p.idleLocked()
 	p.mu.Unlock()
 	if s != nil {
-		s.setDeadline(carriedSoon)
-		if s.writeFrame(carriedSoon, kind, req) != nil {
+		s.setDeadline(inflightTimeout)
+		if s.writeFrame(inflightTimeout, kind, req) != nil {
 			p.discard(s)
 			s = nil
 		}
@@ -104,10 +104,10 @@ func (p *pool) put(s *stream) {
 	p.mu.Lock()
 	s.idleSince = time.Now()
 	if len(p.waiting) > 0 {
-		p.waiting[0] <- lent{s: s} // has room
+		p.waiting[0] <- poolResult{s: s} // has room
 		p.waiting = slices.Delete(p.waiting, 0, 1)
 	} else {
-		s.rested = true
+		s.wasIdle = true
 		p.idle = append(p.idle, s)
 	}
 	p.mu.Unlock()
@@ -163,7 +163,7 @@ func (p *pool) dial() {
 
 // wantLocked reports whether the caller should dial, and marks that it does.
 func (p *pool) wantLocked() bool {
-	if p.dialing || len(p.waiting) == 0 || p.open >= poolMax {
+	if p.dialing || len(p.waiting) == 0 || p.open >= maxPoolStreams {
 		return false
 	}
 	p.dialing = true
@@ -181,21 +181,21 @@ func (p *pool) dialAll() {
 			known := p.known
 			p.mu.Unlock()
 			if p.net.ctx.Err() == nil {
-				p.net.log.note(party{id: p.id}, err)
+				p.net.log.recordError(logKey{id: p.id}, err)
 			}
 			switch {
-			case p.net.ctx.Err() != nil, distrust(err) != "": // which has been logged
-			case objection(err):
-				p.net.log.failed(slog.LevelWarn, party{id: p.id}, "no agreement with peer", err)
+			case p.net.ctx.Err() != nil, distrustReason(err) != "": // which has been logged
+			case isRejection(err):
+				p.net.log.failed(slog.LevelWarn, logKey{id: p.id}, "no agreement with peer", err)
 			case known:
-				p.net.log.unreachable(party{id: p.id}, err)
+				p.net.log.unreachable(logKey{id: p.id}, err)
 			default: // while an ensemble starts, some are not there yet
-				p.net.log.failed(slog.LevelInfo, party{id: p.id}, "peer not reached yet", err)
+				p.net.log.failed(slog.LevelInfo, logKey{id: p.id}, "peer not reached yet", err)
 			}
 			p.failAll(err)
 			return
 		}
-		p.net.log.fine(party{id: p.id})
+		p.net.log.recovered(logKey{id: p.id})
 		p.mu.Lock()
 		p.known = true
 		p.dialing = false
@@ -212,7 +212,7 @@ func (p *pool) failAll(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, w := range p.waiting {
-		w <- lent{err: err} // has room
+		w <- poolResult{err: err} // has room
 	}
 	p.waiting = nil
 	p.open--

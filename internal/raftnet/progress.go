@@ -9,39 +9,39 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// carriedSoon is for how long an AppendEntries under way is taken to be about
+// inflightTimeout is for how long an AppendEntries under way is taken to be about
 // to bring the news. After that it may be stuck.
-const carriedSoon = 50 * time.Millisecond
+const inflightTimeout = 50 * time.Millisecond
 
 // progress is what one member has been told, and has acknowledged, of this
 // member's log.
 type progress struct {
 	mu sync.Mutex
 
-	term    uint64 // what matched and known are about
-	matched uint64 // entries acknowledged
-	leaving uint64 // entries under way
-	lastly  uint64 // term of the last of them
-	left    time.Time
-	known   uint64 // commit index it is known to have seen
+	term          uint64 // what matched and known are about
+	matched       uint64 // entries acknowledged
+	inflight      uint64 // entries under way
+	inflightTerm  uint64 // term of the last of them
+	inflightSince time.Time
+	knownCommit   uint64 // commit index it is known to have seen
 
-	observes bool      // it has no vote: see Observes
-	heard    time.Time // when it has taken something last
+	observer    bool      // it has no vote: see Observes
+	lastSuccess time.Time // when it has taken something last
 
-	coming      uint64 // commit index under way, in term
-	comingSince time.Time
+	sentCommit   uint64 // commit index under way, in term
+	sentCommitAt time.Time
 
-	next   *raft.AppendEntriesRequest // notice to be sent
-	partly uint64                     // up to where a part of it has been
-	ahead  int                        // notices that were quicker than the entries under way
-	active bool                       // a goroutine sends notices
+	next          *raft.AppendEntriesRequest // notice to be sent
+	partialNotice uint64                     // up to where a part of it has been
+	overtakes     int                        // notices that were quicker than the entries under way
+	active        bool                       // a goroutine sends notices
 
-	kept promise
+	acked ackedCommit
 }
 
-// promise is up to which index a storage has acknowledged what is committed. It
+// ackedCommit is up to which index a storage has acknowledged what is committed. It
 // is good for ever, whoever leads.
-type promise struct {
+type ackedCommit struct {
 	storage string
 	upTo    uint64
 }
@@ -49,85 +49,85 @@ type promise struct {
 // inTermLocked makes the record one of this term. It reports false for a term gone by.
 func (p *progress) inTermLocked(term uint64) bool {
 	if term > p.term {
-		p.term, p.matched, p.leaving, p.known, p.coming, p.partly = term, 0, 0, 0, 0, 0
+		p.term, p.matched, p.inflight, p.knownCommit, p.sentCommit, p.partialNotice = term, 0, 0, 0, 0, 0
 	}
 	return term == p.term
 }
 
-// sending returns what the member has promised before it sees the request: the
+// recordSend returns what the member has promised before it sees the request: the
 // answer to a later one may come first.
-func (p *progress) sending(args *raft.AppendEntriesRequest) promise {
+func (p *progress) recordSend(args *raft.AppendEntriesRequest) ackedCommit {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.inTermLocked(args.Term) {
 		now := time.Now()
-		if args.LeaderCommitIndex > p.coming {
-			p.coming, p.comingSince = args.LeaderCommitIndex, now
+		if args.LeaderCommitIndex > p.sentCommit {
+			p.sentCommit, p.sentCommitAt = args.LeaderCommitIndex, now
 		}
 		if n := len(args.Entries); n > 0 {
-			p.leaving, p.lastly, p.left, p.ahead = args.PrevLogEntry+uint64(n), args.Entries[n-1].Term, now, 0
+			p.inflight, p.inflightTerm, p.inflightSince, p.overtakes = args.PrevLogEntry+uint64(n), args.Entries[n-1].Term, now, 0
 		}
 	}
-	return p.kept
+	return p.acked
 }
 
 // forget drops a promise that was broken. It reports false if that is known.
-func (p *progress) forget(broken promise) bool {
+func (p *progress) forget(broken ackedCommit) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.kept.storage != broken.storage || p.kept.upTo < broken.upTo {
+	if p.acked.storage != broken.storage || p.acked.upTo < broken.upTo {
 		return false
 	}
-	p.kept = promise{}
+	p.acked = ackedCommit{}
 	return true
 }
 
-// sent records the outcome. It reports true if the caller has to start the
+// recordResult records the outcome. It reports true if the caller has to start the
 // goroutine that sends notices.
-func (p *progress) sent(args *raft.AppendEntriesRequest, success bool, storage string) bool {
+func (p *progress) recordResult(args *raft.AppendEntriesRequest, success bool, storage string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.inTermLocked(args.Term) {
 		return false
 	}
-	if args.LeaderCommitIndex == p.coming {
-		p.coming = 0
+	if args.LeaderCommitIndex == p.sentCommit {
+		p.sentCommit = 0
 	}
 	if success {
-		p.heard = time.Now()
+		p.lastSuccess = time.Now()
 		p.matched = max(p.matched, args.PrevLogEntry+uint64(len(args.Entries)))
-		p.known = max(p.known, min(args.LeaderCommitIndex, p.matched))
-		if p.kept.storage != storage {
-			p.kept = promise{storage: storage}
+		p.knownCommit = max(p.knownCommit, min(args.LeaderCommitIndex, p.matched))
+		if p.acked.storage != storage {
+			p.acked = ackedCommit{storage: storage}
 		}
-		p.kept.upTo = max(p.kept.upTo, args.LeaderCommitIndex)
+		p.acked.upTo = max(p.acked.upTo, args.LeaderCommitIndex)
 	} else if len(args.Entries) > 0 { // a notice that has overtaken the entries says nothing of them
-		p.leaving = 0
+		p.inflight = 0
 	}
 	return p.startLocked()
 }
 
-// quietFor is for how long an observer that has everything is sent nothing.
-const quietFor = 250 * time.Millisecond
+// observerInterval is for how long an observer that has everything is sent nothing.
+const observerInterval = 250 * time.Millisecond
 
 // Observes says whether a member is an observer. Raft repeats to each member
 // twenty times a second that it leads and what is committed, and looks only at
 // its voters' answers to tell whether it still does. Of an ensemble of a
 // hundred most are observers, so these are told less often.
 func (n *Net) Observes(id string, does bool) {
-	p := &n.peer(id).said
+	p := &n.peer(id).progress
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.observes = does
+	p.observer = does
 }
 
-// spared reports whether a request need not be sent: it would tell an observer
+// canSkip reports whether a request need not be sent: it would tell an observer
 // nothing new, and the last one was a moment ago.
-func (p *progress) spared(args *raft.AppendEntriesRequest) bool {
+func (p *progress) canSkip(args *raft.AppendEntriesRequest) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.observes && len(args.Entries) == 0 && time.Since(p.heard) < quietFor &&
-		p.term == args.Term && p.matched >= args.PrevLogEntry && p.known >= args.LeaderCommitIndex
+	return p.observer && len(args.Entries) == 0 && time.Since(p.lastSuccess) < observerInterval &&
+		p.term == args.Term && p.matched >= args.PrevLogEntry && p.knownCommit >= args.LeaderCommitIndex
 }
 
 func (p *progress) matchedIn(term uint64) uint64 {
@@ -139,9 +139,9 @@ func (p *progress) matchedIn(term uint64) uint64 {
 	return p.matched
 }
 
-// notice queues a notice in place of an older one. It reports true if the
+// queueNotice queues a notice in place of an older one. It reports true if the
 // caller has to start the goroutine that sends it.
-func (p *progress) notice(args *raft.AppendEntriesRequest) bool {
+func (p *progress) queueNotice(args *raft.AppendEntriesRequest) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.next != nil && (p.next.Term > args.Term || p.next.Term == args.Term && p.next.PrevLogEntry >= args.PrevLogEntry) {
@@ -170,17 +170,17 @@ func (p *progress) dueLocked() *raft.AppendEntriesRequest {
 		return nil
 	}
 	index := p.next.PrevLogEntry
-	soon := p.coming >= index && time.Since(p.comingSince) < carriedSoon
-	if p.next.Term < p.term || p.known >= index || soon {
+	soon := p.sentCommit >= index && time.Since(p.sentCommitAt) < inflightTimeout
+	if p.next.Term < p.term || p.knownCommit >= index || soon {
 		p.next = nil
 		return nil
 	}
-	switch underWay := p.leaving > p.matched && time.Since(p.left) < carriedSoon; {
-	case p.matched >= index || underWay && p.leaving >= index:
+	switch underWay := p.inflight > p.matched && time.Since(p.inflightSince) < inflightTimeout; {
+	case p.matched >= index || underWay && p.inflight >= index:
 		return p.next
-	case underWay && p.leaving > p.partly:
+	case underWay && p.inflight > p.partialNotice:
 		part := *p.next
-		part.PrevLogEntry, part.PrevLogTerm, part.LeaderCommitIndex = p.leaving, p.lastly, p.leaving
+		part.PrevLogEntry, part.PrevLogTerm, part.LeaderCommitIndex = p.inflight, p.inflightTerm, p.inflight
 		return &part
 	}
 	return nil
@@ -199,23 +199,23 @@ func (p *progress) nextNotice() (args *raft.AppendEntriesRequest, early bool) {
 	case p.next:
 		p.next = nil
 	default:
-		p.partly = args.PrevLogEntry
+		p.partialNotice = args.PrevLogEntry
 	}
 	return args, p.matched < args.PrevLogEntry
 }
 
-// mayOvertake is how many notices may be quicker than the same entries. After that
+// maxOvertakes is how many notices may be quicker than the same entries. After that
 // something holds these up, and the next notice waits for their acknowledgement.
-const mayOvertake = 3
+const maxOvertakes = 3
 
-// overtook queues a notice again that was quicker than the entries.
-func (p *progress) overtook(args *raft.AppendEntriesRequest) {
+// requeueNotice queues a notice again that was quicker than the entries.
+func (p *progress) requeueNotice(args *raft.AppendEntriesRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.ahead++; p.ahead == mayOvertake {
-		p.leaving = 0
+	if p.overtakes++; p.overtakes == maxOvertakes {
+		p.inflight = 0
 	}
-	p.partly = 0
+	p.partialNotice = 0
 	if p.next == nil {
 		p.next = args
 	}
@@ -225,6 +225,6 @@ func (p *progress) overtook(args *raft.AppendEntriesRequest) {
 func (p *progress) dropNotice() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.next, p.partly = nil, 0
+	p.next, p.partialNotice = nil, 0
 	p.active = false
 }

@@ -52,7 +52,7 @@ func TestObserversAreSpared(t *testing.T) {
 		is("an observer is told what is committed", 1, next)
 		is("a newer term", 1, &raft.AppendEntriesRequest{Term: 6})
 		is("an entry that it may lack", 1, &raft.AppendEntriesRequest{Term: 6, PrevLogEntry: 2, PrevLogTerm: 5})
-		time.Sleep(quietFor)
+		time.Sleep(observerInterval)
 		is("after a while", 1, &raft.AppendEntriesRequest{Term: 6})
 
 		a.Observes("b", false)

@@ -72,7 +72,7 @@ func (t *RaftTransport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress)
 func (t *RaftTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	p := t.net.peer(string(id))
 	heartbeat := isHeartbeat(args)
-	if p.said.spared(args) {
+	if p.progress.canSkip(args) {
 		resp.Term, resp.Success = args.Term, true
 		return nil
 	}
@@ -81,19 +81,19 @@ func (t *RaftTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress,
 		return t.net.cfg.Stored(id, args.Term, args.Entries[n-1].Index)
 	}
 	if err != nil && !heartbeat {
-		t.net.outlast(p, args.Term)
+		t.net.awaitReachable(p, args.Term)
 	}
 	return err
 }
 
 // RequestVote sends a request.
 func (t *RaftTransport) RequestVote(id raft.ServerID, addr raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return t.net.ask(id, addr, kindRequestVote, args.RPCHeader, args, resp)
+	return t.net.callRaft(id, addr, kindRequestVote, args.RPCHeader, args, resp)
 }
 
 // RequestPreVote sends a request.
 func (t *RaftTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	err := t.net.ask(id, addr, kindRequestPreVote, args.RPCHeader, args, resp)
+	err := t.net.callRaft(id, addr, kindRequestPreVote, args.RPCHeader, args, resp)
 	if err != nil && strings.Contains(err.Error(), "unexpected command") {
 		// Raft takes this text for a member of long ago, and counts it as a yes.
 		return errors.New("raftnet: no pre-vote")
@@ -103,26 +103,26 @@ func (t *RaftTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress
 
 // TimeoutNow sends a request.
 func (t *RaftTransport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
-	return t.net.ask(id, addr, kindTimeoutNow, args.RPCHeader, args, resp)
+	return t.net.callRaft(id, addr, kindTimeoutNow, args.RPCHeader, args, resp)
 }
 
 // InstallSnapshot sends a snapshot on a stream of its own. It fails as
 // AppendEntries does.
 func (t *RaftTransport) InstallSnapshot(id raft.ServerID, _ raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	if err := t.net.sendSnapshot(string(id), args, resp, data); err != nil {
-		t.net.outlast(t.net.peer(string(id)), args.Term)
+		t.net.awaitReachable(t.net.peer(string(id)), args.Term)
 		return fmt.Errorf("raftnet: send snapshot to %q: %w", id, err)
 	}
 	return nil
 }
 
-// promptly is how long something may take whose answer soon means nothing.
-func (n *Net) promptly() time.Duration {
+// shortTimeout is how long something may take whose answer soon means nothing.
+func (n *Net) shortTimeout() time.Duration {
 	return n.cfg.CallTimeout / 4
 }
 
-// ask sends a small request.
-func (n *Net) ask(id raft.ServerID, addr raft.ServerAddress, kind byte, header raft.RPCHeader, args, resp any) error {
+// callRaft sends a small request.
+func (n *Net) callRaft(id raft.ServerID, addr raft.ServerAddress, kind byte, header raft.RPCHeader, args, resp any) error {
 	if kind != kindTimeoutNow && n.cfg.Stalled() {
 		return ErrStalled
 	}
@@ -136,14 +136,14 @@ func (n *Net) ask(id raft.ServerID, addr raft.ServerAddress, kind byte, header r
 	if err != nil {
 		return err
 	}
-	step := n.promptly()
+	timeout := n.shortTimeout()
 	if kind == kindTimeoutNow { // a leader that hands over takes no entries while it waits
-		step = n.cfg.CallTimeout / 10
+		timeout = n.cfg.CallTimeout / 10
 	}
 	p := n.peer(string(id))
-	b, from, err := n.do(context.Background(), &p.raft, nil, step, kind, req, maxRaftAnswer)
+	b, from, err := n.do(context.Background(), &p.raft, nil, timeout, kind, req, maxRaftResponse)
 	if err == nil {
-		err = p.vouched(addr, from)
+		err = p.checkStorage(addr, from)
 	}
 	if err != nil {
 		return fmt.Errorf("raftnet: ask %q: %w", id, err)
@@ -161,16 +161,16 @@ func (n *Net) checkSender(header raft.RPCHeader) error {
 }
 
 func (n *Net) appendEntries(p *peer, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	answer, err := n.startAppend(p, addr, args, false)
+	response, err := n.startAppend(p, addr, args, false)
 	if err == nil {
-		err = answer(resp)
+		err = response(resp)
 	}
 	return err
 }
 
 // startAppend prepares an AppendEntries, and returns what gets the answer. A small
 // one may be sent at once; otherwise that is left to answer.
-func (n *Net) startAppend(p *peer, addr raft.ServerAddress, args *raft.AppendEntriesRequest, atOnce bool) (answer func(*raft.AppendEntriesResponse) error, err error) {
+func (n *Net) startAppend(p *peer, addr raft.ServerAddress, args *raft.AppendEntriesRequest, atOnce bool) (response func(*raft.AppendEntriesResponse) error, err error) {
 	if n.cfg.Stalled() {
 		return nil, ErrStalled
 	}
@@ -181,7 +181,7 @@ func (n *Net) startAppend(p *peer, addr raft.ServerAddress, args *raft.AppendEnt
 	if err != nil {
 		return nil, err
 	}
-	args.Entries, args.LeaderCommitIndex = args.Entries[:count], committed(args, count)
+	args.Entries, args.LeaderCommitIndex = args.Entries[:count], commitIndexFor(args, count)
 	for {
 		was := n.sentTerm.Load()
 		if was >= args.Term || n.sentTerm.CompareAndSwap(was, args.Term) {
@@ -189,27 +189,27 @@ func (n *Net) startAppend(p *peer, addr raft.ServerAddress, args *raft.AppendEnt
 		}
 	}
 
-	step := n.cfg.CallTimeout
+	timeout := n.cfg.CallTimeout
 	if count == 0 {
-		step = n.promptly()
+		timeout = n.shortTimeout()
 	}
-	had := p.said.sending(args)
+	had := p.progress.recordSend(args)
 	var s *stream
 	if atOnce {
 		s = p.raft.send(kindAppendEntries, req)
 	}
 	return func(resp *raft.AppendEntriesResponse) error {
-		b, from, err := n.do(context.Background(), &p.raft, s, step, kindAppendEntries, req, maxRaftAnswer)
+		b, from, err := n.do(context.Background(), &p.raft, s, timeout, kindAppendEntries, req, maxRaftResponse)
 		if err == nil {
-			err = p.vouched(addr, from)
+			err = p.checkStorage(addr, from)
 		}
 		if err == nil {
 			err = decodeResponse(b, p.id, resp)
 		}
-		if err == nil && !resp.Success && resp.LastLog < had.upTo && from.Storage == had.storage && p.said.forget(had) {
+		if err == nil && !resp.Success && resp.LastLog < had.upTo && from.Storage == had.storage && p.progress.forget(had) {
 			n.cfg.Regressed(p.id, from.Incarnation)
 		}
-		if p.said.sent(args, err == nil && resp.Success, from.Storage) {
+		if p.progress.recordResult(args, err == nil && resp.Success, from.Storage) {
 			n.sendNotice(p)
 		}
 		if err != nil {
@@ -223,18 +223,18 @@ func (n *Net) startAppend(p *peer, addr raft.ServerAddress, args *raft.AppendEnt
 // sake of replication.
 const redialEvery = 100 * time.Millisecond
 
-// outlast returns once a member can be reached, has reasons to refuse, or is
+// awaitReachable returns once a member can be reached, has reasons to refuse, or is
 // not led by this one in that term any more. For every failure raft doubles the
 // time for which it leaves a member alone, up to 10 s; so an absence had better
 // be one failure than a dozen.
-func (n *Net) outlast(p *peer, term uint64) {
+func (n *Net) awaitReachable(p *peer, term uint64) {
 	for n.cfg.Leads(p.id, term) {
 		began := time.Now()
 		s, err := p.raft.get(n.ctx, redialEvery)
 		if err == nil {
 			p.raft.put(s)
 		}
-		if err == nil || objection(err) || errors.Is(err, ErrNoTransport) {
+		if err == nil || isRejection(err) || errors.Is(err, ErrNoTransport) {
 			return
 		}
 		if left := redialEvery - time.Since(began); left > 0 {
@@ -268,14 +268,14 @@ func (n *Net) sendSnapshot(id string, args *raft.InstallSnapshotRequest, resp *r
 	// Raft may be busy before it takes the request.
 	s.setDeadline(stallTimeout)
 	if err := s.writeFrame(stallTimeout, kindInstallSnapshot, req); err != nil {
-		return n.explain(n.ctx, err)
+		return n.preferCause(n.ctx, err)
 	}
-	status, b, err := s.readResponse(0, maxRaftAnswer)
+	status, b, err := s.readResponse(0, maxRaftResponse)
 	if err == nil && status == statusOngoing {
 		b, err = n.sendContents(s, data, args.Size)
 	}
 	if err != nil {
-		return n.explain(n.ctx, err)
+		return n.preferCause(n.ctx, err)
 	}
 	return decodeResponse(b, id, resp)
 }
@@ -285,17 +285,17 @@ func (n *Net) sendSnapshot(id string, args *raft.InstallSnapshotRequest, resp *r
 // disk may need long for what is in the buffers between them. A member of an
 // older release says nothing before it has all.
 func (n *Net) sendContents(s *stream, data io.Reader, size int64) ([]byte, error) {
-	type answer struct {
+	type response struct {
 		body []byte
 		err  error
 	}
-	answered := make(chan answer, 1)
+	answered := make(chan response, 1)
 	s.conn.SetReadDeadline(time.Time{})
 	started := n.spawn(func() { // ends with the stream
 		for {
-			status, b, err := s.readResponse(0, maxRaftAnswer)
+			status, b, err := s.readResponse(0, maxRaftResponse)
 			if err != nil || status != statusOngoing {
-				answered <- answer{b, err}
+				answered <- response{b, err}
 				return
 			}
 			s.setDeadline(stallTimeout)
@@ -341,7 +341,7 @@ func (n *Net) Matched(id string) uint64 {
 	if p == nil {
 		return 0
 	}
-	return p.said.matchedIn(n.sentTerm.Load())
+	return p.progress.matchedIn(n.sentTerm.Load())
 }
 
 // Notify tells a member what is committed, so that it need not wait for raft
@@ -360,7 +360,7 @@ func (n *Net) Notify(id string, term, index, indexTerm uint64, leaderID string) 
 		return
 	}
 	p := n.peer(id)
-	if p.said.notice(&raft.AppendEntriesRequest{
+	if p.progress.queueNotice(&raft.AppendEntriesRequest{
 		RPCHeader:         raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leaderID), Addr: []byte(leaderID)},
 		Term:              term,
 		PrevLogEntry:      index,
@@ -373,23 +373,23 @@ func (n *Net) Notify(id string, term, index, indexTerm uint64, leaderID string) 
 
 // sendNotice sends the notice that waits, and the next one when that is answered.
 func (n *Net) sendNotice(p *peer) {
-	args, early := p.said.nextNotice()
+	args, early := p.progress.nextNotice()
 	if args == nil {
 		return
 	}
-	answer, err := n.startAppend(p, raft.ServerAddress(p.id), args, true)
+	response, err := n.startAppend(p, raft.ServerAddress(p.id), args, true)
 	if err != nil {
-		p.said.dropNotice()
+		p.progress.dropNotice()
 		return
 	}
 	n.spawn(func() {
 		var resp raft.AppendEntriesResponse
-		if answer(&resp) != nil {
-			p.said.dropNotice()
+		if response(&resp) != nil {
+			p.progress.dropNotice()
 			return
 		}
 		if early && !resp.Success {
-			p.said.overtook(args)
+			p.progress.requeueNotice(args)
 		}
 		n.sendNotice(p)
 	})

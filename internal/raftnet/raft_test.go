@@ -247,7 +247,7 @@ func TestNothingWaitsBehindBulk(t *testing.T) {
 			if err := a.Raft().AppendEntries("b", "b", heartbeat("a"), new(raft.AppendEntriesResponse)); err != nil {
 				t.Error(err)
 			}
-			if took := time.Since(start); took != heartbeatPatience {
+			if took := time.Since(start); took != heartbeatTimeout {
 				t.Errorf("heartbeat took %v", took)
 			}
 			time.Sleep(time.Second)
@@ -467,7 +467,7 @@ func TestNotify(t *testing.T) {
 		arrived("more acknowledged", 0)
 		notify(2)
 		arrived("second", 2)
-		time.Sleep(carriedSoon) // it might be stuck
+		time.Sleep(inflightTimeout) // it might be stuck
 		for i := range uint64(10) {
 			notify(3 + i)
 		}
@@ -506,7 +506,7 @@ func TestNotify(t *testing.T) {
 		b.Close()
 		notify(22) // it cannot be sent
 		synctest.Wait()
-		if p := &a.peer("b").said; p.active || p.next != nil {
+		if p := &a.peer("b").progress; p.active || p.next != nil {
 			t.Error("still tries")
 		}
 	})
@@ -531,71 +531,71 @@ func TestNotifyBeforeTheAcknowledgement(t *testing.T) {
 			case args == nil || args.PrevLogEntry != index || args.PrevLogTerm != term || args.LeaderCommitIndex != index || early != (p.matched < index):
 				t.Errorf("%s: %+v, early %v", when, args, early)
 			default:
-				p.sending(args)
+				p.recordSend(args)
 			}
 		}
 		first, second := entries(1), entries(2)
-		p.sending(first)
-		p.notice(notice(1))
+		p.recordSend(first)
+		p.queueNotice(notice(1))
 		sends("under way", 1, 5)
-		p.sent(notice(1), false, "x")
-		p.overtook(notice(1))
+		p.recordResult(notice(1), false, "x")
+		p.requeueNotice(notice(1))
 		sends("quicker than the entries", 1, 5)
-		p.sent(notice(1), false, "x")
-		p.overtook(notice(1))
-		p.sent(first, false, "x")
+		p.recordResult(notice(1), false, "x")
+		p.requeueNotice(notice(1))
+		p.recordResult(first, false, "x")
 		sends("refused", 0, 0)
-		if !p.sent(first, true, "x") {
+		if !p.recordResult(first, true, "x") {
 			t.Error("it is forgotten")
 		}
 		sends("acknowledged", 1, 5)
-		p.sent(notice(1), true, "x")
+		p.recordResult(notice(1), true, "x")
 		sends("known", 0, 0)
 
-		p.sending(second)
-		time.Sleep(carriedSoon)
-		if p.notice(notice(2)) {
+		p.recordSend(second)
+		time.Sleep(inflightTimeout)
+		if p.queueNotice(notice(2)) {
 			t.Error("it is sent after entries that may be stuck")
 		}
-		if !p.sent(second, true, "x") {
+		if !p.recordResult(second, true, "x") {
 			t.Error("it is not sent when they are there")
 		}
 		sends("acknowledged", 2, 5)
-		p.sent(notice(2), true, "x")
+		p.recordResult(notice(2), true, "x")
 		sends("known", 0, 0)
 
-		p.sending(entries(3))
-		if !p.notice(notice(9)) {
+		p.recordSend(entries(3))
+		if !p.queueNotice(notice(9)) {
 			t.Error("nothing is said of a part")
 		}
 		sends("a part is under way", 3, 4)
-		p.overtook(notice(3))
+		p.requeueNotice(notice(3))
 		sends("a part was quicker than the entries", 3, 4)
-		p.sent(notice(3), true, "x")
+		p.recordResult(notice(3), true, "x")
 		sends("a part is known", 0, 0)
-		p.sent(entries(3), true, "x")
-		p.sending(entries(4))
+		p.recordResult(entries(3), true, "x")
+		p.recordSend(entries(4))
 		sends("the next part", 4, 4)
 		p.dropNotice()
-		p.notice(notice(9))
-		p.notice(notice(8))
+		p.queueNotice(notice(9))
+		p.queueNotice(notice(8))
 		past := entries(20)
 		past.Term = 4
-		p.sent(past, true, "x")
+		p.recordResult(past, true, "x")
 		sends("the next part, after a stream has failed", 4, 4)
-		p.sent(notice(4), true, "x")
-		p.sent(entries(9), true, "x")
+		p.recordResult(notice(4), true, "x")
+		p.recordResult(entries(9), true, "x")
 		sends("all of it", 9, 5)
 
-		p.sending(entries(10))
-		p.notice(notice(10))
+		p.recordSend(entries(10))
+		p.queueNotice(notice(10))
 		for range 3 {
 			sends("the entry is held up", 10, 5)
-			p.sent(notice(10), false, "x")
-			p.overtook(notice(10))
+			p.recordResult(notice(10), false, "x")
+			p.requeueNotice(notice(10))
 		}
 		sends("it is still held up", 0, 0)
-		p.sent(entries(10), true, "x")
+		p.recordResult(entries(10), true, "x")
 		sends("it has arrived", 10, 5)
 	})
 }

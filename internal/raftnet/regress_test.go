@@ -83,9 +83,9 @@ func TestRegressed(t *testing.T) {
 // A promise counts for what is sent after it: an answer that was given before may arrive later.
 func TestPromiseIsNoneBefore(t *testing.T) {
 	var p progress
-	first := p.sending(&raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 9})
-	p.sent(&raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 5, LeaderCommitIndex: 5}, true, "s")
-	if second := p.sending(&raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 9}); first.upTo != 0 || second != (promise{"s", 5}) {
+	first := p.recordSend(&raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 9})
+	p.recordResult(&raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 5, LeaderCommitIndex: 5}, true, "s")
+	if second := p.recordSend(&raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 9}); first.upTo != 0 || second != (ackedCommit{"s", 5}) {
 		t.Errorf("promised %+v before and %+v after", first, second)
 	}
 }

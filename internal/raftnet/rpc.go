@@ -17,12 +17,12 @@ import (
 // not in it, for they are whom the stream belongs to, nor are the indexes of
 // entries, for they follow the previous entry's.
 const (
-	maxRaftFrame  = 64 << 20  // one entry must fit
-	appendTarget  = 8 << 20   // entries are sent together up to here
-	maxEntries    = 1024      // raft's own limit of MaxAppendEntries
-	minEntry      = 12        // bytes of an empty entry
-	maxConfig     = 128 << 10 // of a configuration: far more than 100 members with long names
-	maxRaftAnswer = 64        // bytes of a response
+	maxRaftFrame    = 64 << 20  // one entry must fit
+	appendTarget    = 8 << 20   // entries are sent together up to here
+	maxEntries      = 1024      // raft's own limit of MaxAppendEntries
+	minEntry        = 12        // bytes of an empty entry
+	maxConfig       = 128 << 10 // of a configuration: far more than 100 members with long names
+	maxRaftResponse = 64        // bytes of a response
 )
 
 // decodeRequest decodes what came on a stream of a member. All that it
@@ -104,14 +104,14 @@ func appendRequest(b []byte, req any) ([]byte, error) {
 	return nil, fmt.Errorf("raftnet: cannot send %T", req)
 }
 
-// committed is what a request with so many of its entries may say is committed:
+// commitIndexFor is what a request with so many of its entries may say is committed:
 // no more than it shows. A follower has been compared with the leader up to the
 // last entry of the request, yet raft commits up to the end of the follower's
 // own log, and there may be entries of a deposed leader there that nobody else
 // has. A leader that has just begun can name a commit index beyond the request:
 // it reads where its log ends before its first entry is stored, and what is
 // committed after that entry is.
-func committed(req *raft.AppendEntriesRequest, count int) uint64 {
+func commitIndexFor(req *raft.AppendEntriesRequest, count int) uint64 {
 	return min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(count))
 }
 
@@ -136,7 +136,7 @@ func appendAppendEntries(b []byte, req *raft.AppendEntriesRequest, target int) (
 	b = codec.AppendUvarint(b, req.Term)
 	b = codec.AppendUvarint(b, req.PrevLogEntry)
 	b = codec.AppendUvarint(b, req.PrevLogTerm)
-	b = codec.AppendUvarint(b, committed(req, count))
+	b = codec.AppendUvarint(b, commitIndexFor(req, count))
 	b = codec.AppendUvarint(b, uint64(count))
 	for _, e := range req.Entries[:count] {
 		b = codec.AppendUvarint(b, e.Term)
@@ -167,7 +167,7 @@ func decodeAppendEntries(r *codec.Reader, a *raft.AppendEntriesRequest) error {
 	case a.PrevLogTerm > a.Term:
 		return fmt.Errorf("previous entry of term %d in term %d", a.PrevLogTerm, a.Term)
 	}
-	a.LeaderCommitIndex = committed(a, count)
+	a.LeaderCommitIndex = commitIndexFor(a, count)
 	if count == 0 {
 		return nil
 	}
@@ -180,8 +180,8 @@ func decodeAppendEntries(r *codec.Reader, a *raft.AppendEntriesRequest) error {
 		e.Term = r.Uvarint()
 		e.Type = raft.LogType(r.Byte())
 		e.AppendedAt = fromNanos(r.Uint64())
-		e.Data = present(r.Bytes())
-		e.Extensions = present(r.Bytes())
+		e.Data = nilIfEmpty(r.Bytes())
+		e.Extensions = nilIfEmpty(r.Bytes())
 		if r.Err() != nil {
 			return r.Err()
 		}
@@ -341,8 +341,8 @@ func fromNanos(x uint64) time.Time {
 	return time.Unix(0, int64(x)).UTC()
 }
 
-// present makes no bytes nil, as raft's own entries have it.
-func present(p []byte) []byte {
+// nilIfEmpty makes no bytes nil, as raft's own entries have it.
+func nilIfEmpty(p []byte) []byte {
 	if len(p) == 0 {
 		return nil
 	}

@@ -113,7 +113,7 @@ func TestResponsesComeThrough(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if len(b) > maxRaftAnswer {
+		if len(b) > maxRaftResponse {
 			t.Errorf("%T has %d bytes", c.resp, len(b))
 		}
 		if err := decodeResponse(b, "b", c.into); err != nil || !reflect.DeepEqual(c.into, c.resp) {

@@ -24,8 +24,8 @@ var errAbandoned = errors.New("raftnet: call abandoned")
 
 // accept takes in streams until the transport is closed.
 func (n *Net) accept() {
-	const least, most = 5 * time.Millisecond, time.Second
-	pause := least
+	const minPause, maxPause = 5 * time.Millisecond, time.Second
+	pause := minPause
 	for {
 		conn, err := n.cfg.Transport.Accept()
 		if n.ctx.Err() != nil {
@@ -35,7 +35,7 @@ func (n *Net) accept() {
 			return
 		}
 		if err != nil {
-			n.log.failed(slog.LevelWarn, party{caller: true}, "cannot accept streams", err)
+			n.log.failed(slog.LevelWarn, logKey{caller: true}, "cannot accept streams", err)
 			wait := time.NewTimer(pause)
 			select {
 			case <-wait.C:
@@ -43,10 +43,10 @@ func (n *Net) accept() {
 				wait.Stop()
 				return
 			}
-			pause = min(2*pause, most)
+			pause = min(2*pause, maxPause)
 			continue
 		}
-		pause = least
+		pause = minPause
 		n.admit(conn)
 	}
 }
@@ -64,7 +64,7 @@ func (n *Net) admit(conn net.Conn) {
 	}
 	n.mu.Unlock()
 	if !room {
-		n.log.failed(slog.LevelWarn, party{caller: true}, "too many streams", nil)
+		n.log.failed(slog.LevelWarn, logKey{caller: true}, "too many streams", nil)
 		s.close()
 	}
 }
@@ -72,8 +72,8 @@ func (n *Net) admit(conn net.Conn) {
 // inboundStream is the life of an accepted stream.
 func (n *Net) inboundStream(s *stream) {
 	entered := false
-	err := n.receive(s, func() error {
-		if err := n.enter(s); err != nil {
+	err := n.acceptStream(s, func() error {
+		if err := n.registerStream(s); err != nil {
 			return err
 		}
 		entered = true
@@ -84,39 +84,39 @@ func (n *Net) inboundStream(s *stream) {
 	}
 
 	// An end that this side has brought about is not a loss.
-	broken := err != nil && !s.closed.Load() && !timedOut(err) && !objection(err) &&
+	broken := err != nil && !s.closed.Load() && !timedOut(err) && !isRejection(err) &&
 		!errors.Is(err, errViolation) && !errors.Is(err, errAbandoned)
 	n.drop(s)
-	lost := n.leave(s, entered)
+	lost := n.unregisterStream(s, entered)
 	if n.ctx.Err() != nil {
 		return
 	}
-	who := party{id: s.remote.ID, caller: true}
+	key := logKey{id: s.remote.ID, caller: true}
 	switch {
-	case !entered && distrust(err) != "":
-		n.noteDistrust(s.conn.RemoteAddr().String(), true, err)
+	case !entered && distrustReason(err) != "":
+		n.logDistrust(s.conn.RemoteAddr().String(), true, err)
 	case errors.Is(err, errViolation):
-		n.log.failed(slog.LevelWarn, who, "peer breaks the protocol", err)
+		n.log.failed(slog.LevelWarn, key, "peer breaks the protocol", err)
 	case !entered && err != nil && s.remote.ID != "":
-		n.log.failed(slog.LevelWarn, who, "stream refused", err)
+		n.log.failed(slog.LevelWarn, key, "stream refused", err)
 	case !entered && err != nil && !errors.Is(err, io.EOF) && !timedOut(err):
-		n.log.failed(slog.LevelWarn, who, "stream not opened", err)
+		n.log.failed(slog.LevelWarn, key, "stream not opened", err)
 	}
 	if lost && broken {
 		n.cfg.StreamLost(s.remote.ID, s.remote.Incarnation)
 	}
 }
 
-// receive shakes hands.
-func (n *Net) receive(s *stream, enter func() error) error {
+// acceptStream shakes hands.
+func (n *Net) acceptStream(s *stream, enter func() error) error {
 	ctx, cancel := context.WithTimeout(n.ctx, openTimeout)
 	defer cancel()
 	s.setDeadline(openTimeout)
-	return n.welcome(ctx, s, enter)
+	return n.acceptHandshake(ctx, s, enter)
 }
 
-// enter counts s among the streams of its member, if there is room.
-func (n *Net) enter(s *stream) error {
+// registerStream counts s among the streams of its member, if there is room.
+func (n *Net) registerStream(s *stream) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.perPeer[s.remote.ID] >= maxInboundPerPeer {
@@ -125,7 +125,7 @@ func (n *Net) enter(s *stream) error {
 	n.opening--
 	n.perPeer[s.remote.ID]++
 	if s.class == classRaft {
-		n.raftIn[life{s.remote.ID, s.remote.Incarnation}]++
+		n.raftIn[peerIncarnation{s.remote.ID, s.remote.Incarnation}]++
 	}
 	return nil
 }
@@ -135,12 +135,12 @@ func (n *Net) enter(s *stream) error {
 func (n *Net) Hears(id string, incarnation uint64) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.raftIn[life{id, incarnation}] > 0
+	return n.raftIn[peerIncarnation{id, incarnation}] > 0
 }
 
-// leave undoes the counting. It reports whether s was the last raft stream of
+// unregisterStream undoes the counting. It reports whether s was the last raft stream of
 // its member's incarnation.
-func (n *Net) leave(s *stream, entered bool) bool {
+func (n *Net) unregisterStream(s *stream, entered bool) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.inbound--
@@ -154,7 +154,7 @@ func (n *Net) leave(s *stream, entered bool) bool {
 	if s.class != classRaft {
 		return false
 	}
-	l := life{s.remote.ID, s.remote.Incarnation}
+	l := peerIncarnation{s.remote.ID, s.remote.Incarnation}
 	if n.raftIn[l]--; n.raftIn[l] == 0 {
 		delete(n.raftIn, l)
 		return true
@@ -169,7 +169,7 @@ func (n *Net) serve(s *stream, err error) error {
 	if err != nil {
 		return err
 	}
-	n.log.fine(party{id: s.remote.ID, caller: true})
+	n.log.recovered(logKey{id: s.remote.ID, caller: true})
 	s.conn.SetWriteDeadline(time.Time{})
 	s.conn.SetReadDeadline(time.Now().Add(inboundIdle))
 	if _, err := s.in.Peek(1); err != nil {
@@ -178,10 +178,10 @@ func (n *Net) serve(s *stream, err error) error {
 
 	ctx, cancel := context.WithCancelCause(n.ctx)
 	defer cancel(nil)
-	look := make(chan struct{})
+	peek := make(chan struct{})
 	seen := make(chan error, 1)
 	started := n.spawn(func() {
-		for range look {
+		for range peek {
 			_, err := s.in.Peek(1)
 			if err != nil {
 				cancel(err)
@@ -192,7 +192,7 @@ func (n *Net) serve(s *stream, err error) error {
 	if !started {
 		return ErrClosed
 	}
-	defer close(look)
+	defer close(peek)
 
 	limit := n.cfg.MaxFrame
 	if s.class == classRaft {
@@ -216,8 +216,8 @@ func (n *Net) serve(s *stream, err error) error {
 		}
 
 		s.conn.SetReadDeadline(time.Time{})
-		look <- struct{}{}
-		status, resp, err := n.answer(ctx, s, kind, req)
+		peek <- struct{}{}
+		status, resp, err := n.handleRequest(ctx, s, kind, req)
 		if err == nil {
 			err = s.respond(n.cfg.CallTimeout, status, resp)
 		}
@@ -236,15 +236,15 @@ func (n *Net) serve(s *stream, err error) error {
 }
 
 // respond writes a response.
-func (s *stream) respond(step time.Duration, status byte, resp []byte) error {
-	s.conn.SetWriteDeadline(time.Now().Add(step))
-	return s.writeFrame(step, status, resp)
+func (s *stream) respond(timeout time.Duration, status byte, resp []byte) error {
+	s.conn.SetWriteDeadline(time.Now().Add(timeout))
+	return s.writeFrame(timeout, status, resp)
 }
 
-// answer handles a request other than a snapshot.
-func (n *Net) answer(ctx context.Context, s *stream, kind byte, req []byte) (byte, []byte, error) {
+// handleRequest handles a request other than a snapshot.
+func (n *Net) handleRequest(ctx context.Context, s *stream, kind byte, req []byte) (byte, []byte, error) {
 	if s.class == classRaft {
-		return n.answerRaft(ctx, s, kind, req)
+		return n.handleRaft(ctx, s, kind, req)
 	}
 	if kind >= kindReserved {
 		return 0, nil, fmt.Errorf("%w: call kind %#x", errViolation, kind)
@@ -259,8 +259,8 @@ func (n *Net) answer(ctx context.Context, s *stream, kind byte, req []byte) (byt
 	return statusOK, resp, nil
 }
 
-// answerRaft hands a request to raft, if it is one that raft may see.
-func (n *Net) answerRaft(ctx context.Context, s *stream, kind byte, req []byte) (byte, []byte, error) {
+// handleRaft hands a request to raft, if it is one that raft may see.
+func (n *Net) handleRaft(ctx context.Context, s *stream, kind byte, req []byte) (byte, []byte, error) {
 	cmd, err := decodeRequest(kind, req, s.remote.ID)
 	if err != nil {
 		return 0, nil, err
@@ -274,15 +274,15 @@ func (n *Net) answerRaft(ctx context.Context, s *stream, kind byte, req []byte) 
 	}
 	switch cmd := cmd.(type) {
 	case *raft.RequestVoteRequest:
-		n.outdates(cmd.Term)
+		n.observeTerm(cmd.Term)
 	case *raft.RequestPreVoteRequest:
-		n.outdates(cmd.Term)
+		n.observeTerm(cmd.Term)
 	}
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.CallTimeout)
 	defer cancel()
 	var got raft.RPCResponse
 	if a, ok := cmd.(*raft.AppendEntriesRequest); ok {
-		w := n.leads(s, a.Term)
+		w := n.recordLeader(s, a.Term)
 		if isHeartbeat(a) {
 			got, err = n.heartbeat(ctx, w, a)
 		} else {
@@ -292,7 +292,7 @@ func (n *Net) answerRaft(ctx context.Context, s *stream, kind byte, req []byte) 
 			got.Error = n.cfg.Flushed(a.PrevLogEntry + uint64(len(a.Entries)))
 		}
 	} else {
-		got, err = n.deliver(ctx, work{}, cmd)
+		got, err = n.deliver(ctx, raftRequest{}, cmd)
 	}
 	if err != nil {
 		return 0, nil, err
@@ -300,10 +300,10 @@ func (n *Net) answerRaft(ctx context.Context, s *stream, kind byte, req []byte) 
 	if election && n.cfg.Stalled() { // it may have begun while raft was at it
 		return statusError, []byte(ErrStalled.Error()), nil
 	}
-	return encodeAnswer(got)
+	return encodeResponse(got)
 }
 
-func encodeAnswer(got raft.RPCResponse) (byte, []byte, error) {
+func encodeResponse(got raft.RPCResponse) (byte, []byte, error) {
 	if got.Error != nil {
 		return statusError, errorText(got.Error), nil
 	}
@@ -337,8 +337,8 @@ func (n *Net) serveSnapshot(ctx context.Context, s *stream, req []byte) error {
 		return s.respond(n.cfg.CallTimeout, statusError, errorText(err))
 	}
 	install := cmd.(*raft.InstallSnapshotRequest)
-	w := n.leads(s, install.Term)
-	contents := &contents{s: s}
+	w := n.recordLeader(s, install.Term)
+	contents := &snapshotReader{s: s}
 	contents.left.Store(install.Size)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -399,23 +399,23 @@ func (n *Net) serveSnapshot(ctx context.Context, s *stream, req []byte) error {
 }
 
 func (n *Net) respondSnapshot(s *stream, got raft.RPCResponse) error {
-	status, resp, err := encodeAnswer(got)
+	status, resp, err := encodeResponse(got)
 	if err != nil {
 		return err
 	}
 	return s.respond(n.cfg.CallTimeout, status, resp)
 }
 
-// leads notes that the member at the other end of s leads.
-func (n *Net) leads(s *stream, term uint64) work {
-	n.outdates(term)
-	from := life{s.remote.ID, s.remote.Incarnation}
+// recordLeader notes that the member at the other end of s leads.
+func (n *Net) recordLeader(s *stream, term uint64) raftRequest {
+	n.observeTerm(term)
+	from := peerIncarnation{s.remote.ID, s.remote.Incarnation}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if term >= n.ledTerm {
 		n.ledTerm, n.leader = term, from
 	}
-	return work{from: from, term: term}
+	return raftRequest{from: from, term: term}
 }
 
 // Leader returns who has sent entries, a heartbeat or a snapshot to this member in the newest term: raft has heard of it
@@ -426,11 +426,11 @@ func (n *Net) Leader() (id string, incarnation, term uint64) {
 	return n.leader.id, n.leader.incarnation, n.ledTerm
 }
 
-// contents is what raft reads of a snapshot: exactly what was announced, and
+// snapshotReader is what raft reads of a snapshot: exactly what was announced, and
 // an error when nothing comes for a stallTimeout, or for an outdatedTimeout
 // once there is a newer term. Raft's goroutine reads it, and after raft has
 // answered the stream's.
-type contents struct {
+type snapshotReader struct {
 	s        *stream
 	outdated atomic.Bool  // others speak of a newer term than its sender leads in
 	left     atomic.Int64 // bytes to come
@@ -442,17 +442,17 @@ type contents struct {
 // hears nobody while it reads.
 const outdatedTimeout = time.Second
 
-// outdates notes that somebody speaks of a term.
-func (n *Net) outdates(term uint64) {
+// observeTerm notes that somebody speaks of a term.
+func (n *Net) observeTerm(term uint64) {
 	n.mu.Lock()
-	c, newer := n.doing.install, term > n.doing.term
+	c, newer := n.current.install, term > n.current.term
 	n.mu.Unlock()
 	if c != nil && newer && !c.outdated.Swap(true) {
 		c.s.conn.SetReadDeadline(time.Now().Add(outdatedTimeout))
 	}
 }
 
-func (c *contents) Read(p []byte) (int, error) {
+func (c *snapshotReader) Read(p []byte) (int, error) {
 	left := c.left.Load()
 	switch {
 	case c.err != nil:
@@ -469,7 +469,7 @@ func (c *contents) Read(p []byte) (int, error) {
 	}
 	k, err := c.s.in.Read(p)
 	c.left.Add(int64(-k))
-	c.err = short(err)
+	c.err = unexpectedEOF(err)
 	return k, c.err
 }
 
@@ -478,34 +478,34 @@ func (c *contents) Read(p []byte) (int, error) {
 // when raft has answered everything that came before: it may have voted for
 // somebody else since. It returns when raft has heard it, or is not to.
 func (n *Net) TimeoutNow(ctx context.Context, holds func() bool) error {
-	_, err := n.tell(ctx, holds, &raft.TimeoutNowRequest{RPCHeader: toItself})
+	_, err := n.deliverLocal(ctx, holds, &raft.TimeoutNowRequest{RPCHeader: localHeader})
 	return err
 }
 
 // Append has this member's own raft append entries from the first one on, as if
 // the leader of that term had sent them, provided that the reason still holds.
 func (n *Net) Append(ctx context.Context, holds func() bool, term uint64, entries ...*raft.Log) error {
-	got, err := n.tell(ctx, holds, &raft.AppendEntriesRequest{RPCHeader: toItself, Term: term, Entries: entries})
+	got, err := n.deliverLocal(ctx, holds, &raft.AppendEntriesRequest{RPCHeader: localHeader, Term: term, Entries: entries})
 	if err == nil && !got.(*raft.AppendEntriesResponse).Success {
 		return errAbandoned // it has heard of a newer term
 	}
 	return err
 }
 
-var toItself = raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
+var localHeader = raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
 
-// tell hands this member's own raft a request.
-func (n *Net) tell(ctx context.Context, holds func() bool, cmd any) (any, error) {
+// deliverLocal hands this member's own raft a request.
+func (n *Net) deliverLocal(ctx context.Context, holds func() bool, cmd any) (any, error) {
 	if n.cfg.Stalled() {
 		return nil, ErrStalled
 	}
 	both, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(n.ctx, cancel)
-	got, err := n.deliver(both, work{holds: holds}, cmd)
+	got, err := n.deliver(both, raftRequest{holds: holds}, cmd)
 	stop()
 	cancel()
 	if err != nil {
-		return nil, n.explain(ctx, err)
+		return nil, n.preferCause(ctx, err)
 	}
 	return got.Response, got.Error
 }

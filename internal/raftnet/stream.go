@@ -123,12 +123,12 @@ type stream struct {
 	remote Identity
 	closed atomic.Bool
 
-	out       []byte    // reused for what is sent
-	calls     int       // answered
-	rested    bool      // has been idle in a pool
-	heard     bool      // a byte of the response to the present call has come
-	spoiled   bool      // a deadline may strike late
-	idleSince time.Time // while in a pool
+	out           []byte    // reused for what is sent
+	calls         int       // answered
+	wasIdle       bool      // has been idle in a pool
+	responseBegun bool      // a byte of the response to the present call has come
+	spoiled       bool      // a deadline may strike late
+	idleSince     time.Time // while in a pool
 }
 
 func newStream(conn net.Conn) *stream {
@@ -141,9 +141,9 @@ func (s *stream) close() {
 	}
 }
 
-// greet is the dialler's handshake.
-func (n *Net) greet(ctx context.Context, s *stream, want string) error {
-	if err := secure(ctx, s.conn); err != nil {
+// dialHandshake is the dialler's handshake.
+func (n *Net) dialHandshake(ctx context.Context, s *stream, want string) error {
+	if err := handshakeTLS(ctx, s.conn); err != nil {
 		return err
 	}
 	local := n.cfg.Local()
@@ -161,23 +161,23 @@ func (n *Net) greet(ctx context.Context, s *stream, want string) error {
 	if err := n.readVerdict(s); err != nil {
 		return err
 	}
-	objection := n.examine(s, local)
-	if objection == nil && want != "" && s.remote.ID != want {
-		objection = &IdentityError{Want: want, Claimed: s.remote.ID, Problem: "another member"}
+	rejection := n.checkPeer(s, local)
+	if rejection == nil && want != "" && s.remote.ID != want {
+		rejection = &IdentityError{Want: want, Claimed: s.remote.ID, Problem: "another member"}
 	}
-	if objection == nil && want != "" {
-		objection = n.cfg.Meant(s.remote)
+	if rejection == nil && want != "" {
+		rejection = n.cfg.Meant(s.remote)
 	}
-	if _, err := s.conn.Write(n.appendVerdict(s.out[:0], objection)); err != nil && objection == nil {
+	if _, err := s.conn.Write(n.appendVerdict(s.out[:0], rejection)); err != nil && rejection == nil {
 		return err
 	}
-	return objection
+	return rejection
 }
 
-// welcome is the acceptor's handshake. enter is asked last whether there is
+// acceptHandshake is the acceptor's handshake. enter is asked last whether there is
 // room.
-func (n *Net) welcome(ctx context.Context, s *stream, enter func() error) error {
-	if err := secure(ctx, s.conn); err != nil {
+func (n *Net) acceptHandshake(ctx context.Context, s *stream, enter func() error) error {
+	if err := handshakeTLS(ctx, s.conn); err != nil {
 		return err
 	}
 	var err error
@@ -188,36 +188,36 @@ func (n *Net) welcome(ctx context.Context, s *stream, enter func() error) error 
 	if err := local.check(); err != nil {
 		return err
 	}
-	objection := n.examine(s, local)
-	if objection == nil && s.class == classRaft && s.remote.ID == local.ID {
-		objection = &IdentityError{Claimed: s.remote.ID, Problem: "that is this member"}
+	rejection := n.checkPeer(s, local)
+	if rejection == nil && s.class == classRaft && s.remote.ID == local.ID {
+		rejection = &IdentityError{Claimed: s.remote.ID, Problem: "that is this member"}
 	}
-	if objection == nil {
-		objection = enter()
+	if rejection == nil {
+		rejection = enter()
 	}
 	s.out = sized(append(s.out[:0], magic, version), func(b []byte) []byte { return appendIdentity(b, local) })
-	s.out = n.appendVerdict(s.out, objection)
-	if _, err := s.conn.Write(s.out); err != nil && objection == nil {
+	s.out = n.appendVerdict(s.out, rejection)
+	if _, err := s.conn.Write(s.out); err != nil && rejection == nil {
 		return err
 	}
-	if objection != nil {
-		return objection
+	if rejection != nil {
+		return rejection
 	}
 	return n.readVerdict(s)
 }
 
-// secure completes TLS, if that is what conn is.
-func secure(ctx context.Context, conn net.Conn) error {
+// handshakeTLS completes TLS, if that is what conn is.
+func handshakeTLS(ctx context.Context, conn net.Conn) error {
 	if c, ok := conn.(interface{ HandshakeContext(context.Context) error }); ok {
 		return c.HandshakeContext(ctx)
 	}
 	return nil
 }
 
-// examine says what speaks against the other end of s, if anything.
-func (n *Net) examine(s *stream, local Identity) error {
+// checkPeer says what speaks against the other end of s, if anything.
+func (n *Net) checkPeer(s *stream, local Identity) error {
 	if c, ok := s.conn.(interface{ ConnectionState() tls.ConnectionState }); ok {
-		if err := certified(c.ConnectionState(), s.remote.ID); err != nil {
+		if err := checkCertificate(c.ConnectionState(), s.remote.ID); err != nil {
 			n.refusals.Add(1)
 			return err
 		}
@@ -231,11 +231,11 @@ func (n *Net) examine(s *stream, local Identity) error {
 	return nil
 }
 
-// certified checks that the other end's certificate bears its id, exactly, as
+// checkCertificate checks that the other end's certificate bears its id, exactly, as
 // a DNS name or as the URI zk://id, or as the path of a URI, zk:///id, which
 // can hold every id. Whether to trust the certificate is for the TLS
 // configuration to say.
-func certified(state tls.ConnectionState, id string) error {
+func checkCertificate(state tls.ConnectionState, id string) error {
 	if len(state.PeerCertificates) == 0 {
 		return &IdentityError{Claimed: id, Problem: "shows no certificate"}
 	}
@@ -253,8 +253,8 @@ func certified(state tls.ConnectionState, id string) error {
 	return &IdentityError{Claimed: id, Problem: "its certificate is for another id: it needs this one as a DNS name, or the URI " + uri.String()}
 }
 
-// objection reports whether err means that one of the two ends refused.
-func objection(err error) bool {
+// isRejection reports whether err means that one of the two ends refused.
+func isRejection(err error) bool {
 	var refused *RefusedError
 	var identity *IdentityError
 	return errors.As(err, &refused) || errors.As(err, &identity)
@@ -279,7 +279,7 @@ func (s *stream) readHello(class *byte) (Identity, error) {
 	if class != nil {
 		c, err := s.in.ReadByte()
 		if err != nil {
-			return Identity{}, short(err)
+			return Identity{}, unexpectedEOF(err)
 		}
 		if c != classRaft && c != classCalls {
 			return Identity{}, fmt.Errorf("%w: class %d", errViolation, c)
@@ -297,7 +297,7 @@ func (s *stream) readHello(class *byte) (Identity, error) {
 func (n *Net) readVerdict(s *stream) error {
 	v, err := s.in.ReadByte()
 	if err != nil {
-		return short(err)
+		return unexpectedEOF(err)
 	}
 	if v == 0 {
 		return nil
@@ -316,25 +316,25 @@ func (n *Net) readVerdict(s *stream) error {
 	return refused
 }
 
-func (n *Net) appendVerdict(b []byte, objection error) []byte {
-	if objection == nil {
+func (n *Net) appendVerdict(b []byte, rejection error) []byte {
+	if rejection == nil {
 		return append(b, 0)
 	}
 	v := byte(1)
 	for i, cause := range n.cfg.Causes {
-		if errors.Is(objection, cause) {
+		if errors.Is(rejection, cause) {
 			v = byte(i + 2)
 			break
 		}
 	}
-	return sized(append(b, v), func(b []byte) []byte { return append(b, clip(objection.Error(), maxReason)...) })
+	return sized(append(b, v), func(b []byte) []byte { return append(b, clip(rejection.Error(), maxReason)...) })
 }
 
 // readSized reads a uint16 and as many bytes.
 func (s *stream) readSized(limit int) ([]byte, error) {
 	var head [2]byte
 	if _, err := io.ReadFull(s.in, head[:]); err != nil {
-		return nil, short(err)
+		return nil, unexpectedEOF(err)
 	}
 	size := int(binary.BigEndian.Uint16(head[:]))
 	if size > limit {
@@ -342,7 +342,7 @@ func (s *stream) readSized(limit int) ([]byte, error) {
 	}
 	b := make([]byte, size)
 	if _, err := io.ReadFull(s.in, b); err != nil {
-		return nil, short(err)
+		return nil, unexpectedEOF(err)
 	}
 	return b, nil
 }
@@ -358,19 +358,19 @@ func sized(b []byte, add func([]byte) []byte) []byte {
 // call sends a request and reads the response. Without a step, which is how
 // long it may stand still, ctx is the only bound. The request may have been
 // written already.
-func (s *stream) call(ctx context.Context, step time.Duration, kind byte, req []byte, limit int, written bool) ([]byte, error) {
-	s.heard = false
-	s.setDeadline(step)
-	defer s.obey(ctx)()
+func (s *stream) call(ctx context.Context, timeout time.Duration, kind byte, req []byte, limit int, written bool) ([]byte, error) {
+	s.responseBegun = false
+	s.setDeadline(timeout)
+	defer s.bindContext(ctx)()
 	if !written {
-		if err := s.writeFrame(step, kind, req); err != nil {
+		if err := s.writeFrame(timeout, kind, req); err != nil {
 			return nil, err
 		}
 	}
-	if step > 0 {
-		s.conn.SetReadDeadline(time.Now().Add(step))
+	if timeout > 0 {
+		s.conn.SetReadDeadline(time.Now().Add(timeout))
 	}
-	status, resp, err := s.readResponse(step, limit)
+	status, resp, err := s.readResponse(timeout, limit)
 	if err != nil {
 		return nil, err
 	}
@@ -381,8 +381,8 @@ func (s *stream) call(ctx context.Context, step time.Duration, kind byte, req []
 	return resp, nil
 }
 
-// obey makes I/O on s end with ctx. The function returned ends that.
-func (s *stream) obey(ctx context.Context) func() {
+// bindContext makes I/O on s end with ctx. The function returned ends that.
+func (s *stream) bindContext(ctx context.Context) func() {
 	if ctx.Done() == nil {
 		return func() {}
 	}
@@ -394,9 +394,9 @@ func (s *stream) obey(ctx context.Context) func() {
 	}
 }
 
-func (s *stream) setDeadline(step time.Duration) {
-	if step > 0 {
-		s.conn.SetDeadline(time.Now().Add(step))
+func (s *stream) setDeadline(timeout time.Duration) {
+	if timeout > 0 {
+		s.conn.SetDeadline(time.Now().Add(timeout))
 	} else {
 		s.conn.SetDeadline(time.Time{})
 	}
@@ -404,8 +404,8 @@ func (s *stream) setDeadline(step time.Duration) {
 
 // readResponse reads a response of status OK or Ongoing. An error answered is
 // a RemoteError.
-func (s *stream) readResponse(step time.Duration, limit int) (byte, []byte, error) {
-	status, body, err := s.readFrame(step, max(limit, maxText), &s.heard)
+func (s *stream) readResponse(timeout time.Duration, limit int) (byte, []byte, error) {
+	status, body, err := s.readFrame(timeout, max(limit, maxText), &s.responseBegun)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -421,7 +421,7 @@ func (s *stream) readResponse(step time.Duration, limit int) (byte, []byte, erro
 
 // writeFrame sends a request or response. With a step, each chunk of a large
 // one has that long.
-func (s *stream) writeFrame(step time.Duration, kind byte, body []byte) error {
+func (s *stream) writeFrame(timeout time.Duration, kind byte, body []byte) error {
 	const together = 16 << 10 // header and body in one write, up to here
 	s.out = binary.BigEndian.AppendUint32(s.out[:0], uint32(len(body)))
 	s.out = append(s.out, kind)
@@ -431,8 +431,8 @@ func (s *stream) writeFrame(step time.Duration, kind byte, body []byte) error {
 		return err
 	}
 	for chunk := range slices.Chunk(body[k:], chunkSize) {
-		if step > 0 {
-			s.conn.SetWriteDeadline(time.Now().Add(step))
+		if timeout > 0 {
+			s.conn.SetWriteDeadline(time.Now().Add(timeout))
 		}
 		if _, err := s.conn.Write(chunk); err != nil {
 			return err
@@ -443,7 +443,7 @@ func (s *stream) writeFrame(step time.Duration, kind byte, body []byte) error {
 
 // readFrame reads a request or response. Memory is taken as bytes arrive,
 // whatever their number is said to be. With a step, each chunk has that long.
-func (s *stream) readFrame(step time.Duration, limit int, heard *bool) (byte, []byte, error) {
+func (s *stream) readFrame(timeout time.Duration, limit int, heard *bool) (byte, []byte, error) {
 	var head [frameHeader]byte
 	if _, err := s.in.Peek(1); err != nil {
 		return 0, nil, err
@@ -452,7 +452,7 @@ func (s *stream) readFrame(step time.Duration, limit int, heard *bool) (byte, []
 		*heard = true
 	}
 	if _, err := io.ReadFull(s.in, head[:]); err != nil {
-		return 0, nil, short(err)
+		return 0, nil, unexpectedEOF(err)
 	}
 	kind, size := head[4], uint64(binary.BigEndian.Uint32(head[:]))
 	if size > uint64(limit) {
@@ -461,21 +461,21 @@ func (s *stream) readFrame(step time.Duration, limit int, heard *bool) (byte, []
 	var body []byte
 	for left := int(size); left > 0; {
 		k := min(left, chunkSize)
-		if step > 0 {
-			s.conn.SetReadDeadline(time.Now().Add(step))
+		if timeout > 0 {
+			s.conn.SetReadDeadline(time.Now().Add(timeout))
 		}
 		at := len(body)
 		body = slices.Grow(body, k)[:at+k]
 		if _, err := io.ReadFull(s.in, body[at:]); err != nil {
-			return 0, nil, short(err)
+			return 0, nil, unexpectedEOF(err)
 		}
 		left -= k
 	}
 	return kind, body, nil
 }
 
-// short turns an end of input inside a message into what it is.
-func short(err error) error {
+// unexpectedEOF turns an end of input inside a message into what it is.
+func unexpectedEOF(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF
 	}

@@ -39,10 +39,10 @@ func TestSucceeded(t *testing.T) {
 		if a.Matched("b") != 1 {
 			t.Errorf("it has %d", a.Matched("b"))
 		}
-		if err := a.Raft().AppendEntries("b", "another", entries(), new(raft.AppendEntriesResponse)); !errors.Is(err, errSucceeded) {
+		if err := a.Raft().AppendEntries("b", "another", entries(), new(raft.AppendEntriesResponse)); !errors.Is(err, errReplaced) {
 			t.Errorf("entries for another storage: %v", err)
 		}
-		if err := a.Raft().RequestVote("b", "another", vote("a"), new(raft.RequestVoteResponse)); !errors.Is(err, errSucceeded) {
+		if err := a.Raft().RequestVote("b", "another", vote("a"), new(raft.RequestVoteResponse)); !errors.Is(err, errReplaced) {
 			t.Errorf("a vote for another storage: %v", err)
 		}
 		a.Forget("b")

@@ -14,13 +14,13 @@ import (
 // it has answered the one before: that way this end knows what raft is at, can speak for it meanwhile, and can keep
 // everybody else away between the steps of an installation.
 
-// work is what raft is at.
-type work struct {
-	from    life   // the leader whose request it is; nobody's if it is about an election
-	term    uint64 // in which it leads
+// raftRequest is what raft is at.
+type raftRequest struct {
+	from    peerIncarnation // the leader whose request it is; nobody's if it is about an election
+	term    uint64          // in which it leads
 	since   time.Time
-	install *contents   // of a snapshot, which may take any time; nil if it is none
-	holds   func() bool // if not nil, raft hears of it only where this is true when its turn has come
+	install *snapshotReader // of a snapshot, which may take any time; nil if it is none
+	holds   func() bool     // if not nil, raft hears of it only where this is true when its turn has come
 }
 
 // takeTurn waits until raft has answered everybody else. Who has the turn must end it.
@@ -34,32 +34,32 @@ func (n *Net) takeTurn(ctx context.Context) error {
 }
 
 func (n *Net) endTurn() {
-	n.begin(work{})
+	n.setCurrent(raftRequest{})
 	<-n.turn
 }
 
-func (n *Net) begin(w work) {
+func (n *Net) setCurrent(w raftRequest) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.doing = w
+	n.current = w
 }
 
-// hand gives raft a request and returns where the answer will be. Its caller has the turn.
-func (n *Net) hand(ctx context.Context, w work, rpc raft.RPC) (<-chan raft.RPCResponse, error) {
-	answer := make(chan raft.RPCResponse, 1)
-	rpc.RespChan = answer
+// submit gives raft a request and returns where the answer will be. Its caller has the turn.
+func (n *Net) submit(ctx context.Context, w raftRequest, rpc raft.RPC) (<-chan raft.RPCResponse, error) {
+	response := make(chan raft.RPCResponse, 1)
+	rpc.RespChan = response
 	select {
 	case n.consumer <- rpc:
 		w.since = time.Now()
-		n.begin(w)
-		return answer, nil
+		n.setCurrent(w)
+		return response, nil
 	case <-ctx.Done():
 		return nil, errAbandoned
 	}
 }
 
 // deliver has raft answer a request. When it gives up raft may still answer, into the void.
-func (n *Net) deliver(ctx context.Context, w work, cmd any) (raft.RPCResponse, error) {
+func (n *Net) deliver(ctx context.Context, w raftRequest, cmd any) (raft.RPCResponse, error) {
 	if err := n.takeTurn(ctx); err != nil {
 		return raft.RPCResponse{}, err
 	}
@@ -67,28 +67,28 @@ func (n *Net) deliver(ctx context.Context, w work, cmd any) (raft.RPCResponse, e
 		n.endTurn()
 		return raft.RPCResponse{}, errAbandoned
 	}
-	answer, err := n.hand(ctx, w, raft.RPC{Command: cmd})
+	response, err := n.submit(ctx, w, raft.RPC{Command: cmd})
 	if err != nil {
 		n.endTurn()
 		return raft.RPCResponse{}, err
 	}
 	select {
-	case got := <-answer:
+	case got := <-response:
 		n.endTurn()
 		return got, nil
 	case <-ctx.Done():
 	}
 	n.spawn(func() {
 		defer n.endTurn()
-		n.await(answer)
+		n.await(response)
 	})
 	return raft.RPCResponse{}, errAbandoned
 }
 
 // await waits for raft's answer for as long as there is a raft.
-func (n *Net) await(answer <-chan raft.RPCResponse) (raft.RPCResponse, error) {
+func (n *Net) await(response <-chan raft.RPCResponse) (raft.RPCResponse, error) {
 	select {
-	case got := <-answer:
+	case got := <-response:
 		return got, nil
 	case <-n.ctx.Done():
 		return raft.RPCResponse{}, ErrClosed
@@ -100,15 +100,15 @@ func isHeartbeat(a *raft.AppendEntriesRequest) bool {
 	return a.PrevLogEntry == 0 && len(a.Entries) == 0
 }
 
-// heartbeatPatience is how long a heartbeat waits for raft before this end looks whether it may answer by itself.
-const heartbeatPatience = 20 * time.Millisecond
+// heartbeatTimeout is how long a heartbeat waits for raft before this end looks whether it may answer by itself.
+const heartbeatTimeout = 20 * time.Millisecond
 
 // heartbeat answers a heartbeat. Where raft is long at something for the same leader in the same term, storing or applying
 // entries or taking over a snapshot, that leader need not wait for it: all that it makes of the answer is that the member is
 // there. It must not step down because a disk is slow.
-func (n *Net) heartbeat(ctx context.Context, w work, a *raft.AppendEntriesRequest) (raft.RPCResponse, error) {
+func (n *Net) heartbeat(ctx context.Context, w raftRequest, a *raft.AppendEntriesRequest) (raft.RPCResponse, error) {
 	for {
-		short, cancel := context.WithTimeout(ctx, heartbeatPatience)
+		short, cancel := context.WithTimeout(ctx, heartbeatTimeout)
 		got, err := n.deliver(short, w, a)
 		cancel()
 		if err == nil || ctx.Err() != nil {
@@ -123,13 +123,13 @@ func (n *Net) heartbeat(ctx context.Context, w work, a *raft.AppendEntriesReques
 // busyFor reports whether raft is at something for the same leadership. What takes longer than a CallTimeout does not
 // count, for then raft is stuck: the store gives up before. A snapshot may take any time; the store watches over each step
 // of it, and its contents must not stand still.
-func (n *Net) busyFor(w work) bool {
+func (n *Net) busyFor(w raftRequest) bool {
 	if n.cfg.Stalled() {
 		return false
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.doing.from == w.from && n.doing.term == w.term && (n.doing.install != nil || time.Since(n.doing.since) < n.cfg.CallTimeout)
+	return n.current.from == w.from && n.current.term == w.term && (n.current.install != nil || time.Since(n.current.since) < n.cfg.CallTimeout)
 }
 
 // install has raft take over a snapshot, unless it has it, and closes begun when raft waits for the contents. Until then it
@@ -144,7 +144,7 @@ func (n *Net) busyFor(w work) bool {
 // Nothing comes in between. Other requests wait for their turn. Raft may look at its own clock, and stand for election with
 // the log that it believes in; but that one is still there, see raftstore.Store.DeleteRange, and so is good for an election
 // as it was before; and no vote leaves this member until all is done, so that no newer term can come in.
-func (n *Net) install(ctx context.Context, w work, cmd *raft.InstallSnapshotRequest, contents *contents, begun chan<- struct{}) (got raft.RPCResponse, err error) {
+func (n *Net) install(ctx context.Context, w raftRequest, cmd *raft.InstallSnapshotRequest, contents *snapshotReader, begun chan<- struct{}) (got raft.RPCResponse, err error) {
 	if err := n.takeTurn(ctx); err != nil {
 		return got, err
 	}
@@ -164,12 +164,12 @@ func (n *Net) install(ctx context.Context, w work, cmd *raft.InstallSnapshotRequ
 	n.installing.Add(1)
 	defer n.installing.Add(-1)
 	w.install = contents
-	answer, err := n.hand(ctx, w, raft.RPC{Command: cmd, Reader: contents})
+	response, err := n.submit(ctx, w, raft.RPC{Command: cmd, Reader: contents})
 	if err != nil {
 		return got, err
 	}
 	close(begun)
-	if got, err = n.await(answer); err != nil {
+	if got, err = n.await(response); err != nil {
 		return got, err
 	}
 	if r, ok := got.Response.(*raft.InstallSnapshotResponse); !ok || got.Error != nil || !r.Success {
@@ -186,12 +186,12 @@ func (n *Net) install(ctx context.Context, w work, cmd *raft.InstallSnapshotRequ
 }
 
 // appendOwn has raft answer an AppendEntries that this end has made. Its caller has the turn.
-func (n *Net) appendOwn(ctx context.Context, w work, a *raft.AppendEntriesRequest) (*raft.AppendEntriesResponse, error) {
-	answer, err := n.hand(ctx, w, raft.RPC{Command: a})
+func (n *Net) appendOwn(ctx context.Context, w raftRequest, a *raft.AppendEntriesRequest) (*raft.AppendEntriesResponse, error) {
+	response, err := n.submit(ctx, w, raft.RPC{Command: a})
 	if err != nil {
 		return nil, err
 	}
-	got, err := n.await(answer)
+	got, err := n.await(response)
 	if err != nil {
 		return nil, err
 	}

@@ -32,7 +32,7 @@ func TestHeartbeatWhileBusy(t *testing.T) {
 			args.Term = term
 			var resp raft.AppendEntriesResponse
 			err := from.Raft().AppendEntries("b", "b", args, &resp)
-			if took := time.Since(began); err == nil && (took > heartbeatPatience || !resp.Success || resp.Term != term) {
+			if took := time.Since(began); err == nil && (took > heartbeatTimeout || !resp.Success || resp.Term != term) {
 				t.Errorf("a heartbeat took %v: %+v", took, resp)
 			}
 			synctest.Wait() // until the other end has noticed that nobody waits any more
@@ -198,7 +198,7 @@ func TestSnapshotFromOlderLeader(t *testing.T) {
 		wire.Go(func() {
 			defer close(buffer)
 			for {
-				status, _, err := s.readResponse(0, maxRaftAnswer)
+				status, _, err := s.readResponse(0, maxRaftResponse)
 				if err != nil {
 					return
 				}
@@ -244,7 +244,7 @@ func TestSnapshotToOlderMember(t *testing.T) {
 			local := Identity{Cluster: "c", ID: "b", Storage: "s", Incarnation: 1, Addr: "b"}
 			b := New(Config{Local: func() Identity { return local }})
 			defer b.Close()
-			if err := b.welcome(t.Context(), s, func() error { return nil }); err != nil {
+			if err := b.acceptHandshake(t.Context(), s, func() error { return nil }); err != nil {
 				t.Error(err)
 			}
 			if _, _, err := s.readFrame(0, maxRaftFrame, nil); err != nil {
@@ -325,7 +325,7 @@ func TestSnapshotStandsStill(t *testing.T) {
 				})
 				<-reads
 				sent.Go(func() { c.ask(other) })
-				if took := <-gaveUp; took < c.want || took > c.want+heartbeatPatience {
+				if took := <-gaveUp; took < c.want || took > c.want+heartbeatTimeout {
 					t.Errorf("raft waited %v for the rest, want %v", took, c.want)
 				}
 				feed.Close()

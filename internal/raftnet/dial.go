@@ -14,8 +14,8 @@ import (
 // headStart is how long one address may take before the next is tried as well.
 const headStart = 100 * time.Millisecond
 
-// open dials a member, by id or at an address, and shakes hands. The identity is
-// that of the other end as far as it announced itself, also with an error.
+// open dials a member, by id or at an address, and does the handshake. It
+// returns the peer's identity, if that was announced, even with an error.
 func (n *Net) open(ctx context.Context, class byte, id, addr string) (*stream, Identity, error) {
 	if n.cfg.Transport == nil {
 		return nil, Identity{}, ErrNoTransport
@@ -47,7 +47,7 @@ func (n *Net) open(ctx context.Context, class byte, id, addr string) (*stream, I
 	return nil, o.remote, n.preferCause(outer, o.err)
 }
 
-// dialResult is what came of a dial.
+// dialResult is the outcome of a dial.
 type dialResult struct {
 	s      *stream // nil with an error
 	remote Identity
@@ -89,8 +89,9 @@ func (n *Net) lastAddr(id string) string {
 	return n.lastAddrs[id]
 }
 
-// dialFirst opens a stream at whichever address the member answers first. An address
-// where somebody else is, or nobody, does not hold up the others.
+// dialFirst dials all addresses, staggered, and returns the first stream that
+// reaches the member. A dead address, or one with another member, does not
+// delay the others.
 func (n *Net) dialFirst(ctx context.Context, class byte, id string, addrs []string) dialResult {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -100,7 +101,7 @@ func (n *Net) dialFirst(ctx context.Context, class byte, id string, addrs []stri
 		o := n.openAt(ctx, class, id, addr)
 		if o.s != nil && won.Swap(true) {
 			n.drop(o.s)
-			return // another one came first, and its caller has left
+			return // another address won, and the caller has returned
 		}
 		results <- o
 	}
@@ -115,7 +116,8 @@ func (n *Net) dialFirst(ctx context.Context, class byte, id string, addrs []stri
 			begun++
 			next = time.After(headStart)
 		}
-		select { // the next one is tried beside those that take long, and at once where one has failed
+		// Try the next address after headStart, or at once after a failure.
+		select {
 		case <-next:
 		case o := <-results:
 			if o.err == nil {
@@ -129,15 +131,16 @@ func (n *Net) dialFirst(ctx context.Context, class byte, id string, addrs []stri
 	return last
 }
 
-// rankError ranks the errors of several addresses by what they say about a member.
+// rankError ranks the error of one address by how much it says about the
+// member.
 func rankError(err error, id string) int {
 	var refused *RefusedError
 	var identity *IdentityError
 	switch {
 	case errors.As(err, &refused) && refused.ID == id:
-		return 3 // it is there, and objects
+		return 3 // the member is there, and rejects us
 	case errors.As(err, &identity), refused != nil:
-		return 1 // somebody else is there
+		return 1 // another member is there
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return 0
 	}

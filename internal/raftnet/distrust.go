@@ -10,13 +10,13 @@ import (
 	"strings"
 )
 
-// Refusals counts the streams that came to nothing because their ends do not
+// Refusals counts the streams that failed because their ends do not
 // trust each other's certificates.
 func (n *Net) Refusals() int64 { return n.refusals.Load() }
 
-// logDistrust counts and logs err if it means that this member and who is at addr
-// do not trust each other. Nothing else tells of that: no member has said who
-// it is.
+// logDistrust counts and logs err if it means that this member and the peer at
+// addr do not trust each other. Nothing else would report it, because the peer
+// has not identified itself yet.
 func (n *Net) logDistrust(addr string, caller bool, err error) {
 	why := distrustReason(err)
 	if why == "" || n.ctx.Err() != nil {
@@ -29,8 +29,9 @@ func (n *Net) logDistrust(addr string, caller bool, err error) {
 	n.log.failed(slog.LevelWarn, logKey{id: addr, caller: caller}, why, err)
 }
 
-// distrustReason says in what way the ends of a stream do not trust each other, ""
-// if err means anything else. That does not pass by itself.
+// distrustReason says in what way the ends of a stream do not trust each other,
+// or "" for any other error. Such a failure is permanent, so it deserves a
+// warning at once.
 func distrustReason(err error) string {
 	var verification *tls.CertificateVerificationError
 	var header tls.RecordHeaderError

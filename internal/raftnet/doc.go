@@ -1,9 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package raftnet is where the members of an ensemble talk to each other. It
-// has one mechanism, the call: a request goes out on a stream and its response
-// comes back on the same stream. Raft's five RPCs are calls, and so is
-// whatever else members ask each other.
+// Package raftnet is the network between the members of an ensemble. Its
+// invariant is that raft sees only requests that were validated in full, one at
+// a time, under the identity of the stream they came on.
+//
+// It has one mechanism, the call: a request goes out on a stream and its
+// response comes back on the same stream. Raft's five RPCs are calls, and so
+// are all other requests between members.
 //
 // # Streams
 //
@@ -20,12 +23,11 @@
 // behind a snapshot, which has a stream of its own. Any error closes the
 // stream it happened on, and nothing else.
 //
-// # Who is at the other end
+// # Identity
 //
 // Raft knows members by id alone: raft.ServerAddress is the member id, and the
 // network address is looked up at each dial. Requests do not carry the
-// sender's id. Leader and candidate are whom the stream belongs to, so nobody
-// can speak in another's name. If streams are TLS, the certificate must bear
+// sender's id. The leader or candidate is the owner of the stream, so a member cannot impersonate another. If streams are TLS, the certificate must bear
 // the id; without TLS an id is only a claim.
 //
 // # What reaches raft
@@ -35,8 +37,8 @@
 // a commit index beyond its entries, neither where it is sent nor where it
 // arrives: raft would commit what no leader has shown it.
 //
-// Raft gets one request at a time. While it is long at one for its leader, the
-// Net answers that leader's heartbeats; and it makes sure that raft takes over
-// only snapshots that it lacks, and then knows where its log ends. The latter
-// needs a log that knows it too, as raftstore's does.
+// Raft gets one request at a time. While it is busy with one from its leader,
+// the Net answers that leader's heartbeats. The Net also makes sure that raft
+// installs only snapshots that it lacks, and afterwards knows where its log
+// ends. That needs a log store that knows it too, as raftstore's does.
 package raftnet

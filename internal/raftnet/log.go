@@ -11,14 +11,14 @@ import (
 	"time"
 )
 
-// peerLog logs failures without repeating itself.
+// peerLog logs failures per peer, without repeating itself.
 type peerLog struct {
 	log     *slog.Logger
 	mu      sync.Mutex
 	entries map[logKey]*peerLogEntry
 }
 
-// logKey is who a complaint is about: a member we call, or one that calls us.
+// logKey identifies a peer: one that we call, or one that calls us.
 type logKey struct {
 	id     string
 	caller bool
@@ -32,17 +32,17 @@ type peerLogEntry struct {
 }
 
 const (
-	// unreachableAfter is how long a member may be unreachable before anybody is told:
-	// one that restarts is back by then, and so is an ensemble that stops as a
-	// whole.
+	// unreachableAfter is how long a peer may be unreachable before the log
+	// says so. It keeps restarts, and the shutdown of a whole ensemble, out of
+	// the log.
 	unreachableAfter = 5 * time.Second
 
 	logInterval   = 10 * time.Second
-	maxLogEntries = 256 // about so many; strangers may make up names
+	maxLogEntries = 256 // unknown peers may make up ids
 )
 
-// failed logs that something is wrong with someone: at the level given when it
-// is something new, else for debugging, and in any case at most once in 10 s.
+// failed logs a problem with a peer, at most once per logInterval: at level if
+// it is a new problem, and otherwise at debug level.
 func (c *peerLog) failed(level slog.Level, key logKey, what string, err error) {
 	c.mu.Lock()
 	was := c.entryLocked(key)
@@ -106,7 +106,7 @@ func (c *peerLog) entryLocked(key logKey) *peerLogEntry {
 	return was
 }
 
-// recovered notes that all is well with someone.
+// recovered records that a peer works again.
 func (c *peerLog) recovered(key logKey) {
 	c.mu.Lock()
 	was := c.entries[key]

@@ -25,18 +25,17 @@ const (
 	// stallTimeout is how long a transfer under way may stand still.
 	stallTimeout = 30 * time.Second
 
-	// inboundIdle is how long an accepted stream may wait for a request. Whoever
-	// dialled it finds it closed at the next call and dials again.
+	// inboundIdle is how long an accepted stream may wait for a request. The dialler finds it closed at the next call and dials again.
 	inboundIdle = 10 * time.Minute
 
-	// outboundIdle is how long a dialled stream may be idle beside another idle
-	// one. The last one stays, for a peer that has lost all our streams takes us
-	// for dead.
+	// outboundIdle is how long a dialled stream may be idle if its pool has
+	// another idle one. The last one stays open, because a peer that has lost
+	// all our streams suspects that we have crashed.
 	outboundIdle = time.Minute
 
-	// maxPoolStreams is how many streams of one pool are open at a time. Two pools
-	// fit twice into what the other end accepts, so that a member that
-	// restarted is let in while the streams of its former life still fade.
+	// maxPoolStreams limits the open streams of one pool. Two pools fit twice
+	// into maxInboundPerPeer, so a restarted member is accepted while the
+	// streams of its previous incarnation still linger.
 	maxPoolStreams = 16
 
 	maxInbound        = 1024 // accepted streams
@@ -55,7 +54,7 @@ var (
 	// disk must not send.
 	ErrStalled = errors.New("raftnet: storage stalled")
 
-	// errInstalling is returned for votes while raft takes over a snapshot.
+	// errInstalling is returned for votes while raft installs a snapshot.
 	errInstalling = errors.New("raftnet: a snapshot is being taken over")
 
 	// ErrTooLarge is returned for a request above the limit.
@@ -101,7 +100,7 @@ func (e *RemoteError) Error() string {
 // A Transport carries streams between members.
 type Transport interface {
 	// Dial opens a stream to the member at addr. Several goroutines may dial
-	// at once. It returns early when ctx ends. When nobody listens at addr
+	// at once. It returns early when ctx ends. If nothing listens at addr
 	// the error matches syscall.ECONNREFUSED.
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 
@@ -116,11 +115,10 @@ type Transport interface {
 	Addr() string
 }
 
-// Config says how a Net reaches others and whom it asks. All functions may be
-// called by several goroutines at once, and none while a lock is held.
+// Config says how a Net reaches its peers, and holds its callbacks. Callbacks
+// may run on several goroutines at once, and never under a lock of the Net.
 type Config struct {
-	// Transport carries the streams. The Net closes it. Nil means that there
-	// is nobody to talk to: calls fail with ErrNoTransport.
+	// Transport carries the streams. The Net closes it. Nil means that there are no peers: calls fail with ErrNoTransport.
 	Transport Transport
 
 	// Local is what this member announces; asked at each handshake. Its ID
@@ -134,18 +132,19 @@ type Config struct {
 
 	// Admit decides on each stream, dialled or accepted, once the other end
 	// has said who it is. An error refuses the stream: its text goes to the
-	// other end as a RefusedError, and whoever dialled at this end gets the
+	// other end as a RefusedError, and a local dialler gets the
 	// error wrapped. Nil admits all. Two different clusters, both known, never
 	// talk, whatever Admit says.
 	Admit func(remote Identity) error
 
-	// Meant is asked beside Admit about whom this end has dialled by an id. An
-	// error refuses the stream: another storage answers under that id than the
-	// member has. Nil means that nobody minds.
+	// Meant is called in addition to Admit for a peer that this member has
+	// dialled by id. It returns an error, which refuses the stream, if the peer
+	// has that id but not the member's storage. Nil admits all.
 	Meant func(remote Identity) error
 
-	// Causes are errors of Admit that the other end is to know by more than their
-	// text: at most 254, and their places never change.
+	// Causes lists the errors of Admit that the peer can match, and not only
+	// read. There are at most 254. Their indexes are sent on the wire, so they
+	// never change.
 	Causes []error
 
 	// AdmitRaft decides on each request for raft; rpc is a pointer to one of
@@ -158,39 +157,38 @@ type Config struct {
 	// return. It may keep req. A request may arrive twice: see Call.
 	Handle func(ctx context.Context, from Identity, kind byte, req []byte) []byte
 
-	// StreamLost is told that the last raft stream which this incarnation of
-	// a member had opened to us was broken by the other end: it crashed,
-	// closed, or was reset. It is not told of streams that this end closed. It
-	// must not block.
+	// StreamLost is called when a peer has broken the last raft stream that its
+	// incarnation had opened to this member: it crashed, closed, or was reset.
+	// It is not called for streams that this end closed. It must not block.
 	StreamLost func(id string, incarnation uint64)
 
-	// Applied is up to which entry raft has applied the log. An older snapshot never
-	// takes the place of that. Nil means nothing.
+	// Applied returns the last applied index. The Net does not install a
+	// snapshot that ends at or before it. Nil means 0.
 	Applied func() uint64
 
-	// Leads reports whether this member leads another in a term. While it does,
-	// an AppendEntries or snapshot that has failed returns only when the other can
-	// be reached again; a heartbeat at once. It must not block. Nil means never.
+	// Leads reports whether this member is id's leader in term. While it is, a
+	// failed AppendEntries or snapshot returns only once id is reachable again;
+	// a failed heartbeat returns at once. It must not block. Nil means never.
 	Leads func(id string, term uint64) bool
 
-	// Regressed is told, at the leader, that a member's log ends before an entry
-	// which is committed and which the same storage had acknowledged: an older copy
-	// of it is back, or its disk has lost what it had written. It is told before raft
-	// sees the member's answer, once for each loss. It must not block.
+	// Regressed is called on the leader when a follower's log ends before a
+	// committed entry that the same storage had acknowledged: it was restored
+	// from an old copy, or its disk has lost writes. It is called once for each
+	// loss, before raft sees the response. It must not block.
 	Regressed func(id string, incarnation uint64)
 
-	// Stored is told, at the leader, that a member has taken entries up to an index,
-	// before raft sees the answer. It returns when raft may count it, and an error
-	// if it must not. Nil means that it always may.
+	// Stored is called on the leader when a follower has stored entries up to
+	// index, before raft sees the response. It returns when raft may count the
+	// acknowledgement, or an error if raft must not. Nil means that it always
+	// may.
 	Stored func(id raft.ServerID, term, index uint64) error
 
-	// Flushed returns when this member's log is on its disk up to an index, and an
-	// error if it cannot be. No leader hears before that it is there. Nil means that
-	// it always is.
+	// Flushed returns once this member's log is on disk up to index, or an
+	// error if it cannot be. The Net acknowledges no entry to a leader before
+	// that. Nil means that it always is.
 	Flushed func(index uint64) error
 
-	// Refused is told why another member has refused a stream, whatever it was for,
-	// each time. It must not block.
+	// Refused is called each time a peer refuses a stream. It must not block.
 	Refused func(*RefusedError)
 
 	// Logger receives what went wrong, at most once in 10 s per member. Nil
@@ -208,10 +206,10 @@ type Config struct {
 	// sent, none for the contents of a snapshot.
 	MaxFrame int
 
-	// Stalled reports that the disk does not answer. While it does, no
-	// AppendEntries or snapshot is sent, no vote is asked for or answered, and
-	// no TimeoutNow is heard: the others elect someone who can write. Nil means
-	// never.
+	// Stalled reports that the disk does not respond. Meanwhile the Net sends
+	// no AppendEntries or snapshot, neither requests nor grants votes, and
+	// rejects TimeoutNow, so that the others elect a member that can write. Nil
+	// means never.
 	Stalled func() bool
 }
 
@@ -226,22 +224,22 @@ type Net struct {
 	done     chan struct{} // closed when Close has finished
 	wg       sync.WaitGroup
 
-	turn       chan struct{} // a token: who has it may hand raft a request
+	turn       chan struct{} // its holder may submit a request to raft
 	sentTerm   atomic.Uint64 // newest term an AppendEntries was sent in
-	installing atomic.Int32  // snapshots that raft is at
+	installing atomic.Int32  // snapshots being installed
 
 	mu        sync.Mutex // guards the fields below; never held during I/O or a callback
 	closed    bool
 	streams   map[*stream]struct{}    // all open ones
-	peers     map[string]*peer        // whom we have called
+	peers     map[string]*peer        // the members that we have called
 	inbound   int                     // accepted streams
 	opening   int                     // of those, in handshake
 	perPeer   map[string]int          // of those past it, by claimed id
 	raftIn    map[peerIncarnation]int // of those, for raft
 	lastAddrs map[string]string       // where members have answered last, by id
-	leader    peerIncarnation         // who led this member last
+	leader    peerIncarnation         // the latest leader
 	ledTerm   uint64                  // in which term
-	current   raftRequest             // what raft is at; zero if nothing
+	current   raftRequest             // what raft is handling; zero if nothing
 }
 
 // peerIncarnation is one incarnation of a member.
@@ -370,8 +368,8 @@ func (n *Net) Call(ctx context.Context, id string, kind byte, req []byte) ([]byt
 	return resp, nil
 }
 
-// CallAddr asks whoever listens at addr, on a stream of its own, and also
-// returns who that was. The identity is known as soon as the other end has
+// CallAddr calls the member at addr, on a stream of its own, and also
+// returns its identity. The identity is known as soon as the other end has
 // announced it, even when it then refused the stream.
 func (n *Net) CallAddr(ctx context.Context, addr string, kind byte, req []byte) ([]byte, Identity, error) {
 	if err := n.checkRequest(kind, req); err != nil {
@@ -392,7 +390,7 @@ func (n *Net) CallAddr(ctx context.Context, addr string, kind byte, req []byte) 
 // Probe opens a stream to a member and closes it again, to learn whether it
 // is there and in which incarnation. As with CallAddr, the identity is valid
 // when the other end refused. The error matches syscall.ECONNREFUSED when
-// nobody listens where the member was last.
+// nothing listens where the member was last.
 func (n *Net) Probe(ctx context.Context, id string) (Identity, error) {
 	s, remote, err := n.open(ctx, classCalls, id, n.lastAddr(id))
 	if err != nil {
@@ -412,9 +410,10 @@ func (n *Net) checkRequest(kind byte, req []byte) error {
 	return nil
 }
 
-// do makes a call on a pooled stream, and also returns who answered. A step
-// above zero is how long it may stand still; with zero the context is the only
-// bound. Where the request has been written to a stream already, that is s.
+// do makes a call on a pooled stream, and also returns the responder's
+// identity. A timeout above zero bounds each period without progress; otherwise
+// ctx is the only bound. If s is not nil, the request was already written to
+// it.
 func (n *Net) do(ctx context.Context, p *pool, s *stream, timeout time.Duration, kind byte, req []byte, limit int) (resp []byte, _ Identity, err error) {
 	for again := false; ; again = true {
 		written := s != nil
@@ -433,7 +432,7 @@ func (n *Net) do(ctx context.Context, p *pool, s *stream, timeout time.Duration,
 		heard := s.responseBegun
 		p.discard(s)
 		if timedOut(err) && ctx.Err() == nil {
-			p.flush() // where one stream is stuck the idle ones may be
+			p.flush() // if one stream is stuck, the idle ones may be too
 		}
 		if again || heard || !reused || timedOut(err) || ctx.Err() != nil || n.ctx.Err() != nil {
 			return nil, Identity{}, n.preferCause(ctx, err)
@@ -443,8 +442,8 @@ func (n *Net) do(ctx context.Context, p *pool, s *stream, timeout time.Duration,
 	}
 }
 
-// preferCause prefers the cause to its consequence: a stream that breaks because
-// the caller or the Net has had enough reports the latter.
+// preferCause returns ErrClosed or ctx's error in place of err, if that is what
+// broke the stream.
 func (n *Net) preferCause(ctx context.Context, err error) error {
 	switch {
 	case n.ctx.Err() != nil:
@@ -455,8 +454,8 @@ func (n *Net) preferCause(ctx context.Context, err error) error {
 	return err
 }
 
-// isRemoteError reports whether err is the other end's answer rather than a
-// failure to get one.
+// isRemoteError reports whether err is the peer's response, and not a failure
+// to get one.
 func isRemoteError(err error) bool {
 	var remote *RemoteError
 	return errors.As(err, &remote)
@@ -471,8 +470,8 @@ type peer struct {
 	forgotten atomic.Bool // see Forget
 }
 
-// Forget lets go of a member that has left, with its streams. What it still
-// answers counts for nobody who comes under its id.
+// Forget drops a member that has left, with its streams. Its late responses do
+// not count for a new member with the same id.
 func (n *Net) Forget(id string) {
 	n.mu.Lock()
 	p := n.peers[id]
@@ -480,19 +479,20 @@ func (n *Net) Forget(id string) {
 	n.mu.Unlock()
 	if p != nil {
 		p.forgotten.Store(true)
-		n.spawn(func() { // to close a stream may take a while
+		n.spawn(func() { // closing a stream may block
 			p.calls.flush()
 			p.raft.flush()
 		})
 	}
 }
 
-// errReplaced is what raft gets for the answer of a member whose place another
-// storage has.
+// errReplaced is what raft gets instead of a response from a storage that is no
+// longer the member's.
 var errReplaced = errors.New("raftnet: another storage has this member's place")
 
-// checkStorage checks that an answer came from the storage that raft means. It has
-// a member's storage for its address, or the id where that is not known.
+// checkStorage checks that a response came from the storage that raft means.
+// Raft's address for a member is its storage id, or its member id if the
+// storage is unknown.
 func (p *peer) checkStorage(addr raft.ServerAddress, from Identity) error {
 	if p.forgotten.Load() || string(addr) != p.id && string(addr) != from.Storage {
 		p.raft.flush()

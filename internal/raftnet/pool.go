@@ -10,8 +10,9 @@ import (
 	"time"
 )
 
-// A pool holds the idle streams to one member and dials when they do not
-// suffice, one at a time, for many may be asking because one broke.
+// A pool holds the idle streams to one member, and dials when they do not
+// suffice. It dials one at a time, because a single broken stream may leave
+// many callers waiting.
 type pool struct {
 	net   *Net
 	id    string
@@ -30,8 +31,8 @@ type poolResult struct {
 	err error
 }
 
-// get takes an idle stream or waits for one to be dialled or put back. Past
-// step, if that is above zero, it gives up.
+// get takes an idle stream, or waits until one is dialled or put back. It gives
+// up after timeout, if that is above zero.
 func (p *pool) get(ctx context.Context, timeout time.Duration) (*stream, error) {
 	p.mu.Lock()
 	if s := p.idleLocked(); s != nil {
@@ -58,7 +59,7 @@ func (p *pool) get(ctx context.Context, timeout time.Duration) (*stream, error) 
 	p.waiting = slices.DeleteFunc(p.waiting, func(o chan poolResult) bool { return o == w })
 	p.mu.Unlock()
 	select {
-	case l := <-w: // it came before we left
+	case l := <-w: // a stream arrived before we left the queue
 		if l.s != nil {
 			p.put(l.s)
 		}
@@ -79,8 +80,7 @@ func (p *pool) idleLocked() (s *stream) {
 }
 
 // send writes a small request to an idle stream, and returns the stream; nil if
-// none is idle. The other end has read all that came before, so it takes this at
-// once.
+// none is idle. The write does not block, because the peer has read all earlier requests.
 func (p *pool) send(kind byte, req []byte) *stream {
 	p.mu.Lock()
 	s := p.idleLocked()
@@ -151,7 +151,7 @@ func (p *pool) prune() {
 	}
 }
 
-// dial starts dialling if someone waits and nobody dials.
+// dial starts dialling if a caller waits and no dial is in progress.
 func (p *pool) dial() {
 	p.mu.Lock()
 	start := p.wantLocked()
@@ -171,8 +171,8 @@ func (p *pool) wantLocked() bool {
 	return true
 }
 
-// dialAll dials until nobody waits. Dialling belongs to the pool, not to who
-// asked first: a caller that gives up does not spoil it for the others.
+// dialAll dials until no caller waits. It runs on the Net's context, so a
+// caller that gives up does not cancel the dial for the others.
 func (p *pool) dialAll() {
 	for more := true; more; {
 		s, _, err := p.net.open(p.net.ctx, p.class, p.id, "")
@@ -184,7 +184,7 @@ func (p *pool) dialAll() {
 				p.net.log.recordError(logKey{id: p.id}, err)
 			}
 			switch {
-			case p.net.ctx.Err() != nil, distrustReason(err) != "": // which has been logged
+			case p.net.ctx.Err() != nil, distrustReason(err) != "": // already logged
 			case isRejection(err):
 				p.net.log.failed(slog.LevelWarn, logKey{id: p.id}, "no agreement with peer", err)
 			case known:
@@ -207,7 +207,7 @@ func (p *pool) dialAll() {
 	}
 }
 
-// failAll ends a dial in vain: all who waited for it learn why.
+// failAll ends a failed dial, and gives its error to all waiting callers.
 func (p *pool) failAll(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -219,7 +219,7 @@ func (p *pool) failAll(err error) {
 	p.dialing = false
 }
 
-// prune closes dialled streams that nobody needs.
+// prune periodically closes surplus idle streams.
 func (n *Net) prune() {
 	tick := time.NewTicker(outboundIdle / 2)
 	defer tick.Stop()

@@ -9,44 +9,45 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// inflightTimeout is for how long an AppendEntries under way is taken to be about
-// to bring the news. After that it may be stuck.
+// inflightTimeout is how long an AppendEntries in flight is expected to arrive
+// soon. After that it may be stuck, and commit notices no longer rely on it.
 const inflightTimeout = 50 * time.Millisecond
 
-// progress is what one member has been told, and has acknowledged, of this
-// member's log.
+// progress is the leader's record of what one follower was sent and has
+// acknowledged.
 type progress struct {
 	mu sync.Mutex
 
-	term          uint64 // what matched and known are about
-	matched       uint64 // entries acknowledged
-	inflight      uint64 // entries under way
-	inflightTerm  uint64 // term of the last of them
+	term          uint64 // the term of the indexes below
+	matched       uint64 // last index acknowledged
+	inflight      uint64 // last index in flight
+	inflightTerm  uint64 // term of that entry
 	inflightSince time.Time
-	knownCommit   uint64 // commit index it is known to have seen
+	knownCommit   uint64 // commit index that the follower has seen
 
 	observer    bool      // it has no vote: see Observes
 	lastSuccess time.Time // when it has taken something last
 
-	sentCommit   uint64 // commit index under way, in term
+	sentCommit   uint64 // commit index in flight
 	sentCommitAt time.Time
 
-	next          *raft.AppendEntriesRequest // notice to be sent
-	partialNotice uint64                     // up to where a part of it has been
-	overtakes     int                        // notices that were quicker than the entries under way
+	next          *raft.AppendEntriesRequest // commit notice waiting to be sent
+	partialNotice uint64                     // index up to which a partial notice was sent
+	overtakes     int                        // notices that overtook the entries in flight
 	active        bool                       // a goroutine sends notices
 
 	acked ackedCommit
 }
 
-// ackedCommit is up to which index a storage has acknowledged what is committed. It
-// is good for ever, whoever leads.
+// ackedCommit is the highest committed index that a storage has acknowledged.
+// It holds across terms and leaders, so a shorter log later means lost data.
 type ackedCommit struct {
 	storage string
 	upTo    uint64
 }
 
-// inTermLocked makes the record one of this term. It reports false for a term gone by.
+// inTermLocked resets the record if term is newer. It reports false if term is
+// older.
 func (p *progress) inTermLocked(term uint64) bool {
 	if term > p.term {
 		p.term, p.matched, p.inflight, p.knownCommit, p.sentCommit, p.partialNotice = term, 0, 0, 0, 0, 0
@@ -54,8 +55,9 @@ func (p *progress) inTermLocked(term uint64) bool {
 	return term == p.term
 }
 
-// recordSend returns what the member has promised before it sees the request: the
-// answer to a later one may come first.
+// recordSend records a request, and returns what the follower had acknowledged
+// before it. The response must be compared with that, because the response to a
+// later request may arrive first.
 func (p *progress) recordSend(args *raft.AppendEntriesRequest) ackedCommit {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -71,7 +73,8 @@ func (p *progress) recordSend(args *raft.AppendEntriesRequest) ackedCommit {
 	return p.acked
 }
 
-// forget drops a promise that was broken. It reports false if that is known.
+// forget drops an acknowledgement that the follower has lost. It reports false
+// if that loss was already noticed.
 func (p *progress) forget(broken ackedCommit) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -101,19 +104,20 @@ func (p *progress) recordResult(args *raft.AppendEntriesRequest, success bool, s
 			p.acked = ackedCommit{storage: storage}
 		}
 		p.acked.upTo = max(p.acked.upTo, args.LeaderCommitIndex)
-	} else if len(args.Entries) > 0 { // a notice that has overtaken the entries says nothing of them
+		// A notice that overtook the entries says nothing about them.
+	} else if len(args.Entries) > 0 {
 		p.inflight = 0
 	}
 	return p.startLocked()
 }
 
-// observerInterval is for how long an observer that has everything is sent nothing.
+// observerInterval is how long an observer that is up to date gets no request.
 const observerInterval = 250 * time.Millisecond
 
-// Observes says whether a member is an observer. Raft repeats to each member
-// twenty times a second that it leads and what is committed, and looks only at
-// its voters' answers to tell whether it still does. Of an ensemble of a
-// hundred most are observers, so these are told less often.
+// Observes records whether a member is an observer. Raft sends each member its
+// term and commit index twenty times a second, but needs only the voters'
+// responses to stay leader. A large ensemble consists mostly of observers, so
+// the Net skips most of these requests for them.
 func (n *Net) Observes(id string, does bool) {
 	p := &n.peer(id).progress
 	p.mu.Lock()
@@ -121,8 +125,8 @@ func (n *Net) Observes(id string, does bool) {
 	p.observer = does
 }
 
-// canSkip reports whether a request need not be sent: it would tell an observer
-// nothing new, and the last one was a moment ago.
+// canSkip reports whether a request need not be sent: it has nothing new for an
+// observer that responded a moment ago.
 func (p *progress) canSkip(args *raft.AppendEntriesRequest) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -151,8 +155,8 @@ func (p *progress) queueNotice(args *raft.AppendEntriesRequest) bool {
 	return p.startLocked()
 }
 
-// startLocked reports whether there is a notice to send now and nobody does.
-// If so, the caller is to start who does.
+// startLocked reports whether a notice is due and no goroutine is sending. If
+// so, the caller must start one.
 func (p *progress) startLocked() bool {
 	if p.active || p.dueLocked() == nil {
 		return false
@@ -161,10 +165,10 @@ func (p *progress) startLocked() bool {
 	return true
 }
 
-// dueLocked returns the notice to send now, if any: the one that waits, or as
-// much of it as is about entries under way, for the next entries go out only
-// when a disk has these. It drops one that the member knows of or is about to,
-// or that is of an old term.
+// dueLocked returns the notice to send now, if any. That is the waiting notice,
+// or the part of it that covers the entries in flight, because later entries
+// are sent only after those are on disk. It drops a notice from an old term, or
+// one whose index the follower has or is about to get.
 func (p *progress) dueLocked() *raft.AppendEntriesRequest {
 	if p.next == nil || p.next.Term > p.term {
 		return nil
@@ -186,9 +190,9 @@ func (p *progress) dueLocked() *raft.AppendEntriesRequest {
 	return nil
 }
 
-// nextNotice takes the notice to send, and tells whether the member has not
-// acknowledged the entries yet. Nil means that there is none, and that who asks is
-// done.
+// nextNotice takes the notice to send. early reports that the follower has not
+// acknowledged its entries yet. If it returns nil, the sending goroutine must
+// end.
 func (p *progress) nextNotice() (args *raft.AppendEntriesRequest, early bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -204,11 +208,12 @@ func (p *progress) nextNotice() (args *raft.AppendEntriesRequest, early bool) {
 	return args, p.matched < args.PrevLogEntry
 }
 
-// maxOvertakes is how many notices may be quicker than the same entries. After that
-// something holds these up, and the next notice waits for their acknowledgement.
+// maxOvertakes is how many notices may overtake the same entries. After that
+// the entries count as delayed, and the next notice waits for their
+// acknowledgement.
 const maxOvertakes = 3
 
-// requeueNotice queues a notice again that was quicker than the entries.
+// requeueNotice queues a notice again that overtook its entries.
 func (p *progress) requeueNotice(args *raft.AppendEntriesRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

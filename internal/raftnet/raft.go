@@ -38,8 +38,9 @@ func (t *RaftTransport) Consumer() <-chan raft.RPC {
 	return t.net.consumer
 }
 
-// LocalAddr is this member's id. The configuration has its storage there, where
-// it is known: so raft says of whom it speaks when an id has a new owner.
+// LocalAddr is this member's id. In the configuration, a member's address is
+// its storage id if that is known, so that raft can tell two owners of one id
+// apart.
 func (t *RaftTransport) LocalAddr() raft.ServerAddress {
 	return raft.ServerAddress(t.net.cfg.Local().ID)
 }
@@ -57,7 +58,7 @@ func (t *RaftTransport) DecodePeer(b []byte) raft.ServerAddress {
 // SetHeartbeatHandler does nothing.
 func (t *RaftTransport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// AppendEntriesPipeline makes raft do without.
+// AppendEntriesPipeline tells raft that pipelining is not supported.
 func (t *RaftTransport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
@@ -65,9 +66,9 @@ func (t *RaftTransport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress)
 // AppendEntries sends a request. Of many or large entries it sends the first
 // few and cuts args down to these, so that raft, which looks at args again
 // when the answer is there, goes on with the rest. It names no commit index
-// beyond these entries: see committed.
+// beyond these entries: see commitIndexFor.
 //
-// If that fails it returns when the next attempt is worth while: see outlast. A
+// After a failure it returns only once the member is reachable: see awaitReachable. A
 // heartbeat, which raft sends from a goroutine of its own, does not wait.
 func (t *RaftTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	p := t.net.peer(string(id))
@@ -95,7 +96,8 @@ func (t *RaftTransport) RequestVote(id raft.ServerID, addr raft.ServerAddress, a
 func (t *RaftTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	err := t.net.callRaft(id, addr, kindRequestPreVote, args.RPCHeader, args, resp)
 	if err != nil && strings.Contains(err.Error(), "unexpected command") {
-		// Raft takes this text for a member of long ago, and counts it as a yes.
+		// Raft reads this text as a peer without pre-vote, and counts a granted
+		// vote.
 		return errors.New("raftnet: no pre-vote")
 	}
 	return err
@@ -116,12 +118,12 @@ func (t *RaftTransport) InstallSnapshot(id raft.ServerID, _ raft.ServerAddress, 
 	return nil
 }
 
-// shortTimeout is how long something may take whose answer soon means nothing.
+// shortTimeout is the timeout of requests whose late response is useless.
 func (n *Net) shortTimeout() time.Duration {
 	return n.cfg.CallTimeout / 4
 }
 
-// callRaft sends a small request.
+// callRaft sends a vote, pre-vote or TimeoutNow request.
 func (n *Net) callRaft(id raft.ServerID, addr raft.ServerAddress, kind byte, header raft.RPCHeader, args, resp any) error {
 	if kind != kindTimeoutNow && n.cfg.Stalled() {
 		return ErrStalled
@@ -137,7 +139,7 @@ func (n *Net) callRaft(id raft.ServerID, addr raft.ServerAddress, kind byte, hea
 		return err
 	}
 	timeout := n.shortTimeout()
-	if kind == kindTimeoutNow { // a leader that hands over takes no entries while it waits
+	if kind == kindTimeoutNow { // the leader accepts no writes during a transfer
 		timeout = n.cfg.CallTimeout / 10
 	}
 	p := n.peer(string(id))
@@ -151,8 +153,8 @@ func (n *Net) callRaft(id raft.ServerID, addr raft.ServerAddress, kind byte, hea
 	return decodeResponse(b, string(id), resp)
 }
 
-// checkSender makes sure that raft and the handshake mean the same member,
-// since the latter stands for the former.
+// checkSender checks that raft's header names this member, because the receiver
+// takes the sender from the handshake instead.
 func (n *Net) checkSender(header raft.RPCHeader) error {
 	if id := n.cfg.Local().ID; string(header.ID) != id || string(header.Addr) != id {
 		return fmt.Errorf("raftnet: %q at %q cannot speak for %q", header.ID, header.Addr, id)
@@ -168,8 +170,9 @@ func (n *Net) appendEntries(p *peer, addr raft.ServerAddress, args *raft.AppendE
 	return err
 }
 
-// startAppend prepares an AppendEntries, and returns what gets the answer. A small
-// one may be sent at once; otherwise that is left to answer.
+// startAppend prepares an AppendEntries, and returns a function that waits for
+// its response. With atOnce, the request is written now if a stream is idle.
+// Otherwise that function writes it.
 func (n *Net) startAppend(p *peer, addr raft.ServerAddress, args *raft.AppendEntriesRequest, atOnce bool) (response func(*raft.AppendEntriesResponse) error, err error) {
 	if n.cfg.Stalled() {
 		return nil, ErrStalled
@@ -223,10 +226,10 @@ func (n *Net) startAppend(p *peer, addr raft.ServerAddress, args *raft.AppendEnt
 // sake of replication.
 const redialEvery = 100 * time.Millisecond
 
-// awaitReachable returns once a member can be reached, has reasons to refuse, or is
-// not led by this one in that term any more. For every failure raft doubles the
-// time for which it leaves a member alone, up to 10 s; so an absence had better
-// be one failure than a dozen.
+// awaitReachable returns once a member is reachable, rejects the stream, or is
+// no longer led by this member in term. Raft doubles its backoff after each
+// failure, up to 10 s. Turning an outage into a single failure lets replication
+// resume at once.
 func (n *Net) awaitReachable(p *peer, term uint64) {
 	for n.cfg.Leads(p.id, term) {
 		began := time.Now()
@@ -280,10 +283,10 @@ func (n *Net) sendSnapshot(id string, args *raft.InstallSnapshotRequest, resp *r
 	return decodeResponse(b, id, resp)
 }
 
-// sendContents sends exactly size bytes of data, as they come, and returns the
-// answer. As long as the other end says that it is at it, this end waits: a slow
-// disk may need long for what is in the buffers between them. A member of an
-// older release says nothing before it has all.
+// sendContents streams exactly size bytes of data, and returns the response. It
+// waits as long as the follower reports progress, because a slow disk may need
+// long to drain the network buffers. A member of an older release reports
+// nothing until it has received everything.
 func (n *Net) sendContents(s *stream, data io.Reader, size int64) ([]byte, error) {
 	type response struct {
 		body []byte
@@ -317,7 +320,8 @@ func (n *Net) sendContents(s *stream, data io.Reader, size int64) ([]byte, error
 	return a.body, a.err
 }
 
-// contentsWriter is given up by either end when it stands still.
+// contentsWriter writes a snapshot, and fails if the stream or the local disk
+// stalls.
 type contentsWriter struct {
 	n *Net
 	s *stream
@@ -331,9 +335,8 @@ func (w *contentsWriter) Write(p []byte) (int, error) {
 	return w.s.conn.Write(p)
 }
 
-// Matched returns up to which index a member has acknowledged the log of this
-// member as its leader, in the term of the newest AppendEntries sent to
-// anyone; zero if in that term it has not yet.
+// Matched returns the last index that a member has acknowledged in the term of
+// the newest AppendEntries that this member has sent, or zero.
 func (n *Net) Matched(id string) uint64 {
 	n.mu.Lock()
 	p := n.peers[id]
@@ -344,17 +347,17 @@ func (n *Net) Matched(id string) uint64 {
 	return p.progress.matchedIn(n.sentTerm.Load())
 }
 
-// Notify tells a member what is committed, so that it need not wait for raft
-// to get round to it: one AppendEntries without entries, whose previous entry
-// is the committed one. It is for the leader of that term, itself leaderID, to
-// call, once per member and commit; index must be committed and of indexTerm.
+// Notify sends a commit notice, so that a follower need not wait for raft's
+// next request. A notice is an AppendEntries without entries whose previous
+// entry is the committed one. The leader of term, leaderID, calls it once per
+// follower and commit; index must be committed and of indexTerm.
 //
-// The notice is on its way when Notify returns, if the member has acknowledged
-// the index or the entries are on their way: often it is the other members'
-// acknowledgements that made the majority. Otherwise it waits for that. It is
-// left out when an AppendEntries carries the news anyway. Per member at most one
-// notice is under way and one waits, the newest. Notify waits for no answer, and
-// nobody hears of its failures.
+// The notice is sent before Notify returns if the follower has acknowledged
+// index or the entries are in flight. Otherwise it waits for that, since other
+// followers may have formed the quorum. It is dropped if an AppendEntries
+// carries the commit index anyway. Per follower, at most one notice is in
+// flight and the newest waits. Notify waits for no response, and ignores
+// failures.
 func (n *Net) Notify(id string, term, index, indexTerm uint64, leaderID string) {
 	if leaderID != n.cfg.Local().ID {
 		return

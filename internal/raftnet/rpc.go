@@ -13,9 +13,9 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// The encoding of raft's requests and responses. Leaders and candidates are
-// not in it, for they are whom the stream belongs to, nor are the indexes of
-// entries, for they follow the previous entry's.
+// The encoding of raft's requests and responses. It omits the leader or
+// candidate, which is the owner of the stream, and the indexes of entries,
+// which follow from the previous entry's.
 const (
 	maxRaftFrame    = 64 << 20  // one entry must fit
 	appendTarget    = 8 << 20   // entries are sent together up to here
@@ -104,13 +104,11 @@ func appendRequest(b []byte, req any) ([]byte, error) {
 	return nil, fmt.Errorf("raftnet: cannot send %T", req)
 }
 
-// commitIndexFor is what a request with so many of its entries may say is committed:
-// no more than it shows. A follower has been compared with the leader up to the
-// last entry of the request, yet raft commits up to the end of the follower's
-// own log, and there may be entries of a deposed leader there that nobody else
-// has. A leader that has just begun can name a commit index beyond the request:
-// it reads where its log ends before its first entry is stored, and what is
-// committed after that entry is.
+// commitIndexFor caps the commit index of a request at the last of its first
+// count entries. The follower's log matches the leader's only up to there, but
+// raft commits up to the end of the follower's log, which may hold a deposed
+// leader's entries. A new leader can produce such a request: it reads its last
+// index before its first entry is stored, and its commit index afterwards.
 func commitIndexFor(req *raft.AppendEntriesRequest, count int) uint64 {
 	return min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(count))
 }
@@ -227,8 +225,8 @@ func decodeInstallSnapshot(r *codec.Reader, s *raft.InstallSnapshotRequest) erro
 	return checkConfiguration(s.Configuration)
 }
 
-// checkConfiguration refuses what raft would choke on, now or when it looks
-// for a quorum in it.
+// checkConfiguration rejects a configuration that would make raft panic, now or
+// when it computes a quorum.
 func checkConfiguration(b []byte) (err error) {
 	if len(b) > maxConfig {
 		return fmt.Errorf("configuration of %d bytes", len(b))
@@ -341,7 +339,7 @@ func fromNanos(x uint64) time.Time {
 	return time.Unix(0, int64(x)).UTC()
 }
 
-// nilIfEmpty makes no bytes nil, as raft's own entries have it.
+// nilIfEmpty returns nil for no bytes, as raft's own entries have it.
 func nilIfEmpty(p []byte) []byte {
 	if len(p) == 0 {
 		return nil

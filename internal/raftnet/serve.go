@@ -15,11 +15,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// ongoingEvery is how often a member that restores a snapshot says that it is
-// still at it: several times in a stallTimeout.
+// ongoingEvery is how often a member that restores a snapshot reports progress: several times in a stallTimeout.
 const ongoingEvery = 5 * time.Second
 
-// errAbandoned ends a call whose answer nobody waits for any more.
+// errAbandoned ends a call whose caller no longer waits.
 var errAbandoned = errors.New("raftnet: call abandoned")
 
 // accept takes in streams until the transport is closed.
@@ -69,7 +68,7 @@ func (n *Net) admit(conn net.Conn) {
 	}
 }
 
-// inboundStream is the life of an accepted stream.
+// inboundStream serves an accepted stream from its handshake to its end.
 func (n *Net) inboundStream(s *stream) {
 	entered := false
 	err := n.acceptStream(s, func() error {
@@ -107,7 +106,7 @@ func (n *Net) inboundStream(s *stream) {
 	}
 }
 
-// acceptStream shakes hands.
+// acceptStream does the handshake under openTimeout.
 func (n *Net) acceptStream(s *stream, enter func() error) error {
 	ctx, cancel := context.WithTimeout(n.ctx, openTimeout)
 	defer cancel()
@@ -162,9 +161,9 @@ func (n *Net) unregisterStream(s *stream, entered bool) bool {
 	return false
 }
 
-// serve answers requests until something ends that, and returns what. While a
-// request is being handled a second goroutine waits for what comes next on the
-// stream, in order to see it break.
+// serve handles requests until the stream fails, and returns why. While a
+// request is being handled, a second goroutine peeks at the stream, so that a
+// broken stream cancels the handler.
 func (n *Net) serve(s *stream, err error) error {
 	if err != nil {
 		return err
@@ -222,7 +221,7 @@ func (n *Net) serve(s *stream, err error) error {
 			err = s.respond(n.cfg.CallTimeout, status, resp)
 		}
 		if err != nil {
-			// What the other goroutine saw came first.
+			// If the stream broke, that is the cause.
 			if cause := context.Cause(ctx); cause != nil && n.ctx.Err() == nil {
 				err = cause
 			}
@@ -297,7 +296,7 @@ func (n *Net) handleRaft(ctx context.Context, s *stream, kind byte, req []byte) 
 	if err != nil {
 		return 0, nil, err
 	}
-	if election && n.cfg.Stalled() { // it may have begun while raft was at it
+	if election && n.cfg.Stalled() { // the stall may have begun meanwhile
 		return statusError, []byte(ErrStalled.Error()), nil
 	}
 	return encodeResponse(got)
@@ -377,8 +376,8 @@ func (n *Net) serveSnapshot(ctx context.Context, s *stream, req []byte) error {
 			}
 			return n.respondSnapshot(s, got)
 		case <-tick.C:
-			// What this end has not read yet is in buffers between the two: the
-			// leader cannot see whether that moves.
+			// The leader cannot see whether the network buffers drain, so this
+			// end reports its progress.
 			now := contents.left.Load()
 			moves := now == 0 || now != left
 			if now != left {
@@ -406,7 +405,7 @@ func (n *Net) respondSnapshot(s *stream, got raft.RPCResponse) error {
 	return s.respond(n.cfg.CallTimeout, status, resp)
 }
 
-// recordLeader notes that the member at the other end of s leads.
+// recordLeader records that the peer of s leads in term.
 func (n *Net) recordLeader(s *stream, term uint64) raftRequest {
 	n.observeTerm(term)
 	from := peerIncarnation{s.remote.ID, s.remote.Incarnation}
@@ -418,31 +417,33 @@ func (n *Net) recordLeader(s *stream, term uint64) raftRequest {
 	return raftRequest{from: from, term: term}
 }
 
-// Leader returns who has sent entries, a heartbeat or a snapshot to this member in the newest term: raft has heard of it
-// as the leader, or is about to. The id is empty if nobody has.
+// Leader returns the sender of entries, a heartbeat or a snapshot in the newest
+// term. Raft knows it as the leader, or is about to. The id is empty if there
+// was none.
 func (n *Net) Leader() (id string, incarnation, term uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.leader.id, n.leader.incarnation, n.ledTerm
 }
 
-// snapshotReader is what raft reads of a snapshot: exactly what was announced, and
-// an error when nothing comes for a stallTimeout, or for an outdatedTimeout
-// once there is a newer term. Raft's goroutine reads it, and after raft has
-// answered the stream's.
+// snapshotReader gives raft exactly the announced bytes of a snapshot. It fails
+// if nothing arrives for stallTimeout, or for outdatedTimeout once there is a
+// newer term. Raft's goroutine reads it until raft responds, and then the
+// stream's.
 type snapshotReader struct {
 	s        *stream
-	outdated atomic.Bool  // others speak of a newer term than its sender leads in
+	outdated atomic.Bool  // a newer term than the sender's was seen
 	left     atomic.Int64 // bytes to come
 	err      error        // what ended it early
 }
 
-// outdatedTimeout is how long the contents of a snapshot may stand still while
-// others elect a leader, or have one: they need this member's raft, which
-// hears nobody while it reads.
+// outdatedTimeout is how long a snapshot may stall once there is a newer term.
+// It is short because the others need this member's raft, which handles no
+// request while it reads.
 const outdatedTimeout = time.Second
 
-// observeTerm notes that somebody speaks of a term.
+// observeTerm shortens the timeout of a snapshot being received if term is
+// newer than its sender's.
 func (n *Net) observeTerm(term uint64) {
 	n.mu.Lock()
 	c, newer := n.current.install, term > n.current.term
@@ -464,7 +465,7 @@ func (c *snapshotReader) Read(p []byte) (int, error) {
 		p = p[:left]
 	}
 	c.s.conn.SetReadDeadline(time.Now().Add(stallTimeout))
-	if c.outdated.Load() { // asked after the deadline was set, so that outdates cannot come in between
+	if c.outdated.Load() { // checked last, so that observeTerm's deadline is not overwritten
 		c.s.conn.SetReadDeadline(time.Now().Add(outdatedTimeout))
 	}
 	k, err := c.s.in.Read(p)
@@ -473,28 +474,29 @@ func (c *snapshotReader) Read(p []byte) (int, error) {
 	return k, c.err
 }
 
-// TimeoutNow tells this member's own raft to stand for election, as a leader
-// that hands over would, provided that the reason still holds. That is asked
-// when raft has answered everything that came before: it may have voted for
-// somebody else since. It returns when raft has heard it, or is not to.
+// TimeoutNow makes this member's own raft campaign, as a leadership transfer
+// would, if holds still reports true. holds is called after raft has answered
+// all earlier requests, because it may have voted for another candidate
+// meanwhile. TimeoutNow returns once raft has taken the request, or it was
+// dropped.
 func (n *Net) TimeoutNow(ctx context.Context, holds func() bool) error {
 	_, err := n.deliverLocal(ctx, holds, &raft.TimeoutNowRequest{RPCHeader: localHeader})
 	return err
 }
 
-// Append has this member's own raft append entries from the first one on, as if
-// the leader of that term had sent them, provided that the reason still holds.
+// Append makes this member's own raft append entries from the first index on,
+// as if the leader of term had sent them, if holds still reports true.
 func (n *Net) Append(ctx context.Context, holds func() bool, term uint64, entries ...*raft.Log) error {
 	got, err := n.deliverLocal(ctx, holds, &raft.AppendEntriesRequest{RPCHeader: localHeader, Term: term, Entries: entries})
 	if err == nil && !got.(*raft.AppendEntriesResponse).Success {
-		return errAbandoned // it has heard of a newer term
+		return errAbandoned // raft has seen a newer term
 	}
 	return err
 }
 
 var localHeader = raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
 
-// deliverLocal hands this member's own raft a request.
+// deliverLocal gives this member's own raft a request.
 func (n *Net) deliverLocal(ctx context.Context, holds func() bool, cmd any) (any, error) {
 	if n.cfg.Stalled() {
 		return nil, ErrStalled

@@ -27,8 +27,8 @@ import (
 //	dialler   verdict
 //
 // An identity has its length (uint16) in front. A verdict is one byte, zero
-// for welcome, else followed by the reason with its length (uint16) in front. From
-// 2 on the byte is a place in Config.Causes.
+// to accept, else followed by the reason with its length (uint16) in front. From
+// 2 on the byte is 2 plus an index into Config.Causes.
 // After a refusal both ends close.
 const (
 	magic   = 0xd2 // neither text nor the start of TLS
@@ -62,11 +62,13 @@ const (
 
 const (
 	frameHeader = 5
-	chunkSize   = 1 << 20 // at most so much is allocated ahead of what arrives, or sent under one deadline
-	maxText     = 1024    // of a RemoteError
+	// chunkSize bounds what is allocated ahead of arriving bytes, and what is
+	// sent under one deadline.
+	chunkSize = 1 << 20
+	maxText   = 1024 // of a RemoteError
 )
 
-// errViolation is how a peer that does not keep to the protocol is called out.
+// errViolation marks a peer's violation of the protocol.
 var errViolation = errors.New("raftnet: protocol violation")
 
 // errTLS is what a member without TLS finds at the other end of a stream.
@@ -114,8 +116,8 @@ func (id Identity) check() error {
 	return nil
 }
 
-// A stream is one connection. Its user, whoever dialled or serves it, is one
-// goroutine at a time; close alone may be called by any.
+// A stream is one connection. One goroutine uses it at a time, but any may call
+// close.
 type stream struct {
 	conn   net.Conn
 	in     *bufio.Reader
@@ -127,7 +129,7 @@ type stream struct {
 	calls         int       // answered
 	wasIdle       bool      // has been idle in a pool
 	responseBegun bool      // a byte of the response to the present call has come
-	spoiled       bool      // a deadline may strike late
+	spoiled       bool      // a canceled context may still set a deadline
 	idleSince     time.Time // while in a pool
 }
 
@@ -174,8 +176,8 @@ func (n *Net) dialHandshake(ctx context.Context, s *stream, want string) error {
 	return rejection
 }
 
-// acceptHandshake is the acceptor's handshake. enter is asked last whether there is
-// room.
+// acceptHandshake is the acceptor's handshake. It calls enter last, to reserve
+// room for the stream.
 func (n *Net) acceptHandshake(ctx context.Context, s *stream, enter func() error) error {
 	if err := handshakeTLS(ctx, s.conn); err != nil {
 		return err
@@ -214,7 +216,7 @@ func handshakeTLS(ctx context.Context, conn net.Conn) error {
 	return nil
 }
 
-// checkPeer says what speaks against the other end of s, if anything.
+// checkPeer returns the reason to reject the peer of s, or nil.
 func (n *Net) checkPeer(s *stream, local Identity) error {
 	if c, ok := s.conn.(interface{ ConnectionState() tls.ConnectionState }); ok {
 		if err := checkCertificate(c.ConnectionState(), s.remote.ID); err != nil {
@@ -355,9 +357,9 @@ func sized(b []byte, add func([]byte) []byte) []byte {
 	return b
 }
 
-// call sends a request and reads the response. Without a step, which is how
-// long it may stand still, ctx is the only bound. The request may have been
-// written already.
+// call sends a request, unless written is set, and reads the response. A
+// timeout above zero bounds each period without progress; otherwise ctx is the
+// only bound.
 func (s *stream) call(ctx context.Context, timeout time.Duration, kind byte, req []byte, limit int, written bool) ([]byte, error) {
 	s.responseBegun = false
 	s.setDeadline(timeout)
@@ -381,7 +383,8 @@ func (s *stream) call(ctx context.Context, timeout time.Duration, kind byte, req
 	return resp, nil
 }
 
-// bindContext makes I/O on s end with ctx. The function returned ends that.
+// bindContext makes I/O on s fail once ctx is done, until the returned function
+// is called.
 func (s *stream) bindContext(ctx context.Context) func() {
 	if ctx.Done() == nil {
 		return func() {}
@@ -419,7 +422,7 @@ func (s *stream) readResponse(timeout time.Duration, limit int) (byte, []byte, e
 	return 0, nil, fmt.Errorf("%w: status %d", errViolation, status)
 }
 
-// writeFrame sends a request or response. With a step, each chunk of a large
+// writeFrame sends a request or response. With a timeout, each chunk of a large
 // one has that long.
 func (s *stream) writeFrame(timeout time.Duration, kind byte, body []byte) error {
 	const together = 16 << 10 // header and body in one write, up to here
@@ -441,8 +444,8 @@ func (s *stream) writeFrame(timeout time.Duration, kind byte, body []byte) error
 	return nil
 }
 
-// readFrame reads a request or response. Memory is taken as bytes arrive,
-// whatever their number is said to be. With a step, each chunk has that long.
+// readFrame reads a request or response. It allocates as bytes arrive, and does
+// not trust the announced size. With a timeout, each chunk has that long.
 func (s *stream) readFrame(timeout time.Duration, limit int, heard *bool) (byte, []byte, error) {
 	var head [frameHeader]byte
 	if _, err := s.in.Peek(1); err != nil {
@@ -474,7 +477,7 @@ func (s *stream) readFrame(timeout time.Duration, limit int, heard *bool) (byte,
 	return kind, body, nil
 }
 
-// unexpectedEOF turns an end of input inside a message into what it is.
+// unexpectedEOF turns io.EOF inside a message into io.ErrUnexpectedEOF.
 func unexpectedEOF(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF

@@ -10,20 +10,23 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft does one thing after the other, and a slow disk or a snapshot keeps it long. So a request is handed to it only when
-// it has answered the one before: that way this end knows what raft is at, can speak for it meanwhile, and can keep
-// everybody else away between the steps of an installation.
+// Raft handles one request at a time, and a slow disk or a snapshot can keep it
+// busy for long. So the Net submits a request only after raft has answered the
+// previous one. The Net thus knows what raft is doing, can answer heartbeats
+// for it, and can keep other requests out from between the steps of an
+// installation.
 
-// raftRequest is what raft is at.
+// raftRequest describes the request that raft is handling.
 type raftRequest struct {
-	from    peerIncarnation // the leader whose request it is; nobody's if it is about an election
+	from    peerIncarnation // the leader that sent it; zero for an election
 	term    uint64          // in which it leads
 	since   time.Time
-	install *snapshotReader // of a snapshot, which may take any time; nil if it is none
-	holds   func() bool     // if not nil, raft hears of it only where this is true when its turn has come
+	install *snapshotReader // nil unless it is a snapshot, which may take any time
+	holds   func() bool     // if not nil, must report true just before raft gets it
 }
 
-// takeTurn waits until raft has answered everybody else. Who has the turn must end it.
+// takeTurn waits until raft has answered all earlier requests. The caller must
+// call endTurn.
 func (n *Net) takeTurn(ctx context.Context) error {
 	select {
 	case n.turn <- struct{}{}:
@@ -44,7 +47,8 @@ func (n *Net) setCurrent(w raftRequest) {
 	n.current = w
 }
 
-// submit gives raft a request and returns where the answer will be. Its caller has the turn.
+// submit gives raft a request, and returns the channel for its response. The
+// caller has the turn.
 func (n *Net) submit(ctx context.Context, w raftRequest, rpc raft.RPC) (<-chan raft.RPCResponse, error) {
 	response := make(chan raft.RPCResponse, 1)
 	rpc.RespChan = response
@@ -58,7 +62,8 @@ func (n *Net) submit(ctx context.Context, w raftRequest, rpc raft.RPC) (<-chan r
 	}
 }
 
-// deliver has raft answer a request. When it gives up raft may still answer, into the void.
+// deliver submits a request and waits for the response. If ctx ends first, the
+// turn is kept until raft responds.
 func (n *Net) deliver(ctx context.Context, w raftRequest, cmd any) (raft.RPCResponse, error) {
 	if err := n.takeTurn(ctx); err != nil {
 		return raft.RPCResponse{}, err
@@ -85,7 +90,7 @@ func (n *Net) deliver(ctx context.Context, w raftRequest, cmd any) (raft.RPCResp
 	return raft.RPCResponse{}, errAbandoned
 }
 
-// await waits for raft's answer for as long as there is a raft.
+// await waits for raft's response, or for Close.
 func (n *Net) await(response <-chan raft.RPCResponse) (raft.RPCResponse, error) {
 	select {
 	case got := <-response:
@@ -95,17 +100,19 @@ func (n *Net) await(response <-chan raft.RPCResponse) (raft.RPCResponse, error) 
 	}
 }
 
-// A heartbeat is how a leader asks whether a member is there.
+// isHeartbeat reports whether a is a heartbeat, which carries no log position.
 func isHeartbeat(a *raft.AppendEntriesRequest) bool {
 	return a.PrevLogEntry == 0 && len(a.Entries) == 0
 }
 
-// heartbeatTimeout is how long a heartbeat waits for raft before this end looks whether it may answer by itself.
+// heartbeatTimeout is how long a heartbeat waits for raft before the Net
+// considers answering it.
 const heartbeatTimeout = 20 * time.Millisecond
 
-// heartbeat answers a heartbeat. Where raft is long at something for the same leader in the same term, storing or applying
-// entries or taking over a snapshot, that leader need not wait for it: all that it makes of the answer is that the member is
-// there. It must not step down because a disk is slow.
+// heartbeat answers a heartbeat. If raft is busy with entries or a snapshot
+// from the same leader and term, the Net answers in its place. The leader only
+// learns that this member is alive, and must not step down because a follower's
+// disk is slow.
 func (n *Net) heartbeat(ctx context.Context, w raftRequest, a *raft.AppendEntriesRequest) (raft.RPCResponse, error) {
 	for {
 		short, cancel := context.WithTimeout(ctx, heartbeatTimeout)
@@ -120,9 +127,10 @@ func (n *Net) heartbeat(ctx context.Context, w raftRequest, a *raft.AppendEntrie
 	}
 }
 
-// busyFor reports whether raft is at something for the same leadership. What takes longer than a CallTimeout does not
-// count, for then raft is stuck: the store gives up before. A snapshot may take any time; the store watches over each step
-// of it, and its contents must not stand still.
+// busyFor reports whether raft is handling a request from the same leader and
+// term. After CallTimeout raft counts as stuck, since the store would have
+// timed out before. A snapshot may take any time, because the store and
+// snapshotReader time each of its steps.
 func (n *Net) busyFor(w raftRequest) bool {
 	if n.cfg.Stalled() {
 		return false
@@ -132,18 +140,20 @@ func (n *Net) busyFor(w raftRequest) bool {
 	return n.current.from == w.from && n.current.term == w.term && (n.current.install != nil || time.Since(n.current.since) < n.cfg.CallTimeout)
 }
 
-// install has raft take over a snapshot, unless it has it, and closes begun when raft waits for the contents. Until then it
-// ends with ctx.
+// install makes raft install a snapshot, unless it has that state. It closes
+// begun once raft waits for the contents, and until then it ends with ctx.
 //
-// Raft itself would take any snapshot, also one that it has and one that is older than its state. And it does not notice
-// that its log ends elsewhere afterwards: where it ended beyond the snapshot, raft would go on believing so. Both are
-// settled by AppendEntries of the same leader, which say no more than that the snapshot's last entry is in the leader's log,
-// as it is. The first asks whether raft has that entry; the other one, after the installation, has raft take it for the
-// last one of its log if it has not. The store knows that entry and stores nothing.
+// Raft alone would install any snapshot, even one older than its state. And if
+// its log ended beyond the snapshot, it would keep that last index afterwards.
+// Two AppendEntries in the leader's name correct this, and claim only that the
+// snapshot's last entry is in the leader's log. The first asks whether raft has
+// that entry. The second, after the installation, makes it raft's last entry.
+// The store knows that entry and writes nothing.
 //
-// Nothing comes in between. Other requests wait for their turn. Raft may look at its own clock, and stand for election with
-// the log that it believes in; but that one is still there, see raftstore.Store.DeleteRange, and so is good for an election
-// as it was before; and no vote leaves this member until all is done, so that no newer term can come in.
+// Other requests wait for their turn, so none comes in between. Raft may time
+// out and campaign with its old log, which is safe because that log is still
+// stored (see raftstore.Store.DeleteRange). The Net requests no vote until the
+// installation is done, so no newer term can begin.
 func (n *Net) install(ctx context.Context, w raftRequest, cmd *raft.InstallSnapshotRequest, contents *snapshotReader, begun chan<- struct{}) (got raft.RPCResponse, err error) {
 	if err := n.takeTurn(ctx); err != nil {
 		return got, err
@@ -181,11 +191,12 @@ func (n *Net) install(ctx context.Context, w raftRequest, cmd *raft.InstallSnaps
 		if err != nil || r.Term <= term {
 			return got, err
 		}
-		term = r.Term // of an election before the installation: what the entry says is true in any term
+		term = r.Term // from an earlier election; the entry is valid in any term
 	}
 }
 
-// appendOwn has raft answer an AppendEntries that this end has made. Its caller has the turn.
+// appendOwn submits an AppendEntries that the Net has made, and returns the
+// response. The caller has the turn.
 func (n *Net) appendOwn(ctx context.Context, w raftRequest, a *raft.AppendEntriesRequest) (*raft.AppendEntriesResponse, error) {
 	response, err := n.submit(ctx, w, raft.RPC{Command: a})
 	if err != nil {
@@ -205,6 +216,6 @@ func (n *Net) appendOwn(ctx context.Context, w raftRequest, a *raft.AppendEntrie
 	return r, nil
 }
 
-// Installing reports whether raft receives or restores a snapshot. Meanwhile it does nothing else: it neither stands for
-// election nor votes.
+// Installing reports whether raft is receiving or restoring a snapshot.
+// Meanwhile it neither campaigns nor votes.
 func (n *Net) Installing() bool { return n.installing.Load() > 0 }

@@ -414,7 +414,9 @@ func (n *Net) checkRequest(kind byte, req []byte) error {
 // identity. A timeout above zero bounds each period without progress; otherwise
 // ctx is the only bound. If s is not nil, the request was already written to
 // it.
-func (n *Net) do(ctx context.Context, p *pool, s *stream, timeout time.Duration, kind byte, req []byte, limit int) (resp []byte, _ Identity, err error) {
+func (n *Net) do(
+	ctx context.Context, p *pool, s *stream, timeout time.Duration, kind byte, req []byte, limit int,
+) (resp []byte, _ Identity, err error) {
 	for again := false; ; again = true {
 		written := s != nil
 		if !written {

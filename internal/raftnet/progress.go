@@ -67,7 +67,8 @@ func (p *progress) recordSend(args *raft.AppendEntriesRequest) ackedCommit {
 			p.sentCommit, p.sentCommitAt = args.LeaderCommitIndex, now
 		}
 		if n := len(args.Entries); n > 0 {
-			p.inflight, p.inflightTerm, p.inflightSince, p.overtakes = args.PrevLogEntry+uint64(n), args.Entries[n-1].Term, now, 0
+			p.inflight, p.inflightTerm = args.PrevLogEntry+uint64(n), args.Entries[n-1].Term
+			p.inflightSince, p.overtakes = now, 0
 		}
 	}
 	return p.acked
@@ -148,7 +149,8 @@ func (p *progress) matchedIn(term uint64) uint64 {
 func (p *progress) queueNotice(args *raft.AppendEntriesRequest) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.next != nil && (p.next.Term > args.Term || p.next.Term == args.Term && p.next.PrevLogEntry >= args.PrevLogEntry) {
+	if p.next != nil &&
+		(p.next.Term > args.Term || p.next.Term == args.Term && p.next.PrevLogEntry >= args.PrevLogEntry) {
 		return false
 	}
 	p.next = args

@@ -70,7 +70,9 @@ func (t *RaftTransport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress)
 //
 // After a failure it returns only once the member is reachable: see awaitReachable. A
 // heartbeat, which raft sends from a goroutine of its own, does not wait.
-func (t *RaftTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *RaftTransport) AppendEntries(
+	id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	p := t.net.peer(string(id))
 	heartbeat := isHeartbeat(args)
 	if p.progress.canSkip(args) {
@@ -88,12 +90,16 @@ func (t *RaftTransport) AppendEntries(id raft.ServerID, addr raft.ServerAddress,
 }
 
 // RequestVote sends a request.
-func (t *RaftTransport) RequestVote(id raft.ServerID, addr raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (t *RaftTransport) RequestVote(
+	id raft.ServerID, addr raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
+) error {
 	return t.net.callRaft(id, addr, kindRequestVote, args.RPCHeader, args, resp)
 }
 
 // RequestPreVote sends a request.
-func (t *RaftTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t *RaftTransport) RequestPreVote(
+	id raft.ServerID, addr raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
 	err := t.net.callRaft(id, addr, kindRequestPreVote, args.RPCHeader, args, resp)
 	if err != nil && strings.Contains(err.Error(), "unexpected command") {
 		// Raft reads this text as a peer without pre-vote, and counts a granted
@@ -104,13 +110,21 @@ func (t *RaftTransport) RequestPreVote(id raft.ServerID, addr raft.ServerAddress
 }
 
 // TimeoutNow sends a request.
-func (t *RaftTransport) TimeoutNow(id raft.ServerID, addr raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+func (t *RaftTransport) TimeoutNow(
+	id raft.ServerID, addr raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse,
+) error {
 	return t.net.callRaft(id, addr, kindTimeoutNow, args.RPCHeader, args, resp)
 }
 
 // InstallSnapshot sends a snapshot on a stream of its own. It fails as
 // AppendEntries does.
-func (t *RaftTransport) InstallSnapshot(id raft.ServerID, _ raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (t *RaftTransport) InstallSnapshot(
+	id raft.ServerID,
+	_ raft.ServerAddress,
+	args *raft.InstallSnapshotRequest,
+	resp *raft.InstallSnapshotResponse,
+	data io.Reader,
+) error {
 	if err := t.net.sendSnapshot(string(id), args, resp, data); err != nil {
 		t.net.awaitReachable(t.net.peer(string(id)), args.Term)
 		return fmt.Errorf("raftnet: send snapshot to %q: %w", id, err)
@@ -124,7 +138,9 @@ func (n *Net) shortTimeout() time.Duration {
 }
 
 // callRaft sends a vote, pre-vote or TimeoutNow request.
-func (n *Net) callRaft(id raft.ServerID, addr raft.ServerAddress, kind byte, header raft.RPCHeader, args, resp any) error {
+func (n *Net) callRaft(
+	id raft.ServerID, addr raft.ServerAddress, kind byte, header raft.RPCHeader, args, resp any,
+) error {
 	if kind != kindTimeoutNow && n.cfg.Stalled() {
 		return ErrStalled
 	}
@@ -162,7 +178,9 @@ func (n *Net) checkSender(header raft.RPCHeader) error {
 	return nil
 }
 
-func (n *Net) appendEntries(p *peer, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (n *Net) appendEntries(
+	p *peer, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	response, err := n.startAppend(p, addr, args, false)
 	if err == nil {
 		err = response(resp)
@@ -173,7 +191,9 @@ func (n *Net) appendEntries(p *peer, addr raft.ServerAddress, args *raft.AppendE
 // startAppend prepares an AppendEntries, and returns a function that waits for
 // its response. With atOnce, the request is written now if a stream is idle.
 // Otherwise that function writes it.
-func (n *Net) startAppend(p *peer, addr raft.ServerAddress, args *raft.AppendEntriesRequest, atOnce bool) (response func(*raft.AppendEntriesResponse) error, err error) {
+func (n *Net) startAppend(
+	p *peer, addr raft.ServerAddress, args *raft.AppendEntriesRequest, atOnce bool,
+) (response func(*raft.AppendEntriesResponse) error, err error) {
 	if n.cfg.Stalled() {
 		return nil, ErrStalled
 	}
@@ -209,7 +229,8 @@ func (n *Net) startAppend(p *peer, addr raft.ServerAddress, args *raft.AppendEnt
 		if err == nil {
 			err = decodeResponse(b, p.id, resp)
 		}
-		if err == nil && !resp.Success && resp.LastLog < had.upTo && from.Storage == had.storage && p.progress.forget(had) {
+		if err == nil && !resp.Success && resp.LastLog < had.upTo && from.Storage == had.storage &&
+			p.progress.forget(had) {
 			n.cfg.Regressed(p.id, from.Incarnation)
 		}
 		if p.progress.recordResult(args, err == nil && resp.Success, from.Storage) {
@@ -251,7 +272,9 @@ func (n *Net) awaitReachable(p *peer, term uint64) {
 }
 
 // sendSnapshot is the leader's side of serveSnapshot.
-func (n *Net) sendSnapshot(id string, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (n *Net) sendSnapshot(
+	id string, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
+) error {
 	if n.cfg.Stalled() {
 		return ErrStalled
 	}
@@ -364,7 +387,11 @@ func (n *Net) Notify(id string, term, index, indexTerm uint64, leaderID string) 
 	}
 	p := n.peer(id)
 	if p.progress.queueNotice(&raft.AppendEntriesRequest{
-		RPCHeader:         raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leaderID), Addr: []byte(leaderID)},
+		RPCHeader: raft.RPCHeader{
+			ProtocolVersion: raft.ProtocolVersionMax,
+			ID:              []byte(leaderID),
+			Addr:            []byte(leaderID),
+		},
 		Term:              term,
 		PrevLogEntry:      index,
 		PrevLogTerm:       indexTerm,

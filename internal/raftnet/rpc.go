@@ -87,7 +87,8 @@ func appendRequest(b []byte, req any) ([]byte, error) {
 		return codec.AppendUvarint(b, req.LastLogTerm), nil
 	case *raft.InstallSnapshotRequest:
 		if req.SnapshotVersion != raft.SnapshotVersionMax || req.Size < 0 || len(req.Configuration) > maxConfig {
-			return nil, fmt.Errorf("raftnet: cannot send a snapshot of version %d and size %d with a configuration of %d bytes",
+			return nil, fmt.Errorf(
+				"raftnet: cannot send a snapshot of version %d and size %d with a configuration of %d bytes",
 				req.SnapshotVersion, req.Size, len(req.Configuration))
 		}
 		b = codec.AppendUvarint(b, uint64(req.ProtocolVersion))
@@ -293,7 +294,13 @@ func decodeResponse(b []byte, from string, resp any) error {
 	var set func()
 	switch resp := resp.(type) {
 	case *raft.AppendEntriesResponse:
-		got := raft.AppendEntriesResponse{RPCHeader: header, Term: r.Uvarint(), LastLog: r.Uvarint(), Success: r.Bool(), NoRetryBackoff: r.Bool()}
+		got := raft.AppendEntriesResponse{
+			RPCHeader:      header,
+			Term:           r.Uvarint(),
+			LastLog:        r.Uvarint(),
+			Success:        r.Bool(),
+			NoRetryBackoff: r.Bool(),
+		}
 		set = func() { *resp = got }
 	case *raft.RequestVoteResponse:
 		got := raft.RequestVoteResponse{RPCHeader: header, Term: r.Uvarint(), Granted: r.Bool()}

@@ -487,7 +487,11 @@ func (n *Net) TimeoutNow(ctx context.Context, holds func() bool) error {
 // Append makes this member's own raft append entries from the first index on,
 // as if the leader of term had sent them, if holds still reports true.
 func (n *Net) Append(ctx context.Context, holds func() bool, term uint64, entries ...*raft.Log) error {
-	got, err := n.deliverLocal(ctx, holds, &raft.AppendEntriesRequest{RPCHeader: localHeader, Term: term, Entries: entries})
+	got, err := n.deliverLocal(ctx, holds, &raft.AppendEntriesRequest{
+		RPCHeader: localHeader,
+		Term:      term,
+		Entries:   entries,
+	})
 	if err == nil && !got.(*raft.AppendEntriesResponse).Success {
 		return errAbandoned // raft has seen a newer term
 	}

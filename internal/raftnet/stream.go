@@ -228,7 +228,10 @@ func (n *Net) checkPeer(s *stream, local Identity) error {
 		return err
 	}
 	if local.Cluster != "" && s.remote.Cluster != "" && local.Cluster != s.remote.Cluster {
-		return &IdentityError{Claimed: s.remote.ID, Problem: fmt.Sprintf("belongs to cluster %q, not %q", s.remote.Cluster, local.Cluster)}
+		return &IdentityError{
+			Claimed: s.remote.ID,
+			Problem: fmt.Sprintf("belongs to cluster %q, not %q", s.remote.Cluster, local.Cluster),
+		}
 	}
 	return nil
 }
@@ -252,7 +255,10 @@ func checkCertificate(state tls.ConnectionState, id string) error {
 		}
 	}
 	uri := url.URL{Scheme: "zk", Path: "/" + id}
-	return &IdentityError{Claimed: id, Problem: "its certificate is for another id: it needs this one as a DNS name, or the URI " + uri.String()}
+	return &IdentityError{
+		Claimed: id,
+		Problem: "its certificate is for another id: it needs this one as a DNS name, or the URI " + uri.String(),
+	}
 }
 
 // isRejection reports whether err means that one of the two ends refused.
@@ -360,7 +366,9 @@ func sized(b []byte, add func([]byte) []byte) []byte {
 // call sends a request, unless written is set, and reads the response. A
 // timeout above zero bounds each period without progress; otherwise ctx is the
 // only bound.
-func (s *stream) call(ctx context.Context, timeout time.Duration, kind byte, req []byte, limit int, written bool) ([]byte, error) {
+func (s *stream) call(
+	ctx context.Context, timeout time.Duration, kind byte, req []byte, limit int, written bool,
+) ([]byte, error) {
 	s.responseBegun = false
 	s.setDeadline(timeout)
 	defer s.bindContext(ctx)()

@@ -122,7 +122,11 @@ func (n *Net) heartbeat(ctx context.Context, w raftRequest, a *raft.AppendEntrie
 			return got, err
 		}
 		if n.busyFor(w) {
-			return raft.RPCResponse{Response: &raft.AppendEntriesResponse{RPCHeader: raft.RPCHeader{ProtocolVersion: a.ProtocolVersion}, Term: a.Term, Success: true}}, nil
+			return raft.RPCResponse{Response: &raft.AppendEntriesResponse{
+				RPCHeader: raft.RPCHeader{ProtocolVersion: a.ProtocolVersion},
+				Term:      a.Term,
+				Success:   true,
+			}}, nil
 		}
 	}
 }
@@ -137,7 +141,8 @@ func (n *Net) busyFor(w raftRequest) bool {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.current.from == w.from && n.current.term == w.term && (n.current.install != nil || time.Since(n.current.since) < n.cfg.CallTimeout)
+	return n.current.from == w.from && n.current.term == w.term &&
+		(n.current.install != nil || time.Since(n.current.since) < n.cfg.CallTimeout)
 }
 
 // install makes raft install a snapshot, unless it has that state. It closes
@@ -154,12 +159,23 @@ func (n *Net) busyFor(w raftRequest) bool {
 // out and campaign with its old log, which is safe because that log is still
 // stored (see raftstore.Store.DeleteRange). The Net requests no vote until the
 // installation is done, so no newer term can begin.
-func (n *Net) install(ctx context.Context, w raftRequest, cmd *raft.InstallSnapshotRequest, contents *snapshotReader, begun chan<- struct{}) (got raft.RPCResponse, err error) {
+func (n *Net) install(
+	ctx context.Context,
+	w raftRequest,
+	cmd *raft.InstallSnapshotRequest,
+	contents *snapshotReader,
+	begun chan<- struct{},
+) (got raft.RPCResponse, err error) {
 	if err := n.takeTurn(ctx); err != nil {
 		return got, err
 	}
 	defer n.endTurn()
-	has, err := n.appendOwn(ctx, w, &raft.AppendEntriesRequest{RPCHeader: cmd.RPCHeader, Term: cmd.Term, PrevLogEntry: cmd.LastLogIndex, PrevLogTerm: cmd.LastLogTerm})
+	has, err := n.appendOwn(ctx, w, &raft.AppendEntriesRequest{
+		RPCHeader:    cmd.RPCHeader,
+		Term:         cmd.Term,
+		PrevLogEntry: cmd.LastLogIndex,
+		PrevLogTerm:  cmd.LastLogTerm,
+	})
 	switch {
 	case err != nil:
 		return got, err
@@ -197,7 +213,9 @@ func (n *Net) install(ctx context.Context, w raftRequest, cmd *raft.InstallSnaps
 
 // appendOwn submits an AppendEntries that the Net has made, and returns the
 // response. The caller has the turn.
-func (n *Net) appendOwn(ctx context.Context, w raftRequest, a *raft.AppendEntriesRequest) (*raft.AppendEntriesResponse, error) {
+func (n *Net) appendOwn(
+	ctx context.Context, w raftRequest, a *raft.AppendEntriesRequest,
+) (*raft.AppendEntriesResponse, error) {
 	response, err := n.submit(ctx, w, raft.RPC{Command: a})
 	if err != nil {
 		return nil, err

@@ -14,23 +14,23 @@ import (
 // that it can apply what others have committed; its answers do. docs/ordering.md has the argument.
 
 const (
-	// besideMost bounds the payload that waits for the disk. A leader that is further behind waits itself.
-	besideMost = 8 << 20
+	// maxPendingBytes bounds the payload that waits for the disk. A leader that is further behind waits itself.
+	maxPendingBytes = 8 << 20
 
-	everything = math.MaxUint64
+	wholeLog = math.MaxUint64
 )
 
-// leading is what a Store asks raft.
-type leading interface {
+// raftNode is what a Store asks raft.
+type raftNode interface {
 	State() raft.RaftState
 	GetConfiguration() raft.ConfigurationFuture
 }
 
-// beside is what a member has appended while its disk writes.
-type beside struct {
-	raft    leading // nil before Lead
+// asyncAppend is what a member has appended while its disk writes.
+type asyncAppend struct {
+	raft    raftNode // nil before Lead
 	self    raft.ServerID
-	waiting []raft.Log // the end of the log that the disk may not have
+	pending []raft.Log // the end of the log that the disk may not have
 	size    int64      // of its payload
 	writing bool       // a goroutine writes it
 
@@ -40,24 +40,24 @@ type beside struct {
 
 // Lead lets appends of r, which is this member's raft, wait for the disk while r leads others or follows. From then on every answer by which a
 // follower has taken entries goes through Stored before r sees it, and no answer of r's to a leader leaves before Flushed has returned.
-func (s *Store) Lead(self raft.ServerID, r leading) {
+func (s *Store) Lead(self raft.ServerID, r raftNode) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.beside.self, s.beside.raft = self, r
+	s.async.self, s.async.raft = self, r
 }
 
-// majority reports whether so many voters have the log up to index that the leader's own disk does not matter, and whether there is
+// followerQuorum reports whether so many voters have the log up to index that the leader's own disk does not matter, and whether there is
 // another voter at all. Its caller has mu.
-func (s *Store) majority(index uint64) (have, others bool) {
+func (s *Store) followerQuorum(index uint64) (have, others bool) {
 	voters, without := 0, 0
-	for _, server := range s.beside.raft.GetConfiguration().Configuration().Servers {
+	for _, server := range s.async.raft.GetConfiguration().Configuration().Servers {
 		if server.Suffrage != raft.Voter {
 			continue
 		}
 		voters++
-		if server.ID != s.beside.self {
+		if server.ID != s.async.self {
 			others = true
-			if s.beside.stored[server.ID] >= index {
+			if s.async.stored[server.ID] >= index {
 				without++
 			}
 		}
@@ -65,17 +65,17 @@ func (s *Store) majority(index uint64) (have, others bool) {
 	return without > voters/2, others
 }
 
-// wait takes entries that raft appends, if they may wait for the disk. Those that change the configuration may not: what raft counts by
+// appendAsync takes entries that raft appends, if they may wait for the disk. Those that change the configuration may not: what raft counts by
 // the new one is on the leader's disk up to there.
-func (s *Store) wait(logs []*raft.Log) bool {
+func (s *Store) appendAsync(logs []*raft.Log) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.beside.raft == nil || s.beside.size > besideMost || s.err != nil || s.closed || s.last > 0 && logs[0].Index != s.last+1 {
+	if s.async.raft == nil || s.async.size > maxPendingBytes || s.err != nil || s.closed || s.last > 0 && logs[0].Index != s.last+1 {
 		return false
 	}
-	switch s.beside.raft.State() {
+	switch s.async.raft.State() {
 	case raft.Leader:
-		if _, others := s.majority(0); !others {
+		if _, others := s.followerQuorum(0); !others {
 			return false
 		}
 	case raft.Follower:
@@ -89,40 +89,40 @@ func (s *Store) wait(logs []*raft.Log) bool {
 	}
 	for _, l := range logs {
 		s.extend(l)
-		s.beside.waiting = append(s.beside.waiting, bareEntry(l))
-		s.beside.size += metaOf(l).size()
+		s.async.pending = append(s.async.pending, bareEntry(l))
+		s.async.size += metaOf(l).size()
 	}
-	if !s.beside.writing {
-		s.beside.writing = true
+	if !s.async.writing {
+		s.async.writing = true
 		s.calls++
-		go s.writeWaiting()
+		go s.writePending()
 	}
 	return true
 }
 
-// writeWaiting writes what waits until nothing does: all at once that has come together during the last write.
-func (s *Store) writeWaiting() {
-	defer s.returned()
+// writePending writes what waits until nothing does: all at once that has come together during the last write.
+func (s *Store) writePending() {
+	defer s.endCall()
 	for {
 		s.mu.RLock()
-		logs := s.beside.waiting
+		logs := s.async.pending
 		s.mu.RUnlock()
 		stored := make([]*raft.Log, len(logs))
 		for i := range logs {
-			sealed := sealEntry(&logs[i])
-			stored[i] = &sealed
+			summed := checksumEntry(&logs[i])
+			stored[i] = &summed
 		}
 		err := s.write("appending to the log", func() error { return s.log.StoreLogs(stored) })
 		s.mu.Lock()
 		if err == nil {
-			s.beside.waiting = s.beside.waiting[len(logs):]
+			s.async.pending = s.async.pending[len(logs):]
 			for i := range logs {
-				s.beside.size -= metaOf(&logs[i]).size()
+				s.async.size -= metaOf(&logs[i]).size()
 			}
-			s.moved.Broadcast()
+			s.progress.Broadcast()
 		}
-		if err != nil || len(s.beside.waiting) == 0 {
-			s.beside.writing = false
+		if err != nil || len(s.async.pending) == 0 {
+			s.async.writing = false
 			s.mu.Unlock()
 			return
 		}
@@ -131,10 +131,10 @@ func (s *Store) writeWaiting() {
 }
 
 // Flushed returns when the disk has the log up to index, and an error if the store has failed or is closed.
-func (s *Store) Flushed(index uint64) error { return s.until(func() bool { return false }, index) }
+func (s *Store) Flushed(index uint64) error { return s.awaitFlush(func() bool { return false }, index) }
 
-// until returns when enough is true or the disk has the log up to index, and an error if the store has failed or is closed.
-func (s *Store) until(enough func() bool, index uint64) error {
+// awaitFlush returns when enough is true or the disk has the log up to index, and an error if the store has failed or is closed.
+func (s *Store) awaitFlush(enough func() bool, index uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for {
@@ -143,10 +143,10 @@ func (s *Store) until(enough func() bool, index uint64) error {
 			return s.err
 		case s.closed:
 			return ErrClosed
-		case len(s.beside.waiting) == 0 || s.beside.waiting[0].Index > index || enough():
+		case len(s.async.pending) == 0 || s.async.pending[0].Index > index || enough():
 			return nil
 		}
-		s.moved.Wait()
+		s.progress.Wait()
 	}
 }
 
@@ -154,18 +154,18 @@ func (s *Store) until(enough func() bool, index uint64) error {
 // that answer, and an error if it must not.
 func (s *Store) Stored(id raft.ServerID, term, index uint64) error {
 	s.mu.Lock()
-	if term > s.beside.term {
-		s.beside.term, s.beside.stored = term, map[raft.ServerID]uint64{}
+	if term > s.async.term {
+		s.async.term, s.async.stored = term, map[raft.ServerID]uint64{}
 	}
-	if term == s.beside.term {
-		s.beside.stored[id] = max(s.beside.stored[id], index)
-		s.moved.Broadcast()
+	if term == s.async.term {
+		s.async.stored[id] = max(s.async.stored[id], index)
+		s.progress.Broadcast()
 	}
 	s.mu.Unlock()
-	return s.until(func() bool {
+	return s.awaitFlush(func() bool {
 		have := false
-		if term == s.beside.term && s.beside.raft != nil {
-			have, _ = s.majority(index)
+		if term == s.async.term && s.async.raft != nil {
+			have, _ = s.followerQuorum(index)
 		}
 		return have
 	}, index)

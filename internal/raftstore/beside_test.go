@@ -210,7 +210,7 @@ func TestBesideTheDisk(t *testing.T) {
 	})
 	besides(t, "far behind", func(b *besideTest) {
 		for i := uint64(11); i < 20; i++ {
-			if err, early := b.returns(func() error { return b.s.StoreLog(entry(i, 4, string(make([]byte, besideMost/4)))) }); err != nil || !early {
+			if err, early := b.returns(func() error { return b.s.StoreLog(entry(i, 4, string(make([]byte, maxPendingBytes/4)))) }); err != nil || !early {
 				if i < 14 {
 					b.Errorf("entry %d waits: %v", i, err)
 				}

@@ -44,7 +44,7 @@ func OpenBolt(dir, name, log string) (*raftboltdb.BoltStore, error) {
 		}
 	}
 	if log != "" {
-		have.Set(keyLog, sealValue(keyLog, segmented))
+		have.Set(keyLog, checksumValue(keyLog, segmented))
 	}
 	if err := d.makeBolt(tmp, have); err != nil {
 		return nil, err
@@ -133,9 +133,9 @@ func (d *directory) moveLog(name, log string) error {
 	var logs []*raft.Log
 	size := 0
 	_, err = d.readBolt(name, func(l *raft.Log) error {
-		_, err := openEntry(l.Index, l)
+		_, err := verifyEntry(l.Index, l)
 		logs, size = append(logs, l), size+len(l.Data)
-		if size < groupMost || err != nil {
+		if size < maxGroupBytes || err != nil {
 			return err
 		}
 		full := logs
@@ -157,7 +157,7 @@ func inSegments(votes raft.StableStore) (bool, error) {
 	if v == nil {
 		return false, nil
 	}
-	v, err := openValue(keyLog, v)
+	v, err := verifyValue(keyLog, v)
 	if err == nil && !bytes.Equal(v, segmented) {
 		err = &NewerError{"the log"}
 	}

@@ -41,7 +41,7 @@ func firstRelease(t *testing.T, path string, timeNotBuiltin bool, entries int) {
 	}
 	if err := db.Update(func(tx *bbolt.Tx) error {
 		for i := range uint64(entries) {
-			l := sealEntry(&raft.Log{Index: 100 + i, Term: 2, Type: raft.LogType(i % 2), Data: bytes.Repeat([]byte{byte(i)}, int(i)), Extensions: []byte("stamp")})
+			l := checksumEntry(&raft.Log{Index: 100 + i, Term: 2, Type: raft.LogType(i % 2), Data: bytes.Repeat([]byte{byte(i)}, int(i)), Extensions: []byte("stamp")})
 			if i%3 > 0 {
 				l.AppendedAt = time.Unix(1_700_000_000, int64(i%2))
 			}

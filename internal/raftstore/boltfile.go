@@ -195,7 +195,7 @@ func (f *boltFile) bucket(val []byte, name string) error {
 			}
 		}
 		if e.flags == 0 && !known && name == "conf" {
-			if _, err := openValue(e.key, e.val); err == nil {
+			if _, err := verifyValue(e.key, e.val); err == nil {
 				return &NewerError{fmt.Sprintf("the value of %q", e.key)}
 			}
 		}

@@ -56,13 +56,13 @@ func (s *Store) call(op string, limit time.Duration, f func() error) error {
 	s.calls++
 	s.mu.Unlock()
 	return await(spawn(func() error {
-		defer s.returned()
+		defer s.endCall()
 		return f()
 	}), op, limit)
 }
 
-// returned notes the end of a call.
-func (s *Store) returned() {
+// endCall notes the end of a call.
+func (s *Store) endCall() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.calls--; s.calls == 0 && s.closed {
@@ -70,8 +70,8 @@ func (s *Store) returned() {
 	}
 }
 
-// attempt is a call that fails the store where it returns an error.
-func (s *Store) attempt(op string, limit time.Duration, f func() error) error {
+// callOrFail is a call that fails the store where it returns an error.
+func (s *Store) callOrFail(op string, limit time.Duration, f func() error) error {
 	err := s.call(op, limit, f)
 	if err == nil || err == ErrClosed {
 		return err
@@ -95,7 +95,7 @@ func (s *Store) write(op string, f func() error) error {
 		return s.failure()
 	}
 	began := time.Now()
-	err := s.attempt(op, s.stall, f)
+	err := s.callOrFail(op, s.stall, f)
 	if took := time.Since(began); err == nil {
 		s.onWrite(took)
 		if took > slowWrite && began.Sub(s.warned) > warnEvery {
@@ -117,7 +117,7 @@ func (s *Store) fail(err error) error {
 		return s.err
 	}
 	s.err = err
-	s.moved.Broadcast()
+	s.progress.Broadcast()
 	close(s.dead)
 	s.mu.Unlock()
 	s.logger.Debug("store failed", "err", err)
@@ -128,10 +128,10 @@ func (s *Store) fail(err error) error {
 }
 
 // failure returns the first failure, or nil.
-func (s *Store) failure() error { return s.known().err }
+func (s *Store) failure() error { return s.currentStatus().err }
 
-// orEnd returns err where raft can live with it. Otherwise it is the store's failure and ends the calling goroutine.
-func (s *Store) orEnd(err error) error {
+// exitOnError returns err where raft can live with it. Otherwise it is the store's failure and ends the calling goroutine.
+func (s *Store) exitOnError(err error) error {
 	if err != nil && err != ErrClosed {
 		s.fail(err)
 		runtime.Goexit()
@@ -164,11 +164,11 @@ func (s *Store) Stalled() bool {
 // releases what the store stands on. It waits no longer than Config.Stall, and not at all for a call that has stalled
 // before; then it returns a *StallError, and the release follows when the call returns, if ever. Closing twice is fine.
 func (s *Store) Close() error {
-	s.Flushed(everything) // nothing is lost by it where that fails: see Stored
+	s.Flushed(wholeLog) // nothing is lost by it where that fails: see Stored
 	s.mu.Lock()
 	again := s.closed
 	s.closed = true
-	s.moved.Broadcast()
+	s.progress.Broadcast()
 	if s.calls == 0 && !again {
 		close(s.idle)
 	}

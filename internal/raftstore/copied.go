@@ -33,8 +33,8 @@ func CopyBolt(dir, name string) (votes, log *raft.InmemStore, err error) {
 // IsSegment reports whether a file has the name of a segment of a log.
 func IsSegment(path string) bool { return segmentNumber(filepath.Base(path)) > 0 }
 
-// copied is a folder in memory with the files of a log.
-type copied struct{ memory }
+// copiedFolder is a folder in memory with the files of a log.
+type copiedFolder struct{ memory }
 
 // CopySegments opens a copy, in memory, of the log in a directory, or of a single segment.
 func CopySegments(path string) (*Segments, error) {
@@ -48,7 +48,7 @@ func CopySegments(path string) (*Segments, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &copied{memory{files: map[string][]byte{}}}
+	c := &copiedFolder{memory{files: map[string][]byte{}}}
 	for _, name := range names {
 		if segmentNumber(name) == 0 || only != "" && name != only {
 			continue
@@ -68,7 +68,7 @@ func CopySegments(path string) (*Segments, error) {
 	return openSegments(c, segmentSize, false)
 }
 
-func (c *copied) edit(name string) (editor, error) { return editedCopy(c.files[name]), nil }
+func (c *copiedFolder) edit(name string) (editor, error) { return editedCopy(c.files[name]), nil }
 
 type editedCopy []byte
 
@@ -78,14 +78,14 @@ func (e editedCopy) Sync() error { return nil }
 
 func (e editedCopy) Close() error { return nil }
 
-// unchanged is a directory from which nothing is removed.
-type unchanged struct{ directory }
+// readOnlyDir is a directory from which nothing is removed.
+type readOnlyDir struct{ directory }
 
-func (*unchanged) remove(string) error { return nil }
+func (*readOnlyDir) remove(string) error { return nil }
 
 // ReadFiles opens the snapshots in a directory, of which there may be none, to be read alone.
 func ReadFiles(dir string) (*Files, error) {
-	s, err := openFiles(&unchanged{directory{dir}}, slog.New(slog.DiscardHandler))
+	s, err := openFiles(&readOnlyDir{directory{dir}}, slog.New(slog.DiscardHandler))
 	if errors.Is(err, fs.ErrNotExist) {
 		return NewMemory(nil), nil
 	}
@@ -118,6 +118,6 @@ func ReadFile(path string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 // CopyVotes makes what a log needs that has come without its votes: a term as new as any.
 func CopyVotes() raft.StableStore {
 	s := raft.NewInmemStore()
-	s.Set(keyTerm, sealValue(keyTerm, []byte{0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff}))
+	s.Set(keyTerm, checksumValue(keyTerm, []byte{0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff}))
 	return s
 }

@@ -27,12 +27,12 @@ func LockDir(path string) (io.Closer, error) {
 	name := filepath.Join(path, lockName)
 	f, err := lockFile(name)
 	if errors.Is(err, errHeld) {
-		return nil, &LockedError{Path: name, PID: holder(name)}
+		return nil, &LockedError{Path: name, PID: readPID(name)}
 	}
 	if err != nil {
 		return nil, err
 	}
-	if err := sign(f); err != nil {
+	if err := writePID(f); err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", name, err), f.Close())
 	}
 	return f, nil
@@ -41,8 +41,8 @@ func LockDir(path string) (io.Closer, error) {
 // errHeld is what lockFile says of a lock that another has.
 var errHeld = errors.New("held")
 
-// sign writes into the lock file who has it.
-func sign(f *os.File) error {
+// writePID writes into the lock file who has it.
+func writePID(f *os.File) error {
 	if err := f.Truncate(0); err != nil {
 		return err
 	}
@@ -50,8 +50,8 @@ func sign(f *os.File) error {
 	return err
 }
 
-// holder reads who has the lock, 0 if it has not said so yet.
-func holder(name string) int {
+// readPID reads who has the lock, 0 if it has not said so yet.
+func readPID(name string) int {
 	b, err := os.ReadFile(name)
 	if err != nil {
 		return 0

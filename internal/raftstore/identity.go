@@ -27,54 +27,54 @@ type Identity struct {
 // nextIncarnation counts in the upper half and has chance in the lower one. A store that is put back to an older copy
 // of itself counts the same again, and can be told from its former life all the same. (The first release counted from 1 on.)
 func nextIncarnation(last uint64) uint64 {
-	var chance [4]byte
-	rand.Read(chance[:])
-	return (last>>32+1)<<32 | uint64(binary.BigEndian.Uint32(chance[:]))
+	var random [4]byte
+	rand.Read(random[:])
+	return (last>>32+1)<<32 | uint64(binary.BigEndian.Uint32(random[:]))
 }
 
 // Boot reads the identity, or makes one in an empty store, and counts one more start. It is called once, before raft
 // begins. An empty id means the one that is stored, or a generated one; another one than is stored is an
 // *IdentityError.
 func (s *Store) Boot(id string) (Identity, error) {
-	who, err := s.identity()
+	ident, err := s.identity()
 	switch {
 	case err == errNotFound && (s.last > 0 || s.term > 0):
 		return Identity{}, &CorruptError{Reason: "there is a log or a term, and nothing says whose"}
 	case err == errNotFound:
-		who = Identity{ID: id, Storage: randomName()}
+		ident = Identity{ID: id, Storage: randomName()}
 		if id == "" {
-			who.ID = randomName()
+			ident.ID = randomName()
 		}
 	case err != nil:
 		return Identity{}, err
-	case id != "" && id != who.ID:
-		return Identity{}, &IdentityError{Have: who.ID, Want: id}
+	case id != "" && id != ident.ID:
+		return Identity{}, &IdentityError{Have: ident.ID, Want: id}
 	}
-	if s.ensemble, err = s.belongs(); err != nil {
+	if s.ensemble, err = s.readEnsemble(); err != nil {
 		return Identity{}, err
 	}
-	who.Incarnation = nextIncarnation(who.Incarnation)
-	sealed := sealValue(keyIdentity, appendIdentity(nil, who))
-	return who, s.direct("", func() error { return s.stable.Set(keyIdentity, sealed) })
+	ident.Incarnation = nextIncarnation(ident.Incarnation)
+	summed := checksumValue(keyIdentity, appendIdentity(nil, ident))
+	return ident, s.direct("", func() error { return s.stable.Set(keyIdentity, summed) })
 }
 
 // Renew makes another storage of one that was there before, and has nothing but the first entry of a log at most. What its member has promised to others that
 // look for founders, it has kept in memory, and forgotten: so it is not to pass for the same. Renew is called after Boot, with what that returned.
-func (s *Store) Renew(who Identity) (Identity, error) {
-	if who.Incarnation>>32 == 1 || s.last > 1 || s.covered.index > 0 || s.ensemble != "" {
-		return who, nil
+func (s *Store) Renew(ident Identity) (Identity, error) {
+	if ident.Incarnation>>32 == 1 || s.last > 1 || s.covered.index > 0 || s.ensemble != "" {
+		return ident, nil
 	}
-	who.Storage = randomName()
-	sealed := sealValue(keyIdentity, appendIdentity(nil, who))
-	return who, s.direct("", func() error {
+	ident.Storage = randomName()
+	summed := checksumValue(keyIdentity, appendIdentity(nil, ident))
+	return ident, s.direct("", func() error {
 		if err := s.delete(1, 1, position{}); err != nil {
 			return err
 		}
-		return s.stable.Set(keyIdentity, sealed)
+		return s.stable.Set(keyIdentity, summed)
 	})
 }
 
-func (s *Store) belongs() (string, error) {
+func (s *Store) readEnsemble() (string, error) {
 	b, err := s.get(keyEnsemble, s.direct)
 	if err == errNotFound {
 		return "", nil
@@ -83,14 +83,14 @@ func (s *Store) belongs() (string, error) {
 }
 
 // Ensemble returns the id of the ensemble that the store's log is of, "" if that is not known.
-func (s *Store) Ensemble() string { return s.known().ensemble }
+func (s *Store) Ensemble() string { return s.currentStatus().ensemble }
 
 // SetEnsemble keeps the id of the ensemble that the log is of, or is to be of. Where an error is fatal it does not return.
 func (s *Store) SetEnsemble(id string) error {
 	if id == s.Ensemble() {
 		return nil
 	}
-	return s.orEnd(s.set(keyEnsemble, []byte(id), func() { s.ensemble = id }))
+	return s.exitOnError(s.set(keyEnsemble, []byte(id), func() { s.ensemble = id }))
 }
 
 func (s *Store) identity() (Identity, error) {
@@ -101,22 +101,22 @@ func (s *Store) identity() (Identity, error) {
 	return readIdentity(b)
 }
 
-func appendIdentity(b []byte, who Identity) []byte {
-	b = codec.AppendString(b, who.ID)
-	b = codec.AppendString(b, who.Storage)
-	return codec.AppendUvarint(b, who.Incarnation)
+func appendIdentity(b []byte, ident Identity) []byte {
+	b = codec.AppendString(b, ident.ID)
+	b = codec.AppendString(b, ident.Storage)
+	return codec.AppendUvarint(b, ident.Incarnation)
 }
 
 func readIdentity(b []byte) (Identity, error) {
 	r := codec.NewReader(b)
-	who := Identity{ID: r.String(), Storage: r.String(), Incarnation: r.Uvarint()}
+	ident := Identity{ID: r.String(), Storage: r.String(), Incarnation: r.Uvarint()}
 	if err := r.Done(); err != nil {
 		return Identity{}, &CorruptError{Reason: "identity: " + err.Error()}
 	}
-	if who.ID == "" || who.Storage == "" || who.Incarnation == 0 {
+	if ident.ID == "" || ident.Storage == "" || ident.Incarnation == 0 {
 		return Identity{}, &CorruptError{Reason: "identity: it is incomplete"}
 	}
-	return who, nil
+	return ident, nil
 }
 
 func randomName() string { return strings.ToLower(rand.Text()) }

@@ -79,11 +79,11 @@ func TestUnsignedLock(t *testing.T) {
 		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := holder(name); got != pid {
+		if got := readPID(name); got != pid {
 			t.Errorf("%q: %d", text, got)
 		}
 	}
-	if holder(name+"x") != 0 || !strings.Contains((&LockedError{Path: "p"}).Error(), "another process") {
+	if readPID(name+"x") != 0 || !strings.Contains((&LockedError{Path: "p"}).Error(), "another process") {
 		t.Error("nobody")
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 // newerValue is a value as the next version of the format seals it.
 func newerValue(key, val []byte) []byte {
-	return binary.BigEndian.AppendUint32(append(bytes.Clone(val), sealVersion+1), valueSum(sealVersion+1, key, val))
+	return binary.BigEndian.AppendUint32(append(bytes.Clone(val), checksumVersion+1), valueSum(checksumVersion+1, key, val))
 }
 
 // What a newer release has stored, in whatever place, is not called damaged.
@@ -38,7 +38,7 @@ func TestNewerFormat(t *testing.T) {
 	}
 	d := filled(t)
 	l := raft.Log{Index: 3, Term: 1, Data: []byte("x")}
-	l.Extensions = binary.BigEndian.AppendUint32([]byte{sealVersion + 1}, entrySum(sealVersion+1, &l, nil))
+	l.Extensions = binary.BigEndian.AppendUint32([]byte{checksumVersion + 1}, entrySum(checksumVersion+1, &l, nil))
 	d.InmemStore.StoreLog(&l)
 	_, err := Open(Config{Log: d, Stable: d})
 	newer("an entry", err)
@@ -73,9 +73,9 @@ func TestNewerFormat(t *testing.T) {
 	}
 	set(newerValue(keyLog, segmented))
 	newer("another seal", open())
-	set(sealValue(keyLog, []byte{2}))
+	set(checksumValue(keyLog, []byte{2}))
 	newer("another kind of log", open())
-	set(sealValue(keyLog, segmented))
+	set(checksumValue(keyLog, segmented))
 	if err := open(); err != nil {
 		t.Error(err)
 	}

@@ -10,13 +10,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// sealVersion is the format of what stands behind a stored value or entry: the
+// checksumVersion is the format of what stands behind a stored value or entry: the
 // version itself, and a CRC-32C of everything that raft relies on. Whatever a
 // later version changes, it keeps this seal, with a number of its own in both:
 // that tells what is newer from what is damaged.
 const (
-	sealVersion = 1
-	sealSize    = 1 + 4
+	checksumVersion = 1
+	trailerSize     = 1 + 4
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -38,15 +38,15 @@ func entrySum(version byte, l *raft.Log, ext []byte) uint32 {
 	return checksum(sum, ext)
 }
 
-// sealEntry returns the entry to store for l. The seal goes behind the
+// checksumEntry returns the entry to store for l. The seal goes behind the
 // extensions, which are short: they are copied, while the data, which may be
 // long, is shared. AppendedAt is left out: nothing may depend on it, and
 // nothing is stored that the checksum does not cover.
-func sealEntry(l *raft.Log) raft.Log {
-	ext := make([]byte, len(l.Extensions), len(l.Extensions)+sealSize)
+func checksumEntry(l *raft.Log) raft.Log {
+	ext := make([]byte, len(l.Extensions), len(l.Extensions)+trailerSize)
 	copy(ext, l.Extensions)
-	ext = append(ext, sealVersion)
-	ext = binary.BigEndian.AppendUint32(ext, entrySum(sealVersion, l, l.Extensions))
+	ext = append(ext, checksumVersion)
+	ext = binary.BigEndian.AppendUint32(ext, entrySum(checksumVersion, l, l.Extensions))
 	return raft.Log{Index: l.Index, Term: l.Term, Type: l.Type, Data: l.Data, Extensions: ext}
 }
 
@@ -55,10 +55,10 @@ func bareEntry(l *raft.Log) raft.Log {
 	return raft.Log{Index: l.Index, Term: l.Term, Type: l.Type, Data: orNil(l.Data), Extensions: orNil(l.Extensions)}
 }
 
-// openEntry checks the entry that was stored at index and returns it without
+// verifyEntry checks the entry that was stored at index and returns it without
 // its seal.
-func openEntry(index uint64, l *raft.Log) (raft.Log, error) {
-	n := len(l.Extensions) - sealSize
+func verifyEntry(index uint64, l *raft.Log) (raft.Log, error) {
+	n := len(l.Extensions) - trailerSize
 	switch {
 	case n < 0:
 		return raft.Log{}, &CorruptError{index, "no checksum"}
@@ -69,7 +69,7 @@ func openEntry(index uint64, l *raft.Log) (raft.Log, error) {
 	if entrySum(version, l, ext) != binary.BigEndian.Uint32(l.Extensions[n+1:]) {
 		return raft.Log{}, &CorruptError{index, "checksum mismatch"}
 	}
-	if version != sealVersion {
+	if version != checksumVersion {
 		return raft.Log{}, &NewerError{fmt.Sprintf("log entry %d", index)}
 	}
 	out := raft.Log{Index: l.Index, Term: l.Term, Type: l.Type, Data: orNil(l.Data), Extensions: orNil(ext)}
@@ -93,19 +93,19 @@ func valueSum(version byte, key, val []byte) uint32 {
 	return checksum(sum, val)
 }
 
-func sealValue(key, val []byte) []byte {
-	b := make([]byte, len(val), len(val)+sealSize)
+func checksumValue(key, val []byte) []byte {
+	b := make([]byte, len(val), len(val)+trailerSize)
 	copy(b, val)
-	b = append(b, sealVersion)
-	return binary.BigEndian.AppendUint32(b, valueSum(sealVersion, key, val))
+	b = append(b, checksumVersion)
+	return binary.BigEndian.AppendUint32(b, valueSum(checksumVersion, key, val))
 }
 
-func openValue(key, b []byte) ([]byte, error) {
-	n := len(b) - sealSize
+func verifyValue(key, b []byte) ([]byte, error) {
+	n := len(b) - trailerSize
 	if n < 0 || valueSum(b[n], key, b[:n]) != binary.BigEndian.Uint32(b[n+1:]) {
 		return nil, &CorruptError{Reason: "checksum mismatch in the value of " + string(key)}
 	}
-	if b[n] != sealVersion {
+	if b[n] != checksumVersion {
 		return nil, &NewerError{"the value of " + string(key)}
 	}
 	return b[:n:n], nil

@@ -29,12 +29,12 @@ const (
 	segmentShare = 32
 	minSegment   = 16 << 10
 
-	// emptyFor is how long one compaction may empty segments. That takes flushes,
+	// maxEmptyTime is how long one compaction may empty segments. That takes flushes,
 	// and a call that runs for too long ends the member.
-	emptyFor = time.Second
+	maxEmptyTime = time.Second
 
-	// groupMost is about how much is flushed at once.
-	groupMost = 1 << 20
+	// maxGroupBytes is about how much is flushed at once.
+	maxGroupBytes = 1 << 20
 )
 
 // Segments is a raft.LogStore in files. What it stores at once is flushed once, and the flush has nothing to write but that:
@@ -57,15 +57,15 @@ type Segments struct {
 	sealed uint32 // the number there
 	failed bool   // nothing is written any more
 
-	mu     sync.Mutex // guards the fields below
-	first  uint64     // index of the oldest entry
-	places []place    // of the entries
-	from   uint64     // the segment that reader reads, 0 if there is none
-	reader reader
+	mu        sync.Mutex      // guards the fields below
+	first     uint64          // index of the oldest entry
+	locations []entryLocation // of the entries
+	from      uint64          // the segment that reader reads, 0 if there is none
+	reader    reader
 }
 
-// place is where an entry is.
-type place struct{ segment, at, size uint32 }
+// entryLocation is where an entry is.
+type entryLocation struct{ segment, at, size uint32 }
 
 var _ raft.LogStore = (*Segments)(nil)
 
@@ -88,11 +88,11 @@ func OpenSegments(dir string, votes raft.StableStore) (*Segments, error) {
 	if err := makeDir(dir); err != nil {
 		return nil, err
 	}
-	var whose []byte
-	if err := Protect(func() (err error) { whose, err = votes.Get(keyIdentity); return err }); err != nil && err.Error() != errNotFound.Error() {
+	var identity []byte
+	if err := Protect(func() (err error) { identity, err = votes.Get(keyIdentity); return err }); err != nil && err.Error() != errNotFound.Error() {
 		return nil, err
 	}
-	return openSegments(&directory{dir}, segmentSize, len(whose) == 0)
+	return openSegments(&directory{dir}, segmentSize, len(identity) == 0)
 }
 
 func openSegments(f editable, size int, fresh bool) (*Segments, error) {
@@ -114,12 +114,12 @@ func openSegments(f editable, size int, fresh bool) (*Segments, error) {
 	if g.oldest == 0 {
 		g.oldest, last = 1, 1
 		if fresh {
-			err = g.make(1, 0)
+			err = g.createSegment(1, 0)
 		}
 	}
 	g.newest = g.oldest - 1
 	for err == nil && (g.newest < last || g.sealed&sealFollowed != 0) {
-		err = g.enter()
+		err = g.openNext()
 	}
 	if err == nil {
 		err = g.reap()
@@ -130,8 +130,8 @@ func openSegments(f editable, size int, fresh bool) (*Segments, error) {
 	return g, nil
 }
 
-// make makes a segment that has room for so many bytes at least.
-func (g *Segments) make(n uint64, room int) error {
+// createSegment makes a segment that has room for so many bytes at least.
+func (g *Segments) createSegment(n uint64, room int) error {
 	size := g.size
 	if free, known := freeOf(g.folder); known {
 		size = int(min(int64(size), max(free/segmentShare, minSegment)))
@@ -174,8 +174,8 @@ func (g *Segments) write(n uint64, size int, group []byte) error {
 	return g.folder.sync()
 }
 
-// enter leaves the newest segment and goes on in the next one, after it has read it.
-func (g *Segments) enter() error {
+// openNext leaves the newest segment and goes on in the next one, after it has read it.
+func (g *Segments) openNext() error {
 	if err := g.seal(sealFollowed); err != nil {
 		return err
 	}
@@ -231,21 +231,21 @@ func (g *Segments) replay(body []byte, segment uint64, end, size int) error {
 		for r.Len() > 0 {
 			at := r.Len()
 			l := readEntry(&r)
-			if len(g.places) == 0 {
+			if len(g.locations) == 0 {
 				g.first = l.Index
 			}
-			if l.Index != g.first+uint64(len(g.places)) || l.Index-1 >= math.MaxInt64 {
+			if l.Index != g.first+uint64(len(g.locations)) || l.Index-1 >= math.MaxInt64 {
 				return corruptFile("entry %d is not in line", l.Index)
 			}
-			g.places = append(g.places, place{uint32(segment), uint32(end - at), uint32(at - r.Len())})
+			g.locations = append(g.locations, entryLocation{uint32(segment), uint32(end - at), uint32(at - r.Len())})
 		}
 	case bodyDeletion:
-		from, to, n := r.Uvarint(), r.Uvarint(), uint64(len(g.places))
+		from, to, n := r.Uvarint(), r.Uvarint(), uint64(len(g.locations))
 		if from > g.first {
-			g.places = g.places[:min(from-g.first, n)]
+			g.locations = g.locations[:min(from-g.first, n)]
 		} else if to >= g.first {
 			n = min(to-g.first+1, n)
-			g.places = g.places[n:]
+			g.locations = g.locations[n:]
 			g.first += n
 		}
 	default:
@@ -306,10 +306,10 @@ func (g *Segments) add(b []byte) error {
 			g.next = nil
 		}
 		if err != nil { // there may be room on the disk by now
-			err = g.make(g.newest+1, len(b))
+			err = g.createSegment(g.newest+1, len(b))
 		}
 		if err == nil {
-			err = g.enter()
+			err = g.openNext()
 		}
 		if err != nil {
 			return err
@@ -321,7 +321,7 @@ func (g *Segments) add(b []byte) error {
 		return err
 	}
 	if n := g.newest + 1; g.next == nil && g.end > g.limit/2 {
-		g.next = spawn(func() error { return g.make(n, 0) })
+		g.next = spawn(func() error { return g.createSegment(n, 0) })
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -336,7 +336,7 @@ func (g *Segments) StoreLogs(logs []*raft.Log) error {
 	b := append(make([]byte, headSize), bodyEntries)
 	for i, l := range logs {
 		b = appendEntry(b, l)
-		if i+1 == len(logs) || len(b) > groupMost {
+		if i+1 == len(logs) || len(b) > maxGroupBytes {
 			if err := g.add(b); err != nil {
 				return err
 			}
@@ -360,8 +360,8 @@ func (g *Segments) reap() (err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	keep := g.newest
-	if len(g.places) > 0 {
-		keep = uint64(g.places[0].segment)
+	if len(g.locations) > 0 {
+		keep = uint64(g.locations[0].segment)
 	}
 	if g.from < keep && g.reader != nil {
 		err = g.reader.Close()
@@ -375,7 +375,7 @@ func (g *Segments) reap() (err error) {
 	// give up their space all the same: each becomes a deletion of all before it.
 	deletion := codec.AppendUvarint(codec.AppendUvarint([]byte{bodyDeletion}, 0), math.MaxInt64)
 	began := time.Now()
-	for n := max(g.oldest, g.emptied) + 1; n < keep && time.Since(began) < emptyFor; n++ {
+	for n := max(g.oldest, g.emptied) + 1; n < keep && time.Since(began) < maxEmptyTime; n++ {
 		if g.write(n, 8*headSize, deletion) == nil { // else it is in use too, and stays as it is
 			g.emptied = n
 		}
@@ -385,7 +385,7 @@ func (g *Segments) reap() (err error) {
 
 // FirstIndex returns the index of the oldest entry, 0 if there is none.
 func (g *Segments) FirstIndex() (uint64, error) {
-	if len(g.places) == 0 {
+	if len(g.locations) == 0 {
 		return 0, nil
 	}
 	return g.first, nil
@@ -393,20 +393,20 @@ func (g *Segments) FirstIndex() (uint64, error) {
 
 // LastIndex returns the index of the newest entry, 0 if there is none.
 func (g *Segments) LastIndex() (uint64, error) {
-	if len(g.places) == 0 {
+	if len(g.locations) == 0 {
 		return 0, nil
 	}
-	return g.first + uint64(len(g.places)) - 1, nil
+	return g.first + uint64(len(g.locations)) - 1, nil
 }
 
 // GetLog reads an entry, as it was stored.
 func (g *Segments) GetLog(index uint64, l *raft.Log) (err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if index < g.first || index-g.first >= uint64(len(g.places)) {
+	if index < g.first || index-g.first >= uint64(len(g.locations)) {
 		return raft.ErrLogNotFound
 	}
-	p := g.places[index-g.first]
+	p := g.locations[index-g.first]
 	if n := uint64(p.segment); n != g.from {
 		if g.reader != nil {
 			g.reader.Close()

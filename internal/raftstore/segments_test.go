@@ -682,7 +682,7 @@ func TestSegmentsInUse(t *testing.T) {
 			}
 		}
 		for name, data := range disk.files() {
-			dead := segmentNumber(name) > 0 && segmentNumber(name) < uint64(g.places[0].segment)
+			dead := segmentNumber(name) > 0 && segmentNumber(name) < uint64(g.locations[0].segment)
 			if dead && !slices.Contains(held, name) && len(data) >= smallSegment {
 				t.Errorf("%v: %s still takes %d bytes", held, name, len(data))
 			}

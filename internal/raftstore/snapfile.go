@@ -24,9 +24,9 @@ import (
 // version keeps the tail, and lets that checksum cover its number too: what is
 // newer is not taken for damaged.
 const (
-	tailMagic = "zksnap\x00\x01"
-	tailSize  = 4 + 4 + 4 + len(tailMagic)
-	metaMax   = 16 << 20 // far above any configuration
+	tailMagic   = "zksnap\x00\x01"
+	tailSize    = 4 + 4 + 4 + len(tailMagic)
+	maxMetaSize = 16 << 20 // far above any configuration
 )
 
 // appendMeta appends meta. Its ID is the file's name, and Peers is raft's past.
@@ -76,7 +76,7 @@ func readTail(r io.ReaderAt, size int64) (m raft.SnapshotMeta, covered int64, su
 		return m, 0, 0, errors.New("it does not end like a snapshot")
 	}
 	n := int64(binary.BigEndian.Uint32(tail[:]))
-	if n > min(at, metaMax) {
+	if n > min(at, maxMetaSize) {
 		return m, 0, 0, errors.New("its description is too long")
 	}
 	meta := make([]byte, n)

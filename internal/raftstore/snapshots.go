@@ -54,7 +54,7 @@ func (s *Store) GuardSnapshots(under raft.SnapshotStore) (raft.SnapshotStore, er
 		s.term = 0
 	}
 	if len(metas) > 0 {
-		s.cover(position{metas[0].Index, metas[0].Term})
+		s.recordSnapshot(position{metas[0].Index, metas[0].Term})
 		for _, m := range metas {
 			if m.Index+1 == first {
 				s.before = position{m.Index, m.Term}
@@ -77,9 +77,9 @@ func (s *Store) GuardSnapshots(under raft.SnapshotStore) (raft.SnapshotStore, er
 	return s.snapshots, nil
 }
 
-// cover notes a complete snapshot. One that raft began before it installed
+// recordSnapshot notes a complete snapshot. One that raft began before it installed
 // another may be complete after it.
-func (s *Store) cover(end position) {
+func (s *Store) recordSnapshot(end position) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if end.index <= s.covered.index {
@@ -92,7 +92,7 @@ func (s *Store) cover(end position) {
 
 // list lists all snapshots, and notes their sizes.
 func (s *snapshots) list() (metas []*raft.SnapshotMeta, err error) {
-	err = s.store.attempt("listing the snapshots", -1, func() (err error) { metas, err = s.under.List(); return err })
+	err = s.store.callOrFail("listing the snapshots", -1, func() (err error) { metas, err = s.under.List(); return err })
 	if err == nil {
 		s.noteSizes(metas)
 	}
@@ -169,7 +169,7 @@ func (s *snapshots) Open(id string) (meta *raft.SnapshotMeta, data io.ReadCloser
 // Create begins a snapshot.
 func (s *snapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, cIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
 	var k raft.SnapshotSink
-	err := s.store.attempt("beginning a snapshot", s.store.stall, func() (err error) {
+	err := s.store.callOrFail("beginning a snapshot", s.store.stall, func() (err error) {
 		k, err = s.under.Create(v, index, term, c, cIndex, t)
 		return err
 	})
@@ -190,14 +190,14 @@ type guardedSink struct {
 
 func (k *guardedSink) ID() string { return k.under.ID() }
 
-func (k *guardedSink) attempt(op string, f func() error) error {
-	return k.store.attempt(op, k.store.stall, f)
+func (k *guardedSink) callOrFail(op string, f func() error) error {
+	return k.store.callOrFail(op, k.store.stall, f)
 }
 
 // Write appends a copy of p: a call that is given up on may still read it.
 func (k *guardedSink) Write(p []byte) (n int, err error) {
 	p = bytes.Clone(p)
-	if err := k.attempt("writing a snapshot", func() error { _, err := k.under.Write(p); return err }); err != nil {
+	if err := k.callOrFail("writing a snapshot", func() error { _, err := k.under.Write(p); return err }); err != nil {
 		return 0, err
 	}
 	k.bytes += int64(len(p))
@@ -207,9 +207,9 @@ func (k *guardedSink) Write(p []byte) (n int, err error) {
 
 // Close completes the snapshot.
 func (k *guardedSink) Close() error {
-	err := k.attempt("completing a snapshot", k.under.Close)
+	err := k.callOrFail("completing a snapshot", k.under.Close)
 	if err == nil {
-		k.store.cover(k.end)
+		k.store.recordSnapshot(k.end)
 	}
 	k.of.endPartial(k.bytes, err == nil)
 	k.bytes = 0
@@ -221,5 +221,5 @@ func (k *guardedSink) Cancel() error {
 	k.end = position{} // whatever Close says now
 	k.of.endPartial(k.bytes, false)
 	k.bytes = 0
-	return k.attempt("dropping a snapshot", k.under.Cancel)
+	return k.callOrFail("dropping a snapshot", k.under.Cancel)
 }

@@ -51,7 +51,7 @@ func (s *Store) Prune() error {
 	if err != nil || len(metas) < 2 || k.isDamaged(metas[0].ID) {
 		return err
 	}
-	if err := s.attempt("removing old snapshots", -1, p.Prune); err != nil {
+	if err := s.callOrFail("removing old snapshots", -1, p.Prune); err != nil {
 		return err
 	}
 	_, err = k.list()
@@ -95,7 +95,7 @@ func (s *snapshots) endPartial(bytes int64, complete bool) {
 }
 
 // Covered returns the index at which the newest snapshot ends, 0 without one.
-func (s *Store) Covered() uint64 { return s.known().covered.index }
+func (s *Store) Covered() uint64 { return s.currentStatus().covered.index }
 
 // AppendedAt returns what AppendedBytes was when the log ended at index. It is
 // negative for an entry that was there before Open.

@@ -16,8 +16,8 @@ var (
 	keyVote     = []byte("Vote")         // the term and then the candidate
 )
 
-// caller is how a read reaches the underlying store: guarded as Store.guarded, or without ado as Store.direct.
-type caller func(op string, f func() error) error
+// callFunc is how a read reaches the underlying store: guarded as Store.guarded, or without ado as Store.direct.
+type callFunc func(op string, f func() error) error
 
 func (s *Store) guarded(op string, f func() error) error { return s.call(op, s.stall, f) }
 
@@ -31,7 +31,7 @@ func (s *Store) Get(key []byte) (val []byte, err error) {
 	} else {
 		val, err = s.get(key, s.guarded)
 	}
-	return val, s.readOrEnd(key, err)
+	return val, s.exitOnReadError(key, err)
 }
 
 // GetUint64 returns the number of a key, or an error that reads "not found". Where another error is fatal it does not
@@ -42,32 +42,32 @@ func (s *Store) GetUint64(key []byte) (v uint64, err error) {
 	} else {
 		v, err = s.getUint64(key, s.guarded)
 	}
-	if err == nil && bytes.Equal(key, keyTerm) && s.known().term == 0 {
+	if err == nil && bytes.Equal(key, keyTerm) && s.currentStatus().term == 0 {
 		v, err = 0, errNotFound // what is stored is none for raft
 	}
-	return v, s.readOrEnd(key, err)
+	return v, s.exitOnReadError(key, err)
 }
 
-// readOrEnd is orEnd for a read of key.
-func (s *Store) readOrEnd(key []byte, err error) error {
+// exitOnReadError is exitOnError for a read of key.
+func (s *Store) exitOnReadError(key []byte, err error) error {
 	if err == nil || err == errNotFound || err == ErrClosed {
 		return err
 	}
-	return s.orEnd(fmt.Errorf("reading %s: %w", key, err))
+	return s.exitOnError(fmt.Errorf("reading %s: %w", key, err))
 }
 
 // Set stores a value. The candidate of a vote is stored with the term that came before it, in one record: no crash
 // leaves the one without the other.
 func (s *Store) Set(key, val []byte) error {
 	if !bytes.Equal(key, keyVoteCand) {
-		return s.orEnd(s.set(key, val, func() {}))
+		return s.exitOnError(s.set(key, val, func() {}))
 	}
-	now := s.known()
+	now := s.currentStatus()
 	if !now.voting {
-		return s.orEnd(fmt.Errorf("a vote for %q without a term", val))
+		return s.exitOnError(fmt.Errorf("a vote for %q without a term", val))
 	}
 	vote := binary.BigEndian.AppendUint64(make([]byte, 0, 8+len(val)), now.voteTerm)
-	return s.orEnd(s.set(keyVote, append(vote, val...), func() { s.voting, s.voted = false, true }))
+	return s.exitOnError(s.set(keyVote, append(vote, val...), func() { s.voting, s.voted = false, true }))
 }
 
 // SetUint64 stores a number. The term of a vote waits in memory for its candidate.
@@ -80,26 +80,26 @@ func (s *Store) SetUint64(key []byte, v uint64) error {
 		s.voteTerm, s.voting = v, true
 		return nil
 	case bytes.Equal(key, keyTerm):
-		have := s.known().term
+		have := s.currentStatus().term
 		if v == have {
 			return nil // raft stores at its start what it has read
 		}
 		if v < have {
-			return s.orEnd(fmt.Errorf("the current term goes back from %d to %d", have, v))
+			return s.exitOnError(fmt.Errorf("the current term goes back from %d to %d", have, v))
 		}
-		if err := s.Flushed(everything); err != nil { // it may follow from now on, and answer for what it has
-			return s.orEnd(err)
+		if err := s.Flushed(wholeLog); err != nil { // it may follow from now on, and answer for what it has
+			return s.exitOnError(err)
 		}
 		after = func() { s.term = v }
 	}
-	return s.orEnd(s.set(key, binary.BigEndian.AppendUint64(nil, v), after))
+	return s.exitOnError(s.set(key, binary.BigEndian.AppendUint64(nil, v), after))
 }
 
 // set writes a value and then runs after, which may change what mu guards.
 func (s *Store) set(key, val []byte, after func()) error {
-	key, sealed := bytes.Clone(key), sealValue(key, val)
+	key, summed := bytes.Clone(key), checksumValue(key, val)
 	return s.write("storing "+string(key), func() error {
-		if err := s.stable.Set(key, sealed); err != nil {
+		if err := s.stable.Set(key, summed); err != nil {
 			return err
 		}
 		s.mu.Lock()
@@ -110,10 +110,10 @@ func (s *Store) set(key, val []byte, after func()) error {
 }
 
 // Voted reports whether there is a vote.
-func (s *Store) Voted() bool { return s.known().voted }
+func (s *Store) Voted() bool { return s.currentStatus().voted }
 
 // get reads and checks a value. What no StableStore distinguishes in the same way is errNotFound here.
-func (s *Store) get(key []byte, via caller) ([]byte, error) {
+func (s *Store) get(key []byte, via callFunc) ([]byte, error) {
 	key = bytes.Clone(key)
 	var b []byte
 	err := via("reading "+string(key), func() (err error) {
@@ -126,10 +126,10 @@ func (s *Store) get(key []byte, via caller) ([]byte, error) {
 	case err != nil:
 		return nil, err
 	}
-	return openValue(key, b)
+	return verifyValue(key, b)
 }
 
-func (s *Store) getUint64(key []byte, via caller) (uint64, error) {
+func (s *Store) getUint64(key []byte, via callFunc) (uint64, error) {
 	b, err := s.get(key, via)
 	if err != nil {
 		return 0, err
@@ -141,7 +141,7 @@ func (s *Store) getUint64(key []byte, via caller) (uint64, error) {
 }
 
 // vote reads the last vote.
-func (s *Store) vote(via caller) (term uint64, candidate []byte, err error) {
+func (s *Store) vote(via callFunc) (term uint64, candidate []byte, err error) {
 	b, err := s.get(keyVote, via)
 	if err != nil {
 		return 0, nil, err

@@ -87,18 +87,18 @@ type Store struct {
 	snapshots *snapshots // set by GuardSnapshots
 	closeErr  error
 
-	mu     sync.RWMutex // guards the fields below; never held across a call of log or stable
-	moved  sync.Cond    // on mu: something that waited is on the disk, or the store has failed or is closed
-	facts               // use known to read one
-	beside beside
-	closed bool
-	calls  int    // running in log, stable and snapshots
-	metas  []meta // one per entry
-	cache  cache
+	mu          sync.RWMutex // guards the fields below; never held across a call of log or stable
+	progress    sync.Cond    // on mu: something that waited is on the disk, or the store has failed or is closed
+	storeStatus              // use known to read one
+	async       asyncAppend
+	closed      bool
+	calls       int         // running in log, stable and snapshots
+	metas       []entryMeta // one per entry
+	cache       cache
 }
 
-// facts are what a Store knows of itself and of what it has stored.
-type facts struct {
+// storeStatus are what a Store knows of itself and of what it has stored.
+type storeStatus struct {
 	err      error  // the first failure
 	first    uint64 // of the log; 0 if it is empty
 	last     uint64
@@ -114,34 +114,34 @@ type facts struct {
 	ensemble string   // "" if not known
 }
 
-// known returns what the store knows now.
-func (s *Store) known() facts {
+// currentStatus returns what the store knows now.
+func (s *Store) currentStatus() storeStatus {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.facts
+	return s.storeStatus
 }
 
 // Term returns the newest term that raft knows of, or is about to.
-func (s *Store) Term() uint64 { return s.known().term }
+func (s *Store) Term() uint64 { return s.currentStatus().term }
 
 // position is an entry's place in the log, which no two entries share.
 type position struct{ index, term uint64 }
 
-// meta is the size of an entry's payload, and one bit whether it is something
+// entryMeta is the size of an entry's payload, and one bit whether it is something
 // else than a command.
-type meta uint32
+type entryMeta uint32
 
-const notCommand meta = 1 << 31
+const notCommand entryMeta = 1 << 31
 
-func metaOf(l *raft.Log) meta {
-	m := meta(len(l.Data)+len(l.Extensions)) &^ notCommand
+func metaOf(l *raft.Log) entryMeta {
+	m := entryMeta(len(l.Data)+len(l.Extensions)) &^ notCommand
 	if l.Type != raft.LogCommand {
 		m |= notCommand
 	}
 	return m
 }
 
-func (m meta) size() int64 { return int64(m &^ notCommand) }
+func (m entryMeta) size() int64 { return int64(m &^ notCommand) }
 
 var (
 	_ raft.LogStore          = (*Store)(nil)
@@ -157,7 +157,7 @@ func Open(cfg Config) (*Store, error) {
 		release: cfg.Release, writing: make(chan struct{}, 1), dead: make(chan struct{}), idle: make(chan struct{}), ended: make(chan struct{}),
 		cache: cache{limit: cfg.CacheBytes}, appends: make(chan struct{}, 1),
 	}
-	s.moved.L = &s.mu
+	s.progress.L = &s.mu
 	if s.stall == 0 {
 		s.stall = defaultStall
 	}
@@ -198,7 +198,7 @@ func (s *Store) scan(read func(*raft.Log)) error {
 			if err != nil {
 				return &CorruptError{i, err.Error()}
 			}
-			l, err := openEntry(i, &stored)
+			l, err := verifyEntry(i, &stored)
 			if err != nil {
 				return err
 			}
@@ -252,15 +252,15 @@ func (s *Store) extend(l *raft.Log) {
 }
 
 // FirstIndex returns the index of the oldest entry, 0 if there is none.
-func (s *Store) FirstIndex() (uint64, error) { return s.known().first, nil }
+func (s *Store) FirstIndex() (uint64, error) { return s.currentStatus().first, nil }
 
 // LastIndex returns the index of the newest entry, 0 if there is none.
-func (s *Store) LastIndex() (uint64, error) { return s.known().last, nil }
+func (s *Store) LastIndex() (uint64, error) { return s.currentStatus().last, nil }
 
 // Last returns index and term of the newest entry, or of where the newest snapshot ends if there is none behind it. Both are 0 where there is
 // nothing, or the entry cannot be read.
 func (s *Store) Last() (index, term uint64) {
-	now := s.known()
+	now := s.currentStatus()
 	if now.last == 0 {
 		return now.before.index, now.before.term
 	}
@@ -286,7 +286,7 @@ func (s *Store) IsMonotonic() bool { return true }
 // not there. Before the first entry of all there is none to read, so that one
 // has no stand-in.
 func (s *Store) GetLog(index uint64, out *raft.Log) error {
-	now := s.known()
+	now := s.currentStatus()
 	if (now.last == 0 || now.first == now.before.index+1) && index == now.before.index && index > 1 {
 		*out = raft.Log{Index: index, Term: now.before.term, Type: raft.LogNoop}
 		return nil
@@ -306,7 +306,7 @@ func (s *Store) ReadLog(index uint64, out *raft.Log) error {
 		s.mu.RLock()
 		outside := s.last == 0 || index < s.first || index > s.last
 		cached, hit := s.cache.get(index)
-		if late := s.beside.waiting; !hit && len(late) > 0 && index >= late[0].Index && !outside {
+		if late := s.async.pending; !hit && len(late) > 0 && index >= late[0].Index && !outside {
 			cached, hit = late[index-late[0].Index], true
 		}
 		deletes := s.deletes
@@ -321,13 +321,13 @@ func (s *Store) ReadLog(index uint64, out *raft.Log) error {
 		var l raft.Log
 		err := s.call("reading the log", s.stall, func() error { return s.log.GetLog(index, &l) })
 		if err == nil {
-			if l, err = openEntry(index, &l); err == nil {
+			if l, err = verifyEntry(index, &l); err == nil {
 				*out = l
 				return nil
 			}
 		}
 		if errors.Is(err, raft.ErrLogNotFound) {
-			if s.known().deletes != deletes {
+			if s.currentStatus().deletes != deletes {
 				continue // it was there when we looked
 			}
 			err = &CorruptError{index, "missing"}
@@ -352,41 +352,41 @@ func (s *Store) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
 	}
-	if end := s.known().covered; end.index > 0 && end == (position{logs[0].Index, logs[0].Term}) {
+	if end := s.currentStatus().covered; end.index > 0 && end == (position{logs[0].Index, logs[0].Term}) {
 		if err := s.clear(); err != nil || len(logs) == 1 {
-			return s.orEnd(err)
+			return s.exitOnError(err)
 		}
 		logs = logs[1:]
 	}
-	if s.wait(logs) {
+	if s.appendAsync(logs) {
 		return nil
 	}
-	return s.orEnd(s.append(logs))
+	return s.exitOnError(s.append(logs))
 }
 
 // clear deletes the whole log.
 func (s *Store) clear() error {
-	if err := s.Flushed(everything); err != nil {
+	if err := s.Flushed(wholeLog); err != nil {
 		return err
 	}
 	first, last := s.bounds()
 	if last == 0 {
 		return nil
 	}
-	return s.write("deleting the log", func() error { return s.delete(first, last, s.known().covered) })
+	return s.write("deleting the log", func() error { return s.delete(first, last, s.currentStatus().covered) })
 }
 
 func (s *Store) append(logs []*raft.Log) error {
-	sealed := make([]raft.Log, len(logs))
+	summed := make([]raft.Log, len(logs))
 	stored := make([]*raft.Log, len(logs))
 	for i, l := range logs {
 		if l.Index == 0 || l.Index != logs[0].Index+uint64(i) {
 			return fmt.Errorf("entry %d is not in line after %d", l.Index, logs[0].Index)
 		}
-		sealed[i] = sealEntry(l)
-		stored[i] = &sealed[i]
+		summed[i] = checksumEntry(l)
+		stored[i] = &summed[i]
 	}
-	if err := s.Flushed(everything); err != nil {
+	if err := s.Flushed(wholeLog); err != nil {
 		return err
 	}
 	return s.write("appending to the log", func() error {
@@ -396,7 +396,7 @@ func (s *Store) append(logs []*raft.Log) error {
 		case from <= last:
 			return fmt.Errorf("entry %d is there already", from)
 		default: // a snapshot covers the gap, and all that is before it
-			if err := s.delete(first, last, s.known().covered); err != nil {
+			if err := s.delete(first, last, s.currentStatus().covered); err != nil {
 				return err
 			}
 		}
@@ -413,7 +413,7 @@ func (s *Store) append(logs []*raft.Log) error {
 }
 
 func (s *Store) bounds() (first, last uint64) {
-	now := s.known()
+	now := s.currentStatus()
 	return now.first, now.last
 }
 
@@ -432,7 +432,7 @@ func (s *Store) Applied(index uint64) { s.applied.Store(index) }
 // raft gives it to whoever asked for the snapshot, who would otherwise wait for
 // ever. It is fatal for the member all the same.
 func (s *Store) DeleteRange(from, to uint64) error {
-	now := s.known()
+	now := s.currentStatus()
 	first, last, end, before := now.first, now.last, now.covered, now.before
 	from, to = max(from, first), min(to, last)
 	if last == 0 || from > to {
@@ -440,7 +440,7 @@ func (s *Store) DeleteRange(from, to uint64) error {
 	}
 	compacting := from == first
 	if (!compacting || from > end.index) && from <= s.applied.Load() {
-		return s.orEnd(&CorruptError{from, "it is applied, and to be replaced by another one"})
+		return s.exitOnError(&CorruptError{from, "it is applied, and to be replaced by another one"})
 	}
 	if compacting && from <= end.index {
 		to = min(to, end.index)
@@ -468,7 +468,7 @@ func (s *Store) DeleteRange(from, to uint64) error {
 	if compacting {
 		return err
 	}
-	return s.orEnd(err)
+	return s.exitOnError(err)
 }
 
 // delete deletes what is left of a range, and never leaves a hole. If that is at
@@ -482,13 +482,13 @@ func (s *Store) delete(from, to uint64, before position) error {
 	case from > first && to < last:
 		return fmt.Errorf("%d to %d would be a hole in the log, %d to %d", from, to, first, last)
 	}
-	s.forget(from, to, before)
+	s.evict(from, to, before)
 	return s.log.DeleteRange(from, to)
 }
 
-// forget drops entries from what is kept in memory, before they are deleted: a
+// evict drops entries from what is kept in memory, before they are deleted: a
 // reader that does not find one any more sees that it may look again.
-func (s *Store) forget(from, to uint64, before position) {
+func (s *Store) evict(from, to uint64, before position) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.deletes++
@@ -526,7 +526,7 @@ func (s *Store) LastCommand(index uint64) uint64 {
 }
 
 // LogBytes returns the payload in the log.
-func (s *Store) LogBytes() int64 { return s.known().bytes }
+func (s *Store) LogBytes() int64 { return s.currentStatus().bytes }
 
 // AppendedBytes returns the payload that was appended since Open.
-func (s *Store) AppendedBytes() int64 { return s.known().appended }
+func (s *Store) AppendedBytes() int64 { return s.currentStatus().appended }

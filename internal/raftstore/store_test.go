@@ -47,7 +47,7 @@ func damage(yield func(name string, change func(l *raft.Log)) bool) {
 			return
 		}
 	}
-	for bit := range 8 * (3 + sealSize) {
+	for bit := range 8 * (3 + trailerSize) {
 		if !yield("a bit of the extensions", func(l *raft.Log) { l.Extensions = flip(l.Extensions, bit) }) {
 			return
 		}
@@ -64,7 +64,7 @@ func damage(yield func(name string, change func(l *raft.Log)) bool) {
 	}
 	for name, change := range map[string]func(l *raft.Log){
 		"no extensions":    func(l *raft.Log) { l.Extensions = nil },
-		"short extensions": func(l *raft.Log) { l.Extensions = l.Extensions[:sealSize-1] },
+		"short extensions": func(l *raft.Log) { l.Extensions = l.Extensions[:trailerSize-1] },
 		"no data":          func(l *raft.Log) { l.Data = nil },
 		"short data":       func(l *raft.Log) { l.Data = l.Data[:1] },
 		"a byte moved over": func(l *raft.Log) {
@@ -137,20 +137,20 @@ func TestDamagedStore(t *testing.T) {
 			d.StoreLogs([]*raft.Log{&a, &b})
 		},
 		"an entry of a later term before": func(d *raft.InmemStore) {
-			l := sealEntry(&raft.Log{Index: 3, Term: 4})
+			l := checksumEntry(&raft.Log{Index: 3, Term: 4})
 			d.StoreLog(&l)
 		},
 		"a hole":       func(d *raft.InmemStore) { d.DeleteRange(4, 4) },
 		"no term":      func(d *raft.InmemStore) { d.Set(keyTerm, nil) },
-		"an old term":  func(d *raft.InmemStore) { d.Set(keyTerm, sealValue(keyTerm, []byte{0, 0, 0, 0, 0, 0, 0, 3})) },
-		"a short term": func(d *raft.InmemStore) { d.Set(keyTerm, sealValue(keyTerm, []byte{3})) },
-		"a short vote": func(d *raft.InmemStore) { d.Set(keyVote, sealValue(keyVote, []byte{3})) },
+		"an old term":  func(d *raft.InmemStore) { d.Set(keyTerm, checksumValue(keyTerm, []byte{0, 0, 0, 0, 0, 0, 0, 3})) },
+		"a short term": func(d *raft.InmemStore) { d.Set(keyTerm, checksumValue(keyTerm, []byte{3})) },
+		"a short vote": func(d *raft.InmemStore) { d.Set(keyVote, checksumValue(keyVote, []byte{3})) },
 		"a vote for the term": func(d *raft.InmemStore) {
 			v, _ := d.Get(keyVote)
 			d.Set(keyTerm, v)
 		},
-		"another's vote": func(d *raft.InmemStore) { d.Set(keyVote, sealValue(keyTerm, make([]byte, 9))) },
-		"a later vote":   func(d *raft.InmemStore) { d.Set(keyVote, sealValue(keyVote, []byte{0, 0, 0, 0, 0, 0, 0, 5, 'a'})) },
+		"another's vote": func(d *raft.InmemStore) { d.Set(keyVote, checksumValue(keyTerm, make([]byte, 9))) },
+		"a later vote":   func(d *raft.InmemStore) { d.Set(keyVote, checksumValue(keyVote, []byte{0, 0, 0, 0, 0, 0, 0, 5, 'a'})) },
 	} {
 		d := filled(t)
 		change(d.InmemStore)

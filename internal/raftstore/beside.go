@@ -8,46 +8,54 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A leader's disk writes while those of its followers do: what it appends waits for a goroutine that writes it, and is on its way to
-// the others meanwhile. Raft counts the leader as one that has the entries at once, which is too early. So raft learns that
-// a follower has them only when the leader's disk has them too, or a majority does without it. A follower's raft does not wait either, so
-// that it can apply what others have committed; its answers do. docs/ordering.md has the argument.
+// The leader writes its log in parallel with its followers: appended entries
+// are queued for a writer goroutine, and replicated meanwhile. Raft counts the
+// leader's copy at once, which is too early. So Stored holds back a follower's
+// acknowledgement until the leader's disk has the entries too, or the followers
+// form a quorum without it. A follower appends asynchronously too, so that it
+// can apply what others have committed, but its responses wait for the disk.
+// docs/ordering.md has the argument.
 
 const (
-	// maxPendingBytes bounds the payload that waits for the disk. A leader that is further behind waits itself.
+	// maxPendingBytes bounds the payload that waits for the disk. Beyond it,
+	// appends are synchronous.
 	maxPendingBytes = 8 << 20
 
 	wholeLog = math.MaxUint64
 )
 
-// raftNode is what a Store asks raft.
+// raftNode is what a Store needs from raft.
 type raftNode interface {
 	State() raft.RaftState
 	GetConfiguration() raft.ConfigurationFuture
 }
 
-// asyncAppend is what a member has appended while its disk writes.
+// asyncAppend holds the entries that raft has appended and the disk may not
+// have yet.
 type asyncAppend struct {
 	raft    raftNode // nil before Lead
 	self    raft.ServerID
-	pending []raft.Log // the end of the log that the disk may not have
+	pending []raft.Log // the end of the log, not yet flushed
 	size    int64      // of its payload
-	writing bool       // a goroutine writes it
+	writing bool       // writePending is running
 
-	term   uint64                   // in which others have said
-	stored map[raft.ServerID]uint64 // up to where they have the log
+	term   uint64                   // the term of stored
+	stored map[raft.ServerID]uint64 // last index that each follower has on disk
 }
 
-// Lead lets appends of r, which is this member's raft, wait for the disk while r leads others or follows. From then on every answer by which a
-// follower has taken entries goes through Stored before r sees it, and no answer of r's to a leader leaves before Flushed has returned.
+// Lead enables asynchronous appends while r, this member's raft, is a follower
+// or leads other voters. From then on the caller must pass each follower's
+// acknowledgement through Stored before r sees it, and call Flushed before it
+// sends r's response to a leader.
 func (s *Store) Lead(self raft.ServerID, r raftNode) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.async.self, s.async.raft = self, r
 }
 
-// followerQuorum reports whether so many voters have the log up to index that the leader's own disk does not matter, and whether there is
-// another voter at all. Its caller has mu.
+// followerQuorum reports whether the followers that have the log up to index
+// form a quorum without the leader, and whether there is any other voter. The
+// caller holds mu.
 func (s *Store) followerQuorum(index uint64) (have, others bool) {
 	voters, without := 0, 0
 	for _, server := range s.async.raft.GetConfiguration().Configuration().Servers {
@@ -65,8 +73,10 @@ func (s *Store) followerQuorum(index uint64) (have, others bool) {
 	return without > voters/2, others
 }
 
-// appendAsync takes entries that raft appends, if they may wait for the disk. Those that change the configuration may not: what raft counts by
-// the new one is on the leader's disk up to there.
+// appendAsync queues entries for the writer goroutine, or reports false if they
+// must be written synchronously. A configuration change always is, so that the
+// leader's disk has the log up to it before raft counts by the new
+// configuration.
 func (s *Store) appendAsync(logs []*raft.Log) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -100,7 +110,8 @@ func (s *Store) appendAsync(logs []*raft.Log) bool {
 	return true
 }
 
-// writePending writes what waits until nothing does: all at once that has come together during the last write.
+// writePending writes the queued entries until none is left. Those that arrive
+// during one write form the next batch.
 func (s *Store) writePending() {
 	defer s.endCall()
 	for {
@@ -133,7 +144,8 @@ func (s *Store) writePending() {
 // Flushed returns when the disk has the log up to index, and an error if the store has failed or is closed.
 func (s *Store) Flushed(index uint64) error { return s.awaitFlush(func() bool { return false }, index) }
 
-// awaitFlush returns when enough is true or the disk has the log up to index, and an error if the store has failed or is closed.
+// awaitFlush returns when enough reports true or the disk has the log up to
+// index. It fails if the store has failed or is closed.
 func (s *Store) awaitFlush(enough func() bool, index uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -150,8 +162,9 @@ func (s *Store) awaitFlush(enough func() bool, index uint64) error {
 	}
 }
 
-// Stored is told that a follower has the log up to index on its disk, as it has answered to the leader of a term. It returns when raft may count
-// that answer, and an error if it must not.
+// Stored records a follower's acknowledgement of index to the leader of term.
+// It returns when raft may count the acknowledgement, or an error if raft must
+// not.
 func (s *Store) Stored(id raft.ServerID, term, index uint64) error {
 	s.mu.Lock()
 	if term > s.async.term {

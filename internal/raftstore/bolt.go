@@ -20,8 +20,10 @@ import (
 // boltWait is how long opening waits for a lock on the file itself, which only a foreign tool can hold.
 const boltWait = time.Second
 
-// OpenBolt checks a file in a directory and opens it. If it is not there it is made. The log is in segments in the folder log beside it: a log
-// that is in the file itself, as in the first releases, moves there. With log "" it is elsewhere.
+// OpenBolt checks and opens the file name in dir, and creates it if it is
+// missing. The log is kept in segments in the subdirectory log. A log inside
+// the file, as the first releases wrote it, is moved there. If log is "", the
+// caller keeps the log elsewhere.
 func OpenBolt(dir, name, log string) (*raftboltdb.BoltStore, error) {
 	d, tmp := &directory{dir}, name+tmpSuffix // becomes the file when it is complete
 	if err := d.remove(tmp); err != nil {
@@ -103,15 +105,17 @@ func (d *directory) readBolt(name string, each func(*raft.Log) error) (*raft.Inm
 			return nil
 		}
 		var l raft.Log
-		codec.NewDecoderBytes(val, &codec.MsgpackHandle{}).Decode(&l) // the checksum of what has an error is wrong
+		// A decoding error shows up as a wrong checksum.
+		codec.NewDecoderBytes(val, &codec.MsgpackHandle{}).Decode(&l)
 		l.Index = binary.BigEndian.Uint64(key)
 		return each(&l)
 	})
 	return votes, cmp.Or(err, r.Close())
 }
 
-// moveLog copies the log in a file into segments in a folder beside it. What is there is left from an attempt that was cut short: the log
-// is in the file until that says otherwise.
+// moveLog copies the log from the bolt file into segments. It first deletes the
+// segments of an interrupted attempt: until keyLog is set, the file has the
+// log.
 func (d *directory) moveLog(name, log string) error {
 	to := &directory{d.path(log)}
 	if err := makeDir(to.dir); err != nil {
@@ -148,7 +152,8 @@ func (d *directory) moveLog(name, log string) error {
 	return cmp.Or(err, g.Close())
 }
 
-// keyLog is there where the log is in segments beside the file. To a release that does not know it the file is of a newer format.
+// keyLog is set if the log is in segments. A release that does not know the key
+// rejects the file as a newer format.
 var keyLog, segmented = []byte("Log"), []byte{1}
 
 // inSegments reports whether the log is in segments beside the file that has these values.

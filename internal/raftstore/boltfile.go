@@ -15,8 +15,7 @@ import (
 // with it is a *CorruptError. It calls each for every key, in order.
 //
 // bbolt puts a checksum on nothing but its two meta pages, and believes the
-// rest: damage can make it panic, on a goroutine of its own where nobody can
-// recover, read outside the file, go round in circles, or silently miss a
+// rest: damage can make it panic, on a goroutine of its own where we cannot recover, read outside the file, loop for ever, or silently miss a
 // bucket, a vote or the end of the log. Where it finds one meta page damaged it
 // goes back by one transaction, which may be a vote. So every page that is in
 // use must be as bbolt writes it, byte after byte, and every key must be one
@@ -65,7 +64,8 @@ func corruptFile(format string, args ...any) error {
 	return &CorruptError{Reason: "file: " + fmt.Sprintf(format, args...)}
 }
 
-// boltKeys are the values that are ours. What has another one is of a newer release.
+// boltKeys lists the keys that this release writes. Any other key is from a
+// newer release.
 var boltKeys = [][]byte{keyIdentity, keyTerm, keyVote, keyEnsemble, keyLog}
 
 // The format of bbolt's file, whose integers are in the byte order of the machine.
@@ -170,7 +170,7 @@ func (f *boltFile) freePages() error {
 		return err
 	}
 	n, ids := uint64(native.Uint16(b[10:])), b[boltPageHeader:]
-	if n == math.MaxUint16 { // the number has a place of its own
+	if n == math.MaxUint16 { // a large count is stored in the first slot
 		n, ids = native.Uint64(ids), ids[8:]
 	}
 	if native.Uint16(b[8:]) != boltFreelist || n > uint64(len(ids))/8 {

@@ -41,8 +41,9 @@ func await(done <-chan error, op string, limit time.Duration) error {
 	return &StallError{op, limit}
 }
 
-// call runs f, which uses log, stable or snapshots, and waits for it no longer than limit. It gives up on a call that
-// takes longer: f must not touch what its caller may change then.
+// call runs f, which uses log, stable or snapshots, and waits for at most
+// limit. After a timeout f keeps running, so it must not touch what the caller
+// may then change.
 func (s *Store) call(op string, limit time.Duration, f func() error) error {
 	s.mu.Lock()
 	err := s.err
@@ -70,13 +71,13 @@ func (s *Store) endCall() {
 	}
 }
 
-// callOrFail is a call that fails the store where it returns an error.
+// callOrFail is call, but an error fails the store.
 func (s *Store) callOrFail(op string, limit time.Duration, f func() error) error {
 	err := s.call(op, limit, f)
 	if err == nil || err == ErrClosed {
 		return err
 	}
-	if _, stalled := errors.AsType[*StallError](err); !stalled { // a StallError has it
+	if _, stalled := errors.AsType[*StallError](err); !stalled { // a StallError names op
 		err = fmt.Errorf("%s: %w", op, err)
 	}
 	return s.fail(err)
@@ -87,7 +88,8 @@ const (
 	warnEvery = 10 * time.Second
 )
 
-// write is an attempt at what changes log or stable: one after the other, and none after a failure.
+// write is callOrFail for changes of log or stable. Writes are serialized, and
+// none starts after a failure.
 func (s *Store) write(op string, f func() error) error {
 	select {
 	case s.writing <- struct{}{}:
@@ -104,7 +106,9 @@ func (s *Store) write(op string, f func() error) error {
 		}
 	}
 	if err == nil || err == ErrClosed {
-		<-s.writing // after a failure nobody gets it: what was given up on may still be running
+		// After a failure the token is never returned, because the write that
+		// timed out may still be running.
+		<-s.writing
 	}
 	return err
 }
@@ -130,7 +134,8 @@ func (s *Store) fail(err error) error {
 // failure returns the first failure, or nil.
 func (s *Store) failure() error { return s.currentStatus().err }
 
-// exitOnError returns err where raft can live with it. Otherwise it is the store's failure and ends the calling goroutine.
+// exitOnError returns nil and ErrClosed, which raft tolerates. Any other error
+// fails the store and ends the calling goroutine, because raft would panic.
 func (s *Store) exitOnError(err error) error {
 	if err != nil && err != ErrClosed {
 		s.fail(err)
@@ -139,8 +144,8 @@ func (s *Store) exitOnError(err error) error {
 	return err
 }
 
-// Guard calls f, which may start raft, where it does no harm that f panics or that the store ends its goroutine: both
-// become an error.
+// Guard calls f, which may start raft, on its own goroutine. If f panics or the
+// store ends that goroutine, Guard returns an error.
 func (s *Store) Guard(f func() error) error {
 	err := <-spawn(f)
 	if failure := s.failure(); err == errEnded && failure != nil {
@@ -160,11 +165,13 @@ func (s *Store) Stalled() bool {
 	}
 }
 
-// Close waits until the disk has what a leader has appended, refuses further calls, waits for those that run, and
-// releases what the store stands on. It waits no longer than Config.Stall, and not at all for a call that has stalled
-// before; then it returns a *StallError, and the release follows when the call returns, if ever. Closing twice is fine.
+// Close flushes pending appends, rejects further calls, waits for running ones,
+// and releases the underlying stores. It waits no longer than Config.Stall, and
+// not at all for a call that has already stalled. It then returns a
+// *StallError, and the release follows when the call returns, if ever. Closing
+// twice is fine.
 func (s *Store) Close() error {
-	s.Flushed(wholeLog) // nothing is lost by it where that fails: see Stored
+	s.Flushed(wholeLog) // a failure loses nothing acknowledged: see Stored
 	s.mu.Lock()
 	again := s.closed
 	s.closed = true

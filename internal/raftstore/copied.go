@@ -14,8 +14,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// What a member has in a directory can be read while it runs, and while nobody may write there: votes and log are opened as copies, and
-// snapshots never change. What is copied in the middle of a write can look damaged, and is well a moment later.
+// These functions read a member's directory without writing to it, even while
+// the member runs. Votes and log are copied into memory, and snapshots never
+// change. A copy made during a write can look damaged, and succeeds a moment
+// later.
 
 // CopyBolt reads a file of votes. log is nil where the log is in segments.
 func CopyBolt(dir, name string) (votes, log *raft.InmemStore, err error) {
@@ -58,7 +60,7 @@ func CopySegments(path string) (*Segments, error) {
 			return nil, err
 		}
 		if only != "" && len(b) >= headSize && isHead(b, b[:keySize], nil) {
-			putHead(b, b[:keySize], 0, nil) // the one that follows is not looked for
+			putHead(b, b[:keySize], 0, nil) // clears sealFollowed: read only this segment
 		}
 		c.files[name] = b
 	}
@@ -92,7 +94,8 @@ func ReadFiles(dir string) (*Files, error) {
 	return s, err
 }
 
-// ErrNoSnapshot is what ReadFile says of a file that does not end like a snapshot.
+// ErrNoSnapshot is ReadFile's error for a file that does not end like a
+// snapshot.
 var ErrNoSnapshot = errors.New("no snapshot")
 
 // ReadFile checks a file with a snapshot, whatever its name is, and opens what the state machine has written.
@@ -115,7 +118,8 @@ func ReadFile(path string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	}{bufio.NewReader(io.NewSectionReader(r, 0, m.Size)), r}, nil
 }
 
-// CopyVotes makes what a log needs that has come without its votes: a term as new as any.
+// CopyVotes returns a stable store for a log that was copied without its votes.
+// It has the highest term, so that every entry passes the check.
 func CopyVotes() raft.StableStore {
 	s := raft.NewInmemStore()
 	s.Set(keyTerm, checksumValue(keyTerm, []byte{0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff}))

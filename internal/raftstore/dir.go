@@ -38,10 +38,10 @@ func LockDir(path string) (io.Closer, error) {
 	return f, nil
 }
 
-// errHeld is what lockFile says of a lock that another has.
+// errHeld is lockFile's error if the lock is already held.
 var errHeld = errors.New("held")
 
-// writePID writes into the lock file who has it.
+// writePID writes this process's id into the lock file.
 func writePID(f *os.File) error {
 	if err := f.Truncate(0); err != nil {
 		return err
@@ -50,7 +50,7 @@ func writePID(f *os.File) error {
 	return err
 }
 
-// readPID reads who has the lock, 0 if it has not said so yet.
+// readPID returns the process id in the lock file, or 0 if there is none yet.
 func readPID(name string) int {
 	b, err := os.ReadFile(name)
 	if err != nil {

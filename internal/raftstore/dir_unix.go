@@ -19,7 +19,8 @@ func lockFile(name string) (*os.File, error) {
 		return nil, err
 	}
 	err = flock(f, syscall.LOCK_EX)
-	for err == syscall.EINTR || err == syscall.EWOULDBLOCK && flock(f, syscall.LOCK_SH) == nil { // the other one only looks: see InUse
+	// A shared lock is only a probe by InUse, so try again.
+	for err == syscall.EINTR || err == syscall.EWOULDBLOCK && flock(f, syscall.LOCK_SH) == nil {
 		err = flock(f, syscall.LOCK_EX)
 	}
 	if err == nil {
@@ -34,7 +35,8 @@ func lockFile(name string) (*os.File, error) {
 
 func flock(f *os.File, how int) error { return syscall.Flock(int(f.Fd()), how|syscall.LOCK_NB) }
 
-// InUse reports whether a directory is locked. It stands in nobody's way: who locks the directory at that moment sees that it is shared.
+// InUse reports whether a directory is locked. It probes with a shared lock,
+// which lockFile tells apart from a real holder.
 func InUse(dir string) bool {
 	f, err := os.Open(filepath.Join(dir, lockName))
 	if err != nil {

@@ -10,8 +10,7 @@ import (
 
 const sharingViolation = syscall.Errno(32)
 
-// lockFile opens a file so that nobody else can open it for writing, in this
-// process neither, until it is closed or the process ends. Reading who holds it
+// lockFile opens a file so that no other handle, even in this process, can write to it, until it is closed or the process ends. Reading who holds it
 // stays possible, which a lock on its bytes would prevent.
 func lockFile(name string) (*os.File, error) {
 	path, err := syscall.UTF16PtrFromString(name)
@@ -23,7 +22,7 @@ func lockFile(name string) (*os.File, error) {
 	if err == sharingViolation && InUse(filepath.Dir(name)) {
 		return nil, errHeld
 	}
-	if err == sharingViolation { // the other one only looked
+	if err == sharingViolation { // it was only a probe by InUse
 		return lockFile(name)
 	}
 	if err != nil {
@@ -32,7 +31,8 @@ func lockFile(name string) (*os.File, error) {
 	return os.NewFile(uintptr(h), name), nil
 }
 
-// InUse reports whether a directory is locked. It stands in nobody's way: see lockFile.
+// InUse reports whether a directory is locked. The probe does not make lockFile
+// fail, which tries again.
 func InUse(dir string) bool {
 	path, err := syscall.UTF16PtrFromString(filepath.Join(dir, lockName))
 	if err != nil {

@@ -32,7 +32,7 @@ func (e *CorruptError) Error() string {
 	return "corrupt log entry " + strconv.FormatUint(e.Index, 10) + ": " + e.Reason
 }
 
-// NewerError reports something whole that a newer release of this module has stored.
+// NewerError reports intact data in the format of a newer release.
 type NewerError struct {
 	What string
 }

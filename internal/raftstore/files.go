@@ -85,7 +85,8 @@ func openFiles(f folder, logger *slog.Logger) (*Files, error) {
 	return s, nil
 }
 
-// snapName is the name of a file. It tells what is lost when the file cannot be read.
+// snapName is the name of a snapshot file. It has the term and index, so that
+// these are known even if the file cannot be read.
 type snapName struct{ term, index, number uint64 }
 
 func (n snapName) String() string {

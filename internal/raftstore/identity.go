@@ -10,8 +10,9 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// keyIdentity is kept beside the term and the vote: whoever loses those loses its identity with them, and the others
-// see a stranger instead of a member without memory (D27).
+// keyIdentity is stored with the term and the vote. A member that loses those
+// loses its identity too, so its peers see an unknown storage, and not a known
+// voter that has forgotten its votes (D27).
 var (
 	keyIdentity = []byte("Identity")
 	keyEnsemble = []byte("Ensemble")
@@ -21,11 +22,12 @@ var (
 type Identity struct {
 	ID          string // of the member
 	Storage     string // random, made with the store
-	Incarnation uint64 // grows with each boot, and never comes again: see nextIncarnation
+	Incarnation uint64 // grows with each boot and never repeats
 }
 
-// nextIncarnation counts in the upper half and has chance in the lower one. A store that is put back to an older copy
-// of itself counts the same again, and can be told from its former life all the same. (The first release counted from 1 on.)
+// nextIncarnation counts boots in the upper half and is random in the lower
+// half. A store restored from an old copy repeats the count, but still differs
+// from its earlier incarnation. The first release counted from 1.
 func nextIncarnation(last uint64) uint64 {
 	var random [4]byte
 	rand.Read(random[:])
@@ -58,8 +60,10 @@ func (s *Store) Boot(id string) (Identity, error) {
 	return ident, s.direct("", func() error { return s.stable.Set(keyIdentity, summed) })
 }
 
-// Renew makes another storage of one that was there before, and has nothing but the first entry of a log at most. What its member has promised to others that
-// look for founders, it has kept in memory, and forgotten: so it is not to pass for the same. Renew is called after Boot, with what that returned.
+// Renew gives a new storage id to a restarted store that has at most the first
+// log entry. Its member kept the promises that it made during bootstrap in
+// memory, and has forgotten them, so it must not pass for the same peer. Call
+// Renew after Boot, with Boot's result.
 func (s *Store) Renew(ident Identity) (Identity, error) {
 	if ident.Incarnation>>32 == 1 || s.last > 1 || s.covered.index > 0 || s.ensemble != "" {
 		return ident, nil
@@ -82,10 +86,12 @@ func (s *Store) readEnsemble() (string, error) {
 	return string(b), err
 }
 
-// Ensemble returns the id of the ensemble that the store's log is of, "" if that is not known.
+// Ensemble returns the id of the ensemble that the log belongs to, or "" if
+// that is unknown.
 func (s *Store) Ensemble() string { return s.currentStatus().ensemble }
 
-// SetEnsemble keeps the id of the ensemble that the log is of, or is to be of. Where an error is fatal it does not return.
+// SetEnsemble stores the id of the ensemble that the log belongs to. After a
+// fatal error it does not return.
 func (s *Store) SetEnsemble(id string) error {
 	if id == s.Ensemble() {
 		return nil

@@ -10,10 +10,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// checksumVersion is the format of what stands behind a stored value or entry: the
-// version itself, and a CRC-32C of everything that raft relies on. Whatever a
-// later version changes, it keeps this seal, with a number of its own in both:
-// that tells what is newer from what is damaged.
+// checksumVersion is the format of the trailer behind each stored value or
+// entry: the version itself, and a CRC-32C of everything that raft relies on. A
+// later version must keep this trailer and cover its own number by the
+// checksum, so that newer data can be told from damaged data.
 const (
 	checksumVersion = 1
 	trailerSize     = 1 + 4
@@ -38,7 +38,7 @@ func entrySum(version byte, l *raft.Log, ext []byte) uint32 {
 	return checksum(sum, ext)
 }
 
-// checksumEntry returns the entry to store for l. The seal goes behind the
+// checksumEntry returns the entry to store for l. The trailer goes behind the
 // extensions, which are short: they are copied, while the data, which may be
 // long, is shared. AppendedAt is left out: nothing may depend on it, and
 // nothing is stored that the checksum does not cover.
@@ -56,7 +56,7 @@ func bareEntry(l *raft.Log) raft.Log {
 }
 
 // verifyEntry checks the entry that was stored at index and returns it without
-// its seal.
+// its trailer.
 func verifyEntry(index uint64, l *raft.Log) (raft.Log, error) {
 	n := len(l.Extensions) - trailerSize
 	switch {

@@ -21,10 +21,11 @@ import (
 // length of its body. Behind the last group stands a head with the number 0, written once that group was flushed. The seal's
 // number says where the groups ended then.
 //
-// So whatever stands behind a group, be it another one or the head with the number 0, proves that the group was flushed. One
-// that is damaged and has no such proof was being written when the process or the machine stopped: nobody was told that it is
-// there, and it is not. No user's data can be taken for a proof, for nobody knows the key. Where a disk has lost the proof as
-// well, the seal has one that is elsewhere.
+// So anything valid behind a group, another group or the head with the number
+// 0, proves that the group was flushed. A damaged group without such proof was
+// being written during a crash. It was never acknowledged, so it is dropped.
+// User data cannot pass for a proof, because users do not know the key. If the
+// disk has lost the proof too, the seal still says where the groups ended.
 const (
 	segmentSuffix = ".segment"
 
@@ -35,7 +36,8 @@ const (
 	sealFollowed = 1 << 31
 )
 
-// A body begins with what it is. A later version uses other numbers, for openings too.
+// A body begins with its type. A later version uses other numbers, for openings
+// too.
 const (
 	bodyOpening  = 1 // the number and the length of the segment
 	bodyEntries  = 2 // entries up to its end

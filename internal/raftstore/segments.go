@@ -20,7 +20,9 @@ import (
 )
 
 const (
-	// segmentSize is what is written before it is used. The next segment is made when one is half full, so that nobody waits.
+	// segmentSize is the preallocated size of a segment. The next one is
+	// created when the current one is half full, so that appends do not wait
+	// for it.
 	segmentSize = 4 << 20
 
 	// On a volume that is short of space a segment takes this part of what is
@@ -37,24 +39,24 @@ const (
 	maxGroupBytes = 1 << 20
 )
 
-// Segments is a raft.LogStore in files. What it stores at once is flushed once, and the flush has nothing to write but that:
-// the files have their length, and their place on the disk, before they are used.
+// Segments is a raft.LogStore in files. A batch of entries costs one flush,
+// which writes no file metadata, because the files are preallocated.
 //
-// One call at a time may change it. GetLog may run beside that.
+// Only one call at a time may change it. GetLog may run concurrently.
 type Segments struct {
 	folder  editable
 	size    int    // of a new segment
 	oldest  uint64 // segment
 	emptied uint64 // the newest segment that reap has emptied
 	newest  uint64
-	next    <-chan error // the segment after the newest is made; nil if nobody has begun to
+	next    <-chan error // the creation of the next segment; nil if not started
 
 	// Of the newest segment.
 	file   editor // nil if it is not open
 	key    [keySize]byte
 	end    int    // of its groups
 	limit  int    // its length
-	sealed uint32 // the number there
+	sealed uint32 // the number in its seal
 	failed bool   // nothing is written any more
 
 	mu        sync.Mutex      // guards the fields below
@@ -82,8 +84,8 @@ type editor interface {
 	Sync() error
 }
 
-// OpenSegments opens the log in a directory. What is wrong with it is a *CorruptError. Where nobody has voted yet there may be
-// none, and is one then.
+// OpenSegments opens the log in a directory, and reports damage as a
+// *CorruptError. If votes has no identity yet, a missing log is created.
 func OpenSegments(dir string, votes raft.StableStore) (*Segments, error) {
 	if err := makeDir(dir); err != nil {
 		return nil, err
@@ -108,7 +110,7 @@ func openSegments(f editable, size int, fresh bool) (*Segments, error) {
 				g.oldest = n
 			}
 		} else if strings.HasSuffix(name, tmpSuffix) {
-			f.remove(name) // or write does, when it needs the name
+			f.remove(name) // if this fails, write removes it
 		}
 	}
 	if g.oldest == 0 {
@@ -130,7 +132,7 @@ func openSegments(f editable, size int, fresh bool) (*Segments, error) {
 	return g, nil
 }
 
-// createSegment makes a segment that has room for so many bytes at least.
+// createSegment creates segment n, with at least room bytes for groups.
 func (g *Segments) createSegment(n uint64, room int) error {
 	size := g.size
 	if free, known := freeOf(g.folder); known {
@@ -174,7 +176,8 @@ func (g *Segments) write(n uint64, size int, group []byte) error {
 	return g.folder.sync()
 }
 
-// openNext leaves the newest segment and goes on in the next one, after it has read it.
+// openNext seals the newest segment, replays the next one, and makes that the
+// newest.
 func (g *Segments) openNext() error {
 	if err := g.seal(sealFollowed); err != nil {
 		return err
@@ -219,7 +222,8 @@ func (g *Segments) openNext() error {
 	return err
 }
 
-// replay notes what a group has done that ends at a place of a segment of so many bytes.
+// replay applies a group to the index in memory. The group ends at offset end
+// of a segment of size bytes.
 func (g *Segments) replay(body []byte, segment uint64, end, size int) error {
 	r := codec.NewReader(body[1:])
 	switch body[0] {
@@ -281,7 +285,8 @@ func (g *Segments) Close() error {
 	return g.seal(0)
 }
 
-// flush writes whole groups to where the next one goes, and says behind them that they are durable.
+// flush writes and syncs whole groups at the end of the segment, and then
+// writes the head that proves the flush.
 func (g *Segments) flush(b []byte) error {
 	_, err := g.file.WriteAt(b, int64(g.end))
 	if err == nil {

@@ -29,7 +29,8 @@ const (
 	maxMetaSize = 16 << 20 // far above any configuration
 )
 
-// appendMeta appends meta. Its ID is the file's name, and Peers is raft's past.
+// appendMeta encodes m without its ID, which is the file's name, and without
+// the deprecated Peers.
 func appendMeta(b []byte, m *raft.SnapshotMeta) []byte {
 	b = codec.AppendVarint(b, int64(m.Version))
 	b = codec.AppendUvarint(b, m.Index)

@@ -14,17 +14,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// snapshots stands between raft and a raft.SnapshotStore: an error is fatal for
-// the member and is returned as well, which raft can live with; and an older
-// snapshot takes the place of a damaged one only where nothing is lost by it.
+// snapshots wraps a raft.SnapshotStore. An error fails the store and is also
+// returned, which raft tolerates here. An older snapshot replaces a damaged one
+// only if the log covers the difference.
 type snapshots struct {
 	store *Store
 	under raft.SnapshotStore
 
 	mu      sync.Mutex // guards the fields below
 	damaged []string   // ids
-	usage   Usage      // but for the log
-	known   bool       // usage.Free is
+	usage   Usage      // without Log
+	known   bool       // usage.Free is known
 }
 
 // GuardSnapshots returns a store of snapshots for the same raft, on top of
@@ -47,10 +47,10 @@ func (s *Store) GuardSnapshots(under raft.SnapshotStore) (raft.SnapshotStore, er
 	case len(metas) > 0 && s.term < metas[0].Term:
 		return nil, &CorruptError{Reason: fmt.Sprintf("the current term %d is older than the newest snapshot's, %d", s.term, metas[0].Term)}
 	case len(metas) == 0 && last == 0 && s.term == 1 && !s.voted:
-		// raft.BootstrapCluster stores the term 1 and then the first entry. A
-		// crash in between has left a state that raft would neither found
-		// again nor ever go on from. Nobody leads in term 1, and nothing was
-		// voted for or acknowledged: it is none.
+		// raft.BootstrapCluster stores term 1 and then the first entry. After a
+		// crash in between, raft would neither bootstrap again nor make
+		// progress. Term 1 has no leader, vote or acknowledgement, so it is
+		// safe to forget.
 		s.term = 0
 	}
 	if len(metas) > 0 {
@@ -77,8 +77,8 @@ func (s *Store) GuardSnapshots(under raft.SnapshotStore) (raft.SnapshotStore, er
 	return s.snapshots, nil
 }
 
-// recordSnapshot notes a complete snapshot. One that raft began before it installed
-// another may be complete after it.
+// recordSnapshot records a complete snapshot. It ignores an older one, which
+// raft may finish after it has installed a newer one.
 func (s *Store) recordSnapshot(end position) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -105,8 +105,8 @@ func (s *snapshots) isDamaged(id string) bool {
 	return slices.Contains(s.damaged, id)
 }
 
-// List leaves out what is damaged, and an older snapshot that the log does not
-// lead on from: raft restores the first that can be opened.
+// List omits damaged snapshots, and older ones that the log does not connect to
+// the newer, because raft restores the first that it can open.
 func (s *snapshots) List() ([]*raft.SnapshotMeta, error) {
 	metas, err := s.list()
 	if err != nil {
@@ -138,8 +138,9 @@ func (s *Store) covers(newer, older *raft.SnapshotMeta) bool {
 	return s.ReadLog(newer.Index, &l) == nil && l.Term == newer.Term
 }
 
-// Open opens a snapshot. If it is damaged, and the next older one will do, raft
-// is left to take that one; never in place of one of a newer format, which is well.
+// Open opens a snapshot. If it is damaged and an older one can replace it, the
+// error does not fail the store, so raft tries that one. A snapshot in a newer
+// format is intact, and is never replaced.
 func (s *snapshots) Open(id string) (meta *raft.SnapshotMeta, data io.ReadCloser, err error) {
 	err = s.store.call("opening a snapshot", -1, func() (err error) { meta, data, err = s.under.Open(id); return err })
 	if err == nil {
@@ -218,7 +219,7 @@ func (k *guardedSink) Close() error {
 
 // Cancel drops the snapshot.
 func (k *guardedSink) Cancel() error {
-	k.end = position{} // whatever Close says now
+	k.end = position{} // so that a later Close records nothing
 	k.of.endPartial(k.bytes, false)
 	k.bytes = 0
 	return k.callOrFail("dropping a snapshot", k.under.Cancel)

@@ -16,12 +16,14 @@ var (
 	keyVote     = []byte("Vote")         // the term and then the candidate
 )
 
-// callFunc is how a read reaches the underlying store: guarded as Store.guarded, or without ado as Store.direct.
+// callFunc is how a read reaches the underlying store: Store.guarded or
+// Store.direct.
 type callFunc func(op string, f func() error) error
 
 func (s *Store) guarded(op string, f func() error) error { return s.call(op, s.stall, f) }
 
-// direct is for the time before raft, when the errors are returned and no call is too long.
+// direct runs f without a time limit. It is for the time before raft starts,
+// when errors are simply returned.
 func (s *Store) direct(_ string, f func() error) error { return <-spawn(f) }
 
 // Get returns the value of a key, or an error that reads "not found". Where another error is fatal it does not return.
@@ -43,7 +45,7 @@ func (s *Store) GetUint64(key []byte) (v uint64, err error) {
 		v, err = s.getUint64(key, s.guarded)
 	}
 	if err == nil && bytes.Equal(key, keyTerm) && s.currentStatus().term == 0 {
-		v, err = 0, errNotFound // what is stored is none for raft
+		v, err = 0, errNotFound // an interrupted bootstrap: see GuardSnapshots
 	}
 	return v, s.exitOnReadError(key, err)
 }
@@ -87,7 +89,9 @@ func (s *Store) SetUint64(key []byte, v uint64) error {
 		if v < have {
 			return s.exitOnError(fmt.Errorf("the current term goes back from %d to %d", have, v))
 		}
-		if err := s.Flushed(wholeLog); err != nil { // it may follow from now on, and answer for what it has
+		// In the new term this member may be a follower, and acknowledge the
+		// entries that it has.
+		if err := s.Flushed(wholeLog); err != nil {
 			return s.exitOnError(err)
 		}
 		after = func() { s.term = v }
@@ -112,7 +116,8 @@ func (s *Store) set(key, val []byte, after func()) error {
 // Voted reports whether there is a vote.
 func (s *Store) Voted() bool { return s.currentStatus().voted }
 
-// get reads and checks a value. What no StableStore distinguishes in the same way is errNotFound here.
+// get reads and verifies a value. StableStores report a missing key in
+// different ways, which all become errNotFound.
 func (s *Store) get(key []byte, via callFunc) ([]byte, error) {
 	key = bytes.Clone(key)
 	var b []byte

@@ -33,7 +33,7 @@ const (
 	deleteChunk = 4096
 )
 
-// Config says what a Store stands on.
+// Config holds the underlying stores and the callbacks of a Store.
 type Config struct {
 	Log    raft.LogStore
 	Stable raft.StableStore
@@ -43,12 +43,12 @@ type Config struct {
 	// that starts raft has gone on.
 	Fail func(error)
 
-	// Wrote is called with what each write to Log or Stable took that went well.
-	// It must not block. Nil means that nobody asks.
+	// Wrote, if not nil, is called with the duration of each successful write
+	// to Log or Stable. It must not block.
 	Wrote func(time.Duration)
 
-	// Read is called with each entry that Open finds in the log, in order. It
-	// must keep nothing of it. Nil means that nobody asks.
+	// Read, if not nil, is called with each entry that Open finds in the log,
+	// in order. It must not keep the entry.
 	Read func(*raft.Log)
 
 	// Stall is how long one call of Log or Stable, or of a snapshot's sink, may
@@ -76,10 +76,10 @@ type Store struct {
 	stall   time.Duration
 	logger  *slog.Logger
 	release func() error
-	writing chan struct{} // a token: who has it may write to log and stable
-	warned  time.Time     // of a slow write; belongs to who has the token
+	writing chan struct{} // its holder may write to log and stable
+	warned  time.Time     // of a slow write; guarded by writing
 	dead    chan struct{} // closed by the first failure
-	idle    chan struct{} // closed when the store is, and nothing runs any more
+	idle    chan struct{} // closed after Close, once no call runs
 	applied atomic.Uint64 // index up to which the state machine has the log
 	ended   chan struct{} // closed when Close has closeErr
 	appends chan struct{} // capacity 1: the log has grown
@@ -88,8 +88,8 @@ type Store struct {
 	closeErr  error
 
 	mu          sync.RWMutex // guards the fields below; never held across a call of log or stable
-	progress    sync.Cond    // on mu: something that waited is on the disk, or the store has failed or is closed
-	storeStatus              // use known to read one
+	progress    sync.Cond    // on mu: signals a flush, a failure or Close
+	storeStatus              // read it with currentStatus
 	async       asyncAppend
 	closed      bool
 	calls       int         // running in log, stable and snapshots
@@ -97,7 +97,7 @@ type Store struct {
 	cache       cache
 }
 
-// storeStatus are what a Store knows of itself and of what it has stored.
+// storeStatus summarizes a Store's state and contents.
 type storeStatus struct {
 	err      error  // the first failure
 	first    uint64 // of the log; 0 if it is empty
@@ -110,7 +110,7 @@ type storeStatus struct {
 	voteTerm uint64 // waits for its candidate
 	voting   bool
 	covered  position // where the newest complete snapshot ends
-	before   position // the entry that the log goes on from, where that is known
+	before   position // the entry just before the log, if known
 	ensemble string   // "" if not known
 }
 
@@ -257,8 +257,9 @@ func (s *Store) FirstIndex() (uint64, error) { return s.currentStatus().first, n
 // LastIndex returns the index of the newest entry, 0 if there is none.
 func (s *Store) LastIndex() (uint64, error) { return s.currentStatus().last, nil }
 
-// Last returns index and term of the newest entry, or of where the newest snapshot ends if there is none behind it. Both are 0 where there is
-// nothing, or the entry cannot be read.
+// Last returns the index and term of the newest entry, or of the newest
+// snapshot's end if the log is empty. Both are 0 if there is neither, or if the
+// entry cannot be read.
 func (s *Store) Last() (index, term uint64) {
 	now := s.currentStatus()
 	if now.last == 0 {
@@ -273,18 +274,16 @@ func (s *Store) Last() (index, term uint64) {
 
 // IsMonotonic makes raft delete the whole log when it has installed a snapshot,
 // instead of leaving entries below a gap. Those may never have been committed,
-// and raft would send them to followers. What DeleteRange makes of it is another
-// matter.
+// and raft would send them to followers. DeleteRange keeps those that follow the snapshot.
 func (s *Store) IsMonotonic() bool { return true }
 
 // GetLog reads an entry for raft. Where an error is fatal it does not return.
 //
-// There is an answer for the entry right before the log too, with its index and
-// term and nothing else: raft asks for it when a leader repeats the entries
-// behind a snapshot, and would refuse them. Nobody is ever sent that answer, for
-// a leader reads the entry before the first one that it sends, and that one is
-// not there. Before the first entry of all there is none to read, so that one
-// has no stand-in.
+// For the index just before the log, it returns a stand-in with only the index
+// and term. Raft asks for that when a leader resends the entries behind a
+// snapshot, and would otherwise reject them. The stand-in is never replicated:
+// a leader also reads the entry before the first that it sends, and that one is
+// missing. Index 1 has no entry before it, so it gets no stand-in.
 func (s *Store) GetLog(index uint64, out *raft.Log) error {
 	now := s.currentStatus()
 	if (now.last == 0 || now.first == now.before.index+1) && index == now.before.index && index > 1 {
@@ -328,7 +327,7 @@ func (s *Store) ReadLog(index uint64, out *raft.Log) error {
 		}
 		if errors.Is(err, raft.ErrLogNotFound) {
 			if s.currentStatus().deletes != deletes {
-				continue // it was there when we looked
+				continue // a concurrent deletion: check the bounds again
 			}
 			err = &CorruptError{index, "missing"}
 		}
@@ -342,8 +341,7 @@ func (s *Store) ReadLog(index uint64, out *raft.Log) error {
 // StoreLog appends one entry. It returns only once that is done.
 func (s *Store) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs appends entries. It returns only once that is done, but for what may
-// wait: see Lead. The data of the entries is kept in memory and must
+// StoreLogs appends entries. It returns once they are on disk, unless Lead has made appends asynchronous. The data of the entries is kept in memory and must
 // not be changed afterwards.
 //
 // The last entry of the newest snapshot is not stored: with it the log begins
@@ -417,20 +415,22 @@ func (s *Store) bounds() (first, last uint64) {
 	return now.first, now.last
 }
 
-// Applied tells that the state machine has applied the log up to index. What it has applied is committed, so raft never
-// takes it back from the end of the log: where it does all the same, the state has parted from that of the others.
+// Applied records that the state machine has applied the log up to index.
+// Applied entries are committed, so if raft ever truncates them, this member
+// has diverged from the others.
 func (s *Store) Applied(index uint64) { s.applied.Store(index) }
 
-// DeleteRange deletes entries at the beginning or at the end of the log. To take back what is applied is fatal.
+// DeleteRange deletes entries at the beginning or at the end of the log. Truncating an applied entry is fatal.
 //
-// After it has installed a snapshot raft wants to delete the whole log. What follows the snapshot stays: where the log has
-// the snapshot's last entry, this member may have acknowledged it. Where the log has another one in its place, that stays
-// too: raft goes on believing that its log ends where it did, and must find there what it believes until it is told
-// better, see StoreLogs.
+// After it has installed a snapshot, raft asks to delete the whole log. The
+// entries after the snapshot stay, because this member may have acknowledged
+// them if its log has the snapshot's last entry. A conflicting entry at that
+// index stays too: raft still believes in its old last index, and must find
+// that log until StoreLogs resets it.
 //
-// A failure at the beginning, which is compaction, is returned as an error:
-// raft gives it to whoever asked for the snapshot, who would otherwise wait for
-// ever. It is fatal for the member all the same.
+// A failed compaction is returned as an error, because raft passes it to the
+// caller that asked for the snapshot, which would otherwise wait for ever. It
+// is still fatal for the member.
 func (s *Store) DeleteRange(from, to uint64) error {
 	now := s.currentStatus()
 	first, last, end, before := now.first, now.last, now.covered, now.before
@@ -471,8 +471,9 @@ func (s *Store) DeleteRange(from, to uint64) error {
 	return s.exitOnError(err)
 }
 
-// delete deletes what is left of a range, and never leaves a hole. If that is at
-// the log's beginning, the log goes on from before. Its caller has the token.
+// delete deletes what is left of a range, and never leaves a hole. If the range
+// is at the log's beginning, before becomes the entry before the log. The
+// caller holds writing.
 func (s *Store) delete(from, to uint64, before position) error {
 	first, last := s.bounds()
 	from, to = max(from, first), min(to, last)
@@ -486,8 +487,8 @@ func (s *Store) delete(from, to uint64, before position) error {
 	return s.log.DeleteRange(from, to)
 }
 
-// evict drops entries from what is kept in memory, before they are deleted: a
-// reader that does not find one any more sees that it may look again.
+// evict drops entries from memory before they are deleted on disk. It counts
+// the deletion, so a reader that misses an entry knows to retry.
 func (s *Store) evict(from, to uint64, before position) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

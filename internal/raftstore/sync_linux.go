@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// syncData makes a file's data durable, and of what the file system knows about it only what reading it needs: not when it was
-// changed, which takes as long again.
+// syncData makes a file's data durable, but not its modification time, which
+// would take as long again.
 func syncData(f *os.File) error {
 	for {
 		if err := syscall.Fdatasync(int(f.Fd())); err != syscall.EINTR {

@@ -80,7 +80,8 @@ func (s *Store) followerQuorum(index uint64) (have, others bool) {
 func (s *Store) appendAsync(logs []*raft.Log) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.async.raft == nil || s.async.size > maxPendingBytes || s.err != nil || s.closed || s.last > 0 && logs[0].Index != s.last+1 {
+	if s.async.raft == nil || s.async.size > maxPendingBytes || s.err != nil || s.closed ||
+		s.last > 0 && logs[0].Index != s.last+1 {
 		return false
 	}
 	switch s.async.raft.State() {

@@ -66,7 +66,12 @@ func (d *directory) bolt(name string) (*raftboltdb.BoltStore, error) {
 	var s *raftboltdb.BoltStore
 	err := Protect(func() (err error) {
 		s, err = raftboltdb.New(raftboltdb.Options{
-			Path: d.path(name), BoltOptions: &bbolt.Options{Timeout: boltWait, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType},
+			Path: d.path(name),
+			BoltOptions: &bbolt.Options{
+				Timeout:        boltWait,
+				NoFreelistSync: true,
+				FreelistType:   bbolt.FreelistMapType,
+			},
 		})
 		return err
 	})

@@ -116,7 +116,13 @@ func (f *boltFile) meta(at, size int64) (m boltMeta, err error) {
 	if native.Uint32(b) != boltMagic || native.Uint32(b[4:]) != boltVersion || sum.Sum64() != native.Uint64(b[56:]) {
 		return m, corruptFile("the meta page at byte %d is damaged", at)
 	}
-	m = boltMeta{native.Uint32(b[8:]), native.Uint64(b[16:]), native.Uint64(b[32:]), native.Uint64(b[40:]), native.Uint64(b[48:])}
+	m = boltMeta{
+		native.Uint32(b[8:]),
+		native.Uint64(b[16:]),
+		native.Uint64(b[32:]),
+		native.Uint64(b[40:]),
+		native.Uint64(b[48:]),
+	}
 	if m.pageSize < 1024 || m.pageSize > 1<<24 || m.pageSize&(m.pageSize-1) != 0 {
 		return m, corruptFile("pages of %d bytes", m.pageSize)
 	}
@@ -235,7 +241,10 @@ func (f *boltFile) tree(id uint64, from, below []byte, depth int, visit func(ele
 		return corruptFile("page %d is neither branch nor leaf", id)
 	}
 	var children []element
-	if err := elements(b, from, below, func(e element) error { children = append(children, e); return nil }); err != nil {
+	if err := elements(b, from, below, func(e element) error {
+		children = append(children, e)
+		return nil
+	}); err != nil {
 		return err
 	}
 	if len(children) == 0 {
@@ -277,7 +286,8 @@ func elements(b, from, below []byte, visit func(element) error) error {
 		if branch {
 			pos, keySize, e.child = native.Uint32(h), native.Uint32(h[4:]), native.Uint64(h[8:])
 		} else {
-			e.flags, pos, keySize, valSize = native.Uint32(h), native.Uint32(h[4:]), native.Uint32(h[8:]), native.Uint32(h[12:])
+			e.flags, pos = native.Uint32(h), native.Uint32(h[4:])
+			keySize, valSize = native.Uint32(h[8:]), native.Uint32(h[12:])
 		}
 		val := next + uint64(keySize)
 		end := val + uint64(valSize)

@@ -178,7 +178,9 @@ func (s *Files) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 }
 
 // Create begins a snapshot. It counts once its sink is closed without an error.
-func (s *Files) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, cIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+func (s *Files) Create(
+	v raft.SnapshotVersion, index, term uint64, c raft.Configuration, cIndex uint64, _ raft.Transport,
+) (raft.SnapshotSink, error) {
 	s.mu.Lock()
 	s.number++
 	name := snapName{term, index, s.number}.String()
@@ -187,7 +189,14 @@ func (s *Files) Create(v raft.SnapshotVersion, index, term uint64, c raft.Config
 	if err != nil {
 		return nil, err
 	}
-	meta := raft.SnapshotMeta{Version: v, ID: name, Index: index, Term: term, Configuration: c, ConfigurationIndex: cIndex}
+	meta := raft.SnapshotMeta{
+		Version:            v,
+		ID:                 name,
+		Index:              index,
+		Term:               term,
+		Configuration:      c,
+		ConfigurationIndex: cIndex,
+	}
 	return &sink{files: s, w: w, meta: meta}, nil
 }
 

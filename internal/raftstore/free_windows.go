@@ -13,10 +13,10 @@ func freeIn(dir string) (bytes uint64, ok bool) {
 	if err != nil {
 		return 0, false
 	}
-	ask := syscall.NewLazyDLL("kernel32.dll").NewProc("GetDiskFreeSpaceExW")
-	if ask.Find() != nil {
+	proc := syscall.NewLazyDLL("kernel32.dll").NewProc("GetDiskFreeSpaceExW")
+	if proc.Find() != nil {
 		return 0, false
 	}
-	done, _, _ := ask.Call(uintptr(unsafe.Pointer(path)), uintptr(unsafe.Pointer(&bytes)), 0, 0)
+	done, _, _ := proc.Call(uintptr(unsafe.Pointer(path)), uintptr(unsafe.Pointer(&bytes)), 0, 0)
 	return bytes, done != 0
 }

@@ -91,5 +91,11 @@ func appendEntry(b []byte, l *raft.Log) []byte {
 }
 
 func readEntry(r *codec.Reader) raft.Log {
-	return raft.Log{Index: r.Uvarint(), Term: r.Uvarint(), Type: raft.LogType(r.Byte()), Data: r.Bytes(), Extensions: r.Bytes()}
+	return raft.Log{
+		Index:      r.Uvarint(),
+		Term:       r.Uvarint(),
+		Type:       raft.LogType(r.Byte()),
+		Data:       r.Bytes(),
+		Extensions: r.Bytes(),
+	}
 }

@@ -91,7 +91,10 @@ func OpenSegments(dir string, votes raft.StableStore) (*Segments, error) {
 		return nil, err
 	}
 	var identity []byte
-	if err := Protect(func() (err error) { identity, err = votes.Get(keyIdentity); return err }); err != nil && err.Error() != errNotFound.Error() {
+	if err := Protect(func() (err error) {
+		identity, err = votes.Get(keyIdentity)
+		return err
+	}); err != nil && err.Error() != errNotFound.Error() {
 		return nil, err
 	}
 	return openSegments(&directory{dir}, segmentSize, len(identity) == 0)

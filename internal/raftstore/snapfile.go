@@ -42,7 +42,8 @@ func appendMeta(b []byte, m *raft.SnapshotMeta) []byte {
 
 func readMeta(b []byte) (m raft.SnapshotMeta, err error) {
 	r := codec.NewReader(b)
-	m.Version, m.Index, m.Term, m.ConfigurationIndex = raft.SnapshotVersion(r.Varint()), r.Uvarint(), r.Uvarint(), r.Uvarint()
+	m.Version = raft.SnapshotVersion(r.Varint())
+	m.Index, m.Term, m.ConfigurationIndex = r.Uvarint(), r.Uvarint(), r.Uvarint()
 	configuration := r.Bytes()
 	m.Size = r.Varint()
 	if err := r.Done(); err != nil {

@@ -43,9 +43,11 @@ func (s *Store) GuardSnapshots(under raft.SnapshotStore) (raft.SnapshotStore, er
 	first, last := s.bounds()
 	switch {
 	case first > newest+1:
-		return nil, &CorruptError{Reason: fmt.Sprintf("the log begins at %d, and the newest snapshot ends at %d", first, newest)}
+		return nil, &CorruptError{Reason: fmt.Sprintf("the log begins at %d, and the newest snapshot ends at %d",
+			first, newest)}
 	case len(metas) > 0 && s.term < metas[0].Term:
-		return nil, &CorruptError{Reason: fmt.Sprintf("the current term %d is older than the newest snapshot's, %d", s.term, metas[0].Term)}
+		return nil, &CorruptError{Reason: fmt.Sprintf("the current term %d is older than the newest snapshot's, %d",
+			s.term, metas[0].Term)}
 	case len(metas) == 0 && last == 0 && s.term == 1 && !s.voted:
 		// raft.BootstrapCluster stores term 1 and then the first entry. After a
 		// crash in between, raft would neither bootstrap again nor make
@@ -92,7 +94,10 @@ func (s *Store) recordSnapshot(end position) {
 
 // list lists all snapshots, and notes their sizes.
 func (s *snapshots) list() (metas []*raft.SnapshotMeta, err error) {
-	err = s.store.callOrFail("listing the snapshots", -1, func() (err error) { metas, err = s.under.List(); return err })
+	err = s.store.callOrFail("listing the snapshots", -1, func() (err error) {
+		metas, err = s.under.List()
+		return err
+	})
 	if err == nil {
 		s.noteSizes(metas)
 	}
@@ -168,7 +173,9 @@ func (s *snapshots) Open(id string) (meta *raft.SnapshotMeta, data io.ReadCloser
 }
 
 // Create begins a snapshot.
-func (s *snapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, cIndex uint64, t raft.Transport) (raft.SnapshotSink, error) {
+func (s *snapshots) Create(
+	v raft.SnapshotVersion, index, term uint64, c raft.Configuration, cIndex uint64, t raft.Transport,
+) (raft.SnapshotSink, error) {
 	var k raft.SnapshotSink
 	err := s.store.callOrFail("beginning a snapshot", s.store.stall, func() (err error) {
 		k, err = s.under.Create(v, index, term, c, cIndex, t)

@@ -153,9 +153,19 @@ var (
 // with them is a *CorruptError.
 func Open(cfg Config) (*Store, error) {
 	s := &Store{
-		log: cfg.Log, stable: cfg.Stable, onFail: cfg.Fail, onWrite: cfg.Wrote, stall: cfg.Stall, logger: cfg.Logger,
-		release: cfg.Release, writing: make(chan struct{}, 1), dead: make(chan struct{}), idle: make(chan struct{}), ended: make(chan struct{}),
-		cache: cache{limit: cfg.CacheBytes}, appends: make(chan struct{}, 1),
+		log:     cfg.Log,
+		stable:  cfg.Stable,
+		onFail:  cfg.Fail,
+		onWrite: cfg.Wrote,
+		stall:   cfg.Stall,
+		logger:  cfg.Logger,
+		release: cfg.Release,
+		writing: make(chan struct{}, 1),
+		dead:    make(chan struct{}),
+		idle:    make(chan struct{}),
+		ended:   make(chan struct{}),
+		cache:   cache{limit: cfg.CacheBytes},
+		appends: make(chan struct{}, 1),
 	}
 	s.progress.L = &s.mu
 	if s.stall == 0 {
@@ -228,7 +238,8 @@ func (s *Store) scanStable(lastTerm uint64) error {
 		return err
 	}
 	if term < max(lastTerm, vote) {
-		return &CorruptError{Reason: fmt.Sprintf("the current term %d is older than the log's, %d, or the vote's, %d", term, lastTerm, vote)}
+		return &CorruptError{Reason: fmt.Sprintf("the current term %d is older than the log's, %d, or the vote's, %d",
+			term, lastTerm, vote)}
 	}
 	s.term, s.voted = term, err == nil
 	return nil

@@ -12,14 +12,14 @@ import (
 
 // child is a member's process as the first process sees it. Only the director's goroutine uses it.
 type child struct {
-	id      string
-	data    string
-	life    int // how often it was started
-	cmd     *exec.Cmd
-	stdin   io.WriteCloser
-	running bool // neither killed nor gone
-	gone    bool // waited for
-	told    chan<- told
+	id          string
+	data        string
+	incarnation int // how often it was started
+	cmd         *exec.Cmd
+	stdin       io.WriteCloser
+	running     bool // neither killed nor gone
+	gone        bool // waited for
+	notices     chan<- childNotice
 
 	addr   string
 	role   string
@@ -29,11 +29,11 @@ type child struct {
 	done   bool
 }
 
-// told is a notice and whose it is.
-type told struct {
+// childNotice is a notice and whose it is.
+type childNotice struct {
 	notice
-	from *child
-	life int
+	from        *child
+	incarnation int
 }
 
 // start starts the process; its notices go to c.told, the last of which is isGone.
@@ -52,11 +52,11 @@ func (c *child) start(executable string) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	c.life++
+	c.incarnation++
 	c.cmd, c.stdin, c.running, c.gone = cmd, stdin, true, false
 	c.addr, c.role, c.term, c.done = "", "", 0, false
 	c.before, c.mine = c.before+c.mine, 0
-	life := c.life
+	incarnation := c.incarnation
 	go func() {
 		dec := json.NewDecoder(stdout)
 		for {
@@ -64,19 +64,19 @@ func (c *child) start(executable string) error {
 			if dec.Decode(&n) != nil {
 				break
 			}
-			c.told <- told{n, c, life}
+			c.notices <- childNotice{n, c, incarnation}
 		}
 		text := "exit status 0"
 		if err := cmd.Wait(); err != nil {
 			text = err.Error()
 		}
-		c.told <- told{notice{What: isGone, Text: text}, c, life}
+		c.notices <- childNotice{notice{What: isGone, Text: text}, c, incarnation}
 	}()
 	return nil
 }
 
-// give sends an order. A process that does not listen any more will soon be reported as gone.
-func (c *child) give(o order) {
+// sendOrder sends an order. A process that does not listen any more will soon be reported as gone.
+func (c *child) sendOrder(o order) {
 	if err := json.NewEncoder(c.stdin).Encode(o); err != nil && c.running {
 		fmt.Fprintf(os.Stderr, "cluster: no connection to %s: %v\n", c.id, err)
 	}

@@ -17,7 +17,7 @@ const (
 	killAt      = 35                      // per cent of the results
 	reviveAfter = 2500 * time.Millisecond // the process that was killed is started again, or earlier,
 	reviveAt    = 60                      // per cent of the results, so that there is something left for it to do
-	patience    = 3 * time.Second         // for members to stop when asked to
+	stopTimeout = 3 * time.Second         // for members to stop when asked to
 )
 
 // director starts, kills and ends the members' processes, and collects what they tell. One goroutine does it all.
@@ -26,7 +26,7 @@ type director struct {
 	screen     *screen
 	executable string
 	children   []*child
-	told       chan told
+	notices    chan childNotice
 	revive     <-chan time.Time // when to start the victim again; nil unless it is dead
 
 	victim   *child // nil until one is killed
@@ -51,7 +51,7 @@ func direct(ctx context.Context, opt options, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	d := &director{options: opt, screen: newScreen(out), executable: executable, told: make(chan told, 1024)}
+	d := &director{options: opt, screen: newScreen(out), executable: executable, notices: make(chan childNotice, 1024)}
 	defer func() {
 		d.stop()
 		if opt.keep {
@@ -62,7 +62,7 @@ func direct(ctx context.Context, opt options, out io.Writer) (err error) {
 	}()
 	d.screen.say("counting %d files below %s with %d processes of %d workers", len(opt.files), opt.dir, opt.members, opt.workers)
 	for i := range opt.members {
-		c := &child{id: fmt.Sprintf("p%d", i+1), told: d.told}
+		c := &child{id: fmt.Sprintf("p%d", i+1), notices: d.notices}
 		c.data = filepath.Join(temp, c.id)
 		if err := os.Mkdir(c.data, 0o700); err != nil {
 			return err
@@ -86,11 +86,11 @@ func (d *director) listen(ctx context.Context) error {
 	defer tick.Stop()
 	for !d.finished {
 		select {
-		case t := <-d.told:
-			if t.life != t.from.life || t.from == d.victim && !t.from.running && t.What != isGone {
+		case t := <-d.notices:
+			if t.incarnation != t.from.incarnation || t.from == d.victim && !t.from.running && t.What != isGone {
 				continue // from a former life
 			}
-			if err := d.hear(t); err != nil {
+			if err := d.handleNotice(t); err != nil {
 				return err
 			}
 		case <-d.revive:
@@ -106,7 +106,7 @@ func (d *director) listen(ctx context.Context) error {
 	return nil
 }
 
-func (d *director) hear(t told) error {
+func (d *director) handleNotice(t childNotice) error {
 	c := t.from
 	switch t.What {
 	case isListening:
@@ -139,7 +139,7 @@ func (d *director) hear(t told) error {
 		return fmt.Errorf("%s: %s", c.id, t.Text)
 	case isGone:
 		c.running, c.gone = false, true
-		if c != d.victim || c.life > 1 {
+		if c != d.victim || c.incarnation > 1 {
 			return fmt.Errorf("%s has ended unexpectedly: %s", c.id, t.Text)
 		}
 		d.revive = time.After(reviveAfter - time.Since(d.killed))
@@ -159,8 +159,8 @@ func (d *director) open(started *child) {
 		peers = append(peers, zk.Peer{ID: c.id, Addr: c.addr, Voter: true})
 	}
 	for _, c := range d.children {
-		if started.life == 1 || c == started {
-			c.give(order{Do: doOpen, ID: c.id, Data: c.data, Source: d.dir, Workers: d.workers, Peers: peers})
+		if started.incarnation == 1 || c == started {
+			c.sendOrder(order{Do: doOpen, ID: c.id, Data: c.data, Source: d.dir, Workers: d.workers, Peers: peers})
 		}
 	}
 }
@@ -176,7 +176,7 @@ func (d *director) maybeDump() {
 		}
 	}
 	d.dumping = true
-	d.children[0].give(order{Do: doDump})
+	d.children[0].sendOrder(order{Do: doDump})
 }
 
 // stop ends all processes: politely, then by force.
@@ -186,7 +186,7 @@ func (d *director) stop() {
 			c.stdin.Close()
 		}
 	}
-	force := time.NewTimer(patience)
+	force := time.NewTimer(stopTimeout)
 	defer force.Stop()
 	for {
 		running := false
@@ -197,8 +197,8 @@ func (d *director) stop() {
 			return
 		}
 		select {
-		case t := <-d.told:
-			if t.What == isGone && t.life == t.from.life {
+		case t := <-d.notices:
+			if t.What == isGone && t.incarnation == t.from.incarnation {
 				t.from.gone = true
 			}
 		case <-force.C:

@@ -33,7 +33,7 @@ func (d *director) maybeKill() {
 		if c.id == d.leader {
 			d.victim = c
 		} else {
-			c.give(order{Do: doProbe})
+			c.sendOrder(order{Do: doProbe})
 		}
 	}
 	d.killed = time.Now()
@@ -66,7 +66,7 @@ func (d *director) acknowledged(n notice) {
 	d.screen.say("a write is acknowledged %v after the kill", gap.Round(time.Millisecond))
 	for _, c := range d.children {
 		if c.running {
-			c.give(order{Do: doRest})
+			c.sendOrder(order{Do: doRest})
 		}
 	}
 }

@@ -52,7 +52,7 @@ func (p *process) fillOn(ctx context.Context, held *recipes.Held) error {
 		return fmt.Errorf("%s changes while it is counted: %d files, now %d", p.Source, f.Total, len(files))
 	}
 	if f.Total = len(files); f.Queued < f.Total {
-		p.out.tell(notice{What: isFilling, Progress: &progress{Queued: f.Queued, Total: f.Total}})
+		p.out.notify(notice{What: isFilling, Progress: &progress{Queued: f.Queued, Total: f.Total}})
 	}
 	for f.Queued < f.Total {
 		if err := p.board.wait(ctx, func(now progress) bool { return now.Results+fillAhead >= f.Queued+fillBatch }); err != nil {

@@ -18,7 +18,7 @@ func retry(ctx context.Context, fn func() error) error {
 	backoff := recipes.Backoff{Base: 10 * time.Millisecond, Max: 500 * time.Millisecond}
 	for attempt := 0; ; attempt++ {
 		err := fn()
-		if err == nil || ctx.Err() != nil || !passing(err) {
+		if err == nil || ctx.Err() != nil || !isTransient(err) {
 			return err
 		}
 		if err := backoff.Wait(ctx, attempt); err != nil {
@@ -27,9 +27,9 @@ func retry(ctx context.Context, fn func() error) error {
 	}
 }
 
-// passing reports whether err is what a change of leader or a lost session may bring about: what was held is lost
+// isTransient reports whether err is what a change of leader or a lost session may bring about: what was held is lost
 // and can be asked for again. Writes in flight are no concern, because the engine drives them to their end.
-func passing(err error) bool {
+func isTransient(err error) bool {
 	for _, e := range []error{
 		recipes.ErrLost, zk.ErrSuspended, zk.ErrSessionExpired, zk.ErrUnavailable, zk.ErrThrottled, zk.ErrGuard, zk.ErrBadVersion,
 	} {
@@ -80,7 +80,7 @@ func (b *board) wait(ctx context.Context, ok func(progress) bool) error {
 
 // follow watches the results come in, from all processes. It returns errComplete when there is one for every file.
 func (p *process) follow(ctx context.Context) error {
-	var told time.Time
+	var notified time.Time
 	return retry(ctx, func() error {
 		s, err := p.m.Session(ctx)
 		if err != nil {
@@ -92,15 +92,15 @@ func (p *process) follow(ctx context.Context) error {
 		}
 		defer w.Close()
 		for { // the watch is there first, so that nothing can happen unseen between a look and the next event
-			now, err := p.look(ctx, s)
+			now, err := p.readProgress(ctx, s)
 			if err != nil {
 				return err
 			}
 			p.board.set(now)
 			complete := now.Total > 0 && now.Results == now.Total
-			if complete || time.Since(told) > 20*time.Millisecond {
-				told = time.Now()
-				p.out.tell(notice{What: isProgress, Progress: &now})
+			if complete || time.Since(notified) > 20*time.Millisecond {
+				notified = time.Now()
+				p.out.notify(notice{What: isProgress, Progress: &now})
 			}
 			if complete {
 				return errComplete
@@ -112,7 +112,7 @@ func (p *process) follow(ctx context.Context) error {
 	})
 }
 
-func (p *process) look(ctx context.Context, s *zk.Session) (progress, error) {
+func (p *process) readProgress(ctx context.Context, s *zk.Session) (progress, error) {
 	stat, _, err := s.Exists(ctx, resultsPath)
 	if err != nil {
 		return progress{}, err

@@ -43,7 +43,7 @@ const sessionTimeout = 3 * time.Second
 type process struct {
 	order    // to open
 	m        *zk.Member
-	out      *teller
+	out      *notifier
 	queue    *recipes.Queue[item]
 	filler   *recipes.Lock
 	reporter *recipes.Lock
@@ -55,16 +55,16 @@ type process struct {
 // member is the life of a member's process. It returns the exit code.
 func member(in io.Reader, out io.Writer) int {
 	signal.Ignore(os.Interrupt, syscall.SIGTERM) // they may be sent to the whole group; the first process decides
-	t := newTeller(out)
+	t := newNotifier(out)
 	if err := serve(in, t); err != nil {
-		t.tell(notice{What: isError, Text: err.Error()})
+		t.notify(notice{What: isError, Text: err.Error()})
 		return 1
 	}
 	return 0
 }
 
 // serve follows orders until there are no more.
-func serve(in io.Reader, t *teller) error {
+func serve(in io.Reader, t *notifier) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	orders := make(chan order)
@@ -88,7 +88,7 @@ func serve(in io.Reader, t *teller) error {
 	if err != nil {
 		return err
 	}
-	t.tell(notice{What: isListening, Addr: network.Addr()})
+	t.notify(notice{What: isListening, Addr: network.Addr()})
 	p := &process{out: t}
 	select {
 	case p.order = <-orders:
@@ -119,7 +119,7 @@ func (p *process) run(ctx context.Context, network zk.Transport, orders <-chan o
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	wg.Go(func() { p.tellRoles(ctx) })
+	wg.Go(func() { p.reportRoles(ctx) })
 	worked := make(chan error, 1)
 	wg.Go(func() { worked <- p.work(ctx) })
 	rest := func() {}
@@ -144,7 +144,7 @@ func (p *process) run(ctx context.Context, network zk.Transport, orders <-chan o
 			case err != nil:
 				return err
 			}
-			p.out.tell(notice{What: isDone})
+			p.out.notify(notice{What: isDone})
 		case <-p.m.Done():
 			return fmt.Errorf("the member has stopped: %w", p.m.Err())
 		case <-ctx.Done():
@@ -153,12 +153,12 @@ func (p *process) run(ctx context.Context, network zk.Transport, orders <-chan o
 	}
 }
 
-func (p *process) tellRoles(ctx context.Context) {
+func (p *process) reportRoles(ctx context.Context) {
 	for info, err := range p.m.Roles(ctx) {
 		if err != nil {
 			return
 		}
-		p.out.tell(notice{What: isRole, Role: info.Role.String(), Term: info.Term})
+		p.out.notify(notice{What: isRole, Role: info.Role.String(), Term: info.Term})
 	}
 }
 
@@ -214,7 +214,7 @@ func (p *process) work(ctx context.Context) error {
 	if inside == nil {
 		return nil
 	}
-	if err := inside.Leave(ctx); err != nil && !passing(err) {
+	if err := inside.Leave(ctx); err != nil && !isTransient(err) {
 		return err
 	}
 	return nil

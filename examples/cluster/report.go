@@ -83,7 +83,7 @@ func (p *process) tally(ctx context.Context, s *zk.Session) (sum Counts, err err
 // dump tells all results, the shared report, and how many results came twice.
 func (p *process) dump(ctx context.Context) {
 	if err := p.dumpAll(ctx); err != nil && ctx.Err() == nil {
-		p.out.tell(notice{What: isError, Text: err.Error()})
+		p.out.notify(notice{What: isError, Text: err.Error()})
 	}
 }
 
@@ -106,7 +106,7 @@ func (p *process) dumpAll(ctx context.Context) error {
 		if err := json.Unmarshal([]byte(z.Data), &r); err != nil {
 			return err
 		}
-		p.out.tell(notice{What: isResult, Result: &r})
+		p.out.notify(notice{What: isResult, Result: &r})
 	}
 	end := notice{What: isEnd, Report: map[string]sharedBy{}}
 	if _, err := load(ctx, s, reportPath, &end.Report); err != nil {
@@ -117,6 +117,6 @@ func (p *process) dumpAll(ctx context.Context) error {
 		return err
 	}
 	end.Doubled = doubled.NumChildren
-	p.out.tell(end)
+	p.out.notify(end)
 	return nil
 }

@@ -21,8 +21,8 @@ type screen struct {
 }
 
 const (
-	seldom  = 2 * time.Second // between status lines where there is no terminal
-	columns = 79
+	statusInterval = 2 * time.Second // between status lines where there is no terminal
+	columns        = 79
 )
 
 func newScreen(out io.Writer) *screen {
@@ -48,7 +48,7 @@ func (s *screen) show(status string) {
 		line := fmt.Sprintf("%5.1fs  %s", time.Since(s.began).Seconds(), status)
 		fmt.Fprint(s.out, line[:min(len(line), columns)]) // a line that wraps cannot be rewritten
 		s.dirty = true
-	case time.Since(s.shown) >= seldom:
+	case time.Since(s.shown) >= statusInterval:
 		s.shown = time.Now()
 		s.say("%s", status)
 	}

@@ -111,11 +111,11 @@ func (d *director) verify(ctx context.Context, took time.Duration) error {
 		fmt.Fprintln(d.screen.out, "Counted again, everything is the same.")
 		return nil
 	}
-	const most = 10
+	const maxFaults = 10
 	more := ""
-	if n := len(faults) - most; n > 0 {
+	if n := len(faults) - maxFaults; n > 0 {
 		more = fmt.Sprintf("\n  and %d more", n)
-		faults = faults[:most]
+		faults = faults[:maxFaults]
 	}
 	return fmt.Errorf("the results are wrong:\n  %s%s", strings.Join(faults, "\n  "), more)
 }

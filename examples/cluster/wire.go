@@ -65,16 +65,16 @@ type progress struct {
 	Mine                   int // recorded by this process since it was started
 }
 
-// A teller writes notices. It is safe for concurrent use.
-type teller struct {
+// A notifier writes notices. It is safe for concurrent use.
+type notifier struct {
 	mu  sync.Mutex
 	enc *json.Encoder
 }
 
-func newTeller(w io.Writer) *teller { return &teller{enc: json.NewEncoder(w)} }
+func newNotifier(w io.Writer) *notifier { return &notifier{enc: json.NewEncoder(w)} }
 
-// tell ignores errors: without a reader the process is about to be ended by the end of its input.
-func (t *teller) tell(n notice) {
+// notify ignores errors: without a reader the process is about to be ended by the end of its input.
+func (t *notifier) notify(n notice) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	_ = t.enc.Encode(n)

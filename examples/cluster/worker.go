@@ -76,7 +76,7 @@ func (p *process) probe(ctx context.Context) {
 					return
 				}
 				if _, err := s.Set(ctx, probePath, nil, zk.AnyVersion); err == nil {
-					p.out.tell(notice{What: isWrite, Began: began.UnixNano(), Acked: time.Now().UnixNano()})
+					p.out.notify(notice{What: isWrite, Began: began.UnixNano(), Acked: time.Now().UnixNano()})
 				}
 			})
 		case <-ctx.Done():

@@ -64,9 +64,9 @@ func main() {
 	if err := serve(ctx, m, where[id].web); !recipes.Ended(ctx, err) {
 		log.Print(err)
 	}
-	farewell, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	shutdownCtx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	m.Shutdown(farewell) // hands over what this instance has, so that nobody waits for a timeout
+	m.Shutdown(shutdownCtx) // hands over what this instance has, so that nobody waits for a timeout
 }
 
 // serve does all that the service does, until ctx ends or a part of it fails.
@@ -100,7 +100,7 @@ func serve(ctx context.Context, m *zk.Member, addr string) error {
 
 func handler(m *zk.Member, live *recipes.Live[settings]) http.Handler {
 	mux := http.NewServeMux()
-	answer := func(pattern string, fn func(ctx context.Context, body string) (string, error)) {
+	route := func(pattern string, fn func(ctx context.Context, body string) (string, error)) {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 			body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, 1<<16))
 			text := ""
@@ -114,18 +114,18 @@ func handler(m *zk.Member, live *recipes.Live[settings]) http.Handler {
 			fmt.Fprintln(w, text)
 		})
 	}
-	answer("GET /{$}", func(ctx context.Context, _ string) (string, error) {
+	route("GET /{$}", func(ctx context.Context, _ string) (string, error) {
 		others, err := neighbours(ctx, m)
 		return live.Get().Greeting + " from " + m.ID() + "; there are " + strings.Join(others, ", "), err
 	})
-	answer("POST /greeting", func(ctx context.Context, body string) (string, error) {
+	route("POST /greeting", func(ctx context.Context, body string) (string, error) {
 		_, err := stored(m).Update(ctx, func(s settings) (settings, error) {
 			s.Greeting = body
 			return s, nil
 		})
 		return "changed", err
 	})
-	answer("POST /work", func(ctx context.Context, body string) (string, error) {
+	route("POST /work", func(ctx context.Context, body string) (string, error) {
 		return "queued", queue(m).Put(ctx, body)
 	})
 	return mux

@@ -19,9 +19,9 @@ type Summary[T ~int64] struct {
 // use, and none of its methods takes a lock. The counters of Stats are made of it; a program that measures what it does
 // beside them, as package wire does, may use it too.
 type Recorder[T ~int64] struct {
-	at       [recorderBuckets]atomic.Int64
+	buckets  [recorderBuckets]atomic.Int64
 	sum, max atomic.Int64
-	least    atomic.Int64 // one more than the smallest; 0 while there is none
+	min      atomic.Int64 // one more than the smallest; 0 while there is none
 	last     atomic.Int64
 }
 
@@ -31,18 +31,18 @@ const recorderBuckets = 4 * 63
 // Add counts one measurement; one below 0 counts as 0.
 func (r *Recorder[T]) Add(measured T) {
 	v := max(int64(measured), 0)
-	r.at[bucketOf(v)].Add(1)
+	r.buckets[bucketOf(v)].Add(1)
 	r.sum.Add(v)
 	r.last.Store(v)
 	for have := r.max.Load(); v > have && !r.max.CompareAndSwap(have, v); have = r.max.Load() {
 	}
-	for have := r.least.Load(); (have == 0 || v < have-1) && !r.least.CompareAndSwap(have, v+1); have = r.least.Load() {
+	for have := r.min.Load(); (have == 0 || v < have-1) && !r.min.CompareAndSwap(have, v+1); have = r.min.Load() {
 	}
 }
 
 // Last returns the measurement added last, -1 while there is none.
 func (r *Recorder[T]) Last() T {
-	if r.least.Load() == 0 {
+	if r.min.Load() == 0 {
 		return -1
 	}
 	return T(r.last.Load())
@@ -51,9 +51,9 @@ func (r *Recorder[T]) Last() T {
 // Summary sums up what was added. A measurement that comes meanwhile may be in one field and not yet in another.
 func (r *Recorder[T]) Summary() Summary[T] {
 	var n [recorderBuckets]int64
-	s := Summary[T]{Sum: T(r.sum.Load()), Min: T(max(r.least.Load()-1, 0)), Max: T(r.max.Load())}
-	for i := range r.at {
-		n[i] = r.at[i].Load()
+	s := Summary[T]{Sum: T(r.sum.Load()), Min: T(max(r.min.Load()-1, 0)), Max: T(r.max.Load())}
+	for i := range r.buckets {
+		n[i] = r.buckets[i].Load()
 		s.Count += n[i]
 	}
 	quantile := func(q float64) T {

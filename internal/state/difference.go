@@ -6,17 +6,17 @@ package state
 // in which it could have happened: children are created after their parent and deleted before it. What came and went in
 // between collapses, but no change is lost (WT-34). Of children that came and went behind the same names, silent, no
 // other change tells.
-func (s *State) Differences(old *State, path string, below bool, tell func(c Change, silent bool)) {
-	(&comparison{below, tell}).znode(path, old.nodes.get(path), s.nodes.get(path))
+func (s *State) Differences(old *State, path string, below bool, emit func(c Change, silent bool)) {
+	(&comparison{below, emit}).znode(path, old.nodes.get(path), s.nodes.get(path))
 }
 
 type comparison struct {
 	below bool
-	tell  func(c Change, silent bool)
+	emit  func(c Change, silent bool)
 }
 
 func (d *comparison) znode(path string, a, b *Znode) {
-	fire := func(kind changeKind, n *Znode) { d.tell(Change{Kind: kind, Path: path, ACL: n.ACL}, false) }
+	fire := func(kind changeKind, n *Znode) { d.emit(Change{Kind: kind, Path: path, ACL: n.ACL}, false) }
 	if a != nil && (b == nil || a.Czxid != b.Czxid) {
 		if d.below {
 			d.children(a, nil)
@@ -44,7 +44,7 @@ func (d *comparison) znode(path string, a, b *Znode) {
 	if a == nil && b.creates > 0 || a != nil && (a.Pzxid != b.Pzxid || a.creates != b.creates || !sameNames(a, b)) {
 		fire(Children, b)
 		if a != nil && sameNames(a, b) {
-			d.tell(Change{Kind: Children, Path: path, ACL: b.ACL}, true)
+			d.emit(Change{Kind: Children, Path: path, ACL: b.ACL}, true)
 		}
 	}
 }

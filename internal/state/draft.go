@@ -5,9 +5,9 @@ package state
 // draft is the tree as the earlier steps of a transaction would leave it (DM-56). Steps are checked against it
 // and the tree is changed only when all are well, so nothing ever has to be undone (DM-57).
 type draft struct {
-	tree *tree
-	over map[string]*draftNode // what earlier steps change; nil if there is one step alone
-	made int                   // what the parents weigh that Parents makes
+	tree         *tree
+	overlay      map[string]*draftNode // what earlier steps change; nil if there is one step alone
+	parentWeight int                   // what the parents weigh that Parents makes
 }
 
 // maxMade bounds the parents that one transaction makes, from formatLimits on: a step of a few bytes may make hundreds.
@@ -31,7 +31,7 @@ type draftNode struct {
 }
 
 func (d *draft) get(path string) (draftNode, bool) {
-	if n := d.over[path]; n != nil {
+	if n := d.overlay[path]; n != nil {
 		return *n, n.exists
 	}
 	n := d.tree.nodes.get(path)
@@ -45,19 +45,19 @@ func (d *draft) get(path string) (draftNode, bool) {
 }
 
 func (d *draft) put(path string, n draftNode) {
-	if d.over != nil {
-		d.over[path] = &n
+	if d.overlay != nil {
+		d.overlay[path] = &n
 	}
 }
 
 // step is a checked operation, ready to be performed.
 type step struct {
-	op      *Op
-	path    string   // with the sequence suffix
-	parents []string // to be created first, outermost first
-	acl     []ACL    // fixed up; nil is the open one
-	kind    nodeKind
-	gone    int // how many znodes DeleteTree takes
+	op          *Op
+	path        string   // with the sequence suffix
+	parents     []string // to be created first, outermost first
+	acl         []ACL    // fixed up; nil is the open one
+	kind        nodeKind
+	deleteCount int // how many znodes DeleteTree takes
 }
 
 // check runs ZooKeeper's checks in ZooKeeper's order; the first that fails decides. owned is by how much the
@@ -113,7 +113,7 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 	if o.Mode&Ephemeral != 0 && sess.ID == 0 { // of a local session
 		return step{}, ErrEphemeralOnLocalSession
 	}
-	if !lightPath(o.Path) {
+	if !plausiblePath(o.Path) {
 		return step{}, ErrBadArguments
 	}
 	out := step{op: o}
@@ -143,11 +143,11 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 			return step{}, ErrBadArguments
 		}
 		out.parents = append(out.parents, anchor)
-		d.made += Weight(anchor)
+		d.parentWeight += Weight(anchor)
 		anchor = ParentPath(anchor)
 		parent, ok = d.get(anchor)
 	}
-	if d.made > MaxMade && s.Feature >= formatLimits {
+	if d.parentWeight > MaxMade && s.Feature >= formatLimits {
 		return step{}, ErrTooLarge
 	}
 	if !parent.acl.Allows(PermCreate, sess.IDs) {
@@ -170,7 +170,7 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 	if parent.kind == nodeEphemeral { // DM-23
 		return step{}, ErrNoChildrenForEphemerals
 	}
-	if st.Quota && s.refuses(out.path, out.parents, int64(len(o.Data))) {
+	if st.Quota && s.createExceeds(out.path, out.parents, int64(len(o.Data))) {
 		return step{}, ErrQuotaExceeded
 	}
 	if out.kind == nodeEphemeral {
@@ -182,7 +182,7 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 	for i, j := 0, len(out.parents)-1; i < j; i, j = i+1, j-1 {
 		out.parents[i], out.parents[j] = out.parents[j], out.parents[i]
 	}
-	if d.over != nil {
+	if d.overlay != nil {
 		var acl *AccessList
 		if out.acl != nil {
 			acl = newACLList(out.acl)
@@ -196,7 +196,7 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 		d.put(at, parent)
 		made := &draftNode{exists: true, czxid: zxid, kind: nodeContainer, acl: acl, creates: 1, children: 1}
 		for _, p := range out.parents {
-			d.over[p] = made // all are alike
+			d.overlay[p] = made // all are alike
 		}
 		n := draftNode{exists: true, czxid: zxid, kind: out.kind, acl: acl, data: int64(len(o.Data))}
 		if out.kind == nodeEphemeral {
@@ -207,14 +207,14 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 	return out, 0
 }
 
-// special paths cannot be deleted (DM-7).
-func special(path string) bool {
+// isReserved paths cannot be deleted (DM-7).
+func isReserved(path string) bool {
 	return path == "/" || path == zookeeperPath || path == QuotaPath || path == configPath
 }
 
 // checkDelete follows DM-41.
 func (s *State) checkDelete(d *draft, o *Op, sess *Session, owned *int64) (step, Code) {
-	if !lightPath(o.Path) || special(o.Path) {
+	if !plausiblePath(o.Path) || isReserved(o.Path) {
 		return step{}, ErrBadArguments
 	}
 	parent, ok := d.get(ParentPath(o.Path))
@@ -233,7 +233,7 @@ func (s *State) checkDelete(d *draft, o *Op, sess *Session, owned *int64) (step,
 	case n.children > 0:
 		return step{}, ErrNotEmpty
 	}
-	if d.over != nil {
+	if d.overlay != nil {
 		parent.children--
 		d.put(ParentPath(o.Path), parent)
 		d.put(o.Path, draftNode{})
@@ -260,7 +260,7 @@ func (s *State) checkSet(d *draft, o *Op, sess *Session, st Stamp) (step, Code) 
 	case o.Version != AnyVersion && o.Version != n.version:
 		return step{}, ErrBadVersion
 	}
-	if d.over != nil {
+	if d.overlay != nil {
 		n.version, n.data = nextVersion(n.version), int64(len(o.Data))
 		d.put(o.Path, n)
 	}
@@ -285,7 +285,7 @@ func (s *State) checkSetACL(d *draft, o *Op, sess *Session) (step, Code) {
 	case o.Version != AnyVersion && o.Version != n.aversion:
 		return step{}, ErrBadVersion
 	}
-	if d.over != nil {
+	if d.overlay != nil {
 		n.aversion, n.acl = nextVersion(n.aversion), newACLList(fixed)
 		d.put(o.Path, n)
 	}
@@ -321,7 +321,7 @@ const MaxDeleteTree = 100_000
 
 // checkDeleteTree wants DELETE on the parent of every znode that goes. It always stands alone.
 func (s *State) checkDeleteTree(o *Op, sess *Session) (step, Code) {
-	if !lightPath(o.Path) || special(o.Path) {
+	if !plausiblePath(o.Path) || isReserved(o.Path) {
 		return step{}, ErrBadArguments
 	}
 	parent := s.nodes.get(ParentPath(o.Path))
@@ -359,5 +359,5 @@ func (s *State) checkDeleteTree(o *Op, sess *Session) (step, Code) {
 		return step{}, ErrNoAuth
 	}
 	Descendants(top, visit)
-	return step{op: o, path: o.Path, gone: count}, code
+	return step{op: o, path: o.Path, deleteCount: count}, code
 }

@@ -10,8 +10,8 @@ type index struct {
 	count  int      // of those that are not deleted
 }
 
-// sweptAtOnce is how many marked znodes each request takes out.
-const sweptAtOnce = 256
+// sweepBatch is how many marked znodes each request takes out.
+const sweepBatch = 256
 
 func (x *index) get(path string) *Znode {
 	if n := x.all[path]; n != nil && !n.deleted {
@@ -33,8 +33,8 @@ func (x *index) mark(n *Znode) {
 }
 
 // sweep takes out that many marked znodes.
-func (x *index) sweep(most int) {
-	for ; most > 0 && len(x.marked) > 0; most-- {
+func (x *index) sweep(limit int) {
+	for ; limit > 0 && len(x.marked) > 0; limit-- {
 		last := len(x.marked) - 1
 		if n := x.marked[last]; x.all[n.Path] == n { // else there is a new one
 			delete(x.all, n.Path)

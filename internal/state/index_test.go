@@ -22,7 +22,7 @@ func TestSweep(t *testing.T) {
 	id := w.open()
 	fill := func(dir string) {
 		w.must(t, id, OpCreate(dir, nil, Persistent))
-		for i := range 3 * sweptAtOnce {
+		for i := range 3 * sweepBatch {
 			w.must(t, id, OpCreate(fmt.Sprint(dir, "/", i), nil, Persistent))
 		}
 	}
@@ -30,7 +30,7 @@ func TestSweep(t *testing.T) {
 	fill("/b")
 	there := w.nodes.count
 	w.must(t, id, Op{Kind: DeleteTree, Path: "/a"})
-	if w.nodes.count != there-1-3*sweptAtOnce || len(w.nodes.live()) != w.nodes.count || w.nodes.get("/a/7") != nil {
+	if w.nodes.count != there-1-3*sweepBatch || len(w.nodes.live()) != w.nodes.count || w.nodes.get("/a/7") != nil {
 		t.Fatalf("%d znodes, and %d are found", w.nodes.count, len(w.nodes.live()))
 	}
 	w.must(t, id, OpCreate("/a", nil, Persistent))
@@ -43,7 +43,7 @@ func TestSweep(t *testing.T) {
 	}
 	w.must(t, id, Op{Kind: DeleteTree, Path: "/a"})
 	w.must(t, id, Op{Kind: DeleteTree, Path: "/b"})
-	if len(w.nodes.marked) > 3*sweptAtOnce+1 {
+	if len(w.nodes.marked) > 3*sweepBatch+1 {
 		t.Errorf("%d are marked", len(w.nodes.marked))
 	}
 }

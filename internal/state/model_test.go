@@ -127,7 +127,7 @@ func (m *naive) quota(path string) string {
 	return ""
 }
 
-// mayLimit tells whether paths limit only what sess administers.
+// mayChangeQuota tells whether paths limit only what sess administers.
 func (m *naive) mayLimit(sess *naiveSession, paths ...string) bool {
 	for _, path := range paths {
 		limited, ok := strings.CutPrefix(path, "/zookeeper/quota/")

@@ -62,8 +62,8 @@ func BadPath(path string) string {
 	return ""
 }
 
-// lightPath is the early check of create and delete (DM-6).
-func lightPath(path string) bool {
+// plausiblePath is the early check of create and delete (DM-6).
+func plausiblePath(path string) bool {
 	return strings.IndexByte(path, '/') >= 0 && strings.IndexByte(path, 0) < 0 && len(path) <= maxPathBytes
 }
 
@@ -151,11 +151,11 @@ func sharedPath(a, b string) int {
 	if a == b { // at once if it is one string
 		return len(b)
 	}
-	i, most := 0, min(len(a), len(b))
-	for i+64 <= most && a[i:i+64] == b[i:i+64] {
+	i, limit := 0, min(len(a), len(b))
+	for i+64 <= limit && a[i:i+64] == b[i:i+64] {
 		i += 64
 	}
-	for i < most && a[i] == b[i] {
+	for i < limit && a[i] == b[i] {
 		i++
 	}
 	if i == 0 || (i == len(a) || a[i] == '/') && (i == len(b) || b[i] == '/') {

@@ -26,9 +26,9 @@ func isUsage(path string) bool {
 // formatQuotas is the first format in which it matters who limits a znode (DM-79).
 const formatQuotas = 2
 
-// mayLimit tells whether a step that passed all other checks leaves other people's quotas alone: who makes, changes or
+// mayChangeQuota tells whether a step that passed all other checks leaves other people's quotas alone: who makes, changes or
 // deletes one has to be allowed to administer the znode that it limits (DM-79).
-func (s *State) mayLimit(d *draft, p *step, ids []Identity) bool {
+func (s *State) mayChangeQuota(d *draft, p *step, ids []Identity) bool {
 	if !Within(QuotaPath, p.path) {
 		return true
 	}
@@ -83,8 +83,8 @@ func (t *tree) quotaOf(path string) (root string, ok bool) {
 	return "", false
 }
 
-// limit notes whether there is a quota on a path.
-func (t *tree) limit(path string, limited bool) {
+// setQuota notes whether there is a quota on a path.
+func (t *tree) setQuota(path string, limited bool) {
 	if t.covered = (Trail{}); limited {
 		t.quotas[path] = true
 	} else {
@@ -92,10 +92,10 @@ func (t *tree) limit(path string, limited bool) {
 	}
 }
 
-// unlimit ends the quota that a deleted znode had the limits of, if it had any.
-func (t *tree) unlimit(n *Znode) {
+// dropQuota ends the quota that a deleted znode had the limits of, if it had any.
+func (t *tree) dropQuota(n *Znode) {
 	if root, ok := quotaRoot(n.Path, LimitsName); ok {
-		t.limit(root, false)
+		t.setQuota(root, false)
 	}
 }
 
@@ -117,7 +117,7 @@ func (t *tree) charge(root string, count, bytes int64) {
 		t.rewrite(n, use)
 		if limits := t.nodes.get(QuotaPath + root + "/" + LimitsName); limits != nil && (count > 0 || bytes > 0) {
 			f := quotaFields(limits.Data)
-			above := func(limit string, used int64) bool { most := f.get(limit); return most > -1 && used > most }
+			above := func(key string, used int64) bool { limit := f.get(key); return limit > -1 && used > limit }
 			if above("count", use.count) || above("bytes", use.bytes) {
 				t.OverSoft = root
 			}
@@ -176,9 +176,9 @@ func (t *tree) exceeds(path string, count, bytes int64) bool {
 	return over("countHardLimit", use.count, count) || over("byteHardLimit", use.bytes, bytes)
 }
 
-// refuses tells whether a hard limit is in the way of a new znode and its missing parents, the nearest first: each
+// createExceeds tells whether a hard limit is in the way of a new znode and its missing parents, the nearest first: each
 // counts towards the deepest quota at or above it (DM-73).
-func (t *tree) refuses(path string, parents []string, bytes int64) bool {
+func (t *tree) createExceeds(path string, parents []string, bytes int64) bool {
 	root, _ := t.quotaOf(path)
 	count := int64(1)
 	for _, p := range parents {

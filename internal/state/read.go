@@ -81,13 +81,13 @@ type Overdue struct {
 
 // Overdues looks at some containers and TTL znodes, those after a path, and returns at most so many whose time is over; and
 // where to go on, "" at the end. now says what the time is for a znode that was last written at mtime.
-func (s *State) Overdues(after string, most int, now func(mtime int64) int64) (list []Overdue, next string) {
+func (s *State) Overdues(after string, limit int, now func(mtime int64) int64) (list []Overdue, next string) {
 	seen := 0
 	s.reapable.AscendGreaterOrEqual(&Znode{Path: after}, func(n *Znode) bool {
 		if n.Path == after {
 			return true
 		}
-		if seen++; seen > 16*Chunk || len(list) == most {
+		if seen++; seen > 16*Chunk || len(list) == limit {
 			return false
 		}
 		next = n.Path
@@ -96,7 +96,7 @@ func (s *State) Overdues(after string, most int, now func(mtime int64) int64) (l
 		}
 		return true
 	})
-	if seen <= 16*Chunk && len(list) < most {
+	if seen <= 16*Chunk && len(list) < limit {
 		next = ""
 	}
 	return list, next

@@ -20,9 +20,9 @@ const (
 	// restoreMax bounds a backup: its parts are kept until the last one has come.
 	RestoreMax = 8 << 30
 
-	// restoreStall is how long the next request of a restore may take, in milliseconds of the log's time, before its
+	// restoreTimeout is how long the next request of a restore may take, in milliseconds of the log's time, before its
 	// parts are forgotten.
-	restoreStall = 60_000
+	restoreTimeout = 60_000
 
 	// restoreLeap is how far a restore skips ahead where the clock is no guide. The
 	// backup's ensemble may have gone on, but not for so many writes (D10).
@@ -97,7 +97,7 @@ func (s *State) Restoring() bool { return s.staged != nil }
 // Abandoned returns the restore that is under way, if nobody has gone on with it in time. Where nothing is written the state
 // does not learn by itself that time goes by.
 func (s *State) Abandoned(now int64) (id uint64, ok bool) {
-	if s.staged == nil || now <= s.staged.at+restoreStall {
+	if s.staged == nil || now <= s.staged.at+restoreTimeout {
 		return 0, false
 	}
 	return s.staged.id, true
@@ -147,7 +147,7 @@ func (s *State) adopt(b *State) {
 		zxid = max(s.Zxid, now) + 1 // a leap would run ahead of the ensemble that comes next
 	}
 	b.Term, b.Cluster = s.Term, s.Cluster
-	b.raise(s.Feature)
+	b.raiseFormat(s.Feature)
 	b.Zxid = zxid
 	b.Taken = b.Now
 	b.Now, b.lastID = max(s.Now, b.Now), max(s.lastID, b.lastID)
@@ -160,7 +160,7 @@ func (s *State) adopt(b *State) {
 	for _, sess := range gone {
 		b.close(sess)
 	}
-	b.showConfig()
+	b.writeConfigNode()
 	b.Changes, b.Ended, b.OverSoft = nil, nil, ""
 	b.Replaced = &old
 	*s = *b

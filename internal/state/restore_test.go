@@ -186,7 +186,7 @@ func TestRestoreRefusals(t *testing.T) {
 		t.Error("parts are left")
 	}
 	wantCode("first part", w.part(5, 0, parts[0]), 0)
-	w.stamp.Now += restoreStall + 1
+	w.stamp.Now += restoreTimeout + 1
 	wantCode("too late", w.part(5, 1, parts[1]), ErrUnavailable)
 	if w.staged != nil {
 		t.Error("parts are left")

@@ -25,7 +25,7 @@ import (
 const (
 	snapshotMagic = "zk snapshot\n"
 	blockTarget   = 64 << 10
-	blockMax      = 16 << 20
+	maxBlockSize  = 16 << 20
 
 	// chunk is how many znodes are read, and how many requests applied, without letting go of the lock.
 	Chunk = 64
@@ -99,8 +99,8 @@ func (b *blockWriter) flush() error {
 	return err
 }
 
-// full writes the block out once it is large enough.
-func (b *blockWriter) full() error {
+// flushIfFull writes the block out once it is large enough.
+func (b *blockWriter) flushIfFull() error {
 	if len(b.buf) < blockTarget {
 		return nil
 	}
@@ -136,14 +136,14 @@ func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 	}
 	for i := range f.origins {
 		b.buf = appendOrigin(b.buf, &f.origins[i])
-		if err := b.full(); err != nil {
+		if err := b.flushIfFull(); err != nil {
 			return b.bytes, err
 		}
 	}
 	var err error
 	f.sessions.Ascend(func(s *Session) bool {
 		b.buf = appendSession(b.buf, s)
-		err = b.full()
+		err = b.flushIfFull()
 		return err == nil
 	})
 	if err == nil {
@@ -163,7 +163,7 @@ func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 				b.buf = appendNode(b.buf, n.Path, c)
 			}
 		})
-		err = b.full()
+		err = b.flushIfFull()
 	}
 	if err == nil {
 		err = b.flush()
@@ -287,7 +287,7 @@ func (b *blockReader) next() error {
 		return damaged("%w", err)
 	}
 	n := binary.BigEndian.Uint32(head[1:])
-	if n > blockMax {
+	if n > maxBlockSize {
 		return damaged("block of %d bytes", n)
 	}
 	var buf bytes.Buffer // grows as bytes arrive, not as announced

@@ -181,16 +181,16 @@ func (s *State) IsServer(id string) bool {
 // Advance takes over the leader's stamp. Time never goes back.
 func (s *State) Advance(st Stamp) {
 	s.Now = max(s.Now, st.Now)
-	s.raise(st.Feature)
-	if s.staged != nil && s.Now-s.staged.at > restoreStall {
+	s.raiseFormat(st.Feature)
+	if s.staged != nil && s.Now-s.staged.at > restoreTimeout {
 		s.staged = nil // whoever sent it has given up
 	}
 }
 
-// raise takes the state to a newer format, now that all members know it.
-func (s *State) raise(feature uint64) {
+// raiseFormat takes the state to a newer format, now that all members know it.
+func (s *State) raiseFormat(feature uint64) {
 	if s.Feature < formatParents && feature >= formatParents {
-		s.tellParents()
+		s.markImplicitParents()
 	}
 	if s.Feature < formatClockZxids && feature >= formatClockZxids {
 		s.Zxid = max(s.Zxid, zxidAt(s.Now))
@@ -271,7 +271,7 @@ func (s *State) recordClients(member, addr string) Code {
 		return 0
 	}
 	m.Client = addr
-	s.showConfig()
+	s.writeConfigNode()
 	return 0
 }
 
@@ -298,15 +298,15 @@ func (s *State) Configure(servers []Server) {
 			m.Removed = m.Addr != "" || s.Feature < FormatSuccessors
 		}
 	}
-	s.showConfig()
+	s.writeConfigNode()
 }
 
 // ShownAt is when the config znode was last written.
 func (s *State) ShownAt() Zxid { return s.nodes.get(configPath).Mzxid }
 
-// showConfig writes the config znode, in ZooKeeper's format (OP-40); it stays empty as long as there has only been one
+// writeConfigNode writes the config znode, in ZooKeeper's format (OP-40); it stays empty as long as there has only been one
 // member.
-func (s *State) showConfig() {
+func (s *State) writeConfigNode() {
 	n := s.nodes.get(configPath)
 	if len(s.Servers) < 2 && n.Data == "" {
 		return
@@ -369,7 +369,7 @@ func (s *State) Keep(f *Frame, outcomes []Outcome) {
 // zxid, a refused one too (DM-37).
 func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	s.Zxid++
-	s.nodes.sweep(sweptAtOnce)
+	s.nodes.sweep(sweepBatch)
 	q, ok := ReadRequest(raw)
 	if !ok {
 		return Outcome{Zxid: s.Zxid, Code: ErrMarshalling}
@@ -384,7 +384,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 		}
 	case ReqMember:
 		if out.Code = s.recordMember(q.Member); out.Code == 0 {
-			s.showConfig()
+			s.writeConfigNode()
 		}
 	case ReqClients:
 		out.Code = s.recordClients(from, q.Addr)
@@ -405,7 +405,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 			out.Code = ErrSessionExpired
 			break
 		}
-		if !sess.heeds(&q, from) {
+		if !sess.acceptsRequest(&q, from) {
 			out.Code = ErrSessionMoved
 			break
 		}
@@ -458,9 +458,9 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	return out
 }
 
-// heeds tells whether a request is for the session as it is attached now (SS-18). The mark of one that began as a local
+// acceptsRequest tells whether a request is for the session as it is attached now (SS-18). The mark of one that began as a local
 // session is not its own: it counts from its member alone.
-func (sess *Session) heeds(q *Request, from string) bool {
+func (sess *Session) acceptsRequest(q *Request, from string) bool {
 	switch q.Kind {
 	case ReqAttach, ReqKill:
 		return true
@@ -609,7 +609,7 @@ func (s *State) unlinkBelow(p *Znode) {
 	p.children.Ascend(func(n *Znode) bool {
 		s.unlinkBelow(n)
 		if limits {
-			s.unlimit(n)
+			s.dropQuota(n)
 		}
 		s.unlink(n)
 		root := above
@@ -631,7 +631,7 @@ func (s *State) unlinkBelow(p *Znode) {
 func (s *State) txn(ops []Op, sess *Session, st Stamp) ([]Result, Code) {
 	d := draft{tree: s.tree}
 	if len(ops) > 1 {
-		d.over = make(map[string]*draftNode, len(ops))
+		d.overlay = make(map[string]*draftNode, len(ops))
 	}
 	steps := make([]step, len(ops))
 	results := make([]Result, len(ops))
@@ -643,7 +643,7 @@ func (s *State) txn(ops []Op, sess *Session, st Stamp) ([]Result, Code) {
 		} else {
 			steps[i], code = s.check(&d, &ops[i], sess, st, s.Zxid, &owned)
 		}
-		if code == 0 && s.Feature >= formatQuotas && !s.mayLimit(&d, &steps[i], sess.IDs) {
+		if code == 0 && s.Feature >= formatQuotas && !s.mayChangeQuota(&d, &steps[i], sess.IDs) {
 			code = ErrNoAuth
 		}
 		if code != 0 {
@@ -654,7 +654,7 @@ func (s *State) txn(ops []Op, sess *Session, st Stamp) ([]Result, Code) {
 			return results, code
 		}
 	}
-	s.Changes = slices.Grow(s.Changes, 2*(d.made+len(ops)))
+	s.Changes = slices.Grow(s.Changes, 2*(d.parentWeight+len(ops)))
 	for i := range steps {
 		results[i] = s.perform(&steps[i], sess)
 	}
@@ -704,7 +704,7 @@ func (s *State) perform(p *step, sess *Session) Result {
 	case Delete:
 		s.delete(s.nodes.get(p.path))
 	case DeleteTree:
-		s.deleteTree(s.nodes.get(p.path), p.gone)
+		s.deleteTree(s.nodes.get(p.path), p.deleteCount)
 	}
 	return r
 }

@@ -190,7 +190,7 @@ func (t *tree) link(n, p *Znode) {
 		t.reapable.ReplaceOrInsert(n)
 	}
 	if root, ok := quotaRoot(n.Path, LimitsName); ok {
-		t.limit(root, true)
+		t.setQuota(root, true)
 	}
 }
 
@@ -291,7 +291,7 @@ func (t *tree) create(n, p *Znode, zxid Zxid, now int64) {
 func (t *tree) set(n *Znode, data string, null bool, zxid Zxid, now int64) {
 	diff := int64(len(data) - len(n.Data))
 	t.beforeChange(n)
-	t.keep(n)
+	t.makePersistent(n)
 	t.bytes += diff
 	n.write(data, null)
 	n.Version = nextVersion(n.Version)
@@ -300,8 +300,8 @@ func (t *tree) set(n *Znode, data string, null bool, zxid Zxid, now int64) {
 	t.account(n.Path, 0, diff)
 }
 
-// keep makes a persistent znode of a parent that is written to: somebody counts on it from now on (DM-88).
-func (t *tree) keep(n *Znode) {
+// makePersistent makes a persistent znode of a parent that is written to: somebody counts on it from now on (DM-88).
+func (t *tree) makePersistent(n *Znode) {
 	if n.kind == nodeParent {
 		n.kind = nodePersistent
 		t.reapable.Delete(n)
@@ -311,9 +311,9 @@ func (t *tree) keep(n *Znode) {
 // written tells whether somebody has written to a znode since it was created.
 func (c *Content) written() bool { return c.Version != 0 || c.aversion != 0 }
 
-// tellParents is the step to formatParents. Before it a container does not tell how it began: if it may have been made on
+// markImplicitParents is the step to formatParents. Before it a container does not tell how it began: if it may have been made on
 // the way to another znode it counts as that, and stays where it was written to.
-func (t *tree) tellParents() {
+func (t *tree) markImplicitParents() {
 	var parents []*Znode
 	t.reapable.Ascend(func(n *Znode) bool {
 		if n.kind == nodeContainer && (n.written() || n.Data == "" && !n.Null) {
@@ -325,7 +325,7 @@ func (t *tree) tellParents() {
 		t.beforeChange(n)
 		n.kind = nodeParent
 		if n.written() {
-			t.keep(n)
+			t.makePersistent(n)
 		}
 		t.updateSum(n)
 	}
@@ -334,7 +334,7 @@ func (t *tree) tellParents() {
 // setACL changes the list and its version, nothing else (DM-32).
 func (t *tree) setACL(n *Znode, acl []ACL) {
 	t.beforeChange(n)
-	t.keep(n)
+	t.makePersistent(n)
 	t.aclBytes -= n.ACL.size()
 	t.dropACL(n.ACL)
 	n.ACL = t.shareACL(acl)
@@ -357,7 +357,7 @@ func (t *tree) remove(n *Znode, zxid Zxid) {
 	}
 	p.Pzxid = max(p.Pzxid, zxid)
 	t.updateSum(p)
-	t.unlimit(n)
+	t.dropQuota(n)
 	t.unlink(n)
 	t.nodes.sweep(1)
 	t.account(n.Path, -1, -int64(len(n.Data)))

@@ -81,7 +81,7 @@ func (vs *versions) charge(v *View, bytes int64) {
 		vs.bytes += bytes
 	}
 	for vs.bytes > vs.limit {
-		oldest := vs.oldestMortal()
+		oldest := vs.oldestUnpinned()
 		if oldest == nil {
 			break
 		}
@@ -99,7 +99,7 @@ func (vs *versions) charge(v *View, bytes int64) {
 	}
 }
 
-func (vs *versions) oldestMortal() *View {
+func (vs *versions) oldestUnpinned() *View {
 	for _, v := range vs.open {
 		if !v.pinned {
 			return v

@@ -24,19 +24,19 @@ type child struct {
 	addr   string
 	role   string
 	term   uint64
-	mine   int // results recorded in this life
-	before int // and in former ones, as far as told
+	mine   int // results recorded by this incarnation
+	before int // and reported by earlier ones
 	done   bool
 }
 
-// childNotice is a notice and whose it is.
+// childNotice is a notice with its sender.
 type childNotice struct {
 	notice
 	from        *child
 	incarnation int
 }
 
-// start starts the process; its notices go to c.told, the last of which is isGone.
+// start starts the process; its notices go to c.notices, the last of which is isGone.
 func (c *child) start(executable string) error {
 	cmd := exec.Command(executable)
 	cmd.Env = append(os.Environ(), childEnv+"=1")

@@ -15,12 +15,12 @@ import (
 
 const (
 	killAt      = 35                      // per cent of the results
-	reviveAfter = 2500 * time.Millisecond // the process that was killed is started again, or earlier,
-	reviveAt    = 60                      // per cent of the results, so that there is something left for it to do
+	reviveAfter = 2500 * time.Millisecond // restart the killed process after this time,
+	reviveAt    = 60                      // or at this percentage, so that it has work left
 	stopTimeout = 3 * time.Second         // for members to stop when asked to
 )
 
-// director starts, kills and ends the members' processes, and collects what they tell. One goroutine does it all.
+// director starts, kills and ends the members' processes, and collects their notices. One goroutine does it all.
 type director struct {
 	options
 	screen     *screen
@@ -80,7 +80,7 @@ func direct(ctx context.Context, opt options, out io.Writer) (err error) {
 	return d.verify(ctx, took)
 }
 
-// listen handles what the processes tell until all has been told.
+// listen handles the processes' notices until the results are complete.
 func (d *director) listen(ctx context.Context) error {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
@@ -88,7 +88,7 @@ func (d *director) listen(ctx context.Context) error {
 		select {
 		case t := <-d.notices:
 			if t.incarnation != t.from.incarnation || t.from == d.victim && !t.from.running && t.What != isGone {
-				continue // from a former life
+				continue // from an earlier incarnation
 			}
 			if err := d.handleNotice(t); err != nil {
 				return err

@@ -44,7 +44,7 @@ func (d *director) maybeKill() {
 	d.screen.say("%s, which hosts the leader, is killed after %d results", d.victim.id, now.Results)
 }
 
-// startAgain gives the victim its second life, with the directory of the first one.
+// startAgain restarts the victim with its old directory.
 func (d *director) startAgain() error {
 	d.revive = nil
 	d.screen.say("%s is started again", d.victim.id)

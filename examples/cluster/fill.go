@@ -29,7 +29,7 @@ type filling struct {
 }
 
 // fill competes for the filler's role and, when elected, fills the queue. It returns when the queue has been filled,
-// by whomever.
+// by any process.
 func (p *process) fill(ctx context.Context) error {
 	return retry(ctx, func() error { return p.filler.Do(ctx, p.fillOn) })
 }

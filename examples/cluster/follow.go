@@ -44,7 +44,7 @@ func isTransient(err error) bool {
 type board struct {
 	mu      sync.Mutex
 	now     progress
-	changed chan struct{} // closed at the next change; nil if nobody waits
+	changed chan struct{} // closed at the next change; nil without waiters
 }
 
 func (b *board) set(now progress) {
@@ -91,7 +91,7 @@ func (p *process) follow(ctx context.Context) error {
 			return err
 		}
 		defer w.Close()
-		for { // the watch is there first, so that nothing can happen unseen between a look and the next event
+		for { // the watch is set before the first read, so no change is missed
 			now, err := p.readProgress(ctx, s)
 			if err != nil {
 				return err

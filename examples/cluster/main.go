@@ -5,7 +5,7 @@
 // It starts three processes of itself. Each of them embeds a member of one ensemble, on loopback TCP with its data
 // on disk, and together they count the lines, words and identifiers of every .go file below a directory:
 //
-//   - a [recipes.DoubleBarrier] frames the work: nobody begins before all are there;
+//   - a [recipes.DoubleBarrier] frames the work: no process begins before all are there;
 //   - a [recipes.Lock] elects the filler, which puts the files into a [recipes.Queue]; entries and progress are one
 //     guarded transaction, so that a successor resumes exactly where it stopped (fill.go);
 //   - workers in all processes take files from the queue; a result and the acknowledgement of its entry are one
@@ -76,7 +76,7 @@ func run(args []string, out, errout io.Writer) int {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
 	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGPIPE) // nobody reads on: head, say
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGPIPE) // SIGPIPE: the reader has left
 	defer signal.Stop(signals)
 	go func() {
 		select {

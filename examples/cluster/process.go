@@ -111,8 +111,8 @@ func (p *process) run(ctx context.Context, network zk.Transport, orders <-chan o
 	if err != nil {
 		return err
 	}
-	// All members stop together, so there is nobody left to say goodbye to: hence Close. A service that goes on
-	// without this process would call Shutdown.
+	// All members stop together, so none is left to hand over to: hence Close.
+	// A service that goes on without this process would call Shutdown.
 	defer p.m.Close()
 
 	var wg sync.WaitGroup

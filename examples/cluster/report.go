@@ -59,7 +59,7 @@ func (p *process) report(ctx context.Context) error {
 	return retry(ctx, func() error { return p.reporter.Do(ctx, update) })
 }
 
-// tally sums up this process's results, those of its former lives included, as of one moment.
+// tally sums up this process's results, those of its earlier incarnations included, as of one moment.
 func (p *process) tally(ctx context.Context, s *zk.Session) (sum Counts, err error) {
 	for z, err := range s.Walk(ctx, resultsPath) {
 		if err != nil {

@@ -73,7 +73,8 @@ type notifier struct {
 
 func newNotifier(w io.Writer) *notifier { return &notifier{enc: json.NewEncoder(w)} }
 
-// notify ignores errors: without a reader the process is about to be ended by the end of its input.
+// notify ignores errors: if the reader has gone, the process's input ends too,
+// which stops it.
 func (t *notifier) notify(n notice) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -32,7 +32,7 @@ func (p *process) countFiles(ctx context.Context) error {
 
 // countOne takes a file from the queue, counts it, and records the result and the acknowledgement in one
 // transaction. If this process dies or loses its session before that, the file is delivered again; once it has
-// happened, the entry is gone for good. So there is exactly one result per file.
+// happened, the entry is gone permanently. So there is exactly one result per file.
 func (p *process) countOne(ctx context.Context) error {
 	msg, err := p.queue.Receive(ctx)
 	if err != nil {
@@ -42,7 +42,7 @@ func (p *process) countOne(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	counts.Files = 0 // it goes without saying
+	counts.Files = 0 // a result is always one file
 	data, err := json.Marshal(result{item: msg.Value, Counts: counts, By: p.ID, Again: msg.Redelivered()})
 	if err != nil {
 		return err

@@ -5,7 +5,7 @@
 //   - run a job on exactly one of them (job.go),
 //   - follow settings that change while they run (settings.go),
 //   - know each other (neighbours.go),
-//   - share work that outlives the crash of whoever does it (work.go).
+//   - share work that outlives the crash of its worker (work.go).
 //
 // Start three, each in a terminal of its own:
 //
@@ -17,7 +17,7 @@
 //
 //	curl 127.0.0.1:8001                              # a greeting, and who is there
 //	curl 127.0.0.1:8002/greeting -d 'Good evening'   # changes it for all
-//	curl 127.0.0.1:8003/work -d cat.jpg              # work for whoever has time
+//	curl 127.0.0.1:8003/work -d cat.jpg              # queues a job
 //
 // Stop one with an interrupt, or kill it, and see what the others do.
 package main
@@ -39,7 +39,7 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// where each instance answers, and where the others reach its member.
+// where has the address of each instance's web server, and of its member.
 var where = map[string]struct{ web, member string }{
 	"a": {"127.0.0.1:8001", "127.0.0.1:7001"},
 	"b": {"127.0.0.1:8002", "127.0.0.1:7002"},
@@ -66,7 +66,7 @@ func main() {
 	}
 	shutdownCtx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	m.Shutdown(shutdownCtx) // hands over what this instance has, so that nobody waits for a timeout
+	m.Shutdown(shutdownCtx) // releases locks at once, so the others need not wait for a timeout
 }
 
 // serve does all that the service does, until ctx ends or a part of it fails.

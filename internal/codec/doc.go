@@ -15,7 +15,4 @@
 //	if err := r.Done(); err != nil {
 //		return err
 //	}
-//
-// What is called from everywhere is not inlined: that would cost each program that imports zk 60 kB, and spares calls that
-// take about a nanosecond.
 package codec

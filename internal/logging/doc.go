@@ -1,4 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package logging decides what of a member's doings is worth telling, and how often.
+// Package logging routes a member's log records, and limits how often it warns.
+// A member without a logger emits only warnings and errors, and raft's own
+// records never rise above debug level.
 package logging

@@ -54,14 +54,15 @@ func (w *warnings) wrap(h slog.Handler) slog.Handler {
 // Every is how often a member warns of the same kind of trouble (LOG-4).
 const Every = 10 * time.Second
 
-// Limit says when to warn of what may happen often. The zero value is ready to use.
+// Limit rate-limits a warning. The zero value is ready to use.
 type Limit struct {
 	mu    sync.Mutex
 	last  time.Time
 	quiet int
 }
 
-// Tell is true at most once every Every, and says how often it was false since.
+// Tell reports true at most once per Every. quiet counts the calls that were
+// suppressed since the last time.
 func (s *Limit) Tell() (quiet int, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -8,20 +8,19 @@ import (
 )
 
 // Summary sums up measurements of one quantity: how long something took, how large it was, how many there were.
-// Quantiles are too small by less than a quarter. Without a measurement all is 0.
+// Quantiles may be up to 25% too low. Without a measurement, all fields are 0.
 type Summary[T ~int64] struct {
 	Count               int64
 	Sum, Min, Max       T
 	P50, P95, P99, P999 T
 }
 
-// Recorder takes measurements for a Summary. The zero value is ready for use, and takes 2 KiB. It is safe for concurrent
-// use, and none of its methods takes a lock. The counters of Stats are made of it; a program that measures what it does
-// beside them, as package wire does, may use it too.
+// Recorder collects measurements for a Summary. The zero value is ready for
+// use, and takes 2 KiB. It is safe for concurrent use, and takes no lock.
 type Recorder[T ~int64] struct {
 	buckets  [recorderBuckets]atomic.Int64
 	sum, max atomic.Int64
-	min      atomic.Int64 // one more than the smallest; 0 while there is none
+	min      atomic.Int64 // the minimum plus one; 0 while there is none
 	last     atomic.Int64
 }
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// Perm is a set of permissions on one znode; it is not inherited (DM-100).
+// Perm is a set of permissions on one znode. Children do not inherit it.
 type Perm uint32
 
 // The five permissions and their union.
@@ -51,7 +51,7 @@ type Identity struct {
 	ID     string
 }
 
-// authenticated tells whether the identity is one that auth stands for (DM-104).
+// authenticated reports whether the identity is one that auth stands for (DM-104).
 func (id Identity) authenticated() bool {
 	return id.Scheme == SchemeDigest || id.Scheme == SchemeX509 || id.Scheme == SchemeSASL
 }
@@ -67,7 +67,7 @@ const (
 	SchemeSuper  = "super"
 )
 
-// OpenACL is the default: everybody may do everything.
+// OpenACL returns the default list, which allows all clients everything.
 func OpenACL() []ACL { return []ACL{{PermAll, SchemeWorld, "anyone"}} }
 
 // DigestID returns the identity for "user:password" as ZooKeeper computes it (DM-106).
@@ -99,7 +99,7 @@ type ipRange struct {
 	perm Perm
 }
 
-// newACLList makes a list ready to be asked.
+// newACLList indexes a list for Allows.
 func newACLList(entries []ACL) *AccessList {
 	l := &AccessList{entries: entries, sorted: entries}
 	for _, a := range entries {
@@ -182,8 +182,8 @@ func parseIPRange(s string) (netip.Prefix, bool) {
 	return p, true
 }
 
-// What one list may be, at most, after auth was replaced: each change of a znode that has it, and each request that asks
-// for permission there, pays for its length.
+// Limits on one list, after auth is expanded. Each change of a znode, and each
+// permission check on it, costs time in proportion to its list.
 const (
 	MaxACL      = 1024
 	MaxACLBytes = 64 << 10 // of the schemes and ids
@@ -211,8 +211,10 @@ func MeasureACL(list []ACL, ids []Identity) (count, size int) {
 	return count, size
 }
 
-// FixACL is what create and setACL do to a list before they store it (DM-103): duplicates go, auth becomes the
-// session's authenticated identities, and everything unknown is refused. Before FormatSuccessors the duplicates that this makes went too.
+// FixACL normalizes a list as create and setACL do before they store it
+// (DM-103). It drops duplicates, expands auth to the session's authenticated
+// identities, and rejects anything unknown. Before FormatSuccessors it also
+// drops the duplicates that the expansion makes.
 func FixACL(list []ACL, ids []Identity, format uint64) ([]ACL, Code) {
 	if len(list) == 0 {
 		return nil, ErrInvalidACL

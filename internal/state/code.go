@@ -11,7 +11,8 @@ import (
 // Code is a result code and an error.
 type Code int32
 
-// What the state and the ensemble answer with. Package zk says what they mean, and has all the others.
+// The codes that the state and the ensemble return. Package zk documents them,
+// and has the others.
 const (
 	ErrSystem                  Code = -1
 	ErrInconsistent            Code = -2

@@ -16,8 +16,10 @@ const (
 	commandFrame = 1
 	CommandEpoch = 2
 
-	// formatVersion is the newest format this build knows. A member that meets a newer one stops: what it would skip,
-	// the others apply. What is written has the format that the state is at, which all members know (D35).
+	// NewestFormat is the newest format that this build knows. A member that
+	// meets a newer one stops, because skipping what the others apply would
+	// make it diverge. Members write the state's current format, which all of
+	// them know (D35).
 	NewestFormat = 4
 
 	// commandVersion is the format of stamps and commands themselves, which all formats share.
@@ -26,8 +28,9 @@ const (
 	// formatParents is the first format that tells parents made on the way from containers that were asked for.
 	formatParents = 2
 
-	// FormatSuccessors is the first format in which another storage can take the place of a member's, and in which an access control list
-	// keeps what is in it twice because auth stands for it.
+	// FormatSuccessors is the first format in which a new storage can replace a
+	// member's, and in which an ACL keeps the duplicates that expanding auth
+	// makes.
 	FormatSuccessors = 3
 
 	// formatClockZxids is the first format in which zxids begin at the clock's
@@ -44,7 +47,8 @@ const (
 	MaxMemberID      = 128
 )
 
-// ErrFormat is in the error of what a newer release has written.
+// ErrFormat is wrapped by the errors about data that a newer release has
+// written.
 var ErrFormat = errors.New("unknown format: a newer release of this module is needed")
 
 // Stamp is what the leader adds to a command when it proposes it; it rides in raft's Extensions.
@@ -103,8 +107,9 @@ func ReadStamp(b []byte) (s Stamp, err error) {
 	return s, r.Done()
 }
 
-// Frame is a pack of requests from one member. Frames are numbered per origin, that is per incarnation of a
-// member, and the state applies each number once and in order (P3, P4).
+// Frame is a batch of requests from one member. Frames are numbered per origin,
+// which is one incarnation of a member. The state applies each number once and
+// in order, so a frame can safely be sent again (P3, P4).
 type Frame struct {
 	Origin      string
 	Incarnation uint64
@@ -148,7 +153,7 @@ func ReadFrame(b []byte) (f Frame, err error) {
 // Member is what the state knows of a member besides raft's configuration.
 type Member struct {
 	ID      string
-	Storage string // random id of its storage: who returns with another is not the same (D27)
+	Storage string // random id of its storage, which reveals a wiped member (D27)
 	Addr    string // what it last announced
 	Removed bool   // it left the configuration
 	Client  string // where it serves clients, as it last said
@@ -214,36 +219,36 @@ const (
 	ReqReap                // a container or a TTL znode, by the leader
 	ReqMember              // record a member's storage and address
 	ReqClients             // record where the member that asks serves clients
-	ReqPart                // a part of a backup, in order
-	ReqRestore             // let the backup whose parts came before take effect
+	ReqPart                // one part of a backup, in order
+	ReqRestore             // restore the backup from the parts before
 	ReqAbandon             // forget those parts
-	ReqLocal               // a transaction of a session that its member alone knows
+	ReqLocal               // a transaction of a local session
 )
 
 // Request is one write: a transaction, or a change to a session or to the list of members.
 type Request struct {
 	Kind    RequestKind
-	Session SessionID // reqOpen: the id that a local session has already; 0 for a new one
-	Mark    Zxid      // the session's owner mark as the sender knows it (SS-18)
+	Session SessionID // ReqOpen: the id of a local session, or 0 for a new one
+	Mark    Zxid      // the session's Mark, as the sender knows it
 
-	Ops []Op // reqTxn, reqLocal
+	Ops []Op // ReqTxn, ReqLocal
 
-	Timeout  int64 // reqOpen, reqAttach: milliseconds
+	Timeout  int64 // ReqOpen, ReqAttach: milliseconds
 	Password string
 	Name     string
-	IDs      []Identity // reqOpen, reqAttach, reqAuth, reqLocal
-	Limit    int64      // reqOpen: ephemerals the session may own
+	IDs      []Identity // ReqOpen, ReqAttach, ReqAuth, ReqLocal
+	Limit    int64      // ReqOpen: ephemerals the session may own
 
-	Term  uint64 // reqExpire, reqReap: the leadership that asks
-	Path  string // reqReap
-	Token Token  // reqReap
+	Term  uint64 // ReqExpire, ReqReap: the leadership that asks
+	Path  string // ReqReap
+	Token Token  // ReqReap
 
-	Member Member // reqMember
-	Addr   string // reqClients
+	Member Member // ReqMember
+	Addr   string // ReqClients
 
-	Restore uint64 // reqPart, reqRestore, reqAbandon: which one
-	Number  uint64 // reqPart: of parts before it; reqRestore: of all
-	Data    string // reqPart
+	Restore uint64 // ReqPart, ReqRestore, ReqAbandon: which one
+	Number  uint64 // ReqPart: of parts before it; ReqRestore: of all
+	Data    string // ReqPart
 }
 
 // AppendRequest encodes a request.
@@ -290,7 +295,7 @@ func appendOps(b []byte, ops []Op) []byte {
 	return b
 }
 
-// ReadRequest decodes one; false where it cannot be one.
+// ReadRequest decodes a request. It reports false if b is malformed.
 func ReadRequest(b []byte) (q Request, ok bool) {
 	r := codec.NewReader(b)
 	q.Kind, q.Session, q.Mark = RequestKind(r.Byte()), SessionID(r.Uvarint()), Zxid(r.Uvarint())

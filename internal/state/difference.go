@@ -2,10 +2,12 @@
 
 package state
 
-// Differences says what happened at a path between an older state and this one, and below it if that is asked for, in an order
-// in which it could have happened: children are created after their parent and deleted before it. What came and went in
-// between collapses, but no change is lost (WT-34). Of children that came and went behind the same names, silent, no
-// other change tells.
+// Differences calls emit with the changes at path between old and s, and with
+// those below it if below is set. The order is a possible one: children are
+// created after their parent and deleted before it. Intermediate states
+// collapse, but no change is lost (WT-34). If children came and went and left
+// the same names, an extra Children change has silent set, because no other
+// change reports them.
 func (s *State) Differences(old *State, path string, below bool, emit func(c Change, silent bool)) {
 	(&comparison{below, emit}).znode(path, old.nodes.get(path), s.nodes.get(path))
 }

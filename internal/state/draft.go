@@ -2,16 +2,18 @@
 
 package state
 
-// draft is the tree as the earlier steps of a transaction would leave it (DM-56). Steps are checked against it
-// and the tree is changed only when all are well, so nothing ever has to be undone (DM-57).
+// draft is the tree as the earlier operations of a transaction would leave it
+// (DM-56). All operations are checked against it before the tree changes, so
+// nothing is ever rolled back (DM-57).
 type draft struct {
 	tree         *tree
-	overlay      map[string]*draftNode // what earlier steps change; nil if there is one step alone
-	parentWeight int                   // what the parents weigh that Parents makes
+	overlay      map[string]*draftNode // changes of earlier operations; nil for a single one
+	parentWeight int                   // total Weight of the implicit parents
 }
 
-// maxMade bounds the parents that one transaction makes, from formatLimits on: a step of a few bytes may make hundreds.
-// One create alone may always make its parents.
+// MaxMade bounds the implicit parents of one transaction, from formatLimits on,
+// because an operation of a few bytes may create hundreds. A single create
+// always fits.
 const (
 	MaxMade      = 20_000
 	formatLimits = 2
@@ -72,7 +74,7 @@ func (s *State) check(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned
 		return s.checkSet(d, o, sess, st)
 	case SetACL:
 		return s.checkSetACL(d, o, sess)
-	case Check: // DM-44
+	case Check: // existence, permission, then version (DM-44)
 		if BadPath(o.Path) != "" {
 			return step{}, ErrBadArguments
 		}
@@ -94,7 +96,7 @@ func (s *State) check(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned
 	return step{}, ErrMarshalling
 }
 
-// checkCreate follows DM-40.
+// checkCreate checks a create, in ZooKeeper's order of errors (DM-40).
 func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned *int64) (step, Code) {
 	if o.Mode&^(Ephemeral|Sequential|Container|Parents) != 0 {
 		return step{}, ErrBadArguments
@@ -107,10 +109,10 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 			return step{}, ErrBadArguments
 		}
 	}
-	if o.Mode&Container != 0 && o.Mode&(Ephemeral|Sequential) != 0 { // DM-22
+	if o.Mode&Container != 0 && o.Mode&(Ephemeral|Sequential) != 0 { // ZooKeeper has no such modes (DM-22)
 		return step{}, ErrBadArguments
 	}
-	if o.Mode&Ephemeral != 0 && sess.ID == 0 { // of a local session
+	if o.Mode&Ephemeral != 0 && sess.ID == 0 { // ID 0 is a local session
 		return step{}, ErrEphemeralOnLocalSession
 	}
 	if !plausiblePath(o.Path) {
@@ -139,7 +141,7 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 		if o.Mode&Parents == 0 {
 			return step{}, ErrNoNode
 		}
-		if out.parents == nil && BadPath(anchor) != "" { // what is above is its beginning
+		if out.parents == nil && BadPath(anchor) != "" { // its ancestors are prefixes, so one check is enough
 			return step{}, ErrBadArguments
 		}
 		out.parents = append(out.parents, anchor)
@@ -207,12 +209,13 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 	return out, 0
 }
 
-// isReserved paths cannot be deleted (DM-7).
+// isReserved reports whether every tree has path, so that it cannot be deleted
+// (DM-7).
 func isReserved(path string) bool {
 	return path == "/" || path == zookeeperPath || path == QuotaPath || path == configPath
 }
 
-// checkDelete follows DM-41.
+// checkDelete checks a delete, in ZooKeeper's order of errors (DM-41).
 func (s *State) checkDelete(d *draft, o *Op, sess *Session, owned *int64) (step, Code) {
 	if !plausiblePath(o.Path) || isReserved(o.Path) {
 		return step{}, ErrBadArguments
@@ -244,7 +247,8 @@ func (s *State) checkDelete(d *draft, o *Op, sess *Session, owned *int64) (step,
 	return step{op: o, path: o.Path}, 0
 }
 
-// checkSet follows DM-42: the quota comes before the version.
+// checkSet checks a set. As in ZooKeeper, the quota comes before the version
+// (DM-42).
 func (s *State) checkSet(d *draft, o *Op, sess *Session, st Stamp) (step, Code) {
 	if BadPath(o.Path) != "" {
 		return step{}, ErrBadArguments
@@ -267,7 +271,7 @@ func (s *State) checkSet(d *draft, o *Op, sess *Session, st Stamp) (step, Code) 
 	return step{op: o, path: o.Path}, 0
 }
 
-// checkSetACL follows DM-43.
+// checkSetACL checks a setACL, in ZooKeeper's order of errors (DM-43).
 func (s *State) checkSetACL(d *draft, o *Op, sess *Session) (step, Code) {
 	if BadPath(o.Path) != "" {
 		return step{}, ErrBadArguments
@@ -292,7 +296,8 @@ func (s *State) checkSetACL(d *draft, o *Op, sess *Session) (step, Code) {
 	return step{op: o, path: o.Path, acl: fixed}, 0
 }
 
-// checkGuard tests our additions to ZooKeeper's check. Who may not read a znode may not probe it either.
+// checkGuard evaluates the guards that extend ZooKeeper's check. They need read
+// permission, because they reveal something about the znode.
 func (s *State) checkGuard(d *draft, o *Op, sess *Session) (step, Code) {
 	if BadPath(o.Path) != "" {
 		return step{}, ErrBadArguments
@@ -319,7 +324,8 @@ func (s *State) checkGuard(d *draft, o *Op, sess *Session) (step, Code) {
 // MaxDeleteTree bounds how many znodes one atomic deletion may take: it holds the tree's lock.
 const MaxDeleteTree = 100_000
 
-// checkDeleteTree wants DELETE on the parent of every znode that goes. It always stands alone.
+// checkDeleteTree requires DELETE on the parent of every deleted znode. The
+// operation is always alone in its transaction, so it needs no draft.
 func (s *State) checkDeleteTree(o *Op, sess *Session) (step, Code) {
 	if !plausiblePath(o.Path) || isReserved(o.Path) {
 		return step{}, ErrBadArguments
@@ -335,7 +341,7 @@ func (s *State) checkDeleteTree(o *Op, sess *Session) (step, Code) {
 	if top == nil {
 		return step{}, ErrNoNode
 	}
-	var last *AccessList // that has allowed it: the znodes of a large tree have few lists
+	var last *AccessList // the last list that passed; most znodes share one
 	may := func(n *Znode) bool {
 		if n.children != nil && n.ACL != last {
 			if !n.ACL.Allows(PermDelete, sess.IDs) {

@@ -2,15 +2,16 @@
 
 package state
 
-// index finds znodes by their paths. To take one out of a large map costs more than all else that a deletion does. So a large deletion only marks what
-// it has deleted, and those who come later take it out, a little at a time.
+// index finds znodes by path. Removing a key from a large map is the main cost
+// of a deletion. So a large deletion only marks its znodes, and later requests
+// sweep them out in small batches.
 type index struct {
 	all    map[string]*Znode
 	marked []*Znode // deleted, and perhaps still in all
 	count  int      // of those that are not deleted
 }
 
-// sweepBatch is how many marked znodes each request takes out.
+// sweepBatch is how many marked znodes each request removes.
 const sweepBatch = 256
 
 func (x *index) get(path string) *Znode {
@@ -32,11 +33,11 @@ func (x *index) mark(n *Znode) {
 	x.count--
 }
 
-// sweep takes out that many marked znodes.
+// sweep removes up to limit marked znodes from the map.
 func (x *index) sweep(limit int) {
 	for ; limit > 0 && len(x.marked) > 0; limit-- {
 		last := len(x.marked) - 1
-		if n := x.marked[last]; x.all[n.Path] == n { // else there is a new one
+		if n := x.marked[last]; x.all[n.Path] == n { // otherwise the path was created again
 			delete(x.all, n.Path)
 		}
 		x.marked[last] = nil

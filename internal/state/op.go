@@ -8,18 +8,19 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// Zxid orders every write of the ensemble: the replicated state's own counter, one per write request, failed
-// ones too (DM-37). It never repeats and never goes back, not even over a restore from a backup.
+// Zxid orders every write of the ensemble. It is the replicated state's own
+// counter, and each write request takes one, even if it fails. It never repeats
+// and never goes back, not even after a restore from a backup.
 type Zxid int64
 
 // String prints the id as ZooKeeper does, 0x and lower-case hex.
 func (z Zxid) String() string { return "0x" + strconv.FormatUint(uint64(z), 16) }
 
-// Token is the zxid that created a znode, used as a fencing token: among the holders of one right it strictly
-// increases for ever (HELD-S2).
+// Token is the zxid that created a znode, used as a fencing token: it strictly
+// increases from one holder of a lock to the next.
 type Token int64
 
-// SessionID names a session. It is unique in the ensemble for ever and never 0 (SS-1).
+// SessionID names a session. It is never 0, and the ensemble never reuses it.
 type SessionID int64
 
 // String prints the id as ZooKeeper does, 0x and lower-case hex.
@@ -28,13 +29,17 @@ func (id SessionID) String() string { return "0x" + strconv.FormatUint(uint64(id
 // CreateMode is a set of properties of a znode to be created.
 type CreateMode uint16
 
-// Modes can be combined: Ephemeral|Sequential|Parents. Container combines with Parents alone.
+// Modes can be combined: Ephemeral|Sequential|Parents. Container combines only
+// with Parents.
+//
+// Parents creates the missing parents in the same transaction. They are deleted
+// like containers, unless they have been written to.
 const (
 	Persistent CreateMode = 0
-	Ephemeral  CreateMode = 1 << (iota - 1) // goes with its session
-	Sequential                              // a number from the parent is appended to the name (DM-25)
-	Container                               // goes once it has lost its last child (DM-81)
-	Parents                                 // missing parents are created in the same transaction; they go like containers until they are written to (DM-88)
+	Ephemeral  CreateMode = 1 << (iota - 1) // deleted with its session
+	Sequential                              // the parent's counter is appended to the name
+	Container                               // deleted once it has lost its last child
+	Parents                                 // missing parents are created
 )
 
 // String names the mode.
@@ -104,7 +109,8 @@ func (c Cmp) holds(a, b int64) bool {
 // OpKind says what a step does.
 type OpKind uint8
 
-// The steps (DM-40 to DM-44), the last five of them ours but for SetACL.
+// The kinds of operations (DM-40 to DM-44). CheckCreated, CheckAbsent,
+// CheckChildren and DeleteTree are extensions of ZooKeeper's.
 const (
 	Create OpKind = iota + 1
 	Set
@@ -262,7 +268,8 @@ func readIdentities(r *codec.Reader) []Identity {
 	return ids
 }
 
-// Stat is Stat with times in milliseconds, as the replicated state keeps them.
+// Stat is zk.Stat with times in milliseconds, as the replicated state keeps
+// them.
 type Stat struct {
 	Czxid, Mzxid, Pzxid         Zxid
 	Ctime, Mtime                int64
@@ -278,7 +285,8 @@ type Result struct {
 	Stat Stat
 }
 
-// Outcome is what one request came to: a code for the whole, and for transactions a result for each step.
+// Outcome is the result of one request: a code for the whole, and for a
+// transaction a result for each operation.
 type Outcome struct {
 	Zxid  Zxid
 	Code  Code

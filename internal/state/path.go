@@ -15,8 +15,8 @@ const (
 	maxPathDepth = 512
 )
 
-// Weight is what a path counts towards a bound on many of them: one, and one more for each 512 bytes, so that one figure
-// bounds the memory too.
+// Weight is what a path counts towards a limit on many paths: one, plus one for
+// each 512 bytes, so that the same limit bounds memory too.
 func Weight(path string) int { return 1 + len(path)/512 }
 
 // BadPath says what is wrong with path, or nothing.
@@ -53,7 +53,8 @@ func BadPath(path string) string {
 		if r >= utf8.RuneSelf {
 			r, n = utf8.DecodeRuneInString(path[i:])
 		}
-		// DM-4: ZooKeeper tests UTF-16 units, so everything that needs surrogates is refused too.
+		// ZooKeeper tests UTF-16 units, so it also rejects every character that
+		// needs surrogates (DM-4).
 		if r < 0x20 || r >= 0x7f && r <= 0x9f || r >= 0xd800 && r <= 0xf8ff || r >= 0xfff0 {
 			return "path has an invalid character"
 		}
@@ -62,7 +63,8 @@ func BadPath(path string) string {
 	return ""
 }
 
-// plausiblePath is the early check of create and delete (DM-6).
+// plausiblePath is the weak check that create and delete make first, so that
+// their errors come in ZooKeeper's order (DM-6).
 func plausiblePath(path string) bool {
 	return strings.IndexByte(path, '/') >= 0 && strings.IndexByte(path, 0) < 0 && len(path) <= maxPathBytes
 }
@@ -119,11 +121,13 @@ func Sequence(path string) (seq int64, ok bool) {
 	return seq, err == nil
 }
 
-// Trail knows which of the paths at and above the last one that it followed are in a set. Large requests go over the tree in
-// order: each directory is looked up once, and not again for everything below it. When the set changes the trail is lost.
+// Trail caches which ancestors of the last path, and the path itself, are in a
+// set. Large requests visit the tree in order, so each directory is looked up
+// once, and not for every descendant. The caller must reset the Trail when the
+// set changes.
 type Trail struct {
 	path string
-	in   []int // how long those in the set are, the shortest first
+	in   []int // lengths of the prefixes in the set, ascending
 }
 
 // Follow returns the trail to path: path[:n] is in the set for each n.
@@ -146,9 +150,10 @@ func (t *Trail) Follow(path string, in func(path string) bool) []int {
 	return t.in
 }
 
-// sharedPath is how long the deepest path is that is at or above both; 0 where a is empty.
+// sharedPath returns the length of the deepest common ancestor of a and b,
+// which may be one of them. It is 0 if a is empty.
 func sharedPath(a, b string) int {
-	if a == b { // at once if it is one string
+	if a == b { // fast if they share their bytes
 		return len(b)
 	}
 	i, limit := 0, min(len(a), len(b))

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// quotaRoot returns the path whose quota path is about, where path is .../zookeeper/quota/ROOT/name (DM-70).
-// A quota on the root is not supported (DM-77).
+// quotaRoot returns ROOT if path is /zookeeper/quota/ROOT/name (DM-70). A quota
+// on the root is not supported (DM-77).
 func quotaRoot(path, name string) (root string, ok bool) {
 	if !strings.HasPrefix(path, QuotaPath+"/") || !strings.HasSuffix(path, "/"+name) || len(path) == len(QuotaPath)+1+len(name) {
 		return "", false
@@ -17,17 +17,19 @@ func quotaRoot(path, name string) (root string, ok bool) {
 	return path[len(QuotaPath) : len(path)-len(name)-1], true
 }
 
-// isUsage tells whether path is a quota's usage, which changes without an event (DM-36).
+// isUsage reports whether path is a quota's usage, which changes without an event (DM-36).
 func isUsage(path string) bool {
 	_, ok := quotaRoot(path, statsName)
 	return ok
 }
 
-// formatQuotas is the first format in which it matters who limits a znode (DM-79).
+// formatQuotas is the first format in which changing a quota needs ADMIN on the
+// limited znode (DM-79).
 const formatQuotas = 2
 
-// mayChangeQuota tells whether a step that passed all other checks leaves other people's quotas alone: who makes, changes or
-// deletes one has to be allowed to administer the znode that it limits (DM-79).
+// mayChangeQuota reports whether ids may perform an otherwise valid operation
+// on quotas. Creating, changing or deleting one needs ADMIN on the znode that
+// it limits, so that no client can limit another's data (DM-79).
 func (s *State) mayChangeQuota(d *draft, p *step, ids []Identity) bool {
 	if !Within(QuotaPath, p.path) {
 		return true
@@ -42,7 +44,7 @@ func (s *State) mayChangeQuota(d *draft, p *step, ids []Identity) bool {
 	case Set, SetACL, Delete:
 		return may(p.path)
 	case DeleteTree:
-		var found Trail // of what there is
+		var found Trail // existing ancestors
 		return may(p.path) && Descendants(s.nodes.get(p.path), func(n *Znode) bool {
 			limited, ok := limitedBy(n.Path)
 			if !ok {
@@ -55,7 +57,7 @@ func (s *State) mayChangeQuota(d *draft, p *step, ids []Identity) bool {
 	return true
 }
 
-// limitedBy returns the path that a znode of a quota is about, whether it has the limits or the usage.
+// limitedBy returns the path that a limits or stats znode belongs to.
 func limitedBy(path string) (limited string, ok bool) {
 	if limited, ok = quotaRoot(path, LimitsName); !ok {
 		limited, ok = quotaRoot(path, statsName)
@@ -63,7 +65,8 @@ func limitedBy(path string) (limited string, ok bool) {
 	return limited, ok
 }
 
-// administers tells whether ids have ADMIN on a znode; on the nearest one above it where there is none yet.
+// administers reports whether ids have ADMIN on path, or on its nearest
+// ancestor if it does not exist.
 func (d *draft) administers(path string, ids []Identity) bool {
 	n, ok := d.get(path)
 	for ; !ok; n, ok = d.get(path) {
@@ -92,7 +95,7 @@ func (t *tree) setQuota(path string, limited bool) {
 	}
 }
 
-// dropQuota ends the quota that a deleted znode had the limits of, if it had any.
+// dropQuota ends the quota of a deleted limits znode. It ignores other znodes.
 func (t *tree) dropQuota(n *Znode) {
 	if root, ok := quotaRoot(n.Path, LimitsName); ok {
 		t.setQuota(root, false)
@@ -130,7 +133,7 @@ func (t *tree) recount(n *Znode, root string) {
 	var use usage
 	if top := t.nodes.get(root); top != nil {
 		add := func(n *Znode) bool {
-			if !Within(QuotaPath, n.Path) { // DM-77
+			if !Within(QuotaPath, n.Path) { // quota znodes count towards no quota (DM-77)
 				use.count++
 				use.bytes += int64(len(n.Data))
 			}
@@ -157,7 +160,7 @@ func parseUsage(s string) usage {
 	return usage{f.get("count"), f.get("bytes")}
 }
 
-// exceeds tells whether adding to path's usage breaks a hard limit (DM-75); the soft ones never refuse. Usage is the
+// exceeds reports whether adding to path's usage breaks a hard limit (DM-75); the soft ones never refuse. Usage is the
 // committed one, whatever a transaction has added (DM-65).
 func (t *tree) exceeds(path string, count, bytes int64) bool {
 	root, ok := t.quotaOf(path)
@@ -176,8 +179,9 @@ func (t *tree) exceeds(path string, count, bytes int64) bool {
 	return over("countHardLimit", use.count, count) || over("byteHardLimit", use.bytes, bytes)
 }
 
-// createExceeds tells whether a hard limit is in the way of a new znode and its missing parents, the nearest first: each
-// counts towards the deepest quota at or above it (DM-73).
+// createExceeds reports whether a new znode and its missing parents, listed
+// nearest first, would break a hard limit. Each counts towards the deepest
+// quota at or above it (DM-73).
 func (t *tree) createExceeds(path string, parents []string, bytes int64) bool {
 	root, _ := t.quotaOf(path)
 	count := int64(1)

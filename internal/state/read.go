@@ -2,12 +2,12 @@
 
 package state
 
-// What is read of the state. Whoever calls these functions sees to it that the state stands still.
+// The callers of these reads must exclude concurrent writes.
 
 // Find returns the znode at path, nil if there is none. It asks for no permission.
 func (t *tree) Find(path string) *Znode { return t.nodes.get(path) }
 
-// Get finds a znode for somebody who reads it (DM-46).
+// Get returns a znode if ids may read it (DM-46).
 func (t *tree) Get(path string, ids []Identity) (*Znode, Code) {
 	n := t.nodes.get(path)
 	switch {
@@ -19,8 +19,8 @@ func (t *tree) Get(path string, ids []Identity) (*Znode, Code) {
 	return n, 0
 }
 
-// GetACL returns a znode's access control list and its stat. Who may not administer the znode does not see the hashes of
-// digests (DM-50).
+// GetACL returns a znode's access control list and its stat. Without ADMIN, the
+// hashes of digests are masked (DM-50).
 func (t *tree) GetACL(path string, ids []Identity) (list []ACL, st Stat, code Code) {
 	n := t.nodes.get(path)
 	switch {
@@ -34,8 +34,9 @@ func (t *tree) GetACL(path string, ids []Identity) (list []ACL, st Stat, code Co
 	return maskDigests(n.ACL.Entries()), n.Stat(), 0
 }
 
-// Numbered calls fn for the children that carry a sequence number, in its order, those after one of them only, or all; until
-// fn returns false.
+// Numbered calls fn for the children that have a sequence number, in that
+// order, until fn returns false. It starts behind after, or at the first if
+// after is nil.
 func (n *Znode) Numbered(after *Znode, fn func(*Znode) bool) {
 	switch {
 	case n.sequence == nil:
@@ -48,7 +49,7 @@ func (n *Znode) Numbered(after *Znode, fn func(*Znode) bool) {
 
 // Limits returns the deepest path at or above path that has a quota, and what that says.
 func (t *tree) Limits(path string) (root, text string) {
-	for !t.quotas[path] && path != "/" { // quotaOf is for the one writer
+	for !t.quotas[path] && path != "/" { // quotaOf updates a cache, so readers cannot use it
 		path = ParentPath(path)
 	}
 	if n := t.nodes.get(QuotaPath + path + "/" + LimitsName); n != nil {
@@ -79,8 +80,10 @@ type Overdue struct {
 	TTL   bool
 }
 
-// Overdues looks at some containers and TTL znodes, those after a path, and returns at most so many whose time is over; and
-// where to go on, "" at the end. now says what the time is for a znode that was last written at mtime.
+// Overdues scans a bounded number of containers and TTL znodes behind the path
+// after, and returns up to limit that are due. next is where to resume, or ""
+// at the end. now returns the current time for a znode that was last written at
+// mtime.
 func (s *State) Overdues(after string, limit int, now func(mtime int64) int64) (list []Overdue, next string) {
 	seen := 0
 	s.reapable.AscendGreaterOrEqual(&Znode{Path: after}, func(n *Znode) bool {

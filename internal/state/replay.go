@@ -2,8 +2,9 @@
 
 package state
 
-// Replay applies a command from a log that is read without its ensemble, and returns what became of its requests: nothing where they
-// were in an earlier one. Nobody is told of the effects.
+// Replay applies a command from a log that is read offline, and returns the
+// outcomes of its requests, or none for a duplicate frame. It discards the
+// effects, so no watcher is notified.
 func (s *State) Replay(data []byte, st Stamp) ([]Outcome, error) {
 	defer s.Settle()
 	if len(data) > 0 && data[0] == CommandEpoch {

@@ -8,16 +8,18 @@ import (
 	"strings"
 )
 
-// A backup comes into a running ensemble through the log: its parts, each a request, and then the request that lets it
-// take effect. Every member has it at the same place of the log, or none has
-// (D33). The parts are not in snapshots; none is taken while there are any, so that whoever starts from one finds all of
-// them in the log.
+// A backup enters a running ensemble through the log: one request for each
+// part, and then one that restores it. So all members restore it at the same
+// index, or none does (D33). Snapshots do not hold the parts. None is taken
+// while parts are staged, so a member that starts from a snapshot finds them
+// all in the log.
 
 const (
-	// restorePart is the size of a part.
+	// RestorePart is the size of a part.
 	RestorePart = 1 << 20
 
-	// restoreMax bounds a backup: its parts are kept until the last one has come.
+	// RestoreMax bounds a backup, because its parts stay in memory until the
+	// last one arrives.
 	RestoreMax = 8 << 30
 
 	// restoreTimeout is how long the next request of a restore may take, in milliseconds of the log's time, before its
@@ -29,14 +31,14 @@ const (
 	restoreLeap = 1 << 32
 )
 
-// staging is a backup on its way.
+// staging holds the parts of a backup that have arrived.
 type staging struct {
 	id    uint64
 	parts []string
 	size  int64
 	at    int64 // when the last part came
 
-	read bool // what follows is known
+	read bool // st and err are set
 	st   *State
 	err  error
 }
@@ -63,7 +65,7 @@ func (s *State) stage(q *Request) Code {
 	return 0
 }
 
-// Restores tells whether a request is a restore.
+// Restores reports whether a request is a restore.
 func Restores(raw []byte) bool { return len(raw) > 0 && RequestKind(raw[0]) == ReqRestore }
 
 // Prepare reads the backup that is staged, so that the request that wants it need not. A format that this build does
@@ -94,8 +96,9 @@ func (g *staging) state() (*State, error) {
 // Restoring reports whether a backup is on its way.
 func (s *State) Restoring() bool { return s.staged != nil }
 
-// Abandoned returns the restore that is under way, if nobody has gone on with it in time. Where nothing is written the state
-// does not learn by itself that time goes by.
+// Abandoned returns the restore in progress if its next request is overdue. The
+// caller passes the time, because the state's own does not advance without
+// writes.
 func (s *State) Abandoned(now int64) (id uint64, ok bool) {
 	if s.staged == nil || now <= s.staged.at+restoreTimeout {
 		return 0, false
@@ -114,15 +117,16 @@ func (s *State) restore(q *Request) Code {
 	if err != nil {
 		return ErrDataInconsistency
 	}
-	if b.Feature > s.Feature { // somebody may not know it yet
+	if b.Feature > s.Feature { // some member may not know that format yet
 		return ErrUnimplemented
 	}
 	s.adopt(b)
 	return 0
 }
 
-// ToFormat takes the state of a backup back to an earlier format, which loses nothing: what nobody has written to counts as a
-// parent again when the ensemble goes on from it.
+// ToFormat converts a backup's state to an earlier format. Nothing is lost: a
+// container that was never written to becomes an implicit parent again when the
+// format is raised.
 func (s *State) ToFormat(format uint64) {
 	s.Feature = format
 	if format >= formatParents {
@@ -137,14 +141,14 @@ func (s *State) ToFormat(format uint64) {
 	})
 }
 
-// adopt takes over a backup's znodes. The ensemble stays itself: its members, its identity and the memory of its
-// writes. All sessions end: those before knew another tree, and those of the backup, with their ephemerals, are
-// long gone.
+// adopt replaces the znodes by a backup's. The ensemble keeps its members, its
+// id and its record of applied frames. All sessions end: the current ones knew
+// another tree, and those of the backup are long gone, with their ephemerals.
 func (s *State) adopt(b *State) {
 	old := *s
 	zxid := max(s.Zxid, b.Zxid) + restoreLeap
 	if now := zxidAt(s.Now); s.Feature >= formatClockZxids && now > b.Zxid {
-		zxid = max(s.Zxid, now) + 1 // a leap would run ahead of the ensemble that comes next
+		zxid = max(s.Zxid, now) + 1 // a leap would overtake a later ensemble's clock-based zxids
 	}
 	b.Term, b.Cluster = s.Term, s.Cluster
 	b.raiseFormat(s.Feature)

@@ -27,11 +27,12 @@ const (
 	blockTarget   = 64 << 10
 	maxBlockSize  = 16 << 20
 
-	// chunk is how many znodes are read, and how many requests applied, without letting go of the lock.
+	// Chunk is how many znodes are read, or requests applied, without releasing
+	// the lock.
 	Chunk = 64
 )
 
-// Frozen is a picture of the whole state, taken at one zxid.
+// Frozen is a snapshot of the whole state at one zxid, ready to be written.
 type Frozen struct {
 	View     *View
 	sessions *btree.BTreeG[*Session]
@@ -107,7 +108,7 @@ func (b *blockWriter) flushIfFull() error {
 	return b.flush()
 }
 
-// Write streams the picture and returns how many bytes that took. locked runs a function while the tree cannot change; it is called once for every
+// Write streams the snapshot and returns how many bytes that took. locked runs a function while the tree cannot change; it is called once for every
 // chunk of znodes.
 func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 	if _, err := w.Write(append([]byte(snapshotMagic), byte(max(1, f.feature)))); err != nil {
@@ -369,7 +370,7 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 	room := min(nodes, 1<<10)
 	s.tree = emptyTree(int(room))
 	for i := range nodes {
-		if i == room { // what is announced is believed as far as it has come
+		if i == room { // grow in steps: the announced count is not trusted
 			room = min(nodes, 16*room)
 			s.makeRoom(int(room))
 		}
@@ -415,7 +416,8 @@ func ReadBackup(r io.Reader) (*State, error) {
 	return s, err
 }
 
-// canLink tells why a znode from a snapshot cannot be put into the tree.
+// canLink returns why a znode from a snapshot cannot be put into the tree, or
+// "".
 func (s *State) canLink(n *Znode) string {
 	if why := BadPath(n.Path); why != "" {
 		return why

@@ -18,11 +18,14 @@ type Session struct {
 	password string
 	Name     string
 	IDs      []Identity
-	Mark     Zxid   // of the open or the last attach: requests that carry an older one are refused (SS-18); 0 of one that began as a local session
-	Member   string // that hosts it
-	Created  int64
-	limit    int64 // of ephemerals
-	Killed   bool  // never acknowledged again
+	// Mark is the zxid of the open or the last attach, or 0 for a session that
+	// began as a local one. Requests with an older mark come from a former
+	// owner, and are rejected (SS-18).
+	Mark    Zxid
+	Member  string // that hosts it
+	Created int64
+	limit   int64 // of ephemerals
+	Killed  bool  // the leader renews it no more
 }
 
 // origin is what the state remembers of the requests of one member (docs/design.md, D11).
@@ -83,9 +86,11 @@ const (
 type Change struct {
 	Kind changeKind
 	Path string
-	ACL  *AccessList // of the znode the event is about, at that time (WT-24)
-	Dir  string      // where it was, if a tree was deleted: one string for all that were there, which is quick to compare
-	tree *Znode      // what was deleted with all below it
+	ACL  *AccessList // the znode's list at the time of the event (WT-24)
+	// Dir is the parent's path if a tree was deleted. Siblings share the
+	// string, so it compares quickly.
+	Dir  string
+	tree *Znode // what was deleted with all below it
 }
 
 // Each calls fn for every single change, in the order in which they could have happened.
@@ -120,7 +125,7 @@ func (s *State) Checkpoint() Checkpoint {
 	return Checkpoint{s.Zxid, s.sum ^ mix(uint64(s.lastID))}
 }
 
-// Session finds a session, nil if there is none. Who reads must not change it.
+// Session finds a session, nil if there is none. The caller must not change it.
 func (s *State) Session(id SessionID) *Session {
 	sess, _ := s.sessions.Get(&Session{ID: id})
 	return sess
@@ -172,7 +177,7 @@ func (s *State) Server(id string) (voter, ok bool) {
 	return false, false
 }
 
-// IsServer tells whether a member is in the ensemble's configuration.
+// IsServer reports whether a member is in the ensemble's configuration.
 func (s *State) IsServer(id string) bool {
 	_, is := s.Server(id)
 	return is
@@ -183,7 +188,7 @@ func (s *State) Advance(st Stamp) {
 	s.Now = max(s.Now, st.Now)
 	s.raiseFormat(st.Feature)
 	if s.staged != nil && s.Now-s.staged.at > restoreTimeout {
-		s.staged = nil // whoever sent it has given up
+		s.staged = nil // its sender has given up
 	}
 }
 
@@ -217,8 +222,9 @@ func (s *State) OpenEpoch(e Epoch, st Stamp) {
 	}
 }
 
-// recordMember notes a member's address, and its storage the first time. Another storage takes the place of one that has left the
-// configuration; the same one does not come back if it was removed.
+// recordMember records a member's address, and its storage the first time. A
+// new storage may replace one that has left the configuration. A storage that
+// was removed cannot come back.
 func (s *State) recordMember(m Member) Code {
 	if have := s.Member(m.ID); have != nil {
 		switch {
@@ -239,8 +245,9 @@ func (s *State) recordMember(m Member) Code {
 	return 0
 }
 
-// disown makes the sessions of a member nobody's: its old storage, which may live on for a while, holds them until they end. That one's
-// frames are not counted any more.
+// disown detaches a member's sessions from its id, because its old storage may
+// live on for a while and holds them until they end. It also resets the count
+// of that member's frames.
 func (s *State) disown(id string) {
 	if o := s.Origin(id); o != nil {
 		*o = origin{member: id}
@@ -275,7 +282,7 @@ func (s *State) recordClients(member, addr string) Code {
 	return 0
 }
 
-// ValidClients tells whether addr is "host:port" and can stand in the config znode, or is empty.
+// ValidClients reports whether addr is "host:port" and can stand in the config znode, or is empty.
 func ValidClients(addr string) bool {
 	i := strings.LastIndexByte(addr, ':')
 	port, err := strconv.ParseUint(addr[i+1:], 10, 16)
@@ -284,8 +291,10 @@ func ValidClients(addr string) bool {
 	})
 }
 
-// Configure takes over a committed configuration: it shows in the config znode (DM-15), and requests of members
-// that are no longer in it are refused from here on. Whose address was taken off before is forgotten, and may come back as itself.
+// Configure applies a committed configuration. It is shown in the config znode
+// (DM-15), and requests from members outside it are rejected from now on. A
+// member whose address was cleared beforehand is not marked as removed, so it
+// may rejoin with the same storage.
 func (s *State) Configure(servers []Server) {
 	slices.SortFunc(servers, func(a, b Server) int { return cmp.Compare(a.ID, b.ID) })
 	if slices.Equal(servers, s.Servers) {
@@ -365,7 +374,7 @@ func (s *State) Keep(f *Frame, outcomes []Outcome) {
 	o.Kept = append(o.Kept, KeptFrame{f.Number, outcomes})
 }
 
-// Apply changes the state by one request and appends to s.changes what watchers are told. Every request takes a
+// Apply changes the state by one request and appends to s.Changes the events for watchers. Every request takes a
 // zxid, a refused one too (DM-37).
 func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	s.Zxid++
@@ -415,7 +424,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 		case ReqClose:
 			s.close(sess)
 		case ReqExpire:
-			if q.Term != s.Term { // the leadership that saw it silent is over
+			if q.Term != s.Term { // the leader that saw it expire has been replaced
 				out.Code = ErrUnavailable
 				break
 			}
@@ -433,7 +442,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 				out.Code = ErrAuthFailed
 				break
 			}
-			if sess.Killed { // it may not be kept alive by attaching it again and again (D28)
+			if sess.Killed { // attaching must not keep a killed session alive (D28)
 				out.Code = ErrSessionExpired
 				break
 			}
@@ -458,8 +467,9 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	return out
 }
 
-// acceptsRequest tells whether a request is for the session as it is attached now (SS-18). The mark of one that began as a local
-// session is not its own: it counts from its member alone.
+// acceptsRequest reports whether a request comes from the session's current
+// owner (SS-18). A session that began as a local one has no mark of its own, so
+// only its member may use it.
 func (sess *Session) acceptsRequest(q *Request, from string) bool {
 	switch q.Kind {
 	case ReqAttach, ReqKill:
@@ -470,13 +480,13 @@ func (sess *Session) acceptsRequest(q *Request, from string) bool {
 	return q.Mark == sess.Mark && (q.Mark != 0 || from == sess.Member)
 }
 
-// What a session may be, at most, so that its record stays small.
+// Limits on a session's identities, so that its record stays small.
 const (
 	MaxIdentities    = 256
 	MaxIdentityBytes = 64 << 10 // of all of them
 )
 
-// Fit tells whether a session may have so many identities.
+// Fit reports whether a session may have so many identities.
 func Fit(ids []Identity) bool {
 	return len(ids) <= MaxIdentities && IdentityBytes(ids) <= MaxIdentityBytes
 }
@@ -489,7 +499,8 @@ func IdentityBytes(ids []Identity) (size int) {
 	return size
 }
 
-// Joined are identities with those added that are new, until they are too many to fit. It leaves both lists alone.
+// Joined returns have with the new identities of more added. It stops once
+// there are too many to fit, and changes neither list.
 func Joined(have, more []Identity) []Identity {
 	have = slices.Clip(have)
 	for _, id := range more {
@@ -506,8 +517,10 @@ func Joined(have, more []Identity) []Identity {
 // LocalID is the first byte of the ids of sessions that began on a member alone; other ids have 1 there.
 const LocalID SessionID = 2 << 56
 
-// open starts a session. Its id is made from the state: unique, increasing, shaped like ZooKeeper's (SS-1); that of a
-// local session stays, and so does its mark, so that what its member sends next is its own already (SS-23, SS-24).
+// open starts a session. A new id is derived from the state: unique,
+// increasing, and shaped like ZooKeeper's (SS-1). A local session keeps its id
+// and its mark of 0, so the requests that its member has already sent stay
+// valid (SS-23, SS-24).
 func (s *State) open(q *Request, from string) (Code, SessionID) {
 	if !Fit(q.IDs) {
 		return ErrTooLarge, 0
@@ -563,7 +576,7 @@ func (s *State) reap(q *Request) Code {
 // neverUsedMillis is how long a container may wait for its first child.
 const neverUsedMillis = 300_000
 
-// due tells whether a childless container or TTL znode is to be reaped.
+// due reports whether a childless container or TTL znode is to be reaped.
 func (c *Content) due(now int64) bool {
 	switch c.kind {
 	case nodeContainer, nodeParent:
@@ -581,9 +594,10 @@ func (s *State) delete(n *Znode) {
 	s.cut(n)
 }
 
-// deleteTree deletes n and all below it. Below n the znodes stay as they were, for watchers to be told of them, and for views.
+// deleteTree deletes n and its descendants. The descendants stay linked to n,
+// so that watchers can be notified of them and views can read them.
 func (s *State) deleteTree(n *Znode, size int) {
-	s.nodes.sweep(len(s.nodes.marked)) // no more than one deletion leaves are kept
+	s.nodes.sweep(len(s.nodes.marked)) // bounds the marked znodes to one deletion
 	s.nodes.marked = slices.Grow(s.nodes.marked, size)
 	s.unlinkBelow(n)
 	s.cut(n)
@@ -599,7 +613,8 @@ func (s *State) cut(n *Znode) {
 	s.Changes = append(s.Changes, deleted, Change{Kind: Children, Path: dir, ACL: s.nodes.get(dir).ACL})
 }
 
-// unlinkBelow unlinks what is below p. It writes the usage of a quota once for all in a row that it covers.
+// unlinkBelow unlinks p's descendants. It updates a quota's usage once for each
+// run of znodes that it covers.
 func (s *State) unlinkBelow(p *Znode) {
 	if p.children == nil {
 		return

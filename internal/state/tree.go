@@ -17,7 +17,9 @@ const (
 	nodeEphemeral
 	nodeContainer
 	nodeTTL
-	nodeParent // made on the way to another znode: a container until somebody writes to it; from format 2 on
+	// nodeParent is an implicit parent, from format 2 on. It behaves like a
+	// container until it is written to.
+	nodeParent
 )
 
 // Znode is one node of the tree. Its path never changes; everything else is content.
@@ -26,19 +28,20 @@ type Znode struct {
 	Content
 }
 
-// Content is what a znode holds. A change under an open view leaves the old content behind in older. What the deletion of a
-// tree looks at comes first: it is in memory that has to be fetched for each znode.
+// Content is what a znode holds. A change under an open view keeps the old
+// content in older. The fields that a tree deletion reads come first, so that
+// they share cache lines.
 type Content struct {
 	Data                string
-	ACL                 *AccessList           // nil: everybody may do everything
+	ACL                 *AccessList           // nil: the open ACL
 	children            *btree.BTreeG[*Znode] // by name; nil: none
 	sum                 uint64                // its part in the tree's digest
 	kind                nodeKind
 	deleted             bool // and perhaps still in the index
 	Null                bool
-	dataSum             uint32                // of data, for the digest: it is made when data is written, not with each change of a child
-	sequence            *btree.BTreeG[*Znode] // the children with a sequence number, by it; not for views
-	older               *Content              // what it was before since
+	dataSum             uint32                // of Data; cached, so a child's change need not rehash it
+	sequence            *btree.BTreeG[*Znode] // sequential children by number; not for views
+	older               *Content              // the previous content, for views
 	since               uint64                // the epoch in which this content was begun
 	Czxid, Mzxid, Pzxid Zxid
 	ctime, mtime        int64
@@ -87,7 +90,7 @@ type tree struct {
 	nodes index
 	free  *btree.FreeListG[*Znode] // shared by all directories
 
-	OverSoft string // the last quota whose soft limit a change has exceeded; whoever reports it resets it
+	OverSoft string // the last quota whose soft limit was exceeded; the caller resets it
 
 	owned    map[SessionID]*btree.BTreeG[*Znode] // the ephemerals of each session, by path
 	reapable *btree.BTreeG[*Znode]               // what may be reaped, by path
@@ -106,7 +109,8 @@ type tree struct {
 const (
 	btreeDegree = 16
 
-	// viewBytesMax bounds what is kept for open views; past it the oldest one expires.
+	// ViewBytesMax bounds the memory kept for open views. Beyond it, the oldest
+	// view expires.
 	ViewBytesMax = 256 << 20
 )
 
@@ -157,7 +161,8 @@ func newTree() *tree {
 	return t
 }
 
-// link puts a znode that is complete in itself into the tree and its indexes, below its parent p. Its sum is still to be made.
+// link inserts n below its parent p, and into the indexes. The caller must call
+// updateSum.
 func (t *tree) link(n, p *Znode) {
 	n.since, n.dataSum = t.vers.epoch, checksum(n.Data)
 	t.nodes.put(n)
@@ -271,8 +276,9 @@ func nextVersion(v int32) int32 {
 	return v
 }
 
-// create adds a znode below its parent p, where there is none of that name. It fills in what a new znode starts with, but for
-// the sum, which is made once a child has followed.
+// create adds n below its parent p, which has no child of that name. It sets
+// n's zxids and times, but not its sum: that is computed once a child has
+// followed, or by the caller.
 func (t *tree) create(n, p *Znode, zxid Zxid, now int64) {
 	n.Czxid, n.Mzxid, n.Pzxid = zxid, zxid, zxid
 	n.ctime, n.mtime = now, now
@@ -300,7 +306,8 @@ func (t *tree) set(n *Znode, data string, null bool, zxid Zxid, now int64) {
 	t.account(n.Path, 0, diff)
 }
 
-// makePersistent makes a persistent znode of a parent that is written to: somebody counts on it from now on (DM-88).
+// makePersistent turns an implicit parent that is written to into a persistent
+// znode, because a client now relies on it (DM-88).
 func (t *tree) makePersistent(n *Znode) {
 	if n.kind == nodeParent {
 		n.kind = nodePersistent
@@ -308,11 +315,12 @@ func (t *tree) makePersistent(n *Znode) {
 	}
 }
 
-// written tells whether somebody has written to a znode since it was created.
+// written reports whether the znode was written to after its creation.
 func (c *Content) written() bool { return c.Version != 0 || c.aversion != 0 }
 
-// markImplicitParents is the step to formatParents. Before it a container does not tell how it began: if it may have been made on
-// the way to another znode it counts as that, and stays where it was written to.
+// markImplicitParents upgrades the tree to formatParents. Earlier formats do
+// not record how a container was created. One that may have been an implicit
+// parent becomes one, and becomes persistent if it was written to.
 func (t *tree) markImplicitParents() {
 	var parents []*Znode
 	t.reapable.Ascend(func(n *Znode) bool {
@@ -397,8 +405,8 @@ func ChildrenAfter(c *Content, dir, name string, fn func(*Znode) bool) {
 	c.children.AscendGreaterOrEqual(pivot, func(n *Znode) bool { return n.Path == pivot.Path || fn(n) })
 }
 
-// Detached returns what lists the children of c as they are now, also without the lock that guards the tree. There must be no second call
-// for the same znode at a time.
+// Detached returns a copy of c's current children that can be listed without
+// the tree's lock. Calls for the same znode must not run concurrently.
 func (c *Content) Detached() *Content { return &Content{children: c.children.Clone()} }
 
 // ChildBefore returns the child of c that precedes name.

@@ -9,7 +9,8 @@ package state
 // keptOverhead is what one kept content costs beside its data.
 const keptOverhead = 256
 
-// View is a frozen picture of a tree: it shows contents begun in its epoch or before.
+// View is a snapshot of a tree: it shows the contents begun in its epoch or
+// before.
 type View struct {
 	tree    *tree
 	epoch   uint64
@@ -89,7 +90,7 @@ func (vs *versions) charge(v *View, bytes int64) {
 		vs.forget(oldest)
 		vs.dying = append(vs.dying, oldest)
 	}
-	// Expired views are paid off by those who go on writing, a little at a time.
+	// Writers free the contents of expired views, a few at a time.
 	for n := 0; len(vs.dying) > 0 && n < 4; n++ {
 		if v := vs.dying[0]; len(v.kept) == 0 {
 			vs.dying = vs.dying[1:]
@@ -135,7 +136,7 @@ func (t *tree) closeView(v *View, n int) (more bool) {
 	return len(v.kept) > 0
 }
 
-// Close is closeView for those who have the view alone.
+// Close is closeView for a caller that has only the view.
 func (v *View) Close(n int) (more bool) { return v.tree.closeView(v, n) }
 
 // drop lets go of v's last kept content, or hands it to the next older view that needs it.

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package script runs scripts of requests on a state, for tests: those of the state, and those of who watches it. What a
-// command prints stands below it, indented by a tab.
+// Package script runs scripts of requests on a state, for the tests of the
+// state and of watches. Running a golden script reproduces it: each command's
+// output follows it, indented by a tab.
 //
 //	as NAME                                       the session the next commands are of
 //	open NAME [limit=N] [SCHEME:ID ...]           a session and its watches

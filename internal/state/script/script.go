@@ -11,7 +11,7 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Watching is who hears of what a script does.
+// Watching receives the effects of a script.
 type Watching interface {
 	Opened(id state.SessionID, ids []state.Identity)
 	Identified(id state.SessionID, ids []state.Identity)
@@ -87,7 +87,8 @@ func (g *player) events() {
 	}
 }
 
-// settle has the effects of what was applied carried out.
+// settle passes the effects of the last request to the watcher, and clears
+// them.
 func (g *player) settle() {
 	g.watching.Changed(g.State)
 	g.Changes, g.Ended = nil, nil

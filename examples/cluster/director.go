@@ -60,7 +60,8 @@ func direct(ctx context.Context, opt options, out io.Writer) (err error) {
 			err = e
 		}
 	}()
-	d.screen.say("counting %d files below %s with %d processes of %d workers", len(opt.files), opt.dir, opt.members, opt.workers)
+	d.screen.say("counting %d files below %s with %d processes of %d workers",
+		len(opt.files), opt.dir, opt.members, opt.workers)
 	for i := range opt.members {
 		c := &child{id: fmt.Sprintf("p%d", i+1), notices: d.notices}
 		c.data = filepath.Join(temp, c.id)

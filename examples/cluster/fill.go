@@ -55,7 +55,9 @@ func (p *process) fillOn(ctx context.Context, held *recipes.Held) error {
 		p.out.notify(notice{What: isFilling, Progress: &progress{Queued: f.Queued, Total: f.Total}})
 	}
 	for f.Queued < f.Total {
-		if err := p.board.wait(ctx, func(now progress) bool { return now.Results+fillAhead >= f.Queued+fillBatch }); err != nil {
+		if err := p.board.wait(ctx, func(now progress) bool {
+			return now.Results+fillAhead >= f.Queued+fillBatch
+		}); err != nil {
 			return err
 		}
 		end := min(f.Queued+fillBatch, f.Total)

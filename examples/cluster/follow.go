@@ -31,7 +31,8 @@ func retry(ctx context.Context, fn func() error) error {
 // and can be asked for again. Writes in flight are no concern, because the engine drives them to their end.
 func isTransient(err error) bool {
 	for _, e := range []error{
-		recipes.ErrLost, zk.ErrSuspended, zk.ErrSessionExpired, zk.ErrUnavailable, zk.ErrThrottled, zk.ErrGuard, zk.ErrBadVersion,
+		recipes.ErrLost, zk.ErrSuspended, zk.ErrSessionExpired, zk.ErrUnavailable,
+		zk.ErrThrottled, zk.ErrGuard, zk.ErrBadVersion,
 	} {
 		if errors.Is(err, e) {
 			return true

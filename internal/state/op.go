@@ -128,7 +128,18 @@ func (k OpKind) String() string {
 	if k > DeleteTree {
 		k = 0
 	}
-	return [...]string{"op", "create", "set", "delete", "check", "check created", "check absent", "check children", "set acl", "delete tree"}[k]
+	return [...]string{
+		"op",
+		"create",
+		"set",
+		"delete",
+		"check",
+		"check created",
+		"check absent",
+		"check children",
+		"set acl",
+		"delete tree",
+	}[k]
 }
 
 // Op is one step of a transaction.

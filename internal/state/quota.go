@@ -11,7 +11,8 @@ import (
 // quotaRoot returns ROOT if path is /zookeeper/quota/ROOT/name (DM-70). A quota
 // on the root is not supported (DM-77).
 func quotaRoot(path, name string) (root string, ok bool) {
-	if !strings.HasPrefix(path, QuotaPath+"/") || !strings.HasSuffix(path, "/"+name) || len(path) == len(QuotaPath)+1+len(name) {
+	if !strings.HasPrefix(path, QuotaPath+"/") || !strings.HasSuffix(path, "/"+name) ||
+		len(path) == len(QuotaPath)+1+len(name) {
 		return "", false
 	}
 	return path[len(QuotaPath) : len(path)-len(name)-1], true

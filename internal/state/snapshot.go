@@ -52,8 +52,18 @@ type Frozen struct {
 // Freeze takes constant time but for the members and their unacknowledged results, which are few.
 func (s *State) Freeze() *Frozen {
 	f := &Frozen{
-		View: s.OpenView(s.Zxid, s.Now, true), sessions: s.sessions.Clone(), members: slices.Clone(s.members), servers: s.Servers,
-		cluster: s.Cluster, Zxid: s.Zxid, now: s.Now, term: s.Term, lastID: s.lastID, feature: s.Feature, nodes: s.nodes.count, sum: s.sum,
+		View:     s.OpenView(s.Zxid, s.Now, true),
+		sessions: s.sessions.Clone(),
+		members:  slices.Clone(s.members),
+		servers:  s.Servers,
+		cluster:  s.Cluster,
+		Zxid:     s.Zxid,
+		now:      s.Now,
+		term:     s.Term,
+		lastID:   s.lastID,
+		feature:  s.Feature,
+		nodes:    s.nodes.count,
+		sum:      s.sum,
 	}
 	for _, o := range s.origins {
 		o.Kept = slices.Clone(o.Kept)
@@ -232,8 +242,10 @@ func appendNode(b []byte, path string, c *Content) []byte {
 	b = codec.AppendString(b, path)
 	b = appendData(b, c.Data, c.Null)
 	b = codec.AppendByte(b, byte(c.kind))
-	for _, v := range [...]int64{int64(c.Czxid), int64(c.Mzxid - c.Czxid), int64(c.Pzxid - c.Czxid), c.ctime, c.mtime - c.ctime, c.creates,
-		int64(c.Version), int64(c.aversion), int64(c.owner), c.ttl} {
+	for _, v := range [...]int64{
+		int64(c.Czxid), int64(c.Mzxid - c.Czxid), int64(c.Pzxid - c.Czxid), c.ctime, c.mtime - c.ctime, c.creates,
+		int64(c.Version), int64(c.aversion), int64(c.owner), c.ttl,
+	} {
 		b = codec.AppendVarint(b, v)
 	}
 	return appendACL(b, c.ACL.Entries())
@@ -247,7 +259,8 @@ func readNode(r *codec.Reader, t *tree) *Znode {
 	n.Mzxid, n.Pzxid = n.Czxid+Zxid(r.Varint()), n.Czxid+Zxid(r.Varint())
 	n.ctime = r.Varint()
 	n.mtime = n.ctime + r.Varint()
-	n.creates, n.Version, n.aversion, n.owner, n.ttl = r.Varint(), r.Int32(), r.Int32(), SessionID(r.Varint()), r.Varint()
+	n.creates, n.Version, n.aversion = r.Varint(), r.Int32(), r.Int32()
+	n.owner, n.ttl = SessionID(r.Varint()), r.Varint()
 	acl := readACL(r)
 	if r.Err() == nil {
 		n.ACL = t.shareACL(acl)
@@ -295,7 +308,8 @@ func (b *blockReader) next() error {
 	if m, err := io.CopyN(&buf, b.r, int64(n)); err != nil {
 		return damaged("block ends after %d of %d bytes: %w", m, n, err)
 	}
-	if crc32.Update(crc32.Checksum(head[:5], castagnoli), castagnoli, buf.Bytes()) != binary.BigEndian.Uint32(head[5:]) {
+	sum := crc32.Update(crc32.Checksum(head[:5], castagnoli), castagnoli, buf.Bytes())
+	if sum != binary.BigEndian.Uint32(head[5:]) {
 		return damaged("checksum of a block does not match")
 	}
 	b.kind, b.Reader = head[0], codec.NewReader(buf.Bytes())
@@ -336,7 +350,8 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 		return nil, err
 	}
 	s := New()
-	s.Zxid, s.Now, s.Term, s.lastID, s.Feature, s.Cluster = Zxid(b.Varint()), b.Varint(), b.Uvarint(), SessionID(b.Varint()), b.Uvarint(), b.String()
+	s.Zxid, s.Now, s.Term = Zxid(b.Varint()), b.Varint(), b.Uvarint()
+	s.lastID, s.Feature, s.Cluster = SessionID(b.Varint()), b.Uvarint(), b.String()
 	s.Servers = make([]Server, 0, b.Count(2))
 	for range cap(s.Servers) {
 		s.Servers = append(s.Servers, Server{b.String(), b.Bool()})

@@ -151,7 +151,9 @@ func (s *State) EphemeralsOf(id SessionID, fn func(path string)) {
 
 // Origin finds what is remembered of a member's requests, nil if there is nothing.
 func (s *State) Origin(member string) *origin {
-	i, ok := slices.BinarySearchFunc(s.origins, member, func(o origin, id string) int { return cmp.Compare(o.member, id) })
+	i, ok := slices.BinarySearchFunc(s.origins, member, func(o origin, id string) int {
+		return cmp.Compare(o.member, id)
+	})
 	if !ok {
 		return nil
 	}
@@ -286,9 +288,10 @@ func (s *State) recordClients(member, addr string) Code {
 func ValidClients(addr string) bool {
 	i := strings.LastIndexByte(addr, ':')
 	port, err := strconv.ParseUint(addr[i+1:], 10, 16)
-	return addr == "" || i > 0 && err == nil && port > 0 && len(addr) <= 256 && !strings.ContainsFunc(addr, func(r rune) bool {
-		return r <= ' ' || r >= 0x7f || r == ';' || r == '='
-	})
+	return addr == "" ||
+		i > 0 && err == nil && port > 0 && len(addr) <= 256 && !strings.ContainsFunc(addr, func(r rune) bool {
+			return r <= ' ' || r >= 0x7f || r == ';' || r == '='
+		})
 }
 
 // Configure applies a committed configuration. It is shown in the config znode
@@ -726,6 +729,7 @@ func (s *State) perform(p *step, sess *Session) Result {
 
 func (s *State) add(n, dir *Znode) *Znode {
 	s.create(n, dir, s.Zxid, s.Now)
-	s.Changes = append(s.Changes, Change{Kind: Created, Path: n.Path, ACL: n.ACL}, Change{Kind: Children, Path: dir.Path, ACL: dir.ACL})
+	s.Changes = append(s.Changes, Change{Kind: Created, Path: n.Path, ACL: n.ACL},
+		Change{Kind: Children, Path: dir.Path, ACL: dir.ACL})
 	return n
 }

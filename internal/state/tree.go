@@ -219,8 +219,11 @@ func (c *Content) hash(path string) uint64 {
 	if c.Null {
 		flags |= 1
 	}
-	for _, v := range [...]uint64{uint64(len(path)), uint64(len(c.Data)), uint64(c.Czxid), uint64(c.Mzxid), uint64(c.Pzxid), uint64(c.ctime), uint64(c.mtime),
-		uint64(c.creates), uint64(c.NumChildren()), uint64(c.owner), uint64(c.ttl), uint64(uint32(c.Version)), uint64(uint32(c.aversion)), flags, acl} {
+	for _, v := range [...]uint64{
+		uint64(len(path)), uint64(len(c.Data)), uint64(c.Czxid), uint64(c.Mzxid), uint64(c.Pzxid),
+		uint64(c.ctime), uint64(c.mtime), uint64(c.creates), uint64(c.NumChildren()), uint64(c.owner), uint64(c.ttl),
+		uint64(uint32(c.Version)), uint64(uint32(c.aversion)), flags, acl,
+	} {
 		h = mix(h ^ v)
 	}
 	return h

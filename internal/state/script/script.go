@@ -30,7 +30,12 @@ func Play(text string, w Watching, each func(*state.State) error) (now string, e
 			err = f
 		}
 	}()
-	g := &player{State: state.New(), watching: w, sessions: map[string]state.SessionID{}, locals: map[string][]state.Identity{}}
+	g := &player{
+		State:    state.New(),
+		watching: w,
+		sessions: map[string]state.SessionID{},
+		locals:   map[string][]state.Identity{},
+	}
 	g.stamp = state.Stamp{Now: 1000, Feature: state.NewestFormat, Term: 1}
 	g.Feature = g.stamp.Feature // so that zxids count from 0, and not from the clock
 	g.OpenEpoch(state.Epoch{Cluster: "c", Members: []state.Member{{ID: "m1", Storage: "s1", Addr: "a1"}}}, g.stamp)
@@ -202,7 +207,13 @@ func (g *player) acl(s string) []state.ACL {
 			p = state.Perm(n)
 		} else {
 			for _, l := range perms {
-				p |= map[rune]state.Perm{'r': state.PermRead, 'w': state.PermWrite, 'c': state.PermCreate, 'd': state.PermDelete, 'a': state.PermAdmin}[l]
+				p |= map[rune]state.Perm{
+					'r': state.PermRead,
+					'w': state.PermWrite,
+					'c': state.PermCreate,
+					'd': state.PermDelete,
+					'a': state.PermAdmin,
+				}[l]
 			}
 		}
 		list = append(list, state.ACL{Perm: p, Scheme: scheme, ID: id})
@@ -222,7 +233,12 @@ func (g *player) op(f []string) state.Op {
 		o.Kind, o.Version = state.Create, 0
 		data(option(f, "data", ""))
 		for _, s := range f[2:] {
-			o.Mode |= map[string]state.CreateMode{"ephemeral": state.Ephemeral, "sequential": state.Sequential, "container": state.Container, "parents": state.Parents}[s]
+			o.Mode |= map[string]state.CreateMode{
+				"ephemeral":  state.Ephemeral,
+				"sequential": state.Sequential,
+				"container":  state.Container,
+				"parents":    state.Parents,
+			}[s]
 			switch key, v, _ := strings.Cut(s, "="); key {
 			case "null":
 				data("null")
@@ -333,7 +349,13 @@ func (g *player) command(f []string) {
 		g.current = f[1]
 	case "open":
 		ids := g.identities(f[2:])
-		out := g.do(state.Request{Kind: state.ReqOpen, Timeout: g.number(option(f, "timeout", "10000")), Password: "pw", IDs: ids, Limit: g.number(option(f, "limit", "0"))})
+		out := g.do(state.Request{
+			Kind:     state.ReqOpen,
+			Timeout:  g.number(option(f, "timeout", "10000")),
+			Password: "pw",
+			IDs:      ids,
+			Limit:    g.number(option(f, "limit", "0")),
+		})
 		g.watching.Opened(out.ID, ids)
 		g.sessions[f[1]], g.current = out.ID, f[1]
 		g.print("%v %s", out.Zxid, codeName(out.Code))
@@ -343,19 +365,41 @@ func (g *player) command(f []string) {
 		g.watching.Opened(id, ids)
 		g.sessions[f[1]], g.locals[f[1]], g.current = id, ids, f[1]
 	case "upgrade":
-		if out := plain(state.Request{Kind: state.ReqOpen, Session: g.sessions[f[1]], Timeout: 10_000, Password: "pw", IDs: g.locals[f[1]]}); out.Code == 0 {
+		if out := plain(state.Request{
+			Kind:     state.ReqOpen,
+			Session:  g.sessions[f[1]],
+			Timeout:  10_000,
+			Password: "pw",
+			IDs:      g.locals[f[1]],
+		}); out.Code == 0 {
 			delete(g.locals, f[1])
 		}
 	case "close":
 		plain(state.Request{Kind: state.ReqClose, Session: g.sessions[f[1]], Mark: mark(f[1])})
 	case "expire":
-		plain(state.Request{Kind: state.ReqExpire, Session: g.sessions[f[1]], Mark: mark(f[1]), Term: uint64(g.number(option(f, "term", "1")))})
+		plain(state.Request{
+			Kind:    state.ReqExpire,
+			Session: g.sessions[f[1]],
+			Mark:    mark(f[1]),
+			Term:    uint64(g.number(option(f, "term", "1"))),
+		})
 	case "kill":
 		plain(state.Request{Kind: state.ReqKill, Session: g.sessions[f[1]]})
 	case "attach":
-		plain(state.Request{Kind: state.ReqAttach, Session: g.sessions[f[1]], Timeout: 5000, Password: option(f, "password", "pw"), IDs: g.identities(f[2:])})
+		plain(state.Request{
+			Kind:     state.ReqAttach,
+			Session:  g.sessions[f[1]],
+			Timeout:  5000,
+			Password: option(f, "password", "pw"),
+			IDs:      g.identities(f[2:]),
+		})
 	case "auth":
-		if out := plain(state.Request{Kind: state.ReqAuth, Session: g.sessions[f[1]], Mark: mark(f[1]), IDs: g.identities(f[2:])}); out.Code == 0 {
+		if out := plain(state.Request{
+			Kind:    state.ReqAuth,
+			Session: g.sessions[f[1]],
+			Mark:    mark(f[1]),
+			IDs:     g.identities(f[2:]),
+		}); out.Code == 0 {
 			id := g.sessions[f[1]]
 			g.watching.Identified(id, w.Session(id).IDs)
 		}
@@ -364,7 +408,12 @@ func (g *player) command(f []string) {
 		if n := w.Find(f[1]); n != nil {
 			token = int64(n.Czxid)
 		}
-		plain(state.Request{Kind: state.ReqReap, Path: f[1], Token: state.Token(g.number(option(f, "token", strconv.FormatInt(token, 10)))), Term: uint64(g.number(option(f, "term", "1")))})
+		plain(state.Request{
+			Kind:  state.ReqReap,
+			Path:  f[1],
+			Token: state.Token(g.number(option(f, "token", strconv.FormatInt(token, 10)))),
+			Term:  uint64(g.number(option(f, "term", "1"))),
+		})
 	case "member":
 		plain(state.Request{Kind: state.ReqMember, Member: state.Member{ID: f[1], Storage: f[2], Addr: f[3]}})
 	case "clients":
@@ -466,8 +515,10 @@ func (g *player) stat(s state.Stat) string {
 			owner = name
 		}
 	}
-	return fmt.Sprintf("czxid=%d mzxid=%d pzxid=%d ctime=%d mtime=%d version=%d cversion=%d aversion=%d owner=%s length=%d children=%d",
-		s.Czxid, s.Mzxid, s.Pzxid, s.Ctime, s.Mtime, s.Version, s.Cversion, s.Aversion, owner, s.DataLength, s.NumChildren)
+	return fmt.Sprintf("czxid=%d mzxid=%d pzxid=%d ctime=%d mtime=%d version=%d cversion=%d aversion=%d owner=%s "+
+		"length=%d children=%d",
+		s.Czxid, s.Mzxid, s.Pzxid, s.Ctime, s.Mtime, s.Version, s.Cversion, s.Aversion,
+		owner, s.DataLength, s.NumChildren)
 }
 
 // Difference shows the first line that two runs of a script do not have in common.

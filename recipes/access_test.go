@@ -173,7 +173,7 @@ func TestAccess(t *testing.T) {
 			}
 		}
 	})
-	api, err := os.ReadFile("../api/recipes.txt")
+	api, err := os.ReadFile("../internal/house/testdata/api/recipes.txt")
 	must(t, err)
 	for _, f := range regexp.MustCompile(`(?m)^func (\w+).*zk\.SessionSource`).FindAllStringSubmatch(string(api), -1) {
 		if all[f[1]] == nil {

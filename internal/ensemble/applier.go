@@ -192,6 +192,7 @@ func (a *applier) Restore(rc io.ReadCloser) (err error) {
 	}
 	servers, term := st.Servers, st.Term
 	n.machine.Replace(st)
+	n.config.Store(nil) // raft would reject a change that names the index of an older one
 	for _, k := range kept {
 		a.reads.markCurrent()
 		a.writes.proposer.Applied(k.Number, 0, k.Outcomes, nil, true)

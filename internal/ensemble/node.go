@@ -47,7 +47,7 @@ type node struct {
 
 	leadership   atomic.Pointer[leadership]    // nil while this member does not lead
 	applied      atomic.Uint64                 // index of the newest applied entry
-	config       atomic.Pointer[appliedConfig] // nil before the first
+	config       atomic.Pointer[appliedConfig] // nil before the first, and after a snapshot
 	leaderCommit atomic.Uint64                 // the highest commit index that a leader has sent
 	hadLeader    atomic.Bool                   // since the member started
 }
@@ -208,7 +208,8 @@ func (n *node) lastIndex() uint64 {
 	return n.raft.LastIndex()
 }
 
-// configIndex returns the index of the newest applied configuration, or 0.
+// configIndex returns the index of the newest applied configuration, or 0 if it
+// is unknown.
 func (n *node) configIndex() uint64 {
 	if c := n.config.Load(); c != nil {
 		return c.index

@@ -4,6 +4,7 @@ package ensemble
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -65,4 +66,32 @@ func TestElectionAfterMissedPromotion(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A member that has learned a configuration from a snapshot can change it as the
+// leader.
+func TestChangeAfterConfigInSnapshot(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, _ *member) {
+		network.Isolate("b")
+		err := a.Membership.Expect(ctx, "expect", Peer{ID: "x", Addr: "x"})
+		for range 2 * trailingLogs {
+			err = errors.Join(err, a.write(ctx, "/n-"))
+		}
+		if err := errors.Join(err, a.Snapshots.Take()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute) // the leader gives up the entries that it was sending
+		network.Heal()
+		if err := errors.Join(b.Reads.Barrier(ctx), a.Membership.Transfer(ctx, "transfer", "b")); err != nil {
+			t.Fatal(err)
+		}
+		if a.stats.SnapshotsSent.Load() == 0 {
+			t.Fatal("b has caught up from the log: this tests nothing")
+		}
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
+		if err := b.Membership.Remove(ctx, "remove", "x"); err != nil {
+			t.Error(err)
+		}
+	})
 }

@@ -78,7 +78,8 @@ func (a *applier) sendCommitNotice(origin string) {
 func (a *applier) applyEntry(l *raft.Log) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = &Error{Op: "apply", Code: state.ErrSystem, Err: fmt.Errorf("entry %d: %v\n%s", l.Index, p, debug.Stack())}
+			cause := fmt.Errorf("entry %d: %v\n%s", l.Index, p, debug.Stack())
+			err = &Error{Op: "apply", Code: state.ErrSystem, Err: cause}
 		}
 	}()
 	if l.Type == raft.LogConfiguration {

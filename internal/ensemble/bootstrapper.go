@@ -168,8 +168,9 @@ func (b *bootstrapper) runWithPeers() {
 		if len(t.Present) != present {
 			present, since = len(t.Present), time.Now()
 		}
+		timedOut := time.Since(since) >= bootstrap.Timeout
 		// Raft refuses if it has voted for another bootstrapper, which then sends the entry.
-		if t.MayBootstrap(time.Since(since) >= bootstrap.Timeout) && cfg.isFirstVoter() && b.bootstrap(cfg.Peers) == nil {
+		if t.MayBootstrap(timedOut) && cfg.isFirstVoter() && b.bootstrap(cfg.Peers) == nil {
 			b.electFirstLeader(b.adoptConfig())
 			return
 		}

@@ -54,7 +54,10 @@ type discovery struct {
 }
 
 func newDiscovery(b *bootstrapper) *discovery {
-	return &discovery{node: b.node, peers: b.peers, boot: b, newCaller: make(chan struct{}, 1), callers: map[string]time.Time{}}
+	return &discovery{
+		node: b.node, peers: b.peers, boot: b,
+		newCaller: make(chan struct{}, 1), callers: map[string]time.Time{},
+	}
 }
 
 // run probes whenever this member knows no leader, until it stops. A member of an

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package ensemble is how members agree: who bootstraps an ensemble or joins it,
-// who leads, and how a write gets into the log and back. What they agree on is
-// package state. The state's lock and its watchers belong to a [Machine].
+// Package ensemble is how members agree: who bootstraps an ensemble or joins
+// it, who leads, and how a write gets into the log and back. What they agree on
+// is package state. The state's lock and its watchers belong to a [Machine].
 //
-// [Ensemble] only builds the parts, starts them, and routes events to them. Each
-// part owns its fields and its lock, and holds just the parts that it needs:
+// [Ensemble] only builds the parts, starts them, and routes events to them.
+// Each part owns its fields and its lock, and holds just the parts that it
+// needs:
 //
 //	Lifecycle     goroutines, and why the member stops        lifecycle.go
 //	node          raft, the store and the configuration       node.go
@@ -24,7 +25,7 @@
 //	Membership    changes of the configuration                membership.go, change.go
 //	pilot         the leader's loop for votes and formats     pilot.go, autopilot/
 //	failover      quick elections                             failover.go
-//	bootstrapper  the first start                             bootstrapper.go, discovery.go, bootstrap/
+//	bootstrapper  the first start                             bootstrapper.go, bootstrap/
 //
 // A member calls [New], opens its store, and calls Start. All exported methods
 // are safe for concurrent use, and return errors of type [Error].

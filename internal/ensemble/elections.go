@@ -9,8 +9,8 @@ import (
 	"github.com/zk/zk/internal/measure"
 )
 
-// Elections measures for how long this member has no leader, and for how long it then lags. The zero value is a member
-// that has not begun.
+// Elections measures for how long this member has no leader, and for how long
+// it then lags. The zero value is a member that has not begun.
 type Elections struct {
 	mu       sync.Mutex // guards the fields below
 	leader   string     // as it was known last; "" while the member looks for one
@@ -88,9 +88,13 @@ func (e *Elections) caughtUp(now time.Time) {
 	e.down = time.Time{}
 }
 
-// Read calls fn with the counters as they are: since when this member leads, zero if it does not, how often it lost its leader, how long it
-// then knew none, lagged, and did either, and of those outages the ones that ended with it as the leader.
-func (e *Elections) Read(fn func(since time.Time, losses int64, election, catchUp, outage, leading measure.Summary[time.Duration])) {
+// Read calls fn with the counters. since is when this member came to lead, or
+// zero. losses counts lost leaders. election is the time without a leader, catchUp
+// the time after that until the epoch was applied, and outage their sum. leading
+// has the outages that ended with this member as the leader.
+func (e *Elections) Read(
+	fn func(since time.Time, losses int64, election, catchUp, outage, leading measure.Summary[time.Duration]),
+) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	since := time.Time{}

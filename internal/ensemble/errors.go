@@ -38,7 +38,8 @@ func (e *Error) Error() string {
 	}
 	// A caller that has stopped waiting says nothing about the leader. If there is
 	// none, Err says so.
-	gaveUp := e.Code == state.ErrUnavailable && (errors.Is(e.Err, context.Canceled) || errors.Is(e.Err, context.DeadlineExceeded))
+	canceled := errors.Is(e.Err, context.Canceled) || errors.Is(e.Err, context.DeadlineExceeded)
+	gaveUp := e.Code == state.ErrUnavailable && canceled
 	if code := ": " + e.Code.Error(); !strings.HasPrefix(why, code) && !gaveUp {
 		s += code
 	}
@@ -66,8 +67,8 @@ func Unreadable(op string, err error) error {
 	return e
 }
 
-// UnlessCode returns what err says besides its code: nothing if it is a bare Code, and the cause of an Error that was made
-// without an operation.
+// UnlessCode returns what err says besides its code: nothing if it is a bare
+// Code, and the cause of an Error that was made without an operation.
 func UnlessCode(err error) error {
 	if _, bare := err.(state.Code); bare {
 		return nil

@@ -141,7 +141,8 @@ func (f *failover) campaign(ctx context.Context, leader string, term uint64) boo
 // this one. It may be a candidate that has lost: after TimeoutNow raft stays one.
 func (f *failover) follows(leader string, term uint64) bool {
 	role, known := f.node.raft.State(), f.node.leader()
-	return (role == raft.Follower || role == raft.Candidate) && (known == "" || known == leader) && f.node.store.Term() == term
+	following := role == raft.Follower || role == raft.Candidate
+	return following && (known == "" || known == leader) && f.node.store.Term() == term
 }
 
 // confirmLeaderDown asks the other voters whether the leader's process has ended,

@@ -132,7 +132,8 @@ func (h *health) own() serverStats {
 	cfg, stopping := h.node.cfg, h.stopping.Load()
 	return serverStats{
 		format: state.NewestFormat, clock: cfg.Now().UnixMilli(), write: h.latency.median(), zone: cfg.Zone,
-		eligible: cfg.Voters > 0 && !cfg.NonVoter && !stopping, stopping: stopping, delay: time.Duration(h.delay.Load()),
+		eligible: cfg.Voters > 0 && !cfg.NonVoter && !stopping, stopping: stopping,
+		delay: time.Duration(h.delay.Load()),
 	}
 }
 
@@ -189,8 +190,9 @@ func (h *health) observe(l *leadership, answers map[string]serverStats) []autopi
 }
 
 // describe records a poll in contacts, and returns the members of the configuration.
-func (h *health) describe(now time.Time, contacts *autopilot.Health, answers map[string]serverStats) []autopilot.Server {
-	var servers []autopilot.Server
+func (h *health) describe(
+	now time.Time, contacts *autopilot.Health, answers map[string]serverStats,
+) (servers []autopilot.Server) {
 	for _, r := range h.node.servers() {
 		id := string(r.ID)
 		stats, ok := answers[id]

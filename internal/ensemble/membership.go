@@ -224,7 +224,8 @@ func (m *Membership) handleAdmin(ctx context.Context, from raftnet.Identity, r *
 		return response(&remoteError{state.ErrUnavailable, m.roles.Leaderless()}, nil)
 	case leader == m.node.cfg.ID:
 		return response(errNotLeader, nil)
-	case leader == from.ID && m.peers.checkStorage(from) == nil: // another storage of that id must hear the leader's refusal
+	case leader == from.ID && m.peers.checkStorage(from) == nil:
+		// The leader itself asks. Another storage with its id is forwarded, and rejected there.
 		return response(errNotLeader, nil)
 	}
 	return response(m.roles.whileSameLeader(ctx, func(ctx context.Context) error {

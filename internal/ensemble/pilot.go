@@ -178,7 +178,8 @@ func (p *pilot) leaveSlowDisk(l *leadership, answers map[string]serverStats) {
 		return
 	}
 	log := p.node.log
-	log.Warn("slow disk: leadership goes to a member with a faster one", "write", own, "to", id, "its write", others[id])
+	log.Warn("slow disk: leadership goes to a member with a faster one",
+		"write", own, "to", id, "its write", others[id])
 	if err := p.transfers.transfer(l.ctx, l, id); err != nil && l.ctx.Err() == nil {
 		log.Warn("leadership stays on a slow disk", "err", err)
 	}

@@ -38,7 +38,8 @@ func (c *changer) release(ctx context.Context, l *leadership, d autopilot.Depart
 		}
 		s := &servers[slices.IndexFunc(servers, func(s autopilot.Server) bool { return s.ID == a.ID })]
 		s.Voter = !s.Voter
-		c.node.log.Info("a vote changes because a member shuts down", "member", s.ID, "voter", s.Voter, "stopping", d.ID)
+		c.node.log.Info("a vote changes because a member shuts down",
+			"member", s.ID, "voter", s.Voter, "stopping", d.ID)
 	}
 }
 
@@ -122,7 +123,8 @@ func (c *changer) checkQuorumWithout(ctx context.Context, id string) error {
 		}
 	}
 	if up <= len(voters)/2 {
-		return fmt.Errorf("%w: of the %d voters that would be left %d answer", state.ErrNoQuorumForConfig, len(voters), up)
+		return fmt.Errorf("%w: of the %d voters that would be left %d answer",
+			state.ErrNoQuorumForConfig, len(voters), up)
 	}
 	return nil
 }

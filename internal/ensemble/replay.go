@@ -24,15 +24,19 @@ type Entry struct {
 	Outcomes    []state.Outcome
 }
 
-// Replay applies all that a store has: what was acknowledged is in the log of a majority, but which of them know
-// that it is committed no member can tell.
+// Replay applies all entries of a store, committed or not. A member alone cannot
+// tell which of its entries were acknowledged.
 func Replay(ctx context.Context, s *Store) (st *state.State, term, index uint64, err error) {
 	return ReplayEach(ctx, s, nil)
 }
 
-// ReplayEach is Replay. visit, unless it is nil, hears of every entry, of those from before the snapshots too. As many as can be are applied then, and a
-// log that has everything needs no snapshot. Where there is no state for the last ones, that is the error once visit has heard of all.
-func ReplayEach(ctx context.Context, s *Store, visit func(*Entry) error) (st *state.State, term, index uint64, err error) {
+// ReplayEach is Replay, and calls visit for every entry, also for those before the
+// snapshots. It then applies as many entries as it can, and needs no snapshot if
+// the log is complete. If no state fits the last entries, it returns that error
+// after the last visit. visit may be nil.
+func ReplayEach(
+	ctx context.Context, s *Store, visit func(*Entry) error,
+) (st *state.State, term, index uint64, err error) {
 	st = state.New()
 	first, err := s.FirstIndex()
 	if err != nil {

@@ -47,7 +47,10 @@ type RoleTracker struct {
 }
 
 func newRoleTracker(n *node, p *peers, e *Elections) *RoleTracker {
-	return &RoleTracker{node: n, peers: p, elections: e, reconfigured: make(chan struct{}, 1), changed: make(chan struct{})}
+	return &RoleTracker{
+		node: n, peers: p, elections: e,
+		reconfigured: make(chan struct{}, 1), changed: make(chan struct{}),
+	}
 }
 
 // Role returns the role, the term and the leader as this member knows them.
@@ -241,8 +244,8 @@ func (t *RoleTracker) explainOutage(length time.Duration) {
 		attrs = append(attrs, "advice", text)
 	}
 	if more, ok := t.warnedOutage.Tell(); ok {
-		const text = "no leader is known, so calls wait: more than half of the voters have to run and to reach each other"
-		t.node.log.Warn(text, append(attrs, "more", more)...)
+		t.node.log.Warn("no leader is known, so calls wait: "+
+			"more than half of the voters have to run and to reach each other", append(attrs, "more", more)...)
 	}
 }
 

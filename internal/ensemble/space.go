@@ -215,7 +215,8 @@ func (s *DiskSpace) measure() (v volume, known bool) {
 	own := heldBudget{budget: noBudget, appended: s.node.store.AppendedBytes()}
 	own.member = s.node.cfg.ID
 	if s.node.cfg.MaxDataBytes > 0 {
-		own.limit, own.why = min(s.node.cfg.MaxDataBytes, unlimited), fmt.Sprintf("Config.MaxDataBytes of %q", s.node.cfg.ID)
+		own.limit = min(s.node.cfg.MaxDataBytes, unlimited)
+		own.why = fmt.Sprintf("Config.MaxDataBytes of %q", s.node.cfg.ID)
 	}
 	if v, known = s.measureVolume(); known {
 		size, restoring := s.size(), false

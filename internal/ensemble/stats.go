@@ -27,7 +27,10 @@ type Counters struct {
 }
 
 func (c *Counters) knowCommitted(z state.Zxid) {
-	for have := c.Committed.Load(); int64(z) > have && !c.Committed.CompareAndSwap(have, int64(z)); have = c.Committed.Load() {
+	for {
+		if have := c.Committed.Load(); int64(z) <= have || c.Committed.CompareAndSwap(have, int64(z)) {
+			return
+		}
 	}
 }
 

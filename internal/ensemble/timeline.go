@@ -4,33 +4,35 @@ package ensemble
 
 import "slices"
 
-// timeline is the time of a leader's stamps, and how it is steered towards that of the clocks (D19). All is in milliseconds;
-// the steady clock, by which the caller says when something is, may begin anywhere.
+// timeline steers a leader's stamps towards the voters' clocks (D19). It is pure:
+// the caller passes in a monotonic time, with any origin. All is in milliseconds.
 //
-// Stamps never go back. Where they are behind the clocks they step forward; where they are ahead they go on at half speed
-// until the clocks have caught up. Before a majority of clocks is known they go on from the last stamp of the log.
+// Invariant: stamps never go back. If they are behind the clocks they jump ahead.
+// If they are ahead they run at half speed until the clocks have caught up. Until
+// a quorum of clocks is known they go on from the last stamp of the log.
 type timeline struct {
-	since int64 // by the steady clock: when the two below were so
+	since int64 // the monotonic time at which stamp and goal were true
 	stamp int64
-	goal  int64 // what the clocks say
-	known bool  // goal is
+	goal  int64 // the voters' time
+	known bool  // whether goal is set
 
 	gaps []gap // of this leadership
 }
 
-// gap is time in which nothing has happened.
+// gap is a jump of the stamps. It does not count towards the age of a znode.
 type gap struct{ from, by int64 }
 
 const (
-	// gapMillis is what counts as a gap. Whatever is less makes up for clocks that run at different speeds.
+	// gapMillis is the smallest gap. A shorter jump only corrects drift.
 	gapMillis = 1000
 
-	// gapsKept bounds how many are told apart: two old ones become one at the place of the later.
+	// gapsKept bounds the list. The two oldest gaps merge, at the later position.
 	gapsKept = 32
 )
 
-// median returns the median of the voters' clocks, the earlier of two, if more than half of them are known: no single
-// clock that is ahead moves it, and one that is behind slows it at most.
+// median returns the median of the voters' clocks, the earlier of two, if more
+// than half of them are known: no single clock that is ahead moves it, and one
+// that is behind slows it at most.
 func median(clocks []int64, voters int) (goal int64, ok bool) {
 	if len(clocks) <= voters/2 {
 		return 0, false
@@ -55,14 +57,14 @@ func (t *timeline) steer(now, goal int64) {
 	t.goal, t.known = goal, true
 }
 
-// raise lets no stamp from now on be older than one that there is.
+// raise keeps all later stamps at or above newest.
 func (t *timeline) raise(now, newest int64) {
 	stamp := max(t.at(now), newest)
 	t.goal += now - t.since
 	t.stamp, t.since = stamp, now
 }
 
-// skip notes that nothing has happened between two stamps.
+// skip records a gap between two stamps.
 func (t *timeline) skip(from, to int64) {
 	if to-from <= gapMillis {
 		return
@@ -73,9 +75,9 @@ func (t *timeline) skip(from, to int64) {
 	}
 }
 
-// lived returns what the time is for a znode that was last written at mtime, when it comes to its end: not what time has
-// leapt over since then in this leadership, and not more than the clocks say. A clock that was wrong when the znode was
-// written says nothing.
+// lived returns the present time for the expiry of a znode that was written at
+// mtime. It leaves out the gaps since then, and is no later than the voters'
+// clocks, unless the znode was written by a clock that was ahead of them.
 func (t *timeline) lived(now, mtime int64) int64 {
 	stamp, goal := t.at(now), t.goal+now-t.since
 	for _, g := range t.gaps {

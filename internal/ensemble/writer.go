@@ -144,7 +144,8 @@ func (w *Writer) announce() {
 			incarnation = o.Incarnation
 		}
 		known := incarnation == n.store.Incarnation || len(st.Servers) == 1 // no peer could check a lone member
-		recorded = !st.IsServer(self.ID) || r != nil && r.Storage == self.Storage && r.Addr == self.Addr && !r.Removed && known
+		same := r != nil && r.Storage == self.Storage && r.Addr == self.Addr && !r.Removed
+		recorded = !st.IsServer(self.ID) || same && known
 	})
 	switch {
 	case replaced: // the record is of its previous replica, or of the next one

@@ -45,7 +45,9 @@ func Depart(servers []Server, d Departure, want int) Action {
 		goFirst = append(goFirst, func(s Server) bool { return s.gone() && !s.Responsive })
 	}
 	if staying <= (voters-1)/2 {
-		goFirst = append(goFirst, func(s Server) bool { return !s.Responsive }, func(s Server) bool { return s.Stopping })
+		goFirst = append(goFirst,
+			func(s Server) bool { return !s.Responsive },
+			func(s Server) bool { return s.Stopping })
 	}
 	for _, goes := range goFirst {
 		if j := slices.IndexFunc(others, func(s Server) bool { return s.Voter && goes(s) }); j >= 0 {

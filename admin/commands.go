@@ -23,7 +23,7 @@ type ZooKeeper interface {
 	Command(ctx context.Context, name string, args map[string][]string, change bool) map[string]any
 }
 
-var errNoCommands = refuse(http.StatusNotFound, "NoCommands", "ZooKeeper's commands are there when Handler.ZooKeeper is a *wire.Server, which need not serve")
+var errNoCommands = reject(http.StatusNotFound, "NoCommands", "ZooKeeper's commands are there when Handler.ZooKeeper is a *wire.Server, which need not serve")
 
 // commands is the page of links that ZooKeeper's AdminServer has.
 func (c *call) commands() error {
@@ -53,14 +53,14 @@ func (c *call) command() error {
 	name := c.argument()
 	if serve, ok := wholeTree[name]; ok {
 		if c.caller.Access < Operate {
-			return refuse(http.StatusForbidden, "ReadOnly", name+" takes the access operate")
+			return reject(http.StatusForbidden, "ReadOnly", name+" takes the access operate")
 		}
 		return serve(c)
 	}
 	if c.h.ZooKeeper == nil {
 		return errNoCommands
 	}
-	answer := c.h.ZooKeeper.Command(c.r.Context(), name, c.r.URL.Query(), c.r.Method == http.MethodPost)
+	answer := c.h.ZooKeeper.Command(c.r.Context(), name, c.query, c.r.Method == http.MethodPost)
 	c.w.Header().Set("Content-Type", "application/json")
 	e := json.NewEncoder(c.w)
 	e.SetIndent("", "  ")

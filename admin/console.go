@@ -40,16 +40,12 @@ func (c *call) asset() error { return c.file(c.argument()) }
 func (c *call) file(name string) error {
 	b, err := ui.ReadFile("ui/" + name)
 	if err != nil {
-		return refuse(http.StatusNotFound, "NoRoute", "there is nothing here")
+		return reject(http.StatusNotFound, "NoRoute", "there is nothing here")
 	}
 	head := c.w.Header()
-	tag := fmt.Sprintf(`"%x"`, sha256.Sum256(b))
-	head.Set("ETag", tag)
-	head.Set("Cache-Control", "no-cache")
 	head.Set("Content-Security-Policy", policy)
-	if c.r.Header.Get("If-None-Match") == tag {
-		c.w.WriteHeader(http.StatusNotModified)
-		return nil
+	if done, err := c.checkRead(fmt.Sprintf(`"%x"`, sha256.Sum256(b))); done {
+		return err
 	}
 	head.Set("Content-Type", types[path.Ext(name)])
 	return c.send(b)

@@ -122,6 +122,9 @@ func (c *call) addMember() error {
 
 // removeMember refuses, without ?force, what would leave an ensemble that cannot write.
 func (c *call) removeMember() error {
+	if err := c.rejectBody(); err != nil {
+		return err
+	}
 	id := c.argument()
 	list, err := c.h.Member.Members(c.r.Context())
 	if err != nil {
@@ -137,7 +140,7 @@ func (c *call) removeMember() error {
 		}
 	}
 	if 2*answering <= voters && !c.has("force") {
-		return refuse(http.StatusConflict, "WouldLoseQuorum", "of the voters that would be left more than half have to answer: add others first, or say force")
+		return reject(http.StatusConflict, "WouldLoseQuorum", "of the voters that would be left more than half have to answer: add others first, or say force")
 	}
 	return c.done(c.h.Member.RemoveMember(c.r.Context(), id))
 }
@@ -160,6 +163,9 @@ func (c *call) backup() error {
 	head := c.w.Header()
 	head.Set("Content-Type", "application/octet-stream")
 	head.Set("Content-Disposition", `attachment; filename="zk-`+time.Now().UTC().Format("20060102-150405")+`.backup"`)
+	if c.r.Method == http.MethodHead {
+		return nil
+	}
 	c.patient()
 	out := &gentle{to: c.w, ctx: c.r.Context(), last: time.Now()}
 	_, err := c.h.Member.Backup(c.r.Context(), out)
@@ -203,7 +209,7 @@ func (c *call) restore() error {
 	if c.r.Method != http.MethodPost {
 		return badRequest("a restore is asked for by POST")
 	}
-	if id := c.h.Member.ClusterID(); c.r.URL.Query().Get("ensemble") != id {
+	if id := c.h.Member.ClusterID(); c.query.Get("ensemble") != id {
 		return badRequest("a restore replaces all znodes: confirm it by ?ensemble=" + strings.TrimSpace(id))
 	}
 	http.NewResponseController(c.w).SetReadDeadline(time.Time{}) // as patient

@@ -15,7 +15,10 @@ import (
 func FuzzRequests(f *testing.F) {
 	for _, r := range routes {
 		if !strings.HasPrefix(r.path, "api/v1/watch") && r.path != "api/v1/locks/*" && r.path != "api/v1/elections/*" { // which wait
-			f.Add(r.method, strings.Replace(r.path, "*", "a%2Fb", 1)+"?version=1&view=children&limit=2&offset=1&ttl=1s", `"1-2"`, `{"ops":[{"op":"set","path":"/"}]}`)
+			f.Add(r.method, strings.Replace(r.path, "*", "a%2Fb", 1), "", `{"ops":[{"op":"set","path":"/","data":"\ud83d\ude00"}]}`)
+			for _, name := range r.parameters() {
+				f.Add(r.method, strings.Replace(r.path, "*", "a", 1)+"?"+name+"=1", `"1-2-3", W/"4"`, "")
+			}
 		}
 	}
 	f.Add("GET", "znodes/v1/%00?view=children&dataformat=utf8", "*-1f", "")
@@ -35,15 +38,16 @@ func FuzzRequests(f *testing.F) {
 			return
 		}
 		r.RequestURI, r.RemoteAddr = r.URL.RequestURI(), "127.0.0.1:1"
-		r.Header.Set("If-Match", match)
-		r.Header.Set("Zk-Session", "")
+		if match != "" {
+			r.Header.Set("If-Match", match)
+		}
 		r.Header.Set("Content-Type", "application/octet-stream")
-		before, w := m.Applied(), httptest.NewRecorder()
+		before, w := m.WriteTimes().Count, httptest.NewRecorder()
 		h.ServeHTTP(w, r)
 		if w.Code == http.StatusInternalServerError {
 			t.Errorf("%s %s: %s", method, target, w.Body)
 		}
-		if (method == "GET" || method == "HEAD") && m.Applied() != before {
+		if (method == "GET" || method == "HEAD") && m.WriteTimes().Count != before {
 			t.Errorf("%s %s has changed something", method, target)
 		}
 	})

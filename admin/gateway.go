@@ -3,6 +3,7 @@
 package admin
 
 import (
+	"bytes"
 	"encoding/base64"
 	"encoding/hex"
 	"fmt"
@@ -61,14 +62,20 @@ func (c *call) tell(status int, root string, list ...element) error {
 	return c.answer(status, all)
 }
 
-// xmlText escapes a text, and replaces what XML cannot hold in any way.
+// notXML reports whether XML cannot hold a character in any way.
+func notXML(r rune) bool {
+	return r < ' ' && r != '\t' && r != '\n' && r != '\r' || r == 0xFFFE || r == 0xFFFF
+}
+
+// xmlText escapes a text, and replaces what XML cannot hold. A parser would
+// turn a bare carriage return into a line feed.
 func xmlText(s string) string {
-	return html.EscapeString(strings.Map(func(r rune) rune {
-		if r < ' ' && r != '\t' && r != '\n' && r != '\r' || r == 0xFFFE || r == 0xFFFF {
+	return strings.ReplaceAll(html.EscapeString(strings.Map(func(r rune) rune {
+		if notXML(r) {
 			return utf8.RuneError
 		}
 		return r
-	}, strings.ToValidUTF8(s, "\uFFFD")))
+	}, strings.ToValidUTF8(s, "\uFFFD"))), "\r", "&#13;")
 }
 
 // failOld is fail in the words of the gateway.
@@ -107,12 +114,12 @@ func (c *call) self() string {
 
 // noSession is 401 where a session is needed, and 404 where it is what was asked for.
 func noSession(status int) error {
-	return refuse(status, "NoSession", "there is no such session, or not any more")
+	return reject(status, "NoSession", "there is no such session, or not any more")
 }
 
 // oldSession is the one that the parameter session names, and otherwise the caller's.
 func (c *call) oldSession() (*zk.Session, error) {
-	id := c.r.URL.Query().Get("session")
+	id := c.query.Get("session")
 	if id == "" {
 		return c.session()
 	}
@@ -124,34 +131,15 @@ func (c *call) oldSession() (*zk.Session, error) {
 
 func (c *call) gatewayKey(id string) string { return c.identity() + " gateway " + id }
 
-func (c *call) oldVersion() (int32, error) {
-	text := c.r.URL.Query().Get("version")
-	if text == "" {
-		return zk.AnyVersion, nil
-	}
-	n, err := strconv.ParseInt(text, 10, 32)
-	if err != nil {
-		return 0, badRequest("version is not a number")
-	}
-	return int32(n), nil
-}
-
-// oldChange is what a change is about: a znode, the version that it must have, its new data, and the session that makes the change.
+// oldChange is what a change is about: a znode, its new data, and the session that makes the change.
 type oldChange struct {
-	path    string
-	version int32
-	data    []byte
-	s       *zk.Session
+	path string
+	data []byte
+	s    *zk.Session
 }
 
 func (c *call) oldChange() (o oldChange, err error) {
-	o.version = zk.AnyVersion
-	if c.r.Method != http.MethodPost {
-		o.version, err = c.oldVersion()
-	}
-	if err == nil {
-		o.path, err = c.path()
-	}
+	o.path, err = c.path()
 	if err == nil && c.r.Method != http.MethodDelete {
 		o.data, err = c.oldBody()
 	}
@@ -164,9 +152,9 @@ func (c *call) oldChange() (o oldChange, err error) {
 // oldBody is the data that was sent, nil with null=true.
 func (c *call) oldBody() ([]byte, error) {
 	if kind := c.r.Header.Get("Content-Type"); !strings.HasPrefix(kind, "application/octet-stream") {
-		return nil, refuse(http.StatusUnsupportedMediaType, "MediaType", "data is sent as application/octet-stream")
+		return nil, reject(http.StatusUnsupportedMediaType, "MediaType", "data is sent as application/octet-stream")
 	}
-	data, err := c.body(maxData)
+	data, err := c.readBody(maxData)
 	if c.has("null") {
 		data = nil
 	}
@@ -185,7 +173,7 @@ func (c *call) getOld() error {
 	if err != nil {
 		return err
 	}
-	if c.r.URL.Query().Has("callback") {
+	if c.query.Has("callback") {
 		return badRequest("there is no callback: it would let pages of other sites read")
 	}
 	view, err := c.choice("view", "data", "children")
@@ -194,6 +182,9 @@ func (c *call) getOld() error {
 	}
 	format, err := c.choice("dataformat", "base64", "utf8")
 	if err != nil {
+		return err
+	}
+	if err := c.checkWithoutETag(); err != nil {
 		return err
 	}
 	s, err := c.oldSession()
@@ -219,12 +210,13 @@ func (c *call) getOld() error {
 		return c.send(data)
 	}
 	var shown []element
-	switch {
-	case data == nil:
-	case format == "utf8":
-		shown = []element{{"dataUtf8", string(data)}}
-	default:
-		shown = []element{{"data64", base64.StdEncoding.EncodeToString(data)}}
+	if data != nil && format == "utf8" {
+		shown = append(shown, element{"dataUtf8", string(data)})
+	}
+	// As in ZooKeeper's gateway, dataUtf8 has U+FFFD for what is not text. Then data64 has the exact bytes.
+	lossy := !utf8.Valid(data) || c.accepts("application/xml") && bytes.ContainsFunc(data, notXML)
+	if data != nil && (format == "base64" || lossy) {
+		shown = append(shown, element{"data64", base64.StdEncoding.EncodeToString(data)})
 	}
 	return c.tell(http.StatusOK, "stat", c.statOf(path, st, shown...)...)
 }
@@ -234,16 +226,16 @@ func (c *call) putOld() error {
 	if err != nil {
 		return err
 	}
-	st, err := o.s.Set(c.r.Context(), o.path, o.data, o.version)
+	done, err := c.applyIf(o.s, o.path, subjectData, func(v int32) zk.Op { return zk.OpSet(o.path, o.data, v) })
 	if err != nil || c.accepts("application/octet-stream") {
 		return c.done(err)
 	}
-	return c.tell(http.StatusOK, "stat", c.statOf(o.path, st)...)
+	return c.tell(http.StatusOK, "stat", c.statOf(o.path, done.Stat)...)
 }
 
 // postOld creates a child of the path.
 func (c *call) postOld() error {
-	q := c.r.URL.Query()
+	q := c.query
 	if op := q.Get("op"); op != "" && op != "create" {
 		return badRequest("op is create")
 	}
@@ -260,7 +252,8 @@ func (c *call) postOld() error {
 			return badRequest("an ephemeral znode needs the parameter session")
 		}
 	}
-	made, err := o.s.Create(c.r.Context(), join(o.path, q.Get("name")), o.data, mode)
+	create := zk.OpCreate(join(o.path, q.Get("name")), o.data, mode)
+	made, err := c.applyIf(o.s, o.path, subjectOther, func(int32) zk.Op { return create })
 	if err != nil {
 		return err
 	}
@@ -278,12 +271,13 @@ func (c *call) deleteOld() error {
 	if err != nil {
 		return err
 	}
-	return c.done(o.s.Delete(c.r.Context(), o.path, o.version))
+	_, err = c.applyIf(o.s, o.path, subjectData, func(v int32) zk.Op { return zk.OpDelete(o.path, v) })
+	return c.done(err)
 }
 
 // openOld opens a session for expire seconds, which this member alone can find by its UUID.
 func (c *call) openOld() error {
-	q := c.r.URL.Query()
+	q := c.query
 	if q.Get("op") != "create" {
 		return badRequest("op is create")
 	}
@@ -327,7 +321,7 @@ func (c *call) touchOld() error {
 
 func (c *call) closeOld() error {
 	if s, ok := c.h.sessions.use(c.gatewayKey(c.argument())); ok {
-		return c.done(s.Close())
+		return c.done(closeSession(c.r.Context(), s))
 	}
 	return c.done(nil)
 }

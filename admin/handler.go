@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -16,7 +17,8 @@ import (
 
 // Handler answers HTTP requests about one member. Set Member, and whatever else you want to change, before the first request, and
 // do not change it afterwards. You can mount it with or without http.StripPrefix, and its links work behind a proxy that changes
-// the path. It has no goroutines of its own, and nothing to close.
+// the path. It has nothing to close. Its streams and waits end when
+// [http.Server.Shutdown] is called.
 type Handler struct {
 	// Member is the member to show. As long as it is nil, requests are told that it has not started.
 	Member *zk.Member
@@ -25,16 +27,20 @@ type Handler struct {
 	// browser asks for a name and a password. Auth is not called for health and metrics, which are for everybody. Nil means
 	// Local(Read), which is not safe behind a proxy on the same host: see [Local],
 	// [Password] and [Any].
+	//
+	// Before a query parameter is rejected as unknown, Auth is called again
+	// without it. If that changes the result, the parameter is Auth's own.
 	Auth func(*http.Request) (Caller, error)
 
 	// ZooKeeper is a *wire.Server of the same member, or nil. It adds the commands of ZooKeeper's AdminServer below commands/, and
 	// ZooKeeper's metrics to ours. The server need not serve.
 	ZooKeeper ZooKeeper
 
-	sites    http.CrossOriginProtection // no change from another site
-	sessions sessions
-	places   places
-	answers  answers
+	sites     http.CrossOriginProtection // no change from another site
+	sessions  sessions
+	places    places
+	answers   answers
+	shutdowns shutdowns
 }
 
 // call is one request.
@@ -47,7 +53,13 @@ type call struct {
 	rest   string // what the route's path leaves open
 	caller Caller
 
-	enabled []string // the boolean parameters that are true
+	query      url.Values
+	enabled    []string // the boolean parameters that are true
+	conditions conditions
+
+	// serving is canceled when the server begins to shut down. It is only set
+	// for a route that waits.
+	serving context.Context
 
 	// reconfirm is set by a route whose answer promises a lease. It renews the
 	// lease before that answer is replayed for an Idempotency-Key.
@@ -61,6 +73,9 @@ type route struct {
 	needs  Access
 	serve  func(*call) error
 }
+
+// waits reports whether the caller decides how long the route takes.
+func (r *route) waits() bool { return slices.Contains(r.parameters(), "wait") }
 
 var routes = []route{
 	{"GET", "livez", anybody, (*call).livez},
@@ -122,21 +137,21 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	head.Set("Cross-Origin-Resource-Policy", "same-origin")
 	head.Set("Referrer-Policy", "no-referrer")
 	head.Set("Cache-Control", "no-store")
-	if err := c.admit(); err != nil {
-		c.fail(err)
-	} else if err := c.checkQuery(); err != nil {
-		c.fail(err)
-	} else if err := c.catchUp(); err != nil {
-		c.fail(err)
-	} else if err := c.serve(); err != nil {
-		c.fail(err)
+	for _, step := range [...]func(*call) error{
+		(*call).findRoute, (*call).admit, (*call).checkQuery, (*call).checkHeaders, (*call).readConditions,
+		(*call).catchUp, (*call).serve,
+	} {
+		if err := step(c); err != nil {
+			c.fail(err)
+			return
+		}
 	}
 }
 
-// admit finds the route, and out whether the caller may take it.
+// admit checks that the caller may take the route.
 func (c *call) admit() error {
-	if err := c.find(); err != nil || c.route.needs == anybody {
-		return err
+	if c.route.needs == anybody {
+		return nil
 	}
 	if c.h.Member == nil {
 		return errNotStarted
@@ -148,15 +163,15 @@ func (c *call) admit() error {
 	var err error
 	if c.caller, err = auth(c.r); err != nil {
 		if p := problemOf(err); p.Status != http.StatusUnauthorized && p.Status != http.StatusForbidden {
-			return refuse(http.StatusForbidden, "NoAuth", err.Error())
+			return reject(http.StatusForbidden, "NoAuth", err.Error())
 		}
 		return err
 	}
 	if c.caller.Access > Operate || c.caller.Access < c.route.needs {
-		return refuse(http.StatusForbidden, "ReadOnly", "this takes the access "+c.route.needs.String()+", and the caller has "+c.caller.Access.String()+": see Handler.Auth")
+		return reject(http.StatusForbidden, "ReadOnly", "this takes the access "+c.route.needs.String()+", and the caller has "+c.caller.Access.String()+": see Handler.Auth")
 	}
 	if err := c.h.sites.Check(c.r); err != nil {
-		return refuse(http.StatusForbidden, "OtherSite", "a page of another site asks for a change")
+		return reject(http.StatusForbidden, "OtherSite", "a page of another site asks for a change")
 	}
 	return nil
 }
@@ -165,7 +180,8 @@ func (c *call) admit() error {
 const catchUpTime = 5 * time.Second
 
 // catchUp waits until this member has applied the zxid in the header Zk-Min-Zxid, which another member has told in Zk-Zxid: so
-// callers read what they have written, wherever their requests go.
+// callers read what they have written, wherever their requests go. With
+// ?consistency=linearizable it also waits for what the leader has committed.
 func (c *call) catchUp() error {
 	if c.route.needs == anybody {
 		return nil
@@ -181,11 +197,28 @@ func (c *call) catchUp() error {
 			return err
 		}
 	}
+	if err := c.syncIfAsked(); err != nil {
+		return err
+	}
 	c.w.Header().Set("Zk-Zxid", c.h.Member.Applied().String())
 	return nil
 }
 
-func (c *call) find() error {
+func (c *call) syncIfAsked() error {
+	how, err := c.choice("consistency", "local", "linearizable")
+	if err != nil || how == "local" || c.route.needs != Read { // a change goes through the leader anyway
+		return err
+	}
+	s, err := c.session()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(c.r.Context(), leaderTimeout)
+	defer cancel()
+	return s.Sync(ctx)
+}
+
+func (c *call) findRoute() error {
 	path := strings.TrimPrefix(c.r.URL.EscapedPath(), "/")
 	allowed := c.match(path)
 	if c.route == nil && allowed == "" {
@@ -193,12 +226,15 @@ func (c *call) find() error {
 	}
 	switch {
 	case c.route != nil:
+		if c.route.waits() { // before Auth, which may be slow: a server reports no shutdown that has begun
+			c.serving = c.h.shutdowns.contextOf(c.r)
+		}
 		return nil
 	case allowed != "":
 		c.w.Header().Set("Allow", allowed)
-		return refuse(http.StatusMethodNotAllowed, "MethodNotAllowed", "here are "+allowed)
+		return reject(http.StatusMethodNotAllowed, "MethodNotAllowed", "here are "+allowed)
 	}
-	return refuse(http.StatusNotFound, "NoRoute", "there is nothing here")
+	return reject(http.StatusNotFound, "NoRoute", "there is nothing here")
 }
 
 // match looks for the route of an escaped path. Where there is one for other methods alone, it returns those.

@@ -12,7 +12,7 @@ import (
 	"github.com/zk/zk"
 )
 
-var errNotStarted = refuse(http.StatusServiceUnavailable, "NotStarted", "the member is not open yet")
+var errNotStarted = reject(http.StatusServiceUnavailable, "NotStarted", "the member is not open yet")
 
 // check is one thing that was looked at.
 type check struct {

@@ -120,17 +120,20 @@ func (s *answers) end(a *answer, keep bool) {
 func (c *call) serve() error {
 	key := c.r.Header.Get("Idempotency-Key")
 	if key == "" || c.old || c.route.needs != Write {
-		return c.route.serve(c)
+		return c.run(leaderTimeout)
 	}
 	if len(key) > maxKey {
 		return badRequest(fmt.Sprintf("an Idempotency-Key has at most %d bytes", maxKey))
 	}
-	data, err := c.body(maxTxn)
+	data, err := c.readBody(maxTxn)
 	if err != nil {
 		return err
 	}
 	sum := sha256.New()
-	fmt.Fprintf(sum, "%s %q %q %q %q ", c.r.Method, c.r.URL, c.r.Header["If-Match"], c.r.Header["Zk-Session"], c.r.Header["Zk-Lock"])
+	fmt.Fprintf(sum, "%s %q ", c.r.Method, c.r.URL)
+	for _, name := range [...]string{"If-Match", "If-None-Match", "Zk-Session", "Zk-Lock"} {
+		fmt.Fprintf(sum, "%q ", c.r.Header[name])
+	}
 	sum.Write(data)
 	asked := [sha256.Size]byte(sum.Sum(nil))
 	for {
@@ -139,7 +142,7 @@ func (c *call) serve() error {
 		case err != nil:
 			return err
 		case a.asked != asked:
-			return refuse(http.StatusUnprocessableEntity, "KeyReused", "another request had this Idempotency-Key")
+			return reject(http.StatusUnprocessableEntity, "KeyReused", "another request had this Idempotency-Key")
 		case first:
 			return c.first(a, data)
 		}
@@ -171,7 +174,11 @@ func (c *call) first(a *answer, data []byte) error {
 	inner := *c
 	inner.w, inner.r = a, c.r.WithContext(ctx)
 	inner.r.Body = io.NopCloser(bytes.NewReader(data))
-	if err := c.route.serve(&inner); err != nil {
+	timeout := leaderTimeout
+	if _, ok := c.h.Member.Leader(); ok {
+		timeout = onceWait // the change will be sent, and the key is there to learn its outcome
+	}
+	if err := inner.run(timeout); err != nil {
 		p := problemOf(err)
 		again = !p.MaybeApplied && (p.Status >= http.StatusInternalServerError || p.Status == http.StatusTooManyRequests)
 		inner.fail(err)

@@ -28,12 +28,12 @@ type problem struct {
 
 func (p *problem) Error() string { return p.Title + ": " + p.Detail }
 
-// refuse makes an error that is not the engine's.
-func refuse(status int, code, detail string) error {
+// reject makes an error that is not the engine's.
+func reject(status int, code, detail string) error {
 	return &problem{Title: http.StatusText(status), Status: status, Code: code, Detail: detail}
 }
 
-func badRequest(detail string) error { return refuse(http.StatusBadRequest, "BadRequest", detail) }
+func badRequest(detail string) error { return reject(http.StatusBadRequest, "BadRequest", detail) }
 
 // statuses says what each result code is over HTTP. All others are faults of ours.
 var statuses = map[zk.Code]struct {

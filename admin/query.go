@@ -3,13 +3,12 @@
 package admin
 
 import (
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"maps"
+	"mime"
 	"net/http"
 	"net/url"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -32,6 +31,39 @@ var booleans = map[string][]string{
 	"api/v1/members/*": {"force"},
 }
 
+// parameters lists the query parameters by route. A route of api/v1 that is not
+// listed has none but consistency, which all of them take.
+var parameters = map[string][]string{
+	"GET api/v1/znodes/*":     {"view", "encoding", "raw", "limit", "after", "offset", "from", "match", "stat", "data"},
+	"PUT api/v1/znodes/*":     {"view", "version", "create", "parents"},
+	"POST api/v1/znodes/*":    {"mode", "ttl", "sequential", "parents"},
+	"DELETE api/v1/znodes/*":  {"version", "recursive"},
+	"GET api/v1/watch/*":      {"mode", "wait"},
+	"GET api/v1/recipes/*":    {"here"},
+	"POST api/v1/locks/*":     {"wait", "ttl"},
+	"POST api/v1/elections/*": {"wait", "ttl"},
+	"GET api/v1/sessions":     {"limit", "after", "match"},
+	"POST api/v1/sessions":    {"ttl"},
+	"DELETE api/v1/members/*": {"force"},
+	"POST api/v1/restore":     {"ensemble"},
+}
+
+// gatewayParameters are those of ZooKeeper's gateway, on all of its routes.
+var gatewayParameters = []string{
+	"view", "dataformat", "callback", "version", "null", "op", "name", "sequence", "ephemeral", "session", "expire",
+}
+
+func (r *route) parameters() []string {
+	if old(r.path) {
+		return gatewayParameters
+	}
+	return parameters[r.method+" "+r.path]
+}
+
+// mayBeEmpty are the parameters, besides booleans, whose empty value has a
+// meaning. Elsewhere it is most likely a variable that a script has not set.
+var mayBeEmpty = []string{"after", "from", "match", "name", "callback"}
+
 // checkQuery reads the boolean parameters before the route runs. It refuses a
 // query that has no single meaning, since net/url would drop a malformed
 // parameter, and with it perhaps the condition of a write.
@@ -40,10 +72,14 @@ func (c *call) checkQuery() error {
 	if err != nil {
 		return badRequest("the query cannot be read: " + err.Error())
 	}
+	c.query = query
 	for _, name := range slices.Sorted(maps.Keys(query)) {
-		values := query[name]
+		values := slices.Clone(query[name])
 		if len(slices.Compact(values)) > 1 {
 			return badRequest(fmt.Sprintf("%q is given more than once, with different values", name))
+		}
+		if err := c.checkParameter(name); err != nil {
+			return err
 		}
 		if !slices.Contains(booleans[c.route.path], name) {
 			continue
@@ -63,12 +99,57 @@ func (c *call) checkQuery() error {
 	return nil
 }
 
+// checkParameter rejects a parameter of REST that is empty or unknown. A read
+// may have unknown ones, as callers add to get past caches, unless they look
+// like misspellings.
+func (c *call) checkParameter(name string) error {
+	if !c.old && !strings.HasPrefix(c.route.path, "api/v1/") {
+		return nil
+	}
+	known := slices.Concat(c.route.parameters(), []string{"consistency"})
+	if slices.Contains(known, name) {
+		if c.query.Get(name) == "" && !slices.Contains(mayBeEmpty, name) && !slices.Contains(booleans[c.route.path], name) {
+			return badRequest(name + " is empty")
+		}
+		return nil
+	}
+	misspelled := slices.ContainsFunc(known, func(k string) bool { return resembles(strings.ToLower(name), k) })
+	if c.route.method == http.MethodGet && !misspelled || name == "_" || c.authUses(name) {
+		return nil
+	}
+	return badRequest(fmt.Sprintf("unknown parameter %q: this request takes %s", name, strings.Join(known, ", ")))
+}
+
+// resembles reports whether a and b differ by at most one letter, or by two
+// that are swapped.
+func resembles(a, b string) bool {
+	for a != "" && b != "" && a[0] == b[0] {
+		a, b = a[1:], b[1:]
+	}
+	for a != "" && b != "" && a[len(a)-1] == b[len(b)-1] {
+		a, b = a[:len(a)-1], b[:len(b)-1]
+	}
+	return len(a) <= 1 && len(b) <= 1 || len(a) == 2 && len(b) == 2 && a[0] == b[1] && a[1] == b[0]
+}
+
+// authUses reports whether Handler.Auth depends on a parameter, such as a token.
+func (c *call) authUses(name string) bool {
+	if c.h.Auth == nil {
+		return false
+	}
+	r, query := c.r.Clone(c.r.Context()), maps.Clone(c.query)
+	delete(query, name)
+	r.URL.RawQuery, r.Form = query.Encode(), nil
+	caller, err := c.h.Auth(r)
+	return err != nil || !reflect.DeepEqual(caller, c.caller)
+}
+
 // has reports whether a parameter that booleans lists is true.
 func (c *call) has(name string) bool { return slices.Contains(c.enabled, name) }
 
 // number is a count from 1 to most; 0 is allowed where it is what counts without one.
 func (c *call) number(name string, otherwise, most int) (int, error) {
-	text := c.r.URL.Query().Get(name)
+	text := c.query.Get(name)
 	if text == "" {
 		return otherwise, nil
 	}
@@ -81,7 +162,7 @@ func (c *call) number(name string, otherwise, most int) (int, error) {
 
 // duration is a time such as 30s, or a number of seconds.
 func (c *call) duration(name string, otherwise time.Duration) (time.Duration, error) {
-	text := c.r.URL.Query().Get(name)
+	text := c.query.Get(name)
 	if text == "" {
 		return otherwise, nil
 	}
@@ -97,7 +178,7 @@ func (c *call) duration(name string, otherwise time.Duration) (time.Duration, er
 
 // choice is one of several words, the first if there is none.
 func (c *call) choice(name string, words ...string) (string, error) {
-	text := c.r.URL.Query().Get(name)
+	text := c.query.Get(name)
 	if text == "" {
 		return words[0], nil
 	}
@@ -126,50 +207,16 @@ func (c *call) about() (path string, s *zk.Session, err error) {
 	return path, s, err
 }
 
-// accepts tells whether the answer may be of a kind.
-func (c *call) accepts(kind string) bool { return strings.Contains(c.r.Header.Get("Accept"), kind) }
-
-// fresh is how current a read has to be: ?consistency=linearizable asks the leader.
-func (c *call) fresh() ([]zk.ReadOption, error) {
-	how, err := c.choice("consistency", "local", "linearizable")
-	if err != nil || how == "local" {
-		return nil, err
+// accepts reports whether the header Accept names a media type, and not with
+// the weight 0, which excludes it.
+func (c *call) accepts(mediaType string) bool {
+	for item := range strings.SplitSeq(strings.Join(c.r.Header.Values("Accept"), ","), ",") {
+		if name, params, _ := mime.ParseMediaType(item); name == mediaType {
+			weight, err := strconv.ParseFloat(params["q"], 64)
+			return err != nil || weight > 0
+		}
 	}
-	return []zk.ReadOption{zk.Linearizable}, nil
-}
-
-// The largest bodies: a znode's data, which the member may bound lower, and a transaction in JSON.
-const (
-	maxData = 3 << 19
-	maxTxn  = 4 << 20
-)
-
-func (c *call) body(most int64) ([]byte, error) {
-	b, err := io.ReadAll(http.MaxBytesReader(c.w, c.r.Body, most))
-	if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
-		return nil, refuse(http.StatusRequestEntityTooLarge, "TooLarge", fmt.Sprintf("the body has more than %d bytes", most))
-	}
-	if err != nil {
-		return nil, badRequest("the body ends early: " + err.Error())
-	}
-	return b, nil
-}
-
-// decode reads a body in JSON.
-func (c *call) decode(to any) error {
-	b, err := c.body(maxTxn)
-	if err != nil {
-		return err
-	}
-	d := json.NewDecoder(strings.NewReader(strings.TrimPrefix(string(b), "\ufeff"))) // some editors begin files with a mark
-	d.DisallowUnknownFields()
-	if err := d.Decode(to); err != nil {
-		return badRequest("the body is not the JSON that is expected: " + err.Error())
-	}
-	if d.More() {
-		return badRequest("something follows the JSON of the body")
-	}
-	return nil
+	return false
 }
 
 // done answers a change that has nothing to tell.

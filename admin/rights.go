@@ -43,6 +43,13 @@ func (c *call) campaign() error {
 // noWait is for how long who does not want to wait does, so that a right that is free can be had.
 const noWait = 500 * time.Millisecond
 
+// minOpenTime is how long a session may take to open, however short the wait is.
+const minOpenTime = 2 * time.Second
+
+// withdrawTime is how long a contender that gives up waits for the leader to
+// confirm that.
+const withdrawTime = 2 * time.Second
+
 // take waits for a right.
 func (c *call) take(acquire func(context.Context, *zk.Session, string, []byte) (*recipes.Held, error)) error {
 	path, err := c.path()
@@ -57,19 +64,24 @@ func (c *call) take(acquire func(context.Context, *zk.Session, string, []byte) (
 	if err != nil {
 		return err
 	}
-	data, err := c.body(maxData)
+	data, err := c.readBody(maxData)
 	if err != nil {
 		return err
 	}
 	if len(data) == 0 {
 		data = []byte(c.caller.Name)
 	}
-	s, secret, err := c.open(ttl)
-	if err != nil {
-		return err
-	}
 	c.patient()
-	ctx, cancel := context.WithTimeout(c.r.Context(), max(wait, noWait))
+	began := time.Now()
+	serving, stop := c.untilShutdown()
+	defer stop()
+	opening, cancel := context.WithTimeout(serving, max(wait, minOpenTime))
+	defer cancel()
+	s, secret, err := c.open(opening, ttl)
+	if err != nil {
+		return c.notGranted(err)
+	}
+	ctx, cancel := context.WithTimeout(serving, max(wait-time.Since(began), noWait))
 	defer cancel()
 	var held *recipes.Held
 	err = vouch(ctx, s, func(ctx context.Context) (err error) {
@@ -82,13 +94,29 @@ func (c *call) take(acquire func(context.Context, *zk.Session, string, []byte) (
 		err = c.reconfirm(c)
 	}
 	if err != nil {
-		s.Close()
-		if errors.Is(err, recipes.ErrNotAcquired) {
-			return c.busy(path)
+		ctx, cancel := context.WithTimeout(context.Background(), withdrawTime)
+		defer cancel()
+		unconfirmed := closeSession(ctx, s)
+		switch {
+		case !errors.Is(err, recipes.ErrNotAcquired) || c.serving.Err() != nil:
+			return c.notGranted(err)
+		case unconfirmed != nil: // without a leader this member cannot know the holder
+			return c.notGranted(unconfirmed)
 		}
-		return err
+		return c.busy(path)
 	}
 	return c.answer(http.StatusOK, rightJSON{path, zk.Zxid(held.Token()).String(), secret, s.Timeout().Milliseconds()})
+}
+
+// notGranted is the error of a request for a right. Its outcome is never
+// unknown: without the secret the caller holds nothing, and may try again.
+func (c *call) notGranted(err error) error {
+	if c.serving.Err() != nil {
+		return errShutdown
+	}
+	p := *problemOf(err)
+	p.MaybeApplied = false
+	return &p
 }
 
 // busy is the answer to who has not got a right: it tells who has it.
@@ -140,7 +168,7 @@ func (c *call) token(s *zk.Session, path string) (string, error) {
 		}
 	}
 	if err == nil {
-		err = refuse(http.StatusGone, "Lost", "somebody has taken it away")
+		err = reject(http.StatusGone, "Lost", "somebody has taken it away")
 	}
 	return "", err
 }
@@ -161,7 +189,7 @@ func (c *call) keepRight() error {
 func (c *call) giveRight() error {
 	s, _, err := c.own(c.attach)
 	if err == nil {
-		err = s.Close()
+		err = closeSession(c.r.Context(), s)
 	}
 	return c.done(err)
 }

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"sort"
 	"strconv"
 	"strings"
 	"sync"
@@ -106,9 +107,9 @@ func (c *call) session() (*zk.Session, error) {
 }
 
 // open opens a session that owns ephemerals, and returns it with the secret that proves its owner, on every member.
-func (c *call) open(timeout time.Duration) (s *zk.Session, secret string, err error) {
+func (c *call) open(ctx context.Context, timeout time.Duration) (s *zk.Session, secret string, err error) {
 	s, err = c.h.sessions.keep(func() (string, *zk.Session, error) {
-		s, err := c.h.Member.NewSession(c.r.Context(), c.config(timeout))
+		s, err := c.h.Member.NewSession(ctx, c.config(timeout))
 		if err == nil {
 			secret = fmt.Sprintf("%x-%x", uint64(s.ID()), s.Listener().Password())
 		}
@@ -132,8 +133,10 @@ func (c *call) attach(secret string) (*zk.Session, error) {
 		return nil, errNoSecret
 	}
 	return c.h.sessions.keep(func() (string, *zk.Session, error) {
+		ctx, cancel := context.WithTimeout(c.r.Context(), leaderTimeout)
+		defer cancel()
 		// Attach never shortens a timeout, so the session keeps its own.
-		s, err := c.h.Member.Attach(c.r.Context(), zk.SessionID(id), password, c.config(time.Millisecond))
+		s, err := c.h.Member.Attach(ctx, zk.SessionID(id), password, c.config(time.Millisecond))
 		return key, s, err
 	})
 }
@@ -216,19 +219,22 @@ func (c *call) listSessions() error {
 	if err != nil {
 		return err
 	}
-	after, match := c.r.URL.Query().Get("after"), c.r.URL.Query().Get("match")
+	rest := list
+	if text := c.query.Get("after"); text != "" {
+		after, err := parseSessionID("after", text)
+		if err != nil {
+			return err
+		}
+		// The list is sorted by id, so the place is there even if that session has ended.
+		rest = list[sort.Search(len(list), func(i int) bool { return list[i].ID > after }):]
+	}
+	match := c.query.Get("match")
 	answer := struct {
 		Sessions []sessionJSON `json:"sessions"`
 		Total    int           `json:"total"`
 		Next     string        `json:"next,omitempty"`
 	}{Sessions: []sessionJSON{}, Total: len(list)}
-	for _, i := range list {
-		if after != "" {
-			if i.ID.String() == after {
-				after = ""
-			}
-			continue
-		}
+	for _, i := range rest {
 		if match != "" && !strings.Contains(i.ID.String()+" "+i.Name+" "+i.Member, match) {
 			continue
 		}
@@ -242,10 +248,13 @@ func (c *call) listSessions() error {
 }
 
 func (c *call) sessionID() (zk.SessionID, error) {
-	text := c.argument()
+	return parseSessionID("the last name", c.argument())
+}
+
+func parseSessionID(name, text string) (zk.SessionID, error) {
 	id, err := strconv.ParseUint(strings.TrimPrefix(text, "0x"), 16, 64)
 	if err != nil {
-		return 0, badRequest("an id of a session is a hexadecimal number")
+		return 0, badRequest(name + " is the id of a session, a hexadecimal number")
 	}
 	return zk.SessionID(id), nil
 }
@@ -321,7 +330,10 @@ func (c *call) openSession() error {
 	if err != nil {
 		return err
 	}
-	s, secret, err := c.open(timeout)
+	if err := c.rejectBody(); err != nil {
+		return err
+	}
+	s, secret, err := c.open(c.r.Context(), timeout)
 	if err != nil {
 		return err
 	}
@@ -368,7 +380,7 @@ func (c *call) endSession() error {
 	if c.r.Header.Get("Zk-Session") != "" {
 		s, err := c.owned(c.attach)
 		if err == nil {
-			err = s.Close()
+			err = closeSession(c.r.Context(), s)
 		}
 		return c.done(err)
 	}
@@ -382,4 +394,4 @@ func (c *call) endSession() error {
 	return c.done(c.h.Member.KillSession(c.r.Context(), id))
 }
 
-var errNotOperator = refuse(http.StatusForbidden, "ReadOnly", "to end the session of another takes the access operate; to end one's own, the header Zk-Session")
+var errNotOperator = reject(http.StatusForbidden, "ReadOnly", "to end the session of another takes the access operate; to end one's own, the header Zk-Session")

@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/zk/zk"
@@ -24,19 +25,63 @@ type stepJSON struct {
 	ACL        []aclItem `json:"acl"`
 }
 
-func (o *stepJSON) step() (op zk.Op, err error) {
-	var data []byte
-	if o.Data != nil {
-		data = []byte(*o.Data)
-		switch o.Encoding {
-		case "", "utf8":
-		case "base64":
-			if data, err = base64.StdEncoding.DecodeString(*o.Data); err != nil {
-				return op, badRequest("data is not base64")
-			}
-		default:
-			return op, badRequest("encoding is utf8 or base64")
+// checkFields rejects a step that lacks a field, or has one that its operation
+// would ignore. A field with its zero value asks for nothing.
+func (o *stepJSON) checkFields(data []byte) error {
+	switch {
+	case o.Op == "":
+		return missingField("op")
+	case o.Path == "":
+		return missingField("path")
+	case o.Op == "setACL" && o.ACL == nil:
+		return missingField("acl")
+	case o.Op == "create" && o.ACL != nil && len(o.ACL) == 0:
+		return badRequest(`the field "acl" is empty: leave it out for a znode that is open to all`)
+	case o.Version != nil && *o.Version < zk.AnyVersion:
+		return badRequest(`the field "version" is a version of the znode, or -1`)
+	}
+	for _, field := range [...]struct {
+		name  string
+		given bool
+		ops   []string
+	}{
+		{"data", len(data) > 0, []string{"create", "set"}},
+		{"version", o.Version != nil && *o.Version > 0, []string{"check", "set", "delete", "setACL"}},
+		{"acl", len(o.ACL) > 0, []string{"create", "setACL"}},
+		{"sequential", o.Sequential, []string{"create"}},
+		{"parents", o.Parents, []string{"create"}},
+		{"ttl", o.TTL != "", []string{"create"}},
+	} {
+		if field.given && !slices.Contains(field.ops, o.Op) {
+			return badRequest(fmt.Sprintf("the field %q does not go with the op %q", field.name, o.Op))
 		}
+	}
+	return nil
+}
+
+func (o *stepJSON) decodeData() ([]byte, error) {
+	switch {
+	case o.Encoding != "" && o.Encoding != "utf8" && o.Encoding != "base64":
+		return nil, badRequest("encoding is utf8 or base64")
+	case o.Data == nil:
+		return nil, nil
+	case o.Encoding != "base64":
+		return []byte(*o.Data), nil
+	}
+	data, err := base64.StdEncoding.DecodeString(*o.Data)
+	if err != nil {
+		return nil, badRequest("data is not base64")
+	}
+	return data, nil
+}
+
+func (o *stepJSON) step() (op zk.Op, err error) {
+	data, err := o.decodeData()
+	if err != nil {
+		return op, err
+	}
+	if err := o.checkFields(data); err != nil {
+		return op, err
 	}
 	version := zk.AnyVersion
 	if o.Version != nil {
@@ -89,6 +134,9 @@ func (c *call) txn() error {
 	if err := c.decode(&asked); err != nil {
 		return err
 	}
+	if asked.Ops == nil {
+		return missingField("ops")
+	}
 	ops := make([]zk.Op, len(asked.Ops))
 	for i := range asked.Ops {
 		op, err := asked.Ops[i].step()
@@ -128,6 +176,9 @@ func (c *call) multiRead() error {
 	}
 	if err := c.decode(&asked); err != nil {
 		return err
+	}
+	if asked.Paths == nil {
+		return missingField("paths")
 	}
 	reads := make([]zk.ReadRequest, len(asked.Paths))
 	for i, path := range asked.Paths {

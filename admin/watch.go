@@ -50,13 +50,16 @@ func (c *call) watch() error {
 		return err
 	}
 	c.patient()
-	return vouch(c.r.Context(), s, func(ctx context.Context) error {
+	ctx, cancel := c.untilShutdown()
+	defer cancel()
+	defer c.interruptWrites(ctx)()
+	return vouch(ctx, s, func(ctx context.Context) error {
 		w, err := s.Watch(ctx, path, map[string]zk.WatchKind{"subtree": zk.WatchSubtree, "node": zk.WatchNode, "children": zk.WatchChildSet}[mode])
 		if err != nil {
 			return err
 		}
 		defer w.Close()
-		if c.r.URL.Query().Has("wait") {
+		if c.query.Has("wait") {
 			return c.next(w, wait)
 		}
 		return c.stream(w)
@@ -68,6 +71,9 @@ func (c *call) next(w *zk.Watch, wait time.Duration) error {
 	defer t.Stop()
 	select {
 	case ev, ok := <-w.Events():
+		if !ok && c.serving.Err() != nil {
+			return errShutdown
+		}
 		if !ok || eventNames[ev.Type] == "" {
 			return &zk.Error{Op: "watch", Code: zk.ErrClosed}
 		}
@@ -77,7 +83,7 @@ func (c *call) next(w *zk.Watch, wait time.Duration) error {
 	}
 }
 
-var errNoStream = refuse(http.StatusNotImplemented, "NoStream", "what is around this handler does not let answers be written bit by bit")
+var errNoStream = reject(http.StatusNotImplemented, "NoStream", "what is around this handler does not let answers be written bit by bit")
 
 // stream writes until the caller has gone, or the session has. The first event, sync, says that from its zxid on nothing is
 // missed; resync, also to whoever comes back after a break, that something was, and that all has to be read again.
@@ -85,6 +91,9 @@ func (c *call) stream(w *zk.Watch) error {
 	head, out := c.w.Header(), http.NewResponseController(c.w)
 	head.Set("Content-Type", "text/event-stream")
 	head.Set("X-Accel-Buffering", "no") // nginx
+	if c.r.Method == http.MethodHead {
+		return nil
+	}
 	write := func(name string, ev eventJSON) {
 		b, _ := json.Marshal(ev)
 		fmt.Fprintf(c.w, "event: %s\nid: %s\ndata: %s\n\n", name, ev.Zxid, b)

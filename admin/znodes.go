@@ -61,63 +61,8 @@ func showData(data, encoding string) (*string, string) {
 	return &data, encoding
 }
 
-// etag names one state of one incarnation of a znode's data.
-func etag(st zk.Stat) string { return fmt.Sprintf(`"%d-%x"`, st.Version, int64(st.Czxid)) }
-
-// target is the znode that a change is about, and what If-Match, or ?version=, asks of the one that is there: a version, and the zxid that
-// created it, 0 for any.
-func (c *call) target() (path string, version int32, created zk.Token, err error) {
-	if path, err = c.path(); err == nil {
-		version, created, err = c.condition()
-	}
-	return path, version, created, err
-}
-
-func (c *call) condition() (version int32, created zk.Token, err error) {
-	text := strings.TrimPrefix(c.r.Header.Get("If-Match"), "W/")
-	if text == "" {
-		text = c.r.URL.Query().Get("version")
-	}
-	text = strings.Trim(text, `"`)
-	if text == "" || text == "*" {
-		return zk.AnyVersion, 0, nil
-	}
-	v, of, marked := strings.Cut(text, "-")
-	switch v {
-	case "": // -1
-		v, marked = text, false
-	case "*": // this incarnation in any version
-		v = "-1"
-	}
-	n, err := strconv.ParseInt(v, 10, 32)
-	z := uint64(0)
-	if err == nil && marked {
-		z, err = strconv.ParseUint(of, 16, 63)
-	}
-	if err != nil || n < -1 {
-		return 0, 0, badRequest("If-Match is an ETag of this znode, or a version")
-	}
-	return int32(n), zk.Token(z), nil
-}
-
-// apply makes a change of the znode at path, if that is still the one of the condition.
-func (c *call) apply(path string, created zk.Token, op zk.Op) (zk.Result, error) {
-	s, err := c.session()
-	if err != nil {
-		return zk.Result{}, err
-	}
-	if created == 0 {
-		return s.Do(c.r.Context(), op)
-	}
-	results, err := s.Txn(c.r.Context(), zk.OpCheckCreated(path, created), op)
-	if err != nil {
-		if t, ok := errors.AsType[*zk.TxnError](err); ok {
-			err = t.Steps[t.Index]
-		}
-		return zk.Result{}, err
-	}
-	return results[1], nil
-}
+// errNotText rejects a read that could only be answered with other bytes.
+var errNotText = reject(http.StatusNotAcceptable, "NotText", "the data is not such text: ask for base64")
 
 func (c *call) getZnode() error {
 	view, err := c.choice("view", "data", "children", "tree", "acl", "count")
@@ -125,7 +70,7 @@ func (c *call) getZnode() error {
 		return err
 	}
 	encoding := ""
-	if c.r.URL.Query().Has("encoding") {
+	if c.query.Has("encoding") {
 		if encoding, err = c.choice("encoding", "utf8", "base64"); err != nil {
 			return err
 		}
@@ -134,59 +79,72 @@ func (c *call) getZnode() error {
 	if err != nil {
 		return err
 	}
-	opt, err := c.fresh()
-	if err != nil {
+	c.w.Header().Set("Vary", "Accept, Authorization, Cookie")
+	switch view {
+	case "data":
+		return c.getData(s, path, encoding)
+	case "acl":
+		return c.getACL(s, path)
+	}
+	if err := c.checkWithoutETag(); err != nil {
 		return err
 	}
 	switch view {
 	case "children":
-		return c.children(s, path, opt)
+		return c.children(s, path)
 	case "tree":
-		return c.tree(s, path, opt)
-	case "acl":
-		acl, st, err := s.GetACL(c.r.Context(), path, opt...)
-		if err != nil {
-			return err
-		}
-		return c.answer(http.StatusOK, aclJSON{path, showACL(acl), st.Aversion})
-	case "count":
-		if len(opt) > 0 { // Descendants takes no read options
-			if err := s.Sync(c.r.Context()); err != nil {
-				return err
-			}
-		}
-		n, _, err := s.Listener().Descendants(c.r.Context(), path)
-		if err != nil {
-			return err
-		}
-		return c.answer(http.StatusOK, map[string]any{"path": path, "descendants": n})
+		return c.tree(s, path, encoding)
 	}
-	data, st, err := s.GetString(c.r.Context(), path, opt...)
+	n, _, err := s.Listener().Descendants(c.r.Context(), path)
 	if err != nil {
 		return err
 	}
+	return c.answer(http.StatusOK, map[string]any{"path": path, "descendants": n})
+}
+
+func (c *call) getACL(s *zk.Session, path string) error {
+	acl, st, err := s.GetACL(c.r.Context(), path)
+	if err != nil {
+		return err
+	}
+	state := aclValidator(st, acl)
+	if done, err := c.checkRead(state.etag(), state); done {
+		return err
+	}
+	return c.answer(http.StatusOK, aclJSON{path, showACL(acl), st.Aversion})
+}
+
+func (c *call) getData(s *zk.Session, path, encoding string) error {
+	data, st, err := s.GetString(c.r.Context(), path)
+	if err != nil {
+		return err
+	}
+	raw := c.accepts("application/octet-stream") || c.has("raw")
+	if !raw && encoding == "utf8" && !utf8.ValidString(data) {
+		return errNotText
+	}
+	state := dataValidator(st, data)
+	etag := state.etag()
+	if !raw {
+		etag = state.jsonETag(st)
+	}
+	if done, err := c.checkRead(etag, state); done {
+		return err
+	}
+	if !raw {
+		text, encoding := showData(data, encoding)
+		return c.answer(http.StatusOK, znodeJSON{path, text, encoding, showStat(st)})
+	}
 	head := c.w.Header()
-	head.Set("ETag", etag(st))
-	head.Set("Cache-Control", "no-cache") // to be asked about each time
-	head.Set("Vary", "Accept, Authorization, Cookie")
-	if match := c.r.Header.Get("If-None-Match"); match != "" && strings.Contains(match, etag(st)) {
-		c.w.WriteHeader(http.StatusNotModified)
-		return nil
-	}
-	if c.accepts("application/octet-stream") || c.has("raw") {
-		head.Set("Content-Type", "application/octet-stream")
-		head.Set("Content-Length", strconv.Itoa(len(data)))
-		head.Set("Content-Disposition", "attachment; filename*=UTF-8''"+url.PathEscape(nameOf(path)))
-		for _, h := range [...][2]string{
-			{"Zk-Version", strconv.Itoa(int(st.Version))}, {"Zk-Czxid", st.Czxid.String()}, {"Zk-Mzxid", st.Mzxid.String()}, {"Zk-Children", strconv.Itoa(st.NumChildren)},
-		} {
-			head.Set(h[0], h[1])
-		}
-		fmt.Fprint(c.w, data)
-		return nil
-	}
-	text, encoding := showData(data, encoding)
-	return c.answer(http.StatusOK, znodeJSON{path, text, encoding, showStat(st)})
+	head.Set("Content-Type", "application/octet-stream")
+	head.Set("Content-Length", strconv.Itoa(len(data)))
+	head.Set("Content-Disposition", "attachment; filename*=UTF-8''"+url.PathEscape(nameOf(path)))
+	head.Set("Zk-Version", strconv.Itoa(int(st.Version)))
+	head.Set("Zk-Czxid", st.Czxid.String())
+	head.Set("Zk-Mzxid", st.Mzxid.String())
+	head.Set("Zk-Children", strconv.Itoa(st.NumChildren))
+	fmt.Fprint(c.w, data)
+	return nil
 }
 
 // nameOf is the last name of a path.
@@ -210,7 +168,7 @@ type pageJSON struct {
 }
 
 // children answers with a page of names in byte order: those after a name, those from a name on, or those past so many.
-func (c *call) children(s *zk.Session, path string, opt []zk.ReadOption) error {
+func (c *call) children(s *zk.Session, path string) error {
 	limit, err := c.number("limit", 500, maxPage)
 	if err != nil {
 		return err
@@ -219,14 +177,14 @@ func (c *call) children(s *zk.Session, path string, opt []zk.ReadOption) error {
 	if err != nil {
 		return err
 	}
-	st, ok, err := s.Exists(c.r.Context(), path, opt...)
+	st, ok, err := s.Exists(c.r.Context(), path)
 	if err != nil {
 		return err
 	}
 	if !ok {
 		return &zk.Error{Op: "children", Path: path, Code: zk.ErrNoNode}
 	}
-	q := c.r.URL.Query()
+	q := c.query
 	match, from := strings.ToLower(q.Get("match")), q.Get("from")
 	answer := pageJSON{Path: path, Children: []string{}, Stat: showStat(st), Total: st.NumChildren}
 	passed := 0
@@ -272,8 +230,11 @@ func (c *call) children(s *zk.Session, path string, opt []zk.ReadOption) error {
 }
 
 // tree answers with everything below a path, as of one zxid, one znode a line.
-func (c *call) tree(s *zk.Session, path string, opt []zk.ReadOption) error {
+func (c *call) tree(s *zk.Session, path, encoding string) error {
 	c.patient()
+	if encoding == "utf8" { // each line names its encoding, and no byte may be replaced
+		encoding = ""
+	}
 	began := false
 	return s.View(c.r.Context(), func(v *zk.View) error {
 		e := json.NewEncoder(c.w)
@@ -292,14 +253,14 @@ func (c *call) tree(s *zk.Session, path string, opt []zk.ReadOption) error {
 			}
 			line := znodeJSON{Path: z.Path, Stat: showStat(z.Stat)}
 			if c.has("data") {
-				line.Data, line.Encoding = showData(z.Data, "")
+				line.Data, line.Encoding = showData(z.Data, encoding)
 			}
 			if e.Encode(line) != nil {
 				return nil
 			}
 		}
 		return nil
-	}, opt...)
+	})
 }
 
 // cut ends an answer that cannot be completed, so that its reader sees that.
@@ -312,45 +273,70 @@ func (c *call) putZnode() error {
 	if err != nil {
 		return err
 	}
-	path, version, created, err := c.target()
+	path, s, err := c.about()
 	if err != nil {
 		return err
 	}
 	if view == "acl" {
-		var asked aclJSON
-		if err := c.decode(&asked); err != nil {
-			return err
-		}
-		acl, err := readACL(asked.ACL)
-		if err != nil {
-			return err
-		}
-		done, err := c.apply(path, created, zk.OpSetACL(path, acl, version))
-		if err != nil {
-			return err
-		}
-		return c.answer(http.StatusOK, znodeJSON{Path: path, Stat: showStat(done.Stat)})
+		return c.putACL(s, path)
 	}
-	data, err := c.body(maxData)
+	data, err := c.readBody(maxData)
 	if err != nil {
 		return err
 	}
-	for status := http.StatusOK; ; {
-		done, err := c.apply(path, created, zk.OpSet(path, data, version))
-		if c.has("create") && errors.Is(err, zk.ErrNoNode) && version == zk.AnyVersion {
+	var done zk.Result
+	status, ctx := http.StatusOK, c.r.Context()
+	err = c.writeIf(s, path, subjectData, func(s *zk.Session, version int32) (err error) {
+		for {
+			status = http.StatusOK
+			done, err = s.Do(ctx, zk.OpSet(path, data, version))
+			if !c.has("create") || !errors.Is(err, zk.ErrNoNode) {
+				return err
+			}
+			if err := c.conditions.checkWrite(path); err != nil {
+				return err
+			}
 			status = http.StatusCreated
-			done, err = c.apply(path, 0, zk.OpCreate(path, data, c.parents()))
-			if errors.Is(err, zk.ErrNodeExists) { // somebody was quicker
-				status = http.StatusOK
-				continue
+			if done, err = s.Do(ctx, zk.OpCreate(path, data, c.parents())); !errors.Is(err, zk.ErrNodeExists) {
+				return err // otherwise another writer was quicker
 			}
 		}
-		if err != nil {
-			return err
-		}
-		c.w.Header().Set("ETag", etag(done.Stat))
-		return c.answer(status, znodeJSON{Path: path, Stat: showStat(done.Stat)})
+	})
+	if err != nil {
+		return err
 	}
+	c.w.Header().Set("ETag", dataValidator(done.Stat, string(data)).jsonETag(done.Stat))
+	return c.answer(status, znodeJSON{Path: path, Stat: showStat(done.Stat)})
+}
+
+func (c *call) putACL(s *zk.Session, path string) error {
+	if c.has("create") {
+		return badRequest("create does not go with view=acl")
+	}
+	var body struct {
+		Path    string    `json:"path"`
+		ACL     []aclItem `json:"acl"`
+		Version int32     `json:"version"`
+	}
+	if err := c.decode(&body); err != nil {
+		return err
+	}
+	if body.ACL == nil {
+		return missingField("acl")
+	}
+	// What a GET has returned may be sent to any znode, with its path and version.
+	if body.Version > 0 && body.Path == "" {
+		return badRequest(`the field "version" is no condition: use ?version= or If-Match`)
+	}
+	acl, err := readACL(body.ACL)
+	if err != nil {
+		return err
+	}
+	done, err := c.applyIf(s, path, subjectACL, func(version int32) zk.Op { return zk.OpSetACL(path, acl, version) })
+	if err != nil {
+		return err
+	}
+	return c.answer(http.StatusOK, znodeJSON{Path: path, Stat: showStat(done.Stat)})
 }
 
 func (c *call) parents() zk.CreateMode {
@@ -381,7 +367,7 @@ func (c *call) postZnode() error {
 	if mode == "ephemeral" && c.r.Header.Get("Zk-Session") == "" {
 		return errNoOwner
 	}
-	data, err := c.body(maxData)
+	data, err := c.readBody(maxData)
 	if err != nil {
 		return err
 	}
@@ -393,32 +379,36 @@ func (c *call) postZnode() error {
 	if mode == "ttl" {
 		op = op.WithTTL(ttl)
 	}
-	done, err := c.apply(path, 0, op)
+	s, err := c.session()
 	if err != nil {
 		return err
 	}
-	c.w.Header().Set("ETag", etag(done.Stat))
+	done, err := c.applyIf(s, path, subjectOther, func(int32) zk.Op { return op })
+	if err != nil {
+		return err
+	}
+	c.w.Header().Set("ETag", dataValidator(done.Stat, string(data)).jsonETag(done.Stat))
 	c.w.Header().Set("Location", "./"+url.PathEscape(nameOf(done.Path)))
 	return c.answer(http.StatusCreated, znodeJSON{Path: done.Path, Stat: showStat(done.Stat)})
 }
 
 func (c *call) deleteZnode() error {
-	path, version, created, err := c.target()
+	if err := c.rejectBody(); err != nil {
+		return err
+	}
+	path, s, err := c.about()
 	if err != nil {
 		return err
 	}
-	if c.has("recursive") {
-		if version != zk.AnyVersion {
-			return badRequest("a subtree has no version: recursive goes without If-Match")
-		}
-		s, err := c.session()
-		if err == nil {
-			err = s.DeleteTree(c.r.Context(), path)
-		}
-		return c.done(err)
+	if c.has("recursive") && c.conditions.hasVersion() {
+		return badRequest("a subtree has no version: with recursive, If-Match is * or *-CZXID")
 	}
-	_, err = c.apply(path, created, zk.OpDelete(path, version))
-	return c.done(err)
+	return c.done(c.writeIf(s, path, subjectData, func(s *zk.Session, version int32) error {
+		if c.has("recursive") {
+			return s.DeleteTree(c.r.Context(), path)
+		}
+		return s.Delete(c.r.Context(), path, version)
+	}))
 }
 
 // aclJSON is an access control list, with the letters of ZooKeeper for permissions.
@@ -429,23 +419,29 @@ type aclJSON struct {
 }
 
 type aclItem struct {
-	Scheme string `json:"scheme"`
-	ID     string `json:"id"`
-	Perms  string `json:"perms"`
+	Scheme string  `json:"scheme"`
+	ID     string  `json:"id"`
+	Perms  *string `json:"perms"`
 }
 
 func showACL(list []zk.ACL) []aclItem {
 	shown := []aclItem{}
 	for _, a := range list {
-		shown = append(shown, aclItem{a.Scheme, a.ID, a.Perm.String()})
+		shown = append(shown, aclItem{a.Scheme, a.ID, new(a.Perm.String())})
 	}
 	return shown
 }
 
 func readACL(list []aclItem) (acl []zk.ACL, err error) {
 	for _, a := range list {
+		if a.Scheme == "" {
+			return nil, missingField("scheme")
+		}
+		if a.Perms == nil {
+			return nil, missingField("perms")
+		}
 		perm := zk.Perm(0)
-		for _, letter := range a.Perms {
+		for _, letter := range *a.Perms {
 			bit, ok := map[rune]zk.Perm{'c': zk.PermCreate, 'd': zk.PermDelete, 'r': zk.PermRead, 'w': zk.PermWrite, 'a': zk.PermAdmin}[letter]
 			if !ok {
 				return nil, badRequest("perms are letters of cdrwa")

@@ -2,7 +2,7 @@
 // The REST interface, as openapi.json describes it.
 
 /** @typedef {{czxid: string, mzxid: string, pzxid: string, ctime: string, mtime: string, version: number, cversion: number, aversion: number, ephemeralOwner?: string, dataLength: number, numChildren: number}} Stat */
-/** @typedef {{path: string, data: string, encoding: "utf8" | "base64", stat: Stat}} Znode */
+/** @typedef {{path: string, data: string, encoding: "utf8" | "base64", stat: Stat, etag: string}} Znode */
 /** @typedef {{path: string, children: string[], stats: (Stat | null)[], offset: number, total: number, stat: Stat}} Page */
 /** @typedef {{path: string, session: string, name?: string, member?: string, data: string, since: string, token: string, writes?: boolean, until?: string}} Contender */
 /** @typedef {{path: string, kind: string, holders: Contender[], waiting: Contender[], line: number, limit?: number, items?: number, taken?: number}} Recipe */
@@ -43,7 +43,7 @@ export async function call(method, route, { body, match, signal } = {}) {
       throw e instanceof Problem ? e : new Problem({ code: "Http", status: answer.status, title: `HTTP status ${answer.status}` });
     }
   }
-  return text ? JSON.parse(text) : null;
+  return text ? { ...JSON.parse(text), etag: answer.headers.get("ETag") } : null;
 }
 
 /** @param {string} route @param {AbortSignal} [signal] */
@@ -51,6 +51,3 @@ export const get = (route, signal) => call("GET", route, { signal });
 
 /** The route of a znode. @param {string} path @param {string} [what] */
 export const at = (path, what = "znodes") => what + path.split("/").map(encodeURIComponent).join("/");
-
-/** Names the state that a change is based on. @param {Stat} s */
-export const etag = (s) => `"${s.version}-${s.czxid.slice(2)}"`;

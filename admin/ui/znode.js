@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // One znode: its data as text, JSON or hex, to be edited with a check of its version, and what else is known of it.
-import { at, call, etag, get } from "./api.js";
+import { at, call, get } from "./api.js";
 import { ask, bytes, count, duration, h, icon, many, moment, render, say, znodeLink } from "./dom.js";
 import { attempt, recipeCard } from "./pages.js";
 
@@ -27,14 +27,21 @@ function hex(b) {
   return lines.join("\n");
 }
 
-/** @param {string} text */
+/** Indents JSON token by token, because JSON.stringify would round large numbers. @param {string} text */
 function indented(text) {
   try {
     const value = JSON.parse(text);
-    return typeof value === "object" && value !== null ? JSON.stringify(value, null, 2) : null;
+    if (typeof value !== "object" || value === null) return null;
   } catch {
     return null;
   }
+  let depth = 0;
+  const line = () => "\n" + "  ".repeat(Math.min(depth, 100));
+  return text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|[{[]\s*[}\]]|[{}[\],:]|\s+/g, (token) => {
+    if (token === "{" || token === "[") return depth++, token + line();
+    if (token === "}" || token === "]") return depth--, line() + token;
+    return token === "," ? token + line() : token === ":" ? ": " : token.trim();
+  });
 }
 
 /** What a view's text means. An error says why it means nothing. @param {string} view @param {string} text @returns {Uint8Array<ArrayBuffer>} */
@@ -109,15 +116,18 @@ export function znode(panel, ctx, path, changed, select) {
   function edit() {
     if (!z) return;
     editing = z;
+    // A textarea turns every line end into LF. CRLF can be put back, and a mixture is edited as hex.
+    const crlf = z.data.includes("\r");
+    if (crlf && /\r(?!\n)|(?<!\r)\n/.test(z.data)) view = "hex";
     show();
-    const start = view === "hex" ? [...raw(z)].map((b, i) => b.toString(16).padStart(2, "0") + (i % 16 === 15 ? "\n" : " ")).join("").trim() : text(z);
+    const start = view === "hex" ? [...raw(z)].map((b, i) => b.toString(16).padStart(2, "0") + (i % 16 === 15 ? "\n" : " ")).join("").trim() : z.data.replaceAll("\r", "");
     const area = h("textarea", { value: start, spellcheck: "false", "aria-label": "Data", rows: Math.min(Math.max(start.split("\n").length + 1, 6), 24) });
     const why = h("p", { class: "note bad", hidden: true, role: "alert" });
     const leave = () => { editing = null; load(); };
     const save = async (/** @type {string} */ match) => {
       let body;
       try {
-        body = parse(view, area.value);
+        body = parse(view, crlf ? area.value.replaceAll("\n", "\r\n") : area.value);
       } catch (e) {
         why.hidden = false;
         why.textContent = /** @type {Error} */ (e).message;
@@ -135,9 +145,9 @@ export function znode(panel, ctx, path, changed, select) {
     };
     area.onkeydown = (/** @type {KeyboardEvent} */ ev) => {
       if (ev.key === "Escape" && (area.value === start || confirm("Drop what you have typed?"))) leave();
-      if (ev.key === "Enter" && (ev.ctrlKey || ev.metaKey)) save(etag(/** @type {Znode} */ (editing).stat));
+      if (ev.key === "Enter" && (ev.ctrlKey || ev.metaKey)) save(/** @type {Znode} */ (editing).etag);
     };
-    panel.querySelector(".editor")?.replaceChildren(area, why, h("div", { class: "buttons" }, h("button", { onclick: leave }, "Cancel"), h("button", { class: "main", title: "Ctrl Enter", onclick: () => save(etag(/** @type {Znode} */ (editing).stat)) }, "Save")));
+    panel.querySelector(".editor")?.replaceChildren(area, why, h("div", { class: "buttons" }, h("button", { onclick: leave }, "Cancel"), h("button", { class: "main", title: "Ctrl Enter", onclick: () => save(/** @type {Znode} */ (editing).etag) }, "Save")));
     area.focus();
   }
 
@@ -159,7 +169,7 @@ export function znode(panel, ctx, path, changed, select) {
       load();
     } else if (choice === "mine") {
       editing = theirs;
-      save(etag(theirs.stat));
+      save(theirs.etag);
     }
   }
 
@@ -179,10 +189,11 @@ export function znode(panel, ctx, path, changed, select) {
 
   async function remove() {
     if (!z) return;
+    const { etag, stat: { czxid } } = z; // z is replaced while the question is open
     const { descendants } = await get(at(path) + "?view=count");
     const typed = h("input", { required: true, pattern: path.slice(path.lastIndexOf("/") + 1).replace(/[^\w]/gu, "\\$&"), "aria-label": "Name" });
     const yes = await ask(`Delete ${path}?`, descendants ? [h("p", null, `${many(descendants, "znode")} below it ${descendants === 1 ? "goes" : "go"} too, in one step. To confirm, type its name.`), typed] : [], [{ label: descendants ? `Delete all ${count(descendants + 1)}` : "Delete", value: "yes", kind: "danger" }]);
-    if (yes && (await attempt(call("DELETE", at(path) + (descendants ? "?recursive" : ""), { match: descendants ? undefined : etag(z.stat) }), "Deleted."))) {
+    if (yes && (await attempt(call("DELETE", at(path) + (descendants ? "?recursive" : ""), { match: descendants ? `"*-${czxid.slice(2)}"` : etag }), "Deleted."))) {
       changed(parent);
       select(parent);
     }

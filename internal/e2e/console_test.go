@@ -199,6 +199,15 @@ func TestConsole(t *testing.T) {
 	if data, _, err := s.GetString(ctx, "/config/mail"); err != nil || data != `{"host":"mine"}` {
 		t.Errorf("%s, %v", data, err)
 	}
+	const exact = "{\"id\":9007199254740993,\r\n\"n\":1.0}\r\n" // which JavaScript and a textarea would alter
+	_, err = s.Set(ctx, "/config/mail", []byte(exact), zk.AnyVersion)
+	ok(err)
+	b.shows(".data pre", "9007199254740993")
+	b.do(chromedp.Click("[data-edit]"), chromedp.Click(".editor button.main"))
+	b.shows(".data pre", "9007199254740993")
+	if data, _, err := s.GetString(ctx, "/config/mail"); err != nil || data != exact {
+		t.Errorf("%q, %v", data, err)
+	}
 	busy, calm := context.WithCancel(ctx)
 	var writer sync.WaitGroup
 	writer.Go(func() {

@@ -1,0 +1,153 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// The largest bodies: a znode's data, which the member may bound lower, and a
+// transaction in JSON.
+const (
+	maxData = 3 << 19
+	maxTxn  = 4 << 20
+)
+
+// checkHeaders rejects a change whose headers would be misread: a compressed or
+// partial body would be stored as if it were the data.
+func (c *call) checkHeaders() error {
+	if c.route.method == http.MethodGet {
+		return nil
+	}
+	for _, coding := range c.r.Header.Values("Content-Encoding") {
+		// Some clients put their charset here. It does not change the bytes.
+		if coding != "" && !strings.EqualFold(coding, "identity") && !strings.EqualFold(coding, "utf-8") {
+			c.w.Header().Set("Accept-Encoding", "identity")
+			detail := fmt.Sprintf("Content-Encoding %q is not supported: send the body as it is", coding)
+			return reject(http.StatusUnsupportedMediaType, "MediaType", detail)
+		}
+	}
+	if c.r.Header.Get("Content-Range") != "" {
+		return badRequest("Content-Range is not supported: send the whole body")
+	}
+	for _, name := range [...]string{"Idempotency-Key", "Zk-Session", "Zk-Lock"} {
+		for _, value := range c.r.Header[name] {
+			if value == "" || value != c.r.Header.Get(name) {
+				return badRequest("the header " + name + " is empty, or has two values")
+			}
+		}
+	}
+	return nil
+}
+
+func (c *call) readBody(limit int64) ([]byte, error) {
+	b, err := io.ReadAll(http.MaxBytesReader(c.w, c.r.Body, limit))
+	if _, ok := errors.AsType[*http.MaxBytesError](err); ok {
+		detail := fmt.Sprintf("the body has more than %d bytes", limit)
+		return nil, reject(http.StatusRequestEntityTooLarge, "TooLarge", detail)
+	}
+	if err != nil {
+		return nil, badRequest("the body ends early: " + err.Error())
+	}
+	return b, nil
+}
+
+// rejectBody is for routes whose callers may put parameters into a body, where
+// they would have no effect.
+func (c *call) rejectBody() error {
+	b, err := c.readBody(maxData)
+	if text := string(bytes.TrimSpace(b)); text != "" && text != "{}" && text != "null" {
+		return badRequest("this request takes no body: parameters belong in the query")
+	}
+	return err
+}
+
+// decode reads a body that is one JSON object.
+func (c *call) decode(to any) error {
+	b, err := c.readBody(maxTxn)
+	if err != nil {
+		return err
+	}
+	b = bytes.TrimPrefix(b, []byte("\ufeff")) // some editors begin files with a byte order mark
+	if !utf8.Valid(b) {
+		return badRequest("the body is not UTF-8: send other bytes with the encoding base64")
+	}
+	d := json.NewDecoder(bytes.NewReader(b))
+	d.DisallowUnknownFields()
+	if err := d.Decode(to); err != nil {
+		return badRequest("the body is not the JSON that is expected: " + err.Error())
+	}
+	if _, err := d.Token(); err != io.EOF {
+		return badRequest("something follows the JSON of the body")
+	}
+	if bytes.TrimSpace(b)[0] != '{' {
+		return badRequest("the body is not a JSON object")
+	}
+	if err := checkSurrogates(b); err != nil {
+		return err
+	}
+	return checkDuplicates(json.NewDecoder(bytes.NewReader(b)))
+}
+
+// checkSurrogates rejects valid JSON that escapes half of a surrogate pair,
+// which encoding/json would replace by U+FFFD.
+func checkSurrogates(b []byte) error {
+	escaped := func(i int) rune {
+		if !bytes.HasPrefix(b[i:], []byte(`\u`)) {
+			return 0
+		}
+		n, _ := strconv.ParseUint(string(b[i+2:i+6]), 16, 16)
+		return rune(n)
+	}
+	for i := 0; i < len(b); i++ {
+		if b[i] != '\\' {
+			continue
+		}
+		if r := escaped(i); utf16.IsSurrogate(r) {
+			if utf16.DecodeRune(r, escaped(i+6)) == unicode.ReplacementChar {
+				return badRequest(fmt.Sprintf("%s is half of a character: send it with the encoding base64", b[i:i+6]))
+			}
+			i += 6
+		}
+		i++
+	}
+	return nil
+}
+
+// checkDuplicates reads one valid value, and rejects an object that has a field
+// twice. encoding/json would take the last, and ignores case.
+func checkDuplicates(d *json.Decoder) error {
+	token, _ := d.Token()
+	if token != json.Delim('{') && token != json.Delim('[') {
+		return nil
+	}
+	seen := map[string]bool{}
+	for d.More() {
+		if token == json.Delim('{') {
+			key, _ := d.Token()
+			name, _ := key.(string)
+			folded := strings.ToLower(strings.ToUpper(name))
+			if seen[folded] {
+				return badRequest(fmt.Sprintf("the field %q is given twice", name))
+			}
+			seen[folded] = true
+		}
+		if err := checkDuplicates(d); err != nil {
+			return err
+		}
+	}
+	d.Token() // the closing bracket
+	return nil
+}
+
+func missingField(name string) error { return badRequest(fmt.Sprintf("the field %q is missing", name)) }

@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"encoding/json"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/zk/zk"
+)
+
+func TestInputIsRejectedByName(t *testing.T) {
+	_, m, _ := single(t, zk.Config{})
+	h := &Handler{Member: m, Auth: Local(Operate)}
+	ask(h, "POST", "/api/v1/znodes/a", "\xff")
+	check := func(request, body, name string, status int, headers ...string) {
+		t.Helper()
+		method, target, _ := strings.Cut(request, " ")
+		if target[0] != '/' {
+			target = "/api/v1/" + target
+		}
+		before := m.WriteTimes().Count
+		r := ask(h, method, target, body, append(headers, "Content-Type", "application/octet-stream")...)
+		if r.StatusCode != status || !strings.Contains(r.body, name) || m.WriteTimes().Count != before {
+			t.Errorf("%s %q: status %d: %s", request, body, r.StatusCode, r.body)
+		}
+	}
+	for request, name := range map[string]string{
+		"DELETE znodes/a?verison=3": "verison", "DELETE znodes/a?version=": "version", "PUT znodes/b?create&ttl=1s": "ttl",
+		"POST znodes/b?mode=": "mode", "POST locks/l?wait": "wait", "POST sessions?ttl=": "ttl",
+		"GET znodes/a?consistancy=linearizable": "consistancy", "GET znodes/a?veiw=acl": "veiw", "GET znodes/a?RAW": "RAW",
+		"DELETE /znodes/v1/a?version=": "version", "POST /znodes/v1/?name=b&sequential": "sequential",
+		"PUT /znodes/v1/a?session=": "session", "PUT znodes/a?view=acl&create": "create",
+	} {
+		check(request, "", name, 400)
+	}
+	for step, name := range map[string]string{
+		`"path":"/a"`: "op", `"op":"delete"`: "path", `"op":"setACL","path":"/a"`: "acl",
+		`"op":"set","path":"/a","ttl":"1s"`: "ttl", `"op":"check","path":"/a","data":"x"`: "data",
+		`"op":"create","path":"/b","version":3`: "version", `"op":"create","path":"/b","acl":[]`: "acl",
+		`"op":"delete","path":"/a","parents":true`: "parents", `"op":"set","path":"/a","encoding":"hex"`: "encoding",
+		`"op":"delete","path":"/a","version":7,"Version":-1`: "Version",
+		`"op":"set","path":"/a","data":"\ud800x"`:            "ud800", `"op":"set","path":"/a","data":"\udc00\ud800"`: "udc00",
+		`"op":"set","path":"/a","data":"` + "\xe9" + `"`:                     "UTF-8",
+		`"op":"setACL","path":"/a","acl":[{"scheme":"world","id":"anyone"}]`: "perms",
+	} {
+		check("POST txn", `{"ops":[{`+step+`}]}`, name, 400)
+	}
+	check("POST txn", `{}`, "ops", 400)
+	check("POST txn", `{"ops":[]}}`, "follows", 400)
+	check("POST multiread", `{}`, "paths", 400)
+	check("POST leader", `null`, "object", 400)
+	check("PUT znodes/a?view=acl", `{}`, "acl", 400)
+	check("PUT znodes/a?view=acl", `{"version":3,"acl":[]}`, "version", 400)
+	check("DELETE znodes/a", `{"version":3}`, "body", 400)
+	check("POST sessions", `ttl=60`, "body", 400)
+	check("PUT znodes/a", "x", "Content-Encoding", 415, "Content-Encoding", "gzip")
+	check("PUT znodes/a", "x", "Content-Range", 400, "Content-Range", "bytes 1-1/2")
+	check("PUT znodes/a", "x", "Idempotency-Key", 400, "Idempotency-Key", "")
+	check("DELETE sessions/1", "", "Zk-Session", 400, "Zk-Session", "")
+	check("GET znodes/a?encoding=utf8", "", "base64", 406)
+	check("GET /znodes/v1/a?dataformat=utf8", "", `"data64":"/w=="`, 200)
+	ask(h, "PUT", "/api/v1/znodes/a", "a\r\n")
+	check("GET /znodes/v1/a?dataformat=utf8", "", "a&#13;\n", 200, "Accept", "application/xml")
+}
+
+func TestUsualInputIsAccepted(t *testing.T) {
+	_, m, _ := single(t, zk.Config{})
+	h := &Handler{Member: m, Auth: func(r *http.Request) (Caller, error) {
+		if r.URL.Query().Get("token") != "secret" {
+			return Caller{}, errWho
+		}
+		return Caller{Access: Write}, nil
+	}}
+	// This is how Go encodes a struct without tags.
+	ask(h, "POST", "/api/v1/txn?token=secret&_=1", `{"Ops":[{"Op":"create","Path":"/a","Data":"\ud83d\ude00\\ud800\ufffd",
+		"Encoding":"","Version":0,"Sequential":false,"TTL":"","ACL":null}]}`).wants(t, 200, "")
+	r := ask(h, "GET", "/api/v1/znodes/a?token=secret&t=123", "", "Accept", "application/octet-stream;q=0, */*")
+	if got := *as[znodeJSON](t, r).Data; got != "😀\\ud800\ufffd" {
+		t.Errorf("%q", got)
+	}
+	ask(h, "DELETE", "/api/v1/znodes/a?token=secret&dry-run", "").wants(t, 400, "BadRequest")
+}
+
+func TestOpenAPIHasTheParameters(t *testing.T) {
+	var api struct {
+		Paths map[string]map[string]struct{ Parameters []struct{ Name, In string } }
+	}
+	must(t, json.Unmarshal(openapi, &api))
+	for path, methods := range api.Paths {
+		for method, op := range methods {
+			var names []string
+			for _, p := range op.Parameters {
+				if p.In == "query" && p.Name != "consistency" {
+					names = append(names, p.Name)
+				}
+			}
+			route := strings.ToUpper(method) + " api/v1" + strings.NewReplacer("{path}", "*", "{id}", "*").Replace(path)
+			if slices.Sort(names); !slices.Equal(names, slices.Sorted(slices.Values(parameters[route]))) {
+				t.Errorf("%s: the file has %v, the handler %v", route, names, parameters[route])
+			}
+		}
+	}
+}

@@ -1,0 +1,327 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/zk/zk"
+)
+
+// Conditional requests, as in section 13 of RFC 9110.
+//
+// The ETag of a znode's data is "VERSION-CZXID-DIGEST". Version and czxid alone
+// would repeat after a restore. The ETag of an answer in JSON has a fourth
+// part, because that answer also shows the children's count. A write compares
+// the first three parts, so a new child does not make it fail.
+
+// digest returns a short hash of the texts.
+func digest(texts ...string) string {
+	sum := sha256.New()
+	for _, text := range texts {
+		fmt.Fprintf(sum, "%d:", len(text))
+		io.WriteString(sum, text)
+	}
+	return fmt.Sprintf("%.12x", sum.Sum(nil))
+}
+
+// validator identifies states of a znode. Its zero czxid, its empty digest and
+// zk.AnyVersion stand for any.
+type validator struct {
+	version int32
+	czxid   zk.Zxid
+	digest  string
+}
+
+// anyState is what "*" stands for.
+var anyState = validator{version: zk.AnyVersion}
+
+func dataValidator(st zk.Stat, data string) validator {
+	return validator{st.Version, st.Czxid, digest(st.Mzxid.String(), data)}
+}
+
+func aclValidator(st zk.Stat, acl []zk.ACL) validator {
+	var texts []string
+	for _, a := range acl {
+		texts = append(texts, a.Scheme, a.ID, strconv.Itoa(int(a.Perm)))
+	}
+	return validator{st.Aversion, st.Czxid, digest(texts...)}
+}
+
+func (v validator) etag() string {
+	return fmt.Sprintf(`"%d-%x-%s"`, v.version, int64(v.czxid), v.digest)
+}
+
+// jsonETag is the ETag of a znode in JSON, if v is that of its data.
+func (v validator) jsonETag(st zk.Stat) string {
+	shown := fmt.Sprint(st.Pzxid, st.Cversion, st.Aversion, st.NumChildren, st.Ctime.UnixMilli(), st.Mtime.UnixMilli())
+	return strings.TrimSuffix(v.etag(), `"`) + "-" + digest(shown)[:12] + `"`
+}
+
+// covers reports whether state is one of those that v identifies.
+func (v validator) covers(state validator) bool {
+	return (v.version == zk.AnyVersion || v.version == state.version) &&
+		(v.czxid == 0 || v.czxid == state.czxid) && (v.digest == "" || v.digest == state.digest)
+}
+
+// parseValidator reads an ETag without its quotes, or one of the short forms
+// that callers build from a Stat: VERSION, VERSION-CZXID and *-CZXID.
+func parseValidator(text string) (v validator, ok bool) {
+	if text == "*" || text == "-1" {
+		return anyState, true
+	}
+	v = anyState
+	parts := strings.Split(text, "-")
+	if parts[0] != "*" {
+		n, err := strconv.ParseInt(parts[0], 10, 32)
+		if err != nil {
+			return v, false
+		}
+		v.version = int32(n)
+	}
+	if len(parts) > 1 {
+		z, err := strconv.ParseUint(parts[1], 16, 63)
+		if err != nil {
+			return v, false
+		}
+		v.czxid = zk.Zxid(z)
+	}
+	if len(parts) > 2 {
+		v.digest = parts[2]
+		return v, v.digest != ""
+	}
+	return v, true
+}
+
+// etagList is the value of If-Match or If-None-Match.
+type etagList struct {
+	given  bool
+	star   bool
+	etags  []string    // in quotes, without W/
+	states []validator // of those ETags that this package can have made
+}
+
+// parseETags reads a header. It takes a weak ETag as a strong one, because
+// proxies that compress mark ETags as weak, and their callers have no other.
+func parseETags(header http.Header, name string) (list etagList, err error) {
+	lines, given := header[name]
+	if !given {
+		return list, nil
+	}
+	malformed := badRequest(name + " is *, a list of ETags, or a version")
+	for rest := strings.Join(lines, ","); ; {
+		if rest = strings.TrimLeft(rest, ", \t"); rest == "" {
+			break
+		}
+		var text string
+		rest = strings.TrimPrefix(rest, "W/")
+		quoted := strings.HasPrefix(rest, `"`)
+		if quoted {
+			var closed bool
+			if text, rest, closed = strings.Cut(rest[1:], `"`); !closed {
+				return list, malformed
+			}
+		} else {
+			text, rest, _ = strings.Cut(rest, ",")
+			text = strings.TrimSpace(text)
+		}
+		v, ok := parseValidator(text)
+		switch {
+		case ok:
+			list.states = append(list.states, v)
+		case !quoted || text == "":
+			return list, malformed
+		}
+		list.given, list.star = true, list.star || text == "*"
+		list.etags = append(list.etags, `"`+text+`"`)
+	}
+	if !list.given {
+		return list, malformed
+	}
+	return list, nil
+}
+
+// covers reports whether the list identifies one of the states.
+func (l etagList) covers(states ...validator) bool {
+	return slices.ContainsFunc(l.states, func(v validator) bool { return slices.ContainsFunc(states, v.covers) })
+}
+
+// conditions are the preconditions of a request. All of them have to hold.
+type conditions struct {
+	match, noneMatch etagList
+	version          validator // of ?version=
+}
+
+// readConditions fills in c.conditions. It evaluates them for a route that has
+// no ETags; the other routes do that themselves.
+func (c *call) readConditions() (err error) {
+	k := &c.conditions
+	if k.match, err = parseETags(c.r.Header, "If-Match"); err != nil {
+		return err
+	}
+	if slices.Equal(k.match.etags, []string{`"-1"`}) { // ZooKeeper's "any version" is no condition
+		k.match = etagList{}
+	}
+	if k.noneMatch, err = parseETags(c.r.Header, "If-None-Match"); err != nil {
+		return err
+	}
+	k.version = anyState
+	switch c.route.path {
+	case "api/v1/znodes/*", "znodes/v1/*":
+		if c.query.Has("version") && c.route.method != http.MethodGet {
+			var ok bool
+			if k.version, ok = parseValidator(strings.Trim(c.query.Get("version"), `"`)); !ok {
+				return badRequest("version is a version of the znode, or -1")
+			}
+		}
+		return nil
+	case "", "ui/*":
+		return nil
+	}
+	return c.checkWithoutETag()
+}
+
+func preconditionFailed(detail string) error {
+	return reject(http.StatusPreconditionFailed, "PreconditionFailed", detail)
+}
+
+// checkWithoutETag evaluates the conditions for something that has no ETag.
+func (c *call) checkWithoutETag() error {
+	switch k := &c.conditions; {
+	case k.match.given && !k.match.star:
+		return preconditionFailed("If-Match does not hold: there is no ETag here")
+	case k.noneMatch.star && c.route.method != http.MethodGet:
+		return preconditionFailed("If-None-Match: * holds only for a znode that does not exist")
+	}
+	return nil
+}
+
+// checkRead sends the ETag, and evaluates the conditions of a GET. If done is
+// set, the caller must not send a body. If-Match may name one of the states.
+func (c *call) checkRead(etag string, states ...validator) (done bool, err error) {
+	k := &c.conditions
+	if k.match.given && !k.match.star && !slices.Contains(k.match.etags, etag) && !k.match.covers(states...) {
+		return true, preconditionFailed("If-Match does not hold: the ETag is " + etag)
+	}
+	c.w.Header().Set("ETag", etag)
+	c.w.Header().Set("Cache-Control", "no-cache") // a cache has to validate each time
+	same := k.noneMatch.star || slices.Contains(k.noneMatch.etags, etag)
+	if c.has("raw") { // this URL only ever has the data, so the ETag of a PUT will do too
+		same = same || slices.ContainsFunc(states, func(v validator) bool { return slices.Contains(k.noneMatch.states, v) })
+	}
+	if same {
+		c.w.WriteHeader(http.StatusNotModified)
+	}
+	return same, nil
+}
+
+// hasVersion reports whether a condition names a version.
+func (k *conditions) hasVersion() bool {
+	return slices.ContainsFunc(slices.Concat(k.match.states, k.noneMatch.states, []validator{k.version}),
+		func(v validator) bool { return v.version != zk.AnyVersion })
+}
+
+// onlyVersion returns the version if the conditions ask for nothing else, and
+// for no more than that the znode exists. The write can check that by itself,
+// so its caller needs no permission to read.
+func (k *conditions) onlyVersion() (version int32, ok bool) {
+	v := k.version
+	if k.match.given {
+		if len(k.match.etags) != 1 || len(k.match.states) != 1 || v != anyState {
+			return 0, false
+		}
+		v = k.match.states[0]
+	}
+	return v.version, !k.noneMatch.given && v.czxid == 0 && v.digest == ""
+}
+
+// checkWrite evaluates the conditions against the states of the znode at path.
+// There are none if it does not exist.
+func (k *conditions) checkWrite(path string, states ...validator) error {
+	if k.match.given && !k.match.covers(states...) ||
+		k.version != anyState && !slices.ContainsFunc(states, k.version.covers) {
+		code := zk.ErrGuard // it is gone, or another znode has its name
+		for _, v := range append(k.match.states, k.version) {
+			if v != anyState && len(states) > 0 && (v.czxid == 0 || v.czxid == states[0].czxid) {
+				code = zk.ErrBadVersion
+			}
+		}
+		why := errors.New("the znode is not in the state that If-Match or version names")
+		return &zk.Error{Op: "http", Path: path, Code: code, Err: why}
+	}
+	if k.noneMatch.covers(states...) {
+		return preconditionFailed("If-None-Match does not hold for " + path)
+	}
+	return nil
+}
+
+// subject says what a write changes.
+type subject uint8
+
+const (
+	subjectData  subject = iota // or the whole znode; the write checks the version
+	subjectACL                  // the write checks the aversion
+	subjectOther                // the write checks no version
+)
+
+// writeIf calls write so that it takes effect only while the conditions of the
+// request hold for the znode at path.
+//
+// The ensemble cannot compare digests. So writeIf reads the znode, evaluates
+// the conditions, and guards the write with the czxid and version that it read.
+// Only a restore between that read and the write can get past these guards.
+func (c *call) writeIf(s *zk.Session, path string, of subject, write func(s *zk.Session, version int32) error) error {
+	ctx, k := c.r.Context(), &c.conditions
+	if version, ok := k.onlyVersion(); ok && (of != subjectOther || !k.match.given && version == zk.AnyVersion) {
+		return write(s, version)
+	}
+	for {
+		var states []validator
+		guards, version := []zk.Op{zk.OpCheckAbsent(path)}, zk.AnyVersion
+		data, st, err := s.GetString(ctx, path, zk.Linearizable)
+		if err == nil {
+			states = []validator{dataValidator(st, data)}
+			guards = []zk.Op{zk.OpCheckCreated(path, zk.Token(st.Czxid))}
+			if k.hasVersion() {
+				guards = append(guards, zk.OpCheck(path, st.Version))
+			}
+		} else if !errors.Is(err, zk.ErrNoNode) {
+			return err
+		}
+		if err == nil && of == subjectACL {
+			acl, st, err := s.GetACL(ctx, path)
+			if err != nil {
+				return err
+			}
+			// A short form means the aversion here. Only a whole ETag may be of the data.
+			if !slices.Contains(k.match.states, states[0]) {
+				states[0] = aclValidator(st, acl)
+			}
+			if k.hasVersion() {
+				version = st.Aversion
+			}
+		}
+		if err := k.checkWrite(path, states...); err != nil {
+			return err
+		}
+		if err := write(s.Guarded(nil, guards...), version); zk.CodeOf(err) != zk.ErrRolledBack {
+			return err
+		}
+	}
+}
+
+// applyIf is writeIf for one operation.
+func (c *call) applyIf(s *zk.Session, path string, of subject, op func(version int32) zk.Op) (r zk.Result, err error) {
+	err = c.writeIf(s, path, of, func(s *zk.Session, version int32) error {
+		r, err = s.Do(c.r.Context(), op(version))
+		return err
+	})
+	return r, err
+}

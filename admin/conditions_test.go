@@ -1,0 +1,149 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/zk/zk"
+)
+
+func TestPreconditions(t *testing.T) {
+	ctx, m, s := single(t, zk.Config{})
+	h := &Handler{Member: m, Auth: Local(Write)}
+	const match, none = "If-Match", "If-None-Match"
+	for i, row := range []struct {
+		request, header, value string // of a znode at version 1, whose ETags were OLD and are NEW
+		status                 int
+	}{
+		{"PUT @", match, "NEW", 200}, {"PUT @", match, "OLD", 412}, {"PUT @", match, `"other", OLD,NEW`, 200},
+		{"PUT @", match, "W/NEW", 200}, {"PUT @", match, `"a,b"`, 412}, {"PUT @", match, "*", 200},
+		{"PUT @", match, "1", 200}, {"PUT @", match, `"1"`, 200}, {"PUT @", match, "0", 412},
+		{"PUT @", match, `"1-CZXID"`, 200}, {"PUT @", match, `"0-CZXID"`, 412}, {"PUT @", match, `"*-CZXID"`, 200},
+		{"PUT @", match, "", 400}, {"PUT @", match, `""`, 400}, {"PUT @", match, `"1`, 400}, {"PUT @", match, "x", 400},
+		{"PUT @?version=0", match, "NEW", 412}, {"PUT @?version=1", match, "NEW", 200},
+		{"PUT @?version=0", match, "*", 412},
+		{"PUT @", none, "NEW", 412}, {"PUT @", none, "OLD", 200}, {"PUT @?create", none, "*", 412},
+		{"PUT @/new?create", none, "*", 201}, {"PUT @/new?create", match, "*", 412},
+		{"PUT @/new?create", match, "-1", 201}, {"PUT @/new?create", match, "0", 412},
+		{"PUT @/new", match, "*", 404}, {"PUT @/new?create", match, "NEW", 412},
+		{"POST @/new", match, "*", 412}, {"POST @/new", none, "*", 201},
+		{"DELETE @", none, "*", 412}, {"DELETE @", match, "OLD", 412}, {"DELETE @", match, "NEW", 204},
+		{"DELETE @?recursive", match, `"*-CZXID"`, 204}, {"DELETE @?recursive", match, `"*-CZXID1"`, 412},
+		{"DELETE @?recursive", match, "*", 204}, {"DELETE @?recursive", none, "*", 412},
+		{"GET @", none, "OLD, W/NEW", 304}, {"GET @", none, "OLD", 200}, {"GET @", none, "*", 304},
+		{"GET @?raw", none, "NEW", 304}, {"GET @?raw", none, "OLD", 200}, {"GET @?raw", none, `"1-CZXID"`, 200},
+		{"GET @", match, "OLD", 412}, {"GET @", match, "NEW", 200}, {"GET @?view=children", match, "NEW", 412},
+		{"PUT /znodes/v1/#", match, "OLD", 412}, {"DELETE /znodes/v1/#", match, "NEW", 204},
+		{"POST /api/v1/locks/#", match, "NEW", 412}, {"POST /api/v1/sessions", none, "*", 412},
+	} {
+		name := strconv.Itoa(i)
+		at := "/api/v1/znodes/" + name
+		first := ask(h, "POST", at, "old").Header.Get("ETag")
+		second := ask(h, "PUT", at, "new").Header.Get("ETag")
+		st, _, err := s.Exists(ctx, "/"+name)
+		must(t, err)
+		fill := strings.NewReplacer("@", at, "#", name, "OLD", first, "NEW", second, "CZXID", st.Czxid.String()[2:])
+		method, target, _ := strings.Cut(fill.Replace(row.request), " ")
+		r := ask(h, method, target, "", row.header, fill.Replace(row.value), "Content-Type", "application/octet-stream")
+		if r.StatusCode != row.status {
+			t.Errorf("%+v: status %d: %s", row, r.StatusCode, r.body)
+		}
+		after, _, _ := s.Exists(ctx, "/"+name)
+		if changed := after != st; changed != (method != "GET" && row.status < 300) {
+			t.Errorf("%+v: changed is %v", row, changed)
+		}
+	}
+}
+
+func TestETagFollowsTheAnswer(t *testing.T) {
+	_, m, _ := single(t, zk.Config{})
+	h := &Handler{Member: m, Auth: Local(Operate)}
+	const at, bytes = "/api/v1/znodes/a", "application/octet-stream"
+	etag := ask(h, "POST", at, "saved").Header.Get("ETag")
+	raw := ask(h, "GET", at, "", "Accept", bytes, "If-None-Match", etag).wants(t, 200, "").Header.Get("ETag")
+	ask(h, "POST", at+"/child", "")
+	ask(h, "GET", at, "", "If-None-Match", etag).wants(t, 200, "")
+	ask(h, "GET", at, "", "Accept", bytes, "If-None-Match", raw).wants(t, 304, "")
+
+	backup := ask(h, "GET", "/api/v1/backup", "").body
+	etag = ask(h, "PUT", at, "bad", "If-Match", etag).wants(t, 200, "").Header.Get("ETag")
+	ask(h, "POST", "/api/v1/restore?ensemble="+m.ClusterID(), backup).wants(t, 204, "")
+	ask(h, "PUT", at, "mended").wants(t, 200, "")
+	ask(h, "GET", at+"?raw", "", "If-None-Match", etag).wants(t, 200, "")
+	ask(h, "PUT", at, "bad, edited", "If-Match", etag).wants(t, 412, "BadVersion")
+}
+
+func TestConditionsOfACL(t *testing.T) {
+	_, m, _ := single(t, zk.Config{})
+	h := &Handler{Member: m, Auth: Local(Write)}
+	const at, acl = "/api/v1/znodes/a", "/api/v1/znodes/a?view=acl"
+	stale := ask(h, "POST", at, "0").Header.Get("ETag")
+	data := ask(h, "PUT", at, "1").Header.Get("ETag")
+	got := ask(h, "GET", acl, "")
+	etag := got.Header.Get("ETag")
+	ask(h, "GET", acl, "", "If-None-Match", etag).wants(t, 304, "")
+	ask(h, "PUT", acl, got.body, "If-Match", stale).wants(t, 412, "BadVersion")
+	ask(h, "PUT", acl, got.body, "If-Match", etag).wants(t, 200, "")
+	ask(h, "PUT", acl, got.body, "If-Match", etag).wants(t, 412, "BadVersion")
+	ask(h, "PUT", acl+"&version=1", got.body).wants(t, 200, "")
+	ask(h, "PUT", acl, got.body, "If-Match", data).wants(t, 200, "")
+
+	// A version alone needs no permission to read.
+	ask(h, "PUT", acl, `{"acl":[{"scheme":"world","id":"anyone","perms":"w"}]}`).wants(t, 200, "")
+	ask(h, "PUT", at, "2", "If-Match", "1").wants(t, 200, "")
+}
+
+func TestConditionalWritesLoseNoUpdate(t *testing.T) {
+	_, m, _ := single(t, zk.Config{})
+	h := &Handler{Member: m, Auth: Local(Write)}
+	const at, writers, each = "/api/v1/znodes/n", 4, 20
+	var wg sync.WaitGroup
+	for range writers {
+		wg.Go(func() {
+			ask(h, "PUT", at+"?create", "0", "If-None-Match", "*")
+			for done := 0; done < each; {
+				r := ask(h, "GET", at+"?raw", "")
+				n, _ := strconv.Atoi(r.body)
+				if r = ask(h, "PUT", at, fmt.Sprint(n+1), "If-Match", r.Header.Get("ETag")); r.StatusCode != 412 {
+					r.wants(t, 200, "")
+					done++
+				}
+			}
+		})
+	}
+	wg.Wait()
+	if got := ask(h, "GET", at+"?raw", "").body; got != fmt.Sprint(writers*each) {
+		t.Errorf("the counter is at %s", got)
+	}
+}
+
+func TestSessionsInPages(t *testing.T) {
+	ctx, m, _ := single(t, zk.Config{})
+	h := &Handler{Member: m}
+	open := map[string]*zk.Session{}
+	for range 9 {
+		s, err := m.NewSession(ctx, zk.SessionConfig{Name: "paged"})
+		must(t, err)
+		open[s.ID().String()] = s
+	}
+	for after, more := "", true; more; more = after != "" {
+		page := as[struct {
+			Sessions []sessionJSON
+			Next     string
+		}](t, ask(h, "GET", "/api/v1/sessions?limit=4&match=paged&after="+after, ""))
+		for _, s := range page.Sessions {
+			must(t, open[s.ID].Close())
+			delete(open, s.ID)
+		}
+		after = page.Next
+	}
+	if len(open) > 0 {
+		t.Errorf("%d sessions are on no page", len(open))
+	}
+	ask(h, "GET", "/api/v1/sessions?after=last", "").wants(t, 400, "BadRequest")
+}

@@ -1,0 +1,128 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/zk/zk"
+)
+
+// leaderTimeout is how long a change waits while the member knows no leader.
+const leaderTimeout = 10 * time.Second
+
+var errNoLeader = fmt.Errorf("no leader has answered in time: %w", context.DeadlineExceeded)
+
+// withLeaderTimeout returns a context that is canceled when the member has had
+// no leader for the timeout. With a leader it sets no limit, because a restore
+// or a new member may take long.
+func withLeaderTimeout(ctx context.Context, m *zk.Member, timeout time.Duration) (context.Context, func()) {
+	const interval = time.Second
+	ctx, cancel := context.WithCancelCause(ctx)
+	poll := time.AfterFunc(interval, func() { // most requests end sooner, and need no goroutine
+		tick := time.NewTicker(interval)
+		defer tick.Stop()
+		for waited := interval; ctx.Err() == nil; waited += interval {
+			if _, ok := m.Leader(); ok {
+				waited = 0
+			} else if waited >= timeout {
+				cancel(errNoLeader)
+			}
+			select {
+			case <-tick.C:
+			case <-ctx.Done():
+			}
+		}
+	})
+	return ctx, func() {
+		poll.Stop()
+		cancel(nil)
+	}
+}
+
+// run runs the route. A change that has no ?wait= of its own fails when the
+// member has had no leader for the timeout.
+func (c *call) run(timeout time.Duration) error {
+	if c.route.method != http.MethodGet && !c.route.waits() {
+		ctx, cancel := withLeaderTimeout(c.r.Context(), c.h.Member, timeout)
+		defer cancel()
+		c.r = c.r.WithContext(ctx)
+	}
+	return c.route.serve(c)
+}
+
+// closeSession closes s, but waits no longer than ctx lasts. The close then
+// goes on, until the session's timeout has passed or the member stops.
+func closeSession(ctx context.Context, s *zk.Session) error {
+	closed := make(chan error, 1)
+	go func() { closed <- s.Close() }()
+	select {
+	case err := <-closed:
+		return err
+	case <-ctx.Done():
+		return &zk.Error{Op: "close session", Code: zk.ErrUnavailable, MaybeApplied: true, Err: context.Cause(ctx)}
+	}
+}
+
+var errShutdown = reject(http.StatusServiceUnavailable, "ShuttingDown", "the server shuts down: try another member")
+
+// shutdowns tracks the servers that the handler runs in. http.Server.Shutdown
+// waits for requests without canceling them, so a stream would block it.
+type shutdowns struct {
+	mu      sync.Mutex
+	servers map[*http.Server]context.Context
+}
+
+// contextOf returns a context that is canceled when the server of r begins to
+// shut down.
+func (s *shutdowns) contextOf(r *http.Request) context.Context {
+	server, ok := r.Context().Value(http.ServerContextKey).(*http.Server)
+	if !ok {
+		return context.Background()
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.servers[server] == nil {
+		if s.servers == nil {
+			s.servers = map[*http.Server]context.Context{}
+		}
+		ctx, cancel := context.WithCancel(context.Background())
+		server.RegisterOnShutdown(cancel)
+		s.servers[server] = ctx
+	}
+	return s.servers[server]
+}
+
+// untilShutdown returns the request's context, which is also canceled when the
+// server begins to shut down. Only a route that waits may call it.
+func (c *call) untilShutdown() (context.Context, func()) {
+	ctx, cancel := context.WithCancel(c.r.Context())
+	stop := context.AfterFunc(c.serving, cancel)
+	return ctx, func() {
+		stop()
+		cancel()
+	}
+}
+
+// lastWriteTimeout is how long a stream may still write after it was canceled.
+const lastWriteTimeout = time.Second
+
+// interruptWrites makes writes fail soon after ctx is canceled, because a
+// caller who does not read would block them forever. The handler has to call
+// stop before it returns.
+func (c *call) interruptWrites(ctx context.Context) (stop func()) {
+	set := make(chan struct{})
+	cancel := context.AfterFunc(ctx, func() {
+		defer close(set)
+		http.NewResponseController(c.w).SetWriteDeadline(time.Now().Add(lastWriteTimeout))
+	})
+	return func() {
+		if !cancel() {
+			<-set
+		}
+	}
+}

@@ -87,7 +87,7 @@ func TestAccess(t *testing.T) {
 
 	known := map[opcode]bool{
 		opReconfig: true, // it asks for WRITE on the config znode: TestReconfig
-		opSASL:     true, // refused to everybody: TestOpcodes
+		opSASL:     true, // it takes a password: TestSASL
 	}
 	for _, w := range ways {
 		known[w.op] = true

@@ -110,13 +110,6 @@ func answerAuth(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	return b, 0, err
 }
 
-// answerSASL says that there is none, so that a client gives up instead of asking again for ever (WP-47). Java's client
-// reads the token of a refusal too.
-func answerSASL(c *conn, _ *request, b []byte) ([]byte, zk.Zxid, error) {
-	c.srv.stats.authFailed.Add(1)
-	return appendBuffer(b, nil), 0, zk.ErrAuthFailed
-}
-
 // answerWhoAmI tells who the session is; of a digest only the user, never the hash (DM-52).
 func answerWhoAmI(c *conn, _ *request, b []byte) ([]byte, zk.Zxid, error) {
 	ids := c.listener.Identities()

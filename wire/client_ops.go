@@ -286,7 +286,7 @@ func (c *Client) Identities(ctx context.Context) ([]zk.Identity, error) {
 }
 
 // SASL sends one token of a SASL exchange, and returns the server's (WP-45). A server without SASL answers nil, or refuses with
-// ErrAuthFailed, as our Server does.
+// ErrAuthFailed, as a Server without users does.
 func (c *Client) SASL(ctx context.Context, token []byte) ([]byte, error) {
 	token = append([]byte{}, token...) // never null: ZooKeeper 3.8.0 would close the connection
 	var answer []byte

@@ -50,9 +50,10 @@ type conn struct {
 	readOnly bool
 	timeout  time.Duration
 
-	armed time.Time // when the read deadline was last set; of the first goroutine
-	asked bool      // the last request was to close the session; of the first goroutine
-	until time.Time // if set, the deadline of the handshake
+	armed time.Time    // when the read deadline was last set; of the first goroutine
+	asked bool         // the last request was to close the session; of the first goroutine
+	sasl  saslExchange // of the first goroutine
+	until time.Time    // if set, the deadline of the handshake
 
 	// Of the second goroutine.
 	out    []byte     // to be sent
@@ -192,11 +193,12 @@ func (c *conn) read() error {
 		if c.readOnly && r.code == 0 && (r.kind == kindWrite || r.op == opSync) { // the session may be one that could write
 			r.kind, r.code = kindPlain, zk.ErrNotReadOnly
 		}
+		c.checkSASL(&r)
 		if r.code != 0 {
 			c.refused(&r, r.code)
 		}
 		last := r.last
-		c.asked = r.op == opCloseSession
+		c.asked = r.op == opCloseSession && r.code == 0
 		if err := c.push(&r); err != nil || last {
 			return err
 		}

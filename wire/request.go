@@ -83,7 +83,7 @@ var operations = map[opcode]*operation{
 	opSetWatches:      {name: "SETW", kind: kindRead, decode: decodeSetWatches, read: answerSetWatches},
 	opSetWatches2:     {name: "STW2", kind: kindRead, decode: decodeSetWatches, read: answerSetWatches},
 	opAuth:            {name: "NA", kind: kindRead, slow: true, decode: decodeAuth, read: answerAuth},
-	opSASL:            {name: "NA", read: answerSASL},
+	opSASL:            {name: "NA", kind: kindRead, slow: true, decode: decodeSASL, read: answerSASL},
 	opWhoAmI:          {name: "HOMI", kind: kindRead, read: answerWhoAmI},
 	opReconfig:        {name: "RECO", kind: kindRead, slow: true, decode: decodeReconfig, read: answerReconfig},
 	opCloseSession:    {name: "CLOS", kind: kindRead, slow: true, last: true, read: answerClose},

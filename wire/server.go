@@ -39,6 +39,10 @@ type Server struct {
 	// OnePort makes Serve accept both TLS and plain connections (WP-51). It needs TLS.
 	OnePort bool
 
+	// SASL has the users who can authenticate with SASL, and says whether
+	// clients have to.
+	SASL SASL
+
 	// Words are the four-letter words to answer; "*" means all. Default: srvr, and isro with ReadOnly (WP-61).
 	Words []string
 
@@ -139,6 +143,9 @@ func (s *Server) serve(l net.Listener, p port) error {
 	}
 	if p != portPlain && s.TLS == nil {
 		return errNoTLS
+	}
+	if s.SASL.Required && len(s.SASL.Users) == 0 {
+		return errNoUsers
 	}
 	s.start()
 	s.mu.Lock()

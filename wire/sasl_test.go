@@ -1,0 +1,151 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package wire
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"strings"
+	"testing"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/zktest"
+)
+
+var saslUsers = map[string]string{"alice": "a", "bob": "b", "root": "r", "super": "s", "locked": ""}
+
+// saslResponse asks for a challenge, and returns the response to it.
+func (r *raw) saslResponse(user, password string) string {
+	r.t.Helper()
+	challenge, err := parseDigestResponse(r.want(0, opSASL, appendBuffer(nil, nil)).Text())
+	must(r.t, err)
+	text := fmt.Sprintf(`username=%q,realm=%q,nonce=%q,nc=00000001,cnonce="c",digest-uri=%q,qop=auth,authzid="root"`,
+		user, challenge["realm"], challenge["nonce"], saslURI)
+	fields, err := parseDigestResponse(text)
+	must(r.t, err)
+	return text + ",response=" + digestProof(user+":"+saslRealm+":"+password, "AUTHENTICATE", fields)
+}
+
+func (r *raw) login(user string) *raw {
+	r.t.Helper()
+	r.want(0, opSASL, appendString(nil, r.saslResponse(user, saslUsers[user])))
+	return r
+}
+
+// saslFails sends a token with a create right behind it, and expects that the
+// connection ends after the code.
+func (r *raw) saslFails(code zk.Code, token string) {
+	r.t.Helper()
+	r.write(append(appendBuffer(nil, appendString(requestHeader{1, opSASL}.append(nil), token)),
+		appendBuffer(nil, append(requestHeader{2, opCreate}.append(nil), createBody("/intruder", "", 0)...))...))
+	if p := r.reply(); p.code != code || p.Buffer() != nil || p.Err() != nil {
+		r.t.Errorf("%q: code %d in %x", token, p.code, p.raw)
+	}
+	r.ended()
+}
+
+// The example is that of RFC 2831, section 4.
+func TestDigestProof(t *testing.T) {
+	fields, err := parseDigestResponse(`charset=utf-8,username="chris",realm="elwood.innosoft.com",nonce="OA6MG9tEQGm2hh",
+		nc=00000001,cnonce="OA6MHXh6VqTrRk", digest-uri = "imap/elwood\.innosoft.com",qop=auth`)
+	must(t, err)
+	for method, want := range map[string]string{
+		"AUTHENTICATE": "d388dad90d4bbd760a152321f2143af7", "": "ea40f60335c427b5527b84dbabcdfffd",
+	} {
+		if got := digestProof("chris:elwood.innosoft.com:secret", method, fields); got != want {
+			t.Errorf("%q: %s", method, got)
+		}
+	}
+}
+
+// WP-45, WP-46, WP-49
+func TestSASL(t *testing.T) {
+	var log records
+	cfg := zktest.Config{Base: zk.Config{Audit: slog.New(slog.NewTextHandler(&log, nil))}}
+	change := func(s *Server) { s.SASL = SASL{Users: saslUsers, SuperUsers: []string{"root"}} }
+	bubble(t, 3, cfg, change, func(t *testing.T, e *ensemble) {
+		alice := e.open(0).login("alice")
+		create := createRequest{path: "/a", acl: zk.CreatorACL()}
+		alice.want(0, opCreate, create.append(nil, opCreate))
+		if acl := alice.want(0, opGetACL, path("/a")).ACL(); len(acl) != 1 || acl[0].Scheme+":"+acl[0].ID != "sasl:alice" {
+			t.Errorf("%v", acl)
+		}
+		read := pathWatch("/a", false)
+		e.open(0).want(zk.ErrNoAuth, opGetData, read)
+		for user, code := range map[string]zk.Code{"alice": 0, "bob": zk.ErrNoAuth, "root": 0, "super": 0} {
+			e.open(0).login(user).want(code, opGetData, read)
+		}
+		moved := e.attach(1, alice, alice.zxid)
+		moved.want(zk.ErrNoAuth, opGetData, read)
+		moved.login("alice").want(0, opGetData, read)
+		moved.saslFails(zk.ErrAuthFailed, "")
+
+		for _, wrong := range [][2]string{{"alice", "b"}, {"unknown", ""}, {"locked", ""}, {"", ""}} {
+			c := e.open(0)
+			log.take()
+			c.saslFails(zk.ErrAuthFailed, c.saslResponse(wrong[0], wrong[1]))
+			if got := log.take(); !strings.Contains(got, "auth=sasl:"+wrong[0]+" result=failure") {
+				t.Errorf("the audit log has %q", got)
+			}
+		}
+		recorded := e.open(0).saslResponse("alice", "a")
+		e.open(0).saslFails(zk.ErrAuthFailed, recorded)
+		replay := e.open(0)
+		replay.saslResponse("alice", "a")
+		replay.saslFails(zk.ErrAuthFailed, recorded)
+		for _, tail := range []string{`,username="alice"`, `,x="`, ",x=" + strings.Repeat("x", maxDigestResponse)} {
+			c := e.open(0)
+			c.saslFails(zk.ErrAuthFailed, c.saslResponse("alice", "a")+tail)
+		}
+		e.open(0).want(zk.ErrNoNode, opExists, pathWatch("/intruder", false))
+	})
+}
+
+// WP-48, DM-113
+func TestSASLRequired(t *testing.T) {
+	change := func(s *Server) { s.SASL = SASL{Users: saslUsers, Required: true} }
+	bubble(t, 1, zktest.Config{}, change, func(t *testing.T, e *ensemble) {
+		for op := range operations {
+			if op != opAuth && op != opSASL {
+				c := e.open(0)
+				c.want(0, opAuth, authBodyOf("digest", "alice:a"))
+				c.saslResponse("alice", "a") // half an exchange is not enough
+				c.want(zk.ErrAuthRequired, op, createBody("/intruder", "", 0))
+				c.ended()
+			}
+		}
+		c := e.open(0)
+		c.saslFails(zk.ErrAuthRequired, c.saslResponse("alice", "wrong"))
+
+		// A write behind the last token has the identity.
+		c = e.open(0)
+		create := createRequest{path: "/a", acl: zk.CreatorACL()}
+		c.write(append(appendBuffer(nil, appendString(requestHeader{1, opSASL}.append(nil), c.saslResponse("alice", "a"))),
+			appendBuffer(nil, create.append(requestHeader{2, opCreate}.append(nil), opCreate))...))
+		if first, second := c.reply(), c.reply(); first.code != 0 || second.code != 0 {
+			t.Errorf("%v, %v", first.code, second.code)
+		}
+		c.want(zk.ErrNoNode, opExists, pathWatch("/intruder", false))
+		e.attach(0, c, 0).want(zk.ErrAuthRequired, opExists, pathWatch("/", false))
+	})
+
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	if err := (&Server{Member: member(t, zk.Config{}), SASL: SASL{Required: true}}).Serve(l); !errors.Is(err, errNoUsers) {
+		t.Errorf("without users: %v", err)
+	}
+}
+
+// No token passes without the password, even if it has the nonce.
+func FuzzSASLResponse(f *testing.F) {
+	f.Add(`username="alice",realm="zk-sasl-md5",nonce="n",nc=00000001,cnonce="\"",digest-uri="` + saslURI + `",response=0`)
+	f.Add("username=\"\xe9\\")
+	f.Fuzz(func(t *testing.T, token string) {
+		x := saslExchange{nonce: "n"}
+		if err := x.advance(saslUsers, &saslStep{token: token}); err == nil || x.authenticated {
+			t.Errorf("%q has passed", token)
+		}
+	})
+}

@@ -281,7 +281,7 @@ func TestReadOnly(t *testing.T) {
 		r.want(zk.ErrNoNode, opExists, pathWatch("/none", true))
 		r.want(0, opPing, nil)
 		r.want(0, opAddWatch, pathVersion("/x", 0))
-		r.want(0, opSetWatches, watchesBody(1<<40, []string{"/x"}, nil, nil))
+		r.want(0, opSetWatches, watchesBody(1<<62, []string{"/x"}, nil, nil))
 		r.want(0, opAuth, authBodyOf("digest", "u:p"))
 		if p := r.want(0, opGetEphemerals, path("/")); p.Count(4) != 0 {
 			t.Error("a local session has ephemerals")

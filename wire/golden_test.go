@@ -4,6 +4,8 @@ package wire
 
 import (
 	"encoding/hex"
+	"fmt"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -32,7 +34,7 @@ var golden = []struct{ what, send, answer string }{
 	{"close", "00000009 fffffff5", "00000009 0000000000000006 00000000"},
 }
 
-// A session whose every frame is what ZooKeeper's was, byte for byte, but for times (WP-1, WP-10, WP-20 to WP-22,
+// A session whose every frame is what ZooKeeper's was, byte for byte, but for times and the first zxid (WP-1, WP-10, WP-20 to WP-22,
 // WP-24 to WP-27, WP-30 to WP-32).
 func TestGoldenFrames(t *testing.T) {
 	m := member(t, zk.Config{MinTimeout: 4e9, MaxTimeout: 4e9, SessionTimeout: 4e9})
@@ -43,11 +45,18 @@ func TestGoldenFrames(t *testing.T) {
 	if got := hex.EncodeToString(first); len(first) != 37 || !strings.HasPrefix(got, "0000000000000fa001") || got[32:40] != "00000010" || got[72:] != "00" {
 		t.Fatalf("response %s", got)
 	}
+	base := int64(m.Applied()) - 1 // in ZooKeeper, the session had the zxid 1
 	for _, g := range golden {
 		if g.send != "" {
 			c.send(unhex(t, g.send))
 		}
-		want := strings.Join(strings.Fields(g.answer), "")
+		want := ""
+		for _, field := range strings.Fields(g.answer) {
+			if zxid, _ := strconv.ParseInt(field, 16, 64); len(field) == 16 && zxid > 0 {
+				field = fmt.Sprintf("%016x", base+zxid)
+			}
+			want += field
+		}
 		got := hex.EncodeToString(c.receive())
 		if len(got) != len(want) {
 			t.Fatalf("%s:\n got %s\nwant %s", g.what, got, want)

@@ -349,7 +349,7 @@ func TestOpcodes(t *testing.T) {
 			same("events", c.heard(), "3:/n 1:/m 2:/none") // WT-32
 		},
 		opSetWatches2: func() {
-			c.want(0, opSetWatches2, watchesBody(1<<40, []string{"/n"}, nil, nil, []string{"/m"}, []string{"/n"}))
+			c.want(0, opSetWatches2, watchesBody(1<<62, []string{"/n"}, nil, nil, []string{"/m"}, []string{"/n"}))
 			c.want(0, opSetData, setBody("/n", "", -1))
 			c.want(0, opSetData, setBody("/m", "", -1))
 			same("events", c.heard(), "3:/n 3:/m")

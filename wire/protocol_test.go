@@ -184,8 +184,8 @@ func TestSeenMore(t *testing.T) {
 	addr := serve(t, &Server{Member: m})
 	c := open(t, addr)
 	for _, q := range []connectRequest{
-		{timeout: 10_000, lastZxid: 1 << 40, hasRO: true},
-		{timeout: 10_000, lastZxid: 1 << 40, session: c.session, password: c.password, hasRO: true},
+		{timeout: 10_000, lastZxid: 1 << 62, hasRO: true},
+		{timeout: 10_000, lastZxid: 1 << 62, session: c.session, password: c.password, hasRO: true},
 	} {
 		if dial(t, addr).connect(q) {
 			t.Error("it was let in")

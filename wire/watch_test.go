@@ -104,7 +104,7 @@ func TestTracesOnTheWire(t *testing.T) {
 		t.Errorf("TR-15: %s", got)
 	}
 	s = open(t, addr)
-	s.want(0, opSetWatches, watchesBody(1<<40, []string{"/x"}, nil, []string{"/x"}))
+	s.want(0, opSetWatches, watchesBody(1<<62, []string{"/x"}, nil, []string{"/x"}))
 	c.do("=/x", "+/x/tr16")
 	if got := s.heard(); got != "3:/x 4:/x" {
 		t.Errorf("TR-16: %q", got)

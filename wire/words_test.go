@@ -46,7 +46,7 @@ func TestWords(t *testing.T) {
 		{"wchc", id + `\n\t/e\n\n`},
 		{"wchp", `/e\n\t` + id + `\n\n`},
 		{"mntr", `(zk_[a-z0-9_]+\t.+\n)+`},
-		{"hash", ``},
+		{"hash", `([0-9a-f]+: \d+\n)*`},
 		{"gtmk", `306`},
 		{"crst", `Connection stats reset\.\n`},
 		{"srst", `Server stats reset\.\n`},

@@ -23,6 +23,7 @@ var required = map[string]string{
 	"github.com/anishathalye/porcupine":   "tests",
 	"go.uber.org/goleak":                  "tests",
 	"github.com/spf13/cobra":              "cmd/zkctl, which go install takes from this module alone",
+	"github.com/spf13/pflag":              "the flags of cmd/zkctl; cobra has it anyway",
 	"golang.org/x/sys":                    "the process tree of zkctl lock; bbolt has it anyway",
 	"github.com/peterh/liner":             "the shell of cmd/zkctl",
 }

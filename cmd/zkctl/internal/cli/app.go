@@ -41,7 +41,7 @@ func newApp(life context.Context, releaseInterrupts func(), in io.Reader, out, e
 	}
 	a.shell = &shell{
 		conn: a.conn, out: a.out, stdin: a.stdin, events: a.events,
-		life: life, releaseInterrupts: releaseInterrupts, commands: a.commands, execute: a.execute,
+		life: life, releaseInterrupts: releaseInterrupts, commands: a.commands, execute: a.execute, check: a.check,
 	}
 	return a
 }
@@ -73,11 +73,25 @@ func report(err error) int {
 }
 
 func (a *app) execute(ctx context.Context, args []string) error {
+	return a.dispatch(ctx, a.commands(), args, a.out.out)
+}
+
+// check returns the error that execute would return for the command's name, its
+// flags and the number of its arguments. It runs nothing.
+func (a *app) check(ctx context.Context, args []string) error {
 	root := a.commands()
+	if cmd, _, err := root.Find(args); err == nil {
+		cmd.RunE = func(*cobra.Command, []string) error { return nil }
+	}
+	return a.dispatch(ctx, root, args, io.Discard)
+}
+
+// dispatch runs the command of root that args name. Help goes to out.
+func (a *app) dispatch(ctx context.Context, root *cobra.Command, args []string, out io.Writer) error {
 	// ZooKeeper's own command line tool writes long flags with one dash.
-	if i := slices.Index(args, "reconfig"); i >= 0 {
+	if cmd, _, err := root.Find(args); err == nil && cmd.Name() == "reconfig" {
 		args = slices.Clone(args)
-		for j := i; j < len(args); j++ {
+		for j := range args {
 			name, _, _ := strings.Cut(args[j], "=")
 			if slices.Contains([]string{"-add", "-remove", "-members", "-file"}, name) {
 				args[j] = "-" + args[j]
@@ -86,7 +100,7 @@ func (a *app) execute(ctx context.Context, args []string) error {
 	}
 	root.SetArgs(args)
 	root.SetIn(a.stdin.in)
-	root.SetOut(a.out.out)
+	root.SetOut(out)
 	root.SetErr(a.out.err)
 	return root.ExecuteContext(ctx)
 }
@@ -145,8 +159,11 @@ func (a *app) commands() *cobra.Command {
 			"accept a server that has lost its quorum and only serves reads")
 		flags.BoolVar(&a.conn.legacy, "legacy", false, "use only what ZooKeeper 3.4 knows, for servers older than 3.6")
 		flags.StringVar(&a.conn.tls.Key, "key", "", "private key of --cert, a PEM `file`")
-		root.PersistentPreRunE = func(*cobra.Command, []string) error { return a.checkFlags() }
+		root.Flags().StringVar(&a.shell.syntax, "syntax", syntaxAuto,
+			"how lines quote their words: sh, zkcli, or auto, which is sh but refuses what looks written for zkCli")
 	}
+	root.PersistentPreRunE = a.checkInput
+	hideUnreadFlags(root)
 	add := func(title string, commands ...*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
 		for _, cmd := range commands {
@@ -208,22 +225,6 @@ func (a *app) versionCommand() *cobra.Command {
 		Use: "version", Short: "Print the version", Args: arguments(0, 0),
 		RunE: func(*cobra.Command, []string) error { return a.out.print("zkctl " + version() + "\n") },
 	}
-}
-
-// checkFlags looks at the flags that all commands have.
-func (a *app) checkFlags() error {
-	switch a.out.format {
-	case "text", "json", "raw":
-	default:
-		return exit.Usagef("--output %s: it is text, json or raw", a.out.format)
-	}
-	if a.conn.timeout <= 0 {
-		return exit.Usagef("--timeout %v: it must be positive", a.conn.timeout)
-	}
-	if (a.conn.tls.Cert == "") != (a.conn.tls.Key == "") {
-		return exit.Usagef("--cert and --key go together")
-	}
-	return nil
 }
 
 func envOr(name, def string) string {

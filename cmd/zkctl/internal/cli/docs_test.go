@@ -119,7 +119,7 @@ func TestDocs(t *testing.T) {
 		}
 	}
 	help := zkctl(t, "", "serve", "--help").out
-	for _, flag := range regexp.MustCompile(`(?m)^ +(--[a-z-]+)`).FindAllStringSubmatch(help[:strings.Index(help, "Global Flags")], -1) {
+	for _, flag := range regexp.MustCompile(`(?m)^ +(--[a-z-]+)`).FindAllStringSubmatch(help, -1) {
 		if !strings.Contains(string(text), "`"+flag[1]) && !strings.Contains(string(text), " "+flag[1]+" ") {
 			t.Errorf("docs/zkctl.md does not mention %s", flag[1])
 		}

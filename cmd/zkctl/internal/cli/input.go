@@ -21,6 +21,7 @@ type input struct {
 	in          io.Reader
 	prompts     io.Writer
 	hasCommands bool                                // a shell reads its commands here
+	literal     bool                                // DATA is always text, as in zkCli
 	ask         func(prompt string) (string, error) // the line editor of a shell, if there is one
 }
 
@@ -51,6 +52,7 @@ func (i *input) confirm(question string) error {
 // parseData is what a DATA argument means.
 func (i *input) parseData(text string) ([]byte, error) {
 	switch {
+	case i.literal:
 	case text == "-":
 		if i.hasCommands {
 			return nil, exit.Usagef("- is the standard input, from which the commands come")
@@ -71,13 +73,17 @@ func (i *input) parseData(text string) ([]byte, error) {
 		}
 		return b, nil
 	case strings.HasPrefix(text, "base64:"):
-		b, err := base64.StdEncoding.DecodeString(text[len("base64:"):])
-		if err != nil {
-			return nil, exit.Usagef("%s: %w", text, err)
-		}
-		return b, nil
+		return decodeBase64(text[len("base64:"):])
 	}
 	return []byte(text), nil
+}
+
+func decodeBase64(text string) ([]byte, error) {
+	b, err := base64.StdEncoding.DecodeString(text)
+	if err != nil {
+		return nil, exit.Usagef("base64:%s: %w", text, err)
+	}
+	return b, nil
 }
 
 // isTerminal reports whether in is the standard input and that is a terminal.

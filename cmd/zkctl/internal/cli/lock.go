@@ -48,6 +48,9 @@ func (g *jobCommands) lockCommand() *cobra.Command {
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 1 {
+				if try || wait != 0 {
+					return exit.Usagef("--try and --wait need a COMMAND to run")
+				}
 				return g.conn.connected(g.printContenders)(cmd, args)
 			}
 			command := args[1:]

@@ -84,9 +84,6 @@ func (g *znodeCommands) getCommand() *cobra.Command {
 			"  zkctl get -o raw /app/logo > logo.png",
 		Args: arguments(1, 1),
 		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
-			if encode && dump {
-				return exit.Usagef("-b and -x: one of them")
-			}
 			var data []byte
 			var st zk.Stat
 			var event <-chan zk.Event

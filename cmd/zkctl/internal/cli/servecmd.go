@@ -67,6 +67,8 @@ func (g *localCommands) serveCommand() *cobra.Command {
 	flags.StringVar(&f.SuperDigest, "super-digest", "",
 		"`user:base64hash` of the super user, who may do everything; see zkctl digest")
 	flags.BoolVar(&f.EnforceQuota, "enforce-quota", false, "refuse writes that go over a hard quota")
+	flags.Int64Var(&f.MaxDataBytes, "max-data-bytes", 0,
+		"refuse writes that would grow the tree beyond this many `bytes`; with 0, only the disk limits it")
 	flags.DurationVar(&f.ReapInterval, "container-check-interval", time.Minute,
 		"how often to look for empty containers and expired TTL znodes")
 	flags.IntVar(&f.PerAddress, "max-connections-per-address", 60,
@@ -138,7 +140,10 @@ func (g *localCommands) digestCommand() *cobra.Command {
 				if err != nil && err != io.EOF {
 					return err
 				}
-				text = strings.TrimRight(line, "\r\n")
+				if strings.ContainsRune(line, 0) {
+					return exit.Usagef("the standard input is UTF-16 or binary: clients send passwords in UTF-8")
+				}
+				text = strings.TrimRight(strings.TrimPrefix(line, "\ufeff"), "\r\n")
 			}
 			if user, _, ok := strings.Cut(text, ":"); !ok || user == "" {
 				return exit.Usagef("it is user:password")

@@ -3,7 +3,6 @@
 package cli
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -17,7 +16,6 @@ import (
 	"github.com/peterh/liner"
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
-	"github.com/zk/zk/cmd/zkctl/internal/textfile"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/spf13/cobra"
 )
@@ -33,8 +31,10 @@ type shell struct {
 	releaseInterrupts func()
 	commands          func() *cobra.Command
 	execute           func(ctx context.Context, args []string) error
+	check             func(ctx context.Context, args []string) error // execute without running the command
 
 	file    string // --file
+	syntax  string // --syntax
 	running bool
 	history []string
 }
@@ -42,6 +42,10 @@ type shell struct {
 // run reads commands until the input ends: with a line editor on a terminal,
 // and as a script otherwise, which ends at the first command that fails.
 func (s *shell) run() error {
+	if s.syntax != syntaxAuto && s.syntax != syntaxSh && s.syntax != syntaxZkCli {
+		return exit.Usagef("--syntax %s: it is auto, sh or zkcli", s.syntax)
+	}
+	s.stdin.literal = s.syntax == syntaxZkCli
 	s.running, s.conn.shared, s.stdin.hasCommands, s.events.background = true, true, true, s.life
 	s.releaseInterrupts() // they end a command
 	ctx := s.life
@@ -79,7 +83,10 @@ func (s *shell) run() error {
 		case err != nil:
 			return err
 		}
-		words, err := splitWords(text)
+		words, differs, err := parseLine(text, s.syntax)
+		if differs {
+			s.out.Notef(differsNote)
+		}
 		if err == nil && len(words) == 0 {
 			continue
 		}
@@ -100,47 +107,6 @@ func (s *shell) run() error {
 			fmt.Fprintf(s.out.err, "%v\n", err)
 		}
 	}
-}
-
-// runScript runs the commands of --file, or of the standard input, one by one
-// as they come. A file may be saved as editors on Windows do.
-func (s *shell) runScript(ctx context.Context) error {
-	in := bufio.NewReader(s.stdin.in)
-	if s.file != "" {
-		f, err := textfile.Read(s.file)
-		if err != nil {
-			return err
-		}
-		in = bufio.NewReader(strings.NewReader(f.Text))
-	} else if first, _ := in.Peek(2); string(first) == "\xff\xfe" || string(first) == "\xfe\xff" {
-		// UTF-16.
-		b, err := io.ReadAll(in)
-		if err != nil {
-			return err
-		}
-		text, err := textfile.Decode("the standard input", b)
-		if err != nil {
-			return err
-		}
-		in = bufio.NewReader(strings.NewReader(text))
-	} else if first, _ := in.Peek(3); string(first) == "\ufeff" {
-		in.Discard(3)
-	}
-	lines := bufio.NewScanner(in)
-	lines.Buffer(nil, 2<<20) // a znode's data fits
-	for n := 1; lines.Scan(); n++ {
-		words, err := splitWords(lines.Text())
-		if err == nil && len(words) > 0 {
-			if words[0] == "quit" || words[0] == "exit" {
-				return nil
-			}
-			err = s.runLine(ctx, words)
-		}
-		if err != nil {
-			return fmt.Errorf("line %d: %w", n, err)
-		}
-	}
-	return lines.Err()
 }
 
 // runLine runs one command of a shell. An interrupt ends it, not the shell.
@@ -201,7 +167,7 @@ func (s *shell) redoCommand() *cobra.Command {
 			if err != nil || n < 0 || n >= len(s.history) {
 				return exit.Usagef("there is no command %s: see history", args[0])
 			}
-			words, err := splitWords(s.history[n])
+			words, _, err := parseLine(s.history[n], s.syntax)
 			if err != nil || words[0] == "redo" {
 				return errors.Join(err, exit.Usagef("%q cannot be run again", s.history[n]))
 			}
@@ -302,50 +268,4 @@ func historyFile() string {
 		return os.DevNull
 	}
 	return filepath.Join(home, ".zkctl_history")
-}
-
-// splitWords splits a line as a POSIX shell does, without expansions: quotes of
-// both kinds, backslashes, and comments from a # that begins a word.
-func splitWords(line string) ([]string, error) {
-	var words []string
-	var word strings.Builder
-	inWord, quote, escaped := false, rune(0), false
-	for _, r := range line {
-		switch {
-		case escaped:
-			if quote == '"' && r != '"' && r != '\\' {
-				word.WriteByte('\\')
-			}
-			word.WriteRune(r)
-			escaped = false
-		case r == '\\' && quote != '\'':
-			escaped, inWord = true, true
-		case quote != 0:
-			if r == quote {
-				quote = 0
-			} else {
-				word.WriteRune(r)
-			}
-		case r == '\'' || r == '"':
-			quote, inWord = r, true
-		case r == ' ' || r == '\t' || r == '\r':
-			if inWord {
-				words = append(words, word.String())
-				word.Reset()
-				inWord = false
-			}
-		case r == '#' && !inWord:
-			return words, nil
-		default:
-			word.WriteRune(r)
-			inWord = true
-		}
-	}
-	if quote != 0 || escaped {
-		return nil, exit.Usagef("a quote is not closed: %s", line)
-	}
-	if inWord {
-		words = append(words, word.String())
-	}
-	return words, nil
 }

@@ -5,6 +5,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
@@ -55,10 +56,24 @@ func (g *znodeCommands) createCommand() *cobra.Command {
 				}
 			}
 			op := wire.OpCreate(args[0], data, mode)
+			// The server checks these too, but only after -p has made the parents.
+			path := args[0]
+			if sequential {
+				path += "0"
+			}
+			if err := zk.ValidPath(path); err != nil {
+				return exit.AsUsage(err)
+			}
+			if container && (sequential || ephemeral) {
+				return exit.Usagef("-c: a container cannot be sequential or ephemeral")
+			}
 			if ttl != "" {
 				d, err := tree.ParseTTL(ttl)
 				if err != nil {
 					return err
+				}
+				if d < time.Millisecond || container || ephemeral {
+					return exit.Usagef("-t %s: it must be at least a millisecond, and excludes -e and -c", ttl)
 				}
 				op = op.WithTTL(d)
 			}
@@ -129,11 +144,11 @@ func (g *znodeCommands) setCommand() *cobra.Command {
 			"  zkctl set -v 2 /app/config 'workers: 9'    # fails if somebody has changed it since version 2",
 		Args: arguments(2, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			text := args[1]
+			parse := g.stdin.parseData
 			if encoded {
-				text = "base64:" + text
+				parse = decodeBase64
 			}
-			data, err := g.stdin.parseData(text)
+			data, err := parse(args[1])
 			if err != nil {
 				return err
 			}

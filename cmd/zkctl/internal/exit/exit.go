@@ -24,6 +24,7 @@ const (
 	Expired     = 9
 	NoQuorum    = 10
 	Differs     = 11
+	NoSpace     = 12
 	Interrupted = 130
 )
 
@@ -87,6 +88,8 @@ func Code(err error) int {
 		return NoQuorum
 	case zk.ErrUnavailable, zk.ErrTimeout:
 		return Unreachable
+	case zk.ErrNoSpace, zk.ErrQuotaExceeded: // ZooKeeper's protocol has one code for both
+		return NoSpace
 	case zk.ErrBadArguments, zk.ErrInvalidACL, zk.ErrTooLarge:
 		return Usage
 	}

@@ -30,6 +30,7 @@ type Config struct {
 	MaxTimeout                          time.Duration
 	SuperDigest                         string
 	EnforceQuota                        bool
+	MaxDataBytes                        int64
 	ReapInterval                        time.Duration
 	PerAddress                          int
 	Words                               []string
@@ -88,6 +89,9 @@ func (f *Config) Check(given func(string) bool) error {
 	if _, ok := adminAccess[f.AdminAccess]; !ok {
 		return exit.Usagef("--admin-access %s: it is read, write or operate", f.AdminAccess)
 	}
+	if given("admin-access") && !given("admin-addr") {
+		return exit.Usagef("--admin-access needs --admin-addr")
+	}
 	if f.PeerAddr != "" {
 		if err := CheckAddr(f.PeerAddr); err != nil {
 			return exit.Usagef("--peer-addr: %w", err)
@@ -110,6 +114,9 @@ func (f *Config) Check(given func(string) bool) error {
 	if f.MinTimeout > f.MaxTimeout {
 		return exit.Usagef("--min-session-timeout %v is longer than --max-session-timeout %v", f.MinTimeout,
 			f.MaxTimeout)
+	}
+	if f.MaxDataBytes < 0 {
+		return exit.Usagef("--max-data-bytes %d: it must not be negative", f.MaxDataBytes)
 	}
 	if f.PerAddress < 0 {
 		return exit.Usagef("--max-connections-per-address %d: it must not be negative", f.PerAddress)
@@ -148,6 +155,9 @@ func (f *Config) checkMembers(given func(string) bool) error {
 			if given(name) {
 				return exit.Usagef("--dev-cluster names its members by itself: leave --%s away", name)
 			}
+		}
+		if f.Observer || f.Zone != "" || f.PeerCA != "" {
+			return exit.Usagef("--dev-cluster does not use --observer, --zone and --peer-ca")
 		}
 		if !given("words") {
 			f.Words = []string{"*"} // so that every command can be tried

@@ -37,7 +37,7 @@ func (f *Config) open(ctx context.Context, cfg zk.Config, clientAddr string) (*i
 	}
 	cfg.MinTimeout, cfg.MaxTimeout = f.MinTimeout, f.MaxTimeout
 	cfg.SessionTimeout = min(max(10*time.Second, f.MinTimeout), f.MaxTimeout)
-	cfg.Voters = f.Voters
+	cfg.Voters, cfg.MaxDataBytes = f.Voters, f.MaxDataBytes
 	cfg.SuperDigest, cfg.EnforceQuota, cfg.ReapInterval = f.SuperDigest, f.EnforceQuota, f.ReapInterval
 	m, err := zk.Open(ctx, cfg)
 	if err != nil {

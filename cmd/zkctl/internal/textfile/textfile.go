@@ -6,8 +6,10 @@ import (
 	"bytes"
 	"encoding/binary"
 	"os"
+	"regexp"
 	"strings"
 	"unicode/utf16"
+	"unicode/utf8"
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
@@ -16,19 +18,24 @@ import (
 // change.
 type File struct{ Name, Text string }
 
-// Read reads a file and decodes it.
+// Read reads a file of settings or keys and decodes it. Such a file has no use
+// for a byte-order mark or a carriage return anywhere, so Read leaves none.
 func Read(name string) (File, error) {
 	b, err := os.ReadFile(name)
 	if err != nil {
 		return File{}, exit.AsUsage(err)
 	}
 	text, err := Decode(name, b)
-	return File{name, text}, err
+	return File{name, strings.NewReplacer("\ufeff", "", "\r", "\n").Replace(text)}, err
 }
 
-// Decode converts UTF-8 or UTF-16 with any line ends to plain UTF-8. It drops
-// byte-order marks everywhere, because concatenated files have them in the
-// middle. name is for errors.
+// leadingMarks are byte-order marks at the start of a line, where concatenated
+// files have them.
+var leadingMarks = regexp.MustCompile("(?m)^\ufeff+")
+
+// Decode converts UTF-8 or UTF-16 with any line ends to UTF-8 with line feeds.
+// It changes nothing inside a line, which may hold a user's data. name is for
+// errors.
 func Decode(name string, b []byte) (string, error) {
 	var order binary.ByteOrder
 	switch {
@@ -39,14 +46,34 @@ func Decode(name string, b []byte) (string, error) {
 	}
 	// Otherwise UTF-8 text was appended to it.
 	if order != nil && len(b)%2 == 0 && !bytes.Contains(b, []byte("-----")) {
-		units := make([]uint16, len(b)/2)
-		for i := range units {
-			units[i] = order.Uint16(b[2*i:])
+		var whole bool
+		if b, whole = decodeUTF16(b, order); !whole {
+			return "", exit.Usagef("%s: line %d has half a UTF-16 character", name, 1+bytes.Count(b, []byte("\n")))
 		}
-		b = []byte(string(utf16.Decode(units)))
 	} else if order != nil || bytes.IndexByte(b, 0) >= 0 {
-		return "",
-			exit.Usagef("%s is binary, or of several encodings: it must be text, as certificates in PEM are", name)
+		return "", exit.Usagef("%s is binary, or of several encodings: it must be text, "+
+			"in UTF-8 or in UTF-16 with a byte-order mark", name)
 	}
-	return strings.NewReplacer("\ufeff", "", "\r\n", "\n", "\r", "\n").Replace(string(b)), nil
+	lineEnd := "\r\n"
+	if bytes.IndexByte(b, '\n') < 0 {
+		lineEnd = "\r"
+	}
+	return leadingMarks.ReplaceAllLiteralString(strings.ReplaceAll(string(b), lineEnd, "\n"), ""), nil
+}
+
+// decodeUTF16 converts b to UTF-8, up to the first surrogate without a partner.
+func decodeUTF16(b []byte, order binary.ByteOrder) (text []byte, whole bool) {
+	for ; len(b) > 0; b = b[2:] {
+		r := rune(order.Uint16(b))
+		if utf16.IsSurrogate(r) {
+			if b = b[2:]; len(b) == 0 {
+				return text, false
+			}
+			if r = utf16.DecodeRune(r, rune(order.Uint16(b))); r == utf8.RuneError {
+				return text, false
+			}
+		}
+		text = utf8.AppendRune(text, r)
+	}
+	return text, true
 }

@@ -1,0 +1,207 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// The global flags, grouped by what reads them.
+var (
+	monitorFlags = []string{"server", "timeout", "ca", "cert", "key"}
+	sessionFlags = append([]string{"auth", "wait-for-server", "read-only", "legacy"}, monitorFlags...)
+)
+
+// inputRule says which input a command understands. The zero value understands
+// no global flag, so a command cannot ignore one silently by being forgotten.
+type inputRule struct {
+	globals []string // the connection flags that it reads
+	json    bool     // it prints JSON with --output json, or no data at all
+
+	// harmless is set if the command changes nothing. It then only warns of a
+	// connection flag that it does not read, because a wrapper passes the same
+	// flags to every command.
+	harmless bool
+
+	// exclusive has pairs of flags of which the command would ignore one.
+	// "output" stands for --output json.
+	exclusive [][2]string
+
+	emptyFlags []string // flags for which "" safely means none
+	emptyFrom  int      // if not 0, the first argument that may be empty, from 1
+}
+
+func sessionRule(exclusive ...[2]string) inputRule {
+	return inputRule{globals: sessionFlags, json: true, exclusive: exclusive}
+}
+
+// inputRules has the rule of each command, by its path without "zkctl". The
+// shell has the path "".
+var inputRules = map[string]inputRule{
+	"":                     sessionRule(),
+	"addauth":              sessionRule(),
+	"addWatch":             sessionRule(),
+	"backup":               sessionRule(),
+	"close":                sessionRule(),
+	"config":               sessionRule([2]string{"clients", "stat"}, [2]string{"clients", "output"}),
+	"connect":              sessionRule(),
+	"create":               {globals: sessionFlags, json: true, emptyFrom: 2},
+	"delete":               sessionRule(),
+	"deleteall":            sessionRule(),
+	"delquota":             sessionRule(),
+	"edit":                 sessionRule(),
+	"export":               sessionRule(),
+	"get":                  sessionRule([2]string{"base64", "hexdump"}),
+	"getAcl":               sessionRule(),
+	"getAllChildrenNumber": sessionRule(),
+	"getEphemerals":        {globals: sessionFlags, json: true, emptyFrom: 1},
+	"history":              sessionRule(),
+	"import":               sessionRule([2]string{"dry-run", "output"}),
+	"listquota":            sessionRule(),
+	"lock":                 {globals: sessionFlags, json: true, emptyFrom: 3, exclusive: [][2]string{{"try", "wait"}}},
+	"ls":                   sessionRule([2]string{"recursive", "stat"}, [2]string{"recursive", "watch"}),
+	"members":              sessionRule(),
+	"members add":          sessionRule(),
+	"members promote":      sessionRule(),
+	"members remove":       sessionRule(),
+	"migrate":              sessionRule([2]string{"verify", "output"}, [2]string{"from-dir", "from-auth"}),
+	"printwatches":         sessionRule(),
+	"redo":                 sessionRule(),
+	"removewatches":        sessionRule(),
+	"restore":              sessionRule([2]string{"dry-run", "output"}),
+	"set":                  {globals: sessionFlags, json: true, emptyFrom: 2},
+	"setAcl":               sessionRule(),
+	"setquota":             sessionRule(),
+	"stat":                 sessionRule(),
+	"sync":                 sessionRule(),
+	"watch":                sessionRule(),
+	"whoami":               sessionRule(),
+	"reconfig": {
+		globals: sessionFlags, json: true, emptyFlags: []string{"add", "remove", "members"},
+		exclusive: [][2]string{{"members", "file"}, {"stat", "output"}},
+	},
+
+	"4lw":      {globals: monitorFlags, json: true, harmless: true},
+	"sessions": {globals: monitorFlags, json: true, harmless: true},
+	"status":   {globals: monitorFlags, json: true, harmless: true},
+	"top":      {globals: monitorFlags, harmless: true},
+
+	"completion": {harmless: true},
+	"digest":     {harmless: true},
+	"help":       {harmless: true, json: true},
+	"inspect":    {harmless: true, json: true},
+	"recover":    {json: true},
+	"secret":     {harmless: true},
+	"serve":      {emptyFlags: []string{"zone", "admin-addr", "words", "super-digest"}},
+	"version":    {harmless: true},
+}
+
+// serveFlagFor has the flag of serve that a user of a global flag probably
+// wants.
+var serveFlagFor = map[string]string{
+	"ca": "tls-ca", "cert": "tls-cert", "key": "tls-key", "server": "client-addr", "auth": "super-digest",
+	"read-only": "read-only-mode", "timeout": "max-session-timeout",
+}
+
+// commandPath returns the key of cmd in inputRules.
+func commandPath(cmd *cobra.Command) string {
+	path := strings.TrimSpace(strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()))
+	if strings.HasPrefix(path, "completion ") { // cobra has one for each shell
+		return "completion"
+	}
+	return path
+}
+
+// reads reports whether the command reads a global flag.
+func (r inputRule) reads(flag string) bool {
+	return slices.Contains(r.globals, flag) || flag == "output" && r.json
+}
+
+// checkInput runs before every command. It rejects what the command would
+// ignore, and empty values, which usually come from an unset variable.
+func (a *app) checkInput(cmd *cobra.Command, args []string) error {
+	if cmd.DisableFlagParsing { // a shell asks how to complete a partial line
+		return nil
+	}
+	rule := inputRules[commandPath(cmd)]
+	var given []*pflag.Flag
+	cmd.Flags().Visit(func(f *pflag.Flag) { given = append(given, f) })
+	active := map[string]string{} // how to name each flag that asks for something
+	for _, f := range given {
+		switch value := f.Value.String(); {
+		case isEmpty(f):
+			if !slices.Contains(rule.emptyFlags, f.Name) {
+				return exit.Usagef("--%s is empty: give it a value, or leave it out", f.Name)
+			}
+		case f.Name == "output":
+			if value == "json" { // text and raw differ only for a znode's data
+				active[f.Name] = "--output json"
+			}
+		case value != "false" || f.Value.Type() != "bool":
+			active[f.Name] = "--" + f.Name
+		}
+	}
+	for _, f := range given {
+		if active[f.Name] == "" || cmd.Root().PersistentFlags().Lookup(f.Name) != f || rule.reads(f.Name) {
+			continue
+		}
+		switch other := serveFlagFor[f.Name]; {
+		case rule.harmless && f.Name != "output":
+			a.out.Notef("%s does not use %s", cmd.Name(), active[f.Name])
+		case cmd.Flags().Lookup(other) != nil:
+			return exit.Usagef("%s does not use %s, which is for clients: do you mean --%s?",
+				cmd.Name(), active[f.Name], other)
+		default:
+			return exit.Usagef("%s does not use %s", cmd.Name(), active[f.Name])
+		}
+	}
+	for _, pair := range rule.exclusive {
+		if one, other := active[pair[0]], active[pair[1]]; one != "" && other != "" {
+			return exit.Usagef("%s cannot use %s together with %s", cmd.Name(), one, other)
+		}
+	}
+	if i := slices.Index(args, ""); i >= 0 && (rule.emptyFrom == 0 || i+1 < rule.emptyFrom) {
+		return exit.Usagef("argument %d is empty; usage: zkctl %s", i+1, cmd.Use)
+	}
+	return a.checkGlobalFlags()
+}
+
+// isEmpty reports whether a flag was given an empty value, at least once.
+func isEmpty(f *pflag.Flag) bool {
+	if list, ok := f.Value.(pflag.SliceValue); ok {
+		return len(list.GetSlice()) == 0 || slices.Contains(list.GetSlice(), "")
+	}
+	return f.Value.String() == ""
+}
+
+// checkGlobalFlags checks the values of the global flags.
+func (a *app) checkGlobalFlags() error {
+	switch a.out.format {
+	case "text", "json", "raw":
+	default:
+		return exit.Usagef("--output %s: it is text, json or raw", a.out.format)
+	}
+	if a.conn.timeout <= 0 {
+		return exit.Usagef("--timeout %v: it must be positive", a.conn.timeout)
+	}
+	if (a.conn.tls.Cert == "") != (a.conn.tls.Key == "") {
+		return exit.Usagef("--cert and --key go together")
+	}
+	return nil
+}
+
+// hideUnreadFlags makes each command's help list only the global flags that
+// the command reads.
+func hideUnreadFlags(root *cobra.Command) {
+	help := root.HelpFunc()
+	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		rule := inputRules[commandPath(cmd)]
+		root.PersistentFlags().VisitAll(func(f *pflag.Flag) { f.Hidden = !rule.reads(f.Name) })
+		help(cmd, args)
+	})
+}

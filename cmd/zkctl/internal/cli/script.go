@@ -1,0 +1,101 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/textfile"
+)
+
+// maxLine has room for the largest znode in hex.
+const maxLine = 4 << 20
+
+// runScript runs the commands of --file, or of the standard input, until one
+// fails. It checks all lines of a file before it runs the first. It runs the
+// lines of a pipe as they come, because the writer may wait for each result.
+func (s *shell) runScript(ctx context.Context) error {
+	text, stream, err := s.openScript()
+	if err != nil {
+		return err
+	}
+	if stream == nil {
+		err := s.forEachCommand(strings.NewReader(text), func(_ int, words []string, _ bool) error {
+			return s.check(ctx, words)
+		})
+		if err != nil {
+			return fmt.Errorf("%w; no command was run", err)
+		}
+		stream = strings.NewReader(text)
+	}
+	return s.forEachCommand(stream, func(line int, words []string, differs bool) error {
+		if differs {
+			s.out.Notef("line %d: %s", line, differsNote)
+		}
+		return s.runLine(ctx, words)
+	})
+}
+
+const differsNote = "quotes and backslashes are read as in sh, not as in zkCli; --syntax chooses"
+
+// openScript returns the whole script, or a stream if it comes from a pipe.
+func (s *shell) openScript() (text string, stream io.Reader, err error) {
+	if s.file != "" {
+		b, err := os.ReadFile(s.file)
+		if err != nil {
+			return "", nil, exit.AsUsage(err)
+		}
+		text, err = textfile.Decode(s.file, b)
+		return text, nil, err
+	}
+	in := bufio.NewReader(s.stdin.in)
+	first, _ := in.Peek(2)
+	isUTF16 := string(first) == "\xff\xfe" || string(first) == "\xfe\xff"
+	if !isUTF16 && !isRegularFile(s.stdin.in) {
+		return "", in, nil
+	}
+	b, err := io.ReadAll(in)
+	if text = string(b); err == nil && isUTF16 {
+		text, err = textfile.Decode("the standard input", b)
+	}
+	return text, nil, err
+}
+
+func isRegularFile(r io.Reader) bool {
+	f, ok := r.(*os.File)
+	if !ok {
+		return false
+	}
+	info, err := f.Stat()
+	return err == nil && info.Mode().IsRegular()
+}
+
+// forEachCommand calls fn with what parseLine makes of each line, until the
+// script quits or fn fails. An error names the line.
+func (s *shell) forEachCommand(script io.Reader, fn func(line int, words []string, differs bool) error) error {
+	lines := bufio.NewScanner(script)
+	lines.Buffer(nil, maxLine)
+	n := 1
+	for ; lines.Scan(); n++ {
+		words, differs, err := parseLine(strings.TrimLeft(lines.Text(), "\ufeff"), s.syntax)
+		if err == nil && len(words) > 0 {
+			if words[0] == "quit" || words[0] == "exit" {
+				return nil
+			}
+			err = fn(n, words, differs)
+		}
+		if err != nil {
+			return fmt.Errorf("line %d: %w", n, err)
+		}
+	}
+	if lines.Err() == bufio.ErrTooLong {
+		return exit.Usagef("line %d is longer than %d bytes", n, maxLine)
+	}
+	return lines.Err()
+}

@@ -75,7 +75,7 @@ func (m *Member) open(ctx context.Context) (err error) {
 	m.stats.Loading.Add(int64(time.Since(began)))
 	m.cfg.ID = m.store.ID
 	m.log = m.log.With("zk", m.cfg.ID)
-	report := &reporter{log: m.log, hooks: &m.cfg.Hooks, leading: e.Roles.Leading}
+	report := &reporter{log: m.log, hooks: &m.cfg.Hooks, leading: func() bool { return e.Roles.Leading() }}
 	m.audit = &auditLog{log: m.cfg.Audit, spawn: e.Life.Spawn}
 	m.watches = newWatchTable()
 	m.watches.overflowed, m.watches.spawn = report.warnOverflow, e.Life.Spawn

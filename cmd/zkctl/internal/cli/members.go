@@ -6,13 +6,14 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"regexp"
 	"strconv"
 	"strings"
 	"text/tabwriter"
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
-	"github.com/zk/zk/cmd/zkctl/internal/textfile"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
 	"github.com/spf13/cobra"
 )
 
@@ -146,16 +147,9 @@ func (g *ensembleCommands) reconfigCommand() *cobra.Command {
 			from = v
 		}
 		if file != "" {
-			text, err := textfile.Read(file)
-			if err != nil {
+			var err error
+			if members, err = readMembers(file); err != nil {
 				return err
-			}
-			list, _ := parseConfig(text.Text)
-			for _, s := range list {
-				members += s.line + ","
-			}
-			if len(list) == 0 {
-				return exit.Usagef("%s has no server.ID=...", file)
 			}
 		}
 		if members == "" == (add == "" && remove == "") {
@@ -174,6 +168,34 @@ func (g *ensembleCommands) reconfigCommand() *cobra.Command {
 	flags.StringVarP(&version, "version", "v", "", "change it only if the configuration has this version, in hex")
 	flags.BoolVarP(&withStat, "stat", "s", false, "also print the new Stat")
 	return cmd
+}
+
+// serverLike matches the value of a server's line.
+var serverLike = regexp.MustCompile(`:\d+:\d+`)
+
+// readMembers returns the servers of a file in the form of --members. The file
+// may be a whole zoo.cfg. A server under a misspelled key is an error, because
+// the change would remove that server.
+func readMembers(file string) (string, error) {
+	settings, err := zoocfg.ReadSettings(file)
+	if err != nil {
+		return "", err
+	}
+	var servers []string
+	for _, s := range settings {
+		switch {
+		case strings.HasPrefix(s.Key, "server."):
+			servers = append(servers, s.Key+"="+s.Value)
+		case serverLike.MatchString(s.Key+":"+s.Value) && net.ParseIP(strings.Trim(s.Value, "[]")) == nil:
+			return "", s.Errorf("the line of a server begins with server.ID=")
+		case strings.HasPrefix(s.Key, "group.") || strings.HasPrefix(s.Key, "weight."):
+			return "", s.Errorf("reconfig cannot set groups and weights")
+		}
+	}
+	if len(servers) == 0 {
+		return "", exit.Usagef("%s has no server.ID=...", file)
+	}
+	return strings.Join(servers, ","), nil
 }
 
 func (g *ensembleCommands) reconfigure(

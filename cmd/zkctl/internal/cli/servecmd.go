@@ -32,6 +32,7 @@ func (g *localCommands) serveCommand() *cobra.Command {
 			"When it is ready, it prints one line with its addresses.",
 		Example: "  zkctl serve --dev-cluster 3 --admin-addr :8080\n" +
 			"  zkctl serve --dir /var/lib/zk\n" +
+			"  zkctl serve --dir /var/lib/zk --config /etc/zookeeper/conf/zoo.cfg\n" +
 			"  zkctl serve --dir /var/lib/zk --peer-addr 10.0.0.1:7001 --discover app.internal:7001",
 		Args: arguments(0, 0),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -42,6 +43,7 @@ func (g *localCommands) serveCommand() *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
+	flags.StringVar(&f.ZooCfg, "config", "", "ZooKeeper's zoo.cfg, a `file` to take settings from. Flags override it")
 	flags.StringVar(&f.ID, "id", "", "`name` of this member, which it keeps for good")
 	flags.StringVar(&f.Dir, "dir", "", "`directory` for its data; without one, everything stays in memory")
 	flags.StringVar(&f.PeerAddr, "peer-addr", "",
@@ -93,6 +95,11 @@ func (g *localCommands) serveCommand() *cobra.Command {
 		"They then use TLS among themselves, without certificates; see zkctl secret")
 	flags.BoolVar(&f.PlainToo, "plain-too", false,
 		"with --tls-cert: also accept connections without TLS on the client port")
+	flags.StringVar(&f.JAASFile, "jaas-file", "",
+		"JAAS `file` with the users and passwords of clients that authenticate with SASL DIGEST-MD5")
+	flags.BoolVar(&f.SASL.Required, "require-sasl", false, "with --jaas-file: serve no client without a password")
+	flags.StringArrayVar(&f.SASL.SuperUsers, "sasl-super-user", nil,
+		"`user` of --jaas-file who may do everything; can be repeated")
 	flags.StringVar(&f.AdminAddr, "admin-addr", "", "`host:port` for the console, REST, "+
 		"metrics and health over HTTP; without a host, only this machine can connect")
 	flags.StringVar(&f.AdminAccess, "admin-access", "read", "what callers from this machine may do at --admin-addr: "+

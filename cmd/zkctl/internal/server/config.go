@@ -14,11 +14,14 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/certs"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/textfile"
 	"github.com/zk/zk/discover"
+	"github.com/zk/zk/wire"
 )
 
 // Config holds the flags of zkctl serve. Errors name the flags.
 type Config struct {
+	ZooCfg                              string
 	ID, Dir                             string
 	PeerAddr, ClientAddr                string
 	Members, Join                       []string
@@ -40,14 +43,24 @@ type Config struct {
 	TLS                                 certs.Files
 	PeerCA, SecretFile                  string
 	PlainToo                            bool
+	JAASFile                            string
+	SASL                                wire.SASL // Check fills in the users
 	LogLevel                            string
 	DevCluster                          int
 	AdminAddr                           string
 	AdminAccess                         string
 
-	peers []zk.Peer
-	level slog.Level
-	certs certs.Reloader
+	// Only a zoo.cfg sets these.
+	zooDirs        []string        // dataDir, and dataLogDir if there is one
+	observers      map[string]bool // by id
+	secureAddr     string          // a second client port, with TLS; ClientAddr then has none
+	maxConnections int
+	jaasSection    string
+
+	warnings []string // from Check, for Serve to log
+	peers    []zk.Peer
+	level    slog.Level
+	certs    certs.Reloader
 }
 
 // CheckAddr checks an address. A missing host is fine.
@@ -75,9 +88,22 @@ func (f *Config) defaultClientHost() string {
 		f.ClientAddr)
 }
 
-// Check validates the flags, fills in defaults and reads the certificate files.
-// given reports whether the user has set a flag. Call it before Serve.
+// Check validates the flags, fills in defaults and reads the files that they
+// name. given reports whether the user has set a flag. Call it before Serve.
 func (f *Config) Check(given func(string) bool) error {
+	if f.ZooCfg == "" {
+		return f.checkValues(given)
+	}
+	if err := f.readZooCfg(given); err != nil {
+		return err
+	}
+	if err := f.checkValues(given); err != nil {
+		return fmt.Errorf("with %s: %w", f.ZooCfg, err)
+	}
+	return nil
+}
+
+func (f *Config) checkValues(given func(string) bool) error {
 	if err := CheckAddr(f.ClientAddr); err != nil {
 		return exit.Usagef("--client-addr: %w", err)
 	}
@@ -129,7 +155,7 @@ func (f *Config) Check(given func(string) bool) error {
 	if f.UpgradeLocalSessions && !f.LocalSessions {
 		return exit.Usagef("--upgrade-local-sessions needs --local-sessions")
 	}
-	if user, hash, ok := strings.Cut(f.SuperDigest, ":"); f.SuperDigest != "" && (!ok || user == "" || hash == "") {
+	if f.SuperDigest != "" && !isDigest(f.SuperDigest) {
 		return exit.Usagef("--super-digest: it is user:base64hash, as zkctl digest prints it")
 	}
 	if f.LogLevel != "off" {
@@ -140,7 +166,41 @@ func (f *Config) Check(given func(string) bool) error {
 	if err := f.checkMembers(given); err != nil {
 		return err
 	}
-	return f.checkTLS()
+	if err := f.checkTLS(); err != nil {
+		return err
+	}
+	if err := f.readUsers(); err != nil {
+		return err
+	}
+	return f.checkDir()
+}
+
+func isDigest(text string) bool {
+	user, hash, _ := strings.Cut(text, ":")
+	return user != "" && hash != ""
+}
+
+// readUsers reads the users of SASL from --jaas-file.
+func (f *Config) readUsers() error {
+	if f.JAASFile == "" {
+		if f.SASL.Required || len(f.SASL.SuperUsers) > 0 {
+			return exit.Usagef("--require-sasl and --sasl-super-user need --jaas-file")
+		}
+		return nil
+	}
+	file, err := textfile.Read(f.JAASFile)
+	if err != nil {
+		return err
+	}
+	if f.SASL.Users, err = wire.ParseJAAS([]byte(file.Text), f.jaasSection); err != nil {
+		return exit.Usagef("--jaas-file %s: %w", f.JAASFile, err)
+	}
+	for _, user := range f.SASL.SuperUsers {
+		if _, ok := f.SASL.Users[user]; !ok {
+			return exit.Usagef("--jaas-file %s lacks the super user %q", f.JAASFile, user)
+		}
+	}
+	return nil
 }
 
 func (f *Config) checkMembers(given func(string) bool) error {
@@ -214,7 +274,7 @@ func (f *Config) checkMembers(given func(string) bool) error {
 			return exit.Usagef("--member %s: its id or address is there twice", m)
 		}
 		seen[id], seen[addr] = true, true
-		f.peers = append(f.peers, zk.Peer{ID: id, Addr: addr, Voter: true})
+		f.peers = append(f.peers, zk.Peer{ID: id, Addr: addr, Voter: !f.observers[id]})
 	}
 	switch {
 	case f.ID == "":

@@ -24,12 +24,26 @@ type instance struct {
 	member *zk.Member
 	server *wire.Server
 	client net.Listener
+	secure net.Listener // nil unless a zoo.cfg asks for two client ports
+}
+
+func (s *instance) closePorts() {
+	for _, l := range [...]net.Listener{s.client, s.secure} {
+		if l != nil {
+			l.Close()
+		}
+	}
 }
 
 // open opens a member and listens for clients.
 func (f *Config) open(ctx context.Context, cfg zk.Config, clientAddr string) (*instance, error) {
-	client, err := net.Listen("tcp", clientAddr)
+	s := &instance{}
+	var err error
+	if s.client, err = net.Listen("tcp", clientAddr); err == nil && f.secureAddr != "" {
+		s.secure, err = net.Listen("tcp", f.secureAddr)
+	}
 	if err != nil {
+		s.closePorts()
 		if cfg.Transport != nil {
 			cfg.Transport.Close()
 		}
@@ -39,21 +53,20 @@ func (f *Config) open(ctx context.Context, cfg zk.Config, clientAddr string) (*i
 	cfg.SessionTimeout = min(max(10*time.Second, f.MinTimeout), f.MaxTimeout)
 	cfg.Voters, cfg.MaxDataBytes = f.Voters, f.MaxDataBytes
 	cfg.SuperDigest, cfg.EnforceQuota, cfg.ReapInterval = f.SuperDigest, f.EnforceQuota, f.ReapInterval
-	m, err := zk.Open(ctx, cfg)
-	if err != nil {
-		client.Close()
+	if s.member, err = zk.Open(ctx, cfg); err != nil {
+		s.closePorts()
 		return nil, err
 	}
-	s := &wire.Server{
-		Member: m, TLS: f.certs.ClientPortConfig(), OnePort: f.PlainToo, Words: f.Words, Tick: f.Tick,
+	s.server = &wire.Server{
+		Member: s.member, TLS: f.certs.ClientPortConfig(), OnePort: f.PlainToo, Words: f.Words, Tick: f.Tick,
 		ReadOnly: f.ReadOnly, Reconfig: f.Reconfig, Logger: cfg.Logger,
 		LocalSessions: f.LocalSessions, UpgradeLocalSessions: f.UpgradeLocalSessions,
-		Limits: wire.Limits{PerAddress: f.PerAddress},
+		Limits: wire.Limits{PerAddress: f.PerAddress, Connections: f.maxConnections}, SASL: f.SASL,
 	}
 	if f.PerAddress == 0 {
-		s.Limits.PerAddress = -1
+		s.server.Limits.PerAddress = -1
 	}
-	return &instance{m, s, client}, nil
+	return s, nil
 }
 
 // openInstances opens what the flags describe.
@@ -61,7 +74,7 @@ func (f *Config) openInstances(ctx context.Context, log *slog.Logger) (list []*i
 	defer func() {
 		if err != nil {
 			for _, s := range list {
-				s.client.Close()
+				s.closePorts()
 				s.member.Close()
 			}
 			list = nil
@@ -103,6 +116,9 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 	if advice := f.defaultClientHost(); advice != "" {
 		log.Warn(advice)
 	}
+	for _, warning := range f.warnings {
+		log.Warn(warning)
+	}
 	f.certs.Start(log)
 	idle := time.NewTicker(certs.IdleCheckInterval)
 	defer idle.Stop()
@@ -110,15 +126,18 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	failed := make(chan error, len(list))
+	failed := make(chan error, 2*len(list))
+	running := len(list)
 	for _, s := range list {
 		serve := s.server.Serve
-		if s.server.TLS != nil && !f.PlainToo {
+		if s.secure != nil {
+			running++
+			go func() { failed <- s.server.ServeTLS(s.secure) }()
+		} else if s.server.TLS != nil && !f.PlainToo {
 			serve = s.server.ServeTLS
 		}
 		go func() { failed <- serve(s.client) }()
 	}
-	running := len(list)
 	defer func() {
 		err = errors.Join(err, shutdown(list))
 		for range running {
@@ -166,7 +185,7 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 			fmt.Fprintln(out, f.readyLine(list)+page)
 		case err := <-failed:
 			// A member of a dev cluster was removed.
-			if running--; running > 0 && errors.Is(err, zk.ErrNotMember) {
+			if running--; running > 0 && f.DevCluster > 0 && errors.Is(err, zk.ErrNotMember) {
 				continue
 			}
 			return fmt.Errorf("the client port has ended: %w", err)
@@ -205,6 +224,9 @@ func (f *Config) readyLine(list []*instance) string {
 		return fmt.Sprintf("serving members=%d client=%s", len(list), strings.Join(clients, ","))
 	}
 	line := fmt.Sprintf("serving id=%s client=%s", list[0].member.ID(), clients[0])
+	if secure := list[0].secure; secure != nil {
+		line += " secure=" + secure.Addr().String()
+	}
 	if peer := list[0].member.Addr(); peer != "" {
 		line += " peer=" + peer
 	}

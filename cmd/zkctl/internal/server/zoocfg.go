@@ -1,0 +1,350 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package server
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
+)
+
+// zooReader fills a Config from a zoo.cfg. It takes each setting that it
+// honours, and names all that remain. It collects errors, so that the user can
+// mend them in one go.
+type zooReader struct {
+	*zoocfg.Config
+	f     *Config
+	given func(flag string) bool
+	errs  []error
+}
+
+// readZooCfg sets from --config whatever the user has not set with a flag.
+func (f *Config) readZooCfg(given func(string) bool) error {
+	if given("dev-cluster") {
+		return exit.Usagef("--dev-cluster names its members by itself: leave --config away")
+	}
+	cfg, err := zoocfg.Load(f.ZooCfg)
+	if err != nil {
+		return err
+	}
+	r := &zooReader{Config: cfg, f: f, given: given}
+	dirs, err := r.TakeDirs()
+	if err != nil {
+		return err
+	}
+	r.readDirs(dirs)
+	self := r.readServers(dirs[0].Value)
+	r.readClientPorts(self)
+	r.readOptions()
+	r.readTLS()
+	r.readAuth()
+	r.nameRest()
+	return errors.Join(r.errs...)
+}
+
+func (r *zooReader) fail(err error) { r.errs = append(r.errs, err) }
+
+// ignore tells the user that a setting is not honoured, and why.
+func (r *zooReader) ignore(s zoocfg.Setting, why string) {
+	r.f.warnings = append(r.f.warnings, fmt.Sprintf("%v is not honoured: %s", s, why))
+}
+
+// takeFor takes a setting, and reports whether it is there and no flag
+// overrides it. flag is "" if there is none for it.
+func (r *zooReader) takeFor(key, flag string) (zoocfg.Setting, bool) {
+	s, ok := r.Take(key)
+	if ok && r.given(flag) {
+		r.ignore(s, "--"+flag+" overrides it")
+		return s, false
+	}
+	return s, ok
+}
+
+// takeBool takes a setting, and reports whether it is true.
+func (r *zooReader) takeBool(key, flag string) (zoocfg.Setting, bool) {
+	s, on := r.takeFor(key, flag)
+	if on {
+		var err error
+		on, err = s.Bool()
+		r.fail(err)
+	}
+	return s, on
+}
+
+// takeInt takes a setting, and reports whether it has a valid number.
+func (r *zooReader) takeInt(key, flag string, least int) (int, bool) {
+	s, ok := r.takeFor(key, flag)
+	if !ok {
+		return 0, false
+	}
+	n, err := s.Int(least, math.MaxInt32)
+	r.fail(err)
+	return n, err == nil
+}
+
+func (r *zooReader) readDirs(dirs []zoocfg.Setting) {
+	for _, s := range dirs {
+		r.f.zooDirs = append(r.f.zooDirs, s.Value)
+	}
+	if r.f.Dir == "" {
+		r.f.Dir = dirs[0].Value
+	} else if r.f.Dir != dirs[0].Value {
+		r.ignore(dirs[0], "--dir overrides it, except for myid")
+	}
+	if len(dirs) > 1 && dirs[1].Value != r.f.Dir {
+		r.ignore(dirs[1], "the log is kept in "+r.f.Dir)
+	}
+}
+
+// readServers sets the members, and returns this member's line if it has one.
+func (r *zooReader) readServers(dataDir string) (self zoocfg.Server) {
+	f := r.f
+	servers, err := r.TakeServers()
+	standalone, on := r.takeBool("standaloneEnabled", "")
+	alone := len(servers) == 1 && (on || standalone.Key == "")
+	everywhere, listenEverywhere := r.takeBool("quorumListenOnAllIPs", "peer-addr")
+	peerType, hasPeerType := r.Take("peerType")
+	if r.fail(err); len(servers) == 0 {
+		if listenEverywhere && err == nil {
+			r.ignore(everywhere, "there is no server.N")
+		}
+		if hasPeerType && err == nil {
+			r.ignore(peerType, "there is no server.N")
+		}
+		return self
+	}
+	if f.ID == "" && alone { // ZooKeeper needs no myid then
+		f.ID = servers[0].ID
+	} else if f.ID == "" {
+		if f.ID, err = zoocfg.ReadMyID(dataDir); err != nil {
+			r.fail(fmt.Errorf("%w; myid or --id says which server this is", err))
+			return self
+		}
+	}
+	if i := slices.IndexFunc(servers, func(s zoocfg.Server) bool { return s.ID == f.ID }); i >= 0 {
+		self = servers[i]
+	}
+	if hasPeerType && strings.EqualFold(peerType.Value, "observer") != self.Observer {
+		r.ignore(peerType, "the role in server.N counts")
+	}
+	if _, port, _ := net.SplitHostPort(self.Addr); listenEverywhere && self.ID != "" && !alone {
+		f.PeerAddr = net.JoinHostPort("0.0.0.0", port)
+	}
+	switch {
+	case r.given("member") || r.given("join") || r.given("discover"):
+		for _, s := range servers {
+			r.ignore(s.Setting, "--member, --join or --discover says who the members are")
+		}
+	case self.ID == "":
+		r.fail(exit.Usagef("%s has no server.%s, which myid or --id says this is", servers[0].File, f.ID))
+	case !alone:
+		f.observers = map[string]bool{}
+		for _, s := range servers {
+			f.Members, f.observers[s.ID] = append(f.Members, s.ID+"="+s.Addr), s.Observer
+			if s.MoreAddrs {
+				r.ignore(s.Setting, "of its addresses, only the first is used")
+			}
+		}
+	}
+	return self
+}
+
+// takeAddr takes a port and the setting for its host. It returns "" if there is
+// no port.
+func (r *zooReader) takeAddr(key string) (zoocfg.Setting, string) {
+	port, hasPort := r.Take(key)
+	host, hasHost := r.Take(key + "Address")
+	if !hasPort {
+		if hasHost {
+			r.fail(host.Errorf("it needs %s", key))
+		}
+		return port, ""
+	}
+	n, err := port.Int(0, math.MaxUint16)
+	r.fail(err)
+	addr, ok := zoocfg.JoinAddr(host.Value, fmt.Sprint(n))
+	if !ok || hasHost && host.Value == "" {
+		r.fail(host.Errorf("%q is not a host name or an IP address", host.Value))
+	}
+	return port, addr
+}
+
+func (r *zooReader) readClientPorts(self zoocfg.Server) {
+	f := r.f
+	s, addr := r.takeAddr("clientPort")
+	if self.ClientAddr != "" {
+		merged, ok := mergeAddrs(addr, self.ClientAddr)
+		if !ok {
+			r.fail(s.Errorf("%s has another client address, %s", self.Key, self.ClientAddr))
+		}
+		if addr == "" {
+			s = self.Setting
+		}
+		addr = merged
+	}
+	secure, secureAddr := r.takeAddr("secureClientPort")
+	switch {
+	case secureAddr != "" && f.TLS.Cert == "":
+		r.fail(secure.Errorf("it needs --tls-cert and --tls-key"))
+	case secureAddr != "" && addr != "":
+		f.secureAddr = secureAddr
+	case secureAddr != "":
+		s, addr = secure, secureAddr
+	}
+	r.readClientAuth(secure)
+	switch {
+	case addr == "" && !r.given("client-addr") && errors.Join(r.errs...) == nil:
+		r.fail(exit.Usagef("%s has no clientPort: add it, or give --client-addr", f.ZooCfg))
+	case addr == "":
+	case r.given("client-addr"):
+		r.ignore(s, "--client-addr overrides this client port")
+	default:
+		f.ClientAddr = addr
+	}
+	if !r.given("client-addr") {
+		r.defaultHost(s, &f.ClientAddr)
+	}
+	r.defaultHost(secure, &f.secureAddr)
+}
+
+// mergeAddrs returns the address that two settings describe, if they agree. a
+// may be empty, and either may lack the host.
+func mergeAddrs(a, b string) (string, bool) {
+	hostA, portA, _ := net.SplitHostPort(a)
+	hostB, portB, _ := net.SplitHostPort(b)
+	anyHost := func(host string) bool { return host == "" || net.ParseIP(host).IsUnspecified() }
+	if hostB == "" || !anyHost(hostA) && anyHost(hostB) {
+		return net.JoinHostPort(hostA, portB), a == "" || portA == portB
+	}
+	return b, a == "" || portA == portB && (anyHost(hostA) || hostA == hostB)
+}
+
+// defaultHost puts loopback in place of a missing host, and warns, because
+// ZooKeeper would listen on all interfaces.
+func (r *zooReader) defaultHost(s zoocfg.Setting, addr *string) {
+	if !strings.HasPrefix(*addr, ":") {
+		return
+	}
+	advice := "add " + s.Key + "Address=0.0.0.0"
+	if strings.HasPrefix(s.Key, "server.") {
+		advice = "end the line with ;0.0.0.0" + *addr
+	}
+	*addr = "127.0.0.1" + *addr
+	r.f.warnings = append(r.f.warnings,
+		fmt.Sprintf("%v: clients get %s, for this host alone: %s for all interfaces", s, *addr, advice))
+}
+
+func (r *zooReader) readOptions() {
+	f := r.f
+	if !r.given("tick") {
+		f.Tick = 3 * time.Second // ZooKeeper's default
+	}
+	for _, o := range [...]struct {
+		key, flag string
+		least     int // -1 asks for the default
+		to        *time.Duration
+	}{
+		{"tickTime", "tick", 1, &f.Tick},
+		{"minSessionTimeout", "min-session-timeout", -1, &f.MinTimeout},
+		{"maxSessionTimeout", "max-session-timeout", -1, &f.MaxTimeout},
+		{"znode.container.checkIntervalMs", "container-check-interval", 1, &f.ReapInterval},
+	} {
+		if n, _ := r.takeInt(o.key, o.flag, o.least); n > 0 {
+			*o.to = time.Duration(n) * time.Millisecond
+		}
+	}
+	for _, o := range [...]struct {
+		key, flag string
+		to        *bool
+	}{
+		{"enforceQuota", "enforce-quota", &f.EnforceQuota},
+		{"localSessionsEnabled", "local-sessions", &f.LocalSessions},
+		{"readonlymode.enabled", "read-only-mode", &f.ReadOnly},
+		{"reconfigEnabled", "reconfig", &f.Reconfig},
+	} {
+		if _, on := r.takeBool(o.key, o.flag); on {
+			*o.to = true
+		}
+	}
+	if _, on := r.takeBool("localSessionsUpgradingEnabled", "upgrade-local-sessions"); on {
+		f.UpgradeLocalSessions = f.LocalSessions // as in ZooKeeper, it means nothing alone
+	}
+	if n, ok := r.takeInt("maxClientCnxns", "max-connections-per-address", 0); ok {
+		f.PerAddress = n
+	}
+	if n, ok := r.takeInt("maxCnxns", "", 0); ok {
+		f.maxConnections = cmp.Or(n, -1)
+	}
+	if s, ok := r.takeFor("4lw.commands.whitelist", "words"); ok {
+		f.Words = []string{"srvr"} // ZooKeeper answers these whatever the list says
+		if f.ReadOnly {
+			f.Words = append(f.Words, "isro")
+		}
+		for w := range strings.SplitSeq(s.Value, ",") {
+			if w = strings.TrimSpace(w); w == "*" || len(w) == 4 {
+				f.Words = append(f.Words, w)
+			} else if w != "" {
+				r.fail(s.Errorf("%q is not a four-letter word", w))
+			}
+		}
+	}
+}
+
+// alwaysSo has the settings that are honoured with one value, in lower case,
+// because that is how a member always behaves.
+var alwaysSo = map[string]string{
+	"admin.enableServer":                     "false",
+	"allowSaslFailedClients":                 "false",
+	"audit.enable":                           "false",
+	"DigestAuthenticationProvider.digestAlg": "sha1",
+	"DigestAuthenticationProvider.enabled":   "true",
+	"extendedTypesEnabled":                   "true",
+	"fips-mode":                              "false",
+	"forceSync":                              "yes",
+	"leaderServes":                           "yes",
+	"skipACL":                                "no",
+	"syncEnabled":                            "true",
+}
+
+// reasons says why a setting is not honoured, by the beginning of its key.
+var reasons = [...][2]string{
+	{"admin.", "--admin-addr serves the console and ZooKeeper's commands"},
+	{"autopurge.", "old snapshots and logs are always deleted"},
+	{"digest.enabled", "checksums protect snapshots and the log"}, // not the scheme digest
+	{"group.", "each voter has one vote"},
+	{"initLimit", "members have timeouts of their own"},
+	{"jaasLoginRenew", "there are no Kerberos tickets to renew"},
+	{"metricsProvider.", "--admin-addr serves metrics"},
+	{"syncLimit", "members have timeouts of their own"},
+	{"weight.", "each voter has one vote"},
+}
+
+// nameRest warns of each setting that nothing has taken, or fails if it
+// concerns security.
+func (r *zooReader) nameRest() {
+	for _, s := range r.Shadowed {
+		r.ignore(s, "a later line sets it again")
+	}
+	for _, s := range r.Rest() {
+		if value, ok := alwaysSo[s.Key]; ok && strings.EqualFold(s.Value, value) {
+			continue
+		}
+		i := slices.IndexFunc(reasons[:], func(reason [2]string) bool { return strings.HasPrefix(s.Key, reason[0]) })
+		switch {
+		case concernsSecurity(s.Key):
+			r.fail(s.Errorf("it concerns security, and is not honoured: remove it if you can do without it"))
+		case i >= 0:
+			r.ignore(s, reasons[i][1])
+		default:
+			r.ignore(s, "there is no such setting here")
+		}
+	}
+}

@@ -1,0 +1,133 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package server
+
+import (
+	"regexp"
+	"strings"
+
+	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
+)
+
+// securityWords match keys by their parts, so that a misspelled setting, or one
+// of a later ZooKeeper, stops the start too.
+var securityWords = regexp.MustCompile(`ACL|Acl|(?i:(^|[._-])acl|skipacl|ssl|tls|https|x509|cert|` +
+	`keystore|truststore|cipher|fips|secur|auth|sasl|jaas|kerberos|login|password|secret|super|digest|audit|` +
+	`unification|4lw|whitelist|allowlist|clientPortAddr)`)
+
+// concernsSecurity reports whether ignoring a setting might let somebody in, or
+// leave something unprotected.
+func concernsSecurity(key string) bool {
+	return securityWords.MatchString(key) && key != "digest.enabled" && key != "jaasLoginRenew"
+}
+
+// replaceByFlags handles settings that only flags can stand in for. It fails
+// unless the user has given those.
+func (r *zooReader) replaceByFlags(list []zoocfg.Setting, given bool, flags string) {
+	for _, s := range list {
+		if given {
+			r.ignore(s, flags+" takes its place")
+		} else {
+			r.fail(s.Errorf("it concerns security, and is not honoured: give %s instead", flags))
+		}
+	}
+}
+
+// readClientAuth makes sure that a TLS port asks for client certificates if
+// ZooKeeper would, which it does by default. secure is secureClientPort.
+func (r *zooReader) readClientAuth(secure zoocfg.Setting) {
+	hasCA := r.f.TLS.CA != ""
+	unified, on := r.takeBool("client.portUnification", "plain-too")
+	if on && r.f.TLS.Cert == "" {
+		r.fail(unified.Errorf("it needs --tls-cert and --tls-key"))
+	} else if on {
+		r.f.PlainToo, secure = true, unified
+	}
+	s, ok := r.Take("ssl.clientAuth")
+	none := strings.EqualFold(s.Value, "none")
+	switch {
+	case ok && !none && !strings.EqualFold(s.Value, "need"):
+		r.fail(s.Errorf("only need and none are honoured"))
+	case none && hasCA:
+		r.ignore(s, "--tls-ca overrides it")
+	case none || hasCA:
+	case ok:
+		r.fail(s.Errorf("it needs --tls-ca"))
+	case secure.Key != "":
+		r.fail(secure.Errorf("ZooKeeper asks clients for a certificate there: give --tls-ca, or set ssl.clientAuth=none"))
+	}
+	r.replaceByFlags(r.TakePrefix("ssl.trustStore."), hasCA || none, "--tls-ca")
+}
+
+// readTLS handles key stores, which are in Java's formats, and the protection
+// of the connections between members.
+func (r *zooReader) readTLS() {
+	f := r.f
+	r.replaceByFlags(r.TakePrefix("ssl.keyStore."), f.TLS.Cert != "", "--tls-cert")
+	between := append(r.TakePrefix("ssl.quorum.keyStore."), r.TakePrefix("ssl.quorum.trustStore.")...)
+	for _, key := range [...]string{
+		"sslQuorum", "sslQuorumReloadCertFiles", "portUnification",
+		"quorum.auth.enableSasl", "quorum.auth.learnerRequireSasl", "quorum.auth.serverRequireSasl",
+	} {
+		if s, on := r.takeBool(key, ""); on {
+			between = append(between, s)
+		}
+	}
+	between = append(between, r.TakePrefix("quorum.auth.")...)
+	r.replaceByFlags(between, f.SecretFile != "" || f.PeerCA != "" || f.TLS.CA != "", "--secret-file or --peer-ca")
+}
+
+// readAuth handles how clients authenticate, and who is a super user.
+func (r *zooReader) readAuth() {
+	f := r.f
+	if s, ok := r.takeFor("DigestAuthenticationProvider.superDigest", "super-digest"); ok {
+		if f.SuperDigest = s.Value; !isDigest(s.Value) {
+			r.fail(s.Errorf("it is user:base64hash, as zkctl digest prints it"))
+		}
+	}
+	var needUsers []zoocfg.Setting
+	for _, s := range r.TakePrefix("authProvider.") {
+		switch strings.TrimPrefix(s.Value, "org.apache.zookeeper.server.auth.") {
+		case "SASLAuthenticationProvider":
+			needUsers = append(needUsers, s)
+		case "DigestAuthenticationProvider", "IPAuthenticationProvider", "X509AuthenticationProvider":
+		default:
+			r.fail(s.Errorf("there is no provider %q here, only those of digest, ip, sasl and x509", s.Value))
+		}
+	}
+	required, on := r.takeBool("sessionRequireClientSASLAuth", "require-sasl")
+	if on {
+		f.SASL.Required, needUsers = true, append(needUsers, required)
+	}
+	enforce, on := r.takeBool("enforce.auth.enabled", "require-sasl")
+	if schemes, _ := r.Take("enforce.auth.schemes"); on && schemes.Value != "sasl" {
+		r.fail(enforce.Errorf("it is honoured only with enforce.auth.schemes=sasl"))
+	} else if on {
+		f.SASL.Required, needUsers = true, append(needUsers, enforce)
+	}
+	// Many guides have this line. To honour it might lock out clients that work
+	// today, and to ignore it would leave open what the user thinks is closed.
+	if s, ok := r.Take("requireClientAuthScheme"); ok && (s.Value != "sasl" || !f.SASL.Required) {
+		r.fail(s.Errorf("ZooKeeper ignores it, and lets every client in: " +
+			"remove it, or require SASL with sessionRequireClientSASLAuth=true"))
+	}
+	supers := r.TakePrefix("superUser.")
+	if s, ok := r.Take("superUser"); ok {
+		supers = append(supers, s)
+	}
+	for _, s := range supers {
+		if r.given("sasl-super-user") {
+			r.ignore(s, "--sasl-super-user overrides it")
+		} else {
+			f.SASL.SuperUsers, needUsers = append(f.SASL.SuperUsers, s.Value), append(needUsers, s)
+		}
+	}
+	if s, ok := r.Take("sasl.serverconfig"); ok {
+		f.jaasSection, needUsers = s.Value, append(needUsers, s)
+	}
+	if f.JAASFile == "" {
+		for _, s := range needUsers {
+			r.fail(s.Errorf("it needs --jaas-file, with the file of java.security.auth.login.config"))
+		}
+	}
+}

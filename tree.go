@@ -177,7 +177,8 @@ func (s *Session) children(ctx context.Context, path string, opts []ReadOption, 
 // once.
 func (s *Session) ChildrenSeq(ctx context.Context, path, after string, opt ...ReadOption) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
-		at := target{op: "children", path: path}
+		// Copies, because the caller may range over the sequence again.
+		at, after, opt := target{op: "children", path: path}, after, opt
 		for buf := []string(nil); ; {
 			if err := s.beginRead(ctx, &at, opt); err != nil {
 				yield("", err)
@@ -211,7 +212,7 @@ func (s *Session) Sequential(ctx context.Context, path string, opt ...ReadOption
 // SequentialAfter is Sequential for the children that follow one called after in that order, whether it is still there or not; "" for all.
 func (s *Session) SequentialAfter(ctx context.Context, path, after string, opt ...ReadOption) iter.Seq2[Znode, error] {
 	return func(yield func(Znode, error) bool) {
-		at, last := target{op: "children", path: path}, after
+		at, last, opt := target{op: "children", path: path}, after, opt
 		for buf := []node(nil); ; {
 			if err := s.beginRead(ctx, &at, opt); err != nil {
 				yield(Znode{}, err)

@@ -672,3 +672,30 @@ func TestReadsAfterRestartWithoutQuorum(t *testing.T) {
 		}
 	})
 }
+
+// Each range over a sequence starts at its beginning, with its read options.
+func TestSequencesCanBeRangedAgain(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		m := c.Member(0)
+		s := session(t, ctx, m)
+		const children = 20 // more than the first page
+		for range children {
+			create(t, ctx, s, "/d/n-", zk.Parents|zk.Sequential)
+		}
+		names, znodes := s.ChildrenSeq(ctx, "/d", "", zk.Linearizable), s.Sequential(ctx, "/d", zk.Linearizable)
+		for round := range 2 {
+			before, n := m.Stats().LinearReads, 0
+			for _, err := range names {
+				must(t, err)
+				n++
+			}
+			for _, err := range znodes {
+				must(t, err)
+				n++
+			}
+			if barriers := m.Stats().LinearReads - before; n != 2*children || barriers != 2 {
+				t.Errorf("round %d: %d children, after %d barriers", round, n, barriers)
+			}
+		}
+	})
+}

@@ -491,7 +491,7 @@ func (h *hostedSession) submit(ctx context.Context, t txn, late func(state.Outco
 // encode builds the request of a transaction. The caller has called lockOrder, so a
 // request names a local session only if its upgrade is already in the queue.
 func (h *hostedSession) encode(t txn) ([]byte, error) {
-	q := state.Request{Kind: state.ReqTxn, Session: h.id, Mark: h.mark, Ops: t.steps}
+	q := state.Request{Kind: state.ReqTxn, Session: h.id, AttachZxid: h.mark, Ops: t.steps}
 	if h.scope.Load() == scopeMember {
 		q = state.Request{Kind: state.ReqLocal, IDs: h.identities(), Ops: t.steps}
 	}
@@ -557,7 +557,7 @@ func (h *hostedSession) close(ctx context.Context) error {
 	if over {
 		return h.finishClose(&Error{Op: "close session", Code: ErrClosed, Err: h.failure()})
 	}
-	c := ensemble.NewCall(state.AppendRequest(nil, &state.Request{Kind: state.ReqClose, Session: h.id, Mark: h.mark}))
+	c := ensemble.NewCall(state.AppendRequest(nil, &state.Request{Kind: state.ReqClose, Session: h.id, AttachZxid: h.mark}))
 	known := func(out state.Outcome, err error) {
 		if err == nil {
 			h.auditClose(out, nil)
@@ -598,7 +598,7 @@ func (h *hostedSession) errUnlessGone(why *Error) error {
 	switch {
 	case now == nil && h.scope.Load() == scopeEnsemble:
 		return nil
-	case now != nil && now.Mark != h.mark:
+	case now != nil && now.AttachZxid != h.mark:
 		return &Error{Op: why.Op, Code: ErrSessionMoved}
 	}
 	why.Err = errors.Join(fmt.Errorf("the session may live on until its timeout of %v", h.timeout), why.Err)

@@ -443,7 +443,7 @@ func (in *Inspection) describe(st *state.State) {
 
 // eachRequest calls fn for what an entry has.
 func eachRequest(e *ensemble.Entry, fn func(LoggedRequest) error) error {
-	r := LoggedRequest{Index: e.Index, Term: e.Term, Member: e.Frame.Origin}
+	r := LoggedRequest{Index: e.Index, Term: e.Term, Member: e.Batch.Origin}
 	if e.Now > 0 {
 		r.Time = time.UnixMilli(e.Now)
 	}
@@ -460,10 +460,10 @@ func eachRequest(e *ensemble.Entry, fn func(LoggedRequest) error) error {
 	case e.Lead:
 		r.What = "leadership begins"
 		return fn(r)
-	case e.Known && len(e.Outcomes) < len(e.Frame.Requests):
+	case e.Known && len(e.Outcomes) < len(e.Batch.Requests):
 		return nil // a repeat, which was not applied
 	}
-	for i, raw := range e.Frame.Requests {
+	for i, raw := range e.Batch.Requests {
 		one := r
 		q, ok := state.ReadRequest(raw)
 		if one.What = "unknown"; ok {

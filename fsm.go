@@ -77,7 +77,7 @@ func (f *fsm) Lead(e state.Epoch, st state.Stamp) {
 
 // Apply implements ensemble.Machine.
 func (f *fsm) Apply(w *ensemble.Work) (err error) {
-	requests, from := w.Frame.Requests, len(w.Outcomes)
+	requests, from := w.Batch.Requests, len(w.Outcomes)
 	restores := func() bool { return state.Restores(requests[len(w.Outcomes)]) }
 	if from < len(requests) && restores() { // it is prepared without the lock
 		if err := f.st.Prepare(); err != nil {
@@ -92,13 +92,13 @@ func (f *fsm) Apply(w *ensemble.Work) (err error) {
 			if err = f.checks.compare(w.Stamp.Check, f.st.Zxid); err != nil {
 				return
 			}
-			if !f.st.Begin(w.Frame) { // a repeat, or one that must not be applied
+			if !f.st.Begin(w.Batch) { // a repeat, or one that must not be applied
 				w.Own, w.Over = false, true
 				return
 			}
 		}
 		for weight := 0; len(w.Outcomes) < len(requests) && weight < state.Chunk && (weight == 0 || !restores()); {
-			out := f.st.Apply(requests[len(w.Outcomes)], w.Frame.Origin, w.Stamp)
+			out := f.st.Apply(requests[len(w.Outcomes)], w.Batch.Origin, w.Stamp)
 			weight += max(1, len(out.Steps))
 			if w.Own && f.audits && len(f.st.Ended) > 0 {
 				if w.Gone == nil {
@@ -110,7 +110,7 @@ func (f *fsm) Apply(w *ensemble.Work) (err error) {
 			f.carryOutLocked(out.Zxid)
 		}
 		if w.Over = len(w.Outcomes) == len(requests); w.Over {
-			f.st.Keep(w.Frame, w.Outcomes)
+			f.st.Keep(w.Batch, w.Outcomes)
 			if len(w.Outcomes) > 0 {
 				f.checks.add(f.st.Checkpoint())
 			}
@@ -180,7 +180,7 @@ func (f *fsm) replacedLocked(old *state.State) {
 
 // endLocked ends this member's handle of a session that is closed, expired, or attached anew; unless it is not.
 func (f *fsm) endLocked(h *hostedSession, now *state.Session) {
-	if now != nil && now.Mark == h.mark {
+	if now != nil && now.AttachZxid == h.mark {
 		return
 	}
 	st, err := StateExpired, error(ErrSessionExpired)

@@ -776,7 +776,7 @@ func (l *Listener) addAuth(ctx context.Context, auth []Auth) (out state.Outcome,
 		return out, nil
 	}
 	out, err = request(ctx, l.h.sm.ensemble, "auth", &state.Request{
-		Kind: state.ReqAuth, Session: l.s.id, Mark: l.h.mark, IDs: ids,
+		Kind: state.ReqAuth, Session: l.s.id, AttachZxid: l.h.mark, IDs: ids,
 	})
 	if err == nil {
 		l.s.addIdentities(ids)

@@ -126,7 +126,7 @@ func (sm *sessionManager) negotiate(op string, cfg SessionConfig) (SessionConfig
 		if requested > cfg.Timeout {
 			about = &sm.tooLong
 		}
-		if quiet, ok := about.Tell(); ok {
+		if quiet, ok := about.Allow(); ok {
 			sm.log.Warn("session timeout brought within Config.MinTimeout and MaxTimeout",
 				"session", cfg.Name, "asked", requested, "given", cfg.Timeout, "more", quiet)
 		}
@@ -158,7 +158,7 @@ func (sm *sessionManager) addSession(
 	h.ids.Store(&ids)
 	sm.fsm.mu.Lock()
 	rec := sm.fsm.st.Session(id)
-	ok := rec != nil && rec.Mark == mark
+	ok := rec != nil && rec.AttachZxid == mark
 	if ok {
 		h.created = rec.Created
 		sm.fsm.handles[id] = h
@@ -256,7 +256,7 @@ func (sm *sessionManager) closeStaleShared(ctx context.Context) {
 	sm.fsm.reading(func() {
 		sm.fsm.st.EachSession(func(s *state.Session) bool {
 			if s.Member == sm.cfg.ID && s.Name == sharedName && sm.fsm.handles[s.ID] == nil {
-				before = append(before, state.Request{Kind: state.ReqClose, Session: s.ID, Mark: s.Mark})
+				before = append(before, state.Request{Kind: state.ReqClose, Session: s.ID, AttachZxid: s.AttachZxid})
 			}
 			return true
 		})
@@ -300,7 +300,7 @@ func (sm *sessionManager) warnSuspended(h *hostedSession) {
 	if h.external || h.closing.Load() {
 		return
 	}
-	if quiet, ok := sm.suspended.Tell(); ok {
+	if quiet, ok := sm.suspended.Allow(); ok {
 		sm.log.Warn("session suspended: no leader has acknowledged it in time",
 			"session", h.id, "name", h.name, "more", quiet)
 	}
@@ -694,7 +694,7 @@ func (hb *heartbeater) run() {
 			hb.clock.Mark(now)
 			if hb.clockJumped.Swap(false) {
 				clockJumped = true
-				if quiet, ok := hb.clockSet.Tell(); ok {
+				if quiet, ok := hb.clockSet.Allow(); ok {
 					hb.log.Warn("the wall clock was set ahead, or this machine was paused: "+
 						"asking the leader whether sessions are alive", "more", quiet)
 				}

@@ -467,14 +467,14 @@ func (r *reporter) warnSoftQuota(path string) {
 	if !r.leading() {
 		return
 	}
-	if quiet, ok := r.overQuota.Tell(); ok {
+	if quiet, ok := r.overQuota.Allow(); ok {
 		r.log.Warn("soft quota exceeded", "path", path, "more", quiet)
 	}
 }
 
 // warnOverflow runs under the watch table's lock.
 func (r *reporter) warnOverflow(path string, id SessionID) {
-	if quiet, ok := r.overflowed.Tell(); ok {
+	if quiet, ok := r.overflowed.Allow(); ok {
 		r.log.Warn("watch overflow: its consumer is too slow", "session", id, "path", path, "more", quiet)
 	}
 	if hook := r.hooks.WatchOverflow; hook != nil {

@@ -690,18 +690,18 @@ func sampleLog(version int) (entries []raft.Log) {
 	numbers := map[string]uint64{}
 	frame := func(origin string, skip uint64, change func(*state.Stamp), requests ...state.Request) {
 		numbers[origin] += skip
-		f := &state.Frame{Origin: origin, Incarnation: 2, Number: numbers[origin]}
+		f := &state.Batch{Origin: origin, Incarnation: 2, Number: numbers[origin]}
 		if numbers[origin] > 1 {
 			f.Acked = numbers[origin] - 2
 		}
 		for _, q := range requests {
 			f.Requests = append(f.Requests, state.AppendRequest(nil, &q))
 		}
-		add(raft.LogCommand, state.AppendFrame(nil, f), change)
+		add(raft.LogCommand, state.AppendBatch(nil, f), change)
 	}
 	id := SessionID(1<<56 | (1_700_000_000_000+2000)&(1<<40-1)<<16)
 	txn := func(ops ...Op) state.Request {
-		return state.Request{Kind: state.ReqTxn, Session: id, Mark: 1, Ops: steps(ops...)}
+		return state.Request{Kind: state.ReqTxn, Session: id, AttachZxid: 1, Ops: steps(ops...)}
 	}
 	frame("m1", 1, nil, state.Request{Kind: state.ReqOpen, Timeout: 10_000, Password: "pw", Name: "n", Limit: 50, IDs: []state.Identity{{Scheme: state.SchemeDigest, ID: "u:h"}}})
 	frame("m1", 1, nil, txn(sampleOps()...), txn(), txn(OpCreate("/p", []byte("x"), Persistent), OpCreate("/p/e-", nil, Ephemeral|Sequential)))
@@ -719,7 +719,7 @@ func sampleLog(version int) (entries []raft.Log) {
 	frame("m3", 1, nil, txn(OpDelete("/p", AnyVersion))) // a stranger
 	frame("m1", 1, nil, txn(OpCreate("/c/d", nil, Parents|Container), OpCreate("/t", nil, Persistent).WithTTL(500*time.Millisecond)), state.Request{Kind: state.ReqKill, Session: id}, state.Request{})
 	frame("m1", 1, nil, txn(OpCreate("/zookeeper/quota/p/zookeeper_limits", []byte("countHardLimit=3"), Parents), OpCreate("/zookeeper/quota/p/zookeeper_stats", nil, Persistent)))
-	frame("m1", 1, func(s *state.Stamp) { s.Quota = true }, txn(OpCreate("/p/over", nil, Persistent)), state.Request{Kind: state.ReqExpire, Session: id, Mark: 1, Term: 99})
+	frame("m1", 1, func(s *state.Stamp) { s.Quota = true }, txn(OpCreate("/p/over", nil, Persistent)), state.Request{Kind: state.ReqExpire, Session: id, AttachZxid: 1, Term: 99})
 	if version >= 2 {
 		frame("m1", 1, nil, txn(OpCreate("/g/h/i", nil, Parents), OpSet("/g", nil, AnyVersion)))
 	}
@@ -765,11 +765,11 @@ func TestFormatsOfLog(t *testing.T) {
 			f.Lead(e, st)
 			return
 		}
-		fr, err := state.ReadFrame(l.Data)
+		fr, err := state.ReadBatch(l.Data)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for w := (ensemble.Work{Frame: &fr, Stamp: st}); !w.Over; {
+		for w := (ensemble.Work{Batch: &fr, Stamp: st}); !w.Over; {
 			if err := f.Apply(&w); err != nil {
 				t.Fatal(err)
 			}

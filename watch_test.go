@@ -82,7 +82,7 @@ func (w *watched) open() SessionID {
 }
 
 func (w *watched) txn(id SessionID, ops ...Op) state.Outcome {
-	return w.do(state.Request{Kind: state.ReqTxn, Session: id, Mark: w.Session(id).Mark, Ops: steps(ops...)})
+	return w.do(state.Request{Kind: state.ReqTxn, Session: id, AttachZxid: w.Session(id).AttachZxid, Ops: steps(ops...)})
 }
 
 // steps are the state's own.
@@ -342,7 +342,7 @@ func TestDeletedTreeIsTold(t *testing.T) {
 			}
 			w.Advance(w.stamp)
 			deletion := state.Op{Kind: state.DeleteTree, Path: rapid.SampledFrom(paths[1:]).Draw(t, "gone")}
-			w.Apply(state.AppendRequest(nil, &state.Request{Kind: state.ReqTxn, Session: id, Mark: w.Session(id).Mark, Ops: []state.Op{deletion}}), "m1", w.stamp)
+			w.Apply(state.AppendRequest(nil, &state.Request{Kind: state.ReqTxn, Session: id, AttachZxid: w.Session(id).AttachZxid, Ops: []state.Op{deletion}}), "m1", w.stamp)
 			tables[0].fire(w.Changes, w.Zxid)
 			var single []state.Change
 			for _, c := range w.Changes {

@@ -293,11 +293,11 @@ func TestMemory(t *testing.T) {
 		return raft.Log{Type: raft.LogCommand, Data: state.AppendEpoch(nil, &state.Epoch{Cluster: name, Members: members}), Extensions: state.AppendStamp(nil, state.Stamp{Feature: 1})}
 	}
 	frame := func(zxid state.Zxid, members ...state.Member) raft.Log {
-		f := &state.Frame{Origin: "a", Requests: [][]byte{{}, {99}, state.AppendRequest(nil, &state.Request{Kind: state.ReqClose, Session: 5})}}
+		f := &state.Batch{Origin: "a", Requests: [][]byte{{}, {99}, state.AppendRequest(nil, &state.Request{Kind: state.ReqClose, Session: 5})}}
 		for _, m := range members {
 			f.Requests = append(f.Requests, state.AppendRequest(nil, &state.Request{Kind: state.ReqMember, Member: m}))
 		}
-		return raft.Log{Type: raft.LogCommand, Data: state.AppendFrame(nil, f), Extensions: state.AppendStamp(nil, state.Stamp{Feature: 1, Check: state.Checkpoint{Zxid: zxid}})}
+		return raft.Log{Type: raft.LogCommand, Data: state.AppendBatch(nil, f), Extensions: state.AppendStamp(nil, state.Stamp{Feature: 1, Check: state.Checkpoint{Zxid: zxid}})}
 	}
 	founding := raft.Log{Type: raft.LogConfiguration}
 	at := func(id, addr string) state.Member { return state.Member{ID: id, Addr: addr} }

@@ -118,7 +118,7 @@ func (a *applier) applyCommand(l *raft.Log) error {
 	}
 	stamp.Term = l.Term
 	if len(l.Data) == 0 || l.Data[0] != state.CommandEpoch {
-		err = a.applyFrame(l.Data, stamp)
+		err = a.applyBatch(l.Data, stamp)
 		if l.Index > a.node.lastAtStart {
 			a.stats.Propagation.Add(time.Duration(a.node.cfg.Now().UnixMilli()-stamp.Now) * time.Millisecond)
 		}
@@ -133,14 +133,14 @@ func (a *applier) applyCommand(l *raft.Log) error {
 	return nil
 }
 
-func (a *applier) applyFrame(data []byte, stamp state.Stamp) error {
-	f, err := state.ReadFrame(data)
+func (a *applier) applyBatch(data []byte, stamp state.Stamp) error {
+	f, err := state.ReadBatch(data)
 	if err != nil {
 		return err
 	}
 	n, began := a.node, time.Now()
 	own := f.Origin == n.cfg.ID && f.Incarnation == n.store.Incarnation
-	w := Work{Frame: &f, Stamp: stamp, Own: own, Outcomes: make([]state.Outcome, 0, len(f.Requests))}
+	w := Work{Batch: &f, Stamp: stamp, Own: own, Outcomes: make([]state.Outcome, 0, len(f.Requests))}
 	for !w.Over {
 		first := len(w.Outcomes)
 		if err := n.machine.Apply(&w); err != nil {
@@ -186,7 +186,7 @@ func (a *applier) Restore(rc io.ReadCloser) (err error) {
 	if err != nil {
 		return Unreadable("read snapshot", err)
 	}
-	var kept []state.KeptFrame
+	var kept []state.KeptBatch
 	var last uint64
 	if o := st.Origin(n.cfg.ID); o != nil && o.Incarnation == n.store.Incarnation {
 		kept, last = o.Kept, o.Last

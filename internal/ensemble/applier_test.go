@@ -69,11 +69,11 @@ func (x *machinery) entry(data []byte) *raft.Log {
 
 // frame is an entry in which a run of a member creates znodes.
 func (x *machinery) frame(origin string, run, number uint64, paths ...string) *raft.Log {
-	f := state.Frame{Origin: origin, Incarnation: run, Number: number}
+	f := state.Batch{Origin: origin, Incarnation: run, Number: number}
 	for _, path := range paths {
 		f.Requests = append(f.Requests, state.AppendRequest(nil, request(create(path))))
 	}
-	return x.entry(state.AppendFrame(nil, &f))
+	return x.entry(state.AppendBatch(nil, &f))
 }
 
 func (x *machinery) has(path string) (has bool) {
@@ -262,7 +262,7 @@ func TestSnapshots(t *testing.T) {
 		t.Errorf("that cannot be closed: %v", err)
 	}
 	part := state.AppendRequest(nil, &state.Request{Kind: state.ReqPart, Restore: 5, Data: "x"})
-	x.fsm.ApplyBatch([]*raft.Log{x.entry(state.AppendFrame(nil, &state.Frame{Origin: "n", Incarnation: 1, Number: 3, Requests: [][]byte{part}}))})
+	x.fsm.ApplyBatch([]*raft.Log{x.entry(state.AppendBatch(nil, &state.Batch{Origin: "n", Incarnation: 1, Number: 3, Requests: [][]byte{part}}))})
 	if _, err := x.fsm.Snapshot(); !errors.Is(err, state.ErrStaged) {
 		t.Errorf("beside a backup: %v", err)
 	}
@@ -301,10 +301,10 @@ func TestTakesOverASnapshot(t *testing.T) {
 			f.Incarnation -= c.run
 			far.fsm.ApplyBatch([]*raft.Log{far.frame("n", 1, 1, "/x-"), far.frame("n", 1, 2, "/x-")})
 			if !c.old {
-				far.fsm.ApplyBatch([]*raft.Log{far.entry(state.AppendFrame(nil, &f.Frame))})
+				far.fsm.ApplyBatch([]*raft.Log{far.entry(state.AppendBatch(nil, &f.Batch))})
 			}
 			if c.acked > 0 {
-				far.fsm.ApplyBatch([]*raft.Log{far.entry(state.AppendFrame(nil, &state.Frame{Origin: "m", Incarnation: f.Incarnation, Number: 2, Acked: c.acked}))})
+				far.fsm.ApplyBatch([]*raft.Log{far.entry(state.AppendBatch(nil, &state.Batch{Origin: "m", Incarnation: f.Incarnation, Number: 2, Acked: c.acked}))})
 			}
 			var s sink
 			p, err := far.fsm.Snapshot()

@@ -105,11 +105,11 @@ func TestLargestRequest(t *testing.T) {
 				t.Errorf("%s: %v", m.cfg.ID, err)
 			}
 		}
-		frame := state.Frame{Origin: "c", Incarnation: 1, Number: 1, Requests: [][]byte{make([]byte, maxRequestBytes)}}
-		room := state.MaxEntryBytes - len(state.AppendFrame(nil, &frame))
+		frame := state.Batch{Origin: "c", Incarnation: 1, Number: 1, Requests: [][]byte{make([]byte, maxRequestBytes)}}
+		room := state.MaxEntryBytes - len(state.AppendBatch(nil, &frame))
 		for more, want := range map[int]state.Code{0: state.ErrNoAuth, 1: state.ErrMarshalling} { // c has another incarnation
 			frame.Requests[0] = make([]byte, maxRequestBytes+room+more)
-			if err := a.Writes.handleForward(ctx, raftnet.Identity{ID: "c"}, state.AppendFrame(nil, &frame)); state.CodeOf(err) != want {
+			if err := a.Writes.handleForward(ctx, raftnet.Identity{ID: "c"}, state.AppendBatch(nil, &frame)); state.CodeOf(err) != want {
 				t.Errorf("a frame of %d bytes more than may be: %v", more, err)
 			}
 		}
@@ -222,14 +222,14 @@ func TestBounds(t *testing.T) {
 			}
 			all.Wait()
 		}
-		frame := state.Frame{Origin: "c", Incarnation: c.store.Incarnation, Number: 1000}
-		data := state.AppendFrame(nil, &frame)
+		frame := state.Batch{Origin: "c", Incarnation: c.store.Incarnation, Number: 1000}
+		data := state.AppendBatch(nil, &frame)
 		a.bare.slow.Store(int64(10 * time.Second)) // a leader that applies nothing for a while
 		go b.write(ctx, "/x")
 		synctest.Wait()
 		try(
 			wait{"a frame that was forwarded", 2 * proposer.ResendAfter, func() error { return a.Writes.handleForward(ctx, c.peers.identity(), data) }},
-			wait{"a frame at the leader", 2 * proposer.ResendAfter, func() error { return a.Writes.send(&proposer.Batch{Frame: frame, Data: data}) }},
+			wait{"a frame at the leader", 2 * proposer.ResendAfter, func() error { return a.Writes.send(&proposer.Inflight{Batch: frame, Data: data}) }},
 			wait{"a round", roundTimeout, func() error { _, err := a.Reads.runRound(a.leadership.Load()); return err }},
 		)
 		a.bare.slow.Store(0)
@@ -248,7 +248,7 @@ func TestBounds(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		network.Hold("a")
 		try(
-			wait{"a frame for the leader", 2 * proposer.ResendAfter, func() error { return b.Writes.send(&proposer.Batch{Data: data}) }},
+			wait{"a frame for the leader", 2 * proposer.ResendAfter, func() error { return b.Writes.send(&proposer.Inflight{Data: data}) }},
 			wait{"a leader's word", roundTimeout, func() error { _, err := b.Reads.callLeader(ctx); return err }},
 		)
 		network.Release("a")
@@ -500,7 +500,7 @@ func TestNamesakeHasNoPlace(t *testing.T) {
 		}
 		other, index := b.peers.identity(), a.raft.LastIndex()
 		other.Storage = "another"
-		frame := state.AppendFrame(nil, &state.Frame{Origin: "b", Incarnation: other.Incarnation, Number: 1000})
+		frame := state.AppendBatch(nil, &state.Batch{Origin: "b", Incarnation: other.Incarnation, Number: 1000})
 		if err := a.Writes.handleForward(ctx, other, frame); !errors.Is(err, state.ErrUnavailable) || a.raft.LastIndex() != index {
 			t.Errorf("its frame is taken for one of the member: %v", err)
 		}

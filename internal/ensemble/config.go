@@ -128,7 +128,7 @@ type Machine interface {
 // Work is a batch that is being applied. The Machine applies a part at a time,
 // so that readers never wait long for the lock.
 type Work struct {
-	Frame *state.Frame
+	Batch *state.Batch
 	Stamp state.Stamp
 	Own   bool // callers on this member wait for it; Apply clears it for a repeat
 

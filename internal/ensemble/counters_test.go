@@ -134,7 +134,7 @@ func TestCallsLeaveNothing(t *testing.T) {
 					c.bare.mu.RLock()
 					number := c.bare.st.Origin("c").Last + 1
 					c.bare.mu.RUnlock()
-					frame := state.AppendFrame(nil, &state.Frame{Origin: "c", Incarnation: c.store.Incarnation, Number: number})
+					frame := state.AppendBatch(nil, &state.Batch{Origin: "c", Incarnation: c.store.Incarnation, Number: number})
 					_, err := readResponse(m.handle(ctx, c.peers.identity(), kindForward, frame))
 					if m == b && err == errNotLeader {
 						return nil

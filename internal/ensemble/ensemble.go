@@ -130,7 +130,7 @@ func (e *Ensemble) connect() {
 	p.net = raftnet.New(raftnet.Config{
 		Transport: n.cfg.Transport, Logger: n.log,
 
-		Local: p.identity, Resolve: p.resolve, Admit: p.admit, Meant: p.checkStorage, AdmitRaft: p.admitRaft,
+		Local: p.identity, Resolve: p.resolve, Admit: p.admit, CheckPeer: p.checkStorage, AdmitRaft: p.admitRaft,
 		Refused: p.streamRefused, Regressed: p.notifyRegressed,
 		Causes: []error{state.ErrNotMember, state.ErrWiped, state.ErrClusterMismatch},
 

@@ -92,7 +92,7 @@ func (f *failover) processEnded(ctx context.Context, id string, incarnation uint
 	f.mu.Lock()
 	lost, broke := f.lost[id]
 	f.mu.Unlock()
-	if !broke || lost < incarnation || f.peers.net.Hears(id, incarnation) {
+	if !broke || lost < incarnation || f.peers.net.HasStreamFrom(id, incarnation) {
 		return false
 	}
 	who, err := f.peers.net.Probe(ctx, id)
@@ -113,7 +113,7 @@ func (f *failover) replaceLeader(leader string, incarnation, term uint64) {
 		return
 	}
 	delay := time.Duration(rank) * campaignSpacing
-	for n.raft.State() == raft.Follower && f.follows(leader, term) && !net.Hears(leader, incarnation) {
+	for n.raft.State() == raft.Follower && f.follows(leader, term) && !net.HasStreamFrom(leader, incarnation) {
 		if f.processEnded(ctx, leader, incarnation) && !net.Installing() {
 			if !wait.Sleep(ctx, delay) {
 				return

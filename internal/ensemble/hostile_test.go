@@ -28,7 +28,7 @@ func TestMemberStops(t *testing.T) {
 	}
 	asIs := func(*state.Stamp) {}
 	frameOf := func(m *member, raws ...[]byte) []byte {
-		return state.AppendFrame(nil, &state.Frame{Origin: m.cfg.ID, Incarnation: m.store.Incarnation, Number: m.bare.st.Origin(m.cfg.ID).Last + 1, Requests: raws})
+		return state.AppendBatch(nil, &state.Batch{Origin: m.cfg.ID, Incarnation: m.store.Incarnation, Number: m.bare.st.Origin(m.cfg.ID).Last + 1, Requests: raws})
 	}
 	for name, c := range map[string]struct {
 		entry func(m *member) raft.Log
@@ -94,7 +94,7 @@ func TestMemberStops(t *testing.T) {
 }
 
 // frameByte is how a frame begins.
-var frameByte = state.AppendFrame(nil, &state.Frame{})[0]
+var frameByte = state.AppendBatch(nil, &state.Batch{})[0]
 
 // An undecodable request inside a good frame harms nobody: it has its zxid and its code, like the others beside it (D9).
 func TestUndecodableRequest(t *testing.T) {
@@ -151,7 +151,7 @@ func TestHostileFrames(t *testing.T) {
 		}
 		steal := state.AppendRequest(nil, request(state.Op{Kind: state.Delete, Path: "/before", Version: -1}))
 		frameOf := func(origin string, incarnation uint64, requests ...[]byte) []byte {
-			return state.AppendFrame(nil, &state.Frame{Origin: origin, Incarnation: incarnation, Number: 1, Requests: requests})
+			return state.AppendBatch(nil, &state.Batch{Origin: origin, Incarnation: incarnation, Number: 1, Requests: requests})
 		}
 		synctest.Wait() // a second copy of a frame of its own may be on its way
 		index, term := m.raft.LastIndex(), m.store.Term()
@@ -159,10 +159,10 @@ func TestHostileFrames(t *testing.T) {
 			frame []byte
 			want  state.Code
 		}{
-			"in another's name":       {state.AppendFrame(nil, &state.Frame{Origin: "m", Incarnation: m.store.Incarnation, Number: m.bare.st.Origin("m").Last + 1, Requests: [][]byte{steal}}), state.ErrNoAuth},
+			"in another's name":       {state.AppendBatch(nil, &state.Batch{Origin: "m", Incarnation: m.store.Incarnation, Number: m.bare.st.Origin("m").Last + 1, Requests: [][]byte{steal}}), state.ErrNoAuth},
 			"of another incarnation":  {frameOf("evil", 8, steal), state.ErrNoAuth},
 			"of an older incarnation": {frameOf("evil", 6, steal), state.ErrNoAuth},
-			"too many requests":       {frameOf("evil", 7, make([][]byte, state.MaxFrameRequests+1)...), state.ErrMarshalling},
+			"too many requests":       {frameOf("evil", 7, make([][]byte, state.MaxBatchRequests+1)...), state.ErrMarshalling},
 			"too large":               {frameOf("evil", 7, make([]byte, state.MaxEntryBytes)), state.ErrMarshalling},
 			"cut":                     {frameOf("evil", 7, steal)[:20], state.ErrMarshalling},
 			"with a tail":             {append(frameOf("evil", 7, steal), 0), state.ErrMarshalling},

@@ -60,7 +60,7 @@ func TestManyExpire(t *testing.T) {
 			t.Errorf("%d are silent for no longer than they may", len(list))
 		}
 		first := m.expired(l, now.Add(timeout+1))
-		if q := first[0]; len(first) != lease.MaxExpiries || q.Kind != state.ReqExpire || q.Session != ids[0] || q.Mark == 0 || q.Term != l.term {
+		if q := first[0]; len(first) != lease.MaxExpiries || q.Kind != state.ReqExpire || q.Session != ids[0] || q.AttachZxid == 0 || q.Term != l.term {
 			t.Errorf("of %d sessions %d are chosen, with %+v", len(ids), len(first), q)
 		}
 		if refused := m.renew(l, ids, now); len(refused) != lease.MaxExpiries || !slices.Equal(refused, ids[:lease.MaxExpiries]) {

@@ -59,7 +59,7 @@ func TestStopsWithWritesUnderWay(t *testing.T) {
 		said := make(chan error, 20)
 		for range cap(said) {
 			go func() {
-				_, err := b.Writes.Submit(ctx, "op", "", NewCall(make([]byte, state.MaxFrameBytes/5)), nil)
+				_, err := b.Writes.Submit(ctx, "op", "", NewCall(make([]byte, state.MaxBatchBytes/5)), nil)
 				said <- err
 			}()
 			synctest.Wait()

@@ -36,7 +36,7 @@ func (s *logSummary) scan(l *raft.Log) {
 		for _, m := range e.Members {
 			s.addMember(m)
 		}
-	} else if f, err := state.ReadFrame(l.Data); err == nil {
+	} else if f, err := state.ReadBatch(l.Data); err == nil {
 		for _, raw := range f.Requests {
 			if len(raw) > 0 && state.RequestKind(raw[0]) == state.ReqMember {
 				if q, ok := state.ReadRequest(raw); ok {

@@ -95,19 +95,19 @@ func (b *bare) Apply(w *Work) (err error) {
 		if len(w.Outcomes) == 0 {
 			b.st.Advance(w.Stamp)
 			b.stamped = time.Now()
-			if !b.st.Begin(w.Frame) {
+			if !b.st.Begin(w.Batch) {
 				w.Own, w.Over = false, true
 				return
 			}
 		}
-		for _, raw := range w.Frame.Requests[len(w.Outcomes):min(len(w.Outcomes)+3, len(w.Frame.Requests))] {
+		for _, raw := range w.Batch.Requests[len(w.Outcomes):min(len(w.Outcomes)+3, len(w.Batch.Requests))] {
 			if state.Restores(raw) {
 				err = errors.Join(err, b.st.Prepare())
 			}
-			w.Outcomes = append(w.Outcomes, b.st.Apply(raw, w.Frame.Origin, w.Stamp))
+			w.Outcomes = append(w.Outcomes, b.st.Apply(raw, w.Batch.Origin, w.Stamp))
 		}
-		if w.Over = len(w.Outcomes) == len(w.Frame.Requests); w.Over {
-			b.st.Keep(w.Frame, w.Outcomes)
+		if w.Over = len(w.Outcomes) == len(w.Batch.Requests); w.Over {
+			b.st.Keep(w.Batch, w.Outcomes)
 		}
 	})
 	return err

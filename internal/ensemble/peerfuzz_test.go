@@ -51,10 +51,10 @@ func FuzzAnswer(f *testing.F) {
 // FuzzHandle asks a member what no member would ask.
 func FuzzHandle(f *testing.F) {
 	m := alone(f, Config{})
-	strange := &state.Frame{Origin: "x", Incarnation: 1, Number: 1, Requests: [][]byte{{1, 2, 3}}}
+	strange := &state.Batch{Origin: "x", Incarnation: 1, Number: 1, Requests: [][]byte{{1, 2, 3}}}
 	f.Add(byte(kindHello), []byte{})
-	f.Add(byte(kindForward), state.AppendFrame(nil, strange))
-	f.Add(byte(kindForward), state.AppendFrame(nil, sampleFrame()))
+	f.Add(byte(kindForward), state.AppendBatch(nil, strange))
+	f.Add(byte(kindForward), state.AppendBatch(nil, sampleBatch()))
 	f.Add(byte(kindHeartbeat), appendSessionIDs(nil, []state.SessionID{1, 2}))
 	f.Add(byte(kindReadIndex), []byte{})
 	f.Add(byte(kindTerm), codec.AppendUint64(nil, 5))
@@ -78,11 +78,11 @@ func FuzzHandle(f *testing.F) {
 	})
 }
 
-// sampleFrame has a request of each kind that members make of themselves.
-func sampleFrame() *state.Frame {
-	f := &state.Frame{Origin: "m", Incarnation: 1, Number: 1}
+// sampleBatch has a request of each kind that members make of themselves.
+func sampleBatch() *state.Batch {
+	f := &state.Batch{Origin: "m", Incarnation: 1, Number: 1}
 	for _, q := range []state.Request{
-		{Kind: state.ReqOpen, Timeout: 10_000, Password: "pw", Name: "n", Limit: 3}, {Kind: state.ReqClose, Session: 7, Mark: 1},
+		{Kind: state.ReqOpen, Timeout: 10_000, Password: "pw", Name: "n", Limit: 3}, {Kind: state.ReqClose, Session: 7, AttachZxid: 1},
 		{Kind: state.ReqMember, Member: state.Member{ID: "m", Storage: "s", Addr: "host:1"}}, *request(create("/a"), create("/a/b-")),
 		{Kind: state.ReqPart, Restore: 7, Data: "zk"}, {Kind: state.ReqRestore, Restore: 7, Number: 1},
 	} {
@@ -94,7 +94,7 @@ func sampleFrame() *state.Frame {
 // FuzzEntry feeds whole log entries to the state machine. It never panics: an entry that cannot be applied is an error.
 func FuzzEntry(f *testing.F) {
 	st := state.AppendStamp(nil, state.Stamp{Now: 5, Feature: state.NewestFormat})
-	f.Add(st, state.AppendFrame(nil, sampleFrame()))
+	f.Add(st, state.AppendBatch(nil, sampleBatch()))
 	f.Add(st, state.AppendEpoch(nil, &state.Epoch{Cluster: "c", Members: []state.Member{{ID: "m", Storage: "s", Addr: "a"}}}))
 	f.Add([]byte{}, []byte{state.CommandEpoch})
 	f.Add(st, []byte{})

@@ -19,7 +19,7 @@ type Entry struct {
 	Now         int64          // of the leader's clock, in milliseconds; 0 where raft wrote the entry for itself
 	Servers     []state.Server // of an entry that changes the configuration
 	Lead        bool           // it opens a leadership
-	Frame       state.Frame    // of all others but raft's own
+	Batch       state.Batch    // of all others but raft's own
 	Known       bool           // the state was known before it, so that there are
 	Outcomes    []state.Outcome
 }
@@ -143,7 +143,7 @@ func (e *Entry) read(l *raft.Log) error {
 		if e.Lead = len(l.Data) > 0 && l.Data[0] == state.CommandEpoch; e.Lead {
 			return nil
 		}
-		e.Frame, err = state.ReadFrame(l.Data)
+		e.Batch, err = state.ReadBatch(l.Data)
 		return err
 	}
 	return nil

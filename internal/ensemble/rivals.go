@@ -85,7 +85,7 @@ func (p *pilot) probeEnsembles(l *leadership) map[string][]string {
 }
 
 func logRivals(log *slog.Logger, limit *logging.Limit, members map[string][]string) {
-	if more, ok := limit.Tell(); ok {
+	if more, ok := limit.Allow(); ok {
 		log.Error(twoEnsembles, "members", members, "more", more)
 	}
 }

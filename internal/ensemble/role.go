@@ -226,7 +226,7 @@ func (t *RoleTracker) reportWaiting(since time.Time, what string, attrs ...any) 
 	}
 	t.waitingFor.Store(&text)
 	if time.Since(since) > warnAfter {
-		if more, ok := t.warnedWaiting.Tell(); ok {
+		if more, ok := t.warnedWaiting.Allow(); ok {
 			t.node.log.Warn(what, append(attrs, "more", more)...)
 		}
 	}
@@ -243,7 +243,7 @@ func (t *RoleTracker) explainOutage(length time.Duration) {
 		t.diagnosis.Store(&text)
 		attrs = append(attrs, "advice", text)
 	}
-	if more, ok := t.warnedOutage.Tell(); ok {
+	if more, ok := t.warnedOutage.Allow(); ok {
 		t.node.log.Warn("no leader is known, so calls wait: "+
 			"more than half of the voters have to run and to reach each other", append(attrs, "more", more)...)
 	}

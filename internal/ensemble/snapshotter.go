@@ -94,7 +94,7 @@ func (s *Snapshotter) checkRoom() error {
 	if err == nil {
 		return nil
 	}
-	if more, ok := s.warnedNoRoom.Tell(); ok {
+	if more, ok := s.warnedNoRoom.Allow(); ok {
 		s.node.log.Warn("snapshot is put off: the log goes on growing", "err", err, "more", more)
 	}
 	return fmt.Errorf("snapshot put off: %w", err)

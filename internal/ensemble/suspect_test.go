@@ -190,7 +190,7 @@ func TestReceiverOfASnapshotIsNoWitness(t *testing.T) {
 			}
 			time.Sleep(500 * time.Millisecond)
 		}
-		if c.peers.net.Hears(leader, incarnation) || !asks(b) {
+		if c.peers.net.HasStreamFrom(leader, incarnation) || !asks(b) {
 			t.Error("nobody would be a witness: this tests nothing")
 		}
 		close(g.gate)

@@ -157,11 +157,11 @@ func (w *Writer) announce() {
 }
 
 // send hands a batch of this member to the leader.
-func (w *Writer) send(b *proposer.Batch) error {
+func (w *Writer) send(b *proposer.Inflight) error {
 	ctx, cancel := context.WithTimeout(w.node.life.ctx, 2*proposer.ResendAfter)
 	defer cancel()
 	if l := w.node.leadership.Load(); l != nil {
-		return w.awaitApplied(ctx, l, &b.Frame, w.appendBatch(l, b.Data))
+		return w.awaitApplied(ctx, l, &b.Batch, w.appendBatch(l, b.Data))
 	}
 	w.stats.Forwards.Add(1)
 	_, err := w.peers.callLeader(ctx, kindForward, b.Data)
@@ -178,7 +178,7 @@ func (w *Writer) handleForward(ctx context.Context, from raftnet.Identity, data 
 	if len(data) > state.MaxEntryBytes {
 		return state.ErrMarshalling
 	}
-	f, err := state.ReadFrame(data)
+	f, err := state.ReadBatch(data)
 	if err != nil {
 		return state.ErrMarshalling
 	}
@@ -207,7 +207,7 @@ func (w *Writer) appendBatch(l *leadership, data []byte) raft.ApplyFuture {
 // awaitApplied waits until the state has a batch, raft rejects it, or the
 // leadership ends. It does not ask raft about the commit, because another copy of
 // the batch may be the one that counts.
-func (w *Writer) awaitApplied(ctx context.Context, l *leadership, f *state.Frame, future raft.ApplyFuture) error {
+func (w *Writer) awaitApplied(ctx context.Context, l *leadership, f *state.Batch, future raft.ApplyFuture) error {
 	ctx, reject := context.WithCancelCause(ctx)
 	defer reject(nil)
 	defer onRejected(future, reject)()

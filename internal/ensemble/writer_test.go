@@ -106,7 +106,7 @@ func TestGivesUpAtTheLastMoment(t *testing.T) {
 				t.Fatalf("%v, %v", out, err)
 			}
 		}
-		var f *proposer.Batch
+		var f *proposer.Inflight
 		_, err := m.Writes.Submit(ending{t.Context(), func() { f = m.Writes.proposer.Next() }}, "op", "", NewCall(nil), late)
 		if e, ok := errors.AsType[*Error](err); !ok || !e.MaybeApplied || !errors.Is(err, context.Canceled) || len(told) > 0 {
 			t.Fatalf("in a frame: %v", err)

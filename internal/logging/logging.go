@@ -61,9 +61,9 @@ type Limit struct {
 	quiet int
 }
 
-// Tell reports true at most once per Every. quiet counts the calls that were
+// Allow reports true at most once per Every. quiet counts the calls that were
 // suppressed since the last time.
-func (s *Limit) Tell() (quiet int, ok bool) {
+func (s *Limit) Allow() (quiet int, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.last.IsZero() && time.Since(s.last) < Every {

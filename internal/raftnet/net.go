@@ -137,10 +137,10 @@ type Config struct {
 	// talk, whatever Admit says.
 	Admit func(remote Identity) error
 
-	// Meant is called in addition to Admit for a peer that this member has
+	// CheckPeer is called in addition to Admit for a peer that this member has
 	// dialled by id. It returns an error, which refuses the stream, if the peer
 	// has that id but not the member's storage. Nil admits all.
-	Meant func(remote Identity) error
+	CheckPeer func(remote Identity) error
 
 	// Causes lists the errors of Admit that the peer can match, and not only
 	// read. There are at most 254. Their indexes are sent on the wire, so they
@@ -259,8 +259,8 @@ func New(cfg Config) *Net {
 	if cfg.Admit == nil {
 		cfg.Admit = func(Identity) error { return nil }
 	}
-	if cfg.Meant == nil {
-		cfg.Meant = func(Identity) error { return nil }
+	if cfg.CheckPeer == nil {
+		cfg.CheckPeer = func(Identity) error { return nil }
 	}
 	if cfg.AdmitRaft == nil {
 		cfg.AdmitRaft = func(Identity, any) error { return nil }

@@ -129,9 +129,9 @@ func (n *Net) registerStream(s *stream) error {
 	return nil
 }
 
-// Hears reports whether an incarnation of a member has a raft stream open to
+// HasStreamFrom reports whether an incarnation of a member has a raft stream open to
 // this one.
-func (n *Net) Hears(id string, incarnation uint64) bool {
+func (n *Net) HasStreamFrom(id string, incarnation uint64) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.raftIn[peerIncarnation{id, incarnation}] > 0

@@ -168,7 +168,7 @@ func (n *Net) dialHandshake(ctx context.Context, s *stream, want string) error {
 		rejection = &IdentityError{Want: want, Claimed: s.remote.ID, Problem: "another member"}
 	}
 	if rejection == nil && want != "" {
-		rejection = n.cfg.Meant(s.remote)
+		rejection = n.cfg.CheckPeer(s.remote)
 	}
 	if _, err := s.conn.Write(n.appendVerdict(s.out[:0], rejection)); err != nil && rejection == nil {
 		return err

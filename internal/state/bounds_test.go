@@ -24,8 +24,8 @@ func TestRoundTrips(t *testing.T) {
 			t.Errorf("%+v, want %+v", got, q)
 		}
 	}
-	f, e := sampleFrame(), sampleEpoch()
-	if got, err := ReadFrame(AppendFrame(nil, f)); err != nil || fmt.Sprint(got) != fmt.Sprint(*f) {
+	f, e := sampleBatch(), sampleEpoch()
+	if got, err := ReadBatch(AppendBatch(nil, f)); err != nil || fmt.Sprint(got) != fmt.Sprint(*f) {
 		t.Errorf("%+v, %v", got, err)
 	}
 	if got, err := ReadEpoch(AppendEpoch(nil, e)); err != nil || fmt.Sprint(got) != fmt.Sprint(*e) {
@@ -85,7 +85,7 @@ func TestBounds(t *testing.T) {
 		"one with another setting": {Request{Kind: ReqClients, Addr: "host;x=1:2181"}, ErrBadArguments},
 	} {
 		if c.q.Session != 0 {
-			c.q.Mark = w.Session(id).Mark
+			c.q.AttachZxid = w.Session(id).AttachZxid
 		}
 		if out, _ := w.do(c.q); out.Code != c.want {
 			t.Errorf("%s: %v, want %v", name, out.Code, c.want)
@@ -132,9 +132,9 @@ func TestSnapshotOfImpossibleTree(t *testing.T) {
 
 // A frame may have as many requests as its writer packs at most.
 func TestFullFrame(t *testing.T) {
-	b := codec.AppendString([]byte{commandFrame, commandVersion}, "m1")
-	b = codec.AppendUvarint(append(b, 1, 1, 0), MaxFrameRequests)
-	if f, err := ReadFrame(append(b, make([]byte, MaxFrameRequests)...)); err != nil || len(f.Requests) != MaxFrameRequests {
+	b := codec.AppendString([]byte{commandBatch, commandVersion}, "m1")
+	b = codec.AppendUvarint(append(b, 1, 1, 0), MaxBatchRequests)
+	if f, err := ReadBatch(append(b, make([]byte, MaxBatchRequests)...)); err != nil || len(f.Requests) != MaxBatchRequests {
 		t.Errorf("%d requests, %v", len(f.Requests), err)
 	}
 }

@@ -10,10 +10,10 @@ import (
 
 // What a log entry holds. The first byte says which kind of command it is, the second the format version.
 //
-//	frame: requests of one member, numbered, so that each takes effect exactly once
+//	batch: requests of one member, numbered, so that each takes effect exactly once
 //	epoch: the first command of each leadership
 const (
-	commandFrame = 1
+	commandBatch = 1
 	CommandEpoch = 2
 
 	// NewestFormat is the newest format that this build knows. A member that
@@ -40,8 +40,8 @@ const (
 
 // Bounds on one log entry (docs/design.md, D9).
 const (
-	MaxFrameRequests = 512
-	MaxFrameBytes    = 256 << 10 // a larger request travels alone
+	MaxBatchRequests = 512
+	MaxBatchBytes    = 256 << 10 // a larger request travels alone
 	MaxEntryBytes    = 2 << 20
 	MaxSessionName   = 256
 	MaxMemberID      = 128
@@ -107,20 +107,20 @@ func ReadStamp(b []byte) (s Stamp, err error) {
 	return s, r.Done()
 }
 
-// Frame is a batch of requests from one member. Frames are numbered per origin,
+// Batch is a batch of requests from one member. Batches are numbered per origin,
 // which is one incarnation of a member. The state applies each number once and
-// in order, so a frame can safely be sent again (P3, P4).
-type Frame struct {
+// in order, so a batch can safely be sent again (P3, P4).
+type Batch struct {
 	Origin      string
 	Incarnation uint64
 	Number      uint64
-	Acked       uint64 // the origin has the results of all frames up to this one
+	Acked       uint64 // the origin has the results of all batches up to this one
 	Requests    [][]byte
 }
 
-// AppendFrame encodes a frame.
-func AppendFrame(b []byte, f *Frame) []byte {
-	b = append(b, commandFrame, commandVersion)
+// AppendBatch encodes a batch.
+func AppendBatch(b []byte, f *Batch) []byte {
+	b = append(b, commandBatch, commandVersion)
 	b = codec.AppendString(b, f.Origin)
 	b = codec.AppendUvarint(b, f.Incarnation)
 	b = codec.AppendUvarint(b, f.Number)
@@ -132,15 +132,15 @@ func AppendFrame(b []byte, f *Frame) []byte {
 	return b
 }
 
-// ReadFrame decodes all but the requests, which alias b.
-func ReadFrame(b []byte) (f Frame, err error) {
+// ReadBatch decodes all but the requests, which alias b.
+func ReadBatch(b []byte) (f Batch, err error) {
 	r := codec.NewReader(b)
-	if kind, v := r.Byte(), r.Byte(); r.Err() == nil && (kind != commandFrame || v != commandVersion) {
+	if kind, v := r.Byte(), r.Byte(); r.Err() == nil && (kind != commandBatch || v != commandVersion) {
 		return f, ErrFormat
 	}
 	f.Origin, f.Incarnation, f.Number, f.Acked = r.String(), r.Uvarint(), r.Uvarint(), r.Uvarint()
 	n := r.Count(1)
-	if n > MaxFrameRequests {
+	if n > MaxBatchRequests {
 		return f, errors.New("frame of too many requests")
 	}
 	f.Requests = make([][]byte, 0, n)
@@ -227,9 +227,9 @@ const (
 
 // Request is one write: a transaction, or a change to a session or to the list of members.
 type Request struct {
-	Kind    RequestKind
-	Session SessionID // ReqOpen: the id of a local session, or 0 for a new one
-	Mark    Zxid      // the session's Mark, as the sender knows it
+	Kind       RequestKind
+	Session    SessionID // ReqOpen: the id of a local session, or 0 for a new one
+	AttachZxid Zxid      // the session's Mark, as the sender knows it
 
 	Ops []Op // ReqTxn, ReqLocal
 
@@ -255,7 +255,7 @@ type Request struct {
 func AppendRequest(b []byte, q *Request) []byte {
 	b = codec.AppendByte(b, byte(q.Kind))
 	b = codec.AppendUvarint(b, uint64(q.Session))
-	b = codec.AppendUvarint(b, uint64(q.Mark))
+	b = codec.AppendUvarint(b, uint64(q.AttachZxid))
 	switch q.Kind {
 	case ReqTxn:
 		b = appendOps(b, q.Ops)
@@ -298,7 +298,7 @@ func appendOps(b []byte, ops []Op) []byte {
 // ReadRequest decodes a request. It reports false if b is malformed.
 func ReadRequest(b []byte) (q Request, ok bool) {
 	r := codec.NewReader(b)
-	q.Kind, q.Session, q.Mark = RequestKind(r.Byte()), SessionID(r.Uvarint()), Zxid(r.Uvarint())
+	q.Kind, q.Session, q.AttachZxid = RequestKind(r.Byte()), SessionID(r.Uvarint()), Zxid(r.Uvarint())
 	switch q.Kind {
 	case ReqTxn, ReqLocal:
 		if q.Kind == ReqLocal {

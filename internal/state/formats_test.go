@@ -75,7 +75,7 @@ func sampleCommands(t *testing.T, version int) {
 	line := func(name string, bytes []byte) { fmt.Fprintf(&b, "%s %x\n", name, bytes) }
 	line("stamp", AppendStamp(nil, Stamp{Now: 1_700_000_000_000, Quota: true, NoTTL: true, Feature: uint64(version), Check: Checkpoint{300, 1 << 63}}))
 	line("epoch", AppendEpoch(nil, sampleEpoch()))
-	line("frame", AppendFrame(nil, sampleFrame()))
+	line("frame", AppendBatch(nil, sampleBatch()))
 	for _, q := range sampleRequests() {
 		line(fmt.Sprint("request-", q.Kind), AppendRequest(nil, &q))
 	}
@@ -107,7 +107,7 @@ func readCommands(t *testing.T, name string, b []byte) {
 		case what == "epoch":
 			_, err = ReadEpoch(raw)
 		case what == "frame":
-			_, err = ReadFrame(raw)
+			_, err = ReadBatch(raw)
 		case strings.HasPrefix(what, "request-"):
 			_, ok = ReadRequest(raw)
 		case strings.HasPrefix(what, "step-"):
@@ -139,7 +139,7 @@ func TestFormatsOfSnapshot(t *testing.T) {
 		}
 		for _, sess := range s.sessionsByID() {
 			fmt.Fprintf(&b, "session {id:%d timeout:%d password:%s name:%s ids:%+v mark:%d member:%s created:%d limit:%d killed:%v}\n",
-				int64(sess.ID), sess.Timeout, sess.password, sess.Name, sess.IDs, int64(sess.Mark), sess.Member, sess.Created, sess.limit, sess.Killed)
+				int64(sess.ID), sess.Timeout, sess.password, sess.Name, sess.IDs, int64(sess.AttachZxid), sess.Member, sess.Created, sess.limit, sess.Killed)
 		}
 		fmt.Fprintf(&b, "origins [")
 		for _, o := range s.origins {

@@ -33,8 +33,8 @@ func sampleOps() []Op {
 func sampleRequests() []Request {
 	ids := []Identity{{SchemeDigest, "u:h"}, {SchemeSuper, ""}}
 	return []Request{
-		{Kind: ReqTxn, Session: 1<<56 | 5, Mark: 300, Ops: sampleOps()}, {Kind: ReqTxn}, {Kind: ReqOpen, Timeout: 10_000, Password: "pw", Name: "n", IDs: ids, Limit: 3},
-		{Kind: ReqClose, Session: 7, Mark: 1}, {Kind: ReqExpire, Session: 7, Mark: 1, Term: 9}, {Kind: ReqKill, Session: 7},
+		{Kind: ReqTxn, Session: 1<<56 | 5, AttachZxid: 300, Ops: sampleOps()}, {Kind: ReqTxn}, {Kind: ReqOpen, Timeout: 10_000, Password: "pw", Name: "n", IDs: ids, Limit: 3},
+		{Kind: ReqClose, Session: 7, AttachZxid: 1}, {Kind: ReqExpire, Session: 7, AttachZxid: 1, Term: 9}, {Kind: ReqKill, Session: 7},
 		{Kind: ReqAttach, Session: 7, Timeout: 1, Password: "pw", IDs: ids}, {Kind: ReqAuth, Session: 7, IDs: ids},
 		{Kind: ReqReap, Term: 2, Path: "/a", Token: 5}, {Kind: ReqMember, Member: Member{"m", "s", "host:1", true, "host:2181"}}, {Kind: ReqClients, Addr: "host:2181"},
 		{Kind: ReqPart, Restore: 7, Data: "zk"}, {Kind: ReqRestore, Restore: 7, Number: 1}, {Kind: ReqAbandon, Restore: 7},
@@ -42,8 +42,8 @@ func sampleRequests() []Request {
 	}
 }
 
-func sampleFrame() *Frame {
-	f := &Frame{Origin: "m1", Incarnation: 3, Number: 9, Acked: 8}
+func sampleBatch() *Batch {
+	f := &Batch{Origin: "m1", Incarnation: 3, Number: 9, Acked: 8}
 	for _, q := range sampleRequests() {
 		f.Requests = append(f.Requests, AppendRequest(nil, &q))
 	}
@@ -69,7 +69,7 @@ func sampleWorldOf(feature uint64) *world {
 	w.txn(a, OpCreate("/t", nil, Persistent).WithTTL(77).WithACL(ACL{PermAll, SchemeAuth, ""}, ACL{PermRead, SchemeWorld, "anyone"}), OpSet("/p", []byte("more"), 0), Op{Kind: SetACL, Path: "/p", ACL: ReadACL(), Version: 0})
 	w.txn(b, OpCreate("/zookeeper/quota/q/zookeeper_limits", []byte("countHardLimit=9"), Parents), OpCreate("/zookeeper/quota/q/zookeeper_stats", nil, Persistent), OpCreate("/q/"+strings.Repeat("é", 40), nil, Parents))
 	w.do(Request{Kind: ReqKill, Session: b})
-	f := Frame{Origin: "m3", Incarnation: 2, Number: 1}
+	f := Batch{Origin: "m3", Incarnation: 2, Number: 1}
 	if w.Begin(&f) {
 		w.Keep(&f, []Outcome{w.txn(b, OpSet("/q", []byte("1"), AnyVersion)), {Zxid: w.Zxid, Code: ErrSessionExpired}})
 	}
@@ -91,12 +91,12 @@ func FuzzStamp(f *testing.F) {
 }
 
 func FuzzFrame(f *testing.F) {
-	good := AppendFrame(nil, sampleFrame())
+	good := AppendBatch(nil, sampleBatch())
 	f.Add(good)
 	f.Add(good[:len(good)/2])
-	f.Add([]byte{commandFrame, NewestFormat + 1})
+	f.Add([]byte{commandBatch, NewestFormat + 1})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if fr, err := ReadFrame(b); err == nil && !bytes.Equal(AppendFrame(nil, &fr), b) {
+		if fr, err := ReadBatch(b); err == nil && !bytes.Equal(AppendBatch(nil, &fr), b) {
 			t.Fatalf("%x is %+v", b, fr)
 		}
 	})
@@ -155,7 +155,7 @@ func FuzzApply(f *testing.F) {
 		for n := 0; r.Len() > 0 && n < 100; n++ {
 			raw := r.Bytes()
 			if q, ok := ReadRequest(raw); ok { // its session is one that there is
-				q.Session, q.Mark = a.some(q.Session), a.markOf(a.some(q.Session), q.Mark)
+				q.Session, q.AttachZxid = a.some(q.Session), a.markOf(a.some(q.Session), q.AttachZxid)
 				if n%5 == 0 && q.Session == 0 {
 					q = Request{Kind: ReqOpen, Timeout: 1, IDs: []Identity{{SchemeDigest, "u:h"}}, Limit: 5}
 				}
@@ -205,7 +205,7 @@ func (w *world) some(id SessionID) (found SessionID) {
 // markOf is that session's mark, but for requests that want another one.
 func (w *world) markOf(id SessionID, mark Zxid) Zxid {
 	if s := w.Session(id); s != nil && mark != 12345 {
-		return s.Mark
+		return s.AttachZxid
 	}
 	return mark
 }
@@ -401,7 +401,7 @@ func TestHostileCounts(t *testing.T) {
 	with := func(head []byte, count []byte, tail int) []byte {
 		return append(append(bytes.Clone(head), count...), make([]byte, tail)...)
 	}
-	frameHead := codec.AppendString([]byte{commandFrame, commandVersion}, "m1")
+	frameHead := codec.AppendString([]byte{commandBatch, commandVersion}, "m1")
 	frameHead = append(frameHead, 1, 1, 0)
 	header := append([]byte(snapshotMagic), 1)
 	snapshot := func(servers, members, origins, sessions, nodes []byte) []byte {
@@ -416,9 +416,9 @@ func TestHostileCounts(t *testing.T) {
 		in   []byte
 		read func(b []byte) bool // whether it was taken
 	}{
-		"requests of a frame":   {with(frameHead, huge, 100), func(b []byte) bool { _, err := ReadFrame(b); return err == nil }},
-		"too many requests":     {with(frameHead, codec.AppendUvarint(nil, MaxFrameRequests+1), MaxFrameRequests+1), func(b []byte) bool { _, err := ReadFrame(b); return err == nil }},
-		"bytes of a request":    {with(append(bytes.Clone(frameHead), 1), huge, 100), func(b []byte) bool { _, err := ReadFrame(b); return err == nil }},
+		"requests of a frame":   {with(frameHead, huge, 100), func(b []byte) bool { _, err := ReadBatch(b); return err == nil }},
+		"too many requests":     {with(frameHead, codec.AppendUvarint(nil, MaxBatchRequests+1), MaxBatchRequests+1), func(b []byte) bool { _, err := ReadBatch(b); return err == nil }},
+		"bytes of a request":    {with(append(bytes.Clone(frameHead), 1), huge, 100), func(b []byte) bool { _, err := ReadBatch(b); return err == nil }},
 		"members of an epoch":   {with([]byte{CommandEpoch, commandVersion, 0}, huge, 100), func(b []byte) bool { _, err := ReadEpoch(b); return err == nil }},
 		"steps":                 {with([]byte{byte(ReqTxn), 0, 0}, huge, 100), func(b []byte) bool { _, ok := ReadRequest(b); return ok }},
 		"entries of a list":     {with([]byte{byte(ReqTxn), 0, 0, 1, byte(SetACL), 0, 0}, huge, 100), func(b []byte) bool { _, ok := ReadRequest(b); return ok }},

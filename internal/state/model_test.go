@@ -577,7 +577,7 @@ func TestModel(t *testing.T) {
 			session := func() SessionID { return rapid.SampledFrom(ids).Draw(t, "session") }
 			mark := func(id SessionID) Zxid {
 				if sess := w.Session(id); sess != nil {
-					return sess.Mark
+					return sess.AttachZxid
 				}
 				return 0
 			}
@@ -585,7 +585,7 @@ func TestModel(t *testing.T) {
 				if sess := m.sessions[id]; sess != nil && sess.local {
 					return Request{Kind: ReqLocal, IDs: sess.IDs, Ops: ops}
 				}
-				return Request{Kind: ReqTxn, Session: id, Mark: mark(id), Ops: ops}
+				return Request{Kind: ReqTxn, Session: id, AttachZxid: mark(id), Ops: ops}
 			}
 			var events []told
 			before := w.Zxid
@@ -617,7 +617,7 @@ func TestModel(t *testing.T) {
 					sess.local = false
 					break
 				}
-				q := Request{Kind: ReqClose, Session: id, Mark: mark(id)}
+				q := Request{Kind: ReqClose, Session: id, AttachZxid: mark(id)}
 				if rapid.Bool().Draw(t, "expire") {
 					q.Kind, q.Term = ReqExpire, 1
 				}
@@ -795,11 +795,11 @@ func TestSplit(t *testing.T) {
 				}
 			}
 			before := restored(t, single.State)
-			out, changes := whole.do(Request{Kind: ReqTxn, Session: a, Mark: whole.Session(a).Mark, Ops: ops})
+			out, changes := whole.do(Request{Kind: ReqTxn, Session: a, AttachZxid: whole.Session(a).AttachZxid, Ops: ops})
 			var all []Change
 			var code Code
 			for i, o := range ops {
-				one, c := single.do(Request{Kind: ReqTxn, Session: b, Mark: single.Session(b).Mark, Ops: []Op{o}})
+				one, c := single.do(Request{Kind: ReqTxn, Session: b, AttachZxid: single.Session(b).AttachZxid, Ops: []Op{o}})
 				if code = one.Code; code != 0 {
 					if out.Code != code || out.Steps[i].Code != code {
 						t.Fatalf("%+v: step %d fails with %v, alone with %v", ops, i, out.Code, code)

@@ -3,7 +3,7 @@
 package state
 
 // Replay applies a command from a log that is read offline, and returns the
-// outcomes of its requests, or none for a duplicate frame. It discards the
+// outcomes of its requests, or none for a duplicate batch. It discards the
 // effects, so no watcher is notified.
 func (s *State) Replay(data []byte, st Stamp) ([]Outcome, error) {
 	defer s.Settle()
@@ -14,7 +14,7 @@ func (s *State) Replay(data []byte, st Stamp) ([]Outcome, error) {
 		}
 		return nil, err
 	}
-	f, err := ReadFrame(data)
+	f, err := ReadBatch(data)
 	if err != nil {
 		return nil, err
 	}

@@ -142,7 +142,7 @@ func (s *State) ToFormat(format uint64) {
 }
 
 // adopt replaces the znodes by a backup's. The ensemble keeps its members, its
-// id and its record of applied frames. All sessions end: the current ones knew
+// id and its record of applied batches. All sessions end: the current ones knew
 // another tree, and those of the backup are long gone, with their ephemerals.
 func (s *State) adopt(b *State) {
 	old := *s

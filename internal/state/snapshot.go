@@ -206,9 +206,9 @@ func appendOrigin(b []byte, o *origin) []byte {
 
 func readOrigin(r *codec.Reader) (o origin) {
 	o.member, o.Incarnation, o.Last = r.String(), r.Uvarint(), r.Uvarint()
-	o.Kept = make([]KeptFrame, 0, r.Count(2))
+	o.Kept = make([]KeptBatch, 0, r.Count(2))
 	for range cap(o.Kept) {
-		k := KeptFrame{Number: r.Uvarint()}
+		k := KeptBatch{Number: r.Uvarint()}
 		k.Outcomes = make([]Outcome, 0, r.Count(4))
 		for range cap(k.Outcomes) {
 			k.Outcomes = append(k.Outcomes, readOutcome(r))
@@ -224,7 +224,7 @@ func appendSession(b []byte, s *Session) []byte {
 	b = codec.AppendString(b, s.password)
 	b = codec.AppendString(b, s.Name)
 	b = appendIdentities(b, s.IDs)
-	b = codec.AppendVarint(b, int64(s.Mark))
+	b = codec.AppendVarint(b, int64(s.AttachZxid))
 	b = codec.AppendString(b, s.Member)
 	b = codec.AppendVarint(b, s.Created)
 	b = codec.AppendVarint(b, s.limit)
@@ -234,7 +234,7 @@ func appendSession(b []byte, s *Session) []byte {
 func readSession(r *codec.Reader) *Session {
 	return &Session{
 		ID: SessionID(r.Uvarint()), Timeout: r.Varint(), password: r.String(), Name: r.String(), IDs: readIdentities(r),
-		Mark: Zxid(r.Varint()), Member: r.String(), Created: r.Varint(), limit: r.Varint(), Killed: r.Bool(),
+		AttachZxid: Zxid(r.Varint()), Member: r.String(), Created: r.Varint(), limit: r.Varint(), Killed: r.Bool(),
 	}
 }
 

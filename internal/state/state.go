@@ -21,24 +21,24 @@ type Session struct {
 	// Mark is the zxid of the open or the last attach, or 0 for a session that
 	// began as a local one. Requests with an older mark come from a former
 	// owner, and are rejected (SS-18).
-	Mark    Zxid
-	Member  string // that hosts it
-	Created int64
-	limit   int64 // of ephemerals
-	Killed  bool  // the leader renews it no more
+	AttachZxid Zxid
+	Member     string // that hosts it
+	Created    int64
+	limit      int64 // of ephemerals
+	Killed     bool  // the leader renews it no more
 }
 
 // origin is what the state remembers of the requests of one member (docs/design.md, D11).
 type origin struct {
 	member      string
 	Incarnation uint64
-	Last        uint64 // number of the last frame applied
-	Kept        []KeptFrame
+	Last        uint64 // number of the last batch applied
+	Kept        []KeptBatch
 }
 
-// KeptFrame has the results of a frame whose origin may not have seen them: it could install a snapshot that
-// jumps over the frame.
-type KeptFrame struct {
+// KeptBatch has the results of a batch whose origin may not have seen them: it could install a snapshot that
+// jumps over the batch.
+type KeptBatch struct {
 	Number   uint64
 	Outcomes []Outcome
 }
@@ -249,7 +249,7 @@ func (s *State) recordMember(m Member) Code {
 
 // disown detaches a member's sessions from its id, because its old storage may
 // live on for a while and holds them until they end. It also resets the count
-// of that member's frames.
+// of that member's batches.
 func (s *State) disown(id string) {
 	if o := s.Origin(id); o != nil {
 		*o = origin{member: id}
@@ -348,9 +348,9 @@ func (s *State) writeConfigNode() {
 	s.Changes = append(s.Changes, Change{Kind: Changed, Path: configPath, ACL: n.ACL})
 }
 
-// Begin decides whether a frame is to be applied: each once, in order, and never one of an earlier incarnation or
+// Begin decides whether a batch is to be applied: each once, in order, and never one of an earlier incarnation or
 // of a member that was removed.
-func (s *State) Begin(f *Frame) bool {
+func (s *State) Begin(f *Batch) bool {
 	if !s.IsServer(f.Origin) {
 		return false
 	}
@@ -367,14 +367,14 @@ func (s *State) Begin(f *Frame) bool {
 		return false
 	}
 	o.Last = f.Number
-	o.Kept = slices.DeleteFunc(slices.Clone(o.Kept), func(k KeptFrame) bool { return k.Number <= f.Acked })
+	o.Kept = slices.DeleteFunc(slices.Clone(o.Kept), func(k KeptBatch) bool { return k.Number <= f.Acked })
 	return true
 }
 
-// Keep remembers a frame's results until its origin has acknowledged them.
-func (s *State) Keep(f *Frame, outcomes []Outcome) {
+// Keep remembers a batch's results until its origin has acknowledged them.
+func (s *State) Keep(f *Batch, outcomes []Outcome) {
 	o := s.Origin(f.Origin)
-	o.Kept = append(o.Kept, KeptFrame{f.Number, outcomes})
+	o.Kept = append(o.Kept, KeptBatch{f.Number, outcomes})
 }
 
 // Apply changes the state by one request and appends to s.Changes the events for watchers. Every request takes a
@@ -453,7 +453,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 				out.Shortened = sess.Timeout
 			}
 			changed := *sess
-			changed.Mark, changed.Member, changed.IDs, changed.Timeout = s.Zxid, from, q.IDs, q.Timeout
+			changed.AttachZxid, changed.Member, changed.IDs, changed.Timeout = s.Zxid, from, q.IDs, q.Timeout
 			s.sessions.ReplaceOrInsert(&changed)
 			s.Ended = append(s.Ended, sess.ID)
 			out.ID = sess.ID
@@ -478,9 +478,9 @@ func (sess *Session) acceptsRequest(q *Request, from string) bool {
 	case ReqAttach, ReqKill:
 		return true
 	case ReqExpire:
-		return q.Mark == sess.Mark
+		return q.AttachZxid == sess.AttachZxid
 	}
-	return q.Mark == sess.Mark && (q.Mark != 0 || from == sess.Member)
+	return q.AttachZxid == sess.AttachZxid && (q.AttachZxid != 0 || from == sess.Member)
 }
 
 // Limits on a session's identities, so that its record stays small.
@@ -538,7 +538,7 @@ func (s *State) open(q *Request, from string) (Code, SessionID) {
 	}
 	s.sessions.ReplaceOrInsert(&Session{
 		ID: id, Timeout: q.Timeout, password: q.Password, Name: q.Name, IDs: q.IDs,
-		Mark: mark, Member: from, Created: s.Now, limit: q.Limit,
+		AttachZxid: mark, Member: from, Created: s.Now, limit: q.Limit,
 	})
 	return 0, id
 }

@@ -67,7 +67,7 @@ func (w *world) open(ids ...Identity) SessionID {
 func (w *world) txn(id SessionID, ops ...Op) Outcome {
 	q := Request{Kind: ReqTxn, Session: id, Ops: ops}
 	if sess := w.Session(id); sess != nil {
-		q.Mark = sess.Mark
+		q.AttachZxid = sess.AttachZxid
 	}
 	out, _ := w.do(q)
 	return out
@@ -166,14 +166,14 @@ func TestZxid(t *testing.T) {
 	id := w.open()
 	before := w.Zxid
 	for i, q := range []Request{
-		{Kind: ReqTxn, Session: id, Mark: before, Ops: []Op{OpCreate("/a", nil, Persistent)}},
-		{Kind: ReqTxn, Session: id, Mark: before, Ops: []Op{OpCreate("/a", nil, Persistent)}}, // exists
-		{Kind: ReqTxn, Session: id, Mark: before},                                             // DM-60
-		{Kind: ReqTxn, Session: 99, Ops: []Op{OpCreate("/b", nil, Persistent)}},               // no session
+		{Kind: ReqTxn, Session: id, AttachZxid: before, Ops: []Op{OpCreate("/a", nil, Persistent)}},
+		{Kind: ReqTxn, Session: id, AttachZxid: before, Ops: []Op{OpCreate("/a", nil, Persistent)}}, // exists
+		{Kind: ReqTxn, Session: id, AttachZxid: before},                                             // DM-60
+		{Kind: ReqTxn, Session: 99, Ops: []Op{OpCreate("/b", nil, Persistent)}},                     // no session
 		{Kind: 77},               // undecodable
 		{Kind: ReqReap, Term: 5}, // another term
-		{Kind: ReqClose, Session: id, Mark: before},
-		{Kind: ReqClose, Session: id, Mark: before},
+		{Kind: ReqClose, Session: id, AttachZxid: before},
+		{Kind: ReqClose, Session: id, AttachZxid: before},
 	} {
 		out, _ := w.do(q)
 		if want := before + Zxid(i) + 1; out.Zxid != want || w.Zxid != want {
@@ -199,7 +199,7 @@ func TestRefusedChangesNothing(t *testing.T) {
 		{OpCreate("/n/m/o", nil, Parents), OpCreate("/a/s-", nil, Sequential), {Kind: SetACL, Path: "/a", ACL: ReadACL(), Version: AnyVersion}, OpCheck("/", 3)},
 		{OpCreate("/c", nil, Persistent), {Kind: DeleteTree, Path: "/a"}},
 	} {
-		out, changes := w.do(Request{Kind: ReqTxn, Session: id, Mark: w.Session(id).Mark, Ops: ops})
+		out, changes := w.do(Request{Kind: ReqTxn, Session: id, AttachZxid: w.Session(id).AttachZxid, Ops: ops})
 		if out.Code == 0 || len(changes) != 0 {
 			t.Fatalf("%v: code %d, changes %v", ops, out.Code, changes)
 		}
@@ -211,9 +211,9 @@ func TestRefusedChangesNothing(t *testing.T) {
 	}
 	for _, q := range []Request{
 		{Kind: ReqMember, Member: Member{ID: "m1", Storage: "other"}},
-		{Kind: ReqExpire, Session: id, Mark: w.Session(id).Mark, Term: 9},
+		{Kind: ReqExpire, Session: id, AttachZxid: w.Session(id).AttachZxid, Term: 9},
 		{Kind: ReqAttach, Session: id, Timeout: 1, Password: "wrong"},
-		{Kind: ReqTxn, Session: id, Mark: 12345, Ops: []Op{OpDelete("/e", AnyVersion)}},
+		{Kind: ReqTxn, Session: id, AttachZxid: 12345, Ops: []Op{OpDelete("/e", AnyVersion)}},
 		{Kind: ReqReap, Term: 1, Path: "/a", Token: 1},
 	} {
 		if out, changes := w.do(q); out.Code == 0 || len(changes) != 0 {
@@ -264,16 +264,16 @@ func TestMemberRecords(t *testing.T) {
 func TestAttach(t *testing.T) {
 	w := newWorld()
 	id := w.open()
-	old := w.Session(id).Mark
+	old := w.Session(id).AttachZxid
 	out, _ := w.do(Request{Kind: ReqAttach, Session: id, Timeout: 5000, Password: "pw", IDs: []Identity{{"ip", "10.0.0.1"}}})
-	if out.Code != 0 || out.ID != id || w.Session(id).Mark != out.Zxid || w.Session(id).Timeout != 5000 {
+	if out.Code != 0 || out.ID != id || w.Session(id).AttachZxid != out.Zxid || w.Session(id).Timeout != 5000 {
 		t.Fatalf("%+v, %+v", out, w.Session(id))
 	}
-	out, _ = w.do(Request{Kind: ReqTxn, Session: id, Mark: old, Ops: []Op{OpCreate("/a", nil, Persistent)}})
+	out, _ = w.do(Request{Kind: ReqTxn, Session: id, AttachZxid: old, Ops: []Op{OpCreate("/a", nil, Persistent)}})
 	if out.Code != ErrSessionMoved || w.nodes.get("/a") != nil {
 		t.Fatalf("%+v", out)
 	}
-	out, _ = w.do(Request{Kind: ReqClose, Session: id, Mark: old})
+	out, _ = w.do(Request{Kind: ReqClose, Session: id, AttachZxid: old})
 	if out.Code != ErrSessionMoved || w.Session(id) == nil {
 		t.Fatalf("%+v", out)
 	}
@@ -302,7 +302,7 @@ func TestUpgradedSession(t *testing.T) {
 		t.Errorf("too many identities: %v", out.Code)
 	}
 	out, _ := w.do(Request{Kind: ReqOpen, Session: id, Timeout: 1000, Password: "pw"})
-	if out.Code != 0 || out.ID != id || w.Session(id).Mark != 0 || w.Session(id).Member != "m1" {
+	if out.Code != 0 || out.ID != id || w.Session(id).AttachZxid != 0 || w.Session(id).Member != "m1" {
 		t.Fatalf("%+v, %+v", out, w.Session(id))
 	}
 	if out, _ := w.do(Request{Kind: ReqOpen, Session: id, Timeout: 1000}); out.Code != ErrBadArguments || w.Session(id).password != "pw" {
@@ -334,7 +334,7 @@ func TestSessionIDs(t *testing.T) {
 			t.Fatalf("session %v after %v", id, last)
 		}
 		if i%3 == 0 {
-			w.do(Request{Kind: ReqClose, Session: id, Mark: w.Session(id).Mark})
+			w.do(Request{Kind: ReqClose, Session: id, AttachZxid: w.Session(id).AttachZxid})
 		}
 		if i%10 == 0 {
 			w.stamp.Now += 7
@@ -357,7 +357,7 @@ func TestClose(t *testing.T) {
 		}
 		w.must(t, b, OpCreate("/p/other", nil, Ephemeral))
 		was := w.statOf(t, "/p")
-		out, changes := w.do(Request{Kind: kind, Session: a, Mark: w.Session(a).Mark, Term: 1})
+		out, changes := w.do(Request{Kind: kind, Session: a, AttachZxid: w.Session(a).AttachZxid, Term: 1})
 		var got []string
 		for _, c := range changes {
 			got = append(got, [...]string{Created: "created", Deleted: "deleted", Children: "children"}[c.Kind]+" "+c.Path)
@@ -387,7 +387,7 @@ func TestFramesOnce(t *testing.T) {
 	s := New()
 	s.Configure([]Server{{"a", true}})
 	begin := func(origin string, incarnation, number, acked uint64) bool {
-		f := Frame{Origin: origin, Incarnation: incarnation, Number: number, Acked: acked}
+		f := Batch{Origin: origin, Incarnation: incarnation, Number: number, Acked: acked}
 		if !s.Begin(&f) {
 			return false
 		}
@@ -553,7 +553,7 @@ func TestAuth(t *testing.T) {
 	w := newWorld()
 	id := w.open(Identity{"ip", "10.1.2.3"})
 	auth := func(ids ...Identity) {
-		w.do(Request{Kind: ReqAuth, Session: id, Mark: w.Session(id).Mark, IDs: ids})
+		w.do(Request{Kind: ReqAuth, Session: id, AttachZxid: w.Session(id).AttachZxid, IDs: ids})
 	}
 	auth(Identity{SchemeDigest, "u:p"}, Identity{SchemeDigest, "v:q"})
 	auth(Identity{SchemeDigest, "u:p"})
@@ -577,7 +577,7 @@ func TestReplay(t *testing.T) {
 	w.must(t, b, OpCreate("/c/d/e", nil, Parents))
 	w.code(b, OpDelete("/c", AnyVersion))
 	w.stamp.Now += 10
-	w.do(Request{Kind: ReqClose, Session: a, Mark: w.Session(a).Mark})
+	w.do(Request{Kind: ReqClose, Session: a, AttachZxid: w.Session(a).AttachZxid})
 	again := newWorld()
 	for _, e := range w.log {
 		again.Advance(e.stamp)

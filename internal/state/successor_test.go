@@ -22,7 +22,7 @@ func TestSuccessor(t *testing.T) {
 		if code := record("old", "a"); code != 0 {
 			t.Fatal(code)
 		}
-		if !w.Begin(&Frame{Origin: "m2", Incarnation: 7 << 32, Number: 1}) {
+		if !w.Begin(&Batch{Origin: "m2", Incarnation: 7 << 32, Number: 1}) {
 			t.Fatal("its frame is refused")
 		}
 		w.sessions.ReplaceOrInsert(&Session{ID: 5, Timeout: 1000, Member: "m2"})
@@ -46,7 +46,7 @@ func TestSuccessor(t *testing.T) {
 		if w.Session(5).Member != "" {
 			t.Errorf("it has a session of the old one")
 		}
-		if !w.Begin(&Frame{Origin: "m2", Incarnation: 1 << 32, Number: 1}) {
+		if !w.Begin(&Batch{Origin: "m2", Incarnation: 1 << 32, Number: 1}) {
 			t.Error("its first frame is taken for an old one")
 		}
 

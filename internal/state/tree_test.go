@@ -379,7 +379,7 @@ func TestDigest(t *testing.T) {
 func BenchmarkApply(b *testing.B) {
 	w := newWorld()
 	id := w.open()
-	mark := w.Session(id).Mark
+	mark := w.Session(id).AttachZxid
 	w.must(b, id, OpCreate("/d", nil, Persistent))
 	w.must(b, id, OpCreate("/s", nil, Persistent))
 	w.must(b, id, OpCreate("/x", nil, Persistent))
@@ -388,7 +388,7 @@ func BenchmarkApply(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			raw := make([][]byte, b.N)
 			for i := range raw {
-				raw[i] = AppendRequest(nil, &Request{Kind: ReqTxn, Session: id, Mark: mark, Ops: next(i)})
+				raw[i] = AppendRequest(nil, &Request{Kind: ReqTxn, Session: id, AttachZxid: mark, Ops: next(i)})
 			}
 			b.ReportAllocs()
 			b.ResetTimer()
@@ -420,7 +420,7 @@ func big(b *testing.B, n int) *world {
 		if i%1000 == 0 {
 			w.must(b, id, OpCreate(fmt.Sprintf("/d%d", i/1000), nil, Persistent))
 		}
-		w.Apply(AppendRequest(nil, &Request{Kind: ReqTxn, Session: id, Mark: w.Session(id).Mark,
+		w.Apply(AppendRequest(nil, &Request{Kind: ReqTxn, Session: id, AttachZxid: w.Session(id).AttachZxid,
 			Ops: []Op{OpCreate(fmt.Sprintf("/d%d/n%d", i/1000, i), []byte("0123456789"), Persistent)}}), "m1", w.stamp)
 		w.Changes = w.Changes[:0]
 	}
@@ -432,10 +432,10 @@ func BenchmarkMillion(b *testing.B) {
 	const n = 1_000_000
 	w := big(b, n)
 	id := w.open()
-	mark := w.Session(id).Mark
+	mark := w.Session(id).AttachZxid
 	rnd := rand.New(rand.NewPCG(1, 1))
 	do := func(b *testing.B, op Op) {
-		if out := w.Apply(AppendRequest(nil, &Request{Kind: ReqTxn, Session: id, Mark: mark, Ops: []Op{op}}), "m1", w.stamp); out.Code != 0 {
+		if out := w.Apply(AppendRequest(nil, &Request{Kind: ReqTxn, Session: id, AttachZxid: mark, Ops: []Op{op}}), "m1", w.stamp); out.Code != 0 {
 			b.Fatal(out.Code)
 		}
 		w.Changes = w.Changes[:0]

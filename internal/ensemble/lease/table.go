@@ -77,11 +77,11 @@ func (t *Table) Grant(st *state.State, now time.Time) {
 // the earlier attachment, so the table forgets it too.
 func (t *Table) deadlineLocked(s *state.Session, now time.Time) deadline {
 	d, ok := t.deadlines[s.ID]
-	if !ok || d.attached != s.Mark {
+	if !ok || d.attached != s.AttachZxid {
 		if ok {
 			delete(t.expiring, s.ID)
 		}
-		d = deadline{now.Add(timeoutOf(s)), s.Mark}
+		d = deadline{now.Add(timeoutOf(s)), s.AttachZxid}
 		t.deadlines[s.ID] = d
 	}
 	return d
@@ -104,7 +104,7 @@ func (t *Table) Renew(st *state.State, ids []state.SessionID, received time.Time
 		if s.Killed || t.expiring[id] {
 			rejected = append(rejected, id)
 		} else if at := received.Add(timeoutOf(s)); at.After(d.at) {
-			t.deadlines[id] = deadline{at, s.Mark}
+			t.deadlines[id] = deadline{at, s.AttachZxid}
 		}
 	}
 	return rejected
@@ -145,8 +145,8 @@ func (t *Table) Expired(st *state.State, now time.Time, term uint64) (requests [
 	st.EachSession(func(s *state.Session) bool {
 		if now.After(t.deadlineLocked(s, now).at) {
 			t.expiring[s.ID] = true
-			t.deadlines[s.ID] = deadline{now.Add(retryAfter), s.Mark}
-			requests = append(requests, state.Request{Kind: state.ReqExpire, Session: s.ID, Mark: s.Mark, Term: term})
+			t.deadlines[s.ID] = deadline{now.Add(retryAfter), s.AttachZxid}
+			requests = append(requests, state.Request{Kind: state.ReqExpire, Session: s.ID, AttachZxid: s.AttachZxid, Term: term})
 		}
 		return len(requests) < MaxExpiries
 	})

@@ -23,9 +23,9 @@ type Config struct {
 	Incarnation        uint64
 	MaxCalls, MaxBytes int // of the queue
 
-	Term func() uint64      // the current term
-	Send func(*Batch) error // hands a batch to the leader; nil does not mean that it is applied
-	Go   func(func())       // starts a goroutine that the member waits for
+	Term func() uint64         // the current term
+	Send func(*Inflight) error // hands a batch to the leader; nil does not mean that it is applied
+	Go   func(func())          // starts a goroutine that the member waits for
 
 	// Gate keeps writes out of the log when space is short. It may be nil.
 	Gate Gate
@@ -65,16 +65,16 @@ type Proposer struct {
 	room     chan struct{} // closed when the queue shrinks; nil while no caller waits
 	number   uint64        // of the newest batch
 	acked    uint64        // all batches up to this one have their results
-	inflight *Batch
+	inflight *Inflight
 	closed   error
 
 	late sync.WaitGroup // functions given to Abandon; none is added once closed is set
 }
 
-// Batch is the requests of one log entry.
-type Batch struct {
-	state.Frame
-	Data []byte // the encoded Frame
+// Inflight is the batch that is on its way into the log.
+type Inflight struct {
+	state.Batch
+	Data []byte // the encoded Batch
 
 	calls  []*Call
 	behind int // how many calls were queued when it was applied
@@ -173,8 +173,8 @@ func (p *Proposer) signalRoomLocked() {
 // frontLocked returns how many calls from the front of the queue fit into a
 // batch, and their bytes.
 func (p *Proposer) frontLocked(admittedOnly bool) (n, size int) {
-	for _, c := range p.queue[:min(len(p.queue), state.MaxFrameRequests)] {
-		if n > 0 && size+len(c.Raw) > state.MaxFrameBytes || admittedOnly && !c.admitted {
+	for _, c := range p.queue[:min(len(p.queue), state.MaxBatchRequests)] {
+		if n > 0 && size+len(c.Raw) > state.MaxBatchBytes || admittedOnly && !c.admitted {
 			break
 		}
 		n, size = n+1, size+len(c.Raw)
@@ -184,7 +184,7 @@ func (p *Proposer) frontLocked(admittedOnly bool) (n, size int) {
 
 // Next packs the next batch, and makes it the one in flight. It returns nil if
 // no call waits. Only Run calls it, or a test in its place.
-func (p *Proposer) Next() *Batch {
+func (p *Proposer) Next() *Inflight {
 	for p.life.Err() == nil {
 		if p.cfg.Gate == nil || p.cfg.Gate.Ample() {
 			return p.pack(false)
@@ -210,7 +210,7 @@ func (p *Proposer) Next() *Batch {
 	return nil
 }
 
-func (p *Proposer) pack(admittedOnly bool) *Batch {
+func (p *Proposer) pack(admittedOnly bool) *Inflight {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	n, size := p.frontLocked(admittedOnly)
@@ -218,8 +218,8 @@ func (p *Proposer) pack(admittedOnly bool) *Batch {
 		return nil
 	}
 	p.number++
-	b := &Batch{
-		Frame: state.Frame{Origin: p.cfg.Origin, Incarnation: p.cfg.Incarnation, Number: p.number, Acked: p.acked},
+	b := &Inflight{
+		Batch: state.Batch{Origin: p.cfg.Origin, Incarnation: p.cfg.Incarnation, Number: p.number, Acked: p.acked},
 		calls: slices.Clone(p.queue[:n]), done: make(chan struct{}),
 	}
 	p.queue = append(p.queue[:0], p.queue[n:]...)
@@ -228,7 +228,7 @@ func (p *Proposer) pack(admittedOnly bool) *Batch {
 		c.batched = true
 		b.Requests = append(b.Requests, c.Raw)
 	}
-	b.Data = state.AppendFrame(make([]byte, 0, size+64+4*n), &b.Frame)
+	b.Data = state.AppendBatch(make([]byte, 0, size+64+4*n), &b.Batch)
 	p.inflight = b
 	p.signalRoomLocked()
 	p.cfg.Stats.Frames.Add(1)

@@ -21,13 +21,13 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // and only of one that is in a frame may anybody think that it was applied (P3, P4, D9).
 func TestQueueModel(t *testing.T) {
 	zeros := make([]byte, state.MaxEntryBytes)
-	sizes := []int{0, 1, 1, 2, 100, 100, 3000, 3000, state.MaxFrameBytes / 2, state.MaxFrameBytes/2 + 1, state.MaxFrameBytes, state.MaxFrameBytes + 1}
+	sizes := []int{0, 1, 1, 2, 100, 100, 3000, 3000, state.MaxBatchBytes / 2, state.MaxBatchBytes/2 + 1, state.MaxBatchBytes, state.MaxBatchBytes + 1}
 	for seed := range uint64(60) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		p := New(t.Context(), Config{Origin: "m", Incarnation: 7, MaxCalls: 1000, MaxBytes: 1 << 20, Stats: new(Stats)})
 		var waiting, riding, ended []*Call // in the queue, in the frame, and answered since the last look
 		var want []*Call                   // to be answered by the last step
-		var f *Batch
+		var f *Inflight
 		first, frames, packed := 0, int64(0), int64(0)
 		size := func() (n int) {
 			for _, c := range waiting {
@@ -80,9 +80,9 @@ func TestQueueModel(t *testing.T) {
 				}
 				frames, packed = frames+1, packed+int64(n)
 				riding, waiting, first = waiting[:n:n], waiting[n:], 0
-				fr, err := state.ReadFrame(f.Data)
+				fr, err := state.ReadBatch(f.Data)
 				if err != nil || fr.Origin != "m" || fr.Incarnation != 7 || fr.Number != uint64(frames) || fr.Acked != uint64(frames-1) {
-					t.Fatalf("frame %d: %v, %+v", frames, err, f.Frame)
+					t.Fatalf("frame %d: %v, %+v", frames, err, f.Batch)
 				}
 				if !slices.Equal(f.calls, riding) || !slices.EqualFunc(fr.Requests, riding, func(raw []byte, c *Call) bool { return bytes.Equal(raw, c.Raw) }) {
 					t.Fatalf("%d calls are in a frame that should have %d", len(f.calls), n)
@@ -145,7 +145,7 @@ func TestNobodyComesBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, began := New(t.Context(), Config{}), time.Now()
 		for range 1000 {
-			p.linger(&Batch{calls: make([]*Call, 4)}, time.Second)
+			p.linger(&Inflight{calls: make([]*Call, 4)}, time.Second)
 		}
 		if took := time.Since(began); took < maxLinger || took > 25*maxLinger {
 			t.Errorf("waited for %v in 1000 frames", took)

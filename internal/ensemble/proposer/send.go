@@ -53,7 +53,7 @@ func (p *Proposer) LeaderChanged() { wait.Signal(p.newLeader) }
 // It sends again when the leader has rejected the batch, when a later term has
 // begun without it, and after ResendAfter. Several copies may be under way then.
 // The state applies only the first.
-func (p *Proposer) drive(b *Batch) bool {
+func (p *Proposer) drive(b *Inflight) bool {
 	stop := p.life.Done()
 	for attempt := 0; ; attempt++ {
 		if attempt > 0 {
@@ -96,9 +96,9 @@ func (p *Proposer) drive(b *Batch) bool {
 // If few callers come back, linger skips more and more batches. It never waits
 // for fewer than four: those are often steps of one sequence, such as a lock
 // that is passed on, and the next step would only be delayed.
-func (p *Proposer) linger(b *Batch, limit time.Duration) {
+func (p *Proposer) linger(b *Inflight, limit time.Duration) {
 	runtime.Gosched()
-	all := min(b.behind+len(b.calls), state.MaxFrameRequests)
+	all := min(b.behind+len(b.calls), state.MaxBatchRequests)
 	if all < 4 || p.lingerSkips > 0 {
 		p.lingerSkips = max(p.lingerSkips-1, 0)
 		return
@@ -124,5 +124,5 @@ func (p *Proposer) linger(b *Batch, limit time.Duration) {
 func (p *Proposer) queued(calls int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.queue) >= calls || p.bytes >= state.MaxFrameBytes
+	return len(p.queue) >= calls || p.bytes >= state.MaxBatchBytes
 }

@@ -143,7 +143,7 @@ func (g *player) request(ops ...state.Op) state.Request {
 	}
 	q := state.Request{Kind: state.ReqTxn, Session: g.sessions[g.current], Ops: ops}
 	if sess := g.Session(q.Session); sess != nil {
-		q.Mark = sess.Mark
+		q.AttachZxid = sess.AttachZxid
 	}
 	return q
 }
@@ -334,7 +334,7 @@ func (g *player) command(f []string) {
 	w := g.State
 	mark := func(name string) state.Zxid {
 		if sess := w.Session(g.sessions[name]); sess != nil {
-			return sess.Mark
+			return sess.AttachZxid
 		}
 		return 0
 	}
@@ -375,13 +375,13 @@ func (g *player) command(f []string) {
 			delete(g.locals, f[1])
 		}
 	case "close":
-		plain(state.Request{Kind: state.ReqClose, Session: g.sessions[f[1]], Mark: mark(f[1])})
+		plain(state.Request{Kind: state.ReqClose, Session: g.sessions[f[1]], AttachZxid: mark(f[1])})
 	case "expire":
 		plain(state.Request{
-			Kind:    state.ReqExpire,
-			Session: g.sessions[f[1]],
-			Mark:    mark(f[1]),
-			Term:    uint64(g.number(option(f, "term", "1"))),
+			Kind:       state.ReqExpire,
+			Session:    g.sessions[f[1]],
+			AttachZxid: mark(f[1]),
+			Term:       uint64(g.number(option(f, "term", "1"))),
 		})
 	case "kill":
 		plain(state.Request{Kind: state.ReqKill, Session: g.sessions[f[1]]})
@@ -395,10 +395,10 @@ func (g *player) command(f []string) {
 		})
 	case "auth":
 		if out := plain(state.Request{
-			Kind:    state.ReqAuth,
-			Session: g.sessions[f[1]],
-			Mark:    mark(f[1]),
-			IDs:     g.identities(f[2:]),
+			Kind:       state.ReqAuth,
+			Session:    g.sessions[f[1]],
+			AttachZxid: mark(f[1]),
+			IDs:        g.identities(f[2:]),
 		}); out.Code == 0 {
 			id := g.sessions[f[1]]
 			g.watching.Identified(id, w.Session(id).IDs)

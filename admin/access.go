@@ -25,8 +25,8 @@ const (
 	// Operate lets callers do what no access control list guards: end sessions, change members, back up and restore everything.
 	Operate
 
-	// anybody is what a route needs that is open to everybody.
-	anybody Access = 255
+	// accessPublic is what a route needs that is open to everybody.
+	accessPublic Access = 255
 )
 
 // String names the level.
@@ -45,8 +45,8 @@ type Caller struct {
 }
 
 var (
-	errForeign = &zk.Error{Op: "http", Code: zk.ErrNoAuth, Err: errors.New("only callers from this host are let in, under its name localhost or its loopback address: Handler.Auth can let in others")}
-	errWho     = &zk.Error{Op: "http", Code: zk.ErrAuthFailed, Err: errors.New("a name and a password are needed")}
+	errNotLocal   = &zk.Error{Op: "http", Code: zk.ErrNoAuth, Err: errors.New("only callers from this host are let in, under its name localhost or its loopback address: Handler.Auth can let in others")}
+	errNoPassword = &zk.Error{Op: "http", Code: zk.ErrAuthFailed, Err: errors.New("a name and a password are needed")}
 )
 
 // Local lets in callers from this host, and nobody else. It refuses requests
@@ -58,14 +58,14 @@ var (
 // all their callers look local. Use [Password] or a function of your own there.
 func Local(access Access) func(*http.Request) (Caller, error) {
 	return func(r *http.Request) (Caller, error) {
-		if !local(r) {
-			return Caller{}, errForeign
+		if !isLocal(r) {
+			return Caller{}, errNotLocal
 		}
 		return Caller{Name: "local", Access: access}, nil
 	}
 }
 
-func local(r *http.Request) bool {
+func isLocal(r *http.Request) bool {
 	for _, name := range [...]string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Real-Ip", "Via"} {
 		if r.Header.Get(name) != "" {
 			return false
@@ -99,7 +99,7 @@ func Password(name, password string, c Caller) func(*http.Request) (Caller, erro
 		n, p, ok := r.BasicAuth()
 		got := sha256.Sum256([]byte(n + ":" + p))
 		if subtle.ConstantTimeCompare(got[:], want[:]) != 1 || !ok || password == "" {
-			return Caller{}, errWho
+			return Caller{}, errNoPassword
 		}
 		return c, nil
 	}
@@ -109,7 +109,7 @@ func Password(name, password string, c Caller) func(*http.Request) (Caller, erro
 // error is that of the last.
 func Any(auth ...func(*http.Request) (Caller, error)) func(*http.Request) (Caller, error) {
 	return func(r *http.Request) (c Caller, err error) {
-		err = errForeign
+		err = errNotLocal
 		for _, let := range auth {
 			if c, err = let(r); err == nil {
 				return c, nil

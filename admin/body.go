@@ -72,8 +72,8 @@ func (c *call) rejectBody() error {
 	return err
 }
 
-// decode reads a body that is one JSON object.
-func (c *call) decode(to any) error {
+// decodeBody reads a body that is one JSON object.
+func (c *call) decodeBody(to any) error {
 	b, err := c.readBody(maxTxn)
 	if err != nil {
 		return err

@@ -71,7 +71,7 @@ func TestUsualInputIsAccepted(t *testing.T) {
 	_, m, _ := single(t, zk.Config{})
 	h := &Handler{Member: m, Auth: func(r *http.Request) (Caller, error) {
 		if r.URL.Query().Get("token") != "secret" {
-			return Caller{}, errWho
+			return Caller{}, errNoPassword
 		}
 		return Caller{Access: Write}, nil
 	}}

@@ -21,13 +21,13 @@ const policy = "default-src 'self'; base-uri 'none'; form-action 'none'; frame-a
 
 // console answers with its one page. Its links are relative: it has to be asked for with a slash at the end.
 func (c *call) console() error {
-	asked, _, _ := strings.Cut(c.r.RequestURI, "?")
-	if last := path.Base(asked); !strings.HasSuffix(asked, "/") && last != "." {
+	requested, _, _ := strings.Cut(c.r.RequestURI, "?")
+	if last := path.Base(requested); !strings.HasSuffix(requested, "/") && last != "." {
 		c.w.Header().Set("Location", "./"+last+"/")
 		c.w.WriteHeader(http.StatusTemporaryRedirect)
 		return nil
 	}
-	return c.file("index.html")
+	return c.serveFile("index.html")
 }
 
 // types are not taken from the system, which may have others.
@@ -35,9 +35,9 @@ var types = map[string]string{
 	".html": "text/html; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8", ".svg": "image/svg+xml",
 }
 
-func (c *call) asset() error { return c.file(c.argument()) }
+func (c *call) asset() error { return c.serveFile(c.argument()) }
 
-func (c *call) file(name string) error {
+func (c *call) serveFile(name string) error {
 	b, err := ui.ReadFile("ui/" + name)
 	if err != nil {
 		return reject(http.StatusNotFound, "NoRoute", "there is nothing here")
@@ -48,5 +48,5 @@ func (c *call) file(name string) error {
 		return err
 	}
 	head.Set("Content-Type", types[path.Ext(name)])
-	return c.send(b)
+	return c.writeBody(b)
 }

@@ -44,9 +44,9 @@ func withLeaderTimeout(ctx context.Context, m *zk.Member, timeout time.Duration)
 	}
 }
 
-// run runs the route. A change that has no ?wait= of its own fails when the
+// runRoute runs the route. A change that has no ?wait= of its own fails when the
 // member has had no leader for the timeout.
-func (c *call) run(timeout time.Duration) error {
+func (c *call) runRoute(timeout time.Duration) error {
 	if c.route.method != http.MethodGet && !c.route.waits() {
 		ctx, cancel := withLeaderTimeout(c.r.Context(), c.h.Member, timeout)
 		defer cancel()

@@ -71,7 +71,7 @@ func (c *call) status() error {
 	if h.Ready != nil {
 		answer.Ready = h.Ready.Error()
 	}
-	return c.answer(http.StatusOK, answer)
+	return c.writeJSON(http.StatusOK, answer)
 }
 
 type memberJSON struct {
@@ -105,19 +105,19 @@ func (c *call) listMembers() error {
 		}
 		members = append(members, one)
 	}
-	return c.answer(http.StatusOK, map[string]any{"members": members})
+	return c.writeJSON(http.StatusOK, map[string]any{"members": members})
 }
 
 func (c *call) addMember() error {
-	var asked struct {
+	var body struct {
 		ID    string `json:"id"`
 		Addr  string `json:"addr"`
 		Voter bool   `json:"voter"`
 	}
-	if err := c.decode(&asked); err != nil {
+	if err := c.decodeBody(&body); err != nil {
 		return err
 	}
-	return c.done(c.h.Member.AddMember(c.r.Context(), zk.Peer{ID: asked.ID, Addr: asked.Addr, Voter: asked.Voter}))
+	return c.writeNoContent(c.h.Member.AddMember(c.r.Context(), zk.Peer{ID: body.ID, Addr: body.Addr, Voter: body.Voter}))
 }
 
 // removeMember refuses, without ?force, what would leave an ensemble that cannot write.
@@ -142,21 +142,21 @@ func (c *call) removeMember() error {
 	if 2*answering <= voters && !c.has("force") {
 		return reject(http.StatusConflict, "WouldLoseQuorum", "of the voters that would be left more than half have to answer: add others first, or say force")
 	}
-	return c.done(c.h.Member.RemoveMember(c.r.Context(), id))
+	return c.writeNoContent(c.h.Member.RemoveMember(c.r.Context(), id))
 }
 
 func (c *call) transferLeadership() error {
-	var asked struct {
+	var body struct {
 		ID string `json:"id"`
 	}
-	if err := c.decode(&asked); err != nil {
+	if err := c.decodeBody(&body); err != nil {
 		return err
 	}
-	return c.done(c.h.Member.TransferLeadership(c.r.Context(), asked.ID))
+	return c.writeNoContent(c.h.Member.TransferLeadership(c.r.Context(), body.ID))
 }
 
 // snapshot lets go of the log before now.
-func (c *call) snapshot() error { return c.done(c.h.Member.Compact(c.r.Context())) }
+func (c *call) snapshot() error { return c.writeNoContent(c.h.Member.Compact(c.r.Context())) }
 
 // backup sends the tree as of one zxid, in the format of Member.Backup.
 func (c *call) backup() error {
@@ -166,11 +166,11 @@ func (c *call) backup() error {
 	if c.r.Method == http.MethodHead {
 		return nil
 	}
-	c.patient()
-	out := &gentle{to: c.w, ctx: c.r.Context(), last: time.Now()}
+	c.clearWriteDeadline()
+	out := &throttledWriter{to: c.w, ctx: c.r.Context(), last: time.Now()}
 	_, err := c.h.Member.Backup(c.r.Context(), out)
 	if err != nil && out.began {
-		c.cut()
+		c.abortResponse()
 		return nil
 	}
 	if err != nil {
@@ -179,21 +179,21 @@ func (c *call) backup() error {
 	return err
 }
 
-// gentle rests for a multiple of the time that each part took to be made, so that writers hardly notice a backup of a large
+// throttledWriter rests for a multiple of the time that each part took to be made, so that writers hardly notice a backup of a large
 // tree. It knows whether anything was written.
-type gentle struct {
+type throttledWriter struct {
 	to    io.Writer
 	ctx   context.Context
 	last  time.Time // when the part before was sent
 	began bool
 }
 
-// rest is how much longer a backup rests than it works: so it takes a twentieth of one processor.
-const rest = 19
+// pauseFactor is how much longer a backup rests than it works: so it takes a twentieth of one processor.
+const pauseFactor = 19
 
-func (g *gentle) Write(b []byte) (int, error) {
+func (g *throttledWriter) Write(b []byte) (int, error) {
 	g.began = true
-	t := time.NewTimer(rest * min(time.Since(g.last), 20*time.Millisecond)) // others may have had the processor all that time
+	t := time.NewTimer(pauseFactor * min(time.Since(g.last), 20*time.Millisecond)) // others may have had the processor all that time
 	defer t.Stop()
 	n, err := g.to.Write(b)
 	select {
@@ -213,6 +213,6 @@ func (c *call) restore() error {
 		return badRequest("a restore replaces all znodes: confirm it by ?ensemble=" + strings.TrimSpace(id))
 	}
 	http.NewResponseController(c.w).SetReadDeadline(time.Time{}) // as patient
-	c.patient()
-	return c.done(c.h.Member.Restore(c.r.Context(), c.r.Body))
+	c.clearWriteDeadline()
+	return c.writeNoContent(c.h.Member.Restore(c.r.Context(), c.r.Body))
 }

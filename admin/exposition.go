@@ -22,7 +22,7 @@ func (c *call) metrics() error {
 		return err
 	}
 	c.w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-	return c.send(b.Bytes())
+	return c.writeBody(b.Bytes())
 }
 
 // WriteMetrics writes the same as the path metrics, in Prometheus' text format. Package zkprom, which is a module of its own,
@@ -31,7 +31,7 @@ func (h *Handler) WriteMetrics(ctx context.Context, w io.Writer) error {
 	if h.Member == nil {
 		return errNotStarted
 	}
-	list := figures(ctx, h.Member)
+	list := collectMetrics(ctx, h.Member)
 	if h.ZooKeeper != nil {
 		list = append(list, zooKeeperMetrics(ctx, h.ZooKeeper)...)
 	}

@@ -27,13 +27,13 @@ type element struct {
 	value any
 }
 
-// old tells whether the route is one of the gateway.
-func old(path string) bool {
+// isGatewayPath tells whether the route is one of the gateway.
+func isGatewayPath(path string) bool {
 	return strings.HasPrefix(path, "znodes/v1") || strings.HasPrefix(path, "sessions/v1")
 }
 
-// tell answers in the form that was asked for.
-func (c *call) tell(status int, root string, list ...element) error {
+// writeElements answers in the form that was asked for.
+func (c *call) writeElements(status int, root string, list ...element) error {
 	if c.accepts("application/xml") {
 		c.w.Header().Set("Content-Type", "application/xml")
 		c.w.WriteHeader(status)
@@ -59,7 +59,7 @@ func (c *call) tell(status int, root string, list ...element) error {
 	for _, e := range list {
 		all[e.name] = e.value
 	}
-	return c.answer(status, all)
+	return c.writeJSON(status, all)
 }
 
 // notXML reports whether XML cannot hold a character in any way.
@@ -78,8 +78,8 @@ func xmlText(s string) string {
 	}, strings.ToValidUTF8(s, "\uFFFD"))), "\r", "&#13;")
 }
 
-// failOld is fail in the words of the gateway.
-func (c *call) failOld(err error) {
+// writeGatewayError is fail in the words of the gateway.
+func (c *call) writeGatewayError(err error) {
 	p := problemOf(err)
 	switch {
 	case p.Status == http.StatusMethodNotAllowed:
@@ -99,11 +99,11 @@ func (c *call) failOld(err error) {
 		fmt.Fprintf(c.w, "%s: %s\n", request, p.Detail)
 		return
 	}
-	c.tell(p.Status, "error", element{"request", request}, element{"message", p.Detail})
+	c.writeElements(p.Status, "error", element{"request", request}, element{"message", p.Detail})
 }
 
-// self is the address of what was asked for, as the client knows it.
-func (c *call) self() string {
+// selfURL is the address of what was asked for, as the client knows it.
+func (c *call) selfURL() string {
 	scheme := "http"
 	if c.r.TLS != nil || c.r.Header.Get("X-Forwarded-Proto") == "https" {
 		scheme = "https"
@@ -117,13 +117,13 @@ func noSession(status int) error {
 	return reject(status, "NoSession", "there is no such session, or not any more")
 }
 
-// oldSession is the one that the parameter session names, and otherwise the caller's.
-func (c *call) oldSession() (*zk.Session, error) {
+// gatewaySession is the one that the parameter session names, and otherwise the caller's.
+func (c *call) gatewaySession() (*zk.Session, error) {
 	id := c.query.Get("session")
 	if id == "" {
 		return c.session()
 	}
-	if s, ok := c.h.sessions.use(c.gatewayKey(id)); ok {
+	if s, ok := c.h.sessions.lookup(c.gatewayKey(id)); ok {
 		return s, nil
 	}
 	return nil, noSession(http.StatusUnauthorized)
@@ -131,26 +131,26 @@ func (c *call) oldSession() (*zk.Session, error) {
 
 func (c *call) gatewayKey(id string) string { return c.identity() + " gateway " + id }
 
-// oldChange is what a change is about: a znode, its new data, and the session that makes the change.
-type oldChange struct {
+// gatewayChange is what a change is about: a znode, its new data, and the session that makes the change.
+type gatewayChange struct {
 	path string
 	data []byte
 	s    *zk.Session
 }
 
-func (c *call) oldChange() (o oldChange, err error) {
+func (c *call) readGatewayChange() (o gatewayChange, err error) {
 	o.path, err = c.path()
 	if err == nil && c.r.Method != http.MethodDelete {
-		o.data, err = c.oldBody()
+		o.data, err = c.readGatewayBody()
 	}
 	if err == nil {
-		o.s, err = c.oldSession()
+		o.s, err = c.gatewaySession()
 	}
 	return o, err
 }
 
-// oldBody is the data that was sent, nil with null=true.
-func (c *call) oldBody() ([]byte, error) {
+// readGatewayBody is the data that was sent, nil with null=true.
+func (c *call) readGatewayBody() ([]byte, error) {
 	if kind := c.r.Header.Get("Content-Type"); !strings.HasPrefix(kind, "application/octet-stream") {
 		return nil, reject(http.StatusUnsupportedMediaType, "MediaType", "data is sent as application/octet-stream")
 	}
@@ -162,13 +162,13 @@ func (c *call) oldBody() ([]byte, error) {
 }
 
 func (c *call) statOf(path string, st zk.Stat, data ...element) []element {
-	return append([]element{{"path", path}, {"uri", c.self()}}, append(data,
+	return append([]element{{"path", path}, {"uri", c.selfURL()}}, append(data,
 		element{"czxid", int64(st.Czxid)}, element{"mzxid", int64(st.Mzxid)}, element{"ctime", st.Ctime.UnixMilli()}, element{"mtime", st.Mtime.UnixMilli()},
 		element{"version", st.Version}, element{"cversion", st.Cversion}, element{"aversion", st.Aversion}, element{"ephemeralOwner", int64(st.EphemeralOwner)},
 		element{"dataLength", st.DataLength}, element{"numChildren", st.NumChildren}, element{"pzxid", int64(st.Pzxid)})...)
 }
 
-func (c *call) getOld() error {
+func (c *call) gatewayGet() error {
 	path, err := c.path()
 	if err != nil {
 		return err
@@ -187,7 +187,7 @@ func (c *call) getOld() error {
 	if err := c.checkWithoutETag(); err != nil {
 		return err
 	}
-	s, err := c.oldSession()
+	s, err := c.gatewaySession()
 	if err != nil {
 		return err
 	}
@@ -196,7 +196,7 @@ func (c *call) getOld() error {
 		if err != nil {
 			return err
 		}
-		return c.tell(http.StatusOK, "child", element{"path", path}, element{"uri", c.self()}, element{"child_uri_template", c.self() + "/{child}"}, element{"children", names})
+		return c.writeElements(http.StatusOK, "child", element{"path", path}, element{"uri", c.selfURL()}, element{"child_uri_template", c.selfURL() + "/{child}"}, element{"children", names})
 	}
 	data, st, err := s.Get(c.r.Context(), path)
 	if err != nil {
@@ -204,10 +204,10 @@ func (c *call) getOld() error {
 	}
 	if c.accepts("application/octet-stream") {
 		if data == nil || c.r.Method == http.MethodHead {
-			return c.done(nil)
+			return c.writeNoContent(nil)
 		}
 		c.w.Header().Set("Content-Type", "application/octet-stream")
-		return c.send(data)
+		return c.writeBody(data)
 	}
 	var shown []element
 	if data != nil && format == "utf8" {
@@ -218,28 +218,28 @@ func (c *call) getOld() error {
 	if data != nil && (format == "base64" || lossy) {
 		shown = append(shown, element{"data64", base64.StdEncoding.EncodeToString(data)})
 	}
-	return c.tell(http.StatusOK, "stat", c.statOf(path, st, shown...)...)
+	return c.writeElements(http.StatusOK, "stat", c.statOf(path, st, shown...)...)
 }
 
-func (c *call) putOld() error {
-	o, err := c.oldChange()
+func (c *call) gatewayPut() error {
+	o, err := c.readGatewayChange()
 	if err != nil {
 		return err
 	}
 	done, err := c.applyIf(o.s, o.path, subjectData, func(v int32) zk.Op { return zk.OpSet(o.path, o.data, v) })
 	if err != nil || c.accepts("application/octet-stream") {
-		return c.done(err)
+		return c.writeNoContent(err)
 	}
-	return c.tell(http.StatusOK, "stat", c.statOf(o.path, done.Stat)...)
+	return c.writeElements(http.StatusOK, "stat", c.statOf(o.path, done.Stat)...)
 }
 
-// postOld creates a child of the path.
-func (c *call) postOld() error {
+// gatewayCreate creates a child of the path.
+func (c *call) gatewayCreate() error {
 	q := c.query
 	if op := q.Get("op"); op != "" && op != "create" {
 		return badRequest("op is create")
 	}
-	o, err := c.oldChange()
+	o, err := c.readGatewayChange()
 	if err != nil {
 		return err
 	}
@@ -257,26 +257,26 @@ func (c *call) postOld() error {
 	if err != nil {
 		return err
 	}
-	c.w.Header().Set("Location", c.self()+"/"+url.PathEscape(nameOf(made.Path)))
+	c.w.Header().Set("Location", c.selfURL()+"/"+url.PathEscape(nameOf(made.Path)))
 	if c.accepts("application/octet-stream") {
 		c.w.Header().Set("Content-Type", "application/octet-stream")
 		c.w.WriteHeader(http.StatusCreated)
-		return c.send([]byte(made.Path))
+		return c.writeBody([]byte(made.Path))
 	}
-	return c.tell(http.StatusCreated, "path", element{"path", made.Path}, element{"uri", c.self()}) // the parent's, as clients know it
+	return c.writeElements(http.StatusCreated, "path", element{"path", made.Path}, element{"uri", c.selfURL()}) // the parent's, as clients know it
 }
 
-func (c *call) deleteOld() error {
-	o, err := c.oldChange()
+func (c *call) gatewayDelete() error {
+	o, err := c.readGatewayChange()
 	if err != nil {
 		return err
 	}
 	_, err = c.applyIf(o.s, o.path, subjectData, func(v int32) zk.Op { return zk.OpDelete(o.path, v) })
-	return c.done(err)
+	return c.writeNoContent(err)
 }
 
-// openOld opens a session for expire seconds, which this member alone can find by its UUID.
-func (c *call) openOld() error {
+// gatewayOpenSession opens a session for expire seconds, which this member alone can find by its UUID.
+func (c *call) gatewayOpenSession() error {
 	q := c.query
 	if q.Get("op") != "create" {
 		return badRequest("op is create")
@@ -289,8 +289,8 @@ func (c *call) openOld() error {
 		}
 	}
 	id := ""
-	_, err := c.h.sessions.keep(func() (string, *zk.Session, error) {
-		s, err := c.h.Member.NewSession(c.r.Context(), c.config(time.Duration(expire)*time.Second))
+	_, err := c.h.sessions.add(func() (string, *zk.Session, error) {
+		s, err := c.h.Member.NewSession(c.r.Context(), c.sessionConfig(time.Duration(expire)*time.Second))
 		if err != nil {
 			return "", nil, err
 		}
@@ -301,16 +301,16 @@ func (c *call) openOld() error {
 	if err != nil {
 		return err
 	}
-	c.w.Header().Set("Location", c.self()+"/"+id)
-	return c.tell(http.StatusCreated, "session", element{"id", id}, element{"uri", c.self() + "/" + id})
+	c.w.Header().Set("Location", c.selfURL()+"/"+id)
+	return c.writeElements(http.StatusCreated, "session", element{"id", id}, element{"uri", c.selfURL() + "/" + id})
 }
 
-func (c *call) touchOld() error {
-	s, ok := c.h.sessions.use(c.gatewayKey(c.argument()))
+func (c *call) gatewayRenewSession() error {
+	s, ok := c.h.sessions.lookup(c.gatewayKey(c.argument()))
 	if !ok {
 		return noSession(http.StatusNotFound)
 	}
-	if err := c.renew(s); zk.CodeOf(err) == zk.ErrSessionExpired {
+	if err := c.renewSession(s); zk.CodeOf(err) == zk.ErrSessionExpired {
 		return noSession(http.StatusNotFound)
 	} else if err != nil {
 		return err
@@ -319,9 +319,9 @@ func (c *call) touchOld() error {
 	return nil
 }
 
-func (c *call) closeOld() error {
-	if s, ok := c.h.sessions.use(c.gatewayKey(c.argument())); ok {
-		return c.done(closeSession(c.r.Context(), s))
+func (c *call) gatewayCloseSession() error {
+	if s, ok := c.h.sessions.lookup(c.gatewayKey(c.argument())); ok {
+		return c.writeNoContent(closeSession(c.r.Context(), s))
 	}
-	return c.done(nil)
+	return c.writeNoContent(nil)
 }

@@ -36,22 +36,22 @@ type Handler struct {
 	// ZooKeeper's metrics to ours. The server need not serve.
 	ZooKeeper ZooKeeper
 
-	sites     http.CrossOriginProtection // no change from another site
-	sessions  sessions
-	places    places
-	answers   answers
-	shutdowns shutdowns
+	sites       http.CrossOriginProtection // no change from another site
+	sessions    sessions
+	recipeCache recipeCache
+	responses   responseCache
+	shutdowns   shutdowns
 }
 
 // call is one request.
 type call struct {
-	h      *Handler
-	w      http.ResponseWriter
-	r      *http.Request
-	route  *route
-	old    bool   // it is, or would be, one of ZooKeeper's REST gateway
-	rest   string // what the route's path leaves open
-	caller Caller
+	h       *Handler
+	w       http.ResponseWriter
+	r       *http.Request
+	route   *route
+	gateway bool   // it is, or would be, one of ZooKeeper's REST gateway
+	rest    string // what the route's path leaves open
+	caller  Caller
 
 	query      url.Values
 	enabled    []string // the boolean parameters that are true
@@ -78,24 +78,24 @@ type route struct {
 func (r *route) waits() bool { return slices.Contains(r.parameters(), "wait") }
 
 var routes = []route{
-	{"GET", "livez", anybody, (*call).livez},
-	{"GET", "readyz", anybody, (*call).readyz},
-	{"GET", "healthz", anybody, (*call).readyz},
-	{"GET", "startupz", anybody, (*call).startupz},
+	{"GET", "livez", accessPublic, (*call).livez},
+	{"GET", "readyz", accessPublic, (*call).readyz},
+	{"GET", "healthz", accessPublic, (*call).readyz},
+	{"GET", "startupz", accessPublic, (*call).startupz},
 	{"GET", "", Read, (*call).console},
 	{"GET", "ui/*", Read, (*call).asset},
-	{"GET", "metrics", anybody, (*call).metrics},
+	{"GET", "metrics", accessPublic, (*call).metrics},
 	{"GET", "commands", Read, (*call).commands},
 	{"GET", "commands/*", Read, (*call).command},
 	{"POST", "commands/*", Operate, (*call).command},
 
-	{"GET", "znodes/v1/*", Read, (*call).getOld},
-	{"PUT", "znodes/v1/*", Write, (*call).putOld},
-	{"POST", "znodes/v1/*", Write, (*call).postOld},
-	{"DELETE", "znodes/v1/*", Write, (*call).deleteOld},
-	{"POST", "sessions/v1/*", Write, (*call).openOld},
-	{"PUT", "sessions/v1/*", Write, (*call).touchOld},
-	{"DELETE", "sessions/v1/*", Write, (*call).closeOld},
+	{"GET", "znodes/v1/*", Read, (*call).gatewayGet},
+	{"PUT", "znodes/v1/*", Write, (*call).gatewayPut},
+	{"POST", "znodes/v1/*", Write, (*call).gatewayCreate},
+	{"DELETE", "znodes/v1/*", Write, (*call).gatewayDelete},
+	{"POST", "sessions/v1/*", Write, (*call).gatewayOpenSession},
+	{"PUT", "sessions/v1/*", Write, (*call).gatewayRenewSession},
+	{"DELETE", "sessions/v1/*", Write, (*call).gatewayCloseSession},
 
 	{"GET", "api/v1/openapi.json", Read, (*call).openapi},
 	{"GET", "api/v1/znodes/*", Read, (*call).getZnode},
@@ -106,18 +106,18 @@ var routes = []route{
 	{"POST", "api/v1/multiread", Read, (*call).multiRead},
 	{"GET", "api/v1/watch/*", Read, (*call).watch},
 	{"GET", "api/v1/recipes/*", Read, (*call).getRecipes},
-	{"GET", "api/v1/locks/*", Read, (*call).getRight},
+	{"GET", "api/v1/locks/*", Read, (*call).getHolders},
 	{"POST", "api/v1/locks/*", Write, (*call).takeLock},
-	{"PUT", "api/v1/locks/*", Write, (*call).keepRight},
-	{"DELETE", "api/v1/locks/*", Write, (*call).giveRight},
-	{"GET", "api/v1/elections/*", Read, (*call).getRight},
+	{"PUT", "api/v1/locks/*", Write, (*call).renewGrant},
+	{"DELETE", "api/v1/locks/*", Write, (*call).releaseGrant},
+	{"GET", "api/v1/elections/*", Read, (*call).getHolders},
 	{"POST", "api/v1/elections/*", Write, (*call).campaign},
-	{"PUT", "api/v1/elections/*", Write, (*call).keepRight},
-	{"DELETE", "api/v1/elections/*", Write, (*call).giveRight},
+	{"PUT", "api/v1/elections/*", Write, (*call).renewGrant},
+	{"DELETE", "api/v1/elections/*", Write, (*call).releaseGrant},
 	{"GET", "api/v1/sessions", Read, (*call).listSessions},
 	{"POST", "api/v1/sessions", Write, (*call).openSession},
-	{"GET", "api/v1/sessions/*", Read, (*call).showOne},
-	{"PUT", "api/v1/sessions/*", Write, (*call).touchSession},
+	{"GET", "api/v1/sessions/*", Read, (*call).getSession},
+	{"PUT", "api/v1/sessions/*", Write, (*call).renewOwnSession},
 	{"DELETE", "api/v1/sessions/*", Write, (*call).endSession},
 	{"GET", "api/v1/status", Read, (*call).status},
 	{"GET", "api/v1/members", Read, (*call).listMembers},
@@ -138,19 +138,19 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	head.Set("Referrer-Policy", "no-referrer")
 	head.Set("Cache-Control", "no-store")
 	for _, step := range [...]func(*call) error{
-		(*call).findRoute, (*call).admit, (*call).checkQuery, (*call).checkHeaders, (*call).readConditions,
+		(*call).findRoute, (*call).authorize, (*call).checkQuery, (*call).checkHeaders, (*call).readConditions,
 		(*call).catchUp, (*call).serve,
 	} {
 		if err := step(c); err != nil {
-			c.fail(err)
+			c.writeError(err)
 			return
 		}
 	}
 }
 
-// admit checks that the caller may take the route.
-func (c *call) admit() error {
-	if c.route.needs == anybody {
+// authorize checks that the caller may take the route.
+func (c *call) authorize() error {
+	if c.route.needs == accessPublic {
 		return nil
 	}
 	if c.h.Member == nil {
@@ -183,7 +183,7 @@ const catchUpTime = 5 * time.Second
 // callers read what they have written, wherever their requests go. With
 // ?consistency=linearizable it also waits for what the leader has committed.
 func (c *call) catchUp() error {
-	if c.route.needs == anybody {
+	if c.route.needs == accessPublic {
 		return nil
 	}
 	if text := c.r.Header.Get("Zk-Min-Zxid"); text != "" {
@@ -245,7 +245,7 @@ func (c *call) match(path string) (allowed string) {
 		if path != r.path && !(open && (strings.HasPrefix(path, prefix) || path == strings.TrimSuffix(prefix, "/"))) {
 			continue
 		}
-		c.old = old(r.path)
+		c.gateway = isGatewayPath(r.path)
 		if c.r.Method == r.method || c.r.Method == "HEAD" && r.method == "GET" {
 			c.route, c.rest = r, strings.TrimPrefix(path, prefix)
 			if len(path) < len(prefix) {
@@ -281,17 +281,17 @@ func (c *call) argument() string {
 	return rest
 }
 
-// patient lifts the bound that a server has for its answers: this one takes as long as it takes.
-func (c *call) patient() { http.NewResponseController(c.w).SetWriteDeadline(time.Time{}) }
+// clearWriteDeadline lifts the bound that a server has for its answers: this one takes as long as it takes.
+func (c *call) clearWriteDeadline() { http.NewResponseController(c.w).SetWriteDeadline(time.Time{}) }
 
-// send writes what the caller has asked for.
-func (c *call) send(b []byte) error {
+// writeBody writes what the caller has asked for.
+func (c *call) writeBody(b []byte) error {
 	c.w.Write(b) // whoever does not read on has closed the connection
 	return nil
 }
 
-// answer writes v as JSON.
-func (c *call) answer(status int, v any) error {
+// writeJSON writes v as JSON.
+func (c *call) writeJSON(status int, v any) error {
 	c.w.Header().Set("Content-Type", "application/json")
 	c.w.WriteHeader(status)
 	json.NewEncoder(c.w).Encode(v) // as in send

@@ -21,7 +21,7 @@ type check struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-func checked(name string, err error) check {
+func newCheck(name string, err error) check {
 	if err != nil {
 		return check{name, "failed", err.Error()}
 	}
@@ -30,16 +30,16 @@ func checked(name string, err error) check {
 
 func (c *call) livez() error {
 	if c.h.Member == nil {
-		return c.health(checked("live", nil)) // to be started is startupz's affair
+		return c.writeHealth(newCheck("live", nil)) // to be started is startupz's affair
 	}
-	return c.health(checked("live", c.h.Member.Health(c.r.Context()).Live))
+	return c.writeHealth(newCheck("live", c.h.Member.Health(c.r.Context()).Live))
 }
 
 func (c *call) startupz() error {
 	if c.h.Member == nil {
-		return c.health(checked("started", errNotStarted))
+		return c.writeHealth(newCheck("started", errNotStarted))
 	}
-	return c.health(checked("started", nil)) // zk.Open returns when log and snapshot were read
+	return c.writeHealth(newCheck("started", nil)) // zk.Open returns when log and snapshot were read
 }
 
 // linearTime bounds how long readyz waits for the leader's word.
@@ -48,20 +48,20 @@ const linearTime = time.Second
 func (c *call) readyz() error {
 	m := c.h.Member
 	if m == nil {
-		return c.health(checked("started", errNotStarted))
+		return c.writeHealth(newCheck("started", errNotStarted))
 	}
 	h := m.Health(c.r.Context())
-	checks := []check{checked("started", nil), checked("live", h.Live), checked("ready", h.Ready)}
+	checks := []check{newCheck("started", nil), newCheck("live", h.Live), newCheck("ready", h.Ready)}
 	if c.has("linearizable") && h.Ready == nil {
 		ctx, cancel := context.WithTimeout(c.r.Context(), linearTime)
 		defer cancel()
-		checks = append(checks, checked("linearizable", m.Ready(ctx)))
+		checks = append(checks, newCheck("linearizable", m.Ready(ctx)))
 	}
-	return c.health(checks...)
+	return c.writeHealth(checks...)
 }
 
-// health answers in a word, in lines, or in JSON.
-func (c *call) health(checks ...check) error {
+// writeHealth answers in a word, in lines, or in JSON.
+func (c *call) writeHealth(checks ...check) error {
 	status, word := http.StatusOK, "ok"
 	text := strings.Builder{}
 	for _, k := range checks {
@@ -83,7 +83,7 @@ func (c *call) health(checks ...check) error {
 			info := c.h.Member.RoleInfo()
 			about.Role, about.HasLeader = info.Role, info.Leader != ""
 		}
-		return c.answer(status, about)
+		return c.writeJSON(status, about)
 	}
 	c.w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	c.w.WriteHeader(status)

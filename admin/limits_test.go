@@ -91,7 +91,7 @@ func TestSessionsAreBounded(t *testing.T) {
 	_, m, one := single(t, zk.Config{})
 	h, other := &Handler{Member: m, Auth: Local(Write)}, &Handler{Member: m, Auth: Local(Write)}
 	for i := range maxSessions {
-		_, err := h.sessions.keep(func() (string, *zk.Session, error) { return strconv.Itoa(i), one, nil })
+		_, err := h.sessions.add(func() (string, *zk.Session, error) { return strconv.Itoa(i), one, nil })
 		must(t, err)
 	}
 	refused := func() {

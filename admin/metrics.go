@@ -39,8 +39,8 @@ type metric struct {
 
 var ranks = [4]string{"0.5", "0.95", "0.99", "0.999"}
 
-// figures are those of a member, in the order of their names. The leader asks the others how far they are, for a second at most.
-func figures(ctx context.Context, m *zk.Member) []metric {
+// collectMetrics are those of a member, in the order of their names. The leader asks the others how far they are, for a second at most.
+func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	st := m.Stats()
 	list := []metric{
 		{name: "zk_build_info", help: "1, with the versions of zk and Go.", kind: gauged, value: 1, labels: []label{{"version", version()}, {"goversion", runtime.Version()}}},
@@ -69,7 +69,7 @@ func figures(ctx context.Context, m *zk.Member) []metric {
 	gauge("zk_raft_term", "The term of leadership.", float64(st.Term))
 	gauge("zk_last_zxid", "The last request applied here.", float64(st.Applied))
 	gauge("zk_apply_lag_writes", "Requests known to be committed and not applied here yet.", float64(st.Committed-st.Applied))
-	voters, observers := configured(ctx, m)
+	voters, observers := countMembers(ctx, m)
 	gauge("zk_members", "Members of the ensemble.", float64(voters), label{"role", "voter"})
 	gauge("zk_members", "Members of the ensemble.", float64(observers), label{"role", "observer"})
 	gauge("zk_znodes", "Znodes of the ensemble.", float64(st.Znodes))
@@ -114,7 +114,7 @@ func figures(ctx context.Context, m *zk.Member) []metric {
 	times("zk_raft_election_duration_seconds", "How long no leader was known.", st.Elections)
 	times("zk_raft_leader_unavailable_seconds", "From the loss of a leader until the member had applied the beginning of the next leadership.", st.Outages)
 	list = append(list, summarize(metric{name: "zk_entry_bytes", help: "Sizes of the log entries that this member proposed as the leader."}, st.Proposals, 1))
-	list = append(list, peers(ctx, m, st.Applied)...)
+	list = append(list, peerMetrics(ctx, m, st.Applied)...)
 	slices.SortStableFunc(list, func(a, b metric) int { return strings.Compare(a.name, b.name) })
 	return list
 }
@@ -128,8 +128,8 @@ func summarize[T ~int64](to metric, s zk.Summary[T], unit float64) metric {
 	return to
 }
 
-// peers tells of the other members; the leader knows best.
-func peers(ctx context.Context, m *zk.Member, applied zk.Zxid) (list []metric) {
+// peerMetrics tells of the other members; the leader knows best.
+func peerMetrics(ctx context.Context, m *zk.Member, applied zk.Zxid) (list []metric) {
 	if m.Role() != zk.RoleLeader {
 		return nil
 	}
@@ -149,8 +149,8 @@ func peers(ctx context.Context, m *zk.Member, applied zk.Zxid) (list []metric) {
 	return list
 }
 
-// configured counts the members in the config znode, which is empty while there has only been one.
-func configured(ctx context.Context, m *zk.Member) (voters, observers int) {
+// countMembers counts the members in the config znode, which is empty while there has only been one.
+func countMembers(ctx context.Context, m *zk.Member) (voters, observers int) {
 	text := ""
 	m.View(ctx, func(v *zk.View) error {
 		z, err := v.Get("/zookeeper/config")

@@ -13,5 +13,5 @@ var openapi []byte
 func (c *call) openapi() error {
 	c.w.Header().Set("Content-Type", "application/json")
 	c.w.WriteHeader(http.StatusOK)
-	return c.send(openapi)
+	return c.writeBody(openapi)
 }

@@ -113,10 +113,10 @@ func problemOf(err error) *problem {
 // challenge asks for a name and a password.
 const challenge = `Basic realm="zk", charset="UTF-8"`
 
-// fail answers with an error.
-func (c *call) fail(err error) {
-	if c.old {
-		c.failOld(err)
+// writeError answers with an error.
+func (c *call) writeError(err error) {
+	if c.gateway {
+		c.writeGatewayError(err)
 		return
 	}
 	p := problemOf(err)

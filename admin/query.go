@@ -54,7 +54,7 @@ var gatewayParameters = []string{
 }
 
 func (r *route) parameters() []string {
-	if old(r.path) {
+	if isGatewayPath(r.path) {
 		return gatewayParameters
 	}
 	return parameters[r.method+" "+r.path]
@@ -86,7 +86,7 @@ func (c *call) checkQuery() error {
 		}
 		switch strings.ToLower(values[0]) {
 		case "":
-			if !c.old { // ZooKeeper's gateway takes a bare name as false
+			if !c.gateway { // ZooKeeper's gateway takes a bare name as false
 				c.enabled = append(c.enabled, name)
 			}
 		case "true", "t", "1", "yes", "y", "on":
@@ -103,7 +103,7 @@ func (c *call) checkQuery() error {
 // may have unknown ones, as callers add to get past caches, unless they look
 // like misspellings.
 func (c *call) checkParameter(name string) error {
-	if !c.old && !strings.HasPrefix(c.route.path, "api/v1/") {
+	if !c.gateway && !strings.HasPrefix(c.route.path, "api/v1/") {
 		return nil
 	}
 	known := slices.Concat(c.route.parameters(), []string{"consistency"})
@@ -148,14 +148,14 @@ func (c *call) authUses(name string) bool {
 func (c *call) has(name string) bool { return slices.Contains(c.enabled, name) }
 
 // number is a count from 1 to most; 0 is allowed where it is what counts without one.
-func (c *call) number(name string, otherwise, most int) (int, error) {
+func (c *call) number(name string, otherwise, highest int) (int, error) {
 	text := c.query.Get(name)
 	if text == "" {
 		return otherwise, nil
 	}
 	n, err := strconv.Atoi(text)
-	if least := min(otherwise, 1); err != nil || n < least || n > most {
-		return 0, badRequest(fmt.Sprintf("%s is a number from %d to %d", name, least, most))
+	if lowest := min(otherwise, 1); err != nil || n < lowest || n > highest {
+		return 0, badRequest(fmt.Sprintf("%s is a number from %d to %d", name, lowest, highest))
 	}
 	return n, nil
 }
@@ -199,8 +199,8 @@ func (c *call) path() (string, error) {
 	return path, zk.ValidPath(path)
 }
 
-// about is the znode that the request is about, and the session that asks.
-func (c *call) about() (path string, s *zk.Session, err error) {
+// pathAndSession is the znode that the request is about, and the session that asks.
+func (c *call) pathAndSession() (path string, s *zk.Session, err error) {
 	if path, err = c.path(); err == nil {
 		s, err = c.session()
 	}
@@ -219,8 +219,8 @@ func (c *call) accepts(mediaType string) bool {
 	return false
 }
 
-// done answers a change that has nothing to tell.
-func (c *call) done(err error) error {
+// writeNoContent answers a change that has nothing to tell.
+func (c *call) writeNoContent(err error) error {
 	if err == nil {
 		c.w.WriteHeader(http.StatusNoContent)
 	}

@@ -19,18 +19,18 @@ import (
 
 // recipe is what a directory is to those who use it.
 type recipe struct {
-	Path    string   `json:"path"`
-	Kind    string   `json:"kind"` // lock, readWriteLock, election, semaphore, queue or timedLease
-	Holders []person `json:"holders"`
-	Waiting []person `json:"waiting"` // the first ones in line
-	Line    int      `json:"line"`    // how many wait in all
-	Limit   int      `json:"limit,omitempty"`
-	Items   int      `json:"items,omitempty"` // of a queue
-	Taken   int      `json:"taken,omitempty"` // of them, those that somebody works on
+	Path    string      `json:"path"`
+	Kind    string      `json:"kind"` // lock, readWriteLock, election, semaphore, queue or timedLease
+	Holders []contender `json:"holders"`
+	Waiting []contender `json:"waiting"` // the first ones in line
+	Line    int         `json:"line"`    // how many wait in all
+	Limit   int         `json:"limit,omitempty"`
+	Items   int         `json:"items,omitempty"` // of a queue
+	Taken   int         `json:"taken,omitempty"` // of them, those that somebody works on
 }
 
-// person is a contender.
-type person struct {
+// contender is a contender.
+type contender struct {
 	Path    string    `json:"path"`
 	Session string    `json:"session"`
 	Name    string    `json:"name,omitempty"` // of the session
@@ -44,21 +44,21 @@ type person struct {
 
 // The bounds of what is looked at and shown at a time.
 const (
-	maxShown  = 50     // contenders of one recipe
-	maxFound  = 500    // recipes
-	maxLooked = 20_000 // znodes that are looked at for them
-	maxBranch = 5_000  // children of one znode that are
-	maxSaid   = 400    // bytes of what a contender says
+	maxShown         = 50     // contenders of one recipe
+	maxFound         = 500    // recipes
+	maxVisited       = 20_000 // znodes that are looked at for them
+	maxBranch        = 5_000  // children of one znode that are
+	maxContenderData = 400    // bytes of what a contender says
 )
 
 // finder looks for recipes in one view of the tree.
 type finder struct {
-	v      *zk.View
-	names  map[zk.SessionID]zk.SessionInfo
-	looked int
+	v       *zk.View
+	names   map[zk.SessionID]zk.SessionInfo
+	visited int
 }
 
-func (c *call) finder(v *zk.View) (*finder, error) {
+func (c *call) newFinder(v *zk.View) (*finder, error) {
 	list, err := c.h.Member.Sessions(c.r.Context())
 	f := &finder{v: v, names: map[zk.SessionID]zk.SessionInfo{}}
 	for _, i := range list {
@@ -70,9 +70,9 @@ func (c *call) finder(v *zk.View) (*finder, error) {
 // recipeAt returns the recipe that a directory is, nil if it is none.
 func (c *call) recipeAt(s *zk.Session, path string) (r *recipe, err error) {
 	err = s.View(c.r.Context(), func(v *zk.View) error {
-		f, err := c.finder(v)
+		f, err := c.newFinder(v)
 		if err == nil {
-			r, err = f.at(path)
+			r, err = f.readRecipe(path)
 		}
 		return err
 	})
@@ -81,7 +81,7 @@ func (c *call) recipeAt(s *zk.Session, path string) (r *recipe, err error) {
 
 // getRecipes finds the recipes below a path; with ?here it looks at the path alone.
 func (c *call) getRecipes() error {
-	at, s, err := c.about()
+	at, s, err := c.pathAndSession()
 	if err != nil {
 		return err
 	}
@@ -91,45 +91,45 @@ func (c *call) getRecipes() error {
 		Now      time.Time `json:"now"`
 	}{Recipes: []*recipe{}, Complete: true, Now: s.Now().UTC()}
 	err = s.View(c.r.Context(), func(v *zk.View) error {
-		f, err := c.finder(v)
+		f, err := c.newFinder(v)
 		if err != nil {
 			return err
 		}
 		if c.has("here") {
-			r, err := f.at(at)
+			r, err := f.readRecipe(at)
 			if r != nil {
 				answer.Recipes = append(answer.Recipes, r)
 			}
 			return err
 		}
-		look := c.identity() + at
-		places, complete, fresh := c.h.places.of(look)
-		answer.Recipes, answer.Complete, err = f.below(slices.Concat(c.occupied(f, at), places, []string{at}), !fresh)
+		key := c.identity() + at
+		places, complete, fresh := c.h.recipeCache.get(key)
+		answer.Recipes, answer.Complete, err = f.findBelow(slices.Concat(c.findOccupiedDirs(f, at), places, []string{at}), !fresh)
 		if fresh {
 			answer.Complete = complete
 		} else if err == nil {
-			c.h.places.found(look, answer.Recipes, answer.Complete)
+			c.h.recipeCache.put(key, answer.Recipes, answer.Complete)
 		}
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	return c.answer(http.StatusOK, answer)
+	return c.writeJSON(http.StatusOK, answer)
 }
 
-// occupied returns the directories below a path that have ephemerals of recipes: whoever holds something, or waits, has one there,
+// findOccupiedDirs returns the directories below a path that have ephemerals of recipes: whoever holds something, or waits, has one there,
 // however large the tree is.
-func (c *call) occupied(f *finder, below string) (dirs []string) {
+func (c *call) findOccupiedDirs(f *finder, below string) (dirs []string) {
 	below = strings.TrimSuffix(below, "/") + "/"
 	seen := map[string]bool{}
 	for id, info := range f.names {
-		if info.Ephemerals == 0 || f.looked >= maxLooked/2 {
+		if info.Ephemerals == 0 || f.visited >= maxVisited/2 {
 			continue
 		}
 		paths, _ := c.h.Member.Ephemerals(c.r.Context(), id)
 		for _, p := range paths {
-			f.looked++
+			f.visited++
 			dir := path.Dir(p)
 			part := recipes.PartOf(nameOf(p))
 			if part == recipes.PartNone || part == recipes.PartItem || seen[dir] || !strings.HasPrefix(p, below) {
@@ -145,51 +145,51 @@ func (c *call) occupied(f *finder, below string) (dirs []string) {
 	return dirs
 }
 
-// places remembers for whoever looks again and again where recipes were: to go through a large tree each time would disturb
+// recipeCache remembers for whoever looks again and again where recipes were: to go through a large tree each time would disturb
 // writers. What is there is always read anew, as the caller may see it.
-type places struct {
+type recipeCache struct {
 	mu       sync.Mutex
-	look     string // who has looked, and where
+	key      string // who has looked, and where
 	at       time.Time
 	paths    []string
 	complete bool
 }
 
-// lookAgain is after how long the tree is gone through again: for queues, because whoever holds or waits is found by ephemerals.
-const lookAgain = 30 * time.Second
+// rescanInterval is after how long the tree is gone through again: for queues, because whoever holds or waits is found by ephemerals.
+const rescanInterval = 30 * time.Second
 
-func (p *places) of(look string) (paths []string, complete, fresh bool) {
+func (p *recipeCache) get(key string) (paths []string, complete, fresh bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.look != look || time.Since(p.at) > lookAgain {
+	if p.key != key || time.Since(p.at) > rescanInterval {
 		return nil, false, false
 	}
 	return p.paths, p.complete, true
 }
 
-func (p *places) found(look string, list []*recipe, complete bool) {
+func (p *recipeCache) put(key string, list []*recipe, complete bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.look, p.at, p.paths, p.complete = look, time.Now(), nil, complete
+	p.key, p.at, p.paths, p.complete = key, time.Now(), nil, complete
 	for _, r := range list {
 		p.paths = append(p.paths, r.Path)
 	}
 }
 
-// below looks at directories, and, if it is to go deep, at what is below those that are no recipes, the nearest ones first.
-func (f *finder) below(left []string, deep bool) (found []*recipe, complete bool, err error) {
+// findBelow looks at directories, and, if it is to go deep, at what is below those that are no recipes, the nearest ones first.
+func (f *finder) findBelow(left []string, deep bool) (found []*recipe, complete bool, err error) {
 	found, complete = []*recipe{}, true
 	seen, is := map[string]bool{}, map[string]bool{}
 	for ; len(left) > 0; left = left[1:] {
 		dir := left[0]
-		if f.looked >= maxLooked || len(found) >= maxFound {
+		if f.visited >= maxVisited || len(found) >= maxFound {
 			return found, false, nil
 		}
 		if seen[dir] || is[path.Dir(dir)] { // or a part of a recipe
 			continue
 		}
 		seen[dir] = true
-		r, err := f.at(dir)
+		r, err := f.readRecipe(dir)
 		switch {
 		case errors.Is(err, zk.ErrViewExpired):
 			return nil, false, err
@@ -205,7 +205,7 @@ func (f *finder) below(left []string, deep bool) (found []*recipe, complete bool
 				complete = complete && err != nil
 				break
 			}
-			f.looked++
+			f.visited++
 			if z, err := f.v.Get(join(dir, name)); err == nil && z.Stat.NumChildren > 0 {
 				left = append(left, z.Path)
 			}
@@ -214,9 +214,9 @@ func (f *finder) below(left []string, deep bool) (found []*recipe, complete bool
 	return found, complete, nil
 }
 
-// getRight tells who holds a lock or leads, and who waits.
-func (c *call) getRight() error {
-	path, s, err := c.about()
+// getHolders tells who holds a lock or leads, and who waits.
+func (c *call) getHolders() error {
+	path, s, err := c.pathAndSession()
 	if err != nil {
 		return err
 	}
@@ -225,29 +225,29 @@ func (c *call) getRight() error {
 		return err
 	}
 	if r == nil { // nobody is there, or never was
-		r = &recipe{Path: path, Kind: "lock", Holders: []person{}, Waiting: []person{}}
+		r = &recipe{Path: path, Kind: "lock", Holders: []contender{}, Waiting: []contender{}}
 		if strings.HasPrefix(c.route.path, "api/v1/elections/") {
 			r.Kind = "election"
 		}
 	}
-	return c.answer(http.StatusOK, r)
+	return c.writeJSON(http.StatusOK, r)
 }
 
-// at says what recipe a directory is by the names in it.
-func (f *finder) at(path string) (*recipe, error) {
+// readRecipe says what recipe a directory is by the names in it.
+func (f *finder) readRecipe(path string) (*recipe, error) {
 	parts, all, entries, leases := map[recipes.Part]int{}, 0, false, false
 	for name, err := range f.v.Children(path) {
 		if err != nil {
 			return nil, err
 		}
-		f.looked++
+		f.visited++
 		parts[recipes.PartOf(name)]++
 		entries, leases = entries || name == "entries", leases || name == "leases"
 		if all++; all == 64 {
 			break
 		}
 	}
-	r := &recipe{Path: path, Holders: []person{}, Waiting: []person{}}
+	r := &recipe{Path: path, Holders: []contender{}, Waiting: []contender{}}
 	switch {
 	case parts[recipes.PartReader]+parts[recipes.PartWriter] > 0:
 		r.Kind = "readWriteLock"
@@ -256,21 +256,21 @@ func (f *finder) at(path string) (*recipe, error) {
 	case parts[recipes.PartLocker] > 0:
 		r.Kind = "lock"
 	case parts[recipes.PartTimed] > 0:
-		return f.timed(r)
+		return f.readTimedLease(r)
 	case parts[recipes.PartItem] > 0:
-		return f.queue(r, path, path+"-locks")
-	case entries && f.holds(join(path, "entries"), recipes.PartItem):
-		return f.queue(r, join(path, "entries"), join(path, "taken"))
-	case leases && f.holds(join(path, "leases"), recipes.PartUnit):
-		return f.semaphore(r)
+		return f.readQueue(r, path, path+"-locks")
+	case entries && f.hasPart(join(path, "entries"), recipes.PartItem):
+		return f.readQueue(r, join(path, "entries"), join(path, "taken"))
+	case leases && f.hasPart(join(path, "leases"), recipes.PartUnit):
+		return f.readSemaphore(r)
 	default:
 		return nil, nil
 	}
-	return r, f.line(r)
+	return r, f.readWaitQueue(r)
 }
 
-// holds reports whether the first children of a directory are such parts.
-func (f *finder) holds(path string, part recipes.Part) bool {
+// hasPart reports whether the first children of a directory are such parts.
+func (f *finder) hasPart(path string, part recipes.Part) bool {
 	for name, err := range f.v.Children(path) {
 		return err == nil && recipes.PartOf(name) == part
 	}
@@ -283,7 +283,7 @@ func (f *finder) contenders(path string) (names []string, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if f.looked++; recipes.PartOf(name) != recipes.PartNone {
+		if f.visited++; recipes.PartOf(name) != recipes.PartNone {
 			names = append(names, name)
 		}
 	}
@@ -295,21 +295,21 @@ func (f *finder) contenders(path string) (names []string, err error) {
 	return names, nil
 }
 
-func (f *finder) person(path string) (p person, ok bool) {
+func (f *finder) readContender(path string) (p contender, ok bool) {
 	z, err := f.v.Get(path)
 	if err != nil {
 		return p, false
 	}
 	info := f.names[z.Stat.EphemeralOwner]
-	data := strings.ToValidUTF8(z.Data[:min(len(z.Data), maxSaid)], "\uFFFD")
-	return person{
+	data := strings.ToValidUTF8(z.Data[:min(len(z.Data), maxContenderData)], "\uFFFD")
+	return contender{
 		Path: path, Session: z.Stat.EphemeralOwner.String(), Name: info.Name, Member: info.Member, Data: data, Since: z.Stat.Ctime.UTC(),
 		Token: z.Stat.Czxid.String(), Writes: recipes.PartOf(nameOf(path)) == recipes.PartWriter,
 	}, true
 }
 
-// line fills in who holds and who waits where all stand in one line.
-func (f *finder) line(r *recipe) error {
+// readWaitQueue fills in who holds and who waits where all stand in one line.
+func (f *finder) readWaitQueue(r *recipe) error {
 	names, err := f.contenders(r.Path)
 	if err != nil {
 		return err
@@ -321,7 +321,7 @@ func (f *finder) line(r *recipe) error {
 	holding := min(max(shared, 1), len(names))
 	r.Line = len(names) - holding
 	for i, name := range names {
-		p, ok := f.person(join(r.Path, name))
+		p, ok := f.readContender(join(r.Path, name))
 		switch {
 		case !ok: // the caller may not read it
 		case i < holding && len(r.Holders) < maxShown:
@@ -336,7 +336,7 @@ func (f *finder) line(r *recipe) error {
 	return nil
 }
 
-func (f *finder) semaphore(r *recipe) (*recipe, error) {
+func (f *finder) readSemaphore(r *recipe) (*recipe, error) {
 	r.Kind = "semaphore"
 	if z, err := f.v.Get(r.Path); err == nil {
 		r.Limit, _ = strconv.Atoi(z.Data)
@@ -344,7 +344,7 @@ func (f *finder) semaphore(r *recipe) (*recipe, error) {
 	for _, dir := range [...]string{"leases", "locks"} {
 		names, _ := f.contenders(join(r.Path, dir))
 		for _, name := range names[:min(len(names), maxShown)] {
-			if p, ok := f.person(join(join(r.Path, dir), name)); ok && dir == "leases" {
+			if p, ok := f.readContender(join(join(r.Path, dir), name)); ok && dir == "leases" {
 				r.Holders = append(r.Holders, p)
 			} else if ok {
 				r.Waiting = append(r.Waiting, p)
@@ -357,7 +357,7 @@ func (f *finder) semaphore(r *recipe) (*recipe, error) {
 	return r, nil
 }
 
-func (f *finder) queue(r *recipe, entries, taken string) (*recipe, error) {
+func (f *finder) readQueue(r *recipe, entries, taken string) (*recipe, error) {
 	r.Kind = "queue"
 	z, err := f.v.Get(entries)
 	if err != nil {
@@ -370,10 +370,10 @@ func (f *finder) queue(r *recipe, entries, taken string) (*recipe, error) {
 	return r, nil
 }
 
-// timed reads who has a timed lease, in kazoo's words.
-func (f *finder) timed(r *recipe) (*recipe, error) {
+// readTimedLease reads who has a timed lease, in kazoo's words.
+func (f *finder) readTimedLease(r *recipe) (*recipe, error) {
 	r.Kind = "timedLease"
-	p, ok := f.person(join(r.Path, "lease_holder"))
+	p, ok := f.readContender(join(r.Path, "lease_holder"))
 	if !ok {
 		return r, nil
 	}

@@ -95,9 +95,9 @@ func TestRenewalOnLaggingMember(t *testing.T) {
 		ahead := &Handler{Member: c.Member(leader), Auth: Local(Write)}
 		behind := &Handler{Member: c.Member((leader + 1) % 3), Auth: Local(Write)}
 		c.Network().Slow(zktest.Name(leader), behind.Member.ID(), 100*time.Millisecond)
-		got := as[rightJSON](t, ask(ahead, "POST", at+"?ttl=1m", "").wants(t, 200, ""))
+		got := as[grantJSON](t, ask(ahead, "POST", at+"?ttl=1m", "").wants(t, 200, ""))
 		for _, h := range []*Handler{behind, ahead, behind} {
-			r := as[rightJSON](t, ask(h, "PUT", at, "", "Zk-Lock", got.Lock).wants(t, 200, ""))
+			r := as[grantJSON](t, ask(h, "PUT", at, "", "Zk-Lock", got.Lock).wants(t, 200, ""))
 			if r.TTLMs != got.TTLMs {
 				t.Errorf("ttlMs went from %d to %d", got.TTLMs, r.TTLMs)
 			}
@@ -116,7 +116,7 @@ func TestGrantIsConfirmed(t *testing.T) {
 		other := &Handler{Member: c.Member(leader), Auth: Local(Write)}
 		h := &Handler{Member: c.Member(host), Auth: Local(Write)}
 		take := func() reply { return ask(h, "POST", at+"?ttl=15s&wait=1m", "", "Idempotency-Key", "k") }
-		first := as[rightJSON](t, ask(other, "POST", at+"?ttl=1m", ""))
+		first := as[grantJSON](t, ask(other, "POST", at+"?ttl=1m", ""))
 		granted := make(chan reply)
 		go func() { granted <- take() }()
 		time.Sleep(3 * time.Second)

@@ -28,8 +28,8 @@ type sessions struct {
 	sweep   int // how many there are when those that have ended are taken out next
 }
 
-// use returns the live session of a key and vouches for it.
-func (s *sessions) use(key string) (*zk.Session, bool) {
+// lookup returns the live session of a key and vouches for it.
+func (s *sessions) lookup(key string) (*zk.Session, bool) {
 	s.mu.Lock()
 	found := s.open[key]
 	s.mu.Unlock()
@@ -40,8 +40,8 @@ func (s *sessions) use(key string) (*zk.Session, bool) {
 	return found, true
 }
 
-// keep keeps the session that open returns, under its key. Where there is no room for it open is not called.
-func (s *sessions) keep(open func() (key string, found *zk.Session, err error)) (*zk.Session, error) {
+// add keeps the session that open returns, under its key. Where there is no room for it open is not called.
+func (s *sessions) add(open func() (key string, found *zk.Session, err error)) (*zk.Session, error) {
 	if err := s.reserve(); err != nil {
 		return nil, err
 	}
@@ -85,7 +85,7 @@ func (c *call) identity() string {
 	return key
 }
 
-func (c *call) config(timeout time.Duration) zk.SessionConfig {
+func (c *call) sessionConfig(timeout time.Duration) zk.SessionConfig {
 	name := "http " + c.caller.Name
 	return zk.SessionConfig{Name: strings.ToValidUTF8(name[:min(len(name), 200)], ""), Auth: c.caller.Auth, Timeout: timeout, External: true}
 }
@@ -94,22 +94,22 @@ func (c *call) config(timeout time.Duration) zk.SessionConfig {
 // header Zk-Session it is that one.
 func (c *call) session() (*zk.Session, error) {
 	if token := c.r.Header.Get("Zk-Session"); token != "" {
-		return c.attach(token)
+		return c.attachSession(token)
 	}
 	key := c.identity()
-	if s, ok := c.h.sessions.use(key); ok {
+	if s, ok := c.h.sessions.lookup(key); ok {
 		return s, nil
 	}
-	return c.h.sessions.keep(func() (string, *zk.Session, error) {
-		s, err := c.h.Member.LocalSession(c.config(0))
+	return c.h.sessions.add(func() (string, *zk.Session, error) {
+		s, err := c.h.Member.LocalSession(c.sessionConfig(0))
 		return key, s, err
 	})
 }
 
-// open opens a session that owns ephemerals, and returns it with the secret that proves its owner, on every member.
-func (c *call) open(ctx context.Context, timeout time.Duration) (s *zk.Session, secret string, err error) {
-	s, err = c.h.sessions.keep(func() (string, *zk.Session, error) {
-		s, err := c.h.Member.NewSession(ctx, c.config(timeout))
+// newSession opens a session that owns ephemerals, and returns it with the secret that proves its owner, on every member.
+func (c *call) newSession(ctx context.Context, timeout time.Duration) (s *zk.Session, secret string, err error) {
+	s, err = c.h.sessions.add(func() (string, *zk.Session, error) {
+		s, err := c.h.Member.NewSession(ctx, c.sessionConfig(timeout))
 		if err == nil {
 			secret = fmt.Sprintf("%x-%x", uint64(s.ID()), s.Listener().Password())
 		}
@@ -120,10 +120,10 @@ func (c *call) open(ctx context.Context, timeout time.Duration) (s *zk.Session, 
 
 var errNoSecret = &zk.Error{Op: "session", Code: zk.ErrBadArguments, Err: fmt.Errorf("the header has no session of ours")}
 
-// attach returns the session that a secret is for. If another member has it, or had it until it stopped, it moves here.
-func (c *call) attach(secret string) (*zk.Session, error) {
+// attachSession returns the session that a secret is for. If another member has it, or had it until it stopped, it moves here.
+func (c *call) attachSession(secret string) (*zk.Session, error) {
 	key := c.identity() + " " + secret
-	if s, ok := c.h.sessions.use(key); ok {
+	if s, ok := c.h.sessions.lookup(key); ok {
 		return s, nil
 	}
 	first, second, _ := strings.Cut(secret, "-")
@@ -132,11 +132,11 @@ func (c *call) attach(secret string) (*zk.Session, error) {
 	if err != nil || no != nil || len(password) == 0 {
 		return nil, errNoSecret
 	}
-	return c.h.sessions.keep(func() (string, *zk.Session, error) {
+	return c.h.sessions.add(func() (string, *zk.Session, error) {
 		ctx, cancel := context.WithTimeout(c.r.Context(), leaderTimeout)
 		defer cancel()
 		// Attach never shortens a timeout, so the session keeps its own.
-		s, err := c.h.Member.Attach(ctx, zk.SessionID(id), password, c.config(time.Millisecond))
+		s, err := c.h.Member.Attach(ctx, zk.SessionID(id), password, c.sessionConfig(time.Millisecond))
 		return key, s, err
 	})
 }
@@ -144,10 +144,10 @@ func (c *call) attach(secret string) (*zk.Session, error) {
 // renewTimeout bounds how long a renewal waits for a leader.
 const renewTimeout = 5 * time.Second
 
-// renew has the leader extend a session, and brings this member up to date.
+// renewSession has the leader extend a session, and brings this member up to date.
 // Every answer that promises a time to live depends on it: a sign of life that
 // only this member has seen is lost if the member stops or is partitioned.
-func (c *call) renew(s *zk.Session) error {
+func (c *call) renewSession(s *zk.Session) error {
 	ctx, cancel := context.WithTimeout(c.r.Context(), min(renewTimeout, s.Timeout()))
 	defer cancel()
 	if err := s.Listener().Renew(ctx); err != nil {
@@ -160,12 +160,12 @@ func (c *call) renew(s *zk.Session) error {
 	return err
 }
 
-// renewed is attach followed by renew.
-func (c *call) renewed(secret string) (*zk.Session, error) {
+// attachAndRenew is attach followed by renew.
+func (c *call) attachAndRenew(secret string) (*zk.Session, error) {
 	for retried := false; ; retried = true {
-		s, err := c.attach(secret)
+		s, err := c.attachSession(secret)
 		if err == nil {
-			err = c.renew(s)
+			err = c.renewSession(s)
 		}
 		// A member that lags learns only now that the session had moved away.
 		if retried || !errors.Is(err, zk.ErrSessionMoved) {
@@ -174,8 +174,8 @@ func (c *call) renewed(secret string) (*zk.Session, error) {
 	}
 }
 
-// vouch keeps a session alive while fn runs.
-func vouch(ctx context.Context, s *zk.Session, fn func(context.Context) error) error {
+// withHeartbeats keeps a session alive while fn runs.
+func withHeartbeats(ctx context.Context, s *zk.Session, fn func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var touching sync.WaitGroup
 	defer touching.Wait()
@@ -244,7 +244,7 @@ func (c *call) listSessions() error {
 		}
 		answer.Sessions = append(answer.Sessions, showSession(i))
 	}
-	return c.answer(http.StatusOK, answer)
+	return c.writeJSON(http.StatusOK, answer)
 }
 
 func (c *call) sessionID() (zk.SessionID, error) {
@@ -262,8 +262,8 @@ func parseSessionID(name, text string) (zk.SessionID, error) {
 // maxHeld bounds how many ephemerals and watches of a session are listed.
 const maxHeld = 1000
 
-// showOne tells what a session holds: its ephemerals, and, on the member that has it, its watches.
-func (c *call) showOne() error {
+// getSession tells what a session holds: its ephemerals, and, on the member that has it, its watches.
+func (c *call) getSession() error {
 	id, err := c.sessionID()
 	if err != nil {
 		return err
@@ -292,7 +292,7 @@ func (c *call) showOne() error {
 		return err
 	}
 	for _, path := range paths {
-		if len(answer.Paths) < maxHeld && c.sees(s, path) {
+		if len(answer.Paths) < maxHeld && c.canSee(s, path) {
 			answer.Paths = append(answer.Paths, path)
 		}
 	}
@@ -303,16 +303,16 @@ func (c *call) showOne() error {
 		}
 		last := ""
 		for _, w := range watches {
-			if w.Session == id && w.Path != last && len(answer.Watches) < maxHeld && c.sees(s, w.Path) {
+			if w.Session == id && w.Path != last && len(answer.Watches) < maxHeld && c.canSee(s, w.Path) {
 				answer.Watches, last = append(answer.Watches, w.Path), w.Path
 			}
 		}
 	}
-	return c.answer(http.StatusOK, answer)
+	return c.writeJSON(http.StatusOK, answer)
 }
 
-// sees reports whether the caller may know that there is such a path: by listing what is above it.
-func (c *call) sees(s *zk.Session, path string) bool {
+// canSee reports whether the caller may know that there is such a path: by listing what is above it.
+func (c *call) canSee(s *zk.Session, path string) bool {
 	if c.caller.Access == Operate {
 		return true
 	}
@@ -333,33 +333,33 @@ func (c *call) openSession() error {
 	if err := c.rejectBody(); err != nil {
 		return err
 	}
-	s, secret, err := c.open(c.r.Context(), timeout)
+	s, secret, err := c.newSession(c.r.Context(), timeout)
 	if err != nil {
 		return err
 	}
 	c.reconfirm = func(c *call) error {
-		_, err := c.renewed(secret)
+		_, err := c.attachAndRenew(secret)
 		return err
 	}
 	c.w.Header().Set("Location", "sessions/"+s.ID().String())
-	return c.answer(http.StatusCreated, map[string]any{"id": s.ID().String(), "session": secret, "ttlMs": s.Timeout().Milliseconds()})
+	return c.writeJSON(http.StatusCreated, map[string]any{"id": s.ID().String(), "session": secret, "ttlMs": s.Timeout().Milliseconds()})
 }
 
-// touchSession renews the caller's session.
-func (c *call) touchSession() error {
+// renewOwnSession renews the caller's session.
+func (c *call) renewOwnSession() error {
 	c.reconfirm = func(c *call) error {
-		_, err := c.owned(c.renewed)
+		_, err := c.findOwnSession(c.attachAndRenew)
 		return err
 	}
-	s, err := c.owned(c.renewed)
+	s, err := c.findOwnSession(c.attachAndRenew)
 	if err != nil {
 		return err
 	}
-	return c.answer(http.StatusOK, map[string]any{"id": s.ID().String(), "ttlMs": s.Timeout().Milliseconds()})
+	return c.writeJSON(http.StatusOK, map[string]any{"id": s.ID().String(), "ttlMs": s.Timeout().Milliseconds()})
 }
 
-// owned is the session of the path, which the header Zk-Session has to prove.
-func (c *call) owned(find func(secret string) (*zk.Session, error)) (*zk.Session, error) {
+// findOwnSession is the session of the path, which the header Zk-Session has to prove.
+func (c *call) findOwnSession(find func(secret string) (*zk.Session, error)) (*zk.Session, error) {
 	id, err := c.sessionID()
 	if err != nil {
 		return nil, err
@@ -378,11 +378,11 @@ func (c *call) owned(find func(secret string) (*zk.Session, error)) (*zk.Session
 // endSession closes the caller's own session, or, without proof that it is, asks for the end of somebody's.
 func (c *call) endSession() error {
 	if c.r.Header.Get("Zk-Session") != "" {
-		s, err := c.owned(c.attach)
+		s, err := c.findOwnSession(c.attachSession)
 		if err == nil {
 			err = closeSession(c.r.Context(), s)
 		}
-		return c.done(err)
+		return c.writeNoContent(err)
 	}
 	if c.caller.Access < Operate {
 		return errNotOperator
@@ -391,7 +391,7 @@ func (c *call) endSession() error {
 	if err != nil {
 		return err
 	}
-	return c.done(c.h.Member.KillSession(c.r.Context(), id))
+	return c.writeNoContent(c.h.Member.KillSession(c.r.Context(), id))
 }
 
 var errNotOperator = reject(http.StatusForbidden, "ReadOnly", "to end the session of another takes the access operate; to end one's own, the header Zk-Session")

@@ -128,18 +128,18 @@ func (o *stepJSON) step() (op zk.Op, err error) {
 
 // txn makes all changes or none.
 func (c *call) txn() error {
-	var asked struct {
+	var body struct {
 		Ops []stepJSON `json:"ops"`
 	}
-	if err := c.decode(&asked); err != nil {
+	if err := c.decodeBody(&body); err != nil {
 		return err
 	}
-	if asked.Ops == nil {
+	if body.Ops == nil {
 		return missingField("ops")
 	}
-	ops := make([]zk.Op, len(asked.Ops))
-	for i := range asked.Ops {
-		op, err := asked.Ops[i].step()
+	ops := make([]zk.Op, len(body.Ops))
+	for i := range body.Ops {
+		op, err := body.Ops[i].step()
 		if err != nil {
 			p := *problemOf(err)
 			p.Step = &i
@@ -159,29 +159,29 @@ func (c *call) txn() error {
 	for i, r := range results {
 		one := znodeJSON{Path: r.Path}
 		if one.Path == "" {
-			one.Path = asked.Ops[i].Path
+			one.Path = body.Ops[i].Path
 		}
 		if r.Stat.Czxid != 0 {
 			one.Stat = showStat(r.Stat)
 		}
 		done = append(done, one)
 	}
-	return c.answer(http.StatusOK, map[string]any{"results": done})
+	return c.writeJSON(http.StatusOK, map[string]any{"results": done})
 }
 
 // multiRead reads several znodes as they are at one moment.
 func (c *call) multiRead() error {
-	var asked struct {
+	var body struct {
 		Paths []string `json:"paths"`
 	}
-	if err := c.decode(&asked); err != nil {
+	if err := c.decodeBody(&body); err != nil {
 		return err
 	}
-	if asked.Paths == nil {
+	if body.Paths == nil {
 		return missingField("paths")
 	}
-	reads := make([]zk.ReadRequest, len(asked.Paths))
-	for i, path := range asked.Paths {
+	reads := make([]zk.ReadRequest, len(body.Paths))
+	for i, path := range body.Paths {
 		if err := zk.ValidPath(path); err != nil {
 			return err
 		}
@@ -204,7 +204,7 @@ func (c *call) multiRead() error {
 		Znodes []one `json:"znodes"`
 	}{[]one{}}
 	for i, r := range results {
-		z := one{znodeJSON: znodeJSON{Path: asked.Paths[i]}, Code: statuses[r.Code].name, ZK: r.Code}
+		z := one{znodeJSON: znodeJSON{Path: body.Paths[i]}, Code: statuses[r.Code].name, ZK: r.Code}
 		if r.Code == 0 {
 			z.Data, z.Encoding = showData(string(r.Data), "")
 			z.Stat = showStat(r.Stat)
@@ -212,5 +212,5 @@ func (c *call) multiRead() error {
 		answer.Znodes = append(answer.Znodes, z)
 	}
 	c.w.Header().Set("Zk-Zxid", z.String())
-	return c.answer(http.StatusOK, answer)
+	return c.writeJSON(http.StatusOK, answer)
 }

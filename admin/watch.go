@@ -13,8 +13,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// beat is how often a stream without news says that it is there: proxies close what is silent.
-const beat = 15 * time.Second
+// keepAliveInterval is how often a stream without news says that it is there: proxies close what is silent.
+const keepAliveInterval = 15 * time.Second
 
 // eventNames are what changes are called in streams. What is not here ends one, or makes readers begin anew.
 var eventNames = map[zk.EventType]string{
@@ -49,24 +49,24 @@ func (c *call) watch() error {
 	if err != nil {
 		return err
 	}
-	c.patient()
+	c.clearWriteDeadline()
 	ctx, cancel := c.untilShutdown()
 	defer cancel()
 	defer c.interruptWrites(ctx)()
-	return vouch(ctx, s, func(ctx context.Context) error {
+	return withHeartbeats(ctx, s, func(ctx context.Context) error {
 		w, err := s.Watch(ctx, path, map[string]zk.WatchKind{"subtree": zk.WatchSubtree, "node": zk.WatchNode, "children": zk.WatchChildSet}[mode])
 		if err != nil {
 			return err
 		}
 		defer w.Close()
 		if c.query.Has("wait") {
-			return c.next(w, wait)
+			return c.writeNextEvent(w, wait)
 		}
-		return c.stream(w)
+		return c.streamEvents(w)
 	})
 }
 
-func (c *call) next(w *zk.Watch, wait time.Duration) error {
+func (c *call) writeNextEvent(w *zk.Watch, wait time.Duration) error {
 	t := time.NewTimer(wait)
 	defer t.Stop()
 	select {
@@ -77,17 +77,17 @@ func (c *call) next(w *zk.Watch, wait time.Duration) error {
 		if !ok || eventNames[ev.Type] == "" {
 			return &zk.Error{Op: "watch", Code: zk.ErrClosed}
 		}
-		return c.answer(http.StatusOK, showEvent(ev))
+		return c.writeJSON(http.StatusOK, showEvent(ev))
 	case <-t.C:
-		return c.done(nil)
+		return c.writeNoContent(nil)
 	}
 }
 
 var errNoStream = reject(http.StatusNotImplemented, "NoStream", "what is around this handler does not let answers be written bit by bit")
 
-// stream writes until the caller has gone, or the session has. The first event, sync, says that from its zxid on nothing is
+// streamEvents writes until the caller has gone, or the session has. The first event, sync, says that from its zxid on nothing is
 // missed; resync, also to whoever comes back after a break, that something was, and that all has to be read again.
-func (c *call) stream(w *zk.Watch) error {
+func (c *call) streamEvents(w *zk.Watch) error {
 	head, out := c.w.Header(), http.NewResponseController(c.w)
 	head.Set("Content-Type", "text/event-stream")
 	head.Set("X-Accel-Buffering", "no") // nginx
@@ -106,7 +106,7 @@ func (c *call) stream(w *zk.Watch) error {
 	if errors.Is(out.Flush(), http.ErrNotSupported) {
 		return errNoStream
 	}
-	silent := time.NewTicker(beat)
+	silent := time.NewTicker(keepAliveInterval)
 	defer silent.Stop()
 	for {
 		select {

@@ -75,7 +75,7 @@ func (c *call) getZnode() error {
 			return err
 		}
 	}
-	path, s, err := c.about()
+	path, s, err := c.pathAndSession()
 	if err != nil {
 		return err
 	}
@@ -91,15 +91,15 @@ func (c *call) getZnode() error {
 	}
 	switch view {
 	case "children":
-		return c.children(s, path)
+		return c.listChildren(s, path)
 	case "tree":
-		return c.tree(s, path, encoding)
+		return c.walkTree(s, path, encoding)
 	}
 	n, _, err := s.Listener().Descendants(c.r.Context(), path)
 	if err != nil {
 		return err
 	}
-	return c.answer(http.StatusOK, map[string]any{"path": path, "descendants": n})
+	return c.writeJSON(http.StatusOK, map[string]any{"path": path, "descendants": n})
 }
 
 func (c *call) getACL(s *zk.Session, path string) error {
@@ -111,7 +111,7 @@ func (c *call) getACL(s *zk.Session, path string) error {
 	if done, err := c.checkRead(state.etag(), state); done {
 		return err
 	}
-	return c.answer(http.StatusOK, aclJSON{path, showACL(acl), st.Aversion})
+	return c.writeJSON(http.StatusOK, aclJSON{path, showACL(acl), st.Aversion})
 }
 
 func (c *call) getData(s *zk.Session, path, encoding string) error {
@@ -133,7 +133,7 @@ func (c *call) getData(s *zk.Session, path, encoding string) error {
 	}
 	if !raw {
 		text, encoding := showData(data, encoding)
-		return c.answer(http.StatusOK, znodeJSON{path, text, encoding, showStat(st)})
+		return c.writeJSON(http.StatusOK, znodeJSON{path, text, encoding, showStat(st)})
 	}
 	head := c.w.Header()
 	head.Set("Content-Type", "application/octet-stream")
@@ -167,8 +167,8 @@ type pageJSON struct {
 	Stat     *statJSON   `json:"stat"`
 }
 
-// children answers with a page of names in byte order: those after a name, those from a name on, or those past so many.
-func (c *call) children(s *zk.Session, path string) error {
+// listChildren answers with a page of names in byte order: those after a name, those from a name on, or those past so many.
+func (c *call) listChildren(s *zk.Session, path string) error {
 	limit, err := c.number("limit", 500, maxPage)
 	if err != nil {
 		return err
@@ -226,12 +226,12 @@ func (c *call) children(s *zk.Session, path string) error {
 	if err != nil {
 		return err
 	}
-	return c.answer(http.StatusOK, answer)
+	return c.writeJSON(http.StatusOK, answer)
 }
 
-// tree answers with everything below a path, as of one zxid, one znode a line.
-func (c *call) tree(s *zk.Session, path, encoding string) error {
-	c.patient()
+// walkTree answers with everything below a path, as of one zxid, one znode a line.
+func (c *call) walkTree(s *zk.Session, path, encoding string) error {
+	c.clearWriteDeadline()
 	if encoding == "utf8" { // each line names its encoding, and no byte may be replaced
 		encoding = ""
 	}
@@ -240,7 +240,7 @@ func (c *call) tree(s *zk.Session, path, encoding string) error {
 		e := json.NewEncoder(c.w)
 		for z, err := range v.Walk(path) {
 			if err != nil && began {
-				c.cut() // whoever reads must not take a part for the whole
+				c.abortResponse() // whoever reads must not take a part for the whole
 				return nil
 			}
 			if err != nil {
@@ -263,8 +263,8 @@ func (c *call) tree(s *zk.Session, path, encoding string) error {
 	})
 }
 
-// cut ends an answer that cannot be completed, so that its reader sees that.
-func (c *call) cut() {
+// abortResponse ends an answer that cannot be completed, so that its reader sees that.
+func (c *call) abortResponse() {
 	http.NewResponseController(c.w).SetWriteDeadline(time.Unix(1, 0))
 }
 
@@ -273,7 +273,7 @@ func (c *call) putZnode() error {
 	if err != nil {
 		return err
 	}
-	path, s, err := c.about()
+	path, s, err := c.pathAndSession()
 	if err != nil {
 		return err
 	}
@@ -306,7 +306,7 @@ func (c *call) putZnode() error {
 		return err
 	}
 	c.w.Header().Set("ETag", dataValidator(done.Stat, string(data)).jsonETag(done.Stat))
-	return c.answer(status, znodeJSON{Path: path, Stat: showStat(done.Stat)})
+	return c.writeJSON(status, znodeJSON{Path: path, Stat: showStat(done.Stat)})
 }
 
 func (c *call) putACL(s *zk.Session, path string) error {
@@ -318,7 +318,7 @@ func (c *call) putACL(s *zk.Session, path string) error {
 		ACL     []aclItem `json:"acl"`
 		Version int32     `json:"version"`
 	}
-	if err := c.decode(&body); err != nil {
+	if err := c.decodeBody(&body); err != nil {
 		return err
 	}
 	if body.ACL == nil {
@@ -336,7 +336,7 @@ func (c *call) putACL(s *zk.Session, path string) error {
 	if err != nil {
 		return err
 	}
-	return c.answer(http.StatusOK, znodeJSON{Path: path, Stat: showStat(done.Stat)})
+	return c.writeJSON(http.StatusOK, znodeJSON{Path: path, Stat: showStat(done.Stat)})
 }
 
 func (c *call) parents() zk.CreateMode {
@@ -389,21 +389,21 @@ func (c *call) postZnode() error {
 	}
 	c.w.Header().Set("ETag", dataValidator(done.Stat, string(data)).jsonETag(done.Stat))
 	c.w.Header().Set("Location", "./"+url.PathEscape(nameOf(done.Path)))
-	return c.answer(http.StatusCreated, znodeJSON{Path: done.Path, Stat: showStat(done.Stat)})
+	return c.writeJSON(http.StatusCreated, znodeJSON{Path: done.Path, Stat: showStat(done.Stat)})
 }
 
 func (c *call) deleteZnode() error {
 	if err := c.rejectBody(); err != nil {
 		return err
 	}
-	path, s, err := c.about()
+	path, s, err := c.pathAndSession()
 	if err != nil {
 		return err
 	}
 	if c.has("recursive") && c.conditions.hasVersion() {
 		return badRequest("a subtree has no version: with recursive, If-Match is * or *-CZXID")
 	}
-	return c.done(c.writeIf(s, path, subjectData, func(s *zk.Session, version int32) error {
+	return c.writeNoContent(c.writeIf(s, path, subjectData, func(s *zk.Session, version int32) error {
 		if c.has("recursive") {
 			return s.DeleteTree(c.r.Context(), path)
 		}

@@ -245,7 +245,7 @@ func TestRoutesAreGuarded(t *testing.T) {
 			continue
 		}
 		code := func(name string) string {
-			if old(r.path) { // which has none
+			if isGatewayPath(r.path) { // which has none
 				return ""
 			}
 			return name

@@ -62,8 +62,8 @@ func (k *clientCall) finish() {
 	}
 }
 
-// knows reports whether the client may send an opcode: with Legacy those of ZooKeeper 3.4 alone.
-func (c *Client) knows(op opcode) bool {
+// supportsOpcode reports whether the client may send an opcode: with Legacy those of ZooKeeper 3.4 alone.
+func (c *Client) supportsOpcode(op opcode) bool {
 	return !c.cfg.Legacy || op < opCreate2 || op == opAuth || op == opSetWatches || op == opSASL
 }
 
@@ -77,18 +77,18 @@ func (c *Client) exchange(ctx context.Context, q clientRequest) (zk.Zxid, error)
 	if ctx == nil {
 		return 0, &zk.Error{Op: q.name, Path: q.path, Code: zk.ErrBadArguments, Err: errNilContext}
 	}
-	if !c.knows(q.op) {
+	if !c.supportsOpcode(q.op) {
 		return 0, &zk.Error{Op: q.name, Path: q.path, Code: zk.ErrUnimplemented, Err: errLegacy}
 	}
 	size := q.size + 64
 	if err := c.acquire(ctx, size); err != nil {
-		return 0, c.refused(ctx, q, err)
+		return 0, c.notSentError(ctx, q, err)
 	}
 	for {
 		call := &clientCall{op: q.op, size: size, decode: q.decode, register: q.register, watch: q.watch, accepted: q.accepted, scheme: q.scheme, done: make(chan struct{})}
 		if err := c.send(ctx, call, q.body); err != nil {
 			c.release(size)
-			return 0, c.refused(ctx, q, err)
+			return 0, c.notSentError(ctx, q, err)
 		}
 		select {
 		case <-call.done:
@@ -108,7 +108,7 @@ func (c *Client) exchange(ctx context.Context, q clientRequest) (zk.Zxid, error)
 			return 0, &zk.Error{Op: q.name, Path: q.path, Code: zk.ErrMarshalling, Err: call.err, MaybeApplied: !q.read}
 		case q.read || !call.sent:
 			if err := c.acquire(ctx, size); err != nil {
-				return 0, c.refused(ctx, q, err)
+				return 0, c.notSentError(ctx, q, err)
 			}
 		default:
 			code := zk.ErrUnavailable
@@ -120,8 +120,8 @@ func (c *Client) exchange(ctx context.Context, q clientRequest) (zk.Zxid, error)
 	}
 }
 
-// refused tells why a request was not sent.
-func (c *Client) refused(ctx context.Context, q clientRequest, err error) error {
+// notSentError tells why a request was not sent.
+func (c *Client) notSentError(ctx context.Context, q clientRequest, err error) error {
 	if e, ok := err.(*zk.Error); ok {
 		e.Op, e.Path = q.name, q.path
 		return e

@@ -38,8 +38,8 @@ type clientConn struct {
 	unanswered int // of the identities that it began with
 }
 
-// patience is how long a server may be silent, or take nothing (SS-33).
-func (cn *clientConn) patience() time.Duration { return max(cn.timeout*2/3, 30*time.Millisecond) }
+// silenceTimeout is how long a server may be silent, or take nothing (SS-33).
+func (cn *clientConn) silenceTimeout() time.Duration { return max(cn.timeout*2/3, 30*time.Millisecond) }
 
 // add appends a request to what will be written and returns the length of its frame. c.mu is held.
 func (cn *clientConn) add(call *clientCall, xid int32, body func([]byte) []byte) int {
@@ -80,7 +80,7 @@ func (cn *clientConn) queue(xid int32) *[]*clientCall {
 // run keeps a connection until the client is over.
 func (c *Client) run() {
 	defer close(c.stopped)
-	hopes := &hopes{found: map[string]string{}} // nil once there was a connection
+	hopes := &dialFailures{found: map[string]string{}} // nil once there was a connection
 	for failed := 0; c.ctx.Err() == nil; {
 		server := c.nextServer()
 		began := time.Now()
@@ -89,10 +89,10 @@ func (c *Client) run() {
 			hopes = nil
 			err = c.serve(cn)
 		} else if hopes != nil {
-			err = c.lookInto(hopes, server, err)
+			err = c.diagnoseFailure(hopes, server, err)
 		}
 		c.disconnected(server, err)
-		if hopes != nil && hopes.gone(len(c.cfg.Servers)) {
+		if hopes != nil && hopes.allFaulty(len(c.cfg.Servers)) {
 			c.finish(zk.StateClosed, zk.ErrUnavailable, c.lastFailure())
 			return
 		}
@@ -180,7 +180,7 @@ func (c *Client) connect(server string) (*clientConn, error) {
 	defer cancel()
 	nc, err := c.dial(ctx, server)
 	if err != nil {
-		return nil, explain(err, c.cfg.TLS, c.cfg.TLS != nil)
+		return nil, classifyFailure(err, c.cfg.TLS, c.cfg.TLS != nil)
 	}
 	defer context.AfterFunc(ctx, func() { nc.Close() })()
 	r, err := clientHandshake(nc, &q)
@@ -192,7 +192,7 @@ func (c *Client) connect(server string) (*clientConn, error) {
 		case err == io.EOF:
 			err = errHungUp
 		}
-		return nil, explain(err, c.cfg.TLS, c.cfg.TLS == nil) // with TLS 1.3 a refused certificate shows here
+		return nil, classifyFailure(err, c.cfg.TLS, c.cfg.TLS == nil) // with TLS 1.3 a refused certificate shows here
 	}
 	if r.session == 0 || r.timeout <= 0 {
 		nc.Close()
@@ -209,9 +209,9 @@ func (c *Client) connect(server string) (*clientConn, error) {
 		return nil, zk.ErrClosed
 	}
 	c.log.Debug("connected", "server", server, "session", zk.SessionID(r.session), "timeout", cn.timeout, "readonly", cn.readOnly)
-	if asked := time.Duration(q.timeout) * time.Millisecond; cn.timeout != asked && cn.timeout != c.warned {
+	if requested := time.Duration(q.timeout) * time.Millisecond; cn.timeout != requested && cn.timeout != c.warned {
 		c.warned = cn.timeout
-		c.log.Warn("the server gives the session another timeout", "asked", asked, "given", cn.timeout, "server", server,
+		c.log.Warn("the server gives the session another timeout", "asked", requested, "given", cn.timeout, "server", server,
 			"bounds", "MinTimeout and MaxTimeout of its zk.Config, or ZooKeeper's minSessionTimeout and maxSessionTimeout")
 	}
 	return cn, nil
@@ -327,7 +327,7 @@ func (c *Client) writeTo(ctx context.Context, cn *clientConn) {
 		cn.unsent = cn.unsent[:0]
 		c.mu.Unlock()
 		if len(out) > 0 {
-			cn.nc.SetWriteDeadline(time.Now().Add(cn.patience()))
+			cn.nc.SetWriteDeadline(time.Now().Add(cn.silenceTimeout()))
 			if _, err := cn.nc.Write(out); err != nil {
 				cn.nc.Close() // the reader sees that
 				return
@@ -354,7 +354,7 @@ func (c *Client) readFrom(cn *clientConn) error {
 	br := bufio.NewReaderSize(cn.nc, 16<<10)
 	var buf []byte
 	for {
-		cn.nc.SetReadDeadline(time.Now().Add(cn.patience()))
+		cn.nc.SetReadDeadline(time.Now().Add(cn.silenceTimeout()))
 		frame, next, err := readReplyFrame(br, buf, c.cfg.MaxReply)
 		if err != nil {
 			return err
@@ -440,15 +440,15 @@ func (c *Client) handle(cn *clientConn, frame []byte) error {
 	case call.err != nil:
 		return call.err
 	case h.code != 0 && call.op == opAuth:
-		return c.notBelieved(cn, call)
+		return c.handleAuthFailure(cn, call)
 	case h.code != 0 && (call.op == opSetWatches || call.op == opSetWatches2):
 		return fmt.Errorf("watches cannot be set again: %w", h.code) // better none than a watch that never hears
 	}
 	return nil
 }
 
-// notBelieved deals with an identity that the server does not accept.
-func (c *Client) notBelieved(cn *clientConn, call *clientCall) error {
+// handleAuthFailure deals with an identity that the server does not accept.
+func (c *Client) handleAuthFailure(cn *clientConn, call *clientCall) error {
 	err := fmt.Errorf("%s refuses an identity of scheme %q: %w", cn.server, call.scheme, call.code)
 	switch {
 	case call.code == zk.ErrAuthFailed || call.code == zk.ErrAuthRequired: // the server closes (DM-111)
@@ -497,5 +497,5 @@ func (c *Client) servesWrites(ctx context.Context, server string) bool {
 	}
 	defer nc.Close()
 	defer context.AfterFunc(ctx, func() { nc.Close() })()
-	return strings.TrimSpace(ask(nc, "isro")) == "rw"
+	return strings.TrimSpace(sendWord(nc, "isro")) == "rw"
 }

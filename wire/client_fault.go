@@ -38,8 +38,8 @@ type suspect struct{ error }
 
 func (s suspect) Unwrap() error { return s.error }
 
-// explain makes a fault of err if it is one. conf is nil without TLS, and silent says that nothing was heard of the server.
-func explain(err error, conf *tls.Config, silent bool) error {
+// classifyFailure makes a fault of err if it is one. conf is nil without TLS, and silent says that nothing was heard of the server.
+func classifyFailure(err error, conf *tls.Config, silent bool) error {
 	why := ""
 	var (
 		stranger x509.UnknownAuthorityError
@@ -103,28 +103,28 @@ func hungUp(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || ok && (op.Op == "read" || op.Op == "write") && !op.Timeout()
 }
 
-// hopes is what is left of them before the first connection.
-type hopes struct {
+// dialFailures is what is left of them before the first connection.
+type dialFailures struct {
 	faults  int // one after the other, with no failure between them that may pass
 	guessed bool
 	found   map[string]string // by mismatch, of servers that hung up
 }
 
-// gone reports whether every server has a fault.
-func (h *hopes) gone(servers int) bool {
+// allFaulty reports whether every server has a fault.
+func (h *dialFailures) allFaulty(servers int) bool {
 	if h.guessed {
 		servers *= guesses
 	}
 	return h.faults >= servers
 }
 
-// lookInto counts a failure to connect, and returns it with what can be found out about it.
-func (c *Client) lookInto(h *hopes, server string, err error) error {
+// diagnoseFailure counts a failure to connect, and returns it with what can be found out about it.
+func (c *Client) diagnoseFailure(h *dialFailures, server string, err error) error {
 	f, ok := errors.AsType[*fault](err)
 	if s, silent := errors.AsType[suspect](err); silent {
 		why, known := h.found[server]
 		if !known {
-			why = c.mismatch(server)
+			why = c.findTLSMismatch(server)
 			h.found[server] = why
 		}
 		if ok = why != ""; ok {
@@ -141,11 +141,11 @@ func (c *Client) lookInto(h *hopes, server string, err error) error {
 	return err
 }
 
-// mismatch asks a server that hangs up whether it speaks TLS where this client does not, or the other way round. It returns
+// findTLSMismatch asks a server that hangs up whether it speaks TLS where this client does not, or the other way round. It returns
 // what to say of that, "" if it is not so.
-func (c *Client) mismatch(server string) string {
+func (c *Client) findTLSMismatch(server string) string {
 	plain := c.probe(server, func(ctx context.Context, nc net.Conn) bool {
-		answer := ask(nc, "isro")
+		answer := sendWord(nc, "isro")
 		return answer != "" && answer[0] >= 'A' // any text: it may be no more than that the word is not allowed
 	})
 	switch {
@@ -177,8 +177,8 @@ func (c *Client) probe(server string, question func(context.Context, net.Conn) b
 	return question(ctx, nc)
 }
 
-// ask sends a four-letter word and returns how the answer begins.
-func ask(nc net.Conn, word string) string {
+// sendWord sends a four-letter word and returns how the answer begins.
+func sendWord(nc net.Conn, word string) string {
 	if _, err := io.WriteString(nc, word); err != nil {
 		return ""
 	}

@@ -34,8 +34,8 @@ func (c *Client) local(full string) string {
 	return full
 }
 
-// checked starts a request on a znode, whose path it looks at before anything is sent (DM-10).
-func (c *Client) checked(op opcode, name, path string) (clientRequest, error) {
+// newPathRequest starts a request on a znode, whose path it looks at before anything is sent (DM-10).
+func (c *Client) newPathRequest(op opcode, name, path string) (clientRequest, error) {
 	q := clientRequest{op: op, name: name, path: path, size: len(c.chroot) + len(path)}
 	if err := zk.ValidPath(path); err != nil {
 		return q, &zk.Error{Op: name, Path: path, Code: zk.ErrBadArguments, Err: err}
@@ -71,7 +71,7 @@ func (c *Client) get(ctx context.Context, path string, watch bool) ([]byte, zk.S
 		st   zk.Stat
 		w    *clientWatcher
 	}
-	q, err := c.checked(opGetData, "get", path)
+	q, err := c.newPathRequest(opGetData, "get", path)
 	if err != nil {
 		return nil, zk.Stat{}, nil, err
 	}
@@ -103,7 +103,7 @@ func (c *Client) exists(ctx context.Context, path string, watch bool) (zk.Stat, 
 		st zk.Stat
 		w  *clientWatcher
 	}
-	q, err := c.checked(opExists, "exists", path)
+	q, err := c.newPathRequest(opExists, "exists", path)
 	if err != nil {
 		return zk.Stat{}, false, nil, err
 	}
@@ -150,7 +150,7 @@ func (c *Client) children(ctx context.Context, path string, watch bool) ([]strin
 	if c.cfg.Legacy {
 		op = opGetChildren
 	}
-	q, err := c.checked(op, "children", path)
+	q, err := c.newPathRequest(op, "children", path)
 	if err != nil {
 		return nil, zk.Stat{}, nil, err
 	}
@@ -172,7 +172,7 @@ func (c *Client) children(ctx context.Context, path string, watch bool) ([]strin
 
 // Descendants counts everything below a znode (DM-48). Errors: ErrNoNode, ErrNoAuth.
 func (c *Client) Descendants(ctx context.Context, path string) (int, error) {
-	q, err := c.checked(opCountChildren, "count", path)
+	q, err := c.newPathRequest(opCountChildren, "count", path)
 	if err != nil {
 		return 0, err
 	}
@@ -202,7 +202,7 @@ func (c *Client) Ephemerals(ctx context.Context, prefix string) ([]string, error
 // GetACL returns a znode's access control list. Without PermAdmin the hashes of digest identities are hidden (DM-50).
 // Errors: ErrNoNode, ErrNoAuth.
 func (c *Client) GetACL(ctx context.Context, path string) ([]zk.ACL, zk.Stat, error) {
-	q, err := c.checked(opGetACL, "get acl", path)
+	q, err := c.newPathRequest(opGetACL, "get acl", path)
 	if err != nil {
 		return nil, zk.Stat{}, err
 	}
@@ -220,7 +220,7 @@ func (c *Client) GetACL(ctx context.Context, path string) ([]zk.ACL, zk.Stat, er
 // SetACL replaces a znode's access control list if its aversion is the one given, or AnyVersion (DM-43). Errors:
 // ErrNoNode, ErrNoAuth, ErrBadVersion, ErrInvalidACL, and those of every write.
 func (c *Client) SetACL(ctx context.Context, path string, acl []zk.ACL, version int32) (zk.Stat, error) {
-	q, err := c.checked(opSetACL, "set acl", path)
+	q, err := c.newPathRequest(opSetACL, "set acl", path)
 	if err != nil {
 		return zk.Stat{}, err
 	}

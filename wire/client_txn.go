@@ -234,7 +234,7 @@ func (c *Client) Txn(ctx context.Context, ops ...Op) ([]zk.Result, error) {
 		if err != nil {
 			return nil, &zk.Error{Op: "txn", Path: ops[i].path, Code: zk.ErrBadArguments, Err: err}
 		}
-		if !c.knows(code) {
+		if !c.supportsOpcode(code) {
 			return nil, &zk.Error{Op: "txn", Path: ops[i].path, Code: zk.ErrUnimplemented, Err: errLegacy}
 		}
 		bodies[i], codes[i] = body, code

@@ -240,7 +240,7 @@ func (c *Client) unwatch(w *clientWatcher, err error) {
 		return
 	}
 	c.watches.end(w, err)
-	if c.conn == nil || c.closing || c.watches.pending[w.path] > 0 || !c.knows(opRemoveWatches) {
+	if c.conn == nil || c.closing || c.watches.pending[w.path] > 0 || !c.supportsOpcode(opRemoveWatches) {
 		return // what the server keeps then goes with its first event, or with the connection
 	}
 	t := zk.WatchTypeAny // which servers before 3.9 know too, unlike those of persistent watches
@@ -317,7 +317,7 @@ func (c *Client) Watch(ctx context.Context, path string, kind zk.WatchKind) (*Wa
 	default:
 		return nil, &zk.Error{Op: "watch", Path: path, Code: zk.ErrBadArguments, Err: errors.New("unknown kind of watch")}
 	}
-	q, err := c.checked(opAddWatch, "watch", path)
+	q, err := c.newPathRequest(opAddWatch, "watch", path)
 	if err != nil {
 		return nil, err
 	}

@@ -29,21 +29,21 @@ type command struct {
 // nothing that they could tell.
 func commands() []command {
 	return []command{
-		{"configuration conf config", false, false, (*Server).tellConfiguration},
+		{"configuration conf config", false, false, (*Server).reportConfiguration},
 		{"connection_stat_reset crst", false, true, func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
-			for _, c := range s.all() {
+			for _, c := range s.listConns() {
 				c.usage.reset()
 			}
 			return fields{}, nil
 		}},
 		{"connections cons", false, false, func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
-			return s.tellClients(true), nil
+			return s.reportClients(true), nil
 		}},
 		{"dirs", false, false, func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
 			st := s.Member.Stats()
 			return fields{"datadir_size": st.DataBytes, "logdir_size": st.LogBytes}, nil
 		}},
-		{"dump", false, false, (*Server).tellDump},
+		{"dump", false, false, (*Server).reportDump},
 		{"environment env envi", true, false, func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
 			return pairs(s.environment(), func(key string) string { return key }), nil
 		}},
@@ -71,14 +71,14 @@ func commands() []command {
 		{"monitor mntr", true, false, func(s *Server, ctx context.Context, _ map[string][]string) (fields, error) {
 			all := fields{}
 			for key, value := range s.Figures(ctx) {
-				flat(key, value, func(key string, value any) { all[key] = value })
+				emitFlat(key, value, func(key string, value any) { all[key] = value })
 			}
 			return all, nil
 		}},
-		{"observers obsr", false, false, (*Server).tellObservers},
+		{"observers obsr", false, false, (*Server).reportObservers},
 		{"ruok", false, false, func(*Server, context.Context, map[string][]string) (fields, error) { return fields{}, nil }},
 		{"server_stats srvr", false, false, func(s *Server, ctx context.Context, _ map[string][]string) (fields, error) {
-			return s.tellStats(ctx), nil
+			return s.reportStats(ctx), nil
 		}},
 		{"set_trace_mask stmk", true, true, func(s *Server, _ context.Context, args map[string][]string) (fields, error) {
 			n, err := strconv.ParseInt(first(args["traceMask"]), 10, 64)
@@ -93,14 +93,14 @@ func commands() []command {
 			return fields{}, nil
 		}},
 		{"stats stat", false, false, func(s *Server, ctx context.Context, _ map[string][]string) (fields, error) {
-			all := s.tellStats(ctx)
-			for key, list := range s.tellClients(false) {
+			all := s.reportStats(ctx)
+			for key, list := range s.reportClients(false) {
 				all[key] = list
 			}
 			return all, nil
 		}},
 		{"system_properties sysp", true, false, func(*Server, context.Context, map[string][]string) (fields, error) { return fields{}, nil }},
-		{"voting_view", false, false, (*Server).tellVoters},
+		{"voting_view", false, false, (*Server).reportVoters},
 		{"watch_summary wchs", false, false, func(s *Server, ctx context.Context, _ map[string][]string) (fields, error) {
 			list, err := s.watched(ctx, true)
 			sessions, paths, total := watchSummary(list)
@@ -121,7 +121,7 @@ func commands() []command {
 			}
 			return fields{"path_to_session_ids": ids}, err
 		}},
-		{"zabstate", true, false, (*Server).tellState},
+		{"zabstate", true, false, (*Server).reportState},
 	}
 }
 
@@ -188,8 +188,8 @@ func pairs(text string, rename func(string) string) fields {
 	return all
 }
 
-// tellConfiguration has the lines of the word conf, by names such as client_port.
-func (s *Server) tellConfiguration(ctx context.Context, _ map[string][]string) (fields, error) {
+// reportConfiguration has the lines of the word conf, by names such as client_port.
+func (s *Server) reportConfiguration(ctx context.Context, _ map[string][]string) (fields, error) {
 	text, _, _ := strings.Cut(s.configuration(ctx), "membership:")
 	return pairs(text, func(key string) string {
 		var b strings.Builder
@@ -204,10 +204,10 @@ func (s *Server) tellConfiguration(ctx context.Context, _ map[string][]string) (
 	}), nil
 }
 
-// tellClients lists the connections, plain ones and those over TLS.
-func (s *Server) tellClients(detailed bool) fields {
+// reportClients lists the connections, plain ones and those over TLS.
+func (s *Server) reportClients(detailed bool) fields {
 	plain, secure := []fields{}, []fields{}
-	for _, c := range s.all() {
+	for _, c := range s.listConns() {
 		t := c.client()
 		f := fields{"remote_socket_address": t.addr, "interest_ops": t.interest, "outstanding_requests": t.queued, "packets_received": t.recv, "packets_sent": t.send}
 		if detailed && t.session != nil {
@@ -228,7 +228,7 @@ func (s *Server) tellClients(detailed bool) fields {
 	return fields{"connections": plain, "secure_connections": secure}
 }
 
-func (s *Server) tellDump(ctx context.Context, _ map[string][]string) (fields, error) {
+func (s *Server) reportDump(ctx context.Context, _ map[string][]string) (fields, error) {
 	sessions, err := s.Member.Sessions(ctx)
 	expiry, owned := map[string][]int64{}, map[string][]string{}
 	for _, i := range sessions {
@@ -245,7 +245,7 @@ func (s *Server) tellDump(ctx context.Context, _ map[string][]string) (fields, e
 	return fields{"expiry_time_to_session_ids": expiry, "session_id_to_ephemeral_paths": owned}, err
 }
 
-func (s *Server) tellStats(ctx context.Context) fields {
+func (s *Server) reportStats(ctx context.Context) fields {
 	st, m, mode := s.Stats(), s.Member.Stats(), s.mode(ctx)
 	s.stats.mu.Lock()
 	sizes := s.stats.responses
@@ -262,13 +262,13 @@ func (s *Server) tellStats(ctx context.Context) fields {
 		},
 	}
 	if mode == "leader" {
-		last, least, most := proposalSizes(&m)
-		all["proposal_stats"] = fields{"last_buffer_size": last, "min_buffer_size": least, "max_buffer_size": most}
+		last, lowest, highest := proposalSizes(&m)
+		all["proposal_stats"] = fields{"last_buffer_size": last, "min_buffer_size": lowest, "max_buffer_size": highest}
 	}
 	return all
 }
 
-func (s *Server) tellObservers(ctx context.Context, _ map[string][]string) (fields, error) {
+func (s *Server) reportObservers(ctx context.Context, _ map[string][]string) (fields, error) {
 	list := []fields{}
 	if s.Member.Role() == zk.RoleLeader {
 		members, err := s.Member.Members(ctx)
@@ -284,8 +284,8 @@ func (s *Server) tellObservers(ctx context.Context, _ map[string][]string) (fiel
 	return fields{"synced_observers": len(list), "observers": list}, nil
 }
 
-// tellVoters reads the config znode (OP-40).
-func (s *Server) tellVoters(ctx context.Context, _ map[string][]string) (fields, error) {
+// reportVoters reads the config znode (OP-40).
+func (s *Server) reportVoters(ctx context.Context, _ map[string][]string) (fields, error) {
 	view := fields{}
 	for line := range strings.Lines(s.ensemble(ctx)) {
 		id, server, ok := strings.Cut(strings.TrimPrefix(strings.TrimSpace(line), "server."), "=")
@@ -302,7 +302,7 @@ func (s *Server) tellVoters(ctx context.Context, _ map[string][]string) (fields,
 	return fields{"current_config": view}, nil
 }
 
-func (s *Server) tellState(ctx context.Context, _ map[string][]string) (fields, error) {
+func (s *Server) reportState(ctx context.Context, _ map[string][]string) (fields, error) {
 	info, mode, z := s.Member.RoleInfo(), s.mode(ctx), s.Member.Applied()
 	state := "broadcast"
 	switch {

@@ -50,10 +50,10 @@ type conn struct {
 	readOnly bool
 	timeout  time.Duration
 
-	armed time.Time    // when the read deadline was last set; of the first goroutine
-	asked bool         // the last request was to close the session; of the first goroutine
-	sasl  saslExchange // of the first goroutine
-	until time.Time    // if set, the deadline of the handshake
+	armed          time.Time    // when the read deadline was last set; of the first goroutine
+	closeRequested bool         // the last request was to close the session; of the first goroutine
+	sasl           saslExchange // of the first goroutine
+	until          time.Time    // if set, the deadline of the handshake
 
 	// Of the second goroutine.
 	out    []byte     // to be sent
@@ -72,21 +72,21 @@ type conn struct {
 
 	mu       sync.Mutex // guards the fields below
 	queue    queue
-	flying   int  // writes handed over and not answered
+	inflight int  // writes handed over and not answered
 	waiting  bool // the first goroutine waits for room
 	draining bool // no request is read any more
 
 	events eventQueue
 }
 
-// maxFlying is how many writes of one connection are under way at once: done has room for as many.
-const maxFlying = 256
+// maxInflight is how many writes of one connection are under way at once: done has room for as many.
+const maxInflight = 256
 
 func newConn(s *Server, nc net.Conn, addr netip.Addr, p port) *conn {
 	c := &conn{srv: s, nc: nc, raw: nc, addr: addr, port: p, wake: make(chan struct{}, 1), room: make(chan struct{}, 1), began: time.Now()}
 	c.ctx, c.cancel = context.WithCancelCause(s.life)
 	c.until = c.began.Add(s.limits.Handshake)
-	c.in = frames{from: nc, limit: s.limits.Frame, arm: c.arm}
+	c.in = frames{from: nc, limit: s.limits.Frame, arm: c.armDeadline}
 	c.events.limit = s.limits.Queued
 	if t, ok := nc.(*tls.Conn); ok {
 		c.raw = t.NetConn()
@@ -132,12 +132,12 @@ func (c *conn) isDraining() bool {
 // serve is the first goroutine.
 func (c *conn) serve() {
 	defer c.end(errFinished)
-	defer c.srv.protect(c)
+	defer c.srv.recoverPanic(c)
 	if !c.open() {
 		return
 	}
 	var answers sync.WaitGroup
-	answers.Go(c.answer)
+	answers.Go(c.writeReplies)
 	err := c.read()
 	if err != nil && !c.graceful.Load() && !c.isDraining() {
 		c.end(err)
@@ -146,19 +146,19 @@ func (c *conn) serve() {
 	c.in.release()
 	switch {
 	case c.closed:
-	case c.asked && c.hungUp: // it did not wait for the answer
+	case c.closeRequested && c.hungUp: // it did not wait for the answer
 		c.session.Close()
 	default:
 		c.listener.Detach()
 	}
-	c.srv.farewell(c, context.Cause(c.ctx))
+	c.srv.countDisconnect(c, context.Cause(c.ctx))
 	if c.graceful.Load() {
 		c.linger()
 	}
 }
 
-// arm sets the deadline of the next read. It is not moved for each of them: that would cost more than the read.
-func (c *conn) arm() error {
+// armDeadline sets the deadline of the next read. It is not moved for each of them: that would cost more than the read.
+func (c *conn) armDeadline() error {
 	if !c.until.IsZero() {
 		return c.raw.SetReadDeadline(c.until)
 	}
@@ -176,7 +176,7 @@ func (c *conn) arm() error {
 
 // read takes requests in until the connection ends, or is to be ended.
 func (c *conn) read() error {
-	defer c.srv.protect(c)
+	defer c.srv.recoverPanic(c)
 	for {
 		frame, err := c.in.next()
 		if err != nil {
@@ -195,10 +195,10 @@ func (c *conn) read() error {
 		}
 		c.checkSASL(&r)
 		if r.code != 0 {
-			c.refused(&r, r.code)
+			c.auditRejected(&r, r.code)
 		}
 		last := r.last
-		c.asked = r.op == opCloseSession && r.code == 0
+		c.closeRequested = r.op == opCloseSession && r.code == 0
 		if err := c.push(&r); err != nil || last {
 			return err
 		}
@@ -244,17 +244,17 @@ func (c *conn) tryPush(r *request) (bool, error) {
 
 // submitLocked hands over the writes before the first read in the queue.
 func (c *conn) submitLocked() {
-	for i := c.queue.unsent; i < c.queue.len() && c.flying < maxFlying; i++ {
+	for i := c.queue.unsent; i < c.queue.len() && c.inflight < maxInflight; i++ {
 		r := c.queue.at(i)
 		if r.kind == kindRead {
 			return
 		}
 		if r.kind == kindWrite {
 			if c.done == nil {
-				c.done = make(chan *zk.Call, maxFlying)
+				c.done = make(chan *zk.Call, maxInflight)
 			}
 			r.call = c.submit(r)
-			c.flying++
+			c.inflight++
 		}
 		c.queue.unsent = i + 1
 	}
@@ -265,7 +265,7 @@ func (c *conn) submitLocked() {
 func (c *conn) submit(r *request) *zk.Call {
 	if c.srv.UpgradeLocalSessions && r.ephemeral() {
 		if err := c.listener.Upgrade(c.ctx); err != nil {
-			c.refused(r, err)
+			c.auditRejected(r, err)
 			call := &zk.Call{Ops: r.ops, Error: err}
 			c.done <- call // it has room for every write under way
 			return call
@@ -298,7 +298,7 @@ func (c *conn) pop() {
 	case kindRead:
 		c.submitLocked()
 	case kindWrite:
-		if c.flying--; c.flying == maxFlying/2 || c.flying == 0 {
+		if c.inflight--; c.inflight == maxInflight/2 || c.inflight == 0 {
 			c.submitLocked()
 		}
 	}
@@ -308,14 +308,14 @@ func (c *conn) pop() {
 	}
 }
 
-// answer is the second goroutine.
-func (c *conn) answer() {
-	defer c.srv.protect(c)
+// writeReplies is the second goroutine.
+func (c *conn) writeReplies() {
+	defer c.srv.recoverPanic(c)
 	defer c.abandon()
 	for c.ctx.Err() == nil {
 		r, ok, events := c.head()
 		if !ok {
-			c.tell(events)
+			c.appendEvents(events)
 			if c.isDraining() {
 				c.finish()
 				return

@@ -16,7 +16,7 @@ import (
 // open is the beginning of a connection: TLS, a four-letter word, or the handshake. It reports whether the client has a
 // session now.
 func (c *conn) open() bool {
-	err := c.secure()
+	err := c.startTLS()
 	var first []byte
 	if err == nil {
 		first, err = c.in.peek(4)
@@ -25,15 +25,15 @@ func (c *conn) open() bool {
 	case err != nil:
 		// A client that hung up before it said anything broke no rule: tools probe the port so.
 		if !errors.Is(err, io.EOF) && c.ctx.Err() == nil {
-			c.srv.unasked(c, "no request", err)
+			c.srv.logNoRequest(c, "no request", err)
 		}
 		return false
 	case isWord(first):
-		c.word(string(first))
+		c.serveWord(string(first))
 		return false
 	}
 	if n := binary.BigEndian.Uint32(first); n > uint32(c.srv.limits.Frame) {
-		c.srv.broke(c, "first frame is too long")
+		c.srv.logViolation(c, "first frame is too long")
 		return false
 	}
 	var q connectRequest
@@ -43,7 +43,7 @@ func (c *conn) open() bool {
 	}
 	if err != nil {
 		if c.ctx.Err() == nil {
-			c.srv.unasked(c, "connect request", err)
+			c.srv.logNoRequest(c, "connect request", err)
 		}
 		return false
 	}
@@ -59,7 +59,7 @@ const catchUp = 200 * time.Millisecond
 // connect opens a session, or attaches one (WP-13, WP-14).
 func (c *conn) connect(q *connectRequest) bool {
 	s, m := c.srv, c.srv.Member
-	s.stats.asked(q.session)
+	s.stats.countConnect(q.session)
 	ctx, cancel := context.WithDeadline(c.ctx, c.until)
 	defer cancel()
 	now := s.state.now()
@@ -69,7 +69,7 @@ func (c *conn) connect(q *connectRequest) bool {
 	}
 	if now == servingAll {
 		var led context.CancelFunc
-		ctx, led = s.state.whileLed(ctx)
+		ctx, led = s.state.withLeader(ctx)
 		defer led()
 	}
 	if q.lastZxid > int64(m.Applied()) {
@@ -81,7 +81,7 @@ func (c *conn) connect(q *connectRequest) bool {
 	}
 	cfg := zk.SessionConfig{
 		Timeout: max(time.Duration(q.timeout)*time.Millisecond, time.Millisecond), // WP-12
-		Name:    "zookeeper " + c.addr.String(), Auth: c.identities(), External: true, Events: c.hear, MaxWatches: s.limits.Watches,
+		Name:    "zookeeper " + c.addr.String(), Auth: c.identities(), External: true, Events: c.receiveEvent, MaxWatches: s.limits.Watches,
 	}
 	var session *zk.Session
 	var err error
@@ -121,7 +121,7 @@ func (c *conn) connect(q *connectRequest) bool {
 	if err != nil { // WP-14
 		s.stats.refused.Add(1)
 		if zk.CodeOf(err) == zk.ErrAuthFailed {
-			s.broke(c, "wrong password for session "+zk.SessionID(q.session).String())
+			s.logViolation(c, "wrong password for session "+zk.SessionID(q.session).String())
 		}
 		c.flush()
 		c.linger()

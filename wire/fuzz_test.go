@@ -157,14 +157,14 @@ func fuzzed(f *testing.F) *Server {
 func connection(t *testing.T, s *Server, b []byte) []byte {
 	t.Helper()
 	client, server := net.Pipe()
-	if !s.admit(netip.Addr{}) {
+	if !s.acquireSlot(netip.Addr{}) {
 		t.Fatal("not admitted")
 	}
 	c := newConn(s, server, netip.Addr{}, portPlain)
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		defer s.dismiss(netip.Addr{})
+		defer s.releaseSlot(netip.Addr{})
 		c.serve()
 	}()
 	got := make(chan []byte)
@@ -188,10 +188,10 @@ func sane(t *testing.T, s *Server) {
 	client, server := net.Pipe()
 	c := newConn(s, server, netip.Addr{}, portPlain)
 	ended := make(chan struct{})
-	s.admit(netip.Addr{})
+	s.acquireSlot(netip.Addr{})
 	go func() {
 		defer close(ended)
-		defer s.dismiss(netip.Addr{})
+		defer s.releaseSlot(netip.Addr{})
 		c.serve()
 	}()
 	r := use(t, client)

@@ -92,8 +92,8 @@ func addressOf(c net.Conn) netip.Addr {
 	return netip.Addr{}
 }
 
-// admit counts a connection, or refuses it.
-func (s *Server) admit(addr netip.Addr) bool {
+// acquireSlot counts a connection, or refuses it.
+func (s *Server) acquireSlot(addr netip.Addr) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -109,7 +109,7 @@ func (s *Server) admit(addr netip.Addr) bool {
 	return true
 }
 
-func (s *Server) dismiss(addr netip.Addr) {
+func (s *Server) releaseSlot(addr netip.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.connections--

@@ -374,7 +374,7 @@ func TestQuiet(t *testing.T) {
 	var log lockedBuffer
 	before := slog.Default()
 	defer slog.SetDefault(before)
-	l := quiet(nil)
+	l := defaultLogger(nil)
 	slog.SetDefault(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug})))
 	l.Info("nothing")
 	l.Debug("nothing")
@@ -385,7 +385,7 @@ func TestQuiet(t *testing.T) {
 	if !strings.Contains(log.String(), "something") {
 		t.Error("a warning was lost")
 	}
-	if quiet(before) != before {
+	if defaultLogger(before) != before {
 		t.Error("a logger that was given is not used")
 	}
 }

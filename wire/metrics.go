@@ -23,30 +23,30 @@ var requestNames = map[opcode]string{
 	opWhoAmI: "who_am_i", opReconfig: "reconfig", opCloseSession: "close_session",
 }
 
-// measured says the part of mntr that is counted and measured over time (OP-20). Keys that are not there, and why, are in
+// emitMeasurements says the part of mntr that is counted and measured over time (OP-20). Keys that are not there, and why, are in
 // docs/compatibility.md.
-func (s *Server) measured(ctx context.Context, mode string, st *Stats, m *zk.Stats, say func(string, any)) {
-	say("quorum_ack_latency", m.Commits)
-	say("fsynctime", m.LogWrites)
-	say("snapshottime", m.Snapshots)
-	say("dbinittime", once(m.Loading))
-	say("election_time", m.Elections)
-	say("follower_sync_time", m.CatchUps)
-	say("unavailable_time", m.Outages)
-	say("leader_unavailable_time", m.LeaderOutages)
-	say("readlatency", st.Reads)
-	say("updatelatency", st.Updates)
-	say("propagation_latency", m.Propagation)
-	say("write_final_proc_time_ms", m.Applies)
-	say("startup_txns_loaded", once(m.Loaded))
-	say("node_created_watch_count", m.Created)
-	say("node_deleted_watch_count", m.Deleted)
-	say("node_changed_watch_count", m.Changed)
-	say("node_children_watch_count", m.Children)
+func (s *Server) emitMeasurements(ctx context.Context, mode string, st *Stats, m *zk.Stats, emit func(string, any)) {
+	emit("quorum_ack_latency", m.Commits)
+	emit("fsynctime", m.LogWrites)
+	emit("snapshottime", m.Snapshots)
+	emit("dbinittime", once(m.Loading))
+	emit("election_time", m.Elections)
+	emit("follower_sync_time", m.CatchUps)
+	emit("unavailable_time", m.Outages)
+	emit("leader_unavailable_time", m.LeaderOutages)
+	emit("readlatency", st.Reads)
+	emit("updatelatency", st.Updates)
+	emit("propagation_latency", m.Propagation)
+	emit("write_final_proc_time_ms", m.Applies)
+	emit("startup_txns_loaded", once(m.Loaded))
+	emit("node_created_watch_count", m.Created)
+	emit("node_deleted_watch_count", m.Deleted)
+	emit("node_changed_watch_count", m.Changed)
+	emit("node_children_watch_count", m.Children)
 
 	total := int64(0)
 	for _, name := range slices.Sorted(maps.Keys(st.Requests)) {
-		say("op_count_"+name, st.Requests[name])
+		emit("op_count_"+name, st.Requests[name])
 		total += st.Requests[name]
 	}
 	for _, c := range [...]struct {
@@ -78,15 +78,15 @@ func (s *Server) measured(ctx context.Context, mode string, st *Stats, m *zk.Sta
 		{"ensemble_auth_fail", m.Refusals},
 		{"unrecoverable_error_count", m.Faults},
 	} {
-		say(c.key, c.count)
+		emit(c.key, c.count)
 	}
 	if mode == "leader" {
-		last, least, most := proposalSizes(m)
-		say("last_proposal_size", last)
-		say("min_proposal_size", least)
-		say("max_proposal_size", most)
+		last, lowest, highest := proposalSizes(m)
+		emit("last_proposal_size", last)
+		emit("min_proposal_size", lowest)
+		emit("max_proposal_size", highest)
 		if !m.LeaderSince.IsZero() {
-			say("leader_uptime", time.Since(m.LeaderSince).Milliseconds())
+			emit("leader_uptime", time.Since(m.LeaderSince).Milliseconds())
 		}
 	}
 	read, written, exceeded := map[string]zk.Summary[int64]{}, map[string]zk.Summary[int64]{}, map[string]int64{}
@@ -95,10 +95,10 @@ func (s *Server) measured(ctx context.Context, mode string, st *Stats, m *zk.Sta
 			read[name], written[name], exceeded[name] = n.Read, n.Written, n.QuotaExceeded
 		}
 	}
-	say("read_per_namespace", read)
-	say("write_per_namespace", written)
-	say("quota_exceeded_error_per_namespace", exceeded)
-	s.quotas(ctx, say)
+	emit("read_per_namespace", read)
+	emit("write_per_namespace", written)
+	emit("quota_exceeded_error_per_namespace", exceeded)
+	s.quotas(ctx, emit)
 }
 
 // once is the summary of what is measured a single time.
@@ -107,47 +107,47 @@ func once[T ~int64](v T) zk.Summary[T] { return zk.Summary[T]{Count: 1, Sum: v, 
 // detailed are the summaries that have quantiles in mntr.
 var detailed = map[string]bool{"readlatency": true, "updatelatency": true, "propagation_latency": true, "quorum_ack_latency": true, "write_final_proc_time_ms": true}
 
-// flat says a figure as mntr has it: a summary is five keys, or nine, with times in ms; what there is of each namespace begins
+// emitFlat says a figure as mntr has it: a summary is five keys, or nine, with times in ms; what there is of each namespace begins
 // with its name.
-func flat(key string, value any, say func(key string, value any)) {
+func emitFlat(key string, value any, emit func(key string, value any)) {
 	switch v := value.(type) {
 	case zk.Summary[time.Duration]:
-		sayMean(say, key, millis(v.Sum), v.Count)
-		say("min_"+key, v.Min.Milliseconds())
-		say("max_"+key, v.Max.Milliseconds())
-		say("cnt_"+key, v.Count)
-		say("sum_"+key, v.Sum.Milliseconds())
+		emitMean(emit, key, millis(v.Sum), v.Count)
+		emit("min_"+key, v.Min.Milliseconds())
+		emit("max_"+key, v.Max.Milliseconds())
+		emit("cnt_"+key, v.Count)
+		emit("sum_"+key, v.Sum.Milliseconds())
 		if detailed[key] {
-			say("p50_"+key, v.P50.Milliseconds())
-			say("p95_"+key, v.P95.Milliseconds())
-			say("p99_"+key, v.P99.Milliseconds())
-			say("p999_"+key, v.P999.Milliseconds())
+			emit("p50_"+key, v.P50.Milliseconds())
+			emit("p95_"+key, v.P95.Milliseconds())
+			emit("p99_"+key, v.P99.Milliseconds())
+			emit("p999_"+key, v.P999.Milliseconds())
 		}
 	case zk.Summary[int64]:
-		sayMean(say, key, float64(v.Sum), v.Count)
-		say("min_"+key, v.Min)
-		say("max_"+key, v.Max)
-		say("cnt_"+key, v.Count)
-		say("sum_"+key, v.Sum)
+		emitMean(emit, key, float64(v.Sum), v.Count)
+		emit("min_"+key, v.Min)
+		emit("max_"+key, v.Max)
+		emit("cnt_"+key, v.Count)
+		emit("sum_"+key, v.Sum)
 	case map[string]zk.Summary[int64]:
 		for _, name := range slices.Sorted(maps.Keys(v)) {
-			flat(name+"_"+key, v[name], say)
+			emitFlat(name+"_"+key, v[name], emit)
 		}
 	case map[string]int64:
 		for _, name := range slices.Sorted(maps.Keys(v)) {
-			say(name+"_"+key, v[name])
+			emit(name+"_"+key, v[name])
 		}
 	default:
-		say(key, value)
+		emit(key, value)
 	}
 }
 
-func sayMean(say func(string, any), key string, sum float64, count int64) {
-	say("avg_"+key, sum/float64(max(count, 1)))
+func emitMean(emit func(string, any), key string, sum float64, count int64) {
+	emit("avg_"+key, sum/float64(max(count, 1)))
 }
 
 // proposalSizes are -1 before the first.
-func proposalSizes(m *zk.Stats) (last, least, most int64) {
+func proposalSizes(m *zk.Stats) (last, lowest, highest int64) {
 	if m.Proposals.Count == 0 {
 		return -1, -1, -1
 	}
@@ -157,7 +157,7 @@ func proposalSizes(m *zk.Stats) (last, least, most int64) {
 const quotaRoot = "/zookeeper/quota"
 
 // quotas says limits and usage, summed up by namespace (DM-78). A hard limit goes before a soft one.
-func (s *Server) quotas(ctx context.Context, say func(string, any)) {
+func (s *Server) quotas(ctx context.Context, emit func(string, any)) {
 	sums := map[string]map[string]int64{}
 	err := s.Member.View(ctx, func(v *zk.View) error {
 		for z, err := range v.Walk(quotaRoot) {
@@ -196,7 +196,7 @@ func (s *Server) quotas(ctx context.Context, say func(string, any)) {
 		return // better none than a part of the sum
 	}
 	for _, key := range slices.Sorted(maps.Keys(sums)) {
-		say(key, sums[key])
+		emit(key, sums[key])
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 
 // configuration answers conf. The word asks for no password, so paths of the host are not told.
 func (s *Server) configuration(ctx context.Context) string {
-	least, most := s.Member.SessionTimeouts()
+	lowest, highest := s.Member.SessionTimeouts()
 	st := s.Member.Stats()
 	tick := s.Tick
 	if tick <= 0 {
@@ -33,7 +33,7 @@ func (s *Server) configuration(ctx context.Context) string {
 		}
 	}
 	text := fmt.Sprintf("clientPort=%d\nsecureClientPort=%d\ndataDir=\ndataDirSize=%d\ndataLogDir=\ndataLogSize=%d\ntickTime=%d\nmaxClientCnxns=%d\nminSessionTimeout=%d\nmaxSessionTimeout=%d\nclientPortListenBacklog=-1\nserverId=%s\n",
-		s.portOf(portPlain), s.portOf(portTLS), st.DataBytes, st.LogBytes, tick.Milliseconds(), s.limits.clients(), least.Milliseconds(), most.Milliseconds(), self)
+		s.portOf(portPlain), s.portOf(portTLS), st.DataBytes, st.LogBytes, tick.Milliseconds(), s.limits.clients(), lowest.Milliseconds(), highest.Milliseconds(), self)
 	if config == "" {
 		return text
 	}
@@ -91,7 +91,7 @@ func (s *Server) dump(ctx context.Context) string {
 		}
 	}
 	sets, n := map[time.Duration][]string{}, 0
-	for _, c := range s.all() {
+	for _, c := range s.listConns() {
 		c.mu.Lock()
 		session, timeout := c.session, c.timeout
 		c.mu.Unlock()
@@ -99,7 +99,7 @@ func (s *Server) dump(ctx context.Context) string {
 		if session != nil {
 			id = session.ID()
 		}
-		at := (c.usage.lastHeard().Sub(s.began) + timeout).Truncate(time.Second) + time.Second
+		at := (c.usage.lastContact().Sub(s.began) + timeout).Truncate(time.Second) + time.Second
 		sets[at] = append(sets[at], fmt.Sprintf("\tip: /%v sessionId: %v\n", c.raw.RemoteAddr(), id))
 		n++
 	}
@@ -120,7 +120,7 @@ func writeSets(b *strings.Builder, sets map[time.Duration][]string, at func(time
 func (s *Server) monitor(ctx context.Context) string {
 	var b strings.Builder
 	for key, value := range s.Figures(ctx) {
-		flat(key, value, func(key string, value any) {
+		emitFlat(key, value, func(key string, value any) {
 			if v, ok := value.(float64); ok {
 				value = double(v)
 			}
@@ -139,7 +139,7 @@ func (s *Server) Figures(ctx context.Context) iter.Seq2[string, any] {
 			return
 		}
 		going := true
-		s.figures(ctx, func(key string, value any) {
+		s.emitMetrics(ctx, func(key string, value any) {
 			switch v := value.(type) {
 			case int:
 				value = int64(v)
@@ -151,47 +151,47 @@ func (s *Server) Figures(ctx context.Context) iter.Seq2[string, any] {
 	}
 }
 
-func (s *Server) figures(ctx context.Context, say func(key string, value any)) {
+func (s *Server) emitMetrics(ctx context.Context, emit func(key string, value any)) {
 	st, m, mode := s.Stats(), s.Member.Stats(), s.mode(ctx)
 	s.stats.mu.Lock()
 	sizes := s.stats.responses
 	s.stats.mu.Unlock()
-	say("version", s.version())
-	say("server_state", mode)
-	say("avg_latency", millis(st.AvgLatency))
-	say("min_latency", st.MinLatency.Milliseconds())
-	say("max_latency", st.MaxLatency.Milliseconds())
-	say("packets_received", st.Received)
-	say("packets_sent", st.Sent)
-	say("num_alive_connections", st.Connections)
-	say("outstanding_requests", st.Outstanding)
-	say("znode_count", m.Znodes+1) // DM-16
-	say("watch_count", m.Watches)  // WT-39
-	say("ephemerals_count", m.Ephemerals)
-	say("approximate_data_size", m.DataBytes)
-	say("global_sessions", m.Sessions)
-	say("local_sessions", m.LocalSessions)
-	say("uptime", st.Uptime.Milliseconds())
-	say("last_client_response_size", sizes.last)
-	say("min_client_response_size", sizes.min)
-	say("max_client_response_size", sizes.max)
-	say("connection_rejected", st.Rejected)
-	say("auth_failed_count", st.AuthFailed)
-	say("outstanding_tls_handshake", s.shakes.Load())
-	if open, most, ok := descriptors(); ok {
-		say("open_file_descriptor_count", open)
-		say("max_file_descriptor_count", most)
+	emit("version", s.version())
+	emit("server_state", mode)
+	emit("avg_latency", millis(st.AvgLatency))
+	emit("min_latency", st.MinLatency.Milliseconds())
+	emit("max_latency", st.MaxLatency.Milliseconds())
+	emit("packets_received", st.Received)
+	emit("packets_sent", st.Sent)
+	emit("num_alive_connections", st.Connections)
+	emit("outstanding_requests", st.Outstanding)
+	emit("znode_count", m.Znodes+1) // DM-16
+	emit("watch_count", m.Watches)  // WT-39
+	emit("ephemerals_count", m.Ephemerals)
+	emit("approximate_data_size", m.DataBytes)
+	emit("global_sessions", m.Sessions)
+	emit("local_sessions", m.LocalSessions)
+	emit("uptime", st.Uptime.Milliseconds())
+	emit("last_client_response_size", sizes.last)
+	emit("min_client_response_size", sizes.min)
+	emit("max_client_response_size", sizes.max)
+	emit("connection_rejected", st.Rejected)
+	emit("auth_failed_count", st.AuthFailed)
+	emit("outstanding_tls_handshake", s.handshakes.Load())
+	if open, highest, ok := descriptors(); ok {
+		emit("open_file_descriptor_count", open)
+		emit("max_file_descriptor_count", highest)
 	}
-	s.measured(ctx, mode, &st, &m, say)
+	s.emitMeasurements(ctx, mode, &st, &m, emit)
 	config := s.ensemble(ctx)
 	if config == "" {
-		say("quorum_size", 1)
+		emit("quorum_size", 1)
 		return
 	}
-	say("quorum_size", strings.Count(config, ":participant"))
+	emit("quorum_size", strings.Count(config, ":participant"))
 	switch mode {
 	case "leader":
-		say("peer_state", "leading - broadcast")
+		emit("peer_state", "leading - broadcast")
 		followers, observers := 0, 0
 		list, _ := s.Member.Members(ctx)
 		for _, i := range list {
@@ -203,19 +203,19 @@ func (s *Server) figures(ctx context.Context, say func(key string, value any)) {
 				observers++
 			}
 		}
-		say("learners", followers+observers)
-		say("synced_followers", followers)
-		say("synced_non_voting_followers", 0)
-		say("synced_observers", observers)
+		emit("learners", followers+observers)
+		emit("synced_followers", followers)
+		emit("synced_non_voting_followers", 0)
+		emit("synced_observers", observers)
 	case "follower":
-		say("peer_state", "following - broadcast")
+		emit("peer_state", "following - broadcast")
 	case "observer":
-		say("peer_state", "observing - broadcast")
+		emit("peer_state", "observing - broadcast")
 	}
 }
 
 // descriptors counts the files that the process has open, where the system tells.
-func descriptors() (open, most int, ok bool) {
+func descriptors() (open, highest int, ok bool) {
 	list, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
 		return 0, 0, false
@@ -229,6 +229,6 @@ func descriptors() (open, most int, ok bool) {
 	if !found || len(fields) == 0 {
 		return 0, 0, false
 	}
-	most, err = strconv.Atoi(fields[0])
-	return len(list), most, err == nil
+	highest, err = strconv.Atoi(fields[0])
+	return len(list), highest, err == nil
 }

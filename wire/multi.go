@@ -62,7 +62,7 @@ func stepOpcode(op opcode, flags int32) opcode {
 func appendMulti(b []byte, r *request, call *zk.Call) []byte {
 	if call.Error != nil {
 		for _, code := range call.Codes {
-			b = appendStepError(b, visible(code))
+			b = appendStepError(b, clientVisibleCode(code))
 		}
 		return multiEnd.append(b)
 	}
@@ -107,7 +107,7 @@ func decodeMultiRead(d *jute.Decoder, r *request) {
 	r.body = reads
 }
 
-func answerMultiRead(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
+func handleMultiRead(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	reads := r.body.([]zk.ReadRequest)
 	results, z, err := c.listener.MultiRead(c.ctx, reads...)
 	if err != nil {

@@ -40,8 +40,8 @@ func topOf(path string) string {
 	return top
 }
 
-// answered counts a request and its answer of so many bytes.
-func (s *namespaces) answered(r *request, code zk.Code, size int) {
+// countReply counts a request and its answer of so many bytes.
+func (s *namespaces) countReply(r *request, code zk.Code, size int) {
 	switch {
 	case r.kind == kindWrite && len(r.ops) > 0 && r.call != nil:
 		switch {

@@ -416,12 +416,12 @@ func TestMultiCodes(t *testing.T) {
 // Our own codes leave in the guise of ZooKeeper's (D25).
 func TestVisibleCodes(t *testing.T) {
 	for code := zk.Code(-2000); code <= 0; code++ {
-		got := visible(code)
+		got := clientVisibleCode(code)
 		if got <= -1000 || code > -1000 && got != code {
 			t.Errorf("code %d is shown as %d", int32(code), int32(got))
 		}
 	}
-	if visible(zk.ErrTooLarge) != zk.ErrBadArguments {
+	if clientVisibleCode(zk.ErrTooLarge) != zk.ErrBadArguments {
 		t.Error("a transaction that is too large is no bad argument")
 	}
 }

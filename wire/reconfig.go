@@ -16,10 +16,10 @@ import (
 // reconfigTime bounds one reconfig: a new voter has to catch up first.
 const reconfigTime = 30 * time.Second
 
-// answerReconfig changes the ensemble's members, in ZooKeeper's order of checks but for the permission, which is asked
+// handleReconfig changes the ensemble's members, in ZooKeeper's order of checks but for the permission, which is asked
 // for before anything is changed (OP-42). Members are added and removed one by one: where one fails, the changes before
 // it stay. This member goes last: it could do nothing more.
-func answerReconfig(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
+func handleReconfig(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, reconfigTime)
 	defer cancel()
 	self, z, err := c.reconfigure(ctx, r.body.(*reconfigRequest))

@@ -13,9 +13,9 @@ import (
 
 const maxZxid = zk.Zxid(math.MaxInt64)
 
-// silent tells whether an error ends the connection without an answer: the client is to go on elsewhere, or with a new
+// closesSilently tells whether an error ends the connection without an answer: the client is to go on elsewhere, or with a new
 // connection, and what it asked for may or may not have happened (WP-28, WP-34, WP-16).
-func silent(code zk.Code) bool {
+func closesSilently(code zk.Code) bool {
 	switch code {
 	case zk.ErrSessionMoved, zk.ErrClosed, zk.ErrUnavailable, zk.ErrSuspended, zk.ErrNotMember, zk.ErrWiped, zk.ErrStalled, zk.ErrUnknownSession, zk.ErrTimeout:
 		return true
@@ -23,8 +23,8 @@ func silent(code zk.Code) bool {
 	return false
 }
 
-// visible turns a code into one that clients know: ours are not told to anybody (D25).
-func visible(code zk.Code) zk.Code {
+// clientVisibleCode turns a code into one that clients know: ours are not told to anybody (D25).
+func clientVisibleCode(code zk.Code) zk.Code {
 	switch {
 	case code == zk.ErrTooLarge:
 		return zk.ErrBadArguments
@@ -64,7 +64,7 @@ func (c *conn) reply(r *request) bool {
 		c.out, zxid, err = o.read(c, r, c.out)
 		code = zk.CodeOf(err)
 	}
-	if silent(code) {
+	if closesSilently(code) {
 		c.out = c.out[:start]
 		c.flush()
 		c.end(errOver)
@@ -91,12 +91,12 @@ func (c *conn) reply(r *request) bool {
 		shown = 0
 	}
 	binary.BigEndian.PutUint32(c.out[start:], uint32(len(c.out)-start-4))
-	replyHeader{r.xid, int64(shown), visible(code)}.append(c.out[start+4 : start+4 : start+4+replyHeaderSize])
-	c.account(r, code, zxid, len(c.out)-start)
+	replyHeader{r.xid, int64(shown), clientVisibleCode(code)}.append(c.out[start+4 : start+4 : start+4+replyHeaderSize])
+	c.countReply(r, code, zxid, len(c.out)-start)
 
 	if r.last || code == zk.ErrAuthFailed || code == zk.ErrAuthRequired {
 		if r.code != 0 || r.op == opAuth || r.op == opSASL {
-			c.srv.broke(c, brokeRequest(r, code))
+			c.srv.logViolation(c, describeViolation(r, code))
 		}
 		c.finish()
 		return false
@@ -110,14 +110,14 @@ func (c *conn) reply(r *request) bool {
 func (c *conn) applied() zk.Zxid {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.flying > 0 {
+	if c.inflight > 0 {
 		return c.last
 	}
 	return c.srv.Member.Applied()
 }
 
-// tell appends events.
-func (c *conn) tell(events []zk.Event) {
+// appendEvents appends events.
+func (c *conn) appendEvents(events []zk.Event) {
 	if len(events) == 0 {
 		return
 	}
@@ -140,8 +140,8 @@ func (c *conn) appendEvent(b []byte, ev *zk.Event) []byte {
 	return e.append(b)
 }
 
-// hear takes an event from the member. It is called under the member's locks.
-func (c *conn) hear(ev zk.Event) {
+// receiveEvent takes an event from the member. It is called under the member's locks.
+func (c *conn) receiveEvent(ev zk.Event) {
 	if ev.Type == zk.EventSession {
 		if !c.leaving.Load() {
 			c.end(errOver)
@@ -155,11 +155,11 @@ func (c *conn) hear(ev zk.Event) {
 	signal(c.wake)
 }
 
-// account counts an answer.
-func (c *conn) account(r *request, code zk.Code, zxid zk.Zxid, size int) {
+// countReply counts an answer.
+func (c *conn) countReply(r *request, code zk.Code, zxid zk.Zxid, size int) {
 	took := time.Since(r.at)
-	c.usage.answered(r, zxid, took)
-	if c.srv.stats.answered(r, code, took, size) {
-		c.srv.noise.say("answer of more than 1 MiB: many clients do not take it", c.addr) // DM-92
+	c.usage.countReply(r, zxid, took)
+	if c.srv.stats.countReply(r, code, took, size) {
+		c.srv.clientLog.warn("answer of more than 1 MiB: many clients do not take it", c.addr) // DM-92
 	}
 }

@@ -59,7 +59,7 @@ type operation struct {
 // operations is the table of section 4 of docs/spec/wire-protocol.md. What is not in it is answered with -6, and the
 // connection is closed: check outside of multi, deleteContainer, the internal ones (WP-23, DM-44, DM-53).
 var operations = map[opcode]*operation{
-	opPing:            {name: "PING", read: answerPing},
+	opPing:            {name: "PING", read: handlePing},
 	opCreate:          {name: "CREA", kind: kindWrite, decode: decodeCreate, wrote: appendPath},
 	opCreate2:         {name: "CREA", kind: kindWrite, decode: decodeCreate, wrote: appendPathStat},
 	opCreateContainer: {name: "CREA", kind: kindWrite, decode: decodeCreate, wrote: appendPathStat},
@@ -68,25 +68,25 @@ var operations = map[opcode]*operation{
 	opSetData:         {name: "SETD", kind: kindWrite, decode: decodeSetData, wrote: appendResultStat},
 	opSetACL:          {name: "SETA", kind: kindWrite, decode: decodeSetACL, wrote: appendResultStat},
 	opMulti:           {name: "MULT", kind: kindWrite, decode: decodeMulti},
-	opExists:          {name: "EXIS", kind: kindRead, decode: decodePathWatch, read: answerExists},
-	opGetData:         {name: "GETD", kind: kindRead, decode: decodePathWatch, read: answerGetData},
-	opGetACL:          {name: "GETA", kind: kindRead, decode: decodePath, read: answerGetACL},
-	opGetChildren:     {name: "GETC", kind: kindRead, decode: decodePathWatch, read: answerGetChildren},
-	opGetChildren2:    {name: "GETC", kind: kindRead, decode: decodePathWatch, read: answerGetChildren},
-	opCountChildren:   {name: "GETACN", kind: kindRead, decode: decodePath, read: answerCountChildren},
-	opGetEphemerals:   {name: "GETE", kind: kindRead, decode: decodePrefix, read: answerGetEphemerals},
-	opMultiRead:       {name: "MLTR", kind: kindRead, decode: decodeMultiRead, read: answerMultiRead},
-	opSync:            {name: "SYNC", kind: kindRead, slow: true, decode: decodePath, read: answerSync},
-	opAddWatch:        {name: "ADDW", kind: kindRead, decode: decodeAddWatch, read: answerAddWatch},
-	opCheckWatches:    {name: "CHKW", kind: kindRead, decode: decodePathNumber, read: answerCheckWatches},
-	opRemoveWatches:   {name: "REMW", kind: kindRead, decode: decodePathNumber, read: answerRemoveWatches},
-	opSetWatches:      {name: "SETW", kind: kindRead, decode: decodeSetWatches, read: answerSetWatches},
-	opSetWatches2:     {name: "STW2", kind: kindRead, decode: decodeSetWatches, read: answerSetWatches},
-	opAuth:            {name: "NA", kind: kindRead, slow: true, decode: decodeAuth, read: answerAuth},
-	opSASL:            {name: "NA", kind: kindRead, slow: true, decode: decodeSASL, read: answerSASL},
-	opWhoAmI:          {name: "HOMI", kind: kindRead, read: answerWhoAmI},
-	opReconfig:        {name: "RECO", kind: kindRead, slow: true, decode: decodeReconfig, read: answerReconfig},
-	opCloseSession:    {name: "CLOS", kind: kindRead, slow: true, last: true, read: answerClose},
+	opExists:          {name: "EXIS", kind: kindRead, decode: decodePathWatch, read: handleExists},
+	opGetData:         {name: "GETD", kind: kindRead, decode: decodePathWatch, read: handleGetData},
+	opGetACL:          {name: "GETA", kind: kindRead, decode: decodePath, read: handleGetACL},
+	opGetChildren:     {name: "GETC", kind: kindRead, decode: decodePathWatch, read: handleGetChildren},
+	opGetChildren2:    {name: "GETC", kind: kindRead, decode: decodePathWatch, read: handleGetChildren},
+	opCountChildren:   {name: "GETACN", kind: kindRead, decode: decodePath, read: handleCountChildren},
+	opGetEphemerals:   {name: "GETE", kind: kindRead, decode: decodePrefix, read: handleGetEphemerals},
+	opMultiRead:       {name: "MLTR", kind: kindRead, decode: decodeMultiRead, read: handleMultiRead},
+	opSync:            {name: "SYNC", kind: kindRead, slow: true, decode: decodePath, read: handleSync},
+	opAddWatch:        {name: "ADDW", kind: kindRead, decode: decodeAddWatch, read: handleAddWatch},
+	opCheckWatches:    {name: "CHKW", kind: kindRead, decode: decodePathNumber, read: handleCheckWatches},
+	opRemoveWatches:   {name: "REMW", kind: kindRead, decode: decodePathNumber, read: handleRemoveWatches},
+	opSetWatches:      {name: "SETW", kind: kindRead, decode: decodeSetWatches, read: handleSetWatches},
+	opSetWatches2:     {name: "STW2", kind: kindRead, decode: decodeSetWatches, read: handleSetWatches},
+	opAuth:            {name: "NA", kind: kindRead, slow: true, decode: decodeAuth, read: handleAuth},
+	opSASL:            {name: "NA", kind: kindRead, slow: true, decode: decodeSASL, read: handleSASL},
+	opWhoAmI:          {name: "HOMI", kind: kindRead, read: handleWhoAmI},
+	opReconfig:        {name: "RECO", kind: kindRead, slow: true, decode: decodeReconfig, read: handleReconfig},
+	opCloseSession:    {name: "CLOS", kind: kindRead, slow: true, last: true, read: handleClose},
 }
 
 // decodeRequest reads a frame of at least 8 bytes. What it cannot make sense of it answers by itself: an unknown
@@ -115,9 +115,9 @@ func decodeRequest(frame []byte) (r request) {
 	return r
 }
 
-// refused notes in the audit log a change that does not reach the session. What is no operation at all may have been meant
+// auditRejected notes in the audit log a change that does not reach the session. What is no operation at all may have been meant
 // as one.
-func (c *conn) refused(r *request, why error) {
+func (c *conn) auditRejected(r *request, why error) {
 	name := ""
 	switch r.op {
 	case opCreate, opCreate2, opCreateContainer, opCreateTTL:

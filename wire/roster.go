@@ -106,8 +106,8 @@ func forClients(config string) string {
 	return b.String() + "version=" + version
 }
 
-// told is a znode's Stat as clients see it: what they read of the config znode has another length.
-func (c *conn) told(path string, st zk.Stat) zk.Stat {
+// clientStat is a znode's Stat as clients see it: what they read of the config znode has another length.
+func (c *conn) clientStat(path string, st zk.Stat) zk.Stat {
 	if path == configPath && st.DataLength > 0 {
 		st.DataLength = len(forClients(c.srv.ensemble(c.ctx)))
 	}

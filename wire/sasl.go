@@ -77,9 +77,9 @@ func (c *conn) checkSASL(r *request) {
 	}
 }
 
-// answerSASL gives the session its identity once the client has proved it. A
+// handleSASL gives the session its identity once the client has proved it. A
 // rejection has a null token, because Java's client reads one anyway.
-func answerSASL(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
+func handleSASL(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	step := r.body.(*saslStep)
 	if step.err != nil {
 		code := zk.ErrAuthFailed
@@ -87,7 +87,7 @@ func answerSASL(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 			code = zk.ErrAuthRequired
 		}
 		c.srv.stats.authFailed.Add(1)
-		c.srv.noise.say("SASL: "+step.err.Error(), c.addr)
+		c.srv.clientLog.warn("SASL: "+step.err.Error(), c.addr)
 		c.listener.Audit("add auth", code, slog.String("auth", "sasl:"+step.user))
 		return appendBuffer(b, nil), 0, code
 	}

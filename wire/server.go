@@ -75,19 +75,19 @@ type Server struct {
 	// Logger gets the log, at most a few lines a second. If it is nil, warnings and errors go to slog.Default, and the rest is dropped.
 	Logger *slog.Logger
 
-	once      sync.Once
-	limits    Limits
-	words     map[string]bool
-	log       *slog.Logger
-	life      context.Context
-	kill      context.CancelFunc
-	work      sync.WaitGroup // every goroutine but those of Serve's callers
-	began     time.Time
-	state     serving
-	stats     counters
-	noise     noise
-	shakes    atomic.Int64 // TLS handshakes under way
-	traceMask atomic.Int64 // of the words gtmk and stmk; it means nothing here
+	once       sync.Once
+	limits     Limits
+	words      map[string]bool
+	log        *slog.Logger
+	life       context.Context
+	kill       context.CancelFunc
+	work       sync.WaitGroup // every goroutine but those of Serve's callers
+	began      time.Time
+	state      serving
+	stats      counters
+	clientLog  throttledLog
+	handshakes atomic.Int64 // TLS handshakes under way
+	traceMask  atomic.Int64 // of the words gtmk and stmk; it means nothing here
 
 	mu          sync.Mutex // guards the fields below
 	closing     bool
@@ -102,18 +102,18 @@ type Server struct {
 func (s *Server) start() {
 	s.once.Do(func() {
 		s.limits = s.Limits.withDefaults()
-		s.words = permitted(s.Words, s.ReadOnly)
+		s.words = allowedWords(s.Words, s.ReadOnly)
 		s.traceMask.Store(306)
-		s.log = quiet(s.Logger)
+		s.log = defaultLogger(s.Logger)
 		s.life, s.kill = context.WithCancel(context.Background())
 		s.began = time.Now()
 		s.stats.reset()
-		s.noise.log = s.log
+		s.clientLog.log = s.log
 		s.listeners = map[net.Listener]port{}
 		s.conns = map[*conn]struct{}{}
 		s.perAddress = map[netip.Addr]int{}
 		if s.Member != nil {
-			s.work.Go(s.follow)
+			s.work.Go(s.trackLeader)
 		}
 	})
 }
@@ -151,7 +151,7 @@ func (s *Server) serve(l net.Listener, p port) error {
 	s.mu.Lock()
 	if s.closing {
 		s.mu.Unlock()
-		return s.ended()
+		return s.stopError()
 	}
 	s.listeners[l] = p
 	if s.state.now() == servingAll { // else it is announced once the server serves
@@ -171,7 +171,7 @@ func (s *Server) serve(l net.Listener, p port) error {
 			continue
 		}
 		if s.isClosing() {
-			return s.ended()
+			return s.stopError()
 		}
 		if t, ok := err.(interface{ Temporary() bool }); !ok || !t.Temporary() { // out of descriptors passes
 			return err
@@ -181,16 +181,16 @@ func (s *Server) serve(l net.Listener, p port) error {
 		select {
 		case <-time.After(pause):
 		case <-s.life.Done():
-			return s.ended()
+			return s.stopError()
 		}
 	}
 }
 
 func (s *Server) accept(nc net.Conn, p port) {
 	addr := addressOf(nc)
-	if !s.admit(addr) {
+	if !s.acquireSlot(addr) {
 		s.stats.rejected.Add(1)
-		s.noise.say("connection refused: too many", addr)
+		s.clientLog.warn("connection refused: too many", addr)
 		nc.Close()
 		return
 	}
@@ -204,18 +204,18 @@ func (s *Server) accept(nc net.Conn, p port) {
 	s.mu.Unlock()
 	if closing {
 		c.end(errShutdown)
-		s.dismiss(addr)
+		s.releaseSlot(addr)
 		return
 	}
 	go func() {
 		defer s.work.Done()
-		defer s.dismiss(addr)
-		defer s.forget(c)
+		defer s.releaseSlot(addr)
+		defer s.removeConn(c)
 		c.serve()
 	}()
 }
 
-func (s *Server) forget(c *conn) {
+func (s *Server) removeConn(c *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.conns, c)
@@ -227,8 +227,8 @@ func (s *Server) isClosing() bool {
 	return s.closing
 }
 
-// ended is why Serve ends.
-func (s *Server) ended() error {
+// stopError is why Serve ends.
+func (s *Server) stopError() error {
 	select {
 	case <-s.Member.Done():
 		if err := s.Member.Err(); err != nil {
@@ -240,8 +240,8 @@ func (s *Server) ended() error {
 	}
 }
 
-// all returns the connections there are.
-func (s *Server) all() []*conn {
+// listConns returns the connections there are.
+func (s *Server) listConns() []*conn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	list := make([]*conn, 0, len(s.conns))
@@ -278,7 +278,7 @@ func (s *Server) stop() <-chan struct{} {
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.start()
 	drained := s.stop()
-	for _, c := range s.all() {
+	for _, c := range s.listConns() {
 		c.drain()
 	}
 	var err error
@@ -295,15 +295,15 @@ func (s *Server) Close() error {
 	s.start()
 	s.stop()
 	s.kill()
-	for _, c := range s.all() {
+	for _, c := range s.listConns() {
 		c.end(errShutdown)
 	}
 	s.work.Wait()
 	return nil
 }
 
-// quiet is the logger of a guest: the user's, or slog.Default for warnings and errors alone (D20).
-func quiet(l *slog.Logger) *slog.Logger {
+// defaultLogger is the logger of a guest: the user's, or slog.Default for warnings and errors alone (D20).
+func defaultLogger(l *slog.Logger) *slog.Logger {
 	if l != nil {
 		return l
 	}

@@ -39,8 +39,8 @@ func (s *serving) now() service {
 // still tells whether what was the case when a connection began is so now that it has a session.
 func (s *serving) still(what service) bool { return s.now() == what }
 
-// lead notes whether the member has a leader.
-func (s *serving) lead(is bool) {
+// setHasLeader notes whether the member has a leader.
+func (s *serving) setHasLeader(is bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.led != nil && s.led.Err() == nil {
@@ -52,8 +52,8 @@ func (s *serving) lead(is bool) {
 	}
 }
 
-// whileLed is ctx until the member has no leader: who waits for a session then is better off with another member.
-func (s *serving) whileLed(ctx context.Context) (context.Context, context.CancelFunc) {
+// withLeader is ctx until the member has no leader: who waits for a session then is better off with another member.
+func (s *serving) withLeader(ctx context.Context) (context.Context, context.CancelFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ctx, cancel := context.WithCancel(ctx)
@@ -67,8 +67,8 @@ const readOnlyAfter = 2 * time.Second
 // watchEvery is how often sessions are looked at whose leader may not confirm them any more.
 const watchEvery = 500 * time.Millisecond
 
-// follow is the goroutine that knows whether there is a leader.
-func (s *Server) follow() {
+// trackLeader is the goroutine that knows whether there is a leader.
+func (s *Server) trackLeader() {
 	grace := s.LeaderGrace
 	if grace == 0 {
 		grace = 2 * time.Second
@@ -87,7 +87,7 @@ func (s *Server) follow() {
 		}
 		<-s.Member.Done()
 		s.stop()
-		for _, c := range s.all() {
+		for _, c := range s.listConns() {
 			c.end(errNoLeader)
 		}
 	})
@@ -95,14 +95,14 @@ func (s *Server) follow() {
 	asking := false
 	without := time.NewTimer(max(grace, 0)) // since there was no leader: first nothing is served, then reads are
 	briefly := time.NewTimer(catchUp)       // leadership that is handed over comes back sooner
-	look := time.NewTicker(watchEvery)
+	poll := time.NewTicker(watchEvery)
 	defer func() {
 		without.Stop()
 		briefly.Stop()
-		look.Stop()
-		s.state.lead(false)
+		poll.Stop()
+		s.state.setHasLeader(false)
 	}()
-	leader, patient := false, true
+	leader, inGrace := false, true
 	for {
 		select {
 		case now := <-known:
@@ -110,7 +110,7 @@ func (s *Server) follow() {
 				continue // another role or term, which are many while no leader is found
 			}
 			if leader = now; leader {
-				s.state.lead(true)
+				s.state.setHasLeader(true)
 				briefly.Stop()
 				without.Stop()
 				if !asking {
@@ -118,36 +118,36 @@ func (s *Server) follow() {
 					s.work.Go(func() { ready <- s.Member.Ready(s.life) })
 				}
 			} else {
-				patient = true
+				inGrace = true
 				briefly.Reset(catchUp)
 				without.Reset(max(grace, 0))
 			}
 		case err := <-ready:
 			asking = false
 			if err == nil && leader {
-				s.serveWhat(servingAll)
+				s.setService(servingAll)
 			} else if leader && s.life.Err() == nil && s.Member.Err() == nil {
 				asking = true
 				s.work.Go(func() { ready <- s.Member.Ready(s.life) })
 			}
 		case <-briefly.C:
 			if !leader {
-				s.state.lead(false)
+				s.state.setHasLeader(false)
 			}
 		case <-without.C:
 			switch {
 			case leader:
-			case patient: // the grace is over
-				patient = false
-				s.serveWhat(servingNothing)
+			case inGrace:
+				inGrace = false
+				s.setService(servingNothing)
 				without.Reset(readOnlyAfter - min(max(grace, 0), readOnlyAfter))
 			case s.ReadOnly:
-				s.serveWhat(servingReadOnly)
+				s.setService(servingReadOnly)
 			}
-		case <-look.C:
+		case <-poll.C:
 			s.endSuspended()
 		case <-s.Member.Done():
-			s.serveWhat(servingNothing)
+			s.setService(servingNothing)
 			return
 		case <-s.life.Done():
 			return
@@ -164,7 +164,7 @@ func (s *Server) Ready(ctx context.Context) error {
 	s.start()
 	for {
 		if s.isClosing() {
-			return s.ended()
+			return s.stopError()
 		}
 		s.state.mu.Lock()
 		if s.state.what == servingAll {
@@ -181,15 +181,15 @@ func (s *Server) Ready(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-s.life.Done():
-			return s.ended()
+			return s.stopError()
 		case <-s.Member.Done():
-			return s.ended()
+			return s.stopError()
 		}
 	}
 }
 
-// serveWhat changes what is served; connections of another kind of service are closed (OP-60, SS-30).
-func (s *Server) serveWhat(what service) {
+// setService changes what is served; connections of another kind of service are closed (OP-60, SS-30).
+func (s *Server) setService(what service) {
 	s.state.mu.Lock()
 	changed := s.state.what != what
 	s.state.what = what
@@ -205,7 +205,7 @@ func (s *Server) serveWhat(what service) {
 		s.work.Go(s.announce)
 	}
 	s.log.Info("service", "now", [...]string{"none", "read-only", "all"}[what])
-	for _, c := range s.all() {
+	for _, c := range s.listConns() {
 		c.mu.Lock()
 		other := c.listener != nil && (what == servingNothing || c.readOnly != (what == servingReadOnly))
 		c.mu.Unlock()
@@ -218,18 +218,18 @@ func (s *Server) serveWhat(what service) {
 // endSuspended closes the connections of clients that are alive and whose sessions the leader does not confirm: they
 // may find a member that reaches it (D29).
 func (s *Server) endSuspended() {
-	for _, c := range s.all() {
+	for _, c := range s.listConns() {
 		c.mu.Lock()
 		session, readOnly := c.session, c.readOnly
 		c.mu.Unlock()
-		if session != nil && !readOnly && session.State() == zk.StateSuspended && time.Since(c.usage.lastHeard()) < session.Timeout()/3 {
+		if session != nil && !readOnly && session.State() == zk.StateSuspended && time.Since(c.usage.lastContact()) < session.Timeout()/3 {
 			c.end(errSuspended)
 		}
 	}
 }
 
-// protect keeps a fault of this package within its connection.
-func (s *Server) protect(c *conn) {
+// recoverPanic keeps a fault of this package within its connection.
+func (s *Server) recoverPanic(c *conn) {
 	if p := recover(); p != nil {
 		s.stats.panics.Add(1)
 		s.log.Error("panic", "client", c.addr, "panic", p, "stack", string(debug.Stack()))
@@ -237,38 +237,38 @@ func (s *Server) protect(c *conn) {
 	}
 }
 
-// broke counts and tells that a client broke a rule; its connection ends.
-func (s *Server) broke(c *conn, how string) {
+// logViolation counts and tells that a client broke a rule; its connection ends.
+func (s *Server) logViolation(c *conn, how string) {
 	s.stats.broken.Add(1)
-	s.noise.say(how, c.addr)
+	s.clientLog.warn(how, c.addr)
 }
 
-// unasked counts and tells that no request for a session came, or none that can be read; the connection ends.
-func (s *Server) unasked(c *conn, what string, err error) {
+// logNoRequest counts and tells that no request for a session came, or none that can be read; the connection ends.
+func (s *Server) logNoRequest(c *conn, what string, err error) {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		s.stats.silent.Add(1)
 	}
-	s.broke(c, what+": "+err.Error())
+	s.logViolation(c, what+": "+err.Error())
 }
 
-// farewell counts how a connection with a session ended. A session that ended because nothing was heard of its client for
+// countDisconnect counts how a connection with a session ended. A session that ended because nothing was heard of its client for
 // as long as its timeout, before or after the deadline of the read, ended for a rule (WP-17, SS-10).
-func (s *Server) farewell(c *conn, why error) {
+func (s *Server) countDisconnect(c *conn, why error) {
 	if !c.leaving.Load() {
 		s.stats.dropped.Add(1)
 	}
 	switch {
 	case why == errSlow:
 		s.stats.slow.Add(1)
-		s.broke(c, why.Error())
+		s.logViolation(c, why.Error())
 	case why == errFrameTooLarge:
 		s.stats.tooLong.Add(1)
-		s.broke(c, why.Error())
+		s.logViolation(c, why.Error())
 	case why == errBadFrame:
-		s.broke(c, why.Error())
+		s.logViolation(c, why.Error())
 	case why == errOver, errors.Is(why, os.ErrDeadlineExceeded):
-		if time.Since(c.usage.lastHeard()) >= c.timeout {
-			s.broke(c, "no request for the timeout of the session")
+		if time.Since(c.usage.lastContact()) >= c.timeout {
+			s.logViolation(c, "no request for the timeout of the session")
 		}
 	}
 	s.log.Debug("connection closed", "client", c.addr, "session", c.session.ID(), "why", why)

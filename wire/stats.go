@@ -101,16 +101,16 @@ func (s *sizes) add(n int) {
 	s.max = max(s.max, n)
 }
 
-// asked counts a request for a session, new or known.
-func (k *counters) asked(session int64) {
+// countConnect counts a request for a session, new or known.
+func (k *counters) countConnect(session int64) {
 	k.connects.Add(1)
 	if session != 0 {
 		k.attaches.Add(1)
 	}
 }
 
-// answered counts an answer, and reports whether it is a large one.
-func (k *counters) answered(r *request, code zk.Code, took time.Duration, size int) (large bool) {
+// countReply counts an answer, and reports whether it is a large one.
+func (k *counters) countReply(r *request, code zk.Code, took time.Duration, size int) (large bool) {
 	k.sent.Add(1)
 	k.bytesIn.Add(int64(4 + r.size))
 	k.bytesOut.Add(int64(size))
@@ -129,7 +129,7 @@ func (k *counters) answered(r *request, code zk.Code, took time.Duration, size i
 	case r.kind == kindRead:
 		k.reads.Add(took)
 	}
-	k.namespaces.answered(r, code, size)
+	k.namespaces.countReply(r, code, size)
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.latency.add(took)
@@ -206,7 +206,7 @@ func (u *usage) received() {
 	u.heard = time.Now()
 }
 
-func (u *usage) lastHeard() time.Time {
+func (u *usage) lastContact() time.Time {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.heard
@@ -228,7 +228,7 @@ func (u *usage) connected(z zk.Zxid) {
 	u.latency.add(u.took)
 }
 
-func (u *usage) answered(r *request, z zk.Zxid, took time.Duration) {
+func (u *usage) countReply(r *request, z zk.Zxid, took time.Duration) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.send++
@@ -239,8 +239,8 @@ func (u *usage) answered(r *request, z zk.Zxid, took time.Duration) {
 	u.last, u.zxid, u.at, u.took = r.op, z, time.Now(), took
 }
 
-// noise is what clients' faults make of the log: a few lines a second, whatever they do.
-type noise struct {
+// throttledLog is what clients' faults make of the log: a few lines a second, whatever they do.
+type throttledLog struct {
 	log *slog.Logger
 
 	mu      sync.Mutex
@@ -251,7 +251,7 @@ type noise struct {
 
 const linesPerSecond = 5
 
-func (n *noise) say(what string, from netip.Addr) {
+func (n *throttledLog) warn(what string, from netip.Addr) {
 	n.mu.Lock()
 	if now := time.Now(); now.Sub(n.since) > time.Second {
 		n.since, n.lines = now, 0
@@ -272,6 +272,6 @@ func (n *noise) say(what string, from netip.Addr) {
 	n.log.Warn(what, attrs...)
 }
 
-func brokeRequest(r *request, code zk.Code) string {
-	return fmt.Sprintf("request of type %d: %v", r.op, visible(code))
+func describeViolation(r *request, code zk.Code) string {
+	return fmt.Sprintf("request of type %d: %v", r.op, clientVisibleCode(code))
 }

@@ -26,10 +26,10 @@ const tlsRecord = 0x16
 
 var errHandshakes = errors.New("too many TLS handshakes at once")
 
-// secure shakes hands where the client speaks TLS: the port says so, or its first byte.
-func (c *conn) secure() error {
+// startTLS shakes hands where the client speaks TLS: the port says so, or its first byte.
+func (c *conn) startTLS() error {
 	if t, ok := c.nc.(*tls.Conn); ok { // from a listener of package tls
-		return c.shake(t)
+		return c.handshakeTLS(t)
 	}
 	if c.port == portPlain {
 		return nil
@@ -47,18 +47,18 @@ func (c *conn) secure() error {
 	t := tls.Server(&prefixed{c.raw, slices.Clone(c.in.buffered())}, c.srv.TLS)
 	c.in.release()
 	c.nc, c.in.from = t, t
-	return c.shake(t)
+	return c.handshakeTLS(t)
 }
 
-func (c *conn) shake(t *tls.Conn) error {
+func (c *conn) handshakeTLS(t *tls.Conn) error {
 	s := c.srv
-	defer s.shakes.Add(-1)
-	if n := s.shakes.Add(1); s.limits.Handshakes > 0 && n > int64(s.limits.Handshakes) { // WP-53
+	defer s.handshakes.Add(-1)
+	if n := s.handshakes.Add(1); s.limits.Handshakes > 0 && n > int64(s.limits.Handshakes) { // WP-53
 		s.stats.rejected.Add(1)
 		s.stats.shakesRefused.Add(1)
 		return errHandshakes
 	}
-	if err := c.arm(); err != nil {
+	if err := c.armDeadline(); err != nil {
 		return err
 	}
 	err := t.HandshakeContext(c.ctx)

@@ -173,7 +173,7 @@ func TestHandshakes(t *testing.T) {
 		return c
 	}
 	underWay := func(n int64) {
-		eventually(t, fmt.Sprint(n, " handshakes"), func() bool { return s.shakes.Load() == n })
+		eventually(t, fmt.Sprint(n, " handshakes"), func() bool { return s.handshakes.Load() == n })
 	}
 	begin := func() *raw {
 		c := dial(t, addr)

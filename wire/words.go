@@ -34,8 +34,8 @@ func isWord(b []byte) bool {
 	return ok || string(b) == telnetInterrupt
 }
 
-// permitted is the set of words that are answered (WP-61).
-func permitted(list []string, readOnly bool) map[string]bool {
+// allowedWords is the set of words that are answered (WP-61).
+func allowedWords(list []string, readOnly bool) map[string]bool {
 	set := map[string]bool{}
 	if list == nil {
 		set["srvr"], set["isro"] = true, readOnly
@@ -53,14 +53,14 @@ func permitted(list []string, readOnly bool) map[string]bool {
 
 const notServing = "This ZooKeeper instance is not currently serving requests"
 
-// word answers a four-letter word and ends the connection. What follows the word is ignored, but for the mask of stmk
+// serveWord answers a four-letter word and ends the connection. What follows the word is ignored, but for the mask of stmk
 // (WP-60).
-func (c *conn) word(w string) {
+func (c *conn) serveWord(w string) {
 	if w == telnetInterrupt {
 		return
 	}
 	c.raw.SetWriteDeadline(c.until)
-	if _, err := c.nc.Write([]byte(c.srv.answerWord(c, w))); err == nil {
+	if _, err := c.nc.Write([]byte(c.srv.handleWord(c, w))); err == nil {
 		c.linger()
 	}
 }
@@ -68,7 +68,7 @@ func (c *conn) word(w string) {
 // wordTime bounds what a word may ask other members.
 const wordTime = time.Second
 
-func (s *Server) answerWord(c *conn, w string) string {
+func (s *Server) handleWord(c *conn, w string) string {
 	if !s.words[w] {
 		return w + " is not executed because it is not in the whitelist.\n"
 	}
@@ -104,7 +104,7 @@ func (s *Server) answerWord(c *conn, w string) string {
 	case "cons":
 		return s.clients(true) + "\n"
 	case "crst":
-		for _, c := range s.all() {
+		for _, c := range s.listConns() {
 			c.usage.reset()
 		}
 		return "Connection stats reset.\n"
@@ -169,8 +169,8 @@ func (s *Server) summary(ctx context.Context) string {
 		st.MinLatency.Milliseconds(), double(millis(st.AvgLatency)), st.MaxLatency.Milliseconds(), st.Received, st.Sent,
 		st.Connections, st.Outstanding, m.Applied, mode, m.Znodes+1) // DM-16
 	if mode == "leader" {
-		last, least, most := proposalSizes(&m)
-		text += fmt.Sprintf("Proposal sizes last/min/max: %d/%d/%d\n", last, least, most)
+		last, lowest, highest := proposalSizes(&m)
+		text += fmt.Sprintf("Proposal sizes last/min/max: %d/%d/%d\n", last, lowest, highest)
 	}
 	return text
 }
@@ -189,7 +189,7 @@ func double(v float64) string {
 // clients lists the connections, one a line (WP-65).
 func (s *Server) clients(detailed bool) string {
 	lines := []string{}
-	for _, c := range s.all() {
+	for _, c := range s.listConns() {
 		lines = append(lines, c.line(detailed))
 	}
 	slices.Sort(lines)

@@ -21,31 +21,31 @@ import (
 // member: it is not made twice, and has the first answer.
 
 const (
-	// onceFor is how long an answer is kept after it was given.
-	onceFor = 10 * time.Minute
+	// responseTTL is how long an answer is kept after it was given.
+	responseTTL = 10 * time.Minute
 
-	// onceMost bounds the answers that are kept, in bytes. Beyond it requests with new keys are refused.
-	onceMost = 64 << 20
+	// maxResponseBytes bounds the answers that are kept, in bytes. Beyond it requests with new keys are refused.
+	maxResponseBytes = 64 << 20
 
-	// onceWait is how long a request goes on for a caller who has left, until its outcome is known.
-	onceWait = time.Minute
+	// outcomeTimeout is how long a request goes on for a caller who has left, until its outcome is known.
+	outcomeTimeout = time.Minute
 
 	maxKey = 255
 )
 
-// answers are those that may be asked for again.
-type answers struct {
+// responseCache are those that may be asked for again.
+type responseCache struct {
 	mu    sync.Mutex
-	of    map[string]*answer // by caller and key
-	given []*answer          // the oldest first
+	of    map[string]*response // by caller and key
+	given []*response          // the oldest first
 	bytes int
 }
 
-// answer is what a request with a key came to. It is a http.ResponseWriter that keeps what it is given.
-type answer struct {
+// response is what a request with a key came to. It is a http.ResponseWriter that keeps what it is given.
+type response struct {
 	http.ResponseWriter // of the first request, for its deadlines alone
 	key                 string
-	asked               [sha256.Size]byte
+	requestHash         [sha256.Size]byte
 	done                chan struct{} // closed when the fields below are set
 	until               time.Time
 	status              int // 0 if there is nothing to keep
@@ -55,31 +55,31 @@ type answer struct {
 }
 
 // Header is that of the answer.
-func (a *answer) Header() http.Header { return a.head }
+func (a *response) Header() http.Header { return a.head }
 
 // WriteHeader notes the status.
-func (a *answer) WriteHeader(status int) { a.status = status }
+func (a *response) WriteHeader(status int) { a.status = status }
 
 // Write keeps what the answer says.
-func (a *answer) Write(p []byte) (int, error) {
+func (a *response) Write(p []byte) (int, error) {
 	a.status = cmp.Or(a.status, http.StatusOK)
 	return a.body.Write(p)
 }
 
 // Unwrap lets http.ResponseController find the connection.
-func (a *answer) Unwrap() http.ResponseWriter { return a.ResponseWriter }
+func (a *response) Unwrap() http.ResponseWriter { return a.ResponseWriter }
 
-func (a *answer) size() int { return 512 + len(a.key) + a.body.Len() }
+func (a *response) size() int { return 512 + len(a.key) + a.body.Len() }
 
-// give sends the answer.
-func (a *answer) give(w http.ResponseWriter) {
+// writeTo sends the answer.
+func (a *response) writeTo(w http.ResponseWriter) {
 	maps.Copy(w.Header(), a.head)
 	w.WriteHeader(a.status)
 	w.Write(a.body.Bytes())
 }
 
 // begin returns the answer of a key, and whether it is the caller's to fill in.
-func (s *answers) begin(key string, asked [sha256.Size]byte, w http.ResponseWriter) (a *answer, first bool, err error) {
+func (s *responseCache) begin(key string, hash [sha256.Size]byte, w http.ResponseWriter) (a *response, first bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for len(s.given) > 0 && time.Now().After(s.given[0].until) {
@@ -90,23 +90,23 @@ func (s *answers) begin(key string, asked [sha256.Size]byte, w http.ResponseWrit
 	if a = s.of[key]; a != nil {
 		return a, false, nil
 	}
-	if s.bytes > onceMost {
-		return nil, false, &zk.Error{Op: "http", Code: zk.ErrThrottled, Err: fmt.Errorf("the answers of the last %v to requests with an Idempotency-Key have more than %d bytes", onceFor, onceMost)}
+	if s.bytes > maxResponseBytes {
+		return nil, false, &zk.Error{Op: "http", Code: zk.ErrThrottled, Err: fmt.Errorf("the answers of the last %v to requests with an Idempotency-Key have more than %d bytes", responseTTL, maxResponseBytes)}
 	}
 	if s.of == nil {
-		s.of = map[string]*answer{}
+		s.of = map[string]*response{}
 	}
-	a = &answer{ResponseWriter: w, key: key, asked: asked, done: make(chan struct{}), head: http.Header{}}
+	a = &response{ResponseWriter: w, key: key, requestHash: hash, done: make(chan struct{}), head: http.Header{}}
 	s.of[key] = a
 	return a, true, nil
 }
 
 // end keeps an answer, unless the same request may do better later.
-func (s *answers) end(a *answer, keep bool) {
+func (s *responseCache) end(a *response, keep bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if a.ResponseWriter = nil; keep {
-		a.until = time.Now().Add(onceFor)
+		a.until = time.Now().Add(responseTTL)
 		s.given = append(s.given, a)
 		s.bytes += a.size()
 	} else {
@@ -119,8 +119,8 @@ func (s *answers) end(a *answer, keep bool) {
 // serve answers a request, and one with a key only once.
 func (c *call) serve() error {
 	key := c.r.Header.Get("Idempotency-Key")
-	if key == "" || c.old || c.route.needs != Write {
-		return c.run(leaderTimeout)
+	if key == "" || c.gateway || c.route.needs != Write {
+		return c.runRoute(leaderTimeout)
 	}
 	if len(key) > maxKey {
 		return badRequest(fmt.Sprintf("an Idempotency-Key has at most %d bytes", maxKey))
@@ -135,16 +135,16 @@ func (c *call) serve() error {
 		fmt.Fprintf(sum, "%q ", c.r.Header[name])
 	}
 	sum.Write(data)
-	asked := [sha256.Size]byte(sum.Sum(nil))
+	hash := [sha256.Size]byte(sum.Sum(nil))
 	for {
-		a, first, err := c.h.answers.begin(c.identity()+" once "+key, asked, c.w)
+		a, first, err := c.h.responses.begin(c.identity()+" once "+key, hash, c.w)
 		switch {
 		case err != nil:
 			return err
-		case a.asked != asked:
+		case a.requestHash != hash:
 			return reject(http.StatusUnprocessableEntity, "KeyReused", "another request had this Idempotency-Key")
 		case first:
-			return c.first(a, data)
+			return c.serveFirst(a, data)
 		}
 		select {
 		case <-a.done:
@@ -158,33 +158,33 @@ func (c *call) serve() error {
 				}
 			}
 			c.w.Header().Set("Idempotency-Replayed", "true")
-			a.give(c.w)
+			a.writeTo(c.w)
 			return nil
 		}
 	}
 }
 
-// first makes a request whose answer is kept. It goes on when the caller has left, who will ask again.
-func (c *call) first(a *answer, data []byte) error {
+// serveFirst makes a request whose answer is kept. It goes on when the caller has left, who will ask again.
+func (c *call) serveFirst(a *response, data []byte) error {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(c.r.Context()))
 	defer cancel()
-	defer context.AfterFunc(c.r.Context(), func() { time.AfterFunc(onceWait, cancel) })()
+	defer context.AfterFunc(c.r.Context(), func() { time.AfterFunc(outcomeTimeout, cancel) })()
 	again := true
-	defer func() { c.h.answers.end(a, !again) }()
+	defer func() { c.h.responses.end(a, !again) }()
 	inner := *c
 	inner.w, inner.r = a, c.r.WithContext(ctx)
 	inner.r.Body = io.NopCloser(bytes.NewReader(data))
 	timeout := leaderTimeout
 	if _, ok := c.h.Member.Leader(); ok {
-		timeout = onceWait // the change will be sent, and the key is there to learn its outcome
+		timeout = outcomeTimeout // the change will be sent, and the key is there to learn its outcome
 	}
-	if err := inner.run(timeout); err != nil {
+	if err := inner.runRoute(timeout); err != nil {
 		p := problemOf(err)
 		again = !p.MaybeApplied && (p.Status >= http.StatusInternalServerError || p.Status == http.StatusTooManyRequests)
-		inner.fail(err)
+		inner.writeError(err)
 	} else {
 		again, a.reconfirm = false, inner.reconfirm
 	}
-	a.give(c.w)
+	a.writeTo(c.w)
 	return nil
 }

@@ -53,14 +53,14 @@ func TestIdempotencyKey(t *testing.T) {
 		same(ask(h, "POST", "/api/v1/locks/l?ttl=1h", "", "Idempotency-Key", "4").wants(t, 200, ""), ask(h, "POST", "/api/v1/locks/l?ttl=1h", "", "Idempotency-Key", "4"))
 		ask(h, "PUT", at+"q", "", "Idempotency-Key", strings.Repeat("x", maxKey+1)).wants(t, 400, "BadRequest")
 
-		time.Sleep(onceFor - time.Second)
+		time.Sleep(responseTTL - time.Second)
 		same(first, job("1"))
 		time.Sleep(2 * time.Second)
 		if late := job("1"); late.body == first.body || late.Header.Get("Idempotency-Replayed") != "" {
 			t.Error("it is kept for ever")
 		}
-		if n := len(h.answers.given); n != 1 || len(h.answers.of) != 1 || h.answers.bytes != h.answers.given[0].size() {
-			t.Errorf("%d answers with %d bytes are kept", n, h.answers.bytes)
+		if n := len(h.responses.given); n != 1 || len(h.responses.of) != 1 || h.responses.bytes != h.responses.given[0].size() {
+			t.Errorf("%d answers with %d bytes are kept", n, h.responses.bytes)
 		}
 
 		// A caller that leaves, and one that does not wait, find the same answer when they ask again.
@@ -86,12 +86,12 @@ func TestIdempotencyKey(t *testing.T) {
 			t.Error("it was made twice")
 		}
 
-		h.answers.bytes = onceMost + 1
+		h.responses.bytes = maxResponseBytes + 1
 		ask(h, "PUT", at+"q", "", "Idempotency-Key", "7").wants(t, 429, "Throttled")
-		h.answers.bytes = 0
+		h.responses.bytes = 0
 		must(t, m.Close())
 		ask(h, "PUT", at+"q", "", "Idempotency-Key", "8").wants(t, 503, "")
-		if h.answers.of[(&call{h: h, caller: Caller{Name: "local"}}).identity()+" once 8"] != nil {
+		if h.responses.of[(&call{h: h, caller: Caller{Name: "local"}}).identity()+" once 8"] != nil {
 			t.Error("who tries again later gets the same refusal")
 		}
 	})

@@ -16,8 +16,8 @@ import (
 // A right over HTTP is one of package recipes, under a session of its own, which lives as long as the caller gives signs of life,
 // to whatever member. To give the right back is to close that session.
 
-// rightJSON is what a caller gets who holds something.
-type rightJSON struct {
+// grantJSON is what a caller gets who holds something.
+type grantJSON struct {
 	Path  string `json:"path"`
 	Token string `json:"token"`          // for fencing: it strictly increases from holder to holder
 	Lock  string `json:"lock,omitempty"` // the secret that proves who holds it, for the header Zk-Lock
@@ -25,13 +25,13 @@ type rightJSON struct {
 }
 
 func (c *call) takeLock() error {
-	return c.take(func(ctx context.Context, s *zk.Session, path string, data []byte) (*recipes.Held, error) {
+	return c.acquireGrant(func(ctx context.Context, s *zk.Session, path string, data []byte) (*recipes.Held, error) {
 		return (&recipes.Lock{Session: s, Path: path, Data: data}).Acquire(ctx)
 	})
 }
 
 func (c *call) campaign() error {
-	return c.take(func(ctx context.Context, s *zk.Session, path string, data []byte) (*recipes.Held, error) {
+	return c.acquireGrant(func(ctx context.Context, s *zk.Session, path string, data []byte) (*recipes.Held, error) {
 		l, err := recipes.NewElection(s, path).Campaign(ctx, data)
 		if err != nil {
 			return nil, err
@@ -50,8 +50,8 @@ const minOpenTime = 2 * time.Second
 // confirm that.
 const withdrawTime = 2 * time.Second
 
-// take waits for a right.
-func (c *call) take(acquire func(context.Context, *zk.Session, string, []byte) (*recipes.Held, error)) error {
+// acquireGrant waits for a right.
+func (c *call) acquireGrant(acquire func(context.Context, *zk.Session, string, []byte) (*recipes.Held, error)) error {
 	path, err := c.path()
 	if err != nil {
 		return err
@@ -71,20 +71,20 @@ func (c *call) take(acquire func(context.Context, *zk.Session, string, []byte) (
 	if len(data) == 0 {
 		data = []byte(c.caller.Name)
 	}
-	c.patient()
+	c.clearWriteDeadline()
 	began := time.Now()
 	serving, stop := c.untilShutdown()
 	defer stop()
 	opening, cancel := context.WithTimeout(serving, max(wait, minOpenTime))
 	defer cancel()
-	s, secret, err := c.open(opening, ttl)
+	s, secret, err := c.newSession(opening, ttl)
 	if err != nil {
 		return c.notGranted(err)
 	}
 	ctx, cancel := context.WithTimeout(serving, max(wait-time.Since(began), noWait))
 	defer cancel()
 	var held *recipes.Held
-	err = vouch(ctx, s, func(ctx context.Context) (err error) {
+	err = withHeartbeats(ctx, s, func(ctx context.Context) (err error) {
 		held, err = acquire(ctx, s, path, data)
 		return err
 	})
@@ -103,9 +103,9 @@ func (c *call) take(acquire func(context.Context, *zk.Session, string, []byte) (
 		case unconfirmed != nil: // without a leader this member cannot know the holder
 			return c.notGranted(unconfirmed)
 		}
-		return c.busy(path)
+		return c.heldError(path)
 	}
-	return c.answer(http.StatusOK, rightJSON{path, zk.Zxid(held.Token()).String(), secret, s.Timeout().Milliseconds()})
+	return c.writeJSON(http.StatusOK, grantJSON{path, zk.Zxid(held.Token()).String(), secret, s.Timeout().Milliseconds()})
 }
 
 // notGranted is the error of a request for a right. Its outcome is never
@@ -119,8 +119,8 @@ func (c *call) notGranted(err error) error {
 	return &p
 }
 
-// busy is the answer to who has not got a right: it tells who has it.
-func (c *call) busy(path string) error {
+// heldError is the answer to who has not got a right: it tells who has it.
+func (c *call) heldError(path string) error {
 	p := &problem{Title: "held by another", Status: http.StatusConflict, Code: "Held", Path: path}
 	if s, err := c.session(); err == nil {
 		if r, err := c.recipeAt(s, path); err == nil && r != nil && len(r.Holders) > 0 {
@@ -132,32 +132,32 @@ func (c *call) busy(path string) error {
 
 // confirmHolder renews a session, and checks that it still holds path.
 func (c *call) confirmHolder(path, secret string) error {
-	s, err := c.renewed(secret)
+	s, err := c.attachAndRenew(secret)
 	if err == nil {
-		_, err = c.token(s, path)
+		_, err = c.fencingToken(s, path)
 	}
 	return err
 }
 
-// own returns the session of the right that the caller holds at the path, and the right's token.
-func (c *call) own(find func(secret string) (*zk.Session, error)) (s *zk.Session, right rightJSON, err error) {
-	if right.Path, err = c.path(); err != nil {
-		return nil, right, err
+// findGrant returns the session of the right that the caller holds at the path, and the right's token.
+func (c *call) findGrant(find func(secret string) (*zk.Session, error)) (s *zk.Session, grant grantJSON, err error) {
+	if grant.Path, err = c.path(); err != nil {
+		return nil, grant, err
 	}
 	secret := c.r.Header.Get("Zk-Lock")
 	if secret == "" {
-		return nil, right, badRequest("the header Zk-Lock has to say who holds it: it is what POST has answered as lock")
+		return nil, grant, badRequest("the header Zk-Lock has to say who holds it: it is what POST has answered as lock")
 	}
 	if s, err = find(secret); err != nil {
-		return nil, right, err
+		return nil, grant, err
 	}
-	right.TTLMs = s.Timeout().Milliseconds()
-	right.Token, err = c.token(s, right.Path)
-	return s, right, err
+	grant.TTLMs = s.Timeout().Milliseconds()
+	grant.Token, err = c.fencingToken(s, grant.Path)
+	return s, grant, err
 }
 
-// token returns the fencing token of the session's znode below path.
-func (c *call) token(s *zk.Session, path string) (string, error) {
+// fencingToken returns the fencing token of the session's znode below path.
+func (c *call) fencingToken(s *zk.Session, path string) (string, error) {
 	paths, err := c.h.Member.Ephemerals(c.r.Context(), s.ID())
 	for _, p := range paths {
 		name, ok := strings.CutPrefix(p, join(path, ""))
@@ -173,23 +173,23 @@ func (c *call) token(s *zk.Session, path string) (string, error) {
 	return "", err
 }
 
-// keepRight renews the caller's lock or leadership.
-func (c *call) keepRight() error {
+// renewGrant renews the caller's lock or leadership.
+func (c *call) renewGrant() error {
 	c.reconfirm = func(c *call) error {
-		_, _, err := c.own(c.renewed)
+		_, _, err := c.findGrant(c.attachAndRenew)
 		return err
 	}
-	_, right, err := c.own(c.renewed)
+	_, grant, err := c.findGrant(c.attachAndRenew)
 	if err != nil {
 		return err
 	}
-	return c.answer(http.StatusOK, right)
+	return c.writeJSON(http.StatusOK, grant)
 }
 
-func (c *call) giveRight() error {
-	s, _, err := c.own(c.attach)
+func (c *call) releaseGrant() error {
+	s, _, err := c.findGrant(c.attachSession)
 	if err == nil {
 		err = closeSession(c.r.Context(), s)
 	}
-	return c.done(err)
+	return c.writeNoContent(err)
 }

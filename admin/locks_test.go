@@ -36,7 +36,7 @@ func TestLocksOverHTTP(t *testing.T) {
 		}
 		for _, kind := range []string{"locks", "elections"} {
 			at := "/api/v1/" + kind + "/jobs/report"
-			first := as[rightJSON](t, ask(h[0], "POST", at+"?ttl=10s", "the first").wants(t, 200, ""))
+			first := as[grantJSON](t, ask(h[0], "POST", at+"?ttl=10s", "the first").wants(t, 200, ""))
 			if first.TTLMs != 10_000 || first.Lock == "" {
 				t.Errorf("%+v", first)
 			}
@@ -46,7 +46,7 @@ func TestLocksOverHTTP(t *testing.T) {
 			}
 			for i := range 20 { // to any member
 				time.Sleep(5 * time.Second)
-				r := as[rightJSON](t, ask(h[i%3], "PUT", at, "", "Zk-Lock", first.Lock).wants(t, 200, ""))
+				r := as[grantJSON](t, ask(h[i%3], "PUT", at, "", "Zk-Lock", first.Lock).wants(t, 200, ""))
 				if r.Token != first.Token {
 					t.Errorf("%+v", r)
 				}
@@ -62,7 +62,7 @@ func TestLocksOverHTTP(t *testing.T) {
 				t.Errorf("%+v", shown)
 			}
 			ask(h[0], "DELETE", at, "", "Zk-Lock", first.Lock).wants(t, 204, "")
-			then := as[rightJSON](t, (<-second).wants(t, 200, ""))
+			then := as[grantJSON](t, (<-second).wants(t, 200, ""))
 			if number(t, then.Token) <= number(t, first.Token) {
 				t.Errorf("the token went from %s to %s", first.Token, then.Token)
 			}
@@ -112,7 +112,7 @@ func TestRightsThatCannotBeHad(t *testing.T) {
 			must(t, s.Delete(ctx, stray, zk.AnyVersion))
 
 			at = "/api/v1/" + at + "/" + at
-			held := as[rightJSON](t, ask(h, "POST", at+"?ttl=1h", "").wants(t, 200, ""))
+			held := as[grantJSON](t, ask(h, "POST", at+"?ttl=1h", "").wants(t, 200, ""))
 			waits := func(wait string) <-chan reply {
 				answer := make(chan reply, 1)
 				go func() { answer <- ask(h, "POST", at+"?ttl=1m&wait="+wait, "waits") }()

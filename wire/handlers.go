@@ -14,17 +14,17 @@ import (
 
 // The answers to requests that are not writes. Each runs when its turn comes, on the second goroutine.
 
-func answerPing(_ *conn, _ *request, b []byte) ([]byte, zk.Zxid, error) { return b, 0, nil }
+func handlePing(_ *conn, _ *request, b []byte) ([]byte, zk.Zxid, error) { return b, 0, nil }
 
-func answerExists(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
+func handleExists(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	st, ok, z, err := c.listener.Stat(c.ctx, r.path, r.watch)
 	if err == nil && !ok {
 		err = zk.ErrNoNode // the watch is set all the same (WP-24)
 	}
-	return appendStat(b, c.told(r.path, st)), z, err
+	return appendStat(b, c.clientStat(r.path, st)), z, err
 }
 
-func answerGetData(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
+func handleGetData(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	data, st, z, err := c.listener.Read(c.ctx, r.path, r.watch)
 	if r.path == configPath && len(data) > 0 {
 		data = []byte(forClients(string(data)))
@@ -33,32 +33,32 @@ func answerGetData(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	return appendStat(appendBuffer(b, data), st), z, err
 }
 
-func answerGetACL(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
+func handleGetACL(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	acl, st, z, err := c.listener.ACL(c.ctx, r.path)
-	return appendStat(appendACL(b, acl), c.told(r.path, st)), z, err
+	return appendStat(appendACL(b, acl), c.clientStat(r.path, st)), z, err
 }
 
-func answerGetChildren(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
+func handleGetChildren(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	names, st, z, err := c.listener.List(c.ctx, r.path, r.watch)
 	if b = appendStrings(b, names); r.op == opGetChildren2 {
-		b = appendStat(b, c.told(r.path, st))
+		b = appendStat(b, c.clientStat(r.path, st))
 	}
 	return b, z, err
 }
 
-func answerCountChildren(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
+func handleCountChildren(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	n, z, err := c.listener.Descendants(c.ctx, r.path)
 	return appendInt(b, int32(n)), z, err
 }
 
-func answerGetEphemerals(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
+func handleGetEphemerals(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	paths, z, err := c.listener.Ephemerals(c.ctx, r.path)
 	return appendStrings(b, paths), z, err
 }
 
-// answerSync also confirms the lease, which the answer to a ping cannot: the
+// handleSync also confirms the lease, which the answer to a ping cannot: the
 // session lasts for two thirds of its timeout from when the sync was sent.
-func answerSync(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
+func handleSync(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	if time.Until(c.session.Deadline()) < c.timeout*2/3 {
 		if err := c.listener.Renew(c.ctx); err != nil {
 			return b, 0, err
@@ -67,15 +67,15 @@ func answerSync(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	return appendString(b, r.path), 0, c.session.Sync(c.ctx)
 }
 
-func answerAddWatch(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
+func handleAddWatch(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	return appendInt(b, 0), 0, c.listener.AddWatch(r.path, r.number == 1)
 }
 
-func answerCheckWatches(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
+func handleCheckWatches(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	return b, 0, c.listener.CheckWatches(r.path, watchType(r.number))
 }
 
-func answerRemoveWatches(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
+func handleRemoveWatches(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	return b, 0, c.listener.RemoveWatches(r.path, watchType(r.number))
 }
 
@@ -87,16 +87,16 @@ func watchType(n int32) zk.WatchType {
 	return zk.WatchType(n)
 }
 
-func answerSetWatches(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
+func handleSetWatches(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	w := r.body.(*watchSet)
 	return b, 0, c.listener.SetWatches(w.since, w.set)
 }
 
 var errScheme = errors.New("wire: a client may not claim this scheme")
 
-// answerAuth believes a client that knows a password, and nothing else that it says about itself; its address is known
+// handleAuth believes a client that knows a password, and nothing else that it says about itself; its address is known
 // already (DM-111).
-func answerAuth(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
+func handleAuth(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	a := r.body.(*authPacket)
 	switch a.scheme {
 	case "digest":
@@ -110,8 +110,8 @@ func answerAuth(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	return b, 0, err
 }
 
-// answerWhoAmI tells who the session is; of a digest only the user, never the hash (DM-52).
-func answerWhoAmI(c *conn, _ *request, b []byte) ([]byte, zk.Zxid, error) {
+// handleWhoAmI tells who the session is; of a digest only the user, never the hash (DM-52).
+func handleWhoAmI(c *conn, _ *request, b []byte) ([]byte, zk.Zxid, error) {
 	ids := c.listener.Identities()
 	b = appendInt(b, int32(len(ids)))
 	for _, id := range ids {
@@ -124,8 +124,8 @@ func answerWhoAmI(c *conn, _ *request, b []byte) ([]byte, zk.Zxid, error) {
 	return b, 0, nil
 }
 
-// answerClose ends the session; its ephemerals are gone before the answer is sent (WP-27).
-func answerClose(c *conn, _ *request, b []byte) ([]byte, zk.Zxid, error) {
+// handleClose ends the session; its ephemerals are gone before the answer is sent (WP-27).
+func handleClose(c *conn, _ *request, b []byte) ([]byte, zk.Zxid, error) {
 	c.leaving.Store(true)
 	if c.session.Close() != nil { // it may live on: the client is to close it through another member
 		return b, 0, zk.ErrSessionMoved

@@ -49,7 +49,7 @@ var (
 	errNoPassword = &zk.Error{Op: "http", Code: zk.ErrAuthFailed, Err: errors.New("a name and a password are needed")}
 )
 
-// Local lets in callers from this host, and nobody else. It refuses requests
+// Local lets in callers from this host only. It refuses requests
 // with a proxy's headers, such as X-Forwarded-For, and those that use a name
 // under which a page from elsewhere could reach this host.
 //

@@ -155,7 +155,7 @@ func (c *call) transferLeadership() error {
 	return c.writeNoContent(c.h.Member.TransferLeadership(c.r.Context(), body.ID))
 }
 
-// snapshot lets go of the log before now.
+// snapshot compacts the log.
 func (c *call) snapshot() error { return c.writeNoContent(c.h.Member.Compact(c.r.Context())) }
 
 // backup sends the tree as of one zxid, in the format of Member.Backup.
@@ -179,7 +179,7 @@ func (c *call) backup() error {
 	return err
 }
 
-// throttledWriter rests for a multiple of the time that each part took to be made, so that writers hardly notice a backup of a large
+// throttledWriter pauses for a multiple of the time that each part took to be made, so that writers hardly notice a backup of a large
 // tree. It knows whether anything was written.
 type throttledWriter struct {
 	to    io.Writer
@@ -188,7 +188,7 @@ type throttledWriter struct {
 	began bool
 }
 
-// pauseFactor is how much longer a backup rests than it works: so it takes a twentieth of one processor.
+// pauseFactor is how much longer a backup pauses than it works, so that it takes a twentieth of one processor.
 const pauseFactor = 19
 
 func (g *throttledWriter) Write(b []byte) (int, error) {
@@ -212,7 +212,7 @@ func (c *call) restore() error {
 	if id := c.h.Member.ClusterID(); c.query.Get("ensemble") != id {
 		return badRequest("a restore replaces all znodes: confirm it by ?ensemble=" + strings.TrimSpace(id))
 	}
-	http.NewResponseController(c.w).SetReadDeadline(time.Time{}) // as patient
+	http.NewResponseController(c.w).SetReadDeadline(time.Time{}) // the upload may take long too
 	c.clearWriteDeadline()
 	return c.writeNoContent(c.h.Member.Restore(c.r.Context(), c.r.Body))
 }

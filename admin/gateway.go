@@ -27,7 +27,7 @@ type element struct {
 	value any
 }
 
-// isGatewayPath tells whether the route is one of the gateway.
+// isGatewayPath reports whether the route belongs to the gateway.
 func isGatewayPath(path string) bool {
 	return strings.HasPrefix(path, "znodes/v1") || strings.HasPrefix(path, "sessions/v1")
 }
@@ -78,7 +78,7 @@ func xmlText(s string) string {
 	}, strings.ToValidUTF8(s, "\uFFFD"))), "\r", "&#13;")
 }
 
-// writeGatewayError is fail in the words of the gateway.
+// writeGatewayError is writeError with the gateway's statuses and formats.
 func (c *call) writeGatewayError(err error) {
 	p := problemOf(err)
 	switch {

@@ -179,7 +179,7 @@ func (c *call) authorize() error {
 // catchUpTime is how long a request waits for what its caller has seen elsewhere.
 const catchUpTime = 5 * time.Second
 
-// catchUp waits until this member has applied the zxid in the header Zk-Min-Zxid, which another member has told in Zk-Zxid: so
+// catchUp waits until this member has applied the zxid in the header Zk-Min-Zxid, which another member has sent in Zk-Zxid, so that
 // callers read what they have written, wherever their requests go. With
 // ?consistency=linearizable it also waits for what the leader has committed.
 func (c *call) catchUp() error {
@@ -281,12 +281,12 @@ func (c *call) argument() string {
 	return rest
 }
 
-// clearWriteDeadline lifts the bound that a server has for its answers: this one takes as long as it takes.
+// clearWriteDeadline lifts the server's WriteTimeout, which would cut off a stream or a long wait.
 func (c *call) clearWriteDeadline() { http.NewResponseController(c.w).SetWriteDeadline(time.Time{}) }
 
 // writeBody writes what the caller has asked for.
 func (c *call) writeBody(b []byte) error {
-	c.w.Write(b) // whoever does not read on has closed the connection
+	c.w.Write(b) // an error means that the caller has closed the connection
 	return nil
 }
 
@@ -294,6 +294,6 @@ func (c *call) writeBody(b []byte) error {
 func (c *call) writeJSON(status int, v any) error {
 	c.w.Header().Set("Content-Type", "application/json")
 	c.w.WriteHeader(status)
-	json.NewEncoder(c.w).Encode(v) // as in send
+	json.NewEncoder(c.w).Encode(v) // as in writeBody
 	return nil
 }

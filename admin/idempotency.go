@@ -17,8 +17,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// A request that changes znodes may carry an Idempotency-Key. Whoever gets no answer sends it again with the same key, to the same
-// member: it is not made twice, and has the first answer.
+// A request that changes znodes may carry an Idempotency-Key. A caller that gets no response sends it again with the same key, to the same
+// member. The handler then replays the first response instead of making the change twice.
 
 const (
 	// responseTTL is how long an answer is kept after it was given.
@@ -33,7 +33,7 @@ const (
 	maxKey = 255
 )
 
-// responseCache are those that may be asked for again.
+// responseCache keeps responses for callers that retry.
 type responseCache struct {
 	mu    sync.Mutex
 	of    map[string]*response // by caller and key
@@ -164,7 +164,7 @@ func (c *call) serve() error {
 	}
 }
 
-// serveFirst makes a request whose answer is kept. It goes on when the caller has left, who will ask again.
+// serveFirst runs a request and keeps its response. It continues after the caller has disconnected, because the caller will retry.
 func (c *call) serveFirst(a *response, data []byte) error {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(c.r.Context()))
 	defer cancel()

@@ -13,10 +13,10 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// A right over HTTP is one of package recipes, under a session of its own, which lives as long as the caller gives signs of life,
-// to whatever member. To give the right back is to close that session.
+// A grant is a lock or a leadership of package recipes. It has a session of its own, which lives as long as the caller renews it
+// on any member. Closing that session releases the grant.
 
-// grantJSON is what a caller gets who holds something.
+// grantJSON is the response to a caller that holds a lock or leads.
 type grantJSON struct {
 	Path  string `json:"path"`
 	Token string `json:"token"`          // for fencing: it strictly increases from holder to holder
@@ -40,7 +40,7 @@ func (c *call) campaign() error {
 	})
 }
 
-// noWait is for how long who does not want to wait does, so that a right that is free can be had.
+// noWait is the shortest wait, because even a free lock takes a write to acquire.
 const noWait = 500 * time.Millisecond
 
 // minOpenTime is how long a session may take to open, however short the wait is.
@@ -50,7 +50,7 @@ const minOpenTime = 2 * time.Second
 // confirm that.
 const withdrawTime = 2 * time.Second
 
-// acquireGrant waits for a right.
+// acquireGrant waits for a lock or a leadership.
 func (c *call) acquireGrant(acquire func(context.Context, *zk.Session, string, []byte) (*recipes.Held, error)) error {
 	path, err := c.path()
 	if err != nil {
@@ -108,7 +108,7 @@ func (c *call) acquireGrant(acquire func(context.Context, *zk.Session, string, [
 	return c.writeJSON(http.StatusOK, grantJSON{path, zk.Zxid(held.Token()).String(), secret, s.Timeout().Milliseconds()})
 }
 
-// notGranted is the error of a request for a right. Its outcome is never
+// notGranted is the error of a request for a grant. Its outcome is never
 // unknown: without the secret the caller holds nothing, and may try again.
 func (c *call) notGranted(err error) error {
 	if c.serving.Err() != nil {
@@ -119,7 +119,7 @@ func (c *call) notGranted(err error) error {
 	return &p
 }
 
-// heldError is the answer to who has not got a right: it tells who has it.
+// heldError is the error for a caller that did not get the grant. It names the holder.
 func (c *call) heldError(path string) error {
 	p := &problem{Title: "held by another", Status: http.StatusConflict, Code: "Held", Path: path}
 	if s, err := c.session(); err == nil {
@@ -139,7 +139,7 @@ func (c *call) confirmHolder(path, secret string) error {
 	return err
 }
 
-// findGrant returns the session of the right that the caller holds at the path, and the right's token.
+// findGrant returns the session of the grant that the caller holds at the path, and its fencing token.
 func (c *call) findGrant(find func(secret string) (*zk.Session, error)) (s *zk.Session, grant grantJSON, err error) {
 	if grant.Path, err = c.path(); err != nil {
 		return nil, grant, err

@@ -23,7 +23,7 @@ type problem struct {
 	Step   *int    `json:"failedIndex,omitempty"` // of a transaction
 	Zxid   string  `json:"zxid,omitempty"`
 
-	MaybeApplied bool `json:"maybeApplied,omitempty"` // nobody knows whether the change was made
+	MaybeApplied bool `json:"maybeApplied,omitempty"` // the outcome of the change is unknown
 }
 
 func (p *problem) Error() string { return p.Title + ": " + p.Detail }

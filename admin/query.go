@@ -147,7 +147,7 @@ func (c *call) authUses(name string) bool {
 // has reports whether a parameter that booleans lists is true.
 func (c *call) has(name string) bool { return slices.Contains(c.enabled, name) }
 
-// number is a count from 1 to most; 0 is allowed where it is what counts without one.
+// number reads a count from 1 to highest. It also allows 0 if that is the default.
 func (c *call) number(name string, otherwise, highest int) (int, error) {
 	text := c.query.Get(name)
 	if text == "" {
@@ -199,7 +199,7 @@ func (c *call) path() (string, error) {
 	return path, zk.ValidPath(path)
 }
 
-// pathAndSession is the znode that the request is about, and the session that asks.
+// pathAndSession returns the znode that the request is about, and the caller's session.
 func (c *call) pathAndSession() (path string, s *zk.Session, err error) {
 	if path, err = c.path(); err == nil {
 		s, err = c.session()
@@ -219,7 +219,7 @@ func (c *call) accepts(mediaType string) bool {
 	return false
 }
 
-// writeNoContent answers a change that has nothing to tell.
+// writeNoContent answers with 204, unless there is an error.
 func (c *call) writeNoContent(err error) error {
 	if err == nil {
 		c.w.WriteHeader(http.StatusNoContent)

@@ -17,19 +17,19 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// recipe is what a directory is to those who use it.
+// recipe describes a directory that a recipe uses.
 type recipe struct {
 	Path    string      `json:"path"`
 	Kind    string      `json:"kind"` // lock, readWriteLock, election, semaphore, queue or timedLease
 	Holders []contender `json:"holders"`
-	Waiting []contender `json:"waiting"` // the first ones in line
+	Waiting []contender `json:"waiting"` // the head of the wait queue
 	Line    int         `json:"line"`    // how many wait in all
 	Limit   int         `json:"limit,omitempty"`
 	Items   int         `json:"items,omitempty"` // of a queue
-	Taken   int         `json:"taken,omitempty"` // of them, those that somebody works on
+	Taken   int         `json:"taken,omitempty"` // of them, those that a consumer has taken
 }
 
-// contender is a contender.
+// contender is a holder or a waiter.
 type contender struct {
 	Path    string    `json:"path"`
 	Session string    `json:"session"`
@@ -118,7 +118,7 @@ func (c *call) getRecipes() error {
 	return c.writeJSON(http.StatusOK, answer)
 }
 
-// findOccupiedDirs returns the directories below a path that have ephemerals of recipes: whoever holds something, or waits, has one there,
+// findOccupiedDirs returns the directories below a path that have ephemerals of recipes: every holder and waiter has one, so this finds them
 // however large the tree is.
 func (c *call) findOccupiedDirs(f *finder, below string) (dirs []string) {
 	below = strings.TrimSuffix(below, "/") + "/"
@@ -145,17 +145,17 @@ func (c *call) findOccupiedDirs(f *finder, below string) (dirs []string) {
 	return dirs
 }
 
-// recipeCache remembers for whoever looks again and again where recipes were: to go through a large tree each time would disturb
+// recipeCache remembers where the last scan found recipes. The console polls, and scanning a large tree each time would disturb
 // writers. What is there is always read anew, as the caller may see it.
 type recipeCache struct {
 	mu       sync.Mutex
-	key      string // who has looked, and where
+	key      string // the caller and the path of the scan
 	at       time.Time
 	paths    []string
 	complete bool
 }
 
-// rescanInterval is after how long the tree is gone through again: for queues, because whoever holds or waits is found by ephemerals.
+// rescanInterval is how long a scan is reused. Only new queues wait for the next one, because holders and waiters are found by their ephemerals.
 const rescanInterval = 30 * time.Second
 
 func (p *recipeCache) get(key string) (paths []string, complete, fresh bool) {
@@ -214,7 +214,7 @@ func (f *finder) findBelow(left []string, deep bool) (found []*recipe, complete 
 	return found, complete, nil
 }
 
-// getHolders tells who holds a lock or leads, and who waits.
+// getHolders lists the holders and waiters of a lock or an election.
 func (c *call) getHolders() error {
 	path, s, err := c.pathAndSession()
 	if err != nil {
@@ -224,7 +224,7 @@ func (c *call) getHolders() error {
 	if err != nil && !errors.Is(err, zk.ErrNoNode) {
 		return err
 	}
-	if r == nil { // nobody is there, or never was
+	if r == nil { // it has no contenders
 		r = &recipe{Path: path, Kind: "lock", Holders: []contender{}, Waiting: []contender{}}
 		if strings.HasPrefix(c.route.path, "api/v1/elections/") {
 			r.Kind = "election"
@@ -308,7 +308,7 @@ func (f *finder) readContender(path string) (p contender, ok bool) {
 	}, true
 }
 
-// readWaitQueue fills in who holds and who waits where all stand in one line.
+// readWaitQueue fills in holders and waiters for a recipe with one wait queue.
 func (f *finder) readWaitQueue(r *recipe) error {
 	names, err := f.contenders(r.Path)
 	if err != nil {
@@ -370,7 +370,7 @@ func (f *finder) readQueue(r *recipe, entries, taken string) (*recipe, error) {
 	return r, nil
 }
 
-// readTimedLease reads who has a timed lease, in kazoo's words.
+// readTimedLease reads the holder of a timed lease, in kazoo's format.
 func (f *finder) readTimedLease(r *recipe) (*recipe, error) {
 	r.Kind = "timedLease"
 	p, ok := f.readContender(join(r.Path, "lease_holder"))

@@ -20,7 +20,7 @@ import (
 // maxSessions bounds what callers can have opened at a time.
 const maxSessions = 10_000
 
-// sessions are those of callers, each as long as somebody asks for something under it.
+// sessions holds the sessions of callers. A session expires when its caller stops using it.
 type sessions struct {
 	mu      sync.Mutex
 	open    map[string]*zk.Session
@@ -28,7 +28,7 @@ type sessions struct {
 	sweep   int // how many there are when those that have ended are taken out next
 }
 
-// lookup returns the live session of a key and vouches for it.
+// lookup returns the live session of a key and extends its life.
 func (s *sessions) lookup(key string) (*zk.Session, bool) {
 	s.mu.Lock()
 	found := s.open[key]
@@ -40,7 +40,7 @@ func (s *sessions) lookup(key string) (*zk.Session, bool) {
 	return found, true
 }
 
-// add keeps the session that open returns, under its key. Where there is no room for it open is not called.
+// add stores the session that open returns, under its key. Where there is no room for it open is not called.
 func (s *sessions) add(open func() (key string, found *zk.Session, err error)) (*zk.Session, error) {
 	if err := s.reserve(); err != nil {
 		return nil, err
@@ -76,7 +76,7 @@ func (s *sessions) reserve() error {
 	return nil
 }
 
-// identity tells callers apart.
+// identity returns a key that differs from caller to caller.
 func (c *call) identity() string {
 	key := strconv.Quote(c.caller.Name)
 	for _, a := range c.caller.Auth {
@@ -145,7 +145,7 @@ func (c *call) attachSession(secret string) (*zk.Session, error) {
 const renewTimeout = 5 * time.Second
 
 // renewSession has the leader extend a session, and brings this member up to date.
-// Every answer that promises a time to live depends on it: a sign of life that
+// Every answer that promises a time to live depends on it: a heartbeat that
 // only this member has seen is lost if the member stops or is partitioned.
 func (c *call) renewSession(s *zk.Session) error {
 	ctx, cancel := context.WithTimeout(c.r.Context(), min(renewTimeout, s.Timeout()))
@@ -160,7 +160,7 @@ func (c *call) renewSession(s *zk.Session) error {
 	return err
 }
 
-// attachAndRenew is attach followed by renew.
+// attachAndRenew is attachSession followed by renewSession.
 func (c *call) attachAndRenew(secret string) (*zk.Session, error) {
 	for retried := false; ; retried = true {
 		s, err := c.attachSession(secret)
@@ -262,7 +262,7 @@ func parseSessionID(name, text string) (zk.SessionID, error) {
 // maxHeld bounds how many ephemerals and watches of a session are listed.
 const maxHeld = 1000
 
-// getSession tells what a session holds: its ephemerals, and, on the member that has it, its watches.
+// getSession lists what a session holds: its ephemerals, and, on the member that has it, its watches.
 func (c *call) getSession() error {
 	id, err := c.sessionID()
 	if err != nil {
@@ -375,7 +375,7 @@ func (c *call) findOwnSession(find func(secret string) (*zk.Session, error)) (*z
 	return s, err
 }
 
-// endSession closes the caller's own session, or, without proof that it is, asks for the end of somebody's.
+// endSession closes the caller's own session, or, without proof that it is, kills it, which only an operator may do.
 func (c *call) endSession() error {
 	if c.r.Header.Get("Zk-Session") != "" {
 		s, err := c.findOwnSession(c.attachSession)

@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk"
 )
 
-// keepAliveInterval is how often a stream without news says that it is there: proxies close what is silent.
+// keepAliveInterval is how often an idle stream sends a comment, because proxies close silent connections.
 const keepAliveInterval = 15 * time.Second
 
 // eventNames are what changes are called in streams. What is not here ends one, or makes readers begin anew.
@@ -31,7 +31,7 @@ func showEvent(ev zk.Event) eventJSON {
 	return eventJSON{eventNames[ev.Type], ev.Path, ev.Zxid.String()}
 }
 
-// watch tells of changes as server-sent events until the caller has had enough, or, with ?wait=, of the next one as JSON.
+// watch sends changes as server-sent events until the caller disconnects. With ?wait= it sends only the next one, as JSON.
 func (c *call) watch() error {
 	path, err := c.path()
 	if err != nil {
@@ -86,7 +86,7 @@ func (c *call) writeNextEvent(w *zk.Watch, wait time.Duration) error {
 var errNoStream = reject(http.StatusNotImplemented, "NoStream", "what is around this handler does not let answers be written bit by bit")
 
 // streamEvents writes until the caller has gone, or the session has. The first event, sync, says that from its zxid on nothing is
-// missed; resync, also to whoever comes back after a break, that something was, and that all has to be read again.
+// missed. The event resync says that the caller has to read everything again, as after a reconnect.
 func (c *call) streamEvents(w *zk.Watch) error {
 	head, out := c.w.Header(), http.NewResponseController(c.w)
 	head.Set("Content-Type", "text/event-stream")

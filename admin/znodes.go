@@ -204,7 +204,7 @@ func (c *call) listChildren(s *zk.Session, path string) error {
 		default:
 			answer.Next = answer.Children[n-1]
 		}
-		if answer.Next != "" && match == "" { // who searches is told how many there are
+		if answer.Next != "" && match == "" { // a search goes on, to count its matches
 			break
 		}
 	}
@@ -240,7 +240,7 @@ func (c *call) walkTree(s *zk.Session, path, encoding string) error {
 		e := json.NewEncoder(c.w)
 		for z, err := range v.Walk(path) {
 			if err != nil && began {
-				c.abortResponse() // whoever reads must not take a part for the whole
+				c.abortResponse() // the caller must not take a part for the whole
 				return nil
 			}
 			if err != nil {

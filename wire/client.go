@@ -26,29 +26,29 @@ type ClientConfig struct {
 	// to the next when the connection breaks. It tries them in a random order.
 	Servers []string
 
-	// Timeout is the session timeout to ask for, at least a millisecond. The server may change it to fit its limits (SS-4). Client.Timeout
+	// Timeout is the session timeout to ask for, at least a millisecond. The server may change it to fit its limits. Client.Timeout
 	// then returns the new one, and Logger gets a warning. Default 10 s.
 	Timeout time.Duration
 
-	// Chroot is added in front of every path that is sent, and removed from every path that comes back (WP-81). "" means none.
+	// Chroot is added in front of every path that is sent, and removed from every path that comes back. "" means none.
 	Chroot string
 
-	// Auth are identities, sent on every connection before anything else (DM-112). A digest needs "user:password". Dial
+	// Auth are identities, sent on every connection before anything else. A digest needs "user:password". Dial
 	// waits until the server has accepted them.
 	Auth []zk.Auth
 
 	// ReadOnly accepts a server that has lost its quorum and only serves reads. The client then looks for a better one in the
-	// background, and moves there when it finds one (SS-30).
+	// background, and moves there when it finds one.
 	ReadOnly bool
 
 	// Legacy is for servers before ZooKeeper 3.5, and similar ones. They close the connection if a client asks for something that they do
-	// not know (WP-83), so the client then sends only what they know. Creates, also in transactions, and Children use the form
+	// not know, so the client then sends only what they know. Creates, also in transactions, and Children use the form
 	// whose answer has no Stat (opcodes 1 and 8), so the Stat in their results is zero. Containers, times to live, persistent watches, MultiRead, Ephemerals, Descendants,
 	// Identities, CheckWatches, RemoveWatches and Reconfig fail with ErrUnimplemented, and nothing is sent.
 	Legacy bool
 
 	// Session and Password take over a session that was opened before, if Session is not 0: see Client.ID, Password and Detach.
-	// LastZxid is what its former owner had seen. The client passes over servers that are behind that (SS-17).
+	// LastZxid is what its former owner had seen. The client passes over servers that are behind that.
 	Session  zk.SessionID
 	Password []byte
 	LastZxid zk.Zxid
@@ -60,7 +60,7 @@ type ClientConfig struct {
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
 	// MaxFrame is the longest request in bytes. A longer one fails with ErrTooLarge, because a server would close the connection
-	// without a word (DM-90). Default 1,048,575, which is ZooKeeper's own limit.
+	// without a word. Default 1,048,575, which is ZooKeeper's own limit.
 	MaxFrame int
 
 	// MaxReply is the longest reply in bytes; a longer one ends the connection. Default 64 MiB.
@@ -84,7 +84,7 @@ type ClientConfig struct {
 //
 // A connection can break at any time. The client then connects to another server, sets its watches again, and goes on with the
 // same session. Calls that are made meanwhile wait. A read that was under way is repeated. A write that was under way fails with
-// ErrUnavailable and MaybeApplied, because nobody knows its outcome (SS-34). So does a call whose context ends while it is under
+// ErrUnavailable and MaybeApplied, because its outcome is unknown. So does a call whose context ends while it is under
 // way.
 //
 // StateSuspended means that there is no connection. The session may expire, and the client hears of no changes.
@@ -378,7 +378,7 @@ func (c *Client) finish(s zk.State, err, why error) {
 	}
 }
 
-// broadcast wakes those who wait for a change. c.mu is held.
+// broadcast wakes the goroutines that wait for a change. c.mu is held.
 func (c *Client) broadcast() {
 	close(c.changed)
 	c.changed = make(chan struct{})

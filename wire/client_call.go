@@ -49,7 +49,7 @@ type clientCall struct {
 	accepted func()
 	scheme   string
 
-	// done is closed when the fields below are set; nil if nobody asks.
+	// done is closed when the fields below are set; nil if no caller waits for the reply.
 	done chan struct{}
 	code zk.Code
 	zxid zk.Zxid
@@ -120,7 +120,7 @@ func (c *Client) exchange(ctx context.Context, q clientRequest) (zk.Zxid, error)
 	}
 }
 
-// notSentError tells why a request was not sent.
+// notSentError explains why a request was not sent.
 func (c *Client) notSentError(ctx context.Context, q clientRequest, err error) error {
 	if e, ok := err.(*zk.Error); ok {
 		e.Op, e.Path = q.name, q.path
@@ -202,7 +202,7 @@ func (w *clientWindow) fits(size int, max int) bool {
 	return w.calls > 0 && (w.bytes >= size || w.bytes == max) // one that is longer than the window goes alone
 }
 
-// acquire takes a place in the window; those who wait get theirs in turn.
+// acquire takes a place in the window; waiting callers get theirs in order.
 func (c *Client) acquire(ctx context.Context, size int) error {
 	c.mu.Lock()
 	w := &c.window

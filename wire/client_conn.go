@@ -453,7 +453,7 @@ func (c *Client) handleAuthFailure(cn *clientConn, call *clientCall) error {
 	switch {
 	case call.code == zk.ErrAuthFailed || call.code == zk.ErrAuthRequired: // the server closes (DM-111)
 	case call.done != nil:
-		return nil // who adds it is told, and the session is what it was
+		return nil // AddAuth returns the error, and the session is unchanged
 	case call.code == zk.ErrThrottled:
 		return err // another connection may be luckier
 	}

@@ -12,8 +12,7 @@ import (
 	"time"
 )
 
-// fault is a failure to connect that does not pass by itself, as that of a server that starts does: somebody has to mend
-// something.
+// fault is a failure to connect that retrying cannot cure: the user has to correct the configuration.
 type fault struct {
 	error
 	why   string // and what to do
@@ -103,11 +102,11 @@ func hungUp(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || ok && (op.Op == "read" || op.Op == "write") && !op.Timeout()
 }
 
-// dialFailures is what is left of them before the first connection.
+// dialFailures tracks the failures before the first connection, so that Dial can give up early.
 type dialFailures struct {
 	faults  int // one after the other, with no failure between them that may pass
 	guessed bool
-	found   map[string]string // by mismatch, of servers that hung up
+	found   map[string]string // by findTLSMismatch, of servers that hung up
 }
 
 // allFaulty reports whether every server has a fault.
@@ -155,7 +154,7 @@ func (c *Client) findTLSMismatch(server string) string {
 		return ""
 	}
 	if c.probe(server, func(ctx context.Context, nc net.Conn) bool {
-		// Who it is does not matter: nothing is sent to it.
+		// The server's identity does not matter, because the probe sends it no secret.
 		err := tls.Client(nc, &tls.Config{InsecureSkipVerify: true}).HandshakeContext(ctx)
 		return err == nil || alertOf(err) != ""
 	}) {

@@ -59,7 +59,7 @@ func (c *Client) Get(ctx context.Context, path string) ([]byte, zk.Stat, error) 
 
 // GetW is Get with a one-shot watch on the znode's data. The channel yields one event and is then closed. The event comes when
 // the znode is changed or deleted; if the session ends first, it is EventSession. When ctx ends, the channel is closed without an
-// event (WT-44). The watch survives a change of servers, and reports changes that it has missed meanwhile with zxid -1. If Get
+// event. The watch survives a change of servers, and reports changes that it has missed meanwhile with zxid -1. If Get
 // fails, no watch is left.
 func (c *Client) GetW(ctx context.Context, path string) ([]byte, zk.Stat, <-chan zk.Event, error) {
 	return c.get(ctx, path, true)
@@ -170,7 +170,7 @@ func (c *Client) children(ctx context.Context, path string, watch bool) ([]strin
 	return r.names, r.st, r.w.events(), nil
 }
 
-// Descendants counts everything below a znode (DM-48). Errors: ErrNoNode, ErrNoAuth.
+// Descendants counts everything below a znode. Errors: ErrNoNode, ErrNoAuth.
 func (c *Client) Descendants(ctx context.Context, path string) (int, error) {
 	q, err := c.newPathRequest(opCountChildren, "count", path)
 	if err != nil {
@@ -184,7 +184,7 @@ func (c *Client) Descendants(ctx context.Context, path string) (int, error) {
 	return int(n), nil
 }
 
-// Ephemerals lists the paths of this session's ephemerals that start with prefix, compared as text, in byte order (DM-49).
+// Ephemerals lists the paths of this session's ephemerals that start with prefix, compared as text, in byte order.
 func (c *Client) Ephemerals(ctx context.Context, prefix string) ([]string, error) {
 	var paths []string
 	q := clientRequest{op: opGetEphemerals, name: "ephemerals", path: prefix, size: len(prefix), read: true,
@@ -199,7 +199,7 @@ func (c *Client) Ephemerals(ctx context.Context, prefix string) ([]string, error
 	return paths, nil
 }
 
-// GetACL returns a znode's access control list. Without PermAdmin the hashes of digest identities are hidden (DM-50).
+// GetACL returns a znode's access control list. Without PermAdmin the hashes of digest identities are hidden.
 // Errors: ErrNoNode, ErrNoAuth.
 func (c *Client) GetACL(ctx context.Context, path string) ([]zk.ACL, zk.Stat, error) {
 	q, err := c.newPathRequest(opGetACL, "get acl", path)
@@ -217,7 +217,7 @@ func (c *Client) GetACL(ctx context.Context, path string) ([]zk.ACL, zk.Stat, er
 	return r.acl, r.st, nil
 }
 
-// SetACL replaces a znode's access control list if its aversion is the one given, or AnyVersion (DM-43). Errors:
+// SetACL replaces a znode's access control list if its aversion is the one given, or AnyVersion. Errors:
 // ErrNoNode, ErrNoAuth, ErrBadVersion, ErrInvalidACL, and those of every write.
 func (c *Client) SetACL(ctx context.Context, path string, acl []zk.ACL, version int32) (zk.Stat, error) {
 	q, err := c.newPathRequest(opSetACL, "set acl", path)
@@ -238,18 +238,18 @@ func (c *Client) SetACL(ctx context.Context, path string, acl []zk.ACL, version 
 	return st, nil
 }
 
-// Sync returns once the server has applied everything that was answered anywhere before the call (DM-51).
+// Sync returns once the server has applied everything that was answered anywhere before the call.
 func (c *Client) Sync(ctx context.Context) error {
 	return c.do(ctx, clientRequest{op: opSync, name: "sync", read: true, body: pathBody(c.full("/")), decode: func(d *jute.Decoder) { d.Text() }})
 }
 
-// Ping returns once the server has answered, after all requests that were sent before (WP-26).
+// Ping returns once the server has answered, after all requests that were sent before.
 func (c *Client) Ping(ctx context.Context) error {
 	return c.do(ctx, clientRequest{op: opPing, name: "ping", read: true, body: noBody})
 }
 
-// AddAuth adds identities to the session, on this connection and all later ones (DM-112). If the server refuses one, the session
-// ends for this client with ErrAuthFailed (DM-111).
+// AddAuth adds identities to the session, on this connection and all later ones. If the server refuses one, the session
+// ends for this client with ErrAuthFailed.
 func (c *Client) AddAuth(ctx context.Context, auth ...zk.Auth) error {
 	for _, a := range auth {
 		a.Cred = bytes.Clone(a.Cred)
@@ -270,7 +270,7 @@ func authBody(a zk.Auth) func([]byte) []byte {
 	return func(b []byte) []byte { return appendBuffer(appendString(appendInt(b, 0), a.Scheme), a.Cred) }
 }
 
-// Identities returns the identities that the server has for this client (DM-52).
+// Identities returns the identities that the server has for this client.
 func (c *Client) Identities(ctx context.Context) ([]zk.Identity, error) {
 	var ids []zk.Identity
 	q := clientRequest{op: opWhoAmI, name: "who am i", read: true, body: noBody, decode: func(d *jute.Decoder) {
@@ -285,7 +285,7 @@ func (c *Client) Identities(ctx context.Context) ([]zk.Identity, error) {
 	return ids, nil
 }
 
-// SASL sends one token of a SASL exchange, and returns the server's (WP-45). A server without SASL answers nil, or refuses with
+// SASL sends one token of a SASL exchange, and returns the server's. A server without SASL answers nil, or refuses with
 // ErrAuthFailed, as a Server without users does.
 func (c *Client) SASL(ctx context.Context, token []byte) ([]byte, error) {
 	token = append([]byte{}, token...) // never null: ZooKeeper 3.8.0 would close the connection
@@ -316,7 +316,7 @@ func (c *Client) Config(ctx context.Context) (string, zk.Stat, error) {
 }
 
 // Reconfig changes the members of the ensemble. Give it the ids of those that leave and "server.ID=..." lines for those that
-// join, or a whole new list in members (OP-43). from is the version that the configuration must have, or -1 for any. It returns
+// join, or a whole new list in members. from is the version that the configuration must have, or -1 for any. It returns
 // the new configuration.
 func (c *Client) Reconfig(ctx context.Context, joining, leaving, members []string, from int64) (string, zk.Stat, error) {
 	var r struct {

@@ -26,21 +26,21 @@ type Op struct {
 	version int32
 }
 
-// OpCreate creates a znode (DM-40). Data is copied; nil is stored as null. The default ACL is zk.OpenACL. zk.Parents
+// OpCreate creates a znode. Data is copied; nil is stored as null. The default ACL is zk.OpenACL. zk.Parents
 // is not part of the protocol.
 func OpCreate(path string, data []byte, mode zk.CreateMode) Op {
 	return Op{op: opCreate2, path: path, data: bytes.Clone(data), mode: mode, acl: zk.OpenACL()}
 }
 
-// OpSet replaces a znode's data if its version is the one given, or zk.AnyVersion (DM-42).
+// OpSet replaces a znode's data if its version is the one given, or zk.AnyVersion.
 func OpSet(path string, data []byte, version int32) Op {
 	return Op{op: opSetData, path: path, data: bytes.Clone(data), version: version}
 }
 
-// OpDelete removes a znode without children if its version is the one given, or zk.AnyVersion (DM-41).
+// OpDelete removes a znode without children if its version is the one given, or zk.AnyVersion.
 func OpDelete(path string, version int32) Op { return Op{op: opDelete, path: path, version: version} }
 
-// OpCheck fails the transaction unless the znode exists with that version, or zk.AnyVersion (DM-44).
+// OpCheck fails the transaction unless the znode exists with that version, or zk.AnyVersion.
 func OpCheck(path string, version int32) Op { return Op{op: opCheck, path: path, version: version} }
 
 // WithACL gives a create its access control list.
@@ -49,7 +49,7 @@ func (o Op) WithACL(acl ...zk.ACL) Op {
 	return o
 }
 
-// WithTTL gives a create a time to live, in whole milliseconds from 1 to 2^40-1 (DM-19). It works only with zk.Persistent and
+// WithTTL gives a create a time to live, in whole milliseconds from 1 to 2^40-1. It works only with zk.Persistent and
 // zk.Sequential.
 func (o Op) WithTTL(d time.Duration) Op {
 	o.ttl, o.hasTTL = d, true
@@ -223,7 +223,7 @@ func (c *Client) steps(d *jute.Decoder, want int) (steps []clientStep) {
 	}
 }
 
-// Txn performs all steps or none, under one zxid (DM-55 to DM-65). If a step fails, errors.AsType finds a *zk.TxnError. A
+// Txn performs all steps or none, under one zxid. If a step fails, errors.AsType finds a *zk.TxnError. A
 // transaction may have no steps.
 func (c *Client) Txn(ctx context.Context, ops ...Op) ([]zk.Result, error) {
 	q := clientRequest{op: opMulti, name: "txn"}
@@ -283,7 +283,7 @@ func txnError(ops []Op, steps []clientStep) error {
 	return e
 }
 
-// MultiRead answers all requests from one state, each by itself (DM-66).
+// MultiRead answers all requests from one state, each by itself.
 func (c *Client) MultiRead(ctx context.Context, reads ...zk.ReadRequest) ([]zk.ReadResult, error) {
 	q := clientRequest{op: opMultiRead, name: "multi read", read: true}
 	reads = slices.Clone(reads)

@@ -139,7 +139,7 @@ func (t *clientWatches) deliver(c *Client, ev zk.Event) {
 	}
 	stay(watchPersistent, full)
 	if ev.Type == zk.EventChildren || len(t.tables[watchRecursive]) == 0 {
-		return // it belongs to somebody's child watch (WT-6)
+		return // it belongs to another watcher's child watch (WT-6)
 	}
 	for path := full; ; path = path[:max(strings.LastIndexByte(path, '/'), 1)] {
 		stay(watchRecursive, path)
@@ -232,7 +232,7 @@ func (c *Client) watcher(ctx context.Context, table int, full string, only zk.Ev
 	return w
 }
 
-// unwatch ends a watcher, and takes the watch from the server unless somebody else needs it.
+// unwatch ends a watcher, and takes the watch from the server unless another watcher needs it.
 func (c *Client) unwatch(w *clientWatcher, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -249,7 +249,7 @@ func (c *Client) unwatch(w *clientWatcher, err error) {
 			continue
 		}
 		if i == w.table || w.table < watchPersistent {
-			return // one-shot: its event will find nobody. To remove it costs others their persistent one on 3.8.0
+			return // one-shot: its event will be dropped. On ZooKeeper 3.8.0, removing it would remove a persistent watch too
 		}
 		t = watchTypes[w.table]
 	}
@@ -261,12 +261,12 @@ func watchTypeBody(full string, t zk.WatchType) func([]byte) []byte {
 	return func(b []byte) []byte { return appendInt(appendString(b, full), int32(t)) }
 }
 
-// CheckWatches returns nil if the server has such a watch of this client on path, and ErrNoWatch if not (WT-27).
+// CheckWatches returns nil if the server has such a watch of this client on path, and ErrNoWatch if not.
 func (c *Client) CheckWatches(ctx context.Context, path string, t zk.WatchType) error {
 	return c.do(ctx, clientRequest{op: opCheckWatches, name: "check watches", path: path, size: len(path), read: true, body: watchTypeBody(c.full(path), t)})
 }
 
-// RemoveWatches removes all watches of a type that this client has on path, whoever has set them. Their channels are closed
+// RemoveWatches removes all watches of a type that this client has on path, including those of other goroutines. Their channels are closed
 // without an event. The error is ErrNoWatch if there were none.
 func (c *Client) RemoveWatches(ctx context.Context, path string, t zk.WatchType) error {
 	full := c.full(path)
@@ -275,8 +275,8 @@ func (c *Client) RemoveWatches(ctx context.Context, path string, t zk.WatchType)
 	return c.do(ctx, q)
 }
 
-// ForgetWatches is RemoveWatches for when no server can be reached: it asks nobody. A server that still has the watches may send events, which
-// nobody hears.
+// ForgetWatches is RemoveWatches for when no server can be reached: it sends no request. A server that still has the watches may send events, which
+// the client drops.
 func (c *Client) ForgetWatches(path string, t zk.WatchType) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -303,7 +303,7 @@ func (c *Client) forgetWatches(full string, t zk.WatchType) (some bool) {
 // with Close, or with the session. It is safe for concurrent use.
 type Watch struct{ w *clientWatcher }
 
-// Watch reports what happens to path, which need not exist. It ends with ctx, with Close, or with the session (WT-6 to WT-8). At
+// Watch reports what happens to path, which need not exist. It ends with ctx, with Close, or with the session. At
 // most ClientConfig.WatchBuffer events wait for a slow consumer. EventOverflow says that events were lost, because the consumer
 // was too slow, or because the client had no connection: read again, then go on.
 func (c *Client) Watch(ctx context.Context, path string, kind zk.WatchKind) (*Watch, error) {

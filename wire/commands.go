@@ -135,7 +135,7 @@ func (s *Server) Commands() (names []string) {
 }
 
 // Command answers a command of ZooKeeper's AdminServer, under any of its names, with the fields of its JSON. "command" and
-// "error" are always there (OP-3, OP-4). Commands that change something do so only if change is set. The server need not serve.
+// "error" are always there. Commands that change something do so only if change is set. The server need not serve.
 func (s *Server) Command(ctx context.Context, name string, args map[string][]string, change bool) map[string]any {
 	answer, own, why := fields{}, name, ""
 	switch i := slices.IndexFunc(commands(), func(c command) bool { return slices.Contains(strings.Fields(c.names), name) }); {

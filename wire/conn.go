@@ -16,7 +16,7 @@ import (
 	"github.com/zk/zk"
 )
 
-// Why a connection ends, besides what its network reports. None of it is told to the client.
+// Why a connection ends, besides what its network reports. The client is not told.
 var (
 	errShutdown  = errors.New("the server stops")
 	errNoLeader  = errors.New("the member has no leader")

@@ -106,7 +106,7 @@ func (c *conn) connect(q *connectRequest) bool {
 		res.timeout, res.session, res.password = int32(c.timeout.Milliseconds()), int64(session.ID()), c.listener.Password()
 		res.readOnly = c.readOnly
 		c.until = time.Time{}
-		if late || !s.state.still(now) { // it was told to end, or ended, while nobody looked
+		if late || !s.state.still(now) { // the server began to drain, or lost its leader, during the handshake
 			c.end(errNoLeader)
 		}
 	} else if code := zk.CodeOf(err); code != zk.ErrSessionExpired && code != zk.ErrAuthFailed {

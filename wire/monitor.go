@@ -130,7 +130,7 @@ func (s *Server) monitor(ctx context.Context) string {
 	return b.String()
 }
 
-// Figures yields ZooKeeper's metrics by their names, as far as zk has something for them to show (OP-20). They are those of mntr,
+// Figures yields ZooKeeper's metrics by their names, as far as zk has something for them to show. They are those of mntr,
 // for programs that show figures in another way. A value is a string, an int64, a float64, a zk.Summary of times or numbers, or a
 // map from namespaces to numbers or their summaries.
 func (s *Server) Figures(ctx context.Context) iter.Seq2[string, any] {

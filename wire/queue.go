@@ -62,7 +62,7 @@ type eventQueue struct {
 	mu    sync.Mutex // guards the fields below
 	list  []zk.Event
 	bytes int
-	gone  bool // nobody takes them any more
+	gone  bool // the connection has ended
 }
 
 const eventOverhead = 64

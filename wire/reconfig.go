@@ -23,7 +23,7 @@ func handleReconfig(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, reconfigTime)
 	defer cancel()
 	self, z, err := c.reconfigure(ctx, r.body.(*reconfigRequest))
-	c.listener.Audit("reconfig", err) // members are changed in nobody's name
+	c.listener.Audit("reconfig", err) // the member's own record does not name the client
 	if err != nil {
 		return b, z, err
 	}

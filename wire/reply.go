@@ -13,7 +13,7 @@ import (
 
 const maxZxid = zk.Zxid(math.MaxInt64)
 
-// closesSilently tells whether an error ends the connection without an answer: the client is to go on elsewhere, or with a new
+// closesSilently reports whether an error ends the connection without an answer: the client is to go on elsewhere, or with a new
 // connection, and what it asked for may or may not have happened (WP-28, WP-34, WP-16).
 func closesSilently(code zk.Code) bool {
 	switch code {
@@ -23,7 +23,7 @@ func closesSilently(code zk.Code) bool {
 	return false
 }
 
-// clientVisibleCode turns a code into one that clients know: ours are not told to anybody (D25).
+// clientVisibleCode turns a code into one that clients know: they never see zk's own (D25).
 func clientVisibleCode(code zk.Code) zk.Code {
 	switch {
 	case code == zk.ErrTooLarge:

@@ -149,7 +149,7 @@ func (c *conn) auditRejected(r *request, why error) {
 	c.listener.Audit(name, why, attrs...)
 }
 
-// ephemeral tells whether a write asks for an ephemeral in one of the ways that upgrade a local session (SS-23, DM-67).
+// ephemeral reports whether a write asks for an ephemeral in one of the ways that upgrade a local session (SS-23, DM-67).
 func (r *request) ephemeral() bool {
 	switch r.op {
 	case opCreate, opCreate2, opMulti:

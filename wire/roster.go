@@ -24,8 +24,8 @@ type server struct {
 	voter        bool
 }
 
-// serversOf reads the config znode. What is no number gets one: the CRC-32 of the id, so that it stays the same whoever
-// comes and goes; should two have the same, the later id has the next one that is free.
+// serversOf reads the config znode. What is no number gets one: the CRC-32 of the id, so that it stays the same when other members
+// come and go; should two have the same, the later id has the next one that is free.
 func serversOf(config string) (list []server, version string) {
 	taken := map[int64]bool{}
 	for line := range strings.Lines(config) {
@@ -128,7 +128,7 @@ func (s *Server) announce() {
 	}
 }
 
-// reachable is the address of the port for clients, the plain one if there are two; "" if nobody could learn of it. A port on
+// reachable is the address of the port for clients, the plain one if there are two; "" if clients could not reach it. A port on
 // all interfaces is reached at the host that other members dial.
 func reachable(member string, listeners map[net.Listener]port) string {
 	host, _, err := net.SplitHostPort(member)

@@ -33,21 +33,21 @@ type Server struct {
 	Limits Limits
 
 	// TLS is the configuration for ServeTLS, and for Serve with OnePort. If it verifies a client's certificate, the client gets an x509
-	// identity (WP-50).
+	// identity.
 	TLS *tls.Config
 
-	// OnePort makes Serve accept both TLS and plain connections (WP-51). It needs TLS.
+	// OnePort makes Serve accept both TLS and plain connections. It needs TLS.
 	OnePort bool
 
 	// SASL has the users who can authenticate with SASL, and says whether
 	// clients have to.
 	SASL SASL
 
-	// Words are the four-letter words to answer; "*" means all. Default: srvr, and isro with ReadOnly (WP-61).
+	// Words are the four-letter words to answer; "*" means all. Default: srvr, and isro with ReadOnly.
 	Words []string
 
 	// Version is what the words srvr, stat, envi and mntr show. Tools parse it, so it should start with a version of ZooKeeper, and look
-	// like the default, DefaultVersion (WP-84, WP-88).
+	// like the default, DefaultVersion.
 	Version string
 
 	// Tick is ZooKeeper's tickTime, as the word conf shows it; nothing else depends on it. Default 2 s.
@@ -55,21 +55,21 @@ type Server struct {
 
 	// LeaderGrace is how long the server keeps connections when the member knows no leader. Most changes of leader take less, and
 	// clients do not notice them. After that it closes connections and refuses new ones, until there is a leader again and the
-	// member is up to date (OP-60, WP-16). Default 2 s; negative means no time at all.
+	// member is up to date. Default 2 s; negative means no time at all.
 	LeaderGrace time.Duration
 
-	// ReadOnly lets clients that ask for it read what the member has while there is no leader (SS-26 to SS-30).
+	// ReadOnly lets clients that ask for it read what the member has while there is no leader.
 	ReadOnly bool
 
-	// LocalSessions makes every new session a local one, which only this member knows (SS-22). Opening, renewing, expiring and closing it
+	// LocalSessions makes every new session a local one, which only this member knows. Opening, renewing, expiring and closing it
 	// costs the ensemble nothing, but it cannot move to another member. Use it for many clients without ephemerals, which are
 	// refused with -120, unless UpgradeLocalSessions is set too.
 	LocalSessions bool
 
-	// UpgradeLocalSessions makes a local session an ordinary one when it creates its first ephemeral (SS-23).
+	// UpgradeLocalSessions makes a local session an ordinary one when it creates its first ephemeral.
 	UpgradeLocalSessions bool
 
-	// Reconfig lets clients with the permission to write /zookeeper/config change the ensemble's members (OP-42).
+	// Reconfig lets clients with the permission to write /zookeeper/config change the ensemble's members.
 	Reconfig bool
 
 	// Logger gets the log, at most a few lines a second. If it is nil, warnings and errors go to slog.Default, and the rest is dropped.
@@ -95,7 +95,7 @@ type Server struct {
 	conns       map[*conn]struct{}
 	connections int
 	perAddress  map[netip.Addr]int
-	drained     chan struct{} // closed when the last connection has ended; nil while nobody waits
+	drained     chan struct{} // closed when the last connection has ended; nil until Shutdown or Close waits
 }
 
 // start fills in the defaults and begins to follow the member's leader, once.

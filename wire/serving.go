@@ -25,7 +25,7 @@ const (
 type serving struct {
 	mu      sync.Mutex
 	what    service
-	changed chan struct{}   // closed when what changes; nil while nobody waits for that
+	changed chan struct{}   // closed when what changes; nil unless Ready waits for that
 	led     context.Context // ends soon after the member has lost its leader
 	unled   context.CancelFunc
 }
@@ -36,7 +36,7 @@ func (s *serving) now() service {
 	return s.what
 }
 
-// still tells whether what was the case when a connection began is so now that it has a session.
+// still reports whether what was the case when a connection began is so now that it has a session.
 func (s *serving) still(what service) bool { return s.now() == what }
 
 // setHasLeader notes whether the member has a leader.
@@ -52,7 +52,7 @@ func (s *serving) setHasLeader(is bool) {
 	}
 }
 
-// withLeader is ctx until the member has no leader: who waits for a session then is better off with another member.
+// withLeader returns a context that is canceled when the member loses its leader, because a connecting client then does better on another member.
 func (s *serving) withLeader(ctx context.Context) (context.Context, context.CancelFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -237,13 +237,13 @@ func (s *Server) recoverPanic(c *conn) {
 	}
 }
 
-// logViolation counts and tells that a client broke a rule; its connection ends.
+// logViolation counts and logs that a client broke a rule; its connection ends.
 func (s *Server) logViolation(c *conn, how string) {
 	s.stats.broken.Add(1)
 	s.clientLog.warn(how, c.addr)
 }
 
-// logNoRequest counts and tells that no request for a session came, or none that can be read; the connection ends.
+// logNoRequest counts and logs that no request for a session came, or none that can be read; the connection ends.
 func (s *Server) logNoRequest(c *conn, what string, err error) {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		s.stats.silent.Add(1)

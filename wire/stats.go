@@ -28,7 +28,7 @@ type Stats struct {
 	RuleBreakers int64 // connections closed because the client did not follow the protocol, took nothing in, or sent nothing
 	SlowReaders  int64 // of those, the ones that did not take their events
 	AuthFailed   int64 // identities refused
-	Large        int64 // answers of more than 1 MiB, which Java's client does not take (DM-92)
+	Large        int64 // answers of more than 1 MiB, which Java's client does not take
 	Panics       int64 // faults of this package, each of which cost one connection
 
 	Connects  int64 // requests for a session
@@ -239,7 +239,7 @@ func (u *usage) countReply(r *request, z zk.Zxid, took time.Duration) {
 	u.last, u.zxid, u.at, u.took = r.op, z, time.Now(), took
 }
 
-// throttledLog is what clients' faults make of the log: a few lines a second, whatever they do.
+// throttledLog logs clients' faults, but only a few lines a second, so that a client cannot flood the log.
 type throttledLog struct {
 	log *slog.Logger
 

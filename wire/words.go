@@ -281,7 +281,7 @@ func grouped(list []zk.WatchInfo, key, value func(zk.WatchInfo) string) (keys []
 	return keys, values
 }
 
-// watchSummary counts who watches, what is watched, and both together.
+// watchSummary counts the watching sessions, the watched paths, and the watches.
 func watchSummary(list []zk.WatchInfo) (sessions, paths, total int) {
 	by, _ := grouped(list, watchSession, watchPath)
 	at, all := grouped(list, watchPath, watchSession)

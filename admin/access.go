@@ -39,13 +39,18 @@ func (a Access) String() string {
 
 // Caller says who makes a request, and what they may do.
 type Caller struct {
-	Name   string    // shown in the console, and as the name of the caller's sessions
-	Auth   []zk.Auth // the caller's identities for access control lists; without any, the caller may do what everybody may
+	Name string // shown in the console, and as the name of the caller's sessions
+	// The caller's identities for access control lists; without any, the caller may do what everybody may.
+	Auth   []zk.Auth
 	Access Access
 }
 
 var (
-	errNotLocal   = &zk.Error{Op: "http", Code: zk.ErrNoAuth, Err: errors.New("only callers from this host are let in, under its name localhost or its loopback address: Handler.Auth can let in others")}
+	errNotLocal = &zk.Error{
+		Op: "http", Code: zk.ErrNoAuth,
+		Err: errors.New("only callers from this host are let in, under its name localhost or its loopback " +
+			"address: Handler.Auth can let in others"),
+	}
 	errNoPassword = &zk.Error{Op: "http", Code: zk.ErrAuthFailed, Err: errors.New("a name and a password are needed")}
 )
 

@@ -23,7 +23,8 @@ type ZooKeeper interface {
 	Command(ctx context.Context, name string, args map[string][]string, change bool) map[string]any
 }
 
-var errNoCommands = reject(http.StatusNotFound, "NoCommands", "ZooKeeper's commands are there when Handler.ZooKeeper is a *wire.Server, which need not serve")
+var errNoCommands = reject(http.StatusNotFound, "NoCommands",
+	"ZooKeeper's commands are there when Handler.ZooKeeper is a *wire.Server, which need not serve")
 
 // commands is the page of links that ZooKeeper's AdminServer has.
 func (c *call) commands() error {
@@ -44,7 +45,9 @@ func (c *call) commands() error {
 }
 
 // wholeTree are the commands that take and give everything, in the format of Member.Backup.
-var wholeTree = map[string]func(*call) error{"snapshot": (*call).backup, "snap": (*call).backup, "restore": (*call).restore, "rest": (*call).restore}
+var wholeTree = map[string]func(*call) error{
+	"snapshot": (*call).backup, "snap": (*call).backup, "restore": (*call).restore, "rest": (*call).restore,
+}
 
 func (c *call) command() error {
 	if c.rest == "" {

@@ -214,7 +214,9 @@ func (c *call) checkRead(etag string, states ...validator) (done bool, err error
 	c.w.Header().Set("Cache-Control", "no-cache") // a cache has to validate each time
 	same := k.noneMatch.star || slices.Contains(k.noneMatch.etags, etag)
 	if c.has("raw") { // this URL only ever has the data, so the ETag of a PUT will do too
-		same = same || slices.ContainsFunc(states, func(v validator) bool { return slices.Contains(k.noneMatch.states, v) })
+		same = same || slices.ContainsFunc(states, func(v validator) bool {
+			return slices.Contains(k.noneMatch.states, v)
+		})
 	}
 	if same {
 		c.w.WriteHeader(http.StatusNotModified)

@@ -32,7 +32,8 @@ func (c *call) console() error {
 
 // types are not taken from the system, which may have others.
 var types = map[string]string{
-	".html": "text/html; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8", ".svg": "image/svg+xml",
+	".html": "text/html; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8",
+	".svg": "image/svg+xml",
 }
 
 func (c *call) asset() error { return c.serveFile(c.argument()) }

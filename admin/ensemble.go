@@ -59,11 +59,14 @@ func (c *call) status() error {
 	m := c.h.Member
 	st, info, h := m.Stats(), m.RoleInfo(), m.Health(c.r.Context())
 	answer := statusJSON{
-		Now: time.Now().UTC(), Member: m.ID(), Ensemble: m.ClusterID(), Version: version(), Role: info.Role, Leader: info.Leader, Term: info.Term, Zxid: st.Applied.String(),
+		Now: time.Now().UTC(), Member: m.ID(), Ensemble: m.ClusterID(), Version: version(), Role: info.Role,
+		Leader: info.Leader, Term: info.Term, Zxid: st.Applied.String(),
 		Caller: c.caller.Name, Access: c.caller.Access.String(),
-		Znodes: st.Znodes, Ephemerals: st.Ephemerals, Sessions: st.Sessions, Watches: st.Watches, DataBytes: st.DataBytes, LogBytes: st.LogBytes, Reads: st.Reads,
+		Znodes: st.Znodes, Ephemerals: st.Ephemerals, Sessions: st.Sessions, Watches: st.Watches,
+		DataBytes: st.DataBytes, LogBytes: st.LogBytes, Reads: st.Reads,
 		Failures: st.Failures, LeaderLosses: st.LeaderLosses, WatchOverflows: st.WatchOverflows,
-		Writes: showTimes(m.WriteTimes()), Commits: showTimes(st.Commits), Applies: showTimes(st.Applies), LogWrites: showTimes(st.LogWrites),
+		Writes: showTimes(m.WriteTimes()), Commits: showTimes(st.Commits), Applies: showTimes(st.Applies),
+		LogWrites: showTimes(st.LogWrites),
 	}
 	if h.Live != nil {
 		answer.Live = h.Live.Error()
@@ -98,7 +101,10 @@ func (c *call) listMembers() error {
 	}
 	members := []memberJSON{}
 	for _, i := range list {
-		one := memberJSON{ID: i.ID, Addr: i.Addr, Voter: i.Voter, Role: i.Role, Answers: !i.LastSeen.IsZero(), ClientAddr: i.ClientAddr}
+		one := memberJSON{
+			ID: i.ID, Addr: i.Addr, Voter: i.Voter, Role: i.Role, Answers: !i.LastSeen.IsZero(),
+			ClientAddr: i.ClientAddr,
+		}
 		if one.Answers {
 			at := i.LastSeen.UTC()
 			one.Applied, one.Lag, one.LastSeen = i.Applied.String(), newest-i.Applied, &at
@@ -117,7 +123,9 @@ func (c *call) addMember() error {
 	if err := c.decodeBody(&body); err != nil {
 		return err
 	}
-	return c.writeNoContent(c.h.Member.AddMember(c.r.Context(), zk.Peer{ID: body.ID, Addr: body.Addr, Voter: body.Voter}))
+	return c.writeNoContent(c.h.Member.AddMember(c.r.Context(), zk.Peer{
+		ID: body.ID, Addr: body.Addr, Voter: body.Voter,
+	}))
 }
 
 // removeMember refuses, without ?force, what would leave an ensemble that cannot write.
@@ -140,7 +148,8 @@ func (c *call) removeMember() error {
 		}
 	}
 	if 2*answering <= voters && !c.has("force") {
-		return reject(http.StatusConflict, "WouldLoseQuorum", "of the voters that would be left more than half have to answer: add others first, or say force")
+		return reject(http.StatusConflict, "WouldLoseQuorum",
+			"of the voters that would be left more than half have to answer: add others first, or say force")
 	}
 	return c.writeNoContent(c.h.Member.RemoveMember(c.r.Context(), id))
 }
@@ -193,7 +202,8 @@ const pauseFactor = 19
 
 func (g *throttledWriter) Write(b []byte) (int, error) {
 	g.began = true
-	t := time.NewTimer(pauseFactor * min(time.Since(g.last), 20*time.Millisecond)) // others may have had the processor all that time
+	// Others may have had the processor all that time.
+	t := time.NewTimer(pauseFactor * min(time.Since(g.last), 20*time.Millisecond))
 	defer t.Stop()
 	n, err := g.to.Write(b)
 	select {

@@ -93,7 +93,9 @@ func zooKeeperMetrics(ctx context.Context, z ZooKeeper) (list []metric) {
 			m = summarize(m, v, 1)
 		case map[string]int64:
 			for _, key := range slices.Sorted(maps.Keys(v)) {
-				list = append(list, metric{name: name, kind: untyped, labels: []label{{"key", key}}, value: float64(v[key])})
+				list = append(list, metric{
+					name: name, kind: untyped, labels: []label{{"key", key}}, value: float64(v[key]),
+				})
 			}
 			continue
 		case map[string]zk.Summary[int64]:

@@ -86,7 +86,8 @@ func (c *call) writeGatewayError(err error) {
 		p.Status = http.StatusNotImplemented
 	case p.ZK == zk.ErrSessionExpired || p.ZK == zk.ErrSessionMoved:
 		p.Status = http.StatusServiceUnavailable
-	case p.ZK != 0 && (p.Status == http.StatusInternalServerError || p.Status == http.StatusInsufficientStorage || p.Status == http.StatusTooManyRequests):
+	case p.ZK != 0 && (p.Status == http.StatusInternalServerError || p.Status == http.StatusInsufficientStorage ||
+		p.Status == http.StatusTooManyRequests):
 		p.Status = http.StatusBadGateway
 	}
 	if p.Status == http.StatusUnauthorized && p.Code != "NoSession" {
@@ -163,9 +164,12 @@ func (c *call) readGatewayBody() ([]byte, error) {
 
 func (c *call) statOf(path string, st zk.Stat, data ...element) []element {
 	return append([]element{{"path", path}, {"uri", c.selfURL()}}, append(data,
-		element{"czxid", int64(st.Czxid)}, element{"mzxid", int64(st.Mzxid)}, element{"ctime", st.Ctime.UnixMilli()}, element{"mtime", st.Mtime.UnixMilli()},
-		element{"version", st.Version}, element{"cversion", st.Cversion}, element{"aversion", st.Aversion}, element{"ephemeralOwner", int64(st.EphemeralOwner)},
-		element{"dataLength", st.DataLength}, element{"numChildren", st.NumChildren}, element{"pzxid", int64(st.Pzxid)})...)
+		element{"czxid", int64(st.Czxid)}, element{"mzxid", int64(st.Mzxid)}, element{"ctime", st.Ctime.UnixMilli()},
+		element{"mtime", st.Mtime.UnixMilli()},
+		element{"version", st.Version}, element{"cversion", st.Cversion}, element{"aversion", st.Aversion},
+		element{"ephemeralOwner", int64(st.EphemeralOwner)},
+		element{"dataLength", st.DataLength}, element{"numChildren", st.NumChildren},
+		element{"pzxid", int64(st.Pzxid)})...)
 }
 
 func (c *call) gatewayGet() error {
@@ -196,7 +200,8 @@ func (c *call) gatewayGet() error {
 		if err != nil {
 			return err
 		}
-		return c.writeElements(http.StatusOK, "child", element{"path", path}, element{"uri", c.selfURL()}, element{"child_uri_template", c.selfURL() + "/{child}"}, element{"children", names})
+		return c.writeElements(http.StatusOK, "child", element{"path", path}, element{"uri", c.selfURL()},
+			element{"child_uri_template", c.selfURL() + "/{child}"}, element{"children", names})
 	}
 	data, st, err := s.Get(c.r.Context(), path)
 	if err != nil {
@@ -263,7 +268,8 @@ func (c *call) gatewayCreate() error {
 		c.w.WriteHeader(http.StatusCreated)
 		return c.writeBody([]byte(made.Path))
 	}
-	return c.writeElements(http.StatusCreated, "path", element{"path", made.Path}, element{"uri", c.selfURL()}) // the parent's, as clients know it
+	// The uri is the parent's, as the gateway's clients expect.
+	return c.writeElements(http.StatusCreated, "path", element{"path", made.Path}, element{"uri", c.selfURL()})
 }
 
 func (c *call) gatewayDelete() error {

@@ -168,7 +168,9 @@ func (c *call) authorize() error {
 		return err
 	}
 	if c.caller.Access > Operate || c.caller.Access < c.route.needs {
-		return reject(http.StatusForbidden, "ReadOnly", "this takes the access "+c.route.needs.String()+", and the caller has "+c.caller.Access.String()+": see Handler.Auth")
+		return reject(http.StatusForbidden, "ReadOnly",
+			"this takes the access "+c.route.needs.String()+", and the caller has "+c.caller.Access.String()+
+				": see Handler.Auth")
 	}
 	if err := c.h.sites.Check(c.r); err != nil {
 		return reject(http.StatusForbidden, "OtherSite", "a page of another site asks for a change")

@@ -79,7 +79,9 @@ func (a *response) writeTo(w http.ResponseWriter) {
 }
 
 // begin returns the answer of a key, and whether it is the caller's to fill in.
-func (s *responseCache) begin(key string, hash [sha256.Size]byte, w http.ResponseWriter) (a *response, first bool, err error) {
+func (s *responseCache) begin(
+	key string, hash [sha256.Size]byte, w http.ResponseWriter,
+) (a *response, first bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for len(s.given) > 0 && time.Now().After(s.given[0].until) {
@@ -91,7 +93,11 @@ func (s *responseCache) begin(key string, hash [sha256.Size]byte, w http.Respons
 		return a, false, nil
 	}
 	if s.bytes > maxResponseBytes {
-		return nil, false, &zk.Error{Op: "http", Code: zk.ErrThrottled, Err: fmt.Errorf("the answers of the last %v to requests with an Idempotency-Key have more than %d bytes", responseTTL, maxResponseBytes)}
+		return nil, false, &zk.Error{
+			Op: "http", Code: zk.ErrThrottled,
+			Err: fmt.Errorf("the answers of the last %v to requests with an Idempotency-Key have more than %d bytes",
+				responseTTL, maxResponseBytes),
+		}
 	}
 	if s.of == nil {
 		s.of = map[string]*response{}
@@ -180,7 +186,8 @@ func (c *call) serveFirst(a *response, data []byte) error {
 	}
 	if err := inner.runRoute(timeout); err != nil {
 		p := problemOf(err)
-		again = !p.MaybeApplied && (p.Status >= http.StatusInternalServerError || p.Status == http.StatusTooManyRequests)
+		again = !p.MaybeApplied &&
+			(p.Status >= http.StatusInternalServerError || p.Status == http.StatusTooManyRequests)
 		inner.writeError(err)
 	} else {
 		again, a.reconfirm = false, inner.reconfirm

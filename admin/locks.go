@@ -105,7 +105,9 @@ func (c *call) acquireGrant(acquire func(context.Context, *zk.Session, string, [
 		}
 		return c.heldError(path)
 	}
-	return c.writeJSON(http.StatusOK, grantJSON{path, zk.Zxid(held.Token()).String(), secret, s.Timeout().Milliseconds()})
+	return c.writeJSON(http.StatusOK, grantJSON{
+		path, zk.Zxid(held.Token()).String(), secret, s.Timeout().Milliseconds(),
+	})
 }
 
 // notGranted is the error of a request for a grant. Its outcome is never
@@ -146,7 +148,8 @@ func (c *call) findGrant(find func(secret string) (*zk.Session, error)) (s *zk.S
 	}
 	secret := c.r.Header.Get("Zk-Lock")
 	if secret == "" {
-		return nil, grant, badRequest("the header Zk-Lock has to say who holds it: it is what POST has answered as lock")
+		return nil, grant, badRequest("the header Zk-Lock has to say who holds it: it is what POST has " +
+			"answered as lock")
 	}
 	if s, err = find(secret); err != nil {
 		return nil, grant, err

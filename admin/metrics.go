@@ -43,7 +43,9 @@ var ranks = [4]string{"0.5", "0.95", "0.99", "0.999"}
 func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	st := m.Stats()
 	list := []metric{
-		{name: "zk_build_info", help: "1, with the versions of zk and Go.", kind: gauged, value: 1, labels: []label{{"version", version()}, {"goversion", runtime.Version()}}},
+		{name: "zk_build_info", help: "1, with the versions of zk and Go.", kind: gauged, value: 1, labels: []label{
+			{"version", version()}, {"goversion", runtime.Version()},
+		}},
 	}
 	gauge := func(name, help string, value float64, labels ...label) {
 		list = append(list, metric{name: name, help: help, kind: gauged, value: value, labels: labels})
@@ -68,7 +70,8 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	truth("zk_is_leader", "Whether the member leads.", st.Role == zk.RoleLeader)
 	gauge("zk_raft_term", "The term of leadership.", float64(st.Term))
 	gauge("zk_last_zxid", "The last request applied here.", float64(st.Applied))
-	gauge("zk_apply_lag_writes", "Requests known to be committed and not applied here yet.", float64(st.Committed-st.Applied))
+	gauge("zk_apply_lag_writes", "Requests known to be committed and not applied here yet.",
+		float64(st.Committed-st.Applied))
 	voters, observers := countMembers(ctx, m)
 	gauge("zk_members", "Members of the ensemble.", float64(voters), label{"role", "voter"})
 	gauge("zk_members", "Members of the ensemble.", float64(observers), label{"role", "observer"})
@@ -85,7 +88,8 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	gauge("zk_sessions", "Sessions of the ensemble.", float64(st.Sessions))
 	gauge("zk_local_sessions", "Sessions that this member alone knows.", float64(st.LocalSessions))
 	gauge("zk_watches", "Watches on this member.", float64(st.Watches))
-	gauge("zk_waiting_reads", "Linearizable reads and calls of Sync that wait for the leader's word.", float64(st.Waiting))
+	gauge("zk_waiting_reads", "Linearizable reads and calls of Sync that wait for the leader's word.",
+		float64(st.Waiting))
 
 	counter("zk_reads_total", "Reads of this member.", st.Reads)
 	counter("zk_linearizable_reads_total", "Reads and syncs that asked the leader.", st.LinearReads)
@@ -100,20 +104,27 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	counter("zk_watch_events_dropped_total", "Watches whose consumer was too slow, and was told so.", st.WatchOverflows)
 	counter("zk_sessions_expired_total", "Sessions that this member let expire, as the leader.", st.Expired)
 	counter("zk_ttl_nodes_created_total", "TTL znodes created in the ensemble.", st.TTLCreated)
-	counter("zk_ttl_nodes_deleted_total", "TTL znodes whose time was over, deleted by this member as the leader.", st.TTLReaped)
-	counter("zk_state_hash_mismatches_total", "1 if the member stopped because its state differs from the leader's.", st.DigestMismatches)
+	counter("zk_ttl_nodes_deleted_total", "TTL znodes whose time was over, deleted by this member as the leader.",
+		st.TTLReaped)
+	counter("zk_state_hash_mismatches_total", "1 if the member stopped because its state differs from the leader's.",
+		st.DigestMismatches)
 	counter("zk_faults_total", "1 if the member stopped by itself.", st.Faults)
-	counter("zk_refused_streams_total", "Streams between members refused because of a certificate, or of none.", st.Refusals)
+	counter("zk_refused_streams_total", "Streams between members refused because of a certificate, or of none.",
+		st.Refusals)
 
 	times("zk_write_duration_seconds", "Writes of this member, from the call to the answer.", m.WriteTimes())
-	times("zk_commit_duration_seconds", "Log entries, from the leader's proposal until it has applied them.", st.Commits)
+	times("zk_commit_duration_seconds", "Log entries, from the leader's proposal until it has applied them.",
+		st.Commits)
 	times("zk_apply_duration_seconds", "Log entries in the state machine.", st.Applies)
-	times("zk_propagation_seconds", "Log entries, from the leader's stamp to their application here, by both clocks.", st.Propagation)
+	times("zk_propagation_seconds", "Log entries, from the leader's stamp to their application here, by both clocks.",
+		st.Propagation)
 	times("zk_log_fsync_duration_seconds", "Writes to the log, until they are on disk.", st.LogWrites)
 	times("zk_snapshot_duration_seconds", "Writing a snapshot.", st.Snapshots)
 	times("zk_raft_election_duration_seconds", "How long no leader was known.", st.Elections)
-	times("zk_raft_leader_unavailable_seconds", "From the loss of a leader until the member had applied the beginning of the next leadership.", st.Outages)
-	list = append(list, summarize(metric{name: "zk_entry_bytes", help: "Sizes of the log entries that this member proposed as the leader."}, st.Proposals, 1))
+	times("zk_raft_leader_unavailable_seconds", "From the loss of a leader until the member had applied the "+
+		"beginning of the next leadership.", st.Outages)
+	list = append(list, summarize(metric{name: "zk_entry_bytes",
+		help: "Sizes of the log entries that this member proposed as the leader."}, st.Proposals, 1))
 	list = append(list, peerMetrics(ctx, m, st.Applied)...)
 	slices.SortStableFunc(list, func(a, b metric) int { return strings.Compare(a.name, b.name) })
 	return list
@@ -139,10 +150,15 @@ func peerMetrics(ctx context.Context, m *zk.Member, applied zk.Zxid) (list []met
 			continue
 		}
 		peer := []label{{"peer", p.ID}}
-		here := metric{name: "zk_member_reachable", help: "Whether another member answers the leader.", kind: gauged, labels: peer}
+		here := metric{
+			name: "zk_member_reachable", help: "Whether another member answers the leader.", kind: gauged, labels: peer,
+		}
 		if !p.LastSeen.IsZero() {
 			here.value = 1
-			list = append(list, metric{name: "zk_member_lag_writes", help: "Requests that another member has still to apply.", kind: gauged, labels: peer, value: float64(max(applied-p.Applied, 0))})
+			list = append(list, metric{
+				name: "zk_member_lag_writes", help: "Requests that another member has still to apply.", kind: gauged,
+				labels: peer, value: float64(max(applied-p.Applied, 0)),
+			})
 		}
 		list = append(list, here)
 	}

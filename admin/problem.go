@@ -86,7 +86,10 @@ func problemOf(err error) *problem {
 		return p
 	}
 	code := zk.CodeOf(err)
-	p := &problem{Title: code.Error(), Code: "System", Status: 500, ZK: code, Detail: err.Error(), MaybeApplied: zk.MaybeApplied(err)}
+	p := &problem{
+		Title: code.Error(), Code: "System", Status: 500, ZK: code, Detail: err.Error(),
+		MaybeApplied: zk.MaybeApplied(err),
+	}
 	if s, ok := statuses[code]; ok {
 		p.Status, p.Code = s.status, s.name
 	}

@@ -108,7 +108,8 @@ func (c *call) checkParameter(name string) error {
 	}
 	known := slices.Concat(c.route.parameters(), []string{"consistency"})
 	if slices.Contains(known, name) {
-		if c.query.Get(name) == "" && !slices.Contains(mayBeEmpty, name) && !slices.Contains(booleans[c.route.path], name) {
+		if c.query.Get(name) == "" && !slices.Contains(mayBeEmpty, name) &&
+			!slices.Contains(booleans[c.route.path], name) {
 			return badRequest(name + " is empty")
 		}
 		return nil

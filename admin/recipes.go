@@ -104,7 +104,8 @@ func (c *call) getRecipes() error {
 		}
 		key := c.identity() + at
 		places, complete, fresh := c.h.recipeCache.get(key)
-		answer.Recipes, answer.Complete, err = f.findBelow(slices.Concat(c.findOccupiedDirs(f, at), places, []string{at}), !fresh)
+		dirs := slices.Concat(c.findOccupiedDirs(f, at), places, []string{at})
+		answer.Recipes, answer.Complete, err = f.findBelow(dirs, !fresh)
 		if fresh {
 			answer.Complete = complete
 		} else if err == nil {
@@ -303,7 +304,8 @@ func (f *finder) readContender(path string) (p contender, ok bool) {
 	info := f.names[z.Stat.EphemeralOwner]
 	data := strings.ToValidUTF8(z.Data[:min(len(z.Data), maxContenderData)], "\uFFFD")
 	return contender{
-		Path: path, Session: z.Stat.EphemeralOwner.String(), Name: info.Name, Member: info.Member, Data: data, Since: z.Stat.Ctime.UTC(),
+		Path: path, Session: z.Stat.EphemeralOwner.String(), Name: info.Name, Member: info.Member, Data: data,
+		Since: z.Stat.Ctime.UTC(),
 		Token: z.Stat.Czxid.String(), Writes: recipes.PartOf(nameOf(path)) == recipes.PartWriter,
 	}, true
 }

@@ -70,7 +70,9 @@ func (s *sessions) reserve() error {
 		s.sweep = 2 * len(s.open)
 	}
 	if len(s.open)+s.opening >= maxSessions {
-		return &zk.Error{Op: "session", Code: zk.ErrThrottled, Err: fmt.Errorf("at most %d sessions over HTTP", maxSessions)}
+		return &zk.Error{
+			Op: "session", Code: zk.ErrThrottled, Err: fmt.Errorf("at most %d sessions over HTTP", maxSessions),
+		}
 	}
 	s.opening++
 	return nil
@@ -87,7 +89,10 @@ func (c *call) identity() string {
 
 func (c *call) sessionConfig(timeout time.Duration) zk.SessionConfig {
 	name := "http " + c.caller.Name
-	return zk.SessionConfig{Name: strings.ToValidUTF8(name[:min(len(name), 200)], ""), Auth: c.caller.Auth, Timeout: timeout, External: true}
+	return zk.SessionConfig{
+		Name: strings.ToValidUTF8(name[:min(len(name), 200)], ""), Auth: c.caller.Auth, Timeout: timeout,
+		External: true,
+	}
 }
 
 // session is under what the caller reads and changes znodes. The ensemble does not know of it, so it costs no write. With the
@@ -118,7 +123,9 @@ func (c *call) newSession(ctx context.Context, timeout time.Duration) (s *zk.Ses
 	return s, secret, err
 }
 
-var errNoSecret = &zk.Error{Op: "session", Code: zk.ErrBadArguments, Err: fmt.Errorf("the header has no session of ours")}
+var errNoSecret = &zk.Error{
+	Op: "session", Code: zk.ErrBadArguments, Err: fmt.Errorf("the header has no session of ours"),
+}
 
 // attachSession returns the session that a secret is for. If another member has it, or had it until it stopped, it moves here.
 func (c *call) attachSession(secret string) (*zk.Session, error) {
@@ -207,7 +214,9 @@ type sessionJSON struct {
 }
 
 func showSession(i zk.SessionInfo) sessionJSON {
-	return sessionJSON{i.ID.String(), i.Name, i.Member, i.Timeout.Milliseconds(), i.Created.UTC(), i.Ephemerals, i.Killed}
+	return sessionJSON{
+		i.ID.String(), i.Name, i.Member, i.Timeout.Milliseconds(), i.Created.UTC(), i.Ephemerals, i.Killed,
+	}
 }
 
 func (c *call) listSessions() error {
@@ -342,7 +351,9 @@ func (c *call) openSession() error {
 		return err
 	}
 	c.w.Header().Set("Location", "sessions/"+s.ID().String())
-	return c.writeJSON(http.StatusCreated, map[string]any{"id": s.ID().String(), "session": secret, "ttlMs": s.Timeout().Milliseconds()})
+	return c.writeJSON(http.StatusCreated, map[string]any{
+		"id": s.ID().String(), "session": secret, "ttlMs": s.Timeout().Milliseconds(),
+	})
 }
 
 // renewOwnSession renews the caller's session.
@@ -394,4 +405,5 @@ func (c *call) endSession() error {
 	return c.writeNoContent(c.h.Member.KillSession(c.r.Context(), id))
 }
 
-var errNotOperator = reject(http.StatusForbidden, "ReadOnly", "to end the session of another takes the access operate; to end one's own, the header Zk-Session")
+var errNotOperator = reject(http.StatusForbidden, "ReadOnly",
+	"to end the session of another takes the access operate; to end one's own, the header Zk-Session")

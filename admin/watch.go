@@ -18,7 +18,8 @@ const keepAliveInterval = 15 * time.Second
 
 // eventNames are what changes are called in streams. What is not here ends one, or makes readers begin anew.
 var eventNames = map[zk.EventType]string{
-	zk.EventCreated: "created", zk.EventDeleted: "deleted", zk.EventChanged: "changed", zk.EventChildren: "children", zk.EventOverflow: "resync",
+	zk.EventCreated: "created", zk.EventDeleted: "deleted", zk.EventChanged: "changed", zk.EventChildren: "children",
+	zk.EventOverflow: "resync",
 }
 
 type eventJSON struct {
@@ -54,7 +55,9 @@ func (c *call) watch() error {
 	defer cancel()
 	defer c.interruptWrites(ctx)()
 	return withHeartbeats(ctx, s, func(ctx context.Context) error {
-		w, err := s.Watch(ctx, path, map[string]zk.WatchKind{"subtree": zk.WatchSubtree, "node": zk.WatchNode, "children": zk.WatchChildSet}[mode])
+		w, err := s.Watch(ctx, path, map[string]zk.WatchKind{
+			"subtree": zk.WatchSubtree, "node": zk.WatchNode, "children": zk.WatchChildSet,
+		}[mode])
 		if err != nil {
 			return err
 		}
@@ -83,7 +86,8 @@ func (c *call) writeNextEvent(w *zk.Watch, wait time.Duration) error {
 	}
 }
 
-var errNoStream = reject(http.StatusNotImplemented, "NoStream", "what is around this handler does not let answers be written bit by bit")
+var errNoStream = reject(http.StatusNotImplemented, "NoStream",
+	"what is around this handler does not let answers be written bit by bit")
 
 // streamEvents writes until the caller has gone, or the session has. The first event, sync, says that from its zxid on nothing is
 // missed. The event resync says that the caller has to read everything again, as after a reconnect.

@@ -37,7 +37,10 @@ func showStat(st zk.Stat) *statJSON {
 	if st.EphemeralOwner != 0 {
 		owner = st.EphemeralOwner.String()
 	}
-	return &statJSON{st.Czxid.String(), st.Mzxid.String(), st.Pzxid.String(), st.Ctime.UTC(), st.Mtime.UTC(), st.Version, st.Cversion, st.Aversion, owner, st.DataLength, st.NumChildren}
+	return &statJSON{
+		st.Czxid.String(), st.Mzxid.String(), st.Pzxid.String(), st.Ctime.UTC(), st.Mtime.UTC(), st.Version,
+		st.Cversion, st.Aversion, owner, st.DataLength, st.NumChildren,
+	}
 }
 
 // znodeJSON is a znode. Data is text where it is UTF-8, and base64 otherwise.
@@ -346,7 +349,8 @@ func (c *call) parents() zk.CreateMode {
 	return zk.Persistent
 }
 
-var errNoOwner = badRequest("an ephemeral znode belongs to a session: POST to sessions, and send what you get as session in the header Zk-Session")
+var errNoOwner = badRequest("an ephemeral znode belongs to a session: POST to sessions, and send what you get as " +
+	"session in the header Zk-Session")
 
 func (c *call) postZnode() error {
 	path, err := c.path()
@@ -442,7 +446,9 @@ func readACL(list []aclItem) (acl []zk.ACL, err error) {
 		}
 		perm := zk.Perm(0)
 		for _, letter := range *a.Perms {
-			bit, ok := map[rune]zk.Perm{'c': zk.PermCreate, 'd': zk.PermDelete, 'r': zk.PermRead, 'w': zk.PermWrite, 'a': zk.PermAdmin}[letter]
+			bit, ok := map[rune]zk.Perm{
+				'c': zk.PermCreate, 'd': zk.PermDelete, 'r': zk.PermRead, 'w': zk.PermWrite, 'a': zk.PermAdmin,
+			}[letter]
 			if !ok {
 				return nil, badRequest("perms are letters of cdrwa")
 			}

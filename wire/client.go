@@ -176,7 +176,9 @@ func newClient(cfg ClientConfig) (*Client, error) {
 			return nil, err
 		}
 	}
-	for _, v := range []*int{&cfg.MaxFrame, &cfg.MaxReply, &cfg.MaxOutstanding, &cfg.MaxOutstandingBytes, &cfg.WatchBuffer} {
+	for _, v := range []*int{
+		&cfg.MaxFrame, &cfg.MaxReply, &cfg.MaxOutstanding, &cfg.MaxOutstandingBytes, &cfg.WatchBuffer,
+	} {
 		if *v < 0 {
 			return nil, errors.New("negative limit")
 		}

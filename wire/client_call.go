@@ -85,7 +85,10 @@ func (c *Client) exchange(ctx context.Context, q clientRequest) (zk.Zxid, error)
 		return 0, c.notSentError(ctx, q, err)
 	}
 	for {
-		call := &clientCall{op: q.op, size: size, decode: q.decode, register: q.register, watch: q.watch, accepted: q.accepted, scheme: q.scheme, done: make(chan struct{})}
+		call := &clientCall{
+			op: q.op, size: size, decode: q.decode, register: q.register, watch: q.watch, accepted: q.accepted,
+			scheme: q.scheme, done: make(chan struct{}),
+		}
 		if err := c.send(ctx, call, q.body); err != nil {
 			c.release(size)
 			return 0, c.notSentError(ctx, q, err)
@@ -93,7 +96,9 @@ func (c *Client) exchange(ctx context.Context, q clientRequest) (zk.Zxid, error)
 		select {
 		case <-call.done:
 		case <-ctx.Done():
-			return 0, &zk.Error{Op: q.name, Path: q.path, Code: zk.ErrUnavailable, Err: clientCause(ctx), MaybeApplied: !q.read}
+			return 0, &zk.Error{
+				Op: q.name, Path: q.path, Code: zk.ErrUnavailable, Err: clientCause(ctx), MaybeApplied: !q.read,
+			}
 		}
 		switch {
 		case call.err == nil && call.code == 0:
@@ -154,7 +159,11 @@ func (c *Client) send(ctx context.Context, call *clientCall, body func([]byte) [
 			defer c.mu.Unlock()
 			if n := c.conn.add(call, c.nextXid(call.op), body); n > c.cfg.MaxFrame {
 				c.conn.withdraw(call, n)
-				return &zk.Error{Code: zk.ErrTooLarge, Err: fmt.Errorf("request of %d bytes, at most %d are sent (ClientConfig.MaxFrame)", n, c.cfg.MaxFrame)}
+				return &zk.Error{
+					Code: zk.ErrTooLarge,
+					Err: fmt.Errorf("request of %d bytes, at most %d are sent (ClientConfig.MaxFrame)", n,
+						c.cfg.MaxFrame),
+				}
 			}
 			if call.register != nil {
 				c.watches.pending[call.watch]++

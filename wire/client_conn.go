@@ -199,27 +199,35 @@ func (c *Client) connect(server string) (*clientConn, error) {
 		if q.session == 0 {
 			return nil, errNoSession
 		}
-		c.finish(zk.StateExpired, zk.ErrSessionExpired, fmt.Errorf("%s knows no session %v with this password", server, zk.SessionID(q.session)))
+		c.finish(zk.StateExpired, zk.ErrSessionExpired,
+			fmt.Errorf("%s knows no session %v with this password", server, zk.SessionID(q.session)))
 		return nil, zk.ErrSessionExpired
 	}
-	cn := &clientConn{nc: nc, server: server, readOnly: r.readOnly, timeout: time.Duration(r.timeout) * time.Millisecond, wake: make(chan struct{}, 1)}
+	cn := &clientConn{
+		nc: nc, server: server, readOnly: r.readOnly, timeout: time.Duration(r.timeout) * time.Millisecond,
+		wake: make(chan struct{}, 1),
+	}
 
 	if !c.attach(cn, r) {
 		nc.Close()
 		return nil, zk.ErrClosed
 	}
-	c.log.Debug("connected", "server", server, "session", zk.SessionID(r.session), "timeout", cn.timeout, "readonly", cn.readOnly)
+	c.log.Debug("connected", "server", server, "session", zk.SessionID(r.session), "timeout", cn.timeout,
+		"readonly", cn.readOnly)
 	if requested := time.Duration(q.timeout) * time.Millisecond; cn.timeout != requested && cn.timeout != c.warned {
 		c.warned = cn.timeout
-		c.log.Warn("the server gives the session another timeout", "asked", requested, "given", cn.timeout, "server", server,
-			"bounds", "MinTimeout and MaxTimeout of its zk.Config, or ZooKeeper's minSessionTimeout and maxSessionTimeout")
+		c.log.Warn("the server gives the session another timeout", "asked", requested, "given", cn.timeout,
+			"server", server,
+			"bounds", "MinTimeout and MaxTimeout of its zk.Config, or ZooKeeper's minSessionTimeout and "+
+				"maxSessionTimeout")
 	}
 	return cn, nil
 }
 
 var (
 	errNoSession = errors.New("the server opens no session")
-	errHungUp    = fmt.Errorf("the server hung up, as it does without a quorum or with too many connections: %w", io.EOF)
+	errHungUp    = fmt.Errorf("the server hung up, as it does without a quorum or with too many connections: %w",
+		io.EOF)
 )
 
 // attach makes cn the connection that requests go to, after what it has to begin with (WP-80).

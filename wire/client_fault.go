@@ -49,9 +49,11 @@ func classifyFailure(err error, conf *tls.Config, silent bool) error {
 	)
 	switch alert := alertOf(err); {
 	case errors.As(err, &stranger):
-		why = "the server's certificate is signed by an authority that is not trusted here: add that authority to ClientConfig.TLS, or to the file of zkctl --ca"
+		why = "the server's certificate is signed by an authority that is not trusted here: add that authority " +
+			"to ClientConfig.TLS, or to the file of zkctl --ca"
 	case errors.As(err, &name):
-		why = "the server's certificate is for another host: connect by a name that is in it, or have one made for this name"
+		why = "the server's certificate is for another host: connect by a name that is in it, or have one made " +
+			"for this name"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		why = "the server's certificate has expired or is not valid yet: renew it, or set this host's clock"
 	case errors.As(err, &refused):
@@ -60,29 +62,40 @@ func classifyFailure(err error, conf *tls.Config, silent bool) error {
 		why = withoutTLS
 	case silent && hungUp(err):
 		return suspect{err}
-	case alert == "" || alert == "tls: internal error" || alert == "tls: user canceled": // the last two are the server's trouble, and may pass
+	case alert == "" || alert == "tls: internal error" || alert == "tls: user canceled":
+		// The last two are the server's trouble, and may pass.
 		return err
 	case !certificateAlerts[alert]:
 		why = "the server and this client have no way of TLS in common: see to the versions that both allow"
 	case conf != nil && len(conf.Certificates) == 0 && conf.GetClientCertificate == nil:
-		why = "the server wants a certificate of this client: give one in ClientConfig.TLS, or with zkctl --cert and --key"
+		why = "the server wants a certificate of this client: give one in ClientConfig.TLS, or with zkctl --cert " +
+			"and --key"
 	default:
-		why = "the server refuses this client's certificate: it must be valid, and signed by an authority that the server trusts"
+		why = "the server refuses this client's certificate: it must be valid, and signed by an authority that " +
+			"the server trusts"
 	}
 	return &fault{error: err, why: why}
 }
 
 const (
-	withoutTLS = "the server does not speak TLS on this port: connect to its port for TLS, or without ClientConfig.TLS and zkctl --ca, --cert and --key"
-	withTLS    = "the server speaks TLS on this port: connect with ClientConfig.TLS, or with zkctl --ca"
+	withoutTLS = "the server does not speak TLS on this port: connect to its port for TLS, or without " +
+		"ClientConfig.TLS and zkctl --ca, --cert and --key"
+	withTLS = "the server speaks TLS on this port: connect with ClientConfig.TLS, or with zkctl --ca"
 )
 
 // certificateAlerts are what servers answer to a certificate, or to none, in the words of package tls, which has no other
 // way to tell alerts apart. Java's servers say handshake failure where there is none.
 var certificateAlerts = map[string]bool{
-	"tls: certificate required": true, "tls: bad certificate": true, "tls: unsupported certificate": true, "tls: revoked certificate": true,
-	"tls: expired certificate": true, "tls: unknown certificate": true, "tls: unknown certificate authority": true, "tls: access denied": true,
-	"tls: error decrypting message": true, "tls: handshake failure": true,
+	"tls: certificate required":          true,
+	"tls: bad certificate":               true,
+	"tls: unsupported certificate":       true,
+	"tls: revoked certificate":           true,
+	"tls: expired certificate":           true,
+	"tls: unknown certificate":           true,
+	"tls: unknown certificate authority": true,
+	"tls: access denied":                 true,
+	"tls: error decrypting message":      true,
+	"tls: handshake failure":             true,
 }
 
 // alertOf returns the alert by which the other end ended a TLS connection, "" if it did not.
@@ -99,7 +112,8 @@ func hungUp(err error) bool {
 		return false
 	}
 	op, ok := errors.AsType[*net.OpError](err)
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || ok && (op.Op == "read" || op.Op == "write") && !op.Timeout()
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
+		ok && (op.Op == "read" || op.Op == "write") && !op.Timeout()
 }
 
 // dialFailures tracks the failures before the first connection, so that Dial can give up early.

@@ -240,7 +240,9 @@ func (c *Client) SetACL(ctx context.Context, path string, acl []zk.ACL, version 
 
 // Sync returns once the server has applied everything that was answered anywhere before the call.
 func (c *Client) Sync(ctx context.Context) error {
-	return c.do(ctx, clientRequest{op: opSync, name: "sync", read: true, body: pathBody(c.full("/")), decode: func(d *jute.Decoder) { d.Text() }})
+	return c.do(ctx, clientRequest{
+		op: opSync, name: "sync", read: true, body: pathBody(c.full("/")), decode: func(d *jute.Decoder) { d.Text() },
+	})
 }
 
 // Ping returns once the server has answered, after all requests that were sent before.
@@ -253,9 +255,14 @@ func (c *Client) Ping(ctx context.Context) error {
 func (c *Client) AddAuth(ctx context.Context, auth ...zk.Auth) error {
 	for _, a := range auth {
 		a.Cred = bytes.Clone(a.Cred)
-		q := clientRequest{op: opAuth, name: "auth", size: len(a.Scheme) + len(a.Cred), read: true, body: authBody(a), scheme: a.Scheme}
+		q := clientRequest{
+			op: opAuth, name: "auth", size: len(a.Scheme) + len(a.Cred), read: true, body: authBody(a),
+			scheme: a.Scheme,
+		}
 		q.accepted = func() {
-			if !slices.ContainsFunc(c.auth, func(b zk.Auth) bool { return a.Scheme == b.Scheme && bytes.Equal(a.Cred, b.Cred) }) {
+			if !slices.ContainsFunc(c.auth, func(b zk.Auth) bool {
+				return a.Scheme == b.Scheme && bytes.Equal(a.Cred, b.Cred)
+			}) {
 				c.auth = append(c.auth, a)
 			}
 		}
@@ -290,7 +297,8 @@ func (c *Client) Identities(ctx context.Context) ([]zk.Identity, error) {
 func (c *Client) SASL(ctx context.Context, token []byte) ([]byte, error) {
 	token = append([]byte{}, token...) // never null: ZooKeeper 3.8.0 would close the connection
 	var answer []byte
-	q := clientRequest{op: opSASL, name: "sasl", size: len(token), body: func(b []byte) []byte { return appendBuffer(b, token) },
+	q := clientRequest{op: opSASL, name: "sasl", size: len(token),
+		body:   func(b []byte) []byte { return appendBuffer(b, token) },
 		decode: func(d *jute.Decoder) { answer = bytes.Clone(d.Buffer()) }}
 	if err := c.do(ctx, q); err != nil {
 		return nil, err
@@ -307,7 +315,8 @@ func (c *Client) Config(ctx context.Context) (string, zk.Stat, error) {
 		text string
 		st   zk.Stat
 	}
-	q := clientRequest{op: opGetData, name: "config", path: configPath, read: true, body: pathWatchBody(configPath, false),
+	q := clientRequest{op: opGetData, name: "config", path: configPath, read: true,
+		body:   pathWatchBody(configPath, false),
 		decode: func(d *jute.Decoder) { r.text, r.st = d.NullableText(), d.Stat() }}
 	if err := c.do(ctx, q); err != nil {
 		return "", zk.Stat{}, err
@@ -318,7 +327,9 @@ func (c *Client) Config(ctx context.Context) (string, zk.Stat, error) {
 // Reconfig changes the members of the ensemble. Give it the ids of those that leave and "server.ID=..." lines for those that
 // join, or a whole new list in members. from is the version that the configuration must have, or -1 for any. It returns
 // the new configuration.
-func (c *Client) Reconfig(ctx context.Context, joining, leaving, members []string, from int64) (string, zk.Stat, error) {
+func (c *Client) Reconfig(
+	ctx context.Context, joining, leaving, members []string, from int64,
+) (string, zk.Stat, error) {
 	var r struct {
 		text string
 		st   zk.Stat

@@ -124,7 +124,9 @@ func (c *Client) prepare(o *Op) (opcode, func([]byte) []byte, int, error) {
 		r := createRequest{path: full, data: o.data, acl: o.acl, flags: flags, ttl: o.ttl.Milliseconds()}
 		return op, func(b []byte) []byte { return r.append(b, op) }, size, nil
 	case opSetData:
-		return o.op, func(b []byte) []byte { return appendInt(appendBuffer(appendString(b, full), o.data), o.version) }, size, nil
+		return o.op, func(b []byte) []byte {
+			return appendInt(appendBuffer(appendString(b, full), o.data), o.version)
+		}, size, nil
 	case opDelete, opCheck:
 		return o.op, func(b []byte) []byte { return appendInt(appendString(b, full), o.version) }, size, nil
 	}
@@ -159,7 +161,11 @@ func (c *Client) Do(ctx context.Context, op Op) (zk.Result, error) {
 		return zk.Result{}, &zk.Error{Op: op.name(), Path: op.path, Code: zk.ErrBadArguments, Err: err}
 	}
 	var r zk.Result
-	err = c.do(ctx, clientRequest{op: code, name: op.name(), path: op.path, size: size, body: body, decode: func(d *jute.Decoder) { r = c.result(d, code) }})
+	err = c.do(ctx, clientRequest{
+		op: code, name: op.name(), path: op.path, size: size, body: body, decode: func(d *jute.Decoder) {
+			r = c.result(d, code)
+		},
+	})
 	if err != nil {
 		return zk.Result{}, err
 	}

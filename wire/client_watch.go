@@ -22,7 +22,9 @@ const (
 )
 
 // watchTypes are the protocol's names for the watches of the tables (WT-27).
-var watchTypes = [watchTableCount]zk.WatchType{zk.WatchTypeData, zk.WatchTypeData, zk.WatchTypeChildren, zk.WatchTypePersistent, zk.WatchTypePersistentRecursive}
+var watchTypes = [watchTableCount]zk.WatchType{
+	zk.WatchTypeData, zk.WatchTypeData, zk.WatchTypeChildren, zk.WatchTypePersistent, zk.WatchTypePersistentRecursive,
+}
 
 // clientWatches is what a client watches, by full path. Everything is guarded by the client's lock.
 type clientWatches struct {
@@ -94,7 +96,8 @@ func (t *clientWatches) endAll(s zk.State, err error) {
 	for i := range t.tables {
 		for _, at := range t.tables[i] {
 			for w := range at {
-				w.ch <- zk.Event{Type: zk.EventSession, Path: w.c.local(w.path), Zxid: -1, State: s} // there is always room
+				// There is always room.
+				w.ch <- zk.Event{Type: zk.EventSession, Path: w.c.local(w.path), Zxid: -1, State: s}
 				t.end(w, err)
 			}
 		}
@@ -249,7 +252,8 @@ func (c *Client) unwatch(w *clientWatcher, err error) {
 			continue
 		}
 		if i == w.table || w.table < watchPersistent {
-			return // one-shot: its event will be dropped. On ZooKeeper 3.8.0, removing it would remove a persistent watch too
+			// One-shot: its event will be dropped. On ZooKeeper 3.8.0, removing it would remove a persistent watch too.
+			return
 		}
 		t = watchTypes[w.table]
 	}
@@ -263,14 +267,19 @@ func watchTypeBody(full string, t zk.WatchType) func([]byte) []byte {
 
 // CheckWatches returns nil if the server has such a watch of this client on path, and ErrNoWatch if not.
 func (c *Client) CheckWatches(ctx context.Context, path string, t zk.WatchType) error {
-	return c.do(ctx, clientRequest{op: opCheckWatches, name: "check watches", path: path, size: len(path), read: true, body: watchTypeBody(c.full(path), t)})
+	return c.do(ctx, clientRequest{
+		op: opCheckWatches, name: "check watches", path: path, size: len(path), read: true,
+		body: watchTypeBody(c.full(path), t),
+	})
 }
 
 // RemoveWatches removes all watches of a type that this client has on path, including those of other goroutines. Their channels are closed
 // without an event. The error is ErrNoWatch if there were none.
 func (c *Client) RemoveWatches(ctx context.Context, path string, t zk.WatchType) error {
 	full := c.full(path)
-	q := clientRequest{op: opRemoveWatches, name: "remove watches", path: path, size: len(path), body: watchTypeBody(full, t)}
+	q := clientRequest{
+		op: opRemoveWatches, name: "remove watches", path: path, size: len(path), body: watchTypeBody(full, t),
+	}
 	q.accepted = func() { c.forgetWatches(full, t) }
 	return c.do(ctx, q)
 }
@@ -315,7 +324,9 @@ func (c *Client) Watch(ctx context.Context, path string, kind zk.WatchKind) (*Wa
 	case zk.WatchChildSet:
 		only = zk.EventChildren
 	default:
-		return nil, &zk.Error{Op: "watch", Path: path, Code: zk.ErrBadArguments, Err: errors.New("unknown kind of watch")}
+		return nil, &zk.Error{
+			Op: "watch", Path: path, Code: zk.ErrBadArguments, Err: errors.New("unknown kind of watch"),
+		}
 	}
 	q, err := c.newPathRequest(opAddWatch, "watch", path)
 	if err != nil {

@@ -30,12 +30,13 @@ type command struct {
 func commands() []command {
 	return []command{
 		{"configuration conf config", false, false, (*Server).reportConfiguration},
-		{"connection_stat_reset crst", false, true, func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
-			for _, c := range s.listConns() {
-				c.usage.reset()
-			}
-			return fields{}, nil
-		}},
+		{"connection_stat_reset crst", false, true,
+			func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
+				for _, c := range s.listConns() {
+					c.usage.reset()
+				}
+				return fields{}, nil
+			}},
 		{"connections cons", false, false, func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
 			return s.reportClients(true), nil
 		}},
@@ -44,16 +45,20 @@ func commands() []command {
 			return fields{"datadir_size": st.DataBytes, "logdir_size": st.LogBytes}, nil
 		}},
 		{"dump", false, false, (*Server).reportDump},
-		{"environment env envi", true, false, func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
-			return pairs(s.environment(), func(key string) string { return key }), nil
-		}},
+		{"environment env envi", true, false,
+			func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
+				return pairs(s.environment(), func(key string) string { return key }), nil
+			}},
 		{"get_trace_mask gtmk", true, false, func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
 			return fields{"tracemask": s.traceMask.Load()}, nil
 		}},
 		{"hash", false, false, func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
 			list := []fields{}
 			for _, d := range s.Member.Digests() {
-				list = append(list, fields{"zxid": strconv.FormatUint(uint64(d.Zxid), 16), "digest": strconv.FormatUint(d.Sum, 10), "digest_version": 1})
+				list = append(list, fields{
+					"zxid": strconv.FormatUint(uint64(d.Zxid), 16), "digest": strconv.FormatUint(d.Sum, 10),
+					"digest_version": 1,
+				})
 			}
 			return fields{"digests": list}, nil
 		}},
@@ -76,18 +81,22 @@ func commands() []command {
 			return all, nil
 		}},
 		{"observers obsr", false, false, (*Server).reportObservers},
-		{"ruok", false, false, func(*Server, context.Context, map[string][]string) (fields, error) { return fields{}, nil }},
-		{"server_stats srvr", false, false, func(s *Server, ctx context.Context, _ map[string][]string) (fields, error) {
-			return s.reportStats(ctx), nil
+		{"ruok", false, false, func(*Server, context.Context, map[string][]string) (fields, error) {
+			return fields{}, nil
 		}},
-		{"set_trace_mask stmk", true, true, func(s *Server, _ context.Context, args map[string][]string) (fields, error) {
-			n, err := strconv.ParseInt(first(args["traceMask"]), 10, 64)
-			if err != nil {
-				return fields{}, errors.New("traceMask is not a number")
-			}
-			s.traceMask.Store(n)
-			return fields{"tracemask": n}, nil
-		}},
+		{"server_stats srvr", false, false,
+			func(s *Server, ctx context.Context, _ map[string][]string) (fields, error) {
+				return s.reportStats(ctx), nil
+			}},
+		{"set_trace_mask stmk", true, true,
+			func(s *Server, _ context.Context, args map[string][]string) (fields, error) {
+				n, err := strconv.ParseInt(first(args["traceMask"]), 10, 64)
+				if err != nil {
+					return fields{}, errors.New("traceMask is not a number")
+				}
+				s.traceMask.Store(n)
+				return fields{"tracemask": n}, nil
+			}},
 		{"stat_reset srst", false, true, func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
 			s.stats.reset()
 			return fields{}, nil
@@ -99,28 +108,32 @@ func commands() []command {
 			}
 			return all, nil
 		}},
-		{"system_properties sysp", true, false, func(*Server, context.Context, map[string][]string) (fields, error) { return fields{}, nil }},
-		{"voting_view", false, false, (*Server).reportVoters},
-		{"watch_summary wchs", false, false, func(s *Server, ctx context.Context, _ map[string][]string) (fields, error) {
-			list, err := s.watched(ctx, true)
-			sessions, paths, total := watchSummary(list)
-			return fields{"num_connections": sessions, "num_paths": paths, "num_total_watches": total}, err
+		{"system_properties sysp", true, false, func(*Server, context.Context, map[string][]string) (fields, error) {
+			return fields{}, nil
 		}},
+		{"voting_view", false, false, (*Server).reportVoters},
+		{"watch_summary wchs", false, false,
+			func(s *Server, ctx context.Context, _ map[string][]string) (fields, error) {
+				list, err := s.watched(ctx, true)
+				sessions, paths, total := watchSummary(list)
+				return fields{"num_connections": sessions, "num_paths": paths, "num_total_watches": total}, err
+			}},
 		{"watches wchc", false, false, func(s *Server, ctx context.Context, _ map[string][]string) (fields, error) {
 			list, err := s.watched(ctx, false)
 			_, paths := grouped(list, func(i zk.WatchInfo) string { return decimal(i.Session) }, watchPath)
 			return fields{"session_id_to_watched_paths": paths}, err
 		}},
-		{"watches_by_path wchp", false, false, func(s *Server, ctx context.Context, _ map[string][]string) (fields, error) {
-			list, err := s.watched(ctx, false)
-			ids := map[string][]int64{}
-			for _, i := range list {
-				if at := ids[i.Path]; !slices.Contains(at, int64(i.Session)) {
-					ids[i.Path] = append(at, int64(i.Session))
+		{"watches_by_path wchp", false, false,
+			func(s *Server, ctx context.Context, _ map[string][]string) (fields, error) {
+				list, err := s.watched(ctx, false)
+				ids := map[string][]int64{}
+				for _, i := range list {
+					if at := ids[i.Path]; !slices.Contains(at, int64(i.Session)) {
+						ids[i.Path] = append(at, int64(i.Session))
+					}
 				}
-			}
-			return fields{"path_to_session_ids": ids}, err
-		}},
+				return fields{"path_to_session_ids": ids}, err
+			}},
 		{"zabstate", true, false, (*Server).reportState},
 	}
 }
@@ -138,7 +151,10 @@ func (s *Server) Commands() (names []string) {
 // "error" are always there. Commands that change something do so only if change is set. The server need not serve.
 func (s *Server) Command(ctx context.Context, name string, args map[string][]string, change bool) map[string]any {
 	answer, own, why := fields{}, name, ""
-	switch i := slices.IndexFunc(commands(), func(c command) bool { return slices.Contains(strings.Fields(c.names), name) }); {
+	i := slices.IndexFunc(commands(), func(c command) bool {
+		return slices.Contains(strings.Fields(c.names), name)
+	})
+	switch {
 	case i < 0:
 		why = "Unknown command: " + name
 	case s.Member == nil:
@@ -209,12 +225,23 @@ func (s *Server) reportClients(detailed bool) fields {
 	plain, secure := []fields{}, []fields{}
 	for _, c := range s.listConns() {
 		t := c.client()
-		f := fields{"remote_socket_address": t.addr, "interest_ops": t.interest, "outstanding_requests": t.queued, "packets_received": t.recv, "packets_sent": t.send}
+		f := fields{
+			"remote_socket_address": t.addr, "interest_ops": t.interest, "outstanding_requests": t.queued,
+			"packets_received": t.recv, "packets_sent": t.send,
+		}
 		if detailed && t.session != nil {
 			for key, value := range (fields{
-				"session_id": int64(t.session.ID()), "last_operation": t.op, "established": c.began.UTC().Format(time.RFC3339), "session_timeout": t.timeout.Milliseconds(),
-				"last_cxid": t.xid, "last_zxid": int64(t.zxid), "last_response_time": t.answered.Milliseconds(), "last_latency": t.took.Milliseconds(),
-				"min_latency": t.latency.min.Milliseconds(), "avg_latency": t.latency.avg().Milliseconds(), "max_latency": t.latency.max.Milliseconds(),
+				"session_id":         int64(t.session.ID()),
+				"last_operation":     t.op,
+				"established":        c.began.UTC().Format(time.RFC3339),
+				"session_timeout":    t.timeout.Milliseconds(),
+				"last_cxid":          t.xid,
+				"last_zxid":          int64(t.zxid),
+				"last_response_time": t.answered.Milliseconds(),
+				"last_latency":       t.took.Milliseconds(),
+				"min_latency":        t.latency.min.Milliseconds(),
+				"avg_latency":        t.latency.avg().Milliseconds(),
+				"max_latency":        t.latency.max.Milliseconds(),
 			}) {
 				f[key] = value
 			}
@@ -252,13 +279,27 @@ func (s *Server) reportStats(ctx context.Context) fields {
 	s.stats.mu.Unlock()
 	response := fields{"last_buffer_size": sizes.last, "min_buffer_size": sizes.min, "max_buffer_size": sizes.max}
 	all := fields{
-		"version": s.version(), "read_only": s.state.now() == servingReadOnly, "client_response": response, "node_count": m.Znodes + 1, // DM-16
+		"version": s.version(), "read_only": s.state.now() == servingReadOnly, "client_response": response,
+		"node_count": m.Znodes + 1, // DM-16
 		"server_stats": fields{
-			"packets_sent": st.Sent, "packets_received": st.Received, "fsync_threshold_exceed_count": 0, "client_response_stats": response,
-			"data_dir_size": m.DataBytes, "log_dir_size": m.LogBytes, "provider_null": false, "server_state": mode, "last_processed_zxid": int64(m.Applied),
-			"outstanding_requests": st.Outstanding, "avg_latency": millis(st.AvgLatency), "max_latency": st.MaxLatency.Milliseconds(),
-			"min_latency": st.MinLatency.Milliseconds(), "num_alive_client_connections": st.Connections, "uptime": st.Uptime.Milliseconds(),
-			"auth_failed_count": st.AuthFailed, "non_mtlsremote_conn_count": 0, "non_mtlslocal_conn_count": 0,
+			"packets_sent":                 st.Sent,
+			"packets_received":             st.Received,
+			"fsync_threshold_exceed_count": 0,
+			"client_response_stats":        response,
+			"data_dir_size":                m.DataBytes,
+			"log_dir_size":                 m.LogBytes,
+			"provider_null":                false,
+			"server_state":                 mode,
+			"last_processed_zxid":          int64(m.Applied),
+			"outstanding_requests":         st.Outstanding,
+			"avg_latency":                  millis(st.AvgLatency),
+			"max_latency":                  st.MaxLatency.Milliseconds(),
+			"min_latency":                  st.MinLatency.Milliseconds(),
+			"num_alive_client_connections": st.Connections,
+			"uptime":                       st.Uptime.Milliseconds(),
+			"auth_failed_count":            st.AuthFailed,
+			"non_mtlsremote_conn_count":    0,
+			"non_mtlslocal_conn_count":     0,
 		},
 	}
 	if mode == "leader" {
@@ -297,7 +338,10 @@ func (s *Server) reportVoters(ctx context.Context, _ map[string][]string) (field
 		if i := strings.LastIndexByte(addr, ':'); i > 0 { // the port stands there twice
 			addr = addr[:i]
 		}
-		view[id] = fields{"server_addresses": []string{addr}, "election_addresses": []string{addr}, "client_address": clients, "learner_type": "PARTICIPANT"}
+		view[id] = fields{
+			"server_addresses": []string{addr}, "election_addresses": []string{addr}, "client_address": clients,
+			"learner_type": "PARTICIPANT",
+		}
 	}
 	return fields{"current_config": view}, nil
 }
@@ -312,7 +356,15 @@ func (s *Server) reportState(ctx context.Context, _ map[string][]string) (fields
 		state = "election"
 	}
 	return fields{
-		"voting": state != "" && info.Role != zk.RoleNonVoter, "zabstate": state, "myid": s.Member.ID(), "is_leader": info.Role == zk.RoleLeader, "quorum_address": s.Member.Addr(),
-		"election_address": s.Member.Addr(), "client_address": "", "last_zxid": z.String(), "zab_epoch": info.Term, "zab_counter": int64(z),
+		"voting":           state != "" && info.Role != zk.RoleNonVoter,
+		"zabstate":         state,
+		"myid":             s.Member.ID(),
+		"is_leader":        info.Role == zk.RoleLeader,
+		"quorum_address":   s.Member.Addr(),
+		"election_address": s.Member.Addr(),
+		"client_address":   "",
+		"last_zxid":        z.String(),
+		"zab_epoch":        info.Term,
+		"zab_counter":      int64(z),
 	}, nil
 }

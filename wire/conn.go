@@ -83,7 +83,10 @@ type conn struct {
 const maxInflight = 256
 
 func newConn(s *Server, nc net.Conn, addr netip.Addr, p port) *conn {
-	c := &conn{srv: s, nc: nc, raw: nc, addr: addr, port: p, wake: make(chan struct{}, 1), room: make(chan struct{}, 1), began: time.Now()}
+	c := &conn{
+		srv: s, nc: nc, raw: nc, addr: addr, port: p, wake: make(chan struct{}, 1), room: make(chan struct{}, 1),
+		began: time.Now(),
+	}
 	c.ctx, c.cancel = context.WithCancelCause(s.life)
 	c.until = c.began.Add(s.limits.Handshake)
 	c.in = frames{from: nc, limit: s.limits.Frame, arm: c.armDeadline}
@@ -190,7 +193,8 @@ func (c *conn) read() error {
 		}
 		r := decodeRequest(frame)
 		r.at = time.Now()
-		if c.readOnly && r.code == 0 && (r.kind == kindWrite || r.op == opSync) { // the session may be one that could write
+		// The session may be one that could write.
+		if c.readOnly && r.code == 0 && (r.kind == kindWrite || r.op == opSync) {
 			r.kind, r.code = kindPlain, zk.ErrNotReadOnly
 		}
 		c.checkSASL(&r)
@@ -229,7 +233,8 @@ func (c *conn) tryPush(r *request) (bool, error) {
 	switch {
 	case c.draining:
 		return false, errShutdown
-	case n > 0 && (n >= limits.Requests || c.queue.bytes+r.weight() > limits.Queued || outstanding.Load() >= int64(limits.InFlight)):
+	case n > 0 && (n >= limits.Requests || c.queue.bytes+r.weight() > limits.Queued ||
+		outstanding.Load() >= int64(limits.InFlight)):
 		c.waiting = true
 		return false, nil
 	}

@@ -81,7 +81,8 @@ func (c *conn) connect(q *connectRequest) bool {
 	}
 	cfg := zk.SessionConfig{
 		Timeout: max(time.Duration(q.timeout)*time.Millisecond, time.Millisecond), // WP-12
-		Name:    "zookeeper " + c.addr.String(), Auth: c.identities(), External: true, Events: c.receiveEvent, MaxWatches: s.limits.Watches,
+		Name:    "zookeeper " + c.addr.String(), Auth: c.identities(), External: true, Events: c.receiveEvent,
+		MaxWatches: s.limits.Watches,
 	}
 	var session *zk.Session
 	var err error
@@ -100,10 +101,12 @@ func (c *conn) connect(q *connectRequest) bool {
 	res := connectResponse{password: make([]byte, passwordSize), hasRO: q.hasRO}
 	if err == nil {
 		c.mu.Lock()
-		c.session, c.listener, c.timeout, c.readOnly = session, session.Listener(), session.Timeout(), now == servingReadOnly
+		c.session, c.listener, c.timeout = session, session.Listener(), session.Timeout()
+		c.readOnly = now == servingReadOnly
 		late := c.draining
 		c.mu.Unlock()
-		res.timeout, res.session, res.password = int32(c.timeout.Milliseconds()), int64(session.ID()), c.listener.Password()
+		res.timeout, res.session = int32(c.timeout.Milliseconds()), int64(session.ID())
+		res.password = c.listener.Password()
 		res.readOnly = c.readOnly
 		c.until = time.Time{}
 		if late || !s.state.still(now) { // the server began to drain, or lost its leader, during the handshake

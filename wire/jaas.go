@@ -92,7 +92,8 @@ func (p *jaasParser) parseSection(users map[string]string) {
 	p.expect('{', "{")
 	for p.kind == jaasText {
 		line := p.line
-		if module := p.expect(jaasText, "a login module"); users != nil && strings.HasSuffix(module, "Krb5LoginModule") {
+		module := p.expect(jaasText, "a login module")
+		if users != nil && strings.HasSuffix(module, "Krb5LoginModule") {
 			p.fail(line, "Kerberos is not supported, only DIGEST-MD5")
 		}
 		flags := []string{"required", "requisite", "sufficient", "optional"}
@@ -156,7 +157,8 @@ func (p *jaasParser) advance() {
 		}
 		p.kind, p.text, p.rest = jaasText, p.rest[:n], p.rest[n:]
 		// Such as the typographic quotes of a file that was copied from a page.
-		if strings.ContainsFunc(p.text, func(r rune) bool { return unicode.In(r, unicode.Pi, unicode.Pf, unicode.Zs) }) {
+		typographic := func(r rune) bool { return unicode.In(r, unicode.Pi, unicode.Pf, unicode.Zs) }
+		if strings.ContainsFunc(p.text, typographic) {
 			p.fail(p.line, "typographic quotes or spaces: write plain ones")
 		}
 	}

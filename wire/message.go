@@ -215,7 +215,9 @@ func (e *watcherEvent) decode(d *jute.Decoder) {
 
 // event turns what the protocol calls a change into ours; types that concern the session are none.
 func (e *watcherEvent) event(zxid int64) (zk.Event, bool) {
-	t, ok := map[int32]zk.EventType{1: zk.EventCreated, 2: zk.EventDeleted, 3: zk.EventChanged, 4: zk.EventChildren}[e.kind]
+	t, ok := map[int32]zk.EventType{
+		1: zk.EventCreated, 2: zk.EventDeleted, 3: zk.EventChanged, 4: zk.EventChildren,
+	}[e.kind]
 	return zk.Event{Type: t, Path: e.path, Zxid: zk.Zxid(zxid)}, ok
 }
 

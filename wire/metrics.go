@@ -15,12 +15,34 @@ import (
 
 // requestNames are what mntr calls the requests in its keys op_count_NAME.
 var requestNames = map[opcode]string{
-	opPing: "ping", opCreate: "create", opCreate2: "create2", opCreateContainer: "create_container", opCreateTTL: "create_ttl",
-	opDelete: "delete", opSetData: "set_data", opSetACL: "set_acl", opMulti: "multi", opExists: "exists", opGetData: "get_data",
-	opGetACL: "get_acl", opGetChildren: "get_children", opGetChildren2: "get_children2", opCountChildren: "get_all_children_number",
-	opGetEphemerals: "get_ephemerals", opMultiRead: "multi_read", opSync: "sync", opAddWatch: "add_watch", opCheckWatches: "check_watches",
-	opRemoveWatches: "remove_watches", opSetWatches: "set_watches", opSetWatches2: "set_watches2", opAuth: "auth", opSASL: "sasl",
-	opWhoAmI: "who_am_i", opReconfig: "reconfig", opCloseSession: "close_session",
+	opPing:            "ping",
+	opCreate:          "create",
+	opCreate2:         "create2",
+	opCreateContainer: "create_container",
+	opCreateTTL:       "create_ttl",
+	opDelete:          "delete",
+	opSetData:         "set_data",
+	opSetACL:          "set_acl",
+	opMulti:           "multi",
+	opExists:          "exists",
+	opGetData:         "get_data",
+	opGetACL:          "get_acl",
+	opGetChildren:     "get_children",
+	opGetChildren2:    "get_children2",
+	opCountChildren:   "get_all_children_number",
+	opGetEphemerals:   "get_ephemerals",
+	opMultiRead:       "multi_read",
+	opSync:            "sync",
+	opAddWatch:        "add_watch",
+	opCheckWatches:    "check_watches",
+	opRemoveWatches:   "remove_watches",
+	opSetWatches:      "set_watches",
+	opSetWatches2:     "set_watches2",
+	opAuth:            "auth",
+	opSASL:            "sasl",
+	opWhoAmI:          "who_am_i",
+	opReconfig:        "reconfig",
+	opCloseSession:    "close_session",
 }
 
 // emitMeasurements says the part of mntr that is counted and measured over time (OP-20). Keys that are not there, and why, are in
@@ -105,7 +127,10 @@ func (s *Server) emitMeasurements(ctx context.Context, mode string, st *Stats, m
 func once[T ~int64](v T) zk.Summary[T] { return zk.Summary[T]{Count: 1, Sum: v, Min: v, Max: v} }
 
 // detailed are the summaries that have quantiles in mntr.
-var detailed = map[string]bool{"readlatency": true, "updatelatency": true, "propagation_latency": true, "quorum_ack_latency": true, "write_final_proc_time_ms": true}
+var detailed = map[string]bool{
+	"readlatency": true, "updatelatency": true, "propagation_latency": true, "quorum_ack_latency": true,
+	"write_final_proc_time_ms": true,
+}
 
 // emitFlat says a figure as mntr has it: a summary is five keys, or nine, with times in ms; what there is of each namespace begins
 // with its name.

@@ -32,8 +32,11 @@ func (s *Server) configuration(ctx context.Context) string {
 			self = strconv.FormatInt(v.number, 10)
 		}
 	}
-	text := fmt.Sprintf("clientPort=%d\nsecureClientPort=%d\ndataDir=\ndataDirSize=%d\ndataLogDir=\ndataLogSize=%d\ntickTime=%d\nmaxClientCnxns=%d\nminSessionTimeout=%d\nmaxSessionTimeout=%d\nclientPortListenBacklog=-1\nserverId=%s\n",
-		s.portOf(portPlain), s.portOf(portTLS), st.DataBytes, st.LogBytes, tick.Milliseconds(), s.limits.clients(), lowest.Milliseconds(), highest.Milliseconds(), self)
+	text := fmt.Sprintf("clientPort=%d\nsecureClientPort=%d\ndataDir=\ndataDirSize=%d\ndataLogDir=\n"+
+		"dataLogSize=%d\ntickTime=%d\nmaxClientCnxns=%d\nminSessionTimeout=%d\nmaxSessionTimeout=%d\n"+
+		"clientPortListenBacklog=-1\nserverId=%s\n",
+		s.portOf(portPlain), s.portOf(portTLS), st.DataBytes, st.LogBytes, tick.Milliseconds(), s.limits.clients(),
+		lowest.Milliseconds(), highest.Milliseconds(), self)
 	if config == "" {
 		return text
 	}
@@ -42,7 +45,8 @@ func (s *Server) configuration(ctx context.Context) string {
 	if s.Member.Role() == zk.RoleNonVoter {
 		kind = 1
 	}
-	return text + fmt.Sprintf("initLimit=0\nsyncLimit=0\nelectionAlg=3\nelectionPort=%[1]s\nquorumPort=%[1]s\npeerType=%[2]d\nmembership: \n%[3]s", peer, kind, forClients(config))
+	return text + fmt.Sprintf("initLimit=0\nsyncLimit=0\nelectionAlg=3\nelectionPort=%[1]s\nquorumPort=%[1]s\n"+
+		"peerType=%[2]d\nmembership: \n%[3]s", peer, kind, forClients(config))
 }
 
 // portOf is the number of a port, -1 where there is none.

@@ -98,7 +98,8 @@ func (q *reconfigRequest) changes(have []server) (join []zk.Peer, leave []string
 		}
 		p, ok := parseServer(text)
 		p.ID = idOf(have, p.ID)
-		if !ok || !p.Voter && slices.ContainsFunc(have, func(s server) bool { return s.id == p.ID && s.voter }) { // a voter does not become an observer
+		// A voter does not become an observer.
+		if !ok || !p.Voter && slices.ContainsFunc(have, func(s server) bool { return s.id == p.ID && s.voter }) {
 			return nil, nil, zk.ErrBadArguments
 		}
 		named[p.ID] = true

@@ -17,7 +17,8 @@ const maxZxid = zk.Zxid(math.MaxInt64)
 // connection, and what it asked for may or may not have happened (WP-28, WP-34, WP-16).
 func closesSilently(code zk.Code) bool {
 	switch code {
-	case zk.ErrSessionMoved, zk.ErrClosed, zk.ErrUnavailable, zk.ErrSuspended, zk.ErrNotMember, zk.ErrWiped, zk.ErrStalled, zk.ErrUnknownSession, zk.ErrTimeout:
+	case zk.ErrSessionMoved, zk.ErrClosed, zk.ErrUnavailable, zk.ErrSuspended, zk.ErrNotMember, zk.ErrWiped,
+		zk.ErrStalled, zk.ErrUnknownSession, zk.ErrTimeout:
 		return true
 	}
 	return false

@@ -42,7 +42,8 @@ func serversOf(config string) (list []server, version string) {
 		if rest, ok = strings.CutSuffix(rest, ":observer"); !ok {
 			rest, s.voter = strings.CutSuffix(rest, ":participant")
 		}
-		if i := strings.LastIndexByte(rest, ':'); i > 0 && strings.HasSuffix(rest[:i], rest[i:]) { // the port stands there twice
+		// The port stands there twice.
+		if i := strings.LastIndexByte(rest, ':'); i > 0 && strings.HasSuffix(rest[:i], rest[i:]) {
 			rest = rest[:i]
 		}
 		s.addr = rest
@@ -95,7 +96,8 @@ func forClients(config string) string {
 		if s.voter {
 			role = "participant"
 		}
-		b.WriteString("server." + number + "=" + host + ":" + strconv.Itoa(port) + ":" + strconv.Itoa(second) + ":" + role)
+		b.WriteString("server." + number + "=" + host + ":" + strconv.Itoa(port) + ":" + strconv.Itoa(second) +
+			":" + role)
 		if s.client != "" {
 			b.WriteString(";" + s.client)
 		}

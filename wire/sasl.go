@@ -114,7 +114,8 @@ func (x *saslExchange) advance(users map[string]string, step *saslStep) error {
 		return errors.New("the mechanism is not DIGEST-MD5")
 	case x.nonce == "":
 		x.nonce = rand.Text()
-		step.response = fmt.Appendf(nil, `realm=%q,nonce=%q,qop="auth",charset=utf-8,algorithm=md5-sess`, saslRealm, x.nonce)
+		step.response = fmt.Appendf(nil, `realm=%q,nonce=%q,qop="auth",charset=utf-8,algorithm=md5-sess`, saslRealm,
+			x.nonce)
 		return nil
 	}
 	fields, err := parseDigestResponse(step.token)
@@ -137,7 +138,8 @@ func (x *saslExchange) advance(users map[string]string, step *saslStep) error {
 		step.user + ":" + saslRealm + ":" + password,
 	} {
 		want := digestProof(secret, "AUTHENTICATE", fields)
-		if subtle.ConstantTimeCompare([]byte(want), []byte(fields["response"])) == 1 && password != "" && step.user != "" {
+		if subtle.ConstantTimeCompare([]byte(want), []byte(fields["response"])) == 1 && password != "" &&
+			step.user != "" {
 			x.authenticated = true
 			step.response = []byte("rspauth=" + digestProof(secret, "", fields))
 			return nil

@@ -222,7 +222,8 @@ func (s *Server) endSuspended() {
 		c.mu.Lock()
 		session, readOnly := c.session, c.readOnly
 		c.mu.Unlock()
-		if session != nil && !readOnly && session.State() == zk.StateSuspended && time.Since(c.usage.lastContact()) < session.Timeout()/3 {
+		if session != nil && !readOnly && session.State() == zk.StateSuspended &&
+			time.Since(c.usage.lastContact()) < session.Timeout()/3 {
 			c.end(errSuspended)
 		}
 	}

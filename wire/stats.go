@@ -23,9 +23,10 @@ type Stats struct {
 	MaxLatency     time.Duration
 	Uptime         time.Duration
 
-	Rejected     int64 // connections closed at once, for a limit
-	Refused      int64 // sessions that could not be attached: expired, or the password was wrong
-	RuleBreakers int64 // connections closed because the client did not follow the protocol, took nothing in, or sent nothing
+	Rejected int64 // connections closed at once, for a limit
+	Refused  int64 // sessions that could not be attached: expired, or the password was wrong
+	// Connections closed because the client did not follow the protocol, took nothing in, or sent nothing.
+	RuleBreakers int64
 	SlowReaders  int64 // of those, the ones that did not take their events
 	AuthFailed   int64 // identities refused
 	Large        int64 // answers of more than 1 MiB, which Java's client does not take
@@ -164,12 +165,29 @@ func (s *Server) Stats() Stats {
 	return Stats{
 		Connections: n, Outstanding: k.outstanding.Load(), Received: k.received.Load(), Sent: k.sent.Load(),
 		MinLatency: l.min, AvgLatency: l.avg(), MaxLatency: l.max, Uptime: time.Since(s.began),
-		Rejected: k.rejected.Load(), Refused: k.refused.Load(), RuleBreakers: k.broken.Load(), SlowReaders: k.slow.Load(),
-		AuthFailed: k.authFailed.Load(), Large: k.large.Load(), Panics: k.panics.Load(),
-		Connects: k.connects.Load(), Attaches: k.attaches.Load(), Dropped: k.dropped.Load(), Silent: k.silent.Load(), TooLong: k.tooLong.Load(), Throttled: k.throttled.Load(),
-		Unserved: k.unserved.Load(), HandshakesRefused: k.shakesRefused.Load(), HandshakesFailed: k.shakesFailed.Load(),
-		BytesReceived: k.bytesIn.Load(), BytesSent: k.bytesOut.Load(), EventBytes: k.bytesTold.Load(),
-		Reads: k.reads.Summary(), Updates: k.updates.Summary(), Requests: requests, Namespaces: k.namespaces.stats(),
+		Rejected:          k.rejected.Load(),
+		Refused:           k.refused.Load(),
+		RuleBreakers:      k.broken.Load(),
+		SlowReaders:       k.slow.Load(),
+		AuthFailed:        k.authFailed.Load(),
+		Large:             k.large.Load(),
+		Panics:            k.panics.Load(),
+		Connects:          k.connects.Load(),
+		Attaches:          k.attaches.Load(),
+		Dropped:           k.dropped.Load(),
+		Silent:            k.silent.Load(),
+		TooLong:           k.tooLong.Load(),
+		Throttled:         k.throttled.Load(),
+		Unserved:          k.unserved.Load(),
+		HandshakesRefused: k.shakesRefused.Load(),
+		HandshakesFailed:  k.shakesFailed.Load(),
+		BytesReceived:     k.bytesIn.Load(),
+		BytesSent:         k.bytesOut.Load(),
+		EventBytes:        k.bytesTold.Load(),
+		Reads:             k.reads.Summary(),
+		Updates:           k.updates.Summary(),
+		Requests:          requests,
+		Namespaces:        k.namespaces.stats(),
 	}
 }
 

@@ -165,7 +165,8 @@ func (s *Server) mode(ctx context.Context) string {
 func (s *Server) summary(ctx context.Context) string {
 	st, m := s.Stats(), s.Member.Stats()
 	mode := s.mode(ctx)
-	text := fmt.Sprintf("Latency min/avg/max: %d/%s/%d\nReceived: %d\nSent: %d\nConnections: %d\nOutstanding: %d\nZxid: %v\nMode: %s\nNode count: %d\n",
+	text := fmt.Sprintf("Latency min/avg/max: %d/%s/%d\nReceived: %d\nSent: %d\nConnections: %d\nOutstanding: "+
+		"%d\nZxid: %v\nMode: %s\nNode count: %d\n",
 		st.MinLatency.Milliseconds(), double(millis(st.AvgLatency)), st.MaxLatency.Milliseconds(), st.Received, st.Sent,
 		st.Connections, st.Outstanding, m.Applied, mode, m.Znodes+1) // DM-16
 	if mode == "leader" {
@@ -221,7 +222,8 @@ func (c *conn) client() (t client) {
 	u := &c.usage
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	t.addr, t.recv, t.send, t.xid, t.zxid, t.took, t.latency = c.raw.RemoteAddr().String(), u.recv, u.send, u.xid, u.zxid, u.took, u.latency
+	t.addr, t.recv, t.send = c.raw.RemoteAddr().String(), u.recv, u.send
+	t.xid, t.zxid, t.took, t.latency = u.xid, u.zxid, u.took, u.latency
 	t.op = "NA"
 	if o := operations[u.last]; o != nil {
 		t.op = o.name
@@ -238,11 +240,13 @@ func (c *conn) line(detailed bool) string {
 	t := c.client()
 	b := fmt.Sprintf(" /%v[%d](queued=%d,recved=%d,sent=%d", t.addr, t.interest, t.queued, t.recv, t.send)
 	if detailed && t.session != nil {
-		b += fmt.Sprintf(",sid=%v,lop=%s,est=%d,to=%d", t.session.ID(), t.op, c.began.UnixMilli(), t.timeout.Milliseconds())
+		b += fmt.Sprintf(",sid=%v,lop=%s,est=%d,to=%d", t.session.ID(), t.op, c.began.UnixMilli(),
+			t.timeout.Milliseconds())
 		if t.xid >= 0 {
 			b += fmt.Sprintf(",lcxid=0x%x", t.xid)
 		}
-		b += fmt.Sprintf(",lzxid=%v,lresp=%d,llat=%d,minlat=%d,avglat=%d,maxlat=%d", t.zxid, t.answered.Milliseconds(), t.took.Milliseconds(),
+		b += fmt.Sprintf(",lzxid=%v,lresp=%d,llat=%d,minlat=%d,avglat=%d,maxlat=%d", t.zxid,
+			t.answered.Milliseconds(), t.took.Milliseconds(),
 			t.latency.min.Milliseconds(), t.latency.avg().Milliseconds(), t.latency.max.Milliseconds())
 	}
 	return b + ")\n"
@@ -250,7 +254,8 @@ func (c *conn) line(detailed bool) string {
 
 func (s *Server) environment() string {
 	host, _ := os.Hostname()
-	return "Environment:\nzookeeper.version=" + s.version() + "\nhost.name=" + host + "\ngo.version=" + runtime.Version() +
+	return "Environment:\nzookeeper.version=" + s.version() + "\nhost.name=" + host + "\ngo.version=" +
+		runtime.Version() +
 		"\nos.name=" + runtime.GOOS + "\nos.arch=" + runtime.GOARCH + "\n"
 }
 

@@ -407,6 +407,9 @@ func TestLostByTimer(t *testing.T) {
 					must(t, sc.c.Restart(ctx, m))
 				}
 				sc.c.Heal()
+				for _, m := range sc.at { // a restarted member refuses reads until then
+					must(t, sc.c.Member(m).Ready(ctx))
+				}
 			})
 		})
 	}

@@ -26,6 +26,7 @@ import (
 
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/state/script"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 	"go.uber.org/goleak"
 )
@@ -401,11 +402,9 @@ func picture(t *testing.T, v *View) seen {
 // Views that are read while writers go on show the tree as it was at their zxid, against a model of every zxid.
 func TestViewsAgainstModel(t *testing.T) {
 	ctx, m, s := alone(t, Config{})
-	rounds := 700
+	rounds := testsize.Pick(300, 300, 700)
 	if *full {
 		rounds = 50_000
-	} else if testing.Short() {
-		rounds = 300
 	}
 	model := map[string]Znode{"/d": {Path: "/d"}}
 	history := map[Zxid]seen{} // of what was written at each zxid

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -257,7 +258,7 @@ func TestDoubleBarrierDo(t *testing.T) {
 // their sessions, and find their ready deleted.
 func TestDoubleBarrierRounds(t *testing.T) {
 	for _, late := range []bool{false, true} {
-		for seed := range uint64(3) {
+		for seed := range testsize.Pick[uint64](3, 1, 3) {
 			t.Run(fmt.Sprintf("late %v seed %d", late, seed), func(t *testing.T) {
 				bubble(t, 3, zktest.Config{Seed: seed, Base: zk.Config{WatchBuffer: 1 << 16, SessionTimeout: 2 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 					doubleBarrierRounds(t, ctx, c, seed, late)

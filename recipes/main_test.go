@@ -21,7 +21,7 @@ import (
 
 var full = flag.Bool("recipes.full", false, "run the large tests at their full size")
 
-// size is how large a large test is.
+// size is how large a large test is: with -recipes.full, and without.
 func size(whole, ci int) int {
 	if *full {
 		return whole

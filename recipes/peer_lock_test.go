@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -877,10 +878,7 @@ func TestPeer22Elections(t *testing.T) {
 
 // On a bad network at most one holds it at any time, and tokens increase.
 func TestPeer23BadNetwork(t *testing.T) {
-	seeds, rounds := size(100, 3), 25
-	if testing.Short() {
-		seeds, rounds = 2, 10
-	}
+	seeds, rounds := size(100, testsize.Pick(2, 1, 3)), size(25, testsize.Pick(10, 10, 25))
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, 3, zktest.Config{Seed: uint64(seed), Base: zk.Config{SessionTimeout: 2 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -1009,10 +1007,7 @@ var lockFaults = map[string]func(t *testing.T, ctx context.Context, sc *scene, r
 
 // Whatever goes wrong at whatever step of whichever call: nobody is granted beside another, and nothing is left.
 func TestLockFaults(t *testing.T) {
-	rounds := size(12, 4)
-	if testing.Short() {
-		rounds = 1
-	}
+	rounds := size(12, testsize.Pick(1, 1, 4))
 	for n, name := range slices.Sorted(maps.Keys(lockFaults)) {
 		fault := lockFaults[name]
 		for k, what := range []string{"acquire", "acquire busy", "try", "try busy", "release", "grace"} {

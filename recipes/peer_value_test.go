@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -215,7 +216,7 @@ func TestPeer32ManyGoroutines(t *testing.T) {
 
 // Answers are lost and members cut off under load: what was added is the sum, nothing is added twice.
 func TestPeer54AddedTwice(t *testing.T) {
-	seeds := size(20, 2)
+	seeds := size(20, testsize.Pick(2, 1, 2))
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 4 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -315,7 +316,7 @@ var presenceReactions = []struct {
 		_, err := m.Session(ctx)
 		must(t, err)
 		sc.c.Network().Latency(2*time.Millisecond, 2*time.Millisecond)
-		for d := time.Duration(0); d < 25*time.Millisecond; d += time.Millisecond {
+		for d := time.Duration(0); d < 25*time.Millisecond; d += testsize.Pick[time.Duration](1, 5, 1) * time.Millisecond {
 			p := k.make(m, "a")
 			must(t, p.start(ctx))
 			must(t, sc.s[1].Delete(ctx, sc.only(t, ctx, "a", zk.Znode{}).Path, zk.AnyVersion))

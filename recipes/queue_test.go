@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -307,7 +308,8 @@ func TestQueueBounded(t *testing.T) {
 }
 
 func queueBounded(t *testing.T, ctx context.Context, c *zktest.Cluster, layout recipes.Layout, dir string) {
-	const limit, producers, each = 5, 18, 20
+	const limit, producers = 5, 18
+	each := testsize.Pick(20, 5, 20)
 	most := 0
 	end := counter(t, ctx, session(t, ctx, c.Member(0)), dir, func(n int, ev zk.Event) {
 		if most = max(most, n); n > limit { // Q-S5

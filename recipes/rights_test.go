@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -474,8 +475,11 @@ var rightReactions = []struct {
 	}},
 }
 
-// some picks of a table of recipes by a table of events what is run with -short: each event with one recipe, in turn.
-func some(recipe, event int) bool { return !testing.Short() || (recipe+event)%len(exclusions) == 0 }
+// some thins out a table of recipes by events. Each event runs with one recipe
+// under -short, with every second one by default, and with all in the long form.
+func some(recipe, event int) bool {
+	return *full || (recipe+event)%testsize.Pick(len(exclusions), 2, 1) == 0
+}
 
 func TestRightReactions(t *testing.T) {
 	for i, x := range exclusions {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -229,10 +230,7 @@ func TestTimedLeaseSlots(t *testing.T) {
 			return l
 		}
 		sc.c.Network().Latency(0, 2*time.Millisecond)
-		rounds := size(20, 4)
-		if testing.Short() {
-			rounds = 1
-		}
+		rounds := size(20, testsize.Pick(1, 1, 4))
 		for round := range rounds {
 			var mu sync.Mutex
 			var got []*recipes.Held

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -616,7 +617,7 @@ func TestTwoPhaseCost(t *testing.T) {
 
 // Whatever goes wrong, all who learn of a decision learn the same, and it is true to the votes (2PC-S1, 2PC-S2).
 func TestTwoPhaseFaults(t *testing.T) {
-	for seed := range uint64(size(40, 6)) {
+	for seed := range uint64(size(40, testsize.Pick(6, 2, 6))) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, 3, zktest.Config{Seed: seed, Base: zk.Config{SessionTimeout: 3 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				c.Network().Latency(0, 5*time.Millisecond)

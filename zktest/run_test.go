@@ -8,15 +8,13 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
 // An ensemble is there for one test, in which an expiry and an hour's wait take no time, and is gone afterwards.
 func TestRun(t *testing.T) {
-	began, wait := time.Now(), 30*time.Minute
-	if testing.Short() { // the race detector learns nothing from thousands of heartbeats
-		wait = time.Minute
-	}
+	began, wait := time.Now(), testsize.Pick(time.Minute, time.Minute, 30*time.Minute)
 	var m *zk.Member
 	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m = c.Member(0)

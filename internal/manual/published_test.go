@@ -15,6 +15,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/zk/zk/internal/testsize"
 )
 
 const module = "github.com/zk/zk"
@@ -99,8 +101,8 @@ func TestPublished(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("the lines are for a shell")
 	}
-	if testing.Short() {
-		t.Skip("it compiles the module once more")
+	if testing.Short() || !testsize.Long() {
+		t.Skip("long form only: it compiles the module and its dependencies once more")
 	}
 	t.Parallel()
 	settings, err := exec.Command("go", "env", "GOMODCACHE", "GOPROXY").Output()

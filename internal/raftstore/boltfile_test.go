@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+	"github.com/zk/zk/internal/testsize"
 	"go.etcd.io/bbolt"
 	"pgregory.net/rapid"
 )
@@ -122,10 +123,7 @@ func everyBit(t *testing.T, file []byte) {
 	if err != nil || len(want.Logs) != 18 || want.VoteTerm != 2 {
 		t.Fatalf("%v, %v", want, err)
 	}
-	step := 11
-	if testing.Short() {
-		step = 59
-	}
+	step := testsize.Pick(59, 59, 11)
 	unused, found := 0, 0
 	for bit := 0; bit < 8*len(file); bit += step {
 		file[bit/8] ^= 1 << (bit % 8)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/discover"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -19,11 +20,8 @@ import (
 // ensemble.
 func TestFounderFails(t *testing.T) {
 	t.Parallel()
-	sizes, step := []int{4}, 5*time.Millisecond
-	switch {
-	case testing.Short():
-		step *= 4
-	case *gatherings > 100:
+	sizes, step := []int{4}, testsize.Pick[time.Duration](20, 20, 5)*time.Millisecond
+	if *gatherings > 100 {
 		sizes = []int{3, 4, 6}
 	}
 	for name, fails := range map[string]func(context.Context, *zktest.Cluster, int) error{

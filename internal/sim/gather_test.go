@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -15,20 +16,18 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/discover"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
-var gatherings = flag.Int("sim.gatherings", 30, "seeds of TestGather, half of that with -short")
+var gatherings = flag.Int("sim.gatherings", 0, "seeds of TestGather; 0 lets the size of the run decide")
 
 // TestGather has instances found an ensemble that know nothing but what discovery shows them: who had begun some time ago, and addresses that
 // nobody has. They begin at any pace, and are killed, paused and cut off meanwhile. There is never more than one ensemble, and in
 // the end all are in it.
 func TestGather(t *testing.T) {
 	t.Parallel()
-	n := *gatherings
-	if testing.Short() {
-		n = (n + 1) / 2
-	}
+	n := cmp.Or(*gatherings, testsize.Pick(15, 15, 30))
 	for seed := *first; seed < *first+uint64(n); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()

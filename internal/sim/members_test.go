@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -20,11 +21,12 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
 var (
-	companies = flag.Int("sim.members", 9, "seeds of TestMembersComeAndGo, a quarter of that with -short")
+	companies = flag.Int("sim.members", 0, "seeds of TestMembersComeAndGo; 0 lets the size of the run decide")
 	turns     = flag.Int("sim.turns", 6, "what befalls the members in each of them")
 )
 
@@ -32,11 +34,8 @@ var (
 // wrong clocks, one thing after the other.
 func TestMembersComeAndGo(t *testing.T) {
 	t.Parallel()
-	t.Cleanup(func() { t.Logf("%d ensembles have lived for %v", *companies, time.Duration(lived.Load())) })
-	n := *companies
-	if testing.Short() {
-		n = (n + 3) / 4
-	}
+	n := cmp.Or(*companies, testsize.Pick(3, 3, 9))
+	t.Cleanup(func() { t.Logf("%d ensembles have lived for %v", n, time.Duration(lived.Load())) })
 	for seed := *first; seed < *first+uint64(n); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()

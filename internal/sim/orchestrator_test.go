@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -16,11 +17,12 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
 var (
-	fleets = flag.Int("sim.fleets", 12, "seeds of TestOrchestrator, a quarter of that with -short")
+	fleets = flag.Int("sim.fleets", 0, "seeds of TestOrchestrator; 0 lets the size of the run decide")
 	rounds = flag.Int("sim.rounds", 4, "operations in each of them")
 )
 
@@ -29,10 +31,7 @@ var (
 // them at the same time (P1, P13, P20).
 func TestOrchestrator(t *testing.T) {
 	t.Parallel()
-	n := *fleets
-	if testing.Short() {
-		n = (n + 3) / 4
-	}
+	n := cmp.Or(*fleets, testsize.Pick(3, 3, 12)) // three seeds have every workload
 	for seed := *first; seed < *first+uint64(n); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()

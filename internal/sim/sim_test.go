@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -19,15 +20,16 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 	"go.uber.org/goleak"
 )
 
 var (
-	seeds   = flag.Int("sim.seeds", 9, "seeds to run, a quarter of that with -short")
+	seeds   = flag.Int("sim.seeds", 0, "seeds of TestSimulation; 0 lets the size of the run decide")
 	first   = flag.Uint64("sim.first", 1, "the first seed")
-	seconds = flag.Int("sim.seconds", 60, "virtual seconds of faults in each run")
+	seconds = flag.Int("sim.seconds", 0, "virtual seconds of faults for each seed; 0 lets the size of the run decide")
 	five    = flag.Bool("sim.five", false, "five members in every run")
 )
 
@@ -40,10 +42,7 @@ func TestMain(m *testing.M) {
 func TestSimulation(t *testing.T) {
 	t.Parallel()
 	t.Cleanup(func() { t.Log(&total) })
-	n := *seeds
-	if testing.Short() {
-		n = min(n, 2) // for the race detector: all seeds run the same code
-	}
+	n := cmp.Or(*seeds, testsize.Pick(2, 5, 9)) // five seeds have every shape
 	for seed := *first; seed < *first+uint64(n); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
@@ -73,7 +72,8 @@ type shape struct {
 }
 
 func shaped(seed uint64) shape {
-	s := shape{seed: seed, members: 3, reshape: seed%3 == 0, faults: time.Duration(*seconds) * time.Second, timeout: 4 * time.Second}
+	faults := time.Duration(cmp.Or(*seconds, testsize.Pick(60, 20, 60))) * time.Second
+	s := shape{seed: seed, members: 3, reshape: seed%3 == 0, faults: faults, timeout: 4 * time.Second}
 	if *five || seed%5 == 0 {
 		s.members = 5
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/zk/zk/internal/testsize"
 )
 
 // situation is something that an ensemble gets into.
@@ -60,13 +62,14 @@ var longSituations = []situation{
 	{"a voter is lost while leaders change", (*company).loseVoterAmidElections},
 }
 
-// TestSituations puts an ensemble into each of them. In 78563f8, which had all their faults, the two seeds find every one. With
-// -short there is one, since both run the same code, which is all that the race detector looks at.
+// TestSituations puts an ensemble into each of them. Some known faults show with
+// only one of the two seeds, so the long form runs both.
 func TestSituations(t *testing.T) {
 	t.Parallel()
 	seeds, all := []uint64{*first, *first + 3}, slices.Concat(situations, longSituations)
+	seeds = seeds[:testsize.Pick(1, 1, 2)]
 	if testing.Short() {
-		seeds, all = seeds[:1], situations
+		all = situations
 	}
 	for _, s := range all {
 		for _, seed := range seeds {

@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package testsize
+
+import (
+	"os"
+	"testing"
+)
+
+// Long reports whether ZK_TEST_LONG is set to anything but "" or "0".
+//
+// Call it from a test, not from an initializer: go test repeats a cached test
+// only if a variable has changed that was read while the tests ran.
+func Long() bool {
+	v := os.Getenv("ZK_TEST_LONG")
+	return v != "" && v != "0"
+}
+
+// Pick returns the value for the size of this run. -short wins over [Long].
+func Pick[T any](short, usual, long T) T {
+	switch {
+	case testing.Short():
+		return short
+	case Long():
+		return long
+	}
+	return usual
+}

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/zk/zk/internal/backup"
 	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/raftstore"
@@ -87,6 +88,11 @@ func streamError(op string, ctx context.Context, err error) error {
 // do not come back. Watchers first get the differences as events. Znodes keep the zxids and versions of the backup. But new
 // zxids, and so fencing tokens, are above all that either ensemble has given out, provided that the clocks are right.
 //
+// The backup is one of Member.Backup or of zkctl backup, compressed with gzip or
+// not. zkctl's has no versions and no quotas: its znodes start anew, and the
+// ensemble keeps its quotas. If it has only a subtree, or no ACLs, Restore fails
+// with ErrBadArguments, because the rest would be lost.
+//
 // Restore reads and checks the whole backup before it changes anything. That takes about twice the backup's size in memory on
 // every member, and at most 8 GiB. Writes wait while members take it over. Only one restore can be under way at a time, and
 // others are refused with ErrThrottled. Errors: ErrDataInconsistency if the backup is damaged, or is no backup, ErrUnimplemented
@@ -138,7 +144,7 @@ func (m *Member) Restore(ctx context.Context, r io.Reader) (err error) {
 // yet is put into the one that all its members know.
 func (m *Member) readBackup(ctx context.Context, r io.Reader) ([][]byte, error) {
 	src := &source{r: &stream{ctx, nil, r}}
-	b, err := state.ReadBackup(src)
+	b, err := backup.Read(src)
 	switch {
 	case src.err != nil:
 		return nil, streamError("restore", ctx, src.err)
@@ -148,16 +154,25 @@ func (m *Member) readBackup(ctx context.Context, r io.Reader) ([][]byte, error) 
 		return nil, public(ensemble.Unreadable("restore", err))
 	}
 	var feature uint64
-	m.fsm.reading(func() { feature = m.fsm.st.Feature })
-	if b.Feature <= feature {
+	var now int64
+	var reserved []state.Record
+	m.fsm.reading(func() {
+		feature, now, reserved = m.fsm.st.Feature, m.fsm.st.Now, m.fsm.st.Records(backup.Reserved)
+	})
+	st, err := b.Replacement(reserved, now)
+	if err != nil {
+		return nil, public(ensemble.Unreadable("restore", err))
+	}
+	if st.Feature > feature {
+		st.ToFormat(feature)
+	} else if b.Verbatim {
 		return src.parts, nil
 	}
-	b.ToFormat(feature)
-	var older bytes.Buffer
-	if _, err := b.Freeze().Write(&older, func(read func()) { read() }); err != nil {
+	var converted bytes.Buffer
+	if _, err := st.Freeze().Write(&converted, func(read func()) { read() }); err != nil {
 		return nil, &Error{Op: "restore", Code: ErrSystem, Err: err}
 	}
-	return slices.Collect(slices.Chunk(older.Bytes(), state.RestorePart)), nil
+	return slices.Collect(slices.Chunk(converted.Bytes(), state.RestorePart)), nil
 }
 
 // source keeps what is read from it, in parts.
@@ -235,7 +250,7 @@ type LoggedRequest struct {
 }
 
 // Inspect shows what is stored in a member's directory, in its log or one segment of it, in a snapshot, or in a backup of
-// Member.Backup. It reads and checks everything. It writes nothing there and does not take the directory's lock, so the member
+// Member.Backup or zkctl. It reads and checks everything. It writes nothing there and does not take the directory's lock, so the member
 // may be running, and the directory may be read-only. It calls each, unless that is nil, for the requests in the log, in order.
 // An error of each ends Inspect. You see what users have stored, whatever access control lists say.
 //
@@ -407,7 +422,7 @@ func (in *Inspection) file(path string) error {
 			return err
 		}
 		defer f.Close()
-		st, err := state.ReadBackup(f)
+		st, err := backup.ReadState(f)
 		if err == nil {
 			in.Kind = "backup"
 			in.describe(st)
@@ -511,7 +526,7 @@ type Recovered struct {
 	Znodes      int
 }
 
-// Recover makes an ensemble of one member, with all znodes, from what is left of an ensemble that has permanently lost more than half of its voters. from is the directory of a member that has stopped, or a file that Member.Backup has written. It stays as it
+// Recover makes an ensemble of one member, with all znodes, from what is left of an ensemble that has permanently lost more than half of its voters. from is the directory of a member that has stopped, or a backup of Member.Backup or zkctl. It stays as it
 // is. cfg is what you will open the member with afterwards. Dir is a new directory, or one that has no member yet. ID is that of
 // the survivor, unless you give another. Logger is used too, and nothing else.
 //
@@ -579,7 +594,7 @@ func readSurvivor(ctx context.Context, from string, logger *slog.Logger) (found 
 			return found, nil, err
 		}
 		defer f.Close()
-		st, err = state.ReadBackup(f)
+		st, err = backup.ReadState(f)
 		return found, st, err
 	}
 	if _, err := os.Stat(filepath.Join(from, boltName)); err != nil {

@@ -118,15 +118,16 @@ func TestImports(t *testing.T) {
 	}{
 		{"the root has no idea that they exist", root, local("wire", "admin", "recipes", "zktest", "cmd", "examples")},
 		{"the root knows nothing of HTTP", root, func(p string) bool { return under(p, "net/http") }},
-		{"what the root rests on does not know it", in("internal/codec", "internal/state", "internal/raftnet", "internal/raftstore", "internal/ensemble", "internal/hostaddr", "internal/hostclock", "internal/logging", "internal/measure"), func(p string) bool {
+		{"what the root rests on does not know it", in("internal/backup", "internal/codec", "internal/state", "internal/raftnet", "internal/raftstore", "internal/ensemble", "internal/hostaddr", "internal/hostclock", "internal/logging", "internal/measure"), func(p string) bool {
 			dir, ok := m.local(p)
 			return ok && !under(dir, "internal")
 		}},
 		{"they do not know who agrees through them", in("internal/codec", "internal/state", "internal/raftnet", "internal/raftstore"), local("internal/ensemble")},
 		{"a transport imports nothing of ours", in("transport"), func(p string) bool { _, ours := m.local(p); return ours }},
 		{"it sees the public API alone", in("recipes", "wire", "admin", "examples", "zktest", "cmd"), func(p string) bool {
-			return local("internal")(p) && !local("internal/jute")(p) // which has no more than the public API itself
+			return local("internal")(p) && !local("internal/jute", "internal/backup")(p) // these only decode
 		}},
+		{"only members and zkctl read backups", in("recipes", "wire", "admin", "examples", "zktest"), local("internal/backup")},
 		{"the decoder of ZooKeeper's records sees the public API alone", in("internal/jute"), local("internal")},
 		{"examples show what a program elsewhere can import", in("examples"), local("internal/jute")},
 		{"no importer is to link what the command line tool needs", func(f *file) bool { return !under(f.dir, "cmd") }, func(p string) bool {

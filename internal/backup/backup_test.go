@@ -1,0 +1,153 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/binary"
+	"errors"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+	"unicode/utf16"
+
+	"github.com/zk/zk/internal/state"
+)
+
+func toUTF16(text string) string {
+	var b []byte
+	for _, u := range utf16.Encode([]rune(byteOrderMark + text)) {
+		b = binary.LittleEndian.AppendUint16(b, u)
+	}
+	return string(b)
+}
+
+func compress(text string) string {
+	var b bytes.Buffer
+	z := gzip.NewWriter(&b)
+	z.Write([]byte(text))
+	z.Close()
+	return b.String()
+}
+
+// mistakes has what the error says for each second line of a file.
+var mistakes = map[string]string{
+	`{"path":"b"}`:                                 `line 2: "path": "b": path does not start with /`,
+	`{"path":""}`:                                  `line 2: "path": "": path is empty`,
+	`{"data":"x"}`:                                 `line 2: "path" is missing`,
+	`{"path":"/a"}`:                                `line 2: /a is there twice, also in line 1`,
+	`{"path":"/b","value":"x"}`:                    `line 2: unknown field "value"`,
+	`{"path":"/b","backup":1}`:                     `line 2: unknown field "backup"`,
+	`{"znodes":[{"path":"/b"}]}`:                   `line 2: unknown field "znodes"`,
+	`{"backup":2}`:                                 `line 2: a newer zkctl`,
+	`{"path":"/b","data":"1","Data":"2"}`:          `line 2: "data" is there twice`,
+	"{\"path\":\"/b\",\n\"data\":1}":               `line 3: "data" must be a string`,
+	"{\"path\":\"/b\",\r\"acl\":[]}":               `line 3: "acl": it is empty`,
+	`{"path":"/b","acl":[""]}`:                     `line 2: "acl": ACL ""`,
+	`{"path":"/b","ttl":""}`:                       `line 2: "ttl": "" is no time`,
+	`{"path":"/b","ttl":"-1s"}`:                    `line 2: "ttl": "-1s" is no time`,
+	`{"path":"/b","ttl":"1s","container":true}`:    `line 2: "ttl": a container has none`,
+	`{"path":"/b","encoding":"base64"}`:            `line 2: "data" is missing`,
+	`{"path":"/b","data":null,"encoding":"hex"}`:   `line 2: "encoding": unknown encoding "hex"`,
+	`{"path":"/b","data":"?","encoding":"base64"}`: `line 2: "data": it is no base64`,
+	`{"path":"/b","data":"\ud83d!"}`:               `line 2: "data": \ud83d is half a character`,
+	"{\"path\":\"/b\",\"data\":\"Z\xfcrich\"}":     `line 2: the encoding is neither`,
+	`{"path":"/b"`:                                 `line 2: the object has no end`,
+	"{\"path\":\"/b\",\n\n}":                       `line 4: invalid character '}'`,
+	`null`:                                         `line 2: a znode is a JSON object`,
+}
+
+func TestMistakesAreNamed(t *testing.T) {
+	for line, want := range mistakes {
+		_, err := ParseRecords(strings.NewReader("{\"path\":\"/a\"}\n" + line + "\n{\"path\":\"/c\"}\n"))
+		if err == nil || !strings.HasPrefix(err.Error(), want) {
+			t.Errorf("%s: got %v, want %s", line, err, want)
+		}
+	}
+	for _, text := range []string{toUTF16(`{"path":"/a"}`)[2:], toUTF16(`{"path":"/a"}`) + "\n", toUTF16("") + "\x00\xd8"} {
+		if _, err := ParseRecords(strings.NewReader(text)); err == nil || !strings.Contains(err.Error(), "encoding") {
+			t.Errorf("%q: got %v", text, err)
+		}
+	}
+}
+
+func TestTextStaysAsItIs(t *testing.T) {
+	const a, b = `{"Path":"/a","data":"` + "\ufeff-----é😀" + `\r\n\ud83d\ude00\\ud800"}`, `{"path":"/b","acl":null}`
+	want := []*Record{{Path: "/a", Data: []byte("\ufeff-----é😀\r\n😀\\ud800")}, {Path: "/b", KeepData: true}}
+	for _, text := range []string{
+		a + b, "\ufeff" + b + "\r\n\ufeff" + a, toUTF16("[" + a + ",\r\n" + b + "]"), compress(a + "\n\n" + b),
+	} {
+		if got, err := ParseRecords(strings.NewReader(text)); !reflect.DeepEqual(got, want) {
+			t.Errorf("%q: got %+v, %v", text, got, err)
+		}
+	}
+}
+
+// The sample was written by the first release of zkctl.
+func TestReadsEarlierBackup(t *testing.T) {
+	sample, err := os.ReadFile("testdata/format1.backup")
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, open := string(sample), state.OpenACL()
+	want := []*Record{
+		{Path: "/app", Data: []byte("é\r\n"), ACL: open},
+		{Path: "/app/job-0000000007", Data: []byte{0, 0xff}, ACL: []ACL{{Perm: 1, Scheme: "world", ID: "anyone"}}},
+		{Path: "/app/null", ACL: open},
+	}
+	for _, saved := range []string{text, compress(text), toUTF16(strings.ReplaceAll(text, "\n", "\r\n"))} {
+		if b, err := Read(strings.NewReader(saved)); err != nil || !reflect.DeepEqual(b.Records(), want) {
+			t.Errorf("%q: got %+v, %v", saved, b, err)
+		}
+	}
+	st, err := ReadState(strings.NewReader(text))
+	if err != nil || st.Records("/app")[0].Creates != 8 {
+		t.Errorf("the sequence does not continue: %v", err)
+	}
+	for n := range len(text) - 1 {
+		for _, damaged := range []string{text[:n], text[:n] + "\x01" + text[n+1:]} {
+			if _, err := Read(strings.NewReader(damaged)); !errors.Is(err, state.ErrDataInconsistency) {
+				t.Errorf("%q: got %v", damaged, err)
+			}
+		}
+	}
+}
+
+// An export has a counter only where the names alone would not pass.
+func TestExportKeepsHighSequence(t *testing.T) {
+	var b bytes.Buffer
+	if err := Export(&b, []*Record{{Path: "/q", Creates: 6_000_000}, {Path: "/q/job-0005000000", Creates: 3}}); err != nil {
+		t.Fatal(err)
+	}
+	list, err := ParseRecords(&b)
+	if next, _ := NextSequences(list); err != nil || next["/q"] != 5_000_001 || list[1].Creates != 0 {
+		t.Errorf("got %v, %v", next, err)
+	}
+}
+
+// Whatever is accepted is written and read again as the same.
+func FuzzParseRecords(f *testing.F) {
+	for line := range mistakes {
+		f.Add(line)
+	}
+	f.Add(toUTF16(`[{"path":"/a","data":"AP8=","encoding":"base64","acl":["ip:::1:r"],"ttl":"90","creates":3}]`))
+	f.Fuzz(func(t *testing.T, text string) {
+		Read(strings.NewReader(text))
+		list, err := ParseRecords(strings.NewReader(text))
+		if err != nil {
+			return
+		}
+		for _, r := range list {
+			r.KeepData = false
+		}
+		var file bytes.Buffer
+		if err := Write(&file, Header{Root: "/", Zxid: "0x1"}, list); err != nil {
+			t.Fatal(err)
+		}
+		if b, err := Read(&file); err != nil || !reflect.DeepEqual(b.Records(), list) {
+			t.Errorf("got %+v, %v", b, err)
+		}
+	})
+}

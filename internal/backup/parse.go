@@ -1,0 +1,294 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/zk/zk/internal/state"
+)
+
+// ParseRecords reads JSON objects, one after the other or in an array, and
+// returns them in the order of ComparePaths. It skips the header and footer of
+// a backup, so that an edited backup can be imported. Errors name the line.
+func ParseRecords(r io.Reader) ([]*Record, error) {
+	in, _, err := decompress(r)
+	if err != nil {
+		return nil, err
+	}
+	if isSnapshot(in) {
+		return nil, errors.New("this is a member's backup, which zkctl restore takes")
+	}
+	b, err := io.ReadAll(in)
+	if err == nil {
+		b, err = decodeText(b)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return parseText(b)
+}
+
+// parser reads the records of a text.
+type parser struct {
+	text []byte
+	at   int // the offset of what is still to be read
+	list []*Record
+	seen map[string]int // where the record of each path begins
+}
+
+func parseText(text []byte) ([]*Record, error) {
+	p := &parser{text: text, seen: map[string]int{}}
+	parse := p.parseSequence
+	if p.accept('[') {
+		parse = p.parseArray
+	}
+	if err := parse(); err != nil {
+		return nil, err
+	}
+	slices.SortFunc(p.list, func(a, b *Record) int { return ComparePaths(a.Path, b.Path) })
+	return p.list, nil
+}
+
+func (p *parser) errorAt(offset int, format string, args ...any) error {
+	offset = min(offset, len(bytes.TrimRight(p.text, " \t\n")))
+	return fmt.Errorf("line %d: %w", lineAt(p.text, offset), fmt.Errorf(format, args...))
+}
+
+// more skips white space, and reports whether anything follows. Concatenated
+// files have byte-order marks between their records.
+func (p *parser) more() bool {
+	p.at = len(p.text) - len(bytes.TrimLeft(p.text[p.at:], " \t\n"+byteOrderMark))
+	return p.at < len(p.text)
+}
+
+// accept skips c if it comes next.
+func (p *parser) accept(c byte) bool {
+	if !p.more() || p.text[p.at] != c {
+		return false
+	}
+	p.at++
+	return true
+}
+
+func (p *parser) parseSequence() error {
+	for p.more() {
+		if err := p.parseObject(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *parser) parseArray() error {
+	for first := true; !p.accept(']'); first = false {
+		if !p.more() {
+			return p.errorAt(p.at, "the array has no end")
+		}
+		if !first && !p.accept(',') {
+			return p.errorAt(p.at, "a comma is missing between the znodes of the array")
+		}
+		if err := p.parseObject(); err != nil {
+			return err
+		}
+	}
+	if p.more() {
+		return p.errorAt(p.at, "something follows the array")
+	}
+	return nil
+}
+
+// field is a member of a JSON object.
+type field struct {
+	name  string
+	value json.RawMessage
+	at    int // where its name ends
+}
+
+// readFields reads the object that comes next.
+func (p *parser) readFields() (fields []field, err error) {
+	begin := p.at
+	if !p.accept('{') {
+		return nil, p.errorAt(p.at, `a znode is a JSON object, such as {"path": "/a", "data": "x"}`)
+	}
+	var object json.RawMessage
+	if err := json.NewDecoder(bytes.NewReader(p.text[begin:])).Decode(&object); err != nil {
+		syntax, ok := errors.AsType[*json.SyntaxError](err)
+		if !ok {
+			return nil, p.errorAt(begin, "the object has no end")
+		}
+		// If a line is cut short, the decoder only notices in the next one.
+		at := begin + int(syntax.Offset) - 1
+		if p.text[at] == '{' && p.text[at-1] == '\n' {
+			return nil, p.errorAt(begin, "the object has no end")
+		}
+		return nil, p.errorAt(at, "%w", err)
+	}
+	p.at = begin + len(object)
+	d := json.NewDecoder(bytes.NewReader(object))
+	for _, err = d.Token(); err == nil && d.More(); {
+		var name json.Token
+		if name, err = d.Token(); err == nil {
+			f := field{name: fmt.Sprint(name), at: begin + int(d.InputOffset())}
+			err = d.Decode(&f.value)
+			fields = append(fields, f)
+		}
+	}
+	return fields, err
+}
+
+// parseObject reads a record, or the header or footer of a backup.
+func (p *parser) parseObject() error {
+	p.more()
+	begin := p.at
+	fields, err := p.readFields()
+	if err != nil {
+		return err
+	}
+	var j jsonRecord
+	var h Header
+	var f footer
+	has := func(name string) bool {
+		return slices.ContainsFunc(fields, func(f field) bool { return strings.EqualFold(f.name, name) })
+	}
+	switch {
+	case !has("path") && has("backup"):
+		if json.Unmarshal(p.text[begin:p.at], &h) == nil && h.Format > format {
+			return p.errorAt(begin, "%w", newerFormat(h.Format))
+		}
+		_, err := p.decodeFields(fields, []slot{
+			{"backup", &h.Format, "a number"}, {"root", &h.Root, "a string"}, {"zxid", &h.Zxid, "a string"},
+			{"time", &h.Time, "a time"}, {"chroot", &h.Chroot, "a string"},
+		})
+		return err
+	case !has("path") && has("sha256"):
+		_, err := p.decodeFields(fields, []slot{{"znodes", &f.Znodes, "a number"}, {"sha256", &f.Sum, "a string"}})
+		return err
+	}
+	where, err := p.decodeFields(fields, []slot{
+		{"path", &j.Path, "a string"}, {"data", &j.Data, "a string in quotes, or null"},
+		{"encoding", &j.Encoding, "a string"}, {"acl", &j.ACL, "an array of strings"},
+		{"aclEncoding", &j.ACLEncoding, "a string"}, {"container", &j.Container, "true or false"},
+		{"ttl", &j.TTL, `a string, such as "90s"`}, {"creates", &j.Creates, "a whole number"},
+	})
+	if err != nil {
+		return err
+	}
+	if !has("path") {
+		return p.errorAt(begin, `"path" is missing`)
+	}
+	r, name, err := decodeRecord(j)
+	if err != nil {
+		return p.errorAt(max(where[name], begin), "%q: %w", name, err)
+	}
+	if r.KeepData = !has("data"); r.KeepData && j.Encoding != "" {
+		return p.errorAt(begin, `"data" is missing, though there is an "encoding"`)
+	}
+	if first, twice := p.seen[r.Path]; twice {
+		return p.errorAt(begin, "%s is there twice, also in line %d", r.Path, lineAt(p.text, first))
+	}
+	p.seen[r.Path] = begin
+	p.list = append(p.list, r)
+	return nil
+}
+
+// slot is a field that an object may have.
+type slot struct {
+	name string
+	to   any
+	kind string // for errors
+}
+
+// decodeFields puts each field into its slot, and returns where each one was.
+// Names match in any case, as PowerShell's users write them.
+func (p *parser) decodeFields(fields []field, slots []slot) (where map[string]int, err error) {
+	where = map[string]int{}
+	for _, f := range fields {
+		i := slices.IndexFunc(slots, func(s slot) bool { return strings.EqualFold(s.name, f.name) })
+		if i < 0 {
+			var names []string
+			for _, s := range slots {
+				names = append(names, s.name)
+			}
+			return nil, p.errorAt(f.at, "unknown field %q: the fields are %s", f.name, strings.Join(names, ", "))
+		}
+		s := slots[i]
+		if _, twice := where[s.name]; twice {
+			return nil, p.errorAt(f.at, "%q is there twice", s.name)
+		}
+		where[s.name] = f.at
+		if json.Unmarshal(f.value, s.to) != nil {
+			return nil, p.errorAt(f.at, "%q must be %s", s.name, s.kind)
+		}
+		if half := findLoneSurrogate(f.value); half != "" {
+			return nil, p.errorAt(f.at, "%q: %s is half a character: give such bytes in base64", s.name, half)
+		}
+	}
+	return where, nil
+}
+
+// maxTTL is the longest time to live that servers accept.
+const maxTTL = (1<<40 - 1) * time.Millisecond
+
+// decodeRecord checks the values. With an error it returns the field's name.
+func decodeRecord(j jsonRecord) (r *Record, name string, err error) {
+	r = &Record{Path: j.Path, Container: j.Container, Creates: j.Creates}
+	if why := state.BadPath(j.Path); why != "" {
+		return nil, "path", fmt.Errorf("%q: %s", j.Path, why)
+	}
+	for _, e := range [...][2]string{{"encoding", j.Encoding}, {"aclEncoding", j.ACLEncoding}} {
+		if e[1] != "" && e[1] != "base64" {
+			return nil, e[0], fmt.Errorf("unknown encoding %q: it is base64, or left out", e[1])
+		}
+	}
+	if j.Data != nil {
+		if r.Data, err = decodeBytes(*j.Data, j.Encoding); err != nil {
+			return nil, "data", err
+		}
+	}
+	if j.ACL != nil && len(j.ACL) == 0 {
+		return nil, "acl", errors.New("it is empty: give an entry, or leave the field out")
+	}
+	for _, text := range j.ACL {
+		b, err := decodeBytes(text, j.ACLEncoding)
+		if err != nil {
+			return nil, "acl", err
+		}
+		e, err := ParseACLEntry(string(b))
+		if err != nil {
+			return nil, "acl", err
+		}
+		r.ACL = append(r.ACL, e)
+	}
+	if j.TTL != nil {
+		if r.TTL, err = ParseTTL(*j.TTL); err != nil || r.TTL < time.Millisecond || r.TTL > maxTTL {
+			return nil, "ttl", fmt.Errorf("%q is no time between 1ms and 34 years, such as 90s", *j.TTL)
+		}
+		if j.Container {
+			return nil, "ttl", errors.New("a container has none")
+		}
+	}
+	if j.Creates < 0 {
+		return nil, "creates", errors.New("it is negative")
+	}
+	return r, "", nil
+}
+
+func decodeBytes(text, encoding string) ([]byte, error) {
+	if encoding == "" {
+		return append([]byte{}, text...), nil
+	}
+	b, err := base64.StdEncoding.DecodeString(text)
+	if err != nil {
+		return nil, fmt.Errorf("it is no base64: %w", err)
+	}
+	return b, nil
+}

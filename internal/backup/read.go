@@ -1,0 +1,215 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"bufio"
+	"bytes"
+	"compress/gzip"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/zk/zk/internal/state"
+)
+
+// Reserved is the subtree that belongs to the servers. zkctl never copies it.
+const Reserved = "/zookeeper"
+
+// Backup is a backup of either kind that was read and checked.
+type Backup struct {
+	Root string // it has the znodes at this path and below
+	Zxid state.Zxid
+	Time time.Time
+
+	// Format is the version of zkctl's format. It is 0 for a member's backup.
+	Format int
+
+	// Verbatim means that the bytes that were read are a snapshot as they are.
+	Verbatim bool
+
+	snapshot *state.State // of a member's backup
+	records  []*Record    // of zkctl's
+	chroot   string
+}
+
+func damaged(format string, args ...any) error {
+	return &state.Fault{Code: state.ErrDataInconsistency, Err: fmt.Errorf(format, args...)}
+}
+
+func newerFormat(n int) error {
+	return fmt.Errorf("a newer zkctl has written this backup: its format is %d", n)
+}
+
+// decompress undoes gzip, if r is compressed with it.
+func decompress(r io.Reader) (in *bufio.Reader, compressed bool, err error) {
+	in = bufio.NewReader(r)
+	if head, _ := in.Peek(2); string(head) != "\x1f\x8b" {
+		return in, false, nil
+	}
+	z, err := gzip.NewReader(in)
+	if err != nil {
+		return nil, true, err
+	}
+	return bufio.NewReader(io.LimitReader(z, state.RestoreMax)), true, nil
+}
+
+func isSnapshot(in *bufio.Reader) bool {
+	head, _ := in.Peek(len("zk snapshot"))
+	return string(head) == "zk snapshot"
+}
+
+func isJSON(in *bufio.Reader) bool {
+	head, _ := in.Peek(len(byteOrderMark) + 1)
+	text := bytes.TrimPrefix(head, []byte(byteOrderMark))
+	return utf16Order(head) != nil || len(text) > 0 && (text[0] == '{' || text[0] == '[')
+}
+
+// IsZkctl reports whether r begins as zkctl's kind of backup does.
+func IsZkctl(r io.Reader) bool {
+	in, _, err := decompress(r)
+	return err == nil && isJSON(in)
+}
+
+// Read reads a backup of either kind to its end, and checks it. Its errors are
+// of the type *state.Fault.
+func Read(r io.Reader) (*Backup, error) {
+	in, compressed, err := decompress(r)
+	if err != nil {
+		return nil, damaged("%w", err)
+	}
+	if !isJSON(in) {
+		st, err := state.ReadBackup(in)
+		if err != nil {
+			return nil, err
+		}
+		return &Backup{Root: "/", Zxid: st.Zxid, Time: time.UnixMilli(st.Now), Verbatim: !compressed, snapshot: st}, nil
+	}
+	text, err := io.ReadAll(in)
+	if err == nil {
+		text, err = decodeText(text)
+	}
+	if err != nil {
+		return nil, damaged("%w", err)
+	}
+	return parseBackup(bytes.TrimRight(text, " \t\n"))
+}
+
+// parseBackup reads zkctl's kind of backup.
+func parseBackup(text []byte) (*Backup, error) {
+	var h Header
+	first, _, _ := bytes.Cut(text, []byte("\n"))
+	if json.Unmarshal(first, &h) != nil || h.Format <= 0 {
+		return nil, damaged("line 1 is not the header of a backup; zkctl import takes exports")
+	}
+	if h.Format > format {
+		return nil, &state.Fault{Code: state.ErrUnimplemented, Err: newerFormat(h.Format)}
+	}
+	var f footer
+	last := bytes.LastIndexByte(text, '\n') + 1
+	if json.Unmarshal(text[last:], &f) != nil || f.Sum == "" {
+		return nil, damaged("the backup ends in line %d, without its checksum", lineAt(text, last))
+	}
+	if sum := sha256.Sum256(text[:last]); f.Sum != hex.EncodeToString(sum[:]) {
+		return nil, damaged("the backup's checksum does not match; zkctl import takes files that were edited")
+	}
+	zxid, err := strconv.ParseInt(h.Zxid, 0, 64)
+	if err != nil || zxid < 0 || state.BadPath(h.Root) != "" {
+		return nil, damaged("line 1: the header has no valid root and zxid")
+	}
+	list, err := parseText(text)
+	if err != nil {
+		return nil, damaged("%w", err)
+	}
+	if len(list) != f.Znodes {
+		return nil, damaged("the backup has %d znodes instead of %d", len(list), f.Znodes)
+	}
+	if i := slices.IndexFunc(list, func(r *Record) bool { return !state.Within(h.Root, r.Path) }); i >= 0 {
+		return nil, damaged("%s is outside the backup's root %s", list[i].Path, h.Root)
+	}
+	return &Backup{
+		Root: h.Root, Zxid: state.Zxid(zxid), Time: h.Time, Format: h.Format, records: list, chroot: h.Chroot,
+	}, nil
+}
+
+// Records returns the znodes in the order of ComparePaths, without ephemerals
+// and the servers' own.
+func (b *Backup) Records() (list []*Record) {
+	if b.snapshot == nil {
+		return slices.Clone(b.records)
+	}
+	for _, r := range b.snapshot.Records("/") {
+		if !state.Within(Reserved, r.Path) {
+			list = append(list, &Record{
+				Path: r.Path, Data: r.Data, ACL: r.ACL, Creates: r.Creates,
+				Container: r.Container, TTL: time.Duration(r.TTL) * time.Millisecond,
+			})
+		}
+	}
+	return list
+}
+
+// ReadState reads a backup of either kind as the state of a new ensemble.
+func ReadState(r io.Reader) (*state.State, error) {
+	b, err := Read(r)
+	if err != nil {
+		return nil, err
+	}
+	return b.buildState(nil, time.Now().UnixMilli())
+}
+
+// Replacement returns the state that is to replace all of a running ensemble's.
+// zkctl's backups know nothing of the subtree Reserved, so it keeps reserved,
+// the records that the ensemble has there. now is the ensemble's time.
+//
+// It refuses a backup that leaves out znodes or ACLs, which would be lost.
+func (b *Backup) Replacement(reserved []state.Record, now int64) (*state.State, error) {
+	var lacks string
+	switch {
+	case b.Root != "/" || b.chroot != "":
+		lacks = "has only " + b.chroot + b.Root
+	case slices.ContainsFunc(b.records, func(r *Record) bool { return r.ACL == nil }):
+		lacks = "has no ACLs"
+	default:
+		return b.buildState(reserved, now)
+	}
+	return nil, &state.Fault{Code: state.ErrBadArguments, Err: errors.New(
+		"the backup " + lacks + ", so it cannot replace the whole tree: put it back with zkctl restore")}
+}
+
+// buildState returns the backup as a state. The clock of zkctl's machine may be
+// wrong, and must not take the ensemble's time beyond now.
+func (b *Backup) buildState(reserved []state.Record, now int64) (*state.State, error) {
+	if b.snapshot != nil {
+		return b.snapshot, nil
+	}
+	next, _ := NextSequences(b.records)
+	var list []state.Record
+	for i := 1; i < len(b.Root); i++ {
+		if b.Root[i] == '/' {
+			list = append(list, state.Record{Path: b.Root[:i]})
+		}
+	}
+	for _, r := range b.records {
+		var problem string
+		if state.Within(Reserved, r.Path) {
+			problem = "belongs to the servers"
+		} else if r.ACL != nil && !IsStandardACL(r.ACL) {
+			problem = fmt.Sprintf("has an ACL that zk does not accept: %q", FormatACL(r.ACL))
+		}
+		if problem != "" {
+			return nil, &state.Fault{Code: state.ErrBadArguments, Err: fmt.Errorf("%s %s", r.Path, problem)}
+		}
+		list = append(list, state.Record{
+			Path: r.Path, Data: r.Data, ACL: r.ACL, Creates: max(r.Creates, next[r.Path]),
+			Container: r.Container, TTL: r.TTL.Milliseconds(),
+		})
+	}
+	return state.FromRecords(append(list, reserved...), b.Zxid, max(min(b.Time.UnixMilli(), now), 0))
+}

@@ -121,7 +121,7 @@ func (cn *connector) connect(ctx context.Context, cfg wire.ClientConfig) (*tree.
 	if err != nil {
 		return nil, err
 	}
-	return &tree.Client{Client: c, RequestTimeout: cn.timeout, Legacy: cn.legacy}, nil
+	return &tree.Client{Client: c, RequestTimeout: cn.timeout, Legacy: cn.legacy, Chroot: cfg.Chroot}, nil
 }
 
 // failFastDialer dials, and gives up once each of so many servers has refused

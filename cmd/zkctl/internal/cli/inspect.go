@@ -52,7 +52,7 @@ func (g *localCommands) inspectCommand() *cobra.Command {
 				})
 				return err
 			}
-			in, err := transfer.Inspect(cmd.Context(), args[0], g.stdin.in)
+			in, err := transfer.Inspect(cmd.Context(), args[0])
 			if in.Kind == "" {
 				return err
 			}

@@ -3,13 +3,11 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
-	"io"
-	"slices"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
-	"github.com/zk/zk/cmd/zkctl/internal/textfile"
 	"github.com/zk/zk/cmd/zkctl/internal/transfer"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
@@ -49,9 +47,7 @@ func (g *jobCommands) backupCommand() *cobra.Command {
 			if !p.Consistent {
 				g.out.Notef("the backup is whole, but not of one moment: the tree changes too fast, or --legacy is on")
 			}
-			if err := transfer.WriteFile(args[0], g.out.out, func(w io.Writer) error {
-				return p.Write(w, true)
-			}); err != nil {
+			if err := transfer.WriteFile(args[0], g.out.out, p.Backup); err != nil {
 				return err
 			}
 			g.out.Notef("%d znodes", p.Len())
@@ -89,7 +85,7 @@ func (g *jobCommands) exportCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return p.Write(g.out.out, false)
+			return p.Export(g.out.out)
 		},
 		ValidArgsFunction: g.conn.complete,
 	}
@@ -111,7 +107,11 @@ func (g *jobCommands) dump(
 	if err != nil {
 		return nil, err
 	}
-	return transfer.DumpTree(cmd.Context(), c, root, noACL, limit, g.out)
+	p, err := transfer.DumpTree(cmd.Context(), c, root, noACL, limit, g.out)
+	if err == nil && p.Len() == 0 {
+		err = exit.Usagef("%s is ephemeral, and is never copied", root)
+	}
+	return p, err
 }
 
 // restoreFlags are the flags that restore and import share.
@@ -135,29 +135,23 @@ func (g *jobCommands) restoreCommand() *cobra.Command {
 			"and those that\n" +
 			"differ are changed. Znodes that are not in the backup stay, unless you give --delete.\n" +
 			"\n" +
-			"Up to 500 changes are made in one transaction. If the file is damaged, nothing is changed.",
+			"FILE comes from zkctl backup, from the console or from Member.Backup. Up to 500 changes are made in one\n" +
+			"transaction. If the file is damaged, nothing is changed.",
 		Example: "  zkctl restore --dry-run last-night.gz\n" +
 			"  zkctl restore --delete last-night.gz /app",
 		Args: arguments(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			b, err := transfer.ReadFile(args[0], g.stdin.in)
+			b, err := transfer.ReadBackup(args[0], g.stdin.in)
 			if err != nil {
 				return err
 			}
-			h, list, err := transfer.ReadBackup(b)
-			if err != nil {
-				return fmt.Errorf("%s: %w", args[0], err)
-			}
-			root := h.Root
+			r := transfer.Restoration{Records: b.Records(), Root: b.Root, Base: b.Root}
 			if len(args) > 1 {
-				root = args[1]
-				list = slices.DeleteFunc(list, func(r *transfer.Record) bool { return !tree.Within(r.Path, root) })
-				if len(list) == 0 {
-					return &zk.Error{Op: "restore", Path: root, Code: zk.ErrNoNode,
-						Err: fmt.Errorf("%s has nothing there", args[0])}
+				if err := r.Select(args[1]); err != nil {
+					return fmt.Errorf("%s: %w", args[0], err)
 				}
 			}
-			return g.restore(cmd, root, list, p)
+			return g.restore(cmd, r, p)
 		},
 	}
 	p.flags(cmd)
@@ -181,31 +175,21 @@ func (g *jobCommands) importCommand() *cobra.Command {
 			"  zkctl import --to /copy app.json",
 		Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			b, err := transfer.ReadFile(args[0], g.stdin.in)
+			list, err := transfer.ReadExport(args[0], g.stdin.in)
 			if err != nil {
 				return err
 			}
-			text, err := textfile.Decode(args[0], b)
-			if err != nil {
-				return err
-			}
-			list, err := transfer.ReadRecords([]byte(text))
-			if err == nil && len(list) == 0 {
-				err = exit.Usagef("there is no znode in it")
-			}
-			if err != nil {
-				return fmt.Errorf("%s: %w", args[0], err)
-			}
-			return g.restore(cmd, "/", list, p)
+			return g.restore(cmd, transfer.Restoration{Records: list, Root: "/", Base: "/"}, p)
 		},
 	}
 	p.flags(cmd)
 	return cmd
 }
 
-// restore makes the tree below root equal to the records.
-func (g *jobCommands) restore(cmd *cobra.Command, root string, list []*transfer.Record, p *restoreFlags) error {
-	if p.to != "" {
+// restore puts the records of a file into the tree.
+func (g *jobCommands) restore(cmd *cobra.Command, r transfer.Restoration, p *restoreFlags) error {
+	r.To, r.Prune = p.to, p.prune
+	if cmd.Flags().Changed("to") {
 		if err := zk.ValidPath(p.to); err != nil {
 			return exit.Usagef("--to: %w", err)
 		}
@@ -215,12 +199,12 @@ func (g *jobCommands) restore(cmd *cobra.Command, root string, list []*transfer.
 		return err
 	}
 	dest := transfer.Target{C: c, Report: g.out}
-	todo, err := dest.PlanRestore(cmd.Context(), list, root, p.to, p.prune)
+	todo, err := dest.PlanRestore(cmd.Context(), r)
 	if err != nil {
 		return err
 	}
 	if p.dry {
-		return g.out.print(todo.Text())
+		return cmp.Or(g.out.print(todo.Text()), todo.Blocked())
 	}
 	if err := transfer.ConfirmOverwrites(g.stdin.confirmUnless(p.yes), todo); err != nil {
 		return err
@@ -228,8 +212,8 @@ func (g *jobCommands) restore(cmd *cobra.Command, root string, list []*transfer.
 	if err := dest.Apply(cmd.Context(), todo); err != nil {
 		return err
 	}
-	g.out.Notef("%d znodes, %d changes", len(list), todo.Len())
-	return nil
+	g.out.Notef("%d znodes, %d changes", len(r.Records), todo.Len())
+	return todo.Blocked()
 }
 
 func (g *jobCommands) migrateCommand() *cobra.Command {

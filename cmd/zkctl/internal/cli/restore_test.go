@@ -17,11 +17,16 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
-	"github.com/zk/zk/cmd/zkctl/internal/transfer"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/wire"
 	"github.com/spf13/cobra"
 )
+
+// exported is a line of a backup.
+type exported struct {
+	Path string
+	Data *string
+}
 
 // TestBackupAndRestore takes a subtree away and puts it back, whole and in part (BAK-2, BAK-3, BAK-5).
 func TestBackupAndRestore(t *testing.T) {
@@ -137,7 +142,7 @@ func TestBackupIsOfOneMoment(t *testing.T) {
 		r := zkctl(t, "", "backup", "-")
 		data := map[string]string{}
 		for line := range strings.Lines(r.out) {
-			var z transfer.Record
+			var z exported
 			must(t, json.Unmarshal([]byte(line), &z))
 			if z.Data != nil {
 				data[z.Path] = *z.Data
@@ -205,7 +210,7 @@ func TestBackupAtAPace(t *testing.T) {
 	}
 	values := map[string]int{}
 	for l := range strings.Lines(backup.Stdout()) {
-		var r transfer.Record
+		var r exported
 		must(t, json.Unmarshal([]byte(l), &r))
 		if r.Data != nil {
 			values[r.Path], _ = strconv.Atoi(*r.Data)

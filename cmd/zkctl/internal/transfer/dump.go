@@ -7,16 +7,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"iter"
 	"maps"
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/internal/backup"
 )
+
+// Record is a znode that is copied.
+type Record = backup.Record
 
 // Dump is a copy of a subtree at one moment. ZooKeeper's protocol has no
 // snapshot read, so a watch collects what changes during the read. Those znodes
@@ -31,6 +37,13 @@ type Dump struct {
 	noACL      bool // without access control lists
 	limiter    *tree.Limiter
 
+	// ephemerals, if not nil, collects the ephemeral znodes that are left out.
+	ephemerals map[string]bool
+
+	// existence means that only the paths matter, so a znode that the session
+	// may not read gets an empty record.
+	existence bool
+
 	// acls are the access control lists read before, if they are to be
 	// remembered: each takes a request of its own.
 	acls map[string]cachedACL
@@ -41,7 +54,7 @@ type Dump struct {
 type cachedACL struct {
 	czxid   zk.Zxid
 	version int32
-	acl     []string
+	acl     []backup.ACL
 }
 
 // errHidden rejects an ACL whose password hashes the server has masked.
@@ -58,8 +71,37 @@ func DumpTree(
 	if !noACL {
 		p.acls = map[string]cachedACL{}
 	}
+	if err := checkRoot(c, root); err != nil {
+		return nil, err
+	}
 	return p, p.capture(ctx)
 }
+
+// checkRoot refuses a subtree of which nothing would be copied.
+func checkRoot(c *tree.Client, root string) error {
+	if err := zk.ValidPath(root); err != nil {
+		return err
+	}
+	if c.IsReserved(root) {
+		return exit.Usagef("%s belongs to the servers, and is never copied", root)
+	}
+	return nil
+}
+
+// Backup writes the znodes as a backup.
+func (p *Dump) Backup(w io.Writer) error {
+	h := backup.Header{
+		Root: p.root, Chroot: p.c.Chroot, Zxid: p.c.LastZxid().String(), Time: time.Now().UTC().Truncate(time.Second),
+	}
+	return backup.Write(w, h, p.sorted())
+}
+
+// Export writes the znodes for people to read and edit.
+func (p *Dump) Export(w io.Writer) error { return backup.Export(w, p.sorted()) }
+
+// countCreates returns how many children a znode has ever had. Cversion counts
+// their creations and deletions, and may have overflowed.
+func countCreates(st zk.Stat) int64 { return int64(uint32(st.Cversion+int32(st.NumChildren)) / 2) }
 
 // Len returns the number of znodes.
 func (p *Dump) Len() int { return len(p.znodes) }
@@ -166,7 +208,7 @@ func collectEvents(events <-chan zk.Event, paths map[string]bool, until <-chan s
 // moment.
 func (p *Dump) readAll(ctx context.Context) error {
 	p.znodes = map[string]*Record{}
-	paths, err := p.c.ListSubtreeLimited(ctx, p.root, p.limiter)
+	paths, err := p.c.ListUserZnodes(ctx, p.root, p.limiter)
 	if err != nil {
 		return err
 	}
@@ -175,9 +217,7 @@ func (p *Dump) readAll(ctx context.Context) error {
 
 // read brings the records of paths up to date.
 func (p *Dump) read(ctx context.Context, paths []string) error {
-	paths = slices.DeleteFunc(paths, func(path string) bool {
-		return path == "/zookeeper" || strings.HasPrefix(path, "/zookeeper/")
-	})
+	paths = slices.DeleteFunc(paths, p.c.IsReserved)
 	slices.Sort(paths)
 	defer p.report.Progress("")
 	done := 0
@@ -197,13 +237,14 @@ func (p *Dump) read(ctx context.Context, paths []string) error {
 // batchSize returns how many of the znodes one request reads. It is all of them
 // if they are few and were small, because only a single request is atomic.
 func (p *Dump) batchSize(paths iter.Seq[string]) int {
-	n, size := 0, 0
+	n, large, pathBytes := 0, 0, 0
 	for path := range paths {
 		z := p.znodes[path]
-		if z == nil || z.Data != nil && len(*z.Data) > 1024 {
-			size++
+		if z == nil || len(z.Data) > 1024 {
+			large++
 		}
-		if n++; n > maxUnthrottled || size > tree.DataBatch {
+		pathBytes += len(p.c.Chroot) + len(path)
+		if n++; n > maxUnthrottled || large > tree.DataBatch || pathBytes > tree.BatchBytes {
 			return tree.DataBatch
 		}
 	}
@@ -219,12 +260,13 @@ func (p *Dump) readBatch(ctx context.Context, batch []string) error {
 	errs := make([]error, len(batch))
 	list := func(i int) {
 		all.Go(func() {
-			acl, st, err := p.c.GetACL(ctx, batch[i])
-			masked := func(e zk.ACL) bool { return e.Scheme == "digest" && strings.HasSuffix(e.ID, ":x") }
-			if slices.ContainsFunc(acl, masked) {
+			got, st, err := p.c.GetACL(ctx, batch[i])
+			acl := tree.RecordACL(got)
+			masked := func(e backup.ACL) bool { return e.Scheme == "digest" && strings.HasSuffix(e.ID, ":x") }
+			if slices.ContainsFunc(acl, masked) && !allowsAnyone(acl, zk.PermAdmin) {
 				err = &zk.Error{Op: "read", Path: batch[i], Code: zk.ErrNoAuth, Err: errHidden}
 			}
-			lists[i], errs[i] = cachedACL{st.Czxid, st.Aversion, tree.FormatACL(acl)}, err
+			lists[i], errs[i] = cachedACL{st.Czxid, st.Aversion, acl}, err
 		})
 	}
 	if p.acls != nil { // these are znodes that are there: the list need not wait for the data
@@ -259,7 +301,11 @@ func (p *Dump) readBatch(ctx context.Context, batch []string) error {
 	for i, r := range results {
 		path := batch[i]
 		size += len(r.Data)
+		if r.Stat.EphemeralOwner != 0 && p.ephemerals != nil {
+			p.ephemerals[path] = true
+		}
 		switch {
+		case r.Code == zk.ErrNoAuth && p.existence:
 		case r.Code == zk.ErrNoNode || r.Stat.EphemeralOwner != 0 || errors.Is(errs[i], zk.ErrNoNode):
 			delete(p.znodes, path)
 			delete(p.acls, path)
@@ -269,8 +315,7 @@ func (p *Dump) readBatch(ctx context.Context, batch []string) error {
 		case errs[i] != nil:
 			return errs[i]
 		}
-		z := &Record{Path: path, ACL: lists[i].acl, Creates: (int64(r.Stat.Cversion) + int64(r.Stat.NumChildren)) / 2}
-		z.SetData(r.Data)
+		z := &Record{Path: path, Data: r.Data, ACL: lists[i].acl, Creates: countCreates(r.Stat)}
 		if p.acls != nil {
 			p.acls[path] = lists[i]
 		}

@@ -140,7 +140,7 @@ func (f *follower) copyChanges(ctx context.Context, all bool) error {
 // has deleted come first, children before parents, so that each deletion
 // succeeds.
 func (m *Migration) listCandidates(ctx context.Context) ([]string, error) {
-	paths, err := m.from.ListSubtree(ctx, m.Root)
+	paths, err := m.from.ListUserZnodes(ctx, m.Root, nil)
 	if err != nil && !errors.Is(err, zk.ErrNoNode) {
 		return nil, fmt.Errorf("--from: %w", err)
 	}
@@ -159,10 +159,18 @@ func (m *Migration) catchUp(ctx context.Context, dirty map[string]bool) error {
 	}
 	p := &Dump{report: m.Report, c: m.from, znodes: map[string]*Record{}, acls: m.acls}
 	paths := slices.Collect(maps.Keys(dirty))
-	if err := p.read(ctx, slices.Clone(paths)); err != nil {
+	// A parent's sequence counter moves with its children.
+	withParents := maps.Clone(dirty)
+	for _, path := range paths {
+		if path != m.Root {
+			withParents[parentOf(path)] = true
+		}
+	}
+	if err := p.read(ctx, slices.Collect(maps.Keys(withParents))); err != nil {
 		return fmt.Errorf("--from: %w", err)
 	}
-	todo, err := m.target().plan(ctx, m.Root, p.sorted(), samePath, false)
+	list := p.sorted()
+	todo, err := m.target().plan(ctx, list, exactCounters(list))
 	if err != nil {
 		return err
 	}

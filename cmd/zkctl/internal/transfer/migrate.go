@@ -3,9 +3,12 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/zk/zk"
@@ -58,8 +61,11 @@ func (m *Migration) Run(ctx context.Context) error {
 	if err := m.connect(ctx); err != nil {
 		return err
 	}
+	if err := checkRoot(cmp.Or(m.from, m.to), m.Root); err != nil {
+		return err
+	}
 	if m.VerifyOnly {
-		return m.verify(ctx, false)
+		return m.verify(ctx)
 	}
 	return m.copyTree(ctx)
 }
@@ -67,7 +73,16 @@ func (m *Migration) Run(ctx context.Context) error {
 // target wraps the current session with the destination.
 func (m *Migration) target() Target { return Target{m.to, m.Report} }
 
-func samePath(path string) string { return path }
+// exactCounters returns the sequence counters of the source, by path.
+func exactCounters(list []*Record) map[string]int64 {
+	counters := map[string]int64{}
+	for _, r := range list {
+		if r.Creates > 0 {
+			counters[r.Path] = r.Creates
+		}
+	}
+	return counters
+}
 
 // connect opens the sessions that are missing or have expired.
 func (m *Migration) connect(ctx context.Context) error {
@@ -121,7 +136,7 @@ func (m *Migration) copyTree(ctx context.Context) error {
 		if err := m.target().Apply(ctx, todo); err != nil {
 			return err
 		}
-		m.Report.Notef("%d changes copied", len(todo.changes))
+		m.Report.Notef("%d changes copied", todo.Len())
 		return nil
 	}
 	var err error
@@ -154,7 +169,7 @@ func (m *Migration) copyTree(ctx context.Context) error {
 	if err := (Target{m.toQuotas.c, m.Report}).Apply(ctx, limits); err != nil {
 		return fmt.Errorf("quotas: %w", err)
 	}
-	return m.verify(ctx, true)
+	return m.verify(ctx)
 }
 
 // planQuotas plans the changes to the destination's quotas.
@@ -194,21 +209,25 @@ func (m *Migration) planCopy(ctx context.Context, following bool) (*Plan, error)
 			m.known[r.Path] = true
 		}
 	}
-	return m.target().plan(ctx, m.Root, list, samePath, m.Prune)
+	todo, err := m.target().plan(ctx, list, exactCounters(list))
+	if err == nil && m.Prune {
+		err = m.target().planPrune(ctx, todo, m.Root)
+	}
+	return todo, err
 }
 
-// verify compares both sides, and prints the changes that are missing. After a
-// migration it also advances the sequence counters, which znodes that were
-// created and deleted meanwhile have raised at the source.
-func (m *Migration) verify(ctx context.Context, migrated bool) error {
-	todo, err := m.planCopy(ctx, false)
-	if err == nil && m.followed && len(todo.changes) > 0 { // watches do not report ACL changes
+// verify compares both sides, and prints the changes that are missing.
+func (m *Migration) verify(ctx context.Context) error {
+	todo, err := m.compare(ctx)
+	if err == nil && m.followed && todo.Len() > 0 { // watches do not report ACL changes
 		if err = m.target().Apply(ctx, todo); err == nil {
-			todo, err = m.planCopy(ctx, false)
+			todo, err = m.compare(ctx)
 		}
 	}
-	if err == nil && migrated {
-		err = m.target().advanceSequences(ctx, todo.counts)
+	if err == nil && !m.VerifyOnly {
+		// Children that came and went meanwhile have raised the source's counters.
+		todo.forgetReaped()
+		err = m.target().Apply(ctx, &Plan{records: todo.records, skips: todo.skips})
 	}
 	if err != nil {
 		return err
@@ -217,14 +236,47 @@ func (m *Migration) verify(ctx context.Context, migrated bool) error {
 	if err != nil {
 		return err
 	}
-	todo.changes = append(todo.changes, limits.changes...)
-	if len(todo.changes) == 0 {
-		m.Report.Notef("both are the same")
-		return nil
+	missing := slices.Concat(todo.describe(), todo.describeLeftOut(), limits.describe())
+	if len(missing) == 0 {
+		return m.reportSuccess(ctx, todo, limits)
 	}
-	if _, err := io.WriteString(m.Out, todo.Text()); err != nil {
+	if _, err := io.WriteString(m.Out, strings.Join(missing, "\n")+"\n"); err != nil {
 		return err
 	}
-	return fmt.Errorf("%w: %d changes are missing, such as %s", exit.ErrDiffers, len(todo.changes),
-		strings.TrimSpace(todo.changes[0].text))
+	return fmt.Errorf("%w: %d changes are missing, such as %s", exit.ErrDiffers, len(missing), missing[0])
+}
+
+// compare plans the copy again, from what the leaders of both sides have. A
+// server that lags could make them look equal.
+func (m *Migration) compare(ctx context.Context) (*Plan, error) {
+	for _, c := range [...]*tree.Client{m.from, m.to} {
+		if c != nil && !c.ReadOnly() {
+			if err := c.WithTimeout(ctx, c.Sync); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return m.planCopy(ctx, false)
+}
+
+// reportSuccess compares in the other direction, once nothing is missing at the
+// destination. What it has besides is no failure, since the user has not asked
+// to delete that, but then the two are not the same.
+func (m *Migration) reportSuccess(ctx context.Context, todo, limits *Plan) error {
+	var err error
+	if !m.Prune {
+		err = m.target().planPrune(ctx, todo, m.Root)
+	}
+	const copied = "the destination has all %d znodes of the source, and "
+	switch surplus := slices.Concat(todo.surplus, limits.surplus); {
+	case errors.Is(err, zk.ErrNoAuth):
+		m.Report.Notef(copied+"others that cannot be read: %v", len(todo.records), err)
+	case err != nil:
+		return err
+	case len(surplus) > 0:
+		m.Report.Notef(copied+"%d more, such as %s", len(todo.records), len(surplus), surplus[0])
+	default:
+		m.Report.Notef("both are the same: %d znodes", len(todo.records))
+	}
+	return nil
 }

@@ -11,11 +11,11 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
-	"github.com/zk/zk/wire"
+	"github.com/zk/zk/internal/backup"
 )
 
 // Target is the ensemble that plans are made for and applied to.
@@ -26,125 +26,276 @@ type Target struct {
 
 // Plan is the list of changes that make a tree equal to a list of records.
 type Plan struct {
-	changes    []change
-	overwrites int              // changes that destroy existing data
-	counts     map[string]int64 // by path, the least number that the next sequential child may have
+	records map[string]*Record // what the tree is to have, by path
+	parents map[string]bool    // the paths that have records below them
+
+	// These are applied in order. ACLs come last, since they may take away the
+	// permission for the rest.
+	changes []change
+	skips   map[string]int64 // by parent, how many sequence numbers to skip
+	setACLs []string         // the existing znodes whose ACL differs
+
+	overwrites int             // changes that destroy existing data
+	occupied   []string        // paths of records that an ephemeral znode has
+	deletes    map[string]bool // the znodes that changes deletes
+	surplus    []string        // what the target has beyond the records
 }
 
-// change is one step.
+type changeKind int
+
+const (
+	createZnode changeKind = iota + 1
+	setData
+	deleteZnode
+)
+
+// change is one operation on a znode, or else a function.
 type change struct {
-	op   wire.Op
-	run  func(context.Context) error // replaces op for a change that cannot be in a transaction
+	kind  changeKind
+	znode *Record
+	needs zk.Perm // of a new znode: what later changes do with it
+
+	run  func(context.Context) error
 	text string
-	size int
 }
 
-func (p *Plan) add(size int, text string, op wire.Op) {
-	p.changes = append(p.changes, change{op: op, text: text, size: size + 200})
+func (p *Plan) add(kind changeKind, r *Record, needs zk.Perm) {
+	verb := [...]string{createZnode: "create ", setData: "set ", deleteZnode: "delete "}[kind]
+	p.changes = append(p.changes, change{kind: kind, znode: r, needs: needs, text: verb + r.Path})
 }
 
 // Len returns the number of changes.
-func (p *Plan) Len() int { return len(p.changes) }
+func (p *Plan) Len() int { return len(p.changes) + len(p.setACLs) }
 
 // Text lists the changes, one a line.
 func (p *Plan) Text() string {
 	var b strings.Builder
-	for _, c := range p.changes {
-		b.WriteString(c.text + "\n")
+	for _, line := range p.describe() {
+		b.WriteString(line + "\n")
 	}
 	return b.String()
 }
 
-// plan compares the tree with the records, whose paths place translates. With
-// prune it also plans to delete the other znodes below root.
-func (t Target) plan(
-	ctx context.Context, root string, list []*Record, place func(string) string, prune bool,
-) (*Plan, error) {
-	p := &Plan{counts: map[string]int64{}}
-	hasACLs := slices.ContainsFunc(list, func(r *Record) bool { return len(r.ACL) > 0 })
-	there := &Dump{report: t.Report, c: t.C, noACL: !hasACLs, znodes: map[string]*Record{}}
-	wanted, above := map[string]bool{}, map[string]bool{}
-	for _, r := range list {
-		wanted[place(r.Path)] = true
+func (p *Plan) describe() (lines []string) {
+	for _, c := range p.changes {
+		lines = append(lines, c.text)
 	}
-	for path := range wanted {
-		for up := tree.Parent(path); up != "" && !wanted[up] && !above[up]; up = tree.Parent(up) {
-			above[up] = true
+	for _, path := range p.setACLs {
+		lines = append(lines, "setAcl "+path)
+	}
+	return lines
+}
+
+// describeLeftOut lists the differences that the changes do not mend.
+func (p *Plan) describeLeftOut() (lines []string) {
+	for _, path := range p.occupied {
+		lines = append(lines, "create "+path+" (an ephemeral znode is there)")
+	}
+	skips := maps.Clone(p.skips)
+	for _, c := range p.changes {
+		if c.kind == createZnode {
+			delete(skips, c.znode.Path)
 		}
 	}
-	if err := there.read(ctx, slices.Collect(maps.Keys(wanted))); err != nil {
+	for _, path := range slices.Sorted(maps.Keys(skips)) {
+		lines = append(lines, fmt.Sprintf("skip %d sequence numbers below %s", skips[path], path))
+	}
+	return lines
+}
+
+// Blocked returns an error if the plan leaves records out, because ephemeral
+// znodes have their paths. Deleting those would take locks from their holders.
+func (p *Plan) Blocked() error {
+	if len(p.occupied) == 0 {
+		return nil
+	}
+	return exit.WithCode(fmt.Errorf("ephemeral znodes are in the way of %d znodes, such as %s: "+
+		"run it again when their sessions have ended", len(p.occupied), p.occupied[0]), zk.ErrNodeExists)
+}
+
+// forgetReaped drops the creation of childless containers and TTL znodes. A
+// server may delete those as soon as they were copied.
+func (p *Plan) forgetReaped() {
+	p.changes = slices.DeleteFunc(p.changes, func(c change) bool {
+		reaped := c.kind == createZnode && (c.znode.Container || c.znode.TTL > 0) && !p.parents[c.znode.Path]
+		if reaped {
+			delete(p.skips, c.znode.Path)
+		}
+		return reaped
+	})
+}
+
+// parentOf is tree.Parent, but says "/" for the children of the root.
+func parentOf(path string) string { return cmp.Or(tree.Parent(path), "/") }
+
+// readZnodes reads those of the paths that exist.
+func (t Target) readZnodes(ctx context.Context, paths []string, d *Dump) (*Dump, error) {
+	d.report, d.c, d.znodes, d.ephemerals = t.Report, t.C, map[string]*Record{}, map[string]bool{}
+	return d, d.read(ctx, slices.Clone(paths))
+}
+
+// plan compares the tree with the records, which are sorted. counters has, by
+// parent, the least number that the next sequential child may get.
+func (t Target) plan(ctx context.Context, list []*Record, counters map[string]int64) (*Plan, error) {
+	if err := t.checkRecords(ctx, list); err != nil {
 		return nil, err
 	}
-	parents := &Dump{report: t.Report, c: t.C, noACL: true, znodes: map[string]*Record{}}
-	if err := parents.read(ctx, slices.Collect(maps.Keys(above))); err != nil {
-		return nil, err
-	}
-	for _, path := range slices.SortedFunc(maps.Keys(above), tree.Compare) {
-		if parents.znodes[path] == nil && !tree.Within(path, "/zookeeper") {
-			p.add(0, "create "+path, wire.OpCreate(path, nil, zk.Persistent))
-		}
-	}
-	var lists []change // last, since they may take away the permission for the rest
+	p := &Plan{records: map[string]*Record{}, skips: map[string]int64{}, deletes: map[string]bool{}}
+	p.parents = map[string]bool{}
 	for _, r := range list {
-		path := place(r.Path)
-		if tree.Within(path, "/zookeeper") {
-			continue
-		}
-		op, err := r.createOp(path)
-		if err != nil {
-			return nil, err
-		}
-		if r.Creates > 0 {
-			p.counts[path] = max(p.counts[path], r.Creates)
-		}
-		data, _ := r.decodeData()
-		old := there.znodes[path]
-		if old == nil {
-			p.add(len(data), "create "+path, op)
-			if n := tree.Sequence(path); n >= 0 {
-				up := cmp.Or(tree.Parent(path), "/")
-				p.counts[up] = max(p.counts[up], n+1)
+		p.records[r.Path] = r
+	}
+	var above []string // the parents that have no record
+	for _, r := range list {
+		for path := r.Path; path != "/" && !p.parents[parentOf(path)]; {
+			path = parentOf(path)
+			if p.parents[path] = true; p.records[path] == nil {
+				above = append(above, path)
 			}
-			continue
-		}
-		if have, _ := old.decodeData(); !bytes.Equal(have, data) {
-			p.overwrites++
-			p.add(len(data), "set "+path, wire.OpSet(path, data, zk.AnyVersion))
-		}
-		if len(r.ACL) > 0 && !slices.Equal(old.ACL, r.ACL) {
-			acl, _ := r.parseACL()
-			p.overwrites++
-			lists = append(lists, change{text: "setAcl " + path, run: func(ctx context.Context) error {
-				_, err := t.C.SetACL(ctx, path, acl, zk.AnyVersion)
-				return err
-			}})
 		}
 	}
-	if prune {
-		now, err := t.C.ListSubtree(ctx, root)
-		if err != nil && !errors.Is(err, zk.ErrNoNode) {
-			return nil, err
-		}
-		unwanted := slices.DeleteFunc(now, func(path string) bool { return wanted[path] })
-		if err := t.planDeletes(ctx, p, unwanted); err != nil {
-			return nil, err
+	hasACLs := slices.ContainsFunc(list, func(r *Record) bool { return len(r.ACL) > 0 })
+	there, err := t.readZnodes(ctx, slices.Collect(maps.Keys(p.records)), &Dump{noACL: !hasACLs})
+	if err != nil {
+		return nil, err
+	}
+	ancestors, err := t.readZnodes(ctx, above, &Dump{noACL: true, existence: true})
+	if err != nil {
+		return nil, err
+	}
+	maps.Copy(there.znodes, ancestors.znodes)
+	maps.Copy(there.ephemerals, ancestors.ephemerals)
+
+	list = slices.Clone(list)
+	for _, path := range above {
+		list = append(list, &Record{Path: path, KeepData: true})
+	}
+	slices.SortFunc(list, func(a, b *Record) int { return tree.Compare(a.Path, b.Path) })
+	maps.Copy(p.skips, counters)
+	for _, r := range list {
+		switch old := there.znodes[r.Path]; {
+		case there.ephemerals[r.Path] || there.ephemerals[parentOf(r.Path)]:
+			there.ephemerals[r.Path] = true // for its children
+			p.occupied = append(p.occupied, r.Path)
+			delete(p.skips, r.Path)
+		case old == nil:
+			p.add(createZnode, r, 0)
+			p.skips[parentOf(r.Path)]--
+		default:
+			p.skips[r.Path] -= old.Creates
+			p.planUpdate(old, r)
 		}
 	}
-	p.changes = append(p.changes, lists...)
+	maps.DeleteFunc(p.skips, func(_ string, n int64) bool { return n <= 0 })
+	for i, c := range p.changes {
+		if c.kind == createZnode {
+			p.changes[i].needs = p.permissionsToFill(c.znode)
+		}
+	}
 	return p, nil
 }
 
-// planDeletes plans to delete those paths that exist. It keeps ephemeral
-// znodes, which belong to live sessions.
-func (t Target) planDeletes(ctx context.Context, p *Plan, paths []string) error {
-	there := &Dump{report: t.Report, c: t.C, noACL: true, znodes: map[string]*Record{}}
-	if err := there.read(ctx, paths); err != nil {
+// planUpdate plans the changes to an existing znode.
+func (p *Plan) planUpdate(old, r *Record) {
+	if differs := !bytes.Equal(old.Data, r.Data); differs && !r.KeepData {
+		p.overwrites++
+		p.add(setData, r, 0)
+	} else if (old.Data == nil) != (r.Data == nil) && !r.KeepData && r.Path != "/" {
+		p.add(setData, r, 0) // servers differ in whether the root starts null or empty
+	}
+	if len(r.ACL) > 0 && !slices.Equal(distinct(old.ACL), distinct(r.ACL)) {
+		p.overwrites++
+		p.setACLs = append(p.setACLs, r.Path)
+	}
+}
+
+// distinct drops repeated entries, as a server does with the ACL of a request.
+// A stored ACL can have them where it was given as auth.
+func distinct(acl []backup.ACL) []backup.ACL {
+	seen := map[backup.ACL]bool{}
+	return slices.DeleteFunc(slices.Clone(acl), func(e backup.ACL) bool {
+		repeated := seen[e]
+		seen[e] = true
+		return repeated
+	})
+}
+
+// permissionsToFill returns the permissions that the plan needs on a znode
+// after it has created it.
+func (p *Plan) permissionsToFill(r *Record) (needs zk.Perm) {
+	if p.parents[r.Path] {
+		needs |= zk.PermCreate
+	}
+	if p.skips[r.Path] > 0 {
+		needs |= zk.PermCreate | zk.PermDelete
+	}
+	if !fitsCreate(r) {
+		needs |= zk.PermWrite
+	}
+	return needs
+}
+
+// checkRecords refuses what the target would refuse halfway.
+func (t Target) checkRecords(ctx context.Context, list []*Record) error {
+	checked := map[string]bool{}
+	for _, r := range list {
+		if err := zk.ValidPath(t.C.Chroot + strings.TrimSuffix(r.Path, "/")); err != nil && r.Path != "/" {
+			return err
+		}
+		if t.C.IsReserved(r.Path) {
+			return exit.Usagef("%s belongs to the servers, and cannot be written", r.Path)
+		}
+		if size := setOverhead + len(t.C.Chroot) + len(r.Path) + len(r.Data); size > tree.MaxRequest {
+			return exit.WithCode(fmt.Errorf("%s has %d bytes, more than a request to the ZooKeeper port can carry; "+
+				"Member.Restore and the REST API can restore a whole backup", r.Path, len(r.Data)), zk.ErrTooLarge)
+		}
+		if t.C.Legacy && (r.Container || r.TTL > 0) {
+			return exit.Usagef("%s is a container or has a time to live, which --legacy cannot create", r.Path)
+		}
+		if len(r.ACL) == 0 || backup.IsStandardACL(r.ACL) || checked[aclKey(r.ACL)] {
+			continue
+		}
+		checked[aclKey(r.ACL)] = true
+		if ok, err := t.acceptsACL(ctx, r.ACL); err != nil {
+			return err
+		} else if !ok {
+			return exit.WithCode(fmt.Errorf("%s: the server does not accept the ACL %.200s",
+				r.Path, strings.Join(backup.FormatACL(r.ACL), ",")), zk.ErrInvalidACL)
+		}
+	}
+	return nil
+}
+
+// planPrune plans to delete the znodes at root and below that have no record.
+func (t Target) planPrune(ctx context.Context, p *Plan, root string) error {
+	paths, err := t.C.ListUserZnodes(ctx, root, nil)
+	if err != nil && !errors.Is(err, zk.ErrNoNode) {
 		return err
+	}
+	return t.planDeletes(ctx, p, slices.DeleteFunc(paths, func(path string) bool { return p.records[path] != nil }))
+}
+
+// planDeletes plans to delete those paths that exist. It keeps ephemeral
+// znodes, which belong to live sessions, and the znodes above them.
+func (t Target) planDeletes(ctx context.Context, p *Plan, paths []string) error {
+	there, err := t.readZnodes(ctx, paths, &Dump{noACL: true, existence: true})
+	if err != nil {
+		return err
+	}
+	inUse := map[string]bool{"/": true}
+	for path := range there.ephemerals {
+		for ; !inUse[path]; path = parentOf(path) {
+			inUse[path] = true
+		}
 	}
 	for _, r := range slices.Backward(there.sorted()) {
 		if r.Path != "/" {
+			p.surplus = append(p.surplus, r.Path)
+		}
+		if !inUse[r.Path] {
 			p.overwrites++
-			p.add(0, "delete "+r.Path, wire.OpDelete(r.Path, zk.AnyVersion))
+			p.deletes[r.Path] = true
+			p.add(deleteZnode, &Record{Path: r.Path}, 0)
 		}
 	}
 	return nil
@@ -155,134 +306,11 @@ func (t Target) planDeletes(ctx context.Context, p *Plan, paths []string) error 
 func ConfirmOverwrites(confirm func(question string) error, plans ...*Plan) error {
 	changes, overwrites := 0, 0
 	for _, p := range plans {
-		changes += len(p.changes)
+		changes += p.Len()
 		overwrites += p.overwrites
 	}
 	if overwrites == 0 {
 		return nil
 	}
 	return confirm(fmt.Sprintf("%d changes, of which %d change or delete what is there. Go on?", changes, overwrites))
-}
-
-// Apply makes the changes, in as few transactions as their size allows.
-func (t Target) Apply(ctx context.Context, p *Plan) error {
-	defer t.Report.Progress("")
-	for done := 0; done < len(p.changes); {
-		next := p.changes[done:]
-		n, size := 0, 0
-		for n < len(next) && next[n].run == nil && n < tree.TxnBatch && (n == 0 || size+next[n].size < 512<<10) {
-			size += next[n].size
-			n++
-		}
-		err := t.C.WithTimeout(ctx, func(ctx context.Context) error {
-			if n == 0 {
-				n = 1
-				return next[0].run(ctx)
-			}
-			ops := make([]wire.Op, n)
-			for i := range ops {
-				ops[i] = next[i].op
-			}
-			_, err := t.C.Txn(ctx, ops...)
-			return err
-		})
-		if err != nil {
-			return fmt.Errorf("after %d of %d changes: %w; run it again to go on", done, len(p.changes), err)
-		}
-		done += n
-		t.Report.Progress(fmt.Sprintf("%d of %d changes", done, len(p.changes)))
-	}
-	return t.advanceSequences(ctx, p.counts)
-}
-
-// advanceSequences ensures that no sequence number is used twice. A server
-// takes it from the count of children that a znode ever had, which no request
-// can set. So this creates and deletes children until the count is high enough.
-func (t Target) advanceSequences(ctx context.Context, counts map[string]int64) error {
-	for some := range slices.Chunk(slices.Sorted(maps.Keys(counts)), tree.DataBatch) {
-		missing := make([]int64, len(some))
-		errs := make([]error, len(some))
-		var all sync.WaitGroup
-		for i, path := range some {
-			all.Go(func() {
-				errs[i] = t.C.WithTimeout(ctx, func(ctx context.Context) error {
-					st, there, err := t.C.Exists(ctx, path)
-					if there {
-						missing[i] = counts[path] - (int64(st.Cversion)+int64(st.NumChildren))/2
-					}
-					return err
-				})
-			})
-		}
-		all.Wait()
-		if err := cmp.Or(errs...); err != nil {
-			return err
-		}
-		var ops []wire.Op // all in one transaction, where they are few
-		for i, path := range some {
-			if len(ops) <= tree.TxnBatch {
-				ops = append(ops, skipOps(path, min(missing[i], tree.TxnBatch))...)
-			}
-		}
-		if len(ops) == 0 {
-			continue
-		}
-		if len(ops) <= tree.TxnBatch {
-			err := t.C.WithTimeout(ctx, func(ctx context.Context) error { _, err := t.C.Txn(ctx, ops...); return err })
-			if code := zk.CodeOf(err); err == nil {
-				continue
-			} else if code != zk.ErrNoAuth && code != zk.ErrNoNode {
-				return err
-			}
-		}
-		for i, path := range some {
-			if err := t.skipNumbers(ctx, path, missing[i]); errors.Is(err, zk.ErrNoAuth) {
-				t.Report.Notef("sequential znodes below %s begin anew: nobody here may create any", path)
-			} else if err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// skipOps returns operations that create and delete a child so many times.
-func skipOps(path string, children int64) (ops []wire.Op) {
-	child := strings.TrimSuffix(path, "/") + "/zkctl-" + tree.UUID()
-	for range children {
-		ops = append(ops, wire.OpCreate(child, nil, zk.Persistent), wire.OpDelete(child, zk.AnyVersion))
-	}
-	return ops
-}
-
-// skipNumbers skips so many sequence numbers below path, in batches.
-func (t Target) skipNumbers(ctx context.Context, path string, children int64) error {
-	defer t.Report.Progress("")
-	for children > 0 {
-		n := min(children, tree.TxnBatch/2)
-		if err := t.C.WithTimeout(ctx, func(ctx context.Context) error {
-			_, err := t.C.Txn(ctx, skipOps(path, n)...)
-			return err
-		}); err != nil {
-			return err
-		}
-		children -= n
-		t.Report.Progress(fmt.Sprintf("%s: %d numbers to pass over", path, children))
-	}
-	return nil
-}
-
-// PlanRestore plans to put back the records, which are at root and below. If to
-// is not empty, it takes the place of root in their paths.
-func (t Target) PlanRestore(ctx context.Context, list []*Record, root, to string, prune bool) (*Plan, error) {
-	place := samePath
-	if to != "" {
-		place = func(path string) string {
-			if path = strings.TrimPrefix(strings.TrimPrefix(path, strings.TrimSuffix(root, "/")), "/"); path == "" {
-				return to
-			}
-			return strings.TrimSuffix(to, "/") + "/" + path
-		}
-	}
-	return t.plan(ctx, place(root), list, place, prune)
 }

@@ -99,7 +99,9 @@ func (q quotas) plan(have, want map[string]string, prune bool) *Plan {
 		})
 	}
 	for _, path := range slices.Sorted(maps.Keys(have)) {
-		if _, wanted := want[path]; prune && !wanted {
+		if _, wanted := want[path]; !wanted && !prune {
+			p.surplus = append(p.surplus, "the quota of "+cmp.Or(path, "/"))
+		} else if !wanted {
 			add(path, "delquota", func(ctx context.Context, at string) error {
 				return quota.Delete(ctx, q.c, at, zk.AnyVersion)
 			})

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/backup"
 	"github.com/zk/zk/wire"
 )
 
@@ -21,7 +22,12 @@ type Client struct {
 	*wire.Client
 	RequestTimeout time.Duration // bounds each request of a long command
 	Legacy         bool          // the server may know only the requests of ZooKeeper 3.4
+	Chroot         string        // of the session, or ""
 }
+
+// IsReserved reports whether path belongs to the servers. Below a chroot, a
+// znode named zookeeper is an ordinary one.
+func (c *Client) IsReserved(path string) bool { return Within(c.Chroot+path, backup.Reserved) }
 
 // WithTimeout runs one request of a long command under RequestTimeout.
 func (c *Client) WithTimeout(ctx context.Context, fn func(context.Context) error) error {
@@ -39,6 +45,13 @@ const childrenBatch = 128
 
 // TxnBatch is how many znodes one transaction deletes or changes.
 const TxnBatch = 500
+
+// BatchBytes bounds the paths and data of a request that has several znodes.
+// It is well below MaxRequest.
+const BatchBytes = 512 << 10
+
+// MaxRequest is the size of the longest request that servers accept by default.
+const MaxRequest = 1<<20 - 1
 
 // maxInflight is how many requests run concurrently, so that a large tree does
 // not cost one round trip for each batch.
@@ -71,11 +84,18 @@ func ForEachBatch[T any](list []T, size int, fn func(part []T) error) error {
 // ListSubtree lists root and everything below it, in the order of Compare. A
 // znode that is deleted meanwhile may or may not be listed.
 func (c *Client) ListSubtree(ctx context.Context, root string) ([]string, error) {
-	return c.ListSubtreeLimited(ctx, root, nil)
+	return c.listSubtree(ctx, root, nil, func(string) bool { return false })
 }
 
-// ListSubtreeLimited is ListSubtree under a rate limit.
-func (c *Client) ListSubtreeLimited(ctx context.Context, root string, limit *Limiter) ([]string, error) {
+// ListUserZnodes is ListSubtree under a rate limit. It does not enter the
+// servers' own subtree, which may be unreadable.
+func (c *Client) ListUserZnodes(ctx context.Context, root string, limit *Limiter) ([]string, error) {
+	return c.listSubtree(ctx, root, limit, c.IsReserved)
+}
+
+func (c *Client) listSubtree(
+	ctx context.Context, root string, limit *Limiter, skip func(path string) bool,
+) ([]string, error) {
 	if _, ok, err := c.Exists(ctx, root); err != nil {
 		return nil, err
 	} else if !ok {
@@ -116,7 +136,8 @@ func (c *Client) ListSubtreeLimited(ctx context.Context, root string, limit *Lim
 		if err != nil {
 			return nil, err
 		}
-		paths, level = append(paths, below...), below
+		level = slices.DeleteFunc(below, skip)
+		paths = append(paths, level...)
 	}
 	slices.SortFunc(paths, Compare)
 	return paths, nil
@@ -130,7 +151,15 @@ func (c *Client) readChildren(ctx context.Context, paths []string) ([]zk.ReadRes
 		for i, p := range paths {
 			reads[i] = zk.ReadRequest{Path: p, Children: true}
 		}
-		return c.MultiRead(ctx, reads...)
+		results, err := c.MultiRead(ctx, reads...)
+		if half := len(paths) / 2; half > 0 && errors.Is(err, zk.ErrTooLarge) { // the paths are long
+			if results, err = c.readChildren(ctx, paths[:half]); err != nil {
+				return nil, err
+			}
+			rest, err := c.readChildren(ctx, paths[half:])
+			return append(results, rest...), err
+		}
+		return results, err
 	}
 	results := make([]zk.ReadResult, len(paths))
 	for i, p := range paths {
@@ -162,7 +191,7 @@ func (c *Client) ReadData(ctx context.Context, paths []string) ([]zk.ReadResult,
 	results := make([]zk.ReadResult, len(paths))
 	for i, p := range paths {
 		data, st, err := c.Get(ctx, p)
-		if err != nil && !errors.Is(err, zk.ErrNoNode) {
+		if err != nil && !errors.Is(err, zk.ErrNoNode) && !errors.Is(err, zk.ErrNoAuth) {
 			return nil, err
 		}
 		results[i] = zk.ReadResult{Data: data, Stat: st, Code: zk.CodeOf(err)}

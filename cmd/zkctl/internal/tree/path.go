@@ -3,11 +3,12 @@
 package tree
 
 import (
-	"cmp"
 	"crypto/rand"
 	"fmt"
 	"strconv"
 	"strings"
+
+	"github.com/zk/zk/internal/backup"
 )
 
 // Within reports whether path is root or below it.
@@ -20,20 +21,7 @@ func Parent(path string) string { return path[:max(strings.LastIndexByte(path, '
 
 // Compare orders paths by segments, so that a subtree directly follows its
 // root.
-func Compare(a, b string) int {
-	for i := range min(len(a), len(b)) {
-		switch {
-		case a[i] == b[i]:
-		case a[i] == '/':
-			return -1
-		case b[i] == '/':
-			return 1
-		default:
-			return cmp.Compare(a[i], b[i])
-		}
-	}
-	return cmp.Compare(len(a), len(b))
-}
+func Compare(a, b string) int { return backup.ComparePaths(a, b) }
 
 // Sequence returns the number that ends a sequential znode's name, or -1.
 func Sequence(path string) int64 {

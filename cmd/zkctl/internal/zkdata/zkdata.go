@@ -5,21 +5,15 @@ package zkdata
 import (
 	"bytes"
 	"cmp"
-	"compress/gzip"
 	"errors"
 	"fmt"
 	"hash/adler32"
-	"io"
 	"math"
-	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/quota"
 	"github.com/zk/zk/cmd/zkctl/internal/transfer"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
@@ -36,6 +30,8 @@ type Tree struct {
 	nodes map[string]*storedNode    // the root is ""
 	owned map[int64]map[string]bool // the ephemerals of each session
 	zxid  int64                     // of the last entry that is in it
+
+	logged int64 // the highest zxid that was seen in the log
 }
 
 func newStoredTree() *Tree {
@@ -305,7 +301,7 @@ func (t *Tree) readLog(b []byte) error {
 		session, _, zxid := e.Long(), e.Int(), e.Long()
 		e.Long() // time
 		kind := e.Int()
-		if e.Err() == nil && zxid <= t.zxid {
+		if t.logged = max(t.logged, zxid); e.Err() == nil && zxid <= t.zxid {
 			continue
 		}
 		if epoch, last := zxid>>32, t.zxid>>32; e.Err() == nil &&
@@ -321,102 +317,10 @@ func (t *Tree) readLog(b []byte) error {
 			return fmt.Errorf("the entry at byte %d, zxid 0x%x: %w", at, zxid, err)
 		}
 	}
+	if len(bytes.TrimLeft(j.Rest(), "\x00")) > 0 {
+		return fmt.Errorf("it is damaged: entries follow the zeros at byte %d", len(b)-len(j.Rest()))
+	}
 	return nil
-}
-
-// storedFile is a snapshot or a file of the log. Its name has a zxid.
-type storedFile struct {
-	path string
-	zxid int64
-}
-
-// listFiles lists the files of one kind in dirs or their version-2
-// subdirectories, oldest first.
-func listFiles(dirs []string, kind string) (list []storedFile, err error) {
-	for _, dir := range dirs {
-		if _, err := os.Stat(filepath.Join(dir, "version-2")); err == nil {
-			dir = filepath.Join(dir, "version-2")
-		}
-		entries, err := os.ReadDir(dir)
-		if err != nil {
-			return nil, exit.AsUsage(err)
-		}
-		for _, e := range entries {
-			name, ok := strings.CutPrefix(e.Name(), kind+".")
-			number, _, _ := strings.Cut(name, ".") // behind it, how it is compressed
-			if zxid, err := strconv.ParseInt(number, 16, 64); ok && err == nil {
-				list = append(list, storedFile{filepath.Join(dir, e.Name()), zxid})
-			}
-		}
-	}
-	slices.SortFunc(list, func(a, b storedFile) int { return cmp.Compare(a.zxid, b.zxid) })
-	return list, nil
-}
-
-func (f storedFile) read() ([]byte, error) {
-	b, err := os.ReadFile(f.path)
-	if err != nil {
-		return nil, err
-	}
-	switch filepath.Ext(f.path) {
-	case ".snappy":
-		return nil, errors.New("it is compressed with snappy, which zkctl cannot read: " +
-			"start the server once without snapshot.compression.method, or migrate while it runs")
-	case ".gz":
-		z, err := gzip.NewReader(bytes.NewReader(b))
-		if err != nil {
-			return nil, err
-		}
-		return io.ReadAll(z)
-	}
-	return b, nil
-}
-
-// Load reads the tree from a server's directories. If a snapshot is damaged, it
-// reports that and uses an older one, with more of the log.
-func Load(dirs []string, report transfer.Reporter) (*Tree, error) {
-	snapshots, err := listFiles(dirs, "snapshot")
-	if err != nil {
-		return nil, err
-	}
-	logs, err := listFiles(dirs, "log")
-	if err != nil {
-		return nil, err
-	}
-	var t *Tree
-	if len(snapshots) == 0 && len(logs) > 0 { // early servers wrote none before they had something
-		t = newStoredTree()
-		t.nodes[""] = &storedNode{acl: zk.OpenACL()}
-	}
-	for _, f := range slices.Backward(snapshots) {
-		b, err := f.read()
-		if err == nil {
-			t, err = readSnapshot(b)
-		}
-		if err == nil {
-			t.zxid = f.zxid
-			break
-		}
-		report.Notef("%s is passed over: %v", f.path, err)
-	}
-	if t == nil {
-		return nil, exit.Usagef("%s: no whole snapshot of a ZooKeeper server is there", strings.Join(dirs, ", "))
-	}
-	for i, f := range logs {
-		if i+1 < len(logs) && logs[i+1].zxid <= t.zxid+1 {
-			continue // all of it is in the snapshot
-		}
-		b, err := f.read()
-		if err == nil {
-			err = t.readLog(b)
-		}
-		if err != nil {
-			return nil, exit.Usagef("%s: %w", f.path, err)
-		}
-		report.Progress(fmt.Sprintf("%d znodes read, up to zxid 0x%x", len(t.nodes), t.zxid))
-	}
-	report.Progress("")
-	return t, nil
 }
 
 // Records returns the znodes at root and below, without ephemerals and
@@ -427,12 +331,10 @@ func (t *Tree) Records(root string) (list []*transfer.Record, err error) {
 		if path = cmp.Or(path, "/"); ephemeral || !tree.Within(path, root) || tree.Within(path, "/zookeeper") {
 			continue
 		}
-		r := &transfer.Record{Path: path, ACL: tree.FormatACL(n.acl), Container: container, Creates: int64(n.creates)}
-		if ttl > 0 {
-			r.TTL = ttl.String()
-		}
-		r.SetData(n.data)
-		list = append(list, r)
+		list = append(list, &transfer.Record{
+			Path: path, Data: n.data, ACL: tree.RecordACL(n.acl),
+			Container: container, TTL: ttl, Creates: int64(n.creates),
+		})
 	}
 	if len(list) == 0 {
 		return nil, &zk.Error{

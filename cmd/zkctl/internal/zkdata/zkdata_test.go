@@ -5,7 +5,6 @@ package zkdata
 import (
 	"archive/zip"
 	"bytes"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"math/rand"
@@ -14,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/zk/zk/internal/backup"
 )
 
 // storedSample has the files of an Apache ZooKeeper 3.8, and what zkctl export
@@ -57,15 +58,11 @@ func stoppedExport(dir string) (text, warnings string, err error) {
 	if err != nil {
 		return "", errOut.String(), err
 	}
-	e := json.NewEncoder(&out)
-	e.SetEscapeHTML(false)
 	for _, r := range list {
-		r.Container, r.TTL = false, ""
-		if err := e.Encode(r); err != nil {
-			return "", "", err
-		}
+		r.Container, r.TTL = false, 0
 	}
-	return out.String(), errOut.String(), nil
+	err = backup.Export(&out, list)
+	return out.String(), errOut.String(), err
 }
 
 // The files of a real server come to what it said. Of damaged ones the error tells which it is, and a damaged snapshot costs nothing as long as there
@@ -156,4 +153,26 @@ func FuzzStoppedServer(f *testing.F) {
 			}
 		}
 	})
+}
+
+// A snapshot alone is not all that the server had, unless the user names it.
+func TestLogIsRequired(t *testing.T) {
+	dir, _ := stoppedSample(t)
+	logs, err := listFiles([]string{dir}, "log")
+	must(t, err)
+	for _, step := range []struct {
+		remove []storedFile
+		want   string
+	}{{logs[2:], "the transaction log ends at zxid 0x92"}, {logs[:2], "there is no transaction log"}} {
+		for _, f := range step.remove {
+			must(t, os.Remove(f.path))
+		}
+		if _, _, err := stoppedExport(dir); err == nil || !strings.Contains(err.Error(), step.want) {
+			t.Errorf("got %v, want %s", err, step.want)
+		}
+	}
+	got, warnings, err := stoppedExport(filepath.Join(dir, "version-2", "snapshot.18b"))
+	if !strings.Contains(got, `"/d1"`) || !strings.Contains(warnings, "without a log") || err != nil {
+		t.Errorf("%s%s%v", got, warnings, err)
+	}
 }

@@ -1,0 +1,262 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/internal/backup"
+	"github.com/zk/zk/wire"
+)
+
+// What a request takes besides paths, data and ACLs.
+const (
+	setOverhead = 20  // exactly, for a set that is alone in its request
+	opOverhead  = 200 // at most, for any operation
+)
+
+// operation is a part of a transaction.
+type operation struct {
+	op     wire.Op
+	size   int
+	guard  string // the znode whose ACL must allow it, if that ACL may be widened
+	prunes bool   // it deletes a znode that others may be using
+}
+
+// requestSize estimates the bytes that it takes to create a znode.
+func requestSize(r *Record) int {
+	size := opOverhead + len(r.Path) + len(r.Data)
+	for _, e := range r.ACL {
+		size += 12 + len(e.Scheme) + len(e.ID)
+	}
+	return size
+}
+
+// fitsCreate reports whether one request can create the znode with its data. A
+// set has no ACL, so it can store a little more. The margin is for a chroot.
+func fitsCreate(r *Record) bool { return requestSize(r) < tree.MaxRequest-16<<10 }
+
+// createOp creates the znode with the given ACL, and with its data if that fits.
+func createOp(r *Record, acl []backup.ACL) operation {
+	data, mode := r.Data, zk.Persistent
+	if !fitsCreate(r) {
+		data = nil
+	}
+	if r.Container {
+		mode = zk.Container
+	}
+	op := wire.OpCreate(r.Path, data, mode)
+	if len(acl) > 0 {
+		op = op.WithACL(tree.RequestACL(acl)...)
+	}
+	if r.TTL > 0 {
+		op = op.WithTTL(r.TTL)
+	}
+	return operation{op: op, size: requestSize(r), guard: parentOf(r.Path)}
+}
+
+func setOp(r *Record) operation {
+	return operation{op: wire.OpSet(r.Path, r.Data, zk.AnyVersion), size: requestSize(r), guard: r.Path}
+}
+
+// applier applies one plan.
+type applier struct {
+	Target
+	plan    *Plan
+	pending []operation // the next transaction
+	size    int         // of pending
+
+	fillable map[string]bool         // by ACL and permissions: this session has them
+	widened  map[string][]backup.ACL // the znodes whose ACL was widened, and the one to put back
+	grantee  backup.ACL              // names this session in a widened ACL, once it is known
+}
+
+// Apply makes the changes, in as few transactions as their size allows.
+func (t Target) Apply(ctx context.Context, p *Plan) error {
+	defer t.Report.Progress("")
+	a := &applier{Target: t, plan: p, fillable: map[string]bool{}, widened: map[string][]backup.ACL{}}
+	err := a.applyChanges(ctx)
+	if err == nil {
+		err = a.skipSequenceNumbers(ctx)
+	}
+	acls := maps.Clone(a.widened) // even after a failure or an interrupt
+	if err == nil {
+		for _, path := range p.setACLs {
+			acls[path] = p.records[path].ACL
+		}
+	}
+	if len(a.widened) > 0 {
+		ctx = context.WithoutCancel(ctx)
+	}
+	if failed := a.setACLs(ctx, acls); failed != nil {
+		err = errors.Join(err, fmt.Errorf("not all ACLs are as they should be: %w", failed))
+	}
+	if err != nil {
+		return fmt.Errorf("%w; run it again to continue", err)
+	}
+	return nil
+}
+
+func (a *applier) applyChanges(ctx context.Context) error {
+	for i, c := range a.plan.changes {
+		if i%tree.TxnBatch == 0 {
+			a.Report.Progress(fmt.Sprintf("%d of %d changes", i, a.plan.Len()))
+		}
+		err := a.applyChange(ctx, c)
+		if err == nil && i == len(a.plan.changes)-1 {
+			err = a.flush(ctx)
+		}
+		if err != nil {
+			return fmt.Errorf("after at most %d of %d changes: %w", i, a.plan.Len(), err)
+		}
+	}
+	return nil
+}
+
+func (a *applier) applyChange(ctx context.Context, c change) error {
+	r := c.znode
+	switch c.kind {
+	case createZnode:
+		acl, err := a.initialACL(ctx, r, c.needs)
+		if err == nil {
+			err = a.enqueue(ctx, createOp(r, acl))
+		}
+		if err == nil && !fitsCreate(r) {
+			err = a.enqueue(ctx, setOp(r))
+		}
+		return err
+	case setData:
+		return a.enqueue(ctx, setOp(r))
+	case deleteZnode:
+		return a.enqueue(ctx, operation{
+			op: wire.OpDelete(r.Path, zk.AnyVersion), size: requestSize(r), guard: parentOf(r.Path), prunes: true,
+		})
+	}
+	if err := a.flush(ctx); err != nil {
+		return err
+	}
+	return a.C.WithTimeout(ctx, c.run)
+}
+
+// enqueue adds operations that belong together to the next transaction. It
+// commits that first if they do not fit.
+func (a *applier) enqueue(ctx context.Context, ops ...operation) error {
+	size := 0
+	for _, o := range ops {
+		size += o.size + len(a.C.Chroot)
+	}
+	if len(a.pending)+len(ops) > tree.TxnBatch || a.size+size > tree.BatchBytes {
+		if err := a.flush(ctx); err != nil {
+			return err
+		}
+	}
+	a.pending, a.size = append(a.pending, ops...), a.size+size
+	return nil
+}
+
+func (a *applier) flush(ctx context.Context) error {
+	ops := a.pending
+	a.pending, a.size = nil, 0
+	_, err := a.commit(ctx, ops)
+	return err
+}
+
+// commit runs a transaction, and returns the index of the operation that
+// failed. It widens the ACLs that are in its way where it may. It gives up
+// deleting the znodes that others have deleted or begun to use meanwhile.
+func (a *applier) commit(ctx context.Context, ops []operation) (failed int, err error) {
+	for len(ops) > 0 {
+		if failed, err = a.send(ctx, ops); err == nil {
+			break
+		}
+		switch o, code := ops[failed], zk.CodeOf(err); {
+		case o.prunes && code == zk.ErrNotEmpty:
+			a.Report.Notef("%s stays: it has new children", o.op.Path())
+			fallthrough
+		case o.prunes && code == zk.ErrNoNode:
+			ops = slices.Delete(ops, failed, failed+1)
+		case code == zk.ErrNoAuth:
+			if ok, other := a.widenACL(ctx, o.guard); !ok {
+				return failed, cmp.Or(other, err)
+			}
+		default:
+			return failed, err
+		}
+	}
+	return 0, nil
+}
+
+// send sends one request. A single operation goes without a transaction around
+// it, which leaves room for the largest values.
+func (a *applier) send(ctx context.Context, ops []operation) (failed int, err error) {
+	ctx, cancel := context.WithTimeout(ctx, a.C.RequestTimeout)
+	defer cancel()
+	if len(ops) == 1 {
+		_, err = a.C.Do(ctx, ops[0].op)
+		return 0, err
+	}
+	plain := make([]wire.Op, len(ops))
+	for i, o := range ops {
+		plain[i] = o.op
+	}
+	_, err = a.C.Txn(ctx, plain...)
+	if e, ok := errors.AsType[*zk.TxnError](err); ok {
+		failed = e.Index
+	}
+	return failed, err
+}
+
+// skipSequenceNumbers ensures that no sequence number is used twice. A server
+// takes it from the count of children that a znode ever had, which no request
+// can set. So this creates and deletes children until the count is high enough.
+// It removes from the plan's skips what it has done.
+func (a *applier) skipSequenceNumbers(ctx context.Context) error {
+	paths := slices.Sorted(maps.Keys(a.plan.skips))
+	child := "/zkctl-" + tree.UUID()
+	for len(paths) > 0 {
+		// One transaction serves as many parents as fit.
+		var ops []operation
+		skipped, size := map[string]int64{}, 0
+		for _, path := range paths {
+			name := strings.TrimSuffix(path, "/") + child
+			each := 2 * (opOverhead + len(a.C.Chroot) + len(name))
+			n := min(a.plan.skips[path], int64(tree.TxnBatch-len(ops))/2, int64((tree.BatchBytes-size)/each))
+			if n == 0 {
+				break
+			}
+			for range n {
+				ops = append(ops, operation{op: wire.OpCreate(name, nil, zk.Persistent), guard: path},
+					operation{op: wire.OpDelete(name, zk.AnyVersion), guard: path})
+			}
+			skipped[path], size = n, size+int(n)*each
+		}
+		a.Report.Progress(fmt.Sprintf("%s: %d sequence numbers to skip", paths[0], a.plan.skips[paths[0]]))
+		failed, err := a.commit(ctx, ops)
+		switch path := ops[failed].guard; zk.CodeOf(err) {
+		case 0:
+			for path, n := range skipped {
+				if a.plan.skips[path] -= n; a.plan.skips[path] == 0 {
+					delete(a.plan.skips, path)
+					paths = paths[1:] // only the last one can be unfinished
+				}
+			}
+		case zk.ErrNoNode: // it was reaped
+			delete(a.plan.skips, path)
+			paths = slices.DeleteFunc(paths, func(p string) bool { return p == path })
+		case zk.ErrNoAuth, zk.ErrQuotaExceeded, zk.ErrBadArguments:
+			a.Report.Notef("sequential znodes below %s may get numbers that were used before: %v", path, zk.CodeOf(err))
+			paths = slices.DeleteFunc(paths, func(p string) bool { return p == path })
+		default:
+			return err
+		}
+	}
+	return nil
+}

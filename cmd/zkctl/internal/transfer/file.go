@@ -1,0 +1,147 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package transfer
+
+import (
+	"cmp"
+	"compress/gzip"
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/internal/backup"
+)
+
+// readFile parses a file, or stdin for the name "-".
+func readFile[T any](name string, stdin io.Reader, parse func(io.Reader) (T, error)) (v T, err error) {
+	if name != "-" {
+		f, err := os.Open(name)
+		if err != nil {
+			return v, exit.AsUsage(err)
+		}
+		defer f.Close()
+		stdin = f
+	}
+	if v, err = parse(stdin); err != nil {
+		err = exit.Usagef("%s: %w", name, err)
+	}
+	return v, err
+}
+
+// ReadBackup reads a backup of zkctl or of a member, and checks it.
+func ReadBackup(name string, stdin io.Reader) (*backup.Backup, error) {
+	return readFile(name, stdin, backup.Read)
+}
+
+// ReadExport reads the records of an export, or of a file that a user wrote.
+func ReadExport(name string, stdin io.Reader) ([]*Record, error) {
+	list, err := readFile(name, stdin, backup.ParseRecords)
+	if err == nil && len(list) == 0 {
+		err = exit.Usagef("%s: there is no znode in it", name)
+	}
+	return list, err
+}
+
+// Inspect is zk.Inspect, but describes zkctl's backups by their own root and
+// znodes, not by the ensemble that they would make.
+func Inspect(ctx context.Context, name string) (zk.Inspection, error) {
+	ours, err := readFile(name, strings.NewReader(""), func(r io.Reader) (bool, error) {
+		return backup.IsZkctl(r), nil
+	})
+	if err != nil || !ours {
+		return zk.Inspect(ctx, name, nil)
+	}
+	file, err := ReadBackup(name, nil)
+	if err != nil {
+		return zk.Inspection{}, err
+	}
+	in := zk.Inspection{Kind: "backup of " + file.Root, Format: file.Format, Zxid: file.Zxid, Time: file.Time}
+	for _, r := range file.Records() {
+		in.Znodes++
+		in.Bytes += int64(len(r.Path) + len(r.Data))
+	}
+	return in, nil
+}
+
+// WriteFile writes a file atomically, and compresses it if its name ends in
+// .gz. Only its owner may read it, because it holds data that ACLs protect. The
+// name "-" means stdout. Symbolic links, pipes and devices stay what they are:
+// the bytes go through them.
+func WriteFile(name string, stdout io.Writer, write func(io.Writer) error) error {
+	if name == "-" {
+		return write(stdout)
+	}
+	if name == "" {
+		return exit.Usagef("the name of the file is empty")
+	}
+	if strings.HasSuffix(name, ".gz") {
+		plain := write
+		write = func(w io.Writer) error {
+			z := gzip.NewWriter(w)
+			return cmp.Or(plain(z), z.Close())
+		}
+	}
+	info, err := os.Stat(name)
+	if err == nil && !info.Mode().IsRegular() {
+		f, err := os.OpenFile(name, os.O_WRONLY, 0)
+		if err != nil {
+			return exit.AsUsage(err)
+		}
+		return cmp.Or(write(f), f.Close())
+	}
+	if err == nil || errors.Is(err, fs.ErrNotExist) { // and so no loop of links
+		name, err = followLinks(name)
+	}
+	if err != nil {
+		return exit.AsUsage(err)
+	}
+	return replaceFile(name, write)
+}
+
+// followLinks returns the file that name leads to. Unlike with
+// filepath.EvalSymlinks, that file need not exist yet.
+func followLinks(name string) (string, error) {
+	for {
+		dir, base := filepath.Split(name)
+		dir, err := filepath.EvalSymlinks(cmp.Or(dir, "."))
+		if err != nil {
+			return "", err
+		}
+		name = filepath.Join(dir, base)
+		target, err := os.Readlink(name)
+		if err != nil {
+			return name, nil // it is no link
+		}
+		if name = target; !filepath.IsAbs(target) {
+			name = dir + string(filepath.Separator) + target
+		}
+	}
+}
+
+// replaceFile writes a new file beside name, and renames it once it is on disk.
+func replaceFile(name string, write func(io.Writer) error) error {
+	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.part")
+	if err != nil {
+		return exit.AsUsage(err)
+	}
+	if err = cmp.Or(write(f), f.Sync(), f.Close()); err == nil {
+		err = os.Rename(f.Name(), name)
+	}
+	if err != nil {
+		os.Remove(f.Name())
+		return err
+	}
+	// Not every system lets a program open and sync a directory, so this is the
+	// best that it can do for the new name.
+	if dir, err := os.Open(filepath.Dir(name)); err == nil {
+		dir.Sync()
+		dir.Close()
+	}
+	return nil
+}

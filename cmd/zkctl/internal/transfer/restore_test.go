@@ -1,0 +1,237 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package transfer
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+)
+
+func create(path, data string, acl ...zk.ACL) zk.Op {
+	op := zk.OpCreate(path, []byte(data), zk.Parents)
+	if acl != nil {
+		op = op.WithACL(acl...)
+	}
+	return op
+}
+
+func (e *ensemble) wantPaths(want string) {
+	e.t.Helper()
+	if got := e.paths(); got != want {
+		e.t.Errorf("it has %.200s instead of %s", got, want)
+	}
+}
+
+func (e *ensemble) wantData(path, want string) {
+	e.t.Helper()
+	if got, _, err := e.super.GetString(e.t.Context(), path); got != want || err != nil {
+		e.t.Errorf("%s has %q instead of %q: %v", path, got, want, err)
+	}
+}
+
+func (e *ensemble) wantACL(path string, want ...zk.ACL) {
+	e.t.Helper()
+	if got, _, err := e.super.GetACL(e.t.Context(), path); !slices.Equal(got, want) || err != nil {
+		e.t.Errorf("%s has the ACL %v instead of %v: %v", path, got, want, err)
+	}
+}
+
+func TestDeleteStaysWithinTheBackup(t *testing.T) {
+	t.Parallel()
+	e := newEnsemble(t)
+	e.do(create("/app/config", ""), create("/billing", ""), create("/copy/other", ""))
+	saved, _ := e.dump("/app", false)
+	e.do(create("/app/new", ""), create("/copy/app/new", ""))
+	must(t, e.restore(saved, "/", ""))
+	must(t, e.restore(saved, "/", "/copy"))
+	e.wantPaths("/app /app/config /billing /copy /copy/app /copy/app/config /copy/other")
+}
+
+func TestRestoreBesideEphemerals(t *testing.T) {
+	t.Parallel()
+	e := newEnsemble(t)
+	e.do(create("/app/config", "good"), create("/app/leader/since", ""))
+	saved, _ := e.dump("/", false)
+	e.do(zk.OpSet("/app/config", []byte("bad"), zk.AnyVersion), create("/app/locks/idle", ""),
+		zk.OpCreate("/app/locks/today/holder", nil, zk.Ephemeral|zk.Parents))
+	must(t, e.restore(saved, "/app", ""))
+	e.wantData("/app/config", "good")
+	e.wantPaths("/app /app/config /app/leader /app/leader/since /app/locks /app/locks/today")
+
+	// An ephemeral has the very path of a record: the rest is restored.
+	must(t, e.super.DeleteTree(t.Context(), "/app/leader"))
+	e.do(zk.OpCreate("/app/leader", []byte("me"), zk.Ephemeral), zk.OpDelete("/app/config", zk.AnyVersion))
+	if err := e.restore(saved, "/app", ""); exit.Code(err) != exit.NodeExists || !strings.Contains(err.Error(), "/app/leader") {
+		t.Errorf("got %v", err)
+	}
+	e.wantData("/app/config", "good")
+	e.wantData("/app/leader", "me")
+}
+
+func TestLockIsTakenDuringRestore(t *testing.T) {
+	t.Parallel()
+	e := newEnsemble(t)
+	e.do(create("/app/locks/a", ""), create("/app/gone", ""), create("/app/old", ""))
+	dest := Target{e.c, e}
+	p, err := dest.PlanRestore(t.Context(), Restoration{Records: []*Record{{Path: "/app"}}, Root: "/app", Prune: true})
+	must(t, err)
+	e.do(zk.OpCreate("/app/locks/a/holder", nil, zk.Ephemeral), zk.OpDelete("/app/gone", zk.AnyVersion))
+	must(t, dest.Apply(t.Context(), p))
+	e.wantPaths("/app /app/locks /app/locks/a")
+}
+
+func TestRestoreIntoClosedZnodes(t *testing.T) {
+	t.Parallel()
+	e := newEnsemble(t)
+	closed := anyone(zk.PermRead | zk.PermAdmin)
+	e.do(create("/top/frozen/a", "1", closed), create("/top/frozen/b", "2", closed))
+	saved, _ := e.dump("/top/frozen", false)
+	e.do(zk.OpSet("/top/frozen/a", nil, zk.AnyVersion), zk.OpDelete("/top/frozen/b", zk.AnyVersion),
+		create("/top/frozen/c/d", "", closed), zk.OpSetACL("/top", []zk.ACL{anyone(zk.PermAdmin)}, zk.AnyVersion))
+	must(t, e.restore(saved, "/", ""))
+	e.wantPaths("/top /top/frozen /top/frozen/a /top/frozen/b")
+	e.wantData("/top/frozen/a", "1")
+	e.wantACL("/top/frozen", closed)
+	e.wantACL("/top/frozen/a", closed)
+
+	// An ACL that the file does not give is not touched.
+	if err := e.importText(`{"path":"/top/frozen/a","data":"3"}`); !errors.Is(err, zk.ErrNoAuth) {
+		t.Errorf("got %v", err)
+	}
+	// A failure closes what was opened before it.
+	e.do(create("/z", "", anyone(zk.PermRead)))
+	err := e.importText(`{"path":"/top/frozen/a","data":"3","acl":["world:anyone:ra"]} {"path":"/z/new"}`)
+	if !errors.Is(err, zk.ErrNoAuth) {
+		t.Errorf("got %v", err)
+	}
+	e.wantACL("/top/frozen/a", closed)
+}
+
+// The ACL of a directory that its owner restores is right from the start.
+func TestOwnACLIsNotWidened(t *testing.T) {
+	t.Parallel()
+	e := newEnsemble(t, "ann:1")
+	must(t, e.importText(`{"path":"/a","acl":["digest:`+zk.DigestID("ann:1")+`:cdrwa"]} {"path":"/a/b"}`))
+	if _, st, err := e.super.GetACL(t.Context(), "/a"); st.Aversion != 0 || err != nil {
+		t.Errorf("%+v, %v", st, err)
+	}
+}
+
+func TestSequenceNumbersFollowRestoredOnes(t *testing.T) {
+	t.Parallel()
+	e := newEnsemble(t)
+	must(t, e.importText(`{"path":"/q/host10000000600"} {"path":"/q/build-20261224093000"} {"path":"/q/1798192000"}`))
+	if z, err := e.super.Create(t.Context(), "/q/", nil, zk.Sequential); z.Path != "/q/0000000601" {
+		t.Errorf("the next one is %q: %v", z.Path, err)
+	}
+}
+
+func TestImportKeepsWhatTheFileLeavesOut(t *testing.T) {
+	t.Parallel()
+	e := newEnsemble(t)
+	e.do(create("/a", "on"), create("/b", "on"))
+	must(t, e.importText(`{"path":"/a","acl":["world:anyone:r"]} {"path":"/b","data":null}`))
+	e.wantData("/a", "on")
+	e.wantData("/b", "")
+}
+
+func TestRefusedBeforeAnyChange(t *testing.T) {
+	t.Parallel()
+	e := newEnsemble(t)
+	first := `{"path":"/a","data":"` + strings.Repeat("x", 600_000) + `"}` // fills a transaction
+	for last, want := range map[string]string{
+		`{"path":"/b","acl":["wrold:anyone:r"]}`:                    "/b: the server does not accept the ACL wrold",
+		`{"path":"/b","acl":["auth::r"]}`:                           "/b: the server does not accept the ACL auth",
+		`{"path":"/zookeeper/b"}`:                                   "/zookeeper/b belongs to the servers",
+		`{"path":"/b","data":"` + strings.Repeat("x", 1<<20) + `"}`: "/b has 1048576 bytes",
+	} {
+		if err := e.importText(first + last); exit.Code(err) != exit.Usage || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
+		e.wantPaths("")
+	}
+}
+
+// Together the paths are longer than a request may be.
+func TestManyLongPaths(t *testing.T) {
+	t.Parallel()
+	source, e := newEnsemble(t), newEnsemble(t)
+	for i := range 80 {
+		source.do(create(fmt.Sprint("/", strings.Repeat("n", 16_000), "/", i), ""))
+	}
+	_, err := e.migrate(source, Migration{})
+	must(t, err)
+	e.wantZnodes(source.znodes(), kept{counters: true})
+}
+
+func TestOnlyTheServersSubtreeIsLeftOut(t *testing.T) {
+	t.Parallel()
+	e := newEnsemble(t)
+	e.do(create("/app/zookeeper/hosts", ""), zk.OpSetACL("/zookeeper/quota", []zk.ACL{anyone(0)}, zk.AnyVersion))
+	e.dump("/", false)
+	var err error
+	e.c, err = e.DialOther(t.Context(), e.addr+"/app", nil)
+	must(t, err)
+	saved, _ := e.dump("/", false)
+	must(t, e.super.DeleteTree(t.Context(), "/app/zookeeper"))
+	must(t, e.restore(saved, "/", ""))
+	e.wantPaths("/app /app/zookeeper /app/zookeeper/hosts")
+	if err := e.m.Restore(t.Context(), bytes.NewReader(saved)); !errors.Is(err, zk.ErrBadArguments) {
+		t.Errorf("the backup of a chroot replaces the whole tree: %v", err)
+	}
+}
+
+func TestMemberTakesBackupOfZkctl(t *testing.T) {
+	t.Parallel()
+	e := newEnsemble(t)
+	const limits = "/zookeeper/quota/app/zookeeper_limits"
+	e.do(create("/app/a/b", "1"), create("/other", ""), create(limits, "count=5,bytes=-1"))
+	whole, _ := e.dump("/", false)
+	part, _ := e.dump("/app/a", false)
+	bare, _ := e.dump("/", true)
+	for _, lossy := range [][]byte{part, bare} {
+		err := e.m.Restore(t.Context(), bytes.NewReader(lossy))
+		if !errors.Is(err, zk.ErrBadArguments) || !strings.Contains(err.Error(), "zkctl restore") {
+			t.Errorf("got %v", err)
+		}
+	}
+	e.do(create("/new", ""))
+	must(t, e.m.Restore(t.Context(), bytes.NewReader(whole)))
+	e.wantPaths("/app /app/a /app/a/b /other")
+	var err error
+	e.super, err = e.m.NewSession(t.Context(), zk.SessionConfig{})
+	must(t, err)
+	e.wantData(limits, "count=5,bytes=-1")
+
+	file := filepath.Join(t.TempDir(), "part")
+	must(t, os.WriteFile(file, part, 0o600))
+	found, err := zk.Recover(t.Context(), file, zk.Config{ID: "a", Dir: t.TempDir()})
+	if found.Znodes != 4+3 || err != nil {
+		t.Errorf("recovered %+v, %v", found, err)
+	}
+}
+
+func TestVerifyLooksBothWays(t *testing.T) {
+	t.Parallel()
+	source, e := newEnsemble(t), newEnsemble(t)
+	source.do(create("/q", ""))
+	e.do(create("/ours", ""))
+	_, err := e.migrate(source, Migration{})
+	if said := e.notes.String(); err != nil || strings.Contains(said, "the same") || !strings.Contains(said, "/ours") {
+		t.Errorf("%v: %s", err, said)
+	}
+	source.do(create("/q/job", ""), zk.OpDelete("/q/job", zk.AnyVersion), zk.OpSet("/q", nil, zk.AnyVersion))
+	out, err := e.migrate(source, Migration{VerifyOnly: true})
+	if !errors.Is(err, exit.ErrDiffers) || out != "set /q\nskip 1 sequence numbers below /q\n" {
+		t.Errorf("%v: %s", err, out)
+	}
+}

@@ -664,6 +664,10 @@ func TestReadsAfterRestartWithoutQuorum(t *testing.T) {
 			}
 		}
 		must(t, c.Restart(ctx, 1))
+		must(t, c.Member(1).View(ctx, func(v *zk.View) error { // it waits for the election
+			_, err := v.Get("/conf")
+			return err
+		}))
 		leader(t, ctx, c)
 		for name, read := range reads {
 			if err := read(); err != nil {

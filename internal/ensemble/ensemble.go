@@ -108,7 +108,7 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 	e.Roles = newRoleTracker(n, p, &stats.Elections)
 	e.Space = newDiskSpace(n, p)
 	e.Writes = newWriter(n, p, e.Roles, e.Space, stats)
-	e.Reads = &ReadIndex{node: n, peers: p, roles: e.Roles, stats: stats}
+	e.Reads = &ReadIndex{node: n, peers: p, roles: e.Roles, stats: stats, started: time.Now()}
 	e.Leases = &Leases{node: n, peers: p, roles: e.Roles, reads: e.Reads, writes: e.Writes, stats: stats}
 	e.Snapshots = &Snapshotter{node: n, writes: e.Writes, space: e.Space, stats: stats}
 	e.health = &health{node: n, peers: p, latency: e.latency}

@@ -22,6 +22,10 @@ const (
 
 	// maxCatchUp is how long a local read waits for entries that are committed.
 	maxCatchUp = time.Millisecond
+
+	// firstElections is how many election timeouts an ensemble that starts may
+	// take to have a leader (P20).
+	firstElections = 10
 )
 
 // ReadIndex finds out how far the log is committed, for linearizable reads and for
@@ -35,6 +39,7 @@ type ReadIndex struct {
 	roles *RoleTracker
 	stats *Counters
 
+	started       time.Time
 	wholeSnapshot bool        // the member has started from a snapshot of its whole log
 	current       atomic.Bool // it has been up to date since it started
 
@@ -97,10 +102,15 @@ func (r *ReadIndex) markCurrent() {
 
 // Readable returns once local reads show what the ensemble has committed, if
 // perhaps not the latest of it. A member that has just started has applied only
-// its snapshot: no log entry counts before a leader says so. If none is known for
-// the time of an election, the error is ErrUnavailable.
+// its snapshot: no log entry counts before a leader says so. Readable waits for
+// the first election. After that it fails with ErrUnavailable without a leader.
 func (r *ReadIndex) Readable(ctx context.Context) error {
 	if r.Current() || r.wholeSnapshot {
+		return nil
+	}
+	starting, cancel := context.WithDeadline(ctx, r.started.Add(firstElections*r.node.cfg.Election))
+	defer cancel()
+	if starting.Err() == nil && r.Barrier(starting) == nil {
 		return nil
 	}
 	led, stop := r.roles.WhileLeaderKnown(ctx)

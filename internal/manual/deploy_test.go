@@ -52,6 +52,19 @@ var situations = map[string]situation{
 		must(t, c.Crash(1))
 		must(t, c.Crash(2))
 	}),
+	"quorum lost": among(3, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		time.Sleep(time.Second) // the members record their storages
+		must(t, c.Crash(1))
+		must(t, c.Crash(2))
+		startAs(t, ctx, c, "m1")
+		startAs(t, ctx, c, "m2")
+	}),
+	"this member stops and takes its vote along": among(4, 1, 3, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		c.Isolate(1)
+		if c.Member(1).Shutdown(ctx) == nil {
+			t.Error("Shutdown reports no error")
+		}
+	}),
 	"a voter has been away for long: it loses its vote until it is needed": among(4, 1, 3, func(t *testing.T, _ context.Context, c *zktest.Cluster) {
 		must(t, c.Crash(0))
 		time.Sleep(time.Minute)

@@ -39,7 +39,7 @@ var elsewhere = map[string]string{
 	"docs/client-bindings.md perl":   "TestBindings of internal/e2e",
 	"docs/client-bindings.md js":     "TestBindings of internal/e2e",
 	"docs/client-bindings.md go":     "TestBindings of internal/e2e",
-	"docs/zkctl.md console":          "TestDocs of cmd/zkctl",
+	"docs/zkctl.md console":          "TestDocs of cmd/zkctl/internal/cli",
 	"docs/admin.md sh":               "TestCurl",
 	"docs/kubernetes.md yaml":        "TestKubernetes",
 	"README.md sh":                   "TestPublished; the others are what CI runs",

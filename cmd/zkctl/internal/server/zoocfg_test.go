@@ -94,6 +94,7 @@ func TestZooCfgStopsTheStart(t *testing.T) {
 		"DigestAuthenticationProvider.digestAlg=SHA256", "admin.forceHttps=true", "clientportaddress=10.0.0.1",
 
 		"tickTime=2000 # ms", "tickTime=", "reconfigEnabled=yes", "dataLogDir=", "clientPortAddress=", "server.a=b:1:2",
+		`dataDir="data"`, "dataDir=data # here",
 		"server.1=a:1:2:observer", "dynamicConfigFile=missing", "4lw.commands.whitelist=ruok stat", "clientPort=70000",
 	} {
 		inDirWith(t, "zoo.cfg", "dataDir=data\nclientPort=2181\n\n"+line)
@@ -103,6 +104,13 @@ func TestZooCfgStopsTheStart(t *testing.T) {
 			strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: %v", line, err)
 		}
+	}
+}
+
+func TestZooCfgWithMiscasedDataDir(t *testing.T) {
+	inDirWith(t, "zoo.cfg", "clientPort=1\ndatadir=data")
+	if _, err := check(&Config{ZooCfg: "zoo.cfg"}); err == nil || !strings.Contains(err.Error(), "line 2: datadir") {
+		t.Errorf("the error is %v", err)
 	}
 }
 

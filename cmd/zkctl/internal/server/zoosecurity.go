@@ -54,7 +54,8 @@ func (r *zooReader) readClientAuth(secure zoocfg.Setting) {
 	case ok:
 		r.fail(s.Errorf("it needs --tls-ca"))
 	case secure.Key != "":
-		r.fail(secure.Errorf("ZooKeeper asks clients for a certificate there: give --tls-ca, or set ssl.clientAuth=none"))
+		r.fail(secure.Errorf("ZooKeeper asks clients for a certificate there: " +
+			"give --tls-ca, or set ssl.clientAuth=none"))
 	}
 	r.replaceByFlags(r.TakePrefix("ssl.trustStore."), hasCA || none, "--tls-ca")
 }

@@ -78,12 +78,17 @@ func (c *Config) TakePrefix(prefix string) (list []Setting) {
 func (c *Config) TakeDirs() (dirs []Setting, err error) {
 	for _, key := range [...]string{"dataDir", "dataLogDir"} {
 		s, ok := c.Take(key)
+		miscased := slices.IndexFunc(c.rest, func(s Setting) bool { return strings.EqualFold(s.Key, key) })
 		switch {
+		case !ok && dirs == nil && miscased >= 0:
+			return nil, c.rest[miscased].Errorf("it is spelled %s", key)
 		case !ok && dirs == nil:
 			return nil, exit.Usagef("%s has no dataDir", c.name)
 		case !ok:
 		case s.Value == "":
 			return nil, s.Errorf("it is empty")
+		case s.Value[0] == '"' || s.Value[0] == '\'':
+			return nil, s.Errorf("values have no quotes here")
 		case strings.Contains(s.Value, " #") || strings.Contains(s.Value, "\t#"):
 			return nil, s.Errorf("%q is no likely directory%s", s.Value, commentHint(s.Value))
 		default:

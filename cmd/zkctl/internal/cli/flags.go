@@ -69,7 +69,6 @@ var inputRules = map[string]inputRule{
 	"members add":          sessionRule(),
 	"members promote":      sessionRule(),
 	"members remove":       sessionRule(),
-	"migrate":              sessionRule([2]string{"verify", "output"}, [2]string{"from-dir", "from-auth"}),
 	"printwatches":         sessionRule(),
 	"redo":                 sessionRule(),
 	"removewatches":        sessionRule(),
@@ -81,6 +80,10 @@ var inputRules = map[string]inputRule{
 	"sync":                 sessionRule(),
 	"watch":                sessionRule(),
 	"whoami":               sessionRule(),
+	"migrate": {globals: sessionFlags, json: true, exclusive: [][2]string{
+		{"verify", "output"}, {"from-dir", "from-auth"},
+		{"from-config", "from"}, {"from-config", "from-dir"}, {"from-config", "from-auth"}, {"from-config", "follow"},
+	}},
 	"reconfig": {
 		globals: sessionFlags, json: true, emptyFlags: []string{"add", "remove", "members"},
 		exclusive: [][2]string{{"members", "file"}, {"stat", "output"}},

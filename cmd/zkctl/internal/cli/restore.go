@@ -284,6 +284,7 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 	flags.BoolVar(&prune, "delete", false, "delete znodes that --from does not have, except ephemeral ones")
 	flags.BoolVarP(&yes, "yes", "y", false, "do not ask before changing or deleting znodes")
 	rate = rateFlag(cmd, " at --from")
+	fromConfigFlag(cmd, &dirs, g.out)
 	return cmd
 }
 

@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"archive/zip"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -52,6 +53,36 @@ func TestTwoClientPortsFromZooCfg(t *testing.T) {
 	if code := p.end(sigterm); code != 0 {
 		t.Errorf("code %d\n%s", code, p.Stderr())
 	}
+}
+
+// The advice of serve leads to the znodes, with the log in a dataLogDir.
+func TestReplaceZooKeeper(t *testing.T) {
+	t.Parallel()
+	sample, err := zip.OpenReader("../zkdata/testdata/zookeeper.zip")
+	must(t, err)
+	defer sample.Close()
+	logs := t.TempDir()
+	must(t, os.CopyFS(logs, sample))
+	file := saveZooCfg(t, "", "clientPort=0\ndataLogDir="+filepath.ToSlash(logs))
+	data := filepath.Join(filepath.Dir(file), "version-2")
+	must(t, os.Mkdir(data, 0o700))
+	snapshots, err := filepath.Glob(filepath.Join(logs, "version-2", "snapshot.*"))
+	must(t, err)
+	for _, name := range snapshots {
+		must(t, os.Rename(name, filepath.Join(data, filepath.Base(name))))
+	}
+
+	r := zkctl(t, "", "serve", "--config", file)
+	if r.want(t, exit.Usage, ""); !strings.Contains(r.err, "migrate --from-config "+file) {
+		t.Errorf("the error is %q", r.err)
+	}
+	addr := field(t, start(t, "serve", "--config", file, "--dir", t.TempDir()).line(), "client")
+	r = zkctl(t, "", "--server", addr, "--auth", "digest:ann:1", "migrate", "--from-config", file)
+	if r.want(t, 0, ""); !strings.Contains(r.err, "does not carry over clientPort;") {
+		t.Errorf("it says %q", r.err)
+	}
+	zkctl(t, "", "--server", addr, "--auth", "digest:ann:1", "migrate", "--verify", "--delete",
+		"--from-dir", filepath.Dir(file), "--from-dir", logs).want(t, 0, "")
 }
 
 func TestRequireSASL(t *testing.T) {

@@ -116,9 +116,9 @@ func (c *call) notGranted(err error) error {
 	if c.serving.Err() != nil {
 		return errShutdown
 	}
-	p := *problemOf(err)
+	p := problemOf(err)
 	p.MaybeApplied = false
-	return &p
+	return p
 }
 
 // heldError is the error for a caller that did not get the grant. It names the holder.

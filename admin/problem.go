@@ -83,7 +83,7 @@ var conflicts = [...]struct {
 // problemOf says an error in the words of HTTP.
 func problemOf(err error) *problem {
 	if p, ok := errors.AsType[*problem](err); ok {
-		return p
+		return new(*p) // callers change it, and requests share errors such as errShutdown
 	}
 	code := zk.CodeOf(err)
 	p := &problem{

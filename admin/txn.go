@@ -141,9 +141,9 @@ func (c *call) txn() error {
 	for i := range body.Ops {
 		op, err := body.Ops[i].step()
 		if err != nil {
-			p := *problemOf(err)
+			p := problemOf(err)
 			p.Step = &i
-			return &p
+			return p
 		}
 		ops[i] = op
 	}

@@ -56,7 +56,7 @@ var mistakes = map[string]string{
 	"{\"path\":\"/b\",\"data\":\"Z\xfcrich\"}":     `line 2: the encoding is neither`,
 	`{"path":"/b"`:                                 `line 2: the object has no end`,
 	"{\"path\":\"/b\",\n\n}":                       `line 4: invalid character '}'`,
-	`null`:                                         `line 2: a znode is a JSON object`,
+	`null`:                                         `line 2: found "null" instead of a znode`,
 }
 
 func TestMistakesAreNamed(t *testing.T) {
@@ -66,7 +66,8 @@ func TestMistakesAreNamed(t *testing.T) {
 			t.Errorf("%s: got %v, want %s", line, err, want)
 		}
 	}
-	for _, text := range []string{toUTF16(`{"path":"/a"}`)[2:], toUTF16(`{"path":"/a"}`) + "\n", toUTF16("") + "\x00\xd8"} {
+	wide := toUTF16(`{"path":"/a"}`)
+	for _, text := range []string{wide[2:], wide + "\n", toUTF16("") + "\x00\xd8"} {
 		if _, err := ParseRecords(strings.NewReader(text)); err == nil || !strings.Contains(err.Error(), "encoding") {
 			t.Errorf("%q: got %v", text, err)
 		}
@@ -115,10 +116,21 @@ func TestReadsEarlierBackup(t *testing.T) {
 	}
 }
 
+func TestOtherFilesAreNamed(t *testing.T) {
+	for text, want := range map[string]string{
+		"": "empty", "ZKSN\x00": "zkctl migrate", `{"path":"/a"}`: "zkctl import", "hello": "no backup",
+	} {
+		if _, err := Read(strings.NewReader(text)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got %v, want %s", text, err, want)
+		}
+	}
+}
+
 // An export has a counter only where the names alone would not pass.
 func TestExportKeepsHighSequence(t *testing.T) {
 	var b bytes.Buffer
-	if err := Export(&b, []*Record{{Path: "/q", Creates: 6_000_000}, {Path: "/q/job-0005000000", Creates: 3}}); err != nil {
+	queue := []*Record{{Path: "/q", Creates: 6_000_000}, {Path: "/q/job-0005000000", Creates: 3}}
+	if err := Export(&b, queue); err != nil {
 		t.Fatal(err)
 	}
 	list, err := ParseRecords(&b)

@@ -96,6 +96,9 @@ func (p *parser) parseArray() error {
 		if !first && !p.accept(',') {
 			return p.errorAt(p.at, "a comma is missing between the znodes of the array")
 		}
+		if p.accept(']') {
+			return p.errorAt(p.at, "the array has a comma after its last znode")
+		}
 		if err := p.parseObject(); err != nil {
 			return err
 		}
@@ -117,7 +120,8 @@ type field struct {
 func (p *parser) readFields() (fields []field, err error) {
 	begin := p.at
 	if !p.accept('{') {
-		return nil, p.errorAt(p.at, `a znode is a JSON object, such as {"path": "/a", "data": "x"}`)
+		found, _, _ := bytes.Cut(p.text[p.at:], []byte("\n"))
+		return nil, p.errorAt(p.at, `found %.20q instead of a znode such as {"path": "/a", "data": "x"}`, found)
 	}
 	var object json.RawMessage
 	if err := json.NewDecoder(bytes.NewReader(p.text[begin:])).Decode(&object); err != nil {

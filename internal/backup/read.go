@@ -84,12 +84,15 @@ func Read(r io.Reader) (*Backup, error) {
 	if err != nil {
 		return nil, damaged("%w", err)
 	}
-	if !isJSON(in) {
+	if isSnapshot(in) {
 		st, err := state.ReadBackup(in)
 		if err != nil {
 			return nil, err
 		}
 		return &Backup{Root: "/", Zxid: st.Zxid, Time: time.UnixMilli(st.Now), Verbatim: !compressed, snapshot: st}, nil
+	}
+	if !isJSON(in) {
+		return nil, describeForeign(in)
 	}
 	text, err := io.ReadAll(in)
 	if err == nil {
@@ -99,6 +102,19 @@ func Read(r io.Reader) (*Backup, error) {
 		return nil, damaged("%w", err)
 	}
 	return parseBackup(bytes.TrimRight(text, " \t\n"))
+}
+
+// describeForeign says what a file is that begins like no backup.
+func describeForeign(in *bufio.Reader) error {
+	switch head, err := in.Peek(4); {
+	case err != nil && err != io.EOF:
+		return damaged("%w", err)
+	case len(head) == 0:
+		return damaged("the file is empty")
+	case string(head) == "ZKSN":
+		return damaged("this is a snapshot of Apache ZooKeeper, which zkctl migrate --from-dir takes")
+	}
+	return damaged("this is no backup of zkctl or of a member")
 }
 
 // parseBackup reads zkctl's kind of backup.

@@ -127,7 +127,8 @@ func TestImports(t *testing.T) {
 		{"it sees the public API alone", in("recipes", "wire", "admin", "examples", "zktest", "cmd"), func(p string) bool {
 			return local("internal")(p) && !local("internal/jute", "internal/backup")(p) // these only decode
 		}},
-		{"only members and zkctl read backups", in("recipes", "wire", "admin", "examples", "zktest"), local("internal/backup")},
+		{"only members and zkctl read backups",
+			in("recipes", "wire", "admin", "examples", "zktest"), local("internal/backup")},
 		{"the decoder of ZooKeeper's records sees the public API alone", in("internal/jute"), local("internal")},
 		{"examples show what a program elsewhere can import", in("examples"), local("internal/jute")},
 		{"no importer is to link what the command line tool needs", func(f *file) bool { return !under(f.dir, "cmd") }, func(p string) bool {

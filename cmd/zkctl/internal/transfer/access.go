@@ -38,7 +38,8 @@ func aclKey(acl []backup.ACL) string { return fmt.Sprintf("%q", acl) }
 // check the ACL of a create before its parent, and this parent does not exist.
 func (t Target) acceptsACL(ctx context.Context, acl []backup.ACL) (bool, error) {
 	err := t.C.WithTimeout(ctx, func(ctx context.Context) error {
-		_, err := t.C.Do(ctx, wire.OpCreate("/zkctl-"+tree.UUID()+"/x", nil, zk.Persistent).WithACL(tree.RequestACL(acl)...))
+		op := wire.OpCreate("/zkctl-"+tree.UUID()+"/x", nil, zk.Persistent)
+		_, err := t.C.Do(ctx, op.WithACL(tree.RequestACL(acl)...))
 		return err
 	})
 	switch zk.CodeOf(err) {

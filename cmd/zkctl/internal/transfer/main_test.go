@@ -47,7 +47,9 @@ type ensemble struct {
 func newEnsemble(t *testing.T, users ...string) *ensemble {
 	t.Helper()
 	quiet := slog.New(slog.DiscardHandler)
-	m, err := zk.Open(t.Context(), zk.Config{Logger: quiet, SuperDigest: zk.DigestID("super:1"), ReapInterval: time.Hour})
+	m, err := zk.Open(t.Context(), zk.Config{
+		Logger: quiet, SuperDigest: zk.DigestID("super:1"), ReapInterval: time.Hour,
+	})
 	must(t, err)
 	t.Cleanup(func() { m.Close() })
 	l, err := net.Listen("tcp", "127.0.0.1:0")

@@ -70,7 +70,8 @@ func TestRestoreBesideEphemerals(t *testing.T) {
 	// An ephemeral has the very path of a record: the rest is restored.
 	must(t, e.super.DeleteTree(t.Context(), "/app/leader"))
 	e.do(zk.OpCreate("/app/leader", []byte("me"), zk.Ephemeral), zk.OpDelete("/app/config", zk.AnyVersion))
-	if err := e.restore(saved, "/app", ""); exit.Code(err) != exit.NodeExists || !strings.Contains(err.Error(), "/app/leader") {
+	err := e.restore(saved, "/app", "")
+	if exit.Code(err) != exit.NodeExists || !strings.Contains(err.Error(), "/app/leader") {
 		t.Errorf("got %v", err)
 	}
 	e.wantData("/app/config", "good")

@@ -107,7 +107,8 @@ func (e *ensemble) wantZnodes(want []*Record, k kept) {
 		case !slices.Equal(g.ACL, w.ACL):
 			e.t.Errorf("%.99q has the ACL %q instead of %q", g.Path, g.ACL, w.ACL)
 		case k.modes && (g.Container != w.Container || g.TTL != w.TTL):
-			e.t.Errorf("%.99q: container %v and TTL %v instead of %v and %v", g.Path, g.Container, g.TTL, w.Container, w.TTL)
+			e.t.Errorf("%.99q: container %v and TTL %v instead of %v and %v",
+				g.Path, g.Container, g.TTL, w.Container, w.TTL)
 		case g.Creates < least || g.Creates > w.Creates:
 			e.t.Errorf("%.99q has had %d children, not %d to %d", g.Path, g.Creates, least, w.Creates)
 		}

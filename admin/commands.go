@@ -26,8 +26,8 @@ type ZooKeeper interface {
 var errNoCommands = reject(http.StatusNotFound, "NoCommands",
 	"ZooKeeper's commands are there when Handler.ZooKeeper is a *wire.Server, which need not serve")
 
-// commands is the page of links that ZooKeeper's AdminServer has.
-func (c *call) commands() error {
+// listCommands is the page of links that ZooKeeper's AdminServer has.
+func listCommands(c *call) error {
 	if c.h.ZooKeeper == nil {
 		return errNoCommands
 	}
@@ -46,12 +46,12 @@ func (c *call) commands() error {
 
 // wholeTree are the commands that take and give everything, in the format of Member.Backup.
 var wholeTree = map[string]func(*call) error{
-	"snapshot": (*call).backup, "snap": (*call).backup, "restore": (*call).restore, "rest": (*call).restore,
+	"snapshot": getBackup, "snap": getBackup, "restore": restoreBackup, "rest": restoreBackup,
 }
 
-func (c *call) command() error {
+func runCommand(c *call) error {
 	if c.rest == "" {
-		return c.commands()
+		return listCommands(c)
 	}
 	name := c.argument()
 	if serve, ok := wholeTree[name]; ok {

@@ -3,6 +3,7 @@
 package admin
 
 import (
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -279,8 +280,9 @@ const (
 // The ensemble cannot compare digests. So writeIf reads the znode, evaluates
 // the conditions, and guards the write with the czxid and version that it read.
 // Only a restore between that read and the write can get past these guards.
-func (c *call) writeIf(s *zk.Session, path string, of subject, write func(s *zk.Session, version int32) error) error {
-	ctx, k := c.r.Context(), &c.conditions
+func (k *conditions) writeIf(
+	ctx context.Context, s *zk.Session, path string, of subject, write func(s *zk.Session, version int32) error,
+) error {
 	if version, ok := k.onlyVersion(); ok && (of != subjectOther || !k.match.given && version == zk.AnyVersion) {
 		return write(s, version)
 	}
@@ -320,9 +322,11 @@ func (c *call) writeIf(s *zk.Session, path string, of subject, write func(s *zk.
 }
 
 // applyIf is writeIf for one operation.
-func (c *call) applyIf(s *zk.Session, path string, of subject, op func(version int32) zk.Op) (r zk.Result, err error) {
-	err = c.writeIf(s, path, of, func(s *zk.Session, version int32) error {
-		r, err = s.Do(c.r.Context(), op(version))
+func (k *conditions) applyIf(
+	ctx context.Context, s *zk.Session, path string, of subject, op func(version int32) zk.Op,
+) (r zk.Result, err error) {
+	err = k.writeIf(ctx, s, path, of, func(s *zk.Session, version int32) error {
+		r, err = s.Do(ctx, op(version))
 		return err
 	})
 	return r, err

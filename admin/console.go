@@ -19,15 +19,15 @@ var ui embed.FS
 // policy lets a page load what is ours, and run nothing that stands in it.
 const policy = "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; object-src 'none'"
 
-// console answers with its one page. Its links are relative: it has to be asked for with a slash at the end.
-func (c *call) console() error {
+// serveConsole answers with its one page. Its links are relative: it has to be asked for with a slash at the end.
+func serveConsole(c *call) error {
 	requested, _, _ := strings.Cut(c.r.RequestURI, "?")
 	if last := path.Base(requested); !strings.HasSuffix(requested, "/") && last != "." {
 		c.w.Header().Set("Location", "./"+last+"/")
 		c.w.WriteHeader(http.StatusTemporaryRedirect)
 		return nil
 	}
-	return c.serveFile("index.html")
+	return serveFile(c, "index.html")
 }
 
 // types are not taken from the system, which may have others.
@@ -36,9 +36,9 @@ var types = map[string]string{
 	".svg": "image/svg+xml",
 }
 
-func (c *call) asset() error { return c.serveFile(c.argument()) }
+func serveAsset(c *call) error { return serveFile(c, c.argument()) }
 
-func (c *call) serveFile(name string) error {
+func serveFile(c *call, name string) error {
 	b, err := ui.ReadFile("ui/" + name)
 	if err != nil {
 		return reject(http.StatusNotFound, "NoRoute", "there is nothing here")

@@ -55,7 +55,7 @@ type statusJSON struct {
 	LogWrites      sumJSON `json:"logWrites"`
 }
 
-func (c *call) status() error {
+func getStatus(c *call) error {
 	m := c.h.Member
 	st, info, h := m.Stats(), m.RoleInfo(), m.Health(c.r.Context())
 	answer := statusJSON{
@@ -89,7 +89,7 @@ type memberJSON struct {
 	ClientAddr string     `json:"clientAddr,omitempty"`
 }
 
-func (c *call) listMembers() error {
+func listMembers(c *call) error {
 	m := c.h.Member
 	list, err := m.Members(c.r.Context())
 	if err != nil {
@@ -114,7 +114,7 @@ func (c *call) listMembers() error {
 	return c.writeJSON(http.StatusOK, map[string]any{"members": members})
 }
 
-func (c *call) addMember() error {
+func addMember(c *call) error {
 	var body struct {
 		ID    string `json:"id"`
 		Addr  string `json:"addr"`
@@ -129,7 +129,7 @@ func (c *call) addMember() error {
 }
 
 // removeMember refuses, without ?force, what would leave an ensemble that cannot write.
-func (c *call) removeMember() error {
+func removeMember(c *call) error {
 	if err := c.rejectBody(); err != nil {
 		return err
 	}
@@ -154,7 +154,7 @@ func (c *call) removeMember() error {
 	return c.writeNoContent(c.h.Member.RemoveMember(c.r.Context(), id))
 }
 
-func (c *call) transferLeadership() error {
+func transferLeadership(c *call) error {
 	var body struct {
 		ID string `json:"id"`
 	}
@@ -164,11 +164,11 @@ func (c *call) transferLeadership() error {
 	return c.writeNoContent(c.h.Member.TransferLeadership(c.r.Context(), body.ID))
 }
 
-// snapshot compacts the log.
-func (c *call) snapshot() error { return c.writeNoContent(c.h.Member.Compact(c.r.Context())) }
+// takeSnapshot compacts the log.
+func takeSnapshot(c *call) error { return c.writeNoContent(c.h.Member.Compact(c.r.Context())) }
 
-// backup sends the tree as of one zxid, in the format of Member.Backup.
-func (c *call) backup() error {
+// getBackup sends the tree as of one zxid, in the format of Member.Backup.
+func getBackup(c *call) error {
 	head := c.w.Header()
 	head.Set("Content-Type", "application/octet-stream")
 	head.Set("Content-Disposition", `attachment; filename="zk-`+time.Now().UTC().Format("20060102-150405")+`.backup"`)
@@ -214,8 +214,8 @@ func (g *throttledWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// restore replaces all znodes. The id of the ensemble has to be said, so that it is not that of another.
-func (c *call) restore() error {
+// restoreBackup replaces all znodes. The id of the ensemble has to be said, so that it is not that of another.
+func restoreBackup(c *call) error {
 	if c.r.Method != http.MethodPost {
 		return badRequest("a restore is asked for by POST")
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// metrics answers in Prometheus' text format, 0.0.4.
-func (c *call) metrics() error {
+// serveMetrics answers in Prometheus' text format, 0.0.4.
+func serveMetrics(c *call) error {
 	var b bytes.Buffer
 	if err := c.h.WriteMetrics(c.r.Context(), &b); err != nil {
 		return err

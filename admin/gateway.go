@@ -33,7 +33,7 @@ func isGatewayPath(path string) bool {
 }
 
 // writeElements answers in the form that was asked for.
-func (c *call) writeElements(status int, root string, list ...element) error {
+func writeElements(c *call, status int, root string, list ...element) error {
 	if c.accepts("application/xml") {
 		c.w.Header().Set("Content-Type", "application/xml")
 		c.w.WriteHeader(status)
@@ -79,7 +79,7 @@ func xmlText(s string) string {
 }
 
 // writeGatewayError is writeError with the gateway's statuses and formats.
-func (c *call) writeGatewayError(err error) {
+func writeGatewayError(c *call, err error) {
 	p := problemOf(err)
 	switch {
 	case p.Status == http.StatusMethodNotAllowed:
@@ -100,17 +100,17 @@ func (c *call) writeGatewayError(err error) {
 		fmt.Fprintf(c.w, "%s: %s\n", request, p.Detail)
 		return
 	}
-	c.writeElements(p.Status, "error", element{"request", request}, element{"message", p.Detail})
+	writeElements(c, p.Status, "error", element{"request", request}, element{"message", p.Detail})
 }
 
 // selfURL is the address of what was asked for, as the client knows it.
-func (c *call) selfURL() string {
+func selfURL(r *http.Request) string {
 	scheme := "http"
-	if c.r.TLS != nil || c.r.Header.Get("X-Forwarded-Proto") == "https" {
+	if r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https" {
 		scheme = "https"
 	}
-	path, _, _ := strings.Cut(c.r.RequestURI, "?")
-	return scheme + "://" + c.r.Host + strings.TrimSuffix(path, "/")
+	path, _, _ := strings.Cut(r.RequestURI, "?")
+	return scheme + "://" + r.Host + strings.TrimSuffix(path, "/")
 }
 
 // noSession is 401 where a session is needed, and 404 where it is what was asked for.
@@ -119,18 +119,18 @@ func noSession(status int) error {
 }
 
 // gatewaySession is the one that the parameter session names, and otherwise the caller's.
-func (c *call) gatewaySession() (*zk.Session, error) {
+func gatewaySession(c *call) (*zk.Session, error) {
 	id := c.query.Get("session")
 	if id == "" {
 		return c.session()
 	}
-	if s, ok := c.h.sessions.lookup(c.gatewayKey(id)); ok {
+	if s, ok := c.h.sessions.lookup(gatewayKey(c.caller, id)); ok {
 		return s, nil
 	}
 	return nil, noSession(http.StatusUnauthorized)
 }
 
-func (c *call) gatewayKey(id string) string { return c.identity() + " gateway " + id }
+func gatewayKey(caller Caller, id string) string { return caller.identity() + " gateway " + id }
 
 // gatewayChange is what a change is about: a znode, its new data, and the session that makes the change.
 type gatewayChange struct {
@@ -139,19 +139,19 @@ type gatewayChange struct {
 	s    *zk.Session
 }
 
-func (c *call) readGatewayChange() (o gatewayChange, err error) {
+func readGatewayChange(c *call) (o gatewayChange, err error) {
 	o.path, err = c.path()
 	if err == nil && c.r.Method != http.MethodDelete {
-		o.data, err = c.readGatewayBody()
+		o.data, err = readGatewayBody(c)
 	}
 	if err == nil {
-		o.s, err = c.gatewaySession()
+		o.s, err = gatewaySession(c)
 	}
 	return o, err
 }
 
 // readGatewayBody is the data that was sent, nil with null=true.
-func (c *call) readGatewayBody() ([]byte, error) {
+func readGatewayBody(c *call) ([]byte, error) {
 	if kind := c.r.Header.Get("Content-Type"); !strings.HasPrefix(kind, "application/octet-stream") {
 		return nil, reject(http.StatusUnsupportedMediaType, "MediaType", "data is sent as application/octet-stream")
 	}
@@ -162,8 +162,8 @@ func (c *call) readGatewayBody() ([]byte, error) {
 	return data, err
 }
 
-func (c *call) statOf(path string, st zk.Stat, data ...element) []element {
-	return append([]element{{"path", path}, {"uri", c.selfURL()}}, append(data,
+func statElements(c *call, path string, st zk.Stat, data ...element) []element {
+	return append([]element{{"path", path}, {"uri", selfURL(c.r)}}, append(data,
 		element{"czxid", int64(st.Czxid)}, element{"mzxid", int64(st.Mzxid)}, element{"ctime", st.Ctime.UnixMilli()},
 		element{"mtime", st.Mtime.UnixMilli()},
 		element{"version", st.Version}, element{"cversion", st.Cversion}, element{"aversion", st.Aversion},
@@ -172,7 +172,7 @@ func (c *call) statOf(path string, st zk.Stat, data ...element) []element {
 		element{"pzxid", int64(st.Pzxid)})...)
 }
 
-func (c *call) gatewayGet() error {
+func gatewayGet(c *call) error {
 	path, err := c.path()
 	if err != nil {
 		return err
@@ -191,7 +191,7 @@ func (c *call) gatewayGet() error {
 	if err := c.checkWithoutETag(); err != nil {
 		return err
 	}
-	s, err := c.gatewaySession()
+	s, err := gatewaySession(c)
 	if err != nil {
 		return err
 	}
@@ -200,8 +200,8 @@ func (c *call) gatewayGet() error {
 		if err != nil {
 			return err
 		}
-		return c.writeElements(http.StatusOK, "child", element{"path", path}, element{"uri", c.selfURL()},
-			element{"child_uri_template", c.selfURL() + "/{child}"}, element{"children", names})
+		return writeElements(c, http.StatusOK, "child", element{"path", path}, element{"uri", selfURL(c.r)},
+			element{"child_uri_template", selfURL(c.r) + "/{child}"}, element{"children", names})
 	}
 	data, st, err := s.Get(c.r.Context(), path)
 	if err != nil {
@@ -223,28 +223,29 @@ func (c *call) gatewayGet() error {
 	if data != nil && (format == "base64" || lossy) {
 		shown = append(shown, element{"data64", base64.StdEncoding.EncodeToString(data)})
 	}
-	return c.writeElements(http.StatusOK, "stat", c.statOf(path, st, shown...)...)
+	return writeElements(c, http.StatusOK, "stat", statElements(c, path, st, shown...)...)
 }
 
-func (c *call) gatewayPut() error {
-	o, err := c.readGatewayChange()
+func gatewayPut(c *call) error {
+	o, err := readGatewayChange(c)
 	if err != nil {
 		return err
 	}
-	done, err := c.applyIf(o.s, o.path, subjectData, func(v int32) zk.Op { return zk.OpSet(o.path, o.data, v) })
+	set := func(version int32) zk.Op { return zk.OpSet(o.path, o.data, version) }
+	done, err := c.conditions.applyIf(c.r.Context(), o.s, o.path, subjectData, set)
 	if err != nil || c.accepts("application/octet-stream") {
 		return c.writeNoContent(err)
 	}
-	return c.writeElements(http.StatusOK, "stat", c.statOf(o.path, done.Stat)...)
+	return writeElements(c, http.StatusOK, "stat", statElements(c, o.path, done.Stat)...)
 }
 
 // gatewayCreate creates a child of the path.
-func (c *call) gatewayCreate() error {
+func gatewayCreate(c *call) error {
 	q := c.query
 	if op := q.Get("op"); op != "" && op != "create" {
 		return badRequest("op is create")
 	}
-	o, err := c.readGatewayChange()
+	o, err := readGatewayChange(c)
 	if err != nil {
 		return err
 	}
@@ -258,31 +259,32 @@ func (c *call) gatewayCreate() error {
 		}
 	}
 	create := zk.OpCreate(join(o.path, q.Get("name")), o.data, mode)
-	made, err := c.applyIf(o.s, o.path, subjectOther, func(int32) zk.Op { return create })
+	made, err := c.conditions.applyIf(c.r.Context(), o.s, o.path, subjectOther, func(int32) zk.Op { return create })
 	if err != nil {
 		return err
 	}
-	c.w.Header().Set("Location", c.selfURL()+"/"+url.PathEscape(nameOf(made.Path)))
+	c.w.Header().Set("Location", selfURL(c.r)+"/"+url.PathEscape(nameOf(made.Path)))
 	if c.accepts("application/octet-stream") {
 		c.w.Header().Set("Content-Type", "application/octet-stream")
 		c.w.WriteHeader(http.StatusCreated)
 		return c.writeBody([]byte(made.Path))
 	}
 	// The uri is the parent's, as the gateway's clients expect.
-	return c.writeElements(http.StatusCreated, "path", element{"path", made.Path}, element{"uri", c.selfURL()})
+	return writeElements(c, http.StatusCreated, "path", element{"path", made.Path}, element{"uri", selfURL(c.r)})
 }
 
-func (c *call) gatewayDelete() error {
-	o, err := c.readGatewayChange()
+func gatewayDelete(c *call) error {
+	o, err := readGatewayChange(c)
 	if err != nil {
 		return err
 	}
-	_, err = c.applyIf(o.s, o.path, subjectData, func(v int32) zk.Op { return zk.OpDelete(o.path, v) })
+	remove := func(version int32) zk.Op { return zk.OpDelete(o.path, version) }
+	_, err = c.conditions.applyIf(c.r.Context(), o.s, o.path, subjectData, remove)
 	return c.writeNoContent(err)
 }
 
 // gatewayOpenSession opens a session for expire seconds, which this member alone can find by its UUID.
-func (c *call) gatewayOpenSession() error {
+func gatewayOpenSession(c *call) error {
 	q := c.query
 	if q.Get("op") != "create" {
 		return badRequest("op is create")
@@ -296,27 +298,27 @@ func (c *call) gatewayOpenSession() error {
 	}
 	id := ""
 	_, err := c.h.sessions.add(func() (string, *zk.Session, error) {
-		s, err := c.h.Member.NewSession(c.r.Context(), c.sessionConfig(time.Duration(expire)*time.Second))
+		s, err := c.h.Member.NewSession(c.r.Context(), c.sessions().config(time.Duration(expire)*time.Second))
 		if err != nil {
 			return "", nil, err
 		}
 		id = hex.EncodeToString(s.Listener().Password()) // as long as a UUID, and as hard to guess
 		id = strings.Join([]string{id[:8], id[8:12], id[12:16], id[16:20], id[20:]}, "-")
-		return c.gatewayKey(id), s, nil
+		return gatewayKey(c.caller, id), s, nil
 	})
 	if err != nil {
 		return err
 	}
-	c.w.Header().Set("Location", c.selfURL()+"/"+id)
-	return c.writeElements(http.StatusCreated, "session", element{"id", id}, element{"uri", c.selfURL() + "/" + id})
+	c.w.Header().Set("Location", selfURL(c.r)+"/"+id)
+	return writeElements(c, http.StatusCreated, "session", element{"id", id}, element{"uri", selfURL(c.r) + "/" + id})
 }
 
-func (c *call) gatewayRenewSession() error {
-	s, ok := c.h.sessions.lookup(c.gatewayKey(c.argument()))
+func gatewayRenewSession(c *call) error {
+	s, ok := c.h.sessions.lookup(gatewayKey(c.caller, c.argument()))
 	if !ok {
 		return noSession(http.StatusNotFound)
 	}
-	if err := c.renewSession(s); zk.CodeOf(err) == zk.ErrSessionExpired {
+	if err := renewSession(c.r.Context(), s); zk.CodeOf(err) == zk.ErrSessionExpired {
 		return noSession(http.StatusNotFound)
 	} else if err != nil {
 		return err
@@ -325,8 +327,8 @@ func (c *call) gatewayRenewSession() error {
 	return nil
 }
 
-func (c *call) gatewayCloseSession() error {
-	if s, ok := c.h.sessions.lookup(c.gatewayKey(c.argument())); ok {
+func gatewayCloseSession(c *call) error {
+	if s, ok := c.h.sessions.lookup(gatewayKey(c.caller, c.argument())); ok {
 		return c.writeNoContent(closeSession(c.r.Context(), s))
 	}
 	return c.writeNoContent(nil)

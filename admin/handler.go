@@ -37,13 +37,14 @@ type Handler struct {
 	ZooKeeper ZooKeeper
 
 	sites       http.CrossOriginProtection // no change from another site
-	sessions    sessions
+	sessions    sessionTable
 	recipeCache recipeCache
 	responses   responseCache
 	shutdowns   shutdowns
 }
 
-// call is one request.
+// call is one request and its response. It knows no subject: each route has a
+// handler function, which reads the call and writes to it.
 type call struct {
 	h       *Handler
 	w       http.ResponseWriter
@@ -78,55 +79,55 @@ type route struct {
 func (r *route) waits() bool { return slices.Contains(r.parameters(), "wait") }
 
 var routes = []route{
-	{"GET", "livez", accessPublic, (*call).livez},
-	{"GET", "readyz", accessPublic, (*call).readyz},
-	{"GET", "healthz", accessPublic, (*call).readyz},
-	{"GET", "startupz", accessPublic, (*call).startupz},
-	{"GET", "", Read, (*call).console},
-	{"GET", "ui/*", Read, (*call).asset},
-	{"GET", "metrics", accessPublic, (*call).metrics},
-	{"GET", "commands", Read, (*call).commands},
-	{"GET", "commands/*", Read, (*call).command},
-	{"POST", "commands/*", Operate, (*call).command},
+	{"GET", "livez", accessPublic, serveLivez},
+	{"GET", "readyz", accessPublic, serveReadyz},
+	{"GET", "healthz", accessPublic, serveReadyz},
+	{"GET", "startupz", accessPublic, serveStartupz},
+	{"GET", "", Read, serveConsole},
+	{"GET", "ui/*", Read, serveAsset},
+	{"GET", "metrics", accessPublic, serveMetrics},
+	{"GET", "commands", Read, listCommands},
+	{"GET", "commands/*", Read, runCommand},
+	{"POST", "commands/*", Operate, runCommand},
 
-	{"GET", "znodes/v1/*", Read, (*call).gatewayGet},
-	{"PUT", "znodes/v1/*", Write, (*call).gatewayPut},
-	{"POST", "znodes/v1/*", Write, (*call).gatewayCreate},
-	{"DELETE", "znodes/v1/*", Write, (*call).gatewayDelete},
-	{"POST", "sessions/v1/*", Write, (*call).gatewayOpenSession},
-	{"PUT", "sessions/v1/*", Write, (*call).gatewayRenewSession},
-	{"DELETE", "sessions/v1/*", Write, (*call).gatewayCloseSession},
+	{"GET", "znodes/v1/*", Read, gatewayGet},
+	{"PUT", "znodes/v1/*", Write, gatewayPut},
+	{"POST", "znodes/v1/*", Write, gatewayCreate},
+	{"DELETE", "znodes/v1/*", Write, gatewayDelete},
+	{"POST", "sessions/v1/*", Write, gatewayOpenSession},
+	{"PUT", "sessions/v1/*", Write, gatewayRenewSession},
+	{"DELETE", "sessions/v1/*", Write, gatewayCloseSession},
 
-	{"GET", "api/v1/openapi.json", Read, (*call).openapi},
-	{"GET", "api/v1/znodes/*", Read, (*call).getZnode},
-	{"PUT", "api/v1/znodes/*", Write, (*call).putZnode},
-	{"POST", "api/v1/znodes/*", Write, (*call).postZnode},
-	{"DELETE", "api/v1/znodes/*", Write, (*call).deleteZnode},
-	{"POST", "api/v1/txn", Write, (*call).txn},
-	{"POST", "api/v1/multiread", Read, (*call).multiRead},
-	{"GET", "api/v1/watch/*", Read, (*call).watch},
-	{"GET", "api/v1/recipes/*", Read, (*call).getRecipes},
-	{"GET", "api/v1/locks/*", Read, (*call).getHolders},
-	{"POST", "api/v1/locks/*", Write, (*call).takeLock},
-	{"PUT", "api/v1/locks/*", Write, (*call).renewGrant},
-	{"DELETE", "api/v1/locks/*", Write, (*call).releaseGrant},
-	{"GET", "api/v1/elections/*", Read, (*call).getHolders},
-	{"POST", "api/v1/elections/*", Write, (*call).campaign},
-	{"PUT", "api/v1/elections/*", Write, (*call).renewGrant},
-	{"DELETE", "api/v1/elections/*", Write, (*call).releaseGrant},
-	{"GET", "api/v1/sessions", Read, (*call).listSessions},
-	{"POST", "api/v1/sessions", Write, (*call).openSession},
-	{"GET", "api/v1/sessions/*", Read, (*call).getSession},
-	{"PUT", "api/v1/sessions/*", Write, (*call).renewOwnSession},
-	{"DELETE", "api/v1/sessions/*", Write, (*call).endSession},
-	{"GET", "api/v1/status", Read, (*call).status},
-	{"GET", "api/v1/members", Read, (*call).listMembers},
-	{"POST", "api/v1/members", Operate, (*call).addMember},
-	{"DELETE", "api/v1/members/*", Operate, (*call).removeMember},
-	{"POST", "api/v1/leader", Operate, (*call).transferLeadership},
-	{"POST", "api/v1/snapshots", Operate, (*call).snapshot},
-	{"GET", "api/v1/backup", Operate, (*call).backup},
-	{"POST", "api/v1/restore", Operate, (*call).restore},
+	{"GET", "api/v1/openapi.json", Read, serveOpenAPI},
+	{"GET", "api/v1/znodes/*", Read, getZnode},
+	{"PUT", "api/v1/znodes/*", Write, putZnode},
+	{"POST", "api/v1/znodes/*", Write, postZnode},
+	{"DELETE", "api/v1/znodes/*", Write, deleteZnode},
+	{"POST", "api/v1/txn", Write, runTxn},
+	{"POST", "api/v1/multiread", Read, multiRead},
+	{"GET", "api/v1/watch/*", Read, serveWatch},
+	{"GET", "api/v1/recipes/*", Read, getRecipes},
+	{"GET", "api/v1/locks/*", Read, getHolders},
+	{"POST", "api/v1/locks/*", Write, takeLock},
+	{"PUT", "api/v1/locks/*", Write, renewGrant},
+	{"DELETE", "api/v1/locks/*", Write, releaseGrant},
+	{"GET", "api/v1/elections/*", Read, getHolders},
+	{"POST", "api/v1/elections/*", Write, campaign},
+	{"PUT", "api/v1/elections/*", Write, renewGrant},
+	{"DELETE", "api/v1/elections/*", Write, releaseGrant},
+	{"GET", "api/v1/sessions", Read, listSessions},
+	{"POST", "api/v1/sessions", Write, openSession},
+	{"GET", "api/v1/sessions/*", Read, getSession},
+	{"PUT", "api/v1/sessions/*", Write, renewOwnSession},
+	{"DELETE", "api/v1/sessions/*", Write, endSession},
+	{"GET", "api/v1/status", Read, getStatus},
+	{"GET", "api/v1/members", Read, listMembers},
+	{"POST", "api/v1/members", Operate, addMember},
+	{"DELETE", "api/v1/members/*", Operate, removeMember},
+	{"POST", "api/v1/leader", Operate, transferLeadership},
+	{"POST", "api/v1/snapshots", Operate, takeSnapshot},
+	{"GET", "api/v1/backup", Operate, getBackup},
+	{"POST", "api/v1/restore", Operate, restoreBackup},
 }
 
 // ServeHTTP answers a request.
@@ -139,7 +140,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	head.Set("Cache-Control", "no-store")
 	for _, step := range [...]func(*call) error{
 		(*call).findRoute, (*call).authorize, (*call).checkQuery, (*call).checkHeaders, (*call).readConditions,
-		(*call).catchUp, (*call).serve,
+		(*call).catchUp, serveOnce,
 	} {
 		if err := step(c); err != nil {
 			c.writeError(err)
@@ -281,6 +282,18 @@ func unmounted(pattern, path string) string {
 func (c *call) argument() string {
 	rest, _ := url.PathUnescape(c.rest) // net/http has seen to it that it is escaped well
 	return rest
+}
+
+// sessions returns the sessions of the request's caller.
+func (c *call) sessions() callerSessions { return callerSessions{&c.h.sessions, c.h.Member, c.caller} }
+
+// session is under what the caller reads and changes znodes. The ensemble does not know of it, so it costs no write. With the
+// header Zk-Session it is that one.
+func (c *call) session() (*zk.Session, error) {
+	if token := c.r.Header.Get("Zk-Session"); token != "" {
+		return c.sessions().attach(c.r.Context(), token)
+	}
+	return c.sessions().local()
 }
 
 // clearWriteDeadline lifts the server's WriteTimeout, which would cut off a stream or a long wait.

@@ -28,27 +28,27 @@ func newCheck(name string, err error) check {
 	return check{name, "ok", ""}
 }
 
-func (c *call) livez() error {
+func serveLivez(c *call) error {
 	if c.h.Member == nil {
-		return c.writeHealth(newCheck("live", nil)) // to be started is startupz's affair
+		return writeHealth(c, newCheck("live", nil)) // to be started is startupz's affair
 	}
-	return c.writeHealth(newCheck("live", c.h.Member.Health(c.r.Context()).Live))
+	return writeHealth(c, newCheck("live", c.h.Member.Health(c.r.Context()).Live))
 }
 
-func (c *call) startupz() error {
+func serveStartupz(c *call) error {
 	if c.h.Member == nil {
-		return c.writeHealth(newCheck("started", errNotStarted))
+		return writeHealth(c, newCheck("started", errNotStarted))
 	}
-	return c.writeHealth(newCheck("started", nil)) // zk.Open returns when log and snapshot were read
+	return writeHealth(c, newCheck("started", nil)) // zk.Open returns when log and snapshot were read
 }
 
 // linearTime bounds how long readyz waits for the leader's word.
 const linearTime = time.Second
 
-func (c *call) readyz() error {
+func serveReadyz(c *call) error {
 	m := c.h.Member
 	if m == nil {
-		return c.writeHealth(newCheck("started", errNotStarted))
+		return writeHealth(c, newCheck("started", errNotStarted))
 	}
 	h := m.Health(c.r.Context())
 	checks := []check{newCheck("started", nil), newCheck("live", h.Live), newCheck("ready", h.Ready)}
@@ -57,11 +57,11 @@ func (c *call) readyz() error {
 		defer cancel()
 		checks = append(checks, newCheck("linearizable", m.Ready(ctx)))
 	}
-	return c.writeHealth(checks...)
+	return writeHealth(c, checks...)
 }
 
 // writeHealth answers in a word, in lines, or in JSON.
-func (c *call) writeHealth(checks ...check) error {
+func writeHealth(c *call, checks ...check) error {
 	status, word := http.StatusOK, "ok"
 	text := strings.Builder{}
 	for _, k := range checks {

@@ -122,8 +122,8 @@ func (s *responseCache) end(a *response, keep bool) {
 	close(a.done)
 }
 
-// serve answers a request, and one with a key only once.
-func (c *call) serve() error {
+// serveOnce answers a request, and one with a key only once.
+func serveOnce(c *call) error {
 	key := c.r.Header.Get("Idempotency-Key")
 	if key == "" || c.gateway || c.route.needs != Write {
 		return c.runRoute(leaderTimeout)
@@ -143,14 +143,14 @@ func (c *call) serve() error {
 	sum.Write(data)
 	hash := [sha256.Size]byte(sum.Sum(nil))
 	for {
-		a, first, err := c.h.responses.begin(c.identity()+" once "+key, hash, c.w)
+		a, first, err := c.h.responses.begin(c.caller.identity()+" once "+key, hash, c.w)
 		switch {
 		case err != nil:
 			return err
 		case a.requestHash != hash:
 			return reject(http.StatusUnprocessableEntity, "KeyReused", "another request had this Idempotency-Key")
 		case first:
-			return c.serveFirst(a, data)
+			return serveFirst(c, a, data)
 		}
 		select {
 		case <-a.done:
@@ -171,7 +171,7 @@ func (c *call) serve() error {
 }
 
 // serveFirst runs a request and keeps its response. It continues after the caller has disconnected, because the caller will retry.
-func (c *call) serveFirst(a *response, data []byte) error {
+func serveFirst(c *call, a *response, data []byte) error {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(c.r.Context()))
 	defer cancel()
 	defer context.AfterFunc(c.r.Context(), func() { time.AfterFunc(outcomeTimeout, cancel) })()

@@ -91,7 +91,7 @@ func TestIdempotencyKey(t *testing.T) {
 		h.responses.bytes = 0
 		must(t, m.Close())
 		ask(h, "PUT", at+"q", "", "Idempotency-Key", "8").wants(t, 503, "")
-		if h.responses.of[(&call{h: h, caller: Caller{Name: "local"}}).identity()+" once 8"] != nil {
+		if h.responses.of[(Caller{Name: "local"}).identity()+" once 8"] != nil {
 			t.Error("who tries again later gets the same refusal")
 		}
 	})

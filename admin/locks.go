@@ -24,14 +24,14 @@ type grantJSON struct {
 	TTLMs int64  `json:"ttlMs"`          // the leader keeps it for so long without a renewal
 }
 
-func (c *call) takeLock() error {
-	return c.acquireGrant(func(ctx context.Context, s *zk.Session, path string, data []byte) (*recipes.Held, error) {
+func takeLock(c *call) error {
+	return acquireGrant(c, func(ctx context.Context, s *zk.Session, path string, data []byte) (*recipes.Held, error) {
 		return (&recipes.Lock{Session: s, Path: path, Data: data}).Acquire(ctx)
 	})
 }
 
-func (c *call) campaign() error {
-	return c.acquireGrant(func(ctx context.Context, s *zk.Session, path string, data []byte) (*recipes.Held, error) {
+func campaign(c *call) error {
+	return acquireGrant(c, func(ctx context.Context, s *zk.Session, path string, data []byte) (*recipes.Held, error) {
 		l, err := recipes.NewElection(s, path).Campaign(ctx, data)
 		if err != nil {
 			return nil, err
@@ -51,7 +51,7 @@ const minOpenTime = 2 * time.Second
 const withdrawTime = 2 * time.Second
 
 // acquireGrant waits for a lock or a leadership.
-func (c *call) acquireGrant(acquire func(context.Context, *zk.Session, string, []byte) (*recipes.Held, error)) error {
+func acquireGrant(c *call, acquire func(context.Context, *zk.Session, string, []byte) (*recipes.Held, error)) error {
 	path, err := c.path()
 	if err != nil {
 		return err
@@ -77,9 +77,9 @@ func (c *call) acquireGrant(acquire func(context.Context, *zk.Session, string, [
 	defer stop()
 	opening, cancel := context.WithTimeout(serving, max(wait, minOpenTime))
 	defer cancel()
-	s, secret, err := c.newSession(opening, ttl)
+	s, secret, err := c.sessions().open(opening, ttl)
 	if err != nil {
-		return c.notGranted(err)
+		return notGranted(c, err)
 	}
 	ctx, cancel := context.WithTimeout(serving, max(wait-time.Since(began), noWait))
 	defer cancel()
@@ -88,7 +88,7 @@ func (c *call) acquireGrant(acquire func(context.Context, *zk.Session, string, [
 		held, err = acquire(ctx, s, path, data)
 		return err
 	})
-	c.reconfirm = func(c *call) error { return c.confirmHolder(path, secret) }
+	c.reconfirm = func(c *call) error { return confirmHolder(c, path, secret) }
 	if err == nil {
 		// The last heartbeat may be old after a wait, and ttlMs counts from now.
 		err = c.reconfirm(c)
@@ -99,11 +99,11 @@ func (c *call) acquireGrant(acquire func(context.Context, *zk.Session, string, [
 		unconfirmed := closeSession(ctx, s)
 		switch {
 		case !errors.Is(err, recipes.ErrNotAcquired) || c.serving.Err() != nil:
-			return c.notGranted(err)
+			return notGranted(c, err)
 		case unconfirmed != nil: // without a leader this member cannot know the holder
-			return c.notGranted(unconfirmed)
+			return notGranted(c, unconfirmed)
 		}
-		return c.heldError(path)
+		return heldError(c, path)
 	}
 	return c.writeJSON(http.StatusOK, grantJSON{
 		path, zk.Zxid(held.Token()).String(), secret, s.Timeout().Milliseconds(),
@@ -112,7 +112,7 @@ func (c *call) acquireGrant(acquire func(context.Context, *zk.Session, string, [
 
 // notGranted is the error of a request for a grant. Its outcome is never
 // unknown: without the secret the caller holds nothing, and may try again.
-func (c *call) notGranted(err error) error {
+func notGranted(c *call, err error) error {
 	if c.serving.Err() != nil {
 		return errShutdown
 	}
@@ -122,10 +122,10 @@ func (c *call) notGranted(err error) error {
 }
 
 // heldError is the error for a caller that did not get the grant. It names the holder.
-func (c *call) heldError(path string) error {
+func heldError(c *call, path string) error {
 	p := &problem{Title: "held by another", Status: http.StatusConflict, Code: "Held", Path: path}
 	if s, err := c.session(); err == nil {
-		if r, err := c.recipeAt(s, path); err == nil && r != nil && len(r.Holders) > 0 {
+		if r, err := recipeAt(c.r.Context(), c.h.Member, s, path); err == nil && r != nil && len(r.Holders) > 0 {
 			p.Detail = "session " + r.Holders[0].Session + " holds it: " + r.Holders[0].Data
 		}
 	}
@@ -133,16 +133,16 @@ func (c *call) heldError(path string) error {
 }
 
 // confirmHolder renews a session, and checks that it still holds path.
-func (c *call) confirmHolder(path, secret string) error {
-	s, err := c.attachAndRenew(secret)
+func confirmHolder(c *call, path, secret string) error {
+	s, err := c.sessions().attachAndRenew(c.r.Context(), secret)
 	if err == nil {
-		_, err = c.fencingToken(s, path)
+		_, err = fencingToken(c.r.Context(), c.h.Member, s, path)
 	}
 	return err
 }
 
 // findGrant returns the session of the grant that the caller holds at the path, and its fencing token.
-func (c *call) findGrant(find func(secret string) (*zk.Session, error)) (s *zk.Session, grant grantJSON, err error) {
+func findGrant(c *call, attach attachFunc) (s *zk.Session, grant grantJSON, err error) {
 	if grant.Path, err = c.path(); err != nil {
 		return nil, grant, err
 	}
@@ -151,21 +151,21 @@ func (c *call) findGrant(find func(secret string) (*zk.Session, error)) (s *zk.S
 		return nil, grant, badRequest("the header Zk-Lock has to say who holds it: it is what POST has " +
 			"answered as lock")
 	}
-	if s, err = find(secret); err != nil {
+	if s, err = attach(c.r.Context(), secret); err != nil {
 		return nil, grant, err
 	}
 	grant.TTLMs = s.Timeout().Milliseconds()
-	grant.Token, err = c.fencingToken(s, grant.Path)
+	grant.Token, err = fencingToken(c.r.Context(), c.h.Member, s, grant.Path)
 	return s, grant, err
 }
 
 // fencingToken returns the fencing token of the session's znode below path.
-func (c *call) fencingToken(s *zk.Session, path string) (string, error) {
-	paths, err := c.h.Member.Ephemerals(c.r.Context(), s.ID())
+func fencingToken(ctx context.Context, m *zk.Member, s *zk.Session, path string) (string, error) {
+	paths, err := m.Ephemerals(ctx, s.ID())
 	for _, p := range paths {
 		name, ok := strings.CutPrefix(p, join(path, ""))
 		if ok && !strings.Contains(name, "/") && recipes.PartOf(name) != recipes.PartNone {
-			if st, there, err := s.Exists(c.r.Context(), p); err == nil && there {
+			if st, there, err := s.Exists(ctx, p); err == nil && there {
 				return st.Czxid.String(), nil
 			}
 		}
@@ -177,20 +177,20 @@ func (c *call) fencingToken(s *zk.Session, path string) (string, error) {
 }
 
 // renewGrant renews the caller's lock or leadership.
-func (c *call) renewGrant() error {
+func renewGrant(c *call) error {
 	c.reconfirm = func(c *call) error {
-		_, _, err := c.findGrant(c.attachAndRenew)
+		_, _, err := findGrant(c, c.sessions().attachAndRenew)
 		return err
 	}
-	_, grant, err := c.findGrant(c.attachAndRenew)
+	_, grant, err := findGrant(c, c.sessions().attachAndRenew)
 	if err != nil {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, grant)
 }
 
-func (c *call) releaseGrant() error {
-	s, _, err := c.findGrant(c.attachSession)
+func releaseGrant(c *call) error {
+	s, _, err := findGrant(c, c.sessions().attach)
 	if err == nil {
 		err = closeSession(c.r.Context(), s)
 	}

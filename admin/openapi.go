@@ -10,7 +10,7 @@ import (
 //go:embed openapi.json
 var openapi []byte
 
-func (c *call) openapi() error {
+func serveOpenAPI(c *call) error {
 	c.w.Header().Set("Content-Type", "application/json")
 	c.w.WriteHeader(http.StatusOK)
 	return c.writeBody(openapi)

@@ -119,7 +119,7 @@ const challenge = `Basic realm="zk", charset="UTF-8"`
 // writeError answers with an error.
 func (c *call) writeError(err error) {
 	if c.gateway {
-		c.writeGatewayError(err)
+		writeGatewayError(c, err)
 		return
 	}
 	p := problemOf(err)

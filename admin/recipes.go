@@ -3,6 +3,7 @@
 package admin
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"net/http"
@@ -58,8 +59,8 @@ type finder struct {
 	visited int
 }
 
-func (c *call) newFinder(v *zk.View) (*finder, error) {
-	list, err := c.h.Member.Sessions(c.r.Context())
+func newFinder(ctx context.Context, m *zk.Member, v *zk.View) (*finder, error) {
+	list, err := m.Sessions(ctx)
 	f := &finder{v: v, names: map[zk.SessionID]zk.SessionInfo{}}
 	for _, i := range list {
 		f.names[i.ID] = i
@@ -68,9 +69,9 @@ func (c *call) newFinder(v *zk.View) (*finder, error) {
 }
 
 // recipeAt returns the recipe that a directory is, nil if it is none.
-func (c *call) recipeAt(s *zk.Session, path string) (r *recipe, err error) {
-	err = s.View(c.r.Context(), func(v *zk.View) error {
-		f, err := c.newFinder(v)
+func recipeAt(ctx context.Context, m *zk.Member, s *zk.Session, path string) (r *recipe, err error) {
+	err = s.View(ctx, func(v *zk.View) error {
+		f, err := newFinder(ctx, m, v)
 		if err == nil {
 			r, err = f.readRecipe(path)
 		}
@@ -80,7 +81,7 @@ func (c *call) recipeAt(s *zk.Session, path string) (r *recipe, err error) {
 }
 
 // getRecipes finds the recipes below a path; with ?here it looks at the path alone.
-func (c *call) getRecipes() error {
+func getRecipes(c *call) error {
 	at, s, err := c.pathAndSession()
 	if err != nil {
 		return err
@@ -91,7 +92,7 @@ func (c *call) getRecipes() error {
 		Now      time.Time `json:"now"`
 	}{Recipes: []*recipe{}, Complete: true, Now: s.Now().UTC()}
 	err = s.View(c.r.Context(), func(v *zk.View) error {
-		f, err := c.newFinder(v)
+		f, err := newFinder(c.r.Context(), c.h.Member, v)
 		if err != nil {
 			return err
 		}
@@ -102,9 +103,9 @@ func (c *call) getRecipes() error {
 			}
 			return err
 		}
-		key := c.identity() + at
+		key := c.caller.identity() + at
 		places, complete, fresh := c.h.recipeCache.get(key)
-		dirs := slices.Concat(c.findOccupiedDirs(f, at), places, []string{at})
+		dirs := slices.Concat(f.findOccupiedDirs(c.r.Context(), c.h.Member, at), places, []string{at})
 		answer.Recipes, answer.Complete, err = f.findBelow(dirs, !fresh)
 		if fresh {
 			answer.Complete = complete
@@ -121,14 +122,14 @@ func (c *call) getRecipes() error {
 
 // findOccupiedDirs returns the directories below a path that have ephemerals of recipes: every holder and waiter has one, so this finds them
 // however large the tree is.
-func (c *call) findOccupiedDirs(f *finder, below string) (dirs []string) {
+func (f *finder) findOccupiedDirs(ctx context.Context, m *zk.Member, below string) (dirs []string) {
 	below = strings.TrimSuffix(below, "/") + "/"
 	seen := map[string]bool{}
 	for id, info := range f.names {
 		if info.Ephemerals == 0 || f.visited >= maxVisited/2 {
 			continue
 		}
-		paths, _ := c.h.Member.Ephemerals(c.r.Context(), id)
+		paths, _ := m.Ephemerals(ctx, id)
 		for _, p := range paths {
 			f.visited++
 			dir := path.Dir(p)
@@ -216,12 +217,12 @@ func (f *finder) findBelow(left []string, deep bool) (found []*recipe, complete 
 }
 
 // getHolders lists the holders and waiters of a lock or an election.
-func (c *call) getHolders() error {
+func getHolders(c *call) error {
 	path, s, err := c.pathAndSession()
 	if err != nil {
 		return err
 	}
-	r, err := c.recipeAt(s, path)
+	r, err := recipeAt(c.r.Context(), c.h.Member, s, path)
 	if err != nil && !errors.Is(err, zk.ErrNoNode) {
 		return err
 	}

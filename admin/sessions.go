@@ -3,204 +3,14 @@
 package admin
 
 import (
-	"context"
-	"encoding/hex"
-	"errors"
-	"fmt"
 	"net/http"
 	"sort"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/zk/zk"
 )
-
-// maxSessions bounds what callers can have opened at a time.
-const maxSessions = 10_000
-
-// sessions holds the sessions of callers. A session expires when its caller stops using it.
-type sessions struct {
-	mu      sync.Mutex
-	open    map[string]*zk.Session
-	opening int // how many have room there already
-	sweep   int // how many there are when those that have ended are taken out next
-}
-
-// lookup returns the live session of a key and extends its life.
-func (s *sessions) lookup(key string) (*zk.Session, bool) {
-	s.mu.Lock()
-	found := s.open[key]
-	s.mu.Unlock()
-	if found == nil || found.Err() != nil {
-		return nil, false
-	}
-	found.Listener().Touch()
-	return found, true
-}
-
-// add stores the session that open returns, under its key. Where there is no room for it open is not called.
-func (s *sessions) add(open func() (key string, found *zk.Session, err error)) (*zk.Session, error) {
-	if err := s.reserve(); err != nil {
-		return nil, err
-	}
-	key, found, err := open()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.opening--
-	if err == nil {
-		s.open[key] = found
-	}
-	return found, err
-}
-
-func (s *sessions) reserve() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.open == nil {
-		s.open = map[string]*zk.Session{}
-	}
-	if len(s.open)+s.opening >= min(max(s.sweep, 64), maxSessions) {
-		for key, one := range s.open {
-			if one.Err() != nil {
-				delete(s.open, key)
-			}
-		}
-		s.sweep = 2 * len(s.open)
-	}
-	if len(s.open)+s.opening >= maxSessions {
-		return &zk.Error{
-			Op: "session", Code: zk.ErrThrottled, Err: fmt.Errorf("at most %d sessions over HTTP", maxSessions),
-		}
-	}
-	s.opening++
-	return nil
-}
-
-// identity returns a key that differs from caller to caller.
-func (c *call) identity() string {
-	key := strconv.Quote(c.caller.Name)
-	for _, a := range c.caller.Auth {
-		key += " " + strconv.Quote(a.Scheme) + ":" + strconv.Quote(string(a.Cred))
-	}
-	return key
-}
-
-func (c *call) sessionConfig(timeout time.Duration) zk.SessionConfig {
-	name := "http " + c.caller.Name
-	return zk.SessionConfig{
-		Name: strings.ToValidUTF8(name[:min(len(name), 200)], ""), Auth: c.caller.Auth, Timeout: timeout,
-		External: true,
-	}
-}
-
-// session is under what the caller reads and changes znodes. The ensemble does not know of it, so it costs no write. With the
-// header Zk-Session it is that one.
-func (c *call) session() (*zk.Session, error) {
-	if token := c.r.Header.Get("Zk-Session"); token != "" {
-		return c.attachSession(token)
-	}
-	key := c.identity()
-	if s, ok := c.h.sessions.lookup(key); ok {
-		return s, nil
-	}
-	return c.h.sessions.add(func() (string, *zk.Session, error) {
-		s, err := c.h.Member.LocalSession(c.sessionConfig(0))
-		return key, s, err
-	})
-}
-
-// newSession opens a session that owns ephemerals, and returns it with the secret that proves its owner, on every member.
-func (c *call) newSession(ctx context.Context, timeout time.Duration) (s *zk.Session, secret string, err error) {
-	s, err = c.h.sessions.add(func() (string, *zk.Session, error) {
-		s, err := c.h.Member.NewSession(ctx, c.sessionConfig(timeout))
-		if err == nil {
-			secret = fmt.Sprintf("%x-%x", uint64(s.ID()), s.Listener().Password())
-		}
-		return c.identity() + " " + secret, s, err
-	})
-	return s, secret, err
-}
-
-var errNoSecret = &zk.Error{
-	Op: "session", Code: zk.ErrBadArguments, Err: fmt.Errorf("the header has no session of ours"),
-}
-
-// attachSession returns the session that a secret is for. If another member has it, or had it until it stopped, it moves here.
-func (c *call) attachSession(secret string) (*zk.Session, error) {
-	key := c.identity() + " " + secret
-	if s, ok := c.h.sessions.lookup(key); ok {
-		return s, nil
-	}
-	first, second, _ := strings.Cut(secret, "-")
-	id, err := strconv.ParseUint(first, 16, 64)
-	password, no := hex.DecodeString(second)
-	if err != nil || no != nil || len(password) == 0 {
-		return nil, errNoSecret
-	}
-	return c.h.sessions.add(func() (string, *zk.Session, error) {
-		ctx, cancel := context.WithTimeout(c.r.Context(), leaderTimeout)
-		defer cancel()
-		// Attach never shortens a timeout, so the session keeps its own.
-		s, err := c.h.Member.Attach(ctx, zk.SessionID(id), password, c.sessionConfig(time.Millisecond))
-		return key, s, err
-	})
-}
-
-// renewTimeout bounds how long a renewal waits for a leader.
-const renewTimeout = 5 * time.Second
-
-// renewSession has the leader extend a session, and brings this member up to date.
-// Every answer that promises a time to live depends on it: a heartbeat that
-// only this member has seen is lost if the member stops or is partitioned.
-func (c *call) renewSession(s *zk.Session) error {
-	ctx, cancel := context.WithTimeout(c.r.Context(), min(renewTimeout, s.Timeout()))
-	defer cancel()
-	if err := s.Listener().Renew(ctx); err != nil {
-		return err
-	}
-	if err := s.Sync(ctx); err != nil {
-		return err
-	}
-	_, err := s.Session(ctx) // it may have ended or moved in what was just applied
-	return err
-}
-
-// attachAndRenew is attachSession followed by renewSession.
-func (c *call) attachAndRenew(secret string) (*zk.Session, error) {
-	for retried := false; ; retried = true {
-		s, err := c.attachSession(secret)
-		if err == nil {
-			err = c.renewSession(s)
-		}
-		// A member that lags learns only now that the session had moved away.
-		if retried || !errors.Is(err, zk.ErrSessionMoved) {
-			return s, err
-		}
-	}
-}
-
-// withHeartbeats keeps a session alive while fn runs.
-func withHeartbeats(ctx context.Context, s *zk.Session, fn func(context.Context) error) error {
-	ctx, cancel := context.WithCancel(ctx)
-	var touching sync.WaitGroup
-	defer touching.Wait()
-	defer cancel()
-	touching.Go(func() {
-		tick := time.NewTicker(s.Timeout() / 4)
-		defer tick.Stop()
-		for {
-			s.Listener().Touch()
-			select {
-			case <-tick.C:
-			case <-ctx.Done():
-				return
-			}
-		}
-	})
-	return fn(ctx)
-}
 
 // sessionJSON is a session as callers see it.
 type sessionJSON struct {
@@ -219,7 +29,7 @@ func showSession(i zk.SessionInfo) sessionJSON {
 	}
 }
 
-func (c *call) listSessions() error {
+func listSessions(c *call) error {
 	limit, err := c.number("limit", 500, 10_000)
 	if err != nil {
 		return err
@@ -256,7 +66,7 @@ func (c *call) listSessions() error {
 	return c.writeJSON(http.StatusOK, answer)
 }
 
-func (c *call) sessionID() (zk.SessionID, error) {
+func readSessionID(c *call) (zk.SessionID, error) {
 	return parseSessionID("the last name", c.argument())
 }
 
@@ -272,8 +82,8 @@ func parseSessionID(name, text string) (zk.SessionID, error) {
 const maxHeld = 1000
 
 // getSession lists what a session holds: its ephemerals, and, on the member that has it, its watches.
-func (c *call) getSession() error {
-	id, err := c.sessionID()
+func getSession(c *call) error {
+	id, err := readSessionID(c)
 	if err != nil {
 		return err
 	}
@@ -301,7 +111,7 @@ func (c *call) getSession() error {
 		return err
 	}
 	for _, path := range paths {
-		if len(answer.Paths) < maxHeld && c.canSee(s, path) {
+		if len(answer.Paths) < maxHeld && canSee(c, s, path) {
 			answer.Paths = append(answer.Paths, path)
 		}
 	}
@@ -312,7 +122,7 @@ func (c *call) getSession() error {
 		}
 		last := ""
 		for _, w := range watches {
-			if w.Session == id && w.Path != last && len(answer.Watches) < maxHeld && c.canSee(s, w.Path) {
+			if w.Session == id && w.Path != last && len(answer.Watches) < maxHeld && canSee(c, s, w.Path) {
 				answer.Watches, last = append(answer.Watches, w.Path), w.Path
 			}
 		}
@@ -321,7 +131,7 @@ func (c *call) getSession() error {
 }
 
 // canSee reports whether the caller may know that there is such a path: by listing what is above it.
-func (c *call) canSee(s *zk.Session, path string) bool {
+func canSee(c *call, s *zk.Session, path string) bool {
 	if c.caller.Access == Operate {
 		return true
 	}
@@ -334,7 +144,7 @@ func (c *call) canSee(s *zk.Session, path string) bool {
 	return true
 }
 
-func (c *call) openSession() error {
+func openSession(c *call) error {
 	timeout, err := c.duration("ttl", 30*time.Second)
 	if err != nil {
 		return err
@@ -342,12 +152,12 @@ func (c *call) openSession() error {
 	if err := c.rejectBody(); err != nil {
 		return err
 	}
-	s, secret, err := c.newSession(c.r.Context(), timeout)
+	s, secret, err := c.sessions().open(c.r.Context(), timeout)
 	if err != nil {
 		return err
 	}
 	c.reconfirm = func(c *call) error {
-		_, err := c.attachAndRenew(secret)
+		_, err := c.sessions().attachAndRenew(c.r.Context(), secret)
 		return err
 	}
 	c.w.Header().Set("Location", "sessions/"+s.ID().String())
@@ -357,12 +167,12 @@ func (c *call) openSession() error {
 }
 
 // renewOwnSession renews the caller's session.
-func (c *call) renewOwnSession() error {
+func renewOwnSession(c *call) error {
 	c.reconfirm = func(c *call) error {
-		_, err := c.findOwnSession(c.attachAndRenew)
+		_, err := findOwnSession(c, c.sessions().attachAndRenew)
 		return err
 	}
-	s, err := c.findOwnSession(c.attachAndRenew)
+	s, err := findOwnSession(c, c.sessions().attachAndRenew)
 	if err != nil {
 		return err
 	}
@@ -370,8 +180,8 @@ func (c *call) renewOwnSession() error {
 }
 
 // findOwnSession is the session of the path, which the header Zk-Session has to prove.
-func (c *call) findOwnSession(find func(secret string) (*zk.Session, error)) (*zk.Session, error) {
-	id, err := c.sessionID()
+func findOwnSession(c *call, attach attachFunc) (*zk.Session, error) {
+	id, err := readSessionID(c)
 	if err != nil {
 		return nil, err
 	}
@@ -379,7 +189,7 @@ func (c *call) findOwnSession(find func(secret string) (*zk.Session, error)) (*z
 	if secret == "" {
 		return nil, badRequest("the header Zk-Session has to say whose session it is")
 	}
-	s, err := find(secret)
+	s, err := attach(c.r.Context(), secret)
 	if err == nil && s.ID() != id {
 		return nil, badRequest("the header Zk-Session is of another session")
 	}
@@ -387,9 +197,9 @@ func (c *call) findOwnSession(find func(secret string) (*zk.Session, error)) (*z
 }
 
 // endSession closes the caller's own session, or, without proof that it is, kills it, which only an operator may do.
-func (c *call) endSession() error {
+func endSession(c *call) error {
 	if c.r.Header.Get("Zk-Session") != "" {
-		s, err := c.findOwnSession(c.attachSession)
+		s, err := findOwnSession(c, c.sessions().attach)
 		if err == nil {
 			err = closeSession(c.r.Context(), s)
 		}
@@ -398,7 +208,7 @@ func (c *call) endSession() error {
 	if c.caller.Access < Operate {
 		return errNotOperator
 	}
-	id, err := c.sessionID()
+	id, err := readSessionID(c)
 	if err != nil {
 		return err
 	}

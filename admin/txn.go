@@ -126,8 +126,8 @@ func (o *stepJSON) step() (op zk.Op, err error) {
 	return op, badRequest(fmt.Sprintf("op %q is none of check, checkAbsent, create, set, delete and setACL", o.Op))
 }
 
-// txn makes all changes or none.
-func (c *call) txn() error {
+// runTxn makes all changes or none.
+func runTxn(c *call) error {
 	var body struct {
 		Ops []stepJSON `json:"ops"`
 	}
@@ -170,7 +170,7 @@ func (c *call) txn() error {
 }
 
 // multiRead reads several znodes as they are at one moment.
-func (c *call) multiRead() error {
+func multiRead(c *call) error {
 	var body struct {
 		Paths []string `json:"paths"`
 	}

@@ -32,8 +32,8 @@ func showEvent(ev zk.Event) eventJSON {
 	return eventJSON{eventNames[ev.Type], ev.Path, ev.Zxid.String()}
 }
 
-// watch sends changes as server-sent events until the caller disconnects. With ?wait= it sends only the next one, as JSON.
-func (c *call) watch() error {
+// serveWatch sends changes as server-sent events until the caller disconnects. With ?wait= it sends only the next one, as JSON.
+func serveWatch(c *call) error {
 	path, err := c.path()
 	if err != nil {
 		return err
@@ -63,13 +63,13 @@ func (c *call) watch() error {
 		}
 		defer w.Close()
 		if c.query.Has("wait") {
-			return c.writeNextEvent(w, wait)
+			return writeNextEvent(c, w, wait)
 		}
-		return c.streamEvents(w)
+		return streamEvents(c, w)
 	})
 }
 
-func (c *call) writeNextEvent(w *zk.Watch, wait time.Duration) error {
+func writeNextEvent(c *call, w *zk.Watch, wait time.Duration) error {
 	t := time.NewTimer(wait)
 	defer t.Stop()
 	select {
@@ -91,7 +91,7 @@ var errNoStream = reject(http.StatusNotImplemented, "NoStream",
 
 // streamEvents writes until the caller has gone, or the session has. The first event, sync, says that from its zxid on nothing is
 // missed. The event resync says that the caller has to read everything again, as after a reconnect.
-func (c *call) streamEvents(w *zk.Watch) error {
+func streamEvents(c *call, w *zk.Watch) error {
 	head, out := c.w.Header(), http.NewResponseController(c.w)
 	head.Set("Content-Type", "text/event-stream")
 	head.Set("X-Accel-Buffering", "no") // nginx

@@ -67,7 +67,7 @@ func showData(data, encoding string) (*string, string) {
 // errNotText rejects a read that could only be answered with other bytes.
 var errNotText = reject(http.StatusNotAcceptable, "NotText", "the data is not such text: ask for base64")
 
-func (c *call) getZnode() error {
+func getZnode(c *call) error {
 	view, err := c.choice("view", "data", "children", "tree", "acl", "count")
 	if err != nil {
 		return err
@@ -85,18 +85,18 @@ func (c *call) getZnode() error {
 	c.w.Header().Set("Vary", "Accept, Authorization, Cookie")
 	switch view {
 	case "data":
-		return c.getData(s, path, encoding)
+		return getData(c, s, path, encoding)
 	case "acl":
-		return c.getACL(s, path)
+		return getACL(c, s, path)
 	}
 	if err := c.checkWithoutETag(); err != nil {
 		return err
 	}
 	switch view {
 	case "children":
-		return c.listChildren(s, path)
+		return listChildren(c, s, path)
 	case "tree":
-		return c.walkTree(s, path, encoding)
+		return walkTree(c, s, path, encoding)
 	}
 	n, _, err := s.Listener().Descendants(c.r.Context(), path)
 	if err != nil {
@@ -105,7 +105,7 @@ func (c *call) getZnode() error {
 	return c.writeJSON(http.StatusOK, map[string]any{"path": path, "descendants": n})
 }
 
-func (c *call) getACL(s *zk.Session, path string) error {
+func getACL(c *call, s *zk.Session, path string) error {
 	acl, st, err := s.GetACL(c.r.Context(), path)
 	if err != nil {
 		return err
@@ -117,7 +117,7 @@ func (c *call) getACL(s *zk.Session, path string) error {
 	return c.writeJSON(http.StatusOK, aclJSON{path, showACL(acl), st.Aversion})
 }
 
-func (c *call) getData(s *zk.Session, path, encoding string) error {
+func getData(c *call, s *zk.Session, path, encoding string) error {
 	data, st, err := s.GetString(c.r.Context(), path)
 	if err != nil {
 		return err
@@ -171,7 +171,7 @@ type pageJSON struct {
 }
 
 // listChildren answers with a page of names in byte order: those after a name, those from a name on, or those past so many.
-func (c *call) listChildren(s *zk.Session, path string) error {
+func listChildren(c *call, s *zk.Session, path string) error {
 	limit, err := c.number("limit", 500, maxPage)
 	if err != nil {
 		return err
@@ -233,7 +233,7 @@ func (c *call) listChildren(s *zk.Session, path string) error {
 }
 
 // walkTree answers with everything below a path, as of one zxid, one znode a line.
-func (c *call) walkTree(s *zk.Session, path, encoding string) error {
+func walkTree(c *call, s *zk.Session, path, encoding string) error {
 	c.clearWriteDeadline()
 	if encoding == "utf8" { // each line names its encoding, and no byte may be replaced
 		encoding = ""
@@ -271,7 +271,7 @@ func (c *call) abortResponse() {
 	http.NewResponseController(c.w).SetWriteDeadline(time.Unix(1, 0))
 }
 
-func (c *call) putZnode() error {
+func putZnode(c *call) error {
 	view, err := c.choice("view", "data", "acl")
 	if err != nil {
 		return err
@@ -281,7 +281,7 @@ func (c *call) putZnode() error {
 		return err
 	}
 	if view == "acl" {
-		return c.putACL(s, path)
+		return putACL(c, s, path)
 	}
 	data, err := c.readBody(maxData)
 	if err != nil {
@@ -289,7 +289,7 @@ func (c *call) putZnode() error {
 	}
 	var done zk.Result
 	status, ctx := http.StatusOK, c.r.Context()
-	err = c.writeIf(s, path, subjectData, func(s *zk.Session, version int32) (err error) {
+	err = c.conditions.writeIf(c.r.Context(), s, path, subjectData, func(s *zk.Session, version int32) (err error) {
 		for {
 			status = http.StatusOK
 			done, err = s.Do(ctx, zk.OpSet(path, data, version))
@@ -300,7 +300,7 @@ func (c *call) putZnode() error {
 				return err
 			}
 			status = http.StatusCreated
-			if done, err = s.Do(ctx, zk.OpCreate(path, data, c.parents())); !errors.Is(err, zk.ErrNodeExists) {
+			if done, err = s.Do(ctx, zk.OpCreate(path, data, parentsMode(c))); !errors.Is(err, zk.ErrNodeExists) {
 				return err // otherwise another writer was quicker
 			}
 		}
@@ -312,7 +312,7 @@ func (c *call) putZnode() error {
 	return c.writeJSON(status, znodeJSON{Path: path, Stat: showStat(done.Stat)})
 }
 
-func (c *call) putACL(s *zk.Session, path string) error {
+func putACL(c *call, s *zk.Session, path string) error {
 	if c.has("create") {
 		return badRequest("create does not go with view=acl")
 	}
@@ -335,14 +335,15 @@ func (c *call) putACL(s *zk.Session, path string) error {
 	if err != nil {
 		return err
 	}
-	done, err := c.applyIf(s, path, subjectACL, func(version int32) zk.Op { return zk.OpSetACL(path, acl, version) })
+	set := func(version int32) zk.Op { return zk.OpSetACL(path, acl, version) }
+	done, err := c.conditions.applyIf(c.r.Context(), s, path, subjectACL, set)
 	if err != nil {
 		return err
 	}
 	return c.writeJSON(http.StatusOK, znodeJSON{Path: path, Stat: showStat(done.Stat)})
 }
 
-func (c *call) parents() zk.CreateMode {
+func parentsMode(c *call) zk.CreateMode {
 	if c.has("parents") {
 		return zk.Parents
 	}
@@ -352,7 +353,7 @@ func (c *call) parents() zk.CreateMode {
 var errNoOwner = badRequest("an ephemeral znode belongs to a session: POST to sessions, and send what you get as " +
 	"session in the header Zk-Session")
 
-func (c *call) postZnode() error {
+func postZnode(c *call) error {
 	path, err := c.path()
 	if err != nil {
 		return err
@@ -375,7 +376,7 @@ func (c *call) postZnode() error {
 	if err != nil {
 		return err
 	}
-	flags := c.parents() | map[string]zk.CreateMode{"ephemeral": zk.Ephemeral, "container": zk.Container}[mode]
+	flags := parentsMode(c) | map[string]zk.CreateMode{"ephemeral": zk.Ephemeral, "container": zk.Container}[mode]
 	if c.has("sequential") {
 		flags |= zk.Sequential
 	}
@@ -387,7 +388,7 @@ func (c *call) postZnode() error {
 	if err != nil {
 		return err
 	}
-	done, err := c.applyIf(s, path, subjectOther, func(int32) zk.Op { return op })
+	done, err := c.conditions.applyIf(c.r.Context(), s, path, subjectOther, func(int32) zk.Op { return op })
 	if err != nil {
 		return err
 	}
@@ -396,7 +397,7 @@ func (c *call) postZnode() error {
 	return c.writeJSON(http.StatusCreated, znodeJSON{Path: done.Path, Stat: showStat(done.Stat)})
 }
 
-func (c *call) deleteZnode() error {
+func deleteZnode(c *call) error {
 	if err := c.rejectBody(); err != nil {
 		return err
 	}
@@ -407,12 +408,13 @@ func (c *call) deleteZnode() error {
 	if c.has("recursive") && c.conditions.hasVersion() {
 		return badRequest("a subtree has no version: with recursive, If-Match is * or *-CZXID")
 	}
-	return c.writeNoContent(c.writeIf(s, path, subjectData, func(s *zk.Session, version int32) error {
+	err = c.conditions.writeIf(c.r.Context(), s, path, subjectData, func(s *zk.Session, version int32) error {
 		if c.has("recursive") {
 			return s.DeleteTree(c.r.Context(), path)
 		}
 		return s.Delete(c.r.Context(), path, version)
-	}))
+	})
+	return c.writeNoContent(err)
 }
 
 // aclJSON is an access control list, with the letters of ZooKeeper for permissions.

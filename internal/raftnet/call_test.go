@@ -486,7 +486,7 @@ func TestStreamLost(t *testing.T) {
 		beat(a, 1)
 		b.Close()
 		check("own Close")
-		b.consumer <- raft.RPC{} // ends the goroutine above
+		b.inbox.consumer <- raft.RPC{} // ends the goroutine above
 	})
 }
 
@@ -794,7 +794,7 @@ func TestTimeoutNowHolds(t *testing.T) {
 			n := New(Config{Local: func() Identity { return Identity{ID: "a"} }})
 			term := atomic.Uint64{}
 			term.Store(1)
-			go n.deliver(t.Context(), raftRequest{}, &raft.RequestVoteRequest{Term: 2})
+			go n.inbox.deliver(t.Context(), raftRequest{}, &raft.RequestVoteRequest{Term: 2})
 			vote := <-n.Raft().Consumer()
 			result := make(chan error, 1)
 			go func() { result <- n.TimeoutNow(t.Context(), func() bool { return term.Load() == 1 }) }()

@@ -218,15 +218,13 @@ type Net struct {
 	cfg      Config // with defaults, never changed
 	log      peerLog
 	refusals atomic.Int64 // see Refusals
-	consumer chan raft.RPC
+	inbox    *inbox
 	ctx      context.Context // ends at Close
 	cancel   context.CancelFunc
 	done     chan struct{} // closed when Close has finished
 	wg       sync.WaitGroup
 
-	turn       chan struct{} // its holder may submit a request to raft
-	sentTerm   atomic.Uint64 // newest term an AppendEntries was sent in
-	installing atomic.Int32  // snapshots being installed
+	sentTerm atomic.Uint64 // newest term an AppendEntries was sent in
 
 	mu        sync.Mutex // guards the fields below; never held during I/O or a callback
 	closed    bool
@@ -239,7 +237,6 @@ type Net struct {
 	lastAddrs map[string]string       // where members have answered last, by id
 	leader    peerIncarnation         // the latest leader
 	ledTerm   uint64                  // in which term
-	current   raftRequest             // what raft is handling; zero if nothing
 }
 
 // peerIncarnation is one incarnation of a member.
@@ -298,8 +295,6 @@ func New(cfg Config) *Net {
 	n := &Net{
 		cfg:       cfg,
 		log:       peerLog{log: cfg.Logger, entries: make(map[logKey]*peerLogEntry)},
-		consumer:  make(chan raft.RPC),
-		turn:      make(chan struct{}, 1),
 		done:      make(chan struct{}),
 		streams:   make(map[*stream]struct{}),
 		peers:     make(map[string]*peer),
@@ -308,6 +303,7 @@ func New(cfg Config) *Net {
 		lastAddrs: make(map[string]string),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
+	n.inbox = newInbox(n.ctx, cfg, &n.mu, n.spawn)
 	if cfg.Transport != nil {
 		if t, ok := cfg.Transport.(interface{ OnFailedHandshake(func(string, error)) }); ok {
 			t.OnFailedHandshake(func(addr string, err error) { n.logDistrust(addr, true, err) })

@@ -35,7 +35,7 @@ func (n *Net) Raft() *RaftTransport {
 
 // Consumer is where raft takes requests from.
 func (t *RaftTransport) Consumer() <-chan raft.RPC {
-	return t.net.consumer
+	return t.net.inbox.consumer
 }
 
 // LocalAddr is this member's id. In the configuration, a member's address is

@@ -394,7 +394,7 @@ func FuzzInbound(f *testing.F) {
 		defer close(done)
 		for {
 			select {
-			case rpc := <-n.consumer:
+			case rpc := <-n.inbox.consumer:
 				if rpc.Reader != nil {
 					io.Copy(io.Discard, rpc.Reader)
 				}

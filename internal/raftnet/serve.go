@@ -273,9 +273,9 @@ func (n *Net) handleRaft(ctx context.Context, s *stream, kind byte, req []byte) 
 	}
 	switch cmd := cmd.(type) {
 	case *raft.RequestVoteRequest:
-		n.observeTerm(cmd.Term)
+		n.inbox.observeTerm(cmd.Term)
 	case *raft.RequestPreVoteRequest:
-		n.observeTerm(cmd.Term)
+		n.inbox.observeTerm(cmd.Term)
 	}
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.CallTimeout)
 	defer cancel()
@@ -283,15 +283,15 @@ func (n *Net) handleRaft(ctx context.Context, s *stream, kind byte, req []byte) 
 	if a, ok := cmd.(*raft.AppendEntriesRequest); ok {
 		w := n.recordLeader(s, a.Term)
 		if isHeartbeat(a) {
-			got, err = n.heartbeat(ctx, w, a)
+			got, err = n.inbox.heartbeat(ctx, w, a)
 		} else {
-			got, err = n.deliver(ctx, w, a)
+			got, err = n.inbox.deliver(ctx, w, a)
 		}
 		if r, ok := got.Response.(*raft.AppendEntriesResponse); ok && r.Success {
 			got.Error = n.cfg.Flushed(a.PrevLogEntry + uint64(len(a.Entries)))
 		}
 	} else {
-		got, err = n.deliver(ctx, raftRequest{}, cmd)
+		got, err = n.inbox.deliver(ctx, raftRequest{}, cmd)
 	}
 	if err != nil {
 		return 0, nil, err
@@ -343,7 +343,7 @@ func (n *Net) serveSnapshot(ctx context.Context, s *stream, req []byte) error {
 	defer cancel()
 	begun, done := make(chan struct{}), make(chan raft.RPCResponse, 1)
 	n.spawn(func() {
-		got, err := n.install(ctx, w, install, contents, begun)
+		got, err := n.inbox.install(ctx, w, install, contents, begun)
 		if err != nil {
 			got = raft.RPCResponse{Error: err}
 		}
@@ -407,7 +407,7 @@ func (n *Net) respondSnapshot(s *stream, got raft.RPCResponse) error {
 
 // recordLeader records that the peer of s leads in term.
 func (n *Net) recordLeader(s *stream, term uint64) raftRequest {
-	n.observeTerm(term)
+	n.inbox.observeTerm(term)
 	from := peerIncarnation{s.remote.ID, s.remote.Incarnation}
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -435,22 +435,6 @@ type snapshotReader struct {
 	outdated atomic.Bool  // a newer term than the sender's was seen
 	left     atomic.Int64 // bytes to come
 	err      error        // what ended it early
-}
-
-// outdatedTimeout is how long a snapshot may stall once there is a newer term.
-// It is short because the others need this member's raft, which handles no
-// request while it reads.
-const outdatedTimeout = time.Second
-
-// observeTerm shortens the timeout of a snapshot being received if term is
-// newer than its sender's.
-func (n *Net) observeTerm(term uint64) {
-	n.mu.Lock()
-	c, newer := n.current.install, term > n.current.term
-	n.mu.Unlock()
-	if c != nil && newer && !c.outdated.Swap(true) {
-		c.s.conn.SetReadDeadline(time.Now().Add(outdatedTimeout))
-	}
 }
 
 func (c *snapshotReader) Read(p []byte) (int, error) {
@@ -507,7 +491,7 @@ func (n *Net) deliverLocal(ctx context.Context, holds func() bool, cmd any) (any
 	}
 	both, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(n.ctx, cancel)
-	got, err := n.deliver(both, raftRequest{holds: holds}, cmd)
+	got, err := n.inbox.deliver(both, raftRequest{holds: holds}, cmd)
 	stop()
 	cancel()
 	if err != nil {

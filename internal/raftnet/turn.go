@@ -5,6 +5,8 @@ package raftnet
 import (
 	"context"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -15,6 +17,39 @@ import (
 // previous one. The Net thus knows what raft is doing, can answer heartbeats
 // for it, and can keep other requests out from between the steps of an
 // installation.
+
+// inbox hands requests to raft, one at a time.
+type inbox struct {
+	ctx   context.Context   // ends when the Net closes
+	spawn func(func()) bool // see Net.spawn
+
+	// These are from Config.
+	callTimeout time.Duration
+	stalled     func() bool
+	applied     func() uint64
+	flushed     func(index uint64) error
+
+	consumer   chan raft.RPC // raft receives from it
+	turn       chan struct{} // its holder may submit a request to raft
+	installing atomic.Int32  // snapshots being installed
+
+	mu      *sync.Mutex // the Net's; guards current
+	current raftRequest // what raft is handling; zero if nothing
+}
+
+func newInbox(ctx context.Context, cfg Config, mu *sync.Mutex, spawn func(func()) bool) *inbox {
+	return &inbox{
+		ctx:         ctx,
+		spawn:       spawn,
+		callTimeout: cfg.CallTimeout,
+		stalled:     cfg.Stalled,
+		applied:     cfg.Applied,
+		flushed:     cfg.Flushed,
+		consumer:    make(chan raft.RPC),
+		turn:        make(chan struct{}, 1),
+		mu:          mu,
+	}
+}
 
 // raftRequest describes the request that raft is handling.
 type raftRequest struct {
@@ -27,35 +62,35 @@ type raftRequest struct {
 
 // takeTurn waits until raft has answered all earlier requests. The caller must
 // call endTurn.
-func (n *Net) takeTurn(ctx context.Context) error {
+func (in *inbox) takeTurn(ctx context.Context) error {
 	select {
-	case n.turn <- struct{}{}:
+	case in.turn <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return errAbandoned
 	}
 }
 
-func (n *Net) endTurn() {
-	n.setCurrent(raftRequest{})
-	<-n.turn
+func (in *inbox) endTurn() {
+	in.setCurrent(raftRequest{})
+	<-in.turn
 }
 
-func (n *Net) setCurrent(w raftRequest) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.current = w
+func (in *inbox) setCurrent(w raftRequest) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.current = w
 }
 
 // submit gives raft a request, and returns the channel for its response. The
 // caller has the turn.
-func (n *Net) submit(ctx context.Context, w raftRequest, rpc raft.RPC) (<-chan raft.RPCResponse, error) {
+func (in *inbox) submit(ctx context.Context, w raftRequest, rpc raft.RPC) (<-chan raft.RPCResponse, error) {
 	response := make(chan raft.RPCResponse, 1)
 	rpc.RespChan = response
 	select {
-	case n.consumer <- rpc:
+	case in.consumer <- rpc:
 		w.since = time.Now()
-		n.setCurrent(w)
+		in.setCurrent(w)
 		return response, nil
 	case <-ctx.Done():
 		return nil, errAbandoned
@@ -64,38 +99,38 @@ func (n *Net) submit(ctx context.Context, w raftRequest, rpc raft.RPC) (<-chan r
 
 // deliver submits a request and waits for the response. If ctx ends first, the
 // turn is kept until raft responds.
-func (n *Net) deliver(ctx context.Context, w raftRequest, cmd any) (raft.RPCResponse, error) {
-	if err := n.takeTurn(ctx); err != nil {
+func (in *inbox) deliver(ctx context.Context, w raftRequest, cmd any) (raft.RPCResponse, error) {
+	if err := in.takeTurn(ctx); err != nil {
 		return raft.RPCResponse{}, err
 	}
 	if w.holds != nil && !w.holds() {
-		n.endTurn()
+		in.endTurn()
 		return raft.RPCResponse{}, errAbandoned
 	}
-	response, err := n.submit(ctx, w, raft.RPC{Command: cmd})
+	response, err := in.submit(ctx, w, raft.RPC{Command: cmd})
 	if err != nil {
-		n.endTurn()
+		in.endTurn()
 		return raft.RPCResponse{}, err
 	}
 	select {
 	case got := <-response:
-		n.endTurn()
+		in.endTurn()
 		return got, nil
 	case <-ctx.Done():
 	}
-	n.spawn(func() {
-		defer n.endTurn()
-		n.await(response)
+	in.spawn(func() {
+		defer in.endTurn()
+		in.await(response)
 	})
 	return raft.RPCResponse{}, errAbandoned
 }
 
 // await waits for raft's response, or for Close.
-func (n *Net) await(response <-chan raft.RPCResponse) (raft.RPCResponse, error) {
+func (in *inbox) await(response <-chan raft.RPCResponse) (raft.RPCResponse, error) {
 	select {
 	case got := <-response:
 		return got, nil
-	case <-n.ctx.Done():
+	case <-in.ctx.Done():
 		return raft.RPCResponse{}, ErrClosed
 	}
 }
@@ -113,15 +148,15 @@ const heartbeatTimeout = 20 * time.Millisecond
 // from the same leader and term, the Net answers in its place. The leader only
 // learns that this member is alive, and must not step down because a follower's
 // disk is slow.
-func (n *Net) heartbeat(ctx context.Context, w raftRequest, a *raft.AppendEntriesRequest) (raft.RPCResponse, error) {
+func (in *inbox) heartbeat(ctx context.Context, w raftRequest, a *raft.AppendEntriesRequest) (raft.RPCResponse, error) {
 	for {
 		short, cancel := context.WithTimeout(ctx, heartbeatTimeout)
-		got, err := n.deliver(short, w, a)
+		got, err := in.deliver(short, w, a)
 		cancel()
 		if err == nil || ctx.Err() != nil {
 			return got, err
 		}
-		if n.busyFor(w) {
+		if in.busyFor(w) {
 			return raft.RPCResponse{Response: &raft.AppendEntriesResponse{
 				RPCHeader: raft.RPCHeader{ProtocolVersion: a.ProtocolVersion},
 				Term:      a.Term,
@@ -135,14 +170,14 @@ func (n *Net) heartbeat(ctx context.Context, w raftRequest, a *raft.AppendEntrie
 // term. After CallTimeout raft counts as stuck, since the store would have
 // timed out before. A snapshot may take any time, because the store and
 // snapshotReader time each of its steps.
-func (n *Net) busyFor(w raftRequest) bool {
-	if n.cfg.Stalled() {
+func (in *inbox) busyFor(w raftRequest) bool {
+	if in.stalled() {
 		return false
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.current.from == w.from && n.current.term == w.term &&
-		(n.current.install != nil || time.Since(n.current.since) < n.cfg.CallTimeout)
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return in.current.from == w.from && in.current.term == w.term &&
+		(in.current.install != nil || time.Since(in.current.since) < in.callTimeout)
 }
 
 // install makes raft install a snapshot, unless it has that state. It closes
@@ -159,18 +194,18 @@ func (n *Net) busyFor(w raftRequest) bool {
 // out and campaign with its old log, which is safe because that log is still
 // stored (see raftstore.Store.DeleteRange). The Net requests no vote until the
 // installation is done, so no newer term can begin.
-func (n *Net) install(
+func (in *inbox) install(
 	ctx context.Context,
 	w raftRequest,
 	cmd *raft.InstallSnapshotRequest,
 	contents *snapshotReader,
 	begun chan<- struct{},
 ) (got raft.RPCResponse, err error) {
-	if err := n.takeTurn(ctx); err != nil {
+	if err := in.takeTurn(ctx); err != nil {
 		return got, err
 	}
-	defer n.endTurn()
-	has, err := n.appendOwn(ctx, w, &raft.AppendEntriesRequest{
+	defer in.endTurn()
+	has, err := in.appendOwn(ctx, w, &raft.AppendEntriesRequest{
 		RPCHeader:    cmd.RPCHeader,
 		Term:         cmd.Term,
 		PrevLogEntry: cmd.LastLogIndex,
@@ -180,22 +215,22 @@ func (n *Net) install(
 	case err != nil:
 		return got, err
 	case has.Success || has.Term > cmd.Term:
-		got.Error = n.cfg.Flushed(cmd.LastLogIndex)
+		got.Error = in.flushed(cmd.LastLogIndex)
 		got.Response = &raft.InstallSnapshotResponse{RPCHeader: has.RPCHeader, Term: has.Term, Success: has.Success}
 		return got, nil
-	case n.cfg.Applied() >= cmd.LastLogIndex:
-		got.Error = fmt.Errorf("the snapshot ends at entry %d, and %d are applied", cmd.LastLogIndex, n.cfg.Applied())
+	case in.applied() >= cmd.LastLogIndex:
+		got.Error = fmt.Errorf("the snapshot ends at entry %d, and %d are applied", cmd.LastLogIndex, in.applied())
 		return got, nil
 	}
-	n.installing.Add(1)
-	defer n.installing.Add(-1)
+	in.installing.Add(1)
+	defer in.installing.Add(-1)
 	w.install = contents
-	response, err := n.submit(ctx, w, raft.RPC{Command: cmd, Reader: contents})
+	response, err := in.submit(ctx, w, raft.RPC{Command: cmd, Reader: contents})
 	if err != nil {
 		return got, err
 	}
 	close(begun)
-	if got, err = n.await(response); err != nil {
+	if got, err = in.await(response); err != nil {
 		return got, err
 	}
 	if r, ok := got.Response.(*raft.InstallSnapshotResponse); !ok || got.Error != nil || !r.Success {
@@ -203,7 +238,8 @@ func (n *Net) install(
 	}
 	last := []*raft.Log{{Index: cmd.LastLogIndex, Term: cmd.LastLogTerm, Type: raft.LogNoop}}
 	for term := cmd.Term; ; {
-		r, err := n.appendOwn(n.ctx, w, &raft.AppendEntriesRequest{RPCHeader: cmd.RPCHeader, Term: term, Entries: last})
+		a := &raft.AppendEntriesRequest{RPCHeader: cmd.RPCHeader, Term: term, Entries: last}
+		r, err := in.appendOwn(in.ctx, w, a)
 		if err != nil || r.Term <= term {
 			return got, err
 		}
@@ -213,14 +249,14 @@ func (n *Net) install(
 
 // appendOwn submits an AppendEntries that the Net has made, and returns the
 // response. The caller has the turn.
-func (n *Net) appendOwn(
+func (in *inbox) appendOwn(
 	ctx context.Context, w raftRequest, a *raft.AppendEntriesRequest,
 ) (*raft.AppendEntriesResponse, error) {
-	response, err := n.submit(ctx, w, raft.RPC{Command: a})
+	response, err := in.submit(ctx, w, raft.RPC{Command: a})
 	if err != nil {
 		return nil, err
 	}
-	got, err := n.await(response)
+	got, err := in.await(response)
 	if err != nil {
 		return nil, err
 	}
@@ -234,6 +270,22 @@ func (n *Net) appendOwn(
 	return r, nil
 }
 
+// outdatedTimeout is how long a snapshot may stall once there is a newer term.
+// It is short because the others need this member's raft, which handles no
+// request while it reads.
+const outdatedTimeout = time.Second
+
+// observeTerm shortens the timeout of a snapshot being received if term is
+// newer than its sender's.
+func (in *inbox) observeTerm(term uint64) {
+	in.mu.Lock()
+	c, newer := in.current.install, term > in.current.term
+	in.mu.Unlock()
+	if c != nil && newer && !c.outdated.Swap(true) {
+		c.s.conn.SetReadDeadline(time.Now().Add(outdatedTimeout))
+	}
+}
+
 // Installing reports whether raft is receiving or restoring a snapshot.
 // Meanwhile it neither campaigns nor votes.
-func (n *Net) Installing() bool { return n.installing.Load() > 0 }
+func (n *Net) Installing() bool { return n.inbox.installing.Load() > 0 }

@@ -199,3 +199,18 @@ func TestVotesWait(t *testing.T) {
 		f.servers[2].Voter = false
 	}
 }
+
+// An observer that was away has to answer for StableAfter anew.
+func TestStableTimeRestartsAfterAGap(t *testing.T) {
+	f := newFleet("ab", "c")
+	f.poll(2, func(string) *Report { return new(Report) })
+	for range 10 {
+		f.poll(2, func(id string) *Report { return answersIf(id != "c") })
+	}
+	back := f.now.Add(pollEvery)
+	for f.poll(3, func(string) *Report { return new(Report) }) == "" && f.now.Sub(back) < time.Hour {
+	}
+	if after := f.now.Sub(back); after != StableAfter {
+		t.Errorf("it is promoted after %v", after)
+	}
+}

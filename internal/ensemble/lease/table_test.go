@@ -105,3 +105,24 @@ func TestModel(t *testing.T) {
 		}
 	}
 }
+
+// A stall counts only if it is longer than the margin.
+func TestStall(t *testing.T) {
+	const margin = time.Second
+	for gap, extra := range map[time.Duration]time.Duration{Tick + margin: 0, Tick + margin + 1: Tick + margin + 1} {
+		st, table := state.New(), NewTable()
+		id := apply(t, st, state.Request{Kind: state.ReqOpen})
+		table.Grant(st, start)
+		now := start.Add(timeout / 2)
+		table.ExtendAfterStall(st, now.Add(-gap), now, func(time.Duration) time.Duration { return margin })
+		if got := table.deadlines[id].at.Sub(start) - timeout; got != extra {
+			t.Errorf("a gap of %v adds %v", gap, got)
+		}
+	}
+}
+
+func TestUnknownSessionIsRejected(t *testing.T) {
+	if rejected := NewTable().Renew(state.New(), []state.SessionID{7}, start); len(rejected) != 1 {
+		t.Errorf("it rejects %v", rejected)
+	}
+}

@@ -303,7 +303,7 @@ func New(cfg Config) *Net {
 		lastAddrs: make(map[string]string),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
-	n.inbox = newInbox(n.ctx, cfg, &n.mu, n.spawn)
+	n.inbox = newInbox(n.ctx, cfg, n.spawn)
 	if cfg.Transport != nil {
 		if t, ok := cfg.Transport.(interface{ OnFailedHandshake(func(string, error)) }); ok {
 			t.OnFailedHandshake(func(addr string, err error) { n.logDistrust(addr, true, err) })

@@ -33,11 +33,11 @@ type inbox struct {
 	turn       chan struct{} // its holder may submit a request to raft
 	installing atomic.Int32  // snapshots being installed
 
-	mu      *sync.Mutex // the Net's; guards current
+	mu      sync.Mutex
 	current raftRequest // what raft is handling; zero if nothing
 }
 
-func newInbox(ctx context.Context, cfg Config, mu *sync.Mutex, spawn func(func()) bool) *inbox {
+func newInbox(ctx context.Context, cfg Config, spawn func(func()) bool) *inbox {
 	return &inbox{
 		ctx:         ctx,
 		spawn:       spawn,
@@ -47,7 +47,6 @@ func newInbox(ctx context.Context, cfg Config, mu *sync.Mutex, spawn func(func()
 		flushed:     cfg.Flushed,
 		consumer:    make(chan raft.RPC),
 		turn:        make(chan struct{}, 1),
-		mu:          mu,
 	}
 }
 

@@ -161,7 +161,7 @@ func (m *Membership) mayKeepVote(ctx context.Context, d autopilot.Departure) boo
 			servers[i].Silent = autopilot.DemoteAfter
 		}
 	}
-	return d.MayKeepVote(servers)
+	return !d.NeedsLeader(servers)
 }
 
 // OnlyVoter reports whether no other member has a vote.

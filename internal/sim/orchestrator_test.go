@@ -89,6 +89,17 @@ func TestOrchestratorStories(t *testing.T) {
 			time.Sleep(time.Second)
 			o.terminate(voters[2])
 		}},
+		"a voter moves to a new volume while there is no leader": {statefulSet, func(o *orchestrator) {
+			voters := o.voters()
+			o.replicas = 3
+			o.terminate(without(o.running(), voters...)[0])
+			o.destroy(voters[0])
+			o.pause(voters[1])
+			time.AfterFunc(maxFault, o.heal)
+			time.Sleep(time.Second)
+			o.terminate(voters[2])
+			o.deleteVolume(voters[2])
+		}},
 		"a voter misses a promotion": {deployment, func(o *orchestrator) {
 			voters := o.voters()
 			o.isolate(voters[1])

@@ -33,7 +33,7 @@ func Depart(servers []Server, d Departure, want int) Action {
 	if id := Substitute(others); id != "" && (staying == 0 || staying < want && voters <= want) {
 		return Action{Promote, id}
 	}
-	if d.MayKeepVote(servers) && (!d.Durable || voters <= minDurableVoters || staying == 0) {
+	if d.mayKeepVote(servers) && (!d.Durable || voters <= minDurableVoters || staying == 0) {
 		return Action{}
 	}
 	if staying == 0 {
@@ -41,7 +41,7 @@ func Depart(servers []Server, d Departure, want int) Action {
 	}
 	// Silent voters go first, because each change needs a quorum of answers.
 	var goFirst []func(Server) bool
-	if d.MayKeepVote(servers) { // one vote too many: take it from a member that has left
+	if d.mayKeepVote(servers) { // one vote too many: take it from a member that has left
 		goFirst = append(goFirst, func(s Server) bool { return s.gone() && !s.Responsive })
 	}
 	if staying <= (voters-1)/2 {
@@ -57,13 +57,26 @@ func Depart(servers []Server, d Departure, want int) Action {
 	return Action{Demote, d.ID}
 }
 
-// MayKeepVote reports whether too few members remain for the vote to be worth
-// handing over. Members that are only silent count, since they may be back soon.
-func (d Departure) MayKeepVote(servers []Server) bool {
-	remaining := count(servers, func(s Server) bool {
-		return s.ID != d.ID && !s.Stopping && !s.gone() && (s.Voter || !s.Ineligible)
-	})
+// NeedsLeader reports whether a voter that knows no leader should wait for one:
+// whether a leader would find somebody else for its vote.
+func (d Departure) NeedsLeader(servers []Server) bool {
+	remains := func(voter bool) bool {
+		return slices.ContainsFunc(servers, func(s Server) bool { return d.leavesBehind(s) && s.Voter == voter })
+	}
+	return !d.mayKeepVote(servers) || remains(true) && remains(false)
+}
+
+// mayKeepVote reports whether too few members remain for the vote to be worth
+// handing over.
+func (d Departure) mayKeepVote(servers []Server) bool {
+	remaining := count(servers, d.leavesBehind)
 	return remaining == 0 || d.Durable && remaining < minDurableVoters
+}
+
+// leavesBehind reports whether s remains after the departure, and votes or could.
+// Members that are only silent count, since they may be back soon.
+func (d Departure) leavesBehind(s Server) bool {
+	return s.ID != d.ID && !s.Stopping && !s.gone() && (s.Voter || !s.Ineligible)
 }
 
 // Substitute picks the observer that is to take the vote of a member that

@@ -115,11 +115,27 @@ func TestDepartModel(t *testing.T) {
 					switch {
 					case end == Wait && slices.ContainsFunc(servers, func(s Server) bool { return s.promotable() || s.Voter && s.staying() }):
 						t.Fatalf("%s, %+v: it waits for nothing", text, d)
-					case end == None && !d.MayKeepVote(servers) && (servers[0].Voter || !hasQuorum(servers, Server.staying)):
+					case end == None && !d.mayKeepVote(servers) && (servers[0].Voter || !hasQuorum(servers, Server.staying)):
 						t.Fatalf("%s, %+v: it ends with %+v", text, d, servers)
 					}
 				}
 			}
 		})
+	}
+}
+
+func TestNeedsLeader(t *testing.T) {
+	for servers, want := range map[string]bool{
+		"a:vs b:vq c:v":       false, // the last three
+		"a:vs b:vq c:v d":     true,
+		"a:vs b:vq c:vg d":    true,  // the observer can take the vote
+		"a:vs b:vq c:vg d:n":  false, // but not this one
+		"a:vs b:vg c:vg d":    false, // nobody is left to lead
+		"a:vs b:vs c:vs d:s":  false,
+		"a:vs b:vq c:vq d:vq": true,
+	} {
+		if got := (Departure{"a", true}).NeedsLeader(parse(servers)); got != want {
+			t.Errorf("%s: %t, want %t", servers, got, want)
+		}
 	}
 }

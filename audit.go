@@ -11,9 +11,11 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Config.Audit gets one record for each change that a caller requested, from the member that got the request, once the outcome
-// is known, and one for each znode that the ensemble deletes by itself (OP-30 to OP-36). A transaction that was applied
-// gives one for each of its changes, one that was refused gives one for the whole. Data and passwords are never in them.
+// Config.Audit gets one record for each change that a caller requested, from
+// the member that got the request, once the outcome is known, and one for each
+// znode that the ensemble deletes by itself (OP-30 to OP-36). A transaction
+// that was applied gives one for each of its changes, one that was refused
+// gives one for the whole. Data and passwords are never in them.
 
 // auditLog writes the records of Config.Audit.
 type auditLog struct {
@@ -54,8 +56,9 @@ func (a *auditLog) record(who []slog.Attr, op string, out *state.Outcome, err er
 	a.log.Log(context.Background(), slog.LevelInfo, "audit", all...)
 }
 
-// Audit writes a record to Config.Audit about a change that a listener makes or refuses by itself, without asking the session.
-// Requests to the session or the member have their records already.
+// Audit writes a record to Config.Audit about a change that a listener makes or
+// refuses by itself, without asking the session. Requests to the session or the
+// member have their records already.
 func (l *Listener) Audit(op string, err error, attrs ...slog.Attr) {
 	if l.s.audit.log != nil {
 		l.s.audit.record(l.s.callerAttrs(), op, nil, err, attrs...)

@@ -22,8 +22,11 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Backup writes the whole state as of one zxid to w, in the format of snapshots, and returns that zxid. Writes continue meanwhile. It leaves out the passwords and identities of sessions, so that a backup cannot be used to take over a session.
-// Errors: ErrStream with the error of w, ErrUnavailable with ctx's.
+// Backup writes the whole state as of one zxid to w, in the format of
+// snapshots, and returns that zxid. Writes continue meanwhile. It leaves out
+// the passwords and identities of sessions, so that a backup cannot be used to
+// take over a session. Errors: ErrStream with the error of w, ErrUnavailable
+// with ctx's.
 func (m *Member) Backup(ctx context.Context, w io.Writer) (Zxid, error) {
 	if ctx == nil {
 		return 0, badContext("backup")
@@ -81,23 +84,29 @@ func streamError(op string, ctx context.Context, err error) error {
 	return &Error{Op: op, Code: ErrStream, Err: err}
 }
 
-// Restore replaces all znodes by those of a backup, on every member at once or on none. You can call it on any member, with a
-// backup of this ensemble or of another. The ensemble keeps its id, its members and their configuration.
+// Restore replaces all znodes by those of a backup, on every member at once or
+// on none. You can call it on any member, with a backup of this ensemble or of
+// another. The ensemble keeps its id, its members and their configuration.
 //
-// Every session ends with ErrSessionExpired, so that every holder of a lock or lease notices. The backup's own sessions and ephemerals
-// do not come back. Watchers first get the differences as events. Znodes keep the zxids and versions of the backup. But new
-// zxids, and so fencing tokens, are above all that either ensemble has given out, provided that the clocks are right.
+// Every session ends with ErrSessionExpired, so that every holder of a lock or
+// lease notices. The backup's own sessions and ephemerals do not come back.
+// Watchers first get the differences as events. Znodes keep the zxids and
+// versions of the backup. But new zxids, and so fencing tokens, are above all
+// that either ensemble has given out, provided that the clocks are right.
 //
-// The backup is one of Member.Backup or of zkctl backup, compressed with gzip or
-// not. zkctl's has no versions and no quotas: its znodes start anew, and the
-// ensemble keeps its quotas. If it has only a subtree, or no ACLs, Restore fails
-// with ErrBadArguments, because the rest would be lost.
+// The backup is one of Member.Backup or of zkctl backup, compressed with gzip
+// or not. zkctl's has no versions and no quotas: its znodes start anew, and the
+// ensemble keeps its quotas. If it has only a subtree, or no ACLs, Restore
+// fails with ErrBadArguments, because the rest would be lost.
 //
-// Restore reads and checks the whole backup before it changes anything. That takes about twice the backup's size in memory on
-// every member, and at most 8 GiB. Writes wait while members take it over. Only one restore can be under way at a time, and
-// others are refused with ErrThrottled. Errors: ErrDataInconsistency if the backup is damaged, or is no backup, ErrUnimplemented
-// if its format is newer, ErrStream with the error of r, ErrTooLarge, and those of every write. If MaybeApplied is true, it may
-// still take effect.
+// Restore reads and checks the whole backup before it changes anything. That
+// takes about twice the backup's size in memory on every member, and at most 8
+// GiB. Writes wait while members take it over. Only one restore can be under
+// way at a time, and others are refused with ErrThrottled. Errors:
+// ErrDataInconsistency if the backup is damaged, or is no backup,
+// ErrUnimplemented if its format is newer, ErrStream with the error of r,
+// ErrTooLarge, and those of every write. If MaybeApplied is true, it may still
+// take effect.
 func (m *Member) Restore(ctx context.Context, r io.Reader) (err error) {
 	defer func() { m.audit.recordAdmin("restore", err) }()
 	if ctx == nil {
@@ -140,8 +149,9 @@ func (m *Member) Restore(ctx context.Context, r io.Reader) (err error) {
 	return err
 }
 
-// readBackup reads a backup to its end and returns it in parts, if it is whole. One of a newer format than this ensemble has
-// yet is put into the one that all its members know.
+// readBackup reads a backup to its end and returns it in parts, if it is whole.
+// One of a newer format than this ensemble has yet is put into the one that all
+// its members know.
 func (m *Member) readBackup(ctx context.Context, r io.Reader) ([][]byte, error) {
 	src := &source{r: &stream{ctx, nil, r}}
 	b, err := backup.Read(src)
@@ -243,20 +253,25 @@ type LoggedRequest struct {
 	What        string // "txn", "open session", "leadership begins" and so on
 	Ops         []Op   // of a transaction
 
-	// Zxid, Code and Paths say what became of it. They are zero where the state before it is not known, since the snapshot that the log followed is gone.
+	// Zxid, Code and Paths say what became of it. They are zero where the state
+	// before it is not known, since the snapshot that the log followed is gone.
 	Zxid  Zxid
 	Code  Code
 	Paths []string // of the steps, with the numbers of sequential znodes
 }
 
-// Inspect shows what is stored in a member's directory, in its log or one segment of it, in a snapshot, or in a backup of
-// Member.Backup or zkctl. It reads and checks everything. It writes nothing there and does not take the directory's lock, so the member
-// may be running, and the directory may be read-only. It calls each, unless that is nil, for the requests in the log, in order.
-// An error of each ends Inspect. You see what users have stored, whatever access control lists say.
+// Inspect shows what is stored in a member's directory, in its log or one
+// segment of it, in a snapshot, or in a backup of Member.Backup or zkctl. It
+// reads and checks everything. It writes nothing there and does not take the
+// directory's lock, so the member may be running, and the directory may be
+// read-only. It calls each, unless that is nil, for the requests in the log, in
+// order. An error of each ends Inspect. You see what users have stored,
+// whatever access control lists say.
 //
-// If something is damaged, the error says what, and the Inspection has whatever could be read. Errors: ErrNoNode if there is
-// nothing to inspect, ErrDataInconsistency, ErrUnimplemented if a newer release has written it, and ErrUnavailable with ctx's
-// error.
+// If something is damaged, the error says what, and the Inspection has whatever
+// could be read. Errors: ErrNoNode if there is nothing to inspect,
+// ErrDataInconsistency, ErrUnimplemented if a newer release has written it, and
+// ErrUnavailable with ctx's error.
 func Inspect(ctx context.Context, path string, each func(LoggedRequest) error) (in Inspection, err error) {
 	if ctx == nil {
 		return in, badContext("inspect")
@@ -366,7 +381,8 @@ func (in *Inspection) newest(files *raftstore.Files) error {
 	return nil
 }
 
-// replay reads the log and applies it. Without the votes it cannot identify the member, nor the snapshot that the log follows.
+// replay reads the log and applies it. Without the votes it cannot identify the
+// member, nor the snapshot that the log follows.
 func (in *Inspection) replay(ctx context.Context, parts Storage, votes bool, visit func(*ensemble.Entry) error) error {
 	s, err := raftstore.Open(raftstore.Config{Log: parts.Log, Stable: parts.Stable, Fail: func(error) {}})
 	if err != nil {
@@ -515,9 +531,10 @@ func eachRequest(e *ensemble.Entry, fn func(LoggedRequest) error) error {
 	return nil
 }
 
-// Recovered is what Recover has found. If there are several survivors, take the one with the highest Term, and of those the one
-// with the highest Index. It has every acknowledged write if more than half of the voters are among the survivors. Otherwise it
-// misses the fewest.
+// Recovered is what Recover has found. If there are several survivors, take the
+// one with the highest Term, and of those the one with the highest Index. It
+// has every acknowledged write if more than half of the voters are among the
+// survivors. Otherwise it misses the fewest.
 type Recovered struct {
 	Member      string // whose directory it is; "" of a backup
 	Term, Index uint64 // of the last entry of its log; 0 of a backup
@@ -526,17 +543,25 @@ type Recovered struct {
 	Znodes      int
 }
 
-// Recover makes an ensemble of one member, with all znodes, from what is left of an ensemble that has permanently lost more than half of its voters. from is the directory of a member that has stopped, or a backup of Member.Backup or zkctl. It stays as it
-// is. cfg is what you will open the member with afterwards. Dir is a new directory, or one that has no member yet. ID is that of
-// the survivor, unless you give another. Logger is used too, and nothing else.
+// Recover makes an ensemble of one member, with all znodes, from what is left
+// of an ensemble that has permanently lost more than half of its voters. from
+// is the directory of a member that has stopped, or a backup of Member.Backup
+// or zkctl. It stays as it is. cfg is what you will open the member with
+// afterwards. Dir is a new directory, or one that has no member yet. ID is that
+// of the survivor, unless you give another. Logger is used too, and nothing
+// else.
 //
-// The others come back with empty directories, under their old ids if you like, with the same Peers or through Join. Sessions and
-// ephemerals do not come back. New fencing tokens are above all that were given out, as after Member.Restore. This is a new
-// ensemble: a member of the old one that comes back with its old directory is refused with ErrClusterMismatch. But if more than
-// half of them come back, they resume as the old ensemble, so make sure that they are gone.
+// The others come back with empty directories, under their old ids if you like,
+// with the same Peers or through Join. Sessions and ephemerals do not come
+// back. New fencing tokens are above all that were given out, as after
+// Member.Restore. This is a new ensemble: a member of the old one that comes
+// back with its old directory is refused with ErrClusterMismatch. But if more
+// than half of them come back, they resume as the old ensemble, so make sure
+// that they are gone.
 //
-// Dir has a member if Recover returns no error, and has none otherwise. Errors: ErrNoNode if from is neither a member nor a file,
-// ErrNodeExists if Dir has a member, ErrLocked if from is in use, and those of Open and Restore.
+// Dir has a member if Recover returns no error, and has none otherwise. Errors:
+// ErrNoNode if from is neither a member nor a file, ErrNodeExists if Dir has a
+// member, ErrLocked if from is in use, and those of Open and Restore.
 func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
 	const op = "recover"
 	if ctx == nil {

@@ -27,75 +27,104 @@ type Secret interface {
 	Listen(id, addr string) (*transport.Transport, error)
 }
 
-// Config describes a member. The zero value works: it is an ensemble of one, in memory and without a socket. Open reads a Config
-// and never changes it.
+// Config describes a member. The zero value works: it is an ensemble of one, in
+// memory and without a socket. Open reads a Config and never changes it.
 type Config struct {
-	// ID is this member's name, which never changes. If you give none, it is generated once, and kept in Dir. With Peers every member needs one, because the list names them. With Join or Discover a generated one will do, unless certificates of your own name the members. It has at most 128 bytes, and no spaces, control characters or =.
+	// ID is this member's name, which never changes. If you give none, it is
+	// generated once, and kept in Dir. With Peers every member needs one, because
+	// the list names them. With Join or Discover a generated one will do, unless
+	// certificates of your own name the members. It has at most 128 bytes, and no
+	// spaces, control characters or =.
 	ID string
 
-	// Dir is the directory where the member keeps its state. With "" it keeps it in memory, and after a restart gets it from the
-	// others again. Then everything is lost if all members stop at once.
+	// Dir is the directory where the member keeps its state. With "" it keeps it
+	// in memory, and after a restart gets it from the others again. Then
+	// everything is lost if all members stop at once.
 	Dir string
 
-	// Addr is where this member listens for the others, as "host:port". Without a host it is loopback, and port 0 means any free
-	// port. "" means the address that Peers has for this member. With neither that nor a Transport, there is no network, but an
-	// ensemble of one.
+	// Addr is where this member listens for the others, as "host:port". Without a
+	// host it is loopback, and port 0 means any free port. "" means the address
+	// that Peers has for this member. With neither that nor a Transport, there is
+	// no network, but an ensemble of one.
 	Addr string
 
-	// Secret admits only the members that have the same one. They speak TLS 1.3 on Addr and authenticate each other,
-	// without certificates. Without a Secret, any process that reaches Addr can join and read everything.
+	// Secret admits only the members that have the same one. They speak TLS 1.3 on
+	// Addr and authenticate each other, without certificates. Without a Secret,
+	// any process that reaches Addr can join and read everything.
 	//
-	// It is a transport.Secret, such as transport.Secret(os.Getenv("ZK_SECRET")). Make one with zkctl secret or openssl rand -hex 32;
-	// one that could be guessed is refused. Several may be valid at once, separated by white space. To replace one, first give
-	// every instance both, and then only the new one.
+	// It is a transport.Secret, such as transport.Secret(os.Getenv("ZK_SECRET")).
+	// Make one with zkctl secret or openssl rand -hex 32; one that could be
+	// guessed is refused. Several may be valid at once, separated by white space.
+	// To replace one, first give every instance both, and then only the new one.
 	Secret Secret
 
-	// Transport carries the streams between members. If it is nil, they use Addr, with TLS if there is a Secret, and plain TCP
-	// otherwise. For certificates of your own use transport.TLS.
+	// Transport carries the streams between members. If it is nil, they use Addr,
+	// with TLS if there is a Secret, and plain TCP otherwise. For certificates of
+	// your own use transport.TLS.
 	Transport Transport
 
-	// Advertise is the address under which other members reach this one; "" means Transport.Addr. If it has no port, that is the
-	// port of Transport.Addr. If it has no host, or means all interfaces, the host is found:
-	// its IPv4 address, or that of IPv6 if it has none.
+	// Advertise is the address under which other members reach this one; "" means
+	// Transport.Addr. If it has no port, that is the port of Transport.Addr. If it
+	// has no host, or means all interfaces, the host is found: its IPv4 address,
+	// or that of IPv6 if it has none.
 	Advertise string
 
-	// Peers are the first members of a new ensemble, including this one. Give all of them the same list. They bootstrap the ensemble once all its voters have answered, or a majority has waited 10 s for the others. Later the list only helps to find them.
+	// Peers are the first members of a new ensemble, including this one. Give all
+	// of them the same list. They bootstrap the ensemble once all its voters have
+	// answered, or a majority has waited 10 s for the others. Later the list only
+	// helps to find them.
 	//
-	// If some of them already belong to an ensemble, and have the same Peers, they add this member. So an ensemble can grow from one
-	// to three. The one that has the data must start within 10 s of the others: otherwise two new ones bootstrap an ensemble without it, and it does not start alongside them. With Discover there is no such limit. If they have other Peers, this member waits until AddMember adds it.
+	// If some of them already belong to an ensemble, and have the same Peers, they
+	// add this member. So an ensemble can grow from one to three. The one that has
+	// the data must start within 10 s of the others: otherwise two new ones
+	// bootstrap an ensemble without it, and it does not start alongside them. With
+	// Discover there is no such limit. If they have other Peers, this member waits
+	// until AddMember adds it.
 	Peers []Peer
 
-	// Join are addresses of members of a running ensemble. A new member asks them to add it. Once it is added, Join has no meaning.
-	// The member gets a vote when it is up to date. From then on it counts for the quorum until it is removed, even while it is
-	// gone. So call Leave on an instance that will not come back.
+	// Join are addresses of members of a running ensemble. A new member asks them
+	// to add it. Once it is added, Join has no meaning. The member gets a vote
+	// when it is up to date. From then on it counts for the quorum until it is
+	// removed, even while it is gone. So call Leave on an instance that will not
+	// come back.
 	Join []string
 
-	// Voters is how many members should have a vote, the same on all of them; 0 leaves that to you. A member that joins when there are
-	// enough is an observer. A voter that has not answered for a minute loses its vote to an observer that is up to date, and is an
-	// observer when it comes back. An observer that has not answered for an hour is taken off the list until it comes back.
-	// AddMember and RemoveMember stay. Use an odd number.
+	// Voters is how many members should have a vote, the same on all of them; 0
+	// leaves that to you. A member that joins when there are enough is an
+	// observer. A voter that has not answered for a minute loses its vote to an
+	// observer that is up to date, and is an observer when it comes back. An
+	// observer that has not answered for an hour is taken off the list until it
+	// comes back. AddMember and RemoveMember stay. Use an odd number.
 	//
-	// With Voters all instances can have the same Config but for ID: one that Peers does not list joins through those that it does.
+	// With Voters all instances can have the same Config but for ID: one that
+	// Peers does not list joins through those that it does.
 	Voters int
 
-	// Zone names what fails together with this instance, such as its data centre or rack. The leader gives the votes to members in
-	// different zones, if there are Voters and the members name their zones.
+	// Zone names what fails together with this instance, such as its data centre
+	// or rack. The leader gives the votes to members in different zones, if there
+	// are Voters and the members name their zones.
 	Zone string
 
-	// Discover finds the other instances, so that all can have the same Config, without names and without a list: give it
-	// discover.Names("app:7000"), where app is a name in the DNS that has all their addresses. Voters is 3 then if it is 0. Once as many instances
-	// are there, and every discovered address has answered, they bootstrap the ensemble, and all others join it. It excludes Peers and Join.
+	// Discover finds the other instances, so that all can have the same Config,
+	// without names and without a list: give it discover.Names("app:7000"), where
+	// app is a name in the DNS that has all their addresses. Voters is 3 then if
+	// it is 0. Once as many instances are there, and every discovered address has
+	// answered, they bootstrap the ensemble, and all others join it. It excludes
+	// Peers and Join.
 	Discover Discovery
 
-	// NonVoter makes a joining member a permanent observer: it has all data and all functions, and no vote.
+	// NonVoter makes a joining member a permanent observer: it has all data and
+	// all functions, and no vote.
 	NonVoter bool
 
 	SessionTimeout time.Duration // default 10 s
 	MinTimeout     time.Duration // of a session, default 1 s
 	MaxTimeout     time.Duration // of a session, default 2 min
 
-	// LeaseMargin is how long before the ensemble may expire a session the session's own lease ends. It must be longer than the
-	// clocks of two members can drift apart in one timeout. Default: a tenth of the timeout, at least 100 ms.
+	// LeaseMargin is how long before the ensemble may expire a session the
+	// session's own lease ends. It must be longer than the clocks of two members
+	// can drift apart in one timeout. Default: a tenth of the timeout, at least
+	// 100 ms.
 	LeaseMargin time.Duration
 
 	Heartbeat time.Duration // raft's heartbeat timeout; default 1 s, at least 500 ms
@@ -107,13 +136,16 @@ type Config struct {
 	MaxQueuedBytes  int // bytes of these requests; default 64 MiB
 	WatchBuffer     int // unread events that a watch has room for, 40 bytes each; default 128, at most 2^20
 
-	// MaxEphemerals is how many ephemerals a session may have, unless its SessionConfig says otherwise. It also limits the shared session,
-	// which recipes use. Default 10,000.
+	// MaxEphemerals is how many ephemerals a session may have, unless its
+	// SessionConfig says otherwise. It also limits the shared session, which
+	// recipes use. Default 10,000.
 	MaxEphemerals int
 
-	// SnapshotBytes is how much log is written between snapshots. The default is 64 MiB, or as much as a snapshot takes if that is more.
-	// The last 128 entries before a snapshot stay in the log, for followers that are a little behind.
-	// Where the disk is short of space, snapshots come sooner and fewer entries stay.
+	// SnapshotBytes is how much log is written between snapshots. The default is
+	// 64 MiB, or as much as a snapshot takes if that is more. The last 128 entries
+	// before a snapshot stay in the log, for followers that are a little behind.
+	// Where the disk is short of space, snapshots come sooner and fewer entries
+	// stay.
 	SnapshotBytes int64
 
 	// MaxDataBytes limits the size of the tree: its paths, data and ACLs, with 64
@@ -126,40 +158,48 @@ type Config struct {
 	// only one.
 	MaxDataBytes int64
 
-	// ReapInterval is how often the leader looks for empty containers and overdue TTL znodes; default 1 min.
+	// ReapInterval is how often the leader looks for empty containers and overdue
+	// TTL znodes; default 1 min.
 	ReapInterval time.Duration
 
 	// EnforceQuota makes hard quotas refuse writes. The leader's setting counts.
 	EnforceQuota bool
 
-	// RefuseTTL makes creates with a time to live fail with ErrUnimplemented. The leader's setting counts.
+	// RefuseTTL makes creates with a time to live fail with ErrUnimplemented. The
+	// leader's setting counts.
 	RefuseTTL bool
 
-	// SuperDigest makes a session with this digest identity a super user. It is "user:base64hash", as DigestID returns it. With
-	// anything else, such as the password itself, there is no super user, and Open warns of it.
+	// SuperDigest makes a session with this digest identity a super user. It is
+	// "user:base64hash", as DigestID returns it. With anything else, such as the
+	// password itself, there is no super user, and Open warns of it.
 	SuperDigest string
 
-	// DisableCommitNotice lets followers learn of a commit only from raft, up to 80 ms later. For tests.
+	// DisableCommitNotice lets followers learn of a commit only from raft, up to
+	// 80 ms later. For tests.
 	DisableCommitNotice bool
 
 	// Storage replaces the files under Dir. Fields that are nil get a default.
 	Storage Storage
 
-	// Resolve finds a member's address. If it is nil or fails, the address is the one that the member announced last, or that of
-	// Peers.
+	// Resolve finds a member's address. If it is nil or fails, the address is the
+	// one that the member announced last, or that of Peers.
 	Resolve func(ctx context.Context, id string) (string, error)
 
-	// Now is this member's wall clock; default time.Now. Znodes' times follow the median of the voters' clocks.
-	// If it runs ahead of the monotonic clock, the member asks the leader whether its sessions are alive.
+	// Now is this member's wall clock; default time.Now. Znodes' times follow the
+	// median of the voters' clocks. If it runs ahead of the monotonic clock, the
+	// member asks the leader whether its sessions are alive.
 	Now func() time.Time
 
-	// Logger gets the log. If it is nil, warnings and errors go to slog.Default, and the rest is dropped.
+	// Logger gets the log. If it is nil, warnings and errors go to slog.Default,
+	// and the rest is dropped.
 	Logger *slog.Logger
 
-	// Audit gets a record for each change that a caller asks this member for, even if it is refused. It says who wanted what, the
-	// path and the outcome, but has neither data nor passwords. Digests are in it with their hashes, as in ACLs, since their names
-	// prove nothing. Set it on all members, because only one of them records that an ephemeral ended with its session. Its
-	// handler should be quick, because writes wait for it. Nil means no records.
+	// Audit gets a record for each change that a caller asks this member for, even
+	// if it is refused. It says who wanted what, the path and the outcome, but has
+	// neither data nor passwords. Digests are in it with their hashes, as in ACLs,
+	// since their names prove nothing. Set it on all members, because only one of
+	// them records that an ephemeral ended with its session. Its handler should be
+	// quick, because writes wait for it. Nil means no records.
 	Audit *slog.Logger
 
 	Hooks Hooks
@@ -172,28 +212,33 @@ type Peer struct {
 	Voter bool // false makes it an observer; in Config.Peers, if all are false, all have a vote
 }
 
-// Discovery finds the addresses of the other members. Package discover has it: discover.Names, and discover.Func for a function of yours.
+// Discovery finds the addresses of the other members. Package discover has it:
+// discover.Names, and discover.Func for a function of yours.
 type Discovery interface {
 	Gathering() (ensemble.Gathering, error)
 }
 
-// Transport carries streams between members. Package transport has implementations for TCP and TLS, and transport/memnet one in
-// memory.
+// Transport carries streams between members. Package transport has
+// implementations for TCP and TLS, and transport/memnet one in memory.
 type Transport interface {
-	// Dial opens a stream to the member at addr. Several goroutines may dial at once. It returns early when ctx ends.
+	// Dial opens a stream to the member at addr. Several goroutines may dial at
+	// once. It returns early when ctx ends.
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 
-	// Accept waits for the next stream. One goroutine calls it. After Close it returns net.ErrClosed.
+	// Accept waits for the next stream. One goroutine calls it. After Close it
+	// returns net.ErrClosed.
 	Accept() (net.Conn, error)
 
-	// Close stops accepting and closes every stream accepted or dialled, so that no reader is left waiting.
+	// Close stops accepting and closes every stream accepted or dialled, so that
+	// no reader is left waiting.
 	Close() error
 
 	// Addr is where other members reach this one.
 	Addr() string
 }
 
-// Hooks are called synchronously by the engine: they must not block or call back into the member. Nil fields are skipped.
+// Hooks are called synchronously by the engine: they must not block or call
+// back into the member. Nil fields are skipped.
 type Hooks struct {
 	RoleChanged    func(RoleInfo)
 	SessionOpened  func(SessionInfo)

@@ -13,9 +13,10 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Code is a result code and an error. You can compare it, and use it with errors.Is. Values from -1 to -999 are ZooKeeper's own
-// (see the table in docs/spec/data-model.md, section 13). Values of -1000 and below are ours, and never leave through the
-// ZooKeeper port.
+// Code is a result code and an error. You can compare it, and use it with
+// errors.Is. Values from -1 to -999 are ZooKeeper's own (see the table in
+// docs/spec/data-model.md, section 13). Values of -1000 and below are ours, and
+// never leave through the ZooKeeper port.
 //
 // Its methods are:
 //
@@ -26,7 +27,8 @@ type Code = state.Code
 
 // ZooKeeper's result codes.
 const (
-	// ErrSystem is an internal error: a bug, or a failed disk. The member stops, and Member.Err has the cause.
+	// ErrSystem is an internal error: a bug, or a failed disk. The member stops,
+	// and Member.Err has the cause.
 	ErrSystem Code = -1
 	// ErrInconsistent is the result of the steps of a transaction after the one that failed.
 	ErrInconsistent Code = -2
@@ -36,11 +38,13 @@ const (
 	ErrUnavailable Code = -4
 	// ErrMarshalling means that a request could not be decoded.
 	ErrMarshalling Code = -5
-	// ErrUnimplemented means that the ensemble does not support the request yet, or that a newer release has written the data.
+	// ErrUnimplemented means that the ensemble does not support the request yet,
+	// or that a newer release has written the data.
 	ErrUnimplemented Code = -6
 	// ErrTimeout matches a deadline that has passed. The error itself is context.DeadlineExceeded.
 	ErrTimeout Code = -7
-	// ErrBadArguments means that a path, mode, TTL or configuration is invalid, or an argument is nil.
+	// ErrBadArguments means that a path, mode, TTL or configuration is invalid, or
+	// an argument is nil.
 	ErrBadArguments Code = -8
 	// ErrUnknownSession means that there is no such session.
 	ErrUnknownSession Code = -12
@@ -72,7 +76,8 @@ const (
 	ErrClosed Code = -116
 	// ErrSessionMoved means that the session was attached elsewhere.
 	ErrSessionMoved Code = -118
-	// ErrNotReadOnly means that a read-only session was asked for a write, or for a read that needs a leader.
+	// ErrNotReadOnly means that a read-only session was asked for a write, or for
+	// a read that needs a leader.
 	ErrNotReadOnly Code = -119
 	// ErrEphemeralOnLocalSession means that a local session was asked for an ephemeral znode.
 	ErrEphemeralOnLocalSession Code = -120
@@ -80,7 +85,8 @@ const (
 	ErrNoWatch Code = -121
 	// ErrRequestTimeout is ZooKeeper's timeout of a request. This package never returns it.
 	ErrRequestTimeout Code = -122
-	// ErrReconfigDisabled is ZooKeeper's answer while reconfiguration is switched off. This package never returns it.
+	// ErrReconfigDisabled is ZooKeeper's answer while reconfiguration is switched
+	// off. This package never returns it.
 	ErrReconfigDisabled Code = -123
 	// ErrAuthRequired is ZooKeeper's answer if an authentication scheme is enforced.
 	ErrAuthRequired Code = -124
@@ -98,21 +104,24 @@ const (
 	ErrClusterMismatch Code = -1002
 	// ErrTooLarge means that a value, path or transaction exceeds its limit.
 	ErrTooLarge Code = -1003
-	// ErrRolledBack is the result of a step of a transaction that was fine while another failed, and of a write that the checks of
-	// its session refuse (Session.Guarded).
+	// ErrRolledBack is the result of a step of a transaction that was fine while
+	// another failed, and of a write that the checks of its session refuse
+	// (Session.Guarded).
 	ErrRolledBack Code = -1004
 	// ErrGuard means that OpCheckCreated, OpCheckAbsent or OpCheckChildren did not hold.
 	ErrGuard Code = -1005
 	// ErrNotMember means that this member was removed from the ensemble, or never was in it.
 	ErrNotMember Code = -1006
-	// ErrWiped means that another member runs with this one's id, or that this one's directory is an older copy or was replaced. The
-	// error says what to do.
+	// ErrWiped means that another member runs with this one's id, or that this
+	// one's directory is an older copy or was replaced. The error says what to do.
 	ErrWiped Code = -1007
-	// ErrViewExpired means that a View was open for so long that the member no longer keeps its old content.
+	// ErrViewExpired means that a View was open for so long that the member no
+	// longer keeps its old content.
 	ErrViewExpired Code = -1008
 	// ErrStalled means that a system call on the store did not return.
 	ErrStalled Code = -1009
-	// ErrLocked means that another process, or this one, has the directory open, or that a member runs on a copy of it.
+	// ErrLocked means that another process, or this one, has the directory open,
+	// or that a member runs on a copy of it.
 	ErrLocked Code = -1010
 	// ErrStale means that no leader was heard from for longer than the read allows.
 	ErrStale Code = -1011
@@ -131,8 +140,9 @@ type Error struct {
 	Path string // the znode, if there is one
 	Code Code
 
-	// MaybeApplied is true if, and only if, the outcome of a write is unknown: the caller stopped waiting, or the member stopped,
-	// when the request was already on its way. Reads never set it.
+	// MaybeApplied is true if, and only if, the outcome of a write is unknown: the
+	// caller stopped waiting, or the member stopped, when the request was already
+	// on its way. Reads never set it.
 	MaybeApplied bool
 
 	Err error // the cause, such as a context's error or a disk's, or details that the code does not have; or nil
@@ -184,7 +194,9 @@ func MaybeApplied(err error) bool {
 	return ok && e.MaybeApplied
 }
 
-// The replicated state returns only a code, and so do the checks that run under a lock. The functions below add the reason afterwards, on the member that got the call.
+// The replicated state returns only a code, and so do the checks that run under
+// a lock. The functions below add the reason afterwards, on the member that got
+// the call.
 
 // Error messages spell out these limits, so a change of one must not compile.
 var _ = [1]struct{}{}[(state.MaxMade^20_000)|(state.MaxDeleteTree^100_000)|
@@ -266,7 +278,8 @@ var neededPermission = [...]string{
 	state.DeleteTree:    "it takes PermDelete on the parent of each znode",
 }
 
-// aclProblem says which entry of a list is refused, and why. It does not show ids: one that is no digest may be a password.
+// aclProblem says which entry of a list is refused, and why. It does not show
+// ids: one that is no digest may be a password.
 func aclProblem(list []state.ACL, ids []state.Identity) string {
 	for i := range list {
 		if _, code := state.FixACL(list[i:i+1], ids, state.NewestFormat); code == 0 {

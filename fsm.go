@@ -13,8 +13,10 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// fsm is the state machine: the one writer of the state, on behalf of the ensemble. Everything that reads the state takes mu for
-// reading; the ensemble's goroutine takes it for writing, for at most chunk requests at a time.
+// fsm is the state machine: the one writer of the state, on behalf of the
+// ensemble. Everything that reads the state takes mu for reading; the
+// ensemble's goroutine takes it for writing, for at most chunk requests at a
+// time.
 type fsm struct {
 	watches *watchTable // locks itself; only ever after mu
 	events  fsmEvents
@@ -167,8 +169,9 @@ func (f *fsm) carryOutLocked(zxid Zxid) {
 	f.st.Ended = f.st.Ended[:0]
 }
 
-// replacedLocked notifies watchers of the differences between the state before and the present one, and ends the handles of
-// sessions that are not there any more.
+// replacedLocked notifies watchers of the differences between the state before
+// and the present one, and ends the handles of sessions that are not there any
+// more.
 func (f *fsm) replacedLocked(old *state.State) {
 	f.watches.fireDifferences(old, f.st)
 	for id, h := range f.handles {
@@ -178,7 +181,8 @@ func (f *fsm) replacedLocked(old *state.State) {
 	}
 }
 
-// endLocked ends this member's handle of a session that is closed, expired, or attached anew; unless it is not.
+// endLocked ends this member's handle of a session that is closed, expired, or
+// attached anew; unless it is not.
 func (f *fsm) endLocked(h *hostedSession, now *state.Session) {
 	if now != nil && now.AttachZxid == h.mark {
 		return
@@ -325,16 +329,20 @@ func (f *fsm) Release(v *state.View) {
 	}
 }
 
-// Members compare their states, to notice when one diverges (P18): with each entry goes the leader's digest as of the last batch that it
-// had applied by then, so a member that has come to differ stops at the next entry or the one after. The digest is kept
-// up to date with every change, and a batch costs a comparison of two numbers.
+// Members compare their states, to notice when one diverges (P18): with each
+// entry goes the leader's digest as of the last batch that it had applied by
+// then, so a member that has come to differ stops at the next entry or the one
+// after. The digest is kept up to date with every change, and a batch costs a
+// comparison of two numbers.
 
 const (
-	// recentChecks is how many batches the leader's digest may lag behind the entry that carries it. Each member has one batch in flight at a time.
+	// recentChecks is how many batches the leader's digest may lag behind the
+	// entry that carries it. Each member has one batch in flight at a time.
 	recentChecks = 128
 
-	// checkpointEvery is how many requests lie between two digests that are kept for operators, and keptChecks how many
-	// of those there are, as in ZooKeeper (OP-77).
+	// checkpointEvery is how many requests lie between two digests that are kept
+	// for operators, and keptChecks how many of those there are, as in ZooKeeper
+	// (OP-77).
 	checkpointEvery = 128
 	keptChecks      = 1024
 )
@@ -346,8 +354,9 @@ type checkpoints struct {
 	kept   []state.Checkpoint             // one per checkpointEvery requests, oldest first; up to 2*keptChecks
 }
 
-// add remembers the digest after a batch that took a zxid. A batch without requests must leave none: a configuration changes
-// the sum without a zxid, and a member that began with a snapshot since then has nothing else at that zxid.
+// add remembers the digest after a batch that took a zxid. A batch without
+// requests must leave none: a configuration changes the sum without a zxid, and
+// a member that began with a snapshot since then has nothing else at that zxid.
 func (c *checkpoints) add(now state.Checkpoint) {
 	c.last = (c.last + 1) % recentChecks
 	c.recent[c.last] = now
@@ -369,9 +378,10 @@ func (c *checkpoints) list() []state.Checkpoint { return c.kept[max(0, len(c.kep
 
 func (c *checkpoints) newest() state.Checkpoint { return c.recent[c.last] }
 
-// compare compares the leader's digest with this member's as of the same zxid, if it remembers that. The leader had applied
-// no more than what lies before the entry that it goes with. So a member whose state is not that far, or that has no batch which
-// ends there, has another log: it cannot hide by lagging.
+// compare compares the leader's digest with this member's as of the same zxid,
+// if it remembers that. The leader had applied no more than what lies before
+// the entry that it goes with. So a member whose state is not that far, or that
+// has no batch which ends there, has another log: it cannot hide by lagging.
 func (c *checkpoints) compare(leader state.Checkpoint, applied Zxid) error {
 	if applied < leader.Zxid {
 		return fmt.Errorf("%w: the leader was at %v before this entry, and this member is at %v",
@@ -400,9 +410,11 @@ type StateDigest struct {
 	Sum  uint64
 }
 
-// Digests returns a digest for every 128 requests, the oldest first, for up to 1,024 of them. Each is as of the first log entry
-// after those requests. Members that have applied the same log have the same digests at the same zxids, so you can compare them
-// one by one. They are kept in memory since the member started.
+// Digests returns a digest for every 128 requests, the oldest first, for up to
+// 1,024 of them. Each is as of the first log entry after those requests.
+// Members that have applied the same log have the same digests at the same
+// zxids, so you can compare them one by one. They are kept in memory since the
+// member started.
 func (m *Member) Digests() (list []StateDigest) {
 	m.fsm.reading(func() {
 		for _, c := range m.fsm.checks.list() {

@@ -14,9 +14,11 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Listener has what a network listener, such as the ZooKeeper port, needs of a session and applications do not. It says from
-// outside whether a client is alive, moves sessions between members, has watches that belong to a connection, and answers writes
-// in order without a goroutine for each. It works with absolute paths. Its methods are safe for concurrent use.
+// Listener has what a network listener, such as the ZooKeeper port, needs of a
+// session and applications do not. It says from outside whether a client is
+// alive, moves sessions between members, has watches that belong to a
+// connection, and answers writes in order without a goroutine for each. It
+// works with absolute paths. Its methods are safe for concurrent use.
 type Listener struct {
 	s *Session       // without a prefix or a guard
 	h *hostedSession // the backend of s
@@ -30,7 +32,8 @@ func (s *Session) Listener() *Listener {
 // Password returns what another member asks for before it attaches the session.
 func (l *Listener) Password() []byte { return []byte(l.h.password) }
 
-// Touch says that the client of an External session is alive: the next heartbeat includes the session.
+// Touch says that the client of an External session is alive: the next
+// heartbeat includes the session.
 func (l *Listener) Touch() {
 	l.h.mu.Lock()
 	defer l.h.mu.Unlock()
@@ -71,16 +74,20 @@ func (l *Listener) Renew(ctx context.Context) error {
 	return &Error{Op: "renew", Code: CodeOf(err)}
 }
 
-// Detach releases the session without closing it. The session lives on until its timeout, and may be attached again, here or
-// elsewhere; a local one only here. Its watches are gone.
+// Detach releases the session without closing it. The session lives on until
+// its timeout, and may be attached again, here or elsewhere; a local one only
+// here. Its watches are gone.
 func (l *Listener) Detach() { l.h.detach() }
 
-// Ended returns the zxid of the request by which Session.Close ended the session; 0 if there was none, as for a local session.
+// Ended returns the zxid of the request by which Session.Close ended the
+// session; 0 if there was none, as for a local session.
 func (l *Listener) Ended() Zxid { return Zxid(l.h.ended.Load()) }
 
-// OfferClientAddr is SetClientAddr for a listener. A listener knows where it listens, but not whether clients can reach it there.
-// So an address that the program has set with SetClientAddr, in this run or an earlier one, takes precedence. OfferClientAddr
-// only replaces an address that has the same host and another port. If nothing has changed, it costs no log entry.
+// OfferClientAddr is SetClientAddr for a listener. A listener knows where it
+// listens, but not whether clients can reach it there. So an address that the
+// program has set with SetClientAddr, in this run or an earlier one, takes
+// precedence. OfferClientAddr only replaces an address that has the same host
+// and another port. If nothing has changed, it costs no log entry.
 func (m *Member) OfferClientAddr(ctx context.Context, addr string) error {
 	err := m.checkAdminCall(ctx, "offer client address", state.ValidClients(addr), "the address is not host:port")
 	known := m.clientAddr.Load() != nil
@@ -116,10 +123,12 @@ func (m *Member) WaitZxid(ctx context.Context, z Zxid) error {
 	return nil
 }
 
-// Upgrade makes a local session known to the ensemble, under the same id and password and with its watches. It may then own
-// ephemerals, and be attached on other members. Upgrade returns at once. Its request comes before all that are made after
-// it has returned. If the request is refused, the session is over. For a session that is not local, Upgrade does nothing. Errors:
-// ErrThrottled, and those of a session that is over; the session then stays local.
+// Upgrade makes a local session known to the ensemble, under the same id and
+// password and with its watches. It may then own ephemerals, and be attached on
+// other members. Upgrade returns at once. Its request comes before all that are
+// made after it has returned. If the request is refused, the session is over.
+// For a session that is not local, Upgrade does nothing. Errors: ErrThrottled,
+// and those of a session that is over; the session then stays local.
 func (l *Listener) Upgrade(ctx context.Context) error {
 	h := l.h
 	if h.scope.Load() == scopeEnsemble {
@@ -161,17 +170,21 @@ type Call struct {
 	Done    chan *Call // receives the call when it is complete
 }
 
-// Go starts a transaction and returns at once. Calls are applied in the order of Go, and sent to done in that order. done must
-// have room: if it is full, the notice is dropped. If a call is refused at once, for example with ErrThrottled because a queue is
-// full, it is complete when Go returns, before those that are under way. Go does not touch the request's bytes after it has
+// Go starts a transaction and returns at once. Calls are applied in the order
+// of Go, and sent to done in that order. done must have room: if it is full,
+// the notice is dropped. If a call is refused at once, for example with
+// ErrThrottled because a queue is full, it is complete when Go returns, before
+// those that are under way. Go does not touch the request's bytes after it has
 // returned.
 //
-// The replicated state checks the paths. A request that it refuses takes a zxid, and gets the code that ZooKeeper's order of
-// checks gives it. A listener may set an undefined bit in a create's mode, for a flag that it does not
-// know. Such a create is refused with ErrBadArguments before anything else is checked.
+// The replicated state checks the paths. A request that it refuses takes a
+// zxid, and gets the code that ZooKeeper's order of checks gives it. A listener
+// may set an undefined bit in a create's mode, for a flag that it does not
+// know. Such a create is refused with ErrBadArguments before anything else is
+// checked.
 //
-// As in ZooKeeper, only its size limits a transaction. Config.MaxTxnOps does not
-// apply.
+// As in ZooKeeper, only its size limits a transaction. Config.MaxTxnOps does
+// not apply.
 func (l *Listener) Go(ctx context.Context, done chan *Call, ops ...Op) *Call {
 	if done == nil {
 		done = make(chan *Call, 1)
@@ -270,8 +283,9 @@ func (l *Listener) sink(op string) error {
 	return nil
 }
 
-// Read reads a znode. If watch is set, it also sets a one-shot watch whose event goes to SessionConfig.Events. Null data is nil,
-// and empty data is not. The zxid is that of the state that was read.
+// Read reads a znode. If watch is set, it also sets a one-shot watch whose
+// event goes to SessionConfig.Events. Null data is nil, and empty data is not.
+// The zxid is that of the state that was read.
 func (l *Listener) Read(ctx context.Context, path string, watch bool) (data []byte, st Stat, z Zxid, err error) {
 	path = orRoot(path)
 	var null bool
@@ -290,7 +304,8 @@ func (l *Listener) Read(ctx context.Context, path string, watch bool) (data []by
 	return copyData(s, null), publicStat(inner), z, nil
 }
 
-// Stat is Read for exists: it sets the watch whether or not the znode exists. A path with a NUL byte is ErrBadArguments.
+// Stat is Read for exists: it sets the watch whether or not the znode exists. A
+// path with a NUL byte is ErrBadArguments.
 func (l *Listener) Stat(ctx context.Context, path string, watch bool) (st Stat, ok bool, z Zxid, err error) {
 	path = orRoot(path)
 	if strings.IndexByte(path, 0) >= 0 {
@@ -352,7 +367,9 @@ func (l *Listener) observe(
 	})
 }
 
-// read runs fn on the state. It lets the member catch up first, because the client may have seen a write on another member that this one is about to apply.
+// read runs fn on the state. It lets the member catch up first, because the
+// client may have seen a write on another member that this one is about to
+// apply.
 func (l *Listener) read(ctx context.Context, op, path string, fn func(*state.State) Code) error {
 	l.h.sm.ensemble.Reads.CatchUp(ctx)
 	if err := l.s.begin(ctx, op, path); err != nil {
@@ -437,9 +454,10 @@ type WatchSet struct {
 	Data, Exist, Child, Persistent, Recursive []string
 }
 
-// SetWatches sets watches again after a reconnect. A change since then is reported at once, with zxid -1, and its watch is not
-// set. No permission is needed. If the session may not have so many watches, nothing is reported or set, and the
-// error is ErrThrottled.
+// SetWatches sets watches again after a reconnect. A change since then is
+// reported at once, with zxid -1, and its watch is not set. No permission is
+// needed. If the session may not have so many watches, nothing is reported or
+// set, and the error is ErrThrottled.
 func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 	if err := l.sink("set watches"); err != nil {
 		return err
@@ -542,8 +560,9 @@ func (l *Listener) ACL(ctx context.Context, path string) ([]ACL, Stat, Zxid, err
 	return listedACL(acl), publicStat(st), z, nil
 }
 
-// Allowed reports whether the session has any of the wanted permissions on a znode. A listener needs it if it does
-// something of its own for a client. Errors: ErrNoNode, ErrNoAuth.
+// Allowed reports whether the session has any of the wanted permissions on a
+// znode. A listener needs it if it does something of its own for a client.
+// Errors: ErrNoNode, ErrNoAuth.
 func (l *Listener) Allowed(ctx context.Context, path string, want Perm) error {
 	return l.read(ctx, "allowed", path, func(t *state.State) Code {
 		n := t.Find(orRoot(path))
@@ -557,8 +576,8 @@ func (l *Listener) Allowed(ctx context.Context, path string, want Perm) error {
 	})
 }
 
-// Ephemerals lists the paths of the session's ephemerals that start with prefix, compared as text. The zxid is that of
-// the state that was read.
+// Ephemerals lists the paths of the session's ephemerals that start with
+// prefix, compared as text. The zxid is that of the state that was read.
 func (l *Listener) Ephemerals(ctx context.Context, prefix string) (paths []string, z Zxid, err error) {
 	err = l.read(ctx, "ephemerals", prefix, func(t *state.State) Code {
 		z = t.Zxid
@@ -575,8 +594,8 @@ func (l *Listener) Ephemerals(ctx context.Context, prefix string) (paths []strin
 // countAtOnce is how many descendants are counted while nothing is applied.
 const countAtOnce = 16 * state.Chunk
 
-// Descendants counts everything below path. The zxid is that of the state that was read. Counting many znodes does not
-// hold up others.
+// Descendants counts everything below path. The zxid is that of the state that
+// was read. Counting many znodes does not hold up others.
 func (l *Listener) Descendants(ctx context.Context, path string) (count int, z Zxid, err error) {
 	path = orRoot(path)
 	few := true
@@ -630,8 +649,9 @@ type ReadResult struct {
 // maxMultiRead is how many bytes one MultiRead may answer with.
 const maxMultiRead = 64 << 20
 
-// MultiRead answers all requests from one state, each by itself. The error is ErrTooLarge if the answers have more than
-// 64 MiB. Reading many znodes does not hold up others.
+// MultiRead answers all requests from one state, each by itself. The error is
+// ErrTooLarge if the answers have more than 64 MiB. Reading many znodes does
+// not hold up others.
 func (l *Listener) MultiRead(ctx context.Context, reads ...ReadRequest) (results []ReadResult, z Zxid, err error) {
 	m := multiRead{reads: reads, results: make([]ReadResult, len(reads)), found: make([]*string, len(reads))}
 	few := true
@@ -748,8 +768,9 @@ func (m *multiRead) take(i int, path string, c *state.Content, limit int) Code {
 	return 0
 }
 
-// AddAuth adds identities to the session, for all its later requests. It believes what it is given. So a listener may
-// only pass on digest credentials from a client, and has to state the other schemes itself.
+// AddAuth adds identities to the session, for all its later requests. It
+// believes what it is given. So a listener may only pass on digest credentials
+// from a client, and has to state the other schemes itself.
 func (l *Listener) AddAuth(ctx context.Context, auth ...Auth) error {
 	out, err := l.addAuth(ctx, auth)
 	ids, _ := l.h.sm.identities(auth)

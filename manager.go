@@ -269,7 +269,8 @@ func (sm *sessionManager) closeStaleShared(ctx context.Context) {
 	}
 }
 
-// dropHandle drops a handle whose close could not be confirmed: the ensemble will expire the session.
+// dropHandle drops a handle whose close could not be confirmed: the ensemble
+// will expire the session.
 func (sm *sessionManager) dropHandle(h *hostedSession) {
 	sm.fsm.mu.Lock()
 	if sm.fsm.handles[h.id] == h {
@@ -371,11 +372,14 @@ func (sm *sessionManager) sessionTimeout(id SessionID) (timeout time.Duration, k
 	return timeout, known
 }
 
-// A local session is known to its member alone (SS-22): nothing in the log opens, renews, expires or closes it. What it
-// writes travels without a session, under its identities. It has the mark 0, which no attachment gives, so when it is
-// upgraded, requests that were made before the upgrade's outcome was known are still the session's (SS-24).
+// A local session is known to its member alone (SS-22): nothing in the log
+// opens, renews, expires or closes it. What it writes travels without a
+// session, under its identities. It has the mark 0, which no attachment gives,
+// so when it is upgraded, requests that were made before the upgrade's outcome
+// was known are still the session's (SS-24).
 
-// What a session is to the ensemble. A local session goes from scopeMember through scopeUpgrading to scopeEnsemble; all others begin there.
+// What a session is to the ensemble. A local session goes from scopeMember
+// through scopeUpgrading to scopeEnsemble; all others begin there.
 const (
 	scopeEnsemble  uint32 = iota // the state has it
 	scopeMember                  // its member alone has it
@@ -437,7 +441,8 @@ func (sm *sessionManager) startLocal(op string, h *hostedSession) (*hostedSessio
 	return h, nil
 }
 
-// attachLocal is Attach for a local session of this member; here is false where there is none of that id.
+// attachLocal is Attach for a local session of this member; here is false where
+// there is none of that id.
 func (sm *sessionManager) attachLocal(
 	id SessionID, password string, cfg SessionConfig, ids []state.Identity,
 ) (h *hostedSession, here bool, err error) {
@@ -517,7 +522,8 @@ func (h *hostedSession) detachLocal() bool {
 	return true
 }
 
-// closeLocal closes a local session; it reports whether it was one. One that was attached anew is another handle's.
+// closeLocal closes a local session; it reports whether it was one. One that
+// was attached anew is another handle's.
 func (h *hostedSession) closeLocal() (local bool, err error) {
 	defer h.lockOrder()()
 	if h.scope.Load() != scopeMember {
@@ -543,7 +549,8 @@ func (h *hostedSession) expiresAt() time.Time {
 	return h.touched.Add(h.timeout)
 }
 
-// expireLocal ends the local sessions that were not touched within their timeout, and returns when the next one may expire; zero if there is none.
+// expireLocal ends the local sessions that were not touched within their
+// timeout, and returns when the next one may expire; zero if there is none.
 func (sm *sessionManager) expireLocal(sessions []*hostedSession) (next time.Time) {
 	for _, h := range sessions {
 		if h.scope.Load() != scopeMember {
@@ -590,7 +597,8 @@ func (h *hostedSession) addLocal(ids []state.Identity) (bool, error) {
 	return true, err
 }
 
-// finishUpgrade is called when an upgrade was applied, with its code; the session may be over again by now.
+// finishUpgrade is called when an upgrade was applied, with its code; the
+// session may be over again by now.
 func (sm *sessionManager) finishUpgrade(h *hostedSession, code Code, sent time.Time) {
 	sm.fsm.locked(func() {
 		h.scope.Store(scopeEnsemble)

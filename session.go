@@ -17,7 +17,8 @@ import (
 // State is the state of a session, as far as the session knows.
 type State uint8
 
-// A session starts Active, may be Suspended and Active again any number of times, and ends Expired or Closed.
+// A session starts Active, may be Suspended and Active again any number of
+// times, and ends Expired or Closed.
 const (
 	// StateActive: the lease is valid. No leader can expire the session before the lease ends.
 	StateActive State = iota
@@ -39,33 +40,40 @@ func (s State) String() string {
 
 // SessionConfig describes a session. The zero value takes the member's defaults.
 type SessionConfig struct {
-	// Timeout is how long the session lives on when its member is silent; 0 means Config.SessionTimeout. A timeout outside
-	// Config.MinTimeout and Config.MaxTimeout is changed to the nearest allowed one. The log mentions that, and Session.Timeout returns it.
+	// Timeout is how long the session lives on when its member is silent; 0 means
+	// Config.SessionTimeout. A timeout outside Config.MinTimeout and
+	// Config.MaxTimeout is changed to the nearest allowed one. The log mentions
+	// that, and Session.Timeout returns it.
 	Timeout time.Duration
 
 	// Name is shown by Sessions and in logs; at most 256 bytes.
 	Name string
 
-	// Auth has the identities for access control lists. The member does not verify them, because the program is trusted.
+	// Auth has the identities for access control lists. The member does not verify
+	// them, because the program is trusted.
 	Auth []Auth
 
-	// External leaves it to a listener to say that the session is alive: it lives as long as Listener.Touch is called.
+	// External leaves it to a listener to say that the session is alive: it lives
+	// as long as Listener.Touch is called.
 	External bool
 
-	// Events gets the events of watches that a listener sets through Session.Listener, and EventSession as the last one. It is
-	// called in order, before any read can show the change. That is under the state machine's lock, so it must not block or call
-	// back.
+	// Events gets the events of watches that a listener sets through
+	// Session.Listener, and EventSession as the last one. It is called in order,
+	// before any read can show the change. That is under the state machine's lock,
+	// so it must not block or call back.
 	Events func(Event)
 
 	// MaxEphemerals is how many ephemerals the session may own; 0 means Config.MaxEphemerals.
 	MaxEphemerals int
 
-	// MaxWatches is how many watches the session may have; 0 means 1,000,000. Each counts once more for every 512 bytes of its
-	// path, and a persistent one of WatchNode counts twice.
+	// MaxWatches is how many watches the session may have; 0 means 1,000,000. Each
+	// counts once more for every 512 bytes of its path, and a persistent one of
+	// WatchNode counts twice.
 	MaxWatches int
 }
 
-// Auth is one identity. For digest, Cred is "user:password". For x509, sasl, ip and super it is the identity itself.
+// Auth is one identity. For digest, Cred is "user:password". For x509, sasl, ip
+// and super it is the identity itself.
 type Auth struct {
 	Scheme string
 	Cred   []byte
@@ -82,8 +90,9 @@ type SessionInfo struct {
 	Killed     bool
 }
 
-// SessionSource returns the session to work with. A *Member returns its shared session, and a new one after an expiry. A *Session
-// returns itself as long as it lives.
+// SessionSource returns the session to work with. A *Member returns its shared
+// session, and a new one after an expiry. A *Session returns itself as long as
+// it lives.
 type SessionSource interface {
 	Session(ctx context.Context) (*Session, error)
 }
@@ -100,9 +109,11 @@ type noCopy struct{}
 func (*noCopy) Lock()   {}
 func (*noCopy) Unlock() {}
 
-// Session says that its owner is alive, and is how you read and write znodes. It owns ephemerals and watches. Sequential calls
-// take effect in order, and a session sees its own writes. Sessions are cheap, have no goroutine of their own, and are
-// safe for concurrent use. A session ends with its member's process, unless a listener attaches it elsewhere in time.
+// Session says that its owner is alive, and is how you read and write znodes.
+// It owns ephemerals and watches. Sequential calls take effect in order, and a
+// session sees its own writes. Sessions are cheap, have no goroutine of their
+// own, and are safe for concurrent use. A session ends with its member's
+// process, unless a listener attaches it elsewhere in time.
 type Session struct {
 	_ noCopy
 	*handle
@@ -264,12 +275,13 @@ func (s *Session) Member() *Member { return s.member }
 // Timeout returns the session's timeout after negotiation.
 func (s *Session) Timeout() time.Duration { return s.timeout }
 
-// State returns the state that the session knows, without I/O or waiting. It looks at the clock, so a program that was paused for
-// longer than its lease learns it from the first call.
+// State returns the state that the session knows, without I/O or waiting. It
+// looks at the clock, so a program that was paused for longer than its lease
+// learns it from the first call.
 func (s *Session) State() State { return s.checkState() }
 
-// States yields the state, and then every change of it. A slow consumer gets only the newest. It ends after a final state, or
-// with ctx's error.
+// States yields the state, and then every change of it. A slow consumer gets
+// only the newest. It ends after a final state, or with ctx's error.
 func (s *Session) States(ctx context.Context) iter.Seq2[State, error] {
 	return func(yield func(State, error) bool) {
 		if ctx == nil {
@@ -295,16 +307,17 @@ func (s *Session) States(ctx context.Context) iter.Seq2[State, error] {
 	}
 }
 
-// Deadline returns when the lease ends if it is not renewed. It moves forward with every heartbeat that the leader has
-// acknowledged.
+// Deadline returns when the lease ends if it is not renewed. It moves forward
+// with every heartbeat that the leader has acknowledged.
 func (s *Session) Deadline() time.Time {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.deadline
 }
 
-// Context returns a context that ends when the lease ends or the session is over. Its cause is the reason. If the session
-// recovers from a suspension, it has a new context, and the old one stays ended.
+// Context returns a context that ends when the lease ends or the session is
+// over. Its cause is the reason. If the session recovers from a suspension, it
+// has a new context, and the old one stays ended.
 func (s *Session) Context() context.Context {
 	s.checkState()
 	s.mu.Lock()
@@ -312,9 +325,11 @@ func (s *Session) Context() context.Context {
 	return s.lease
 }
 
-// ContextWhile returns a context that ends when ctx does, when the lease ends, or as soon as this member learns that the znode
-// created at t is gone. In the last case its cause is ErrNoNode. Recipes build their locks and leaderships on it. It starts no goroutine. Call
-// cancel to free it. Errors: ErrNoNode if that znode is not there now, ErrNoAuth if the session may not read it.
+// ContextWhile returns a context that ends when ctx does, when the lease ends,
+// or as soon as this member learns that the znode created at t is gone. In the
+// last case its cause is ErrNoNode. Recipes build their locks and leaderships
+// on it. It starts no goroutine. Call cancel to free it. Errors: ErrNoNode if
+// that znode is not there now, ErrNoAuth if the session may not read it.
 func (s *Session) ContextWhile(
 	ctx context.Context, path string, t Token,
 ) (held context.Context, cancel context.CancelFunc, err error) {
@@ -325,7 +340,8 @@ func (s *Session) ContextWhile(
 	if err := s.checkPath("context while", path, full); err != nil {
 		return nil, nil, err
 	}
-	// A child of the lease ends with it, not soon after. So Close cancels what the session holds before the ensemble deletes its znodes (HELD-S5).
+	// A child of the lease ends with it, not soon after. So Close cancels what the
+	// session holds before the ensemble deletes its znodes (HELD-S5).
 	lease := s.Context()
 	under, end := context.WithCancelCause(lease)
 	held = &whileContext{under, ctx}
@@ -354,7 +370,8 @@ func (s *Session) ContextWhile(
 	}, nil
 }
 
-// whileContext ends with the lease and has the values and the deadline of the context it was made for.
+// whileContext ends with the lease and has the values and the deadline of the
+// context it was made for.
 type whileContext struct {
 	context.Context
 	of context.Context
@@ -372,23 +389,26 @@ func (c *whileContext) Value(key any) any {
 // Done is closed when the session has expired or was closed.
 func (s *Session) Done() <-chan struct{} { return s.done }
 
-// Err returns nil while the session may be alive, then ErrSessionExpired, ErrSessionMoved or ErrClosed.
+// Err returns nil while the session may be alive, then ErrSessionExpired,
+// ErrSessionMoved or ErrClosed.
 func (s *Session) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.err
 }
 
-// Now returns the ensemble's time as far as this member knows it. That is the leader's timestamp of the last entry, continued by the
-// local monotonic clock. It never goes back on one member. So after a time without a leader, or if the leader slows its timestamps
-// down, it can be ahead of them. It then stands still until they have caught up.
+// Now returns the ensemble's time as far as this member knows it. That is the
+// leader's timestamp of the last entry, continued by the local monotonic clock.
+// It never goes back on one member. So after a time without a leader, or if the
+// leader slows its timestamps down, it can be ahead of them. It then stands
+// still until they have caught up.
 func (s *Session) Now() time.Time { return s.backend.now() }
 
 // LastZxid returns the zxid of the last request that this member has applied.
 func (s *Session) LastZxid() Zxid { return s.backend.lastZxid() }
 
-// Sub returns a handle on the same session whose paths start below prefix: for Sub("/app") the znode /app/config is /config.
-// Closing it closes the session.
+// Sub returns a handle on the same session whose paths start below prefix: for
+// Sub("/app") the znode /app/config is /config. Closing it closes the session.
 func (s *Session) Sub(prefix string) *Session {
 	if prefix == "/" {
 		prefix = ""
@@ -422,10 +442,11 @@ func trimPrefix(prefix, path string) string {
 	return path
 }
 
-// Close ends the session. Before it returns, its ephemerals are deleted and its watches closed. It waits at most for the
-// session's timeout, after which the ensemble ends the session by itself. An error means that the session and its ephemerals may
-// live on until then, because no leader was found, the member has stopped, or a listener has detached the session. You may close
-// twice.
+// Close ends the session. Before it returns, its ephemerals are deleted and its
+// watches closed. It waits at most for the session's timeout, after which the
+// ensemble ends the session by itself. An error means that the session and its
+// ephemerals may live on until then, because no leader was found, the member
+// has stopped, or a listener has detached the session. You may close twice.
 func (s *Session) Close() error {
 	if s.guard != nil {
 		return nil

@@ -68,8 +68,9 @@ func (r *Role) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// Stats has a member's counters, for any metrics system. Counts and summaries begin when the member is opened. Unless they say
-// otherwise, they are about this member only.
+// Stats has a member's counters, for any metrics system. Counts and summaries
+// begin when the member is opened. Unless they say otherwise, they are about
+// this member only.
 type Stats struct {
 	Role                                 Role
 	Term                                 uint64
@@ -98,7 +99,8 @@ type Stats struct {
 	SnapshotsSent int64                  // to members that lagged too far behind for the log, as the leader
 	Waiting       int64                  // now: linearizable reads, and calls of Sync and Ready
 
-	// How Open went: for how long it read log and snapshot, and how many entries the log had beyond the snapshot.
+	// How Open went: for how long it read log and snapshot, and how many entries
+	// the log had beyond the snapshot.
 	Loading time.Duration
 	Loaded  int64
 
@@ -178,8 +180,9 @@ func (m *Member) Leader() (Peer, bool) {
 	return Peer{ID: info.Leader, Addr: m.ensemble.Membership.AddrOf(m.ensemble.Life.Context(), info.Leader), Voter: true}, true
 }
 
-// Roles yields the role, and then every change of role, term or leader. A slow consumer gets only the newest. It ends after
-// RoleStopped, or with ctx's error.
+// Roles yields the role, and then every change of role, term or leader. A slow
+// consumer gets only the newest. It ends after RoleStopped, or with ctx's
+// error.
 func (m *Member) Roles(ctx context.Context) iter.Seq2[RoleInfo, error] {
 	if ctx == nil {
 		return func(yield func(RoleInfo, error) bool) { yield(RoleInfo{}, badContext("roles")) }
@@ -203,8 +206,9 @@ func (m *Member) Roles(ctx context.Context) iter.Seq2[RoleInfo, error] {
 
 func publicRole(i ensemble.RoleInfo) RoleInfo { return RoleInfo{Role(i.Role), i.Term, i.Leader} }
 
-// Ready returns once a leader is known, and this member has applied everything that was committed when it asked. An error says
-// why it stopped waiting: ctx has ended, or the member has.
+// Ready returns once a leader is known, and this member has applied everything
+// that was committed when it asked. An error says why it stopped waiting: ctx
+// has ended, or the member has.
 func (m *Member) Ready(ctx context.Context) error {
 	if ctx == nil {
 		return badContext("ready")
@@ -251,15 +255,19 @@ func (c *counters) summarize(st *Stats) {
 	})
 }
 
-// Summary sums up measurements of one quantity: how long something took, how large it was, how many there were. Quantiles may be up to 25% too low. Without measurements everything is 0.
+// Summary sums up measurements of one quantity: how long something took, how
+// large it was, how many there were. Quantiles may be up to 25% too low.
+// Without measurements everything is 0.
 type Summary[T ~int64] struct {
 	Count               int64
 	Sum, Min, Max       T
 	P50, P95, P99, P999 T
 }
 
-// Recorder takes measurements for a Summary. The zero value is ready for use, and takes 2 KiB. It is safe for concurrent use, and
-// takes no locks. The counters of Stats are made of it. A program that measures more, as package wire does, may use it too.
+// Recorder takes measurements for a Summary. The zero value is ready for use,
+// and takes 2 KiB. It is safe for concurrent use, and takes no locks. The
+// counters of Stats are made of it. A program that measures more, as package
+// wire does, may use it too.
 type Recorder[T ~int64] struct{ r measure.Recorder[T] }
 
 // Add counts one measurement; one below 0 counts as 0.
@@ -268,10 +276,12 @@ func (r *Recorder[T]) Add(measured T) { r.r.Add(measured) }
 // Last returns the measurement that was added last, or -1 if there is none.
 func (r *Recorder[T]) Last() T { return r.r.Last() }
 
-// Summary sums up what was added. A measurement that arrives meanwhile may be in one field and not yet in another.
+// Summary sums up what was added. A measurement that arrives meanwhile may be
+// in one field and not yet in another.
 func (r *Recorder[T]) Summary() Summary[T] { return Summary[T](r.r.Summary()) }
 
-// Health says how the member is, for an orchestrator that decides whether to restart its process, and whether to send it requests.
+// Health says how the member is, for an orchestrator that decides whether to
+// restart its process, and whether to send it requests.
 type Health struct {
 	Live  error // why to restart the process; nil while that would not help. Other members have no part in it
 	Ready error // why to send requests elsewhere for now; nil while this member serves them
@@ -280,9 +290,11 @@ type Health struct {
 // healthTime bounds what Health asks of others.
 const healthTime = time.Second
 
-// Health returns how the member is. It is not live if it has stopped by itself, for example because of a disk error. A member
-// that was closed or removed is live. It is ready if it knows a leader, has caught up since it was opened, and is not shutting
-// down. After the start Health asks the leader once, for at most a second, and after that it sends no message.
+// Health returns how the member is. It is not live if it has stopped by itself,
+// for example because of a disk error. A member that was closed or removed is
+// live. It is ready if it knows a leader, has caught up since it was opened,
+// and is not shutting down. After the start Health asks the leader once, for at
+// most a second, and after that it sends no message.
 func (m *Member) Health(ctx context.Context) (h Health) {
 	if ctx == nil {
 		return Health{Ready: badContext("health")}
@@ -320,8 +332,9 @@ func (m *Member) WriteTimes() Summary[time.Duration] {
 	return Summary[time.Duration](m.stats.Latency.Summary())
 }
 
-// Members lists the members that this one knows, with what each of them answers. A member that does not answer within a second
-// has RoleUnknown, and zero Applied and LastSeen.
+// Members lists the members that this one knows, with what each of them
+// answers. A member that does not answer within a second has RoleUnknown, and
+// zero Applied and LastSeen.
 func (m *Member) Members(ctx context.Context) ([]MemberInfo, error) {
 	if ctx == nil {
 		return nil, badContext("members")
@@ -349,15 +362,17 @@ type MemberInfo struct {
 	ClientAddr string // where it serves clients, as Member.SetClientAddr said; "" if it does not
 }
 
-// WatchInfo is one watch on this member. Watches are not replicated: each member knows only those of its own sessions.
+// WatchInfo is one watch on this member. Watches are not replicated: each
+// member knows only those of its own sessions.
 type WatchInfo struct {
 	Path    string
 	Session SessionID
 	Type    WatchType // data, children, persistent or recursive
 }
 
-// Watches lists the watches on this member by path, session and type, each once. ZooKeeper's own commands leave out those of type
-// WatchTypeChildren. It is for operators: the list is as long as there are watches.
+// Watches lists the watches on this member by path, session and type, each
+// once. ZooKeeper's own commands leave out those of type WatchTypeChildren. It
+// is for operators: the list is as long as there are watches.
 func (m *Member) Watches(ctx context.Context) ([]WatchInfo, error) {
 	if ctx == nil {
 		return nil, badContext("watches")
@@ -372,8 +387,9 @@ func (m *Member) Watches(ctx context.Context) ([]WatchInfo, error) {
 	return slices.Compact(list), nil
 }
 
-// Listed reports whether a session without identities can find a path by listing what is above it, because no access control list hides its name.
-// The path need not exist.
+// Listed reports whether a session without identities can find a path by
+// listing what is above it, because no access control list hides its name. The
+// path need not exist.
 func (m *Member) Listed(path string) bool {
 	listed := strings.HasPrefix(path, "/")
 	m.fsm.reading(func() {
@@ -386,7 +402,8 @@ func (m *Member) Listed(path string) bool {
 	return listed
 }
 
-// list goes through the tables a little at a time: what is registered or dropped meanwhile may or may not show.
+// list goes through the tables a little at a time: what is registered or
+// dropped meanwhile may or may not show.
 func (t *watchTable) list() (list []WatchInfo) {
 	for _, l := range [...]*watchList{t.data, t.child, t.subtree} {
 		t.mu.Lock()
@@ -409,7 +426,8 @@ func (t *watchTable) list() (list []WatchInfo) {
 	return list
 }
 
-// kind is a watch's type; 0 for the second entry of a persistent watch, which has one in either table.
+// kind is a watch's type; 0 for the second entry of a persistent watch, which
+// has one in either table.
 func (w *watch) kind() WatchType {
 	switch {
 	case w.mode == watchRecursive:
@@ -424,7 +442,8 @@ func (w *watch) kind() WatchType {
 	return WatchTypePersistent
 }
 
-// Ephemerals lists the ephemerals of a session, on whatever member it is, by path. Error: ErrUnknownSession.
+// Ephemerals lists the ephemerals of a session, on whatever member it is, by
+// path. Error: ErrUnknownSession.
 func (m *Member) Ephemerals(ctx context.Context, id SessionID) (paths []string, err error) {
 	if ctx == nil {
 		return nil, badContext("ephemerals")

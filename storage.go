@@ -14,22 +14,27 @@ import (
 	"github.com/zk/zk/internal/raftstore"
 )
 
-// Storage is where a member keeps its state, if that is not in files under Config.Dir. All of it belongs to one member at a time.
-// It need not check what it reads, because the member puts a checksum on every entry, vote and value. But whatever a call has
-// written when it returns must still be there after a crash.
+// Storage is where a member keeps its state, if that is not in files under
+// Config.Dir. All of it belongs to one member at a time. It need not check what
+// it reads, because the member puts a checksum on every entry, vote and value.
+// But whatever a call has written when it returns must still be there after a
+// crash.
 //
-// The first error ends the member. So does a call of Log or Stable, or of a snapshot's sink, that takes longer than 5 s.
+// The first error ends the member. So does a call of Log or Stable, or of a
+// snapshot's sink, that takes longer than 5 s.
 type Storage struct {
 	// Log keeps log entries. It may take their bytes as they are and must not change them.
 	Log raft.LogStore
 
-	// Stable keeps the term, the vote and the member's identity, and so belongs to Log: the one is worth nothing
-	// without the other. Of a missing key it returns an empty value, or an error that reads "not found".
+	// Stable keeps the term, the vote and the member's identity, and so belongs to
+	// Log: the one is worth nothing without the other. Of a missing key it returns
+	// an empty value, or an error that reads "not found".
 	Stable raft.StableStore
 
-	// Snapshots keeps whole states, the two newest at least. A snapshot counts once its sink is closed; List has the
-	// newest first. If it has a method Room(bytes int64) error, that is asked before each snapshot whether there is room
-	// for one of about that size; an error puts it off.
+	// Snapshots keeps whole states, the two newest at least. A snapshot counts
+	// once its sink is closed; List has the newest first. If it has a method
+	// Room(bytes int64) error, that is asked before each snapshot whether there is
+	// room for one of about that size; an error puts it off.
 	//
 	// If it has a method Free() (bytes int64, known bool), the member takes that
 	// for the free space of one volume with the log and the snapshots, and keeps
@@ -146,7 +151,8 @@ func (p *Storage) inDir(dir string, logger *slog.Logger, opened *releases) (err 
 	return nil
 }
 
-// releases is what to undo, the oldest last: the directory's lock ends when nothing in it is open any more.
+// releases is what to undo, the oldest last: the directory's lock ends when
+// nothing in it is open any more.
 type releases []func() error
 
 func (r releases) release() error {

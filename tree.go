@@ -19,8 +19,9 @@ type Znode struct {
 	Stat Stat
 }
 
-// ValidPath reports whether path names a znode: absolute, without a trailing slash, empty, "." or ".."
-// segments, and without the characters ZooKeeper refuses. The error is ErrBadArguments.
+// ValidPath reports whether path names a znode: absolute, without a trailing
+// slash, empty, "." or ".." segments, and without the characters ZooKeeper
+// refuses. The error is ErrBadArguments.
 func ValidPath(path string) error {
 	if why := state.BadPath(path); why != "" {
 		return reject("path", path, ErrBadArguments, why)
@@ -28,8 +29,8 @@ func ValidPath(path string) error {
 	return nil
 }
 
-// Sequence returns the number at the end of a sequential znode's name. It is false if the name does not end in at least ten
-// digits.
+// Sequence returns the number at the end of a sequential znode's name. It is
+// false if the name does not end in at least ten digits.
 func Sequence(path string) (seq int64, ok bool) { return state.Sequence(path) }
 
 // ReadOption says how fresh a read must be. The zero value is ReadYourWrites.
@@ -40,12 +41,14 @@ const (
 	ReadYourWrites ReadOption = iota
 	// Local reads whatever this member has: it never waits and works without a quorum.
 	Local
-	// Linearizable reads what is current: it reflects every write that was acknowledged anywhere before the read
-	// began. It costs one message round through the leader, no log entry.
+	// Linearizable reads what is current: it reflects every write that was
+	// acknowledged anywhere before the read began. It costs one message round
+	// through the leader, no log entry.
 	Linearizable
 )
 
-// Fresh makes a local read fail with ErrStale if this member has had no contact with a leader for longer than d.
+// Fresh makes a local read fail with ErrStale if this member has had no contact
+// with a leader for longer than d.
 func Fresh(d time.Duration) ReadOption { return -ReadOption(max(d, 1)) }
 
 // beginRead checks a read of at.path, maps that path to at.full, and waits until
@@ -102,7 +105,8 @@ func copyData(data string, null bool) []byte {
 	return []byte(data)
 }
 
-// Get returns a copy of a znode's data, or nil if it is null, and its Stat. Errors: ErrNoNode, ErrNoAuth.
+// Get returns a copy of a znode's data, or nil if it is null, and its Stat.
+// Errors: ErrNoNode, ErrNoAuth.
 func (s *Session) Get(ctx context.Context, path string, opt ...ReadOption) ([]byte, Stat, error) {
 	return s.get(ctx, path, opt, nil)
 }
@@ -154,8 +158,8 @@ func isCode(err error, c Code) bool {
 	return ok && e.Code == c
 }
 
-// Children returns the names of a znode's children in byte order, and its Stat. Errors: ErrNoNode, ErrNoAuth. For
-// large directories use ChildrenSeq.
+// Children returns the names of a znode's children in byte order, and its Stat.
+// Errors: ErrNoNode, ErrNoAuth. For large directories use ChildrenSeq.
 func (s *Session) Children(ctx context.Context, path string, opt ...ReadOption) ([]string, Stat, error) {
 	return s.children(ctx, path, opt, nil)
 }
@@ -172,9 +176,10 @@ func (s *Session) children(ctx context.Context, path string, opts []ReadOption, 
 	return names, publicStat(st), nil
 }
 
-// ChildrenSeq yields the names of a znode's children in byte order, from the one after the name after, or all for "". It reads
-// them in pages. So it may or may not show changes that are made meanwhile, but it yields every child that is there all the time,
-// once.
+// ChildrenSeq yields the names of a znode's children in byte order, from the
+// one after the name after, or all for "". It reads them in pages. So it may or
+// may not show changes that are made meanwhile, but it yields every child that
+// is there all the time, once.
 func (s *Session) ChildrenSeq(ctx context.Context, path, after string, opt ...ReadOption) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		// Copies, because the caller may range over the sequence again.
@@ -203,13 +208,15 @@ func (s *Session) ChildrenSeq(ctx context.Context, path, after string, opt ...Re
 	}
 }
 
-// Sequential yields the children of a znode that have a sequence number, in the order of these numbers, whatever their names
-// start with. It reads them in pages, as ChildrenSeq does.
+// Sequential yields the children of a znode that have a sequence number, in the
+// order of these numbers, whatever their names start with. It reads them in
+// pages, as ChildrenSeq does.
 func (s *Session) Sequential(ctx context.Context, path string, opt ...ReadOption) iter.Seq2[Znode, error] {
 	return s.SequentialAfter(ctx, path, "", opt...)
 }
 
-// SequentialAfter is Sequential for the children that follow one called after in that order, whether it is still there or not; "" for all.
+// SequentialAfter is Sequential for the children that follow one called after
+// in that order, whether it is still there or not; "" for all.
 func (s *Session) SequentialAfter(ctx context.Context, path, after string, opt ...ReadOption) iter.Seq2[Znode, error] {
 	return func(yield func(Znode, error) bool) {
 		at, last, opt := target{op: "children", path: path}, after, opt
@@ -237,9 +244,11 @@ func (s *Session) SequentialAfter(ctx context.Context, path, after string, opt .
 	}
 }
 
-// Preceding returns the nearest sibling before path, in the order of sequence numbers, whose name matches. It is false if there
-// is none. It takes O(log n) if the nearest one matches, copies nothing, and needs no list. match runs under the state's lock, so
-// it must only look at the name. If the session may not read the sibling, it gets only its path, which Children shows too.
+// Preceding returns the nearest sibling before path, in the order of sequence
+// numbers, whose name matches. It is false if there is none. It takes O(log n)
+// if the nearest one matches, copies nothing, and needs no list. match runs
+// under the state's lock, so it must only look at the name. If the session may
+// not read the sibling, it gets only its path, which Children shows too.
 // Errors: ErrNoNode if path is gone, ErrNoAuth.
 func (s *Session) Preceding(
 	ctx context.Context, path string, match func(name string) bool, opt ...ReadOption,
@@ -261,8 +270,8 @@ func (s *Session) Preceding(
 	return s.znode(&n), true, nil
 }
 
-// GetACL returns a znode's access control list. Without PermAdmin the hashes of digest identities are hidden.
-// Errors: ErrNoNode, ErrNoAuth.
+// GetACL returns a znode's access control list. Without PermAdmin the hashes of
+// digest identities are hidden. Errors: ErrNoNode, ErrNoAuth.
 func (s *Session) GetACL(ctx context.Context, path string, opt ...ReadOption) ([]ACL, Stat, error) {
 	at := target{op: "get acl", path: path}
 	if err := s.beginRead(ctx, &at, opt); err != nil {
@@ -275,8 +284,8 @@ func (s *Session) GetACL(ctx context.Context, path string, opt ...ReadOption) ([
 	return listedACL(acl), publicStat(st), nil
 }
 
-// Sync returns once this member has applied everything that was acknowledged anywhere before the call. A read after it is
-// linearizable.
+// Sync returns once this member has applied everything that was acknowledged
+// anywhere before the call. A read after it is linearizable.
 func (s *Session) Sync(ctx context.Context) error {
 	if err := s.begin(ctx, "sync", ""); err != nil {
 		return err
@@ -284,8 +293,9 @@ func (s *Session) Sync(ctx context.Context) error {
 	return s.backend.sync(ctx, target{op: "sync"}, Linearizable)
 }
 
-// Walk yields root and everything below it as it was at one zxid, with the children of each directory in order. If the session
-// may not read a znode, it leaves out that znode and everything below it.
+// Walk yields root and everything below it as it was at one zxid, with the
+// children of each directory in order. If the session may not read a znode, it
+// leaves out that znode and everything below it.
 func (s *Session) Walk(ctx context.Context, root string, opt ...ReadOption) iter.Seq2[Znode, error] {
 	return func(yield func(Znode, error) bool) {
 		stopped := false
@@ -310,10 +320,12 @@ func (s *Session) Walk(ctx context.Context, root string, opt ...ReadOption) iter
 	}
 }
 
-// View is the tree as it was at one zxid. You can use it inside the function that it is given to. Opening it takes constant time,
-// and does not hold up others. While it is open, the member keeps the old content of whatever changes. All Views of a member
-// together may keep 256 MiB of that. Beyond it the oldest View ends, and its methods fail with ErrViewExpired. A View is for one
-// goroutine.
+// View is the tree as it was at one zxid. You can use it inside the function
+// that it is given to. Opening it takes constant time, and does not hold up
+// others. While it is open, the member keeps the old content of whatever
+// changes. All Views of a member together may keep 256 MiB of that. Beyond it
+// the oldest View ends, and its methods fail with ErrViewExpired. A View is for
+// one goroutine.
 type View struct {
 	source viewSource
 	prefix string // of the Session, see Session.Sub
@@ -339,9 +351,9 @@ func (s *Session) View(ctx context.Context, fn func(*View) error, opt ...ReadOpt
 	return v.run(fn)
 }
 
-// View calls fn with a snapshot of the whole tree. It checks no permissions, so it is for trusted code.
-// After a start it waits until the member has caught up, and fails with
-// ErrUnavailable if there is no leader.
+// View calls fn with a snapshot of the whole tree. It checks no permissions, so
+// it is for trusted code. After a start it waits until the member has caught
+// up, and fails with ErrUnavailable if there is no leader.
 func (m *Member) View(ctx context.Context, fn func(*View) error) error {
 	if ctx == nil {
 		return badContext("view")
@@ -420,7 +432,8 @@ func (v *View) Children(path string) iter.Seq2[string, error] {
 	}
 }
 
-// Prev returns the name of the child of path that comes before name in byte order. It is false if there is none.
+// Prev returns the name of the child of path that comes before name in byte
+// order. It is false if there is none.
 func (v *View) Prev(path, name string) (prev string, ok bool, err error) {
 	if err := v.checkOpen("prev", path); err != nil {
 		return "", false, err
@@ -428,8 +441,9 @@ func (v *View) Prev(path, name string) (prev string, ok bool, err error) {
 	return v.source.prev(v.target("prev", path), name)
 }
 
-// Walk yields root and everything below it, parents before their children, with the children of each directory in byte order. If
-// the session may not read a znode, it leaves out that znode and everything below it.
+// Walk yields root and everything below it, parents before their children, with
+// the children of each directory in byte order. If the session may not read a
+// znode, it leaves out that znode and everything below it.
 func (v *View) Walk(root string) iter.Seq2[Znode, error] {
 	return func(yield func(Znode, error) bool) {
 		for w := v.source.walk(v.target("walk", root)); ; {

@@ -23,10 +23,12 @@ const (
 	EventChanged  // data
 	EventChildren // a child was created or deleted
 
-	// EventOverflow says that the consumer was too slow and events were dropped: read again, then continue.
+	// EventOverflow says that the consumer was too slow and events were dropped:
+	// read again, then continue.
 	EventOverflow
 
-	// EventSession says that the session is over, in the State the event carries. It is the last event.
+	// EventSession says that the session is over, in the State the event carries.
+	// It is the last event.
 	EventSession
 )
 
@@ -38,7 +40,8 @@ func (t EventType) String() string {
 	return "none"
 }
 
-// Event is one change that a watch has seen. It carries no data. Read again: the read shows at least this event's zxid.
+// Event is one change that a watch has seen. It carries no data. Read again:
+// the read shows at least this event's zxid.
 type Event struct {
 	Type  EventType
 	Path  string
@@ -91,8 +94,9 @@ type watchList struct {
 	dirs  *watchedDirs
 }
 
-// watchedDirs knows in which directories something is watched. Where a large tree is deleted most have nothing, and each is looked up
-// once for all that was in it.
+// watchedDirs knows in which directories something is watched. Where a large
+// tree is deleted most have nothing, and each is looked up once for all that
+// was in it.
 type watchedDirs struct {
 	paths  map[string]int // how many, in each of the tables
 	last   string         // looked up
@@ -156,7 +160,8 @@ func (w *watch) unlink() {
 	w.list, w.prev, w.next = nil, nil, nil
 }
 
-// receiver is where events go: a channel of its own, or a sink that a listener or the engine provides.
+// receiver is where events go: a channel of its own, or a sink that a listener
+// or the engine provides.
 type receiver struct {
 	session *hostedSession      // set by the backend
 	watches map[watchKey]*watch // guarded by the table's mutex, like everything below
@@ -182,7 +187,8 @@ type watchKey struct {
 	mode  watchMode
 }
 
-// watchTable has the watches of this member's sessions. It is not replicated. Lock order: the fsm's lock, then this.
+// watchTable has the watches of this member's sessions. It is not replicated.
+// Lock order: the fsm's lock, then this.
 type watchTable struct {
 	overflowed func(path string, id SessionID)
 	spawn      func(func()) bool // runs a function on a goroutine, if it can
@@ -221,9 +227,10 @@ func watchedPath(path string) string {
 	return neverFires + string(sum[:])
 }
 
-// register adds a watch for a receiver; the caller holds the fsm's read lock, so that no change slips between the
-// read and the registration (CG-13). It refuses with ErrSessionExpired when the session is over, and with ErrThrottled
-// when it has as many watches as it may have.
+// register adds a watch for a receiver; the caller holds the fsm's read lock,
+// so that no change slips between the read and the registration (CG-13). It
+// refuses with ErrSessionExpired when the session is over, and with
+// ErrThrottled when it has as many watches as it may have.
 func (t *watchTable) register(r *receiver, path string, child bool, mode watchMode) Code {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -240,8 +247,8 @@ func (t *watchTable) register(r *receiver, path string, child bool, mode watchMo
 	return 0
 }
 
-// addLocked adds a watch for a receiver that lives and may have it. That it is there already is fine: registration is a set
-// operation (WT-3).
+// addLocked adds a watch for a receiver that lives and may have it. That it is
+// there already is fine: registration is a set operation (WT-3).
 func (t *watchTable) addLocked(r *receiver, path string, child bool, mode watchMode) {
 	h, key := r.session, watchKey{path, child, mode}
 	if r.watches[key] != nil || r.one != nil && r.one.key() == key {
@@ -459,7 +466,8 @@ func (t *watchTable) deliver(r *receiver, ev Event) {
 	r.ch <- ev
 }
 
-// end takes a receiver out of all tables and closes its channel, after a last event if there is one.
+// end takes a receiver out of all tables and closes its channel, after a last
+// event if there is one.
 func (t *watchTable) end(r *receiver, last *Event) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -576,8 +584,9 @@ func (t *watchTable) counts() (watches int, overflows int64) {
 	return t.count, t.overflows
 }
 
-// fireDifferences notifies every watcher of what changed between two states when a snapshot replaces the tree. Changes in
-// between collapse (WT-34), but none is lost.
+// fireDifferences notifies every watcher of what changed between two states
+// when a snapshot replaces the tree. Changes in between collapse (WT-34), but
+// none is lost.
 func (t *watchTable) fireDifferences(old, now *state.State) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -609,9 +618,10 @@ func (s *Session) oneShot() *receiver {
 	return &receiver{ch: make(chan Event, 1), once: true, prefix: s.prefix}
 }
 
-// GetW is Get with a one-shot watch on the znode's data. The channel yields one event and is then closed. The event comes when
-// the znode is changed or deleted; if the session ends first, it is EventSession. When ctx ends, the channel is closed without an
-// event. If Get fails, no watch is left.
+// GetW is Get with a one-shot watch on the znode's data. The channel yields one
+// event and is then closed. The event comes when the znode is changed or
+// deleted; if the session ends first, it is EventSession. When ctx ends, the
+// channel is closed without an event. If Get fails, no watch is left.
 func (s *Session) GetW(ctx context.Context, path string) ([]byte, Stat, <-chan Event, error) {
 	r := s.oneShot()
 	data, st, err := s.get(ctx, path, nil, r)
@@ -621,8 +631,9 @@ func (s *Session) GetW(ctx context.Context, path string) ([]byte, Stat, <-chan E
 	return data, st, r.ch, nil
 }
 
-// ExistsW is Exists with a one-shot watch, which it sets whether or not the znode exists. The channel yields one event when the
-// znode is created, changed or deleted. Otherwise it works as GetW.
+// ExistsW is Exists with a one-shot watch, which it sets whether or not the
+// znode exists. The channel yields one event when the znode is created, changed
+// or deleted. Otherwise it works as GetW.
 func (s *Session) ExistsW(ctx context.Context, path string) (Stat, bool, <-chan Event, error) {
 	r := s.oneShot()
 	st, ok, err := s.exists(ctx, path, nil, r)
@@ -632,8 +643,9 @@ func (s *Session) ExistsW(ctx context.Context, path string) (Stat, bool, <-chan 
 	return st, ok, r.ch, nil
 }
 
-// ChildrenW is Children with a one-shot watch on the znode's children. The channel yields one event when a child is created or
-// deleted, or the znode itself is deleted. Otherwise it works as GetW.
+// ChildrenW is Children with a one-shot watch on the znode's children. The
+// channel yields one event when a child is created or deleted, or the znode
+// itself is deleted. Otherwise it works as GetW.
 func (s *Session) ChildrenW(ctx context.Context, path string) ([]string, Stat, <-chan Event, error) {
 	r := s.oneShot()
 	names, st, err := s.children(ctx, path, nil, r)
@@ -643,8 +655,9 @@ func (s *Session) ChildrenW(ctx context.Context, path string) ([]string, Stat, <
 	return names, st, r.ch, nil
 }
 
-// Watch is a persistent watch. It survives a change of leader, and the deletion and creation of its path. It ends with its
-// context, with Close, or with its session. It is safe for concurrent use.
+// Watch is a persistent watch. It survives a change of leader, and the deletion
+// and creation of its path. It ends with its context, with Close, or with its
+// session. It is safe for concurrent use.
 type Watch struct {
 	_    noCopy
 	s    *Session
@@ -653,15 +666,17 @@ type Watch struct {
 	from Zxid
 }
 
-// Watch reports what happens to path, which need not exist. It ends with ctx, with Close, or with the session. At most
-// Config.WatchBuffer events wait for a slow consumer, which then gets an EventOverflow.
+// Watch reports what happens to path, which need not exist. It ends with ctx,
+// with Close, or with the session. At most Config.WatchBuffer events wait for a
+// slow consumer, which then gets an EventOverflow.
 func (s *Session) Watch(ctx context.Context, path string, kind WatchKind) (*Watch, error) {
 	return s.watch(ctx, path, kind, &receiver{ch: make(chan Event, s.limits.watchBuffer+2)})
 }
 
-// WatchFunc is Watch for consumers that must not lose an event. It calls fn with each event, in order, before any read can show
-// the change. It does so under the state machine's lock, so fn must not block or call back. Soon after ctx has ended, or after
-// EventSession, fn is called no more.
+// WatchFunc is Watch for consumers that must not lose an event. It calls fn
+// with each event, in order, before any read can show the change. It does so
+// under the state machine's lock, so fn must not block or call back. Soon after
+// ctx has ended, or after EventSession, fn is called no more.
 func (s *Session) WatchFunc(ctx context.Context, path string, kind WatchKind, fn func(Event)) error {
 	if fn == nil {
 		return reject("watch", path, ErrBadArguments, "nil function")
@@ -689,14 +704,16 @@ func (s *Session) watch(ctx context.Context, path string, kind WatchKind, r *rec
 	return &Watch{s: s, ctx: ctx, r: r, from: from}, nil
 }
 
-// Events returns the channel of events, in the order of zxids. Equal events in a row come as one. The watch closes the channel:
-// after an EventSession if the session is over, and without one if the caller has ended the watch.
+// Events returns the channel of events, in the order of zxids. Equal events in
+// a row come as one. The watch closes the channel: after an EventSession if the
+// session is over, and without one if the caller has ended the watch.
 func (w *Watch) Events() <-chan Event { return w.r.ch }
 
 // From returns the zxid after which the watch reports every matching change.
 func (w *Watch) From() Zxid { return w.from }
 
-// Err returns why Events was closed: ctx's error, ErrSessionExpired, or ErrClosed after Close. Before that it is nil.
+// Err returns why Events was closed: ctx's error, ErrSessionExpired, or
+// ErrClosed after Close. Before that it is nil.
 func (w *Watch) Err() error {
 	ended, lost := w.s.backend.watchEnded(w.r)
 	switch {
@@ -711,7 +728,8 @@ func (w *Watch) Err() error {
 	return &Error{Op: "watch", Code: ErrClosed}
 }
 
-// All yields the events, and at the end the error that ended the watch. If you leave the loop, the watch is closed.
+// All yields the events, and at the end the error that ended the watch. If you
+// leave the loop, the watch is closed.
 func (w *Watch) All() iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		defer w.Close()
@@ -730,9 +748,10 @@ func (w *Watch) All() iter.Seq2[Event, error] {
 // Close ends the watch. You may close twice.
 func (w *Watch) Close() { w.s.backend.unwatch(w.r) }
 
-// WatchValue yields a znode as it is now, and again after it has changed. You only get the newest state: a slow consumer skips
-// states, and never falls behind. Stat.Czxid is 0 if the znode does not exist. The loop ends with ctx or the session, and yields
-// their error.
+// WatchValue yields a znode as it is now, and again after it has changed. You
+// only get the newest state: a slow consumer skips states, and never falls
+// behind. Stat.Czxid is 0 if the znode does not exist. The loop ends with ctx
+// or the session, and yields their error.
 func (s *Session) WatchValue(ctx context.Context, path string) iter.Seq2[Znode, error] {
 	wanted := func(ev EventType) bool { return ev != EventChildren }
 	return subscribe(s, ctx, path, WatchNode, wanted, func(ctx context.Context) (Znode, edition, error) {
@@ -744,8 +763,9 @@ func (s *Session) WatchValue(ctx context.Context, path string) iter.Seq2[Znode, 
 	})
 }
 
-// WatchChildren yields the names of a znode's children in byte order, and yields them again after every change, as WatchValue
-// does. A missing znode has none.
+// WatchChildren yields the names of a znode's children in byte order, and
+// yields them again after every change, as WatchValue does. A missing znode has
+// none.
 func (s *Session) WatchChildren(ctx context.Context, path string) iter.Seq2[[]string, error] {
 	wanted := func(ev EventType) bool { return ev != EventChanged }
 	return subscribe(s, ctx, path, WatchNode, wanted, func(ctx context.Context) ([]string, edition, error) {
@@ -763,8 +783,9 @@ type edition struct {
 	data string
 }
 
-// subscribe turns events into states: it reads after having registered, and again after each event, once for all
-// events that have piled up. No state is yielded twice.
+// subscribe turns events into states: it reads after having registered, and
+// again after each event, once for all events that have piled up. No state is
+// yielded twice.
 func subscribe[T any](
 	s *Session, ctx context.Context, path string, kind WatchKind, wanted func(EventType) bool,
 	read func(context.Context) (T, edition, error),

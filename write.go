@@ -93,10 +93,12 @@ func (s *Session) checkPath(op, path, full string) error {
 	return nil
 }
 
-// Create creates a znode and returns it. Its path includes the sequence number, if you asked for one. Data is copied, and nil is
-// stored as null. The ACL is OpenACL. For another ACL, or a time to live, use OpCreate and Do. Errors: ErrNodeExists, ErrNoNode
-// (parent), ErrNoChildrenForEphemerals, ErrNoAuth, ErrQuotaExceeded, ErrTooLarge, ErrThrottled, ErrBadArguments,
-// ErrNoSpace, and those of every write.
+// Create creates a znode and returns it. Its path includes the sequence number,
+// if you asked for one. Data is copied, and nil is stored as null. The ACL is
+// OpenACL. For another ACL, or a time to live, use OpCreate and Do. Errors:
+// ErrNodeExists, ErrNoNode (parent), ErrNoChildrenForEphemerals, ErrNoAuth,
+// ErrQuotaExceeded, ErrTooLarge, ErrThrottled, ErrBadArguments, ErrNoSpace, and
+// those of every write.
 func (s *Session) Create(ctx context.Context, path string, data []byte, mode CreateMode) (Znode, error) {
 	o := OpCreate(path, data, mode)
 	r, err := s.Do(ctx, o)
@@ -106,22 +108,25 @@ func (s *Session) Create(ctx context.Context, path string, data []byte, mode Cre
 	return Znode{Path: r.Path, Data: o.step().Data, Stat: r.Stat}, nil
 }
 
-// Set replaces a znode's data if its version is the one given, or AnyVersion. Errors: ErrNoNode, ErrBadVersion,
-// ErrNoAuth, ErrQuotaExceeded, ErrTooLarge, ErrNoSpace, and those of every write.
+// Set replaces a znode's data if its version is the one given, or AnyVersion.
+// Errors: ErrNoNode, ErrBadVersion, ErrNoAuth, ErrQuotaExceeded, ErrTooLarge,
+// ErrNoSpace, and those of every write.
 func (s *Session) Set(ctx context.Context, path string, data []byte, version int32) (Stat, error) {
 	r, err := s.Do(ctx, OpSet(path, data, version))
 	return r.Stat, err
 }
 
-// Delete removes a znode without children if its version is the one given, or AnyVersion. Errors: ErrNoNode, ErrNotEmpty,
-// ErrBadVersion, ErrNoAuth, and those of every write.
+// Delete removes a znode without children if its version is the one given, or
+// AnyVersion. Errors: ErrNoNode, ErrNotEmpty, ErrBadVersion, ErrNoAuth, and
+// those of every write.
 func (s *Session) Delete(ctx context.Context, path string, version int32) error {
 	_, err := s.Do(ctx, OpDelete(path, version))
 	return err
 }
 
-// DeleteTree removes a znode and everything below it in one transaction, so no reader sees a part of it. It refuses more than
-// 100,000 znodes with ErrTooLarge, because readers have to wait meanwhile.
+// DeleteTree removes a znode and everything below it in one transaction, so no
+// reader sees a part of it. It refuses more than 100,000 znodes with
+// ErrTooLarge, because readers have to wait meanwhile.
 func (s *Session) DeleteTree(ctx context.Context, path string) error {
 	if s.guard != nil {
 		return s.guard.deleteTree(ctx, s, path)
@@ -145,18 +150,24 @@ func (s *Session) Do(ctx context.Context, op Op) (Result, error) {
 	return results[0], nil
 }
 
-// Txn performs all steps or none, under one zxid. Each step is checked against what the earlier ones would
-// leave, and no reader sees a part of the transaction. If a step fails, errors.AsType finds a *TxnError. A transaction may have
-// no steps, and has at most Config.MaxTxnOps. They create at most 20,000 missing parents, and each counts once more for every 512
-// bytes of its path.
+// Txn performs all steps or none, under one zxid. Each step is checked against
+// what the earlier ones would leave, and no reader sees a part of the
+// transaction. If a step fails, errors.AsType finds a *TxnError. A transaction
+// may have no steps, and has at most Config.MaxTxnOps. They create at most
+// 20,000 missing parents, and each counts once more for every 512 bytes of its
+// path.
 func (s *Session) Txn(ctx context.Context, ops ...Op) ([]Result, error) {
 	return s.transact(ctx, "txn", ops...)
 }
 
-// TxnLate is Txn for callers that have to clean up after themselves. If ctx ends while the transaction's outcome is unknown, TxnLate returns as Txn does, with MaybeApplied, and the member still completes the transaction. When the outcome is
-// known, it calls late once, on a goroutine of its own, with what Txn would have returned. In all other cases it does not call
-// late. The member's Close waits for late, within its limit, so late must not close the member. Once the member is
-// stopping, writes in late are refused with ErrClosed.
+// TxnLate is Txn for callers that have to clean up after themselves. If ctx
+// ends while the transaction's outcome is unknown, TxnLate returns as Txn does,
+// with MaybeApplied, and the member still completes the transaction. When the
+// outcome is known, it calls late once, on a goroutine of its own, with what
+// Txn would have returned. In all other cases it does not call late. The
+// member's Close waits for late, within its limit, so late must not close the
+// member. Once the member is stopping, writes in late are refused with
+// ErrClosed.
 func (s *Session) TxnLate(ctx context.Context, late func([]Result, error), ops ...Op) ([]Result, error) {
 	var out state.Outcome
 	t, err := s.prepare(ctx, "txn", "", ops, true)
@@ -312,18 +323,23 @@ func (s *Session) results(op string, ops []Op, out state.Outcome, why bool) ([]R
 	return results, nil
 }
 
-// Zxid is an int64 that orders every write of the ensemble. It is the replicated state's own counter, and every write request takes one, even if
-// it fails. It never repeats and never goes back, not even when a backup is restored.
+// Zxid is an int64 that orders every write of the ensemble. It is the
+// replicated state's own counter, and every write request takes one, even if it
+// fails. It never repeats and never goes back, not even when a backup is
+// restored.
 //
 // Its method is:
 //
 //	func (Zxid) String() string // 0x and lower-case hex, as in ZooKeeper
 type Zxid = state.Zxid
 
-// Token is the zxid that created a znode, used as a fencing token. It strictly increases from one holder of a lock to the next, for ever. It is an int64 without methods, so it prints in decimal.
+// Token is the zxid that created a znode, used as a fencing token. It strictly
+// increases from one holder of a lock to the next, for ever. It is an int64
+// without methods, so it prints in decimal.
 type Token = state.Token
 
-// SessionID names a session, as an int64. No other session of the ensemble ever has the same one, and it is never 0.
+// SessionID names a session, as an int64. No other session of the ensemble ever
+// has the same one, and it is never 0.
 //
 // Its method is:
 //
@@ -337,7 +353,9 @@ type SessionID = state.SessionID
 //	func (CreateMode) String() string // such as "ephemeral|sequential"
 type CreateMode = state.CreateMode
 
-// Modes can be combined: Ephemeral|Sequential|Parents. Container combines with Parents alone. The parents that Parents creates are deleted like containers, until they are written to.
+// Modes can be combined: Ephemeral|Sequential|Parents. Container combines with
+// Parents alone. The parents that Parents creates are deleted like containers,
+// until they are written to.
 const (
 	Persistent CreateMode = 0
 	Ephemeral  CreateMode = 1 << (iota - 1) // goes with its session
@@ -365,8 +383,8 @@ const (
 	Greater
 )
 
-// Op is one step of a transaction. Build it with the functions below; the zero Op is invalid. An Op is a plain
-// value and may be used again.
+// Op is one step of a transaction. Build it with the functions below; the zero
+// Op is invalid. An Op is a plain value and may be used again.
 type Op struct{ of *state.Op } // never written to; a pointer, because transactions are put together in many places
 
 // step is what the Op does.
@@ -397,7 +415,9 @@ func OpCheck(path string, version int32) Op {
 	return Op{&state.Op{Kind: state.Check, Path: path, Version: version}}
 }
 
-// OpCheckCreated fails the transaction with ErrGuard unless the znode exists and was created at t. So it notices if the znode was deleted and created again.
+// OpCheckCreated fails the transaction with ErrGuard unless the znode exists
+// and was created at t. So it notices if the znode was deleted and created
+// again.
 func OpCheckCreated(path string, t Token) Op {
 	return Op{&state.Op{Kind: state.CheckCreated, Path: path, Token: t}}
 }
@@ -407,8 +427,8 @@ func OpCheckAbsent(path string) Op {
 	return Op{&state.Op{Kind: state.CheckAbsent, Path: path}}
 }
 
-// OpCheckChildren fails the transaction with ErrGuard unless the number of the znode's children compares with n as cmp says. A
-// missing znode has none.
+// OpCheckChildren fails the transaction with ErrGuard unless the number of the
+// znode's children compares with n as cmp says. A missing znode has none.
 func OpCheckChildren(path string, cmp Cmp, n int) Op {
 	return Op{&state.Op{Kind: state.CheckChildren, Path: path, Cmp: cmp, N: int64(n)}}
 }
@@ -418,8 +438,9 @@ func OpSetACL(path string, acl []ACL, version int32) Op {
 	return Op{&state.Op{Kind: state.SetACL, Path: path, Version: version, ACL: storedACL(acl)}}
 }
 
-// WithTTL gives a create a time to live. The znode is deleted once it has no children and has not been Set for d, which is
-// between one millisecond and 34 years. It works only with Persistent and Sequential.
+// WithTTL gives a create a time to live. The znode is deleted once it has no
+// children and has not been Set for d, which is between one millisecond and 34
+// years. It works only with Persistent and Sequential.
 func (o Op) WithTTL(d time.Duration) Op {
 	step := *o.step()
 	step.N, step.HasTTL = d.Milliseconds(), true
@@ -436,14 +457,16 @@ func (o Op) WithACL(acl ...ACL) Op {
 // Path returns the path that the step is about.
 func (o Op) Path() string { return o.step().Path }
 
-// Name says what the step does: "create", "set", "delete", "check", "check created", "check absent", "check children"
-// or "set acl"; "op" for the zero Op.
+// Name says what the step does: "create", "set", "delete", "check", "check
+// created", "check absent", "check children" or "set acl"; "op" for the zero
+// Op.
 func (o Op) Name() string { return o.step().Kind.String() }
 
 // Mode returns the mode of a create.
 func (o Op) Mode() CreateMode { return o.step().Mode }
 
-// Data returns a copy of what a create or a set writes. It is nil for null, and for all other steps.
+// Data returns a copy of what a create or a set writes. It is nil for null, and
+// for all other steps.
 func (o Op) Data() []byte {
 	step := o.step()
 	if step.Null || step.Kind != state.Create && step.Kind != state.Set {
@@ -452,8 +475,10 @@ func (o Op) Data() []byte {
 	return []byte(step.Data)
 }
 
-// AppendText appends everything that makes up the step, as one line. The line is the same in all versions of this package, so you
-// can make checksums of it and compare it. It never fails. The line has the data in it, so do not log it.
+// AppendText appends everything that makes up the step, as one line. The line
+// is the same in all versions of this package, so you can make checksums of it
+// and compare it. It never fails. The line has the data in it, so do not log
+// it.
 func (op Op) AppendText(b []byte) ([]byte, error) {
 	o := op.step()
 	b = append(b, o.Kind.String()...)
@@ -496,16 +521,21 @@ type guard struct {
 	lost  func(refused bool) error
 }
 
-// Guarded returns a handle on the same session and for the same paths. Each write through it depends on checks: OpCheck,
-// OpCheckCreated, OpCheckAbsent and OpCheckChildren. If s has checks already, they count too. They are the first steps of the
-// write's own transaction, so nothing can come in between. The write's results, the index of a TxnError, and Config.MaxTxnOps do
-// not count them. Reads and watches do not depend on them.
+// Guarded returns a handle on the same session and for the same paths. Each
+// write through it depends on checks: OpCheck, OpCheckCreated, OpCheckAbsent
+// and OpCheckChildren. If s has checks already, they count too. They are the
+// first steps of the write's own transaction, so nothing can come in between.
+// The write's results, the index of a TxnError, and Config.MaxTxnOps do not
+// count them. Reads and watches do not depend on them.
 //
-// If the checks refuse a write, it fails with ErrRolledBack, which no loop takes for a conflict, and wraps the error that lost
-// returns. lost may be nil, and must not block. It is called before each write, since it may know earlier than the ensemble that
-// all is over. The write goes ahead if it returns nil. After the checks have failed it is called with refused.
+// If the checks refuse a write, it fails with ErrRolledBack, which no loop
+// takes for a conflict, and wraps the error that lost returns. lost may be nil,
+// and must not block. It is called before each write, since it may know earlier
+// than the ensemble that all is over. The write goes ahead if it returns nil.
+// After the checks have failed it is called with refused.
 //
-// Through such a handle DeleteTree deletes at most Config.MaxTxnOps znodes. Close does nothing, because the session belongs to the caller of Guarded.
+// Through such a handle DeleteTree deletes at most Config.MaxTxnOps znodes.
+// Close does nothing, because the session belongs to the caller of Guarded.
 func (s *Session) Guarded(lost func(refused bool) error, steps ...Op) *Session {
 	if lost == nil {
 		lost = func(bool) error { return nil }
@@ -536,7 +566,9 @@ func (s *Session) Guarded(lost func(refused bool) error, steps ...Op) *Session {
 	return &Session{handle: s.handle, member: s.member, prefix: s.prefix, guard: g}
 }
 
-// Unguarded returns a handle on the same session and for the same paths, without the checks of Guarded. Use it to release something after the checks have stopped holding.
+// Unguarded returns a handle on the same session and for the same paths,
+// without the checks of Guarded. Use it to release something after the checks
+// have stopped holding.
 func (s *Session) Unguarded() *Session {
 	return &Session{handle: s.handle, member: s.member, prefix: s.prefix}
 }
@@ -572,7 +604,8 @@ func (g *guard) stripChecks(out state.Outcome) state.Outcome {
 	return out
 }
 
-// deleteTree deletes each znode by a step of its own, because the state allows no check in one transaction with a DeleteTree step.
+// deleteTree deletes each znode by a step of its own, because the state allows
+// no check in one transaction with a DeleteTree step.
 func (g *guard) deleteTree(ctx context.Context, s *Session, path string) error {
 	for last := 0; ; {
 		var steps []Op
@@ -654,7 +687,8 @@ func listedACL(list []state.ACL) []ACL {
 // OpenACL is the default: every session may do everything.
 func OpenACL() []ACL { return []ACL{{PermAll, state.SchemeWorld, "anyone"}} }
 
-// CreatorACL gives everything to the identities of the session that creates the znode, and nothing to others.
+// CreatorACL gives everything to the identities of the session that creates the
+// znode, and nothing to others.
 func CreatorACL() []ACL { return []ACL{{PermAll, state.SchemeAuth, ""}} }
 
 // ReadACL lets every session read, and none write.

@@ -17,8 +17,8 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Member makes this process a member of an ensemble. It is safe for concurrent use. Several members may live in one process, and
-// share nothing.
+// Member makes this process a member of an ensemble. It is safe for concurrent
+// use. Several members may live in one process, and share nothing.
 type Member struct {
 	_          noCopy
 	cfg        Config
@@ -36,11 +36,16 @@ type Member struct {
 	done chan struct{} // closed when everything has ended
 }
 
-// Open starts a member, with the state that it finds in Dir. It does not wait for a quorum: Ready does that. ctx limits only Open
-// itself. Errors: ErrBadArguments, ErrLocked if the directory is in use, or a copy of it, ErrDataInconsistency if its files are damaged,
-// ErrUnimplemented if a newer release has written them, and what the disk or the network reports.
+// Open starts a member, with the state that it finds in Dir. It does not wait
+// for a quorum: Ready does that. ctx limits only Open itself. Errors:
+// ErrBadArguments, ErrLocked if the directory is in use, or a copy of it,
+// ErrDataInconsistency if its files are damaged, ErrUnimplemented if a newer
+// release has written them, and what the disk or the network reports.
 //
-// If Dir has the state of a member, Peers and Join only help to find the others. Otherwise the new member joins through Join, or bootstraps an ensemble with Peers, or is an ensemble of one. So you can always use the same Config.
+// If Dir has the state of a member, Peers and Join only help to find the
+// others. Otherwise the new member joins through Join, or bootstraps an
+// ensemble with Peers, or is an ensemble of one. So you can always use the same
+// Config.
 func Open(ctx context.Context, cfg Config) (*Member, error) {
 	if ctx == nil {
 		return nil, badContext("open")
@@ -162,8 +167,10 @@ func (m *Member) ClusterID() (id string) { return m.fsm.cluster() }
 // Applied returns the zxid of the last request that this member has applied.
 func (m *Member) Applied() (z Zxid) { return m.fsm.applied() }
 
-// Digest returns the digest of the replicated state, and the zxid that it belongs to. It is equal on all members that have
-// applied the same log. Changes that take no zxid, such as a new leader or configuration, change it too.
+// Digest returns the digest of the replicated state, and the zxid that it
+// belongs to. It is equal on all members that have applied the same log.
+// Changes that take no zxid, such as a new leader or configuration, change it
+// too.
 func (m *Member) Digest() (digest uint64, zxid Zxid) {
 	m.fsm.mu.RLock()
 	defer m.fsm.mu.RUnlock()
@@ -173,21 +180,22 @@ func (m *Member) Digest() (digest uint64, zxid Zxid) {
 // Done is closed when the member has stopped, by Close or by itself.
 func (m *Member) Done() <-chan struct{} { return m.done }
 
-// Err returns why the member has stopped by itself, such as a disk error or its removal. It is nil while the member runs, and
-// after Close.
+// Err returns why the member has stopped by itself, such as a disk error or its
+// removal. It is nil while the member runs, and after Close.
 func (m *Member) Err() error { return public(m.ensemble.Life.Failure()) }
 
 // running returns the error of a call on a member that has stopped.
 func (m *Member) running(op string) error { return public(m.ensemble.Life.Running(op)) }
 
-// NewSession opens a session of its own. This is a write: it returns once the ensemble knows the session. Most programs use the
-// shared one, which Session returns.
+// NewSession opens a session of its own. This is a write: it returns once the
+// ensemble knows the session. Most programs use the shared one, which Session
+// returns.
 func (m *Member) NewSession(ctx context.Context, cfg SessionConfig) (*Session, error) {
 	return m.wrap(m.sessions.open(ctx, cfg))
 }
 
-// Session returns the session that all parts of the program share. If there is none yet, or the last one has ended, it opens a
-// new one. Do not close it.
+// Session returns the session that all parts of the program share. If there is
+// none yet, or the last one has ended, it opens a new one. Do not close it.
 func (m *Member) Session(ctx context.Context) (*Session, error) {
 	return m.sessions.openShared(ctx, m.NewSession)
 }
@@ -209,32 +217,41 @@ func (m *Member) Attach(ctx context.Context, id SessionID, password []byte, cfg 
 	return m.wrap(m.sessions.attach(ctx, id, password, cfg))
 }
 
-// LocalSession opens a session that only this member knows, for a listener's client that needs no ephemerals. Opening,
-// renewing, expiring and closing it costs no log entry. It reads, watches and writes like every session. But creating an
-// ephemeral fails with ErrEphemeralOnLocalSession, until Listener.Upgrade has made the session known to the ensemble.
+// LocalSession opens a session that only this member knows, for a listener's
+// client that needs no ephemerals. Opening, renewing, expiring and closing it
+// costs no log entry. It reads, watches and writes like every session. But
+// creating an ephemeral fails with ErrEphemeralOnLocalSession, until
+// Listener.Upgrade has made the session known to the ensemble.
 //
-// The session is External. If Listener.Touch was not called for its Timeout, this member ends it, at most a third of the shortest
-// timeout later. Until then Attach returns it, but only on this member. It is suspended while no leader confirms its member, and
-// ends with its member. Errors: ErrAuthFailed, ErrBadArguments, ErrTooLarge, ErrClosed.
+// The session is External. If Listener.Touch was not called for its Timeout,
+// this member ends it, at most a third of the shortest timeout later. Until
+// then Attach returns it, but only on this member. It is suspended while no
+// leader confirms its member, and ends with its member. Errors: ErrAuthFailed,
+// ErrBadArguments, ErrTooLarge, ErrClosed.
 func (m *Member) LocalSession(cfg SessionConfig) (*Session, error) {
 	return m.wrap(m.sessions.openLocal(cfg))
 }
 
-// AttachLocal is Attach for a listener that serves reads without a quorum, when the ensemble cannot be asked. It returns a
-// session that only this member knows. Errors: ErrSessionExpired for a local session that is not here, ErrUnavailable for a
-// session that the ensemble may have, ErrAuthFailed, ErrBadArguments, ErrClosed.
+// AttachLocal is Attach for a listener that serves reads without a quorum, when
+// the ensemble cannot be asked. It returns a session that only this member
+// knows. Errors: ErrSessionExpired for a local session that is not here,
+// ErrUnavailable for a session that the ensemble may have, ErrAuthFailed,
+// ErrBadArguments, ErrClosed.
 func (m *Member) AttachLocal(id SessionID, password []byte, cfg SessionConfig) (s *Session, err error) {
 	return m.wrap(m.sessions.attachOffline(id, password, cfg))
 }
 
-// ReadOnlySession opens a session that only this member knows, for the clients that a listener serves while there is no quorum.
-// It has no log entry, heartbeat or ephemerals. Reads and watches show what this member has, however old that
-// is. Writes, Sync and Linearizable fail with ErrNotReadOnly. It is never suspended. It lives until it or its member is closed,
-// and cannot be attached elsewhere. Its Timeout is negotiated as in NewSession, and the listener has to enforce it. Errors:
-// ErrAuthFailed, ErrBadArguments, ErrClosed.
+// ReadOnlySession opens a session that only this member knows, for the clients
+// that a listener serves while there is no quorum. It has no log entry,
+// heartbeat or ephemerals. Reads and watches show what this member has, however
+// old that is. Writes, Sync and Linearizable fail with ErrNotReadOnly. It is
+// never suspended. It lives until it or its member is closed, and cannot be
+// attached elsewhere. Its Timeout is negotiated as in NewSession, and the
+// listener has to enforce it. Errors: ErrAuthFailed, ErrBadArguments,
+// ErrClosed.
 //
-// A member that has not caught up since it started does not know which of its log
-// is committed. Until it has, reads fail with ErrUnavailable.
+// A member that has not caught up since it started does not know which of its
+// log is committed. Until it has, reads fail with ErrUnavailable.
 func (m *Member) ReadOnlySession(cfg SessionConfig) (*Session, error) {
 	return m.wrap(m.sessions.openReadOnly(cfg))
 }
@@ -274,8 +291,10 @@ func sessionsOf(st *state.State) (list []SessionInfo) {
 	return list
 }
 
-// KillSession ends a session from outside. Its heartbeats are no longer acknowledged, so its owner is suspended, and the session
-// expires a full timeout later. So the holder of a lock notices before another session gets it. Error: ErrUnknownSession.
+// KillSession ends a session from outside. Its heartbeats are no longer
+// acknowledged, so its owner is suspended, and the session expires a full
+// timeout later. So the holder of a lock notices before another session gets
+// it. Error: ErrUnknownSession.
 func (m *Member) KillSession(ctx context.Context, id SessionID) error {
 	err := m.checkAdminCall(ctx, "kill session", true, "")
 	if err == nil {
@@ -312,10 +331,13 @@ func (m *Member) Compact(ctx context.Context) error {
 	}
 }
 
-// AddMember adds a member that runs with Config.Join at p.Addr. It is an observer at first. If p.Voter is set, it becomes a voter
-// once it is up to date. You can call AddMember on any member, and again. It refuses a voter that cannot be reached, because that
-// would cost quorum. A member that was removed needs an empty directory to come back. Errors: ErrNotMember,
-// ErrReconfigInProgress, ErrNoQuorumForConfig, ErrWiped, ErrClusterMismatch if it has a log of its own, ErrUnavailable.
+// AddMember adds a member that runs with Config.Join at p.Addr. It is an
+// observer at first. If p.Voter is set, it becomes a voter once it is up to
+// date. You can call AddMember on any member, and again. It refuses a voter
+// that cannot be reached, because that would cost quorum. A member that was
+// removed needs an empty directory to come back. Errors: ErrNotMember,
+// ErrReconfigInProgress, ErrNoQuorumForConfig, ErrWiped, ErrClusterMismatch if
+// it has a log of its own, ErrUnavailable.
 func (m *Member) AddMember(ctx context.Context, p Peer) error {
 	valid := p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != ""
 	err := m.checkAdminCall(ctx, "add member", valid, "a member has an ID, of at most 128 bytes, and an Addr")
@@ -326,7 +348,10 @@ func (m *Member) AddMember(ctx context.Context, p Peer) error {
 	return err
 }
 
-// ExpectMember is AddMember for an observer that does not run yet. It takes part as soon as it comes. It costs no quorum, but the leader cannot check p.Addr. Errors: those of AddMember, and ErrUnimplemented from a leader of an earlier release.
+// ExpectMember is AddMember for an observer that does not run yet. It takes
+// part as soon as it comes. It costs no quorum, but the leader cannot check
+// p.Addr. Errors: those of AddMember, and ErrUnimplemented from a leader of an
+// earlier release.
 func (m *Member) ExpectMember(ctx context.Context, p Peer) error {
 	valid := p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != "" && !p.Voter
 	err := m.checkAdminCall(ctx, "expect member", valid,
@@ -338,8 +363,10 @@ func (m *Member) ExpectMember(ctx context.Context, p Peer) error {
 	return err
 }
 
-// RemoveMember removes a member. A leader transfers leadership first. The removed member learns of it and stops with ErrNotMember. If you
-// ask the member itself, it stops a second later, so that it can still answer. Removing a member that does not exist is fine.
+// RemoveMember removes a member. A leader transfers leadership first. The
+// removed member learns of it and stops with ErrNotMember. If you ask the
+// member itself, it stops a second later, so that it can still answer. Removing
+// a member that does not exist is fine.
 func (m *Member) RemoveMember(ctx context.Context, id string) error {
 	err := m.checkAdminCall(ctx, "remove member", id != "", "no id")
 	if err == nil {
@@ -349,9 +376,11 @@ func (m *Member) RemoveMember(ctx context.Context, id string) error {
 	return err
 }
 
-// TransferLeadership makes another voter the leader. If toID is "", it takes the one with the longest log. It waits until that
-// one is up to date, while writes continue, and returns once this ensemble has another leader. Errors: ErrNoQuorumForConfig,
-// ErrBadArguments, and ErrUnavailable, which says what it was waiting for.
+// TransferLeadership makes another voter the leader. If toID is "", it takes
+// the one with the longest log. It waits until that one is up to date, while
+// writes continue, and returns once this ensemble has another leader. Errors:
+// ErrNoQuorumForConfig, ErrBadArguments, and ErrUnavailable, which says what it
+// was waiting for.
 func (m *Member) TransferLeadership(ctx context.Context, toID string) error {
 	err := m.checkAdminCall(ctx, "transfer leadership", true, "")
 	if err == nil {
@@ -361,9 +390,11 @@ func (m *Member) TransferLeadership(ctx context.Context, toID string) error {
 	return err
 }
 
-// SetClientAddr tells the ensemble where this member serves clients through the ZooKeeper port, as "host:port", or "" if it no
-// longer does. Members shows the address, and so does the config znode, where clients look for other members. It stays
-// until you change it. Errors: ErrBadArguments, ErrNotMember, and those of every write.
+// SetClientAddr tells the ensemble where this member serves clients through the
+// ZooKeeper port, as "host:port", or "" if it no longer does. Members shows the
+// address, and so does the config znode, where clients look for other members.
+// It stays until you change it. Errors: ErrBadArguments, ErrNotMember, and
+// those of every write.
 func (m *Member) SetClientAddr(ctx context.Context, addr string) error {
 	err := m.checkAdminCall(ctx, "set client address", state.ValidClients(addr), "the address is not host:port")
 	if err == nil {
@@ -374,7 +405,8 @@ func (m *Member) SetClientAddr(ctx context.Context, addr string) error {
 	return err
 }
 
-// Leave removes this member from the ensemble and shuts it down. Its sessions end as in Shutdown. The last voter cannot leave.
+// Leave removes this member from the ensemble and shuts it down. Its sessions
+// end as in Shutdown. The last voter cannot leave.
 func (m *Member) Leave(ctx context.Context) error {
 	err := m.leaveEnsemble(ctx)
 	m.audit.recordAdmin("leave", err, slog.String("member", m.cfg.ID))
@@ -424,10 +456,12 @@ func (m *Member) checkAdminCall(ctx context.Context, op string, ok bool, problem
 // closeBound is how long Close waits for a store call that hangs.
 const closeBound = 5 * time.Second
 
-// Close stops the member at once, as a crash would, but leaves nothing behind: callers get their answers, watches end, goroutines
-// and files are gone. It returns within 5 s. If a system call on the store hangs for longer, it returns ErrStalled, touches
-// nothing afterwards, and the directory stays locked. You may close twice. To leave the others without a pause, call Shutdown
-// instead.
+// Close stops the member at once, as a crash would, but leaves nothing behind:
+// callers get their answers, watches end, goroutines and files are gone. It
+// returns within 5 s. If a system call on the store hangs for longer, it
+// returns ErrStalled, touches nothing afterwards, and the directory stays
+// locked. You may close twice. To leave the others without a pause, call
+// Shutdown instead.
 func (m *Member) Close() error {
 	go m.shutdown()
 	select {
@@ -525,7 +559,9 @@ func (m *Member) shutdown() {
 	close(m.done)
 }
 
-// awaitLate waits for the functions of TxnLate, which have their outcomes by now. It gives up at bound, so that a function that blocks cannot make Close hang.
+// awaitLate waits for the functions of TxnLate, which have their outcomes by
+// now. It gives up at bound, so that a function that blocks cannot make Close
+// hang.
 func (m *Member) awaitLate(bound time.Time) {
 	ended := make(chan struct{})
 	go func() {

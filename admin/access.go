@@ -18,11 +18,13 @@ import (
 type Access uint8
 
 const (
-	// Read lets callers see sessions, members and figures, and what access control lists let them see.
+	// Read lets callers see sessions, members and figures, and what access control
+	// lists let them see.
 	Read Access = iota
 	// Write lets callers change znodes, within access control lists, and hold locks.
 	Write
-	// Operate lets callers do what no access control list guards: end sessions, change members, back up and restore everything.
+	// Operate lets callers do what no access control list guards: end sessions,
+	// change members, back up and restore everything.
 	Operate
 
 	// accessPublic is what a route needs that is open to everybody.
@@ -40,7 +42,8 @@ func (a Access) String() string {
 // Caller says who makes a request, and what they may do.
 type Caller struct {
 	Name string // shown in the console, and as the name of the caller's sessions
-	// The caller's identities for access control lists; without any, the caller may do what everybody may.
+	// The caller's identities for access control lists; without any, the caller
+	// may do what everybody may.
 	Auth   []zk.Auth
 	Access Access
 }
@@ -94,7 +97,8 @@ func isLocal(r *http.Request) bool {
 	return err == nil && addr.Unmap().IsLoopback()
 }
 
-// Password lets in callers who give this name and password with HTTP's basic authentication, as c. Use it over TLS.
+// Password lets in callers who give this name and password with HTTP's basic
+// authentication, as c. Use it over TLS.
 func Password(name, password string, c Caller) func(*http.Request) (Caller, error) {
 	if c.Name == "" {
 		c.Name = name
@@ -110,8 +114,8 @@ func Password(name, password string, c Caller) func(*http.Request) (Caller, erro
 	}
 }
 
-// Any asks several functions one after the other, and lets in a caller as the first one says that accepts it. If none does, the
-// error is that of the last.
+// Any asks several functions one after the other, and lets in a caller as the
+// first one says that accepts it. If none does, the error is that of the last.
 func Any(auth ...func(*http.Request) (Caller, error)) func(*http.Request) (Caller, error) {
 	return func(r *http.Request) (c Caller, err error) {
 		err = errNotLocal

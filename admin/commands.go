@@ -19,7 +19,8 @@ type ZooKeeper interface {
 	// Commands lists the AdminServer's commands.
 	Commands() []string
 
-	// Command answers one of them with the fields of its JSON. Only if change is set may it change something.
+	// Command answers one of them with the fields of its JSON. Only if change is
+	// set may it change something.
 	Command(ctx context.Context, name string, args map[string][]string, change bool) map[string]any
 }
 

@@ -19,7 +19,8 @@ var ui embed.FS
 // policy lets a page load what is ours, and run nothing that stands in it.
 const policy = "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; object-src 'none'"
 
-// serveConsole answers with its one page. Its links are relative: it has to be asked for with a slash at the end.
+// serveConsole answers with its one page. Its links are relative: it has to be
+// asked for with a slash at the end.
 func serveConsole(c *call) error {
 	requested, _, _ := strings.Cut(c.r.RequestURI, "?")
 	if last := path.Base(requested); !strings.HasSuffix(requested, "/") && last != "." {

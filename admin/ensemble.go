@@ -12,8 +12,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// sumJSON is the count and the sum of what was measured since the member was opened, in seconds: two of them a while apart
-// give the mean of that while.
+// sumJSON is the count and the sum of what was measured since the member was
+// opened, in seconds: two of them a while apart give the mean of that while.
 type sumJSON struct {
 	Count int64   `json:"count"`
 	Sum   float64 `json:"sum"`
@@ -188,8 +188,9 @@ func getBackup(c *call) error {
 	return err
 }
 
-// throttledWriter pauses for a multiple of the time that each part took to be made, so that writers hardly notice a backup of a large
-// tree. It knows whether anything was written.
+// throttledWriter pauses for a multiple of the time that each part took to be
+// made, so that writers hardly notice a backup of a large tree. It knows
+// whether anything was written.
 type throttledWriter struct {
 	to    io.Writer
 	ctx   context.Context
@@ -197,7 +198,8 @@ type throttledWriter struct {
 	began bool
 }
 
-// pauseFactor is how much longer a backup pauses than it works, so that it takes a twentieth of one processor.
+// pauseFactor is how much longer a backup pauses than it works, so that it
+// takes a twentieth of one processor.
 const pauseFactor = 19
 
 func (g *throttledWriter) Write(b []byte) (int, error) {
@@ -214,7 +216,8 @@ func (g *throttledWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// restoreBackup replaces all znodes. The id of the ensemble has to be said, so that it is not that of another.
+// restoreBackup replaces all znodes. The id of the ensemble has to be said, so
+// that it is not that of another.
 func restoreBackup(c *call) error {
 	if c.r.Method != http.MethodPost {
 		return badRequest("a restore is asked for by POST")

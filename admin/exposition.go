@@ -25,8 +25,9 @@ func serveMetrics(c *call) error {
 	return c.writeBody(b.Bytes())
 }
 
-// WriteMetrics writes the same as the path metrics, in Prometheus' text format. Package zkprom, which is a module of its own,
-// makes a prometheus.Collector of it.
+// WriteMetrics writes the same as the path metrics, in Prometheus' text format.
+// Package zkprom, which is a module of its own, makes a prometheus.Collector of
+// it.
 func (h *Handler) WriteMetrics(ctx context.Context, w io.Writer) error {
 	if h.Member == nil {
 		return errNotStarted
@@ -77,8 +78,8 @@ func exposition(list []metric) []byte {
 
 var labelText = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
 
-// zooKeeperMetrics are ZooKeeper's own, as its exporter has them: times in ms, and what there is of each namespace with the
-// label key (OP-21).
+// zooKeeperMetrics are ZooKeeper's own, as its exporter has them: times in ms,
+// and what there is of each namespace with the label key (OP-21).
 func zooKeeperMetrics(ctx context.Context, z ZooKeeper) (list []metric) {
 	for name, value := range z.Figures(ctx) {
 		m := metric{name: name, kind: untyped}

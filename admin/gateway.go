@@ -18,8 +18,10 @@ import (
 	"github.com/zk/zk"
 )
 
-// The REST gateway of ZooKeeper's contrib folder, specification 2, so that its clients work: znodes/v1 and sessions/v1. New
-// programs use api/v1, which has more. Of the specification there is no callback, which would let other sites read.
+// The REST gateway of ZooKeeper's contrib folder, specification 2, so that its
+// clients work: znodes/v1 and sessions/v1. New programs use api/v1, which has
+// more. Of the specification there is no callback, which would let other sites
+// read.
 
 // element is a named value of an answer: a text, a number, or a list of texts, in JSON or XML.
 type element struct {
@@ -132,7 +134,8 @@ func gatewaySession(c *call) (*zk.Session, error) {
 
 func gatewayKey(caller Caller, id string) string { return caller.identity() + " gateway " + id }
 
-// gatewayChange is what a change is about: a znode, its new data, and the session that makes the change.
+// gatewayChange is what a change is about: a znode, its new data, and the
+// session that makes the change.
 type gatewayChange struct {
 	path string
 	data []byte
@@ -218,7 +221,8 @@ func gatewayGet(c *call) error {
 	if data != nil && format == "utf8" {
 		shown = append(shown, element{"dataUtf8", string(data)})
 	}
-	// As in ZooKeeper's gateway, dataUtf8 has U+FFFD for what is not text. Then data64 has the exact bytes.
+	// As in ZooKeeper's gateway, dataUtf8 has U+FFFD for what is not text. Then
+	// data64 has the exact bytes.
 	lossy := !utf8.Valid(data) || c.accepts("application/xml") && bytes.ContainsFunc(data, notXML)
 	if data != nil && (format == "base64" || lossy) {
 		shown = append(shown, element{"data64", base64.StdEncoding.EncodeToString(data)})
@@ -283,7 +287,8 @@ func gatewayDelete(c *call) error {
 	return c.writeNoContent(err)
 }
 
-// gatewayOpenSession opens a session for expire seconds, which this member alone can find by its UUID.
+// gatewayOpenSession opens a session for expire seconds, which this member
+// alone can find by its UUID.
 func gatewayOpenSession(c *call) error {
 	q := c.query
 	if q.Get("op") != "create" {

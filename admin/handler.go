@@ -15,25 +15,29 @@ import (
 	"github.com/zk/zk"
 )
 
-// Handler answers HTTP requests about one member. Set Member, and whatever else you want to change, before the first request, and
-// do not change it afterwards. You can mount it with or without http.StripPrefix, and its links work behind a proxy that changes
-// the path. It has nothing to close. Its streams and waits end when
-// [http.Server.Shutdown] is called.
+// Handler answers HTTP requests about one member. Set Member, and whatever else
+// you want to change, before the first request, and do not change it
+// afterwards. You can mount it with or without http.StripPrefix, and its links
+// work behind a proxy that changes the path. It has nothing to close. Its
+// streams and waits end when [http.Server.Shutdown] is called.
 type Handler struct {
-	// Member is the member to show. As long as it is nil, requests are told that it has not started.
+	// Member is the member to show. As long as it is nil, requests are told that
+	// it has not started.
 	Member *zk.Member
 
-	// Auth says who makes a request, and what they may do. If it returns an error, the request is refused. With zk.ErrAuthFailed the
-	// browser asks for a name and a password. Auth is not called for health and metrics, which are for everybody. Nil means
-	// Local(Read), which is not safe behind a proxy on the same host: see [Local],
-	// [Password] and [Any].
+	// Auth says who makes a request, and what they may do. If it returns an error,
+	// the request is refused. With zk.ErrAuthFailed the browser asks for a name
+	// and a password. Auth is not called for health and metrics, which are for
+	// everybody. Nil means Local(Read), which is not safe behind a proxy on the
+	// same host: see [Local], [Password] and [Any].
 	//
 	// Before a query parameter is rejected as unknown, Auth is called again
 	// without it. If that changes the result, the parameter is Auth's own.
 	Auth func(*http.Request) (Caller, error)
 
-	// ZooKeeper is a *wire.Server of the same member, or nil. It adds the commands of ZooKeeper's AdminServer below commands/, and
-	// ZooKeeper's metrics to ours. The server need not serve.
+	// ZooKeeper is a *wire.Server of the same member, or nil. It adds the commands
+	// of ZooKeeper's AdminServer below commands/, and ZooKeeper's metrics to ours.
+	// The server need not serve.
 	ZooKeeper ZooKeeper
 
 	sites       http.CrossOriginProtection // no change from another site
@@ -67,7 +71,8 @@ type call struct {
 	reconfirm func(*call) error
 }
 
-// route is something that can be asked for. A star at the end of its path stands for whatever follows.
+// route is something that can be asked for. A star at the end of its path
+// stands for whatever follows.
 type route struct {
 	method string // GET includes HEAD
 	path   string
@@ -182,8 +187,9 @@ func (c *call) authorize() error {
 // catchUpTime is how long a request waits for what its caller has seen elsewhere.
 const catchUpTime = 5 * time.Second
 
-// catchUp waits until this member has applied the zxid in the header Zk-Min-Zxid, which another member has sent in Zk-Zxid, so that
-// callers read what they have written, wherever their requests go. With
+// catchUp waits until this member has applied the zxid in the header
+// Zk-Min-Zxid, which another member has sent in Zk-Zxid, so that callers read
+// what they have written, wherever their requests go. With
 // ?consistency=linearizable it also waits for what the leader has committed.
 func (c *call) catchUp() error {
 	if c.route.needs == accessPublic {
@@ -240,7 +246,8 @@ func (c *call) findRoute() error {
 	return reject(http.StatusNotFound, "NoRoute", "there is nothing here")
 }
 
-// match looks for the route of an escaped path. Where there is one for other methods alone, it returns those.
+// match looks for the route of an escaped path. Where there is one for other
+// methods alone, it returns those.
 func (c *call) match(path string) (allowed string) {
 	for i := range routes {
 		r := &routes[i]
@@ -264,8 +271,8 @@ func (c *call) match(path string) (allowed string) {
 	return allowed
 }
 
-// unmounted takes off the path what the pattern of an http.ServeMux has matched, where the handler is mounted without
-// http.StripPrefix.
+// unmounted takes off the path what the pattern of an http.ServeMux has
+// matched, where the handler is mounted without http.StripPrefix.
 func unmounted(pattern, path string) string {
 	_, at, _ := strings.Cut(pattern, "/") // before it, a method and a host
 	left := path
@@ -287,8 +294,9 @@ func (c *call) argument() string {
 // sessions returns the sessions of the request's caller.
 func (c *call) sessions() callerSessions { return callerSessions{&c.h.sessions, c.h.Member, c.caller} }
 
-// session is under what the caller reads and changes znodes. The ensemble does not know of it, so it costs no write. With the
-// header Zk-Session it is that one.
+// session is under what the caller reads and changes znodes. The ensemble does
+// not know of it, so it costs no write. With the header Zk-Session it is that
+// one.
 func (c *call) session() (*zk.Session, error) {
 	if token := c.r.Header.Get("Zk-Session"); token != "" {
 		return c.sessions().attach(c.r.Context(), token)

@@ -17,17 +17,20 @@ import (
 	"github.com/zk/zk"
 )
 
-// A request that changes znodes may carry an Idempotency-Key. A caller that gets no response sends it again with the same key, to the same
-// member. The handler then replays the first response instead of making the change twice.
+// A request that changes znodes may carry an Idempotency-Key. A caller that
+// gets no response sends it again with the same key, to the same member. The
+// handler then replays the first response instead of making the change twice.
 
 const (
 	// responseTTL is how long an answer is kept after it was given.
 	responseTTL = 10 * time.Minute
 
-	// maxResponseBytes bounds the answers that are kept, in bytes. Beyond it requests with new keys are refused.
+	// maxResponseBytes bounds the answers that are kept, in bytes. Beyond it
+	// requests with new keys are refused.
 	maxResponseBytes = 64 << 20
 
-	// outcomeTimeout is how long a request goes on for a caller who has left, until its outcome is known.
+	// outcomeTimeout is how long a request goes on for a caller who has left,
+	// until its outcome is known.
 	outcomeTimeout = time.Minute
 
 	maxKey = 255
@@ -41,7 +44,8 @@ type responseCache struct {
 	bytes int
 }
 
-// response is what a request with a key came to. It is a http.ResponseWriter that keeps what it is given.
+// response is what a request with a key came to. It is a http.ResponseWriter
+// that keeps what it is given.
 type response struct {
 	http.ResponseWriter // of the first request, for its deadlines alone
 	key                 string
@@ -170,7 +174,8 @@ func serveOnce(c *call) error {
 	}
 }
 
-// serveFirst runs a request and keeps its response. It continues after the caller has disconnected, because the caller will retry.
+// serveFirst runs a request and keeps its response. It continues after the
+// caller has disconnected, because the caller will retry.
 func serveFirst(c *call, a *response, data []byte) error {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(c.r.Context()))
 	defer cancel()

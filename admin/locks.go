@@ -13,8 +13,9 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// A grant is a lock or a leadership of package recipes. It has a session of its own, which lives as long as the caller renews it
-// on any member. Closing that session releases the grant.
+// A grant is a lock or a leadership of package recipes. It has a session of its
+// own, which lives as long as the caller renews it on any member. Closing that
+// session releases the grant.
 
 // grantJSON is the response to a caller that holds a lock or leads.
 type grantJSON struct {
@@ -141,7 +142,8 @@ func confirmHolder(c *call, path, secret string) error {
 	return err
 }
 
-// findGrant returns the session of the grant that the caller holds at the path, and its fencing token.
+// findGrant returns the session of the grant that the caller holds at the path,
+// and its fencing token.
 func findGrant(c *call, attach attachFunc) (s *zk.Session, grant grantJSON, err error) {
 	if grant.Path, err = c.path(); err != nil {
 		return nil, grant, err

@@ -39,7 +39,8 @@ type metric struct {
 
 var ranks = [4]string{"0.5", "0.95", "0.99", "0.999"}
 
-// collectMetrics are those of a member, in the order of their names. The leader asks the others how far they are, for a second at most.
+// collectMetrics are those of a member, in the order of their names. The leader
+// asks the others how far they are, for a second at most.
 func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	st := m.Stats()
 	list := []metric{
@@ -165,7 +166,8 @@ func peerMetrics(ctx context.Context, m *zk.Member, applied zk.Zxid) (list []met
 	return list
 }
 
-// countMembers counts the members in the config znode, which is empty while there has only been one.
+// countMembers counts the members in the config znode, which is empty while
+// there has only been one.
 func countMembers(ctx context.Context, m *zk.Member) (voters, observers int) {
 	text := ""
 	m.View(ctx, func(v *zk.View) error {

@@ -191,7 +191,8 @@ func (c *call) choice(name string, words ...string) (string, error) {
 	return "", badRequest(name + " is one of " + strings.Join(words, ", "))
 }
 
-// path is the znode that the request is about. What is escaped altogether, slashes included, is understood too.
+// path is the znode that the request is about. What is escaped altogether,
+// slashes included, is understood too.
 func (c *call) path() (string, error) {
 	path := c.argument()
 	if !strings.HasPrefix(path, "/") {

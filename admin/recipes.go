@@ -120,8 +120,9 @@ func getRecipes(c *call) error {
 	return c.writeJSON(http.StatusOK, answer)
 }
 
-// findOccupiedDirs returns the directories below a path that have ephemerals of recipes: every holder and waiter has one, so this finds them
-// however large the tree is.
+// findOccupiedDirs returns the directories below a path that have ephemerals of
+// recipes: every holder and waiter has one, so this finds them however large
+// the tree is.
 func (f *finder) findOccupiedDirs(ctx context.Context, m *zk.Member, below string) (dirs []string) {
 	below = strings.TrimSuffix(below, "/") + "/"
 	seen := map[string]bool{}
@@ -147,8 +148,9 @@ func (f *finder) findOccupiedDirs(ctx context.Context, m *zk.Member, below strin
 	return dirs
 }
 
-// recipeCache remembers where the last scan found recipes. The console polls, and scanning a large tree each time would disturb
-// writers. What is there is always read anew, as the caller may see it.
+// recipeCache remembers where the last scan found recipes. The console polls,
+// and scanning a large tree each time would disturb writers. What is there is
+// always read anew, as the caller may see it.
 type recipeCache struct {
 	mu       sync.Mutex
 	key      string // the caller and the path of the scan
@@ -157,7 +159,8 @@ type recipeCache struct {
 	complete bool
 }
 
-// rescanInterval is how long a scan is reused. Only new queues wait for the next one, because holders and waiters are found by their ephemerals.
+// rescanInterval is how long a scan is reused. Only new queues wait for the
+// next one, because holders and waiters are found by their ephemerals.
 const rescanInterval = 30 * time.Second
 
 func (p *recipeCache) get(key string) (paths []string, complete, fresh bool) {
@@ -178,7 +181,8 @@ func (p *recipeCache) put(key string, list []*recipe, complete bool) {
 	}
 }
 
-// findBelow looks at directories, and, if it is to go deep, at what is below those that are no recipes, the nearest ones first.
+// findBelow looks at directories, and, if it is to go deep, at what is below
+// those that are no recipes, the nearest ones first.
 func (f *finder) findBelow(left []string, deep bool) (found []*recipe, complete bool, err error) {
 	found, complete = []*recipe{}, true
 	seen, is := map[string]bool{}, map[string]bool{}

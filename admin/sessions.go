@@ -81,7 +81,8 @@ func parseSessionID(name, text string) (zk.SessionID, error) {
 // maxHeld bounds how many ephemerals and watches of a session are listed.
 const maxHeld = 1000
 
-// getSession lists what a session holds: its ephemerals, and, on the member that has it, its watches.
+// getSession lists what a session holds: its ephemerals, and, on the member
+// that has it, its watches.
 func getSession(c *call) error {
 	id, err := readSessionID(c)
 	if err != nil {
@@ -130,7 +131,8 @@ func getSession(c *call) error {
 	return c.writeJSON(http.StatusOK, answer)
 }
 
-// canSee reports whether the caller may know that there is such a path: by listing what is above it.
+// canSee reports whether the caller may know that there is such a path: by
+// listing what is above it.
 func canSee(c *call, s *zk.Session, path string) bool {
 	if c.caller.Access == Operate {
 		return true
@@ -196,7 +198,8 @@ func findOwnSession(c *call, attach attachFunc) (*zk.Session, error) {
 	return s, err
 }
 
-// endSession closes the caller's own session, or, without proof that it is, kills it, which only an operator may do.
+// endSession closes the caller's own session, or, without proof that it is,
+// kills it, which only an operator may do.
 func endSession(c *call) error {
 	if c.r.Header.Get("Zk-Session") != "" {
 		s, err := findOwnSession(c, c.sessions().attach)

@@ -38,7 +38,8 @@ func (s *sessionTable) lookup(key string) (*zk.Session, bool) {
 	return found, true
 }
 
-// add stores the session that open returns, under its key. Where there is no room for it open is not called.
+// add stores the session that open returns, under its key. Where there is no
+// room for it open is not called.
 func (s *sessionTable) add(open func() (key string, found *zk.Session, err error)) (*zk.Session, error) {
 	if err := s.reserve(); err != nil {
 		return nil, err
@@ -113,7 +114,8 @@ func (cs callerSessions) local() (*zk.Session, error) {
 	})
 }
 
-// open opens a session that owns ephemerals, and returns it with the secret that proves its owner, on every member.
+// open opens a session that owns ephemerals, and returns it with the secret
+// that proves its owner, on every member.
 func (cs callerSessions) open(ctx context.Context, timeout time.Duration) (s *zk.Session, secret string, err error) {
 	s, err = cs.table.add(func() (string, *zk.Session, error) {
 		s, err := cs.member.NewSession(ctx, cs.config(timeout))
@@ -129,7 +131,8 @@ var errNoSecret = &zk.Error{
 	Op: "session", Code: zk.ErrBadArguments, Err: fmt.Errorf("the header has no session of ours"),
 }
 
-// attach returns the session that a secret is for. If another member has it, or had it until it stopped, it moves here.
+// attach returns the session that a secret is for. If another member has it, or
+// had it until it stopped, it moves here.
 func (cs callerSessions) attach(ctx context.Context, secret string) (*zk.Session, error) {
 	key := cs.caller.identity() + " " + secret
 	if s, ok := cs.table.lookup(key); ok {

@@ -13,10 +13,12 @@ import (
 	"github.com/zk/zk"
 )
 
-// keepAliveInterval is how often an idle stream sends a comment, because proxies close silent connections.
+// keepAliveInterval is how often an idle stream sends a comment, because
+// proxies close silent connections.
 const keepAliveInterval = 15 * time.Second
 
-// eventNames are what changes are called in streams. What is not here ends one, or makes readers begin anew.
+// eventNames are what changes are called in streams. What is not here ends one,
+// or makes readers begin anew.
 var eventNames = map[zk.EventType]string{
 	zk.EventCreated: "created", zk.EventDeleted: "deleted", zk.EventChanged: "changed", zk.EventChildren: "children",
 	zk.EventOverflow: "resync",
@@ -32,7 +34,8 @@ func showEvent(ev zk.Event) eventJSON {
 	return eventJSON{eventNames[ev.Type], ev.Path, ev.Zxid.String()}
 }
 
-// serveWatch sends changes as server-sent events until the caller disconnects. With ?wait= it sends only the next one, as JSON.
+// serveWatch sends changes as server-sent events until the caller disconnects.
+// With ?wait= it sends only the next one, as JSON.
 func serveWatch(c *call) error {
 	path, err := c.path()
 	if err != nil {
@@ -89,8 +92,9 @@ func writeNextEvent(c *call, w *zk.Watch, wait time.Duration) error {
 var errNoStream = reject(http.StatusNotImplemented, "NoStream",
 	"what is around this handler does not let answers be written bit by bit")
 
-// streamEvents writes until the caller has gone, or the session has. The first event, sync, says that from its zxid on nothing is
-// missed. The event resync says that the caller has to read everything again, as after a reconnect.
+// streamEvents writes until the caller has gone, or the session has. The first
+// event, sync, says that from its zxid on nothing is missed. The event resync
+// says that the caller has to read everything again, as after a reconnect.
 func streamEvents(c *call, w *zk.Watch) error {
 	head, out := c.w.Header(), http.NewResponseController(c.w)
 	head.Set("Content-Type", "text/event-stream")

@@ -17,7 +17,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// statJSON is a Stat. Numbers that may have more digits than JavaScript's are hexadecimal text, as ZooKeeper prints them.
+// statJSON is a Stat. Numbers that may have more digits than JavaScript's are
+// hexadecimal text, as ZooKeeper prints them.
 type statJSON struct {
 	Czxid          string    `json:"czxid"`
 	Mzxid          string    `json:"mzxid"`
@@ -170,7 +171,8 @@ type pageJSON struct {
 	Stat     *statJSON   `json:"stat"`
 }
 
-// listChildren answers with a page of names in byte order: those after a name, those from a name on, or those past so many.
+// listChildren answers with a page of names in byte order: those after a name,
+// those from a name on, or those past so many.
 func listChildren(c *call, s *zk.Session, path string) error {
 	limit, err := c.number("limit", 500, maxPage)
 	if err != nil {

@@ -16,8 +16,10 @@ import (
 	"github.com/zk/zk/internal/hostaddr"
 )
 
-// Func returns the addresses of all instances, each as "host:port". It may leave out the caller's own. The member calls it again
-// and again until it belongs to an ensemble, and the leader once a minute. It should return within 5 seconds, because ctx ends then.
+// Func returns the addresses of all instances, each as "host:port". It may
+// leave out the caller's own. The member calls it again and again until it
+// belongs to an ensemble, and the leader once a minute. It should return within
+// 5 seconds, because ctx ends then.
 type Func func(ctx context.Context) ([]string, error)
 
 // Gathering is called by package zk.
@@ -28,14 +30,16 @@ func (f Func) Gathering() (ensemble.Gathering, error) {
 	return ensemble.Gathering(f), nil
 }
 
-// Names says where the instances are. It is one name, or several that are separated by white space. Each is looked up again when
-// needed.
+// Names says where the instances are. It is one name, or several that are
+// separated by white space. Each is looked up again when needed.
 //
-//   - "app:7000" is port 7000 at every address that app has in the DNS: its IPv4 addresses, or those of IPv6 if there are none
-//     or this host has no route to them. It can also be the name of a single host, or an address.
+//   - "app:7000" is port 7000 at every address that app has in the DNS: its
+//     IPv4 addresses, or those of IPv6 if there are none or this host has no
+//     route to them. It can also be the name of a single host, or an address.
 //   - "_zk._tcp.app" stands for the hosts and ports in its SRV records.
 //
-// A fixed list has a name for each instance: "a.example:7000 b.example:7000 c.example:7000".
+// A fixed list has a name for each instance: "a.example:7000 b.example:7000
+// c.example:7000".
 type Names string
 
 // Gathering is called by package zk.

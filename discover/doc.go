@@ -1,14 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package discover lets the instances of a service find each other, so that all of them can have the same zk.Config:
+// Package discover lets the instances of a service find each other, so that all
+// of them can have the same zk.Config:
 //
 //	m, err := zk.Open(ctx, zk.Config{Addr: "0.0.0.0:7000", Secret: secret, Discover: discover.Names("app:7000")})
 //
-// Names looks up names in the DNS, such as that of a headless service in Kubernetes, or takes a list of addresses. Func is for everything else,
-// such as a registry, or the tags of machines.
+// Names looks up names in the DNS, such as that of a headless service in
+// Kubernetes, or takes a list of addresses. Func is for everything else, such
+// as a registry, or the tags of machines.
 //
 // # What it has to find
 //
-// The address of an instance that is gone may be listed for a while, and that of a new one may be missing for a while. But in the end every
-// running instance has to be discovered by others, or has to discover one that is. Groups that cannot discover each other bootstrap separate ensembles.
+// The address of an instance that is gone may be listed for a while, and that
+// of a new one may be missing for a while. But in the end every running
+// instance has to be discovered by others, or has to discover one that is.
+// Groups that cannot discover each other bootstrap separate ensembles.
 package discover

@@ -13,10 +13,12 @@ import (
 
 // Barrier blocks all callers of Wait while it is set.
 //
-// Layout: the barrier is the znode PATH itself, as in Curator, kazoo and ZooKeeper's recipes.
+// Layout: the barrier is the znode PATH itself, as in Curator, kazoo and
+// ZooKeeper's recipes.
 //
-// Cost: one write to set it, with a local read if it is up already, and one to lift it. Wait takes one round of messages, so that
-// it sees a barrier that was set anywhere before the call, and one local watch. Lifting wakes all waiters.
+// Cost: one write to set it, with a local read if it is up already, and one to
+// lift it. Wait takes one round of messages, so that it sees a barrier that was
+// set anywhere before the call, and one local watch. Lifting wakes all waiters.
 //
 // A barrier has no owner: any call of Lift lifts it. Unless it is Ephemeral, it
 // outlives the process that set it. It does not stop callers that have already
@@ -45,7 +47,10 @@ func (b *Barrier) Set(ctx context.Context) error {
 	})
 }
 
-// Lift takes the barrier down, even if another process set it. It returns nil if the barrier is already down. If ctx is already done, Lift still tries for one second. Errors: those of every write, and zk.ErrNotEmpty if the barrier has children.
+// Lift takes the barrier down, even if another process set it. It returns nil
+// if the barrier is already down. If ctx is already done, Lift still tries for
+// one second. Errors: those of every write, and zk.ErrNotEmpty if the barrier
+// has children.
 func (b *Barrier) Lift(ctx context.Context) error {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
@@ -58,9 +63,10 @@ func (b *Barrier) Lift(ctx context.Context) error {
 	return err
 }
 
-// Wait returns nil once the barrier was down at some moment after the call began, even if it has been set again since
-// . If there are znodes below the barrier, Lift fails, and the log says so once. Errors: ctx's, and that of a *zk.Session if it
-// ends.
+// Wait returns nil once the barrier was down at some moment after the call
+// began, even if it has been set again since . If there are znodes below the
+// barrier, Lift fails, and the log says so once. Errors: ctx's, and that of a
+// *zk.Session if it ends.
 func (b *Barrier) Wait(ctx context.Context) error {
 	return eachSession(ctx, b.Session, "wait at barrier", b.Path, func(s *zk.Session) error { return b.wait(ctx, s) })
 }
@@ -90,9 +96,10 @@ func (b *Barrier) wait(ctx context.Context, s *zk.Session) error {
 	}
 }
 
-// Do sets the barrier, calls fn, and lifts the barrier, even if fn panics or ctx has ended. For the last step it waits at most 10
-// s. The error joins those of fn and of Lift. It also lifts a barrier that was up before. If the process may die in fn, set
-// Ephemeral.
+// Do sets the barrier, calls fn, and lifts the barrier, even if fn panics or
+// ctx has ended. For the last step it waits at most 10 s. The error joins those
+// of fn and of Lift. It also lifts a barrier that was up before. If the process
+// may die in fn, set Ephemeral.
 func (b *Barrier) Do(ctx context.Context, fn func(ctx context.Context) error) (err error) {
 	if fn == nil {
 		return badArgument("set barrier", b.Path, "nil function")

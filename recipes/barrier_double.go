@@ -15,13 +15,17 @@ import (
 
 // DoubleBarrier lets its members begin together and end together, in rounds.
 //
-// Layout: PATH/UUID, ephemeral, for each member, and PATH/ready, persistent, for the round that is under way. The data of ready
-// says who began the round. Children that no session owns are not members. This is the layout of Curator, kazoo and ZooKeeper's recipes, but ready is never counted as a member
-// , and a member that arrives while there is a ready belongs to the next round. Programs of all three can take
-// part. They do not tell rounds apart, so with them no member may enter the next round before all have left the last one.
+// Layout: PATH/UUID, ephemeral, for each member, and PATH/ready, persistent,
+// for the round that is under way. The data of ready says who began the round.
+// Children that no session owns are not members. This is the layout of Curator,
+// kazoo and ZooKeeper's recipes, but ready is never counted as a member , and a
+// member that arrives while there is a ready belongs to the next round.
+// Programs of all three can take part. They do not tell rounds apart, so with
+// them no member may enter the next round before all have left the last one.
 //
-// Cost of a round of n: n+1 writes to enter, and n to leave. All members are woken once when the round begins, and once when it
-// has ended. The member with the lowest name is also woken each time that the highest leaves.
+// Cost of a round of n: n+1 writes to enter, and n to leave. All members are
+// woken once when the round begins, and once when it has ended. The member with
+// the lowest name is also woken each time that the highest leaves.
 type DoubleBarrier struct {
 	_ noCopy
 
@@ -30,8 +34,9 @@ type DoubleBarrier struct {
 	Size    int    // members of a round, at least 1
 	Data    []byte // of the members' znodes; default: the member's id and the session's
 
-	// AllowLate lets in members that come while a round is under way, as Curator does. The round then ends when they have left
-	// too. It must be the same for all members.
+	// AllowLate lets in members that come while a round is under way, as Curator
+	// does. The round then ends when they have left too. It must be the same for
+	// all members.
 	AllowLate bool
 
 	mu        sync.Mutex // guards the field below
@@ -47,8 +52,9 @@ func NewDoubleBarrier(s zk.SessionSource, path string, size int) *DoubleBarrier 
 	return &DoubleBarrier{Session: s, Path: path, Size: size}
 }
 
-// Membership is a member's part in a round. Like every Held, it is lost with its session or its znode. Releasing it means
-// leaving without waiting for the others.
+// Membership is a member's part in a round. Like every Held, it is lost with
+// its session or its znode. Releasing it means leaving without waiting for the
+// others.
 type Membership struct {
 	*Held
 
@@ -59,13 +65,16 @@ type Membership struct {
 	away    bool     // left, but still waits for the others; guarded by leaveMu
 }
 
-// Enter returns once Size members were there at one moment. Errors: ctx's; the session's if it ends; ErrBroken if
-// another client deletes the member's znode. Whatever the error is, no member is left behind.
+// Enter returns once Size members were there at one moment. Errors: ctx's; the
+// session's if it ends; ErrBroken if another client deletes the member's znode.
+// Whatever the error is, no member is left behind.
 //
-// If Enter gives up, its znode is deleted after it has returned. Until that is applied the znode counts. A round that begins in
-// that time takes it for a member that has left at once, like one that crashed just then. No guard can prevent that, because only
-// the member that gave up knows of it. But this DoubleBarrier does not count twice: its next Enter waits until the old znode is
-// gone.
+// If Enter gives up, its znode is deleted after it has returned. Until that is
+// applied the znode counts. A round that begins in that time takes it for a
+// member that has left at once, like one that crashed just then. No guard can
+// prevent that, because only the member that gave up knows of it. But this
+// DoubleBarrier does not count twice: its next Enter waits until the old znode
+// is gone.
 func (b *DoubleBarrier) Enter(ctx context.Context) (*Membership, error) {
 	s, err := session(ctx, b.Session, "enter", b.Path)
 	if err != nil {
@@ -386,7 +395,8 @@ func (b *DoubleBarrier) clearOps(r barrierState) []zk.Op {
 	return steps
 }
 
-// admit arms the membership. It returns neither membership nor error if the session was suspended and is active again.
+// admit arms the membership. It returns neither membership nor error if the
+// session was suspended and is active again.
 func (b *DoubleBarrier) admit(ctx context.Context, c *contender, round zk.Token) (*Membership, error) {
 	r, err := newGrant(*c)
 	if errors.Is(err, zk.ErrSuspended) {
@@ -401,10 +411,12 @@ func (b *DoubleBarrier) admit(ctx context.Context, c *contender, round zk.Token)
 	return &Membership{Held: &Held{grant: r}, barrier: b, round: round}, nil
 }
 
-// Leave gives up the membership, and returns once all members of the round have left or are gone. If ctx ends first, or the
-// membership is lost, it returns that error. The member has still left, and does not hold up the others. Call
-// Leave again to go on waiting for the others. Once it has returned nil, or after Release, the error is ErrReleased. If there are
-// several calls at the same time, one leaves, and the others wait for it.
+// Leave gives up the membership, and returns once all members of the round have
+// left or are gone. If ctx ends first, or the membership is lost, it returns
+// that error. The member has still left, and does not hold up the others. Call
+// Leave again to go on waiting for the others. Once it has returned nil, or
+// after Release, the error is ErrReleased. If there are several calls at the
+// same time, one leaves, and the others wait for it.
 func (m *Membership) Leave(ctx context.Context) error {
 	if ctx == nil {
 		return badArgument("leave", m.Path(), "nil context")
@@ -498,9 +510,10 @@ func (m *Membership) removeMember(ctx context.Context) error {
 	return nil
 }
 
-// Do enters, calls fn, and leaves, even if fn panics. fn's context ends when the membership is lost, or when ctx does. The error
-// joins those of fn and Leave, and ErrLost if the membership was lost before fn returned. Once ctx has ended, Leave waits for the
-// others for at most the session's timeout.
+// Do enters, calls fn, and leaves, even if fn panics. fn's context ends when
+// the membership is lost, or when ctx does. The error joins those of fn and
+// Leave, and ErrLost if the membership was lost before fn returned. Once ctx
+// has ended, Leave waits for the others for at most the session's timeout.
 func (b *DoubleBarrier) Do(ctx context.Context, fn func(context.Context) error) error {
 	if fn == nil {
 		return badArgument("enter", b.Path, "nil function")

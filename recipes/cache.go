@@ -14,18 +14,23 @@ import (
 	"github.com/zk/zk"
 )
 
-// Cache is a copy of one znode, of a directory, or of a whole subtree, which follows the tree. You can read it at any time
-// without a lock, as of one zxid, and it tells you what has changed.
+// Cache is a copy of one znode, of a directory, or of a whole subtree, which
+// follows the tree. You can read it at any time without a lock, as of one zxid,
+// and it tells you what has changed.
 //
 // Layout: none; it works on any znodes.
 //
-// Cost: no message and no write. It has one local watch, which zk.Stats counts as two if Depth is 1. It takes one local
-// read for each change. It reads everything again at the start, after a change of session, and if changes come faster than it can
-// follow. The copy shares its data with this member's tree, and takes some 250 bytes more for each znode. A consumer of Changes
-// that does not keep up keeps one old version of the copy alive.
+// Cost: no message and no write. It has one local watch, which zk.Stats counts
+// as two if Depth is 1. It takes one local read for each change. It reads
+// everything again at the start, after a change of session, and if changes come
+// faster than it can follow. The copy shares its data with this member's tree,
+// and takes some 250 bytes more for each znode. A consumer of Changes that does
+// not keep up keeps one old version of the copy alive.
 //
-// The copy is a moment behind the member, also for the caller's own writes: compare Zxid. It does not follow a change that
-// affects only an access control list. If the session may not read a znode, that znode and everything below it are left out.
+// The copy is a moment behind the member, also for the caller's own writes:
+// compare Zxid. It does not follow a change that affects only an access control
+// list. If the session may not read a znode, that znode and everything below it
+// are left out.
 type Cache struct {
 	_ noCopy
 
@@ -62,20 +67,24 @@ type cacheSnapshot struct {
 type ChangeKind uint8
 
 const (
-	// Added says that Path is new in the cache: it was created, or was there when Changes began. New is the znode, and Old is zero.
+	// Added says that Path is new in the cache: it was created, or was there when
+	// Changes began. New is the znode, and Old is zero.
 	Added ChangeKind = iota + 1
 
-	// Updated says that the data at Path was written, even if the bytes are the same. Old and New are the znode before and after. If the
-	// consumer is slow, several writes become one Updated.
+	// Updated says that the data at Path was written, even if the bytes are the
+	// same. Old and New are the znode before and after. If the consumer is slow,
+	// several writes become one Updated.
 	Updated
 
-	// Removed says that the znode at Path was deleted, by a client or with its session. Old is its last state, and New is zero. If there
-	// is another one now, Added follows.
+	// Removed says that the znode at Path was deleted, by a client or with its
+	// session. Old is its last state, and New is zero. If there is another one
+	// now, Added follows.
 	Removed
 
-	// Reset says that the cache has read everything again, and may have skipped states between the last change and the next. It has no
-	// path and no znodes. The changes that follow say what has changed, as always, so a consumer with a copy of its own need not do
-	// anything.
+	// Reset says that the cache has read everything again, and may have skipped
+	// states between the last change and the next. It has no path and no znodes.
+	// The changes that follow say what has changed, as always, so a consumer with
+	// a copy of its own need not do anything.
 	Reset
 )
 
@@ -87,18 +96,22 @@ func (k ChangeKind) String() string {
 	return "none"
 }
 
-// Change is one difference between two versions of a Cache. If a znode was deleted and created again, it is Removed and Added. A
-// change of a znode's children is not a change of the znode.
+// Change is one difference between two versions of a Cache. If a znode was
+// deleted and created again, it is Removed and Added. A change of a znode's
+// children is not a change of the znode.
 type Change struct {
 	Kind     ChangeKind
 	Path     string
 	Old, New zk.Znode // zero where there is none: see the kinds
 }
 
-// Start fills the cache, and returns when that is done. If the root does not exist, the cache is empty until it is created.
-// From then on the cache follows the tree on a goroutine of its own, until Close. If Session is a *zk.Session, it also ends with
-// that; a *zk.Member opens another one. ctx limits only Start. If it ends first, the cache goes on, and you can call Start again.
-// Errors: ctx's, zk.ErrClosed after Close, and the reason why the cache could not be filled.
+// Start fills the cache, and returns when that is done. If the root does not
+// exist, the cache is empty until it is created. From then on the cache follows
+// the tree on a goroutine of its own, until Close. If Session is a *zk.Session,
+// it also ends with that; a *zk.Member opens another one. ctx limits only
+// Start. If it ends first, the cache goes on, and you can call Start again.
+// Errors: ctx's, zk.ErrClosed after Close, and the reason why the cache could
+// not be filled.
 func (c *Cache) Start(ctx context.Context) error {
 	if _, err := session(ctx, c.Session, "start cache", c.Root); err != nil {
 		return err
@@ -144,8 +157,8 @@ func (c *Cache) Close() {
 	}
 }
 
-// Err returns nil while the cache follows the tree. After that it says why the cache has stopped: zk.ErrClosed after Close, or
-// the session's error.
+// Err returns nil while the cache follows the tree. After that it says why the
+// cache has stopped: zk.ErrClosed after Close, or the session's error.
 func (c *Cache) Err() error {
 	if at := c.now.Load(); at != nil {
 		return at.err
@@ -163,7 +176,8 @@ func (c *Cache) tree() *ordered {
 
 func (c *Cache) shows(path string) bool { return c.Filter == nil || c.Filter(path) }
 
-// Get returns a znode of the cache. It is false if the cache does not have the znode, for example because of Depth or Filter.
+// Get returns a znode of the cache. It is false if the cache does not have the
+// znode, for example because of Depth or Filter.
 func (c *Cache) Get(path string) (zk.Znode, bool) {
 	z, ok := c.tree().get(path)
 	if !ok || !c.shows(path) {
@@ -172,8 +186,8 @@ func (c *Cache) Get(path string) (zk.Znode, bool) {
 	return z, true
 }
 
-// Children yields the names of a znode's children in byte order, as of one zxid. It yields nothing if the cache does not have the
-// znode.
+// Children yields the names of a znode's children in byte order, as of one
+// zxid. It yields nothing if the cache does not have the znode.
 func (c *Cache) Children(path string) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		tree, prefix := c.tree(), strings.TrimSuffix(path, "/")+"/"
@@ -190,15 +204,16 @@ func (c *Cache) Children(path string) iter.Seq[string] {
 	}
 }
 
-// All yields everything in the cache as of one zxid, parents before their children, with the children of each directory in byte
-// order.
+// All yields everything in the cache as of one zxid, parents before their
+// children, with the children of each directory in byte order.
 func (c *Cache) All() iter.Seq2[string, zk.Znode] {
 	return func(yield func(string, zk.Znode) bool) {
 		c.tree().ascend(func(z zk.Znode) bool { return !c.shows(z.Path) || yield(z.Path, z) })
 	}
 }
 
-// Zxid returns the zxid whose state the cache shows. The cache has everything that was written up to then.
+// Zxid returns the zxid whose state the cache shows. The cache has everything
+// that was written up to then.
 func (c *Cache) Zxid() zk.Zxid {
 	if at := c.now.Load(); at != nil {
 		return at.zxid
@@ -206,10 +221,12 @@ func (c *Cache) Zxid() zk.Zxid {
 	return 0
 }
 
-// Changes first yields everything in the cache as Added, and then every change. If the consumer is slow, several changes of a
-// znode become one, but none is lost. Of the changes of one moment, those that are Removed come first, children before their
-// parents. Then come the others, parents first. It ends with ctx, when the cache is closed, or with the error that has stopped
-// the cache.
+// Changes first yields everything in the cache as Added, and then every change.
+// If the consumer is slow, several changes of a znode become one, but none is
+// lost. Of the changes of one moment, those that are Removed come first,
+// children before their parents. Then come the others, parents first. It ends
+// with ctx, when the cache is closed, or with the error that has stopped the
+// cache.
 func (c *Cache) Changes(ctx context.Context) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
 		c.mu.Lock()

@@ -11,9 +11,11 @@ import (
 	"github.com/zk/zk"
 )
 
-// ordered is an immutable map of znodes by path, parents before their children, directories in byte order; nil is the
-// empty one. It is a treap whose ranks are hashes of the paths: the same paths always make the same shape, so that two
-// versions share all that they have in common, and are compared in the time of what they do not.
+// ordered is an immutable map of znodes by path, parents before their children,
+// directories in byte order; nil is the empty one. It is a treap whose ranks
+// are hashes of the paths: the same paths always make the same shape, so that
+// two versions share all that they have in common, and are compared in the time
+// of what they do not.
 type ordered struct {
 	z           zk.Znode
 	rank        uint64
@@ -168,7 +170,8 @@ func (t *ordered) ascend(fn func(zk.Znode) bool) bool {
 	return t == nil || t.left.ascend(fn) && fn(t.z) && t.right.ascend(fn)
 }
 
-// differ calls fn with each node of a or b that the other does not share, in order; nil where one has none.
+// differ calls fn with each node of a or b that the other does not share, in
+// order; nil where one has none.
 func differ(a, b *ordered, fn func(old, now *ordered)) {
 	switch {
 	case a == b:
@@ -189,9 +192,10 @@ func differ(a, b *ordered, fn func(old, now *ordered)) {
 	}
 }
 
-// changes lists what has to be done to a to make it b: what is removed, children before their parents, and then what is
-// added or updated, in order. Znodes are told apart by when they were created and written, not by versions, which start
-// anew with each incarnation.
+// changes lists what has to be done to a to make it b: what is removed,
+// children before their parents, and then what is added or updated, in order.
+// Znodes are told apart by when they were created and written, not by versions,
+// which start anew with each incarnation.
 func changes(a, b *ordered) []Change {
 	var list, rest []Change
 	differ(a, b, func(old, now *ordered) {

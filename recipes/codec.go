@@ -10,17 +10,20 @@ import (
 
 // Codec turns values into bytes and back. Implementations must be safe for concurrent use.
 type Codec[T any] interface {
-	// Encode returns the bytes to store, at most zk.Config.MaxValueSize. They are copied. If it returns an error, nothing is written,
-	// and the caller gets an error that wraps it.
+	// Encode returns the bytes to store, at most zk.Config.MaxValueSize. They are
+	// copied. If it returns an error, nothing is written, and the caller gets an
+	// error that wraps it.
 	Encode(T) ([]byte, error)
 
-	// Decode gets bytes that it may keep and change. Any client may have stored anything there, so it must not panic, but return an
-	// error for what it does not understand. Callers get that wrapped in a *DecodeError.
+	// Decode gets bytes that it may keep and change. Any client may have stored
+	// anything there, so it must not panic, but return an error for what it does
+	// not understand. Callers get that wrapped in a *DecodeError.
 	Decode([]byte) (T, error)
 }
 
-// JSON is the default codec, for everything that encoding/json can store. It ignores fields that it does not know, so a program
-// may be older than the stored data. It has no state, and is safe for concurrent use.
+// JSON is the default codec, for everything that encoding/json can store. It
+// ignores fields that it does not know, so a program may be older than the
+// stored data. It has no state, and is safe for concurrent use.
 type JSON[T any] struct{}
 
 // Encode is json.Marshal, with its errors.
@@ -32,8 +35,9 @@ func (JSON[T]) Decode(b []byte) (v T, err error) {
 	return v, err
 }
 
-// Raw is the codec for bytes that are stored as they are, as in a Queue[[]byte]. JSON would turn them into base64. It has no
-// state, and is safe for concurrent use.
+// Raw is the codec for bytes that are stored as they are, as in a
+// Queue[[]byte]. JSON would turn them into base64. It has no state, and is safe
+// for concurrent use.
 type Raw struct{}
 
 // Encode returns b.
@@ -76,7 +80,8 @@ func withUnknown(stored, known, next json.RawMessage) json.RawMessage {
 	return next
 }
 
-// field finds a field as package json does: by its name, or by one that differs in the case of letters alone.
+// field finds a field as package json does: by its name, or by one that differs
+// in the case of letters alone.
 func field(fields map[string]json.RawMessage, name string) (string, bool) {
 	if _, ok := fields[name]; ok {
 		return name, true

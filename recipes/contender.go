@@ -130,8 +130,8 @@ func (c *contender) removeDetached(extra ...zk.Op) error {
 // stopped waiting.
 func (c *contender) removeAsync(extra ...zk.Op) { go c.removeDetached(extra...) }
 
-// check returns nil if the znode is there and ours; a name is not enough, because an earlier session of this process
-// may have made it.
+// check returns nil if the znode is there and ours; a name is not enough,
+// because an earlier session of this process may have made it.
 func (c *contender) check(st zk.Stat) error {
 	if zk.Token(st.Czxid) != c.token || st.EphemeralOwner != c.s.ID() {
 		return ErrBroken

@@ -14,20 +14,25 @@ import (
 	"github.com/zk/zk"
 )
 
-// Counter is a number that all members share: a sequence of ids, a total, a version.
+// Counter is a number that all members share: a sequence of ids, a total, a
+// version.
 //
-// Layout: the znode PATH itself, with data as Encoding says: that of Curator's DistributedAtomicLong by default, of its
-// SharedCount and DistributedAtomicInteger, or of kazoo's Counter. PATH-lock is a wait queue that is used after several conflicts, and
-// otherwise empty.
+// Layout: the znode PATH itself, with data as Encoding says: that of Curator's
+// DistributedAtomicLong by default, of its SharedCount and
+// DistributedAtomicInteger, or of kazoo's Counter. PATH-lock is a wait queue
+// that is used after several conflicts, and otherwise empty.
 //
-// Cost: Get is a local read. All calls of Add that wait on one Counter at the same time are one write. So share a Counter among
-// the goroutines of a process, and only processes compete. Set and CompareAndSwap are one write each. A CompareAndSwap that does
-// not swap is one round of messages. A conflict costs one more write. Watch is one local watch, of data and children, which
-// zk.Stats counts as two.
+// Cost: Get is a local read. All calls of Add that wait on one Counter at the
+// same time are one write. So share a Counter among the goroutines of a
+// process, and only processes compete. Set and CompareAndSwap are one write
+// each. A CompareAndSwap that does not swap is one round of messages. A
+// conflict costs one more write. Watch is one local watch, of data and
+// children, which zk.Stats counts as two.
 //
-// Every change takes effect once, whatever happens to leaders meanwhile. If the context of a call ends, the
-// change may have taken effect: zk.MaybeApplied tells you. Add is fine for things that happen a few times a day. To number things
-// that happen a thousand times a second, take a Block.
+// Every change takes effect once, whatever happens to leaders meanwhile. If the
+// context of a call ends, the change may have taken effect: zk.MaybeApplied
+// tells you. Add is fine for things that happen a few times a day. To number
+// things that happen a thousand times a second, take a Block.
 type Counter struct {
 	_ noCopy
 
@@ -127,8 +132,9 @@ func (c *Counter) overflow(v, delta int64) error {
 	return fmt.Errorf("%w: %d%+d at %s does not fit into %v", ErrOverflow, v, delta, c.Path, c.Encoding)
 }
 
-// Get returns the value that this member knows, which may be behind that of others. Without a znode it returns Initial. Errors:
-// *DecodeError for the stored data, and those of every read.
+// Get returns the value that this member knows, which may be behind that of
+// others. Without a znode it returns Initial. Errors: *DecodeError for the
+// stored data, and those of every read.
 func (c *Counter) Get(ctx context.Context) (int64, error) {
 	s, err := c.begin(ctx, "get counter")
 	if err != nil {
@@ -141,7 +147,8 @@ func (c *Counter) Get(ctx context.Context) (int64, error) {
 	return c.decode(z)
 }
 
-// Set writes the value, whatever is there, and creates the znode if it is missing. Errors: ErrOverflow, and those of every write.
+// Set writes the value, whatever is there, and creates the znode if it is
+// missing. Errors: ErrOverflow, and those of every write.
 func (c *Counter) Set(ctx context.Context, v int64) error {
 	if _, err := c.begin(ctx, "set counter", v); err != nil {
 		return err
@@ -149,9 +156,10 @@ func (c *Counter) Set(ctx context.Context, v int64) error {
 	return putOn(ctx, c.Session, "set counter", c.Path, c.Encoding.encode(v))
 }
 
-// CompareAndSwap writes new if the value is old. If it returns false, the value was different at some time after the call began.
-// Errors: ErrOverflow, *DecodeError, and those of every write. A call that failed can only have swapped if zk.MaybeApplied is
-// true.
+// CompareAndSwap writes new if the value is old. If it returns false, the value
+// was different at some time after the call began. Errors: ErrOverflow,
+// *DecodeError, and those of every write. A call that failed can only have
+// swapped if zk.MaybeApplied is true.
 func (c *Counter) CompareAndSwap(ctx context.Context, old, new int64) (swapped bool, err error) {
 	if _, err := c.begin(ctx, "compare and swap", new); err != nil {
 		return false, err
@@ -164,9 +172,11 @@ func (c *Counter) CompareAndSwap(ctx context.Context, old, new int64) (swapped b
 	return swapped && err == nil, err
 }
 
-// Add adds delta, which may be negative, and returns the values before and after. Calls on one Counter at the same time are one
-// write, in the order of the calls. Errors: ErrOverflow, only for this call; *DecodeError for the stored data; and those of every
-// write. An Add that failed can only have counted if zk.MaybeApplied is true.
+// Add adds delta, which may be negative, and returns the values before and
+// after. Calls on one Counter at the same time are one write, in the order of
+// the calls. Errors: ErrOverflow, only for this call; *DecodeError for the
+// stored data; and those of every write. An Add that failed can only have
+// counted if zk.MaybeApplied is true.
 func (c *Counter) Add(ctx context.Context, delta int64) (before, after int64, err error) {
 	if _, err := c.begin(ctx, "add"); err != nil {
 		return 0, 0, err
@@ -189,9 +199,10 @@ func (c *Counter) Add(ctx context.Context, delta int64) (before, after int64, er
 	return before, after, nil
 }
 
-// Watch yields the value, and yields it again after it has changed, as Value.Watch does. You only get the newest value, and
-// Initial while there is no znode. If the stored data cannot be decoded, it yields a *DecodeError and goes on. It ends as
-// Value.Watch does.
+// Watch yields the value, and yields it again after it has changed, as
+// Value.Watch does. You only get the newest value, and Initial while there is
+// no znode. If the stored data cannot be decoded, it yields a *DecodeError and
+// goes on. It ends as Value.Watch does.
 func (c *Counter) Watch(ctx context.Context) iter.Seq2[int64, error] {
 	return watchDecoded(ctx, c.Session, "watch counter", c.Path, c.decode)
 }
@@ -204,8 +215,10 @@ type Block struct {
 	used        atomic.Int64
 }
 
-// Block takes a range of size values, at least one, with one Add. These are the values that size calls of Add(ctx, 1) would have
-// returned as after. Values that you do not use are lost. Errors: those of Add, and zk.ErrBadArguments for a size below 1.
+// Block takes a range of size values, at least one, with one Add. These are the
+// values that size calls of Add(ctx, 1) would have returned as after. Values
+// that you do not use are lost. Errors: those of Add, and zk.ErrBadArguments
+// for a size below 1.
 func (c *Counter) Block(ctx context.Context, size int64) (*Block, error) {
 	if size < 1 {
 		return nil, badArgument("block", c.Path, "a block has at least one value")
@@ -217,7 +230,8 @@ func (c *Counter) Block(ctx context.Context, size int64) (*Block, error) {
 	return &Block{first: before + 1, size: size}, nil
 }
 
-// Next returns the next value of the block. It is false when the block is used up. It only adds in memory, and never waits.
+// Next returns the next value of the block. It is false when the block is used
+// up. It only adds in memory, and never waits.
 func (b *Block) Next() (v int64, ok bool) {
 	if n := b.used.Load(); n >= b.size {
 		return 0, false

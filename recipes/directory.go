@@ -11,8 +11,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// childrenOf calls fn with the names of a znode's children in a view, in byte order, until it returns an error; none where there
-// is no such znode.
+// childrenOf calls fn with the names of a znode's children in a view, in byte
+// order, until it returns an error; none where there is no such znode.
 func childrenOf(v *zk.View, dir string, fn func(name string) error) error {
 	for name, err := range v.Children(dir) {
 		if noNode(err) {
@@ -77,8 +77,9 @@ func checkStrays(
 	return nil
 }
 
-// readChildren returns the children of a directory with their data, in byte order, as of one zxid; none where there is no
-// directory. Those that the session may not read are left out.
+// readChildren returns the children of a directory with their data, in byte
+// order, as of one zxid; none where there is no directory. Those that the
+// session may not read are left out.
 func readChildren(ctx context.Context, s *zk.Session, dir string) (list []zk.Znode, err error) {
 	for attempt := 0; ; attempt++ {
 		list = nil
@@ -102,8 +103,8 @@ func readChildren(ctx context.Context, s *zk.Session, dir string) (list []zk.Zno
 	}
 }
 
-// directory follows the children of a directory and their data, from one consistent state to the next. It is a Cache of
-// them, and so are its costs.
+// directory follows the children of a directory and their data, from one
+// consistent state to the next. It is a Cache of them, and so are its costs.
 type directory struct {
 	cache *Cache
 	now   *cacheSnapshot

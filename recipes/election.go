@@ -14,19 +14,24 @@ import (
 	"github.com/zk/zk"
 )
 
-// Election chooses one of many candidates to lead: the one that came first, for as long as it can.
+// Election chooses one of many candidates to lead: the one that came first, for
+// as long as it can.
 //
-// Layout: PATH/_c_UUID-latch-SEQ, ephemeral, with the candidate's value as its data. PATH is a container, created with the first
-// candidate and reaped after the last. Programs that use Curator's LeaderLatch on the same path take part. With Selector the
-// names are those of Curator's LeaderSelector, and with Kazoo those of kazoo's Election. We always understand all three. But
-// those programs do not understand each other, so they must not share a path.
+// Layout: PATH/_c_UUID-latch-SEQ, ephemeral, with the candidate's value as its
+// data. PATH is a container, created with the first candidate and reaped after
+// the last. Programs that use Curator's LeaderLatch on the same path take part.
+// With Selector the names are those of Curator's LeaderSelector, and with Kazoo
+// those of kazoo's Election. We always understand all three. But those programs
+// do not understand each other, so they must not share a path.
 //
-// Cost: one write to become a candidate, and one to resign or to proclaim. All reads are local. A candidate has two local watches
-// and is woken once. An observer has one watch.
+// Cost: one write to become a candidate, and one to resign or to proclaim. All
+// reads are local. A candidate has two local watches and is woken once. An
+// observer has one watch.
 //
-// If a leader is paused for longer than its lease, it goes on until it checks. So write to the tree in transactions with
-// Leadership.Guard, and send Leadership.Token with everything else. Neither an election of the ensemble's own leader nor any
-// disturbance shorter than the lease changes who leads.
+// If a leader is paused for longer than its lease, it goes on until it checks.
+// So write to the tree in transactions with Leadership.Guard, and send
+// Leadership.Token with everything else. Neither an election of the ensemble's
+// own leader nor any disturbance shorter than the lease changes who leads.
 type Election struct {
 	_ noCopy
 
@@ -34,9 +39,10 @@ type Election struct {
 	Path    string
 	Layout  Layout
 
-	// Rest is how long Run waits, after lead has returned by itself, before it becomes a candidate again. So a process that
-	// cannot do the job leaves it to others for a while. It waits for up to half as long again. With 0 it does not wait, but
-	// still calls lead at most ten times a second.
+	// Rest is how long Run waits, after lead has returned by itself, before it
+	// becomes a candidate again. So a process that cannot do the job leaves it to
+	// others for a while. It waits for up to half as long again. With 0 it does
+	// not wait, but still calls lead at most ten times a second.
 	Rest time.Duration
 
 	once  sync.Once
@@ -48,7 +54,8 @@ func NewElection(s zk.SessionSource, path string) *Election {
 	return &Election{Session: s, Path: path}
 }
 
-// latchKind is the kind of Curator's LeaderLatch. Candidates of LeaderSelector and kazoo are of lockKind.
+// latchKind is the kind of Curator's LeaderLatch. Candidates of LeaderSelector
+// and kazoo are of lockKind.
 var latchKind = kind{curator: "-latch-", kazoo: lockKind.kazoo}
 
 func (e *Election) prefix() string {
@@ -82,9 +89,11 @@ func (e *Election) waitQueue() waitQueue {
 // candidate leads.
 type Leadership struct{ *Held }
 
-// Campaign becomes a candidate, and waits to lead. Observers see value. Errors: ctx's; zk.ErrSessionExpired, at once, if the
-// session ends; ErrBroken if another client deletes the candidate's znode; zk.ErrBadArguments for a value that looks like the mark of
-// Revoke; and those of every write. Whatever the error is, no candidate is left behind.
+// Campaign becomes a candidate, and waits to lead. Observers see value. Errors:
+// ctx's; zk.ErrSessionExpired, at once, if the session ends; ErrBroken if
+// another client deletes the candidate's znode; zk.ErrBadArguments for a value
+// that looks like the mark of Revoke; and those of every write. Whatever the
+// error is, no candidate is left behind.
 func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, error) {
 	s, err := session(ctx, e.Session, "campaign", e.Path)
 	if err != nil {
@@ -108,8 +117,9 @@ func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, err
 
 func revokes(value []byte) bool { return string(value) == revokeData || string(value) == unlockData }
 
-// Proclaim replaces the leader's value. It never takes effect once another candidate leads: the error is then ErrLost or ErrReleased.
-// Other errors are those of Campaign's value and of every write.
+// Proclaim replaces the leader's value. It never takes effect once another
+// candidate leads: the error is then ErrLost or ErrReleased. Other errors are
+// those of Campaign's value and of every write.
 func (l *Leadership) Proclaim(ctx context.Context, value []byte) error {
 	if err := l.Err(); err != nil {
 		return err
@@ -124,17 +134,23 @@ func (l *Leadership) Proclaim(ctx context.Context, value []byte) error {
 	return err
 }
 
-// Resign gives up the leadership, as Release does. In Run just return from lead. Its context ends with the leadership, and a
-// Resign with that context would end too.
+// Resign gives up the leadership, as Release does. In Run just return from
+// lead. Its context ends with the leadership, and a Resign with that context
+// would end too.
 func (l *Leadership) Resign(ctx context.Context) error { return l.Release(ctx) }
 
-// Run campaigns, and calls lead when elected. When the leadership is lost, or lead returns nil, it campaigns again, in the second
-// case after Rest. lead's context ends when the leadership is lost, or when ctx does. lead never runs twice at the same time.
-// When it returns, with whatever result, or panics, Run gives up the leadership. Use Run with a *zk.Member: it then campaigns
-// again on the next session after an expiry. It also does so if an operator has deleted its znode.
+// Run campaigns, and calls lead when elected. When the leadership is lost, or
+// lead returns nil, it campaigns again, in the second case after Rest. lead's
+// context ends when the leadership is lost, or when ctx does. lead never runs
+// twice at the same time. When it returns, with whatever result, or panics, Run
+// gives up the leadership. Use Run with a *zk.Member: it then campaigns again
+// on the next session after an expiry. It also does so if an operator has
+// deleted its znode.
 //
-// It returns ctx's error when ctx ends. It returns an error of lead, unless the leadership was lost and the error comes from
-// that. And it returns an error of Campaign, unless that is the end of a session or ErrBroken. No candidate is left behind.
+// It returns ctx's error when ctx ends. It returns an error of lead, unless the
+// leadership was lost and the error comes from that. And it returns an error of
+// Campaign, unless that is the end of a session or ErrBroken. No candidate is
+// left behind.
 func (e *Election) Run(ctx context.Context, value []byte, lead func(ctx context.Context, l *Leadership) error) error {
 	if lead == nil {
 		return badArgument("run", e.Path, "nil function")
@@ -215,9 +231,11 @@ func leaderOf(z zk.Znode) Leader {
 	return l
 }
 
-// Leader returns the leader that this member knows. It is a local read, however many candidates there are. The error is
-// ErrNoLeader if there is no leader, with ErrMismatch if there can be none, because the first candidate is a znode that no session owns; or that of a
-// read. The leader may have lost its place already. What it does with its token or guard then fails.
+// Leader returns the leader that this member knows. It is a local read, however
+// many candidates there are. The error is ErrNoLeader if there is no leader,
+// with ErrMismatch if there can be none, because the first candidate is a znode
+// that no session owns; or that of a read. The leader may have lost its place
+// already. What it does with its token or guard then fails.
 func (e *Election) Leader(ctx context.Context) (Leader, error) {
 	s, err := session(ctx, e.Session, "leader", e.Path)
 	if err != nil {
@@ -236,9 +254,11 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 	return Leader{}, ErrNoLeader
 }
 
-// Candidates lists the candidates, the leader first. Data is the value with which they campaigned, or which they have proclaimed.
-// It shows what this member knows, and may or may not show those who come or go meanwhile. It costs no message, but time and
-// memory grow with the number of candidates. If you only need the leader, call Leader. Errors: those of every read.
+// Candidates lists the candidates, the leader first. Data is the value with
+// which they campaigned, or which they have proclaimed. It shows what this
+// member knows, and may or may not show those who come or go meanwhile. It
+// costs no message, but time and memory grow with the number of candidates. If
+// you only need the leader, call Leader. Errors: those of every read.
 func (e *Election) Candidates(ctx context.Context) ([]Contender, error) {
 	s, err := session(ctx, e.Session, "candidates", e.Path)
 	if err != nil {
@@ -247,9 +267,11 @@ func (e *Election) Candidates(ctx context.Context) ([]Contender, error) {
 	return contenders(ctx, s, e.Path, func(name string) bool { _, ok := candidateLayout(name); return ok })
 }
 
-// Observe yields the leader, and then every change of the leader or its value. Token is 0 if there is no leader. A slow consumer skips
-// leaders, and never falls behind. Tokens never go back. It ends with ctx, and with an error of reading. It ends with
-// the session only if the election was made with a *zk.Session; a *zk.Member opens another one.
+// Observe yields the leader, and then every change of the leader or its value.
+// Token is 0 if there is no leader. A slow consumer skips leaders, and never
+// falls behind. Tokens never go back. It ends with ctx, and with an error of
+// reading. It ends with the session only if the election was made with a
+// *zk.Session; a *zk.Member opens another one.
 func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {
 		stopped := false

@@ -12,21 +12,24 @@ import (
 )
 
 var (
-	// ErrLost means that a Held has ended, and its holder did not release it. It wraps the cause: zk.ErrSuspended, zk.ErrSessionExpired,
-	// zk.ErrClosed, or zk.ErrNoNode if another client has deleted the znode.
+	// ErrLost means that a Held has ended, and its holder did not release it. It
+	// wraps the cause: zk.ErrSuspended, zk.ErrSessionExpired, zk.ErrClosed, or
+	// zk.ErrNoNode if another client has deleted the znode.
 	ErrLost = errors.New("recipes: right lost")
 
 	// ErrReleased means that the holder has released the Held.
 	ErrReleased = errors.New("recipes: right released")
 
-	// ErrNotAcquired means that another contender holds the lock or lease, or waits for it. No znode of the attempt is left.
+	// ErrNotAcquired means that another contender holds the lock or lease, or
+	// waits for it. No znode of the attempt is left.
 	ErrNotAcquired = errors.New("recipes: held by another")
 
 	// ErrBroken means that another client, such as an operator, has deleted a znode of this recipe.
 	ErrBroken = errors.New("recipes: znode removed by another party")
 
-	// ErrMismatch means that others use a znode of this recipe differently, for example with another limit, count or step, or that
-	// one is in the way which no session owns, so that it stays until it is deleted.
+	// ErrMismatch means that others use a znode of this recipe differently, for
+	// example with another limit, count or step, or that one is in the way which
+	// no session owns, so that it stays until it is deleted.
 	ErrMismatch = errors.New("recipes: znode used differently by another party")
 
 	// ErrNoLeader means that the election has no leader.
@@ -36,8 +39,8 @@ var (
 	ErrOverflow = errors.New("recipes: counter overflow")
 )
 
-// DecodeError says that a codec has refused stored bytes, or that they do not have the form that the recipe writes. They stay
-// where they are.
+// DecodeError says that a codec has refused stored bytes, or that they do not
+// have the form that the recipe writes. They stay where they are.
 type DecodeError struct {
 	Path string  // of the znode
 	Zxid zk.Zxid // of the write that stored them
@@ -52,7 +55,8 @@ func (e *DecodeError) Error() string {
 // Unwrap returns the codec's error.
 func (e *DecodeError) Unwrap() error { return e.Err }
 
-// contextError is the error of a call whose context ended: the context's own, and its cause if that says more.
+// contextError is the error of a call whose context ended: the context's own,
+// and its cause if that says more.
 func contextError(ctx context.Context) error {
 	err, cause := ctx.Err(), context.Cause(ctx)
 	if errors.Is(cause, err) {
@@ -61,8 +65,10 @@ func contextError(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", err, cause)
 }
 
-// Ended reports whether err only says that ctx has ended, as a loop does when its program is told to stop. There is nothing to
-// log then. This includes errors which add that the call was still waiting for another holder, or for a quorum. It is false for nil.
+// Ended reports whether err only says that ctx has ended, as a loop does when
+// its program is told to stop. There is nothing to log then. This includes
+// errors which add that the call was still waiting for another holder, or for a
+// quorum. It is false for nil.
 func Ended(ctx context.Context, err error) bool {
 	return ctx != nil && ctx.Err() != nil && errors.Is(err, ctx.Err()) && !hasOtherCause(err, context.Cause(ctx))
 }

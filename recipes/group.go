@@ -13,20 +13,26 @@ import (
 	"github.com/zk/zk"
 )
 
-// Shallow writes the names of kazoo's ShallowParty. It is for groups only, and the Partitioner uses it too.
+// Shallow writes the names of kazoo's ShallowParty. It is for groups only, and
+// the Partitioner uses it too.
 const Shallow Layout = 65
 
-// Group shows who is there: each member shows itself, with some data, and all see all.
+// Group shows who is there: each member shows itself, with some data, and all
+// see all.
 //
-// Layout: PATH/ID, ephemeral, with the member's data, as in Curator's GroupMember. With Kazoo it is PATH/HEX__party__, with the
-// id as its data, as in kazoo's Party. With Shallow it is PATH/HEX-ID, as in its ShallowParty. We always understand the names of
-// all three. Children that are not ephemeral are not members. PATH is a container.
+// Layout: PATH/ID, ephemeral, with the member's data, as in Curator's
+// GroupMember. With Kazoo it is PATH/HEX__party__, with the id as its data, as
+// in kazoo's Party. With Shallow it is PATH/HEX-ID, as in its ShallowParty. We
+// always understand the names of all three. Children that are not ephemeral are
+// not members. PATH is a container.
 //
-// Cost: one write to join, to change the data and to leave, as for a Presence. Members takes local reads. Watch and Settled take
-// one local watch, one local read for each change, and a goroutine until they return.
+// Cost: one write to join, to change the data and to leave, as for a Presence.
+// Members takes local reads. Watch and Settled take one local watch, one local
+// read for each change, and a goroutine until they return.
 //
-// A member that has crashed is listed until its session times out. One that comes back may be seen to go and come. You see what
-// this member of the ensemble knows, which may be behind others.
+// A member that has crashed is listed until its session times out. One that
+// comes back may be seen to go and come. You see what this member of the
+// ensemble knows, which may be behind others.
 type Group struct {
 	_ noCopy
 
@@ -102,9 +108,11 @@ func (g *Group) members(list []zk.Znode) (all []Member) {
 	return all
 }
 
-// Join makes this process a member of the group, and returns once it is one. It stays one until you stop the Presence. If PATH/ID
-// belongs to another session, Join waits for it to go. In the layouts of kazoo it does not, so ids should be unique. Errors:
-// those of Presence.Start, and zk.ErrBadArguments for an invalid id.
+// Join makes this process a member of the group, and returns once it is one. It
+// stays one until you stop the Presence. If PATH/ID belongs to another session,
+// Join waits for it to go. In the layouts of kazoo it does not, so ids should
+// be unique. Errors: those of Presence.Start, and zk.ErrBadArguments for an
+// invalid id.
 func (g *Group) Join(ctx context.Context, id string, data []byte) (*Presence, error) {
 	if _, err := session(ctx, g.Session, "join", g.Path); err != nil {
 		return nil, err
@@ -120,9 +128,11 @@ func (g *Group) Join(ctx context.Context, id string, data []byte) (*Presence, er
 	return p, nil
 }
 
-// Members returns who is there, sorted by id, all as of one zxid. This is what this member of the ensemble knows, which
-// may be behind others. It leaves out members whose znode the session may not read. If there is no directory, the group is empty. It
-// costs no message, but time and memory grow with the group. To follow a large group, use Watch. Errors: those of every read.
+// Members returns who is there, sorted by id, all as of one zxid. This is what
+// this member of the ensemble knows, which may be behind others. It leaves out
+// members whose znode the session may not read. If there is no directory, the
+// group is empty. It costs no message, but time and memory grow with the group.
+// To follow a large group, use Watch. Errors: those of every read.
 func (g *Group) Members(ctx context.Context) ([]Member, error) {
 	s, err := session(ctx, g.Session, "members", g.Path)
 	if err != nil {
@@ -132,9 +142,10 @@ func (g *Group) Members(ctx context.Context) ([]Member, error) {
 	return g.members(list), err
 }
 
-// Watch yields who is there, and yields it again after a member has joined, left or changed its data. You only get the
-// newest state. It ends with ctx, and with an error of reading. It ends with the session only if the group was made with a
-// *zk.Session.
+// Watch yields who is there, and yields it again after a member has joined,
+// left or changed its data. You only get the newest state. It ends with ctx,
+// and with an error of reading. It ends with the session only if the group was
+// made with a *zk.Session.
 func (g *Group) Watch(ctx context.Context) iter.Seq2[[]Member, error] {
 	return func(yield func([]Member, error) bool) {
 		for list, err := range watchDirectory(ctx, g.Session, "watch group", g.Path) {
@@ -145,9 +156,11 @@ func (g *Group) Watch(ctx context.Context) iter.Seq2[[]Member, error] {
 	}
 }
 
-// Settled waits until no member has joined or left for the time quiet, by the local clock, and then returns who is there. It does not
-// wait if quiet is 0 or less. Changed data does not count. If members keep coming and going, it goes on waiting until ctx ends.
-// It is kazoo's PatientChildrenWatch. It costs no message, but one local watch, and a goroutine while it waits. Errors: ctx's,
+// Settled waits until no member has joined or left for the time quiet, by the
+// local clock, and then returns who is there. It does not wait if quiet is 0 or
+// less. Changed data does not count. If members keep coming and going, it goes
+// on waiting until ctx ends. It is kazoo's PatientChildrenWatch. It costs no
+// message, but one local watch, and a goroutine while it waits. Errors: ctx's,
 // and those of every read.
 func (g *Group) Settled(ctx context.Context, quiet time.Duration) ([]Member, error) {
 	if _, err := session(ctx, g.Session, "settled", g.Path); err != nil {

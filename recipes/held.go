@@ -28,13 +28,16 @@ func (*noCopy) Unlock() {}
 // acquires it. A Held from TimedLease ends by the clock, and not with the
 // session.
 //
-// Valid is never true for two handles of one exclusive path at the same time, as long as the clocks of two members
-// differ by less than the lease margin in a timeout. The tokens of successive grants strictly increase. If an operator
-// deletes a holder's znode, or calls Lock.Break, the first guarantee does not hold: until the holder's member has applied that, only
-// tokens and guards protect.
+// Valid is never true for two handles of one exclusive path at the same time,
+// as long as the clocks of two members differ by less than the lease margin in
+// a timeout. The tokens of successive grants strictly increase. If an operator
+// deletes a holder's znode, or calls Lock.Break, the first guarantee does not
+// hold: until the holder's member has applied that, only tokens and guards
+// protect.
 //
-// Cost: nothing while it is held, neither messages nor goroutines, except for those of TimedLease and of Revoked. One write
-// releases it. All methods are safe for concurrent use. Do not copy a Held: Retain makes another handle.
+// Cost: nothing while it is held, neither messages nor goroutines, except for
+// those of TimedLease and of Revoked. One write releases it. All methods are
+// safe for concurrent use. Do not copy a Held: Retain makes another handle.
 type Held struct {
 	_        noCopy
 	grant    *grant
@@ -157,8 +160,9 @@ func (r *grant) lost() error {
 	return fmt.Errorf("%w: %w", ErrLost, cause)
 }
 
-// Lost returns a channel that is closed when the Held ends for any reason, even by a release, like a context's Done. It needs no
-// network: a local timer closes it at the end of the lease at the latest.
+// Lost returns a channel that is closed when the Held ends for any reason, even
+// by a release, like a context's Done. It needs no network: a local timer
+// closes it at the end of the lease at the latest.
 func (h *Held) Lost() <-chan struct{} { return h.grant.ctx.Done() }
 
 // Err returns nil while the Held is valid, ErrReleased after you have released
@@ -176,8 +180,9 @@ func (h *Held) Err() error {
 // Valid reports whether you still hold it. It only looks at the local clock and lease, without I/O.
 func (h *Held) Valid() bool { return h.Err() == nil }
 
-// Token returns the zxid of the grant's znode. It strictly increases from one holder of a path to the next, for ever.
-// Send it along with everything that you do outside the tree.
+// Token returns the zxid of the grant's znode. It strictly increases from one
+// holder of a path to the next, for ever. Send it along with everything that
+// you do outside the tree.
 func (h *Held) Token() zk.Token { return h.grant.fence }
 
 // Session returns the session of the Held. Use Guard in its transactions.
@@ -186,13 +191,15 @@ func (h *Held) Session() *zk.Session { return h.grant.s }
 // Path returns the znode of the Held, or the first one if it has several.
 func (h *Held) Path() string { return h.grant.path }
 
-// Guard returns a step that makes a transaction fail with zk.ErrGuard if the znode at Path is gone, or another one has taken its
-// place. Put it first. Use it with Session, or with a session of the same prefix. A Held from LockAll or
+// Guard returns a step that makes a transaction fail with zk.ErrGuard if the
+// znode at Path is gone, or another one has taken its place. Put it first. Use
+// it with Session, or with a session of the same prefix. A Held from LockAll or
 // Semaphore.AcquireN has several znodes, and Guards returns a step for each.
 func (h *Held) Guard() zk.Op { return h.grant.guard() }
 
-// Guards returns the steps that make a transaction fail with zk.ErrGuard unless all znodes of the Held still exist: Guard, and
-// more of its kind if there are more znodes.
+// Guards returns the steps that make a transaction fail with zk.ErrGuard unless
+// all znodes of the Held still exist: Guard, and more of its kind if there are
+// more znodes.
 func (h *Held) Guards() []zk.Op { return h.grant.guards() }
 
 // Fenced returns the session with a check of the Held in every write. Create,
@@ -202,10 +209,12 @@ func (h *Held) Guards() []zk.Op { return h.grant.guards() }
 //
 //	jobs := recipes.NewCounter(h.Fenced(), "/app/jobs")
 //
-// A write that is rejected fails with the error of Err: ErrLost, or ErrReleased. No recipe tries it again. Reads and watches still
-// work. What you have created stays when the Held ends, and ephemerals stay as long as the session. You can still release
-// locks, claims and the like that you got through it. If you take a lock through it, the Fenced of that lock checks both.
-// Its Close does nothing.
+// A write that is rejected fails with the error of Err: ErrLost, or
+// ErrReleased. No recipe tries it again. Reads and watches still work. What you
+// have created stays when the Held ends, and ephemerals stay as long as the
+// session. You can still release locks, claims and the like that you got
+// through it. If you take a lock through it, the Fenced of that lock checks
+// both. Its Close does nothing.
 //
 // Cost: one more step in each write for each znode of the Held, and no message.
 func (h *Held) Fenced() *zk.Session {
@@ -223,9 +232,11 @@ func (h *Held) Fenced() *zk.Session {
 // its target is missing, and create it.
 var errDeleted = fmt.Errorf("%w: its znode was deleted", ErrLost)
 
-// Verify asks the leader whether you still hold it, in one round of messages. So it notices that the znode was deleted
-// even if this member does not know it yet. It returns nil, the error of Err, or that of the read. The answer was true at some
-// time after the call began. Only a guard can tell you at the moment of a write.
+// Verify asks the leader whether you still hold it, in one round of messages.
+// So it notices that the znode was deleted even if this member does not know it
+// yet. It returns nil, the error of Err, or that of the read. The answer was
+// true at some time after the call began. Only a guard can tell you at the
+// moment of a write.
 func (h *Held) Verify(ctx context.Context) error {
 	if err := checkContext(ctx, "verify", h.grant.path); err != nil {
 		return err
@@ -247,8 +258,9 @@ func (h *Held) Verify(ctx context.Context) error {
 	return nil
 }
 
-// Context returns a copy of parent that also ends when the Held is lost or released. The error of Err is then its cause. Call
-// cancel when the work is done. A nil parent is context.Background.
+// Context returns a copy of parent that also ends when the Held is lost or
+// released. The error of Err is then its cause. Call cancel when the work is
+// done. A nil parent is context.Background.
 func (h *Held) Context(parent context.Context) (ctx context.Context, cancel context.CancelFunc) {
 	if parent == nil {
 		parent = context.Background()
@@ -319,10 +331,11 @@ func (h *Held) Retain() *Held {
 	return again
 }
 
-// Release ends the Held: first here, at once, and then in the ensemble. It returns nil when the znode or the
-// session is gone, even if that was long ago. It deletes only the znode that it has created itself. If ctx ends first,
-// it returns ctx's error, and the deletion goes on. Call Release again to wait for it. After Retain only the last
-// release counts.
+// Release ends the Held: first here, at once, and then in the ensemble. It
+// returns nil when the znode or the session is gone, even if that was long ago.
+// It deletes only the znode that it has created itself. If ctx ends first, it
+// returns ctx's error, and the deletion goes on. Call Release again to wait for
+// it. After Retain only the last release counts.
 func (h *Held) Release(ctx context.Context) error {
 	if ctx == nil {
 		return badArgument("release", h.grant.path, "nil context")
@@ -451,8 +464,9 @@ func Do[R Right](
 	return h.do(ctx, func(ctx context.Context) error { return fn(ctx, right) }, h.Release)
 }
 
-// Close is Release for callers whose context has ended, as when the program is told to stop: defer h.Close(). It waits for at
-// most the session's timeout. You may close twice.
+// Close is Release for callers whose context has ended, as when the program is
+// told to stop: defer h.Close(). It waits for at most the session's timeout.
+// You may close twice.
 func (h *Held) Close() error { return withTimeout(h.grant.s.Timeout(), h.Release) }
 
 // closeTimeout bounds a Close that has neither a context nor a session timeout.

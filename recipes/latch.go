@@ -13,15 +13,19 @@ import (
 // Latch blocks all waiters until something has happened a number of times, in
 // any process.
 //
-// Layout: the znode PATH itself, with the remaining count as decimal text. If the text begins with a +, the znode's version is
-// the number of counts so far, and a new release may have another Count. The first user creates it. It stays when the count has
-// reached zero: delete it to use the path again. PATH-lock is a wait queue that CountDown uses after conflicts, and otherwise empty.
+// Layout: the znode PATH itself, with the remaining count as decimal text. If
+// the text begins with a +, the znode's version is the number of counts so far,
+// and a new release may have another Count. The first user creates it. It stays
+// when the count has reached zero: delete it to use the path again. PATH-lock
+// is a wait queue that CountDown uses after conflicts, and otherwise empty.
 //
-// Cost: CountDown is one write, and one more for each conflict with others. Wait is one round of messages, one local watch, which
-// zk.Stats counts as two, and a write if the latch is new. Each count wakes all waiters.
+// Cost: CountDown is one write, and one more for each conflict with others.
+// Wait is one round of messages, one local watch, which zk.Stats counts as two,
+// and a write if the latch is new. Each count wakes all waiters.
 //
-// A latch cannot tell who has counted. If a process dies before it has counted, the waiters stay blocked. If it does its work again, it
-// counts again. If that matters, use a DoubleBarrier.
+// A latch cannot tell who has counted. If a process dies before it has counted,
+// the waiters stay blocked. If it does its work again, it counts again. If that
+// matters, use a DoubleBarrier.
 type Latch struct {
 	_ noCopy
 
@@ -70,9 +74,10 @@ func (l *Latch) remaining(z zk.Znode) (int, error) {
 // text is how a count is stored.
 func (l *Latch) text(n int) []byte { return strconv.AppendInt([]byte("+"), int64(n), 10) }
 
-// CountDown counts once, and returns the remaining count. At zero it does nothing. Errors: ErrMismatch if the stored
-// count is higher than Count; *DecodeError for the stored data; and those of every write. A call that failed can only have
-// counted if zk.MaybeApplied is true.
+// CountDown counts once, and returns the remaining count. At zero it does
+// nothing. Errors: ErrMismatch if the stored count is higher than Count;
+// *DecodeError for the stored data; and those of every write. A call that
+// failed can only have counted if zk.MaybeApplied is true.
 func (l *Latch) CountDown(ctx context.Context) (remaining int, err error) {
 	if _, err := l.begin(ctx, "count down"); err != nil {
 		return 0, err
@@ -95,8 +100,9 @@ func (l *Latch) CountDown(ctx context.Context) (remaining int, err error) {
 	return remaining, nil
 }
 
-// Wait returns nil once the count is zero. Errors: ctx's; that of a *zk.Session if it ends; ErrBroken if another client deletes the
-// latch; ErrMismatch and *DecodeError as for CountDown; and those of a write.
+// Wait returns nil once the count is zero. Errors: ctx's; that of a *zk.Session
+// if it ends; ErrBroken if another client deletes the latch; ErrMismatch and
+// *DecodeError as for CountDown; and those of a write.
 func (l *Latch) Wait(ctx context.Context) error {
 	if _, err := l.begin(ctx, "wait at latch"); err != nil {
 		return err

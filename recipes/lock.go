@@ -12,18 +12,24 @@ import (
 	"github.com/zk/zk"
 )
 
-// Lock is a mutual exclusion lock on a path. Contenders get it in the order in which they came.
+// Lock is a mutual exclusion lock on a path. Contenders get it in the order in
+// which they came.
 //
-// Layout: PATH/_c_UUID-lock-SEQ, ephemeral. PATH is a container, created with the first contender and reaped after the last.
-// Programs that use Curator's InterProcessMutex, go-zookeeper's Lock, or kazoo's Lock on the same path take part. With kazoo, set
-// Layout: Kazoo here, or extra_lock_patterns=["-lock-"] there. Curator and kazoo must not share a path with each other.
+// Layout: PATH/_c_UUID-lock-SEQ, ephemeral. PATH is a container, created with
+// the first contender and reaped after the last. Programs that use Curator's
+// InterProcessMutex, go-zookeeper's Lock, or kazoo's Lock on the same path take
+// part. With kazoo, set Layout: Kazoo here, or extra_lock_patterns=["-lock-"]
+// there. Curator and kazoo must not share a path with each other.
 //
-// Cost: one write to acquire and one to release. All reads are local. A waiter has two local watches and is woken once. A
-// TryAcquire of a busy lock costs one round of messages and no write.
+// Cost: one write to acquire and one to release. All reads are local. A waiter
+// has two local watches and is woken once. A TryAcquire of a busy lock costs
+// one round of messages and no write.
 //
-// Goroutines have no identity: a second Acquire waits for the first, even on the same goroutine. Pass the Held on, or use Held.Retain. If a
-// holder is paused for longer than its lease, it goes on until it checks. So write to the tree in transactions with Held.Guard,
-// and send Held.Token with everything else.
+// Goroutines have no identity: a second Acquire waits for the first, even on
+// the same goroutine. Pass the Held on, or use Held.Retain. If a holder is
+// paused for longer than its lease, it goes on until it checks. So write to the
+// tree in transactions with Held.Guard, and send Held.Token with everything
+// else.
 type Lock struct {
 	_ noCopy
 
@@ -32,10 +38,12 @@ type Lock struct {
 	Data    []byte // shown by Contenders; default: the member's id and the session's
 	Layout  Layout
 
-	// Grace keeps the lock closed for a while if its holder vanishes without a release, so that requests of the dead holder can
-	// still arrive. Others call it lock-delay. 0 means none. It begins when a contender sees that the holder is gone, however late
-	// that is, and lasts as long as the dead holder has asked for. It costs one more write for each grant, and while the lock
-	// is held the persistent znode PATH-grace.
+	// Grace keeps the lock closed for a while if its holder vanishes without a
+	// release, so that requests of the dead holder can still arrive. Others call
+	// it lock-delay. 0 means none. It begins when a contender sees that the holder
+	// is gone, however late that is, and lasts as long as the dead holder has
+	// asked for. It costs one more write for each grant, and while the lock is
+	// held the persistent znode PATH-grace.
 	Grace time.Duration
 
 	once  sync.Once
@@ -45,10 +53,14 @@ type Lock struct {
 // NewLock returns a lock on path.
 func NewLock(s zk.SessionSource, path string) *Lock { return &Lock{Session: s, Path: path} }
 
-// Acquire waits for the lock. Errors: ctx's, with ErrNotAcquired if others had the lock all the time, and with zk.ErrSuspended or
-// zk.ErrUnavailable if there was no quorum; zk.ErrSessionExpired, at once, if the session ends; ErrBroken if another client deletes
-// the contender's znode; ErrMismatch if the first contender is a znode that no session owns, because it would stay for ever; and
-// those of every write. Whatever the error is, nothing is left in the wait queue. While the session is suspended, it keeps its place, but does not get the lock.
+// Acquire waits for the lock. Errors: ctx's, with ErrNotAcquired if others had
+// the lock all the time, and with zk.ErrSuspended or zk.ErrUnavailable if there
+// was no quorum; zk.ErrSessionExpired, at once, if the session ends; ErrBroken
+// if another client deletes the contender's znode; ErrMismatch if the first
+// contender is a znode that no session owns, because it would stay for ever;
+// and those of every write. Whatever the error is, nothing is left in the wait
+// queue. While the session is suspended, it keeps its place, but does not get
+// the lock.
 func (l *Lock) Acquire(ctx context.Context) (*Held, error) {
 	s, err := l.session(ctx, "lock")
 	if err != nil {
@@ -127,9 +139,10 @@ func (l *Lock) hold(ctx context.Context, c *contender) (*Held, error) {
 	return nil, err
 }
 
-// TryAcquire is Acquire without waiting for a holder. The error is ErrNotAcquired if there is one, or if the grace of a crashed
-// one is not over, and ErrMismatch if no session owns the znode that is first in the wait queue. No znode of this call is left then, now or
-// later.
+// TryAcquire is Acquire without waiting for a holder. The error is
+// ErrNotAcquired if there is one, or if the grace of a crashed one is not over,
+// and ErrMismatch if no session owns the znode that is first in the wait queue.
+// No znode of this call is left then, now or later.
 func (l *Lock) TryAcquire(ctx context.Context) (*Held, error) {
 	s, err := l.session(ctx, "try lock")
 	if err != nil {
@@ -146,9 +159,11 @@ func (l *Lock) TryAcquire(ctx context.Context) (*Held, error) {
 	return nil, c.giveUp(ctx, err, g.deadlineOps(l.Path)...)
 }
 
-// Do acquires the lock, calls fn, and releases the lock, even if fn panics. fn's context ends when the lock is lost, or when ctx
-// does. The error joins those of fn and of the release, and ErrLost if the lock was lost before fn returned. The release waits
-// for at most the session's timeout. After that the znode is deleted in the background.
+// Do acquires the lock, calls fn, and releases the lock, even if fn panics.
+// fn's context ends when the lock is lost, or when ctx does. The error joins
+// those of fn and of the release, and ErrLost if the lock was lost before fn
+// returned. The release waits for at most the session's timeout. After that the
+// znode is deleted in the background.
 func (l *Lock) Do(ctx context.Context, fn func(ctx context.Context, h *Held) error) error {
 	if fn == nil {
 		return badArgument("lock", l.Path, "nil function")
@@ -160,10 +175,13 @@ func (l *Lock) Do(ctx context.Context, fn func(ctx context.Context, h *Held) err
 	return h.do(ctx, func(ctx context.Context) error { return fn(ctx, h) }, h.Release)
 }
 
-// Contenders lists the wait queue, the holder first. If it is empty, the lock is free, unless a Lock.Grace is not over. It is for
-// operators, and for Revoke and Lock.Break, but not for deciding who may do something. It shows what this member knows, may or
-// may not show those who come or go meanwhile, and may be out of date when it returns. It costs no message, write or watch, but
-// time and memory grow with the queue, so do not call it in a loop. Errors: those of every read.
+// Contenders lists the wait queue, the holder first. If it is empty, the lock
+// is free, unless a Lock.Grace is not over. It is for operators, and for Revoke
+// and Lock.Break, but not for deciding who may do something. It shows what this
+// member knows, may or may not show those who come or go meanwhile, and may be
+// out of date when it returns. It costs no message, write or watch, but time
+// and memory grow with the queue, so do not call it in a loop. Errors: those of
+// every read.
 func (l *Lock) Contenders(ctx context.Context) ([]Contender, error) {
 	s, err := session(ctx, l.Session, "contenders", l.Path)
 	if err != nil {
@@ -172,9 +190,11 @@ func (l *Lock) Contenders(ctx context.Context) ([]Contender, error) {
 	return contenders(ctx, s, l.Path, lockKind.contends)
 }
 
-// Break deletes a contender's znode, and only that one. It is for operators. If it is the holder's znode, the next contender gets
-// the lock. Until the holder's member has applied the deletion, only tokens and guards keep the two apart. It costs one write,
-// and returns nil if the znode is already gone. Only Path and Token of c count. Errors: those of every write. To ask first, see
+// Break deletes a contender's znode, and only that one. It is for operators. If
+// it is the holder's znode, the next contender gets the lock. Until the
+// holder's member has applied the deletion, only tokens and guards keep the two
+// apart. It costs one write, and returns nil if the znode is already gone. Only
+// Path and Token of c count. Errors: those of every write. To ask first, see
 // Revoke.
 func (l *Lock) Break(ctx context.Context, c Contender) error {
 	err := onSession(ctx, l.Session, "break", c.Path, func(s *zk.Session) error {
@@ -187,24 +207,31 @@ func (l *Lock) Break(ctx context.Context, c Contender) error {
 	return err
 }
 
-// Revoke asks a contender to release what it holds. Its Held.Revoked is closed as soon as its member has applied that.
-// This ends nothing by itself: a holder that does not look at Revoked keeps what it has. A contender that still waits
-// hears of it when it becomes the holder. Contenders come from Lock.Contenders, RWLock.Contenders, Semaphore.Holders and
-// Election.Candidates. Only Path and Token of c count, so a later contender with the same name is not asked.
+// Revoke asks a contender to release what it holds. Its Held.Revoked is closed
+// as soon as its member has applied that. This ends nothing by itself: a holder
+// that does not look at Revoked keeps what it has. A contender that still waits
+// hears of it when it becomes the holder. Contenders come from Lock.Contenders,
+// RWLock.Contenders, Semaphore.Holders and Election.Candidates. Only Path and
+// Token of c count, so a later contender with the same name is not asked.
 //
-// Layout: the data of the contender's znode becomes "__REVOKE__", the mark of Curator's Revoker. Our holders also understand
-// "unlock", the mark of ZooKeeper's recipes page. The mark replaces the old data. So Contender.Data is lost, and observers of an
-// Election see the mark as the leader's value. Whatever overwrites the mark hides it from those who have not seen it yet:
+// Layout: the data of the contender's znode becomes "__REVOKE__", the mark of
+// Curator's Revoker. Our holders also understand "unlock", the mark of
+// ZooKeeper's recipes page. The mark replaces the old data. So Contender.Data
+// is lost, and observers of an Election see the mark as the leader's value.
+// Whatever overwrites the mark hides it from those who have not seen it yet:
 // Leadership.Proclaim, and RWLock.Downgrade with its new znode.
 //
-// Cost: one write. A holder that has called Revoked has one local watch and one goroutine for each znode of its Held.
+// Cost: one write. A holder that has called Revoked has one local watch and one
+// goroutine for each znode of its Held.
 //
-// You cannot take it back, and you do not learn whether the holder obeys. Lock.Break uses force. Do not use Revoke on a
-// TimedLease: the data of its znode is the lease itself, so the holder would lose it (ErrLost, ErrMismatch) instead of being
-// asked.
+// You cannot take it back, and you do not learn whether the holder obeys.
+// Lock.Break uses force. Do not use Revoke on a TimedLease: the data of its
+// znode is the lease itself, so the holder would lose it (ErrLost, ErrMismatch)
+// instead of being asked.
 //
-// It returns nil if that znode is already gone. Errors: those of every write. If zk.MaybeApplied is true, the holder may have
-// been asked, and asking again does no harm.
+// It returns nil if that znode is already gone. Errors: those of every write.
+// If zk.MaybeApplied is true, the holder may have been asked, and asking again
+// does no harm.
 func Revoke(ctx context.Context, src zk.SessionSource, c Contender) error {
 	err := onSession(ctx, src, "revoke", c.Path, func(s *zk.Session) error {
 		_, err := s.Txn(ctx, zk.OpCheckCreated(c.Path, c.Token), zk.OpSet(c.Path, []byte(revokeData), zk.AnyVersion))

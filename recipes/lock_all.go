@@ -9,20 +9,27 @@ import (
 	"github.com/zk/zk"
 )
 
-// LockAll acquires the locks on several paths: all of them or none. Each is a Lock of the default layout, and competes
-// with all its other users. You may give the paths in any order, and more than once. LockAll waits for the grace of a crashed
+// LockAll acquires the locks on several paths: all of them or none. Each is a
+// Lock of the default layout, and competes with all its other users. You may
+// give the paths in any order, and more than once. LockAll waits for the grace
+// of a crashed holder.
+//
+// One transaction joins all the wait queues. So two calls are in the same order
+// in every queue that they share, and never wait for each other, however their
+// paths overlap. A program that takes the same locks one by one, and holds some
+// while it waits for others, can deadlock with a LockAll as with any other
 // holder.
 //
-// One transaction joins all the wait queues. So two calls are in the same order in every queue that they share, and never wait for
-// each other, however their paths overlap. A program that takes the same locks one by one, and holds some while it
-// waits for others, can deadlock with a LockAll as with any other holder.
+// The Held has a znode on each path, and ends as a whole. If one znode is
+// deleted, Lost is closed, and the others are deleted too. Path and Guard are
+// about the first path in byte order. Put all of Held.Guards into a
+// transaction. The token is valid for every path: on each, the next holder's is
+// higher.
 //
-// The Held has a znode on each path, and ends as a whole. If one znode is deleted, Lost is closed, and the others are deleted
-// too. Path and Guard are about the first path in byte order. Put all of Held.Guards into a transaction. The token is valid for
-// every path: on each, the next holder's is higher.
-//
-// Cost: one write to acquire and one to release, however many paths there are, and one wake-up on each path. While it waits it
-// has a goroutine for each path. Errors are those of Lock.Acquire. Whatever the error is, nothing is left in any wait queue.
+// Cost: one write to acquire and one to release, however many paths there are,
+// and one wake-up on each path. While it waits it has a goroutine for each
+// path. Errors are those of Lock.Acquire. Whatever the error is, nothing is
+// left in any wait queue.
 func LockAll(ctx context.Context, src zk.SessionSource, paths ...string) (*Held, error) {
 	if len(paths) == 0 {
 		return nil, badArgument("lock all", "", "no paths")

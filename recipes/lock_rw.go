@@ -12,22 +12,29 @@ import (
 	"github.com/zk/zk"
 )
 
-// RWLock is a lock that one writer holds, or any number of readers. All share one wait queue. A reader waits for the writers that
-// came before it, and a writer for all earlier contenders, so neither can starve the other.
+// RWLock is a lock that one writer holds, or any number of readers. All share
+// one wait queue. A reader waits for the writers that came before it, and a
+// writer for all earlier contenders, so neither can starve the other.
 //
-// Layout: PATH/_c_UUID-__READ__SEQ and PATH/_c_UUID-__WRIT__SEQ, ephemeral, as in Curator's InterProcessReadWriteLock, or with
-// Layout: Kazoo the names of kazoo's ReadLock and WriteLock. We always understand both, but Curator and kazoo must not share a
-// path with each other. They have two faults. The downgrade of Curator 5.4.0 lets in writers that wait (CURATOR-621). And kazoo's
-// readers also wait for writers that came after them, while those wait for the readers (kazoo #649). PATH is a container, created
-// with the first contender and reaped after the last.
+// Layout: PATH/_c_UUID-__READ__SEQ and PATH/_c_UUID-__WRIT__SEQ, ephemeral, as
+// in Curator's InterProcessReadWriteLock, or with Layout: Kazoo the names of
+// kazoo's ReadLock and WriteLock. We always understand both, but Curator and
+// kazoo must not share a path with each other. They have two faults. The
+// downgrade of Curator 5.4.0 lets in writers that wait (CURATOR-621). And
+// kazoo's readers also wait for writers that came after them, while those wait
+// for the readers (kazoo #649). PATH is a container, created with the first
+// contender and reaped after the last.
 //
-// Cost: one write to acquire, to release and to downgrade. All reads are local. A waiter has two local watches. A writer's
-// release wakes the readers up to the next writer, who may all go in. Every other release wakes one contender at most. A reader
-// passes over the readers before it one by one, in memory.
+// Cost: one write to acquire, to release and to downgrade. All reads are local.
+// A waiter has two local watches. A writer's release wakes the readers up to
+// the next writer, who may all go in. Every other release wakes one contender
+// at most. A reader passes over the readers before it one by one, in memory.
 //
-// A read lock cannot become a write lock, because two readers who both wanted that would wait for each other for ever. Release
-// the read lock, acquire the write lock, and read again, since another writer may have come in between. As with Lock, goroutines
-// have no identity: if you call Lock while you hold a read lock, you wait for yourself. A Lock and an RWLock on the same path do
+// A read lock cannot become a write lock, because two readers who both wanted
+// that would wait for each other for ever. Release the read lock, acquire the
+// write lock, and read again, since another writer may have come in between. As
+// with Lock, goroutines have no identity: if you call Lock while you hold a
+// read lock, you wait for yourself. A Lock and an RWLock on the same path do
 // not see each other.
 type RWLock struct {
 	_ noCopy
@@ -50,26 +57,29 @@ var (
 // NewRWLock returns a read-write lock on path.
 func NewRWLock(s zk.SessionSource, path string) *RWLock { return &RWLock{Session: s, Path: path} }
 
-// RLock waits for a read lock, until every writer that came earlier has left. Errors are those of Lock.Acquire. Whatever the
-// error is, nothing is left in the wait queue.
+// RLock waits for a read lock, until every writer that came earlier has left.
+// Errors are those of Lock.Acquire. Whatever the error is, nothing is left in
+// the wait queue.
 func (l *RWLock) RLock(ctx context.Context) (*Held, error) {
 	return l.acquire(ctx, "read lock", readKind)
 }
 
-// Lock waits for the write lock, until every earlier contender has left. Errors are those of Lock.Acquire. Whatever the error
-// is, nothing is left in the wait queue.
+// Lock waits for the write lock, until every earlier contender has left. Errors
+// are those of Lock.Acquire. Whatever the error is, nothing is left in the wait
+// queue.
 func (l *RWLock) Lock(ctx context.Context) (*Held, error) {
 	return l.acquire(ctx, "write lock", writeKind)
 }
 
-// TryRLock is RLock without waiting. The error is ErrNotAcquired if there is a writer, even one that is waiting itself. No znode
-// of this call is left then, now or later.
+// TryRLock is RLock without waiting. The error is ErrNotAcquired if there is a
+// writer, even one that is waiting itself. No znode of this call is left then,
+// now or later.
 func (l *RWLock) TryRLock(ctx context.Context) (*Held, error) {
 	return l.try(ctx, "try read lock", readKind)
 }
 
-// TryLock is Lock without waiting. The error is ErrNotAcquired if there is any contender. No znode of this call is left then, now or
-// later.
+// TryLock is Lock without waiting. The error is ErrNotAcquired if there is any
+// contender. No znode of this call is left then, now or later.
 func (l *RWLock) TryLock(ctx context.Context) (*Held, error) {
 	return l.try(ctx, "try write lock", writeKind)
 }
@@ -119,14 +129,17 @@ func (l *RWLock) try(ctx context.Context, op string, k kind) (*Held, error) {
 	return c.held(r, err)
 }
 
-// Downgrade turns a write lock into a read lock in one step, so no waiting writer gets in between. Readers up to the next
-// writer join in. The read lock keeps the write lock's token, because a new one would be higher than those of writers who came
-// before. It has a guard of its own.
+// Downgrade turns a write lock into a read lock in one step, so no waiting
+// writer gets in between. Readers up to the next writer join in. The read lock
+// keeps the write lock's token, because a new one would be higher than those of
+// writers who came before. It has a guard of its own.
 //
-// write ends as if you had released it, here before another contender is let in. If the error is zk.ErrBadArguments, nothing
-// has changed: write is not a write lock of this path, or Retain has made other handles on it. With every other error you no
-// longer hold anything: ErrLost and ErrReleased if write had already ended, ErrBroken if another client has deleted the znode, ctx's,
-// and those of every write.
+// write ends as if you had released it, here before another contender is let
+// in. If the error is zk.ErrBadArguments, nothing has changed: write is not a
+// write lock of this path, or Retain has made other handles on it. With every
+// other error you no longer hold anything: ErrLost and ErrReleased if write had
+// already ended, ErrBroken if another client has deleted the znode, ctx's, and
+// those of every write.
 func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 	switch {
 	case ctx == nil:
@@ -187,9 +200,11 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 	return read.held(r, err)
 }
 
-// Contenders lists the wait queue, in order. Holding is true for the writer or the readers that need not wait. If the
-// list is empty, the lock is free. It shows what this member knows, and may or may not show those who come or go meanwhile. It
-// costs no message, but time and memory grow with the queue. Errors: those of every read.
+// Contenders lists the wait queue, in order. Holding is true for the writer or
+// the readers that need not wait. If the list is empty, the lock is free. It
+// shows what this member knows, and may or may not show those who come or go
+// meanwhile. It costs no message, but time and memory grow with the queue.
+// Errors: those of every read.
 func (l *RWLock) Contenders(ctx context.Context) ([]Contender, error) {
 	s, err := session(ctx, l.Session, "contenders", l.Path)
 	if err != nil {

@@ -14,21 +14,27 @@ import (
 	"github.com/zk/zk"
 )
 
-// Step is one change of the tree that a program needs, such as a new directory, or another format for some data.
+// Step is one change of the tree that a program needs, such as a new directory,
+// or another format for some data.
 type Step struct {
 	// Name says what it is. It is kept in the record.
 	Name string
 
-	// Ops returns the transaction that makes the step. It is called while the lock is held, with a context that ends with the
-	// lock, and with the session of the transaction. Unless Reads is set, every later Migrate calls it again, without
-	// the lock, to compare a checksum. So it must always return the same, and do nothing else.
+	// Ops returns the transaction that makes the step. It is called while the lock
+	// is held, with a context that ends with the lock, and with the session of the
+	// transaction. Unless Reads is set, every later Migrate calls it again,
+	// without the lock, to compare a checksum. So it must always return the same,
+	// and do nothing else.
 	//
-	// A step that works elsewhere, such as on the tables of a database, does so in Ops, and returns no transaction. It is then
-	// not called again once it has succeeded. If its process dies before that is recorded, another one does the work again.
+	// A step that works elsewhere, such as on the tables of a database, does so in
+	// Ops, and returns no transaction. It is then not called again once it has
+	// succeeded. If its process dies before that is recorded, another one does the
+	// work again.
 	Ops func(ctx context.Context, s *zk.Session) ([]zk.Op, error)
 
-	// Reads says that Ops reads the tree, and that its result depends on that. Later only Name is compared, and Ops is not called
-	// again. Such a step should guard what it has read, with zk.OpCheck and the like.
+	// Reads says that Ops reads the tree, and that its result depends on that.
+	// Later only Name is compared, and Ops is not called again. Such a step should
+	// guard what it has read, with zk.OpCheck and the like.
 	Reads bool
 }
 
@@ -53,26 +59,36 @@ type stepRecord struct {
 	Sum  string `json:"sum"` // SHA-256 of the name and of what was done, in hex
 }
 
-// Migrate makes the steps that have not been made yet, in order. Each happens once in the life of the tree, however many processes call Migrate. All instances of a program call it when they start, and it returns once the tree is as they need it. id is the path of
-// the records.
+// Migrate makes the steps that have not been made yet, in order. Each happens
+// once in the life of the tree, however many processes call Migrate. All
+// instances of a program call it when they start, and it returns once the tree
+// is as they need it. id is the path of the records.
 //
-// Each step and its record are one transaction, under a lock that the transaction checks. So a step happens as a whole
-// and once, even if the instance that makes it is stalled and another one goes on in its place. It stays, even if a later step
-// fails. The steps that have happened must be the first ones of the list, with the same checksums. Otherwise nothing is done
-// . Add new steps at the end.
+// Each step and its record are one transaction, under a lock that the
+// transaction checks. So a step happens as a whole and once, even if the
+// instance that makes it is stalled and another one goes on in its place. It
+// stays, even if a later step fails. The steps that have happened must be the
+// first ones of the list, with the same checksums. Otherwise nothing is done .
+// Add new steps at the end.
 //
-// Layout: ID is a container of persistent records meta-0000000000, meta-0000000001, ..., and ID-lock is a Lock. The names are
-// those of the metadata of Curator's MigrationManager, but the records differ: each refuses what the other has done.
+// Layout: ID is a container of persistent records meta-0000000000,
+// meta-0000000001, ..., and ID-lock is a Lock. The names are those of the
+// metadata of Curator's MigrationManager, but the records differ: each refuses
+// what the other has done.
 //
-// Cost: if all steps have happened, local reads and no write. Otherwise one write for the lock, one for each step, and one for
-// the release. Waiting for another instance that makes the steps costs as much as waiting for a Lock.
+// Cost: if all steps have happened, local reads and no write. Otherwise one
+// write for the lock, one for each step, and one for the release. Waiting for
+// another instance that makes the steps costs as much as waiting for a Lock.
 //
-// Migrate does not know what a step does. If one is too large for a transaction, divide it. Do not touch the records: if an
-// operator deletes the last one, its step happens again.
+// Migrate does not know what a step does. If one is too large for a
+// transaction, divide it. Do not touch the records: if an operator deletes the
+// last one, its step happens again.
 //
-// Errors: a *StepError, which wraps ErrMismatch if a record and a step differ, ErrBroken if a record is missing, a *DecodeError
-// for a record that cannot be read, what Ops returns, and what the transaction returns; and the errors of Lock.Acquire. If
-// zk.MaybeApplied is true, the step may have happened. Call Migrate again: it finds out.
+// Errors: a *StepError, which wraps ErrMismatch if a record and a step differ,
+// ErrBroken if a record is missing, a *DecodeError for a record that cannot be
+// read, what Ops returns, and what the transaction returns; and the errors of
+// Lock.Acquire. If zk.MaybeApplied is true, the step may have happened. Call
+// Migrate again: it finds out.
 func Migrate(ctx context.Context, src zk.SessionSource, id string, steps ...Step) error {
 	if id == "/" {
 		return badArgument("migrate", id, "no room for a lock beside it")

@@ -12,14 +12,16 @@ import (
 	"github.com/zk/zk"
 )
 
-// Model is a family of typed znodes: all znodes whose paths fit a template such as /app/{tenant}/conf have values of one type. It
-// is a plain value, which you may copy.
+// Model is a family of typed znodes: all znodes whose paths fit a template such
+// as /app/{tenant}/conf have values of one type. It is a plain value, which you
+// may copy.
 //
-// Layout: the znodes themselves, persistent, with what the codec makes of a value. Curator's ModeledFramework with a
-// JacksonModelSerializer reads and writes the same bytes, if its ModelSpec does not compress them.
+// Layout: the znodes themselves, persistent, with what the codec makes of a
+// value. Curator's ModeledFramework with a JacksonModelSerializer reads and
+// writes the same bytes, if its ModelSpec does not compress them.
 //
-// Cost: Get and All take local reads, and Put one write. For everything else, such as Update and Watch, use Value, which says
-// what it costs.
+// Cost: Get and All take local reads, and Put one write. For everything else,
+// such as Update and Watch, use Value, which says what it costs.
 //
 // You read what this member knows, which may be behind others: see Value.
 type Model[T any] struct {
@@ -47,8 +49,8 @@ func (m Model[T]) names() ([]string, error) {
 	return names, err
 }
 
-// Path fills the names into the braces, from left to right. Errors: zk.ErrBadArguments for invalid names, and for too many or too
-// few.
+// Path fills the names into the braces, from left to right. Errors:
+// zk.ErrBadArguments for invalid names, and for too many or too few.
 func (m Model[T]) Path(names ...string) (string, error) {
 	list, err := m.names()
 	if err != nil {
@@ -93,7 +95,8 @@ func (m Model[T]) fits(path string) error {
 	return nil
 }
 
-// Value returns the Value at path, with everything that a Value can do. Error: zk.ErrBadArguments for a path that does not fit.
+// Value returns the Value at path, with everything that a Value can do. Error:
+// zk.ErrBadArguments for a path that does not fit.
 func (m Model[T]) Value(path string) (*Value[T], error) {
 	if err := m.fits(path); err != nil {
 		return nil, err
@@ -101,7 +104,8 @@ func (m Model[T]) Value(path string) (*Value[T], error) {
 	return &Value[T]{Session: m.Session, Path: path, Codec: m.Codec}, nil
 }
 
-// Get returns the value at path, and the Stat of its znode. Errors: zk.ErrNoNode if there is none; *DecodeError, with the Stat;
+// Get returns the value at path, and the Stat of its znode. Errors:
+// zk.ErrNoNode if there is none; *DecodeError, with the Stat;
 // zk.ErrBadArguments for a path that does not fit; and those of every read.
 func (m Model[T]) Get(ctx context.Context, path string) (x T, st zk.Stat, err error) {
 	v, err := m.Value(path)
@@ -114,8 +118,9 @@ func (m Model[T]) Get(ctx context.Context, path string) (x T, st zk.Stat, err er
 	return x, st, err
 }
 
-// Put writes the value at path, whatever is there. It creates the znode if it is missing, with its parents. Errors:
-// zk.ErrBadArguments for a path that does not fit; the codec's; and those of every write.
+// Put writes the value at path, whatever is there. It creates the znode if it
+// is missing, with its parents. Errors: zk.ErrBadArguments for a path that does
+// not fit; the codec's; and those of every write.
 func (m Model[T]) Put(ctx context.Context, path string, x T) error {
 	v, err := m.Value(path)
 	if err != nil {
@@ -124,7 +129,8 @@ func (m Model[T]) Put(ctx context.Context, path string, x T) error {
 	return v.Set(ctx, x)
 }
 
-// Check returns an error if data cannot be decoded, or the path does not fit. It is made for Rule.Check, and reads nothing.
+// Check returns an error if data cannot be decoded, or the path does not fit.
+// It is made for Rule.Check, and reads nothing.
 func (m Model[T]) Check(path string, data []byte) error {
 	if err := m.fits(path); err != nil {
 		return err
@@ -142,9 +148,11 @@ type Item[T any] struct {
 	Stat  zk.Stat
 }
 
-// All yields every znode that fits the template, in byte order of names, as they were at one zxid. If one cannot be decoded, it
-// yields a *DecodeError for it, and goes on with the others. It leaves out those that the session may not read. It ends with any
-// other error of reading. A model without a template has no end, so that is zk.ErrBadArguments.
+// All yields every znode that fits the template, in byte order of names, as
+// they were at one zxid. If one cannot be decoded, it yields a *DecodeError for
+// it, and goes on with the others. It leaves out those that the session may not
+// read. It ends with any other error of reading. A model without a template has
+// no end, so that is zk.ErrBadArguments.
 func (m Model[T]) All(ctx context.Context, opt ...zk.ReadOption) iter.Seq2[Item[T], error] {
 	return func(yield func(Item[T], error) bool) {
 		list, err := m.znodes(ctx, opt...)

@@ -11,8 +11,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// Layout says which names a recipe writes. Recipes always understand the names of others that they know. The zero value is
-// Curator, and for a Queue Kazoo.
+// Layout says which names a recipe writes. Recipes always understand the names
+// of others that they know. The zero value is Curator, and for a Queue Kazoo.
 type Layout uint8
 
 const (
@@ -43,7 +43,8 @@ func (l Layout) String() string {
 	return "unknown"
 }
 
-// kind is a kind of contender, by what its name has between the owner's random part and the sequence number.
+// kind is a kind of contender, by what its name has between the owner's random
+// part and the sequence number.
 type kind struct{ curator, kazoo string }
 
 var lockKind = kind{curator: "-lock-", kazoo: "__lock__"}
@@ -139,8 +140,9 @@ const (
 	PartTimed          // says who has a TimedLease
 )
 
-// PartOf says which part of a recipe a znode is, from its name without the path before it. Tools that show recipes use it. Any
-// znode with such a name takes part in the recipe.
+// PartOf says which part of a recipe a znode is, from its name without the path
+// before it. Tools that show recipes use it. Any znode with such a name takes
+// part in the recipe.
 func PartOf(name string) Part {
 	if name == leaseHolder {
 		return PartTimed

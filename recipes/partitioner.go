@@ -18,21 +18,27 @@ import (
 	"github.com/zk/zk"
 )
 
-// Partitioner shares a fixed set of items among the members of a group. One member works on each item. When a member joins or leaves,
-// only those items move that have to.
+// Partitioner shares a fixed set of items among the members of a group. One
+// member works on each item. When a member joins or leaves, only those items
+// move that have to.
 //
-// Layout, kazoo's SetPartitioner: PATH/party/HEX-ID, a Group of layout Shallow, and PATH/locks/ITEM, a Lock of layout Kazoo.
-// kazoo's programs take part if both sides assign in the same way: kazoo's default is Deal.
+// Layout, kazoo's SetPartitioner: PATH/party/HEX-ID, a Group of layout Shallow,
+// and PATH/locks/ITEM, a Lock of layout Kazoo. kazoo's programs take part if
+// both sides assign in the same way: kazoo's default is Deal.
 //
-// Cost: one write to join and one to leave, one to get an item and one to let go of it. A member has two local watches, one for
-// each item that it has, and two for each item that it waits for. A change of the party costs each member one assignment, and no
-// message.
+// Cost: one write to join and one to leave, one to get an item and one to let
+// go of it. A member has two local watches, one for each item that it has, and
+// two for each item that it waits for. A change of the party costs each member
+// one assignment, and no message.
 //
-// Give all members the same items; they must have the same Assign. While a new release with other items replaces the old one,
-// each list is shared among those who have it, and the log says so. If an item is in both lists, one of them works on it. Only
-// the locks decide who owns what. Members that see different parties, because one is behind or partitioned, wait for each other's
-// items. If the work on an item is paused for longer than its lease, it goes on until it checks. So send the token of its Held
-// with everything that it does, or use the guard.
+// Give all members the same items; they must have the same Assign. While a new
+// release with other items replaces the old one, each list is shared among
+// those who have it, and the log says so. If an item is in both lists, one of
+// them works on it. Only the locks decide who owns what. Members that see
+// different parties, because one is behind or partitioned, wait for each
+// other's items. If the work on an item is paused for longer than its lease, it
+// goes on until it checks. So send the token of its Held with everything that
+// it does, or use the guard.
 type Partitioner struct {
 	_ noCopy
 
@@ -41,9 +47,10 @@ type Partitioner struct {
 	ID      string   // of this member, unique in the party
 	Items   []string // each a name that a znode may have
 
-	// Assign returns for each item the id of the member that should have it. It gets both lists sorted and without duplicates.
-	// The default is Rendezvous. It is called on Run's goroutine, and must give the same result on all members. It may leave out
-	// items, which then have no owner.
+	// Assign returns for each item the id of the member that should have it. It
+	// gets both lists sorted and without duplicates. The default is Rendezvous. It
+	// is called on Run's goroutine, and must give the same result on all members.
+	// It may leave out items, which then have no owner.
 	Assign func(members, items []string) map[string]string
 
 	// Quiet is a debounce: the items are assigned again once no member has
@@ -61,12 +68,15 @@ func NewPartitioner(s zk.SessionSource, path, id string, items []string) *Partit
 	return &Partitioner{Session: s, Path: path, ID: id, Items: items}
 }
 
-// Rendezvous is the default of Partitioner.Assign. It gives each item to the member whose hash together with the item is the
-// highest. A new member takes items from the others, a member that goes leaves its own to them, and no other item moves. Shares
-// are equal only on average. If two hashes of 64 bits are the same, the member that is listed first gets the item, so all who use
-// the same order agree. Listing a member or an item twice changes nothing. Without members the result is empty. It takes time in
-// proportion to members times items, and gives the same result in every version and on every machine. It is a pure function, and
-// safe for concurrent use.
+// Rendezvous is the default of Partitioner.Assign. It gives each item to the
+// member whose hash together with the item is the highest. A new member takes
+// items from the others, a member that goes leaves its own to them, and no
+// other item moves. Shares are equal only on average. If two hashes of 64 bits
+// are the same, the member that is listed first gets the item, so all who use
+// the same order agree. Listing a member or an item twice changes nothing.
+// Without members the result is empty. It takes time in proportion to members
+// times items, and gives the same result in every version and on every machine.
+// It is a pure function, and safe for concurrent use.
 func Rendezvous(members, items []string) map[string]string {
 	owners := make(map[string]string, len(items))
 	for _, item := range items {
@@ -83,7 +93,8 @@ func Rendezvous(members, items []string) map[string]string {
 	return owners
 }
 
-// weight is FNV-1a, mixed so that names with a common end differ in all bits. It must be the same on all members for ever.
+// weight is FNV-1a, mixed so that names with a common end differ in all bits.
+// It must be the same on all members for ever.
 func weight(member, item string) uint64 {
 	h := fnv.New64a()
 	h.Write([]byte(member))
@@ -95,11 +106,14 @@ func weight(member, item string) uint64 {
 	return x ^ x>>31
 }
 
-// Deal is an Assign that deals the items out to the members in turn, as kazoo's SetPartitioner does. Shares differ by one item at
-// most, but most items move when a member comes or goes. It depends on the order of both lists, which has to be the same for all:
-// a Partitioner sorts them, and lists nothing twice. A member that is listed twice has two shares. An item that is listed twice
-// moves those that follow it, and its last place counts. Without members the result is empty. It takes time in proportion to the
-// items. It is a pure function, and safe for concurrent use.
+// Deal is an Assign that deals the items out to the members in turn, as kazoo's
+// SetPartitioner does. Shares differ by one item at most, but most items move
+// when a member comes or goes. It depends on the order of both lists, which has
+// to be the same for all: a Partitioner sorts them, and lists nothing twice. A
+// member that is listed twice has two shares. An item that is listed twice
+// moves those that follow it, and its last place counts. Without members the
+// result is empty. It takes time in proportion to the items. It is a pure
+// function, and safe for concurrent use.
 func Deal(members, items []string) map[string]string {
 	owners := make(map[string]string, len(items))
 	for i, item := range items {
@@ -113,16 +127,21 @@ func Deal(members, items []string) map[string]string {
 // errMoved is why an item's context ends when another member is to have it.
 var errMoved = errors.New("recipes: the item is another member's now")
 
-// Run joins the party. It calls own for each item that is assigned to this member, as soon as it has the item's lock, each on a
-// goroutine of its own. own's context ends when the lock is lost, when the item goes to another member, or when ctx ends. The
-// lock is released when own has returned, and not before. If own returns nil while the item still belongs to this
-// member, the member keeps the item. own is then called again only if the lock is lost. If an item is lost with a session, or
-// because of an operator, Run gets it back. Items that stay are not disturbed when others move.
+// Run joins the party. It calls own for each item that is assigned to this
+// member, as soon as it has the item's lock, each on a goroutine of its own.
+// own's context ends when the lock is lost, when the item goes to another
+// member, or when ctx ends. The lock is released when own has returned, and not
+// before. If own returns nil while the item still belongs to this member, the
+// member keeps the item. own is then called again only if the lock is lost. If
+// an item is lost with a session, or because of an operator, Run gets it back.
+// Items that stay are not disturbed when others move.
 //
-// Run returns ctx's error when ctx ends. It returns an error of own, unless that comes from the end of its context. If own
-// panics, Run panics with the same value. It also returns an error of writing or reading that is not the end of a session. What
-// the other functions then return is joined to it. When Run returns, all functions have returned. All items have been released
-// and the party has been left, or that goes on in the background.
+// Run returns ctx's error when ctx ends. It returns an error of own, unless
+// that comes from the end of its context. If own panics, Run panics with the
+// same value. It also returns an error of writing or reading that is not the
+// end of a session. What the other functions then return is joined to it. When
+// Run returns, all functions have returned. All items have been released and
+// the party has been left, or that goes on in the background.
 func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, item string, h *Held) error) error {
 	s, err := session(ctx, p.Session, "partition", p.Path)
 	if err != nil {
@@ -348,7 +367,8 @@ func (f *workers) repeat(ctx context.Context, item string) error {
 	return nil
 }
 
-// hold calls the item's function under its lock. The error is the function's, unless it comes of the end of its context.
+// hold calls the item's function under its lock. The error is the function's,
+// unless it comes of the end of its context.
 func (f *workers) hold(ctx context.Context, item string, h *Held) error {
 	_, err := h.serve(ctx, func(under context.Context) error {
 		if under.Err() != nil {

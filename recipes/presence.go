@@ -9,16 +9,20 @@ import (
 	"github.com/zk/zk"
 )
 
-// Presence keeps a znode in the tree as long as this process lives and wants it. If the session expires, or another client deletes the
-// znode, it is created again with the data of the last Set.
+// Presence keeps a znode in the tree as long as this process lives and wants
+// it. If the session expires, or another client deletes the znode, it is
+// created again with the data of the last Set.
 //
-// Layout: the znode PATH itself, or PATH followed by a number. Curator's PersistentNode on the same path takes turns with it.
+// Layout: the znode PATH itself, or PATH followed by a number. Curator's
+// PersistentNode on the same path takes turns with it.
 //
-// Cost: one write to publish, to Set and to Stop, one local read, one local watch, and a goroutine from Start to Stop.
+// Cost: one write to publish, to Set and to Stop, one local read, one local
+// watch, and a goroutine from Start to Stop.
 //
-// It announces a process, but excludes no other. It stays published while its session is suspended, and after a
-// crash until the session times out. To keep others out, use a Lock. If PATH belongs to another session, Start waits, because
-// that znode will go. With Replace it does not wait.
+// It announces a process, but excludes no other. It stays published while its
+// session is suspended, and after a crash until the session times out. To keep
+// others out, use a Lock. If PATH belongs to another session, Start waits,
+// because that znode will go. With Replace it does not wait.
 type Presence struct {
 	_ noCopy
 
@@ -26,14 +30,17 @@ type Presence struct {
 	Path    string           // in Sequential modes what the number is appended to
 	Data    []byte           // of the first znode; nil is stored as null
 
-	// Mode is Ephemeral, which NewPresence sets, or Ephemeral|Sequential. Without Ephemeral the znode stays if this process ends
-	// without a Stop, and the next process takes it over. Missing parents are always created, as containers. If you do not use
-	// NewPresence, 0 means Ephemeral, and for a znode that stays you need Persistent|Parents.
+	// Mode is Ephemeral, which NewPresence sets, or Ephemeral|Sequential. Without
+	// Ephemeral the znode stays if this process ends without a Stop, and the next
+	// process takes it over. Missing parents are always created, as containers. If
+	// you do not use NewPresence, 0 means Ephemeral, and for a znode that stays
+	// you need Persistent|Parents.
 	Mode zk.CreateMode
 
-	// Replace replaces a znode that is there already, even another session's, in one transaction. It only does so with a znode that is
-	// older than its own. If another process replaces its own later, it waits for that one to go, so that two do not replace each other
-	// for ever.
+	// Replace replaces a znode that is there already, even another session's, in
+	// one transaction. It only does so with a znode that is older than its own. If
+	// another process replaces its own later, it waits for that one to go, so that
+	// two do not replace each other for ever.
 	Replace bool
 
 	made      bool // by NewPresence
@@ -45,10 +52,12 @@ func NewPresence(s zk.SessionSource, path string, data []byte) *Presence {
 	return &Presence{Session: s, Path: path, Data: data, Mode: zk.Ephemeral, made: true}
 }
 
-// Start publishes the znode, returns once it is there, and keeps it there until Stop. Errors: ctx's; zk.ErrNodeExists if there is
-// a znode that no session owns, because it would never go; and those of every create. After an error nothing is left, or it is
-// being removed in the background. If the presence has already started, Start only waits. You can start it again after Stop, with
-// Data.
+// Start publishes the znode, returns once it is there, and keeps it there until
+// Stop. Errors: ctx's; zk.ErrNodeExists if there is a znode that no session
+// owns, because it would never go; and those of every create. After an error
+// nothing is left, or it is being removed in the background. If the presence
+// has already started, Start only waits. You can start it again after Stop,
+// with Data.
 func (p *Presence) Start(ctx context.Context) error {
 	if _, err := session(ctx, p.Session, "start presence", p.Path); err != nil {
 		return err
@@ -62,19 +71,23 @@ func (p *Presence) Start(ctx context.Context) error {
 	})
 }
 
-// Set changes the data, and returns once the znode has it. If the znode is not there, it waits. Errors: those of every write,
-// after which the data is what it was; ctx's, with zk.MaybeApplied, after which the data will still be written; the session's
-// once a *zk.Session is over; and zk.ErrClosed after Stop.
+// Set changes the data, and returns once the znode has it. If the znode is not
+// there, it waits. Errors: those of every write, after which the data is what
+// it was; ctx's, with zk.MaybeApplied, after which the data will still be
+// written; the session's once a *zk.Session is over; and zk.ErrClosed after
+// Stop.
 func (p *Presence) Set(ctx context.Context, data []byte) error {
 	return p.publisher.set(ctx, "set presence", p.Path, data)
 }
 
-// ActualPath returns the path of the znode, or "" before there is one. In Sequential modes each new znode has another path.
+// ActualPath returns the path of the znode, or "" before there is one. In
+// Sequential modes each new znode has another path.
 func (p *Presence) ActualPath() string { return p.publisher.actualPath() }
 
-// Published returns a channel that has the newest state after each change: true when the znode is there, and false when it is
-// not, as far as this member knows. All calls from Start to Stop return the same channel. It is for one receiver, and is closed
-// at the end. Before Start it is nil.
+// Published returns a channel that has the newest state after each change: true
+// when the znode is there, and false when it is not, as far as this member
+// knows. All calls from Start to Stop return the same channel. It is for one
+// receiver, and is closed at the end. Before Start it is nil.
 func (p *Presence) Published() <-chan bool {
 	if now := p.publisher.current(); now != nil {
 		return now.states
@@ -82,13 +95,16 @@ func (p *Presence) Published() <-chan bool {
 	return nil
 }
 
-// Err returns nil while the znode is there, or while the presence waits for that of another session to go. Otherwise it says what
-// has refused the last attempt, which is tried again. Once the presence has ended, it is zk.ErrClosed or the session's error.
+// Err returns nil while the znode is there, or while the presence waits for
+// that of another session to go. Otherwise it says what has refused the last
+// attempt, which is tried again. Once the presence has ended, it is
+// zk.ErrClosed or the session's error.
 func (p *Presence) Err() error { return p.publisher.lastError() }
 
-// Stop deletes the znode, and only the one that this presence has created, and never a parent. Once it has returned, nothing more
-// is published. If ctx ends first, it returns ctx's error, and the removal goes on. Call Stop again to wait for it. You
-// may stop a presence that has not started.
+// Stop deletes the znode, and only the one that this presence has created, and
+// never a parent. Once it has returned, nothing more is published. If ctx ends
+// first, it returns ctx's error, and the removal goes on. Call Stop again to
+// wait for it. You may stop a presence that has not started.
 func (p *Presence) Stop(ctx context.Context) error {
 	if ctx == nil {
 		return badArgument("stop presence", p.Path, "nil context")
@@ -99,18 +115,24 @@ func (p *Presence) Stop(ctx context.Context) error {
 // Close is Stop for callers whose context has ended. It waits for at most 10 s.
 func (p *Presence) Close() error { return withTimeout(closeTimeout, p.Stop) }
 
-// TTLPresence keeps a znode in the tree that does not belong to a session. After this process has gone, the znode stays for its
-// time to live, and a process that starts again within that time finds it there. Several processes may keep one znode together.
+// TTLPresence keeps a znode in the tree that does not belong to a session.
+// After this process has gone, the znode stays for its time to live, and a
+// process that starts again within that time finds it there. Several processes
+// may keep one znode together.
 //
-// Layout: the znode PATH itself, persistent, with a time to live. Curator's PersistentTtlNode on the same path takes part. The
-// znode stays as long as it has its child PATH/touch.
+// Layout: the znode PATH itself, persistent, with a time to live. Curator's
+// PersistentTtlNode on the same path takes part. The znode stays as long as it
+// has its child PATH/touch.
 //
-// Cost: one write each third of TTL, by all who keep the znode together, one to publish and one to Set; two local reads for each
-// of them, one local watch, and a goroutine from Start to Stop.
+// Cost: one write each third of TTL, by all who keep the znode together, one to
+// publish and one to Set; two local reads for each of them, one local watch,
+// and a goroutine from Start to Stop.
 //
-// The ensemble's time counts, and the leader removes the znode when it next looks for overdue ones (zk.Config.ReapInterval). So
-// the znode stays for at least TTL. If there is a znode already, it is kept as it is, with its own time to live, or without one.
-// Curator 5.4, for example, makes a container with a child that has the time to live.
+// The ensemble's time counts, and the leader removes the znode when it next
+// looks for overdue ones (zk.Config.ReapInterval). So the znode stays for at
+// least TTL. If there is a znode already, it is kept as it is, with its own
+// time to live, or without one. Curator 5.4, for example, makes a container
+// with a child that has the time to live.
 type TTLPresence struct {
 	_ noCopy
 
@@ -122,8 +144,8 @@ type TTLPresence struct {
 	publisher publisher
 }
 
-// NewTTLPresence returns a presence at path that stays for ttl after the last process that keeps it has gone. Call Start to
-// publish it.
+// NewTTLPresence returns a presence at path that stays for ttl after the last
+// process that keeps it has gone. Call Start to publish it.
 func NewTTLPresence(s zk.SessionSource, path string, ttl time.Duration) *TTLPresence {
 	return &TTLPresence{Session: s, Path: path, TTL: ttl}
 }
@@ -143,8 +165,9 @@ func (p *TTLPresence) Start(ctx context.Context) error {
 	})
 }
 
-// Set changes the data, as Presence.Set does. If several processes keep the znode, the last write counts, and each of them writes
-// its own data when it renews the time to live.
+// Set changes the data, as Presence.Set does. If several processes keep the
+// znode, the last write counts, and each of them writes its own data when it
+// renews the time to live.
 func (p *TTLPresence) Set(ctx context.Context, data []byte) error {
 	return p.publisher.set(ctx, "set presence", p.Path, data)
 }
@@ -152,8 +175,8 @@ func (p *TTLPresence) Set(ctx context.Context, data []byte) error {
 // Err returns nil while the znode is there, and otherwise says why not, as Presence.Err does.
 func (p *TTLPresence) Err() error { return p.publisher.lastError() }
 
-// Stop no longer keeps the znode, which stays until its time to live is over. If a write is under way, Stop waits for it, as
-// Presence.Stop does.
+// Stop no longer keeps the znode, which stays until its time to live is over.
+// If a write is under way, Stop waits for it, as Presence.Stop does.
 func (p *TTLPresence) Stop(ctx context.Context) error {
 	if ctx == nil {
 		return badArgument("stop presence", p.Path, "nil context")

@@ -199,8 +199,9 @@ func (p *publication) reconcile(watching context.Context, s *zk.Session) (again 
 
 var errStays = errors.New("no session owns it: it stays until somebody deletes it, or Replace is set")
 
-// maintain writes the znode that is there if its data is to change, if a restored backup has brought older data back, or
-// if its time to live has to be renewed.
+// maintain writes the znode that is there if its data is to change, if a
+// restored backup has brought older data back, or if its time to live has to be
+// renewed.
 func (p *publication) maintain(s *zk.Session, path string, st zk.Stat, w wakeup) (again bool, _ wakeup, err error) {
 	own := &contender{s: s, path: path, token: zk.Token(st.Czxid)}
 	stale := false
@@ -393,7 +394,8 @@ func (k *publisher) start(ctx context.Context, fresh func() *publication) error 
 	}
 }
 
-// finish stops what is published and returns once its znode is gone. If ctx ends first that goes on.
+// finish stops what is published and returns once its znode is gone. If ctx
+// ends first that goes on.
 func (k *publisher) finish(ctx context.Context, op string) error {
 	p := k.current()
 	if p == nil {

@@ -12,30 +12,41 @@ import (
 	"github.com/zk/zk"
 )
 
-// Queue passes items from producers to consumers, each item to one of them. Items wait in the order of their priority, then of
-// their number. Items with a delay wait until they are due, and are then in that order among themselves.
+// Queue passes items from producers to consumers, each item to one of them.
+// Items wait in the order of their priority, then of their number. Items with a
+// delay wait until they are due, and are then in that order among themselves.
 //
-// Consumers may crash. Receive claims an item, others then pass over it, and Message.Ack removes it. If a consumer dies or loses
-// its session, it loses its claims, and the items are received again. Take removes an item before it returns it, so it delivers
-// at most once.
+// Consumers may crash. Receive claims an item, others then pass over it, and
+// Message.Ack removes it. If a consumer dies or loses its session, it loses its
+// claims, and the items are received again. Take removes an item before it
+// returns it, so it delivers at most once.
 //
-// Layout Kazoo, the default, is that of kazoo's LockingQueue: PATH/entries/entry-PPP-SEQ, persistent, and for each claim
-// PATH/taken/ with the same name, ephemeral. Programs that use that recipe can take part. They do not know delays and ids, and
-// expect the two directories to stay once they have seen them. Ours are containers, which go when they have been empty for a
-// while. So if you share a queue with kazoo, create both beforehand as persistent znodes, as kazoo does.
+// Layout Kazoo, the default, is that of kazoo's LockingQueue:
+// PATH/entries/entry-PPP-SEQ, persistent, and for each claim PATH/taken/ with
+// the same name, ephemeral. Programs that use that recipe can take part. They
+// do not know delays and ids, and expect the two directories to stay once they
+// have seen them. Ours are containers, which go when they have been empty for a
+// while. So if you share a queue with kazoo, create both beforehand as
+// persistent znodes, as kazoo does.
 //
-// Layout Curator is that of Curator's DistributedQueue, DistributedPriorityQueue and DistributedIdQueue, and CuratorDelay that of
-// its DistributedDelayQueue: PATH/queue-SEQ and the like, persistent, each with one or more items in Curator's frame, and for
-// each claim PATH-locks/ with the same name, ephemeral. Give Curator's consumers that lockPath, because those without one take
-// claimed items too. They look for items when entries come and go, but not when a claim goes. Items without a priority come
-// before those with one. Ids and priorities follow Curator: its priorities may be negative, and in an id / and | become _. A
-// Queue does not see items that were put in another layout.
+// Layout Curator is that of Curator's DistributedQueue,
+// DistributedPriorityQueue and DistributedIdQueue, and CuratorDelay that of its
+// DistributedDelayQueue: PATH/queue-SEQ and the like, persistent, each with one
+// or more items in Curator's frame, and for each claim PATH-locks/ with the
+// same name, ephemeral. Give Curator's consumers that lockPath, because those
+// without one take claimed items too. They look for items when entries come and
+// go, but not when a claim goes. Items without a priority come before those
+// with one. Ids and priorities follow Curator: its priorities may be negative,
+// and in an id / and | become _. A Queue does not see items that were put in
+// another layout.
 //
-// Cost: one write to put, two to receive and acknowledge, one to take. No list is read, however long the queue is. In Curator's
-// layouts the first claim costs two more writes: it is refused, and then the directory for it is made. If others have claimed
-// many items, two more watches, which stay for a minute after the last call, save it from looking at those again. Share one Queue
-// among the consumers of a process: while they are idle, one of them watches for all, so a new item wakes one goroutine on each
-// member.
+// Cost: one write to put, two to receive and acknowledge, one to take. No list
+// is read, however long the queue is. In Curator's layouts the first claim
+// costs two more writes: it is refused, and then the directory for it is made.
+// If others have claimed many items, two more watches, which stay for a minute
+// after the last call, save it from looking at those again. Share one Queue
+// among the consumers of a process: while they are idle, one of them watches
+// for all, so a new item wakes one goroutine on each member.
 type Queue[T any] struct {
 	_ noCopy
 
@@ -123,15 +134,17 @@ func (q *Queue[T]) dir(s *zk.Session) entryDir {
 	return entryDir{s: s, path: q.entries(), names: q.names()}
 }
 
-// Put puts an item at the end of the queue, in layout Kazoo with priority 100. If the queue is full, it waits for room until ctx
-// ends. Errors: the codec's, ctx's, and those of every write; ErrMismatch if the queue is full of znodes that are no items.
-// zk.MaybeApplied tells you whether the item may be in the queue.
+// Put puts an item at the end of the queue, in layout Kazoo with priority 100.
+// If the queue is full, it waits for room until ctx ends. Errors: the codec's,
+// ctx's, and those of every write; ErrMismatch if the queue is full of znodes
+// that are no items. zk.MaybeApplied tells you whether the item may be in the
+// queue.
 func (q *Queue[T]) Put(ctx context.Context, item T) error {
 	return q.put(ctx, placement{prio: noPriority}, item)
 }
 
-// PutPriority is Put with a priority from 0 to 999. Lower ones go first. Error: zk.ErrBadArguments in layout CuratorDelay, which
-// has no priorities.
+// PutPriority is Put with a priority from 0 to 999. Lower ones go first. Error:
+// zk.ErrBadArguments in layout CuratorDelay, which has no priorities.
 func (q *Queue[T]) PutPriority(ctx context.Context, item T, prio int) error {
 	if prio < 0 || prio > maxPriority {
 		return badArgument("put", q.Path, fmt.Sprintf("priority %d is not between 0 and %d", prio, maxPriority))
@@ -139,8 +152,9 @@ func (q *Queue[T]) PutPriority(ctx context.Context, item T, prio int) error {
 	return q.put(ctx, placement{prio: prio}, item)
 }
 
-// PutAt is Put for an item that cannot be received before a time, by the ensemble's clock (zk.Session.Now). Error:
-// zk.ErrBadArguments in layout Curator, which has no delays.
+// PutAt is Put for an item that cannot be received before a time, by the
+// ensemble's clock (zk.Session.Now). Error: zk.ErrBadArguments in layout
+// Curator, which has no delays.
 func (q *Queue[T]) PutAt(ctx context.Context, item T, notBefore time.Time) error {
 	if notBefore.IsZero() {
 		notBefore = time.UnixMilli(0)
@@ -148,8 +162,9 @@ func (q *Queue[T]) PutAt(ctx context.Context, item T, notBefore time.Time) error
 	return q.put(ctx, placement{prio: noPriority, due: notBefore}, item)
 }
 
-// PutAfter is PutAt for a time d from now. With a d of 0 or less the item is due at once, but still counts as one with a delay.
-// Only the ensemble's clock matters. Errors: those of PutAt.
+// PutAfter is PutAt for a time d from now. With a d of 0 or less the item is
+// due at once, but still counts as one with a delay. Only the ensemble's clock
+// matters. Errors: those of PutAt.
 func (q *Queue[T]) PutAfter(ctx context.Context, item T, d time.Duration) error {
 	s, err := q.session(ctx, "put")
 	if err != nil {
@@ -158,8 +173,9 @@ func (q *Queue[T]) PutAfter(ctx context.Context, item T, d time.Duration) error 
 	return q.PutAt(ctx, item, s.Now().Add(d))
 }
 
-// PutID is Put for an item that Remove can find by its id, which has 1 to 512 bytes. Ids need not be unique. Error:
-// zk.ErrBadArguments in layout CuratorDelay, which has no ids.
+// PutID is Put for an item that Remove can find by its id, which has 1 to 512
+// bytes. Ids need not be unique. Error: zk.ErrBadArguments in layout
+// CuratorDelay, which has no ids.
 func (q *Queue[T]) PutID(ctx context.Context, item T, id string) error {
 	if id == "" || len(id) > maxIDBytes {
 		return badArgument("put", q.Path, fmt.Sprintf("an id has 1 to %d bytes", maxIDBytes))
@@ -171,16 +187,18 @@ func (q *Queue[T]) PutID(ctx context.Context, item T, id string) error {
 	return q.put(ctx, p, item)
 }
 
-// PutAll puts items in one transaction, next to each other: all or none. There may be as many as a transaction has room for
-// (zk.Config.MaxTxnOps). Errors: those of Put, and zk.ErrBadArguments for more items than MaxItems. Without items it does
-// nothing.
+// PutAll puts items in one transaction, next to each other: all or none. There
+// may be as many as a transaction has room for (zk.Config.MaxTxnOps). Errors:
+// those of Put, and zk.ErrBadArguments for more items than MaxItems. Without
+// items it does nothing.
 func (q *Queue[T]) PutAll(ctx context.Context, items ...T) error {
 	return q.put(ctx, placement{prio: noPriority}, items...)
 }
 
-// PutOps returns the steps of PutAll, for a transaction of your own. If MaxItems is set, the first is a guard that there is room.
-// Then comes one create for each item. In Curator's layouts it creates PATH as a container if it is missing, but Curator's
-// programs want one that stays.
+// PutOps returns the steps of PutAll, for a transaction of your own. If
+// MaxItems is set, the first is a guard that there is room. Then comes one
+// create for each item. In Curator's layouts it creates PATH as a container if
+// it is missing, but Curator's programs want one that stays.
 func (q *Queue[T]) PutOps(items ...T) ([]zk.Op, error) {
 	names := q.names()
 	if names == nil {
@@ -271,8 +289,9 @@ func (q *Queue[T]) waitRoom(ctx context.Context, s *zk.Session, limit int) error
 	}
 }
 
-// Len returns how many entries there are, including those that are claimed or not due yet, as far as this member knows. It is one
-// local read, however many there are. Errors: those of every read.
+// Len returns how many entries there are, including those that are claimed or
+// not due yet, as far as this member knows. It is one local read, however many
+// there are. Errors: those of every read.
 func (q *Queue[T]) Len(ctx context.Context) (int, error) {
 	s, err := q.session(ctx, "len")
 	if err != nil {
@@ -282,9 +301,10 @@ func (q *Queue[T]) Len(ctx context.Context) (int, error) {
 	return st.NumChildren, err
 }
 
-// Peek returns the item that would be received next, as far as this member knows, without receiving it. It is false if no item is
-// free and due. Another consumer may have the item by the time Peek returns. It only takes local reads. Errors: *DecodeError, as
-// for Receive, and those of every read.
+// Peek returns the item that would be received next, as far as this member
+// knows, without receiving it. It is false if no item is free and due. Another
+// consumer may have the item by the time Peek returns. It only takes local
+// reads. Errors: *DecodeError, as for Receive, and those of every read.
 func (q *Queue[T]) Peek(ctx context.Context) (item T, ok bool, err error) {
 	s, err := q.session(ctx, "peek")
 	if err != nil {
@@ -303,10 +323,12 @@ func (q *Queue[T]) Peek(ctx context.Context) (item T, ok bool, err error) {
 	}
 }
 
-// Remove deletes the entries that have this id and are not claimed, and returns how many there were. Entries that were
-// given back with a delay are looked for one by one, among all that are not due. It is one write for each entry, and not one for
-// all. If it fails, removed entries are gone, and perhaps one more if zk.MaybeApplied is true. It finds the entries that this
-// member knows. Errors: those of every write.
+// Remove deletes the entries that have this id and are not claimed, and returns
+// how many there were. Entries that were given back with a delay are looked for
+// one by one, among all that are not due. It is one write for each entry, and
+// not one for all. If it fails, removed entries are gone, and perhaps one more
+// if zk.MaybeApplied is true. It finds the entries that this member knows.
+// Errors: those of every write.
 func (q *Queue[T]) Remove(ctx context.Context, id string) (removed int, err error) {
 	s, err := q.session(ctx, "remove")
 	if err != nil {

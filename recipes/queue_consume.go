@@ -12,7 +12,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// maxBad bounds how many entries that cannot be decoded a Queue remembers; beyond it they are reported again.
+// maxBad bounds how many entries that cannot be decoded a Queue remembers;
+// beyond it they are reported again.
 const maxBad = 4096
 
 // pickEntry finds the next entry that is due and unclaimed. If mark is set, the
@@ -84,7 +85,8 @@ func (q *Queue[T]) unmark(e entry, left bool, watching *idleConsumers) {
 	}
 }
 
-// knownBad reports whether an entry has been reported as one that cannot be decoded, and is still the same.
+// knownBad reports whether an entry has been reported as one that cannot be
+// decoded, and is still the same.
 func (q *Queue[T]) knownBad(ctx context.Context, s *zk.Session, e entry) bool {
 	as, ok := q.bad[e.name]
 	if !ok {
@@ -171,9 +173,11 @@ func (q *Queue[T]) next(ctx context.Context, s *zk.Session) (e entry, err error)
 	return e, err
 }
 
-// Receive waits for an item and claims it. Errors: ctx's; that of a *zk.Session if it ends; *DecodeError for an entry that cannot be
-// decoded, or whose claim no session owns, so that it would stay for ever (ErrMismatch); and those of every write. Each such entry
-// is reported once and then passed over. After an error no claim is left.
+// Receive waits for an item and claims it. Errors: ctx's; that of a *zk.Session
+// if it ends; *DecodeError for an entry that cannot be decoded, or whose claim
+// no session owns, so that it would stay for ever (ErrMismatch); and those of
+// every write. Each such entry is reported once and then passed over. After an
+// error no claim is left.
 func (q *Queue[T]) Receive(ctx context.Context) (*Message[T], error) {
 	var m *Message[T]
 	err := q.onSession(ctx, "receive", func(s *zk.Session) error {
@@ -250,7 +254,8 @@ func (q *Queue[T]) claim(ctx context.Context, s *zk.Session, e entry) (*Message[
 	}, nil
 }
 
-// Messages yields what Receive returns, until ctx ends or there is an error. After a *DecodeError it goes on.
+// Messages yields what Receive returns, until ctx ends or there is an error.
+// After a *DecodeError it goes on.
 func (q *Queue[T]) Messages(ctx context.Context) iter.Seq2[*Message[T], error] {
 	return func(yield func(*Message[T], error) bool) {
 		for {
@@ -263,8 +268,9 @@ func (q *Queue[T]) Messages(ctx context.Context) iter.Seq2[*Message[T], error] {
 	}
 }
 
-// Take waits for an item, removes it and returns it. If zk.MaybeApplied is true for the error, the item may be gone: this is why
-// Take delivers at most once. Other errors are as for Receive.
+// Take waits for an item, removes it and returns it. If zk.MaybeApplied is true
+// for the error, the item may be gone: this is why Take delivers at most once.
+// Other errors are as for Receive.
 func (q *Queue[T]) Take(ctx context.Context) (item T, err error) {
 	err = q.onSession(ctx, "take", func(s *zk.Session) error {
 		for ok := false; !ok; {
@@ -281,7 +287,8 @@ func (q *Queue[T]) Take(ctx context.Context) (item T, err error) {
 	return item, err
 }
 
-// TryTake is Take without waiting for an item. It is false if there is no item that is due, anywhere in the ensemble.
+// TryTake is Take without waiting for an item. It is false if there is no item
+// that is due, anywhere in the ensemble.
 func (q *Queue[T]) TryTake(ctx context.Context) (item T, ok bool, err error) {
 	err = q.onSession(ctx, "take", func(s *zk.Session) error {
 		for current := false; !ok; {

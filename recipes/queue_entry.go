@@ -51,7 +51,8 @@ type queueLayout interface {
 	// those.
 	parse(name string) (entry, bool)
 
-	// first returns the first entry that is due now and free, and otherwise when the next one is due.
+	// first returns the first entry that is due now and free, and otherwise when
+	// the next one is due.
 	first(ctx context.Context, h entryDir, now time.Time, free func(entry) bool) (best entry, next int64, err error)
 
 	// withID returns the entries that have an id.

@@ -14,14 +14,16 @@ import (
 	"github.com/zk/zk"
 )
 
-// CuratorDelay writes the names of Curator's DistributedDelayQueue. It is for queues only. The text between two bars is the time when an item
-// is due. With layout Curator it is an id, as in DistributedIdQueue. A name does not show which of the two it is, so Curator keeps them in
-// different queues too.
+// CuratorDelay writes the names of Curator's DistributedDelayQueue. It is for
+// queues only. The text between two bars is the time when an item is due. With
+// layout Curator it is an id, as in DistributedIdQueue. A name does not show
+// which of the two it is, so Curator keeps them in different queues too.
 const CuratorDelay Layout = 64
 
-// Curator's names are queue-SEQ; queue-1PPPPPPPPSEQ with a priority of eight hex digits, or queue-0PPPPPPPPSEQ if it is
-// negative; queue-|ID|SEQ; queue-|MILLIS|SEQ with the moment, in hex. Its consumers sort them as strings, but those with
-// an id by number and those with a moment by that.
+// Curator's names are queue-SEQ; queue-1PPPPPPPPSEQ with a priority of eight
+// hex digits, or queue-0PPPPPPPPSEQ if it is negative; queue-|ID|SEQ;
+// queue-|MILLIS|SEQ with the moment, in hex. Its consumers sort them as
+// strings, but those with an id by number and those with a moment by that.
 const (
 	curatorPrefix   = "queue-"
 	curatorBar      = "|"
@@ -34,7 +36,8 @@ type curatorNames struct{ delays bool }
 
 func (curatorNames) dirs(path string) (entries, claims string) { return path, path + "-locks" }
 
-// missing is 0 because Curator creates both directories once, when it starts, and counts on them from then on.
+// missing is 0 because Curator creates both directories once, when it starts,
+// and counts on them from then on.
 func (curatorNames) missing() zk.CreateMode { return 0 }
 
 func (n curatorNames) prefix(p placement, now time.Time) (string, error) {
@@ -104,8 +107,9 @@ func (n curatorNames) parse(name string) (e entry, ok bool) {
 	return e, ok && allDigits(rest)
 }
 
-// first goes by name among those without bars. Those with an id stand among those that have neither id nor priority, by
-// number; those with a delay follow the others in the order in which they are due.
+// first goes by name among those without bars. Those with an id stand among
+// those that have neither id nor priority, by number; those with a delay follow
+// the others in the order in which they are due.
 func (n curatorNames) first(
 	ctx context.Context, h entryDir, now time.Time, free func(entry) bool,
 ) (best entry, next int64, err error) {
@@ -167,8 +171,8 @@ func (n curatorNames) withID(ctx context.Context, h entryDir, id string) (found 
 	return found, err
 }
 
-// Curator frames the items of an entry: a version, for each item a mark, its length and its bytes, and an end mark.
-// Numbers are big-endian.
+// Curator frames the items of an entry: a version, for each item a mark, its
+// length and its bytes, and an end mark. Numbers are big-endian.
 const (
 	itemsVersion = 0x00010001
 	itemMark     = 0x01

@@ -13,10 +13,11 @@ import (
 	"github.com/zk/zk"
 )
 
-// An entry's name is entry-PPP-SEQ, as kazoo's LockingQueue has it. Ours may have something between the priority and
-// the number: =ID= for an entry that has an id, @MILLIS for one that is not due before that moment, or first the moment
-// and then the id. By name, the entries of a priority sort into three runs, because a digit comes before = and that
-// before @.
+// An entry's name is entry-PPP-SEQ, as kazoo's LockingQueue has it. Ours may
+// have something between the priority and the number: =ID= for an entry that
+// has an id, @MILLIS for one that is not due before that moment, or first the
+// moment and then the id. By name, the entries of a priority sort into three
+// runs, because a digit comes before = and that before @.
 const (
 	entryPrefix     = "entry-"
 	defaultPriority = 100

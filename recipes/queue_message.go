@@ -12,18 +12,24 @@ import (
 	"github.com/zk/zk"
 )
 
-// Message is an item that was received. It is claimed until Ack or Nack, or until the claim is lost: then another consumer may
-// receive it. Releasing it gives it back at once.
+// Message is an item that was received. It is claimed until Ack or Nack, or
+// until the claim is lost: then another consumer may receive it. Releasing it
+// gives it back at once.
 //
-// Layout: the claim is the ephemeral znode at Path. The item itself stays where it was put until Ack. See Queue.
+// Layout: the claim is the ephemeral znode at Path. The item itself stays where
+// it was put until Ack. See Queue.
 //
-// Cost: claiming it took one write. Ack, AckWith, Nack and Release are one write each, however long the queue is, and all reads
-// are local. While it is claimed, it costs what every Held costs: no message and no goroutine.
+// Cost: claiming it took one write. Ack, AckWith, Nack and Release are one
+// write each, however long the queue is, and all reads are local. While it is
+// claimed, it costs what every Held costs: no message and no goroutine.
 //
-// An item may have been received before, and its work may be done already. A consumer that dies, or is partitioned for longer than
-// its lease, loses its claims without knowing in time. So put effects into AckWith, or send the claim's Token with them.
-// Redelivered is a hint. A message that you neither acknowledge nor give back stays claimed as long as the session lives. All
-// methods are safe for concurrent use. If there are several Acks and Nacks at the same time, one counts.
+// An item may have been received before, and its work may be done already. A
+// consumer that dies, or is partitioned for longer than its lease, loses its
+// claims without knowing in time. So put effects into AckWith, or send the
+// claim's Token with them. Redelivered is a hint. A message that you neither
+// acknowledge nor give back stays claimed as long as the session lives. All
+// methods are safe for concurrent use. If there are several Acks and Nacks at
+// the same time, one counts.
 type Message[T any] struct {
 	Value T
 	*Held
@@ -43,22 +49,28 @@ type ack struct {
 	err  error
 }
 
-// Redelivered reports whether the item was claimed before by a consumer that did not acknowledge it. It is only a hint. Claims of
-// kazoo's and Curator's consumers leave no trace and are not counted, so one of those may have done the work even if it is false.
+// Redelivered reports whether the item was claimed before by a consumer that
+// did not acknowledge it. It is only a hint. Claims of kazoo's and Curator's
+// consumers leave no trace and are not counted, so one of those may have done
+// the work even if it is false.
 func (m *Message[T]) Redelivered() bool { return m.deliveries > 1 }
 
-// Deliveries returns how often the item was claimed, including this time, with the limits that Redelivered mentions. A Nack with
-// a delay keeps the count, except for items that Curator has put into one entry with others. It then counts up to 100, and no
-// further.
+// Deliveries returns how often the item was claimed, including this time, with
+// the limits that Redelivered mentions. A Nack with a delay keeps the count,
+// except for items that Curator has put into one entry with others. It then
+// counts up to 100, and no further.
 func (m *Message[T]) Deliveries() int { return m.deliveries }
 
-// Ack removes the item permanently. Errors: ErrLost if the claim was lost, so that the item will be received again, or has been;
-// ErrBroken if another client has deleted the entry; and ctx's, with zk.MaybeApplied set if the outcome is unknown: call Ack again to
-// find out. If ctx is already done, as during shutdown, Ack still tries for one second.
+// Ack removes the item permanently. Errors: ErrLost if the claim was lost, so
+// that the item will be received again, or has been; ErrBroken if another
+// client has deleted the entry; and ctx's, with zk.MaybeApplied set if the
+// outcome is unknown: call Ack again to find out. If ctx is already done, as
+// during shutdown, Ack still tries for one second.
 func (m *Message[T]) Ack(ctx context.Context) error { return m.AckWith(ctx) }
 
-// AckWith is Ack together with further steps, in one transaction: the item is removed if, and only if, they are done. If one of
-// them fails, the claim stays as it is, and the error is that of a transaction with only those steps.
+// AckWith is Ack together with further steps, in one transaction: the item is
+// removed if, and only if, they are done. If one of them fails, the claim stays
+// as it is, and the error is that of a transaction with only those steps.
 func (m *Message[T]) AckWith(ctx context.Context, steps ...zk.Op) error {
 	if ctx == nil {
 		return badArgument("ack", m.Path(), "nil context")
@@ -141,8 +153,10 @@ func (m *Message[T]) ackError(err error, own int) error {
 	}
 }
 
-// Nack gives the item back. It can be received again at once, or after some time by the ensemble's clock, with the number,
-// priority and id that it had. In layout Curator, which has no delays, a delay is zk.ErrBadArguments, and the claim stays.
+// Nack gives the item back. It can be received again at once, or after some
+// time by the ensemble's clock, with the number, priority and id that it had.
+// In layout Curator, which has no delays, a delay is zk.ErrBadArguments, and
+// the claim stays.
 func (m *Message[T]) Nack(ctx context.Context, after time.Duration) error {
 	if ctx == nil {
 		return badArgument("nack", m.Path(), "nil context")

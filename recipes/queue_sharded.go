@@ -13,25 +13,32 @@ import (
 	"github.com/zk/zk"
 )
 
-// ShardedQueue spreads items over several queues, its shards. Use it only to share PATH with Curator's QueueSharder. A Queue does
-// not get slower with its backlog, so there is no other reason for shards.
+// ShardedQueue spreads items over several queues, its shards. Use it only to
+// share PATH with Curator's QueueSharder. A Queue does not get slower with its
+// backlog, so there is no other reason for shards.
 //
-// Items of one shard are received in the order in which they were put, and those of different shards in any order. As with Queue,
-// one consumer receives a message, Message.Ack removes it, and a consumer that dies loses its claims.
+// Items of one shard are received in the order in which they were put, and
+// those of different shards in any order. As with Queue, one consumer receives
+// a message, Message.Ack removes it, and a consumer that dies loses its claims.
 // Message.Nack with a delay is refused with zk.ErrBadArguments.
 //
-// Layout: PATH/queue-UUID for each shard, persistent, with the entries of a Queue of layout Curator. Their claims are in
-// PATH-locks/queue-UUID, because QueueSharder takes every child of PATH for a shard. Its QueueAllocator has to use that as
-// lockPath. Other children of PATH are ignored.
+// Layout: PATH/queue-UUID for each shard, persistent, with the entries of a
+// Queue of layout Curator. Their claims are in PATH-locks/queue-UUID, because
+// QueueSharder takes every child of PATH for a shard. Its QueueAllocator has to
+// use that as lockPath. Other children of PATH are ignored.
 //
-// Put looks at two shards and takes the one with fewer entries. If that one has Threshold entries, it takes the shard with the
-// fewest of all. If that is full too, it adds a shard, until there are MaxShards. It does so in a transaction with a guard that
-// no other producer has added one meanwhile, so no leader is needed. If a QueueSharder shares PATH, its leader adds shards too, and may
-// go beyond MaxShards. Shards stay when they are empty.
+// Put looks at two shards and takes the one with fewer entries. If that one has
+// Threshold entries, it takes the shard with the fewest of all. If that is full
+// too, it adds a shard, until there are MaxShards. It does so in a transaction
+// with a guard that no other producer has added one meanwhile, so no leader is
+// needed. If a QueueSharder shares PATH, its leader adds shards too, and may go
+// beyond MaxShards. Shards stay when they are empty.
 //
-// Cost: one write to put, and one more to add a shard; two to receive and acknowledge, and two more for the first claim in a
-// shard, which is refused before the directory for it is made. Receiving looks at the shards one after another, on this member.
-// Share one ShardedQueue among the consumers of a process: while they are idle, one of them has two watches for all, and a new
+// Cost: one write to put, and one more to add a shard; two to receive and
+// acknowledge, and two more for the first claim in a shard, which is refused
+// before the directory for it is made. Receiving looks at the shards one after
+// another, on this member. Share one ShardedQueue among the consumers of a
+// process: while they are idle, one of them has two watches for all, and a new
 // item wakes one goroutine on each member.
 type ShardedQueue[T any] struct {
 	_ noCopy
@@ -68,8 +75,9 @@ func (q *ShardedQueue[T]) onSession(ctx context.Context, op string, fn func(s *z
 
 func (q *ShardedQueue[T]) locks() string { return q.Path + "-locks" }
 
-// Put puts an item at the end of a shard. Errors: the codec's, ctx's, and those of every write. zk.MaybeApplied tells you whether
-// the item may be in the queue.
+// Put puts an item at the end of a shard. Errors: the codec's, ctx's, and those
+// of every write. zk.MaybeApplied tells you whether the item may be in the
+// queue.
 func (q *ShardedQueue[T]) Put(ctx context.Context, item T) error {
 	return q.onSession(ctx, "put", func(s *zk.Session) error {
 		for {
@@ -84,7 +92,8 @@ func (q *ShardedQueue[T]) Put(ctx context.Context, item T) error {
 	})
 }
 
-// choose returns the shard to put an item into. The error is zk.ErrGuard if another client has changed the shards.
+// choose returns the shard to put an item into. The error is zk.ErrGuard if
+// another client has changed the shards.
 func (q *ShardedQueue[T]) choose(ctx context.Context, s *zk.Session) (*Queue[T], error) {
 	shards, children, err := q.list(ctx, s)
 	if err != nil {
@@ -139,7 +148,8 @@ func (q *ShardedQueue[T]) list(ctx context.Context, s *zk.Session) (shards []*Qu
 	return shards, len(names), nil
 }
 
-// named returns the shard with a name, the same one each time: it knows what its consumers are about to claim.
+// named returns the shard with a name, the same one each time: it knows what
+// its consumers are about to claim.
 func (q *ShardedQueue[T]) named(name string) *Queue[T] {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -160,9 +170,10 @@ func (q *ShardedQueue[T]) named(name string) *Queue[T] {
 	return one
 }
 
-// Receive waits for an item in any of the shards, and claims it. Errors: ctx's; that of a *zk.Session if it ends; *DecodeError for an
-// entry that cannot be decoded, which is reported once and then passed over; and those of every write. After an error no claim is
-// left.
+// Receive waits for an item in any of the shards, and claims it. Errors: ctx's;
+// that of a *zk.Session if it ends; *DecodeError for an entry that cannot be
+// decoded, which is reported once and then passed over; and those of every
+// write. After an error no claim is left.
 func (q *ShardedQueue[T]) Receive(ctx context.Context) (*Message[T], error) {
 	var m *Message[T]
 	err := q.onSession(ctx, "receive", func(s *zk.Session) error {
@@ -186,7 +197,8 @@ func (q *ShardedQueue[T]) Receive(ctx context.Context) (*Message[T], error) {
 	return m, err
 }
 
-// pick finds and marks an entry that is free in one of the shards, beginning with any. The shard is nil if there is none.
+// pick finds and marks an entry that is free in one of the shards, beginning
+// with any. The shard is nil if there is none.
 func (q *ShardedQueue[T]) pick(ctx context.Context, s *zk.Session) (*Queue[T], entry, error) {
 	shards, _, err := q.list(ctx, s)
 	if err != nil || len(shards) == 0 {

@@ -11,8 +11,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// Retry says what happens to an item whose function has failed in Queue.Work. The zero value tries again for ever, the first time
-// after a second.
+// Retry says what happens to an item whose function has failed in Queue.Work.
+// The zero value tries again for ever, the first time after a second.
 type Retry[T any] struct {
 	// After is the delay before the item is received again; 0 means a second.
 	// It doubles with each delivery, up to an hour.
@@ -32,18 +32,24 @@ func (r *Retry[T]) after(deliveries int) time.Duration {
 	return Backoff{Base: first, Max: maxRetryDelay}.bound(deliveries - 1)
 }
 
-// Work receives items until ctx ends, n at a time, and calls do for each. If do returns nil, the item is acknowledged, even if
-// ctx has ended. If do fails, the item is received again, as retry says, by any consumer that has time. do's context ends when
-// ctx does, or when the claim is lost. If do returns an error because of that, the item is given back at once. do may acknowledge
-// the item itself with Message.AckWith, so that its effect is stored if, and only if, the item is gone.
+// Work receives items until ctx ends, n at a time, and calls do for each. If do
+// returns nil, the item is acknowledged, even if ctx has ended. If do fails,
+// the item is received again, as retry says, by any consumer that has time.
+// do's context ends when ctx does, or when the claim is lost. If do returns an
+// error because of that, the item is given back at once. do may acknowledge the
+// item itself with Message.AckWith, so that its effect is stored if, and only
+// if, the item is gone.
 //
-// If Session is a *zk.Member, Work goes on after a session has ended. It returns ctx's error when ctx ends, which Ended
-// recognises. If do panics, Work panics with the same value. It also returns an error that would only come again, such as
-// zk.ErrNoAuth. By then all calls of do have returned. Work does not return the errors of do, so let do report them. It logs
-// items that go to retry.Failed, and those that cannot be decoded.
+// If Session is a *zk.Member, Work goes on after a session has ended. It
+// returns ctx's error when ctx ends, which Ended recognises. If do panics, Work
+// panics with the same value. It also returns an error that would only come
+// again, such as zk.ErrNoAuth. By then all calls of do have returned. Work does
+// not return the errors of do, so let do report them. It logs items that go to
+// retry.Failed, and those that cannot be decoded.
 //
-// Cost: that of Receive and Ack, and n goroutines. Layout Curator has no delays. So there an item that has failed stays claimed
-// for that time, and takes up one of the n.
+// Cost: that of Receive and Ack, and n goroutines. Layout Curator has no
+// delays. So there an item that has failed stays claimed for that time, and
+// takes up one of the n.
 func (q *Queue[T]) Work(
 	ctx context.Context, n int, retry Retry[T], do func(ctx context.Context, m *Message[T]) error,
 ) error {

@@ -10,15 +10,18 @@ import (
 	"github.com/zk/zk"
 )
 
-// Rate limits how often something happens in all instances together, such as calls of a service that has a limit.
+// Rate limits how often something happens in all instances together, such as
+// calls of a service that has a limit.
 //
-// Layout: the znode PATH itself. Its data is the time up to which all events are reserved, in microseconds of the ensemble's
-// time.
+// Layout: the znode PATH itself. Its data is the time up to which all events
+// are reserved, in microseconds of the ensemble's time.
 //
-// Cost: one write for each call of Wait or Take that is let through, however many events it asks for. Callers that have to wait
-// sleep. If you need more than a few hundred events a second, ask for several at once.
+// Cost: one write for each call of Wait or Take that is let through, however
+// many events it asks for. Callers that have to wait sleep. If you need more
+// than a few hundred events a second, ask for several at once.
 //
-// In any period, it lets through at most Events for each Per, and Burst more. Events that were let through and not used are lost.
+// In any period, it lets through at most Events for each Per, and Burst more.
+// Events that were let through and not used are lost.
 type Rate struct {
 	_ noCopy
 
@@ -34,10 +37,11 @@ func NewRate(s zk.SessionSource, path string, events int, per time.Duration) *Ra
 	return &Rate{Session: s, Path: path, Events: events, Per: per}
 }
 
-// Wait returns nil when n events may happen. Callers are served in the order in which they came. Errors:
-// context.DeadlineExceeded, at once and without using anything up, if ctx would end before it is their turn; ctx's if it ends
-// meanwhile, and then the events count as happened; zk.ErrBadArguments; *DecodeError for the stored data; and those of every
-// write.
+// Wait returns nil when n events may happen. Callers are served in the order in
+// which they came. Errors: context.DeadlineExceeded, at once and without using
+// anything up, if ctx would end before it is their turn; ctx's if it ends
+// meanwhile, and then the events count as happened; zk.ErrBadArguments;
+// *DecodeError for the stored data; and those of every write.
 func (r *Rate) Wait(ctx context.Context, n int) error {
 	at, s, err := r.reserve(ctx, "wait for rate", n, true)
 	if err != nil {

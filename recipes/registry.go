@@ -16,17 +16,22 @@ import (
 	"github.com/zk/zk"
 )
 
-// Registry is where services are found. Instances register under the name of their service, with an address and whatever else T
-// has, and disappear when they stop or crash.
+// Registry is where services are found. Instances register under the name of
+// their service, with an address and whatever else T has, and disappear when
+// they stop or crash.
 //
-// Layout, Curator's service discovery: BASE/SERVICE/ID, with the instance in Curator's JSON. The znode is ephemeral for Dynamic,
-// has a number for DynamicSequential, and is persistent for Static and Permanent. The directories are containers.
+// Layout, Curator's service discovery: BASE/SERVICE/ID, with the instance in
+// Curator's JSON. The znode is ephemeral for Dynamic, has a number for
+// DynamicSequential, and is persistent for Static and Permanent. The
+// directories are containers.
 //
-// Cost: one write to register, to update and to deregister, as for a Presence. Services and Instances take local reads. Watch
-// takes one local watch, one local read for each change, and a goroutine until it returns.
+// Cost: one write to register, to update and to deregister, as for a Presence.
+// Services and Instances take local reads. Watch takes one local watch, one
+// local read for each change, and a goroutine until it returns.
 //
-// A listed instance has a live session, but may still not answer: see Provider.NoteError. A znode that is no instance never keeps
-// the others from being listed.
+// A listed instance has a live session, but may still not answer: see
+// Provider.NoteError. A znode that is no instance never keeps the others from
+// being listed.
 type Registry[T any] struct {
 	_ noCopy
 
@@ -60,7 +65,8 @@ func (in Instance[T]) own() Instance[T] {
 	return in
 }
 
-// HostPort returns Address and Port as net.Dial and URLs need them, with an IPv6 address in brackets.
+// HostPort returns Address and Port as net.Dial and URLs need them, with an
+// IPv6 address in brackets.
 func (in Instance[T]) HostPort() string {
 	return net.JoinHostPort(strings.Trim(in.Address, "[]"), strconv.Itoa(in.Port))
 }
@@ -69,21 +75,24 @@ func (in Instance[T]) HostPort() string {
 type InstanceType uint8
 
 const (
-	// Dynamic instances are registered as long as their process lives. The znode is ephemeral, so after a crash it goes when the
-	// session has timed out. After an expiry the instance is registered again. This is the default.
+	// Dynamic instances are registered as long as their process lives. The znode
+	// is ephemeral, so after a crash it goes when the session has timed out. After
+	// an expiry the instance is registered again. This is the default.
 	Dynamic InstanceType = iota
 
-	// DynamicSequential is Dynamic with a number after the id in the znode's name. So several instances may have the same ID, and
-	// none replaces another. Programs that look for the path of an id, as Curator's do, do not find them.
+	// DynamicSequential is Dynamic with a number after the id in the znode's name.
+	// So several instances may have the same ID, and none replaces another.
+	// Programs that look for the path of an id, as Curator's do, do not find them.
 	DynamicSequential
 
-	// Static instances stay until Deregister, even if their process restarts or ends. The znode is persistent. A registration
-	// with the same id replaces it. We never remove one whose process is gone permanently, but Curator's discovery server does,
-	// after a time that you can set there.
+	// Static instances stay until Deregister, even if their process restarts or
+	// ends. The znode is persistent. A registration with the same id replaces it.
+	// We never remove one whose process is gone permanently, but Curator's
+	// discovery server does, after a time that you can set there.
 	Static
 
-	// Permanent is the same as Static, except for the name. It tells Curator's discovery server to keep the instance, however old
-	// it becomes.
+	// Permanent is the same as Static, except for the name. It tells Curator's
+	// discovery server to keep the instance, however old it becomes.
 	Permanent
 )
 
@@ -121,8 +130,9 @@ type Registration[T any] struct {
 	in Instance[T]
 }
 
-// Offer registers this process as an instance that offers a service at addr, for as long as it lives. addr is "host:port" or
-// "[::1]:port". It is Register with everything else filled in.
+// Offer registers this process as an instance that offers a service at addr,
+// for as long as it lives. addr is "host:port" or "[::1]:port". It is Register
+// with everything else filled in.
 func (r *Registry[T]) Offer(ctx context.Context, service, addr string, payload T) (*Registration[T], error) {
 	host, text, err := net.SplitHostPort(addr)
 	port, wrong := strconv.ParseUint(text, 10, 16)
@@ -132,9 +142,11 @@ func (r *Registry[T]) Offer(ctx context.Context, service, addr string, payload T
 	return r.Register(ctx, Instance[T]{Name: service, Address: host, Port: int(port), Payload: payload, Enabled: true})
 }
 
-// Register registers an instance, and returns once it is registered. It keeps it registered, with its last update, whatever
-// happens to sessions, or whatever operators delete. If another instance has the same id, one transaction replaces it, so the
-// service is never without it. Errors: ctx's, zk.ErrBadArguments for an invalid name or id, the codec's, and those of every
+// Register registers an instance, and returns once it is registered. It keeps
+// it registered, with its last update, whatever happens to sessions, or
+// whatever operators delete. If another instance has the same id, one
+// transaction replaces it, so the service is never without it. Errors: ctx's,
+// zk.ErrBadArguments for an invalid name or id, the codec's, and those of every
 // create. After an error nothing is left registered.
 func (r *Registry[T]) Register(ctx context.Context, in Instance[T]) (*Registration[T], error) {
 	s, err := session(ctx, r.Session, "register", r.Base)
@@ -192,8 +204,9 @@ func (k *Registration[T]) Instance() Instance[T] {
 	return k.in.own()
 }
 
-// Update changes the instance. Name, ID, Type and Registered cannot change: leave them out, or give the same ones. Errors:
-// zk.ErrBadArguments, the codec's, and those of Presence.Set.
+// Update changes the instance. Name, ID, Type and Registered cannot change:
+// leave them out, or give the same ones. Errors: zk.ErrBadArguments, the
+// codec's, and those of Presence.Set.
 func (k *Registration[T]) Update(ctx context.Context, in Instance[T]) error {
 	if err := checkContext(ctx, "update", k.path); err != nil {
 		return err
@@ -231,12 +244,15 @@ func (k *Registration[T]) Update(ctx context.Context, in Instance[T]) error {
 	return err
 }
 
-// Err returns nil while the instance is registered, and otherwise says why not, as Presence.Err does.
+// Err returns nil while the instance is registered, and otherwise says why not,
+// as Presence.Err does.
 func (k *Registration[T]) Err() error { return k.publisher.lastError() }
 
-// Deregister removes the instance, and only that znode, whatever its type is. Once it has returned nil, the instance never comes
-// back. If its member has stopped, an ephemeral znode is listed until the session has expired. If ctx ends first, it
-// returns ctx's error, and the removal goes on. Call Deregister again to wait for it.
+// Deregister removes the instance, and only that znode, whatever its type is.
+// Once it has returned nil, the instance never comes back. If its member has
+// stopped, an ephemeral znode is listed until the session has expired. If ctx
+// ends first, it returns ctx's error, and the removal goes on. Call Deregister
+// again to wait for it.
 func (k *Registration[T]) Deregister(ctx context.Context) error {
 	if ctx == nil {
 		return badArgument("deregister", k.path, "nil context")
@@ -247,9 +263,11 @@ func (k *Registration[T]) Deregister(ctx context.Context) error {
 // Close is Deregister for callers whose context has ended. It waits for at most 10 s.
 func (k *Registration[T]) Close() error { return withTimeout(closeTimeout, k.Deregister) }
 
-// Services returns the names of the services that have an instance, in byte order, all as of one zxid. This is what this member
-// knows, which may be behind others. Unlike Instances and Watch, it does not decode anything, so a znode there need not be an
-// instance. It costs no message, but time and memory grow with the number of services, though not of instances. Errors: those of
+// Services returns the names of the services that have an instance, in byte
+// order, all as of one zxid. This is what this member knows, which may be
+// behind others. Unlike Instances and Watch, it does not decode anything, so a
+// znode there need not be an instance. It costs no message, but time and memory
+// grow with the number of services, though not of instances. Errors: those of
 // every read.
 func (r *Registry[T]) Services(ctx context.Context) (names []string, err error) {
 	s, err := session(ctx, r.Session, "services", r.Base)
@@ -273,10 +291,12 @@ func (r *Registry[T]) serviceDir(service string) (string, error) {
 	return join(r.Base, service), nil
 }
 
-// Instances returns the instances of a service, in the order of their znodes, all as of one zxid. This is what this member knows,
-// which may be behind others. It includes those that are not enabled. It leaves out znodes that are no instances, which Watch
-// reports. It costs no message, but decodes every instance each time; a Provider does so only once. Errors: those of every read,
-// and zk.ErrBadArguments for an invalid name.
+// Instances returns the instances of a service, in the order of their znodes,
+// all as of one zxid. This is what this member knows, which may be behind
+// others. It includes those that are not enabled. It leaves out znodes that are
+// no instances, which Watch reports. It costs no message, but decodes every
+// instance each time; a Provider does so only once. Errors: those of every
+// read, and zk.ErrBadArguments for an invalid name.
 func (r *Registry[T]) Instances(ctx context.Context, service string) (all []Instance[T], err error) {
 	s, err := session(ctx, r.Session, "instances", r.Base)
 	if err != nil {
@@ -303,9 +323,11 @@ func (r *Registry[T]) decode(z zk.Znode) (in Instance[T], err error) {
 	return in, nil
 }
 
-// Watch yields the instances of a service, and yields them again after one has come, gone or changed. You only get the newest
-// state. For a znode that is no instance it yields a *DecodeError, once for each time that it was written, and goes on without
-// it. It ends with ctx, and with an error of reading. It ends with the session only if the registry was made with a *zk.Session.
+// Watch yields the instances of a service, and yields them again after one has
+// come, gone or changed. You only get the newest state. For a znode that is no
+// instance it yields a *DecodeError, once for each time that it was written,
+// and goes on without it. It ends with ctx, and with an error of reading. It
+// ends with the session only if the registry was made with a *zk.Session.
 func (r *Registry[T]) Watch(ctx context.Context, service string) iter.Seq2[[]Instance[T], error] {
 	return func(yield func([]Instance[T], error) bool) {
 		dir, err := r.serviceDir(service)

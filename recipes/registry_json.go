@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// curatorInstances is the JSON of Curator's service discovery. Where Curator writes the class of a payload beside it, it is
-// passed over.
+// curatorInstances is the JSON of Curator's service discovery. Where Curator
+// writes the class of a payload beside it, it is passed over.
 type curatorInstances[T any] struct{}
 
 type curatorInstance struct {
@@ -114,7 +114,8 @@ func deref[V any](p *V, otherwise V) V {
 	return *p
 }
 
-// decodePayload takes a payload, or one that is in an array with its class, as Curator writes numbers and lists.
+// decodePayload takes a payload, or one that is in an array with its class, as
+// Curator writes numbers and lists.
 func decodePayload[T any](b json.RawMessage) (payload T, err error) {
 	if len(b) == 0 {
 		return payload, nil

@@ -14,22 +14,27 @@ import (
 	"github.com/zk/zk"
 )
 
-// ErrNoInstance means that a service has no instance that could be picked: none is registered, enabled, and without too many
-// errors of late, as far as this member knows.
+// ErrNoInstance means that a service has no instance that could be picked: none
+// is registered, enabled, and without too many errors of late, as far as this
+// member knows.
 var ErrNoInstance = errors.New("recipes: no instance")
 
-// Provider picks an instance of a service for each use, and passes over those that keep failing.
+// Provider picks an instance of a service for each use, and passes over those
+// that keep failing.
 //
-// Layout: that of its Registry. Cost: Pick takes local reads of as many znodes as there are instances, and decodes each only
-// once. There is no goroutine, watch or message.
+// Layout: that of its Registry. Cost: Pick takes local reads of as many znodes
+// as there are instances, and decodes each only once. There is no goroutine,
+// watch or message.
 //
-// It uses what this member of the ensemble knows now. It may pick an instance that has crashed until the session of that one has
-// expired, unless you report the error with NoteError.
+// It uses what this member of the ensemble knows now. It may pick an instance
+// that has crashed until the session of that one has expired, unless you report
+// the error with NoteError.
 type Provider[T any] struct {
 	_ noCopy
 
-	// Pick passes over an instance that has had Threshold errors within Window, until fewer of them are that recent. 0 means 2
-	// errors and 30 s, as in Curator. Set them before the first call.
+	// Pick passes over an instance that has had Threshold errors within Window,
+	// until fewer of them are that recent. 0 means 2 errors and 30 s, as in
+	// Curator. Set them before the first call.
 	Threshold int
 	Window    time.Duration
 
@@ -60,7 +65,8 @@ func incarnationOf[T any](in Instance[T]) incarnation {
 	return incarnation{in.ID, in.Registered.UnixMilli()}
 }
 
-// Provider returns a provider for a service. pick chooses among the instances, and nil means RoundRobin.
+// Provider returns a provider for a service. pick chooses among the instances,
+// and nil means RoundRobin.
 func (r *Registry[T]) Provider(service string, pick Strategy[T]) *Provider[T] {
 	if pick == nil {
 		pick = RoundRobin[T]()
@@ -82,9 +88,10 @@ func (p *Provider[T]) window() time.Duration {
 	return p.Window
 }
 
-// Pick returns an instance for one use: one that is enabled, and does not keep failing. It does not wait. If there is none now,
-// the error is ErrNoInstance. Other errors: those of every read, zk.ErrClosed after Close, and zk.ErrBadArguments if the
-// strategy's answer is out of range.
+// Pick returns an instance for one use: one that is enabled, and does not keep
+// failing. It does not wait. If there is none now, the error is ErrNoInstance.
+// Other errors: those of every read, zk.ErrClosed after Close, and
+// zk.ErrBadArguments if the strategy's answer is out of range.
 func (p *Provider[T]) Pick(ctx context.Context) (in Instance[T], err error) {
 	s, err := session(ctx, p.registry.Session, "pick", p.registry.Base)
 	if err != nil {
@@ -115,9 +122,10 @@ func (p *Provider[T]) Pick(ctx context.Context) (in Instance[T], err error) {
 	return fit[i].own(), nil
 }
 
-// Do picks an instance, calls fn with it, and notes fn's error, so you need not call NoteError. It does not blame the instance
-// for an error that only says that ctx has ended. It does not try another instance, because fn may have done its work. Errors:
-// those of Pick, and fn's.
+// Do picks an instance, calls fn with it, and notes fn's error, so you need not
+// call NoteError. It does not blame the instance for an error that only says
+// that ctx has ended. It does not try another instance, because fn may have
+// done its work. Errors: those of Pick, and fn's.
 func (p *Provider[T]) Do(ctx context.Context, fn func(ctx context.Context, in Instance[T]) error) error {
 	if fn == nil {
 		return badArgument("pick", p.registry.Base, "nil function")
@@ -161,8 +169,9 @@ func (p *Provider[T]) failing(i incarnation) bool {
 	return len(errs) >= p.threshold() && time.Since(errs[0]) < p.window()
 }
 
-// NoteError reports that an instance has failed. It costs nothing, and counts only for this Provider. It also counts only for
-// this registration of the instance (ID and Registered), so an instance that was restarted begins anew.
+// NoteError reports that an instance has failed. It costs nothing, and counts
+// only for this Provider. It also counts only for this registration of the
+// instance (ID and Registered), so an instance that was restarted begins anew.
 func (p *Provider[T]) NoteError(in Instance[T]) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -182,22 +191,28 @@ func (p *Provider[T]) NoteError(in Instance[T]) {
 	p.errs[i] = errs[max(0, len(errs)-p.threshold()):]
 }
 
-// Close frees what the provider remembers. After that Pick fails with zk.ErrClosed. You may close twice.
+// Close frees what the provider remembers. After that Pick fails with
+// zk.ErrClosed. You may close twice.
 func (p *Provider[T]) Close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed, p.known, p.errs = true, nil, nil
 }
 
-// Strategy chooses one of several instances, and returns its index. There is at least one. Pick returns zk.ErrBadArguments if the
-// index is out of range. The instances are in the order of their znodes, without those that Pick cannot return. They may be
-// others each time, so do not keep an index. Each Pick calls the strategy on its caller's goroutine, so it must be safe for
-// concurrent use. Whatever it remembers is only in this process, so use it for one Provider only.
+// Strategy chooses one of several instances, and returns its index. There is at
+// least one. Pick returns zk.ErrBadArguments if the index is out of range. The
+// instances are in the order of their znodes, without those that Pick cannot
+// return. They may be others each time, so do not keep an index. Each Pick
+// calls the strategy on its caller's goroutine, so it must be safe for
+// concurrent use. Whatever it remembers is only in this process, so use it for
+// one Provider only.
 type Strategy[T any] func(instances []Instance[T]) int
 
-// RoundRobin picks the instances in turn. As long as they do not change, each is picked equally often, give or take one. When one
-// comes or goes, the turn goes on from another. Its only state is a count in this process, so several processes all begin with
-// the same instance. It takes constant time and no lock, and is safe for concurrent use.
+// RoundRobin picks the instances in turn. As long as they do not change, each
+// is picked equally often, give or take one. When one comes or goes, the turn
+// goes on from another. Its only state is a count in this process, so several
+// processes all begin with the same instance. It takes constant time and no
+// lock, and is safe for concurrent use.
 func RoundRobin[T any]() Strategy[T] {
 	var turn atomic.Uint64
 	return func(instances []Instance[T]) int {
@@ -205,17 +220,20 @@ func RoundRobin[T any]() Strategy[T] {
 	}
 }
 
-// Random picks any instance, each with the same chance. It has no state, so many processes spread their picks without knowing of
-// each other. It may pick the same one several times in a row. It takes constant time and no lock, and is safe for concurrent
-// use.
+// Random picks any instance, each with the same chance. It has no state, so
+// many processes spread their picks without knowing of each other. It may pick
+// the same one several times in a row. It takes constant time and no lock, and
+// is safe for concurrent use.
 func Random[T any]() Strategy[T] {
 	return func(instances []Instance[T]) int { return rand.IntN(len(instances)) }
 }
 
-// Sticky picks the same instance as the last time, by its ID, as long as that can be picked. If it has had too many errors
-// (Provider.NoteError), or is no longer enabled, inner picks another one, and Sticky stays with that. Its only state is that ID,
-// and inner's. It looks through the instances, which takes time in proportion to their number. It calls inner under its own lock,
-// so it is safe for concurrent use even if inner is not, and inner must not call it.
+// Sticky picks the same instance as the last time, by its ID, as long as that
+// can be picked. If it has had too many errors (Provider.NoteError), or is no
+// longer enabled, inner picks another one, and Sticky stays with that. Its only
+// state is that ID, and inner's. It looks through the instances, which takes
+// time in proportion to their number. It calls inner under its own lock, so it
+// is safe for concurrent use even if inner is not, and inner must not call it.
 func Sticky[T any](inner Strategy[T]) Strategy[T] {
 	var mu sync.Mutex // guards what follows
 	var last string

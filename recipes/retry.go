@@ -18,10 +18,12 @@ import (
 //
 //	err := recipes.Again(ctx, func(ctx context.Context) error { return lock.Do(ctx, work) })
 //
-// It returns nil as soon as fn does. It also returns any other error of fn, and fn's error once ctx is done, which Ended
-// recognises. fn may have been in the middle of something when it is called again, and whatever it has done stays done. Make the
-// recipes in fn with a *zk.Member or a Tree. A *zk.Session that has expired does not come back, and Again soon returns that
-// error. Cost: only fn's, and a pause of up to 5 s between calls.
+// It returns nil as soon as fn does. It also returns any other error of fn, and
+// fn's error once ctx is done, which Ended recognises. fn may have been in the
+// middle of something when it is called again, and whatever it has done stays
+// done. Make the recipes in fn with a *zk.Member or a Tree. A *zk.Session that
+// has expired does not come back, and Again soon returns that error. Cost: only
+// fn's, and a pause of up to 5 s between calls.
 func Again(ctx context.Context, fn func(ctx context.Context) error) error {
 	if err := checkContext(ctx, "again", ""); err != nil {
 		return err
@@ -60,17 +62,20 @@ func isRecoverable(err error) bool {
 	return sessionOver(err) || errors.Is(err, ErrLost) || errors.Is(err, ErrBroken) || errors.Is(err, zk.ErrSuspended)
 }
 
-// Backoff makes your own loops wait between attempts, exponentially and with full jitter. Recipes do not need it, because they
-// are woken when there is something to do. The zero value waits from 10 ms up to 1 s. It is a plain value without state, and safe
-// for concurrent use. It says when to try again, not whether: something that may have been applied (zk.MaybeApplied) could happen
-// twice.
+// Backoff makes your own loops wait between attempts, exponentially and with
+// full jitter. Recipes do not need it, because they are woken when there is
+// something to do. The zero value waits from 10 ms up to 1 s. It is a plain
+// value without state, and safe for concurrent use. It says when to try again,
+// not whether: something that may have been applied (zk.MaybeApplied) could
+// happen twice.
 type Backoff struct {
 	Base time.Duration // bound of the first wait; 0 or less: 10 ms
 	Max  time.Duration // bound of every wait; 0 or less: 1 s; at least Base
 }
 
-// Wait waits before the next attempt. The time is random, between 0 and Base doubled attempt times, and at most Max. The first
-// attempt is 0, and a negative one counts as 0. It returns early with ctx's error, or its cause.
+// Wait waits before the next attempt. The time is random, between 0 and Base
+// doubled attempt times, and at most Max. The first attempt is 0, and a
+// negative one counts as 0. It returns early with ctx's error, or its cause.
 func (b Backoff) Wait(ctx context.Context, attempt int) error {
 	if err := checkContext(ctx, "backoff", ""); err != nil {
 		return err

@@ -13,21 +13,27 @@ import (
 	"github.com/zk/zk"
 )
 
-// Schema has rules for the tree: which znodes are ephemeral or numbered, which are watched, which must not be deleted, and what
-// their data looks like. Validate checks a step. On returns a session that obeys the schema.
+// Schema has rules for the tree: which znodes are ephemeral or numbered, which
+// are watched, which must not be deleted, and what their data looks like.
+// Validate checks a step. On returns a session that obeys the schema.
 //
-// Layout: none; it works on any znodes. You can store a schema in a Value with the codec SchemaJSON. Curator's SchemaSetLoader
-// reads that, and we read its schemas.
+// Layout: none; it works on any znodes. You can store a schema in a Value with
+// the codec SchemaJSON. Curator's SchemaSetLoader reads that, and we read its
+// schemas.
 //
-// Cost: only the caller's time. An exact path is found at once. Patterns are tried one after the other.
+// Cost: only the caller's time. An exact path is found at once. Patterns are
+// tried one after the other.
 //
-// Only those who use the schema obey it. The ensemble does not enforce it, so programs without it, and access control lists, know
-// nothing of it. Each step is checked by itself before it is sent, with the path that the caller gives. For a numbered znode that
-// is the path without its number, and parents that zk.Parents makes are not checked. All methods are safe for concurrent use.
+// Only those who use the schema obey it. The ensemble does not enforce it, so
+// programs without it, and access control lists, know nothing of it. Each step
+// is checked by itself before it is sent, with the path that the caller gives.
+// For a numbered znode that is the path without its number, and parents that
+// zk.Parents makes are not checked. All methods are safe for concurrent use.
 type Schema struct {
 	_ noCopy
 
-	// Rules must not change after the first call. A rule for an exact path comes before patterns, and these are tried in order.
+	// Rules must not change after the first call. A rule for an exact path comes
+	// before patterns, and these are tried in order.
 	Rules []Rule
 
 	// Closed refuses changes and watches of znodes for which there is no rule.
@@ -50,7 +56,8 @@ type Allowance uint8
 const (
 	// Can leaves it to the caller: both are allowed. It is the default.
 	Can Allowance = iota
-	// Must refuses what is not of the kind: a create that is not ephemeral or has no number, a read without a watch.
+	// Must refuses what is not of the kind: a create that is not ephemeral or has
+	// no number, a read without a watch.
 	Must
 	// Cannot refuses what is of the kind: an ephemeral or a numbered create, a watch.
 	Cannot
@@ -86,8 +93,10 @@ var errAllowance = errors.New("neither can, must nor cannot")
 
 // Rule is what a Schema says about some paths. A Rule that has only a Pattern allows everything.
 type Rule struct {
-	// Pattern is a path in which a name in braces, as in /app/{tenant}/conf, stands for any one name, a star within a name for
-	// anything, and /** at the end for everything below. With Regexp it is a regular expression that has to match the whole path.
+	// Pattern is a path in which a name in braces, as in /app/{tenant}/conf,
+	// stands for any one name, a star within a name for anything, and /** at the
+	// end for everything below. With Regexp it is a regular expression that has to
+	// match the whole path.
 	Pattern string
 	Regexp  bool
 
@@ -96,8 +105,9 @@ type Rule struct {
 	Watched    Allowance // Must: reads without a watch are refused
 	NoDelete   bool
 
-	// Check returns an error if data must not be written; nil data stands for null. It is called on the caller's goroutine, by
-	// several at the same time. Callers get its error wrapped in a *SchemaError. Check may be nil.
+	// Check returns an error if data must not be written; nil data stands for
+	// null. It is called on the caller's goroutine, by several at the same time.
+	// Callers get its error wrapped in a *SchemaError. Check may be nil.
 	Check func(path string, data []byte) error
 
 	// For documents and for SchemaJSON.
@@ -200,8 +210,9 @@ func (x *Schema) rule(op, path string) (*Rule, error) {
 	return nil, nil
 }
 
-// Validate returns nil if a step is allowed, a *SchemaError if not, or zk.ErrBadArguments if the schema itself is wrong. Steps
-// that change no data and delete nothing are always allowed.
+// Validate returns nil if a step is allowed, a *SchemaError if not, or
+// zk.ErrBadArguments if the schema itself is wrong. Steps that change no data
+// and delete nothing are always allowed.
 func (x *Schema) Validate(op zk.Op) error { return x.validate(op, op.Path()) }
 
 // validate is Validate of a step at another path than its own.
@@ -268,8 +279,9 @@ func (x *Schema) ValidateRead(path string, watch bool) error {
 	return &SchemaError{Op: "read", Path: path, Rule: r.title(), Err: err}
 }
 
-// A pattern is a path in which a name in braces, as in /app/{tenant}/conf, stands for any one name, a star within a name for
-// anything, and /** at the end for everything below.
+// A pattern is a path in which a name in braces, as in /app/{tenant}/conf,
+// stands for any one name, a star within a name for anything, and /** at the
+// end for everything below.
 
 // slotName reports whether a name of a pattern stands for any one name.
 func slotName(name string) bool {
@@ -286,7 +298,8 @@ func exact(pattern string) bool {
 	return true
 }
 
-// patternRegexp turns a pattern into a regular expression for whole paths, which means the same in Go and in Java.
+// patternRegexp turns a pattern into a regular expression for whole paths,
+// which means the same in Go and in Java.
 func patternRegexp(pattern string) (string, error) {
 	if err := zk.ValidPath(pattern); err != nil {
 		return "", err

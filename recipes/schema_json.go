@@ -10,13 +10,16 @@ import (
 	"io"
 )
 
-// SchemaJSON is a codec for schemas: the format of Curator's SchemaSetLoader, an array with an object for each rule,
+// SchemaJSON is a codec for schemas: the format of Curator's SchemaSetLoader,
+// an array with an object for each rule,
 //
 //	{"name": "hosts", "path": "/app/hosts/.*", "isRegex": true, "ephemeral": "must", "canBeDeleted": true}
 //
-// and besides "sequential", "watched", "schemaValidator", "documentation" and "metadata". As there, name and path are required,
-// and what is not said to be deletable is not. Patterns are written as the regular expressions that mean the same. Closed is
-// not part of the format: what is decoded is open. Unknown fields are an error.
+// and besides "sequential", "watched", "schemaValidator", "documentation" and
+// "metadata". As there, name and path are required, and what is not said to be
+// deletable is not. Patterns are written as the regular expressions that mean
+// the same. Closed is not part of the format: what is decoded is open. Unknown
+// fields are an error.
 type SchemaJSON struct {
 	// Checks has what Rule.Validator names. A validator that is not there is an error.
 	Checks map[string]func(path string, data []byte) error
@@ -35,7 +38,8 @@ type ruleJSON struct {
 	Metadata     map[string]string `json:"metadata,omitempty"`
 }
 
-// Encode writes a schema whose rules all have a name, and a Validator for each Check. All else is an error.
+// Encode writes a schema whose rules all have a name, and a Validator for each
+// Check. All else is an error.
 func (SchemaJSON) Encode(x *Schema) ([]byte, error) {
 	if x == nil {
 		return nil, errors.New("no schema")
@@ -72,7 +76,8 @@ func (SchemaJSON) Encode(x *Schema) ([]byte, error) {
 	return json.Marshal(list)
 }
 
-// Decode reads a schema, and checks that it is one. The error, which a Value wraps in a *DecodeError, names the rule.
+// Decode reads a schema, and checks that it is one. The error, which a Value
+// wraps in a *DecodeError, names the rule.
 func (c SchemaJSON) Decode(b []byte) (*Schema, error) {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()

@@ -9,11 +9,12 @@ import (
 	"github.com/zk/zk"
 )
 
-// SchemaSession is a session that obeys a Schema. Its own methods are those of zk.Session. If the schema does not allow
-// something, they return a *SchemaError and send nothing. All methods are safe for concurrent use.
+// SchemaSession is a session that obeys a Schema. Its own methods are those of
+// zk.Session. If the schema does not allow something, they return a
+// *SchemaError and send nothing. All methods are safe for concurrent use.
 //
-// Methods that it only has from Session, such as View, Walk and Listener, are not checked. Neither are recipes, because they take
-// Session itself.
+// Methods that it only has from Session, such as View, Walk and Listener, are
+// not checked. Neither are recipes, because they take Session itself.
 type SchemaSession struct {
 	*zk.Session
 
@@ -73,8 +74,9 @@ func (s *SchemaSession) Delete(ctx context.Context, path string, version int32) 
 	return s.Session.Delete(ctx, path, version)
 }
 
-// DeleteTree is zk.Session.DeleteTree. The schema must allow the deletion of everything that this member knows to be there.
-// Znodes that others create meanwhile are not checked.
+// DeleteTree is zk.Session.DeleteTree. The schema must allow the deletion of
+// everything that this member knows to be there. Znodes that others create
+// meanwhile are not checked.
 func (s *SchemaSession) DeleteTree(ctx context.Context, path string) error {
 	if err := checkContext(ctx, "delete tree", path); err != nil {
 		return err

@@ -16,31 +16,41 @@ import (
 	"github.com/zk/zk"
 )
 
-// Semaphore lets at most Limit holders in at a time. The limit is exact: the ensemble checks it whenever a lease is created. So
-// there are never more leases than the limit was when the last one came. Waiters share one queue, and none overtakes, not even for fewer units.
+// Semaphore lets at most Limit holders in at a time. The limit is exact: the
+// ensemble checks it whenever a lease is created. So there are never more
+// leases than the limit was when the last one came. Waiters share one queue,
+// and none overtakes, not even for fewer units.
 //
-// Layout: PATH/leases/_c_UUID-lease-SEQ, ephemeral, for each unit that is held, and PATH/locks/_c_UUID-lock-SEQ, ephemeral, for
-// each contender that waits, as in Curator's InterProcessSemaphoreV2, which can use the same path. PATH has the limit as decimal
-// text. The first user writes it, as kazoo's Semaphore does, and fills it in if it is empty, as Curator leaves it. kazoo keeps
-// its leases elsewhere, so the two must not share a path. Every child of PATH/leases counts as a lease, as in Curator. All three
-// are containers, and reaped after use. With SharedLimit PATH is persistent, because the limit has to remain for an hour without
-// users.
+// Layout: PATH/leases/_c_UUID-lease-SEQ, ephemeral, for each unit that is held,
+// and PATH/locks/_c_UUID-lock-SEQ, ephemeral, for each contender that waits, as
+// in Curator's InterProcessSemaphoreV2, which can use the same path. PATH has
+// the limit as decimal text. The first user writes it, as kazoo's Semaphore
+// does, and fills it in if it is empty, as Curator leaves it. kazoo keeps its
+// leases elsewhere, so the two must not share a path. Every child of
+// PATH/leases counts as a lease, as in Curator. All three are containers, and
+// reaped after use. With SharedLimit PATH is persistent, because the limit has
+// to remain for an hour without users.
 //
-// Cost: one write to acquire if there is room and no waiter, two if you have to wait, and one to release. All reads are local.
-// A waiter has two local watches, and the first waiter has three. A release wakes only the first waiter. When that one goes in,
-// the next becomes the first, and is woken for it. A TryAcquire without success costs one round of messages and no write.
+// Cost: one write to acquire if there is room and no waiter, two if you have to
+// wait, and one to release. All reads are local. A waiter has two local
+// watches, and the first waiter has three. A release wakes only the first
+// waiter. When that one goes in, the next becomes the first, and is woken for
+// it. A TryAcquire without success costs one round of messages and no write.
 type Semaphore struct {
 	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
 
-	// Limit is how many units may be held, at least 1. All users should give the same. While a new release with another limit
-	// replaces the old one, each user follows its own, so there are never more than the higher one allows. With SharedLimit it is
-	// stored if there is no limit yet, and 0 means that you have to call SetLimit first.
+	// Limit is how many units may be held, at least 1. All users should give the
+	// same. While a new release with another limit replaces the old one, each user
+	// follows its own, so there are never more than the higher one allows. With
+	// SharedLimit it is stored if there is no limit yet, and 0 means that you have
+	// to call SetLimit first.
 	Limit int
 
-	// SharedLimit takes the limit from the tree, also while waiting. It must be the same for all users.
+	// SharedLimit takes the limit from the tree, also while waiting. It must be
+	// the same for all users.
 	SharedLimit bool
 
 	Data []byte // of leases, shown by Holders; default: the member's id and the session's
@@ -60,14 +70,17 @@ func (m *Semaphore) leases() string { return join(m.Path, "leases") }
 // waitQueue makes a waiter wait for all earlier ones.
 func (m *Semaphore) waitQueue() waitQueue { return waitQueue{blocks: lockKind.contends} }
 
-// Acquire waits for one unit. Errors are those of Lock.Acquire; a *DecodeError that wraps ErrMismatch if the stored data is no
-// limit; and ErrMismatch if PATH/leases is full of znodes that no session owns, because they would stay for ever. Whatever the
-// error is, neither a place in the wait queue nor a lease is left.
+// Acquire waits for one unit. Errors are those of Lock.Acquire; a *DecodeError
+// that wraps ErrMismatch if the stored data is no limit; and ErrMismatch if
+// PATH/leases is full of znodes that no session owns, because they would stay
+// for ever. Whatever the error is, neither a place in the wait queue nor a
+// lease is left.
 func (m *Semaphore) Acquire(ctx context.Context) (*Held, error) { return m.AcquireN(ctx, 1) }
 
-// AcquireN waits for n units, and takes them in one step: it never holds only a part of them. They are released
-// together. n must be at least 1, and at most Limit unless that is shared. With a shared limit, it waits until the limit is high
-// enough, and all later callers wait too.
+// AcquireN waits for n units, and takes them in one step: it never holds only a
+// part of them. They are released together. n must be at least 1, and at most
+// Limit unless that is shared. With a shared limit, it waits until the limit is
+// high enough, and all later callers wait too.
 func (m *Semaphore) AcquireN(ctx context.Context, n int) (*Held, error) {
 	s, err := m.check(ctx, "acquire", n)
 	if err != nil {
@@ -97,8 +110,9 @@ func (m *Semaphore) AcquireN(ctx context.Context, n int) (*Held, error) {
 	}
 }
 
-// TryAcquire is Acquire without waiting. The error is ErrNotAcquired if others hold all units, or if there is a waiter, and
-// ErrMismatch as for Acquire. Nothing of this call is left then, now or later.
+// TryAcquire is Acquire without waiting. The error is ErrNotAcquired if others
+// hold all units, or if there is a waiter, and ErrMismatch as for Acquire.
+// Nothing of this call is left then, now or later.
 func (m *Semaphore) TryAcquire(ctx context.Context) (*Held, error) {
 	s, err := m.check(ctx, "try acquire", 1)
 	if err != nil {
@@ -334,8 +348,9 @@ func (m *Semaphore) checkStrays(ctx context.Context, s *zk.Session, t semaphoreS
 	})
 }
 
-// SetLimit stores another limit, 0 or more. A higher limit lets in those who wait. A lower one revokes no lease,
-// but keeps others out until there is room again. It needs SharedLimit, otherwise the error is zk.ErrBadArguments. It
+// SetLimit stores another limit, 0 or more. A higher limit lets in those who
+// wait. A lower one revokes no lease, but keeps others out until there is room
+// again. It needs SharedLimit, otherwise the error is zk.ErrBadArguments. It
 // costs one write. Other errors are those of every write.
 func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
 	switch _, err := session(ctx, m.Session, "set limit", m.Path); {
@@ -361,9 +376,11 @@ func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
 	})
 }
 
-// Holders lists the leases that are held, one for each unit, the oldest first. It includes those of Curator's programs, but not
-// foreign children of PATH/leases, which count as leases too. It shows what this member knows, and may or may not show those who
-// come or go meanwhile. It costs no message, but time and memory grow with the number of units. Errors: those of every read.
+// Holders lists the leases that are held, one for each unit, the oldest first.
+// It includes those of Curator's programs, but not foreign children of
+// PATH/leases, which count as leases too. It shows what this member knows, and
+// may or may not show those who come or go meanwhile. It costs no message, but
+// time and memory grow with the number of units. Errors: those of every read.
 func (m *Semaphore) Holders(ctx context.Context) ([]Contender, error) {
 	s, err := session(ctx, m.Session, "holders", m.Path)
 	if err != nil {

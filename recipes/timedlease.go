@@ -19,22 +19,31 @@ import (
 // other does it until the lease is over, even if that instance is restarted
 // meanwhile. There is no wait queue.
 //
-// Layout, kazoo's NonBlockingLease: PATH/lease_holder, persistent, {"version":1,"holder":HOLDER,"end":TIME} with the time in UTC
-// to the second. With Slots it is kazoo's MultiNonBlockingLease: PATH/0/lease_holder and so on. kazoo's programs take part. They
-// lock PATH while they look, and as long as one does so Try fails. Their clocks have to agree with the
-// ensemble's time, which counts here. PATH is a container, and is reaped once the lease was released.
+// Layout, kazoo's NonBlockingLease: PATH/lease_holder, persistent,
+// {"version":1,"holder":HOLDER,"end":TIME} with the time in UTC to the second.
+// With Slots it is kazoo's MultiNonBlockingLease: PATH/0/lease_holder and so
+// on. kazoo's programs take part. They lock PATH while they look, and as long
+// as one does so Try fails. Their clocks have to agree with the ensemble's
+// time, which counts here. PATH is a container, and is reaped once the lease
+// was released.
 //
-// Cost: one write to get it, to renew it and to release it, and one more if the lease of another holder is over. A Try without
-// success costs one round of messages and no write. It wakes no other process. The holder has a local watch and a goroutine.
+// Cost: one write to get it, to renew it and to release it, and one more if the
+// lease of another holder is over. A Try without success costs one round of
+// messages and no write. It wakes no other process. The holder has a local
+// watch and a goroutine.
 //
-// The Held ends by the clock. Lost is closed when the time is over, by the ensemble's time as this member knows it, or by the
-// local clock since the lease was asked for, whichever is first. It does not depend on the session's lease, so a member
-// that is partitioned keeps it to the end. As long as Session gives a session that is alive, the holder notices if another holder has taken
-// the lease by force, under the same name, or for less time, or if a restore has undone it or its renewal.
+// The Held ends by the clock. Lost is closed when the time is over, by the
+// ensemble's time as this member knows it, or by the local clock since the
+// lease was asked for, whichever is first. It does not depend on the session's
+// lease, so a member that is partitioned keeps it to the end. As long as
+// Session gives a session that is alive, the holder notices if another holder
+// has taken the lease by force, under the same name, or for less time, or if a
+// restore has undone it or its renewal.
 //
-// If a holder is paused beyond the end, it goes on until it checks. So write to the tree in transactions with Held.Guard, and
-// send Held.Token with everything else. Held.Release needs a live session too. Without one it fails, and others wait until the
-// lease is over. Do not use Revoke on it.
+// If a holder is paused beyond the end, it goes on until it checks. So write to
+// the tree in transactions with Held.Guard, and send Held.Token with everything
+// else. Held.Release needs a live session too. Without one it fails, and others
+// wait until the lease is over. Do not use Revoke on it.
 type TimedLease struct {
 	_ noCopy
 
@@ -79,13 +88,17 @@ type slot struct {
 	end time.Time
 }
 
-// Try gets the lease if it is free, if its time is over, or if the holder is the same. It then lasts for For from now on. If
-// this TimedLease has it already, Try renews it, and returns the same Held with a later end. If the lease was obtained under the
-// same name elsewhere, or by an earlier process, Try takes it over with a new token, and the other one loses it.
+// Try gets the lease if it is free, if its time is over, or if the holder is
+// the same. It then lasts for For from now on. If this TimedLease has it
+// already, Try renews it, and returns the same Held with a later end. If the
+// lease was obtained under the same name elsewhere, or by an earlier process,
+// Try takes it over with a new token, and the other one loses it.
 //
-// If others have the lease, the error is ErrNotAcquired, and nothing has changed. It is a *DecodeError that wraps ErrMismatch if
-// the stored data does not have this layout, or has an unknown version. Other errors are ctx's, and those of a write. If
-// zk.MaybeApplied is true, you may have got the lease: call Try again to find out.
+// If others have the lease, the error is ErrNotAcquired, and nothing has
+// changed. It is a *DecodeError that wraps ErrMismatch if the stored data does
+// not have this layout, or has an unknown version. Other errors are ctx's, and
+// those of a write. If zk.MaybeApplied is true, you may have got the lease:
+// call Try again to find out.
 func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 	s, err := session(ctx, t.Session, "try lease", t.Path)
 	switch {
@@ -153,7 +166,8 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 	}
 }
 
-// choose returns the slot to try for: our own, or the first one that is free now; nil where there is none.
+// choose returns the slot to try for: our own, or the first one that is free
+// now; nil where there is none.
 func (t *TimedLease) choose(ctx context.Context, s *zk.Session, now time.Time) (best *slot, err error) {
 	own := false
 	for i := range max(t.Slots, 1) {

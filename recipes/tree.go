@@ -10,16 +10,18 @@ import (
 	"github.com/zk/zk"
 )
 
-// Tree reads and writes the znodes below a path on whatever session its source has. So you have no session to keep, to look
-// after, or to open again after an expiry. Paths start below its own, as with zk.Session.Sub. You can give it to every recipe in
-// place of a *zk.Member:
+// Tree reads and writes the znodes below a path on whatever session its source
+// has. So you have no session to keep, to look after, or to open again after an
+// expiry. Paths start below its own, as with zk.Session.Sub. You can give it to
+// every recipe in place of a *zk.Member:
 //
 //	app := recipes.NewTree(m, "/app")
 //	err := recipes.NewLock(app, "/lock").Do(ctx, work) // the lock of /app/lock
 //
-// Cost: that of the same calls of a session. If a call finds that its session is over, and nothing was written, it is made again
-// on the next one. An ephemeral znode goes with the session on which it was created; a Presence creates it again. All methods are
-// safe for concurrent use.
+// Cost: that of the same calls of a session. If a call finds that its session
+// is over, and nothing was written, it is made again on the next one. An
+// ephemeral znode goes with the session on which it was created; a Presence
+// creates it again. All methods are safe for concurrent use.
 type Tree struct {
 	_ noCopy
 
@@ -89,7 +91,8 @@ func (t *Tree) Create(ctx context.Context, path string, data []byte, mode zk.Cre
 	return z, err
 }
 
-// Set is zk.Session.Set: it replaces the data if the znode has the version given, or with zk.AnyVersion.
+// Set is zk.Session.Set: it replaces the data if the znode has the version
+// given, or with zk.AnyVersion.
 func (t *Tree) Set(ctx context.Context, path string, data []byte, version int32) (st zk.Stat, err error) {
 	err = eachSession(ctx, t, "set", path, func(s *zk.Session) (err error) {
 		st, err = s.Set(ctx, path, data, version)
@@ -112,8 +115,9 @@ func (t *Tree) Txn(ctx context.Context, ops ...zk.Op) (results []zk.Result, err 
 	return results, err
 }
 
-// Watch yields a znode as it is now, and again after it has changed. You only get the newest state, as with
-// zk.Session.WatchValue. It goes on with the next session, and ends with ctx.
+// Watch yields a znode as it is now, and again after it has changed. You only
+// get the newest state, as with zk.Session.WatchValue. It goes on with the next
+// session, and ends with ctx.
 func (t *Tree) Watch(ctx context.Context, path string) iter.Seq2[zk.Znode, error] {
 	return watchDecoded(ctx, t, "watch", path, func(z zk.Znode) (zk.Znode, error) { return z, nil })
 }

@@ -16,24 +16,34 @@ import (
 	"github.com/zk/zk"
 )
 
-// TwoPhase lets several sites agree to do something together, or not at all. A proposal is committed if every site has voted for
-// it in time, and aborted otherwise. It is the two-phased commit of ZooKeeper's recipes page, but does not wait for a coordinator
-// that has crashed: every participant can write the decision.
+// TwoPhase lets several sites agree to do something together, or not at all. A
+// proposal is committed if every site has voted for it in time, and aborted
+// otherwise. It is the two-phased commit of ZooKeeper's recipes page, but does
+// not wait for a coordinator that has crashed: every participant can write the
+// decision.
 //
-// Layout, all persistent except for alive: PATH/ID has the request. PATH/ID/SITE has the vote, which is empty at first and then
-// "commit" or "abort". PATH/ID/decision has the number of sites at first, and then the same words. PATH/ID/SITE/alive is
-// ephemeral, and stays as long as the site's session lives. Everything that Propose creates has one zxid, and znodes that take
-// its place do not count. Any program that speaks ZooKeeper's protocol can vote by setting version 0 of the site's znode.
+// Layout, all persistent except for alive: PATH/ID has the request.
+// PATH/ID/SITE has the vote, which is empty at first and then "commit" or
+// "abort". PATH/ID/decision has the number of sites at first, and then the same
+// words. PATH/ID/SITE/alive is ephemeral, and stays as long as the site's
+// session lives. Everything that Propose creates has one zxid, and znodes that
+// take its place do not count. Any program that speaks ZooKeeper's protocol can
+// vote by setting version 0 of the site's znode.
 //
-// Cost: Propose is one write, and so is Forget. Each site makes one write to say that it is there, and one for its vote. The last
-// vote, and a vote against, carry the decision with them. If the last votes come at the same moment, one more write decides. When
-// the time for votes is over, each party that still waits makes one. Waiting takes one local watch, only of decision, and no
-// message. The decision wakes each waiter once. Proposals has one local watch, which zk.Stats counts as two. For each new
-// proposal it reads the names under PATH again, locally, so Forget those that are done.
+// Cost: Propose is one write, and so is Forget. Each site makes one write to
+// say that it is there, and one for its vote. The last vote, and a vote
+// against, carry the decision with them. If the last votes come at the same
+// moment, one more write decides. When the time for votes is over, each party
+// that still waits makes one. Waiting takes one local watch, only of decision,
+// and no message. The decision wakes each waiter once. Proposals has one local
+// watch, which zk.Stats counts as two. For each new proposal it reads the names
+// under PATH again, locally, so Forget those that are done.
 //
-// A site that has voted to commit is bound by that until it knows the decision, whatever else fails. So keep on disk what you
-// need to carry it out, and ask Proposals again after a restart. A decision means that all have promised, not that they have done
-// it. Restoring a backup undoes the decisions that came after it.
+// A site that has voted to commit is bound by that until it knows the decision,
+// whatever else fails. So keep on disk what you need to carry it out, and ask
+// Proposals again after a restart. A decision means that all have promised, not
+// that they have done it. Restoring a backup undoes the decisions that came
+// after it.
 type TwoPhase struct {
 	_ noCopy
 
@@ -49,7 +59,8 @@ type TwoPhase struct {
 func NewTwoPhase(s zk.SessionSource, path string) *TwoPhase { return &TwoPhase{Session: s, Path: path} }
 
 var (
-	// ErrDecided means that a vote came too late: the proposal was decided without it. Decision tells how.
+	// ErrDecided means that a vote came too late: the proposal was decided without
+	// it. Decision tells how.
 	ErrDecided = errors.New("recipes: decided already")
 
 	// ErrVoted means that the site has voted otherwise; a vote is never changed.
@@ -70,7 +81,8 @@ const (
 
 var errVote = errors.New("neither commit nor abort")
 
-// Proposal is one thing to agree on. Its methods are safe for concurrent use, and do not need the session on which it was found.
+// Proposal is one thing to agree on. Its methods are safe for concurrent use,
+// and do not need the session on which it was found.
 type Proposal struct {
 	_ noCopy
 
@@ -109,9 +121,10 @@ func (t *TwoPhase) named(op, name string) error {
 	return zk.ValidPath(join(t.Path, name))
 }
 
-// Propose puts a request to at least one site and at most 500, under an id that is new below Path. Errors: zk.ErrNodeExists if
-// there is such a proposal, which Find returns, and those of every write. A call that failed can only have proposed something if
-// zk.MaybeApplied is true.
+// Propose puts a request to at least one site and at most 500, under an id that
+// is new below Path. Errors: zk.ErrNodeExists if there is such a proposal,
+// which Find returns, and those of every write. A call that failed can only
+// have proposed something if zk.MaybeApplied is true.
 func (t *TwoPhase) Propose(ctx context.Context, id string, request []byte, sites ...string) (*Proposal, error) {
 	if _, err := t.find(ctx, "propose"); err != nil {
 		return nil, err
@@ -165,8 +178,8 @@ func (t *TwoPhase) proposal(id, site string, z zk.Znode) *Proposal {
 	}
 }
 
-// Find returns a proposal for a caller that does not vote, such as a coordinator that was restarted. The error is zk.ErrNoNode if
-// there is none.
+// Find returns a proposal for a caller that does not vote, such as a
+// coordinator that was restarted. The error is zk.ErrNoNode if there is none.
 func (t *TwoPhase) Find(ctx context.Context, id string) (*Proposal, error) {
 	s, err := t.find(ctx, "find proposal")
 	if err == nil {
@@ -182,10 +195,13 @@ func (t *TwoPhase) Find(ctx context.Context, id string) (*Proposal, error) {
 	return t.proposal(id, "", z), nil
 }
 
-// Proposals yields every proposal that names the site, once and in the order in which they were made. It begins with those that
-// are there, even if they are decided, because this site may have stopped before it could carry them out. Then it yields each new
-// one. Before it yields an undecided one, the site's alive is there. It ends with ctx, and with an error of reading or writing.
-// It ends with the session only if that is a *zk.Session; a *zk.Member opens another one.
+// Proposals yields every proposal that names the site, once and in the order in
+// which they were made. It begins with those that are there, even if they are
+// decided, because this site may have stopped before it could carry them out.
+// Then it yields each new one. Before it yields an undecided one, the site's
+// alive is there. It ends with ctx, and with an error of reading or writing. It
+// ends with the session only if that is a *zk.Session; a *zk.Member opens
+// another one.
 func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Proposal, error] {
 	return func(yield func(*Proposal, error) bool) {
 		_, err := t.find(ctx, "proposals")
@@ -396,11 +412,14 @@ func (p *Proposal) undecided() []zk.Op {
 	return unchangedOps(p.at(decisionName), p.token, 0)
 }
 
-// Vote says whether this site can do what is proposed. If it votes to commit, it promises to do it if all others do too. It
-// returns nil once the vote counts, or if it did before. A vote never changes. Errors: ErrVoted if the site has voted
-// otherwise before; ErrDecided if the vote comes too late; ErrBroken if another client has deleted the proposal, or the site's part of
-// it; *DecodeError for a vote that cannot be read; and those of every write. The vote of a call that failed can only count if
-// zk.MaybeApplied is true: vote again to find out.
+// Vote says whether this site can do what is proposed. If it votes to commit,
+// it promises to do it if all others do too. It returns nil once the vote
+// counts, or if it did before. A vote never changes. Errors: ErrVoted if the
+// site has voted otherwise before; ErrDecided if the vote comes too late;
+// ErrBroken if another client has deleted the proposal, or the site's part of
+// it; *DecodeError for a vote that cannot be read; and those of every write.
+// The vote of a call that failed can only count if zk.MaybeApplied is true:
+// vote again to find out.
 func (p *Proposal) Vote(ctx context.Context, commit bool) error {
 	_, err := p.of.find(ctx, "vote")
 	if err == nil && p.site == "" {
@@ -478,10 +497,12 @@ func (p *Proposal) decide(ctx context.Context, s *zk.Session, late bool) error {
 // because one is enough.
 const decideJitter = 100 * time.Millisecond
 
-// Decision waits until the proposal is decided, and returns the decision, which is the same for all, for ever. When the
-// time for votes is over, it decides itself: unless all have voted for the proposal, it is aborted. Errors: ctx's;
-// ErrBroken if another client has deleted the proposal or the decision; *DecodeError for a decision that cannot be read; those of a
-// write; and that of the session if it ends, but only with a *zk.Session.
+// Decision waits until the proposal is decided, and returns the decision, which
+// is the same for all, for ever. When the time for votes is over, it decides
+// itself: unless all have voted for the proposal, it is aborted. Errors: ctx's;
+// ErrBroken if another client has deleted the proposal or the decision;
+// *DecodeError for a decision that cannot be read; those of a write; and that
+// of the session if it ends, but only with a *zk.Session.
 func (p *Proposal) Decision(ctx context.Context) (committed bool, err error) {
 	if _, err := p.of.find(ctx, "decision"); err != nil {
 		return false, err
@@ -504,7 +525,8 @@ func (p *Proposal) Decision(ctx context.Context) (committed bool, err error) {
 	return committed, err
 }
 
-// awaitDecision looks at the decision, and, if there is none, waits until there may be one or the time is over.
+// awaitDecision looks at the decision, and, if there is none, waits until there
+// may be one or the time is over.
 func (p *Proposal) awaitDecision(
 	ctx context.Context, s *zk.Session, left time.Duration, committed *bool,
 ) (decided bool, err error) {
@@ -532,8 +554,9 @@ func (p *Proposal) awaitDecision(
 	return false, nil
 }
 
-// Sites returns what this member knows of the participants, by name. A site that is not alive may come back and vote, as long as
-// there is time. Errors: ErrBroken, and those of every read.
+// Sites returns what this member knows of the participants, by name. A site
+// that is not alive may come back and vote, as long as there is time. Errors:
+// ErrBroken, and those of every read.
 func (p *Proposal) Sites(ctx context.Context) ([]Site, error) {
 	s, err := p.of.find(ctx, "sites")
 	if err != nil {
@@ -543,9 +566,10 @@ func (p *Proposal) Sites(ctx context.Context) ([]Site, error) {
 	return l.sites, preferContextError(ctx, err)
 }
 
-// Forget deletes a proposal that was decided, or that another client has broken. Call it once all sites have carried out the decision,
-// because afterwards no site can look it up. It returns nil if the proposal is gone. Errors: ErrUndecided, and those of every
-// write.
+// Forget deletes a proposal that was decided, or that another client has
+// broken. Call it once all sites have carried out the decision, because
+// afterwards no site can look it up. It returns nil if the proposal is gone.
+// Errors: ErrUndecided, and those of every write.
 func (p *Proposal) Forget(ctx context.Context) error {
 	if _, err := p.of.find(ctx, "forget proposal"); err != nil {
 		return err

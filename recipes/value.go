@@ -12,18 +12,22 @@ import (
 	"github.com/zk/zk"
 )
 
-// Value is one value that all members share, can change atomically, and can follow: a configuration, a switch, a small document.
+// Value is one value that all members share, can change atomically, and can
+// follow: a configuration, a switch, a small document.
 //
-// Layout: the znode PATH itself, with what the codec makes of the value. Curator's SharedValue and DistributedAtomicValue and
-// kazoo's DataWatch use the same znode with the same bytes. PATH-lock is a wait queue that Update uses after several conflicts, and
-// otherwise empty.
+// Layout: the znode PATH itself, with what the codec makes of the value.
+// Curator's SharedValue and DistributedAtomicValue and kazoo's DataWatch use
+// the same znode with the same bytes. PATH-lock is a wait queue that Update
+// uses after several conflicts, and otherwise empty.
 //
-// Cost: Get is a local read. Set, SetIf and Update are one write each without contention. A conflict costs one more write.
-// Calls of Update that wait on one Value at the same time are one write, so share a Value among the goroutines of a process.
-// Watch takes one local watch, of data and children, which zk.Stats counts as two, and one local read for each change.
+// Cost: Get is a local read. Set, SetIf and Update are one write each without
+// contention. A conflict costs one more write. Calls of Update that wait on one
+// Value at the same time are one write, so share a Value among the goroutines
+// of a process. Watch takes one local watch, of data and children, which
+// zk.Stats counts as two, and one local read for each change.
 //
-// You read what this member knows, which may be behind others. If that matters, call zk.Session.Sync first. SetIf and Update
-// never build on an old value.
+// You read what this member knows, which may be behind others. If that matters,
+// call zk.Session.Sync first. SetIf and Update never build on an old value.
 type Value[T any] struct {
 	_ noCopy
 
@@ -106,8 +110,9 @@ func (v *Value[T]) decode(z zk.Znode) (x T, err error) {
 	return deepCopy(v.Default), nil
 }
 
-// Get returns the value and the Stat of its znode, as far as this member knows. If there is none, it returns Default and a zero
-// Stat. Errors: *DecodeError, with the Stat, so that SetIf can repair the data; and those of every read.
+// Get returns the value and the Stat of its znode, as far as this member knows.
+// If there is none, it returns Default and a zero Stat. Errors: *DecodeError,
+// with the Stat, so that SetIf can repair the data; and those of every read.
 func (v *Value[T]) Get(ctx context.Context) (x T, st zk.Stat, err error) {
 	s, err := session(ctx, v.Session, "get value", v.Path)
 	if err != nil {
@@ -121,8 +126,9 @@ func (v *Value[T]) Get(ctx context.Context) (x T, st zk.Stat, err error) {
 	return x, z.Stat, err
 }
 
-// Set writes the value, whatever is there, and creates the znode if it is missing. Errors: the codec's, and those of every write.
-// zk.MaybeApplied tells you whether the value may have been written.
+// Set writes the value, whatever is there, and creates the znode if it is
+// missing. Errors: the codec's, and those of every write. zk.MaybeApplied tells
+// you whether the value may have been written.
 func (v *Value[T]) Set(ctx context.Context, x T) error {
 	data, err := v.encode(x)
 	if err != nil {
@@ -131,9 +137,10 @@ func (v *Value[T]) Set(ctx context.Context, x T) error {
 	return putOn(ctx, v.Session, "set value", v.Path, data)
 }
 
-// SetIf is Set if nothing has changed since Get returned at: the znode is the same one, in the same version, or there is still
-// none if at is zero. Otherwise the error is zk.ErrBadVersion. After a backup was restored, an older Stat is worthless: get the
-// value again.
+// SetIf is Set if nothing has changed since Get returned at: the znode is the
+// same one, in the same version, or there is still none if at is zero.
+// Otherwise the error is zk.ErrBadVersion. After a backup was restored, an
+// older Stat is worthless: get the value again.
 func (v *Value[T]) SetIf(ctx context.Context, x T, at zk.Stat) error {
 	data, err := v.encode(x)
 	if err != nil {
@@ -148,11 +155,14 @@ func (v *Value[T]) SetIf(ctx context.Context, x T, at zk.Stat) error {
 	})
 }
 
-// Update replaces the value by what fn makes of it, and returns the new one. Nothing can come in between. fn runs on the
-// caller's goroutine, and several times if others interfere or if it refuses, so it should do nothing else. If fn returns an
-// error, nothing is changed, and Update returns that error. It was made from a value that was current after the call began. With
-// the codec JSON, fields that T does not know stay as they are, so an older program loses nothing that a newer one has stored.
-// Other errors: the codec's, *DecodeError for the stored data, and those of every write.
+// Update replaces the value by what fn makes of it, and returns the new one.
+// Nothing can come in between. fn runs on the caller's goroutine, and several
+// times if others interfere or if it refuses, so it should do nothing else. If
+// fn returns an error, nothing is changed, and Update returns that error. It
+// was made from a value that was current after the call began. With the codec
+// JSON, fields that T does not know stay as they are, so an older program loses
+// nothing that a newer one has stored. Other errors: the codec's, *DecodeError
+// for the stored data, and those of every write.
 func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err error) {
 	if _, err := session(ctx, v.Session, "update value", v.Path); err != nil {
 		return x, err
@@ -184,10 +194,12 @@ func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err 
 	return x, nil
 }
 
-// Watch yields the value as it is now, and again after it has changed. You only get the newest: a slow consumer skips values, and
-// never falls behind. It yields Default while the znode does not exist. If the stored data cannot be decoded, it yields a
-// *DecodeError and goes on. It ends with ctx, and with an error of reading. It ends with the session only if the value was made
-// with a *zk.Session; a *zk.Member opens another one.
+// Watch yields the value as it is now, and again after it has changed. You only
+// get the newest: a slow consumer skips values, and never falls behind. It
+// yields Default while the znode does not exist. If the stored data cannot be
+// decoded, it yields a *DecodeError and goes on. It ends with ctx, and with an
+// error of reading. It ends with the session only if the value was made with a
+// *zk.Session; a *zk.Member opens another one.
 func (v *Value[T]) Watch(ctx context.Context) iter.Seq2[T, error] {
 	return watchDecoded(ctx, v.Session, "watch value", v.Path, v.decode)
 }

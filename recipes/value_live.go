@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 )
 
-// Live keeps the newest state of a Value at hand, such as a configuration that changes while the program runs. All methods are
-// safe for concurrent use.
+// Live keeps the newest state of a Value at hand, such as a configuration that
+// changes while the program runs. All methods are safe for concurrent use.
 type Live[T any] struct {
 	_ noCopy
 
@@ -23,9 +23,11 @@ type liveSnapshot[T any] struct {
 	replaced chan struct{}
 }
 
-// Live reads the value and follows it until ctx ends, on a goroutine of its own. After that the last value stays. If the stored
-// bytes cannot be decoded, the log says so, and the last good value stays. The error is that of the first read. If it is a
-// *DecodeError, you get a Live all the same: it has Default until a good value is written, so you can start with that.
+// Live reads the value and follows it until ctx ends, on a goroutine of its
+// own. After that the last value stays. If the stored bytes cannot be decoded,
+// the log says so, and the last good value stays. The error is that of the
+// first read. If it is a *DecodeError, you get a Live all the same: it has
+// Default until a good value is written, so you can start with that.
 //
 // Cost: that of Watch. Live.Get copies the value, and reads nothing.
 func (v *Value[T]) Live(ctx context.Context) (*Live[T], error) {
@@ -82,9 +84,10 @@ func (l *Live[T]) publish(x T, err error) {
 // Get returns the last good value. You may change it.
 func (l *Live[T]) Get() T { return deepCopy(l.now.Load().value) }
 
-// Err returns nil while the value is followed and can be decoded. Otherwise it says why not, and Get may return an old value.
+// Err returns nil while the value is followed and can be decoded. Otherwise it
+// says why not, and Get may return an old value.
 func (l *Live[T]) Err() error { return l.now.Load().err }
 
-// Changed returns a channel that is closed when there is another value, or another Err. Call it before Get, so that you miss
-// nothing.
+// Changed returns a channel that is closed when there is another value, or
+// another Err. Call it before Get, so that you miss nothing.
 func (l *Live[T]) Changed() <-chan struct{} { return l.now.Load().replaced }

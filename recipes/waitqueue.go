@@ -170,13 +170,16 @@ type Contender struct {
 	// Path is the contender's znode.
 	Path string
 
-	// Seq is the number in its name, which is its place in the wait queue: lower ones go first. Never use it as a fencing token. It
-	// starts again at 0 when the directory has been reaped or deleted, and other programs may write any number.
+	// Seq is the number in its name, which is its place in the wait queue: lower
+	// ones go first. Never use it as a fencing token. It starts again at 0 when
+	// the directory has been reaped or deleted, and other programs may write any
+	// number.
 	Seq int64
 
-	// Token is the zxid that created the znode. Revoke and Lock.Break use it to find this very znode. It is also the holder's
-	// Held.Token, which strictly increases from one holder of a path to the next, for ever. For a reader that was a
-	// writer (RWLock.Downgrade) it is higher than its Held.Token.
+	// Token is the zxid that created the znode. Revoke and Lock.Break use it to
+	// find this very znode. It is also the holder's Held.Token, which strictly
+	// increases from one holder of a path to the next, for ever. For a reader that
+	// was a writer (RWLock.Downgrade) it is higher than its Held.Token.
 	Token zk.Token
 
 	Session zk.SessionID // that owns the znode; 0 where it is not ephemeral
@@ -184,8 +187,9 @@ type Contender struct {
 	Holding bool         // it is a holder, or will be once its own member sees the same
 }
 
-// contenders lists the children of dir that are contenders, in the order of their numbers, as this member knows it. The
-// first one is said to be the holder.
+// contenders lists the children of dir that are contenders, in the order of
+// their numbers, as this member knows it. The first one is said to be the
+// holder.
 func contenders(ctx context.Context, s *zk.Session, dir string, contends func(name string) bool) ([]Contender, error) {
 	var list []Contender
 	err := forEachSequential(ctx, s, dir, func(z zk.Znode) bool {

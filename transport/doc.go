@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package transport carries streams between the members of an ensemble: over TCP, over TLS with both ends
-// authenticated, or over a listener that the program has already.
+// Package transport carries streams between the members of an ensemble: over
+// TCP, over TLS with both ends authenticated, or over a listener that the
+// program has already.
 //
 // TCP, TLS and Wrap all make a *Transport, which implements zk.Transport:
 //
@@ -11,19 +12,27 @@
 //	})
 //	m, err := zk.Open(ctx, zk.Config{ID: "a", Transport: tr, Advertise: "a.example:7000", ...})
 //
-// If you do not want certificates, give zk.Config a Secret: members authenticate each other with it.
+// If you do not want certificates, give zk.Config a Secret: members
+// authenticate each other with it.
 //
-// Without a host a transport listens on loopback: ":7000" is 127.0.0.1:7000. To be reached from other hosts, name an address, or listen
-// everywhere with "0.0.0.0:7000". In that case give the other members a real address, because they cannot dial 0.0.0.0.
+// Without a host a transport listens on loopback: ":7000" is 127.0.0.1:7000. To
+// be reached from other hosts, name an address, or listen everywhere with
+// "0.0.0.0:7000". In that case give the other members a real address, because
+// they cannot dial 0.0.0.0.
 //
 // # Identity
 //
-// Members are known by id, and their addresses change. So TLS verifies that the other end's certificate is signed by the ensemble's CA and valid for its role, but does not check the host name. The layer above checks which member the certificate names, and
-// finds it in the stream's ConnectionState. Plain TCP authenticates no peer: use it on loopback, or on a network that you trust.
+// Members are known by id, and their addresses change. So TLS verifies that the
+// other end's certificate is signed by the ensemble's CA and valid for its
+// role, but does not check the host name. The layer above checks which member
+// the certificate names, and finds it in the stream's ConnectionState. Plain
+// TCP authenticates no peer: use it on loopback, or on a network that you
+// trust.
 //
 // # Limits
 //
-// At most 4096 accepted streams are open at a time. At most 128 of them are in their handshake, each for at most 5 seconds. Further
-// streams are closed at once, so a flood does not cost the program its file descriptors. Streams that this end has dialled are not
-// limited here.
+// At most 4096 accepted streams are open at a time. At most 128 of them are in
+// their handshake, each for at most 5 seconds. Further streams are closed at
+// once, so a flood does not cost the program its file descriptors. Streams that
+// this end has dialled are not limited here.
 package transport

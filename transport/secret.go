@@ -18,20 +18,27 @@ import (
 	"time"
 )
 
-// Certificates made from a secret do not expire, and are valid for hosts whose clocks are wrong: the secret alone decides which members are admitted.
+// Certificates made from a secret do not expire, and are valid for hosts whose
+// clocks are wrong: the secret alone decides which members are admitted.
 var notBefore, notAfter = time.Unix(0, 0).UTC(), time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 
-// Secret is a text by which members know each other, without certificates. zk.Config.Secret takes one.
+// Secret is a text by which members know each other, without certificates.
+// zk.Config.Secret takes one.
 //
-// Several secrets may be valid at once, separated by white space. Two members understand each other if they have one in common.
-// To replace a secret, first give every member both. When all run with them, give them only the new one.
+// Several secrets may be valid at once, separated by white space. Two members
+// understand each other if they have one in common. To replace a secret, first
+// give every member both. When all run with them, give them only the new one.
 //
-// A secret that can be guessed is refused, with an error that matches ErrConfig, because an attacker who reaches a member's port can then test guesses offline, very many a second. Each secret must have at least 32 characters, of two kinds among small
-// letters, capitals and digits, and must not repeat itself. A long text can pass that test without being random, so use
-// NewSecret, zkctl secret or openssl rand -hex 32.
+// A secret that can be guessed is refused, with an error that matches
+// ErrConfig, because an attacker who reaches a member's port can then test
+// guesses offline, very many a second. Each secret must have at least 32
+// characters, of two kinds among small letters, capitals and digits, and must
+// not repeat itself. A long text can pass that test without being random, so
+// use NewSecret, zkctl secret or openssl rand -hex 32.
 type Secret string
 
-// Listen carries streams over TLS on addr, to and from members that have the secret too. id is the name of this member.
+// Listen carries streams over TLS on addr, to and from members that have the
+// secret too. id is the name of this member.
 func (secret Secret) Listen(id, addr string) (*Transport, error) {
 	cfg, err := secret.Config(id)
 	if err != nil {
@@ -40,8 +47,9 @@ func (secret Secret) Listen(id, addr string) (*Transport, error) {
 	return TLS(addr, cfg)
 }
 
-// Config returns the configuration that Listen gives to TLS. The key of a CA is derived from the secret. It signs a new
-// certificate for the member id at each call.
+// Config returns the configuration that Listen gives to TLS. The key of a CA is
+// derived from the secret. It signs a new certificate for the member id at each
+// call.
 func (secret Secret) Config(id string) (*tls.Config, error) {
 	if err := secret.Check(); err != nil {
 		return nil, err
@@ -128,7 +136,8 @@ const (
 	minFresh  = 16 // of them, as findWeakness counts
 )
 
-// Check returns nil if the secret is accepted. Otherwise it says why not, without repeating the secret.
+// Check returns nil if the secret is accepted. Otherwise it says why not,
+// without repeating the secret.
 func (secret Secret) Check() error {
 	problem := "empty"
 	for s := range strings.FieldsSeq(string(secret)) {

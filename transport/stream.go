@@ -75,8 +75,8 @@ func (s *secureStream) HandshakeContext(ctx context.Context) error {
 	return s.conn.HandshakeContext(ctx)
 }
 
-// ConnectionState completes the handshake, within 5 seconds, and returns its outcome. If it failed there are no
-// certificates in it.
+// ConnectionState completes the handshake, within 5 seconds, and returns its
+// outcome. If it failed there are no certificates in it.
 func (s *secureStream) ConnectionState() tls.ConnectionState {
 	ctx, cancel := context.WithTimeout(s.t.life, s.t.limits.handshake)
 	defer cancel()

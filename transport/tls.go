@@ -17,20 +17,28 @@ import (
 // ErrConfig is the error of a TLS configuration that cannot authenticate both ends.
 var ErrConfig = errors.New("transport: TLS configuration")
 
-// TLS is TCP with mutual authentication, TLS 1.3. The streams that it returns are *tls.Conn, with their handshake complete.
+// TLS is TCP with mutual authentication, TLS 1.3. The streams that it returns
+// are *tls.Conn, with their handshake complete.
 //
-// cfg needs a certificate for both roles (extended key usages serverAuth and clientAuth), and the CAs that sign those of
-// the other members: RootCAs for members that it dials, ClientCAs for those that it accepts, or one of them for both. A member's
-// certificate must have its id, as a DNS name or as the URI zk:///id. The URI can hold every id, as in url.URL{Scheme: "zk",
-// Path: "/" + id}. The host name is not checked, because members are known by id and their addresses change. The caller checks the id, in the PeerCertificates of its ConnectionState.
+// cfg needs a certificate for both roles (extended key usages serverAuth and
+// clientAuth), and the CAs that sign those of the other members: RootCAs for
+// members that it dials, ClientCAs for those that it accepts, or one of them
+// for both. A member's certificate must have its id, as a DNS name or as the
+// URI zk:///id. The URI can hold every id, as in url.URL{Scheme: "zk", Path:
+// "/" + id}. The host name is not checked, because members are known by id and
+// their addresses change. The caller checks the id, in the PeerCertificates of
+// its ConnectionState.
 //
-// cfg is copied. Its callbacks work: GetCertificate and GetClientCertificate can replace certificates, GetConfigForClient can
-// replace ClientCAs, VerifyConnection and VerifyPeerCertificate can add checks, and Time returns the time. To change RootCAs too,
-// or everything, see TLSFunc. None of them, nor InsecureSkipVerify or ClientAuth, can switch authentication off. Sessions are not
-// resumed, so each stream is verified in full.
+// cfg is copied. Its callbacks work: GetCertificate and GetClientCertificate
+// can replace certificates, GetConfigForClient can replace ClientCAs,
+// VerifyConnection and VerifyPeerCertificate can add checks, and Time returns
+// the time. To change RootCAs too, or everything, see TLSFunc. None of them,
+// nor InsecureSkipVerify or ClientAuth, can switch authentication off. Sessions
+// are not resumed, so each stream is verified in full.
 //
-// One handshake does not delay another. Accepted streams make theirs at the same time, at most 128 of them, and have 5 seconds for it. The
-// error matches ErrConfig, or is the listener's.
+// One handshake does not delay another. Accepted streams make theirs at the
+// same time, at most 128 of them, and have 5 seconds for it. The error matches
+// ErrConfig, or is the listener's.
 func TLS(addr string, cfg *tls.Config) (*Transport, error) {
 	server, client, err := splitConfig(cfg)
 	if err != nil {
@@ -43,10 +51,12 @@ func TLS(addr string, cfg *tls.Config) (*Transport, error) {
 	return wrap(l, nil, defaultLimits).secure(server, client), nil
 }
 
-// TLSFunc is TLS with a configuration that may change, for example because certificates and CAs are renewed in their
-// files. It calls config at once, and then when a handshake begins, but at most once a second, and never twice at the same time.
-// If config fails, or returns what TLS would refuse, new streams use the configuration before. Only config itself can report
-// that. Open streams stay.
+// TLSFunc is TLS with a configuration that may change, for example because
+// certificates and CAs are renewed in their files. It calls config at once, and
+// then when a handshake begins, but at most once a second, and never twice at
+// the same time. If config fails, or returns what TLS would refuse, new streams
+// use the configuration before. Only config itself can report that. Open
+// streams stay.
 func TLSFunc(addr string, config func() (*tls.Config, error)) (*Transport, error) {
 	cfg, err := config()
 	if err != nil {
@@ -162,7 +172,8 @@ func clientConfig(cfg *tls.Config, roots *x509.CertPool) *tls.Config {
 	client.MinVersion = tls.VersionTLS13
 	client.ClientSessionCache = nil
 	if client.GetClientCertificate == nil {
-		// By itself package tls shows none that the other end would refuse, and neither end learns what is wrong with it.
+		// By itself package tls shows none that the other end would refuse, and
+		// neither end learns what is wrong with it.
 		client.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			for i := range cfg.Certificates {
 				if request.SupportsCertificate(&cfg.Certificates[i]) == nil {
@@ -172,8 +183,9 @@ func clientConfig(cfg *tls.Config, roots *x509.CertPool) *tls.Config {
 			return &cfg.Certificates[0], nil
 		}
 	}
-	// This switches the standard verification off, for the sake of the host name. VerifyConnection does the rest of
-	// it, and unlike VerifyPeerCertificate it is called for every handshake.
+	// This switches the standard verification off, for the sake of the host name.
+	// VerifyConnection does the rest of it, and unlike VerifyPeerCertificate it is
+	// called for every handshake.
 	client.InsecureSkipVerify = true
 	client.VerifyConnection = func(state tls.ConnectionState) error {
 		if err := verify(cfg, roots, state.PeerCertificates); err != nil {
@@ -187,7 +199,8 @@ func clientConfig(cfg *tls.Config, roots *x509.CertPool) *tls.Config {
 	return client
 }
 
-// verify checks that the other end's certificate is signed by roots, in time, and good for accepting streams.
+// verify checks that the other end's certificate is signed by roots, in time,
+// and good for accepting streams.
 func verify(cfg *tls.Config, roots *x509.CertPool, chain []*x509.Certificate) error {
 	if len(chain) == 0 {
 		return errors.New("the other end shows no certificate")
@@ -223,8 +236,9 @@ func (t *Transport) clientHandshake(ctx context.Context, s *stream, addr string)
 	return c, nil
 }
 
-// acceptTLS accepts streams, and runs each handshake on its own goroutine, so that a stuck one delays no other. The listener's
-// errors go to Accept, whose caller knows how long to pause.
+// acceptTLS accepts streams, and runs each handshake on its own goroutine, so
+// that a stuck one delays no other. The listener's errors go to Accept, whose
+// caller knows how long to pause.
 func (t *Transport) acceptTLS() {
 	var handshakes sync.WaitGroup
 	defer handshakes.Wait()

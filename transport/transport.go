@@ -14,18 +14,21 @@ import (
 )
 
 const (
-	// maxAccepted bounds the accepted streams that are open at a time: some dozens for each member that an ensemble
-	// can sensibly have, and few enough to leave file descriptors for the program.
+	// maxAccepted bounds the accepted streams that are open at a time: some dozens
+	// for each member that an ensemble can sensibly have, and few enough to leave
+	// file descriptors for the program.
 	maxAccepted = 4096
 
-	// maxHandshakes bounds the TLS handshakes of accepted streams under way at a time, each of which is costly and
-	// was begun by a peer that is not authenticated yet.
+	// maxHandshakes bounds the TLS handshakes of accepted streams under way at a
+	// time, each of which is costly and was begun by a peer that is not
+	// authenticated yet.
 	maxHandshakes = 128
 
 	// handshakeTimeout bounds one TLS handshake.
 	handshakeTimeout = 5 * time.Second
 
-	// keepAlive is how often an idle TCP connection is probed, to find peers that vanished without a word.
+	// keepAlive is how often an idle TCP connection is probed, to find peers that
+	// vanished without a word.
 	keepAlive = 15 * time.Second
 )
 
@@ -37,8 +40,9 @@ type limits struct {
 
 var defaultLimits = limits{accepted: maxAccepted, handshakes: maxHandshakes, handshake: handshakeTimeout}
 
-// Transport carries streams over a listener and a dial function. TCP, TLS and Wrap make one. It implements zk.Transport, and its
-// methods are safe for concurrent use.
+// Transport carries streams over a listener and a dial function. TCP, TLS and
+// Wrap make one. It implements zk.Transport, and its methods are safe for
+// concurrent use.
 type Transport struct {
 	limits   limits
 	listener net.Listener
@@ -69,11 +73,13 @@ type accepted struct {
 	err  error
 }
 
-// TCP listens on addr, which is "host:port". Without a host it is loopback: 127.0.0.1, or ::1 on a host that lacks it.
-// To be reached from other hosts, name an address, or 0.0.0.0 for all of them, those of IPv6 too.
-// Port 0 takes any free port, which Addr returns. Idle connections are probed every 15
-// seconds, and small writes are sent at once. Streams are not encrypted, and peers are not authenticated, so use TLS between hosts.
-// At most 4096 accepted streams are open at a time. The error is the listener's.
+// TCP listens on addr, which is "host:port". Without a host it is loopback:
+// 127.0.0.1, or ::1 on a host that lacks it. To be reached from other hosts,
+// name an address, or 0.0.0.0 for all of them, those of IPv6 too. Port 0 takes
+// any free port, which Addr returns. Idle connections are probed every 15
+// seconds, and small writes are sent at once. Streams are not encrypted, and
+// peers are not authenticated, so use TLS between hosts. At most 4096 accepted
+// streams are open at a time. The error is the listener's.
 func TCP(addr string) (*Transport, error) {
 	l, err := listen(addr)
 	if err != nil {
@@ -82,13 +88,15 @@ func TCP(addr string) (*Transport, error) {
 	return Wrap(l, nil), nil
 }
 
-// Wrap carries streams over a listener that the program already has, such as a port that several protocols share. A nil dial
-// means plain TCP. Several goroutines may call dial at the same time. It should return early when its ctx ends, which happens
-// when the ctx of Dial ends, or with Close. Streams are counted, limited and closed as those of TCP are. The Transport owns l,
-// and Close closes it.
+// Wrap carries streams over a listener that the program already has, such as a
+// port that several protocols share. A nil dial means plain TCP. Several
+// goroutines may call dial at the same time. It should return early when its
+// ctx ends, which happens when the ctx of Dial ends, or with Close. Streams are
+// counted, limited and closed as those of TCP are. The Transport owns l, and
+// Close closes it.
 //
-// If l or dial give TLS connections, the streams show their ConnectionState. If you can, use TLS instead, which makes sure that
-// both ends are authenticated.
+// If l or dial give TLS connections, the streams show their ConnectionState. If
+// you can, use TLS instead, which makes sure that both ends are authenticated.
 func Wrap(l net.Listener, dial func(ctx context.Context, addr string) (net.Conn, error)) *Transport {
 	return wrap(l, dial, defaultLimits)
 }
@@ -125,12 +133,13 @@ func listenWith(
 	return l, err
 }
 
-// Addr returns where the listener listens, as "host:port". Other members reach this one there, unless they are given another
-// address.
+// Addr returns where the listener listens, as "host:port". Other members reach
+// this one there, unless they are given another address.
 func (t *Transport) Addr() string { return t.listener.Addr().String() }
 
-// Exposed reports whether any process on another host may be let in, because the transport listens on plain TCP, and not only on
-// loopback. Package zk warns of that.
+// Exposed reports whether any process on another host may be let in, because
+// the transport listens on plain TCP, and not only on loopback. Package zk
+// warns of that.
 func (t *Transport) Exposed() bool {
 	l, plain := t.listener.(*net.TCPListener)
 	return plain && t.handshakeDialled == nil && beyondLoopback(l.Addr())
@@ -141,19 +150,22 @@ func beyondLoopback(addr net.Addr) bool {
 	return ok && !tcp.IP.IsLoopback()
 }
 
-// OnFailedHandshake sets a function that is called for each accepted stream whose TLS handshake fails, with the address of the
-// other end. Several goroutines may call it at the same time, and it must not block. Package zk uses it to log and count refused
-// certificates.
+// OnFailedHandshake sets a function that is called for each accepted stream
+// whose TLS handshake fails, with the address of the other end. Several
+// goroutines may call it at the same time, and it must not block. Package zk
+// uses it to log and count refused certificates.
 func (t *Transport) OnFailedHandshake(fn func(addr string, err error)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.failed = fn
 }
 
-// Dial opens a stream to addr, which is "host:port". Several goroutines may dial at the same time. It returns early when ctx
-// ends, and with net.ErrClosed if the transport is closed meanwhile. If nothing listens at the address, the error matches
-// syscall.ECONNREFUSED, on every system. With TLS the other end has been authenticated when Dial returns, within 5 seconds.
-// Whether it accepts this end's certificate shows at the first Read.
+// Dial opens a stream to addr, which is "host:port". Several goroutines may
+// dial at the same time. It returns early when ctx ends, and with net.ErrClosed
+// if the transport is closed meanwhile. If nothing listens at the address, the
+// error matches syscall.ECONNREFUSED, on every system. With TLS the other end
+// has been authenticated when Dial returns, within 5 seconds. Whether it
+// accepts this end's certificate shows at the first Read.
 func (t *Transport) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -189,8 +201,9 @@ func (t *Transport) orClosed(err error) error {
 	return err
 }
 
-// Accept waits for the next stream. After Close it returns net.ErrClosed. Any other error is the listener's, such as too many
-// open files, and may pass: call Accept again after a pause.
+// Accept waits for the next stream. After Close it returns net.ErrClosed. Any
+// other error is the listener's, such as too many open files, and may pass:
+// call Accept again after a pause.
 func (t *Transport) Accept() (net.Conn, error) {
 	if t.handshakeDialled == nil {
 		s, err := t.acceptStream()
@@ -227,8 +240,9 @@ func (t *Transport) acceptStream() (*stream, error) {
 	}
 }
 
-// Close accepts no more streams, ends dials and handshakes that are under way, and closes every stream, so that no reader is left
-// waiting. It returns the error of closing the listener. Closing again returns the same.
+// Close accepts no more streams, ends dials and handshakes that are under way,
+// and closes every stream, so that no reader is left waiting. It returns the
+// error of closing the listener. Closing again returns the same.
 func (t *Transport) Close() error {
 	t.once.Do(func() {
 		t.mu.Lock()
@@ -256,8 +270,9 @@ type refused struct{ error }
 func (r refused) Unwrap() error        { return r.error }
 func (r refused) Is(target error) bool { return target == syscall.ECONNREFUSED }
 
-// normalizeRefused makes err match syscall.ECONNREFUSED if that is what it means. On Windows it does not by itself: sockets
-// have numbers of their own there, and package syscall's ECONNREFUSED is invented.
+// normalizeRefused makes err match syscall.ECONNREFUSED if that is what it
+// means. On Windows it does not by itself: sockets have numbers of their own
+// there, and package syscall's ECONNREFUSED is invented.
 func normalizeRefused(goos string, err error) error {
 	const wsaeConnRefused = syscall.Errno(10061)
 	if goos == "windows" && errors.Is(err, wsaeConnRefused) {

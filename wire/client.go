@@ -22,33 +22,41 @@ import (
 
 // ClientConfig says where a Client connects, and as whom. It only needs Servers.
 type ClientConfig struct {
-	// Servers are the addresses of members that serve the protocol, as "host:port". The client is connected to one of them, and goes
-	// to the next when the connection breaks. It tries them in a random order.
+	// Servers are the addresses of members that serve the protocol, as
+	// "host:port". The client is connected to one of them, and goes to the next
+	// when the connection breaks. It tries them in a random order.
 	Servers []string
 
-	// Timeout is the session timeout to ask for, at least a millisecond. The server may change it to fit its limits. Client.Timeout
-	// then returns the new one, and Logger gets a warning. Default 10 s.
+	// Timeout is the session timeout to ask for, at least a millisecond. The
+	// server may change it to fit its limits. Client.Timeout then returns the new
+	// one, and Logger gets a warning. Default 10 s.
 	Timeout time.Duration
 
-	// Chroot is added in front of every path that is sent, and removed from every path that comes back. "" means none.
+	// Chroot is added in front of every path that is sent, and removed from every
+	// path that comes back. "" means none.
 	Chroot string
 
-	// Auth are identities, sent on every connection before anything else. A digest needs "user:password". Dial
-	// waits until the server has accepted them.
+	// Auth are identities, sent on every connection before anything else. A digest
+	// needs "user:password". Dial waits until the server has accepted them.
 	Auth []zk.Auth
 
-	// ReadOnly accepts a server that has lost its quorum and only serves reads. The client then looks for a better one in the
-	// background, and moves there when it finds one.
+	// ReadOnly accepts a server that has lost its quorum and only serves reads.
+	// The client then looks for a better one in the background, and moves there
+	// when it finds one.
 	ReadOnly bool
 
-	// Legacy is for servers before ZooKeeper 3.5, and similar ones. They close the connection if a client asks for something that they do
-	// not know, so the client then sends only what they know. Creates, also in transactions, and Children use the form
-	// whose answer has no Stat (opcodes 1 and 8), so the Stat in their results is zero. Containers, times to live, persistent watches, MultiRead, Ephemerals, Descendants,
-	// Identities, CheckWatches, RemoveWatches and Reconfig fail with ErrUnimplemented, and nothing is sent.
+	// Legacy is for servers before ZooKeeper 3.5, and similar ones. They close the
+	// connection if a client asks for something that they do not know, so the
+	// client then sends only what they know. Creates, also in transactions, and
+	// Children use the form whose answer has no Stat (opcodes 1 and 8), so the
+	// Stat in their results is zero. Containers, times to live, persistent
+	// watches, MultiRead, Ephemerals, Descendants, Identities, CheckWatches,
+	// RemoveWatches and Reconfig fail with ErrUnimplemented, and nothing is sent.
 	Legacy bool
 
-	// Session and Password take over a session that was opened before, if Session is not 0: see Client.ID, Password and Detach.
-	// LastZxid is what its former owner had seen. The client passes over servers that are behind that.
+	// Session and Password take over a session that was opened before, if Session
+	// is not 0: see Client.ID, Password and Detach. LastZxid is what its former
+	// owner had seen. The client passes over servers that are behind that.
 	Session  zk.SessionID
 	Password []byte
 	LastZxid zk.Zxid
@@ -59,38 +67,46 @@ type ClientConfig struct {
 	// Dial opens the connections; nil means TCP. It returns early when ctx ends.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
-	// MaxFrame is the longest request in bytes. A longer one fails with ErrTooLarge, because a server would close the connection
-	// without a word. Default 1,048,575, which is ZooKeeper's own limit.
+	// MaxFrame is the longest request in bytes. A longer one fails with
+	// ErrTooLarge, because a server would close the connection without a word.
+	// Default 1,048,575, which is ZooKeeper's own limit.
 	MaxFrame int
 
 	// MaxReply is the longest reply in bytes; a longer one ends the connection. Default 64 MiB.
 	MaxReply int
 
-	// MaxOutstanding is how many requests may be under way at the same time, and MaxOutstandingBytes how many bytes they may have
-	// together. Further callers wait. Defaults 1024 and 16 MiB.
+	// MaxOutstanding is how many requests may be under way at the same time, and
+	// MaxOutstandingBytes how many bytes they may have together. Further callers
+	// wait. Defaults 1024 and 16 MiB.
 	MaxOutstanding      int
 	MaxOutstandingBytes int
 
-	// WatchBuffer is how many unread events a persistent watch has room for, 40 bytes each. Default 128, at most 2^20.
+	// WatchBuffer is how many unread events a persistent watch has room for, 40
+	// bytes each. Default 128, at most 2^20.
 	WatchBuffer int
 
-	// Logger gets connections made and lost, at level Debug, and a warning if the server has changed the session timeout. Nil drops
-	// both.
+	// Logger gets connections made and lost, at level Debug, and a warning if the
+	// server has changed the session timeout. Nil drops both.
 	Logger *slog.Logger
 }
 
-// Client is a session with a ZooKeeper server, or with an ensemble of this package's Servers. As far as the protocol allows, it
-// has the methods of zk.Session, which return the same types and codes. Read about them there first. These are the differences:
+// Client is a session with a ZooKeeper server, or with an ensemble of this
+// package's Servers. As far as the protocol allows, it has the methods of
+// zk.Session, which return the same types and codes. Read about them there
+// first. These are the differences:
 //
-// A connection can break at any time. The client then connects to another server, sets its watches again, and goes on with the
-// same session. Calls that are made meanwhile wait. A read that was under way is repeated. A write that was under way fails with
-// ErrUnavailable and MaybeApplied, because its outcome is unknown. So does a call whose context ends while it is under
-// way.
+// A connection can break at any time. The client then connects to another
+// server, sets its watches again, and goes on with the same session. Calls that
+// are made meanwhile wait. A read that was under way is repeated. A write that
+// was under way fails with ErrUnavailable and MaybeApplied, because its outcome
+// is unknown. So does a call whose context ends while it is under way.
 //
-// StateSuspended means that there is no connection. The session may expire, and the client hears of no changes.
+// StateSuspended means that there is no connection. The session may expire, and
+// the client hears of no changes.
 //
-// Use Dial to make a Client; the zero value does not work. A Client is safe for concurrent use. Its requests share the
-// connection, and do not wait for each other's answers.
+// Use Dial to make a Client; the zero value does not work. A Client is safe for
+// concurrent use. Its requests share the connection, and do not wait for each
+// other's answers.
 type Client struct {
 	cfg     ClientConfig
 	chroot  string // "" or "/a/b"
@@ -127,10 +143,12 @@ const (
 	maxWatchBuffer       = 1 << 20
 )
 
-// Dial opens a session, or takes over the one that cfg names, and returns once it is established. ctx limits only Dial. Errors:
-// ErrBadArguments; ErrUnavailable if ctx ends first, or at once if TLS fails with every server for a reason that will not pass,
-// such as an expired certificate; ErrSessionExpired if cfg.Session is over, or its password is wrong; ErrAuthFailed if an
-// identity is refused.
+// Dial opens a session, or takes over the one that cfg names, and returns once
+// it is established. ctx limits only Dial. Errors: ErrBadArguments;
+// ErrUnavailable if ctx ends first, or at once if TLS fails with every server
+// for a reason that will not pass, such as an expired certificate;
+// ErrSessionExpired if cfg.Session is over, or its password is wrong;
+// ErrAuthFailed if an identity is refused.
 func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 	if ctx == nil {
 		return nil, &zk.Error{Op: "dial", Code: zk.ErrBadArguments, Err: errNilContext}
@@ -227,7 +245,8 @@ func orElse(v *int, def int) {
 	}
 }
 
-// ID returns the session's id. It changes only if a session with a read-only server is replaced by a real one.
+// ID returns the session's id. It changes only if a session with a read-only
+// server is replaced by a real one.
 func (c *Client) ID() zk.SessionID {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -255,7 +274,8 @@ func (c *Client) LastZxid() zk.Zxid {
 	return c.seen
 }
 
-// Server returns the address of the server to which the client is connected, or "" if there is none.
+// Server returns the address of the server to which the client is connected, or
+// "" if there is none.
 func (c *Client) Server() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -272,16 +292,16 @@ func (c *Client) ReadOnly() bool {
 	return c.conn != nil && c.conn.readOnly
 }
 
-// State returns StateActive while there is a connection, StateSuspended while there is none, and in the end StateExpired or
-// StateClosed.
+// State returns StateActive while there is a connection, StateSuspended while
+// there is none, and in the end StateExpired or StateClosed.
 func (c *Client) State() zk.State {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.state
 }
 
-// States yields the state, and then every change of it. A slow consumer gets only the newest. It ends after a final state, or
-// with ctx's error.
+// States yields the state, and then every change of it. A slow consumer gets
+// only the newest. It ends after a final state, or with ctx's error.
 func (c *Client) States(ctx context.Context) iter.Seq2[zk.State, error] {
 	return func(yield func(zk.State, error) bool) {
 		if ctx == nil {
@@ -306,19 +326,23 @@ func (c *Client) States(ctx context.Context) iter.Seq2[zk.State, error] {
 	}
 }
 
-// Done is closed when the session has ended for this client: it has expired, or was closed or detached.
+// Done is closed when the session has ended for this client: it has expired, or
+// was closed or detached.
 func (c *Client) Done() <-chan struct{} { return c.over }
 
-// Err returns nil while the session may be alive, then ErrSessionExpired, ErrAuthFailed or ErrClosed.
+// Err returns nil while the session may be alive, then ErrSessionExpired,
+// ErrAuthFailed or ErrClosed.
 func (c *Client) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.err
 }
 
-// Close ends the session. Before it returns, its ephemerals are deleted and its watches closed. Requests that are under way are
-// answered first. It waits at most for the session's timeout. Without a connection it does not wait, and the error says that the
-// session lives on until it expires. You may close twice.
+// Close ends the session. Before it returns, its ephemerals are deleted and its
+// watches closed. Requests that are under way are answered first. It waits at
+// most for the session's timeout. Without a connection it does not wait, and
+// the error says that the session lives on until it expires. You may close
+// twice.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	if c.state > zk.StateSuspended || c.closing {
@@ -354,8 +378,9 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// Detach lets go of the session without closing it. The session lives on until its timeout, and another Client may take it over
-// with ID, Password and LastZxid. Requests that are under way fail, and their outcome is unknown.
+// Detach lets go of the session without closing it. The session lives on until
+// its timeout, and another Client may take it over with ID, Password and
+// LastZxid. Requests that are under way fail, and their outcome is unknown.
 func (c *Client) Detach() {
 	c.finish(zk.StateClosed, zk.ErrClosed, nil)
 	<-c.stopped

@@ -28,8 +28,9 @@ type clientRequest struct {
 	body   func([]byte) []byte // appends the body; called under the client's lock
 	decode func(*jute.Decoder) // reads the body of a good reply; nil if there is none
 
-	// register sets the watch that the request asked for. It is called under the client's lock, before any event
-	// that follows the reply is looked at. watch is the path of that watch.
+	// register sets the watch that the request asked for. It is called under the
+	// client's lock, before any event that follows the reply is looked at. watch
+	// is the path of that watch.
 	register func(zk.Code)
 	watch    string
 
@@ -62,12 +63,14 @@ func (k *clientCall) finish() {
 	}
 }
 
-// supportsOpcode reports whether the client may send an opcode: with Legacy those of ZooKeeper 3.4 alone.
+// supportsOpcode reports whether the client may send an opcode: with Legacy
+// those of ZooKeeper 3.4 alone.
 func (c *Client) supportsOpcode(op opcode) bool {
 	return !c.cfg.Legacy || op < opCreate2 || op == opAuth || op == opSetWatches || op == opSASL
 }
 
-// do sends a request and waits for its answer. A read is repeated when its connection breaks; so is what never left.
+// do sends a request and waits for its answer. A read is repeated when its
+// connection breaks; so is what never left.
 func (c *Client) do(ctx context.Context, q clientRequest) error {
 	_, err := c.exchange(ctx, q)
 	return err

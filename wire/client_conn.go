@@ -32,7 +32,8 @@ type clientConn struct {
 	out    []byte        // frames to be written
 	unsent []*clientCall // those whose frames are in out
 
-	// What waits for an answer, in the order of sending. Auths and pings may be answered out of turn (WP-40).
+	// What waits for an answer, in the order of sending. Auths and pings may be
+	// answered out of turn (WP-40).
 	replies, auths, pings []*clientCall
 
 	unanswered int // of the identities that it began with
@@ -165,7 +166,8 @@ func (c *Client) dial(ctx context.Context, server string) (net.Conn, error) {
 	return tc, nil
 }
 
-// connect opens a connection and attaches the session to it (section 3 of docs/spec/wire-protocol.md).
+// connect opens a connection and attaches the session to it (section 3 of
+// docs/spec/wire-protocol.md).
 func (c *Client) connect(server string) (*clientConn, error) {
 	c.mu.Lock()
 	patience := max(c.timeout/time.Duration(len(c.cfg.Servers)), time.Second)
@@ -374,8 +376,9 @@ func (c *Client) readFrom(cn *clientConn) error {
 	}
 }
 
-// readReplyFrame reads one frame of at most limit bytes. It uses buf where that is large enough and returns what to give
-// it the next time. A length that is not true costs no memory: a long frame is read as it comes.
+// readReplyFrame reads one frame of at most limit bytes. It uses buf where that
+// is large enough and returns what to give it the next time. A length that is
+// not true costs no memory: a long frame is read as it comes.
 func readReplyFrame(r io.Reader, buf []byte, limit int) (frame, next []byte, err error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -469,8 +472,8 @@ func (c *Client) handleAuthFailure(cn *clientConn, call *clientCall) error {
 	return err
 }
 
-// seekReadWrite asks the other servers whether they serve writes, and leaves a read-only one for the first that does
-// (SS-30).
+// seekReadWrite asks the other servers whether they serve writes, and leaves a
+// read-only one for the first that does (SS-30).
 func (c *Client) seekReadWrite(ctx context.Context, cn *clientConn) {
 	for pause := 100 * time.Millisecond; ; pause = min(2*pause, time.Minute) {
 		wait := time.NewTimer(pause)

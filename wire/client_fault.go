@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// fault is a failure to connect that retrying cannot cure: the user has to correct the configuration.
+// fault is a failure to connect that retrying cannot cure: the user has to
+// correct the configuration.
 type fault struct {
 	error
 	why   string // and what to do
@@ -28,16 +29,19 @@ func (f *fault) Error() string {
 	return f.why + ": " + f.error.Error()
 }
 
-// guesses is how often a guess must hold, one time after the other: a server that has too much to do hangs up as well.
+// guesses is how often a guess must hold, one time after the other: a server
+// that has too much to do hangs up as well.
 const guesses = 3
 
-// suspect is a failure that may be a fault: the server hung up before it had said anything, as those do that do not speak TLS
-// where the client does, or the other way round.
+// suspect is a failure that may be a fault: the server hung up before it had
+// said anything, as those do that do not speak TLS where the client does, or
+// the other way round.
 type suspect struct{ error }
 
 func (s suspect) Unwrap() error { return s.error }
 
-// classifyFailure makes a fault of err if it is one. conf is nil without TLS, and silent says that nothing was heard of the server.
+// classifyFailure makes a fault of err if it is one. conf is nil without TLS,
+// and silent says that nothing was heard of the server.
 func classifyFailure(err error, conf *tls.Config, silent bool) error {
 	why := ""
 	var (
@@ -83,8 +87,9 @@ const (
 	withTLS = "the server speaks TLS on this port: connect with ClientConfig.TLS, or with zkctl --ca"
 )
 
-// certificateAlerts are what servers answer to a certificate, or to none, in the words of package tls, which has no other
-// way to tell alerts apart. Java's servers say handshake failure where there is none.
+// certificateAlerts are what servers answer to a certificate, or to none, in
+// the words of package tls, which has no other way to tell alerts apart. Java's
+// servers say handshake failure where there is none.
 var certificateAlerts = map[string]bool{
 	"tls: certificate required":          true,
 	"tls: bad certificate":               true,
@@ -154,8 +159,9 @@ func (c *Client) diagnoseFailure(h *dialFailures, server string, err error) erro
 	return err
 }
 
-// findTLSMismatch asks a server that hangs up whether it speaks TLS where this client does not, or the other way round. It returns
-// what to say of that, "" if it is not so.
+// findTLSMismatch asks a server that hangs up whether it speaks TLS where this
+// client does not, or the other way round. It returns what to say of that, ""
+// if it is not so.
 func (c *Client) findTLSMismatch(server string) string {
 	plain := c.probe(server, func(ctx context.Context, nc net.Conn) bool {
 		answer := sendWord(nc, "isro")

@@ -34,7 +34,8 @@ func (c *Client) local(full string) string {
 	return full
 }
 
-// newPathRequest starts a request on a znode, whose path it looks at before anything is sent (DM-10).
+// newPathRequest starts a request on a znode, whose path it looks at before
+// anything is sent (DM-10).
 func (c *Client) newPathRequest(op opcode, name, path string) (clientRequest, error) {
 	q := clientRequest{op: op, name: name, path: path, size: len(c.chroot) + len(path)}
 	if err := zk.ValidPath(path); err != nil {
@@ -57,10 +58,12 @@ func (c *Client) Get(ctx context.Context, path string) ([]byte, zk.Stat, error) 
 	return data, st, err
 }
 
-// GetW is Get with a one-shot watch on the znode's data. The channel yields one event and is then closed. The event comes when
-// the znode is changed or deleted; if the session ends first, it is EventSession. When ctx ends, the channel is closed without an
-// event. The watch survives a change of servers, and reports changes that it has missed meanwhile with zxid -1. If Get
-// fails, no watch is left.
+// GetW is Get with a one-shot watch on the znode's data. The channel yields one
+// event and is then closed. The event comes when the znode is changed or
+// deleted; if the session ends first, it is EventSession. When ctx ends, the
+// channel is closed without an event. The watch survives a change of servers,
+// and reports changes that it has missed meanwhile with zxid -1. If Get fails,
+// no watch is left.
 func (c *Client) GetW(ctx context.Context, path string) ([]byte, zk.Stat, <-chan zk.Event, error) {
 	return c.get(ctx, path, true)
 }
@@ -92,8 +95,9 @@ func (c *Client) Exists(ctx context.Context, path string) (zk.Stat, bool, error)
 	return st, ok, err
 }
 
-// ExistsW is Exists with a one-shot watch, which it sets whether or not the znode exists. The channel yields one event when the
-// znode is created, changed or deleted. Otherwise it works as GetW.
+// ExistsW is Exists with a one-shot watch, which it sets whether or not the
+// znode exists. The channel yields one event when the znode is created, changed
+// or deleted. Otherwise it works as GetW.
 func (c *Client) ExistsW(ctx context.Context, path string) (zk.Stat, bool, <-chan zk.Event, error) {
 	return c.exists(ctx, path, true)
 }
@@ -134,8 +138,9 @@ func (c *Client) Children(ctx context.Context, path string) ([]string, zk.Stat, 
 	return names, st, err
 }
 
-// ChildrenW is Children with a one-shot watch on the znode's children. The channel yields one event when a child is created or
-// deleted, or the znode itself is deleted. Otherwise it works as GetW.
+// ChildrenW is Children with a one-shot watch on the znode's children. The
+// channel yields one event when a child is created or deleted, or the znode
+// itself is deleted. Otherwise it works as GetW.
 func (c *Client) ChildrenW(ctx context.Context, path string) ([]string, zk.Stat, <-chan zk.Event, error) {
 	return c.children(ctx, path, true)
 }
@@ -184,7 +189,8 @@ func (c *Client) Descendants(ctx context.Context, path string) (int, error) {
 	return int(n), nil
 }
 
-// Ephemerals lists the paths of this session's ephemerals that start with prefix, compared as text, in byte order.
+// Ephemerals lists the paths of this session's ephemerals that start with
+// prefix, compared as text, in byte order.
 func (c *Client) Ephemerals(ctx context.Context, prefix string) ([]string, error) {
 	var paths []string
 	q := clientRequest{op: opGetEphemerals, name: "ephemerals", path: prefix, size: len(prefix), read: true,
@@ -199,8 +205,8 @@ func (c *Client) Ephemerals(ctx context.Context, prefix string) ([]string, error
 	return paths, nil
 }
 
-// GetACL returns a znode's access control list. Without PermAdmin the hashes of digest identities are hidden.
-// Errors: ErrNoNode, ErrNoAuth.
+// GetACL returns a znode's access control list. Without PermAdmin the hashes of
+// digest identities are hidden. Errors: ErrNoNode, ErrNoAuth.
 func (c *Client) GetACL(ctx context.Context, path string) ([]zk.ACL, zk.Stat, error) {
 	q, err := c.newPathRequest(opGetACL, "get acl", path)
 	if err != nil {
@@ -217,8 +223,9 @@ func (c *Client) GetACL(ctx context.Context, path string) ([]zk.ACL, zk.Stat, er
 	return r.acl, r.st, nil
 }
 
-// SetACL replaces a znode's access control list if its aversion is the one given, or AnyVersion. Errors:
-// ErrNoNode, ErrNoAuth, ErrBadVersion, ErrInvalidACL, and those of every write.
+// SetACL replaces a znode's access control list if its aversion is the one
+// given, or AnyVersion. Errors: ErrNoNode, ErrNoAuth, ErrBadVersion,
+// ErrInvalidACL, and those of every write.
 func (c *Client) SetACL(ctx context.Context, path string, acl []zk.ACL, version int32) (zk.Stat, error) {
 	q, err := c.newPathRequest(opSetACL, "set acl", path)
 	if err != nil {
@@ -250,8 +257,9 @@ func (c *Client) Ping(ctx context.Context) error {
 	return c.do(ctx, clientRequest{op: opPing, name: "ping", read: true, body: noBody})
 }
 
-// AddAuth adds identities to the session, on this connection and all later ones. If the server refuses one, the session
-// ends for this client with ErrAuthFailed.
+// AddAuth adds identities to the session, on this connection and all later
+// ones. If the server refuses one, the session ends for this client with
+// ErrAuthFailed.
 func (c *Client) AddAuth(ctx context.Context, auth ...zk.Auth) error {
 	for _, a := range auth {
 		a.Cred = bytes.Clone(a.Cred)
@@ -292,8 +300,9 @@ func (c *Client) Identities(ctx context.Context) ([]zk.Identity, error) {
 	return ids, nil
 }
 
-// SASL sends one token of a SASL exchange, and returns the server's. A server without SASL answers nil, or refuses with
-// ErrAuthFailed, as a Server without users does.
+// SASL sends one token of a SASL exchange, and returns the server's. A server
+// without SASL answers nil, or refuses with ErrAuthFailed, as a Server without
+// users does.
 func (c *Client) SASL(ctx context.Context, token []byte) ([]byte, error) {
 	token = append([]byte{}, token...) // never null: ZooKeeper 3.8.0 would close the connection
 	var answer []byte
@@ -309,7 +318,8 @@ func (c *Client) SASL(ctx context.Context, token []byte) ([]byte, error) {
 // configPath is where an ensemble publishes who its members are (OP-40). No chroot applies to it.
 const configPath = "/zookeeper/config"
 
-// Config returns the members of the ensemble, with one "server.ID=..." line for each, and then the version.
+// Config returns the members of the ensemble, with one "server.ID=..." line for
+// each, and then the version.
 func (c *Client) Config(ctx context.Context) (string, zk.Stat, error) {
 	var r struct {
 		text string
@@ -324,9 +334,10 @@ func (c *Client) Config(ctx context.Context) (string, zk.Stat, error) {
 	return r.text, r.st, nil
 }
 
-// Reconfig changes the members of the ensemble. Give it the ids of those that leave and "server.ID=..." lines for those that
-// join, or a whole new list in members. from is the version that the configuration must have, or -1 for any. It returns
-// the new configuration.
+// Reconfig changes the members of the ensemble. Give it the ids of those that
+// leave and "server.ID=..." lines for those that join, or a whole new list in
+// members. from is the version that the configuration must have, or -1 for any.
+// It returns the new configuration.
 func (c *Client) Reconfig(
 	ctx context.Context, joining, leaving, members []string, from int64,
 ) (string, zk.Stat, error) {

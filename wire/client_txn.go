@@ -13,8 +13,9 @@ import (
 	"github.com/zk/zk/internal/jute"
 )
 
-// Op is one step of a Client's transaction. Make it with the functions below, which are those of zk.Op as far as the protocol
-// allows. The zero Op is invalid. An Op is a plain value, and you may use it again.
+// Op is one step of a Client's transaction. Make it with the functions below,
+// which are those of zk.Op as far as the protocol allows. The zero Op is
+// invalid. An Op is a plain value, and you may use it again.
 type Op struct {
 	op      opcode
 	path    string
@@ -26,8 +27,8 @@ type Op struct {
 	version int32
 }
 
-// OpCreate creates a znode. Data is copied; nil is stored as null. The default ACL is zk.OpenACL. zk.Parents
-// is not part of the protocol.
+// OpCreate creates a znode. Data is copied; nil is stored as null. The default
+// ACL is zk.OpenACL. zk.Parents is not part of the protocol.
 func OpCreate(path string, data []byte, mode zk.CreateMode) Op {
 	return Op{op: opCreate2, path: path, data: bytes.Clone(data), mode: mode, acl: zk.OpenACL()}
 }
@@ -49,8 +50,8 @@ func (o Op) WithACL(acl ...zk.ACL) Op {
 	return o
 }
 
-// WithTTL gives a create a time to live, in whole milliseconds from 1 to 2^40-1. It works only with zk.Persistent and
-// zk.Sequential.
+// WithTTL gives a create a time to live, in whole milliseconds from 1 to
+// 2^40-1. It works only with zk.Persistent and zk.Sequential.
 func (o Op) WithTTL(d time.Duration) Op {
 	o.ttl, o.hasTTL = d, true
 	return o
@@ -175,10 +176,13 @@ func (c *Client) Do(ctx context.Context, op Op) (zk.Result, error) {
 	return r, nil
 }
 
-// Create creates a znode with the ACL zk.OpenACL, and returns it. Its path includes the sequence number, if you asked for one.
-// Data is copied, and nil is stored as null. With ClientConfig.Legacy the Stat is zero. For another ACL, or a time to live, use
-// OpCreate and Do. Errors: ErrNodeExists, ErrNoNode (parent), ErrNoChildrenForEphemerals, ErrNoAuth, ErrQuotaExceeded,
-// ErrTooLarge, ErrBadArguments, and those of every write: ErrUnavailable with MaybeApplied, ErrSessionExpired, ErrClosed.
+// Create creates a znode with the ACL zk.OpenACL, and returns it. Its path
+// includes the sequence number, if you asked for one. Data is copied, and nil
+// is stored as null. With ClientConfig.Legacy the Stat is zero. For another
+// ACL, or a time to live, use OpCreate and Do. Errors: ErrNodeExists, ErrNoNode
+// (parent), ErrNoChildrenForEphemerals, ErrNoAuth, ErrQuotaExceeded,
+// ErrTooLarge, ErrBadArguments, and those of every write: ErrUnavailable with
+// MaybeApplied, ErrSessionExpired, ErrClosed.
 func (c *Client) Create(ctx context.Context, path string, data []byte, mode zk.CreateMode) (zk.Znode, error) {
 	r, err := c.Do(ctx, OpCreate(path, data, mode))
 	if err != nil {
@@ -187,15 +191,17 @@ func (c *Client) Create(ctx context.Context, path string, data []byte, mode zk.C
 	return zk.Znode{Path: r.Path, Data: string(data), Stat: r.Stat}, nil
 }
 
-// Set replaces a znode's data if its version is the one given, or zk.AnyVersion. Errors: ErrNoNode, ErrBadVersion,
-// ErrNoAuth, ErrQuotaExceeded, ErrTooLarge, and those of every write.
+// Set replaces a znode's data if its version is the one given, or
+// zk.AnyVersion. Errors: ErrNoNode, ErrBadVersion, ErrNoAuth, ErrQuotaExceeded,
+// ErrTooLarge, and those of every write.
 func (c *Client) Set(ctx context.Context, path string, data []byte, version int32) (zk.Stat, error) {
 	r, err := c.Do(ctx, OpSet(path, data, version))
 	return r.Stat, err
 }
 
-// Delete removes a znode without children if its version is the one given, or zk.AnyVersion. Errors: ErrNoNode, ErrNotEmpty,
-// ErrBadVersion, ErrNoAuth, and those of every write.
+// Delete removes a znode without children if its version is the one given, or
+// zk.AnyVersion. Errors: ErrNoNode, ErrNotEmpty, ErrBadVersion, ErrNoAuth, and
+// those of every write.
 func (c *Client) Delete(ctx context.Context, path string, version int32) error {
 	_, err := c.Do(ctx, OpDelete(path, version))
 	return err
@@ -229,8 +235,8 @@ func (c *Client) steps(d *jute.Decoder, want int) (steps []clientStep) {
 	}
 }
 
-// Txn performs all steps or none, under one zxid. If a step fails, errors.AsType finds a *zk.TxnError. A
-// transaction may have no steps.
+// Txn performs all steps or none, under one zxid. If a step fails,
+// errors.AsType finds a *zk.TxnError. A transaction may have no steps.
 func (c *Client) Txn(ctx context.Context, ops ...Op) ([]zk.Result, error) {
 	q := clientRequest{op: opMulti, name: "txn"}
 	bodies := make([]func([]byte) []byte, len(ops))

@@ -11,7 +11,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// The tables of watches: the three one-shot ones that setWatches names (WT-31), and the two persistent ones.
+// The tables of watches: the three one-shot ones that setWatches names (WT-31),
+// and the two persistent ones.
 const (
 	watchData = iota
 	watchExist
@@ -104,8 +105,8 @@ func (t *clientWatches) endAll(s zk.State, err error) {
 	}
 }
 
-// send hands an event to a persistent watcher. Its channel has room for limit events, for the marker that says that
-// there were more, and for EventSession.
+// send hands an event to a persistent watcher. Its channel has room for limit
+// events, for the marker that says that there were more, and for EventSession.
 func (w *clientWatcher) send(ev zk.Event) {
 	switch {
 	case w.only != 0 && ev.Type != w.only && ev.Type != zk.EventOverflow:
@@ -155,7 +156,8 @@ func (t *clientWatches) deliver(c *Client, ev zk.Event) {
 // setWatchesBatch is how many bytes of paths go into one request (WT-30).
 const setWatchesBatch = 128 << 10
 
-// restore asks a new connection for all watches. What changed since is reported at once, for the one-shot ones.
+// restore asks a new connection for all watches. What changed since is reported
+// at once, for the one-shot ones.
 func (t *clientWatches) restore(cn *clientConn, since zk.Zxid) {
 	var batch [watchTableCount][]string
 	size := 0
@@ -200,7 +202,8 @@ func (t *clientWatches) resync() {
 	}
 }
 
-// watchOnce makes a read set a one-shot watch in the table that its answer selects. ctx governs the watch as well.
+// watchOnce makes a read set a one-shot watch in the table that its answer
+// selects. ctx governs the watch as well.
 func (c *Client) watchOnce(ctx context.Context, q *clientRequest, table func(zk.Code) int, to **clientWatcher) {
 	q.watch = c.full(q.path)
 	exists := q.op == opExists
@@ -252,7 +255,8 @@ func (c *Client) unwatch(w *clientWatcher, err error) {
 			continue
 		}
 		if i == w.table || w.table < watchPersistent {
-			// One-shot: its event will be dropped. On ZooKeeper 3.8.0, removing it would remove a persistent watch too.
+			// One-shot: its event will be dropped. On ZooKeeper 3.8.0, removing it would
+			// remove a persistent watch too.
 			return
 		}
 		t = watchTypes[w.table]
@@ -265,7 +269,8 @@ func watchTypeBody(full string, t zk.WatchType) func([]byte) []byte {
 	return func(b []byte) []byte { return appendInt(appendString(b, full), int32(t)) }
 }
 
-// CheckWatches returns nil if the server has such a watch of this client on path, and ErrNoWatch if not.
+// CheckWatches returns nil if the server has such a watch of this client on
+// path, and ErrNoWatch if not.
 func (c *Client) CheckWatches(ctx context.Context, path string, t zk.WatchType) error {
 	return c.do(ctx, clientRequest{
 		op: opCheckWatches, name: "check watches", path: path, size: len(path), read: true,
@@ -273,8 +278,9 @@ func (c *Client) CheckWatches(ctx context.Context, path string, t zk.WatchType) 
 	})
 }
 
-// RemoveWatches removes all watches of a type that this client has on path, including those of other goroutines. Their channels are closed
-// without an event. The error is ErrNoWatch if there were none.
+// RemoveWatches removes all watches of a type that this client has on path,
+// including those of other goroutines. Their channels are closed without an
+// event. The error is ErrNoWatch if there were none.
 func (c *Client) RemoveWatches(ctx context.Context, path string, t zk.WatchType) error {
 	full := c.full(path)
 	q := clientRequest{
@@ -284,8 +290,9 @@ func (c *Client) RemoveWatches(ctx context.Context, path string, t zk.WatchType)
 	return c.do(ctx, q)
 }
 
-// ForgetWatches is RemoveWatches for when no server can be reached: it sends no request. A server that still has the watches may send events, which
-// the client drops.
+// ForgetWatches is RemoveWatches for when no server can be reached: it sends no
+// request. A server that still has the watches may send events, which the
+// client drops.
 func (c *Client) ForgetWatches(path string, t zk.WatchType) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -308,13 +315,16 @@ func (c *Client) forgetWatches(full string, t zk.WatchType) (some bool) {
 	return some
 }
 
-// Watch is a persistent watch of a Client. It remains after an event and after a change of servers. It ends with its context,
-// with Close, or with the session. It is safe for concurrent use.
+// Watch is a persistent watch of a Client. It remains after an event and after
+// a change of servers. It ends with its context, with Close, or with the
+// session. It is safe for concurrent use.
 type Watch struct{ w *clientWatcher }
 
-// Watch reports what happens to path, which need not exist. It ends with ctx, with Close, or with the session. At
-// most ClientConfig.WatchBuffer events wait for a slow consumer. EventOverflow says that events were lost, because the consumer
-// was too slow, or because the client had no connection: read again, then go on.
+// Watch reports what happens to path, which need not exist. It ends with ctx,
+// with Close, or with the session. At most ClientConfig.WatchBuffer events wait
+// for a slow consumer. EventOverflow says that events were lost, because the
+// consumer was too slow, or because the client had no connection: read again,
+// then go on.
 func (c *Client) Watch(ctx context.Context, path string, kind zk.WatchKind) (*Watch, error) {
 	mode, table, only := int32(0), watchPersistent, zk.EventType(0)
 	switch kind {
@@ -347,11 +357,13 @@ func (c *Client) Watch(ctx context.Context, path string, kind zk.WatchKind) (*Wa
 	return &Watch{w}, nil
 }
 
-// Events returns the channel of events, in the order of zxids. It is closed after an EventSession if the session is over, and
-// without one if the caller has ended the watch.
+// Events returns the channel of events, in the order of zxids. It is closed
+// after an EventSession if the session is over, and without one if the caller
+// has ended the watch.
 func (w *Watch) Events() <-chan zk.Event { return w.w.ch }
 
-// Err returns why Events was closed: ctx's error, ErrSessionExpired, or ErrClosed after Close. Before that it is nil.
+// Err returns why Events was closed: ctx's error, ErrSessionExpired, or
+// ErrClosed after Close. Before that it is nil.
 func (w *Watch) Err() error {
 	w.w.c.mu.Lock()
 	defer w.w.c.mu.Unlock()
@@ -361,7 +373,8 @@ func (w *Watch) Err() error {
 // Close ends the watch. You may close twice.
 func (w *Watch) Close() { w.w.c.unwatch(w.w, zk.ErrClosed) }
 
-// All yields the events, and at the end the error that ended the watch. If you leave the loop, the watch is closed.
+// All yields the events, and at the end the error that ended the watch. If you
+// leave the loop, the watch is closed.
 func (w *Watch) All() iter.Seq2[zk.Event, error] {
 	return func(yield func(zk.Event, error) bool) {
 		defer w.Close()

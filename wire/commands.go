@@ -25,8 +25,8 @@ type command struct {
 	answer  func(s *Server, ctx context.Context, args map[string][]string) (fields, error)
 }
 
-// commands have the fields of ZooKeeper's, in which ids of sessions are decimal numbers (OP-5). Those that are not here have
-// nothing that they could tell.
+// commands have the fields of ZooKeeper's, in which ids of sessions are decimal
+// numbers (OP-5). Those that are not here have nothing that they could tell.
 func commands() []command {
 	return []command{
 		{"configuration conf config", false, false, (*Server).reportConfiguration},
@@ -147,8 +147,9 @@ func (s *Server) Commands() (names []string) {
 	return names
 }
 
-// Command answers a command of ZooKeeper's AdminServer, under any of its names, with the fields of its JSON. "command" and
-// "error" are always there. Commands that change something do so only if change is set. The server need not serve.
+// Command answers a command of ZooKeeper's AdminServer, under any of its names,
+// with the fields of its JSON. "command" and "error" are always there. Commands
+// that change something do so only if change is set. The server need not serve.
 func (s *Server) Command(ctx context.Context, name string, args map[string][]string, change bool) map[string]any {
 	answer, own, why := fields{}, name, ""
 	i := slices.IndexFunc(commands(), func(c command) bool {

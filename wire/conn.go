@@ -27,12 +27,14 @@ var (
 	errSuspended = errors.New("the leader does not confirm the session")
 )
 
-// conn is one connection of a client. Two goroutines serve it. The first reads requests, puts them into the queue and
-// hands writes to the member; the second answers them in their order, and runs each read when its turn comes. Events
+// conn is one connection of a client. Two goroutines serve it. The first reads
+// requests, puts them into the queue and hands writes to the member; the second
+// answers them in their order, and runs each read when its turn comes. Events
 // are put in by the member, under its locks.
 //
-// A write is handed over only while no read waits before it: otherwise it might be applied, and the read would see it
-// (CG-2). So when a read's turn comes, no write of this connection is under way.
+// A write is handed over only while no read waits before it: otherwise it might
+// be applied, and the read would see it (CG-2). So when a read's turn comes, no
+// write of this connection is under way.
 type conn struct {
 	srv    *Server
 	nc     net.Conn // to read from and write to: TLS, if there is TLS
@@ -79,7 +81,8 @@ type conn struct {
 	events eventQueue
 }
 
-// maxInflight is how many writes of one connection are under way at once: done has room for as many.
+// maxInflight is how many writes of one connection are under way at once: done
+// has room for as many.
 const maxInflight = 256
 
 func newConn(s *Server, nc net.Conn, addr netip.Addr, p port) *conn {
@@ -105,7 +108,8 @@ func signal(c chan struct{}) {
 	}
 }
 
-// end cuts the connection off. It may be called from anywhere, also by the member under its locks, and again.
+// end cuts the connection off. It may be called from anywhere, also by the
+// member under its locks, and again.
 func (c *conn) end(why error) {
 	c.cancel(why)
 	c.raw.Close()
@@ -160,7 +164,8 @@ func (c *conn) serve() {
 	}
 }
 
-// armDeadline sets the deadline of the next read. It is not moved for each of them: that would cost more than the read.
+// armDeadline sets the deadline of the next read. It is not moved for each of
+// them: that would cost more than the read.
 func (c *conn) armDeadline() error {
 	if !c.until.IsZero() {
 		return c.raw.SetReadDeadline(c.until)
@@ -265,8 +270,8 @@ func (c *conn) submitLocked() {
 	}
 }
 
-// submit hands over a write. If it is to make ephemerals for a local session, and may, the ensemble hears of the session
-// first (SS-23).
+// submit hands over a write. If it is to make ephemerals for a local session,
+// and may, the ensemble hears of the session first (SS-23).
 func (c *conn) submit(r *request) *zk.Call {
 	if c.srv.UpgradeLocalSessions && r.ephemeral() {
 		if err := c.listener.Upgrade(c.ctx); err != nil {
@@ -279,8 +284,9 @@ func (c *conn) submit(r *request) *zk.Call {
 	return c.listener.Go(c.ctx, c.done, r.ops...)
 }
 
-// head returns a copy of the oldest request, having handed it over if it is a write. Where there is none it returns the
-// events that are there: whatever is asked for from now on comes after them.
+// head returns a copy of the oldest request, having handed it over if it is a
+// write. Where there is none it returns the events that are there: whatever is
+// asked for from now on comes after them.
 func (c *conn) head() (r request, ok bool, events []zk.Event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -293,7 +299,8 @@ func (c *conn) head() (r request, ok bool, events []zk.Event) {
 	return *c.queue.at(0), true, nil
 }
 
-// pop takes the oldest request off, now that it is answered, and hands over the writes that waited for it.
+// pop takes the oldest request off, now that it is answered, and hands over the
+// writes that waited for it.
 func (c *conn) pop() {
 	c.srv.stats.outstanding.Add(-1)
 	c.mu.Lock()
@@ -388,7 +395,8 @@ func (c *conn) await(call *zk.Call) bool {
 	}
 }
 
-// flushAt is how many bytes of answers make up a write; fewer are sent when nothing more can be answered at once.
+// flushAt is how many bytes of answers make up a write; fewer are sent when
+// nothing more can be answered at once.
 const flushAt = 64 << 10
 
 // flush sends what is to be sent.
@@ -429,8 +437,8 @@ func (c *conn) finish() {
 
 var past = time.Unix(1, 0)
 
-// linger waits, for a short time, until the client has hung up: closing a socket with unread bytes would take back what
-// was sent.
+// linger waits, for a short time, until the client has hung up: closing a
+// socket with unread bytes would take back what was sent.
 func (c *conn) linger() {
 	if t, ok := c.nc.(interface{ CloseWrite() error }); ok {
 		t.CloseWrite()

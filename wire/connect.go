@@ -13,8 +13,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// open is the beginning of a connection: TLS, a four-letter word, or the handshake. It reports whether the client has a
-// session now.
+// open is the beginning of a connection: TLS, a four-letter word, or the
+// handshake. It reports whether the client has a session now.
 func (c *conn) open() bool {
 	err := c.startTLS()
 	var first []byte
@@ -52,8 +52,9 @@ func (c *conn) open() bool {
 	return c.connect(&q)
 }
 
-// catchUp is how long a client is kept waiting that has seen more than this member has applied, or whose member has no
-// leader; then it is sent away (SS-17, WP-16).
+// catchUp is how long a client is kept waiting that has seen more than this
+// member has applied, or whose member has no leader; then it is sent away
+// (SS-17, WP-16).
 const catchUp = 200 * time.Millisecond
 
 // connect opens a session, or attaches one (WP-13, WP-14).
@@ -133,7 +134,8 @@ func (c *conn) connect(q *connectRequest) bool {
 	return true // the response goes out with the first answers, or at once
 }
 
-// identities are what is known of a client before it says anything: its address (DM-108) and its certificate (DM-109).
+// identities are what is known of a client before it says anything: its address
+// (DM-108) and its certificate (DM-109).
 func (c *conn) identities() (list []zk.Auth) {
 	if c.addr.IsValid() {
 		list = append(list, zk.Auth{Scheme: "ip", Cred: []byte(c.addr.String())})

@@ -9,8 +9,9 @@ import (
 	"sync"
 )
 
-// frames takes a stream of bytes apart into frames. An idle one holds no more than its small array: a connection that
-// waits for its next request costs little.
+// frames takes a stream of bytes apart into frames. An idle one holds no more
+// than its small array: a connection that waits for its next request costs
+// little.
 type frames struct {
 	from  io.Reader
 	limit int          // bytes of one frame
@@ -26,8 +27,9 @@ const readChunk = 16 << 10
 
 var readPool = sync.Pool{New: func() any { return new([readChunk]byte) }}
 
-// next returns the next frame; it is valid until the following call. errFrameTooLarge is returned for a length that is
-// negative or beyond the limit, io.EOF at the end.
+// next returns the next frame; it is valid until the following call.
+// errFrameTooLarge is returned for a length that is negative or beyond the
+// limit, io.EOF at the end.
 func (f *frames) next() ([]byte, error) {
 	if err := f.need(4); err != nil {
 		return nil, err
@@ -75,8 +77,8 @@ func (f *frames) need(n int) error {
 	return nil
 }
 
-// room makes space for another read. A buffer grows with what has arrived, to twice that, so that an announced length
-// alone takes no memory.
+// room makes space for another read. A buffer grows with what has arrived, to
+// twice that, so that an announced length alone takes no memory.
 func (f *frames) room(n int) {
 	have := f.w - f.r
 	switch {

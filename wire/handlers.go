@@ -12,7 +12,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// The answers to requests that are not writes. Each runs when its turn comes, on the second goroutine.
+// The answers to requests that are not writes. Each runs when its turn comes,
+// on the second goroutine.
 
 func handlePing(_ *conn, _ *request, b []byte) ([]byte, zk.Zxid, error) { return b, 0, nil }
 
@@ -94,8 +95,8 @@ func handleSetWatches(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 
 var errScheme = errors.New("wire: a client may not claim this scheme")
 
-// handleAuth believes a client that knows a password, and nothing else that it says about itself; its address is known
-// already (DM-111).
+// handleAuth believes a client that knows a password, and nothing else that it
+// says about itself; its address is known already (DM-111).
 func handleAuth(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	a := r.body.(*authPacket)
 	switch a.scheme {

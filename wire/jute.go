@@ -10,8 +10,9 @@ import (
 	"github.com/zk/zk/internal/jute"
 )
 
-// Jute is the protocol's encoding: big-endian integers, and strings, buffers and vectors behind a 32-bit length of
-// which -1 means null (section 2 of docs/spec/wire-protocol.md). This file writes it, and package jute reads it.
+// Jute is the protocol's encoding: big-endian integers, and strings, buffers
+// and vectors behind a 32-bit length of which -1 means null (section 2 of
+// docs/spec/wire-protocol.md). This file writes it, and package jute reads it.
 
 var errMalformed = errors.New("wire: malformed record")
 

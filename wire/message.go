@@ -99,7 +99,8 @@ func (r *connectRequest) decode(d *jute.Decoder) error {
 	return d.Err()
 }
 
-// connectResponse is the first frame of a server. The zero value, with a zero password, refuses a session (WP-14).
+// connectResponse is the first frame of a server. The zero value, with a zero
+// password, refuses a session (WP-14).
 type connectResponse struct {
 	timeout  int32 // milliseconds
 	session  int64

@@ -45,8 +45,8 @@ var requestNames = map[opcode]string{
 	opCloseSession:    "close_session",
 }
 
-// emitMeasurements says the part of mntr that is counted and measured over time (OP-20). Keys that are not there, and why, are in
-// docs/compatibility.md.
+// emitMeasurements says the part of mntr that is counted and measured over time
+// (OP-20). Keys that are not there, and why, are in docs/compatibility.md.
 func (s *Server) emitMeasurements(ctx context.Context, mode string, st *Stats, m *zk.Stats, emit func(string, any)) {
 	emit("quorum_ack_latency", m.Commits)
 	emit("fsynctime", m.LogWrites)
@@ -132,8 +132,8 @@ var detailed = map[string]bool{
 	"write_final_proc_time_ms": true,
 }
 
-// emitFlat says a figure as mntr has it: a summary is five keys, or nine, with times in ms; what there is of each namespace begins
-// with its name.
+// emitFlat says a figure as mntr has it: a summary is five keys, or nine, with
+// times in ms; what there is of each namespace begins with its name.
 func emitFlat(key string, value any, emit func(key string, value any)) {
 	switch v := value.(type) {
 	case zk.Summary[time.Duration]:
@@ -181,7 +181,8 @@ func proposalSizes(m *zk.Stats) (last, lowest, highest int64) {
 
 const quotaRoot = "/zookeeper/quota"
 
-// quotas says limits and usage, summed up by namespace (DM-78). A hard limit goes before a soft one.
+// quotas says limits and usage, summed up by namespace (DM-78). A hard limit
+// goes before a soft one.
 func (s *Server) quotas(ctx context.Context, emit func(string, any)) {
 	sums := map[string]map[string]int64{}
 	err := s.Member.View(ctx, func(v *zk.View) error {
@@ -225,7 +226,8 @@ func (s *Server) quotas(ctx context.Context, emit func(string, any)) {
 	}
 }
 
-// quotaFields reads the text of a quota's znode, such as "count=1,bytes=2=;byteHardLimit=3" (DM-71).
+// quotaFields reads the text of a quota's znode, such as
+// "count=1,bytes=2=;byteHardLimit=3" (DM-71).
 func quotaFields(text string) map[string]int64 {
 	fields := map[string]int64{}
 	for f := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ',' || r == ';' }) {

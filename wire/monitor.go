@@ -61,8 +61,9 @@ func (s *Server) portOf(p port) int {
 	return -1
 }
 
-// dump answers with the ensemble's sessions and ephemerals, and this server's connections. When a session expires the
-// leader alone knows, so the time is the latest there can be.
+// dump answers with the ensemble's sessions and ephemerals, and this server's
+// connections. When a session expires the leader alone knows, so the time is
+// the latest there can be.
 func (s *Server) dump(ctx context.Context) string {
 	sessions, err := s.Member.Sessions(ctx)
 	if err != nil {
@@ -134,9 +135,10 @@ func (s *Server) monitor(ctx context.Context) string {
 	return b.String()
 }
 
-// Figures yields ZooKeeper's metrics by their names, as far as zk has something for them to show. They are those of mntr,
-// for programs that show figures in another way. A value is a string, an int64, a float64, a zk.Summary of times or numbers, or a
-// map from namespaces to numbers or their summaries.
+// Figures yields ZooKeeper's metrics by their names, as far as zk has something
+// for them to show. They are those of mntr, for programs that show figures in
+// another way. A value is a string, an int64, a float64, a zk.Summary of times
+// or numbers, or a map from namespaces to numbers or their summaries.
 func (s *Server) Figures(ctx context.Context) iter.Seq2[string, any] {
 	return func(yield func(string, any) bool) {
 		if s.Member == nil {

@@ -7,8 +7,9 @@ import (
 	"github.com/zk/zk/internal/jute"
 )
 
-// decodeMulti reads the steps of a multi up to its end. A step that may not be there makes the whole undecodable
-// (DM-55, WP-33). The opcodes of the steps are kept for the answer.
+// decodeMulti reads the steps of a multi up to its end. A step that may not be
+// there makes the whole undecodable (DM-55, WP-33). The opcodes of the steps
+// are kept for the answer.
 func decodeMulti(d *jute.Decoder, r *request) {
 	var kinds []opcode
 	for {
@@ -42,8 +43,9 @@ func decodeMulti(d *jute.Decoder, r *request) {
 	r.body = kinds
 }
 
-// stepOpcode is what a create comes to among the steps of a multi: there ZooKeeper goes by the flags first, and only
-// createTTL brings the time to live that two of them need (WP-31).
+// stepOpcode is what a create comes to among the steps of a multi: there
+// ZooKeeper goes by the flags first, and only createTTL brings the time to live
+// that two of them need (WP-31).
 func stepOpcode(op opcode, flags int32) opcode {
 	switch {
 	case flags == flagContainer:
@@ -58,7 +60,8 @@ func stepOpcode(op opcode, flags int32) opcode {
 	return op
 }
 
-// appendMulti appends the results of a multi: of one that failed an error for each step (DM-58, WP-31, WP-32).
+// appendMulti appends the results of a multi: of one that failed an error for
+// each step (DM-58, WP-31, WP-32).
 func appendMulti(b []byte, r *request, call *zk.Call) []byte {
 	if call.Error != nil {
 		for _, code := range call.Codes {
@@ -83,7 +86,8 @@ func appendMulti(b []byte, r *request, call *zk.Call) []byte {
 	return multiEnd.append(b)
 }
 
-// appendStepError appends the result of a step that failed, or was rolled back with one that did: the code twice.
+// appendStepError appends the result of a step that failed, or was rolled back
+// with one that did: the code twice.
 func appendStepError(b []byte, code zk.Code) []byte {
 	return appendInt(multiHeader{op: opError, code: code}.append(b), int32(code))
 }

@@ -11,9 +11,10 @@ import (
 	"github.com/zk/zk"
 )
 
-// NamespaceStats counts the requests for one child of the root and everything below it. A transaction counts where its first step
-// is. Only reads of a single znode count. At most 256 namespaces have counters, and a server does not count those that it meets
-// later.
+// NamespaceStats counts the requests for one child of the root and everything
+// below it. A transaction counts where its first step is. Only reads of a
+// single znode count. At most 256 namespaces have counters, and a server does
+// not count those that it meets later.
 type NamespaceStats struct {
 	Read          zk.Summary[int64] // bytes of answers to reads
 	Written       zk.Summary[int64] // bytes of writes that were applied
@@ -65,7 +66,8 @@ func (s *namespaces) countReply(r *request, code zk.Code, size int) {
 	}
 }
 
-// of returns the counters of the namespace that a path is in: nil for the root, and for one too many.
+// of returns the counters of the namespace that a path is in: nil for the root,
+// and for one too many.
 func (s *namespaces) of(path string) *namespace {
 	top := topOf(path)
 	if top == "" {

@@ -16,9 +16,10 @@ import (
 // reconfigTime bounds one reconfig: a new voter has to catch up first.
 const reconfigTime = 30 * time.Second
 
-// handleReconfig changes the ensemble's members, in ZooKeeper's order of checks but for the permission, which is asked
-// for before anything is changed (OP-42). Members are added and removed one by one: where one fails, the changes before
-// it stay. This member goes last: it could do nothing more.
+// handleReconfig changes the ensemble's members, in ZooKeeper's order of checks
+// but for the permission, which is asked for before anything is changed
+// (OP-42). Members are added and removed one by one: where one fails, the
+// changes before it stay. This member goes last: it could do nothing more.
 func handleReconfig(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, reconfigTime)
 	defer cancel()
@@ -77,7 +78,8 @@ func (c *conn) reconfigure(ctx context.Context, q *reconfigRequest) (self bool, 
 	return self, 0, err
 }
 
-// changes is whom to add and whom to remove: what is asked for, or, given a full list, what leads to it (OP-43).
+// changes is whom to add and whom to remove: what is asked for, or, given a
+// full list, what leads to it (OP-43).
 func (q *reconfigRequest) changes(have []server) (join []zk.Peer, leave []string, err error) {
 	separated := func(s string) []string {
 		return strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == '\n' })
@@ -115,8 +117,9 @@ func (q *reconfigRequest) changes(have []server) (join []zk.Peer, leave []string
 	return join, leave, nil
 }
 
-// parseServer reads "server.ID=HOST:PORT:PORT:ROLE;CLIENT", of which "server.", the role and what follows the
-// semicolon may be missing. Members announce by themselves where they serve clients.
+// parseServer reads "server.ID=HOST:PORT:PORT:ROLE;CLIENT", of which "server.",
+// the role and what follows the semicolon may be missing. Members announce by
+// themselves where they serve clients.
 func parseServer(text string) (p zk.Peer, ok bool) {
 	id, rest, ok := strings.Cut(strings.TrimPrefix(strings.TrimSpace(text), "server."), "=")
 	if !ok || id == "" {

@@ -13,8 +13,9 @@ import (
 
 const maxZxid = zk.Zxid(math.MaxInt64)
 
-// closesSilently reports whether an error ends the connection without an answer: the client is to go on elsewhere, or with a new
-// connection, and what it asked for may or may not have happened (WP-28, WP-34, WP-16).
+// closesSilently reports whether an error ends the connection without an
+// answer: the client is to go on elsewhere, or with a new connection, and what
+// it asked for may or may not have happened (WP-28, WP-34, WP-16).
 func closesSilently(code zk.Code) bool {
 	switch code {
 	case zk.ErrSessionMoved, zk.ErrClosed, zk.ErrUnavailable, zk.ErrSuspended, zk.ErrNotMember, zk.ErrWiped,
@@ -37,9 +38,10 @@ func clientVisibleCode(code zk.Code) zk.Code {
 	return code
 }
 
-// reply appends the answer to a request whose turn has come, and the events that belong before it: those up to its zxid,
-// so that a client hears of a change before it can read it, and never of a later one before an earlier answer (WT-20,
-// CG-9). It reports whether the connection goes on.
+// reply appends the answer to a request whose turn has come, and the events
+// that belong before it: those up to its zxid, so that a client hears of a
+// change before it can read it, and never of a later one before an earlier
+// answer (WT-20, CG-9). It reports whether the connection goes on.
 func (c *conn) reply(r *request) bool {
 	o := operations[r.op]
 	if o != nil && o.slow && !c.flush() {
@@ -105,9 +107,10 @@ func (c *conn) reply(r *request) bool {
 	return true
 }
 
-// applied is the zxid for an answer that has none of its own: what the member has applied, and the client may know. While
-// writes of this connection are under way, events behind them are held back, and so is the zxid. None may be handed over
-// before the member has said what it has applied.
+// applied is the zxid for an answer that has none of its own: what the member
+// has applied, and the client may know. While writes of this connection are
+// under way, events behind them are held back, and so is the zxid. None may be
+// handed over before the member has said what it has applied.
 func (c *conn) applied() zk.Zxid {
 	c.mu.Lock()
 	defer c.mu.Unlock()

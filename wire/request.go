@@ -48,16 +48,17 @@ type operation struct {
 	slow   bool // it waits for others: what can be sent is sent before
 	decode func(d *jute.Decoder, r *request)
 
-	// read runs a request and appends the body of its answer. The zxid is that of the state it looked at, 0 if it
-	// did not.
+	// read runs a request and appends the body of its answer. The zxid is that of
+	// the state it looked at, 0 if it did not.
 	read func(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error)
 
 	// wrote appends the body of the answer to a write that was applied.
 	wrote func(b []byte, r *request, results []zk.Result) []byte
 }
 
-// operations is the table of section 4 of docs/spec/wire-protocol.md. What is not in it is answered with -6, and the
-// connection is closed: check outside of multi, deleteContainer, the internal ones (WP-23, DM-44, DM-53).
+// operations is the table of section 4 of docs/spec/wire-protocol.md. What is
+// not in it is answered with -6, and the connection is closed: check outside of
+// multi, deleteContainer, the internal ones (WP-23, DM-44, DM-53).
 var operations = map[opcode]*operation{
 	opPing:            {name: "PING", read: handlePing},
 	opCreate:          {name: "CREA", kind: kindWrite, decode: decodeCreate, wrote: appendPath},
@@ -89,8 +90,9 @@ var operations = map[opcode]*operation{
 	opCloseSession:    {name: "CLOS", kind: kindRead, slow: true, last: true, read: handleClose},
 }
 
-// decodeRequest reads a frame of at least 8 bytes. What it cannot make sense of it answers by itself: an unknown
-// opcode with -6, a bad body with -5 (WP-5, WP-6, WP-23). Bytes after the body are ignored.
+// decodeRequest reads a frame of at least 8 bytes. What it cannot make sense of
+// it answers by itself: an unknown opcode with -6, a bad body with -5 (WP-5,
+// WP-6, WP-23). Bytes after the body are ignored.
 func decodeRequest(frame []byte) (r request) {
 	d := newDecoder(frame)
 	var h requestHeader
@@ -115,8 +117,8 @@ func decodeRequest(frame []byte) (r request) {
 	return r
 }
 
-// auditRejected notes in the audit log a change that does not reach the session. What is no operation at all may have been meant
-// as one.
+// auditRejected notes in the audit log a change that does not reach the
+// session. What is no operation at all may have been meant as one.
 func (c *conn) auditRejected(r *request, why error) {
 	name := ""
 	switch r.op {
@@ -149,7 +151,8 @@ func (c *conn) auditRejected(r *request, why error) {
 	c.listener.Audit(name, why, attrs...)
 }
 
-// ephemeral reports whether a write asks for an ephemeral in one of the ways that upgrade a local session (SS-23, DM-67).
+// ephemeral reports whether a write asks for an ephemeral in one of the ways
+// that upgrade a local session (SS-23, DM-67).
 func (r *request) ephemeral() bool {
 	switch r.op {
 	case opCreate, opCreate2, opMulti:
@@ -243,8 +246,9 @@ func decodeSetACL(d *jute.Decoder, r *request) {
 	r.ops = []zk.Op{zk.OpSetACL(path, plainAddresses(acl), version)}
 }
 
-// plainAddresses writes the IPv4 addresses of a list as everybody does: ZooKeeper takes numbers with zeros or a sign before them,
-// which elsewhere are octal, or no address (DM-108).
+// plainAddresses writes the IPv4 addresses of a list as everybody does:
+// ZooKeeper takes numbers with zeros or a sign before them, which elsewhere are
+// octal, or no address (DM-108).
 func plainAddresses(acl []zk.ACL) []zk.ACL {
 	for i, e := range acl {
 		if e.Scheme != "ip" || strings.Count(e.ID, ".") != 3 {

@@ -13,8 +13,10 @@ import (
 	"github.com/zk/zk"
 )
 
-// Java's clients read in /zookeeper/config who the members are, and want what ZooKeeper's servers have: a number for an id,
-// and two ports that differ. Members have names and one port. So clients are shown numbers, and may name members by them.
+// Java's clients read in /zookeeper/config who the members are, and want what
+// ZooKeeper's servers have: a number for an id, and two ports that differ.
+// Members have names and one port. So clients are shown numbers, and may name
+// members by them.
 
 // server is a line of the configuration.
 type server struct {
@@ -24,8 +26,9 @@ type server struct {
 	voter        bool
 }
 
-// serversOf reads the config znode. What is no number gets one: the CRC-32 of the id, so that it stays the same when other members
-// come and go; should two have the same, the later id has the next one that is free.
+// serversOf reads the config znode. What is no number gets one: the CRC-32 of
+// the id, so that it stays the same when other members come and go; should two
+// have the same, the later id has the next one that is free.
 func serversOf(config string) (list []server, version string) {
 	taken := map[int64]bool{}
 	for line := range strings.Lines(config) {
@@ -74,7 +77,8 @@ func idOf(list []server, name string) string {
 	return list[i].id
 }
 
-// forClients is the text of the config znode as clients see it (WP-91). The ids that are no numbers are in comments.
+// forClients is the text of the config znode as clients see it (WP-91). The ids
+// that are no numbers are in comments.
 func forClients(config string) string {
 	list, version := serversOf(config)
 	if len(list) == 0 {
@@ -108,7 +112,8 @@ func forClients(config string) string {
 	return b.String() + "version=" + version
 }
 
-// clientStat is a znode's Stat as clients see it: what they read of the config znode has another length.
+// clientStat is a znode's Stat as clients see it: what they read of the config
+// znode has another length.
 func (c *conn) clientStat(path string, st zk.Stat) zk.Stat {
 	if path == configPath && st.DataLength > 0 {
 		st.DataLength = len(forClients(c.srv.ensemble(c.ctx)))
@@ -116,8 +121,9 @@ func (c *conn) clientStat(path string, st zk.Stat) zk.Stat {
 	return st
 }
 
-// announce tells the ensemble where clients reach this server, so that those of other members learn of it (WP-87). What the
-// program has said with Member.SetClientAddr counts instead.
+// announce tells the ensemble where clients reach this server, so that those of
+// other members learn of it (WP-87). What the program has said with
+// Member.SetClientAddr counts instead.
 func (s *Server) announce() {
 	s.mu.Lock()
 	addr := reachable(s.Member.Addr(), s.listeners)
@@ -130,8 +136,9 @@ func (s *Server) announce() {
 	}
 }
 
-// reachable is the address of the port for clients, the plain one if there are two; "" if clients could not reach it. A port on
-// all interfaces is reached at the host that other members dial.
+// reachable is the address of the port for clients, the plain one if there are
+// two; "" if clients could not reach it. A port on all interfaces is reached at
+// the host that other members dial.
 func reachable(member string, listeners map[net.Listener]port) string {
 	host, _, err := net.SplitHostPort(member)
 	if err != nil { // alone, or on a network of the program's own
@@ -155,7 +162,8 @@ func reachable(member string, listeners map[net.Listener]port) string {
 	return net.JoinHostPort(host, strconv.Itoa(at.Port))
 }
 
-// ensemble is the config znode's text as the state has it, empty while there has only been one member.
+// ensemble is the config znode's text as the state has it, empty while there
+// has only been one member.
 func (s *Server) ensemble(ctx context.Context) (text string) {
 	s.Member.View(ctx, func(v *zk.View) error {
 		z, err := v.Get(configPath)

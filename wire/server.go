@@ -19,21 +19,25 @@ import (
 // ErrServerClosed is what Serve returns after Shutdown or Close.
 var ErrServerClosed = errors.New("wire: server closed")
 
-// Server lets ZooKeeper's clients use an ensemble through one of its members. Set Member, and whatever else you want to change,
-// before the first call of Serve, and do not change it afterwards. Its methods are safe for concurrent use.
+// Server lets ZooKeeper's clients use an ensemble through one of its members.
+// Set Member, and whatever else you want to change, before the first call of
+// Serve, and do not change it afterwards. Its methods are safe for concurrent
+// use.
 //
-// A server tells the ensemble where it listens, so that clients of other members find it. If clients reach it at another address,
-// set that with zk.Member.SetClientAddr.
+// A server tells the ensemble where it listens, so that clients of other
+// members find it. If clients reach it at another address, set that with
+// zk.Member.SetClientAddr.
 type Server struct {
-	// Member is the member whose ensemble clients use. Session timeouts are negotiated within its MinTimeout and MaxTimeout. The server
-	// does not close it.
+	// Member is the member whose ensemble clients use. Session timeouts are
+	// negotiated within its MinTimeout and MaxTimeout. The server does not close
+	// it.
 	Member *zk.Member
 
 	// Limits limit what clients can cost.
 	Limits Limits
 
-	// TLS is the configuration for ServeTLS, and for Serve with OnePort. If it verifies a client's certificate, the client gets an x509
-	// identity.
+	// TLS is the configuration for ServeTLS, and for Serve with OnePort. If it
+	// verifies a client's certificate, the client gets an x509 identity.
 	TLS *tls.Config
 
 	// OnePort makes Serve accept both TLS and plain connections. It needs TLS.
@@ -43,36 +47,46 @@ type Server struct {
 	// clients have to.
 	SASL SASL
 
-	// Words are the four-letter words to answer; "*" means all. Default: srvr, and isro with ReadOnly.
+	// Words are the four-letter words to answer; "*" means all. Default: srvr, and
+	// isro with ReadOnly.
 	Words []string
 
-	// Version is what the words srvr, stat, envi and mntr show. Tools parse it, so it should start with a version of ZooKeeper, and look
-	// like the default, DefaultVersion.
+	// Version is what the words srvr, stat, envi and mntr show. Tools parse it, so
+	// it should start with a version of ZooKeeper, and look like the default,
+	// DefaultVersion.
 	Version string
 
-	// Tick is ZooKeeper's tickTime, as the word conf shows it; nothing else depends on it. Default 2 s.
+	// Tick is ZooKeeper's tickTime, as the word conf shows it; nothing else
+	// depends on it. Default 2 s.
 	Tick time.Duration
 
-	// LeaderGrace is how long the server keeps connections when the member knows no leader. Most changes of leader take less, and
-	// clients do not notice them. After that it closes connections and refuses new ones, until there is a leader again and the
-	// member is up to date. Default 2 s; negative means no time at all.
+	// LeaderGrace is how long the server keeps connections when the member knows
+	// no leader. Most changes of leader take less, and clients do not notice them.
+	// After that it closes connections and refuses new ones, until there is a
+	// leader again and the member is up to date. Default 2 s; negative means no
+	// time at all.
 	LeaderGrace time.Duration
 
 	// ReadOnly lets clients that ask for it read what the member has while there is no leader.
 	ReadOnly bool
 
-	// LocalSessions makes every new session a local one, which only this member knows. Opening, renewing, expiring and closing it
-	// costs the ensemble nothing, but it cannot move to another member. Use it for many clients without ephemerals, which are
-	// refused with -120, unless UpgradeLocalSessions is set too.
+	// LocalSessions makes every new session a local one, which only this member
+	// knows. Opening, renewing, expiring and closing it costs the ensemble
+	// nothing, but it cannot move to another member. Use it for many clients
+	// without ephemerals, which are refused with -120, unless UpgradeLocalSessions
+	// is set too.
 	LocalSessions bool
 
-	// UpgradeLocalSessions makes a local session an ordinary one when it creates its first ephemeral.
+	// UpgradeLocalSessions makes a local session an ordinary one when it creates
+	// its first ephemeral.
 	UpgradeLocalSessions bool
 
-	// Reconfig lets clients with the permission to write /zookeeper/config change the ensemble's members.
+	// Reconfig lets clients with the permission to write /zookeeper/config change
+	// the ensemble's members.
 	Reconfig bool
 
-	// Logger gets the log, at most a few lines a second. If it is nil, warnings and errors go to slog.Default, and the rest is dropped.
+	// Logger gets the log, at most a few lines a second. If it is nil, warnings
+	// and errors go to slog.Default, and the rest is dropped.
 	Logger *slog.Logger
 
 	once       sync.Once
@@ -123,8 +137,9 @@ var (
 	errNoTLS    = errors.New("wire: Server.TLS is nil")
 )
 
-// Serve accepts clients on l until Shutdown, Close, or an error that does not pass, and closes l. The error is ErrServerClosed
-// after Shutdown and Close, and zk.ErrClosed if the member has stopped.
+// Serve accepts clients on l until Shutdown, Close, or an error that does not
+// pass, and closes l. The error is ErrServerClosed after Shutdown and Close,
+// and zk.ErrClosed if the member has stopped.
 func (s *Server) Serve(l net.Listener) error {
 	if s.OnePort {
 		return s.serve(l, portBoth)
@@ -251,7 +266,8 @@ func (s *Server) listConns() []*conn {
 	return list
 }
 
-// stop makes Serve return and refuses connections. It returns a channel that is closed when there are none left.
+// stop makes Serve return and refuses connections. It returns a channel that is
+// closed when there are none left.
 func (s *Server) stop() <-chan struct{} {
 	s.mu.Lock()
 	s.closing = true
@@ -272,9 +288,10 @@ func (s *Server) stop() <-chan struct{} {
 	return drained
 }
 
-// Shutdown accepts no more clients and reads no more requests. It answers those that it has, and closes the connections. When ctx
-// ends, it closes them even if there are requests without an answer. It does not close sessions, because clients take them to
-// another member.
+// Shutdown accepts no more clients and reads no more requests. It answers those
+// that it has, and closes the connections. When ctx ends, it closes them even
+// if there are requests without an answer. It does not close sessions, because
+// clients take them to another member.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.start()
 	drained := s.stop()
@@ -302,7 +319,8 @@ func (s *Server) Close() error {
 	return nil
 }
 
-// defaultLogger is the logger of a guest: the user's, or slog.Default for warnings and errors alone (D20).
+// defaultLogger is the logger of a guest: the user's, or slog.Default for
+// warnings and errors alone (D20).
 func defaultLogger(l *slog.Logger) *slog.Logger {
 	if l != nil {
 		return l

@@ -52,7 +52,8 @@ func (s *serving) setHasLeader(is bool) {
 	}
 }
 
-// withLeader returns a context that is canceled when the member loses its leader, because a connecting client then does better on another member.
+// withLeader returns a context that is canceled when the member loses its
+// leader, because a connecting client then does better on another member.
 func (s *serving) withLeader(ctx context.Context) (context.Context, context.CancelFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -155,8 +156,9 @@ func (s *Server) trackLeader() {
 	}
 }
 
-// Ready returns once the server serves reads and writes, which means that the member has a leader and is up to date. An error
-// says why it stopped waiting: ctx has ended, ErrServerClosed, or the member has ended.
+// Ready returns once the server serves reads and writes, which means that the
+// member has a leader and is up to date. An error says why it stopped waiting:
+// ctx has ended, ErrServerClosed, or the member has ended.
 func (s *Server) Ready(ctx context.Context) error {
 	if s.Member == nil {
 		return errNoMember
@@ -188,7 +190,8 @@ func (s *Server) Ready(ctx context.Context) error {
 	}
 }
 
-// setService changes what is served; connections of another kind of service are closed (OP-60, SS-30).
+// setService changes what is served; connections of another kind of service are
+// closed (OP-60, SS-30).
 func (s *Server) setService(what service) {
 	s.state.mu.Lock()
 	changed := s.state.what != what
@@ -215,8 +218,9 @@ func (s *Server) setService(what service) {
 	}
 }
 
-// endSuspended closes the connections of clients that are alive and whose sessions the leader does not confirm: they
-// may find a member that reaches it (D29).
+// endSuspended closes the connections of clients that are alive and whose
+// sessions the leader does not confirm: they may find a member that reaches it
+// (D29).
 func (s *Server) endSuspended() {
 	for _, c := range s.listConns() {
 		c.mu.Lock()
@@ -244,7 +248,8 @@ func (s *Server) logViolation(c *conn, how string) {
 	s.clientLog.warn(how, c.addr)
 }
 
-// logNoRequest counts and logs that no request for a session came, or none that can be read; the connection ends.
+// logNoRequest counts and logs that no request for a session came, or none that
+// can be read; the connection ends.
 func (s *Server) logNoRequest(c *conn, what string, err error) {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		s.stats.silent.Add(1)
@@ -252,8 +257,9 @@ func (s *Server) logNoRequest(c *conn, what string, err error) {
 	s.logViolation(c, what+": "+err.Error())
 }
 
-// countDisconnect counts how a connection with a session ended. A session that ended because nothing was heard of its client for
-// as long as its timeout, before or after the deadline of the read, ended for a rule (WP-17, SS-10).
+// countDisconnect counts how a connection with a session ended. A session that
+// ended because nothing was heard of its client for as long as its timeout,
+// before or after the deadline of the read, ended for a rule (WP-17, SS-10).
 func (s *Server) countDisconnect(c *conn, why error) {
 	if !c.leaving.Load() {
 		s.stats.dropped.Add(1)

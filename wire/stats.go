@@ -13,7 +13,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// Stats has a server's counters, for any metrics system. Latencies are measured from the arrival of a request to its answer.
+// Stats has a server's counters, for any metrics system. Latencies are measured
+// from the arrival of a request to its answer.
 type Stats struct {
 	Connections    int   // now, those without a session included
 	Outstanding    int64 // requests that wait for their answer
@@ -25,7 +26,8 @@ type Stats struct {
 
 	Rejected int64 // connections closed at once, for a limit
 	Refused  int64 // sessions that could not be attached: expired, or the password was wrong
-	// Connections closed because the client did not follow the protocol, took nothing in, or sent nothing.
+	// Connections closed because the client did not follow the protocol, took
+	// nothing in, or sent nothing.
 	RuleBreakers int64
 	SlowReaders  int64 // of those, the ones that did not take their events
 	AuthFailed   int64 // identities refused
@@ -257,7 +259,8 @@ func (u *usage) countReply(r *request, z zk.Zxid, took time.Duration) {
 	u.last, u.zxid, u.at, u.took = r.op, z, time.Now(), took
 }
 
-// throttledLog logs clients' faults, but only a few lines a second, so that a client cannot flood the log.
+// throttledLog logs clients' faults, but only a few lines a second, so that a
+// client cannot flood the log.
 type throttledLog struct {
 	log *slog.Logger
 

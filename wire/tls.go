@@ -21,7 +21,8 @@ const (
 	portBoth
 )
 
-// tlsRecord is the first byte of a TLS handshake. As the first byte of a length it would exceed every limit (WP-51).
+// tlsRecord is the first byte of a TLS handshake. As the first byte of a length
+// it would exceed every limit (WP-51).
 const tlsRecord = 0x16
 
 var errHandshakes = errors.New("too many TLS handshakes at once")
@@ -68,8 +69,8 @@ func (c *conn) handshakeTLS(t *tls.Conn) error {
 	return err
 }
 
-// subjectOf returns the subject of a client's verified certificate as RFC 2253 prints it, "" where there is none
-// (DM-109).
+// subjectOf returns the subject of a client's verified certificate as RFC 2253
+// prints it, "" where there is none (DM-109).
 func subjectOf(nc net.Conn) string {
 	t, ok := nc.(*tls.Conn)
 	if !ok {
@@ -86,8 +87,9 @@ func subjectOf(nc net.Conn) string {
 	return name.String()
 }
 
-// send writes frames. Over TLS each has records of its own, as from ZooKeeper: kazoo waits for its socket to be readable
-// before it takes the next frame, and does not see one that came in the same record as the last.
+// send writes frames. Over TLS each has records of its own, as from ZooKeeper:
+// kazoo waits for its socket to be readable before it takes the next frame, and
+// does not see one that came in the same record as the last.
 func send(nc net.Conn, frames []byte) error {
 	t, ok := nc.(*tls.Conn)
 	if !ok {

@@ -22,7 +22,8 @@ const DefaultVersion = "3.9.3-zk, built on 01/01/2026 00:00 GMT"
 // telnetInterrupt is what telnet sends for an interrupt; it closes the connection (WP-61).
 const telnetInterrupt = "\xff\xf4\xff\xfd"
 
-// words are the four-letter words (section 8 of docs/spec/wire-protocol.md). True: they need a server that serves.
+// words are the four-letter words (section 8 of docs/spec/wire-protocol.md).
+// True: they need a server that serves.
 var words = map[string]bool{
 	"conf": true, "cons": true, "crst": true, "dirs": true, "dump": true, "hash": true, "mntr": true, "srst": true,
 	"srvr": true, "stat": true, "wchc": true, "wchp": true, "wchs": true,
@@ -53,8 +54,8 @@ func allowedWords(list []string, readOnly bool) map[string]bool {
 
 const notServing = "This ZooKeeper instance is not currently serving requests"
 
-// serveWord answers a four-letter word and ends the connection. What follows the word is ignored, but for the mask of stmk
-// (WP-60).
+// serveWord answers a four-letter word and ends the connection. What follows
+// the word is ignored, but for the mask of stmk (WP-60).
 func (c *conn) serveWord(w string) {
 	if w == telnetInterrupt {
 		return
@@ -259,8 +260,8 @@ func (s *Server) environment() string {
 		"\nos.name=" + runtime.GOOS + "\nos.arch=" + runtime.GOARCH + "\n"
 }
 
-// watched lists the watches on znodes, not on their children (WT-39), by path and session; all of them, or those on paths that
-// everybody can find (WP-67).
+// watched lists the watches on znodes, not on their children (WT-39), by path
+// and session; all of them, or those on paths that everybody can find (WP-67).
 func (s *Server) watched(ctx context.Context, all bool) ([]zk.WatchInfo, error) {
 	list, err := s.Member.Watches(ctx)
 	return slices.DeleteFunc(list, func(i zk.WatchInfo) bool {

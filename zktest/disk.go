@@ -19,8 +19,9 @@ import (
 	"github.com/zk/zk"
 )
 
-// disk is a member's storage in memory: what a call has written when it returns is there after a crash. A crashed
-// incarnation cannot write to it any more, and a paused one's calls do not return.
+// disk is a member's storage in memory: what a call has written when it returns
+// is there after a crash. A crashed incarnation cannot write to it any more,
+// and a paused one's calls do not return.
 type disk struct {
 	mu          sync.Mutex // guards all of it: a copy is of one moment
 	stored      content

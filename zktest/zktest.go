@@ -17,27 +17,31 @@ import (
 
 // Config describes an ensemble. The zero value works.
 type Config struct {
-	// Base is the template of each member's configuration. ID, Peers, Transport, Storage and Dir are filled in.
+	// Base is the template of each member's configuration. ID, Peers, Transport,
+	// Storage and Dir are filled in.
 	Base zk.Config
 
-	// Configure, if not nil, changes the configuration of member i, which is Base with everything filled in, each time
-	// before that member is opened: a clock of its own, say, or a Transport or Storage around the one that is there. It
+	// Configure, if not nil, changes the configuration of member i, which is Base
+	// with everything filled in, each time before that member is opened: a clock
+	// of its own, say, or a Transport or Storage around the one that is there. It
 	// is called for several members at once.
 	Configure func(i int, cfg *zk.Config)
 
 	// Seed fixes the network's random choices.
 	Seed uint64
 
-	// OnDisk is a directory below which each member keeps its files; "" keeps them in memory, where they survive
-	// Crash but not Close. Real files do not go with a synctest bubble's idea of time, but work.
+	// OnDisk is a directory below which each member keeps its files; "" keeps them
+	// in memory, where they survive Crash but not Close. Real files do not go with
+	// a synctest bubble's idea of time, but work.
 	OnDisk string
 
 	// NonVoters makes the last so many members observers.
 	NonVoters int
 }
 
-// Cluster is an ensemble of members named "m0", "m1", and so on. Its methods are safe for concurrent use, but two faults on one
-// member at the same time make no sense.
+// Cluster is an ensemble of members named "m0", "m1", and so on. Its methods
+// are safe for concurrent use, but two faults on one member at the same time
+// make no sense.
 type Cluster struct {
 	cfg Config
 	net *memnet.Network
@@ -61,8 +65,9 @@ func newSlot(i int, begin func(cfg *zk.Config)) *slot {
 	return &slot{name: Name(i), begin: begin, disk: newDisk(), down: true}
 }
 
-// Open opens an ensemble, and returns once a leader is ready and every member is up to date. With 0 members there is only a
-// network: open members one after the other with Start.
+// Open opens an ensemble, and returns once a leader is ready and every member
+// is up to date. With 0 members there is only a network: open members one after
+// the other with Start.
 func Open(ctx context.Context, members int, cfg Config) (*Cluster, error) {
 	if members < 0 || cfg.NonVoters < 0 || cfg.NonVoters >= max(members, 1) {
 		return nil, fmt.Errorf("zktest: %d members, %d of them without a vote", members, cfg.NonVoters)
@@ -108,7 +113,8 @@ func (c *Cluster) Member(i int) *zk.Member {
 	return c.slots[i].member
 }
 
-// Network returns the network, for faults that Cluster does not have. Hosts have the names of members.
+// Network returns the network, for faults that Cluster does not have. Hosts
+// have the names of members.
 func (c *Cluster) Network() *memnet.Network { return c.net }
 
 // Up reports whether member i runs: it has neither crashed nor stopped by itself.
@@ -156,8 +162,9 @@ func (c *Cluster) Leader(ctx context.Context) (int, error) {
 	}
 }
 
-// Crash stops member i as if its process were killed: its streams break, it loses what it has not synced, and its callers get no
-// answer from the ensemble. It ends a pause.
+// Crash stops member i as if its process were killed: its streams break, it
+// loses what it has not synced, and its callers get no answer from the
+// ensemble. It ends a pause.
 func (c *Cluster) Crash(i int) error {
 	c.mu.Lock()
 	s := c.slots[i]
@@ -220,7 +227,8 @@ func (c *Cluster) Restart(ctx context.Context, i int) error {
 	return nil
 }
 
-// Add opens one more member, which joins as a voter or as an observer. It does not wait until the member has joined.
+// Add opens one more member, which joins as a voter or as an observer. It does
+// not wait until the member has joined.
 func (c *Cluster) Add(ctx context.Context, voter bool) (int, error) {
 	var join []string
 	c.mu.Lock()
@@ -233,9 +241,11 @@ func (c *Cluster) Add(ctx context.Context, voter bool) (int, error) {
 	return c.Start(ctx, func(cfg *zk.Config) { cfg.Join, cfg.NonVoter = join, !voter })
 }
 
-// Start opens one more member, in the way that begin says. begin sets Peers or Join in a configuration that is otherwise
-// complete, now and whenever the member restarts. So a member can bootstrap an ensemble, or join one in any way, even a wrong one. If
-// it cannot be opened, it is down, and Restart tries again.
+// Start opens one more member, in the way that begin says. begin sets Peers or
+// Join in a configuration that is otherwise complete, now and whenever the
+// member restarts. So a member can bootstrap an ensemble, or join one in any
+// way, even a wrong one. If it cannot be opened, it is down, and Restart tries
+// again.
 func (c *Cluster) Start(ctx context.Context, begin func(cfg *zk.Config)) (int, error) {
 	c.mu.Lock()
 	i := len(c.slots)
@@ -244,8 +254,9 @@ func (c *Cluster) Start(ctx context.Context, begin func(cfg *zk.Config)) (int, e
 	return i, c.Restart(ctx, i)
 }
 
-// Remove removes member i from the ensemble permanently, and stops it. If it fails, the member may still belong to the ensemble.
-// Call it again before you do anything else with that member.
+// Remove removes member i from the ensemble permanently, and stops it. If it
+// fails, the member may still belong to the ensemble. Call it again before you
+// do anything else with that member.
 func (c *Cluster) Remove(ctx context.Context, i int) error {
 	s := c.slot(i)
 	err := fmt.Errorf("zktest: nobody runs who could remove %s", s.name)
@@ -282,11 +293,13 @@ func (c *Cluster) Partition(groups ...[]int) {
 	c.net.Partition(names...)
 }
 
-// Heal ends every fault of the network, but keeps its latency. Crashed members stay down, and paused ones stay paused.
+// Heal ends every fault of the network, but keeps its latency. Crashed members
+// stay down, and paused ones stay paused.
 func (c *Cluster) Heal() { c.net.Heal() }
 
-// Pause makes member i stop, as far as a process can do that to a part of itself: its store calls do not return, and its links
-// stand still. Its timers go on. For a complete stop use SIGSTOP on a real process.
+// Pause makes member i stop, as far as a process can do that to a part of
+// itself: its store calls do not return, and its links stand still. Its timers
+// go on. For a complete stop use SIGSTOP on a real process.
 func (c *Cluster) Pause(i int) {
 	c.slot(i).disk.pause()
 	c.net.Hold(Name(i))
@@ -298,8 +311,9 @@ func (c *Cluster) Resume(i int) {
 	c.slot(i).disk.resume()
 }
 
-// SlowDisk makes each write of member i to its disk take that long, until you call it again with 0. It slows down appends to the
-// log, votes, and each part of a snapshot. With OnDisk it does nothing.
+// SlowDisk makes each write of member i to its disk take that long, until you
+// call it again with 0. It slows down appends to the log, votes, and each part
+// of a snapshot. With OnDisk it does nothing.
 func (c *Cluster) SlowDisk(i int, each time.Duration) { c.slot(i).disk.slowDown(each) }
 
 // ResizeDisk sets the capacity of member i's disk in bytes; 0 means no limit,
@@ -312,9 +326,10 @@ func (c *Cluster) ResizeDisk(i int, bytes int64) { c.slot(i).disk.resize(bytes) 
 // With OnDisk it is 0.
 func (c *Cluster) DiskUsage(i int) int64 { return c.slot(i).disk.used() }
 
-// CopyDisk copies what member i has on its disk now. restore puts that copy back, as if a virtual machine or the member's
-// directory were reset to an older state. You can call it any number of times, while the member is down. With OnDisk it is an
-// error: copy the files instead.
+// CopyDisk copies what member i has on its disk now. restore puts that copy
+// back, as if a virtual machine or the member's directory were reset to an
+// older state. You can call it any number of times, while the member is down.
+// With OnDisk it is an error: copy the files instead.
 func (c *Cluster) CopyDisk(i int) (restore func() error, err error) {
 	s := c.slot(i)
 	if c.cfg.OnDisk != "" {
@@ -338,12 +353,12 @@ func (c *Cluster) slot(i int) *slot {
 	return c.slots[i]
 }
 
-// DropForwards loses the next n answers that member i gets from others. What it has asked for was done, but its stream breaks
-// instead of saying so.
+// DropForwards loses the next n answers that member i gets from others. What it
+// has asked for was done, but its stream breaks instead of saying so.
 func (c *Cluster) DropForwards(i, n int) { c.slot(i).host.drop.Store(int64(n)) }
 
-// Expire makes a session expire, as if its owner had stopped renewing it, and waits for that. It takes the session's timeout, or twice
-// as long.
+// Expire makes a session expire, as if its owner had stopped renewing it, and
+// waits for that. It takes the session's timeout, or twice as long.
 func (c *Cluster) Expire(ctx context.Context, s *zk.Session) error {
 	if err := s.Member().KillSession(ctx, s.ID()); err != nil {
 		return err
@@ -356,9 +371,11 @@ func (c *Cluster) Expire(ctx context.Context, s *zk.Session) error {
 	}
 }
 
-// Quiesce waits until all running members have applied the same, which means that the digests of their states are equal. If other
-// members of the ensemble do not run, it then returns an error that names them, and says why they have stopped if they did so by
-// themselves. Restart them first. Members that were removed or have left do not count.
+// Quiesce waits until all running members have applied the same, which means
+// that the digests of their states are equal. If other members of the ensemble
+// do not run, it then returns an error that names them, and says why they have
+// stopped if they did so by themselves. Restart them first. Members that were
+// removed or have left do not count.
 func (c *Cluster) Quiesce(ctx context.Context) error {
 	for {
 		digests := map[uint64][]string{}

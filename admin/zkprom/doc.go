@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package zkprom puts the metrics of a zk member into a registry of Prometheus' client library, for programs that have one:
+// Package zkprom puts the metrics of a zk member into a registry of Prometheus'
+// client library, for programs that have one:
 //
 //	registry.MustRegister(zkprom.New(&admin.Handler{Member: m}))
 //
-// It is a module of its own, so that other programs need not have that library. Whoever has no registry lets Prometheus ask the
-// handler.
+// It is a module of its own, so that other programs need not have that library.
+// Whoever has no registry lets Prometheus ask the handler.
 package zkprom

@@ -20,7 +20,8 @@ const (
 	stopTimeout = 3 * time.Second         // for members to stop when asked to
 )
 
-// director starts, kills and ends the members' processes, and collects their notices. One goroutine does it all.
+// director starts, kills and ends the members' processes, and collects their
+// notices. One goroutine does it all.
 type director struct {
 	options
 	screen     *screen
@@ -149,8 +150,9 @@ func (d *director) handleNotice(t childNotice) error {
 	return nil
 }
 
-// open tells processes who their peers are, as soon as all addresses are known. A process that was started again has
-// a new address, which it will announce to the others by itself.
+// open tells processes who their peers are, as soon as all addresses are known.
+// A process that was started again has a new address, which it will announce to
+// the others by itself.
 func (d *director) open(started *child) {
 	var peers []zk.Peer
 	for _, c := range d.children {

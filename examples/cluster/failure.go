@@ -51,8 +51,8 @@ func (d *director) startAgain() error {
 	return d.victim.start(d.executable)
 }
 
-// acknowledged measures the gap. A write that was begun before the kill tells nothing: the old leader may have
-// committed it.
+// acknowledged measures the gap. A write that was begun before the kill tells
+// nothing: the old leader may have committed it.
 func (d *director) acknowledged(n notice) {
 	if d.victim == nil || n.Began < d.killed.UnixNano() {
 		return

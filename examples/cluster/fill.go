@@ -28,15 +28,17 @@ type filling struct {
 	Total  int
 }
 
-// fill competes for the filler's role and, when elected, fills the queue. It returns when the queue has been filled,
-// by any process.
+// fill competes for the filler's role and, when elected, fills the queue. It
+// returns when the queue has been filled, by any process.
 func (p *process) fill(ctx context.Context) error {
 	return retry(ctx, func() error { return p.filler.Do(ctx, p.fillOn) })
 }
 
-// fillOn fills the queue from where the last filler stopped. Each step is one transaction: the lock's guard makes it
-// fail unless we are still the filler, and the entries and the progress change together. A filler that dies leaves
-// no step half done, and one that was taken for dead and lives on cannot do any harm.
+// fillOn fills the queue from where the last filler stopped. Each step is one
+// transaction: the lock's guard makes it fail unless we are still the filler,
+// and the entries and the progress change together. A filler that dies leaves
+// no step half done, and one that was taken for dead and lives on cannot do any
+// harm.
 func (p *process) fillOn(ctx context.Context, held *recipes.Held) error {
 	s := held.Session()
 	var f filling

@@ -27,8 +27,9 @@ func retry(ctx context.Context, fn func() error) error {
 	}
 }
 
-// isTransient reports whether err is what a change of leader or a lost session may bring about: what was held is lost
-// and can be asked for again. Writes in flight are no concern, because the engine drives them to their end.
+// isTransient reports whether err is what a change of leader or a lost session
+// may bring about: what was held is lost and can be asked for again. Writes in
+// flight are no concern, because the engine drives them to their end.
 func isTransient(err error) bool {
 	for _, e := range []error{
 		recipes.ErrLost, zk.ErrSuspended, zk.ErrSessionExpired, zk.ErrUnavailable,
@@ -79,7 +80,8 @@ func (b *board) wait(ctx context.Context, ok func(progress) bool) error {
 	}
 }
 
-// follow watches the results come in, from all processes. It returns errComplete when there is one for every file.
+// follow watches the results come in, from all processes. It returns
+// errComplete when there is one for every file.
 func (p *process) follow(ctx context.Context) error {
 	var notified time.Time
 	return retry(ctx, func() error {

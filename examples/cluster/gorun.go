@@ -10,8 +10,9 @@ import (
 	"time"
 )
 
-// goRunEnded is closed when the go command that runs this program has ended before it. SIGTERM ends go run and is not
-// passed on. The channel is nil where the program was started in another way.
+// goRunEnded is closed when the go command that runs this program has ended
+// before it. SIGTERM ends go run and is not passed on. The channel is nil where
+// the program was started in another way.
 func goRunEnded(ctx context.Context) <-chan struct{} {
 	if !underGoRun() {
 		return nil
@@ -32,8 +33,9 @@ func goRunEnded(ctx context.Context) <-chan struct{} {
 	return ended
 }
 
-// underGoRun looks at where go run puts what it builds, go-build123/b001/exe/cluster, and where it finds it the next time:
-// in its cache, 08/0853...-d/cluster.
+// underGoRun looks at where go run puts what it builds,
+// go-build123/b001/exe/cluster, and where it finds it the next time: in its
+// cache, 08/0853...-d/cluster.
 func underGoRun() bool {
 	executable, err := os.Executable()
 	return err == nil && builtByGoRun(executable)

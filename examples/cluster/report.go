@@ -33,9 +33,10 @@ func (p *process) reportNowAndThen(ctx context.Context) error {
 	}
 }
 
-// report brings this process's line of the shared report up to date. All processes change the same znode, each
-// reading and writing all of it: the lock keeps them apart, and its guard keeps out a process that has lost the
-// lock without knowing it yet.
+// report brings this process's line of the shared report up to date. All
+// processes change the same znode, each reading and writing all of it: the lock
+// keeps them apart, and its guard keeps out a process that has lost the lock
+// without knowing it yet.
 func (p *process) report(ctx context.Context) error {
 	update := func(ctx context.Context, held *recipes.Held) error {
 		s := held.Session()
@@ -59,7 +60,8 @@ func (p *process) report(ctx context.Context) error {
 	return retry(ctx, func() error { return p.reporter.Do(ctx, update) })
 }
 
-// tally sums up this process's results, those of its earlier incarnations included, as of one moment.
+// tally sums up this process's results, those of its earlier incarnations
+// included, as of one moment.
 func (p *process) tally(ctx context.Context, s *zk.Session) (sum Counts, err error) {
 	for z, err := range s.Walk(ctx, resultsPath) {
 		if err != nil {

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// screen prints what happens: on a terminal with a last line that is rewritten all the time, elsewhere with a line
-// now and then.
+// screen prints what happens: on a terminal with a last line that is rewritten
+// all the time, elsewhere with a line now and then.
 type screen struct {
 	out   io.Writer
 	live  bool

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// verify counts everything again, in this process and without zk, prints the table, and returns an error if anything
-// differs.
+// verify counts everything again, in this process and without zk, prints the
+// table, and returns an error if anything differs.
 func (d *director) verify(ctx context.Context, took time.Duration) error {
 	began := time.Now()
 	truth := make([]Counts, len(d.files))

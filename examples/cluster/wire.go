@@ -10,8 +10,9 @@ import (
 	"github.com/zk/zk"
 )
 
-// An order is what the first process tells a member: one JSON object per line of its standard input. At the end of
-// the input the member shuts down, so that members never outlive the first process.
+// An order is what the first process tells a member: one JSON object per line
+// of its standard input. At the end of the input the member shuts down, so that
+// members never outlive the first process.
 type order struct {
 	Do string // one of the constants below
 

@@ -30,9 +30,10 @@ func (p *process) countFiles(ctx context.Context) error {
 	}
 }
 
-// countOne takes a file from the queue, counts it, and records the result and the acknowledgement in one
-// transaction. If this process dies or loses its session before that, the file is delivered again; once it has
-// happened, the entry is gone permanently. So there is exactly one result per file.
+// countOne takes a file from the queue, counts it, and records the result and
+// the acknowledgement in one transaction. If this process dies or loses its
+// session before that, the file is delivered again; once it has happened, the
+// entry is gone permanently. So there is exactly one result per file.
 func (p *process) countOne(ctx context.Context) error {
 	msg, err := p.queue.Receive(ctx)
 	if err != nil {
@@ -58,8 +59,8 @@ func (p *process) countOne(ctx context.Context) error {
 	return err
 }
 
-// probe begins a small write every few milliseconds, whether or not the last ones have been answered, and tells of
-// each that was acknowledged.
+// probe begins a small write every few milliseconds, whether or not the last
+// ones have been answered, and tells of each that was acknowledged.
 func (p *process) probe(ctx context.Context) {
 	const atOnce = 500
 	var wg sync.WaitGroup

@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command languages counts together with a program in Python and one in Java. Each of the three reads a number, adds one and writes it back. That is
-// safe only because they do it under one lock.
+// Command languages counts together with a program in Python and one in Java.
+// Each of the three reads a number, adds one and writes it back. That is safe
+// only because they do it under one lock.
 //
 //	go run ./examples/languages
 //	python3 examples/languages/count.py                  # with kazoo
 //	java -cp "$CLASSPATH" examples/languages/Count.java  # with Curator
 //
-// The other two connect to the ZooKeeper port that this program opens at $ZK_SERVERS, or 127.0.0.1:2181. It counts until it is interrupted.
+// The other two connect to the ZooKeeper port that this program opens at
+// $ZK_SERVERS, or 127.0.0.1:2181. It counts until it is interrupted.
 package main
 
 import (

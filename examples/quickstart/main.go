@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command quickstart is the first program of README.md: one durable member, one session, one znode. Run it twice, and it knows how
-// often it has run:
+// Command quickstart is the first program of README.md: one durable member, one
+// session, one znode. Run it twice, and it knows how often it has run:
 //
 //	go run ./examples/quickstart
 //

@@ -10,8 +10,9 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// onOne runs a job on exactly one instance, for as long as the service runs. When that instance stops, or is partitioned, the job's context ends
-// and another instance takes over.
+// onOne runs a job on exactly one instance, for as long as the service runs.
+// When that instance stops, or is partitioned, the job's context ends and
+// another instance takes over.
 func onOne(ctx context.Context, m *zk.Member, job func(context.Context) error) error {
 	lock := recipes.NewLock(m, "/service/job")
 	return recipes.Again(ctx, func(ctx context.Context) error {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command service is a small web service to copy from. Its instances need nothing beside them, and together they
+// Command service is a small web service to copy from. Its instances need
+// nothing beside them, and together they
 //
 //   - run a job on exactly one of them (job.go),
 //   - follow settings that change while they run (settings.go),

@@ -8,8 +8,9 @@ import (
 	"unsafe"
 )
 
-// slept returns for how long the host has been suspended since it was started: one of the kernel's clocks counts that, and
-// the monotonic one, which is Go's, does not. It is false where the kernel does not say.
+// slept returns for how long the host has been suspended since it was started:
+// one of the kernel's clocks counts that, and the monotonic one, which is Go's,
+// does not. It is false where the kernel does not say.
 func slept() (time.Duration, bool) {
 	const monotonic, boottime = 1, 7
 	var awake, all syscall.Timespec

@@ -74,8 +74,9 @@ func (s *Limit) Allow() (quiet int, ok bool) {
 	return quiet, true
 }
 
-// raftLog lets raft write to slog. What raft calls a warning or an error happens in every election and at every
-// restart of a peer, so it is a debug record here; the engine reports what matters in its own words.
+// raftLog lets raft write to slog. What raft calls a warning or an error
+// happens in every election and at every restart of a peer, so it is a debug
+// record here; the engine reports what matters in its own words.
 type raftLog struct {
 	log  *slog.Logger
 	name string

@@ -7,8 +7,9 @@ import (
 	"sync/atomic"
 )
 
-// Summary sums up measurements of one quantity: how long something took, how large it was, how many there were.
-// Quantiles may be up to 25% too low. Without a measurement, all fields are 0.
+// Summary sums up measurements of one quantity: how long something took, how
+// large it was, how many there were. Quantiles may be up to 25% too low.
+// Without a measurement, all fields are 0.
 type Summary[T ~int64] struct {
 	Count               int64
 	Sum, Min, Max       T
@@ -47,7 +48,8 @@ func (r *Recorder[T]) Last() T {
 	return T(r.last.Load())
 }
 
-// Summary sums up what was added. A measurement that comes meanwhile may be in one field and not yet in another.
+// Summary sums up what was added. A measurement that comes meanwhile may be in
+// one field and not yet in another.
 func (r *Recorder[T]) Summary() Summary[T] {
 	var n [recorderBuckets]int64
 	s := Summary[T]{Sum: T(r.sum.Load()), Min: T(max(r.min.Load()-1, 0)), Max: T(r.max.Load())}

@@ -10,31 +10,32 @@
 //
 // # Streams
 //
-// A stream belongs to the member that dialled it, which alone starts calls,
-// one after the other. It opens with a handshake in which both ends say who
-// they are, check each other and may refuse. After that it carries
+// A stream belongs to the member that dialled it, which alone starts calls, one
+// after the other. It opens with a handshake in which both ends say who they
+// are, check each other and may refuse. After that it carries
 //
 //	request   [length uint32] [kind byte]   [length bytes]
 //	response  [length uint32] [status byte] [length bytes]
 //
-// Streams are pooled per member, those for raft apart from all others. A
-// caller takes an idle stream or has one dialled, so no call waits behind
-// another one: a heartbeat never behind a large AppendEntries, and neither
-// behind a snapshot, which has a stream of its own. Any error closes the
-// stream it happened on, and nothing else.
+// Streams are pooled per member, those for raft apart from all others. A caller
+// takes an idle stream or has one dialled, so no call waits behind another one:
+// a heartbeat never behind a large AppendEntries, and neither behind a
+// snapshot, which has a stream of its own. Any error closes the stream it
+// happened on, and nothing else.
 //
 // # Identity
 //
 // Raft knows members by id alone: raft.ServerAddress is the member id, and the
-// network address is looked up at each dial. Requests do not carry the
-// sender's id. The leader or candidate is the owner of the stream, so a member cannot impersonate another. If streams are TLS, the certificate must bear
-// the id; without TLS an id is only a claim.
+// network address is looked up at each dial. Requests do not carry the sender's
+// id. The leader or candidate is the owner of the stream, so a member cannot
+// impersonate another. If streams are TLS, the certificate must bear the id;
+// without TLS an id is only a claim.
 //
 // # What reaches raft
 //
-// Bytes from the network are checked in full before anything is handed to
-// raft, which panics on some of what it does not expect. No AppendEntries names
-// a commit index beyond its entries, neither where it is sent nor where it
+// Bytes from the network are checked in full before anything is handed to raft,
+// which panics on some of what it does not expect. No AppendEntries names a
+// commit index beyond its entries, neither where it is sent nor where it
 // arrives: raft would commit what no leader has shown it.
 //
 // Raft gets one request at a time. While it is busy with one from its leader,

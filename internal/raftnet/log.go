@@ -66,7 +66,8 @@ func (c *peerLog) recordError(key logKey, err error) {
 	c.entryLocked(key).err = err
 }
 
-// Unreached says why members could not be reached last, in the order of their ids; "" if all that were called were reached.
+// Unreached says why members could not be reached last, in the order of their
+// ids; "" if all that were called were reached.
 func (n *Net) Unreached() string {
 	n.log.mu.Lock()
 	defer n.log.mu.Unlock()

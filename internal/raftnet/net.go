@@ -25,7 +25,8 @@ const (
 	// stallTimeout is how long a transfer under way may stand still.
 	stallTimeout = 30 * time.Second
 
-	// inboundIdle is how long an accepted stream may wait for a request. The dialler finds it closed at the next call and dials again.
+	// inboundIdle is how long an accepted stream may wait for a request. The
+	// dialler finds it closed at the next call and dials again.
 	inboundIdle = 10 * time.Minute
 
 	// outboundIdle is how long a dialled stream may be idle if its pool has
@@ -118,7 +119,8 @@ type Transport interface {
 // Config says how a Net reaches its peers, and holds its callbacks. Callbacks
 // may run on several goroutines at once, and never under a lock of the Net.
 type Config struct {
-	// Transport carries the streams. The Net closes it. Nil means that there are no peers: calls fail with ErrNoTransport.
+	// Transport carries the streams. The Net closes it. Nil means that there are
+	// no peers: calls fail with ErrNoTransport.
 	Transport Transport
 
 	// Local is what this member announces; asked at each handshake. Its ID

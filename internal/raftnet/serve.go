@@ -15,7 +15,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// ongoingEvery is how often a member that restores a snapshot reports progress: several times in a stallTimeout.
+// ongoingEvery is how often a member that restores a snapshot reports progress:
+// several times in a stallTimeout.
 const ongoingEvery = 5 * time.Second
 
 // errAbandoned ends a call whose caller no longer waits.

@@ -142,7 +142,8 @@ func (s *Store) writePending() {
 	}
 }
 
-// Flushed returns when the disk has the log up to index, and an error if the store has failed or is closed.
+// Flushed returns when the disk has the log up to index, and an error if the
+// store has failed or is closed.
 func (s *Store) Flushed(index uint64) error { return s.awaitFlush(func() bool { return false }, index) }
 
 // awaitFlush returns when enough reports true or the disk has the log up to

@@ -17,7 +17,8 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 )
 
-// boltWait is how long opening waits for a lock on the file itself, which only a foreign tool can hold.
+// boltWait is how long opening waits for a lock on the file itself, which only
+// a foreign tool can hold.
 const boltWait = time.Second
 
 // OpenBolt checks and opens the file name in dir, and creates it if it is
@@ -60,8 +61,9 @@ func OpenBolt(dir, name, log string) (*raftboltdb.BoltStore, error) {
 	return d.bolt(name)
 }
 
-// bolt opens a file that is checked. Every fsync is on. The list of free pages is not stored, which would be one more write for each
-// change, but found at open.
+// bolt opens a file that is checked. Every fsync is on. The list of free pages
+// is not stored, which would be one more write for each change, but found at
+// open.
 func (d *directory) bolt(name string) (*raftboltdb.BoltStore, error) {
 	var s *raftboltdb.BoltStore
 	err := Protect(func() (err error) {
@@ -95,7 +97,8 @@ func (d *directory) makeBolt(name string, from raft.StableStore) error {
 	return cmp.Or(err, b.Close())
 }
 
-// readBolt checks a file and returns its values. It calls each, unless that is nil, for the entries of the log in it, in order.
+// readBolt checks a file and returns its values. It calls each, unless that is
+// nil, for the entries of the log in it, in order.
 func (d *directory) readBolt(name string, each func(*raft.Log) error) (*raft.InmemStore, error) {
 	votes := raft.NewInmemStore()
 	r, size, err := d.open(name)

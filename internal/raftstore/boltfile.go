@@ -15,11 +15,12 @@ import (
 // with it is a *CorruptError. It calls each for every key, in order.
 //
 // bbolt puts a checksum on nothing but its two meta pages, and believes the
-// rest: damage can make it panic, on a goroutine of its own where we cannot recover, read outside the file, loop for ever, or silently miss a
-// bucket, a vote or the end of the log. Where it finds one meta page damaged it
-// goes back by one transaction, which may be a vote. So every page that is in
-// use must be as bbolt writes it, byte after byte, and every key must be one
-// that is ours. What the keys stand for has checksums of its own.
+// rest: damage can make it panic, on a goroutine of its own where we cannot
+// recover, read outside the file, loop for ever, or silently miss a bucket, a
+// vote or the end of the log. Where it finds one meta page damaged it goes back
+// by one transaction, which may be a vote. So every page that is in use must be
+// as bbolt writes it, byte after byte, and every key must be one that is ours.
+// What the keys stand for has checksums of its own.
 func CheckBolt(r io.ReaderAt, size int64, each func(bucket string, key, val []byte) error) error {
 	f := boltFile{r: r, each: each}
 	m, err := f.meta(0, size)

@@ -12,8 +12,8 @@ import (
 // errEnded is the outcome of a goroutine that ended without returning.
 var errEnded = errors.New("its goroutine has ended")
 
-// spawn calls f on a goroutine of its own and returns where its error will be. A panic, a fault on mapped memory and a
-// goroutine that ends are errors too.
+// spawn calls f on a goroutine of its own and returns where its error will be.
+// A panic, a fault on mapped memory and a goroutine that ends are errors too.
 func spawn(f func() error) <-chan error {
 	done := make(chan error, 1)
 	go func() {
@@ -154,8 +154,8 @@ func (s *Store) Guard(f func() error) error {
 	return err
 }
 
-// Stalled reports that the store has failed. The member must neither send what it may not have written nor vote: that
-// way the others elect one that can.
+// Stalled reports that the store has failed. The member must neither send what
+// it may not have written nor vote: that way the others elect one that can.
 func (s *Store) Stalled() bool {
 	select {
 	case <-s.dead:

@@ -98,7 +98,8 @@ func ReadFiles(dir string) (*Files, error) {
 // snapshot.
 var ErrNoSnapshot = errors.New("no snapshot")
 
-// ReadFile checks a file with a snapshot, whatever its name is, and opens what the state machine has written.
+// ReadFile checks a file with a snapshot, whatever its name is, and opens what
+// the state machine has written.
 func ReadFile(path string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	r, size, err := (&directory{}).open(path)
 	if err != nil {

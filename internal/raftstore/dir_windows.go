@@ -10,7 +10,8 @@ import (
 
 const sharingViolation = syscall.Errno(32)
 
-// lockFile opens a file so that no other handle, even in this process, can write to it, until it is closed or the process ends. Reading who holds it
+// lockFile opens a file so that no other handle, even in this process, can
+// write to it, until it is closed or the process ends. Reading who holds it
 // stays possible, which a lock on its bytes would prevent.
 func lockFile(name string) (*os.File, error) {
 	path, err := syscall.UTF16PtrFromString(name)

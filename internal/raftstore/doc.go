@@ -9,17 +9,19 @@
 // as one record; it notices calls that do not return. After the first error it
 // writes nothing again. It has an Identity, and stands between raft and a store
 // of snapshots as well, so that an older snapshot is never restored where the
-// log has a gap behind it. A leader writes its entries while it replicates them, and Stored keeps raft from committing them before a quorum has them on disk.
+// log has a gap behind it. A leader writes its entries while it replicates
+// them, and Stored keeps raft from committing them before a quorum has them on
+// disk.
 //
 // The package also has the storage under a Store: the directory lock, the log
 // in segments, snapshots in files, and votes in a raft-boltdb file, with a
 // check of that file that does not rely on bbolt.
 //
-// raft panics when its store reports an error on its main goroutine. So a
-// Store does not report one: it tells Config.Fail and ends the calling
-// goroutine with runtime.Goexit. Raft's deferred steps run, its pending futures
-// are answered, and Shutdown returns. Two things follow for the user of a raft
-// on top of a Store:
+// raft panics when its store reports an error on its main goroutine. So a Store
+// does not report one: it tells Config.Fail and ends the calling goroutine with
+// runtime.Goexit. Raft's deferred steps run, its pending futures are answered,
+// and Shutdown returns. Two things follow for the user of a raft on top of a
+// Store:
 //
 //   - The transport must not pipeline. A replication goroutine that ends while
 //     it pipelines leaves another behind, for which Shutdown waits for ever.

@@ -34,8 +34,9 @@ func nextIncarnation(last uint64) uint64 {
 	return (last>>32+1)<<32 | uint64(binary.BigEndian.Uint32(random[:]))
 }
 
-// Boot reads the identity, or makes one in an empty store, and counts one more start. It is called once, before raft
-// begins. An empty id means the one that is stored, or a generated one; another one than is stored is an
+// Boot reads the identity, or makes one in an empty store, and counts one more
+// start. It is called once, before raft begins. An empty id means the one that
+// is stored, or a generated one; another one than is stored is an
 // *IdentityError.
 func (s *Store) Boot(id string) (Identity, error) {
 	ident, err := s.identity()

@@ -11,15 +11,17 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// A segment is a file that is written whole before it is used, and whose length never changes:
+// A segment is a file that is written whole before it is used, and whose length
+// never changes:
 //
 //	seal    a head without a body, written anew when the segment is closed or the next one is begun
 //	groups  one for each flush: a head and a body; the first one is the opening
 //	zeros
 //
-// A head is the segment's key, which is 8 random bytes, a number, and the CRC-32C of both and the body. A group's number is the
-// length of its body. Behind the last group stands a head with the number 0, written once that group was flushed. The seal's
-// number says where the groups ended then.
+// A head is the segment's key, which is 8 random bytes, a number, and the
+// CRC-32C of both and the body. A group's number is the length of its body.
+// Behind the last group stands a head with the number 0, written once that
+// group was flushed. The seal's number says where the groups ended then.
 //
 // So anything valid behind a group, another group or the head with the number
 // 0, proves that the group was flushed. A damaged group without such proof was

@@ -26,7 +26,8 @@ func (s *Store) guarded(op string, f func() error) error { return s.call(op, s.s
 // when errors are simply returned.
 func (s *Store) direct(_ string, f func() error) error { return <-spawn(f) }
 
-// Get returns the value of a key, or an error that reads "not found". Where another error is fatal it does not return.
+// Get returns the value of a key, or an error that reads "not found". Where
+// another error is fatal it does not return.
 func (s *Store) Get(key []byte) (val []byte, err error) {
 	if bytes.Equal(key, keyVoteCand) {
 		_, val, err = s.vote(s.guarded)
@@ -36,8 +37,8 @@ func (s *Store) Get(key []byte) (val []byte, err error) {
 	return val, s.exitOnReadError(key, err)
 }
 
-// GetUint64 returns the number of a key, or an error that reads "not found". Where another error is fatal it does not
-// return.
+// GetUint64 returns the number of a key, or an error that reads "not found".
+// Where another error is fatal it does not return.
 func (s *Store) GetUint64(key []byte) (v uint64, err error) {
 	if bytes.Equal(key, keyVoteTerm) {
 		v, _, err = s.vote(s.guarded)
@@ -58,8 +59,8 @@ func (s *Store) exitOnReadError(key []byte, err error) error {
 	return s.exitOnError(fmt.Errorf("reading %s: %w", key, err))
 }
 
-// Set stores a value. The candidate of a vote is stored with the term that came before it, in one record: no crash
-// leaves the one without the other.
+// Set stores a value. The candidate of a vote is stored with the term that came
+// before it, in one record: no crash leaves the one without the other.
 func (s *Store) Set(key, val []byte) error {
 	if !bytes.Equal(key, keyVoteCand) {
 		return s.exitOnError(s.set(key, val, func() {}))

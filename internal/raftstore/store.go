@@ -352,7 +352,8 @@ func (s *Store) ReadLog(index uint64, out *raft.Log) error {
 // StoreLog appends one entry. It returns only once that is done.
 func (s *Store) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs appends entries. It returns once they are on disk, unless Lead has made appends asynchronous. The data of the entries is kept in memory and must
+// StoreLogs appends entries. It returns once they are on disk, unless Lead has
+// made appends asynchronous. The data of the entries is kept in memory and must
 // not be changed afterwards.
 //
 // The last entry of the newest snapshot is not stored: with it the log begins
@@ -431,7 +432,8 @@ func (s *Store) bounds() (first, last uint64) {
 // has diverged from the others.
 func (s *Store) Applied(index uint64) { s.applied.Store(index) }
 
-// DeleteRange deletes entries at the beginning or at the end of the log. Truncating an applied entry is fatal.
+// DeleteRange deletes entries at the beginning or at the end of the log.
+// Truncating an applied entry is fatal.
 //
 // After it has installed a snapshot, raft asks to delete the whole log. The
 // entries after the snapshot stay, because this member may have acknowledged

@@ -189,8 +189,9 @@ const (
 	MaxACLBytes = 64 << 10 // of the schemes and ids
 )
 
-// MeasureACL returns how many entries a list has as it is stored for a session with these identities, and how many bytes
-// their schemes and ids have. It does not look for duplicates.
+// MeasureACL returns how many entries a list has as it is stored for a session
+// with these identities, and how many bytes their schemes and ids have. It does
+// not look for duplicates.
 func MeasureACL(list []ACL, ids []Identity) (count, size int) {
 	selves, selvesSize := 0, 0
 	for _, id := range ids {

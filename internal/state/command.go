@@ -8,7 +8,8 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// What a log entry holds. The first byte says which kind of command it is, the second the format version.
+// What a log entry holds. The first byte says which kind of command it is, the
+// second the format version.
 //
 //	batch: requests of one member, numbered, so that each takes effect exactly once
 //	epoch: the first command of each leadership
@@ -25,7 +26,8 @@ const (
 	// commandVersion is the format of stamps and commands themselves, which all formats share.
 	commandVersion = 1
 
-	// formatParents is the first format that tells parents made on the way from containers that were asked for.
+	// formatParents is the first format that tells parents made on the way from
+	// containers that were asked for.
 	formatParents = 2
 
 	// FormatSuccessors is the first format in which a new storage can replace a

@@ -36,8 +36,8 @@ func (d *comparison) znode(path string, a, b *Znode) {
 	case a == nil:
 		fire(Created, b)
 	case a.Mzxid != b.Mzxid || a.Version != b.Version || a.Data != b.Data && !isUsage(path):
-		// Data is compared because several configurations may have been committed at one zxid, and because the zxids of
-		// a backup may be another ensemble's.
+		// Data is compared because several configurations may have been committed at
+		// one zxid, and because the zxids of a backup may be another ensemble's.
 		fire(Changed, b)
 	}
 	if d.below {

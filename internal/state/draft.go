@@ -62,8 +62,9 @@ type step struct {
 	deleteCount int // how many znodes DeleteTree takes
 }
 
-// check runs ZooKeeper's checks in ZooKeeper's order; the first that fails decides. owned is by how much the
-// transaction changes the number of the session's ephemerals.
+// check runs ZooKeeper's checks in ZooKeeper's order; the first that fails
+// decides. owned is by how much the transaction changes the number of the
+// session's ephemerals.
 func (s *State) check(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned *int64) (step, Code) {
 	switch o.Kind {
 	case Create:

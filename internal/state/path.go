@@ -101,8 +101,8 @@ func sequenceName(prefix string, n int64) string {
 	return prefix + d
 }
 
-// Sequence returns the counter at the end of a sequential znode's name. It is false where the name does not
-// end in at least ten digits.
+// Sequence returns the counter at the end of a sequential znode's name. It is
+// false where the name does not end in at least ten digits.
 func Sequence(path string) (seq int64, ok bool) {
 	i := len(path)
 	for i > 0 && path[i-1] >= '0' && path[i-1] <= '9' {
@@ -111,8 +111,8 @@ func Sequence(path string) (seq int64, ok bool) {
 	if len(path)-i < 10 {
 		return 0, false
 	}
-	// A digit of the prefix may stand before the counter; only names past ten digits are longer, and those do
-	// not start with a zero.
+	// A digit of the prefix may stand before the counter; only names past ten
+	// digits are longer, and those do not start with a zero.
 	digits := path[i:]
 	if len(digits) > 10 && digits[0] == '0' {
 		digits = digits[len(digits)-10:]

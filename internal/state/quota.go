@@ -109,7 +109,8 @@ func (t *tree) account(path string, count, bytes int64) {
 	t.charge(root, count, bytes)
 }
 
-// charge adds to the usage of the quota on a path, "" for none. The stats znode is rewritten in place: no version, no time, no event (DM-36).
+// charge adds to the usage of the quota on a path, "" for none. The stats znode
+// is rewritten in place: no version, no time, no event (DM-36).
 func (t *tree) charge(root string, count, bytes int64) {
 	if root == "" || count == 0 && bytes == 0 {
 		return
@@ -161,8 +162,9 @@ func parseUsage(s string) usage {
 	return usage{f.get("count"), f.get("bytes")}
 }
 
-// exceeds reports whether adding to path's usage breaks a hard limit (DM-75); the soft ones never refuse. Usage is the
-// committed one, whatever a transaction has added (DM-65).
+// exceeds reports whether adding to path's usage breaks a hard limit (DM-75);
+// the soft ones never refuse. Usage is the committed one, whatever a
+// transaction has added (DM-65).
 func (t *tree) exceeds(path string, count, bytes int64) bool {
 	root, ok := t.quotaOf(path)
 	if !ok {

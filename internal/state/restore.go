@@ -22,8 +22,8 @@ const (
 	// last one arrives.
 	RestoreMax = 8 << 30
 
-	// restoreTimeout is how long the next request of a restore may take, in milliseconds of the log's time, before its
-	// parts are forgotten.
+	// restoreTimeout is how long the next request of a restore may take, in
+	// milliseconds of the log's time, before its parts are forgotten.
 	restoreTimeout = 60_000
 
 	// restoreLeap is how far a restore skips ahead where the clock is no guide. The
@@ -68,8 +68,9 @@ func (s *State) stage(q *Request) Code {
 // Restores reports whether a request is a restore.
 func Restores(raw []byte) bool { return len(raw) > 0 && RequestKind(raw[0]) == ReqRestore }
 
-// Prepare reads the backup that is staged, so that the request that wants it need not. A format that this build does
-// not know is an error: other members may know it.
+// Prepare reads the backup that is staged, so that the request that wants it
+// need not. A format that this build does not know is an error: other members
+// may know it.
 func (s *State) Prepare() error {
 	if s.staged == nil {
 		return nil

@@ -15,8 +15,10 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// A snapshot is a header, then blocks. Each block is its kind, its length, a CRC-32C over kind, length and payload,
-// and the payload. The last block repeats the counts, so that a truncated stream is never taken for a whole one.
+// A snapshot is a header, then blocks. Each block is its kind, its length, a
+// CRC-32C over kind, length and payload, and the payload. The last block
+// repeats the counts, so that a truncated stream is never taken for a whole
+// one.
 //
 //	"zk snapshot\n" format, that of the state
 //	block 's': counters, configuration, members, origins, sessions; they may take several blocks
@@ -118,8 +120,9 @@ func (b *blockWriter) flushIfFull() error {
 	return b.flush()
 }
 
-// Write streams the snapshot and returns how many bytes that took. locked runs a function while the tree cannot change; it is called once for every
-// chunk of znodes.
+// Write streams the snapshot and returns how many bytes that took. locked runs
+// a function while the tree cannot change; it is called once for every chunk of
+// znodes.
 func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 	if _, err := w.Write(append([]byte(snapshotMagic), byte(max(1, f.feature)))); err != nil {
 		return 0, err
@@ -332,7 +335,8 @@ func (b *blockReader) more(kind byte) error {
 	return nil
 }
 
-// ReadSnapshot builds a new state. It fails, and nothing is changed, if anything about the stream is wrong.
+// ReadSnapshot builds a new state. It fails, and nothing is changed, if
+// anything about the stream is wrong.
 func ReadSnapshot(r io.Reader) (*State, error) {
 	head := make([]byte, len(snapshotMagic)+1)
 	if _, err := io.ReadFull(r, head); err != nil {
@@ -504,8 +508,8 @@ func (s *State) Digest() uint64 {
 	return mix(uint64(crc32.Checksum(b, castagnoli))<<32 ^ s.sum ^ uint64(len(b)))
 }
 
-// Walker goes through a view in depth-first order, directories in order. Each step needs the tree to stand
-// still, but the tree may change between steps.
+// Walker goes through a view in depth-first order, directories in order. Each
+// step needs the tree to stand still, but the tree may change between steps.
 type Walker struct {
 	view  *View
 	first *Znode

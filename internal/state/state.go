@@ -11,7 +11,8 @@ import (
 	"github.com/google/btree"
 )
 
-// Session is the replicated part of a session. A record never changes, it is replaced: snapshots share them.
+// Session is the replicated part of a session. A record never changes, it is
+// replaced: snapshots share them.
 type Session struct {
 	ID       SessionID
 	Timeout  int64 // milliseconds
@@ -36,8 +37,8 @@ type origin struct {
 	Kept        []KeptBatch
 }
 
-// KeptBatch has the results of a batch whose origin may not have seen them: it could install a snapshot that
-// jumps over the batch.
+// KeptBatch has the results of a batch whose origin may not have seen them: it
+// could install a snapshot that jumps over the batch.
 type KeptBatch struct {
 	Number   uint64
 	Outcomes []Outcome
@@ -49,7 +50,8 @@ type Server struct {
 	Voter bool
 }
 
-// State is everything that is replicated. Its transitions depend on the state and the command alone.
+// State is everything that is replicated. Its transitions depend on the state
+// and the command alone.
 type State struct {
 	*tree
 	sessions *btree.BTreeG[*Session]
@@ -82,7 +84,8 @@ const (
 	Children // a child was created or deleted
 )
 
-// Change is what watchers are told. One that deletes a tree stands for all that was in it: see Each.
+// Change is what watchers are told. One that deletes a tree stands for all that
+// was in it: see Each.
 type Change struct {
 	Kind changeKind
 	Path string
@@ -316,8 +319,8 @@ func (s *State) Configure(servers []Server) {
 // ShownAt is when the config znode was last written.
 func (s *State) ShownAt() Zxid { return s.nodes.get(configPath).Mzxid }
 
-// writeConfigNode writes the config znode, in ZooKeeper's format (OP-40); it stays empty as long as there has only been one
-// member.
+// writeConfigNode writes the config znode, in ZooKeeper's format (OP-40); it
+// stays empty as long as there has only been one member.
 func (s *State) writeConfigNode() {
 	n := s.nodes.get(configPath)
 	if len(s.Servers) < 2 && n.Data == "" {
@@ -348,8 +351,8 @@ func (s *State) writeConfigNode() {
 	s.Changes = append(s.Changes, Change{Kind: Changed, Path: configPath, ACL: n.ACL})
 }
 
-// Begin decides whether a batch is to be applied: each once, in order, and never one of an earlier incarnation or
-// of a member that was removed.
+// Begin decides whether a batch is to be applied: each once, in order, and
+// never one of an earlier incarnation or of a member that was removed.
 func (s *State) Begin(f *Batch) bool {
 	if !s.IsServer(f.Origin) {
 		return false
@@ -377,8 +380,8 @@ func (s *State) Keep(f *Batch, outcomes []Outcome) {
 	o.Kept = append(o.Kept, KeptBatch{f.Number, outcomes})
 }
 
-// Apply changes the state by one request and appends to s.Changes the events for watchers. Every request takes a
-// zxid, a refused one too (DM-37).
+// Apply changes the state by one request and appends to s.Changes the events
+// for watchers. Every request takes a zxid, a refused one too (DM-37).
 func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	s.Zxid++
 	s.nodes.sweep(sweepBatch)
@@ -517,7 +520,8 @@ func Joined(have, more []Identity) []Identity {
 	return have
 }
 
-// LocalID is the first byte of the ids of sessions that began on a member alone; other ids have 1 there.
+// LocalID is the first byte of the ids of sessions that began on a member
+// alone; other ids have 1 there.
 const LocalID SessionID = 2 << 56
 
 // open starts a session. A new id is derived from the state: unique,
@@ -543,7 +547,8 @@ func (s *State) open(q *Request, from string) (Code, SessionID) {
 	return 0, id
 }
 
-// close ends a session and deletes its ephemerals, in the order of their paths, under one zxid (DM-33, P12).
+// close ends a session and deletes its ephemerals, in the order of their paths,
+// under one zxid (DM-33, P12).
 func (s *State) close(sess *Session) {
 	s.sessions.Delete(sess)
 	s.Ended = append(s.Ended, sess.ID)
@@ -559,7 +564,8 @@ func (s *State) close(sess *Session) {
 	}
 }
 
-// reap deletes a container or TTL znode if it is still the one the leader saw and still due (DM-81 to DM-84).
+// reap deletes a container or TTL znode if it is still the one the leader saw
+// and still due (DM-81 to DM-84).
 func (s *State) reap(q *Request) Code {
 	n := s.nodes.get(q.Path)
 	switch {

@@ -64,8 +64,8 @@ func (c *Content) NumChildren() int {
 	return c.children.Len()
 }
 
-// Stat shows a content as clients see it. cversion counts creates plus deletes (DM-30); the owner of a
-// container or TTL znode is not shown (DM-18).
+// Stat shows a content as clients see it. cversion counts creates plus deletes
+// (DM-30); the owner of a container or TTL znode is not shown (DM-18).
 func (c *Content) Stat() Stat {
 	n := c.NumChildren()
 	return Stat{
@@ -208,7 +208,8 @@ func (t *tree) updateSum(n *Znode) {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// hash covers everything that is replicated. Children are covered by their own hashes and the count.
+// hash covers everything that is replicated. Children are covered by their own
+// hashes and the count.
 func (c *Content) hash(path string) uint64 {
 	h := uint64(checksum(path))<<32 | uint64(c.dataSum)
 	var acl uint64
@@ -395,7 +396,8 @@ func (t *tree) unlink(n *Znode) {
 	t.vers.deleted(n)
 }
 
-// ChildrenAfter calls fn for the children of c in order, those after name only, until fn returns false.
+// ChildrenAfter calls fn for the children of c in order, those after name only,
+// until fn returns false.
 func ChildrenAfter(c *Content, dir, name string, fn func(*Znode) bool) {
 	if c.children == nil {
 		return
@@ -443,8 +445,8 @@ func (t *tree) Precedes(n *Znode, match func(name string) bool) (found *Znode) {
 	return found
 }
 
-// Descendants calls fn for every znode below n, children before their parents, each directory in order, until
-// fn returns false.
+// Descendants calls fn for every znode below n, children before their parents,
+// each directory in order, until fn returns false.
 func Descendants(n *Znode, fn func(*Znode) bool) (ok bool) {
 	ok = true
 	if n.children != nil {

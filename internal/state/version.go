@@ -2,9 +2,11 @@
 
 package state
 
-// Old contents of znodes are kept while a view that needs them is open, and only then. Opening a view raises the
-// epoch; a znode's content remembers the epoch in which it was begun; the first change in a later epoch sets
-// the old content aside. A deleted znode stays reachable through its parent's kept children.
+// Old contents of znodes are kept while a view that needs them is open, and
+// only then. Opening a view raises the epoch; a znode's content remembers the
+// epoch in which it was begun; the first change in a later epoch sets the old
+// content aside. A deleted znode stays reachable through its parent's kept
+// children.
 
 // keptOverhead is what one kept content costs beside its data.
 const keptOverhead = 256
@@ -122,7 +124,8 @@ func (vs *versions) forget(v *View) {
 	}
 }
 
-// closeView ends v and drops at most n of its kept contents. It reports whether some are left: call it again.
+// closeView ends v and drops at most n of its kept contents. It reports whether
+// some are left: call it again.
 func (t *tree) closeView(v *View, n int) (more bool) {
 	if !v.closed {
 		v.closed = true

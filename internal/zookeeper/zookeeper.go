@@ -42,14 +42,16 @@ type Options struct {
 	Dir string
 	// Addr is the client port's, "127.0.0.1:port"; "" means any free port.
 	Addr string
-	// ID makes the server a member of the ensemble that the server.N lines of Config describe; Start waits until the
-	// ensemble serves. 0 means a stand-alone server.
+	// ID makes the server a member of the ensemble that the server.N lines of
+	// Config describe; Start waits until the ensemble serves. 0 means a
+	// stand-alone server.
 	ID int
 	// Config adds lines to zoo.cfg, each "key=value".
 	Config []string
 	// Properties adds system properties, each "name=value".
 	Properties []string
-	// Sync makes every transaction reach the disk before it is answered. Without it tests are quicker.
+	// Sync makes every transaction reach the disk before it is answered. Without
+	// it tests are quicker.
 	Sync bool
 }
 
@@ -62,8 +64,9 @@ type Server struct {
 	temp string
 }
 
-// Start starts a ZooKeeper on loopback and waits until it answers or ctx ends. On Linux it ends with this process at the latest. Its
-// tick is 500 ms, so that sessions last from 1 s to 30 s, and every four-letter word is allowed.
+// Start starts a ZooKeeper on loopback and waits until it answers or ctx ends.
+// On Linux it ends with this process at the latest. Its tick is 500 ms, so that
+// sessions last from 1 s to 30 s, and every four-letter word is allowed.
 func Start(ctx context.Context, o Options) (_ *Server, err error) {
 	if err := Installed(); err != nil {
 		return nil, err
@@ -135,8 +138,8 @@ func Start(ctx context.Context, o Options) (_ *Server, err error) {
 	return s, nil
 }
 
-// StartEnsemble starts n servers that form an ensemble, and waits until all of them serve. With n = 1 it is Start.
-// o.Dir, o.Addr and o.ID are its own.
+// StartEnsemble starts n servers that form an ensemble, and waits until all of
+// them serve. With n = 1 it is Start. o.Dir, o.Addr and o.ID are its own.
 func StartEnsemble(ctx context.Context, n int, o Options) (servers []*Server, err error) {
 	if n > 1 {
 		o.Config = append(slices.Clone(o.Config), "initLimit=20", "syncLimit=10")

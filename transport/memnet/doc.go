@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package memnet is a network of hosts in memory, for tests. Its streams have the faults of real TCP streams: delay, stalls, partitions,
-// resets, refusal and silence. Bytes are never reordered, repeated or altered.
+// Package memnet is a network of hosts in memory, for tests. Its streams have
+// the faults of real TCP streams: delay, stalls, partitions, resets, refusal
+// and silence. Bytes are never reordered, repeated or altered.
 //
 // Each Host implements zk.Transport:
 //
@@ -13,37 +14,47 @@
 //
 // # Bubbles
 //
-// The package starts no goroutines, and only waits for channels and timers. So it works in a testing/synctest bubble, where its delays
-// take no real time. Make the Network inside the bubble. A bubble ends when every host is closed, whatever faults there still are. The
-// package also works outside a bubble, in real time.
+// The package starts no goroutines, and only waits for channels and timers. So
+// it works in a testing/synctest bubble, where its delays take no real time.
+// Make the Network inside the bubble. A bubble ends when every host is closed,
+// whatever faults there still are. The package also works outside a bubble, in
+// real time.
 //
 // # What a stream does
 //
-// A stream connects two hosts both ways. Each direction holds up to 1 MiB that was sent and not read, and after that its writer waits.
-// What one Write sends, or as much of it as fits, is a chunk. Each chunk is delayed or lost as a whole. Nothing overtakes what was sent
-// earlier. A dial itself takes no time, however slow the link is.
+// A stream connects two hosts both ways. Each direction holds up to 1 MiB that
+// was sent and not read, and after that its writer waits. What one Write sends,
+// or as much of it as fits, is a chunk. Each chunk is delayed or lost as a
+// whole. Nothing overtakes what was sent earlier. A dial itself takes no time,
+// however slow the link is.
 //
-// When one end is closed, the other reads what was sent and then io.EOF. Its writes fail with ECONNRESET once the close has arrived. The close travels like bytes, and is delayed and stalled with them. A reset arrives at once, whatever is wrong with the link, and whatever
-// was under way is lost.
+// When one end is closed, the other reads what was sent and then io.EOF. Its
+// writes fail with ECONNRESET once the close has arrived. The close travels
+// like bytes, and is delayed and stalled with them. A reset arrives at once,
+// whatever is wrong with the link, and whatever was under way is lost.
 //
 // # Faults
 //
-//   - Stalled (Partition, Isolate, Cut, Stall, Hold): bytes wait, and are delivered when the fault ends. A dial
-//     hangs as long as either direction is stalled, or until its context ends.
-//   - Slow (Slow): bytes arrive later than with the network's latency, which is no fault.
-//   - Silent (Drop): something was lost, so nothing arrives any more in that direction. The writer notices only when
-//     the 1 MiB are full.
+//   - Stalled (Partition, Isolate, Cut, Stall, Hold): bytes wait, and are
+//     delivered when the fault ends. A dial hangs as long as either direction
+//     is stalled, or until its context ends.
+//   - Slow (Slow): bytes arrive later than with the network's latency, which is
+//     no fault.
+//   - Silent (Drop): something was lost, so nothing arrives any more in that
+//     direction. The writer notices only when the 1 MiB are full.
 //   - Broken (Reset, Crash): both ends get ECONNRESET.
 //
-// Heal ends all of them except Hold. It does not bring back hosts or broken streams. It keeps Latency, which is what the network is like
-// without faults.
+// Heal ends all of them except Hold. It does not bring back hosts or broken
+// streams. It keeps Latency, which is what the network is like without faults.
 //
-// Stalls belong to the names of hosts. So they outlast a crash, and also affect the next host with that name. A host's streams to itself
-// only stall with Hold.
+// Stalls belong to the names of hosts. So they outlast a crash, and also affect
+// the next host with that name. A host's streams to itself only stall with
+// Hold.
 //
 // # Chance
 //
-// All random choices come from the seed. Those of a stream also depend on the names of its ends, and on how many streams were dialled
-// between them before. So what happens to a stream does not depend on what others send meanwhile. The seed does not fix in which order
-// goroutines run.
+// All random choices come from the seed. Those of a stream also depend on the
+// names of its ends, and on how many streams were dialled between them before.
+// So what happens to a stream does not depend on what others send meanwhile.
+// The seed does not fix in which order goroutines run.
 package memnet

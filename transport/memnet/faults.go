@@ -15,8 +15,9 @@ func (n *Network) fault(change func()) {
 	n.changed.broadcast()
 }
 
-// Partition lets hosts talk only within their group. Hosts that are in no group form one more group. It replaces the last
-// partition. Without groups it ends it.
+// Partition lets hosts talk only within their group. Hosts that are in no group
+// form one more group. It replaces the last partition. Without groups it ends
+// it.
 func (n *Network) Partition(groups ...[]string) {
 	n.fault(func() {
 		n.group = nil
@@ -34,7 +35,8 @@ func (n *Network) Partition(groups ...[]string) {
 // Isolate stalls everything between a host and all others.
 func (n *Network) Isolate(name string) { n.fault(func() { n.isolated[name] = true }) }
 
-// Cut stalls what from sends to to. The other direction still works on existing streams, but a dial needs both.
+// Cut stalls what from sends to to. The other direction still works on existing
+// streams, but a dial needs both.
 func (n *Network) Cut(from, to string) { n.fault(func() { n.cut[link{from, to}] = true }) }
 
 // Stall cuts both directions between two hosts.
@@ -42,31 +44,36 @@ func (n *Network) Stall(a, b string) {
 	n.fault(func() { n.cut[link{a, b}], n.cut[link{b, a}] = true, true })
 }
 
-// Hold stalls everything that a host sends and receives, as if the host were paused, until Release. Heal does not end it.
+// Hold stalls everything that a host sends and receives, as if the host were
+// paused, until Release. Heal does not end it.
 func (n *Network) Hold(name string) { n.fault(func() { n.held[name] = true }) }
 
 // Release ends Hold, and delivers what was held. If a host is not held, nothing changes.
 func (n *Network) Release(name string) { n.fault(func() { delete(n.held, name) }) }
 
-// Latency delays each chunk on every link by a random time from min to max. If max is not above min, the delay is min, and zero
-// means no delay. It replaces the last latency, for everything that is sent from now on. It is no fault, so Heal keeps it.
+// Latency delays each chunk on every link by a random time from min to max. If
+// max is not above min, the delay is min, and zero means no delay. It replaces
+// the last latency, for everything that is sent from now on. It is no fault, so
+// Heal keeps it.
 func (n *Network) Latency(min, max time.Duration) {
 	n.fault(func() { n.min, n.max = min, max })
 }
 
-// Slow delays everything between two hosts by d, both ways and in addition to the latency. It replaces the last d of that link,
-// for everything that is sent from now on. Zero means no delay.
+// Slow delays everything between two hosts by d, both ways and in addition to
+// the latency. It replaces the last d of that link, for everything that is sent
+// from now on. Zero means no delay.
 func (n *Network) Slow(a, b string, d time.Duration) {
 	n.fault(func() { n.slow[link{a, b}], n.slow[link{b, a}] = d, d })
 }
 
-// Drop loses chunks and dials at that rate, from 0 for none to 1 for all. If a stream has lost something in one direction,
-// nothing more arrives there, not even its close, until it is reset. Heal does that. A dial that is lost hangs
+// Drop loses chunks and dials at that rate, from 0 for none to 1 for all. If a
+// stream has lost something in one direction, nothing more arrives there, not
+// even its close, until it is reset. Heal does that. A dial that is lost hangs
 // until its context ends, or until Heal.
 func (n *Network) Drop(rate float64) { n.fault(func() { n.drop = rate }) }
 
-// Reset breaks every existing stream between two hosts. Both ends get ECONNRESET, and whatever was under way is lost. New streams
-// can be dialled.
+// Reset breaks every existing stream between two hosts. Both ends get
+// ECONNRESET, and whatever was under way is lost. New streams can be dialled.
 func (n *Network) Reset(a, b string) {
 	n.fault(func() {
 		for _, l := range [...]link{{a, b}, {b, a}} {
@@ -81,8 +88,10 @@ func (n *Network) Reset(a, b string) {
 	})
 }
 
-// Crash ends a host as if its process were killed. Both ends of its streams get ECONNRESET, and Accept and Dial on it return
-// net.ErrClosed. Others cannot dial it, until Host makes a new one. If there is no such host, Crash does nothing.
+// Crash ends a host as if its process were killed. Both ends of its streams get
+// ECONNRESET, and Accept and Dial on it return net.ErrClosed. Others cannot
+// dial it, until Host makes a new one. If there is no such host, Crash does
+// nothing.
 func (n *Network) Crash(name string) {
 	n.fault(func() {
 		if h := n.hosts[name]; h != nil {
@@ -91,9 +100,10 @@ func (n *Network) Crash(name string) {
 	})
 }
 
-// Heal ends every fault: partitions, isolation, cuts, stalls, slow links and losses. It keeps Latency, which is what the network
-// is like without faults, and Hold, which only Release ends. Whatever was stalled is delivered, streams that have lost something
-// are reset, and dials that hang resume.
+// Heal ends every fault: partitions, isolation, cuts, stalls, slow links and
+// losses. It keeps Latency, which is what the network is like without faults,
+// and Hold, which only Release ends. Whatever was stalled is delivered, streams
+// that have lost something are reset, and dials that hang resume.
 func (n *Network) Heal() {
 	n.fault(func() {
 		n.heals++

@@ -73,7 +73,8 @@ func (f *flow) dueLocked(n *Network) time.Time {
 	return f.last
 }
 
-// takeLocked fills p with what has arrived. It returns 0 if nothing has, and then when something is due.
+// takeLocked fills p with what has arrived. It returns 0 if nothing has, and
+// then when something is due.
 func (f *flow) takeLocked(p []byte) (k int, due time.Time) {
 	for k < len(p) && len(f.chunks) > 0 {
 		c := &f.chunks[0]

@@ -11,7 +11,8 @@ import (
 // backlog is how many streams wait to be accepted; more are refused, as by a full listen queue.
 const backlog = 1024
 
-// Host is one place in a network. It implements zk.Transport. Its methods are safe for concurrent use.
+// Host is one place in a network. It implements zk.Transport. Its methods are
+// safe for concurrent use.
 type Host struct {
 	net     *Network
 	name    string
@@ -36,8 +37,9 @@ func newHost(n *Network, name string) *Host {
 // Addr returns the host's name.
 func (h *Host) Addr() string { return h.name }
 
-// Accept waits for the next stream. Once the host is closed or has crashed, it returns net.ErrClosed, and it never returns
-// another error. At most 1024 streams wait for it, and further ones are refused.
+// Accept waits for the next stream. Once the host is closed or has crashed, it
+// returns net.ErrClosed, and it never returns another error. At most 1024
+// streams wait for it, and further ones are refused.
 func (h *Host) Accept() (net.Conn, error) {
 	select {
 	case <-h.stop:
@@ -52,9 +54,11 @@ func (h *Host) Accept() (net.Conn, error) {
 	}
 }
 
-// Dial opens a stream to the host called addr, which may be this one. Several goroutines may dial at the same time. If there is
-// no such host, it is refused at once, with a *net.OpError that matches syscall.ECONNREFUSED. While the link is stalled in either
-// direction, it hangs until that ends, or until ctx does. The error then matches ctx's. On a host that is closed or has crashed
+// Dial opens a stream to the host called addr, which may be this one. Several
+// goroutines may dial at the same time. If there is no such host, it is refused
+// at once, with a *net.OpError that matches syscall.ECONNREFUSED. While the
+// link is stalled in either direction, it hangs until that ends, or until ctx
+// does. The error then matches ctx's. On a host that is closed or has crashed
 // it returns net.ErrClosed. It does not wait for Accept.
 func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	n := h.net
@@ -108,8 +112,9 @@ func (h *Host) connectLocked(out *flow, addr string) *stream {
 	return mine
 }
 
-// Close ends the host in an orderly way, whatever faults there are. Its own ends return net.ErrClosed. The other ends read what
-// was sent, and then io.EOF. Closing again, or after a crash, does nothing. The error is nil.
+// Close ends the host in an orderly way, whatever faults there are. Its own
+// ends return net.ErrClosed. The other ends read what was sent, and then
+// io.EOF. Closing again, or after a crash, does nothing. The error is nil.
 func (h *Host) Close() error {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()

@@ -13,7 +13,8 @@ import (
 // link is one direction between two hosts.
 type link struct{ from, to string }
 
-// Network is a set of hosts, with the faults between them. Its methods are safe for concurrent use, and none of them waits.
+// Network is a set of hosts, with the faults between them. Its methods are safe
+// for concurrent use, and none of them waits.
 type Network struct {
 	seed uint64
 
@@ -31,7 +32,8 @@ type Network struct {
 	drop     float64
 }
 
-// New returns a network without hosts and faults. The seed fixes its random choices: delays and losses.
+// New returns a network without hosts and faults. The seed fixes its random
+// choices: delays and losses.
 func New(seed uint64) *Network {
 	return &Network{
 		seed:     seed,
@@ -44,8 +46,8 @@ func New(seed uint64) *Network {
 	}
 }
 
-// Host returns the host with that name. It makes a new one if there is none, or if the last one was closed or has crashed. Its
-// name is its address.
+// Host returns the host with that name. It makes a new one if there is none, or
+// if the last one was closed or has crashed. Its name is its address.
 func (n *Network) Host(name string) *Host {
 	n.mu.Lock()
 	defer n.mu.Unlock()

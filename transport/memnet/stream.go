@@ -35,8 +35,8 @@ func (s *stream) failure(op string, err error) error {
 	return &net.OpError{Op: op, Net: network, Source: s.LocalAddr(), Addr: s.RemoteAddr(), Err: err}
 }
 
-// Read reads what has arrived, and waits until something has. After what the other end has sent before it was closed
-// it returns io.EOF.
+// Read reads what has arrived, and waits until something has. After what the
+// other end has sent before it was closed it returns io.EOF.
 func (s *stream) Read(p []byte) (int, error) {
 	n := s.host.net
 	n.mu.Lock()
@@ -98,8 +98,9 @@ func (s *stream) Write(p []byte) (sent int, err error) {
 	}
 }
 
-// waitLocked waits until something has moved in f, a fault has begun or ended, or the earlier of two times is there;
-// zero is never. The mutex is released meanwhile.
+// waitLocked waits until something has moved in f, a fault has begun or ended,
+// or the earlier of two times is there; zero is never. The mutex is released
+// meanwhile.
 func (s *stream) waitLocked(f *flow, deadline, due time.Time) {
 	n := s.host.net
 	moved, changed := f.moved.wait(), n.changed.wait()
@@ -124,7 +125,8 @@ func (s *stream) waitLocked(f *flow, deadline, due time.Time) {
 	}
 }
 
-// Close ends the stream: the other end reads what was sent, then io.EOF. Closing again does nothing.
+// Close ends the stream: the other end reads what was sent, then io.EOF.
+// Closing again does nothing.
 func (s *stream) Close() error {
 	s.host.net.mu.Lock()
 	defer s.host.net.mu.Unlock()

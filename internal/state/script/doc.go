@@ -17,5 +17,6 @@
 //	stat PATH, get PATH, ls PATH, getacl PATH, zxid, bytes
 //	watch NAME KIND PATH, unwatch NAME KIND PATH, checkwatch NAME KIND PATH
 //
-// LIST is PERMS:SCHEME:ID[,...], "open" or "creator"; a PATH or D with special characters is a Go string.
+// LIST is PERMS:SCHEME:ID[,...], "open" or "creator"; a PATH or D with special
+// characters is a Go string.
 package script

@@ -23,7 +23,8 @@ type Watching interface {
 	Watches() int
 }
 
-// Play runs a script and returns it with what its commands print now. each is called after each command.
+// Play runs a script and returns it with what its commands print now. each is
+// called after each command.
 func Play(text string, w Watching, each func(*state.State) error) (now string, err error) {
 	defer func() {
 		if f, ok := recover().(failure); ok {

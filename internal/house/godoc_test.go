@@ -86,7 +86,9 @@ var decisionNumber = regexp.MustCompile(`\bD\d+\b`)
 func TestExportedCommentsCiteNoRules(t *testing.T) {
 	m := source(t)
 	defined := rules(t, m)
-	for _, dir := range []string{".", "discover", "transport", "transport/memnet", "zktest"} {
+	for _, dir := range []string{
+		".", "admin", "admin/zkprom", "discover", "recipes", "transport", "transport/memnet", "wire", "zktest",
+	} {
 		for _, c := range exportedComments(godoc(t, m, dir)) {
 			cited := slices.DeleteFunc(cites(c.Text), func(rule string) bool { return defined[rule] == "" })
 			if cited = append(cited, decisionNumber.FindAllString(c.Text, -1)...); len(cited) > 0 {

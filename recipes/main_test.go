@@ -35,15 +35,6 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// quietHours skips, with -short, a test in which little happens for long: that is for the race detector, which learns nothing
-// from thousands of heartbeats.
-func quietHours(t *testing.T) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("not with -short: little happens for long")
-	}
-}
-
 // bubble runs fn on an ensemble in virtual time, beside other tests; whatever the ensemble leaves behind fails the test.
 func bubble(t *testing.T, members int, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster)) {
 	t.Helper()

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -571,7 +572,7 @@ func TestTimedLeaseRestored(t *testing.T) {
 
 // An end that an operator has brought forward is the end; one that was put off is not (TL-S1).
 func TestTimedLeaseShortened(t *testing.T) {
-	quietHours(t)
+	testsize.LongOnly(t, "little happens for long")
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		a, b := timedLease(sc.s[0], "a"), timedLease(sc.s[1], "b")
 		h := tried(t, ctx, a)

@@ -62,7 +62,7 @@ func stored(t *testing.T, ctx context.Context, s *zk.Session, path string) (hold
 
 // One has it for its time, and no other, to the second of the ensemble's clock (TL-S1).
 func TestTimedLease(t *testing.T) {
-	quietHours(t)
+	testsize.LongOnly(t, "little happens for long")
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		a, b := timedLease(sc.s[0], "a"), timedLease(sc.s[1], "b")
 		began := sc.s[0].Now()
@@ -170,7 +170,7 @@ func TestTimedLeaseSurvives(t *testing.T) {
 
 // Renewing makes the same right last longer: its token, its context and its guard go on.
 func TestTimedLeaseRenewal(t *testing.T) {
-	quietHours(t)
+	testsize.LongOnly(t, "little happens for long")
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		a, b := timedLease(sc.c.Member(sc.at[0]), "a"), timedLease(sc.s[1], "b")
 		a.For, b.For = time.Minute, time.Minute
@@ -475,7 +475,7 @@ func TestTimedLeaseClockJumps(t *testing.T) {
 // What a member carries on by its own clock while nobody leads is ahead of a next leader whose clock is behind. The lease is
 // over by the ensemble's time, and not by what that member takes for it (TL-S1).
 func TestTimedLeaseClockFallsBehind(t *testing.T) {
-	quietHours(t)
+	testsize.LongOnly(t, "little happens for long")
 	ahead := time.Hour
 	var mu sync.Mutex
 	cfg := zktest.Config{Base: zk.Config{SessionTimeout: 2 * time.Minute}, Configure: func(i int, cfg *zk.Config) {

@@ -13,9 +13,7 @@ import (
 // startZooKeeper runs a stand-alone Apache ZooKeeper on loopback until the test ends.
 func startZooKeeper(t *testing.T) *zookeeper.Server {
 	t.Helper()
-	if err := zookeeper.Installed(); err != nil {
-		t.Skipf("SKIPPED: %v", err)
-	}
+	zookeeper.Require(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	s, err := zookeeper.Start(ctx, zookeeper.Options{Properties: []string{"zookeeper.DigestAuthenticationProvider.superDigest=" + superDigest}})

@@ -353,15 +353,10 @@ func stepsOf(seed uint64, n int) (steps []step) {
 	return steps
 }
 
-// realZooKeeper starts the server to compare with; a machine without it skips the test, where CI has it.
+// realZooKeeper starts the server to compare with, or skips the test.
 func realZooKeeper(t *testing.T) string {
 	t.Helper()
-	if err := zookeeper.Installed(); err != nil {
-		if os.Getenv("CI") != "" {
-			t.Fatal(err)
-		}
-		t.Skip("SKIPPED: ", err)
-	}
+	zookeeper.Require(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	s, err := zookeeper.Start(ctx, zookeeper.Options{Config: []string{"globalOutstandingLimit=10000"}, Properties: []string{"znode.container.checkIntervalMs=86400000", "zookeeper.snapCount=10000000"}})

@@ -68,12 +68,7 @@ func localScript(t *testing.T, root, here, elsewhere string) (lines []string) {
 // A client with a local session sees the same of Apache ZooKeeper and of zk, with upgrades and without, whether its
 // server leads or follows (SS-22, SS-23, DM-67). Where ZooKeeper's own servers do not agree, zk does as the leader.
 func TestLocalSessionsAsZooKeeper(t *testing.T) {
-	if testing.Short() {
-		t.Skip("not with -short: it starts six servers of another kind, and TestLocalSessions runs the same code of ours")
-	}
-	if err := zookeeper.Installed(); err != nil {
-		t.Skipf("SKIPPED: %v", err)
-	}
+	zookeeper.Require(t)
 	for _, upgrade := range []bool{false, true} {
 		t.Run(fmt.Sprint("upgrade ", upgrade), func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/testsize"
 )
 
 // compiled builds the example and returns a function that prepares a run of it, with a directory of its own for
@@ -152,9 +153,7 @@ func TestInterrupted(t *testing.T) {
 
 // TestGoRunInterrupted ends the go command alone, which does not tell the program, and stops to read what it prints.
 func TestGoRunInterrupted(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts processes")
-	}
+	testsize.LongOnly(t, "it links the program once more")
 	if runtime.GOOS == "windows" {
 		t.Skip("no SIGTERM")
 	}

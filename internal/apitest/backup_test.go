@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
@@ -434,7 +435,7 @@ func TestRestoreOutlastsCrashes(t *testing.T) {
 // A backup whose clock was ahead takes the stamps along: they go on at half speed until the present has caught up, and
 // never stand still (D19).
 func TestRestoreFromTheFuture(t *testing.T) {
-	quietHours(t)
+	testsize.LongOnly(t, "little happens for long")
 	var saved []byte
 	bubble(t, 1, zktest.Config{Base: zk.Config{Now: func() time.Time { return time.Now().Add(8 * time.Minute) }}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		create(t, ctx, session(t, ctx, c.Member(0)), "/old", zk.Persistent)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/discover"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
 )
@@ -56,7 +57,7 @@ func voters(names ...string) (peers []zk.Peer) {
 // A member that starts for the first time while the others do not answer founds nothing, however long that takes: it is
 // taken in when they are back, and has what they have (D26).
 func TestFirstStartWhileOthersAreAway(t *testing.T) {
-	quietHours(t)
+	testsize.LongOnly(t, "little happens for long")
 	for name, away := range map[string]func(c *zktest.Cluster, i int){
 		"down":   func(c *zktest.Cluster, i int) { c.Crash(i) },
 		"silent": func(c *zktest.Cluster, i int) { c.Network().Isolate(zktest.Name(i)) },

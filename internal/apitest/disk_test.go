@@ -24,6 +24,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport"
 	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
@@ -419,7 +420,7 @@ func TestHungDiskCatchesUp(t *testing.T) {
 
 // A leader stays the leader, however long its followers' disks take for each write, as long as they count as healthy (P20).
 func TestSlowFollowersKeepTheirLeader(t *testing.T) {
-	quietHours(t)
+	testsize.LongOnly(t, "little happens for long")
 	for _, each := range []time.Duration{300 * time.Millisecond, 1500 * time.Millisecond, 4 * time.Second} {
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			l := leader(t, ctx, c)

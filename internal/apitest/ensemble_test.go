@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport"
 	"github.com/zk/zk/zktest"
 )
@@ -472,7 +473,7 @@ func TestDeleteTreeAndQuota(t *testing.T) {
 
 // The leader reaps containers and TTL znodes (DM-80 to DM-87).
 func TestReaping(t *testing.T) {
-	quietHours(t)
+	testsize.LongOnly(t, "little happens for long")
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		create(t, ctx, s, "/used", zk.Container)

@@ -23,6 +23,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/raftstore"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
 )
@@ -697,7 +698,7 @@ func TestCloseWaitsForLate(t *testing.T) {
 // Stamps go on from the newest one in the log by the leader's monotonic clock, whatever its wall clock says: they never
 // go back, and no single clock moves them (D19).
 func TestClocksOff(t *testing.T) {
-	quietHours(t)
+	testsize.LongOnly(t, "little happens for long")
 	var off [3]atomic.Int64
 	assemble(t, 3, func(i int, cfg *zk.Config) {
 		cfg.Now = func() time.Time { return time.Now().Add(time.Duration(off[i].Load())) }
@@ -793,7 +794,7 @@ func TestClocksOff(t *testing.T) {
 // No wrong clock ends the time of a znode, neither one of three that is ahead at an election nor the only one that there
 // is. Sessions do not care for clocks (D19, DM-82).
 func TestTTLOutlivesWrongClock(t *testing.T) {
-	quietHours(t)
+	testsize.LongOnly(t, "little happens for long")
 	for _, n := range []int{1, 2, 3} {
 		var off [3]atomic.Int64
 		assemble(t, n, func(i int, cfg *zk.Config) {
@@ -840,7 +841,7 @@ func TestTTLOutlivesWrongClock(t *testing.T) {
 // An ensemble that was off for a night knows what time it is at once. What was to last for ten minutes had no chance to be
 // renewed: it gets the rest of them.
 func TestTimeAfterNight(t *testing.T) {
-	quietHours(t)
+	testsize.LongOnly(t, "little happens for long")
 	for _, n := range []int{1, 3} {
 		bubble(t, n, zktest.Config{Base: zk.Config{ReapInterval: 10 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 48*time.Hour)

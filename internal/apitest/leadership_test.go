@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
 )
@@ -194,7 +195,7 @@ func TestTransfersAtOnce(t *testing.T) {
 // Leadership leaves a slow disk by itself, and costs nobody a session. Disks that are slow by turns do not keep it going
 // round, and where all are slow it stays (P20).
 func TestSlowDiskDoesNotLead(t *testing.T) {
-	quietHours(t)
+	testsize.LongOnly(t, "little happens for long")
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const slow = 100 * time.Millisecond
 		l := leader(t, ctx, c)
@@ -380,7 +381,7 @@ func TestRollingStatefulSet(t *testing.T) {
 
 // An observer that stays away is forgotten after an hour, and is a member again when it comes back with its disk.
 func TestForgottenObserver(t *testing.T) {
-	quietHours(t)
+	testsize.LongOnly(t, "little happens for long")
 	bubble(t, 2, zktest.Config{NonVoters: 1, Base: zk.Config{Voters: 1}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Hour)
 		defer cancel()

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/transport"
 	"github.com/zk/zk/zktest"
 )
@@ -216,7 +217,7 @@ func TestRemovedMemberLearns(t *testing.T) {
 
 // A lost voter is replaced by a member that may vote, never by one that was told not to; and who was given a vote by hand keeps it.
 func TestWhoReplacesVoters(t *testing.T) {
-	quietHours(t)
+	testsize.LongOnly(t, "little happens for long")
 	bubble(t, 3, zktest.Config{Base: zk.Config{Voters: 3}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		vote := func() (ids string) {
 			t.Helper()
@@ -337,7 +338,7 @@ func configChanges(t *testing.T, ctx context.Context, m *zk.Member) func() []zk.
 
 // Voters that are all in one zone give votes to others, while writes go on. Then nothing changes any more, and each zone may be lost.
 func TestZones(t *testing.T) {
-	quietHours(t)
+	testsize.LongOnly(t, "little happens for long")
 	var changes atomic.Int64
 	hooks := zk.Hooks{MembersChanged: func([]zk.Peer) { changes.Add(1) }}
 	cfg := zktest.Config{NonVoters: 3, Base: zk.Config{Voters: 3, Hooks: hooks}, Configure: func(i int, cfg *zk.Config) { cfg.Zone = fmt.Sprint(i / 2) }}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/zktest"
 )
 
@@ -73,7 +74,7 @@ func collected(t *testing.T, ctx context.Context, s *zk.Session, parent string, 
 // D35: an ensemble writes the first format until all members know the next one, observers too; and then that one for good.
 // What was written to a parent stays at all times (DM-88).
 func TestUpgradeOfMembers(t *testing.T) {
-	quietHours(t)
+	testsize.LongOnly(t, "little happens for long")
 	var old atomic.Pointer[string]
 	cfg := zktest.Config{NonVoters: 1, Configure: func(_ int, cfg *zk.Config) { cfg.Transport = firstRelease{cfg.Transport, &old} }}
 	old.Store(new("m3"))
@@ -160,7 +161,7 @@ func TestTokensOfNewEnsemble(t *testing.T) {
 // Ten instances without disks are replaced one after the other, the new one first, as a Deployment does it. Nothing that was written
 // is lost, sessions on other instances go on, and nobody waits for longer than when leadership is handed over.
 func TestRollingReplacement(t *testing.T) {
-	quietHours(t)
+	testsize.LongOnly(t, "little happens for long")
 	diskless := func(_ int, cfg *zk.Config) { cfg.Storage = zk.Storage{} }
 	bubble(t, 10, zktest.Config{NonVoters: 7, Configure: diskless, Base: zk.Config{Voters: 3}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(100*time.Microsecond, time.Millisecond)

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/testsize"
 )
 
 // build makes a program of what a page shows from "package main" on, for one that has part in it.
@@ -34,9 +35,7 @@ func build(t *testing.T, page, part string, instead ...string) string {
 
 // Every program that a page shows can be built as it stands.
 func TestProgramsAreBuilt(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it links them")
-	}
+	testsize.LongOnly(t, "it links every program")
 	t.Parallel()
 	programs := 0
 	for _, b := range blocks(t) {

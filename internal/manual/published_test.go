@@ -101,9 +101,7 @@ func TestPublished(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("the lines are for a shell")
 	}
-	if testing.Short() || !testsize.Long() {
-		t.Skip("long form only: it compiles the module and its dependencies once more")
-	}
+	testsize.LongOnly(t, "it compiles the module and its dependencies once more")
 	t.Parallel()
 	settings, err := exec.Command("go", "env", "GOMODCACHE", "GOPROXY").Output()
 	must(t, err)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/testsize"
 )
 
 // TestServe runs the commands of the pages that start members, until they say that they serve.
@@ -19,9 +20,7 @@ func TestServe(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux has all of 127.0.0.0/8 without being told")
 	}
-	if testing.Short() {
-		t.Skip("many processes")
-	}
+	testsize.LongOnly(t, "it starts many processes")
 	t.Parallel()
 	bin, home, net := filepath.Dir(testproc.Build(t, "../../cmd/zkctl")), t.TempDir(), ownNet
 	shell := func(command string) *exec.Cmd {

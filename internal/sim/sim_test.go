@@ -53,9 +53,7 @@ func TestSimulation(t *testing.T) {
 
 // TestOnDisk runs one seed on real files and in real time.
 func TestOnDisk(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it takes real time")
-	}
+	testsize.LongOnly(t, "it takes real time")
 	t.Parallel()
 	simulate(t, shape{seed: *first, members: 3, faults: 4 * time.Second, timeout: time.Second, dir: t.TempDir()})
 }

@@ -26,3 +26,12 @@ func Pick[T any](short, usual, long T) T {
 	}
 	return usual
 }
+
+// LongOnly skips a test unless this run has the long form. why says what makes
+// the test slow.
+func LongOnly(t testing.TB, why string) {
+	t.Helper()
+	if !Pick(false, false, true) {
+		t.Skip("only with ZK_TEST_LONG=1: ", why)
+	}
+}

@@ -15,9 +15,11 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/testsize"
 )
 
 // jars are the class path of Debian's package; the last one only decides where log lines go.
@@ -34,6 +36,18 @@ func Installed() error {
 		return fmt.Errorf("zookeeper: Debian's package zookeeper is not installed: %w", err)
 	}
 	return nil
+}
+
+// Require skips a test that starts ZooKeeper, unless this run has the long form
+// and ZooKeeper is installed. In CI it must be.
+func Require(t testing.TB) {
+	t.Helper()
+	testsize.LongOnly(t, "it starts Apache ZooKeeper")
+	if err := Installed(); err != nil && os.Getenv("CI") != "" {
+		t.Fatal(err)
+	} else if err != nil {
+		t.Skip(err)
+	}
 }
 
 // Options of Start; the zero value works.

@@ -11,9 +11,7 @@ import (
 )
 
 func TestStart(t *testing.T) {
-	if err := Installed(); err != nil {
-		t.Skip("SKIPPED: ", err)
-	}
+	Require(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	s, err := Start(ctx, Options{})

@@ -29,9 +29,7 @@ func TestCommands(t *testing.T) {
 // TestCommandsZooKeeper does so with Apache ZooKeeper.
 func TestCommandsZooKeeper(t *testing.T) {
 	t.Parallel()
-	if err := zookeeper.Installed(); err != nil {
-		t.Skipf("SKIPPED: %v", err)
-	}
+	zookeeper.Require(t)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	s, err := zookeeper.Start(ctx, zookeeper.Options{Properties: []string{"zookeeper.DigestAuthenticationProvider.superDigest=super:" + digestOf("super:secret")}})

@@ -106,9 +106,7 @@ func TestStatus(t *testing.T) {
 // TestMembersZooKeeper changes the members of an ensemble of Apache ZooKeeper.
 func TestMembersZooKeeper(t *testing.T) {
 	t.Parallel()
-	if err := zookeeper.Installed(); err != nil {
-		t.Skipf("SKIPPED: %v", err)
-	}
+	zookeeper.Require(t)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	servers, err := zookeeper.StartEnsemble(ctx, 3, zookeeper.Options{Config: []string{"reconfigEnabled=true", "skipACL=yes", "standaloneEnabled=false"}})

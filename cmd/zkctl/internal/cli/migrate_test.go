@@ -18,6 +18,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/transfer"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/internal/zookeeper"
 	"github.com/zk/zk/wire"
 )
@@ -27,8 +28,8 @@ func TestMigrate(t *testing.T) {
 	t.Parallel()
 	_, ours := serve(t)
 	theirs := ""
-	if err := zookeeper.Installed(); err != nil {
-		t.Logf("%v: between two of ours", err)
+	if !testsize.Long() || zookeeper.Installed() != nil {
+		t.Log("between two of ours")
 		_, theirs = serve(t)
 	} else {
 		ctx, cancel := context.WithTimeout(t.Context(), patience)

@@ -94,9 +94,7 @@ func export(t *testing.T, addr string) string {
 // What a ZooKeeper had when it was stopped is copied from its files, and is what it said while it ran (MIG-3).
 func TestMigrateFromFiles(t *testing.T) {
 	t.Parallel()
-	if err := zookeeper.Installed(); err != nil {
-		t.Skip(err)
-	}
+	zookeeper.Require(t)
 	ctx, dir := t.Context(), t.TempDir()
 	starting, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()

@@ -152,3 +152,21 @@ func TestNobodyComesBack(t *testing.T) {
 		}
 	})
 }
+
+func TestCallerWaitsForRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := New(t.Context(), Config{MaxCalls: 1, MaxBytes: 1, Stats: new(Stats)})
+		first, result := NewCall(nil), make(chan error, 1)
+		if err := p.Enqueue(t.Context(), first, true); err != nil {
+			t.Fatal(err)
+		}
+		go func() { result <- p.Enqueue(t.Context(), NewCall(nil), true) }()
+		if synctest.Wait(); len(result) > 0 {
+			t.Fatal("a caller does not wait at a full queue: ", <-result)
+		}
+		p.Withdraw(first)
+		if err := <-result; err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/feed"
 	"github.com/zk/zk/internal/hostclock"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
@@ -64,6 +65,11 @@ type backend interface {
 	// end of the session was the reason.
 	unwatch(w *receiver)
 	watchEnded(w *receiver) (ended, lost bool)
+
+	// changes reads the next page of the change feed at and below at. With
+	// q.Wait it waits until there is a change, until the page's Stale differs
+	// from the query's, or for a few seconds if only the cursor has moved.
+	changes(ctx context.Context, at target, q feed.Query) (feed.Page, error)
 
 	// submit sends a transaction and waits for its outcome. If the caller stops
 	// waiting first, late gets the outcome instead, unless it is nil.

@@ -158,6 +158,13 @@ type Config struct {
 	// only one.
 	MaxDataBytes int64
 
+	// FeedBytes is how much memory the member keeps recent changes in, for
+	// Session.Feed. A change takes its path, its data and about 150 bytes. A
+	// transaction that takes more than half of it, such as the deletion of a
+	// large tree, ends the feeds of that subtree with ErrCompacted. Default
+	// 16 MiB, at least 64 KiB; -1 turns the feed off.
+	FeedBytes int64
+
 	// ReapInterval is how often the leader looks for empty containers and overdue
 	// TTL znodes; default 1 min.
 	ReapInterval time.Duration
@@ -301,6 +308,7 @@ func (c Config) withDefaults() (Config, error) {
 	orDefault(&c.MaxQueuedBytes, 64<<20)
 	orDefault(&c.WatchBuffer, 128)
 	orDefault(&c.MaxEphemerals, defaultEphemerals)
+	orDefault(&c.FeedBytes, 16<<20)
 	orDefault(&c.ReapInterval, time.Minute)
 	if c.Now == nil {
 		c.Now = time.Now
@@ -377,6 +385,8 @@ func (c *Config) validate() error {
 			c.SessionTimeout, c.MinTimeout, c.MaxTimeout)
 	case c.LeaseMargin < 0 || c.LeaseMargin >= c.MinTimeout:
 		return bad("LeaseMargin %v is not below MinTimeout %v", c.LeaseMargin, c.MinTimeout)
+	case c.FeedBytes < 64<<10 && c.FeedBytes != -1:
+		return bad("FeedBytes %d is neither -1 nor at least 65536", c.FeedBytes)
 	case c.Heartbeat < 500*time.Millisecond || c.Election < c.Heartbeat:
 		return bad("Heartbeat %v must be at least 500ms and Election %v at least as long", c.Heartbeat, c.Election)
 	case c.Secret != nil && (c.Transport != nil || c.Addr == ""):

@@ -132,6 +132,10 @@ const (
 	// See Config.MaxDataBytes. Clients of the ZooKeeper port get
 	// ErrQuotaExceeded.
 	ErrNoSpace Code = -1013
+	// ErrCompacted means that a Feed cannot continue from its cursor, because
+	// the member no longer has all changes after it. Start again with
+	// FeedOptions.Snapshot.
+	ErrCompacted Code = -1014
 )
 
 // Error is what every method of this package returns. errors.Is finds its Code and its cause.

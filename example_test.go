@@ -404,3 +404,44 @@ func ExampleMaybeApplied() {
 	// Output:
 	// true false
 }
+
+// A feed begins with a snapshot, and goes on with whole transactions. Keep the
+// zxid of the last update to resume from it later, on any member.
+func ExampleSession_Feed() {
+	ctx := context.Background()
+	m, err := zk.Open(ctx, zk.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer m.Close()
+	s, err := m.Session(ctx)
+	if err != nil {
+		log.Fatal(err)
+	}
+	if _, err := s.Create(ctx, "/flags", []byte("off"), zk.Persistent); err != nil {
+		log.Fatal(err)
+	}
+
+	feed, err := s.Feed(ctx, "/flags", zk.FeedOptions{Snapshot: true})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer feed.Close()
+	_, err = s.Txn(ctx, zk.OpSet("/flags", []byte("on"), 0), zk.OpCreate("/flags/beta", []byte("10%"), zk.Persistent))
+	if err != nil {
+		log.Fatal(err)
+	}
+	for range 2 {
+		update := <-feed.Updates()
+		fmt.Println("snapshot:", update.Snapshot)
+		for _, c := range update.Changes {
+			fmt.Println(c.Type, c.Path, c.Data)
+		}
+	}
+	// Output:
+	// snapshot: true
+	// created /flags off
+	// snapshot: false
+	// changed /flags on
+	// created /flags/beta 10%
+}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/feed"
 	"github.com/zk/zk/internal/state"
 )
 
@@ -19,6 +20,7 @@ import (
 // time.
 type fsm struct {
 	watches *watchTable // locks itself; only ever after mu
+	feed    *feed.Ring  // the same; nil if the member keeps none
 	events  fsmEvents
 	ttls    atomic.Int64 // TTL znodes created
 	audits  bool         // report the ephemerals that were deleted with a session, for the audit log
@@ -71,7 +73,11 @@ func (f *fsm) Configure(servers []state.Server) (shown bool) {
 // Lead implements ensemble.Machine.
 func (f *fsm) Lead(e state.Epoch, st state.Stamp) {
 	f.locked(func() {
+		first := f.st.Zxid == 0
 		f.st.OpenEpoch(e, st)
+		if first { // an older cursor is from an earlier ensemble
+			f.resetFeedLocked()
+		}
 		f.stamped = time.Now()
 		f.carryOutLocked(f.st.Zxid)
 	})
@@ -88,8 +94,10 @@ func (f *fsm) Apply(w *ensemble.Work) (err error) {
 	}
 	began := time.Now()
 	f.locked(func() {
+		f.st.Journal.On = f.feed != nil
 		if from == 0 {
 			f.st.Advance(w.Stamp)
+			f.publishLocked() // a new format may have raised the zxid
 			f.stamped = began
 			if err = f.checks.compare(w.Stamp.Check, f.st.Zxid); err != nil {
 				return
@@ -146,6 +154,7 @@ func (f *fsm) carryOutLocked(zxid Zxid) {
 		f.replacedLocked(old)
 		f.events.restored(f.st.Taken, f.st.Now)
 	}
+	f.publishLocked()
 	if len(f.st.Changes) > 0 {
 		f.watches.fire(f.st.Changes, zxid)
 	}
@@ -169,10 +178,25 @@ func (f *fsm) carryOutLocked(zxid Zxid) {
 	f.st.Ended = f.st.Ended[:0]
 }
 
+// publishLocked moves the edits of the last request to the change feed.
+func (f *fsm) publishLocked() {
+	if f.feed != nil {
+		f.feed.Append(f.st.Zxid, &f.st.Journal)
+		f.st.Journal.Clear(changesKept)
+	}
+}
+
+func (f *fsm) resetFeedLocked() {
+	if f.feed != nil {
+		f.feed.Reset(f.st.Zxid)
+	}
+}
+
 // replacedLocked notifies watchers of the differences between the state before
 // and the present one, and ends the handles of sessions that are not there any
 // more.
 func (f *fsm) replacedLocked(old *state.State) {
+	f.resetFeedLocked()
 	f.watches.fireDifferences(old, f.st)
 	for id, h := range f.handles {
 		if !h.readOnly && h.scope.Load() == scopeEnsemble { // the state has nothing of the others

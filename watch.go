@@ -30,12 +30,15 @@ const (
 	// EventSession says that the session is over, in the State the event carries.
 	// It is the last event.
 	EventSession
+
+	// EventACL says that the ACL was set. Only a Feed reports it.
+	EventACL
 )
 
 // String names the type.
 func (t EventType) String() string {
-	if t >= EventCreated && t <= EventSession {
-		return [...]string{"created", "deleted", "changed", "children", "overflow", "session"}[t-1]
+	if t >= EventCreated && t <= EventACL {
+		return [...]string{"created", "deleted", "changed", "children", "overflow", "session", "acl"}[t-1]
 	}
 	return "none"
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/feed"
 	"github.com/zk/zk/internal/hostaddr"
 	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/state"
@@ -85,6 +86,9 @@ func (m *Member) open(ctx context.Context) (err error) {
 	m.watches = newWatchTable()
 	m.watches.overflowed, m.watches.spawn = report.warnOverflow, e.Life.Spawn
 	m.fsm = newFSM(m.watches)
+	if m.cfg.FeedBytes > 0 {
+		m.fsm.feed = feed.NewRing(m.cfg.FeedBytes)
+	}
 	m.sessions = newSessionManager(&m.cfg, m.log, m.audit, &m.stats, e, m.fsm)
 	m.fsm.events = fsmEvents{
 		expired: m.sessions.reportEnded, slow: report.warnSlowApply, overSoft: report.warnSoftQuota,

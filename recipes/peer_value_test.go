@@ -497,7 +497,7 @@ func TestPeer60ToldTwice(t *testing.T) {
 
 // Consumers that stop reading hold nobody up, and no more than one old version of what they watch.
 func TestPeer65SlowConsumers(t *testing.T) {
-	quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	quietBubble(t, 1, zktest.Config{Base: zk.Config{FeedBytes: 64 << 10}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		v := recipes.NewValue[[]byte](s, "/d/v")
 		must(t, v.Set(ctx, nil))

@@ -1208,7 +1208,7 @@ func TestQueueHeap(t *testing.T) {
 	if testing.Short() {
 		t.Skip("the race detector needs memory of its own")
 	}
-	quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	quietBubble(t, 1, zktest.Config{Base: zk.Config{FeedBytes: 64 << 10}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		q := newQueue(session(t, ctx, m))
 		cycles := func(n int) uint64 {

@@ -116,6 +116,10 @@ func newACLList(entries []ACL) *AccessList {
 	return l
 }
 
+// memory estimates the bytes of a stored list. It has each entry twice, and
+// each text once more in its key.
+func (l *AccessList) memory() int64 { return int64(128 + 80*len(l.entries) + 2*len(l.key)) }
+
 func compareGrantee(a ACL, id Identity) int {
 	return cmp.Or(cmp.Compare(a.Scheme, id.Scheme), cmp.Compare(a.ID, id.ID))
 }

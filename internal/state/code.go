@@ -44,6 +44,7 @@ const (
 	ErrWiped                   Code = -1007
 	ErrLocked                  Code = -1010
 	ErrNoSpace                 Code = -1013
+	ErrCompacted               Code = -1014
 )
 
 var codeText = map[Code]string{
@@ -61,7 +62,7 @@ var codeText = map[Code]string{
 	-1004: "rolled back with the transaction", -1005: "guard does not hold", -1006: "not a member of the ensemble",
 	-1007: "member came back without its storage", -1008: "view expired", -1009: "store call does not return",
 	-1010: "directory is in use", -1011: "no leader heard from recently", -1012: "reader or writer failed",
-	-1013: "no space",
+	-1013: "no space", -1014: "changes no longer available",
 }
 
 // Error returns the code's text.

@@ -18,7 +18,7 @@ type comparison struct {
 }
 
 func (d *comparison) znode(path string, a, b *Znode) {
-	fire := func(kind changeKind, n *Znode) { d.emit(Change{Kind: kind, Path: path, ACL: n.ACL}, false) }
+	fire := func(kind ChangeKind, n *Znode) { d.emit(Change{Kind: kind, Path: path, ACL: n.ACL}, false) }
 	if a != nil && (b == nil || a.Czxid != b.Czxid) {
 		if d.below {
 			d.children(a, nil)

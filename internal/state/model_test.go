@@ -91,7 +91,7 @@ func (m *naive) listing() (out []string) {
 }
 
 type told struct {
-	kind changeKind
+	kind ChangeKind
 	path string
 	ACL  string
 }

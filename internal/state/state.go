@@ -72,22 +72,25 @@ type State struct {
 	Replaced *State      // what a backup took the place of
 	Taken    int64       // when that backup was made
 	TTLs     int64       // TTL znodes created
+	Journal  Journal     // for the change feed
 }
 
-// changeKind says what happened to a znode, with the numbers of ZooKeeper's events (WT-17).
-type changeKind uint8
+// ChangeKind says what happened to a znode, with the numbers of ZooKeeper's events (WT-17).
+type ChangeKind uint8
 
 const (
-	Created changeKind = iota + 1
+	Created ChangeKind = iota + 1
 	Deleted
 	Changed  // data
 	Children // a child was created or deleted
+
+	ACLChanged // only in the change feed: no watch sees it
 )
 
 // Change is what watchers are told. One that deletes a tree stands for all that
 // was in it: see Each.
 type Change struct {
-	Kind changeKind
+	Kind ChangeKind
 	Path string
 	ACL  *AccessList // the znode's list at the time of the event (WT-24)
 	// Dir is the parent's path if a tree was deleted. Siblings share the
@@ -608,7 +611,11 @@ func (s *State) delete(n *Znode) {
 func (s *State) deleteTree(n *Znode, size int) {
 	s.nodes.sweep(len(s.nodes.marked)) // bounds the marked znodes to one deletion
 	s.nodes.marked = slices.Grow(s.nodes.marked, size)
+	before := s.bytes
 	s.unlinkBelow(n)
+	if s.Journal.On && !Reserved(n.Path) { // its edit keeps the whole tree alive
+		s.Journal.Bytes += before - s.bytes + int64(size)*znodeMemory
+	}
 	s.cut(n)
 }
 
@@ -619,7 +626,9 @@ func (s *State) cut(n *Znode) {
 	if n.children != nil {
 		deleted.tree = n
 	}
-	s.Changes = append(s.Changes, deleted, Change{Kind: Children, Path: dir, ACL: s.nodes.get(dir).ACL})
+	dirACL := s.nodes.get(dir).ACL
+	s.Changes = append(s.Changes, deleted, Change{Kind: Children, Path: dir, ACL: dirACL})
+	s.record(Deleted, n, dirACL)
 }
 
 // unlinkBelow unlinks p's descendants. It updates a quota's usage once for each
@@ -720,10 +729,13 @@ func (s *State) perform(p *step, sess *Session) Result {
 		n := s.nodes.get(p.path)
 		s.set(n, p.op.Data, p.op.Null, s.Zxid, s.Now)
 		s.Changes = append(s.Changes, Change{Kind: Changed, Path: p.path, ACL: n.ACL})
+		s.record(Changed, n, nil)
 		r.Stat = n.Stat()
 	case SetACL:
 		n := s.nodes.get(p.path)
+		former := n.ACL
 		s.setACL(n, p.acl)
+		s.record(ACLChanged, n, former)
 		r.Stat = n.Stat()
 	case Delete:
 		s.delete(s.nodes.get(p.path))
@@ -737,5 +749,6 @@ func (s *State) add(n, dir *Znode) *Znode {
 	s.create(n, dir, s.Zxid, s.Now)
 	s.Changes = append(s.Changes, Change{Kind: Created, Path: n.Path, ACL: n.ACL},
 		Change{Kind: Children, Path: dir.Path, ACL: dir.ACL})
+	s.record(Created, n, dir.ACL)
 	return n
 }

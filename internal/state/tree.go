@@ -103,6 +103,10 @@ type tree struct {
 	ephemerals int
 	sum        uint64 // of all znodes' sums: the digest, whatever the order of changes
 
+	// droppedACLs is the memory of the lists that lost their last znode since
+	// the last edit. Edits may still refer to them.
+	droppedACLs int64
+
 	vers versions
 }
 
@@ -269,6 +273,7 @@ func (t *tree) dropACL(l *AccessList) {
 	}
 	if l.refs--; l.refs == 0 {
 		delete(t.acls, l.key)
+		t.droppedACLs += l.memory()
 	}
 }
 

@@ -1,0 +1,347 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package zk
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"time"
+
+	"github.com/zk/zk/internal/feed"
+	"github.com/zk/zk/internal/state"
+)
+
+// FeedOptions says where a Feed starts, and what it delivers. The zero value
+// delivers the transactions from now on.
+type FeedOptions struct {
+	// After is the cursor: the feed starts with the first transaction after
+	// this zxid. Take it from an Update or a View, on any member or client of
+	// the ensemble. 0 means now.
+	After Zxid
+
+	// Snapshot makes the feed deliver the whole subtree where it has no changes
+	// to continue with: first if After is 0, and in place of ErrCompacted.
+	Snapshot bool
+
+	// Children adds an EventChildren for the parent after each creation and
+	// deletion, even if the session may read only the parent.
+	Children bool
+
+	// Progress adds Updates without changes, which keep the cursor of a quiet
+	// subtree from getting too old. If there were writes elsewhere, one comes
+	// when the feed has caught up, and then at least every few seconds.
+	Progress bool
+}
+
+// Update is what a Feed delivers: usually one whole transaction.
+type Update struct {
+	// Zxid is the transaction's, and the cursor to resume from.
+	Zxid Zxid
+
+	// Changes are in the order of the transaction's operations. They include
+	// implicit parents, each znode of a deleted tree, and the ephemerals of a
+	// session that has ended.
+	Changes []Change
+
+	// Snapshot says that Changes is the whole subtree at Zxid, and replaces all
+	// that came before. It has an EventCreated for each znode that
+	// Session.Walk would yield.
+	Snapshot bool
+
+	// Stale says that the member has had no contact with a leader for three
+	// times Config.Heartbeat, so the ensemble may have newer changes. The feed
+	// goes on. Whenever Stale changes there is an Update, if need be without
+	// changes.
+	Stale bool
+}
+
+// Change is what one operation did to one znode.
+type Change struct {
+	// Type is EventCreated, EventChanged, EventDeleted or EventACL, or
+	// EventChildren if FeedOptions asks for it.
+	Type EventType
+
+	// Znode is as the operation left it; a deleted one is as it was last. Only
+	// its Path is set for EventChildren, and for an EventACL after which the
+	// session may no longer read the znode.
+	Znode
+}
+
+// Feed is a stream of the changes in a subtree. It delivers each transaction
+// once and in order, or ends with an error. It is safe for concurrent use.
+type Feed struct {
+	_       noCopy
+	from    Zxid
+	updates chan Update
+	stop    context.CancelCauseFunc
+	done    chan struct{} // closed once err is set, and before updates is
+	err     error
+}
+
+// Feed streams the changes at and below path, which need not exist. Unlike a
+// Watch it carries data, and can resume from a cursor on any member or client.
+// A member that is behind the cursor catches up first. The feed ends with ctx,
+// with Close, or with the session.
+//
+// A change is left out unless the znode's ACL at that time lets the session
+// read it. So is all of /zookeeper. A slow consumer delays no write, but the
+// member keeps only Config.FeedBytes of changes.
+//
+// Errors: ErrCompacted if the cursor is too old or from another ensemble,
+// ErrBadArguments for a path in /zookeeper, ErrNoAuth if the session may not
+// read the root of a snapshot, ErrUnimplemented if the member keeps no feed.
+func (s *Session) Feed(ctx context.Context, path string, opt FeedOptions) (*Feed, error) {
+	r := &feedReader{s: s, at: target{op: "feed", path: path}, opt: opt, cursor: opt.After}
+	if err := s.beginRead(ctx, &r.at, nil); err != nil {
+		return nil, err
+	}
+	switch {
+	case opt.After < 0:
+		return nil, reject("feed", path, ErrBadArguments, "the cursor is negative")
+	case state.Reserved(r.at.full):
+		return nil, reject("feed", path, ErrBadArguments, "/zookeeper has no feed: use a watch")
+	}
+	from, first, err := r.start(ctx)
+	if err != nil {
+		return nil, err
+	}
+	ctx, stop := context.WithCancelCause(ctx)
+	f := &Feed{from: from, updates: make(chan Update), stop: stop, done: make(chan struct{})}
+	go func() {
+		defer close(f.updates)
+		defer close(f.done)
+		defer stop(nil)
+		if f.err = r.run(ctx, first, f.updates); context.Cause(ctx) == errFeedClosed {
+			f.err = &Error{Op: "feed", Path: path, Code: ErrClosed}
+		}
+	}()
+	return f, nil
+}
+
+var errFeedClosed = errors.New("the feed was closed")
+
+// Updates returns the channel of updates. It is closed when the feed ends, and
+// Err then says why.
+func (f *Feed) Updates() <-chan Update { return f.updates }
+
+// From returns the zxid after which the feed delivers every change: the
+// cursor, the zxid at which it was opened, or that of its first snapshot.
+func (f *Feed) From() Zxid { return f.from }
+
+// Err returns why the feed has ended: ErrCompacted if the consumer fell too far
+// behind, ctx's error, the session's, or ErrClosed after Close. Before that it
+// is nil.
+func (f *Feed) Err() error {
+	select {
+	case <-f.done:
+		return f.err
+	default:
+		return nil
+	}
+}
+
+// All yields the updates, and at the end the error that ended the feed. If you
+// leave the loop, the feed is closed.
+func (f *Feed) All() iter.Seq2[Update, error] {
+	return func(yield func(Update, error) bool) {
+		defer f.Close()
+		for u := range f.updates {
+			if !yield(u, nil) {
+				return
+			}
+		}
+		yield(Update{}, f.err)
+	}
+}
+
+// Close ends the feed, and waits for its goroutine. You may close twice.
+func (f *Feed) Close() {
+	f.stop(errFeedClosed)
+	<-f.done
+}
+
+// feedReader turns a backend's pages into updates.
+type feedReader struct {
+	s   *Session
+	at  target
+	opt FeedOptions
+
+	cursor   Zxid
+	stale    bool // as the last update said
+	caughtUp bool // the last page reached the member's last request
+}
+
+// start returns where the feed begins, and its first updates. It does not wait
+// for changes.
+func (r *feedReader) start(ctx context.Context) (from Zxid, first []Update, err error) {
+	from = r.cursor
+	if from == 0 {
+		r.cursor = feed.Now
+	}
+	if first, err = r.next(ctx); err != nil {
+		return 0, nil, err
+	}
+	if from == 0 && r.opt.Snapshot {
+		if first, err = r.snapshot(ctx); err != nil {
+			return 0, nil, err
+		}
+	}
+	if from == 0 || len(first) > 0 && first[0].Snapshot {
+		from = r.cursor
+	}
+	return from, first, nil
+}
+
+// run sends updates, and those that follow them, until there is an error.
+func (r *feedReader) run(ctx context.Context, updates []Update, out chan<- Update) (err error) {
+	for ; err == nil; updates, err = r.next(ctx) {
+		for i := range updates {
+			select {
+			case out <- updates[i]:
+				updates[i] = Update{} // a snapshot must not stay in memory while the next call waits
+			case <-ctx.Done():
+				return ctxError(r.at.op, r.at.path, ctx)
+			case <-r.s.done:
+				return r.s.begin(ctx, r.at.op, r.at.path)
+			}
+		}
+	}
+	return err
+}
+
+// next reads one page. It may return no updates.
+func (r *feedReader) next(ctx context.Context) ([]Update, error) {
+	if err := r.s.begin(ctx, r.at.op, r.at.path); err != nil {
+		return nil, err
+	}
+	q := feed.Query{After: r.cursor, Children: r.opt.Children, Wait: r.caughtUp, Stale: r.stale}
+	p, err := r.s.backend.changes(ctx, r.at, q)
+	if r.opt.Snapshot && errors.Is(err, ErrCompacted) {
+		return r.snapshot(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	var updates []Update
+	changes, first := make([]Change, len(p.Changes)), 0
+	for i := range p.Changes {
+		c := &p.Changes[i]
+		changes[i] = r.change(c)
+		if end := i + 1; end == len(changes) || p.Changes[end].Zxid != c.Zxid {
+			updates = append(updates, Update{Zxid: c.Zxid, Changes: changes[first:end:end], Stale: p.Stale})
+			r.cursor, r.stale, first = c.Zxid, p.Stale, end
+		}
+	}
+	if p.Stale != r.stale || r.opt.Progress && p.Through > r.cursor {
+		updates = append(updates, Update{Zxid: p.Through, Stale: p.Stale})
+	}
+	r.cursor, r.stale, r.caughtUp = p.Through, p.Stale, !p.More
+	return updates, nil
+}
+
+func (r *feedReader) change(c *feed.Change) Change {
+	out := Change{EventType(c.Kind), Znode{Path: r.s.local(c.Path), Data: c.Data}}
+	if c.Kind == state.ACLChanged {
+		out.Type = EventACL
+	}
+	if c.Stat != (state.Stat{}) {
+		out.Stat = publicStat(c.Stat)
+	}
+	return out
+}
+
+// snapshot reads the whole subtree, and moves the cursor to its zxid.
+func (r *feedReader) snapshot(ctx context.Context) ([]Update, error) {
+	for {
+		u := Update{Snapshot: true, Stale: r.stale}
+		err := r.s.View(ctx, func(v *View) error {
+			u.Zxid = v.Zxid()
+			for z, err := range v.Walk(r.at.path) {
+				switch {
+				case err != nil:
+					return err
+				case ctx.Err() != nil:
+					return ctxError(r.at.op, r.at.path, ctx)
+				case r.at.full != "/" || !state.Reserved(z.Path):
+					u.Changes = append(u.Changes, Change{EventCreated, z})
+				}
+			}
+			return nil
+		})
+		switch {
+		case err == nil || errors.Is(err, ErrNoNode):
+			r.cursor, r.caughtUp = u.Zxid, false
+			return []Update{u}, nil
+		case !errors.Is(err, ErrViewExpired):
+			return nil, err
+		}
+	}
+}
+
+// These count periods of Config.Heartbeat.
+const (
+	staleBeats    = 3 // without a leader, after which a feed is stale; an election takes less
+	progressBeats = 5 // after which a waiting reader is told that its cursor has moved
+)
+
+func (h *hostedSession) changes(ctx context.Context, at target, q feed.Query) (feed.Page, error) {
+	ring, beat := h.sm.fsm.feed, h.sm.cfg.Heartbeat
+	if ring == nil {
+		return feed.Page{}, reject(at.op, at.path, ErrUnimplemented, "the member keeps no feed (Config.FeedBytes)")
+	}
+	if err := awaitReadable(ctx, h.sm.ensemble, at.op, at.path); err != nil {
+		return feed.Page{}, err
+	}
+	h.sm.stats.reads.Add(1)
+	for asked, began := q.After, time.Now(); ; {
+		stale := h.sm.ensemble.Roles.SinceLeaderContact() > staleBeats*beat
+		if !stale && h.isForeign(ctx, q.After) {
+			return feed.Page{}, reject(at.op, at.path, ErrCompacted, "the ensemble has not reached zxid "+asked.String())
+		}
+		p, code := ring.Read(at.full, q, h.identities())
+		if code != 0 {
+			return feed.Page{}, reject(at.op, at.path, code,
+				"the member no longer has all changes after zxid "+asked.String()+" (Config.FeedBytes)")
+		}
+		p.Stale = stale
+		moved := p.Through > asked && time.Since(began) >= progressBeats*beat
+		if !q.Wait || len(p.Changes) > 0 || stale != q.Stale || moved {
+			return p, nil
+		}
+		q.After = h.awaitChange(ctx, at.full, p.Through)
+		if err := (&Session{handle: &h.handle}).begin(ctx, at.op, at.path); err != nil {
+			return feed.Page{}, err
+		}
+	}
+}
+
+// isForeign reports whether a cursor is ahead of all that the ensemble has
+// committed. A feed that waited for it would skip changes in silence.
+func (h *hostedSession) isForeign(ctx context.Context, cursor Zxid) bool {
+	if cursor <= h.sm.fsm.feed.Head() {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, h.sm.cfg.Heartbeat)
+	defer cancel()
+	return h.sm.ensemble.Reads.Barrier(ctx) == nil && cursor > h.lastZxid()
+}
+
+// awaitChange waits for a change at or below full, for at most one heartbeat.
+// It returns the cursor, moved past the requests that changed nothing there.
+func (h *hostedSession) awaitChange(ctx context.Context, full string, cursor Zxid) Zxid {
+	ring := h.sm.fsm.feed
+	w := ring.Wait(full, cursor)
+	if w == nil {
+		return cursor
+	}
+	t := time.NewTimer(h.sm.cfg.Heartbeat)
+	defer t.Stop()
+	select {
+	case <-w.Woken():
+	case <-t.C:
+	case <-ctx.Done():
+	case <-h.done:
+	}
+	return max(cursor, ring.Leave(w))
+}

@@ -1,0 +1,134 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package feed
+
+import (
+	"sort"
+	"sync"
+	"unsafe"
+
+	"github.com/zk/zk/internal/state"
+)
+
+const (
+	// The ring drops old edits a segment at a time. A segment has room for at
+	// most segmentEdits, and is closed once it takes 1/minSegments of the limit.
+	segmentEdits = 128
+	minSegments  = 16
+
+	editBytes = int64(unsafe.Sizeof(state.Edit{}))
+)
+
+// lost is the kind of an edit that stands for a transaction which was too
+// large to keep. All of that transaction was at or below the edit's path.
+const lost state.ChangeKind = 0
+
+// Ring holds every transaction in (floor, head] that has changed a znode. One
+// goroutine writes to it, and any number may read.
+type Ring struct {
+	limit int64
+
+	mu       sync.Mutex // guards the fields below
+	floor    state.Zxid
+	head     state.Zxid
+	segments []segment // oldest first
+	bytes    int64     // of all segments
+	waiting  map[string]*Waiter
+}
+
+// segment holds whole transactions. Edits are only appended to it, so a reader
+// may use a copy of the slice without the lock.
+type segment struct {
+	edits []state.Edit // never empty
+	bytes int64
+}
+
+func (s *segment) last() state.Zxid { return s.edits[len(s.edits)-1].Zxid }
+
+// NewRing returns a ring that keeps at most limit bytes alive.
+func NewRing(limit int64) *Ring { return &Ring{limit: limit, waiting: map[string]*Waiter{}} }
+
+// Append adds the request at zxid, whose edits are in j. It copies them.
+func (r *Ring) Append(zxid state.Zxid, j *state.Journal) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if edits, bytes := j.Edits, j.Bytes; len(edits) > 0 {
+		if bytes+editBytes*int64(len(edits)) > r.limit/2 {
+			// Keeping it would push out what readers of other paths still need.
+			root := commonRoot(edits)
+			edits, bytes = []state.Edit{{Zxid: zxid, Kind: lost, Path: root}}, int64(len(edits[0].Path))
+		}
+		r.storeLocked(edits, bytes)
+		for i := 0; i < len(edits) && len(r.waiting) > 0; i++ {
+			r.wakeLocked(&edits[i])
+		}
+	}
+	r.head = zxid
+}
+
+// commonRoot returns the deepest path that has all edits at or below it.
+func commonRoot(edits []state.Edit) string {
+	root := edits[0].Path
+	for i := range edits {
+		for !state.Within(root, edits[i].Path) {
+			root = state.ParentPath(root)
+		}
+	}
+	return root
+}
+
+func (r *Ring) storeLocked(edits []state.Edit, bytes int64) {
+	share := r.limit / minSegments
+	var s *segment
+	if n := len(r.segments); n > 0 {
+		s = &r.segments[n-1]
+	}
+	if s == nil || len(s.edits)+len(edits) > cap(s.edits) || s.bytes+bytes > share {
+		room := max(int64(len(edits)), min(segmentEdits, share/2/editBytes))
+		r.segments = append(r.segments, segment{edits: make([]state.Edit, 0, room)})
+		s = &r.segments[len(r.segments)-1]
+		bytes += room * editBytes
+	}
+	s.edits = append(s.edits, edits...)
+	s.bytes += bytes
+	r.bytes += bytes
+	for r.bytes > r.limit {
+		r.floor = r.segments[0].last()
+		r.bytes -= r.segments[0].bytes
+		r.segments[0] = segment{}
+		r.segments = r.segments[1:]
+	}
+}
+
+// Reset empties the ring, because the state at zxid did not come from the
+// transactions in it.
+func (r *Ring) Reset(zxid state.Zxid) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, w := range r.waiting {
+		r.releaseLocked(w)
+	}
+	r.floor, r.head, r.segments, r.bytes = zxid, zxid, nil, 0
+}
+
+// Head returns the zxid of the last request.
+func (r *Ring) Head() state.Zxid {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.head
+}
+
+// following returns the edits after a zxid, as far as one segment has them,
+// and the head.
+func (r *Ring) following(after state.Zxid) (edits []state.Edit, head state.Zxid, code state.Code) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if after < r.floor {
+		return nil, 0, state.ErrCompacted
+	}
+	if i := sort.Search(len(r.segments), func(i int) bool { return r.segments[i].last() > after }); i < len(r.segments) {
+		all := r.segments[i].edits
+		edits = all[sort.Search(len(all), func(k int) bool { return all[k].Zxid > after }):]
+	}
+	return edits, r.head, 0
+}

@@ -5,6 +5,7 @@ package zk
 import (
 	"context"
 	"iter"
+	"log/slog"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -271,6 +272,10 @@ func (s *Session) ID() SessionID { return s.id }
 
 // Member returns the member on which the session lives.
 func (s *Session) Member() *Member { return s.member }
+
+// Logger returns the logger of the session's member, which is never nil: see
+// Config.Logger. Recipes log to it.
+func (s *Session) Logger() *slog.Logger { return s.member.log }
 
 // Timeout returns the session's timeout after negotiation.
 func (s *Session) Timeout() time.Duration { return s.timeout }

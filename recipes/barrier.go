@@ -5,7 +5,6 @@ package recipes
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"sync"
 
 	"github.com/zk/zk"
@@ -87,7 +86,7 @@ func (b *Barrier) wait(ctx context.Context, s *zk.Session) error {
 		}
 		if st.NumChildren > 0 { // the znode may be only their parent, not a barrier
 			b.warnOnce.Do(func() {
-				slog.Warn("a barrier cannot be lifted while there are znodes below it", "path", b.Path)
+				s.Logger().Warn("a barrier cannot be lifted while there are znodes below it", "path", b.Path)
 			})
 		}
 		if ev := <-changed; ev.Type == zk.EventDeleted {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"path"
 	"strings"
@@ -545,18 +546,15 @@ func (l *logged) has(part string) bool {
 	return strings.Contains(l.text.String(), part)
 }
 
-// listen has the program's logger write to the result until the test is over. No other test may run beside it.
-func listen(t *testing.T) *logged {
-	l, before := &logged{}, slog.Default()
-	slog.SetDefault(slog.New(slog.NewTextHandler(l, nil)))
-	t.Cleanup(func() { slog.SetDefault(before) })
-	return l
+// logTo configures members that write their warnings and errors to w.
+func logTo(w io.Writer) zktest.Config {
+	return zktest.Config{Base: zk.Config{Logger: slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: slog.LevelWarn}))}}
 }
 
 // Members of two releases with different items each have theirs worked on, all of them, and the log says so.
 func TestPartitionerLists(t *testing.T) {
-	log := listen(t)
-	quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	log := &logged{}
+	bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		some, cancel := context.WithCancel(ctx)
 		var mu sync.Mutex
 		at := map[string]int{}
@@ -584,8 +582,8 @@ func TestPartitionerLists(t *testing.T) {
 
 // Who waits for another's znode for longer than a dead session lives is told so, and so is who registers what nobody picks.
 func TestWaitsAreLogged(t *testing.T) {
-	log := listen(t)
-	quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	log := &logged{}
+	bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		first := recipes.NewPresence(session(t, ctx, c.Member(0)), "/here/me", nil)
 		must(t, first.Start(ctx))
 		second := recipes.NewPresence(session(t, ctx, c.Member(0)), "/here/me", nil)

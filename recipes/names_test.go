@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"log/slog"
 	"regexp"
 	"slices"
 	"strings"
@@ -170,10 +169,7 @@ func TestLayouts(t *testing.T) {
 // Contenders of both layouts are in one line for us, but not for those programs: that is told, once for each Lock.
 func TestMixedLayouts(t *testing.T) {
 	var log bytes.Buffer
-	old := slog.Default()
-	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
-	defer slog.SetDefault(old)
-	quietBubble(t, 3, zktest.Config{}, staged(func(t *testing.T, ctx context.Context, sc *scene) { // others would log here too
+	quietBubble(t, 3, logTo(&log), staged(func(t *testing.T, ctx context.Context, sc *scene) {
 		kazoo := recipes.NewLock(sc.s[1], "/app/lock")
 		kazoo.Layout = recipes.Kazoo
 		h := acquire(t, ctx, sc.locks[0])

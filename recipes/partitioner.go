@@ -186,13 +186,14 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 		defer cancel()
 		seat.Stop(rest) // continues in the background after a timeout
 	}()
-	return p.share(ctx, party, mark, items, own)
+	return p.share(ctx, s.Logger(), party, mark, items, own)
 }
 
 // share follows the group's members, and runs the workers of the items that are
 // assigned to this one.
 func (p *Partitioner) share(
 	ctx context.Context,
+	log *slog.Logger,
 	party *Group,
 	mark string,
 	items []string,
@@ -232,7 +233,7 @@ func (p *Partitioner) share(
 			now, all = next, same
 		case <-still.C:
 			if !all && !warned {
-				slog.Warn("members of a Partitioner were given different items: "+
+				log.Warn("members of a Partitioner were given different items: "+
 					"each list is shared among those who have it", "path", p.Path)
 			}
 			warned = !all

@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"log/slog"
 	"sync"
 	"time"
 
@@ -126,7 +125,7 @@ func (p *publication) refresh(s *zk.Session, attempt int) (refused bool, err err
 		p.setPublished(false)
 		return false, err
 	case err != nil:
-		if !p.recordFailure(err) {
+		if !p.recordFailure(s, err) {
 			return false, err
 		}
 		refused, w.after = true, retryBackoff.bound(attempt)/2+jitter(retryBackoff.bound(attempt))
@@ -191,7 +190,7 @@ func (p *publication) reconcile(watching context.Context, s *zk.Session) (again 
 	// Warn only once a dead session would have expired.
 	if w.after = 2*s.Timeout() - time.Since(p.blockedSince); w.after <= 0 && !p.warned {
 		p.warned = true
-		slog.Warn("a znode is not published as long as there is another's at its path",
+		s.Logger().Warn("a znode is not published as long as there is another's at its path",
 			"path", path, "session", st.EphemeralOwner)
 	}
 	return false, w, nil
@@ -312,12 +311,12 @@ func (p *publication) setPublished(there bool) {
 
 // recordFailure records why the znode cannot be written. It reports whether to
 // retry, which is false if the znode was never published.
-func (p *publication) recordFailure(err error) bool {
+func (p *publication) recordFailure(s *zk.Session, err error) bool {
 	p.setPublished(false)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.everPublished && p.err == nil {
-		slog.Warn("a znode is not published any more", "path", p.path, "err", err)
+		s.Logger().Warn("a znode is not published any more", "path", p.path, "err", err)
 	}
 	p.err = err
 	return p.everPublished

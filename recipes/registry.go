@@ -5,7 +5,6 @@ package recipes
 import (
 	"context"
 	"iter"
-	"log/slog"
 	"net"
 	"slices"
 	"strconv"
@@ -172,7 +171,7 @@ func (r *Registry[T]) Register(ctx context.Context, in Instance[T]) (*Registrati
 		return nil, err
 	}
 	if !in.Enabled {
-		slog.Warn("an instance is registered that no Provider picks: Enabled is not set", "path", k.path)
+		s.Logger().Warn("an instance is registered that no Provider picks: Enabled is not set", "path", k.path)
 	}
 	err = k.publisher.start(ctx, func() *publication {
 		return &publication{

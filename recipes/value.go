@@ -38,7 +38,9 @@ type Value[T any] struct {
 	// the parent of others. Each caller gets a copy.
 	Default T
 
-	updates atomic.Pointer[combiner] // a pointer keeps Value comparable
+	// Pointers keep Value comparable.
+	updates atomic.Pointer[combiner]
+	check   atomic.Pointer[func(T) error]
 }
 
 // combiner returns the one that all updates of this Value share.
@@ -52,6 +54,30 @@ func (v *Value[T]) combiner() *combiner {
 // NewValue returns the value at path.
 func NewValue[T any](s zk.SessionSource, path string) *Value[T] {
 	return &Value[T]{Session: s, Path: path}
+}
+
+// ValidateWith makes check decide which values are good, and returns v. Call it
+// before any other method; nil removes the check. check must not change its
+// argument, and must be safe for concurrent use.
+//
+// Set, SetIf and Update refuse a value for which check returns an error. They
+// change nothing, and return zk.ErrBadArguments wrapping that error. Other
+// clients can still store such a value. Get and Watch report it as a
+// *DecodeError that wraps check's error, and Live keeps the last good value.
+// Update passes it to its function, which can repair it.
+//
+// Default is checked too. So with an invalid Default the value is required: a
+// missing znode is a *DecodeError.
+func (v *Value[T]) ValidateWith(check func(T) error) *Value[T] {
+	v.check.Store(&check)
+	return v
+}
+
+func (v *Value[T]) validate(x T) error {
+	if check := v.check.Load(); check != nil && *check != nil {
+		return (*check)(x)
+	}
+	return nil
 }
 
 // plain is the default codec of bytes and strings.
@@ -91,6 +117,9 @@ func (v *Value[T]) codec() Codec[T] {
 }
 
 func (v *Value[T]) encode(x T) ([]byte, error) {
+	if err := v.validate(x); err != nil {
+		return nil, &zk.Error{Op: "set value", Path: v.Path, Code: zk.ErrBadArguments, Err: err}
+	}
 	data, err := v.codec().Encode(x)
 	if err != nil {
 		return nil, fmt.Errorf("recipes: encoding the value of %s: %w", v.Path, err)
@@ -98,7 +127,19 @@ func (v *Value[T]) encode(x T) ([]byte, error) {
 	return data, nil
 }
 
-func (v *Value[T]) decode(z zk.Znode) (x T, err error) {
+// decode returns the value of z if it is valid.
+func (v *Value[T]) decode(z zk.Znode) (T, error) {
+	x, err := v.decodeUnchecked(z)
+	if err != nil {
+		return x, err
+	}
+	if err := v.validate(x); err != nil {
+		return *new(T), &DecodeError{z.Path, z.Stat.Mzxid, fmt.Errorf("invalid value: %w", err)}
+	}
+	return x, nil
+}
+
+func (v *Value[T]) decodeUnchecked(z zk.Znode) (x T, err error) {
 	if !unwritten(z.Stat) {
 		if x, err = v.codec().Decode([]byte(z.Data)); err == nil {
 			return x, nil
@@ -171,13 +212,13 @@ func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err 
 		return x, badArgument("update value", v.Path, "nil function")
 	}
 	err = v.combiner().change(ctx, v.Session, "update value", v.Path, func(z zk.Znode) ([]byte, bool, error) {
-		old, err := v.decode(z)
+		old, err := v.decodeUnchecked(z)
 		if err != nil {
 			return nil, false, err
 		}
 		var known []byte
 		if _, ok := v.codec().(JSON[T]); ok && z.Data != "" {
-			known, _ = v.encode(old) // before fn changes it
+			known, _ = v.codec().Encode(old) // before fn changes it
 		}
 		if x, err = fn(old); err != nil {
 			return nil, false, err

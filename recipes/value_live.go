@@ -7,6 +7,8 @@ import (
 	"errors"
 	"log/slog"
 	"sync/atomic"
+
+	"github.com/zk/zk"
 )
 
 // Live keeps the newest state of a Value at hand, such as a configuration that
@@ -24,25 +26,36 @@ type liveSnapshot[T any] struct {
 }
 
 // Live reads the value and follows it until ctx ends, on a goroutine of its
-// own. After that the last value stays. If the stored bytes cannot be decoded,
-// the log says so, and the last good value stays. The error is that of the
-// first read. If it is a *DecodeError, you get a Live all the same: it has
-// Default until a good value is written, so you can start with that.
+// own. After that the last value stays, and Live.Err says that it is no longer
+// followed. If the stored value cannot be decoded or is invalid (see
+// ValidateWith), the log says so, and the last good value stays.
+//
+// The error is that of the first read. If it is a *DecodeError, you also get a
+// Live, which has Default until a good value is written. The last good value is
+// kept only in memory. So treat that error as fatal unless the program may run
+// on Default: a rolling restart then stops at its first instance.
 //
 // Cost: that of Watch. Live.Get copies the value, and reads nothing.
 func (v *Value[T]) Live(ctx context.Context) (*Live[T], error) {
-	l := &Live[T]{}
+	s, err := session(ctx, v.Session, "watch value", v.Path)
+	if err != nil {
+		return nil, err
+	}
+	l, log := &Live[T]{}, s.Logger().With("path", v.Path)
 	first := make(chan error, 1)
 	go func() {
-		err := Again(ctx, func(ctx context.Context) error { return l.follow(v, ctx, first) })
-		if now := l.now.Load(); now == nil {
+		err := Again(ctx, func(ctx context.Context) error { return l.follow(ctx, v, log, first) })
+		now := l.now.Load()
+		if now == nil {
 			first <- err
-		} else if !Ended(ctx, err) {
-			l.publish(now.value, err)
-			slog.Warn("a value is not followed any more", "path", v.Path, "err", err)
+			return
 		}
+		if !Ended(ctx, err) && !errors.Is(err, zk.ErrClosed) {
+			log.Warn("value is no longer followed", "err", err)
+		}
+		l.publish(now.value, err)
 	}()
-	err := <-first
+	err = <-first
 	if l.now.Load() == nil {
 		return nil, err
 	}
@@ -51,7 +64,7 @@ func (v *Value[T]) Live(ctx context.Context) (*Live[T], error) {
 
 // follow publishes each new value, and sends the result of the first read to
 // first.
-func (l *Live[T]) follow(v *Value[T], ctx context.Context, first chan error) error {
+func (l *Live[T]) follow(ctx context.Context, v *Value[T], log *slog.Logger, first chan error) error {
 	for x, err := range v.Watch(ctx) {
 		now := l.now.Load()
 		_, bad := errors.AsType[*DecodeError](err)
@@ -67,8 +80,8 @@ func (l *Live[T]) follow(v *Value[T], ctx context.Context, first chan error) err
 		case !bad:
 			l.publish(x, nil)
 		default:
+			log.Warn("stored value rejected; keeping the last good one", "err", err)
 			l.publish(now.value, err)
-			slog.Warn("a value cannot be decoded: the last good one stays", "err", err)
 		}
 	}
 	return nil
@@ -84,8 +97,9 @@ func (l *Live[T]) publish(x T, err error) {
 // Get returns the last good value. You may change it.
 func (l *Live[T]) Get() T { return deepCopy(l.now.Load().value) }
 
-// Err returns nil while the value is followed and can be decoded. Otherwise it
-// says why not, and Get may return an old value.
+// Err returns nil while the value is followed and the stored one is good.
+// Otherwise Get may return an old value, and Err says why: a *DecodeError, or
+// what has ended the following, such as the context's error.
 func (l *Live[T]) Err() error { return l.now.Load().err }
 
 // Changed returns a channel that is closed when there is another value, or

@@ -19,7 +19,7 @@ type waitQueue struct {
 	// blocks reports whether an earlier znode with that name goes first. It may
 	// only look at the name.
 	blocks    func(name string) bool
-	afterScan func() // called after every scan; may be nil
+	afterScan func(*slog.Logger) // called after every scan; may be nil
 
 	// timeout, if not 0, is the age after which a predecessor no longer blocks.
 	timeout time.Duration
@@ -32,7 +32,7 @@ func (l waitQueue) watchPredecessor(watching context.Context, c *contender) (blo
 	for {
 		nearest, blocked, err := c.s.Preceding(watching, c.path, l.blocks)
 		if l.afterScan != nil {
-			l.afterScan()
+			l.afterScan(c.s.Logger())
 		}
 		if err != nil || !blocked {
 			return false, wakeup{}, err
@@ -155,10 +155,10 @@ func (m *layoutMix) contends(name string, kinds ...kind) bool {
 	return false
 }
 
-func (m *layoutMix) warnIfMixed() {
+func (m *layoutMix) warnIfMixed(log *slog.Logger) {
 	if m.found.Load() {
 		m.once.Do(func() {
-			slog.Warn("there are contenders of several layouts, "+
+			log.Warn("there are contenders of several layouts, "+
 				"which other programs do not keep apart: see recipes."+m.what, "path", m.path)
 		})
 	}

@@ -363,7 +363,7 @@ func TestLive(t *testing.T) {
 		is(7, false)
 		stop()
 		synctest.Wait()
-		is(7, false)
+		is(7, true) // the value stays, and Err says that it is no longer followed
 	})
 }
 

@@ -17,6 +17,7 @@
 //   - Only one at a time, or at most N: [Lock], [RWLock], [LockAll],
 //     [Semaphore]; for a fixed time: [TimedLease].
 //   - One leader, and who it is: [Election].
+//   - A scheduled job, once for each tick across all instances: [Cron].
 //   - Waiting for each other: [Barrier], [DoubleBarrier], [Latch].
 //   - Shared data: [Counter], [Value], [Cache], [Tree]; transactions that read
 //     before they write: [Atomically]; at most N times a second: [Rate].

@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"github.com/zk/zk"
+)
+
+// The children of a Cron's Path.
+const (
+	cronStatusName  = "cron-status"
+	cronRunnersName = "runners"
+)
+
+// CronStatus is what the ensemble stores about a Cron job. Its times are the
+// ensemble's, in UTC, and zero if there is none. It is a plain value.
+type CronStatus struct {
+	Schedule string    `json:"schedule,omitempty"` // the result of the Schedule's String method, if it has one
+	Location string    `json:"location"`           // the name of the time zone
+	Next     time.Time `json:"next,omitzero"`      // the next tick; in the past while it is overdue
+
+	// These describe the last run, which may still be going on.
+	Last     time.Time `json:"last,omitzero"`     // its tick
+	Attempt  int       `json:"attempt,omitempty"` // 1 for the first attempt at that tick
+	Runner   string    `json:"runner,omitempty"`  // the ids of its member and its session
+	Token    zk.Token  `json:"token,omitempty"`   // its fencing token
+	Started  time.Time `json:"started,omitzero"`
+	Finished time.Time `json:"finished,omitzero"` // zero while it runs, or waits for a retry
+	Error    string    `json:"error,omitempty"`   // why it failed, at most 1,024 bytes
+
+	// Running says that the last run has not finished, and that its instance still
+	// leads. It is not stored.
+	Running bool `json:"-"`
+
+	Succeeded time.Time `json:"succeeded,omitzero"` // when the last successful run finished
+
+	// Skipped counts the ticks that a policy has dropped. One outage or one long
+	// run adds at most 10,000 for each policy.
+	Skipped int64 `json:"skipped,omitempty"`
+}
+
+// unfinished reports whether the last run has started and has no outcome.
+func (s *CronStatus) unfinished() bool { return s.Attempt > 0 && s.Finished.IsZero() }
+
+// cronRecord is the data of PATH/cron-status.
+type cronRecord struct {
+	CronStatus
+
+	// Cursor is the time up to which every tick has started or was skipped. It
+	// never goes back, which is why no tick starts twice.
+	Cursor time.Time `json:"cursor"`
+
+	// Stops counts the attempts at Last that a graceful shutdown has interrupted.
+	Stops int `json:"stops,omitempty"`
+}
+
+// readCronRecord returns the record of the job at path and its znode. Both are
+// zero if there is none.
+func readCronRecord(ctx context.Context, s *zk.Session, path string) (r cronRecord, z zk.Znode, err error) {
+	z, err = peek(ctx, s, join(path, cronStatusName))
+	if err != nil || z.Stat.Czxid == 0 {
+		return r, z, err
+	}
+	if err = json.Unmarshal([]byte(z.Data), &r); err == nil && r.Cursor.IsZero() {
+		err = errors.New("not the status of a cron job")
+	}
+	if err != nil {
+		return cronRecord{}, z, &DecodeError{z.Path, z.Stat.Mzxid, err}
+	}
+	return r, z, nil
+}
+
+// Status returns the job's last and next run, as far as this member knows. It
+// needs only Session and Path, so any process can ask. It costs two local
+// reads. Errors: zk.ErrNoNode if no instance has called Run yet, *DecodeError
+// for the stored data, and those of every read.
+func (c *Cron) Status(ctx context.Context) (status CronStatus, err error) {
+	err = eachSession(ctx, c.Session, "cron status", c.Path, func(s *zk.Session) error {
+		r, z, err := readCronRecord(ctx, s, c.Path)
+		if err != nil {
+			return err
+		}
+		if z.Stat.Czxid == 0 {
+			return opError("cron status", c.Path, zk.ErrNoNode)
+		}
+		if r.unfinished() {
+			leader, err := c.election().first(ctx, s)
+			if err != nil {
+				return err
+			}
+			r.Running = leaderOf(leader).Token == r.Token
+		}
+		status = r.CronStatus
+		return nil
+	})
+	return status, err
+}

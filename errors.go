@@ -234,7 +234,7 @@ func atMost(what string, n int) string { return what + ": at most " + strconv.It
 // explainFailure returns the reason why a step has failed, or "" if the code
 // says all. alone says that the step was the whole transaction. The reason
 // reveals nothing that the session may not read.
-func (s *Session) explainFailure(o *state.Op, code Code, zxid Zxid, alone bool) string {
+func explainFailure(s *Session, o *state.Op, code Code, zxid Zxid, alone bool) string {
 	full := s.full(o.Path)
 	switch code {
 	case ErrInvalidACL:

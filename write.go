@@ -284,7 +284,7 @@ func (s *Session) results(op string, ops []Op, out state.Outcome, why bool) ([]R
 		refused := func(op string, i int) error {
 			text := ""
 			if why {
-				text = s.explainFailure(ops[i].step(), out.Code, out.Zxid, len(ops) == 1)
+				text = explainFailure(s, ops[i].step(), out.Code, out.Zxid, len(ops) == 1)
 			}
 			return reject(op, ops[i].step().Path, out.Code, text)
 		}

@@ -126,7 +126,7 @@ func (m *Member) Restore(ctx context.Context, r io.Reader) (err error) {
 	send := func() error {
 		out, err := request(ctx, m.ensemble, "restore", &q)
 		if out.Code == ErrThrottled {
-			err = reject("restore", "", out.Code, "another restore is under way")
+			err = reject("restore", "", out.Code, "another restore is in progress")
 		}
 		return err
 	}
@@ -159,7 +159,7 @@ func (m *Member) readBackup(ctx context.Context, r io.Reader) ([][]byte, error) 
 	case src.err != nil:
 		return nil, streamError("restore", ctx, src.err)
 	case src.size > state.RestoreMax:
-		return nil, reject("restore", "", ErrTooLarge, "the backup has more than 8 GiB")
+		return nil, reject("restore", "", ErrTooLarge, "the backup is larger than 8 GiB")
 	case err != nil:
 		return nil, public(ensemble.Unreadable("restore", err))
 	}
@@ -582,7 +582,7 @@ func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
 	}
 	for _, name := range [...]string{boltName, logName, snapshotsName} {
 		if there(name) {
-			return Recovered{}, reject(op, cfg.Dir, ErrNodeExists, "it has a member already, in "+name)
+			return Recovered{}, reject(op, cfg.Dir, ErrNodeExists, "it already holds a member, in "+name)
 		}
 	}
 	found, st, err := readSurvivor(ctx, from, logging.Quiet(cfg.Logger))

@@ -379,7 +379,7 @@ func (c *Config) validate() error {
 	}
 	switch {
 	case c.MinTimeout < 10*time.Millisecond || c.MinTimeout > c.MaxTimeout:
-		return bad("MinTimeout %v and MaxTimeout %v do not bound a range", c.MinTimeout, c.MaxTimeout)
+		return bad("MinTimeout %v and MaxTimeout %v are not a valid range", c.MinTimeout, c.MaxTimeout)
 	case c.SessionTimeout < c.MinTimeout || c.SessionTimeout > c.MaxTimeout:
 		return bad("SessionTimeout %v is not between MinTimeout %v and MaxTimeout %v",
 			c.SessionTimeout, c.MinTimeout, c.MaxTimeout)
@@ -390,13 +390,13 @@ func (c *Config) validate() error {
 	case c.Heartbeat < 500*time.Millisecond || c.Election < c.Heartbeat:
 		return bad("Heartbeat %v must be at least 500ms and Election %v at least as long", c.Heartbeat, c.Election)
 	case c.Secret != nil && (c.Transport != nil || c.Addr == ""):
-		return bad("Secret is for Addr: make a Transport with its Listen")
+		return bad("Config.Secret needs Config.Addr, and cannot be set together with Config.Transport")
 	case len(c.Peers) > 0 && c.ID == "":
 		return bad("Peers needs an ID")
 	case len(c.Join) > 0 && len(c.Peers) > 0 || c.Discover != nil && len(c.Join)+len(c.Peers) > 0:
-		return bad("Peers, Join and Discover exclude each other")
+		return bad("only one of Peers, Join and Discover can be set")
 	case (len(c.Join) > 0 || len(c.Peers) > 1 || c.Discover != nil) && c.Addr == "" && c.Transport == nil:
-		return bad("an ensemble of several needs an Addr or a Transport")
+		return bad("an ensemble of several members needs an Addr or a Transport")
 	}
 	if c.Secret != nil { // refused here, before anything is opened
 		if err := c.Secret.Check(); err != nil {
@@ -412,7 +412,7 @@ func (c *Config) validate() error {
 	seen := map[string]bool{}
 	for _, p := range c.Peers {
 		if p.ID == "" || seen[p.ID] {
-			return bad("Peers has an empty or a double ID %q", p.ID)
+			return bad("Peers has an empty or duplicate ID %q", p.ID)
 		}
 		seen[p.ID] = true
 		self = self || p.ID == c.ID
@@ -462,7 +462,7 @@ func (c *Config) listen() (*transport.Transport, error) {
 // peer.
 func (c *Config) warnIfExposed(log *slog.Logger) {
 	if t, ok := c.Transport.(interface{ Exposed() bool }); ok && t.Exposed() {
-		log.Warn("whoever reaches this member's port can join the ensemble, read everything and vote: "+
+		log.Warn("anyone who can reach this member's port can join the ensemble, read everything and vote: "+
 			"give all members the same Secret, or zkctl serve --secret-file", "addr", c.Transport.Addr())
 	}
 }

@@ -153,7 +153,13 @@ type Error struct {
 }
 
 // Error returns "op path: code: cause".
-func (e *Error) Error() string { return (*ensemble.Error)(e).Error() }
+func (e *Error) Error() string {
+	flat := ensemble.Error(*e)
+	if cause, ok := e.Err.(*Error); ok && cause.Op == "path" && cause.Path == e.Path && cause.Code == e.Code {
+		flat.Err = cause.Err // ValidPath's error would repeat the path and the code
+	}
+	return flat.Error()
+}
 
 // Unwrap returns the code and the cause.
 func (e *Error) Unwrap() []error { return (*ensemble.Error)(e).Unwrap() }
@@ -183,7 +189,7 @@ type TxnError struct {
 
 // Error names the failing step and its error.
 func (e *TxnError) Error() string {
-	return "step " + strconv.Itoa(e.Index) + ": " + e.Steps[e.Index].Error()
+	return "operation " + strconv.Itoa(e.Index) + ": " + e.Steps[e.Index].Error()
 }
 
 // Unwrap returns the failing step's error.
@@ -243,7 +249,7 @@ func explainFailure(s *Session, o *state.Op, code Code, zxid Zxid, alone bool) s
 		return stepProblem(o)
 	case ErrNoAuth:
 		if state.Within(state.QuotaPath, full) {
-			return "a quota takes PermAdmin on the znode that it limits, besides the usual permissions"
+			return "a quota needs PermAdmin on the znode that it limits, as well as the usual permissions"
 		}
 		return neededPermission[o.Kind]
 	case ErrNoNode:
@@ -252,7 +258,7 @@ func explainFailure(s *Session, o *state.Op, code Code, zxid Zxid, alone bool) s
 			return "its parent " + parent + " is missing: add zk.Parents to the mode to create it"
 		}
 	case ErrUnimplemented:
-		return "the leader takes no times to live (Config.RefuseTTL)"
+		return "the leader does not accept TTL znodes (Config.RefuseTTL)"
 	case ErrThrottled:
 		return atMost("ephemerals of one session (SessionConfig.MaxEphemerals, Config.MaxEphemerals)",
 			s.limits.ephemerals)
@@ -260,7 +266,7 @@ func explainFailure(s *Session, o *state.Op, code Code, zxid Zxid, alone bool) s
 		if o.Kind == state.DeleteTree {
 			return "more than 100000 znodes"
 		}
-		return "it makes more than 20000 missing parents, where long paths count more than once"
+		return "it would create more than 20000 missing parents (long paths count more than once)"
 	case ErrBadVersion, ErrQuotaExceeded:
 		step := *o
 		step.Path = full
@@ -271,15 +277,15 @@ func explainFailure(s *Session, o *state.Op, code Code, zxid Zxid, alone bool) s
 
 // neededPermission is the permission that each step takes (DM-40 to DM-44).
 var neededPermission = [...]string{
-	state.Create:        "it takes PermCreate on the parent",
-	state.Set:           "it takes PermWrite",
-	state.Delete:        "it takes PermDelete on the parent",
-	state.Check:         "it takes PermRead",
-	state.CheckCreated:  "it takes PermRead",
-	state.CheckAbsent:   "it takes PermRead",
-	state.CheckChildren: "it takes PermRead",
-	state.SetACL:        "it takes PermAdmin",
-	state.DeleteTree:    "it takes PermDelete on the parent of each znode",
+	state.Create:        "it needs PermCreate on the parent",
+	state.Set:           "it needs PermWrite",
+	state.Delete:        "it needs PermDelete on the parent",
+	state.Check:         "it needs PermRead",
+	state.CheckCreated:  "it needs PermRead",
+	state.CheckAbsent:   "it needs PermRead",
+	state.CheckChildren: "it needs PermRead",
+	state.SetACL:        "it needs PermAdmin",
+	state.DeleteTree:    "it needs PermDelete on the parent of each znode",
 }
 
 // aclProblem says which entry of a list is refused, and why. It does not show
@@ -289,7 +295,7 @@ func aclProblem(list []state.ACL, ids []state.Identity) string {
 		if _, code := state.FixACL(list[i:i+1], ids, state.NewestFormat); code == 0 {
 			continue
 		}
-		why := "unknown scheme; there are world, auth, digest, ip, x509 and sasl"
+		why := "unknown scheme; the schemes are world, auth, digest, ip, x509 and sasl"
 		switch list[i].Scheme {
 		case state.SchemeWorld:
 			why = `the id of world is "anyone"`
@@ -313,11 +319,11 @@ func stepProblem(o *state.Op) string {
 	case o.Kind != state.Create:
 		return "this znode cannot be deleted"
 	case o.HasTTL:
-		return "a time to live is from 1 ms to 34 years, and goes with Persistent and Sequential alone"
+		return "a TTL must be from 1 ms to 34 years, and can only be combined with Persistent and Sequential"
 	case o.Mode&Container != 0:
-		return "Container goes with Parents alone"
+		return "Container can only be combined with Parents"
 	}
-	return "no such mode, or too long a path with its number"
+	return "invalid mode, or the path is too long with its sequence number"
 }
 
 // rejectRead returns the error of a read or a watch, and names the limit if one
@@ -328,7 +334,7 @@ func (l *handle) rejectRead(op, path string, code Code) error {
 	case ErrThrottled:
 		why = atMost("watches of one session (SessionConfig.MaxWatches)", l.limits.watches)
 	case ErrTooLarge:
-		why = "the answers have more than 64 MiB"
+		why = "the results are larger than 64 MiB"
 	case ErrBadArguments:
 		why = state.BadPath(path)
 	}
@@ -347,4 +353,4 @@ func checkIdentities(op string, ids []state.Identity) error {
 
 // wrongPassword is the error of an Attach with another password than the
 // session's.
-func wrongPassword() error { return reject("attach", "", ErrAuthFailed, "not the session's password") }
+func wrongPassword() error { return reject("attach", "", ErrAuthFailed, "wrong session password") }

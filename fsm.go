@@ -420,7 +420,7 @@ func (c *checkpoints) compare(leader state.Checkpoint, applied Zxid) error {
 			return fmt.Errorf("%w: the leader's digest at %v is %x, this member's %x",
 				ErrInconsistent, leader.Zxid, leader.Sum, have.Sum)
 		case have.Zxid != 0 && have.Zxid < leader.Zxid:
-			return fmt.Errorf("%w: the leader has a frame that ends at %v, this member one at %v and none there",
+			return fmt.Errorf("%w: the leader has a batch that ends at %v, but this member's ends at %v",
 				ErrInconsistent, leader.Zxid, have.Zxid)
 		}
 		break

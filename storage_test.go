@@ -466,7 +466,7 @@ func TestStorageFails(t *testing.T) {
 			opened := make(chan error, 1)
 			var m *Member
 			go func() {
-				err := errors.New("its goroutine has ended")
+				err := errors.New("its goroutine exited")
 				defer func() { opened <- err }()
 				m, err = Open(t.Context(), Config{Storage: Storage{Log: f, Stable: f}, Logger: slog.New(slog.DiscardHandler)})
 			}()

@@ -221,7 +221,7 @@ func (s *Session) prepare(ctx context.Context, op, path string, ops []Op, paths 
 		return txn{}, reject(op, path, ErrNotReadOnly, readOnlyText)
 	}
 	if paths && len(ops) > s.limits.txnOps {
-		return txn{}, tooLarge(op, "", "%d steps, at most %d are allowed (Config.MaxTxnOps)", len(ops), s.limits.txnOps)
+		return txn{}, tooLarge(op, "", "%d operations, at most %d are allowed (Config.MaxTxnOps)", len(ops), s.limits.txnOps)
 	}
 	size, lists := 0, int64(0)
 	steps := make([]state.Op, len(ops))
@@ -235,7 +235,7 @@ func (s *Session) prepare(ctx context.Context, op, path string, ops []Op, paths 
 			test += "0" // DM-10
 		}
 		if o.Kind == 0 || o.Kind == state.DeleteTree && len(ops) > 1 {
-			return txn{}, reject(op, path, ErrBadArguments, "not a valid step")
+			return txn{}, reject(op, path, ErrBadArguments, "not a valid operation")
 		}
 		if paths {
 			if err := s.checkPath(op, path, test); err != nil {
@@ -578,7 +578,7 @@ func (s *Session) Unguarded() *Session {
 func (g *guard) rejectWrite(op, path string, checked bool) error {
 	err := g.lost(checked)
 	if err == nil && checked {
-		err = reason("what the session's writes depend on does not hold")
+		err = reason("a precondition of the session's writes failed")
 	}
 	if err == nil {
 		return nil

@@ -65,7 +65,7 @@ func Open(ctx context.Context, cfg Config) (*Member, error) {
 		return nil, err
 	}
 	if cfg.SuperDigest != "" && !state.IsDigestID(cfg.SuperDigest) { // it may be a password: not shown
-		m.log.Warn("nobody is a super user: SuperDigest is no user:base64hash, which DigestID and zkctl digest make")
+		m.log.Warn("no super user: SuperDigest must be user:base64hash, as DigestID and zkctl digest return it")
 	}
 	return m, nil
 }
@@ -105,7 +105,7 @@ func (m *Member) open(ctx context.Context) (err error) {
 	if m.cfg.Transport != nil {
 		m.cfg.warnIfExposed(m.log)
 		if m.cfg.Advertise = advertised(&m.cfg, hostaddr.Find); m.cfg.Advertise != m.cfg.Transport.Addr() {
-			m.log.Info("other members are told to reach this one elsewhere than it listens",
+			m.log.Info("the advertised address differs from the listen address",
 				"at", m.cfg.Advertise, "listens", m.cfg.Transport.Addr())
 		}
 	}
@@ -344,7 +344,7 @@ func (m *Member) Compact(ctx context.Context) error {
 // it has a log of its own, ErrUnavailable.
 func (m *Member) AddMember(ctx context.Context, p Peer) error {
 	valid := p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != ""
-	err := m.checkAdminCall(ctx, "add member", valid, "a member has an ID, of at most 128 bytes, and an Addr")
+	err := m.checkAdminCall(ctx, "add member", valid, "a member needs an ID of at most 128 bytes and an Addr")
 	if err == nil {
 		err = public(m.ensemble.Membership.Add(ctx, "add member", ensemble.Peer(p)))
 	}
@@ -359,7 +359,7 @@ func (m *Member) AddMember(ctx context.Context, p Peer) error {
 func (m *Member) ExpectMember(ctx context.Context, p Peer) error {
 	valid := p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != "" && !p.Voter
 	err := m.checkAdminCall(ctx, "expect member", valid,
-		"an observer has an ID, of at most 128 bytes, an Addr, and no vote")
+		"an observer needs an ID of at most 128 bytes and an Addr, and cannot vote")
 	if err == nil {
 		err = public(m.ensemble.Membership.Expect(ctx, "expect member", ensemble.Peer(p)))
 	}
@@ -553,7 +553,7 @@ func (m *Member) shutdown() {
 	m.sessions.endAll()
 	m.ensemble.Writes.Abort(cause)
 	if hung {
-		m.log.Error("a store call does not return: the directory stays locked", "dir", m.cfg.Dir)
+		m.log.Error("a storage call is stuck: the directory stays locked", "dir", m.cfg.Dir)
 		<-ended
 	}
 	m.awaitLate(bound)
@@ -577,7 +577,7 @@ func (m *Member) awaitLate(bound time.Time) {
 	select {
 	case <-ended:
 	case <-t.C:
-		m.log.Error("a function given to TxnLate does not return")
+		m.log.Error("a TxnLate callback has not returned")
 	}
 }
 

@@ -86,7 +86,7 @@ func (b *Barrier) wait(ctx context.Context, s *zk.Session) error {
 		}
 		if st.NumChildren > 0 { // the znode may be only their parent, not a barrier
 			b.warnOnce.Do(func() {
-				s.Logger().Warn("a barrier cannot be lifted while there are znodes below it", "path", b.Path)
+				s.Logger().Warn("a barrier cannot be lifted while it has children", "path", b.Path)
 			})
 		}
 		if ev := <-changed; ev.Type == zk.EventDeleted {

@@ -207,7 +207,7 @@ func (c *contender) checkCondition(
 // strayError reports a znode that blocks others and that no session owns, so
 // that it never goes away.
 func strayError(path string) error {
-	return fmt.Errorf("%w: %s is in the way, and stays until somebody deletes it: no session owns it",
+	return fmt.Errorf("%w: %s is in the way and is not ephemeral: delete it",
 		ErrMismatch, path)
 }
 

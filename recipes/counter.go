@@ -221,7 +221,7 @@ type Block struct {
 // for a size below 1.
 func (c *Counter) Block(ctx context.Context, size int64) (*Block, error) {
 	if size < 1 {
-		return nil, badArgument("block", c.Path, "a block has at least one value")
+		return nil, badArgument("block", c.Path, "a block needs at least one value")
 	}
 	before, _, err := c.Add(ctx, size)
 	if err != nil {

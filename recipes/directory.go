@@ -67,7 +67,7 @@ func checkStrays(
 		if !stays(name) {
 			goes--
 		} else if limit--; limit < 0 {
-			return fmt.Errorf("%w: %s is full of znodes that stay until somebody deletes them, such as %s",
+			return fmt.Errorf("%w: %s is full of persistent znodes that must be deleted, such as %s",
 				ErrMismatch, dir, name)
 		}
 		if goes <= 0 {

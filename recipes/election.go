@@ -100,7 +100,7 @@ func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, err
 		return nil, err
 	}
 	if revokes(value) {
-		return nil, badArgument("campaign", e.Path, "the value is a mark of revocation")
+		return nil, badArgument("campaign", e.Path, "the value is reserved as the revocation marker")
 	}
 	c, err := createContender(ctx, s,
 		zk.OpCreate(join(e.Path, e.prefix()), value, zk.Ephemeral|zk.Sequential|zk.Parents))
@@ -125,7 +125,7 @@ func (l *Leadership) Proclaim(ctx context.Context, value []byte) error {
 		return err
 	}
 	if revokes(value) {
-		return badArgument("proclaim", l.Path(), "the value is a mark of revocation")
+		return badArgument("proclaim", l.Path(), "the value is reserved as the revocation marker")
 	}
 	_, err := l.Session().Txn(ctx, l.Guard(), zk.OpSet(l.Path(), value, zk.AnyVersion))
 	if lost := l.Err(); lost != nil && errors.Is(err, zk.ErrGuard) {
@@ -156,7 +156,7 @@ func (e *Election) Run(ctx context.Context, value []byte, lead func(ctx context.
 		return badArgument("run", e.Path, "nil function")
 	}
 	if e.Rest < 0 {
-		return badArgument("run", e.Path, "a negative Rest")
+		return badArgument("run", e.Path, "Rest is negative")
 	}
 	for broken := 0; ; {
 		l, err := e.Campaign(ctx, value)

@@ -15,25 +15,25 @@ var (
 	// ErrLost means that a Held has ended, and its holder did not release it. It
 	// wraps the cause: zk.ErrSuspended, zk.ErrSessionExpired, zk.ErrClosed, or
 	// zk.ErrNoNode if another client has deleted the znode.
-	ErrLost = errors.New("recipes: right lost")
+	ErrLost = errors.New("recipes: lock or leadership lost")
 
 	// ErrReleased means that the holder has released the Held.
-	ErrReleased = errors.New("recipes: right released")
+	ErrReleased = errors.New("recipes: lock or leadership released")
 
 	// ErrNotAcquired means that another contender holds the lock or lease, or
 	// waits for it. No znode of the attempt is left.
-	ErrNotAcquired = errors.New("recipes: held by another")
+	ErrNotAcquired = errors.New("recipes: held by another client")
 
 	// ErrBroken means that another client, such as an operator, has deleted a znode of this recipe.
-	ErrBroken = errors.New("recipes: znode removed by another party")
+	ErrBroken = errors.New("recipes: znode removed by another client")
 
 	// ErrMismatch means that others use a znode of this recipe differently, for
 	// example with another limit, count or step, or that one is in the way which
 	// no session owns, so that it stays until it is deleted.
-	ErrMismatch = errors.New("recipes: znode used differently by another party")
+	ErrMismatch = errors.New("recipes: znode used differently by another client")
 
 	// ErrNoLeader means that the election has no leader.
-	ErrNoLeader = errors.New("recipes: nobody leads")
+	ErrNoLeader = errors.New("recipes: no leader")
 
 	// ErrOverflow means that a counter's encoding has no room for the value. Nothing has changed.
 	ErrOverflow = errors.New("recipes: counter overflow")

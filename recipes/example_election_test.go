@@ -75,7 +75,7 @@ func ExampleElection_Campaign() {
 	// Output:
 	// leads: true
 	// ready <nil>
-	// recipes: nobody leads
+	// recipes: no leader
 }
 
 // Observe tells every process who leads, so that it can send its requests there.

@@ -41,7 +41,7 @@ func ExampleHeld_Retain() {
 	fmt.Println(err)
 
 	// Output:
-	// false true recipes: held by another
+	// false true recipes: held by another client
 	// <nil>
 }
 

@@ -46,9 +46,9 @@ func ExampleRWLock() {
 	}
 
 	// Output:
-	// a reader beside a writer: recipes: held by another
-	// the write lock: recipes: right released
-	// a writer beside readers: recipes: held by another
+	// a reader beside a writer: recipes: held by another client
+	// the write lock: recipes: lock or leadership released
+	// a writer beside readers: recipes: held by another client
 }
 
 // LockAll takes several locks at once. The order in which you name them does not matter, and there is no deadlock.
@@ -76,7 +76,7 @@ func ExampleLockAll() {
 	}
 
 	// Output:
-	// alice: recipes: held by another
+	// alice: recipes: held by another client
 	// transfer: <nil>
 }
 
@@ -110,7 +110,7 @@ func ExampleSemaphore() {
 	}
 
 	// Output:
-	// a fourth: recipes: held by another
+	// a fourth: recipes: held by another client
 	// in use: 3
 }
 
@@ -169,7 +169,7 @@ func ExampleTimedLease() {
 
 	// Output:
 	// host a: <nil> true
-	// host b: recipes: held by another
+	// host b: recipes: held by another client
 	// host a renews: <nil> true
 }
 

@@ -45,9 +45,9 @@ func ExampleSchema() {
 	fmt.Println(err)
 
 	// Output:
-	// recipes: create /app/hosts/a: against rule "/app/hosts/*": it must be ephemeral
-	// recipes: create /app/keys/main: against rule "/app/keys/**": a key has 32 bytes
-	// recipes: delete /app/keys/main: against rule "/app/keys/**": it is not to be deleted
+	// recipes: create /app/hosts/a: violates rule "/app/hosts/*": it must be ephemeral
+	// recipes: create /app/keys/main: violates rule "/app/keys/**": a key has 32 bytes
+	// recipes: delete /app/keys/main: violates rule "/app/keys/**": it must not be deleted
 	// <nil>
 }
 
@@ -154,5 +154,5 @@ func ExampleSchemaJSON() {
 
 	// Output:
 	// <nil>
-	// recipes: create /ages/bob: against rule "ages": strconv.Atoi: parsing "old": invalid syntax
+	// recipes: create /ages/bob: violates rule "ages": strconv.Atoi: parsing "old": invalid syntax
 }

@@ -41,7 +41,7 @@ func ExampleLock() {
 	fmt.Println("without it:", errors.Is(err, zk.ErrGuard))
 
 	// Output:
-	// another try: recipes: held by another
+	// another try: recipes: held by another client
 	// with the lock: <nil>
 	// without it: true
 }

@@ -73,10 +73,10 @@ func (g *Group) name(id string, data []byte) (string, []byte, error) {
 			data = []byte(id)
 		}
 	default:
-		return "", nil, badArgument("join", g.Path, "a group has no layout "+g.layout().String())
+		return "", nil, badArgument("join", g.Path, "unsupported group layout "+g.layout().String())
 	}
 	if got, ok := g.id(name, string(data)); !ok || got != id || id == "" || strings.Contains(name, "/") {
-		return "", nil, badArgument("join", g.Path, "not an id of a member in layout "+g.layout().String())
+		return "", nil, badArgument("join", g.Path, "invalid member id for layout "+g.layout().String())
 	}
 	return name, data, zk.ValidPath(join(g.Path, name))
 }

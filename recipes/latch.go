@@ -45,7 +45,7 @@ var errNoCount = errors.New("not a count")
 
 func (l *Latch) begin(ctx context.Context, op string) (*zk.Session, error) {
 	if l.Count < 0 {
-		return nil, badArgument(op, l.Path, "a count is not negative")
+		return nil, badArgument(op, l.Path, "the count is negative")
 	}
 	return session(ctx, l.Session, op, l.Path)
 }

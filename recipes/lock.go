@@ -76,7 +76,7 @@ func (l *Lock) Acquire(ctx context.Context) (*Held, error) {
 // session is the first step of every call that is for the lock.
 func (l *Lock) session(ctx context.Context, op string) (*zk.Session, error) {
 	if l.Grace < 0 {
-		return nil, badArgument(op, l.Path, "a negative Grace")
+		return nil, badArgument(op, l.Path, "Grace is negative")
 	}
 	return session(ctx, l.Session, op, l.Path)
 }

@@ -148,7 +148,7 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 		return nil, badArgument("downgrade", l.Path, "nil write lock")
 	case write.Path() != join(l.Path, base(write.Path())) || !writeKind.contends(base(write.Path())):
 		return nil, badArgument("downgrade", write.Path(),
-			"it is no write lock of "+l.Path+"; from a read lock there is no upgrade either: release it and call Lock")
+			"it is not a write lock of "+l.Path+"; a read lock cannot be upgraded: release it and call Lock")
 	}
 	if err := write.Err(); err != nil {
 		return nil, err

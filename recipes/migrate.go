@@ -91,11 +91,11 @@ type stepRecord struct {
 // Migrate again: it finds out.
 func Migrate(ctx context.Context, src zk.SessionSource, id string, steps ...Step) error {
 	if id == "/" {
-		return badArgument("migrate", id, "no room for a lock beside it")
+		return badArgument("migrate", id, "the path leaves no room for a sibling lock znode")
 	}
 	for _, step := range steps {
 		if step.Name == "" || step.Ops == nil || !utf8.ValidString(step.Name) {
-			return badArgument("migrate", id, "a step without a name in UTF-8, or without Ops")
+			return badArgument("migrate", id, "a step needs a UTF-8 name and Ops")
 		}
 	}
 	m := &migration{id: id, steps: steps}
@@ -157,7 +157,7 @@ func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err er
 		}
 		step := m.steps[i]
 		if was.Step != step.Name {
-			return 0, m.failed(i, step.Name, fmt.Errorf("%w: step %q was taken there", ErrMismatch, was.Step))
+			return 0, m.failed(i, step.Name, fmt.Errorf("%w: step %q was applied instead", ErrMismatch, was.Step))
 		}
 		var ops []zk.Op
 		// A step without operations has worked outside the tree, and must not
@@ -168,7 +168,7 @@ func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err er
 			}
 		}
 		if step.sum(ops) != was.Sum {
-			return 0, m.failed(i, step.Name, fmt.Errorf("%w: it does something else than what was done", ErrMismatch))
+			return 0, m.failed(i, step.Name, fmt.Errorf("%w: it differs from the step that was applied", ErrMismatch))
 		}
 	}
 	return len(list), nil

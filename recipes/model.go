@@ -35,7 +35,7 @@ func NewModel[T any](s zk.SessionSource, template string) Model[T] {
 	return Model[T]{Session: s, Template: template}
 }
 
-var errSlots = errors.New("a template has whole names in braces, and no stars")
+var errSlots = errors.New("braces must enclose a whole path segment, and stars are not allowed")
 
 // names are those of the template.
 func (m Model[T]) names() ([]string, error) {
@@ -61,12 +61,12 @@ func (m Model[T]) Path(names ...string) (string, error) {
 			continue
 		}
 		if len(names) == 0 || names[0] == "" || strings.Contains(names[0], "/") {
-			return "", badArgument("model", m.Template, "not a name for each one in braces")
+			return "", badArgument("model", m.Template, "each placeholder needs one valid name")
 		}
 		list[i], names = names[0], names[1:]
 	}
 	if len(names) > 0 {
-		return "", badArgument("model", m.Template, "more names than there are in braces")
+		return "", badArgument("model", m.Template, "more names than placeholders")
 	}
 	path := "/" + strings.Join(list, "/")
 	return path, zk.ValidPath(path)
@@ -90,7 +90,7 @@ func (m Model[T]) fits(path string) error {
 		ok = ok && (slotName(want[i]) || want[i] == is[i])
 	}
 	if !ok {
-		return badArgument("model", path, "it does not fit "+m.Template)
+		return badArgument("model", path, "it does not match "+m.Template)
 	}
 	return nil
 }

@@ -158,7 +158,7 @@ func (p *TTLPresence) Start(ctx context.Context) error {
 		return err
 	}
 	if p.TTL < minTTL {
-		return badArgument("start presence", p.Path, "a time to live of less than 100 ms")
+		return badArgument("start presence", p.Path, "the TTL is less than 100 ms")
 	}
 	return p.publisher.start(ctx, func() *publication {
 		return &publication{src: p.Session, op: "presence", path: p.Path, mode: zk.Persistent, ttl: p.TTL, data: p.Data}

@@ -190,13 +190,13 @@ func (p *publication) reconcile(watching context.Context, s *zk.Session) (again 
 	// Warn only once a dead session would have expired.
 	if w.after = 2*s.Timeout() - time.Since(p.blockedSince); w.after <= 0 && !p.warned {
 		p.warned = true
-		s.Logger().Warn("a znode is not published as long as there is another's at its path",
+		s.Logger().Warn("waiting to publish: another client's znode is at the path",
 			"path", path, "session", st.EphemeralOwner)
 	}
 	return false, w, nil
 }
 
-var errStays = errors.New("no session owns it: it stays until somebody deletes it, or Replace is set")
+var errStays = errors.New("it is not ephemeral: delete it, or set Replace")
 
 // maintain writes the znode that is there if its data is to change, if a
 // restored backup has brought older data back, or if its time to live has to be
@@ -316,7 +316,7 @@ func (p *publication) recordFailure(s *zk.Session, err error) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.everPublished && p.err == nil {
-		s.Logger().Warn("a znode is not published any more", "path", p.path, "err", err)
+		s.Logger().Warn("znode is no longer published", "path", p.path, "err", err)
 	}
 	p.err = err
 	return p.everPublished

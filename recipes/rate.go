@@ -74,7 +74,7 @@ func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (at ti
 		return at, nil, err
 	}
 	if n < 1 || r.Events < 1 || r.Per <= 0 || r.Burst < 0 {
-		return at, nil, badArgument(op, r.Path, "a rate needs events, a time, and something to let through")
+		return at, nil, badArgument(op, r.Path, "a rate needs a positive number of events, period and request size")
 	}
 	burst := r.Burst
 	if burst == 0 {

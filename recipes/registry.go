@@ -136,7 +136,7 @@ func (r *Registry[T]) Offer(ctx context.Context, service, addr string, payload T
 	host, text, err := net.SplitHostPort(addr)
 	port, wrong := strconv.ParseUint(text, 10, 16)
 	if err != nil || wrong != nil || host == "" || port == 0 {
-		return nil, badArgument("offer", r.Base, strconv.Quote(addr)+" is no address that others can dial: host:port")
+		return nil, badArgument("offer", r.Base, strconv.Quote(addr)+" is not a host:port that others can dial")
 	}
 	return r.Register(ctx, Instance[T]{Name: service, Address: host, Port: int(port), Payload: payload, Enabled: true})
 }
@@ -161,7 +161,7 @@ func (r *Registry[T]) Register(ctx context.Context, in Instance[T]) (*Registrati
 	in.Registered = in.Registered.Truncate(time.Millisecond) // as others see it
 	k := &Registration[T]{registry: r, path: join(join(r.Base, in.Name), in.ID), in: in.own()}
 	if strings.Contains(in.Name+in.ID, "/") || int(in.Type) >= len(instanceTypes) {
-		return nil, badArgument("register", k.path, "not a name, an id or a type of an instance")
+		return nil, badArgument("register", k.path, "invalid instance name, id or type")
 	}
 	if err := zk.ValidPath(k.path); err != nil {
 		return nil, err
@@ -171,7 +171,7 @@ func (r *Registry[T]) Register(ctx context.Context, in Instance[T]) (*Registrati
 		return nil, err
 	}
 	if !in.Enabled {
-		s.Logger().Warn("an instance is registered that no Provider picks: Enabled is not set", "path", k.path)
+		s.Logger().Warn("instance registered without Enabled: no Provider will pick it", "path", k.path)
 	}
 	err = k.publisher.start(ctx, func() *publication {
 		return &publication{
@@ -228,7 +228,7 @@ func (k *Registration[T]) Update(ctx context.Context, in Instance[T]) error {
 		in.Type = was.Type
 	}
 	if in.Name != was.Name || in.ID != was.ID || in.Type != was.Type || !in.Registered.Equal(was.Registered) {
-		return badArgument("update", k.path, "an update of another instance")
+		return badArgument("update", k.path, "the update is for a different instance")
 	}
 	data, err := k.registry.codec().Encode(in)
 	if err != nil {
@@ -285,7 +285,7 @@ func (r *Registry[T]) Services(ctx context.Context) (names []string, err error) 
 // serviceDir returns the directory of a service.
 func (r *Registry[T]) serviceDir(service string) (string, error) {
 	if service == "" || strings.Contains(service, "/") {
-		return "", badArgument("instances", r.Base, "not a name of a service")
+		return "", badArgument("instances", r.Base, "invalid service name")
 	}
 	return join(r.Base, service), nil
 }

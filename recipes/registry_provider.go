@@ -99,7 +99,7 @@ func (p *Provider[T]) Pick(ctx context.Context) (in Instance[T], err error) {
 	}
 	dir, err := p.registry.serviceDir(p.service)
 	if err == nil && (p.Threshold < 0 || p.Window < 0) {
-		err = badArgument("pick", dir, "a negative Threshold or Window")
+		err = badArgument("pick", dir, "Threshold or Window is negative")
 	}
 	if err != nil {
 		return in, err
@@ -117,7 +117,7 @@ func (p *Provider[T]) Pick(ctx context.Context) (in Instance[T], err error) {
 	}
 	i := p.pick(fit) // not under the lock: it may call NoteError
 	if i < 0 || i >= len(fit) {
-		return in, badArgument("pick", dir, "the strategy has picked what there is not")
+		return in, badArgument("pick", dir, "the strategy picked an instance that does not exist")
 	}
 	return fit[i].own(), nil
 }

@@ -961,8 +961,8 @@ func TestRightArguments(t *testing.T) {
 				t.Errorf("%s: %v", what, err)
 			}
 		}
-		if err := down(rw, ctx, read); !strings.Contains(err.Error(), "no upgrade") {
-			t.Errorf("%v does not say that there is no upgrade", err)
+		if err := down(rw, ctx, read); !strings.Contains(err.Error(), "cannot be upgraded") {
+			t.Errorf("%v does not say that it cannot be upgraded", err)
 		}
 		if n := c.Member(0).Stats().Writes - before; n != 0 {
 			t.Errorf("%d writes", n)

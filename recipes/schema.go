@@ -140,17 +140,17 @@ func (e *SchemaError) Error() string {
 	if e.Rule == "" {
 		return fmt.Sprintf("recipes: %s %s: %v", e.Op, e.Path, e.Err)
 	}
-	return fmt.Sprintf("recipes: %s %s: against rule %q: %v", e.Op, e.Path, e.Rule, e.Err)
+	return fmt.Sprintf("recipes: %s %s: violates rule %q: %v", e.Op, e.Path, e.Rule, e.Err)
 }
 
 // Unwrap returns what is wrong.
 func (e *SchemaError) Unwrap() error { return e.Err }
 
 var (
-	errNoRule     = errors.New("no rule is for this path")
-	errNoDelete   = errors.New("it is not to be deleted")
-	errWatched    = errors.New("it is not to be watched")
-	errNotWatched = errors.New("it is to be watched")
+	errNoRule     = errors.New("no rule matches this path")
+	errNoDelete   = errors.New("it must not be deleted")
+	errWatched    = errors.New("it must not be watched")
+	errNotWatched = errors.New("it must be watched")
 )
 
 // compile prepares the rules.
@@ -162,7 +162,7 @@ func (x *Schema) compile() error {
 			r := &x.Rules[i]
 			if names[r.Name] || patterns[r.Pattern] || max(r.Ephemeral, r.Sequential, r.Watched) > Cannot {
 				x.err = badArgument("schema", r.Pattern,
-					"a name or a pattern that is there twice, or an unknown allowance")
+					"duplicate name or pattern, or unknown allowance")
 				return
 			}
 			names[r.Name], patterns[r.Pattern] = r.Name != "", true
@@ -312,7 +312,7 @@ func patternRegexp(pattern string) (string, error) {
 		case name == "**" && i == len(names)-1:
 			b.WriteString(".+")
 		case strings.Contains(name, "**"):
-			return "", errors.New("** is not the last name")
+			return "", errors.New("** must be the last segment")
 		case slotName(name):
 			b.WriteString("[^/]+")
 		default:

@@ -50,7 +50,7 @@ func (SchemaJSON) Encode(x *Schema) ([]byte, error) {
 	list := []ruleJSON{}
 	for _, r := range x.Rules {
 		if r.Name == "" || r.Check != nil && r.Validator == "" {
-			return nil, fmt.Errorf("the rule for %s has no name, or none for its check", r.Pattern)
+			return nil, fmt.Errorf("the rule for %s or its validator has no name", r.Pattern)
 		}
 		j := ruleJSON{
 			r.Name,
@@ -86,7 +86,7 @@ func (c SchemaJSON) Decode(b []byte) (*Schema, error) {
 		return nil, err
 	}
 	if _, err := d.Token(); err != io.EOF {
-		return nil, errors.New("there is something after the schema")
+		return nil, errors.New("unexpected text after the schema")
 	}
 	x := &Schema{}
 	for i, j := range list {

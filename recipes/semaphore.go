@@ -175,7 +175,7 @@ func (m *Semaphore) check(ctx context.Context, op string, n int) (*zk.Session, e
 	case err != nil:
 		return nil, err
 	case n < 1:
-		return nil, badArgument(op, m.Path, "at least one unit has to be taken")
+		return nil, badArgument(op, m.Path, "at least one unit must be acquired")
 	case m.Limit < 0 || m.Limit == 0 && !m.SharedLimit:
 		return nil, badArgument(op, m.Path, "a semaphore needs a limit of at least 1")
 	case n > m.Limit && !m.SharedLimit:
@@ -357,7 +357,7 @@ func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
 	case err != nil:
 		return err
 	case !m.SharedLimit:
-		return badArgument("set limit", m.Path, "the limit is not a shared one")
+		return badArgument("set limit", m.Path, "the limit is not shared")
 	case n < 0 || n > math.MaxInt32:
 		return badArgument("set limit", m.Path, fmt.Sprintf("a limit of %d", n))
 	}

@@ -106,7 +106,7 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 		return nil, err
 	case t.Holder == "" || t.For <= 0 || t.Slots < 0 || !utf8.ValidString(t.Holder):
 		return nil, badArgument("try lease", t.Path,
-			"a timed lease needs a holder whose name is text in UTF-8, a time, and not less than no slots")
+			"a timed lease needs a UTF-8 holder name, a duration, and a slot count that is not negative")
 	}
 	t.once.Do(func() { t.turn = make(chan struct{}, 1) })
 	select {

@@ -61,10 +61,10 @@ func NewTwoPhase(s zk.SessionSource, path string) *TwoPhase { return &TwoPhase{S
 var (
 	// ErrDecided means that a vote came too late: the proposal was decided without
 	// it. Decision tells how.
-	ErrDecided = errors.New("recipes: decided already")
+	ErrDecided = errors.New("recipes: already decided")
 
 	// ErrVoted means that the site has voted otherwise; a vote is never changed.
-	ErrVoted = errors.New("recipes: voted otherwise")
+	ErrVoted = errors.New("recipes: already voted differently")
 
 	// ErrUndecided means that a proposal cannot be forgotten, because it was not decided yet.
 	ErrUndecided = errors.New("recipes: not decided yet")
@@ -108,7 +108,7 @@ type Site struct {
 func (t *TwoPhase) find(ctx context.Context, op string) (*zk.Session, error) {
 	s, err := session(ctx, t.Session, op, t.Path)
 	if err == nil && t.Timeout < 0 {
-		err = badArgument(op, t.Path, "a negative timeout")
+		err = badArgument(op, t.Path, "the timeout is negative")
 	}
 	return s, err
 }
@@ -116,7 +116,7 @@ func (t *TwoPhase) find(ctx context.Context, op string) (*zk.Session, error) {
 // named checks a part of a path.
 func (t *TwoPhase) named(op, name string) error {
 	if name == "" || name == decisionName || strings.Contains(name, "/") {
-		return badArgument(op, t.Path, fmt.Sprintf("%q is no name for a proposal or a site", name))
+		return badArgument(op, t.Path, fmt.Sprintf("%q is not a valid proposal or site name", name))
 	}
 	return zk.ValidPath(join(t.Path, name))
 }
@@ -130,7 +130,7 @@ func (t *TwoPhase) Propose(ctx context.Context, id string, request []byte, sites
 		return nil, err
 	}
 	if len(sites) == 0 || len(sites) > maxSites {
-		return nil, badArgument("propose", t.Path, "not one to 500 sites")
+		return nil, badArgument("propose", t.Path, "a proposal needs 1 to 500 sites")
 	}
 	if err := t.named("propose", id); err != nil {
 		return nil, err

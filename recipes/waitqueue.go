@@ -158,8 +158,8 @@ func (m *layoutMix) contends(name string, kinds ...kind) bool {
 func (m *layoutMix) warnIfMixed(log *slog.Logger) {
 	if m.found.Load() {
 		m.once.Do(func() {
-			log.Warn("there are contenders of several layouts, "+
-				"which other programs do not keep apart: see recipes."+m.what, "path", m.path)
+			log.Warn("contenders use different layouts, "+
+				"which do not exclude each other in other clients: see recipes."+m.what, "path", m.path)
 		})
 	}
 }

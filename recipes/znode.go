@@ -25,7 +25,7 @@ func peek(ctx context.Context, s *zk.Session, path string, opt ...zk.ReadOption)
 		return zk.Znode{Path: path}, nil
 	}
 	if err == nil && st.Czxid == 0 {
-		err = badArgument("get", path, "it is part of every tree")
+		err = badArgument("get", path, "the path is reserved")
 	}
 	return zk.Znode{Path: path, Data: data, Stat: st}, err
 }

@@ -40,8 +40,8 @@ type changeResult struct {
 }
 
 var (
-	errPanicked = errors.New("recipes: the function has panicked")
-	errNoChange = errors.New("recipes: no change is to be made") // each call has its own reason
+	errPanicked = errors.New("recipes: the function panicked")
+	errNoChange = errors.New("recipes: no change needed") // each call has its own reason
 )
 
 // change is the function change, batched with concurrent calls. op names the

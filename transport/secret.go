@@ -148,7 +148,7 @@ func (secret Secret) Check() error {
 	if problem == "" {
 		return nil
 	}
-	return fmt.Errorf("%w: the secret is %s and could be guessed: make one with zkctl secret, or openssl rand -hex 32",
+	return fmt.Errorf("%w: the secret is %s and could be guessed: create one with zkctl secret, or openssl rand -hex 32",
 		ErrConfig, problem)
 }
 
@@ -181,7 +181,7 @@ func findWeakness(s string) string {
 	case fresh < minFresh:
 		return "repetitive"
 	case lower+upper+digit < 2:
-		return "of letters or digits of one kind alone"
+		return "made of only one class of characters"
 	}
 	return ""
 }

@@ -64,7 +64,7 @@ func TestWeakSecret(t *testing.T) {
 		Secret(strings.Repeat("0123456789", 5) + "abc"):        "repetitive",
 		"changeme-changeme-changeme-ChangeMe1":                 "repetitive",
 		"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ": "repetitive",
-		"the-production-cluster-of-our-coffee-shop-in-berlin":  "of one kind",
+		"the-production-cluster-of-our-coffee-shop-in-berlin":  "only one class",
 	} {
 		_, err := secret.Config("a")
 		if !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), says) || !strings.Contains(err.Error(), "zkctl secret") {

@@ -139,7 +139,7 @@ func splitConfig(cfg *tls.Config) (server, client *tls.Config, err error) {
 			"%w has no certificate for dialled streams: set Certificates or GetClientCertificate", ErrConfig,
 		)
 	case cfg.MaxVersion != 0 && cfg.MaxVersion < tls.VersionTLS13:
-		return nil, nil, fmt.Errorf("%w does not allow TLS 1.3: leave MaxVersion alone", ErrConfig)
+		return nil, nil, fmt.Errorf("%w does not allow TLS 1.3: leave MaxVersion unset", ErrConfig)
 	}
 	return serverConfig(cfg, clients), clientConfig(cfg, roots), nil
 }
@@ -203,7 +203,7 @@ func clientConfig(cfg *tls.Config, roots *x509.CertPool) *tls.Config {
 // and good for accepting streams.
 func verify(cfg *tls.Config, roots *x509.CertPool, chain []*x509.Certificate) error {
 	if len(chain) == 0 {
-		return errors.New("the other end shows no certificate")
+		return errors.New("the peer presented no certificate")
 	}
 	opts := x509.VerifyOptions{
 		Roots:         roots,
@@ -229,7 +229,7 @@ func (t *Transport) clientHandshake(ctx context.Context, s *stream, addr string)
 	c := tls.Client(s, t.currentRoles().client)
 	if err := c.HandshakeContext(ctx); err != nil {
 		if errors.Is(err, io.EOF) { // so do members that speak no TLS
-			err = fmt.Errorf("%w: it hangs up, and may have no secret or certificate", err)
+			err = fmt.Errorf("%w: the peer closed the connection; it may have no secret or certificate", err)
 		}
 		return nil, fmt.Errorf("transport: TLS handshake with %s: %w", addr, err)
 	}

@@ -259,7 +259,7 @@ func (c *Cluster) Start(ctx context.Context, begin func(cfg *zk.Config)) (int, e
 // do anything else with that member.
 func (c *Cluster) Remove(ctx context.Context, i int) error {
 	s := c.slot(i)
-	err := fmt.Errorf("zktest: nobody runs who could remove %s", s.name)
+	err := fmt.Errorf("zktest: no running member can remove %s", s.name)
 	for j := range c.Len() {
 		if j == i || !c.Up(j) {
 			continue
@@ -341,7 +341,7 @@ func (c *Cluster) CopyDisk(i int) (restore func() error, err error) {
 	}
 	return func() error {
 		if c.Up(i) {
-			return fmt.Errorf("zktest: %s runs", s.name)
+			return fmt.Errorf("zktest: %s is running", s.name)
 		}
 		return s.disk.restore(old)
 	}, nil
@@ -393,7 +393,7 @@ func (c *Cluster) Quiesce(ctx context.Context) error {
 			zxids[z] = true
 		}
 		if up == nil {
-			return errors.New("zktest: no member runs")
+			return errors.New("zktest: no member is running")
 		}
 		if len(zxids) == 1 && len(digests) == 1 {
 			return c.missing(ctx, up, down)

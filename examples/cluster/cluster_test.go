@@ -79,7 +79,7 @@ func TestCluster(t *testing.T) {
 			}
 			for name, want := range map[string]int{
 				"files": sum.Files, "results": sum.Files, "lines": sum.Lines, "words": sum.Words, "identifiers": sum.Idents,
-				"results doubled": 0, "results lost": 0,
+				"results duplicated": 0, "results lost": 0,
 			} {
 				if rows[name] != strconv.Itoa(want) {
 					t.Errorf("%s: %q, want %d", name, rows[name], want)
@@ -237,7 +237,7 @@ func startWorking(t *testing.T, cmd *exec.Cmd) io.ReadCloser {
 	}
 	lines := bufio.NewScanner(stdout)
 	for lines.Scan() {
-		if strings.Contains(lines.Text(), " leads, in term ") {
+		if strings.Contains(lines.Text(), " is the leader, in term ") {
 			return stdout
 		}
 	}

@@ -119,7 +119,7 @@ func (d *director) handleNotice(t childNotice) error {
 		d.findLeader()
 		d.maybeKill()
 	case isFilling:
-		d.screen.say("%s fills the queue, from file %d of %d", c.id, t.Progress.Queued+1, t.Progress.Total)
+		d.screen.say("%s is filling the queue, from file %d of %d", c.id, t.Progress.Queued+1, t.Progress.Total)
 	case isProgress:
 		c.mine = t.Progress.Mine
 		if t.Progress.Results > d.progress.Results {
@@ -142,7 +142,7 @@ func (d *director) handleNotice(t childNotice) error {
 	case isGone:
 		c.running, c.gone = false, true
 		if c != d.victim || c.incarnation > 1 {
-			return fmt.Errorf("%s has ended unexpectedly: %s", c.id, t.Text)
+			return fmt.Errorf("%s exited unexpectedly: %s", c.id, t.Text)
 		}
 		d.revive = time.After(reviveAfter - time.Since(d.killed))
 	}

@@ -18,7 +18,7 @@ func (d *director) findLeader() {
 		}
 	}
 	if leader != "" && leader != d.leader {
-		d.screen.say("%s leads, in term %d", leader, term)
+		d.screen.say("%s is the leader, in term %d", leader, term)
 	}
 	d.leader = leader
 }
@@ -47,7 +47,7 @@ func (d *director) maybeKill() {
 // startAgain restarts the victim with its old directory.
 func (d *director) startAgain() error {
 	d.revive = nil
-	d.screen.say("%s is started again", d.victim.id)
+	d.screen.say("%s is restarted", d.victim.id)
 	return d.victim.start(d.executable)
 }
 

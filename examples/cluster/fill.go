@@ -51,7 +51,7 @@ func (p *process) fillOn(ctx context.Context, held *recipes.Held) error {
 		return err
 	}
 	if f.Total != 0 && f.Total != len(files) {
-		return fmt.Errorf("%s changes while it is counted: %d files, now %d", p.Source, f.Total, len(files))
+		return fmt.Errorf("%s changed while it was being counted: %d files, now %d", p.Source, f.Total, len(files))
 	}
 	if f.Total = len(files); f.Queued < f.Total {
 		p.out.notify(notice{What: isFilling, Progress: &progress{Queued: f.Queued, Total: f.Total}})

@@ -115,9 +115,9 @@ func parse(args []string, errout io.Writer) (opt options, err error) {
 	flags.SetOutput(io.Discard)
 	flags.StringVar(&opt.dir, "dir", "", "count the .go files below this `directory` (default GOROOT/src)")
 	flags.IntVar(&opt.members, "members", 3, "`number` of processes: 3 or 5")
-	flags.BoolVar(&opt.kill, "kill", true, "kill the process that hosts the leader part-way, and start it again")
+	flags.BoolVar(&opt.kill, "kill", true, "kill the process that hosts the leader part-way, and restart it")
 	flags.IntVar(&opt.workers, "workers", 32, "`number` of workers in each process, 1 to 1000")
-	flags.BoolVar(&opt.keep, "keep", false, "keep the members' data and logs, and say where")
+	flags.BoolVar(&opt.keep, "keep", false, "keep the members' data and logs, and print where they are")
 	flags.DurationVar(&opt.timeout, "timeout", 5*time.Minute, "give up after this `time`")
 	if err := flags.Parse(args); err != nil {
 		if errors.Is(err, flag.ErrHelp) {

@@ -17,7 +17,7 @@ func (d *director) verify(ctx context.Context, took time.Duration) error {
 	var total Counts
 	for i, file := range d.files {
 		if i%100 == 0 {
-			d.screen.show(fmt.Sprintf("counting again in one process: %d of %d files", i, len(d.files)))
+			d.screen.show(fmt.Sprintf("recounting in one process: %d of %d files", i, len(d.files)))
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
@@ -54,7 +54,7 @@ func (d *director) verify(ctx context.Context, took time.Duration) error {
 		default:
 			seen[r.N] = true
 			if r.Counts != truth[r.N] {
-				fault("%s: the result is %s, counted again it is %s", r.File, r.Counts, truth[r.N])
+				fault("%s: the result is %s, the recount is %s", r.File, r.Counts, truth[r.N])
 			}
 		}
 	}
@@ -69,7 +69,7 @@ func (d *director) verify(ctx context.Context, took time.Duration) error {
 		fault("%d results were recorded twice", doubled)
 	}
 	if sum != total {
-		fault("the results sum up to %s, counted again they are %s", sum, total)
+		fault("the results add up to %s, the recount is %s", sum, total)
 	}
 	for id, c := range by {
 		if d.report[id].Counts != c {
@@ -90,7 +90,7 @@ func (d *director) verify(ctx context.Context, took time.Duration) error {
 	for _, c := range d.children {
 		note := ""
 		if c == d.victim {
-			note = ", which was killed and started again"
+			note = ", which was killed and restarted"
 		}
 		row("  by "+c.id+note, by[c.id].Files)
 	}
@@ -101,14 +101,14 @@ func (d *director) verify(ctx context.Context, took time.Duration) error {
 		row("from the kill to the next acknowledged write", d.gap.Round(time.Millisecond))
 	}
 	row("redeliveries", redelivered)
-	row("results doubled", doubled)
+	row("results duplicated", doubled)
 	row("results lost", lost)
 	row("updates of the shared report", updates)
 	row("from start to end", took.Round(10*time.Millisecond))
-	row("to count again in one process", recount.Round(10*time.Millisecond))
+	row("to recount in one process", recount.Round(10*time.Millisecond))
 	fmt.Fprintf(d.screen.out, "\n%s\n", b.String())
 	if len(faults) == 0 {
-		fmt.Fprintln(d.screen.out, "Counted again, everything is the same.")
+		fmt.Fprintln(d.screen.out, "The recount matches every result.")
 		return nil
 	}
 	const maxFaults = 10

@@ -54,7 +54,7 @@ func run(ctx context.Context, addr string) error {
 	server := &wire.Server{Member: m}
 	defer server.Close()
 	go server.Serve(port)
-	fmt.Println("counting with whoever connects to", port.Addr())
+	fmt.Println("counting with any client that connects to", port.Addr())
 
 	mine, sum := 0, 0
 	lock := recipes.NewLock(m, "/count/lock")

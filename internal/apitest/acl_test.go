@@ -253,7 +253,7 @@ func TestPlainSuperDigest(t *testing.T) {
 	for digest, want := range map[string]int{good: 0, "": 0, "super:secret": 1, good + "\n": 1} {
 		var log logLines
 		open(t, zk.Config{SuperDigest: digest, Logger: auditTo(&log)})
-		if n := log.count("nobody is a super user"); n != want || strings.Contains(log.take(), "secret") {
+		if n := log.count("no super user"); n != want || strings.Contains(log.take(), "secret") {
 			t.Errorf("%q: %d warnings, not %d", digest, n, want)
 		}
 	}

@@ -74,7 +74,7 @@ func TestFirstStartWhileOthersAreAway(t *testing.T) {
 				})
 				must(t, err)
 				time.Sleep(time.Minute)
-				if !log.has("some of its first voters do not answer") || !log.has("m0 m1 m2") || !log.has("Addr:m0") {
+				if !log.has("some of the initial voters are unreachable") || !log.has("m0 m1 m2") || !log.has("Addr:m0") {
 					t.Error("it does not say for whom it waits")
 				}
 				c.Heal()
@@ -82,7 +82,7 @@ func TestFirstStartWhileOthersAreAway(t *testing.T) {
 					must(t, c.Restart(ctx, i))
 				}
 				time.Sleep(time.Minute)
-				if !log.has("there is an ensemble already, add this member to it") {
+				if !log.has("an ensemble already exists; add this member to it") {
 					t.Error("it does not say what is to be done")
 				}
 				must(t, c.Member(leader(t, ctx, c)).AddMember(ctx, zk.Peer{ID: "m3", Addr: "m3", Voter: true}))
@@ -117,7 +117,7 @@ func TestPeersDiffer(t *testing.T) {
 		if a.ClusterID() != "" || b.ClusterID() != "" || c.ClusterID() != "" {
 			t.Error("an ensemble was founded")
 		}
-		if !log.has("members were given other Peers") || !log.has(`differ="[c: a, c]"`) {
+		if !log.has("members have different Peers") || !log.has(`differ="[c: a, c]"`) {
 			t.Error("nobody says who differs")
 		}
 		must(t, c.Close())
@@ -214,7 +214,7 @@ func TestOlderCopy(t *testing.T) {
 					t.Fatal("it goes on")
 				}
 				wants(t, m.Err(), zk.ErrWiped)
-				if !strings.Contains(m.Err().Error(), "empty that, and start it again") {
+				if !strings.Contains(m.Err().Error(), "empty the directory and restart it") {
 					t.Errorf("it does not say what to do: %v", m.Err())
 				}
 				create(t, ctx, session(t, ctx, e.Member((i+1)%3)), "/after", zk.Persistent)
@@ -382,7 +382,7 @@ func TestEachRanAlone(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute)
 		for i := range 3 {
-			if !log.has(`there are two ensembles: stop the members of the one to give up, empty their directories, and start them again" zk=` + zktest.Name(i)) {
+			if !log.has(`there are two ensembles: stop the members of the one to discard, empty their directories, and start them again" zk=` + zktest.Name(i)) {
 				t.Errorf("m%d does not say it", i)
 			}
 		}
@@ -646,9 +646,9 @@ func TestBadDiscover(t *testing.T) {
 		{"Discover: no name to look up", zk.Config{Addr: "127.0.0.1:0", Discover: discover.Names(" ")}},
 		{`Discover: "app" is neither host:port nor`, zk.Config{Addr: "127.0.0.1:0", Discover: discover.Names("app")}},
 		{`Discover: "app:0" is neither host:port nor`, zk.Config{Addr: "127.0.0.1:0", Discover: discover.Names("a:1 app:0")}},
-		{"an ensemble of several needs an Addr", zk.Config{Discover: discover.Names("a:1")}},
-		{"Peers, Join and Discover exclude each other", zk.Config{Addr: "127.0.0.1:0", Discover: discover.Names("a:1"), Join: []string{"b:1"}}},
-		{"Peers, Join and Discover exclude each other", zk.Config{Addr: "127.0.0.1:0", Discover: discover.Names("a:1"), ID: "a", Peers: voters("a")}},
+		{"an ensemble of several members needs an Addr", zk.Config{Discover: discover.Names("a:1")}},
+		{"only one of Peers, Join and Discover can be set", zk.Config{Addr: "127.0.0.1:0", Discover: discover.Names("a:1"), Join: []string{"b:1"}}},
+		{"only one of Peers, Join and Discover can be set", zk.Config{Addr: "127.0.0.1:0", Discover: discover.Names("a:1"), ID: "a", Peers: voters("a")}},
 	} {
 		m, err := zk.Open(t.Context(), x.cfg)
 		if err == nil {

@@ -486,7 +486,7 @@ func TestSnapshotWaitsForRoom(t *testing.T) {
 		}
 		time.Sleep(25 * time.Second) // of the bubble
 		create(t, ctx, s, "/alive", zk.Persistent)
-		if n := log.count("snapshot is put off"); n != 3 || taken() != 0 {
+		if n := log.count("snapshot postponed"); n != 3 || taken() != 0 {
 			t.Errorf("%d snapshots, %d warnings: %s", taken(), n, log.take())
 		}
 		if n := snaps.asked.Load(); n < 5<<19 || n > 6<<19 {

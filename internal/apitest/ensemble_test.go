@@ -567,9 +567,9 @@ func TestBadSecret(t *testing.T) {
 	must(t, err)
 	defer tr.Close()
 	for says, cfg := range map[string]zk.Config{
-		"shorter than 32":  {Secret: transport.Secret("hunter2"), Addr: ":0", Dir: filepath.Join(t.TempDir(), "never")},
-		"make a Transport": {Secret: transport.NewSecret(), Transport: tr},
-		"is for Addr":      {Secret: transport.NewSecret()},
+		"shorter than 32": {Secret: transport.Secret("hunter2"), Addr: ":0", Dir: filepath.Join(t.TempDir(), "never")},
+		"cannot be set together with Config.Transport": {Secret: transport.NewSecret(), Transport: tr},
+		"needs Config.Addr":                            {Secret: transport.NewSecret()},
 	} {
 		_, err := zk.Open(t.Context(), cfg)
 		wants(t, err, zk.ErrBadArguments)

@@ -397,7 +397,7 @@ func TestQueueIsBounded(t *testing.T) {
 				data := make([]byte, 4500)
 				throttled := func(err error) {
 					t.Helper()
-					if !errors.Is(err, zk.ErrThrottled) || zk.MaybeApplied(err) || !strings.Contains(err.Error(), "throttled: as many writes wait as may (Config.MaxQueuedWrites") {
+					if !errors.Is(err, zk.ErrThrottled) || zk.MaybeApplied(err) || !strings.Contains(err.Error(), "throttled: the write queue is full (Config.MaxQueuedWrites") {
 						t.Errorf("%v", err)
 					}
 				}

@@ -484,7 +484,7 @@ func TestAnyIDOverTLS(t *testing.T) {
 		writes(t, m, fmt.Sprint("/", i))
 		if i == 0 {
 			first = m
-		} else if n := log.count(`"a member joins the ensemble" zk=Zähler member=` + id + " addr=" + m.Addr() + " voter=true"); n != 1 {
+		} else if n := log.count(`"member joined the ensemble" zk=Zähler member=` + id + " addr=" + m.Addr() + " voter=true"); n != 1 {
 			t.Errorf("the leader names %s %d times: %s", id, n, log.take())
 		}
 	}

@@ -329,7 +329,7 @@ func TestMistakenID(t *testing.T) {
 		err = w.Err()
 	}
 	wants(t, err, zk.ErrWiped)
-	if !strings.Contains(err.Error(), "so give this one an id of its own") {
+	if !strings.Contains(err.Error(), "so give this one its own id") {
 		t.Error(err)
 	}
 	if text := log.take(); strings.Contains(text, "remove") {
@@ -580,7 +580,7 @@ func TestErrorsTellWhy(t *testing.T) {
 		{do(ann.s, node("/a/c").WithACL(append(zk.CreatorACL(), zk.ACL{Scheme: "none"})...)), zk.ErrInvalidACL, "entry 1: unknown scheme"},
 
 		{do(s, zk.OpSet("/a", make([]byte, 1001), 0)), zk.ErrTooLarge, "value of 1001 bytes, at most 1000 are allowed (Config.MaxValueSize)"},
-		{second(s.Txn(ctx, make([]zk.Op, 11)...)), zk.ErrTooLarge, "11 steps, at most 10 are allowed (Config.MaxTxnOps)"},
+		{second(s.Txn(ctx, make([]zk.Op, 11)...)), zk.ErrTooLarge, "11 operations, at most 10 are allowed (Config.MaxTxnOps)"},
 		{acl(make([]zk.ACL, 1025)...), zk.ErrTooLarge, "ACL of 1025 entries"},
 		{second(m.NewSession(ctx, zk.SessionConfig{Auth: users(257)})), zk.ErrTooLarge, "257 identities of 1414 bytes"},
 		{ann.l.AddAuth(ctx, users(257)...), zk.ErrTooLarge, "identities of"},
@@ -599,12 +599,17 @@ func TestErrorsTellWhy(t *testing.T) {
 		{do(s, zk.OpSet("/closed", nil, 0)), zk.ErrNoAuth, "PermWrite"},
 		{do(s, zk.OpSetACL("/closed", zk.OpenACL(), 0)), zk.ErrNoAuth, "PermAdmin"},
 		{do(s, node("/x").WithTTL(time.Second)), zk.ErrUnimplemented, "Config.RefuseTTL"},
-		{do(s, zk.OpCreate("/x", nil, zk.Container|zk.Ephemeral)), zk.ErrBadArguments, "Container goes with Parents alone"},
+		{do(s, zk.OpCreate("/x", nil, zk.Container|zk.Ephemeral)), zk.ErrBadArguments, "Container can only be combined with Parents"},
 		{do(s, zk.OpDelete("/zookeeper", -1)), zk.ErrBadArguments, "cannot be deleted"},
 		{second(m.NewSession(ctx, zk.SessionConfig{MaxWatches: -1})), zk.ErrBadArguments, "MaxWatches is negative"},
-		{second(m.Attach(ctx, ann.s.ID(), []byte("?"), zk.SessionConfig{})), zk.ErrAuthFailed, "not the session's password"},
+		{second(m.Attach(ctx, ann.s.ID(), []byte("?"), zk.SessionConfig{})), zk.ErrAuthFailed, "wrong session password"},
 		{m.AddMember(ctx, zk.Peer{ID: "b"}), zk.ErrBadArguments, "an Addr"},
 		{second(s.Create(ctx, "/"+strings.Repeat("é", 10_000), nil, 0)), zk.ErrBadArguments, "éé...: bad arguments: path is longer than 16384 bytes"},
+		{zk.ValidPath("/a\xff"), zk.ErrBadArguments, "path is not valid UTF-8"},
+		{ // as package wire wraps it
+			&zk.Error{Op: "create", Path: "/odd/😀", Code: zk.ErrBadArguments, Err: zk.ValidPath("/odd/😀")},
+			zk.ErrBadArguments, "create /odd/😀: bad arguments: U+1F600 is not allowed in a path",
+		},
 		{s.View(ctx, func(v *zk.View) error { return second(v.Get("a")) }), zk.ErrBadArguments, "does not start with /"},
 	} {
 		if !errors.Is(c.err, c.code) || !strings.Contains(c.err.Error(), c.says) {

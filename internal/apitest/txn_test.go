@@ -71,7 +71,7 @@ func TestTxnFails(t *testing.T) {
 			t.Errorf("step %d: %v", i, e)
 		}
 	}
-	if e, _ := errors.AsType[*zk.Error](err); e.Path != "/a" || !strings.Contains(err.Error(), "step 2") {
+	if e, _ := errors.AsType[*zk.Error](err); e.Path != "/a" || !strings.Contains(err.Error(), "operation 2") {
 		t.Errorf("%q says too little", err)
 	}
 	call := <-s.Listener().Go(ctx, nil, ops...).Done

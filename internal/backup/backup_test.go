@@ -37,24 +37,24 @@ var mistakes = map[string]string{
 	`{"path":"b"}`:                                 `line 2: "path": "b": path does not start with /`,
 	`{"path":""}`:                                  `line 2: "path": "": path is empty`,
 	`{"data":"x"}`:                                 `line 2: "path" is missing`,
-	`{"path":"/a"}`:                                `line 2: /a is there twice, also in line 1`,
+	`{"path":"/a"}`:                                `line 2: /a appears twice, also in line 1`,
 	`{"path":"/b","value":"x"}`:                    `line 2: unknown field "value"`,
 	`{"path":"/b","backup":1}`:                     `line 2: unknown field "backup"`,
 	`{"znodes":[{"path":"/b"}]}`:                   `line 2: unknown field "znodes"`,
-	`{"backup":2}`:                                 `line 2: a newer zkctl`,
-	`{"path":"/b","data":"1","Data":"2"}`:          `line 2: "data" is there twice`,
+	`{"backup":2}`:                                 `line 2: this backup was written by a newer zkctl`,
+	`{"path":"/b","data":"1","Data":"2"}`:          `line 2: "data" appears twice`,
 	"{\"path\":\"/b\",\n\"data\":1}":               `line 3: "data" must be a string`,
 	"{\"path\":\"/b\",\r\"acl\":[]}":               `line 3: "acl": it is empty`,
 	`{"path":"/b","acl":[""]}`:                     `line 2: "acl": ACL ""`,
-	`{"path":"/b","ttl":""}`:                       `line 2: "ttl": "" is no time`,
-	`{"path":"/b","ttl":"-1s"}`:                    `line 2: "ttl": "-1s" is no time`,
-	`{"path":"/b","ttl":"1s","container":true}`:    `line 2: "ttl": a container has none`,
+	`{"path":"/b","ttl":""}`:                       `line 2: "ttl": "" is not a duration`,
+	`{"path":"/b","ttl":"-1s"}`:                    `line 2: "ttl": "-1s" is not a duration`,
+	`{"path":"/b","ttl":"1s","container":true}`:    `line 2: "ttl": a container cannot have one`,
 	`{"path":"/b","encoding":"base64"}`:            `line 2: "data" is missing`,
 	`{"path":"/b","data":null,"encoding":"hex"}`:   `line 2: "encoding": unknown encoding "hex"`,
-	`{"path":"/b","data":"?","encoding":"base64"}`: `line 2: "data": it is no base64`,
-	`{"path":"/b","data":"\ud83d!"}`:               `line 2: "data": \ud83d is half a character`,
+	`{"path":"/b","data":"?","encoding":"base64"}`: `line 2: "data": invalid base64`,
+	`{"path":"/b","data":"\ud83d!"}`:               `line 2: "data": \ud83d is an unpaired surrogate`,
 	"{\"path\":\"/b\",\"data\":\"Z\xfcrich\"}":     `line 2: the encoding is neither`,
-	`{"path":"/b"`:                                 `line 2: the object has no end`,
+	`{"path":"/b"`:                                 `line 2: the object is not closed`,
 	"{\"path\":\"/b\",\n\n}":                       `line 4: invalid character '}'`,
 	`null`:                                         `line 2: found "null" instead of a znode`,
 }
@@ -118,7 +118,7 @@ func TestReadsEarlierBackup(t *testing.T) {
 
 func TestOtherFilesAreNamed(t *testing.T) {
 	for text, want := range map[string]string{
-		"": "empty", "ZKSN\x00": "zkctl migrate", `{"path":"/a"}`: "zkctl import", "hello": "no backup",
+		"": "empty", "ZKSN\x00": "zkctl migrate", `{"path":"/a"}`: "zkctl import", "hello": "not a backup",
 	} {
 		if _, err := Read(strings.NewReader(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want %s", text, err, want)

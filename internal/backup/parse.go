@@ -91,7 +91,7 @@ func (p *parser) parseSequence() error {
 func (p *parser) parseArray() error {
 	for first := true; !p.accept(']'); first = false {
 		if !p.more() {
-			return p.errorAt(p.at, "the array has no end")
+			return p.errorAt(p.at, "the array is not closed")
 		}
 		if !first && !p.accept(',') {
 			return p.errorAt(p.at, "a comma is missing between the znodes of the array")
@@ -104,7 +104,7 @@ func (p *parser) parseArray() error {
 		}
 	}
 	if p.more() {
-		return p.errorAt(p.at, "something follows the array")
+		return p.errorAt(p.at, "unexpected text after the array")
 	}
 	return nil
 }
@@ -127,12 +127,12 @@ func (p *parser) readFields() (fields []field, err error) {
 	if err := json.NewDecoder(bytes.NewReader(p.text[begin:])).Decode(&object); err != nil {
 		syntax, ok := errors.AsType[*json.SyntaxError](err)
 		if !ok {
-			return nil, p.errorAt(begin, "the object has no end")
+			return nil, p.errorAt(begin, "the object is not closed")
 		}
 		// If a line is cut short, the decoder only notices in the next one.
 		at := begin + int(syntax.Offset) - 1
 		if p.text[at] == '{' && p.text[at-1] == '\n' {
-			return nil, p.errorAt(begin, "the object has no end")
+			return nil, p.errorAt(begin, "the object is not closed")
 		}
 		return nil, p.errorAt(at, "%w", err)
 	}
@@ -197,7 +197,7 @@ func (p *parser) parseObject() error {
 		return p.errorAt(begin, `"data" is missing, though there is an "encoding"`)
 	}
 	if first, twice := p.seen[r.Path]; twice {
-		return p.errorAt(begin, "%s is there twice, also in line %d", r.Path, lineAt(p.text, first))
+		return p.errorAt(begin, "%s appears twice, also in line %d", r.Path, lineAt(p.text, first))
 	}
 	p.seen[r.Path] = begin
 	p.list = append(p.list, r)
@@ -226,14 +226,14 @@ func (p *parser) decodeFields(fields []field, slots []slot) (where map[string]in
 		}
 		s := slots[i]
 		if _, twice := where[s.name]; twice {
-			return nil, p.errorAt(f.at, "%q is there twice", s.name)
+			return nil, p.errorAt(f.at, "%q appears twice", s.name)
 		}
 		where[s.name] = f.at
 		if json.Unmarshal(f.value, s.to) != nil {
 			return nil, p.errorAt(f.at, "%q must be %s", s.name, s.kind)
 		}
 		if half := findLoneSurrogate(f.value); half != "" {
-			return nil, p.errorAt(f.at, "%q: %s is half a character: give such bytes in base64", s.name, half)
+			return nil, p.errorAt(f.at, "%q: %s is an unpaired surrogate: give such bytes in base64", s.name, half)
 		}
 	}
 	return where, nil
@@ -250,7 +250,7 @@ func decodeRecord(j jsonRecord) (r *Record, name string, err error) {
 	}
 	for _, e := range [...][2]string{{"encoding", j.Encoding}, {"aclEncoding", j.ACLEncoding}} {
 		if e[1] != "" && e[1] != "base64" {
-			return nil, e[0], fmt.Errorf("unknown encoding %q: it is base64, or left out", e[1])
+			return nil, e[0], fmt.Errorf("unknown encoding %q: use base64, or omit it", e[1])
 		}
 	}
 	if j.Data != nil {
@@ -274,10 +274,10 @@ func decodeRecord(j jsonRecord) (r *Record, name string, err error) {
 	}
 	if j.TTL != nil {
 		if r.TTL, err = ParseTTL(*j.TTL); err != nil || r.TTL < time.Millisecond || r.TTL > maxTTL {
-			return nil, "ttl", fmt.Errorf("%q is no time between 1ms and 34 years, such as 90s", *j.TTL)
+			return nil, "ttl", fmt.Errorf("%q is not a duration between 1ms and 34 years, such as 90s", *j.TTL)
 		}
 		if j.Container {
-			return nil, "ttl", errors.New("a container has none")
+			return nil, "ttl", errors.New("a container cannot have one")
 		}
 	}
 	if j.Creates < 0 {
@@ -292,7 +292,7 @@ func decodeBytes(text, encoding string) ([]byte, error) {
 	}
 	b, err := base64.StdEncoding.DecodeString(text)
 	if err != nil {
-		return nil, fmt.Errorf("it is no base64: %w", err)
+		return nil, fmt.Errorf("invalid base64: %w", err)
 	}
 	return b, nil
 }

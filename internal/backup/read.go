@@ -44,7 +44,7 @@ func damaged(format string, args ...any) error {
 }
 
 func newerFormat(n int) error {
-	return fmt.Errorf("a newer zkctl has written this backup: its format is %d", n)
+	return fmt.Errorf("this backup was written by a newer zkctl: its format is %d", n)
 }
 
 // decompress undoes gzip, if r is compressed with it.
@@ -114,7 +114,7 @@ func describeForeign(in *bufio.Reader) error {
 	case string(head) == "ZKSN":
 		return damaged("this is a snapshot of Apache ZooKeeper, which zkctl migrate --from-dir takes")
 	}
-	return damaged("this is no backup of zkctl or of a member")
+	return damaged("this is not a backup written by zkctl or a member")
 }
 
 // parseBackup reads zkctl's kind of backup.
@@ -196,7 +196,7 @@ func (b *Backup) Replacement(reserved []state.Record, now int64) (*state.State, 
 		return b.buildState(reserved, now)
 	}
 	return nil, &state.Fault{Code: state.ErrBadArguments, Err: errors.New(
-		"the backup " + lacks + ", so it cannot replace the whole tree: put it back with zkctl restore")}
+		"the backup " + lacks + ", so it cannot replace the whole tree: use zkctl restore")}
 }
 
 // buildState returns the backup as a state. The clock of zkctl's machine may be

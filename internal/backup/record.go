@@ -99,7 +99,7 @@ func ParseACLEntry(text string) (e ACL, err error) {
 	scheme, rest, _ := strings.Cut(text, ":")
 	colon := strings.LastIndexByte(rest, ':')
 	if colon < 0 {
-		return e, fmt.Errorf("ACL %q: it is scheme:id:perms", text)
+		return e, fmt.Errorf("ACL %q: expected scheme:id:perms", text)
 	}
 	e = ACL{Scheme: scheme, ID: rest[:colon]}
 	for _, letter := range rest[colon+1:] {
@@ -128,7 +128,7 @@ func ParseTTL(text string) (time.Duration, error) {
 	}
 	d, err := time.ParseDuration(text)
 	if err != nil {
-		return 0, fmt.Errorf("%s: it is a duration, such as 90s, or a number of milliseconds", text)
+		return 0, fmt.Errorf("%s: expected a duration, such as 90s, or a number of milliseconds", text)
 	}
 	return d, nil
 }

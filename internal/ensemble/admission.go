@@ -117,7 +117,7 @@ func (g *admission) Admit(calls []*Call) (n int, err error) {
 	g.stats.NoSpace.Add(1)
 	g.stats.Failures.Add(1)
 	if more, ok := g.warned.Allow(); ok {
-		g.node.log.Warn("writes are refused for lack of space", "err", err, "more", more)
+		g.node.log.Warn("out of space: rejecting writes", "err", err, "more", more)
 	}
 	return 0, &Error{Code: state.ErrNoSpace, Err: err}
 }

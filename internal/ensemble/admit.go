@@ -48,7 +48,7 @@ func (p *peers) admit(remote raftnet.Identity) error {
 	case remote.ID == n.cfg.ID && remote.Incarnation == n.store.Incarnation:
 		return nil // it has dialed an address that it did not know as its own
 	case remote.ID == n.cfg.ID:
-		return fmt.Errorf("%w: it calls itself %q, which is this member's id", state.ErrBadArguments, remote.ID)
+		return fmt.Errorf("%w: the peer has this member's id, %q", state.ErrBadArguments, remote.ID)
 	case cluster != "" && remote.Cluster != "" && cluster != remote.Cluster:
 		return p.errOtherCluster(remote)
 	case storage != "" && storage != remote.Storage:
@@ -94,12 +94,12 @@ func predates(incarnation, newest uint64) bool {
 }
 
 func errOlderCopy(id string) error {
-	return fmt.Errorf("%w: %q runs on an older copy of its directory, and has forgotten what it said since: "+
-		"empty that, and start it again", state.ErrWiped, id)
+	return fmt.Errorf("%w: %q runs on an older copy of its directory, and has lost what it acknowledged since: "+
+		"empty the directory and restart it", state.ErrWiped, id)
 }
 
 func (p *peers) errOtherCluster(remote raftnet.Identity) error {
-	return fmt.Errorf("%w: %q has the log of %s and %q that of %s: to change over a member needs an empty directory",
+	return fmt.Errorf("%w: %q has the log of %s and %q that of %s: switching ensembles needs an empty directory",
 		state.ErrClusterMismatch, p.node.cfg.ID, p.cluster(), remote.ID, remote.Cluster)
 }
 
@@ -126,7 +126,7 @@ func (p *peers) storageOf(id string) string {
 // not know what that member has voted for and acknowledged.
 func (p *peers) checkStorage(remote raftnet.Identity) error {
 	if storage := p.storageOf(remote.ID); storage != "" && storage != remote.Storage {
-		return fmt.Errorf("%w: another storage than that of %q answers", state.ErrUnavailable, remote.ID)
+		return fmt.Errorf("%w: %q responds with a different data directory", state.ErrUnavailable, remote.ID)
 	}
 	return nil
 }
@@ -209,7 +209,7 @@ func (p *peers) admitRaft(remote raftnet.Identity, rpc any) error {
 func (p *peers) admitCandidate(remote raftnet.Identity, header *raft.RPCHeader, lastIndex, lastTerm uint64) error {
 	n := p.node
 	if lastIndex > 1 && n.lastIndex() == 0 && !n.store.Voted() {
-		return fmt.Errorf("%w: it may have lost its memory, and votes for founders alone", state.ErrUnavailable)
+		return fmt.Errorf("%w: it may have lost its data, so it only votes during bootstrap", state.ErrUnavailable)
 	}
 	index, term := n.store.Last()
 	switch voters := n.voters(); {
@@ -285,7 +285,7 @@ func refusalCode(err error) state.Code {
 func (p *peers) notifyRegressed(id string, _ uint64) {
 	n := p.node
 	n.life.Spawn(func() {
-		n.log.Error("a member has lost what it had acknowledged", "member", id, "err", errOlderCopy(id))
+		n.log.Error("a member has lost entries that it had acknowledged", "member", id, "err", errOlderCopy(id))
 		ctx, cancel := context.WithTimeout(n.life.ctx, 2*proposer.ResendAfter)
 		defer cancel()
 		for attempt := 0; ; attempt++ {

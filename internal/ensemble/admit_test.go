@@ -37,8 +37,8 @@ func TestAdmits(t *testing.T) {
 			return who
 		}
 		is("b", b.peers.identity(), 0, "")
-		is("itself", like(b, func(i *raftnet.Identity) { i.ID = "a" }), state.ErrBadArguments, `"a", which is this member's id`)
-		is("another ensemble's b", like(b, func(i *raftnet.Identity) { i.Cluster = "other" }), state.ErrClusterMismatch, `"a" has the log of `+a.peers.cluster()+` and "b" that of other: to change over a member needs an empty directory`)
+		is("itself", like(b, func(i *raftnet.Identity) { i.ID = "a" }), state.ErrBadArguments, `this member's id, "a"`)
+		is("another ensemble's b", like(b, func(i *raftnet.Identity) { i.Cluster = "other" }), state.ErrClusterMismatch, `"a" has the log of `+a.peers.cluster()+` and "b" that of other: switching ensembles needs an empty directory`)
 		is("b, which does not know yet whose it is", like(b, func(i *raftnet.Identity) { i.Cluster = "" }), 0, "")
 		older := like(b, func(i *raftnet.Identity) { i.Incarnation-- })
 		const runsOnOlder = `"b" runs on an older copy of its directory`
@@ -146,7 +146,7 @@ func TestAnnounces(t *testing.T) {
 		b.Writes.announce()
 		synctest.Wait()
 		if now := a.raft.LastIndex(); now != index {
-			t.Error("b takes its place back from who has it now")
+			t.Error("b replaces it back from who has it now")
 		}
 		b.bare.change(func() { b.bare.st.Member("b").Storage = b.store.StorageID })
 		if time.Sleep(2 * followTick); b.store.Ensemble() != a.peers.cluster() || a.peers.cluster() == "" {

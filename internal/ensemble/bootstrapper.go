@@ -196,13 +196,13 @@ func (b *bootstrapper) reportTally(since time.Time, t *bootstrap.Tally, joinErr 
 	case joinErr != nil:
 		report(since, "not added to the ensemble yet", "members", t.Established, "err", joinErr)
 	case len(t.Established) > 0:
-		report(since, "waiting to be taken in: there is an ensemble already, "+
+		report(since, "waiting to join: an ensemble already exists; "+
 			"add this member to it, or start its members with these Peers", "members", t.Established)
 	case len(t.Differing) > 0:
-		report(since, "no ensemble is founded: members were given other Peers, make them the same",
+		report(since, "cannot bootstrap: members have different Peers; give all of them the same list",
 			"here", bootstrap.List(peers), "differ", t.Differing)
 	default:
-		report(since, "no ensemble is founded yet: some of its first voters do not answer, start them",
+		report(since, "waiting to bootstrap: some of the initial voters are unreachable; start them",
 			"silent", t.Silent, "peers", peers)
 	}
 }
@@ -224,7 +224,7 @@ func (b *bootstrapper) checkNotOutnumbered(ctx context.Context) error {
 	for cluster, ids := range members {
 		if cluster != "" && cluster != b.peers.cluster() && len(ids) > len(cfg.Peers)/2 {
 			slices.Sort(ids)
-			err := fmt.Errorf("%q have founded another ensemble while this member was away: decide which to keep, "+
+			err := fmt.Errorf("%q bootstrapped another ensemble while this member was down: decide which to keep, "+
 				"empty the directories of the other one, and start its members again", ids)
 			return &Error{Op: "open", Path: cfg.Dir, Code: state.ErrClusterMismatch, Err: err}
 		}

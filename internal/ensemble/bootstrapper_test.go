@@ -74,7 +74,7 @@ func TestFoundedWithoutOne(t *testing.T) {
 		}
 		const since = 8 * time.Second
 		at(since)
-		if said["c"].count("WARN") != 1 || said["c"].count(`some of its first voters do not answer, start them" silent="[a b]"`) != 1 {
+		if said["c"].count("WARN") != 1 || said["c"].count(`some of the initial voters are unreachable; start them" silent="[a b]"`) != 1 {
 			t.Errorf("it says %s", said["c"].b.String())
 		}
 		b := start("b", "(o) c b a")
@@ -114,7 +114,7 @@ func TestFoundersDiffer(t *testing.T) {
 			said := new(lines)
 			m := open(t, plan{Config: Config{ID: id, Peers: peersOf(c.peers), Transport: network.Host(id), Log: said.logger()}})
 			defer func() {
-				if n := said.count(`members were given other Peers, make them the same" ` + c.says); m.raft.LastIndex() != 0 || n < 5 || n > 6 {
+				if n := said.count(`members have different Peers; give all of them the same list" ` + c.says); m.raft.LastIndex() != 0 || n < 5 || n > 6 {
 					t.Errorf("%s is at %d, and says %s", id, m.raft.LastIndex(), said.b.String())
 				}
 			}()
@@ -166,7 +166,7 @@ func TestFoundersOfTheFirstRelease(t *testing.T) {
 			firstRelease(t, network, "y", settled)
 			m := open(t, plan{Config: Config{ID: "m", Peers: peersOf("m x y"), Transport: network.Host("m"), Log: said.logger()}})
 			time.Sleep(warnAfter + time.Second)
-			if founded := m.raft.LastIndex() == 1; founded == settled || settled != (said.count(`waiting to be taken in: there is an ensemble already, add this member to it, or start its members with these Peers" members=[y]`) == 1) {
+			if founded := m.raft.LastIndex() == 1; founded == settled || settled != (said.count(`waiting to join: an ensemble already exists; add this member to it, or start its members with these Peers" members=[y]`) == 1) {
 				t.Errorf("there is an ensemble, %t; it has founded one, %t, and says %s", settled, founded, said.b.String())
 			}
 			if settled {
@@ -236,7 +236,7 @@ func TestGrows(t *testing.T) {
 				t.Errorf("%s was taken in", m.cfg.ID)
 			}
 		}
-		if said.count(`there is an ensemble already, add this member to it, or start its members with these Peers" members="[a b]"`) == 0 || said.count(`members="[x y]"`) != 1 {
+		if said.count(`an ensemble already exists; add this member to it, or start its members with these Peers" members="[a b]"`) == 0 || said.count(`members="[x y]"`) != 1 {
 			t.Errorf("they say %s", said.b.String())
 		}
 	})
@@ -266,7 +266,7 @@ func TestHasRunAlone(t *testing.T) {
 			a.Close()
 			a.plan.Peers, a.plan.Transport, a.plan.Log = peersOf(c.peers), network.Host("a"), said.logger()
 			a, err := start(t, a.plan)
-			if (err == nil) != c.starts || err != nil && (!errors.Is(err, state.ErrClusterMismatch) || !strings.Contains(err.Error(), fmt.Sprintf("%q have founded another ensemble", strings.Fields(c.others)))) {
+			if (err == nil) != c.starts || err != nil && (!errors.Is(err, state.ErrClusterMismatch) || !strings.Contains(err.Error(), fmt.Sprintf("%q bootstrapped another ensemble", strings.Fields(c.others)))) {
 				t.Errorf("%+v: %v", c, err)
 			}
 			time.Sleep(time.Second)

@@ -436,7 +436,7 @@ func TestForgetfulMember(t *testing.T) {
 		if err := c.Life.Failure(); !errors.Is(err, state.ErrWiped) || time.Since(told) > time.Second+2*wait.Backoff(10) {
 			t.Errorf("it stops %v later because of %v", time.Since(told), err)
 		}
-		if text.count("a member has lost what it had acknowledged") != 1 || text.count("member=c") != 1 {
+		if text.count("a member has lost entries that it had acknowledged") != 1 || text.count("member=c") != 1 {
 			t.Errorf("the leader says\n%s", text.b.String())
 		}
 		if err := b.write(ctx, "/x"); err != nil {

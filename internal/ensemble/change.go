@@ -203,11 +203,11 @@ func (c *changer) add(ctx context.Context, l *leadership, m state.Member, voter 
 			return errNotLeader
 		}
 		if n.life.sleep(ctx, retryEvery) != nil {
-			return fmt.Errorf("%w: %q does not catch up", state.ErrUnavailable, m.ID)
+			return fmt.Errorf("%w: %q is not catching up", state.ErrUnavailable, m.ID)
 		}
 	}
 	if stats, err := c.health.probe(ctx, m.ID); err != nil || stats.stopping { // it would take the vote along
-		return fmt.Errorf("%w: %q is stopping, or does not answer", state.ErrUnavailable, m.ID)
+		return fmt.Errorf("%w: %q is stopping or unreachable", state.ErrUnavailable, m.ID)
 	}
 	return c.promote(ctx, l, m.ID)
 }
@@ -223,7 +223,7 @@ func (c *changer) inspect(ctx context.Context, m state.Member) (storage string, 
 		return "", false, fmt.Errorf("%w: %q at %s: %w", code, m.ID, m.Addr, err)
 	}
 	if who.ID != m.ID {
-		return "", false, fmt.Errorf("%w: %q answers at %s", state.ErrBadArguments, who.ID, m.Addr)
+		return "", false, fmt.Errorf("%w: %q is running at %s", state.ErrBadArguments, who.ID, m.Addr)
 	}
 	known, listed := c.peers.storageOf(m.ID), c.node.isServer(m.ID)
 	differs := known != "" && known != who.Storage
@@ -236,10 +236,10 @@ func (c *changer) inspect(ctx context.Context, m state.Member) (storage string, 
 		case err != nil:
 			return "", false, err
 		case status.LastIndex > 0 && differs:
-			return "", false, fmt.Errorf("%w: another storage has the place of %q: "+
+			return "", false, fmt.Errorf("%w: %q was replaced by an instance with another data directory: "+
 				"empty this one's directory, and start it again", state.ErrWiped, m.ID)
 		case status.LastIndex > 0:
-			return "", false, fmt.Errorf("%w: %q has founded one of its own: "+
+			return "", false, fmt.Errorf("%w: %q has bootstrapped its own ensemble: "+
 				"empty its directory, and start it again", state.ErrClusterMismatch, m.ID)
 		}
 	}
@@ -260,7 +260,7 @@ func (c *changer) checkFormat(ctx context.Context, l *leadership, m state.Member
 	format := max(minFormat, l.format.Load())
 	c.node.machine.Read(func(st *state.State) { format = max(format, st.Feature) })
 	if stats.format < format {
-		return fmt.Errorf("%w: the ensemble has format %d, and %q knows %d: %w",
+		return fmt.Errorf("%w: the ensemble has format %d, and %q supports %d: %w",
 			state.ErrUnimplemented, format, m.ID, stats.format, state.ErrFormat)
 	}
 	return nil
@@ -274,12 +274,12 @@ func (c *changer) removePreviousReplica(ctx context.Context, l *leadership, m st
 		return errIDInUse(m.ID)
 	}
 	if last, known := l.contacts.LastContact(m.ID); !known || time.Since(last) < autopilot.StableAfter {
-		text := fmt.Sprintf("the place of %q is free when that has not answered for %v", m.ID, autopilot.StableAfter)
+		text := fmt.Sprintf("%q can be replaced once it has been unreachable for %v", m.ID, autopilot.StableAfter)
 		return &remoteError{state.ErrUnavailable, text}
 	}
 	if poll := l.lastPoll.Load(); !c.node.canReplace() &&
 		(poll == nil || c.health.commonFormat(*poll, m.ID) < state.FormatSuccessors) {
-		text := fmt.Sprintf("%q can be replaced when all others run, and are upgraded", m.ID)
+		text := fmt.Sprintf("%q can be replaced once all other members are running and upgraded", m.ID)
 		return &remoteError{state.ErrUnavailable, text}
 	}
 	if err := c.checkFormat(ctx, l, m, state.FormatSuccessors); err != nil {
@@ -291,12 +291,12 @@ func (c *changer) removePreviousReplica(ctx context.Context, l *leadership, m st
 	}
 	l.changes.forwarding.Lock() // each batch of the old replica is now in the log, or never will be
 	defer l.changes.forwarding.Unlock()
-	c.node.log.Info("another storage takes a member's place", "member", m.ID)
+	c.node.log.Info("member replaced by an instance with a new data directory", "member", m.ID)
 	return nil
 }
 
 func errIDInUse(id string) error {
-	return fmt.Errorf("%w, or was given the id of another: the member %q runs, so give this one an id of its own",
+	return fmt.Errorf("%w, or has a duplicate id: member %q is running, so give this one its own id",
 		state.ErrWiped, id)
 }
 
@@ -311,7 +311,7 @@ func (c *changer) addNonvoter(ctx context.Context, l *leadership, m state.Member
 		return c.node.raft.AddNonvoter(raft.ServerID(m.ID), raft.ServerAddress(addr), prev, time.Second)
 	}, func(s *state.State) bool { return s.IsServer(m.ID) })
 	if err == nil {
-		c.node.log.Info("a member joins the ensemble", "member", m.ID, "addr", m.Addr, "voter", voter)
+		c.node.log.Info("member joined the ensemble", "member", m.ID, "addr", m.Addr, "voter", voter)
 	}
 	return err
 }

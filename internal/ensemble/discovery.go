@@ -235,7 +235,7 @@ func (d *discovery) probeAll() ([]bootstrap.Probe, error) {
 	}
 	all.Wait()
 	if time.Since(began) > electedIn {
-		err = errors.New("this process was paused, so what they have answered is old")
+		err = errors.New("this process was paused, so their responses are stale")
 	}
 
 	d.mu.Lock()
@@ -335,7 +335,7 @@ func (d *discovery) abortBootstrap(last uint64) bool {
 		net.Append(n.life.ctx, d.unchanged(last), term, &raft.Log{Index: 1, Type: raft.LogNoop}) != nil {
 		return false
 	}
-	n.log.Info("no ensemble has come of a founding, so this instance looks for others again", "founders", voters)
+	n.log.Info("bootstrap failed; restarting discovery", "voters", voters)
 	d.boot.onConfig(nil)
 	return true
 }

@@ -300,7 +300,7 @@ func TestGatherBetweenTwo(t *testing.T) {
 		united(t, one...)
 		united(t, two...)
 		time.Sleep(time.Minute + 2*rivalsEvery)
-		const says = "there are two ensembles: stop the members of the one to give up, empty their directories, and start them again"
+		const says = "there are two ensembles: stop the members of the one to discard, empty their directories, and start them again"
 		if n := said.count(says); n < 2 {
 			t.Errorf("it was told %d times: %s", n, said.b.String())
 		}

@@ -304,7 +304,7 @@ func TestChoosesASuccessor(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		network.Isolate("c")
-		if _, took, err := chosen("c"); !errors.Is(err, state.ErrUnavailable) || !strings.Contains(err.Error(), `"c" does not answer`) || took != time.Second {
+		if _, took, err := chosen("c"); !errors.Is(err, state.ErrUnavailable) || !strings.Contains(err.Error(), `"c" is unreachable`) || took != time.Second {
 			t.Errorf("c is away, and after %v: %v", took, err)
 		}
 		network.Heal()
@@ -382,7 +382,7 @@ func TestSlowDiskDoesNotLead(t *testing.T) {
 		if took := time.Since(began); !c.Roles.Leading() || took < 2*pollEvery || took > 4*pollEvery {
 			t.Errorf("after %v %q leads", took, b.Roles.Role().Leader)
 		}
-		if text.count("slow disk: leadership goes to a member with a faster one") != 1 || text.count("write=50ms to=c") != 1 || text.count("stays") != 0 || a.stats.Written.Summary().Max < 50*time.Millisecond {
+		if text.count("slow disk: transferring leadership to a member with a faster one") != 1 || text.count("write=50ms to=c") != 1 || text.count("stays") != 0 || a.stats.Written.Summary().Max < 50*time.Millisecond {
 			t.Errorf("it says\n%s", text.b.String())
 		}
 	}, func(p *plan) {

@@ -190,7 +190,7 @@ func (f *failover) regainLeadership(term uint64) {
 	for n.raft.State() == raft.Follower && f.follows("", term) && n.isVoter(n.cfg.ID) {
 		if !f.health.busy.Load() && f.winsPreVote(term) {
 			if f.campaign(n.life.ctx, "", term) {
-				n.log.Info("a leader that was paused stands again", "term", term)
+				n.log.Info("paused leader is campaigning again", "term", term)
 			}
 			return
 		}

@@ -34,7 +34,7 @@ func TestWhoWaitsHearsWhy(t *testing.T) {
 		}
 		hears(start("lost", Config{Join: []string{"nowhere"}}), 2*time.Second, "not added to the ensemble yet; asked: nowhere", "connection refused")
 		hears(start("x", Config{Peers: peersOf("x y")}), 2*time.Second, "start them; silent: [y]", "y: dial y")
-		hears(start("y", Config{Peers: peersOf("x y z")}), 2*time.Second, "members were given other Peers, make them the same; here: x, y, z; differ: [x: x, y]")
+		hears(start("y", Config{Peers: peersOf("x y z")}), 2*time.Second, "members have different Peers; give all of them the same list; here: x, y, z; differ: [x: x, y]")
 
 		c.bare.slow.Store(int64(100 * time.Millisecond))
 		for i := range 2 * maxLag {

@@ -156,8 +156,8 @@ func TestCompacts(t *testing.T) {
 			time.Sleep(2500 * time.Millisecond)
 		}
 		grow()
-		if first, _ := m.store.FirstIndex(); first != 1 || text.count("put off") != 1 {
-			t.Errorf("the log begins at %d, %d warnings", first, text.count("put off"))
+		if first, _ := m.store.FirstIndex(); first != 1 || text.count("postponed") != 1 {
+			t.Errorf("the log begins at %d, %d warnings", first, text.count("postponed"))
 		}
 		full.Store(false)
 		i := <-told
@@ -374,7 +374,7 @@ func TestFormatIsAgreedOn(t *testing.T) {
 			},
 		})
 		defer old.Close()
-		if err := m.Membership.Add(t.Context(), "op", Peer{ID: "old", Addr: "old"}); !errors.Is(err, state.ErrUnimplemented) || !strings.Contains(err.Error(), `"old" knows 1`) {
+		if err := m.Membership.Add(t.Context(), "op", Peer{ID: "old", Addr: "old"}); !errors.Is(err, state.ErrUnimplemented) || !strings.Contains(err.Error(), `"old" supports 1`) {
 			t.Errorf("%v", err)
 		}
 

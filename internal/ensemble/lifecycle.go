@@ -140,7 +140,7 @@ func (l *Lifecycle) failLocked(err error) {
 	if l.booting() {
 		return // Start returns it
 	}
-	l.log.Error("member stops", "err", err)
+	l.log.Error("member stopped", "err", err)
 	l.onFail()
 }
 

@@ -32,7 +32,7 @@ func TestStopsWithAReason(t *testing.T) {
 		if err := m.Life.Failure(); !errors.Is(err, errFull) || m.stats.Faults.Load() != 1 || m.stats.Mismatches.Load() != 0 {
 			t.Errorf("it has stopped %d times, because of %v", m.stats.Faults.Load(), err)
 		}
-		if text.count("member stops") != 1 || text.count(errFull.Error()) != 1 {
+		if text.count("member stopped") != 1 || text.count(errFull.Error()) != 1 {
 			t.Errorf("its log has\n%s", text.b.String())
 		}
 		e, ok := errors.AsType[*Error](m.Life.Running("op"))
@@ -51,7 +51,7 @@ func TestStopsWithAReason(t *testing.T) {
 	})
 }
 
-// When a member stops nobody knows of a write that is on its way; what still waits in the queue was not applied, and is said to be so
+// When a member stopped nobody knows of a write that is on its way; what still waits in the queue was not applied, and is said to be so
 // (D25).
 func TestStopsWithWritesUnderWay(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {

@@ -125,7 +125,7 @@ func (m *Membership) Depart(ctx context.Context, durable bool) error {
 			if !n.isVoter(d.ID) {
 				return nil
 			}
-			n.log.Warn("this member stops and takes its vote along: the ensemble may lose its quorum", "err", why)
+			n.log.Warn("shutting down while still a voter: the ensemble may lose its quorum", "err", why)
 			err := fmt.Errorf("the vote was not handed over: %w", errors.Join(cause, why))
 			return &Error{Op: "shutdown", Code: state.ErrNoQuorumForConfig, Err: err}
 		}

@@ -139,7 +139,7 @@ func TestVotesMove(t *testing.T) {
 		votes("one has been away for a little less than a minute", "a", "b", "c")
 		time.Sleep(10 * time.Second)
 		votes("it has been for more", "a", "b", "e")
-		if said.count("it loses its vote until it is needed\" member=c") != 1 {
+		if said.count("unreachable voter demoted to observer\" member=c") != 1 {
 			t.Errorf("the leader says %s", said.b.String())
 		}
 		network.Heal()
@@ -301,7 +301,7 @@ func TestReplacesLostDisk(t *testing.T) {
 			}
 		}
 		for _, id := range []string{"a", "c"} { // who leads, and another one
-			stops(comes(id, "instead of "+id), fmt.Sprintf("the member %q runs, so give this one an id of its own", id))
+			stops(comes(id, "instead of "+id), fmt.Sprintf("member %q is running, so give this one its own id", id))
 		}
 		network.Crash("c")
 		c.Close()
@@ -439,7 +439,7 @@ func TestChangesFail(t *testing.T) {
 		firstRelease(t, network, "x", false)
 		open(t, plan{Config: Config{ID: "d", Peers: peersOf("d x"), Transport: network.Host("d")}})
 		time.Sleep(time.Second)
-		fails("who has founded with others", b.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d"}), state.ErrClusterMismatch, false, `"d" has founded one of its own: empty its directory, and start it again`)
+		fails("who has founded with others", b.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d"}), state.ErrClusterMismatch, false, `"d" has bootstrapped its own ensemble: empty its directory, and start it again`)
 
 		// Nobody leads: the caller waits as long as it likes.
 		network.Partition([]string{"a"}, []string{"b"}, []string{"c"})
@@ -554,7 +554,7 @@ func TestCatchesUp(t *testing.T) {
 		brief, cancel := context.WithTimeout(ctx, autopilot.DemoteAfter+2*pollEvery)
 		defer cancel()
 		err := b.Membership.Add(brief, "op", Peer{ID: "mute", Addr: "mute", Voter: true})
-		if voter, is := a.shows("mute"); !errors.Is(err, state.ErrUnavailable) || brief.Err() == nil || !strings.Contains(err.Error(), `"mute" does not catch up`) || voter || !is {
+		if voter, is := a.shows("mute"); !errors.Is(err, state.ErrUnavailable) || brief.Err() == nil || !strings.Contains(err.Error(), `"mute" is not catching up`) || voter || !is {
 			t.Errorf("it is there, %t, as a voter, %t: %v", is, voter, err)
 		}
 		a.bare.Read(func(st *state.State) {

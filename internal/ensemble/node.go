@@ -101,7 +101,7 @@ func (n *node) checkHeartbeatTimeout() {
 	c := n.raft.ReloadableConfig()
 	for _, c.HeartbeatTimeout = range [...]time.Duration{n.cfg.Heartbeat, n.cfg.Heartbeat - nudge} {
 		if err := n.raft.ReloadConfig(c); err != nil {
-			n.log.Warn("an election is left to raft's timeout", "err", err)
+			n.log.Warn("could not start an election; waiting for raft's timeout", "err", err)
 		}
 	}
 }

@@ -135,21 +135,21 @@ func (p *pilot) reconcile(l *leadership, answers map[string]serverStats) {
 			return // it has begun to stop since the poll
 		}
 		if err = p.changes.promote(l.ctx, l, a.ID); err == nil {
-			n.log.Info("an observer gets a vote", "member", a.ID)
+			n.log.Info("observer promoted to voter", "member", a.ID)
 		}
 	case autopilot.Demote:
 		if err = p.changes.demote(l.ctx, l, a.ID); err == nil && answers[a.ID].eligible {
-			n.log.Info("a voter gives its vote to another zone", "member", a.ID)
+			n.log.Info("voter demoted to spread votes over zones", "member", a.ID)
 		} else if err == nil {
-			n.log.Warn("a voter has been away for long: it loses its vote until it is needed", "member", a.ID)
+			n.log.Warn("unreachable voter demoted to observer", "member", a.ID)
 		}
 	case autopilot.Remove:
 		if p.mayForget(l, servers, answers) && p.changes.forget(l.ctx, l, a.ID) == nil {
-			n.log.Warn("an observer has been away for long: it is forgotten until it comes back", "member", a.ID)
+			n.log.Warn("unreachable observer removed; it can rejoin", "member", a.ID)
 		}
 	}
 	if err != nil {
-		n.log.Warn("votes stay as they are", "err", err)
+		n.log.Warn("could not change the voters", "err", err)
 	}
 }
 
@@ -178,10 +178,10 @@ func (p *pilot) leaveSlowDisk(l *leadership, answers map[string]serverStats) {
 		return
 	}
 	log := p.node.log
-	log.Warn("slow disk: leadership goes to a member with a faster one",
+	log.Warn("slow disk: transferring leadership to a member with a faster one",
 		"write", own, "to", id, "its write", others[id])
 	if err := p.transfers.transfer(l.ctx, l, id); err != nil && l.ctx.Err() == nil {
-		log.Warn("leadership stays on a slow disk", "err", err)
+		log.Warn("slow disk: leadership transfer failed", "err", err)
 	}
 }
 
@@ -221,7 +221,7 @@ func (p *pilot) leaveBusyHost(l *leadership, delay time.Duration) bool {
 	for _, id := range p.transfers.candidates() {
 		stats, err := p.transfers.checkReady(l.ctx, id, p.node.raft.CommitIndex())
 		if err == nil && !stats.stopping && autopilot.LessBusy(stats.delay, delay) {
-			p.node.log.Warn("busy host: leadership goes to a member that is less busy", "delay", delay, "to", id)
+			p.node.log.Warn("busy host: transferring leadership to a less busy member", "delay", delay, "to", id)
 			return p.transfers.begin(l, id)
 		}
 	}

@@ -25,7 +25,7 @@ func (c *changer) release(ctx context.Context, l *leadership, d autopilot.Depart
 		case a.Kind == autopilot.None:
 			return nil
 		case a.Kind == autopilot.Wait:
-			return &remoteError{state.ErrUnavailable, "no member that stays can take the vote yet"}
+			return &remoteError{state.ErrUnavailable, "no remaining member can be promoted yet"}
 		case a.ID == c.node.cfg.ID:
 			return c.transfers.stepDown(ctx, l)
 		case a.Kind == autopilot.Promote:
@@ -38,7 +38,7 @@ func (c *changer) release(ctx context.Context, l *leadership, d autopilot.Depart
 		}
 		s := &servers[slices.IndexFunc(servers, func(s autopilot.Server) bool { return s.ID == a.ID })]
 		s.Voter = !s.Voter
-		c.node.log.Info("a vote changes because a member shuts down",
+		c.node.log.Info("changing voters for a graceful shutdown",
 			"member", s.ID, "voter", s.Voter, "stopping", d.ID)
 	}
 }
@@ -123,7 +123,7 @@ func (c *changer) checkQuorumWithout(ctx context.Context, id string) error {
 		}
 	}
 	if up <= len(voters)/2 {
-		return fmt.Errorf("%w: of the %d voters that would be left %d answer",
+		return fmt.Errorf("%w: %d voters would remain, and only %d of them are reachable",
 			state.ErrNoQuorumForConfig, len(voters), up)
 	}
 	return nil

@@ -67,7 +67,7 @@ func ReplayEach(
 		}
 	}
 	if index == 0 && (damaged != nil || first > 1) {
-		st, damaged = nil, errors.Join(state.ErrDataInconsistency, fmt.Errorf("no snapshot goes with the log"), damaged)
+		st, damaged = nil, errors.Join(state.ErrDataInconsistency, fmt.Errorf("no snapshot matches the log"), damaged)
 	}
 	next := index + 1
 	if visit != nil {

@@ -23,7 +23,7 @@ import (
 // rivalsEvery is how often a leader looks for another ensemble.
 const rivalsEvery = 10 * time.Second
 
-const twoEnsembles = "there are two ensembles: stop the members of the one to give up, " +
+const twoEnsembles = "there are two ensembles: stop the members of the one to discard, " +
 	"empty their directories, and start them again"
 
 // watchRivals looks for other ensembles until the leadership ends.

@@ -245,20 +245,20 @@ func (t *RoleTracker) explainOutage(length time.Duration) {
 	}
 	if more, ok := t.warnedOutage.Allow(); ok {
 		t.node.log.Warn("no leader is known, so calls wait: "+
-			"more than half of the voters have to run and to reach each other", append(attrs, "more", more)...)
+			"a majority of the voters must be running and able to reach each other", append(attrs, "more", more)...)
 	}
 }
 
 // diagnoseQuorum says what to do about an outage that may be permanent. It is ""
 // while an election may still end it.
 func diagnoseQuorum(voters, replaced []string, length time.Duration) string {
-	const wayOut = "make a new ensemble from a survivor, with Recover (zkctl recover), or with Backup and Restore"
+	const wayOut = "create a new ensemble from a survivor, with Recover (zkctl recover), or with Backup and Restore"
 	switch {
 	case len(replaced) > (len(voters)-1)/2:
-		return fmt.Sprintf("quorum lost: of the voters %q, %q run with another storage and cannot vote; "+
+		return fmt.Sprintf("quorum lost: of the voters %q, %q run with a new data directory and cannot vote; "+
 			"start them with their old directories, or %s", voters, replaced, wayOut)
 	case length >= quorumLostAfter:
-		return fmt.Sprintf("a quorum needs %d of the voters %q; if too many are gone for good, %s",
+		return fmt.Sprintf("a quorum needs %d of the voters %q; if too many are permanently lost, %s",
 			len(voters)/2+1, voters, wayOut)
 	}
 	return ""

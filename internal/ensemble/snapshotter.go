@@ -89,15 +89,15 @@ func (s *Snapshotter) checkRoom() error {
 	size := s.space.size()
 	err := s.node.store.Room(size)
 	if v, known := s.space.measure(); err == nil && known && !v.fits(size) {
-		err = fmt.Errorf("%w: it takes about %d bytes, and %d are free", state.ErrNoSpace, size, v.Free)
+		err = fmt.Errorf("%w: it needs about %d bytes, and %d are free", state.ErrNoSpace, size, v.Free)
 	}
 	if err == nil {
 		return nil
 	}
 	if more, ok := s.warnedNoRoom.Allow(); ok {
-		s.node.log.Warn("snapshot is put off: the log goes on growing", "err", err, "more", more)
+		s.node.log.Warn("snapshot postponed: the log keeps growing", "err", err, "more", more)
 	}
-	return fmt.Errorf("snapshot put off: %w", err)
+	return fmt.Errorf("snapshot postponed: %w", err)
 }
 
 // logLimit returns how much log is written between snapshots. That is as much as a

@@ -70,7 +70,7 @@ func (t *transferer) transfer(ctx context.Context, l *leadership, id string) err
 		return err
 	}
 	if !t.begin(l, to) && id != "" && l.transfer.to() != id {
-		return fmt.Errorf("%w: leadership is being handed over to another member", state.ErrUnavailable)
+		return fmt.Errorf("%w: leadership is being transferred to another member", state.ErrUnavailable)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*t.node.cfg.Election)
 	defer cancel()
@@ -159,7 +159,7 @@ func (t *transferer) checkReady(ctx context.Context, id string, index uint64) (s
 	}
 	stats, err := t.health.probe(ctx, id)
 	if err != nil {
-		err = fmt.Errorf("%q does not answer: %w", id, err)
+		err = fmt.Errorf("%q is unreachable: %w", id, err)
 	}
 	return stats, err
 }

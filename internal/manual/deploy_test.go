@@ -23,14 +23,14 @@ type situation func(t *testing.T, log *slog.Logger, logged func())
 
 // situations have the first line of their row.
 var situations = map[string]situation{
-	"no ensemble is founded yet: some of its first voters do not answer": among(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"waiting to bootstrap: some of the initial voters are unreachable": among(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		startWith(t, ctx, c, "m0", "m1", "m2")
 	}),
-	"no ensemble is founded: members were given other Peers": among(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"cannot bootstrap: members have different Peers": among(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		startWith(t, ctx, c, "m0", "m1", "m2")
 		startWith(t, ctx, c, "m0", "m1")
 	}),
-	"waiting to be taken in: there is an ensemble already": among(1, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"waiting to join: an ensemble already exists": among(1, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		startWith(t, ctx, c, "m0", "m1", "m2")
 	}),
 	"no ensemble is founded yet": among(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -59,17 +59,17 @@ var situations = map[string]situation{
 		startAs(t, ctx, c, "m1")
 		startAs(t, ctx, c, "m2")
 	}),
-	"this member stops and takes its vote along": among(4, 1, 3, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"shutting down while still a voter": among(4, 1, 3, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Isolate(1)
 		if c.Member(1).Shutdown(ctx) == nil {
 			t.Error("Shutdown reports no error")
 		}
 	}),
-	"a voter has been away for long: it loses its vote until it is needed": among(4, 1, 3, func(t *testing.T, _ context.Context, c *zktest.Cluster) {
+	"unreachable voter demoted to observer": among(4, 1, 3, func(t *testing.T, _ context.Context, c *zktest.Cluster) {
 		must(t, c.Crash(0))
 		time.Sleep(time.Minute)
 	}),
-	"an observer has been away for long: it is forgotten until it comes back": among(0, 0, 1, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"unreachable observer removed; it can rejoin": among(0, 0, 1, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		_, err := c.Start(ctx, func(cfg *zk.Config) { // the other one never comes, and so never says what it understands
 			cfg.Peers = []zk.Peer{{ID: "m0", Addr: "m0", Voter: true}, {ID: "m1", Addr: "m1"}}
 		})
@@ -80,7 +80,7 @@ var situations = map[string]situation{
 		must(t, c.Crash(2))
 		startAs(t, ctx, c, "m2")
 	}),
-	"another storage has the place of": among(3, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"was replaced by an instance with another data directory": among(3, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		must(t, c.Crash(2))
 		must(t, startAs(t, ctx, c, "m2").Ready(ctx))
 		must(t, c.Restart(ctx, 2))
@@ -94,17 +94,17 @@ var situations = map[string]situation{
 			must(t, err)
 		}
 	}),
-	"was given the id of another": among(3, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"has a duplicate id": among(3, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		startAs(t, ctx, c, "m2")
 	}),
 	"an ensemble of two stops when either member does": among(2, 0, 0, nil),
 	"only one member has a vote":                       among(3, 2, 0, nil),
 
-	"whoever reaches this member's port can join the ensemble, read everything and vote": among(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"anyone who can reach this member's port can join the ensemble, read everything and vote": among(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		_, err := c.Start(ctx, func(cfg *zk.Config) { cfg.Transport = exposed{cfg.Transport} })
 		must(t, err)
 	}),
-	"a member joins the ensemble": among(1, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"member joined the ensemble": among(1, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		_, err := c.Add(ctx, true)
 		must(t, err)
 	}),

@@ -47,7 +47,7 @@ func distrustReason(err error) string {
 	case errors.As(err, &remote) && remote.Op == "remote error": // how package tls passes on an alert
 		return "peer does not trust this member's certificate"
 	case strings.HasSuffix(err.Error(), "client didn't provide a certificate"):
-		return "peer shows no certificate"
+		return "peer presented no certificate"
 	}
 	return ""
 }

@@ -120,6 +120,6 @@ func (c *peerLog) recovered(key logKey) {
 	}
 	c.mu.Unlock()
 	if changed {
-		c.log.Info("peer is back", "peer", key.id)
+		c.log.Info("peer is reachable again", "peer", key.id)
 	}
 }

@@ -56,7 +56,7 @@ var (
 	ErrStalled = errors.New("raftnet: storage stalled")
 
 	// errInstalling is returned for votes while raft installs a snapshot.
-	errInstalling = errors.New("raftnet: a snapshot is being taken over")
+	errInstalling = errors.New("raftnet: a snapshot is being installed")
 
 	// ErrTooLarge is returned for a request above the limit.
 	ErrTooLarge = errors.New("raftnet: message too large")
@@ -83,7 +83,7 @@ type IdentityError struct {
 
 func (e *IdentityError) Error() string {
 	if e.Want != "" && e.Want != e.Claimed {
-		return fmt.Sprintf("raftnet: looked for %q and found %q: %s", e.Want, e.Claimed, e.Problem)
+		return fmt.Sprintf("raftnet: expected %q but reached %q: %s", e.Want, e.Claimed, e.Problem)
 	}
 	return fmt.Sprintf("raftnet: identity %q: %s", e.Claimed, e.Problem)
 }
@@ -488,7 +488,7 @@ func (n *Net) Forget(id string) {
 
 // errReplaced is what raft gets instead of a response from a storage that is no
 // longer the member's.
-var errReplaced = errors.New("raftnet: another storage has this member's place")
+var errReplaced = errors.New("raftnet: this member was replaced by one with another data directory")
 
 // checkStorage checks that a response came from the storage that raft means.
 // Raft's address for a member is its storage id, or its member id if the

@@ -186,7 +186,7 @@ func (p *pool) dialAll() {
 			switch {
 			case p.net.ctx.Err() != nil, distrustReason(err) != "": // already logged
 			case isRejection(err):
-				p.net.log.failed(slog.LevelWarn, logKey{id: p.id}, "no agreement with peer", err)
+				p.net.log.failed(slog.LevelWarn, logKey{id: p.id}, "handshake with peer failed", err)
 			case known:
 				p.net.log.unreachable(logKey{id: p.id}, err)
 			default: // while an ensemble starts, some are not there yet

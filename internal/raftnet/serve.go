@@ -96,7 +96,7 @@ func (n *Net) inboundStream(s *stream) {
 	case !entered && distrustReason(err) != "":
 		n.logDistrust(s.conn.RemoteAddr().String(), true, err)
 	case errors.Is(err, errViolation):
-		n.log.failed(slog.LevelWarn, key, "peer breaks the protocol", err)
+		n.log.failed(slog.LevelWarn, key, "protocol violation by peer", err)
 	case !entered && err != nil && s.remote.ID != "":
 		n.log.failed(slog.LevelWarn, key, "stream refused", err)
 	case !entered && err != nil && !errors.Is(err, io.EOF) && !timedOut(err):

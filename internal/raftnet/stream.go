@@ -72,7 +72,7 @@ const (
 var errViolation = errors.New("raftnet: protocol violation")
 
 // errTLS is what a member without TLS finds at the other end of a stream.
-var errTLS = errors.New("raftnet: it speaks TLS, so give this member its secret or a certificate")
+var errTLS = errors.New("raftnet: the peer uses TLS, so give this member its secret or a certificate")
 
 // past is a deadline that ends I/O under way.
 var past = time.Unix(1, 0)

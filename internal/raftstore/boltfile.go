@@ -32,13 +32,13 @@ func CheckBolt(r io.ReaderAt, size int64, each func(bucket string, key, val []by
 		return err
 	}
 	if other.pageSize != m.pageSize {
-		return corruptFile("its meta pages differ in the size of a page")
+		return corruptFile("its meta pages disagree on the page size")
 	}
 	if other.txid > m.txid {
 		m = other
 	}
 	if m.pages > uint64(size)/uint64(m.pageSize) {
-		return corruptFile("it is cut: %d bytes for %d pages of %d", size, m.pages, m.pageSize)
+		return corruptFile("it is truncated: %d bytes for %d pages of %d", size, m.pages, m.pageSize)
 	}
 	f.boltMeta, f.used = m, make([]bool, m.pages)
 	if err := f.freePages(); err != nil {
@@ -48,7 +48,7 @@ func CheckBolt(r io.ReaderAt, size int64, each func(bucket string, key, val []by
 	if err := f.tree(m.root, nil, nil, 0, func(e element) error {
 		name := string(e.key)
 		if e.flags != boltBucket || name != "conf" && name != "logs" {
-			return corruptFile("%q is not a bucket of ours", name)
+			return corruptFile("unknown bucket %q", name)
 		}
 		buckets++
 		return f.bucket(e.val, name)
@@ -106,7 +106,7 @@ type boltFile struct {
 func (f *boltFile) meta(at, size int64) (m boltMeta, err error) {
 	var page [boltPageHeader + boltMetaSize]byte
 	if at+int64(len(page)) > size {
-		return m, corruptFile("it is cut: %d bytes", size)
+		return m, corruptFile("it is truncated: %d bytes", size)
 	}
 	if _, err := f.r.ReadAt(page[:], at); err != nil {
 		return m, err
@@ -142,7 +142,7 @@ func (f *boltFile) page(id uint64) (b []byte, err error) {
 	}
 	more := uint64(native.Uint32(head[12:]))
 	if native.Uint64(head[:]) != id {
-		return nil, corruptFile("page %d calls itself %d", id, native.Uint64(head[:]))
+		return nil, corruptFile("page %d has the id %d", id, native.Uint64(head[:]))
 	}
 	if err := f.use(id, more+1); err != nil {
 		return nil, err
@@ -293,7 +293,7 @@ func elements(b, from, below []byte, visit func(element) error) error {
 		val := next + uint64(keySize)
 		end := val + uint64(valSize)
 		if uint64(at)+uint64(pos) != next || keySize == 0 || end > uint64(len(b)) {
-			return corruptFile("element %d of page %d is elsewhere", i, id)
+			return corruptFile("element %d of page %d is out of bounds", i, id)
 		}
 		e.key, e.val = b[next:val:val], b[val:end:end]
 		order := bytes.Compare(e.key, from)

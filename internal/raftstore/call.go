@@ -10,7 +10,7 @@ import (
 )
 
 // errEnded is the outcome of a goroutine that ended without returning.
-var errEnded = errors.New("its goroutine has ended")
+var errEnded = errors.New("its goroutine exited")
 
 // spawn calls f on a goroutine of its own and returns where its error will be.
 // A panic, a fault on mapped memory and a goroutine that ends are errors too.

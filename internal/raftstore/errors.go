@@ -49,7 +49,7 @@ type StallError struct {
 }
 
 func (e *StallError) Error() string {
-	return fmt.Sprintf("%s does not return, for more than %v", e.Op, e.Limit)
+	return fmt.Sprintf("%s has been stuck for more than %v", e.Op, e.Limit)
 }
 
 // PanicError is a panic, or a fault on mapped memory, of the underlying store.

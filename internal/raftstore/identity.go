@@ -42,7 +42,7 @@ func (s *Store) Boot(id string) (Identity, error) {
 	ident, err := s.identity()
 	switch {
 	case err == errNotFound && (s.last > 0 || s.term > 0):
-		return Identity{}, &CorruptError{Reason: "there is a log or a term, and nothing says whose"}
+		return Identity{}, &CorruptError{Reason: "the directory has a log or a term, but no member identity"}
 	case err == errNotFound:
 		ident = Identity{ID: id, Storage: randomName()}
 		if id == "" {

@@ -232,7 +232,7 @@ func (g *Segments) replay(body []byte, segment uint64, end, size int) error {
 	switch body[0] {
 	case bodyOpening:
 		if r.Uvarint() != segment || r.Uvarint() != uint64(size) {
-			return corruptFile("%s is cut, or another one", segmentName(segment))
+			return corruptFile("%s is truncated or was replaced", segmentName(segment))
 		}
 	case bodyEntries:
 		for r.Len() > 0 {
@@ -242,7 +242,7 @@ func (g *Segments) replay(body []byte, segment uint64, end, size int) error {
 				g.first = l.Index
 			}
 			if l.Index != g.first+uint64(len(g.locations)) || l.Index-1 >= math.MaxInt64 {
-				return corruptFile("entry %d is not in line", l.Index)
+				return corruptFile("entry %d is out of sequence", l.Index)
 			}
 			g.locations = append(g.locations, entryLocation{uint32(segment), uint32(end - at), uint32(at - r.Len())})
 		}

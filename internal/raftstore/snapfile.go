@@ -75,11 +75,11 @@ func readTail(r io.ReaderAt, size int64) (m raft.SnapshotMeta, covered int64, su
 	}
 	magic, version := string(tail[12:tailSize-1]), tail[tailSize-1:]
 	if magic != tailMagic[:len(magic)] {
-		return m, 0, 0, errors.New("it does not end like a snapshot")
+		return m, 0, 0, errors.New("it has no snapshot trailer")
 	}
 	n := int64(binary.BigEndian.Uint32(tail[:]))
 	if n > min(at, maxMetaSize) {
-		return m, 0, 0, errors.New("its description is too long")
+		return m, 0, 0, errors.New("its metadata is too long")
 	}
 	meta := make([]byte, n)
 	if _, err := r.ReadAt(meta, at-n); err != nil {
@@ -90,13 +90,13 @@ func readTail(r io.ReaderAt, size int64) (m raft.SnapshotMeta, covered int64, su
 		if checksum(metaSum, version) == want {
 			return m, 0, 0, &NewerError{"the file"}
 		}
-		return m, 0, 0, errors.New("it does not end like a snapshot")
+		return m, 0, 0, errors.New("it has no snapshot trailer")
 	}
 	if metaSum != want {
-		return m, 0, 0, errors.New("checksum mismatch in its description")
+		return m, 0, 0, errors.New("checksum mismatch in its metadata")
 	}
 	if m, err = readMeta(meta); err != nil {
-		return m, 0, 0, fmt.Errorf("its description: %w", err)
+		return m, 0, 0, fmt.Errorf("its metadata: %w", err)
 	}
 	if m.Size != at-n {
 		return m, 0, 0, fmt.Errorf("it has %d bytes of data instead of %d", at-n, m.Size)

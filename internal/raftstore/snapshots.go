@@ -168,7 +168,7 @@ func (s *snapshots) Open(id string) (meta *raft.SnapshotMeta, data io.ReadCloser
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.damaged = append(s.damaged, id)
-	s.store.logger.Warn("a damaged snapshot is passed over: an older one and the log have all of it", "err", err)
+	s.store.logger.Warn("skipping a damaged snapshot: an older one and the log cover it", "err", err)
 	return nil, nil, err
 }
 

@@ -391,7 +391,7 @@ func (s *Store) append(logs []*raft.Log) error {
 	stored := make([]*raft.Log, len(logs))
 	for i, l := range logs {
 		if l.Index == 0 || l.Index != logs[0].Index+uint64(i) {
-			return fmt.Errorf("entry %d is not in line after %d", l.Index, logs[0].Index)
+			return fmt.Errorf("entry %d is out of sequence after %d", l.Index, logs[0].Index)
 		}
 		summed[i] = checksumEntry(l)
 		stored[i] = &summed[i]
@@ -404,7 +404,7 @@ func (s *Store) append(logs []*raft.Log) error {
 		switch from := logs[0].Index; {
 		case last == 0 || from == last+1:
 		case from <= last:
-			return fmt.Errorf("entry %d is there already", from)
+			return fmt.Errorf("entry %d already exists", from)
 		default: // a snapshot covers the gap, and all that is before it
 			if err := s.delete(first, last, s.currentStatus().covered); err != nil {
 				return err
@@ -453,7 +453,7 @@ func (s *Store) DeleteRange(from, to uint64) error {
 	}
 	compacting := from == first
 	if (!compacting || from > end.index) && from <= s.applied.Load() {
-		return s.exitOnError(&CorruptError{from, "it is applied, and to be replaced by another one"})
+		return s.exitOnError(&CorruptError{from, "an applied entry would be overwritten"})
 	}
 	if compacting && from <= end.index {
 		to = min(to, end.index)

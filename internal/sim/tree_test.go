@@ -202,11 +202,11 @@ func TestTreeCheckers(t *testing.T) {
 		t.Error("a digest that differs is not seen")
 	}
 	log := slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{ReplaceAttr: d.heard}))
-	log.Error("member stops", "err", zk.ErrClosed)
+	log.Error("member stopped", "err", zk.ErrClosed)
 	if err := d.take("a", 1, 5); err != nil {
 		t.Error(err)
 	}
-	log.Error("member stops", "err", fmt.Errorf("entry 5: %w", zk.ErrInconsistent))
+	log.Error("member stopped", "err", fmt.Errorf("entry 5: %w", zk.ErrInconsistent))
 	if err := d.take("a", 1, 5); !errors.Is(err, zk.ErrInconsistent) {
 		t.Errorf("a member that stops because it differs: %v", err)
 	}

@@ -3,6 +3,7 @@
 package state
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -53,10 +54,13 @@ func BadPath(path string) string {
 		if r >= utf8.RuneSelf {
 			r, n = utf8.DecodeRuneInString(path[i:])
 		}
+		if r == utf8.RuneError && n == 1 {
+			return "path is not valid UTF-8"
+		}
 		// ZooKeeper tests UTF-16 units, so it also rejects every character that
 		// needs surrogates (DM-4).
 		if r < 0x20 || r >= 0x7f && r <= 0x9f || r >= 0xd800 && r <= 0xf8ff || r >= 0xfff0 {
-			return "path has an invalid character"
+			return fmt.Sprintf("%U is not allowed in a path", r)
 		}
 		i += n
 	}

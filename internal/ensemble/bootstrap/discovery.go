@@ -62,7 +62,7 @@ type Probe struct {
 
 // Obstacle says why the instance keeps the others from bootstrapping.
 func (p *Probe) Obstacle() string {
-	text := "waits for another founder"
+	text := "waiting for a different instance to bootstrap"
 	if p.Duplicate {
 		text = fmt.Sprintf("another instance has the id %q too, give each its own", p.Instance.ID)
 	} else if p.Err != nil {

@@ -15,7 +15,7 @@ import (
 )
 
 // ErrFull is in the error of a call for which the queue has no room.
-var ErrFull = errors.New("as many writes wait as may (Config.MaxQueuedWrites, Config.MaxQueuedBytes)")
+var ErrFull = errors.New("the write queue is full (Config.MaxQueuedWrites, Config.MaxQueuedBytes)")
 
 // Config is all that a Proposer knows of its member.
 type Config struct {
@@ -273,7 +273,7 @@ func (p *Proposer) Skipped(applied uint64) {
 	p.inflight, p.acked = nil, b.Number
 	p.mu.Unlock()
 	for _, c := range b.calls {
-		c.finish(state.Outcome{}, fmt.Errorf("%w: results of frame %d are missing", state.ErrSystem, b.Number))
+		c.finish(state.Outcome{}, fmt.Errorf("%w: results of batch %d are missing", state.ErrSystem, b.Number))
 	}
 	close(b.done)
 }

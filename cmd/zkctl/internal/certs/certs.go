@@ -167,7 +167,7 @@ func (c *Reloader) reload() {
 	if err != nil {
 		if text := err.Error(); text != c.failure {
 			c.failure = text
-			c.log.Warn("certificate files have changed and cannot be used: what was read before stays in use", "err",
+			c.log.Warn("certificate files changed and are invalid: keeping the previous certificates", "err",
 				err)
 		}
 		return
@@ -175,11 +175,11 @@ func (c *Reloader) reload() {
 	if changed {
 		c.files, c.warned = files, nil
 		c.active.Store(l)
-		c.log.Info("certificate files have changed: new connections go by them")
+		c.log.Info("certificate files reloaded: new connections use them")
 	}
 	if c.failure != "" {
 		c.failure = ""
-		c.log.Warn("certificate files can be used again")
+		c.log.Warn("certificate files are valid again")
 	}
 }
 

@@ -93,7 +93,7 @@ func TestBrokenFiles(t *testing.T) {
 			says string
 		}{
 			{"a weak secret", func() error { return os.WriteFile(secret, []byte("secret"), 0o600) }, "shorter than 32"},
-			{"half an authority", func() error { return os.Truncate(ca.File, 100) }, "no end"},
+			{"half an authority", func() error { return os.Truncate(ca.File, 100) }, "no END line"},
 			{"a certificate without its key", func() error { return os.Rename(renewed, cert) }, "does not match"},
 			{"no authority", func() error { return os.Remove(ca.File) }, "no such file"},
 		} {
@@ -119,7 +119,7 @@ func TestBrokenFiles(t *testing.T) {
 		if now := c.current(); now == good || now.clients.ClientCAs.Equal(good.clients.ClientCAs) {
 			t.Error("good files are not in use")
 		}
-		if text := log.String(); !strings.Contains(text, "can be used again") {
+		if text := log.String(); !strings.Contains(text, "are valid again") {
 			t.Errorf("the log says\n%s", text)
 		}
 	})

@@ -40,9 +40,9 @@ func parseBlocks(f textfile.File) (list []pemBlock, err error) {
 			case found != nil && found[1] == "BEGIN" && begin == 0:
 				begin = i + 1
 			case found != nil && found[1] == "BEGIN":
-				return nil, exit.Usagef("%s: the PEM block of line %d has no end", f.Name, begin)
+				return nil, exit.Usagef("%s: the PEM block of line %d has no END line", f.Name, begin)
 			case begin == 0:
-				return nil, exit.Usagef("%s: the PEM block that ends in line %d has no beginning", f.Name, i+1)
+				return nil, exit.Usagef("%s: the PEM block that ends in line %d has no BEGIN line", f.Name, i+1)
 			}
 			open.WriteString(part + "\n")
 			if found == nil || found[1] == "BEGIN" {
@@ -58,7 +58,7 @@ func parseBlocks(f textfile.File) (list []pemBlock, err error) {
 		}
 	}
 	if begin != 0 {
-		return nil, exit.Usagef("%s: the PEM block of line %d has no end", f.Name, begin)
+		return nil, exit.Usagef("%s: the PEM block of line %d has no END line", f.Name, begin)
 	}
 	return list, nil
 }
@@ -84,7 +84,7 @@ func parseCertificates(f textfile.File) (list []*x509.Certificate, err error) {
 		}
 	}
 	if len(list) == 0 {
-		return nil, exit.Usagef("%s has no certificate in PEM", f.Name)
+		return nil, exit.Usagef("%s has no PEM certificate", f.Name)
 	}
 	return list, nil
 }
@@ -104,7 +104,7 @@ func parseKey(f textfile.File) (*pem.Block, error) {
 			return b.Block, nil
 		}
 	}
-	return nil, exit.Usagef("%s has no private key in PEM", f.Name)
+	return nil, exit.Usagef("%s has no PEM private key", f.Name)
 }
 
 // parseKeyPair returns a certificate with its intermediates and its key.

@@ -43,19 +43,19 @@ func TestBundles(t *testing.T) {
 		{"indented", strings.ReplaceAll(a+b, "\n", "\n    "), ""},
 		{"a key beside them", a + key + b, ""},
 
-		{"the first without an end", a[:len(a)/2] + "\n" + b, "line 1 has no end"},
-		{"the last without an end", a + b[:len(b)/2], in(lines+1) + " has no end"},
+		{"the first without an end", a[:len(a)/2] + "\n" + b, "line 1 has no END line"},
+		{"the last without an end", a + b[:len(b)/2], in(lines+1) + " has no END line"},
 		{"a dash is missing before the second", a + b[1:], "damaged"},
-		{"no dash before the second", a + strings.TrimLeft(b, "-"), in(2*lines) + " has no beginning"},
+		{"no dash before the second", a + strings.TrimLeft(b, "-"), in(2*lines) + " has no BEGIN line"},
 		{"long dashes", a + strings.ReplaceAll(b, "-----", "—–-"), "damaged"},
 		{"a letter that is none", a + b[:100] + "?" + b[101:], in(lines+1) + " is damaged"},
 		{"no certificate inside", a + string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: []byte("x")})), in(lines + 1)},
 		{"another kind of certificate", a + strings.ReplaceAll(b, "CERTIFICATE", "TRUSTED CERTIFICATE"), in(lines+1) + " begins a TRUSTED CERTIFICATE"},
-		{"UTF-16 joined with UTF-8", utf16Of(a, binary.LittleEndian) + b, "several encodings"},
-		{"UTF-8 joined with UTF-16", a + utf16Of(b, binary.LittleEndian), "several encodings"},
+		{"UTF-16 joined with UTF-8", utf16Of(a, binary.LittleEndian) + b, "mixes encodings"},
+		{"UTF-8 joined with UTF-16", a + utf16Of(b, binary.LittleEndian), "mixes encodings"},
 		{"DER", string(first.Cert.Raw), "binary"},
-		{"a key alone", key, "no certificate"},
-		{"empty", "", "no certificate"},
+		{"a key alone", key, "no PEM certificate"},
+		{"empty", "", "no PEM certificate"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			name := filepath.Join(t.TempDir(), "bundle")
@@ -88,8 +88,8 @@ func TestPairs(t *testing.T) {
 		{"as Windows saves them", "\ufeff" + strings.ReplaceAll(cert, "\n", "\r\n"), utf16Of(key, binary.LittleEndian), ""},
 		{"both in one file", cert + key, cert + key, ""},
 		{"another's key", cert, read(t, otherFile), "does not match"},
-		{"no key", cert, cert, "no private key"},
-		{"half a key", cert, key[:len(key)/2], "no end"},
+		{"no key", cert, cert, "no PEM private key"},
+		{"half a key", cert, key[:len(key)/2], "no END line"},
 		{"an encrypted key", cert, strings.ReplaceAll(key, "PRIVATE", "ENCRYPTED PRIVATE"), "openssl pkey"},
 	} {
 		names := certFiles{cert: textfile.File{Name: filepath.Join(t.TempDir(), "cert")}, key: textfile.File{Name: filepath.Join(t.TempDir(), "key")}}

@@ -24,8 +24,8 @@ func (g *znodeCommands) getACLCommand() *cobra.Command {
 	var withStat bool
 	cmd := &cobra.Command{
 		Use:   "getAcl [-s] PATH",
-		Short: "Print who may do what with a znode",
-		Long: "Print the access control list of a znode, one scheme:id:perms a line, as setAcl and create take\n" +
+		Short: "Print the ACL of a znode",
+		Long: "Print the access control list of a znode, one scheme:id:perms per line, as setAcl and create take\n" +
 			"them. Password hashes are hidden, unless you may administer the znode.",
 		Args: arguments(1, 1),
 		RunE: g.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
@@ -53,7 +53,7 @@ func (g *znodeCommands) setACLCommand() *cobra.Command {
 	var withStat, deep bool
 	cmd := &cobra.Command{
 		Use:   "setAcl [-s] [-v VERSION] [-R] PATH ACL",
-		Short: "Change who may do what with a znode",
+		Short: "Change the ACL of a znode",
 		Long: "Replace the access control list of a znode. ACL is a list such as world:anyone:r,auth::cdrwa, with\n" +
 			"the letters c(reate), d(elete), r(ead), w(rite) and a(dmin).",
 		Example: "  zkctl setAcl --auth digest:ann:secret /app world:anyone:r,auth::cdrwa    # all may read, " +

@@ -125,9 +125,9 @@ func (a *app) commands() *cobra.Command {
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				if like := cmd.SuggestionsFor(args[0]); len(like) > 0 {
-					return exit.Usagef("there is no command %q: do you mean %s?", args[0], strings.Join(like, " or "))
+					return exit.Usagef("unknown command %q: did you mean %s?", args[0], strings.Join(like, " or "))
 				}
-				return exit.Usagef("there is no command %q; see zkctl help", args[0])
+				return exit.Usagef("unknown command %q; see zkctl help", args[0])
 			}
 			return nil
 		},
@@ -153,14 +153,14 @@ func (a *app) commands() *cobra.Command {
 			"how long a command may take, and the session timeout to ask for")
 		flags.StringArrayVar(&a.conn.auth, "auth", nil, "identity to use, `digest:user:password`; can be repeated")
 		flags.StringVarP(&a.out.format, "output", "o", "text", "output `format`: text, json or raw")
-		flags.StringVar(&a.conn.tls.CA, "ca", "", "connect over TLS, and trust the authorities in this PEM `file`")
+		flags.StringVar(&a.conn.tls.CA, "ca", "", "connect over TLS, and trust the CAs in this PEM `file`")
 		flags.StringVar(&a.conn.tls.Cert, "cert", "", "client certificate, a PEM `file`; needs --key")
 		flags.BoolVar(&a.conn.readOnly, "read-only", false,
 			"accept a server that has lost its quorum and only serves reads")
-		flags.BoolVar(&a.conn.legacy, "legacy", false, "use only what ZooKeeper 3.4 knows, for servers older than 3.6")
+		flags.BoolVar(&a.conn.legacy, "legacy", false, "use only ZooKeeper 3.4 features, for servers older than 3.6")
 		flags.StringVar(&a.conn.tls.Key, "key", "", "private key of --cert, a PEM `file`")
 		root.Flags().StringVar(&a.shell.syntax, "syntax", syntaxAuto,
-			"how lines quote their words: sh, zkcli, or auto, which is sh but refuses what looks written for zkCli")
+			"quoting rules for scripts: sh, zkcli, or auto (sh, but rejects lines that look written for zkCli)")
 	}
 	root.PersistentPreRunE = a.checkInput
 	hideUnreadFlags(root)

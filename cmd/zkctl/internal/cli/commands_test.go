@@ -159,7 +159,7 @@ func testCommands(t *testing.T, addr string) {
 	}
 
 	t.Run("hints", func(t *testing.T) {
-		for args, hint := range map[string]string{"creat /x": "do you mean create?", "getacl /x": "do you mean getAcl", "nonsense": "see zkctl help", "create /none/x": "-p creates it"} {
+		for args, hint := range map[string]string{"creat /x": "did you mean create?", "getacl /x": "did you mean getAcl", "nonsense": "see zkctl help", "create /none/x": "-p creates it"} {
 			if r := zkctl(t, "", strings.Fields(args)...); !strings.Contains(r.err, hint) {
 				t.Errorf("%s: it says %q, not %q", args, r.err, hint)
 			}

@@ -164,7 +164,7 @@ func (cn *connector) clientConfig() (cfg wire.ClientConfig, err error) {
 	for _, text := range cn.auth {
 		scheme, cred, ok := strings.Cut(text, ":")
 		if !ok || scheme == "" {
-			return cfg, exit.Usagef("--auth: it is scheme:credential, such as digest:user:password")
+			return cfg, exit.Usagef("--auth: expected scheme:credential, such as digest:user:password")
 		}
 		cfg.Auth = append(cfg.Auth, zk.Auth{Scheme: scheme, Cred: []byte(cred)})
 	}

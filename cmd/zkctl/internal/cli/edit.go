@@ -19,7 +19,7 @@ func (g *znodeCommands) editCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "edit PATH",
 		Short: "Edit the data of a znode in your editor",
-		Long: "Open the data of a znode in $VISUAL, $EDITOR or vi, and write back what you save. If somebody else\n" +
+		Long: "Open the data of a znode in $VISUAL, $EDITOR or vi, and write back what you save. If another client\n" +
 			"changes the znode in the meantime, nothing is written, and the error says which file has your text.",
 		Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -75,7 +75,7 @@ func (g *znodeCommands) editCommand() *cobra.Command {
 func (g *znodeCommands) edit(file string) ([]byte, error) {
 	words, err := splitWords(envOr("VISUAL", envOr("EDITOR", "vi")))
 	if err != nil || len(words) == 0 {
-		return nil, exit.Usagef("$VISUAL or $EDITOR is no command")
+		return nil, exit.Usagef("$VISUAL or $EDITOR is not a command")
 	}
 	editor := exec.Command(words[0], append(words[1:], file)...)
 	editor.Stdin, editor.Stdout, editor.Stderr = g.stdin.in, g.out.out, g.out.err

@@ -19,7 +19,7 @@ type eventPrinter struct {
 	quiet      atomic.Bool     // see printwatches
 }
 
-const watchHelp = "then wait for the next change, and print it; in the shell you can go on meanwhile"
+const watchHelp = "then wait for the next change, and print it; in the shell, wait in the background"
 
 // watchContext is the context of a watch that a command leaves behind in a
 // shell.

@@ -157,7 +157,7 @@ func (a *app) checkInput(cmd *cobra.Command, args []string) error {
 		case rule.harmless && f.Name != "output":
 			a.out.Notef("%s does not use %s", cmd.Name(), active[f.Name])
 		case cmd.Flags().Lookup(other) != nil:
-			return exit.Usagef("%s does not use %s, which is for clients: do you mean --%s?",
+			return exit.Usagef("%s does not use %s, which is for clients: did you mean --%s?",
 				cmd.Name(), active[f.Name], other)
 		default:
 			return exit.Usagef("%s does not use %s", cmd.Name(), active[f.Name])
@@ -187,13 +187,13 @@ func (a *app) checkGlobalFlags() error {
 	switch a.out.format {
 	case "text", "json", "raw":
 	default:
-		return exit.Usagef("--output %s: it is text, json or raw", a.out.format)
+		return exit.Usagef("--output %s: expected text, json or raw", a.out.format)
 	}
 	if a.conn.timeout <= 0 {
 		return exit.Usagef("--timeout %v: it must be positive", a.conn.timeout)
 	}
 	if (a.conn.tls.Cert == "") != (a.conn.tls.Key == "") {
-		return exit.Usagef("--cert and --key go together")
+		return exit.Usagef("--cert and --key must be used together")
 	}
 	return nil
 }

@@ -139,7 +139,7 @@ func TestEmptyFlagsAreRefused(t *testing.T) {
 
 func TestIgnoredInputIsRefused(t *testing.T) {
 	for line, want := range map[string]string{
-		"serve --cert a --key b":          "do you mean --tls-cert?",
+		"serve --cert a --key b":          "did you mean --tls-cert?",
 		"serve --timeout 10s":             "does not use --timeout",
 		"serve --secret-file ''":          "--secret-file is empty",
 		"recover a ''":                    "argument 2 is empty",

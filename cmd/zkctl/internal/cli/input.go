@@ -37,7 +37,7 @@ func (i *input) confirm(question string) error {
 		fmt.Fprint(i.prompts, question)
 		line, err = bufio.NewReader(i.in).ReadString('\n')
 	default:
-		return exit.Usagef("nobody can be asked here: give --yes")
+		return exit.Usagef("no terminal to confirm on: use --yes")
 	}
 	if err != nil && err != io.EOF {
 		return err
@@ -55,7 +55,7 @@ func (i *input) parseData(text string) ([]byte, error) {
 	case i.literal:
 	case text == "-":
 		if i.hasCommands {
-			return nil, exit.Usagef("- is the standard input, from which the commands come")
+			return nil, exit.Usagef("- cannot be used: commands are being read from the standard input")
 		}
 		return io.ReadAll(i.in)
 	case strings.HasPrefix(text, "@"):

@@ -28,7 +28,7 @@ func (g *localCommands) inspectCommand() *cobra.Command {
 			"snapshot, or a backup. It is only read, so the member may be running, and no server is needed. Access\n" +
 			"control lists do not apply: if you may read the file, you see everything.\n" +
 			"\n" +
-			"With --log, print the requests in the log, one a line: entry, zxid, time, session, request, " +
+			"With --log, print the requests in the log, one per line: entry, zxid, time, session, request, " +
 			"and the error\n" +
 			"if it was refused. PLACE is the number of an entry, a zxid such as 0x1f, or a time.",
 		Example: "  zkctl inspect /var/lib/zk\n" +
@@ -84,7 +84,7 @@ func placeInLog(flag, text string) (func(zk.LoggedRequest) int, error) {
 	}
 	t, err := time.Parse(time.RFC3339, text)
 	if err != nil {
-		return nil, exit.Usagef("--%s %s: it is the number of an entry, a zxid such as 0x1f, "+
+		return nil, exit.Usagef("--%s %s: expected the number of an entry, a zxid such as 0x1f, "+
 			"or a time such as 2026-01-31T03:00:00Z", flag, text)
 	}
 	return func(r zk.LoggedRequest) int { return r.Time.Compare(t) }, nil
@@ -181,7 +181,7 @@ func (s *stored) text() string {
 	}
 	line("kind", "%s", s.Kind)
 	if s.Running {
-		line("running", "a member runs on it, and may have written more since")
+		line("running", "a member is running on it, and may have written more since")
 	}
 	for _, f := range [...][2]string{
 		{"member", s.Member}, {"ensemble", s.Ensemble}, {"voters", strings.Join(s.Voters, " ")},

@@ -37,7 +37,7 @@ func TestInspect(t *testing.T) {
 			t.Errorf("inspect %s: %v", args, r)
 		}
 	}
-	has(data, "running +a member runs on it, and may have written more since", "member +a", "voters +a", "znodes +7, of them 0 ephemeral, with [0-9]+ bytes", "checksums +hold")
+	has(data, "running +a member is running on it, and may have written more since", "member +a", "voters +a", "znodes +7, of them 0 ephemeral, with [0-9]+ bytes", "checksums +hold")
 	has(backup, "kind +backup of /", "znodes +4, .*", "checksums +hold")
 	p.end(os.Interrupt)
 	has("--log "+data, "[0-9]+ 0x[0-9a-f]+ 20[-0-9]+T[0-9:.]+Z 0x[0-9a-f]+ create /app \"é \\\\\"1\\\\\"\"", ".* open session", ".* create /other null")

@@ -117,7 +117,7 @@ func (g *ensembleCommands) configCommand() *cobra.Command {
 		return g.events.awaitEvent(cmd, ch, err)
 	})
 	flags := cmd.Flags()
-	flags.BoolVarP(&clients, "clients", "c", false, "print only the version and the addresses for clients")
+	flags.BoolVarP(&clients, "clients", "c", false, "print only the version and the client addresses")
 	flags.BoolVarP(&watch, "watch", "w", false, watchHelp)
 	flags.BoolVarP(&withStat, "stat", "s", false, "also print the Stat")
 	return cmd
@@ -132,7 +132,7 @@ func (g *ensembleCommands) reconfigCommand() *cobra.Command {
 		Long: "Change the members of the ensemble, as ZooKeeper's own tool does. zkctl members is easier.\n" +
 			"\n" +
 			"SERVERS is a list of server.ID=HOST:PORT:PORT[:ROLE];[HOST:]PORT, and IDS a list of ids, with commas\n" +
-			"between them. FILE has one server a line, as zkctl config prints them. The flags may also have one\n" +
+			"between them. FILE has one server per line, as zkctl config prints them. The flags may also have one\n" +
 			"dash: -add, -remove, -members, -file.",
 		Example: "  zkctl reconfig -remove 3 -add 'server.4=10.0.0.4:2888:3888;2181'",
 		Args:    arguments(0, 0),
@@ -142,7 +142,7 @@ func (g *ensembleCommands) reconfigCommand() *cobra.Command {
 		if version != "" {
 			v, err := strconv.ParseInt(strings.TrimPrefix(version, "0x"), 16, 64)
 			if err != nil {
-				return exit.Usagef("-v %s: it is the version that config prints, in hex", version)
+				return exit.Usagef("-v %s: expected the version that config prints, in hex", version)
 			}
 			from = v
 		}
@@ -187,7 +187,7 @@ func readMembers(file string) (string, error) {
 		case strings.HasPrefix(s.Key, "server."):
 			servers = append(servers, s.Key+"="+s.Value)
 		case serverLike.MatchString(s.Key+":"+s.Value) && net.ParseIP(strings.Trim(s.Value, "[]")) == nil:
-			return "", s.Errorf("the line of a server begins with server.ID=")
+			return "", s.Errorf("a server line must begin with server.ID=")
 		case strings.HasPrefix(s.Key, "group.") || strings.HasPrefix(s.Key, "weight."):
 			return "", s.Errorf("reconfig cannot set groups and weights")
 		}
@@ -224,9 +224,9 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "members",
 		Short: "List, add, remove or promote members",
-		Long: "List the members of the ensemble, one a line.\n" +
+		Long: "List the members of the ensemble, one per line.\n" +
 			"\n" +
-			"To change them, you need the right to write /zookeeper/config, and servers that allow it: start them\n" +
+			"To change them, you need permission to write /zookeeper/config, and servers that allow it: start them\n" +
 			"with zkctl serve --reconfig, or with reconfigEnabled=true in ZooKeeper.",
 		Example: "  zkctl members\n" +
 			"  zkctl members remove c --auth digest:super:secret",
@@ -240,7 +240,7 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 				return g.out.printJSON(append([]configMember{}, members...))
 			}
 			if len(members) == 0 {
-				g.out.Notef("a server alone has no list of members")
+				g.out.Notef("a standalone server has no member list")
 			}
 			return g.out.table("ID\tROLE\tMEMBERS AT\tCLIENTS AT", func(w *tabwriter.Writer) {
 				for _, m := range members {
@@ -253,7 +253,7 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 	add := &cobra.Command{
 		Use:   "add [--observer] ID=HOST:PORT",
 		Short: "Add a member",
-		Long: "Add a member at the address where the others reach it. It has to run already, " +
+		Long: "Add a member at the address where the others reach it. It must be running, " +
 			"unless you add it as an\n" +
 			"observer. For Apache ZooKeeper, write ID=HOST:PORT:PORT;CLIENTPORT.",
 		Example: "  zkctl members add d=10.0.0.4:7001\n" +
@@ -284,7 +284,7 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 			return g.reconfigure(ctx, c, []string{line}, nil, nil, -1, false)
 		}),
 	}
-	add.Flags().BoolVar(&observer, "observer", false, "add it without a vote")
+	add.Flags().BoolVar(&observer, "observer", false, "add it as an observer, without a vote")
 	change := func(use, short string,
 		do func(ctx context.Context, c *tree.Client, m configMember) error) *cobra.Command {
 		return &cobra.Command{
@@ -317,12 +317,12 @@ func (g *ensembleCommands) membersCommand() *cobra.Command {
 		}
 	}
 	cmd.AddCommand(add,
-		change("remove", "Remove a member for good", func(ctx context.Context, c *tree.Client, m configMember) error {
+		change("remove", "Remove a member", func(ctx context.Context, c *tree.Client, m configMember) error {
 			return g.reconfigure(ctx, c, nil, []string{m.Number}, nil, -1, false)
 		}),
-		change("promote", "Give an observer a vote", func(ctx context.Context, c *tree.Client, m configMember) error {
+		change("promote", "Promote an observer", func(ctx context.Context, c *tree.Client, m configMember) error {
 			if m.Role != "observer" {
-				return exit.Usagef("%s has a vote already", m.ID)
+				return exit.Usagef("%s is already a voter", m.ID)
 			}
 			return g.reconfigure(ctx, c, []string{strings.Replace(m.line, ":observer", ":participant", 1)}, nil, nil,
 				-1, false)

@@ -50,7 +50,7 @@ func (g *znodeCommands) setQuotaCommand() *cobra.Command {
 		for i, l := range quota.Limits {
 			if cmd.Flags().Changed(l.Name) {
 				if given[l.Name] = values[i]; values[i] < 0 {
-					return exit.Usagef("-%s %d: it must not be negative; delquota takes a limit away", l.Flag,
+					return exit.Usagef("-%s %d: it must not be negative; delquota removes a limit", l.Flag,
 						values[i])
 				}
 			}

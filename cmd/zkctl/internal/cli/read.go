@@ -27,7 +27,7 @@ func (g *znodeCommands) lsCommand() *cobra.Command {
 	cmd = &cobra.Command{
 		Use:   "ls [-R] [-s] [-w] PATH",
 		Short: "List the children of a znode",
-		Long:  "List the children of a znode, one a line.",
+		Long:  "List the children of a znode, one per line.",
 		Example: "  zkctl ls /\n" +
 			"  zkctl ls -R /app",
 		Args: arguments(1, 1),

@@ -17,11 +17,11 @@ func (g *localCommands) recoverCommand() *cobra.Command {
 	var id string
 	cmd := &cobra.Command{
 		Use:   "recover FROM DIR",
-		Short: "Start a new ensemble from what is left of an old one",
-		Long: "Start a new ensemble when most voters of the old one are lost for good. " +
+		Short: "Start a new ensemble from a survivor or a backup",
+		Long: "Start a new ensemble when most voters of the old one are permanently lost. " +
 			"FROM is the directory of a member\n" +
 			"that has stopped, or a backup. It is not changed. DIR becomes the directory of a new\n" +
-			"member, which is an ensemble of its own.\n" +
+			"member, which forms an ensemble of one.\n" +
 			"\n" +
 			"If several members are left, zkctl inspect shows the last entry of each. Take the one with the highest\n" +
 			"term, and of these the one with the highest index.",

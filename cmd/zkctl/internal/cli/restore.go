@@ -28,8 +28,8 @@ func (g *jobCommands) backupCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "backup [--no-acl] [--rate N] FILE [PATH]",
 		Short: "Save znodes to a file",
-		Long: "Save all znodes, or those below PATH, to FILE: their data and access control lists, all as of one\n" +
-			"moment. Others can go on writing. Ephemeral znodes and /zookeeper are left out.\n" +
+		Long: "Save all znodes, or those below PATH, to FILE: their data and access control lists, as a consistent\n" +
+			"snapshot. Clients can keep writing. Ephemeral znodes and /zookeeper are left out.\n" +
 			"\n" +
 			"If FILE ends in .gz, it is compressed. - is the standard output.",
 		Example: "  zkctl backup last-night.gz\n" +
@@ -45,7 +45,8 @@ func (g *jobCommands) backupCommand() *cobra.Command {
 				return err
 			}
 			if !p.Consistent {
-				g.out.Notef("the backup is whole, but not of one moment: the tree changes too fast, or --legacy is on")
+				g.out.Notef("the backup is complete, but not a consistent snapshot: " +
+					"the tree changes too fast, or --legacy is on")
 			}
 			if err := transfer.WriteFile(args[0], g.out.out, p.Backup); err != nil {
 				return err
@@ -63,7 +64,7 @@ func (g *jobCommands) backupCommand() *cobra.Command {
 // transferWatchBuffer has room for the events that arrive while a tree is read.
 const transferWatchBuffer = 1 << 18
 
-const noACLHelp = "leave out access control lists, so that putting the znodes back keeps those that are there"
+const noACLHelp = "leave out access control lists, so that a restore keeps the existing ones"
 
 func (g *jobCommands) exportCommand() *cobra.Command {
 	var noACL bool
@@ -71,7 +72,7 @@ func (g *jobCommands) exportCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "export [--no-acl] [--rate N] [PATH]",
 		Short: "Print znodes as JSON, to read or to edit",
-		Long: "Print all znodes, or those below PATH, as JSON, one a line. You can read them, edit them, " +
+		Long: "Print all znodes, or those below PATH, as JSON, one per line. You can read them, edit them, " +
 			"and give them\n" +
 			"to zkctl import. Ephemeral znodes and /zookeeper are left out.",
 		Example: "  zkctl export /app > app.json",
@@ -130,8 +131,8 @@ func (g *jobCommands) restoreCommand() *cobra.Command {
 	p := &restoreFlags{}
 	cmd := &cobra.Command{
 		Use:   "restore [--to PATH] [--delete] [--dry-run] [--yes] FILE [PATH]",
-		Short: "Put back znodes from a backup",
-		Long: "Put back what is in a backup, or the part of it below PATH. Missing znodes are created, " +
+		Short: "Restore znodes from a backup",
+		Long: "Restore a backup, or the part of it below PATH. Missing znodes are created, " +
 			"and those that\n" +
 			"differ are changed. Znodes that are not in the backup stay, unless you give --delete.\n" +
 			"\n" +
@@ -235,7 +236,7 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 			"\n" +
 			"With --from-dir it reads the files of an Apache ZooKeeper instead. " +
 			"Only then does it copy containers and\n" +
-			"times to live, because servers do not tell which znodes have them.",
+			"TTLs, because servers do not report which znodes have them.",
 		Example: "  zkctl --server new:2181 migrate --from old:2181 --follow\n" +
 			"  zkctl --server new:2181 migrate --from-dir /var/lib/zookeeper",
 		Args: arguments(0, 1),
@@ -263,7 +264,7 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 				m.Limits = t.Limits(m.Root)
 			}
 			if follow && g.conn.legacy {
-				return exit.Usagef("--legacy: servers before ZooKeeper 3.6 do not tell what changes")
+				return exit.Usagef("--legacy: servers before ZooKeeper 3.6 cannot report changes")
 			}
 			var err error
 			if m.Limiter, err = rate(); err != nil {
@@ -292,7 +293,7 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 // it returns is for when flags are known.
 func rateFlag(cmd *cobra.Command, from string) func() (*tree.Limiter, error) {
 	rate := cmd.Flags().Int("rate", tree.DefaultRate,
-		"how many `znodes` a second to read"+from+", so that writers hardly notice; 0 for as many as possible")
+		"how many `znodes` to read per second"+from+", so that writers hardly notice; 0 for as many as possible")
 	return func() (*tree.Limiter, error) {
 		return tree.NewLimiter(*rate)
 	}

@@ -153,7 +153,7 @@ func TestBackupIsOfOneMoment(t *testing.T) {
 				t.Errorf("znodes that change together are %q and %q", a, b)
 			}
 		}
-		if r.code != 0 || strings.Contains(r.err, "not of one moment") {
+		if r.code != 0 || strings.Contains(r.err, "not a consistent snapshot") {
 			t.Errorf("code %d: %s", r.code, r.err)
 		}
 	}
@@ -221,7 +221,7 @@ func TestBackupAtAPace(t *testing.T) {
 			t.Errorf("/n%d has %d and the next one %d, the first %d", i, a, b, values["/n0"])
 		}
 	}
-	if code := backup.ExitCode(); code != 0 || len(values) != znodes+1 || strings.Contains(backup.Stderr(), "not of one moment") {
+	if code := backup.ExitCode(); code != 0 || len(values) != znodes+1 || strings.Contains(backup.Stderr(), "not a consistent snapshot") {
 		t.Errorf("code %d, %d znodes: %s", code, len(values), backup.Stderr())
 	}
 	if took := time.Since(began); took < 800*time.Millisecond {

@@ -42,7 +42,7 @@ func (s *shell) runScript(ctx context.Context) error {
 	})
 }
 
-const differsNote = "quotes and backslashes are read as in sh, not as in zkCli; --syntax chooses"
+const differsNote = "quotes and backslashes are read as in sh, not as in zkCli; choose with --syntax"
 
 // openScript returns the whole script, or a stream if it comes from a pipe.
 func (s *shell) openScript() (text string, stream io.Reader, err error) {

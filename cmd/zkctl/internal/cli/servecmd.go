@@ -44,24 +44,24 @@ func (g *localCommands) serveCommand() *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&f.ZooCfg, "config", "", "ZooKeeper's zoo.cfg, a `file` to take settings from. Flags override it")
-	flags.StringVar(&f.ID, "id", "", "`name` of this member, which it keeps for good")
+	flags.StringVar(&f.ID, "id", "", "`name` of this member, which never changes")
 	flags.StringVar(&f.Dir, "dir", "", "`directory` for its data; without one, everything stays in memory")
 	flags.StringVar(&f.PeerAddr, "peer-addr", "",
 		"`host:port` to listen on for other members (default: its own in --member)")
 	flags.StringVar(&f.ClientAddr, "client-addr", "127.0.0.1:2181",
 		"`host:port` to listen on for clients; without a host, only this machine can connect")
 	flags.StringArrayVar(&f.Members, "member", nil,
-		"`id=host:port` of a member; repeat it for each one, including this one. Without it, this member is alone")
+		"`id=host:port` of a member; repeat it for each one, including this one. Without it, this member runs alone")
 	flags.StringArrayVar(&f.Join, "join", nil,
 		"`host:port` of a running member, whose ensemble to join; can be repeated")
 	flags.StringVar(&f.Discover, "discover", "", "DNS `names` by which the members find each other, instead of "+
 		"--member: host:port, or a name with SRV records. A list of addresses works too. "+
 		"It must be the same for all members")
-	flags.StringVar(&f.Zone, "zone", "", "`name` of what fails together with this member, "+
+	flags.StringVar(&f.Zone, "zone", "", "`name` of this member's failure domain, "+
 		"such as its data centre. Votes are spread over zones, with --voters or --discover")
-	flags.IntVar(&f.Voters, "voters", 0, "keep `N` members with a vote. The others follow, "+
-		"and one of them takes over when a voter has been gone for a minute. It must be the same for all members")
-	flags.BoolVar(&f.Observer, "observer", false, "with --join: join without a vote")
+	flags.IntVar(&f.Voters, "voters", 0, "keep `N` voters. The other members are observers, "+
+		"and one is promoted when a voter has been down for a minute. It must be the same for all members")
+	flags.BoolVar(&f.Observer, "observer", false, "with --join: join as an observer, without a vote")
 	flags.DurationVar(&f.Tick, "tick", 2*time.Second,
 		"ZooKeeper's tickTime, on which the bounds of session timeouts depend")
 	flags.DurationVar(&f.MinTimeout, "min-session-timeout", 0, "shortest session timeout (default 2 ticks)")
@@ -80,7 +80,7 @@ func (g *localCommands) serveCommand() *cobra.Command {
 	flags.BoolVar(&f.ReadOnly, "read-only-mode", false,
 		"keep serving reads while there is no leader, to clients that ask for it")
 	flags.BoolVar(&f.LocalSessions, "local-sessions", false,
-		"keep new sessions on this member alone. They cost the ensemble nothing, but cannot have ephemeral znodes")
+		"keep new sessions local to this member. They cost the ensemble nothing, but cannot have ephemeral znodes")
 	flags.BoolVar(&f.UpgradeLocalSessions, "upgrade-local-sessions", false,
 		"with --local-sessions: make a session an ordinary one when it creates its first ephemeral znode")
 	flags.BoolVar(&f.Reconfig, "reconfig", false, "let clients change the members, if they may write /zookeeper/config")
@@ -88,16 +88,16 @@ func (g *localCommands) serveCommand() *cobra.Command {
 		"certificate, a PEM `file`: clients then connect over TLS; needs --tls-key")
 	flags.StringVar(&f.TLS.Key, "tls-key", "", "private key of --tls-cert, a PEM `file`")
 	flags.StringVar(&f.TLS.CA, "tls-ca", "",
-		"PEM `file` with authorities. Clients need a certificate from them, and members use TLS among themselves")
+		"PEM `file` with CAs. Clients need a certificate from them, and members use TLS among themselves")
 	flags.StringVar(&f.PeerCA, "peer-ca", "",
-		"PEM `file` with authorities for members alone, so that nobody can join with a client's certificate")
+		"PEM `file` with CAs for members only, so that a client's certificate cannot be used to join")
 	flags.StringVar(&f.SecretFile, "secret-file", "", "`file` with a secret that all members share. "+
 		"They then use TLS among themselves, without certificates; see zkctl secret")
 	flags.BoolVar(&f.PlainToo, "plain-too", false,
 		"with --tls-cert: also accept connections without TLS on the client port")
 	flags.StringVar(&f.JAASFile, "jaas-file", "",
 		"JAAS `file` with the users and passwords of clients that authenticate with SASL DIGEST-MD5")
-	flags.BoolVar(&f.SASL.Required, "require-sasl", false, "with --jaas-file: serve no client without a password")
+	flags.BoolVar(&f.SASL.Required, "require-sasl", false, "with --jaas-file: reject clients that do not authenticate")
 	flags.StringArrayVar(&f.SASL.SuperUsers, "sasl-super-user", nil,
 		"`user` of --jaas-file who may do everything; can be repeated")
 	flags.StringVar(&f.AdminAddr, "admin-addr", "", "`host:port` for the console, REST, "+
@@ -118,7 +118,7 @@ func (g *localCommands) secretCommand() *cobra.Command {
 		Short: "Print a new secret for serve --secret-file",
 		Long: "Print a new secret. Give all members the same one, with zkctl serve --secret-file: " +
 			"they then accept each\n" +
-			"other, and nobody else.",
+			"other and reject any other peer.",
 		Example: "  zkctl secret > secret",
 		Args:    arguments(0, 0),
 		RunE: func(*cobra.Command, []string) error {
@@ -153,7 +153,7 @@ func (g *localCommands) digestCommand() *cobra.Command {
 				text = strings.TrimRight(strings.TrimPrefix(line, "\ufeff"), "\r\n")
 			}
 			if user, _, ok := strings.Cut(text, ":"); !ok || user == "" {
-				return exit.Usagef("it is user:password")
+				return exit.Usagef("expected user:password")
 			}
 			_, err := fmt.Fprintln(g.out.out, zk.DigestID(text))
 			return err

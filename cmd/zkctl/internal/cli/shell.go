@@ -43,7 +43,7 @@ type shell struct {
 // and as a script otherwise, which ends at the first command that fails.
 func (s *shell) run() error {
 	if s.syntax != syntaxAuto && s.syntax != syntaxSh && s.syntax != syntaxZkCli {
-		return exit.Usagef("--syntax %s: it is auto, sh or zkcli", s.syntax)
+		return exit.Usagef("--syntax %s: expected auto, sh or zkcli", s.syntax)
 	}
 	s.stdin.literal = s.syntax == syntaxZkCli
 	s.running, s.conn.shared, s.stdin.hasCommands, s.events.background = true, true, true, s.life
@@ -71,7 +71,7 @@ func (s *shell) run() error {
 			f.Close()
 		}
 	}()
-	fmt.Fprintf(s.out.err, "zkctl on %s; help shows the commands, quit ends it\n", s.conn.servers)
+	fmt.Fprintf(s.out.err, "zkctl on %s; help shows the commands, quit exits\n", s.conn.servers)
 	for {
 		text, err := line.Prompt("zk> ")
 		switch {
@@ -193,14 +193,14 @@ func (s *shell) addWatchCommand() *cobra.Command {
 	var mode string
 	cmd := &cobra.Command{
 		Use:   "addWatch [-m PERSISTENT|PERSISTENT_RECURSIVE] PATH",
-		Short: "Print what happens to a znode, and below it, while you go on",
+		Short: "Watch a znode and its subtree in the background",
 		Args:  arguments(1, 1),
 		RunE: s.conn.connected(func(ctx context.Context, c *tree.Client, args []string) error {
 			kind, ok := map[string]zk.WatchKind{
 				"PERSISTENT": zk.WatchNode, "PERSISTENT_RECURSIVE": zk.WatchSubtree,
 			}[strings.ToUpper(mode)]
 			if !ok {
-				return exit.Usagef("-m %s: it is PERSISTENT or PERSISTENT_RECURSIVE", mode)
+				return exit.Usagef("-m %s: expected PERSISTENT or PERSISTENT_RECURSIVE", mode)
 			}
 			// --timeout is about this much; the watch is for long.
 			if err := c.Ping(ctx); err != nil {
@@ -220,7 +220,7 @@ func (s *shell) addWatchCommand() *cobra.Command {
 		ValidArgsFunction: s.conn.complete,
 	}
 	cmd.Flags().StringVarP(&mode, "mode", "m", "PERSISTENT_RECURSIVE",
-		"PERSISTENT for the znode and its list of children alone")
+		"PERSISTENT for the znode and its list of children only")
 	return cmd
 }
 

@@ -26,7 +26,7 @@ func (g *ensembleCommands) wordCommand() *cobra.Command {
 		Args:    arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args[0]) != 4 {
-				return exit.Usagef("%q has not four letters", args[0])
+				return exit.Usagef("%q is not a four-letter word", args[0])
 			}
 			servers, err := g.conn.monitor()
 			if err != nil {
@@ -100,8 +100,8 @@ func (g *ensembleCommands) topCommand() *cobra.Command {
 	var count int
 	cmd := &cobra.Command{
 		Use:   "top [--every DURATION] [--count N]",
-		Short: "Show live figures of each server",
-		Long: "Show what each server in --server is doing, again and again until interrupted: requests and writes a\n" +
+		Short: "Show live metrics of each server",
+		Long: "Show what each server in --server is doing, refreshed until interrupted: requests and writes per\n" +
 			"second, and how many requests wait.",
 		Args: arguments(0, 0),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -170,7 +170,7 @@ func (g *ensembleCommands) sessionsCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "sessions",
 		Short: "List sessions, with their clients and ephemeral znodes",
-		Long: "List the sessions of the ensemble, one a line: id, timeout, client, server and ephemeral znodes.\n" +
+		Long: "List the sessions of the ensemble, one per line: id, timeout, client, server and ephemeral znodes.\n" +
 			"\n" +
 			"Every server in --server is asked for its connections. The servers have to allow the words cons and\n" +
 			"dump: zkctl serve --words.",

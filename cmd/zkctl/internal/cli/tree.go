@@ -73,7 +73,7 @@ func (g *znodeCommands) removeWatchesCommand() *cobra.Command {
 			kind := zk.WatchTypeAny
 			switch {
 			case child && data || any && (child || data):
-				return exit.Usagef("-c, -d and -a: one of them")
+				return exit.Usagef("use only one of -c, -d and -a")
 			case child:
 				kind = zk.WatchTypeChildren
 			case data:
@@ -90,6 +90,6 @@ func (g *znodeCommands) removeWatchesCommand() *cobra.Command {
 	cmd.Flags().BoolVarP(&data, "data", "d", false, "only those on its data")
 	cmd.Flags().BoolVarP(&any, "all", "a", false, "all of them (default)")
 	cmd.Flags().BoolVarP(&local, "local", "l", false,
-		"forget them here without asking the server, which may not answer")
+		"remove them locally, without asking the server")
 	return cmd
 }

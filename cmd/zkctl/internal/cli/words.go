@@ -155,7 +155,7 @@ func splitZkCli(line string) (words []string, err error) {
 				return nil, exit.Usagef("a quote is not closed")
 			}
 			if line != "" && !strings.Contains(blanks, line[:1]) {
-				return nil, exit.Usagef("a word goes on after its closing quote: zkCli cannot escape quotes")
+				return nil, exit.Usagef("a word continues after its closing quote: zkCli cannot escape quotes")
 			}
 		} else {
 			end := strings.IndexAny(line, blanks)

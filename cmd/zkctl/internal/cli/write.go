@@ -39,7 +39,7 @@ func (g *znodeCommands) createCommand() *cobra.Command {
 		Args: arguments(1, 3),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if g.conn.legacy && (container || cmd.Flags().Changed("ttl")) {
-				return exit.Usagef("--legacy: servers before ZooKeeper 3.5 have no containers and no times to live")
+				return exit.Usagef("--legacy: servers before ZooKeeper 3.5 have no containers and no TTLs")
 			}
 			mode := zk.Persistent
 			for m, on := range map[zk.CreateMode]bool{zk.Sequential: sequential, zk.Ephemeral: ephemeral,
@@ -106,7 +106,7 @@ func (g *znodeCommands) createCommand() *cobra.Command {
 			}
 			if given := c.Timeout(); ephemeral && given != g.conn.timeout && !g.conn.warnedTimeout {
 				g.conn.warnedTimeout = true // a shell may create many
-				g.out.Notef("the session's timeout is %v, not %v: the server has its bounds", given, g.conn.timeout)
+				g.out.Notef("the session's timeout is %v, not %v: the server limits it", given, g.conn.timeout)
 			}
 			if ephemeral && !g.conn.shared {
 				select {
@@ -120,7 +120,7 @@ func (g *znodeCommands) createCommand() *cobra.Command {
 		ValidArgsFunction: g.conn.complete,
 	}
 	flags := cmd.Flags()
-	flags.BoolVarP(&sequential, "sequential", "s", false, "append a number to the name, which grows each time")
+	flags.BoolVarP(&sequential, "sequential", "s", false, "append an increasing sequence number to the name")
 	flags.BoolVarP(&ephemeral, "ephemeral", "e", false, "delete it when the session ends")
 	flags.BoolVarP(&container, "container", "c", false, "delete it some time after its last child is gone")
 	flags.StringVarP(&ttl, "ttl", "t", "",
@@ -141,7 +141,7 @@ func (g *znodeCommands) setCommand() *cobra.Command {
 			dataHelp,
 		Example: "  zkctl set /app/config 'workers: 8'\n" +
 			"  zkctl set /app/config @config.yml\n" +
-			"  zkctl set -v 2 /app/config 'workers: 9'    # fails if somebody has changed it since version 2",
+			"  zkctl set -v 2 /app/config 'workers: 9'    # fails if it has changed since version 2",
 		Args: arguments(2, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			parse := g.stdin.parseData
@@ -202,7 +202,7 @@ func (g *znodeCommands) deleteAllCommand() *cobra.Command {
 		Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if batch < 1 || batch > 1000 {
-				return exit.Usagef("-b %d: from 1 to 1000", batch)
+				return exit.Usagef("-b %d: it must be from 1 to 1000", batch)
 			}
 			ctx, cancel, c, err := g.conn.dial(cmd.Context())
 			if err != nil {

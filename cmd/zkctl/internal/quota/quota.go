@@ -107,7 +107,7 @@ func checkNotNested(ctx context.Context, c *tree.Client, at string) error {
 		if _, ok, err := c.Exists(ctx, at[:i]+"/zookeeper_limits"); err != nil {
 			return err
 		} else if ok {
-			return exit.Usagef("%s has a quota already, and there is none within another", at[len(Root):i])
+			return exit.Usagef("%s already has a quota, and quotas cannot be nested", at[len(Root):i])
 		}
 	}
 	names, _, err := c.Children(ctx, at)
@@ -116,7 +116,7 @@ func checkNotNested(ctx context.Context, c *tree.Client, at string) error {
 	}
 	for _, n := range names {
 		if n != "zookeeper_limits" && n != "zookeeper_stats" {
-			return exit.Usagef("something below %s has a quota already, and there is none within another",
+			return exit.Usagef("something below %s already has a quota, and quotas cannot be nested",
 				at[len(Root):])
 		}
 	}

@@ -84,7 +84,7 @@ func (f *Config) defaultClientHost() string {
 	}
 	port := f.ClientAddr
 	f.ClientAddr = "127.0.0.1" + port
-	return fmt.Sprintf("--client-addr %s is %s, for this host alone: say 0.0.0.0%[1]s for all interfaces", port,
+	return fmt.Sprintf("--client-addr %s is %s, for this host only: use 0.0.0.0%[1]s for all interfaces", port,
 		f.ClientAddr)
 }
 
@@ -113,7 +113,7 @@ func (f *Config) checkValues(given func(string) bool) error {
 		}
 	}
 	if _, ok := adminAccess[f.AdminAccess]; !ok {
-		return exit.Usagef("--admin-access %s: it is read, write or operate", f.AdminAccess)
+		return exit.Usagef("--admin-access %s: expected read, write or operate", f.AdminAccess)
 	}
 	if given("admin-access") && !given("admin-addr") {
 		return exit.Usagef("--admin-access needs --admin-addr")
@@ -149,18 +149,18 @@ func (f *Config) checkValues(given func(string) bool) error {
 	}
 	for _, w := range f.Words {
 		if w != "*" && len(w) != 4 {
-			return exit.Usagef("--words %q: they have four letters", w)
+			return exit.Usagef("--words %q: each word must have four letters", w)
 		}
 	}
 	if f.UpgradeLocalSessions && !f.LocalSessions {
 		return exit.Usagef("--upgrade-local-sessions needs --local-sessions")
 	}
 	if f.SuperDigest != "" && !isDigest(f.SuperDigest) {
-		return exit.Usagef("--super-digest: it is user:base64hash, as zkctl digest prints it")
+		return exit.Usagef("--super-digest: expected user:base64hash, as zkctl digest prints it")
 	}
 	if f.LogLevel != "off" {
 		if err := f.level.UnmarshalText([]byte(f.LogLevel)); err != nil {
-			return exit.Usagef("--log-level %s: it is debug, info, warn, error or off", f.LogLevel)
+			return exit.Usagef("--log-level %s: expected debug, info, warn, error or off", f.LogLevel)
 		}
 	}
 	if err := f.checkMembers(given); err != nil {
@@ -205,15 +205,15 @@ func (f *Config) readUsers() error {
 
 func (f *Config) checkMembers(given func(string) bool) error {
 	if f.Voters < 0 || f.Voters > 15 || f.Voters == 0 && given("voters") {
-		return exit.Usagef("--voters %d: from 1 to 15, best an odd number", f.Voters)
+		return exit.Usagef("--voters %d: it must be from 1 to 15, preferably odd", f.Voters)
 	}
 	if f.DevCluster < 0 || f.DevCluster > 7 || f.DevCluster == 0 && given("dev-cluster") {
-		return exit.Usagef("--dev-cluster %d: from 1 to 7 members", f.DevCluster)
+		return exit.Usagef("--dev-cluster %d: it must be from 1 to 7", f.DevCluster)
 	}
 	if f.DevCluster > 0 {
 		for _, name := range [...]string{"member", "id", "peer-addr", "join", "discover"} {
 			if given(name) {
-				return exit.Usagef("--dev-cluster names its members by itself: leave --%s away", name)
+				return exit.Usagef("--dev-cluster names its own members: omit --%s", name)
 			}
 		}
 		if f.Observer || f.Zone != "" || f.PeerCA != "" {
@@ -233,7 +233,7 @@ func (f *Config) checkMembers(given func(string) bool) error {
 		}
 		switch {
 		case len(f.Members)+len(f.Join) > 0:
-			return exit.Usagef("--discover finds the members: leave --member and --join away")
+			return exit.Usagef("--discover finds the members: omit --member and --join")
 		case f.PeerAddr == "":
 			return exit.Usagef("--discover needs --peer-addr")
 		}
@@ -250,7 +250,7 @@ func (f *Config) checkMembers(given func(string) bool) error {
 	if len(f.Join) > 0 {
 		switch {
 		case len(f.Members) > 0:
-			return exit.Usagef("--join and --member: the ensemble knows its members already")
+			return exit.Usagef("--join and --member cannot be used together")
 		case f.ID == "" || f.Dir == "" || f.PeerAddr == "":
 			return exit.Usagef("--join needs --id, --dir and --peer-addr")
 		}
@@ -262,7 +262,7 @@ func (f *Config) checkMembers(given func(string) bool) error {
 	for _, m := range f.Members {
 		id, addr, ok := strings.Cut(m, "=")
 		if !ok || id == "" {
-			return exit.Usagef("--member %q: it is id=host:port", m)
+			return exit.Usagef("--member %q: expected id=host:port", m)
 		}
 		if err := CheckAddr(addr); err != nil {
 			return exit.Usagef("--member %s: %w", m, err)
@@ -271,7 +271,7 @@ func (f *Config) checkMembers(given func(string) bool) error {
 			return exit.Usagef("--member %s: the other members have to know the port", m)
 		}
 		if seen[id] || seen[addr] {
-			return exit.Usagef("--member %s: its id or address is there twice", m)
+			return exit.Usagef("--member %s: duplicate id or address", m)
 		}
 		seen[id], seen[addr] = true, true
 		f.peers = append(f.peers, zk.Peer{ID: id, Addr: addr, Voter: !f.observers[id]})
@@ -292,7 +292,7 @@ func (f *Config) checkMembers(given func(string) bool) error {
 func (f *Config) checkTLS() error {
 	switch {
 	case (f.TLS.Cert == "") != (f.TLS.Key == ""):
-		return exit.Usagef("--tls-cert and --tls-key go together")
+		return exit.Usagef("--tls-cert and --tls-key must be used together")
 	case f.TLS.Cert == "" && f.TLS.CA != "":
 		return exit.Usagef("--tls-ca needs --tls-cert and --tls-key")
 	case f.TLS.Cert == "" && f.PeerCA != "":
@@ -300,7 +300,7 @@ func (f *Config) checkTLS() error {
 	case f.TLS.Cert == "" && f.PlainToo:
 		return exit.Usagef("--plain-too is for a port with TLS")
 	case f.SecretFile != "" && f.PeerCA != "":
-		return exit.Usagef("--secret-file and --peer-ca are two ways to the same: leave one away")
+		return exit.Usagef("--secret-file and --peer-ca cannot be used together")
 	case f.SecretFile != "" && f.ID == "":
 		return exit.Usagef("--secret-file needs --id")
 	}

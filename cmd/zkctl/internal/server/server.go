@@ -188,7 +188,7 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 			if running--; running > 0 && f.DevCluster > 0 && errors.Is(err, zk.ErrNotMember) {
 				continue
 			}
-			return fmt.Errorf("the client port has ended: %w", err)
+			return fmt.Errorf("the client port stopped: %w", err)
 		case <-idle.C:
 			f.certs.Refresh()
 		case <-ctx.Done():

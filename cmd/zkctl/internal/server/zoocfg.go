@@ -29,7 +29,7 @@ type zooReader struct {
 // readZooCfg sets from --config whatever the user has not set with a flag.
 func (f *Config) readZooCfg(given func(string) bool) error {
 	if given("dev-cluster") {
-		return exit.Usagef("--dev-cluster names its members by itself: leave --config away")
+		return exit.Usagef("--dev-cluster names its own members: omit --config")
 	}
 	cfg, err := zoocfg.Load(f.ZooCfg)
 	if err != nil {
@@ -133,7 +133,7 @@ func (r *zooReader) readServers(dataDir string) (self zoocfg.Server) {
 		self = servers[i]
 	}
 	if hasPeerType && strings.EqualFold(peerType.Value, "observer") != self.Observer {
-		r.ignore(peerType, "the role in server.N counts")
+		r.ignore(peerType, "the role in server.N takes precedence")
 	}
 	if _, port, _ := net.SplitHostPort(self.Addr); listenEverywhere && self.ID != "" && !alone {
 		f.PeerAddr = net.JoinHostPort("0.0.0.0", port)
@@ -239,7 +239,7 @@ func (r *zooReader) defaultHost(s zoocfg.Setting, addr *string) {
 	}
 	*addr = "127.0.0.1" + *addr
 	r.f.warnings = append(r.f.warnings,
-		fmt.Sprintf("%v: clients get %s, for this host alone: %s for all interfaces", s, *addr, advice))
+		fmt.Sprintf("%v: clients get %s, for this host only: %s for all interfaces", s, *addr, advice))
 }
 
 func (r *zooReader) readOptions() {
@@ -320,10 +320,10 @@ var reasons = [...][2]string{
 	{"autopurge.", "old snapshots and logs are always deleted"},
 	{"digest.enabled", "checksums protect snapshots and the log"}, // not the scheme digest
 	{"group.", "each voter has one vote"},
-	{"initLimit", "members have timeouts of their own"},
+	{"initLimit", "members have their own timeouts"},
 	{"jaasLoginRenew", "there are no Kerberos tickets to renew"},
 	{"metricsProvider.", "--admin-addr serves metrics"},
-	{"syncLimit", "members have timeouts of their own"},
+	{"syncLimit", "members have their own timeouts"},
 	{"weight.", "each voter has one vote"},
 }
 

@@ -26,7 +26,7 @@ func concernsSecurity(key string) bool {
 func (r *zooReader) replaceByFlags(list []zoocfg.Setting, given bool, flags string) {
 	for _, s := range list {
 		if given {
-			r.ignore(s, flags+" takes its place")
+			r.ignore(s, flags+" replaces it")
 		} else {
 			r.fail(s.Errorf("it concerns security, and is not honoured: give %s instead", flags))
 		}
@@ -83,7 +83,7 @@ func (r *zooReader) readAuth() {
 	f := r.f
 	if s, ok := r.takeFor("DigestAuthenticationProvider.superDigest", "super-digest"); ok {
 		if f.SuperDigest = s.Value; !isDigest(s.Value) {
-			r.fail(s.Errorf("it is user:base64hash, as zkctl digest prints it"))
+			r.fail(s.Errorf("expected user:base64hash, as zkctl digest prints it"))
 		}
 	}
 	var needUsers []zoocfg.Setting

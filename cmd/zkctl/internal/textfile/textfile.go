@@ -48,10 +48,10 @@ func Decode(name string, b []byte) (string, error) {
 	if order != nil && len(b)%2 == 0 && !bytes.Contains(b, []byte("-----")) {
 		var whole bool
 		if b, whole = decodeUTF16(b, order); !whole {
-			return "", exit.Usagef("%s: line %d has half a UTF-16 character", name, 1+bytes.Count(b, []byte("\n")))
+			return "", exit.Usagef("%s: line %d has an unpaired UTF-16 surrogate", name, 1+bytes.Count(b, []byte("\n")))
 		}
 	} else if order != nil || bytes.IndexByte(b, 0) >= 0 {
-		return "", exit.Usagef("%s is binary, or of several encodings: it must be text, "+
+		return "", exit.Usagef("%s is binary, or mixes encodings: it must be text, "+
 			"in UTF-8 or in UTF-16 with a byte-order mark", name)
 	}
 	lineEnd := "\r\n"

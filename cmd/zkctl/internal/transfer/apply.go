@@ -97,7 +97,7 @@ func (t Target) Apply(ctx context.Context, p *Plan) error {
 		ctx = context.WithoutCancel(ctx)
 	}
 	if failed := a.setACLs(ctx, acls); failed != nil {
-		err = errors.Join(err, fmt.Errorf("not all ACLs are as they should be: %w", failed))
+		err = errors.Join(err, fmt.Errorf("some ACLs could not be set: %w", failed))
 	}
 	if err != nil {
 		return fmt.Errorf("%w; run it again to continue", err)

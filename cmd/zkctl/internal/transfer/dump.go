@@ -59,7 +59,7 @@ type cachedACL struct {
 
 // errHidden rejects an ACL whose password hashes the server has masked.
 // Restoring it would lock every client out.
-var errHidden = errors.New("its access control list is hidden: --auth must be who may administer it, " +
+var errHidden = errors.New("its access control list is hidden: use --auth with an identity that may administer it, " +
 	"or leave lists out with --no-acl")
 
 // DumpTree reads a subtree without its ephemerals and without /zookeeper. The

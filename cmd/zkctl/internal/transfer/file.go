@@ -43,7 +43,7 @@ func ReadBackup(name string, stdin io.Reader) (*backup.Backup, error) {
 func ReadExport(name string, stdin io.Reader) ([]*Record, error) {
 	list, err := readFile(name, stdin, backup.ParseRecords)
 	if err == nil && len(list) == 0 {
-		err = exit.Usagef("%s: there is no znode in it", name)
+		err = exit.Usagef("%s: it contains no znodes", name)
 	}
 	return list, err
 }
@@ -78,7 +78,7 @@ func WriteFile(name string, stdout io.Writer, write func(io.Writer) error) error
 		return write(stdout)
 	}
 	if name == "" {
-		return exit.Usagef("the name of the file is empty")
+		return exit.Usagef("the file name is empty")
 	}
 	if strings.HasSuffix(name, ".gz") {
 		plain := write

@@ -154,7 +154,7 @@ func (m *Migration) copyTree(ctx context.Context) error {
 		return err
 	}
 	if m.Following {
-		m.Report.Notef("following; an interrupt ends it")
+		m.Report.Notef("following changes; interrupt to stop")
 		if err := m.follow(ctx, f); err != nil {
 			return err
 		}

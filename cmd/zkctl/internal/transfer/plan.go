@@ -250,7 +250,7 @@ func (t Target) checkRecords(ctx context.Context, list []*Record) error {
 				"Member.Restore and the REST API can restore a whole backup", r.Path, len(r.Data)), zk.ErrTooLarge)
 		}
 		if t.C.Legacy && (r.Container || r.TTL > 0) {
-			return exit.Usagef("%s is a container or has a time to live, which --legacy cannot create", r.Path)
+			return exit.Usagef("%s is a container or has a TTL, which --legacy cannot create", r.Path)
 		}
 		if len(r.ACL) == 0 || backup.IsStandardACL(r.ACL) || checked[aclKey(r.ACL)] {
 			continue
@@ -312,5 +312,5 @@ func ConfirmOverwrites(confirm func(question string) error, plans ...*Plan) erro
 	if overwrites == 0 {
 		return nil
 	}
-	return confirm(fmt.Sprintf("%d changes, of which %d change or delete what is there. Go on?", changes, overwrites))
+	return confirm(fmt.Sprintf("%d changes, of which %d overwrite or delete znodes. Continue?", changes, overwrites))
 }

@@ -57,7 +57,7 @@ func (t Target) PlanRestore(ctx context.Context, r Restoration) (*Plan, error) {
 	}
 	counters, doubtful := backup.NextSequences(list)
 	if len(doubtful) > 0 {
-		t.Report.Notef("%s is not taken for a sequential znode, because its number is too high: "+
+		t.Report.Notef("%s is not treated as a sequential znode, because its number is too high: "+
 			`if it is one, give its parent a higher number as "creates"`, doubtful[0])
 	}
 	p, err := t.plan(ctx, list, counters)

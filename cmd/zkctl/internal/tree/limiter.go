@@ -79,7 +79,7 @@ func (p *Limiter) Allowance(d time.Duration, some int) int {
 func NewLimiter(rate int) (*Limiter, error) {
 	switch {
 	case rate < 0 || rate > int(time.Second):
-		return nil, exit.Usagef("--rate %d: it is a number of znodes a second, or 0", rate)
+		return nil, exit.Usagef("--rate %d: expected a number of znodes per second, or 0", rate)
 	case rate == 0:
 		return nil, nil
 	}

@@ -39,7 +39,7 @@ func parseName(path, kind string) (storedFile, bool) {
 func listFiles(dirs []string, kind string) (list []storedFile, err error) {
 	for _, dir := range dirs {
 		if dir == "" {
-			return nil, exit.Usagef("the name of the directory is empty")
+			return nil, exit.Usagef("the directory name is empty")
 		}
 		if _, err := os.Stat(filepath.Join(dir, "version-2")); err == nil {
 			dir = filepath.Join(dir, "version-2")
@@ -113,10 +113,10 @@ func Load(dirs []string, report transfer.Reporter) (*Tree, error) {
 		if t, err = f.readSnapshot(); err == nil {
 			break
 		}
-		report.Notef("%s is passed over: %v", f.path, err)
+		report.Notef("%s is skipped: %v", f.path, err)
 	}
 	if t == nil {
-		return nil, exit.Usagef("%s: no whole snapshot of a ZooKeeper server is there", strings.Join(dirs, ", "))
+		return nil, exit.Usagef("%s: no complete ZooKeeper snapshot found", strings.Join(dirs, ", "))
 	}
 	for i, f := range logs {
 		if i+1 < len(logs) && logs[i+1].zxid <= t.zxid+1 {

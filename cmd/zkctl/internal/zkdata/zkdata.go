@@ -132,7 +132,7 @@ func readSnapshot(b []byte) (*Tree, error) {
 	}
 	sum := adler32.Checksum(b[:len(b)-len(j.Rest())])
 	if want := j.Long(); j.Err() != nil || want != int64(sum) {
-		return nil, errors.New("its checksum is another")
+		return nil, errors.New("checksum mismatch")
 	}
 	if t.nodes[""] == nil {
 		return nil, errors.New("it has no root")
@@ -288,14 +288,14 @@ func (t *Tree) readLog(b []byte) error {
 		at := len(b) - len(j.Rest())
 		sum, entry := j.Long(), j.Buffer()
 		if end := j.Byte(); j.Err() != nil {
-			return fmt.Errorf("it ends in the middle of the entry at byte %d: was it copied whole?", at)
+			return fmt.Errorf("it ends in the middle of the entry at byte %d: was it copied completely?", at)
 		} else if end == 0 && len(bytes.TrimLeft(j.Rest(), "\x00")) == 0 {
 			return nil
 		} else if end != 'B' {
 			return fmt.Errorf("the entry at byte %d is damaged: it has no end", at)
 		}
 		if sum != int64(adler32.Checksum(entry)) {
-			return fmt.Errorf("the entry at byte %d is damaged: its checksum is another", at)
+			return fmt.Errorf("the entry at byte %d is damaged: checksum mismatch", at)
 		}
 		e := jute.NewDecoder(entry, errTruncated)
 		session, _, zxid := e.Long(), e.Int(), e.Long()

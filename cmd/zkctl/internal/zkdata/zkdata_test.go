@@ -112,7 +112,7 @@ func TestStoppedServer(t *testing.T) {
 		})
 	}
 	with(logs[len(logs)-1], func(b []byte) []byte { return b[:len(bytes.TrimRight(b, "\x00"))-5] }, func(_, _ string, err error) {
-		if err == nil || !strings.Contains(err.Error(), "was it copied whole?") {
+		if err == nil || !strings.Contains(err.Error(), "was it copied completely?") {
 			t.Errorf("a log that is cut: %v", err)
 		}
 	})

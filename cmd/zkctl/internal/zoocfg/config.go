@@ -90,7 +90,7 @@ func (c *Config) TakeDirs() (dirs []Setting, err error) {
 		case s.Value[0] == '"' || s.Value[0] == '\'':
 			return nil, s.Errorf("values have no quotes here")
 		case strings.Contains(s.Value, " #") || strings.Contains(s.Value, "\t#"):
-			return nil, s.Errorf("%q is no likely directory%s", s.Value, commentHint(s.Value))
+			return nil, s.Errorf("%q does not look like a directory%s", s.Value, commentHint(s.Value))
 		default:
 			dirs = append(dirs, s)
 		}

@@ -37,6 +37,10 @@ func uses() map[string]func(ctx context.Context, s *zk.Session, p string) error 
 				return []zk.Op{zk.OpCreate(p+"/made", nil, zk.Persistent)}, nil
 			}})
 		},
+		"OpenQueue": func(ctx context.Context, s *zk.Session, p string) error {
+			_, err := recipes.OpenQueue(ctx, s, p, 0)
+			return err
+		},
 		"Revoke": func(ctx context.Context, s *zk.Session, p string) error {
 			return recipes.Revoke(ctx, s, recipes.Contender{Path: p})
 		},

@@ -32,6 +32,12 @@ func createContender(ctx context.Context, s *zk.Session, steps ...zk.Op) (*conte
 // createContenderN is createContender for n znodes, which the last n operations
 // create.
 func createContenderN(ctx context.Context, s *zk.Session, n int, steps ...zk.Op) (*contender, error) {
+	return createContenderUndo(ctx, s, n, nil, steps...)
+}
+
+// createContenderUndo is createContenderN that applies undo when it deletes a
+// znode that was created late.
+func createContenderUndo(ctx context.Context, s *zk.Session, n int, undo []zk.Op, steps ...zk.Op) (*contender, error) {
 	made := func(results []zk.Result) *contender {
 		results = results[len(results)-n:]
 		c := &contender{s: s, path: results[0].Path, token: zk.Token(results[0].Stat.Czxid)}
@@ -42,7 +48,7 @@ func createContenderN(ctx context.Context, s *zk.Session, n int, steps ...zk.Op)
 	}
 	results, err := s.TxnLate(ctx, func(results []zk.Result, err error) {
 		if err == nil {
-			made(results).removeDetached()
+			made(results).removeDetached(undo...)
 		}
 	}, steps...)
 	if err != nil {

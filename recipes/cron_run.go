@@ -199,7 +199,8 @@ func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronReco
 			defer cancel()
 		}
 	}
-	err := r.call(running, &Tick{Held: h, Time: rec.Last.In(r.ticks.zone), Attempt: rec.Attempt})
+	tick := &Tick{Held: h, Time: rec.Last.In(r.ticks.zone), Attempt: rec.Attempt}
+	err := timed(ctx, s, cronRun, r.cron.Path, func() error { return r.call(running, tick) })
 	if lost := h.Err(); lost != nil {
 		r.log.Warn("cron job interrupted: leadership lost", "tick", rec.Last, "attempt", rec.Attempt, "err", lost)
 		<-ctx.Done() // it follows h

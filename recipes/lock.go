@@ -61,11 +61,12 @@ func NewLock(s zk.SessionSource, path string) *Lock { return &Lock{Session: s, P
 // and those of every write. Whatever the error is, nothing is left in the wait
 // queue. While the session is suspended, it keeps its place, but does not get
 // the lock.
-func (l *Lock) Acquire(ctx context.Context) (*Held, error) {
+func (l *Lock) Acquire(ctx context.Context) (_ *Held, err error) {
 	s, err := l.session(ctx, "lock")
 	if err != nil {
 		return nil, err
 	}
+	defer recordWait(ctx, s, l.Path, time.Now(), &err)
 	c, err := createContender(ctx, s, l.createOp(s))
 	if err != nil {
 		return nil, err

@@ -5,6 +5,7 @@ package recipes
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/zk/zk"
 )
@@ -30,7 +31,7 @@ import (
 // and one wake-up on each path. While it waits it has a goroutine for each
 // path. Errors are those of Lock.Acquire. Whatever the error is, nothing is
 // left in any wait queue.
-func LockAll(ctx context.Context, src zk.SessionSource, paths ...string) (*Held, error) {
+func LockAll(ctx context.Context, src zk.SessionSource, paths ...string) (_ *Held, err error) {
 	if len(paths) == 0 {
 		return nil, badArgument("lock all", "", "no paths")
 	}
@@ -47,6 +48,7 @@ func LockAll(ctx context.Context, src zk.SessionSource, paths ...string) (*Held,
 		locks[i] = NewLock(s, path)
 		steps[i] = locks[i].createOp(s)
 	}
+	defer recordWait(ctx, s, paths[0], time.Now(), &err)
 	c, err := createContenderN(ctx, s, len(steps), steps...)
 	if err != nil {
 		return nil, err

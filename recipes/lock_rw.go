@@ -8,6 +8,7 @@ import (
 	"errors"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/zk/zk"
 )
@@ -103,11 +104,12 @@ func (l *RWLock) createOp(s *zk.Session, k kind) zk.Op {
 		zk.Ephemeral|zk.Sequential|zk.Parents)
 }
 
-func (l *RWLock) acquire(ctx context.Context, op string, k kind) (*Held, error) {
+func (l *RWLock) acquire(ctx context.Context, op string, k kind) (_ *Held, err error) {
 	s, err := session(ctx, l.Session, op, l.Path)
 	if err != nil {
 		return nil, err
 	}
+	defer recordWait(ctx, s, l.Path, time.Now(), &err)
 	c, err := createContender(ctx, s, l.createOp(s, k))
 	if err != nil {
 		return nil, err

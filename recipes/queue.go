@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -16,10 +17,13 @@ import (
 // Items wait in the order of their priority, then of their number. Items with a
 // delay wait until they are due, and are then in that order among themselves.
 //
-// Consumers may crash. Receive claims an item, others then pass over it, and
+// Consumers may crash. Receive claims an item, other consumers then skip it, and
 // Message.Ack removes it. If a consumer dies or loses its session, it loses its
-// claims, and the items are received again. Take removes an item before it
-// returns it, so it delivers at most once.
+// claims, and the items are received again. So Receive delivers at least
+// once. Take removes an item before it returns it, so it delivers at most once.
+//
+// Most programs need only Enqueue and Work, which add deduplication, retries
+// and a dead-letter queue. Jobs, Stats, Redrive and Delete are for operators.
 //
 // Layout Kazoo, the default, is that of kazoo's LockingQueue:
 // PATH/entries/entry-PPP-SEQ, persistent, and for each claim PATH/taken/ with
@@ -39,6 +43,10 @@ import (
 // with one. Ids and priorities follow Curator: its priorities may be negative,
 // and in an id / and | become _. A Queue does not see items that were put in
 // another layout.
+//
+// Deduplication keys are in PATH/keys/, and the errors of dead letters in
+// PATH/errors/. In Curator's layouts they are in PATH-keys/ and PATH-errors/.
+// An entry's data is always the item alone, so other consumers need neither.
 //
 // Cost: one write to put, two to receive and acknowledge, one to take. No list
 // is read, however long the queue is. In Curator's layouts the first claim
@@ -75,7 +83,7 @@ func NewQueue[T any](s zk.SessionSource, path string) *Queue[T] {
 
 // shard holds what differs for a queue that is part of a ShardedQueue.
 type shard struct {
-	locks string // the directory of its claims
+	root string // the ShardedQueue's path
 }
 
 func (q *Queue[T]) codec() Codec[T] {
@@ -122,10 +130,22 @@ func (q *Queue[T]) entries() string {
 
 func (q *Queue[T]) claims() string {
 	if q.shard != nil {
-		return q.shard.locks
+		return join(q.shard.root+"-locks", base(q.Path))
 	}
 	_, claims := q.names().dirs(q.Path)
 	return claims
+}
+
+// sideDir returns the directory for what the queue stores besides its entries
+// and claims. Curator's consumers expect only entries below PATH.
+func (q *Queue[T]) sideDir(name string) string {
+	switch {
+	case q.shard != nil:
+		return q.shard.root + "-" + name
+	case q.entries() == q.Path:
+		return q.Path + "-" + name
+	}
+	return join(q.Path, name)
 }
 
 func (q *Queue[T]) entryPath(e entry) string { return join(q.entries(), e.name) }
@@ -135,9 +155,9 @@ func (q *Queue[T]) dir(s *zk.Session) entryDir {
 }
 
 // Put puts an item at the end of the queue, in layout Kazoo with priority 100.
-// If the queue is full, it waits for room until ctx ends. Errors: the codec's,
+// If the queue is full, it waits for room until ctx is done. Errors: the codec's,
 // ctx's, and those of every write; ErrMismatch if the queue is full of znodes
-// that are no items. zk.MaybeApplied tells you whether the item may be in the
+// that are not items. zk.MaybeApplied tells you whether the item may be in the
 // queue.
 func (q *Queue[T]) Put(ctx context.Context, item T) error {
 	return q.put(ctx, placement{prio: noPriority}, item)
@@ -212,18 +232,33 @@ func (q *Queue[T]) PutOps(items ...T) ([]zk.Op, error) {
 }
 
 func (q *Queue[T]) steps(prefix string, missing zk.CreateMode, items []T) ([]zk.Op, error) {
-	var ops []zk.Op
+	encoded := make([][]byte, len(items))
+	for i, item := range items {
+		var err error
+		if encoded[i], err = q.encode(item); err != nil {
+			return nil, err
+		}
+	}
+	return q.createOps(prefix, missing, encoded...), nil
+}
+
+func (q *Queue[T]) encode(item T) ([]byte, error) {
+	data, err := q.codec().Encode(item)
+	if err != nil {
+		return nil, fmt.Errorf("recipes: encoding an item for %s: %w", q.Path, err)
+	}
+	return data, nil
+}
+
+// createOps returns the operations that add encoded items, if there is room.
+func (q *Queue[T]) createOps(prefix string, missing zk.CreateMode, items ...[]byte) (ops []zk.Op) {
 	if q.MaxItems > 0 {
 		ops = append(ops, zk.OpCheckChildren(q.entries(), zk.LessEq, q.MaxItems-len(items)))
 	}
-	for _, item := range items {
-		data, err := q.codec().Encode(item)
-		if err != nil {
-			return nil, fmt.Errorf("recipes: encoding an item for %s: %w", q.Path, err)
-		}
+	for _, data := range items {
 		ops = append(ops, zk.OpCreate(join(q.entries(), prefix), q.names().pack(data), zk.Sequential|missing))
 	}
-	return ops, nil
+	return ops
 }
 
 func (q *Queue[T]) put(ctx context.Context, p placement, items ...T) error {
@@ -234,31 +269,45 @@ func (q *Queue[T]) put(ctx context.Context, p placement, items ...T) error {
 	if q.MaxItems > 0 && len(items) > q.MaxItems {
 		return badArgument("put", q.Path, fmt.Sprintf("%d items never fit into a queue of %d", len(items), q.MaxItems))
 	}
-	names := q.names()
-	prefix, err := names.prefix(p, s.Now())
-	if err != nil {
-		return badArgument("put", q.Path, err.Error())
-	}
-	ops, err := q.steps(prefix, names.missing(), items)
+	ops, err := q.placeOps(s, p, items...)
 	if err != nil {
 		return err
 	}
 	return onSession(ctx, q.Session, "put", q.Path, func(s *zk.Session) error {
-		for {
-			_, err := s.Txn(ctx, ops...)
-			switch {
-			case errors.Is(err, zk.ErrGuard):
-				err = q.waitRoom(ctx, s, q.MaxItems-len(items))
-			case noNode(err) && q.shard == nil:
-				err = establish(ctx, s, q.entries(), zk.Persistent)
-			default:
-				return err
-			}
-			if err != nil {
-				return err
-			}
-		}
+		return q.insert(ctx, s, nil, ops, len(items))
 	})
+}
+
+// placeOps returns the operations for insert that add items at p.
+func (q *Queue[T]) placeOps(s *zk.Session, p placement, items ...T) ([]zk.Op, error) {
+	prefix, err := q.names().prefix(p, s.Now())
+	if err != nil {
+		return nil, badArgument("put", q.Path, err.Error())
+	}
+	return q.steps(prefix, q.names().missing(), items)
+}
+
+// insert runs one transaction of before and of ops, which add n entries. It
+// waits for room, and creates a missing directory. If one of before fails, it
+// returns that error.
+func (q *Queue[T]) insert(ctx context.Context, s *zk.Session, before, ops []zk.Op, n int) error {
+	for {
+		_, err := s.Txn(ctx, slices.Concat(before, ops)...)
+		txn, ok := errors.AsType[*zk.TxnError](err)
+		switch {
+		case ok && txn.Index < len(before):
+			return err
+		case errors.Is(err, zk.ErrGuard):
+			err = q.waitRoom(ctx, s, q.MaxItems-n)
+		case noNode(err) && q.shard == nil:
+			err = establish(ctx, s, q.entries(), zk.Persistent)
+		default:
+			return err
+		}
+		if err != nil {
+			return err
+		}
+	}
 }
 
 // waitRoom returns once there are at most limit entries.
@@ -311,7 +360,7 @@ func (q *Queue[T]) Peek(ctx context.Context) (item T, ok bool, err error) {
 		return item, false, err
 	}
 	for {
-		e, _, err := q.pickEntry(ctx, s, false)
+		e, _, err := q.pickEntry(ctx, s, pickPeek)
 		if err != nil || e.name == "" {
 			return item, false, err
 		}
@@ -324,7 +373,7 @@ func (q *Queue[T]) Peek(ctx context.Context) (item T, ok bool, err error) {
 }
 
 // Remove deletes the entries that have this id and are not claimed, and returns
-// how many there were. Entries that were given back with a delay are looked for
+// how many there were. Entries that were returned with a delay are looked for
 // one by one, among all that are not due. It is one write for each entry, and
 // not one for all. If it fails, removed entries are gone, and perhaps one more
 // if zk.MaybeApplied is true. It finds the entries that this member knows.
@@ -340,11 +389,10 @@ func (q *Queue[T]) Remove(ctx context.Context, id string) (removed int, err erro
 		if err != nil {
 			break
 		}
-		_, err = s.Txn(ctx, zk.OpCheckAbsent(q.claimPath(e)), zk.OpDelete(q.entryPath(e), zk.AnyVersion))
-		switch {
+		switch err = q.deleteEntry(ctx, s, "remove", e); {
 		case err == nil:
 			removed++
-		case errors.Is(err, zk.ErrGuard) || noNode(err):
+		case errors.Is(err, ErrNotAcquired) || noNode(err):
 			err = nil
 		}
 	}

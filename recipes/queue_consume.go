@@ -5,7 +5,6 @@ package recipes
 import (
 	"context"
 	"errors"
-	"fmt"
 	"iter"
 	"time"
 
@@ -16,10 +15,19 @@ import (
 // beyond it they are reported again.
 const maxBad = 4096
 
-// pickEntry finds the next entry that is due and unclaimed. If mark is set, the
-// other consumers of this Queue skip it until unmark. If there is none, next is
-// when a delayed entry is due, or zero.
-func (q *Queue[T]) pickEntry(ctx context.Context, s *zk.Session, mark bool) (e entry, next time.Time, err error) {
+// pickMode says what a scan for the next entry is for.
+type pickMode uint8
+
+const (
+	pickPeek      pickMode = iota // the entry is only read
+	pickDecodable                 // it is marked, and must be decodable
+	pickAny                       // it is marked, and decoded after its claim
+)
+
+// pickEntry finds the next entry that is due and unclaimed. If it marks the
+// entry, the other consumers of this Queue skip it until unmark. If there is
+// none, next is when a delayed entry is due, or zero.
+func (q *Queue[T]) pickEntry(ctx context.Context, s *zk.Session, mode pickMode) (e entry, next time.Time, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	var failed error
@@ -42,7 +50,7 @@ func (q *Queue[T]) pickEntry(ctx context.Context, s *zk.Session, mark bool) (e e
 		if err != nil {
 			failed = err
 		}
-		return !claimed && err == nil && !q.knownBad(ctx, s, e)
+		return !claimed && err == nil && (mode == pickAny || !q.knownBad(ctx, s, e))
 	})
 	if err == nil {
 		err = failed
@@ -58,7 +66,7 @@ func (q *Queue[T]) pickEntry(ctx context.Context, s *zk.Session, mark bool) (e e
 	} else if q.skip != nil {
 		q.skip.endScan()
 	}
-	if e.name != "" && mark {
+	if e.name != "" && mode != pickPeek {
 		if q.marked == nil {
 			q.marked = map[string]bool{}
 		}
@@ -99,21 +107,88 @@ func (q *Queue[T]) knownBad(ctx context.Context, s *zk.Session, e entry) bool {
 	return st.Mzxid == as
 }
 
-// storedEntry is an entry as it was read.
+// storedEntry is an entry as it was read, with one of its items selected.
 type storedEntry struct {
 	zk.Znode
-	alone []byte // its first item as an entry of its own
-	rest  []byte // the other items as an entry; nil where there are none
+	items   []string // all items, or the whole data if its framing is invalid
+	invalid error    // why the framing is invalid, or nil
+	failure string   // the path of a dead letter's failure record, or ""
+
+	item []byte // the selected item
+	rest []byte // the other items as an entry; nil if there are none
 }
 
-// removal returns the operations that remove the item if the entry has that
-// version.
+// selectItem returns the entry with item i selected.
+func (e storedEntry) selectItem(names queueLayout, i int) storedEntry {
+	e.item, e.rest = []byte(e.items[i]), nil
+	if len(e.items) > 1 {
+		var rest [][]byte
+		for j, raw := range e.items {
+			if j != i {
+				rest = append(rest, []byte(raw))
+			}
+		}
+		e.rest = names.pack(rest...)
+	}
+	return e
+}
+
+// removal returns the operations that remove the selected item if the entry has
+// that version.
 func (e storedEntry) removal(version int32) []zk.Op {
 	steps := deleteOps(e.Path, zk.Token(e.Stat.Czxid), version)
 	if e.rest != nil { // a new znode wakes consumers and resets Redelivered
-		steps = append(steps, zk.OpCreate(e.Path, e.rest, zk.Persistent))
+		return append(steps, zk.OpCreate(e.Path, e.rest, zk.Persistent))
+	}
+	if e.failure != "" {
+		steps = append(steps, zk.OpDelete(e.failure, zk.AnyVersion))
 	}
 	return steps
+}
+
+// refundOps returns the operations that keep the current delivery from counting
+// as an attempt. They raise the entry's Version and leave its data as it is,
+// which no other consumer minds.
+func (e storedEntry) refundOps() []zk.Op {
+	return []zk.Op{
+		zk.OpCheckCreated(e.Path, zk.Token(e.Stat.Czxid)), zk.OpSet(e.Path, []byte(e.Data), e.Stat.Version),
+	}
+}
+
+// attemptsOf returns how many of an entry's deliveries count as attempts.
+func attemptsOf(st zk.Stat) int { return max(int(st.Cversion/2-st.Version), 0) }
+
+// load reads an entry without decoding it, and selects its first item.
+func (q *Queue[T]) load(ctx context.Context, s *zk.Session, e entry) (z storedEntry, err error) {
+	z.Path = q.entryPath(e)
+	if z.Data, z.Stat, err = s.GetString(ctx, z.Path); err != nil {
+		return z, preferContextError(ctx, err)
+	}
+	if z.items, z.invalid = q.names().unpack(z.Data); z.invalid != nil {
+		z.items = []string{z.Data}
+	}
+	if path := q.failurePath(e); path != "" {
+		_, found, err := s.Exists(ctx, path)
+		if err != nil && !errors.Is(err, zk.ErrNoAuth) {
+			return z, preferContextError(ctx, err)
+		}
+		if found {
+			z.failure = path
+		}
+	}
+	return z.selectItem(q.names(), 0), nil
+}
+
+// decode decodes item i of an entry. The error is a *DecodeError.
+func (q *Queue[T]) decode(z storedEntry, i int) (item T, err error) {
+	if err = z.invalid; err == nil {
+		item, err = q.codec().Decode([]byte(z.items[i]))
+	}
+	if err != nil {
+		var zero T
+		return zero, &DecodeError{z.Path, z.Stat.Mzxid, err}
+	}
+	return item, nil
 }
 
 // read decodes an entry. If that fails, the entry is reported once, then
@@ -121,37 +196,24 @@ func (e storedEntry) removal(version int32) []zk.Op {
 // entry: read returns the first that decodes, so that a bad item does not block
 // the others.
 func (q *Queue[T]) read(ctx context.Context, s *zk.Session, e entry) (item T, z storedEntry, err error) {
-	path := q.entryPath(e)
-	data, st, err := s.GetString(ctx, path)
-	if err != nil {
-		return item, z, preferContextError(ctx, err)
+	if z, err = q.load(ctx, s, e); err != nil {
+		return item, z, err
 	}
-	names := q.names()
-	items, err := names.unpack(data)
-	for i, raw := range items {
-		one, cannot := q.codec().Decode([]byte(raw))
-		if cannot != nil {
-			if err == nil {
-				err = cannot
-			}
-			continue
+	for i := range z.items {
+		one, failed := q.decode(z, i)
+		switch {
+		case failed == nil && i == 0:
+			return one, z, nil
+		case failed == nil:
+			return one, z.selectItem(q.names(), i), nil
+		case err == nil:
+			err = failed
 		}
-		z = storedEntry{Znode: zk.Znode{Path: path, Data: data, Stat: st}, alone: names.pack([]byte(raw))}
-		if len(items) > 1 {
-			var rest [][]byte
-			for j, raw := range items {
-				if j != i {
-					rest = append(rest, []byte(raw))
-				}
-			}
-			z.rest = names.pack(rest...)
-		}
-		return one, z, nil
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.noteBad(e.name, st.Mzxid)
-	return item, z, &DecodeError{path, st.Mzxid, err}
+	q.noteBad(e.name, z.Stat.Mzxid)
+	return item, z, err
 }
 
 // noteBad records that this version of a znode is being reported, so that it is
@@ -164,10 +226,10 @@ func (q *Queue[T]) noteBad(what string, as zk.Zxid) {
 }
 
 // next waits for an entry that is free, and marks it.
-func (q *Queue[T]) next(ctx context.Context, s *zk.Session) (e entry, err error) {
+func (q *Queue[T]) next(ctx context.Context, s *zk.Session, mode pickMode) (e entry, err error) {
 	err = q.idle.awaitEntry(ctx, s, zk.WatchChildSet, [2]string{q.entries(), q.claims()},
 		func() (found bool, next time.Time, err error) {
-			e, next, err = q.pickEntry(ctx, s, true)
+			e, next, err = q.pickEntry(ctx, s, mode)
 			return e.name != "", next, err
 		})
 	return e, err
@@ -175,16 +237,20 @@ func (q *Queue[T]) next(ctx context.Context, s *zk.Session) (e entry, err error)
 
 // Receive waits for an item and claims it. Errors: ctx's; that of a *zk.Session
 // if it ends; *DecodeError for an entry that cannot be decoded, or whose claim
-// no session owns, so that it would stay for ever (ErrMismatch); and those of
-// every write. Each such entry is reported once and then passed over. After an
+// no session owns, so that it would never be released (ErrMismatch); and those
+// of every write. Each such entry is reported once and then skipped. After an
 // error no claim is left.
 func (q *Queue[T]) Receive(ctx context.Context) (*Message[T], error) {
+	return q.receive(ctx, pickDecodable)
+}
+
+func (q *Queue[T]) receive(ctx context.Context, mode pickMode) (*Message[T], error) {
 	var m *Message[T]
 	err := q.onSession(ctx, "receive", func(s *zk.Session) error {
 		for m == nil {
-			e, err := q.next(ctx, s)
+			e, err := q.next(ctx, s, mode)
 			if err == nil {
-				m, err = q.claimMarked(ctx, s, e, &q.idle)
+				m, err = q.claimMarked(ctx, s, e, mode, &q.idle)
 			}
 			if err != nil {
 				return err
@@ -198,64 +264,64 @@ func (q *Queue[T]) Receive(ctx context.Context) (*Message[T], error) {
 // claimMarked claims an entry that pickEntry has marked, and unmarks it. If
 // that fails or the codec panics, it wakes the consumers in watching.
 func (q *Queue[T]) claimMarked(
-	ctx context.Context, s *zk.Session, e entry, watching *idleConsumers,
+	ctx context.Context, s *zk.Session, e entry, mode pickMode, watching *idleConsumers,
 ) (m *Message[T], err error) {
 	left := true
 	defer func() { q.unmark(e, left, watching) }()
-	m, err = q.claim(ctx, s, e)
+	m, err = q.claim(ctx, s, e, mode)
 	left = err != nil
 	return m, err
 }
 
 // claim tries to claim an entry, and returns nil if another consumer was
 // faster. Each claim raises the entry's Cversion, which counts the deliveries.
-func (q *Queue[T]) claim(ctx context.Context, s *zk.Session, e entry) (*Message[T], error) {
-	item, z, err := q.read(ctx, s, e)
+func (q *Queue[T]) claim(ctx context.Context, s *zk.Session, e entry, mode pickMode) (m *Message[T], err error) {
+	m = &Message[T]{queue: q, entry: e}
+	if mode == pickAny {
+		m.stored, err = q.load(ctx, s, e)
+	} else {
+		m.Value, m.stored, err = q.read(ctx, s, e)
+	}
 	if noNode(err) {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	data := fmt.Appendf(nil, "%s %v", s.Member().ID(), s.ID())
-	steps := append([]zk.Op{zk.OpCheckCreated(z.Path, zk.Token(z.Stat.Czxid))}, touchOps(z.Path)...)
-	c, err := createContender(ctx, s,
-		append(steps, zk.OpCreate(q.claimPath(e), data, zk.Ephemeral|q.names().missing()))...)
+	z := m.stored
+	steps := append(unchangedOps(z.Path, zk.Token(z.Stat.Czxid), z.Stat.Version), touchOps(z.Path)...)
+	steps = append(steps, zk.OpCreate(q.claimPath(e), contenderData(s, nil), zk.Ephemeral|q.names().missing()))
+	refund := z.refundOps() // a claim that never reaches the caller is not an attempt
+	c, err := createContenderUndo(ctx, s, 1, refund, steps...)
 	switch {
-	case errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrNodeExists):
+	case isConflict(err):
 		return nil, nil
 	case noNode(err):
 		return nil, preferContextError(ctx, establish(ctx, s, q.claims(), zk.Persistent))
 	case err != nil:
 		return nil, err
 	}
+	st, _, err := s.Exists(ctx, z.Path)
+	if err != nil {
+		c.removeAsync(refund...)
+		return nil, preferContextError(ctx, err)
+	}
 	r, err := newGrant(*c)
 	switch {
 	case errors.Is(err, zk.ErrSuspended):
-		c.removeAsync()
+		c.removeAsync(refund...)
 		return nil, preferContextError(ctx, awaitActive(ctx, s))
 	case noNode(err):
 		return nil, nil
 	case err != nil:
 		return nil, err
 	}
-	st, _, err := s.Exists(ctx, z.Path)
-	if err != nil {
-		r.free()
-		return nil, preferContextError(ctx, err)
-	}
-	return &Message[T]{
-		Value:      item,
-		Held:       &Held{grant: r},
-		queue:      q,
-		entry:      e,
-		stored:     z,
-		deliveries: int(st.Cversion / 2),
-	}, nil
+	m.Held, m.deliveries, m.attempts = &Held{grant: r}, int(st.Cversion/2), attemptsOf(st)
+	return m, nil
 }
 
-// Messages yields what Receive returns, until ctx ends or there is an error.
-// After a *DecodeError it goes on.
+// Messages yields what Receive returns, until ctx is done or there is an
+// error. After a *DecodeError it continues.
 func (q *Queue[T]) Messages(ctx context.Context) iter.Seq2[*Message[T], error] {
 	return func(yield func(*Message[T], error) bool) {
 		for {
@@ -274,7 +340,7 @@ func (q *Queue[T]) Messages(ctx context.Context) iter.Seq2[*Message[T], error] {
 func (q *Queue[T]) Take(ctx context.Context) (item T, err error) {
 	err = q.onSession(ctx, "take", func(s *zk.Session) error {
 		for ok := false; !ok; {
-			e, err := q.next(ctx, s)
+			e, err := q.next(ctx, s, pickDecodable)
 			if err == nil {
 				item, ok, err = q.take(ctx, s, e)
 			}
@@ -292,7 +358,7 @@ func (q *Queue[T]) Take(ctx context.Context) (item T, err error) {
 func (q *Queue[T]) TryTake(ctx context.Context) (item T, ok bool, err error) {
 	err = q.onSession(ctx, "take", func(s *zk.Session) error {
 		for current := false; !ok; {
-			e, _, err := q.pickEntry(ctx, s, true)
+			e, _, err := q.pickEntry(ctx, s, pickDecodable)
 			switch {
 			case err != nil:
 				err = preferContextError(ctx, err)

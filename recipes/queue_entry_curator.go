@@ -43,11 +43,11 @@ func (curatorNames) missing() zk.CreateMode { return 0 }
 func (n curatorNames) prefix(p placement, now time.Time) (string, error) {
 	switch {
 	case !p.due.IsZero() && !n.delays:
-		return "", errors.New("in this layout an item has no delay: use CuratorDelay")
+		return "", errors.New("layout Curator does not support delays: use CuratorDelay")
 	case p.id != "" && n.delays:
-		return "", errors.New("in this layout an item has no id: use Curator")
+		return "", errors.New("layout CuratorDelay does not support ids: use Curator")
 	case p.prio != noPriority && n.delays:
-		return "", errors.New("in this layout an item has no priority: use Curator")
+		return "", errors.New("layout CuratorDelay does not support priorities: use Curator")
 	case !p.due.IsZero():
 		return fmt.Sprintf("%s|%08X|", curatorPrefix, hexMillis(p.due, now)), nil
 	case p.id != "":
@@ -197,21 +197,21 @@ func (curatorNames) unpack(data string) (items []string, err error) {
 		return n
 	}
 	if len(rest) < 4 {
-		return nil, errors.New("no version of Curator's items")
+		return nil, errors.New("data is too short for Curator's item format")
 	}
 	if v := number(); v != itemsVersion {
-		return nil, fmt.Errorf("version %#08x of Curator's items, want %#08x", v, itemsVersion)
+		return nil, fmt.Errorf("unknown version %#08x of Curator's item format, want %#08x", v, itemsVersion)
 	}
 	for len(rest) > 0 {
 		mark := rest[0]
 		rest = rest[1:]
 		switch {
 		case mark == itemsEnd && len(items) == 0:
-			return nil, errors.New("no item between Curator's marks")
+			return nil, errors.New("entry in Curator's item format has no items")
 		case mark == itemsEnd:
 			return items, nil
 		case mark != itemMark:
-			return nil, fmt.Errorf("mark %#02x is none of Curator's", mark)
+			return nil, fmt.Errorf("unknown marker %#02x in Curator's item format", mark)
 		case len(rest) < 4:
 			return nil, errTruncated
 		}
@@ -225,4 +225,4 @@ func (curatorNames) unpack(data string) (items []string, err error) {
 	return nil, errTruncated
 }
 
-var errTruncated = errors.New("items in the frame of Curator are cut off")
+var errTruncated = errors.New("entry in Curator's item format is truncated")

@@ -14,7 +14,7 @@ import (
 
 // Message is an item that was received. It is claimed until Ack or Nack, or
 // until the claim is lost: then another consumer may receive it. Releasing it
-// gives it back at once.
+// returns it to the queue at once.
 //
 // Layout: the claim is the ephemeral znode at Path. The item itself stays where
 // it was put until Ack. See Queue.
@@ -27,7 +27,7 @@ import (
 // consumer that dies, or is partitioned for longer than its lease, loses its
 // claims without knowing in time. So put effects into AckWith, or send the
 // claim's Token with them. Redelivered is a hint. A message that you neither
-// acknowledge nor give back stays claimed as long as the session lives. All
+// acknowledge nor release stays claimed as long as the session lives. All
 // methods are safe for concurrent use. If there are several Acks and Nacks at
 // the same time, one counts.
 type Message[T any] struct {
@@ -38,6 +38,7 @@ type Message[T any] struct {
 	entry      entry
 	stored     storedEntry
 	deliveries int
+	attempts   int // the deliveries that were not refunded
 
 	mu      sync.Mutex
 	pending *ack // an Ack whose outcome is still unknown, or nil
@@ -153,7 +154,7 @@ func (m *Message[T]) ackError(err error, own int) error {
 	}
 }
 
-// Nack gives the item back. It can be received again at once, or after some
+// Nack returns the item to the queue. It can be received again at once, or after some
 // time by the ensemble's clock, with the number, priority and id that it had.
 // In layout Curator, which has no delays, a delay is zk.ErrBadArguments, and
 // the claim stays.
@@ -161,12 +162,23 @@ func (m *Message[T]) Nack(ctx context.Context, after time.Duration) error {
 	if ctx == nil {
 		return badArgument("nack", m.Path(), "nil context")
 	}
+	return m.nack(ctx, after, false)
+}
+
+// nack is Nack. If refund is set, this delivery does not count as an attempt.
+func (m *Message[T]) nack(ctx context.Context, after time.Duration, refund bool) error {
+	attempts := m.attempts
+	if refund {
+		attempts--
+	}
 	if after > 0 {
-		later, err := m.delayOps(after)
+		later, err := m.delayOps(after, max(attempts, 0))
 		if err != nil {
 			return err
 		}
 		m.grant.onRelease(later)
+	} else if refund {
+		m.grant.onRelease(m.stored.refundOps())
 	}
 	if err := m.Err(); err != nil && !errors.Is(err, ErrReleased) {
 		return err
@@ -177,25 +189,40 @@ func (m *Message[T]) Nack(ctx context.Context, after time.Duration) error {
 // maxDeliveries bounds the delivery count that a delayed item keeps.
 const maxDeliveries = 100
 
-// delayOps returns the operations that put the item again, with a delay.
-func (m *Message[T]) delayOps(after time.Duration) ([]zk.Op, error) {
-	q, now := m.queue, m.grant.s.Now()
+// delayOps returns the operations that put the item again, with a delay and
+// that many attempts.
+func (m *Message[T]) delayOps(after time.Duration, attempts int) ([]zk.Op, error) {
+	q, z, now := m.queue, m.stored, m.grant.s.Now()
 	prefix, err := q.names().prefix(placement{prio: m.entry.prio, due: now.Add(after), id: m.entry.id}, now)
 	if err != nil {
-		return nil, badArgument("nack", m.stored.Path, err.Error())
+		return nil, badArgument("nack", z.Path, err.Error())
 	}
 	var steps []zk.Op
-	if m.stored.rest != nil && q.MaxItems > 0 { // this adds an entry
+	if z.rest != nil && q.MaxItems > 0 { // this adds an entry
 		steps = append(steps, zk.OpCheckChildren(q.entries(), zk.Less, q.MaxItems))
 	}
-	steps = append(steps, m.stored.removal(zk.AnyVersion)...)
-	if m.stored.rest != nil {
-		return append(steps,
-			zk.OpCreate(join(q.entries(), prefix), m.stored.alone, zk.Sequential|q.names().missing())), nil
+	if m.entry.id != "" { // a dead letter keeps its id, and so its failure record
+		z.failure = ""
 	}
+	steps = append(steps, z.removal(zk.AnyVersion)...)
+	data := q.names().pack(z.item)
+	if z.invalid != nil {
+		data = z.item
+	}
+	if z.rest != nil {
+		return append(steps, zk.OpCreate(join(q.entries(), prefix), data, zk.Sequential|q.names().missing())), nil
+	}
+	// The new znode gets the old one's counts: Cversion for the deliveries, and
+	// Version for the refunds. Only the last write carries the data.
+	deliveries := min(m.deliveries, maxDeliveries)
+	versions := make([][]byte, 1+deliveries-min(attempts, deliveries))
+	versions[len(versions)-1] = data
 	path := join(q.entries(), prefix+fmt.Sprintf("%010d", m.entry.seq)) // no other entry ever has this number
-	steps = append(steps, zk.OpCreate(path, m.stored.alone, q.names().missing()))
-	for range min(m.deliveries, maxDeliveries) { // restores the delivery count
+	steps = append(steps, zk.OpCreate(path, versions[0], q.names().missing()))
+	for _, data := range versions[1:] {
+		steps = append(steps, zk.OpSet(path, data, zk.AnyVersion))
+	}
+	for range deliveries {
 		steps = append(steps, touchOps(path)...)
 	}
 	return steps, nil

@@ -79,11 +79,32 @@ func (q *ShardedQueue[T]) locks() string { return q.Path + "-locks" }
 // of every write. zk.MaybeApplied tells you whether the item may be in the
 // queue.
 func (q *ShardedQueue[T]) Put(ctx context.Context, item T) error {
+	return q.onShard(ctx, func(shard *Queue[T]) error { return shard.Put(ctx, item) })
+}
+
+// Enqueue is Queue.Enqueue for one of the shards. A key deduplicates across all
+// shards. A Delay is zk.ErrBadArguments.
+func (q *ShardedQueue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOptions) (added bool, err error) {
+	if opt.Delay != 0 {
+		return false, badArgument("enqueue", q.Path, "a sharded queue has no delays")
+	}
+	if err := opt.check(q.Path); err != nil {
+		return false, err
+	}
+	err = q.onShard(ctx, func(shard *Queue[T]) (err error) {
+		added, err = shard.Enqueue(ctx, item, opt)
+		return err
+	})
+	return added, err
+}
+
+// onShard calls put with the shard that is to get a new item.
+func (q *ShardedQueue[T]) onShard(ctx context.Context, put func(shard *Queue[T]) error) error {
 	return q.onSession(ctx, "put", func(s *zk.Session) error {
 		for {
 			shard, err := q.choose(ctx, s)
 			if err == nil {
-				err = shard.put(ctx, placement{prio: noPriority}, item)
+				err = put(shard)
 			}
 			if !noNode(err) && !errors.Is(err, zk.ErrGuard) {
 				return err
@@ -141,11 +162,16 @@ func (q *ShardedQueue[T]) list(ctx context.Context, s *zk.Session) (shards []*Qu
 		return nil, 0, preferContextError(ctx, err)
 	}
 	for _, name := range names {
-		if id, ok := strings.CutPrefix(name, curatorPrefix); ok && isUUID(id) {
+		if isShardName(name) {
 			shards = append(shards, q.named(name))
 		}
 	}
 	return shards, len(names), nil
+}
+
+func isShardName(name string) bool {
+	id, ok := strings.CutPrefix(name, curatorPrefix)
+	return ok && isUUID(id)
 }
 
 // named returns the shard with a name, the same one each time: it knows what
@@ -160,7 +186,7 @@ func (q *ShardedQueue[T]) named(name string) *Queue[T] {
 			Path:    join(q.Path, name),
 			Codec:   q.Codec,
 			Layout:  Curator,
-			shard:   &shard{locks: join(q.locks(), name)},
+			shard:   &shard{root: q.Path},
 		}
 		if q.shards == nil {
 			q.shards = map[string]*Queue[T]{}
@@ -172,9 +198,26 @@ func (q *ShardedQueue[T]) named(name string) *Queue[T] {
 
 // Receive waits for an item in any of the shards, and claims it. Errors: ctx's;
 // that of a *zk.Session if it ends; *DecodeError for an entry that cannot be
-// decoded, which is reported once and then passed over; and those of every
+// decoded, which is reported once and then skipped; and those of every
 // write. After an error no claim is left.
 func (q *ShardedQueue[T]) Receive(ctx context.Context) (*Message[T], error) {
+	return q.receive(ctx, pickDecodable)
+}
+
+// Work is Queue.Work for all shards. Queue.Redrive returns a dead letter to the
+// shard that it came from.
+func (q *ShardedQueue[T]) Work(
+	ctx context.Context, n int, retry Retry[T], do func(ctx context.Context, m *Message[T]) error,
+) error {
+	s, err := session(ctx, q.Session, "work", q.Path)
+	if err != nil {
+		return err
+	}
+	w := worker[T]{path: q.Path, receive: q.receive, retry: retry, do: do}
+	return w.run(ctx, s, n)
+}
+
+func (q *ShardedQueue[T]) receive(ctx context.Context, mode pickMode) (*Message[T], error) {
 	var m *Message[T]
 	err := q.onSession(ctx, "receive", func(s *zk.Session) error {
 		for m == nil {
@@ -182,11 +225,11 @@ func (q *ShardedQueue[T]) Receive(ctx context.Context) (*Message[T], error) {
 			var e entry
 			err := q.idle.awaitEntry(ctx, s, zk.WatchSubtree, [2]string{q.Path, q.locks()},
 				func() (found bool, next time.Time, err error) {
-					shard, e, err = q.pick(ctx, s)
+					shard, e, err = q.pick(ctx, s, mode)
 					return shard != nil, next, err
 				})
 			if err == nil {
-				m, err = shard.claimMarked(ctx, s, e, &q.idle)
+				m, err = shard.claimMarked(ctx, s, e, mode, &q.idle)
 			}
 			if err != nil {
 				return err
@@ -199,7 +242,7 @@ func (q *ShardedQueue[T]) Receive(ctx context.Context) (*Message[T], error) {
 
 // pick finds and marks an entry that is free in one of the shards, beginning
 // with any. The shard is nil if there is none.
-func (q *ShardedQueue[T]) pick(ctx context.Context, s *zk.Session) (*Queue[T], entry, error) {
+func (q *ShardedQueue[T]) pick(ctx context.Context, s *zk.Session, mode pickMode) (*Queue[T], entry, error) {
 	shards, _, err := q.list(ctx, s)
 	if err != nil || len(shards) == 0 {
 		return nil, entry{}, err
@@ -207,7 +250,7 @@ func (q *ShardedQueue[T]) pick(ctx context.Context, s *zk.Session) (*Queue[T], e
 	first := rand.IntN(len(shards))
 	for i := range shards {
 		shard := shards[(first+i)%len(shards)]
-		if e, _, err := shard.pickEntry(ctx, s, true); err != nil || e.name != "" {
+		if e, _, err := shard.pickEntry(ctx, s, mode); err != nil || e.name != "" {
 			return shard, e, err
 		}
 	}

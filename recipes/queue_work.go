@@ -5,23 +5,28 @@ package recipes
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"time"
 
 	"github.com/zk/zk"
 )
 
-// Retry says what happens to an item whose function has failed in Queue.Work.
-// The zero value tries again for ever, the first time after a second.
+// Retry says what happens to a job that fails in Queue.Work. The zero value
+// retries forever, the first time after a second.
 type Retry[T any] struct {
-	// After is the delay before the item is received again; 0 means a second.
-	// It doubles with each delivery, up to an hour.
-	After  time.Duration
-	Times  int       // deliveries before it goes to Failed; 0: no limit
-	Failed *Queue[T] // the dead-letter queue, on the same ensemble; needed with Times
+	// After is the delay before the first retry; 0 means a second. It doubles
+	// with each delivery, up to an hour.
+	After time.Duration
+	// Times is the maximum number of attempts before a job moves to Failed; 0
+	// means no limit. A number above 100 counts as 100.
+	Times int
+	// Failed is the dead-letter queue, which Times requires. Its Path is taken
+	// in the session of the queue that Work is called on.
+	Failed *Queue[T]
 }
 
-// maxRetryDelay bounds the time after which an item that has failed is received again.
+// maxRetryDelay bounds the delay before a retry.
 const maxRetryDelay = time.Hour
 
 func (r *Retry[T]) after(deliveries int) time.Duration {
@@ -32,46 +37,108 @@ func (r *Retry[T]) after(deliveries int) time.Duration {
 	return Backoff{Base: first, Max: maxRetryDelay}.bound(deliveries - 1)
 }
 
-// Work receives items until ctx ends, n at a time, and calls do for each. If do
-// returns nil, the item is acknowledged, even if ctx has ended. If do fails,
-// the item is received again, as retry says, by any consumer that has time.
-// do's context ends when ctx does, or when the claim is lost. If do returns an
-// error because of that, the item is given back at once. do may acknowledge the
-// item itself with Message.AckWith, so that its effect is stored if, and only
-// if, the item is gone.
+// attemptsLeft returns how many attempts may follow the current one. It is
+// negative if the current one is already too many.
+func (r *Retry[T]) attemptsLeft(m *Message[T]) int {
+	if r.Times == 0 {
+		return 1
+	}
+	return min(r.Times, maxDeliveries) - m.attempts
+}
+
+// Work receives jobs until ctx is done, n at a time, and calls do for each. If
+// do returns nil, the job is acknowledged, even if ctx is done. If do fails, the
+// job is retried as retry says, by any worker. Delivery is at least once. do may
+// acknowledge the job itself with Message.AckWith, so that its effect is stored
+// if, and only if, the job is gone.
 //
-// If Session is a *zk.Member, Work goes on after a session has ended. It
-// returns ctx's error when ctx ends, which Ended recognises. If do panics, Work
-// panics with the same value. It also returns an error that would only come
-// again, such as zk.ErrNoAuth. By then all calls of do have returned. Work does
-// not return the errors of do, so let do report them. It logs items that go to
-// retry.Failed, and those that cannot be decoded.
+// do's context is canceled when ctx is, or when the claim is lost. If do returns
+// ctx's error, as in a graceful shutdown, the job is released at once, and that
+// delivery does not count as an attempt. Every other delivery counts, also one
+// that ends because the process crashes or loses its session. So a job that
+// crashes its worker runs at most retry.Times times. A crash uses up an attempt
+// of every job that the process was running.
+//
+// A job without attempts left moves to retry.Failed in one transaction, with
+// its last error and its number of attempts: see Jobs and Redrive. A job that
+// cannot be decoded moves there at once, unchanged. Without retry.Failed it is
+// logged and stays in the queue. If the move fails, as when retry.Failed is
+// full, that is logged and the job is retried.
+//
+// If Session is a *zk.Member, Work resumes after a session has ended. It
+// returns ctx's error when ctx is done, which Ended recognises. If do panics,
+// Work panics with the same value. It also returns an error that would only
+// recur, such as zk.ErrNoAuth. By then all calls of do have returned. Work does
+// not return the errors of do.
 //
 // Cost: that of Receive and Ack, and n goroutines. Layout Curator has no
-// delays. So there an item that has failed stays claimed for that time, and
-// takes up one of the n.
+// delays. So there a failed job stays claimed until its retry, and takes up one
+// of the n.
 func (q *Queue[T]) Work(
 	ctx context.Context, n int, retry Retry[T], do func(ctx context.Context, m *Message[T]) error,
 ) error {
-	if _, err := q.session(ctx, "work"); err != nil {
+	s, err := q.session(ctx, "work")
+	if err != nil {
 		return err
 	}
-	if n < 1 || do == nil || retry.After < 0 || retry.Times < 0 || retry.Times > 0 != (retry.Failed != nil) {
-		return badArgument("work", q.Path, "less than one at a time, a nil function, or a Retry that makes no sense")
+	w := worker[T]{path: q.Path, receive: q.receive, retry: retry, do: do}
+	return w.run(ctx, s, n)
+}
+
+// worker is one call of Work.
+type worker[T any] struct {
+	path    string
+	receive func(context.Context, pickMode) (*Message[T], error)
+	retry   Retry[T]
+	do      func(context.Context, *Message[T]) error
+
+	mode pickMode
+	log  *slog.Logger
+}
+
+func (w *worker[T]) check(n int) error {
+	r, why := w.retry, ""
+	switch {
+	case n < 1:
+		why = "the number of workers must be at least 1"
+	case w.do == nil:
+		why = "nil function"
+	case r.After < 0 || r.Times < 0:
+		why = "Retry.After and Retry.Times cannot be negative"
+	case r.Times > 0 != (r.Failed != nil):
+		why = "Retry.Times and Retry.Failed must be set together"
+	case r.Failed != nil && (r.Failed.names() == nil || zk.ValidPath(r.Failed.Path) != nil):
+		why = "Retry.Failed has an invalid Layout or Path"
+	default:
+		return nil
+	}
+	return badArgument("work", w.path, why)
+}
+
+// run runs n loops, and stops all of them when the first one ends.
+func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
+	if err := w.check(n); err != nil {
+		return err
+	}
+	w.mode, w.log = pickDecodable, s.Logger().With("queue", w.path)
+	// In a queue that is its own dead-letter queue, an undecodable job would
+	// move in circles.
+	if w.retry.Failed != nil && w.retry.Failed.Path != w.path {
+		w.mode = pickAny
 	}
 	some, stop := context.WithCancel(ctx)
 	defer stop()
 	ends := make(chan workerExit, n)
 	for range n {
 		go func() {
-			end := workerExit{err: errors.New("recipes: the item's function has ended its goroutine")}
+			end := workerExit{err: errors.New("recipes: the job's function called runtime.Goexit")}
 			defer func() {
 				if end.panicked = recover(); end.panicked != nil {
 					end.err = nil
 				}
 				ends <- end
 			}()
-			end.err = Again(some, func(ctx context.Context) error { return q.work(ctx, retry, do) })
+			end.err = Again(some, w.loop)
 		}()
 	}
 	var first workerExit
@@ -89,71 +156,111 @@ func (q *Queue[T]) Work(
 	return first.err
 }
 
-// work is the loop of one worker, on one session.
-func (q *Queue[T]) work(ctx context.Context, retry Retry[T], do func(ctx context.Context, m *Message[T]) error) error {
-	for m, err := range q.Messages(ctx) {
+// loop handles one job after another.
+func (w *worker[T]) loop(ctx context.Context) error {
+	for {
+		m, err := w.receive(ctx, w.mode)
 		if _, bad := errors.AsType[*DecodeError](err); bad {
-			slog.Error("an item cannot be decoded and stays where it is", "err", err)
+			w.log.Error("job cannot be decoded and stays in the queue", "err", err)
 			continue
 		}
 		if err == nil {
-			err = q.handle(ctx, m, retry, do)
+			err = w.handle(ctx, m)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	return nil
 }
 
-// handle runs do on one message, and acknowledges or retries it. A lost claim
-// is not an error, because another consumer gets the item.
-func (q *Queue[T]) handle(
-	ctx context.Context, m *Message[T], retry Retry[T], do func(ctx context.Context, m *Message[T]) error,
-) error {
-	returned := false
+var errCrashed = errors.New("the last attempt did not finish: its worker crashed or lost its session")
+
+// handle runs one job, and then acknowledges, retries or dead-letters it. A
+// lost claim is not an error, because another worker gets the job.
+func (w *worker[T]) handle(ctx context.Context, m *Message[T]) error {
 	defer func() {
-		if !returned {
+		if m.Valid() { // after a panic, or an error that another worker may not get
 			m.Close()
 		}
 	}()
-	under, cancel := m.Context(ctx)
-	defer cancel()
-	failure := do(under, m)
-	returned = true
-	err := withTimeout(m.Session().Timeout(), func(rest context.Context) error {
-		switch {
-		case failure == nil:
-			return m.Ack(rest)
-		case Ended(ctx, failure):
-			return m.Nack(rest, 0)
-		case retry.Times > 0 && m.Deliveries() >= retry.Times:
-			steps, err := retry.Failed.PutOps(m.Value)
-			if err == nil {
-				err = m.AckWith(rest, steps...)
-			}
-			if err == nil || m.Err() != nil {
-				slog.Warn("an item has failed too often",
-					"queue", q.Path, "now in", retry.Failed.Path, "deliveries", m.Deliveries(), "err", failure)
-				return err
-			}
-			slog.Error("an item that has failed too often stays where it is", "queue", q.Path, "err", err)
-		}
-		wait := retry.after(m.Deliveries())
-		if q.Layout == Curator || m.stored.rest != nil {
-			select {
-			case <-time.After(wait):
-			case <-under.Done():
-			}
-			return m.Close()
-		}
-		return m.Nack(rest, wait)
-	})
+	err := w.attempt(ctx, m)
 	if m.Err() != nil || errors.Is(err, ErrBroken) || errors.Is(err, zk.ErrUnavailable) {
 		return nil
 	}
-	if err != nil {
-		m.Close() // another consumer may have the permission
-	}
 	return err
+}
+
+func (w *worker[T]) attempt(ctx context.Context, m *Message[T]) error {
+	left := w.retry.attemptsLeft(m)
+	if left < 0 { // checked before decoding, because that may be what crashes
+		return w.deadLetter(ctx, m, errCrashed, m.attempts-1)
+	}
+	defer func() {
+		if p := recover(); p != nil {
+			if left == 0 { // a failure here is harmless: the next worker moves the job
+				w.moveToFailed(m, fmt.Errorf("panic: %v", p), m.attempts)
+			}
+			panic(p)
+		}
+	}()
+	if w.mode == pickAny {
+		var err error
+		if m.Value, err = m.queue.decode(m.stored, 0); err != nil {
+			return w.deadLetter(ctx, m, fmt.Errorf("cannot decode the job: %w", errors.Unwrap(err)), m.attempts)
+		}
+	}
+	under, cancel := m.Context(ctx)
+	defer cancel()
+	failure := timed(ctx, m.Session(), jobRun, w.path, func() error { return w.do(under, m) })
+	switch {
+	case failure == nil:
+		return withTimeout(m.Session().Timeout(), m.Ack)
+	case Ended(ctx, failure):
+		return w.release(m, 0, true)
+	case left == 0:
+		return w.deadLetter(ctx, m, failure, m.attempts)
+	}
+	return w.retryLater(ctx, m, false)
+}
+
+// deadLetter moves a job to the dead-letter queue. If that fails, the delivery
+// is refunded, so that the next one comes to the same decision with the same
+// error.
+func (w *worker[T]) deadLetter(ctx context.Context, m *Message[T], cause error, attempts int) error {
+	err := w.moveToFailed(m, cause, attempts)
+	if err == nil || m.Err() != nil || zk.MaybeApplied(err) {
+		return err
+	}
+	w.log.Error("job cannot be moved to dead-letter queue", "dlq", w.retry.Failed.Path, "err", err)
+	return w.retryLater(ctx, m, true)
+}
+
+func (w *worker[T]) moveToFailed(m *Message[T], cause error, attempts int) error {
+	return withTimeout(m.Session().Timeout(), func(ctx context.Context) error {
+		if err := w.retry.Failed.addDeadLetter(ctx, m, cause, attempts); err != nil {
+			return err
+		}
+		w.log.Warn("job moved to dead-letter queue", "dlq", w.retry.Failed.Path, "attempts", attempts, "err", cause)
+		w.retry.Failed.sweepFailures(ctx, m.Session())
+		return nil
+	})
+}
+
+// retryLater lets the job be received again after the retry delay.
+func (w *worker[T]) retryLater(ctx context.Context, m *Message[T], refund bool) error {
+	wait := w.retry.after(m.Deliveries())
+	if m.queue.Layout != Curator && m.stored.rest == nil {
+		return w.release(m, wait, refund)
+	}
+	select {
+	case <-time.After(wait):
+	case <-ctx.Done():
+	case <-m.Lost():
+	}
+	return w.release(m, 0, refund)
+}
+
+// release returns the job to the queue, even while Work is stopping.
+func (w *worker[T]) release(m *Message[T], after time.Duration, refund bool) error {
+	return withTimeout(m.Session().Timeout(), func(ctx context.Context) error { return m.nack(ctx, after, refund) })
 }

@@ -81,11 +81,12 @@ func (m *Semaphore) Acquire(ctx context.Context) (*Held, error) { return m.Acqui
 // part of them. They are released together. n must be at least 1, and at most
 // Limit unless that is shared. With a shared limit, it waits until the limit is
 // high enough, and all later callers wait too.
-func (m *Semaphore) AcquireN(ctx context.Context, n int) (*Held, error) {
+func (m *Semaphore) AcquireN(ctx context.Context, n int) (_ *Held, err error) {
 	s, err := m.check(ctx, "acquire", n)
 	if err != nil {
 		return nil, err
 	}
+	defer recordWait(ctx, s, m.Path, time.Now(), &err)
 	for {
 		t, err := m.readState(ctx, s)
 		if err != nil {

@@ -1,0 +1,193 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path"
+	"reflect"
+	"strings"
+	"time"
+
+	"github.com/zk/zk"
+)
+
+// A dead letter is an ordinary entry, so that every consumer can read it. Its
+// error is in a failure record, a znode of its own that the same transaction
+// creates. A mark in the entry's name is the name of the record: the id
+// dead-TOKEN, or the due time in layout CuratorDelay, which has no ids.
+const (
+	deadLetterID  = "dead-"
+	minDueDigits  = 10   // of a time in hex, in layout CuratorDelay
+	maxErrorBytes = 4096 // of the error text in a failure record
+	maxSwept      = 16   // orphaned failure records that one sweep deletes
+)
+
+// failureRecord says why a job is a dead letter, and how to redrive it.
+type failureRecord struct {
+	Error    string `json:"error"`
+	Attempts int    `json:"attempts"`
+
+	// Source is relative to the dead-letter queue, so that it holds for
+	// sessions with any prefix.
+	Source   string `json:"source"`
+	Layout   Layout `json:"layout,omitempty"`
+	MaxItems int    `json:"maxItems,omitempty"`
+	Priority *int   `json:"priority,omitempty"`
+	ID       string `json:"id,omitempty"` // escaped, as in a name
+
+	// Original is the job as the source stored it, if the dead-letter queue has
+	// another codec.
+	Original []byte `json:"original,omitempty"`
+}
+
+// failurePath returns where the failure record of an entry would be, or "" if
+// its name is not that of a dead letter.
+func (q *Queue[T]) failurePath(e entry) string {
+	mark := e.id
+	if q.Layout == CuratorDelay && e.due != 0 {
+		mark = fmt.Sprintf("%08X", e.due)
+	}
+	if strings.HasPrefix(mark, deadLetterID) || q.entries() == q.Path && isHex(mark, max(len(mark), minDueDigits)) {
+		return join(q.sideDir("errors"), mark)
+	}
+	return ""
+}
+
+// readFailure returns an entry's failure record, or nil if it has none that can
+// be read.
+func readFailure(ctx context.Context, s *zk.Session, z storedEntry) (*failureRecord, error) {
+	if z.failure == "" {
+		return nil, nil
+	}
+	stored, err := peek(ctx, s, z.failure)
+	if err != nil {
+		return nil, preferContextError(ctx, err)
+	}
+	var r failureRecord
+	if json.Unmarshal([]byte(stored.Data), &r) != nil || r.Source == "" {
+		return nil, nil
+	}
+	return &r, nil
+}
+
+// relativePath returns the path that leads from one znode to another.
+func relativePath(from, to string) string {
+	up := ""
+	for ; from != "/" && !strings.HasPrefix(to+"/", from+"/"); from = path.Dir(from) {
+		up += "../"
+	}
+	return path.Clean(up + "./" + strings.TrimPrefix(to, from))
+}
+
+// sourcePath returns the path of the queue that a dead letter came from, or ""
+// if that is outside the session's prefix.
+func (r *failureRecord) sourcePath(deadLetters string) string {
+	source := "/" + path.Join(deadLetters[1:], r.Source)
+	if source == "/." {
+		source = "/"
+	}
+	if zk.ValidPath(source) != nil {
+		return ""
+	}
+	return source
+}
+
+// recode converts an item of from into one of to. It reports false, and returns
+// the item unchanged, if both have the same codec or it cannot be decoded. So
+// fields that this program does not know survive.
+func recode[T any](from, to *Queue[T], item []byte) (data []byte, recoded bool, err error) {
+	if c := from.codec(); reflect.ValueOf(c).Comparable() && c == to.codec() {
+		return item, false, nil
+	}
+	value, ok := tryDecode(from.codec(), item)
+	if !ok {
+		return item, false, nil
+	}
+	data, err = to.encode(value)
+	return data, true, err
+}
+
+// tryDecode survives a panic of the codec, which may be why the job is a dead
+// letter.
+func tryDecode[T any](c Codec[T], item []byte) (value T, ok bool) {
+	defer func() { _ = recover() }()
+	value, err := c.Decode(append([]byte{}, item...))
+	return value, err == nil
+}
+
+// addDeadLetter acknowledges m and adds it to q, in one transaction.
+func (q *Queue[T]) addDeadLetter(ctx context.Context, m *Message[T], cause error, attempts int) error {
+	from, text := m.queue, cause.Error()
+	r := failureRecord{
+		Error:    strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "\uFFFD"),
+		Attempts: attempts,
+		Source:   relativePath(q.Path, from.Path),
+		Layout:   from.Layout,
+		MaxItems: from.MaxItems,
+		ID:       m.entry.id,
+	}
+	if m.entry.prio != noPriority {
+		r.Priority = &m.entry.prio
+	}
+	data, recoded, err := recode(from, q, m.stored.item)
+	if err != nil {
+		return err
+	}
+	if recoded {
+		r.Original = m.stored.item
+	}
+	record, err := json.Marshal(r)
+	if err != nil {
+		return err
+	}
+	now := m.Session().Now()
+	for due := now; ; due = due.Add(-time.Millisecond) {
+		p := placement{prio: noPriority, id: fmt.Sprintf("%s%016x", deadLetterID, int64(m.Token()))}
+		if q.Layout == CuratorDelay {
+			p = placement{prio: noPriority, due: due}
+		}
+		prefix, err := q.names().prefix(p, now)
+		if err != nil {
+			return err
+		}
+		e, _ := q.names().parse(prefix + firstSequence)
+		steps := q.createOps(prefix, zk.Parents, data)
+		if at := q.failurePath(e); at != "" {
+			steps = append(steps, zk.OpCreate(at, record, zk.Parents))
+		}
+		// Two dead letters of the same millisecond need different marks.
+		if err = m.AckWith(ctx, steps...); p.id != "" || !errors.Is(err, zk.ErrNodeExists) {
+			return err
+		}
+	}
+}
+
+// firstSequence completes a prefix to a name that can be parsed.
+const firstSequence = "0000000000"
+
+// sweepFailures deletes the oldest failure records if their dead letters are
+// gone. Consumers that do not know the records leave them behind. It ignores
+// errors, because the next dead letter sweeps again.
+func (q *Queue[T]) sweepFailures(ctx context.Context, s *zk.Session) {
+	h, dir := q.dir(s), q.sideDir("errors")
+	if q.Layout == CuratorDelay {
+		h.names = curatorNames{} // reads a due time as an id
+	}
+	var orphans []zk.Op
+	for mark, err := range s.ChildrenSeq(ctx, dir, "") {
+		if err != nil || len(orphans) == maxSwept || q.failurePath(entry{id: mark}) == "" {
+			break
+		}
+		if found, err := h.names.withID(ctx, h, mark); err != nil || len(found) > 0 {
+			break
+		}
+		orphans = append(orphans, zk.OpDelete(join(dir, mark), zk.AnyVersion))
+	}
+	if len(orphans) > 0 {
+		s.Txn(ctx, orphans...)
+	}
+}

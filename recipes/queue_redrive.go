@@ -1,0 +1,139 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/zk/zk"
+)
+
+// Redrive moves dead letters from this queue back to the queues that they came
+// from, and returns how many it has moved. Each keeps its priority and id, and
+// starts again with no attempts. If to is not nil, they go there instead, as
+// new jobs. That also works for jobs that have no Job.Source. The Path of to is
+// taken in this queue's session.
+//
+// names are those of Job.Name. Without names it moves every job that is in the
+// queue when it starts, except claimed ones. Each job moves in one transaction,
+// so it is never lost or duplicated, even if Redrive is called twice at once. If
+// the destination is full, Redrive waits for room until ctx is done.
+//
+// It stops at the first error. Jobs that were moved stay moved, and so may one
+// more if zk.MaybeApplied is true. Errors: zk.ErrNoNode if a named job is not in
+// the queue; ErrNotAcquired if it is claimed; ErrMismatch if a job's source is
+// unknown and to is nil, which without names comes after all other jobs have
+// moved; and those of every write.
+func (q *Queue[T]) Redrive(ctx context.Context, to *Queue[T], names ...string) (moved int, err error) {
+	s, err := q.session(ctx, "redrive")
+	if err != nil {
+		return 0, err
+	}
+	if to != nil && (to.names() == nil || to.MaxItems < 0 || zk.ValidPath(to.Path) != nil) {
+		return 0, badArgument("redrive", q.Path, "the destination has an invalid Layout, MaxItems or Path")
+	}
+	if to != nil && to.Path == q.Path {
+		return 0, badArgument("redrive", q.Path, "the destination is the dead-letter queue itself")
+	}
+	named, err := q.parseNames("redrive", names)
+	if err != nil {
+		return 0, err
+	}
+	dir, _, err := s.Exists(ctx, q.entries(), zk.Linearizable)
+	if err != nil {
+		return 0, preferContextError(ctx, err)
+	}
+	redrive := func(e entry) error {
+		n, err := q.redriveEntry(ctx, s, e, to, dir.Pzxid)
+		moved += n
+		return err
+	}
+	for _, e := range named {
+		if err := redrive(e); err != nil {
+			return moved, err
+		}
+	}
+	if len(names) > 0 {
+		return moved, nil
+	}
+	var skipped error
+	listed := q.dir(s).from(ctx, "", func(e entry) bool {
+		switch err = redrive(e); {
+		case errors.Is(err, errNoSource):
+			skipped, err = err, nil
+		case errors.Is(err, errNoJob), errors.Is(err, ErrNotAcquired):
+			err = nil
+		}
+		return err == nil
+	})
+	return moved, cmp.Or(err, preferContextError(ctx, listed), skipped)
+}
+
+var errNoSource = errors.New("its source queue is unknown, so it needs a destination")
+
+// redriveEntry moves all items of an entry, and returns their number. It treats
+// an entry that was created after newest as missing, so that a job which fails
+// again at once is not redriven in circles.
+func (q *Queue[T]) redriveEntry(
+	ctx context.Context, s *zk.Session, e entry, to *Queue[T], newest zk.Zxid,
+) (moved int, err error) {
+	err = q.removeEntry(ctx, s, "redrive", e, func(z storedEntry, removal []zk.Op) error {
+		if z.Stat.Czxid > newest {
+			return noJob("redrive", z.Path)
+		}
+		r, err := readFailure(ctx, s, z)
+		if err != nil {
+			return err
+		}
+		dest, prefix, err := redriveTarget(q.Path, z, r, to)
+		if err != nil {
+			return err
+		}
+		if dest.MaxItems > 0 && len(z.items) > dest.MaxItems {
+			return badArgument("redrive", z.Path, "the entry has more jobs than the destination can hold")
+		}
+		items := make([][]byte, len(z.items))
+		for i, item := range z.items {
+			switch {
+			case to != nil:
+				if items[i], _, err = recode(q, to, []byte(item)); err != nil {
+					return err
+				}
+			case r.Original != nil:
+				items[i] = r.Original
+			default:
+				items[i] = []byte(item)
+			}
+		}
+		creates := dest.createOps(prefix, dest.names().missing(), items...)
+		if err = dest.insert(ctx, s, removal, creates, len(items)); err == nil {
+			moved = len(items)
+		}
+		return err
+	})
+	return moved, err
+}
+
+// redriveTarget returns the queue that a dead letter is redriven to, and the
+// prefix of its name there.
+func redriveTarget[T any](deadLetters string, z storedEntry, r *failureRecord, to *Queue[T]) (*Queue[T], string, error) {
+	p := placement{prio: noPriority}
+	if to == nil && r != nil {
+		to, p.id = &Queue[T]{Path: r.sourcePath(deadLetters), Layout: r.Layout, MaxItems: r.MaxItems}, r.ID
+		if r.Priority != nil {
+			p.prio = max(*r.Priority, 0) // only Curator's own producers write negative ones
+		}
+	}
+	if to != nil && to.Path != "" && to.names() != nil {
+		prefix, err := to.names().prefix(p, time.Time{})
+		if _, ok := to.names().parse(prefix + firstSequence); ok && err == nil && !strings.Contains(prefix, "/") {
+			return to, prefix, nil
+		}
+	}
+	return nil, "", fmt.Errorf("%w: job %s: %w", ErrMismatch, z.Path, errNoSource)
+}

@@ -1,0 +1,585 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+type (
+	textQueue   = recipes.Queue[string]
+	textMessage = recipes.Message[string]
+)
+
+// eachLayout runs fn with a queue and its dead-letter queue in each layout.
+func eachLayout(t *testing.T, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster, jobs, dead *textQueue)) {
+	for _, layout := range []recipes.Layout{recipes.Kazoo, recipes.Curator, recipes.CuratorDelay} {
+		t.Run(layout.String(), func(t *testing.T) {
+			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				fn(t, ctx, c, &textQueue{Session: c.Member(0), Path: "/app/jobs", Layout: layout},
+					&textQueue{Session: c.Member(0), Path: "/app/dead", Layout: layout})
+			})
+		})
+	}
+}
+
+func withQueues(t *testing.T, fn func(t *testing.T, ctx context.Context, sc *scene, jobs, dead *textQueue)) {
+	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+		fn(t, ctx, sc, recipes.NewQueue[string](sc.s[0], "/app/jobs"), recipes.NewQueue[string](sc.s[0], "/app/dead"))
+	})
+}
+
+// listJobs lists a queue, undecodable jobs included.
+func listJobs[T any](t *testing.T, ctx context.Context, q *recipes.Queue[T]) (list []recipes.Job[T]) {
+	t.Helper()
+	for job, err := range q.Jobs(ctx, "") {
+		if _, bad := errors.AsType[*recipes.DecodeError](err); !bad {
+			must(t, err)
+		}
+		list = append(list, job)
+	}
+	return list
+}
+
+// workUntil runs a worker until q has n jobs, and returns those.
+func workUntil[T any](t *testing.T, ctx context.Context, q *recipes.Queue[T], n int, work func(context.Context) error) []recipes.Job[T] {
+	t.Helper()
+	some, stop := context.WithCancel(ctx)
+	defer stop()
+	done := make(chan error, 1)
+	go func() { done <- work(some) }()
+	eventually(t, fmt.Sprintf("%s does not get %d jobs", q.Path, n), func() bool { return len(listJobs(t, ctx, q)) == n })
+	stop()
+	if err := <-done; !recipes.Ended(some, err) {
+		t.Fatal(err)
+	}
+	return listJobs(t, ctx, q)
+}
+
+// failAll fails every job until dead has n.
+func failAll(t *testing.T, ctx context.Context, jobs, dead *textQueue, times, n int) []recipes.Job[string] {
+	t.Helper()
+	return workUntil(t, ctx, dead, n, func(ctx context.Context) error {
+		return jobs.Work(ctx, 4, recipes.Retry[string]{Times: times, Failed: dead}, func(_ context.Context, m *textMessage) error {
+			return errors.New("cannot send " + m.Value)
+		})
+	})
+}
+
+func wantDeadLetter[T any](t *testing.T, job recipes.Job[T], data, cause string, attempts int) {
+	t.Helper()
+	if string(job.Data) != data || !strings.Contains(job.Error, cause) || job.Attempts != attempts {
+		t.Errorf("dead letter %s after %d attempts with %q, want %s after %d with %q", job.Data, job.Attempts, job.Error, data, attempts, cause)
+	}
+}
+
+func wantNoRecords(t *testing.T, ctx context.Context, m *zk.Member) {
+	t.Helper()
+	for _, path := range below(t, ctx, m, "/") {
+		if strings.Contains(path, "errors/") {
+			t.Errorf("%s is left", path)
+		}
+	}
+}
+
+// Q-S9: a job whose workers die runs Times times, and then becomes a dead letter.
+func TestWorkCrashesAreCounted(t *testing.T) {
+	eachLayout(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, jobs, dead *textQueue) {
+		must(t, jobs.Put(ctx, "poison"))
+		runs := 0
+		got := workUntil(t, ctx, dead, 1, func(some context.Context) error {
+			return jobs.Work(some, 1, recipes.Retry[string]{Times: 3, Failed: dead}, func(_ context.Context, m *textMessage) error {
+				runs++
+				return c.Expire(ctx, m.Session())
+			})
+		})
+		wantDeadLetter(t, got[0], `"poison"`, "crashed", 3)
+		if runs != 3 || got[0].Source != "/app/jobs" || len(listJobs(t, ctx, jobs)) != 0 {
+			t.Errorf("%d runs, source %q", runs, got[0].Source)
+		}
+	})
+}
+
+type panickyCodec struct{ recipes.JSON[string] }
+
+func (panickyCodec) Decode([]byte) (string, error) { panic("bug") }
+
+// Q-S9: a panic of the function, or of the codec, is the dead letter's error.
+func TestWorkPanicsAreCounted(t *testing.T) {
+	for name, codec := range map[string]recipes.Codec[string]{"function": nil, "codec": panickyCodec{}} {
+		t.Run(name, func(t *testing.T) {
+			withQueues(t, func(t *testing.T, ctx context.Context, _ *scene, jobs, dead *textQueue) {
+				jobs.Codec = codec
+				must(t, jobs.Put(ctx, "poison"))
+				for range 3 {
+					func() {
+						defer func() {
+							if p := recover(); p != "bug" {
+								t.Fatalf("panic: %v", p)
+							}
+						}()
+						jobs.Work(ctx, 1, recipes.Retry[string]{Times: 3, Failed: dead}, func(context.Context, *textMessage) error { panic("bug") })
+					}()
+				}
+				got := listJobs(t, ctx, dead)
+				if len(got) != 1 {
+					t.Fatalf("dead letters: %v", got)
+				}
+				wantDeadLetter(t, got[0], `"poison"`, "panic: bug", 3)
+			})
+		})
+	}
+}
+
+// Q-S9: a graceful shutdown uses up no attempt, before or after a retry.
+func TestWorkShutdownIsNoAttempt(t *testing.T) {
+	eachLayout(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, jobs, dead *textQueue) {
+		must(t, jobs.Put(ctx, "slow"))
+		var deliveries []int
+		retry := recipes.Retry[string]{Times: 2, Failed: dead}
+		for range 4 {
+			some, stop := context.WithCancel(ctx)
+			jobs.Work(some, 1, retry, func(ctx context.Context, m *textMessage) error {
+				if deliveries = append(deliveries, m.Deliveries()); m.Deliveries() == 3 {
+					return errors.New("no")
+				}
+				stop()
+				return ctx.Err()
+			})
+			stop()
+		}
+		same(t, "deliveries", deliveries, 1, 2, 3, 4, 5)
+		if got := listJobs(t, ctx, jobs); len(got) != 1 || got[0].Attempts != 1 || got[0].Value != "slow" {
+			t.Fatalf("%+v", got)
+		}
+		wantDeadLetter(t, failAll(t, ctx, jobs, dead, 2, 1)[0], `"slow"`, "cannot send slow", 2)
+	})
+}
+
+// Q-S9: neither does a claim that is committed after its caller has left.
+func TestLateClaimIsNoAttempt(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		at := follower(t, ctx, c)
+		q := newQueue(session(t, ctx, c.Member(at)))
+		must(t, q.Put(ctx, 1))
+		c.Isolate(at)
+		some, stop := context.WithCancel(ctx)
+		late := receiving(some, q)
+		time.Sleep(100 * time.Millisecond)
+		stop()
+		wants(t, (<-late).err, context.Canceled)
+		c.Heal()
+		eventually(t, "the claim is not refunded", func() bool {
+			job := listJobs(t, ctx, q)[0]
+			return dataOf(t, ctx, c.Member(at), "/q/entries/"+job.Name).Stat.Cversion == 2 && !job.Claimed && job.Attempts == 0
+		})
+	})
+}
+
+// Q-S10: undecodable jobs keep their bytes, and decodable ones their unknown fields.
+func TestDeadLettersKeepTheirBytes(t *testing.T) {
+	eachLayout(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, jobs, dead *textQueue) {
+		raw, err := recipes.OpenQueue(ctx, c.Member(0), jobs.Path, jobs.Layout)
+		must(t, err)
+		stored := []string{"\xff{", ` "spaced" `, `"a"`, `"b"`, `"c"`}
+		for _, data := range stored {
+			must(t, raw.Put(ctx, []byte(data)))
+		}
+		_, _, err = jobs.Peek(ctx) // reports the first job, which must not hide it from Work
+		if _, bad := errors.AsType[*recipes.DecodeError](err); !bad {
+			t.Fatal(err)
+		}
+		for _, job := range failAll(t, ctx, jobs, dead, 2, len(stored)) {
+			if job.Value == "" {
+				wantDeadLetter(t, job, stored[0], "cannot decode the job: invalid character", 1)
+			} else {
+				wantDeadLetter(t, job, string(job.Data), "cannot send "+job.Value, 2)
+			}
+		}
+		if st, err := dead.Stats(ctx); st.DeadLetters != len(stored) || err != nil {
+			t.Errorf("%+v, %v", st, err)
+		}
+		tool, err := recipes.OpenQueue(ctx, c.Member(0), dead.Path, 0) // cannot tell CuratorDelay from Curator
+		must(t, err)
+		if n, err := tool.Redrive(ctx, nil); n != len(stored) || err != nil {
+			t.Fatalf("%d redriven, %v", n, err)
+		}
+		var back []string
+		for _, job := range listJobs(t, ctx, jobs) {
+			if back = append(back, string(job.Data)); job.Attempts != 0 || job.Error != "" {
+				t.Errorf("%+v", job)
+			}
+		}
+		if slices.Sort(back); !slices.Equal(back, slices.Sorted(slices.Values(stored))) {
+			t.Errorf("redriven: %q", back)
+		}
+		wantNoRecords(t, ctx, c.Member(0))
+	})
+}
+
+// Q-S10: each item of one of Curator's entries is dead-lettered by itself.
+func TestDeadLettersOfCuratorEntries(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, sc *scene, jobs, dead *textQueue) {
+		jobs.Layout = recipes.Curator
+		for _, data := range []string{"\x00\x01\x00\x01\x01\x00\x00\x00\x01?\x01\x00\x00\x00\x03\"a\"\x02", "unframed"} {
+			_, err := sc.s[0].Create(ctx, "/app/jobs/queue-", []byte(data), zk.Sequential|zk.Parents)
+			must(t, err)
+		}
+		if got := listJobs(t, ctx, jobs); len(got) != 3 || got[0].Name != got[1].Name || got[1].Value != "a" {
+			t.Errorf("%+v", got)
+		}
+		got := failAll(t, ctx, jobs, dead, 1, 3)
+		slices.SortFunc(got, func(a, b recipes.Job[string]) int { return slices.Compare(a.Data, b.Data) })
+		wantDeadLetter(t, got[0], `"a"`, "cannot send a", 1)
+		wantDeadLetter(t, got[1], "?", "cannot decode", 1)
+		wantDeadLetter(t, got[2], "unframed", "Curator", 1)
+	})
+}
+
+type upperCodec struct{}
+
+func (upperCodec) Encode(s string) ([]byte, error) { return []byte(strings.ToUpper(s)), nil }
+func (upperCodec) Decode(b []byte) (string, error) { return strings.ToLower(string(b)), nil }
+
+// Q-S11: a redriven job has its bytes, priority and id, whatever the codec of
+// the dead-letter queue and the prefix of the worker's session.
+func TestRedriveRestoresTheJob(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, sc *scene, _, _ *textQueue) {
+		app := sc.s[0].Sub("/app")
+		jobs, dead := recipes.NewQueue[string](app, "/mail/jobs"), &textQueue{Session: app, Path: "/dead", Codec: upperCodec{}}
+		must(t, jobs.PutID(ctx, "named", "a/b"))
+		must(t, jobs.PutPriority(ctx, "urgent", 0))
+		for _, job := range failAll(t, ctx, jobs, dead, 1, 2) {
+			wantDeadLetter(t, job, strings.ToUpper(job.Value), "cannot send "+job.Value, 1)
+		}
+		must(t, jobs.PutPriority(ctx, "plain", 1))
+		tool, err := recipes.OpenQueue(ctx, sc.s[0], "/app/dead", 0)
+		must(t, err)
+		if source := listJobs(t, ctx, tool)[0].Source; source != "/app/mail/jobs" {
+			t.Errorf("source %q", source)
+		}
+		if n, err := tool.Redrive(ctx, nil); n != 2 || err != nil {
+			t.Fatalf("%d redriven, %v", n, err)
+		}
+		if first, err := jobs.Take(ctx); first != "urgent" || err != nil {
+			t.Errorf("first is %q, %v", first, err)
+		}
+		if n, err := jobs.Remove(ctx, "a/b"); n != 1 || err != nil {
+			t.Errorf("%d have the id, %v", n, err)
+		}
+	})
+}
+
+// Q-S11: concurrent calls move each job once, and wait for room in the source.
+func TestRedriveConcurrently(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, sc *scene, jobs, dead *textQueue) {
+		const n = 6
+		for i := range n {
+			must(t, jobs.Put(ctx, fmt.Sprint(i)))
+		}
+		jobs.MaxItems = 2
+		failAll(t, ctx, jobs, dead, 1, n)
+		var moved atomic.Int64
+		var all sync.WaitGroup
+		for _, s := range sc.s {
+			all.Go(func() {
+				n, err := recipes.NewQueue[string](s, dead.Path).Redrive(ctx, nil)
+				if moved.Add(int64(n)); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		seen := map[string]bool{}
+		for range n {
+			time.Sleep(time.Second)
+			if size, err := jobs.Len(ctx); size > 2 || err != nil {
+				t.Errorf("%d jobs in a queue of 2, %v", size, err)
+			}
+			job, err := jobs.Take(ctx)
+			must(t, err)
+			seen[job] = true
+		}
+		all.Wait()
+		if _, more, _ := jobs.TryTake(ctx); moved.Load() != n || len(seen) != n || more {
+			t.Errorf("%d moved, %d distinct, more: %v", moved.Load(), len(seen), more)
+		}
+	})
+}
+
+func TestRedriveAndDeleteErrors(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, sc *scene, jobs, dead *textQueue) {
+		must(t, dead.Put(ctx, "old")) // as the last release dead-letters a job
+		must(t, jobs.PutAll(ctx, "a", "b"))
+		got := failAll(t, ctx, jobs, dead, 1, 3)
+		claimed, err := dead.Receive(ctx)
+		must(t, err)
+		for name, want := range map[string]error{
+			got[0].Name: recipes.ErrNotAcquired, "entry-100-0000000099": zk.ErrNoNode,
+			"": zk.ErrBadArguments, "entry-100-=../x=-0000000001": zk.ErrBadArguments,
+		} {
+			_, err := dead.Redrive(ctx, nil, name)
+			wants(t, err, want)
+			wants(t, dead.Delete(ctx, name), want)
+		}
+		must(t, claimed.Close())
+		for _, to := range []*textQueue{dead, {Path: "x"}, {Path: "/x", Layout: recipes.Selector}} {
+			_, err = dead.Redrive(ctx, to)
+			wants(t, err, zk.ErrBadArguments)
+		}
+		must(t, dead.Delete(ctx, got[1].Name))
+		n, err := dead.Redrive(ctx, nil)
+		if wants(t, err, recipes.ErrMismatch); n != 1 {
+			t.Errorf("%d redriven past the job without a source", n)
+		}
+		if n, err = dead.Redrive(ctx, jobs, got[0].Name); n != 1 || err != nil || len(listJobs(t, ctx, jobs)) != 2 {
+			t.Errorf("%d redriven, %v", n, err)
+		}
+		wantNoRecords(t, ctx, sc.c.Member(sc.at[0]))
+	})
+}
+
+// Q-S11: Redrive returns although a worker sends the jobs straight back.
+func TestRedriveDoesNotLoop(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, _ *scene, jobs, dead *textQueue) {
+		must(t, jobs.Put(ctx, "a"))
+		must(t, jobs.Put(ctx, "b"))
+		must(t, jobs.Put(ctx, "c"))
+		jobs.MaxItems = 1 // so that Redrive cannot finish before a job is back
+		failAll(t, ctx, jobs, dead, 1, 3)
+		some, stop := context.WithCancel(ctx)
+		var worker sync.WaitGroup
+		defer worker.Wait()
+		defer stop()
+		worker.Go(func() {
+			jobs.Work(some, 1, recipes.Retry[string]{Times: 1, Failed: dead}, func(context.Context, *textMessage) error { return errors.New("no") })
+		})
+		if n, err := dead.Redrive(ctx, nil); n != 3 || err != nil {
+			t.Errorf("%d redriven, %v", n, err)
+		}
+	})
+}
+
+// Q-S10: a dead letter's record goes with it, also if a consumer that does not
+// know records has removed it.
+func TestFailureRecordsAreRemoved(t *testing.T) {
+	eachLayout(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, jobs, dead *textQueue) {
+		must(t, jobs.PutAll(ctx, "a", "b"))
+		failAll(t, ctx, jobs, dead, 1, 2)
+		s := session(t, ctx, c.Member(0))
+		for _, path := range below(t, ctx, c.Member(0), dead.Path) {
+			if recipes.PartOf(path[strings.LastIndex(path, "/")+1:]) == recipes.PartItem {
+				must(t, s.Delete(ctx, path, zk.AnyVersion))
+			}
+		}
+		time.Sleep(time.Second)
+		must(t, jobs.PutAll(ctx, "c", "d"))
+		some, stop := context.WithTimeout(ctx, time.Second)
+		defer stop()
+		jobs.Work(some, 1, recipes.Retry[string]{Times: 1, Failed: dead}, func(context.Context, *textMessage) error { return errors.New("no") })
+		m, err := dead.Receive(ctx)
+		must(t, err)
+		must(t, m.Ack(ctx))
+		if left := listJobs(t, ctx, dead); len(left) != 1 || left[0].Error != "no" {
+			t.Errorf("%+v", left)
+		}
+		_, err = dead.Take(ctx)
+		must(t, err)
+		wantNoRecords(t, ctx, c.Member(0))
+	})
+}
+
+// A job waits while the dead-letter queue is full, and keeps its own error.
+func TestDeadLetterQueueIsFull(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, _ *scene, jobs, dead *textQueue) {
+		dead.MaxItems = 1
+		must(t, dead.Put(ctx, "old"))
+		must(t, jobs.Put(ctx, "a"))
+		workUntil(t, ctx, jobs, 0, func(some context.Context) error {
+			return jobs.Work(some, 1, recipes.Retry[string]{Times: 1, Failed: dead}, func(_ context.Context, m *textMessage) error {
+				if m.Deliveries() == 3 {
+					dead.Take(ctx)
+				}
+				return errors.New(strings.Repeat("é", 5000))
+			})
+		})
+		got := listJobs(t, ctx, dead)[0]
+		if wantDeadLetter(t, got, `"a"`, "é", 1); len(got.Error) != 4096 {
+			t.Errorf("the error has %d bytes", len(got.Error))
+		}
+	})
+}
+
+// Q-S12: of concurrent producers one adds the job, and the key lasts for its
+// window.
+func TestEnqueueDeduplicates(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, sc *scene, jobs, _ *textQueue) {
+		opt := recipes.EnqueueOptions{Key: "order/../7 😀", Window: 5 * time.Second}
+		enqueue := func(want int64) {
+			t.Helper()
+			var added atomic.Int64
+			var all sync.WaitGroup
+			for _, s := range sc.s {
+				all.Go(func() {
+					ok, err := recipes.NewQueue[string](s, jobs.Path).Enqueue(ctx, "a", opt)
+					if err != nil {
+						t.Error(err)
+					} else if ok {
+						added.Add(1)
+					}
+				})
+			}
+			if all.Wait(); added.Load() != want {
+				t.Fatalf("added %d times, want %d", added.Load(), want)
+			}
+			for range want {
+				_, err := jobs.Take(ctx)
+				must(t, err)
+			}
+		}
+		enqueue(1)
+		time.Sleep(4 * time.Second)
+		enqueue(0)
+		time.Sleep(time.Second + 100*time.Millisecond)
+		enqueue(1)
+		residue(t, ctx, sc.c, "/app")
+	})
+}
+
+func TestEnqueueOptions(t *testing.T) {
+	bubble(t, 1, zktest.Config{Base: zk.Config{ReapInterval: time.Hour}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		q := &textQueue{Session: c.Member(0), Path: "/q", MaxItems: 2}
+		for _, opt := range []recipes.EnqueueOptions{
+			{Key: strings.Repeat("k", 513)}, {Window: time.Second}, {Key: "k", Window: -1}, {Key: "k", Window: 1e17}, {Delay: -1},
+		} {
+			_, err := q.Enqueue(ctx, "bad", opt)
+			wants(t, err, zk.ErrBadArguments)
+		}
+		for i, want := range []bool{true, true, false} { // the key is not reaped; a duplicate needs no room
+			if added, err := q.Enqueue(ctx, "a", recipes.EnqueueOptions{Key: ".", Window: time.Second, Delay: 5 * time.Second}); added != want || err != nil {
+				t.Fatalf("%d: %v, %v", i, added, err)
+			}
+			if i == 0 {
+				time.Sleep(2 * time.Second)
+			}
+		}
+		if st, err := q.Stats(ctx); st != (recipes.QueueStats{Jobs: 2}) || err != nil {
+			t.Errorf("%+v, %v", st, err)
+		}
+		if job := listJobs(t, ctx, q)[0]; job.Due.Sub(job.Created).Round(time.Second) != 5*time.Second {
+			t.Errorf("%+v", job)
+		}
+	})
+}
+
+// The age is that of the oldest job that waits, whatever its priority.
+func TestQueueStats(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, _ *scene, jobs, _ *textQueue) {
+		must(t, jobs.Put(ctx, "claimed"))
+		m, err := jobs.Receive(ctx)
+		must(t, err)
+		defer m.Close()
+		must(t, jobs.PutAfter(ctx, "due later", 4*time.Second))
+		time.Sleep(2 * time.Second)
+		must(t, jobs.PutPriority(ctx, "starving", 999))
+		time.Sleep(2 * time.Second)
+		must(t, jobs.PutPriority(ctx, "next", 0))
+		time.Sleep(time.Second)
+		st, err := jobs.Stats(ctx)
+		if st.Age = st.Age.Round(time.Second); st != (recipes.QueueStats{Jobs: 4, Claimed: 1, Age: 3 * time.Second}) || err != nil {
+			t.Errorf("%+v, %v", st, err)
+		}
+		all := listJobs(t, ctx, jobs)
+		if !all[1].Claimed || all[1].Attempts != 1 || all[0].Claimed {
+			t.Errorf("%+v", all)
+		}
+		for job := range jobs.Jobs(ctx, all[1].Name) {
+			if job.Name != all[2].Name {
+				t.Errorf("%s follows %s", job.Name, all[1].Name)
+			}
+			break
+		}
+	})
+}
+
+// A sharded queue deduplicates across shards, and its dead letters return to
+// their shard.
+func TestShardedQueueDeadLetters(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, sc *scene, _, dead *textQueue) {
+		q := &recipes.ShardedQueue[string]{Session: sc.s[0], Path: "/app/sharded", Threshold: 1}
+		for i, key := range []string{"a", "b", "a", "b"} {
+			if added, err := q.Enqueue(ctx, key, recipes.EnqueueOptions{Key: key}); added != (i < 2) || err != nil {
+				t.Fatalf("%d: %v, %v", i, added, err)
+			}
+		}
+		got := workUntil(t, ctx, dead, 2, func(ctx context.Context) error {
+			return q.Work(ctx, 2, recipes.Retry[string]{Times: 2, Failed: dead}, func(context.Context, *textMessage) error { return errors.New("no") })
+		})
+		if n, err := dead.Redrive(ctx, nil, got[0].Name); n != 1 || err != nil {
+			t.Fatalf("%d redriven, %v", n, err)
+		}
+		m, err := q.Receive(ctx)
+		must(t, err)
+		defer m.Close()
+		shard, err := recipes.OpenQueue(ctx, sc.s[0], got[0].Source, 0)
+		must(t, err)
+		if jobs := listJobs(t, ctx, shard); len(jobs) != 1 || !jobs[0].Claimed || m.Value != got[0].Value {
+			t.Errorf("%+v", jobs)
+		}
+		_, err = recipes.OpenQueue(ctx, sc.s[0], q.Path, 0)
+		wants(t, err, recipes.ErrMismatch)
+		_, err = recipes.OpenQueue(ctx, sc.s[0], dead.Path, recipes.Curator)
+		wants(t, err, recipes.ErrMismatch)
+	})
+}
+
+// Timings has lock waits and job runs by outcome, with a bounded number of paths.
+func TestTimings(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		m := c.Member(0)
+		lock := recipes.NewLock(m, "/app/lock")
+		h := acquire(t, ctx, lock)
+		short, cancel := context.WithTimeout(ctx, 2*time.Second)
+		defer cancel()
+		_, err := lock.Acquire(short)
+		wants(t, err, context.DeadlineExceeded)
+		must(t, h.Close())
+		synctest.Wait()
+		for i := range 70 {
+			path := fmt.Sprintf("/z%02d/lock", i)
+			acquire := [...]func(context.Context) (*recipes.Held, error){
+				recipes.NewRWLock(m, path).RLock, recipes.NewSemaphore(m, path, 1).Acquire,
+				func(ctx context.Context) (*recipes.Held, error) { return recipes.LockAll(ctx, m, path) },
+			}[i%3]
+			must(t, recipes.Do(ctx, acquire, func(context.Context, *recipes.Held) error { return nil }))
+		}
+		jobs := recipes.NewQueue[string](m, "/app/jobs")
+		must(t, jobs.Put(ctx, "a"))
+		failAll(t, ctx, jobs, recipes.NewQueue[string](m, "/app/dead"), 2, 1)
+		some, stop := context.WithCancel(ctx)
+		recipes.NewCron(m, "/app/cron", recipes.Every(time.Second)).Run(some, func(context.Context, *recipes.Tick) error { stop(); return nil })
+		var got []string
+		all := recipes.Timings(m)
+		for _, s := range all {
+			if !strings.HasPrefix(s.Path, "/z") {
+				got = append(got, fmt.Sprint(s.Kind, " ", s.Path, " ", s.Outcome, " ", s.Durations.Count, " ", s.Durations.Sum.Round(time.Second)))
+			}
+		}
+		want := []string{"cron /app/cron ok 1 0s", "job /app/jobs error 2 0s", "lock /app canceled 1 2s", "lock /app ok 1 0s", "lock other ok 7 0s"}
+		if !slices.Equal(got, want) || len(all) != len(want)+63 {
+			t.Errorf("%d series: %q", len(all), got)
+		}
+	})
+}

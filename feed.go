@@ -28,9 +28,10 @@ type FeedOptions struct {
 	// deletion, even if the session may read only the parent.
 	Children bool
 
-	// Progress adds Updates without changes, which keep the cursor of a quiet
-	// subtree from getting too old. If there were writes elsewhere, one comes
-	// when the feed has caught up, and then at least every few seconds.
+	// Progress adds Updates without changes, which say that the feed has caught
+	// up with its member. One follows the backlog at the start. While there are
+	// writes elsewhere, more come every few seconds, and keep the cursor of a
+	// quiet subtree from getting too old.
 	Progress bool
 }
 
@@ -233,7 +234,7 @@ func (r *feedReader) next(ctx context.Context) ([]Update, error) {
 			r.cursor, r.stale, first = c.Zxid, p.Stale, end
 		}
 	}
-	if p.Stale != r.stale || r.opt.Progress && p.Through > r.cursor {
+	if p.Stale != r.stale || r.opt.Progress && !p.More && (p.Through > r.cursor || !r.caughtUp) {
 		updates = append(updates, Update{Zxid: p.Through, Stale: p.Stale})
 	}
 	r.cursor, r.stale, r.caughtUp = p.Through, p.Stale, !p.More

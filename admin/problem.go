@@ -55,7 +55,6 @@ var statuses = map[zk.Code]struct {
 	zk.ErrWiped:                   {409, "Wiped"},
 	zk.ErrSessionExpired:          {410, "SessionExpired"},
 	zk.ErrSessionMoved:            {410, "SessionMoved"},
-	zk.ErrCompacted:               {410, "Compacted"},
 	zk.ErrBadVersion:              {412, "BadVersion"},
 	zk.ErrGuard:                   {412, "Guard"},
 	zk.ErrTooLarge:                {413, "TooLarge"},

@@ -27,6 +27,7 @@ var booleans = map[string][]string{
 	"healthz":          {"verbose", "linearizable"},
 	"znodes/v1/*":      {"null", "sequence", "ephemeral"},
 	"api/v1/znodes/*":  {"raw", "stat", "data", "create", "parents", "sequential", "recursive"},
+	"api/v1/watch/*":   {"data"},
 	"api/v1/recipes/*": {"here"},
 	"api/v1/members/*": {"force"},
 }
@@ -38,7 +39,7 @@ var parameters = map[string][]string{
 	"PUT api/v1/znodes/*":     {"view", "version", "create", "parents"},
 	"POST api/v1/znodes/*":    {"mode", "ttl", "sequential", "parents"},
 	"DELETE api/v1/znodes/*":  {"version", "recursive"},
-	"GET api/v1/watch/*":      {"mode", "wait"},
+	"GET api/v1/watch/*":      {"mode", "wait", "after", "data"},
 	"GET api/v1/recipes/*":    {"here"},
 	"POST api/v1/locks/*":     {"wait", "ttl"},
 	"POST api/v1/elections/*": {"wait", "ttl"},

@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/zk/zk"
@@ -17,25 +19,10 @@ import (
 // proxies close silent connections.
 const keepAliveInterval = 15 * time.Second
 
-// eventNames are what changes are called in streams. What is not here ends one,
-// or makes readers begin anew.
-var eventNames = map[zk.EventType]string{
-	zk.EventCreated: "created", zk.EventDeleted: "deleted", zk.EventChanged: "changed", zk.EventChildren: "children",
-	zk.EventOverflow: "resync",
-}
-
-type eventJSON struct {
-	Type string `json:"type"`
-	Path string `json:"path"`
-	Zxid string `json:"zxid"`
-}
-
-func showEvent(ev zk.Event) eventJSON {
-	return eventJSON{eventNames[ev.Type], ev.Path, ev.Zxid.String()}
-}
+var watchKinds = map[string]zk.WatchKind{"subtree": zk.WatchSubtree, "node": zk.WatchNode, "children": zk.WatchChildSet}
 
 // serveWatch sends changes as server-sent events until the caller disconnects.
-// With ?wait= it sends only the next one, as JSON.
+// With ?wait= it sends only the next transaction, as JSON.
 func serveWatch(c *call) error {
 	path, err := c.path()
 	if err != nil {
@@ -49,6 +36,10 @@ func serveWatch(c *call) error {
 	if err != nil {
 		return err
 	}
+	after, err := readCursor(c)
+	if err != nil {
+		return err
+	}
 	s, err := c.session()
 	if err != nil {
 		return err
@@ -58,35 +49,76 @@ func serveWatch(c *call) error {
 	defer cancel()
 	defer c.interruptWrites(ctx)()
 	return withHeartbeats(ctx, s, func(ctx context.Context) error {
-		w, err := s.Watch(ctx, path, map[string]zk.WatchKind{
-			"subtree": zk.WatchSubtree, "node": zk.WatchNode, "children": zk.WatchChildSet,
-		}[mode])
-		if err != nil {
-			return err
+		f := &follower{s: s, path: path, kind: watchKinds[mode], withData: c.has("data")}
+		defer f.close()
+		missed, err := f.open(ctx, after)
+		switch {
+		case err != nil:
+		case c.query.Has("wait"):
+			err = answerPoll(ctx, c, f, missed, wait)
+		default:
+			return streamEvents(ctx, c, f, missed)
 		}
-		defer w.Close()
-		if c.query.Has("wait") {
-			return writeNextEvent(c, w, wait)
+		if err != nil && c.serving.Err() != nil {
+			return errShutdown
 		}
-		return streamEvents(c, w)
+		return err
 	})
 }
 
-func writeNextEvent(c *call, w *zk.Watch, wait time.Duration) error {
+// lostCursor is older than any change that a member keeps.
+const lostCursor zk.Zxid = 1
+
+// readCursor returns the zxid after which the caller wants changes, or 0. The
+// header counts first, because a browser reconnects to the same URL.
+func readCursor(c *call) (after zk.Zxid, err error) {
+	parse := func(text string) (zk.Zxid, bool) {
+		z, err := strconv.ParseUint(strings.TrimPrefix(text, "0x"), 16, 63)
+		return max(zk.Zxid(z), lostCursor), err == nil
+	}
+	var ok bool
+	if c.query.Has("after") {
+		if after, ok = parse(c.query.Get("after")); !ok {
+			return 0, badRequest("after is a zxid such as 0x1f")
+		}
+	}
+	if text := c.r.Header.Get("Last-Event-ID"); text != "" {
+		if after, ok = parse(text); !ok {
+			return lostCursor, nil // an EventSource would give up after an error
+		}
+	}
+	return after, nil
+}
+
+// answerPoll answers with the next transaction that concerns the caller. The
+// header Zk-Zxid has the cursor for the following poll.
+func answerPoll(ctx context.Context, c *call, f *follower, missed bool, wait time.Duration) (err error) {
 	t := time.NewTimer(wait)
 	defer t.Stop()
-	select {
-	case ev, ok := <-w.Events():
-		if !ok && c.serving.Err() != nil {
-			return errShutdown
-		}
-		if !ok || eventNames[ev.Type] == "" {
-			return &zk.Error{Op: "watch", Code: zk.ErrClosed}
-		}
-		return c.writeJSON(http.StatusOK, showEvent(ev))
-	case <-t.C:
-		return c.writeNoContent(nil)
+	var events []eventJSON
+	if missed {
+		events = append(events, f.notice("resync"))
 	}
+	for len(events) == 0 && err == nil {
+		timer := t.C
+		if !f.caughtUp { // however short the wait, the caller gets what has already happened
+			timer = nil
+		}
+		events, err = f.next(ctx, timer)
+	}
+	c.w.Header().Set("Zk-Zxid", f.cursor.String())
+	switch {
+	case err == nil:
+		return c.writeJSON(http.StatusOK, struct {
+			eventJSON
+			Rest []eventJSON `json:"rest,omitempty"`
+		}{events[0], events[1:]})
+	case err != errTimerFired:
+		return err
+	case f.stale:
+		return &zk.Error{Op: "watch", Path: f.path, Code: zk.ErrStale}
+	}
+	return c.writeNoContent(nil)
 }
 
 var errNoStream = reject(http.StatusNotImplemented, "NoStream",
@@ -94,46 +126,51 @@ var errNoStream = reject(http.StatusNotImplemented, "NoStream",
 
 // streamEvents writes until the caller has gone, or the session has. The first
 // event, sync, says that from its zxid on nothing is missed. The event resync
-// says that the caller has to read everything again, as after a reconnect.
-func streamEvents(c *call, w *zk.Watch) error {
+// says that the caller has to read everything again. Between stale and current
+// the member has no contact with a leader.
+func streamEvents(ctx context.Context, c *call, f *follower, missed bool) error {
 	head, out := c.w.Header(), http.NewResponseController(c.w)
 	head.Set("Content-Type", "text/event-stream")
 	head.Set("X-Accel-Buffering", "no") // nginx
 	if c.r.Method == http.MethodHead {
 		return nil
 	}
-	write := func(name string, ev eventJSON) {
+	write := func(ev eventJSON) {
+		id := "id: " + f.cursor.String() + "\n"
+		if ev.More { // a caller that is cut off here gets the whole transaction again
+			id = ""
+		}
 		b, _ := json.Marshal(ev)
-		fmt.Fprintf(c.w, "event: %s\nid: %s\ndata: %s\n\n", name, ev.Zxid, b)
+		fmt.Fprintf(c.w, "event: %s\n%sdata: %s\n\n", ev.Type, id, b)
 	}
 	first := "sync"
-	if c.r.Header.Get("Last-Event-ID") != "" {
+	if missed {
 		first = "resync"
 	}
-	write(first, eventJSON{first, "", w.From().String()})
+	write(f.notice(first))
 	if errors.Is(out.Flush(), http.ErrNotSupported) {
 		return errNoStream
 	}
 	silent := time.NewTicker(keepAliveInterval)
 	defer silent.Stop()
 	for {
-		select {
-		case ev, ok := <-w.Events():
-			if !ok || eventNames[ev.Type] == "" {
-				return nil
-			}
-			write(eventNames[ev.Type], showEvent(ev))
-			if len(w.Events()) > 0 {
-				continue // they go together
-			}
-			if out.Flush() != nil {
-				return nil
-			}
-		case <-silent.C:
-			fmt.Fprint(c.w, ": still here\n\n")
-			if out.Flush() != nil {
-				return nil
-			}
+		wasStale := f.stale
+		events, err := f.next(ctx, silent.C)
+		switch {
+		case err == errTimerFired: // the id keeps the cursor of a quiet path from getting too old
+			fmt.Fprintf(c.w, ": still here\nid: %v\n\n", f.cursor)
+		case err != nil:
+			return nil
+		case f.stale && !wasStale:
+			events = append(events, f.notice("stale"))
+		case wasStale && !f.stale:
+			events = append(events, f.notice("current"))
+		}
+		for _, ev := range events {
+			write(ev)
+		}
+		if out.Flush() != nil {
+			return nil
 		}
 	}
 }

@@ -139,18 +139,19 @@ func BenchmarkOperating(b *testing.B) {
 			}
 			rate, _, _ := median(alone)
 			b.ReportMetric(rate, "writes/s-alone")
-			for _, of := range [...]struct {
-				list []float64
-				name string
-			}{{slower, "%slower"}, {dearer, "%cpu"}} {
-				m, low, high := median(of.list)
-				b.ReportMetric(m, of.name)
-				b.ReportMetric(low, of.name+"-low")
-				b.ReportMetric(high, of.name+"-high")
-			}
+			reportMedian(b, "%slower", slower)
+			reportMedian(b, "%cpu", dearer)
 			b.ReportMetric(0, "ns/op")
 		})
 	}
+}
+
+// reportMedian reports the median of a list, with its confidence interval.
+func reportMedian(b *testing.B, unit string, list []float64) {
+	m, low, high := median(list)
+	b.ReportMetric(m, unit)
+	b.ReportMetric(low, unit+"-low")
+	b.ReportMetric(high, unit+"-high")
 }
 
 // median returns the median of a list, and the bounds between which that of all such lists is, with 95 % confidence.

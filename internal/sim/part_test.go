@@ -60,6 +60,7 @@ func (r *run) kinds() []part {
 		r.shardedPart(),
 		r.providerPart(),
 		r.migrationPart(),
+		r.feedPart(),
 	}
 }
 

@@ -56,6 +56,8 @@ type Config struct {
 	// Make one with zkctl secret or openssl rand -hex 32; one that could be
 	// guessed is refused. Several may be valid at once, separated by white space.
 	// To replace one, first give every instance both, and then only the new one.
+	//
+	// An httpport.Port carries the members over the HTTP server at Addr instead.
 	Secret Secret
 
 	// Transport carries the streams between members. If it is nil, they use Addr,

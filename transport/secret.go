@@ -3,6 +3,7 @@
 package transport
 
 import (
+	"context"
 	"crypto/ed25519"
 	"crypto/hkdf"
 	"crypto/rand"
@@ -13,6 +14,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"math/big"
+	"net"
 	"net/url"
 	"strings"
 	"time"
@@ -45,6 +47,22 @@ func (secret Secret) Listen(id, addr string) (*Transport, error) {
 		return nil, err
 	}
 	return TLS(addr, cfg)
+}
+
+// Wrap is Listen for a listener and a dial function that the program already
+// has, as the function Wrap takes them. It speaks TLS inside their streams.
+func (secret Secret) Wrap(
+	id string, l net.Listener, dial func(ctx context.Context, addr string) (net.Conn, error),
+) (*Transport, error) {
+	cfg, err := secret.Config(id)
+	if err != nil {
+		return nil, err
+	}
+	server, client, err := splitConfig(cfg)
+	if err != nil {
+		return nil, err
+	}
+	return Wrap(l, dial).secure(server, client), nil
 }
 
 // Config returns the configuration that Listen gives to TLS. The key of a CA is

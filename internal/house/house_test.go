@@ -123,7 +123,10 @@ func TestImports(t *testing.T) {
 			return ok && !under(dir, "internal")
 		}},
 		{"they do not know who agrees through them", in("internal/codec", "internal/state", "internal/raftnet", "internal/raftstore"), local("internal/ensemble")},
-		{"a transport imports nothing of ours", in("transport"), func(p string) bool { _, ours := m.local(p); return ours }},
+		{"a transport imports nothing of ours but package transport", in("transport"), func(p string) bool {
+			dir, ours := m.local(p)
+			return ours && dir != "transport"
+		}},
 		{"it sees the public API alone", in("recipes", "wire", "admin", "examples", "zktest", "cmd"), func(p string) bool {
 			return local("internal")(p) && !local("internal/jute", "internal/backup")(p) // these only decode
 		}},

@@ -23,8 +23,8 @@
 //     before they write: [Atomically]; at most N times a second: [Rate].
 //   - Membership: [Presence], [TTLPresence], [Group]; service discovery:
 //     [Registry], [Provider].
-//   - Job queues: [Queue], [ShardedQueue]; a fixed set of items, shared among
-//     all: [Partitioner].
+//   - Job queues: [Queue], [ShardedQueue]; shards, and routing requests to
+//     their owners: [Partitioner].
 //   - All or nothing, by several participants: [TwoPhase].
 //   - The shape of the tree: [Schema], [Model], [Migrate].
 //

@@ -35,6 +35,10 @@ var (
 	// ErrNoLeader means that the election has no leader.
 	ErrNoLeader = errors.New("recipes: no leader")
 
+	// ErrNotOwner means that a request has not reached the owner of its key, and
+	// that it is safe to send it again. See Partitioner.Route.
+	ErrNotOwner = errors.New("recipes: not the owner of the key")
+
 	// ErrOverflow means that a counter's encoding has no room for the value. Nothing has changed.
 	ErrOverflow = errors.New("recipes: counter overflow")
 )

@@ -7,10 +7,8 @@ import (
 	"context"
 	"errors"
 	"hash/fnv"
-	"log/slog"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -18,16 +16,18 @@ import (
 	"github.com/zk/zk"
 )
 
-// Partitioner shares a fixed set of items among the members of a group. One
-// member works on each item. When a member joins or leaves, only those items
-// move that have to.
+// Partitioner shares a set of items, such as shards or tenants, among the
+// members of a group. One member works on each item. When a member joins or
+// leaves, only those items move that have to. Every key belongs to an item:
+// Route finds its owner, and there Do serves the request.
 //
 // Layout, kazoo's SetPartitioner: PATH/party/HEX-ID, a Group of layout Shallow,
-// and PATH/locks/ITEM, a Lock of layout Kazoo. kazoo's programs take part if
-// both sides assign in the same way: kazoo's default is Deal.
+// and PATH/locks/ITEM, a Lock of layout Kazoo whose data is the member's id and
+// address as JSON. kazoo's programs take part if both sides assign in the same
+// way: kazoo's default is Deal.
 //
 // Cost: one write to join and one to leave, one to get an item and one to let
-// go of it. A member has two local watches, one for each item that it has, and
+// go of it. A member has two local watches, one for each item that it has (two with Addr), and
 // two for each item that it waits for. A change of the party costs each member
 // one assignment, and no message.
 //
@@ -45,7 +45,13 @@ type Partitioner struct {
 	Session zk.SessionSource // a *zk.Member survives expiry; with a *zk.Session Run returns when that ends
 	Path    string
 	ID      string   // of this member, unique in the party
-	Items   []string // each a name that a znode may have
+	Items   []string // each a name that a znode may have; SetItems changes them
+
+	// Addr is where the others reach this member, in any form, such as host:port.
+	// Owner and Route report it. It is kept in the data of each lock, which Revoke
+	// overwrites. So a member with an Addr releases a revoked item, and queues for
+	// it again.
+	Addr string
 
 	// Assign returns for each item the id of the member that should have it. It
 	// gets both lists sorted and without duplicates. The default is Rendezvous. It
@@ -58,9 +64,13 @@ type Partitioner struct {
 	// assignment in that time.
 	Quiet time.Duration
 
-	mu      sync.Mutex // guards the fields below
-	running bool
-	owned   map[string]bool
+	itemsSet notifier // wakes Run after SetItems
+
+	mu       sync.Mutex // guards the fields below
+	running  bool
+	list     *itemList // nil before the first use
+	replaced bool      // list is from SetItems
+	owned    map[string]*tenure
 }
 
 // NewPartitioner returns a member of the party at path. Call Run to take part.
@@ -100,7 +110,11 @@ func weight(member, item string) uint64 {
 	h.Write([]byte(member))
 	h.Write([]byte{0}) // no name of a znode has it
 	h.Write([]byte(item))
-	x := h.Sum64()
+	return mix(h.Sum64())
+}
+
+// mix makes every bit of the result depend on every bit of x.
+func mix(x uint64) uint64 {
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
 	return x ^ x>>31
@@ -130,7 +144,8 @@ var errMoved = errors.New("recipes: the item is another member's now")
 // Run joins the party. It calls own for each item that is assigned to this
 // member, as soon as it has the item's lock, each on a goroutine of its own.
 // own's context ends when the lock is lost, when the item goes to another
-// member, or when ctx ends. The lock is released when own has returned, and not
+// member, or when ctx ends; in the last two cases once the item's calls of Do
+// have finished. The lock is released when own has returned, and not
 // before. If own returns nil while the item still belongs to this member, the
 // member keeps the item. own is then called again only if the lock is lost. If
 // an item is lost with a session, or because of an operator, Run gets it back.
@@ -147,37 +162,23 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 	if err != nil {
 		return err
 	}
-	items := distinct(p.Items)
-	for _, item := range items {
-		if strings.Contains(item, "/") || zk.ValidPath(join(p.Path, item)) != nil {
-			return badArgument("partition", p.Path, "an item that cannot be the name of a znode")
-		}
-	}
 	if own == nil {
 		return badArgument("partition", p.Path, "nil function")
 	}
-	p.mu.Lock()
-	busy := p.running
-	p.running = true
-	p.mu.Unlock()
-	if busy {
-		return badArgument("partition", p.Path, "it is running")
+	items, err := p.begin()
+	if err != nil {
+		return err
 	}
 	defer func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.running = false
 	}()
-	party := &Group{Session: p.Session, Path: join(p.Path, "party"), Layout: Shallow}
+	party := p.party()
 	if p.Quiet < 0 {
 		return badArgument("partition", p.Path, "a negative Quiet")
 	}
-	digest := fnv.New64a()
-	for _, item := range items {
-		digest.Write(append([]byte(item), 0))
-	}
-	mark := itemsMark + strconv.FormatUint(digest.Sum64(), 16)
-	seat, err := party.Join(ctx, p.ID, []byte(p.ID+mark))
+	seat, err := party.Join(ctx, p.ID, []byte(p.ID+items.mark))
 	if err != nil {
 		return err
 	}
@@ -186,17 +187,40 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 		defer cancel()
 		seat.Stop(rest) // continues in the background after a timeout
 	}()
-	return p.share(ctx, s.Logger(), party, mark, items, own)
+	return p.share(ctx, s, party, seat, items, own)
 }
 
-// share follows the group's members, and runs the workers of the items that are
-// assigned to this one.
+func (p *Partitioner) party() *Group {
+	return &Group{Session: p.Session, Path: join(p.Path, "party"), Layout: Shallow}
+}
+
+// begin marks p as running, and returns its items.
+func (p *Partitioner) begin() (*itemList, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.running {
+		return nil, badArgument("partition", p.Path, "it is running")
+	}
+	if !p.replaced {
+		p.list = nil // Items may have changed since the last Run
+	}
+	items, err := p.itemsLocked()
+	p.running = err == nil
+	return items, err
+}
+
+// maxItemDebounces is for how many times Quiet changes of the items can put off
+// an assignment. Otherwise items that change all the time would never get one.
+const maxItemDebounces = 10
+
+// share follows the group's members and the items, and runs the workers of the
+// items that are assigned to this member.
 func (p *Partitioner) share(
 	ctx context.Context,
-	log *slog.Logger,
+	s *zk.Session,
 	party *Group,
-	mark string,
-	items []string,
+	seat *Presence,
+	items *itemList,
 	own func(ctx context.Context, item string, h *Held) error,
 ) (err error) {
 	d, err := openDirectory(ctx, p.Session, party.Path)
@@ -218,61 +242,94 @@ func (p *Partitioner) share(
 	quiet := cmp.Or(p.Quiet, time.Second)
 	still := time.NewTimer(quiet)
 	defer still.Stop()
+	var changingSince time.Time // zero if the items have not changed since the last assignment
+	debounceItems := func() {
+		if changingSince.IsZero() {
+			changingSince = time.Now()
+		}
+		if time.Since(changingSince) < maxItemDebounces*quiet {
+			still.Reset(quiet)
+		}
+	}
 	warned := false
-	now, all := party.sharing(d.entries(), mark)
+	sharing, everyone := p.sharing(party.members(d.entries()), items)
 	for {
 		select {
 		case <-d.changed():
 			if err := d.advance(); err != nil {
 				return err
 			}
-			next, same := party.sharing(d.entries(), mark)
-			if !slices.Equal(now, next) {
+			next, all := p.sharing(party.members(d.entries()), items)
+			switch {
+			case slices.Equal(sharing, next):
+			case slices.Equal(everyone, all):
+				debounceItems()
+			default:
 				still.Reset(quiet)
 			}
-			now, all = next, same
+			sharing, everyone = next, all
+		case <-p.itemsSet.notified():
+			next, err := p.items()
+			if err != nil {
+				return err
+			}
+			if next.mark == items.mark {
+				continue
+			}
+			items = next
+			if err := seat.Set(ctx, []byte(p.ID+items.mark)); err != nil {
+				return preferContextError(ctx, err)
+			}
+			sharing, everyone = p.sharing(party.members(d.entries()), items)
+			debounceItems()
 		case <-still.C:
-			if !all && !warned {
-				log.Warn("members of a Partitioner were given different items: "+
+			differ := len(sharing) < len(everyone)
+			if differ && !warned {
+				s.Logger().Warn("members of a Partitioner were given different items: "+
 					"each list is shared among those who have it", "path", p.Path)
 			}
-			warned = !all
-			assign := p.Assign
-			if assign == nil {
-				assign = Rendezvous
-			}
-			f.wants = map[string]bool{}
-			for item, id := range assign(slices.Clone(now), slices.Clone(items)) {
-				f.wants[item] = id == p.ID && slices.Contains(items, item)
-			}
+			warned, changingSince = differ, time.Time{}
+			f.wants = p.assigned(sharing, items)
 			f.reconcile(ctx)
 		case gone := <-f.exits:
 			if err := f.recordExit(gone); err != nil || f.panicked != nil {
 				return err
 			}
-			f.reconcile(ctx)
+			f.start(ctx, gone.item)
 		case <-ctx.Done():
 			return contextError(ctx)
 		}
 	}
 }
 
-// itemsMark separates, in a member's data, its id from a digest of its items.
-const itemsMark = " items:"
-
-// sharing returns the sorted, distinct ids of the members whose item list has
-// the digest in mark. all reports that no member has another. Members of
-// earlier releases and of kazoo publish no digest, and count as sharing.
-func (g *Group) sharing(list []zk.Znode, mark string) (ids []string, all bool) {
-	all = true
-	for _, m := range g.members(list) {
-		if data := string(m.Data); strings.HasPrefix(data, m.ID+itemsMark) && data != m.ID+mark {
-			all = false
-		} else {
-			ids = append(ids, m.ID)
+// assigned returns the items that this member should have.
+func (p *Partitioner) assigned(members []string, items *itemList) map[string]bool {
+	assign := p.Assign
+	if assign == nil {
+		assign = Rendezvous
+	}
+	wants := map[string]bool{}
+	for item, id := range assign(slices.Clone(members), slices.Clone(items.names)) {
+		if id == p.ID && items.has(item) {
+			wants[item] = true
 		}
 	}
-	return distinct(ids), all
+	return wants
+}
+
+// sharing returns the ids of the members that have these items, and those of
+// all members, each sorted and distinct. Members of earlier releases and of
+// kazoo publish no digest, and count as sharing. So does this member, whose new
+// digest may not be visible yet.
+func (p *Partitioner) sharing(members []Member, items *itemList) (same, all []string) {
+	for _, m := range members {
+		data := string(m.Data)
+		if m.ID == p.ID || data == m.ID+items.mark || !strings.HasPrefix(data, m.ID+itemsMark) {
+			same = append(same, m.ID)
+		}
+		all = append(all, m.ID)
+	}
+	return distinct(same), distinct(all)
 }
 
 // workers runs one goroutine for each item of this member.
@@ -302,12 +359,17 @@ func (f *workers) reconcile(ctx context.Context) {
 			end(errMoved)
 		}
 	}
-	for item, wanted := range f.wants {
-		if f.cancels[item] == nil && wanted {
-			ctx, end := context.WithCancelCause(ctx)
-			f.cancels[item] = end
-			go f.work(ctx, item)
-		}
+	for item := range f.wants {
+		f.start(ctx, item)
+	}
+}
+
+// start starts the worker of an item that is wanted and has none.
+func (f *workers) start(ctx context.Context, item string) {
+	if f.wants[item] && f.cancels[item] == nil {
+		ctx, end := context.WithCancelCause(ctx)
+		f.cancels[item] = end
+		go f.work(ctx, item)
 	}
 }
 
@@ -346,7 +408,7 @@ func (f *workers) work(ctx context.Context, item string) {
 }
 
 func (f *workers) repeat(ctx context.Context, item string) error {
-	lock := &Lock{Session: f.p.Session, Path: join(join(f.p.Path, "locks"), item), Layout: Kazoo}
+	lock := &Lock{Session: f.p.Session, Path: f.p.lockPath(item), Data: f.p.lockData(), Layout: Kazoo}
 	for broken := 0; ctx.Err() == nil; {
 		h, err := lock.Acquire(ctx)
 		switch {
@@ -375,28 +437,18 @@ func (f *workers) hold(ctx context.Context, item string, h *Held) error {
 		if under.Err() != nil {
 			return nil
 		}
-		f.p.owns(item, true)
-		defer f.p.owns(item, false)
-		err := f.own(under, item, h)
+		t := f.p.beginTenure(under, item, h)
+		defer f.p.endTenure(item, t)
+		err := f.own(t.ctx, item, h)
 		if err == nil {
-			<-under.Done() // the item stays ours
+			<-t.ctx.Done() // the item stays ours
+		}
+		if t.ctx.Err() != nil && (errors.Is(err, context.Canceled) || errors.Is(err, context.Cause(t.ctx))) {
+			return nil
 		}
 		return err
 	})
 	return err
-}
-
-func (p *Partitioner) owns(item string, yes bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if !yes {
-		delete(p.owned, item)
-		return
-	}
-	if p.owned == nil {
-		p.owned = map[string]bool{}
-	}
-	p.owned[item] = true
 }
 
 // Owned returns the items that this member works on, sorted.

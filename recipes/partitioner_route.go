@@ -1,0 +1,177 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"github.com/zk/zk"
+)
+
+// Owner says who works on a key, as of one moment. It is a plain value.
+type Owner struct {
+	Item  string   // that the key belongs to; "" if there are no items
+	ID    string   // the owner's Partitioner.ID
+	Addr  string   // its Partitioner.Addr; "" for an earlier release, or kazoo
+	Token zk.Token // of the item's lock; 0: the item has no owner
+}
+
+// ownerData is the data of a contender for an item's lock.
+type ownerData struct {
+	ID   string `json:"id"`
+	Addr string `json:"addr,omitempty"`
+}
+
+func (p *Partitioner) lockPath(item string) string { return join(join(p.Path, "locks"), item) }
+
+func (p *Partitioner) lockData() []byte {
+	data, _ := json.Marshal(ownerData{p.ID, p.Addr}) // strings cannot fail
+	return data
+}
+
+// Owner returns the item that a key belongs to, and the member that holds its
+// lock. A key that is the name of an item belongs to that item. Any other key
+// is hashed to one, in the same way in every release. If items are added or
+// removed, only their keys move.
+//
+// It needs only Session, Path and the items, so a process that never calls Run
+// can ask too. The answer is what this member knows, and may be out of date. It
+// costs one local read, and time in proportion to the items. Errors: those of
+// every read.
+func (p *Partitioner) Owner(ctx context.Context, key string) (o Owner, err error) {
+	err = eachSession(ctx, p.Session, "owner", p.Path, func(s *zk.Session) error {
+		items, err := p.items()
+		if err != nil {
+			return err
+		}
+		if o = (Owner{Item: items.of(key)}); o.Item == "" {
+			return nil
+		}
+		var holder zk.Znode
+		err = forEachSequential(ctx, s, p.lockPath(o.Item), func(z zk.Znode) bool {
+			if lockKind.contends(base(z.Path)) {
+				holder = z
+			}
+			return holder.Path == ""
+		})
+		if err != nil || holder.Stat.EphemeralOwner == 0 {
+			return err
+		}
+		var data ownerData
+		if json.Unmarshal([]byte(holder.Data), &data) != nil || data.ID == "" {
+			data.ID, err = p.idOf(ctx, s, holder.Stat.EphemeralOwner)
+		}
+		o.ID, o.Addr, o.Token = data.ID, data.Addr, zk.Token(holder.Stat.Czxid)
+		return err
+	})
+	if err != nil {
+		return Owner{}, err
+	}
+	return o, nil
+}
+
+// idOf returns the id under which a session is in the party, or "" unless there
+// is exactly one. Earlier releases do not put their id into their locks.
+func (p *Partitioner) idOf(ctx context.Context, s *zk.Session, owner zk.SessionID) (id string, err error) {
+	party := p.party()
+	list, err := readChildren(ctx, s, party.Path)
+	for _, z := range list {
+		if found, ok := party.id(base(z.Path), z.Data); ok && z.Stat.EphemeralOwner == owner {
+			if id != "" {
+				return "", err
+			}
+			id = found
+		}
+	}
+	return id, err
+}
+
+// routeBackoff spaces the attempts of Route. A handover takes Quiet.
+var routeBackoff = Backoff{Base: 5 * time.Millisecond, Max: 200 * time.Millisecond}
+
+// Route calls send with the owner of a key, which may be this member. While the
+// key's item has no owner, it waits. It looks the owner up again, and calls
+// send again, if send returns ErrNotOwner or a failure to dial (a *net.OpError).
+// So let the receiver call Do, and let send turn its refusal back into
+// ErrNotOwner. Requests are then delayed by a handover, but do not fail: for
+// about Quiet after a graceful shutdown, and for a session timeout more after a
+// crash.
+//
+// Route returns any other result of send, because the request may have had its
+// effect. If the request is idempotent, wrap ErrNotOwner around every error of
+// the connection, and it survives a crash of the owner too.
+//
+// Give ctx a deadline. When ctx ends during a wait, the error wraps ctx's and
+// that of the last attempt. Other errors: those of Owner. Like Owner, Route
+// also works before and after Run.
+func (p *Partitioner) Route(ctx context.Context, key string, send func(ctx context.Context, o Owner) error) error {
+	if send == nil {
+		return badArgument("route", p.Path, "nil function")
+	}
+	for attempt := 0; ; attempt++ {
+		o, err := p.Owner(ctx, key)
+		if err != nil {
+			return err
+		}
+		if o.Token == 0 {
+			err = fmt.Errorf("%w: item %q has no owner", ErrNotOwner, o.Item)
+		} else if err = send(ctx, o); !undelivered(err) {
+			return err
+		}
+		if routeBackoff.Wait(ctx, attempt) != nil || ctx.Err() != nil {
+			return fmt.Errorf("%w: %w", err, contextError(ctx))
+		}
+	}
+}
+
+// undelivered reports whether err says that a request has had no effect.
+func undelivered(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "dial" || errors.Is(err, ErrNotOwner)
+}
+
+// Do calls fn with the key's item and its lock, if this member owns the item.
+// Otherwise it returns ErrNotOwner at once. The item is not handed over before
+// fn has returned. fn's context is canceled when ctx is, when the lock is lost,
+// or when a handover has waited for a session timeout. fn must not release h.
+//
+// Calls of Do run concurrently, with each other and with Run's function for the
+// item. If that is still loading the item's state, let fn return ErrNotOwner.
+//
+// The error is fn's, joined with ErrLost if the lock was lost meanwhile. Do
+// costs no read and no message.
+func (p *Partitioner) Do(
+	ctx context.Context, key string, fn func(ctx context.Context, item string, h *Held) error,
+) error {
+	if err := checkContext(ctx, "serve key", p.Path); err != nil {
+		return err
+	}
+	if fn == nil {
+		return badArgument("serve key", p.Path, "nil function")
+	}
+	items, err := p.items()
+	if err != nil {
+		return err
+	}
+	item := items.of(key)
+	p.mu.Lock()
+	t := p.owned[item]
+	p.mu.Unlock()
+	if t == nil || !t.enter() {
+		return fmt.Errorf("%w: %q does not serve item %q", ErrNotOwner, p.ID, item)
+	}
+	defer t.leave()
+	serving, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(t.ctx, func() { cancel(context.Cause(t.ctx)) })()
+	err = fn(serving, item, t.held)
+	if lost := t.held.Err(); lost != nil {
+		return errors.Join(err, lost)
+	}
+	return err
+}

@@ -10,13 +10,17 @@ import (
 	"time"
 )
 
-// Run opens an ensemble for one test, in a testing/synctest bubble: time is
-// simulated there, so an expiry or an election takes almost no real time.
-// Heartbeats still run, so an hour's wait takes some seconds. ctx ends after an
-// hour of that time. When fn has returned, Run closes all members, and anything
-// that is still running fails the test. The members log to the test's output,
-// unless cfg has a Logger. In fn do not call t.Run, t.Parallel and t.Deadline,
-// as in every bubble.
+// Run opens an ensemble for one test, in a testing/synctest bubble. Time is
+// simulated there, so an expiry or an election takes almost no real time. But
+// every heartbeat is simulated too: with three members, a minute's sleep costs
+// about 0.1 s of processor time. To reach a job that is due hours later, call
+// Cluster.Advance and do not sleep. ctx ends after a simulated hour, not counting
+// what Advance skips.
+//
+// When fn has returned, Run closes all members, and anything that is still
+// running fails the test. The members log to the test's output, unless cfg has
+// a Logger. In fn do not call t.Run, t.Parallel and t.Deadline, as in every
+// bubble.
 //
 //	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 //		...

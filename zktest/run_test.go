@@ -12,7 +12,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// An ensemble is there for one test, in which an expiry and an hour's wait take no time, and is gone afterwards.
+// An ensemble is there for one test, in which time is simulated, and is gone afterwards.
 func TestRun(t *testing.T) {
 	began, wait := time.Now(), testsize.Pick(time.Minute, time.Minute, 30*time.Minute)
 	var m *zk.Member

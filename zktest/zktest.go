@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk"
@@ -45,6 +46,8 @@ type Config struct {
 type Cluster struct {
 	cfg Config
 	net *memnet.Network
+
+	advanced atomic.Int64 // nanoseconds that Advance has added to the wall clocks
 
 	mu    sync.Mutex
 	slots []*slot
@@ -217,6 +220,7 @@ func (c *Cluster) Restart(ctx context.Context, i int) error {
 	if c.cfg.Configure != nil {
 		c.cfg.Configure(i, &cfg)
 	}
+	cfg.Now = c.wallClock(cfg.Now)
 	m, err := zk.Open(ctx, cfg)
 	if err != nil {
 		return err

@@ -115,6 +115,16 @@ type Config struct {
 	// Peers and Join.
 	Discover Discovery
 
+	// Standalone runs this member alone, so that a program that is configured for
+	// several instances also runs on a laptop or in a test. The member is an
+	// ensemble of one and opens no socket: Addr, Secret, Advertise, Peers, Join,
+	// Discover, Voters and NonVoter are ignored. Its state is still kept in Dir.
+	// Open refuses a Dir that belongs to a larger ensemble.
+	//
+	// Never set it on an instance of a service that has several: each would grant
+	// the same locks.
+	Standalone bool
+
 	// NonVoter makes a joining member a permanent observer: it has all data and
 	// all functions, and no vote.
 	NonVoter bool
@@ -314,6 +324,10 @@ func (c Config) withDefaults() (Config, error) {
 	orDefault(&c.ReapInterval, time.Minute)
 	if c.Now == nil {
 		c.Now = time.Now
+	}
+	if c.Standalone {
+		c.Addr, c.Secret, c.Advertise = "", nil, ""
+		c.Peers, c.Join, c.Discover, c.Voters, c.NonVoter = nil, nil, nil, 0, false
 	}
 	if c.Discover != nil {
 		orDefault(&c.Voters, 3)

@@ -118,7 +118,7 @@ func (m *Member) ensembleConfig() ensemble.Config {
 	c := &m.cfg
 	a := ensemble.Config{
 		ID: c.ID, Dir: c.Dir, Advertise: c.Advertise, Join: c.Join, Resolve: c.Resolve,
-		NonVoter: c.NonVoter, Voters: c.Voters, Zone: c.Zone,
+		NonVoter: c.NonVoter, Standalone: c.Standalone, Voters: c.Voters, Zone: c.Zone,
 		Heartbeat: c.Heartbeat, Election: c.Election, DisableCommitNotice: c.DisableCommitNotice,
 		MaxQueuedWrites: c.MaxQueuedWrites, MaxQueuedBytes: c.MaxQueuedBytes,
 		SnapshotBytes: c.SnapshotBytes, MaxDataBytes: c.MaxDataBytes,

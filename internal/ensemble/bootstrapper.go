@@ -53,6 +53,10 @@ func (b *bootstrapper) start(ctx context.Context, fresh bool) error {
 			return err
 		}
 		n.life.run(func() { b.peers.net.TimeoutNow(n.life.ctx, nil) })
+	case cfg.Standalone:
+		err := fmt.Errorf("the directory belongs to an ensemble with the voters %q: "+
+			"give a standalone member another Dir", voters)
+		return &Error{Op: "open", Path: cfg.Dir, Code: state.ErrBadArguments, Err: err}
 	case len(cfg.Join) > 0 && (fresh || !cfg.NonVoter && !slices.Contains(voters, cfg.ID)):
 		// It may have been stopped before it had its vote.
 		n.life.run(func() { b.join(func() []string { return cfg.Join }) })
@@ -190,6 +194,11 @@ func (b *bootstrapper) runWithPeers() {
 	}
 }
 
+// standaloneAdvice is for a developer who starts one instance of a service that
+// is configured for several.
+const standaloneAdvice = "to run alone, as on a laptop, set Config.Standalone " +
+	"(zkctl serve: leave out --discover and --member)"
+
 func (b *bootstrapper) reportTally(since time.Time, t *bootstrap.Tally, joinErr error) {
 	report, peers := b.roles.reportWaiting, b.node.cfg.Peers
 	switch {
@@ -203,7 +212,7 @@ func (b *bootstrapper) reportTally(since time.Time, t *bootstrap.Tally, joinErr 
 			"here", bootstrap.List(peers), "differ", t.Differing)
 	default:
 		report(since, "waiting to bootstrap: some of the initial voters are unreachable; start them",
-			"silent", t.Silent, "peers", peers)
+			"silent", t.Silent, "peers", peers, "advice", standaloneAdvice)
 	}
 }
 

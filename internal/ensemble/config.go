@@ -22,7 +22,7 @@ type Config struct {
 	Zone                    string
 	Peers                   []Peer
 	Join                    []string
-	NonVoter                bool
+	NonVoter, Standalone    bool
 	Voters                  int
 	Discover                Gathering         // nil if Peers and Join name the others
 	Transport               raftnet.Transport // nil for none

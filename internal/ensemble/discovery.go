@@ -134,7 +134,11 @@ func (d *discovery) step(v bootstrap.View, lookUpErr error) (pause time.Duration
 	if lookUpErr != nil {
 		why = "the other instances cannot be looked up: " + lookUpErr.Error()
 	}
-	d.boot.roles.reportWaiting(d.began, "no ensemble is founded yet", "why", why)
+	attrs := []any{"why", why}
+	if len(v.Established) == 0 {
+		attrs = append(attrs, "advice", standaloneAdvice)
+	}
+	d.boot.roles.reportWaiting(d.began, "no ensemble is founded yet", attrs...)
 	return 0, false
 }
 

@@ -62,6 +62,15 @@ func uses() map[string]func(ctx context.Context, s *zk.Session, p string) error 
 			_, _, err := recipes.NewCounter(s, p+"/it").Add(ctx, 1)
 			return err
 		},
+		"NewCron": func(ctx context.Context, s *zk.Session, p string) error {
+			some, stop := context.WithCancel(ctx)
+			defer stop()
+			err := recipes.NewCron(s, p+"/it", recipes.Every(time.Second)).Run(some, func(context.Context, *recipes.Tick) error { stop(); return nil })
+			if some.Err() != nil && ctx.Err() == nil { // it has had its tick
+				return nil
+			}
+			return err
+		},
 		"NewDoubleBarrier": func(ctx context.Context, s *zk.Session, p string) error {
 			return recipes.NewDoubleBarrier(s, p+"/it", 1).Do(ctx, func(context.Context) error { return nil })
 		},

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/wait"
 )
 
 // wallClock returns now, or the real clock, with what Advance has added.
@@ -53,7 +52,9 @@ func (c *Cluster) awaitTime(ctx context.Context, goal time.Time) (time.Time, err
 		if err == nil && !now.Before(goal) {
 			return now, nil
 		}
-		if !wait.Sleep(ctx, 100*time.Millisecond) {
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-ctx.Done():
 			return time.Time{}, context.Cause(ctx)
 		}
 	}

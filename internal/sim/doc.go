@@ -10,7 +10,7 @@
 // and on some seeds come and go or have no vote. Meanwhile clients work on
 // registers, transactions, locks of all kinds, semaphores, elections, counters,
 // queues in shards and without, barriers, latches, values, caches, presences,
-// groups, registries, partitions, timed leases, migrations, sessions, znodes
+// groups, registries, partitions, timed leases, migrations, cron jobs, sessions, znodes
 // with a time to live and watches. Histories of operations go to porcupine,
 // stays of readers, writers and holders of units are compared by their times
 // and tokens, the values of a counter by themselves; what a history cannot say

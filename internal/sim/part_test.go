@@ -61,6 +61,7 @@ func (r *run) kinds() []part {
 		r.providerPart(),
 		r.migrationPart(),
 		r.feedPart(),
+		r.cronPart(),
 	}
 }
 

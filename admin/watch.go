@@ -91,7 +91,8 @@ func readCursor(c *call) (after zk.Zxid, err error) {
 }
 
 // answerPoll answers with the next transaction that concerns the caller. The
-// header Zk-Zxid has the cursor for the following poll.
+// header Zk-Zxid has the cursor for the following poll, and Zk-Stale says that
+// the member has no contact with a leader.
 func answerPoll(ctx context.Context, c *call, f *follower, missed bool, wait time.Duration) (err error) {
 	t := time.NewTimer(wait)
 	defer t.Stop()
@@ -107,6 +108,9 @@ func answerPoll(ctx context.Context, c *call, f *follower, missed bool, wait tim
 		events, err = f.next(ctx, timer)
 	}
 	c.w.Header().Set("Zk-Zxid", f.cursor.String())
+	if f.stale {
+		c.w.Header().Set("Zk-Stale", "true")
+	}
 	switch {
 	case err == nil:
 		return c.writeJSON(http.StatusOK, struct {
@@ -115,8 +119,6 @@ func answerPoll(ctx context.Context, c *call, f *follower, missed bool, wait tim
 		}{events[0], events[1:]})
 	case err != errTimerFired:
 		return err
-	case f.stale:
-		return &zk.Error{Op: "watch", Path: f.path, Code: zk.ErrStale}
 	}
 	return c.writeNoContent(nil)
 }

@@ -80,7 +80,10 @@ func TestStreamResumesOnAnotherMember(t *testing.T) {
 		c.Isolate(cut)
 		commit(t, ctx, s, zk.OpSetACL("/app/a", zk.OpenACL(), 0), zk.OpSet("/app/a", nil, 0), opPut("/app/b", ""))
 		stream.wants("stale")
-		ask(&Handler{Member: c.Member(cut)}, "GET", "/api/v1/watch/app?wait=0s", "").wants(t, 503, "Stale")
+		poll := ask(&Handler{Member: c.Member(cut)}, "GET", "/api/v1/watch/app?wait=0s", "").wants(t, 204, "")
+		if poll.Header.Get("Zk-Stale") != "true" {
+			t.Errorf("the poll does not say that it is stale: %v", poll.Header)
+		}
 		other := c.Member(leader)
 		openStream(t, other, "/app?after=0x1", stream.id).wants("sync", "changed /app/a", "created /app/b")
 		openStream(t, other, "/app?data", stream.id).wants("sync", "acl /app/a")

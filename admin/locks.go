@@ -3,10 +3,11 @@
 package admin
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/zk/zk"
@@ -25,21 +26,36 @@ type grantJSON struct {
 	TTLMs int64  `json:"ttlMs"`          // the leader keeps it for so long without a renewal
 }
 
-func takeLock(c *call) error {
-	return acquireGrant(c, func(ctx context.Context, s *zk.Session, path string, data []byte) (*recipes.Held, error) {
-		return (&recipes.Lock{Session: s, Path: path, Data: data}).Acquire(ctx)
-	})
+// grantKind is the recipe behind a route.
+type grantKind struct {
+	acquire    func(ctx context.Context, s *zk.Session, path string, data []byte) (*recipes.Held, error)
+	contenders func(ctx context.Context, s *zk.Session, path string) ([]recipes.Contender, error)
 }
 
-func campaign(c *call) error {
-	return acquireGrant(c, func(ctx context.Context, s *zk.Session, path string, data []byte) (*recipes.Held, error) {
+var lockGrant = grantKind{
+	acquire: func(ctx context.Context, s *zk.Session, path string, data []byte) (*recipes.Held, error) {
+		return (&recipes.Lock{Session: s, Path: path, Data: data}).Acquire(ctx)
+	},
+	contenders: func(ctx context.Context, s *zk.Session, path string) ([]recipes.Contender, error) {
+		return recipes.NewLock(s, path).Contenders(ctx)
+	},
+}
+
+var electionGrant = grantKind{
+	acquire: func(ctx context.Context, s *zk.Session, path string, data []byte) (*recipes.Held, error) {
 		l, err := recipes.NewElection(s, path).Campaign(ctx, data)
 		if err != nil {
 			return nil, err
 		}
 		return l.Held, nil
-	})
+	},
+	contenders: func(ctx context.Context, s *zk.Session, path string) ([]recipes.Contender, error) {
+		return recipes.NewElection(s, path).Candidates(ctx)
+	},
 }
+
+func takeLock(c *call) error { return acquireGrant(c, lockGrant) }
+func campaign(c *call) error { return acquireGrant(c, electionGrant) }
 
 // noWait is the shortest wait, because even a free lock takes a write to acquire.
 const noWait = 500 * time.Millisecond
@@ -52,7 +68,7 @@ const minOpenTime = 2 * time.Second
 const withdrawTime = 2 * time.Second
 
 // acquireGrant waits for a lock or a leadership.
-func acquireGrant(c *call, acquire func(context.Context, *zk.Session, string, []byte) (*recipes.Held, error)) error {
+func acquireGrant(c *call, kind grantKind) error {
 	path, err := c.path()
 	if err != nil {
 		return err
@@ -86,7 +102,7 @@ func acquireGrant(c *call, acquire func(context.Context, *zk.Session, string, []
 	defer cancel()
 	var held *recipes.Held
 	err = withHeartbeats(ctx, s, func(ctx context.Context) (err error) {
-		held, err = acquire(ctx, s, path, data)
+		held, err = kind.acquire(ctx, s, path, data)
 		return err
 	})
 	c.reconfirm = func(c *call) error { return confirmHolder(c, path, secret) }
@@ -104,7 +120,7 @@ func acquireGrant(c *call, acquire func(context.Context, *zk.Session, string, []
 		case unconfirmed != nil: // without a leader this member cannot know the holder
 			return notGranted(c, unconfirmed)
 		}
-		return heldError(c, path)
+		return heldError(c, kind, path)
 	}
 	return c.writeJSON(http.StatusOK, grantJSON{
 		path, zk.Zxid(held.Token()).String(), secret, s.Timeout().Milliseconds(),
@@ -123,11 +139,12 @@ func notGranted(c *call, err error) error {
 }
 
 // heldError is the error for a caller that did not get the grant. It names the holder.
-func heldError(c *call, path string) error {
+func heldError(c *call, kind grantKind, path string) error {
 	p := &problem{Title: "held by another", Status: http.StatusConflict, Code: "Held", Path: path}
 	if s, err := c.session(); err == nil {
-		if r, err := recipeAt(c.r.Context(), c.h.Member, s, path); err == nil && r != nil && len(r.Holders) > 0 {
-			p.Detail = "session " + r.Holders[0].Session + " holds it: " + r.Holders[0].Data
+		if list, _ := kind.contenders(c.r.Context(), s, path); len(list) > 0 {
+			data := list[0].Data[:min(len(list[0].Data), maxContenderData)]
+			p.Detail = fmt.Sprintf("session %v holds it: %s", list[0].Session, bytes.ToValidUTF8(data, []byte("\uFFFD")))
 		}
 	}
 	return p
@@ -137,7 +154,7 @@ func heldError(c *call, path string) error {
 func confirmHolder(c *call, path, secret string) error {
 	s, err := c.sessions().attachAndRenew(c.r.Context(), secret)
 	if err == nil {
-		_, err = fencingToken(c.r.Context(), c.h.Member, s, path)
+		_, err = fencingToken(c.r.Context(), s, path)
 	}
 	return err
 }
@@ -157,25 +174,23 @@ func findGrant(c *call, attach attachFunc) (s *zk.Session, grant grantJSON, err 
 		return nil, grant, err
 	}
 	grant.TTLMs = s.Timeout().Milliseconds()
-	grant.Token, err = fencingToken(c.r.Context(), c.h.Member, s, grant.Path)
+	grant.Token, err = fencingToken(c.r.Context(), s, grant.Path)
 	return s, grant, err
 }
 
-// fencingToken returns the fencing token of the session's znode below path.
-func fencingToken(ctx context.Context, m *zk.Member, s *zk.Session, path string) (string, error) {
-	paths, err := m.Ephemerals(ctx, s.ID())
-	for _, p := range paths {
-		name, ok := strings.CutPrefix(p, join(path, ""))
-		if ok && !strings.Contains(name, "/") && recipes.PartOf(name) != recipes.PartNone {
-			if st, there, err := s.Exists(ctx, p); err == nil && there {
-				return st.Czxid.String(), nil
-			}
+// fencingToken returns the session's token if the recipe at path has it as its
+// holder. A secret works on the routes of both kinds.
+func fencingToken(ctx context.Context, s *zk.Session, path string) (string, error) {
+	for _, kind := range [...]grantKind{lockGrant, electionGrant} {
+		list, err := kind.contenders(ctx, s, path)
+		if err != nil {
+			return "", err
+		}
+		if len(list) > 0 && list[0].Session == s.ID() {
+			return zk.Zxid(list[0].Token).String(), nil
 		}
 	}
-	if err == nil {
-		err = reject(http.StatusGone, "Lost", "somebody has taken it away")
-	}
-	return "", err
+	return "", reject(http.StatusGone, "Lost", "somebody has taken it away")
 }
 
 // renewGrant renews the caller's lock or leadership.

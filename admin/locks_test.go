@@ -288,3 +288,18 @@ func TestWaitsOutliveTheServersPatience(t *testing.T) {
 		answer.Body.Close()
 	}
 }
+
+// Only the recipe's holder can renew: a session that merely waits is not told
+// that it has the lock.
+func TestWaiterCannotRenew(t *testing.T) {
+	ctx, m, _ := single(t, zk.Config{})
+	h := &Handler{Member: m, Auth: Local(Write)}
+	held, err := recipes.NewLock(m, "/l").Acquire(ctx)
+	must(t, err)
+	secret := as[struct{ Session string }](t, ask(h, "POST", "/api/v1/sessions", "").wants(t, 201, "")).Session
+	ask(h, "POST", "/api/v1/znodes/l/_c_00000000-0000-4000-8000-000000000000-lock-?mode=ephemeral&sequential", "",
+		"Zk-Session", secret).wants(t, 201, "")
+	ask(h, "PUT", "/api/v1/locks/l", "", "Zk-Lock", secret).wants(t, 410, "Lost")
+	must(t, held.Release(ctx))
+	ask(h, "PUT", "/api/v1/locks/l", "", "Zk-Lock", secret).wants(t, 200, "")
+}

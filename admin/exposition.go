@@ -33,6 +33,7 @@ func (h *Handler) WriteMetrics(ctx context.Context, w io.Writer) error {
 		return errNotStarted
 	}
 	list := collectMetrics(ctx, h.Member)
+	list = append(list, h.recipeMetrics(ctx)...)
 	if h.ZooKeeper != nil {
 		list = append(list, zooKeeperMetrics(ctx, h.ZooKeeper)...)
 	}

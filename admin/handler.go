@@ -43,6 +43,7 @@ type Handler struct {
 	sites       http.CrossOriginProtection // no change from another site
 	sessions    sessionTable
 	recipeCache recipeCache
+	queuesSeen  queuesSeen
 	responses   responseCache
 	shutdowns   shutdowns
 }
@@ -112,6 +113,10 @@ var routes = []route{
 	{"POST", "api/v1/multiread", Read, multiRead},
 	{"GET", "api/v1/watch/*", Read, serveWatch},
 	{"GET", "api/v1/recipes/*", Read, getRecipes},
+	{"GET", "api/v1/queues/*", Read, listJobs},
+	{"POST", "api/v1/queues/*", Write, enqueueJob},
+	{"DELETE", "api/v1/queues/*", Write, deleteJob},
+	{"POST", "api/v1/redrive/*", Write, redriveJobs},
 	{"GET", "api/v1/locks/*", Read, getHolders},
 	{"POST", "api/v1/locks/*", Write, takeLock},
 	{"PUT", "api/v1/locks/*", Write, renewGrant},

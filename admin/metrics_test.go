@@ -3,6 +3,7 @@
 package admin
 
 import (
+	"context"
 	"encoding/json"
 	"os"
 	"regexp"
@@ -10,8 +11,10 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/wire"
 	"github.com/zk/zk/zktest"
 )
@@ -92,6 +95,10 @@ func TestNamesInRulesAndDashboard(t *testing.T) {
 	defer c.Close()
 	l, err := c.Leader(ctx)
 	must(t, err)
+	must(t, recipes.NewQueue[int](c.Member(l), "/queue").Put(ctx, 1))
+	some, stop := context.WithCancel(ctx)
+	defer stop()
+	recipes.NewCron(c.Member(l), "/cron", recipes.Every(time.Second)).Run(some, func(context.Context, *recipes.Tick) error { stop(); return nil })
 	known := map[string]bool{}
 	for name := range series(t, ask(&Handler{Member: c.Member(l)}, "GET", "/metrics", "").body) {
 		name, _, _ = strings.Cut(name, "{")

@@ -21,6 +21,7 @@ type problem struct {
 	Path   string  `json:"path,omitempty"` // the znode
 	Detail string  `json:"detail,omitempty"`
 	Step   *int    `json:"failedIndex,omitempty"` // of a transaction
+	Moved  int     `json:"moved,omitempty"`       // by a redrive, before it failed
 	Zxid   string  `json:"zxid,omitempty"`
 
 	MaybeApplied bool `json:"maybeApplied,omitempty"` // the outcome of the change is unknown

@@ -40,7 +40,11 @@ var parameters = map[string][]string{
 	"POST api/v1/znodes/*":    {"mode", "ttl", "sequential", "parents"},
 	"DELETE api/v1/znodes/*":  {"version", "recursive"},
 	"GET api/v1/watch/*":      {"mode", "wait", "after", "data"},
-	"GET api/v1/recipes/*":    {"here"},
+	"GET api/v1/recipes/*":    {"here", "kind", "match", "limit", "after"},
+	"GET api/v1/queues/*":     {"layout", "limit", "after"},
+	"POST api/v1/queues/*":    {"layout", "key", "window", "delay"},
+	"DELETE api/v1/queues/*":  {"layout", "job"},
+	"POST api/v1/redrive/*":   {"layout", "wait"},
 	"POST api/v1/locks/*":     {"wait", "ttl"},
 	"POST api/v1/elections/*": {"wait", "ttl"},
 	"GET api/v1/sessions":     {"limit", "after", "match"},
@@ -162,7 +166,7 @@ func (c *call) number(name string, otherwise, highest int) (int, error) {
 	return n, nil
 }
 
-// duration is a time such as 30s, or a number of seconds.
+// duration is a duration such as 30s, or a number of seconds.
 func (c *call) duration(name string, otherwise time.Duration) (time.Duration, error) {
 	text := c.query.Get(name)
 	if text == "" {

@@ -7,11 +7,9 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
-	"path"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/zk/zk"
@@ -21,13 +19,34 @@ import (
 // recipe describes a directory that a recipe uses.
 type recipe struct {
 	Path    string      `json:"path"`
-	Kind    string      `json:"kind"` // lock, readWriteLock, election, semaphore, queue or timedLease
+	Kind    string      `json:"kind"` // lock, readWriteLock, election, semaphore, timedLease, queue or schedule
 	Holders []contender `json:"holders"`
 	Waiting []contender `json:"waiting"` // the head of the wait queue
 	Line    int         `json:"line"`    // how many wait in all
 	Limit   int         `json:"limit,omitempty"`
-	Items   int         `json:"items,omitempty"` // of a queue
-	Taken   int         `json:"taken,omitempty"` // of them, those that a consumer has taken
+
+	queueJSON
+	Schedule *scheduleJSON `json:"schedule,omitempty"`
+}
+
+// The kinds of recipes.
+const (
+	kindLock       = "lock"
+	kindRWLock     = "readWriteLock"
+	kindElection   = "election"
+	kindSemaphore  = "semaphore"
+	kindTimedLease = "timedLease"
+	kindQueue      = "queue"
+	kindSchedule   = "schedule"
+)
+
+var allKinds = []string{kindLock, kindRWLock, kindElection, kindSemaphore, kindTimedLease, kindQueue, kindSchedule}
+
+// scheduleJSON is the status of a scheduled job.
+type scheduleJSON struct {
+	recipes.CronStatus
+	Token   string `json:"token,omitempty"` // in hex, like every token
+	Running bool   `json:"running"`
 }
 
 // contender is a holder or a waiter.
@@ -43,181 +62,115 @@ type contender struct {
 	Until   string    `json:"until,omitempty"`  // when a timed lease ends
 }
 
-// The bounds of what is looked at and shown at a time.
+// The bounds of an answer.
 const (
-	maxShown         = 50     // contenders of one recipe
-	maxFound         = 500    // recipes
-	maxVisited       = 20_000 // znodes that are looked at for them
-	maxBranch        = 5_000  // children of one znode that are
-	maxContenderData = 400    // bytes of what a contender says
+	maxShown         = 50  // contenders of one recipe
+	maxContenderData = 400 // bytes of a contender's data
 )
-
-// finder looks for recipes in one view of the tree.
-type finder struct {
-	v       *zk.View
-	names   map[zk.SessionID]zk.SessionInfo
-	visited int
-}
-
-func newFinder(ctx context.Context, m *zk.Member, v *zk.View) (*finder, error) {
-	list, err := m.Sessions(ctx)
-	f := &finder{v: v, names: map[zk.SessionID]zk.SessionInfo{}}
-	for _, i := range list {
-		f.names[i.ID] = i
-	}
-	return f, err
-}
 
 // recipeAt returns the recipe that a directory is, nil if it is none.
 func recipeAt(ctx context.Context, m *zk.Member, s *zk.Session, path string) (r *recipe, err error) {
-	err = s.View(ctx, func(v *zk.View) error {
-		f, err := newFinder(ctx, m, v)
-		if err == nil {
-			r, err = f.readRecipe(path)
+	err = withFinder(ctx, m, s, func(f *finder) error {
+		kind, err := f.classify(path)
+		if kind != "" {
+			r, err = f.readRecipe(ctx, place{path, kind})
 		}
 		return err
 	})
 	return r, err
 }
 
-// getRecipes finds the recipes below a path; with ?here it looks at the path alone.
+// recipePage is a page of recipes, sorted by path.
+type recipePage struct {
+	Recipes []*recipe `json:"recipes"`
+	Total   int       `json:"total"`          // of all pages
+	Next    string    `json:"next,omitempty"` // the parameter after for the next page
+	// Complete is false if there is a next page, or if the tree is too large to
+	// search all of it.
+	Complete bool      `json:"complete"`
+	Now      time.Time `json:"now"`
+}
+
+// getRecipes lists the recipes below a path; with ?here it looks at the path
+// alone.
 func getRecipes(c *call) error {
-	at, s, err := c.pathAndSession()
+	root, s, err := c.pathAndSession()
 	if err != nil {
 		return err
 	}
-	answer := struct {
-		Recipes  []*recipe `json:"recipes"`
-		Complete bool      `json:"complete"` // false: there is more than is looked at, so look further down
-		Now      time.Time `json:"now"`
-	}{Recipes: []*recipe{}, Complete: true, Now: s.Now().UTC()}
-	err = s.View(c.r.Context(), func(v *zk.View) error {
-		f, err := newFinder(c.r.Context(), c.h.Member, v)
+	limit, err := c.number("limit", 500, 1000)
+	if err != nil {
+		return err
+	}
+	kinds, err := readKinds(c)
+	if err != nil {
+		return err
+	}
+	ctx, after, match := c.r.Context(), c.query.Get("after"), strings.ToLower(c.query.Get("match"))
+	page := recipePage{Recipes: []*recipe{}, Complete: true, Now: s.Now().UTC()}
+	err = withFinder(ctx, c.h.Member, s, func(f *finder) (err error) {
+		var found []place
+		if !c.has("here") {
+			found, page.Complete, err = f.search(ctx, &c.h.recipeCache, c.caller.identity(), root, kinds)
+		} else if kind, failed := f.classify(root); slices.Contains(kinds, kind) {
+			found = []place{{root, kind}}
+		} else {
+			err = failed
+		}
 		if err != nil {
 			return err
 		}
-		if c.has("here") {
-			r, err := f.readRecipe(at)
-			if r != nil {
-				answer.Recipes = append(answer.Recipes, r)
+		for _, p := range found {
+			if !f.matches(ctx, p, match) {
+				continue
 			}
-			return err
+			if page.Total++; p.path <= after {
+				continue
+			}
+			if len(page.Recipes) == limit {
+				page.Next, page.Complete = page.Recipes[limit-1].Path, false
+				continue
+			}
+			r, err := f.readRecipe(ctx, p)
+			if err != nil {
+				return err
+			}
+			page.Recipes = append(page.Recipes, r)
 		}
-		key := c.caller.identity() + at
-		places, complete, fresh := c.h.recipeCache.get(key)
-		dirs := slices.Concat(f.findOccupiedDirs(c.r.Context(), c.h.Member, at), places, []string{at})
-		answer.Recipes, answer.Complete, err = f.findBelow(dirs, !fresh)
-		if fresh {
-			answer.Complete = complete
-		} else if err == nil {
-			c.h.recipeCache.put(key, answer.Recipes, answer.Complete)
-		}
-		return err
+		return nil
 	})
 	if err != nil {
 		return err
 	}
-	return c.writeJSON(http.StatusOK, answer)
+	return c.writeJSON(http.StatusOK, page)
 }
 
-// findOccupiedDirs returns the directories below a path that have ephemerals of
-// recipes: every holder and waiter has one, so this finds them however large
-// the tree is.
-func (f *finder) findOccupiedDirs(ctx context.Context, m *zk.Member, below string) (dirs []string) {
-	below = strings.TrimSuffix(below, "/") + "/"
-	seen := map[string]bool{}
-	for id, info := range f.names {
-		if info.Ephemerals == 0 || f.visited >= maxVisited/2 {
-			continue
-		}
-		paths, _ := m.Ephemerals(ctx, id)
-		for _, p := range paths {
-			f.visited++
-			dir := path.Dir(p)
-			part := recipes.PartOf(nameOf(p))
-			if part == recipes.PartNone || part == recipes.PartItem || seen[dir] || !strings.HasPrefix(p, below) {
-				continue
-			}
-			seen[dir] = true
-			if name := nameOf(dir); name == "leases" || name == "locks" { // it may be part of a semaphore
-				dirs = append(dirs, path.Dir(dir))
-			}
-			dirs = append(dirs, dir)
+func readKinds(c *call) ([]string, error) {
+	if !c.query.Has("kind") {
+		return allKinds, nil
+	}
+	kinds := strings.Split(c.query.Get("kind"), ",")
+	for _, kind := range kinds {
+		if !slices.Contains(allKinds, kind) {
+			return nil, badRequest("kind is a comma-separated list of " + strings.Join(allKinds, ", "))
 		}
 	}
-	return dirs
+	return kinds, nil
 }
 
-// recipeCache remembers where the last scan found recipes. The console polls,
-// and scanning a large tree each time would disturb writers. What is there is
-// always read anew, as the caller may see it.
-type recipeCache struct {
-	mu       sync.Mutex
-	key      string // the caller and the path of the scan
-	at       time.Time
-	paths    []string
-	complete bool
-}
-
-// rescanInterval is how long a scan is reused. Only new queues wait for the
-// next one, because holders and waiters are found by their ephemerals.
-const rescanInterval = 30 * time.Second
-
-func (p *recipeCache) get(key string) (paths []string, complete, fresh bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.key != key || time.Since(p.at) > rescanInterval {
-		return nil, false, false
+// matches reports whether a recipe's path, or one of its holders, contains a
+// text in lower case.
+func (f *finder) matches(ctx context.Context, p place, text string) bool {
+	if strings.Contains(strings.ToLower(p.path), text) {
+		return true
 	}
-	return p.paths, p.complete, true
-}
-
-func (p *recipeCache) put(key string, list []*recipe, complete bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.key, p.at, p.paths, p.complete = key, time.Now(), nil, complete
-	for _, r := range list {
-		p.paths = append(p.paths, r.Path)
+	if p.kind == kindQueue || p.kind == kindSchedule {
+		return false
 	}
-}
-
-// findBelow looks at directories, and, if it is to go deep, at what is below
-// those that are no recipes, the nearest ones first.
-func (f *finder) findBelow(left []string, deep bool) (found []*recipe, complete bool, err error) {
-	found, complete = []*recipe{}, true
-	seen, is := map[string]bool{}, map[string]bool{}
-	for ; len(left) > 0; left = left[1:] {
-		dir := left[0]
-		if f.visited >= maxVisited || len(found) >= maxFound {
-			return found, false, nil
-		}
-		if seen[dir] || is[path.Dir(dir)] { // or a part of a recipe
-			continue
-		}
-		seen[dir] = true
-		r, err := f.readRecipe(dir)
-		switch {
-		case errors.Is(err, zk.ErrViewExpired):
-			return nil, false, err
-		case r != nil:
-			found, is[dir] = append(found, r), true
-			continue
-		case err != nil || !deep || dir == "/zookeeper":
-			continue
-		}
-		branch := 0
-		for name, err := range f.v.Children(dir) {
-			if branch++; err != nil || branch > maxBranch {
-				complete = complete && err != nil
-				break
-			}
-			f.visited++
-			if z, err := f.v.Get(join(dir, name)); err == nil && z.Stat.NumChildren > 0 {
-				left = append(left, z.Path)
-			}
-		}
-	}
-	return found, complete, nil
+	r, err := f.readRecipe(ctx, p)
+	return err == nil && slices.ContainsFunc(r.Holders, func(h contender) bool {
+		return strings.Contains(strings.ToLower(h.Data+" "+h.Name+" "+h.Member+" "+h.Session), text)
+	})
 }
 
 // getHolders lists the holders and waiters of a lock or an election.
@@ -231,56 +184,36 @@ func getHolders(c *call) error {
 		return err
 	}
 	if r == nil { // it has no contenders
-		r = &recipe{Path: path, Kind: "lock", Holders: []contender{}, Waiting: []contender{}}
+		r = &recipe{Path: path, Kind: kindLock, Holders: []contender{}, Waiting: []contender{}}
 		if strings.HasPrefix(c.route.path, "api/v1/elections/") {
-			r.Kind = "election"
+			r.Kind = kindElection
 		}
 	}
 	return c.writeJSON(http.StatusOK, r)
 }
 
-// readRecipe says what recipe a directory is by the names in it.
-func (f *finder) readRecipe(path string) (*recipe, error) {
-	parts, all, entries, leases := map[recipes.Part]int{}, 0, false, false
-	for name, err := range f.v.Children(path) {
-		if err != nil {
-			return nil, err
+// readRecipe reads the state of a recipe. It leaves out what the caller may not
+// read.
+func (f *finder) readRecipe(ctx context.Context, p place) (*recipe, error) {
+	r := &recipe{Path: p.path, Kind: p.kind, Holders: []contender{}, Waiting: []contender{}}
+	switch p.kind {
+	case kindTimedLease:
+		f.readTimedLease(r)
+	case kindSemaphore:
+		f.readSemaphore(r)
+	case kindQueue:
+		f.readQueue(ctx, r)
+	case kindSchedule:
+		if st, err := recipes.NewCron(f.s, p.path, nil).Status(ctx); err == nil {
+			r.Schedule = &scheduleJSON{CronStatus: st, Running: st.Running}
+			if st.Token != 0 {
+				r.Schedule.Token = zk.Zxid(st.Token).String()
+			}
 		}
-		f.visited++
-		parts[recipes.PartOf(name)]++
-		entries, leases = entries || name == "entries", leases || name == "leases"
-		if all++; all == 64 {
-			break
-		}
-	}
-	r := &recipe{Path: path, Holders: []contender{}, Waiting: []contender{}}
-	switch {
-	case parts[recipes.PartReader]+parts[recipes.PartWriter] > 0:
-		r.Kind = "readWriteLock"
-	case parts[recipes.PartCandidate] > 0:
-		r.Kind = "election"
-	case parts[recipes.PartLocker] > 0:
-		r.Kind = "lock"
-	case parts[recipes.PartTimed] > 0:
-		return f.readTimedLease(r)
-	case parts[recipes.PartItem] > 0:
-		return f.readQueue(r, path, path+"-locks")
-	case entries && f.hasPart(join(path, "entries"), recipes.PartItem):
-		return f.readQueue(r, join(path, "entries"), join(path, "taken"))
-	case leases && f.hasPart(join(path, "leases"), recipes.PartUnit):
-		return f.readSemaphore(r)
 	default:
-		return nil, nil
+		return r, f.readWaitQueue(r)
 	}
-	return r, f.readWaitQueue(r)
-}
-
-// hasPart reports whether the first children of a directory are such parts.
-func (f *finder) hasPart(path string, part recipes.Part) bool {
-	for name, err := range f.v.Children(path) {
-		return err == nil && recipes.PartOf(name) == part
-	}
-	return false
+	return r, ctx.Err()
 }
 
 // contenders lists those of a directory in the order of their numbers.
@@ -289,7 +222,7 @@ func (f *finder) contenders(path string) (names []string, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if f.visited++; recipes.PartOf(name) != recipes.PartNone {
+		if recipes.PartOf(name) != recipes.PartNone {
 			names = append(names, name)
 		}
 	}
@@ -343,8 +276,7 @@ func (f *finder) readWaitQueue(r *recipe) error {
 	return nil
 }
 
-func (f *finder) readSemaphore(r *recipe) (*recipe, error) {
-	r.Kind = "semaphore"
+func (f *finder) readSemaphore(r *recipe) {
 	if z, err := f.v.Get(r.Path); err == nil {
 		r.Limit, _ = strconv.Atoi(z.Data)
 	}
@@ -361,33 +293,26 @@ func (f *finder) readSemaphore(r *recipe) (*recipe, error) {
 			r.Line = len(names)
 		}
 	}
-	return r, nil
 }
 
-func (f *finder) readQueue(r *recipe, entries, taken string) (*recipe, error) {
-	r.Kind = "queue"
-	z, err := f.v.Get(entries)
-	if err != nil {
-		return nil, err
+func (f *finder) readQueue(ctx context.Context, r *recipe) {
+	q, err := recipes.OpenQueue(ctx, f.s, r.Path, 0)
+	if err == nil {
+		r.queueJSON, _ = showQueue(ctx, q)
+	} else if z, err := f.v.Get(r.Path); err == nil { // kazoo's plain Queue, which has no layout here
+		r.Items = z.Stat.NumChildren
 	}
-	r.Items = z.Stat.NumChildren
-	if z, err := f.v.Get(taken); err == nil {
-		r.Taken = z.Stat.NumChildren
-	}
-	return r, nil
 }
 
 // readTimedLease reads the holder of a timed lease, in kazoo's format.
-func (f *finder) readTimedLease(r *recipe) (*recipe, error) {
-	r.Kind = "timedLease"
+func (f *finder) readTimedLease(r *recipe) {
 	p, ok := f.readContender(join(r.Path, "lease_holder"))
 	if !ok {
-		return r, nil
+		return
 	}
 	var record struct{ Holder, End string }
 	if json.Unmarshal([]byte(p.Data), &record) == nil {
 		p.Data, p.Until = record.Holder, record.End
 	}
 	r.Holders = append(r.Holders, p)
-	return r, nil
 }

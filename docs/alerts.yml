@@ -58,3 +58,15 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "The tree has {{ $value | humanize1024 }}B, and every member keeps it in memory."}
+      - alert: ZkDeadLetters
+        expr: max by (queue) (zk_queue_dead_letters) > 0
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.queue }} has {{ $value }} dead letters: fix the cause, then redrive them."}
+      - alert: ZkQueueBacklog
+        expr: max by (queue) (zk_queue_age_seconds unless zk_queue_dead_letters > 0) > 600
+        labels: {severity: warning}
+        annotations: {summary: "A job in {{ $labels.queue }} has waited for {{ $value | humanizeDuration }}."}
+      - alert: ZkScheduleOverdue
+        expr: time() - max by (schedule) (zk_cron_next_run_timestamp_seconds) > 600
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.schedule }} is {{ $value | humanizeDuration }} overdue: no instance runs it, or its last run has not ended."}

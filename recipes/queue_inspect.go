@@ -23,7 +23,7 @@ import (
 // The queue has no MaxItems, because that is not stored.
 //
 // It only reads. Errors: ErrMismatch if the znodes show another layout, or if
-// path is a ShardedQueue; and those of every read.
+// path is a ShardedQueue or the entries directory of a queue; and those of every read.
 func OpenQueue(ctx context.Context, src zk.SessionSource, path string, layout Layout) (*Queue[[]byte], error) {
 	q := &Queue[[]byte]{Session: src, Path: path, Codec: Raw{}, Layout: layout}
 	s, err := q.session(ctx, "open queue")
@@ -52,18 +52,23 @@ func storedLayout(ctx context.Context, s *zk.Session, queue string) (Layout, err
 	if isShardName(path.Base(queue)) {
 		return Curator, nil
 	}
-	for name, err := range s.ChildrenSeq(ctx, queue, curatorPrefix) {
-		if err != nil && !noNode(err) {
-			return 0, err
+	for _, prefix := range [...]string{curatorPrefix, entryPrefix} {
+		for name, err := range s.ChildrenSeq(ctx, queue, prefix) {
+			if err != nil && !noNode(err) {
+				return 0, err
+			}
+			if _, ok := (curatorNames{}).parse(name); ok {
+				return Curator, nil
+			}
+			if isShardName(name) {
+				return 0, fmt.Errorf("%w: %s is a sharded queue: name a shard, such as %s",
+					ErrMismatch, queue, join(queue, name))
+			}
+			if _, ok := (kazooNames{}).parse(name); ok {
+				return 0, fmt.Errorf("%w: %s is a directory inside a queue, or kazoo's plain Queue", ErrMismatch, queue)
+			}
+			break
 		}
-		if isShardName(name) {
-			return 0, fmt.Errorf("%w: %s is a sharded queue: name a shard, such as %s",
-				ErrMismatch, queue, join(queue, name))
-		}
-		if _, ok := (curatorNames{}).parse(name); ok {
-			return Curator, nil
-		}
-		break
 	}
 	entries, _ := kazooNames{}.dirs(queue)
 	if _, found, err := s.Exists(ctx, entries); found || err != nil {

@@ -1,0 +1,275 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+)
+
+// Recipes do not register anywhere, so the finder recognizes them by the names
+// of their znodes. Those in use are found through their ephemerals, however
+// large the tree is. The others, such as a queue without a busy worker, need a
+// scan of the tree.
+
+// The bounds of a search.
+const (
+	maxEphemerals = 100_000 // that are looked at
+	maxVisited    = 50_000  // znodes that a scan looks at
+	maxBranch     = 5_000   // children of one znode that a scan looks at
+	maxSampled    = 64      // children that show what a directory is
+)
+
+// place is a directory and the kind of recipe that it is.
+type place struct{ path, kind string }
+
+// finder looks for recipes in one view of the tree.
+type finder struct {
+	m       *zk.Member
+	s       *zk.Session
+	v       *zk.View
+	names   map[zk.SessionID]zk.SessionInfo
+	kinds   map[string]string // the results of classify
+	visited int
+}
+
+// withFinder calls fn with a finder that sees what s may read.
+func withFinder(ctx context.Context, m *zk.Member, s *zk.Session, fn func(*finder) error) error {
+	return s.View(ctx, func(v *zk.View) error {
+		list, err := m.Sessions(ctx)
+		if err != nil {
+			return err
+		}
+		f := &finder{m: m, s: s, v: v, names: map[zk.SessionID]zk.SessionInfo{}, kinds: map[string]string{}}
+		for _, i := range list {
+			f.names[i.ID] = i
+		}
+		return fn(f)
+	})
+}
+
+// search returns the recipes of those kinds at or below root, sorted by path.
+// caller identifies the session's rights. complete is false if a bound was
+// reached.
+func (f *finder) search(
+	ctx context.Context, cache *recipeCache, caller, root string, kinds []string,
+) (found []place, complete bool, err error) {
+	dirs, all := f.occupiedDirs(ctx, kinds)
+	for _, t := range recipes.Timings(f.m) { // finds what this process runs where a scan does not reach
+		if t.Kind != "lock" {
+			dirs[t.Path] = true
+		}
+	}
+	last, ok := cache.get(caller, root)
+	if !ok {
+		if last, err = f.scan(root); err != nil {
+			return nil, false, err
+		}
+		if f.visited > cheapScan {
+			cache.put(caller, root, last)
+		}
+	}
+	for _, p := range last.places {
+		if slices.Contains(kinds, p.kind) {
+			dirs[p.path] = true
+		}
+	}
+	below := strings.TrimSuffix(root, "/") + "/"
+	for _, dir := range slices.Sorted(maps.Keys(dirs)) {
+		if dir != root && !strings.HasPrefix(dir, below) {
+			continue
+		}
+		kind, err := f.classify(dir)
+		if errors.Is(err, zk.ErrViewExpired) {
+			return nil, false, err
+		}
+		if slices.Contains(kinds, kind) && !f.isInternal(dir) {
+			found = append(found, place{dir, kind})
+		}
+	}
+	return found, all && last.complete, nil
+}
+
+// occupiedDirs returns the directories that may be recipes of those kinds,
+// judging by the ephemerals of their holders, waiters and consumers. all is
+// false if there are too many ephemerals.
+func (f *finder) occupiedDirs(ctx context.Context, kinds []string) (dirs map[string]bool, all bool) {
+	locks := slices.ContainsFunc(kinds, func(k string) bool { return k != kindQueue && k != kindSchedule })
+	dirs, left := map[string]bool{}, maxEphemerals
+	for _, id := range slices.Sorted(maps.Keys(f.names)) {
+		if f.names[id].Ephemerals == 0 {
+			continue
+		}
+		paths, _ := f.m.Ephemerals(ctx, id) // fails if the session has just ended
+		for _, p := range paths {
+			if left--; left < 0 {
+				return dirs, false
+			}
+			part, dir := recipes.PartOf(nameOf(p)), path.Dir(p)
+			if part == recipes.PartNone {
+				continue
+			}
+			if internalDirs[nameOf(dir)] != "" {
+				dirs[path.Dir(dir)] = true
+			}
+			if part == recipes.PartItem {
+				dirs[strings.TrimSuffix(dir, "-locks")] = true
+			} else if locks {
+				dirs[dir] = true
+			}
+		}
+	}
+	return dirs, true
+}
+
+// internalDirs names the directories that recipes have below their path, each
+// with the kind of its recipe.
+var internalDirs = map[string]string{
+	"entries": kindQueue, "taken": kindQueue, "keys": kindQueue, "errors": kindQueue,
+	"leases": kindSemaphore, "locks": kindSemaphore,
+	"runners": kindSchedule,
+}
+
+// isInternal reports whether a directory is a part of its parent's recipe.
+func (f *finder) isInternal(dir string) bool {
+	owner := internalDirs[nameOf(dir)]
+	if owner == "" {
+		return false
+	}
+	kind, _ := f.classify(path.Dir(dir))
+	return kind == owner
+}
+
+// scanResult is where a scan has found recipes.
+type scanResult struct {
+	places   []place
+	complete bool
+	at       time.Time
+}
+
+// scan looks for recipes breadth first.
+func (f *finder) scan(root string) (scanResult, error) {
+	r := scanResult{complete: true, at: time.Now()}
+	for left := []string{root}; len(left) > 0; left = left[1:] {
+		dir := left[0]
+		if f.visited >= maxVisited {
+			r.complete = false
+			break
+		}
+		if dir == "/zookeeper" || f.isInternal(dir) {
+			continue
+		}
+		kind, err := f.classify(dir)
+		if errors.Is(err, zk.ErrViewExpired) {
+			return r, err
+		}
+		if kind != "" {
+			r.places = append(r.places, place{dir, kind})
+		}
+		branch := 0
+		for name, err := range f.v.Children(dir) {
+			if err != nil || kind != "" && recipes.PartOf(name) != recipes.PartNone { // a long run of them may follow
+				break
+			}
+			if branch++; branch > maxBranch {
+				r.complete = false
+				break
+			}
+			f.visited++
+			if z, err := f.v.Get(join(dir, name)); err == nil && z.Stat.NumChildren > 0 {
+				left = append(left, z.Path)
+			}
+		}
+	}
+	return r, nil
+}
+
+// classify returns the kind of recipe that a directory is, or "".
+func (f *finder) classify(dir string) (string, error) {
+	if kind, ok := f.kinds[dir]; ok {
+		return kind, nil
+	}
+	parts, names := map[recipes.Part]string{}, map[string]bool{}
+	for name, err := range f.v.Children(dir) {
+		if err != nil {
+			return "", err
+		}
+		f.visited++
+		parts[recipes.PartOf(name)], names[name] = name, true
+		if len(names) == maxSampled {
+			break
+		}
+	}
+	kind := ""
+	switch {
+	case cmp.Or(parts[recipes.PartReader], parts[recipes.PartWriter]) != "":
+		kind = kindRWLock
+	case parts[recipes.PartCandidate] != "":
+		kind = kindElection
+	case parts[recipes.PartLocker] != "":
+		kind = kindLock
+	case parts[recipes.PartTimed] != "":
+		kind = kindTimedLease
+	case parts[recipes.PartItem] != "":
+		// Claims have the names of their entries, but are ephemeral.
+		if z, err := f.v.Get(join(dir, parts[recipes.PartItem])); err != nil || z.Stat.EphemeralOwner == 0 {
+			kind = kindQueue
+		}
+	case names["entries"] && (names["taken"] || f.hasPart(join(dir, "entries"), recipes.PartItem)):
+		kind = kindQueue
+	case names["leases"] && f.hasPart(join(dir, "leases"), recipes.PartUnit):
+		kind = kindSemaphore
+	case names["cron-status"]:
+		kind = kindSchedule
+	}
+	f.kinds[dir] = kind
+	return kind, nil
+}
+
+// hasPart reports whether the first child of a directory is such a part.
+func (f *finder) hasPart(dir string, part recipes.Part) bool {
+	for name, err := range f.v.Children(dir) {
+		return err == nil && recipes.PartOf(name) == part
+	}
+	return false
+}
+
+// recipeCache remembers where scans have found recipes. The console and
+// Prometheus poll, and scanning a large tree each time would disturb writers.
+// What is there is always read anew, as the caller may see it.
+type recipeCache struct {
+	mu    sync.Mutex
+	scans map[[2]string]scanResult // by caller and root
+}
+
+const (
+	cheapScan      = 2_000 // a scan of fewer znodes is not remembered
+	maxCachedScans = 16
+	rescanInterval = 30 * time.Second
+)
+
+func (c *recipeCache) get(caller, root string) (scanResult, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r, ok := c.scans[[2]string{caller, root}]
+	return r, ok && time.Since(r.at) <= rescanInterval
+}
+
+func (c *recipeCache) put(caller, root string, r scanResult) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.scans == nil || len(c.scans) >= maxCachedScans {
+		c.scans = map[[2]string]scanResult{}
+	}
+	c.scans[[2]string{caller, root}] = r
+}

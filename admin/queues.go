@@ -1,0 +1,222 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+)
+
+// queueJSON is the state of a queue.
+type queueJSON struct {
+	Layout      string  `json:"layout,omitempty"`
+	Items       int     `json:"items,omitempty"`
+	Taken       int     `json:"taken,omitempty"` // claimed by a consumer
+	DeadLetters int     `json:"deadLetters,omitempty"`
+	Age         float64 `json:"ageSeconds,omitempty"`
+}
+
+type jobJSON struct {
+	Name     string    `json:"name"`
+	Data     *string   `json:"data"`
+	Encoding string    `json:"encoding"`
+	Created  time.Time `json:"created"`
+	Due      time.Time `json:"due,omitzero"`
+	Claimed  bool      `json:"claimed"`
+	Attempts int       `json:"attempts"`
+	Error    string    `json:"error,omitempty"`
+	Source   string    `json:"source,omitempty"`
+}
+
+// rawQueue is a queue whose jobs are the stored bytes.
+type rawQueue = recipes.Queue[[]byte]
+
+var layoutNames = map[recipes.Layout]string{
+	recipes.Kazoo: "kazoo", recipes.Curator: "curator", recipes.CuratorDelay: "curator-delay",
+}
+
+func showQueue(ctx context.Context, q *rawQueue) (queueJSON, error) {
+	st, err := q.Stats(ctx)
+	return queueJSON{
+		Layout: layoutNames[q.Layout], Items: st.Jobs, Taken: st.Claimed, DeadLetters: st.DeadLetters,
+		Age: st.Age.Seconds(),
+	}, err
+}
+
+// openQueue returns the queue that the request is about.
+func openQueue(c *call) (*rawQueue, error) {
+	name, err := c.choice("layout", "auto", "kazoo", "curator", "curator-delay")
+	if err != nil {
+		return nil, err
+	}
+	var layout recipes.Layout
+	for l, n := range layoutNames {
+		if n == name {
+			layout = l
+		}
+	}
+	path, s, err := c.pathAndSession()
+	if err != nil {
+		return nil, err
+	}
+	if path == "/" { // most likely a variable that a script has not set
+		return nil, badRequest("the path of the queue is missing")
+	}
+	q, err := recipes.OpenQueue(c.r.Context(), s, path, layout)
+	return q, queueProblem(err)
+}
+
+// queueProblem names the conflicts that only queues have.
+func queueProblem(err error) error {
+	switch {
+	case errors.Is(err, recipes.ErrNotAcquired):
+		return reject(http.StatusConflict, "Claimed", err.Error())
+	case errors.Is(err, recipes.ErrMismatch):
+		return reject(http.StatusConflict, "Mismatch", err.Error())
+	}
+	return err
+}
+
+// maxPageBytes ends a page of large jobs early.
+const maxPageBytes = 4 << 20
+
+// listJobs answers with a page of jobs, sorted by name.
+func listJobs(c *call) error {
+	limit, err := c.number("limit", 100, 1000)
+	if err != nil {
+		return err
+	}
+	q, err := openQueue(c)
+	if err != nil {
+		return err
+	}
+	ctx := c.r.Context()
+	s, err := q.Session.Session(ctx)
+	if err != nil {
+		return err
+	}
+	page := struct {
+		Path string `json:"path"`
+		queueJSON
+		Jobs []jobJSON `json:"jobs"`
+		Next string    `json:"next,omitempty"`
+		Now  time.Time `json:"now"`
+	}{Path: q.Path, Jobs: []jobJSON{}, Now: s.Now().UTC()}
+	if page.queueJSON, err = showQueue(ctx, q); err != nil {
+		return err
+	}
+	last, size := "", 0
+	for job, err := range q.Jobs(ctx, c.query.Get("after")) {
+		if _, bad := errors.AsType[*recipes.DecodeError](err); err != nil && !bad {
+			return err
+		}
+		if job.Name != last && (len(page.Jobs) >= limit || size >= maxPageBytes) { // Curator's items may share a name
+			page.Next = last
+			break
+		}
+		last, size = job.Name, size+len(job.Data)
+		data, encoding := showData(string(job.Data), "")
+		page.Jobs = append(page.Jobs, jobJSON{
+			Name: job.Name, Data: data, Encoding: encoding, Created: job.Created.UTC(), Due: job.Due.UTC(),
+			Claimed: job.Claimed, Attempts: job.Attempts, Error: job.Error, Source: job.Source,
+		})
+	}
+	return c.writeJSON(http.StatusOK, page)
+}
+
+// enqueueJob adds the body as a job.
+func enqueueJob(c *call) (err error) {
+	opt := recipes.EnqueueOptions{Key: c.query.Get("key")}
+	if opt.Window, err = c.duration("window", 0); err != nil {
+		return err
+	}
+	if c.query.Has("window") && opt.Window == 0 {
+		return badRequest("window must be longer than 0")
+	}
+	if opt.Delay, err = c.duration("delay", 0); err != nil {
+		return err
+	}
+	q, err := openQueue(c)
+	if err != nil {
+		return err
+	}
+	data, err := c.readBody(maxData)
+	if err != nil {
+		return err
+	}
+	added, err := q.Enqueue(c.r.Context(), data, opt)
+	if err != nil {
+		return err
+	}
+	status := http.StatusOK
+	if added {
+		status = http.StatusCreated
+	}
+	return c.writeJSON(status, map[string]bool{"added": added})
+}
+
+func deleteJob(c *call) error {
+	q, err := openQueue(c)
+	if err != nil {
+		return err
+	}
+	if !c.query.Has("job") {
+		return badRequest("the parameter job is missing")
+	}
+	if err := c.rejectBody(); err != nil {
+		return err
+	}
+	return c.writeNoContent(queueProblem(q.Delete(c.r.Context(), c.query.Get("job"))))
+}
+
+// redriveJobs moves dead letters back. It has a time limit, because it waits
+// while a destination is full.
+func redriveJobs(c *call) error {
+	q, err := openQueue(c)
+	if err != nil {
+		return err
+	}
+	wait, err := c.duration("wait", time.Minute)
+	if err != nil {
+		return err
+	}
+	var body struct {
+		Jobs []string `json:"jobs"`
+		All  bool     `json:"all"`
+		To   *string  `json:"to"`
+	}
+	switch err := c.decodeBody(&body); {
+	case err != nil:
+		return err
+	case body.All == (len(body.Jobs) > 0):
+		return badRequest(`the body needs either "jobs" with at least one name, or "all": true`)
+	case wait == 0:
+		return badRequest("wait must be longer than 0")
+	}
+	var to *rawQueue
+	if body.To != nil {
+		if to, err = recipes.OpenQueue(c.r.Context(), q.Session, *body.To, 0); err != nil {
+			return queueProblem(err)
+		}
+	}
+	c.clearWriteDeadline()
+	ctx, stop := c.untilShutdown()
+	defer stop()
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	moved, err := q.Redrive(ctx, to, body.Jobs...)
+	if err == nil {
+		return c.writeJSON(http.StatusOK, map[string]int{"moved": moved})
+	}
+	p := problemOf(queueProblem(err))
+	if c.serving.Err() != nil && errors.Is(err, context.Canceled) {
+		p = problemOf(errShutdown)
+	}
+	p.Moved, p.MaybeApplied, p.Step = moved, zk.MaybeApplied(err), nil
+	return p
+}

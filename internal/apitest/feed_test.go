@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/zktest"
@@ -235,6 +236,33 @@ func TestFeedAfterRestartAndRestore(t *testing.T) { // WT-49, WT-50
 		must(t, c.Member(0).Restore(ctx, &backup))
 		_, err = session(t, ctx, c.Member(0)).Feed(ctx, "/", zk.FeedOptions{After: u.Zxid})
 		wants(t, err, zk.ErrCompacted)
+	})
+}
+
+// A member that catches up by a snapshot never saw the transactions in it.
+func TestFeedAfterInstalledSnapshot(t *testing.T) { // WT-50, WT-51
+	cfg := zktest.Config{Base: zk.Config{SessionTimeout: 2 * time.Minute}}
+	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := leader(t, ctx, c)
+		writer, s := session(t, ctx, c.Member(l)), session(t, ctx, c.Member((l+1)%3))
+		plain, mirror := openFeed(t, ctx, s, "/a", zk.FeedOptions{}), openFeed(t, ctx, s, "/a", zk.FeedOptions{Snapshot: true})
+		wantUpdate(t, mirror, "snapshot")
+		c.Isolate((l + 1) % 3)
+		wantUpdate(t, mirror, "stale")
+		commit(t, ctx, writer, opPut("/a", "1"))
+		for range 300 { // more than stay in the log
+			commit(t, ctx, writer, zk.OpSet("/", nil, zk.AnyVersion))
+		}
+		must(t, c.Member(l).Compact(ctx))
+		c.Heal()
+		wantEnd(t, plain, zk.ErrCompacted)
+		u := <-mirror.Updates()
+		if !u.Snapshot { // the contact came before the snapshot
+			u = <-mirror.Updates()
+		}
+		if !u.Snapshot || len(u.Changes) != 1 {
+			t.Errorf("%+v, %v", u, mirror.Err())
+		}
 	})
 }
 

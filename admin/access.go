@@ -18,7 +18,7 @@ import (
 type Access uint8
 
 const (
-	// Read lets callers see sessions, members and figures, and what access control
+	// Read lets callers see sessions, members and metrics, and what access control
 	// lists let them see.
 	Read Access = iota
 	// Write lets callers change znodes, within access control lists, and hold locks.
@@ -51,10 +51,10 @@ type Caller struct {
 var (
 	errNotLocal = &zk.Error{
 		Op: "http", Code: zk.ErrNoAuth,
-		Err: errors.New("only callers from this host are let in, under its name localhost or its loopback " +
-			"address: Handler.Auth can let in others"),
+		Err: errors.New("only local requests to localhost or a loopback address are allowed: " +
+			"set Handler.Auth to allow others"),
 	}
-	errNoPassword = &zk.Error{Op: "http", Code: zk.ErrAuthFailed, Err: errors.New("a name and a password are needed")}
+	errNoPassword = &zk.Error{Op: "http", Code: zk.ErrAuthFailed, Err: errors.New("a user name and a password are required")}
 )
 
 // Local lets in callers from this host only. It refuses requests

@@ -57,7 +57,7 @@ func (c *call) readBody(limit int64) ([]byte, error) {
 		return nil, reject(http.StatusRequestEntityTooLarge, "TooLarge", detail)
 	}
 	if err != nil {
-		return nil, badRequest("the body ends early: " + err.Error())
+		return nil, badRequest("the body is truncated: " + err.Error())
 	}
 	return b, nil
 }
@@ -85,10 +85,10 @@ func (c *call) decodeBody(to any) error {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	if err := d.Decode(to); err != nil {
-		return badRequest("the body is not the JSON that is expected: " + err.Error())
+		return badRequest("invalid JSON body: " + err.Error())
 	}
 	if _, err := d.Token(); err != io.EOF {
-		return badRequest("something follows the JSON of the body")
+		return badRequest("unexpected data after the JSON body")
 	}
 	if bytes.TrimSpace(b)[0] != '{' {
 		return badRequest("the body is not a JSON object")

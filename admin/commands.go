@@ -57,7 +57,7 @@ func runCommand(c *call) error {
 	name := c.argument()
 	if serve, ok := wholeTree[name]; ok {
 		if c.caller.Access < Operate {
-			return reject(http.StatusForbidden, "ReadOnly", name+" takes the access operate")
+			return reject(http.StatusForbidden, "ReadOnly", name+" requires operate access")
 		}
 		return serve(c)
 	}

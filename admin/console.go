@@ -42,7 +42,7 @@ func serveAsset(c *call) error { return serveFile(c, c.argument()) }
 func serveFile(c *call, name string) error {
 	b, err := ui.ReadFile("ui/" + name)
 	if err != nil {
-		return reject(http.StatusNotFound, "NoRoute", "there is nothing here")
+		return reject(http.StatusNotFound, "NoRoute", "no such file")
 	}
 	head := c.w.Header()
 	head.Set("Content-Security-Policy", policy)

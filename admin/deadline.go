@@ -15,7 +15,7 @@ import (
 // leaderTimeout is how long a change waits while the member knows no leader.
 const leaderTimeout = 10 * time.Second
 
-var errNoLeader = fmt.Errorf("no leader has answered in time: %w", context.DeadlineExceeded)
+var errNoLeader = fmt.Errorf("timed out waiting for a leader: %w", context.DeadlineExceeded)
 
 // withLeaderTimeout returns a context that is canceled when the member has had
 // no leader for the timeout. With a leader it sets no limit, because a restore
@@ -68,7 +68,7 @@ func closeSession(ctx context.Context, s *zk.Session) error {
 	}
 }
 
-var errShutdown = reject(http.StatusServiceUnavailable, "ShuttingDown", "the server shuts down: try another member")
+var errShutdown = reject(http.StatusServiceUnavailable, "ShuttingDown", "the server is shutting down: try another member")
 
 // shutdowns tracks the servers that the handler runs in. http.Server.Shutdown
 // waits for requests without canceling them, so a stream would block it.

@@ -220,10 +220,10 @@ func (g *throttledWriter) Write(b []byte) (int, error) {
 // that it is not that of another.
 func restoreBackup(c *call) error {
 	if c.r.Method != http.MethodPost {
-		return badRequest("a restore is asked for by POST")
+		return badRequest("a restore requires POST")
 	}
 	if id := c.h.Member.ClusterID(); c.query.Get("ensemble") != id {
-		return badRequest("a restore replaces all znodes: confirm it by ?ensemble=" + strings.TrimSpace(id))
+		return badRequest("a restore replaces all znodes: confirm it with ?ensemble=" + strings.TrimSpace(id))
 	}
 	http.NewResponseController(c.w).SetReadDeadline(time.Time{}) // the upload may take long too
 	c.clearWriteDeadline()

@@ -117,7 +117,7 @@ func selfURL(r *http.Request) string {
 
 // noSession is 401 where a session is needed, and 404 where it is what was asked for.
 func noSession(status int) error {
-	return reject(status, "NoSession", "there is no such session, or not any more")
+	return reject(status, "NoSession", "no such session")
 }
 
 // gatewaySession is the one that the parameter session names, and otherwise the caller's.
@@ -156,7 +156,7 @@ func readGatewayChange(c *call) (o gatewayChange, err error) {
 // readGatewayBody is the data that was sent, nil with null=true.
 func readGatewayBody(c *call) ([]byte, error) {
 	if kind := c.r.Header.Get("Content-Type"); !strings.HasPrefix(kind, "application/octet-stream") {
-		return nil, reject(http.StatusUnsupportedMediaType, "MediaType", "data is sent as application/octet-stream")
+		return nil, reject(http.StatusUnsupportedMediaType, "MediaType", "data must be sent as application/octet-stream")
 	}
 	data, err := c.readBody(maxData)
 	if c.has("null") {
@@ -181,7 +181,7 @@ func gatewayGet(c *call) error {
 		return err
 	}
 	if c.query.Has("callback") {
-		return badRequest("there is no callback: it would let pages of other sites read")
+		return badRequest("callback is not supported: it would let other sites read data")
 	}
 	view, err := c.choice("view", "data", "children")
 	if err != nil {

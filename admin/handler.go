@@ -180,11 +180,11 @@ func (c *call) authorize() error {
 	}
 	if c.caller.Access > Operate || c.caller.Access < c.route.needs {
 		return reject(http.StatusForbidden, "ReadOnly",
-			"this takes the access "+c.route.needs.String()+", and the caller has "+c.caller.Access.String()+
+			"this requires "+c.route.needs.String()+" access, and the caller has "+c.caller.Access.String()+
 				": see Handler.Auth")
 	}
 	if err := c.h.sites.Check(c.r); err != nil {
-		return reject(http.StatusForbidden, "OtherSite", "a page of another site asks for a change")
+		return reject(http.StatusForbidden, "OtherSite", "cross-site requests cannot make changes")
 	}
 	return nil
 }
@@ -246,9 +246,9 @@ func (c *call) findRoute() error {
 		return nil
 	case allowed != "":
 		c.w.Header().Set("Allow", allowed)
-		return reject(http.StatusMethodNotAllowed, "MethodNotAllowed", "here are "+allowed)
+		return reject(http.StatusMethodNotAllowed, "MethodNotAllowed", "the allowed methods are "+allowed)
 	}
-	return reject(http.StatusNotFound, "NoRoute", "there is nothing here")
+	return reject(http.StatusNotFound, "NoRoute", "no such route")
 }
 
 // match looks for the route of an escaped path. Where there is one for other

@@ -99,7 +99,7 @@ func (s *responseCache) begin(
 	if s.bytes > maxResponseBytes {
 		return nil, false, &zk.Error{
 			Op: "http", Code: zk.ErrThrottled,
-			Err: fmt.Errorf("the answers of the last %v to requests with an Idempotency-Key have more than %d bytes",
+			Err: fmt.Errorf("the stored responses for Idempotency-Key requests of the last %v exceed %d bytes",
 				responseTTL, maxResponseBytes),
 		}
 	}
@@ -152,7 +152,7 @@ func serveOnce(c *call) error {
 		case err != nil:
 			return err
 		case a.requestHash != hash:
-			return reject(http.StatusUnprocessableEntity, "KeyReused", "another request had this Idempotency-Key")
+			return reject(http.StatusUnprocessableEntity, "KeyReused", "this Idempotency-Key was used for a different request")
 		case first:
 			return serveFirst(c, a, data)
 		}

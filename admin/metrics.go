@@ -25,7 +25,7 @@ const (
 
 type label struct{ name, value string }
 
-// metric is one figure, or the summary of many measurements. Times are in seconds.
+// metric is one value, or the summary of many measurements. Times are in seconds.
 type metric struct {
 	name   string
 	help   string
@@ -65,11 +65,11 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 		list = append(list, summarize(metric{name: name, help: help}, s, float64(time.Second)))
 	}
 	info := m.RoleInfo()
-	truth("zk_up", "Whether the member runs.", st.Role != zk.RoleStopped)
-	truth("zk_ready", "Whether the member serves requests, as readyz says it.", m.Health(ctx).Ready == nil)
+	truth("zk_up", "Whether the member is running.", st.Role != zk.RoleStopped)
+	truth("zk_ready", "Whether the member is ready, as in readyz.", m.Health(ctx).Ready == nil)
 	truth("zk_has_leader", "Whether the member knows a leader.", info.Leader != "")
-	truth("zk_is_leader", "Whether the member leads.", st.Role == zk.RoleLeader)
-	gauge("zk_raft_term", "The term of leadership.", float64(st.Term))
+	truth("zk_is_leader", "Whether the member is the leader.", st.Role == zk.RoleLeader)
+	gauge("zk_raft_term", "The Raft term.", float64(st.Term))
 	gauge("zk_last_zxid", "The last request applied here.", float64(st.Applied))
 	gauge("zk_apply_lag_writes", "Requests known to be committed and not applied here yet.",
 		float64(st.Committed-st.Applied))
@@ -89,35 +89,35 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	gauge("zk_sessions", "Sessions of the ensemble.", float64(st.Sessions))
 	gauge("zk_local_sessions", "Sessions that this member alone knows.", float64(st.LocalSessions))
 	gauge("zk_watches", "Watches on this member.", float64(st.Watches))
-	gauge("zk_waiting_reads", "Linearizable reads and calls of Sync that wait for the leader's word.",
+	gauge("zk_waiting_reads", "Linearizable reads and calls of Sync that wait for the leader.",
 		float64(st.Waiting))
 
 	counter("zk_reads_total", "Reads of this member.", st.Reads)
 	counter("zk_linearizable_reads_total", "Reads and syncs that asked the leader.", st.LinearReads)
-	counter("zk_scanned_znodes_total", "Znodes that lists and walks went over.", st.Scanned)
+	counter("zk_scanned_znodes_total", "Znodes visited by lists and walks.", st.Scanned)
 	counter("zk_write_failures_total", "Writes that were refused.", st.Failures)
 	counter("zk_no_space_writes_total", "Writes refused at the size limit, or near a full disk.", st.NoSpaceWrites)
 	counter("zk_entries_total", "Log entries that this member made of its writes.", st.Frames)
 	counter("zk_entries_forwarded_total", "Log entries sent to another member, the leader.", st.Forwards)
 	counter("zk_entries_repeated_total", "Log entries sent more than once.", st.Redrives)
-	counter("zk_raft_leader_changes_total", "How often the member had no leader to follow any more.", st.LeaderLosses)
+	counter("zk_raft_leader_changes_total", "How often the member lost its leader.", st.LeaderLosses)
 	counter("zk_snapshots_sent_total", "Snapshots sent to members that lagged too far behind.", st.SnapshotsSent)
-	counter("zk_watch_events_dropped_total", "Watches whose consumer was too slow, and was told so.", st.WatchOverflows)
-	counter("zk_sessions_expired_total", "Sessions that this member let expire, as the leader.", st.Expired)
+	counter("zk_watch_events_dropped_total", "Watches that overflowed because of a slow consumer.", st.WatchOverflows)
+	counter("zk_sessions_expired_total", "Sessions that this member expired as the leader.", st.Expired)
 	counter("zk_ttl_nodes_created_total", "TTL znodes created in the ensemble.", st.TTLCreated)
-	counter("zk_ttl_nodes_deleted_total", "TTL znodes whose time was over, deleted by this member as the leader.",
+	counter("zk_ttl_nodes_deleted_total", "Expired TTL znodes deleted by this member as the leader.",
 		st.TTLReaped)
 	counter("zk_state_hash_mismatches_total", "1 if the member stopped because its state differs from the leader's.",
 		st.DigestMismatches)
 	counter("zk_faults_total", "1 if the member stopped by itself.", st.Faults)
-	counter("zk_refused_streams_total", "Streams between members refused because of a certificate, or of none.",
+	counter("zk_refused_streams_total", "Streams between members refused for a bad or missing certificate.",
 		st.Refusals)
 
-	times("zk_write_duration_seconds", "Writes of this member, from the call to the answer.", m.WriteTimes())
+	times("zk_write_duration_seconds", "Writes of this member, until they are acknowledged.", m.WriteTimes())
 	times("zk_commit_duration_seconds", "Log entries, from the leader's proposal until it has applied them.",
 		st.Commits)
 	times("zk_apply_duration_seconds", "Log entries in the state machine.", st.Applies)
-	times("zk_propagation_seconds", "Log entries, from the leader's stamp to their application here, by both clocks.",
+	times("zk_propagation_seconds", "Log entries, from the leader's timestamp to their application here, by both clocks.",
 		st.Propagation)
 	times("zk_log_fsync_duration_seconds", "Writes to the log, until they are on disk.", st.LogWrites)
 	times("zk_snapshot_duration_seconds", "Writing a snapshot.", st.Snapshots)
@@ -140,7 +140,7 @@ func summarize[T ~int64](to metric, s zk.Summary[T], unit float64) metric {
 	return to
 }
 
-// peerMetrics tells of the other members; the leader knows best.
+// peerMetrics describes the other members, if this one is the leader.
 func peerMetrics(ctx context.Context, m *zk.Member, applied zk.Zxid) (list []metric) {
 	if m.Role() != zk.RoleLeader {
 		return nil
@@ -152,12 +152,12 @@ func peerMetrics(ctx context.Context, m *zk.Member, applied zk.Zxid) (list []met
 		}
 		peer := []label{{"peer", p.ID}}
 		here := metric{
-			name: "zk_member_reachable", help: "Whether another member answers the leader.", kind: gauged, labels: peer,
+			name: "zk_member_reachable", help: "Whether the leader can reach another member.", kind: gauged, labels: peer,
 		}
 		if !p.LastSeen.IsZero() {
 			here.value = 1
 			list = append(list, metric{
-				name: "zk_member_lag_writes", help: "Requests that another member has still to apply.", kind: gauged,
+				name: "zk_member_lag_writes", help: "Writes that another member has not applied yet.", kind: gauged,
 				labels: peer, value: float64(max(applied-p.Applied, 0)),
 			})
 		}

@@ -78,7 +78,7 @@ var conflicts = [...]struct {
 	name, title string
 }{
 	{recipes.ErrMismatch, "InTheWay", "a znode is in the way"},
-	{recipes.ErrBroken, "Broken", "somebody has deleted the znode that stood in line"},
+	{recipes.ErrBroken, "Broken", "another client deleted the znode in the wait queue"},
 }
 
 // problemOf says an error in the words of HTTP.

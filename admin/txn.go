@@ -53,7 +53,7 @@ func (o *stepJSON) checkFields(data []byte) error {
 		{"ttl", o.TTL != "", []string{"create"}},
 	} {
 		if field.given && !slices.Contains(field.ops, o.Op) {
-			return badRequest(fmt.Sprintf("the field %q does not go with the op %q", field.name, o.Op))
+			return badRequest(fmt.Sprintf("the field %q cannot be used with the op %q", field.name, o.Op))
 		}
 	}
 	return nil

@@ -66,7 +66,7 @@ func showData(data, encoding string) (*string, string) {
 }
 
 // errNotText rejects a read that could only be answered with other bytes.
-var errNotText = reject(http.StatusNotAcceptable, "NotText", "the data is not such text: ask for base64")
+var errNotText = reject(http.StatusNotAcceptable, "NotText", "the data is not valid text in this encoding: request base64")
 
 func getZnode(c *call) error {
 	view, err := c.choice("view", "data", "children", "tree", "acl", "count")
@@ -316,7 +316,7 @@ func putZnode(c *call) error {
 
 func putACL(c *call, s *zk.Session, path string) error {
 	if c.has("create") {
-		return badRequest("create does not go with view=acl")
+		return badRequest("create cannot be used with view=acl")
 	}
 	var body struct {
 		Path    string    `json:"path"`
@@ -331,7 +331,7 @@ func putACL(c *call, s *zk.Session, path string) error {
 	}
 	// What a GET has returned may be sent to any znode, with its path and version.
 	if body.Version > 0 && body.Path == "" {
-		return badRequest(`the field "version" is no condition: use ?version= or If-Match`)
+		return badRequest(`the field "version" is not a precondition: use ?version= or If-Match`)
 	}
 	acl, err := readACL(body.ACL)
 	if err != nil {
@@ -369,7 +369,7 @@ func postZnode(c *call) error {
 		return err
 	}
 	if (ttl > 0) != (mode == "ttl") {
-		return badRequest("mode=ttl and ttl=, a time such as 30s, go together")
+		return badRequest("mode=ttl and ttl=, a duration such as 30s, must be used together")
 	}
 	if mode == "ephemeral" && c.r.Header.Get("Zk-Session") == "" {
 		return errNoOwner

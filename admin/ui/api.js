@@ -5,7 +5,12 @@
 /** @typedef {{path: string, data: string, encoding: "utf8" | "base64", stat: Stat, etag: string}} Znode */
 /** @typedef {{path: string, children: string[], stats: (Stat | null)[], offset: number, total: number, stat: Stat}} Page */
 /** @typedef {{path: string, session: string, name?: string, member?: string, data: string, since: string, token: string, writes?: boolean, until?: string}} Contender */
-/** @typedef {{path: string, kind: string, holders: Contender[], waiting: Contender[], line: number, limit?: number, items?: number, taken?: number}} Recipe */
+/** @typedef {{layout?: string, items?: number, taken?: number, deadLetters?: number, ageSeconds?: number}} QueueState */
+/** @typedef {{schedule?: string, location: string, next?: string, attempt?: number, runner?: string, started?: string, finished?: string, error?: string, running: boolean, skipped?: number}} Schedule */
+/** @typedef {{path: string, kind: string, holders: Contender[], waiting: Contender[], line: number, limit?: number, schedule?: Schedule} & QueueState} Recipe */
+/** @typedef {{recipes: Recipe[], total: number, next?: string, complete: boolean, now: string}} RecipePage */
+/** @typedef {{name: string, data: string, encoding: "utf8" | "base64", created: string, due?: string, claimed: boolean, attempts: number, error?: string, source?: string}} Job */
+/** @typedef {{jobs: Job[], next?: string, now: string} & QueueState} JobPage */
 /** @typedef {{id: string, name: string, member: string, timeoutMs: number, created: string, ephemerals: number, ending?: boolean}} Session */
 /** @typedef {{id: string, addr: string, voter: boolean, role: string, answers: boolean, lag: number, clientAddr?: string}} Member */
 /** @typedef {{count: number, sum: number, p99: number}} Times */
@@ -13,9 +18,9 @@
 
 /** What went wrong, with the code that the server gave it. */
 export class Problem extends Error {
-  /** @param {{code: string, status: number, title: string, detail?: string}} p */
+  /** @param {{code: string, status: number, title: string, detail?: string, moved?: number, maybeApplied?: boolean}} p */
   constructor(p) {
-    super(p.detail || p.title);
+    super([p.detail || p.title, p.moved && `(jobs moved so far: ${p.moved})`, p.maybeApplied && "(the outcome is unknown)"].filter((part) => part).join(" "));
     this.code = p.code;
     this.status = p.status;
   }
@@ -33,7 +38,7 @@ export async function call(method, route, { body, match, signal } = {}) {
     answer = await fetch("api/v1/" + route, { method, body, signal, headers: match ? { "If-Match": match } : {} });
   } catch (e) {
     if (signal?.aborted) throw e;
-    throw new Problem({ code: "Unreachable", status: 0, title: "this member does not answer" });
+    throw new Problem({ code: "Unreachable", status: 0, title: "this member is unreachable", maybeApplied: method !== "GET" });
   }
   const text = await answer.text();
   if (!answer.ok) {

@@ -3,7 +3,9 @@
 import { get } from "./api.js";
 import { Series } from "./charts.js";
 import { count, duration, h, icon, render, say } from "./dom.js";
-import { members, overview, recipes, sessions } from "./pages.js";
+import { members, overview, sessions } from "./pages.js";
+import { queues } from "./queues.js";
+import { locks, schedules } from "./recipes.js";
 import { tree } from "./tree.js";
 
 /** @typedef {import("./api.js").Status} Status */
@@ -15,7 +17,7 @@ import { tree } from "./tree.js";
  * @property {string} rest what the address says after the page's name
  * @property {() => Status | null} status the newest that is known
  * @property {(access: "write" | "operate") => boolean} may whether the caller may do more than read
- * @property {(ms: number, fn: () => Promise<void> | void) => () => void} every runs fn now, and again while somebody looks; returns what runs it at once
+ * @property {(ms: number, fn: () => Promise<void> | void) => () => void} every runs fn now, and again while the page is visible; returns what runs it at once
  * @property {{[name: string]: Series}} series
  */
 
@@ -23,17 +25,19 @@ import { tree } from "./tree.js";
 const pages = [
   { name: "", title: "Overview", icon: "M3 13h4l3-8 4 14 3-6h4", show: overview },
   { name: "tree", title: "Tree", icon: "M5 4v13h6M5 9h6M14 7h6v4h-6zM14 15h6v4h-6z", show: tree },
-  { name: "recipes", title: "Locks", icon: "M7 11V8a5 5 0 0 1 10 0v3M5 11h14v9H5z", show: recipes },
+  { name: "recipes", title: "Locks", icon: "M7 11V8a5 5 0 0 1 10 0v3M5 11h14v9H5z", show: locks },
+  { name: "queues", title: "Queues", icon: "M4 6h16M4 12h16M4 18h9M17 15l3 3-3 3", show: queues },
+  { name: "schedules", title: "Schedules", icon: "M12 4a8 8 0 1 0 0 16 8 8 0 0 0 0-16M12 8v4l3 2", show: schedules },
   { name: "sessions", title: "Sessions", icon: "M4 6h16v10H4zM9 20h6M12 16v4", show: sessions },
   { name: "members", title: "Members", icon: "M12 4v5M12 9l-6 6M12 9l6 6M9 4h6M4 15h4v4H4zM16 15h4v4h-4z", show: members },
 ];
 
 const rate = (/** @type {number} */ n) => (n < 10 && n % 1 ? n.toFixed(1) : count(Math.round(n)));
 const series = {
-  reads: new Series("Reads a second", rate, "of this member"),
-  writes: new Series("Writes a second", rate, "of this member"),
-  took: new Series("Time of a write", duration, "mean, from the call to the answer"),
-  disk: new Series("Time to write the log", duration, "mean, until it is on disk"),
+  reads: new Series("Reads per second", rate, "on this member"),
+  writes: new Series("Writes per second", rate, "on this member"),
+  took: new Series("Write latency", duration, "mean, until it is acknowledged"),
+  disk: new Series("Log write latency", duration, "mean, including fsync"),
 };
 
 /** @type {Status | null} */
@@ -61,14 +65,15 @@ function measure(next) {
 
 /** Runs fn now and every so often, one at a time, while the signal lasts and the page can be seen. @param {number} ms @param {() => Promise<void> | void} fn @param {AbortSignal} [signal] */
 function every(ms, fn, signal) {
-  let timer = 0, running = false;
+  let timer = 0, running = false, again = false;
   const run = async () => {
     clearTimeout(timer);
+    again = running; // the run in flight may show an older state
     if (running || signal?.aborted) return;
     running = true;
     if (!document.hidden) await fn();
     running = false;
-    if (!signal?.aborted) timer = setTimeout(run, document.hidden ? 1000 : ms);
+    if (!signal?.aborted) timer = setTimeout(run, again ? 0 : document.hidden ? 1000 : ms);
   };
   signal?.addEventListener("abort", () => clearTimeout(timer));
   run();
@@ -91,9 +96,9 @@ function head() {
   render(/** @type {HTMLElement} */ (document.getElementById("head")),
     h("a", { href: "#/", class: "brand" }, h("img", { src: "ui/icon.svg", alt: "", width: 26, height: 26 }), h("b", null, status?.member ?? "zk")),
     status && h("span", { class: `chip ${status.role}` }, status.role),
-    h("span", { class: bad ? "state bad" : "state", role: "status" }, h("i", { class: "dot" }), h("span", null, bad || (status ? "serves" : "…"))),
+    h("span", { class: bad ? "state bad" : "state", role: "status" }, h("i", { class: "dot" }), h("span", null, bad || (status ? "ready" : "…"))),
     h("span", { class: "space" }),
-    status && h("span", { class: "who", title: status.access === "read" ? "The program that embeds zk decides who may change something: see Handler.Auth" : "" }, { read: "read only", write: "you may change znodes", operate: "you may change everything" }[status.access]),
+    status && h("span", { class: "who", title: status.access === "read" ? "The program that embeds zk decides who may make changes: see Handler.Auth" : "" }, { read: "read only", write: "write access", operate: "operator access" }[status.access]),
     h("button", { class: "quiet", title: "Light or dark", "aria-label": "Light or dark", onclick: turn }, icon({ dark: "M20 14A8 8 0 0 1 10 4a8 8 0 1 0 10 10z", light: "M12 8a4 4 0 1 0 0 8 4 4 0 0 0 0-8M12 2v2M12 20v2M2 12h2M20 12h2M5 5l1.4 1.4M17.6 17.6 19 19M19 5l-1.4 1.4M6.4 17.6 5 19" }[theme ?? ""] ?? "M12 4a8 8 0 1 0 0 16zM12 4a8 8 0 0 1 0 16")));
 }
 
@@ -133,7 +138,7 @@ document.addEventListener("keydown", (ev) => {
   else if (ev.key === "/") {
     ev.preventDefault();
     /** @type {HTMLInputElement | null} */ (document.querySelector("main input[type=search]"))?.focus();
-  } else if (ev.key === "?") say("1 to 5: pages · /: search · in the tree: arrows, Enter, Home, End · e: edit · Esc: leave");
+  } else if (ev.key === "?") say("1 to 7: pages · /: search · in the tree: arrows, Enter, Home, End · e: edit · Esc: cancel");
 });
 addEventListener("hashchange", route);
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Elements, and how figures and times are written. What users have stored is only ever text: nothing here parses HTML.
+// Elements, and how numbers and times are formatted. What users have stored is only ever text: nothing here parses HTML.
 
 /** @typedef {Node | string | number | null | undefined | false} Child */
 /** @typedef {{[name: string]: any}} Props */
@@ -102,14 +102,20 @@ export function duration(s) {
 /** A moment in the viewer's time. @param {string} at */
 export const moment = (at) => new Date(at).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "medium" });
 
+/** The time since a moment. @param {string} at @param {number} now */
+export const since = (at, now) => duration((now - Date.parse(at)) / 1000);
+
 /** Numbers of things. @param {number} n @param {string} one @param {string} [many] */
 export const many = (n, one, many = one + "s") => `${count(n)} ${n === 1 ? one : many}`;
 
 /** A link to a znode. @param {string} path @param {Child} [text] */
 export const znodeLink = (path, text) => h("a", { class: "path", href: treeHref(path), title: path }, text ?? path);
 
+/** The address of a page about a znode. @param {string} page @param {string} path */
+export const href = (page, path) => `#/${page}` + path.split("/").map(encodeURIComponent).join("/");
+
 /** @param {string} path */
-export const treeHref = (path) => "#/tree" + path.split("/").map(encodeURIComponent).join("/");
+export const treeHref = (path) => href("tree", path);
 
 /**
  * Asks for something in a dialog, and returns what it was closed with; "" if it was left.
@@ -142,4 +148,16 @@ export function say(text, bad = false) {
   const toast = h("div", { class: bad ? "toast bad" : "toast", role: bad ? "alert" : "status" }, text);
   document.body.append(toast);
   setTimeout(() => toast.remove(), bad ? 8000 : 3000);
+}
+
+/** Waits for a request and says how it went. @param {Promise<any>} what @param {string} done @returns {Promise<boolean>} */
+export async function attempt(what, done) {
+  try {
+    await what;
+    say(done);
+    return true;
+  } catch (e) {
+    say(/** @type {Error} */ (e).message, true);
+    return false;
+  }
 }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // One znode: its data as text, JSON or hex, to be edited with a check of its version, and what else is known of it.
 import { at, call, get } from "./api.js";
-import { ask, bytes, count, duration, h, icon, many, moment, render, say, znodeLink } from "./dom.js";
-import { attempt, recipeCard } from "./pages.js";
+import { ask, attempt, bytes, count, duration, h, icon, many, moment, render, say, znodeLink } from "./dom.js";
+import { recipeCard } from "./recipes.js";
 
 /** @typedef {import("./app.js").Context} Context */
 /** @typedef {import("./api.js").Znode} Znode */
@@ -48,7 +48,7 @@ function indented(text) {
 function parse(view, text) {
   if (view === "hex") {
     const digits = text.replace(/\s+/g, "");
-    if (!/^([0-9a-f]{2})*$/i.test(digits)) throw new Error("This is not pairs of hexadecimal digits.");
+    if (!/^([0-9a-f]{2})*$/i.test(digits)) throw new Error("Hex data must be pairs of hexadecimal digits.");
     return Uint8Array.from(digits.match(/../g) ?? [], (d) => parseInt(d, 16));
   }
   if (view === "json") JSON.parse(text);
@@ -85,7 +85,7 @@ export function znode(panel, ctx, path, changed, select) {
       trouble = "";
     } catch (e) {
       if (ctx.signal.aborted) return;
-      trouble = /** @type {any} */ (e).code === "NoNode" ? "There is no such znode, or not any more." : /** @type {Error} */ (e).message;
+      trouble = /** @type {any} */ (e).code === "NoNode" ? "This znode does not exist." : /** @type {Error} */ (e).message;
       hidden = /** @type {any} */ (e).code === "NoAuth";
       z = null;
     }
@@ -144,14 +144,14 @@ export function znode(panel, ctx, path, changed, select) {
       }
     };
     area.onkeydown = (/** @type {KeyboardEvent} */ ev) => {
-      if (ev.key === "Escape" && (area.value === start || confirm("Drop what you have typed?"))) leave();
+      if (ev.key === "Escape" && (area.value === start || confirm("Discard your changes?"))) leave();
       if (ev.key === "Enter" && (ev.ctrlKey || ev.metaKey)) save(/** @type {Znode} */ (editing).etag);
     };
     panel.querySelector(".editor")?.replaceChildren(area, why, h("div", { class: "buttons" }, h("button", { onclick: leave }, "Cancel"), h("button", { class: "main", title: "Ctrl Enter", onclick: () => save(/** @type {Znode} */ (editing).etag) }, "Save")));
     area.focus();
   }
 
-  /** Somebody was quicker: shows both. @param {string} mine @param {(match: string) => void} save */
+  /** Another client has written first: shows both versions. @param {string} mine @param {(match: string) => void} save */
   async function conflict(mine, save) {
     /** @type {Znode} */
     let theirs;
@@ -160,10 +160,10 @@ export function znode(panel, ctx, path, changed, select) {
     } catch (e) {
       return say(/** @type {Error} */ (e).message, true);
     }
-    const choice = await ask("Somebody has changed it meanwhile", [
+    const choice = await ask("The znode has changed since you opened it", [
       h("p", null, `It is at version ${theirs.stat.version} since ${moment(theirs.stat.mtime)}.`),
-      h("div", { class: "sides" }, h("div", null, h("h3", null, "There now"), h("pre", null, text(theirs).slice(0, shownAtFirst))), h("div", null, h("h3", null, "Yours"), h("pre", null, mine.slice(0, shownAtFirst)))),
-    ], [{ label: "Take theirs", value: "theirs", kind: "plain" }, { label: "Replace it by yours", value: "mine", kind: "danger" }]);
+      h("div", { class: "sides" }, h("div", null, h("h3", null, "Current"), h("pre", null, text(theirs).slice(0, shownAtFirst))), h("div", null, h("h3", null, "Yours"), h("pre", null, mine.slice(0, shownAtFirst)))),
+    ], [{ label: "Keep current", value: "theirs", kind: "plain" }, { label: "Overwrite", value: "mine", kind: "danger" }]);
     if (choice === "theirs") {
       editing = null;
       load();
@@ -176,7 +176,7 @@ export function znode(panel, ctx, path, changed, select) {
   async function create() {
     const name = h("input", { required: true, pattern: "[^\\/]+", placeholder: "name" }), value = h("textarea", { rows: 4, spellcheck: "false" });
     const number = h("input", { type: "checkbox" });
-    const yes = await ask(`New znode below ${path}`, [h("label", null, "Name", name), h("label", null, "Data", value), h("label", { class: "check" }, number, "Append a number")], [{ label: "Create", value: "yes" }]);
+    const yes = await ask(`New znode below ${path}`, [h("label", null, "Name", name), h("label", null, "Data", value), h("label", { class: "check" }, number, "Append a sequence number")], [{ label: "Create", value: "yes" }]);
     if (!yes) return;
     try {
       const made = await call("POST", `${at(inside + "/" + name.value)}${number.checked ? "?sequential" : ""}`, { body: value.value });
@@ -192,7 +192,7 @@ export function znode(panel, ctx, path, changed, select) {
     const { etag, stat: { czxid } } = z; // z is replaced while the question is open
     const { descendants } = await get(at(path) + "?view=count");
     const typed = h("input", { required: true, pattern: path.slice(path.lastIndexOf("/") + 1).replace(/[^\w]/gu, "\\$&"), "aria-label": "Name" });
-    const yes = await ask(`Delete ${path}?`, descendants ? [h("p", null, `${many(descendants, "znode")} below it ${descendants === 1 ? "goes" : "go"} too, in one step. To confirm, type its name.`), typed] : [], [{ label: descendants ? `Delete all ${count(descendants + 1)}` : "Delete", value: "yes", kind: "danger" }]);
+    const yes = await ask(`Delete ${path}?`, descendants ? [h("p", null, `${many(descendants, "znode")} below it will be deleted too, in one transaction. To confirm, type its name.`), typed] : [], [{ label: descendants ? `Delete all ${count(descendants + 1)}` : "Delete", value: "yes", kind: "danger" }]);
     if (yes && (await attempt(call("DELETE", at(path) + (descendants ? "?recursive" : ""), { match: descendants ? `"*-${czxid.slice(2)}"` : etag }), "Deleted."))) {
       changed(parent);
       select(parent);
@@ -213,8 +213,8 @@ export function znode(panel, ctx, path, changed, select) {
   function show() {
     render(panel, crumbs(),
       trouble ? h("p", { class: "empty" }, hidden ? "Its access control list does not let you read it." : trouble) : z && [
-        use && recipeCard(use.r, use.now, ctx, true), data(), facts(),
-        ctx.may("write") && h("div", { class: "buttons" }, h("button", { onclick: create }, "New znode below"), path !== "/" && h("button", { class: "quiet danger", onclick: remove }, "Delete")),
+        use && recipeCard(use.r, use.now, ctx), data(), facts(),
+        ctx.may("write") && h("div", { class: "buttons" }, h("button", { onclick: create }, "New child"), path !== "/" && h("button", { class: "quiet danger", onclick: remove }, "Delete")),
       ]);
   }
 

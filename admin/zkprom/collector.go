@@ -20,20 +20,20 @@ type Source interface {
 	WriteMetrics(ctx context.Context, w io.Writer) error
 }
 
-// New returns a collector of what a source tells each time it is asked.
+// New returns a collector that reads the source at each scrape.
 func New(s Source) prometheus.Collector { return collector{s} }
 
 type collector struct{ from Source }
 
-// patience bounds how long a member may take.
-const patience = 10 * time.Second
+// collectTimeout bounds how long a member may take.
+const collectTimeout = 10 * time.Second
 
-// Describe tells nothing: what there is depends on the member's role.
+// Describe sends nothing, because the metrics depend on the member's role.
 func (c collector) Describe(chan<- *prometheus.Desc) {}
 
-// Collect asks the source.
+// Collect reads the source.
 func (c collector) Collect(to chan<- prometheus.Metric) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), collectTimeout)
 	defer cancel()
 	var text bytes.Buffer
 	err := c.from.WriteMetrics(ctx, &text)
@@ -43,7 +43,7 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 		families, err = parser.TextToMetricFamilies(&text)
 	}
 	if err != nil {
-		to <- prometheus.NewInvalidMetric(prometheus.NewDesc("zk_up", "Whether the member runs.", nil, nil), err)
+		to <- prometheus.NewInvalidMetric(prometheus.NewDesc("zk_up", "Whether the member is running.", nil, nil), err)
 		return
 	}
 	for _, f := range families {

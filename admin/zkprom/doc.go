@@ -6,5 +6,5 @@
 //	registry.MustRegister(zkprom.New(&admin.Handler{Member: m}))
 //
 // It is a module of its own, so that other programs need not have that library.
-// Whoever has no registry lets Prometheus ask the handler.
+// Without a registry, let Prometheus scrape the handler.
 package zkprom

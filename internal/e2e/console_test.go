@@ -6,6 +6,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"log/slog"
@@ -263,7 +264,7 @@ func TestConsole(t *testing.T) {
 	b.open("#/sessions")
 	b.shows("tbody", "who waits")
 	ok(waiter.Close())
-	b.do(chromedp.Poll(`!document.querySelector("tbody").innerText.includes("who waits")`, nil))
+	b.do(chromedp.Poll(`!document.querySelector("#page").innerText.includes("who waits")`, nil))
 
 	b.open("#/members")
 	b.shows(".bar a[href='api/v1/backup']", "Back up")
@@ -274,7 +275,7 @@ func TestConsole(t *testing.T) {
 	b.shows(".chip.leader", "leader")
 
 	b.do(chromedp.EmulateViewport(390, 844))
-	for _, hash := range []string{"", "#/tree/config/mail", "#/recipes", "#/sessions", "#/members"} {
+	for _, hash := range []string{"", "#/tree/config/mail", "#/recipes", "#/queues", "#/schedules", "#/sessions", "#/members"} {
 		b.open(hash)
 		b.do(chromedp.WaitVisible("#page > *"))
 		if wide := eval[int](b, `document.documentElement.scrollWidth`); wide > 390 {
@@ -293,5 +294,133 @@ func TestConsole(t *testing.T) {
 	read.shows(".chip.leader", "leader")
 	if n := eval[int](read, `document.querySelectorAll(".bar a").length`); n != 0 {
 		t.Error("he is offered a backup")
+	}
+}
+
+// click clicks an element that a refresh may replace at any time.
+func (b *browser) click(selector string) {
+	b.Helper()
+	b.do(chromedp.Poll(fmt.Sprintf(`((e) => e && !e.disabled && (e.click(), true))(document.querySelector(%q))`, selector), nil))
+}
+
+// An operator pages through 1,000 locks, enqueues a job, redrives dead letters,
+// and sees why a scheduled job has failed.
+func TestConsoleOperatesRecipes(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	ok := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	m, err := zk.Open(ctx, zk.Config{Logger: slog.New(slog.DiscardHandler), SessionTimeout: 40 * time.Second})
+	ok(err)
+	t.Cleanup(func() { m.Close() })
+	for i := range 1000 {
+		_, err := (&recipes.Lock{Session: m, Path: fmt.Sprintf("/locks/%03d", i), Data: fmt.Append(nil, "worker ", i)}).Acquire(ctx)
+		ok(err)
+	}
+	const markup = "<img src=x onerror=alert(1)>"
+	mail, dead := recipes.NewQueue[string](m, "/shop/mail #1"), recipes.NewQueue[string](m, "/shop/mail-dead")
+	for i := range 53 {
+		ok(mail.Put(ctx, fmt.Sprintf("order %02d", i)))
+	}
+	ok(mail.Put(ctx, "stop"))
+	some, stop := context.WithCancel(ctx)
+	mail.Work(some, 1, recipes.Retry[string]{Times: 1, Failed: dead}, func(_ context.Context, job *recipes.Message[string]) error {
+		if job.Value == "stop" {
+			stop()
+			return nil
+		}
+		return errors.New("smtp refuses " + markup)
+	})
+	stop()
+	ok(mail.PutAfter(ctx, "reminder", time.Hour))
+	some, stop = context.WithCancel(ctx)
+	var cron sync.WaitGroup
+	cron.Go(func() {
+		recipes.NewCron(m, "/shop/report", recipes.Every(time.Second)).Run(some, func(context.Context, *recipes.Tick) error {
+			return errors.New("no disk " + markup)
+		})
+	})
+	defer cron.Wait()
+	defer stop()
+	mux := http.NewServeMux()
+	mux.Handle("/write/", &admin.Handler{Member: m, Auth: admin.Local(admin.Write)})
+	mux.Handle("/read/", &admin.Handler{Member: m})
+	server := httptest.NewServer(mux)
+	t.Cleanup(server.Close)
+	b := browse(t, server.URL)
+
+	b.open("/write/#/recipes")
+	b.shows(".summary", "1,000 locks")
+	b.picture("locks")
+	for page := 2; page <= 20; page++ {
+		b.click("[data-turn=next]")
+		b.shows(".pager", fmt.Sprint("Page ", page))
+	}
+	b.shows("tbody", "/locks/999")
+	b.click("[data-turn=previous]")
+	b.shows("tbody", "/locks/900")
+	b.do(chromedp.SendKeys("input[type=search]", "worker 777"))
+	b.shows(".summary", "1 lock or election")
+	b.shows("tbody", "/locks/777")
+
+	b.open("/write/#/schedules")
+	b.shows("tbody .error", "no disk "+markup)
+	b.picture("schedules")
+
+	b.open("/read/#/queues/shop/mail-dead")
+	b.shows("tbody", "order 00")
+	if n := eval[int](b, `document.querySelectorAll("#page button:not([hidden], [data-turn])").length`); n != 0 {
+		t.Errorf("a reader is offered %d buttons", n)
+	}
+
+	b.open("/write/#/queues")
+	b.shows("tbody .chip.bad", "53")
+	b.picture("queues")
+	b.click("a[href$='mail-dead']")
+	b.shows("tbody .error", "smtp refuses "+markup)
+	b.picture("dead-letters")
+	b.click("[data-turn=next]")
+	b.shows("tbody", "order 52")
+	b.click("[data-redrive]")
+	b.click("dialog button.main")
+	b.shows(".summary", "52 dead letters")
+	if job, err := mail.Take(ctx); job != "order 50" || err != nil {
+		t.Errorf("%q was redriven, %v", job, err)
+	}
+	b.click("tbody button.danger")
+	b.click("dialog button.danger")
+	b.shows(".summary", "51 dead letters")
+	b.do(chromedp.EmulateViewport(390, 844))
+	b.picture("dead-letters-phone")
+	if wide := eval[int](b, `document.querySelector("#page").scrollWidth`); wide > 390 {
+		t.Errorf("the dead letters are %d wide on a phone", wide)
+	}
+	b.do(chromedp.EmulateViewport(1280, 800))
+	b.click("[data-redrive-all]")
+	b.click("dialog button.main")
+	b.shows(".summary", "0 jobs, 0 claimed, 0 dead letters")
+	if n, err := mail.Len(ctx); n != 52 || err != nil {
+		t.Errorf("%d jobs after the redrive, %v", n, err)
+	}
+
+	b.open("/write/#/queues")
+	b.click("[data-enqueue]")
+	b.do(chromedp.SetValue("[name=queue]", "/shop/new ?"), chromedp.SetValue("[name=job]", "no JSON"), chromedp.SetValue("[name=key]", "a&b"))
+	b.click("dialog button.main")
+	b.shows("dialog .note", "JSON")
+	b.picture("enqueue")
+	b.do(chromedp.SetValue("[name=job]", `{"id": 9007199254740993}`))
+	b.click("dialog button.main")
+	b.shows("tbody .job", "9007199254740993")
+	b.click("[data-enqueue]")
+	b.do(chromedp.SetValue("[name=job]", "1"), chromedp.SetValue("[name=key]", "a&b"))
+	b.click("dialog button.main")
+	b.shows(".toast", "Not enqueued")
+	if n, err := recipes.NewQueue[int](m, "/shop/new ?").Len(ctx); n != 1 || err != nil {
+		t.Errorf("%d jobs were enqueued, %v", n, err)
 	}
 }

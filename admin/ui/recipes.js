@@ -1,0 +1,135 @@
+// SPDX-License-Identifier: Apache-2.0
+// The pages for locks and schedules, and the card that shows a recipe in the tree.
+import { at, call } from "./api.js";
+import { ask, attempt, count, duration, h, href, many, moment, since, znodeLink } from "./dom.js";
+import { pagedTable } from "./table.js";
+
+/** @typedef {import("./app.js").Context} Context */
+/** @typedef {import("./api.js").Contender} Contender */
+/** @typedef {import("./api.js").Recipe} Recipe */
+/** @typedef {import("./api.js").RecipePage} RecipePage */
+/** @typedef {import("./api.js").Schedule} Schedule */
+
+/** @type {{[kind: string]: string}} */
+const kinds = { readWriteLock: "read-write lock", timedLease: "timed lease" };
+const kindName = (/** @type {Recipe} */ r) => kinds[r.kind] ?? r.kind;
+const kindChip = (/** @type {Recipe} */ r) => h("span", { class: `chip ${r.kind}` }, kindName(r));
+
+/** The holders and waiters that a table row shows. The tree shows more. */
+const shownInRow = 3;
+
+/** Counts the recipes of a listing. @param {RecipePage} page @param {string} noun @param {string} [nouns] */
+export const total = (page, noun, nouns) => h("p", { class: "fine" }, many(page.total, noun, nouns),
+  !page.complete && !page.next && ". The tree is too large to search completely, so some may be missing.");
+
+/** A holder or a waiter. @param {Contender} p @param {number} now */
+const contender = (p, now) =>
+  h("li", null,
+    h("span", { class: "said" }, p.data || p.name || p.session),
+    p.writes !== undefined && h("span", { class: "chip" }, "writer"),
+    h("span", { class: "since", title: moment(p.since) }, since(p.since, now)),
+    h("span", { class: "fine" }, p.until ? `until ${p.until} UTC` : h("a", { href: `#/sessions/${p.session}` }, `${p.name || "session"}${p.member ? ` on ${p.member}` : ""}`), ` · token ${p.token}`));
+
+/** @param {Recipe} r @param {number} now @param {number} [max] */
+const holders = (r, now, max = Infinity) => [
+  h("ol", { class: "holders" }, r.holders.length ? r.holders.slice(0, max).map((p) => contender(p, now)) : h("li", { class: "fine" }, "not held")),
+  r.holders.length > max && znodeLink(r.path, "more holders"),
+  r.limit ? h("p", { class: "fine" }, `limit ${count(r.limit)}`) : null,
+];
+
+/** @param {Recipe} r @param {number} now @param {number} [max] */
+const waiters = (r, now, max = Infinity) => (r.line === 0 ? [] : [
+  h("p", { class: "fine" }, r.waiting.length > max ? znodeLink(r.path, `${count(r.line)} waiting`) : `${count(r.line)} waiting`),
+  h("ol", { class: "waiting" }, r.waiting.slice(0, max).map((p) => contender(p, now))),
+]);
+
+/** The button that deletes the only holder's znode. @param {Recipe} r @param {Context} ctx */
+function forceRelease(r, ctx) {
+  if (!ctx.may("write") || r.holders.length !== 1 || r.kind === "timedLease") return null;
+  const [p] = r.holders, label = r.kind === "election" ? "End leadership" : "Force release";
+  const release = async () => {
+    const yes = await ask(`${label}: ${r.path}?`, [h("p", null, `${p.data || p.session} loses the ${r.kind === "election" ? "leadership" : kindName(r)} without being asked. Its work outside zk may continue for a moment. Fencing tokens protect against that.`)], [{ label, value: "yes", kind: "danger" }]);
+    if (yes) attempt(call("DELETE", at(p.path), { match: `"*-${p.token.slice(2)}"` }), "Released.");
+  };
+  return h("button", { class: "quiet danger", onclick: release }, label);
+}
+
+/** How the last run of a schedule has ended. @param {Schedule} s */
+function outcome(s) {
+  if (!s.attempt) return h("span", { class: "chip" }, "never run");
+  if (s.running) return h("span", { class: "chip queue" }, "running");
+  if (!s.finished) return h("span", { class: "chip lock" }, "interrupted");
+  return h("span", { class: s.error ? "chip bad" : "chip leader" }, s.error ? "failed" : "succeeded");
+}
+
+/** @param {Schedule} s @param {number} now */
+function nextRun(s, now) {
+  if (!s.next) return "none";
+  const left = (Date.parse(s.next) - now) / 1000;
+  return h("span", { class: left < -5 ? "late" : undefined, title: moment(s.next) }, left >= 1 ? `in ${duration(Math.floor(left))}` : left < -5 ? `overdue by ${duration(-left)}` : "now");
+}
+
+/** @param {Schedule} s @param {number} now */
+function lastRun(s, now) {
+  if (!s.started) return "–";
+  const took = s.finished && `took ${duration((Date.parse(s.finished) - Date.parse(s.started)) / 1000)}`;
+  const facts = [took, s.runner && `on ${s.runner.split(" ")[0]}`, (s.attempt ?? 0) > 1 && `attempt ${s.attempt}`];
+  return [h("span", { title: moment(s.started) }, `${since(s.started, now)} ago`), h("p", { class: "fine" }, facts.filter((f) => f).join(", "))];
+}
+
+/**
+ * Shows the recipe at the znode that the tree has selected.
+ * @param {Recipe} r
+ * @param {number} now
+ * @param {Context} ctx
+ */
+export function recipeCard(r, now, ctx) {
+  const body = () => {
+    if (r.kind === "schedule") return [r.schedule && h("p", { class: "depth" }, outcome(r.schedule), " Next run: ", nextRun(r.schedule, now))];
+    if (r.kind !== "queue") return [...holders(r, now), ...waiters(r, now), forceRelease(r, ctx)];
+    return [h("p", { class: "depth" }, h("strong", null, count(r.items ?? 0)), ` ${r.items === 1 ? "job" : "jobs"}, ${count(r.taken ?? 0)} claimed `, r.layout && h("a", { href: href("queues", r.path) }, "Show jobs"))];
+  };
+  return h("article", { class: "card recipe", "data-key": r.path }, h("header", null, kindChip(r)), body());
+}
+
+/** @param {HTMLElement} page @param {Context} ctx */
+export function locks(page, ctx) {
+  const list = h("section", { "aria-live": "off" });
+  const table = pagedTable(list, ctx, {
+    route: at(decodeURIComponent(ctx.rest) || "/", "recipes"),
+    query: { kind: "lock,readWriteLock,election,semaphore,timedLease" },
+    columns: ["Path", "Kind", "Holder", "Wait queue", ""],
+    summary: (/** @type {RecipePage} */ found) => total(found, "lock or election", "locks and elections"),
+    empty: "No lock, election or semaphore is in use.",
+    rows: (found) => found.recipes.map((r) => {
+      const now = Date.parse(found.now);
+      return h("tr", { class: "recipe", "data-key": r.path },
+        h("td", { class: "wrap" }, znodeLink(r.path)), h("td", null, kindChip(r)),
+        h("td", { class: "wide" }, holders(r, now, shownInRow)), h("td", { class: "wide" }, waiters(r, now, shownInRow)),
+        h("td", { class: "actions" }, forceRelease(r, ctx)));
+    }),
+  });
+  page.append(h("div", { class: "bar" }, h("h1", null, "Locks and elections"), table.filter("Filter by path or holder")), list);
+}
+
+/** @param {HTMLElement} page @param {Context} ctx */
+export function schedules(page, ctx) {
+  const list = h("section", { "aria-live": "off" });
+  const table = pagedTable(list, ctx, {
+    route: at(decodeURIComponent(ctx.rest) || "/", "recipes"),
+    query: { kind: "schedule" },
+    columns: ["Path", "Schedule", "Next run", "Last run", "Result", "Skipped ticks"],
+    summary: (/** @type {RecipePage} */ found) => total(found, "schedule"),
+    empty: "There are no scheduled jobs.",
+    rows: (found) => found.recipes.map(({ path, schedule: s }) => {
+      const now = Date.parse(found.now);
+      return h("tr", { "data-key": path }, h("td", { class: "wrap" }, znodeLink(path)), !s ? h("td", { colspan: 5, class: "fine" }, "Its status cannot be read.") : [
+        h("td", null, s.schedule ?? "custom", h("p", { class: "fine" }, s.location)),
+        h("td", { "data-label": "next run" }, nextRun(s, now)), h("td", { "data-label": "last run" }, lastRun(s, now)),
+        h("td", { class: "wide" }, outcome(s), s.error && h("p", { class: "error" }, s.error)),
+        h("td", { "data-label": "skipped ticks" }, count(s.skipped ?? 0)),
+      ]);
+    }),
+  });
+  page.append(h("div", { class: "bar" }, h("h1", null, "Schedules"), table.filter("Filter by path")), list);
+}

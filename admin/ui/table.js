@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: Apache-2.0
+// A table that the server pages, and that refreshes itself.
+import { get } from "./api.js";
+import { h, render } from "./dom.js";
+
+/** @typedef {import("./app.js").Context} Context */
+/** @typedef {import("./dom.js").Child} Child */
+
+/** The rows of a page. */
+export const pageSize = 50;
+
+/** Shows why data is missing, in place of data that is out of date. @param {unknown} e @param {Context} ctx @returns {HTMLElement | null} */
+export const failed = (e, ctx) => (ctx.signal.aborted ? null : h("p", { class: "note bad" }, /** @type {Error} */ (e).message));
+
+/**
+ * Keeps one page of a listing in an element.
+ * @template {{next?: string}} Answer
+ * @param {HTMLElement} into
+ * @param {Context} ctx
+ * @param {object} of
+ * @param {string} of.route
+ * @param {{[name: string]: string}} [of.query]
+ * @param {string[]} of.columns
+ * @param {(answer: Answer) => HTMLElement[]} of.rows
+ * @param {(answer: Answer) => Child | Child[]} of.summary stands above the table
+ * @param {string} of.empty stands in place of a table without rows
+ * @returns {{refresh: () => void, filter: (placeholder: string) => HTMLElement}} filter makes a search box for the table
+ */
+export function pagedTable(into, ctx, { route, query, columns, rows, summary, empty }) {
+  /** Where each page starts, up to the current one. */
+  let cursors = [""];
+  let match = "";
+  const address = () => `${route}?${new URLSearchParams({ ...query, limit: String(pageSize), after: cursors.at(-1) ?? "", ...(match && { match }) })}`;
+  const turn = (/** @type {string[]} */ to) => {
+    cursors = to;
+    refresh();
+  };
+
+  const show = (/** @type {Answer} */ answer) => {
+    const body = rows(answer), { next } = answer, shown = cursors;
+    render(into,
+      h("div", { class: "summary" }, summary(answer), h("span", { class: "space" }),
+        (shown.length > 1 || next) && h("nav", { class: "pager", "aria-label": "Pages" },
+          h("button", { "data-turn": "first", disabled: shown.length === 1, onclick: () => turn([""]) }, "First"),
+          h("button", { "data-turn": "previous", disabled: shown.length === 1, onclick: () => turn(shown.slice(0, -1)) }, "Previous"),
+          h("span", { class: "fine" }, `Page ${shown.length}`),
+          h("button", { "data-turn": "next", disabled: !next, onclick: () => next && turn([...shown, next]) }, "Next"))),
+      body.length
+        ? h("table", null, h("thead", null, h("tr", null, columns.map((title) => h("th", { scope: "col" }, title)))), h("tbody", null, body))
+        : h("p", { class: "empty" }, match ? "Nothing matches the filter." : shown.length > 1 ? "This page is now empty." : empty));
+  };
+
+  const refresh = ctx.every(2000, async () => {
+    try {
+      // The user may turn the page or type while a request is in flight.
+      let asked, answer;
+      do {
+        asked = address();
+        answer = await get(asked, ctx.signal);
+      } while (asked !== address());
+      show(answer);
+    } catch (e) {
+      render(into, failed(e, ctx));
+    }
+  });
+
+  const filter = (/** @type {string} */ placeholder) => h("input", {
+    type: "search", placeholder, "aria-label": "Filter",
+    oninput: (/** @type {Event} */ ev) => {
+      match = /** @type {HTMLInputElement} */ (ev.target).value;
+      turn([""]);
+    },
+  });
+  return { refresh, filter };
+}

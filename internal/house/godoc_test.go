@@ -87,7 +87,7 @@ func TestExportedCommentsCiteNoRules(t *testing.T) {
 	m := source(t)
 	defined := rules(t, m)
 	for _, dir := range []string{
-		".", "admin", "admin/zkprom", "discover", "recipes", "transport", "transport/memnet", "wire", "zktest",
+		".", "admin", "admin/zkotel", "admin/zkprom", "discover", "recipes", "transport", "transport/memnet", "wire", "zktest",
 	} {
 		for _, c := range exportedComments(godoc(t, m, dir)) {
 			cited := slices.DeleteFunc(cites(c.Text), func(rule string) bool { return defined[rule] == "" })

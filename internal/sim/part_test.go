@@ -62,6 +62,7 @@ func (r *run) kinds() []part {
 		r.migrationPart(),
 		r.feedPart(),
 		r.cronPart(),
+		r.jobsPart(),
 	}
 }
 

@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package zkotel
+
+import (
+	"context"
+
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/propagation"
+	"go.opentelemetry.io/otel/trace"
+)
+
+const scope = "github.com/zk/zk/admin/zkotel"
+
+// Carrier holds the W3C trace context of a job. The zero value holds none.
+type Carrier struct {
+	Parent string `json:"traceparent,omitempty"`
+	State  string `json:"tracestate,omitempty"`
+}
+
+// Enqueue calls put in a producer span named "send QUEUE", and returns its
+// error. put stores the Carrier in the job that it enqueues.
+func Enqueue(ctx context.Context, queue string, put func(context.Context, Carrier) error) error {
+	return inSpan(ctx, "send "+queue, func(ctx context.Context) error {
+		fields := propagation.MapCarrier{}
+		propagation.TraceContext{}.Inject(ctx, fields)
+		return put(ctx, Carrier{Parent: fields["traceparent"], State: fields["tracestate"]})
+	}, trace.WithSpanKind(trace.SpanKindProducer), messaging(queue, "send"))
+}
+
+// Process calls do in a consumer span named "process QUEUE", and returns its
+// error. The span is a child of the one that enqueued the job. If c is empty or
+// invalid, the span starts a new trace.
+func Process(ctx context.Context, queue string, c Carrier, do func(context.Context) error) error {
+	ctx = trace.ContextWithSpanContext(ctx, trace.SpanContext{}) // the worker's own span may last for days
+	fields := propagation.MapCarrier{"traceparent": c.Parent, "tracestate": c.State}
+	ctx = propagation.TraceContext{}.Extract(ctx, fields)
+	return inSpan(ctx, "process "+queue, do, trace.WithSpanKind(trace.SpanKindConsumer), messaging(queue, "process"))
+}
+
+// Cron wraps a job for recipes.Cron.Run. Each run starts a new trace, with a
+// span named "cron PATH":
+//
+//	err := report.Run(ctx, zkotel.Cron(report.Path, job))
+func Cron[Tick any](path string, job func(context.Context, Tick) error) func(context.Context, Tick) error {
+	return func(ctx context.Context, tick Tick) error {
+		run := func(ctx context.Context) error { return job(ctx, tick) }
+		return inSpan(ctx, "cron "+path, run, trace.WithNewRoot(), znode(path))
+	}
+}
+
+// Acquire calls acquire in a span named "acquire", which lasts as long as the
+// wait, and returns its results. The path is an attribute only, because
+// programs often have a lock for each user or file.
+//
+//	held, err := zkotel.Acquire(ctx, lock.Path, lock.Acquire)
+func Acquire[Held any](ctx context.Context, path string, acquire func(context.Context) (Held, error)) (Held, error) {
+	var held Held
+	err := inSpan(ctx, "acquire", func(ctx context.Context) (err error) {
+		held, err = acquire(ctx)
+		return err
+	}, znode(path))
+	return held, err
+}
+
+func znode(path string) trace.SpanStartOption {
+	return trace.WithAttributes(attribute.String("zk.path", path))
+}
+
+// messaging returns the attributes of OpenTelemetry's messaging conventions.
+func messaging(queue, operation string) trace.SpanStartOption {
+	return trace.WithAttributes(
+		attribute.String("messaging.system", "zk"),
+		attribute.String("messaging.destination.name", queue),
+		attribute.String("messaging.operation.name", operation),
+		attribute.String("messaging.operation.type", operation),
+	)
+}
+
+// inSpan calls fn in a new span, which fails if fn returns an error or panics.
+func inSpan(ctx context.Context, name string, fn func(context.Context) error, opts ...trace.SpanStartOption) error {
+	ctx, span := otel.Tracer(scope).Start(ctx, name, opts...)
+	defer span.End()
+	returned := false
+	defer func() {
+		if !returned {
+			span.SetStatus(codes.Error, "panic")
+		}
+	}()
+	err := fn(ctx)
+	returned = true
+	if err != nil {
+		span.RecordError(err)
+		span.SetStatus(codes.Error, err.Error())
+	}
+	return err
+}

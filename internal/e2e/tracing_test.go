@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build linux
+
+package e2e
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/admin/zkotel"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+	"go.opentelemetry.io/otel"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/sdk/trace/tracetest"
+)
+
+// One trace leads from a scheduled run to a job, through an older worker's dead
+// letter and a redrive, to the lock that the job takes.
+func TestTracing(t *testing.T) {
+	spans := tracetest.NewSpanRecorder()
+	otel.SetTracerProvider(sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans)))
+	type oldEmail struct{ To string }
+	type Email struct {
+		To    string
+		Trace zkotel.Carrier `json:"trace,omitzero"`
+	}
+	quiet := zktest.Config{Base: zk.Config{Logger: slog.New(slog.DiscardHandler)}}
+	zktest.Run(t, 1, quiet, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		m := c.Member(0)
+		briefly := func(run func(context.Context) error) {
+			ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+			defer cancel()
+			if err := run(ctx); !recipes.Ended(ctx, err) {
+				t.Fatal(err)
+			}
+		}
+		jobs, lock := recipes.NewQueue[Email](m, "/mail"), recipes.NewLock(m, "/smtp")
+		report := recipes.NewCron(m, "/report", recipes.Every(7*time.Second))
+		once, stop := context.WithCancel(ctx)
+		report.Run(once, zkotel.Cron(report.Path, func(ctx context.Context, _ *recipes.Tick) error {
+			defer stop()
+			return zkotel.Enqueue(ctx, jobs.Path, func(ctx context.Context, c zkotel.Carrier) error {
+				return jobs.Put(ctx, Email{To: "ada", Trace: c})
+			})
+		}))
+		dead := recipes.NewQueue[oldEmail](m, "/dead")
+		briefly(func(ctx context.Context) error {
+			return recipes.NewQueue[oldEmail](m, jobs.Path).Work(ctx, 1, recipes.Retry[oldEmail]{Times: 1, Failed: dead},
+				func(context.Context, *recipes.Message[oldEmail]) error { return errors.New("smtp is down") })
+		})
+		if n, err := dead.Redrive(ctx, nil); n != 1 || err != nil {
+			t.Fatalf("%d redriven, %v", n, err)
+		}
+		briefly(func(ctx context.Context) error {
+			return jobs.Work(ctx, 1, recipes.Retry[Email]{}, func(ctx context.Context, m *recipes.Message[Email]) error {
+				return zkotel.Process(ctx, jobs.Path, m.Value.Trace, func(ctx context.Context) error {
+					held, err := zkotel.Acquire(ctx, lock.Path, lock.Acquire)
+					if err != nil {
+						return err
+					}
+					return held.Close()
+				})
+			})
+		})
+	})
+	var names []string
+	for i, s := range spans.Started() {
+		if names = append(names, s.Name()); i > 0 && s.Parent().SpanID() != spans.Started()[i-1].SpanContext().SpanID() {
+			t.Errorf("%s is not a child of %s", s.Name(), names[i-1])
+		}
+	}
+	if want := []string{"cron /report", "send /mail", "process /mail", "acquire"}; !slices.Equal(names, want) {
+		t.Errorf("spans %q, want %q", names, want)
+	}
+}

@@ -88,7 +88,7 @@ func (c *call) decodeBody(to any) error {
 		return badRequest("invalid JSON body: " + err.Error())
 	}
 	if _, err := d.Token(); err != io.EOF {
-		return badRequest("unexpected data after the JSON body")
+		return badRequest("unexpected data follows the JSON body")
 	}
 	if bytes.TrimSpace(b)[0] != '{' {
 		return badRequest("the body is not a JSON object")

@@ -108,7 +108,7 @@ function queue(page, ctx, path) {
         job.encoding === "base64" && h("span", { class: "chip" }, "base64"), h("p", { class: "fine" }, znodeLink(znode, job.name))),
       h("td", null, state(job, now)), h("td", { "data-label": "age", title: moment(job.created), class: "nowrap" }, since(job.created, now)),
       h("td", { "data-label": "attempts" }, count(job.attempts)),
-      h("td", { class: "wide" }, job.error && h("p", { class: "error" }, job.error), job.source && h("p", { class: "fine" }, "from ", queueLink(job.source))),
+      h("td", { class: "wide" }, job.error && h("p", { class: "error" }, job.error), job.source && h("p", { class: "fine" }, "source ", queueLink(job.source))),
       h("td", { class: "actions" }, ctx.may("write") && !job.claimed && [
         job.source && h("button", { "data-redrive": true, onclick: () => redrive(job) }, "Redrive"),
         h("button", { class: "quiet danger", onclick: () => remove(job) }, "Delete"),

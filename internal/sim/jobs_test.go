@@ -68,7 +68,7 @@ func (c *jobsCheck) queue(s *zk.Session, path string) *recipes.Queue[int] {
 }
 
 func (c *jobsCheck) client(_ int, random *rand.Rand) {
-	for c.r.idle(random, 1000) {
+	for c.r.idle(random, 2000) {
 		s, err := c.r.source(random)
 		if err != nil {
 			continue
@@ -133,12 +133,13 @@ func (c *jobsCheck) work(ctx context.Context, s *zk.Session) error {
 	})
 }
 
-// redrive moves some of the dead letters back, as this member knows them.
+// redrive moves the oldest dead letters back, as this member knows them.
 func (c *jobsCheck) redrive(ctx context.Context, s *zk.Session, random *rand.Rand) {
 	dead := c.queue(s, jobsDeadPath)
+	left := 1 + random.IntN(3)
 	for letter := range dead.Jobs(ctx, "") {
-		if letter.Name == "" || random.IntN(3) > 0 {
-			continue
+		if left--; left < 0 || letter.Name == "" {
+			return
 		}
 		if moved, err := dead.Redrive(ctx, nil, letter.Name); moved > 0 || zk.MaybeApplied(err) {
 			job, _ := strconv.Atoi(string(letter.Data))

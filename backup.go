@@ -499,7 +499,8 @@ func eachRequest(e *ensemble.Entry, fn func(LoggedRequest) error) error {
 		q, ok := state.ReadRequest(raw)
 		if one.What = "unknown"; ok {
 			one.What = [...]string{
-				state.ReqTxn: "txn", state.ReqLocal: "txn", state.ReqOpen: "open session",
+				state.ReqTxn: "txn", state.ReqLocal: "txn", state.ReqNumbered: "txn",
+				state.ReqOpen:  "open session",
 				state.ReqClose: "close session", state.ReqExpire: "expire session",
 				state.ReqKill: "kill session", state.ReqAttach: "move session", state.ReqAuth: "add auth",
 				state.ReqReap: "reap", state.ReqMember: "member " + q.Member.ID,

@@ -735,6 +735,11 @@ func sampleLog(version int) (entries []raft.Log) {
 		numbers["m2"] = 0 // it counts from the beginning
 		frame("m2", 1, nil, state.Request{Kind: state.ReqOpen, Timeout: 1000})
 	}
+	for n := uint64(1); version >= 5 && len(entries) < 68; n++ { // refused until the format is raised
+		q := txn(OpCreate("/numbered-", nil, Sequential))
+		q.Kind, q.Number, q.Acked = state.ReqNumbered, n+1, n-1
+		frame("m1", 1, nil, q, q)
+	}
 	add(raft.LogCommand, state.AppendEpoch(nil, &state.Epoch{}), nil)
 	return entries
 }
@@ -789,7 +794,7 @@ func TestFormatsOfLog(t *testing.T) {
 			apply(s, &entries[i])
 		}
 		restored(t, s.st)
-		if s.st.Find("/p") == nil || s.st.Find("/c/d") == nil || s.st.Find("/p/e") == nil || s.st.Size().Sessions != []int{3, 3, 4, 4}[v] {
+		if s.st.Find("/p") == nil || s.st.Find("/c/d") == nil || s.st.Find("/p/e") == nil || s.st.Size().Sessions != []int{3, 3, 4, 4, 4}[v] {
 			t.Fatalf("the sample does not do what it should: %q, %d sessions", listing(s.st), s.st.Size().Sessions)
 		}
 		sampled(t, sample("log", v+1), text(entries, s))

@@ -21,7 +21,7 @@ const (
 	// meets a newer one stops, because skipping what the others apply would
 	// make it diverge. Members write the state's current format, which all of
 	// them know (D35).
-	NewestFormat = 4
+	NewestFormat = 5
 
 	// commandVersion is the format of stamps and commands themselves, which all formats share.
 	commandVersion = 1
@@ -38,6 +38,10 @@ const (
 	// formatClockZxids is the first format in which zxids begin at the clock's
 	// reading, so that a new ensemble gives out higher ones than its predecessor.
 	formatClockZxids = 4
+
+	// FormatClients is the first format with numbered writes, which clients
+	// that are not members need.
+	FormatClients = 5
 )
 
 // Bounds on one log entry (docs/design.md, D9).
@@ -211,20 +215,21 @@ type RequestKind uint8
 
 // The requests.
 const (
-	ReqTxn     RequestKind = iota + 1
-	ReqOpen                // a session
-	ReqClose               // by its owner
-	ReqExpire              // by the leader
-	ReqKill                // by an operator: it will be expired
-	ReqAttach              // take a session over, here or elsewhere
-	ReqAuth                // add identities to a session
-	ReqReap                // a container or a TTL znode, by the leader
-	ReqMember              // record a member's storage and address
-	ReqClients             // record where the member that asks serves clients
-	ReqPart                // one part of a backup, in order
-	ReqRestore             // restore the backup from the parts before
-	ReqAbandon             // forget those parts
-	ReqLocal               // a transaction of a local session
+	ReqTxn      RequestKind = iota + 1
+	ReqOpen                 // a session
+	ReqClose                // by its owner
+	ReqExpire               // by the leader
+	ReqKill                 // by an operator: it will be expired
+	ReqAttach               // take a session over, here or elsewhere
+	ReqAuth                 // add identities to a session
+	ReqReap                 // a container or a TTL znode, by the leader
+	ReqMember               // record a member's storage and address
+	ReqClients              // record where the member that asks serves clients
+	ReqPart                 // one part of a backup, in order
+	ReqRestore              // restore the backup from the parts before
+	ReqAbandon              // forget those parts
+	ReqLocal                // a transaction of a local session
+	ReqNumbered             // a client's transaction, which takes effect at most once
 )
 
 // Request is one write: a transaction, or a change to a session or to the list of members.
@@ -233,7 +238,8 @@ type Request struct {
 	Session    SessionID // ReqOpen: the id of a local session, or 0 for a new one
 	AttachZxid Zxid      // the session's Mark, as the sender knows it
 
-	Ops []Op // ReqTxn, ReqLocal
+	Ops   []Op   // ReqTxn, ReqLocal, ReqNumbered
+	Acked uint64 // ReqNumbered: the client has the outcomes up to this number
 
 	Timeout  int64 // ReqOpen, ReqAttach: milliseconds
 	Password string
@@ -249,7 +255,7 @@ type Request struct {
 	Addr   string // ReqClients
 
 	Restore uint64 // ReqPart, ReqRestore, ReqAbandon: which one
-	Number  uint64 // ReqPart: of parts before it; ReqRestore: of all
+	Number  uint64 // ReqPart: of parts before it; ReqRestore: of all; ReqNumbered: its own
 	Data    string // ReqPart
 }
 
@@ -260,17 +266,19 @@ func AppendRequest(b []byte, q *Request) []byte {
 	b = codec.AppendUvarint(b, uint64(q.AttachZxid))
 	switch q.Kind {
 	case ReqTxn:
-		b = appendOps(b, q.Ops)
+		b = AppendOps(b, q.Ops)
+	case ReqNumbered:
+		b = AppendOps(codec.AppendUvarint(codec.AppendUvarint(b, q.Number), q.Acked), q.Ops)
 	case ReqLocal:
-		b = appendOps(appendIdentities(b, q.IDs), q.Ops)
+		b = AppendOps(AppendIdentities(b, q.IDs), q.Ops)
 	case ReqOpen, ReqAttach:
 		b = codec.AppendVarint(b, q.Timeout)
 		b = codec.AppendString(b, q.Password)
 		b = codec.AppendString(b, q.Name)
-		b = appendIdentities(b, q.IDs)
+		b = AppendIdentities(b, q.IDs)
 		b = codec.AppendVarint(b, q.Limit)
 	case ReqAuth:
-		b = appendIdentities(b, q.IDs)
+		b = AppendIdentities(b, q.IDs)
 	case ReqExpire:
 		b = codec.AppendUvarint(b, q.Term)
 	case ReqReap:
@@ -289,7 +297,8 @@ func AppendRequest(b []byte, q *Request) []byte {
 	return b
 }
 
-func appendOps(b []byte, ops []Op) []byte {
+// AppendOps encodes the steps of a transaction.
+func AppendOps(b []byte, ops []Op) []byte {
 	b = codec.AppendUvarint(b, uint64(len(ops)))
 	for i := range ops {
 		b = appendOp(b, &ops[i])
@@ -297,32 +306,44 @@ func appendOps(b []byte, ops []Op) []byte {
 	return b
 }
 
+// ReadOps decodes the steps of a transaction. It reports false if they are
+// malformed.
+func ReadOps(r *codec.Reader) ([]Op, bool) {
+	ops := make([]Op, 0, r.Count(2))
+	for range cap(ops) {
+		o, ok := readOp(r)
+		if !ok {
+			return ops, false
+		}
+		ops = append(ops, o)
+	}
+	return ops, true
+}
+
 // ReadRequest decodes a request. It reports false if b is malformed.
 func ReadRequest(b []byte) (q Request, ok bool) {
 	r := codec.NewReader(b)
 	q.Kind, q.Session, q.AttachZxid = RequestKind(r.Byte()), SessionID(r.Uvarint()), Zxid(r.Uvarint())
 	switch q.Kind {
-	case ReqTxn, ReqLocal:
-		if q.Kind == ReqLocal {
-			q.IDs = readIdentities(&r)
+	case ReqTxn, ReqLocal, ReqNumbered:
+		switch q.Kind {
+		case ReqLocal:
+			q.IDs = ReadIdentities(&r)
+		case ReqNumbered:
+			q.Number, q.Acked = r.Uvarint(), r.Uvarint()
 		}
-		q.Ops = make([]Op, 0, r.Count(2))
-		for range cap(q.Ops) {
-			o, ok := readOp(&r)
-			if !ok {
-				return q, false
-			}
-			q.Ops = append(q.Ops, o)
+		if q.Ops, ok = ReadOps(&r); !ok {
+			return q, false
 		}
 	case ReqOpen, ReqAttach:
 		q.Timeout, q.Password, q.Name = r.Varint(), r.String(), r.String()
-		q.IDs = readIdentities(&r)
+		q.IDs = ReadIdentities(&r)
 		q.Limit = r.Varint()
 		if q.Timeout <= 0 || q.Limit < 0 {
 			return q, false
 		}
 	case ReqAuth:
-		q.IDs = readIdentities(&r)
+		q.IDs = ReadIdentities(&r)
 	case ReqClose, ReqKill:
 	case ReqExpire:
 		q.Term = r.Uvarint()

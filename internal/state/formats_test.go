@@ -79,15 +79,18 @@ func sampleCommands(t *testing.T, version int) {
 	for _, q := range sampleRequests() {
 		line(fmt.Sprint("request-", q.Kind), AppendRequest(nil, &q))
 	}
+	if version >= FormatClients {
+		line(fmt.Sprint("request-", ReqNumbered), AppendRequest(nil, sampleNumbered()))
+	}
 	for _, o := range sampleOps() {
 		line("step-"+strings.ReplaceAll(o.Kind.String(), " ", "-"), appendOp(nil, &o))
 	}
 	out := Outcome{Zxid: 300, Code: ErrNotEmpty, ID: 1 << 56, Steps: []Result{{Code: ErrGuard, Path: "/a"}, {Path: "/b", Stat: Stat{1, 2, 3, 4, 5, 6, 7, -1, 9, 10, 11}}}}
-	line("outcome", appendOutcome(nil, &out))
+	line("outcome", AppendOutcome(nil, &out))
 	sampled(t, sample("commands", "txt", version), []byte(b.String()))
 
-	r := codec.NewReader(appendOutcome(nil, &out))
-	if got := readOutcome(&r); r.Done() != nil || fmt.Sprint(got) != fmt.Sprint(out) {
+	r := codec.NewReader(AppendOutcome(nil, &out))
+	if got := ReadOutcome(&r); r.Done() != nil || fmt.Sprint(got) != fmt.Sprint(out) {
 		t.Errorf("%+v, want %+v", got, out)
 	}
 }
@@ -113,7 +116,7 @@ func readCommands(t *testing.T, name string, b []byte) {
 		case strings.HasPrefix(what, "step-"):
 			_, ok = readOp(&r)
 		case what == "outcome":
-			readOutcome(&r)
+			ReadOutcome(&r)
 			err = r.Done()
 		}
 		if !ok || err != nil {
@@ -140,6 +143,9 @@ func TestFormatsOfSnapshot(t *testing.T) {
 		for _, sess := range s.sessionsByID() {
 			fmt.Fprintf(&b, "session {id:%d timeout:%d password:%s name:%s ids:%+v mark:%d member:%s created:%d limit:%d killed:%v}\n",
 				int64(sess.ID), sess.Timeout, sess.password, sess.Name, sess.IDs, int64(sess.AttachZxid), sess.Member, sess.Created, sess.limit, sess.Killed)
+			for _, k := range sess.Writes.kept {
+				fmt.Fprintf(&b, "write %d of %d: %x\n", k.number, sess.Writes.Last, AppendOutcome(nil, &k.outcome))
+			}
 		}
 		fmt.Fprintf(&b, "origins [")
 		for _, o := range s.origins {

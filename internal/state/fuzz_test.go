@@ -69,6 +69,11 @@ func sampleWorldOf(feature uint64) *world {
 	w.txn(a, OpCreate("/t", nil, Persistent).WithTTL(77).WithACL(ACL{PermAll, SchemeAuth, ""}, ACL{PermRead, SchemeWorld, "anyone"}), OpSet("/p", []byte("more"), 0), Op{Kind: SetACL, Path: "/p", ACL: ReadACL(), Version: 0})
 	w.txn(b, OpCreate("/zookeeper/quota/q/zookeeper_limits", []byte("countHardLimit=9"), Parents), OpCreate("/zookeeper/quota/q/zookeeper_stats", nil, Persistent), OpCreate("/q/"+strings.Repeat("é", 40), nil, Parents))
 	w.do(Request{Kind: ReqKill, Session: b})
+	if feature >= FormatClients {
+		w.numbered(a, 1, 0, OpCreate("/n-", nil, Sequential))
+		w.numbered(a, 3, 1, OpCreate("/n-", nil, Sequential))
+		w.numbered(a, 4, 1, OpDelete("/p", AnyVersion))
+	}
 	f := Batch{Origin: "m3", Incarnation: 2, Number: 1}
 	if w.Begin(&f) {
 		w.Keep(&f, []Outcome{w.txn(b, OpSet("/q", []byte("1"), AnyVersion)), {Zxid: w.Zxid, Code: ErrSessionExpired}})
@@ -116,6 +121,7 @@ func FuzzRequestBytes(f *testing.F) {
 	for _, q := range sampleRequests() {
 		f.Add(AppendRequest(nil, &q))
 	}
+	f.Add(AppendRequest(nil, sampleNumbered()))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if q, ok := ReadRequest(b); ok {
 			if again, ok := ReadRequest(AppendRequest(nil, &q)); !ok || !reflect.DeepEqual(again, q) {

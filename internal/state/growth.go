@@ -35,7 +35,7 @@ func (s *State) GrowthOf(q *Request) Growth {
 			backup += s.staged.size
 		}
 		return Growth{Bytes: max(backup-s.Footprint(), 0), Stores: true, Lasting: true}
-	case ReqTxn:
+	case ReqTxn, ReqNumbered:
 		if sess := s.Session(q.Session); sess != nil {
 			return s.growthOfOps(q.Ops, sess.IDs)
 		}

@@ -170,7 +170,7 @@ func appendOp(b []byte, o *Op) []byte {
 		}
 		b = codec.AppendBool(b, o.ACL != nil)
 		if o.ACL != nil {
-			b = appendACL(b, o.ACL)
+			b = AppendACL(b, o.ACL)
 		}
 	case Set:
 		b = appendData(b, o.Data, o.Null)
@@ -184,7 +184,7 @@ func appendOp(b []byte, o *Op) []byte {
 		b = codec.AppendVarint(b, o.N)
 	case SetACL:
 		b = codec.AppendVarint(b, int64(o.Version))
-		b = appendACL(b, o.ACL)
+		b = AppendACL(b, o.ACL)
 	}
 	return b
 }
@@ -201,7 +201,7 @@ func readOp(r *codec.Reader) (o Op, ok bool) {
 			o.N = r.Varint()
 		}
 		if r.Bool() {
-			o.ACL = readACL(r)
+			o.ACL = DecodeACL(r)
 		}
 		if m > 0xffff {
 			return o, false
@@ -222,7 +222,7 @@ func readOp(r *codec.Reader) (o Op, ok bool) {
 		}
 	case SetACL:
 		o.Version = r.Int32()
-		o.ACL = readACL(r)
+		o.ACL = DecodeACL(r)
 	default:
 		return o, false
 	}
@@ -244,7 +244,8 @@ func readData(r *codec.Reader) (data string, null bool) {
 	return r.String(), false
 }
 
-func appendACL(b []byte, acl []ACL) []byte {
+// AppendACL encodes an access control list.
+func AppendACL(b []byte, acl []ACL) []byte {
 	b = codec.AppendUvarint(b, uint64(len(acl)))
 	for _, a := range acl {
 		b = codec.AppendUvarint(b, uint64(a.Perm))
@@ -254,7 +255,8 @@ func appendACL(b []byte, acl []ACL) []byte {
 	return b
 }
 
-func readACL(r *codec.Reader) []ACL {
+// DecodeACL decodes an access control list.
+func DecodeACL(r *codec.Reader) []ACL {
 	acl := make([]ACL, 0, r.Count(3))
 	for range cap(acl) {
 		acl = append(acl, ACL{Perm(uint32(r.Uvarint())), r.String(), r.String()})
@@ -262,7 +264,8 @@ func readACL(r *codec.Reader) []ACL {
 	return acl
 }
 
-func appendIdentities(b []byte, ids []Identity) []byte {
+// AppendIdentities encodes identities.
+func AppendIdentities(b []byte, ids []Identity) []byte {
 	b = codec.AppendUvarint(b, uint64(len(ids)))
 	for _, id := range ids {
 		b = codec.AppendString(b, id.Scheme)
@@ -271,7 +274,8 @@ func appendIdentities(b []byte, ids []Identity) []byte {
 	return b
 }
 
-func readIdentities(r *codec.Reader) []Identity {
+// ReadIdentities decodes identities.
+func ReadIdentities(r *codec.Reader) []Identity {
 	ids := make([]Identity, 0, r.Count(2))
 	for range cap(ids) {
 		ids = append(ids, Identity{r.String(), r.String()})
@@ -307,9 +311,14 @@ type Outcome struct {
 	// Shortened is the former timeout, in milliseconds, of a session that an
 	// attach has given a shorter one. It is not part of a snapshot.
 	Shortened int64
+
+	// Reason says more about a failure than Code does. The member that got the
+	// request adds it. It is not encoded.
+	Reason string
 }
 
-func appendOutcome(b []byte, o *Outcome) []byte {
+// AppendOutcome encodes an outcome.
+func AppendOutcome(b []byte, o *Outcome) []byte {
 	b = codec.AppendVarint(b, int64(o.Zxid))
 	b = codec.AppendVarint(b, int64(o.Code))
 	b = codec.AppendVarint(b, int64(o.ID))
@@ -318,21 +327,23 @@ func appendOutcome(b []byte, o *Outcome) []byte {
 		s := &o.Steps[i]
 		b = codec.AppendVarint(b, int64(s.Code))
 		b = codec.AppendString(b, s.Path)
-		b = appendStat(b, &s.Stat)
+		b = AppendStat(b, &s.Stat)
 	}
 	return b
 }
 
-func readOutcome(r *codec.Reader) (o Outcome) {
+// ReadOutcome decodes an outcome.
+func ReadOutcome(r *codec.Reader) (o Outcome) {
 	o.Zxid, o.Code, o.ID = Zxid(r.Varint()), Code(r.Int32()), SessionID(r.Varint())
 	o.Steps = make([]Result, 0, r.Count(13))
 	for range cap(o.Steps) {
-		o.Steps = append(o.Steps, Result{Code(r.Int32()), r.String(), readStat(r)})
+		o.Steps = append(o.Steps, Result{Code(r.Int32()), r.String(), ReadStat(r)})
 	}
 	return o
 }
 
-func appendStat(b []byte, s *Stat) []byte {
+// AppendStat encodes a Stat.
+func AppendStat(b []byte, s *Stat) []byte {
 	for _, v := range [...]int64{int64(s.Czxid), int64(s.Mzxid), int64(s.Pzxid), s.Ctime, s.Mtime, int64(s.Version),
 		int64(s.Cversion), int64(s.Aversion), int64(s.Owner), int64(s.DataLength), int64(s.NumChildren)} {
 		b = codec.AppendVarint(b, v)
@@ -340,7 +351,8 @@ func appendStat(b []byte, s *Stat) []byte {
 	return b
 }
 
-func readStat(r *codec.Reader) (s Stat) {
+// ReadStat decodes a Stat.
+func ReadStat(r *codec.Reader) (s Stat) {
 	s.Czxid, s.Mzxid, s.Pzxid = Zxid(r.Varint()), Zxid(r.Varint()), Zxid(r.Varint())
 	s.Ctime, s.Mtime = r.Varint(), r.Varint()
 	s.Version, s.Cversion, s.Aversion = r.Int32(), r.Int32(), r.Int32()

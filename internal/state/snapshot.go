@@ -79,7 +79,7 @@ func (f *Frozen) ForgetSecrets() {
 	var bare []*Session
 	f.sessions.Ascend(func(s *Session) bool {
 		b := *s
-		b.password, b.IDs = "", nil
+		b.password, b.IDs, b.Writes = "", nil, WriteHistory{}
 		bare = append(bare, &b)
 		return true
 	})
@@ -156,7 +156,7 @@ func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 	}
 	var err error
 	f.sessions.Ascend(func(s *Session) bool {
-		b.buf = appendSession(b.buf, s)
+		b.buf = appendSession(b.buf, s, f.feature)
 		err = b.flushIfFull()
 		return err == nil
 	})
@@ -201,7 +201,7 @@ func appendOrigin(b []byte, o *origin) []byte {
 		b = codec.AppendUvarint(b, k.Number)
 		b = codec.AppendUvarint(b, uint64(len(k.Outcomes)))
 		for i := range k.Outcomes {
-			b = appendOutcome(b, &k.Outcomes[i])
+			b = AppendOutcome(b, &k.Outcomes[i])
 		}
 	}
 	return b
@@ -214,31 +214,39 @@ func readOrigin(r *codec.Reader) (o origin) {
 		k := KeptBatch{Number: r.Uvarint()}
 		k.Outcomes = make([]Outcome, 0, r.Count(4))
 		for range cap(k.Outcomes) {
-			k.Outcomes = append(k.Outcomes, readOutcome(r))
+			k.Outcomes = append(k.Outcomes, ReadOutcome(r))
 		}
 		o.Kept = append(o.Kept, k)
 	}
 	return o
 }
 
-func appendSession(b []byte, s *Session) []byte {
+func appendSession(b []byte, s *Session, format uint64) []byte {
 	b = codec.AppendUvarint(b, uint64(s.ID))
 	b = codec.AppendVarint(b, s.Timeout)
 	b = codec.AppendString(b, s.password)
 	b = codec.AppendString(b, s.Name)
-	b = appendIdentities(b, s.IDs)
+	b = AppendIdentities(b, s.IDs)
 	b = codec.AppendVarint(b, int64(s.AttachZxid))
 	b = codec.AppendString(b, s.Member)
 	b = codec.AppendVarint(b, s.Created)
 	b = codec.AppendVarint(b, s.limit)
-	return codec.AppendBool(b, s.Killed)
+	b = codec.AppendBool(b, s.Killed)
+	if format >= FormatClients {
+		b = appendHistory(b, &s.Writes)
+	}
+	return b
 }
 
-func readSession(r *codec.Reader) *Session {
-	return &Session{
-		ID: SessionID(r.Uvarint()), Timeout: r.Varint(), password: r.String(), Name: r.String(), IDs: readIdentities(r),
+func readSession(r *codec.Reader, format uint64) *Session {
+	s := &Session{
+		ID: SessionID(r.Uvarint()), Timeout: r.Varint(), password: r.String(), Name: r.String(), IDs: ReadIdentities(r),
 		AttachZxid: Zxid(r.Varint()), Member: r.String(), Created: r.Varint(), limit: r.Varint(), Killed: r.Bool(),
 	}
+	if format >= FormatClients {
+		s.Writes = readHistory(r)
+	}
+	return s
 }
 
 func appendNode(b []byte, path string, c *Content) []byte {
@@ -251,7 +259,7 @@ func appendNode(b []byte, path string, c *Content) []byte {
 	} {
 		b = codec.AppendVarint(b, v)
 	}
-	return appendACL(b, c.ACL.Entries())
+	return AppendACL(b, c.ACL.Entries())
 }
 
 func readNode(r *codec.Reader, t *tree) *Znode {
@@ -264,7 +272,7 @@ func readNode(r *codec.Reader, t *tree) *Znode {
 	n.mtime = n.ctime + r.Varint()
 	n.creates, n.Version, n.aversion = r.Varint(), r.Int32(), r.Int32()
 	n.owner, n.ttl = SessionID(r.Varint()), r.Varint()
-	acl := readACL(r)
+	acl := DecodeACL(r)
 	if r.Err() == nil {
 		n.ACL = t.shareACL(acl)
 	}
@@ -384,7 +392,7 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 		if err := b.more('s'); err != nil {
 			return nil, err
 		}
-		s.sessions.ReplaceOrInsert(readSession(&b.Reader))
+		s.sessions.ReplaceOrInsert(readSession(&b.Reader, s.Feature))
 	}
 	room := min(nodes, 1<<10)
 	s.tree = emptyTree(int(room))
@@ -502,7 +510,7 @@ func (s *State) Digest() uint64 {
 		b = appendOrigin(b, &s.origins[i])
 	}
 	s.sessions.Ascend(func(sess *Session) bool {
-		b = appendSession(b, sess)
+		b = appendSession(b, sess, s.Feature)
 		return true
 	})
 	return mix(uint64(crc32.Checksum(b, castagnoli))<<32 ^ s.sum ^ uint64(len(b)))

@@ -27,6 +27,7 @@ type Session struct {
 	Created    int64
 	limit      int64 // of ephemerals
 	Killed     bool  // the leader renews it no more
+	Writes     WriteHistory
 }
 
 // origin is what the state remembers of the requests of one member (docs/design.md, D11).
@@ -389,7 +390,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	s.Zxid++
 	s.nodes.sweep(sweepBatch)
 	q, ok := ReadRequest(raw)
-	if !ok {
+	if !ok || q.Kind == ReqNumbered && s.Feature < FormatClients { // as earlier releases answer
 		return Outcome{Zxid: s.Zxid, Code: ErrMarshalling}
 	}
 	out := Outcome{Zxid: s.Zxid}
@@ -430,6 +431,8 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 		switch q.Kind {
 		case ReqTxn:
 			out.Steps, out.Code = s.txn(q.Ops, sess, st)
+		case ReqNumbered:
+			out.Steps, out.Code = s.numberedTxn(&q, sess, st)
 		case ReqClose:
 			s.close(sess)
 		case ReqExpire:

@@ -256,7 +256,7 @@ func (t *tree) shareACL(list []ACL) *AccessList {
 	if list == nil || isOpenACL(list) {
 		return nil
 	}
-	key := string(appendACL(nil, list))
+	key := string(AppendACL(nil, list))
 	l := t.acls[key]
 	if l == nil {
 		l = newACLList(list)

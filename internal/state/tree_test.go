@@ -78,7 +78,7 @@ func invariants(s *State) error {
 		}
 		if n.ACL != nil {
 			refs[n.ACL]++
-			if s.acls[n.ACL.key] != n.ACL || n.ACL.key != string(appendACL(nil, n.ACL.entries)) {
+			if s.acls[n.ACL.key] != n.ACL || n.ACL.key != string(AppendACL(nil, n.ACL.entries)) {
 				return fmt.Errorf("%s: list %v is not shared", path, n.ACL.entries)
 			}
 			if slices.Equal(n.ACL.entries, OpenACL()) {

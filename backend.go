@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -58,8 +57,8 @@ type backend interface {
 	watch(ctx context.Context, at target, kind WatchKind, w *receiver) (Zxid, error)
 
 	// watchCreated sends w the changes of the znode that was created at t. It
-	// fails with ErrNoNode if that znode is gone.
-	watchCreated(full string, t Token, w *receiver) Code
+	// fails with ErrNoNode if that znode is gone. ctx limits only the call.
+	watchCreated(ctx context.Context, at target, t Token, w *receiver) error
 
 	// unwatch ends w. watchEnded reports whether w has ended, and whether the
 	// end of the session was the reason.
@@ -72,12 +71,9 @@ type backend interface {
 	changes(ctx context.Context, at target, q feed.Query) (feed.Page, error)
 
 	// submit sends a transaction and waits for its outcome. If the caller stops
-	// waiting first, late gets the outcome instead, unless it is nil.
+	// waiting first, late gets the outcome instead, unless it is nil. The
+	// outcome's Reason names the version or the quota that made a step fail.
 	submit(ctx context.Context, t txn, late func(state.Outcome, error)) (state.Outcome, error)
-
-	// explain names the version or the quota that made a step fail at zxid.
-	// alone says that the step was the whole transaction.
-	explain(step state.Op, code Code, zxid Zxid, alone bool) string
 
 	// renewNow asks for a heartbeat at once, because a clock has jumped. The
 	// backend calls handle.renew for each heartbeat that the leader confirms.
@@ -126,9 +122,11 @@ type node struct {
 
 // txn is a validated transaction.
 type txn struct {
-	op, path string     // for errors
-	steps    []state.Op // with absolute paths, the guard's checks first
-	size     int        // bytes of the paths, data and ACLs of the caller's steps
+	op, path      string     // for errors
+	steps         []state.Op // with absolute paths, the guard's checks first
+	guards        int        // how many of the steps are the guard's
+	number, acked uint64     // of a client's write: see state.ReqNumbered
+	size          int        // bytes of the paths, data and ACLs of the caller's steps
 }
 
 // page is one part of a scan. The first part is held by value, so scanning a
@@ -198,14 +196,14 @@ type hostedSession struct {
 func newHosted(sm *sessionManager, id SessionID, mark Zxid, cfg SessionConfig, sent time.Time) *hostedSession {
 	h := &hostedSession{sm: sm, mark: mark, name: cfg.Name, external: cfg.External, touched: sent}
 	h.handle = handle{
-		backend: h, clock: &sm.clock, audit: sm.audit,
+		backend: h, clock: &sm.clock, audit: sm.audit, log: sm.log,
 		id: id, timeout: cfg.Timeout, margin: sm.cfg.marginOf(cfg.Timeout),
 		limits: limits{
 			ephemerals: cfg.MaxEphemerals, watches: cmp.Or(cfg.MaxWatches, defaultWatches),
 			txnOps: sm.cfg.MaxTxnOps, valueSize: sm.cfg.MaxValueSize, watchBuffer: sm.cfg.WatchBuffer,
 		},
 	}
-	h.grantLease(sent)
+	h.grantLease(sent.Add(h.timeout - h.margin))
 	if cfg.Events != nil {
 		h.sink = &receiver{session: h, sink: cfg.Events}
 		h.receivers = map[*receiver]struct{}{h.sink: {}} // so it gets EventSession even without a watch
@@ -465,19 +463,23 @@ func (h *hostedSession) watch(ctx context.Context, at target, kind WatchKind, w 
 	return from, nil
 }
 
-func (h *hostedSession) watchCreated(full string, t Token, w *receiver) (code Code) {
+func (h *hostedSession) watchCreated(_ context.Context, at target, t Token, w *receiver) error {
 	w.session = h
+	code := Code(0)
 	h.sm.fsm.reading(func() {
 		var n *state.Znode
-		switch n, code = h.find(h.sm.fsm.st, full); {
+		switch n, code = h.find(h.sm.fsm.st, at.full); {
 		case code != 0:
 		case Token(n.Czxid) != t:
 			code = ErrNoNode
 		default:
-			code = h.sm.watches.register(w, full, false, watchPersistent)
+			code = h.sm.watches.register(w, at.full, false, watchPersistent)
 		}
 	})
-	return code
+	if code != 0 {
+		return h.rejectRead(at.op, at.path, code)
+	}
+	return nil
 }
 
 func (h *hostedSession) unwatch(w *receiver) { h.sm.watches.end(w, nil) }
@@ -491,14 +493,22 @@ func (h *hostedSession) submit(ctx context.Context, t txn, late func(state.Outco
 	if err != nil {
 		return state.Outcome{}, err
 	}
-	return submit(ctx, h.sm.ensemble, t.op, t.path, ensemble.NewCall(raw), late)
+	var explained func(state.Outcome, error)
+	if late != nil {
+		explained = func(out state.Outcome, err error) { late(h.explain(t, out), err) }
+	}
+	out, err := submit(ctx, h.sm.ensemble, t.op, t.path, ensemble.NewCall(raw), explained)
+	return h.explain(t, out), err
 }
 
 // encode builds the request of a transaction. The caller has called lockOrder, so a
 // request names a local session only if its upgrade is already in the queue.
 func (h *hostedSession) encode(t txn) ([]byte, error) {
 	q := state.Request{Kind: state.ReqTxn, Session: h.id, AttachZxid: h.mark, Ops: t.steps}
-	if h.scope.Load() == scopeMember {
+	switch {
+	case t.number != 0:
+		q.Kind, q.Number, q.Acked = state.ReqNumbered, t.number, t.acked
+	case h.scope.Load() == scopeMember:
 		q = state.Request{Kind: state.ReqLocal, IDs: h.identities(), Ops: t.steps}
 	}
 	size, limit := t.size, max(maxRequestBytes, h.limits.valueSize+maxRequestExtra)
@@ -516,24 +526,34 @@ const (
 	maxRequestExtra = 64 << 10 // for paths and lists around one large value
 )
 
-// explain shows a version only if the znode has not been set since, and shows
-// nothing that the session may not read.
-func (h *hostedSession) explain(step state.Op, code Code, zxid Zxid, alone bool) (text string) {
+// explain adds the version or the quota that made a step fail. It shows a version
+// only if the znode has not been set since, and nothing that the session may not
+// read.
+func (h *hostedSession) explain(t txn, out state.Outcome) state.Outcome {
+	if out.Code != ErrBadVersion && out.Code != ErrQuotaExceeded {
+		return out
+	}
+	i := slices.IndexFunc(out.Steps, func(r state.Result) bool { return r.Code == out.Code })
+	if i < 0 || i >= len(t.steps) {
+		return out
+	}
+	step, alone := &t.steps[i], len(t.steps) == t.guards+1
 	h.sm.fsm.Read(func(st *state.State) {
-		if code == ErrBadVersion {
-			text = "version " + strconv.Itoa(int(step.Version)) + " was expected"
-			if n, code := h.find(st, step.Path); code == 0 && alone && step.Kind != state.SetACL && n.Mzxid <= zxid {
-				text += ", it is " + strconv.Itoa(int(n.Version))
+		if out.Code == ErrBadVersion {
+			out.Reason = "version " + strconv.Itoa(int(step.Version)) + " was expected"
+			n, code := h.find(st, step.Path)
+			if code == 0 && alone && step.Kind != state.SetACL && n.Mzxid <= out.Zxid {
+				out.Reason += ", it is " + strconv.Itoa(int(n.Version))
 			}
 			return
 		}
 		root, quota := st.Limits(step.Path)
-		text = "quota of " + root
+		out.Reason = "quota of " + root
 		if _, code := h.find(st, state.QuotaPath+root+"/"+state.LimitsName); code == 0 {
-			text += ": " + quota
+			out.Reason += ": " + quota
 		}
 	})
-	return text
+	return out
 }
 
 func (h *hostedSession) close(ctx context.Context) error {
@@ -554,13 +574,7 @@ func (h *hostedSession) close(ctx context.Context) error {
 			})
 		}
 	}
-	h.mu.Lock()
-	over := h.state > StateSuspended
-	if !over {
-		h.lapse(ErrClosed) // the local end comes first (HELD-S5)
-	}
-	h.mu.Unlock()
-	if over {
+	if !h.endLease() {
 		return h.finishClose(&Error{Op: "close session", Code: ErrClosed, Err: h.failure()})
 	}
 	c := ensemble.NewCall(state.AppendRequest(nil, &state.Request{Kind: state.ReqClose, Session: h.id, AttachZxid: h.mark}))
@@ -607,8 +621,7 @@ func (h *hostedSession) errUnlessGone(why *Error) error {
 	case now != nil && now.AttachZxid != h.mark:
 		return &Error{Op: why.Op, Code: ErrSessionMoved}
 	}
-	why.Err = errors.Join(fmt.Errorf("the session may live on until its timeout of %v", h.timeout), why.Err)
-	return why
+	return h.mayLiveOn(why)
 }
 
 func (h *hostedSession) detach() {

@@ -238,11 +238,10 @@ const readOnlyText = "the session is read-only"
 func atMost(what string, n int) string { return what + ": at most " + strconv.Itoa(n) }
 
 // explainFailure returns the reason why a step has failed, or "" if the code
-// says all. alone says that the step was the whole transaction. The reason
-// reveals nothing that the session may not read.
-func explainFailure(s *Session, o *state.Op, code Code, zxid Zxid, alone bool) string {
+// says all. The reason reveals nothing that the session may not read.
+func explainFailure(s *Session, o *state.Op, out *state.Outcome) string {
 	full := s.full(o.Path)
-	switch code {
+	switch out.Code {
 	case ErrInvalidACL:
 		return aclProblem(o.ACL, s.identities())
 	case ErrBadArguments:
@@ -266,13 +265,9 @@ func explainFailure(s *Session, o *state.Op, code Code, zxid Zxid, alone bool) s
 		if o.Kind == state.DeleteTree {
 			return "more than 100000 znodes"
 		}
-		return "it would create more than 20000 missing parents (long paths count more than once)"
-	case ErrBadVersion, ErrQuotaExceeded:
-		step := *o
-		step.Path = full
-		return s.backend.explain(step, code, zxid, alone)
+		return "it makes more than 20000 missing parents, where long paths count more than once"
 	}
-	return ""
+	return out.Reason
 }
 
 // neededPermission is the permission that each step takes (DM-40 to DM-44).
@@ -349,6 +344,12 @@ func checkIdentities(op string, ids []state.Identity) error {
 	}
 	return tooLarge(op, "", "%d identities of %d bytes, at most 256 of 65536 are allowed",
 		len(ids), state.IdentityBytes(ids))
+}
+
+// mayLiveOn adds a note to the error of a Close whose outcome is unknown.
+func (l *handle) mayLiveOn(why *Error) error {
+	why.Err = errors.Join(fmt.Errorf("the session may live on until its timeout of %v", l.timeout), why.Err)
+	return why
 }
 
 // wrongPassword is the error of an Attach with another password than the

@@ -24,9 +24,24 @@ type Listener struct {
 	h *hostedSession // the backend of s
 }
 
-// Listener returns what a network listener needs of the session.
+// Listener returns what a network listener needs of the session. Only a member
+// can listen: for a session of another process, the Listener's methods fail with
+// ErrUnimplemented or do nothing.
 func (s *Session) Listener() *Listener {
-	return &Listener{&Session{handle: s.handle, member: s.member}, s.backend.(*hostedSession)}
+	h, ok := s.backend.(*hostedSession)
+	if !ok { // a handle that has ended, so that each call fails at its first check
+		h = &hostedSession{handle: handle{audit: s.audit, err: ErrUnimplemented}}
+		h.ids.Store(s.ids.Load())
+	}
+	return &Listener{&Session{handle: &h.handle, member: s.member}, h}
+}
+
+// checkHosted rejects a call for a session that does not live on a member.
+func (l *Listener) checkHosted(op string) error {
+	if l.h.sm == nil {
+		return reject(op, "", ErrUnimplemented, "this process is not a member")
+	}
+	return nil
 }
 
 // Password returns what another member asks for before it attaches the session.
@@ -77,7 +92,11 @@ func (l *Listener) Renew(ctx context.Context) error {
 // Detach releases the session without closing it. The session lives on until
 // its timeout, and may be attached again, here or elsewhere; a local one only
 // here. Its watches are gone.
-func (l *Listener) Detach() { l.h.detach() }
+func (l *Listener) Detach() {
+	if l.h.sm != nil {
+		l.h.detach()
+	}
+}
 
 // Ended returns the zxid of the request by which Session.Close ended the
 // session; 0 if there was none, as for a local session.
@@ -132,7 +151,7 @@ func (m *Member) WaitZxid(ctx context.Context, z Zxid) error {
 func (l *Listener) Upgrade(ctx context.Context) error {
 	h := l.h
 	if h.scope.Load() == scopeEnsemble {
-		return nil
+		return l.checkHosted("upgrade")
 	}
 	defer h.lockOrder()()
 	if h.scope.Load() != scopeMember {
@@ -277,6 +296,9 @@ func orRoot(path string) string {
 }
 
 func (l *Listener) sink(op string) error {
+	if err := l.checkHosted(op); err != nil {
+		return err
+	}
 	if l.h.sink == nil {
 		return reject(op, "", ErrBadArguments, "the session has no SessionConfig.Events")
 	}
@@ -371,6 +393,9 @@ func (l *Listener) observe(
 // client may have seen a write on another member that this one is about to
 // apply.
 func (l *Listener) read(ctx context.Context, op, path string, fn func(*state.State) Code) error {
+	if err := l.checkHosted(op); err != nil {
+		return err
+	}
 	l.h.sm.ensemble.Reads.CatchUp(ctx)
 	if err := l.s.begin(ctx, op, path); err != nil {
 		return err
@@ -433,6 +458,9 @@ func (l *Listener) RemoveWatches(path string, t WatchType) error { return l.watc
 func (l *Listener) CheckWatches(path string, t WatchType) error { return l.watches(path, t, true) }
 
 func (l *Listener) watches(path string, t WatchType, dry bool) error {
+	if err := l.checkHosted("watches"); err != nil {
+		return err
+	}
 	keys := t.keys(path)
 	if keys == nil {
 		return &Error{Op: "watches", Path: path, Code: ErrMarshalling}
@@ -549,6 +577,9 @@ func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 // ACL is Read for the access control list, as Session.GetACL shows it.
 func (l *Listener) ACL(ctx context.Context, path string) ([]ACL, Stat, Zxid, error) {
 	path = orRoot(path)
+	if err := l.checkHosted("get acl"); err != nil {
+		return nil, Stat{}, 0, err
+	}
 	l.h.sm.ensemble.Reads.CatchUp(ctx)
 	if err := l.s.begin(ctx, "get acl", path); err != nil {
 		return nil, Stat{}, 0, err
@@ -653,6 +684,9 @@ const maxMultiRead = 64 << 20
 // ErrTooLarge if the answers have more than 64 MiB. Reading many znodes does
 // not hold up others.
 func (l *Listener) MultiRead(ctx context.Context, reads ...ReadRequest) (results []ReadResult, z Zxid, err error) {
+	if err := l.checkHosted("multi read"); err != nil {
+		return nil, 0, err
+	}
 	m := multiRead{reads: reads, results: make([]ReadResult, len(reads)), found: make([]*string, len(reads))}
 	few := true
 	err = l.read(ctx, "multi read", "", func(t *state.State) Code {
@@ -772,6 +806,9 @@ func (m *multiRead) take(i int, path string, c *state.Content, limit int) Code {
 // believes what it is given. So a listener may only pass on digest credentials
 // from a client, and has to state the other schemes itself.
 func (l *Listener) AddAuth(ctx context.Context, auth ...Auth) error {
+	if err := l.checkHosted("auth"); err != nil {
+		return err
+	}
 	out, err := l.addAuth(ctx, auth)
 	ids, _ := l.h.sm.identities(auth)
 	l.s.audit.recordAuth(l.s.handle, auth, ids, out, err)

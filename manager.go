@@ -109,9 +109,8 @@ func (sm *sessionManager) setLeaving(now bool) {
 // negotiate validates a SessionConfig, fills in the defaults and brings the
 // timeout within this member's bounds (SS-4).
 func (sm *sessionManager) negotiate(op string, cfg SessionConfig) (SessionConfig, []state.Identity, error) {
-	if len(cfg.Name) > state.MaxSessionName || cfg.MaxEphemerals < 0 || cfg.MaxWatches < 0 || cfg.Timeout < 0 {
-		return cfg, nil, reject(op, "", ErrBadArguments,
-			"Name has more than 256 bytes, or Timeout, MaxEphemerals or MaxWatches is negative")
+	if err := checkSessionConfig(op, &cfg); err != nil {
+		return cfg, nil, err
 	}
 	ids, err := sm.identities(cfg.Auth)
 	if err != nil && op != "attach" { // Attach is audited in any case
@@ -136,6 +135,14 @@ func (sm *sessionManager) negotiate(op string, cfg SessionConfig) (SessionConfig
 		err = checkIdentities(op, ids)
 	}
 	return cfg, ids, err
+}
+
+func checkSessionConfig(op string, cfg *SessionConfig) error {
+	if len(cfg.Name) > state.MaxSessionName || cfg.MaxEphemerals < 0 || cfg.MaxWatches < 0 || cfg.Timeout < 0 {
+		return reject(op, "", ErrBadArguments,
+			"Name has more than 256 bytes, or Timeout, MaxEphemerals or MaxWatches is negative")
+	}
+	return nil
 }
 
 // randomPassword is what proves a session's owner when it is attached (SS-2).

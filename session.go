@@ -129,6 +129,7 @@ type handle struct {
 	backend  backend
 	clock    *hostclock.Clock
 	audit    *auditLog
+	log      *slog.Logger
 	id       SessionID
 	timeout  time.Duration
 	margin   time.Duration // by which the lease is shorter than the timeout
@@ -154,10 +155,10 @@ type limits struct {
 	ephemerals, watches, txnOps, valueSize, watchBuffer int
 }
 
-// grantLease gives a new handle its first lease, which counts from sent.
-func (l *handle) grantLease(sent time.Time) {
+// grantLease gives a new handle its first lease.
+func (l *handle) grantLease(deadline time.Time) {
 	l.changed, l.done = make(chan struct{}), make(chan struct{})
-	l.deadline = sent.Add(l.timeout - l.margin)
+	l.deadline = deadline
 	l.lease, l.lapse = context.WithCancelCause(context.Background())
 }
 
@@ -205,8 +206,9 @@ func (l *handle) checkLease(how hostclock.Jump) (st State, lapsed bool) {
 }
 
 // renew extends the lease after the leader has acknowledged a heartbeat sent at sent (D28).
-func (l *handle) renew(sent time.Time) {
-	deadline := sent.Add(l.timeout - l.margin)
+func (l *handle) renew(sent time.Time) { l.extend(sent.Add(l.timeout - l.margin)) }
+
+func (l *handle) extend(deadline time.Time) {
 	left := time.Until(deadline)
 	if left <= 0 {
 		return
@@ -234,6 +236,18 @@ func (l *handle) setLocked(st State, err error) {
 	l.state, l.err = st, err
 	close(l.changed)
 	l.changed = make(chan struct{})
+}
+
+// endLease is the first step of Close: holders stop before the ensemble deletes
+// their znodes (HELD-S5). It reports false if the session is over already.
+func (l *handle) endLease() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.state > StateSuspended {
+		return false
+	}
+	l.lapse(ErrClosed)
+	return true
 }
 
 // finish puts the handle into a final state.
@@ -270,12 +284,13 @@ func (s *Session) Session(ctx context.Context) (*Session, error) {
 // ID returns the session's id.
 func (s *Session) ID() SessionID { return s.id }
 
-// Member returns the member on which the session lives.
+// Member returns the member on which the session lives, or nil for a session of a
+// process that is not a member.
 func (s *Session) Member() *Member { return s.member }
 
-// Logger returns the logger of the session's member, which is never nil: see
-// Config.Logger. Recipes log to it.
-func (s *Session) Logger() *slog.Logger { return s.member.log }
+// Logger returns the logger of the session's member or client, which is never
+// nil: see Config.Logger. Recipes log to it.
+func (s *Session) Logger() *slog.Logger { return s.log }
 
 // Timeout returns the session's timeout after negotiation.
 func (s *Session) Timeout() time.Duration { return s.timeout }
@@ -355,16 +370,17 @@ func (s *Session) ContextWhile(
 			end(ErrNoNode)
 		}
 	}, trusted: true} // the end of the session ends the lease, with the reason
-	code := s.backend.watchCreated(full, t, r)
-	if code == 0 && lease.Err() != nil {
-		code = CodeOf(context.Cause(lease))
+	follow := context.AfterFunc(ctx, func() { end(context.Cause(ctx)) })
+	err = s.backend.watchCreated(under, target{"context while", path, full}, t, r)
+	if lease.Err() != nil && (err == nil || isCode(err, ErrUnavailable)) {
+		err = reject("context while", path, CodeOf(context.Cause(lease)), "")
 	}
-	if code != 0 {
+	if err != nil {
+		follow()
 		s.backend.unwatch(r)
 		end(nil)
-		return nil, nil, s.rejectRead("context while", path, code)
+		return nil, nil, err
 	}
-	follow := context.AfterFunc(ctx, func() { end(context.Cause(ctx)) })
 	unwatch := context.AfterFunc(held, func() { s.backend.unwatch(r) })
 	return held, func() {
 		follow()

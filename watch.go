@@ -23,8 +23,9 @@ const (
 	EventChanged  // data
 	EventChildren // a child was created or deleted
 
-	// EventOverflow says that the consumer was too slow and events were dropped:
-	// read again, then continue.
+	// EventOverflow says that events may be missing: read again, then continue.
+	// Either the consumer was too slow, or a client had no connection while
+	// something changed.
 	EventOverflow
 
 	// EventSession says that the session is over, in the State the event carries.
@@ -173,6 +174,7 @@ type receiver struct {
 	sink    func(Event)
 	prefix  string // events show paths below it
 	once    bool   // the first event is the last
+	relay   bool   // the sink passes events to a client, which may have a channel
 	trusted bool   // the engine's own: no permission is asked for
 
 	serial   uint64 // of the last change it got: one change, one event (WT-13)
@@ -403,7 +405,8 @@ func (t *watchTable) notifyAt(l *watchList, path string, ev Event, acl *state.Ac
 		if w.mode != watchChildSet || ev.Type == EventChildren {
 			// A filtered one-shot watch is consumed all the same (WT-24).
 			readable := acl == nil || r.trusted || r.session.mayRead(acl)
-			if readable && r.serial != t.serial && (ev.Type != EventChildren || l != t.subtree || r.sink == nil) {
+			wanted := ev.Type != EventChildren || l != t.subtree || r.sink == nil || r.relay
+			if readable && wanted && r.serial != t.serial {
 				r.serial = t.serial
 				t.deliver(r, ev)
 				notified++
@@ -429,44 +432,64 @@ func (h *hostedSession) mayRead(acl *state.AccessList) bool {
 	return h.lastACL.may
 }
 
-// deliver hands one event to a receiver. It never blocks, because the caller
-// holds the state's lock.
+// deliver hands one event to a receiver, and counts an overflow.
 func (t *watchTable) deliver(r *receiver, ev Event) {
-	if r.prefix != "" {
-		ev.Path = strings.TrimPrefix(ev.Path, r.prefix)
-		if ev.Path == "" {
-			ev.Path = "/"
+	if r.receive(ev) {
+		t.overflows++
+		if t.overflowed != nil {
+			t.overflowed(r.last.Path, r.session.id)
 		}
 	}
+	if r.dropping {
+		r.missed = t.batch
+	}
+}
+
+// receive takes one event, and reports whether it had to send the overflow marker
+// instead. It never blocks, because the caller may hold the state's lock.
+func (r *receiver) receive(ev Event) (overflowed bool) {
+	ev.Path = trimPrefix(r.prefix, ev.Path)
 	if r.sink != nil {
 		r.sink(ev)
-		return
+		return false
 	}
 	if r.once {
 		r.ch <- ev // capacity 1: this event, or the end of the session
-		return
+		return false
 	}
 	waiting := len(r.ch)
-	if r.dropping {
-		if waiting > 0 {
-			r.missed = t.batch
-			return
-		}
-		r.dropping = false
+	if r.dropping = r.dropping && waiting > 0; r.dropping {
+		return false
 	}
 	if waiting > 0 && ev.Type == r.last.Type && ev.Path == r.last.Path {
-		return // the one before has not been received: it says the same, and reading again shows both
+		return false // the one before has not been received: it says the same, and reading again shows both
 	}
 	if waiting >= cap(r.ch)-2 { // the last two places are for the marker and for the end of the session
-		r.dropping, r.missed = true, t.batch
-		t.overflows++
-		if t.overflowed != nil {
-			t.overflowed(ev.Path, r.session.id)
-		}
+		r.dropping = true
 		ev = Event{Type: EventOverflow, Path: ev.Path, Zxid: ev.Zxid}
 	}
 	r.last = ev
 	r.ch <- ev
+	return r.dropping
+}
+
+// finish closes the receiver's channel, after a last event if there is one.
+func (r *receiver) finish(last *Event) {
+	r.ended = true
+	if last != nil {
+		r.lost = true
+		if r.sink != nil {
+			r.sink(*last)
+		} else {
+			r.ch <- *last
+		}
+	}
+	if r.ch != nil {
+		close(r.ch)
+	}
+	if r.ending != nil {
+		r.ending()
+	}
 }
 
 // end takes a receiver out of all tables and closes its channel, after a last
@@ -504,7 +527,6 @@ func (t *watchTable) endLocked(r *receiver, last *Event) {
 	if r.ended {
 		return
 	}
-	r.ended = true
 	if r.one != nil {
 		t.release(r.one)
 	}
@@ -513,20 +535,7 @@ func (t *watchTable) endLocked(r *receiver, last *Event) {
 	}
 	r.one, r.watches = nil, nil
 	delete(r.session.receivers, r)
-	if last != nil {
-		r.lost = true
-		if r.sink != nil {
-			r.sink(*last)
-		} else {
-			r.ch <- *last
-		}
-	}
-	if r.ch != nil {
-		close(r.ch)
-	}
-	if r.ending != nil {
-		r.ending()
-	}
+	r.finish(last)
 }
 
 // endSession ends every receiver of a session, with a last event that has the
@@ -679,7 +688,8 @@ func (s *Session) Watch(ctx context.Context, path string, kind WatchKind) (*Watc
 // WatchFunc is Watch for consumers that must not lose an event. It calls fn
 // with each event, in order, before any read can show the change. It does so
 // under the state machine's lock, so fn must not block or call back. Soon after
-// ctx has ended, or after EventSession, fn is called no more.
+// ctx has ended, or after EventSession, fn is called no more. In a process that
+// is not a member, fn gets an EventOverflow for what it has missed.
 func (s *Session) WatchFunc(ctx context.Context, path string, kind WatchKind, fn func(Event)) error {
 	if fn == nil {
 		return reject("watch", path, ErrBadArguments, "nil function")

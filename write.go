@@ -266,7 +266,7 @@ func (s *Session) prepare(ctx context.Context, op, path string, ops []Op, paths 
 	if s.guard != nil {
 		steps = s.guard.prependChecks(steps)
 	}
-	return txn{op: op, path: path, steps: steps, size: size}, nil
+	return txn{op: op, path: path, steps: steps, guards: len(steps) - len(ops), size: size}, nil
 }
 
 // results turns an outcome into what the caller sees, if asked for with the reasons of a refusal.
@@ -284,7 +284,7 @@ func (s *Session) results(op string, ops []Op, out state.Outcome, why bool) ([]R
 		refused := func(op string, i int) error {
 			text := ""
 			if why {
-				text = explainFailure(s, ops[i].step(), out.Code, out.Zxid, len(ops) == 1)
+				text = explainFailure(s, ops[i].step(), &out)
 			}
 			return reject(op, ops[i].step().Path, out.Code, text)
 		}

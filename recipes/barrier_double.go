@@ -85,7 +85,7 @@ func (b *DoubleBarrier) Enter(ctx context.Context) (*Membership, error) {
 	}
 	data := b.Data
 	if data == nil {
-		data = fmt.Appendf(nil, "%s %v", s.Member().ID(), s.ID())
+		data = labelOf(s)
 	}
 	path := join(b.Path, newUUID())
 	c, err := b.createMember(ctx, s, path, data)

@@ -36,9 +36,10 @@ type skipCache struct {
 	mu sync.Mutex // guards the fields below; taken under the state's lock
 	// The next scan reaches an entry anyway if its name is after last and its
 	// number after count.
-	last  string
-	count int64
-	dirty map[string]bool // skipped entries that have changed
+	last   string
+	count  int64
+	dirty  map[string]bool // skipped entries that have changed
+	missed bool            // a client has missed events, so any entry may have changed
 }
 
 // newSkipCache returns an empty cache, or nil if it cannot set its watches.
@@ -56,7 +57,11 @@ func newSkipCache(s *zk.Session, entries, claims string) *skipCache {
 			if ev.Type == zk.EventSession {
 				return // the next scan uses another session
 			}
-			if of, name := split(ev.Path); of == dir {
+			if ev.Type == zk.EventOverflow {
+				p.mu.Lock()
+				p.missed = true
+				p.mu.Unlock()
+			} else if of, name := split(ev.Path); of == dir {
 				p.recordChange(name, dir == claims || ev.Type != zk.EventDeleted)
 			}
 		}) != nil {
@@ -88,9 +93,9 @@ func (p *skipCache) aheadOfScan(name string) bool {
 func (p *skipCache) beginScan(s *zk.Session) bool {
 	p.mu.Lock()
 	p.last = "~" // after all entries
-	many := len(p.dirty) >= maxDirty
+	stale := p.missed || len(p.dirty) >= maxDirty
 	p.mu.Unlock()
-	if p.s != s || many {
+	if p.s != s || stale {
 		p.timer.Reset(0)
 		return false
 	}

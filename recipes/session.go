@@ -3,8 +3,11 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"os"
 
 	"github.com/zk/zk"
 )
@@ -65,4 +68,14 @@ func sessionReplaced(ctx context.Context, src zk.SessionSource, err error) bool 
 	}
 	_, err = src.Session(ctx)
 	return err == nil || ctx.Err() != nil && errors.Is(err, ctx.Err())
+}
+
+// labelOf returns the default data of a znode that stands for a session: the id
+// of its member and its own. A client has no member, so it names its host.
+func labelOf(s *zk.Session) []byte {
+	if m := s.Member(); m != nil {
+		return fmt.Appendf(nil, "%s %v", m.ID(), s.ID())
+	}
+	host, _ := os.Hostname()
+	return fmt.Appendf(nil, "%s %v", cmp.Or(host, "client"), s.ID())
 }

@@ -5,7 +5,6 @@ package recipes
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -218,5 +217,5 @@ func contenderData(s *zk.Session, data []byte) []byte {
 	if data != nil {
 		return data
 	}
-	return fmt.Appendf(nil, "%s %v", s.Member().ID(), s.ID())
+	return labelOf(s)
 }

@@ -13,19 +13,23 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/zk/zk"
 )
 
-// ClientConfig says where a Client connects, and as whom. It only needs Servers.
+// ClientConfig says where Open or Dial connects, and as whom. It only needs Servers.
 type ClientConfig struct {
 	// Servers are the addresses of members that serve the protocol, as
 	// "host:port". The client is connected to one of them, and goes to the next
 	// when the connection breaks. It tries them in a random order.
 	Servers []string
+
+	// Discover finds the servers in place of Servers, for Open only. It is asked
+	// again whenever the client has tried them all. Its addresses are those of the
+	// Servers' port, such as discover.Names("app:2181").
+	Discover zk.Discovery
 
 	// Timeout is the session timeout to ask for, at least a millisecond. The
 	// server may change it to fit its limits. Client.Timeout then returns the new
@@ -86,7 +90,8 @@ type ClientConfig struct {
 	WatchBuffer int
 
 	// Logger gets connections made and lost, at level Debug, and a warning if the
-	// server has changed the session timeout. Nil drops both.
+	// server has changed the session timeout. If it is nil, Dial drops both. Open
+	// then sends warnings to slog.Default, those of recipes too.
 	Logger *slog.Logger
 }
 
@@ -184,15 +189,17 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 }
 
 func newClient(cfg ClientConfig) (*Client, error) {
+	if cfg.Discover != nil {
+		return nil, errors.New("Discover is for Open")
+	}
 	if len(cfg.Servers) == 0 {
 		return nil, errors.New("no servers")
 	}
 	cfg.Servers = slices.Clone(cfg.Servers)
 	rand.Shuffle(len(cfg.Servers), func(i, j int) { cfg.Servers[i], cfg.Servers[j] = cfg.Servers[j], cfg.Servers[i] })
-	if cfg.Chroot = strings.TrimSuffix(cfg.Chroot, "/"); cfg.Chroot != "" {
-		if err := zk.ValidPath(cfg.Chroot); err != nil {
-			return nil, err
-		}
+	cfg, err := cfg.withDefaults()
+	if err != nil {
+		return nil, err
 	}
 	for _, v := range []*int{
 		&cfg.MaxFrame, &cfg.MaxReply, &cfg.MaxOutstanding, &cfg.MaxOutstandingBytes, &cfg.WatchBuffer,
@@ -204,9 +211,6 @@ func newClient(cfg ClientConfig) (*Client, error) {
 	if cfg.WatchBuffer > maxWatchBuffer {
 		return nil, fmt.Errorf("WatchBuffer %d is more than %d", cfg.WatchBuffer, maxWatchBuffer)
 	}
-	if cfg.Timeout < 0 {
-		return nil, errors.New("negative timeout")
-	}
 	if cfg.Timeout == 0 {
 		cfg.Timeout = defaultClientTimeout
 	}
@@ -215,12 +219,6 @@ func newClient(cfg ClientConfig) (*Client, error) {
 	orElse(&cfg.MaxOutstanding, 1024)
 	orElse(&cfg.MaxOutstandingBytes, 16<<20)
 	orElse(&cfg.WatchBuffer, 128)
-	if cfg.Dial == nil {
-		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
-			var d net.Dialer
-			return d.DialContext(ctx, "tcp", addr)
-		}
-	}
 	c := &Client{
 		cfg: cfg, chroot: cfg.Chroot, log: cfg.Logger,
 		over: make(chan struct{}), stopped: make(chan struct{}), changed: make(chan struct{}),

@@ -7,7 +7,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -90,7 +89,7 @@ func (c *Client) run() {
 			hopes = nil
 			err = c.serve(cn)
 		} else if hopes != nil {
-			err = c.diagnoseFailure(hopes, server, err)
+			err = hopes.diagnose(c.ctx, &c.cfg, server, err)
 		}
 		c.disconnected(server, err)
 		if hopes != nil && hopes.allFaulty(len(c.cfg.Servers)) {
@@ -144,28 +143,6 @@ func (c *Client) lastFailure() error {
 	return c.failure
 }
 
-// dial opens a connection, over TLS if asked for.
-func (c *Client) dial(ctx context.Context, server string) (net.Conn, error) {
-	nc, err := c.cfg.Dial(ctx, server)
-	if err != nil || c.cfg.TLS == nil {
-		return nc, err
-	}
-	conf := c.cfg.TLS
-	if conf.ServerName == "" && !conf.InsecureSkipVerify {
-		conf = conf.Clone()
-		if conf.ServerName, _, err = net.SplitHostPort(server); err != nil {
-			nc.Close()
-			return nil, err
-		}
-	}
-	tc := tls.Client(nc, conf)
-	if err := tc.HandshakeContext(ctx); err != nil {
-		nc.Close()
-		return nil, err
-	}
-	return tc, nil
-}
-
 // connect opens a connection and attaches the session to it (section 3 of
 // docs/spec/wire-protocol.md).
 func (c *Client) connect(server string) (*clientConn, error) {
@@ -180,21 +157,13 @@ func (c *Client) connect(server string) (*clientConn, error) {
 
 	ctx, cancel := context.WithTimeout(c.ctx, patience)
 	defer cancel()
-	nc, err := c.dial(ctx, server)
+	var r connectResponse
+	nc, err := c.cfg.connect(ctx, server, func(nc net.Conn) (err error) {
+		r, err = clientHandshake(nc, &q)
+		return err
+	})
 	if err != nil {
-		return nil, classifyFailure(err, c.cfg.TLS, c.cfg.TLS != nil)
-	}
-	defer context.AfterFunc(ctx, func() { nc.Close() })()
-	r, err := clientHandshake(nc, &q)
-	if err != nil {
-		nc.Close()
-		switch {
-		case ctx.Err() != nil:
-			err = fmt.Errorf("no answer: %w", ctx.Err())
-		case err == io.EOF:
-			err = errHungUp
-		}
-		return nil, classifyFailure(err, c.cfg.TLS, c.cfg.TLS == nil) // with TLS 1.3 a refused certificate shows here
+		return nil, err
 	}
 	if r.session == 0 || r.timeout <= 0 {
 		nc.Close()
@@ -226,11 +195,7 @@ func (c *Client) connect(server string) (*clientConn, error) {
 	return cn, nil
 }
 
-var (
-	errNoSession = errors.New("the server opens no session")
-	errHungUp    = fmt.Errorf("the server hung up, as it does without a quorum or with too many connections: %w",
-		io.EOF)
-)
+var errNoSession = errors.New("the server opens no session")
 
 // attach makes cn the connection that requests go to, after what it has to begin with (WP-80).
 func (c *Client) attach(cn *clientConn, r connectResponse) bool {
@@ -502,7 +467,7 @@ func (c *Client) seekReadWrite(ctx context.Context, cn *clientConn) {
 func (c *Client) servesWrites(ctx context.Context, server string) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	nc, err := c.dial(ctx, server)
+	nc, err := c.cfg.dial(ctx, server)
 	if err != nil {
 		return false
 	}

@@ -136,13 +136,13 @@ func (h *dialFailures) allFaulty(servers int) bool {
 	return h.faults >= servers
 }
 
-// diagnoseFailure counts a failure to connect, and returns it with what can be found out about it.
-func (c *Client) diagnoseFailure(h *dialFailures, server string, err error) error {
+// diagnose counts a failure to connect, and returns it with what can be found out about it.
+func (h *dialFailures) diagnose(ctx context.Context, cfg *ClientConfig, server string, err error) error {
 	f, ok := errors.AsType[*fault](err)
 	if s, silent := errors.AsType[suspect](err); silent {
 		why, known := h.found[server]
 		if !known {
-			why = c.findTLSMismatch(server)
+			why = cfg.findTLSMismatch(ctx, server)
 			h.found[server] = why
 		}
 		if ok = why != ""; ok {
@@ -162,18 +162,18 @@ func (c *Client) diagnoseFailure(h *dialFailures, server string, err error) erro
 // findTLSMismatch asks a server that hangs up whether it speaks TLS where this
 // client does not, or the other way round. It returns what to say of that, ""
 // if it is not so.
-func (c *Client) findTLSMismatch(server string) string {
-	plain := c.probe(server, func(ctx context.Context, nc net.Conn) bool {
+func (cfg *ClientConfig) findTLSMismatch(ctx context.Context, server string) string {
+	plain := cfg.probe(ctx, server, func(ctx context.Context, nc net.Conn) bool {
 		answer := sendWord(nc, "isro")
 		return answer != "" && answer[0] >= 'A' // any text: it may be no more than that the word is not allowed
 	})
 	switch {
-	case c.cfg.TLS != nil && plain:
+	case cfg.TLS != nil && plain:
 		return withoutTLS
-	case c.cfg.TLS != nil || plain:
+	case cfg.TLS != nil || plain:
 		return ""
 	}
-	if c.probe(server, func(ctx context.Context, nc net.Conn) bool {
+	if cfg.probe(ctx, server, func(ctx context.Context, nc net.Conn) bool {
 		// The server's identity does not matter, because the probe sends it no secret.
 		err := tls.Client(nc, &tls.Config{InsecureSkipVerify: true}).HandshakeContext(ctx)
 		return err == nil || alertOf(err) != ""
@@ -184,10 +184,10 @@ func (c *Client) findTLSMismatch(server string) string {
 }
 
 // probe opens a plain connection for one question.
-func (c *Client) probe(server string, question func(context.Context, net.Conn) bool) bool {
-	ctx, cancel := context.WithTimeout(c.ctx, time.Second)
+func (cfg *ClientConfig) probe(ctx context.Context, server string, question func(context.Context, net.Conn) bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	nc, err := c.cfg.Dial(ctx, server)
+	nc, err := cfg.Dial(ctx, server)
 	if err != nil {
 		return false
 	}

@@ -78,15 +78,21 @@ func dialFaulty(t *testing.T, says string, cfg ClientConfig) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	c, err := Dial(ctx, cfg)
-	if err == nil {
+	c, dialErr := Dial(ctx, cfg)
+	if dialErr == nil {
 		must(t, c.Close())
 	}
-	switch {
-	case says == "":
-		must(t, err)
-	case !errors.Is(err, zk.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), says) || !strings.Contains(err.Error(), cfg.Servers[0][:10]):
-		t.Errorf("%v, want %q", err, says)
+	r, openErr := Open(ctx, cfg)
+	if openErr == nil {
+		must(t, r.Close())
+	}
+	for _, err := range []error{dialErr, openErr} {
+		switch {
+		case says == "":
+			must(t, err)
+		case !errors.Is(err, zk.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), says) || !strings.Contains(err.Error(), cfg.Servers[0][:10]):
+			t.Errorf("%v, want %q", err, says)
+		}
 	}
 }
 

@@ -4,9 +4,11 @@ package wire
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
+	"github.com/zk/zk"
 	"github.com/zk/zk/internal/zookeeper"
 )
 
@@ -27,5 +29,8 @@ func startZooKeeper(t *testing.T) *zookeeper.Server {
 // TestClientZooKeeper runs the client against Apache ZooKeeper.
 func TestClientZooKeeper(t *testing.T) {
 	s := startZooKeeper(t)
+	if _, err := Open(t.Context(), ClientConfig{Servers: []string{s.Addr}}); !errors.Is(err, zk.ErrUnimplemented) { // RS-1
+		t.Errorf("Open: %v", err)
+	}
 	clientSuite(t, func(*testing.T) []string { return []string{s.Addr} })
 }

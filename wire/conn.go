@@ -51,6 +51,7 @@ type conn struct {
 	listener *zk.Listener
 	readOnly bool
 	timeout  time.Duration
+	upgraded bool // the member serves it; the fields above stay zero
 
 	armed          time.Time    // when the read deadline was last set; of the first goroutine
 	closeRequested bool         // the last request was to close the session; of the first goroutine

@@ -14,7 +14,8 @@ import (
 )
 
 // open is the beginning of a connection: TLS, a four-letter word, or the
-// handshake. It reports whether the client has a session now.
+// handshake. It reports whether the client has a ZooKeeper session now. It serves
+// the session of a zk.Remote to its end.
 func (c *conn) open() bool {
 	err := c.startTLS()
 	var first []byte
@@ -49,6 +50,10 @@ func (c *conn) open() bool {
 	}
 	c.usage.received()
 	c.srv.stats.received.Add(1)
+	if q.isUpgrade() {
+		c.serveUpgrade()
+		return false
+	}
 	return c.connect(&q)
 }
 

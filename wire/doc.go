@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package wire speaks ZooKeeper's client protocol. Server lets every ZooKeeper
-// client use an ensemble that is embedded in a Go program. Client is a small
-// client of the same protocol, for tools and for programs that are not members.
+// Package wire connects processes that are not members to an ensemble.
+//
+// [Server] opens a port on a member. Every ZooKeeper client can use it. A Go
+// program calls [Open] and gets a [zk.Remote], on which all recipes work. [Dial]
+// returns a [Client] of ZooKeeper's own protocol, for tools that must also work
+// with Apache ZooKeeper.
 //
 // The package only uses the public API of package zk. Its rules are in
 // docs/spec/wire-protocol.md. docs/compatibility.md lists what differs from

@@ -92,15 +92,20 @@ func handleSASL(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 		return appendBuffer(b, nil), 0, code
 	}
 	if step.user != "" {
-		auth := []zk.Auth{{Scheme: "sasl", Cred: []byte(step.user)}}
-		if step.user == "super" || slices.Contains(c.srv.SASL.SuperUsers, step.user) {
-			auth = append(auth, zk.Auth{Scheme: "super"})
-		}
-		if err := c.listener.AddAuth(c.ctx, auth...); err != nil {
+		if err := c.listener.AddAuth(c.ctx, c.srv.SASL.identities(step.user)...); err != nil {
 			return appendBuffer(b, nil), 0, err
 		}
 	}
 	return appendBuffer(b, step.response), 0, nil
+}
+
+// identities returns those of a user who has authenticated.
+func (s *SASL) identities(user string) []zk.Auth {
+	auth := []zk.Auth{{Scheme: "sasl", Cred: []byte(user)}}
+	if user == "super" || slices.Contains(s.SuperUsers, user) {
+		auth = append(auth, zk.Auth{Scheme: "super"})
+	}
+	return auth
 }
 
 // advance takes the client's next token, and fills in the rest of step.

@@ -210,7 +210,7 @@ func (s *Server) setService(what service) {
 	s.log.Info("service", "now", [...]string{"none", "read-only", "all"}[what])
 	for _, c := range s.listConns() {
 		c.mu.Lock()
-		other := c.listener != nil && (what == servingNothing || c.readOnly != (what == servingReadOnly))
+		other := (c.listener != nil || c.upgraded) && (what == servingNothing || c.readOnly != (what == servingReadOnly))
 		c.mu.Unlock()
 		if other {
 			c.end(errNoLeader)

@@ -44,8 +44,9 @@ type Config struct {
 // are safe for concurrent use, but two faults on one member at the same time
 // make no sense.
 type Cluster struct {
-	cfg Config
-	net *memnet.Network
+	cfg     Config
+	net     *memnet.Network
+	clients clients
 
 	advanced atomic.Int64 // nanoseconds that Advance has added to the wall clocks
 
@@ -76,6 +77,7 @@ func Open(ctx context.Context, members int, cfg Config) (*Cluster, error) {
 		return nil, fmt.Errorf("zktest: %d members, %d of them without a vote", members, cfg.NonVoters)
 	}
 	c := &Cluster{cfg: cfg, net: memnet.New(cfg.Seed)}
+	c.clients.net = memnet.New(cfg.Seed)
 	var peers []zk.Peer
 	for i := range members {
 		peers = append(peers, zk.Peer{ID: Name(i), Addr: Name(i), Voter: i < members-cfg.NonVoters})
@@ -178,7 +180,9 @@ func (c *Cluster) Crash(i int) error {
 	s.down = true
 	c.mu.Unlock()
 	c.net.Crash(s.name)
+	c.clients.net.Crash(s.name)
 	c.net.Release(s.name) // a crash ends a pause
+	c.clients.net.Release(s.name)
 	s.disk.crash()
 	return c.close(s.member)
 }
@@ -207,6 +211,7 @@ func (c *Cluster) Restart(ctx context.Context, i int) error {
 	}
 	s.disk.resume()
 	c.net.Release(s.name)
+	c.clients.net.Release(s.name)
 	cfg := c.cfg.Base
 	cfg.ID, cfg.Peers, cfg.Join = s.name, nil, nil
 	s.host = &host{Host: c.net.Host(s.name)}
@@ -297,9 +302,12 @@ func (c *Cluster) Partition(groups ...[]int) {
 	c.net.Partition(names...)
 }
 
-// Heal ends every fault of the network, but keeps its latency. Crashed members
+// Heal ends every fault of both networks, but keeps their latency. Crashed members
 // stay down, and paused ones stay paused.
-func (c *Cluster) Heal() { c.net.Heal() }
+func (c *Cluster) Heal() {
+	c.net.Heal()
+	c.clients.net.Heal()
+}
 
 // Pause makes member i stop, as far as a process can do that to a part of
 // itself: its store calls do not return, and its links stand still. Its timers
@@ -307,11 +315,13 @@ func (c *Cluster) Heal() { c.net.Heal() }
 func (c *Cluster) Pause(i int) {
 	c.slot(i).disk.pause()
 	c.net.Hold(Name(i))
+	c.clients.net.Hold(Name(i))
 }
 
 // Resume ends a pause, and everything that was held is delivered.
 func (c *Cluster) Resume(i int) {
 	c.net.Release(Name(i))
+	c.clients.net.Release(Name(i))
 	c.slot(i).disk.resume()
 }
 
@@ -364,7 +374,15 @@ func (c *Cluster) DropForwards(i, n int) { c.slot(i).host.drop.Store(int64(n)) }
 // Expire makes a session expire, as if its owner had stopped renewing it, and
 // waits for that. It takes the session's timeout, or twice as long.
 func (c *Cluster) Expire(ctx context.Context, s *zk.Session) error {
-	if err := s.Member().KillSession(ctx, s.ID()); err != nil {
+	m := s.Member()
+	if m == nil { // a client's
+		i, err := c.Leader(ctx)
+		if err != nil {
+			return err
+		}
+		m = c.Member(i)
+	}
+	if err := m.KillSession(ctx, s.ID()); err != nil {
 		return err
 	}
 	select {
@@ -435,8 +453,9 @@ func (c *Cluster) missing(ctx context.Context, m *zk.Member, down []int) error {
 	return errors.Join(errs...)
 }
 
-// Close stops all members.
+// Close stops all clients and members.
 func (c *Cluster) Close() error {
+	c.clients.close()
 	var all sync.WaitGroup
 	c.mu.Lock()
 	errs := make([]error, len(c.slots))
@@ -449,5 +468,6 @@ func (c *Cluster) Close() error {
 	}
 	c.mu.Unlock()
 	all.Wait()
+	c.clients.serving.Wait()
 	return errors.Join(errs...)
 }

@@ -57,13 +57,13 @@ const (
 		Member.Digests Member.Done Member.Ephemerals Member.Err Member.ExpectMember Member.Health Member.ID Member.KillSession Member.Leader Member.Leave Member.Listed Member.Members Member.OfferClientAddr
 		Member.Ready Member.RemoveMember Member.Restore Member.Role Member.RoleInfo Member.Roles Member.SessionTimeouts Member.Sessions
 		Member.SetClientAddr Member.Shutdown Member.Stats Member.TransferLeadership Member.View Member.WaitZxid Member.Watches
-		Member.WriteTimes`
+		Member.WriteTimes Member.ServeSession`
 
 	// These tell a session about itself. Its ephemerals are its own.
 	itself = `Session.Close Session.Context Session.Deadline Session.Done Session.Err Session.ID Session.LastZxid Session.Listener
 		Session.Member Session.Now Session.Session Session.State Session.States Session.Sync Session.Timeout View.Zxid Watch.Close Watch.Err
 		Watch.From Listener.Audit Listener.Detach Listener.Ended Listener.Ephemerals Listener.Identities Listener.Password
-		Listener.Renew Listener.Touch Listener.Upgrade`
+		Listener.Renew Listener.Touch Listener.Upgrade Remote.Close Remote.NewSession Remote.Session Session.Logger`
 )
 
 // doors returns every way through the API to a znode that the sessions of a program meet; each is named by what it calls.

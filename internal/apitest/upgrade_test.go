@@ -126,6 +126,22 @@ func TestUpgradeOfMembers(t *testing.T) {
 	})
 }
 
+// Clients are refused while one member runs an earlier release. They need no other write to be accepted after that (RS-1).
+func TestClientsNeedAllMembersUpgraded(t *testing.T) {
+	var old atomic.Pointer[string]
+	old.Store(new("m2"))
+	cfg := zktest.Config{Configure: func(_ int, cfg *zk.Config) { cfg.Transport = firstRelease{cfg.Transport, &old} }, NonVoters: 1}
+	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		_, err := c.Client(ctx, "client", 0)
+		wants(t, err, zk.ErrUnimplemented)
+		old.Store(nil)
+		eventually(t, "clients are still refused", func() bool {
+			_, err := c.Client(ctx, "client", 0)
+			return err == nil
+		})
+	})
+}
+
 // A new ensemble is at the newest format from its first write, so its tokens are
 // above those of the ensemble before it. A first voter that is late does not
 // change that (P13).

@@ -118,7 +118,7 @@ func TestImports(t *testing.T) {
 	}{
 		{"the root has no idea that they exist", root, local("wire", "admin", "recipes", "zktest", "cmd", "examples")},
 		{"the root knows nothing of HTTP", root, func(p string) bool { return under(p, "net/http") }},
-		{"what the root rests on does not know it", in("internal/backup", "internal/codec", "internal/state", "internal/raftnet", "internal/raftstore", "internal/ensemble", "internal/feed", "internal/hostaddr", "internal/hostclock", "internal/logging", "internal/measure"), func(p string) bool {
+		{"what the root rests on does not know it", in("internal/backup", "internal/codec", "internal/state", "internal/raftnet", "internal/raftstore", "internal/ensemble", "internal/feed", "internal/remote", "internal/hostaddr", "internal/hostclock", "internal/logging", "internal/measure"), func(p string) bool {
 			dir, ok := m.local(p)
 			return ok && !under(dir, "internal")
 		}},

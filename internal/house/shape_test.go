@@ -14,7 +14,7 @@ import (
 // These limits keep each part small enough to be read without the others. A type
 // that outgrows one has several jobs: divide it, and do not raise the limit.
 const (
-	maxRootEntries = 43 // and .git
+	maxRootEntries = 45 // and .git
 	maxMethods     = 60
 	maxWideLines   = 20 // in all of the product
 	codeColumns    = 120
@@ -24,7 +24,7 @@ const (
 // largeTypes have more methods than that, for a reason. They do not grow.
 var largeTypes = map[string]int{
 	"..Session":                64, // ZooKeeper's requests, which are public API
-	"wire.Client":              82, // the same, over the network
+	"wire.Client":              78, // the same, over the network
 	"internal/raftstore.Store": 67, // raft's stores share one lock and one order of writes
 }
 

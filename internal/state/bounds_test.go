@@ -144,7 +144,7 @@ func TestStateIsWhole(t *testing.T) {
 	for says, spoil := range map[string]func(*State){
 		"":                         func(*State) {},
 		QuotaPath + " is missing":  func(s *State) { delete(s.nodes.all, QuotaPath) },
-		configPath + " is missing": func(s *State) { s.nodes.get(configPath).kind = nodeContainer },
+		ConfigPath + " is missing": func(s *State) { s.nodes.get(ConfigPath).kind = nodeContainer },
 		"members are out of order": func(s *State) { slices.Reverse(s.members) },
 		"order":                    func(s *State) { slices.Reverse(s.origins) },
 	} {

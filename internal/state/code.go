@@ -42,6 +42,7 @@ const (
 	ErrGuard                   Code = -1005
 	ErrNotMember               Code = -1006
 	ErrWiped                   Code = -1007
+	ErrViewExpired             Code = -1008
 	ErrLocked                  Code = -1010
 	ErrNoSpace                 Code = -1013
 	ErrCompacted               Code = -1014

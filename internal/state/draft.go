@@ -213,7 +213,7 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 // isReserved reports whether every tree has path, so that it cannot be deleted
 // (DM-7).
 func isReserved(path string) bool {
-	return path == "/" || path == zookeeperPath || path == QuotaPath || path == configPath
+	return path == "/" || path == zookeeperPath || path == QuotaPath || path == ConfigPath
 }
 
 // checkDelete checks a delete, in ZooKeeper's order of errors (DM-41).

@@ -481,7 +481,7 @@ func drawOp(t *rapid.T, m *naive) Op {
 	path := rapid.SampledFrom(modelPaths).Draw(t, "path")
 	if rapid.IntRange(0, 2).Draw(t, "there") == 0 {
 		path = rapid.SampledFrom(slices.Sorted(maps.Keys(m.nodes))).Draw(t, "existing")
-		if path == configPath {
+		if path == ConfigPath {
 			path = "/a"
 		}
 	}

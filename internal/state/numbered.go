@@ -48,7 +48,9 @@ func (k *keptWrite) size() int {
 // Outcome returns the outcome of a write that its client has not acknowledged.
 // It reports false if no write with that number was applied.
 func (h *WriteHistory) Outcome(number uint64) (Outcome, bool) {
-	i, ok := slices.BinarySearchFunc(h.kept, number, func(k keptWrite, n uint64) int { return cmp.Compare(k.number, n) })
+	i, ok := slices.BinarySearchFunc(h.kept, number, func(k keptWrite, n uint64) int {
+		return cmp.Compare(k.number, n)
+	})
 	if !ok {
 		return Outcome{}, false
 	}
@@ -75,7 +77,7 @@ func (h *WriteHistory) add(k keptWrite) {
 
 // numberedTxn applies a client's transaction, unless it has applied that number
 // or a higher one.
-func (s *State) numberedTxn(q *Request, sess *Session, st Stamp) ([]Result, Code) {
+func (sess *Session) numberedTxn(s *State, q *Request, st Stamp) ([]Result, Code) {
 	changed := *sess
 	h := &changed.Writes
 	h.acknowledge(q.Acked)

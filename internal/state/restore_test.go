@@ -105,7 +105,7 @@ func TestRestoreOfTheState(t *testing.T) {
 				t.Errorf("cluster %q term %d now %d servers %v members %v last %v, %d sessions, %d ephemerals",
 					w.Cluster, w.Term, w.Now, w.Servers, w.members, w.lastID, w.sessions.Len(), w.ephemerals)
 			}
-			if text := w.nodes.get(configPath).Data; !strings.HasPrefix(text, "server.m1=a1:participant\nserver.m2=:participant\n") {
+			if text := w.nodes.get(ConfigPath).Data; !strings.HasPrefix(text, "server.m1=a1:participant\nserver.m2=:participant\n") {
 				t.Errorf("config shows %q", text)
 			}
 			for _, s := range []string{"/here", "/e", "/p/e"} {

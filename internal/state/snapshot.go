@@ -479,7 +479,7 @@ func (t *tree) updateSums() {
 
 // verify checks what must hold between the parts of the state.
 func (s *State) verify() error {
-	for _, p := range [...]string{"/", zookeeperPath, QuotaPath, configPath} {
+	for _, p := range [...]string{"/", zookeeperPath, QuotaPath, ConfigPath} {
 		if n := s.nodes.get(p); n == nil || n.kind != nodePersistent {
 			return fmt.Errorf("%s is missing", p)
 		}
@@ -542,12 +542,12 @@ func (w *Walker) Next() (*Znode, *Content) {
 	if n := w.first; n != nil {
 		w.first = nil
 		w.stack = append(w.stack, level{dir: n})
-		return n, w.view.content(n)
+		return n, w.view.ContentOf(n)
 	}
 	for len(w.stack) > 0 {
 		l := &w.stack[len(w.stack)-1]
 		if len(l.batch) == 0 && !l.done {
-			l.fill(w.view.content(l.dir))
+			l.fill(w.view.ContentOf(l.dir))
 		}
 		if len(l.batch) == 0 {
 			w.stack = w.stack[:len(w.stack)-1]
@@ -555,7 +555,7 @@ func (w *Walker) Next() (*Znode, *Content) {
 		}
 		n := l.batch[0]
 		l.batch = l.batch[1:]
-		c := w.view.content(n)
+		c := w.view.ContentOf(n)
 		if c.children != nil {
 			w.stack = append(w.stack, level{dir: n})
 		}

@@ -321,12 +321,12 @@ func (s *State) Configure(servers []Server) {
 }
 
 // ShownAt is when the config znode was last written.
-func (s *State) ShownAt() Zxid { return s.nodes.get(configPath).Mzxid }
+func (s *State) ShownAt() Zxid { return s.nodes.get(ConfigPath).Mzxid }
 
 // writeConfigNode writes the config znode, in ZooKeeper's format (OP-40); it
 // stays empty as long as there has only been one member.
 func (s *State) writeConfigNode() {
-	n := s.nodes.get(configPath)
+	n := s.nodes.get(ConfigPath)
 	if len(s.Servers) < 2 && n.Data == "" {
 		return
 	}
@@ -352,7 +352,7 @@ func (s *State) writeConfigNode() {
 	s.set(n, text, false, s.Zxid, s.Now)
 	n.Version = -1
 	s.updateSum(n)
-	s.Changes = append(s.Changes, Change{Kind: Changed, Path: configPath, ACL: n.ACL})
+	s.Changes = append(s.Changes, Change{Kind: Changed, Path: ConfigPath, ACL: n.ACL})
 }
 
 // Begin decides whether a batch is to be applied: each once, in order, and
@@ -432,7 +432,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 		case ReqTxn:
 			out.Steps, out.Code = s.txn(q.Ops, sess, st)
 		case ReqNumbered:
-			out.Steps, out.Code = s.numberedTxn(&q, sess, st)
+			out.Steps, out.Code = sess.numberedTxn(s, &q, st)
 		case ReqClose:
 			s.close(sess)
 		case ReqExpire:

@@ -229,17 +229,17 @@ func TestMemberRecords(t *testing.T) {
 	w.Configure([]Server{{"m2", false}, {"m1", true}})
 	w.settle()
 	id := w.open()
-	show := func() string { return w.nodes.get(configPath).Data }
+	show := func() string { return w.nodes.get(ConfigPath).Data }
 	want := "server.m1=a1:participant\nserver.m2=:observer\nversion=f4240" // the clock, in microseconds
 	if show() != want {
 		t.Fatalf("config shows %q, want %q", show(), want)
 	}
 	out, changes := w.do(Request{Kind: ReqMember, Member: Member{ID: "m2", Storage: "s2", Addr: "a2"}})
-	if out.Code != 0 || len(changes) != 1 || changes[0].Path != configPath || changes[0].Kind != Changed {
+	if out.Code != 0 || len(changes) != 1 || changes[0].Path != ConfigPath || changes[0].Kind != Changed {
 		t.Fatalf("code %d, changes %v", out.Code, changes)
 	}
 	want = fmt.Sprintf("server.m1=a1:participant\nserver.m2=a2:observer\nversion=%x", int64(out.Zxid))
-	st := w.statOf(t, configPath)
+	st := w.statOf(t, ConfigPath)
 	if show() != want || st.Version != -1 || st.Aversion != -1 || st.Mzxid != out.Zxid || st.Mtime != w.Now {
 		t.Fatalf("config shows %q, want %q; %s", show(), want, printStat(st))
 	}
@@ -247,7 +247,7 @@ func TestMemberRecords(t *testing.T) {
 	if out.Code != ErrWiped || len(changes) != 0 || show() != want {
 		t.Fatalf("code %d, changes %v, config %q", out.Code, changes, show())
 	}
-	if code := w.code(id, OpSet(configPath, nil, AnyVersion)); code != ErrNoAuth { // DM-13
+	if code := w.code(id, OpSet(ConfigPath, nil, AnyVersion)); code != ErrNoAuth { // DM-13
 		t.Errorf("writing the config znode: %v", code)
 	}
 

@@ -121,7 +121,7 @@ const (
 const (
 	zookeeperPath = "/zookeeper"
 	QuotaPath     = "/zookeeper/quota"
-	configPath    = "/zookeeper/config"
+	ConfigPath    = "/zookeeper/config"
 	LimitsName    = "zookeeper_limits"
 	statsName     = "zookeeper_stats"
 )
@@ -152,9 +152,9 @@ func (t *tree) makeRoom(size int) {
 // newTree returns the tree every ensemble starts with (DM-12 to DM-14).
 func newTree() *tree {
 	t := emptyTree(0)
-	for _, p := range [...]string{"/", zookeeperPath, QuotaPath, configPath} {
+	for _, p := range [...]string{"/", zookeeperPath, QuotaPath, ConfigPath} {
 		n := &Znode{Path: p}
-		if p == configPath {
+		if p == ConfigPath {
 			n.ACL = t.shareACL([]ACL{{PermRead, SchemeWorld, "anyone"}})
 			n.aversion = -1
 		}

@@ -183,7 +183,7 @@ func TestFreshTree(t *testing.T) {
 		"/":           `/ czxid=0 mzxid=0 pzxid=0 ctime=0 mtime=0 version=0 cversion=-1 aversion=0 owner=0x0 length=0 children=1 creates=0 data="" kind=0 ttl=0 acl=[{cdrwa world anyone}]`,
 		zookeeperPath: `/zookeeper czxid=0 mzxid=0 pzxid=0 ctime=0 mtime=0 version=0 cversion=-2 aversion=0 owner=0x0 length=0 children=2 creates=0 data="" kind=0 ttl=0 acl=[{cdrwa world anyone}]`,
 		QuotaPath:     `/zookeeper/quota czxid=0 mzxid=0 pzxid=0 ctime=0 mtime=0 version=0 cversion=0 aversion=0 owner=0x0 length=0 children=0 creates=0 data="" kind=0 ttl=0 acl=[{cdrwa world anyone}]`,
-		configPath:    `/zookeeper/config czxid=0 mzxid=0 pzxid=0 ctime=0 mtime=0 version=0 cversion=0 aversion=-1 owner=0x0 length=0 children=0 creates=0 data="" kind=0 ttl=0 acl=[{r world anyone}]`,
+		ConfigPath:    `/zookeeper/config czxid=0 mzxid=0 pzxid=0 ctime=0 mtime=0 version=0 cversion=0 aversion=-1 owner=0x0 length=0 children=0 creates=0 data="" kind=0 ttl=0 acl=[{r world anyone}]`,
 	} {
 		if got := printNode(path, &s.nodes.get(path).Content); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)

@@ -170,8 +170,8 @@ func (vs *versions) drop(v *View) {
 	}
 }
 
-// content returns what n holds in the view, nil if it is newer than the view.
-func (v *View) content(n *Znode) *Content {
+// ContentOf returns what n holds in the view, nil if it is newer than the view.
+func (v *View) ContentOf(n *Znode) *Content {
 	for c := &n.Content; c != nil; c = c.older {
 		if c.since <= v.epoch {
 			return c
@@ -182,7 +182,7 @@ func (v *View) content(n *Znode) *Content {
 
 // Get walks to path from the root: the tree's map knows only the present.
 func (v *View) Get(path string) (*Znode, *Content) {
-	n, c := v.tree.root, v.content(v.tree.root)
+	n, c := v.tree.root, v.ContentOf(v.tree.root)
 	for end := 1; n != nil && end <= len(path) && path != "/"; end++ {
 		if end < len(path) && path[end] != '/' {
 			continue
@@ -194,7 +194,7 @@ func (v *View) Get(path string) (*Znode, *Content) {
 		if !ok {
 			return nil, nil
 		}
-		n, c = child, v.content(child)
+		n, c = child, v.ContentOf(child)
 	}
 	return n, c
 }

@@ -1,0 +1,292 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package remote
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+)
+
+// Error is what the methods of a Link return.
+type Error struct {
+	Code         state.Code
+	MaybeApplied bool
+	Err          error // or nil
+}
+
+// Error returns the code and the cause.
+func (e *Error) Error() string {
+	if e.Err == nil {
+		return e.Code.Error()
+	}
+	return e.Code.Error() + ": " + e.Err.Error()
+}
+
+// Unwrap returns the code.
+func (e *Error) Unwrap() error { return e.Code }
+
+func reasonOf(text string) error {
+	if text == "" {
+		return nil
+	}
+	return errors.New(text)
+}
+
+var errViewLost = &Error{Code: state.ErrViewExpired, Err: errors.New("the connection to its member was lost")}
+
+// call is a request that has no reply yet.
+type call struct {
+	Request
+	done chan struct{} // closed when reply or err is set
+
+	// Guarded by the Link's mutex.
+	reply  *Reply
+	err    error
+	conn   *connection // on which it was last sent
+	sent   bool
+	weight int                        // of a write, in the window
+	late   func(state.Outcome, error) // of a write whose caller has left
+}
+
+// startLocked gives a request its ID, and sends it if there is a connection.
+func (l *Link) startLocked(q *Request) *call {
+	l.lastID++
+	c := &call{Request: *q, done: make(chan struct{})}
+	c.ID = l.lastID
+	l.calls[c.ID] = c
+	if q.Kind == KindWrite {
+		l.window.writes = append(l.window.writes, c)
+	}
+	l.sendLocked(c)
+	return c
+}
+
+func (l *Link) sendLocked(c *call) {
+	if l.conn == nil {
+		return
+	}
+	if c.Kind == KindWrite {
+		c.Acked = l.window.writes[0].ID - 1
+	}
+	c.conn, c.sent = l.conn, true
+	l.conn.Send(&c.Request)
+}
+
+func (l *Link) completeLocked(c *call, p *Reply, err error) {
+	if err == nil && p.Code != 0 {
+		err = &Error{Code: p.Code, Err: reasonOf(p.Reason)}
+	}
+	c.reply, c.err = p, err
+	delete(l.calls, c.ID)
+	close(c.done)
+	if c.Kind == KindWrite {
+		l.window.remove(c)
+	}
+	if c.late != nil {
+		go c.late(c.outcome())
+	}
+}
+
+// Call sends a request that is safe to repeat, and waits for its reply. If there
+// is no connection, it waits for one.
+func (l *Link) Call(ctx context.Context, q *Request) (*Reply, error) {
+	c, err := l.call(ctx, q, nil, nil)
+	if err != nil {
+		return nil, err
+	}
+	return c.reply, nil
+}
+
+// call sets the watch w, unless it is nil. Unless on is nil, the request is only
+// valid on that connection.
+func (l *Link) call(ctx context.Context, q *Request, w *Watch, on *connection) (*call, error) {
+	if err := checkSize(len(q.Path) + len(q.After) + headerBytes); err != nil {
+		return nil, err
+	}
+	l.mu.Lock()
+	if err := l.err; err != nil || on != nil && on != l.conn {
+		l.mu.Unlock()
+		if err == nil {
+			err = errViewLost
+		}
+		return nil, err
+	}
+	c := l.startLocked(q)
+	if w != nil {
+		w.id, w.kind, w.path, w.token = c.ID, q.Watch, q.Path, q.N
+		l.watches[c.ID] = w
+	}
+	l.mu.Unlock()
+	select {
+	case <-c.done:
+	case <-ctx.Done():
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if l.calls[c.ID] != nil {
+			l.releaseLocked(c.ID)
+			l.completeLocked(c, nil, &Error{Code: state.ErrUnavailable, Err: wait.Cause(ctx)})
+		}
+	}
+	return c, c.err
+}
+
+// headerBytes is the most that the numbers of a request take.
+const headerBytes = 64
+
+// checkSize rejects a request for which every member would end the connection.
+func checkSize(size int) error {
+	if size <= MaxRequest {
+		return nil
+	}
+	why := fmt.Errorf("request of %d bytes, at most %d are allowed", size, MaxRequest)
+	return &Error{Code: state.ErrTooLarge, Err: why}
+}
+
+// releaseLocked tells the member to end whatever the request id has begun.
+func (l *Link) releaseLocked(id uint64) {
+	delete(l.watches, id)
+	if l.conn != nil {
+		l.conn.Send(&Request{Kind: KindRelease, ID: id})
+	}
+}
+
+// View is a view that is pinned on a member. It ends with its connection.
+type View struct {
+	Zxid state.Zxid
+	link *Link
+	conn *connection
+	id   uint64
+}
+
+// OpenView pins the present state until Release is called.
+func (l *Link) OpenView(ctx context.Context) (*View, error) {
+	c, err := l.call(ctx, &Request{Kind: KindOpenView}, nil, nil)
+	if err != nil {
+		return nil, err
+	}
+	return &View{state.Zxid(c.reply.N), l, c.conn, c.ID}, nil
+}
+
+// Call is Link.Call for a read of the view.
+func (v *View) Call(ctx context.Context, q *Request) (*Reply, error) {
+	q.View = v.id
+	c, err := v.link.call(ctx, q, nil, v.conn)
+	if err != nil {
+		return nil, err
+	}
+	return c.reply, nil
+}
+
+// Release ends the view.
+func (v *View) Release() { v.conn.Send(&Request{Kind: KindRelease, ID: v.id}) }
+
+// The window keeps a client below what its session's record and its member
+// accept. A write that is larger than the window goes alone.
+const (
+	windowWrites = state.MaxKeptWrites
+	windowBytes  = state.MaxKeptBytes / 2
+	stepBytes    = 128 // for the result of a step
+)
+
+// window has the writes without a reply.
+type window struct {
+	writes []*call // oldest first
+	bytes  int
+	room   chan struct{} // closed when a write is removed; nil without waiters
+}
+
+// fits reports whether another write may be sent.
+func (w *window) fits(weight int) bool {
+	return len(w.writes) == 0 || len(w.writes) < windowWrites && w.bytes+weight <= windowBytes
+}
+
+func (w *window) remove(c *call) {
+	if i := slices.Index(w.writes, c); i == 0 {
+		w.writes[0], w.writes = nil, w.writes[1:]
+	} else {
+		w.writes = slices.Delete(w.writes, i, i+1)
+	}
+	w.bytes -= c.weight
+	if w.room != nil {
+		close(w.room)
+		w.room = nil
+	}
+}
+
+// Write sends a transaction whose first guards steps are its session's checks,
+// and waits for its outcome. It takes effect at most once, however often the
+// connection fails. If ctx is canceled while the outcome is unknown, late gets
+// the outcome on a goroutine of its own, unless it is nil.
+func (l *Link) Write(
+	ctx context.Context, ops []state.Op, guards int, late func(state.Outcome, error),
+) (state.Outcome, error) {
+	q := Request{Kind: KindWrite, Ops: ops, N: int64(guards)}
+	size := len(q.Append(nil)) + headerBytes
+	if err := checkSize(size); err != nil {
+		return state.Outcome{}, err
+	}
+	c, err := l.startWrite(ctx, &q, size+stepBytes*len(ops))
+	if err != nil {
+		return state.Outcome{}, err
+	}
+	select {
+	case <-c.done:
+	case <-ctx.Done():
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		gone := &Error{Code: state.ErrUnavailable, MaybeApplied: c.sent, Err: wait.Cause(ctx)}
+		switch {
+		case l.calls[c.ID] == nil:
+		case c.sent:
+			c.late = late
+			return state.Outcome{}, gone
+		default:
+			l.completeLocked(c, nil, gone)
+		}
+	}
+	return c.outcome()
+}
+
+// startWrite waits for room in the window.
+func (l *Link) startWrite(ctx context.Context, q *Request, weight int) (*call, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for l.err == nil && !l.window.fits(weight) {
+		if l.window.room == nil {
+			l.window.room = make(chan struct{})
+		}
+		room := l.window.room
+		l.mu.Unlock()
+		select {
+		case <-room:
+		case <-ctx.Done():
+		}
+		if l.mu.Lock(); ctx.Err() != nil {
+			return nil, &Error{Code: state.ErrUnavailable, Err: wait.Cause(ctx)}
+		}
+	}
+	if l.err != nil {
+		return nil, l.err
+	}
+	c := l.startLocked(q)
+	c.weight = weight
+	l.window.bytes += weight
+	return c, nil
+}
+
+// outcome returns the result of a write that is complete.
+func (c *call) outcome() (state.Outcome, error) {
+	if c.err != nil {
+		return state.Outcome{}, c.err
+	}
+	out := c.reply.Outcome
+	if out.Reason = c.reply.Reason; len(out.Steps) != len(c.Ops) && (out.Code == 0 || len(out.Steps) > 0) {
+		return state.Outcome{}, &Error{Code: state.ErrMarshalling, MaybeApplied: true, Err: ErrMalformed}
+	}
+	return out, nil
+}

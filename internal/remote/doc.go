@@ -1,0 +1,14 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package remote is the protocol between a member and a session in another
+// process, and the client's end of it. It carries the values of package state
+// in that package's encoding.
+//
+// A connection carries one session. The client sends a Hello and gets a
+// Welcome. After that it sends Requests, and the member sends Replies and
+// Events. The member queues an event before any reply that shows its change, so
+// the client sees ZooKeeper's order.
+//
+// A Link is the client's end. It outlives connections: it attaches the session
+// to another member, sets the watches again, and resends what has no reply.
+package remote

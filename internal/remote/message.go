@@ -1,0 +1,360 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package remote
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/feed"
+	"github.com/zk/zk/internal/state"
+)
+
+// Version is the version of this protocol. It is the first byte of a Hello.
+const Version = 1
+
+// Limits on the length of a message, in bytes.
+const (
+	MaxHello   = 2 * state.MaxIdentityBytes
+	MaxRequest = state.MaxEntryBytes
+	MaxReply   = 64 << 20
+)
+
+// Message is anything that a Conn sends.
+type Message interface{ Append(b []byte) []byte }
+
+// ErrVersion means that a Hello is in a version that this release does not know.
+var ErrVersion = errors.New("the client speaks a newer protocol than this member")
+
+// ErrMalformed means that the other end does not follow the protocol.
+var ErrMalformed = errors.New("malformed message")
+
+// Hello opens a session, or attaches one if Session is not 0.
+type Hello struct {
+	Session  state.SessionID
+	Password string
+
+	// These are the fields of zk.SessionConfig.
+	Timeout                   time.Duration
+	Name                      string
+	Digests                   []string // "user:password"
+	MaxEphemerals, MaxWatches int
+}
+
+// Append implements Message.
+func (h *Hello) Append(b []byte) []byte {
+	b = appendInts(append(b, Version), int64(h.Session), int64(h.Timeout), int64(h.MaxEphemerals), int64(h.MaxWatches))
+	return appendStrings(codec.AppendString(codec.AppendString(b, h.Password), h.Name), h.Digests)
+}
+
+// ReadHello decodes a Hello.
+func ReadHello(b []byte) (Hello, error) {
+	r := codec.NewReader(b)
+	if v := r.Byte(); r.Err() == nil && v != Version {
+		return Hello{}, ErrVersion
+	}
+	h := Hello{
+		Session: state.SessionID(r.Varint()), Timeout: time.Duration(r.Varint()),
+		MaxEphemerals: int(r.Int32()), MaxWatches: int(r.Int32()),
+		Password: r.String(), Name: r.String(), Digests: readStrings(&r),
+	}
+	return h, done(&r)
+}
+
+// Welcome answers a Hello. If Code is not 0, only Reason has a meaning.
+type Welcome struct {
+	Code   state.Code
+	Reason string
+
+	Session         state.SessionID
+	Password        string
+	Timeout, Margin time.Duration
+	Lease           time.Duration // left on the member's own lease
+	Identities      []state.Identity
+
+	// The limits that the session has on this member.
+	Ephemerals, Watches, TxnOps, ValueSize, WatchBuffer int
+
+	// LastWrite is the ID of the session's newest write that was applied. No
+	// later one can be applied any more, unless the client sends it again.
+	LastWrite uint64
+
+	Zxid state.Zxid
+	Now  int64 // the ensemble's time, in milliseconds
+}
+
+// Append implements Message.
+func (w *Welcome) Append(b []byte) []byte {
+	b = codec.AppendString(appendInts(b, int64(w.Code)), w.Reason)
+	b = appendInts(b, int64(w.Session), int64(w.Timeout), int64(w.Margin), int64(w.Lease),
+		int64(w.Ephemerals), int64(w.Watches), int64(w.TxnOps), int64(w.ValueSize), int64(w.WatchBuffer),
+		int64(w.LastWrite), int64(w.Zxid), w.Now)
+	return state.AppendIdentities(codec.AppendString(b, w.Password), w.Identities)
+}
+
+// maxWatchBuffer bounds what a Welcome can make the client allocate for a watch.
+const maxWatchBuffer = 1 << 20
+
+// ReadWelcome decodes a Welcome.
+func ReadWelcome(b []byte) (Welcome, error) {
+	r := codec.NewReader(b)
+	w := Welcome{
+		Code: state.Code(r.Int32()), Reason: r.String(), Session: state.SessionID(r.Varint()),
+		Timeout: time.Duration(r.Varint()), Margin: time.Duration(r.Varint()), Lease: time.Duration(r.Varint()),
+		Ephemerals: readLimit(&r), Watches: readLimit(&r), TxnOps: readLimit(&r), ValueSize: readLimit(&r),
+		WatchBuffer: min(readLimit(&r), maxWatchBuffer), LastWrite: uint64(r.Varint()),
+		Zxid: state.Zxid(r.Varint()), Now: r.Varint(), Password: r.String(), Identities: state.ReadIdentities(&r),
+	}
+	if r.Err() == nil && w.Code == 0 && (w.Session == 0 || w.Timeout < time.Millisecond) {
+		return w, ErrMalformed
+	}
+	return w, done(&r)
+}
+
+// readLimit brings a limit within the range of an int on any platform.
+func readLimit(r *codec.Reader) int { return int(min(max(r.Varint(), 0), 1<<31-1)) }
+
+// Kind says what a Request asks for.
+type Kind uint8
+
+// The kinds of request. Each comment names the fields that the request uses,
+// and then those of its reply.
+const (
+	KindRenew     Kind = iota + 1 // N is the lease that is left
+	KindClose                     // the member answers with End
+	KindRelease                   // ends the watch, view or wait that ID began; no reply
+	KindWrite                     // Ops, of which N are guards, Acked; Outcome
+	KindSync                      // N is a zk.ReadOption
+	KindGet                       // Path, Watch; one of Nodes
+	KindExists                    // Path, Watch; one of Nodes, or none
+	KindChildren                  // Path, Watch; Names, and the parent in Nodes
+	KindACL                       // Path; ACL, one of Nodes, and the zxid in N
+	KindNames                     // Path, After, at most N; the paths of Nodes, More
+	KindNumbered                  // Path, After, at most N; Nodes, More
+	KindPreceding                 // Path, After, at most N; Nodes from the nearest on, More
+	KindWatch                     // Path, Watch, a token in N; the zxid in N
+	KindResume                    // as KindWatch, with Since
+	KindOpenView                  // the zxid in N
+	KindViewGet                   // View, Path; one of Nodes
+	KindViewNames                 // View, Path, After, at most N; Nodes, More
+	KindViewPrev                  // View, Path, After; one of Names, or none
+	KindViewWalk                  // View, Path, the last path in After, at most N; Nodes, More
+	KindChanges                   // Path, Since, flags in N; Changes, the cursor in N, More, Stale
+	kinds
+)
+
+// The flags of KindChanges, which are the fields of feed.Query.
+const (
+	FeedChildren = 1 << iota
+	FeedWait
+	FeedStale
+)
+
+// WatchKind says which events a watch gets.
+type WatchKind uint8
+
+// The first three are zk's kinds of watch, plus one.
+const (
+	WatchNode WatchKind = iota + 1
+	WatchSubtree
+	WatchChildSet
+	WatchCreated      // the deletion of the znode with a certain token
+	WatchOnceData     // of a znode that exists
+	WatchOnceAbsent   // of one that does not
+	WatchOnceChildren // of the children of one that exists
+	watchKinds
+)
+
+// Once reports whether the first event ends the watch.
+func (k WatchKind) Once() bool { return k >= WatchOnceData }
+
+// Request is what a client sends after its Hello.
+type Request struct {
+	Kind Kind
+
+	// ID grows with each request of a session. It also names the watch or the
+	// view that the request opens, and it is the number of a write.
+	ID uint64
+
+	Path, After string // Path is absolute
+	N           int64
+	View        uint64
+	Watch       WatchKind
+	Since       state.Zxid // the client has all events up to here
+	Acked       uint64     // the client has the outcomes of all writes up to here
+	Ops         []state.Op
+}
+
+// Append implements Message.
+func (q *Request) Append(b []byte) []byte {
+	b = append(b, byte(q.Kind), byte(q.Watch))
+	b = appendInts(b, int64(q.ID), q.N, int64(q.View), int64(q.Since), int64(q.Acked))
+	return state.AppendOps(codec.AppendString(codec.AppendString(b, q.Path), q.After), q.Ops)
+}
+
+// ReadRequest decodes a Request.
+func ReadRequest(b []byte) (q Request, err error) {
+	r := codec.NewReader(b)
+	q = Request{
+		Kind: Kind(r.Byte()), Watch: WatchKind(r.Byte()), ID: uint64(r.Varint()), N: r.Varint(),
+		View: uint64(r.Varint()), Since: state.Zxid(r.Varint()), Acked: uint64(r.Varint()),
+		Path: r.String(), After: r.String(),
+	}
+	var ok bool
+	if q.Ops, ok = state.ReadOps(&r); !ok || q.Kind == 0 || q.Kind >= kinds || q.Watch >= watchKinds {
+		return q, ErrMalformed
+	}
+	return q, done(&r)
+}
+
+// The first byte of what a member sends after its Welcome.
+const (
+	tagReply = iota + 1
+	tagEvent
+	tagEnd
+)
+
+// Node is a znode in a Reply.
+type Node struct {
+	Path, Data string
+	Null       bool
+	PathOnly   bool // the session may not read it, or the page had no room for it
+	Stat       state.Stat
+}
+
+// Reply answers a Request. If Code is not 0, the request has changed nothing.
+type Reply struct {
+	ID     uint64
+	Zxid   state.Zxid // the member has sent all events up to here
+	Now    int64      // the ensemble's time, in milliseconds
+	Code   state.Code
+	Reason string
+
+	N       int64
+	More    bool // another page follows
+	Nodes   []Node
+	Names   []string
+	ACL     []state.ACL
+	Outcome state.Outcome
+	Changes []feed.Change
+	Stale   bool
+}
+
+// Append implements Message.
+func (p *Reply) Append(b []byte) []byte {
+	b = appendInts(append(b, tagReply), int64(p.ID), int64(p.Zxid), p.Now, int64(p.Code), p.N)
+	b = codec.AppendBool(codec.AppendString(b, p.Reason), p.More)
+	b = state.AppendOutcome(state.AppendACL(appendStrings(b, p.Names), p.ACL), &p.Outcome)
+	b = codec.AppendUvarint(b, uint64(len(p.Nodes)))
+	for i := range p.Nodes {
+		n := &p.Nodes[i]
+		b = codec.AppendString(codec.AppendString(b, n.Path), n.Data)
+		b = state.AppendStat(codec.AppendBool(codec.AppendBool(b, n.Null), n.PathOnly), &n.Stat)
+	}
+	b = codec.AppendUvarint(codec.AppendBool(b, p.Stale), uint64(len(p.Changes)))
+	for i := range p.Changes {
+		c := &p.Changes[i]
+		b = codec.AppendString(append(appendInts(b, int64(c.Zxid)), byte(c.Kind)), c.Path)
+		b = state.AppendStat(codec.AppendString(b, c.Data), &c.Stat)
+	}
+	return b
+}
+
+// Fits reports whether a reply of Names or Changes stays within MaxReply.
+func (p *Reply) Fits() bool {
+	size := 1 << 10 // for the other fields
+	for _, name := range p.Names {
+		size += len(name) + 3
+	}
+	for i := range p.Changes {
+		size += len(p.Changes[i].Path) + len(p.Changes[i].Data) + 128
+	}
+	return size <= MaxReply
+}
+
+func readReply(r *codec.Reader) *Reply {
+	p := &Reply{
+		ID: uint64(r.Varint()), Zxid: state.Zxid(r.Varint()), Now: r.Varint(), Code: state.Code(r.Int32()),
+		N: r.Varint(), Reason: r.String(), More: r.Bool(),
+		Names: readStrings(r), ACL: state.DecodeACL(r), Outcome: state.ReadOutcome(r),
+	}
+	p.Nodes = make([]Node, r.Count(15))
+	for i := range p.Nodes {
+		p.Nodes[i] = Node{r.String(), r.String(), r.Bool(), r.Bool(), state.ReadStat(r)}
+	}
+	p.Stale, p.Changes = r.Bool(), make([]feed.Change, r.Count(15))
+	for i := range p.Changes {
+		p.Changes[i] = feed.Change{
+			Zxid: state.Zxid(r.Varint()), Kind: state.ChangeKind(r.Byte()), Path: r.String(), Data: r.String(),
+			Stat: state.ReadStat(r),
+		}
+	}
+	return p
+}
+
+// Event is an event of a watch.
+type Event struct {
+	Watch uint64
+	Type  uint8 // a zk.EventType
+	Path  string
+	Zxid  state.Zxid
+}
+
+// Append implements Message.
+func (e *Event) Append(b []byte) []byte {
+	return codec.AppendString(appendInts(append(b, tagEvent, e.Type), int64(e.Watch), int64(e.Zxid)), e.Path)
+}
+
+// End says that the session is closed or has expired. It is the last message,
+// and the member has answered all writes that it took from this connection.
+type End struct{}
+
+// Append implements Message.
+func (End) Append(b []byte) []byte { return append(b, tagEnd) }
+
+// ReadResponse decodes a *Reply, an *Event or an End.
+func ReadResponse(b []byte) (m Message, err error) {
+	switch r := codec.NewReader(b); r.Byte() {
+	case tagReply:
+		m = readReply(&r)
+		return m, done(&r)
+	case tagEvent:
+		m = &Event{Type: r.Byte(), Watch: uint64(r.Varint()), Zxid: state.Zxid(r.Varint()), Path: r.String()}
+		return m, done(&r)
+	case tagEnd:
+		return End{}, done(&r)
+	}
+	return nil, ErrMalformed
+}
+
+func done(r *codec.Reader) error {
+	if err := r.Done(); err != nil {
+		return fmt.Errorf("%w: %w", ErrMalformed, err)
+	}
+	return nil
+}
+
+func appendInts(b []byte, ints ...int64) []byte {
+	for _, n := range ints {
+		b = codec.AppendVarint(b, n)
+	}
+	return b
+}
+
+func appendStrings(b []byte, list []string) []byte {
+	b = codec.AppendUvarint(b, uint64(len(list)))
+	for _, s := range list {
+		b = codec.AppendString(b, s)
+	}
+	return b
+}
+
+func readStrings(r *codec.Reader) []string {
+	list := make([]string, r.Count(1))
+	for i := range list {
+		list[i] = r.String()
+	}
+	return list
+}

@@ -1,0 +1,127 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package remote
+
+import (
+	"strings"
+
+	"github.com/zk/zk/internal/state"
+)
+
+// A page of znodes ends with the one that reaches either limit. So a request
+// holds the state's lock only briefly, and its reply stays small.
+const (
+	MaxPage      = 4 * state.Chunk
+	MaxPageBytes = 256 << 10
+)
+
+// Size returns about how many bytes the node takes.
+func (n *Node) Size() int { return len(n.Path) + len(n.Data) + 100 }
+
+// Pager answers a request for a page of znodes. The state must not change
+// during a call.
+type Pager struct {
+	Request *Request
+	Reply   *Reply
+	Reader  []state.Identity // whose permissions apply
+
+	bytes int
+}
+
+func (g *Pager) readable(c *state.Content) bool { return c.ACL.Allows(state.PermRead, g.Reader) }
+
+// add appends a znode, or only its path if c is nil or not readable. If the page
+// is full, it notes that there is more and reports false.
+func (g *Pager) add(path string, c *state.Content) bool {
+	p := g.Reply
+	if p.More = int64(len(p.Nodes)) >= min(max(g.Request.N, 1), MaxPage) || g.bytes >= MaxPageBytes; p.More {
+		return false
+	}
+	n := Node{Path: path, PathOnly: c == nil || !g.readable(c)}
+	if !n.PathOnly {
+		n.Data, n.Stat = c.Data, c.Stat()
+	}
+	p.Nodes, g.bytes = append(p.Nodes, n), g.bytes+n.Size()
+	return true
+}
+
+func childPath(dir, name string) string { return strings.TrimSuffix(dir, "/") + "/" + name }
+
+// List answers KindNames, KindNumbered and KindPreceding.
+func (g *Pager) List(t *state.State) state.Code {
+	q := g.Request
+	n, code := t.Get(q.Path, g.Reader)
+	switch {
+	case code != 0:
+		return code
+	case q.Kind == KindNames:
+		state.ChildrenAfter(&n.Content, q.Path, q.After, func(c *state.Znode) bool { return g.add(c.Path, nil) })
+		return 0
+	case q.Kind == KindNumbered:
+		var from *state.Znode
+		if q.After != "" {
+			from = &state.Znode{Path: childPath(q.Path, q.After)}
+		}
+		n.Numbered(from, func(c *state.Znode) bool { return !g.readable(&c.Content) || g.add(c.Path, &c.Content) })
+		return 0
+	case q.Path == "/":
+		return state.ErrNoNode
+	case strings.Contains(q.After, "/"):
+		return state.ErrBadArguments
+	}
+	dir := state.ParentPath(q.Path)
+	if _, code := t.Get(dir, g.Reader); code != 0 {
+		return code
+	}
+	if q.After != "" {
+		n = &state.Znode{Path: childPath(dir, q.After)}
+	}
+	t.Precedes(n, func(name string) (stop bool) {
+		sibling := t.Find(childPath(dir, name))
+		return sibling.Path != n.Path && !g.add(sibling.Path, &sibling.Content)
+	})
+	return 0
+}
+
+// ReadView answers KindViewGet, KindViewNames and KindViewWalk. c is what the
+// view has at the request's path, and the reader may read it.
+func (g *Pager) ReadView(v *state.View, c *state.Content) state.Code {
+	q := g.Request
+	switch {
+	case q.Kind == KindViewGet:
+		g.add(q.Path, c)
+	case q.Kind == KindViewNames:
+		state.ChildrenAfter(c, q.Path, q.After, func(child *state.Znode) bool {
+			if c := v.ContentOf(child); len(c.Data) < MaxPageBytes/state.Chunk {
+				return g.add(child.Path, c)
+			}
+			return g.add(child.Path, nil) // the client may want only the names
+		})
+	case q.After == "":
+		g.add(q.Path, c)
+		g.walkBelow(v, q.Path, c, "")
+	default:
+		_, last := v.Get(q.After)
+		if last == nil || state.BadPath(q.After) != "" || !state.Within(q.Path, q.After) {
+			return state.ErrBadArguments
+		}
+		room := g.walkBelow(v, q.After, last, "")
+		for path := q.After; room && path != q.Path; path = state.ParentPath(path) {
+			dir, c := v.Get(state.ParentPath(path))
+			room = g.walkBelow(v, dir.Path, c, state.BaseName(path))
+		}
+	}
+	return 0
+}
+
+// walkBelow adds the subtrees of dir's children that follow after, and reports
+// whether the page had room for them all.
+func (g *Pager) walkBelow(v *state.View, dir string, c *state.Content, after string) bool {
+	if g.readable(c) {
+		state.ChildrenAfter(c, dir, after, func(child *state.Znode) bool {
+			c := v.ContentOf(child)
+			return g.add(child.Path, c) && g.walkBelow(v, child.Path, c, "")
+		})
+	}
+	return !g.Reply.More
+}

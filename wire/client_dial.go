@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package wire
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+
+	"github.com/zk/zk"
+)
+
+// withDefaults checks and fills in the fields that Dial and Open share.
+func (cfg ClientConfig) withDefaults() (ClientConfig, error) {
+	if cfg.Chroot = strings.TrimSuffix(cfg.Chroot, "/"); cfg.Chroot != "" {
+		if err := zk.ValidPath(cfg.Chroot); err != nil {
+			return cfg, err
+		}
+	}
+	if cfg.Timeout < 0 {
+		return cfg, errors.New("negative timeout")
+	}
+	if cfg.Dial == nil {
+		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+			var d net.Dialer
+			return d.DialContext(ctx, "tcp", addr)
+		}
+	}
+	return cfg, nil
+}
+
+func (cfg *ClientConfig) debug(msg string, args ...any) {
+	if cfg.Logger != nil {
+		cfg.Logger.Debug(msg, args...)
+	}
+}
+
+// dial opens a connection, over TLS if asked for.
+func (cfg *ClientConfig) dial(ctx context.Context, server string) (net.Conn, error) {
+	nc, err := cfg.Dial(ctx, server)
+	if err != nil || cfg.TLS == nil {
+		return nc, err
+	}
+	conf := cfg.TLS
+	if conf.ServerName == "" && !conf.InsecureSkipVerify {
+		conf = conf.Clone()
+		if conf.ServerName, _, err = net.SplitHostPort(server); err != nil {
+			nc.Close()
+			return nil, err
+		}
+	}
+	tc := tls.Client(nc, conf)
+	if err := tc.HandshakeContext(ctx); err != nil {
+		nc.Close()
+		return nil, err
+	}
+	return tc, nil
+}
+
+// connect opens a connection and runs a handshake on it, within ctx. An error
+// says if the configuration is at fault.
+func (cfg *ClientConfig) connect(ctx context.Context, server string, handshake func(net.Conn) error) (net.Conn, error) {
+	nc, err := cfg.dial(ctx, server)
+	if err != nil {
+		return nil, classifyFailure(err, cfg.TLS, cfg.TLS != nil)
+	}
+	keep := context.AfterFunc(ctx, func() { nc.Close() })
+	switch err = handshake(nc); {
+	case !keep():
+		err = fmt.Errorf("no answer: %w", ctx.Err())
+	case err == io.EOF:
+		err = errHungUp
+	case err == nil:
+		return nc, nil
+	}
+	nc.Close()
+	return nil, classifyFailure(err, cfg.TLS, cfg.TLS == nil) // with TLS 1.3 a refused certificate shows here
+}
+
+var errHungUp = fmt.Errorf("the server hung up, as it does without a quorum or with too many connections: %w", io.EOF)

@@ -12,12 +12,12 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// The functions of this file are what docs/recipes.md, docs/from-curator.md and docs/from-etcd.md show: each of their Go
-// blocks is the body of one of them, and TestCookbook runs them all.
+// Each Go block of the pages in cookbookDocs is the body of a function of this
+// file, and TestCookbook runs them all.
 
 func oneAtATime(ctx context.Context, m *zk.Member, report func(context.Context) error) error {
 	return recipes.NewLock(m, "/app/report").Do(ctx, func(ctx context.Context, h *recipes.Held) error {
-		return report(ctx) // ctx ends when the lock is lost: stop then
+		return report(ctx) // ctx is canceled if the lock is lost
 	})
 }
 
@@ -29,16 +29,16 @@ func goesOn(ctx context.Context, m *zk.Member, report func(context.Context) erro
 }
 
 func whatWentWrong(ctx context.Context, m *zk.Member, report func(context.Context) error) string {
-	waiting, enough := context.WithTimeout(ctx, time.Minute)
-	defer enough()
+	waiting, stopWaiting := context.WithTimeout(ctx, time.Minute)
+	defer stopWaiting()
 	h, err := recipes.NewLock(m, "/app/report").Acquire(waiting)
 	switch {
 	case recipes.Ended(ctx, err):
-		return "we are told to stop" // nothing to log
+		return "shutting down" // nothing to log
 	case errors.Is(err, recipes.ErrNotAcquired):
-		return "others had it for a minute"
+		return "the lock was busy for a minute"
 	case errors.Is(err, zk.ErrUnavailable) || errors.Is(err, zk.ErrSuspended):
-		return "no majority of the members answers"
+		return "no quorum"
 	case err != nil:
 		return err.Error()
 	}
@@ -48,7 +48,7 @@ func whatWentWrong(ctx context.Context, m *zk.Member, report func(context.Contex
 func unlessItRuns(ctx context.Context, m *zk.Member, report func(context.Context) error) error {
 	h, err := recipes.NewLock(m, "/app/report").TryAcquire(ctx)
 	if errors.Is(err, recipes.ErrNotAcquired) {
-		return nil // it runs elsewhere
+		return nil // it is running elsewhere
 	} else if err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func unlessItRuns(ctx context.Context, m *zk.Member, report func(context.Context
 
 func afterACrash(ctx context.Context, m *zk.Member, print func(context.Context) error) error {
 	printer := recipes.NewLock(m, "/app/printer")
-	printer.Grace = 30 * time.Second // for what a dead holder may have under way; after a release there is none
+	printer.Grace = 30 * time.Second // only after a crash, not after a release
 	return printer.Do(ctx, func(ctx context.Context, h *recipes.Held) error {
 		return print(ctx)
 	})
@@ -79,27 +79,18 @@ func beyondTheCaller(ctx context.Context, h *recipes.Held, upload func(context.C
 func onceAnHour(ctx context.Context, m *zk.Member, report func(context.Context) error) error {
 	_, err := recipes.NewTimedLease(m, "/app/hourly", m.ID(), 55*time.Minute).Try(ctx)
 	if errors.Is(err, recipes.ErrNotAcquired) {
-		return nil // another instance has done it, or is at it
+		return nil // another instance has the lease
 	} else if err != nil {
 		return err
 	}
-	return report(ctx) // the lease is not released: it is what keeps the others out
+	return report(ctx) // not released: the lease keeps the others out
 }
 
-func onTime(ctx context.Context, m *zk.Member, due time.Time, report func(context.Context) error) error {
-	lock := recipes.NewLock(m, "/app/nightly")
-	return recipes.Again(ctx, func(ctx context.Context) error {
-		return lock.Do(ctx, func(ctx context.Context, h *recipes.Held) error {
-			done := recipes.NewValue[time.Time](h.Fenced(), "/app/nightly-done")
-			last, _, err := done.Get(ctx)
-			if err != nil || !last.Before(due) {
-				return err // another instance has done it
-			}
-			if err := report(ctx); err != nil {
-				return err
-			}
-			return done.Set(ctx, due)
-		})
+func nightly(ctx context.Context, m *zk.Member, zone *time.Location, report func(context.Context, time.Time) error) error {
+	job := recipes.NewCron(m, "/app/report", recipes.Daily(2, 30))
+	job.Location = zone // the default is UTC
+	return job.Run(ctx, func(ctx context.Context, tick *recipes.Tick) error {
+		return report(ctx, tick.Time)
 	})
 }
 
@@ -108,23 +99,23 @@ func effectsInTheTree(ctx context.Context, h *recipes.Held, state []byte) error 
 	if errors.Is(err, recipes.ErrLost) {
 		return err // nothing was written
 	}
-	_, _, err = recipes.NewCounter(h.Fenced(), "/app/changes").Add(ctx, 1) // so do recipes
+	_, _, err = recipes.NewCounter(h.Fenced(), "/app/changes").Add(ctx, 1) // recipes are fenced too
 	return err
 }
 
 func effectsElsewhere(ctx context.Context, h *recipes.Held, charge func(ctx context.Context, token zk.Token) error) error {
 	if err := h.Err(); err != nil {
-		return err // lost, as far as is known here
+		return err // already known to be lost
 	}
-	return charge(ctx, h.Token()) // the receiver refuses a token lower than one it has seen
+	return charge(ctx, h.Token()) // the receiver rejects a token lower than one it has seen
 }
 
 func askForIt(ctx context.Context, m *zk.Member) error {
-	line, err := recipes.NewLock(m, "/app/report").Contenders(ctx)
-	if err != nil || len(line) == 0 {
+	queue, err := recipes.NewLock(m, "/app/report").Contenders(ctx)
+	if err != nil || len(queue) == 0 {
 		return err
 	}
-	return recipes.Revoke(ctx, m, line[0]) // its holder's Held.Revoked() is closed
+	return recipes.Revoke(ctx, m, queue[0]) // closes the holder's Held.Revoked()
 }
 
 func readersAndWriters(ctx context.Context, m *zk.Member, rebuild, serve func() error) error {
@@ -137,7 +128,7 @@ func readersAndWriters(ctx context.Context, m *zk.Member, rebuild, serve func() 
 	if err := rebuild(); err != nil {
 		return err
 	}
-	read, err := lock.Downgrade(ctx, write) // other readers may come in, and no writer comes between
+	read, err := lock.Downgrade(ctx, write) // admits other readers, but no writer
 	if err != nil {
 		return err
 	}
@@ -156,7 +147,7 @@ func severalLocks(ctx context.Context, m *zk.Member, transfer zk.Op) error {
 func atMostThree(ctx context.Context, m *zk.Member, download func(context.Context) error) error {
 	downloads := recipes.NewSemaphore(m, "/app/downloads", 3)
 	return recipes.Do(ctx, downloads.Acquire, func(ctx context.Context, h *recipes.Held) error {
-		return download(ctx) // ctx ends when the lease is lost
+		return download(ctx) // ctx is canceled if the unit is lost
 	})
 }
 
@@ -172,7 +163,7 @@ func changeTheLimit(ctx context.Context, m *zk.Member) error {
 func oneLeads(ctx context.Context, m *zk.Member, schedule func(context.Context, *recipes.Leadership) error) error {
 	election := recipes.NewElection(m, "/app/scheduler")
 	return election.Run(ctx, []byte("10.0.0.1:8080"), func(ctx context.Context, l *recipes.Leadership) error {
-		return schedule(ctx, l) // returns when ctx ends; returning an error ends the candidacy
+		return schedule(ctx, l) // return when ctx is canceled; an error ends the candidacy
 	})
 }
 
@@ -196,7 +187,7 @@ func whoLeads(ctx context.Context, m *zk.Member, connect func(addr string) error
 			return err
 		}
 		if leader.Token == 0 {
-			continue // nobody, for now
+			continue // no leader at the moment
 		}
 		if err := connect(string(leader.Value)); err != nil {
 			return err
@@ -205,28 +196,16 @@ func whoLeads(ctx context.Context, m *zk.Member, connect func(addr string) error
 	return nil
 }
 
-func liveConfiguration(ctx context.Context, m *zk.Member, use func(workers int) error) error {
+func liveConfig(ctx context.Context, m *zk.Member) (workers func() int, err error) {
 	type config struct{ Workers int }
-	conf := recipes.NewValue[config](m, "/app/config")
-	conf.Default = config{Workers: 4}
-	for c, err := range conf.Watch(ctx) { // what it is now, then what it becomes
-		if _, bad := errors.AsType[*recipes.DecodeError](err); bad {
-			continue // somebody has written nonsense: go on with what we have
-		} else if err != nil {
-			return err
+	conf := recipes.NewValue[config](m, "/app/config").ValidateWith(func(c config) error {
+		if c.Workers < 1 {
+			return errors.New("workers must be positive")
 		}
-		if err := use(c.Workers); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func atHand(ctx context.Context, m *zk.Member) (workers func() int, err error) {
-	type config struct{ Workers int }
-	conf := recipes.NewValue[config](m, "/app/config")
+		return nil
+	})
 	conf.Default = config{Workers: 4}
-	live, err := conf.Live(ctx) // follows it until ctx ends; nonsense is logged, and the last good value stays
+	live, err := conf.Live(ctx) // follows the value until ctx is canceled
 	if err != nil {
 		return nil, err
 	}
@@ -238,7 +217,7 @@ func changeConfiguration(ctx context.Context, m *zk.Member) error {
 	conf := recipes.NewValue[config](m, "/app/config")
 	conf.Default = config{Workers: 4}
 	_, err := conf.Update(ctx, func(c config) (config, error) {
-		c.Workers++ // may run again if somebody else was faster: nothing but the new value comes out of here
+		c.Workers++ // runs again after a conflict, so it must have no side effects
 		return c, nil
 	})
 	return err
@@ -250,7 +229,7 @@ func followSubtree(ctx context.Context, m *zk.Member, changed func(recipes.Chang
 		return err
 	}
 	defer cache.Close()
-	for change, err := range cache.Changes(ctx) { // first all that is there, as Added
+	for change, err := range cache.Changes(ctx) { // starts with the existing znodes, as Added
 		if err != nil {
 			return err
 		}
@@ -287,7 +266,7 @@ func onceAllHaveStarted(ctx context.Context, m *zk.Member, plan func([]recipes.M
 	if err != nil {
 		return err
 	}
-	return plan(members) // nobody has come or gone for five seconds
+	return plan(members) // no member has joined or left for five seconds
 }
 
 func keepItThere(ctx context.Context, m *zk.Member, newState <-chan []byte) error {
@@ -312,25 +291,48 @@ func outliveRestarts(ctx context.Context, m *zk.Member) error {
 }
 
 func shareItems(ctx context.Context, m *zk.Member, work func(context.Context, string, *recipes.Held) error) error {
-	shards := []string{"shard-0", "shard-1", "shard-2", "shard-3"} // the same for all
-	return recipes.NewPartitioner(m, "/app/shards", "worker-7", shards).Run(ctx, work)
+	shards := []string{"shard-0", "shard-1", "shard-2", "shard-3"}
+	p := recipes.NewPartitioner(m, "/app/shards", m.ID(), shards)
+	p.Addr = "10.0.0.7:8080" // where the other instances reach this one
+	return p.Run(ctx, work)
+}
+
+func routeRequest(ctx context.Context, p *recipes.Partitioner, user string, forward func(ctx context.Context, addr, user string) error) error {
+	return p.Route(ctx, user, func(ctx context.Context, owner recipes.Owner) error {
+		return forward(ctx, owner.Addr, user) // returns recipes.ErrNotOwner if the receiver does
+	})
+}
+
+func serveRequest(ctx context.Context, p *recipes.Partitioner, user string, serve func(ctx context.Context, shard, user string) error) error {
+	return p.Do(ctx, user, func(ctx context.Context, shard string, h *recipes.Held) error {
+		return serve(ctx, shard, user) // the shard stays here until this returns
+	})
 }
 
 func produce(ctx context.Context, m *zk.Member) error {
 	jobs := recipes.NewQueue[string](m, "/app/jobs")
-	return errors.Join(
-		jobs.Put(ctx, "resize cat.jpg"),
-		jobs.PutPriority(ctx, "pay the bill", 10), // lower goes first; Put is 100
-		jobs.PutAfter(ctx, "remind me", 10*time.Minute),
-	)
+	_, err := jobs.Enqueue(ctx, "resize cat.jpg", recipes.EnqueueOptions{Key: "resize/cat.jpg"})
+	return err
 }
 
 func consume(ctx context.Context, m *zk.Member, work func(ctx context.Context, job string) error) error {
-	jobs, failed := recipes.NewQueue[string](m, "/app/jobs"), recipes.NewQueue[string](m, "/app/failed")
-	again := recipes.Retry[string]{After: time.Minute, Times: 5, Failed: failed}
-	return jobs.Work(ctx, 8, again, func(ctx context.Context, job *recipes.Message[string]) error {
-		return work(ctx, job.Value) // nil: it is done, and gone from the queue
+	jobs, dead := recipes.NewQueue[string](m, "/app/jobs"), recipes.NewQueue[string](m, "/app/dead")
+	retry := recipes.Retry[string]{Times: 5, Failed: dead} // max attempts, and the dead-letter queue
+	return jobs.Work(ctx, 8, retry, func(ctx context.Context, job *recipes.Message[string]) error {
+		return work(ctx, job.Value) // nil acknowledges the job; an error retries it
 	})
+}
+
+func redrive(ctx context.Context, m *zk.Member, show func(name string, attempts int, why string)) error {
+	dead := recipes.NewQueue[string](m, "/app/dead")
+	for job, err := range dead.Jobs(ctx, "") {
+		if _, undecodable := errors.AsType[*recipes.DecodeError](err); err != nil && !undecodable {
+			return err
+		}
+		show(job.Name, job.Attempts, job.Error)
+	}
+	_, err := dead.Redrive(ctx, nil) // all of them, each back to the queue it came from
+	return err
 }
 
 func resultsOnce(ctx context.Context, m *zk.Member, work func(job string) (result []byte, err error)) error {
@@ -338,7 +340,7 @@ func resultsOnce(ctx context.Context, m *zk.Member, work func(job string) (resul
 	return jobs.Work(ctx, 1, recipes.Retry[string]{After: time.Minute}, func(ctx context.Context, job *recipes.Message[string]) error {
 		result, err := work(job.Value)
 		if err != nil {
-			return err // again, later, by whoever has time
+			return err // retried later, on any instance
 		}
 		return job.AckWith(ctx, zk.OpSet("/app/result", result, zk.AnyVersion)) // acknowledged and stored, or neither
 	})
@@ -346,25 +348,25 @@ func resultsOnce(ctx context.Context, m *zk.Member, work func(job string) (resul
 
 func boundedQueue(ctx context.Context, m *zk.Member, image []byte) error {
 	images := recipes.NewQueue[[]byte](m, "/app/images")
-	images.MaxItems = 100 // the same for all who put
-	enough, cancel := context.WithTimeout(ctx, 10*time.Second)
+	images.MaxItems = 100 // the same for all producers
+	waiting, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	err := images.Put(enough, image) // waits for room
+	err := images.Put(waiting, image) // waits for room
 	if errors.Is(err, context.DeadlineExceeded) && !zk.MaybeApplied(err) {
-		return nil // still full: do without
+		return nil // still full: shed the load
 	}
 	return err
 }
 
 func thumbnails(ctx context.Context, m *zk.Member, image []byte) error {
-	thumbnails := &recipes.Queue[[]byte]{Session: m, Path: "/app/thumbnails", Codec: recipes.Raw{}} // bytes as they are, no JSON
+	thumbnails := &recipes.Queue[[]byte]{Session: m, Path: "/app/thumbnails", Codec: recipes.Raw{}} // no JSON encoding
 	return thumbnails.Put(ctx, image)
 }
 
 func atMostOnce(ctx context.Context, m *zk.Member, notify func(text string)) error {
 	notices := recipes.NewQueue[string](m, "/app/notices")
 	for {
-		text, err := notices.Take(ctx) // it is gone before we have it: nobody gets it twice, and perhaps nobody at all
+		text, err := notices.Take(ctx) // deleted before it is returned
 		if err != nil {
 			return err
 		}
@@ -389,7 +391,7 @@ func shardedQueue(ctx context.Context, m *zk.Member, work func(job string) error
 
 func together(ctx context.Context, m *zk.Member, compute func(context.Context) error) error {
 	crew := recipes.NewDoubleBarrier(m, "/app/round", 3)
-	return crew.Do(ctx, compute) // begins when three are there, returns when three are done
+	return crew.Do(ctx, compute) // starts when three have entered, returns when all are done
 }
 
 func duringMaintenance(ctx context.Context, m *zk.Member, maintain func(context.Context) error) error {
@@ -441,8 +443,8 @@ func offerService(ctx context.Context, m *zk.Member) error {
 func useService(ctx context.Context, m *zk.Member, call func(addr string) error) error {
 	search := recipes.NewRegistry[struct{}](m, "/services").Provider("search", recipes.RoundRobin[struct{}]())
 	defer search.Close()
-	return search.Do(ctx, func(ctx context.Context, in recipes.Instance[struct{}]) error { // for each call: local, and as new as this member
-		return call(in.HostPort()) // one that goes on failing is passed over for a while
+	return search.Do(ctx, func(ctx context.Context, in recipes.Instance[struct{}]) error { // picks from local memory
+		return call(in.HostPort()) // an instance that keeps failing is skipped for a while
 	})
 }
 
@@ -464,7 +466,7 @@ func askAllSites(ctx context.Context, m *zk.Member) (committed bool, err error) 
 	if err != nil {
 		return false, err
 	}
-	return p.Decision(ctx) // true: all have promised to do it
+	return p.Decision(ctx) // true if all sites voted to commit
 }
 
 func takePart(ctx context.Context, m *zk.Member, prepare func([]byte) bool, finish func(id string, commit bool) error) error {
@@ -541,20 +543,9 @@ func ownRetries(ctx context.Context, call func(context.Context) error) error {
 	}
 }
 
-func apartFromOthers(ctx context.Context, m *zk.Member) error {
-	s, err := m.Session(ctx)
-	if err != nil {
-		return err
-	}
-	billing := s.Sub("/billing") // its /lock is /billing/lock to everybody else
-	return recipes.NewLock(billing, "/lock").Do(ctx, func(ctx context.Context, h *recipes.Held) error {
-		return ctx.Err()
-	})
-}
-
 func treeOfOurOwn(ctx context.Context, m *zk.Member) error {
 	billing := recipes.NewTree(m, "/billing")
-	if err := billing.Put(ctx, "/state", []byte("open")); err != nil { // /billing/state, whether or not it is there
+	if err := billing.Put(ctx, "/state", []byte("open")); err != nil { // /billing/state, created if missing
 		return err
 	}
 	return recipes.NewLock(billing, "/lock").Do(ctx, func(ctx context.Context, h *recipes.Held) error {
@@ -563,23 +554,23 @@ func treeOfOurOwn(ctx context.Context, m *zk.Member) error {
 }
 
 func fromInterProcessMutex(ctx context.Context, m *zk.Member, report func(context.Context) error) error {
-	waiting, enough := context.WithTimeout(ctx, 10*time.Second)
-	defer enough()
+	waiting, stopWaiting := context.WithTimeout(ctx, 10*time.Second)
+	defer stopWaiting()
 	h, err := recipes.NewLock(m, "/locks/report").Acquire(waiting)
 	if errors.Is(err, context.DeadlineExceeded) {
-		return nil // somebody else has it
+		return nil // another client holds it
 	} else if err != nil {
 		return err
 	}
 	defer h.Release(ctx)
-	held, cancel := h.Context(ctx) // Curator's ConnectionStateListener: it ends when the lock is lost
+	held, cancel := h.Context(ctx) // canceled if the lock is lost
 	defer cancel()
 	return report(held)
 }
 
 func fromKazooPartitioner(ctx context.Context, m *zk.Member, work func(context.Context, string, *recipes.Held) error) error {
 	p := recipes.NewPartitioner(m, "/shards", "worker-7", []string{"a", "b", "c"})
-	p.Assign = recipes.Deal // kazoo's way to share: all must share alike
+	p.Assign = recipes.Deal // kazoo's assignment; all members must use the same
 	return p.Run(ctx, work)
 }
 
@@ -594,5 +585,5 @@ func fromEtcdElection(ctx context.Context, m *zk.Member, lead func(context.Conte
 	}
 	held, cancel := l.Context(ctx)
 	defer cancel()
-	return lead(held) // held ends before another can lead
+	return lead(held) // held is canceled before another can lead
 }

@@ -18,6 +18,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/zk/zk"
@@ -26,8 +27,9 @@ import (
 )
 
 var (
-	cookbookDocs  = []string{"../docs/recipes.md", "../docs/from-curator.md", "../docs/from-etcd.md"}
-	cookbookBlock = regexp.MustCompile("(?ms)^```go\n(.*?)^```$")
+	cookbookGuides = []string{"../docs/recipes.md", "../docs/cron.md", "../docs/queues.md", "../docs/shards.md"}
+	cookbookDocs   = append([]string{"../docs/from-curator.md", "../docs/from-etcd.md"}, cookbookGuides...)
+	cookbookBlock  = regexp.MustCompile("(?ms)^```go\n(.*?)^```$")
 )
 
 // cookbookLines bounds an answer: who looks one up wants to see it at once.
@@ -87,8 +89,12 @@ func TestCookbookIsShown(t *testing.T) {
 
 // What can be made here, the cookbook has: a block calls it, not a sentence.
 func TestCookbookIsComplete(t *testing.T) {
-	doc, err := os.ReadFile(cookbookDocs[0])
-	must(t, err)
+	var doc []byte
+	for _, name := range cookbookGuides {
+		text, err := os.ReadFile(name)
+		must(t, err)
+		doc = append(doc, text...)
+	}
 	var shown bytes.Buffer
 	for _, b := range cookbookBlock.FindAllSubmatch(bytes.ReplaceAll(doc, []byte("\r\n"), []byte("\n")), -1) {
 		shown.Write(b[1])
@@ -113,17 +119,17 @@ func TestCookbookIsComplete(t *testing.T) {
 					recipe = true
 				}
 			}
-			if recipe && !regexp.MustCompile(`\brecipes\.(`+name+`[\[(]|`+strings.TrimPrefix(name, "New")+`\{)`).Match(shown.Bytes()) {
-				t.Errorf("no block of %s uses recipes.%s", cookbookDocs[0], name)
+			if recipe = recipe && name != "OpenQueue"; recipe && !regexp.MustCompile(`\brecipes\.(`+name+`[\[(]|`+strings.TrimPrefix(name, "New")+`\{)`).Match(shown.Bytes()) {
+				t.Errorf("no block of %s uses recipes.%s", cookbookGuides, name)
 			}
-			if !recipe && !regexp.MustCompile("\\b"+name+"\\b").Match(doc) { // an option of one
-				t.Errorf("%s does not mention %s", cookbookDocs[0], name)
+			if !recipe && !regexp.MustCompile("\\b"+name+"\\b").Match(doc) { // an option, or for tools
+				t.Errorf("%s does not mention %s", cookbookGuides, name)
 			}
 		}
 	}
 	for _, part := range []string{"Provider", "Grace", "Retain", "Settled", "MaxItems", "Take", "SetLimit", "Downgrade", "Observe", "Block", "AckWith"} {
 		if !regexp.MustCompile(`\.` + part + `\b`).Match(shown.Bytes()) {
-			t.Errorf("no block of %s uses %s", cookbookDocs[0], part)
+			t.Errorf("no block of %s uses %s", cookbookGuides, part)
 		}
 	}
 }
@@ -138,12 +144,12 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 	"whatWentWrong": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		none := func(context.Context) error { return nil }
 		must(t, oneAtATime(ctx, other, func(context.Context) error {
-			if got := whatWentWrong(ctx, m, none); got != "others had it for a minute" {
+			if got := whatWentWrong(ctx, m, none); got != "the lock was busy for a minute" {
 				t.Error(got)
 			}
 			some, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
-			if got := whatWentWrong(some, m, none); got != "we are told to stop" {
+			if got := whatWentWrong(some, m, none); got != "shutting down" {
 				t.Error(got)
 			}
 			return nil
@@ -311,32 +317,6 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		stop()
 		wants(t, soon(t, "it does not stop", first), context.Canceled)
 	},
-	"liveConfiguration, changeConfiguration": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
-		var seen []int
-		wants(t, liveConfiguration(ctx, m, func(workers int) error {
-			seen = append(seen, workers)
-			switch len(seen) {
-			case 1:
-				must(t, changeConfiguration(ctx, other))
-			case 2:
-				s, err := m.Session(ctx)
-				must(t, err)
-				_, err = s.Set(ctx, "/app/config", []byte("nonsense"), zk.AnyVersion)
-				must(t, err)
-				time.AfterFunc(time.Second, func() {
-					if _, err := s.Set(ctx, "/app/config", []byte(`{"Workers":7}`), zk.AnyVersion); err != nil {
-						t.Error(err)
-					}
-				})
-			default:
-				return errEnough
-			}
-			return nil
-		}), errEnough)
-		if want := []int{4, 5, 7}; !slices.Equal(seen, want) {
-			t.Errorf("%d, want %d", seen, want)
-		}
-	},
 	"followSubtree": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		given(t, ctx, m, "/app/routes/a", "1")
 		var seen []string
@@ -411,35 +391,39 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		holds(t, ctx, s, "/app/installed/host-1", "")
 	},
 	"shareItems": func(t *testing.T, ctx context.Context, m, _ *zk.Member) { shares(t, ctx, m, 4, shareItems) },
-	"produce, consume, resultsOnce": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
+	"produce, consume, redrive, resultsOnce": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		s := given(t, ctx, m, "/app/result", "")
 		must(t, produce(ctx, m))
-		var done []string
+		must(t, produce(ctx, m)) // a duplicate
 		working, stop := context.WithCancel(ctx)
 		defer stop()
-		wants(t, resultsOnce(working, other, func(job string) ([]byte, error) {
-			switch done = append(done, job); len(done) {
-			case 1:
-				return nil, errEnough // and so it comes again
-			case 4:
-				stop()
+		stopped := make(chan error, 1)
+		go func() { stopped <- consume(working, m, func(context.Context, string) error { return errEnough }) }()
+		for _, err := range s.WatchChildren(ctx, "/app/dead/entries") {
+			must(t, err)
+			if n, _ := recipes.NewQueue[string](m, "/app/dead").Len(ctx); n > 0 {
+				break
 			}
-			return []byte(job), nil
-		}), context.Canceled)
-		if want := []string{"pay the bill", "resize cat.jpg", "pay the bill", "remind me"}; !slices.Equal(done, want) {
-			t.Errorf("%q, want %q", done, want)
 		}
-		holds(t, ctx, s, "/app/result", "remind me") // although it was told to stop by then
-		must(t, recipes.NewQueue[string](m, "/app/jobs").Put(ctx, "one more"))
+		stop()
+		wants(t, <-stopped, context.Canceled)
+
+		var dead []string
+		must(t, redrive(ctx, m, func(_ string, attempts int, why string) {
+			dead = append(dead, fmt.Sprint(attempts, " ", why))
+		}))
+		if want := []string{"5 " + errEnough.Error()}; !slices.Equal(dead, want) {
+			t.Errorf("dead letters %q, want %q", dead, want)
+		}
+
 		working, stop = context.WithCancel(ctx)
 		defer stop()
-		wants(t, consume(working, other, func(_ context.Context, job string) error {
-			if stop(); job != "one more" {
-				t.Errorf("%q is left", job)
-			}
-			return nil
+		wants(t, resultsOnce(working, m, func(job string) ([]byte, error) {
+			stop()
+			return []byte(job), nil
 		}), context.Canceled)
-		if n, err := recipes.NewQueue[string](other, "/app/jobs").Len(ctx); n != 0 || err != nil {
+		holds(t, ctx, s, "/app/result", "resize cat.jpg") // although it was told to stop by then
+		if n, err := recipes.NewQueue[string](m, "/app/jobs").Len(ctx); n != 0 || err != nil {
 			t.Errorf("%d are left, %v", n, err)
 		}
 	},
@@ -451,11 +435,17 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			t.Errorf("%q", got)
 		}
 	},
-	"atHand": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
-		workers, err := atHand(ctx, m)
+	"liveConfig, changeConfiguration": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
+		workers, err := liveConfig(ctx, m)
 		must(t, err)
 		must(t, changeConfiguration(ctx, other))
 		eventually(t, "the change does not show", func() bool { return workers() == 5 })
+		s, err := m.Session(ctx)
+		must(t, err)
+		_, err = s.Set(ctx, "/app/config", []byte(`{"Workers":0}`), zk.AnyVersion)
+		must(t, err)
+		synctest.Wait()
+		same(t, "workers after an invalid value", []int{workers()}, 5)
 	},
 	"soOften": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		wants(t, soOften(ctx, m, func(context.Context) error { return errEnough }), errEnough)
@@ -624,15 +614,28 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		must(t, migrateTables(ctx, m, create))
 		same(t, "calls", []int{times}, 2)
 	},
-	"onTime": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
-		due, times := time.Now(), 0
-		report := func(context.Context) error { times++; return nil }
-		wants(t, onTime(ctx, other, due, func(context.Context) error { return errEnough }), errEnough)
-		must(t, onTime(ctx, m, due, report))
-		must(t, onTime(ctx, other, due, report))
-		same(t, "reports", []int{times}, 1)
-		must(t, onTime(ctx, other, due.Add(time.Hour), report))
-		same(t, "reports", []int{times}, 2)
+	"routeRequest, serveRequest": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
+		shards := []string{"only"}
+		owner, router := recipes.NewPartitioner(m, "/s", "a", shards), recipes.NewPartitioner(other, "/s", "b", shards)
+		owner.Addr = "a:80"
+		running, stop := context.WithCancel(ctx)
+		defer stop()
+		stopped := make(chan error, 1)
+		go func() {
+			stopped <- owner.Run(running, func(context.Context, string, *recipes.Held) error { return nil })
+		}()
+		var served string
+		must(t, routeRequest(ctx, router, "ann", func(ctx context.Context, addr, user string) error {
+			return serveRequest(ctx, owner, user, func(_ context.Context, shard, user string) error {
+				served = fmt.Sprint(addr, " ", shard, " ", user)
+				return nil
+			})
+		}))
+		if served != "a:80 only ann" {
+			t.Errorf("served %q", served)
+		}
+		stop()
+		wants(t, <-stopped, context.Canceled)
 	},
 	"typedZnodes": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		given(t, ctx, m, "/tenants/zoo/plan", "paid")
@@ -660,12 +663,6 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			}
 			return nil
 		}))
-	},
-	"apartFromOthers": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
-		h, err := recipes.NewLock(m, "/lock").Acquire(ctx)
-		must(t, err)
-		must(t, apartFromOthers(ctx, m))
-		must(t, h.Release(ctx))
 	},
 	"fromInterProcessMutex": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		wants(t, fromInterProcessMutex(ctx, m, func(ctx context.Context) error {
@@ -715,9 +712,32 @@ func shares(t *testing.T, ctx context.Context, m *zk.Member, items int32, share 
 	}), context.Canceled)
 }
 
+// runNightly is not in cookbookRuns, because it needs the cluster's clock.
+func runNightly(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	zone := time.FixedZone("east", 3600)
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	stopped := make(chan error, 1)
+	go func() {
+		stopped <- nightly(running, c.Member(0), zone, func(_ context.Context, due time.Time) error {
+			if stop(); due.UTC().Format("15:04") != "01:30" {
+				t.Errorf("the tick is %v", due)
+			}
+			return nil
+		})
+	}()
+	eventually(t, "the job has no status", func() bool {
+		_, err := recipes.NewCron(c.Member(0), "/app/report", nil).Status(ctx)
+		return err == nil
+	})
+	must(t, c.Advance(ctx, 24*time.Hour))
+	wants(t, <-stopped, context.Canceled)
+}
+
 // Everything that the documents show does what they say of it.
 func TestCookbook(t *testing.T) {
-	var run []string
+	run := []string{"nightly"}
+	t.Run("nightly", func(t *testing.T) { bubble(t, 1, zktest.Config{}, runNightly) })
 	for names, fn := range cookbookRuns {
 		run = append(run, strings.Split(names, ", ")...)
 		t.Run(names, func(t *testing.T) {

@@ -94,9 +94,24 @@ func TestDocsTests(t *testing.T) {
 	}
 }
 
+// A guide describes the product, so it names no tests outside its code blocks.
+// The pages for contributors may.
+func TestGuidesNameNoTests(t *testing.T) {
+	m := source(t)
+	anyTest := regexp.MustCompile(`\b(Test|Benchmark|Fuzz)[A-Z]\w*|\w+_test\.go` + "`")
+	for _, name := range docs(m) {
+		if strings.HasPrefix(name, specDir) || name == "docs/CONTRIBUTING.md" {
+			continue
+		}
+		for _, test := range anyTest.FindAllString(docFence.ReplaceAllString(m.read(t, name), ""), -1) {
+			t.Errorf("%s names %s", name, test)
+		}
+	}
+}
+
 // Every row of the table of recipes names a test.
 func TestDocsRecipes(t *testing.T) {
-	const name, head = "docs/recipes.md", "| recipe | elsewhere | here | tests |\n"
+	const name, head = "docs/spec/tests.md", "| recipe | elsewhere | here | tests |\n"
 	_, table, ok := strings.Cut(source(t).read(t, name), head)
 	if !ok {
 		t.Fatalf("%s has no table of recipes", name)

@@ -9,6 +9,7 @@ import (
 	"go/parser"
 	"go/token"
 	"log"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -20,19 +21,19 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// The functions of this file have the code of docs/concepts.md, docs/errors.md and docs/faq.md in them.
+// The functions of this file have the code of docs/concepts.md and docs/errors.md in them.
 
 func changeConfig(ctx context.Context, s *zk.Session, change func([]byte) []byte) error {
 	data, st, err := s.Get(ctx, "/app/config")
 	if err != nil {
 		return err
 	}
-	_, err = s.Set(ctx, "/app/config", change(data), st.Version) // zk.ErrBadVersion: read again
+	_, err = s.Set(ctx, "/app/config", change(data), st.Version) // on zk.ErrBadVersion, read again
 	return err
 }
 
 func followConfig(ctx context.Context, s *zk.Session, use func(string)) error {
-	for z, err := range s.WatchValue(ctx, "/app/config") { // as it is now, and whenever it has changed
+	for z, err := range s.WatchValue(ctx, "/app/config") { // the current value, then each change
 		if err != nil {
 			return err
 		}
@@ -43,7 +44,7 @@ func followConfig(ctx context.Context, s *zk.Session, use func(string)) error {
 
 func transfer(ctx context.Context, s *zk.Session, version int32) error {
 	_, err := s.Txn(ctx,
-		zk.OpCheck("/accounts/alice", version), // unchanged since we looked
+		zk.OpCheck("/accounts/alice", version), // unchanged since it was read
 		zk.OpSet("/accounts/alice", []byte("5"), zk.AnyVersion),
 		zk.OpSet("/accounts/bob", []byte("15"), zk.AnyVersion),
 	)
@@ -52,11 +53,11 @@ func transfer(ctx context.Context, s *zk.Session, version int32) error {
 
 func safely(ctx context.Context, lock *recipes.Lock, store func(context.Context, zk.Token) error) error {
 	return lock.Do(ctx, func(ctx context.Context, h *recipes.Held) error {
-		if err := store(ctx, h.Token()); err != nil { // elsewhere: it refuses older tokens
+		if err := store(ctx, h.Token()); err != nil { // the store rejects older tokens
 			return err
 		}
 		_, err := h.Fenced().Set(ctx, "/app/state", []byte("done"), zk.AnyVersion)
-		return err // recipes.ErrLost: the lock went to somebody else, and nothing was written
+		return err // recipes.ErrLost: the lock was lost, and nothing was written
 	})
 }
 
@@ -110,12 +111,63 @@ func TestConcepts(t *testing.T) {
 	})
 }
 
+func mirrorTree(ctx context.Context, s *zk.Session, cursor zk.Zxid, mirror map[string]string, save func(zk.Zxid)) error {
+	feed, err := s.Feed(ctx, "/app", zk.FeedOptions{After: cursor, Snapshot: true})
+	if err != nil {
+		return err
+	}
+	for update, err := range feed.All() {
+		if err != nil {
+			return err
+		}
+		if update.Snapshot { // the whole subtree follows
+			clear(mirror)
+		}
+		for _, c := range update.Changes {
+			if c.Type == zk.EventDeleted {
+				delete(mirror, c.Path)
+			} else {
+				mirror[c.Path] = c.Data
+			}
+		}
+		save(update.Zxid) // the next cursor
+	}
+	return nil
+}
+
+func TestMirrorResumes(t *testing.T) {
+	zktest.Run(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, err := c.Member(0).Session(ctx)
+		must(t, err)
+		var cursor zk.Zxid
+		mirror := map[string]string{}
+		for _, step := range []struct {
+			ops  []zk.Op
+			want map[string]string
+		}{
+			{[]zk.Op{zk.OpCreate("/app/a", []byte("1"), zk.Parents)}, map[string]string{"/app": "", "/app/a": "1"}},
+			{
+				[]zk.Op{zk.OpCreate("/app/b", []byte("2"), zk.Persistent), zk.OpDelete("/app/a", 0)},
+				map[string]string{"/app": "", "/app/b": "2"},
+			},
+		} {
+			_, err := s.Txn(ctx, step.ops...)
+			must(t, err)
+			following, stop := context.WithCancel(ctx)
+			err = mirrorTree(following, s, cursor, mirror, func(z zk.Zxid) { cursor = z; stop() })
+			if !recipes.Ended(following, err) || !maps.Equal(mirror, step.want) {
+				t.Errorf("%v, the mirror is %q", err, mirror)
+			}
+		}
+	})
+}
+
 func pay(ctx, later context.Context, s *zk.Session, paid []byte, version int32) error {
 	_, err := s.Set(ctx, "/orders/17", paid, version)
-	if zk.MaybeApplied(err) { // on a context that still lives: with the version it cannot happen twice
+	if zk.MaybeApplied(err) { // retry with a live context; the version prevents a double write
 		_, err = s.Set(later, "/orders/17", paid, version)
 		if errors.Is(err, zk.ErrBadVersion) {
-			return nil // the first one did it, or somebody else was quicker: read to find out
+			return nil // the first attempt or another writer succeeded: read to find out
 		}
 	}
 	return err
@@ -193,18 +245,4 @@ func ofThePort(name, doc string) bool {
 		return true
 	}
 	return strings.Contains(doc, "ZooKeeper's")
-}
-
-func TestNextHolder(t *testing.T) {
-	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		if _, err := recipes.NewLock(c.Member(0), "/lock").Acquire(ctx); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.Crash(0); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := recipes.NewLock(c.Member(1), "/lock").Acquire(ctx); err != nil {
-			t.Error(err)
-		}
-	})
 }

@@ -5,6 +5,8 @@ package manual
 import (
 	"context"
 	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"regexp"
 	"strings"
@@ -15,6 +17,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/discover"
 	"github.com/zk/zk/transport"
+	"github.com/zk/zk/transport/httpport"
 	"github.com/zk/zk/zktest"
 )
 
@@ -168,6 +171,33 @@ func strangers(secret zk.Secret) situation {
 		must(t, err)
 		defer stranger.Close()
 		logged()
+	}
+}
+
+func onePort(ctx context.Context, mux *http.ServeMux, secret transport.Secret, addr, names string) (*zk.Member, error) {
+	port := &httpport.Port{Secret: secret}
+	mux.Handle(httpport.DefaultPath, port) // on the HTTP server that listens at addr
+	return zk.Open(ctx, zk.Config{Addr: addr, Secret: port, Discover: discover.Names(names)})
+}
+
+func TestOnePort(t *testing.T) {
+	var muxes [3]http.ServeMux
+	var addrs []string
+	for i := range muxes {
+		server := httptest.NewServer(&muxes[i])
+		defer server.Close()
+		addrs = append(addrs, server.Listener.Addr().String())
+	}
+	secret := transport.NewSecret()
+	var members []*zk.Member
+	for i, addr := range addrs {
+		m, err := onePort(t.Context(), &muxes[i], secret, addr, strings.Join(addrs, " "))
+		must(t, err)
+		defer m.Close()
+		members = append(members, m)
+	}
+	for _, m := range members {
+		must(t, m.Ready(t.Context()))
 	}
 }
 

@@ -47,11 +47,11 @@ const seeds = 9
 // For how long writes of the others wait is what the page says.
 func TestWritesWait(t *testing.T) {
 	for row, fault := range map[string]func(c *zktest.Cluster, leader int) error{
-		"a follower: its process, its host, its network":  func(c *zktest.Cluster, leader int) error { c.Isolate((leader + 2) % 3); return nil },
+		"a follower's process, host or network":           func(c *zktest.Cluster, leader int) error { c.Isolate((leader + 2) % 3); return nil },
 		"the leader's process":                            func(c *zktest.Cluster, leader int) error { return c.Crash(leader) },
-		"the leader's host, or the network to it":         func(c *zktest.Cluster, leader int) error { c.Isolate(leader); return nil },
+		"the leader's host or network":                    func(c *zktest.Cluster, leader int) error { c.Isolate(leader); return nil },
 		"the leader is paused, by its host or a debugger": func(c *zktest.Cluster, leader int) error { c.Pause(leader); return nil },
-		"the leader is told to stop, by `Shutdown`":       func(c *zktest.Cluster, leader int) error { return c.Member(leader).Shutdown(context.Background()) },
+		"the leader calls `Shutdown`":                     func(c *zktest.Cluster, leader int) error { return c.Member(leader).Shutdown(context.Background()) },
 	} {
 		most, usual := promised(t, row, 0)
 		slow := 0
@@ -88,8 +88,8 @@ func TestWritesWait(t *testing.T) {
 // When a holder hears that its lock is lost, and when the next one gets it, is what the page says.
 func TestLocksFollowTheirHolders(t *testing.T) {
 	for row, fault := range map[string]func(c *zktest.Cluster) error{
-		"the holder's process or host dies":     func(c *zktest.Cluster) error { return c.Crash(0) },
-		"the holder is cut off from the others": func(c *zktest.Cluster) error { c.Isolate(0); return nil },
+		"the holder's process or host dies":         func(c *zktest.Cluster) error { return c.Crash(0) },
+		"the holder is partitioned from the others": func(c *zktest.Cluster) error { c.Isolate(0); return nil },
 	} {
 		for seed := range uint64(seeds) {
 			zktest.Run(t, 3, zktest.Config{Seed: seed}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

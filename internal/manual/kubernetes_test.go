@@ -102,6 +102,8 @@ func newPods(t *testing.T, program, kind string, first int) *pods {
 			s.manifest = b.text
 		}
 	}
+	s.value(`ZK_ZONE, .*(spec.nodeName)`) // the voters are spread over nodes
+	s.value(`topologyKey: (kubernetes.io/hostname)`)
 	var err error
 	s.replicas, err = strconv.Atoi(s.value(`replicas: (\d+)`))
 	must(t, err)
@@ -143,7 +145,7 @@ func (s *pods) at(i int) string { return fmt.Sprint(ownNet, s.first+i) }
 func (s *pods) start(i int) {
 	s.t.Helper()
 	cmd := exec.Command(s.program)
-	cmd.Env = append(slices.Clone(s.env), "POD_IP="+s.at(i))
+	cmd.Env = append(slices.Clone(s.env), "POD_IP="+s.at(i), fmt.Sprint("ZK_ZONE=node-", i))
 	if strings.Contains(s.manifest, "ZK_ID") {
 		id := fmt.Sprintf("%s-%d", s.value(`metadata: \{name: (\w+)\}`), i)
 		cmd.Env = append(cmd.Env, "ZK_ID="+id, "ZK_DIR="+filepath.Join(s.disks, id, s.value(`ZK_DIR, value: ([^}]+)`)))

@@ -29,6 +29,10 @@ func must(t *testing.T, err error) {
 // elsewhere are the blocks that are not in this package as they stand, by page and language, or by their first line.
 var elsewhere = map[string]string{
 	"docs/recipes.md go":             "TestCookbook of recipes",
+	"docs/cron.md go":                "TestCookbook of recipes",
+	"docs/cron.md golang":            "TestCronPage of internal/e2e",
+	"docs/queues.md go":              "TestCookbook of recipes",
+	"docs/shards.md go":              "TestCookbook of recipes",
 	"docs/from-curator.md go":        "TestCookbook of recipes",
 	"docs/from-etcd.md go":           "TestCookbook of recipes",
 	"docs/from-curator.md java":      "TestPages of bench",

@@ -30,7 +30,7 @@ func alone(ctx context.Context, try func(s *zk.Session) error) error {
 	return try(s)
 }
 
-// enter returns when size instances have entered.
+// enter returns once size instances have entered.
 func enter(ctx context.Context, s *zk.Session, barrier, name string, size int) error {
 	if _, err := s.Create(ctx, barrier+"/"+name, nil, zk.Ephemeral|zk.Parents); err != nil {
 		return err
@@ -43,7 +43,7 @@ func enter(ctx context.Context, s *zk.Session, barrier, name string, size int) e
 	return nil
 }
 
-// leave returns when everybody has left.
+// leave returns once all instances have left.
 func leave(ctx context.Context, s *zk.Session, barrier, name string) error {
 	if err := s.Delete(ctx, barrier+"/"+name, zk.AnyVersion); err != nil {
 		return err
@@ -58,7 +58,7 @@ func leave(ctx context.Context, s *zk.Session, barrier, name string) error {
 
 func together(ctx context.Context, m *zk.Member, compute func(context.Context) error) error {
 	crew := recipes.NewDoubleBarrier(m, "/round", 3)
-	return crew.Do(ctx, compute) // begins when three are there, returns when three are done
+	return crew.Do(ctx, compute) // starts when three have entered, returns when all are done
 }
 
 func put(ctx context.Context, s *zk.Session, queue string, item []byte) error {
@@ -90,7 +90,7 @@ func worker(ctx context.Context, m *zk.Member, resize func(context.Context, stri
 		return err
 	}
 	return jobs.Work(ctx, 8, recipes.Retry[string]{After: time.Minute}, func(ctx context.Context, job *recipes.Message[string]) error {
-		return resize(ctx, job.Value) // nil: it is done, and gone from the queue
+		return resize(ctx, job.Value) // nil acknowledges the job
 	})
 }
 

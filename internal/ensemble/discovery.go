@@ -138,7 +138,7 @@ func (d *discovery) step(v bootstrap.View, lookUpErr error) (pause time.Duration
 	if len(v.Established) == 0 {
 		attrs = append(attrs, "advice", standaloneAdvice)
 	}
-	d.boot.roles.reportWaiting(d.began, "no ensemble is founded yet", attrs...)
+	d.boot.roles.reportWaiting(d.began, "waiting to bootstrap", attrs...)
 	return 0, false
 }
 

@@ -90,7 +90,7 @@ func TestGatherWaits(t *testing.T) {
 		time.Sleep(time.Second) // it is to found, and knows more than the others
 		b := gather(t, network, "b", new(lines), shown("a", "b"))
 		time.Sleep(time.Minute)
-		if a.raft.LastIndex()+b.raft.LastIndex() != 0 || said.count(`take it off the list; c: connection refused; d: connection refused; e: connection refused`) < 5 {
+		if a.raft.LastIndex()+b.raft.LastIndex() != 0 || said.count(`or remove the address; c: connection refused; d: connection refused; e: connection refused`) < 5 {
 			t.Errorf("%d, %s", a.raft.LastIndex(), said.b.String())
 		}
 		warned := said.count("WARN")
@@ -99,7 +99,7 @@ func TestGatherWaits(t *testing.T) {
 		}
 		short, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if err := b.Reads.Barrier(short); !strings.Contains(fmt.Sprint(err), `no leader is known; no ensemble is founded yet; why: it takes 3 instances`) {
+		if err := b.Reads.Barrier(short); !strings.Contains(fmt.Sprint(err), `no leader is known; waiting to bootstrap; why: 2 of 3 instances`) {
 			t.Errorf("who waits is told %v", err)
 		}
 		c := gather(t, network, "c", new(lines), shown("a", "b"))

@@ -36,7 +36,7 @@ var situations = map[string]situation{
 	"waiting to join: an ensemble already exists": among(1, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		startWith(t, ctx, c, "m0", "m1", "m2")
 	}),
-	"no ensemble is founded yet": among(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"waiting to bootstrap": among(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		startShown(t, ctx, c, func() []string { return []string{"m0", "m1", "m2"} })
 	}),
 	"there are two ensembles": among(0, 0, 1, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

@@ -169,9 +169,9 @@ func (v *View) Decide(own Endorsement, self, timedOut bool, voters int) Step {
 
 // Reason says why an instance still waits.
 func (v *View) Reason(voters int) string {
-	why := fmt.Sprintf("it takes %d instances, and %d agree", voters, len(v.Agreeing)+1)
+	why := fmt.Sprintf("%d of %d instances are ready", len(v.Agreeing)+1, voters)
 	if len(v.Silent) > 0 {
-		why += "; an address that does not answer may have an ensemble, so start it or take it off the list"
+		why += "; an unreachable address may belong to an ensemble, so start its instance or remove the address"
 	}
 	for _, p := range slices.Concat(v.Silent, v.Dissenting) {
 		why += "; " + p.Obstacle()

@@ -135,6 +135,8 @@ func TestClientsNeedAllMembersUpgraded(t *testing.T) {
 		_, err := c.Client(ctx, "client", 0)
 		wants(t, err, zk.ErrUnimplemented)
 		old.Store(nil)
+		must(t, c.Crash(2))
+		must(t, c.Restart(ctx, 2))
 		eventually(t, "clients are still refused", func() bool {
 			_, err := c.Client(ctx, "client", 0)
 			return err == nil

@@ -52,7 +52,7 @@ func (m *Member) Backup(ctx context.Context, w io.Writer) (Zxid, error) {
 	return frozen.Zxid, nil
 }
 
-// stream is a caller's reader or writer until ctx ends.
+// stream is a caller's reader or writer until ctx is done.
 type stream struct {
 	ctx context.Context
 	w   io.Writer
@@ -101,8 +101,8 @@ func streamError(op string, ctx context.Context, err error) error {
 //
 // Restore reads and checks the whole backup before it changes anything. That
 // takes about twice the backup's size in memory on every member, and at most 8
-// GiB. Writes wait while members take it over. Only one restore can be under
-// way at a time, and others are refused with ErrThrottled. Errors:
+// GiB. Writes wait while members take it over. Only one restore can be in
+// progress at a time, and others are refused with ErrThrottled. Errors:
 // ErrDataInconsistency if the backup is damaged, or is no backup,
 // ErrUnimplemented if its format is newer, ErrStream with the error of r,
 // ErrTooLarge, and those of every write. If MaybeApplied is true, it may still

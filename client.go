@@ -70,8 +70,8 @@ type RemoteConfig struct {
 	Logger *slog.Logger
 }
 
-// OpenRemote is wire.Open for a listener or a network of your own. It returns once
-// the shared session is open, and ctx limits only that. Errors: those of
+// OpenRemote is wire.Open for a listener or a network of your own. It returns
+// once the shared session is open, and ctx bounds only that. Errors: those of
 // Remote.NewSession.
 func OpenRemote(ctx context.Context, cfg RemoteConfig) (*Remote, error) {
 	if cfg.Servers == nil || cfg.Dial == nil {
@@ -174,7 +174,7 @@ func (r *Remote) NewSession(ctx context.Context, cfg SessionConfig) (*Session, e
 
 // Close closes all sessions, which releases their locks and deletes their
 // ephemerals. It waits at most for their timeout. An error means that a session
-// may live on until then. You may close twice.
+// may live on until then. It is idempotent.
 func (r *Remote) Close() error {
 	r.mu.Lock()
 	r.stop(ErrClosed)

@@ -54,8 +54,7 @@ type Config struct {
 	//
 	// It is a transport.Secret, such as transport.Secret(os.Getenv("ZK_SECRET")).
 	// Make one with zkctl secret or openssl rand -hex 32; one that could be
-	// guessed is refused. Several may be valid at once, separated by white space.
-	// To replace one, first give every instance both, and then only the new one.
+	// guessed is refused. See transport.Secret for how to rotate it.
 	//
 	// An httpport.Port carries the members over the HTTP server at Addr instead.
 	Secret Secret
@@ -93,18 +92,18 @@ type Config struct {
 
 	// Voters is how many members should have a vote, the same on all of them; 0
 	// leaves that to you. A member that joins when there are enough is an
-	// observer. A voter that has not answered for a minute loses its vote to an
-	// observer that is up to date, and is an observer when it comes back. An
-	// observer that has not answered for an hour is taken off the list until it
-	// comes back. AddMember and RemoveMember stay. Use an odd number.
+	// observer. A voter that has been unreachable for a minute loses its vote to
+	// an observer that is up to date, and is an observer when it comes back. An
+	// observer that has been unreachable for an hour is removed until it comes
+	// back. AddMember and RemoveMember still work. Use an odd number.
 	//
 	// With Voters all instances can have the same Config but for ID: one that
 	// Peers does not list joins through those that it does.
 	Voters int
 
-	// Zone names what fails together with this instance, such as its data centre
-	// or rack. The leader gives the votes to members in different zones, if there
-	// are Voters and the members name their zones.
+	// Zone names this instance's failure domain, such as its availability zone,
+	// rack or Kubernetes node. The leader gives the votes to members in different
+	// zones, if there are Voters and the members name their zones.
 	Zone string
 
 	// Discover finds the other instances, so that all can have the same Config,
@@ -143,7 +142,7 @@ type Config struct {
 	Election  time.Duration // raft's election timeout; default 1 s, at least 500 ms
 
 	MaxValueSize    int // bytes; default 1 MiB, at most 1.5 MiB
-	MaxTxnOps       int // steps of a transaction, except on the ZooKeeper port; default 1024, at most 65,536
+	MaxTxnOps       int // operations of a transaction, except on the ZooKeeper port; default 1024, at most 65,536
 	MaxQueuedWrites int // requests that wait on this member; default 65,536
 	MaxQueuedBytes  int // bytes of these requests; default 64 MiB
 	WatchBuffer     int // unread events that a watch has room for, 40 bytes each; default 128, at most 2^20
@@ -162,12 +161,12 @@ type Config struct {
 
 	// MaxDataBytes limits the size of the tree: its paths, data and ACLs, with 64
 	// bytes for each znode and 256 for each session. Writes that would exceed it
-	// fail with ErrNoSpace. Reads, deletes, sessions, locks and writes that do
-	// not grow the tree go on. The smallest limit among the voters counts.
+	// fail with ErrNoSpace. Reads, deletes, sessions, locks and writes that do not
+	// grow the tree continue. The smallest limit among the voters counts.
 	//
-	// A disk sets a limit too, because it has to hold two snapshots and some
-	// log: about 400 MiB on a volume of 1 GiB. With the default, 0, that is the
-	// only one.
+	// A disk sets a limit too, because it has to hold two snapshots and some log:
+	// about 400 MiB on a volume of 1 GiB. With the default, 0, that is the only
+	// one.
 	MaxDataBytes int64
 
 	// FeedBytes is how much memory the member keeps recent changes in, for
@@ -241,7 +240,7 @@ type Discovery interface {
 // implementations for TCP and TLS, and transport/memnet one in memory.
 type Transport interface {
 	// Dial opens a stream to the member at addr. Several goroutines may dial at
-	// once. It returns early when ctx ends.
+	// once. It returns early when ctx is done.
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 
 	// Accept waits for the next stream. One goroutine calls it. After Close it

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package zk puts a ZooKeeper inside your own process.
+// Package zk embeds a ZooKeeper in your own process.
 //
 // Every instance of a service opens a [Member], and together the members keep
 // one tree of znodes, replicated by Raft:
@@ -10,9 +10,9 @@
 //	z, err := s.Create(ctx, "/greeting", []byte("hello"), zk.Persistent)
 //
 // Most programs need [Open], [Member.Session], [Member.Shutdown] and package
-// recipes, which has locks, elections, queues, configuration and more. The
-// methods of [Session] read, write and watch znodes directly. Everything below
-// the heading "For operators and listeners" can wait.
+// recipes, which has distributed locks, leader election, cron jobs, job queues,
+// shards and configuration. The methods of [Session] read, write and watch
+// znodes directly.
 //
 // # Znodes
 //
@@ -41,11 +41,10 @@
 //
 // # Caveats
 //
-// No lock can stop a program that was paused while its lock went to another
-// holder. Put a guard such as [OpCheckCreated] into writes to the tree, and
-// send the [Token] along with everything else. If a call's context ends when
-// its write is already on the way, the [Error] has MaybeApplied set, and the
-// member still completes the write.
+// A paused process can outlive its lock: fence its writes with a [Token].
+//
+// If a call's context is canceled when its write is already on the way, the
+// [Error] has MaybeApplied set, and the member still completes the write.
 //
 // # For operators and listeners
 //

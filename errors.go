@@ -30,11 +30,11 @@ const (
 	// ErrSystem is an internal error: a bug, or a failed disk. The member stops,
 	// and Member.Err has the cause.
 	ErrSystem Code = -1
-	// ErrInconsistent is the result of the steps of a transaction after the one that failed.
+	// ErrInconsistent is the result of the operations of a transaction after the one that failed.
 	ErrInconsistent Code = -2
 	// ErrDataInconsistency means that a log, snapshot or backup is damaged.
 	ErrDataInconsistency Code = -3
-	// ErrUnavailable means that no leader could be reached before the context ended.
+	// ErrUnavailable means that no leader could be reached before the context was done.
 	ErrUnavailable Code = -4
 	// ErrMarshalling means that a request could not be decoded.
 	ErrMarshalling Code = -5
@@ -50,7 +50,7 @@ const (
 	ErrUnknownSession Code = -12
 	// ErrNoQuorumForConfig means that a membership change could not be committed.
 	ErrNoQuorumForConfig Code = -13
-	// ErrReconfigInProgress means that another membership change is under way.
+	// ErrReconfigInProgress means that another membership change is in progress.
 	ErrReconfigInProgress Code = -14
 	// ErrAPI is ZooKeeper's boundary marker. No function returns it.
 	ErrAPI Code = -100
@@ -104,8 +104,8 @@ const (
 	ErrClusterMismatch Code = -1002
 	// ErrTooLarge means that a value, path or transaction exceeds its limit.
 	ErrTooLarge Code = -1003
-	// ErrRolledBack is the result of a step of a transaction that was fine while
-	// another failed, and of a write that the checks of its session refuse
+	// ErrRolledBack is the result of an operation of a transaction that was fine
+	// while another failed, and of a write that the checks of its session refuse
 	// (Session.Guarded).
 	ErrRolledBack Code = -1004
 	// ErrGuard means that OpCheckCreated, OpCheckAbsent or OpCheckChildren did not hold.
@@ -181,18 +181,19 @@ func (e *Error) Is(target error) bool {
 	return target == ErrTimeout && errors.Is(e.Err, context.DeadlineExceeded)
 }
 
-// TxnError says which step of a transaction has failed. errors.Is finds the error of that step.
+// TxnError says which operation of a transaction has failed. errors.Is finds
+// the error of that operation.
 type TxnError struct {
-	Index int     // of the step that failed
-	Steps []error // one per step; ErrRolledBack for those that were fine
+	Index int     // of the operation that failed
+	Steps []error // one per operation; ErrRolledBack for those that were fine
 }
 
-// Error names the failing step and its error.
+// Error names the failing operation and its error.
 func (e *TxnError) Error() string {
 	return "operation " + strconv.Itoa(e.Index) + ": " + e.Steps[e.Index].Error()
 }
 
-// Unwrap returns the failing step's error.
+// Unwrap returns the failing operation's error.
 func (e *TxnError) Unwrap() error { return e.Steps[e.Index] }
 
 // CodeOf returns the code in err: 0 for nil, and ErrSystem if the error has none.

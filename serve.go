@@ -78,7 +78,7 @@ type servedSession struct {
 	history state.WriteHistory // as of the attach
 	expired atomic.Bool
 	work    sync.WaitGroup // the goroutines of waits
-	idle    chan struct{}  // capacity 1: no write is under way
+	idle    chan struct{}  // capacity 1: no write is in progress
 
 	mu                 sync.Mutex // guards the fields below; never held while taking another lock
 	held               map[uint64]holding
@@ -493,7 +493,7 @@ func (c *servedSession) propose(q *remote.Request, size int, answer func(state.O
 	return err
 }
 
-// countWrite adds to the writes under way, unless that exceeds their limits.
+// countWrite adds to the writes in progress, unless that exceeds their limits.
 func (c *servedSession) countWrite(n, size int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -22,7 +22,7 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Role is what a member is in its ensemble.
+// Role is a member's role in its ensemble.
 type Role uint8
 
 // The roles.
@@ -84,7 +84,7 @@ type Stats struct {
 	Scanned                              int64         // znodes that lists, walks and steps to a sibling went over
 	Frames, FramedWrites                 int64         // log entries this member made, and the writes they carried
 	Forwards, Redrives                   int64         // batches forwarded to the leader; batches sent more than once
-	WriteP50, WriteP99                   time.Duration // of this member's writes, from the call to the answer
+	WriteP50, WriteP99                   time.Duration // of this member's writes, from the call to its return
 	CommitP50, CommitP99                 time.Duration // of batches proposed as the leader, until applied here
 	ApplyP50, ApplyP99                   time.Duration // of batches, of whatever member, in the state machine
 	LogBytes                             int64
@@ -165,7 +165,7 @@ func (m *Member) Stats() Stats {
 	return st
 }
 
-// Role returns what this member is now.
+// Role returns this member's current role.
 func (m *Member) Role() Role { return m.RoleInfo().Role }
 
 // RoleInfo returns the role, the term and the leader that this member knows.
@@ -208,7 +208,7 @@ func publicRole(i ensemble.RoleInfo) RoleInfo { return RoleInfo{Role(i.Role), i.
 
 // Ready returns once a leader is known, and this member has applied everything
 // that was committed when it asked. An error says why it stopped waiting: ctx
-// has ended, or the member has.
+// is done, or the member has stopped.
 func (m *Member) Ready(ctx context.Context) error {
 	if ctx == nil {
 		return badContext("ready")
@@ -255,9 +255,8 @@ func (c *counters) summarize(st *Stats) {
 	})
 }
 
-// Summary sums up measurements of one quantity: how long something took, how
-// large it was, how many there were. Quantiles may be up to 25% too low.
-// Without measurements everything is 0.
+// Summary summarizes measurements of one quantity, such as a latency or a size.
+// Quantiles may be up to 25% too low. Without measurements everything is 0.
 type Summary[T ~int64] struct {
 	Count               int64
 	Sum, Min, Max       T
@@ -280,8 +279,8 @@ func (r *Recorder[T]) Last() T { return r.r.Last() }
 // in one field and not yet in another.
 func (r *Recorder[T]) Summary() Summary[T] { return Summary[T](r.r.Summary()) }
 
-// Health says how the member is, for an orchestrator that decides whether to
-// restart its process, and whether to send it requests.
+// Health is the member's liveness and readiness, for an orchestrator that
+// decides whether to restart its process, and whether to send it requests.
 type Health struct {
 	Live  error // why to restart the process; nil while that would not help. Other members have no part in it
 	Ready error // why to send requests elsewhere for now; nil while this member serves them
@@ -290,11 +289,11 @@ type Health struct {
 // healthTime bounds what Health asks of others.
 const healthTime = time.Second
 
-// Health returns how the member is. It is not live if it has stopped by itself,
-// for example because of a disk error. A member that was closed or removed is
-// live. It is ready if it knows a leader, has caught up since it was opened,
-// and is not shutting down. After the start Health asks the leader once, for at
-// most a second, and after that it sends no message.
+// Health returns the member's liveness and readiness. It is not live if it has
+// stopped by itself, for example because of a disk error. A member that was
+// closed or removed is live. It is ready if it knows a leader, has caught up
+// since it was opened, and is not shutting down. After the start Health asks
+// the leader once, for at most a second, and after that it sends no message.
 func (m *Member) Health(ctx context.Context) (h Health) {
 	if ctx == nil {
 		return Health{Ready: badContext("health")}
@@ -327,7 +326,7 @@ func (m *Member) checkReady(ctx context.Context) error {
 	return nil
 }
 
-// WriteTimes returns how long writes of this member took, from the call to the answer.
+// WriteTimes returns how long writes of this member took, from the call to its return.
 func (m *Member) WriteTimes() Summary[time.Duration] {
 	return Summary[time.Duration](m.stats.Latency.Summary())
 }

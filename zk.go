@@ -38,7 +38,7 @@ type Member struct {
 }
 
 // Open starts a member, with the state that it finds in Dir. It does not wait
-// for a quorum: Ready does that. ctx limits only Open itself. Errors:
+// for a quorum: Ready does that. ctx bounds only Open itself. Errors:
 // ErrBadArguments, ErrLocked if the directory is in use, or a copy of it,
 // ErrDataInconsistency if its files are damaged, ErrUnimplemented if a newer
 // release has written them, and what the disk or the network reports.
@@ -191,7 +191,7 @@ func (m *Member) Err() error { return public(m.ensemble.Life.Failure()) }
 // running returns the error of a call on a member that has stopped.
 func (m *Member) running(op string) error { return public(m.ensemble.Life.Running(op)) }
 
-// NewSession opens a session of its own. This is a write: it returns once the
+// NewSession opens a separate session. This is a write: it returns once the
 // ensemble knows the session. Most programs use the shared one, which Session
 // returns.
 func (m *Member) NewSession(ctx context.Context, cfg SessionConfig) (*Session, error) {
@@ -337,7 +337,7 @@ func (m *Member) Compact(ctx context.Context) error {
 
 // AddMember adds a member that runs with Config.Join at p.Addr. It is an
 // observer at first. If p.Voter is set, it becomes a voter once it is up to
-// date. You can call AddMember on any member, and again. It refuses a voter
+// date. AddMember is idempotent, and works on any member. It refuses a voter
 // that cannot be reached, because that would cost quorum. A member that was
 // removed needs an empty directory to come back. Errors: ErrNotMember,
 // ErrReconfigInProgress, ErrNoQuorumForConfig, ErrWiped, ErrClusterMismatch if
@@ -461,11 +461,11 @@ func (m *Member) checkAdminCall(ctx context.Context, op string, ok bool, problem
 const closeBound = 5 * time.Second
 
 // Close stops the member at once, as a crash would, but leaves nothing behind:
-// callers get their answers, watches end, goroutines and files are gone. It
-// returns within 5 s. If a system call on the store hangs for longer, it
-// returns ErrStalled, touches nothing afterwards, and the directory stays
-// locked. You may close twice. To leave the others without a pause, call
-// Shutdown instead.
+// pending calls return, watches end, goroutines and files are gone. It returns
+// within 5 s. If a system call on the store hangs for longer, it returns
+// ErrStalled, touches nothing afterwards, and the directory stays locked. It is
+// idempotent. Its locks stay held until its sessions expire, or it restarts.
+// For a graceful stop, call Shutdown instead.
 func (m *Member) Close() error {
 	go m.shutdown()
 	select {

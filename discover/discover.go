@@ -19,7 +19,7 @@ import (
 // Func returns the addresses of all instances, each as "host:port". It may
 // leave out the caller's own. The member calls it again and again until it
 // belongs to an ensemble, and the leader once a minute. It should return within
-// 5 seconds, because ctx ends then.
+// 5 seconds, because ctx is done then.
 type Func func(ctx context.Context) ([]string, error)
 
 // Gathering is called by package zk.

@@ -16,8 +16,8 @@ import (
 // ZooKeeper's recipes.
 //
 // Cost: one write to set it, with a local read if it is up already, and one to
-// lift it. Wait takes one round of messages, so that it sees a barrier that was
-// set anywhere before the call, and one local watch. Lifting wakes all waiters.
+// lift it. Wait takes one round trip, so that it sees a barrier that was set
+// anywhere before the call, and one local watch. Lifting wakes all waiters.
 //
 // A barrier has no owner: any call of Lift lifts it. Unless it is Ephemeral, it
 // outlives the process that set it. It does not stop callers that have already
@@ -63,7 +63,7 @@ func (b *Barrier) Lift(ctx context.Context) error {
 }
 
 // Wait returns nil once the barrier was down at some moment after the call
-// began, even if it has been set again since . If there are znodes below the
+// began, even if it has been set again since. If there are znodes below the
 // barrier, Lift fails, and the log says so once. Errors: ctx's, and that of a
 // *zk.Session if it ends.
 func (b *Barrier) Wait(ctx context.Context) error {
@@ -96,7 +96,7 @@ func (b *Barrier) wait(ctx context.Context, s *zk.Session) error {
 }
 
 // Do sets the barrier, calls fn, and lifts the barrier, even if fn panics or
-// ctx has ended. For the last step it waits at most 10 s. The error joins those
+// ctx is done. For the last step it waits at most 10 s. The error joins those
 // of fn and of Lift. It also lifts a barrier that was up before. If the process
 // may die in fn, set Ephemeral.
 func (b *Barrier) Do(ctx context.Context, fn func(ctx context.Context) error) (err error) {

@@ -13,15 +13,16 @@ import (
 	"github.com/zk/zk"
 )
 
-// DoubleBarrier lets its members begin together and end together, in rounds.
+// DoubleBarrier lets its members start and finish together, in rounds.
 //
 // Layout: PATH/UUID, ephemeral, for each member, and PATH/ready, persistent,
-// for the round that is under way. The data of ready says who began the round.
-// Children that no session owns are not members. This is the layout of Curator,
-// kazoo and ZooKeeper's recipes, but ready is never counted as a member , and a
-// member that arrives while there is a ready belongs to the next round.
-// Programs of all three can take part. They do not tell rounds apart, so with
-// them no member may enter the next round before all have left the last one.
+// for the round that is in progress. The data of ready says who began the
+// round. Children that no session owns are not members. This is the layout of
+// Curator, kazoo and ZooKeeper's recipes, but ready is never counted as a
+// member, and a member that arrives while there is a ready belongs to the next
+// round. Programs of all three can take part. They do not tell rounds apart, so
+// with them no member may enter the next round before all have left the last
+// one.
 //
 // Cost of a round of n: n+1 writes to enter, and n to leave. All members are
 // woken once when the round begins, and once when it has ended. The member with
@@ -34,7 +35,7 @@ type DoubleBarrier struct {
 	Size    int    // members of a round, at least 1
 	Data    []byte // of the members' znodes; default: the member's id and the session's
 
-	// AllowLate lets in members that come while a round is under way, as Curator
+	// AllowLate lets in members that come while a round is in progress, as Curator
 	// does. The round then ends when they have left too. It must be the same for
 	// all members.
 	AllowLate bool
@@ -67,7 +68,7 @@ type Membership struct {
 
 // Enter returns once Size members were there at one moment. Errors: ctx's; the
 // session's if it ends; ErrBroken if another client deletes the member's znode.
-// Whatever the error is, no member is left behind.
+// On any error, no member is left behind.
 //
 // If Enter gives up, its znode is deleted after it has returned. Until that is
 // applied the znode counts. A round that begins in that time takes it for a
@@ -412,9 +413,9 @@ func (b *DoubleBarrier) admit(ctx context.Context, c *contender, round zk.Token)
 }
 
 // Leave gives up the membership, and returns once all members of the round have
-// left or are gone. If ctx ends first, or the membership is lost, it returns
+// left or are gone. If ctx is done first, or the membership is lost, it returns
 // that error. The member has still left, and does not hold up the others. Call
-// Leave again to go on waiting for the others. Once it has returned nil, or
+// Leave again to keep waiting for the others. Once it has returned nil, or
 // after Release, the error is ErrReleased. If there are several calls at the
 // same time, one leaves, and the others wait for it.
 func (m *Membership) Leave(ctx context.Context) error {
@@ -510,10 +511,10 @@ func (m *Membership) removeMember(ctx context.Context) error {
 	return nil
 }
 
-// Do enters, calls fn, and leaves, even if fn panics. fn's context ends when
-// the membership is lost, or when ctx does. The error joins those of fn and
-// Leave, and ErrLost if the membership was lost before fn returned. Once ctx
-// has ended, Leave waits for the others for at most the session's timeout.
+// Do enters, calls fn, and leaves, even if fn panics. fn's context is canceled
+// when the membership is lost, or when ctx is done. The error joins those of fn
+// and Leave, and ErrLost if the membership was lost before fn returned. Once
+// ctx is done, Leave waits for the others for at most the session's timeout.
 func (b *DoubleBarrier) Do(ctx context.Context, fn func(context.Context) error) error {
 	if fn == nil {
 		return badArgument("enter", b.Path, "nil function")

@@ -108,8 +108,8 @@ type Change struct {
 // Start fills the cache, and returns when that is done. If the root does not
 // exist, the cache is empty until it is created. From then on the cache follows
 // the tree on a goroutine of its own, until Close. If Session is a *zk.Session,
-// it also ends with that; a *zk.Member opens another one. ctx limits only
-// Start. If it ends first, the cache goes on, and you can call Start again.
+// it also ends with that; a *zk.Member opens another one. ctx bounds only
+// Start. If it ends first, the cache continues, and you can call Start again.
 // Errors: ctx's, zk.ErrClosed after Close, and the reason why the cache could
 // not be filled.
 func (c *Cache) Start(ctx context.Context) error {

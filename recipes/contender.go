@@ -22,7 +22,7 @@ type contender struct {
 }
 
 // createContender runs a transaction whose last operation creates the
-// contender's znode. If it returns an error, no znode remains: if ctx ends
+// contender's znode. If it returns an error, no znode remains: if ctx is done
 // before the outcome is known, a znode that is created late is deleted at once
 // (E10).
 func createContender(ctx context.Context, s *zk.Session, steps ...zk.Op) (*contender, error) {
@@ -155,7 +155,7 @@ type wakeup struct {
 // awaitCondition calls check until it reports done, and again whenever c's
 // znode changes or check's wakeup fires. The watches that check sets on its
 // context end before the next call. The error is check's, or says that the
-// znode, the session or ctx has ended.
+// znode, the session or ctx is done.
 func (c *contender) awaitCondition(
 	ctx context.Context, check func(watching context.Context) (done bool, w wakeup, err error),
 ) error {

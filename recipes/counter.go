@@ -14,8 +14,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// Counter is a number that all members share: a sequence of ids, a total, a
-// version.
+// Counter is an atomic counter that all members share: a sequence of ids, a
+// total, a version.
 //
 // Layout: the znode PATH itself, with data as Encoding says: that of Curator's
 // DistributedAtomicLong by default, of its SharedCount and
@@ -25,14 +25,13 @@ import (
 // Cost: Get is a local read. All calls of Add that wait on one Counter at the
 // same time are one write. So share a Counter among the goroutines of a
 // process, and only processes compete. Set and CompareAndSwap are one write
-// each. A CompareAndSwap that does not swap is one round of messages. A
-// conflict costs one more write. Watch is one local watch, of data and
-// children, which zk.Stats counts as two.
+// each. A CompareAndSwap that does not swap is one round trip. A conflict costs
+// one more write. Watch is one local watch, of data and children, which
+// zk.Stats counts as two.
 //
 // Every change takes effect once, whatever happens to leaders meanwhile. If the
-// context of a call ends, the change may have taken effect: zk.MaybeApplied
-// tells you. Add is fine for things that happen a few times a day. To number
-// things that happen a thousand times a second, take a Block.
+// context of a call is canceled, the change may have taken effect:
+// zk.MaybeApplied reports that. To generate ids at a high rate, take a Block.
 type Counter struct {
 	_ noCopy
 
@@ -132,9 +131,9 @@ func (c *Counter) overflow(v, delta int64) error {
 	return fmt.Errorf("%w: %d%+d at %s does not fit into %v", ErrOverflow, v, delta, c.Path, c.Encoding)
 }
 
-// Get returns the value that this member knows, which may be behind that of
-// others. Without a znode it returns Initial. Errors: *DecodeError for the
-// stored data, and those of every read.
+// Get returns the value that this member knows, which may be stale. Without a
+// znode it returns Initial. Errors: *DecodeError for the stored data, and those
+// of every read.
 func (c *Counter) Get(ctx context.Context) (int64, error) {
 	s, err := c.begin(ctx, "get counter")
 	if err != nil {
@@ -202,7 +201,7 @@ func (c *Counter) Add(ctx context.Context, delta int64) (before, after int64, er
 // Watch yields the value, and yields it again after it has changed, as
 // Value.Watch does. You only get the newest value, and Initial while there is
 // no znode. If the stored data cannot be decoded, it yields a *DecodeError and
-// goes on. It ends as Value.Watch does.
+// continues. It ends as Value.Watch does.
 func (c *Counter) Watch(ctx context.Context) iter.Seq2[int64, error] {
 	return watchDecoded(ctx, c.Session, "watch counter", c.Path, c.decode)
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// Election chooses one of many candidates to lead: the one that came first, for
-// as long as it can.
+// Election provides leader election: the earliest candidate leads until it
+// resigns or loses its session.
 //
 // Layout: PATH/_c_UUID-latch-SEQ, ephemeral, with the candidate's value as its
 // data. PATH is a container, created with the first candidate and reaped after
@@ -28,10 +28,11 @@ import (
 // reads are local. A candidate has two local watches and is woken once. An
 // observer has one watch.
 //
-// If a leader is paused for longer than its lease, it goes on until it checks.
-// So write to the tree in transactions with Leadership.Guard, and send
-// Leadership.Token with everything else. Neither an election of the ensemble's
-// own leader nor any disturbance shorter than the lease changes who leads.
+// If a leader is paused for longer than its lease, it keeps working until it
+// checks. So write to the tree through Leadership.Fenced, and send
+// Leadership.Token with everything else. A failover of the ensemble's Raft
+// leader does not change who leads, and neither does an outage shorter than the
+// lease.
 type Election struct {
 	_ noCopy
 
@@ -92,8 +93,8 @@ type Leadership struct{ *Held }
 // Campaign becomes a candidate, and waits to lead. Observers see value. Errors:
 // ctx's; zk.ErrSessionExpired, at once, if the session ends; ErrBroken if
 // another client deletes the candidate's znode; zk.ErrBadArguments for a value
-// that looks like the mark of Revoke; and those of every write. Whatever the
-// error is, no candidate is left behind.
+// that looks like the mark of Revoke; and those of every write. On any error,
+// no candidate is left behind.
 func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, error) {
 	s, err := session(ctx, e.Session, "campaign", e.Path)
 	if err != nil {
@@ -135,22 +136,22 @@ func (l *Leadership) Proclaim(ctx context.Context, value []byte) error {
 }
 
 // Resign gives up the leadership, as Release does. In Run just return from
-// lead. Its context ends with the leadership, and a Resign with that context
-// would end too.
+// lead. Its context is canceled with the leadership, and a Resign with that
+// context would end too.
 func (l *Leadership) Resign(ctx context.Context) error { return l.Release(ctx) }
 
 // Run campaigns, and calls lead when elected. When the leadership is lost, or
 // lead returns nil, it campaigns again, in the second case after Rest. lead's
-// context ends when the leadership is lost, or when ctx does. lead never runs
-// twice at the same time. When it returns, with whatever result, or panics, Run
-// gives up the leadership. Use Run with a *zk.Member: it then campaigns again
-// on the next session after an expiry. It also does so if an operator has
-// deleted its znode.
+// context is canceled when the leadership is lost, or when ctx is done. lead
+// never runs twice at the same time. When it returns, with whatever result, or
+// panics, Run gives up the leadership. Use Run with a *zk.Member: it then
+// campaigns again on the next session after an expiry. It also does so if an
+// operator has deleted its znode.
 //
-// It returns ctx's error when ctx ends. It returns an error of lead, unless the
-// leadership was lost and the error comes from that. And it returns an error of
-// Campaign, unless that is the end of a session or ErrBroken. No candidate is
-// left behind.
+// It returns ctx's error when ctx is done. It returns an error of lead, unless
+// the leadership was lost and the error comes from that. And it returns an
+// error of Campaign, unless that is the end of a session or ErrBroken. No
+// candidate is left behind.
 func (e *Election) Run(ctx context.Context, value []byte, lead func(ctx context.Context, l *Leadership) error) error {
 	if lead == nil {
 		return badArgument("run", e.Path, "nil function")
@@ -256,9 +257,9 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 
 // Candidates lists the candidates, the leader first. Data is the value with
 // which they campaigned, or which they have proclaimed. It shows what this
-// member knows, and may or may not show those who come or go meanwhile. It
-// costs no message, but time and memory grow with the number of candidates. If
-// you only need the leader, call Leader. Errors: those of every read.
+// member knows, and may or may not reflect concurrent changes. It costs no
+// message, but time and memory grow with the number of candidates. If you only
+// need the leader, call Leader. Errors: those of every read.
 func (e *Election) Candidates(ctx context.Context) ([]Contender, error) {
 	s, err := session(ctx, e.Session, "candidates", e.Path)
 	if err != nil {
@@ -269,8 +270,8 @@ func (e *Election) Candidates(ctx context.Context) ([]Contender, error) {
 
 // Observe yields the leader, and then every change of the leader or its value.
 // Token is 0 if there is no leader. A slow consumer skips leaders, and never
-// falls behind. Tokens never go back. It ends with ctx, and with an error of
-// reading. It ends with the session only if the election was made with a
+// falls behind. Tokens never go back. It stops when ctx is done, or on a read
+// error. It stops with the session only if the election was made with a
 // *zk.Session; a *zk.Member opens another one.
 func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {

@@ -69,10 +69,10 @@ func contextError(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", err, cause)
 }
 
-// Ended reports whether err only says that ctx has ended, as a loop does when
-// its program is told to stop. There is nothing to log then. This includes
-// errors which add that the call was still waiting for another holder, or for a
-// quorum. It is false for nil.
+// Ended reports whether err only says that ctx is done, as in a graceful
+// shutdown. There is nothing to log then. This includes errors which add that
+// the call was still waiting for another holder, or for a quorum. It is false
+// for nil.
 func Ended(ctx context.Context, err error) bool {
 	return ctx != nil && ctx.Err() != nil && errors.Is(err, ctx.Err()) && !hasOtherCause(err, context.Cause(ctx))
 }

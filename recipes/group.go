@@ -17,8 +17,8 @@ import (
 // the Partitioner uses it too.
 const Shallow Layout = 65
 
-// Group shows who is there: each member shows itself, with some data, and all
-// see all.
+// Group provides group membership: each member publishes some data, and can
+// list and watch the others.
 //
 // Layout: PATH/ID, ephemeral, with the member's data, as in Curator's
 // GroupMember. With Kazoo it is PATH/HEX__party__, with the id as its data, as
@@ -32,7 +32,7 @@ const Shallow Layout = 65
 //
 // A member that has crashed is listed until its session times out. One that
 // comes back may be seen to go and come. You see what this member of the
-// ensemble knows, which may be behind others.
+// ensemble knows, which may be stale.
 type Group struct {
 	_ noCopy
 
@@ -128,8 +128,8 @@ func (g *Group) Join(ctx context.Context, id string, data []byte) (*Presence, er
 	return p, nil
 }
 
-// Members returns who is there, sorted by id, all as of one zxid. This is what
-// this member of the ensemble knows, which may be behind others. It leaves out
+// Members returns the group's members, sorted by id, all as of one zxid. This
+// is what this member of the ensemble knows, which may be stale. It leaves out
 // members whose znode the session may not read. If there is no directory, the
 // group is empty. It costs no message, but time and memory grow with the group.
 // To follow a large group, use Watch. Errors: those of every read.
@@ -142,10 +142,10 @@ func (g *Group) Members(ctx context.Context) ([]Member, error) {
 	return g.members(list), err
 }
 
-// Watch yields who is there, and yields it again after a member has joined,
-// left or changed its data. You only get the newest state. It ends with ctx,
-// and with an error of reading. It ends with the session only if the group was
-// made with a *zk.Session.
+// Watch yields the group's members, and yields it again after a member has
+// joined, left or changed its data. You only get the newest state. It stops
+// when ctx is done, or on a read error. It stops with the session only if the
+// group was made with a *zk.Session.
 func (g *Group) Watch(ctx context.Context) iter.Seq2[[]Member, error] {
 	return func(yield func([]Member, error) bool) {
 		for list, err := range watchDirectory(ctx, g.Session, "watch group", g.Path) {
@@ -157,11 +157,11 @@ func (g *Group) Watch(ctx context.Context) iter.Seq2[[]Member, error] {
 }
 
 // Settled waits until no member has joined or left for the time quiet, by the
-// local clock, and then returns who is there. It does not wait if quiet is 0 or
-// less. Changed data does not count. If members keep coming and going, it goes
-// on waiting until ctx ends. It is kazoo's PatientChildrenWatch. It costs no
-// message, but one local watch, and a goroutine while it waits. Errors: ctx's,
-// and those of every read.
+// local clock, and then returns the group's members. It does not wait if quiet
+// is 0 or less. Changed data does not count. If members keep coming and going,
+// it keeps waiting until ctx is done. It is kazoo's PatientChildrenWatch. It
+// costs no message, but one local watch, and a goroutine while it waits.
+// Errors: ctx's, and those of every read.
 func (g *Group) Settled(ctx context.Context, quiet time.Duration) ([]Member, error) {
 	if _, err := session(ctx, g.Session, "settled", g.Path); err != nil {
 		return nil, err

@@ -180,9 +180,9 @@ func (h *Held) Err() error {
 // Valid reports whether you still hold it. It only looks at the local clock and lease, without I/O.
 func (h *Held) Valid() bool { return h.Err() == nil }
 
-// Token returns the zxid of the grant's znode. It strictly increases from one
-// holder of a path to the next, for ever. Send it along with everything that
-// you do outside the tree.
+// Token returns the fencing token, which is the zxid of the grant's znode. It
+// strictly increases from one holder of a path to the next, forever. Send it
+// along with everything that you do outside the tree.
 func (h *Held) Token() zk.Token { return h.grant.fence }
 
 // Session returns the session of the Held. Use Guard in its transactions.
@@ -191,15 +191,16 @@ func (h *Held) Session() *zk.Session { return h.grant.s }
 // Path returns the znode of the Held, or the first one if it has several.
 func (h *Held) Path() string { return h.grant.path }
 
-// Guard returns a step that makes a transaction fail with zk.ErrGuard if the
-// znode at Path is gone, or another one has taken its place. Put it first. Use
-// it with Session, or with a session of the same prefix. A Held from LockAll or
-// Semaphore.AcquireN has several znodes, and Guards returns a step for each.
+// Guard returns a precondition that makes a transaction fail with zk.ErrGuard
+// if the znode at Path is gone, or another one has taken its place. Put it
+// first. Use it with Session, or with a session of the same prefix. A Held from
+// LockAll or Semaphore.AcquireN has several znodes, and Guards returns a
+// precondition for each.
 func (h *Held) Guard() zk.Op { return h.grant.guard() }
 
-// Guards returns the steps that make a transaction fail with zk.ErrGuard unless
-// all znodes of the Held still exist: Guard, and more of its kind if there are
-// more znodes.
+// Guards returns the preconditions that make a transaction fail with
+// zk.ErrGuard unless all znodes of the Held still exist: Guard, and more of its
+// kind if there are more znodes.
 func (h *Held) Guards() []zk.Op { return h.grant.guards() }
 
 // Fenced returns the session with a check of the Held in every write. Create,
@@ -216,7 +217,7 @@ func (h *Held) Guards() []zk.Op { return h.grant.guards() }
 // through it. If you take a lock through it, the Fenced of that lock checks
 // both. Its Close does nothing.
 //
-// Cost: one more step in each write for each znode of the Held, and no message.
+// Cost: one more operation in each write for each znode of the Held, and no message.
 func (h *Held) Fenced() *zk.Session {
 	r := h.grant
 	return r.s.Guarded(func(refused bool) error {
@@ -232,11 +233,11 @@ func (h *Held) Fenced() *zk.Session {
 // its target is missing, and create it.
 var errDeleted = fmt.Errorf("%w: its znode was deleted", ErrLost)
 
-// Verify asks the leader whether you still hold it, in one round of messages.
-// So it notices that the znode was deleted even if this member does not know it
-// yet. It returns nil, the error of Err, or that of the read. The answer was
-// true at some time after the call began. Only a guard can tell you at the
-// moment of a write.
+// Verify asks the leader whether you still hold it, in one round trip. So it
+// notices that the znode was deleted even if this member does not know it yet.
+// It returns nil, the error of Err, or that of the read. The answer was true at
+// some time after the call began. Only a guard can tell you at the moment of a
+// write.
 func (h *Held) Verify(ctx context.Context) error {
 	if err := checkContext(ctx, "verify", h.grant.path); err != nil {
 		return err
@@ -333,9 +334,9 @@ func (h *Held) Retain() *Held {
 
 // Release ends the Held: first here, at once, and then in the ensemble. It
 // returns nil when the znode or the session is gone, even if that was long ago.
-// It deletes only the znode that it has created itself. If ctx ends first, it
-// returns ctx's error, and the deletion goes on. Call Release again to wait for
-// it. After Retain only the last release counts.
+// It deletes only the znode that it has created itself. If ctx is done first,
+// it returns ctx's error, and the deletion continues. Call Release again to
+// wait for it. After Retain only the last release counts.
 func (h *Held) Release(ctx context.Context) error {
 	if ctx == nil {
 		return badArgument("release", h.grant.path, "nil context")
@@ -464,9 +465,9 @@ func Do[R Right](
 	return h.do(ctx, func(ctx context.Context) error { return fn(ctx, right) }, h.Release)
 }
 
-// Close is Release for callers whose context has ended, as when the program is
-// told to stop: defer h.Close(). It waits for at most the session's timeout.
-// You may close twice.
+// Close is Release for callers whose context is already done, as in a graceful
+// shutdown: defer h.Close(). It waits for at most the session's timeout. It is
+// idempotent.
 func (h *Held) Close() error { return withTimeout(h.grant.s.Timeout(), h.Release) }
 
 // closeTimeout bounds a Close that has neither a context nor a session timeout.

@@ -10,8 +10,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// Latch blocks all waiters until something has happened a number of times, in
-// any process.
+// Latch is a count-down latch. It blocks all waiters until something has
+// happened a number of times, in any process.
 //
 // Layout: the znode PATH itself, with the remaining count as decimal text. If
 // the text begins with a +, the znode's version is the number of counts so far,
@@ -20,8 +20,8 @@ import (
 // is a wait queue that CountDown uses after conflicts, and otherwise empty.
 //
 // Cost: CountDown is one write, and one more for each conflict with others.
-// Wait is one round of messages, one local watch, which zk.Stats counts as two,
-// and a write if the latch is new. Each count wakes all waiters.
+// Wait is one round trip, one local watch, which zk.Stats counts as two, and a
+// write if the latch is new. Each count wakes all waiters.
 //
 // A latch cannot tell who has counted. If a process dies before it has counted,
 // the waiters stay blocked. If it does its work again, it counts again. If that

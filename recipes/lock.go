@@ -12,8 +12,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// Lock is a mutual exclusion lock on a path. Contenders get it in the order in
-// which they came.
+// Lock is a distributed mutual exclusion lock on a path. It is fair: contenders
+// get it in arrival order.
 //
 // Layout: PATH/_c_UUID-lock-SEQ, ephemeral. PATH is a container, created with
 // the first contender and reaped after the last. Programs that use Curator's
@@ -23,13 +23,12 @@ import (
 //
 // Cost: one write to acquire and one to release. All reads are local. A waiter
 // has two local watches and is woken once. A TryAcquire of a busy lock costs
-// one round of messages and no write.
+// one round trip and no write.
 //
-// Goroutines have no identity: a second Acquire waits for the first, even on
-// the same goroutine. Pass the Held on, or use Held.Retain. If a holder is
-// paused for longer than its lease, it goes on until it checks. So write to the
-// tree in transactions with Held.Guard, and send Held.Token with everything
-// else.
+// It is not reentrant: a second Acquire waits for the first, even on the same
+// goroutine. Pass the Held on, or use Held.Retain. If a holder is paused for
+// longer than its lease, it keeps working until it checks. So write to the tree
+// through Held.Fenced, and send Held.Token with everything else.
 type Lock struct {
 	_ noCopy
 
@@ -39,7 +38,7 @@ type Lock struct {
 	Layout  Layout
 
 	// Grace keeps the lock closed for a while if its holder vanishes without a
-	// release, so that requests of the dead holder can still arrive. Others call
+	// release, so that requests of the dead holder can still arrive. Consul calls
 	// it lock-delay. 0 means none. It begins when a contender sees that the holder
 	// is gone, however late that is, and lasts as long as the dead holder has
 	// asked for. It costs one more write for each grant, and while the lock is
@@ -57,10 +56,9 @@ func NewLock(s zk.SessionSource, path string) *Lock { return &Lock{Session: s, P
 // the lock all the time, and with zk.ErrSuspended or zk.ErrUnavailable if there
 // was no quorum; zk.ErrSessionExpired, at once, if the session ends; ErrBroken
 // if another client deletes the contender's znode; ErrMismatch if the first
-// contender is a znode that no session owns, because it would stay for ever;
-// and those of every write. Whatever the error is, nothing is left in the wait
-// queue. While the session is suspended, it keeps its place, but does not get
-// the lock.
+// contender is a znode that no session owns, because it would stay forever; and
+// those of every write. On any error, nothing is left in the wait queue. While
+// the session is suspended, it keeps its place, but does not get the lock.
 func (l *Lock) Acquire(ctx context.Context) (_ *Held, err error) {
 	s, err := l.session(ctx, "lock")
 	if err != nil {
@@ -161,10 +159,10 @@ func (l *Lock) TryAcquire(ctx context.Context) (*Held, error) {
 }
 
 // Do acquires the lock, calls fn, and releases the lock, even if fn panics.
-// fn's context ends when the lock is lost, or when ctx does. The error joins
-// those of fn and of the release, and ErrLost if the lock was lost before fn
-// returned. The release waits for at most the session's timeout. After that the
-// znode is deleted in the background.
+// fn's context is canceled when the lock is lost, or when ctx is done. The
+// error joins those of fn and of the release, and ErrLost if the lock was lost
+// before fn returned. The release waits for at most the session's timeout.
+// After that the znode is deleted in the background.
 func (l *Lock) Do(ctx context.Context, fn func(ctx context.Context, h *Held) error) error {
 	if fn == nil {
 		return badArgument("lock", l.Path, "nil function")
@@ -179,9 +177,9 @@ func (l *Lock) Do(ctx context.Context, fn func(ctx context.Context, h *Held) err
 // Contenders lists the wait queue, the holder first. If it is empty, the lock
 // is free, unless a Lock.Grace is not over. It is for operators, and for Revoke
 // and Lock.Break, but not for deciding who may do something. It shows what this
-// member knows, may or may not show those who come or go meanwhile, and may be
-// out of date when it returns. It costs no message, write or watch, but time
-// and memory grow with the queue, so do not call it in a loop. Errors: those of
+// member knows, may or may not reflect concurrent changes, and may be out of
+// date when it returns. It costs no message, write or watch, but time and
+// memory grow with the queue, so do not call it in a loop. Errors: those of
 // every read.
 func (l *Lock) Contenders(ctx context.Context) ([]Contender, error) {
 	s, err := session(ctx, l.Session, "contenders", l.Path)
@@ -191,12 +189,12 @@ func (l *Lock) Contenders(ctx context.Context) ([]Contender, error) {
 	return contenders(ctx, s, l.Path, lockKind.contends)
 }
 
-// Break deletes a contender's znode, and only that one. It is for operators. If
-// it is the holder's znode, the next contender gets the lock. Until the
-// holder's member has applied the deletion, only tokens and guards keep the two
-// apart. It costs one write, and returns nil if the znode is already gone. Only
-// Path and Token of c count. Errors: those of every write. To ask first, see
-// Revoke.
+// Break is a force release, for operators. It deletes a contender's znode, and
+// only that one. If it is the holder's znode, the next contender gets the lock.
+// Until the holder's member has applied the deletion, only tokens and guards
+// keep the two apart. It costs one write, and returns nil if the znode is
+// already gone. Only Path and Token of c count. Errors: those of every write.
+// To ask first, see Revoke.
 func (l *Lock) Break(ctx context.Context, c Contender) error {
 	err := onSession(ctx, l.Session, "break", c.Path, func(s *zk.Session) error {
 		_, err := s.Txn(ctx, deleteOps(c.Path, c.Token, zk.AnyVersion)...)
@@ -211,7 +209,7 @@ func (l *Lock) Break(ctx context.Context, c Contender) error {
 // Revoke asks a contender to release what it holds. Its Held.Revoked is closed
 // as soon as its member has applied that. This ends nothing by itself: a holder
 // that does not look at Revoked keeps what it has. A contender that still waits
-// hears of it when it becomes the holder. Contenders come from Lock.Contenders,
+// is notified when it becomes the holder. Contenders come from Lock.Contenders,
 // RWLock.Contenders, Semaphore.Holders and Election.Candidates. Only Path and
 // Token of c count, so a later contender with the same name is not asked.
 //
@@ -225,10 +223,10 @@ func (l *Lock) Break(ctx context.Context, c Contender) error {
 // Cost: one write. A holder that has called Revoked has one local watch and one
 // goroutine for each znode of its Held.
 //
-// You cannot take it back, and you do not learn whether the holder obeys.
-// Lock.Break uses force. Do not use Revoke on a TimedLease: the data of its
-// znode is the lease itself, so the holder would lose it (ErrLost, ErrMismatch)
-// instead of being asked.
+// The request cannot be withdrawn, and you do not learn whether the holder
+// complies. Lock.Break uses force. Do not use Revoke on a TimedLease: the data
+// of its znode is the lease itself, so the holder would lose it (ErrLost,
+// ErrMismatch) instead of being asked.
 //
 // It returns nil if that znode is already gone. Errors: those of every write.
 // If zk.MaybeApplied is true, the holder may have been asked, and asking again

@@ -29,8 +29,8 @@ import (
 //
 // Cost: one write to acquire and one to release, however many paths there are,
 // and one wake-up on each path. While it waits it has a goroutine for each
-// path. Errors are those of Lock.Acquire. Whatever the error is, nothing is
-// left in any wait queue.
+// path. Errors are those of Lock.Acquire. On any error, nothing is left in any
+// wait queue.
 func LockAll(ctx context.Context, src zk.SessionSource, paths ...string) (_ *Held, err error) {
 	if len(paths) == 0 {
 		return nil, badArgument("lock all", "", "no paths")

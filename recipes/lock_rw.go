@@ -29,14 +29,14 @@ import (
 // Cost: one write to acquire, to release and to downgrade. All reads are local.
 // A waiter has two local watches. A writer's release wakes the readers up to
 // the next writer, who may all go in. Every other release wakes one contender
-// at most. A reader passes over the readers before it one by one, in memory.
+// at most. A reader skips the readers before it one by one, in memory.
 //
 // A read lock cannot become a write lock, because two readers who both wanted
-// that would wait for each other for ever. Release the read lock, acquire the
-// write lock, and read again, since another writer may have come in between. As
-// with Lock, goroutines have no identity: if you call Lock while you hold a
-// read lock, you wait for yourself. A Lock and an RWLock on the same path do
-// not see each other.
+// that would wait for each other forever. Release the read lock, acquire the
+// write lock, and read again, since another writer may have come in between.
+// Like Lock, it is not reentrant: if you call Lock while you hold a read lock,
+// you wait for yourself. A Lock and an RWLock on the same path do not see each
+// other.
 type RWLock struct {
 	_ noCopy
 
@@ -59,15 +59,14 @@ var (
 func NewRWLock(s zk.SessionSource, path string) *RWLock { return &RWLock{Session: s, Path: path} }
 
 // RLock waits for a read lock, until every writer that came earlier has left.
-// Errors are those of Lock.Acquire. Whatever the error is, nothing is left in
-// the wait queue.
+// Errors are those of Lock.Acquire. On any error, nothing is left in the wait
+// queue.
 func (l *RWLock) RLock(ctx context.Context) (*Held, error) {
 	return l.acquire(ctx, "read lock", readKind)
 }
 
 // Lock waits for the write lock, until every earlier contender has left. Errors
-// are those of Lock.Acquire. Whatever the error is, nothing is left in the wait
-// queue.
+// are those of Lock.Acquire. On any error, nothing is left in the wait queue.
 func (l *RWLock) Lock(ctx context.Context) (*Held, error) {
 	return l.acquire(ctx, "write lock", writeKind)
 }
@@ -204,9 +203,9 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 
 // Contenders lists the wait queue, in order. Holding is true for the writer or
 // the readers that need not wait. If the list is empty, the lock is free. It
-// shows what this member knows, and may or may not show those who come or go
-// meanwhile. It costs no message, but time and memory grow with the queue.
-// Errors: those of every read.
+// shows what this member knows, and may or may not reflect concurrent changes.
+// It costs no message, but time and memory grow with the queue. Errors: those
+// of every read.
 func (l *RWLock) Contenders(ctx context.Context) ([]Contender, error) {
 	s, err := session(ctx, l.Session, "contenders", l.Path)
 	if err != nil {

@@ -59,17 +59,17 @@ type stepRecord struct {
 	Sum  string `json:"sum"` // SHA-256 of the name and of what was done, in hex
 }
 
-// Migrate makes the steps that have not been made yet, in order. Each happens
-// once in the life of the tree, however many processes call Migrate. All
-// instances of a program call it when they start, and it returns once the tree
-// is as they need it. id is the path of the records.
+// Migrate applies the pending steps, in order. Each is applied once in the life
+// of the tree, however many processes call Migrate. All instances of a program
+// call it when they start, and it returns once the tree is as they need it. id
+// is the path of the records.
 //
 // Each step and its record are one transaction, under a lock that the
 // transaction checks. So a step happens as a whole and once, even if the
-// instance that makes it is stalled and another one goes on in its place. It
-// stays, even if a later step fails. The steps that have happened must be the
-// first ones of the list, with the same checksums. Otherwise nothing is done .
-// Add new steps at the end.
+// instance that applies it stalls and another one takes over. It stays, even if
+// a later step fails. The steps that have happened must be the first ones of
+// the list, with the same checksums. Otherwise nothing is done. Add new steps
+// at the end.
 //
 // Layout: ID is a container of persistent records meta-0000000000,
 // meta-0000000001, ..., and ID-lock is a Lock. The names are those of the

@@ -23,7 +23,7 @@ import (
 // Cost: Get and All take local reads, and Put one write. For everything else,
 // such as Update and Watch, use Value, which says what it costs.
 //
-// You read what this member knows, which may be behind others: see Value.
+// You read what this member knows, which may be stale: see Value.
 type Model[T any] struct {
 	Session  zk.SessionSource
 	Codec    Codec[T] // default: []byte and string as they are, everything else as JSON
@@ -150,8 +150,8 @@ type Item[T any] struct {
 
 // All yields every znode that fits the template, in byte order of names, as
 // they were at one zxid. If one cannot be decoded, it yields a *DecodeError for
-// it, and goes on with the others. It leaves out those that the session may not
-// read. It ends with any other error of reading. A model without a template has
+// it, and continues with the others. It leaves out those that the session may
+// not read. It ends with any other read error. A model without a template has
 // no end, so that is zk.ErrBadArguments.
 func (m Model[T]) All(ctx context.Context, opt ...zk.ReadOption) iter.Seq2[Item[T], error] {
 	return func(yield func(Item[T], error) bool) {

@@ -40,7 +40,7 @@ type Presence struct {
 	// Replace replaces a znode that is there already, even another session's, in
 	// one transaction. It only does so with a znode that is older than its own. If
 	// another process replaces its own later, it waits for that one to go, so that
-	// two do not replace each other for ever.
+	// two do not replace each other forever.
 	Replace bool
 
 	made      bool // by NewPresence
@@ -102,9 +102,9 @@ func (p *Presence) Published() <-chan bool {
 func (p *Presence) Err() error { return p.publisher.lastError() }
 
 // Stop deletes the znode, and only the one that this presence has created, and
-// never a parent. Once it has returned, nothing more is published. If ctx ends
-// first, it returns ctx's error, and the removal goes on. Call Stop again to
-// wait for it. You may stop a presence that has not started.
+// never a parent. Once it has returned, nothing more is published. If ctx is
+// done first, it returns ctx's error, and the removal continues. Call Stop
+// again to wait for it. You may stop a presence that has not started.
 func (p *Presence) Stop(ctx context.Context) error {
 	if ctx == nil {
 		return badArgument("stop presence", p.Path, "nil context")
@@ -112,7 +112,7 @@ func (p *Presence) Stop(ctx context.Context) error {
 	return p.publisher.finish(ctx, "stop presence")
 }
 
-// Close is Stop for callers whose context has ended. It waits for at most 10 s.
+// Close is Stop for callers whose context is already done. It waits for at most 10 s.
 func (p *Presence) Close() error { return withTimeout(closeTimeout, p.Stop) }
 
 // TTLPresence keeps a znode in the tree that does not belong to a session.
@@ -176,7 +176,7 @@ func (p *TTLPresence) Set(ctx context.Context, data []byte) error {
 func (p *TTLPresence) Err() error { return p.publisher.lastError() }
 
 // Stop no longer keeps the znode, which stays until its time to live is over.
-// If a write is under way, Stop waits for it, as Presence.Stop does.
+// If a write is in progress, Stop waits for it, as Presence.Stop does.
 func (p *TTLPresence) Stop(ctx context.Context) error {
 	if ctx == nil {
 		return badArgument("stop presence", p.Path, "nil context")
@@ -184,5 +184,5 @@ func (p *TTLPresence) Stop(ctx context.Context) error {
 	return p.publisher.finish(ctx, "stop presence")
 }
 
-// Close is Stop for callers whose context has ended. It waits for at most 10 s.
+// Close is Stop for callers whose context is already done. It waits for at most 10 s.
 func (p *TTLPresence) Close() error { return withTimeout(closeTimeout, p.Stop) }

@@ -353,8 +353,8 @@ type publisher struct {
 }
 
 // start runs the publication that fresh returns, unless one is running, and
-// waits until the znode exists. If ctx ends first, it stops a publication that
-// this call has started.
+// waits until the znode exists. If ctx is done first, it stops a publication
+// that this call has started.
 func (k *publisher) start(ctx context.Context, fresh func() *publication) error {
 	for {
 		k.mu.Lock()
@@ -393,8 +393,8 @@ func (k *publisher) start(ctx context.Context, fresh func() *publication) error 
 	}
 }
 
-// finish stops what is published and returns once its znode is gone. If ctx
-// ends first that goes on.
+// finish stops what is published and returns once its znode is gone. If ctx is
+// done first that goes on.
 func (k *publisher) finish(ctx context.Context, op string) error {
 	p := k.current()
 	if p == nil {

@@ -10,8 +10,7 @@ import (
 	"github.com/zk/zk"
 )
 
-// Rate limits how often something happens in all instances together, such as
-// calls of a service that has a limit.
+// Rate is a rate limiter that all instances share, for example for calls to an API with a quota.
 //
 // Layout: the znode PATH itself. Its data is the time up to which all events
 // are reserved, in microseconds of the ensemble's time.
@@ -37,11 +36,11 @@ func NewRate(s zk.SessionSource, path string, events int, per time.Duration) *Ra
 	return &Rate{Session: s, Path: path, Events: events, Per: per}
 }
 
-// Wait returns nil when n events may happen. Callers are served in the order in
-// which they came. Errors: context.DeadlineExceeded, at once and without using
-// anything up, if ctx would end before it is their turn; ctx's if it ends
-// meanwhile, and then the events count as happened; zk.ErrBadArguments;
-// *DecodeError for the stored data; and those of every write.
+// Wait returns nil when n events may happen. Callers are served in arrival
+// order. Errors: context.DeadlineExceeded, at once and without using anything
+// up, if ctx would end before it is their turn; ctx's if it ends meanwhile, and
+// then the events count as happened; zk.ErrBadArguments; *DecodeError for the
+// stored data; and those of every write.
 func (r *Rate) Wait(ctx context.Context, n int) error {
 	at, s, err := r.reserve(ctx, "wait for rate", n, true)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/zk/zk"
 )
 
-// Registry is where services are found. Instances register under the name of
+// Registry provides service discovery. Instances register under the name of
 // their service, with an address and whatever else T has, and disappear when
 // they stop or crash.
 //
@@ -250,8 +250,8 @@ func (k *Registration[T]) Err() error { return k.publisher.lastError() }
 // Deregister removes the instance, and only that znode, whatever its type is.
 // Once it has returned nil, the instance never comes back. If its member has
 // stopped, an ephemeral znode is listed until the session has expired. If ctx
-// ends first, it returns ctx's error, and the removal goes on. Call Deregister
-// again to wait for it.
+// is done first, it returns ctx's error, and the removal continues. Call
+// Deregister again to wait for it.
 func (k *Registration[T]) Deregister(ctx context.Context) error {
 	if ctx == nil {
 		return badArgument("deregister", k.path, "nil context")
@@ -259,15 +259,15 @@ func (k *Registration[T]) Deregister(ctx context.Context) error {
 	return k.publisher.finish(ctx, "deregister")
 }
 
-// Close is Deregister for callers whose context has ended. It waits for at most 10 s.
+// Close is Deregister for callers whose context is already done. It waits for at most 10 s.
 func (k *Registration[T]) Close() error { return withTimeout(closeTimeout, k.Deregister) }
 
 // Services returns the names of the services that have an instance, in byte
 // order, all as of one zxid. This is what this member knows, which may be
-// behind others. Unlike Instances and Watch, it does not decode anything, so a
-// znode there need not be an instance. It costs no message, but time and memory
-// grow with the number of services, though not of instances. Errors: those of
-// every read.
+// stale. Unlike Instances and Watch, it does not decode anything, so a znode
+// there need not be an instance. It costs no message, but time and memory grow
+// with the number of services, though not of instances. Errors: those of every
+// read.
 func (r *Registry[T]) Services(ctx context.Context) (names []string, err error) {
 	s, err := session(ctx, r.Session, "services", r.Base)
 	if err != nil {
@@ -291,9 +291,9 @@ func (r *Registry[T]) serviceDir(service string) (string, error) {
 }
 
 // Instances returns the instances of a service, in the order of their znodes,
-// all as of one zxid. This is what this member knows, which may be behind
-// others. It includes those that are not enabled. It leaves out znodes that are
-// no instances, which Watch reports. It costs no message, but decodes every
+// all as of one zxid. This is what this member knows, which may be stale. It
+// includes those that are not enabled. It leaves out znodes that are no
+// instances, which Watch reports. It costs no message, but decodes every
 // instance each time; a Provider does so only once. Errors: those of every
 // read, and zk.ErrBadArguments for an invalid name.
 func (r *Registry[T]) Instances(ctx context.Context, service string) (all []Instance[T], err error) {
@@ -325,8 +325,8 @@ func (r *Registry[T]) decode(z zk.Znode) (in Instance[T], err error) {
 // Watch yields the instances of a service, and yields them again after one has
 // come, gone or changed. You only get the newest state. For a znode that is no
 // instance it yields a *DecodeError, once for each time that it was written,
-// and goes on without it. It ends with ctx, and with an error of reading. It
-// ends with the session only if the registry was made with a *zk.Session.
+// and continues without it. It stops when ctx is done, or on a read error. It
+// stops with the session only if the registry was made with a *zk.Session.
 func (r *Registry[T]) Watch(ctx context.Context, service string) iter.Seq2[[]Instance[T], error] {
 	return func(yield func([]Instance[T], error) bool) {
 		dir, err := r.serviceDir(service)

@@ -15,12 +15,12 @@ import (
 )
 
 // ErrNoInstance means that a service has no instance that could be picked: none
-// is registered, enabled, and without too many errors of late, as far as this
+// is registered, enabled, and without too many recent errors, as far as this
 // member knows.
 var ErrNoInstance = errors.New("recipes: no instance")
 
-// Provider picks an instance of a service for each use, and passes over those
-// that keep failing.
+// Provider is a client-side load balancer. It picks an instance of a service
+// for each call, and skips those that keep failing.
 //
 // Layout: that of its Registry. Cost: Pick takes local reads of as many znodes
 // as there are instances, and decodes each only once. There is no goroutine,
@@ -32,9 +32,9 @@ var ErrNoInstance = errors.New("recipes: no instance")
 type Provider[T any] struct {
 	_ noCopy
 
-	// Pick passes over an instance that has had Threshold errors within Window,
-	// until fewer of them are that recent. 0 means 2 errors and 30 s, as in
-	// Curator. Set them before the first call.
+	// Pick skips an instance that has had Threshold errors within Window, until
+	// fewer of them are that recent. 0 means 2 errors and 30 s, as in Curator. Set
+	// them before the first call.
 	Threshold int
 	Window    time.Duration
 
@@ -124,8 +124,8 @@ func (p *Provider[T]) Pick(ctx context.Context) (in Instance[T], err error) {
 
 // Do picks an instance, calls fn with it, and notes fn's error, so you need not
 // call NoteError. It does not blame the instance for an error that only says
-// that ctx has ended. It does not try another instance, because fn may have
-// done its work. Errors: those of Pick, and fn's.
+// that ctx is done. It does not try another instance, because fn may have done
+// its work. Errors: those of Pick, and fn's.
 func (p *Provider[T]) Do(ctx context.Context, fn func(ctx context.Context, in Instance[T]) error) error {
 	if fn == nil {
 		return badArgument("pick", p.registry.Base, "nil function")
@@ -192,7 +192,7 @@ func (p *Provider[T]) NoteError(in Instance[T]) {
 }
 
 // Close frees what the provider remembers. After that Pick fails with
-// zk.ErrClosed. You may close twice.
+// zk.ErrClosed. It is idempotent.
 func (p *Provider[T]) Close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 
 // Schema has rules for the tree: which znodes are ephemeral or numbered, which
 // are watched, which must not be deleted, and what their data looks like.
-// Validate checks a step. On returns a session that obeys the schema.
+// Validate checks an operation. On returns a session that obeys the schema.
 //
 // Layout: none; it works on any znodes. You can store a schema in a Value with
 // the codec SchemaJSON. Curator's SchemaSetLoader reads that, and we read its
@@ -25,10 +25,11 @@ import (
 // tried one after the other.
 //
 // Only those who use the schema obey it. The ensemble does not enforce it, so
-// programs without it, and access control lists, know nothing of it. Each step
-// is checked by itself before it is sent, with the path that the caller gives.
-// For a numbered znode that is the path without its number, and parents that
-// zk.Parents makes are not checked. All methods are safe for concurrent use.
+// programs without it, and access control lists, know nothing of it. Each
+// operation is checked separately before it is sent, with the path that the
+// caller gives. For a numbered znode that is the path without its number, and
+// parents that zk.Parents makes are not checked. All methods are safe for
+// concurrent use.
 type Schema struct {
 	_ noCopy
 
@@ -135,7 +136,7 @@ type SchemaError struct {
 	Err  error  // what is wrong; that of Rule.Check, if it was that
 }
 
-// Error names the step, the path and the rule.
+// Error names the operation, the path and the rule.
 func (e *SchemaError) Error() string {
 	if e.Rule == "" {
 		return fmt.Sprintf("recipes: %s %s: %v", e.Op, e.Path, e.Err)
@@ -210,9 +211,9 @@ func (x *Schema) rule(op, path string) (*Rule, error) {
 	return nil, nil
 }
 
-// Validate returns nil if a step is allowed, a *SchemaError if not, or
-// zk.ErrBadArguments if the schema itself is wrong. Steps that change no data
-// and delete nothing are always allowed.
+// Validate returns nil if an operation is allowed, a *SchemaError if not, or
+// zk.ErrBadArguments if the schema itself is wrong. Operations that change no
+// data and delete nothing are always allowed.
 func (x *Schema) Validate(op zk.Op) error { return x.validate(op, op.Path()) }
 
 // validate is Validate of a step at another path than its own.

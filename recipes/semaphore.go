@@ -16,10 +16,10 @@ import (
 	"github.com/zk/zk"
 )
 
-// Semaphore lets at most Limit holders in at a time. The limit is exact: the
-// ensemble checks it whenever a lease is created. So there are never more
-// leases than the limit was when the last one came. Waiters share one queue,
-// and none overtakes, not even for fewer units.
+// Semaphore limits concurrency across instances to Limit holders. The limit is
+// exact: the ensemble checks it whenever a lease is created. So there are never
+// more leases than the limit was when the last one came. Waiters share one
+// queue, and none overtakes, not even for fewer units.
 //
 // Layout: PATH/leases/_c_UUID-lease-SEQ, ephemeral, for each unit that is held,
 // and PATH/locks/_c_UUID-lock-SEQ, ephemeral, for each contender that waits, as
@@ -35,7 +35,7 @@ import (
 // wait, and one to release. All reads are local. A waiter has two local
 // watches, and the first waiter has three. A release wakes only the first
 // waiter. When that one goes in, the next becomes the first, and is woken for
-// it. A TryAcquire without success costs one round of messages and no write.
+// it. A TryAcquire without success costs one round trip and no write.
 type Semaphore struct {
 	_ noCopy
 
@@ -73,8 +73,7 @@ func (m *Semaphore) waitQueue() waitQueue { return waitQueue{blocks: lockKind.co
 // Acquire waits for one unit. Errors are those of Lock.Acquire; a *DecodeError
 // that wraps ErrMismatch if the stored data is no limit; and ErrMismatch if
 // PATH/leases is full of znodes that no session owns, because they would stay
-// for ever. Whatever the error is, neither a place in the wait queue nor a
-// lease is left.
+// forever. On any error, neither a place in the wait queue nor a lease is left.
 func (m *Semaphore) Acquire(ctx context.Context) (*Held, error) { return m.AcquireN(ctx, 1) }
 
 // AcquireN waits for n units, and takes them in one step: it never holds only a
@@ -380,8 +379,8 @@ func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
 // Holders lists the leases that are held, one for each unit, the oldest first.
 // It includes those of Curator's programs, but not foreign children of
 // PATH/leases, which count as leases too. It shows what this member knows, and
-// may or may not show those who come or go meanwhile. It costs no message, but
-// time and memory grow with the number of units. Errors: those of every read.
+// may or may not reflect concurrent changes. It costs no message, but time and
+// memory grow with the number of units. Errors: those of every read.
 func (m *Semaphore) Holders(ctx context.Context) ([]Contender, error) {
 	s, err := session(ctx, m.Session, "holders", m.Path)
 	if err != nil {

@@ -14,7 +14,7 @@ type ctxMutex struct {
 	c    chan struct{}
 }
 
-// lock waits until ctx ends; a free mutex is locked even then.
+// lock waits until ctx is done; a free mutex is locked even then.
 func (b *ctxMutex) lock(ctx context.Context) error {
 	b.once.Do(func() { b.c = make(chan struct{}, 1) })
 	select {

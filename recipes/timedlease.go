@@ -14,10 +14,10 @@ import (
 	"github.com/zk/zk"
 )
 
-// TimedLease is a lease for a fixed time, whatever happens to its holder. If
-// every instance starts a job at the full hour, one of them does the work. No
-// other does it until the lease is over, even if that instance is restarted
-// meanwhile. There is no wait queue.
+// TimedLease is a lease for a fixed time, whatever happens to its holder. Use
+// it to do something at most once per interval, such as sending an alert. No
+// other holder gets it before it expires, even if the instance restarts. There
+// is no wait queue. For scheduled jobs, use Cron.
 //
 // Layout, kazoo's NonBlockingLease: PATH/lease_holder, persistent,
 // {"version":1,"holder":HOLDER,"end":TIME} with the time in UTC to the second.
@@ -28,9 +28,9 @@ import (
 // was released.
 //
 // Cost: one write to get it, to renew it and to release it, and one more if the
-// lease of another holder is over. A Try without success costs one round of
-// messages and no write. It wakes no other process. The holder has a local
-// watch and a goroutine.
+// lease of another holder is over. A Try without success costs one round trip
+// and no write. It wakes no other process. The holder has a local watch and a
+// goroutine.
 //
 // The Held ends by the clock. Lost is closed when the time is over, by the
 // ensemble's time as this member knows it, or by the local clock since the
@@ -40,8 +40,8 @@ import (
 // has taken the lease by force, under the same name, or for less time, or if a
 // restore has undone it or its renewal.
 //
-// If a holder is paused beyond the end, it goes on until it checks. So write to
-// the tree in transactions with Held.Guard, and send Held.Token with everything
+// If a holder is paused beyond the end, it keeps working until it checks. So
+// write to the tree through Held.Fenced, and send Held.Token with everything
 // else. Held.Release needs a live session too. Without one it fails, and others
 // wait until the lease is over. Do not use Revoke on it.
 type TimedLease struct {
@@ -56,7 +56,7 @@ type TimedLease struct {
 	Slots  int           // so many holders at a time; 0 means 1. It must be the same for all
 
 	once    sync.Once
-	turn    chan struct{} // has an element while a call is under way
+	turn    chan struct{} // has an element while a call is in progress
 	current *timedGrant   // the last grant; guarded by turn
 }
 

@@ -106,7 +106,7 @@ func (t *Tree) Delete(ctx context.Context, path string, version int32) error {
 	return eachSession(ctx, t, "delete", path, func(s *zk.Session) error { return s.Delete(ctx, path, version) })
 }
 
-// Txn is zk.Session.Txn: all steps or none.
+// Txn is zk.Session.Txn: all operations or none.
 func (t *Tree) Txn(ctx context.Context, ops ...zk.Op) (results []zk.Result, err error) {
 	err = eachSession(ctx, t, "txn", "/", func(s *zk.Session) (err error) {
 		results, err = s.Txn(ctx, ops...)
@@ -116,8 +116,8 @@ func (t *Tree) Txn(ctx context.Context, ops ...zk.Op) (results []zk.Result, err 
 }
 
 // Watch yields a znode as it is now, and again after it has changed. You only
-// get the newest state, as with zk.Session.WatchValue. It goes on with the next
-// session, and ends with ctx.
+// get the newest state, as with zk.Session.WatchValue. It continues with the
+// next session, and ends with ctx.
 func (t *Tree) Watch(ctx context.Context, path string) iter.Seq2[zk.Znode, error] {
 	return watchDecoded(ctx, t, "watch", path, func(z zk.Znode) (zk.Znode, error) { return z, nil })
 }

@@ -16,11 +16,11 @@ import (
 	"github.com/zk/zk"
 )
 
-// TwoPhase lets several sites agree to do something together, or not at all. A
-// proposal is committed if every site has voted for it in time, and aborted
-// otherwise. It is the two-phased commit of ZooKeeper's recipes page, but does
-// not wait for a coordinator that has crashed: every participant can write the
-// decision.
+// TwoPhase is a two-phase commit: several sites do something together, or not
+// at all. A proposal is committed if every site has voted for it in time, and
+// aborted otherwise. It is the two-phase commit of ZooKeeper's recipes page,
+// but does not wait for a coordinator that has crashed: every participant can
+// write the decision.
 //
 // Layout, all persistent except for alive: PATH/ID has the request.
 // PATH/ID/SITE has the vote, which is empty at first and then "commit" or
@@ -55,7 +55,7 @@ type TwoPhase struct {
 	Timeout time.Duration
 }
 
-// NewTwoPhase returns a two-phased commit for proposals under path.
+// NewTwoPhase returns a two-phase commit for proposals under path.
 func NewTwoPhase(s zk.SessionSource, path string) *TwoPhase { return &TwoPhase{Session: s, Path: path} }
 
 var (
@@ -199,8 +199,8 @@ func (t *TwoPhase) Find(ctx context.Context, id string) (*Proposal, error) {
 // which they were made. It begins with those that are there, even if they are
 // decided, because this site may have stopped before it could carry them out.
 // Then it yields each new one. Before it yields an undecided one, the site's
-// alive is there. It ends with ctx, and with an error of reading or writing. It
-// ends with the session only if that is a *zk.Session; a *zk.Member opens
+// alive is there. It stops when ctx is done, or on a read or write error. It
+// stops with the session only if that is a *zk.Session; a *zk.Member opens
 // another one.
 func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Proposal, error] {
 	return func(yield func(*Proposal, error) bool) {
@@ -498,7 +498,7 @@ func (p *Proposal) decide(ctx context.Context, s *zk.Session, late bool) error {
 const decideJitter = 100 * time.Millisecond
 
 // Decision waits until the proposal is decided, and returns the decision, which
-// is the same for all, for ever. When the time for votes is over, it decides
+// is the same for all, forever. When the time for votes is over, it decides
 // itself: unless all have voted for the proposal, it is aborted. Errors: ctx's;
 // ErrBroken if another client has deleted the proposal or the decision;
 // *DecodeError for a decision that cannot be read; those of a write; and that

@@ -177,7 +177,7 @@ type Contender struct {
 
 	// Token is the zxid that created the znode. Revoke and Lock.Break use it to
 	// find this very znode. It is also the holder's Held.Token, which strictly
-	// increases from one holder of a path to the next, for ever. For a reader that
+	// increases from one holder of a path to the next, forever. For a reader that
 	// was a writer (RWLock.Downgrade) it is higher than its Held.Token.
 	Token zk.Token
 

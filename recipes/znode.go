@@ -36,10 +36,10 @@ func peek(ctx context.Context, s *zk.Session, path string, opt ...zk.ReadOption)
 // seen a value that was current after the call began. A write needs no such
 // read, because it is guarded.
 //
-// It costs one write without contention, and one round of messages if nothing
-// is written. After conflicts, or if others are queued, it joins the wait queue
-// at path+lockSuffix, which costs one more write. The error is next's or that
-// of the write.
+// It costs one write without contention, and one round trip if nothing is
+// written. After conflicts, or if others are queued, it joins the wait queue at
+// path+lockSuffix, which costs one more write. The error is next's or that of
+// the write.
 func change(
 	ctx context.Context, s *zk.Session, path string, next func(z zk.Znode) (data []byte, write bool, err error),
 ) (zk.Stat, error) {

@@ -24,12 +24,12 @@ import (
 // clocks are wrong: the secret alone decides which members are admitted.
 var notBefore, notAfter = time.Unix(0, 0).UTC(), time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 
-// Secret is a text by which members know each other, without certificates.
-// zk.Config.Secret takes one.
+// Secret is a shared secret with which members authenticate each other, without
+// certificates. zk.Config.Secret takes one.
 //
 // Several secrets may be valid at once, separated by white space. Two members
-// understand each other if they have one in common. To replace a secret, first
-// give every member both. When all run with them, give them only the new one.
+// can connect if they have one in common. To rotate a secret, first give every
+// member both. When all run with them, give them only the new one.
 //
 // A secret that can be guessed is refused, with an error that matches
 // ErrConfig, because an attacker who reaches a member's port can then test

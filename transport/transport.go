@@ -19,7 +19,7 @@ const (
 	// file descriptors for the program.
 	maxAccepted = 4096
 
-	// maxHandshakes bounds the TLS handshakes of accepted streams under way at a
+	// maxHandshakes bounds the TLS handshakes of accepted streams in progress at a
 	// time, each of which is costly and was begun by a peer that is not
 	// authenticated yet.
 	maxHandshakes = 128
@@ -161,11 +161,11 @@ func (t *Transport) OnFailedHandshake(fn func(addr string, err error)) {
 }
 
 // Dial opens a stream to addr, which is "host:port". Several goroutines may
-// dial at the same time. It returns early when ctx ends, and with net.ErrClosed
-// if the transport is closed meanwhile. If nothing listens at the address, the
-// error matches syscall.ECONNREFUSED, on every system. With TLS the other end
-// has been authenticated when Dial returns, within 5 seconds. Whether it
-// accepts this end's certificate shows at the first Read.
+// dial at the same time. It returns early when ctx is done, and with
+// net.ErrClosed if the transport is closed meanwhile. If nothing listens at the
+// address, the error matches syscall.ECONNREFUSED, on every system. With TLS
+// the other end has been authenticated when Dial returns, within 5 seconds.
+// Whether it accepts this end's certificate shows at the first Read.
 func (t *Transport) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -240,9 +240,9 @@ func (t *Transport) acceptStream() (*stream, error) {
 	}
 }
 
-// Close accepts no more streams, ends dials and handshakes that are under way,
-// and closes every stream, so that no reader is left waiting. It returns the
-// error of closing the listener. Closing again returns the same.
+// Close accepts no more streams, ends dials and handshakes that are in
+// progress, and closes every stream, so that no reader is left waiting. It
+// returns the error of closing the listener. Closing again returns the same.
 func (t *Transport) Close() error {
 	t.once.Do(func() {
 		t.mu.Lock()

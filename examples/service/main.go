@@ -1,133 +1,126 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command service is a small web service to copy from. Its instances need
-// nothing beside them, and together they
+// Command service is a small web service to copy from. Its instances need no
+// other server, and together they
 //
-//   - run a job on exactly one of them (job.go),
-//   - follow settings that change while they run (settings.go),
-//   - know each other (neighbours.go),
-//   - share work that outlives the crash of its worker (work.go).
+//   - run a scheduled job once per tick (report.go),
+//   - share a job queue with deduplication and dead letters (mail.go),
+//   - route each user's requests to the owner of its shard (shards.go),
+//   - follow validated settings that change while they run (settings.go),
+//   - serve metrics, a console and a REST API below /zk/ (web.go).
 //
-// Start three, each in a terminal of its own:
+// Run it alone:
 //
-//	go run ./examples/service a
-//	go run ./examples/service b
-//	go run ./examples/service c
+//	go run ./examples/service -standalone -dir data-alone
 //
-// Then ask any of them:
+// Or start three, each in a terminal of its own:
 //
-//	curl 127.0.0.1:8001                              # a greeting, and who is there
-//	curl 127.0.0.1:8002/greeting -d 'Good evening'   # changes it for all
-//	curl 127.0.0.1:8003/work -d cat.jpg              # queues a job
+//	go run ./examples/service -web 127.0.0.1:8001 -addr 127.0.0.1:7001 -dir data-1
+//	go run ./examples/service -web 127.0.0.1:8002 -addr 127.0.0.1:7002 -dir data-2
+//	go run ./examples/service -web 127.0.0.1:8003 -addr 127.0.0.1:7003 -dir data-3
+//
+// Then ask any of them, or open http://127.0.0.1:8001/zk/ in a browser:
+//
+//	curl '127.0.0.1:8001/hello?user=ada'
+//	curl -X PUT 127.0.0.1:8001/settings -d '{"Greeting": "Hi", "Shards": 64}'
+//	curl -X POST '127.0.0.1:8001/mail?to=ada@example.com&key=welcome-ada'
+//	curl -X POST '127.0.0.1:8001/mail?to=nobody'  # becomes a dead letter
+//	curl 127.0.0.1:8001/zk/metrics
 //
 // Stop one with an interrupt, or kill it, and see what the others do.
 package main
 
 import (
 	"context"
-	"fmt"
-	"io"
+	"errors"
+	"flag"
 	"log"
+	"net"
 	"net/http"
 	"os"
 	"os/signal"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/discover"
 	"github.com/zk/zk/recipes"
 )
 
-// where has the address of each instance's web server, and of its member.
-var where = map[string]struct{ web, member string }{
-	"a": {"127.0.0.1:8001", "127.0.0.1:7001"},
-	"b": {"127.0.0.1:8002", "127.0.0.1:7002"},
-	"c": {"127.0.0.1:8003", "127.0.0.1:7003"},
+// options say where an instance runs.
+type options struct {
+	Web, Addr, Dir, Discover string
+	Standalone               bool
+}
+
+// jobs is the service's own work, which a test replaces.
+type jobs struct {
+	schedule recipes.Schedule
+	report   func(context.Context, *recipes.Tick) (text string, err error)
+	send     func(context.Context, *recipes.Message[mail]) error
 }
 
 func main() {
-	if len(os.Args) != 2 || where[os.Args[1]].web == "" {
-		log.Fatal("say which instance this is: a, b or c")
-	}
-	id := os.Args[1]
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	cfg := zk.Config{ID: id, Dir: "data-" + id}
-	for id, at := range where {
-		cfg.Peers = append(cfg.Peers, zk.Peer{ID: id, Addr: at.member})
-	}
-	m, err := zk.Open(ctx, cfg)
-	if err != nil {
+	var o options
+	flag.StringVar(&o.Web, "web", "127.0.0.1:8001", "address of the web server, which the other instances must reach")
+	flag.StringVar(&o.Addr, "addr", "127.0.0.1:7001", "address of the zk member")
+	flag.StringVar(&o.Dir, "dir", "data-1", "directory for the member's state")
+	flag.StringVar(&o.Discover, "discover", "127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003", "addresses of all members")
+	flag.BoolVar(&o.Standalone, "standalone", false, "run alone")
+	flag.Parse()
+	if err := run(o, jobs{recipes.Every(time.Minute), makeReport, send}); err != nil { // nightly: recipes.Daily(2, 30)
 		log.Fatal(err)
 	}
-	if err := serve(ctx, m, where[id].web); !recipes.Ended(ctx, err) {
-		log.Print(err)
+}
+
+// run is an instance, from its start to its graceful shutdown.
+func run(o options, j jobs) error {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	// Members on several hosts also need a Secret.
+	m, err := zk.Open(ctx, zk.Config{
+		Dir: o.Dir, Addr: o.Addr, Discover: discover.Names(o.Discover), Standalone: o.Standalone,
+	})
+	if err != nil {
+		return err
 	}
-	shutdownCtx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	m.Shutdown(shutdownCtx) // releases locks at once, so the others need not wait for a timeout
+	if err = serve(ctx, m, o.Web, j); recipes.Ended(ctx, err) {
+		err = nil
+	}
+	return errors.Join(err, shutDown(m.Shutdown))
 }
 
 // serve does all that the service does, until ctx ends or a part of it fails.
-func serve(ctx context.Context, m *zk.Member, addr string) error {
+func serve(ctx context.Context, m *zk.Member, addr string, j jobs) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	live, err := stored(m).Live(ctx)
+	live, err := storedSettings(m).Live(ctx)
 	if err != nil {
 		return err
 	}
-	here, err := register(ctx, m, addr)
+	listener, err := net.Listen("tcp", addr)
 	if err != nil {
 		return err
 	}
-	defer here.Close()
-	web := &http.Server{Addr: addr, Handler: handler(m, live)}
-	var all sync.WaitGroup
-	defer all.Wait()
-	for _, part := range []func() error{
-		web.ListenAndServe,
-		func() error { return onOne(ctx, m, report) },
-		func() error { return work(ctx, m, resize) },
-	} {
-		all.Go(func() { fail(part()) })
-	}
-	log.Print("serving on http://", addr)
-	<-ctx.Done()
-	web.Close()
-	return context.Cause(ctx)
+	users := newShards(m, listener.Addr().String(), live)
+	web := &http.Server{Handler: handler(m, users), ReadHeaderTimeout: 10 * time.Second}
+	go func() { fail(web.Serve(listener)) }()
+	log.Print("serving on http://", listener.Addr())
+
+	var parts sync.WaitGroup
+	parts.Go(func() { fail(runReports(ctx, m, j)) })
+	parts.Go(func() { fail(runMail(ctx, m, j)) })
+	parts.Go(func() { fail(users.run(ctx)) })
+	parts.Go(func() { fail(users.followSettings(ctx)) })
+	parts.Wait()
+	// The web server stops last, because the others send it requests until its
+	// shards are released.
+	return errors.Join(context.Cause(ctx), shutDown(web.Shutdown))
 }
 
-func handler(m *zk.Member, live *recipes.Live[settings]) http.Handler {
-	mux := http.NewServeMux()
-	route := func(pattern string, fn func(ctx context.Context, body string) (string, error)) {
-		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
-			body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, 1<<16))
-			text := ""
-			if err == nil {
-				text, err = fn(r.Context(), string(body))
-			}
-			if err != nil {
-				http.Error(w, err.Error(), http.StatusServiceUnavailable)
-				return
-			}
-			fmt.Fprintln(w, text)
-		})
-	}
-	route("GET /{$}", func(ctx context.Context, _ string) (string, error) {
-		others, err := neighbours(ctx, m)
-		return live.Get().Greeting + " from " + m.ID() + "; there are " + strings.Join(others, ", "), err
-	})
-	route("POST /greeting", func(ctx context.Context, body string) (string, error) {
-		_, err := stored(m).Update(ctx, func(s settings) (settings, error) {
-			s.Greeting = body
-			return s, nil
-		})
-		return "changed", err
-	})
-	route("POST /work", func(ctx context.Context, body string) (string, error) {
-		return "queued", queue(m).Put(ctx, body)
-	})
-	return mux
+func shutDown(shutdown func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	return shutdown(ctx)
 }

@@ -3,135 +3,167 @@
 package main
 
 import (
-	"context"
-	"errors"
-	"net/http/httptest"
+	"fmt"
+	"runtime"
+	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
 	"testing"
-	"time"
-
-	"github.com/zk/zk/recipes"
-	"github.com/zk/zk/zktest"
 )
 
-func ensemble(t *testing.T, fn func(ctx context.Context, c *zktest.Cluster)) {
-	zktest.Run(t, 3, zktest.Config{}, func(_ *testing.T, ctx context.Context, c *zktest.Cluster) { fn(ctx, c) })
+func needsSIGTERM(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("no SIGTERM")
+	}
 }
 
-// One instance runs the job, and after its crash another one does.
-func TestJob(t *testing.T) {
-	ensemble(t, func(ctx context.Context, c *zktest.Cluster) {
-		ctx, stop := context.WithCancel(ctx)
-		runs, ended := make(chan int), make(chan error)
-		for i := range 3 {
-			go func() {
-				ended <- onOne(ctx, c.Member(i), func(ctx context.Context) error {
-					select {
-					case runs <- i:
-					case <-ctx.Done():
-					}
-					<-ctx.Done()
-					return ctx.Err()
-				})
-			}()
-		}
-		first := <-runs
-		select {
-		case i := <-runs:
-			t.Errorf("%d runs the job as well as %d", i, first)
-		case <-time.After(time.Hour / 2):
-		}
-		if err := c.Crash(first); err != nil {
-			t.Error(err)
-		}
-		<-ended // its own
-		if next := <-runs; next == first {
-			t.Errorf("%d goes on after its crash", next)
-		}
-		stop()
-		for range 2 {
-			if err := <-ended; !recipes.Ended(ctx, err) {
-				t.Error(err)
+// Three instances with 1,000 shards are restarted one after the other, and then
+// one is killed. No routed request fails, and no report is made twice.
+func TestRollingRestart(t *testing.T) {
+	needsSIGTERM(t)
+	t.Parallel()
+	f := startFleet(t, 3, false)
+	var (
+		clients          sync.WaitGroup
+		over             atomic.Bool
+		requests, failed atomic.Int64
+		owners           sync.Map // the addresses in answers
+	)
+	stop := func() { over.Store(true); clients.Wait() }
+	defer stop()
+	for range 4 {
+		clients.Go(func() {
+			for n := 0; !over.Load(); n++ {
+				in := f.instances[n%3]
+				if !in.balancer.TryRLock() {
+					continue
+				}
+				user := fmt.Sprint("user-", requests.Add(1))
+				answer, err := f.call(in, "GET", "/hello?user="+user, "")
+				in.balancer.RUnlock()
+				if rest, addr, _ := strings.Cut(answer, " at "); err == nil && strings.HasPrefix(rest, "Hello, "+user+",") {
+					owners.Store(strings.TrimSpace(addr), true)
+				} else if failed.Add(1) <= 5 {
+					t.Errorf("%s: %q, %v", user, answer, err)
+				}
 			}
-		}
-	})
-}
-
-// What one instance is told all of them show, and who has crashed is not listed for long.
-func TestWeb(t *testing.T) {
-	ensemble(t, func(ctx context.Context, c *zktest.Cluster) {
-		ctx, stop := context.WithCancel(ctx)
-		defer stop()
-		ask := func(i int, method, path, body string) string {
-			live, err := stored(c.Member(i)).Live(ctx)
-			if err != nil {
-				t.Error(err)
-				return ""
-			}
-			w := httptest.NewRecorder()
-			handler(c.Member(i), live).ServeHTTP(w, httptest.NewRequestWithContext(ctx, method, path, strings.NewReader(body)))
-			return strings.TrimSpace(w.Body.String())
-		}
-		for i, addr := range []string{"10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80"} {
-			here, err := register(ctx, c.Member(i), addr)
-			if err != nil {
-				t.Error(err)
-				return
-			}
-			defer here.Close()
-		}
-		if err := c.Quiesce(ctx); err != nil {
-			t.Error(err)
-		}
-		if got := ask(0, "GET", "/", ""); !strings.HasPrefix(got, "Hello from m0; ") || strings.Count(got, "10.0.0.") != 3 {
-			t.Error(got)
-		}
-		if got := ask(1, "POST", "/greeting", "Good evening"); got != "changed" {
-			t.Error(got)
-		}
-		if err := c.Crash(1); err != nil {
-			t.Error(err)
-		}
-		time.Sleep(time.Minute)
-		if got := ask(2, "GET", "/", ""); !strings.HasPrefix(got, "Good evening from m2; ") || strings.Count(got, "10.0.0.") != 2 {
-			t.Error(got)
-		}
-	})
-}
-
-// What fails is tried again, and what a crashed instance had begun another one does.
-func TestWork(t *testing.T) {
-	ensemble(t, func(ctx context.Context, c *zktest.Cluster) {
-		ctx, stop := context.WithCancel(ctx)
-		if err := queue(c.Member(2)).Put(ctx, "cat.jpg"); err != nil {
-			t.Error(err)
-		}
-		begun, ended := make(chan bool), make(chan error)
-		go func() {
-			ended <- work(ctx, c.Member(0), func(ctx context.Context, _ string) error {
-				begun <- true
-				<-ctx.Done()
-				return ctx.Err()
-			})
-		}()
-		<-begun
-		if err := c.Crash(0); err != nil {
-			t.Error(err)
-		}
-		<-ended
-		tries := 0
-		err := work(ctx, c.Member(1), func(_ context.Context, picture string) error {
-			if tries++; tries == 1 {
-				return errors.New("no room")
-			}
-			if picture != "cat.jpg" {
-				t.Error(picture)
-			}
-			stop()
-			return nil
 		})
-		if tries != 2 || !recipes.Ended(ctx, err) {
-			t.Errorf("%d tries, %v", tries, err)
+	}
+	awaitOwners := func(what string, owns func(*instance) bool) {
+		t.Helper()
+		owners.Clear()
+		before := requests.Load()
+		f.await(what, func() bool {
+			for _, in := range f.instances {
+				if _, ok := owners.Load(in.args.Web); owns(in) && !ok {
+					return false
+				}
+			}
+			return requests.Load() > before+100
+		})
+	}
+	all := func(*instance) bool { return true }
+	rejoin := func(in *instance) {
+		t.Helper()
+		f.start(in)
+		f.awaitPage(in, "/zk/readyz", "")
+		in.balancer.Unlock()
+		awaitOwners("all instances to own shards", all)
+	}
+	awaitOwners("all instances to own shards", all)
+	for _, in := range f.instances {
+		in.balancer.Lock()
+		if code := in.process().Stop(t, syscall.SIGTERM); code != 0 {
+			t.Errorf("exit code %d: %s", code, in.process())
 		}
+		awaitOwners("the others to take over", func(other *instance) bool { return other != in })
+		rejoin(in)
+	}
+	graceful := requests.Load()
+	victim := f.instances[0]
+	victim.balancer.Lock()
+	victim.process().Kill()
+	rejoin(victim)
+	stop()
+
+	f.awaitLine(`report .*`)
+	runs := map[string]bool{}
+	for _, l := range f.printed(`report (\d+ attempt \d+) .*`) {
+		if runs[l.groups[1]] {
+			t.Errorf("report %s has run twice", l.groups[1])
+		}
+		runs[l.groups[1]] = true
+	}
+	t.Logf("%d of %d requests failed, %d were sent before the kill; %d reports", failed.Load(), requests.Load(), graceful, len(runs))
+}
+
+// Another attempt follows when an instance is killed in the middle of a report,
+// or of a mail. A mail that crashes every instance becomes a dead letter.
+func TestKilled(t *testing.T) {
+	t.Parallel()
+	f := startFleet(t, 3, true)
+	kill := func(in *instance) {
+		in.process().Kill()
+		f.start(in)
+		f.awaitPage(in, "/zk/readyz", "")
+	}
+	first := f.awaitLine(`report (\d+) attempt 1 token (\d+)`)
+	kill(first.by)
+	again := f.awaitLine(`report ` + first.groups[1] + ` attempt [23] token (\d+)`)
+	before, _ := strconv.ParseInt(first.groups[2], 10, 64)
+	if after, _ := strconv.ParseInt(again.groups[1], 10, 64); after <= before {
+		t.Errorf("token %d after %d", after, before)
+	}
+	f.awaitLine(`mail to ops@example.com attempt \d+`)
+
+	f.mustCall(f.instances[0], "POST", "/mail?to=slow@example.com", "")
+	kill(f.awaitLine(`mail to slow@example.com attempt 1`).by)
+	f.awaitLine(`mail to slow@example.com attempt [23]`)
+
+	f.await("the poison to be queued", func() bool { // it may crash the instance before that answers
+		f.restartExited()
+		_, err := f.call(f.instances[0], "POST", "/mail?to=poison&key=once", "")
+		return err == nil
 	})
+	f.await("a dead letter", func() bool {
+		f.restartExited()
+		answer, err := f.call(f.instances[0], "GET", "/zk/api/v1/queues/service/mail-dead", "")
+		return err == nil && strings.Contains(answer, "poison")
+	})
+	// An attempt is counted before it starts, so another crash can use one up.
+	if n := len(f.printed(`mail to poison attempt \d+`)); n < 1 || n > 3 {
+		t.Errorf("the poison has crashed %d instances", n)
+	}
+}
+
+// The same program runs alone, with all that it does.
+func TestStandalone(t *testing.T) {
+	needsSIGTERM(t)
+	t.Parallel()
+	f := startFleet(t, 1, false)
+	in := f.instances[0]
+	f.mustCall(in, "PUT", "/settings", `{"Greeting": "Hi", "Shards": 1}`)
+	f.awaitPage(in, "/hello?user=ada", "^Hi, ada, from shard-0 ")
+	if _, err := f.call(in, "PUT", "/settings", `{"Greeting": "Bad", "Shards": 0}`); !strings.Contains(fmt.Sprint(err), "400") {
+		t.Errorf("invalid settings: %v", err)
+	}
+	f.mustCall(in, "PUT", "/zk/api/v1/znodes/service/settings", `{"Greeting": "Bad", "Shards": 0}`)
+	f.await("a warning", func() bool { return strings.Contains(in.process().Stderr(), "keeping the last good one") })
+	if answer := f.mustCall(in, "GET", "/hello?user=ada", ""); !strings.HasPrefix(answer, "Hi, ") {
+		t.Errorf("with invalid settings stored: %s", answer)
+	}
+
+	for _, want := range []string{"queued: true\n", "queued: false\n"} {
+		if got := f.mustCall(in, "POST", "/mail?to=ada@example.com&key=ada", ""); got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+	f.awaitLine(`mail to ada@example.com attempt 1`)
+	f.awaitPage(in, "/zk/metrics", `zk_cron_duration_seconds_count\{[^}]*"/service/report"[^}]*\} [1-9]`)
+	f.awaitPage(in, "/zk/metrics", `zk_job_duration_seconds_count\{[^}]*"/service/mail"[^}]*\} [1-9]`)
+	if code := in.process().Stop(t, syscall.SIGTERM); code != 0 {
+		t.Errorf("exit code %d: %s", code, in.process())
+	}
 }

@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/admin"
+	"github.com/zk/zk/recipes"
+)
+
+func handler(m *zk.Member, users shards) http.Handler {
+	mux := http.NewServeMux()
+	// Behind a proxy on this host every caller looks local: use admin.Password there.
+	mux.Handle("/zk/", http.StripPrefix("/zk", &admin.Handler{Member: m, Auth: admin.Local(admin.Write)}))
+	mux.Handle("GET /hello", text(users.hello))
+	mux.Handle("GET /owned", text(users.owned))
+	mux.Handle("PUT /settings", text(func(r *http.Request) (string, error) {
+		var s settings
+		if err := json.NewDecoder(r.Body).Decode(&s); err != nil {
+			return "", fmt.Errorf("%w: %w", zk.ErrBadArguments, err)
+		}
+		return "changed\n", storedSettings(m).Set(r.Context(), s)
+	}))
+	mux.Handle("POST /mail", text(func(r *http.Request) (string, error) {
+		welcome := mail{To: r.FormValue("to"), Text: "Welcome"}
+		added, err := outbox(m).Enqueue(r.Context(), welcome, recipes.EnqueueOptions{Key: r.FormValue("key")})
+		return fmt.Sprintln("queued:", added), err
+	}))
+	return http.NewCrossOriginProtection().Handler(http.MaxBytesHandler(mux, 1<<16))
+}
+
+// text is a handler that answers in plain text.
+type text func(*http.Request) (string, error)
+
+func (fn text) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithTimeout(r.Context(), 30*time.Second) // enough for the failover after a crash
+	defer cancel()
+	switch answer, err := fn(r.WithContext(ctx)); {
+	case errors.Is(err, zk.ErrBadArguments):
+		http.Error(w, err.Error(), http.StatusBadRequest)
+	case err != nil:
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	default:
+		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+		io.WriteString(w, answer)
+	}
+}

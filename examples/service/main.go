@@ -88,7 +88,7 @@ func run(o options, j jobs) error {
 	if err = serve(ctx, m, o.Web, j); recipes.Ended(ctx, err) {
 		err = nil
 	}
-	return errors.Join(err, shutDown(m.Shutdown))
+	return errors.Join(err, within(10*time.Second, m.Shutdown))
 }
 
 // serve does all that the service does, until ctx ends or a part of it fails.
@@ -116,11 +116,11 @@ func serve(ctx context.Context, m *zk.Member, addr string, j jobs) error {
 	parts.Wait()
 	// The web server stops last, because the others send it requests until its
 	// shards are released.
-	return errors.Join(context.Cause(ctx), shutDown(web.Shutdown))
+	return errors.Join(context.Cause(ctx), within(requestTimeout, web.Shutdown))
 }
 
-func shutDown(shutdown func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+func within(d time.Duration, shutdown func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
 	return shutdown(ctx)
 }

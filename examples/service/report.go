@@ -14,7 +14,8 @@ import (
 // crashes, another makes the report again. The tick is the mail's key, so it is
 // queued once all the same.
 func runReports(ctx context.Context, m *zk.Member, j jobs) error {
-	return recipes.NewCron(m, "/service/report", j.schedule).Run(ctx, func(ctx context.Context, tick *recipes.Tick) error {
+	reports := recipes.NewCron(m, "/service/report", j.schedule)
+	return reports.Run(ctx, func(ctx context.Context, tick *recipes.Tick) error {
 		text, err := j.report(ctx, tick)
 		if err != nil {
 			return err

@@ -16,6 +16,9 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
+// requestTimeout leaves time for the failover after a crash.
+const requestTimeout = 30 * time.Second
+
 func handler(m *zk.Member, users shards) http.Handler {
 	mux := http.NewServeMux()
 	// Behind a proxy on this host every caller looks local: use admin.Password there.
@@ -41,7 +44,7 @@ func handler(m *zk.Member, users shards) http.Handler {
 type text func(*http.Request) (string, error)
 
 func (fn text) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), 30*time.Second) // enough for the failover after a crash
+	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
 	switch answer, err := fn(r.WithContext(ctx)); {
 	case errors.Is(err, zk.ErrBadArguments):

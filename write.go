@@ -221,7 +221,8 @@ func (s *Session) prepare(ctx context.Context, op, path string, ops []Op, paths 
 		return txn{}, reject(op, path, ErrNotReadOnly, readOnlyText)
 	}
 	if paths && len(ops) > s.limits.txnOps {
-		return txn{}, tooLarge(op, "", "%d operations, at most %d are allowed (Config.MaxTxnOps)", len(ops), s.limits.txnOps)
+		return txn{}, tooLarge(op, "", "%d operations, at most %d are allowed (Config.MaxTxnOps)",
+			len(ops), s.limits.txnOps)
 	}
 	size, lists := 0, int64(0)
 	steps := make([]state.Op, len(ops))

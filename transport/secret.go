@@ -166,7 +166,7 @@ func (secret Secret) Check() error {
 	if problem == "" {
 		return nil
 	}
-	return fmt.Errorf("%w: the secret is %s and could be guessed: create one with zkctl secret, or openssl rand -hex 32",
+	return fmt.Errorf("%w: the secret is %s and could be guessed: make one with zkctl secret, or openssl rand -hex 32",
 		ErrConfig, problem)
 }
 

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus, on the metrics of package admin. What they mean and how to take them in: admin.md
+# Alert rules for Prometheus, on the metrics of package admin. What they mean and how to take them in: monitoring.md
 groups:
   - name: zk
     rules:

@@ -28,7 +28,7 @@ func TestCollector(t *testing.T) {
 	t.Cleanup(func() { server.Close() })
 	h := &admin.Handler{Member: m, ZooKeeper: server}
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(zkprom.New(&admin.Handler{Member: m})) // as docs/admin.md has it
+	registry.MustRegister(zkprom.New(&admin.Handler{Member: m})) // as docs/monitoring.md has it
 	if families, err := registry.Gather(); err != nil || len(families) == 0 {
 		t.Errorf("%d metrics, %v", len(families), err)
 	}

@@ -30,7 +30,8 @@ func must(t *testing.T, err error) {
 var elsewhere = map[string]string{
 	"docs/recipes.md go":             "TestCookbook of recipes",
 	"docs/cron.md go":                "TestCookbook of recipes",
-	"docs/cron.md golang":            "TestCronPage of internal/e2e",
+	"docs/cron.md golang":            "TestPagesAreRun of internal/e2e",
+	"docs/monitoring.md golang":      "TestPagesAreRun of internal/e2e",
 	"docs/queues.md go":              "TestCookbook of recipes",
 	"docs/shards.md go":              "TestCookbook of recipes",
 	"docs/from-curator.md go":        "TestCookbook of recipes",

@@ -47,12 +47,13 @@ type failureRecord struct {
 // failurePath returns where the failure record of an entry would be, or "" if
 // its name is not that of a dead letter.
 func (q *Queue[T]) failurePath(e entry) string {
-	mark := e.id
 	if q.Layout == CuratorDelay && e.due != 0 {
-		mark = fmt.Sprintf("%08X", e.due)
+		return join(q.sideDir("errors"), fmt.Sprintf("%08X", e.due))
 	}
-	if strings.HasPrefix(mark, deadLetterID) || q.entries() == q.Path && isHex(mark, max(len(mark), minDueDigits)) {
-		return join(q.sideDir("errors"), mark)
+	// A tool may have opened a CuratorDelay queue as Curator. A due time then
+	// looks like an id.
+	if strings.HasPrefix(e.id, deadLetterID) || q.entries() == q.Path && isHex(e.id, max(len(e.id), minDueDigits)) {
+		return join(q.sideDir("errors"), e.id)
 	}
 	return ""
 }
@@ -156,13 +157,16 @@ func (q *Queue[T]) addDeadLetter(ctx context.Context, m *Message[T], cause error
 		}
 		e, _ := q.names().parse(prefix + firstSequence)
 		steps := q.createOps(prefix, zk.Parents, data)
-		if at := q.failurePath(e); at != "" {
-			steps = append(steps, zk.OpCreate(at, record, zk.Parents))
-		}
-		// Two dead letters of the same millisecond need different marks.
-		if err = m.AckWith(ctx, steps...); p.id != "" || !errors.Is(err, zk.ErrNodeExists) {
+		err = m.AckWith(ctx, append(steps, zk.OpCreate(q.failurePath(e), record, zk.Parents))...)
+		txn, ok := errors.AsType[*zk.TxnError](err)
+		switch {
+		case !ok || txn.Index != len(steps):
 			return err
-		}
+		case errors.Is(err, zk.ErrNoAuth): // the job matters more than its record
+			return m.AckWith(ctx, steps...)
+		case p.id != "" || !errors.Is(err, zk.ErrNodeExists):
+			return err
+		} // another dead letter has this millisecond as its mark
 	}
 }
 

@@ -583,3 +583,16 @@ func TestTimings(t *testing.T) {
 		}
 	})
 }
+
+// A worker that may add dead letters, but no failure records, still moves jobs.
+func TestDeadLetterWithoutRecord(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, sc *scene, jobs, dead *textQueue) {
+		must(t, dead.Put(ctx, "old"))
+		_, err := sc.s[0].SetACL(ctx, dead.Path, zk.ReadACL(), zk.AnyVersion)
+		must(t, err)
+		must(t, jobs.Put(ctx, "a"))
+		if got := failAll(t, ctx, jobs, dead, 1, 2)[1]; got.Value != "a" || got.Source != "" {
+			t.Errorf("%+v", got)
+		}
+	})
+}

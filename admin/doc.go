@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package admin shows a member to people and programs over HTTP, and lets those
-// control it who have the right to. It is one [Handler], which you mount under
+// Package admin shows a member to people and programs over HTTP, and lets
+// authorized callers control it. It is one [Handler], which you mount under
 // any prefix:
 //
 //	mux.Handle("/zk/", &admin.Handler{Member: m})
@@ -12,8 +12,9 @@
 //   - livez, readyz and startupz, for Kubernetes;
 //   - metrics, for Prometheus;
 //   - commands, which are those of ZooKeeper's AdminServer;
-//   - api/v1: znodes, transactions, changes as they happen, locks and
-//     elections, and the ensemble itself. openapi.json there has all routes;
+//   - api/v1: znodes, transactions, changes as they happen, locks,
+//     elections, job queues, and the ensemble itself. openapi.json there has
+//     all routes;
 //   - znodes/v1 and sessions/v1, for clients of ZooKeeper's own REST gateway.
 //
 // Everybody who reaches the handler gets health and metrics. Everything else is

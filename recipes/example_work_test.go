@@ -101,3 +101,37 @@ func ExamplePartOf() {
 	// true
 	// true
 }
+
+// An operator looks at a dead letter, and redrives it once the cause is fixed.
+func ExampleQueue_Redrive() {
+	ctx := context.Background()
+	m, err := zk.Open(ctx, zk.Config{}) // one member, in memory
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer m.Close()
+	jobs, dead := recipes.NewQueue[string](m, "/mail"), recipes.NewQueue[string](m, "/mail-dead")
+	for range 2 {
+		added, err := jobs.Enqueue(ctx, "welcome Ada", recipes.EnqueueOptions{Key: "welcome/ada"})
+		fmt.Println("added:", added, err)
+	}
+	working, stop := context.WithCancel(ctx)
+	defer stop()
+	jobs.Work(working, 1, recipes.Retry[string]{Times: 1, Failed: dead}, func(context.Context, *recipes.Message[string]) error {
+		stop() // so that the example ends
+		return errors.New("smtp is down")
+	})
+	for job, err := range dead.Jobs(ctx, "") {
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Printf("%q from %s, attempt %d: %s\n", job.Value, job.Source, job.Attempts, job.Error)
+	}
+	moved, err := dead.Redrive(ctx, nil)
+	fmt.Println("redriven:", moved, err)
+	// Output:
+	// added: true <nil>
+	// added: false <nil>
+	// "welcome Ada" from /mail, attempt 1: smtp is down
+	// redriven: 1 <nil>
+}

@@ -354,11 +354,10 @@ func TestRedriveAndDeleteErrors(t *testing.T) {
 // Q-S11: Redrive returns although a worker sends the jobs straight back.
 func TestRedriveDoesNotLoop(t *testing.T) {
 	withQueues(t, func(t *testing.T, ctx context.Context, _ *scene, jobs, dead *textQueue) {
-		must(t, jobs.Put(ctx, "a"))
-		must(t, jobs.Put(ctx, "b"))
-		must(t, jobs.Put(ctx, "c"))
+		const n = 20 // more than the first page of a listing
+		must(t, jobs.PutAll(ctx, make([]string, n)...))
 		jobs.MaxItems = 1 // so that Redrive cannot finish before a job is back
-		failAll(t, ctx, jobs, dead, 1, 3)
+		failAll(t, ctx, jobs, dead, 1, n)
 		some, stop := context.WithCancel(ctx)
 		var worker sync.WaitGroup
 		defer worker.Wait()
@@ -366,8 +365,8 @@ func TestRedriveDoesNotLoop(t *testing.T) {
 		worker.Go(func() {
 			jobs.Work(some, 1, recipes.Retry[string]{Times: 1, Failed: dead}, func(context.Context, *textMessage) error { return errors.New("no") })
 		})
-		if n, err := dead.Redrive(ctx, nil); n != 3 || err != nil {
-			t.Errorf("%d redriven, %v", n, err)
+		if moved, err := dead.Redrive(ctx, nil); moved != n || err != nil {
+			t.Errorf("%d redriven, %v", moved, err)
 		}
 	})
 }

@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -195,37 +196,6 @@ func testCommands(t *testing.T, addr string) {
 	})
 }
 
-// TestWatch prints changes as they come, and survives its server.
-func TestWatch(t *testing.T) {
-	t.Parallel()
-	_, addr := serve(t)
-	useServers(t, addr)
-	w := start(t, "watch", "/")
-	w.says("watching")
-	three := start(t, "watch", "-o", "json", "--kind", "children", "--count", "1", "/")
-	three.says("watching")
-	zkctl(t, "", "create", "/a", "x").want(t, 0, "/a\n")
-	zkctl(t, "", "set", "/a", "y").want(t, 0, "")
-	zkctl(t, "", "delete", "/a").want(t, 0, "")
-	for _, want := range [...]string{"created /a 0x", "changed /a 0x", "deleted /a 0x"} {
-		if l := w.line(); !strings.HasPrefix(l, want) {
-			t.Errorf("%q instead of %q", l, want)
-		}
-	}
-	var ev struct{ Type, Path, Zxid string }
-	must(t, json.Unmarshal([]byte(three.line()), &ev))
-	if ev.Type != "children" || ev.Path != "/" || ev.Zxid == "" {
-		t.Errorf("%+v", ev)
-	}
-	three.Wait(t)
-	if code := three.ExitCode(); code != 0 {
-		t.Errorf("after --count it ended with %d", code)
-	}
-	if code := w.end(os.Interrupt); code != exit.Interrupted {
-		t.Errorf("code %d after an interrupt", code)
-	}
-}
-
 // TestEphemeral keeps an ephemeral znode as long as the command runs.
 func TestEphemeral(t *testing.T) {
 	t.Parallel()
@@ -289,6 +259,27 @@ func TestLegacy(t *testing.T) {
 // oldServer hands on to addr what clients of ZooKeeper 3.4 send, and hangs up on others.
 func oldServer(t *testing.T, addr string) string {
 	t.Helper()
+	return filterFrames(t, addr, func(frame []byte, first bool) bool {
+		op := int32(binary.BigEndian.Uint32(frame[8:]))
+		return first || op <= 14 || op == 100 || op == 101 // up to multi, auth and setWatches
+	})
+}
+
+// olderMember makes addr look like a release without wire.Open: it spoils the
+// password that asks for such a session, which is then an unknown one.
+func olderMember(t *testing.T, addr string) string {
+	t.Helper()
+	return filterFrames(t, addr, func(frame []byte, first bool) bool {
+		if i := bytes.Index(frame, []byte("zk remote session")); first && i >= 0 {
+			frame[i]++
+		}
+		return true
+	})
+}
+
+// filterFrames hands on to addr the frames that pass lets through, and hangs up on others.
+func filterFrames(t *testing.T, addr string, pass func(frame []byte, first bool) bool) string {
+	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	var work sync.WaitGroup
@@ -322,8 +313,7 @@ func oldServer(t *testing.T, addr string) string {
 					if _, err := io.ReadFull(c, b[4:]); err != nil {
 						return
 					}
-					op := int32(binary.BigEndian.Uint32(b[8:]))
-					if !first && op > 14 && op != 100 && op != 101 { // up to multi, auth and setWatches
+					if !pass(b, first) {
 						return
 					}
 					if _, err := s.Write(b); err != nil {

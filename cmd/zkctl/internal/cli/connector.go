@@ -5,6 +5,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"maps"
 	"net"
 	"slices"
@@ -36,6 +37,8 @@ type connector struct {
 	watchBuffer int // of the next session; 0 for the default
 
 	client        *tree.Client // opened by the first command that needs it
+	source        *zk.Remote   // opened by the first command that needs a zk.Session
+	sourceAuth    int          // how many of auth it has
 	shared        bool         // the session outlives the command, as in a shell
 	warnedTimeout bool         // the user knows that the session's timeout is not --timeout
 }
@@ -82,6 +85,32 @@ func (cn *connector) Session(ctx context.Context) (*tree.Client, error) {
 	return c, err
 }
 
+// recipeSession returns a session that recipes and feeds work with. The
+// connector closes it. The error matches zk.ErrUnimplemented if the servers or
+// the flags allow only a tree.Client.
+func (cn *connector) recipeSession(ctx context.Context) (*zk.Session, error) {
+	ctx, cancel := context.WithTimeout(ctx, cn.timeout)
+	defer cancel()
+	if cn.source == nil || cn.sourceAuth != len(cn.auth) { // a shell may have added an identity
+		cn.closeSource()
+		cfg, err := cn.clientConfig()
+		if err != nil {
+			return nil, err
+		}
+		other := func(a zk.Auth) bool { return a.Scheme != "digest" && a.Scheme != "sasl" }
+		if cfg.Legacy || cfg.ReadOnly || slices.ContainsFunc(cfg.Auth, other) {
+			return nil, exit.WithCode(errors.New("not with --legacy, --read-only, or --auth other than digest and sasl"),
+				zk.ErrUnimplemented)
+		}
+		cfg.WatchBuffer, cfg.Logger = 0, slog.New(slog.DiscardHandler)
+		if cn.source, err = failFast(ctx, cn.wait, cfg, wire.Open); err != nil {
+			return nil, err
+		}
+		cn.sourceAuth = len(cn.auth)
+	}
+	return cn.source.Session(ctx)
+}
+
 // DialOther opens a session with other servers than those of --server.
 func (cn *connector) DialOther(ctx context.Context, servers string, auth []string) (*tree.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, cn.timeout)
@@ -109,19 +138,27 @@ func (cn *connector) monitor() (*monitor.Client, error) {
 
 // connect opens a session.
 func (cn *connector) connect(ctx context.Context, cfg wire.ClientConfig) (*tree.Client, error) {
-	trying, giveUp := context.WithCancelCause(ctx)
-	defer giveUp(nil)
-	if !cn.wait {
-		cfg.Dial = failFastDialer(len(cfg.Servers), giveUp)
-	}
-	c, err := wire.Dial(trying, cfg)
-	if cause := context.Cause(trying); err != nil && cause != nil && ctx.Err() == nil {
-		err = exit.WithCode(cause, zk.ErrUnavailable)
-	}
+	c, err := failFast(ctx, cn.wait, cfg, wire.Dial)
 	if err != nil {
 		return nil, err
 	}
 	return &tree.Client{Client: c, RequestTimeout: cn.timeout, Legacy: cn.legacy, Chroot: cfg.Chroot}, nil
+}
+
+// failFast calls open. Unless wait is set, it gives up once no server is there.
+func failFast[T any](
+	ctx context.Context, wait bool, cfg wire.ClientConfig, open func(context.Context, wire.ClientConfig) (T, error),
+) (T, error) {
+	trying, giveUp := context.WithCancelCause(ctx)
+	defer giveUp(nil)
+	if !wait {
+		cfg.Dial = failFastDialer(len(cfg.Servers), giveUp)
+	}
+	c, err := open(trying, cfg)
+	if cause := context.Cause(trying); err != nil && cause != nil && ctx.Err() == nil {
+		err = exit.WithCode(cause, zk.ErrUnavailable)
+	}
+	return c, err
 }
 
 // failFastDialer dials, and gives up once each of so many servers has refused
@@ -150,11 +187,17 @@ func failFastDialer(servers int, giveUp context.CancelCauseFunc) func(context.Co
 	}
 }
 
-func (cn *connector) clientConfig() (cfg wire.ClientConfig, err error) {
-	servers, chroot, _ := strings.Cut(cn.servers, "/")
-	if chroot != "" {
-		cfg.Chroot = "/" + chroot
+// chroot returns the path in --server, or "".
+func (cn *connector) chroot() string {
+	if _, chroot, _ := strings.Cut(cn.servers, "/"); chroot != "" {
+		return "/" + chroot
 	}
+	return ""
+}
+
+func (cn *connector) clientConfig() (cfg wire.ClientConfig, err error) {
+	servers, _, _ := strings.Cut(cn.servers, "/")
+	cfg.Chroot = cn.chroot()
 	for s := range strings.SplitSeq(servers, ",") {
 		if err := server.CheckAddr(s); err != nil {
 			return cfg, exit.Usagef("--server: %w", err)
@@ -179,5 +222,23 @@ func (cn *connector) close() {
 	if cn.client != nil {
 		cn.client.Close() // what fails here has been told by the command before
 		cn.client = nil
+	}
+	cn.closeSource()
+}
+
+// closeTimeout is how long the user waits for servers that may be gone. After
+// that the session expires by itself.
+const closeTimeout = time.Second
+
+func (cn *connector) closeSource() {
+	if cn.source == nil {
+		return
+	}
+	closed := make(chan error, 1)
+	go func(s *zk.Remote) { closed <- s.Close() }(cn.source)
+	cn.source = nil
+	select {
+	case <-closed:
+	case <-time.After(closeTimeout):
 	}
 }

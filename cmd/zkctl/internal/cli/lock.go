@@ -5,6 +5,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -64,14 +65,10 @@ func (g *jobCommands) lockCommand() *cobra.Command {
 			if wait < 0 {
 				return exit.Usagef("--wait %v: it must not be negative", wait)
 			}
-			c, err := g.conn.Session(cmd.Context())
-			if err != nil {
-				return err
-			}
-			return lock.Run(cmd.Context(), c, args[0], try, wait, supervisor.Command{
+			return g.runLocked(cmd.Context(), lock.Job{Path: args[0], Try: try, Wait: wait, Command: supervisor.Command{
 				Args: append([]string{program}, command[1:]...), Env: os.Environ(),
 				Stdin: g.stdin.in, Stdout: g.out.out, Stderr: g.out.err,
-			})
+			}})
 		},
 		ValidArgsFunction: g.conn.complete,
 	}
@@ -79,6 +76,22 @@ func (g *jobCommands) lockCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&try, "try", false, "do not wait: exit with code 5 if somebody else holds the lock")
 	cmd.Flags().DurationVar(&wait, "wait", 0, "how long to wait for the lock; 0 means forever")
 	return cmd
+}
+
+// runLocked runs a job with the lock of package recipes, if the servers allow.
+func (g *jobCommands) runLocked(ctx context.Context, job lock.Job) error {
+	s, err := g.conn.recipeSession(ctx)
+	if err == nil {
+		return job.Run(ctx, s)
+	}
+	if !errors.Is(err, zk.ErrUnimplemented) {
+		return err
+	}
+	c, err := g.conn.Session(ctx)
+	if err != nil {
+		return err
+	}
+	return job.RunFallback(ctx, c)
 }
 
 // printContenders prints who holds a lock, and who waits for it.

@@ -48,27 +48,27 @@ func running(pids ...int) bool {
 }
 
 // However a lock is lost, every process of its command stops.
-func TestLostLockStopsTree(t *testing.T) {
-	t.Parallel()
-	server := start(t, "serve", "--client-addr", "127.0.0.1:0", "--tick", "200ms",
-		"--admin-addr", "127.0.0.1:0", "--admin-access", "operate")
-	line := server.line()
-	addr, console := field(t, line, "client"), field(t, line, "admin")
+func TestLostLockStopsTree(t *testing.T) { onEachServer(t, testLostLock) }
+
+func testLostLock(t *testing.T, server testServer) {
 	for _, how := range []string{"znode-deleted", "session-killed", "killed", "stopped", "supervisor-killed"} {
 		t.Run(how, func(t *testing.T) {
+			if how == "session-killed" && server.console == "" {
+				t.Skip("only a console can kill a session")
+			}
 			t.Parallel()
 			path := "/" + how
-			holder := start(t, "--server", addr, "--timeout", "3s", "lock", path, "sh", "-c", family)
+			holder := start(t, "--timeout", "3s", "lock", path, "sh", "-c", family)
 			supervisor := pidLine(t, holder)
 			pids := []int{pidLine(t, holder), pidLine(t, holder), pidLine(t, holder), pidLine(t, holder)}
-			znode := path + "/" + strings.TrimSpace(zkctl(t, "", "--server", addr, "ls", path).out)
+			znode := path + "/" + strings.TrimSpace(zkctl(t, "", "ls", path).out)
 			switch how {
 			case "znode-deleted":
-				zkctl(t, "", "--server", addr, "delete", znode).want(t, 0, "")
+				zkctl(t, "", "delete", znode).want(t, 0, "")
 				eventually(t, "the command stops", func() bool { return !running(pids...) })
 			case "session-killed":
-				_, owner, _ := strings.Cut(zkctl(t, "", "--server", addr, "stat", znode).out, "ephemeralOwner = ")
-				url := "http://" + strings.Trim(strings.TrimPrefix(console, "http://"), "/") + "/api/v1/sessions/"
+				_, owner, _ := strings.Cut(zkctl(t, "", "stat", znode).out, "ephemeralOwner = ")
+				url := "http://" + strings.Trim(strings.TrimPrefix(server.console, "http://"), "/") + "/api/v1/sessions/"
 				r, err := http.NewRequest("DELETE", url+strings.Fields(owner)[0], nil)
 				must(t, err)
 				r.Close = true
@@ -84,7 +84,7 @@ func TestLostLockStopsTree(t *testing.T) {
 			}
 			// The next holder prints the processes that it still finds alive.
 			check := "for p in " + strings.Trim(fmt.Sprint(pids), "[]") + "; do grep -s ') [^Z]' /proc/$p/stat; done; :"
-			zkctl(t, "", "--server", addr, "lock", path, "sh", "-c", check).want(t, 0, "")
+			zkctl(t, "", "lock", path, "sh", "-c", check).want(t, 0, "")
 			holder.Signal(syscall.SIGCONT)
 			holder.Wait(t)
 			want := map[string]int{"killed": -1, "supervisor-killed": exit.Internal}[how]

@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"context"
 	"encoding/json"
 	"log/slog"
 	"net"
@@ -10,20 +11,72 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/lock"
+	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/zookeeper"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/wire"
 )
 
+// testServer is the server of a test and its subtests.
+type testServer struct {
+	console string // "" for Apache ZooKeeper
+	kill    func()
+}
+
+// startServer starts a "member", an "older-member" or "apache".
+func startServer(t *testing.T, kind string) testServer {
+	t.Helper()
+	if kind == "apache" {
+		testsize.LongOnly(t, "it starts a JVM")
+		zookeeper.Require(t)
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		s, err := zookeeper.Start(ctx, zookeeper.Options{})
+		must(t, err)
+		stop := sync.OnceFunc(s.Stop)
+		t.Cleanup(stop)
+		useServers(t, s.Addr)
+		return testServer{kill: stop}
+	}
+	p := start(t, "serve", "--client-addr", "127.0.0.1:0", "--tick", "200ms",
+		"--admin-addr", "127.0.0.1:0", "--admin-access", "operate")
+	line := p.line()
+	addr := field(t, line, "client")
+	if kind == "older-member" {
+		addr = olderMember(t, addr)
+	}
+	useServers(t, addr)
+	return testServer{field(t, line, "admin"), p.Kill}
+}
+
+// onEachServer runs a test of zkctl lock with recipes.Lock, and with the
+// fallback.
+func onEachServer(t *testing.T, test func(*testing.T, testServer)) {
+	t.Parallel()
+	for _, kind := range []string{"member", "older-member", "apache"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			test(t, startServer(t, kind))
+		})
+	}
+}
+
 // TestLock runs commands one at a time, and ends one that has lost its lock.
 func TestLock(t *testing.T) {
-	t.Parallel()
-	p, addr := serve(t, "--tick", "100ms")
-	useServers(t, addr)
+	onEachServer(t, func(t *testing.T, server testServer) {
+		testLockExcludes(t)
+		testLockTurns(t, server)
+	})
+}
+
+func testLockTurns(t *testing.T, server testServer) {
 	token := func(r result) int {
 		t.Helper()
 		n, err := strconv.Atoi(strings.TrimSpace(r.out))
@@ -62,7 +115,7 @@ func TestLock(t *testing.T) {
 	}
 	zkctl(t, "", "lock", "--try", "/locks/a", "echo", "no").want(t, exit.NodeExists, "")
 	zkctl(t, "", "lock", "--wait", "100ms", "/locks/a", "echo", "no").want(t, exit.NodeExists, "")
-	waiter := start(t, "lock", "/locks/a", "sh", "-c", "cat "+end+"; echo mine; exec sleep 1000")
+	waiter := start(t, "lock", "--timeout", "4s", "/locks/a", "sh", "-c", "cat "+end+"; echo mine; exec sleep 1000")
 	eventually(t, "two in line", func() bool { return strings.Count(zkctl(t, "", "ls", "/locks/a").out, "-lock-") == 2 })
 	var line []lock.Contender
 	must(t, json.Unmarshal([]byte(zkctl(t, "", "lock", "-o", "json", "/locks/a").out), &line))
@@ -76,7 +129,7 @@ func TestLock(t *testing.T) {
 	if l := waiter.line() + waiter.line(); l != "after itmine" {
 		t.Error(l)
 	}
-	p.Kill()
+	server.kill()
 	waiter.Wait(t)
 	if code := waiter.ExitCode(); code != exit.Expired {
 		t.Errorf("without a server it ended with %d: %s", code, waiter.Stderr())
@@ -113,13 +166,18 @@ func TestLockBesideRecipes(t *testing.T) {
 	held, err = lock.Acquire(t.Context()) // once its standard input has ended, and so the command
 	must(t, err)
 	must(t, held.Release(t.Context()))
+
+	// It is the recipe itself, so it waits out the grace of a holder that has vanished.
+	gone, err := m.NewSession(t.Context(), zk.SessionConfig{})
+	must(t, err)
+	_, err = (&recipes.Lock{Session: gone, Path: "/shared", Grace: time.Hour}).Acquire(t.Context())
+	must(t, err)
+	must(t, gone.Close())
+	zkctl(t, "", "lock", "--try", "/shared", "echo", "no").want(t, exit.NodeExists, "")
 }
 
 // A lock excludes others whatever its path is, and whichever client holds it.
-func TestLockExcludes(t *testing.T) {
-	t.Parallel()
-	_, addr := serve(t)
-	useServers(t, addr)
+func testLockExcludes(t *testing.T) {
 	for _, path := range []string{"/jobs/block-import", "/locks/lock-1"} {
 		zkctl(t, "", "lock", path, program, "lock", "--try", path, "echo", "no").want(t, exit.NodeExists, "")
 	}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strconv"
 	"text/tabwriter"
 	"time"
 	"unicode/utf8"
@@ -118,11 +119,7 @@ func (p *printer) printZnode(path string, data []byte, st zk.Stat, withStat bool
 	if p.format == "json" {
 		z := jsonZnode{Path: path, Stat: toJSON(st)}
 		if data != nil {
-			text := string(data)
-			if !utf8.Valid(data) {
-				z.Encoding, text = "base64", base64.StdEncoding.EncodeToString(data)
-			}
-			z.Data = &text
+			z.Data, z.Encoding = jsonData(string(data))
 		}
 		return p.printJSON(z)
 	}
@@ -160,16 +157,39 @@ func (p *printer) printPath(path string, st zk.Stat, hasStat bool) error {
 	return err
 }
 
-func (p *printer) printEvent(ev zk.Event) error {
+func (p *printer) printEvent(ev zk.Event) error { return p.printChange(ev, nil) }
+
+// printChange prints an event, with the znode's data unless z is nil.
+func (p *printer) printChange(ev zk.Event, z *zk.Znode) error {
 	if p.format == "json" {
-		return p.printJSON(struct {
-			Type string `json:"type"`
-			Path string `json:"path"`
-			Zxid string `json:"zxid,omitempty"`
-		}{ev.Type.String(), ev.Path, zxidText(ev.Zxid)})
+		line := struct {
+			Type     string    `json:"type"`
+			Path     string    `json:"path"`
+			Zxid     string    `json:"zxid,omitempty"`
+			Data     *string   `json:"data,omitempty"`
+			Encoding string    `json:"encoding,omitempty"`
+			Stat     *jsonStat `json:"stat,omitempty"`
+		}{Type: ev.Type.String(), Path: ev.Path, Zxid: zxidText(ev.Zxid)}
+		if z != nil {
+			line.Data, line.Encoding = jsonData(z.Data)
+			line.Stat = toJSON(z.Stat)
+		}
+		return p.printJSON(line)
 	}
-	_, err := fmt.Fprintln(p.out, ev.Type, ev.Path, zxidText(ev.Zxid))
+	words := []any{ev.Type, ev.Path, zxidText(ev.Zxid)}
+	if z != nil {
+		words = append(words, strconv.Quote(z.Data))
+	}
+	_, err := fmt.Fprintln(p.out, words...)
 	return err
+}
+
+// jsonData returns data as text, or as base64 if it is not UTF-8.
+func jsonData(data string) (text *string, encoding string) {
+	if !utf8.ValidString(data) {
+		data, encoding = base64.StdEncoding.EncodeToString([]byte(data)), "base64"
+	}
+	return &data, encoding
 }
 
 // zxidText is empty where the server did not say.

@@ -8,7 +8,6 @@ import (
 	"encoding/hex"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/spf13/cobra"
 )
@@ -148,69 +147,5 @@ func (g *znodeCommands) statCommand() *cobra.Command {
 		ValidArgsFunction: g.conn.complete,
 	}
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, watchHelp)
-	return cmd
-}
-
-func (g *znodeCommands) watchCommand() *cobra.Command {
-	var kind string
-	var count int
-	cmd := &cobra.Command{
-		Use:   "watch [--kind node|subtree|children] [--count N] PATH",
-		Short: "Print changes as they happen",
-		Long: "Print a line for each change of a znode and of everything below it, until interrupted: what\n" +
-			"happened, the path, and the zxid. A line \"overflow\" means that some changes may be missing,\n" +
-			"because the connection was lost or the output was read too slowly.",
-		Example: "  zkctl watch /app\n" +
-			"  zkctl watch --kind children --count 1 /app/jobs",
-		Args: arguments(1, 1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			k, ok := map[string]zk.WatchKind{
-				"node": zk.WatchNode, "subtree": zk.WatchSubtree, "children": zk.WatchChildSet,
-			}[kind]
-			if !ok {
-				return exit.Usagef("--kind %s: it is node, subtree or children", kind)
-			}
-			if count < 0 {
-				return exit.Usagef("--count %d: it must not be negative", count)
-			}
-			if g.conn.legacy {
-				return exit.Usagef("--legacy: servers before ZooKeeper 3.6 have no watches that last")
-			}
-			ctx, cancel, c, err := g.conn.dial(cmd.Context())
-			if err != nil {
-				return err
-			}
-			defer cancel()
-			// --timeout is about this much; the watch is for long.
-			if err := c.Ping(ctx); err != nil {
-				return err
-			}
-			w, err := c.Watch(cmd.Context(), args[0], k)
-			if err != nil {
-				return err
-			}
-			defer w.Close()
-			g.out.Notef("watching %s", args[0])
-			seen := 0
-			for ev, err := range w.All() {
-				if err != nil {
-					return err
-				}
-				if ev.Type == zk.EventSession {
-					continue // the error follows
-				}
-				if err := g.out.printEvent(ev); err != nil {
-					return err
-				}
-				if seen++; seen == count {
-					return nil
-				}
-			}
-			return nil
-		},
-		ValidArgsFunction: g.conn.complete,
-	}
-	cmd.Flags().StringVar(&kind, "kind", "subtree", "what to watch: node, subtree or children")
-	cmd.Flags().IntVar(&count, "count", 0, "stop after this many changes; 0 means never")
 	return cmd
 }

@@ -76,7 +76,7 @@ func Code(err error) int {
 		return NoNode
 	case zk.ErrNodeExists:
 		return NodeExists
-	case zk.ErrBadVersion:
+	case zk.ErrBadVersion, zk.ErrCompacted: // what the caller has seen is too old
 		return BadVersion
 	case zk.ErrNotEmpty:
 		return NotEmpty

@@ -5,9 +5,6 @@ package lock
 import (
 	"context"
 	"errors"
-	"slices"
-	"strconv"
-	"sync"
 	"time"
 
 	"github.com/zk/zk"
@@ -15,36 +12,25 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 )
 
-// Run acquires the lock at path, runs the command, and releases the lock. With
-// try it does not wait for another holder; a positive wait bounds the wait.
-func Run(
-	ctx context.Context, c *tree.Client, path string, try bool, wait time.Duration, command supervisor.Command,
-) error {
-	waiting := ctx
-	if wait > 0 {
-		var cancel context.CancelFunc
-		waiting, cancel = context.WithTimeoutCause(ctx, wait, errHeld)
-		defer cancel()
-	}
-	me, token, err := enqueue(ctx, c, path)
+// RunFallback is Run for Apache ZooKeeper and older members, which give a client
+// no zk.Session.
+func (j Job) RunFallback(ctx context.Context, c *tree.Client) error {
+	waiting, cancel := j.waitContext(ctx)
+	defer cancel()
+	me, token, err := enqueue(ctx, c, j.Path)
 	if err != nil {
 		return err
 	}
-	defer func() { // also after an interrupt; if it fails, the session's end deletes the znode
-		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer func() { // also after an interrupt
+		ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
 		defer cancel()
 		c.Delete(ctx, me, zk.AnyVersion)
 	}()
-	if err := awaitTurn(waiting, c, path, me, try); err != nil {
+	if err := awaitTurn(waiting, c, j.Path, me, j.Try); err != nil {
 		return err
 	}
-	return runLocked(ctx, c, me, token, command)
-}
-
-// runLocked runs a command for as long as the znode me is sure to exist.
-func runLocked(ctx context.Context, c *tree.Client, me string, token zk.Zxid, command supervisor.Command) error {
 	var first supervisor.Lease
-	err := c.WithTimeout(ctx, func(ctx context.Context) (err error) {
+	err = c.WithTimeout(ctx, func(ctx context.Context) (err error) {
 		// A slow answer leaves too little of it.
 		for err == nil && time.Until(first.Term) < c.Timeout()/4 {
 			first, err = confirmLock(ctx, c, me, token)
@@ -54,15 +40,9 @@ func runLocked(ctx context.Context, c *tree.Client, me string, token zk.Zxid, co
 	if err != nil {
 		return err
 	}
-	// An interrupt is the command's matter, so it must not end the renewals.
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	leases := make(chan supervisor.Lease)
-	var renewing sync.WaitGroup
-	defer renewing.Wait()
-	defer cancel()
-	renewing.Go(func() { renewLock(ctx, c, me, token, leases) })
-	command.Env = append(slices.Clip(command.Env), "ZK_TOKEN="+strconv.FormatInt(int64(token), 10))
-	return supervisor.Run(command, first, leases)
+	return j.supervise(ctx, token, first, func(ctx context.Context, leases chan<- supervisor.Lease) {
+		renewLock(ctx, c, me, token, leases)
+	})
 }
 
 // confirmLock returns a lease if the holder's znode still exists.
@@ -86,7 +66,7 @@ func confirmLock(ctx context.Context, c *tree.Client, me string, token zk.Zxid) 
 	// The supervisor sees wall clock times only, so follow a clock that was set.
 	now := time.Now()
 	term := now.Add(timeout/2 - now.Sub(sent))
-	return supervisor.Lease{Term: term, Kill: term.Add(timeout / 12)}, nil
+	return supervisor.Lease{Term: term, Kill: term.Add(stopTime(timeout))}, nil
 }
 
 // renewLock sends leases until ctx ends or the lock is lost. In the second case
@@ -100,7 +80,7 @@ func renewLock(ctx context.Context, c *tree.Client, me string, token zk.Zxid, le
 		l, err := confirmLock(ctx, c, me, token)
 		lost := errors.Is(err, zk.ErrSessionExpired) || c.Err() != nil
 		if lost {
-			l = supervisor.Lease{Term: time.Now(), Kill: time.Now().Add(c.Timeout() / 12)}
+			l = supervisor.Lease{Term: time.Now(), Kill: time.Now().Add(stopTime(c.Timeout()))}
 		}
 		if lost || err == nil {
 			select {

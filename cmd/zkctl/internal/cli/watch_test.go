@@ -1,0 +1,117 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"encoding/json"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+)
+
+// prints reads lines that begin with the given texts, and returns the last one.
+func (p *process) prints(prefixes ...string) (line string) {
+	p.t.Helper()
+	for _, want := range prefixes {
+		if line = p.line(); !strings.HasPrefix(line, want) {
+			p.t.Fatalf("%q instead of %q", line, want)
+		}
+	}
+	return line
+}
+
+// TestWatch prints changes as they come, with a feed and without.
+func TestWatch(t *testing.T) {
+	t.Parallel()
+	for _, kind := range []string{"member", "older-member"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			startServer(t, kind)
+			testWatch(t)
+			want := map[string]int{"member": exit.BadVersion, "older-member": exit.Usage}[kind]
+			zkctl(t, "", "watch", "--after", "0x1", "/").want(t, want, "")
+		})
+	}
+}
+
+func testWatch(t *testing.T) {
+	w := start(t, "watch", "/")
+	w.says("watching")
+	three := start(t, "watch", "-o", "json", "--kind", "children", "--count", "1", "/")
+	three.says("watching")
+	zkctl(t, "", "create", "/a", "x").want(t, 0, "/a\n")
+	zkctl(t, "", "set", "/a", "y").want(t, 0, "")
+	zkctl(t, "", "delete", "/a").want(t, 0, "")
+	w.prints("created /a 0x", "changed /a 0x", "deleted /a 0x")
+	reserved := start(t, "watch", "/zookeeper/quota")
+	reserved.says("watching")
+	zkctl(t, "", "create", "/zookeeper/quota/a").want(t, 0, "/zookeeper/quota/a\n")
+	w.prints("created /zookeeper/quota/a 0x")
+	reserved.prints("created /zookeeper/quota/a 0x")
+	var ev struct{ Type, Path, Zxid string }
+	must(t, json.Unmarshal([]byte(three.line()), &ev))
+	if ev.Type != "children" || ev.Path != "/" || ev.Zxid == "" {
+		t.Errorf("%+v", ev)
+	}
+	three.Wait(t)
+	if code := three.ExitCode(); code != 0 {
+		t.Errorf("after --count it ended with %d", code)
+	}
+	if code := w.end(os.Interrupt); code != exit.Interrupted {
+		t.Errorf("code %d after an interrupt", code)
+	}
+}
+
+func TestWatchAfter(t *testing.T) {
+	t.Parallel()
+	_, addr := serve(t)
+	useServers(t, addr+"/app")
+	zkctl(t, "", "--server", addr, "create", "/app").want(t, 0, "/app\n")
+	w := start(t, "watch", "--data", "/")
+	w.says("watching")
+	zkctl(t, "", "create", "/a", "one\nline").want(t, 0, "/a\n")
+	first := strings.SplitN(w.prints("created /a 0x"), " ", 4)
+	if first[3] != `"one\nline"` {
+		t.Errorf("the data is %s", first[3])
+	}
+	zkctl(t, "", "setAcl", "/a", "world:anyone:cdrw").want(t, 0, "")
+	zkctl(t, "", "create", "/a/b").want(t, 0, "/a/b\n")
+	w.prints("acl /a 0x")
+	zxid := strings.Fields(w.prints("created /a/b 0x"))[2]
+
+	zkctl(t, "", "watch", "--after", first[2], "--count", "1", "/").want(t, 0, "created /a/b "+zxid+"\n")
+	zkctl(t, "", "watch", "--after", first[2], "--count", "1", "--kind", "node", "/a").want(t, 0, "children /a "+zxid+"\n")
+	r := zkctl(t, "", "watch", "--after", first[2], "--count", "1", "--data", "-o", "json", "/")
+	var ev struct {
+		Type, Data string
+		Stat       jsonStat
+	}
+	if json.Unmarshal([]byte(r.out), &ev) != nil || ev.Type != "acl" || ev.Data != "one\nline" || ev.Stat.Aversion != 1 {
+		t.Errorf("%+v", r)
+	}
+	for _, bad := range []string{"12", "0x0", "0xfg"} {
+		zkctl(t, "", "watch", "--after", bad, "/").want(t, exit.Usage, "")
+	}
+}
+
+// What happens while a watcher has no connection is printed afterwards, even if
+// its session has expired.
+func TestWatchResumes(t *testing.T) {
+	t.Parallel()
+	_, addr := serve(t, "--tick", "100ms")
+	useServers(t, addr)
+	var cut atomic.Bool
+	proxy := filterFrames(t, addr, func([]byte, bool) bool { return !cut.Load() })
+	w := start(t, "--server", proxy, "--timeout", "1m", "watch", "/a") // the server gives 2 s
+	w.says("watching")
+	cut.Store(true)
+	w.says("no contact with a leader")
+	zkctl(t, "", "create", "/a").want(t, 0, "/a\n")
+	zkctl(t, "", "delete", "/a").want(t, 0, "")
+	eventually(t, "the session expires", func() bool { return strings.Contains(word(addr, "mntr"), "global_sessions\t0") })
+	cut.Store(false)
+	w.prints("created /a 0x", "deleted /a 0x")
+}

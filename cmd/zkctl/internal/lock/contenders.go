@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package lock
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/tree"
+	"github.com/zk/zk/recipes"
+)
+
+// Contender is a session that holds a lock or waits for it.
+type Contender struct {
+	Holds   bool      `json:"holds"`
+	Since   time.Time `json:"since"`
+	Session string    `json:"session"`
+	Data    string    `json:"data"`
+	Name    string    `json:"name"`
+}
+
+// lockNumber returns the place of a contender for a lock, from its name. It is
+// -1 for other znodes.
+func lockNumber(name string) int64 {
+	prefix := strings.TrimRight(name, "0123456789")
+	n, err := strconv.ParseInt(name[len(prefix):], 10, 64)
+	if err != nil || !strings.HasSuffix(prefix, "lock-") && recipes.PartOf(name) != recipes.PartLocker {
+		return -1
+	}
+	return n
+}
+
+// Contenders returns the holders and the waiters of a lock, in their order.
+func Contenders(ctx context.Context, c *tree.Client, path string) ([]Contender, error) {
+	names, _, err := c.Children(ctx, path)
+	if err != nil {
+		return nil, err
+	}
+	others := []recipes.Part{recipes.PartReader, recipes.PartWriter, recipes.PartCandidate}
+	names = slices.DeleteFunc(names, func(n string) bool {
+		return lockNumber(n) < 0 && !slices.Contains(others, recipes.PartOf(n))
+	})
+	slices.SortFunc(names, func(a, b string) int { return cmp.Compare(tree.Sequence(a), tree.Sequence(b)) })
+	list, shared := []Contender{}, true
+	for some := range slices.Chunk(names, tree.DataBatch) {
+		paths := make([]string, len(some))
+		for i, name := range some {
+			paths[i] = strings.TrimSuffix(path, "/") + "/" + name
+		}
+		results, err := c.ReadData(ctx, paths)
+		if err != nil {
+			return nil, err
+		}
+		for i, r := range results {
+			if r.Code == zk.ErrNoNode { // it has just gone
+				continue
+			}
+			reads := recipes.PartOf(some[i]) == recipes.PartReader
+			shared = shared && reads
+			list = append(list, Contender{
+				Holds:   (len(list) == 0 || shared) && r.Stat.EphemeralOwner != 0,
+				Since:   r.Stat.Ctime.UTC(),
+				Session: r.Stat.EphemeralOwner.String(),
+				Data:    strings.ToValidUTF8(string(r.Data), "\uFFFD"),
+				Name:    some[i],
+			})
+		}
+	}
+	return list, nil
+}

@@ -298,7 +298,8 @@ func (h *hostedSession) changes(ctx context.Context, at target, q feed.Query) (f
 	for asked, began := q.After, time.Now(); ; {
 		stale := h.sm.ensemble.Roles.SinceLeaderContact() > staleBeats*beat
 		if !stale && h.isForeign(ctx, q.After) {
-			return feed.Page{}, reject(at.op, at.path, ErrCompacted, "the ensemble has not reached zxid "+asked.String())
+			return feed.Page{}, reject(at.op, at.path, ErrCompacted,
+				"the ensemble has not reached zxid "+asked.String())
 		}
 		p, code := ring.Read(at.full, q, h.identities())
 		if code != 0 {

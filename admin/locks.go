@@ -144,7 +144,8 @@ func heldError(c *call, kind grantKind, path string) error {
 	if s, err := c.session(); err == nil {
 		if list, _ := kind.contenders(c.r.Context(), s, path); len(list) > 0 {
 			data := list[0].Data[:min(len(list[0].Data), maxContenderData)]
-			p.Detail = fmt.Sprintf("session %v holds it: %s", list[0].Session, bytes.ToValidUTF8(data, []byte("\uFFFD")))
+			data = bytes.ToValidUTF8(data, []byte("\uFFFD"))
+			p.Detail = fmt.Sprintf("session %v holds it: %s", list[0].Session, data)
 		}
 	}
 	return p

@@ -126,7 +126,8 @@ func (r *Ring) following(after state.Zxid) (edits []state.Edit, head state.Zxid,
 	if after < r.floor {
 		return nil, 0, state.ErrCompacted
 	}
-	if i := sort.Search(len(r.segments), func(i int) bool { return r.segments[i].last() > after }); i < len(r.segments) {
+	i := sort.Search(len(r.segments), func(i int) bool { return r.segments[i].last() > after })
+	if i < len(r.segments) {
 		all := r.segments[i].edits
 		edits = all[sort.Search(len(all), func(k int) bool { return all[k].Zxid > after }):]
 	}

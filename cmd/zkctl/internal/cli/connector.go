@@ -99,8 +99,8 @@ func (cn *connector) recipeSession(ctx context.Context) (*zk.Session, error) {
 		}
 		other := func(a zk.Auth) bool { return a.Scheme != "digest" && a.Scheme != "sasl" }
 		if cfg.Legacy || cfg.ReadOnly || slices.ContainsFunc(cfg.Auth, other) {
-			return nil, exit.WithCode(errors.New("not with --legacy, --read-only, or --auth other than digest and sasl"),
-				zk.ErrUnimplemented)
+			const why = "not possible with --legacy, --read-only, or an --auth other than digest and sasl"
+			return nil, exit.WithCode(errors.New(why), zk.ErrUnimplemented)
 		}
 		cfg.WatchBuffer, cfg.Logger = 0, slog.New(slog.DiscardHandler)
 		if cn.source, err = failFast(ctx, cn.wait, cfg, wire.Open); err != nil {

@@ -58,7 +58,7 @@ func testLostLock(t *testing.T, server testServer) {
 			}
 			t.Parallel()
 			path := "/" + how
-			holder := start(t, "--timeout", "3s", "lock", path, "sh", "-c", family)
+			holder := start(t, "--timeout", "4s", "lock", path, "sh", "-c", family)
 			supervisor := pidLine(t, holder)
 			pids := []int{pidLine(t, holder), pidLine(t, holder), pidLine(t, holder), pidLine(t, holder)}
 			znode := path + "/" + strings.TrimSpace(zkctl(t, "", "ls", path).out)

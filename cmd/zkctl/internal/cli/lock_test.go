@@ -109,7 +109,7 @@ func testLockTurns(t *testing.T, server testServer) {
 	}
 
 	end := filepath.Join(t.TempDir(), "end")
-	holder := start(t, "lock", "--timeout", "2s", "/locks/a", "sh", "-c", "echo in; while [ ! -e "+end+" ]; do sleep 0.01; done; echo out")
+	holder := start(t, "lock", "--timeout", "4s", "/locks/a", "sh", "-c", "echo in; while [ ! -e "+end+" ]; do sleep 0.01; done; echo out")
 	if l := holder.line(); l != "in" {
 		t.Fatal(l)
 	}

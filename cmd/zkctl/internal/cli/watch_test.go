@@ -101,7 +101,7 @@ func TestWatchAfter(t *testing.T) {
 // its session has expired.
 func TestWatchResumes(t *testing.T) {
 	t.Parallel()
-	_, addr := serve(t, "--tick", "100ms")
+	_, addr := serve(t, "--tick", "100ms", "--words", "mntr")
 	useServers(t, addr)
 	var cut atomic.Bool
 	proxy := filterFrames(t, addr, func([]byte, bool) bool { return !cut.Load() })
@@ -111,7 +111,7 @@ func TestWatchResumes(t *testing.T) {
 	w.says("no contact with a leader")
 	zkctl(t, "", "create", "/a").want(t, 0, "/a\n")
 	zkctl(t, "", "delete", "/a").want(t, 0, "")
-	eventually(t, "the session expires", func() bool { return strings.Contains(word(addr, "mntr"), "global_sessions\t0") })
+	eventually(t, "the session expires", func() bool { return strings.Contains(word(addr, "mntr"), "global_sessions\t0\n") })
 	cut.Store(false)
 	w.prints("created /a 0x", "deleted /a 0x")
 }

@@ -93,9 +93,8 @@ func (j Job) Run(ctx context.Context, s *zk.Session) error {
 	case err != nil:
 		return explainTimeout(waiting, err)
 	}
-	return j.supervise(ctx, zk.Zxid(held.Token()), leaseOf(s), func(ctx context.Context, leases chan<- supervisor.Lease) {
-		followLease(ctx, held, leases)
-	})
+	renew := func(ctx context.Context, leases chan<- supervisor.Lease) { followLease(ctx, held, leases) }
+	return j.supervise(ctx, zk.Zxid(held.Token()), leaseOf(s), renew)
 }
 
 // awaitOthers waits for earlier contenders whose names recipes.Lock ignores and

@@ -17,7 +17,7 @@ import (
 // Every recipe can be used under a right. Once that is lost, nothing of any of them is written: each ends soon, with ErrLost, and takes the refusal
 // for no conflict. Those that only read go on (HELD-S6).
 func TestFenced(t *testing.T) {
-	reads := map[string]bool{"Atomically": true, "NewCache": true, "NewValue": true, "Migrate": true, "NewLatch": true} // the latter two the second time
+	reads := map[string]bool{"OpenQueue": true, "Atomically": true, "NewCache": true, "NewValue": true, "Migrate": true, "NewLatch": true} // the latter two the second time
 	for _, how := range []struct {
 		name  string
 		cause error

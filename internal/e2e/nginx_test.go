@@ -113,29 +113,41 @@ func TestOnePortBehindNginx(t *testing.T) {
 	check(errors.Join(errs...))
 
 	dialer, dialed := httpport.Dialer{Secret: clientSecret}, make(chan struct{}, 1000)
-	c, err := wire.Dial(ctx, wire.ClientConfig{
-		Servers: proxy.fronts, Timeout: time.Minute, // so it pings less often than nginx will wait
+	client, err := wire.Open(ctx, wire.ClientConfig{
+		Servers: proxy.fronts, Timeout: time.Minute, // so it renews less often than nginx will wait
 		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
 			defer func() { dialed <- struct{}{} }()
 			return dialer.Dial(ctx, addr)
 		},
 	})
 	check(err)
-	defer c.Close()
+	defer client.Close()
+	c, err := client.Session(ctx)
+	check(err)
 	_, err = c.Create(ctx, "/held", nil, zk.Ephemeral)
 	check(err)
+	feed, err := c.Feed(ctx, "/held", zk.FeedOptions{})
+	check(err)
+	defer feed.Close()
 
-	// works writes through each member, and sees that the client keeps its session.
+	// works writes through each member, and sees that the client keeps its session
+	// and gets each change once.
 	works := func(members ...*zk.Member) {
 		t.Helper()
 		for _, m := range members {
 			s, err := m.Session(ctx)
 			check(err)
-			_, err = s.Set(ctx, "/held", []byte(m.ID()), zk.AnyVersion)
+			st, err := s.Set(ctx, "/held", nil, zk.AnyVersion)
 			check(err)
+			var u zk.Update
+			for len(u.Changes) == 0 { // it may say that it is stale meanwhile
+				u = <-feed.Updates()
+				check(feed.Err())
+			}
+			if u.Zxid != st.Mzxid {
+				t.Fatalf("the client got %+v, after a write at %v", u, st.Mzxid)
+			}
 		}
-		_, _, err := c.Get(ctx, "/held")
-		check(err)
 	}
 	awaitRedial := func() {
 		t.Helper()

@@ -10,9 +10,10 @@
 //	m, err := zk.Open(ctx, zk.Config{Addr: "0.0.0.0:8080", Secret: port, Discover: discover.Names("app:8080")})
 //	go (&wire.Server{Member: m}).Serve(port.Clients()) // if there are clients
 //
-// A client gives wire.ClientConfig a [Dialer]:
+// A client connects with a [Dialer]:
 //
-//	wire.ClientConfig{Servers: []string{"app:8080"}, Dial: httpport.Dialer{Secret: clientSecret}.Dial}
+//	dialer := httpport.Dialer{Secret: clientSecret}
+//	client, err := wire.Open(ctx, wire.ClientConfig{Servers: []string{"app:8080"}, Dial: dialer.Dial})
 //
 // Each stream is an HTTP/1.1 request that is upgraded, as a WebSocket is. So
 // the server must allow HTTP/1.1, and middleware must let the handler hijack
@@ -28,9 +29,9 @@
 // with Secret, as they do on a port of their own. So neither a proxy nor the
 // holder of ClientSecret can read their traffic, join or vote.
 //
-// Clients speak ZooKeeper's protocol inside the stream. Over plain HTTP, an
-// eavesdropper can read it and reuse the token: use HTTPS on a network that you
-// do not trust. ACLs apply to clients as on any other port.
+// Only HTTPS encrypts a client's stream. Over plain HTTP, an eavesdropper can
+// read it and reuse the token, so use HTTPS on a network that you do not trust.
+// ACLs apply to clients as on any other port.
 //
 // # Behind a proxy
 //

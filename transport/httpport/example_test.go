@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/transport"
 	"github.com/zk/zk/transport/httpport"
 	"github.com/zk/zk/wire"
@@ -36,12 +37,17 @@ func Example() {
 	go server.Serve(port.Clients())
 
 	// In another process:
-	c, err := wire.Dial(ctx, wire.ClientConfig{Servers: []string{addr}, Dial: httpport.Dialer{Secret: clientSecret}.Dial})
+	dialer := httpport.Dialer{Secret: clientSecret}
+	client, err := wire.Open(ctx, wire.ClientConfig{Servers: []string{addr}, Dial: dialer.Dial})
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer c.Close()
-	z, err := c.Create(ctx, "/hello", nil, zk.Persistent)
-	fmt.Println(z.Path, err)
-	// Output: /hello <nil>
+	defer client.Close()
+	held, err := recipes.NewLock(client, "/locks/report").Acquire(ctx)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer held.Close()
+	fmt.Println("held:", held.Valid())
+	// Output: held: true
 }

@@ -171,8 +171,11 @@ func (sm *sessionManager) addSession(
 		sm.fsm.handles[id] = h
 	}
 	sm.fsm.mu.Unlock()
-	if !ok {
+	switch {
+	case rec == nil:
 		return nil, &Error{Op: op, Code: ErrSessionExpired}
+	case !ok: // a later attach was applied at once, and the session lives on
+		return nil, &Error{Op: op, Code: ErrSessionMoved}
 	}
 	h.startTimer()
 	if sm.running("") != nil { // it was opened while the member was closing
@@ -377,6 +380,15 @@ func (sm *sessionManager) sessionTimeout(id SessionID) (timeout time.Duration, k
 		}
 	})
 	return timeout, known
+}
+
+// isKilled reports whether a session was killed and has not expired yet.
+func (sm *sessionManager) isKilled(id SessionID) (killed bool) {
+	sm.fsm.reading(func() {
+		rec := sm.fsm.st.Session(id)
+		killed = rec != nil && rec.Killed
+	})
+	return killed
 }
 
 // A local session is known to its member alone (SS-22): nothing in the log

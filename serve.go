@@ -175,7 +175,16 @@ func (c *servedSession) host(sm *sessionManager, hello *remote.Hello, known Sess
 	if err := sm.checkOpen("attach"); err != nil { // a member that shuts down takes no more clients
 		return nil, err
 	}
-	return sm.attach(ctx, hello.Session, []byte(hello.Password), cfg)
+	// A killed session cannot be attached, but keeps its ephemerals until it
+	// expires. Only then may the client learn that it is over.
+	if sm.isKilled(hello.Session) {
+		return nil, &Error{Op: "attach", Code: ErrUnavailable}
+	}
+	h, err := sm.attach(ctx, hello.Session, []byte(hello.Password), cfg)
+	if err != nil && sm.isKilled(hello.Session) {
+		return nil, &Error{Op: "attach", Code: ErrUnavailable}
+	}
+	return h, err
 }
 
 // sessionEnded runs under the member's locks.

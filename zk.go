@@ -216,7 +216,7 @@ func (m *Member) Session(ctx context.Context) (*Session, error) {
 // the result.
 //
 // Errors: ErrSessionExpired for an unknown session, ErrAuthFailed for a wrong
-// password.
+// password, ErrSessionMoved if another Attach has already taken it over again.
 func (m *Member) Attach(ctx context.Context, id SessionID, password []byte, cfg SessionConfig) (*Session, error) {
 	return m.wrap(m.sessions.attach(ctx, id, password, cfg))
 }

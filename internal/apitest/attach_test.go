@@ -4,6 +4,7 @@ package apitest
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -91,5 +92,26 @@ func TestRenew(t *testing.T) {
 		brief, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		wants(t, s.Listener().Renew(brief), zk.ErrUnavailable)
+	})
+}
+
+// Of attaches that race, the loser learns that the session has moved, and never that it has expired.
+func TestAttachesThatRace(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := leader(t, ctx, c)
+		s, err := c.Member(l).NewSession(ctx, zk.SessionConfig{External: true})
+		must(t, err)
+		must(t, c.Quiesce(ctx))
+		c.Network().Latency(10*time.Millisecond, 10*time.Millisecond)
+		var all sync.WaitGroup
+		for range 8 { // all but the first share a log entry
+			all.Go(func() {
+				_, err := c.Member((l+1)%3).Attach(ctx, s.ID(), s.Listener().Password(), zk.SessionConfig{External: true})
+				if err != nil && zk.CodeOf(err) != zk.ErrSessionMoved {
+					t.Error(err)
+				}
+			})
+		}
+		all.Wait()
 	})
 }

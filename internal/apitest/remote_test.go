@@ -302,6 +302,26 @@ func TestRemoteHolderKnowsFirst(t *testing.T) {
 	}
 }
 
+// A killed session is suspended first, and expires with its ephemerals, whether or not its client reconnects (RS-3).
+func TestRemoteSessionIsKilled(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		for _, reconnects := range []bool{false, true} {
+			s, other := remoteSession(t, ctx, c, "client"), session(t, ctx, c.Member(0))
+			create(t, ctx, s, "/e", zk.Ephemeral)
+			lease := s.Context()
+			must(t, c.Member(0).KillSession(ctx, s.ID()))
+			if reconnects {
+				c.ClientNetwork().Crash("client")
+			}
+			<-s.Done()
+			_, there, err := other.Exists(ctx, "/e", zk.Linearizable)
+			if must(t, err); there || context.Cause(lease) != zk.ErrSuspended || s.State() != zk.StateExpired {
+				t.Errorf("reconnects is %v: the ephemeral is there: %v; %v, %v", reconnects, there, context.Cause(lease), s.State())
+			}
+		}
+	})
+}
+
 // A client leaves a member that fails in any way, soon enough to keep its lease (RS-4).
 func TestRemoteMovesByItself(t *testing.T) {
 	for name, fault := range map[string]func(ctx context.Context, c *zktest.Cluster, at int) error{

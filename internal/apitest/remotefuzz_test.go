@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package apitest
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"testing"
+	"testing/synctest"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/remote"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/zktest"
+)
+
+// requestsOf turns every six bytes into a request that decodes. Its fields are drawn from few values, so that they meet.
+func requestsOf(b []byte) (list []*remote.Request) {
+	texts := []string{"/", "/a", "/a/n-0000000001", "/a/hidden", "/missing", "/zookeeper/config", "", "n-0000000001", "/a/", "x/y"}
+	steps := []state.Op{
+		{Kind: state.Create, Path: "/a/n-", Mode: state.Sequential | state.Ephemeral}, {Kind: state.DeleteTree, Path: "/a"},
+		{Kind: state.Check, Path: "/a", Version: -1}, {Kind: state.Set, Path: "bad"},
+	}
+	for ; len(b) >= 6; b = b[6:] {
+		list = append(list, &remote.Request{
+			Kind: remote.KindRenew + remote.Kind(b[0])%remote.KindChanges, ID: uint64(b[1] % 16), View: uint64(b[1] / 16),
+			Path: texts[int(b[2]%16)%len(texts)], After: texts[int(b[2]/16)%len(texts)], N: int64(int8(b[3])),
+			Watch: remote.WatchKind(b[4] % 8), Since: zk.Zxid(b[4]/8) - 2, Acked: uint64(b[5] / 16), Ops: steps[b[5]%4:][:min(b[5]/4%4, 4-b[5]%4)],
+		})
+	}
+	return list
+}
+
+// Whatever a client asks for, in whatever order, the member goes on and frees what it held for that client (RS-10).
+func FuzzServeSession(f *testing.F) {
+	for kind := range byte(remote.KindChanges) {
+		open := byte(remote.KindOpenView - remote.KindRenew)
+		f.Add([]byte{open, 1, 0, 0, 0, 0, kind, 0x12, 0x21, 1, kind, 4, kind, 0x13, 0x72, 200, 7 + 8*kind, 9, kind, 0x13, 0x93, 0, 2, 5})
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		zktest.Run(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			m := c.Member(0)
+			s := session(t, ctx, m)
+			create(t, ctx, s, "/a/n-", zk.Sequential|zk.Parents)
+			create(t, ctx, s, "/a/n-", zk.Sequential)
+			_, err := s.Do(ctx, zk.OpCreate("/a/hidden", []byte("secret"), 0).WithACL(zk.ACL{Perm: zk.PermWrite, Scheme: "world", ID: "anyone"}))
+			must(t, err)
+
+			near, far := net.Pipe()
+			served := make(chan error)
+			go func() { served <- m.ServeSession(ctx, far, zk.SessionConfig{}) }()
+			conn := remote.NewConn(near)
+			conn.Send(&remote.Hello{})
+			for _, q := range requestsOf(b) {
+				conn.Send(q)
+			}
+			go func() {
+				for b, err := conn.Read(remote.MaxReply); err == nil; b, err = conn.Read(remote.MaxReply) {
+					if bytes.Contains(b, []byte("secret")) {
+						t.Error("the client has read what it may not")
+					}
+				}
+			}()
+			synctest.Wait()
+			conn.Close()
+			<-served
+			_, err = s.Set(ctx, "/", []byte("changed"), zk.AnyVersion)
+			must(t, err)
+			if st := m.Stats(); st.Watches != 0 || st.KeptBytes != 0 {
+				t.Errorf("%d watches and %d bytes of views are left", st.Watches, st.KeptBytes)
+			}
+		})
+	})
+}

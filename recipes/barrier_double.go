@@ -399,7 +399,7 @@ func (b *DoubleBarrier) clearOps(r barrierState) []zk.Op {
 // admit arms the membership. It returns neither membership nor error if the
 // session was suspended and is active again.
 func (b *DoubleBarrier) admit(ctx context.Context, c *contender, round zk.Token) (*Membership, error) {
-	r, err := newGrant(*c)
+	r, err := newGrant(ctx, *c)
 	if errors.Is(err, zk.ErrSuspended) {
 		err = awaitActive(ctx, c.s)
 	}

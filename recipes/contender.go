@@ -236,7 +236,7 @@ func (c *contender) acquire(ctx context.Context, l waitQueue) (*grant, error) {
 // lagging member can delay a grant but never make a wrong one.
 func (c *contender) awaitGrant(ctx context.Context) (*grant, error) {
 	for {
-		r, err := newGrant(*c)
+		r, err := newGrant(ctx, *c)
 		if errors.Is(err, zk.ErrSuspended) {
 			if err = awaitActive(ctx, c.s); err == nil {
 				continue

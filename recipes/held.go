@@ -67,10 +67,13 @@ type grant struct {
 // newGrant returns a grant that lasts while the contender's znodes exist and
 // the lease is valid. It returns zk.ErrNoNode if one of those incarnations is
 // gone, zk.ErrSuspended if the lease is not valid, or the session's error.
-func newGrant(c contender) (*grant, error) {
+// waiting limits only this call, in which a client needs its member.
+func newGrant(waiting context.Context, c contender) (*grant, error) {
 	lease := c.s.Context()
-	ctx := context.Background()
-	var frees []func()
+	ctx, abort := context.WithCancel(context.Background())
+	keep := context.AfterFunc(waiting, abort)
+	defer keep()
+	frees := []func(){abort}
 	free := func() {
 		for _, f := range slices.Backward(frees) {
 			f()
@@ -80,9 +83,13 @@ func newGrant(c contender) (*grant, error) {
 		held, f, err := c.s.ContextWhile(ctx, z.path, z.token)
 		if err != nil {
 			free()
-			return nil, err
+			return nil, preferContextError(waiting, err)
 		}
 		ctx, frees = held, append(frees, f)
+	}
+	if !keep() {
+		free()
+		return nil, checkContext(waiting, "grant", c.path)
 	}
 	if lease.Err() != nil { // a new lease may have begun, but Valid checks this one
 		free()

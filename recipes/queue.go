@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk"
@@ -70,10 +71,14 @@ type Queue[T any] struct {
 	space ctxMutex      // serializes the producers that find the queue full
 	shard *shard        // nil unless it is part of a ShardedQueue
 
+	// One scan runs at a time. A client's scan may wait for a connection, so the
+	// other consumers must be able to give up.
+	scanning ctxMutex
+	skip     atomic.Pointer[skipCache] // entries that need not be looked at; nil while there are few
+
 	mu     sync.Mutex // guards the fields below
 	marked map[string]bool
 	bad    map[string]zk.Zxid // entries that could not be decoded, and as of when
-	skip   *skipCache         // entries that need not be looked at; nil while there are few
 }
 
 // NewQueue returns a queue at path.

@@ -28,23 +28,24 @@ const (
 // entry, the other consumers of this Queue skip it until unmark. If there is
 // none, next is when a delayed entry is due, or zero.
 func (q *Queue[T]) pickEntry(ctx context.Context, s *zk.Session, mode pickMode) (e entry, next time.Time, err error) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
+	if err := q.scanning.lock(ctx); err != nil {
+		return entry{}, next, err
+	}
+	defer q.scanning.unlock()
 	var failed error
 	h, skipped := q.dir(s), 0
-	if q.skip != nil && !q.skip.beginScan(s) {
-		q.skip = nil
+	if h.skip = q.skip.Load(); h.skip != nil && !h.skip.beginScan(s) {
+		h.skip = nil
+		q.skip.Store(nil)
 	}
-	h.skip = q.skip
 	e, due, err := h.names.first(ctx, h, s.Now(), func(e entry) bool {
 		skipped++
-		if failed != nil || q.marked[e.name] {
+		if failed != nil || q.isMarked(e) {
 			return false
 		}
 		path := q.claimPath(e)
 		st, claimed, err := s.Exists(ctx, path)
-		if err == nil && claimed && st.EphemeralOwner == 0 && q.bad[path] != st.Czxid {
-			q.noteBad(path, st.Czxid)
+		if err == nil && claimed && st.EphemeralOwner == 0 && q.noteBad(path, st.Czxid) {
 			err = &DecodeError{path, st.Czxid, strayError(path)}
 		}
 		if err != nil {
@@ -56,26 +57,38 @@ func (q *Queue[T]) pickEntry(ctx context.Context, s *zk.Session, mode pickMode) 
 		err = failed
 	}
 	if err != nil {
-		if q.skip != nil {
-			q.skip.s = nil // the failed scan may have skipped entries that it did not check
+		if h.skip != nil {
+			h.skip.s = nil // the failed scan may have skipped entries that it did not check
 		}
 		return entry{}, next, err
 	}
-	if q.skip == nil && skipped > skipThreshold {
-		q.skip = newSkipCache(s, q.entries(), q.claims())
-	} else if q.skip != nil {
-		q.skip.endScan()
+	if h.skip == nil && skipped > skipThreshold {
+		q.skip.Store(newSkipCache(ctx, s, q.entries(), q.claims()))
+	} else if h.skip != nil {
+		h.skip.endScan()
 	}
 	if e.name != "" && mode != pickPeek {
-		if q.marked == nil {
-			q.marked = map[string]bool{}
-		}
-		q.marked[e.name] = true
+		q.mark(e)
 	}
 	if due > 0 {
 		next = time.UnixMilli(due)
 	}
 	return e, next, nil
+}
+
+func (q *Queue[T]) mark(e entry) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.marked == nil {
+		q.marked = map[string]bool{}
+	}
+	q.marked[e.name] = true
+}
+
+func (q *Queue[T]) isMarked(e entry) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.marked[e.name]
 }
 
 // unmark offers the entry to the other consumers again. left means that it may
@@ -84,10 +97,10 @@ func (q *Queue[T]) pickEntry(ctx context.Context, s *zk.Session, mode pickMode) 
 func (q *Queue[T]) unmark(e entry, left bool, watching *idleConsumers) {
 	q.mu.Lock()
 	delete(q.marked, e.name)
-	if q.skip != nil {
-		q.skip.recordChange(e.name, true)
-	}
 	q.mu.Unlock()
+	if skip := q.skip.Load(); skip != nil {
+		skip.recordChange(e.name, true)
+	}
 	if left {
 		watching.wake.notify()
 	}
@@ -96,14 +109,13 @@ func (q *Queue[T]) unmark(e entry, left bool, watching *idleConsumers) {
 // knownBad reports whether an entry has been reported as one that cannot be
 // decoded, and is still the same.
 func (q *Queue[T]) knownBad(ctx context.Context, s *zk.Session, e entry) bool {
+	q.mu.Lock()
 	as, ok := q.bad[e.name]
+	q.mu.Unlock()
 	if !ok {
 		return false
 	}
 	st, _, _ := s.Exists(ctx, q.entryPath(e))
-	if st.Mzxid != as {
-		delete(q.bad, e.name)
-	}
 	return st.Mzxid == as
 }
 
@@ -210,19 +222,23 @@ func (q *Queue[T]) read(ctx context.Context, s *zk.Session, e entry) (item T, z 
 			err = failed
 		}
 	}
-	q.mu.Lock()
-	defer q.mu.Unlock()
 	q.noteBad(e.name, z.Stat.Mzxid)
 	return item, z, err
 }
 
 // noteBad records that this version of a znode is being reported, so that it is
-// reported only once.
-func (q *Queue[T]) noteBad(what string, as zk.Zxid) {
+// reported only once. It returns false if it was recorded before.
+func (q *Queue[T]) noteBad(what string, as zk.Zxid) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.bad[what] == as {
+		return false
+	}
 	if q.bad == nil || len(q.bad) >= maxBad {
 		q.bad = map[string]zk.Zxid{}
 	}
 	q.bad[what] = as
+	return true
 }
 
 // next waits for an entry that is free, and marks it.
@@ -306,7 +322,7 @@ func (q *Queue[T]) claim(ctx context.Context, s *zk.Session, e entry, mode pickM
 		c.removeAsync(refund...)
 		return nil, preferContextError(ctx, err)
 	}
-	r, err := newGrant(*c)
+	r, err := newGrant(ctx, *c)
 	switch {
 	case errors.Is(err, zk.ErrSuspended):
 		c.removeAsync(refund...)
@@ -314,6 +330,7 @@ func (q *Queue[T]) claim(ctx context.Context, s *zk.Session, e entry, mode pickM
 	case noNode(err):
 		return nil, nil
 	case err != nil:
+		c.removeAsync(refund...)
 		return nil, err
 	}
 	m.Held, m.deliveries, m.attempts = &Held{grant: r}, int(st.Cversion/2), attemptsOf(st)

@@ -43,7 +43,7 @@ type skipCache struct {
 }
 
 // newSkipCache returns an empty cache, or nil if it cannot set its watches.
-func newSkipCache(s *zk.Session, entries, claims string) *skipCache {
+func newSkipCache(ctx context.Context, s *zk.Session, entries, claims string) *skipCache {
 	watching, end := context.WithCancel(context.Background())
 	p := &skipCache{
 		s:     s,
@@ -52,6 +52,8 @@ func newSkipCache(s *zk.Session, entries, claims string) *skipCache {
 		ids:   map[int]string{},
 		dirty: map[string]bool{},
 	}
+	keep := context.AfterFunc(ctx, end) // ctx limits only the wait for a client's member
+	defer keep()
 	for _, dir := range []string{entries, claims} {
 		if s.WatchFunc(watching, dir, zk.WatchSubtree, func(ev zk.Event) {
 			if ev.Type == zk.EventSession {
@@ -68,6 +70,9 @@ func newSkipCache(s *zk.Session, entries, claims string) *skipCache {
 			end()
 			return nil
 		}
+	}
+	if !keep() {
+		return nil
 	}
 	return p
 }

@@ -164,7 +164,7 @@ func TestAccess(t *testing.T) {
 			for _, cred := range cred {
 				cfg.Auth = append(cfg.Auth, zk.Auth{Scheme: "digest", Cred: []byte(cred)})
 			}
-			s, err := c.Member(0).NewSession(ctx, cfg)
+			s, err := newSession(ctx, c.Member(0), cfg)
 			must(t, err)
 			return s
 		}

@@ -436,7 +436,7 @@ func TestAtomicallyEvents(t *testing.T) {
 				return tx.Create("/n", nil, zk.Persistent)
 			})
 			wants(t, err, zk.ErrSessionExpired)
-			if got := below(t, ctx, s.Member(), "/"); len(got) > 0 || zk.MaybeApplied(err) {
+			if got := below(t, ctx, memberOf(ctx, s), "/"); len(got) > 0 || zk.MaybeApplied(err) {
 				t.Errorf("%q, %v", got, err)
 			}
 		})
@@ -444,7 +444,7 @@ func TestAtomicallyEvents(t *testing.T) {
 	t.Run("an answer is lost, a leader dies", func(t *testing.T) {
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			at := follower(t, ctx, c)
-			s, err := c.Member(at).NewSession(ctx, zk.SessionConfig{Timeout: time.Minute})
+			s, err := newSession(ctx, c.Member(at), zk.SessionConfig{Timeout: time.Minute})
 			must(t, err)
 			for i := range 5 { // PEER-05
 				c.DropForwards(at, i)
@@ -472,7 +472,7 @@ func TestAtomicallyEvents(t *testing.T) {
 	t.Run("ctx ends", func(t *testing.T) {
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			at := follower(t, ctx, c)
-			s, err := c.Member(at).NewSession(ctx, zk.SessionConfig{Timeout: time.Minute})
+			s, err := newSession(ctx, c.Member(at), zk.SessionConfig{Timeout: time.Minute})
 			must(t, err)
 			atomically(t, ctx, s, bump)
 			c.Isolate(at)
@@ -508,7 +508,7 @@ func TestAtomicallyEvents(t *testing.T) {
 	t.Run("behind a partition", func(t *testing.T) {
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			at := follower(t, ctx, c)
-			s, err := c.Member(at).NewSession(ctx, zk.SessionConfig{Timeout: 2 * time.Minute})
+			s, err := newSession(ctx, c.Member(at), zk.SessionConfig{Timeout: 2 * time.Minute})
 			must(t, err)
 			other := session(t, ctx, c.Member((at+1)%3))
 			atomically(t, ctx, other, bump)
@@ -580,7 +580,7 @@ func TestAtomicallySees(t *testing.T) {
 			}
 			return tx.Set("/x", []byte("2"))
 		})
-		own, err := c.Member(0).NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("a:b")}}})
+		own, err := newSession(ctx, c.Member(0), zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("a:b")}}})
 		must(t, err)
 		_, err = own.Do(ctx, zk.OpCreate("/app/secret", nil, zk.Persistent).WithACL(zk.CreatorACL()...))
 		must(t, err)
@@ -588,7 +588,7 @@ func TestAtomicallySees(t *testing.T) {
 		wants(t, recipes.Atomically(ctx, s, func(tx *recipes.Tx) error { _, err := tx.Children("/app"); return err }), zk.ErrNoAuth)
 		_, err = own.Do(ctx, zk.OpCreate("/app/closed", nil, zk.Persistent).WithACL(zk.ReadACL()...))
 		must(t, err)
-		z := s.LastZxid()
+		z := own.LastZxid()
 		wants(t, recipes.Atomically(ctx, s, func(tx *recipes.Tx) error { return tx.Set("/app/closed", nil) }), zk.ErrNoAuth)
 		if s.LastZxid() > z+1 {
 			t.Error("it was tried again")

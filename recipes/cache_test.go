@@ -438,9 +438,9 @@ func TestCacheEvents(t *testing.T) {
 	t.Run("a partition, leaders, a snapshot", func(t *testing.T) {
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			at := follower(t, ctx, c)
-			own, err := c.Member(at).NewSession(ctx, zk.SessionConfig{Timeout: 2 * time.Minute})
+			own, err := newSession(ctx, c.Member(at), zk.SessionConfig{Timeout: 2 * time.Minute})
 			must(t, err)
-			s, err := c.Member((at+1)%3).NewSession(ctx, zk.SessionConfig{Timeout: 2 * time.Minute})
+			s, err := newSession(ctx, c.Member((at+1)%3), zk.SessionConfig{Timeout: 2 * time.Minute})
 			must(t, err)
 			k := cached(t, ctx, own, "/r", 0)
 			mir := &mirrorOf{view: map[string]zk.Znode{}}
@@ -542,7 +542,7 @@ func TestCacheEvents(t *testing.T) {
 func TestCacheSees(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
-		own, err := c.Member(0).NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("a:b")}}})
+		own, err := newSession(ctx, c.Member(0), zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("a:b")}}})
 		must(t, err)
 		_, err = s.Create(ctx, "/d", nil, zk.Persistent)
 		must(t, err)

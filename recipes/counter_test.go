@@ -359,7 +359,7 @@ func TestCounterBlock(t *testing.T) {
 func TestCounterContexts(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
-		s, err := c.Member(at).NewSession(ctx, zk.SessionConfig{Timeout: time.Minute})
+		s, err := newSession(ctx, c.Member(at), zk.SessionConfig{Timeout: time.Minute})
 		must(t, err)
 		n := recipes.NewCounter(s, "/c")
 		must(t, n.Set(ctx, 0))
@@ -512,7 +512,7 @@ func TestCounterEvents(t *testing.T) {
 	t.Run("a partition", func(t *testing.T) {
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			at := follower(t, ctx, c)
-			s, err := c.Member(at).NewSession(ctx, zk.SessionConfig{Timeout: 2 * time.Minute})
+			s, err := newSession(ctx, c.Member(at), zk.SessionConfig{Timeout: 2 * time.Minute})
 			must(t, err)
 			n, other := recipes.NewCounter(s, "/c"), recipes.NewCounter(c.Member((at+1)%3), "/c")
 			must(t, n.Set(ctx, 1))

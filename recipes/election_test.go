@@ -84,7 +84,7 @@ func onHustings(t *testing.T, cfg zktest.Config, fn func(t *testing.T, ctx conte
 			if i > 0 {
 				timeout = 2 * time.Minute
 			}
-			s, err := c.Member(m).NewSession(ctx, zk.SessionConfig{Timeout: timeout})
+			s, err := newSession(ctx, c.Member(m), zk.SessionConfig{Timeout: timeout})
 			must(t, err)
 			h.s[i], h.e[i] = s, recipes.NewElection(s, "/app/leader")
 		}

@@ -208,7 +208,7 @@ func TestGraceWaitEnds(t *testing.T) {
 		waiting(t, next)
 		must(t, sc.locks[2].Break(ctx, inLine(t, ctx, sc.locks[1])[0]))
 		wants(t, soon(t, "still waiting", next).err, recipes.ErrBroken)
-		dying, err := sc.c.Member(sc.at[1]).NewSession(ctx, zk.SessionConfig{Timeout: time.Second})
+		dying, err := newSession(ctx, sc.c.Member(sc.at[1]), zk.SessionConfig{Timeout: time.Second})
 		must(t, err)
 		next = queue(t, ctx, recipes.NewLock(dying, "/app/lock"))
 		must(t, sc.c.Expire(ctx, dying))

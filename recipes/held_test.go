@@ -148,7 +148,7 @@ var reactions = []reaction{
 		must(t, granted(t, try).Release(ctx))
 	}},
 	{"leader crashes", "holds", func(t *testing.T, ctx context.Context, sc *scene) {
-		s, err := sc.c.Member(sc.at[0]).NewSession(ctx, zk.SessionConfig{Timeout: 10 * time.Second}) // elections take less
+		s, err := newSession(ctx, sc.c.Member(sc.at[0]), zk.SessionConfig{Timeout: 10 * time.Second}) // elections take less
 		must(t, err)
 		h := acquire(t, ctx, recipes.NewLock(s, "/app/lock"))
 		l := leader(t, ctx, sc.c)

@@ -149,7 +149,7 @@ func staged(fn func(t *testing.T, ctx context.Context, sc *scene)) func(*testing
 			if i > 0 {
 				timeout = 2 * time.Minute
 			}
-			s, err := c.Member(m).NewSession(ctx, zk.SessionConfig{Timeout: timeout})
+			s, err := newSession(ctx, c.Member(m), zk.SessionConfig{Timeout: timeout})
 			must(t, err)
 			sc.s[i], sc.locks[i] = s, recipes.NewLock(s, "/app/lock")
 		}
@@ -187,7 +187,7 @@ func TestLock(t *testing.T) {
 			if len(list) != 1 || !list[0].Holding || list[0].Path != h.Path() || list[0].Token != h.Token() || list[0].Session != sc.s[i].ID() {
 				t.Fatalf("in line: %+v", list)
 			}
-			if want := fmt.Sprintf("%s %v", sc.s[i].Member().ID(), sc.s[i].ID()); string(list[0].Data) != want {
+			if want := fmt.Sprintf("%s %v", hostName(sc.s[i]), sc.s[i].ID()); string(list[0].Data) != want {
 				t.Errorf("data %q, want %q", list[0].Data, want)
 			}
 			if h.Session() != sc.s[i] {

@@ -51,6 +51,7 @@ func bubble(t *testing.T, members int, cfg zktest.Config, fn func(t *testing.T, 
 // quietBubble is a bubble without another test beside it: for those that count goroutines or memory, or compare bubbles.
 func quietBubble(t *testing.T, members int, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster)) {
 	t.Helper()
+	skipOnClients(t)
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), time.Hour)
 		t.Cleanup(cancel) // after what the test has to clean up itself, and after Close
@@ -64,6 +65,7 @@ func quietBubble(t *testing.T, members int, cfg zktest.Config, fn func(t *testin
 		if err != nil {
 			t.Fatal(err)
 		}
+		ctx = context.WithValue(ctx, clusterKey{}, c)
 		t.Cleanup(func() {
 			if err := c.Close(); err != nil {
 				t.Error(err)
@@ -75,7 +77,7 @@ func quietBubble(t *testing.T, members int, cfg zktest.Config, fn func(t *testin
 
 func session(t *testing.T, ctx context.Context, m *zk.Member) *zk.Session {
 	t.Helper()
-	s, err := m.NewSession(ctx, zk.SessionConfig{})
+	s, err := newSession(ctx, m, zk.SessionConfig{})
 	must(t, err)
 	return s
 }

@@ -215,7 +215,7 @@ func TestMigrateElsewhere(t *testing.T) {
 func TestMigrateLockLost(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
-		s, err := c.Member(at).NewSession(ctx, zk.SessionConfig{Timeout: time.Minute})
+		s, err := newSession(ctx, c.Member(at), zk.SessionConfig{Timeout: time.Minute})
 		must(t, err)
 		next := session(t, ctx, c.Member(leader(t, ctx, c)))
 		steps := plan(2)
@@ -230,7 +230,7 @@ func TestMigrateLockLost(t *testing.T) {
 		done := started(1, func(int) error { return recipes.Migrate(ctx, s, migrations, cuts...) })
 		soon(t, "it does not begin", cut)
 		synctest.Wait() // its transaction is on the way
-		for _, path := range below(t, ctx, next.Member(), migrations+"-lock") {
+		for _, path := range below(t, ctx, memberOf(ctx, next), migrations+"-lock") {
 			must(t, next.Delete(ctx, path, -1))
 		}
 		must(t, recipes.Migrate(ctx, next, migrations, steps...))
@@ -315,7 +315,7 @@ func TestMigrateReactions(t *testing.T) {
 			makes = started(1, func(int) error { return recipes.Migrate(some, maker, migrations, slow...) })
 			eventually(t, "nobody begins", func() bool { return inside.Load() > n })
 			waits = started(1, func(int) error { return recipes.Migrate(some, waiter, migrations, slow...) })
-			eventually(t, "nobody waits", func() bool { return len(below(t, ctx, waiter.Member(), migrations+"-lock")) == 2 })
+			eventually(t, "nobody waits", func() bool { return len(below(t, ctx, memberOf(ctx, waiter), migrations+"-lock")) == 2 })
 			return makes, waits
 		}
 

@@ -140,7 +140,7 @@ func onTrial(t *testing.T, whose string, run func(p *play), judge func(t *testin
 			p := &play{t: t, ctx: ctx, c: c, at: [3]int{f, (f + 1) % 3, (f + 2) % 3}}
 			for i, m := range p.at {
 				var err error
-				p.s[i], err = c.Member(m).NewSession(ctx, zk.SessionConfig{Timeout: time.Duration(min(i, 1)) * 2 * time.Minute})
+				p.s[i], err = newSession(ctx, c.Member(m), zk.SessionConfig{Timeout: time.Duration(min(i, 1)) * 2 * time.Minute})
 				must(t, err)
 			}
 			must(t, c.Quiesce(ctx))

@@ -320,7 +320,7 @@ func TestPeer05Election(t *testing.T) {
 			at := (ensemble + 1) % 3
 			if l != nil {
 				for at = range 3 {
-					if c.Member(at) == l.Session().Member() {
+					if c.Member(at) == memberOf(ctx, l.Session()) {
 						break
 					}
 				}

@@ -239,7 +239,7 @@ func TestPeer05LeaderDiesAfterCommit(t *testing.T) {
 			at, third := -1, -1
 			lead := leader(t, ctx, c)
 			if h != nil { // the holder's member must not be the leader
-				at = slices.IndexFunc([]int{0, 1, 2}, func(i int) bool { return c.Member(i) == h.Session().Member() })
+				at = slices.IndexFunc([]int{0, 1, 2}, func(i int) bool { return c.Member(i) == memberOf(ctx, h.Session()) })
 				if at == lead {
 					must(t, c.Member(at).TransferLeadership(ctx, ""))
 					lead = leader(t, ctx, c)
@@ -1025,7 +1025,7 @@ func TestLockFaults(t *testing.T) {
 							sc.at[1], sc.at[2] = sc.at[2], sc.at[1]
 						}
 						for i := range sc.s {
-							s, err := c.Member(sc.at[min(i, 1)]).NewSession(ctx, zk.SessionConfig{Timeout: time.Duration(min(i, 1)) * time.Minute})
+							s, err := newSession(ctx, c.Member(sc.at[min(i, 1)]), zk.SessionConfig{Timeout: time.Duration(min(i, 1)) * time.Minute})
 							must(t, err)
 							sc.s[i], sc.locks[i] = s, recipes.NewLock(s, "/app/lock")
 						}

@@ -107,7 +107,7 @@ func TestPeer05AnswerOfValueLost(t *testing.T) {
 					x := lost{c: c, lead: leader(t, ctx, c), at: follower(t, ctx, c)}
 					x.third = 3 - x.lead - x.at
 					var err error
-					x.s, err = c.Member(x.at).NewSession(ctx, zk.SessionConfig{Timeout: 30 * time.Second})
+					x.s, err = newSession(ctx, c.Member(x.at), zk.SessionConfig{Timeout: 30 * time.Second})
 					must(t, err)
 					v := recipes.NewValue[string](x.s, "/v")
 					v.Default = "0"
@@ -301,7 +301,7 @@ func TestPeer55StaleValue(t *testing.T) {
 		some, stop := context.WithCancel(ctx)
 		got := stream(some, recipes.NewValue[int](c.Member(at), "/v"))
 		soon(t, "nothing", got)
-		s, err := c.Member((at+1)%3).NewSession(ctx, zk.SessionConfig{Timeout: 2 * time.Minute})
+		s, err := newSession(ctx, c.Member((at+1)%3), zk.SessionConfig{Timeout: 2 * time.Minute})
 		must(t, err)
 		v := recipes.NewValue[int](s, "/v")
 		must(t, v.Set(ctx, 1))

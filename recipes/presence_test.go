@@ -298,7 +298,7 @@ func TestPresenceRefused(t *testing.T) {
 		wants(t, recipes.NewPresence(s, "/e/p", nil).Start(ctx), zk.ErrNoChildrenForEphemerals)
 
 		// A refusal after the first time is tried again.
-		own, err := c.Member(0).NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("a:b")}}})
+		own, err := newSession(ctx, c.Member(0), zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("a:b")}}})
 		must(t, err)
 		_, err = s.Create(ctx, "/dir", nil, zk.Persistent)
 		must(t, err)

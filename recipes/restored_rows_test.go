@@ -36,7 +36,7 @@ func oneIsAway(t *testing.T, fn func(t *testing.T, ctx context.Context, c *zktes
 		var s [3]*zk.Session
 		for i := range s {
 			var err error
-			s[i], err = c.Member((at+i)%3).NewSession(ctx, zk.SessionConfig{Timeout: time.Minute})
+			s[i], err = newSession(ctx, c.Member((at+i)%3), zk.SessionConfig{Timeout: time.Minute})
 			must(t, err)
 		}
 		fn(t, ctx, c, at, s)
@@ -64,7 +64,7 @@ func init() {
 			must(t, granted(t, next).Release(ctx))
 		}},
 		{"snapshot installed", "holds", func(t *testing.T, ctx context.Context, sc *scene) {
-			s, err := sc.c.Member(sc.at[0]).NewSession(ctx, zk.SessionConfig{Timeout: time.Minute})
+			s, err := newSession(ctx, sc.c.Member(sc.at[0]), zk.SessionConfig{Timeout: time.Minute})
 			must(t, err)
 			l := recipes.NewLock(s, "/app/lock")
 			h := acquire(t, ctx, l)
@@ -667,7 +667,7 @@ func TestLatchSuspended(t *testing.T) {
 	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
 		s := session(t, ctx, c.Member(at))
-		far, err := c.Member((at+1)%3).NewSession(ctx, zk.SessionConfig{Timeout: time.Minute})
+		far, err := newSession(ctx, c.Member((at+1)%3), zk.SessionConfig{Timeout: time.Minute})
 		must(t, err)
 		here, there := recipes.NewLatch(s, "/l", 4), recipes.NewLatch(far, "/l", 4)
 		done := started(3, func(int) error { return here.Wait(ctx) })

@@ -229,7 +229,7 @@ var rightReactions = []struct {
 		must(t, granted(t, next).Release(ctx))
 	}},
 	{"leader crashes", "holds", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
-		s, err := sc.c.Member(sc.at[0]).NewSession(ctx, zk.SessionConfig{Timeout: 10 * time.Second}) // elections take less
+		s, err := newSession(ctx, sc.c.Member(sc.at[0]), zk.SessionConfig{Timeout: 10 * time.Second}) // elections take less
 		must(t, err)
 		h := granted(t, start(ctx, x.holds(s)))
 		l := leader(t, ctx, sc.c)
@@ -612,7 +612,7 @@ func TestRightFaults(t *testing.T) {
 							sc.at[1], sc.at[2] = sc.at[2], sc.at[1]
 						}
 						for i := range sc.s {
-							s, err := c.Member(sc.at[min(i, 1)]).NewSession(ctx, zk.SessionConfig{Timeout: time.Duration(min(i, 1)) * time.Minute})
+							s, err := newSession(ctx, c.Member(sc.at[min(i, 1)]), zk.SessionConfig{Timeout: time.Duration(min(i, 1)) * time.Minute})
 							must(t, err)
 							sc.s[i] = s
 						}
@@ -683,7 +683,7 @@ func TestRightFaults(t *testing.T) {
 // The leader dies after it has committed, before the answer: each write of each recipe takes effect once (PEER-05, E1).
 func TestRightLeaderDiesAfterCommit(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s, err := c.Member(0).NewSession(ctx, zk.SessionConfig{Timeout: 30 * time.Second}) // elections take less
+		s, err := newSession(ctx, c.Member(0), zk.SessionConfig{Timeout: 30 * time.Second}) // elections take less
 		must(t, err)
 		const other = "/app/other"
 		shared := &recipes.Semaphore{Session: s, Path: "/app/shared", Limit: 1, SharedLimit: true}

@@ -472,7 +472,7 @@ func TestPeer31ZombieHead(t *testing.T) {
 				sc.suspend(t, 0)
 			case "expired":
 				must(t, sc.c.Expire(ctx, sc.s[0]))
-				s, err := sc.c.Member(sc.at[0]).NewSession(ctx, zk.SessionConfig{})
+				s, err := newSession(ctx, sc.c.Member(sc.at[0]), zk.SessionConfig{})
 				must(t, err)
 				sc.s[0] = s
 			}

@@ -323,7 +323,7 @@ func TestValueEvents(t *testing.T) {
 	t.Run("a partition, and a snapshot after it", func(t *testing.T) {
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			at := follower(t, ctx, c)
-			s, err := c.Member(at).NewSession(ctx, zk.SessionConfig{Timeout: 2 * time.Minute})
+			s, err := newSession(ctx, c.Member(at), zk.SessionConfig{Timeout: 2 * time.Minute})
 			must(t, err)
 			some, stop := context.WithCancel(ctx)
 			got := stream(some, recipes.NewValue[int](s, "/v"))
@@ -346,7 +346,7 @@ func TestValueEvents(t *testing.T) {
 	t.Run("ctx ends in the middle of a write", func(t *testing.T) {
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			at := follower(t, ctx, c)
-			s, err := c.Member(at).NewSession(ctx, zk.SessionConfig{Timeout: 2 * time.Minute})
+			s, err := newSession(ctx, c.Member(at), zk.SessionConfig{Timeout: 2 * time.Minute})
 			must(t, err)
 			v := recipes.NewValue[string](s, "/v")
 			must(t, v.Set(ctx, "old"))

@@ -121,7 +121,7 @@ func (c *cacheCheck) seeTree(ctx context.Context, s *zk.Session) error {
 			all = append(all, z)
 		}
 		for shape := range cacheShapes {
-			c.see("the tree of "+s.Member().ID(), shape, v.Zxid(), slices.DeleteFunc(slices.Clone(all), func(z zk.Znode) bool { return !covers(shape, z.Path) }))
+			c.see(fmt.Sprint("the tree of session ", s.ID()), shape, v.Zxid(), slices.DeleteFunc(slices.Clone(all), func(z zk.Znode) bool { return !covers(shape, z.Path) }))
 		}
 		return nil
 	})
@@ -392,7 +392,7 @@ func (r *run) shownSoon(c *cacheCheck, s *zk.Session, path string, st zk.Stat) {
 	copies := slices.Collect(maps.Keys(c.caches))
 	c.mu.Unlock()
 	for _, p := range copies {
-		if r.member(p.member) != s.Member() || st.Mzxid == 0 || !covers(p.shape, path) {
+		if s.Member() == nil || r.member(p.member) != s.Member() || st.Mzxid == 0 || !covers(p.shape, path) {
 			continue
 		}
 		for end := time.Now().Add(time.Second); p.cache.Zxid() < st.Mzxid && p.cache.Err() == nil && s.Err() == nil && r.dir == ""; {

@@ -50,7 +50,7 @@ func (c *cronCheck) client(_ int, random *rand.Rand) {
 		if m == nil {
 			continue
 		}
-		cron := recipes.NewCron(m, cronPath, cronSchedule)
+		cron := recipes.NewCron(c.r.orRemote(m, random), cronPath, cronSchedule)
 		cron.Overlap, cron.MaxAttempts = recipes.Overlap(random.IntN(3)), random.IntN(4)
 		cron.CatchUp, cron.MaxDelay = random.IntN(2) == 0, millis(random.IntN(3)*2000)
 		ctx, cancel := context.WithTimeout(c.r.ctx, millis(1000+random.IntN(15000)))

@@ -21,6 +21,9 @@
 // recipe serves whoever waits. Each checker has a test that feeds it wrong
 // histories.
 //
+// On even seeds, half of the sessions belong to processes that are not members.
+// Their connections break, stall and lose replies too.
+//
 // A second simulation, TestMembersComeAndGo, is about the members themselves:
 // they found an ensemble, join it in right and wrong ways, are replaced, moved,
 // killed, paused and started from older copies of their disks, while others are

@@ -210,7 +210,7 @@ func (r *run) latchClient(c *latchCheck, client int, random *rand.Rand) {
 		r.did("Latch")
 		src := zk.SessionSource(s)
 		if random.IntN(2) == 0 {
-			src = s.Member()
+			src = r.origin(s)
 		}
 		n, left := random.IntN(latchPaths), -1
 		ctx, cancel := context.WithTimeout(r.ctx, millis(1+random.IntN(4000)))

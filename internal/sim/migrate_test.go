@@ -116,7 +116,7 @@ func (c *migrationCheck) client(client int, random *rand.Rand) {
 }
 
 func (c *migrationCheck) migrate(ctx context.Context, s *zk.Session, steps int) error {
-	err := recipes.Migrate(ctx, s.Member(), migrationID, program(steps)...)
+	err := recipes.Migrate(ctx, c.r.origin(s), migrationID, program(steps)...)
 	c.mu.Lock()
 	switch {
 	case err == nil:

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/zk/zk"
@@ -158,7 +159,7 @@ func (n *nemesis) kill(ctx context.Context, i int) {
 	if err != nil {
 		return
 	}
-	list = slices.DeleteFunc(list, func(info zk.SessionInfo) bool { return info.Name == lifeName })
+	list = slices.DeleteFunc(list, func(info zk.SessionInfo) bool { return strings.HasSuffix(info.Name, lifeName) })
 	if len(list) == 0 {
 		return
 	}

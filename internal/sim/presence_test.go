@@ -252,7 +252,7 @@ func (r *run) keepStint(t *stint, random *rand.Rand) {
 		r.meddle(ctx, t, n, random)
 		cancel()
 	}
-	for stopped := false; !stopped; {
+	for stopped := false; !stopped && r.whole.Err() == nil; {
 		ctx, cancel := context.WithTimeout(r.whole, millis(1+random.IntN(4000)))
 		stopped = r.stopStint(ctx, t)
 		cancel()

@@ -96,7 +96,7 @@ func (r *run) sessionClient(client int, random *rand.Rand) {
 		r.did("sessions")
 		ctx, cancel := context.WithTimeout(r.ctx, 3*time.Second)
 		timeout := r.timeout/2 + time.Duration(random.Int64N(int64(longestLife*r.timeout-r.timeout/2)))
-		s, err := m.NewSession(ctx, zk.SessionConfig{Timeout: timeout, Name: lifeName})
+		s, err := r.orRemote(m, random).NewSession(ctx, zk.SessionConfig{Timeout: timeout, Name: lifeName})
 		if err == nil {
 			r.live(ctx, s, fmt.Sprintf("/live/%d.%d", client, i), random)
 		}
@@ -124,7 +124,9 @@ func (r *run) live(ctx context.Context, s *zk.Session, path string, random *rand
 			return
 		}
 		if created {
-			_, ok, err := s.Exists(context.Background(), path)
+			brief, cancel := context.WithTimeout(context.Background(), millis(50)) // a client waits for a connection
+			_, ok, err := s.Exists(brief, path)
+			cancel()
 			if now := s.State(); err == nil && !ok && now == zk.StateActive { // DM-124, P11
 				r.t.Errorf("%s is gone, its session %v is %v", path, s.ID(), now)
 			}

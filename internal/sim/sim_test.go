@@ -27,10 +27,11 @@ import (
 )
 
 var (
-	seeds   = flag.Int("sim.seeds", 0, "seeds of TestSimulation; 0 lets the size of the run decide")
-	first   = flag.Uint64("sim.first", 1, "the first seed")
-	seconds = flag.Int("sim.seconds", 0, "virtual seconds of faults for each seed; 0 lets the size of the run decide")
-	five    = flag.Bool("sim.five", false, "five members in every run")
+	seeds       = flag.Int("sim.seeds", 0, "seeds of TestSimulation; 0 lets the size of the run decide")
+	first       = flag.Uint64("sim.first", 1, "the first seed")
+	seconds     = flag.Int("sim.seconds", 0, "virtual seconds of faults for each seed; 0 lets the size of the run decide")
+	withRemotes = flag.Bool("sim.remotes", false, "processes that are not members in every run")
+	five        = flag.Bool("sim.five", false, "five members in every run")
 )
 
 func TestMain(m *testing.M) {
@@ -63,6 +64,7 @@ type shape struct {
 	seed      uint64
 	members   int
 	observers int  // of the members
+	remotes   int  // processes that are not members
 	reshape   bool // one is added and one removed
 	faults    time.Duration
 	timeout   time.Duration // of a session
@@ -75,6 +77,9 @@ func shaped(seed uint64) shape {
 	if *five || seed%5 == 0 {
 		s.members = 5
 	}
+	if seed%2 == 0 || *withRemotes {
+		s.remotes = 3
+	}
 	if seed%4 == 0 {
 		s.observers = 1
 		s.members++
@@ -85,18 +90,19 @@ func shaped(seed uint64) shape {
 // run is one simulation.
 type run struct {
 	shape
-	t      *testing.T
-	c      *zktest.Cluster
-	h      *history        // the record
-	left   string          // the directory of its histories, once there is one
-	ctx    context.Context // ends with the faults
-	whole  context.Context // ends with the run
-	work   sync.WaitGroup  // ends with the faults
-	watch  sync.WaitGroup  // ends with the run
-	settle time.Duration   // after that the sessions of who is gone are gone
-	clocks *clocks
-	taps   *taps
-	parts  map[int]part // by their places among all
+	t       *testing.T
+	c       *zktest.Cluster
+	h       *history        // the record
+	left    string          // the directory of its histories, once there is one
+	ctx     context.Context // ends with the faults
+	whole   context.Context // ends with the run
+	work    sync.WaitGroup  // ends with the faults
+	watch   sync.WaitGroup  // ends with the run
+	settle  time.Duration   // after that the sessions of who is gone are gone
+	clocks  *clocks
+	taps    *taps
+	outside remotes
+	parts   map[int]part // by their places among all
 
 	mu      sync.Mutex
 	leaving map[int]bool
@@ -145,6 +151,7 @@ func simulate(t *testing.T, sh shape) {
 		}
 	}()
 	r.setUp()
+	r.openRemotes()
 	whole, end := context.WithCancel(ctx)
 	r.whole = whole
 	defer r.watch.Wait()
@@ -169,11 +176,14 @@ func simulate(t *testing.T, sh shape) {
 	}
 	r.watch.Go(func() { r.sample(whole) })
 	r.watch.Go(func() { r.count(whole) })
+	var disturbing sync.WaitGroup
+	disturbing.Go(func() { r.disturbRemotes(rand.New(rand.NewPCG(sh.seed, 3))) })
 	n := newNemesis(r, sh.seed)
 	if err := n.run(faults); err != nil {
 		t.Error(err)
 	}
 	stop()
+	disturbing.Wait()
 	total.ran(r.parts, sh.faults)
 	if err := n.heal(ctx); err != nil {
 		t.Fatal(err)
@@ -272,7 +282,7 @@ func (r *run) member(i int) *zk.Member {
 	return r.c.Member(i)
 }
 
-// source gives a session of any member that is up.
+// source gives a session of any member that is up, or of a remote process.
 func (r *run) source(random *rand.Rand) (*zk.Session, error) {
 	m := r.c.Member(random.IntN(r.c.Len()))
 	if m == nil {
@@ -280,7 +290,12 @@ func (r *run) source(random *rand.Rand) (*zk.Session, error) {
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, 2*time.Second)
 	defer cancel()
-	return m.Session(ctx)
+	p := r.orRemote(m, random)
+	s, err := p.Session(ctx)
+	if err == nil && s.Member() == nil {
+		r.outside.origins.Store(s, p)
+	}
+	return s, err
 }
 
 func millis(n int) time.Duration { return time.Duration(n) * time.Millisecond }

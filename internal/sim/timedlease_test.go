@@ -81,7 +81,10 @@ func (x *tenancies) check() error {
 				if b.at.Before(a.end) { // TL-S1
 					return fmt.Errorf("%+v has got what others have: %+v", b, a)
 				}
-				if jumped := b.at.Sub(a.at) > time.Duration(b.returned-a.call)+time.Millisecond; !jumped && x.valid[a.token] > b.returned { // HELD-S1
+				// A slow call can hide a jump that is as long as the call.
+				jumped := b.at.Sub(a.at) > time.Duration(b.returned-a.call)+time.Millisecond
+				hidden := max(int64(b.at.Sub(a.at))-(b.call-a.returned), 0)
+				if !jumped && x.valid[a.token] > b.returned+hidden { // HELD-S1
 					return fmt.Errorf("%+v is valid at %v, and another one got it: %+v", a, time.Duration(x.valid[a.token]), b)
 				}
 			}
@@ -163,7 +166,7 @@ func (c *leaseCheck) client(client int, random *rand.Rand) {
 		l := recipes.NewTimedLease(m, lease, fmt.Sprint("holder-", holder), millis(200+random.IntN(5000)))
 		l.Slots = leaseSlots(lease)
 		if s, err := c.r.source(random); err == nil && random.IntN(4) == 0 {
-			l.Session, m = s, s.Member()
+			l.Session, m = s, cmp.Or(s.Member(), m)
 		}
 		var held *recipes.Held
 		for more := true; more; more = random.IntN(3) > 0 && sleep(c.r.ctx, millis(random.IntN(3000))) {

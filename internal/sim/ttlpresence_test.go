@@ -116,7 +116,7 @@ func (r *run) keepTTL(c *ttlCheck, t *stint, random *rand.Rand) {
 		}
 		cancel()
 	}
-	for stopped := false; !stopped; {
+	for stopped := false; !stopped && r.whole.Err() == nil; {
 		ctx, cancel := context.WithTimeout(r.whole, millis(1+random.IntN(4000)))
 		stopped = r.stopStint(ctx, t)
 		cancel()

@@ -203,7 +203,7 @@ func (r *run) valueClient(c *valueCheck, client int, random *rand.Rand) {
 		r.did("Value")
 		src := zk.SessionSource(s)
 		if random.IntN(2) == 0 {
-			src = s.Member()
+			src = r.origin(s)
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), millis(1+random.IntN(4000)))
 		r.useValue(ctx, c, client, recipes.NewValue[string](src, valuePath), s, fmt.Sprintf("%d.%d", client, n), random)

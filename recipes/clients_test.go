@@ -1,0 +1,97 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes_test
+
+import (
+	"context"
+	"flag"
+	"os"
+	"regexp"
+	"testing"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/zktest"
+)
+
+// The tests run a second time on the sessions of processes that are not members:
+//
+//	go test ./recipes -recipes.clients
+var onClients = flag.Bool("recipes.clients", false, "give the tests sessions of processes that are not members")
+
+// onMembersOnly has the tests that assume what holds only for a member's own session, and says what that is.
+var onMembersOnly = map[string]*regexp.Regexp{
+	"the session ends with its member, and a client's does not": regexp.MustCompile(
+		`^TestBarrierEvents/waiter's_process_dies|^TestDoubleBarrierEvents/process_dies_before|^TestLockHolderCrashes|` +
+			`member_closes|/the_member_dies|^TestRightReactions/.*whole_ensemble_restarts`),
+	"it counts what a member does, and a client reads in pages and attaches": regexp.MustCompile(
+		`^Test(AtomicallyCost|TwoPhaseCost|ElectionManyCandidates|LockManyWaiters|SemaphoreManyWaiters|RWLockWakeups|` +
+			`TTLPresenceOfALeaderThatIsBehind|PeerControls)$|^TestPeerControls/`),
+	"a member learns outcomes after the session has ended, and a client calls them unknown": regexp.MustCompile(
+		`^TestPeer05AnswerOfValueLost/the_session_`),
+	"it needs Session.Listener": regexp.MustCompile(
+		`^Test(CacheWhenItsSessionEnds|PresenceOfAMovedSession|Peer07Throttled)(/|$)`),
+	"it depends on when the member renews a lease or sends a write": regexp.MustCompile(
+		`^Test(InvalidAtDeadline|QueueGivesUp|BarrierEvents/waiter_is_suspended)(/|$)`),
+}
+
+func skipOnClients(t *testing.T) {
+	for why, tests := range onMembersOnly {
+		if *onClients && tests.MatchString(t.Name()) {
+			t.Skip(why)
+		}
+	}
+}
+
+// clusterKey finds a bubble's cluster in its context.
+type clusterKey struct{}
+
+// newSession opens a session on m. With -recipes.clients it belongs to a client that knows only m, so a fault of m hits it
+// as it hits m's own sessions.
+func newSession(ctx context.Context, m *zk.Member, cfg zk.SessionConfig) (*zk.Session, error) {
+	c, ok := ctx.Value(clusterKey{}).(*zktest.Cluster)
+	if !ok || !*onClients {
+		return m.NewSession(ctx, cfg)
+	}
+	at := 0
+	for zktest.Name(at) != m.ID() {
+		at++
+	}
+	r, err := c.Client(ctx, "client of "+m.ID(), at)
+	if err != nil {
+		return nil, err
+	}
+	shared, err := r.Session(ctx)
+	if err == nil {
+		err = shared.Close()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return r.NewSession(ctx, cfg)
+}
+
+// memberOf returns the member that hosts a session, or the first one if the session is over.
+func memberOf(ctx context.Context, s *zk.Session) *zk.Member {
+	if m := s.Member(); m != nil {
+		return m
+	}
+	c := ctx.Value(clusterKey{}).(*zktest.Cluster)
+	for i := range c.Len() {
+		list, _ := c.Member(i).Sessions(ctx)
+		for _, info := range list {
+			if info.ID == s.ID() && info.Member == zktest.Name(i) {
+				return c.Member(i)
+			}
+		}
+	}
+	return c.Member(0)
+}
+
+// hostName returns what the default data of a session's znodes begins with.
+func hostName(s *zk.Session) string {
+	if m := s.Member(); m != nil {
+		return m.ID()
+	}
+	name, _ := os.Hostname()
+	return name
+}

@@ -28,6 +28,8 @@ func (s setup) open() (place, error) {
 	switch s.System {
 	case "zk":
 		return s.openZK()
+	case "remote":
+		return &remote{}, nil
 	case "etcd":
 		return s.openEtcd()
 	}
@@ -76,14 +78,15 @@ func (p *member) close() {
 
 func (p *member) connect(ctx context.Context, _ string) (session, error) {
 	s, err := p.m.NewSession(ctx, zk.SessionConfig{})
-	return &inside{ctx, p, s}, err
+	return &inside{ctx, p.m, &p.queues, s}, err
 }
 
-// inside is a session of a program that embeds zk.
+// inside is a session of a program that uses recipes, as a member or as a client.
 type inside struct {
-	ctx context.Context
-	p   *member
-	s   *zk.Session
+	ctx    context.Context
+	shared zk.SessionSource
+	queues *sync.Map
+	s      *zk.Session
 }
 
 func (s *inside) close() { s.s.Close() }
@@ -110,7 +113,7 @@ func (s *inside) lock(path string) func() error {
 }
 
 func (s *inside) queue(path string) (put, take func() error) {
-	q, _ := s.p.queues.LoadOrStore(path, recipes.NewQueue[string](s.p.m, path))
+	q, _ := s.queues.LoadOrStore(path, recipes.NewQueue[string](s.shared, path))
 	shared := q.(*recipes.Queue[string])
 	return func() error { return shared.Put(s.ctx, "item") }, func() error {
 		_, err := shared.Take(s.ctx)

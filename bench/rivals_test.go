@@ -48,7 +48,8 @@ func startRivals(tb testing.TB, alone bool) []*rival {
 	tb.Helper()
 	zk, ports := startAll(tb, "zk", members)
 	clients, _ := startAll(tb, "", members)
-	rivals := []*rival{{"zk", zk, ports}, {"zk's port", clients, ports}}
+	remotes, _ := startAll(tb, "remote", members)
+	rivals := []*rival{{"zk", zk, ports}, {"zk's clients", remotes, ports}, {"zk's port", clients, ports}}
 	if alone {
 		return rivals
 	}

@@ -4,13 +4,15 @@ package bench
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"runtime"
 	"runtime/debug"
-	"strconv"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -33,6 +35,7 @@ type setup struct {
 type job struct {
 	Op      string // see callers; "memory" only asks for the bytes in use
 	Callers int
+	Bytes   int    // of each write; 0 means 100
 	Path    string // nobody has used it before
 	Addr    string // whom clients ask
 	For     time.Duration
@@ -55,7 +58,7 @@ type session interface {
 }
 
 // serveJobs is the life of a process. It says "ready" when it can take jobs, and again when the callers of one have their sessions. At the next
-// line they begin, and then it prints how often they have done it.
+// line they begin, and then it prints their tally.
 func serveJobs(s setup) error {
 	p, err := s.open()
 	if err != nil {
@@ -94,21 +97,54 @@ func (j job) serve(p place, lines *bufio.Scanner) error {
 	}
 	fmt.Println("ready")
 	lines.Scan()
-	n, err := j.run(callers, func() {
+	took, err := j.run(callers, func() {
 		cancel()
 		for _, s := range sessions {
 			s.close()
 		}
 	})
-	if err == nil {
-		fmt.Println(n)
+	if err != nil {
+		return err
 	}
-	return err
+	return json.NewEncoder(os.Stdout).Encode(tallyOf(took))
+}
+
+// tally is what the callers of one process have done.
+type tally struct {
+	Calls     int
+	Quantiles []time.Duration // of their latencies, evenly spaced
+}
+
+func tallyOf(took []time.Duration) tally {
+	slices.Sort(took)
+	t, n := tally{Calls: len(took)}, min(len(took), 1000)
+	for i := range n {
+		t.Quantiles = append(t.Quantiles, took[(2*i+1)*len(took)/(2*n)])
+	}
+	return t
+}
+
+// p99Of returns the 99th percentile of the calls of all tallies.
+func p99Of(tallies []tally) time.Duration {
+	calls, weights := 0.0, map[time.Duration]float64{}
+	for _, t := range tallies {
+		calls += float64(t.Calls)
+		for _, d := range t.Quantiles {
+			weights[d] += float64(t.Calls) / float64(len(t.Quantiles))
+		}
+	}
+	below := 0.0
+	for _, d := range slices.Sorted(maps.Keys(weights)) {
+		if below += weights[d]; below >= 0.99*calls {
+			return d
+		}
+	}
+	return 0
 }
 
 // callers returns what each caller does again and again.
 func (j job) callers(ctx context.Context, p place) (do []func() error, sessions []session, _ error) {
-	value := make([]byte, 100)
+	value := make([]byte, cmp.Or(j.Bytes, 100))
 	for i := range j.Callers {
 		if j.Op == "session" {
 			do = append(do, func() error {
@@ -150,27 +186,31 @@ func (j job) callers(ctx context.Context, p place) (do []func() error, sessions 
 	return do, sessions, nil
 }
 
-// run has all callers at work, and counts once they have been for a fifth of the time. end lets those go that still wait then.
-func (j job) run(callers []func() error, end func()) (n int64, _ error) {
-	var done atomic.Int64
-	var over atomic.Bool
+// run has all callers at work, and times their calls once they have been for a fifth of the time. end lets those go that still wait then.
+func (j job) run(callers []func() error, end func()) ([]time.Duration, error) {
+	var counting, over atomic.Bool
+	took := make([][]time.Duration, len(callers))
 	result := make(chan error)
 	go func() {
 		result <- repeat(len(callers), func(int) bool { return !over.Load() }, func(c, _ int) error {
-			if err := callers[c](); err != nil && !over.Load() {
-				return err
+			began := time.Now()
+			err := callers[c]()
+			if over.Load() {
+				return nil
 			}
-			done.Add(1)
-			return nil
+			if counting.Load() {
+				took[c] = append(took[c], time.Since(began))
+			}
+			return err
 		})
 	}()
 	time.Sleep(j.For / 5)
-	before := done.Load()
+	counting.Store(true)
 	time.Sleep(j.For)
-	n = done.Load() - before
 	over.Store(true)
 	end()
-	return n, <-result
+	err := <-result
+	return slices.Concat(took...), err
 }
 
 // newSetups describes the n members of a new ensemble.
@@ -215,20 +255,19 @@ func (p process) send(tb testing.TB, j job) {
 	}
 }
 
-// result waits for the number with which the process ends a job.
-func (p process) result(tb testing.TB) float64 {
+// result waits for the line with which the process ends a job, and decodes it.
+func (p process) result(tb testing.TB, into any) {
 	tb.Helper()
-	n, err := strconv.ParseFloat(p.Line(tb), 64)
-	if err != nil {
+	if err := json.Unmarshal([]byte(p.Line(tb)), into); err != nil {
 		tb.Fatal(err)
 	}
-	return n
 }
 
-func (p process) memory(tb testing.TB) float64 {
+func (p process) memory(tb testing.TB) (bytes float64) {
 	tb.Helper()
 	p.send(tb, job{Op: "memory"})
-	return p.result(tb)
+	p.result(tb, &bytes)
+	return bytes
 }
 
 func awaitReady(tb testing.TB, p *testproc.Process) {

@@ -3,7 +3,9 @@
 package bench
 
 import (
+	"flag"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -22,13 +24,25 @@ type rival struct {
 
 var jobs atomic.Int64 // each has znodes of its own
 
-// rate has so many callers, spread over the three processes, do something for a while, and returns how often they did it in a second. A lone
-// caller is in the process that is its turn.
-func (r *rival) rate(tb testing.TB, op string, callers, turn int, while time.Duration) float64 {
+// workload is a row of the table.
+type workload struct {
+	name, op       string
+	callers, bytes int
+}
+
+var workloads = []workload{
+	{"writes of 100 bytes, 1 caller", "write", 1, 0}, {"64 callers", "write", 64, 0}, {"1,024 callers", "write", 1024, 0},
+	{"writes of 16 KiB, 64 callers", "write", 64, 16 << 10}, {"lock handoffs, 100 contenders", "lock", 100, 0},
+	{"items through a queue, 16 callers", "queue", 16, 0}, {"sessions opened and closed, 16 callers", "session", 16, 0},
+}
+
+// run spreads a workload's callers over the three processes for a while, and returns their calls per second. A lone caller
+// is in the process whose turn it is.
+func (r *rival) run(tb testing.TB, w workload, turn int, while time.Duration) (rate float64, tallies []tally) {
 	tb.Helper()
-	path := fmt.Sprint("/", op, jobs.Add(1))
+	path := fmt.Sprint("/", w.op, jobs.Add(1))
 	for i, p := range r.all {
-		p.send(tb, job{Op: op, Callers: (callers + (i+turn)%members) / members, Path: path, Addr: r.addrs[i], For: while})
+		p.send(tb, job{Op: w.op, Callers: (w.callers + (i+turn)%members) / members, Bytes: w.bytes, Path: path, Addr: r.addrs[i], For: while})
 	}
 	for _, p := range r.all {
 		awaitReady(tb, p.Process)
@@ -36,11 +50,22 @@ func (r *rival) rate(tb testing.TB, op string, callers, turn int, while time.Dur
 	for _, p := range r.all {
 		fmt.Fprintln(p.Stdin)
 	}
-	sum := 0.0
-	for _, p := range r.all {
-		sum += p.result(tb)
+	tallies = make([]tally, len(r.all))
+	for i, p := range r.all {
+		p.result(tb, &tallies[i])
+		rate += float64(tallies[i].Calls) / while.Seconds()
 	}
-	return sum / while.Seconds()
+	return rate, tallies
+}
+
+// warmUp runs a workload until its rate has stopped rising: two seconds in a row are less than 5 % above the best before.
+func (r *rival) warmUp(tb testing.TB, w workload) {
+	tb.Helper()
+	for best, steady := 0.0, 0; steady < 2; steady++ {
+		if rate, _ := r.run(tb, w, 0, time.Second); rate > 1.05*best {
+			best, steady = rate, -1
+		}
+	}
 }
 
 // startRivals starts zk, alone or beside those that are installed.
@@ -62,27 +87,35 @@ func startRivals(tb testing.TB, alone bool) []*rival {
 	return append(rivals, &rival{"etcd", servers, addrs})
 }
 
-// BenchmarkRivals measures three processes of each system, with their callers in them or, for the ZooKeeper port, in three more. All run on this
-// machine, with fsync on, and take turns. It prints a table with the medians of three rounds, a second, and how many times ZooKeeper's they are.
+var rows = flag.String("rivals.rows", "", "a regular expression that selects the rows of BenchmarkRivals")
+
+// BenchmarkRivals measures three processes of each system, with their callers in them or, for clients, in three more. All run on this machine,
+// with fsync on, and take turns. Each system is warmed up for each row, and Java's compiler gets a minute of writes before that. The table has
+// the median rate of three rounds, its ratio to ZooKeeper's, and the 99th percentile of the latencies.
 func BenchmarkRivals(b *testing.B) {
 	const rounds = 3
 	rivals := startRivals(b, false)
 	names := make([]string, len(rivals))
 	for i, r := range rivals {
-		names[i] = r.name
+		if names[i] = r.name; r.name == "ZooKeeper" {
+			for turn := range members {
+				r.run(b, workloads[1], turn, 20*time.Second)
+			}
+		}
 	}
-	fmt.Printf("\n| a second | %s |\n|---%s|\n", strings.Join(names, " | "), strings.Repeat("|--:", len(rivals)))
-	for _, row := range []struct {
-		name, op string
-		callers  int
-	}{
-		{"writes, 1 caller", "write", 1}, {"16 callers", "write", 16}, {"64", "write", 64}, {"256", "write", 256}, {"1,024", "write", 1024},
-		{"hand-overs of a lock, 100 contenders", "lock", 100}, {"items through a queue, 16 callers", "queue", 16}, {"sessions opened and closed, 16 callers", "session", 16},
-	} {
-		rates := make([][]float64, len(rivals))
+	fmt.Printf("\n| per second | %s |\n|---%s|\n", strings.Join(names, " | "), strings.Repeat("|--:", len(rivals)))
+	for _, w := range workloads {
+		if !regexp.MustCompile(*rows).MatchString(w.name) {
+			continue
+		}
+		for _, r := range rivals {
+			r.warmUp(b, w)
+		}
+		rates, tallies := make([][]float64, len(rivals)), make([][]tally, len(rivals))
 		for turn := range rounds {
 			for i, r := range rivals {
-				rates[i] = append(rates[i], r.rate(b, row.op, row.callers, turn, time.Second))
+				rate, more := r.run(b, w, turn, time.Second)
+				rates[i], tallies[i] = append(rates[i], rate), append(tallies[i], more...)
 			}
 		}
 		base := 0.0
@@ -92,14 +125,25 @@ func BenchmarkRivals(b *testing.B) {
 				base = rates[i][rounds/2]
 			}
 		}
-		fmt.Print("| ", row.name)
-		for i := range rivals {
+		fmt.Print("| ", w.name)
+		for i, r := range rivals {
 			fmt.Printf(" | %.0f", rates[i][rounds/2])
-			if base > 0 {
+			if base > 0 && r.name != "ZooKeeper" {
 				fmt.Printf(" (%.1f)", rates[i][rounds/2]/base)
 			}
+			fmt.Printf(", %.1f ms", millis(p99Of(tallies[i])))
 		}
 		fmt.Println(" |")
+	}
+}
+
+func TestP99OfTallies(t *testing.T) {
+	many, few := make([]time.Duration, 9900), make([]time.Duration, 200)
+	for i := range few {
+		few[i] = time.Duration(i + 1)
+	}
+	if got := p99Of([]tally{tallyOf(many), tallyOf(few)}); got < 98 || got > 100 { // call 9,999 of 10,100
+		t.Error(got)
 	}
 }
 
@@ -107,7 +151,10 @@ func BenchmarkRivals(b *testing.B) {
 func TestRivals(t *testing.T) {
 	for _, r := range startRivals(t, true) {
 		for _, op := range []string{"write", "lock", "queue", "session"} {
-			for tries := 1; r.rate(t, op, 6, 0, 100*time.Millisecond) == 0; tries++ {
+			for tries := 1; ; tries++ {
+				if rate, _ := r.run(t, workload{op: op, callers: 6}, 0, 100*time.Millisecond); rate > 0 {
+					break
+				}
 				if tries == 50 {
 					t.Fatalf("%s: no %s in 5 s", r.name, op)
 				}

@@ -132,9 +132,11 @@ func Start(ctx context.Context, o Options) (_ *Server, err error) {
 	for _, j := range jars {
 		path = append(path, filepath.Join(jarDir, j))
 	}
-	args := []string{"-Xmx512m", "-cp", strings.Join(path, ":"), "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-Dzookeeper.extendedTypesEnabled=true", "-Dzookeeper.jmx.log4j.disable=true", "-Dzookeeper.forceSync=" + map[bool]string{true: "yes", false: "no"}[o.Sync]}
+	args := []string{"-cp", strings.Join(path, ":"), "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-Dzookeeper.extendedTypesEnabled=true", "-Dzookeeper.jmx.log4j.disable=true", "-Dzookeeper.forceSync=" + map[bool]string{true: "yes", false: "no"}[o.Sync]}
 	if !o.Sync { // nothing is measured: a test lasts too short for Java's second compiler to pay
-		args = append([]string{"-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"}, args...)
+		args = append([]string{"-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m"}, args...)
+	} else {
+		args = append([]string{"-Xmx3g"}, args...) // as ZooKeeper's guide advises for a machine of 4 GB
 	}
 	for _, p := range o.Properties {
 		args = append(args, "-D"+p)

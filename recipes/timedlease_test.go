@@ -362,7 +362,9 @@ func TestTimedLeaseBesideKazoo(t *testing.T) {
 func TestTimedLeaseFaults(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		outcomes, unknown := map[bool]int{}, map[bool]int{}
-		for i := range size(100, 30) {
+		// The scheduler decides which step a deadline hits, so the rounds go on until each outcome has occurred.
+		covered := func() bool { return len(outcomes) == 2 && len(unknown) == 2 }
+		for i := 0; i < size(100, 30) || !covered() && i < 2000; i++ {
 			r := rand.New(rand.NewPCG(uint64(i), 19))
 			a := timedLease(sc.s[0], "a")
 			sc.c.Network().Latency(time.Millisecond, 2*time.Millisecond)
@@ -392,7 +394,7 @@ func TestTimedLeaseFaults(t *testing.T) {
 			sc.c.DropForwards(sc.at[0], 0)
 		}
 		sc.c.Heal()
-		if outcomes[true] == 0 || outcomes[false] == 0 || unknown[true] == 0 || unknown[false] == 0 {
+		if !covered() {
 			t.Errorf("outcomes %v, where nobody was told %v", outcomes, unknown)
 		}
 	})

@@ -52,8 +52,8 @@ type Update struct {
 
 	// Stale says that the member has had no contact with a leader for three
 	// times Config.Heartbeat, so the ensemble may have newer changes. The feed
-	// goes on. Whenever Stale changes there is an Update, if need be without
-	// changes.
+	// goes on. On a Remote it also says that the session's lease has ended.
+	// Whenever Stale changes there is an Update, if need be without changes.
 	Stale bool
 }
 

@@ -1,0 +1,94 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes_test
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+func client(t *testing.T, ctx context.Context, c *zktest.Cluster) *zk.Remote {
+	t.Helper()
+	r, err := c.Client(ctx, "client")
+	must(t, err)
+	return r
+}
+
+// A consumer remembers the claimed items that it has skipped. It must look at them again if it was offline when one was released.
+func TestClientSeesItemReleasedWhileOffline(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		r := client(t, ctx, c)
+		near, far := recipes.NewQueue[int](c.Member(0), "/q"), recipes.NewQueue[int](r, "/q")
+		var claimed []*recipes.Message[int]
+		for i := range 100 {
+			must(t, near.Put(ctx, i))
+			m, err := near.Receive(ctx)
+			must(t, err)
+			claimed = append(claimed, m)
+		}
+		for range 2 { // the first scan starts the cache, and the second fills it
+			if _, ok, err := far.TryTake(ctx); ok || err != nil {
+				t.Fatal(ok, err)
+			}
+		}
+		c.ClientNetwork().Isolate("client")
+		c.ClientNetwork().Crash("client")
+		must(t, claimed[7].Release(ctx))
+		c.Heal()
+		if got, err := far.Take(ctx); got != 7 || err != nil {
+			t.Errorf("%d, %v", got, err)
+		}
+	})
+}
+
+// Wherever a client loses its member, each call returns at its own deadline, and leaves nothing behind.
+func TestClientCallsKeepTheirDeadlines(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		r := client(t, ctx, c)
+		lock, queue := recipes.NewLock(r, "/app/lock"), recipes.NewQueue[int](r, "/q")
+		must(t, queue.Put(ctx, 1))
+		receive := func(ctx context.Context) (*recipes.Held, error) {
+			m, err := queue.Receive(ctx)
+			if err != nil {
+				return nil, err
+			}
+			return m.Held, nil
+		}
+		c.ClientNetwork().Latency(time.Millisecond, time.Millisecond)
+		for cut := time.Duration(0); cut < 16*time.Millisecond; cut += time.Millisecond {
+			var calls sync.WaitGroup
+			for i, call := range []func(context.Context) (*recipes.Held, error){receive, receive, lock.Acquire} {
+				calls.Go(func() {
+					limit, began := time.Duration(3-i)*100*time.Millisecond, time.Now()
+					brief, cancel := context.WithTimeout(ctx, limit)
+					defer cancel()
+					h, err := call(brief)
+					if took := time.Since(began); took > limit {
+						t.Errorf("cut after %v: call %d took %v", cut, i, took)
+					}
+					if err == nil {
+						h.Release(ctx)
+					}
+				})
+				synctest.Wait()
+			}
+			time.Sleep(cut)
+			c.ClientNetwork().Isolate("client")
+			time.Sleep(time.Second)
+			c.Heal()
+			calls.Wait()
+			for _, call := range []func(context.Context) (*recipes.Held, error){receive, lock.Acquire} {
+				h, err := call(ctx)
+				must(t, err)
+				must(t, h.Release(ctx))
+			}
+		}
+	})
+}

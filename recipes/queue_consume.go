@@ -294,6 +294,11 @@ func (q *Queue[T]) claimMarked(
 func (q *Queue[T]) claim(ctx context.Context, s *zk.Session, e entry, mode pickMode) (m *Message[T], err error) {
 	m = &Message[T]{queue: q, entry: e}
 	if mode == pickAny {
+		// A worker that stops must see its claim through. A refund in the
+		// background would be lost if the process exits first.
+		var cancel context.CancelFunc
+		ctx, cancel = outlastContext(ctx)
+		defer cancel()
 		m.stored, err = q.load(ctx, s, e)
 	} else {
 		m.Value, m.stored, err = q.read(ctx, s, e)
@@ -335,6 +340,22 @@ func (q *Queue[T]) claim(ctx context.Context, s *zk.Session, e entry, mode pickM
 	}
 	m.Held, m.deliveries, m.attempts = &Held{grant: r}, int(st.Cversion/2), attemptsOf(st)
 	return m, nil
+}
+
+// outlastContext returns a context that is canceled cleanupTimeout after ctx.
+func outlastContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	later, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		select {
+		case <-time.After(cleanupTimeout):
+			cancel(contextError(ctx))
+		case <-later.Done():
+		}
+	})
+	return later, func() {
+		stop()
+		cancel(nil)
+	}
 }
 
 // Messages yields what Receive returns, until ctx is done or there is an

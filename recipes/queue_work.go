@@ -191,6 +191,9 @@ func (w *worker[T]) handle(ctx context.Context, m *Message[T]) error {
 }
 
 func (w *worker[T]) attempt(ctx context.Context, m *Message[T]) error {
+	if ctx.Err() != nil {
+		return w.release(m, 0, true)
+	}
 	left := w.retry.attemptsLeft(m)
 	if left < 0 { // checked before decoding, because that may be what crashes
 		return w.deadLetter(ctx, m, errCrashed, m.attempts-1)

@@ -189,6 +189,39 @@ func TestLateClaimIsNoAttempt(t *testing.T) {
 	})
 }
 
+// Q-S9: a worker that is stopped during a claim has refunded it when Work
+// returns, so that the process may exit.
+func TestWorkStoppedDuringClaim(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, sc *scene, jobs, dead *textQueue) {
+		must(t, jobs.Put(ctx, "a"))
+		some, stop := context.WithCancel(ctx)
+		defer stop()
+		must(t, sc.s[0].WatchFunc(some, "/app/jobs/taken", zk.WatchSubtree, func(zk.Event) { stop() }))
+		err := jobs.Work(some, 1, recipes.Retry[string]{Times: 1, Failed: dead}, func(ctx context.Context, _ *textMessage) error {
+			<-ctx.Done()
+			return ctx.Err()
+		})
+		if job := listJobs(t, ctx, jobs)[0]; !recipes.Ended(some, err) || job.Claimed || job.Attempts != 0 {
+			t.Errorf("%+v, %v", job, err)
+		}
+	})
+}
+
+// A partitioned worker stops soon, with the error of its context.
+func TestWorkStoppedWhilePartitioned(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, sc *scene, jobs, dead *textQueue) {
+		must(t, jobs.Put(ctx, "a"))
+		sc.c.Isolate(sc.at[0])
+		some, stop := context.WithTimeout(ctx, 100*time.Millisecond)
+		defer stop()
+		began := time.Now()
+		err := jobs.Work(some, 1, recipes.Retry[string]{Times: 1, Failed: dead}, func(context.Context, *textMessage) error { return nil })
+		if took := time.Since(began); !recipes.Ended(some, err) || took > 2*time.Second {
+			t.Errorf("%v, after %v", err, took)
+		}
+	})
+}
+
 // Q-S10: undecodable jobs keep their bytes, and decodable ones their unknown fields.
 func TestDeadLettersKeepTheirBytes(t *testing.T) {
 	eachLayout(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, jobs, dead *textQueue) {

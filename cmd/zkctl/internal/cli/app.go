@@ -189,6 +189,7 @@ func (a *app) commands() *cobra.Command {
 		jobs.lockCommand(), jobs.backupCommand(), jobs.restoreCommand(), jobs.exportCommand(),
 		jobs.importCommand(), jobs.migrateCommand(),
 	)
+	add("Job queues", (&queueCommands{a.conn, a.out, a.stdin}).command())
 	add("Servers and members",
 		ensemble.statusCommand(), ensemble.topCommand(), ensemble.membersCommand(),
 		ensemble.sessionsCommand(), ensemble.wordCommand(), ensemble.configCommand(),

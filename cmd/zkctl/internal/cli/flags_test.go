@@ -108,8 +108,8 @@ func TestGlobalFlagsAreReadOrNamed(t *testing.T) {
 
 // A command whose rule says that it reads the connection flags does connect.
 func TestConnectionFlagsAreRead(t *testing.T) {
-	// These fail on their arguments first, or open a shell.
-	elsewhere := []string{"", "4lw", "import", "migrate", "restore"}
+	// These fail on their arguments first, open a shell, or need a subcommand.
+	elsewhere := []string{"", "4lw", "import", "migrate", "queue", "restore"}
 	for path, cmd := range allCommands(t, false) {
 		if !inputRules[path].reads("server") || slices.Contains(elsewhere, path) {
 			continue

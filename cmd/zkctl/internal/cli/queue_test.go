@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"path"
+	"strings"
+	"testing"
+
+	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/wire"
+)
+
+func TestQueue(t *testing.T) {
+	t.Parallel()
+	_, addr := serve(t)
+	useServers(t, addr)
+	queue := func(args ...string) result { return zkctl(t, "\xff", append([]string{"queue"}, args...)...) }
+	queue("enqueue", "/mail", "-").want(t, 0, "added\n")
+	queue("enqueue", "/mail", `"a"`, "--dedup-key", "k").want(t, 0, "added\n")
+	queue("enqueue", "/mail", `"a"`, "--dedup-key", "k").want(t, 0, "duplicate\n")
+	queue("enqueue", "/mail", `"stop"`, "-o", "json").want(t, 0, `{"added":true}`+"\n")
+	first := queue("list", "/mail", "--limit", "1")
+	first.want(t, 0, `entry-100-0000000000  waiting  0  -  "\xff"  -`+"\n")
+	if !strings.Contains(first.err, "--after entry-100-0000000000") {
+		t.Errorf("it does not say how to continue: %q", first.err)
+	}
+
+	src, err := wire.Open(t.Context(), wire.ClientConfig{Servers: []string{addr}, Logger: slog.New(slog.DiscardHandler)})
+	must(t, err)
+	defer src.Close()
+	mail := recipes.NewQueue[string](src, "/mail")
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	mail.Work(ctx, 1, recipes.Retry[string]{Times: 1, Failed: recipes.NewQueue[string](src, "/dead")},
+		func(_ context.Context, m *recipes.Message[string]) error {
+			if m.Value == "stop" {
+				stop()
+				return nil
+			}
+			return errors.New("smtp\n\x1b[2J")
+		})
+	var dead []jsonJob
+	must(t, json.Unmarshal([]byte(queue("list", "/dead", "-o", "json").out), &dead))
+	if len(dead) != 2 || dead[0].Data != "/w==" || dead[0].Encoding != "base64" {
+		t.Fatalf("%+v", dead)
+	}
+	queue("list", "/dead", "--after", dead[0].Name).want(t, 0, dead[1].Name+`  dead  1  /mail  "a"  "smtp\n\x1b[2J"`+"\n")
+	queue("delete", "/dead", dead[0].Name).want(t, 0, "")
+	queue("redrive", "/dead", dead[0].Name).want(t, exit.NoNode, "")
+	queue("redrive", "/dead", "--all").want(t, 0, "1\n")
+	m, err := mail.Receive(t.Context())
+	must(t, err)
+	queue("stats", "/mail").want(t, 0, "jobs = 1\nclaimed = 1\ndeadLetters = 0\nage = 0s\n")
+	queue("delete", "/mail", path.Base(m.Path())).want(t, exit.BadVersion, "")
+	must(t, m.Close())
+	queue("redrive", "/mail", "--all", "--to", "/other").want(t, 0, "1\n")
+
+	for _, args := range []string{
+		"", "lst /other", "redrive /dead", "redrive /dead --all name", "redrive /other --all", "list /other --limit 0",
+		"enqueue /other 1 --layout curator", "enqueue /other 1 --layout x", "enqueue /other 1 --window 1h",
+		"enqueue /other 1 --dedup-key=", "enqueue /other 1 --dedup-key k --window 0", "delete /other x",
+	} {
+		if r := queue(strings.Fields(args)...); r.code != exit.Usage {
+			t.Errorf("queue %s: code %d: %s", args, r.code, r.err)
+		}
+	}
+}

@@ -236,7 +236,7 @@ func (q *Queue[T]) age(ctx context.Context, s *zk.Session) (age time.Duration, e
 // it is claimed; and those of every write.
 func (q *Queue[T]) Delete(ctx context.Context, name string) error {
 	return q.onSession(ctx, "delete job", func(s *zk.Session) error {
-		named, err := q.parseNames("delete job", []string{name})
+		named, err := parseJobNames(q.names(), "delete job", q.Path, []string{name})
 		if err != nil {
 			return err
 		}
@@ -254,11 +254,11 @@ func (q *Queue[T]) deleteEntry(ctx context.Context, s *zk.Session, op string, e 
 	})
 }
 
-func (q *Queue[T]) parseNames(op string, names []string) (entries []entry, err error) {
+func parseJobNames(layout queueLayout, op, queue string, names []string) (entries []entry, err error) {
 	for _, name := range names {
-		e, ok := q.names().parse(name)
+		e, ok := layout.parse(name)
 		if !ok || strings.Contains(name, "/") {
-			return nil, badArgument(op, q.Path, fmt.Sprintf("%q is not the name of a job", name))
+			return nil, badArgument(op, queue, fmt.Sprintf("%q is not the name of a job", name))
 		}
 		entries = append(entries, e)
 	}

@@ -40,7 +40,7 @@ func (q *Queue[T]) Redrive(ctx context.Context, to *Queue[T], names ...string) (
 	if to != nil && to.Path == q.Path {
 		return 0, badArgument("redrive", q.Path, "the destination is the dead-letter queue itself")
 	}
-	named, err := q.parseNames("redrive", names)
+	named, err := parseJobNames(q.names(), "redrive", q.Path, names)
 	if err != nil {
 		return 0, err
 	}

@@ -152,6 +152,24 @@ func TestRemoteWriteErrorsAsHosted(t *testing.T) {
 	})
 }
 
+// The member audits a client's writes as it does its own, without the guards, and once even if they are sent twice (OP-30).
+func TestRemoteWritesAreAudited(t *testing.T) {
+	var log logLines
+	bubble(t, 1, zktest.Config{Base: zk.Config{Audit: auditTo(&log)}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := remoteSession(t, ctx, c, "client")
+		c.ClientNetwork().Cut(zktest.Name(0), "client")
+		time.AfterFunc(time.Second, func() {
+			c.ClientNetwork().Crash("client")
+			c.Heal()
+		})
+		create(t, ctx, s.Guarded(nil, zk.OpCheckAbsent("/b")), "/a", 0)
+		want := "session=S op=create path=/a mode=persistent result=success zxid=Z\nsession=S op=attach result=success zxid=Z\n"
+		if got := log.take(); got != want {
+			t.Errorf("%q", got)
+		}
+	})
+}
+
 // Writes take effect once and in order, wherever the connection breaks and whichever member crashes (RS-5).
 func TestRemoteWritesExactlyOnce(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

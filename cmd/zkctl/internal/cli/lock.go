@@ -73,7 +73,7 @@ func (g *jobCommands) lockCommand() *cobra.Command {
 		ValidArgsFunction: g.conn.complete,
 	}
 	cmd.Flags().SetInterspersed(false) // what follows belongs to COMMAND
-	cmd.Flags().BoolVar(&try, "try", false, "do not wait: exit with code 5 if somebody else holds the lock")
+	cmd.Flags().BoolVar(&try, "try", false, "do not wait: exit with code 5 if another client holds the lock")
 	cmd.Flags().DurationVar(&wait, "wait", 0, "how long to wait for the lock; 0 means forever")
 	return cmd
 }
@@ -104,7 +104,7 @@ func (g *jobCommands) printContenders(ctx context.Context, c *tree.Client, args 
 		return g.out.printJSON(list)
 	}
 	if len(list) == 0 {
-		g.out.Notef("nobody holds it")
+		g.out.Notef("the lock is free")
 		return nil
 	}
 	return g.out.table("STATE\tSINCE\tSESSION\tWHO", func(w *tabwriter.Writer) {

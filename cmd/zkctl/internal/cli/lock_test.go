@@ -92,7 +92,7 @@ func testLockTurns(t *testing.T, server testServer) {
 	zkctl(t, "", "lock", "/locks/a", "sh", "-c", "exit 42").want(t, 42, "")
 	zkctl(t, "", "lock", "/locks/a", "no-such-program").want(t, exit.Usage, "")
 	zkctl(t, "", "lock", "/locks/a", "--").want(t, exit.Usage, "")
-	if r := zkctl(t, "", "lock", "/locks/a"); r.code != 0 || r.out != "" || !strings.Contains(r.err, "nobody") {
+	if r := zkctl(t, "", "lock", "/locks/a"); r.code != 0 || r.out != "" || !strings.Contains(r.err, "the lock is free") {
 		t.Errorf("a lock that is free: %+v", r)
 	}
 

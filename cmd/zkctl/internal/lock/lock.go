@@ -26,13 +26,13 @@ type Job struct {
 	Command supervisor.Command
 }
 
-var errHeld = exit.WithCode(errors.New("somebody else holds the lock"), zk.ErrNodeExists)
+var errHeld = exit.WithCode(errors.New("another client holds the lock"), zk.ErrNodeExists)
 
-var errDeleted = exit.WithCode(errors.New("somebody has deleted the znode that waited for the lock"),
+var errDeleted = exit.WithCode(errors.New("another client deleted this waiter's znode"),
 	zk.ErrSessionExpired)
 
 func strayError(path string) error {
-	return fmt.Errorf("%s is in the way, and stays until somebody deletes it: no session owns it", path)
+	return fmt.Errorf("%s is in the way and is not ephemeral: delete it", path)
 }
 
 // holderData is what zkctl lock shows of a contender.

@@ -58,21 +58,30 @@ func (q *Queue[T]) failurePath(e entry) string {
 	return ""
 }
 
-// readFailure returns an entry's failure record, or nil if it has none that can
-// be read.
-func readFailure(ctx context.Context, s *zk.Session, z storedEntry) (*failureRecord, error) {
-	if z.failure == "" {
+// readFailure returns the failure record of entry e, or nil if it has none that
+// can be read. The error is zk.ErrNoNode if the entry has been removed since z
+// was loaded.
+func readFailure[T any](
+	ctx context.Context, s *zk.Session, q *Queue[T], e entry, z storedEntry,
+) (*failureRecord, error) {
+	if q.failurePath(e) == "" {
 		return nil, nil
 	}
-	stored, err := peek(ctx, s, z.failure)
-	if err != nil {
-		return nil, preferContextError(ctx, err)
+	if z.failure != "" {
+		stored, err := peek(ctx, s, z.failure)
+		if err != nil {
+			return nil, preferContextError(ctx, err)
+		}
+		var r failureRecord
+		if json.Unmarshal([]byte(stored.Data), &r) == nil && r.Source != "" {
+			return &r, nil
+		}
 	}
-	var r failureRecord
-	if json.Unmarshal([]byte(stored.Data), &r) != nil || r.Source == "" {
-		return nil, nil
+	st, _, err := s.Exists(ctx, z.Path) // the record may have gone with its entry just now
+	if err == nil && st.Czxid != z.Stat.Czxid {
+		err = noJob("get", z.Path)
 	}
-	return &r, nil
+	return nil, preferContextError(ctx, err)
 }
 
 // relativePath returns the path that leads from one znode to another.

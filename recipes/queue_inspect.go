@@ -154,7 +154,7 @@ func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Jo
 	if _, job.Claimed, err = s.Exists(ctx, q.claimPath(e)); err != nil {
 		return job, z, err
 	}
-	r, err := readFailure(ctx, s, z)
+	r, err := readFailure(ctx, s, q, e, z)
 	if r != nil {
 		job.Attempts, job.Error, job.Source = r.Attempts, r.Error, r.sourcePath(q.Path)
 	}

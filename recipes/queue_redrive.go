@@ -86,7 +86,7 @@ func (q *Queue[T]) redriveEntry(
 		if z.Stat.Czxid > newest {
 			return noJob("redrive", z.Path)
 		}
-		r, err := readFailure(ctx, s, z)
+		r, err := readFailure(ctx, s, q, e, z)
 		if err != nil {
 			return err
 		}

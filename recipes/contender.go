@@ -162,19 +162,24 @@ func (c *contender) awaitCondition(
 	for {
 		done, err := c.checkCondition(ctx, check)
 		if err != nil {
-			if err = c.waitError(ctx, err); ctx.Err() == nil || sessionOver(err) {
-				return err
-			}
-			why := error(ErrNotAcquired)
-			if c.s.State() != zk.StateActive {
-				why = zk.ErrSuspended
-			}
-			return fmt.Errorf("%w: %w", why, err)
+			return c.notAcquired(ctx, err)
 		}
 		if done {
 			return nil
 		}
 	}
+}
+
+// notAcquired is waitError that also says why a caller has waited in vain.
+func (c *contender) notAcquired(ctx context.Context, err error) error {
+	if err = c.waitError(ctx, err); ctx.Err() == nil || sessionOver(err) {
+		return err
+	}
+	why := error(ErrNotAcquired)
+	if c.s.State() != zk.StateActive {
+		why = zk.ErrSuspended
+	}
+	return fmt.Errorf("%w: %w", why, err)
 }
 
 func (c *contender) checkCondition(
@@ -193,6 +198,11 @@ func (c *contender) checkCondition(
 	if done || err != nil {
 		return done, err
 	}
+	return false, awaitWakeup(ctx, w, own)
+}
+
+// awaitWakeup returns when w or own fires, or with ctx's error.
+func awaitWakeup[T any](ctx context.Context, w wakeup, own <-chan T) error {
 	var due <-chan time.Time
 	if w.after > 0 {
 		t := time.NewTimer(w.after)
@@ -205,9 +215,43 @@ func (c *contender) checkCondition(
 	case <-w.changed[1]:
 	case <-due:
 	case <-ctx.Done():
-		return false, contextError(ctx)
+		return contextError(ctx)
 	}
-	return false, nil
+	return nil
+}
+
+// awaitTurn is awaitCondition followed by awaitGrant. It sets the grant's watch
+// before it waits, which saves a client two round trips in each handoff.
+func (c *contender) awaitTurn(
+	ctx context.Context, check func(watching context.Context) (done bool, w wakeup, err error),
+) (*grant, error) {
+	for done := false; ; { // a suspension does not take the turn away
+		r, err := watchContender(ctx, *c)
+		if errors.Is(err, zk.ErrSuspended) {
+			if err = awaitActive(ctx, c.s); err == nil {
+				continue
+			}
+		}
+		if err != nil {
+			return nil, c.notAcquired(ctx, err)
+		}
+		for !done && err == nil && r.ctx.Err() == nil {
+			watching, cancel := context.WithCancel(ctx)
+			var w wakeup
+			if done, w, err = check(watching); !done && err == nil {
+				err = awaitWakeup(ctx, w, r.ctx.Done())
+			}
+			cancel()
+		}
+		// The lease is checked last, as in awaitGrant.
+		if done && err == nil && c.s.State() == zk.StateActive && r.ctx.Err() == nil {
+			r.begin()
+			return r, nil
+		}
+		if r.free(); err != nil {
+			return nil, c.notAcquired(ctx, err)
+		}
+	}
 }
 
 // strayError reports a znode that blocks others and that no session owns, so
@@ -221,14 +265,10 @@ func strayError(path string) error {
 // lease is valid. It watches c's znode and the nearest predecessor, and does
 // not poll.
 func (c *contender) acquire(ctx context.Context, l waitQueue) (*grant, error) {
-	err := c.awaitCondition(ctx, func(watching context.Context) (bool, wakeup, error) {
+	return c.awaitTurn(ctx, func(watching context.Context) (bool, wakeup, error) {
 		blocked, w, err := l.watchPredecessor(watching, c)
 		return !blocked, w, err
 	})
-	if err != nil {
-		return nil, err
-	}
-	return c.awaitGrant(ctx)
 }
 
 // awaitGrant returns the grant of a contender that has no predecessor left,

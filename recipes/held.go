@@ -69,6 +69,16 @@ type grant struct {
 // gone, zk.ErrSuspended if the lease is not valid, or the session's error.
 // waiting limits only this call, in which a client needs its member.
 func newGrant(waiting context.Context, c contender) (*grant, error) {
+	r, err := watchContender(waiting, c)
+	if err == nil {
+		r.begin()
+	}
+	return r, err
+}
+
+// watchContender is newGrant for a contender that may still have to wait. Call
+// begin when it is its turn, or else free.
+func watchContender(waiting context.Context, c contender) (*grant, error) {
 	lease := c.s.Context()
 	ctx, abort := context.WithCancel(context.Background())
 	keep := context.AfterFunc(waiting, abort)
@@ -96,9 +106,11 @@ func newGrant(waiting context.Context, c contender) (*grant, error) {
 		return nil, opError("grant", c.path, zk.ErrSuspended)
 	}
 	r := &grant{contender: c, fence: c.token, lease: lease, ctx: ctx, free: free, gone: make(chan struct{}), refs: 1}
-	context.AfterFunc(ctx, r.cleanUp)
 	return r, nil
 }
+
+// begin makes the end of the grant delete its znodes.
+func (r *grant) begin() { context.AfterFunc(r.ctx, r.cleanUp) }
 
 // cleanUp deletes the znodes of a grant that has ended, unless they are already
 // gone. It runs once, in the background and without a deadline, so a holder

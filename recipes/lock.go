@@ -126,16 +126,13 @@ func (l *Lock) turnCondition(
 // hold waits until c has the lock.
 func (l *Lock) hold(ctx context.Context, c *contender) (*Held, error) {
 	var releaseOps []zk.Op
-	err := c.awaitCondition(ctx, l.turnCondition(ctx, c, &releaseOps))
-	if err == nil {
-		var r *grant
-		if r, err = c.awaitGrant(ctx); err == nil {
-			r.onRelease(releaseOps)
-			return &Held{grant: r}, nil
-		}
+	r, err := c.awaitTurn(ctx, l.turnCondition(ctx, c, &releaseOps))
+	if err != nil {
+		c.removeAsync(releaseOps...)
+		return nil, err
 	}
-	c.removeAsync(releaseOps...)
-	return nil, err
+	r.onRelease(releaseOps)
+	return &Held{grant: r}, nil
 }
 
 // TryAcquire is Acquire without waiting for a holder. The error is

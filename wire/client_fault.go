@@ -53,15 +53,15 @@ func classifyFailure(err error, conf *tls.Config, silent bool) error {
 	)
 	switch alert := alertOf(err); {
 	case errors.As(err, &stranger):
-		why = "the server's certificate is signed by an authority that is not trusted here: add that authority " +
+		why = "the server's certificate is signed by a CA that is not trusted here: add that CA " +
 			"to ClientConfig.TLS, or to the file of zkctl --ca"
 	case errors.As(err, &name):
-		why = "the server's certificate is for another host: connect by a name that is in it, or have one made " +
+		why = "the server's certificate is for another host: connect by a name that is in it, or issue one " +
 			"for this name"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		why = "the server's certificate has expired or is not valid yet: renew it, or set this host's clock"
 	case errors.As(err, &refused):
-		why = "the server's certificate is not valid: have another one made"
+		why = "the server's certificate is not valid: issue a new one"
 	case errors.As(err, &header):
 		why = withoutTLS
 	case silent && hungUp(err):
@@ -70,12 +70,12 @@ func classifyFailure(err error, conf *tls.Config, silent bool) error {
 		// The last two are the server's trouble, and may pass.
 		return err
 	case !certificateAlerts[alert]:
-		why = "the server and this client have no way of TLS in common: see to the versions that both allow"
+		why = "the server and this client have no TLS version or cipher in common: check the versions that both allow"
 	case conf != nil && len(conf.Certificates) == 0 && conf.GetClientCertificate == nil:
 		why = "the server wants a certificate of this client: give one in ClientConfig.TLS, or with zkctl --cert " +
 			"and --key"
 	default:
-		why = "the server refuses this client's certificate: it must be valid, and signed by an authority that " +
+		why = "the server refuses this client's certificate: it must be valid, and signed by a CA that " +
 			"the server trusts"
 	}
 	return &fault{error: err, why: why}

@@ -131,7 +131,7 @@ func (c *Client) prepare(o *Op) (opcode, func([]byte) []byte, int, error) {
 	case opDelete, opCheck:
 		return o.op, func(b []byte) []byte { return appendInt(appendString(b, full), o.version) }, size, nil
 	}
-	return 0, nil, 0, errors.New("an Op that no function has made")
+	return 0, nil, 0, errors.New("a zero Op")
 }
 
 // result reads the outcome of a step that went well.

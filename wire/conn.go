@@ -21,7 +21,7 @@ var (
 	errShutdown  = errors.New("the server stops")
 	errNoLeader  = errors.New("the member has no leader")
 	errOver      = errors.New("the session is over or was attached elsewhere")
-	errSlow      = errors.New("the client does not take what it is sent")
+	errSlow      = errors.New("the client reads too slowly")
 	errFinished  = errors.New("finished")
 	errBadFrame  = errors.New("frame without a header")
 	errSuspended = errors.New("the leader does not confirm the session")

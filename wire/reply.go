@@ -164,6 +164,6 @@ func (c *conn) countReply(r *request, code zk.Code, zxid zk.Zxid, size int) {
 	took := time.Since(r.at)
 	c.usage.countReply(r, zxid, took)
 	if c.srv.stats.countReply(r, code, took, size) {
-		c.srv.clientLog.warn("answer of more than 1 MiB: many clients do not take it", c.addr) // DM-92
+		c.srv.clientLog.warn("response of more than 1 MiB: many clients reject it", c.addr) // DM-92
 	}
 }

@@ -63,7 +63,8 @@ const (
 	itself = `Session.Close Session.Context Session.Deadline Session.Done Session.Err Session.ID Session.LastZxid Session.Listener
 		Session.Member Session.Now Session.Session Session.State Session.States Session.Sync Session.Timeout View.Zxid Watch.Close Watch.Err
 		Watch.From Listener.Audit Listener.Detach Listener.Ended Listener.Ephemerals Listener.Identities Listener.Password
-		Listener.Renew Listener.Touch Listener.Upgrade Remote.Close Remote.NewSession Remote.Session Session.Logger`
+		Listener.Renew Listener.Touch Listener.Upgrade Remote.Close Remote.NewSession Remote.Session Session.Logger
+		Feed.All Feed.Close Feed.Err Feed.From Feed.Updates`
 )
 
 // doors returns every way through the API to a znode that the sessions of a program meet; each is named by what it calls.
@@ -140,6 +141,20 @@ func doors(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Session) m
 				return err
 			}
 			return nil
+		}},
+		"Session.Feed": {needs: zk.PermRead, try: func(v *visitor, p string) error {
+			f, err := v.Feed(ctx, path.Dir(p), zk.FeedOptions{})
+			must(t, err)
+			defer f.Close()
+			change(p)
+			change(path.Dir(p)) // which everybody may read
+			return seen((<-f.Updates()).Changes[0].Path == p)
+		}},
+		"Session.Feed with a snapshot": {needs: zk.PermRead, try: func(v *visitor, p string) error {
+			f, err := v.Feed(ctx, path.Dir(p), zk.FeedOptions{Snapshot: true})
+			must(t, err)
+			defer f.Close()
+			return seen(slices.ContainsFunc((<-f.Updates()).Changes, func(c zk.Change) bool { return strings.HasPrefix(c.Path, p) }))
 		}},
 		"Session.ContextWhile": {needs: zk.PermRead, try: func(v *visitor, p string) error {
 			_, cancel, err := v.ContextWhile(ctx, p, zk.Token(stat(p).Czxid))

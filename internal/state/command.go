@@ -147,7 +147,7 @@ func ReadBatch(b []byte) (f Batch, err error) {
 	f.Origin, f.Incarnation, f.Number, f.Acked = r.String(), r.Uvarint(), r.Uvarint(), r.Uvarint()
 	n := r.Count(1)
 	if n > MaxBatchRequests {
-		return f, errors.New("frame of too many requests")
+		return f, errors.New("batch of too many requests")
 	}
 	f.Requests = make([][]byte, 0, n)
 	for range n {

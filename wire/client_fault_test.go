@@ -156,7 +156,7 @@ func TestClientTellsFaults(t *testing.T) {
 	}})
 	want(t, err, zk.ErrUnavailable)
 	want(t, err, refused)
-	if err == nil || !strings.Contains(err.Error(), "an authority that is not trusted") {
+	if err == nil || !strings.Contains(err.Error(), "a CA that is not trusted") {
 		t.Error(err)
 	}
 }

@@ -190,7 +190,7 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 
 func newClient(cfg ClientConfig) (*Client, error) {
 	if cfg.Discover != nil {
-		return nil, errors.New("Discover is for Open")
+		return nil, errors.New("only Open takes Discover")
 	}
 	if len(cfg.Servers) == 0 {
 		return nil, errors.New("no servers")

@@ -116,7 +116,7 @@ const (
 	// one's directory is an older copy or was replaced. The error says what to do.
 	ErrWiped Code = -1007
 	// ErrViewExpired means that a View was open for so long that the member no
-	// longer keeps its old content.
+	// longer keeps its old content, or that a client has lost its connection.
 	ErrViewExpired Code = -1008
 	// ErrStalled means that a system call on the store did not return.
 	ErrStalled Code = -1009

@@ -6,7 +6,7 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"slices"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -18,7 +18,8 @@ import (
 var writerCommand = testproc.Role("writer", runWriter)
 
 // runWriter is a member in its own process, which writes until it is killed. It
-// prints a line for each change of role and each acknowledged write.
+// prints a line for each change of role and each acknowledged write. On its input
+// it takes the order "shutdown" or "saturate".
 func runWriter(member setup) error {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, member.config())
@@ -38,12 +39,72 @@ func runWriter(member setup) error {
 			fmt.Println("role", info.Role)
 		}
 	}()
-	for {
-		if _, err := s.Set(ctx, path, nil, zk.AnyVersion); err != nil {
-			return err
+	failed := make(chan error, 1)
+	go func() {
+		for {
+			if _, err := s.Set(ctx, path, nil, zk.AnyVersion); err != nil {
+				failed <- err
+				return
+			}
+			fmt.Println("write", time.Now().UnixNano(), m.RoleInfo().Term)
+			time.Sleep(5 * time.Millisecond)
 		}
-		fmt.Println("write", time.Now().UnixNano())
-		time.Sleep(5 * time.Millisecond)
+	}()
+	var order string
+	fmt.Scan(&order)
+	switch order {
+	case "shutdown":
+		return m.Shutdown(ctx)
+	case "saturate":
+		runtime.GOMAXPROCS(1) // leaves a processor to the other members
+		for range 16 {
+			go spin()
+		}
+	}
+	return <-failed
+}
+
+// spin keeps a processor busy until the process ends.
+func spin() {
+	for start := time.Now(); time.Since(start) < time.Hour; {
+	}
+}
+
+// startWriters starts an ensemble of three writers, and returns when all of them
+// write. The caller kills them.
+func startWriters(b *testing.B) (leader *testproc.Process, followers []*testproc.Process) {
+	var all []*testproc.Process
+	for _, s := range newSetups(b, "zk", 3) {
+		all = append(all, testproc.Start(b, writerCommand(s)))
+	}
+	for _, p := range all {
+		role := ""
+		for writes := 0; writes < 20; {
+			if line := p.Line(b); strings.HasPrefix(line, "role ") {
+				role = line
+			} else {
+				writes++
+			}
+		}
+		if role == "role leader" {
+			leader = p
+		} else {
+			followers = append(followers, p)
+		}
+	}
+	if len(followers) != 2 {
+		b.Fatalf("%d of 3 members follow", len(followers))
+	}
+	return leader, followers
+}
+
+// nextWrite returns when a writer's next write was acknowledged, and in which term.
+func nextWrite(b *testing.B, p *testproc.Process) (at time.Time, term uint64) {
+	for {
+		var nanos int64
+		if n, _ := fmt.Sscanf(p.Line(b), "write %d %d", &nanos, &term); n == 2 {
+			return time.Unix(0, nanos), term
+		}
 	}
 }
 
@@ -58,44 +119,23 @@ func BenchmarkFailover(b *testing.B) {
 }
 
 func failover(b *testing.B) time.Duration {
-	var ps []*testproc.Process
-	for _, s := range newSetups(b, "zk", 3) {
-		p := testproc.Start(b, writerCommand(s))
-		defer p.Kill()
-		ps = append(ps, p)
-	}
-	// All members write; then the leader dies in the middle of it.
-	leads := -1
-	writes := make([]int, 3)
-	for i := 0; leads < 0 || slices.Min(writes) < 20; i = (i + 1) % 3 {
-		if line := ps[i].Line(b); line == "role leader" {
-			leads = i
-		} else if strings.HasPrefix(line, "write ") {
-			writes[i]++
-		}
-	}
+	leader, followers := startWriters(b)
 	killed := time.Now()
-	if err := ps[leads].Signal(os.Kill); err != nil {
+	if err := leader.Signal(os.Kill); err != nil {
 		b.Fatal(err)
 	}
 	// Writes that were on their way when it died may still be answered: the gap ends with the first write that was
 	// begun after the kill and answered, which no dead leader can do. Each member writes one after the other, so
 	// that is its second answer after the kill.
 	first := time.Duration(1 << 62)
-	for i, p := range ps {
-		if i == leads {
-			continue
+	for _, p := range followers {
+		defer p.Kill()
+		at, _ := nextWrite(b, p)
+		for !at.After(killed) {
+			at, _ = nextWrite(b, p)
 		}
-		after := 0
-		for {
-			var at int64
-			if n, _ := fmt.Sscanf(p.Line(b), "write %d", &at); n == 1 && at > killed.UnixNano() {
-				if after++; after == 2 {
-					first = min(first, time.Duration(at-killed.UnixNano()))
-					break
-				}
-			}
-		}
+		at, _ = nextWrite(b, p)
+		first = min(first, at.Sub(killed))
 	}
 	return first
 }

@@ -25,9 +25,9 @@ import (
 const slowFsync = 50 * time.Millisecond
 
 // BenchmarkTrouble shows what one paused or slow member of three costs everybody, zk beside a real ZooKeeper: for how long
-// nobody is answered a write while a process is stopped for 1.5 s, and how many writes a second there are before its disk
-// becomes slow, while it does, and after that. Disks are slowed down with strace. Six clients write all the time, two on each
-// member, through the port. -benchtime 5x makes five pauses.
+// nobody is answered a write while a process is stopped for 1.5 s or until another one leads, and how many writes a second
+// there are before its disk becomes slow, while it does, and after that. Disks are slowed down with strace. Six clients write
+// all the time, two on each member, through the port. -benchtime 5x makes five pauses.
 func BenchmarkTrouble(b *testing.B) {
 	const pause = 1500 * time.Millisecond
 	for _, system := range []string{"zk", "zookeeper"} {
@@ -63,6 +63,22 @@ func BenchmarkTrouble(b *testing.B) {
 					reportSpread(b, "silent", silent)
 				})
 			}
+			b.Run("vanished leader", func(b *testing.B) {
+				var silent []time.Duration
+				for range b.N {
+					written.in(time.Second)
+					pid, began := who(true), time.Now()
+					if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+						b.Fatal(err)
+					}
+					written.in(200 * time.Millisecond) // those that were committed before
+					for written.in(50*time.Millisecond) == 0 && time.Since(began) < testproc.Timeout {
+					}
+					silent = append(silent, written.gap(began))
+					syscall.Kill(pid, syscall.SIGCONT)
+				}
+				reportSpread(b, "silent", silent)
+			})
 			for i, name := range [...]string{"leader", "follower"} {
 				b.Run("slow disk of a "+name, func(b *testing.B) {
 					b.ReportMetric(written.in(5*time.Second), "writes/s-before")

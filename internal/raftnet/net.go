@@ -239,6 +239,7 @@ type Net struct {
 	lastAddrs map[string]string       // where members have answered last, by id
 	leader    peerIncarnation         // the latest leader
 	ledTerm   uint64                  // in which term
+	heard     time.Time               // when its last request arrived
 }
 
 // peerIncarnation is one incarnation of a member.

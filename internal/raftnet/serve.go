@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"net"
 	"sync/atomic"
 	"time"
@@ -413,7 +414,7 @@ func (n *Net) recordLeader(s *stream, term uint64) raftRequest {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if term >= n.ledTerm {
-		n.ledTerm, n.leader = term, from
+		n.ledTerm, n.leader, n.heard = term, from, time.Now()
 	}
 	return raftRequest{from: from, term: term}
 }
@@ -425,6 +426,14 @@ func (n *Net) Leader() (id string, incarnation, term uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.leader.id, n.leader.incarnation, n.ledTerm
+}
+
+// LeaderHeard returns when the last request of that leader arrived, however long
+// raft then took to handle it. It is zero if there was none.
+func (n *Net) LeaderHeard() time.Time {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.heard
 }
 
 // snapshotReader gives raft exactly the announced bytes of a snapshot. It fails
@@ -466,6 +475,18 @@ func (c *snapshotReader) Read(p []byte) (int, error) {
 // dropped.
 func (n *Net) TimeoutNow(ctx context.Context, holds func() bool) error {
 	_, err := n.deliverLocal(ctx, holds, &raft.TimeoutNowRequest{RPCHeader: localHeader})
+	return err
+}
+
+// AbandonPreVote makes this member's own raft a follower again, if it is waiting
+// for pre-votes in term and holds still reports true. Raft ignores TimeoutNow
+// until then.
+//
+// Any AppendEntries of that term has this effect. This one fits no log, so raft
+// rejects it, and does not count it as contact with a leader.
+func (n *Net) AbandonPreVote(ctx context.Context, holds func() bool, term uint64) error {
+	unfit := &raft.AppendEntriesRequest{RPCHeader: localHeader, Term: term, PrevLogEntry: math.MaxInt64}
+	_, err := n.deliverLocal(ctx, holds, unfit)
 	return err
 }
 

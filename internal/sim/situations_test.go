@@ -36,6 +36,7 @@ var situations = []situation{
 		}
 		return nil
 	}},
+	{"the leader's host vanishes", (*company).loseLeaderHosts},
 	{"containers with data", func(e *company) error {
 		sleep(e.whole, 20*time.Second)
 		return nil

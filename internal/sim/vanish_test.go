@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/zk/zk/zktest"
+)
+
+// loseLeaderHosts has one leader after the other vanish without closing a
+// connection, while all members write. Raft's random timeouts can split a vote
+// now and then, so only the median has a tight bound (D17).
+func (e *company) loseLeaderHosts() error {
+	var waits []time.Duration
+	for range 9 {
+		l, err := e.leader()
+		if err != nil {
+			return err
+		}
+		e.h.note("the host of %s vanishes", zktest.Name(l))
+		e.c.Isolate(l)
+		took, err := e.through(e.any(e.others(l)), 10*time.Second)
+		if err != nil {
+			return err
+		}
+		waits = append(waits, took)
+		if err := e.well(); err != nil {
+			return err
+		}
+		sleep(e.whole, e.upTo(time.Second))
+	}
+	if slices.Sort(waits); waits[len(waits)/2] > 1400*time.Millisecond {
+		return fmt.Errorf("writes waited for %v", waits)
+	}
+	return nil
+}

@@ -22,7 +22,7 @@ const (
 	kindHeartbeat             // live sessions, to the leader
 	kindReadIndex             // the committed zxid, from the leader
 	kindTerm                  // your term, for a read index
-	kindLeaderDown            // has the leader's process ended for you too?
+	kindLeaderDown            // has the leader ended, or fallen silent, for you too?
 	kindAdmin                 // a membership change, to the leader
 	kindStatus                // your role and your zxid
 	kindHealth                // your serverStats

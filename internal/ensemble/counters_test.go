@@ -111,7 +111,7 @@ func TestCallsLeaveNothing(t *testing.T) {
 				"snapshot":  m.Snapshots.Take,
 				"transfer":  func() error { return m.Membership.Transfer(ctx, "op", "a") },
 				"successor": func() error { _, err := a.pilot.transfers.choose(ctx, "c"); return err },
-				"stand":     func() error { m.failover.campaign(ctx, "nobody", 0); return nil },
+				"stand":     func() error { m.failover.campaign(ctx, 0, func() bool { return false }); return nil },
 				"suspect":   func() error { m.failover.replaceLeader("nobody", 0, 0); return nil },
 				"spare":     func() error { return m.pilot.changes.checkQuorumWithout(ctx, "c") },
 				"reach":     func() error { _, err := m.health.probe(ctx, "c"); return err },

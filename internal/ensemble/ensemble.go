@@ -94,6 +94,7 @@ func (e *Ensemble) Start(ctx context.Context, cfg Config, store *Store, machine 
 	}
 	if cfg.Transport != nil {
 		e.Life.run(e.pilot.watchLoad)
+		e.Life.run(e.failover.watchLeader)
 	}
 	return nil
 }

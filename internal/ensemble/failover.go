@@ -7,6 +7,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -23,11 +24,15 @@ const (
 
 	// campaignSpacing keeps the voters from campaigning at the same time.
 	campaignSpacing = 150 * time.Millisecond
+
+	// campaignTimeout bounds the wait for a busy raft to begin a campaign.
+	campaignTimeout = 200 * time.Millisecond
 )
 
 // failover starts an election without waiting for raft's timeout (D17). A voter
 // notices that the leader's process has ended: its streams break, and its address
-// refuses connections. The voter asks the others whether they see the same.
+// refuses connections. Or it notices that the leader has fallen silent
+// (silence.go). The voter asks the others whether they see the same.
 //
 // Invariant: a member campaigns early only if a quorum agrees, so it never deposes
 // a healthy leader.
@@ -36,13 +41,18 @@ type failover struct {
 	peers  *peers
 	health *health
 
+	silence    silence
+	campaigned atomic.Uint64 // the last term that this member has tried to end
+
 	mu        sync.Mutex        // guards the fields below
 	lost      map[string]uint64 // the newest incarnation of each member whose streams broke
 	suspected uint64            // the term whose leader is being checked
 }
 
 func newFailover(n *node, p *peers, h *health) *failover {
-	return &failover{node: n, peers: p, health: h, lost: map[string]uint64{}}
+	f := &failover{node: n, peers: p, health: h, lost: map[string]uint64{}}
+	f.silence.every = n.cfg.Heartbeat / 4
+	return f
 }
 
 // streamLost reports that the last raft stream from a member has broken.
@@ -108,18 +118,18 @@ func (f *failover) replaceLeader(leader string, incarnation, term uint64) {
 	n, net := f.node, f.peers.net
 	ctx, cancel := context.WithTimeout(n.life.ctx, 4*leaderDownTimeout)
 	defer cancel()
-	rank := slices.Index(slices.DeleteFunc(n.voters(), func(id string) bool { return id == leader }), n.cfg.ID)
-	if rank < 0 {
+	delay, votes := f.campaignDelay(n.cfg.ID, leader)
+	if !votes {
 		return
 	}
-	delay := time.Duration(rank) * campaignSpacing
-	for n.raft.State() == raft.Follower && f.follows(leader, term) && !net.HasStreamFrom(leader, incarnation) {
+	follows := func() bool { return f.follows(leader, term) }
+	for n.raft.State() == raft.Follower && follows() && !net.HasStreamFrom(leader, incarnation) {
 		if f.processEnded(ctx, leader, incarnation) && !net.Installing() {
 			if !wait.Sleep(ctx, delay) {
 				return
 			}
 			delay = 0
-			if f.confirmLeaderDown(ctx, leader, incarnation, term) && f.campaign(ctx, leader, term) {
+			if f.confirmLeaderDown(ctx, leader, incarnation, term) && f.campaign(ctx, term, follows) {
 				n.log.Info("the leader's process is gone", "leader", leader, "term", term)
 			}
 		}
@@ -129,12 +139,30 @@ func (f *failover) replaceLeader(leader string, incarnation, term uint64) {
 	}
 }
 
-// campaign starts an election, unless this member has voted for another one since
-// it asked. It would only depose that one.
-func (f *failover) campaign(ctx context.Context, leader string, term uint64) bool {
-	ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+// campaignDelay returns how long a voter lets those before it try to replace a
+// leader. votes is false for a member that has no vote.
+func (f *failover) campaignDelay(id, leader string) (delay time.Duration, votes bool) {
+	rank := slices.Index(slices.DeleteFunc(f.node.voters(), func(v string) bool { return v == leader }), id)
+	return time.Duration(rank) * campaignSpacing, rank >= 0
+}
+
+// campaign starts the election that ends a term, if holds still reports true when
+// raft is free. This member may have voted for another one since it asked, and
+// would only depose that one.
+func (f *failover) campaign(ctx context.Context, term uint64, holds func() bool) bool {
+	net := f.peers.net
+	ctx, cancel := context.WithTimeout(ctx, campaignTimeout)
 	defer cancel()
-	return f.peers.net.TimeoutNow(ctx, func() bool { return f.follows(leader, term) }) == nil
+	// Raft's own timeout may have come first. The others have then rejected its
+	// pre-vote, because they still knew the leader.
+	if f.node.raft.State() == raft.Candidate && net.AbandonPreVote(ctx, holds, term) != nil {
+		return false
+	}
+	if net.TimeoutNow(ctx, holds) != nil {
+		return false
+	}
+	f.campaigned.Store(term)
+	return true
 }
 
 // follows reports whether this member is still in a term, and knows no leader but
@@ -145,8 +173,8 @@ func (f *failover) follows(leader string, term uint64) bool {
 	return following && (known == "" || known == leader) && f.node.store.Term() == term
 }
 
-// confirmLeaderDown asks the other voters whether the leader's process has ended,
-// and whether they would vote for this member's log.
+// confirmLeaderDown asks the other voters whether the leader has ended or is
+// silent, and whether they would vote for this member's log.
 func (f *failover) confirmLeaderDown(ctx context.Context, leader string, incarnation, term uint64) bool {
 	n := f.node
 	lastIndex, lastTerm := n.store.Last()
@@ -166,30 +194,33 @@ func (f *failover) confirmLeaderDown(ctx context.Context, leader string, incarna
 }
 
 // handleLeaderDown is the other voter's side of confirmLeaderDown.
-func (f *failover) handleLeaderDown(ctx context.Context, r *codec.Reader) []byte {
+func (f *failover) handleLeaderDown(ctx context.Context, caller string, r *codec.Reader) []byte {
 	term, leader, incarnation, lastTerm, lastIndex := r.Uvarint(), r.String(), r.Uvarint(), r.Uvarint(), r.Uvarint()
 	if r.Done() != nil {
 		return response(state.ErrMarshalling, nil)
 	}
 	ctx, cancel := context.WithTimeout(ctx, leaderDownTimeout)
 	defer cancel()
-	canVote := func() bool { return f.follows(leader, term) && !f.peers.net.Installing() }
+	canVote := func() bool { // a campaign changes the term only once that is on disk
+		return f.follows(leader, term) && f.campaigned.Load() != term && !f.peers.net.Installing()
+	}
 	ownIndex, ownTerm := f.node.store.Last()
 	yes := (ownTerm < lastTerm || ownTerm == lastTerm && ownIndex <= lastIndex) && canVote()
-	for yes && !f.processEnded(ctx, leader, incarnation) {
-		yes = wait.Sleep(ctx, retryEvery) // this member's streams may be about to break too
+	for yes && !f.silentFor(caller, leader) && !f.processEnded(ctx, leader, incarnation) {
+		yes = wait.Sleep(ctx, retryEvery) // this member may be about to notice it too
 	}
 	return response(nil, codec.AppendBool(nil, yes && canVote()))
 }
 
 // regainLeadership has a leader campaign at once that raft has deposed after a
-// pause or a partition. The others may follow it for another second or two, and
-// vote for no other member until then. A busy host would only hand over again.
+// pause or a partition. The others may still follow it, and vote for no other
+// member meanwhile. A busy host would only hand over again.
 func (f *failover) regainLeadership(term uint64) {
 	n := f.node
-	for n.raft.State() == raft.Follower && f.follows("", term) && n.isVoter(n.cfg.ID) {
+	leaderless := func() bool { return f.follows("", term) }
+	for n.raft.State() == raft.Follower && leaderless() && n.isVoter(n.cfg.ID) {
 		if !f.health.busy.Load() && f.winsPreVote(term) {
-			if f.campaign(n.life.ctx, "", term) {
+			if f.campaign(n.life.ctx, term, leaderless) {
 				n.log.Info("paused leader is campaigning again", "term", term)
 			}
 			return

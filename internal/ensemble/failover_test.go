@@ -199,6 +199,15 @@ func TestGone(t *testing.T) {
 	})
 }
 
+// leaderDownRequest is the body of a kindLeaderDown call, as every release sends it.
+func leaderDownRequest(leader string, incarnation, term, lastTerm, lastIndex uint64) []byte {
+	b := codec.AppendString(codec.AppendUvarint(nil, term), leader)
+	for _, n := range []uint64{incarnation, lastTerm, lastIndex} {
+		b = codec.AppendUvarint(b, n)
+	}
+	return b
+}
+
 // Whom a member follows, and for whose loss it is a witness: of its own leader's, in this term, and if its log is no longer than that of who
 // asks. It says no at once where it cannot change its mind (D17).
 func TestWitness(t *testing.T) {
@@ -210,10 +219,7 @@ func TestWitness(t *testing.T) {
 		lastIndex, lastTerm := c.store.Last()
 		asks := func(what string, leader string, run, term, lastTerm, lastIndex uint64, want bool, most time.Duration) {
 			t.Helper()
-			q := codec.AppendString(codec.AppendUvarint(nil, term), leader)
-			for _, n := range []uint64{run, lastTerm, lastIndex} {
-				q = codec.AppendUvarint(q, n)
-			}
+			q := leaderDownRequest(leader, run, term, lastTerm, lastIndex)
 			began := time.Now()
 			r, err := readResponse(b.handle(ctx, c.peers.identity(), kindLeaderDown, q))
 			if got := r.Bool(); err != nil || r.Done() != nil || got != want || time.Since(began) != most {

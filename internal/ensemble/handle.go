@@ -34,7 +34,7 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 	case kindTerm:
 		return e.Reads.handleTerm(&r)
 	case kindLeaderDown:
-		return e.failover.handleLeaderDown(ctx, &r)
+		return e.failover.handleLeaderDown(ctx, from.ID, &r)
 	case kindAdmin:
 		return e.Membership.handleAdmin(ctx, from, &r)
 	case kindStatus:

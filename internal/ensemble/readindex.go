@@ -178,7 +178,10 @@ func (r *ReadIndex) runRounds() {
 			next.term = l.term
 			next.zxid, next.err = r.runRound(l)
 		} else {
-			next.zxid, next.err = r.callLeader(r.node.life.ctx)
+			next.err = r.roles.whileSameLeader(r.node.life.ctx, func(ctx context.Context) (err error) {
+				next.zxid, err = r.callLeader(ctx)
+				return err
+			})
 		}
 		close(next.done)
 	}

@@ -41,16 +41,20 @@ type RoleTracker struct {
 	warnedWaiting logging.Limit
 	warnedOutage  logging.Limit
 
-	mu      sync.Mutex // guards the fields below
-	role    RoleInfo
-	changed chan struct{} // closed at the next change of role or leader
+	mu            sync.Mutex // guards the fields below
+	role          RoleInfo
+	changed       chan struct{}   // closed at the next change of role or leader
+	sameLeader    context.Context // canceled at the next change of leader
+	leaderChanged context.CancelFunc
 }
 
 func newRoleTracker(n *node, p *peers, e *Elections) *RoleTracker {
-	return &RoleTracker{
+	t := &RoleTracker{
 		node: n, peers: p, elections: e,
 		reconfigured: make(chan struct{}, 1), changed: make(chan struct{}),
 	}
+	t.sameLeader, t.leaderChanged = context.WithCancel(context.Background())
+	return t
 }
 
 // Role returns the role, the term and the leader as this member knows them.
@@ -109,6 +113,10 @@ func (t *RoleTracker) setLocked(info RoleInfo) {
 		t.node.hadLeader.Store(true)
 		t.node.log.Info("leader", "leader", info.Leader, "term", info.Term)
 	}
+	if info.Leader != t.role.Leader {
+		t.leaderChanged()
+		t.sameLeader, t.leaderChanged = context.WithCancel(context.Background())
+	}
 	t.role = info
 	t.elections.follow(info)
 	close(t.changed)
@@ -164,26 +172,20 @@ func (t *RoleTracker) awaitLeaderless(ctx context.Context) {
 // whileSameLeader runs a call to the leader, and cancels it when the leader
 // changes. The old one may never respond.
 func (t *RoleTracker) whileSameLeader(ctx context.Context, call func(context.Context) error) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	before, changed := t.Watch()
-	result := make(chan error, 1)
-	if !t.node.life.Spawn(func() { result <- call(ctx) }) {
+	if t.node.life.ctx.Err() != nil {
 		return state.ErrClosed
 	}
-	for {
-		select {
-		case err := <-result:
-			return err
-		case <-changed:
-		}
-		var now RoleInfo
-		if now, changed = t.Watch(); now.Leader != before.Leader {
-			cancel()
-			<-result
-			return errNotLeader
-		}
+	t.mu.Lock()
+	same := t.sameLeader
+	t.mu.Unlock()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(same, cancel)()
+	err := call(ctx)
+	if err != nil && same.Err() != nil {
+		return errNotLeader
 	}
+	return err
 }
 
 // Leaderless says why no leader is known. It is "" if there is one.

@@ -170,12 +170,8 @@ func TestReceiverOfASnapshotIsNoWitness(t *testing.T) {
 		a.Close()
 		asks := func(m *member) bool {
 			lastIndex, lastTerm := b.store.Last()
-			question := codec.AppendString(codec.AppendUvarint(nil, term), leader)
-			for _, n := range []uint64{incarnation, lastTerm, lastIndex} {
-				question = codec.AppendUvarint(question, n)
-			}
-			r := codec.NewReader(question)
-			answer, err := readResponse(m.failover.handleLeaderDown(ctx, &r))
+			r := codec.NewReader(leaderDownRequest(leader, incarnation, term, lastTerm, lastIndex))
+			answer, err := readResponse(m.failover.handleLeaderDown(ctx, "b", &r))
 			if err != nil {
 				t.Fatal(err)
 			}

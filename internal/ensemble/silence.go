@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"sync"
+	"time"
+
+	"github.com/zk/zk/internal/wait"
+)
+
+// idleGap is the longest time between two requests of an idle leader to a voter.
+// Raft sends its commit index after one to two of its CommitTimeouts.
+const idleGap = 100 * time.Millisecond
+
+// silence measures for how long the leader has sent nothing.
+//
+// Invariant: it counts only time in which this member ran. After a pause of its
+// own, the leader's requests may be waiting unread, or the leader was paused too.
+type silence struct {
+	every time.Duration // a member that runs calls measure at least this often
+
+	mu       sync.Mutex // guards the fields below
+	measured time.Time  // when measure was last called
+	resumed  time.Time  // when this member's last pause ended
+}
+
+// measure returns the length of a silence that began at heard.
+func (s *silence) measure(heard time.Time) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	if now.Sub(s.measured) > 2*s.every {
+		s.resumed = now
+	}
+	s.measured = now
+	return min(now.Sub(heard), now.Sub(s.resumed))
+}
+
+// silenceLeft returns how much longer the leader must stay silent before a voter
+// may replace it. votes is false for a member that has no vote.
+//
+// The silence must outlast raft's leader lease, which is Config.Heartbeat. So a
+// leader for which a quorum confirms it has lost that quorum, and steps down anyway
+// if it runs.
+//
+// The voter's delay is part of the silence, also for those that confirm it. That
+// keeps the voters apart even if they last heard the leader at different times.
+func (f *failover) silenceLeft(voter, leader string) (left time.Duration, votes bool) {
+	delay, votes := f.campaignDelay(voter, leader)
+	return f.node.cfg.Heartbeat + idleGap + delay - f.silence.measure(f.peers.net.LeaderHeard()), votes
+}
+
+// silentFor reports whether the leader has been silent for long enough that a voter
+// may replace it.
+func (f *failover) silentFor(voter, leader string) bool {
+	left, votes := f.silenceLeft(voter, leader)
+	return votes && left <= 0
+}
+
+// watchLeader notices a leader that falls silent, until the member stops. When a
+// host vanishes, no stream breaks. A voter tries once in each silence, and leaves
+// the rest to raft: after a partition, voters that kept trying would all campaign
+// at the same moment.
+func (f *failover) watchLeader() {
+	n, net := f.node, f.peers.net
+	var tried time.Time // the beginning of the last silence that was acted on
+	for {
+		heard, pause := net.LeaderHeard(), f.silence.every
+		leader, incarnation, term := net.Leader()
+		switch left, votes := f.silenceLeft(n.cfg.ID, leader); {
+		case !votes || heard.Equal(tried):
+		case left > 0:
+			pause = min(pause, left)
+		default:
+			tried = heard
+			n.life.run(func() { f.replaceSilentLeader(leader, incarnation, term) })
+		}
+		if !wait.Sleep(n.life.ctx, pause) {
+			return
+		}
+	}
+}
+
+// replaceSilentLeader campaigns if a quorum confirms that the leader is silent.
+func (f *failover) replaceSilentLeader(leader string, incarnation, term uint64) {
+	n, net := f.node, f.peers.net
+	silent := func() bool { return f.follows(leader, term) && !net.Installing() && f.silentFor(n.cfg.ID, leader) }
+	if silent() && f.confirmLeaderDown(n.life.ctx, leader, incarnation, term) && f.campaign(n.life.ctx, term, silent) {
+		n.log.Info("the leader is silent", "leader", leader, "term", term)
+	}
+}

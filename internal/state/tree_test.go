@@ -3,6 +3,7 @@
 package state
 
 import (
+	"bytes"
 	"fmt"
 	"maps"
 	"math"
@@ -407,6 +408,8 @@ func BenchmarkApply(b *testing.B) {
 	})
 	run("sequential", 0, func(int) []Op { return []Op{OpCreate("/s/n-", data, Ephemeral|Sequential)} })
 	run("set", 0, func(int) []Op { return []Op{OpSet("/x", data, AnyVersion)} })
+	large := make([]byte, 16<<10)
+	run("set16KiB", 0, func(int) []Op { return []Op{OpSet("/x", large, AnyVersion)} })
 	run("check", 0, func(int) []Op { return []Op{OpCheck("/x", AnyVersion)} })
 	run("txn4", 0, func(int) []Op {
 		return []Op{OpCheck("/x", AnyVersion), OpCreate("/x/c", nil, Persistent), OpSet("/x", data, AnyVersion), OpDelete("/x/c", AnyVersion)}
@@ -499,6 +502,24 @@ func BenchmarkMillion(b *testing.B) {
 			b.SetBytes(size)
 			for w.closeView(f.View, 1000) {
 			}
+		}
+	})
+	b.Run("read-snapshot", func(b *testing.B) {
+		snapshot := written(b, w.State)
+		for b.Loop() {
+			if _, err := ReadSnapshot(bytes.NewReader(snapshot)); err != nil {
+				b.Fatal(err)
+			}
+		}
+	})
+	b.Run("deletetree1000", func(b *testing.B) {
+		for b.Loop() {
+			b.StopTimer()
+			for i := range 1000 {
+				do(b, OpCreate(fmt.Sprint("/tree/", i), []byte("0123456789"), Parents))
+			}
+			b.StartTimer()
+			do(b, Op{Kind: DeleteTree, Path: "/tree"})
 		}
 	})
 }

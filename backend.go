@@ -270,7 +270,7 @@ func (h *hostedSession) get(
 		if code != 0 {
 			return code
 		}
-		data, null, st = n.Data, n.Null, n.Stat()
+		data, null, st = n.Data(), n.Null, n.Stat()
 		return h.watchOnce(w, at.full, false)
 	})
 	if w != nil && err == nil {
@@ -309,38 +309,47 @@ func (h *hostedSession) children(ctx context.Context, at target, w *receiver) (_
 	if w != nil && err == nil {
 		h.sm.watches.endWith(ctx, w)
 	}
-	return list.all(h.sm.stats), st, err
+	return list.all(h.sm.fsm, h.sm.stats), st, err
 }
 
 // lister reads the names of a znode's children. It reads those of a large
-// directory after the lock is released, so that the listing delays no write.
+// directory later and in steps, so that the listing delays no write for long.
 type lister struct {
 	names []string
+	dir   string
 	rest  *state.Content
 }
 
 // take needs the lock for reading.
 func (l *lister) take(f *fsm, n *state.Znode) {
 	if n.NumChildren() <= countAtOnce {
+		l.names = make([]string, 0, n.NumChildren())
 		l.read(&n.Content)
 		return
 	}
 	f.detaching.Lock()
 	defer f.detaching.Unlock()
-	l.rest = n.Detached()
+	l.dir, l.rest = n.Path(), n.Detached()
 }
 
+// read adds the next names. It needs the lock for reading.
 func (l *lister) read(c *state.Content) {
-	l.names = make([]string, 0, c.NumChildren())
-	state.ChildrenAfter(c, "", "", func(n *state.Znode) bool {
-		l.names = append(l.names, state.BaseName(n.Path))
-		return true
+	after, end := "", len(l.names)+countAtOnce
+	if len(l.names) > 0 {
+		after = l.names[len(l.names)-1]
+	}
+	state.ChildrenAfter(c, l.dir, after, func(n *state.Znode) bool {
+		l.names = append(l.names, state.BaseName(n.Path()))
+		return len(l.names) < end
 	})
 }
 
-func (l *lister) all(stats *counters) []string {
+func (l *lister) all(f *fsm, stats *counters) []string {
 	if l.rest != nil {
-		l.read(l.rest)
+		l.names = make([]string, 0, l.rest.NumChildren())
+		for len(l.names) < cap(l.names) {
+			f.reading(func() { l.read(l.rest) })
+		}
 	}
 	stats.scanned.Add(int64(len(l.names)))
 	return l.names
@@ -365,7 +374,7 @@ func (h *hostedSession) scanNames(
 			return code
 		}
 		state.ChildrenAfter(&n.Content, at.full, after, func(c *state.Znode) bool {
-			return p.add(state.BaseName(c.Path))
+			return p.add(state.BaseName(c.Path()))
 		})
 		h.sm.stats.scanned.Add(int64(p.n))
 		return 0
@@ -379,7 +388,7 @@ func (h *hostedSession) scanNumbered(
 	p.buf = buf
 	var from *state.Znode
 	if after != "" {
-		from = &state.Znode{Path: strings.TrimSuffix(at.full, "/") + "/" + after}
+		from = state.Named(strings.TrimSuffix(at.full, "/") + "/" + after)
 	}
 	err = h.read(ctx, at.op, at.path, func(t *state.State) Code {
 		n, code := h.find(t, at.full)
@@ -389,7 +398,7 @@ func (h *hostedSession) scanNumbered(
 		passed := int64(0)
 		n.Numbered(from, func(c *state.Znode) bool {
 			passed++
-			return !c.ACL.Allows(PermRead, h.identities()) || p.add(node{c.Path, c.Data, c.Stat()})
+			return !c.ACL().Allows(PermRead, h.identities()) || p.add(node{c.Path(), c.Data(), c.Stat()})
 		})
 		h.sm.stats.scanned.Add(passed)
 		return 0
@@ -420,9 +429,9 @@ func (h *hostedSession) preceding(
 		if sibling == nil {
 			return 0
 		}
-		found.path = sibling.Path
-		if readable = sibling.ACL.Allows(PermRead, h.identities()); readable {
-			found.data, found.stat = sibling.Data, sibling.Stat()
+		found.path = sibling.Path()
+		if readable = sibling.ACL().Allows(PermRead, h.identities()); readable {
+			found.data, found.stat = sibling.Data(), sibling.Stat()
 		}
 		return 0
 	})
@@ -688,7 +697,7 @@ func (v *hostedView) read(op, path string, fn func() Code) error {
 }
 
 func (v *hostedView) readable(c *state.Content) bool {
-	return v.reader == nil || c.ACL.Allows(PermRead, v.reader.identities())
+	return v.reader == nil || c.ACL().Allows(PermRead, v.reader.identities())
 }
 
 // find returns the content that a znode has in the view.
@@ -710,7 +719,7 @@ func (v *hostedView) get(at target) (n node, err error) {
 	err = v.read(at.op, at.path, func() Code {
 		c, code := v.find(at)
 		if code == 0 {
-			n = node{at.full, c.Data, c.Stat()}
+			n = node{at.full, c.Data(), c.Stat()}
 		}
 		return code
 	})
@@ -724,7 +733,7 @@ func (v *hostedView) scanNames(at target, after string) (names [state.Chunk]stri
 			return code
 		}
 		state.ChildrenAfter(c, at.full, after, func(child *state.Znode) bool {
-			names[n] = state.BaseName(child.Path)
+			names[n] = state.BaseName(child.Path())
 			n++
 			return n < len(names)
 		})
@@ -741,7 +750,7 @@ func (v *hostedView) prev(at target, name string) (prev string, ok bool, err err
 			return code
 		}
 		if n := state.ChildBefore(c, at.full, name); n != nil {
-			prev, ok = state.BaseName(n.Path), true
+			prev, ok = state.BaseName(n.Path()), true
 			v.stats.scanned.Add(1)
 		}
 		return 0
@@ -794,14 +803,14 @@ func (w *hostedWalker) next() (nodes []node, more bool, err error) {
 	w.page = w.page[:0]
 	more, err = w.visit(func(z *state.Znode, c *state.Content) {
 		switch {
-		case w.hidden != "" && state.Within(w.hidden, z.Path):
+		case w.hidden != "" && state.Within(w.hidden, z.Path()):
 		case !w.view.readable(c):
-			w.hidden = z.Path
+			w.hidden = z.Path()
 		default:
 			if len(w.page) == firstPage {
 				w.page = slices.Grow(w.page, state.Chunk-firstPage)
 			}
-			w.page = append(w.page, node{z.Path, c.Data, c.Stat()})
+			w.page = append(w.page, node{z.Path(), c.Data(), c.Stat()})
 		}
 	})
 	return w.page, more, err

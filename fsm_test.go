@@ -39,8 +39,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// A large directory is listed as it was when the lock was held, and without it: who applies something need not wait.
-func TestManyAreListedWithoutTheLock(t *testing.T) {
+// A large directory is listed as it was when the listing began, and in steps, so that writes need not wait for all of it.
+func TestManyAreListedInSteps(t *testing.T) {
 	ctx, m, s := alone(t, Config{})
 	for i := range countAtOnce + 1 {
 		if _, err := s.Create(ctx, fmt.Sprintf("/d/%05d", i), nil, Parents); err != nil {
@@ -52,8 +52,13 @@ func TestManyAreListedWithoutTheLock(t *testing.T) {
 	if _, err := s.Txn(ctx, OpDelete("/d/00000", AnyVersion), OpCreate("/d/new", nil, Persistent)); err != nil {
 		t.Fatal(err)
 	}
-	var names []string
-	m.fsm.locked(func() { names = l.all(&m.stats) })
+	m.fsm.reading(func() {
+		step := l
+		if step.read(l.rest); len(l.names) != 0 || len(step.names) != countAtOnce {
+			t.Errorf("%d names at first, and %d in one step", len(l.names), len(step.names))
+		}
+	})
+	names := l.all(m.fsm, &m.stats)
 	if len(names) != countAtOnce+1 || names[0] != "00000" || names[countAtOnce] != fmt.Sprintf("%05d", countAtOnce) {
 		t.Errorf("%d names, %q to %q", len(names), names[0], names[len(names)-1])
 	}

@@ -316,7 +316,7 @@ func (l *Listener) Read(ctx context.Context, path string, watch bool) (data []by
 	err = l.observe(ctx, "get", path, watch, func(t *state.State) (Code, watchKey) {
 		n, code := l.h.find(t, path)
 		if code == 0 {
-			s, null, inner = n.Data, n.Null, n.Stat()
+			s, null, inner = n.Data(), n.Null, n.Stat()
 		}
 		return code, watchKey{path, false, watchOnce}
 	}, &z)
@@ -366,7 +366,7 @@ func (l *Listener) List(ctx context.Context, path string, watch bool) (names []s
 	if err != nil {
 		return nil, Stat{}, z, err
 	}
-	return list.all(l.h.sm.stats), publicStat(inner), z, nil
+	return list.all(l.h.sm.fsm, l.h.sm.stats), publicStat(inner), z, nil
 }
 
 // observe reads under the lock and registers the watch there.
@@ -542,7 +542,7 @@ func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 			switch {
 			case n == nil:
 				notify(EventDeleted, p)
-			case n.Pzxid > since:
+			case n.Pzxid() > since:
 				notify(EventChildren, p)
 			default:
 				add(p, true, watchOnce)
@@ -600,7 +600,7 @@ func (l *Listener) Allowed(ctx context.Context, path string, want Perm) error {
 		switch {
 		case n == nil:
 			return ErrNoNode
-		case !n.ACL.Allows(want, l.s.identities()):
+		case !n.ACL().Allows(want, l.s.identities()):
 			return ErrNoAuth
 		}
 		return 0
@@ -774,10 +774,10 @@ func (m *multiRead) take(i int, path string, c *state.Content, limit int) Code {
 	r.Stat = publicStat(inner)
 	if !m.reads[i].Children {
 		if !c.Null {
-			data := c.Data
+			data := c.Data()
 			m.found[i] = &data
 		}
-		m.size += len(c.Data)
+		m.size += len(c.Data())
 	} else {
 		after := ""
 		if len(r.Names) > 0 {
@@ -786,9 +786,9 @@ func (m *multiRead) take(i int, path string, c *state.Content, limit int) Code {
 			r.Names = make([]string, 0, min(c.NumChildren(), (maxMultiRead-m.size)/2))
 		}
 		state.ChildrenAfter(c, path, after, func(n *state.Znode) bool {
-			r.Names = append(r.Names, state.BaseName(n.Path))
+			r.Names = append(r.Names, state.BaseName(n.Path()))
 			m.names++
-			m.size += len(n.Path) - len(path)
+			m.size += len(n.Path()) - len(path)
 			limit--
 			return m.size <= maxMultiRead && limit > 0
 		})

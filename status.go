@@ -395,7 +395,7 @@ func (m *Member) Listed(path string) bool {
 		for listed && path != "/" {
 			path = state.ParentPath(path)
 			n := m.fsm.st.Find(path)
-			listed = n == nil || n.ACL.Allows(PermRead, nil)
+			listed = n == nil || n.ACL().Allows(PermRead, nil)
 		}
 	})
 	return listed

@@ -131,8 +131,8 @@ func listing(s *state.State) (out []string) {
 	var visit func(n *state.Znode) bool
 	visit = func(n *state.Znode) bool {
 		st := n.Stat()
-		out = append(out, fmt.Sprintf("%s %q null=%v %+v acl=%v", n.Path, n.Data, n.Null, publicStat(st), n.ACL.Entries()))
-		state.ChildrenAfter(&n.Content, n.Path, "", visit)
+		out = append(out, fmt.Sprintf("%s %q null=%v %+v acl=%v", n.Path(), n.Data(), n.Null, publicStat(st), n.ACL().Entries()))
+		state.ChildrenAfter(&n.Content, n.Path(), "", visit)
 		return true
 	}
 	visit(s.Find("/"))
@@ -213,8 +213,8 @@ func observed(s *state.State, kind, path string) string {
 	n := s.Find(path)
 	children := func(n *state.Znode) string {
 		var names []string
-		state.ChildrenAfter(&n.Content, n.Path, "", func(c *state.Znode) bool {
-			names = append(names, fmt.Sprintf("%s:%d", c.Path, c.Czxid))
+		state.ChildrenAfter(&n.Content, n.Path(), "", func(c *state.Znode) bool {
+			names = append(names, fmt.Sprintf("%s:%d", c.Path(), c.Czxid))
 			return true
 		})
 		return strings.Join(names, " ")
@@ -235,8 +235,8 @@ func observed(s *state.State, kind, path string) string {
 	var all []string
 	var visit func(n *state.Znode) bool
 	visit = func(n *state.Znode) bool {
-		all = append(all, fmt.Sprint(n.Path, n.Czxid, n.Mzxid))
-		state.ChildrenAfter(&n.Content, n.Path, "", visit)
+		all = append(all, fmt.Sprint(n.Path(), n.Czxid, n.Mzxid))
+		state.ChildrenAfter(&n.Content, n.Path(), "", visit)
 		return true
 	}
 	if n != nil {

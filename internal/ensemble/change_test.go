@@ -134,7 +134,7 @@ func TestChangesShow(t *testing.T) {
 		look := func() {
 			t.Helper()
 			a.bare.Read(func(st *state.State) {
-				at, text := st.ShownAt(), st.Find("/zookeeper/config").Data
+				at, text := st.ShownAt(), st.Find("/zookeeper/config").Data()
 				if was, ok := shown[at]; ok && was != text {
 					t.Errorf("%v shows %q, and once %q", at, text, was)
 				}

@@ -57,7 +57,7 @@ func TestMemberStops(t *testing.T) {
 			if err := m.write(t.Context(), "/gone"); err != nil {
 				t.Error(err)
 			}
-			m.bare.change(func() { m.bare.st.Find("/gone").Path = "/nowhere/gone" }) // there is no such parent
+			m.bare.change(func() { *m.bare.st.Find("/") = *state.Named("/") }) // the parent forgets its children
 			raw := state.AppendRequest(nil, request(state.Op{Kind: state.Delete, Path: "/gone", Version: -1}))
 			return raft.Log{Data: frameOf(m, raw), Extensions: good(m, asIs)}
 		}, state.ErrSystem, "state.go"},

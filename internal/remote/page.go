@@ -28,7 +28,7 @@ type Pager struct {
 	bytes int
 }
 
-func (g *Pager) readable(c *state.Content) bool { return c.ACL.Allows(state.PermRead, g.Reader) }
+func (g *Pager) readable(c *state.Content) bool { return c.ACL().Allows(state.PermRead, g.Reader) }
 
 // add appends a znode, or only its path if c is nil or not readable. If the page
 // is full, it notes that there is more and reports false.
@@ -39,7 +39,7 @@ func (g *Pager) add(path string, c *state.Content) bool {
 	}
 	n := Node{Path: path, PathOnly: c == nil || !g.readable(c)}
 	if !n.PathOnly {
-		n.Data, n.Stat = c.Data, c.Stat()
+		n.Data, n.Stat = c.Data(), c.Stat()
 	}
 	p.Nodes, g.bytes = append(p.Nodes, n), g.bytes+n.Size()
 	return true
@@ -55,14 +55,14 @@ func (g *Pager) List(t *state.State) state.Code {
 	case code != 0:
 		return code
 	case q.Kind == KindNames:
-		state.ChildrenAfter(&n.Content, q.Path, q.After, func(c *state.Znode) bool { return g.add(c.Path, nil) })
+		state.ChildrenAfter(&n.Content, q.Path, q.After, func(c *state.Znode) bool { return g.add(c.Path(), nil) })
 		return 0
 	case q.Kind == KindNumbered:
 		var from *state.Znode
 		if q.After != "" {
-			from = &state.Znode{Path: childPath(q.Path, q.After)}
+			from = state.Named(childPath(q.Path, q.After))
 		}
-		n.Numbered(from, func(c *state.Znode) bool { return !g.readable(&c.Content) || g.add(c.Path, &c.Content) })
+		n.Numbered(from, func(c *state.Znode) bool { return !g.readable(&c.Content) || g.add(c.Path(), &c.Content) })
 		return 0
 	case q.Path == "/":
 		return state.ErrNoNode
@@ -74,11 +74,11 @@ func (g *Pager) List(t *state.State) state.Code {
 		return code
 	}
 	if q.After != "" {
-		n = &state.Znode{Path: childPath(dir, q.After)}
+		n = state.Named(childPath(dir, q.After))
 	}
 	t.Precedes(n, func(name string) (stop bool) {
 		sibling := t.Find(childPath(dir, name))
-		return sibling.Path != n.Path && !g.add(sibling.Path, &sibling.Content)
+		return sibling.Path() != n.Path() && !g.add(sibling.Path(), &sibling.Content)
 	})
 	return 0
 }
@@ -92,10 +92,10 @@ func (g *Pager) ReadView(v *state.View, c *state.Content) state.Code {
 		g.add(q.Path, c)
 	case q.Kind == KindViewNames:
 		state.ChildrenAfter(c, q.Path, q.After, func(child *state.Znode) bool {
-			if c := v.ContentOf(child); len(c.Data) < MaxPageBytes/state.Chunk {
-				return g.add(child.Path, c)
+			if c := v.ContentOf(child); len(c.Data()) < MaxPageBytes/state.Chunk {
+				return g.add(child.Path(), c)
 			}
-			return g.add(child.Path, nil) // the client may want only the names
+			return g.add(child.Path(), nil) // the client may want only the names
 		})
 	case q.After == "":
 		g.add(q.Path, c)
@@ -108,7 +108,7 @@ func (g *Pager) ReadView(v *state.View, c *state.Content) state.Code {
 		room := g.walkBelow(v, q.After, last, "")
 		for path := q.After; room && path != q.Path; path = state.ParentPath(path) {
 			dir, c := v.Get(state.ParentPath(path))
-			room = g.walkBelow(v, dir.Path, c, state.BaseName(path))
+			room = g.walkBelow(v, dir.Path(), c, state.BaseName(path))
 		}
 	}
 	return 0
@@ -120,7 +120,7 @@ func (g *Pager) walkBelow(v *state.View, dir string, c *state.Content, after str
 	if g.readable(c) {
 		state.ChildrenAfter(c, dir, after, func(child *state.Znode) bool {
 			c := v.ContentOf(child)
-			return g.add(child.Path, c) && g.walkBelow(v, child.Path, c, "")
+			return g.add(child.Path(), c) && g.walkBelow(v, child.Path(), c, "")
 		})
 	}
 	return !g.Reply.More

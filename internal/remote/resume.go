@@ -36,7 +36,7 @@ func Missed(t *state.State, q *Request, reader []state.Identity) uint8 {
 		return missedWhileAbsent(t, q)
 	}
 	missed := missedAt(n, q)
-	if missed != 0 && !n.ACL.Allows(state.PermRead, reader) {
+	if missed != 0 && !n.ACL().Allows(state.PermRead, reader) {
 		return EventOverflow
 	}
 	return missed
@@ -49,7 +49,7 @@ func missedWhileAbsent(t *state.State, q *Request) uint8 {
 	for path := q.Path; above == nil; above = t.Find(path) {
 		path = state.ParentPath(path)
 	}
-	if above.Pzxid > q.Since {
+	if above.Pzxid() > q.Since {
 		return EventOverflow
 	}
 	return 0
@@ -57,18 +57,18 @@ func missedWhileAbsent(t *state.State, q *Request) uint8 {
 
 func missedAt(n *state.Znode, q *Request) uint8 {
 	changed := func(n *state.Znode) bool { // the config znode changes without a new zxid
-		return n.Mzxid > q.Since || n.Mzxid == q.Since && n.Path == state.ConfigPath
+		return n.Mzxid > q.Since || n.Mzxid == q.Since && n.Path() == state.ConfigPath
 	}
 	switch {
 	case q.Watch == WatchOnceAbsent:
 		return EventCreated
 	case q.Watch == WatchOnceData && changed(n):
 		return EventChanged
-	case q.Watch == WatchOnceChildren && n.Pzxid > q.Since:
+	case q.Watch == WatchOnceChildren && n.Pzxid() > q.Since:
 		return EventChildren
 	case q.Watch.Once():
 		return 0
-	case n.Pzxid > q.Since, q.Watch != WatchChildSet && changed(n):
+	case n.Pzxid() > q.Since, q.Watch != WatchChildSet && changed(n):
 		return EventOverflow
 	case q.Watch != WatchSubtree:
 		return 0
@@ -76,7 +76,7 @@ func missedAt(n *state.Znode, q *Request) uint8 {
 	compared := 0
 	if !state.Descendants(n, func(below *state.Znode) bool {
 		compared++
-		return compared <= maxCompared && !changed(below) && below.Pzxid <= q.Since
+		return compared <= maxCompared && !changed(below) && below.Pzxid() <= q.Since
 	}) {
 		return EventOverflow
 	}

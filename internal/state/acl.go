@@ -92,6 +92,7 @@ type AccessList struct {
 	refs    int
 	sorted  []ACL // the entries by scheme and id, to look them up: a long list costs little more than a short one
 	ranges  []ipRange
+	alone   extras // of the znodes that have no others
 }
 
 type ipRange struct {
@@ -118,7 +119,7 @@ func newACLList(entries []ACL) *AccessList {
 
 // memory estimates the bytes of a stored list. It has each entry twice, and
 // each text once more in its key.
-func (l *AccessList) memory() int64 { return int64(128 + 80*len(l.entries) + 2*len(l.key)) }
+func (l *AccessList) memory() int64 { return int64(208 + 80*len(l.entries) + 2*len(l.key)) }
 
 func compareGrantee(a ACL, id Identity) int {
 	return cmp.Or(cmp.Compare(a.Scheme, id.Scheme), cmp.Compare(a.ID, id.ID))

@@ -99,7 +99,7 @@ func TestSnapshotOfImpossibleTree(t *testing.T) {
 	w.must(t, w.open(), OpCreate("/a", nil, Persistent), OpCreate("/e", nil, Ephemeral))
 	kinds, payloads := blocks(t, written(t, w.State))
 	node := func(path string, kind nodeKind, owner SessionID) []byte {
-		return appendNode(nil, path, &Content{kind: kind, owner: owner})
+		return appendNode(nil, &Content{text: path, kind: kind, more: &extras{owner: owner}})
 	}
 	for says, extra := range map[string][]byte{
 		"is there twice":          node("/a", nodePersistent, 0),
@@ -143,7 +143,7 @@ func TestFullFrame(t *testing.T) {
 func TestStateIsWhole(t *testing.T) {
 	for says, spoil := range map[string]func(*State){
 		"":                         func(*State) {},
-		QuotaPath + " is missing":  func(s *State) { delete(s.nodes.all, QuotaPath) },
+		QuotaPath + " is missing":  func(s *State) { s.nodes.remove(s.nodes.get(QuotaPath)) },
 		ConfigPath + " is missing": func(s *State) { s.nodes.get(ConfigPath).kind = nodeContainer },
 		"members are out of order": func(s *State) { slices.Reverse(s.members) },
 		"order":                    func(s *State) { slices.Reverse(s.origins) },

@@ -4,6 +4,7 @@ package state
 
 import (
 	"errors"
+	"unsafe"
 
 	"github.com/zk/zk/internal/codec"
 )
@@ -309,9 +310,16 @@ func AppendOps(b []byte, ops []Op) []byte {
 // ReadOps decodes the steps of a transaction. It reports false if they are
 // malformed.
 func ReadOps(r *codec.Reader) ([]Op, bool) {
+	return readOps(r, func(b []byte) string { return string(b) })
+}
+
+// borrow returns b as a string without a copy, so b must never change.
+func borrow(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
+
+func readOps(r *codec.Reader, toString func([]byte) string) ([]Op, bool) {
 	ops := make([]Op, 0, r.Count(2))
 	for range cap(ops) {
-		o, ok := readOp(r)
+		o, ok := readOp(r, toString)
 		if !ok {
 			return ops, false
 		}
@@ -320,7 +328,9 @@ func ReadOps(r *codec.Reader) ([]Op, bool) {
 	return ops, true
 }
 
-// ReadRequest decodes a request. It reports false if b is malformed.
+// ReadRequest decodes a request. It reports false if b is malformed. The data
+// of its operations aliases b, as requests alias their log entry, which never
+// changes. A znode stores a copy.
 func ReadRequest(b []byte) (q Request, ok bool) {
 	r := codec.NewReader(b)
 	q.Kind, q.Session, q.AttachZxid = RequestKind(r.Byte()), SessionID(r.Uvarint()), Zxid(r.Uvarint())
@@ -332,7 +342,7 @@ func ReadRequest(b []byte) (q Request, ok bool) {
 		case ReqNumbered:
 			q.Number, q.Acked = r.Uvarint(), r.Uvarint()
 		}
-		if q.Ops, ok = ReadOps(&r); !ok {
+		if q.Ops, ok = readOps(&r, borrow); !ok {
 			return q, false
 		}
 	case ReqOpen, ReqAttach:

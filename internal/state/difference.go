@@ -18,7 +18,7 @@ type comparison struct {
 }
 
 func (d *comparison) znode(path string, a, b *Znode) {
-	fire := func(kind ChangeKind, n *Znode) { d.emit(Change{Kind: kind, Path: path, ACL: n.ACL}, false) }
+	fire := func(kind ChangeKind, n *Znode) { d.emit(Change{Kind: kind, Path: path, ACL: n.ACL()}, false) }
 	if a != nil && (b == nil || a.Czxid != b.Czxid) {
 		if d.below {
 			d.children(a, nil)
@@ -35,7 +35,7 @@ func (d *comparison) znode(path string, a, b *Znode) {
 	switch {
 	case a == nil:
 		fire(Created, b)
-	case a.Mzxid != b.Mzxid || a.Version != b.Version || a.Data != b.Data && !isUsage(path):
+	case a.Mzxid != b.Mzxid || a.Version != b.Version || a.Data() != b.Data() && !isUsage(path):
 		// Data is compared because several configurations may have been committed at
 		// one zxid, and because the zxids of a backup may be another ensemble's.
 		fire(Changed, b)
@@ -43,22 +43,23 @@ func (d *comparison) znode(path string, a, b *Znode) {
 	if d.below {
 		d.children(a, b)
 	}
-	if a == nil && b.creates > 0 || a != nil && (a.Pzxid != b.Pzxid || a.creates != b.creates || !sameNames(a, b)) {
+	creates := b.extra().creates
+	if a == nil && creates > 0 || a != nil && (a.Pzxid() != b.Pzxid() || a.extra().creates != creates || !sameNames(a, b)) {
 		fire(Children, b)
 		if a != nil && sameNames(a, b) {
-			d.emit(Change{Kind: Children, Path: path, ACL: b.ACL}, true)
+			d.emit(Change{Kind: Children, Path: path, ACL: b.ACL()}, true)
 		}
 	}
 }
 
 func sameNames(a, b *Znode) bool {
-	if a.children == nil || b.children == nil {
-		return a.children == b.children
+	if a.children() == nil || b.children() == nil {
+		return a.children() == b.children()
 	}
-	same := a.children.Len() == b.children.Len()
+	same := a.children().Len() == b.children().Len()
 	if same {
-		a.children.Ascend(func(c *Znode) bool {
-			same = b.children.Has(c)
+		a.children().Ascend(func(c *Znode) bool {
+			same = b.children().Has(c)
 			return same
 		})
 	}
@@ -67,20 +68,20 @@ func sameNames(a, b *Znode) bool {
 
 // children walks the children of two znodes side by side.
 func (d *comparison) children(a, b *Znode) {
-	if a != nil && a.children != nil {
-		a.children.Ascend(func(c *Znode) bool {
+	if a != nil && a.children() != nil {
+		a.children().Ascend(func(c *Znode) bool {
 			var other *Znode
-			if b != nil && b.children != nil {
-				other, _ = b.children.Get(c)
+			if b != nil && b.children() != nil {
+				other, _ = b.children().Get(c)
 			}
-			d.znode(c.Path, c, other)
+			d.znode(c.Path(), c, other)
 			return true
 		})
 	}
-	if b != nil && b.children != nil {
-		b.children.Ascend(func(c *Znode) bool {
-			if a == nil || a.children == nil || !a.children.Has(c) {
-				d.znode(c.Path, nil, c)
+	if b != nil && b.children() != nil {
+		b.children().Ascend(func(c *Znode) bool {
+			if a == nil || a.children() == nil || !a.children().Has(c) {
+				d.znode(c.Path(), nil, c)
 			}
 			return true
 		})

@@ -40,9 +40,10 @@ func (d *draft) get(path string) (draftNode, bool) {
 	if n == nil {
 		return draftNode{}, false
 	}
+	x := n.extra()
 	return draftNode{
-		exists: true, czxid: n.Czxid, creates: n.creates, children: int64(n.NumChildren()),
-		version: n.Version, aversion: n.aversion, kind: n.kind, acl: n.ACL, data: int64(len(n.Data)), owner: n.owner,
+		exists: true, czxid: n.Czxid, creates: x.creates, children: int64(n.NumChildren()),
+		version: n.Version, aversion: x.aversion, kind: n.kind, acl: x.acl, data: int64(len(n.Data())), owner: x.owner,
 	}, true
 }
 
@@ -335,7 +336,7 @@ func (s *State) checkDeleteTree(o *Op, sess *Session) (step, Code) {
 	if parent == nil {
 		return step{}, ErrNoNode
 	}
-	if !parent.ACL.Allows(PermDelete, sess.IDs) {
+	if !parent.ACL().Allows(PermDelete, sess.IDs) {
 		return step{}, ErrNoAuth
 	}
 	top := s.nodes.get(o.Path)
@@ -344,11 +345,11 @@ func (s *State) checkDeleteTree(o *Op, sess *Session) (step, Code) {
 	}
 	var last *AccessList // the last list that passed; most znodes share one
 	may := func(n *Znode) bool {
-		if n.children != nil && n.ACL != last {
-			if !n.ACL.Allows(PermDelete, sess.IDs) {
+		if n.children() != nil && n.ACL() != last {
+			if !n.ACL().Allows(PermDelete, sess.IDs) {
 				return false
 			}
-			last = n.ACL
+			last = n.ACL()
 		}
 		return true
 	}

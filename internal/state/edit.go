@@ -47,15 +47,15 @@ func Reserved(path string) bool { return Within(zookeeperPath, path) }
 // record adds an edit of n to the journal.
 func (s *State) record(kind ChangeKind, n *Znode, other *AccessList) {
 	j := &s.Journal
-	if !j.On || Reserved(n.Path) {
+	if !j.On || Reserved(n.Path()) {
 		return
 	}
-	e := Edit{Zxid: s.Zxid, Kind: kind, Path: n.Path, Data: n.Data, Stat: n.Stat(), ACL: n.ACL, Other: other}
-	if kind == Deleted && n.children != nil {
+	e := Edit{Zxid: s.Zxid, Kind: kind, Path: n.Path(), Data: n.Data(), Stat: n.Stat(), ACL: n.ACL(), Other: other}
+	if kind == Deleted && n.children() != nil {
 		e.tree = n
 	}
 	j.Edits = append(j.Edits, e)
-	j.Bytes += int64(len(n.Path)+len(n.Data)) + s.droppedACLs
+	j.Bytes += n.bytes() + s.droppedACLs
 	s.droppedACLs = 0
 }
 
@@ -75,13 +75,13 @@ func (e *Edit) Each(root string, fn func(*Edit)) {
 }
 
 func eachDeleted(dir *Znode, root string, e *Edit, fn func(*Edit)) {
-	if dir.children == nil || !Within(root, dir.Path) && !Within(dir.Path, root) {
+	if dir.children() == nil || !Within(root, dir.Path()) && !Within(dir.Path(), root) {
 		return
 	}
-	dir.children.Ascend(func(n *Znode) bool {
+	dir.children().Ascend(func(n *Znode) bool {
 		eachDeleted(n, root, e, fn)
-		if Within(root, n.Path) {
-			e.Path, e.Data, e.Stat, e.ACL, e.Other = n.Path, n.Data, n.Stat(), n.ACL, dir.ACL
+		if Within(root, n.Path()) {
+			e.Path, e.Data, e.Stat, e.ACL, e.Other = n.Path(), n.Data(), n.Stat(), n.ACL(), dir.ACL()
 			fn(e)
 		}
 		return true

@@ -114,7 +114,7 @@ func readCommands(t *testing.T, name string, b []byte) {
 		case strings.HasPrefix(what, "request-"):
 			_, ok = ReadRequest(raw)
 		case strings.HasPrefix(what, "step-"):
-			_, ok = readOp(&r)
+			_, ok = readOp(&r, borrow)
 		case what == "outcome":
 			ReadOutcome(&r)
 			err = r.Done()

@@ -64,7 +64,7 @@ func (s *State) growthOfOps(ops []Op, ids []Identity) (g Growth) {
 	find := func(path string) extent {
 		x, ok := changed[path]
 		if n := s.Find(path); !ok && n != nil {
-			return extent{true, int64(len(n.Data)), n.ACL.size()}
+			return extent{true, int64(len(n.Data())), n.ACL().size()}
 		}
 		return x
 	}

@@ -549,13 +549,13 @@ func TestModel(t *testing.T) {
 			sameListing(t, viewListing(o.v), o.want)
 			for _, line := range o.want {
 				path, _, _ := strings.Cut(line, " ")
-				if n, c := o.v.Get(path); c == nil || printNode(n.Path, c) != line {
+				if n, c := o.v.Get(path); c == nil || printNode(n.Path(), c) != line {
 					t.Fatalf("the view has not %s", line)
 				}
 			}
 			for _, path := range modelPaths {
-				if n, c := o.v.Get(path); c != nil && !slices.Contains(o.want, printNode(n.Path, c)) {
-					t.Fatalf("the view has %s", printNode(n.Path, c))
+				if n, c := o.v.Get(path); c != nil && !slices.Contains(o.want, printNode(n.Path(), c)) {
+					t.Fatalf("the view has %s", printNode(n.Path(), c))
 				}
 			}
 		}
@@ -752,7 +752,7 @@ func viewListing(v *View) (out []string) {
 			slices.Sort(out)
 			return out
 		}
-		out = append(out, printNode(n.Path, c))
+		out = append(out, printNode(n.Path(), c))
 	}
 }
 
@@ -762,10 +762,8 @@ func nothingKept(t tester, s *State) {
 	if s.vers.bytes != 0 || len(s.vers.open) != 0 {
 		t.Fatalf("%d bytes kept, %d views open", s.vers.bytes, len(s.vers.open))
 	}
-	for _, n := range s.nodes.live() {
-		if n.older != nil {
-			t.Fatalf("%s keeps an older content", n.Path)
-		}
+	if s.vers.history != nil {
+		t.Fatalf("%d znodes keep an older content", len(s.vers.history))
 	}
 }
 
@@ -779,7 +777,7 @@ func TestSplit(t *testing.T) {
 		shape := func(s *State) (out []string) {
 			for _, p := range slices.Sorted(maps.Keys(s.nodes.live())) {
 				n := s.nodes.get(p)
-				out = append(out, fmt.Sprint(p, n.Data, n.Null, n.kind, n.Version, n.aversion, n.creates, n.NumChildren(), n.owner != 0, n.ttl, n.ACL.Entries()))
+				out = append(out, fmt.Sprint(p, n.Data(), n.Null, n.kind, n.Version, n.extra().aversion, n.extra().creates, n.NumChildren(), n.extra().owner != 0, n.extra().ttl, n.ACL().Entries()))
 			}
 			return out
 		}

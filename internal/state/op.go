@@ -189,14 +189,16 @@ func appendOp(b []byte, o *Op) []byte {
 	return b
 }
 
-func readOp(r *codec.Reader) (o Op, ok bool) {
+// readOp decodes an operation, and has toString convert its data.
+func readOp(r *codec.Reader, toString func([]byte) string) (o Op, ok bool) {
 	o.Kind = OpKind(r.Byte())
 	o.Path = r.String()
 	switch o.Kind {
 	case Create:
 		m := r.Uvarint()
 		o.Mode = CreateMode(m)
-		o.Data, o.Null = readData(r)
+		data, null := readData(r)
+		o.Data, o.Null = toString(data), null
 		if o.HasTTL = r.Bool(); o.HasTTL {
 			o.N = r.Varint()
 		}
@@ -207,7 +209,8 @@ func readOp(r *codec.Reader) (o Op, ok bool) {
 			return o, false
 		}
 	case Set:
-		o.Data, o.Null = readData(r)
+		data, null := readData(r)
+		o.Data, o.Null = toString(data), null
 		o.Version = r.Int32()
 	case Delete, Check:
 		o.Version = r.Int32()
@@ -237,11 +240,11 @@ func appendData(b []byte, data string, null bool) []byte {
 	return codec.AppendString(b, data)
 }
 
-func readData(r *codec.Reader) (data string, null bool) {
+func readData(r *codec.Reader) (data []byte, null bool) {
 	if null = r.Bool(); null {
-		return "", true
+		return nil, true
 	}
-	return r.String(), false
+	return r.Bytes(), false
 }
 
 // AppendACL encodes an access control list.

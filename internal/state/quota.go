@@ -47,12 +47,12 @@ func (s *State) mayChangeQuota(d *draft, p *step, ids []Identity) bool {
 	case DeleteTree:
 		var found Trail // existing ancestors
 		return may(p.path) && Descendants(s.nodes.get(p.path), func(n *Znode) bool {
-			limited, ok := limitedBy(n.Path)
+			limited, ok := limitedBy(n.Path())
 			if !ok {
 				return true
 			}
 			in := found.Follow(limited, func(path string) bool { return s.nodes.get(path) != nil })
-			return s.nodes.get(limited[:in[len(in)-1]]).ACL.Allows(PermAdmin, ids)
+			return s.nodes.get(limited[:in[len(in)-1]]).ACL().Allows(PermAdmin, ids)
 		})
 	}
 	return true
@@ -98,7 +98,7 @@ func (t *tree) setQuota(path string, limited bool) {
 
 // dropQuota ends the quota of a deleted limits znode. It ignores other znodes.
 func (t *tree) dropQuota(n *Znode) {
-	if root, ok := quotaRoot(n.Path, LimitsName); ok {
+	if root, ok := quotaRoot(n.Path(), LimitsName); ok {
 		t.setQuota(root, false)
 	}
 }
@@ -116,12 +116,12 @@ func (t *tree) charge(root string, count, bytes int64) {
 		return
 	}
 	if n := t.nodes.get(QuotaPath + root + "/" + statsName); n != nil {
-		use := parseUsage(n.Data)
+		use := parseUsage(n.Data())
 		use.count += count
 		use.bytes += bytes
 		t.rewrite(n, use)
 		if limits := t.nodes.get(QuotaPath + root + "/" + LimitsName); limits != nil && (count > 0 || bytes > 0) {
-			f := quotaFields(limits.Data)
+			f := quotaFields(limits.Data())
 			above := func(key string, used int64) bool { limit := f.get(key); return limit > -1 && used > limit }
 			if above("count", use.count) || above("bytes", use.bytes) {
 				t.OverSoft = root
@@ -135,9 +135,9 @@ func (t *tree) recount(n *Znode, root string) {
 	var use usage
 	if top := t.nodes.get(root); top != nil {
 		add := func(n *Znode) bool {
-			if !Within(QuotaPath, n.Path) { // quota znodes count towards no quota (DM-77)
+			if !Within(QuotaPath, n.Path()) { // quota znodes count towards no quota (DM-77)
 				use.count++
-				use.bytes += int64(len(n.Data))
+				use.bytes += int64(len(n.Data()))
 			}
 			return true
 		}
@@ -149,10 +149,8 @@ func (t *tree) recount(n *Znode, root string) {
 
 func (t *tree) rewrite(n *Znode, use usage) {
 	data := "count=" + strconv.FormatInt(use.count, 10) + ",bytes=" + strconv.FormatInt(use.bytes, 10)
-	t.beforeChange(n)
-	t.bytes += int64(len(data) - len(n.Data))
-	n.write(data, false)
-	t.updateSum(n)
+	t.bytes += int64(len(data) - len(n.Data()))
+	t.update(n, func() { n.write(data, false) })
 }
 
 type usage struct{ count, bytes int64 }
@@ -174,7 +172,7 @@ func (t *tree) exceeds(path string, count, bytes int64) bool {
 	if limits == nil || stats == nil {
 		return false
 	}
-	f, use := quotaFields(limits.Data), parseUsage(stats.Data)
+	f, use := quotaFields(limits.Data()), parseUsage(stats.Data())
 	over := func(limit string, used, add int64) bool {
 		hard := f.get(limit)
 		return add != 0 && hard > -1 && used+add > hard

@@ -13,7 +13,7 @@ func (t *tree) Get(path string, ids []Identity) (*Znode, Code) {
 	switch {
 	case n == nil:
 		return nil, ErrNoNode
-	case !n.ACL.Allows(PermRead, ids):
+	case !n.ACL().Allows(PermRead, ids):
 		return nil, ErrNoAuth
 	}
 	return n, 0
@@ -26,12 +26,12 @@ func (t *tree) GetACL(path string, ids []Identity) (list []ACL, st Stat, code Co
 	switch {
 	case n == nil:
 		return nil, Stat{}, ErrNoNode
-	case !n.ACL.Allows(PermRead|PermAdmin, ids):
+	case !n.ACL().Allows(PermRead|PermAdmin, ids):
 		return nil, Stat{}, ErrNoAuth
-	case n.ACL.Allows(PermAdmin, ids):
-		return append([]ACL{}, n.ACL.Entries()...), n.Stat(), 0
+	case n.ACL().Allows(PermAdmin, ids):
+		return append([]ACL{}, n.ACL().Entries()...), n.Stat(), 0
 	}
-	return maskDigests(n.ACL.Entries()), n.Stat(), 0
+	return maskDigests(n.ACL().Entries()), n.Stat(), 0
 }
 
 // Numbered calls fn for the children that have a sequence number, in that
@@ -39,11 +39,11 @@ func (t *tree) GetACL(path string, ids []Identity) (list []ACL, st Stat, code Co
 // after is nil.
 func (n *Znode) Numbered(after *Znode, fn func(*Znode) bool) {
 	switch {
-	case n.sequence == nil:
+	case n.extra().sequence == nil:
 	case after == nil:
-		n.sequence.Ascend(fn)
+		n.extra().sequence.Ascend(fn)
 	default:
-		n.sequence.AscendGreaterOrEqual(after, func(c *Znode) bool { return c.Path == after.Path || fn(c) })
+		n.extra().sequence.AscendGreaterOrEqual(after, func(c *Znode) bool { return c.Path() == after.Path() || fn(c) })
 	}
 }
 
@@ -53,7 +53,7 @@ func (t *tree) Limits(path string) (root, text string) {
 		path = ParentPath(path)
 	}
 	if n := t.nodes.get(QuotaPath + path + "/" + LimitsName); n != nil {
-		return path, n.Data
+		return path, n.Data()
 	}
 	return path, ""
 }
@@ -86,17 +86,17 @@ type Overdue struct {
 // mtime.
 func (s *State) Overdues(after string, limit int, now func(mtime int64) int64) (list []Overdue, next string) {
 	seen := 0
-	s.reapable.AscendGreaterOrEqual(&Znode{Path: after}, func(n *Znode) bool {
-		if n.Path == after {
+	s.reapable.AscendGreaterOrEqual(Named(after), func(n *Znode) bool {
+		if n.Path() == after {
 			return true
 		}
 		if seen++; seen > 16*Chunk || len(list) == limit {
 			return false
 		}
-		next = n.Path
-		if n.children == nil && n.due(now(n.mtime)) &&
+		next = n.Path()
+		if n.children() == nil && n.due(now(n.mtime)) &&
 			(s.Feature >= formatParents || n.kind != nodeContainer || !n.written()) {
-			list = append(list, Overdue{n.Path, Token(n.Czxid), n.kind == nodeTTL})
+			list = append(list, Overdue{n.Path(), Token(n.Czxid), n.kind == nodeTTL})
 		}
 		return true
 	})

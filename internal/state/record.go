@@ -22,13 +22,13 @@ func (s *State) Records(root string) (list []Record) {
 		if n.kind == nodeEphemeral {
 			return true
 		}
-		r := Record{Path: n.Path, ACL: n.ACL.Entries(), TTL: n.ttl, Creates: n.creates}
+		r := Record{Path: n.Path(), ACL: n.ACL().Entries(), TTL: n.extra().ttl, Creates: n.extra().creates}
 		r.Container = n.kind == nodeContainer || n.kind == nodeParent
 		if !n.Null {
-			r.Data = append([]byte{}, n.Data...)
+			r.Data = append([]byte{}, n.Data()...)
 		}
 		list = append(list, r)
-		ChildrenAfter(&n.Content, n.Path, "", visit)
+		ChildrenAfter(&n.Content, n.Path(), "", visit)
 		return true
 	}
 	if n := s.nodes.get(root); n != nil {
@@ -50,8 +50,10 @@ func FromRecords(list []Record, zxid Zxid, now int64) (*State, error) {
 			s.setACL(n, r.ACL)
 			continue
 		}
-		n := &Znode{Path: r.Path}
-		n.Data, n.Null, n.ACL, n.ttl = string(r.Data), r.Data == nil, s.shareACL(r.ACL), r.TTL
+		n := newZnode(r.Path, string(r.Data), r.Data == nil, nodePersistent, s.shareACL(r.ACL))
+		if r.TTL != 0 {
+			n.ownExtra().ttl = r.TTL
+		}
 		if r.Container {
 			n.kind = nodeContainer
 		} else if r.TTL > 0 {
@@ -60,12 +62,12 @@ func FromRecords(list []Record, zxid Zxid, now int64) (*State, error) {
 		if why := s.canLink(n); why != "" {
 			return nil, &Fault{ErrBadArguments, fmt.Errorf("znode %q: %s", r.Path, why)}
 		}
-		s.tree.create(n, s.nodes.get(ParentPath(n.Path)), zxid, now)
+		s.tree.create(n, s.nodes.get(ParentPath(n.Path())), zxid, now)
 	}
 	for _, r := range list {
-		n := s.nodes.get(r.Path)
-		n.creates = max(n.creates, r.Creates)
-		s.updateSum(n)
+		if n := s.nodes.get(r.Path); r.Creates > n.extra().creates {
+			s.update(n, func() { n.ownExtra().creates = r.Creates })
+		}
 	}
 	return s, nil
 }

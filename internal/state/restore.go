@@ -88,6 +88,7 @@ func (g *staging) state() (*State, error) {
 		for i, p := range g.parts {
 			parts[i] = strings.NewReader(p)
 		}
+		clear(g.parts) // so that each is freed once it has been read
 		g.st, g.err = ReadSnapshot(io.MultiReader(parts...))
 		g.read = true
 	}
@@ -135,8 +136,7 @@ func (s *State) ToFormat(format uint64) {
 	}
 	s.reapable.Ascend(func(n *Znode) bool {
 		if n.kind == nodeParent {
-			n.kind = nodeContainer
-			s.updateSum(n)
+			s.update(n, func() { n.kind = nodeContainer })
 		}
 		return true
 	})

@@ -56,8 +56,8 @@ func TestSnapshotOfMany(t *testing.T) {
 		t.Fatalf("%d znodes of %d, digests %x and %x", b.nodes.count, w.nodes.count, b.Digest(), w.Digest())
 	}
 	for p, n := range b.nodes.live() {
-		if n.Path != p {
-			t.Fatalf("%s is at %s", n.Path, p)
+		if n.Path() != p {
+			t.Fatalf("%s is at %s", n.Path(), p)
 		}
 	}
 	check(t, b)
@@ -105,7 +105,7 @@ func TestRestoreOfTheState(t *testing.T) {
 				t.Errorf("cluster %q term %d now %d servers %v members %v last %v, %d sessions, %d ephemerals",
 					w.Cluster, w.Term, w.Now, w.Servers, w.members, w.lastID, w.sessions.Len(), w.ephemerals)
 			}
-			if text := w.nodes.get(ConfigPath).Data; !strings.HasPrefix(text, "server.m1=a1:participant\nserver.m2=:participant\n") {
+			if text := w.nodes.get(ConfigPath).Data(); !strings.HasPrefix(text, "server.m1=a1:participant\nserver.m2=:participant\n") {
 				t.Errorf("config shows %q", text)
 			}
 			for _, s := range []string{"/here", "/e", "/p/e"} {
@@ -114,7 +114,7 @@ func TestRestoreOfTheState(t *testing.T) {
 				}
 			}
 			have, was := w.nodes.get("/p").Content, from.nodes.get("/p").Content
-			if have.Data != was.Data || have.Czxid != was.Czxid || have.Mzxid != was.Mzxid || have.Version != was.Version || have.creates != was.creates || have.Pzxid != want {
+			if have.Data() != was.Data() || have.Czxid != was.Czxid || have.Mzxid != was.Mzxid || have.Version != was.Version || have.extra().creates != was.extra().creates || have.Pzxid() != want {
 				t.Errorf("/p is %+v, was %+v", have.Stat(), was.Stat())
 			}
 			if code := w.code(id, OpCreate("/late", nil, Ephemeral)); code != ErrSessionExpired {

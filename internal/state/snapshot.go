@@ -174,7 +174,7 @@ func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 					more = false
 					return
 				}
-				b.buf = appendNode(b.buf, n.Path, c)
+				b.buf = appendNode(b.buf, c)
 			}
 		})
 		err = b.flushIfFull()
@@ -249,32 +249,44 @@ func readSession(r *codec.Reader, format uint64) *Session {
 	return s
 }
 
-func appendNode(b []byte, path string, c *Content) []byte {
-	b = codec.AppendString(b, path)
-	b = appendData(b, c.Data, c.Null)
+func appendNode(b []byte, c *Content) []byte {
+	x := c.extra()
+	b = codec.AppendString(b, c.Path())
+	b = appendData(b, c.Data(), c.Null)
 	b = codec.AppendByte(b, byte(c.kind))
 	for _, v := range [...]int64{
-		int64(c.Czxid), int64(c.Mzxid - c.Czxid), int64(c.Pzxid - c.Czxid), c.ctime, c.mtime - c.ctime, c.creates,
-		int64(c.Version), int64(c.aversion), int64(c.owner), c.ttl,
+		int64(c.Czxid), int64(c.Mzxid - c.Czxid), int64(x.pzxid), c.ctime, c.mtime - c.ctime, x.creates,
+		int64(c.Version), int64(x.aversion), int64(x.owner), x.ttl,
 	} {
 		b = codec.AppendVarint(b, v)
 	}
-	return AppendACL(b, c.ACL.Entries())
+	return AppendACL(b, x.acl.Entries())
 }
 
 func readNode(r *codec.Reader, t *tree) *Znode {
-	n := &Znode{Path: r.String()}
-	n.Data, n.Null = readData(r)
+	n, x, path := new(Znode), extras{}, r.Bytes()
+	data, null := readData(r)
+	if n.Null = null; len(path)+len(data) <= maxText {
+		n.text, n.inline = string(path)+string(data), uint16(len(data))
+	} else {
+		n.text, x.data = string(path), string(data)
+		x.dataSum = checksum(x.data)
+	}
 	n.kind = nodeKind(r.Byte())
 	n.Czxid = Zxid(r.Varint())
-	n.Mzxid, n.Pzxid = n.Czxid+Zxid(r.Varint()), n.Czxid+Zxid(r.Varint())
+	n.Mzxid, x.pzxid = n.Czxid+Zxid(r.Varint()), Zxid(r.Varint())
 	n.ctime = r.Varint()
 	n.mtime = n.ctime + r.Varint()
-	n.creates, n.Version, n.aversion = r.Varint(), r.Int32(), r.Int32()
-	n.owner, n.ttl = SessionID(r.Varint()), r.Varint()
+	x.creates, n.Version, x.aversion = r.Varint(), r.Int32(), r.Int32()
+	x.owner, x.ttl = SessionID(r.Varint()), r.Varint()
 	acl := DecodeACL(r)
 	if r.Err() == nil {
-		n.ACL = t.shareACL(acl)
+		x.acl = t.shareACL(acl)
+	}
+	if x != (extras{acl: x.acl}) {
+		*n.ownExtra() = x
+	} else if x.acl != nil {
+		n.more = &x.acl.alone
 	}
 	return n
 }
@@ -302,6 +314,7 @@ func newerSnapshot(format uint64) error {
 type blockReader struct {
 	r    io.Reader
 	kind byte
+	buf  bytes.Buffer // grows as bytes arrive, not as announced
 	codec.Reader
 }
 
@@ -315,15 +328,15 @@ func (b *blockReader) next() error {
 	if n > maxBlockSize {
 		return damaged("block of %d bytes", n)
 	}
-	var buf bytes.Buffer // grows as bytes arrive, not as announced
-	if m, err := io.CopyN(&buf, b.r, int64(n)); err != nil {
+	b.buf.Reset()
+	if m, err := io.CopyN(&b.buf, b.r, int64(n)); err != nil {
 		return damaged("block ends after %d of %d bytes: %w", m, n, err)
 	}
-	sum := crc32.Update(crc32.Checksum(head[:5], castagnoli), castagnoli, buf.Bytes())
+	sum := crc32.Update(crc32.Checksum(head[:5], castagnoli), castagnoli, b.buf.Bytes())
 	if sum != binary.BigEndian.Uint32(head[5:]) {
 		return damaged("checksum of a block does not match")
 	}
-	b.kind, b.Reader = head[0], codec.NewReader(buf.Bytes())
+	b.kind, b.Reader = head[0], codec.NewReader(b.buf.Bytes())
 	return nil
 }
 
@@ -394,13 +407,8 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 		}
 		s.sessions.ReplaceOrInsert(readSession(&b.Reader, s.Feature))
 	}
-	room := min(nodes, 1<<10)
-	s.tree = emptyTree(int(room))
-	for i := range nodes {
-		if i == room { // grow in steps: the announced count is not trusted
-			room = min(nodes, 16*room)
-			s.makeRoom(int(room))
-		}
+	s.tree = emptyTree()
+	for range nodes {
 		if err := b.more('t'); err != nil {
 			return nil, err
 		}
@@ -409,10 +417,9 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 			return nil, damaged("%w", b.Err())
 		}
 		if why := s.canLink(n); why != "" {
-			return nil, damaged("znode %q: %s", n.Path, why)
+			return nil, damaged("znode %q: %s", n.Path(), why)
 		}
-		s.link(n, s.nodes.get(ParentPath(n.Path)))
-		s.updateSum(n)
+		s.link(n, s.nodes.get(ParentPath(n.Path())))
 	}
 	if err := b.more('e'); err != nil {
 		return nil, err
@@ -424,7 +431,7 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 	if err := s.verify(); err != nil {
 		return nil, damaged("%w", err)
 	}
-	s.updateSums()
+	s.sum = sumOf(s.root)
 	if count != nodes || sum != s.sum {
 		return nil, damaged("digest does not match")
 	}
@@ -446,35 +453,22 @@ func ReadBackup(r io.Reader) (*State, error) {
 // canLink returns why a znode from a snapshot cannot be put into the tree, or
 // "".
 func (s *State) canLink(n *Znode) string {
-	if why := BadPath(n.Path); why != "" {
+	if why := BadPath(n.Path()); why != "" {
 		return why
 	}
 	switch {
-	case s.nodes.get(n.Path) != nil:
+	case s.nodes.get(n.Path()) != nil:
 		return "is there twice"
-	case n.Path != "/" && s.nodes.get(ParentPath(n.Path)) == nil:
+	case n.Path() != "/" && s.nodes.get(ParentPath(n.Path())) == nil:
 		return "has no parent"
-	case n.Path != "/" && s.nodes.get(ParentPath(n.Path)).kind == nodeEphemeral:
+	case n.Path() != "/" && s.nodes.get(ParentPath(n.Path())).kind == nodeEphemeral:
 		return "has an ephemeral parent"
 	case n.kind > nodeParent, n.kind == nodeParent && s.Feature < formatParents:
 		return "is of an unknown kind"
-	case n.kind == nodeEphemeral && s.Session(n.owner) == nil:
+	case n.kind == nodeEphemeral && s.Session(n.extra().owner) == nil:
 		return "belongs to no session"
 	}
 	return ""
-}
-
-// updateSums brings the hashes of directories up to date after their children were linked.
-func (t *tree) updateSums() {
-	var visit func(n *Znode) bool
-	visit = func(n *Znode) bool {
-		if n.children != nil {
-			t.updateSum(n)
-			n.children.Ascend(visit)
-		}
-		return true
-	}
-	visit(t.root)
 }
 
 // verify checks what must hold between the parts of the state.
@@ -556,7 +550,7 @@ func (w *Walker) Next() (*Znode, *Content) {
 		n := l.batch[0]
 		l.batch = l.batch[1:]
 		c := w.view.ContentOf(n)
-		if c.children != nil {
+		if c.children() != nil {
 			w.stack = append(w.stack, level{dir: n})
 		}
 		return n, c
@@ -565,12 +559,12 @@ func (w *Walker) Next() (*Znode, *Content) {
 }
 
 func (l *level) fill(c *Content) {
-	if c.children == nil {
+	if c.children() == nil {
 		l.done = true
 		return
 	}
 	take := func(n *Znode) bool {
-		if n.Path == l.after {
+		if n.Path() == l.after {
 			return true
 		}
 		if len(l.batch) == Chunk {
@@ -579,13 +573,13 @@ func (l *level) fill(c *Content) {
 		l.batch = append(l.batch, n)
 		return true
 	}
-	l.batch = make([]*Znode, 0, min(Chunk, c.children.Len()))
+	l.batch = make([]*Znode, 0, min(Chunk, c.children().Len()))
 	if l.after == "" {
-		c.children.Ascend(take)
+		c.children().Ascend(take)
 	} else {
-		c.children.AscendGreaterOrEqual(&Znode{Path: l.after}, take)
+		c.children().AscendGreaterOrEqual(Named(l.after), take)
 	}
 	if l.done = len(l.batch) < Chunk; !l.done {
-		l.after = l.batch[len(l.batch)-1].Path
+		l.after = l.batch[len(l.batch)-1].Path()
 	}
 }

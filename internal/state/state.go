@@ -66,6 +66,7 @@ type State struct {
 	lastID   SessionID
 	Feature  uint64   // the format it is at: it never goes back
 	staged   *staging // a backup on its way; nil otherwise, and whenever a snapshot is taken
+	sought   Session  // Apply's key in sessions; Session allocates one for each call
 
 	// Effects of the request being applied, for the caller of apply to carry out and clear.
 	Changes  []Change    // in order
@@ -109,13 +110,13 @@ func (c *Change) Each(fn func(Change)) {
 }
 
 func eachBelow(p *Znode, fn func(Change)) {
-	if p.children == nil {
+	if p.children() == nil {
 		return
 	}
-	p.children.Ascend(func(n *Znode) bool {
+	p.children().Ascend(func(n *Znode) bool {
 		eachBelow(n, fn)
-		fn(Change{Kind: Deleted, Path: n.Path, ACL: n.ACL, Dir: p.Path})
-		fn(Change{Kind: Children, Path: p.Path, ACL: p.ACL})
+		fn(Change{Kind: Deleted, Path: n.Path(), ACL: n.ACL(), Dir: p.Path()})
+		fn(Change{Kind: Children, Path: p.Path(), ACL: p.ACL()})
 		return true
 	})
 }
@@ -150,7 +151,7 @@ func (s *State) OwnedBy(id SessionID) int64 {
 func (s *State) EphemeralsOf(id SessionID, fn func(path string)) {
 	if set := s.owned[id]; set != nil {
 		set.Ascend(func(n *Znode) bool {
-			fn(n.Path)
+			fn(n.Path())
 			return true
 		})
 	}
@@ -327,7 +328,7 @@ func (s *State) ShownAt() Zxid { return s.nodes.get(ConfigPath).Mzxid }
 // stays empty as long as there has only been one member.
 func (s *State) writeConfigNode() {
 	n := s.nodes.get(ConfigPath)
-	if len(s.Servers) < 2 && n.Data == "" {
+	if len(s.Servers) < 2 && n.Data() == "" {
 		return
 	}
 	text := ""
@@ -350,9 +351,8 @@ func (s *State) writeConfigNode() {
 	}
 	text += "version=" + strconv.FormatInt(int64(s.Zxid), 16)
 	s.set(n, text, false, s.Zxid, s.Now)
-	n.Version = -1
-	s.updateSum(n)
-	s.Changes = append(s.Changes, Change{Kind: Changed, Path: ConfigPath, ACL: n.ACL})
+	s.update(n, func() { n.Version = -1 })
+	s.Changes = append(s.Changes, Change{Kind: Changed, Path: ConfigPath, ACL: n.ACL()})
 }
 
 // Begin decides whether a batch is to be applied: each once, in order, and
@@ -388,7 +388,6 @@ func (s *State) Keep(f *Batch, outcomes []Outcome) {
 // for watchers. Every request takes a zxid, a refused one too (DM-37).
 func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	s.Zxid++
-	s.nodes.sweep(sweepBatch)
 	q, ok := ReadRequest(raw)
 	if !ok || q.Kind == ReqNumbered && s.Feature < FormatClients { // as earlier releases answer
 		return Outcome{Zxid: s.Zxid, Code: ErrMarshalling}
@@ -419,7 +418,8 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 			s.staged = nil
 		}
 	default:
-		sess := s.Session(q.Session)
+		s.sought.ID = q.Session
+		sess, _ := s.sessions.Get(&s.sought)
 		if sess == nil {
 			out.Code = ErrSessionExpired
 			break
@@ -595,16 +595,16 @@ const neverUsedMillis = 300_000
 func (c *Content) due(now int64) bool {
 	switch c.kind {
 	case nodeContainer, nodeParent:
-		return c.creates > 0 || now-c.mtime > neverUsedMillis
+		return c.extra().creates > 0 || now-c.mtime > neverUsedMillis
 	case nodeTTL:
-		return now-c.mtime > c.ttl
+		return now-c.mtime > c.extra().ttl
 	}
 	return false
 }
 
 func (s *State) delete(n *Znode) {
 	if n.NumChildren() > 0 {
-		panic("zk: " + n.Path + " deleted with children")
+		panic("zk: " + n.Path() + " deleted with children")
 	}
 	s.cut(n)
 }
@@ -612,24 +612,22 @@ func (s *State) delete(n *Znode) {
 // deleteTree deletes n and its descendants. The descendants stay linked to n,
 // so that watchers can be notified of them and views can read them.
 func (s *State) deleteTree(n *Znode, size int) {
-	s.nodes.sweep(len(s.nodes.marked)) // bounds the marked znodes to one deletion
-	s.nodes.marked = slices.Grow(s.nodes.marked, size)
 	before := s.bytes
 	s.unlinkBelow(n)
-	if s.Journal.On && !Reserved(n.Path) { // its edit keeps the whole tree alive
+	if s.Journal.On && !Reserved(n.Path()) { // its edit keeps the whole tree alive
 		s.Journal.Bytes += before - s.bytes + int64(size)*znodeMemory
 	}
 	s.cut(n)
 }
 
 func (s *State) cut(n *Znode) {
-	dir := ParentPath(n.Path)
+	dir := ParentPath(n.Path())
 	s.remove(n, s.Zxid)
-	deleted := Change{Kind: Deleted, Path: n.Path, ACL: n.ACL}
-	if n.children != nil {
+	deleted := Change{Kind: Deleted, Path: n.Path(), ACL: n.ACL()}
+	if n.children() != nil {
 		deleted.tree = n
 	}
-	dirACL := s.nodes.get(dir).ACL
+	dirACL := s.nodes.get(dir).ACL()
 	s.Changes = append(s.Changes, deleted, Change{Kind: Children, Path: dir, ACL: dirACL})
 	s.record(Deleted, n, dirACL)
 }
@@ -637,27 +635,27 @@ func (s *State) cut(n *Znode) {
 // unlinkBelow unlinks p's descendants. It updates a quota's usage once for each
 // run of znodes that it covers.
 func (s *State) unlinkBelow(p *Znode) {
-	if p.children == nil {
+	if p.children() == nil {
 		return
 	}
-	above, _ := s.quotaOf(p.Path)
-	quota, gone, limits := "", usage{}, Within(QuotaPath, p.Path)
-	p.children.Ascend(func(n *Znode) bool {
+	above, _ := s.quotaOf(p.Path())
+	quota, gone, limits := "", usage{}, Within(QuotaPath, p.Path())
+	p.children().Ascend(func(n *Znode) bool {
 		s.unlinkBelow(n)
 		if limits {
 			s.dropQuota(n)
 		}
 		s.unlink(n)
 		root := above
-		if s.quotas[n.Path] && !Within(QuotaPath, n.Path) {
-			root = n.Path
+		if s.quotas[n.Path()] && !Within(QuotaPath, n.Path()) {
+			root = n.Path()
 		}
 		if root != quota {
 			s.charge(quota, gone.count, gone.bytes)
 			quota, gone = root, usage{}
 		}
 		gone.count--
-		gone.bytes -= int64(len(n.Data))
+		gone.bytes -= int64(len(n.Data()))
 		return true
 	})
 	s.charge(quota, gone.count, gone.bytes)
@@ -669,7 +667,8 @@ func (s *State) txn(ops []Op, sess *Session, st Stamp) ([]Result, Code) {
 	if len(ops) > 1 {
 		d.overlay = make(map[string]*draftNode, len(ops))
 	}
-	steps := make([]step, len(ops))
+	var one [1]step // saves most requests an allocation
+	steps := slices.Grow(one[:0], len(ops))[:len(ops)]
 	results := make([]Result, len(ops))
 	var owned int64
 	for i := range ops {
@@ -715,28 +714,27 @@ func (s *State) perform(p *step, sess *Session) Result {
 		}
 		dir := s.nodes.get(ParentPath(first))
 		for _, path := range p.parents {
-			dir = s.add(&Znode{Path: path, Content: Content{kind: kind, ACL: acl}}, dir)
+			dir = s.add(newZnode(path, "", false, kind, acl), dir)
 		}
-		n := &Znode{Path: p.path, Content: Content{Data: p.op.Data, Null: p.op.Null, kind: p.kind, ACL: acl}}
+		n := newZnode(p.path, p.op.Data, p.op.Null, p.kind, acl)
 		switch p.kind {
 		case nodeEphemeral:
-			n.owner = sess.ID
+			n.ownExtra().owner = sess.ID
 		case nodeTTL:
-			n.ttl = p.op.N
+			n.ownExtra().ttl = p.op.N
 			s.TTLs++
 		}
 		s.add(n, dir)
-		s.updateSum(n)
 		r.Stat = n.Stat()
 	case Set:
 		n := s.nodes.get(p.path)
 		s.set(n, p.op.Data, p.op.Null, s.Zxid, s.Now)
-		s.Changes = append(s.Changes, Change{Kind: Changed, Path: p.path, ACL: n.ACL})
+		s.Changes = append(s.Changes, Change{Kind: Changed, Path: p.path, ACL: n.ACL()})
 		s.record(Changed, n, nil)
 		r.Stat = n.Stat()
 	case SetACL:
 		n := s.nodes.get(p.path)
-		former := n.ACL
+		former := n.ACL()
 		s.setACL(n, p.acl)
 		s.record(ACLChanged, n, former)
 		r.Stat = n.Stat()
@@ -750,8 +748,8 @@ func (s *State) perform(p *step, sess *Session) Result {
 
 func (s *State) add(n, dir *Znode) *Znode {
 	s.create(n, dir, s.Zxid, s.Now)
-	s.Changes = append(s.Changes, Change{Kind: Created, Path: n.Path, ACL: n.ACL},
-		Change{Kind: Children, Path: dir.Path, ACL: dir.ACL})
-	s.record(Created, n, dir.ACL)
+	s.Changes = append(s.Changes, Change{Kind: Created, Path: n.Path(), ACL: n.ACL()},
+		Change{Kind: Children, Path: dir.Path(), ACL: dir.ACL()})
+	s.record(Created, n, dir.ACL())
 	return n
 }

@@ -126,7 +126,7 @@ func listing(s *State) []string {
 }
 
 func printNode(path string, c *Content) string {
-	return fmt.Sprintf("%s %s creates=%d data=%s kind=%d ttl=%d acl=%v", path, printStat(c.Stat()), c.creates, printData(c.Data, c.Null), c.kind, c.ttl, c.ACL.Entries())
+	return fmt.Sprintf("%s %s creates=%d data=%s kind=%d ttl=%d acl=%v", path, printStat(c.Stat()), c.extra().creates, printData(c.Data(), c.Null), c.kind, c.extra().ttl, c.ACL().Entries())
 }
 
 func printData(data string, null bool) string {
@@ -229,7 +229,7 @@ func TestMemberRecords(t *testing.T) {
 	w.Configure([]Server{{"m2", false}, {"m1", true}})
 	w.settle()
 	id := w.open()
-	show := func() string { return w.nodes.get(ConfigPath).Data }
+	show := func() string { return w.nodes.get(ConfigPath).Data() }
 	want := "server.m1=a1:participant\nserver.m2=:observer\nversion=f4240" // the clock, in microseconds
 	if show() != want {
 		t.Fatalf("config shows %q, want %q", show(), want)
@@ -371,8 +371,8 @@ func TestClose(t *testing.T) {
 			t.Errorf("%s, closed at %v", printStat(st), out.Zxid)
 		}
 		for _, n := range w.nodes.live() {
-			if n.owner == a {
-				t.Errorf("%s outlives its session", n.Path)
+			if n.extra().owner == a {
+				t.Errorf("%s outlives its session", n.Path())
 			}
 		}
 		if code := w.code(a, OpCreate("/late", nil, Ephemeral)); code != ErrSessionExpired { // CG-11
@@ -561,7 +561,7 @@ func TestAuth(t *testing.T) {
 		t.Fatalf("%v", got)
 	}
 	w.must(t, id, OpCreate("/a", nil, Persistent).WithACL(CreatorACL()...))
-	if got := w.nodes.get("/a").ACL.Entries(); len(got) != 2 || got[0] != (ACL{PermAll, SchemeDigest, "u:p"}) || got[1].ID != "v:q" { // DM-104
+	if got := w.nodes.get("/a").ACL().Entries(); len(got) != 2 || got[0] != (ACL{PermAll, SchemeDigest, "u:p"}) || got[1].ID != "v:q" { // DM-104
 		t.Errorf("%v", got)
 	}
 	if code := w.code(w.open(), OpSet("/a", nil, AnyVersion)); code != ErrNoAuth {

@@ -32,7 +32,7 @@ func TestLongACLInLog(t *testing.T) {
 		id := w.open(Identity{SchemeSASL, "user-14"})
 		all, want := list(25_000)
 		w.must(t, id, OpCreate("/a", nil, Persistent).WithACL(all...))
-		if got := w.nodes.get("/a").ACL.entries; !reflect.DeepEqual(got, want) || len(want) == len(all) {
+		if got := w.nodes.get("/a").ACL().entries; !reflect.DeepEqual(got, want) || len(want) == len(all) {
 			t.Errorf("format %d: %d entries, want %d", format, len(got), len(want))
 		}
 		if code := w.code(id, OpCheck("/a", AnyVersion)); code != 0 {

@@ -57,7 +57,7 @@ func TestTrailInOrder(t *testing.T) {
 	var all Trail
 	Descendants(w.nodes.get("/t"), func(n *Znode) bool {
 		znodes++
-		all.Follow(n.Path, func(string) bool { asked++; return false })
+		all.Follow(n.Path(), func(string) bool { asked++; return false })
 		return true
 	})
 	if znodes < 4000 || asked > 2*znodes {

@@ -3,85 +3,18 @@
 package state
 
 import (
-	"hash/crc32"
-	"math/bits"
-	"unsafe"
+	"hash/maphash"
 
 	"github.com/google/btree"
 )
 
-type nodeKind uint8
-
-const (
-	nodePersistent nodeKind = iota
-	nodeEphemeral
-	nodeContainer
-	nodeTTL
-	// nodeParent is an implicit parent, from format 2 on. It behaves like a
-	// container until it is written to.
-	nodeParent
-)
-
-// Znode is one node of the tree. Its path never changes; everything else is content.
-type Znode struct {
-	Path string
-	Content
-}
-
-// Content is what a znode holds. A change under an open view keeps the old
-// content in older. The fields that a tree deletion reads come first, so that
-// they share cache lines.
-type Content struct {
-	Data                string
-	ACL                 *AccessList           // nil: the open ACL
-	children            *btree.BTreeG[*Znode] // by name; nil: none
-	sum                 uint64                // its part in the tree's digest
-	kind                nodeKind
-	deleted             bool // and perhaps still in the index
-	Null                bool
-	dataSum             uint32                // of Data; cached, so a child's change need not rehash it
-	sequence            *btree.BTreeG[*Znode] // sequential children by number; not for views
-	older               *Content              // the previous content, for views
-	since               uint64                // the epoch in which this content was begun
-	Czxid, Mzxid, Pzxid Zxid
-	ctime, mtime        int64
-	creates             int64     // of children, ever: sequence numbers come from it (DM-25)
-	owner               SessionID // of an ephemeral
-	ttl                 int64     // milliseconds
-	Version, aversion   int32
-}
-
-// write replaces the data.
-func (c *Content) write(data string, null bool) {
-	c.Data, c.Null, c.dataSum = data, null, checksum(data)
-}
-
-// NumChildren counts them.
-func (c *Content) NumChildren() int {
-	if c.children == nil {
-		return 0
-	}
-	return c.children.Len()
-}
-
-// Stat shows a content as clients see it. cversion counts creates plus deletes
-// (DM-30); the owner of a container or TTL znode is not shown (DM-18).
-func (c *Content) Stat() Stat {
-	n := c.NumChildren()
-	return Stat{
-		Czxid: c.Czxid, Mzxid: c.Mzxid, Pzxid: c.Pzxid, Ctime: c.ctime, Mtime: c.mtime,
-		Version: c.Version, Cversion: int32(2*c.creates - int64(n)), Aversion: c.aversion,
-		Owner: c.owner, DataLength: len(c.Data), NumChildren: n,
-	}
-}
-
-func lessNode(a, b *Znode) bool { return a.Path < b.Path }
+func lessNode(a, b *Znode) bool { return a.Path() < b.Path() }
 
 // lessSequence orders contenders whose names start with something random.
 func lessSequence(a, b *Znode) bool {
-	i, _ := Sequence(a.Path)
-	j, _ := Sequence(b.Path)
-	return i < j || i == j && a.Path < b.Path
+	i, _ := Sequence(a.Path())
+	j, _ := Sequence(b.Path())
+	return i < j || i == j && a.Path() < b.Path()
 }
 
 // tree holds the znodes. It is changed in place, by one writer.
@@ -101,7 +34,7 @@ type tree struct {
 	bytes      int64 // of paths and data (DM-123)
 	aclBytes   int64 // of the ACLs of all znodes, each counted by itself
 	ephemerals int
-	sum        uint64 // of all znodes' sums: the digest, whatever the order of changes
+	sum        uint64 // of all znodes' hashes: the digest, whatever the order of changes
 
 	// droppedACLs is the memory of the lists that lost their last znode since
 	// the last edit. Edits may still refer to them.
@@ -126,10 +59,10 @@ const (
 	statsName     = "zookeeper_stats"
 )
 
-func emptyTree(size int) *tree {
+func emptyTree() *tree {
 	free := btree.NewFreeListG[*Znode](1024)
 	return &tree{
-		nodes:    index{all: make(map[string]*Znode, size)},
+		nodes:    index{seed: maphash.MakeSeed()},
 		free:     free,
 		owned:    map[SessionID]*btree.BTreeG[*Znode]{},
 		reapable: btree.NewWithFreeListG(btreeDegree, lessNode, free),
@@ -139,112 +72,76 @@ func emptyTree(size int) *tree {
 	}
 }
 
-// makeRoom makes the map large enough for that many znodes.
-func (t *tree) makeRoom(size int) {
-	t.nodes = index{all: make(map[string]*Znode, size)}
-	t.nodes.put(t.root)
-	Descendants(t.root, func(n *Znode) bool {
-		t.nodes.put(n)
-		return true
-	})
-}
-
 // newTree returns the tree every ensemble starts with (DM-12 to DM-14).
 func newTree() *tree {
-	t := emptyTree(0)
+	t := emptyTree()
 	for _, p := range [...]string{"/", zookeeperPath, QuotaPath, ConfigPath} {
-		n := &Znode{Path: p}
+		n := Named(p)
 		if p == ConfigPath {
-			n.ACL = t.shareACL([]ACL{{PermRead, SchemeWorld, "anyone"}})
-			n.aversion = -1
+			n.more = &extras{acl: t.shareACL([]ACL{{PermRead, SchemeWorld, "anyone"}}), aversion: -1}
 		}
 		t.link(n, t.nodes.get(ParentPath(p)))
-		t.updateSum(n)
 	}
-	t.updateSums()
+	t.sum = sumOf(t.root)
 	return t
 }
 
-// link inserts n below its parent p, and into the indexes. The caller must call
-// updateSum.
+// link inserts n below its parent p, and into the indexes. It leaves the digest
+// to the caller.
 func (t *tree) link(n, p *Znode) {
-	n.since, n.dataSum = t.vers.epoch, checksum(n.Data)
+	t.vers.lastCzxid = max(t.vers.lastCzxid, n.Czxid)
 	t.nodes.put(n)
-	t.bytes += int64(len(n.Path) + len(n.Data))
-	t.aclBytes += n.ACL.size()
-	if n.Path == "/" {
+	t.bytes += n.bytes()
+	t.aclBytes += n.ACL().size()
+	if n.Path() == "/" {
 		t.root = n
 	} else {
-		if p.children == nil {
-			p.children = btree.NewWithFreeListG(btreeDegree, lessNode, t.free)
+		dir := p.ownExtra()
+		if dir.children == nil {
+			dir.children = btree.NewWithFreeListG(btreeDegree, lessNode, t.free)
 		}
-		p.children.ReplaceOrInsert(n)
-		if _, ok := Sequence(n.Path); ok {
-			if p.sequence == nil {
-				p.sequence = btree.NewWithFreeListG(btreeDegree, lessSequence, t.free)
+		dir.children.ReplaceOrInsert(n)
+		if _, ok := Sequence(n.Path()); ok {
+			if dir.sequence == nil {
+				dir.sequence = btree.NewWithFreeListG(btreeDegree, lessSequence, t.free)
 			}
-			p.sequence.ReplaceOrInsert(n)
+			dir.sequence.ReplaceOrInsert(n)
 		}
 	}
 	switch n.kind {
 	case nodeEphemeral:
-		set := t.owned[n.owner]
+		set := t.owned[n.extra().owner]
 		if set == nil {
 			set = btree.NewWithFreeListG(btreeDegree, lessNode, t.free)
-			t.owned[n.owner] = set
+			t.owned[n.extra().owner] = set
 		}
 		set.ReplaceOrInsert(n)
 		t.ephemerals++
 	case nodeContainer, nodeTTL, nodeParent:
 		t.reapable.ReplaceOrInsert(n)
 	}
-	if root, ok := quotaRoot(n.Path, LimitsName); ok {
+	if root, ok := quotaRoot(n.Path(), LimitsName); ok {
 		t.setQuota(root, true)
 	}
 }
 
-// updateSum brings n's part of the digest up to date after a change.
-func (t *tree) updateSum(n *Znode) {
-	t.sum -= n.sum
-	n.sum = n.Content.hash(n.Path)
-	t.sum += n.sum
+// update runs change, which changes n's content. It keeps the old content for
+// open views, and the digest up to date.
+func (t *tree) update(n *Znode, change func()) {
+	t.vers.keep(n)
+	t.sum -= n.hash()
+	change()
+	t.sum += n.hash()
 }
 
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-// hash covers everything that is replicated. Children are covered by their own
-// hashes and the count.
-func (c *Content) hash(path string) uint64 {
-	h := uint64(checksum(path))<<32 | uint64(c.dataSum)
-	var acl uint64
-	if c.ACL != nil {
-		acl = uint64(c.ACL.sum) + 1
-	}
-	flags := uint64(c.kind) << 1
-	if c.Null {
-		flags |= 1
-	}
-	for _, v := range [...]uint64{
-		uint64(len(path)), uint64(len(c.Data)), uint64(c.Czxid), uint64(c.Mzxid), uint64(c.Pzxid),
-		uint64(c.ctime), uint64(c.mtime), uint64(c.creates), uint64(c.NumChildren()), uint64(c.owner), uint64(c.ttl),
-		uint64(uint32(c.Version)), uint64(uint32(c.aversion)), flags, acl,
-	} {
-		h = mix(h ^ v)
-	}
-	return h
-}
-
-// checksum reads s where it lies: values can be large.
-func checksum(s string) uint32 {
-	return crc32.Checksum(unsafe.Slice(unsafe.StringData(s), len(s)), castagnoli)
-}
-
-// mix spreads x over all 64 bits (the finisher of splitmix64).
-func mix(x uint64) uint64 {
-	x += 0x9e3779b97f4a7c15
-	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
-	x = (x ^ x>>27) * 0x94d049bb133111eb
-	return bits.RotateLeft64(x^x>>31, 17)
+// sumOf adds up the hashes of n and its descendants.
+func sumOf(n *Znode) uint64 {
+	sum := n.hash()
+	Descendants(n, func(below *Znode) bool {
+		sum += below.hash()
+		return true
+	})
+	return sum
 }
 
 func isOpenACL(list []ACL) bool {
@@ -260,7 +157,7 @@ func (t *tree) shareACL(list []ACL) *AccessList {
 	l := t.acls[key]
 	if l == nil {
 		l = newACLList(list)
-		l.key, l.sum = key, checksum(key)
+		l.key, l.sum, l.alone.acl = key, checksum(key), l
 		t.acls[key] = l
 	}
 	l.refs++
@@ -286,33 +183,33 @@ func nextVersion(v int32) int32 {
 }
 
 // create adds n below its parent p, which has no child of that name. It sets
-// n's zxids and times, but not its sum: that is computed once a child has
-// followed, or by the caller.
+// n's zxids and times.
 func (t *tree) create(n, p *Znode, zxid Zxid, now int64) {
-	n.Czxid, n.Mzxid, n.Pzxid = zxid, zxid, zxid
+	n.Czxid, n.Mzxid = zxid, zxid
 	n.ctime, n.mtime = now, now
-	t.beforeChange(p)
-	p.creates++
-	p.Pzxid = max(p.Pzxid, zxid)
-	t.link(n, p)
-	t.updateSum(p)
-	t.account(n.Path, 1, int64(len(n.Data)))
-	if root, ok := quotaRoot(n.Path, statsName); ok {
+	t.sum += n.hash()
+	t.update(p, func() {
+		p.ownExtra().creates++
+		p.childrenChanged(zxid)
+		t.link(n, p)
+	})
+	t.account(n.Path(), 1, int64(len(n.Data())))
+	if root, ok := quotaRoot(n.Path(), statsName); ok {
 		t.recount(n, root)
 	}
 }
 
 // set replaces data; unchanged bytes are a change too (DM-34).
 func (t *tree) set(n *Znode, data string, null bool, zxid Zxid, now int64) {
-	diff := int64(len(data) - len(n.Data))
-	t.beforeChange(n)
-	t.makePersistent(n)
+	diff := int64(len(data) - len(n.Data()))
 	t.bytes += diff
-	n.write(data, null)
-	n.Version = nextVersion(n.Version)
-	n.Mzxid, n.mtime = zxid, now
-	t.updateSum(n)
-	t.account(n.Path, 0, diff)
+	t.update(n, func() {
+		t.makePersistent(n)
+		n.write(data, null)
+		n.Version = nextVersion(n.Version)
+		n.Mzxid, n.mtime = zxid, now
+	})
+	t.account(n.Path(), 0, diff)
 }
 
 // makePersistent turns an implicit parent that is written to into a persistent
@@ -324,109 +221,103 @@ func (t *tree) makePersistent(n *Znode) {
 	}
 }
 
-// written reports whether the znode was written to after its creation.
-func (c *Content) written() bool { return c.Version != 0 || c.aversion != 0 }
-
 // markImplicitParents upgrades the tree to formatParents. Earlier formats do
 // not record how a container was created. One that may have been an implicit
 // parent becomes one, and becomes persistent if it was written to.
 func (t *tree) markImplicitParents() {
 	var parents []*Znode
 	t.reapable.Ascend(func(n *Znode) bool {
-		if n.kind == nodeContainer && (n.written() || n.Data == "" && !n.Null) {
+		if n.kind == nodeContainer && (n.written() || n.Data() == "" && !n.Null) {
 			parents = append(parents, n)
 		}
 		return true
 	})
 	for _, n := range parents {
-		t.beforeChange(n)
-		n.kind = nodeParent
-		if n.written() {
-			t.makePersistent(n)
-		}
-		t.updateSum(n)
+		t.update(n, func() {
+			n.kind = nodeParent
+			if n.written() {
+				t.makePersistent(n)
+			}
+		})
 	}
 }
 
 // setACL changes the list and its version, nothing else (DM-32).
 func (t *tree) setACL(n *Znode, acl []ACL) {
-	t.beforeChange(n)
-	t.makePersistent(n)
-	t.aclBytes -= n.ACL.size()
-	t.dropACL(n.ACL)
-	n.ACL = t.shareACL(acl)
-	t.aclBytes += n.ACL.size()
-	n.aversion = nextVersion(n.aversion)
-	t.updateSum(n)
+	t.update(n, func() {
+		t.makePersistent(n)
+		x := n.ownExtra()
+		t.aclBytes -= x.acl.size()
+		t.dropACL(x.acl)
+		x.acl = t.shareACL(acl)
+		t.aclBytes += x.acl.size()
+		x.aversion = nextVersion(x.aversion)
+	})
 }
 
 // remove takes a znode away. What was below it is unlinked already.
 func (t *tree) remove(n *Znode, zxid Zxid) {
-	p := t.nodes.get(ParentPath(n.Path))
-	t.beforeChange(p)
-	if _, ok := p.children.Delete(n); !ok {
-		panic("zk: " + n.Path + " is not among its parent's children")
-	}
-	if p.children.Len() == 0 {
-		p.children, p.sequence = nil, nil
-	} else if p.sequence != nil {
-		p.sequence.Delete(n)
-	}
-	p.Pzxid = max(p.Pzxid, zxid)
-	t.updateSum(p)
+	p := t.nodes.get(ParentPath(n.Path()))
+	t.update(p, func() {
+		dir := p.ownExtra()
+		if _, ok := dir.children.Delete(n); !ok {
+			panic("zk: " + n.Path() + " is not among its parent's children")
+		}
+		if dir.children.Len() == 0 {
+			dir.children, dir.sequence = nil, nil
+		} else if dir.sequence != nil {
+			dir.sequence.Delete(n)
+		}
+		p.childrenChanged(zxid)
+	})
 	t.dropQuota(n)
 	t.unlink(n)
-	t.nodes.sweep(1)
-	t.account(n.Path, -1, -int64(len(n.Data)))
+	t.account(n.Path(), -1, -int64(len(n.Data())))
 }
 
 // unlink takes a znode out of everything but its parent's children and what quotas know of it.
 func (t *tree) unlink(n *Znode) {
-	t.nodes.mark(n)
-	t.bytes -= int64(len(n.Path) + len(n.Data))
-	t.aclBytes -= n.ACL.size()
-	t.sum -= n.sum
+	t.nodes.remove(n)
+	t.bytes -= n.bytes()
+	t.aclBytes -= n.ACL().size()
+	t.sum -= n.hash()
 	switch n.kind {
 	case nodeEphemeral:
-		set := t.owned[n.owner]
+		set := t.owned[n.extra().owner]
 		set.Delete(n)
 		if set.Len() == 0 {
-			delete(t.owned, n.owner)
+			delete(t.owned, n.extra().owner)
 		}
 		t.ephemerals--
 	case nodeContainer, nodeTTL, nodeParent:
 		t.reapable.Delete(n)
 	}
-	t.dropACL(n.ACL)
+	t.dropACL(n.ACL())
 	t.vers.deleted(n)
 }
 
 // ChildrenAfter calls fn for the children of c in order, those after name only,
 // until fn returns false.
 func ChildrenAfter(c *Content, dir, name string, fn func(*Znode) bool) {
-	if c.children == nil {
+	if c.children() == nil {
 		return
 	}
 	if name == "" {
-		c.children.Ascend(fn)
+		c.children().Ascend(fn)
 		return
 	}
-	pivot := &Znode{Path: joinPath(dir, name)}
-	c.children.AscendGreaterOrEqual(pivot, func(n *Znode) bool { return n.Path == pivot.Path || fn(n) })
+	pivot := Named(joinPath(dir, name))
+	c.children().AscendGreaterOrEqual(pivot, func(n *Znode) bool { return n.Path() == pivot.Path() || fn(n) })
 }
-
-// Detached returns a copy of c's current children that can be listed without
-// the tree's lock. Calls for the same znode must not run concurrently.
-func (c *Content) Detached() *Content { return &Content{children: c.children.Clone()} }
 
 // ChildBefore returns the child of c that precedes name.
 func ChildBefore(c *Content, dir, name string) (found *Znode) {
-	if c.children == nil {
+	if c.children() == nil {
 		return nil
 	}
-	pivot := &Znode{Path: joinPath(dir, name)}
-	c.children.DescendLessOrEqual(pivot, func(n *Znode) bool {
-		if n.Path == pivot.Path {
+	pivot := Named(joinPath(dir, name))
+	c.children().DescendLessOrEqual(pivot, func(n *Znode) bool {
+		if n.Path() == pivot.Path() {
 			return true
 		}
 		found = n
@@ -437,12 +328,12 @@ func ChildBefore(c *Content, dir, name string) (found *Znode) {
 
 // Precedes returns the nearest sibling before n in sequence order whose name matches.
 func (t *tree) Precedes(n *Znode, match func(name string) bool) (found *Znode) {
-	p := t.nodes.get(ParentPath(n.Path))
-	if p.sequence == nil {
+	p := t.nodes.get(ParentPath(n.Path()))
+	if p.extra().sequence == nil {
 		return nil
 	}
-	p.sequence.DescendLessOrEqual(n, func(o *Znode) bool {
-		if o != n && match(BaseName(o.Path)) {
+	p.extra().sequence.DescendLessOrEqual(n, func(o *Znode) bool {
+		if o != n && match(BaseName(o.Path())) {
 			found = o
 		}
 		return found == nil
@@ -454,8 +345,8 @@ func (t *tree) Precedes(n *Znode, match func(name string) bool) (found *Znode) {
 // each directory in order, until fn returns false.
 func Descendants(n *Znode, fn func(*Znode) bool) (ok bool) {
 	ok = true
-	if n.children != nil {
-		n.children.Ascend(func(c *Znode) bool {
+	if n.children() != nil {
+		n.children().Ascend(func(c *Znode) bool {
 			ok = Descendants(c, fn) && fn(c)
 			return ok
 		})

@@ -34,16 +34,16 @@ func invariants(s *State) error {
 	quotas := map[string]bool{}
 	refs := map[*AccessList]int{}
 	for path, n := range s.nodes.live() {
-		if n.Path != path || BadPath(path) != "" {
-			return fmt.Errorf("%q is kept as %q", n.Path, path)
+		if n.Path() != path || BadPath(path) != "" {
+			return fmt.Errorf("%q is kept as %q", n.Path(), path)
 		}
-		bytes += int64(len(path) + len(n.Data))
-		if h := n.Content.hash(path); n.sum != h || n.dataSum != checksum(n.Data) {
-			return fmt.Errorf("%s: sum %x, hash %x", path, n.sum, h)
+		bytes += int64(len(path) + len(n.Data()))
+		if x := n.extra(); x.dataSum != checksum(x.data) || n.inline > 0 && (x.data != "" || len(n.text) > maxText) {
+			return fmt.Errorf("%s: %d bytes in the text, and %d apart with sum %x", path, n.inline, len(x.data), x.dataSum)
 		}
-		sum += n.sum
-		if n.Null && n.Data != "" {
-			return fmt.Errorf("%s: null data of %d bytes", path, len(n.Data))
+		sum += n.hash()
+		if n.Null && n.Data() != "" {
+			return fmt.Errorf("%s: null data of %d bytes", path, len(n.Data()))
 		}
 		if path != "/" {
 			p := s.nodes.get(ParentPath(path))
@@ -53,23 +53,23 @@ func invariants(s *State) error {
 			if p.kind == nodeEphemeral {
 				return fmt.Errorf("%s: the parent is ephemeral", path)
 			}
-			children[p.Path] = append(children[p.Path], path)
+			children[p.Path()] = append(children[p.Path()], path)
 		}
-		if n.Mzxid < n.Czxid || n.Pzxid < n.Czxid || max(n.Mzxid, n.Pzxid) > s.Zxid {
+		if n.Mzxid < n.Czxid || n.Pzxid() < n.Czxid || max(n.Mzxid, n.Pzxid()) > s.Zxid {
 			return fmt.Errorf("%s: %s, state at %d", path, printStat(n.Stat()), s.Zxid)
 		}
 		if n.ctime > n.mtime || n.mtime > s.Now {
 			return fmt.Errorf("%s: times %d and %d, now %d", path, n.ctime, n.mtime, s.Now)
 		}
-		if (n.kind == nodeEphemeral) != (n.owner != 0) || (n.kind == nodeTTL) != (n.ttl != 0) {
-			return fmt.Errorf("%s: kind %d, owner %v, ttl %d", path, n.kind, n.owner, n.ttl)
+		if (n.kind == nodeEphemeral) != (n.extra().owner != 0) || (n.kind == nodeTTL) != (n.extra().ttl != 0) {
+			return fmt.Errorf("%s: kind %d, owner %v, ttl %d", path, n.kind, n.extra().owner, n.extra().ttl)
 		}
 		switch n.kind {
 		case nodeEphemeral:
-			if s.Session(n.owner) == nil {
+			if s.Session(n.extra().owner) == nil {
 				return fmt.Errorf("%s outlives its session", path)
 			}
-			owned[n.owner] = append(owned[n.owner], path)
+			owned[n.extra().owner] = append(owned[n.extra().owner], path)
 			ephemerals++
 		case nodeContainer, nodeTTL, nodeParent:
 			reapable = append(reapable, path)
@@ -77,23 +77,20 @@ func invariants(s *State) error {
 		if strings.HasPrefix(path, "/zookeeper/quota/") && strings.HasSuffix(path, "/zookeeper_limits") && path != "/zookeeper/quota/zookeeper_limits" {
 			quotas[strings.TrimSuffix(strings.TrimPrefix(path, "/zookeeper/quota"), "/zookeeper_limits")] = true
 		}
-		if n.ACL != nil {
-			refs[n.ACL]++
-			if s.acls[n.ACL.key] != n.ACL || n.ACL.key != string(AppendACL(nil, n.ACL.entries)) {
-				return fmt.Errorf("%s: list %v is not shared", path, n.ACL.entries)
+		if n.ACL() != nil {
+			refs[n.ACL()]++
+			if s.acls[n.ACL().key] != n.ACL() || n.ACL().key != string(AppendACL(nil, n.ACL().entries)) {
+				return fmt.Errorf("%s: list %v is not shared", path, n.ACL().entries)
 			}
-			if slices.Equal(n.ACL.entries, OpenACL()) {
+			if slices.Equal(n.ACL().entries, OpenACL()) {
 				return fmt.Errorf("%s: the open ACL is stored", path)
 			}
-		}
-		if n.since > s.vers.epoch {
-			return fmt.Errorf("%s: begun in epoch %d, now %d", path, n.since, s.vers.epoch)
 		}
 	}
 	for path, n := range s.nodes.live() {
 		names := children[path]
 		slices.Sort(names)
-		if got := inOrder(n.children); !slices.Equal(got, names) {
+		if got := inOrder(n.children()); !slices.Equal(got, names) {
 			return fmt.Errorf("%s: children %q, want %q", path, got, names)
 		}
 		var numbered []string
@@ -113,7 +110,7 @@ func invariants(s *State) error {
 			}
 			return strings.Compare(a, b)
 		})
-		if got := inOrder(n.sequence); !slices.Equal(got, numbered) {
+		if got := inOrder(n.extra().sequence); !slices.Equal(got, numbered) {
 			return fmt.Errorf("%s: sequence %q, want %q", path, got, numbered)
 		}
 		builtin := 0
@@ -122,11 +119,11 @@ func invariants(s *State) error {
 		} else if path == zookeeperPath {
 			builtin = 2
 		}
-		if n.creates < int64(len(names)-builtin) {
-			return fmt.Errorf("%s: %d created, %d there", path, n.creates, len(names))
+		if n.extra().creates < int64(len(names)-builtin) {
+			return fmt.Errorf("%s: %d created, %d there", path, n.extra().creates, len(names))
 		}
-		if st := n.Stat(); st.NumChildren != len(names) || st.Cversion != int32(2*n.creates-int64(len(names))) || st.DataLength != len(n.Data) {
-			return fmt.Errorf("%s: %s, %d created, %d there", path, printStat(st), n.creates, len(names))
+		if st := n.Stat(); st.NumChildren != len(names) || st.Cversion != int32(2*n.extra().creates-int64(len(names))) || st.DataLength != len(n.Data()) {
+			return fmt.Errorf("%s: %s, %d created, %d there", path, printStat(st), n.extra().creates, len(names))
 		}
 	}
 	if s.bytes != bytes || s.sum != sum || s.ephemerals != ephemerals {
@@ -151,7 +148,13 @@ func invariants(s *State) error {
 	if len(s.acls) != len(refs) {
 		return fmt.Errorf("%d lists are shared, %d are in use", len(s.acls), len(refs))
 	}
+	if *noExtras != (extras{}) {
+		return fmt.Errorf("the zero extras are %+v", *noExtras)
+	}
 	for l, n := range refs {
+		if l.alone != (extras{acl: l}) {
+			return fmt.Errorf("list %v: its shared extras are %+v", l.entries, l.alone)
+		}
 		if l.refs != n {
 			return fmt.Errorf("list %v: %d references, want %d", l.entries, l.refs, n)
 		}
@@ -167,7 +170,7 @@ func invariants(s *State) error {
 func inOrder(b *btree.BTreeG[*Znode]) (paths []string) {
 	if b != nil {
 		b.Ascend(func(n *Znode) bool {
-			paths = append(paths, n.Path)
+			paths = append(paths, n.Path())
 			return true
 		})
 	}
@@ -204,18 +207,16 @@ func TestNextVersion(t *testing.T) {
 	id := w.open()
 	w.must(t, id, OpCreate("/a", nil, Persistent))
 	n := w.nodes.get("/a")
-	n.Version, n.aversion = -2, -2
-	w.updateSum(n)
+	w.update(n, func() { n.Version, n.ownExtra().aversion = -2, -2 })
 	w.must(t, id, OpSet("/a", nil, -2), OpSet("/a", nil, 0), Op{Kind: SetACL, Path: "/a", ACL: OpenACL(), Version: -2})
-	if n.Version != 1 || n.aversion != 0 {
-		t.Errorf("version %d, aversion %d", n.Version, n.aversion)
+	if n.Version != 1 || n.extra().aversion != 0 {
+		t.Errorf("version %d, aversion %d", n.Version, n.extra().aversion)
 	}
-	n.Version = math.MaxInt32
-	w.updateSum(n)
+	w.update(n, func() { n.Version = math.MaxInt32 })
 	w.must(t, id, OpSet("/a", []byte("x"), math.MaxInt32)) // PEER-53: it is not frozen there
 	w.must(t, id, OpSet("/a", []byte("y"), math.MinInt32))
-	if n.Version != math.MinInt32+1 || n.Data != "y" {
-		t.Errorf("version %d, data %q", n.Version, n.Data)
+	if n.Version != math.MinInt32+1 || n.Data() != "y" {
+		t.Errorf("version %d, data %q", n.Version, n.Data())
 	}
 }
 
@@ -231,8 +232,7 @@ func TestCounterNeverWraps(t *testing.T) {
 	}{
 		{math.MaxInt32, "/q/n2147483647"}, {math.MaxInt32 + 1, "/q/n2147483648"}, {9_999_999_999, "/q/n9999999999"}, {10_000_000_000, "/q/n10000000000"},
 	} {
-		n.creates = c.creates
-		w.updateSum(n)
+		w.update(n, func() { n.ownExtra().creates = c.creates })
 		out := w.must(t, id, OpCreate("/q/n", nil, Sequential))
 		if got := out.Steps[0].Path; got != c.name {
 			t.Errorf("counter %d: %s, want %s", c.creates, got, c.name)
@@ -240,13 +240,13 @@ func TestCounterNeverWraps(t *testing.T) {
 		if seq, ok := Sequence(out.Steps[0].Path); !ok || seq != c.creates {
 			t.Errorf("%s is read as %d, %v", c.name, seq, ok)
 		}
-		if got, want := n.Stat().Cversion, int32(2*n.creates-int64(n.NumChildren())); got != want {
+		if got, want := n.Stat().Cversion, int32(2*n.extra().creates-int64(n.NumChildren())); got != want {
 			t.Errorf("cversion %d, want %d", got, want)
 		}
 	}
 	last := ""
-	n.sequence.Ascend(func(n *Znode) bool {
-		last = n.Path
+	n.extra().sequence.Ascend(func(n *Znode) bool {
+		last = n.Path()
 		return true
 	})
 	if last != "/q/n10000000000" {
@@ -291,7 +291,7 @@ func TestChildIndex(t *testing.T) {
 			}
 			var got []string
 			ChildrenAfter(c, dir, pivot, func(n *Znode) bool {
-				got = append(got, BaseName(n.Path))
+				got = append(got, BaseName(n.Path()))
 				return len(got) < 5
 			})
 			if want := after[:min(5, len(after))]; !slices.Equal(got, want) {
@@ -301,13 +301,13 @@ func TestChildIndex(t *testing.T) {
 			if i > 0 {
 				before = names[i-1]
 			}
-			if n := ChildBefore(c, dir, pivot); (n == nil) != (before == "") || n != nil && BaseName(n.Path) != before {
+			if n := ChildBefore(c, dir, pivot); (n == nil) != (before == "") || n != nil && BaseName(n.Path()) != before {
 				t.Fatalf("%s before %q: %v, want %q", dir, pivot, n, before)
 			}
 		}
 		var all []string
 		ChildrenAfter(c, dir, "", func(n *Znode) bool {
-			all = append(all, BaseName(n.Path))
+			all = append(all, BaseName(n.Path()))
 			return true
 		})
 		if !slices.Equal(all, names) {
@@ -340,7 +340,7 @@ func TestPrecedes(t *testing.T) {
 			}
 		}
 		got := w.Precedes(w.nodes.get(p), func(name string) bool { return strings.Contains(name, "write-") })
-		if (got == nil) != (want == "") || got != nil && got.Path != want {
+		if (got == nil) != (want == "") || got != nil && got.Path() != want {
 			t.Errorf("before %s: %v, want %q", p, got, want)
 		}
 	}
@@ -355,18 +355,18 @@ func TestDigest(t *testing.T) {
 		w := newWorld()
 		id := w.open()
 		w.must(t, id, OpCreate("/a", []byte("x"), Persistent))
-		mutate(w.nodes.get("/a"))
-		w.updateSum(w.nodes.get("/a"))
+		n := w.nodes.get("/a")
+		w.update(n, func() { mutate(n) })
 		return w.sum
 	}
 	base := build(func(*Znode) {})
 	for name, f := range map[string]func(*Znode){
 		"data": func(n *Znode) { n.write("y", false) }, "czxid": func(n *Znode) { n.Czxid++ }, "mzxid": func(n *Znode) { n.Mzxid++ },
-		"pzxid": func(n *Znode) { n.Pzxid++ }, "ctime": func(n *Znode) { n.ctime++ }, "mtime": func(n *Znode) { n.mtime++ },
-		"creates": func(n *Znode) { n.creates++ }, "owner": func(n *Znode) { n.owner++ }, "ttl": func(n *Znode) { n.ttl++ },
-		"version": func(n *Znode) { n.Version++ }, "aversion": func(n *Znode) { n.aversion++ }, "kind": func(n *Znode) { n.kind++ },
+		"pzxid": func(n *Znode) { n.ownExtra().pzxid++ }, "ctime": func(n *Znode) { n.ctime++ }, "mtime": func(n *Znode) { n.mtime++ },
+		"creates": func(n *Znode) { n.ownExtra().creates++ }, "owner": func(n *Znode) { n.ownExtra().owner++ }, "ttl": func(n *Znode) { n.ownExtra().ttl++ },
+		"version": func(n *Znode) { n.Version++ }, "aversion": func(n *Znode) { n.ownExtra().aversion++ }, "kind": func(n *Znode) { n.kind++ },
 		"null": func(n *Znode) { n.write("", true) }, "empty": func(n *Znode) { n.write("", false) },
-		"acl": func(n *Znode) { n.ACL = &AccessList{entries: ReadACL(), sum: 1} },
+		"acl": func(n *Znode) { n.ownExtra().acl = &AccessList{entries: ReadACL(), sum: 1} },
 	} {
 		if build(f) == base {
 			t.Errorf("%s is not in the digest", name)
@@ -449,7 +449,7 @@ func BenchmarkMillion(b *testing.B) {
 	}
 	b.Run("get", func(b *testing.B) {
 		for b.Loop() {
-			if w.nodes.get(path()) == nil {
+			if n := w.nodes.get(path()); n.Data()[0] == 0 || n.Stat().DataLength == 0 {
 				b.Fatal("missing")
 			}
 		}
@@ -469,9 +469,9 @@ func BenchmarkMillion(b *testing.B) {
 	b.Run("list1000", func(b *testing.B) {
 		for b.Loop() {
 			count := 0
-			ChildrenAfter(&w.nodes.get(fmt.Sprintf("/d%d", rnd.IntN(n/1000))).Content, "", "", func(*Znode) bool {
+			ChildrenAfter(&w.nodes.get(fmt.Sprintf("/d%d", rnd.IntN(n/1000))).Content, "", "", func(n *Znode) bool {
 				count++
-				return true
+				return BaseName(n.Path()) != ""
 			})
 			if count < 1000 {
 				b.Fatal(count)

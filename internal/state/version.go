@@ -2,87 +2,113 @@
 
 package state
 
+import "slices"
+
 // Old contents of znodes are kept while a view that needs them is open, and
-// only then. Opening a view raises the epoch; a znode's content remembers the
-// epoch in which it was begun; the first change in a later epoch sets the old
-// content aside. A deleted znode stays reachable through its parent's kept
-// children.
+// only then. Opening a view raises the epoch, and a znode's first change in a
+// later epoch sets its old content aside. A deleted znode stays reachable
+// through its parent's kept children.
 
 // keptOverhead is what one kept content costs beside its data.
 const keptOverhead = 256
 
-// View is a snapshot of a tree: it shows the contents begun in its epoch or
-// before.
+// View is a snapshot of a tree: it shows the contents at the end of its epoch.
 type View struct {
-	tree    *tree
-	epoch   uint64
-	Zxid    Zxid
-	now     int64
-	pinned  bool // never expires: a snapshot must come to its end
-	Expired bool
-	closed  bool
-	kept    []kept // contents of which this is the newest open view that needs them
-	bytes   int64
+	tree      *tree
+	epoch     uint64
+	lastCzxid Zxid // no znode in the view has a higher one
+	Zxid      Zxid
+	now       int64
+	pinned    bool // never expires: a snapshot must come to its end
+	Expired   bool
+	closed    bool
+	kept      []kept // contents of which this is the newest open view that needs them
+	bytes     int64
 }
 
 type kept struct {
 	node *Znode
-	old  *Content
+	old  *oldContent // nil stands for the znode itself, which was deleted
+}
+
+func (k kept) bytes() int64 {
+	if k.old == nil {
+		return keptOverhead + k.node.bytes()
+	}
+	return keptOverhead + k.old.bytes()
+}
+
+type oldContent struct {
+	Content
+	until uint64 // the epoch in which it was replaced
+	older *oldContent
 }
 
 // versions is the part of a tree that knows its views.
 type versions struct {
-	epoch uint64  // of changes made now
-	open  []*View // oldest first
-	dying []*View // expired, some contents still kept
-	bytes int64   // kept for all views that may expire
-	limit int64   // of bytes
+	epoch     uint64                 // of changes made now
+	lastCzxid Zxid                   // the highest that a znode has had
+	history   map[*Znode]*oldContent // the newest first
+	open      []*View                // oldest first
+	dying     []*View                // expired, some contents still kept
+	bytes     int64                  // kept for all views that may expire
+	limit     int64                  // of bytes
 }
 
 // OpenView freezes the tree as it is now.
 func (t *tree) OpenView(zxid Zxid, now int64, pinned bool) *View {
-	v := &View{tree: t, epoch: t.vers.epoch, Zxid: zxid, now: now, pinned: pinned}
+	v := &View{tree: t, epoch: t.vers.epoch, lastCzxid: t.vers.lastCzxid, Zxid: zxid, now: now, pinned: pinned}
 	t.vers.epoch++
 	t.vers.open = append(t.vers.open, v)
 	return v
 }
 
-// beforeChange must precede every change of n's content.
-func (t *tree) beforeChange(n *Znode) {
-	vs := &t.vers
-	if n.since == vs.epoch {
+// newestWith returns the newest open view, unless n was created after it.
+func (vs *versions) newestWith(n *Znode) *View {
+	if last := len(vs.open) - 1; last >= 0 && n.Czxid <= vs.open[last].lastCzxid {
+		return vs.open[last]
+	}
+	return nil
+}
+
+// keep sets n's content aside if a view shows it.
+func (vs *versions) keep(n *Znode) {
+	v := vs.newestWith(n)
+	if v == nil {
 		return
 	}
-	if len(vs.open) > 0 {
-		if newest := vs.open[len(vs.open)-1]; n.since <= newest.epoch {
-			old := new(Content)
-			*old = n.Content
-			old.sequence = nil
-			if n.children != nil {
-				n.children = n.children.Clone()
-			}
-			n.older = old
-			newest.kept = append(newest.kept, kept{n, old})
-			vs.charge(newest, keptOverhead+int64(len(old.Data)))
-		}
+	older := vs.history[n]
+	if older != nil && older.until > v.epoch {
+		return
 	}
-	n.since = vs.epoch
+	if vs.history == nil {
+		vs.history = map[*Znode]*oldContent{}
+	}
+	old := &oldContent{n.frozen(), vs.epoch, older}
+	vs.history[n] = old
+	vs.charge(v, kept{n, old})
 }
 
-// deleted notes that n left the tree but stays in memory for the newest view.
+// deleted notes that n has left the tree, but stays in memory if a view has it.
 func (vs *versions) deleted(n *Znode) {
-	if len(vs.open) > 0 {
-		if newest := vs.open[len(vs.open)-1]; n.since <= newest.epoch {
-			vs.charge(newest, keptOverhead+int64(len(n.Path)+len(n.Data)))
-		}
+	if v := vs.newestWith(n); v != nil {
+		vs.charge(v, kept{node: n})
 	}
 }
 
-func (vs *versions) charge(v *View, bytes int64) {
+// hold makes v the view that k is kept for.
+func (vs *versions) hold(v *View, k kept) {
+	bytes := k.bytes()
+	v.kept = append(v.kept, k)
 	v.bytes += bytes
 	if !v.pinned {
 		vs.bytes += bytes
 	}
+}
+
+// charge is hold, and then ends the views that are beyond the limit.
+func (vs *versions) charge(v *View, k kept) {
+	vs.hold(v, k)
 	for vs.bytes > vs.limit {
 		oldest := vs.oldestUnpinned()
 		if oldest == nil {
@@ -147,50 +173,57 @@ func (vs *versions) drop(v *View) {
 	k := v.kept[len(v.kept)-1]
 	v.kept[len(v.kept)-1] = kept{}
 	v.kept = v.kept[:len(v.kept)-1]
-	for i := len(vs.open) - 1; i >= 0; i-- {
-		u := vs.open[i]
+	for _, u := range slices.Backward(vs.open) {
 		if u.epoch < v.epoch {
-			if k.old.since <= u.epoch {
-				u.kept = append(u.kept, k)
-				bytes := keptOverhead + int64(len(k.old.Data))
-				u.bytes += bytes
-				if !u.pinned {
-					vs.bytes += bytes
-				}
+			if k.node.Czxid <= u.lastCzxid && (k.old == nil || k.old.older == nil || k.old.older.until <= u.epoch) {
+				vs.hold(u, k)
 				return
 			}
 			break
 		}
 	}
-	for p := &k.node.older; *p != nil; p = &(*p).older {
-		if *p == k.old {
-			*p = k.old.older
-			return
-		}
+	if k.old != nil {
+		vs.erase(k)
 	}
 }
 
-// ContentOf returns what n holds in the view, nil if it is newer than the view.
+// erase takes an old content out of the history.
+func (vs *versions) erase(k kept) {
+	switch newer := vs.history[k.node]; {
+	case newer != k.old:
+		for newer.older != k.old {
+			newer = newer.older
+		}
+		newer.older = k.old.older
+	case k.old.older != nil:
+		vs.history[k.node] = k.old.older
+	case len(vs.history) == 1:
+		vs.history = nil // a map never shrinks
+	default:
+		delete(vs.history, k.node)
+	}
+}
+
+// ContentOf returns what a znode of the view holds in it.
 func (v *View) ContentOf(n *Znode) *Content {
-	for c := &n.Content; c != nil; c = c.older {
-		if c.since <= v.epoch {
-			return c
-		}
+	c := &n.Content
+	for old := v.tree.vers.history[n]; old != nil && old.until > v.epoch; old = old.older {
+		c = &old.Content
 	}
-	return nil
+	return c
 }
 
-// Get walks to path from the root: the tree's map knows only the present.
+// Get walks to path from the root: the tree's index knows only the present.
 func (v *View) Get(path string) (*Znode, *Content) {
 	n, c := v.tree.root, v.ContentOf(v.tree.root)
 	for end := 1; n != nil && end <= len(path) && path != "/"; end++ {
 		if end < len(path) && path[end] != '/' {
 			continue
 		}
-		if c == nil || c.children == nil {
+		if c.children() == nil {
 			return nil, nil
 		}
-		child, ok := c.children.Get(&Znode{Path: path[:end]})
+		child, ok := c.children().Get(Named(path[:end]))
 		if !ok {
 			return nil, nil
 		}

@@ -34,14 +34,14 @@ func TestViewExpires(t *testing.T) {
 	set(0, 3)
 	young := w.OpenView(w.Zxid, w.Now, false)
 	set(3, 6)
-	if _, c := old.Get(path(0)); old.Expired || c.Data != string(value) {
-		t.Errorf("the old one before the bound: expired %v, %d bytes", old.Expired, len(c.Data))
+	if _, c := old.Get(path(0)); old.Expired || c.Data() != string(value) {
+		t.Errorf("the old one before the bound: expired %v, %d bytes", old.Expired, len(c.Data()))
 	}
 	set(6, 9)
 	_, late := young.Get(path(8))
 	_, early := young.Get(path(2))
-	if !old.Expired || young.Expired || late.Data != string(value) || early.Data != "new" {
-		t.Errorf("expired %v and %v, %d bytes, %q", old.Expired, young.Expired, len(late.Data), early.Data)
+	if !old.Expired || young.Expired || late.Data() != string(value) || early.Data() != "new" {
+		t.Errorf("expired %v and %v, %d bytes, %q", old.Expired, young.Expired, len(late.Data()), early.Data())
 	}
 	set(9, 20)
 	if !young.Expired || pinned.Expired {

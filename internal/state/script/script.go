@@ -451,7 +451,7 @@ func (g *player) command(f []string) {
 			g.print("none")
 			return
 		}
-		data := strconv.Quote(n.Data)
+		data := strconv.Quote(n.Data())
 		if n.Null {
 			data = "null"
 		}
@@ -462,7 +462,7 @@ func (g *player) command(f []string) {
 		var names []string
 		if n := w.Find(f[1]); n != nil {
 			state.ChildrenAfter(&n.Content, f[1], "", func(c *state.Znode) bool {
-				names = append(names, printPath(state.BaseName(c.Path)))
+				names = append(names, printPath(state.BaseName(c.Path())))
 				return true
 			})
 		}

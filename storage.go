@@ -100,6 +100,7 @@ func openStore(cfg storeConfig) (_ *ensemble.Store, err error) {
 	}
 	return &ensemble.Store{
 		Store: s, Snapshots: snapshots, Room: room, ID: who.ID, StorageID: who.Storage, Incarnation: who.Incarnation,
+		InMemory: cfg.Dir == "" && cfg.Storage.Log == nil && cfg.Storage.Snapshots == nil,
 	}, nil
 }
 

@@ -70,6 +70,7 @@ type Store struct {
 	*raftstore.Store
 	Snapshots raft.SnapshotStore
 	Room      func(bytes int64) error // fails if another snapshot does not fit
+	InMemory  bool                    // the log and the snapshots end with the process
 
 	ID          string // of the member
 	StorageID   string // of the directory

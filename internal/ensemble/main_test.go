@@ -150,6 +150,7 @@ type plan struct {
 	disk      disk                    // nil for one in memory
 	snapshots raft.SnapshotStore      // the same
 	room      func(bytes int64) error // nil: there always is
+	inMemory  bool                    // it holds its snapshots, as a member without Dir does
 }
 
 // defaults fills in what zk.Config would.
@@ -225,6 +226,7 @@ func start(t testing.TB, p plan) (*member, error) {
 	}
 	m.plan = p
 	store := m.openStore(t, p.ID, p.disk, p.snapshots)
+	store.InMemory = p.inMemory
 	if p.room != nil {
 		store.Room = p.room
 	}

@@ -75,8 +75,12 @@ func (n *node) raftConfig() *raft.Config {
 // startRaft restores the newest snapshot into fsm, and starts raft.
 func (n *node) startRaft(fsm raft.FSM, t raft.Transport) error {
 	var r *raft.Raft
+	c := n.raftConfig()
+	if n.store.InMemory {
+		c.TrailingLogs = 1 << 62 // the Snapshotter trims the log
+	}
 	err := n.store.Guard(func() (err error) {
-		r, err = raft.NewRaft(n.raftConfig(), fsm, n.store.Store, n.store.Store, n.store.Snapshots, t)
+		r, err = raft.NewRaft(c, fsm, n.store.Store, n.store.Store, n.store.Snapshots, t)
 		return err
 	})
 	if err != nil {

@@ -30,9 +30,21 @@ type Snapshotter struct {
 	writes *Writer
 	space  *DiskSpace
 	stats  *Counters
+	held   *heldSnapshots // nil if snapshots are written
 
 	latest       atomic.Pointer[SnapshotInfo] // written, or begun
 	warnedNoRoom logging.Limit
+}
+
+// newSnapshotter must run before raft starts, because it may wrap the store's
+// snapshots.
+func newSnapshotter(n *node, writes *Writer, space *DiskSpace, stats *Counters) *Snapshotter {
+	s := &Snapshotter{node: n, writes: writes, space: space, stats: stats}
+	if n.store.InMemory {
+		s.held = newHeldSnapshots(n)
+		n.store.Snapshots = s.held
+	}
+	return s
 }
 
 // Take writes a snapshot now, and drops the log before it.
@@ -53,7 +65,10 @@ func (s *Snapshotter) Take() error {
 	}
 	info := *s.latest.Load()
 	info.Took, info.Err = time.Since(began), err
-	if err == nil {
+	if s.held != nil {
+		// These are frequent, and the next soon makes up for one that has failed.
+		n.log.Debug("snapshot", "zxid", info.Zxid, "err", err)
+	} else if err == nil {
 		n.log.Info("snapshot", "zxid", info.Zxid, "bytes", info.Bytes, "took", info.Took)
 	} else if n.life.Running("") == nil {
 		n.log.Warn("snapshot", "err", err)
@@ -72,6 +87,9 @@ func (s *Snapshotter) write() error {
 	defer s.space.setWriting(false)
 	if err := s.node.raft.Snapshot().Error(); err != nil {
 		return err
+	}
+	if s.held != nil {
+		return s.held.trim(busyTrailingBytes, s.lagBytes())
 	}
 	s.space.correctEstimate(estimate, s.latest.Load().Bytes)
 	return s.trimLog()
@@ -119,6 +137,10 @@ func (s *Snapshotter) logLimit(first bool) int64 {
 // run takes a snapshot whenever the log has grown enough, and sooner if the disk
 // needs it.
 func (s *Snapshotter) run() {
+	if s.held != nil {
+		s.runHeld()
+		return
+	}
 	n, store := s.node, s.node.store
 	tick := time.NewTicker(time.Second)
 	for first := true; ; {
@@ -179,33 +201,50 @@ func (s *Snapshotter) freeze() (_ raft.FSMSnapshot, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return &snapshot{s, s.node.machine.Freeze()}, nil
+	frozen := &snapshot{owner: s, frozen: s.node.machine.Freeze()}
+	frozen.users.Add(1)
+	return frozen, nil
 }
 
 // snapshot is the state as it was when it was frozen.
 type snapshot struct {
 	owner  *Snapshotter
 	frozen *state.Frozen
+	users  atomic.Int32 // raft, and for a held one its store and its readers
 }
 
-// Persist writes the snapshot. An error leaves none behind.
+// Persist writes the snapshot, or holds it. An error leaves none behind.
 func (s *snapshot) Persist(sink raft.SnapshotSink) error {
-	n, began := s.owner.node, time.Now()
-	locked := func(fn func()) { n.machine.Read(func(*state.State) { fn() }) }
-	size, err := s.frozen.Write(&stoppable{sink, n.life.done()}, locked)
-	s.owner.latest.Store(&SnapshotInfo{Zxid: s.frozen.Zxid, Bytes: size})
-	if err != nil {
-		return errors.Join(err, sink.Cancel())
+	o, began := s.owner, time.Now()
+	var size int64
+	var err error
+	if o.held != nil {
+		size, err = o.space.size(), o.held.hold(s, sink)
+	} else if size, err = s.encode(sink); err == nil {
+		err = sink.Close()
+	} else {
+		err = errors.Join(err, sink.Cancel())
 	}
-	if err := sink.Close(); err != nil {
-		return err
+	o.latest.Store(&SnapshotInfo{Zxid: s.frozen.Zxid, Bytes: size})
+	if err == nil {
+		o.stats.Snapshots.Add(time.Since(began))
 	}
-	s.owner.stats.Snapshots.Add(time.Since(began))
-	return nil
+	return err
 }
 
-// Release frees the old content that was kept for the snapshot.
-func (s *snapshot) Release() { s.owner.node.machine.Release(s.frozen.View) }
+func (s *snapshot) encode(w io.Writer) (bytes int64, err error) {
+	n := s.owner.node
+	locked := func(fn func()) { n.machine.Read(func(*state.State) { fn() }) }
+	return s.frozen.Write(&stoppable{w, n.life.done()}, locked)
+}
+
+// Release frees the old content that was kept for the snapshot, once its last
+// user has called it.
+func (s *snapshot) Release() {
+	if s.users.Add(-1) == 0 {
+		s.owner.node.machine.Release(s.frozen.View)
+	}
+}
 
 // stoppable is a writer that fails once the member stops.
 type stoppable struct {

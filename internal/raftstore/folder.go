@@ -149,22 +149,24 @@ func (m *memory) sync() error { return nil }
 
 // memoryWriter is a file that appears when it is closed.
 type memoryWriter struct {
-	data   []byte
+	parts  [][]byte // one growing slice would be copied again and again
 	memory *memory
 	name   string
 }
 
 func (w *memoryWriter) Write(p []byte) (int, error) {
-	w.data = append(w.data, p...)
+	w.parts = append(w.parts, bytes.Clone(p))
 	return len(p), nil
 }
 
 func (w *memoryWriter) Sync() error { return nil }
 
 func (w *memoryWriter) Close() error {
+	data := slices.Concat(w.parts...)
+	w.parts = nil
 	w.memory.mu.Lock()
 	defer w.memory.mu.Unlock()
-	w.memory.files[w.name] = w.data
+	w.memory.files[w.name] = data
 	return nil
 }
 

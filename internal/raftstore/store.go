@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/zk/zk/internal/wait"
 )
 
 const (
@@ -83,6 +85,7 @@ type Store struct {
 	applied atomic.Uint64 // index up to which the state machine has the log
 	ended   chan struct{} // closed when Close has closeErr
 	appends chan struct{} // capacity 1: the log has grown
+	grown   chan struct{} // the same, by growthStep
 
 	snapshots *snapshots // set by GuardSnapshots
 	closeErr  error
@@ -166,6 +169,7 @@ func Open(cfg Config) (*Store, error) {
 		ended:   make(chan struct{}),
 		cache:   cache{limit: cfg.CacheBytes},
 		appends: make(chan struct{}, 1),
+		grown:   make(chan struct{}, 1),
 	}
 	s.progress.L = &s.mu
 	if s.stall == 0 {
@@ -256,9 +260,9 @@ func (s *Store) extend(l *raft.Log) {
 	s.bytes += m.size()
 	s.appended += m.size()
 	s.cache.push(bareEntry(l))
-	select {
-	case s.appends <- struct{}{}:
-	default:
+	wait.Signal(s.appends)
+	if s.appended%growthStep < m.size() {
+		wait.Signal(s.grown)
 	}
 }
 

@@ -74,6 +74,15 @@ func (s *State) Freeze() *Frozen {
 	return f
 }
 
+// Retained returns about how many bytes stay in memory only because f is open.
+// s is the present state.
+func (f *Frozen) Retained(s *State) int64 {
+	if t := f.View.tree; t != s.tree { // a backup or a snapshot has replaced it
+		return f.View.bytes + t.bytes + int64(t.nodes.count)*znodeMemory
+	}
+	return f.View.bytes
+}
+
 // ForgetSecrets leaves of each session what its ephemerals need.
 func (f *Frozen) ForgetSecrets() {
 	var bare []*Session

@@ -18,7 +18,7 @@
 //	applier       committed entries, down to the Machine      applier.go
 //	ReadIndex     linearizable reads                          readindex.go
 //	Leases        heartbeats and expiry of sessions           leases.go, lease/
-//	Snapshotter   compaction                                  snapshotter.go
+//	Snapshotter   compaction                                  snapshotter.go, heldsnapshots.go
 //	DiskSpace     the size limit                              space.go, admission.go
 //	health        health polls                                health.go
 //	transferer    transfers of leadership                     transfer.go

@@ -172,7 +172,9 @@ func (v *View) Close(n int) (more bool) { return v.tree.closeView(v, n) }
 func (vs *versions) drop(v *View) {
 	k := v.kept[len(v.kept)-1]
 	v.kept[len(v.kept)-1] = kept{}
-	v.kept = v.kept[:len(v.kept)-1]
+	if v.kept = v.kept[:len(v.kept)-1]; len(v.kept) == 0 {
+		v.kept = nil
+	}
 	for _, u := range slices.Backward(vs.open) {
 		if u.epoch < v.epoch {
 			if k.node.Czxid <= u.lastCzxid && (k.old == nil || k.old.older == nil || k.old.older.until <= u.epoch) {

@@ -54,3 +54,29 @@ func TestViewExpires(t *testing.T) {
 	}
 	nothingKept(t, w.State)
 }
+
+// A view pays for the deleted znodes that it has, even if a snapshot was newer when they were deleted (D7).
+func TestViewPaysForDeleted(t *testing.T) {
+	const size = 8 << 10
+	w := newWorld()
+	id := w.open()
+	w.must(t, id, OpCreate("/shown", make([]byte, size), Persistent))
+	view := w.OpenView(w.Zxid, w.Now, false)
+	w.must(t, id, OpCreate("/later", make([]byte, 4*size), Persistent))
+	f := w.Freeze()
+	w.must(t, id, OpDelete("/shown", AnyVersion), OpDelete("/later", AnyVersion))
+	if n := f.Retained(w.State); n < 5*size {
+		t.Errorf("the snapshot retains %d bytes", n)
+	}
+	if n := f.Retained(New()) - f.Retained(w.State); n <= 0 {
+		t.Errorf("its tree is replaced, and it retains %d bytes more", n)
+	}
+	for f.View.Close(1) {
+	}
+	if kept := w.Size().Kept; kept < size || kept > 2*size {
+		t.Errorf("%d bytes are kept for the view", kept)
+	}
+	for view.Close(1) {
+	}
+	nothingKept(t, w.State)
+}

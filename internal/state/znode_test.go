@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package state
+
+import (
+	"bytes"
+	"fmt"
+	"runtime"
+	"strings"
+	"testing"
+)
+
+// A znode of 100 bytes takes two objects and about 230 bytes, however it came to be and whatever its ACL (D24).
+func TestZnodeMemory(t *testing.T) {
+	const count = 20_000
+	heap := func() (m runtime.MemStats) {
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return m
+	}
+	before := heap()
+	w := newWorld()
+	id := w.open()
+	measure := func(what string, maxBytes, maxObjects float64) {
+		t.Helper()
+		w.log = nil
+		now := heap()
+		size := (float64(now.HeapAlloc) - float64(before.HeapAlloc)) / count
+		objects := (float64(now.HeapObjects) - float64(before.HeapObjects)) / count
+		if t.Logf("%s: %.0f bytes in %.2f objects for each znode", what, size, objects); size > maxBytes || objects > maxObjects {
+			t.Errorf("that is more than %v in %v", maxBytes, maxObjects)
+		}
+	}
+	path, data := func(i int) string { return fmt.Sprintf("/t/%d/n%d", i/1000, i) }, make([]byte, 100)
+	for i := range count {
+		op := OpCreate(path(i), data, Parents)
+		if i%2 == 1 {
+			op.ACL = []ACL{{PermRead | PermWrite, SchemeWorld, "anyone"}}
+		}
+		w.must(t, id, op)
+	}
+	measure("created", 250, 2.3)
+	view := w.OpenView(w.Zxid, w.Now, false)
+	for i := range count {
+		w.must(t, id, OpSet(path(i), data, AnyVersion))
+	}
+	for view.Close(count) {
+	}
+	measure("changed under a view", 250, 2.3)
+	w.State = restored(t, w.State)
+	measure("read from a snapshot", 250, 2.3)
+	w.must(t, id, Op{Kind: DeleteTree, Path: "/t"})
+	measure("deleted", 25, 0.2)
+	runtime.KeepAlive(w)
+}
+
+// Data of every length is stored as a copy, whatever the znode held before, and survives a snapshot.
+func TestDataOfEveryLength(t *testing.T) {
+	w := newWorld()
+	id := w.open()
+	w.must(t, id, OpCreate("/a", nil, Persistent))
+	lengths := []int{0, 1, maxText - len("/a"), maxText - len("/a") + 1, 1 << 16}
+	for _, from := range lengths {
+		for _, to := range lengths {
+			w.must(t, id, OpSet("/a", bytes.Repeat([]byte("o"), from), AnyVersion))
+			want := strings.Repeat("n", to)
+			raw := AppendRequest(nil, &Request{Kind: ReqLocal, Ops: []Op{OpSet("/a", []byte(want), AnyVersion)}})
+			w.Apply(raw, "m1", w.stamp)
+			clear(raw)
+			for _, s := range []*State{w.State, restored(t, w.State)} {
+				if n := s.Find("/a"); n == nil || n.Data() != want || n.Stat().DataLength != to {
+					t.Fatalf("from %d bytes to %d: %+v", from, to, n)
+				}
+				check(t, s)
+			}
+		}
+	}
+}

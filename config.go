@@ -157,6 +157,10 @@ type Config struct {
 	// before a snapshot stay in the log, for followers that are a little behind.
 	// Where the disk is short of space, snapshots come sooner and fewer entries
 	// stay.
+	//
+	// Without Dir and Storage a snapshot shares the tree's memory and costs little.
+	// Then this is the memory that the log takes between snapshots, 4 MiB by
+	// default. The leader keeps more while a member is behind.
 	SnapshotBytes int64
 
 	// MaxDataBytes limits the size of the tree: its paths, data and ACLs, with 64
@@ -287,7 +291,7 @@ type OpInfo struct {
 // SnapshotInfo describes one snapshot.
 type SnapshotInfo struct {
 	Zxid  Zxid
-	Bytes int64
+	Bytes int64 // an estimate on a member without Dir and Storage
 	Took  time.Duration
 	Err   error
 }

@@ -44,7 +44,8 @@ func (d *comparison) znode(path string, a, b *Znode) {
 		d.children(a, b)
 	}
 	creates := b.extra().creates
-	if a == nil && creates > 0 || a != nil && (a.Pzxid() != b.Pzxid() || a.extra().creates != creates || !sameNames(a, b)) {
+	if a == nil && creates > 0 ||
+		a != nil && (a.Pzxid() != b.Pzxid() || a.extra().creates != creates || !sameNames(a, b)) {
 		fire(Children, b)
 		if a != nil && sameNames(a, b) {
 			d.emit(Change{Kind: Children, Path: path, ACL: b.ACL()}, true)

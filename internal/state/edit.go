@@ -35,8 +35,8 @@ func (j *Journal) Clear(keep int) {
 	j.Edits, j.Bytes = j.Edits[:0], 0
 }
 
-// znodeMemory is what a znode takes besides its path and data, with its share
-// of the parent's b-trees.
+// znodeMemory is about the most that a znode takes besides its path and data,
+// with its extras and its share of the parent's b-trees.
 const znodeMemory = 256
 
 // Reserved reports whether path is /zookeeper or below it. The journal leaves

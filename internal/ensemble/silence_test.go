@@ -76,6 +76,9 @@ func TestSilenceAfterRejectedPreVote(t *testing.T) {
 		began := time.Now()
 		time.Sleep(c.cfg.Heartbeat)
 		c.checkHeartbeatTimeout()
+		if synctest.Wait(); c.raft.State() == raft.Follower {
+			t.Fatal("raft's timeout has not come")
+		}
 		if err := b.write(ctx, "/y"); err != nil {
 			t.Fatal(err)
 		}

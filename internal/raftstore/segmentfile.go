@@ -16,7 +16,7 @@ import (
 //
 //	seal    a head without a body, written anew when the segment is closed or the next one is begun
 //	groups  one for each flush: a head and a body; the first one is the opening
-//	zeros
+//	rest    zeros, or what an earlier segment with another key has left in the file
 //
 // A head is the segment's key, which is 8 random bytes, a number, and the
 // CRC-32C of both and the body. A group's number is the length of its body.
@@ -62,6 +62,13 @@ func putHead(b, key []byte, number uint32, body []byte) {
 	copy(b, key)
 	binary.BigEndian.PutUint32(b[keySize:], number)
 	binary.BigEndian.PutUint32(b[keySize+4:], checksum(checksum(0, b[:keySize+4]), body))
+}
+
+// appendGroup appends a body with its head, or only a head.
+func appendGroup(b, key, body []byte) []byte {
+	var head [headSize]byte
+	putHead(head[:], key, uint32(len(body)), body)
+	return append(append(b, head[:]...), body...)
 }
 
 // isHead reports whether b begins with the head of body.

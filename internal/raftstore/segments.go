@@ -5,7 +5,6 @@ package raftstore
 import (
 	"bytes"
 	"cmp"
-	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -25,12 +24,6 @@ const (
 	// for it.
 	segmentSize = 4 << 20
 
-	// On a volume that is short of space a segment takes this part of what is
-	// free, but not less than minSegment. So the log can use the last bytes, and
-	// does not take those of a snapshot all at once.
-	segmentShare = 32
-	minSegment   = 16 << 10
-
 	// maxEmptyTime is how long one compaction may empty segments. That takes flushes,
 	// and a call that runs for too long ends the member.
 	maxEmptyTime = time.Second
@@ -49,7 +42,9 @@ type Segments struct {
 	oldest  uint64 // segment
 	emptied uint64 // the newest segment that reap has emptied
 	newest  uint64
-	next    <-chan error // the creation of the next segment; nil if not started
+	next    func() (blankSegment, error) // waits for the next segment; nil if it is not being prepared
+	spares  []string                     // files of old segments
+	group   []byte                       // reused for what is appended
 
 	// Of the newest segment.
 	file   editor // nil if it is not open
@@ -119,7 +114,7 @@ func openSegments(f editable, size int, fresh bool) (*Segments, error) {
 	if g.oldest == 0 {
 		g.oldest, last = 1, 1
 		if fresh {
-			err = g.createSegment(1, 0)
+			_, err = g.prepare(0)()
 		}
 	}
 	g.newest = g.oldest - 1
@@ -133,50 +128,6 @@ func openSegments(f editable, size int, fresh bool) (*Segments, error) {
 		return nil, errors.Join(err, g.Close())
 	}
 	return g, nil
-}
-
-// createSegment creates segment n, with at least room bytes for groups.
-func (g *Segments) createSegment(n uint64, room int) error {
-	size := g.size
-	if free, known := freeOf(g.folder); known {
-		size = int(min(int64(size), max(free/segmentShare, minSegment)))
-	}
-	return g.write(n, max(size, room+5*headSize), nil)
-}
-
-// write writes a whole segment, with one group behind its opening unless that
-// is nil.
-func (g *Segments) write(n uint64, size int, group []byte) error {
-	b := make([]byte, size)
-	rand.Read(b[:keySize])
-	putHead(b, b[:keySize], 0, nil)
-	body := codec.AppendUvarint(codec.AppendUvarint(append(b[2*headSize:2*headSize], bodyOpening), n), uint64(len(b)))
-	putHead(b[headSize:], b[:keySize], uint32(len(body)), body)
-	if group != nil {
-		rest := b[2*headSize+len(body):]
-		putHead(rest, b[:keySize], uint32(len(group)), group)
-		copy(rest[headSize:], group)
-		putHead(rest[headSize+len(group):], b[:keySize], 0, nil)
-	}
-	name := segmentName(n)
-	tmp := name + tmpSuffix
-	if err := g.folder.remove(tmp); err != nil {
-		return err
-	}
-	w, err := g.folder.create(tmp)
-	if err != nil {
-		return err
-	}
-	_, err = w.Write(b)
-	err = cmp.Or(err, w.Sync(), w.Close())
-	if err == nil {
-		err = g.folder.rename(tmp, name)
-	}
-	if err != nil {
-		g.folder.remove(tmp) // it may hold the last free bytes of the volume
-		return err
-	}
-	return g.folder.sync()
 }
 
 // openNext seals the newest segment, replays the next one, and makes that the
@@ -280,8 +231,10 @@ func (g *Segments) seal(followed uint32) (err error) {
 // Close ends the use of the log.
 func (g *Segments) Close() error {
 	if g.next != nil {
-		<-g.next
+		g.next()
+		g.next = nil
 	}
+	g.dropSpares(0)
 	if g.reader != nil {
 		g.reader.Close()
 	}
@@ -308,18 +261,7 @@ func (g *Segments) flush(b []byte) error {
 // add appends a group, whose head is still to be filled in.
 func (g *Segments) add(b []byte) error {
 	for g.end+len(b)+headSize > g.limit {
-		err := errNotFound // there is no next segment
-		if g.next != nil {
-			err = <-g.next
-			g.next = nil
-		}
-		if err != nil { // there may be room on the disk by now
-			err = g.createSegment(g.newest+1, len(b))
-		}
-		if err == nil {
-			err = g.openNext()
-		}
-		if err != nil {
+		if err := g.advance(len(b)); err != nil {
 			return err
 		}
 	}
@@ -328,12 +270,34 @@ func (g *Segments) add(b []byte) error {
 	if err := g.flush(b); err != nil {
 		return err
 	}
-	if n := g.newest + 1; g.next == nil && g.end > g.limit/2 {
-		g.next = spawn(func() error { return g.createSegment(n, 0) })
+	if g.next == nil && g.end > g.limit/2 {
+		g.next = g.prepare(0)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.replay(body, g.newest, g.end, 0)
+}
+
+// advance seals the newest segment, and makes a blank one the newest. If it has
+// to create that first, it leaves room for so many bytes.
+func (g *Segments) advance(room int) error {
+	s, err := blankSegment{}, errNotFound
+	if g.next != nil {
+		s, err = g.next()
+		g.next = nil
+	}
+	if err != nil { // there may be room on the disk by now
+		s, err = g.prepare(room)()
+	}
+	if err == nil {
+		err = g.seal(sealFollowed)
+	}
+	if err != nil {
+		return err
+	}
+	g.newest, g.key, g.end, g.limit, g.sealed = g.newest+1, s.key, s.end, s.size, 0
+	g.file, err = g.folder.edit(segmentName(g.newest))
+	return err
 }
 
 // StoreLog appends one entry.
@@ -341,9 +305,11 @@ func (g *Segments) StoreLog(l *raft.Log) error { return g.StoreLogs([]*raft.Log{
 
 // StoreLogs appends entries. Where a crash comes in between, the first of them may be there.
 func (g *Segments) StoreLogs(logs []*raft.Log) error {
-	b := append(make([]byte, headSize), bodyEntries)
+	b := append(append(g.group[:0], zeros[:headSize]...), bodyEntries)
 	for i, l := range logs {
-		b = appendEntry(b, l)
+		if b = appendEntry(b, l); cap(b) <= 2*maxGroupBytes {
+			g.group = b
+		}
 		if i+1 == len(logs) || len(b) > maxGroupBytes {
 			if err := g.add(b); err != nil {
 				return err
@@ -375,7 +341,9 @@ func (g *Segments) reap() (err error) {
 		err = g.reader.Close()
 		g.from, g.reader = 0, nil
 	}
-	for g.oldest < keep && g.folder.remove(segmentName(g.oldest)) == nil {
+	limit := g.spareLimit()
+	g.dropSpares(limit)
+	for g.oldest < keep && g.retire(g.oldest, limit) {
 		g.oldest++
 	}
 	// Windows does not remove a file that another program has open. The log may
@@ -384,7 +352,9 @@ func (g *Segments) reap() (err error) {
 	deletion := codec.AppendUvarint(codec.AppendUvarint([]byte{bodyDeletion}, 0), math.MaxInt64)
 	began := time.Now()
 	for n := max(g.oldest, g.emptied) + 1; n < keep && time.Since(began) < maxEmptyTime; n++ {
-		if g.write(n, 8*headSize, deletion) == nil { // else it is in use too, and stays as it is
+		s, head := newBlankSegment(n, 8*headSize)
+		head = appendGroup(appendGroup(head, s.key[:], deletion), s.key[:], nil)
+		if g.create(n, head, s.size) == nil { // else it is in use too, and stays as it is
 			g.emptied = n
 		}
 	}

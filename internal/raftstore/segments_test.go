@@ -251,13 +251,34 @@ func lifeOf() (life []change) {
 // A crash at any step leaves the log as it was before the call or after it, whatever of it the disk has, and the log goes on
 // from there. The step that failed is told, whichever it is (P19).
 func TestSegmentsCrashAtEveryStep(t *testing.T) {
+	t.Run("new files", func(t *testing.T) { crashAtEveryStep(t, 0) })
+	t.Run("reused files", func(t *testing.T) { crashAtEveryStep(t, 1<<40) })
+}
+
+// isHousekeeping reports whether a step may fail without failing a call: it removes a segment, or prepares the next one.
+func isHousekeeping(ops []string, step int) bool {
+	op := ops[step]
+	if op == "write at" {
+		op = ops[step-1]
+	}
+	return strings.HasSuffix(op, tmpSuffix) || strings.Contains(op, "sync") && op == ops[step] || op == "write" || op == "close" ||
+		strings.HasPrefix(op, "remove") || strings.HasPrefix(op, "rename")
+}
+
+func crashAtEveryStep(t *testing.T, free uint64) {
 	life := lifeOf()
+	for i := uint64(103); free > 0 && i < 109; i++ { // each segment is retired just before the next one is prepared
+		l := entry(i, 11, strings.Repeat("x", smallSegment/3))
+		log := append(slices.Clone(life[len(life)-1].log), bareEntry(l))
+		life = append(life, change{"append", func(g *Segments) error { return g.StoreLog(l) }, log},
+			change{"compact", func(g *Segments) error { return g.DeleteRange(0, i-1) }, log[len(log)-1:]})
+	}
 	more := true
 	states := 0
 	for failAt := 0; more; failAt++ {
 		disk := newPlatter(failAt)
 		before, after := naive(nil), naive(nil)
-		g, err := openSegments(disk, smallSegment, true)
+		g, err := openSegments(tight{disk, free}, smallSegment, true)
 		opened := err == nil
 		for _, c := range life {
 			if err != nil {
@@ -273,7 +294,7 @@ func TestSegmentsCrashAtEveryStep(t *testing.T) {
 			err = errors.Join(err, g.Close())
 		}
 		steps, step := disk.steps()
-		if more = steps > failAt; more && err == nil && !strings.HasPrefix(step, "remove") && !strings.Contains(step, "sync") && step != "write" && !strings.HasPrefix(step, "create") && !strings.HasPrefix(step, "rename") && step != "close" {
+		if more = steps > failAt; more && err == nil && !isHousekeeping(disk.ops, failAt) {
 			t.Errorf("step %d, %s: nobody was told", failAt, step)
 		}
 		for found := range disk.crashed {
@@ -511,9 +532,9 @@ func TestSegmentsAreRemoved(t *testing.T) {
 		if err := g.DeleteRange(1, index-1); err != nil {
 			t.Fatal(err)
 		}
-		entries, err := os.ReadDir(dir)
-		if err != nil || len(entries) > 3 {
-			t.Errorf("%d files, %v", len(entries), err)
+		segments, err := filepath.Glob(filepath.Join(dir, "*"+segmentSuffix))
+		if err != nil || len(segments) > 3 {
+			t.Errorf("%d segments, %v", len(segments), err)
 		}
 	}
 	if err := g.Close(); err != nil {

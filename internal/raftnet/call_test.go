@@ -474,6 +474,7 @@ func TestStreamLost(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		start := time.Now()
 		a.Close()
+		time.Sleep(watchAfter)
 		check("closed while raft is at it", "a2")
 		if time.Since(start) > 100*time.Millisecond {
 			t.Error("seen only after the answer")

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -188,6 +189,9 @@ func (n *Net) appendEntries(
 	return err
 }
 
+// appendBuffers are for encoding AppendEntries, which may have megabytes.
+var appendBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
 // startAppend prepares an AppendEntries, and returns a function that waits for
 // its response. With atOnce, the request is written now if a stream is idle.
 // Otherwise that function writes it.
@@ -200,7 +204,8 @@ func (n *Net) startAppend(
 	if err := n.checkSender(args.RPCHeader); err != nil {
 		return nil, err
 	}
-	req, count, err := appendAppendEntries(nil, args, appendTarget)
+	buffer := appendBuffers.Get().(*[]byte)
+	req, count, err := appendAppendEntries((*buffer)[:0], args, appendTarget)
 	if err != nil {
 		return nil, err
 	}
@@ -223,6 +228,8 @@ func (n *Net) startAppend(
 	}
 	return func(resp *raft.AppendEntriesResponse) error {
 		b, from, err := n.do(context.Background(), &p.raft, s, timeout, kindAppendEntries, req, maxRaftResponse)
+		*buffer = req
+		appendBuffers.Put(buffer)
 		if err == nil {
 			err = p.checkStorage(addr, from)
 		}

@@ -163,43 +163,26 @@ func (n *Net) unregisterStream(s *stream, entered bool) bool {
 	return false
 }
 
-// serve handles requests until the stream fails, and returns why. While a
-// request is being handled, a second goroutine peeks at the stream, so that a
-// broken stream cancels the handler.
+// serve handles requests until the stream fails, and returns why.
 func (n *Net) serve(s *stream, err error) error {
 	if err != nil {
 		return err
 	}
 	n.log.recovered(logKey{id: s.remote.ID, caller: true})
 	s.conn.SetWriteDeadline(time.Time{})
-	s.conn.SetReadDeadline(time.Now().Add(inboundIdle))
-	if _, err := s.in.Peek(1); err != nil {
-		return err
-	}
-
 	ctx, cancel := context.WithCancelCause(n.ctx)
 	defer cancel(nil)
-	peek := make(chan struct{})
-	seen := make(chan error, 1)
-	started := n.spawn(func() {
-		for range peek {
-			_, err := s.in.Peek(1)
-			if err != nil {
-				cancel(err)
-			}
-			seen <- err
-		}
-	})
-	if !started {
-		return ErrClosed
-	}
-	defer close(peek)
+	w := n.newStreamWatch(s, cancel)
 
-	limit := n.cfg.MaxFrame
+	limit, timeout := n.cfg.MaxFrame, time.Duration(0)
 	if s.class == classRaft {
-		limit = maxRaftFrame
+		limit, timeout = maxRaftFrame, n.cfg.CallTimeout
 	}
 	for {
+		s.conn.SetReadDeadline(time.Now().Add(inboundIdle))
+		if err := w.wait(); err != nil {
+			return err
+		}
 		kind, req, err := s.readFrame(stallTimeout, limit, nil)
 		if err != nil {
 			return err
@@ -209,16 +192,12 @@ func (n *Net) serve(s *stream, err error) error {
 			if err := n.serveSnapshot(ctx, s, req); err != nil {
 				return err
 			}
-			s.conn.SetReadDeadline(time.Now().Add(inboundIdle))
-			if _, err := s.in.Peek(1); err != nil {
-				return err
-			}
 			continue
 		}
 
-		s.conn.SetReadDeadline(time.Time{})
-		peek <- struct{}{}
+		w.start(timeout)
 		status, resp, err := n.handleRequest(ctx, s, kind, req)
+		w.stop()
 		if err == nil {
 			err = s.respond(n.cfg.CallTimeout, status, resp)
 		}
@@ -229,11 +208,60 @@ func (n *Net) serve(s *stream, err error) error {
 			}
 			return err
 		}
-		s.conn.SetReadDeadline(time.Now().Add(inboundIdle))
-		if err := <-seen; err != nil {
-			return err
-		}
 	}
+}
+
+// watchAfter is how long a request is handled before its stream is watched. Most
+// are answered by then, and never cost a second goroutine.
+const watchAfter = 10 * time.Millisecond
+
+// streamWatch peeks at a stream while a slow request is being handled, so that a
+// broken stream cancels the handler.
+type streamWatch struct {
+	s       *stream
+	timer   *time.Timer
+	peeking bool
+	seen    chan error
+}
+
+func (n *Net) newStreamWatch(s *stream, cancel context.CancelCauseFunc) *streamWatch {
+	w := &streamWatch{s: s, seen: make(chan error, 1)}
+	peek := func() { // ends with the stream
+		_, err := s.in.Peek(1)
+		if err != nil {
+			cancel(err)
+		}
+		w.seen <- err
+	}
+	w.timer = time.AfterFunc(inboundIdle, func() {
+		if !n.spawn(peek) {
+			w.seen <- ErrClosed
+		}
+	})
+	w.timer.Stop()
+	return w
+}
+
+// start precedes a handler. A timeout above zero cancels the handler too.
+func (w *streamWatch) start(timeout time.Duration) {
+	var deadline time.Time
+	if timeout > 0 {
+		deadline = time.Now().Add(timeout)
+	}
+	w.s.conn.SetReadDeadline(deadline)
+	w.timer.Reset(watchAfter)
+}
+
+// stop follows a handler.
+func (w *streamWatch) stop() { w.peeking = !w.timer.Stop() }
+
+// wait returns when the stream may be read again, or has failed.
+func (w *streamWatch) wait() error {
+	if !w.peeking {
+		return nil
+	}
+	w.peeking = false
+	return <-w.seen
 }
 
 // respond writes a response.
@@ -279,8 +307,6 @@ func (n *Net) handleRaft(ctx context.Context, s *stream, kind byte, req []byte) 
 	case *raft.RequestPreVoteRequest:
 		n.inbox.observeTerm(cmd.Term)
 	}
-	ctx, cancel := context.WithTimeout(ctx, n.cfg.CallTimeout)
-	defer cancel()
 	var got raft.RPCResponse
 	if a, ok := cmd.(*raft.AppendEntriesRequest); ok {
 		w := n.recordLeader(s, a.Term)

@@ -65,7 +65,8 @@ const (
 	// chunkSize bounds what is allocated ahead of arriving bytes, and what is
 	// sent under one deadline.
 	chunkSize = 1 << 20
-	maxText   = 1024 // of a RemoteError
+	together  = 16 << 10 // header and body in one write, up to here
+	maxText   = 1024     // of a RemoteError
 )
 
 // errViolation marks a peer's violation of the protocol.
@@ -377,7 +378,7 @@ func (s *stream) call(
 			return nil, err
 		}
 	}
-	if timeout > 0 {
+	if timeout > 0 && len(req) > together { // writing it may have taken long
 		s.conn.SetReadDeadline(time.Now().Add(timeout))
 	}
 	status, resp, err := s.readResponse(timeout, limit)
@@ -433,7 +434,6 @@ func (s *stream) readResponse(timeout time.Duration, limit int) (byte, []byte, e
 // writeFrame sends a request or response. With a timeout, each chunk of a large
 // one has that long.
 func (s *stream) writeFrame(timeout time.Duration, kind byte, body []byte) error {
-	const together = 16 << 10 // header and body in one write, up to here
 	s.out = binary.BigEndian.AppendUint32(s.out[:0], uint32(len(body)))
 	s.out = append(s.out, kind)
 	k := min(len(body), together)
@@ -472,7 +472,7 @@ func (s *stream) readFrame(timeout time.Duration, limit int, heard *bool) (byte,
 	var body []byte
 	for left := int(size); left > 0; {
 		k := min(left, chunkSize)
-		if timeout > 0 {
+		if timeout > 0 && s.in.Buffered() < k {
 			s.conn.SetReadDeadline(time.Now().Add(timeout))
 		}
 		at := len(body)

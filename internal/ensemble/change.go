@@ -131,9 +131,10 @@ func (c *changer) changeConfig(
 	n, prev := c.node, c.node.configIndex()
 	_, err := c.writes.Request(ctx, "reconfigure", &state.Request{Kind: state.ReqAbandon, Restore: Nonce()})
 	if err == nil {
-		accepted, reject := context.WithCancelCause(ctx)
-		defer onRejected(change(prev), reject)()
-		err = l.await(accepted, func(st *state.State) bool { return n.configIndex() > prev && done(st) })
+		err = awaitFuture(ctx, change(prev))
+	}
+	if err == nil {
+		err = l.await(ctx, func(st *state.State) bool { return n.configIndex() > prev && done(st) })
 	}
 	if err == nil && n.config.Load().sharesZxid { // a member has announced an address in between
 		err = c.record(ctx, "reconfigure", n.self())

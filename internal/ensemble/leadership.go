@@ -121,36 +121,30 @@ func (l *leadership) append(data []byte) raft.ApplyFuture {
 	return l.node.raft.ApplyLog(raft.Log{Data: data, Extensions: state.AppendStamp(nil, l.stamp())}, time.Second)
 }
 
-// onRejected calls reject if raft does not take an entry: during a transfer, when
-// it is too busy, or when it no longer leads. stop ends the wait.
+// awaitFuture returns once raft has applied an entry, or ctx ends. It fails if raft
+// does not take the entry: during a transfer, when it is too busy, or when it no
+// longer leads.
 //
 // A future's Error can block for ever, because raft forgets committed entries at
 // its shutdown. Futures have the field ShutdownCh for that, but raft leaves it nil
-// for entries, so this sets it. Without the field, the proposer's resend still
-// catches a rejected entry.
-func onRejected(future raft.Future, reject context.CancelCauseFunc) (stop func()) {
-	check := func() {
-		if err := future.Error(); err != nil {
-			reject(fmt.Errorf("%w: raft: %w", state.ErrUnavailable, err))
+// for entries, so this sets it. Without the field it returns nil at once, and the
+// caller's own timeout catches a rejected entry.
+func awaitFuture(ctx context.Context, future raft.Future) error {
+	if f := reflect.ValueOf(future); f.Kind() == reflect.Pointer { // else it was rejected on the spot
+		field := f.Elem().FieldByName("ShutdownCh")
+		if !field.CanSet() || field.Type() != reflect.TypeFor[chan struct{}]() {
+			return nil
 		}
+		stopped := make(chan struct{})
+		field.Set(reflect.ValueOf(stopped))
+		defer context.AfterFunc(ctx, func() { close(stopped) })()
 	}
-	f := reflect.ValueOf(future)
-	if f.Kind() != reflect.Pointer { // rejected on the spot
-		check()
-		return func() {}
-	}
-	field := f.Elem().FieldByName("ShutdownCh")
-	if !field.CanSet() || field.Type() != reflect.TypeFor[chan struct{}]() {
-		return func() {}
-	}
-	stopped, ended := make(chan struct{}), make(chan struct{})
-	field.Set(reflect.ValueOf(stopped))
-	go func() {
-		defer close(ended)
-		check()
-	}()
-	return func() {
-		close(stopped)
-		<-ended
+	switch err := future.Error(); {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	default:
+		return fmt.Errorf("%w: raft: %w", state.ErrUnavailable, err)
 	}
 }

@@ -84,32 +84,24 @@ func TestWhenRefused(t *testing.T) {
 		defer cancel()
 		network := memnet.New(1)
 		a, b, _ := three(t, ctx, network)
-		said := func(m *member) (context.Context, func()) {
-			ctx, refuse := context.WithCancelCause(ctx)
-			return ctx, onRejected(m.raft.ApplyLog(raft.Log{Data: []byte("?")}, time.Second), refuse)
+		apply := func(ctx context.Context, m *member) error {
+			return awaitFuture(ctx, m.raft.ApplyLog(raft.Log{Data: []byte("?")}, time.Second))
 		}
-
-		hears, stop := said(b)
-		<-hears.Done()
-		if err := context.Cause(hears); !errors.Is(err, raft.ErrNotLeader) {
+		if err := apply(ctx, b); !errors.Is(err, raft.ErrNotLeader) {
 			t.Errorf("a follower's raft says %v", err)
 		}
-		stop()
 
 		network.Isolate("a")
-		hears, stop = said(a)
-		synctest.Wait()
-		if hears.Err() != nil {
-			t.Errorf("a leader without a quorum says %v", context.Cause(hears))
+		short, stop := context.WithTimeout(ctx, time.Millisecond)
+		defer stop()
+		if err := apply(short, a); err != context.DeadlineExceeded {
+			t.Errorf("a leader without a quorum says %v", err)
 		}
-		stop()
 
 		a.Close()
-		hears, stop = said(a)
-		if err := context.Cause(hears); !errors.Is(err, raft.ErrRaftShutdown) {
+		if err := apply(ctx, a); !errors.Is(err, raft.ErrRaftShutdown) {
 			t.Errorf("a raft that is shut down says %v", err)
 		}
-		stop()
 	})
 }
 
@@ -120,9 +112,10 @@ func (newerFuture[T]) Error() error { panic("asked, with no way to stop waiting"
 
 // Where raft's futures have another form, nobody waits for what they say: the proposer's net catches what was refused.
 func TestFuturesOfAnotherForm(t *testing.T) {
-	refuse := func(err error) { t.Errorf("refused: %v", err) }
 	for _, future := range []raft.Future{new(newerFuture[chan int]), new(newerFuture[string]), &struct{ raft.Future }{}} {
-		onRejected(future, refuse)()
+		if err := awaitFuture(t.Context(), future); err != nil {
+			t.Error(err)
+		}
 	}
 }
 

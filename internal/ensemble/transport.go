@@ -30,13 +30,16 @@ func (t *transport) AppendEntries(
 	return t.RaftTransport.AppendEntries(id, addr, args, resp)
 }
 
-// addEntries fills up a full request. A member that is far behind lacks thousands
-// of entries, and most of them are small.
+// addEntries makes a request carry the whole of a round, once that has begun, and
+// nothing of the next. It also fills up the request of a member that is far
+// behind: that lacks thousands of entries, and most of them are small.
 func (t *transport) addEntries(args *raft.AppendEntriesRequest) {
-	if len(args.Entries) != maxAppendEntries {
+	if len(args.Entries) == 0 {
 		return
 	}
-	next, last := args.PrevLogEntry+maxAppendEntries+1, t.node.raft.LastIndex()
+	last := max(t.node.store.Released(args.PrevLogEntry+1), args.PrevLogEntry+1)
+	args.Entries = args.Entries[:min(uint64(len(args.Entries)), last-args.PrevLogEntry)]
+	next := args.PrevLogEntry + uint64(len(args.Entries)) + 1
 	for size := 0; next <= last && len(args.Entries) < 8*maxAppendEntries && size < 1<<20; next++ {
 		l := new(raft.Log)
 		if t.node.store.GetLog(next, l) != nil {

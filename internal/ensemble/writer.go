@@ -158,11 +158,11 @@ func (w *Writer) announce() {
 
 // send hands a batch of this member to the leader.
 func (w *Writer) send(b *proposer.Inflight) error {
+	if l := w.node.leadership.Load(); l != nil {
+		return w.awaitApplied(l.ctx, w.appendBatch(l, b.Data))
+	}
 	ctx, cancel := context.WithTimeout(w.node.life.ctx, 2*proposer.ResendAfter)
 	defer cancel()
-	if l := w.node.leadership.Load(); l != nil {
-		return w.awaitApplied(ctx, l, &b.Batch, w.appendBatch(l, b.Data))
-	}
 	w.stats.Forwards.Add(1)
 	_, err := w.peers.callLeader(ctx, kindForward, b.Data)
 	return err
@@ -194,9 +194,7 @@ func (w *Writer) handleForward(ctx context.Context, from raftnet.Identity, data 
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*proposer.ResendAfter)
-	defer cancel()
-	return w.awaitApplied(ctx, l, &f, future)
+	return w.awaitApplied(ctx, future)
 }
 
 func (w *Writer) appendBatch(l *leadership, data []byte) raft.ApplyFuture {
@@ -204,20 +202,20 @@ func (w *Writer) appendBatch(l *leadership, data []byte) raft.ApplyFuture {
 	return l.append(data)
 }
 
-// awaitApplied waits until the state has a batch, raft rejects it, or the
-// leadership ends. It does not ask raft about the commit, because another copy of
-// the batch may be the one that counts.
-func (w *Writer) awaitApplied(ctx context.Context, l *leadership, f *state.Batch, future raft.ApplyFuture) error {
-	ctx, reject := context.WithCancelCause(ctx)
-	defer reject(nil)
-	defer onRejected(future, reject)()
+// awaitApplied waits until raft has applied a batch or rejected it.
+func (w *Writer) awaitApplied(ctx context.Context, future raft.ApplyFuture) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*proposer.ResendAfter)
+	defer cancel()
 	began := time.Now()
-	err := w.node.machine.Wait(ctx, l.ctx.Done(), func(st *state.State) bool {
-		o := st.Origin(f.Origin)
-		return o != nil && (o.Incarnation > f.Incarnation || o.Incarnation == f.Incarnation && o.Last >= f.Number)
-	})
+	err := awaitFuture(ctx, future)
 	if err == nil {
 		w.stats.Commit.Add(time.Since(began))
 	}
 	return err
+}
+
+// batchOrigin returns the member that an entry is from, and whether that is busy.
+func batchOrigin(l *raft.Log) (member string, busy bool) {
+	b, err := state.ReadBatch(l.Data)
+	return b.Origin, err == nil && len(b.Requests) >= proposer.BusyCalls
 }

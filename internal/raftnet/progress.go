@@ -126,13 +126,24 @@ func (n *Net) Observes(id string, does bool) {
 	p.observer = does
 }
 
-// canSkip reports whether a request need not be sent: it has nothing new for an
-// observer that responded a moment ago.
+// voterInterval is how long a voter that is up to date gets only heartbeats. If a
+// request has carried more entries than raft had put into it, raft sends an empty
+// one right after it.
+const voterInterval = 5 * time.Millisecond
+
+// canSkip reports whether a request need not be sent: it has nothing new for a
+// member that responded a moment ago.
 func (p *progress) canSkip(args *raft.AppendEntriesRequest) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.observer && len(args.Entries) == 0 && time.Since(p.lastSuccess) < observerInterval &&
-		p.term == args.Term && p.matched >= args.PrevLogEntry && p.knownCommit >= args.LeaderCommitIndex
+	interval := voterInterval
+	if p.observer {
+		interval = observerInterval
+	} else if isHeartbeat(args) {
+		return false
+	}
+	return len(args.Entries) == 0 && time.Since(p.lastSuccess) < interval && p.term == args.Term &&
+		p.matched >= args.PrevLogEntry && max(p.knownCommit, p.sentCommit) >= args.LeaderCommitIndex
 }
 
 func (p *progress) matchedIn(term uint64) uint64 {

@@ -40,6 +40,8 @@ func TestObserversAreSpared(t *testing.T) {
 		beat := func() *raft.AppendEntriesRequest { return &raft.AppendEntriesRequest{Term: 5} }
 		is("an entry", 1, &raft.AppendEntriesRequest{Term: 5, Entries: entry})
 		is("a voter is told what is committed", 1, idle())
+		is("a voter has just been told it", 0, idle())
+		time.Sleep(voterInterval)
 		is("a voter is told it again", 1, idle())
 		is("a voter gets a heartbeat", 1, beat())
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -49,6 +50,7 @@ func TestRegressed(t *testing.T) {
 			port.reset()
 			incarnation++
 			storage, last = as, end
+			time.Sleep(voterInterval)
 		}
 		hears := func(when string, want ...string) {
 			t.Helper()

@@ -84,7 +84,8 @@ func (s *Store) appendAsync(logs []*raft.Log) bool {
 		s.last > 0 && logs[0].Index != s.last+1 {
 		return false
 	}
-	switch s.async.raft.State() {
+	state := s.async.raft.State()
+	switch state {
 	case raft.Leader:
 		if _, others := s.followerQuorum(0); !others {
 			return false
@@ -103,12 +104,24 @@ func (s *Store) appendAsync(logs []*raft.Log) bool {
 		s.async.pending = append(s.async.pending, bareEntry(l))
 		s.async.size += metaOf(l).size()
 	}
-	if !s.async.writing {
+	switch {
+	case state == raft.Leader && s.group.origin != nil:
+		s.addToRound(logs)
+	case s.group.held > 0: // from when this member led
+		s.beginRound()
+	default:
+		s.startWriter()
+	}
+	return true
+}
+
+// startWriter starts writePending unless it runs. The caller holds mu.
+func (s *Store) startWriter() {
+	if !s.async.writing && s.err == nil && !s.closed {
 		s.async.writing = true
 		s.calls++
 		go s.writePending()
 	}
-	return true
 }
 
 // writePending writes the queued entries until none is left. Those that arrive
@@ -117,14 +130,14 @@ func (s *Store) writePending() {
 	defer s.endCall()
 	for {
 		s.mu.RLock()
-		logs := s.async.pending
+		logs := s.async.pending[:len(s.async.pending)-s.group.held]
 		s.mu.RUnlock()
 		stored := make([]*raft.Log, len(logs))
 		for i := range logs {
 			summed := checksumEntry(&logs[i])
 			stored[i] = &summed
 		}
-		err := s.write("appending to the log", func() error { return s.log.StoreLogs(stored) })
+		err := s.writeHere("appending to the log", func() error { return s.log.StoreLogs(stored) })
 		s.mu.Lock()
 		if err == nil {
 			s.async.pending = s.async.pending[len(logs):]
@@ -133,7 +146,7 @@ func (s *Store) writePending() {
 			}
 			s.progress.Broadcast()
 		}
-		if err != nil || len(s.async.pending) == 0 {
+		if err != nil || len(s.async.pending) == s.group.held {
 			s.async.writing = false
 			s.mu.Unlock()
 			return
@@ -159,6 +172,8 @@ func (s *Store) awaitFlush(enough func() bool, index uint64) error {
 			return ErrClosed
 		case len(s.async.pending) == 0 || s.async.pending[0].Index > index || enough():
 			return nil
+		case s.holds(index):
+			s.beginRound()
 		}
 		s.progress.Wait()
 	}

@@ -3,6 +3,7 @@
 package raftstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"runtime"
@@ -29,9 +30,14 @@ func await(done <-chan error, op string, limit time.Duration) error {
 	if limit < 0 {
 		return <-done
 	}
+	return awaitTicks(done, op, limit, stallTicks)
+}
+
+// awaitTicks is await with only so many of limit's ticks left.
+func awaitTicks(done <-chan error, op string, limit time.Duration, ticks int) error {
 	tick := time.NewTicker(max(limit/stallTicks, 1))
 	defer tick.Stop()
-	for range stallTicks {
+	for range ticks {
 		select {
 		case err := <-done:
 			return err
@@ -73,7 +79,11 @@ func (s *Store) endCall() {
 
 // callOrFail is call, but an error fails the store.
 func (s *Store) callOrFail(op string, limit time.Duration, f func() error) error {
-	err := s.call(op, limit, f)
+	return s.failOn(op, s.call(op, limit, f))
+}
+
+// failOn fails the store if err, the outcome of op, is a failure.
+func (s *Store) failOn(op string, err error) error {
 	if err == nil || err == ErrClosed {
 		return err
 	}
@@ -91,13 +101,50 @@ const (
 // write is callOrFail for changes of log or stable. Writes are serialized, and
 // none starts after a failure.
 func (s *Store) write(op string, f func() error) error {
+	return s.serialize(op, func() error { return s.callOrFail(op, s.stall, f) })
+}
+
+// writeHere is write for a goroutine that may hang with the disk, because nothing
+// waits for it. That saves handing f to another one. The caller counts as a call.
+func (s *Store) writeHere(op string, f func() error) error {
+	return s.serialize(op, func() (err error) {
+		if err := s.failure(); err != nil {
+			return err
+		}
+		stop := s.failOnStall(op)
+		defer func() {
+			stop()
+			err = cmp.Or(s.failOn(op, err), s.failure())
+		}()
+		err = errEnded // stays if f ends the goroutine
+		return Protect(f)
+	})
+}
+
+// failOnStall fails the store unless stop is called within Config.Stall.
+func (s *Store) failOnStall(op string) (stop func()) {
+	if s.stall < 0 {
+		return func() {}
+	}
+	done := make(chan error)
+	watch := time.AfterFunc(s.stall/stallTicks, func() {
+		s.failOn(op, awaitTicks(done, op, s.stall, stallTicks-1))
+	})
+	return func() {
+		watch.Stop()
+		close(done)
+	}
+}
+
+// serialize runs a write once no other one runs, and reports how long it took.
+func (s *Store) serialize(op string, write func() error) error {
 	select {
 	case s.writing <- struct{}{}:
 	case <-s.dead:
 		return s.failure()
 	}
 	began := time.Now()
-	err := s.callOrFail(op, s.stall, f)
+	err := write()
 	if took := time.Since(began); err == nil {
 		s.onWrite(took)
 		if took > slowWrite && began.Sub(s.warned) > warnEvery {
@@ -175,6 +222,9 @@ func (s *Store) Close() error {
 	s.mu.Lock()
 	again := s.closed
 	s.closed = true
+	if s.holds(wholeLog) { // only after a failure
+		s.beginRound()
+	}
 	s.progress.Broadcast()
 	if s.calls == 0 && !again {
 		close(s.idle)

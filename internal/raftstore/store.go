@@ -94,6 +94,7 @@ type Store struct {
 	progress    sync.Cond    // on mu: signals a flush, a failure or Close
 	storeStatus              // read it with currentStatus
 	async       asyncAppend
+	group       groupCommit
 	closed      bool
 	calls       int         // running in log, stable and snapshots
 	metas       []entryMeta // one per entry
@@ -434,7 +435,12 @@ func (s *Store) bounds() (first, last uint64) {
 // Applied records that the state machine has applied the log up to index.
 // Applied entries are committed, so if raft ever truncates them, this member
 // has diverged from the others.
-func (s *Store) Applied(index uint64) { s.applied.Store(index) }
+func (s *Store) Applied(index uint64) {
+	s.applied.Store(index)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.noteApplied(index)
+}
 
 // DeleteRange deletes entries at the beginning or at the end of the log.
 // Truncating an applied entry is fatal.

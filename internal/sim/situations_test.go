@@ -37,6 +37,7 @@ var situations = []situation{
 		return nil
 	}},
 	{"the leader's host vanishes", (*company).loseLeaderHosts},
+	{"members are lost while all are busy", (*company).loseBusyMembers},
 	{"containers with data", func(e *company) error {
 		sleep(e.whole, 20*time.Second)
 		return nil

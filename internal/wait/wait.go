@@ -42,3 +42,22 @@ func Cause(ctx context.Context) error {
 	}
 	return fmt.Errorf("%w: %w", err, cause)
 }
+
+// Optional is a wait that may not pay off. The more often it fails in a row, the
+// more occasions it skips, up to 63. The zero value skips none.
+type Optional struct{ backoff, skips int }
+
+// Skip counts an occasion, and reports whether to do without the wait.
+func (o *Optional) Skip() bool {
+	skip := o.skips > 0
+	o.skips = max(o.skips-1, 0)
+	return skip
+}
+
+// Record notes whether a wait has paid off.
+func (o *Optional) Record(paid bool) {
+	if o.backoff = min(2*o.backoff+1, 63); paid {
+		o.backoff = 0
+	}
+	o.skips = o.backoff
+}

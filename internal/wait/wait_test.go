@@ -39,6 +39,26 @@ func TestPauses(t *testing.T) {
 	}
 }
 
+// A wait that keeps failing is tried less and less often, and every time again once it has paid off.
+func TestOptional(t *testing.T) {
+	var o Optional
+	skipped := func() (n int) {
+		for o.Skip() {
+			n++
+		}
+		return n
+	}
+	for _, want := range []int{0, 1, 3, 7, 15, 31, 63, 63} {
+		if got := skipped(); got != want {
+			t.Errorf("it skips %d times, want %d", got, want)
+		}
+		o.Record(false)
+	}
+	if o.Record(true); skipped() != 0 {
+		t.Error("it skips after a success")
+	}
+}
+
 func TestCause(t *testing.T) {
 	enough := errors.New("enough")
 	ctx, end := context.WithCancelCause(t.Context())

@@ -57,7 +57,7 @@ type Proposer struct {
 	newLeader chan struct{} // a failed send is worth repeating now
 	epochTerm atomic.Uint64 // of the newest leadership that has begun
 
-	lingerBackoff, lingerSkips int // belong to Run; see linger
+	lingering wait.Optional // belongs to Run; see linger
 
 	mu       sync.Mutex // guards the fields below
 	queue    []*Call

@@ -15,6 +15,11 @@ const (
 	// It is only a safety net: a new leader or a failed send is noticed at once.
 	ResendAfter = 2 * time.Second
 
+	// BusyCalls is how many calls make it worth waiting for their callers to write
+	// again. Fewer are often steps of one sequence, such as a lock that is passed
+	// on, and the next step would only be delayed.
+	BusyCalls = 4
+
 	// maxLinger is how long the proposer waits for callers to write again.
 	maxLinger = 500 * time.Microsecond
 )
@@ -93,14 +98,11 @@ func (p *Proposer) drive(b *Inflight) bool {
 // once. They then share the next batch with the calls that are already queued.
 // Otherwise two groups would take turns, and each would wait twice as long.
 //
-// If few callers come back, linger skips more and more batches. It never waits
-// for fewer than four: those are often steps of one sequence, such as a lock
-// that is passed on, and the next step would only be delayed.
+// If few callers come back, linger skips more and more batches.
 func (p *Proposer) linger(b *Inflight, limit time.Duration) {
 	runtime.Gosched()
 	all := min(b.behind+len(b.calls), state.MaxBatchRequests)
-	if all < 4 || p.lingerSkips > 0 {
-		p.lingerSkips = max(p.lingerSkips-1, 0)
+	if p.lingering.Skip() || all < BusyCalls {
 		return
 	}
 	timer := time.NewTimer(min(limit, maxLinger))
@@ -114,10 +116,7 @@ func (p *Proposer) linger(b *Inflight, limit time.Duration) {
 			return
 		}
 	}
-	if p.lingerBackoff = min(2*p.lingerBackoff+1, 63); p.queued(all - len(b.calls)/2) {
-		p.lingerBackoff = 0
-	}
-	p.lingerSkips = p.lingerBackoff
+	p.lingering.Record(p.queued(all - len(b.calls)/2))
 }
 
 // queued reports whether so many calls wait, or enough bytes to fill a batch.

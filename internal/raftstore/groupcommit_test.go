@@ -1,0 +1,149 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package raftstore
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// gathering is a leader with group commit. An entry's data is the name of its member, in upper case if that is busy.
+type gathering struct {
+	*testing.T
+	s    *Store
+	d    *disk
+	r    *role
+	last uint64
+}
+
+func gathers(t *testing.T, name string, test func(g *gathering)) {
+	t.Run(name, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			d := filled(t)
+			s, _ := opened(t, d)
+			g := &gathering{t, s, d, &role{raft.Leader, serversOf("a", "b", "c")}, 9}
+			s.Lead("a", g.r)
+			s.GroupCommit(func(l *raft.Log) (string, bool) { return strings.ToLower(string(l.Data[:1])), l.Data[0] < 'a' })
+			test(g)
+			if err := s.Close(); err != nil {
+				t.Error(err)
+			}
+			g.released("after Close", g.last)
+		})
+	})
+}
+
+func (g *gathering) append(data ...string) {
+	g.Helper()
+	for _, d := range data {
+		g.last++
+		if err := g.s.StoreLog(entry(g.last, 4, d)); err != nil {
+			g.Fatal(err)
+		}
+	}
+}
+
+// released checks how far the log may be replicated, and that the disk has just as much.
+func (g *gathering) released(when string, want uint64) {
+	g.Helper()
+	synctest.Wait()
+	stored, _ := g.d.InmemStore.LastIndex()
+	if got := g.s.Released(0); got != want || stored != want {
+		g.Errorf("%s: released up to %d and stored up to %d, want %d", when, got, stored, want)
+	}
+}
+
+// waited returns how long the newest entry is held from now on.
+func (g *gathering) waited() time.Duration {
+	began := time.Now()
+	g.s.Released(g.last)
+	return time.Since(began)
+}
+
+func TestGroupCommit(t *testing.T) {
+	gathers(t, "busy members come to share a round", func(g *gathering) {
+		g.append("A", "B", "c")
+		g.released("a's round is under way", 10)
+		time.Sleep(time.Millisecond)
+		g.s.Applied(10)
+		g.released("a's round is applied", 10)
+		g.append("A")
+		g.released("a is back", 13)
+		time.Sleep(time.Millisecond)
+		g.s.Applied(13)
+		g.append("A")
+		g.released("b is not back", 13)
+		g.append("b")
+		g.released("b is back, and c is not awaited", 15)
+	})
+	gathers(t, "members that are not busy never wait for each other", func(g *gathering) {
+		for _, member := range []string{"a", "b", "c", "a"} {
+			g.append(member)
+			g.released(member, g.last)
+		}
+	})
+	gathers(t, "a busy member alone never waits", func(g *gathering) {
+		for range 3 {
+			g.append("A")
+			g.released("its entry", g.last)
+			g.s.Applied(g.last)
+		}
+	})
+	for took, want := range map[time.Duration]time.Duration{maxGather / 10: maxGather / 5, 5 * maxGather: maxGather} {
+		gathers(t, "a member that does not come back is given up", func(g *gathering) {
+			g.append("A", "b")
+			time.Sleep(took)
+			g.s.Applied(10)
+			if got := g.waited(); got != want {
+				g.Errorf("after a round of %v it waits for %v, want %v", took, got, want)
+			}
+		})
+	}
+	gathers(t, "a round that is not applied is given up", func(g *gathering) {
+		g.append("A", "b")
+		if got := g.waited(); got != maxHold {
+			g.Errorf("it waits for %v", got)
+		}
+	})
+	gathers(t, "members that keep coming late are rarely awaited", func(g *gathering) {
+		waits := 0
+		for i := range 200 {
+			g.append([]string{"A", "B"}[i%2])
+			if g.waited() > 0 {
+				waits++
+			}
+			time.Sleep(time.Millisecond)
+			g.s.Applied(g.last)
+		}
+		if waits == 0 || waits > 10 {
+			g.Errorf("it waits %d times in 200", waits)
+		}
+	})
+	gathers(t, "large entries overlap", func(g *gathering) {
+		g.append("A", "B"+strings.Repeat(".", fullRound))
+		g.released("a full round waits", 11)
+		g.append("c")
+		g.released("the last round was full", 12)
+	})
+	gathers(t, "a new term flushes what is held", func(g *gathering) {
+		g.append("A", "b")
+		began := time.Now()
+		if err := g.s.SetUint64(keyTerm, 5); err != nil || time.Since(began) > 0 {
+			g.Errorf("%v after %v", err, time.Since(began))
+		}
+		g.released("the term is stored", 11)
+	})
+	gathers(t, "a follower holds nothing back", func(g *gathering) {
+		g.append("A", "b")
+		g.r.state = raft.Follower
+		for _, member := range []string{"B", "c"} {
+			g.append(member)
+			g.released(member, g.last)
+		}
+	})
+	gathers(t, "Close flushes what is held", func(g *gathering) { g.append("A", "b") })
+}

@@ -30,6 +30,8 @@ func (s setup) open() (place, error) {
 		return s.openZK()
 	case "remote":
 		return &remote{}, nil
+	case "floor":
+		return s.openFloor()
 	case "etcd":
 		return s.openEtcd()
 	}

@@ -91,15 +91,16 @@ var rows = flag.String("rivals.rows", "", "a regular expression that selects the
 
 // BenchmarkRivals measures three processes of each system, with their callers in them or, for clients, in three more. All run on this machine,
 // with fsync on, and take turns. Each system is warmed up for each row, and Java's compiler gets a minute of writes before that. The table has
-// the median rate of three rounds, its ratio to ZooKeeper's, and the 99th percentile of the latencies.
-func BenchmarkRivals(b *testing.B) {
-	const rounds = 3
-	rivals := startRivals(b, false)
+// the median rate of six rounds, its ratio to ZooKeeper's, and the 99th percentile of the latencies.
+func BenchmarkRivals(b *testing.B) { compare(b, workloads, 6, startRivals(b, false)) }
+
+// compare prints the table of some workloads.
+func compare(b *testing.B, workloads []workload, rounds int, rivals []*rival) {
 	names := make([]string, len(rivals))
 	for i, r := range rivals {
 		if names[i] = r.name; r.name == "ZooKeeper" {
 			for turn := range members {
-				r.run(b, workloads[1], turn, 20*time.Second)
+				r.run(b, workload{op: "write", callers: 64}, turn, 20*time.Second)
 			}
 		}
 	}
@@ -118,18 +119,18 @@ func BenchmarkRivals(b *testing.B) {
 				rates[i], tallies[i] = append(rates[i], rate), append(tallies[i], more...)
 			}
 		}
-		base := 0.0
+		base, medians := 0.0, make([]float64, len(rivals))
 		for i, r := range rivals {
 			slices.Sort(rates[i])
-			if r.name == "ZooKeeper" {
-				base = rates[i][rounds/2]
+			if medians[i] = (rates[i][(rounds-1)/2] + rates[i][rounds/2]) / 2; r.name == "ZooKeeper" {
+				base = medians[i]
 			}
 		}
 		fmt.Print("| ", w.name)
 		for i, r := range rivals {
-			fmt.Printf(" | %.0f", rates[i][rounds/2])
+			fmt.Printf(" | %.0f", medians[i])
 			if base > 0 && r.name != "ZooKeeper" {
-				fmt.Printf(" (%.1f)", rates[i][rounds/2]/base)
+				fmt.Printf(" (%.1f)", medians[i]/base)
 			}
 			fmt.Printf(", %.1f ms", millis(p99Of(tallies[i])))
 		}
@@ -151,14 +152,18 @@ func TestP99OfTallies(t *testing.T) {
 func TestRivals(t *testing.T) {
 	for _, r := range startRivals(t, true) {
 		for _, op := range []string{"write", "lock", "queue", "session"} {
-			for tries := 1; ; tries++ {
-				if rate, _ := r.run(t, workload{op: op, callers: 6}, 0, 100*time.Millisecond); rate > 0 {
-					break
-				}
-				if tries == 50 {
-					t.Fatalf("%s: no %s in 5 s", r.name, op)
-				}
-			}
+			r.try(t, workload{op: op, callers: 6}, 0)
 		}
 	}
+}
+
+// try fails unless a workload makes progress.
+func (r *rival) try(t *testing.T, w workload, turn int) {
+	t.Helper()
+	for range 50 {
+		if rate, _ := r.run(t, w, turn, 100*time.Millisecond); rate > 0 {
+			return
+		}
+	}
+	t.Fatalf("%s: no %s in 5 s", r.name, w.op)
 }

@@ -42,7 +42,8 @@ func (t *transport) addEntries(args *raft.AppendEntriesRequest) {
 	next := args.PrevLogEntry + uint64(len(args.Entries)) + 1
 	for size := 0; next <= last && len(args.Entries) < 8*maxAppendEntries && size < 1<<20; next++ {
 		l := new(raft.Log)
-		if t.node.store.GetLog(next, l) != nil {
+		// In a newer term the entry may be another leader's.
+		if t.node.store.GetLog(next, l) != nil || t.node.store.Term() != args.Term {
 			return
 		}
 		size += len(l.Data)

@@ -93,7 +93,7 @@ func (n *node) startRaft(fsm raft.FSM, t raft.Transport) error {
 		return &Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrDataInconsistency, Err: err}
 	}
 	n.store.Lead(raft.ServerID(n.cfg.ID), r)
-	n.store.GroupCommit(batchOrigin)
+	n.store.Rounds.Gather(batchOrigin)
 	n.raft = r
 	return nil
 }

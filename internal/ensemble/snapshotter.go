@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 )
@@ -142,17 +143,20 @@ func (s *Snapshotter) run() {
 		return
 	}
 	n, store := s.node, s.node.store
-	tick := time.NewTicker(time.Second)
+	tick, grown := time.NewTicker(time.Second), raftstore.Retention{Store: store.Store}.Grown()
 	for first := true; ; {
+		short := false
 		select {
 		case <-tick.C:
-			limit := s.logLimit(first)
-			if store.LogBytes() < limit || store.AppendedBytes()-store.AppendedAt(store.Covered()) < limit {
-				continue
-			}
+		case <-grown: // large values can add more than the limit in a second
 		case <-s.space.due:
+			short = true
 		case <-n.life.done():
 			return
+		}
+		limit := s.logLimit(first)
+		if !short && (store.LogBytes() < limit || store.AppendedBytes()-store.AppendedAt(store.Covered()) < limit) {
+			continue
 		}
 		// After a start nothing new is applied until a leader says what is committed.
 		if applied := n.applied.Load(); applied > store.Covered() {

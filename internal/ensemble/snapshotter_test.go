@@ -46,6 +46,22 @@ func TestSnapshotsTakeTurns(t *testing.T) {
 	})
 }
 
+// However fast the log grows, a snapshot follows once it has reached its limit.
+func TestSnapshotDoesNotWaitForTheClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := several(t, t.Context(), memnet.New(1), "a", func(p *plan) { p.SnapshotBytes = 2 << 20 })[0]
+		for i := range 12 {
+			if _, err := m.Writes.Request(t.Context(), "create", filled(fmt.Sprint("/", i), 300<<10)); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+		}
+		if m.store.Covered() == 0 {
+			t.Errorf("no snapshot after %d bytes", m.store.AppendedBytes())
+		}
+	})
+}
+
 // A large state is written after as much log as it takes itself, a small one after 64 MiB.
 func TestLargeStateIsWrittenRarely(t *testing.T) {
 	m := several(t, t.Context(), memnet.New(1), "a")[0]

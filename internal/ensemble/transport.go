@@ -37,9 +37,11 @@ func (t *transport) addEntries(args *raft.AppendEntriesRequest) {
 	if len(args.Entries) == 0 {
 		return
 	}
-	last := max(t.node.store.Released(args.PrevLogEntry+1), args.PrevLogEntry+1)
-	args.Entries = args.Entries[:min(uint64(len(args.Entries)), last-args.PrevLogEntry)]
+	released := t.node.store.Rounds.Await(args.PrevLogEntry + 1)
+	args.Entries = args.Entries[:min(uint64(len(args.Entries)), released-args.PrevLogEntry)]
 	next := args.PrevLogEntry + uint64(len(args.Entries)) + 1
+	last, _ := t.node.store.LastIndex() // raft's own is set only after a round has begun
+	last = min(last, released)
 	for size := 0; next <= last && len(args.Entries) < 8*maxAppendEntries && size < 1<<20; next++ {
 		l := new(raft.Log)
 		// In a newer term the entry may be another leader's.

@@ -104,24 +104,17 @@ func (s *Store) appendAsync(logs []*raft.Log) bool {
 		s.async.pending = append(s.async.pending, bareEntry(l))
 		s.async.size += metaOf(l).size()
 	}
-	switch {
-	case state == raft.Leader && s.group.origin != nil:
-		s.addToRound(logs)
-	case s.group.held > 0: // from when this member led
-		s.beginRound()
-	default:
-		s.startWriter()
+	if state == raft.Leader {
+		s.Rounds.add(logs)
+	} else {
+		s.Rounds.release(wholeLog) // from when this member led
 	}
-	return true
-}
-
-// startWriter starts writePending unless it runs. The caller holds mu.
-func (s *Store) startWriter() {
-	if !s.async.writing && s.err == nil && !s.closed {
+	if !s.async.writing {
 		s.async.writing = true
 		s.calls++
 		go s.writePending()
 	}
+	return true
 }
 
 // writePending writes the queued entries until none is left. Those that arrive
@@ -130,14 +123,21 @@ func (s *Store) writePending() {
 	defer s.endCall()
 	for {
 		s.mu.RLock()
-		logs := s.async.pending[:len(s.async.pending)-s.group.held]
+		first := s.async.pending[0].Index
+		s.mu.RUnlock()
+		released := s.Rounds.Await(first)
+		s.mu.RLock()
+		logs := s.async.pending[:min(released, s.last)-first+1]
 		s.mu.RUnlock()
 		stored := make([]*raft.Log, len(logs))
 		for i := range logs {
 			summed := checksumEntry(&logs[i])
 			stored[i] = &summed
 		}
-		err := s.writeHere("appending to the log", func() error { return s.log.StoreLogs(stored) })
+		const op = "appending to the log"
+		err := s.writes.do(op, func() error {
+			return callHere(op, s.stall, s.fail, func() error { return s.log.StoreLogs(stored) })
+		})
 		s.mu.Lock()
 		if err == nil {
 			s.async.pending = s.async.pending[len(logs):]
@@ -146,7 +146,7 @@ func (s *Store) writePending() {
 			}
 			s.progress.Broadcast()
 		}
-		if err != nil || len(s.async.pending) == s.group.held {
+		if err != nil || len(s.async.pending) == 0 {
 			s.async.writing = false
 			s.mu.Unlock()
 			return
@@ -162,6 +162,7 @@ func (s *Store) Flushed(index uint64) error { return s.awaitFlush(func() bool { 
 // awaitFlush returns when enough reports true or the disk has the log up to
 // index. It fails if the store has failed or is closed.
 func (s *Store) awaitFlush(enough func() bool, index uint64) error {
+	s.Rounds.release(index)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for {
@@ -172,8 +173,6 @@ func (s *Store) awaitFlush(enough func() bool, index uint64) error {
 			return ErrClosed
 		case len(s.async.pending) == 0 || s.async.pending[0].Index > index || enough():
 			return nil
-		case s.holds(index):
-			s.beginRound()
 		}
 		s.progress.Wait()
 	}

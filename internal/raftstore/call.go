@@ -3,7 +3,6 @@
 package raftstore
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"runtime"
@@ -79,11 +78,7 @@ func (s *Store) endCall() {
 
 // callOrFail is call, but an error fails the store.
 func (s *Store) callOrFail(op string, limit time.Duration, f func() error) error {
-	return s.failOn(op, s.call(op, limit, f))
-}
-
-// failOn fails the store if err, the outcome of op, is a failure.
-func (s *Store) failOn(op string, err error) error {
+	err := s.call(op, limit, f)
 	if err == nil || err == ErrClosed {
 		return err
 	}
@@ -93,71 +88,30 @@ func (s *Store) failOn(op string, err error) error {
 	return s.fail(err)
 }
 
-const (
-	slowWrite = time.Second // is worth a warning
-	warnEvery = 10 * time.Second
-)
+// callHere is callOrFail for a goroutine that may hang with the disk, because
+// nothing waits for it. That saves handing f to another one.
+func callHere(op string, limit time.Duration, fail func(error) error, f func() error) (err error) {
+	if limit >= 0 {
+		done := make(chan error)
+		defer close(done)
+		defer time.AfterFunc(limit/stallTicks, func() {
+			if stalled := awaitTicks(done, op, limit, stallTicks-1); stalled != nil {
+				fail(stalled)
+			}
+		}).Stop()
+	}
+	defer func() {
+		if err != nil {
+			err = fail(fmt.Errorf("%s: %w", op, err))
+		}
+	}()
+	err = errEnded // stays if f ends the goroutine
+	return Protect(f)
+}
 
-// write is callOrFail for changes of log or stable. Writes are serialized, and
-// none starts after a failure.
+// write is callOrFail for changes of log or stable.
 func (s *Store) write(op string, f func() error) error {
-	return s.serialize(op, func() error { return s.callOrFail(op, s.stall, f) })
-}
-
-// writeHere is write for a goroutine that may hang with the disk, because nothing
-// waits for it. That saves handing f to another one. The caller counts as a call.
-func (s *Store) writeHere(op string, f func() error) error {
-	return s.serialize(op, func() (err error) {
-		if err := s.failure(); err != nil {
-			return err
-		}
-		stop := s.failOnStall(op)
-		defer func() {
-			stop()
-			err = cmp.Or(s.failOn(op, err), s.failure())
-		}()
-		err = errEnded // stays if f ends the goroutine
-		return Protect(f)
-	})
-}
-
-// failOnStall fails the store unless stop is called within Config.Stall.
-func (s *Store) failOnStall(op string) (stop func()) {
-	if s.stall < 0 {
-		return func() {}
-	}
-	done := make(chan error)
-	watch := time.AfterFunc(s.stall/stallTicks, func() {
-		s.failOn(op, awaitTicks(done, op, s.stall, stallTicks-1))
-	})
-	return func() {
-		watch.Stop()
-		close(done)
-	}
-}
-
-// serialize runs a write once no other one runs, and reports how long it took.
-func (s *Store) serialize(op string, write func() error) error {
-	select {
-	case s.writing <- struct{}{}:
-	case <-s.dead:
-		return s.failure()
-	}
-	began := time.Now()
-	err := write()
-	if took := time.Since(began); err == nil {
-		s.onWrite(took)
-		if took > slowWrite && began.Sub(s.warned) > warnEvery {
-			s.warned = began // guarded by writing
-			s.logger.Warn("slow disk", "op", op, "took", took)
-		}
-	}
-	if err == nil || err == ErrClosed {
-		// After a failure the token is never returned, because the write that
-		// timed out may still be running.
-		<-s.writing
-	}
-	return err
+	return s.writes.do(op, func() error { return s.callOrFail(op, s.stall, f) })
 }
 
 // fail makes err the store's failure if it is the first, and returns the first.
@@ -222,9 +176,6 @@ func (s *Store) Close() error {
 	s.mu.Lock()
 	again := s.closed
 	s.closed = true
-	if s.holds(wholeLog) { // only after a failure
-		s.beginRound()
-	}
 	s.progress.Broadcast()
 	if s.calls == 0 && !again {
 		close(s.idle)

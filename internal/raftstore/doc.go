@@ -11,7 +11,7 @@
 // of snapshots as well, so that an older snapshot is never restored where the
 // log has a gap behind it. A leader writes its entries while it replicates
 // them, and Stored keeps raft from committing them before a quorum has them on
-// disk. With GroupCommit it gathers the entries of busy members first.
+// disk. Its Rounds gather the entries of busy members first.
 //
 // The package also has the storage under a Store: the directory lock, the log
 // in segments, snapshots in files, and votes in a raft-boltdb file, with a

@@ -3,7 +3,9 @@
 package raftstore
 
 import (
+	"cmp"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -34,12 +36,15 @@ const (
 	fullRound = 32 << 10
 )
 
-// groupCommit decides when the leader's next round begins. The store's mu guards
-// it.
-type groupCommit struct {
-	origin func(*raft.Log) (member string, busy bool) // nil holds nothing back
-	timer  *time.Timer
+// Rounds decides when the leader's next round begins. The zero value holds nothing
+// back. Its lock may be taken inside the store's.
+//
+// Invariant: while entries are held, the timer is set.
+type Rounds struct {
+	mu     sync.Mutex // guards the fields below
+	origin func(*raft.Log) (member string, busy bool)
 	gather wait.Optional
+	timer  *time.Timer
 
 	// Of the last round.
 	began    time.Time
@@ -48,96 +53,108 @@ type groupCommit struct {
 	deadline time.Time // for them
 
 	// Of the next round.
-	held    int // entries, at the end of the log
-	bytes   int64
-	busy    []string
-	waiting bool // the timer is set
+	first, last uint64 // its entries; first is 0 if it has none
+	bytes       int64
+	busy        []string
+	begun       chan struct{} // closed when it begins; nil until it has to wait
 }
 
-// GroupCommit has the leader gather the entries of busy members into one round.
-// origin names the member that an entry is from, and reports whether that will
-// probably send another one as soon as this one is applied. From then on the
-// caller must replicate only what Released allows.
-func (s *Store) GroupCommit(origin func(*raft.Log) (member string, busy bool)) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.group.origin = origin
-	s.group.timer = time.AfterFunc(maxHold, func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.scheduleRound()
+// Gather has the leader hold entries back for busy members. origin names the
+// member that an entry is from, and reports whether that will probably send another
+// one as soon as this one is applied. From then on the caller must call Await
+// before it replicates entries.
+func (r *Rounds) Gather(origin func(*raft.Log) (member string, busy bool)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.origin = origin
+	r.timer = time.AfterFunc(maxHold, func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.scheduleLocked()
 	})
-	s.group.timer.Stop()
+	r.timer.Stop()
 }
 
-// Released waits until the leader may replicate the entry at index, and returns
-// the last entry that it may replicate.
-func (s *Store) Released(index uint64) uint64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for s.holds(index) {
-		s.progress.Wait()
-	}
-	return s.last - uint64(s.group.held)
-}
-
-// holds reports whether an entry up to index waits for its round. The caller holds
-// mu, as for all functions below.
-func (s *Store) holds(index uint64) bool {
-	return s.group.held > 0 && index > s.last-uint64(s.group.held)
-}
-
-// addToRound adds the leader's newest entries to the next round.
-func (s *Store) addToRound(logs []*raft.Log) {
-	g := &s.group
-	for _, l := range logs {
-		member, busy := g.origin(l)
-		g.awaited = slices.DeleteFunc(g.awaited, func(m string) bool { return m == member })
-		if busy {
-			g.busy = append(g.busy, member)
+// Await waits until the round of the entry at index has begun. It returns the
+// index after which entries are held, or the largest index if none is.
+func (r *Rounds) Await(index uint64) uint64 {
+	for {
+		r.mu.Lock()
+		first, begun := r.first, r.begun
+		r.mu.Unlock()
+		switch {
+		case first == 0:
+			return wholeLog
+		case index < first:
+			return first - 1
 		}
-		g.held++
-		g.bytes += metaOf(l).size()
-	}
-	s.scheduleRound()
-}
-
-// noteApplied starts the wait for the busy members once their round is applied.
-func (s *Store) noteApplied(index uint64) {
-	if g := &s.group; g.end > 0 && index >= g.end {
-		now := time.Now()
-		g.end, g.deadline = 0, now.Add(min(2*now.Sub(g.began), maxGather))
-		s.scheduleRound()
+		<-begun
 	}
 }
 
-// scheduleRound begins the next round if it is due, and otherwise sets the timer.
-func (s *Store) scheduleRound() {
-	g := &s.group
-	if g.held == 0 {
+// add puts the leader's newest entries into the next round.
+func (r *Rounds) add(logs []*raft.Log) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.origin == nil {
 		return
 	}
-	if left := time.Until(g.deadline); left > 0 && len(g.awaited) > 0 && g.bytes < fullRound {
-		g.waiting = true
-		g.timer.Reset(left)
-	} else {
-		s.beginRound()
+	for _, l := range logs {
+		member, busy := r.origin(l)
+		r.awaited = slices.DeleteFunc(r.awaited, func(m string) bool { return m == member })
+		if busy {
+			r.busy = append(r.busy, member)
+		}
+		r.first, r.last, r.bytes = cmp.Or(r.first, l.Index), l.Index, r.bytes+metaOf(l).size()
+	}
+	r.scheduleLocked()
+}
+
+// applied starts the wait for the busy members once their round is applied.
+func (r *Rounds) applied(index uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.end > 0 && index >= r.end {
+		now := time.Now()
+		r.end, r.deadline = 0, now.Add(min(2*now.Sub(r.began), maxGather))
+		r.scheduleLocked()
 	}
 }
 
-// beginRound releases the held entries.
-func (s *Store) beginRound() {
-	g, now := &s.group, time.Now()
-	if g.waiting {
-		g.timer.Stop()
-		g.gather.Record(now.Before(g.deadline))
+// release begins the next round now if that has an entry up to index.
+func (r *Rounds) release(index uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.first > 0 && r.first <= index {
+		r.beginLocked()
 	}
-	g.awaited, g.busy = g.busy, g.awaited[:0]
-	if g.bytes >= fullRound || g.gather.Skip() {
-		g.awaited = g.awaited[:0]
+}
+
+// scheduleLocked begins the next round if it is due, and otherwise sets the timer.
+func (r *Rounds) scheduleLocked() {
+	switch left := time.Until(r.deadline); {
+	case r.first == 0:
+	case left <= 0 || len(r.awaited) == 0 || r.bytes >= fullRound:
+		r.beginLocked()
+	default:
+		if r.begun == nil {
+			r.begun = make(chan struct{})
+		}
+		r.timer.Reset(left)
 	}
-	g.began, g.end, g.deadline = now, s.last, now.Add(maxHold)
-	g.held, g.bytes, g.waiting = 0, 0, false
-	s.startWriter()
-	s.progress.Broadcast()
+}
+
+func (r *Rounds) beginLocked() {
+	now := time.Now()
+	if r.begun != nil {
+		close(r.begun)
+		r.timer.Stop()
+		r.gather.Record(now.Before(r.deadline))
+	}
+	r.awaited, r.busy = r.busy, r.awaited[:0]
+	if r.bytes >= fullRound || r.gather.Skip() {
+		r.awaited = r.awaited[:0]
+	}
+	r.began, r.end, r.deadline = now, r.last, now.Add(maxHold)
+	r.first, r.bytes, r.begun = 0, 0, nil
 }

@@ -27,7 +27,7 @@ func gathers(t *testing.T, name string, test func(g *gathering)) {
 			s, _ := opened(t, d)
 			g := &gathering{t, s, d, &role{raft.Leader, serversOf("a", "b", "c")}, 9}
 			s.Lead("a", g.r)
-			s.GroupCommit(func(l *raft.Log) (string, bool) { return strings.ToLower(string(l.Data[:1])), l.Data[0] < 'a' })
+			s.Rounds.Gather(func(l *raft.Log) (string, bool) { return strings.ToLower(string(l.Data[:1])), l.Data[0] < 'a' })
 			test(g)
 			if err := s.Close(); err != nil {
 				t.Error(err)
@@ -52,7 +52,7 @@ func (g *gathering) released(when string, want uint64) {
 	g.Helper()
 	synctest.Wait()
 	stored, _ := g.d.InmemStore.LastIndex()
-	if got := g.s.Released(0); got != want || stored != want {
+	if got := min(g.s.Rounds.Await(0), g.last); got != want || stored != want {
 		g.Errorf("%s: released up to %d and stored up to %d, want %d", when, got, stored, want)
 	}
 }
@@ -60,7 +60,7 @@ func (g *gathering) released(when string, want uint64) {
 // waited returns how long the newest entry is held from now on.
 func (g *gathering) waited() time.Duration {
 	began := time.Now()
-	g.s.Released(g.last)
+	g.s.Rounds.Await(g.last)
 	return time.Since(began)
 }
 

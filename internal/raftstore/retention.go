@@ -4,7 +4,7 @@ package raftstore
 
 import "github.com/hashicorp/raft"
 
-// Retention helps a member whose log is in memory to decide how much to keep.
+// Retention helps a member to decide how much log to keep.
 type Retention struct{ Store *Store }
 
 const (

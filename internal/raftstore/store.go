@@ -71,15 +71,16 @@ type Config struct {
 // Store is a raft.LogStore and raft.StableStore whose answers can be trusted.
 // See the package comment for how it fails.
 type Store struct {
+	// Rounds groups the entries that this member appends as the leader.
+	Rounds Rounds
+
 	log     raft.LogStore
 	stable  raft.StableStore
 	onFail  func(error)
-	onWrite func(time.Duration)
 	stall   time.Duration
 	logger  *slog.Logger
 	release func() error
-	writing chan struct{} // its holder may write to log and stable
-	warned  time.Time     // of a slow write; guarded by writing
+	writes  writeLock
 	dead    chan struct{} // closed by the first failure
 	idle    chan struct{} // closed after Close, once no call runs
 	applied atomic.Uint64 // index up to which the state machine has the log
@@ -94,7 +95,6 @@ type Store struct {
 	progress    sync.Cond    // on mu: signals a flush, a failure or Close
 	storeStatus              // read it with currentStatus
 	async       asyncAppend
-	group       groupCommit
 	closed      bool
 	calls       int         // running in log, stable and snapshots
 	metas       []entryMeta // one per entry
@@ -160,11 +160,9 @@ func Open(cfg Config) (*Store, error) {
 		log:     cfg.Log,
 		stable:  cfg.Stable,
 		onFail:  cfg.Fail,
-		onWrite: cfg.Wrote,
 		stall:   cfg.Stall,
 		logger:  cfg.Logger,
 		release: cfg.Release,
-		writing: make(chan struct{}, 1),
 		dead:    make(chan struct{}),
 		idle:    make(chan struct{}),
 		ended:   make(chan struct{}),
@@ -179,11 +177,14 @@ func Open(cfg Config) (*Store, error) {
 	if s.cache.limit == 0 {
 		s.cache.limit = defaultCache
 	}
-	if s.onWrite == nil {
-		s.onWrite = func(time.Duration) {}
+	if cfg.Wrote == nil {
+		cfg.Wrote = func(time.Duration) {}
 	}
 	if s.logger == nil {
 		s.logger = slog.New(slog.DiscardHandler)
+	}
+	s.writes = writeLock{
+		dead: s.dead, failure: s.failure, wrote: cfg.Wrote, logger: s.logger, token: make(chan struct{}, 1),
 	}
 	if err := s.direct("", func() error { return s.scan(cfg.Read) }); err != nil {
 		return nil, err
@@ -437,9 +438,7 @@ func (s *Store) bounds() (first, last uint64) {
 // has diverged from the others.
 func (s *Store) Applied(index uint64) {
 	s.applied.Store(index)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.noteApplied(index)
+	s.Rounds.applied(index)
 }
 
 // DeleteRange deletes entries at the beginning or at the end of the log.
@@ -496,7 +495,7 @@ func (s *Store) DeleteRange(from, to uint64) error {
 
 // delete deletes what is left of a range, and never leaves a hole. If the range
 // is at the log's beginning, before becomes the entry before the log. The
-// caller holds writing.
+// caller holds the write lock.
 func (s *Store) delete(from, to uint64, before position) error {
 	first, last := s.bounds()
 	from, to = max(from, first), min(to, last)

@@ -15,7 +15,12 @@ import (
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/autopilot"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
 )
+
+// changeGrace is how long a change waits for the one before it. That one is
+// visible a moment before it ends, and a caller may have waited to see it.
+const changeGrace = 100 * time.Millisecond
 
 // changer changes the configuration, on the leader.
 //
@@ -102,8 +107,10 @@ func (c *changer) execute(ctx context.Context, r *codec.Reader) error {
 		return state.ErrMarshalling
 	}
 	if kind != adminTransfer { // a leader that stops must hand over during another change too
-		if !l.changes.begin() {
-			return state.ErrReconfigInProgress
+		for began := time.Now(); !l.changes.begin(); {
+			if time.Since(began) >= changeGrace || !wait.Sleep(ctx, retryEvery) {
+				return state.ErrReconfigInProgress
+			}
 		}
 		defer l.changes.end()
 	}

@@ -208,3 +208,17 @@ func (f *failing) StoreLogs(l []*raft.Log) error {
 func (f *failing) Set(k, v []byte) error {
 	return f.write(func() error { return f.InmemStore.Set(k, v) })
 }
+
+// A change is not refused because of one that is about to end.
+func TestChangeWaitsForTheLastOne(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
+		changes := &a.leadership.Load().changes
+		if !changes.begin() {
+			t.Fatal("another change runs")
+		}
+		time.AfterFunc(changeGrace/2, changes.end)
+		if err := b.Membership.Remove(ctx, "op", "c"); err != nil {
+			t.Error(err)
+		}
+	})
+}

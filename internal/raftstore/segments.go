@@ -108,7 +108,7 @@ func openSegments(f editable, size int, fresh bool) (*Segments, error) {
 				g.oldest = n
 			}
 		} else if strings.HasSuffix(name, tmpSuffix) {
-			f.remove(name) // if this fails, write removes it
+			f.remove(name) // if this fails, create removes one that is in its way
 		}
 	}
 	if g.oldest == 0 {

@@ -980,9 +980,10 @@ func TestGoroutinesAreBounded(t *testing.T) {
 		must(t, err)
 		cancels = append(cancels, cancel)
 	}
-	if n := runtime.NumGoroutine() - before; n > 20 {
-		t.Errorf("300 sessions, 600 watches and 300 rights cost %d goroutines", n)
-	}
+	// The goroutines of the last writes may not have had their turn to end.
+	eventually(t, "300 sessions, 600 watches and 300 rights cost no goroutines", func() bool {
+		return runtime.NumGoroutine()-before <= 20
+	})
 	for _, cancel := range cancels {
 		cancel()
 	}

@@ -8,13 +8,15 @@ import (
 	"syscall"
 )
 
-// dieWithCaller has the kernel kill cmd's process when the calling goroutine
-// ends. The kernel watches the thread that starts the process, so the goroutine
-// keeps its thread.
-func dieWithCaller(cmd *exec.Cmd) {
+// dieWithParent has the kernel kill cmd's process when this process dies. The
+// kernel watches the thread that starts cmd, so the calling goroutine keeps its
+// thread until it calls release. Without release, Go would end the thread, and
+// so kill the children that other goroutines had started on it in this way.
+func dieWithParent(cmd *exec.Cmd) (release func()) {
 	runtime.LockOSThread()
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}
 	}
 	cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL
+	return runtime.UnlockOSThread
 }

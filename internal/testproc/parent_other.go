@@ -6,5 +6,5 @@ package testproc
 
 import "os/exec"
 
-// dieWithCaller does nothing: only Linux kills a process when its parent dies.
-func dieWithCaller(*exec.Cmd) {}
+// dieWithParent does nothing: only Linux kills a process when its parent dies.
+func dieWithParent(*exec.Cmd) (release func()) { return func() {} }

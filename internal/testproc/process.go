@@ -67,7 +67,8 @@ func Launch(cmd *exec.Cmd) (_ *Process, err error) {
 	}
 	started := make(chan error)
 	go func() {
-		dieWithCaller(cmd)
+		release := dieWithParent(cmd)
+		defer release()
 		err := cmd.Start()
 		started <- err
 		if err == nil {

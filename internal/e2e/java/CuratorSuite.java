@@ -207,6 +207,7 @@ final class CuratorSuite extends Suite {
             new InterProcessMutex(a, base).acquire();
             InterProcessMutex second = new InterProcessMutex(b, base);
             Future<Boolean> waiting = threads.submit(() -> second.acquire(BOUND, TimeUnit.SECONDS));
+            b.sync().forPath(base); // its server may not have the lock's znode yet
             until(() -> b.getChildren().forPath(base).size() == 2, "the second contender");
             a.close();
             equal(get(waiting), true);

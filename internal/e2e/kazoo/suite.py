@@ -516,6 +516,7 @@ def lock_of_a_dead_client_is_freed(clients, base):
     a, b = clients(), clients()
     assert a.Lock(base).acquire(timeout=BOUND)
     waiting = run(b.Lock(base).acquire, True, BOUND)
+    b.sync(base)  # its server may not have the lock's znode yet
     until(lambda: len(b.get_children(base)) == 2, "the second contender")
     a.stop()
     equal(waiting.result(), True)

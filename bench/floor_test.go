@@ -3,192 +3,264 @@
 package bench
 
 import (
+	"bytes"
 	"context"
-	"errors"
-	"io"
 	"net"
 	"sync"
 	"testing"
-	"time"
 
-	"github.com/hashicorp/raft"
-
-	"github.com/zk/zk/internal/raftstore"
+	"github.com/zk/zk/internal/codec"
 )
 
-// floor is the least that a replicated write needs: a message to the leader, one
-// to each follower and back, a flush of all three logs, and a commit notice. It
-// has no state, no elections and no timeouts, and takes one write at a time.
-// Process 0 leads.
+// floor is a process of the least program that replicates writes: it sends a
+// batch to the leader and on to each follower, flushes three logs, sends commit
+// notices, and keeps the values in a Go map. It has no sessions, watches, ACLs,
+// snapshots, elections or timeouts. Process 0 leads.
+//
+// It also knows how many callers there are, so every batch is full at once.
 type floor struct {
-	session // has only what a writer calls
+	self   int
+	order  ordering
+	peers  []*floorConn // the leader's followers, or a follower's leader
+	leader *floorConn   // for a follower's batches
 
-	self      int
-	log       *raftstore.Segments
-	peers     []net.Conn
-	flush     chan struct{} // the leader's own log has another entry
-	committed chan struct{} // the write of this process
+	gathering sync.Mutex // guards the leader's next entry
+	entry     []byte
+	origins   int // a bit for each process that has a batch in entry
 
-	mu     sync.Mutex // guards the leader's fields below
-	last   int
-	stored [members]int
-	origin byte // of the last write
+	mu      sync.Mutex // guards the fields below
+	job     *floorSession
+	pending []chan struct{} // of this process's batches, the oldest first
+	values  map[string]*[]byte
+	locks   map[string]*floorLock
 }
 
-// A message is its kind and the origin of the write. Those with an entry are
-// about as long as zk's for a value of 100 bytes.
-const (
-	floorForward byte = iota
-	floorAppend
-	floorAck
-	floorNotice
+// floorLock is a lock whose contenders get it in order.
+type floorLock struct {
+	line  []int           // the process of each contender
+	local []chan struct{} // of this process's contenders that wait
+}
 
-	floorMessage = 200
+// The requests of a batch.
+const (
+	floorSet byte = iota
+	floorAcquire
+	floorRelease
 )
 
-func (s setup) openFloor() (place, error) {
-	log, err := raftstore.OpenSegments(s.Dir, raft.NewInmemStore())
-	if err != nil {
-		return nil, err
-	}
-	f := &floor{self: s.N, log: log, flush: make(chan struct{}, 1<<10), committed: make(chan struct{}, 1)}
-	if f.peers, err = s.connectFloor(); err != nil {
-		return nil, err
-	}
-	for i, c := range f.peers {
-		go f.serve(i+1, c)
-	}
-	go func() {
-		for range f.flush {
-			f.store()
-			f.count(0)
-		}
-	}()
-	return f, nil
-}
+// floorOverlap is the size from which batches do better to overlap than to share
+// an entry.
+const floorOverlap = 32 << 10
 
-// connectFloor returns the leader's connections to the followers, or a follower's
-// to the leader.
-func (s setup) connectFloor() (peers []net.Conn, err error) {
-	if s.N > 0 {
-		for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-			if c, err := net.Dial("tcp", s.Peers[0]); err == nil || time.Since(began) > time.Minute {
-				return []net.Conn{c}, err
-			}
-		}
-	}
-	l, err := net.Listen("tcp", s.Peers[0])
-	if err != nil {
-		return nil, err
-	}
-	defer l.Close()
-	peers = make([]net.Conn, members-1)
-	for i := 0; i < len(peers) && err == nil; i++ {
-		peers[i], err = l.Accept()
-	}
-	return peers, err
-}
-
-// serve handles the messages of a peer until that ends.
-func (f *floor) serve(peer int, c net.Conn) {
-	for m := make([]byte, floorMessage); ; {
-		if _, err := io.ReadFull(c, m); err != nil {
-			return
-		}
-		switch m[0] {
-		case floorForward:
-			f.propose(m[1])
-		case floorAppend:
-			f.store()
-			f.send(floorAck, 0)
-		case floorAck:
-			f.count(peer)
-		case floorNotice:
-			f.notice(m[1])
-		}
-	}
-}
-
-// send ignores errors: the processes end one by one, and a benchmark that loses
-// one earlier gets no result.
-func (f *floor) send(kind, origin byte) {
-	m := [floorMessage]byte{kind, origin}
-	for _, c := range f.peers {
-		c.Write(m[:])
-	}
-}
-
-func (f *floor) store() {
-	last, _ := f.log.LastIndex()
-	if err := f.log.StoreLog(&raft.Log{Index: last + 1, Data: make([]byte, floorMessage)}); err != nil {
-		panic(err)
-	}
-}
-
-func (f *floor) propose(origin byte) {
+// submit sends a batch, and closes done once this process has applied it. With
+// share, the leader waits for a batch of every process.
+func (f *floor) submit(batch []byte, share bool, done chan struct{}) {
 	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.last, f.origin = f.last+1, origin
-	f.flush <- struct{}{}
-	f.send(floorAppend, origin)
-}
-
-// count notes that a process has flushed another entry, and commits the last one
-// if that makes a majority.
-func (f *floor) count(process int) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.stored[process]++
-	have := 0
-	for _, index := range f.stored {
-		if index == f.last {
-			have++
-		}
-	}
-	if f.stored[process] == f.last && have == members/2+1 {
-		f.send(floorNotice, f.origin)
-		f.notice(f.origin)
-	}
-}
-
-func (f *floor) notice(origin byte) {
-	if int(origin) == f.self {
-		f.committed <- struct{}{}
-	}
-}
-
-func (f *floor) set(string, []byte) error {
+	f.pending = append(f.pending, done)
+	f.mu.Unlock()
+	head := codec.AppendUvarint([]byte{byte(f.self)}, uint64(len(batch)))
 	if f.self == 0 {
-		f.propose(0)
+		f.gather(append(head, batch...), share)
 	} else {
-		f.send(floorForward, byte(f.self))
-	}
-	select {
-	case <-f.committed:
-		return nil
-	case <-time.After(time.Minute):
-		return errors.New("the write is not committed")
+		f.leader.send(floorForward, codec.AppendBool(nil, share), head, batch)
 	}
 }
 
-func (f *floor) connect(context.Context, string) (session, error) { return f, nil }
-func (f *floor) create(string) error                              { return nil }
-func (f *floor) close()                                           {}
+// gather adds a batch to the leader's next entry, and proposes that if it is full.
+func (f *floor) gather(batch []byte, share bool) {
+	f.gathering.Lock()
+	defer f.gathering.Unlock()
+	if f.origins |= 1 << batch[0]; f.entry == nil {
+		f.entry = batch
+	} else {
+		f.entry = append(f.entry, batch...)
+	}
+	if !share || f.origins == 1<<members-1 {
+		f.order.propose(f.entry)
+		f.entry, f.origins = nil, 0
+	}
+}
 
-// BenchmarkFloor compares a lone caller's writes with the floor, which shows how
-// far ahead of ZooKeeper a Go program can be on this machine.
+// apply applies a committed entry.
+func (f *floor) apply(index uint64, entry []byte) {
+	if f.self == 0 {
+		for _, p := range f.peers {
+			p.send(floorNotice, codec.AppendUvarint(nil, index))
+		}
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for batches := codec.NewReader(entry); batches.Len() > 0; {
+		origin := int(batches.Byte())
+		for r := codec.NewReader(batches.Bytes()); r.Len() > 0; {
+			f.perform(origin, r.Byte(), r.Bytes(), r.Bytes())
+		}
+		if origin == f.self {
+			close(f.pending[0])
+			f.pending = f.pending[1:]
+		}
+	}
+}
+
+func (f *floor) perform(origin int, kind byte, path, value []byte) {
+	if kind == floorSet {
+		v := f.values[string(path)]
+		if v == nil {
+			v = new([]byte)
+			f.values[string(path)] = v
+		}
+		*v = bytes.Clone(value)
+		return
+	}
+	l := f.lockAt(string(path))
+	if kind == floorAcquire {
+		l.line = append(l.line, origin)
+	} else {
+		l.line = l.line[1:]
+	}
+	if moved := kind == floorRelease || len(l.line) == 1; moved && len(l.line) > 0 && l.line[0] == f.self {
+		close(l.local[0])
+		l.local = l.local[1:]
+	}
+}
+
+// lockAt returns the lock of a path. The caller holds mu.
+func (f *floor) lockAt(path string) *floorLock {
+	if f.locks[path] == nil {
+		f.locks[path] = &floorLock{}
+	}
+	return f.locks[path]
+}
+
+// connect returns the same session to all callers of a job.
+func (f *floor) connect(ctx context.Context, _ string) (session, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.job == nil || f.job.ctx != ctx {
+		f.job = newFloorSession(ctx, f)
+	}
+	return f.job, nil
+}
+
+func (f *floor) close() {}
+
+// floorSession packs the requests of its callers into batches.
+type floorSession struct {
+	session // has no queue
+
+	ctx     context.Context
+	f       *floor
+	writers int // each has created a znode
+
+	mu       sync.Mutex // guards the next batch
+	batch    []byte
+	requests int
+	done     chan struct{}
+}
+
+func newFloorSession(ctx context.Context, f *floor) *floorSession {
+	return &floorSession{ctx: ctx, f: f, done: make(chan struct{})}
+}
+
+// request returns once this process has applied a request. The last writer to
+// come sends the batch.
+func (s *floorSession) request(kind byte, path string, value []byte) error {
+	s.mu.Lock()
+	done := s.done
+	s.batch = codec.AppendBytes(codec.AppendString(append(s.batch, kind), path), value)
+	if s.requests++; s.requests >= s.writers {
+		s.f.submit(s.batch, s.requests > 1 && len(s.batch) < floorOverlap, done)
+		s.batch, s.requests, s.done = s.batch[:0], 0, make(chan struct{})
+	}
+	s.mu.Unlock()
+	return s.await(done)
+}
+
+func (s *floorSession) await(done chan struct{}) error {
+	select {
+	case <-done:
+		return nil
+	case <-s.ctx.Done():
+		return s.ctx.Err()
+	}
+}
+
+func (s *floorSession) close()                              {}
+func (s *floorSession) create(string) error                 { s.writers++; return nil }
+func (s *floorSession) set(path string, value []byte) error { return s.request(floorSet, path, value) }
+
+func (s *floorSession) lock(path string) func() error {
+	return func() error {
+		granted := make(chan struct{})
+		s.f.mu.Lock()
+		l := s.f.lockAt(path)
+		l.local = append(l.local, granted)
+		s.f.mu.Unlock()
+		if err := s.request(floorAcquire, path, nil); err != nil {
+			return err
+		}
+		if err := s.await(granted); err != nil {
+			return err
+		}
+		return s.request(floorRelease, path, nil)
+	}
+}
+
+// floorClients is a process whose lone caller writes through a floor's port.
+type floorClients struct{}
+
+func (floorClients) close() {}
+
+func (floorClients) connect(_ context.Context, addr string) (session, error) {
+	c, err := net.Dial("tcp", addr)
+	return floorClient{conn: newFloorConn(c)}, err
+}
+
+type floorClient struct {
+	session // only writes
+	conn    *floorConn
+}
+
+func (c floorClient) close()              { c.conn.Close() }
+func (c floorClient) create(string) error { return nil }
+
+func (c floorClient) set(path string, value []byte) error {
+	c.conn.send(floorWrite, codec.AppendString(nil, path), value)
+	_, _, err := c.conn.receive()
+	return err
+}
+
+// startFloors starts the floor without Raft and the one with it, and returns them
+// with their callers inside and with their callers at the port.
+func startFloors(tb testing.TB) (inside, ports []*rival) {
+	tb.Helper()
+	clients, _ := startAll(tb, "floor's clients", members)
+	for _, system := range []string{"floor with raft", "floor"} {
+		all, addrs := startAll(tb, system, members)
+		inside, ports = append(inside, &rival{system, all, addrs}), append(ports, &rival{system, clients, addrs})
+	}
+	return inside, ports
+}
+
+// BenchmarkFloor compares zk with two floors, which show how far ahead of
+// ZooKeeper a Go program can be on this machine: with hashicorp/raft, and without.
 func BenchmarkFloor(b *testing.B) {
-	zk, ports := startAll(b, "zk", members)
-	floor, _ := startAll(b, "floor", members)
+	all, addrs := startAll(b, "zk", members)
 	clients, _ := startAll(b, "", members)
-	compare(b, workloads[:1], 12, []*rival{
-		{"zk", zk, ports}, {"floor", floor, ports}, {"ZooKeeper", clients, clientAddrs(openZooKeeper(b, members))},
-	})
+	inside, ports := startFloors(b)
+	zookeeper := &rival{"ZooKeeper", clients, clientAddrs(openZooKeeper(b, members))}
+	zookeeper.warmUpJava(b)
+	compare(b, workloads[:5], 12, append(append([]*rival{{"zk", all, addrs}}, inside...), zookeeper))
+	compare(b, []workload{{"1 caller at the port", "write", 1, 0}}, 12,
+		append(append([]*rival{{"zk", clients, addrs}}, ports...), zookeeper))
 }
 
 func TestFloor(t *testing.T) {
-	all, addrs := startAll(t, "floor", members)
-	for turn := range members {
-		(&rival{"floor", all, addrs}).try(t, workloads[0], turn)
+	inside, ports := startFloors(t)
+	for i, r := range inside {
+		for turn, w := range workloads[:5] {
+			r.try(t, w, turn)
+		}
+		ports[i].try(t, workloads[0], 1)
 	}
 }

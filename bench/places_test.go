@@ -31,7 +31,11 @@ func (s setup) open() (place, error) {
 	case "remote":
 		return &remote{}, nil
 	case "floor":
-		return s.openFloor()
+		return s.openFloor(newBareOrdering)
+	case "floor with raft":
+		return s.openFloor(newRaftOrdering)
+	case "floor's clients":
+		return floorClients{}, nil
 	case "etcd":
 		return s.openEtcd()
 	}

@@ -24,7 +24,7 @@ var jobsCommand = testproc.Role("jobs", serveJobs)
 
 // setup is what a process is told before it starts: which member it is, if it is one.
 type setup struct {
-	System  string // "zk", "etcd" or "floor" is a member with callers inside, "remote" has zk's clients, "" ZooKeeper's
+	System  string // see open; "remote" has zk's clients, "" ZooKeeper's
 	N       int    // of its addresses
 	Dir     string
 	Peers   []string // where members reach each other

@@ -68,6 +68,14 @@ func (r *rival) warmUp(tb testing.TB, w workload) {
 	}
 }
 
+// warmUpJava gives Java's compiler a minute of writes.
+func (r *rival) warmUpJava(tb testing.TB) {
+	tb.Helper()
+	for turn := range members {
+		r.run(tb, workload{op: "write", callers: 64}, turn, 20*time.Second)
+	}
+}
+
 // startRivals starts zk, alone or beside those that are installed.
 func startRivals(tb testing.TB, alone bool) []*rival {
 	tb.Helper()
@@ -79,7 +87,9 @@ func startRivals(tb testing.TB, alone bool) []*rival {
 		return rivals
 	}
 	if err := zookeeper.Installed(); err == nil {
-		rivals = append(rivals, &rival{"ZooKeeper", clients, clientAddrs(openZooKeeper(tb, members))})
+		r := &rival{"ZooKeeper", clients, clientAddrs(openZooKeeper(tb, members))}
+		r.warmUpJava(tb)
+		rivals = append(rivals, r)
 	} else {
 		tb.Log("SKIPPED: ", err)
 	}
@@ -98,11 +108,7 @@ func BenchmarkRivals(b *testing.B) { compare(b, workloads, 6, startRivals(b, fal
 func compare(b *testing.B, workloads []workload, rounds int, rivals []*rival) {
 	names := make([]string, len(rivals))
 	for i, r := range rivals {
-		if names[i] = r.name; r.name == "ZooKeeper" {
-			for turn := range members {
-				r.run(b, workload{op: "write", callers: 64}, turn, 20*time.Second)
-			}
-		}
+		names[i] = r.name
 	}
 	fmt.Printf("\n| per second | %s |\n|---%s|\n", strings.Join(names, " | "), strings.Repeat("|--:", len(rivals)))
 	for _, w := range workloads {

@@ -4,6 +4,7 @@ package state
 
 import (
 	"errors"
+	"slices"
 	"unsafe"
 
 	"github.com/zk/zk/internal/codec"
@@ -310,28 +311,30 @@ func AppendOps(b []byte, ops []Op) []byte {
 // ReadOps decodes the steps of a transaction. It reports false if they are
 // malformed.
 func ReadOps(r *codec.Reader) ([]Op, bool) {
-	return readOps(r, func(b []byte) string { return string(b) })
+	return readOps(r, []Op{}, func(b []byte) string { return string(b) })
 }
 
 // borrow returns b as a string without a copy, so b must never change.
 func borrow(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
-func readOps(r *codec.Reader, toString func([]byte) string) ([]Op, bool) {
-	ops := make([]Op, 0, r.Count(2))
-	for range cap(ops) {
-		o, ok := readOp(r, toString)
-		if !ok {
-			return ops, false
+// readOps decodes into room, if that is large enough.
+func readOps(r *codec.Reader, room []Op, toString func([]byte) string) ([]Op, bool) {
+	n := r.Count(2)
+	ops := slices.Grow(room[:0], n)[:n]
+	for i := range ops {
+		if !readOp(r, &ops[i], toString) {
+			return ops[:i], false
 		}
-		ops = append(ops, o)
 	}
 	return ops, true
 }
 
 // ReadRequest decodes a request. It reports false if b is malformed. The data
-// of its operations aliases b, as requests alias their log entry, which never
-// changes. A znode stores a copy.
-func ReadRequest(b []byte) (q Request, ok bool) {
+// of its operations and the paths of sets alias b, as requests alias their log
+// entry, which never changes. A znode stores a copy.
+func ReadRequest(b []byte) (Request, bool) { return readRequest(b, []Op{}) }
+
+func readRequest(b []byte, room []Op) (q Request, ok bool) {
 	r := codec.NewReader(b)
 	q.Kind, q.Session, q.AttachZxid = RequestKind(r.Byte()), SessionID(r.Uvarint()), Zxid(r.Uvarint())
 	switch q.Kind {
@@ -342,7 +345,7 @@ func ReadRequest(b []byte) (q Request, ok bool) {
 		case ReqNumbered:
 			q.Number, q.Acked = r.Uvarint(), r.Uvarint()
 		}
-		if q.Ops, ok = readOps(&r, borrow); !ok {
+		if q.Ops, ok = readOps(&r, room, borrow); !ok {
 			return q, false
 		}
 	case ReqOpen, ReqAttach:

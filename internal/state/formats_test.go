@@ -114,7 +114,7 @@ func readCommands(t *testing.T, name string, b []byte) {
 		case strings.HasPrefix(what, "request-"):
 			_, ok = ReadRequest(raw)
 		case strings.HasPrefix(what, "step-"):
-			_, ok = readOp(&r, borrow)
+			ok = readOp(&r, new(Op), borrow)
 		case what == "outcome":
 			ReadOutcome(&r)
 			err = r.Done()

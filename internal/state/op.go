@@ -189,10 +189,14 @@ func appendOp(b []byte, o *Op) []byte {
 	return b
 }
 
-// readOp decodes an operation, and has toString convert its data.
-func readOp(r *codec.Reader, toString func([]byte) string) (o Op, ok bool) {
-	o.Kind = OpKind(r.Byte())
-	o.Path = r.String()
+// readOp decodes an operation, and has toString convert what the state does not
+// keep: its data, and the path of a set.
+func readOp(r *codec.Reader, o *Op, toString func([]byte) string) bool {
+	if *o = (Op{Kind: OpKind(r.Byte())}); o.Kind == Set {
+		o.Path = toString(r.Bytes())
+	} else {
+		o.Path = r.String()
+	}
 	switch o.Kind {
 	case Create:
 		m := r.Uvarint()
@@ -206,7 +210,7 @@ func readOp(r *codec.Reader, toString func([]byte) string) (o Op, ok bool) {
 			o.ACL = DecodeACL(r)
 		}
 		if m > 0xffff {
-			return o, false
+			return false
 		}
 	case Set:
 		data, null := readData(r)
@@ -221,15 +225,15 @@ func readOp(r *codec.Reader, toString func([]byte) string) (o Op, ok bool) {
 		o.Cmp = Cmp(r.Byte())
 		o.N = r.Varint()
 		if o.Cmp > Greater {
-			return o, false
+			return false
 		}
 	case SetACL:
 		o.Version = r.Int32()
 		o.ACL = DecodeACL(r)
 	default:
-		return o, false
+		return false
 	}
-	return o, r.Err() == nil
+	return r.Err() == nil
 }
 
 func appendData(b []byte, data string, null bool) []byte {

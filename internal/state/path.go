@@ -36,6 +36,9 @@ func BadPath(path string) string {
 	}
 	depth, start := 0, 1
 	for i := 1; i <= len(path); {
+		for i < len(path) && path[i] > '/' && path[i] < 0x7f { // most characters
+			i++
+		}
 		if i == len(path) || path[i] == '/' {
 			switch path[start:i] {
 			case "":

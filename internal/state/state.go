@@ -67,6 +67,7 @@ type State struct {
 	Feature  uint64   // the format it is at: it never goes back
 	staged   *staging // a backup on its way; nil otherwise, and whenever a snapshot is taken
 	sought   Session  // Apply's key in sessions; Session allocates one for each call
+	op       [1]Op    // where Apply decodes a request of one operation
 
 	// Effects of the request being applied, for the caller of apply to carry out and clear.
 	Changes  []Change    // in order
@@ -388,7 +389,7 @@ func (s *State) Keep(f *Batch, outcomes []Outcome) {
 // for watchers. Every request takes a zxid, a refused one too (DM-37).
 func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	s.Zxid++
-	q, ok := ReadRequest(raw)
+	q, ok := readRequest(raw, s.op[:])
 	if !ok || q.Kind == ReqNumbered && s.Feature < FormatClients { // as earlier releases answer
 		return Outcome{Zxid: s.Zxid, Code: ErrMarshalling}
 	}
@@ -729,9 +730,9 @@ func (s *State) perform(p *step, sess *Session) Result {
 	case Set:
 		n := s.nodes.get(p.path)
 		s.set(n, p.op.Data, p.op.Null, s.Zxid, s.Now)
-		s.Changes = append(s.Changes, Change{Kind: Changed, Path: p.path, ACL: n.ACL()})
+		r.Path, r.Stat = n.Path(), n.Stat() // p.path is part of the log entry
+		s.Changes = append(s.Changes, Change{Kind: Changed, Path: r.Path, ACL: n.ACL()})
 		s.record(Changed, n, nil)
-		r.Stat = n.Stat()
 	case SetACL:
 		n := s.nodes.get(p.path)
 		former := n.ACL()

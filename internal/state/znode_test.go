@@ -76,3 +76,21 @@ func TestDataOfEveryLength(t *testing.T) {
 		}
 	}
 }
+
+// Every member applies every write, so each allocation counts three times or more.
+func TestSetAllocatesOnlyWhatItKeeps(t *testing.T) {
+	w := newWorld()
+	w.must(t, w.open(), OpCreate("/config", nil, Persistent))
+	raw := AppendRequest(nil, &Request{Kind: ReqLocal, Ops: []Op{OpSet("/config", make([]byte, 100), AnyVersion)}})
+	var out Outcome
+	if n := testing.AllocsPerRun(100, func() {
+		w.Changes = w.Changes[:0]
+		out = w.Apply(raw, "m1", w.stamp)
+	}); n > 2 {
+		t.Errorf("%v allocations, want one for the data and one for the result", n)
+	}
+	clear(raw) // a caller or a watcher that keeps the path must not keep the log entry
+	if got, told := out.Steps[0].Path, w.Changes[0].Path; got != "/config" || told != "/config" {
+		t.Errorf("the result is about %q, and the change about %q", got, told)
+	}
+}

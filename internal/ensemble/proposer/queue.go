@@ -224,9 +224,9 @@ func (p *Proposer) pack(admittedOnly bool) *Inflight {
 	}
 	p.queue = append(p.queue[:0], p.queue[n:]...)
 	p.bytes -= size
-	for _, c := range b.calls {
-		c.batched = true
-		b.Requests = append(b.Requests, c.Raw)
+	b.Requests = make([][]byte, n)
+	for i, c := range b.calls {
+		c.batched, b.Requests[i] = true, c.Raw
 	}
 	b.Data = state.AppendBatch(make([]byte, 0, size+64+4*n), &b.Batch)
 	p.inflight = b

@@ -3,7 +3,6 @@
 package bench
 
 import (
-	"bytes"
 	"context"
 	"net"
 	"sync"
@@ -14,7 +13,7 @@ import (
 
 // floor is a process of the least program that replicates writes: it sends a
 // batch to the leader and on to each follower, flushes three logs, sends commit
-// notices, and keeps the values in a Go map. It has no sessions, watches, ACLs,
+// notices, and stores the values. It has no sessions, watches, change feed,
 // snapshots, elections or timeouts. Process 0 leads.
 //
 // It also knows how many callers there are, so every batch is full at once.
@@ -31,7 +30,7 @@ type floor struct {
 	mu      sync.Mutex // guards the fields below
 	job     *floorSession
 	pending []chan struct{} // of this process's batches, the oldest first
-	values  map[string]*[]byte
+	values  floorStore
 	locks   map[string]*floorLock
 }
 
@@ -93,7 +92,11 @@ func (f *floor) apply(index uint64, entry []byte) {
 	for batches := codec.NewReader(entry); batches.Len() > 0; {
 		origin := int(batches.Byte())
 		for r := codec.NewReader(batches.Bytes()); r.Len() > 0; {
-			f.perform(origin, r.Byte(), r.Bytes(), r.Bytes())
+			if kind, request := r.Byte(), r.Bytes(); kind == floorSet {
+				f.values.apply(request)
+			} else {
+				f.lockAt(string(request)).apply(kind, origin, f.self)
+			}
 		}
 		if origin == f.self {
 			close(f.pending[0])
@@ -102,23 +105,14 @@ func (f *floor) apply(index uint64, entry []byte) {
 	}
 }
 
-func (f *floor) perform(origin int, kind byte, path, value []byte) {
-	if kind == floorSet {
-		v := f.values[string(path)]
-		if v == nil {
-			v = new([]byte)
-			f.values[string(path)] = v
-		}
-		*v = bytes.Clone(value)
-		return
-	}
-	l := f.lockAt(string(path))
+// apply lets a contender of origin join the line, or the holder leave it.
+func (l *floorLock) apply(kind byte, origin, self int) {
 	if kind == floorAcquire {
 		l.line = append(l.line, origin)
 	} else {
 		l.line = l.line[1:]
 	}
-	if moved := kind == floorRelease || len(l.line) == 1; moved && len(l.line) > 0 && l.line[0] == f.self {
+	if moved := kind == floorRelease || len(l.line) == 1; moved && len(l.line) > 0 && l.line[0] == self {
 		close(l.local[0])
 		l.local = l.local[1:]
 	}
@@ -164,10 +158,10 @@ func newFloorSession(ctx context.Context, f *floor) *floorSession {
 
 // request returns once this process has applied a request. The last writer to
 // come sends the batch.
-func (s *floorSession) request(kind byte, path string, value []byte) error {
+func (s *floorSession) request(kind byte, request []byte) error {
 	s.mu.Lock()
 	done := s.done
-	s.batch = codec.AppendBytes(codec.AppendString(append(s.batch, kind), path), value)
+	s.batch = codec.AppendBytes(append(s.batch, kind), request)
 	if s.requests++; s.requests >= s.writers {
 		s.f.submit(s.batch, s.requests > 1 && len(s.batch) < floorOverlap, done)
 		s.batch, s.requests, s.done = s.batch[:0], 0, make(chan struct{})
@@ -185,9 +179,12 @@ func (s *floorSession) await(done chan struct{}) error {
 	}
 }
 
-func (s *floorSession) close()                              {}
-func (s *floorSession) create(string) error                 { s.writers++; return nil }
-func (s *floorSession) set(path string, value []byte) error { return s.request(floorSet, path, value) }
+func (s *floorSession) close()              {}
+func (s *floorSession) create(string) error { s.writers++; return nil }
+
+func (s *floorSession) set(path string, value []byte) error {
+	return s.request(floorSet, s.f.values.encode(path, value))
+}
 
 func (s *floorSession) lock(path string) func() error {
 	return func() error {
@@ -196,13 +193,13 @@ func (s *floorSession) lock(path string) func() error {
 		l := s.f.lockAt(path)
 		l.local = append(l.local, granted)
 		s.f.mu.Unlock()
-		if err := s.request(floorAcquire, path, nil); err != nil {
+		if err := s.request(floorAcquire, []byte(path)); err != nil {
 			return err
 		}
 		if err := s.await(granted); err != nil {
 			return err
 		}
-		return s.request(floorRelease, path, nil)
+		return s.request(floorRelease, []byte(path))
 	}
 }
 
@@ -230,20 +227,21 @@ func (c floorClient) set(path string, value []byte) error {
 	return err
 }
 
-// startFloors starts the floor without Raft and the one with it, and returns them
-// with their callers inside and with their callers at the port.
+// startFloors starts each kind of floor, and returns them with their callers
+// inside and with their callers at the port.
 func startFloors(tb testing.TB) (inside, ports []*rival) {
 	tb.Helper()
 	clients, _ := startAll(tb, "floor's clients", members)
-	for _, system := range []string{"floor with raft", "floor"} {
+	for _, system := range []string{"floor with raft and tree", "floor with raft", "floor"} {
 		all, addrs := startAll(tb, system, members)
 		inside, ports = append(inside, &rival{system, all, addrs}), append(ports, &rival{system, clients, addrs})
 	}
 	return inside, ports
 }
 
-// BenchmarkFloor compares zk with two floors, which show how far ahead of
-// ZooKeeper a Go program can be on this machine: with hashicorp/raft, and without.
+// BenchmarkFloor compares zk with three floors, which show how far ahead of
+// ZooKeeper a Go program can be on this machine. The first keeps its values in a
+// map, the second adds hashicorp/raft, and the third also has zk's tree of znodes.
 func BenchmarkFloor(b *testing.B) {
 	all, addrs := startAll(b, "zk", members)
 	clients, _ := startAll(b, "", members)
@@ -251,7 +249,7 @@ func BenchmarkFloor(b *testing.B) {
 	zookeeper := &rival{"ZooKeeper", clients, clientAddrs(openZooKeeper(b, members))}
 	zookeeper.warmUpJava(b)
 	compare(b, workloads[:5], 12, append(append([]*rival{{"zk", all, addrs}}, inside...), zookeeper))
-	compare(b, []workload{{"1 caller at the port", "write", 1, 0}}, 12,
+	compare(b, []workload{{name: "1 caller at the port", op: "write", callers: 1}}, 12,
 		append(append([]*rival{{"zk", clients, addrs}}, ports...), zookeeper))
 }
 

@@ -62,8 +62,8 @@ func (c *floorConn) sendEntries(logs ...*raft.Log) {
 	c.send(floorAppend, parts...)
 }
 
-func (s setup) openFloor(newOrdering func(*floor, *floorLog) (ordering, error)) (place, error) {
-	f := &floor{self: s.N, values: map[string]*[]byte{}, locks: map[string]*floorLock{}}
+func (s setup) openFloor(newOrdering func(*floor, *floorLog) (ordering, error), values floorStore) (place, error) {
+	f := &floor{self: s.N, values: values, locks: map[string]*floorLock{}}
 	port, err := net.Listen("tcp", s.Clients[s.N])
 	if err != nil {
 		return nil, err

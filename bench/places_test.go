@@ -20,6 +20,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/wire"
 )
@@ -31,9 +32,11 @@ func (s setup) open() (place, error) {
 	case "remote":
 		return &remote{}, nil
 	case "floor":
-		return s.openFloor(newBareOrdering)
+		return s.openFloor(newBareOrdering, floorMap{})
 	case "floor with raft":
-		return s.openFloor(newRaftOrdering)
+		return s.openFloor(newRaftOrdering, floorMap{})
+	case "floor with raft and tree":
+		return s.openFloor(newRaftOrdering, floorTree{state.New()})
 	case "floor's clients":
 		return floorClients{}, nil
 	case "etcd":

@@ -163,9 +163,10 @@ func (j job) callers(ctx context.Context, p place) (do []func() error, sessions 
 			}
 			sessions = append(sessions, s)
 		}
-		s := sessions[i%len(sessions)]
+		s := sessions[len(sessions)-1]
 		switch j.Op {
 		case "write":
+			s := sessions[i%len(sessions)]
 			path := fmt.Sprintf("%s-%d-%d", j.Path, os.Getpid(), i)
 			if err := s.create(path); err != nil {
 				return nil, nil, err
@@ -181,9 +182,35 @@ func (j job) callers(ctx context.Context, p place) (do []func() error, sessions 
 				}
 				return take()
 			})
+		case "consume":
+			producer, err := p.connect(ctx, j.Addr)
+			if err != nil {
+				return nil, nil, err
+			}
+			sessions = append(sessions, producer)
+			put, _ := producer.queue(j.Path)
+			_, take := s.queue(j.Path)
+			do = append(do, withProducer(ctx, put, take))
 		}
 	}
 	return do, sessions, nil
+}
+
+// withProducer starts a producer that stays up to 25 items ahead of a consumer,
+// until ctx is done. The consumer fails if the producer has.
+func withProducer(ctx context.Context, put, take func() error) (consume func() error) {
+	ahead := make(chan error, 25)
+	go func() {
+		for {
+			select {
+			case ahead <- put():
+			case <-ctx.Done():
+				close(ahead)
+				return
+			}
+		}
+	}()
+	return func() error { return cmp.Or(<-ahead, take()) }
 }
 
 // run has all callers at work, and times their calls once they have been for a fifth of the time. end lets those go that still wait then.

@@ -28,12 +28,30 @@ var jobs atomic.Int64 // each has znodes of its own
 type workload struct {
 	name, op       string
 	callers, bytes int
+	together       bool // all callers are in one process
 }
 
 var workloads = []workload{
-	{"writes of 100 bytes, 1 caller", "write", 1, 0}, {"64 callers", "write", 64, 0}, {"1,024 callers", "write", 1024, 0},
-	{"writes of 16 KiB, 64 callers", "write", 64, 16 << 10}, {"lock handoffs, 100 contenders", "lock", 100, 0},
-	{"items through a queue, 16 callers", "queue", 16, 0}, {"sessions opened and closed, 16 callers", "session", 16, 0},
+	{name: "writes of 100 bytes, 1 caller", op: "write", callers: 1},
+	{name: "64 callers", op: "write", callers: 64},
+	{name: "1,024 callers", op: "write", callers: 1024},
+	{name: "writes of 16 KiB, 64 callers", op: "write", callers: 64, bytes: 16 << 10},
+	{name: "lock handoffs, 100 contenders", op: "lock", callers: 100},
+	{name: "items through a queue, 16 callers that put and take", op: "queue", callers: 16},
+	{name: "8 producers and 8 consumers", op: "consume", callers: 8},
+	{name: "the same, all in one process", op: "consume", callers: 8, together: true},
+	{name: "sessions opened and closed, 16 callers", op: "session", callers: 16},
+}
+
+// callersIn returns how many callers process i has.
+func (w workload) callersIn(i, turn int) int {
+	switch at := (i + turn) % members; {
+	case !w.together:
+		return (w.callers + at) / members
+	case at == 0:
+		return w.callers
+	}
+	return 0
 }
 
 // run spreads a workload's callers over the three processes for a while, and returns their calls per second. A lone caller
@@ -42,7 +60,7 @@ func (r *rival) run(tb testing.TB, w workload, turn int, while time.Duration) (r
 	tb.Helper()
 	path := fmt.Sprint("/", w.op, jobs.Add(1))
 	for i, p := range r.all {
-		p.send(tb, job{Op: w.op, Callers: (w.callers + (i+turn)%members) / members, Bytes: w.bytes, Path: path, Addr: r.addrs[i], For: while})
+		p.send(tb, job{Op: w.op, Callers: w.callersIn(i, turn), Bytes: w.bytes, Path: path, Addr: r.addrs[i], For: while})
 	}
 	for _, p := range r.all {
 		awaitReady(tb, p.Process)
@@ -157,7 +175,7 @@ func TestP99OfTallies(t *testing.T) {
 // TestRivals has the processes do a little of everything.
 func TestRivals(t *testing.T) {
 	for _, r := range startRivals(t, true) {
-		for _, op := range []string{"write", "lock", "queue", "session"} {
+		for _, op := range []string{"write", "lock", "queue", "consume", "session"} {
 			r.try(t, workload{op: op, callers: 6}, 0)
 		}
 	}

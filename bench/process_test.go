@@ -210,7 +210,12 @@ func withProducer(ctx context.Context, put, take func() error) (consume func() e
 			}
 		}
 	}()
-	return func() error { return cmp.Or(<-ahead, take()) }
+	return func() error {
+		if err := <-ahead; err != nil {
+			return err
+		}
+		return take()
+	}
 }
 
 // run has all callers at work, and times their calls once they have been for a fifth of the time. end lets those go that still wait then.

@@ -43,14 +43,14 @@ func mode(addr string) string {
 }
 
 // BenchmarkPort drives the ZooKeeper port and a real ZooKeeper with the same client program: connections that each
-// wait for one answer before they ask again, spread over the members, with values of 128 bytes. -benchtime 20000x is
-// a fair amount for each line.
+// wait for one answer before they ask again, spread over the members, with values of 128 bytes.
 func BenchmarkPort(b *testing.B) {
 	for _, members := range []int{1, 3} {
 		b.Run(fmt.Sprint("members=", members), func(b *testing.B) {
 			for _, server := range []string{"zk", "zookeeper"} {
 				b.Run(server, func(b *testing.B) {
 					addrs, _ := startPorts(b, server, members)
+					warmUpPorts(b, server, addrs)
 					for _, conns := range []int{1, 64, 512} {
 						clients := dialAll(b, addrs, conns)
 						for _, kind := range []string{"read", "write"} {
@@ -63,6 +63,31 @@ func BenchmarkPort(b *testing.B) {
 				})
 			}
 		})
+	}
+}
+
+// warmUpPorts reads and writes for a while: for a minute if Java's compiler has
+// work to do.
+func warmUpPorts(b *testing.B, system string, addrs []string) {
+	b.Helper()
+	end := time.Now().Add(3 * time.Second)
+	if system == "zookeeper" {
+		end = time.Now().Add(time.Minute)
+	}
+	clients, value := dialAll(b, addrs, 64), make([]byte, valueSize)
+	err := repeat(len(clients), func(int) bool { return time.Now().Before(end) }, func(c, _ int) error {
+		path := fmt.Sprint("/bench-", c)
+		_, _, err := clients[c].Get(b.Context(), path)
+		if err == nil {
+			_, err = clients[c].Set(b.Context(), path, value, zk.AnyVersion)
+		}
+		return err
+	})
+	for _, c := range clients {
+		c.Close()
+	}
+	if err != nil {
+		b.Fatal(err)
 	}
 }
 

@@ -44,6 +44,7 @@ func BenchmarkSeen(b *testing.B) {
 	for _, server := range []string{"port", "zookeeper"} {
 		b.Run(server, func(b *testing.B) {
 			addrs, _ := startPorts(b, server, 3)
+			warmUpPorts(b, server, addrs)
 			var endpoints []endpoint
 			for i, c := range dialAll(b, addrs, 3) {
 				defer c.Close()

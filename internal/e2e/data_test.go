@@ -51,16 +51,13 @@ func (g *guests) enter(b *recipes.DoubleBarrier) func() (*recipes.Membership, er
 	return func() (*recipes.Membership, error) { err := <-entered; return m, err }
 }
 
-// leaving is met when somebody has begun to leave: a znode is gone, or another one is watched.
-func (g *guests) leaving(dir string) func() error {
-	g.t.Helper()
-	watching := g.watching()
-	names, _, err := g.s.Children(g.ctx, dir)
-	done(g.t, err)
-	gone := g.lined(dir, len(names)-1)
+// leaving is met when one of ours has begun to leave, and so has read a znode.
+// Its watch may not show: all of ours have one session, which watches them already.
+func (g *guests) leaving() func() error {
+	before := g.m.Stats().Reads
 	return func() error {
-		if err := watching(); err != nil {
-			return gone()
+		if g.m.Stats().Reads == before {
+			return fmt.Errorf("%d reads, as before", before)
 		}
 		return nil
 	}
@@ -86,7 +83,7 @@ func TestSharedDataCurator(t *testing.T) {
 				g.does("c1", "enter", b.Path, 2)
 				us, err := enter()
 				done(t, err)
-				left := g.ours(g.leaving(b.Path), func() error { return us.Leave(ctx) })
+				left := g.ours(g.leaving(), func() error { return us.Leave(ctx) })
 				g.does("c1", "release")
 				done(t, <-left)
 			} else {
@@ -94,7 +91,7 @@ func TestSharedDataCurator(t *testing.T) {
 				us, err := b.Enter(ctx)
 				done(t, err)
 				g.gets("c1=")
-				g.waits(g.leaving(b.Path), "c1", "release")
+				g.waits(g.watching(), "c1", "release")
 				done(t, us.Leave(ctx))
 				g.gets("c1=")
 			}
@@ -352,15 +349,15 @@ func TestSharedDataKazoo(t *testing.T) {
 			}
 			// kazoo deletes ready when it begins to leave; nobody is out before all are.
 			if round%3 == 0 {
-				g.waits(g.leaving("/double"), "k", "release")
-				left := g.ours(g.leaving("/double"), func() error { return a.Leave(ctx) })
+				g.waits(g.watching(), "k", "release")
+				left := g.ours(g.leaving(), func() error { return a.Leave(ctx) })
 				g.does("x", "ping")
 				g.pending(left)
 				done(t, b.Leave(ctx), <-left)
 				g.gets("k=")
 			} else {
-				left := g.ours(g.leaving("/double"), func() error { return a.Leave(ctx) })
-				second := g.ours(g.leaving("/double"), func() error { return b.Leave(ctx) })
+				left := g.ours(g.leaving(), func() error { return a.Leave(ctx) })
+				second := g.ours(g.leaving(), func() error { return b.Leave(ctx) })
 				g.pending(left)
 				g.does("k", "release")
 				done(t, <-left, <-second)

@@ -109,12 +109,16 @@ func (g *guests) lined(dir string, n int) func() error {
 	}
 }
 
-// watching is met when somebody has set a further watch.
+// watching is met when a session watches a further znode. A count would not do,
+// because the watches of calls that have returned end in the background.
 func (g *guests) watching() func() error {
-	before := g.m.Stats().Watches
+	g.t.Helper()
+	before, err := g.m.Watches(g.ctx)
+	done(g.t, err)
 	return func() error {
-		if now := g.m.Stats().Watches; now <= before {
-			return fmt.Errorf("%d watches, as before", now)
+		now, err := g.m.Watches(g.ctx)
+		if !slices.ContainsFunc(now, func(w zk.WatchInfo) bool { return !slices.Contains(before, w) }) {
+			return fmt.Errorf("no new watch in %v, %v", now, err)
 		}
 		return nil
 	}

@@ -794,7 +794,7 @@ func TestFormatsOfLog(t *testing.T) {
 			apply(s, &entries[i])
 		}
 		restored(t, s.st)
-		if s.st.Find("/p") == nil || s.st.Find("/c/d") == nil || s.st.Find("/p/e") == nil || s.st.Size().Sessions != []int{3, 3, 4, 4, 4}[v] {
+		if s.st.Find("/p") == nil || s.st.Find("/c/d") == nil || s.st.Find("/p/e") == nil || s.st.Size().Sessions != []int{3, 3, 4}[min(v, 2)] {
 			t.Fatalf("the sample does not do what it should: %q, %d sessions", listing(s.st), s.st.Size().Sessions)
 		}
 		sampled(t, sample("log", v+1), text(entries, s))

@@ -23,7 +23,7 @@ const (
 	// meets a newer one stops, because skipping what the others apply would
 	// make it diverge. Members write the state's current format, which all of
 	// them know (D35).
-	NewestFormat = 5
+	NewestFormat = 6
 
 	// commandVersion is the format of stamps and commands themselves, which all formats share.
 	commandVersion = 1

@@ -3,10 +3,7 @@
 package state
 
 import (
-	"cmp"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/google/btree"
 )
@@ -28,27 +25,6 @@ type Session struct {
 	limit      int64 // of ephemerals
 	Killed     bool  // the leader renews it no more
 	Writes     WriteHistory
-}
-
-// origin is what the state remembers of the requests of one member (docs/design.md, D11).
-type origin struct {
-	member      string
-	Incarnation uint64
-	Last        uint64 // number of the last batch applied
-	Kept        []KeptBatch
-}
-
-// KeptBatch has the results of a batch whose origin may not have seen them: it
-// could install a snapshot that jumps over the batch.
-type KeptBatch struct {
-	Number   uint64
-	Outcomes []Outcome
-}
-
-// Server is one line of the ensemble's configuration.
-type Server struct {
-	ID    string
-	Voter bool
 }
 
 // State is everything that is replicated. Its transitions depend on the state
@@ -158,42 +134,6 @@ func (s *State) EphemeralsOf(id SessionID, fn func(path string)) {
 	}
 }
 
-// Origin finds what is remembered of a member's requests, nil if there is nothing.
-func (s *State) Origin(member string) *origin {
-	i, ok := slices.BinarySearchFunc(s.origins, member, func(o origin, id string) int {
-		return cmp.Compare(o.member, id)
-	})
-	if !ok {
-		return nil
-	}
-	return &s.origins[i]
-}
-
-// Member finds what was recorded of a member, nil if there is nothing.
-func (s *State) Member(id string) *Member {
-	i, ok := slices.BinarySearchFunc(s.members, id, func(m Member, id string) int { return cmp.Compare(m.ID, id) })
-	if !ok {
-		return nil
-	}
-	return &s.members[i]
-}
-
-// Server finds a member in the ensemble's configuration.
-func (s *State) Server(id string) (voter, ok bool) {
-	for _, v := range s.Servers {
-		if v.ID == id {
-			return v.Voter, true
-		}
-	}
-	return false, false
-}
-
-// IsServer reports whether a member is in the ensemble's configuration.
-func (s *State) IsServer(id string) bool {
-	_, is := s.Server(id)
-	return is
-}
-
 // Advance takes over the leader's stamp. Time never goes back.
 func (s *State) Advance(st Stamp) {
 	s.Now = max(s.Now, st.Now)
@@ -231,158 +171,6 @@ func (s *State) OpenEpoch(e Epoch, st Stamp) {
 			s.recordMember(m)
 		}
 	}
-}
-
-// recordMember records a member's address, and its storage the first time. A
-// new storage may replace one that has left the configuration. A storage that
-// was removed cannot come back.
-func (s *State) recordMember(m Member) Code {
-	if have := s.Member(m.ID); have != nil {
-		switch {
-		case s.Feature >= FormatSuccessors && m.Storage != have.Storage && !s.IsServer(m.ID):
-			s.disown(m.ID)
-			have.Client = ""
-		case have.Removed:
-			return ErrNotMember
-		case have.Storage != "" && m.Storage != have.Storage:
-			return ErrWiped
-		}
-		m.Client = have.Client
-		*have = m
-		return 0
-	}
-	s.members = append(s.members, m)
-	slices.SortFunc(s.members, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
-	return 0
-}
-
-// disown detaches a member's sessions from its id, because its old storage may
-// live on for a while and holds them until they end. It also resets the count
-// of that member's batches.
-func (s *State) disown(id string) {
-	if o := s.Origin(id); o != nil {
-		*o = origin{member: id}
-	}
-	var held []*Session
-	s.sessions.Ascend(func(sess *Session) bool {
-		if sess.Member == id {
-			changed := *sess
-			changed.Member = ""
-			held = append(held, &changed)
-		}
-		return true
-	})
-	for _, sess := range held {
-		s.sessions.ReplaceOrInsert(sess)
-	}
-}
-
-// recordClients notes where a member serves clients.
-func (s *State) recordClients(member, addr string) Code {
-	m := s.Member(member)
-	switch {
-	case !ValidClients(addr):
-		return ErrBadArguments
-	case m == nil:
-		return ErrNotMember
-	case m.Client == addr:
-		return 0
-	}
-	m.Client = addr
-	s.writeConfigNode()
-	return 0
-}
-
-// ValidClients reports whether addr is "host:port" and can stand in the config znode, or is empty.
-func ValidClients(addr string) bool {
-	i := strings.LastIndexByte(addr, ':')
-	port, err := strconv.ParseUint(addr[i+1:], 10, 16)
-	return addr == "" ||
-		i > 0 && err == nil && port > 0 && len(addr) <= 256 && !strings.ContainsFunc(addr, func(r rune) bool {
-			return r <= ' ' || r >= 0x7f || r == ';' || r == '='
-		})
-}
-
-// Configure applies a committed configuration. It is shown in the config znode
-// (DM-15), and requests from members outside it are rejected from now on. A
-// member whose address was cleared beforehand is not marked as removed, so it
-// may rejoin with the same storage.
-func (s *State) Configure(servers []Server) {
-	slices.SortFunc(servers, func(a, b Server) int { return cmp.Compare(a.ID, b.ID) })
-	if slices.Equal(servers, s.Servers) {
-		return
-	}
-	old := s.Servers
-	s.Servers = servers
-	for _, v := range old {
-		if m := s.Member(v.ID); m != nil && !s.IsServer(v.ID) {
-			m.Removed = m.Addr != "" || s.Feature < FormatSuccessors
-		}
-	}
-	s.writeConfigNode()
-}
-
-// ShownAt is when the config znode was last written.
-func (s *State) ShownAt() Zxid { return s.nodes.get(ConfigPath).Mzxid }
-
-// writeConfigNode writes the config znode, in ZooKeeper's format (OP-40); it
-// stays empty as long as there has only been one member.
-func (s *State) writeConfigNode() {
-	n := s.nodes.get(ConfigPath)
-	if len(s.Servers) < 2 && n.Data() == "" {
-		return
-	}
-	text := ""
-	for _, v := range s.Servers {
-		role, addr, client := "observer", "", ""
-		if v.Voter {
-			role = "participant"
-		}
-		if m := s.Member(v.ID); m != nil {
-			addr, client = m.Addr, m.Client
-		}
-		if i := strings.LastIndexByte(addr, ':'); i >= 0 {
-			addr += addr[i:] // ZooKeeper has two ports for what members do on one
-		}
-		text += "server." + v.ID + "=" + addr + ":" + role
-		if client != "" {
-			text += ";" + client
-		}
-		text += "\n"
-	}
-	text += "version=" + strconv.FormatInt(int64(s.Zxid), 16)
-	s.set(n, text, false, s.Zxid, s.Now)
-	s.update(n, func() { n.Version = -1 })
-	s.Changes = append(s.Changes, Change{Kind: Changed, Path: ConfigPath, ACL: n.ACL()})
-}
-
-// Begin decides whether a batch is to be applied: each once, in order, and
-// never one of an earlier incarnation or of a member that was removed.
-func (s *State) Begin(f *Batch) bool {
-	if !s.IsServer(f.Origin) {
-		return false
-	}
-	o := s.Origin(f.Origin)
-	if o == nil {
-		s.origins = append(s.origins, origin{member: f.Origin, Incarnation: f.Incarnation})
-		slices.SortFunc(s.origins, func(a, b origin) int { return cmp.Compare(a.member, b.member) })
-		o = s.Origin(f.Origin)
-	}
-	if f.Incarnation > o.Incarnation {
-		*o = origin{member: f.Origin, Incarnation: f.Incarnation}
-	}
-	if f.Incarnation < o.Incarnation || f.Number != o.Last+1 {
-		return false
-	}
-	o.Last = f.Number
-	o.Kept = slices.DeleteFunc(slices.Clone(o.Kept), func(k KeptBatch) bool { return k.Number <= f.Acked })
-	return true
-}
-
-// Keep remembers a batch's results until its origin has acknowledged them.
-func (s *State) Keep(f *Batch, outcomes []Outcome) {
-	o := s.Origin(f.Origin)
-	o.Kept = append(o.Kept, KeptBatch{f.Number, outcomes})
 }
 
 // Apply changes the state by one request and appends to s.Changes the events

@@ -1,0 +1,164 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package state
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Server is one line of the ensemble's configuration.
+type Server struct {
+	ID    string
+	Voter bool
+}
+
+// Member finds what was recorded of a member, nil if there is nothing.
+func (s *State) Member(id string) *Member {
+	i, ok := slices.BinarySearchFunc(s.members, id, func(m Member, id string) int { return cmp.Compare(m.ID, id) })
+	if !ok {
+		return nil
+	}
+	return &s.members[i]
+}
+
+// Server finds a member in the ensemble's configuration.
+func (s *State) Server(id string) (voter, ok bool) {
+	for _, v := range s.Servers {
+		if v.ID == id {
+			return v.Voter, true
+		}
+	}
+	return false, false
+}
+
+// IsServer reports whether a member is in the ensemble's configuration.
+func (s *State) IsServer(id string) bool {
+	_, is := s.Server(id)
+	return is
+}
+
+// recordMember records a member's address, and its storage the first time. A
+// new storage may replace one that has left the configuration. A storage that
+// was removed cannot come back.
+func (s *State) recordMember(m Member) Code {
+	if have := s.Member(m.ID); have != nil {
+		switch {
+		case s.Feature >= FormatSuccessors && m.Storage != have.Storage && !s.IsServer(m.ID):
+			s.disown(m.ID)
+			have.Client = ""
+		case have.Removed:
+			return ErrNotMember
+		case have.Storage != "" && m.Storage != have.Storage:
+			return ErrWiped
+		}
+		m.Client = have.Client
+		*have = m
+		return 0
+	}
+	s.members = append(s.members, m)
+	slices.SortFunc(s.members, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
+	return 0
+}
+
+// disown detaches a member's sessions from its id, because its old storage may
+// live on for a while and holds them until they end. It also resets the count
+// of that member's batches.
+func (s *State) disown(id string) {
+	if o := s.Origin(id); o != nil {
+		*o = origin{member: id}
+	}
+	var held []*Session
+	s.sessions.Ascend(func(sess *Session) bool {
+		if sess.Member == id {
+			changed := *sess
+			changed.Member = ""
+			held = append(held, &changed)
+		}
+		return true
+	})
+	for _, sess := range held {
+		s.sessions.ReplaceOrInsert(sess)
+	}
+}
+
+// recordClients notes where a member serves clients.
+func (s *State) recordClients(member, addr string) Code {
+	m := s.Member(member)
+	switch {
+	case !ValidClients(addr):
+		return ErrBadArguments
+	case m == nil:
+		return ErrNotMember
+	case m.Client == addr:
+		return 0
+	}
+	m.Client = addr
+	s.writeConfigNode()
+	return 0
+}
+
+// ValidClients reports whether addr is "host:port" and can stand in the config znode, or is empty.
+func ValidClients(addr string) bool {
+	i := strings.LastIndexByte(addr, ':')
+	port, err := strconv.ParseUint(addr[i+1:], 10, 16)
+	return addr == "" ||
+		i > 0 && err == nil && port > 0 && len(addr) <= 256 && !strings.ContainsFunc(addr, func(r rune) bool {
+			return r <= ' ' || r >= 0x7f || r == ';' || r == '='
+		})
+}
+
+// Configure applies a committed configuration. It is shown in the config znode
+// (DM-15), and requests from members outside it are rejected from now on. A
+// member whose address was cleared beforehand is not marked as removed, so it
+// may rejoin with the same storage.
+func (s *State) Configure(servers []Server) {
+	slices.SortFunc(servers, func(a, b Server) int { return cmp.Compare(a.ID, b.ID) })
+	if slices.Equal(servers, s.Servers) {
+		return
+	}
+	old := s.Servers
+	s.Servers = servers
+	for _, v := range old {
+		if m := s.Member(v.ID); m != nil && !s.IsServer(v.ID) {
+			m.Removed = m.Addr != "" || s.Feature < FormatSuccessors
+		}
+	}
+	s.writeConfigNode()
+}
+
+// ShownAt is when the config znode was last written.
+func (s *State) ShownAt() Zxid { return s.nodes.get(ConfigPath).Mzxid }
+
+// writeConfigNode writes the config znode, in ZooKeeper's format (OP-40); it
+// stays empty as long as there has only been one member.
+func (s *State) writeConfigNode() {
+	n := s.nodes.get(ConfigPath)
+	if len(s.Servers) < 2 && n.Data() == "" {
+		return
+	}
+	text := ""
+	for _, v := range s.Servers {
+		role, addr, client := "observer", "", ""
+		if v.Voter {
+			role = "participant"
+		}
+		if m := s.Member(v.ID); m != nil {
+			addr, client = m.Addr, m.Client
+		}
+		if i := strings.LastIndexByte(addr, ':'); i >= 0 {
+			addr += addr[i:] // ZooKeeper has two ports for what members do on one
+		}
+		text += "server." + v.ID + "=" + addr + ":" + role
+		if client != "" {
+			text += ";" + client
+		}
+		text += "\n"
+	}
+	text += "version=" + strconv.FormatInt(int64(s.Zxid), 16)
+	s.set(n, text, false, s.Zxid, s.Now)
+	s.update(n, func() { n.Version = -1 })
+	s.Changes = append(s.Changes, Change{Kind: Changed, Path: ConfigPath, ACL: n.ACL()})
+}

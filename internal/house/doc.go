@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
 // Package house checks that the module is built the way docs/design.md says:
-// which file may know of what, which files are pure, what an importer links in,
-// what is documented, and which rules of docs/spec are tested. It has nothing
-// but tests. They read the sources as they are; packages that do not exist are
-// passed over.
+// which file may import what, which files are pure, what an importer links in,
+// what the public API is, and that links and citations resolve. It has only
+// tests, which read the sources and skip packages that do not exist.
 package house

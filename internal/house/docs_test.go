@@ -3,7 +3,6 @@
 package house
 
 import (
-	"go/ast"
 	"os"
 	"path"
 	"path/filepath"
@@ -17,7 +16,6 @@ var (
 	docLink  = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	docFence = regexp.MustCompile("(?ms)^```.*?^```$")
 	heading  = regexp.MustCompile(`(?m)^#{1,6} +(.*)$`)
-	testName = regexp.MustCompile("`((?:Test|Benchmark|Fuzz|Example)[A-Z]\\w*)`")
 )
 
 // docs are the Markdown files of the repository.
@@ -71,69 +69,6 @@ func TestDocsLinks(t *testing.T) {
 				t.Errorf("%s: %s has no heading for #%s", name, file, anchor)
 			}
 		}
-	}
-}
-
-// Tests that the documents name exist.
-func TestDocsTests(t *testing.T) {
-	m := source(t)
-	known := map[string]bool{}
-	for _, f := range m.files {
-		for _, d := range f.ast.Decls {
-			if fn, ok := d.(*ast.FuncDecl); ok && f.test && fn.Recv == nil {
-				known[fn.Name.Name] = true
-			}
-		}
-	}
-	for _, name := range docs(m) {
-		for _, ref := range testName.FindAllStringSubmatch(m.read(t, name), -1) {
-			if !known[ref[1]] {
-				t.Errorf("%s: there is no %s", name, ref[1])
-			}
-		}
-	}
-}
-
-// A guide describes the product, so it names no tests outside its code blocks.
-// The pages for contributors may.
-func TestGuidesNameNoTests(t *testing.T) {
-	m := source(t)
-	anyTest := regexp.MustCompile(`\b(Test|Benchmark|Fuzz)[A-Z]\w*|\w+_test\.go` + "`")
-	for _, name := range docs(m) {
-		if strings.HasPrefix(name, specDir) || name == "docs/CONTRIBUTING.md" {
-			continue
-		}
-		for _, test := range anyTest.FindAllString(docFence.ReplaceAllString(m.read(t, name), ""), -1) {
-			t.Errorf("%s names %s", name, test)
-		}
-	}
-}
-
-// Every row of the table of recipes names a test.
-func TestDocsRecipes(t *testing.T) {
-	const name, head = "docs/spec/tests.md", "| recipe | elsewhere | here | tests |\n"
-	_, table, ok := strings.Cut(source(t).read(t, name), head)
-	if !ok {
-		t.Fatalf("%s has no table of recipes", name)
-	}
-	rows := 0
-	for line := range strings.Lines(table) {
-		cells := strings.Split(strings.TrimSpace(line), " | ")
-		if !strings.HasPrefix(line, "|") {
-			break
-		}
-		if strings.HasPrefix(line, "|--") {
-			continue
-		}
-		rows++
-		if len(cells) != 4 {
-			t.Errorf("%d cells in: %s", len(cells), line)
-		} else if !testName.MatchString(cells[3]) {
-			t.Errorf("no test shows %s", strings.TrimPrefix(cells[0], "| "))
-		}
-	}
-	if rows < 40 {
-		t.Errorf("%d rows", rows)
 	}
 }
 

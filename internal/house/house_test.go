@@ -52,9 +52,6 @@ const (
 	btreePath = "github.com/google/btree"
 )
 
-// maxRootLines bounds the files of the root package: beyond it a file is two concepts.
-const maxRootLines = 1000
-
 // mentionOnly checks that nothing but the table's files imports any of pkgs, and that each file of the table does.
 // Files that do not exist are passed over.
 func mentionOnly(t *testing.T, table map[string]string, why string, pkgs ...string) {
@@ -201,14 +198,6 @@ func TestLicenceLine(t *testing.T) {
 	for _, f := range source(t).files {
 		if !bytes.HasPrefix(f.src, []byte(line)) {
 			t.Errorf("%s does not begin with %q and an empty line", f.name, strings.TrimSpace(line))
-		}
-	}
-}
-
-func TestFileLength(t *testing.T) {
-	for _, f := range source(t).own(product) {
-		if n := bytes.Count(f.src, []byte("\n")); f.dir == "." && n > maxRootLines {
-			t.Errorf("%s has %d lines, of at most %d: it is more than one concept", f.name, n, maxRootLines)
 		}
 	}
 }

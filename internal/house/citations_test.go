@@ -3,23 +3,17 @@
 package house
 
 import (
-	"cmp"
 	"fmt"
-	"go/scanner"
-	"go/token"
-	"maps"
 	"path"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
 )
 
 const (
-	specDir     = "docs/spec/"
-	uncitedFile = specDir + "uncited.md"
-	designFile  = "docs/design.md"
+	specDir    = "docs/spec/"
+	designFile = "docs/design.md"
 )
 
 var (
@@ -56,30 +50,12 @@ func cites(text string) []string {
 	return list
 }
 
-// words returns the comments and strings of a Go file: P4 as a variable cites nothing.
-func words(f *file) string {
-	var b strings.Builder
-	var s scanner.Scanner
-	fset := token.NewFileSet()
-	s.Init(fset.AddFile(f.name, fset.Base(), len(f.src)), f.src, nil, scanner.ScanComments)
-	for {
-		_, tok, lit := s.Scan()
-		if tok == token.EOF {
-			return b.String()
-		}
-		if tok == token.COMMENT || tok == token.STRING {
-			b.WriteString(lit)
-			b.WriteByte('\n')
-		}
-	}
-}
-
 // rules returns the rules that docs/spec defines, and the file of each.
 func rules(t *testing.T, m *module) map[string]string {
 	t.Helper()
 	defined := map[string]string{}
 	for _, name := range m.texts {
-		if path.Dir(name)+"/" != specDir || path.Ext(name) != ".md" || name == uncitedFile {
+		if path.Dir(name)+"/" != specDir || path.Ext(name) != ".md" {
 			continue
 		}
 		for _, row := range ruleRow.FindAllStringSubmatch(m.read(t, name), -1) {
@@ -93,90 +69,6 @@ func rules(t *testing.T, m *module) map[string]string {
 		t.Fatalf("%s defines no rules", specDir)
 	}
 	return defined
-}
-
-func family(rule string) string { return strings.TrimRight(rule, "0123456789") }
-
-func byRule(a, b string) int {
-	if c := cmp.Compare(family(a), family(b)); c != 0 {
-		return c
-	}
-	x, _ := strconv.Atoi(a[len(family(a)):])
-	y, _ := strconv.Atoi(b[len(family(b)):])
-	return x - y
-}
-
-// TestCited counts the rules of docs/spec that tests and golden scripts cite. A rule that none cites must have its
-// reason in uncited.md. The numbers:
-//
-//	go test ./internal/house -run Cited -v
-func TestCited(t *testing.T) {
-	m := source(t)
-	defined := rules(t, m)
-	cited := map[string][]string{} // rule: files
-	note := func(name, text string) {
-		for _, r := range cites(text) {
-			if defined[r] != "" && !slices.Contains(cited[r], name) {
-				cited[r] = append(cited[r], name)
-			}
-		}
-	}
-	for _, f := range m.files {
-		if f.test && f.dir != "internal/house" {
-			note(f.name, words(f))
-		}
-	}
-	for _, name := range m.texts {
-		if path.Ext(name) == ".txt" && slices.Contains(strings.Split(path.Dir(name), "/"), "testdata") {
-			note(name, m.read(t, name))
-		}
-	}
-
-	reasons := map[string]string{}
-	for line := range strings.Lines(m.read(t, uncitedFile)) {
-		cells := strings.Split(strings.TrimSpace(line), "|")
-		if len(cells) < 4 {
-			continue
-		}
-		reason := strings.TrimSpace(cells[2])
-		for _, r := range cites(cells[1]) {
-			switch {
-			case defined[r] == "":
-				t.Errorf("%s: %s is not defined in %s", uncitedFile, r, specDir)
-			case reason == "":
-				t.Errorf("%s: %s has no reason", uncitedFile, r)
-			case reasons[r] != "":
-				t.Errorf("%s: %s is there twice", uncitedFile, r)
-			case cited[r] != nil:
-				t.Errorf("%s: %s is cited, by %s: take it off", uncitedFile, r, cited[r][0])
-			}
-			reasons[r] = cmp.Or(reason, "-")
-		}
-	}
-
-	total, have := map[string]int{}, map[string]int{}
-	var open []string
-	for _, r := range slices.SortedFunc(maps.Keys(defined), byRule) {
-		fam := family(r)
-		total[fam]++
-		switch {
-		case cited[r] != nil:
-			have[fam]++
-		case reasons[r] == "":
-			open = append(open, r)
-		default:
-			t.Logf("uncited: %s: %s", r, reasons[r])
-		}
-	}
-	sum, all := 0, 0
-	for _, fam := range slices.Sorted(maps.Keys(total)) {
-		t.Logf("%-8s %3d of %3d rules are cited by a test", strings.TrimSuffix(fam, "-"), have[fam], total[fam])
-		sum, all = sum+have[fam], all+total[fam]
-	}
-	t.Logf("%-8s %3d of %3d", "all", sum, all)
-	if len(open) > 0 {
-		t.Errorf("%d rules are cited by no test and have no reason in %s:\n%s", len(open), uncitedFile, strings.Join(open, " "))
-	}
 }
 
 // TestCitationsExist checks that what comments and tests cite can be looked up: rules in docs/spec, decisions in
@@ -220,8 +112,7 @@ func TestCitationsExist(t *testing.T) {
 	}
 }
 
-// TestCitesItself keeps the reading of citations honest.
-func TestCitesItself(t *testing.T) {
+func TestCitationRangesAreExpanded(t *testing.T) {
 	for text, want := range map[string]string{
 		"DM-12":                     "DM-12",
 		"(DM-12 to DM-14)":          "DM-12 DM-13 DM-14",

@@ -153,7 +153,7 @@ func (h *health) probe(ctx context.Context, id string) (serverStats, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second+4*min(time.Duration(h.delay.Load()), time.Second))
 	defer cancel()
 	var body []byte
-	if absent, rival := h.lastAbsent(), h.largerRival(); h.node.leading() && (len(absent) > 0 || rival != "") {
+	if absent, rival := h.lastAbsent(), h.largerRival(); len(absent) > 0 || rival != "" { // only a leader's count
 		body = codec.AppendString(appendAbsentees(nil, absent, time.Now()), rival)
 	}
 	return readStats(h.peers.call(ctx, id, kindHealth, body))

@@ -41,8 +41,8 @@ type pilot struct {
 	slowDisk autopilot.SlowDisk
 }
 
-// startClock begins the stamps of a leadership. They go on from the last one until
-// a quorum has reported its clocks. It returns false if the leadership is over.
+// startClock begins the stamps of a leadership. They go on from the last one, and
+// towards a quorum's clocks. It returns false if the leadership is over.
 func (p *pilot) startClock(l *leadership) bool {
 	newest := p.node.newestStamp()
 	for newest == 0 && l.ctx.Err() == nil {
@@ -53,7 +53,7 @@ func (p *pilot) startClock(l *leadership) bool {
 		wait.Sleep(l.ctx, retryEvery)
 	}
 	l.clock.begin(newest)
-	p.steerClock(l, nil)
+	p.steerClock(l, p.health.pollClocks(l.ctx))
 	return l.ctx.Err() == nil
 }
 

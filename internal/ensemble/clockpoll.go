@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"time"
+
+	"github.com/zk/zk/internal/wait"
+)
+
+// tieBreak is how long a new leader waits for more clocks if those of a quorum
+// disagree.
+const tieBreak = 100 * time.Millisecond
+
+// pollClocks returns the answers of a quorum of voters, or nil if ctx ends
+// first. A leadership's zxids begin at its first stamp (D10), which so must not
+// be that of an old log. It does not wait for a lost voter, as poll does.
+func (h *health) pollClocks(ctx context.Context) map[string]serverStats {
+	for ctx.Err() == nil {
+		if answers, ok := h.askVoters(ctx); ok {
+			return answers
+		}
+		wait.Sleep(ctx, retryEvery)
+	}
+	return nil
+}
+
+// askVoters is one attempt of pollClocks. Its calls may outlast it, because a
+// canceled call costs its stream.
+func (h *health) askVoters(ctx context.Context) (answers map[string]serverStats, quorum bool) {
+	type answer struct {
+		id    string
+		stats serverStats
+		err   error
+	}
+	voters := h.node.voters()
+	results := make(chan answer, len(voters))
+	for _, id := range voters {
+		if id == h.node.cfg.ID {
+			results <- answer{id: id, stats: h.own()}
+			continue
+		}
+		h.node.life.run(func() {
+			stats, err := h.probe(ctx, id)
+			results <- answer{id, stats, err}
+		})
+	}
+	answers = map[string]serverStats{}
+	var enough <-chan time.Time
+	for range voters {
+		select {
+		case a := <-results:
+			if a.err == nil {
+				answers[a.id] = a.stats
+			}
+		case <-enough:
+			return answers, true
+		case <-ctx.Done():
+			return nil, false
+		}
+		if !quorum && len(answers) > len(voters)/2 {
+			if clocksAgree(answers) {
+				return answers, true
+			}
+			quorum, enough = true, time.After(tieBreak)
+		}
+	}
+	return answers, quorum
+}
+
+// clocksAgree reports whether the clocks differ by no more than drift.
+func clocksAgree(answers map[string]serverStats) bool {
+	for _, a := range answers {
+		for _, b := range answers {
+			if a.clock-b.clock > gapMillis {
+				return false
+			}
+		}
+	}
+	return true
+}

@@ -46,6 +46,7 @@ const (
 	ErrLocked                  Code = -1010
 	ErrNoSpace                 Code = -1013
 	ErrCompacted               Code = -1014
+	ErrOtherHistory            Code = -1015
 )
 
 var codeText = map[Code]string{
@@ -63,7 +64,7 @@ var codeText = map[Code]string{
 	-1004: "rolled back with the transaction", -1005: "guard does not hold", -1006: "not a member of the ensemble",
 	-1007: "member came back without its storage", -1008: "view expired", -1009: "store call does not return",
 	-1010: "directory is in use", -1011: "no leader heard from recently", -1012: "reader or writer failed",
-	-1013: "no space", -1014: "changes no longer available",
+	-1013: "no space", -1014: "changes no longer available", -1015: "another history",
 }
 
 // Error returns the code's text.

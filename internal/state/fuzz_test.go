@@ -74,6 +74,10 @@ func sampleWorldOf(feature uint64) *world {
 		w.numbered(a, 3, 1, OpCreate("/n-", nil, Sequential))
 		w.numbered(a, 4, 1, OpDelete("/p", AnyVersion))
 	}
+	if feature >= FormatRanges {
+		w.elect(1000)
+		w.write()
+	}
 	f := Batch{Origin: "m3", Incarnation: 2, Number: 1}
 	if w.Begin(&f) {
 		w.Keep(&f, []Outcome{w.txn(b, OpSet("/q", []byte("1"), AnyVersion)), {Zxid: w.Zxid, Code: ErrSessionExpired}})

@@ -151,7 +151,7 @@ func (s *State) adopt(b *State) {
 	if now := zxidAt(s.Now); s.Feature >= formatClockZxids && now > b.Zxid {
 		zxid = max(s.Zxid, now) + 1 // a leap would overtake a later ensemble's clock-based zxids
 	}
-	b.Term, b.Cluster = s.Term, s.Cluster
+	b.Term, b.Cluster, b.history = s.Term, s.Cluster, s.historyWith(b, zxid)
 	b.raiseFormat(s.Feature)
 	b.Zxid = zxid
 	b.Taken = b.Now

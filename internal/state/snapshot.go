@@ -21,7 +21,7 @@ import (
 // one.
 //
 //	"zk snapshot\n" format, that of the state
-//	block 's': counters, configuration, members, origins, sessions; they may take several blocks
+//	block 's': counters, ranges of zxids, configuration, members, origins, sessions; several blocks
 //	block 't': znodes, parents before their children, children in order; several blocks
 //	block 'e': counts and the tree's digest
 const (
@@ -43,6 +43,7 @@ type Frozen struct {
 	servers  []Server
 	cluster  string
 	Zxid     Zxid
+	history  history
 	now      int64
 	term     uint64
 	lastID   SessionID
@@ -60,6 +61,7 @@ func (s *State) Freeze() *Frozen {
 		servers:  s.Servers,
 		cluster:  s.Cluster,
 		Zxid:     s.Zxid,
+		history:  s.history,
 		now:      s.Now,
 		term:     s.Term,
 		lastID:   s.lastID,
@@ -143,6 +145,7 @@ func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 	b.buf = codec.AppendVarint(b.buf, int64(f.lastID))
 	b.buf = codec.AppendUvarint(b.buf, f.feature)
 	b.buf = codec.AppendString(b.buf, f.cluster)
+	b.buf = f.history.append(b.buf, f.feature)
 	b.buf = codec.AppendUvarint(b.buf, uint64(len(f.servers)))
 	for _, v := range f.servers {
 		b.buf = codec.AppendBool(codec.AppendString(b.buf, v.ID), v.Voter)
@@ -386,6 +389,7 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 	s := New()
 	s.Zxid, s.Now, s.Term = Zxid(b.Varint()), b.Varint(), b.Uvarint()
 	s.lastID, s.Feature, s.Cluster = SessionID(b.Varint()), b.Uvarint(), b.String()
+	s.history.read(&b.Reader, s.Feature)
 	s.Servers = make([]Server, 0, b.Count(2))
 	for range cap(s.Servers) {
 		s.Servers = append(s.Servers, Server{b.String(), b.Bool()})
@@ -503,6 +507,7 @@ func (s *State) Digest() uint64 {
 	b = codec.AppendUvarint(b, s.Term)
 	b = codec.AppendUvarint(b, s.Feature)
 	b = codec.AppendString(b, s.Cluster)
+	b = s.history.append(b, s.Feature)
 	for _, m := range s.members {
 		b = AppendMember(b, m)
 	}

@@ -37,6 +37,7 @@ type State struct {
 	Servers  []Server // the ensemble's configuration, by id
 	Cluster  string
 	Zxid     Zxid
+	history  history
 	Now      int64  // of the last command, never decreasing
 	Term     uint64 // of the last epoch
 	lastID   SessionID
@@ -165,6 +166,7 @@ func (s *State) OpenEpoch(e Epoch, st Stamp) {
 	s.Term = max(s.Term, st.Term)
 	if s.Cluster == "" {
 		s.Cluster = e.Cluster
+		s.beginHistory()
 	}
 	for _, m := range e.Members {
 		if s.Member(m.ID) == nil {
@@ -176,7 +178,7 @@ func (s *State) OpenEpoch(e Epoch, st Stamp) {
 // Apply changes the state by one request and appends to s.Changes the events
 // for watchers. Every request takes a zxid, a refused one too (DM-37).
 func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
-	s.Zxid++
+	s.takeZxid()
 	q, ok := readRequest(raw, s.op[:])
 	if !ok || q.Kind == ReqNumbered && s.Feature < FormatClients { // as earlier releases answer
 		return Outcome{Zxid: s.Zxid, Code: ErrMarshalling}

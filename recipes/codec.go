@@ -17,7 +17,8 @@ type Codec[T any] interface {
 
 	// Decode gets bytes that it may keep and change. Any client may have stored
 	// anything there, so it must not panic, but return an error for what it does
-	// not understand. Callers get that wrapped in a *DecodeError.
+	// not understand. Callers get that wrapped in a *DecodeError. Work and
+	// Value.Live treat a panic as such an error; other calls pass it on.
 	Decode([]byte) (T, error)
 }
 

@@ -100,10 +100,10 @@ func NewCron(s zk.SessionSource, path string, schedule Schedule) *Cron {
 // instance leads. job's context is canceled when ctx is, when the leadership is
 // lost, and by OverlapCancel.
 //
-// If job returns an error or panics, the run has failed. That is logged and
-// stored in the status, and the tick is not retried. But if job returns an
-// error after ctx was canceled, or if its outcome cannot be stored because the
-// leadership is lost, the run was interrupted. The next leader repeats it.
+// If job returns an error, panics or calls runtime.Goexit, the run has failed.
+// That is logged and stored in the status, and the tick is not retried. But if
+// job fails after ctx was canceled, or if its outcome cannot be stored because
+// the leadership is lost, the run was interrupted. The next leader repeats it.
 //
 // Run returns only after job has. It returns ctx's error when ctx is canceled,
 // which Ended recognises. Other errors: zk.ErrBadArguments, also for a Schedule

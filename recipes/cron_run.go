@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"runtime/debug"
 	"strings"
 	"time"
 
@@ -200,13 +199,15 @@ func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronReco
 		}
 	}
 	tick := &Tick{Held: h, Time: rec.Last.In(r.ticks.zone), Attempt: rec.Attempt}
-	err := timed(ctx, s, cronRun, r.cron.Path, func() error { return r.call(running, tick) })
+	err := runJob(ctx, s, cronRun, r.cron.Path, func() error { return r.job(running, tick) })
 	if lost := h.Err(); lost != nil {
+		logPanic(r.log, "cron job panicked", err)
 		r.log.Warn("cron job interrupted: leadership lost", "tick", rec.Last, "attempt", rec.Attempt, "err", lost)
 		<-ctx.Done() // it follows h
 		return nil
 	}
 	if err != nil && ctx.Err() != nil && r.cron.MaxAttempts != 1 {
+		logPanic(r.log, "cron job panicked", err)
 		rec.Stops++
 	} else {
 		if err != nil && context.Cause(running) == errOverlap && !errors.Is(err, errOverlap) {
@@ -219,17 +220,6 @@ func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronReco
 	defer cancel()
 	_, err = r.store(rest, h, z, rec)
 	return err
-}
-
-// call calls the job, and turns a panic into an error. Otherwise one bad tick
-// would crash one instance after the other, and with them the quorum.
-func (r *cronRunner) call(ctx context.Context, tick *Tick) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
-		}
-	}()
-	return r.job(ctx, tick)
 }
 
 // finish notes the outcome of the last run, and applies OverlapSkip.

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"hash/fnv"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -152,11 +153,13 @@ var errMoved = errors.New("recipes: the item is another member's now")
 // Items that stay are not disturbed when others move.
 //
 // Run returns ctx's error when ctx ends. It returns an error of own, unless
-// that comes from the end of its context. If own panics, Run panics with the
-// same value. It also returns an error of writing or reading that is not the
-// end of a session. What the other functions then return is joined to it. When
-// Run returns, all functions have returned. All items have been released and
-// the party has been left, or that goes on in the background.
+// that comes from the end of its context. If own panics, Run logs own's stack
+// and panics with the same value; a crash prints that stack too. If own calls
+// runtime.Goexit, Run returns an error. It also returns an error of writing or
+// reading that is not the end of a session. What the other functions then
+// return is joined to it. When Run returns, all functions have returned. All
+// items have been released and the group has been left, or that continues in
+// the background.
 func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, item string, h *Held) error) error {
 	s, err := session(ctx, p.Session, "partition", p.Path)
 	if err != nil {
@@ -228,11 +231,17 @@ func (p *Partitioner) share(
 		return err
 	}
 	defer d.close()
-	f := &workers{p: p, own: own, exits: make(chan workerExit), cancels: map[string]context.CancelCauseFunc{}}
+	f := &workers{
+		p:       p,
+		own:     own,
+		log:     s.Logger(),
+		cancels: map[string]context.CancelCauseFunc{},
+		exits:   make(chan workerExit),
+	}
 	defer func() {
 		panicked, late := f.stopAll()
 		if panicked != nil {
-			panic(panicked)
+			panicked.repanic()
 		}
 		if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 			err = errors.Join(contextError(ctx), err)
@@ -336,18 +345,18 @@ func (p *Partitioner) sharing(members []Member, items *itemList) (same, all []st
 type workers struct {
 	p       *Partitioner
 	own     func(ctx context.Context, item string, h *Held) error
+	log     *slog.Logger
 	wants   map[string]bool
 	cancels map[string]context.CancelCauseFunc // of the goroutines
 	exits   chan workerExit
 
-	panicked any
+	panicked *panicError // the first
 }
 
 // workerExit reports how an item's goroutine ended.
 type workerExit struct {
-	item     string
-	err      error
-	panicked any
+	item string
+	err  error
 }
 
 // reconcile cancels the workers of unwanted items and starts the missing ones.
@@ -377,15 +386,16 @@ func (f *workers) start(ctx context.Context, item string) {
 func (f *workers) recordExit(gone workerExit) error {
 	f.cancels[gone.item](nil)
 	delete(f.cancels, gone.item)
-	if f.panicked == nil {
-		f.panicked = gone.panicked
+	if p, ok := gone.err.(*panicError); ok && p.value != nil {
+		f.panicked = cmp.Or(f.panicked, p)
+		return nil
 	}
 	return gone.err
 }
 
 // stopAll cancels all workers and waits for them. It returns the first panic
 // and their joined errors.
-func (f *workers) stopAll() (panicked any, err error) {
+func (f *workers) stopAll() (panicked *panicError, err error) {
 	for _, end := range f.cancels {
 		end(errMoved)
 	}
@@ -397,14 +407,12 @@ func (f *workers) stopAll() (panicked any, err error) {
 
 // work has an item's lock, again and again, until ctx ends.
 func (f *workers) work(ctx context.Context, item string) {
-	gone := workerExit{item: item, err: errors.New("recipes: the item's function has ended its goroutine")}
-	defer func() {
-		if gone.panicked = recover(); gone.panicked != nil {
-			gone.err = nil
+	runAndReport(func() error { return f.repeat(ctx, item) }, func(err error) {
+		if p, ok := err.(*panicError); ok {
+			f.log.Error("shard's function panicked", "path", f.p.Path, "shard", item, "err", p)
 		}
-		f.exits <- gone
-	}()
-	gone.err = f.repeat(ctx, item)
+		f.exits <- workerExit{item, err}
+	})
 }
 
 func (f *workers) repeat(ctx context.Context, item string) error {

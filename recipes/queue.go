@@ -369,7 +369,7 @@ func (q *Queue[T]) Peek(ctx context.Context) (item T, ok bool, err error) {
 		if err != nil || e.name == "" {
 			return item, false, err
 		}
-		item, _, err = q.read(ctx, s, e)
+		item, _, err = q.read(ctx, s, e, pickPeek)
 		if noNode(err) {
 			continue
 		}

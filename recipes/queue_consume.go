@@ -21,7 +21,8 @@ type pickMode uint8
 const (
 	pickPeek      pickMode = iota // the entry is only read
 	pickDecodable                 // it is marked, and must be decodable
-	pickAny                       // it is marked, and decoded after its claim
+	pickForWork                   // as pickDecodable, for Work without a dead-letter queue
+	pickAny                       // it is marked, and Work decodes it after its claim
 )
 
 // pickEntry finds the next entry that is due and unclaimed. If it marks the
@@ -191,9 +192,15 @@ func (q *Queue[T]) load(ctx context.Context, s *zk.Session, e entry) (z storedEn
 	return z.selectItem(q.names(), 0), nil
 }
 
-// decode decodes item i of an entry. The error is a *DecodeError.
-func (q *Queue[T]) decode(z storedEntry, i int) (item T, err error) {
-	if err = z.invalid; err == nil {
+// decode decodes item i of an entry. The error is a *DecodeError. In Work, so
+// is a panic of the codec; other callers get the panic.
+func (q *Queue[T]) decode(z storedEntry, i int, mode pickMode) (item T, err error) {
+	switch {
+	case z.invalid != nil:
+		err = z.invalid
+	case mode == pickForWork || mode == pickAny:
+		item, err = decodeSafely(q.codec(), []byte(z.items[i]))
+	default:
 		item, err = q.codec().Decode([]byte(z.items[i]))
 	}
 	if err != nil {
@@ -207,12 +214,12 @@ func (q *Queue[T]) decode(z storedEntry, i int) (item T, err error) {
 // skipped, and stays in the tree (Q-S7). Curator may put several items into one
 // entry: read returns the first that decodes, so that a bad item does not block
 // the others.
-func (q *Queue[T]) read(ctx context.Context, s *zk.Session, e entry) (item T, z storedEntry, err error) {
+func (q *Queue[T]) read(ctx context.Context, s *zk.Session, e entry, mode pickMode) (item T, z storedEntry, err error) {
 	if z, err = q.load(ctx, s, e); err != nil {
 		return item, z, err
 	}
 	for i := range z.items {
-		one, failed := q.decode(z, i)
+		one, failed := q.decode(z, i, mode)
 		switch {
 		case failed == nil && i == 0:
 			return one, z, nil
@@ -301,7 +308,7 @@ func (q *Queue[T]) claim(ctx context.Context, s *zk.Session, e entry, mode pickM
 		defer cancel()
 		m.stored, err = q.load(ctx, s, e)
 	} else {
-		m.Value, m.stored, err = q.read(ctx, s, e)
+		m.Value, m.stored, err = q.read(ctx, s, e, mode)
 	}
 	if noNode(err) {
 		return nil, nil
@@ -421,7 +428,7 @@ func (q *Queue[T]) TryTake(ctx context.Context) (item T, ok bool, err error) {
 func (q *Queue[T]) take(ctx context.Context, s *zk.Session, e entry) (item T, ok bool, err error) {
 	left := true
 	defer func() { q.unmark(e, left, &q.idle) }()
-	item, z, err := q.read(ctx, s, e)
+	item, z, err := q.read(ctx, s, e, pickDecodable)
 	if noNode(err) {
 		left = false
 		return item, false, nil

@@ -113,20 +113,13 @@ func recode[T any](from, to *Queue[T], item []byte) (data []byte, recoded bool, 
 	if c := from.codec(); reflect.ValueOf(c).Comparable() && c == to.codec() {
 		return item, false, nil
 	}
-	value, ok := tryDecode(from.codec(), item)
-	if !ok {
+	// A panic of the codec may be why the job is a dead letter.
+	value, err := decodeSafely(from.codec(), append([]byte{}, item...))
+	if err != nil {
 		return item, false, nil
 	}
 	data, err = to.encode(value)
 	return data, true, err
-}
-
-// tryDecode survives a panic of the codec, which may be why the job is a dead
-// letter.
-func tryDecode[T any](c Codec[T], item []byte) (value T, ok bool) {
-	defer func() { _ = recover() }()
-	value, err := c.Decode(append([]byte{}, item...))
-	return value, err == nil
 }
 
 // addDeadLetter acknowledges m and adds it to q, in one transaction.
@@ -143,7 +136,12 @@ func (q *Queue[T]) addDeadLetter(ctx context.Context, m *Message[T], cause error
 	if m.entry.prio != noPriority {
 		r.Priority = &m.entry.prio
 	}
-	data, recoded, err := recode(from, q, m.stored.item)
+	var data []byte
+	var recoded bool
+	err := catchPanic(func() (err error) {
+		data, recoded, err = recode(from, q, m.stored.item)
+		return err
+	})
 	if err != nil {
 		return err
 	}

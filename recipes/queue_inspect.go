@@ -126,7 +126,7 @@ func (q *Queue[T]) Jobs(ctx context.Context, after string) iter.Seq2[Job[T], err
 			}
 			for i, item := range z.items {
 				job.Data = []byte(item)
-				job.Value, err = q.decode(z, i)
+				job.Value, err = q.decode(z, i, pickPeek)
 				if !yield(job, err) {
 					return false
 				}

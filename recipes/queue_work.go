@@ -59,21 +59,24 @@ func (r *Retry[T]) attemptsLeft(m *Message[T]) int {
 // crashes its worker runs at most retry.Times times. A crash uses up an attempt
 // of every job that the process was running.
 //
+// If do panics or calls runtime.Goexit, the attempt has failed. That is logged
+// with do's stack, and Work continues.
+//
 // A job without attempts left moves to retry.Failed in one transaction, with
 // its last error and its number of attempts: see Jobs and Redrive. A job that
-// cannot be decoded moves there at once, unchanged. Without retry.Failed it is
-// logged and stays in the queue. If the move fails, as when retry.Failed is
-// full, that is logged and the job is retried.
+// cannot be decoded, or on which the codec panics, moves there at once,
+// unchanged. Without retry.Failed it is logged and stays in the queue. If the
+// move fails, as when retry.Failed is full, that is logged and the job is
+// retried.
 //
 // If Session is a *zk.Member, Work resumes after a session has ended. It
-// returns ctx's error when ctx is done, which Ended recognises. If do panics,
-// Work panics with the same value. It also returns an error that would only
-// recur, such as zk.ErrNoAuth. By then all calls of do have returned. Work does
-// not return the errors of do.
+// returns ctx's error when ctx is done, which Ended recognises. It also returns
+// an error that would only recur, such as zk.ErrNoAuth. By then all calls of do
+// have returned. Work does not return the errors of do.
 //
-// Cost: that of Receive and Ack, and n goroutines. Layout Curator has no
-// delays. So there a failed job stays claimed until its retry, and takes up one
-// of the n.
+// Cost: that of Receive and Ack, n goroutines, and one more for each running
+// job. Layout Curator has no delays. So there a failed job stays claimed until
+// its retry, and takes up one of the n.
 func (q *Queue[T]) Work(
 	ctx context.Context, n int, retry Retry[T], do func(ctx context.Context, m *Message[T]) error,
 ) error {
@@ -120,7 +123,7 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 	if err := w.check(n); err != nil {
 		return err
 	}
-	w.mode, w.log = pickDecodable, s.Logger().With("queue", w.path)
+	w.mode, w.log = pickForWork, s.Logger().With("queue", w.path)
 	// In a queue that is its own dead-letter queue, an undecodable job would
 	// move in circles.
 	if w.retry.Failed != nil && w.retry.Failed.Path != w.path {
@@ -128,32 +131,16 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 	}
 	some, stop := context.WithCancel(ctx)
 	defer stop()
-	ends := make(chan workerExit, n)
+	ends := make(chan error, n)
 	for range n {
-		go func() {
-			end := workerExit{err: errors.New("recipes: the job's function called runtime.Goexit")}
-			defer func() {
-				if end.panicked = recover(); end.panicked != nil {
-					end.err = nil
-				}
-				ends <- end
-			}()
-			end.err = Again(some, w.loop)
-		}()
+		go runAndReport(func() error { return Again(some, w.loop) }, func(err error) { ends <- err })
 	}
-	var first workerExit
-	for i := range n {
-		if end := <-ends; i == 0 {
-			first = end
-			stop()
-		} else if first.panicked == nil {
-			first.panicked = end.panicked
-		}
+	first := <-ends
+	stop()
+	for range n - 1 {
+		logPanic(w.log, "worker panicked", <-ends)
 	}
-	if first.panicked != nil {
-		panic(first.panicked)
-	}
-	return first.err
+	return first
 }
 
 // loop handles one job after another.
@@ -179,7 +166,7 @@ var errCrashed = errors.New("the last attempt did not finish: its worker crashed
 // lost claim is not an error, because another worker gets the job.
 func (w *worker[T]) handle(ctx context.Context, m *Message[T]) error {
 	defer func() {
-		if m.Valid() { // after a panic, or an error that another worker may not get
+		if m.Valid() { // after an error that another worker may not get
 			m.Close()
 		}
 	}()
@@ -198,23 +185,16 @@ func (w *worker[T]) attempt(ctx context.Context, m *Message[T]) error {
 	if left < 0 { // checked before decoding, because that may be what crashes
 		return w.deadLetter(ctx, m, errCrashed, m.attempts-1)
 	}
-	defer func() {
-		if p := recover(); p != nil {
-			if left == 0 { // a failure here is harmless: the next worker moves the job
-				w.moveToFailed(m, fmt.Errorf("panic: %v", p), m.attempts)
-			}
-			panic(p)
-		}
-	}()
 	if w.mode == pickAny {
 		var err error
-		if m.Value, err = m.queue.decode(m.stored, 0); err != nil {
+		if m.Value, err = m.queue.decode(m.stored, 0, w.mode); err != nil {
 			return w.deadLetter(ctx, m, fmt.Errorf("cannot decode the job: %w", errors.Unwrap(err)), m.attempts)
 		}
 	}
 	under, cancel := m.Context(ctx)
 	defer cancel()
-	failure := timed(ctx, m.Session(), jobRun, w.path, func() error { return w.do(under, m) })
+	failure := runJob(ctx, m.Session(), jobRun, w.path, func() error { return w.do(under, m) })
+	logPanic(w.log, "job panicked", failure)
 	switch {
 	case failure == nil:
 		return withTimeout(m.Session().Timeout(), m.Ack)

@@ -113,37 +113,6 @@ func TestWorkCrashesAreCounted(t *testing.T) {
 	})
 }
 
-type panickyCodec struct{ recipes.JSON[string] }
-
-func (panickyCodec) Decode([]byte) (string, error) { panic("bug") }
-
-// Q-S9: a panic of the function, or of the codec, is the dead letter's error.
-func TestWorkPanicsAreCounted(t *testing.T) {
-	for name, codec := range map[string]recipes.Codec[string]{"function": nil, "codec": panickyCodec{}} {
-		t.Run(name, func(t *testing.T) {
-			withQueues(t, func(t *testing.T, ctx context.Context, _ *scene, jobs, dead *textQueue) {
-				jobs.Codec = codec
-				must(t, jobs.Put(ctx, "poison"))
-				for range 3 {
-					func() {
-						defer func() {
-							if p := recover(); p != "bug" {
-								t.Fatalf("panic: %v", p)
-							}
-						}()
-						jobs.Work(ctx, 1, recipes.Retry[string]{Times: 3, Failed: dead}, func(context.Context, *textMessage) error { panic("bug") })
-					}()
-				}
-				got := listJobs(t, ctx, dead)
-				if len(got) != 1 {
-					t.Fatalf("dead letters: %v", got)
-				}
-				wantDeadLetter(t, got[0], `"poison"`, "panic: bug", 3)
-			})
-		})
-	}
-}
-
 // Q-S9: a graceful shutdown uses up no attempt, before or after a retry.
 func TestWorkShutdownIsNoAttempt(t *testing.T) {
 	eachLayout(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, jobs, dead *textQueue) {

@@ -5,7 +5,6 @@ package recipes
 import (
 	"cmp"
 	"context"
-	"errors"
 	"path"
 	"runtime"
 	"slices"
@@ -104,13 +103,18 @@ func (t *timings) add(k timingKey, took time.Duration) {
 	t.series[k].Add(took)
 }
 
-var errNotReturned = errors.New("recipes: the function did not return")
-
-// timed calls fn and records how long it took. A panic counts as an error.
-func timed(ctx context.Context, s *zk.Session, kind, path string, fn func() error) (err error) {
-	err = errNotReturned
+// runJob calls a job's function, and records how long it took. A panic becomes
+// an error. Otherwise one bad job would crash one instance after the other, and
+// with them the quorum.
+func runJob(ctx context.Context, s *zk.Session, kind, path string, fn func() error) (err error) {
 	defer recordTiming(ctx, s, kind, path, time.Now(), &err)
-	return fn()
+	return isolate(func() error {
+		err := fn()
+		if err != nil {
+			_ = err.Error() // a nil pointer in an error must panic here, not later
+		}
+		return err
+	})
 }
 
 // recordWait is deferred by a call that waits for the lock at a path.

@@ -28,7 +28,8 @@ type liveSnapshot[T any] struct {
 // Live reads the value and follows it until ctx ends, on a goroutine of its
 // own. After that the last value stays, and Live.Err says that it is no longer
 // followed. If the stored value cannot be decoded or is invalid (see
-// ValidateWith), the log says so, and the last good value stays.
+// ValidateWith), the log says so, and the last good value stays. The same holds
+// if the codec or the check panics on it.
 //
 // The error is that of the first read. If it is a *DecodeError, you also get a
 // Live, which has Default until a good value is written. The last good value is
@@ -65,7 +66,7 @@ func (v *Value[T]) Live(ctx context.Context) (*Live[T], error) {
 // follow publishes each new value, and sends the result of the first read to
 // first.
 func (l *Live[T]) follow(ctx context.Context, v *Value[T], log *slog.Logger, first chan error) error {
-	for x, err := range v.Watch(ctx) {
+	for x, err := range watchDecoded(ctx, v.Session, "watch value", v.Path, v.decodeIsolated) {
 		now := l.now.Load()
 		_, bad := errors.AsType[*DecodeError](err)
 		switch {
@@ -85,6 +86,19 @@ func (l *Live[T]) follow(ctx context.Context, v *Value[T], log *slog.Logger, fir
 		}
 	}
 	return nil
+}
+
+// decodeIsolated is decode, but returns a panic as a *DecodeError. Otherwise one
+// bad write would crash all instances at once.
+func (v *Value[T]) decodeIsolated(z zk.Znode) (x T, err error) {
+	err = isolate(func() (err error) {
+		x, err = v.decode(z)
+		return err
+	})
+	if p, ok := err.(*panicError); ok {
+		err = &DecodeError{z.Path, z.Stat.Mzxid, p}
+	}
+	return x, err
 }
 
 func (l *Live[T]) publish(x T, err error) {

@@ -120,23 +120,10 @@ func TestWorkRetries(t *testing.T) {
 	}
 }
 
-// A panic of the function is Work's own, and the item is received again. What makes no sense is refused.
-func TestWorkPanics(t *testing.T) {
+func TestWorkRejectsBadArguments(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		jobs := recipes.NewQueue[string](c.Member(0), "/app/jobs")
-		must(t, jobs.Put(ctx, "bad"))
 		none := func(context.Context, *recipes.Message[string]) error { return nil }
-		func() {
-			defer func() {
-				if p := recover(); p != "a bug" {
-					t.Errorf("it panicked with %v", p)
-				}
-			}()
-			jobs.Work(ctx, 3, recipes.Retry[string]{}, func(context.Context, *recipes.Message[string]) error { panic("a bug") })
-		}()
-		m, err := jobs.Receive(ctx)
-		must(t, err)
-		must(t, m.Ack(ctx))
 		for _, err := range []error{
 			jobs.Work(ctx, 0, recipes.Retry[string]{}, none), jobs.Work(ctx, 1, recipes.Retry[string]{}, nil),
 			jobs.Work(ctx, 1, recipes.Retry[string]{Times: 1}, none), jobs.Work(ctx, 1, recipes.Retry[string]{After: -1}, none),

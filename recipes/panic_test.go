@@ -1,0 +1,143 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes_test
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+// buggyJobs fail without returning an ordinary error. The key is part of the
+// stored error.
+var buggyJobs = map[string]func() error{
+	"panic: a bug":            func() error { panic("a bug") },
+	"panic: context canceled": func() error { panic(context.Canceled) },
+	"runtime.Goexit":          func() error { runtime.Goexit(); return nil },
+	"nil pointer dereference": func() error { return (*fs.PathError)(nil) },
+}
+
+// Q-S13: the job is retried, and its only worker continues with the next job.
+func TestWorkPanicIsAFailedAttempt(t *testing.T) {
+	for cause, bug := range buggyJobs {
+		t.Run(cause, func(t *testing.T) {
+			eachLayout(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, jobs, dead *textQueue) {
+				must(t, jobs.Put(ctx, "poison"))
+				must(t, jobs.Put(ctx, "good"))
+				runs, began := map[string]int{}, time.Now()
+				got := workUntil(t, ctx, dead, 1, func(ctx context.Context) error {
+					retry := recipes.Retry[string]{Times: 3, Failed: dead}
+					return jobs.Work(ctx, 1, retry, func(ctx context.Context, m *textMessage) error {
+						if runs[m.Value]++; m.Value == "poison" {
+							return bug()
+						}
+						return nil
+					})
+				})
+				wantDeadLetter(t, got[0], `"poison"`, cause, 3)
+				if runs["poison"] != 3 || runs["good"] != 1 || time.Since(began) < 3*time.Second {
+					t.Errorf("runs after %v: %v", time.Since(began), runs)
+				}
+			})
+		})
+	}
+}
+
+// Q-S13: a panic is not a graceful shutdown, even if its value is ctx's error.
+func TestWorkPanicDuringShutdownIsAnAttempt(t *testing.T) {
+	eachLayout(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, jobs, dead *textQueue) {
+		must(t, jobs.Put(ctx, "poison"))
+		working, stop := context.WithCancel(ctx)
+		err := jobs.Work(working, 1, recipes.Retry[string]{Times: 1, Failed: dead}, func(context.Context, *textMessage) error {
+			stop()
+			panic(working.Err())
+		})
+		wants(t, err, context.Canceled)
+		if got := listJobs(t, ctx, dead); len(got) != 1 {
+			t.Errorf("dead letters: %v", got)
+		}
+	})
+}
+
+// poisonedCodec panics on the value "poison".
+type poisonedCodec struct{ recipes.JSON[string] }
+
+func (c poisonedCodec) Decode(b []byte) (string, error) {
+	if string(b) == `"poison"` {
+		panic("a bug")
+	}
+	return c.JSON.Decode(b)
+}
+
+// Q-S13: the job moves to the dead-letter queue, or stays if there is none.
+func TestWorkCodecPanicIsADecodeError(t *testing.T) {
+	eachLayout(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, jobs, dead *textQueue) {
+		plain := &textQueue{Session: jobs.Session, Path: jobs.Path, Layout: jobs.Layout}
+		jobs.Codec = poisonedCodec{}
+		must(t, jobs.Put(ctx, "poison"))
+		must(t, jobs.Put(ctx, "good"))
+		working, stop := context.WithCancel(ctx)
+		wants(t, jobs.Work(working, 1, recipes.Retry[string]{}, func(context.Context, *textMessage) error {
+			stop()
+			return nil
+		}), context.Canceled)
+		if left := listJobs(t, ctx, plain); len(left) != 1 || left[0].Value != "poison" {
+			t.Fatalf("jobs left: %v", left)
+		}
+		got := workUntil(t, ctx, dead, 1, func(ctx context.Context) error {
+			return jobs.Work(ctx, 1, recipes.Retry[string]{Times: 3, Failed: dead}, func(context.Context, *textMessage) error {
+				t.Error("an undecodable job runs")
+				return nil
+			})
+		})
+		wantDeadLetter(t, got[0], `"poison"`, "poisonedCodec.Decode", 1)
+	})
+}
+
+func TestCronContinuesAfterPanic(t *testing.T) {
+	for cause, bug := range buggyJobs {
+		t.Run(cause, func(t *testing.T) {
+			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				running, stop := context.WithCancel(ctx)
+				defer stop()
+				done := started(1, func(int) error {
+					return newCron(c.Member(0)).Run(running, func(context.Context, *recipes.Tick) error { return bug() })
+				})
+				failed := awaitStatus(t, ctx, c.Member(0), func(st recipes.CronStatus) bool { return st.Error != "" })
+				if !strings.Contains(failed.Error, cause) || failed.Attempt != 1 {
+					t.Errorf("%+v", failed)
+				}
+				awaitStatus(t, ctx, c.Member(0), func(st recipes.CronStatus) bool { return st.Last.After(failed.Last) })
+				stop()
+				wants(t, soon(t, "Run does not return", done), context.Canceled)
+			})
+		})
+	}
+}
+
+// VAL-S3.
+func TestLiveKeepsLastGoodAfterPanic(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		v := &recipes.Value[string]{Session: c.Member(0), Path: "/v", Codec: poisonedCodec{}, Default: "first"}
+		following, stop := context.WithCancel(ctx)
+		defer stop()
+		live, err := v.Live(following)
+		must(t, err)
+		for _, step := range [][2]string{{"poison", "first"}, {"second", "second"}} {
+			changed := live.Changed()
+			must(t, v.Set(ctx, step[0]))
+			soon(t, "no change", changed)
+			_, rejected := errors.AsType[*recipes.DecodeError](live.Err())
+			if live.Get() != step[1] || rejected != (step[0] == "poison") {
+				t.Errorf("after %s: %s, %v", step[0], live.Get(), live.Err())
+			}
+		}
+	})
+}

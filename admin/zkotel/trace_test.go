@@ -3,8 +3,10 @@
 package zkotel_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"runtime/debug"
 	"testing"
 
 	"github.com/zk/zk/admin/zkotel"
@@ -40,6 +42,8 @@ func TestNewTraces(t *testing.T) {
 	}
 }
 
+func buggyJob(context.Context) error { panic("bug") }
+
 func TestFailures(t *testing.T) {
 	ctx, spans := record(t)
 	failure := errors.New("no quorum")
@@ -48,11 +52,11 @@ func TestFailures(t *testing.T) {
 	}
 	func() {
 		defer func() {
-			if p := recover(); p != "bug" {
-				t.Errorf("panic: %v", p)
+			if p := recover(); p != "bug" || !bytes.Contains(debug.Stack(), []byte("buggyJob")) {
+				t.Errorf("panic: %v\n%s", p, debug.Stack())
 			}
 		}()
-		zkotel.Process(ctx, "/q", zkotel.Carrier{}, func(context.Context) error { panic("bug") })
+		zkotel.Process(ctx, "/q", zkotel.Carrier{}, buggyJob)
 	}()
 	for i, want := range []string{"no quorum", "panic"} {
 		if got := spans.Ended()[i].Status(); got.Code != codes.Error || got.Description != want {

@@ -55,9 +55,10 @@ func (e *StallError) Error() string {
 // PanicError is a panic, or a fault on mapped memory, of the underlying store.
 type PanicError struct {
 	Value any
+	Stack []byte // of the panic; the store may be the user's
 }
 
-func (e *PanicError) Error() string { return fmt.Sprintf("panic: %v", e.Value) }
+func (e *PanicError) Error() string { return fmt.Sprintf("panic: %v\n%s", e.Value, e.Stack) }
 
 // Unwrap returns the panic's value if it is an error.
 func (e *PanicError) Unwrap() error {
@@ -93,7 +94,7 @@ func Protect(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
-			err = &PanicError{Value: p}
+			err = &PanicError{Value: p, Stack: debug.Stack()}
 		}
 	}()
 	return f()

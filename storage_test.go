@@ -740,6 +740,14 @@ func sampleLog(version int) (entries []raft.Log) {
 		q.Kind, q.Number, q.Acked = state.ReqNumbered, n+1, n-1
 		frame("m1", 1, nil, q, q)
 	}
+	if version >= 6 {
+		for len(entries) < 82 {
+			frame("m1", 1, nil, txn(OpSet("/g", nil, AnyVersion)))
+		}
+		servers := []raft.Server{{ID: "m1", Address: "m1", Suffrage: raft.Voter}, {ID: "m4", Address: "s4", Suffrage: raft.Nonvoter}}
+		add(raft.LogConfiguration, raft.EncodeConfiguration(raft.Configuration{Servers: servers}), nil)
+		frame("m4", 1, nil, state.Request{Kind: state.ReqOpen, Timeout: 1000}) // it does not name its stay
+	}
 	add(raft.LogCommand, state.AppendEpoch(nil, &state.Epoch{}), nil)
 	return entries
 }

@@ -89,7 +89,11 @@ func Read(r io.Reader) (*Backup, error) {
 		if err != nil {
 			return nil, err
 		}
-		return &Backup{Root: "/", Zxid: st.Zxid, Time: time.UnixMilli(st.Now), Verbatim: !compressed, snapshot: st}, nil
+		if st.Oversize() { // members of earlier releases can restore it without them
+			st.ForgetMembers()
+		}
+		verbatim := !compressed && !st.Oversize()
+		return &Backup{Root: "/", Zxid: st.Zxid, Time: time.UnixMilli(st.Now), Verbatim: verbatim, snapshot: st}, nil
 	}
 	if !isJSON(in) {
 		return nil, describeForeign(in)

@@ -85,6 +85,7 @@ func (a *applier) applyEntry(l *raft.Log) (err error) {
 	if l.Type == raft.LogConfiguration {
 		servers := Servers(l)
 		a.node.config.Store(&appliedConfig{l.Index, a.node.machine.Configure(servers)})
+		a.writes.configApplied()
 		a.onConfig(servers)
 		return nil
 	}
@@ -199,6 +200,7 @@ func (a *applier) Restore(rc io.ReadCloser) (err error) {
 		a.writes.proposer.Applied(k.Number, 0, k.Outcomes, nil, true)
 	}
 	a.writes.proposer.Skipped(last)
+	a.writes.configApplied()
 	a.onConfig(servers)
 	a.onEpoch(term)
 	return nil

@@ -229,7 +229,7 @@ func TestBounds(t *testing.T) {
 		synctest.Wait()
 		try(
 			wait{"a frame that was forwarded", 2 * proposer.ResendAfter, func() error { return a.Writes.handleForward(ctx, c.peers.identity(), data) }},
-			wait{"a frame at the leader", 2 * proposer.ResendAfter, func() error { return a.Writes.send(&proposer.Inflight{Batch: frame, Data: data}) }},
+			wait{"a frame at the leader", 2 * proposer.ResendAfter, func() error { return a.Writes.send(data) }},
 			wait{"a round", roundTimeout, func() error { _, err := a.Reads.runRound(a.leadership.Load()); return err }},
 		)
 		a.bare.slow.Store(0)
@@ -248,7 +248,7 @@ func TestBounds(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		network.Hold("a")
 		try(
-			wait{"a frame for the leader", 2 * proposer.ResendAfter, func() error { return b.Writes.send(&proposer.Inflight{Data: data}) }},
+			wait{"a frame for the leader", 2 * proposer.ResendAfter, func() error { return b.Writes.send(data) }},
 			wait{"a leader's word", roundTimeout, func() error { _, err := b.Reads.callLeader(ctx); return err }},
 		)
 		network.Release("a")

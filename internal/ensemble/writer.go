@@ -156,15 +156,25 @@ func (w *Writer) announce() {
 	}
 }
 
+// configApplied tells the proposer of this member's stay in the ensemble.
+func (w *Writer) configApplied() {
+	var at state.Zxid
+	var listed bool
+	w.node.machine.Read(func(st *state.State) { at, listed = st.Joined(w.node.cfg.ID) })
+	if listed {
+		w.proposer.Joined(at)
+	}
+}
+
 // send hands a batch of this member to the leader.
-func (w *Writer) send(b *proposer.Inflight) error {
+func (w *Writer) send(batch []byte) error {
 	if l := w.node.leadership.Load(); l != nil {
-		return w.awaitApplied(l.ctx, w.appendBatch(l, b.Data))
+		return w.awaitApplied(l.ctx, w.appendBatch(l, batch))
 	}
 	ctx, cancel := context.WithTimeout(w.node.life.ctx, 2*proposer.ResendAfter)
 	defer cancel()
 	w.stats.Forwards.Add(1)
-	_, err := w.peers.callLeader(ctx, kindForward, b.Data)
+	_, err := w.peers.callLeader(ctx, kindForward, batch)
 	return err
 }
 

@@ -124,6 +124,7 @@ type Batch struct {
 	Number      uint64
 	Acked       uint64 // the origin has the results of all batches up to this one
 	Requests    [][]byte
+	Joined      Zxid // the origin's stay in the ensemble, from State.Joined; encoded unless it is 0
 }
 
 // AppendBatch encodes a batch.
@@ -136,6 +137,9 @@ func AppendBatch(b []byte, f *Batch) []byte {
 	b = codec.AppendUvarint(b, uint64(len(f.Requests)))
 	for _, q := range f.Requests {
 		b = codec.AppendBytes(b, q)
+	}
+	if f.Joined != 0 {
+		b = codec.AppendVarint(b, int64(f.Joined))
 	}
 	return b
 }
@@ -154,6 +158,11 @@ func ReadBatch(b []byte) (f Batch, err error) {
 	f.Requests = make([][]byte, 0, n)
 	for range n {
 		f.Requests = append(f.Requests, r.Bytes())
+	}
+	if r.Len() > 0 {
+		if f.Joined = Zxid(r.Varint()); f.Joined <= 0 {
+			return f, codec.ErrMalformed
+		}
 	}
 	return f, r.Done()
 }

@@ -82,6 +82,9 @@ func sampleCommands(t *testing.T, version int) {
 	if version >= FormatClients {
 		line(fmt.Sprint("request-", ReqNumbered), AppendRequest(nil, sampleNumbered()))
 	}
+	if version >= formatForgetting {
+		line("frame", AppendBatch(nil, &Batch{Origin: "m2", Incarnation: 3, Number: 1, Joined: 300}))
+	}
 	for _, o := range sampleOps() {
 		line("step-"+strings.ReplaceAll(o.Kind.String(), " ", "-"), appendOp(nil, &o))
 	}

@@ -78,7 +78,11 @@ func sampleWorldOf(feature uint64) *world {
 		w.elect(1000)
 		w.write()
 	}
+	if feature >= formatForgetting {
+		w.do(Request{Kind: ReqMember, Member: Member{ID: "never-added", Addr: "a4"}})
+	}
 	f := Batch{Origin: "m3", Incarnation: 2, Number: 1}
+	f.Joined, _ = w.Joined("m3")
 	if w.Begin(&f) {
 		w.Keep(&f, []Outcome{w.txn(b, OpSet("/q", []byte("1"), AnyVersion)), {Zxid: w.Zxid, Code: ErrSessionExpired}})
 	}

@@ -17,11 +17,15 @@ type Server struct {
 
 // Member finds what was recorded of a member, nil if there is nothing.
 func (s *State) Member(id string) *Member {
-	i, ok := slices.BinarySearchFunc(s.members, id, func(m Member, id string) int { return cmp.Compare(m.ID, id) })
+	i, ok := s.findMember(id)
 	if !ok {
 		return nil
 	}
 	return &s.members[i]
+}
+
+func (s *State) findMember(id string) (int, bool) {
+	return slices.BinarySearchFunc(s.members, id, func(m Member, id string) int { return cmp.Compare(m.ID, id) })
 }
 
 // Server finds a member in the ensemble's configuration.
@@ -42,9 +46,16 @@ func (s *State) IsServer(id string) bool {
 
 // recordMember records a member's address, and its storage the first time. A
 // new storage may replace one that has left the configuration. A storage that
-// was removed cannot come back.
+// was removed cannot come back, for as long as it is remembered.
 func (s *State) recordMember(m Member) Code {
-	if have := s.Member(m.ID); have != nil {
+	outside := s.Feature >= formatForgetting && !s.IsServer(m.ID)
+	if i, ok := s.findMember(m.ID); !ok {
+		if outside { // a storage that is forgotten may have had the id
+			s.disown(m.ID)
+		}
+		s.members = slices.Insert(s.members, i, m)
+	} else {
+		have := &s.members[i]
 		switch {
 		case s.Feature >= FormatSuccessors && m.Storage != have.Storage && !s.IsServer(m.ID):
 			s.disown(m.ID)
@@ -56,10 +67,10 @@ func (s *State) recordMember(m Member) Code {
 		}
 		m.Client = have.Client
 		*have = m
-		return 0
 	}
-	s.members = append(s.members, m)
-	slices.SortFunc(s.members, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
+	if outside { // it is about to be added, but that may fail
+		s.depart(m.ID)
+	}
 	return 0
 }
 
@@ -67,7 +78,9 @@ func (s *State) recordMember(m Member) Code {
 // live on for a while and holds them until they end. It also resets the count
 // of that member's batches.
 func (s *State) disown(id string) {
-	if o := s.Origin(id); o != nil {
+	if s.Feature >= formatForgetting {
+		s.dropOrigin(id)
+	} else if o := s.Origin(id); o != nil {
 		*o = origin{member: id}
 	}
 	var held []*Session
@@ -121,12 +134,43 @@ func (s *State) Configure(servers []Server) {
 	}
 	old := s.Servers
 	s.Servers = servers
+	for _, v := range servers {
+		if !hasServer(old, v.ID) {
+			s.entered(v.ID)
+		}
+	}
 	for _, v := range old {
-		if m := s.Member(v.ID); m != nil && !s.IsServer(v.ID) {
-			m.Removed = m.Addr != "" || s.Feature < FormatSuccessors
+		if !hasServer(servers, v.ID) {
+			s.left(v.ID)
 		}
 	}
 	s.writeConfigNode()
+}
+
+func hasServer(sorted []Server, id string) bool {
+	_, ok := slices.BinarySearchFunc(sorted, id, func(v Server, id string) int { return cmp.Compare(v.ID, id) })
+	return ok
+}
+
+// entered begins a member's stay, unless the state remembers its last one.
+func (s *State) entered(id string) {
+	if s.Feature < formatForgetting {
+		return
+	}
+	s.departed = without(s.departed, id)
+	if i, ok := s.findOrigin(id); !ok {
+		s.origins = slices.Insert(s.origins, i, origin{member: id, Joined: s.Zxid})
+	}
+}
+
+func (s *State) left(id string) {
+	if m := s.Member(id); m != nil {
+		m.Removed = m.Addr != "" || s.Feature < FormatSuccessors
+	}
+	if s.Feature >= formatForgetting {
+		s.shed(id)
+		s.depart(id)
+	}
 }
 
 // ShownAt is when the config znode was last written.

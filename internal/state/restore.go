@@ -116,7 +116,7 @@ func (s *State) restore(q *Request) Code {
 	}
 	s.staged = nil
 	b, err := g.state()
-	if err != nil {
+	if err != nil || b.oversize && s.Feature < formatForgetting { // as earlier releases answer
 		return ErrDataInconsistency
 	}
 	if b.Feature > s.Feature { // some member may not know that format yet
@@ -156,7 +156,7 @@ func (s *State) adopt(b *State) {
 	b.Zxid = zxid
 	b.Taken = b.Now
 	b.Now, b.lastID = max(s.Now, b.Now), max(s.lastID, b.lastID)
-	b.origins, b.members, b.Servers = s.origins, s.members, s.Servers
+	b.origins, b.members, b.departed, b.Servers = s.origins, s.members, s.departed, s.Servers
 	var gone []*Session
 	b.sessions.Ascend(func(sess *Session) bool {
 		gone = append(gone, sess)

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"math"
 	"slices"
 
 	"github.com/google/btree"
@@ -27,7 +28,11 @@ import (
 const (
 	snapshotMagic = "zk snapshot\n"
 	blockTarget   = 64 << 10
-	maxBlockSize  = 16 << 20
+
+	// oldMaxBlock is the largest block that releases before format 6 read. They
+	// write larger ones, because a block never ends within a record or within
+	// the list of members. So a block may have any size that its length can say.
+	oldMaxBlock = 16 << 20
 
 	// Chunk is how many znodes are read, or requests applied, without releasing
 	// the lock.
@@ -40,6 +45,7 @@ type Frozen struct {
 	sessions *btree.BTreeG[*Session]
 	origins  []origin
 	members  []Member
+	departed []string
 	servers  []Server
 	cluster  string
 	Zxid     Zxid
@@ -58,6 +64,7 @@ func (s *State) Freeze() *Frozen {
 		View:     s.OpenView(s.Zxid, s.Now, true),
 		sessions: s.sessions.Clone(),
 		members:  slices.Clone(s.members),
+		departed: slices.Clone(s.departed),
 		servers:  s.Servers,
 		cluster:  s.Cluster,
 		Zxid:     s.Zxid,
@@ -110,6 +117,9 @@ func (b *blockWriter) flush() error {
 	if len(b.buf) == 0 {
 		return nil
 	}
+	if uint64(len(b.buf)) > math.MaxUint32 {
+		return fmt.Errorf("%w: a block of %d bytes", ErrTooLarge, len(b.buf))
+	}
 	var head [9]byte
 	head[0] = b.kind
 	binary.BigEndian.PutUint32(head[1:], uint32(len(b.buf)))
@@ -154,6 +164,7 @@ func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 	for _, m := range f.members {
 		b.buf = AppendMember(b.buf, m)
 	}
+	b.buf = appendDeparted(b.buf, f.departed, f.feature)
 	b.buf = codec.AppendUvarint(b.buf, uint64(len(f.origins)))
 	b.buf = codec.AppendUvarint(b.buf, uint64(f.sessions.Len()))
 	b.buf = codec.AppendUvarint(b.buf, uint64(f.nodes))
@@ -161,7 +172,7 @@ func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 		return b.bytes, err
 	}
 	for i := range f.origins {
-		b.buf = appendOrigin(b.buf, &f.origins[i])
+		b.buf = appendOrigin(b.buf, &f.origins[i], f.feature)
 		if err := b.flushIfFull(); err != nil {
 			return b.bytes, err
 		}
@@ -204,8 +215,11 @@ func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 	return b.bytes, err
 }
 
-func appendOrigin(b []byte, o *origin) []byte {
+func appendOrigin(b []byte, o *origin, format uint64) []byte {
 	b = codec.AppendString(b, o.member)
+	if format >= formatForgetting {
+		b = codec.AppendVarint(b, int64(o.Joined))
+	}
 	b = codec.AppendUvarint(b, o.Incarnation)
 	b = codec.AppendUvarint(b, o.Last)
 	b = codec.AppendUvarint(b, uint64(len(o.Kept)))
@@ -219,8 +233,12 @@ func appendOrigin(b []byte, o *origin) []byte {
 	return b
 }
 
-func readOrigin(r *codec.Reader) (o origin) {
-	o.member, o.Incarnation, o.Last = r.String(), r.Uvarint(), r.Uvarint()
+func readOrigin(r *codec.Reader, format uint64) (o origin) {
+	o.member = r.String()
+	if format >= formatForgetting {
+		o.Joined = Zxid(r.Varint())
+	}
+	o.Incarnation, o.Last = r.Uvarint(), r.Uvarint()
 	o.Kept = make([]KeptBatch, 0, r.Count(2))
 	for range cap(o.Kept) {
 		k := KeptBatch{Number: r.Uvarint()}
@@ -328,6 +346,8 @@ type blockReader struct {
 	kind byte
 	buf  bytes.Buffer // grows as bytes arrive, not as announced
 	codec.Reader
+
+	oversize bool // a block was larger than oldMaxBlock
 }
 
 // next reads and verifies one block.
@@ -337,9 +357,7 @@ func (b *blockReader) next() error {
 		return damaged("%w", err)
 	}
 	n := binary.BigEndian.Uint32(head[1:])
-	if n > maxBlockSize {
-		return damaged("block of %d bytes", n)
-	}
+	b.oversize = b.oversize || n > oldMaxBlock
 	b.buf.Reset()
 	if m, err := io.CopyN(&b.buf, b.r, int64(n)); err != nil {
 		return damaged("block ends after %d of %d bytes: %w", m, n, err)
@@ -398,6 +416,7 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 	for range cap(s.members) {
 		s.members = append(s.members, ReadMember(&b.Reader))
 	}
+	s.departed = readDeparted(&b.Reader, s.Feature)
 	origins, sessions, nodes := b.Uvarint(), b.Uvarint(), b.Uvarint()
 	if b.Err() != nil {
 		return nil, damaged("%w", b.Err())
@@ -412,7 +431,7 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 		if err := b.more('s'); err != nil {
 			return nil, err
 		}
-		s.origins = append(s.origins, readOrigin(&b.Reader))
+		s.origins = append(s.origins, readOrigin(&b.Reader, s.Feature))
 	}
 	for range sessions {
 		if err := b.more('s'); err != nil {
@@ -444,12 +463,16 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 	if err := s.verify(); err != nil {
 		return nil, damaged("%w", err)
 	}
-	s.sum = sumOf(s.root)
+	s.sum, s.oversize = sumOf(s.root), b.oversize
 	if count != nodes || sum != s.sum {
 		return nil, damaged("digest does not match")
 	}
 	return s, nil
 }
+
+// Oversize reports whether the state was read from a snapshot that releases
+// before format 6 refuse as too large.
+func (s *State) Oversize() bool { return s.oversize }
 
 // ReadBackup is ReadSnapshot for a stream that has nothing else.
 func ReadBackup(r io.Reader) (*State, error) {
@@ -514,8 +537,9 @@ func (s *State) Digest() uint64 {
 	for _, v := range s.Servers {
 		b = codec.AppendBool(codec.AppendString(b, v.ID), v.Voter)
 	}
+	b = appendDeparted(b, s.departed, s.Feature)
 	for i := range s.origins {
-		b = appendOrigin(b, &s.origins[i])
+		b = appendOrigin(b, &s.origins[i], s.Feature)
 	}
 	s.sessions.Ascend(func(sess *Session) bool {
 		b = appendSession(b, sess, s.Feature)

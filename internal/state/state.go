@@ -34,6 +34,7 @@ type State struct {
 	sessions *btree.BTreeG[*Session]
 	origins  []origin // by member
 	members  []Member // by id
+	departed []string // the ids in those two that are not in Servers, the oldest first
 	Servers  []Server // the ensemble's configuration, by id
 	Cluster  string
 	Zxid     Zxid
@@ -43,6 +44,7 @@ type State struct {
 	lastID   SessionID
 	Feature  uint64   // the format it is at: it never goes back
 	staged   *staging // a backup on its way; nil otherwise, and whenever a snapshot is taken
+	oversize bool     // it was read from a snapshot that earlier releases refuse
 	sought   Session  // Apply's key in sessions; Session allocates one for each call
 	op       [1]Op    // where Apply decodes a request of one operation
 
@@ -151,6 +153,9 @@ func (s *State) raiseFormat(feature uint64) {
 	}
 	if s.Feature < formatClockZxids && feature >= formatClockZxids {
 		s.Zxid = max(s.Zxid, zxidAt(s.Now))
+	}
+	if s.Feature < formatForgetting && feature >= formatForgetting {
+		s.forgetBacklog()
 	}
 	s.Feature = max(s.Feature, feature)
 }

@@ -23,9 +23,9 @@ type Config struct {
 	Incarnation        uint64
 	MaxCalls, MaxBytes int // of the queue
 
-	Term func() uint64         // the current term
-	Send func(*Inflight) error // hands a batch to the leader; nil does not mean that it is applied
-	Go   func(func())          // starts a goroutine that the member waits for
+	Term func() uint64            // the current term
+	Send func(batch []byte) error // hands a batch to the leader; nil does not mean that it is applied
+	Go   func(func())             // starts a goroutine that the member waits for
 
 	// Gate keeps writes out of the log when space is short. It may be nil.
 	Gate Gate
@@ -55,6 +55,9 @@ type Proposer struct {
 	wake      chan struct{} // the queue has grown
 	newEpoch  chan struct{} // the batch in flight may be dead
 	newLeader chan struct{} // a failed send is worth repeating now
+	rejoined  chan struct{} // the batch in flight was encoded anew
+	listed    chan struct{} // closed by list, once the member knows of a stay
+	list      func()
 	epochTerm atomic.Uint64 // of the newest leadership that has begun
 
 	lingering wait.Optional // belongs to Run; see linger
@@ -63,6 +66,7 @@ type Proposer struct {
 	queue    []*Call
 	bytes    int
 	room     chan struct{} // closed when the queue shrinks; nil while no caller waits
+	joined   state.Zxid    // the member's stay; see Joined
 	number   uint64        // of the newest batch
 	acked    uint64        // all batches up to this one have their results
 	inflight *Inflight
@@ -71,20 +75,33 @@ type Proposer struct {
 	late sync.WaitGroup // functions given to Abandon; none is added once closed is set
 }
 
-// Inflight is the batch that is on its way into the log.
+// Inflight is the batch that is on its way into the log. The proposer's lock
+// guards all but calls and done.
 type Inflight struct {
 	state.Batch
 	Data []byte // the encoded Batch
 
 	calls  []*Call
 	behind int // how many calls were queued when it was applied
+	sent   bool
+	jumped bool // a snapshot has replaced the state since it was sent
 	done   chan struct{}
+}
+
+// fail ends a batch whose outcome is unknown.
+func (b *Inflight) fail(err error) {
+	for _, c := range b.calls {
+		c.finish(state.Outcome{}, err)
+	}
+	close(b.done)
 }
 
 // New returns a proposer that works until life ends. The caller starts Run.
 func New(life context.Context, cfg Config) *Proposer {
+	listed := make(chan struct{})
 	return &Proposer{
 		cfg: cfg, life: life,
+		rejoined: make(chan struct{}, 1), listed: listed, list: sync.OnceFunc(func() { close(listed) }),
 		wake: make(chan struct{}, 1), newEpoch: make(chan struct{}, 1), newLeader: make(chan struct{}, 1),
 	}
 }
@@ -219,7 +236,9 @@ func (p *Proposer) pack(admittedOnly bool) *Inflight {
 	}
 	p.number++
 	b := &Inflight{
-		Batch: state.Batch{Origin: p.cfg.Origin, Incarnation: p.cfg.Incarnation, Number: p.number, Acked: p.acked},
+		Batch: state.Batch{
+			Origin: p.cfg.Origin, Incarnation: p.cfg.Incarnation, Joined: p.joined, Number: p.number, Acked: p.acked,
+		},
 		calls: slices.Clone(p.queue[:n]), done: make(chan struct{}),
 	}
 	p.queue = append(p.queue[:0], p.queue[n:]...)
@@ -260,22 +279,22 @@ func (p *Proposer) Applied(number uint64, first int, outcomes []state.Outcome, g
 	}
 }
 
-// Skipped fails the batch in flight if a snapshot shows it as applied but lacks
-// its results. The state keeps results until this member has acknowledged them,
-// so only a bug gets here. The callers must not wait for ever even then.
+// Skipped reports a snapshot, in which the batches up to a number are applied. It
+// fails the batch in flight if that is one of them, because its results were not
+// in the snapshot. The state drops them only when it removes this member.
 func (p *Proposer) Skipped(applied uint64) {
 	p.mu.Lock()
 	b := p.inflight
+	if b != nil {
+		b.jumped = b.sent
+	}
 	if b == nil || b.Number > applied {
 		p.mu.Unlock()
 		return
 	}
 	p.inflight, p.acked = nil, b.Number
 	p.mu.Unlock()
-	for _, c := range b.calls {
-		c.finish(state.Outcome{}, fmt.Errorf("%w: results of batch %d are missing", state.ErrSystem, b.Number))
-	}
-	close(b.done)
+	b.fail(fmt.Errorf("%w: results of batch %d are missing", state.ErrSystem, b.Number))
 }
 
 // Close rejects new calls, and fails all that wait. Those in the queue were never

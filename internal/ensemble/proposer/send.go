@@ -60,6 +60,11 @@ func (p *Proposer) LeaderChanged() { wait.Signal(p.newLeader) }
 // The state applies only the first.
 func (p *Proposer) drive(b *Inflight) bool {
 	stop := p.life.Done()
+	select {
+	case <-p.listed:
+	case <-stop:
+		return false
+	}
 	for attempt := 0; ; attempt++ {
 		if attempt > 0 {
 			p.cfg.Stats.Redrives.Add(1)
@@ -69,7 +74,7 @@ func (p *Proposer) drive(b *Inflight) bool {
 			select {
 			case <-b.done: // by another copy, while this goroutine waited to run
 			default:
-				sent <- p.cfg.Send(b)
+				sent <- p.cfg.Send(p.sending(b))
 			}
 		})
 		timer := time.NewTimer(ResendAfter)
@@ -87,11 +92,21 @@ func (p *Proposer) drive(b *Inflight) bool {
 				waiting = term >= p.epochTerm.Load()
 			case <-p.newLeader:
 				waiting = !backingOff
+			case <-p.rejoined:
+				waiting = false
 			case <-timer.C:
 				waiting = false
 			}
 		}
 	}
+}
+
+// sending returns a batch as it is encoded now, and notes that it is sent.
+func (p *Proposer) sending(b *Inflight) []byte {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	b.sent = true
+	return b.Data
 }
 
 // linger waits for the callers of a batch, because they often write again at

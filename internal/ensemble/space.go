@@ -187,10 +187,11 @@ func (v volume) fits(size int64) bool { return v.Free >= size+min(size, v.reserv
 // trailing is how much of the log may stay after a snapshot.
 func (v volume) trailing(size int64) int64 { return max(v.capacity-2*size-v.reserve(), 0) / 4 }
 
-// measureVolume measures the disk, and removes the older snapshot once the
-// member takes half of its capacity. It is false if the free space is unknown.
-// The caller holds measuring.
-func (s *DiskSpace) measureVolume() (volume, bool) {
+// measureVolume measures the disk. It removes the log's spare files once space
+// is scarce, and the older snapshot once the member takes half of its capacity.
+// It is false if the free space is unknown. The caller holds measuring.
+func (s *DiskSpace) measureVolume(size int64) (volume, bool) {
+	s.node.store.MakeRoom(size + scarceBytes)
 	u, ok := s.node.store.Usage()
 	if ok && u.Older > 0 && u.Log+u.Newest+u.Older+u.Partial > u.Free && s.node.store.Prune() == nil {
 		u, ok = s.node.store.Usage()
@@ -218,8 +219,9 @@ func (s *DiskSpace) measure() (v volume, known bool) {
 		own.limit = min(s.node.cfg.MaxDataBytes, unlimited)
 		own.why = fmt.Sprintf("Config.MaxDataBytes of %q", s.node.cfg.ID)
 	}
-	if v, known = s.measureVolume(); known {
-		size, restoring := s.size(), false
+	size := s.size()
+	if v, known = s.measureVolume(size); known {
+		restoring := false
 		s.node.machine.Read(func(st *state.State) { restoring = st.Restoring() })
 		if v.limit() < own.limit {
 			own.limit, own.why = v.limit(), fmt.Sprintf("the disk of %q", s.node.cfg.ID)

@@ -11,7 +11,7 @@ import (
 )
 
 // Whatever snapshots a member takes and is sent, and wherever a crash comes in between, the log goes on from the newest one
-// without a gap. What was behind it and matches it stays; what conflicts with it is gone when raft has been told where its
+// without a gap. What was behind it and matches it stays; what conflicts with it or ends before it is gone when raft has been told where its
 // log ends, or at the next start.
 func TestLogBehindSnapshots(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
@@ -43,9 +43,6 @@ func TestLogBehindSnapshots(t *testing.T) {
 		}
 		t.Repeat(map[string]func(*rapid.T){
 			"append": func(t *rapid.T) {
-				if log.last() < end.index {
-					log = nil
-				}
 				var logs []*raft.Log
 				for range rapid.IntRange(1, 5).Draw(t, "entries") {
 					l := raft.Log{Index: max(log.last(), end.index) + 1, Term: term, Type: raft.LogCommand, Data: []byte{1}}
@@ -112,7 +109,7 @@ func TestLogBehindSnapshots(t *testing.T) {
 					}
 					must(s.StoreLog(&raft.Log{Index: to.index, Term: to.term, Type: raft.LogNoop}))
 					log = nil
-				case crash == 1 || err == nil:
+				default:
 					log = nil
 				}
 				if crash == 3 {

@@ -7,7 +7,11 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
+	"fmt"
+	"io"
 	"io/fs"
+	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
@@ -21,54 +25,92 @@ import (
 // a foreign tool can hold.
 const boltWait = time.Second
 
+// Votes is the file with a member's term, vote and identity.
+type Votes interface {
+	raft.StableStore
+	io.Closer
+}
+
 // OpenBolt checks and opens the file name in dir, and creates it if it is
 // missing. The log is kept in segments in the subdirectory log. A log inside
 // the file, as the first releases wrote it, is moved there. If log is "", the
 // caller keeps the log elsewhere.
-func OpenBolt(dir, name, log string) (*raftboltdb.BoltStore, error) {
-	d, tmp := &directory{dir}, name+tmpSuffix // becomes the file when it is complete
-	if err := d.remove(tmp); err != nil {
-		return nil, err
-	}
-	have, err := d.readBolt(name, nil)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-	case err != nil:
-		return nil, err
-	case log == "":
-		return d.bolt(name)
-	default:
-		if segmented, err := inSegments(have); err != nil {
-			return nil, err
-		} else if segmented {
-			return d.bolt(name)
-		} else if err := d.moveLog(name, log); err != nil {
-			return nil, err
-		}
-	}
-	if log != "" {
-		have.Set(keyLog, checksumValue(keyLog, segmented))
-	}
-	if err := d.makeBolt(tmp, have); err != nil {
-		return nil, err
-	}
-	if err := d.rename(tmp, name); err != nil {
-		return nil, err
-	}
+func OpenBolt(dir, name, log string) (Votes, error) { return openVotes(osFiles{}, dir, name, log) }
+
+func openVotes(fsys fileSystem, dir, name, log string) (Votes, error) {
+	d, tmp := fsys.folder(dir), name+tmpSuffix // becomes the file when it is complete
 	if err := d.sync(); err != nil {
 		return nil, err
 	}
-	return d.bolt(name)
+	if err := settleBolt(d, name); err != nil {
+		return nil, err
+	}
+	have, err := readBolt(d, name, nil)
+	ready := err == nil
+	if ready && log != "" {
+		if ready, err = inSegments(have); err == nil && !ready {
+			err = moveLog(fsys, dir, name, log)
+		}
+	} else if errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	}
+	switch {
+	case err != nil:
+	case ready:
+		err = syncFile(d, name)
+	default:
+		if log != "" {
+			have.Set(keyLog, checksumValue(keyLog, segmented))
+		}
+		if err = makeBolt(fsys, filepath.Join(dir, tmp), have); err == nil {
+			err = adopt(d, tmp, name)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return fsys.bolt(filepath.Join(dir, name))
+}
+
+// settleBolt adopts the temporary file if a member has run on it, which shows in
+// its count of starts. Otherwise it removes that file.
+func settleBolt(d folder, name string) error {
+	tmp := name + tmpSuffix
+	left, err := readBolt(d, tmp, nil)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if _, unreadable := errors.AsType[*fs.PathError](err); unreadable {
+		return err
+	}
+	if err == nil {
+		have, err := readBolt(d, name, nil)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		if incarnationOf(left) > incarnationOf(have) {
+			return adopt(d, tmp, name)
+		}
+	}
+	return d.remove(tmp)
+}
+
+// incarnationOf returns the incarnation that is among the values, or 0.
+func incarnationOf(votes raft.StableStore) uint64 {
+	b, _ := votes.Get(keyIdentity)
+	b, _ = verifyValue(keyIdentity, b)
+	ident, _ := readIdentity(b)
+	return ident.Incarnation
 }
 
 // bolt opens a file that is checked. Every fsync is on. The list of free pages
 // is not stored, which would be one more write for each change, but found at
 // open.
-func (d *directory) bolt(name string) (*raftboltdb.BoltStore, error) {
+func (osFiles) bolt(path string) (Votes, error) {
 	var s *raftboltdb.BoltStore
 	err := Protect(func() (err error) {
 		s, err = raftboltdb.New(raftboltdb.Options{
-			Path: d.path(name),
+			Path: path,
 			BoltOptions: &bbolt.Options{
 				Timeout:        boltWait,
 				NoFreelistSync: true,
@@ -78,14 +120,27 @@ func (d *directory) bolt(name string) (*raftboltdb.BoltStore, error) {
 		return err
 	})
 	if errors.Is(err, bolterrors.ErrTimeout) {
-		err = &LockedError{Path: d.path(name)}
+		err = &LockedError{Path: path}
 	}
-	return s, err
+	if err != nil {
+		return nil, err
+	}
+	return knownKeys{s}, nil
+}
+
+// knownKeys stores no key for which CheckBolt would refuse the file.
+type knownKeys struct{ Votes }
+
+func (k knownKeys) Set(key, val []byte) error {
+	if !isBoltKey(key) {
+		return fmt.Errorf("the file of votes has no key %q", key)
+	}
+	return k.Votes.Set(key, val)
 }
 
 // makeBolt makes a file with the values of another store.
-func (d *directory) makeBolt(name string, from raft.StableStore) error {
-	b, err := d.bolt(name)
+func makeBolt(fsys fileSystem, path string, from raft.StableStore) error {
+	b, err := fsys.bolt(path)
 	if err != nil {
 		return err
 	}
@@ -99,7 +154,7 @@ func (d *directory) makeBolt(name string, from raft.StableStore) error {
 
 // readBolt checks a file and returns its values. It calls each, unless that is
 // nil, for the entries of the log in it, in order.
-func (d *directory) readBolt(name string, each func(*raft.Log) error) (*raft.InmemStore, error) {
+func readBolt(d folder, name string, each func(*raft.Log) error) (*raft.InmemStore, error) {
 	votes := raft.NewInmemStore()
 	r, size, err := d.open(name)
 	if err != nil {
@@ -124,14 +179,18 @@ func (d *directory) readBolt(name string, each func(*raft.Log) error) (*raft.Inm
 // moveLog copies the log from the bolt file into segments. It first deletes the
 // segments of an interrupted attempt: until keyLog is set, the file has the
 // log.
-func (d *directory) moveLog(name, log string) error {
-	to := &directory{d.path(log)}
-	if err := makeDir(to.dir); err != nil {
+func moveLog(fsys fileSystem, dir, name, log string) error {
+	d := fsys.folder(dir)
+	to, err := makeDir(fsys, filepath.Join(dir, log))
+	if err != nil {
+		return err
+	}
+	if err := checkNotAhead(to, d, name); err != nil {
 		return err
 	}
 	old, err := to.list()
 	for _, name := range old {
-		if segmentNumber(name) > 0 {
+		if segmentNumber(strings.TrimSuffix(name, tmpSuffix)) > 0 {
 			err = cmp.Or(err, to.remove(name))
 		}
 	}
@@ -144,7 +203,7 @@ func (d *directory) moveLog(name, log string) error {
 	}
 	var logs []*raft.Log
 	size := 0
-	_, err = d.readBolt(name, func(l *raft.Log) error {
+	_, err = readBolt(d, name, func(l *raft.Log) error {
 		_, err := verifyEntry(l.Index, l)
 		logs, size = append(logs, l), size+len(l.Data)
 		if size < maxGroupBytes || err != nil {
@@ -158,6 +217,37 @@ func (d *directory) moveLog(name, log string) error {
 		err = g.StoreLogs(logs)
 	}
 	return cmp.Or(err, g.Close())
+}
+
+// checkNotAhead fails if the segments in log go beyond the log in the bolt file.
+// Then they are no interrupted copy: a member has run on them, and the file is an
+// older one that has come back.
+func checkNotAhead(log, d folder, name string) error {
+	g, err := openSegments(log, segmentSize, false)
+	if _, incomplete := errors.AsType[*CorruptError](err); incomplete {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	var have, moved raft.Log
+	if last, _ := g.LastIndex(); last > 0 {
+		err = g.GetLog(last, &moved)
+	}
+	if err = cmp.Or(err, g.Close()); err != nil {
+		return err
+	}
+	if _, err := readBolt(d, name, func(l *raft.Log) error {
+		have = *l
+		_, err := verifyEntry(l.Index, l)
+		return err
+	}); err != nil {
+		return err
+	}
+	if cmp.Or(cmp.Compare(moved.Term, have.Term), cmp.Compare(moved.Index, have.Index)) > 0 {
+		return corruptFile("%s is older than the log's segments, which reach to entry %d", name, moved.Index)
+	}
+	return nil
 }
 
 // keyLog is set if the log is in segments. A release that does not know the key

@@ -177,3 +177,56 @@ func TestLogStays(t *testing.T) {
 		}
 	}
 }
+
+// Earlier releases ran on a file of votes whose name was not durable. If a power
+// loss brings the file from before the move back, the newer one is found under its
+// temporary name. Without that one, the log that the member went on with stays (P1).
+func TestMoveTakenBack(t *testing.T) {
+	dir := t.TempDir()
+	path := filepath.Join(dir, "raft.db")
+	firstRelease(t, path, false, 10)
+	must := func(errs ...error) {
+		t.Helper()
+		if err := errors.Join(errs...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	old, err := os.ReadFile(path)
+	must(err)
+	votes, err := OpenBolt(dir, "raft.db", "log")
+	must(err)
+	log, err := OpenSegments(filepath.Join(dir, "log"), votes)
+	must(err)
+	s, err := Open(Config{Log: log, Stable: votes})
+	must(err)
+	_, err = s.Boot("a")
+	must(err, s.SetUint64(keyTerm, 4), s.StoreLog(entry(110, 4, "acknowledged")))
+	want := contentsOf(t, s)
+	must(s.Close(), log.Close(), votes.Close(), os.Rename(path, path+".new"), os.WriteFile(path, old, 0o600))
+
+	if got, err := foundInDir(t, dir); !is[*CorruptError](err) {
+		t.Errorf("with the old file alone: %d entries, %v", len(got.Logs), err)
+	}
+	must(os.Rename(path+".new", path+tmpSuffix))
+	if got, err := foundInDir(t, dir); !reflect.DeepEqual(got, want) || err != nil {
+		t.Errorf("term %d, %d entries, %v", got.Term, len(got.Logs), err)
+	}
+}
+
+// A key for which the file would be refused is not stored.
+func TestUnknownKeyIsNotStored(t *testing.T) {
+	dir := t.TempDir()
+	votes, err := OpenBolt(dir, "raft.db", "log")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if votes.Set([]byte("Other"), []byte("x")) == nil {
+		t.Error("it is stored")
+	}
+	if err := votes.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := foundInDir(t, dir); err != nil {
+		t.Error(err)
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"hash/fnv"
 	"io"
 	"math"
+	"slices"
 )
 
 // CheckBolt checks a file of raft-boltdb before bbolt opens it. What is wrong
@@ -68,6 +69,10 @@ func corruptFile(format string, args ...any) error {
 // boltKeys lists the keys that this release writes. Any other key is from a
 // newer release.
 var boltKeys = [][]byte{keyIdentity, keyTerm, keyVote, keyEnsemble, keyLog}
+
+func isBoltKey(key []byte) bool {
+	return slices.ContainsFunc(boltKeys, func(k []byte) bool { return bytes.Equal(k, key) })
+}
 
 // The format of bbolt's file, whose integers are in the byte order of the machine.
 const (
@@ -196,10 +201,7 @@ func (f *boltFile) bucket(val []byte, name string) error {
 	ours := func(e element) error {
 		known := len(e.key) == 8 // an index
 		if name == "conf" {
-			known = false
-			for _, key := range boltKeys {
-				known = known || bytes.Equal(e.key, key)
-			}
+			known = isBoltKey(e.key)
 		}
 		if e.flags == 0 && !known && name == "conf" {
 			if _, err := verifyValue(e.key, e.val); err == nil {

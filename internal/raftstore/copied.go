@@ -4,10 +4,10 @@ package raftstore
 
 import (
 	"bufio"
+	"encoding/binary"
 	"errors"
 	"io"
 	"io/fs"
-	"log/slog"
 	"os"
 	"path/filepath"
 
@@ -22,7 +22,7 @@ import (
 // CopyBolt reads a file of votes. log is nil where the log is in segments.
 func CopyBolt(dir, name string) (votes, log *raft.InmemStore, err error) {
 	log = raft.NewInmemStore()
-	votes, err = (&directory{dir}).readBolt(name, log.StoreLog)
+	votes, err = readBolt(&directory{dir}, name, log.StoreLog)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -34,9 +34,6 @@ func CopyBolt(dir, name string) (votes, log *raft.InmemStore, err error) {
 
 // IsSegment reports whether a file has the name of a segment of a log.
 func IsSegment(path string) bool { return segmentNumber(filepath.Base(path)) > 0 }
-
-// copiedFolder is a folder in memory with the files of a log.
-type copiedFolder struct{ memory }
 
 // CopySegments opens a copy, in memory, of the log in a directory, or of a single segment.
 func CopySegments(path string) (*Segments, error) {
@@ -50,7 +47,7 @@ func CopySegments(path string) (*Segments, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &copiedFolder{memory{files: map[string][]byte{}}}
+	c := &memory{files: map[string][]byte{}}
 	for _, name := range names {
 		if segmentNumber(name) == 0 || only != "" && name != only {
 			continue
@@ -60,7 +57,7 @@ func CopySegments(path string) (*Segments, error) {
 			return nil, err
 		}
 		if only != "" && len(b) >= headSize && isHead(b, b[:keySize], nil) {
-			putHead(b, b[:keySize], 0, nil) // clears sealFollowed: read only this segment
+			putHead(b, b[:keySize], binary.BigEndian.Uint32(b[keySize:])&^sealFollowed, nil) // read only this segment
 		}
 		c.files[name] = b
 	}
@@ -70,28 +67,14 @@ func CopySegments(path string) (*Segments, error) {
 	return openSegments(c, segmentSize, false)
 }
 
-func (c *copiedFolder) edit(name string) (editor, error) { return editedCopy(c.files[name]), nil }
-
-type editedCopy []byte
-
-func (e editedCopy) WriteAt(p []byte, at int64) (int, error) { return copy(e[at:], p), nil }
-
-func (e editedCopy) Sync() error { return nil }
-
-func (e editedCopy) Close() error { return nil }
-
-// readOnlyDir is a directory from which nothing is removed.
-type readOnlyDir struct{ directory }
-
-func (*readOnlyDir) remove(string) error { return nil }
-
 // ReadFiles opens the snapshots in a directory, of which there may be none, to be read alone.
 func ReadFiles(dir string) (*Files, error) {
-	s, err := openFiles(&readOnlyDir{directory{dir}}, slog.New(slog.DiscardHandler))
+	d := &directory{dir}
+	_, err := d.list()
 	if errors.Is(err, fs.ErrNotExist) {
 		return NewMemory(nil), nil
 	}
-	return s, err
+	return &Files{folder: d}, err
 }
 
 // ErrNoSnapshot is ReadFile's error for a file that does not end like a

@@ -17,11 +17,11 @@ import (
 // is gone: removing it would let two processes lock two files of that name.
 const lockName = "LOCK"
 
-// LockDir makes the directory if it is not there, and locks it until what it
-// returns is closed. A directory that is locked already, in this process too,
-// is a *LockedError at once.
+// LockDir makes the directory if it is not there, makes its path durable, and
+// locks it until what it returns is closed. A directory that is locked already,
+// in this process too, is a *LockedError at once.
 func LockDir(path string) (io.Closer, error) {
-	if err := makeDir(path); err != nil {
+	if err := makeTopDir(osFiles{}, path); err != nil {
 		return nil, err
 	}
 	name := filepath.Join(path, lockName)
@@ -64,23 +64,60 @@ func readPID(name string) int {
 	return pid
 }
 
-// makeDir makes a directory and those above it, and their entries durable.
-func makeDir(path string) error {
+// makeTopDir makes a member's directory, and every name on the way to it durable,
+// whoever has made them.
+func makeTopDir(fsys fileSystem, path string) error {
+	if err := mkdirAll(fsys, path); err != nil {
+		return err
+	}
+	ancestors, err := fsys.ancestors(path)
+	if err != nil {
+		return err
+	}
+	for _, dir := range ancestors {
+		// A directory that cannot be synced at all is not the member's business.
+		err := fsys.folder(dir).sync()
+		if err != nil && !errors.Is(err, os.ErrPermission) && !errors.Is(err, errors.ErrUnsupported) &&
+			!errors.Is(err, syscall.EINVAL) && !errors.Is(err, syscall.EROFS) {
+			return err
+		}
+	}
+	return nil
+}
+
+// makeDir makes a directory in a member's directory, and its name durable.
+func makeDir(fsys fileSystem, path string) (folder, error) {
+	if err := mkdirAll(fsys, path); err != nil {
+		return nil, err
+	}
+	return fsys.folder(path), fsys.folder(filepath.Dir(filepath.Clean(path))).sync()
+}
+
+func mkdirAll(fsys fileSystem, path string) error {
+	err := fsys.mkdir(path)
+	if above := filepath.Dir(filepath.Clean(path)); errors.Is(err, os.ErrNotExist) && above != path {
+		if err = mkdirAll(fsys, above); err == nil {
+			err = fsys.mkdir(path)
+		}
+	}
+	return err
+}
+
+// osFiles is the file system of the operating system.
+type osFiles struct{}
+
+func (osFiles) folder(path string) folder { return &directory{path} }
+
+func (osFiles) mkdir(path string) error {
 	info, err := os.Stat(path)
 	switch {
-	case err == nil && info.IsDir():
-		return nil
-	case err == nil:
+	case err == nil && !info.IsDir():
 		return &os.PathError{Op: "mkdir", Path: path, Err: syscall.ENOTDIR}
 	case !errors.Is(err, os.ErrNotExist):
 		return err
 	}
-	above := filepath.Dir(filepath.Clean(path))
-	if err := makeDir(above); err != nil {
+	if err := os.Mkdir(path, 0o700); !errors.Is(err, os.ErrExist) {
 		return err
 	}
-	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
-		return err
-	}
-	return SyncDir(above)
+	return nil
 }

@@ -5,6 +5,7 @@
 package raftstore
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -54,4 +55,27 @@ func SyncDir(path string) error {
 	}
 	defer d.Close()
 	return d.Sync()
+}
+
+// ancestors ends at the volume's mount point, or where the process may not look.
+func (osFiles) ancestors(path string) (dirs []string, err error) {
+	below, err := os.Stat(path)
+	if err != nil {
+		return nil, err
+	}
+	for {
+		path += "/.." // not cleaned: it must follow symbolic links
+		above, err := os.Stat(path)
+		if errors.Is(err, os.ErrPermission) || errors.Is(err, os.ErrNotExist) {
+			return dirs, nil
+		}
+		if err != nil || os.SameFile(above, below) || !sameVolume(above, below) {
+			return dirs, err
+		}
+		dirs, below = append(dirs, path), above
+	}
+}
+
+func sameVolume(a, b os.FileInfo) bool {
+	return a.Sys().(*syscall.Stat_t).Dev == b.Sys().(*syscall.Stat_t).Dev
 }

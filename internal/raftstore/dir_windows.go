@@ -50,3 +50,6 @@ func InUse(dir string) bool {
 // SyncDir does nothing: Windows has no way to sync a directory, and its file
 // systems journal what is renamed.
 func SyncDir(string) error { return nil }
+
+// ancestors returns none, because none can be synced.
+func (osFiles) ancestors(string) ([]string, error) { return nil, nil }

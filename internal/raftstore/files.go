@@ -50,10 +50,11 @@ var _ raft.SnapshotStore = (*Files)(nil)
 
 // OpenFiles opens a store of snapshots in a directory, which it makes if it is not there.
 func OpenFiles(dir string, logger *slog.Logger) (*Files, error) {
-	if err := makeDir(dir); err != nil {
+	f, err := makeDir(osFiles{}, dir)
+	if err != nil {
 		return nil, err
 	}
-	return openFiles(&directory{dir}, logger)
+	return openFiles(f, logger)
 }
 
 // Free returns how many bytes may still be written to the volume, if that is known.
@@ -67,22 +68,49 @@ func NewMemory(logger *slog.Logger) *Files {
 	return &Files{folder: &memory{files: map[string][]byte{}}, logger: logger}
 }
 
-// openFiles removes what an earlier process did not complete.
+// openFiles settles what an earlier process has left.
 func openFiles(f folder, logger *slog.Logger) (*Files, error) {
 	s := &Files{folder: f, logger: logger}
+	if err := f.sync(); err != nil {
+		return nil, err
+	}
 	names, err := f.list()
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range names {
-		if n, ok := parseSnapName(strings.TrimSuffix(name, tmpSuffix)); ok {
-			s.number = max(s.number, n.number)
-			if strings.HasSuffix(name, tmpSuffix) {
-				s.remove(name)
+	for _, file := range names {
+		name, temporary := strings.CutSuffix(file, tmpSuffix)
+		n, ok := parseSnapName(name)
+		if !ok {
+			continue
+		}
+		s.number = max(s.number, n.number)
+		if temporary {
+			if err := s.settle(name); err != nil {
+				return nil, err
 			}
 		}
 	}
 	return s, nil
+}
+
+// settle adopts the temporary file of a snapshot if it is complete, and removes
+// it otherwise.
+func (s *Files) settle(name string) error {
+	r, size, err := s.folder.open(name + tmpSuffix)
+	if err != nil {
+		return err
+	}
+	_, err = readWhole(r, size)
+	r.Close()
+	if err == nil {
+		return adopt(s.folder, name+tmpSuffix, name)
+	}
+	if _, unreadable := errors.AsType[*fs.PathError](err); unreadable {
+		return err
+	}
+	s.remove(name + tmpSuffix)
+	return nil
 }
 
 // snapName is the name of a snapshot file. It has the term and index, so that

@@ -10,7 +10,6 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
-	"maps"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -233,124 +232,12 @@ func TestSnapshotFormat(t *testing.T) {
 	}
 }
 
-// faulty is a folder as a disk has it: what is not synced is lost in a crash, or not.
-type faulty struct {
-	now     map[string]*faultyFile // as the process sees it
-	durable map[string]*faultyFile // names that outlive a crash
-	failAt  int
-	ops     []string
-}
-
-type faultyFile struct {
-	folder *faulty
-	data   []byte
-	synced int
-}
-
-func newFaulty(failAt int) *faulty {
-	return &faulty{now: map[string]*faultyFile{}, durable: map[string]*faultyFile{}, failAt: failAt}
-}
-
-// op counts a call, and fails from the chosen one on: the disk is gone.
-func (f *faulty) op(format string, args ...any) error {
-	f.ops = append(f.ops, fmt.Sprintf(format, args...))
-	if len(f.ops) > f.failAt {
-		return errDisk
-	}
-	return nil
-}
-
-func (f *faulty) list() ([]string, error) {
-	return slices.Sorted(maps.Keys(f.now)), f.op("list")
-}
-
-func (f *faulty) create(name string) (writer, error) {
-	if err := f.op("create %s", name); err != nil {
-		return nil, err
-	}
-	f.now[name] = &faultyFile{folder: f}
-	return f.now[name], nil
-}
-
-func (f *faulty) open(name string) (reader, int64, error) {
-	if err := f.op("open %s", name); err != nil {
-		return nil, 0, err
-	}
-	file, ok := f.now[name]
-	if !ok {
-		return nil, 0, fs.ErrNotExist
-	}
-	return &memoryReader{file.data}, int64(len(file.data)), nil
-}
-
-func (f *faulty) rename(from, to string) error {
-	if err := f.op("rename %s", from); err != nil {
-		return err
-	}
-	f.now[to] = f.now[from]
-	delete(f.now, from)
-	return nil
-}
-
-func (f *faulty) remove(name string) error {
-	if err := f.op("remove %s", name); err != nil {
-		return err
-	}
-	delete(f.now, name)
-	return nil
-}
-
-func (f *faulty) sync() error {
-	if err := f.op("sync"); err != nil {
-		return err
-	}
-	f.durable = maps.Clone(f.now)
-	return nil
-}
-
-func (w *faultyFile) Write(p []byte) (int, error) {
-	if err := w.folder.op("write"); err != nil {
-		w.data = append(w.data, p[:len(p)/2]...)
-		return len(p) / 2, err
-	}
-	w.data = append(w.data, p...)
-	return len(p), nil
-}
-
-func (w *faultyFile) Sync() error {
-	if err := w.folder.op("sync file"); err != nil {
-		return err
-	}
-	w.synced = len(w.data)
-	return nil
-}
-
-func (w *faultyFile) Close() error { return w.folder.op("close") }
-
-// crashed is what the next process may find: names that were not made durable may be there or not, data that was not
-// synced may be whole, cut or zero.
-func (f *faulty) crashed(yield func(*memory) bool) {
-	for _, names := range []map[string]*faultyFile{f.durable, f.now} {
-		for _, tail := range []func([]byte) []byte{
-			func(b []byte) []byte { return b }, func([]byte) []byte { return nil }, func(b []byte) []byte { return make([]byte, len(b)) },
-		} {
-			m := &memory{files: map[string][]byte{}}
-			for name, file := range names {
-				m.files[name] = slices.Concat(file.data[:file.synced], tail(file.data[file.synced:]))
-			}
-			if !yield(m) {
-				return
-			}
-		}
-	}
-}
-
 // A crash at any step leaves the newest snapshot that was completed, or the one under way if that is complete, and
 // nothing that is damaged. The step that failed is told, whichever it is.
 func TestSnapshotCrashAtEveryStep(t *testing.T) {
 	total := 1 << 30
 	for failAt := 0; failAt <= total; failAt++ {
-		disk := newFaulty(failAt)
+		disk := newPlatter(failAt)
 		done := []string{}
 		var err error
 		s, err := openFiles(disk, quiet)
@@ -379,7 +266,7 @@ func TestSnapshotCrashAtEveryStep(t *testing.T) {
 					t.Errorf("step %d, %s: %s: %q, %v", failAt, lastOp, id, data, err)
 				}
 			}
-			for name := range found.files {
+			for name := range found.files() {
 				if strings.HasSuffix(name, tmpSuffix) {
 					t.Errorf("step %d, %s: %s is left", failAt, lastOp, name)
 				}
@@ -468,5 +355,38 @@ func TestFree(t *testing.T) {
 	}
 	if _, known := NewMemory(quiet).Free(); known {
 		t.Error("memory has a volume")
+	}
+}
+
+// Earlier releases deleted the log behind a snapshot whose name was not durable.
+// One that has its temporary name again counts (P1).
+func TestSnapshotWithTemporaryName(t *testing.T) {
+	s := NewMemory(quiet)
+	id := mustSave(t, s, 10, 2, "the only copy")
+	if err := s.folder.rename(id, id+tmpSuffix); err != nil {
+		t.Fatal(err)
+	}
+	s, err := openFiles(s.folder, quiet)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, data, err := load(s, id); data != "the only copy" || err != nil {
+		t.Errorf("%q, %v", data, err)
+	}
+}
+
+// A snapshot that could be written can be read, however large its configuration is.
+func TestHugeConfiguration(t *testing.T) {
+	s := NewMemory(quiet)
+	huge := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(strings.Repeat("x", 17<<20))}}}
+	k, err := s.Create(1, 5, 1, huge, 1, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := k.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if m, _, err := load(s, k.ID()); err != nil || !reflect.DeepEqual(m.Configuration, huge) {
+		t.Error(err)
 	}
 }

@@ -4,6 +4,7 @@ package raftstore
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"io/fs"
@@ -14,14 +15,55 @@ import (
 	"sync"
 )
 
+// A name that a process sees need not be on the disk: an earlier process may
+// have been killed before it synced the directory. So whoever opens a folder
+// syncs it first, and removes nothing before it has found all that it needs.
+
+// fileSystem is where a member's directory is.
+type fileSystem interface {
+	folder(path string) folder
+	mkdir(path string) error                 // fine if a directory is there
+	ancestors(path string) ([]string, error) // the directories above, on its volume
+	bolt(path string) (Votes, error)         // creates the file if it is missing
+}
+
 // folder holds files.
 type folder interface {
 	list() ([]string, error)
 	create(name string) (writer, error)
 	open(name string) (r reader, size int64, err error)
+	edit(name string) (editor, error)
 	rename(from, to string) error
 	remove(name string) error // fine if it is not there
-	sync() error              // makes what was created and renamed durable
+	sync() error              // makes what was created, renamed and removed durable
+}
+
+// syncFile makes durable what an earlier process has written to a file.
+func syncFile(f folder, name string) error {
+	e, err := f.edit(name)
+	if err != nil {
+		return err
+	}
+	return cmp.Or(e.Sync(), e.Close())
+}
+
+// adopt gives a complete temporary file its name. The release that wrote it may
+// have relied on that name without syncing it, and then it is the only copy.
+func adopt(f folder, tmp, name string) error {
+	if err := syncFile(f, tmp); err != nil {
+		return err
+	}
+	if err := f.rename(tmp, name); err != nil {
+		return err
+	}
+	return f.sync()
+}
+
+// editor changes a file in place. Its length stays.
+type editor interface {
+	io.WriterAt
+	io.Closer
+	Sync() error
 }
 
 type writer interface {
@@ -130,6 +172,12 @@ func (m *memory) open(name string) (reader, int64, error) {
 	return &memoryReader{b}, int64(len(b)), nil
 }
 
+func (m *memory) edit(name string) (editor, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return memoryEditor(m.files[name]), nil
+}
+
 func (m *memory) rename(from, to string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -177,3 +225,11 @@ func (r *memoryReader) ReadAt(p []byte, at int64) (int, error) {
 }
 
 func (r *memoryReader) Close() error { return nil }
+
+type memoryEditor []byte
+
+func (e memoryEditor) WriteAt(p []byte, at int64) (int, error) { return copy(e[at:], p), nil }
+
+func (e memoryEditor) Sync() error { return nil }
+
+func (e memoryEditor) Close() error { return nil }

@@ -92,7 +92,7 @@ func TestUnsignedLock(t *testing.T) {
 func TestMakeDir(t *testing.T) {
 	dir := t.TempDir()
 	deep := filepath.Join(dir, "a", "b", "c")
-	if err := makeDir(deep); err != nil {
+	if err := makeTopDir(osFiles{}, deep); err != nil {
 		t.Fatal(err)
 	}
 	for p := deep; p != dir; p = filepath.Dir(p) {
@@ -111,6 +111,29 @@ func TestMakeDir(t *testing.T) {
 	for _, p := range []string{file, filepath.Join(file, "below")} {
 		if _, err := LockDir(p); !errors.Is(err, syscall.ENOTDIR) {
 			t.Errorf("%s: %v", p, err)
+		}
+	}
+}
+
+// The directories that lead to a member's are synced, wherever a link to it is.
+func TestAncestors(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("directories cannot be synced")
+	}
+	dir := t.TempDir()
+	link, member := filepath.Join(dir, "link"), filepath.Join(dir, "a", "b", "member")
+	if err := errors.Join(os.MkdirAll(member, 0o700), os.Symlink(member, link)); err != nil {
+		t.Fatal(err)
+	}
+	got, err := osFiles{}.ancestors(link)
+	if err != nil || len(got) < 3 {
+		t.Fatal(got, err)
+	}
+	for i, want := range []string{filepath.Join(dir, "a", "b"), filepath.Join(dir, "a"), dir} {
+		a, err1 := os.Stat(got[i])
+		b, err2 := os.Stat(want)
+		if err := errors.Join(err1, err2); err != nil || !os.SameFile(a, b) {
+			t.Errorf("%s is not %s: %v", got[i], want, err)
 		}
 	}
 }

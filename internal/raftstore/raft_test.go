@@ -286,7 +286,7 @@ func TestRaftOverFailingSnapshots(t *testing.T) {
 	for n, more := 0, true; more; n++ {
 		synctest.Test(t, func(t *testing.T) {
 			before := newNode()
-			folder := newFaulty(1 << 30)
+			folder := newPlatter(1 << 30)
 			var err error
 			if before.files, err = openFiles(folder, quiet); err != nil {
 				t.Fatal(err)

@@ -4,6 +4,7 @@ package raftstore
 
 import (
 	"encoding/binary"
+	"math"
 	"strconv"
 	"strings"
 
@@ -14,20 +15,24 @@ import (
 // A segment is a file that is written whole before it is used, and whose length
 // never changes:
 //
-//	seal    a head without a body, written anew when the segment is closed or the next one is begun
+//	seal    a head without a body, written anew after each flush
 //	groups  one for each flush: a head and a body; the first one is the opening
 //	rest    zeros, or what an earlier segment with another key has left in the file
 //
 // A head is the segment's key, which is 8 random bytes, a number, and the
 // CRC-32C of both and the body. A group's number is the length of its body.
 // Behind the last group stands a head with the number 0, written once that
-// group was flushed. The seal's number says where the groups ended then.
+// group was flushed. The seal's number says where the flushed groups end.
 //
 // So anything valid behind a group, another group or the head with the number
-// 0, proves that the group was flushed. A damaged group without such proof was
-// being written during a crash. It was never acknowledged, so it is dropped.
-// User data cannot pass for a proof, because users do not know the key. If the
-// disk has lost the proof too, the seal still says where the groups ended.
+// 0, proves that the group was flushed. So does the seal, which is in another
+// block than the log's end and outlives its loss. A damaged group without proof
+// was being written during a crash. It was never acknowledged, so it is dropped.
+// User data cannot pass for a proof, because users do not know the key.
+//
+// Proofs are not synced, and reach the disk with the next flush. So after a
+// power loss the last group may have none. A seal may also lag far behind:
+// earlier releases wrote it only when they closed the segment.
 const (
 	segmentSuffix = ".segment"
 
@@ -36,6 +41,11 @@ const (
 
 	// sealFollowed is set in the seal of a segment that another one follows.
 	sealFollowed = 1 << 31
+
+	// What the format can hold.
+	maxGroupSize = 1 << 30 // an offset must fit below sealFollowed
+	maxSegment   = math.MaxUint32
+	maxIndex     = math.MaxInt64
 )
 
 // A body begins with its type. A later version uses other numbers, for openings
@@ -43,7 +53,7 @@ const (
 const (
 	bodyOpening  = 1 // the number and the length of the segment
 	bodyEntries  = 2 // entries up to its end
-	bodyDeletion = 3 // the first and the last index of a range that is deleted
+	bodyDeletion = 3 // the first and the last index of a range that is deleted; 0 and maxIndex for all
 )
 
 func segmentName(n uint64) string { return strconv.FormatUint(n, 10) + segmentSuffix }
@@ -89,6 +99,14 @@ func groupBody(b, key []byte) []byte {
 		return nil
 	}
 	return rest[:size]
+}
+
+func appendOpening(b []byte, segment uint64, size int) []byte {
+	return codec.AppendUvarint(codec.AppendUvarint(append(b, bodyOpening), segment), uint64(size))
+}
+
+func appendDeletion(b []byte, from, to uint64) []byte {
+	return codec.AppendUvarint(codec.AppendUvarint(append(b, bodyDeletion), from), to)
 }
 
 func appendEntry(b []byte, l *raft.Log) []byte {

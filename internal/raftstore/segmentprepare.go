@@ -5,8 +5,9 @@ package raftstore
 import (
 	"cmp"
 	"crypto/rand"
-
-	"github.com/zk/zk/internal/codec"
+	"errors"
+	"slices"
+	"sync"
 )
 
 // A segment is prepared ahead of use, so that an append changes no file
@@ -43,8 +44,7 @@ type blankSegment struct {
 func newBlankSegment(n uint64, size int) (blankSegment, []byte) {
 	s := blankSegment{size: size}
 	rand.Read(s.key[:])
-	opening := codec.AppendUvarint(codec.AppendUvarint([]byte{bodyOpening}, n), uint64(size))
-	b := appendGroup(appendGroup(nil, s.key[:], nil), s.key[:], opening)
+	b := appendGroup(appendGroup(nil, s.key[:], nil), s.key[:], appendOpening(nil, n, size))
 	s.end = len(b)
 	return s, b
 }
@@ -52,12 +52,12 @@ func newBlankSegment(n uint64, size int) (blankSegment, []byte) {
 // prepare starts to create the segment after the newest, with at least room
 // bytes for groups. It returns a function that waits for it, to be called once.
 func (g *Segments) prepare(room int) func() (blankSegment, error) {
-	n, spare := g.newest+1, ""
-	if last := len(g.spares) - 1; last >= 0 {
-		spare, g.spares = g.spares[last], g.spares[:last]
-	}
+	n, spare := g.newest+1, g.spares.take()
 	var s blankSegment
 	done := spawn(func() error {
+		if n > maxSegment {
+			return errors.New("the log has used all numbers of segments")
+		}
 		size := g.size
 		if free, known := freeOf(g.folder); known {
 			size = int(min(int64(size), max(free/segmentShare, minSegment)))
@@ -138,18 +138,60 @@ func (g *Segments) spareLimit() int {
 // than limit spares. It reports false if the segment is still there.
 func (g *Segments) retire(n uint64, limit int) bool {
 	name := segmentName(n)
-	if len(g.spares) < limit && g.folder.rename(name, name+tmpSuffix) == nil {
-		g.spares = append(g.spares, name+tmpSuffix)
+	if g.spares.len() < limit && g.folder.rename(name, name+tmpSuffix) == nil {
+		g.spares.add(name + tmpSuffix)
 		return true
 	}
 	return g.folder.remove(name) == nil
 }
 
-// dropSpares removes all but keep spares. The next Open removes one that stays.
-func (g *Segments) dropSpares(keep int) {
-	keep = min(keep, len(g.spares))
-	for _, name := range g.spares[keep:] {
-		g.folder.remove(name)
+// MakeRoom removes the spares if the volume has fewer free bytes than need. It may
+// run concurrently with any other call.
+func (g *Segments) MakeRoom(need int64) {
+	if g.spares.len() == 0 {
+		return
 	}
-	g.spares = g.spares[:keep]
+	if free, _ := freeOf(g.folder); free < need {
+		g.spares.drop(g.folder, 0)
+	}
+}
+
+// spares holds the names of the spare files.
+type spares struct {
+	mu    sync.Mutex // never held across a call of the disk
+	names []string
+}
+
+func (s *spares) len() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.names)
+}
+
+func (s *spares) add(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.names = append(s.names, name)
+}
+
+// take returns a spare that is the caller's from now on, or "".
+func (s *spares) take() (name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if last := len(s.names) - 1; last >= 0 {
+		name, s.names = s.names[last], s.names[:last]
+	}
+	return name
+}
+
+// drop removes all but keep spares. The next Open removes one that stays.
+func (s *spares) drop(f folder, keep int) {
+	s.mu.Lock()
+	keep = min(keep, len(s.names))
+	extra := slices.Clone(s.names[keep:])
+	s.names = s.names[:keep]
+	s.mu.Unlock()
+	for _, name := range extra {
+		f.remove(name)
+	}
 }

@@ -45,7 +45,7 @@ func TestSegmentsAreReused(t *testing.T) {
 				created++
 			}
 		}
-		return created, len(g.spares)
+		return created, g.spares.len()
 	}
 	cycle(10)
 	if created, spares := cycle(8); created > 0 || spares < 8 || spares > 10 {
@@ -64,5 +64,24 @@ func TestSegmentsAreReused(t *testing.T) {
 	names, _ := disk.list()
 	if slices.ContainsFunc(names, func(name string) bool { return segmentNumber(name) == 0 }) {
 		t.Errorf("Close leaves %v", names)
+	}
+}
+
+// The spares go as soon as their room is needed, without a compaction, and the log goes on (D43).
+func TestSparesMakeRoom(t *testing.T) {
+	disk := tight{newPlatter(1 << 30), 1 << 30}
+	g, _ := appended(t, disk, smallSegment, 6, 2*smallSegment/3)
+	if err := g.DeleteRange(1, 5); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct{ need, files int }{{1 << 30, 7}, {1<<30 + 1, 2}} {
+		if g.MakeRoom(int64(c.need)); len(disk.files()) != c.files {
+			t.Errorf("with a need of %d bytes there are %d files, want %d", c.need, len(disk.files()), c.files)
+		}
+	}
+	for i := range uint64(3) {
+		if err := g.StoreLog(entry(7+i, 1, strings.Repeat("x", smallSegment/2))); err != nil {
+			t.Error(err)
+		}
 	}
 }

@@ -3,14 +3,8 @@
 package raftstore
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/binary"
-	"errors"
-	"io"
-	"io/fs"
-	"math"
-	"strings"
+	"fmt"
 	"sync"
 	"time"
 
@@ -37,14 +31,15 @@ const (
 //
 // Only one call at a time may change it. GetLog may run concurrently.
 type Segments struct {
-	folder  editable
+	folder  folder
 	size    int    // of a new segment
 	oldest  uint64 // segment
+	needed  uint64 // the log proves that no older segment has an entry; 0 if it does not
 	emptied uint64 // the newest segment that reap has emptied
 	newest  uint64
 	next    func() (blankSegment, error) // waits for the next segment; nil if it is not being prepared
-	spares  []string                     // files of old segments
-	group   []byte                       // reused for what is appended
+	spares  spares
+	group   []byte // reused for what is appended
 
 	// Of the newest segment.
 	file   editor // nil if it is not open
@@ -66,116 +61,6 @@ type entryLocation struct{ segment, at, size uint32 }
 
 var _ raft.LogStore = (*Segments)(nil)
 
-// editable is a folder whose files can be changed in place.
-type editable interface {
-	folder
-	edit(name string) (editor, error)
-}
-
-// editor changes a file in place. Its length stays.
-type editor interface {
-	io.WriterAt
-	io.Closer
-	Sync() error
-}
-
-// OpenSegments opens the log in a directory, and reports damage as a
-// *CorruptError. If votes has no identity yet, a missing log is created.
-func OpenSegments(dir string, votes raft.StableStore) (*Segments, error) {
-	if err := makeDir(dir); err != nil {
-		return nil, err
-	}
-	var identity []byte
-	if err := Protect(func() (err error) {
-		identity, err = votes.Get(keyIdentity)
-		return err
-	}); err != nil && err.Error() != errNotFound.Error() {
-		return nil, err
-	}
-	return openSegments(&directory{dir}, segmentSize, len(identity) == 0)
-}
-
-func openSegments(f editable, size int, fresh bool) (*Segments, error) {
-	names, err := f.list()
-	if err != nil {
-		return nil, err
-	}
-	g, last := &Segments{folder: f, size: size}, uint64(0)
-	for _, name := range names {
-		if n := segmentNumber(name); n > 0 {
-			last = max(last, n)
-			if g.oldest == 0 || n < g.oldest {
-				g.oldest = n
-			}
-		} else if strings.HasSuffix(name, tmpSuffix) {
-			f.remove(name) // if this fails, create removes one that is in its way
-		}
-	}
-	if g.oldest == 0 {
-		g.oldest, last = 1, 1
-		if fresh {
-			_, err = g.prepare(0)()
-		}
-	}
-	g.newest = g.oldest - 1
-	for err == nil && (g.newest < last || g.sealed&sealFollowed != 0) {
-		err = g.openNext()
-	}
-	if err == nil {
-		err = g.reap()
-	}
-	if err != nil {
-		return nil, errors.Join(err, g.Close())
-	}
-	return g, nil
-}
-
-// openNext seals the newest segment, replays the next one, and makes that the
-// newest.
-func (g *Segments) openNext() error {
-	if err := g.seal(sealFollowed); err != nil {
-		return err
-	}
-	n := g.newest + 1
-	name := segmentName(n)
-	r, size, err := g.folder.open(name)
-	if errors.Is(err, fs.ErrNotExist) {
-		return corruptFile("%s is missing", name)
-	}
-	if err != nil {
-		return err
-	}
-	b := make([]byte, max(size, 2*headSize))
-	if _, err = r.ReadAt(b[:size], 0); size == 0 {
-		err = nil
-	}
-	if err = cmp.Or(err, r.Close()); err != nil {
-		return err
-	}
-	copy(g.key[:], b)
-	last, end := 0, headSize
-	for body := groupBody(b[end:], g.key[:]); body != nil; body = groupBody(b[end:], g.key[:]) {
-		last, end = end, end+headSize+len(body)
-		if err := g.replay(body, n, end, len(b)); err != nil {
-			return err
-		}
-	}
-	sealed := uint32(0)
-	if isHead(b, g.key[:], nil) {
-		sealed = binary.BigEndian.Uint32(b[keySize:])
-	}
-	if last == 0 || uint32(end) < sealed&^sealFollowed || len(b)-end < headSize || bytes.Contains(b[end+1:], g.key[:]) {
-		return corruptFile("%s is damaged at byte %d", name, end)
-	}
-	g.newest, g.end, g.limit, g.sealed = n, end, len(b), sealed
-	g.file, err = g.folder.edit(name)
-	if err == nil && last > headSize && !isHead(b[end:], g.key[:], nil) {
-		g.end = last // a process that was killed may have written the last group and not flushed it
-		err = g.flush(b[last:end])
-	}
-	return err
-}
-
 // replay applies a group to the index in memory. The group ends at offset end
 // of a segment of size bytes.
 func (g *Segments) replay(body []byte, segment uint64, end, size int) error {
@@ -189,39 +74,70 @@ func (g *Segments) replay(body []byte, segment uint64, end, size int) error {
 		for r.Len() > 0 {
 			at := r.Len()
 			l := readEntry(&r)
+			if last, _ := g.LastIndex(); !follows(l.Index, last) {
+				return corruptFile("entry %d is out of sequence", l.Index)
+			}
 			if len(g.locations) == 0 {
 				g.first = l.Index
-			}
-			if l.Index != g.first+uint64(len(g.locations)) || l.Index-1 >= math.MaxInt64 {
-				return corruptFile("entry %d is out of sequence", l.Index)
 			}
 			g.locations = append(g.locations, entryLocation{uint32(segment), uint32(end - at), uint32(at - r.Len())})
 		}
 	case bodyDeletion:
-		from, to, n := r.Uvarint(), r.Uvarint(), uint64(len(g.locations))
-		if from > g.first {
-			g.locations = g.locations[:min(from-g.first, n)]
-		} else if to >= g.first {
-			n = min(to-g.first+1, n)
-			g.locations = g.locations[n:]
-			g.first += n
-		}
+		g.replayDeletion(r.Uvarint(), r.Uvarint(), segment)
 	default:
 		return &NewerError{"the log"}
 	}
 	return r.Done()
 }
 
-// seal notes where the groups of the newest segment end, and closes it.
+// follows reports whether a log that ends at last, or is empty, can go on with index.
+func follows(index, last uint64) bool {
+	return index > 0 && index <= maxIndex && (last == 0 || index == last+1)
+}
+
+// replayDeletion applies a deletion that is stored in a segment.
+//
+// It also notes what the deletion proves, even if older segments were not
+// replayed. The log has no holes, so nothing is left before a deleted range that
+// entries follow. A range up to the last entry proves nothing: it may have been
+// only the log's end.
+func (g *Segments) replayDeletion(from, to, segment uint64) {
+	n := uint64(len(g.locations))
+	switch {
+	case from == 0 && to >= maxIndex:
+		g.locations, g.needed = nil, segment
+	case from > g.first:
+		g.locations = g.locations[:min(from-g.first, n)]
+	case min(to, maxIndex)+1 >= g.first:
+		n = min(min(to, maxIndex)+1-g.first, n)
+		g.locations, g.first = g.locations[n:], g.first+n
+		if len(g.locations) > 0 {
+			g.needed = uint64(g.locations[0].segment)
+		}
+	}
+}
+
+// putSeal notes where the groups of the newest segment end. They must be flushed.
+// The seal itself reaches the disk with the next flush.
+func (g *Segments) putSeal(followed uint32) error {
+	number := uint32(g.end) | followed | g.sealed&sealFollowed
+	if number == g.sealed {
+		return nil
+	}
+	var b [headSize]byte
+	putHead(b[:], g.key[:], number, nil)
+	g.sealed = number
+	_, err := g.file.WriteAt(b[:], 0)
+	return err
+}
+
+// seal makes the seal of the newest segment durable, and closes it.
 func (g *Segments) seal(followed uint32) (err error) {
 	if g.file == nil {
 		return nil
 	}
-	if end := uint32(g.end) | followed; end != g.sealed && !g.failed {
-		var b [headSize]byte
-		putHead(b[:], g.key[:], end, nil)
-		_, err = g.file.WriteAt(b[:], 0)
-		err = cmp.Or(err, g.file.Sync())
+	if !g.failed {
+		err = cmp.Or(g.putSeal(followed), g.file.Sync())
 	}
 	err = cmp.Or(err, g.file.Close())
 	g.file = nil
@@ -234,7 +150,7 @@ func (g *Segments) Close() error {
 		g.next()
 		g.next = nil
 	}
-	g.dropSpares(0)
+	g.spares.drop(g.folder, 0)
 	if g.reader != nil {
 		g.reader.Close()
 	}
@@ -242,7 +158,7 @@ func (g *Segments) Close() error {
 }
 
 // flush writes and syncs whole groups at the end of the segment, and then
-// writes the head that proves the flush.
+// writes the head and the seal that prove the flush.
 func (g *Segments) flush(b []byte) error {
 	_, err := g.file.WriteAt(b, int64(g.end))
 	if err == nil {
@@ -254,12 +170,18 @@ func (g *Segments) flush(b []byte) error {
 		putHead(mark[:], g.key[:], 0, nil)
 		_, err = g.file.WriteAt(mark[:], int64(g.end))
 	}
+	if err == nil {
+		err = g.putSeal(0)
+	}
 	g.failed = err != nil
 	return err
 }
 
 // add appends a group, whose head is still to be filled in.
 func (g *Segments) add(b []byte) error {
+	if len(b) > maxGroupSize {
+		return fmt.Errorf("%d bytes do not fit into a segment", len(b))
+	}
 	for g.end+len(b)+headSize > g.limit {
 		if err := g.advance(len(b)); err != nil {
 			return err
@@ -305,6 +227,13 @@ func (g *Segments) StoreLog(l *raft.Log) error { return g.StoreLogs([]*raft.Log{
 
 // StoreLogs appends entries. Where a crash comes in between, the first of them may be there.
 func (g *Segments) StoreLogs(logs []*raft.Log) error {
+	last, _ := g.LastIndex()
+	for _, l := range logs {
+		if !follows(l.Index, last) {
+			return fmt.Errorf("entry %d is out of sequence after %d", l.Index, last)
+		}
+		last = l.Index
+	}
 	b := append(append(g.group[:0], zeros[:headSize]...), bodyEntries)
 	for i, l := range logs {
 		if b = appendEntry(b, l); cap(b) <= 2*maxGroupBytes {
@@ -322,34 +251,34 @@ func (g *Segments) StoreLogs(logs []*raft.Log) error {
 
 // DeleteRange deletes entries at the log's beginning or its end.
 func (g *Segments) DeleteRange(from, to uint64) error {
-	b := append(make([]byte, headSize), bodyDeletion)
-	if err := g.add(codec.AppendUvarint(codec.AppendUvarint(b, from), to)); err != nil {
+	if last, _ := g.LastIndex(); from <= g.first && to >= last {
+		from, to = 0, maxIndex
+	}
+	if err := g.add(appendDeletion(make([]byte, headSize), from, to)); err != nil {
 		return err
 	}
 	return g.reap()
 }
 
-// reap removes the oldest segments as far as they have no entry.
+// reap removes the segments that the log does not need. It does not sync the
+// folder, so a power loss may bring any of them back: see load.
 func (g *Segments) reap() (err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	keep := g.newest
-	if len(g.locations) > 0 {
-		keep = uint64(g.locations[0].segment)
-	}
+	keep := g.needed
 	if g.from < keep && g.reader != nil {
 		err = g.reader.Close()
 		g.from, g.reader = 0, nil
 	}
 	limit := g.spareLimit()
-	g.dropSpares(limit)
+	g.spares.drop(g.folder, limit)
 	for g.oldest < keep && g.retire(g.oldest, limit) {
 		g.oldest++
 	}
-	// Windows does not remove a file that another program has open. The log may
-	// have no gap, so the segments behind that one stay until it is gone. They
+	// Windows does not remove a file that another program has open. Older releases
+	// refuse a gap, so the segments behind that one stay until it is gone. They
 	// give up their space all the same: each becomes a deletion of all before it.
-	deletion := codec.AppendUvarint(codec.AppendUvarint([]byte{bodyDeletion}, 0), math.MaxInt64)
+	deletion := appendDeletion(nil, 0, maxIndex)
 	began := time.Now()
 	for n := max(g.oldest, g.emptied) + 1; n < keep && time.Since(began) < maxEmptyTime; n++ {
 		s, head := newBlankSegment(n, 8*headSize)

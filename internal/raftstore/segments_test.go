@@ -459,7 +459,8 @@ func TestSegmentFormat(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(g.StoreLogs([]*raft.Log{{Index: 300, Term: 2, Type: 3, Data: []byte("data"), Extensions: []byte("ext")}}), g.DeleteRange(300, 300), g.Close()); err != nil {
+	if err := errors.Join(g.StoreLogs([]*raft.Log{{Index: 300, Term: 2, Type: 3, Data: []byte("data"), Extensions: []byte("ext")}}),
+		g.StoreLog(&raft.Log{Index: 301}), g.DeleteRange(300, 300), g.DeleteRange(301, 301), g.Close()); err != nil {
 		t.Fatal(err)
 	}
 	b := disk.files()["1.segment"]
@@ -469,10 +470,12 @@ func TestSegmentFormat(t *testing.T) {
 		clear(b[at+keySize+4:][:4]) // the checksum, which depends on it
 	}
 	the := hex.EncodeToString([]byte("the key:"))
-	want := the + "00000057" + "00000000" + // seal
+	want := the + "00000089" + "00000000" + // seal
 		the + "00000004" + "00000000" + "01" + "01" + "c801" + // opening of segment 1, 200 bytes
 		the + "0000000e" + "00000000" + "02" + "ac02" + "02" + "03" + "0464617461" + "03657874" +
+		the + "00000007" + "00000000" + "02" + "ad02" + "00" + "00" + "00" + "00" +
 		the + "00000005" + "00000000" + "03" + "ac02" + "ac02" +
+		the + "0000000b" + "00000000" + "03" + "00" + "ffffffffffffffff7f" + // all entries
 		the + "00000000" + "00000000"
 	if got := hex.EncodeToString(b[:len(want)/2]); got != want {
 		t.Errorf("it is\n%s, want\n%s", got, want)

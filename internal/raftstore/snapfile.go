@@ -24,9 +24,8 @@ import (
 // version keeps the tail, and lets that checksum cover its number too: what is
 // newer is not taken for damaged.
 const (
-	tailMagic   = "zksnap\x00\x01"
-	tailSize    = 4 + 4 + 4 + len(tailMagic)
-	maxMetaSize = 16 << 20 // far above any configuration
+	tailMagic = "zksnap\x00\x01"
+	tailSize  = 4 + 4 + 4 + len(tailMagic)
 )
 
 // appendMeta encodes m without its ID, which is the file's name, and without
@@ -78,14 +77,15 @@ func readTail(r io.ReaderAt, size int64) (m raft.SnapshotMeta, covered int64, su
 		return m, 0, 0, errors.New("it has no snapshot trailer")
 	}
 	n := int64(binary.BigEndian.Uint32(tail[:]))
-	if n > min(at, maxMetaSize) {
+	if n > at {
 		return m, 0, 0, errors.New("its metadata is too long")
 	}
-	meta := make([]byte, n)
-	if _, err := r.ReadAt(meta, at-n); err != nil {
+	// The length may be damaged, so nothing is allocated before the checksum fits.
+	metaSum, err := checksumAt(r, at-n, n)
+	if err != nil {
 		return m, 0, 0, err
 	}
-	metaSum, want := checksum(0, meta), binary.BigEndian.Uint32(tail[4:])
+	want := binary.BigEndian.Uint32(tail[4:])
 	if string(version) != tailMagic[len(magic):] {
 		if checksum(metaSum, version) == want {
 			return m, 0, 0, &NewerError{"the file"}
@@ -94,6 +94,10 @@ func readTail(r io.ReaderAt, size int64) (m raft.SnapshotMeta, covered int64, su
 	}
 	if metaSum != want {
 		return m, 0, 0, errors.New("checksum mismatch in its metadata")
+	}
+	meta := make([]byte, n)
+	if _, err := r.ReadAt(meta, at-n); err != nil {
+		return m, 0, 0, err
 	}
 	if m, err = readMeta(meta); err != nil {
 		return m, 0, 0, fmt.Errorf("its metadata: %w", err)
@@ -110,12 +114,16 @@ func readWhole(r io.ReaderAt, size int64) (raft.SnapshotMeta, error) {
 	if err != nil {
 		return m, err
 	}
+	sum, err := checksumAt(r, 0, covered)
+	if err == nil && sum != want {
+		err = errors.New("checksum mismatch")
+	}
+	return m, err
+}
+
+// checksumAt returns the checksum of n bytes of a file.
+func checksumAt(r io.ReaderAt, at, n int64) (uint32, error) {
 	sum := crc32.New(castagnoli)
-	if _, err := io.Copy(sum, io.NewSectionReader(r, 0, covered)); err != nil {
-		return m, err
-	}
-	if sum.Sum32() != want {
-		return m, errors.New("checksum mismatch")
-	}
-	return m, nil
+	_, err := io.CopyN(sum, io.NewSectionReader(r, at, n), n)
+	return sum.Sum32(), err
 }

@@ -29,8 +29,8 @@ type snapshots struct {
 
 // GuardSnapshots returns a store of snapshots for the same raft, on top of
 // under, after it has checked that the log continues the newest one. A log that
-// conflicts with it is deleted: a crash has come between the installation of the
-// snapshot and the deletion of the log.
+// conflicts with it, or ends before it, is deleted: a crash has come between the
+// installation of the snapshot and the deletion of the log.
 func (s *Store) GuardSnapshots(under raft.SnapshotStore) (raft.SnapshotStore, error) {
 	var metas []*raft.SnapshotMeta
 	if err := s.direct("", func() (err error) { metas, err = under.List(); return err }); err != nil {
@@ -62,21 +62,43 @@ func (s *Store) GuardSnapshots(under raft.SnapshotStore) (raft.SnapshotStore, er
 				s.before = position{m.Index, m.Term}
 			}
 		}
-		if newest >= first && newest <= last {
-			var l raft.Log
-			if err := s.ReadLog(newest, &l); err != nil {
-				return nil, err
-			}
-			if l.Term != metas[0].Term {
-				if err := s.clear(); err != nil {
-					return nil, err
-				}
-			}
+		if err := s.dropStaleLog(under, metas); err != nil {
+			return nil, err
 		}
 	}
 	s.snapshots = &snapshots{store: s, under: under}
 	s.snapshots.noteSizes(metas)
 	return s.snapshots, nil
+}
+
+// dropStaleLog deletes a log that begins before the end of the newest snapshot,
+// and does not have its last entry. Such entries may never have been committed.
+func (s *Store) dropStaleLog(under raft.SnapshotStore, metas []*raft.SnapshotMeta) error {
+	newest := metas[0]
+	if first, last := s.bounds(); last == 0 || first > newest.Index {
+		return nil
+	}
+	var l raft.Log
+	if err := s.ReadLog(newest.Index, &l); err != nil && err != raft.ErrLogNotFound || l.Term == newest.Term {
+		return err
+	}
+	// Beside a damaged snapshot the log may be all that is left to recover from.
+	var err error
+	for _, m := range metas {
+		if m.Index != newest.Index || m.Term != newest.Term { // it may have been sent twice
+			break
+		}
+		if err = s.direct("", func() error {
+			_, data, err := under.Open(m.ID)
+			if err != nil {
+				return err
+			}
+			return data.Close()
+		}); err == nil {
+			return s.clear()
+		}
+	}
+	return fmt.Errorf("opening snapshot %s: %w", newest.ID, err)
 }
 
 // recordSnapshot records a complete snapshot. It ignores an older one, which

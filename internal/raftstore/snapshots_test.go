@@ -374,3 +374,26 @@ func TestPruneAndTrim(t *testing.T) {
 		t.Errorf("%d snapshots, the log begins at %d: %+v", len(metas), first, u)
 	}
 }
+
+// A crash between the installation of a snapshot and the deletion of the log leaves
+// entries that may never have been committed. They are gone at the next start, and
+// the member stands for election with the snapshot's end (P19).
+func TestLogEndsBeforeSnapshot(t *testing.T) {
+	for _, c := range []struct{ copies, damaged int }{{1, 0}, {1, 1}, {2, 1}} {
+		s, _ := logged(t, 1, 10, 2)
+		files, id := NewMemory(quiet), ""
+		for range c.copies {
+			id = mustSave(t, files, 20, 3, "state")
+		}
+		files.folder.(*memory).files[id][0] ^= byte(c.damaged)
+		_, err := s.GuardSnapshots(files)
+		index, term := s.Last()
+		if c.damaged == c.copies {
+			if !is[*CorruptError](err) || index != 10 {
+				t.Errorf("beside a damaged snapshot the log ends at %d: %v", index, err)
+			}
+		} else if err != nil || index != 20 || term != 3 || s.GetLog(10, new(raft.Log)) != raft.ErrLogNotFound {
+			t.Errorf("%+v: the log ends at %d of term %d: %v", c, index, term, err)
+		}
+	}
+}

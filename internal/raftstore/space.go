@@ -36,6 +36,15 @@ func (s *Store) Usage() (u Usage, ok bool) {
 	return u, err == nil && k.known
 }
 
+// MakeRoom has the log give up the files that it keeps for reuse, if its volume
+// has fewer free bytes than need.
+func (s *Store) MakeRoom(need int64) {
+	if log, ok := s.log.(interface{ MakeRoom(need int64) }); ok {
+		// The spares are only an economy, and a broken disk fails the next write.
+		s.call("removing spare files", s.stall, func() error { log.MakeRoom(need); return nil })
+	}
+}
+
 // pruner is a store of snapshots that can remove all but the newest.
 type pruner interface{ Prune() error }
 

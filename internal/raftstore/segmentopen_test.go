@@ -1,0 +1,166 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package raftstore
+
+import (
+	"bytes"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// appended returns an open log of so many entries, each of them a group.
+func appended(t *testing.T, disk folder, segment, entries, size int) (*Segments, naive) {
+	t.Helper()
+	g, err := openSegments(disk, segment, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { g.Close() })
+	for i := range uint64(entries) {
+		if err := g.StoreLog(entry(i+1, 1, strings.Repeat("x", size))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if g.next != nil { // the disk is at rest from here on
+		s, err := g.next()
+		g.next = func() (blankSegment, error) { return s, err }
+	}
+	return g, readAll(t, g)
+}
+
+func reopened(t *testing.T, disk folder) (naive, error) {
+	t.Helper()
+	g, err := openSegments(disk, smallSegment, false)
+	if err != nil {
+		return nil, err
+	}
+	defer g.Close()
+	return readAll(t, g), nil
+}
+
+// However much of its end the log loses, that is found after a kill. After a power
+// loss it is found unless only the last group is hit (P19).
+func TestLostEndOfLog(t *testing.T) {
+	disk := newPlatter(1 << 30)
+	g, _ := appended(t, disk, 4096, 20, 30)
+	lastGroup := int(g.locations[19].at) - headSize - 1
+	file := disk.now["1.segment"]
+	for from := range g.end {
+		for what, data := range map[string][]byte{"kill": file.data, "power loss": file.synced} {
+			b := bytes.Clone(data)
+			clear(b[from:])
+			log, err := reopened(t, put(map[string][]byte{"1.segment": b}))
+			if what == "power loss" && from >= lastGroup {
+				if len(log) != 19 || err != nil {
+					t.Errorf("%s, zeros from %d on: %d entries, %v", what, from, len(log), err)
+				}
+			} else if !is[*CorruptError](err) {
+				t.Errorf("%s, zeros from %d on: %d entries, %v", what, from, len(log), err)
+			}
+		}
+	}
+}
+
+// A seal that lags, as earlier releases leave it, is no damage, and is brought up
+// to date.
+func TestLaggingSeal(t *testing.T) {
+	disk := newPlatter(1 << 30)
+	g, want := appended(t, disk, 4096, 20, 30)
+	files := disk.files()
+	putHead(files["1.segment"], g.key[:], 0, nil)
+	disk = put(files)
+	if _, got := appended(t, disk, 4096, 0, 0); !same(got, want) {
+		t.Fatalf("%d entries", len(got))
+	}
+	files = disk.files()
+	clear(files["1.segment"][g.end-10:])
+	if _, err := reopened(t, put(files)); !is[*CorruptError](err) {
+		t.Error(err)
+	}
+}
+
+// Any of the segments that compaction has removed may come back. A gap among those
+// that are needed is damage, and then nothing is removed (P19).
+func TestGapsBetweenSegments(t *testing.T) {
+	for _, to := range []uint64{4, 6} {
+		disk := newPlatter(1 << 30)
+		g, want := appended(t, disk, smallSegment, 6, 2*smallSegment/3) // one in each segment
+		old := disk.files()
+		if err := g.DeleteRange(1, to); err != nil {
+			t.Fatal(err)
+		}
+		for subset := range 1 << 5 {
+			files := disk.files()
+			for n := range uint64(5) {
+				if name := segmentName(n + 1); subset>>n&1 == 1 {
+					files[name] = old[name]
+				}
+			}
+			found := put(files)
+			if log, err := reopened(t, found); err != nil || !same(log, want.without(1, to)) {
+				t.Errorf("deleted up to %d, %05b back: %d entries, %v", to, subset, len(log), err)
+			}
+			if len(found.files()) != len(disk.files()) {
+				t.Errorf("deleted up to %d, %05b back: %d files stay", to, subset, len(found.files()))
+			}
+		}
+	}
+	for name, deleted := range map[string][2]uint64{"its beginning": {1, 1}, "its end": {4, 6}} {
+		disk := newPlatter(1 << 30)
+		g, _ := appended(t, disk, smallSegment, 6, 2*smallSegment/3)
+		if err := g.DeleteRange(deleted[0], deleted[1]); err != nil {
+			t.Fatal(err)
+		}
+		files := disk.files()
+		delete(files, "3.segment")
+		files["9.segment"+tmpSuffix] = []byte("who knows")
+		found := put(files)
+		if _, err := reopened(t, found); !is[*CorruptError](err) || len(found.files()) != len(files) {
+			t.Errorf("without %s: %d of %d files, %v", name, len(found.files()), len(files), err)
+		}
+	}
+}
+
+// Earlier releases wrote to segments whose names were not durable. One that has
+// its temporary name again is found, even beside a blank one of its number (P1).
+func TestSegmentWithTemporaryName(t *testing.T) {
+	disk := newPlatter(1 << 30)
+	_, want := appended(t, disk, smallSegment, 3, 2*smallSegment/3)
+	for _, name := range slices.Sorted(maps.Keys(disk.files()))[:3] {
+		for _, last := range []string{"", "4.segment"} { // which was only made ahead
+			files := disk.files()
+			delete(files, last)
+			_, blank := newBlankSegment(segmentNumber(name), smallSegment)
+			blank = append(blank, make([]byte, smallSegment-len(blank))...)
+			files["10.segment.tmp"], files["11.segment.tmp"], files["12.segment.tmp"] = blank, files[name], blank
+			delete(files, name)
+			if log, err := reopened(t, put(files)); err != nil || !same(log, want) {
+				t.Errorf("%s: %d entries, %v", name, len(log), err)
+			}
+		}
+	}
+}
+
+// What could not be read again is not written.
+func TestUnreadableEntriesAreRefused(t *testing.T) {
+	for entries, indexes := range map[int][]uint64{0: {0, math.MaxInt64 + 1}, 2: {2, 4}} {
+		disk := newPlatter(1 << 30)
+		g, want := appended(t, disk, smallSegment, entries, 1)
+		for _, index := range indexes {
+			if g.StoreLog(entry(index, 1, "")) == nil {
+				t.Errorf("entry %d follows %d", index, entries)
+			}
+			if log, err := reopened(t, put(disk.files())); err != nil || !same(log, want) {
+				t.Errorf("after entry %d: %d entries, %v", index, len(log), err)
+			}
+		}
+	}
+	g, _ := appended(t, newPlatter(1<<30), smallSegment, 0, 0)
+	g.newest = maxSegment
+	if g.StoreLog(entry(1, 1, strings.Repeat("x", smallSegment))) == nil {
+		t.Error("there is a segment after the last")
+	}
+}

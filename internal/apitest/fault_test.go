@@ -1066,11 +1066,11 @@ func TestTokensIncrease(t *testing.T) {
 				must(t, c.Crash(l))
 				hold((l + 1) % 3)
 				must(t, c.Restart(ctx, l))
-			case 1: // zxids have no epoch half: a new leadership goes on counting (DM-39)
+			case 1: // a new leadership begins its zxids at the clock (DM-39)
 				before := c.Member(l).Applied()
 				must(t, c.Member(l).TransferLeadership(ctx, ""))
 				s := session(t, ctx, c.Member((l+1)%3))
-				if after := s.LastZxid(); after <= before || after > before+10 {
+				if after := s.LastZxid(); after <= before || int64(after) > time.Now().UnixMicro()+10 {
 					t.Errorf("zxid %v before the new leadership, %v after", before, after)
 				}
 			case 2:

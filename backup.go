@@ -20,6 +20,7 @@ import (
 	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
 )
 
 // Backup writes the whole state as of one zxid to w, in the format of
@@ -88,11 +89,21 @@ func streamError(op string, ctx context.Context, err error) error {
 // on none. You can call it on any member, with a backup of this ensemble or of
 // another. The ensemble keeps its id, its members and their configuration.
 //
-// Every session ends with ErrSessionExpired, so that every holder of a lock or
-// lease notices. The backup's own sessions and ephemerals do not come back.
-// Watchers first get the differences as events. Znodes keep the zxids and
-// versions of the backup. But new zxids, and so fencing tokens, are above all
-// that either ensemble has given out, provided that the clocks are right.
+// Every session ends with ErrSessionExpired. The backup's own sessions and
+// ephemerals do not come back. Watchers first get the differences as events.
+// Znodes keep the zxids and versions of the backup. But new zxids, and so
+// fencing tokens, are above all that either ensemble has given out, provided
+// that the clocks are right.
+//
+// No lock gets a second holder: new sessions wait until the leases of the old
+// ones are over. Members and their connected Remotes confirm that at once. For
+// an owner that is cut off, or a client of ZooKeeper or HTTP, it takes up to its
+// session's timeout. Restore waits for that too. If ctx ends only then, it
+// returns nil: the backup is restored, and the ensemble waits by itself.
+//
+// While a member runs a release that does not know format 6, Restore kills all
+// sessions first, as KillSession does, and waits until they have expired. If it
+// fails after that, its error says so. No other failure changes anything.
 //
 // The backup is one of Member.Backup or of zkctl backup, compressed with gzip
 // or not. zkctl's has no versions and no quotas: its znodes start anew, and the
@@ -122,31 +133,7 @@ func (m *Member) Restore(ctx context.Context, r io.Reader) (err error) {
 	if err != nil {
 		return err
 	}
-	q := state.Request{Kind: state.ReqPart, Restore: ensemble.Nonce()}
-	send := func() error {
-		out, err := request(ctx, m.ensemble, "restore", &q)
-		if out.Code == ErrThrottled {
-			err = reject("restore", "", out.Code, "another restore is in progress")
-		}
-		return err
-	}
-	for i, part := range parts {
-		q.Number, q.Data = uint64(i), string(part)
-		if err := send(); err != nil {
-			m.ensemble.Writes.AbandonRestore(q.Restore)
-			if e, ok := errors.AsType[*Error](err); ok {
-				e.MaybeApplied = false // parts alone change nothing
-			}
-			return err
-		}
-		parts[i] = nil
-	}
-	q.Kind, q.Number, q.Data = state.ReqRestore, uint64(len(parts)), ""
-	err = send()
-	if err != nil && !MaybeApplied(err) {
-		m.ensemble.Writes.AbandonRestore(q.Restore)
-	}
-	return err
+	return public(m.ensemble.Leases.Restore(ctx, parts))
 }
 
 // readBackup reads a backup to its end and returns it in parts, if it is whole.
@@ -506,6 +493,7 @@ func eachRequest(e *ensemble.Entry, fn func(LoggedRequest) error) error {
 				state.ReqReap: "reap", state.ReqMember: "member " + q.Member.ID,
 				state.ReqClients: "clients at " + q.Addr, state.ReqPart: "part of a backup",
 				state.ReqRestore: "restore", state.ReqAbandon: "abandon restore",
+				state.ReqRelease: "release lease",
 			}[q.Kind]
 		}
 		one.Session = q.Session
@@ -560,6 +548,10 @@ type Recovered struct {
 // than half of them come back, they resume as the old ensemble, so make sure
 // that they are gone.
 //
+// A holder of a lock may outlive its ensemble, and rely on its lease. So Recover
+// waits for the longest timeout of the sessions that it finds in from, except
+// those of the survivor's own program.
+//
 // Dir has a member if Recover returns no error, and has none otherwise. Errors:
 // ErrNoNode if from is neither a member nor a file, ErrNodeExists if Dir has a
 // member, ErrLocked if from is in use, and those of Open and Restore.
@@ -593,6 +585,9 @@ func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
 	found.Zxid, found.Time, found.Znodes = st.Zxid, time.UnixMilli(st.Now), st.Size().Znodes
 	if cfg.ID == "" {
 		cfg.ID = found.Member
+	}
+	if !wait.Sleep(ctx, time.Duration(st.LongestLease(found.Member))*time.Millisecond) {
+		return found, ctxError(op, cfg.Dir, ctx)
 	}
 	return found, recoverError(cfg.Dir, bootstrapFrom(ctx, st, cfg))
 }

@@ -227,6 +227,7 @@ func (f *fsm) dropLocked(h *hostedSession, st State, err error) {
 	delete(f.handles, h.id)
 	f.watches.endSession(h, st)
 	h.finish(st, err)
+	h.releaseLocked(f.st)
 }
 
 // wakeLocked wakes the callers of Wait.

@@ -74,12 +74,20 @@ func (sm *sessionManager) open(ctx context.Context, cfg SessionConfig) (*hostedS
 		Kind: state.ReqOpen, Timeout: cfg.Timeout.Milliseconds(), Password: password, Name: cfg.Name, IDs: ids,
 		Limit: int64(cfg.MaxEphemerals),
 	}
-	sent := time.Now()
-	out, err := request(ctx, sm.ensemble, "new session", &q)
+	out, sent, err := sm.ensemble.Leases.Begin(ctx, "new session", &q)
 	if err != nil {
-		return nil, err
+		return nil, public(err)
 	}
 	return sm.addSession("new session", out.ID, out.Zxid, cfg, password, ids, sent)
+}
+
+// releaseLocked reports the end of a handle, if the ensemble would otherwise wait
+// for its lease. The client of an External session has a lease of its own, which
+// only the client can give up. The caller holds the state's lock.
+func (h *hostedSession) releaseLocked(st *state.State) {
+	if !h.external && st.AwaitsRelease(h.id, h.mark) {
+		h.sm.ensemble.Leases.Release(h.id, h.mark)
+	}
 }
 
 // running returns the error of a call on a member that has stopped.
@@ -169,6 +177,8 @@ func (sm *sessionManager) addSession(
 	if ok {
 		h.created = rec.Created
 		sm.fsm.handles[id] = h
+	} else {
+		h.releaseLocked(sm.fsm.st)
 	}
 	sm.fsm.mu.Unlock()
 	switch {
@@ -259,13 +269,14 @@ const sharedName = "shared"
 // closeStaleShared closes this member's earlier shared sessions, so that the
 // locks of its last process are released at once and not after a timeout. No
 // other process can be using them: a directory has one process, and the
-// ensemble rejects requests of an earlier incarnation (D27). Sessions of a
-// listener's clients, which may reconnect, have other names.
+// ensemble rejects requests of an earlier incarnation (D27). A listener's client
+// lives on, and so does its session, whatever its name.
 func (sm *sessionManager) closeStaleShared(ctx context.Context) {
 	var before []state.Request
 	sm.fsm.reading(func() {
 		sm.fsm.st.EachSession(func(s *state.Session) bool {
-			if s.Member == sm.cfg.ID && s.Name == sharedName && sm.fsm.handles[s.ID] == nil {
+			shared := s.Name == sharedName && s.Holder != state.HolderClient
+			if shared && s.Member == sm.cfg.ID && sm.fsm.handles[s.ID] == nil {
 				before = append(before, state.Request{Kind: state.ReqClose, Session: s.ID, AttachZxid: s.AttachZxid})
 			}
 			return true
@@ -352,13 +363,12 @@ func (sm *sessionManager) attach(
 			Kind: state.ReqAttach, Session: id, Timeout: cfg.Timeout.Milliseconds(),
 			Password: string(password), IDs: ids,
 		}
-		sent := time.Now()
-		out, err := request(ctx, sm.ensemble, "attach", &q)
+		out, sent, err := sm.ensemble.Leases.Begin(ctx, "attach", &q)
 		switch {
 		case out.Code == ErrAuthFailed:
 			return nil, wrongPassword()
 		case err != nil:
-			return nil, err
+			return nil, public(err)
 		case out.Shortened == 0:
 			return sm.addSession("attach", out.ID, out.Zxid, cfg, string(password), ids, sent)
 		}

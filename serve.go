@@ -268,6 +268,7 @@ func (c *servedSession) sendEnd() error {
 		if writes == 0 && c.ctx.Err() == nil {
 			c.conn.Send(remote.End{})
 			c.conn.Flush()
+			c.releaseLease(ctx)
 			break
 		}
 		select {
@@ -276,6 +277,17 @@ func (c *servedSession) sendEnd() error {
 		}
 	}
 	return nil
+}
+
+// releaseLease passes on the client's word that its lease is over, if a restore
+// waits for that. Clients of earlier releases just hang up.
+func (c *servedSession) releaseLease(ctx context.Context) {
+	defer context.AfterFunc(ctx, c.conn.Abort)()
+	h, awaited := c.h, false
+	h.sm.fsm.reading(func() { awaited = h.sm.fsm.st.AwaitsRelease(h.id, h.mark) })
+	if awaited && c.conn.AwaitClose() {
+		h.sm.ensemble.Leases.Release(h.id, h.mark)
+	}
 }
 
 func (c *servedSession) releaseAll() {

@@ -123,7 +123,8 @@ func TestRestore(t *testing.T) {
 		before := c.Member(f).Applied()
 
 		must(t, c.Member(f).Restore(ctx, iotest.HalfReader(bytes.NewReader(saved))))
-		restored := c.Member(f).Applied()
+		_, config := readAll(t, ctx, c.Member(f), "/zookeeper/config")
+		restored := config.Mzxid
 		if restored <= before {
 			t.Errorf("zxid %v after %v", restored, before)
 		}

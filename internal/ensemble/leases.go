@@ -4,6 +4,7 @@ package ensemble
 
 import (
 	"context"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -28,6 +29,68 @@ type Leases struct {
 	reads  *ReadIndex
 	writes *Writer
 	stats  *Counters
+}
+
+// Begin submits a request that opens or attaches a session, and returns when it
+// sent it: the first lease counts from then. It waits while no lease may begin.
+func (s *Leases) Begin(ctx context.Context, op string, q *state.Request) (state.Outcome, time.Time, error) {
+	opens := q.Kind == state.ReqOpen
+	for {
+		if err := s.awaitBegin(ctx, op, opens); err != nil {
+			return state.Outcome{}, time.Time{}, err
+		}
+		sent := time.Now()
+		out, err := s.writes.Request(ctx, op, q)
+		draining, now := false, s.node.machine.Now()
+		s.node.machine.Read(func(st *state.State) { draining = st.Draining(now) != "" })
+		switch {
+		case opens && out.Code == state.ErrUnavailable: // a restore came first
+		case opens && err == nil && draining: // which may not know of this session
+			s.writes.post(&state.Request{Kind: state.ReqClose, Session: out.ID, AttachZxid: out.Zxid})
+		default:
+			return out, sent, err
+		}
+	}
+}
+
+// obstacle returns why no lease may begin. A restore holds up only new sessions.
+func (s *Leases) obstacle(st *state.State, now int64, opens bool) error {
+	if opens && (st.Lapsing() > 0 || st.Draining(now) != "") {
+		return errRestoring
+	}
+	return nil
+}
+
+// awaitBegin waits until a lease may begin.
+func (s *Leases) awaitBegin(ctx context.Context, op string, opens bool) error {
+	n := s.node
+	for {
+		var why error
+		now := n.machine.Now()
+		round, cancel := context.WithTimeout(ctx, lease.Tick) // not every reason ends with a change of the state
+		n.await(round, func(st *state.State) bool {
+			why = s.obstacle(st, now, opens)
+			return why == nil
+		})
+		cancel()
+		switch {
+		case why == nil:
+			return nil
+		case n.life.ctx.Err() != nil:
+			return &Error{Op: op, Code: state.ErrClosed, Err: n.life.Failure()}
+		case ctx.Err() != nil:
+			return &Error{Op: op, Code: state.ErrUnavailable, Err: fmt.Errorf("%w; %w", s.roles.explainWait(ctx), why)}
+		}
+	}
+}
+
+// Release tells the ensemble that the handle with that mark has ended, and its
+// lease with it. It does not wait. If that is lost, the leader outwaits the lease.
+func (s *Leases) Release(id state.SessionID, mark state.Zxid) {
+	q := &state.Request{Kind: state.ReqRelease, Session: id, AttachZxid: mark}
+	c := NewCall(state.AppendRequest(nil, q))
+	c.After = func(out state.Outcome, _ error) { s.node.cfg.Hooks.Swept(q, c.Gone, out) }
+	s.node.life.Spawn(func() { s.writes.Enqueue(s.node.life.ctx, c, true) }) // the caller may hold the state's lock
 }
 
 // Heartbeat asks the leader to renew sessions, and returns those that it rejects.

@@ -195,6 +195,9 @@ func (w *Writer) handleForward(ctx context.Context, from raftnet.Identity, data 
 	if f.Origin != from.ID || f.Incarnation != from.Incarnation {
 		return state.ErrNoAuth
 	}
+	if err := checkDrain(w.node.machine, &f); err != nil {
+		return err
+	}
 	var future raft.ApplyFuture
 	l.changes.forwarding.RLock()
 	if err = w.peers.checkStorage(from); err == nil {

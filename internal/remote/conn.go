@@ -95,6 +95,22 @@ func (c *Conn) Interrupt() {
 	c.nc.SetReadDeadline(time.Unix(1, 0))
 }
 
+// AwaitClose reads on, even after Interrupt, and reports whether the client sends
+// a KindClose. It drops the requests before that.
+func (c *Conn) AwaitClose() bool {
+	c.interrupted.Store(false)
+	c.nc.SetReadDeadline(time.Now().Add(c.timeout))
+	for {
+		b, err := c.Read(MaxRequest)
+		if err != nil {
+			return false
+		}
+		if q, err := ReadRequest(b); err == nil && q.Kind == KindClose {
+			return true
+		}
+	}
+}
+
 // Send queues a message and has it written in the background. It never blocks.
 func (c *Conn) Send(m Message) {
 	c.mu.Lock()

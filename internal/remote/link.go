@@ -103,6 +103,11 @@ func (l *Link) run(cn *connection) {
 	defer close(l.stopped)
 	for {
 		ended := l.read(cn)
+		if ended {
+			l.owner.Ended()
+			cn.Send(&Request{Kind: KindClose}) // a restore need not wait for this lease
+			cn.Flush()
+		}
 		l.drop(cn)
 		if ended {
 			l.end(func(c *call) bool { return c.ID <= cn.lastWrite })
@@ -111,6 +116,7 @@ func (l *Link) run(cn *connection) {
 		l.failures++
 		c, w, sent, err := l.connect(l.life)
 		if err != nil {
+			l.owner.Ended()
 			l.end(func(c *call) bool { return c.sent })
 			return
 		}
@@ -350,7 +356,6 @@ func (l *Link) noteLocked(zxid state.Zxid, now int64) {
 
 // end fails all calls. unknown says which writes may have been applied.
 func (l *Link) end(unknown func(*call) bool) {
-	l.owner.Ended()
 	code := state.ErrSessionExpired
 	if l.life.Err() != nil {
 		code = state.ErrClosed

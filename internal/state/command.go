@@ -241,6 +241,7 @@ const (
 	ReqAbandon              // forget those parts
 	ReqLocal                // a transaction of a local session
 	ReqNumbered             // a client's transaction, which takes effect at most once
+	ReqRelease              // a handle has ended, and its lease with it
 )
 
 // Request is one write: a transaction, or a change to a session or to the list of members.
@@ -257,6 +258,7 @@ type Request struct {
 	Name     string
 	IDs      []Identity // ReqOpen, ReqAttach, ReqAuth, ReqLocal
 	Limit    int64      // ReqOpen: ephemerals the session may own
+	Holder   Holder     // ReqOpen, ReqAttach
 
 	Term  uint64 // ReqExpire, ReqReap: the leadership that asks
 	Path  string // ReqReap
@@ -274,7 +276,11 @@ type Request struct {
 func AppendRequest(b []byte, q *Request) []byte {
 	b = codec.AppendByte(b, byte(q.Kind))
 	b = codec.AppendUvarint(b, uint64(q.Session))
-	b = codec.AppendUvarint(b, uint64(q.AttachZxid))
+	if q.Kind == ReqOpen || q.Kind == ReqAttach { // earlier formats ignore this field of theirs
+		b = codec.AppendUvarint(b, uint64(q.Holder))
+	} else {
+		b = codec.AppendUvarint(b, uint64(q.AttachZxid))
+	}
 	switch q.Kind {
 	case ReqTxn:
 		b = AppendOps(b, q.Ops)
@@ -358,6 +364,10 @@ func readRequest(b []byte, room []Op) (q Request, ok bool) {
 			return q, false
 		}
 	case ReqOpen, ReqAttach:
+		if q.AttachZxid == Zxid(HolderMember) || q.AttachZxid == Zxid(HolderClient) {
+			q.Holder = Holder(q.AttachZxid)
+		}
+		q.AttachZxid = 0
 		q.Timeout, q.Password, q.Name = r.Varint(), r.String(), r.String()
 		q.IDs = ReadIdentities(&r)
 		q.Limit = r.Varint()
@@ -366,7 +376,7 @@ func readRequest(b []byte, room []Op) (q Request, ok bool) {
 		}
 	case ReqAuth:
 		q.IDs = ReadIdentities(&r)
-	case ReqClose, ReqKill:
+	case ReqClose, ReqKill, ReqRelease:
 	case ReqExpire:
 		q.Term = r.Uvarint()
 	case ReqReap:

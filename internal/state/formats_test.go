@@ -85,6 +85,11 @@ func sampleCommands(t *testing.T, version int) {
 	if version >= formatForgetting {
 		line("frame", AppendBatch(nil, &Batch{Origin: "m2", Incarnation: 3, Number: 1, Joined: 300}))
 	}
+	if version >= formatLeases {
+		for _, q := range sampleLeaseRequests() {
+			line(fmt.Sprint("request-", q.Kind), AppendRequest(nil, &q))
+		}
+	}
 	for _, o := range sampleOps() {
 		line("step-"+strings.ReplaceAll(o.Kind.String(), " ", "-"), appendOp(nil, &o))
 	}

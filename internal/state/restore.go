@@ -38,6 +38,8 @@ type staging struct {
 	size  int64
 	at    int64 // when the last part came
 
+	drainer string // the member that has sent an empty part
+
 	read bool // st and err are set
 	st   *State
 	err  error
@@ -47,7 +49,7 @@ type staging struct {
 var ErrStaged = errors.New("a restore is under way")
 
 // stage takes one part. One restore is under way at a time.
-func (s *State) stage(q *Request) Code {
+func (s *State) stage(q *Request, from string) Code {
 	g := s.staged
 	switch {
 	case q.Number == 0 && g == nil:
@@ -61,9 +63,24 @@ func (s *State) stage(q *Request) Code {
 		return ErrTooLarge
 	}
 	g.parts, g.size, g.at = append(g.parts, q.Data), g.size+int64(len(q.Data)), s.Now
-	s.staged = g
+	if s.staged = g; q.Data == "" {
+		g.drainer = from
+	}
 	return 0
 }
+
+// Draining returns the member whose restore waits for all sessions to end, or "".
+// It says so with an empty part, which every release accepts. This changes no
+// outcome: members themselves hold new sessions back. now is as in Abandoned.
+func (s *State) Draining(now int64) string {
+	if _, abandoned := s.Abandoned(now); abandoned || s.staged == nil {
+		return ""
+	}
+	return s.staged.drainer
+}
+
+// Opens reports whether a request opens a session.
+func Opens(raw []byte) bool { return len(raw) > 0 && RequestKind(raw[0]) == ReqOpen }
 
 // Restores reports whether a request is a restore.
 func Restores(raw []byte) bool { return len(raw) > 0 && RequestKind(raw[0]) == ReqRestore }
@@ -157,6 +174,7 @@ func (s *State) adopt(b *State) {
 	b.Taken = b.Now
 	b.Now, b.lastID = max(s.Now, b.Now), max(s.lastID, b.lastID)
 	b.origins, b.members, b.departed, b.Servers = s.origins, s.members, s.departed, s.Servers
+	b.lapsing = s.lapseAll()
 	var gone []*Session
 	b.sessions.Ascend(func(sess *Session) bool {
 		gone = append(gone, sess)

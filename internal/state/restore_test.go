@@ -133,6 +133,7 @@ func TestRestoreOfTheState(t *testing.T) {
 			if a, b := w.Digest(), other.Digest(); a != b {
 				t.Errorf("digests %x and %x", a, b)
 			}
+			w.lapsing.Clear(false)
 			if next := w.open(); next <= from.lastID {
 				t.Errorf("session id %v again", next)
 			}

@@ -22,7 +22,7 @@ import (
 // one.
 //
 //	"zk snapshot\n" format, that of the state
-//	block 's': counters, ranges of zxids, configuration, members, origins, sessions; several blocks
+//	block 's': counters, ranges of zxids, configuration, members, origins, live and lapsing sessions; several blocks
 //	block 't': znodes, parents before their children, children in order; several blocks
 //	block 'e': counts and the tree's digest
 const (
@@ -43,6 +43,7 @@ const (
 type Frozen struct {
 	View     *View
 	sessions *btree.BTreeG[*Session]
+	lapsing  *btree.BTreeG[*Session]
 	origins  []origin
 	members  []Member
 	departed []string
@@ -63,6 +64,7 @@ func (s *State) Freeze() *Frozen {
 	f := &Frozen{
 		View:     s.OpenView(s.Zxid, s.Now, true),
 		sessions: s.sessions.Clone(),
+		lapsing:  s.lapsing.Clone(),
 		members:  slices.Clone(s.members),
 		departed: slices.Clone(s.departed),
 		servers:  s.Servers,
@@ -167,6 +169,9 @@ func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 	b.buf = appendDeparted(b.buf, f.departed, f.feature)
 	b.buf = codec.AppendUvarint(b.buf, uint64(len(f.origins)))
 	b.buf = codec.AppendUvarint(b.buf, uint64(f.sessions.Len()))
+	if f.feature >= formatLeases {
+		b.buf = codec.AppendUvarint(b.buf, uint64(f.lapsing.Len()))
+	}
 	b.buf = codec.AppendUvarint(b.buf, uint64(f.nodes))
 	if err := b.flush(); err != nil {
 		return b.bytes, err
@@ -178,11 +183,14 @@ func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 		}
 	}
 	var err error
-	f.sessions.Ascend(func(s *Session) bool {
+	writeSession := func(s *Session) bool {
 		b.buf = appendSession(b.buf, s, f.feature)
 		err = b.flushIfFull()
 		return err == nil
-	})
+	}
+	if f.sessions.Ascend(writeSession); err == nil && f.feature >= formatLeases {
+		f.lapsing.Ascend(writeSession)
+	}
 	if err == nil {
 		err = b.flush()
 	}
@@ -265,6 +273,9 @@ func appendSession(b []byte, s *Session, format uint64) []byte {
 	if format >= FormatClients {
 		b = appendHistory(b, &s.Writes)
 	}
+	if format >= formatLeases {
+		b = codec.AppendVarint(codec.AppendByte(b, byte(s.Holder)), int64(s.Former))
+	}
 	return b
 }
 
@@ -275,6 +286,9 @@ func readSession(r *codec.Reader, format uint64) *Session {
 	}
 	if format >= FormatClients {
 		s.Writes = readHistory(r)
+	}
+	if format >= formatLeases {
+		s.Holder, s.Former = Holder(r.Byte()), Zxid(r.Varint())
 	}
 	return s
 }
@@ -417,7 +431,11 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 		s.members = append(s.members, ReadMember(&b.Reader))
 	}
 	s.departed = readDeparted(&b.Reader, s.Feature)
-	origins, sessions, nodes := b.Uvarint(), b.Uvarint(), b.Uvarint()
+	origins, sessions, lapsing := b.Uvarint(), b.Uvarint(), uint64(0)
+	if s.Feature >= formatLeases {
+		lapsing = b.Uvarint()
+	}
+	nodes := b.Uvarint()
 	if b.Err() != nil {
 		return nil, damaged("%w", b.Err())
 	}
@@ -438,6 +456,12 @@ func ReadSnapshot(r io.Reader) (*State, error) {
 			return nil, err
 		}
 		s.sessions.ReplaceOrInsert(readSession(&b.Reader, s.Feature))
+	}
+	for range lapsing {
+		if err := b.more('s'); err != nil {
+			return nil, err
+		}
+		s.lapsing.ReplaceOrInsert(readSession(&b.Reader, s.Feature))
 	}
 	s.tree = emptyTree()
 	for range nodes {
@@ -541,7 +565,7 @@ func (s *State) Digest() uint64 {
 	for i := range s.origins {
 		b = appendOrigin(b, &s.origins[i], s.Feature)
 	}
-	s.sessions.Ascend(func(sess *Session) bool {
+	s.EachLease(func(sess *Session) bool {
 		b = appendSession(b, sess, s.Feature)
 		return true
 	})

@@ -25,6 +25,8 @@ type Session struct {
 	limit      int64 // of ephemerals
 	Killed     bool  // the leader renews it no more
 	Writes     WriteHistory
+	Holder     Holder
+	Former     Zxid // the mark of a former owner that may still rely on its lease; 0 if there is none
 }
 
 // State is everything that is replicated. Its transitions depend on the state
@@ -32,10 +34,11 @@ type Session struct {
 type State struct {
 	*tree
 	sessions *btree.BTreeG[*Session]
-	origins  []origin // by member
-	members  []Member // by id
-	departed []string // the ids in those two that are not in Servers, the oldest first
-	Servers  []Server // the ensemble's configuration, by id
+	lapsing  *btree.BTreeG[*Session] // those that a restore has ended, until their leases are over
+	origins  []origin                // by member
+	members  []Member                // by id
+	departed []string                // the ids in those two that are not in Servers, the oldest first
+	Servers  []Server                // the ensemble's configuration, by id
 	Cluster  string
 	Zxid     Zxid
 	history  history
@@ -104,7 +107,7 @@ func eachBelow(p *Znode, fn func(Change)) {
 // New returns what every ensemble begins with.
 func New() *State {
 	s := &State{tree: newTree()}
-	s.sessions = btree.NewG(btreeDegree, func(a, b *Session) bool { return a.ID < b.ID })
+	s.sessions, s.lapsing = newSessionSet(), newSessionSet()
 	return s
 }
 
@@ -202,10 +205,14 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 		}
 	case ReqClients:
 		out.Code = s.recordClients(from, q.Addr)
+	case ReqRelease:
+		if out.Code = ErrMarshalling; s.OutwaitsLeases() { // as earlier releases answer
+			out.Code = s.release(&q, from)
+		}
 	case ReqReap:
 		out.Code = s.reap(&q)
 	case ReqPart:
-		out.Code = s.stage(&q)
+		out.Code = s.stage(&q, from)
 	case ReqRestore:
 		out.Code = s.restore(&q)
 		out.Zxid = s.Zxid
@@ -217,7 +224,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 		s.sought.ID = q.Session
 		sess, _ := s.sessions.Get(&s.sought)
 		if sess == nil {
-			out.Code = ErrSessionExpired
+			out.Code = s.applyToEnded(&q, from)
 			break
 		}
 		if !sess.acceptsRequest(&q, from) {
@@ -230,6 +237,11 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 		case ReqNumbered:
 			out.Steps, out.Code = sess.numberedTxn(s, &q, st)
 		case ReqClose:
+			if sess.Former != 0 { // it ends with its former owner's lease
+				s.release(&q, from)
+				out.Code = ErrUnavailable
+				break
+			}
 			s.close(sess)
 		case ReqExpire:
 			if q.Term != s.Term { // the leader that saw it expire has been replaced
@@ -259,6 +271,9 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 			}
 			changed := *sess
 			changed.AttachZxid, changed.Member, changed.IDs, changed.Timeout = s.Zxid, from, q.IDs, q.Timeout
+			if s.OutwaitsLeases() {
+				changed.inheritLease(sess, q.Holder)
+			}
 			s.sessions.ReplaceOrInsert(&changed)
 			s.Ended = append(s.Ended, sess.ID)
 			out.ID = sess.ID
@@ -334,6 +349,12 @@ func (s *State) open(q *Request, from string) (Code, SessionID) {
 	if !Fit(q.IDs) {
 		return ErrTooLarge, 0
 	}
+	if s.Lapsing() > 0 {
+		return ErrUnavailable, 0
+	}
+	if !s.OutwaitsLeases() {
+		q.Holder = holderUnknown
+	}
 	id, mark := q.Session, Zxid(0)
 	switch {
 	case id == 0:
@@ -344,7 +365,7 @@ func (s *State) open(q *Request, from string) (Code, SessionID) {
 	}
 	s.sessions.ReplaceOrInsert(&Session{
 		ID: id, Timeout: q.Timeout, password: q.Password, Name: q.Name, IDs: q.IDs,
-		AttachZxid: mark, Member: from, Created: s.Now, limit: q.Limit,
+		AttachZxid: mark, Member: from, Created: s.Now, limit: q.Limit, Holder: q.Holder,
 	})
 	return 0, id
 }

@@ -265,8 +265,8 @@ func TestAttach(t *testing.T) {
 	w := newWorld()
 	id := w.open()
 	old := w.Session(id).AttachZxid
-	out, _ := w.do(Request{Kind: ReqAttach, Session: id, Timeout: 5000, Password: "pw", IDs: []Identity{{"ip", "10.0.0.1"}}})
-	if out.Code != 0 || out.ID != id || w.Session(id).AttachZxid != out.Zxid || w.Session(id).Timeout != 5000 {
+	out, _ := w.do(Request{Kind: ReqAttach, Session: id, Timeout: 15_000, Password: "pw", IDs: []Identity{{"ip", "10.0.0.1"}}})
+	if out.Code != 0 || out.ID != id || w.Session(id).AttachZxid != out.Zxid || w.Session(id).Timeout != 15_000 {
 		t.Fatalf("%+v, %+v", out, w.Session(id))
 	}
 	out, _ = w.do(Request{Kind: ReqTxn, Session: id, AttachZxid: old, Ops: []Op{OpCreate("/a", nil, Persistent)}})
@@ -279,7 +279,7 @@ func TestAttach(t *testing.T) {
 	}
 	w.must(t, id, OpCreate("/a", nil, Persistent))
 	// SS-14: a wrong password does not end the session.
-	if out, _ = w.do(Request{Kind: ReqAttach, Session: id, Timeout: 1, Password: "no"}); out.Code != ErrAuthFailed || w.Session(id).Timeout != 5000 {
+	if out, _ = w.do(Request{Kind: ReqAttach, Session: id, Timeout: 1, Password: "no"}); out.Code != ErrAuthFailed || w.Session(id).Timeout != 15_000 {
 		t.Fatalf("%+v, %+v", out, w.Session(id))
 	}
 	if out, _ = w.do(Request{Kind: ReqAttach, Session: 1, Timeout: 1, Password: "pw"}); out.Code != ErrSessionExpired {

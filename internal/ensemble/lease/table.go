@@ -53,18 +53,18 @@ func (t *Table) Restart() *Table {
 	return next
 }
 
-// Grant gives a deadline to the sessions that have none, and forgets those that
-// have ended.
+// Grant gives a deadline to the sessions that have none, and forgets those whose
+// leases are over.
 func (t *Table) Grant(st *state.State, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	st.EachSession(func(s *state.Session) bool {
+	st.EachLease(func(s *state.Session) bool {
 		t.deadlineLocked(s, now)
 		return true
 	})
-	if len(t.deadlines) > st.Size().Sessions {
+	if len(t.deadlines) > st.Size().Sessions+st.Lapsing() {
 		for id := range t.deadlines {
-			if st.Session(id) == nil {
+			if !st.HasLease(id) {
 				delete(t.deadlines, id)
 				delete(t.expiring, id)
 			}
@@ -124,7 +124,7 @@ func (t *Table) ExtendAfterStall(st *state.State, last, now time.Time, marginOf 
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	st.EachSession(func(s *state.Session) bool {
+	st.EachLease(func(s *state.Session) bool {
 		d, timeout := t.deadlineLocked(s, now), timeoutOf(s)
 		margin := marginOf(timeout)
 		if gap-Tick <= margin {
@@ -142,7 +142,7 @@ func (t *Table) ExtendAfterStall(st *state.State, last, now time.Time, marginOf 
 func (t *Table) Expired(st *state.State, now time.Time, term uint64) (requests []state.Request) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	st.EachSession(func(s *state.Session) bool {
+	st.EachLease(func(s *state.Session) bool {
 		if now.After(t.deadlineLocked(s, now).at) {
 			t.expiring[s.ID] = true
 			t.deadlines[s.ID] = deadline{now.Add(retryAfter), s.AttachZxid}

@@ -1,0 +1,167 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/zk/zk/internal/state"
+)
+
+// A restore ends all sessions, and no lock may be granted while one of their
+// leases runs (D33). From format 6 on the state sees to that, after the restore.
+// In earlier formats the restoring member drains the ensemble before it, with
+// requests that every release knows.
+
+const (
+	// drainEvery is how often a drain tells the state that its restore goes on.
+	drainEvery = 10 * time.Second
+
+	// drainRounds is how often a drain kills all sessions. The second round takes
+	// those whose opening was under way. If the leader and other members are of an
+	// earlier release, new ones may never stop coming.
+	drainRounds = 2
+)
+
+var errRestoring = errors.New("a restore waits for the leases of the sessions that it ends")
+
+// restore is one backup on its way into the state.
+type restore struct {
+	node   *node
+	writes *Writer
+	id     uint64
+	parts  uint64 // how many the state has
+	killed int    // sessions that a drain has killed
+}
+
+// Restore replaces the state by the backup in parts, which it frees on the way.
+// Once that is done it returns nil, when sessions can be opened again or ctx ends.
+func (s *Leases) Restore(ctx context.Context, parts [][]byte) error {
+	r := &restore{node: s.node, writes: s.writes, id: Nonce()}
+	err := r.stage(ctx, parts)
+	committing := err == nil
+	if committing {
+		err = r.send(ctx, state.ReqRestore, nil)
+	}
+	if err == nil {
+		s.node.await(ctx, func(st *state.State) bool { return st.Lapsing() == 0 })
+		return nil
+	}
+	e := Error{Op: "restore", Code: state.CodeOf(err), Err: UnlessCode(err)}
+	if cause, ok := errors.AsType[*Error](err); ok {
+		e.MaybeApplied, e.Err = cause.MaybeApplied && committing, cause.Err // parts alone change nothing
+	}
+	if !e.MaybeApplied {
+		s.writes.AbandonRestore(r.id)
+	}
+	if r.killed > 0 {
+		e.Err = fmt.Errorf("%w; it has killed %d sessions", cmp.Or[error](e.Err, e.Code), r.killed)
+	}
+	return &e
+}
+
+// stage does all that comes before the restore takes effect. Sessions are killed
+// last, so that a restore that is refused has ended none.
+func (r *restore) stage(ctx context.Context, parts [][]byte) error {
+	for i, part := range parts {
+		if err := r.send(ctx, state.ReqPart, part); err != nil {
+			return err
+		}
+		parts[i] = nil
+	}
+	var outwaits bool
+	r.node.machine.Read(func(st *state.State) { outwaits = st.OutwaitsLeases() })
+	if outwaits {
+		return nil
+	}
+	return r.drain(ctx)
+}
+
+func (r *restore) send(ctx context.Context, kind state.RequestKind, data []byte) error {
+	q := &state.Request{Kind: kind, Restore: r.id, Number: r.parts, Data: string(data)}
+	out, err := r.writes.Request(ctx, "restore", q)
+	r.parts++
+	switch out.Code {
+	case state.ErrThrottled:
+		return &Error{Code: out.Code, Err: errors.New("another restore is in progress")}
+	case state.ErrUnavailable:
+		return &Error{Code: out.Code, Err: errors.New("it stood still for a minute, and was dropped")}
+	}
+	return err
+}
+
+// drain kills all sessions, and waits until they have expired. It begins with an
+// empty part, which keeps new sessions out: see state.State.Draining.
+func (r *restore) drain(ctx context.Context) error {
+	if err := r.send(ctx, state.ReqPart, nil); err != nil {
+		return err
+	}
+	for range drainRounds {
+		ids := r.sessions()
+		for _, id := range ids {
+			kill := NewCall(state.AppendRequest(nil, &state.Request{Kind: state.ReqKill, Session: id}))
+			if err := r.writes.Enqueue(ctx, kill, true); err != nil {
+				return err
+			}
+			r.killed++
+		}
+		if err := r.awaitEnd(ctx, ids); err != nil {
+			return err
+		}
+	}
+	if n := len(r.sessions()); n > 0 {
+		r.node.log.Warn("members of an earlier release keep opening sessions: the restore does not wait for their leases",
+			"sessions", n)
+	}
+	return nil
+}
+
+func (r *restore) sessions() (ids []state.SessionID) {
+	r.node.machine.Read(func(st *state.State) {
+		st.EachSession(func(s *state.Session) bool {
+			ids = append(ids, s.ID)
+			return true
+		})
+	})
+	return ids
+}
+
+// awaitEnd waits until the sessions are gone. It sends empty parts meanwhile,
+// because the state drops a restore that stands still.
+func (r *restore) awaitEnd(ctx context.Context, ids []state.SessionID) error {
+	gone := func(st *state.State) bool {
+		for len(ids) > 0 && st.Session(ids[0]) == nil {
+			ids = ids[1:]
+		}
+		return len(ids) == 0
+	}
+	for {
+		round, cancel := context.WithTimeout(ctx, drainEvery)
+		r.node.await(round, gone)
+		cancel()
+		if err := r.send(ctx, state.ReqPart, nil); err != nil || len(ids) == 0 {
+			return err
+		}
+	}
+}
+
+// checkDrain refuses a batch that would open a session during a drain. Members of
+// an earlier release do not hold those back, and send the batch again later. The
+// restoring member's own batches pass, or its restore would wait behind them.
+func checkDrain(m Machine, b *state.Batch) (err error) {
+	if !slices.ContainsFunc(b.Requests, state.Opens) {
+		return nil
+	}
+	now := m.Now()
+	m.Read(func(st *state.State) {
+		if by := st.Draining(now); by != "" && by != b.Origin {
+			err = &Error{Op: "new session", Code: state.ErrUnavailable, Err: errRestoring}
+		}
+	})
+	return err
+}

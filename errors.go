@@ -123,7 +123,7 @@ const (
 	// ErrLocked means that another process, or this one, has the directory open,
 	// or that a member runs on a copy of it.
 	ErrLocked Code = -1010
-	// ErrStale means that no leader was heard from for longer than the read allows.
+	// ErrStale means that the member is not known to be as current as Fresh asks.
 	ErrStale Code = -1011
 	// ErrStream means that the caller's reader or writer failed. The error wraps that one's own.
 	ErrStream Code = -1012

@@ -92,7 +92,7 @@ func readCursor(c *call) (after zk.Zxid, err error) {
 
 // answerPoll answers with the next transaction that concerns the caller. The
 // header Zk-Zxid has the cursor for the following poll, and Zk-Stale says that
-// the member has no contact with a leader.
+// the member is not known to be current.
 func answerPoll(ctx context.Context, c *call, f *follower, missed bool, wait time.Duration) (err error) {
 	t := time.NewTimer(wait)
 	defer t.Stop()

@@ -2,7 +2,7 @@ module github.com/zk/zk/bench
 
 go 1.26.0
 
-// raft v1.7.3 and raft-boltdb v2.3.1 are what programs have that began with an earlier release of zk: this module shows that they go on building.
+// Programs that began with an earlier release of zk have raft-boltdb v2.3.1: this module shows that they still build.
 require (
 	github.com/go-zookeeper/zk v1.0.4
 	github.com/hashicorp/go-hclog v1.6.3

@@ -26,7 +26,7 @@ type Page struct {
 	Changes []Change   // of whole transactions, in order
 	Through state.Zxid // the next cursor; never less than the query's
 	More    bool       // the page ends before the last request
-	Stale   bool       // the backend has no contact with a leader, so it may lack newer changes
+	Stale   bool       // the backend is not known to be current, so it may lack newer changes
 }
 
 // Change is a change that the reader may see. It has only a path if its kind

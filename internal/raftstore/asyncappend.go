@@ -3,7 +3,9 @@
 package raftstore
 
 import (
+	"maps"
 	"math"
+	"slices"
 
 	"github.com/hashicorp/raft"
 )
@@ -187,6 +189,12 @@ func (s *Store) Stored(id raft.ServerID, term, index uint64) error {
 		s.async.term, s.async.stored = term, map[raft.ServerID]uint64{}
 	}
 	if term == s.async.term {
+		if _, known := s.async.stored[id]; !known && s.async.raft != nil { // a term can outlast many followers
+			servers := s.async.raft.GetConfiguration().Configuration().Servers
+			maps.DeleteFunc(s.async.stored, func(id raft.ServerID, _ uint64) bool {
+				return !slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == id })
+			})
+		}
 		s.async.stored[id] = max(s.async.stored[id], index)
 		s.progress.Broadcast()
 	}

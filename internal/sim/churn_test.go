@@ -1,0 +1,145 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package sim
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/zktest"
+)
+
+// TestChurn has so many members come and go that the ensemble forgets the first.
+// Those then come back, and write again: no write twice, and none stuck (P3).
+func TestChurn(t *testing.T) {
+	t.Parallel()
+	inCompany(t, *first, (*company).churn)
+}
+
+func (e *company) churn() error {
+	var away []int
+	for range 3 {
+		i, err := e.pod()
+		if err != nil {
+			return err
+		}
+		away = append(away, i)
+	}
+	runs, restarts, wiped := away[0], away[1], away[2]
+	l, err := e.leader()
+	if err != nil {
+		return err
+	}
+	e.h.note("the last writes of %v are applied, and they do not learn of it", away)
+	for _, i := range away {
+		e.c.Network().Cut(zktest.Name(l), zktest.Name(i))
+	}
+	sleep(e.whole, time.Second)
+	for _, i := range away {
+		e.leaves(i)
+		e.c.Isolate(i)
+		if err := e.drop(zktest.Name(i)); err != nil {
+			return err
+		}
+	}
+	for _, i := range []int{restarts, wiped} {
+		if err := e.c.Crash(i); err != nil {
+			return err
+		}
+	}
+	if err := e.passPods(state.MaxDeparted); err != nil {
+		return err
+	}
+	if err := e.forgotten(away); err != nil {
+		return err
+	}
+	e.h.note("%s has kept running, %s restarts, and %s has lost its disk", zktest.Name(runs), zktest.Name(restarts), zktest.Name(wiped))
+	e.bare[wiped] = true
+	for _, i := range away {
+		e.enters(i)
+	}
+	return e.well()
+}
+
+// pod starts an observer, which writes.
+func (e *company) pod() (int, error) {
+	ctx, cancel := context.WithTimeout(e.whole, time.Minute)
+	defer cancel()
+	i, err := e.c.Start(ctx, func(cfg *zk.Config) {
+		cfg.Join, cfg.NonVoter = []string{e.places.of(0), e.places.of(1)}, true
+	})
+	if err != nil {
+		return 0, err
+	}
+	e.mute[i] = true
+	e.enters(i)
+	return i, e.burst(i, 2)
+}
+
+func (e *company) drop(id string) error {
+	return e.ask(func(ctx context.Context, m *zk.Member) error { return m.RemoveMember(ctx, id) })
+}
+
+// passPods has so many ids come and go. Most are expected in vain, which is cheap.
+// Now and then one runs, or the leader changes.
+func (e *company) passPods(n int) error {
+	e.c.Network().Latency(0, 0) // or the clients write for minutes
+	defer e.c.Network().Latency(100*time.Microsecond, 2*time.Millisecond)
+	for pod := range n {
+		var err error
+		switch id := fmt.Sprint("pod-", pod); pod % 256 {
+		case 100:
+			var i int
+			if i, err = e.pod(); err == nil {
+				err = e.remove(i)
+			}
+		case 200:
+			if err := e.ask(func(ctx context.Context, m *zk.Member) error { return m.TransferLeadership(ctx, "") }); err != nil {
+				return err
+			}
+			fallthrough
+		default:
+			err = e.ask(func(ctx context.Context, m *zk.Member) error { return m.ExpectMember(ctx, zk.Peer{ID: id, Addr: id}) })
+			if err == nil {
+				err = e.drop(id)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// forgotten checks that the state has nothing of some members, and takes snapshots,
+// so that the log has nothing either.
+func (e *company) forgotten(ids []int) error {
+	for _, i := range e.members() {
+		m := e.c.Member(i)
+		var b bytes.Buffer
+		if err := e.burst(i, 1); err != nil {
+			return err
+		}
+		if _, err := m.Backup(e.whole, &b); err != nil {
+			return err
+		}
+		st, err := state.ReadBackup(&b)
+		if err != nil {
+			return err
+		}
+		for _, gone := range ids {
+			if id := zktest.Name(gone); st.Member(id) != nil || st.Origin(id) != nil {
+				return fmt.Errorf("%s still remembers %s", m.ID(), id)
+			}
+		}
+		if err := m.Compact(e.whole); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -132,13 +132,15 @@ func (p *peers) checkStorage(remote raftnet.Identity) error {
 }
 
 // mustRejoin reports whether a peer has no place in the ensemble as this member
-// knows it, but could get one from the leader.
+// knows it, but could get one from the leader. A peer that names the ensemble has
+// been a member, even if the state has forgotten it.
 func (p *peers) mustRejoin(remote raftnet.Identity) bool {
 	n := p.node
 	if !n.canReplace() || n.life.booting() {
 		return false
 	}
-	return p.checkStorage(remote) != nil || !n.isServer(remote.ID) && p.storageOf(remote.ID) != ""
+	wasMember := remote.Cluster != "" || p.storageOf(remote.ID) != ""
+	return p.checkStorage(remote) != nil || !n.isServer(remote.ID) && wasMember
 }
 
 // handleHello tells a peer whether it is still a member, and whether this member

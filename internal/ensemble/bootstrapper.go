@@ -15,6 +15,7 @@ import (
 
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/bootstrap"
+	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 )
@@ -241,9 +242,15 @@ func (b *bootstrapper) checkNotOutnumbered(ctx context.Context) error {
 	return nil
 }
 
-// bootstrap writes the first entry.
+// bootstrap writes the first entry. It stops the member if no other would take it.
 func (b *bootstrapper) bootstrap(members []Peer) error {
-	return b.node.raft.BootstrapCluster(firstConfiguration(members)).Error()
+	first := firstConfiguration(members)
+	if err := raftnet.CheckConfiguration(first); err != nil {
+		err = fmt.Errorf("too many Peers, or an ID that is too long: %w", err)
+		b.node.life.fail(&Error{Op: "bootstrap", Code: state.ErrTooLarge, Err: err})
+		return err
+	}
+	return b.node.raft.BootstrapCluster(first).Error()
 }
 
 // bootstrapAlone writes the first entry of an ensemble of one, before raft starts.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
 )
 
@@ -39,6 +40,10 @@ const (
 	responseError // a code and a text follow
 )
 
+// maxErrorText bounds the text of an error in a response, which may quote an
+// address of any length.
+const maxErrorText = 64 << 10
+
 // retryEvery is the pause of a loop that waits for another member to be ready.
 const retryEvery = 10 * time.Millisecond
 
@@ -56,7 +61,8 @@ func response(err error, body []byte) []byte {
 		return []byte{responseNotLeader}
 	}
 	b := codec.AppendVarint([]byte{responseError}, int64(state.CodeOf(err)))
-	return codec.AppendString(b, err.Error())
+	text := err.Error()
+	return codec.AppendString(b, text[:min(len(text), maxErrorText)])
 }
 
 // remoteError is an error as it travels between members.
@@ -86,6 +92,9 @@ func readResponse(b []byte) (codec.Reader, error) {
 // call calls another member.
 func (p *peers) call(ctx context.Context, id string, kind byte, body []byte) (codec.Reader, error) {
 	b, err := p.net.Call(ctx, id, kind, body)
+	if errors.Is(err, raftnet.ErrTooLarge) { // another attempt does not help
+		err = fmt.Errorf("%w: %w", state.ErrTooLarge, err)
+	}
 	if err != nil {
 		return codec.Reader{}, err
 	}

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/autopilot"
+	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 )
@@ -181,6 +183,9 @@ func (c *changer) add(ctx context.Context, l *leadership, m state.Member, voter 
 		return nil
 	}
 	storage, replaces, err := c.inspect(ctx, m)
+	if err == nil {
+		err = c.checkRoom(state.Member{ID: m.ID, Storage: storage})
+	}
 	if err != nil {
 		return err
 	}
@@ -308,15 +313,31 @@ func errIDInUse(id string) error {
 		state.ErrWiped, id)
 }
 
+// newAddress returns raft's address for a member that is added now.
+func (c *changer) newAddress(m state.Member) raft.ServerAddress {
+	if c.node.canReplace() && m.Storage != "" {
+		return raft.ServerAddress(m.Storage)
+	}
+	return raft.ServerAddress(m.ID)
+}
+
+// checkRoom rejects a member that the configuration has no room for. Followers
+// would refuse its entry, and no later one could be committed.
+func (c *changer) checkRoom(m state.Member) error {
+	listed := raft.Server{ID: raft.ServerID(m.ID), Address: c.newAddress(m), Suffrage: raft.Nonvoter}
+	others := slices.DeleteFunc(slices.Clone(c.node.servers()), func(s raft.Server) bool { return s.ID == listed.ID })
+	if err := raftnet.CheckConfiguration(raft.Configuration{Servers: append(others, listed)}); err != nil {
+		return fmt.Errorf("%w: no room for %q beside %d members: remove some: %w",
+			state.ErrTooLarge, m.ID, len(others), err)
+	}
+	return nil
+}
+
 // addNonvoter lists a member that the state has a record of. voter is for the log.
 func (c *changer) addNonvoter(ctx context.Context, l *leadership, m state.Member, voter bool) error {
 	c.peers.net.Forget(m.ID) // the progress of its previous replica does not count
 	err := c.changeConfig(ctx, l, func(prev uint64) raft.IndexFuture {
-		addr := m.ID
-		if c.node.canReplace() && m.Storage != "" {
-			addr = m.Storage
-		}
-		return c.node.raft.AddNonvoter(raft.ServerID(m.ID), raft.ServerAddress(addr), prev, time.Second)
+		return c.node.raft.AddNonvoter(raft.ServerID(m.ID), c.newAddress(m), prev, time.Second)
 	}, func(s *state.State) bool { return s.IsServer(m.ID) })
 	if err == nil {
 		c.node.log.Info("member joined the ensemble", "member", m.ID, "addr", m.Addr, "voter", voter)
@@ -328,6 +349,9 @@ func (c *changer) addNonvoter(ctx context.Context, l *leadership, m state.Member
 func (c *changer) expect(ctx context.Context, l *leadership, m state.Member) error {
 	if c.node.isServer(m.ID) {
 		return nil
+	}
+	if err := c.checkRoom(m); err != nil {
+		return err
 	}
 	if err := c.record(ctx, "expect member", m); err != nil {
 		return err

@@ -190,10 +190,15 @@ func (d *discovery) appendEndorsement(b []byte, from string) []byte {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if _, known := d.callers[from]; !known {
+		d.dropOldCallersLocked() // a member that has a leader makes no probes
 		wait.Signal(d.newCaller)
 	}
 	d.callers[from] = time.Now()
 	return codec.AppendBool(codec.AppendString(codec.AppendString(b, d.own.Ticket), d.own.Addr), d.own.MayVote)
+}
+
+func (d *discovery) dropOldCallersLocked() {
+	maps.DeleteFunc(d.callers, func(_ string, at time.Time) bool { return time.Since(at) > callerLife })
 }
 
 // probe calls whichever instance is at an address.
@@ -220,7 +225,7 @@ func (d *discovery) probeAll() ([]bootstrap.Probe, error) {
 	defer cancel()
 	discovered, err := n.cfg.Discover(ctx)
 	d.mu.Lock()
-	maps.DeleteFunc(d.callers, func(_ string, at time.Time) bool { return time.Since(at) > callerLife })
+	d.dropOldCallersLocked()
 	addrs := slices.Concat([]string{d.own.Addr}, discovered, slices.Collect(maps.Keys(d.callers)))
 	d.mu.Unlock()
 	probed := map[string]bool{"": true, n.cfg.Advertise: true}

@@ -5,6 +5,7 @@ package ensemble
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -72,6 +73,15 @@ func (f *failover) forget(ids []string) {
 	for _, id := range ids {
 		delete(f.lost, id)
 	}
+}
+
+// retain drops the members for which keep is false. A member's streams may break
+// after it has left.
+func (f *failover) retain(keep func(id string) bool) {
+	f.mu.Lock()
+	ids := slices.Collect(maps.Keys(f.lost))
+	f.mu.Unlock()
+	f.forget(slices.DeleteFunc(ids, keep))
 }
 
 // suspectLeader checks on the leader if its streams have broken. Raft may learn of

@@ -35,6 +35,8 @@ func (e *Ensemble) follow() {
 		select {
 		case <-tick.C:
 			e.peers.persistCluster()
+			e.peers.net.Retain(e.peers.needs)
+			e.failover.retain(e.peers.needs)
 			if n.leader() == "" {
 				e.bootstrapper.checkMembership(round)
 				e.Roles.explainOutage(time.Since(lastLed))

@@ -185,6 +185,7 @@ func (h *health) poll(ctx context.Context) (answers map[string]serverStats, fail
 func (h *health) observe(l *leadership, answers map[string]serverStats) []autopilot.Server {
 	now := time.Now()
 	servers := h.describe(now, l.contacts, answers)
+	l.contacts.Retain(servers)
 	h.absent.Store(&absentees{asOf: now, lastContact: l.contacts.Absent(now)})
 	return servers
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/zk/zk/internal/state"
@@ -85,21 +86,54 @@ func (b *bootstrapper) joinPeers(members []string) error {
 	return b.joinAt(b.node.life.ctx, addrs[0], b.node.cfg.isFirstVoter())
 }
 
+// seedsAfter is the round from which checkMembership asks more than its peers.
+const seedsAfter = 20
+
 // checkMembership asks one peer whether this member still belongs to the ensemble.
 // No leader calls a member that was removed. round picks the peer and its address.
+//
+// All that a member knew may have left while it was away. So it also asks where a
+// new member would.
 func (b *bootstrapper) checkMembership(round int) {
-	life, others := b.node.life, b.peers.others()
+	others := b.peers.others()
 	if len(others) == 0 {
 		return
 	}
+	b.askMembership(round/len(others), func(ctx context.Context) ([]string, error) {
+		return b.peers.resolve(ctx, others[round%len(others)]) // any member will do: all may have been replaced
+	})
+	if round >= seedsAfter {
+		b.askMembership(round, b.seeds)
+	}
+}
+
+// seeds returns the addresses through which a new member joins.
+func (b *bootstrapper) seeds(ctx context.Context) ([]string, error) {
+	cfg := b.node.cfg
+	if cfg.Discover != nil {
+		return cfg.Discover(ctx)
+	}
+	addrs := slices.Clone(cfg.Join)
+	for _, p := range cfg.Peers {
+		if p.ID != cfg.ID && !slices.Contains(b.peers.others(), p.ID) {
+			addrs = append(addrs, p.Addr)
+		}
+	}
+	return addrs, nil
+}
+
+// askMembership asks at one of the addresses, and joins again if this member is not
+// listed there.
+func (b *bootstrapper) askMembership(pick int, lookUp func(context.Context) ([]string, error)) {
+	life := b.node.life
 	life.run(func() {
 		ctx, cancel := context.WithTimeout(life.ctx, followTick)
 		defer cancel()
-		addrs, _ := b.peers.resolve(ctx, others[round%len(others)])
+		addrs, _ := lookUp(ctx) // the next round tries again
 		if len(addrs) == 0 {
 			return
 		}
-		addr := addrs[round/len(others)%len(addrs)] // any member will do: all may have been replaced
+		addr := addrs[pick%len(addrs)]
 		body, _, err := b.peers.net.CallAddr(ctx, addr, kindHello, nil)
 		if err == nil {
 			_, err = readResponse(body)

@@ -17,6 +17,10 @@ import (
 // reapBatch is how many znodes the leader reaps in one tick (DM-83).
 const reapBatch = 1000
 
+// maxHeartbeat is how many sessions one call renews. Each takes up to ten bytes,
+// and members refuse a call of more than 4 MiB.
+const maxHeartbeat = 400_000
+
 // Leases carries the heartbeats of sessions to the leader. On the leader it ends
 // the sessions and znodes whose time is over.
 //
@@ -98,7 +102,15 @@ func (s *Leases) Release(id state.SessionID, mark state.Zxid) {
 func (s *Leases) Heartbeat(ids []state.SessionID, interval time.Duration) (rejected []state.SessionID, err error) {
 	ctx, cancel := context.WithTimeout(s.node.life.ctx, max(interval, 50*time.Millisecond))
 	defer cancel()
-	return s.send(ctx, ids)
+	for ; len(ids) > maxHeartbeat; ids = ids[maxHeartbeat:] {
+		some, err := s.send(ctx, ids[:maxHeartbeat:maxHeartbeat])
+		if err != nil {
+			return nil, err
+		}
+		rejected = append(rejected, some...)
+	}
+	some, err := s.send(ctx, ids)
+	return append(rejected, some...), err
 }
 
 // TryRenew renews one session within limit, and returns when it sent the heartbeat.

@@ -100,6 +100,17 @@ func (p *peers) setMembers(servers []state.Server) (left []string) {
 	return left
 }
 
+// needs reports whether this member has a reason to call a peer. What its parts
+// hold of all others is dropped, because a late call or a late response brings back
+// what was dropped when a member left.
+func (p *peers) needs(id string) bool {
+	p.mu.Lock()
+	_, hinted := p.hints[id]
+	listed := slices.Contains(p.members, id)
+	p.mu.Unlock()
+	return listed || hinted || p.node.isServer(id) || p.node.leader() == id || p.notifiesOfRemoval(id)
+}
+
 // notifiesOfRemoval reports whether this member leads, and still needs its streams
 // to a removed member to tell it so.
 func (p *peers) notifiesOfRemoval(id string) bool {

@@ -66,16 +66,32 @@ func (c *peerLog) recordError(key logKey, err error) {
 	c.entryLocked(key).err = err
 }
 
+// errors returns why members could not be reached last, by id.
+func (c *peerLog) errors() map[string]error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	errs := map[string]error{}
+	for key, was := range c.entries {
+		if was.err != nil && !key.caller {
+			errs[key.id] = was.err
+		}
+	}
+	return errs
+}
+
+// forget drops what is known of a member that was called.
+func (c *peerLog) forget(id string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.entries, logKey{id: id})
+}
+
 // Unreached says why members could not be reached last, in the order of their
 // ids; "" if all that were called were reached.
 func (n *Net) Unreached() string {
-	n.log.mu.Lock()
-	defer n.log.mu.Unlock()
 	var list []string
-	for key, was := range n.log.entries {
-		if was.err != nil && !key.caller {
-			list = append(list, key.id+": "+was.err.Error())
-		}
+	for id, err := range n.log.errors() {
+		list = append(list, id+": "+err.Error())
 	}
 	slices.Sort(list)
 	return strings.Join(list, "; ")

@@ -226,11 +226,16 @@ func decodeInstallSnapshot(r *codec.Reader, s *raft.InstallSnapshotRequest) erro
 	return checkConfiguration(s.Configuration)
 }
 
+// CheckConfiguration returns why members would refuse a configuration, or nil.
+func CheckConfiguration(c raft.Configuration) error {
+	return checkConfiguration(raft.EncodeConfiguration(c))
+}
+
 // checkConfiguration rejects a configuration that would make raft panic, now or
 // when it computes a quorum.
 func checkConfiguration(b []byte) (err error) {
 	if len(b) > maxConfig {
-		return fmt.Errorf("configuration of %d bytes", len(b))
+		return fmt.Errorf("configuration of %d bytes, at most %d are allowed", len(b), maxConfig)
 	}
 	defer func() {
 		if p := recover(); p != nil { // how DecodeConfiguration reports errors

@@ -3,6 +3,8 @@
 package autopilot
 
 import (
+	"maps"
+	"slices"
 	"sync"
 	"time"
 )
@@ -99,6 +101,16 @@ func (h *Health) Absent(now time.Time) map[string]time.Time {
 		}
 	}
 	return absent
+}
+
+// Retain drops all members but these. One that has left may have been inherited
+// from the previous leader, or recorded by a poll that began before it left.
+func (h *Health) Retain(servers []Server) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	maps.DeleteFunc(h.members, func(id string, _ *contact) bool {
+		return !slices.ContainsFunc(servers, func(s Server) bool { return s.ID == id })
+	})
 }
 
 // Forget drops a member that is removed. If it comes back, it starts afresh.

@@ -1,0 +1,24 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package raftnet
+
+import (
+	"maps"
+	"slices"
+)
+
+// Retain forgets all that the Net holds of the peers for which keep is false. The
+// Net makes a record of whomever it is asked about, also of a member that has just
+// left, so its owner calls Retain from time to time.
+func (n *Net) Retain(keep func(id string) bool) {
+	n.mu.Lock()
+	ids := slices.AppendSeq(slices.Collect(maps.Keys(n.peers)), maps.Keys(n.lastAddrs))
+	n.mu.Unlock()
+	for _, id := range slices.DeleteFunc(slices.AppendSeq(ids, maps.Keys(n.log.errors())), keep) {
+		n.Forget(id)
+		n.log.forget(id)
+		n.mu.Lock()
+		delete(n.lastAddrs, id)
+		n.mu.Unlock()
+	}
+}

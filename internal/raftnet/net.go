@@ -481,8 +481,8 @@ func (n *Net) Forget(id string) {
 	if p != nil {
 		p.forgotten.Store(true)
 		n.spawn(func() { // closing a stream may block
-			p.calls.flush()
-			p.raft.flush()
+			p.calls.retire()
+			p.raft.retire()
 		})
 	}
 }

@@ -24,6 +24,7 @@ type pool struct {
 	open    int // idle, lent or being dialled
 	dialing bool
 	known   bool // has been reached before
+	retired bool // keeps no idle stream
 }
 
 type poolResult struct {
@@ -102,6 +103,11 @@ func (p *pool) put(s *stream) {
 		return
 	}
 	p.mu.Lock()
+	if p.retired && len(p.waiting) == 0 {
+		p.mu.Unlock()
+		p.discard(s)
+		return
+	}
 	s.idleSince = time.Now()
 	if len(p.waiting) > 0 {
 		p.waiting[0] <- poolResult{s: s} // has room
@@ -133,6 +139,15 @@ func (p *pool) flush() {
 		p.net.drop(s)
 	}
 	p.dial()
+}
+
+// retire closes the idle streams, and those that come back later. Nothing else
+// would, because the Net no longer has the pool.
+func (p *pool) retire() {
+	p.mu.Lock()
+	p.retired = true
+	p.mu.Unlock()
+	p.flush()
 }
 
 // prune closes streams idle for long, all but one.

@@ -107,6 +107,14 @@ func acquireGrant(c *call, kind grantKind) error {
 	})
 	c.reconfirm = func(c *call) error { return confirmHolder(c, path, secret) }
 	if err == nil {
+		// The recipe would release the grant when this member's lease ends, which
+		// is a margin before the caller's time is over. A new handle ends its say.
+		var anew *zk.Session
+		if anew, err = c.sessions().attachAnew(context.WithoutCancel(serving), secret); err == nil {
+			s = anew
+		}
+	}
+	if err == nil {
 		// The last heartbeat may be old after a wait, and ttlMs counts from now.
 		err = c.reconfirm(c)
 	}

@@ -134,10 +134,14 @@ var errNoSecret = &zk.Error{
 // attach returns the session that a secret is for. If another member has it, or
 // had it until it stopped, it moves here.
 func (cs callerSessions) attach(ctx context.Context, secret string) (*zk.Session, error) {
-	key := cs.caller.identity() + " " + secret
-	if s, ok := cs.table.lookup(key); ok {
+	if s, ok := cs.table.lookup(cs.caller.identity() + " " + secret); ok {
 		return s, nil
 	}
+	return cs.attachAnew(ctx, secret)
+}
+
+// attachAnew gives the session a new handle, and so ends the one that it has.
+func (cs callerSessions) attachAnew(ctx context.Context, secret string) (*zk.Session, error) {
 	first, second, _ := strings.Cut(secret, "-")
 	id, err := strconv.ParseUint(first, 16, 64)
 	password, no := hex.DecodeString(second)
@@ -149,7 +153,7 @@ func (cs callerSessions) attach(ctx context.Context, secret string) (*zk.Session
 		defer cancel()
 		// Attach never shortens a timeout, so the session keeps its own.
 		s, err := cs.member.Attach(ctx, zk.SessionID(id), password, cs.config(time.Millisecond))
-		return key, s, err
+		return cs.caller.identity() + " " + secret, s, err
 	})
 }
 

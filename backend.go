@@ -589,6 +589,9 @@ func (h *hostedSession) close(ctx context.Context) error {
 	c := ensemble.NewCall(state.AppendRequest(nil, &state.Request{Kind: state.ReqClose, Session: h.id, AttachZxid: h.mark}))
 	known := func(out state.Outcome, err error) {
 		if err == nil {
+			if out.Code == ErrUnavailable { // the close is recorded, and takes effect later
+				out.Code = 0
+			}
 			h.auditClose(out, nil)
 			h.audit.recordEphemerals(h.id, c.Gone, out)
 		}
@@ -596,6 +599,13 @@ func (h *hostedSession) close(ctx context.Context) error {
 	out, err := submit(ctx, h.sm.ensemble, "close session", "", c, known)
 	if known(out, err); err != nil {
 		h.auditClose(out, err)
+	}
+	if out.Code == ErrUnavailable { // the session ends with the lease of the owner that it was taken from
+		select {
+		case <-h.done:
+		case <-ctx.Done():
+		}
+		err = &Error{Op: "close session", Code: ErrUnavailable, MaybeApplied: true, Err: wait.Cause(ctx)}
 	}
 	h.ended.Store(int64(out.Zxid))
 	h.sm.dropHandle(h)

@@ -72,13 +72,20 @@ func (sm *sessionManager) open(ctx context.Context, cfg SessionConfig) (*hostedS
 	password := randomPassword()
 	q := state.Request{
 		Kind: state.ReqOpen, Timeout: cfg.Timeout.Milliseconds(), Password: password, Name: cfg.Name, IDs: ids,
-		Limit: int64(cfg.MaxEphemerals),
+		Limit: int64(cfg.MaxEphemerals), Holder: holderOf(cfg),
 	}
 	out, sent, err := sm.ensemble.Leases.Begin(ctx, "new session", &q)
 	if err != nil {
 		return nil, public(err)
 	}
 	return sm.addSession("new session", out.ID, out.Zxid, cfg, password, ids, sent)
+}
+
+func holderOf(cfg SessionConfig) state.Holder {
+	if cfg.External {
+		return state.HolderClient
+	}
+	return state.HolderMember
 }
 
 // releaseLocked reports the end of a handle, if the ensemble would otherwise wait
@@ -88,6 +95,21 @@ func (h *hostedSession) releaseLocked(st *state.State) {
 	if !h.external && st.AwaitsRelease(h.id, h.mark) {
 		h.sm.ensemble.Leases.Release(h.id, h.mark)
 	}
+}
+
+// withdrawLease ends the lease at once. A listener's client is sent away, because
+// it could still take a lock with what is left of its own lease.
+func (h *hostedSession) withdrawLease() {
+	if h.external && h.scope.Load() == scopeEnsemble {
+		h.detach()
+		return
+	}
+	h.mu.Lock()
+	if now := time.Now(); h.deadline.After(now) && !h.readOnly {
+		h.deadline = now
+	}
+	h.mu.Unlock()
+	h.checkState()
 }
 
 // running returns the error of a call on a member that has stopped.
@@ -361,7 +383,7 @@ func (sm *sessionManager) attach(
 		cfg.Timeout = max(cfg.Timeout, timeout)
 		q := state.Request{
 			Kind: state.ReqAttach, Session: id, Timeout: cfg.Timeout.Milliseconds(),
-			Password: string(password), IDs: ids,
+			Password: string(password), IDs: ids, Holder: holderOf(cfg),
 		}
 		out, sent, err := sm.ensemble.Leases.Begin(ctx, "attach", &q)
 		switch {
@@ -738,6 +760,11 @@ func (hb *heartbeater) run() {
 			}
 			if clockJumped {
 				clear(renewed)
+			}
+		}
+		if hb.ensemble.Leases.Withheld() != nil {
+			for _, h := range sessions {
+				h.withdrawLease()
 			}
 		}
 		nextExpiry := hb.expireLocal(sessions)

@@ -17,7 +17,7 @@
 //	Writer        writes, up to the leader                    writer.go, proposer/
 //	applier       committed entries, down to the Machine      applier.go
 //	ReadIndex     linearizable reads                          readindex.go
-//	Leases        heartbeats and expiry of sessions           leases.go, lease/
+//	Leases        heartbeats and expiry of sessions           leases.go, restore.go, lease/
 //	Snapshotter   compaction                                  snapshotter.go, heldsnapshots.go
 //	DiskSpace     the size limit                              space.go, admission.go
 //	health        health polls                                health.go

@@ -32,7 +32,17 @@ type Leases struct {
 	roles  *RoleTracker
 	reads  *ReadIndex
 	writes *Writer
+	health *health
 	stats  *Counters
+}
+
+// Withheld returns why this member grants and renews no lease, or nil: it has met
+// a larger ensemble, which may grant the same locks (D42).
+func (s *Leases) Withheld() error {
+	if why := s.health.largerRival(); why != "" {
+		return fmt.Errorf("%w: %s", state.ErrClusterMismatch, why)
+	}
+	return nil
 }
 
 // Begin submits a request that opens or attaches a session, and returns when it
@@ -57,12 +67,19 @@ func (s *Leases) Begin(ctx context.Context, op string, q *state.Request) (state.
 	}
 }
 
+// CheckOpen returns why Begin would wait before it opens a session, or nil.
+func (s *Leases) CheckOpen() (why error) {
+	now := s.node.machine.Now()
+	s.node.machine.Read(func(st *state.State) { why = s.obstacle(st, now, true) })
+	return why
+}
+
 // obstacle returns why no lease may begin. A restore holds up only new sessions.
 func (s *Leases) obstacle(st *state.State, now int64, opens bool) error {
 	if opens && (st.Lapsing() > 0 || st.Draining(now) != "") {
 		return errRestoring
 	}
-	return nil
+	return s.Withheld()
 }
 
 // awaitBegin waits until a lease may begin.
@@ -156,6 +173,9 @@ func (s *Leases) Renew(ctx context.Context, id state.SessionID) (time.Time, erro
 }
 
 func (s *Leases) send(ctx context.Context, ids []state.SessionID) (rejected []state.SessionID, err error) {
+	if err := s.Withheld(); err != nil {
+		return nil, err
+	}
 	if l := s.node.leadership.Load(); l != nil {
 		return s.acknowledge(ctx, l, ids)
 	}
@@ -177,6 +197,9 @@ func (s *Leases) handleHeartbeat(ctx context.Context, r *codec.Reader) []byte {
 		return response(state.ErrMarshalling, nil)
 	case l == nil:
 		return response(errNotLeader, nil)
+	}
+	if err := s.Withheld(); err != nil { // the sender may not know yet, or be of an earlier release
+		return response(err, nil)
 	}
 	rejected, err := s.acknowledge(ctx, l, ids)
 	return response(err, appendSessionIDs(nil, rejected))

@@ -17,8 +17,9 @@ import (
 
 // Instances that could not discover each other may have bootstrapped two ensembles,
 // which both grant the same lock. Only an operator knows which data to keep, so
-// both go on. But both log it, and the smaller one is not ready. A stray instance
-// therefore never takes a healthy service out of rotation.
+// both keep theirs, and log it. The smaller one is not ready, and gives no session
+// a lease: see Leases.Withheld. A stray instance therefore never takes a healthy
+// service out of rotation.
 
 // rivalsEvery is how often a leader looks for another ensemble.
 const rivalsEvery = 10 * time.Second
@@ -40,10 +41,19 @@ func (p *pilot) watchRivals(l *leadership) {
 				text = fmt.Sprintf("%s; the other one is at %q", twoEnsembles, members[larger])
 			}
 		}
-		p.health.rival.Store(&text)
+		p.health.setRival(text)
 		if !wait.Sleep(l.ctx, rivalsEvery) {
 			return
 		}
+	}
+}
+
+// setRival notes why this ensemble yields to another, or "" if it does not. A
+// change makes all sessions due, so that their leases end or resume at once.
+func (h *health) setRival(why string) {
+	changed := why != h.largerRival()
+	if h.rival.Store(&why); changed {
+		h.node.cfg.Hooks.Led()
 	}
 }
 

@@ -34,9 +34,16 @@ import (
 // and waits while there is no connection, even with Local. A move ends open Views
 // with ErrViewExpired. A watch that may have missed a change during a move gets
 // an EventOverflow. Session.Member returns nil.
+//
+// A Remote belongs to the ensemble of its first session. It skips and logs an
+// address that leads to another. Only if all addresses do, or most for a minute
+// while the rest are silent, do its sessions end, and new ones open there. A
+// session also ends if its ensemble was put back to a copy that lacks what it
+// has seen. Both errors match ErrSessionExpired and ErrOtherHistory.
 type Remote struct {
 	_       noCopy
 	cfg     RemoteConfig
+	home    remote.Home
 	life    context.Context
 	stop    context.CancelCauseFunc
 	sharing chan struct{}  // capacity 1: held while the shared session is opened
@@ -85,7 +92,7 @@ func OpenRemote(ctx context.Context, cfg RemoteConfig) (*Remote, error) {
 		cfg.Session.Auth[i].Cred = slices.Clone(cfg.Session.Auth[i].Cred)
 	}
 	cfg.Logger = logging.Quiet(cfg.Logger)
-	r := &Remote{cfg: cfg, sharing: make(chan struct{}, 1)}
+	r := &Remote{cfg: cfg, home: remote.Home{Log: cfg.Logger}, sharing: make(chan struct{}, 1)}
 	r.life, r.stop = context.WithCancelCause(context.Background())
 	if _, err := r.Session(ctx); err != nil {
 		r.stop(ErrClosed)
@@ -155,7 +162,7 @@ func (r *Remote) NewSession(ctx context.Context, cfg SessionConfig) (*Session, e
 	defer cancel()
 	defer context.AfterFunc(r.life, cancel)()
 	cfg.Timeout, cfg.Auth = cmp.Or(cfg.Timeout, r.cfg.Session.Timeout), slices.Concat(r.cfg.Session.Auth, cfg.Auth)
-	s, err := openRemoteSession(ctx, remote.Dialer{Servers: r.cfg.Servers, Dial: r.cfg.Dial}, cfg, r.cfg.Logger)
+	s, err := openRemoteSession(ctx, remote.Dialer{Servers: r.cfg.Servers, Dial: r.cfg.Dial}, &r.home, cfg)
 	switch {
 	case err != nil && r.life.Err() != nil:
 		return nil, &Error{Op: "new session", Code: ErrClosed}
@@ -193,7 +200,7 @@ func (r *Remote) Close() error {
 }
 
 func openRemoteSession(
-	ctx context.Context, dialer remote.Dialer, cfg SessionConfig, log *slog.Logger,
+	ctx context.Context, dialer remote.Dialer, home *remote.Home, cfg SessionConfig,
 ) (*Session, error) {
 	const op = "new session"
 	if cfg.External || cfg.Events != nil {
@@ -212,15 +219,15 @@ func openRemoteSession(
 	if err := checkSessionConfig(op, &cfg); err != nil {
 		return nil, err
 	}
-	if size := len(hello.Append(nil)) + 64; size > remote.MaxHello { // with the password of an attach
+	if size := len(hello.Append(nil)) + 128; size > remote.MaxHello { // with what an attach adds
 		return nil, tooLarge(op, "", "credentials of %d bytes, at most %d are allowed", size, remote.MaxHello)
 	}
 	s := &remoteSession{watches: map[*receiver]*remote.Watch{}}
-	s.link = remote.NewLink(dialer, (*linkOwner)(s))
+	s.link = remote.NewLink(dialer, home, (*linkOwner)(s))
 	s.hostClock.Start(time.Now)
 	err := s.link.Open(ctx, hello, func(w *remote.Welcome, lease time.Time) {
 		s.handle = handle{
-			backend: s, clock: &s.hostClock, audit: &auditLog{}, log: log,
+			backend: s, clock: &s.hostClock, audit: &auditLog{}, log: home.Log,
 			id: w.Session, timeout: w.Timeout, margin: w.Margin,
 			limits: limits{w.Ephemerals, w.Watches, w.TxnOps, w.ValueSize, w.WatchBuffer},
 		}
@@ -267,10 +274,12 @@ func (o *linkOwner) Renewed(deadline time.Time) {
 	}
 }
 
-func (o *linkOwner) Ended() {
-	st, err := StateExpired, ErrSessionExpired
+func (o *linkOwner) Ended(cause error) {
+	st, err := StateExpired, error(ErrSessionExpired)
 	if o.closing.Load() {
 		st, err = StateClosed, ErrClosed
+	} else if cause != nil {
+		err = &Error{Op: "attach", Code: ErrSessionExpired, Err: cause}
 	}
 	o.watchMu.Lock()
 	for r := range o.watches {

@@ -136,6 +136,11 @@ const (
 	// the member no longer has all changes after it. Start again with
 	// FeedOptions.Snapshot.
 	ErrCompacted Code = -1014
+	// ErrOtherHistory means that a zxid or a session is from another ensemble,
+	// or from writes that this one lost when it was put back to an older copy.
+	// Discard what you have read. A session's error also matches
+	// ErrSessionExpired, and a feed's ErrCompacted; CodeOf returns those.
+	ErrOtherHistory Code = -1015
 )
 
 // Error is what every method of this package returns. errors.Is finds its Code and its cause.
@@ -227,6 +232,14 @@ func reject(op, path string, code Code, why string) error {
 		e.Err = reason(why)
 	}
 	return e
+}
+
+// causeOf returns the cause in err, or nil.
+func causeOf(err error) error {
+	if e, ok := err.(*Error); ok {
+		return e.Err
+	}
+	return nil
 }
 
 // tooLarge makes an Error from a size and what else the format asks for.

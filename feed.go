@@ -89,7 +89,8 @@ type Feed struct {
 // read it. So is all of /zookeeper. A slow consumer delays no write, but the
 // member keeps only Config.FeedBytes of changes.
 //
-// Errors: ErrCompacted if the cursor is too old or from another ensemble,
+// Errors: ErrCompacted if the cursor is too old. It also matches ErrOtherHistory
+// if the cursor is from another ensemble, or from writes that this one has lost.
 // ErrBadArguments for a path in /zookeeper, ErrNoAuth if the session may not
 // read the root of a snapshot, ErrUnimplemented if the member keeps no feed.
 func (s *Session) Feed(ctx context.Context, path string, opt FeedOptions) (*Feed, error) {
@@ -297,11 +298,14 @@ func (h *hostedSession) changes(ctx context.Context, at target, q feed.Query) (f
 	h.sm.stats.reads.Add(1)
 	for asked, began := q.After, time.Now(); ; {
 		stale := h.sm.ensemble.Roles.SinceLeaderContact() > staleBeats*beat
-		if !stale && h.isForeign(ctx, q.After) {
-			return feed.Page{}, reject(at.op, at.path, ErrCompacted,
-				"the ensemble has not reached zxid "+asked.String())
+		ours, err := h.checkCursor(ctx, at, q.After, stale)
+		if err != nil {
+			return feed.Page{}, err
 		}
-		p, code := ring.Read(at.full, q, h.identities())
+		p, code := feed.Page{Through: q.After}, Code(0)
+		if ours {
+			p, code = ring.Read(at.full, q, h.identities())
+		}
 		if code != 0 {
 			return feed.Page{}, reject(at.op, at.path, code,
 				"the member no longer has all changes after zxid "+asked.String()+" (Config.FeedBytes)")
@@ -311,22 +315,36 @@ func (h *hostedSession) changes(ctx context.Context, at target, q feed.Query) (f
 		if !q.Wait || len(p.Changes) > 0 || stale != q.Stale || moved {
 			return p, nil
 		}
-		q.After = h.awaitChange(ctx, at.full, p.Through)
+		if next := h.awaitChange(ctx, at.full, p.Through); ours {
+			q.After = next
+		}
 		if err := (&Session{handle: &h.handle}).begin(ctx, at.op, at.path); err != nil {
 			return feed.Page{}, err
 		}
 	}
 }
 
-// isForeign reports whether a cursor is ahead of all that the ensemble has
-// committed. A feed that waited for it would skip changes in silence.
-func (h *hostedSession) isForeign(ctx context.Context, cursor Zxid) bool {
-	if cursor <= h.sm.fsm.feed.Head() {
-		return false
+// checkCursor fails for a cursor of another history, after which a feed would
+// skip changes in silence. It reports false if the member cannot tell yet.
+func (h *hostedSession) checkCursor(ctx context.Context, at target, cursor Zxid, stale bool) (ours bool, _ error) {
+	f := h.sm.fsm
+	if cursor > f.applied() {
+		if stale {
+			return false, nil
+		}
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, h.sm.cfg.Heartbeat)
+		defer cancel()
 	}
-	ctx, cancel := context.WithTimeout(ctx, h.sm.cfg.Heartbeat)
-	defer cancel()
-	return h.sm.ensemble.Reads.Barrier(ctx) == nil && cursor > h.lastZxid()
+	err := h.sm.checkZxid(ctx, at.op, cursor)
+	if isCode(err, ErrOtherHistory) {
+		return false, &Error{Op: at.op, Path: at.path, Code: ErrCompacted, Err: state.NotOurs(cursor)}
+	}
+	var forgotten bool
+	if f.reading(func() { forgotten = f.st.Forgotten(cursor) }); forgotten {
+		return false, reject(at.op, at.path, ErrCompacted, "zxid "+cursor.String()+" is too many leaders ago")
+	}
+	return err == nil, nil
 }
 
 // awaitChange waits for a change at or below full, for at most one heartbeat.

@@ -127,10 +127,15 @@ func (m *Member) OfferClientAddr(ctx context.Context, addr string) error {
 
 func hostOf(addr string) string { return addr[:max(strings.LastIndexByte(addr, ':'), 0)] }
 
-// WaitZxid returns once this member has applied everything up to z.
+// WaitZxid returns once this member has applied everything up to z, which may
+// lie in the future. It fails with ErrOtherHistory if the member has already
+// gone past z without using it. For a zxid that a client has seen, use CheckZxid.
 func (m *Member) WaitZxid(ctx context.Context, z Zxid) error {
 	if ctx == nil {
 		return badContext("wait")
+	}
+	if m.fsm.skipped(z) {
+		return &Error{Op: "wait", Code: ErrOtherHistory, Err: state.NotOurs(z)}
 	}
 	reached := func(st *state.State) bool { return st.Zxid >= z }
 	if err := m.fsm.Wait(ctx, m.ensemble.Life.Context().Done(), reached); err != nil {
@@ -483,9 +488,10 @@ type WatchSet struct {
 }
 
 // SetWatches sets watches again after a reconnect. A change since then is
-// reported at once, with zxid -1, and its watch is not set. No permission is
-// needed. If the session may not have so many watches, nothing is reported or
-// set, and the error is ErrThrottled.
+// reported at once, with zxid -1, and its watch is not set. If since is of
+// another history, every znode counts as changed. No permission is needed. If
+// the session may not have so many watches, nothing is reported or set, and the
+// error is ErrThrottled.
 func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 	if err := l.sink("set watches"); err != nil {
 		return err
@@ -513,6 +519,9 @@ func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 	code := lock()
 	if code == 0 && r.session.watching+more > r.session.limits.watches {
 		code = ErrThrottled
+	}
+	if f.st.Skipped(since) {
+		since = -1
 	}
 	passed := 0
 	notify := func(t EventType, path string) { r.sink(Event{Type: t, Path: path, Zxid: -1}) }

@@ -109,9 +109,11 @@ func (c *servedSession) greet(sm *sessionManager, cfg SessionConfig) error {
 	default:
 		c.h, err = c.host(sm, &hello, cfg)
 	}
+	var ours remote.Ensemble
+	sm.fsm.reading(func() { ours = remote.Ensemble{ID: sm.fsm.st.Cluster, Format: sm.fsm.st.Feature} })
 	if err != nil {
 		if code := CodeOf(err); code == ErrSessionExpired || !movesClient(code) && code != ErrThrottled {
-			c.conn.Reply(&remote.Welcome{Code: code, Reason: reasonOf(err)})
+			c.conn.Reply(&remote.Welcome{Old: hello.Old, Ensemble: ours, Code: code, Reason: reasonOf(err)})
 		}
 		return err
 	}
@@ -129,6 +131,7 @@ func (c *servedSession) greet(sm *sessionManager, cfg SessionConfig) error {
 	}
 	c.conn.SetTimeout(h.timeout)
 	c.conn.Reply(&remote.Welcome{
+		Old: hello.Old, Ensemble: ours,
 		Session: h.id, Password: h.password, Timeout: h.timeout, Margin: h.margin, Lease: c.lease(),
 		Identities: h.identities(), Ephemerals: h.limits.ephemerals, Watches: h.limits.watches,
 		TxnOps: h.limits.txnOps, ValueSize: h.limits.valueSize, WatchBuffer: h.limits.watchBuffer,
@@ -140,6 +143,9 @@ func (c *servedSession) greet(sm *sessionManager, cfg SessionConfig) error {
 func (c *servedSession) host(sm *sessionManager, hello *remote.Hello, known SessionConfig) (*hostedSession, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, helloTimeout)
 	defer cancel()
+	if err := checkHistory(ctx, sm, hello); err != nil {
+		return nil, err
+	}
 	hasFormat := func() (ok bool) {
 		sm.fsm.reading(func() { ok = sm.fsm.st.Feature >= state.FormatClients })
 		return ok
@@ -187,6 +193,20 @@ func (c *servedSession) host(sm *sessionManager, hello *remote.Hello, known Sess
 	return h, err
 }
 
+// checkHistory refuses a client of another ensemble, or one that has seen what
+// this ensemble has lost (RS-12, RS-13).
+func checkHistory(ctx context.Context, sm *sessionManager, hello *remote.Hello) error {
+	if hello.Ensemble != "" && sm.fsm.cluster() == "" { // the member has applied nothing yet
+		if err := awaitCommitted(ctx, sm.ensemble, "attach", ""); err != nil {
+			return err
+		}
+	}
+	if hello.Ensemble != "" && hello.Ensemble != sm.fsm.cluster() {
+		return reject("attach", "", ErrClusterMismatch, "the client belongs to another ensemble")
+	}
+	return sm.checkZxid(ctx, "attach", hello.Seen)
+}
+
 // sessionEnded runs under the member's locks.
 func (c *servedSession) sessionEnded(ev Event) {
 	c.expired.Store(ev.State == StateExpired)
@@ -204,8 +224,8 @@ func movesClient(code Code) bool {
 }
 
 func reasonOf(err error) string {
-	if e, ok := err.(*Error); ok && e.Err != nil {
-		return e.Err.Error()
+	if cause := causeOf(err); cause != nil {
+		return cause.Error()
 	}
 	return ""
 }
@@ -316,6 +336,9 @@ func (c *servedSession) complete(p *remote.Reply, err error) bool {
 		return false
 	case code != 0:
 		*p = remote.Reply{ID: p.ID, Code: code, Reason: reasonOf(err)}
+		if errors.Is(err, ErrOtherHistory) {
+			p.N = int64(ErrOtherHistory)
+		}
 	}
 	p.Zxid, p.Now = c.h.lastZxid(), c.h.now().UnixMilli()
 	return true

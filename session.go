@@ -411,7 +411,8 @@ func (c *whileContext) Value(key any) any {
 func (s *Session) Done() <-chan struct{} { return s.done }
 
 // Err returns nil while the session may be alive, then ErrSessionExpired,
-// ErrSessionMoved or ErrClosed.
+// ErrSessionMoved or ErrClosed. On a Remote, an expiry may also match
+// ErrOtherHistory.
 func (s *Session) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

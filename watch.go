@@ -735,7 +735,7 @@ func (w *Watch) Err() error {
 		return nil
 	case lost:
 		<-w.s.done // the handle ends a moment after its watches
-		return &Error{Op: "watch", Code: CodeOf(w.s.Err())}
+		return &Error{Op: "watch", Code: CodeOf(w.s.Err()), Err: causeOf(w.s.Err())}
 	case w.ctx.Err() != nil:
 		return ctxError("watch", "", w.ctx)
 	}

@@ -70,7 +70,7 @@ func (s *Session) begin(ctx context.Context, op, path string) error {
 		return ctxError(op, path, ctx)
 	}
 	if err := s.Err(); err != nil {
-		e := &Error{Op: op, Path: path, Code: CodeOf(err)}
+		e := &Error{Op: op, Path: path, Code: CodeOf(err), Err: causeOf(err)}
 		if e.Code == ErrClosed {
 			e.Err = s.backend.failure()
 		}
@@ -327,7 +327,8 @@ func (s *Session) results(op string, ops []Op, out state.Outcome, why bool) ([]R
 // Zxid is an int64 that orders every write of the ensemble. It is the
 // replicated state's own counter, and every write request takes one, even if it
 // fails. It never repeats and never goes back, not even when a backup is
-// restored.
+// restored. It jumps ahead with each new leader, so that an ensemble which is
+// put back to an older copy does not use the lost ones again.
 //
 // Its method is:
 //

@@ -53,7 +53,7 @@ type door struct {
 // What lets in without asking, and what holds nothing that a list could keep from anybody.
 const (
 	// The program that has a Member is trusted: it names identities that nobody checks (SECURITY.md).
-	trusted = `Member.AddMember Member.Addr Member.Applied Member.Backup Member.Close Member.ClusterID Member.Compact Member.Digest
+	trusted = `Member.AddMember Member.Addr Member.Applied Member.Backup Member.CheckZxid Member.Close Member.ClusterID Member.Compact Member.Digest
 		Member.Digests Member.Done Member.Ephemerals Member.Err Member.ExpectMember Member.Health Member.ID Member.KillSession Member.Leader Member.Leave Member.Listed Member.Members Member.OfferClientAddr
 		Member.Ready Member.RemoveMember Member.Restore Member.Role Member.RoleInfo Member.Roles Member.SessionTimeouts Member.Sessions
 		Member.SetClientAddr Member.Shutdown Member.Stats Member.TransferLeadership Member.View Member.WaitZxid Member.Watches

@@ -78,7 +78,11 @@ func (l *Link) sendLocked(c *call) {
 }
 
 func (l *Link) completeLocked(c *call, p *Reply, err error) {
-	if err == nil && p.Code != 0 {
+	switch {
+	case err != nil || p.Code == 0:
+	case p.N == int64(state.ErrOtherHistory):
+		err = &Error{Code: p.Code, Err: state.OtherHistory(p.Reason)}
+	default:
 		err = &Error{Code: p.Code, Err: reasonOf(p.Reason)}
 	}
 	c.reply, c.err = p, err

@@ -10,5 +10,6 @@
 // the client sees ZooKeeper's order.
 //
 // A Link is the client's end. It outlives connections: it attaches the session
-// to another member, sets the watches again, and resends what has no reply.
+// to another member, sets the watches again, and resends what has no reply. It
+// stays with its Home, and ends the session if that has lost what it has seen.
 package remote

@@ -26,8 +26,9 @@ type Owner interface {
 	// Renewed reports that the session cannot expire before deadline.
 	Renewed(deadline time.Time)
 
-	// Ended reports that the session is over. Calls fail only after that.
-	Ended()
+	// Ended reports that the session is over. Calls fail only after that. cause
+	// is an ErrOtherHistory, or nil for any other end.
+	Ended(cause error)
 }
 
 // Link connects one session to the ensemble, through one member at a time. Its
@@ -39,6 +40,7 @@ type Owner interface {
 // outcome of every earlier copy of a write.
 type Link struct {
 	owner   Owner
+	home    *Home
 	life    context.Context
 	stop    context.CancelFunc
 	stopped chan struct{}
@@ -46,7 +48,8 @@ type Link struct {
 	// These belong to the goroutine that connects.
 	members  rotation
 	hello    Hello
-	failures int // attempts since a member last renewed the lease
+	ensemble Ensemble // of the session
+	failures int      // attempts since a member last renewed the lease
 
 	mu      sync.Mutex  // guards the fields below
 	conn    *connection // nil while there is none
@@ -55,10 +58,12 @@ type Link struct {
 	calls   map[uint64]*call
 	watches map[uint64]*Watch
 	window  window
-	zxid    state.Zxid
-	now     int64     // the ensemble's time in the last reply
-	heard   time.Time // when that arrived
-	shown   int64     // the newest time that Now has returned
+	zxid    state.Zxid // of the last reply
+	now     int64      // the ensemble's time in the last reply
+	heard   time.Time  // when that arrived
+	shown   int64      // the newest time that Now has returned
+
+	newestEvent state.Zxid
 }
 
 // connection is the Link's state on one Conn.
@@ -74,9 +79,9 @@ type connection struct {
 }
 
 // NewLink returns a Link that has no session yet.
-func NewLink(d Dialer, owner Owner) *Link {
+func NewLink(d Dialer, home *Home, owner Owner) *Link {
 	l := &Link{
-		members: rotation{Dialer: d}, owner: owner, stopped: make(chan struct{}),
+		members: rotation{Dialer: d}, home: home, owner: owner, stopped: make(chan struct{}),
 		calls: map[uint64]*call{}, watches: map[uint64]*Watch{},
 	}
 	l.life, l.stop = context.WithCancel(context.Background())
@@ -86,7 +91,7 @@ func NewLink(d Dialer, owner Owner) *Link {
 // Open opens a session, and calls opened with the end of its first lease before
 // it calls the Owner again. It tries until ctx is canceled or a member refuses.
 func (l *Link) Open(ctx context.Context, hello Hello, opened func(w *Welcome, lease time.Time)) error {
-	l.hello = hello
+	l.hello, l.ensemble = hello, l.home.get()
 	c, w, sent, err := l.connect(ctx)
 	if err != nil {
 		l.stop()
@@ -104,20 +109,24 @@ func (l *Link) run(cn *connection) {
 	for {
 		ended := l.read(cn)
 		if ended {
-			l.owner.Ended()
+			l.owner.Ended(nil)
 			cn.Send(&Request{Kind: KindClose}) // a restore need not wait for this lease
 			cn.Flush()
 		}
 		l.drop(cn)
 		if ended {
-			l.end(func(c *call) bool { return c.ID <= cn.lastWrite })
+			l.end(nil, func(c *call) bool { return c.ID <= cn.lastWrite })
 			return
 		}
 		l.failures++
 		c, w, sent, err := l.connect(l.life)
 		if err != nil {
-			l.owner.Ended()
-			l.end(func(c *call) bool { return c.sent })
+			var cause error
+			if e := err.(*Error); errors.Is(e.Err, state.ErrOtherHistory) {
+				cause = e.Err
+			}
+			l.owner.Ended(cause)
+			l.end(cause, func(c *call) bool { return c.sent })
 			return
 		}
 		cn = l.adopt(c, &w)
@@ -128,17 +137,39 @@ func (l *Link) run(cn *connection) {
 // connect tries until a member sends a Welcome. It returns when it sent the Hello.
 func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time, err error) {
 	var last error
-	for ; wait.Sleep(ctx, l.pause()); l.failures++ {
+	strays, opening := &l.members.strays, l.hello.Session == 0
+	for refusals := 0; wait.Sleep(ctx, l.pause()); l.failures++ {
 		c, w, sent, err = l.greet(ctx)
+		if err == nil && l.ensemble.disowns(&w) {
+			c.Close()
+			last = fmt.Errorf("%s: %w", l.members.last, errStray)
+			if l.skipStray(w.Ensemble) && !opening {
+				return nil, w, sent, &Error{Code: state.ErrSessionExpired, Err: errReplaced}
+			}
+			continue
+		}
+		strays.remove(l.members.last)
 		switch code, refused := errors.AsType[state.Code](err); {
-		case refused && l.hello.Session == 0:
-			return nil, w, sent, &Error{Code: code, Err: err}
+		case refused && opening:
+			// Dial names no ensemble, so the refusal may be a stray address's.
+			if refusals++; l.ensemble.ID == "" || refusals >= len(l.members.servers) {
+				return nil, w, sent, &Error{Code: code, Err: err}
+			}
 		case err != nil && (ctx.Err() == nil || last == nil):
 			last = err
 		case err != nil:
 		case w.Code == 0:
+			if clear(strays.byAddr); opening || !w.Old {
+				l.ensemble = w.Ensemble
+				l.home.learn(w.Ensemble)
+			}
 			return c, w, sent, nil
-		case l.hello.Session == 0, w.Code == state.ErrSessionExpired:
+		case w.Code == state.ErrOtherHistory:
+			c.Close()
+			l.home.Log.Warn("the ensemble was put back to an older copy, so the session ends",
+				"session", l.hello.Session, "seen", l.hello.Seen)
+			return nil, w, sent, &Error{Code: state.ErrSessionExpired, Err: state.NotOurs(l.hello.Seen)}
+		case opening, w.Code == state.ErrSessionExpired:
 			c.Close()
 			return nil, w, sent, &Error{Code: w.Code, Err: reasonOf(w.Reason)}
 		default: // the session may live on, and another member may take it
@@ -152,6 +183,24 @@ func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time,
 	return nil, w, sent, &Error{Code: state.ErrUnavailable, Err: why}
 }
 
+var errStray = errors.New("the address leads to another ensemble")
+
+const errReplaced = state.OtherHistory("the addresses lead to another ensemble now")
+
+// skipStray notes that the last address leads to theirs. It reports whether the
+// Link's own ensemble is gone. It then belongs to the successor.
+func (l *Link) skipStray(theirs Ensemble) (replaced bool) {
+	m := &l.members
+	l.home.warnStray(m.last, l.ensemble, theirs)
+	m.strays.add(m.last, theirs)
+	next, replaced := m.strays.successor(m.servers)
+	if replaced {
+		l.home.move(l.ensemble, next)
+		l.ensemble, m.strays = next, strays{}
+	}
+	return replaced
+}
+
 // eagerAttempts is how often the Link dials without a pause, because most
 // ensembles have another member that answers at once.
 const eagerAttempts = 3
@@ -163,6 +212,9 @@ func (l *Link) pause() time.Duration {
 		return 0
 	}
 	d := min(10*time.Millisecond<<min(l.failures-eagerAttempts, 7), time.Second, l.interval())
+	if l.members.strays.all(l.members.servers) { // the few answers that decide it need not take long
+		d = min(d, 50*time.Millisecond)
+	}
 	return d/2 + rand.N(d/2+1)
 }
 
@@ -181,13 +233,33 @@ func (l *Link) patience() time.Duration {
 	return max(l.interval(), 100*time.Millisecond) << min(l.failures/eagerAttempts, 2)
 }
 
-// greet makes one attempt to reach a member.
+// greet makes one attempt to reach the next member. It asks a member of an
+// earlier release again in the old version, if the ensemble can have one.
 func (l *Link) greet(ctx context.Context) (c *Conn, w Welcome, sent time.Time, err error) {
+	discover, cancel := context.WithTimeoutCause(ctx, l.patience(), errSilent)
+	defer cancel()
+	if err := l.members.advance(discover); err != nil {
+		return nil, w, sent, err
+	}
+	l.mu.Lock()
+	l.hello.Ensemble, l.hello.Seen = l.ensemble.ID, max(l.zxid, l.newestEvent)
+	l.mu.Unlock()
+	hello := l.hello
+	c, w, sent, err = l.sendHello(ctx, hello)
+	if err != nil || !w.Old || l.ensemble.upgraded() {
+		return c, w, sent, err
+	}
+	c.Close()
+	hello.Old = true
+	return l.sendHello(ctx, hello)
+}
+
+func (l *Link) sendHello(ctx context.Context, hello Hello) (c *Conn, w Welcome, sent time.Time, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, l.patience(), errSilent)
 	defer cancel()
-	nc, err := l.members.dial(ctx)
+	nc, err := l.members.Dial(ctx, l.members.last)
 	if err != nil {
-		return nil, w, sent, err
+		return nil, w, sent, fmt.Errorf("%s: %w", l.members.last, err)
 	}
 	c = NewConn(nc)
 	keep := context.AfterFunc(ctx, c.Abort)
@@ -195,7 +267,7 @@ func (l *Link) greet(ctx context.Context) (c *Conn, w Welcome, sent time.Time, e
 		l.owner.Renewing()
 	}
 	sent = time.Now()
-	c.Send(&l.hello)
+	c.Send(&hello)
 	b, err := c.Read(MaxHello)
 	if err == nil {
 		w, err = ReadWelcome(b)
@@ -355,7 +427,7 @@ func (l *Link) noteLocked(zxid state.Zxid, now int64) {
 }
 
 // end fails all calls. unknown says which writes may have been applied.
-func (l *Link) end(unknown func(*call) bool) {
+func (l *Link) end(cause error, unknown func(*call) bool) {
 	code := state.ErrSessionExpired
 	if l.life.Err() != nil {
 		code = state.ErrClosed
@@ -363,9 +435,9 @@ func (l *Link) end(unknown func(*call) bool) {
 	l.stop()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.err, l.watches = &Error{Code: code}, nil
+	l.err, l.watches = &Error{Code: code, Err: cause}, nil
 	for _, c := range l.calls {
-		l.completeLocked(c, nil, &Error{Code: code, MaybeApplied: c.Kind == KindWrite && unknown(c)})
+		l.completeLocked(c, nil, &Error{Code: code, MaybeApplied: c.Kind == KindWrite && unknown(c), Err: cause})
 	}
 }
 

@@ -12,8 +12,13 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Version is the version of this protocol. It is the first byte of a Hello.
-const Version = 1
+// Version is the version of this protocol. It is the first byte of a Hello, and
+// of a Welcome. Both ends also speak oldVersion, which names no ensemble, and
+// whose Welcome begins with its code.
+const (
+	Version    = 2
+	oldVersion = 1
+)
 
 // Limits on the length of a message, in bytes.
 const (
@@ -33,6 +38,10 @@ var ErrMalformed = errors.New("malformed message")
 
 // Hello opens a session, or attaches one if Session is not 0.
 type Hello struct {
+	Old      bool       // it is in oldVersion, without the next two fields
+	Ensemble string     // the id of the client's; "" if it knows none
+	Seen     state.Zxid // the newest that the session has seen
+
 	Session  state.SessionID
 	Password string
 
@@ -45,28 +54,46 @@ type Hello struct {
 
 // Append implements Message.
 func (h *Hello) Append(b []byte) []byte {
-	b = appendInts(append(b, Version), int64(h.Session), int64(h.Timeout), int64(h.MaxEphemerals), int64(h.MaxWatches))
+	if h.Old {
+		b = append(b, oldVersion)
+	} else {
+		b = appendInts(codec.AppendString(append(b, Version), h.Ensemble), int64(h.Seen))
+	}
+	b = appendInts(b, int64(h.Session), int64(h.Timeout), int64(h.MaxEphemerals), int64(h.MaxWatches))
 	return appendStrings(codec.AppendString(codec.AppendString(b, h.Password), h.Name), h.Digests)
 }
 
 // ReadHello decodes a Hello.
 func ReadHello(b []byte) (Hello, error) {
 	r := codec.NewReader(b)
-	if v := r.Byte(); r.Err() == nil && v != Version {
-		return Hello{}, ErrVersion
+	var h Hello
+	switch v := r.Byte(); {
+	case v == Version:
+		h.Ensemble, h.Seen = r.String(), state.Zxid(r.Varint())
+	case v == oldVersion:
+		h.Old = true
+	case r.Err() == nil:
+		return h, ErrVersion
 	}
-	h := Hello{
-		Session: state.SessionID(r.Varint()), Timeout: time.Duration(r.Varint()),
-		MaxEphemerals: int(r.Int32()), MaxWatches: int(r.Int32()),
-		Password: r.String(), Name: r.String(), Digests: readStrings(&r),
-	}
+	h.Session, h.Timeout = state.SessionID(r.Varint()), time.Duration(r.Varint())
+	h.MaxEphemerals, h.MaxWatches = int(r.Int32()), int(r.Int32())
+	h.Password, h.Name, h.Digests = r.String(), r.String(), readStrings(&r)
 	return h, done(&r)
 }
 
-// Welcome answers a Hello. If Code is not 0, only Reason has a meaning.
+// Ensemble is what a member says of its ensemble.
+type Ensemble struct {
+	ID     string
+	Format uint64 // of its state
+}
+
+// Welcome answers a Hello. If Code is not 0, only the first four fields have a
+// meaning.
 type Welcome struct {
-	Code   state.Code
-	Reason string
+	Old      bool // it is in oldVersion, without Ensemble
+	Ensemble Ensemble
+	Code     state.Code
+	Reason   string
 
 	Session         state.SessionID
 	Password        string
@@ -87,6 +114,9 @@ type Welcome struct {
 
 // Append implements Message.
 func (w *Welcome) Append(b []byte) []byte {
+	if !w.Old {
+		b = codec.AppendUvarint(codec.AppendString(append(b, Version), w.Ensemble.ID), w.Ensemble.Format)
+	}
 	b = codec.AppendString(appendInts(b, int64(w.Code)), w.Reason)
 	b = appendInts(b, int64(w.Session), int64(w.Timeout), int64(w.Margin), int64(w.Lease),
 		int64(w.Ephemerals), int64(w.Watches), int64(w.TxnOps), int64(w.ValueSize), int64(w.WatchBuffer),
@@ -100,14 +130,20 @@ const maxWatchBuffer = 1 << 20
 // ReadWelcome decodes a Welcome.
 func ReadWelcome(b []byte) (Welcome, error) {
 	r := codec.NewReader(b)
+	var e Ensemble
+	old := len(b) == 0 || b[0] != Version // that would be the code 1, and no code is positive
+	if !old {
+		r.Byte()
+		e = Ensemble{r.String(), r.Uvarint()}
+	}
 	w := Welcome{
-		Code: state.Code(r.Int32()), Reason: r.String(), Session: state.SessionID(r.Varint()),
+		Old: old, Ensemble: e, Code: state.Code(r.Int32()), Reason: r.String(), Session: state.SessionID(r.Varint()),
 		Timeout: time.Duration(r.Varint()), Margin: time.Duration(r.Varint()), Lease: time.Duration(r.Varint()),
 		Ephemerals: readLimit(&r), Watches: readLimit(&r), TxnOps: readLimit(&r), ValueSize: readLimit(&r),
 		WatchBuffer: min(readLimit(&r), maxWatchBuffer), LastWrite: uint64(r.Varint()),
 		Zxid: state.Zxid(r.Varint()), Now: r.Varint(), Password: r.String(), Identities: state.ReadIdentities(&r),
 	}
-	if r.Err() == nil && w.Code == 0 && (w.Session == 0 || w.Timeout < time.Millisecond) {
+	if r.Err() == nil && (w.Code > 0 || w.Code == 0 && (w.Session == 0 || w.Timeout < time.Millisecond)) {
 		return w, ErrMalformed
 	}
 	return w, done(&r)
@@ -224,7 +260,8 @@ type Node struct {
 	Stat       state.Stat
 }
 
-// Reply answers a Request. If Code is not 0, the request has changed nothing.
+// Reply answers a Request. If Code is not 0, the request has changed nothing. N
+// is then ErrOtherHistory if that is the cause, and else 0.
 type Reply struct {
 	ID     uint64
 	Zxid   state.Zxid // the member has sent all events up to here

@@ -32,6 +32,9 @@ func Missed(t *state.State, q *Request, reader []state.Identity) uint8 {
 			return EventDeleted
 		}
 	}
+	if t.Skipped(q.Since) { // a client of an earlier release can attach after a rollback
+		return EventOverflow
+	}
 	if n == nil {
 		return missedWhileAbsent(t, q)
 	}

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -24,17 +25,19 @@ type rotation struct {
 	servers []string // as discovered last
 	next    int
 	last    string
+	strays  strays
 }
 
-// dial discovers the servers again after each round, and shuffles them so that
-// clients spread over the members.
-func (r *rotation) dial(ctx context.Context) (net.Conn, error) {
+// advance moves last on to the next server. It discovers them again after each
+// round, and shuffles them so that clients spread over the members.
+func (r *rotation) advance(ctx context.Context) error {
 	if r.next == len(r.servers) {
 		found, err := r.Servers(ctx)
 		if err == nil && len(found) > 0 {
 			r.servers = slices.Clone(found)
+			maps.DeleteFunc(r.strays.byAddr, func(addr string, _ stray) bool { return !slices.Contains(found, addr) })
 		} else if len(r.servers) == 0 { // else the old list is better than none
-			return nil, fmt.Errorf("discover: %w", cmp.Or(err, errors.New("no servers")))
+			return fmt.Errorf("discover: %w", cmp.Or(err, errors.New("no servers")))
 		}
 		list := r.servers
 		rand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
@@ -45,9 +48,5 @@ func (r *rotation) dial(ctx context.Context) (net.Conn, error) {
 	}
 	r.last = r.servers[r.next]
 	r.next++
-	nc, err := r.Dial(ctx, r.last)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", r.last, err)
-	}
-	return nc, nil
+	return nil
 }

@@ -58,6 +58,7 @@ func (w *Watch) establish(p *Reply) (early []*Event) {
 // the read would be repeated, and the event would be older than its result.
 func (l *Link) handleEvent(ev *Event) {
 	l.mu.Lock()
+	l.newestEvent = max(l.newestEvent, ev.Zxid)
 	w := l.watches[ev.Watch]
 	switch {
 	case w == nil:

@@ -131,16 +131,19 @@ type Client struct {
 	id       zk.SessionID
 	password []byte
 	timeout  time.Duration
-	seen     zk.Zxid
-	failure  error // of the connection tried last
-	fault    error // the last failure that was one, since there was a connection
-	wasRW    bool  // the session is known to the ensemble, not to one read-only server alone
+	seen     zk.Zxid // in a reply
+	notified zk.Zxid // in an event
+	failure  error   // of the connection tried last
+	fault    error   // the last failure that was one, since there was a connection
+	wasRW    bool    // the session is known to the ensemble, not to one read-only server alone
 	xid      int32
 	auth     []zk.Auth
 	window   clientWindow
 	watches  clientWatches
 
-	warned time.Duration // the timeout that was warned of last; belongs to run
+	// These belong to run.
+	warned time.Duration   // the timeout that was warned of last
+	strays map[string]bool // the servers of another history, since there was a connection
 }
 
 const (
@@ -223,7 +226,7 @@ func newClient(cfg ClientConfig) (*Client, error) {
 		cfg: cfg, chroot: cfg.Chroot, log: cfg.Logger,
 		over: make(chan struct{}), stopped: make(chan struct{}), changed: make(chan struct{}),
 		state: zk.StateSuspended, id: cfg.Session, password: bytes.Clone(cfg.Password), seen: cfg.LastZxid,
-		timeout: cfg.Timeout, wasRW: cfg.Session != 0,
+		timeout: cfg.Timeout, wasRW: cfg.Session != 0, strays: map[string]bool{},
 		window: clientWindow{calls: cfg.MaxOutstanding, bytes: cfg.MaxOutstandingBytes},
 	}
 	if c.log == nil {
@@ -329,7 +332,9 @@ func (c *Client) States(ctx context.Context) iter.Seq2[zk.State, error] {
 func (c *Client) Done() <-chan struct{} { return c.over }
 
 // Err returns nil while the session may be alive, then ErrSessionExpired,
-// ErrAuthFailed or ErrClosed.
+// ErrAuthFailed or ErrClosed. ErrSessionExpired also matches ErrOtherHistory if
+// most servers have said that the session is from another ensemble, or has seen
+// writes that were lost. They say so after its timeout.
 func (c *Client) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

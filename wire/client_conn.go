@@ -148,8 +148,10 @@ func (c *Client) lastFailure() error {
 func (c *Client) connect(server string) (*clientConn, error) {
 	c.mu.Lock()
 	patience := max(c.timeout/time.Duration(len(c.cfg.Servers)), time.Second)
-	q := connectRequest{lastZxid: int64(c.seen), timeout: int32(min(max(c.cfg.Timeout.Milliseconds(), 1), 1<<31-1)),
-		password: make([]byte, passwordSize), readOnly: c.cfg.ReadOnly, hasRO: true}
+	q := connectRequest{
+		lastZxid: int64(max(c.seen, c.notified)), timeout: int32(min(max(c.cfg.Timeout.Milliseconds(), 1), 1<<31-1)),
+		password: make([]byte, passwordSize), readOnly: c.cfg.ReadOnly, hasRO: true,
+	}
 	if c.wasRW {
 		q.session, q.password = int64(c.id), c.password
 	}
@@ -170,10 +172,14 @@ func (c *Client) connect(server string) (*clientConn, error) {
 		if q.session == 0 {
 			return nil, errNoSession
 		}
+		if string(r.password) == otherHistoryPassword {
+			return nil, c.disowned(server)
+		}
 		c.finish(zk.StateExpired, zk.ErrSessionExpired,
 			fmt.Errorf("%s knows no session %v with this password", server, zk.SessionID(q.session)))
 		return nil, zk.ErrSessionExpired
 	}
+	clear(c.strays)
 	cn := &clientConn{
 		nc: nc, server: server, readOnly: r.readOnly, timeout: time.Duration(r.timeout) * time.Millisecond,
 		wake: make(chan struct{}, 1),
@@ -384,6 +390,7 @@ func (c *Client) handle(cn *clientConn, frame []byte) error {
 		}
 		if ev, ok := e.event(h.zxid); ok {
 			c.mu.Lock()
+			c.notified = max(c.notified, ev.Zxid)
 			c.watches.deliver(c, ev)
 			c.mu.Unlock()
 		}

@@ -57,11 +57,6 @@ func (c *conn) open() bool {
 	return c.connect(&q)
 }
 
-// catchUp is how long a client is kept waiting that has seen more than this
-// member has applied, or whose member has no leader; then it is sent away
-// (SS-17, WP-16).
-const catchUp = 200 * time.Millisecond
-
 // connect opens a session, or attaches one (WP-13, WP-14).
 func (c *conn) connect(q *connectRequest) bool {
 	s, m := c.srv, c.srv.Member
@@ -78,21 +73,15 @@ func (c *conn) connect(q *connectRequest) bool {
 		ctx, led = s.state.withLeader(ctx)
 		defer led()
 	}
-	if q.lastZxid > int64(m.Applied()) {
-		short, cancel := context.WithTimeout(ctx, catchUp)
-		defer cancel()
-		if m.WaitZxid(short, zk.Zxid(q.lastZxid)) != nil {
-			return false
-		}
-	}
 	cfg := zk.SessionConfig{
 		Timeout: max(time.Duration(q.timeout)*time.Millisecond, time.Millisecond), // WP-12
 		Name:    "zookeeper " + c.addr.String(), Auth: c.identities(), External: true, Events: c.receiveEvent,
 		MaxWatches: s.limits.Watches,
 	}
 	var session *zk.Session
-	var err error
+	err := c.checkHistory(ctx, q)
 	switch {
+	case err != nil:
 	case now == servingReadOnly && q.session == 0:
 		session, err = m.ReadOnlySession(cfg)
 	case now == servingReadOnly:
@@ -118,7 +107,9 @@ func (c *conn) connect(q *connectRequest) bool {
 		if late || !s.state.still(now) { // the server began to drain, or lost its leader, during the handshake
 			c.end(errNoLeader)
 		}
-	} else if code := zk.CodeOf(err); code != zk.ErrSessionExpired && code != zk.ErrAuthFailed {
+	} else if code := zk.CodeOf(err); code == zk.ErrOtherHistory {
+		res.password = []byte(otherHistoryPassword)
+	} else if code != zk.ErrSessionExpired && code != zk.ErrAuthFailed {
 		return false
 	}
 	c.usage.connected(m.Applied())

@@ -20,7 +20,8 @@ import (
 // cfg needs Servers or Discover. Open also honours Timeout, Chroot, TLS, Dial,
 // Logger and Auth, and refuses the other fields. A Timeout of 0 means the
 // member's default. An identity in Auth has the scheme digest or sasl, and
-// "user:password".
+// "user:password". The client stays with the ensemble that answers first: see
+// zk.Remote.
 //
 // Errors: ErrUnimplemented from Apache ZooKeeper, and from an ensemble with a
 // member of an earlier release; Dial works with both. ErrUnavailable if ctx is

@@ -100,6 +100,7 @@ type Server struct {
 	state      serving
 	stats      counters
 	clientLog  throttledLog
+	strangers  strangers
 	handshakes atomic.Int64 // TLS handshakes under way
 	traceMask  atomic.Int64 // of the words gtmk and stmk; it means nothing here
 

@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package wire
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/zk/zk"
+)
+
+// ZooKeeper's handshake names no ensemble. If a client has seen a zxid that this
+// ensemble has not used, a server cannot tell whether the client has only dialed
+// a stray address, or whether its history is gone. So the server hangs up, as
+// ZooKeeper does. A client that keeps coming back has nowhere else to go, and is
+// told that its session has expired (SS-17).
+
+// otherHistoryPassword stands in that answer where others have zeros. Only our
+// Client reads it.
+const otherHistoryPassword = "zk other history"
+
+const (
+	// catchUp is how long a client is kept waiting that has seen more than this
+	// member has applied, or whose member has no leader; then it is sent away
+	// (SS-17, WP-16).
+	catchUp = 200 * time.Millisecond
+
+	// strangerVisits is how often a stranger must come, over its session timeout
+	// or more. An idle client may pass by twice with the same zxid.
+	strangerVisits = 3
+
+	// maxStrangers bounds the strangers that a server remembers.
+	maxStrangers = 1 << 16
+)
+
+// checkHistory returns nil if a client may go on. ErrOtherHistory ends its
+// session. After any other error it is sent away without an answer.
+func (c *conn) checkHistory(ctx context.Context, q *connectRequest) error {
+	ctx, cancel := context.WithTimeout(ctx, catchUp)
+	defer cancel()
+	s, seen := c.srv, zk.Zxid(q.lastZxid)
+	err := s.Member.CheckZxid(ctx, seen)
+	if zk.CodeOf(err) != zk.ErrOtherHistory {
+		return err
+	}
+	if q.session == 0 && seen <= s.Member.Applied() { // it starts afresh, and its zxid goes on growing
+		return nil
+	}
+	s.clientLog.warn("client refused: it has seen zxid "+seen.String()+
+		", which is from another ensemble or was lost in a rollback", c.addr)
+	if q.session == 0 || !s.strangers.stranded(q) {
+		return zk.ErrUnavailable
+	}
+	return err
+}
+
+// strangers are the clients from another history that a server has sent away.
+type strangers struct {
+	mu     sync.Mutex // guards visits
+	visits map[stranger]visits
+}
+
+// stranger includes the zxid, which moves on if the client finds its ensemble.
+type stranger struct{ session, zxid int64 }
+
+type visits struct {
+	first time.Time
+	count int
+}
+
+// stranded counts a visit, and reports whether the client has found no other
+// server for its whole session timeout.
+func (s *strangers) stranded(q *connectRequest) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.visits == nil {
+		s.visits = map[stranger]visits{}
+	}
+	who := stranger{q.session, q.lastZxid}
+	v, known := s.visits[who]
+	if !known {
+		v.first = time.Now()
+		for other := range s.visits { // in random order
+			if len(s.visits) < maxStrangers {
+				break
+			}
+			delete(s.visits, other)
+		}
+	}
+	v.count++
+	s.visits[who] = v
+	return v.count >= strangerVisits && time.Since(v.first) >= time.Duration(q.timeout)*time.Millisecond
+}
+
+// disowned notes that a server has called the session one of another history. It
+// ends the session only once most servers have, so one stray address cannot.
+func (c *Client) disowned(server string) error {
+	why := &zk.Error{Op: "attach", Code: zk.ErrOtherHistory}
+	if c.strays[server] {
+		return why
+	}
+	c.strays[server] = true
+	c.log.Warn("the server belongs to another ensemble, or was put back to an older copy", "server", server)
+	strays := 0
+	for _, s := range c.cfg.Servers { // only this goroutine changes the list
+		if c.strays[s] {
+			strays++
+		}
+	}
+	if strays > len(c.cfg.Servers)/2 {
+		c.finish(zk.StateExpired, &zk.Error{Op: "session", Code: zk.ErrSessionExpired, Err: why}, why)
+	}
+	return why
+}

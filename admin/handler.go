@@ -5,6 +5,7 @@ package admin
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"net/http"
 	"net/url"
 	"slices"
@@ -207,7 +208,10 @@ func (c *call) catchUp() error {
 		}
 		ctx, cancel := context.WithTimeout(c.r.Context(), catchUpTime)
 		defer cancel()
-		if err := c.h.Member.WaitZxid(ctx, zk.Zxid(z)); err != nil {
+		if err := c.h.Member.CheckZxid(ctx, zk.Zxid(z)); err != nil {
+			if errors.Is(err, zk.ErrOtherHistory) { // a caller that passes the header on gets the error once
+				c.w.Header().Set("Zk-Zxid", c.h.Member.Applied().String())
+			}
 			return err
 		}
 	}

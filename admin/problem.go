@@ -53,6 +53,7 @@ var statuses = map[zk.Code]struct {
 	zk.ErrReconfigInProgress:      {409, "ReconfigInProgress"},
 	zk.ErrNoQuorumForConfig:       {409, "NoQuorumForConfig"},
 	zk.ErrClusterMismatch:         {409, "ClusterMismatch"},
+	zk.ErrOtherHistory:            {409, "OtherHistory"},
 	zk.ErrWiped:                   {409, "Wiped"},
 	zk.ErrSessionExpired:          {410, "SessionExpired"},
 	zk.ErrSessionMoved:            {410, "SessionMoved"},

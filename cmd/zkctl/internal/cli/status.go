@@ -150,6 +150,9 @@ func (p *printer) printRates(list, before []monitor.Status, seconds float64) err
 		if err != nil || err2 != nil || n < m { // it was down, or its counters were reset
 			return "-"
 		}
+		if float64(n-m) >= 1e6*seconds { // a new leader's zxids begin at the clock
+			return "-"
+		}
 		return strconv.FormatFloat(float64(n-m)/seconds, 'f', 0, 64)
 	}
 	const heading = "SERVER\tMODE\tREQUESTS/s\tWRITES/s\tWAITING\tCONNECTIONS\tZNODES\tLATENCY ms"

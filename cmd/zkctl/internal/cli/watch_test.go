@@ -92,6 +92,11 @@ func TestWatchAfter(t *testing.T) {
 	if json.Unmarshal([]byte(r.out), &ev) != nil || ev.Type != "acl" || ev.Data != "one\nline" || ev.Stat.Aversion != 1 {
 		t.Errorf("%+v", r)
 	}
+	for _, foreign := range []string{"0x1", "0x7fffffffffffffff"} {
+		if r := zkctl(t, "", "watch", "--after", foreign, "/"); r.code != exit.BadVersion || !strings.Contains(r.err, "another ensemble") {
+			t.Errorf("%+v", r)
+		}
+	}
 	for _, bad := range []string{"12", "0x0", "0xfg"} {
 		zkctl(t, "", "watch", "--after", bad, "/").want(t, exit.Usage, "")
 	}

@@ -193,7 +193,8 @@ func (m *Member) running(op string) error { return public(m.ensemble.Life.Runnin
 
 // NewSession opens a separate session. This is a write: it returns once the
 // ensemble knows the session. Most programs use the shared one, which Session
-// returns.
+// returns. It waits while a restore outwaits the leases of earlier sessions, and
+// while this member knows of a larger ensemble (see Health).
 func (m *Member) NewSession(ctx context.Context, cfg SessionConfig) (*Session, error) {
 	return m.wrap(m.sessions.open(ctx, cfg))
 }
@@ -213,7 +214,8 @@ func (m *Member) Session(ctx context.Context) (*Session, error) {
 // Attach can lengthen the timeout of a session that the ensemble knows, but
 // does not shorten it, even if it exceeds this member's MaxTimeout: the former
 // owner may be partitioned and still rely on its lease. Session.Timeout returns
-// the result.
+// the result. For the same reason, if the former handle is not External, Close
+// waits until its member has confirmed the move, or the session has expired.
 //
 // Errors: ErrSessionExpired for an unknown session, ErrAuthFailed for a wrong
 // password, ErrSessionMoved if another Attach has already taken it over again.

@@ -142,7 +142,7 @@ func (h *health) own() serverStats {
 func (h *health) handlePoll(fromLeader bool, r *codec.Reader) []byte {
 	if fromLeader {
 		h.absent.Store(readAbsentees(r, time.Now()))
-		h.rival.Store(new(r.String()))
+		h.setRival(r.String())
 	}
 	return response(nil, appendStats(nil, h.own()))
 }

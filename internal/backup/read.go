@@ -57,7 +57,22 @@ func decompress(r io.Reader) (in *bufio.Reader, compressed bool, err error) {
 	if err != nil {
 		return nil, true, err
 	}
-	return bufio.NewReader(io.LimitReader(z, state.RestoreMax)), true, nil
+	return bufio.NewReader(&limited{z, state.RestoreMax}), true, nil
+}
+
+// limited fails where io.LimitReader would end. An export has no footer, so one
+// that is cut between two records would pass for a whole one.
+type limited struct {
+	r    io.Reader
+	left int64
+}
+
+func (l *limited) Read(p []byte) (int, error) {
+	n, err := l.r.Read(p)
+	if l.left -= int64(n); l.left < 0 {
+		return 0, fmt.Errorf("%w: it expands to more than 8 GiB", state.ErrTooLarge)
+	}
+	return n, err
 }
 
 func isSnapshot(in *bufio.Reader) bool {

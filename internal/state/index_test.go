@@ -43,6 +43,17 @@ func TestIndex(t *testing.T) {
 		if x.count != len(want) || len(x.live()) != len(want) {
 			t.Fatalf("%d counted and %d stored, want %d", x.count, len(x.live()), len(want))
 		}
+		steps := 0
+		for i := range x.shards {
+			for s, slot := &x.shards[i], 0; slot < len(s.hashes); slot++ {
+				if s.hashes[slot] != 0 {
+					steps += s.distance(s.home(s.hashes[slot]), slot)
+				}
+			}
+		}
+		if steps > 5*len(want) {
+			t.Fatalf("finding %d znodes takes %d further steps", len(want), steps)
+		}
 	}
 	for i := range x.shards {
 		if slots := len(x.shards[i].nodes); slots > 8*minSlots {

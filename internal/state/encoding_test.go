@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package state
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"strings"
+	"testing"
+	"testing/iotest"
+
+	"github.com/zk/zk/internal/codec"
+)
+
+func TestCommandsOfAnotherKindOrVersion(t *testing.T) {
+	for i := range 2 {
+		batch, epoch := AppendBatch(nil, sampleBatch()), AppendEpoch(nil, sampleEpoch())
+		batch[i], epoch[i] = 9, 9
+		if _, err := ReadBatch(batch); !errors.Is(err, ErrFormat) {
+			t.Errorf("a batch with another byte %d: %v", i, err)
+		}
+		if _, err := ReadEpoch(epoch); !errors.Is(err, ErrFormat) {
+			t.Errorf("an epoch with another byte %d: %v", i, err)
+		}
+	}
+	for joined, valid := range map[int64]bool{-1: false, 0: false, 1: true} {
+		if f, err := ReadBatch(codec.AppendVarint(AppendBatch(nil, sampleBatch()), joined)); (err == nil) != valid {
+			t.Errorf("a batch of stay %d: %v", f.Joined, err)
+		}
+	}
+}
+
+func TestCreateModeBeyondItsType(t *testing.T) {
+	create := appendOp(nil, &Op{Kind: Create, Path: "/a"})
+	const at = len("k1/a") // the mode follows the kind and the path
+	for mode, valid := range map[uint64]bool{0xffff: true, 0x10000: false} {
+		r := codec.NewReader(append(codec.AppendUvarint(bytes.Clone(create[:at]), mode), create[at+1:]...))
+		if readOp(&r, new(Op), borrow) != valid {
+			t.Errorf("mode %#x", mode)
+		}
+	}
+}
+
+func TestSnapshotSaysWhyItCannotBeRead(t *testing.T) {
+	w := sampleWorld()
+	whole, broken := written(t, w.State), errors.New("the disk is gone")
+	for _, n := range []int{3, len(snapshotMagic) + 4, len(snapshotMagic) + 20, len(whole) - 1} {
+		if _, err := ReadSnapshot(io.MultiReader(bytes.NewReader(whole[:n]), iotest.ErrReader(broken))); !errors.Is(err, broken) {
+			t.Errorf("after %d bytes: %v", n, err)
+		}
+	}
+	for feature, want := range map[uint64]Code{NewestFormat + 1: ErrUnimplemented, NewestFormat - 1: ErrDataInconsistency} {
+		w.Feature = feature
+		b := written(t, w.State)
+		b[len(snapshotMagic)] = NewestFormat
+		if _, err := ReadSnapshot(bytes.NewReader(b)); !errors.Is(err, want) {
+			t.Errorf("format %d inside: %v", feature, err)
+		}
+	}
+}
+
+// wideWorld has enough origins, sessions and znodes for several blocks of each.
+func wideWorld(t *testing.T) *world {
+	w, long := newWorld(), strings.Repeat("x", 2<<10)
+	for i := range 2 * Chunk {
+		w.must(t, w.open(Identity{SchemeSASL, long}), OpCreate("/n-", []byte(long), Sequential))
+		w.origins = append(w.origins, origin{member: podID(i) + long})
+	}
+	return w
+}
+
+// No list but that of the members makes a block grow.
+func TestSnapshotBlocksStaySmall(t *testing.T) {
+	kinds, payloads := blocks(t, written(t, wideWorld(t).State))
+	for i, p := range payloads {
+		if len(p) > blockTarget+4<<10 {
+			t.Errorf("block %d, of kind %c, has %d bytes", i, kinds[i], len(p))
+		}
+	}
+}
+
+func TestRestoreUpToItsLimit(t *testing.T) {
+	w := newWorld()
+	w.do(Request{Kind: ReqPart})
+	w.staged.size = RestoreMax - 1
+	for i, want := range []Code{0, ErrTooLarge} {
+		if out, _ := w.do(Request{Kind: ReqPart, Number: uint64(i + 1), Data: "x"}); out.Code != want {
+			t.Errorf("part %d: %v", i+1, out.Code)
+		}
+	}
+}
+
+// failsOnce fails one write, and takes all others.
+type failsOnce struct{ at, writes int }
+
+func (f *failsOnce) Write(p []byte) (int, error) {
+	if f.writes++; f.writes == f.at {
+		return 0, io.ErrClosedPipe
+	}
+	return len(p), nil
+}
+
+func TestSnapshotEndsAtTheFirstFailedWrite(t *testing.T) {
+	frozen := wideWorld(t).Freeze()
+	for at := 1; ; at++ {
+		to := &failsOnce{at: at}
+		_, err := frozen.Write(to, func(read func()) { read() })
+		if to.writes < at && err == nil {
+			return
+		}
+		if !errors.Is(err, io.ErrClosedPipe) || to.writes != at {
+			t.Fatalf("write %d fails: %v after %d", at, err, to.writes)
+		}
+	}
+}
+
+// A step of a walk holds the tree's lock, so it takes only some of the children.
+func TestWalkerTakesChildrenInChunks(t *testing.T) {
+	walk := NewWalker(wideWorld(t).Freeze().View, "/")
+	walk.Next()
+	if walk.Next(); len(walk.stack[0].batch) != Chunk-1 {
+		t.Errorf("it holds %d children", len(walk.stack[0].batch))
+	}
+}

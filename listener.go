@@ -152,7 +152,8 @@ func (m *Member) WaitZxid(ctx context.Context, z Zxid) error {
 // other members. Upgrade returns at once. Its request comes before all that are
 // made after it has returned. If the request is refused, the session is over.
 // For a session that is not local, Upgrade does nothing. Errors: ErrThrottled,
-// and those of a session that is over; the session then stays local.
+// ErrUnavailable while NewSession would wait, and those of a session that is
+// over; the session then stays local.
 func (l *Listener) Upgrade(ctx context.Context) error {
 	h := l.h
 	if h.scope.Load() == scopeEnsemble {
@@ -165,9 +166,12 @@ func (l *Listener) Upgrade(ctx context.Context) error {
 	if err := l.s.begin(ctx, "upgrade", ""); err != nil {
 		return err
 	}
+	if err := h.sm.ensemble.Leases.CheckOpen(); err != nil {
+		return &Error{Op: "upgrade", Code: ErrUnavailable, Err: err}
+	}
 	q := state.Request{
 		Kind: state.ReqOpen, Session: h.id, Timeout: h.timeout.Milliseconds(), Password: h.password, Name: h.name,
-		IDs: h.identities(), Limit: int64(h.limits.ephemerals),
+		IDs: h.identities(), Limit: int64(h.limits.ephemerals), Holder: state.HolderClient,
 	}
 	sent := time.Now()
 	c := ensemble.NewCall(state.AppendRequest(nil, &q))

@@ -9,14 +9,35 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/zk/zk/internal/wait"
 )
 
 // headStart is how long one address may take before the next is tried as well.
 const headStart = 100 * time.Millisecond
 
-// open dials a member, by id or at an address, and does the handshake. It
-// returns the peer's identity, if that was announced, even with an error.
+// open is dial. If that fails or hangs, it uses a connection that the member has
+// offered. Errors are those of the dial.
 func (n *Net) open(ctx context.Context, class byte, id, addr string) (*stream, Identity, error) {
+	dialing, cancel := context.WithCancel(ctx)
+	defer cancel()
+	n.spawn(func() {
+		defer cancel()
+		for wait.Sleep(dialing, headStart) && !n.hasOffer(id) {
+		}
+	})
+	s, remote, err := n.dial(dialing, class, id, addr)
+	if err != nil {
+		if s := n.openOffered(ctx, class, id); s != nil {
+			return s, s.remote, nil
+		}
+	}
+	return s, remote, err
+}
+
+// dial dials a member, by id or at an address, and does the handshake. It
+// returns the peer's identity, if that was announced, even with an error.
+func (n *Net) dial(ctx context.Context, class byte, id, addr string) (*stream, Identity, error) {
 	if n.cfg.Transport == nil {
 		return nil, Identity{}, ErrNoTransport
 	}
@@ -61,25 +82,32 @@ func (n *Net) openAt(ctx context.Context, class byte, id, addr string) dialResul
 		return dialResult{err: fmt.Errorf("dial %s: %w", addr, err)}
 	}
 	s := newStream(conn)
-	s.class = class
-	if !n.track(s) {
-		s.close()
-		return dialResult{err: ErrClosed}
-	}
-	stop := context.AfterFunc(ctx, func() { conn.SetDeadline(past) })
-	err = n.dialHandshake(ctx, s, id)
-	if !stop() && err == nil {
-		err = ctx.Err()
-	}
-	if err != nil {
+	if err := n.openOn(ctx, s, class, id); err != nil {
 		n.logDistrust(addr, false, err)
-		n.drop(s)
 		return dialResult{remote: s.remote, err: fmt.Errorf("open stream to %s: %w", addr, err)}
 	}
 	n.mu.Lock()
 	n.lastAddrs[s.remote.ID] = addr
 	n.mu.Unlock()
 	return dialResult{s: s, remote: s.remote}
+}
+
+// openOn does the dialler's handshake on s, and closes it if that fails.
+func (n *Net) openOn(ctx context.Context, s *stream, class byte, id string) error {
+	s.class = class
+	if !n.track(s) {
+		s.close()
+		return ErrClosed
+	}
+	stop := context.AfterFunc(ctx, func() { s.conn.SetDeadline(past) })
+	err := n.dialHandshake(ctx, s, id)
+	if !stop() && err == nil {
+		err = ctx.Err()
+	}
+	if err != nil {
+		n.drop(s)
+	}
+	return err
 }
 
 // lastAddr returns where a member has answered last, "" if it never has.

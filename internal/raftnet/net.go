@@ -237,6 +237,7 @@ type Net struct {
 	perPeer   map[string]int          // of those past it, by claimed id
 	raftIn    map[peerIncarnation]int // of those, for raft
 	lastAddrs map[string]string       // where members have answered last, by id
+	offers    map[string][]*offer     // connections that members have offered, by id
 	leader    peerIncarnation         // the latest leader
 	ledTerm   uint64                  // in which term
 	heard     time.Time               // when its last request arrived
@@ -304,6 +305,7 @@ func New(cfg Config) *Net {
 		perPeer:   make(map[string]int),
 		raftIn:    make(map[peerIncarnation]int),
 		lastAddrs: make(map[string]string),
+		offers:    make(map[string][]*offer),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.inbox = newInbox(n.ctx, cfg, n.spawn)
@@ -355,7 +357,7 @@ func (n *Net) Close() error {
 // a fresh stream. The first request may have been handled nevertheless.
 // Requests must be such that doing them twice is doing them once.
 //
-// Kinds of 0xF0 and above are raft's.
+// Kinds of 0xEF and above are reserved.
 func (n *Net) Call(ctx context.Context, id string, kind byte, req []byte) ([]byte, error) {
 	if err := n.checkRequest(kind, req); err != nil {
 		return nil, err
@@ -400,7 +402,7 @@ func (n *Net) Probe(ctx context.Context, id string) (Identity, error) {
 }
 
 func (n *Net) checkRequest(kind byte, req []byte) error {
-	if kind >= kindReserved {
+	if kind >= kindOffer {
 		return fmt.Errorf("raftnet: call kind %#x is reserved", kind)
 	}
 	if len(req) > n.cfg.MaxFrame {
@@ -468,7 +470,8 @@ type peer struct {
 	calls     pool
 	raft      pool
 	progress  progress
-	forgotten atomic.Bool // see Forget
+	offered   atomic.Int32 // connections that this member is offering to it
+	forgotten atomic.Bool  // see Forget
 }
 
 // Forget drops a member that has left, with its streams. Its late responses do

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -17,6 +18,8 @@ type pool struct {
 	net   *Net
 	id    string
 	class byte
+
+	failed atomic.Bool // the last dial has
 
 	mu      sync.Mutex // never held during I/O
 	idle    []*stream  // last used last
@@ -191,6 +194,7 @@ func (p *pool) wantLocked() bool {
 func (p *pool) dialAll() {
 	for more := true; more; {
 		s, _, err := p.net.open(p.net.ctx, p.class, p.id, "")
+		p.failed.Store(err != nil)
 		if err != nil {
 			p.mu.Lock()
 			known := p.known

@@ -9,7 +9,6 @@ import (
 	"io"
 	"log/slog"
 	"math"
-	"net"
 	"sync/atomic"
 	"time"
 
@@ -48,13 +47,12 @@ func (n *Net) accept() {
 			continue
 		}
 		pause = minPause
-		n.admit(conn)
+		n.admit(newStream(conn))
 	}
 }
 
 // admit gives an accepted stream a goroutine, if there is room.
-func (n *Net) admit(conn net.Conn) {
-	s := newStream(conn)
+func (n *Net) admit(s *stream) {
 	n.mu.Lock()
 	room := !n.closed && n.inbound < maxInbound && n.opening < maxOpening
 	if room {
@@ -186,6 +184,9 @@ func (n *Net) serve(s *stream, err error) error {
 		kind, req, err := s.readFrame(stallTimeout, limit, nil)
 		if err != nil {
 			return err
+		}
+		if s.class == classCalls && kind == kindOffer {
+			return n.holdOffer(s)
 		}
 		if s.class == classRaft && kind == kindInstallSnapshot {
 			// The rest of the stream is the snapshot's.

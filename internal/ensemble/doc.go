@@ -10,13 +10,13 @@
 //
 //	Lifecycle     goroutines, and why the member stops        lifecycle.go
 //	node          raft, the store and the configuration       node.go
-//	peers         who the others are, and calls to them       peers.go, admit.go, call.go
+//	peers         who the others are, and calls to them       peers.go, admit.go, call.go, offer.go
 //	RoleTracker   the role and the leader, for observers      role.go
 //	leadership    one term as the leader                      leadership.go
 //	clock         the leader's timestamps                     clock.go, timeline.go
 //	Writer        writes, up to the leader                    writer.go, proposer/
 //	applier       committed entries, down to the Machine      applier.go
-//	ReadIndex     linearizable reads                          readindex.go
+//	ReadIndex     linearizable reads, and bounded staleness   readindex.go, freshness.go
 //	Leases        heartbeats and expiry of sessions           leases.go, restore.go, lease/
 //	Snapshotter   compaction                                  snapshotter.go, heldsnapshots.go
 //	DiskSpace     the size limit                              space.go, admission.go

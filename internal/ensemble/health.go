@@ -41,6 +41,8 @@ type serverStats struct {
 	stopping bool
 	delay    time.Duration // how long its goroutines wait for a processor
 
+	cannotDial bool // it has failed to dial its leader
+
 	received time.Time
 }
 
@@ -49,7 +51,8 @@ func appendStats(b []byte, s serverStats) []byte {
 	b = codec.AppendVarint(b, s.clock)
 	b = codec.AppendVarint(b, int64(s.write))
 	b = codec.AppendString(codec.AppendBool(b, s.eligible), s.zone)
-	return codec.AppendVarint(codec.AppendBool(b, s.stopping), int64(s.delay))
+	b = codec.AppendVarint(codec.AppendBool(b, s.stopping), int64(s.delay))
+	return codec.AppendBool(b, s.cannotDial)
 }
 
 // readStats decodes the result of a poll. The first release does not know the
@@ -70,6 +73,9 @@ func readStats(r codec.Reader, err error) (serverStats, error) {
 	}
 	if r.Len() > 0 {
 		s.stopping, s.delay = r.Bool(), time.Duration(r.Varint())
+	}
+	if r.Len() > 0 {
+		s.cannotDial = r.Bool()
 	}
 	return s, r.Err()
 }
@@ -133,7 +139,7 @@ func (h *health) own() serverStats {
 	return serverStats{
 		format: state.NewestFormat, clock: cfg.Now().UnixMilli(), write: h.latency.median(), zone: cfg.Zone,
 		eligible: cfg.Voters > 0 && !cfg.NonVoter && !stopping, stopping: stopping,
-		delay: time.Duration(h.delay.Load()),
+		delay: time.Duration(h.delay.Load()), cannotDial: h.peers.net.CannotDial(h.node.leader()),
 	}
 }
 
@@ -168,6 +174,9 @@ func (h *health) poll(ctx context.Context) (answers map[string]serverStats, fail
 	for _, id := range h.peers.others() {
 		all.Go(func() {
 			s, err := h.probe(ctx, id)
+			if s.cannotDial && h.node.leading() {
+				h.peers.net.Offer(id)
+			}
 			mu.Lock()
 			defer mu.Unlock()
 			if err == nil {

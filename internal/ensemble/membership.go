@@ -102,7 +102,11 @@ func (m *Membership) Leave(ctx context.Context) error {
 // neither a vote nor leadership. Call it before Depart. The leader polls afresh for
 // each departure, so of two members that stop together it knows of at least one
 // when it decides about the other.
-func (m *Membership) SetStopping(stopping bool) { m.health.stopping.Store(stopping) }
+func (m *Membership) SetStopping(stopping bool) {
+	if was := m.health.stopping.Swap(stopping); stopping && !was {
+		m.node.life.Spawn(func() { m.peers.offerWhile(m.health.stopping.Load) })
+	}
+}
 
 // Depart hands this member's vote to the others, where the autopilot wants that
 // (D44). A member that is not durable leaves too. Depart tries until ctx is

@@ -86,6 +86,8 @@ func (t *transferer) transfer(ctx context.Context, l *leadership, id string) err
 		}
 		select {
 		case <-changed:
+		case <-time.After(offerAfter):
+			t.peers.offerToVoters()
 		case <-ctx.Done():
 			return nil
 		}

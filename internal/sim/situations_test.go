@@ -51,6 +51,7 @@ var situations = []situation{
 	{"a wrong clock at an election", func(e *company) error { return e.wrongClock(year) }},
 	{"sessions are closed on a member that stops", (*company).closeWhileStopping},
 	{"the leader is removed through itself", (*company).leaveThroughItself},
+	{"members that cannot be dialed shut down", (*company).stopListening},
 	{"a member is downgraded", (*company).downgrade},
 	{"a disk is lost, and turns up again", (*company).loseDisk},
 	{"two disks are lost, and a member that lags is with those without memory", (*company).loseMemories},

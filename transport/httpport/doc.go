@@ -17,8 +17,16 @@
 //
 // Each stream is an HTTP/1.1 request that is upgraded, as a WebSocket is. So
 // the server must allow HTTP/1.1, and middleware must let the handler hijack
-// the connection. http.Server's timeouts and its Shutdown do not affect open
-// streams: they end with the member and with the wire.Server.
+// the connection. http.Server's timeouts do not affect open streams: they end
+// with the member and with the wire.Server.
+//
+// # Shutdown
+//
+// Call http.Server.Shutdown and Member.Shutdown in either order. Stop the server
+// first if its requests use the member. It closes its listener, so nobody can
+// dial the member any more. Open streams stay, and the member dials the
+// connections that the others need to reach it. A member of an earlier release
+// cannot use those: while one runs, shut down the member first.
 //
 // # Security
 //

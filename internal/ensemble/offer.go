@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"time"
+
+	"github.com/zk/zk/internal/wait"
+)
+
+// A program may close a member's listener before it stops the member, as
+// http.Server.Shutdown does. The member cannot see that. It offers connections
+// to those that may be failing to dial it (D44):
+//
+//   - to the voters, while it knows no leader or is slow to stop;
+//   - as the leader, to a member that says so in a poll.
+
+// offerAfter is how long a handoff may take before the member offers
+// connections. Where it can be dialed, most are over by then.
+const offerAfter = 100 * time.Millisecond
+
+// offerToVoters lets whichever voter leads reach this member. One that has never
+// had a leader must be dialed: its address may be wrong, and that should show.
+func (p *peers) offerToVoters() {
+	n := p.node
+	if !n.hadLeader.Load() || n.life.wasRemoved() {
+		return
+	}
+	for _, id := range n.voters() {
+		if id != n.cfg.ID {
+			p.net.Offer(id)
+		}
+	}
+}
+
+// offerWhile calls offerToVoters at intervals, for as long as needed is true.
+func (p *peers) offerWhile(needed func() bool) {
+	for wait.Sleep(p.node.life.ctx, offerAfter) && needed() {
+		p.offerToVoters()
+	}
+}

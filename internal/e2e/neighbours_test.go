@@ -5,78 +5,57 @@
 package e2e
 
 import (
-	"context"
-	"errors"
-	"fmt"
-	"io"
-	"log"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
 	"testing"
-
-	"github.com/hashicorp/memberlist"
-	"github.com/hashicorp/serf/serf"
-	"github.com/zk/zk"
-	"github.com/zk/zk/discover"
 )
 
-// TestNeighbours is a program that has serf and memberlist beside zk: the three share modules, and each release of these breaks some
-// releases of the others. The instances tell each other through serf where their members are.
+// TestNeighbours builds and runs a program that has serf and memberlist beside
+// zk, in both ways that the FAQ gives. Raft imports a package of go-metrics
+// that the version required by memberlist v0.7 and serf v0.11 has dropped (D8).
 func TestNeighbours(t *testing.T) {
-	var agents []*serf.Serf
-	opened := make(chan error)
-	for i := range 3 {
-		addr := loopback(freePort(t))
-		conf := serf.DefaultConfig()
-		conf.NodeName, conf.Tags = fmt.Sprint("instance-", i), map[string]string{"zk": addr}
-		conf.MemberlistConfig = memberlist.DefaultLocalConfig()
-		conf.MemberlistConfig.BindAddr, conf.MemberlistConfig.BindPort, conf.MemberlistConfig.AdvertisePort = "127.0.0.1", 0, 0
-		conf.Logger = log.New(io.Discard, "", 0)
-		conf.MemberlistConfig.Logger = conf.Logger
-		agent, err := serf.Create(conf)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer func() {
-			if err := agent.Shutdown(); err != nil {
-				t.Error(err)
+	const hashicorp = "github.com/hashicorp/"
+	for _, way := range []struct{ name, memberlist, serf, metrics string }{
+		{"older releases", "v0.6.0", "v0.10.4", ""},
+		{"go-metrics replaced", "v0.7.0", "v0.11.0", "v0.5.4"},
+	} {
+		t.Run(way.name, func(t *testing.T) {
+			t.Parallel()
+			run := func(program string, args ...string) string {
+				t.Helper()
+				out, err := exec.CommandContext(t.Context(), program, args...).CombinedOutput()
+				if err != nil {
+					t.Fatalf("%s %q: %v\n%s", program, args, err, out)
+				}
+				return string(out)
 			}
-			<-agent.ShutdownCh()
-		}()
-		if agents = append(agents, agent); i > 0 {
-			if _, err := agent.Join([]string{agents[0].Memberlist().LocalNode().Address()}, false); err != nil {
-				t.Fatal(err)
-			}
-		}
-		others := discover.Func(func(context.Context) (addrs []string, _ error) {
-			for _, m := range agent.Members() {
-				if m.Status == serf.StatusAlive {
-					addrs = append(addrs, m.Tags["zk"])
+			dir := t.TempDir()
+			modfile, program := filepath.Join(dir, "go.mod"), filepath.Join(dir, "neighbours")
+			for _, name := range []string{"go.mod", "go.sum"} {
+				b, err := os.ReadFile(name)
+				if err == nil {
+					err = os.WriteFile(filepath.Join(dir, name), b, 0o600)
+				}
+				if err != nil {
+					t.Fatal(err)
 				}
 			}
-			return addrs, nil
-		})
-		m, err := zk.Open(t.Context(), zk.Config{Addr: addr, Discover: others})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer m.Close()
-		go func() {
-			s, err := m.Session(t.Context())
-			if err == nil {
-				_, err = s.Create(t.Context(), "/here", nil, zk.Persistent)
+			run("go", "mod", "edit", "-require="+hashicorp+"memberlist@"+way.memberlist,
+				"-require="+hashicorp+"serf@"+way.serf, modfile)
+			if way.metrics != "" {
+				run("go", "mod", "edit", "-replace="+hashicorp+"go-metrics="+hashicorp+"go-metrics@"+way.metrics, modfile)
 			}
-			opened <- err
-		}()
-	}
-	first := 0
-	for range 3 {
-		switch err := <-opened; {
-		case err == nil:
-			first++
-		case !errors.Is(err, zk.ErrNodeExists):
-			t.Error(err)
-		}
-	}
-	if first != 1 {
-		t.Errorf("%d of three created the znode: they are to be one ensemble", first)
+			run("go", "build", "-modfile="+modfile, "-mod=mod", "-buildvcs=false", "-ldflags=-s -w",
+				"-o", program, "./neighbours")
+			linked := run("go", "version", "-m", program)
+			for _, want := range []string{"memberlist\t" + way.memberlist, "serf\t" + way.serf} {
+				if !strings.Contains(linked, hashicorp+want) {
+					t.Errorf("%s is not among the program's modules:\n%s", want, linked)
+				}
+			}
+			run(program, loopback(freePort(t)), loopback(freePort(t)), loopback(freePort(t)))
+		})
 	}
 }

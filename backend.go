@@ -232,7 +232,7 @@ func (h *hostedSession) renewNow(jump hostclock.Jump) {
 
 func (h *hostedSession) sync(ctx context.Context, at target, opt ReadOption) error {
 	switch {
-	case opt < 0 && h.sm.ensemble.Roles.SinceLeaderContact() > time.Duration(-opt):
+	case opt < 0 && !h.sm.ensemble.Reads.Fresh(ctx, time.Duration(-opt)):
 		return &Error{Op: at.op, Path: at.path, Code: ErrStale}
 	case opt == Linearizable && h.readOnly:
 		return reject(at.op, at.path, ErrNotReadOnly, readOnlyText)

@@ -540,14 +540,23 @@ func (s *remoteSession) changes(ctx context.Context, at target, q feed.Query) (f
 	if q.Stale {
 		flags |= remote.FeedStale
 	}
+	session := &Session{handle: &s.handle}
+	if q.Wait && q.Stale { // without a lease, the member's answer would change nothing
+		for st := range session.States(ctx) {
+			if st != StateSuspended {
+				break
+			}
+		}
+	}
 	leased, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if q.After != feed.Now && !q.Stale {
-		defer context.AfterFunc((&Session{handle: &s.handle}).Context(), cancel)()
+		defer context.AfterFunc(session.Context(), cancel)()
 	}
 	p, err := s.call(leased, at, remote.Request{Kind: remote.KindChanges, Since: q.After, N: flags}, nil)
 	switch {
 	case err == nil:
+		p.Stale = p.Stale || s.checkState() == StateSuspended // the reply may have waited out a pause
 		return feed.Page{Changes: p.Changes, Through: Zxid(p.N), More: p.More, Stale: p.Stale}, nil
 	case ctx.Err() == nil && isCode(err, ErrUnavailable) && s.checkState() == StateSuspended:
 		return feed.Page{Through: q.After, Stale: true}, nil

@@ -50,10 +50,11 @@ type Update struct {
 	// Session.Walk would yield.
 	Snapshot bool
 
-	// Stale says that the member has had no contact with a leader for three
-	// times Config.Heartbeat, so the ensemble may have newer changes. The feed
-	// goes on. On a Remote it also says that the session's lease has ended.
-	// Whenever Stale changes there is an Update, if need be without changes.
+	// Stale says that the member is not known to have been current within three
+	// times Config.Heartbeat, as for Fresh, so the ensemble may have newer
+	// changes. The feed goes on. A Remote that hears nothing from its member
+	// reports Stale when the session's lease ends. Whenever Stale changes there
+	// is an Update, if need be without changes.
 	Stale bool
 }
 
@@ -283,7 +284,7 @@ func (r *feedReader) snapshot(ctx context.Context) ([]Update, error) {
 
 // These count periods of Config.Heartbeat.
 const (
-	staleBeats    = 3 // without a leader, after which a feed is stale; an election takes less
+	staleBeats    = 3 // without proof of being current, after which a member is stale; an election takes less
 	progressBeats = 5 // after which a waiting reader is told that its cursor has moved
 )
 
@@ -297,7 +298,9 @@ func (h *hostedSession) changes(ctx context.Context, at target, q feed.Query) (f
 	}
 	h.sm.stats.reads.Add(1)
 	for asked, began := q.After, time.Now(); ; {
-		stale := h.sm.ensemble.Roles.SinceLeaderContact() > staleBeats*beat
+		// A feed that is stale already must not hold up its changes to ask the leader.
+		reads := h.sm.ensemble.Reads
+		stale := reads.Age() > staleBeats*beat && (q.Stale || !reads.Fresh(ctx, staleBeats*beat))
 		ours, err := h.checkCursor(ctx, at, q.After, stale)
 		if err != nil {
 			return feed.Page{}, err

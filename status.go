@@ -291,9 +291,10 @@ const healthTime = time.Second
 
 // Health returns the member's liveness and readiness. It is not live if it has
 // stopped by itself, for example because of a disk error. A member that was
-// closed or removed is live. It is ready if it knows a leader, has caught up
-// since it was opened, and is not shutting down. After the start Health asks
-// the leader once, for at most a second, and after that it sends no message.
+// closed or removed is live. It is ready if it knows a leader, was current
+// within three times Config.Heartbeat (see Fresh), and is not shutting down.
+// Health sends no message while the member is known to be that current.
+// Otherwise it asks the leader, for at most a second.
 func (m *Member) Health(ctx context.Context) (h Health) {
 	if ctx == nil {
 		return Health{Ready: badContext("health")}
@@ -310,15 +311,18 @@ func (m *Member) checkReady(ctx context.Context) error {
 		return err
 	}
 	e := m.ensemble
+	ctx, cancel := context.WithTimeout(ctx, healthTime)
+	defer cancel()
 	if !e.Reads.Current() {
-		ctx, cancel := context.WithTimeout(ctx, healthTime)
-		defer cancel()
 		if err := m.ready(ctx, "health"); err != nil {
 			return err
 		}
 	}
 	if why := e.Roles.Leaderless(); why != "" {
 		return reject("health", "", ErrUnavailable, why)
+	}
+	if !e.Reads.Fresh(ctx, staleBeats*m.cfg.Heartbeat) {
+		return reject("health", "", ErrUnavailable, "this member is behind, or no quorum confirms its leader")
 	}
 	if why := e.Membership.Outnumbered(); why != "" {
 		return reject("health", "", ErrClusterMismatch, why)

@@ -47,8 +47,10 @@ const (
 	Linearizable
 )
 
-// Fresh makes a local read fail with ErrStale if this member has had no contact
-// with a leader for longer than d.
+// Fresh makes a read reflect every write that was acknowledged more than d
+// before it began, or fail with ErrStale. A member confirms with a quorum that
+// it is current once every Config.Heartbeat. If that was longer ago than d, the
+// read asks again, and waits for at most Config.Election.
 func Fresh(d time.Duration) ReadOption { return -ReadOption(max(d, 1)) }
 
 // beginRead checks a read of at.path, maps that path to at.full, and waits until

@@ -205,8 +205,8 @@ func TestRoleBeforeItBelongs(t *testing.T) {
 		} {
 			cfg.ID, cfg.Transport, cfg.Log = "m", network.Host("m"), text.logger()
 			m := open(t, plan{Config: cfg})
-			if time.Sleep(20 * time.Second); m.Roles.Role() != (RoleInfo{Role: want}) || m.Roles.SinceLeaderContact() != 1<<62 || m.Reads.Current() {
-				t.Errorf("%+v, which has heard of a leader %v ago", m.Roles.Role(), m.Roles.SinceLeaderContact())
+			if time.Sleep(20 * time.Second); m.Roles.Role() != (RoleInfo{Role: want}) || m.sinceLeaderContact() != 1<<62 || m.Reads.Current() {
+				t.Errorf("%+v, which has heard of a leader %v ago", m.Roles.Role(), m.sinceLeaderContact())
 			}
 			m.Close()
 		}
@@ -237,8 +237,8 @@ func TestAwaitLeaderless(t *testing.T) {
 		if late := time.Since(<-lost); late != b.cfg.Election {
 			t.Errorf("it returns %v after the leader was lost", late)
 		}
-		if b.Roles.SinceLeaderContact() < time.Second || b.Roles.SinceLeaderContact() > 5*time.Second {
-			t.Errorf("it has heard of a leader %v ago", b.Roles.SinceLeaderContact())
+		if b.sinceLeaderContact() < time.Second || b.sinceLeaderContact() > 5*time.Second {
+			t.Errorf("it has heard of a leader %v ago", b.sinceLeaderContact())
 		}
 		for i, changed := b.Roles.Watch(); i.Role != RoleCandidate; i, changed = b.Roles.Watch() {
 			<-changed

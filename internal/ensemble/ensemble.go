@@ -92,6 +92,7 @@ func (e *Ensemble) Start(ctx context.Context, cfg Config, store *Store, machine 
 	for _, loop := range []func(){e.Space.monitor, e.Writes.proposer.Run, e.follow, e.Snapshots.run, background} {
 		e.Life.run(loop)
 	}
+	e.Life.run(e.Reads.keepFresh)
 	if cfg.Transport != nil {
 		e.Life.run(e.pilot.watchLoad)
 		e.Life.run(e.failover.watchLeader)

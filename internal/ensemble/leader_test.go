@@ -317,8 +317,8 @@ func TestRoles(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		for m, want := range map[*member]Role{a: RoleLeader, b: RoleFollower, c: RoleFollower, o: RoleNonVoter} {
-			if i := m.Roles.Role(); i.Role != want || i.Leader != "a" || i.Term == 0 || m.Roles.SinceLeaderContact() > 500*time.Millisecond || !m.Reads.Current() && m != o {
-				t.Errorf("%s: %+v, heard of it %v ago", m.cfg.ID, i, m.Roles.SinceLeaderContact())
+			if i := m.Roles.Role(); i.Role != want || i.Leader != "a" || i.Term == 0 || m.sinceLeaderContact() > 500*time.Millisecond || !m.Reads.Current() && m != o {
+				t.Errorf("%s: %+v, heard of it %v ago", m.cfg.ID, i, m.sinceLeaderContact())
 			}
 		}
 		list, err := b.Membership.List(ctx)
@@ -330,7 +330,7 @@ func TestRoles(t *testing.T) {
 			<-changed
 		}
 		a.Roles.awaitLeaderless(ctx)
-		if a.Roles.Role().Leader != "" || a.Roles.SinceLeaderContact() < time.Second {
+		if a.Roles.Role().Leader != "" || a.sinceLeaderContact() < time.Second {
 			t.Errorf("who is cut off follows %+v", a.Roles.Role())
 		}
 		mu.Lock()

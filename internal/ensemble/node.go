@@ -141,7 +141,8 @@ func (n *node) stopLeading(l *leadership) {
 	n.leadership.CompareAndSwap(l, nil) // it may have been about to begin
 }
 
-// sinceLeaderContact returns how long ago this member last heard from a leader.
+// sinceLeaderContact returns how long ago this member last heard from a leader, as
+// raft believes. That says nothing about its state: see ReadIndex.Age.
 func (n *node) sinceLeaderContact() time.Duration {
 	if n.leading() {
 		return 0

@@ -40,8 +40,9 @@ type ReadIndex struct {
 	stats *Counters
 
 	started       time.Time
-	wholeSnapshot bool        // the member has started from a snapshot of its whole log
-	current       atomic.Bool // it has been up to date since it started
+	wholeSnapshot bool                    // the member has started from a snapshot of its whole log
+	current       atomic.Bool             // it has been up to date since it started
+	currentAt     atomic.Pointer[instant] // when its newest successful barrier began; see freshness.go
 
 	mu      sync.Mutex // guards the fields below
 	next    *round
@@ -63,14 +64,8 @@ func (r *ReadIndex) Barrier(ctx context.Context) error {
 	defer r.stats.Waiting.Add(-1)
 	life := r.node.life
 	for attempt := 0; ; attempt++ {
-		zxid, _, err := r.confirm(ctx)
-		if err == nil {
-			r.stats.knowCommitted(zxid)
-			err = r.node.await(ctx, func(st *state.State) bool { return st.Zxid >= zxid })
-		}
 		switch {
-		case err == nil:
-			r.markCurrent()
+		case r.tryBarrier(ctx) == nil:
 			return nil
 		case life.ctx.Err() != nil:
 			return state.ErrClosed
@@ -79,6 +74,22 @@ func (r *ReadIndex) Barrier(ctx context.Context) error {
 		}
 		life.sleep(ctx, wait.Backoff(attempt))
 	}
+}
+
+// tryBarrier is one attempt at a Barrier.
+func (r *ReadIndex) tryBarrier(ctx context.Context) error {
+	began := r.node.now()
+	zxid, _, err := r.confirm(ctx)
+	if err != nil {
+		return err
+	}
+	r.stats.knowCommitted(zxid)
+	if err := r.node.await(ctx, func(st *state.State) bool { return st.Zxid >= zxid }); err != nil {
+		return err
+	}
+	r.markCurrent()
+	r.recordCurrentAt(&began)
+	return nil
 }
 
 // Ready is Barrier, and also waits until the RoleTracker names the leader.

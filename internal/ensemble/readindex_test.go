@@ -87,7 +87,7 @@ func TestRoundsAreShared(t *testing.T) {
 	const way = 10 * time.Millisecond
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, _ *member) {
 		network.Latency(way, way)
-		time.Sleep(time.Second)
+		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(1500 * time.Millisecond))) // between keepFresh's rounds
 		for m, round := range map[*member]time.Duration{a: 2 * way, b: 4 * way} {
 			linear := m.stats.Linear.Load()
 			began := time.Now()

@@ -73,9 +73,6 @@ func (t *RoleTracker) Watch() (RoleInfo, <-chan struct{}) {
 // Leading reports whether this member leads, as far as it knows.
 func (t *RoleTracker) Leading() bool { return t.node.leading() }
 
-// SinceLeaderContact returns how long ago this member last heard from a leader.
-func (t *RoleTracker) SinceLeaderContact() time.Duration { return t.node.sinceLeaderContact() }
-
 func (t *RoleTracker) configChanged() { wait.Signal(t.reconfigured) }
 
 // refresh publishes what raft says now.

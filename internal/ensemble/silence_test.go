@@ -88,14 +88,14 @@ func TestSilenceAfterRejectedPreVote(t *testing.T) {
 	})
 }
 
-// Abandoning a pre-vote does not make a member's state look fresh (P8).
+// Abandoning a pre-vote does not count as contact with a leader.
 func TestAbandonedPreVoteIsNoContact(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		network.Isolate("b")
 		time.Sleep(5 * time.Second)
 		before := b.raft.State()
 		err := b.peers.net.AbandonPreVote(ctx, nil, b.store.Term())
-		after, stale := b.raft.State(), b.Roles.SinceLeaderContact()
+		after, stale := b.raft.State(), b.sinceLeaderContact()
 		if err != nil || before != raft.Candidate || after != raft.Follower || stale < 5*time.Second {
 			t.Errorf("a %v became a %v that heard of a leader %v ago: %v", before, after, stale, err)
 		}

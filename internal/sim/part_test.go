@@ -63,6 +63,7 @@ func (r *run) kinds() []part {
 		r.feedPart(),
 		r.cronPart(),
 		r.jobsPart(),
+		r.freshPart(),
 	}
 }
 

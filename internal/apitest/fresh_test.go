@@ -1,0 +1,151 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package apitest
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/zktest"
+)
+
+// P8
+func TestFreshHoldsForAnyBoundWhileAllIsWell(t *testing.T) {
+	bubble(t, 4, zktest.Config{NonVoters: 1}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		c.Network().Latency(time.Millisecond, 20*time.Millisecond)
+		sessions := []*zk.Session{remoteSession(t, ctx, c, "client")}
+		for i := range c.Len() {
+			sessions = append(sessions, session(t, ctx, c.Member(i)))
+		}
+		for _, s := range sessions {
+			time.Sleep(2700 * time.Millisecond)
+			began := time.Now()
+			_, _, err := s.Get(ctx, "/", zk.Fresh(1500*time.Millisecond))
+			if must(t, err); s.Member() != nil && time.Since(began) > 0 {
+				t.Errorf("a read with a bound above the heartbeat waited for %v", time.Since(began))
+			}
+			for _, bound := range []time.Duration{100 * time.Millisecond, 0} {
+				_, _, err := s.Get(ctx, "/", zk.Fresh(bound))
+				must(t, err)
+			}
+		}
+	})
+}
+
+// The member hears from a leader all the time, or has just done so. But what it
+// hears is old (P8, WT-52).
+func TestContactDoesNotMakeAMemberFresh(t *testing.T) {
+	for name, fault := range map[string]func(c *zktest.Cluster, leader, reader int){
+		"messages are late": func(c *zktest.Cluster, leader, reader int) {
+			c.Network().Slow(zktest.Name(leader), zktest.Name(reader), 300*time.Millisecond)
+		},
+		"entries are not applied": func(c *zktest.Cluster, _, reader int) { c.SlowDisk(reader, 4*time.Second) },
+		"it is paused":            func(c *zktest.Cluster, _, reader int) { c.Pause(reader) },
+		"its leader is deposed":   func(c *zktest.Cluster, leader, reader int) { c.Partition([]int{leader, reader}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 5, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				l := leader(t, ctx, c)
+				i := (l + 1) % c.Len()
+				remote, err := c.Client(ctx, "client", i)
+				must(t, err)
+				client, err := remote.Session(ctx)
+				must(t, err)
+				readers := []*zk.Session{session(t, ctx, c.Member(i)), session(t, ctx, c.Member(l)), client}
+				writer := session(t, ctx, c.Member((l+2)%c.Len()))
+				create(t, ctx, writer, "/n", zk.Persistent)
+				must(t, c.Quiesce(ctx))
+				fault(c, l, i)
+				for range 3 {
+					written, err := writer.Set(ctx, "/n", nil, zk.AnyVersion)
+					must(t, err)
+					time.Sleep(201 * time.Millisecond)
+					for _, s := range readers {
+						_, st, err := s.Get(ctx, "/n", zk.Fresh(200*time.Millisecond))
+						if err == nil && st.Version != written.Version || err != nil && !errors.Is(err, zk.ErrStale) {
+							t.Errorf("read version %d, not %d: %v", st.Version, written.Version, err)
+						}
+					}
+				}
+				c.SlowDisk(i, 0)
+				c.Resume(i)
+				c.Heal()
+			})
+		})
+	}
+}
+
+// WT-52
+func TestAMemberThatFallsBehindIsStaleAndNotReady(t *testing.T) {
+	cfg := zktest.Config{Base: zk.Config{Heartbeat: 500 * time.Millisecond, Election: 500 * time.Millisecond}}
+	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		l := leader(t, ctx, c)
+		i := (l + 1) % c.Len()
+		m, writer := c.Member(i), session(t, ctx, c.Member(l))
+		f, err := session(t, ctx, m).Feed(ctx, "/unchanged", zk.FeedOptions{})
+		must(t, err)
+		defer f.Close()
+		c.SlowDisk(i, 4*time.Second)
+		for range 3 {
+			create(t, ctx, writer, "/n-", zk.Sequential)
+			time.Sleep(100 * time.Millisecond)
+		}
+		if u := <-f.Updates(); !u.Stale || m.RoleInfo().Leader == "" {
+			t.Errorf("%+v on a member that is %+v", u, m.RoleInfo())
+		}
+		wants(t, m.Health(ctx).Ready, zk.ErrUnavailable)
+		c.SlowDisk(i, 0)
+		if u := <-f.Updates(); u.Stale {
+			t.Errorf("%+v", u)
+		}
+		must(t, m.Health(ctx).Ready)
+	})
+}
+
+// While a host sleeps, only its wall clock advances (P8).
+func TestTimeAsleepCountsAsStaleness(t *testing.T) {
+	var slept atomic.Int64
+	now := func() time.Time { return time.Now().Add(time.Duration(slept.Load())) }
+	bubble(t, 3, zktest.Config{Base: zk.Config{Now: now}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		for i := range c.Len() {
+			must(t, c.Member(i).Ready(ctx))
+			s, err := c.Member(i).ReadOnlySession(zk.SessionConfig{})
+			must(t, err)
+			slept.Add(int64(time.Hour))
+			_, _, err = s.Get(ctx, "/", zk.Fresh(time.Minute))
+			must(t, err) // the quorum confirms it
+
+			c.Isolate(i)
+			slept.Add(int64(time.Hour))
+			_, _, err = s.Get(ctx, "/", zk.Fresh(time.Minute))
+			wants(t, err, zk.ErrStale)
+			_, _, err = s.Get(ctx, "/", zk.Fresh(2*time.Hour))
+			must(t, err)
+			c.Heal()
+		}
+	})
+}
+
+// The member is current, but the client has no lease that would bound the age
+// of its replies (WT-52).
+func TestAClientsFeedStaysStaleWithoutALease(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		c.ClientNetwork().Latency(time.Millisecond, time.Millisecond)
+		s := remoteSession(t, ctx, c, "client")
+		f, err := s.Feed(ctx, "/unchanged", zk.FeedOptions{})
+		must(t, err)
+		defer f.Close()
+		must(t, c.Member(0).KillSession(ctx, s.ID()))
+		var stale []bool
+		for u := range f.Updates() {
+			stale = append(stale, u.Stale)
+		}
+		if len(stale) != 1 || !stale[0] {
+			t.Errorf("Stale changed %d times, want once", len(stale))
+		}
+	})
+}

@@ -341,9 +341,10 @@ func (m *Member) Compact(ctx context.Context) error {
 // observer at first. If p.Voter is set, it becomes a voter once it is up to
 // date. AddMember is idempotent, and works on any member. It refuses a voter
 // that cannot be reached, because that would cost quorum. A member that was
-// removed needs an empty directory to come back. Errors: ErrNotMember,
-// ErrReconfigInProgress, ErrNoQuorumForConfig, ErrWiped, ErrClusterMismatch if
-// it has a log of its own, ErrUnavailable.
+// removed needs an empty directory to come back, until 1,024 others have left
+// after it. Errors: ErrNotMember, ErrReconfigInProgress, ErrNoQuorumForConfig,
+// ErrWiped, ErrClusterMismatch if it has a log of its own, ErrTooLarge if the
+// list of members is full, ErrUnavailable.
 func (m *Member) AddMember(ctx context.Context, p Peer) error {
 	valid := p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != ""
 	err := m.checkAdminCall(ctx, "add member", valid, "a member needs an ID of at most 128 bytes and an Addr")

@@ -20,6 +20,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/remote"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -369,6 +370,69 @@ func TestStrayAddressIsSkipped(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Before the client has learned its ensemble's id, its zxid shows a stray address (RS-13).
+func TestStrayAddressIsSkippedDuringAnUpgrade(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := alone(t, "ours")
+		after(time.Second)
+		var a addresses
+		a.point(toOld(m), nil)
+		_, s := a.open(t, t.Context())
+		a.point(nil, to(alone(t, "other")))
+		after(2 * time.Second)
+		a.point(toOld(m), nil)
+		reaches(t, s, "ours")
+	})
+}
+
+// A stray server with other users refuses the client before it names its ensemble (RS-13).
+func TestStrayThatRefusesStopsNoNewSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, m := t.Context(), alone(t, "ours")
+		refused := map[string]bool{}
+		client, err := zk.OpenRemote(ctx, zk.RemoteConfig{
+			Servers: func(context.Context) ([]string, error) { return []string{"a", "b"}, nil },
+			Dial: func(_ context.Context, addr string) (net.Conn, error) {
+				if refused[addr] {
+					return nil, zk.ErrAuthFailed
+				}
+				near, far := net.Pipe()
+				go to(m)(far)
+				return near, nil
+			},
+		})
+		must(t, err)
+		defer client.Close()
+		refused["a"] = true
+		for range 20 {
+			_, err := client.NewSession(ctx, zk.SessionConfig{})
+			must(t, err)
+		}
+		refused["b"] = true
+		_, err = client.NewSession(ctx, zk.SessionConfig{})
+		wants(t, err, zk.ErrAuthFailed)
+	})
+}
+
+// The ensemble cannot vouch for a cursor from before the ranges that it remembers (DM-39).
+func TestCursorBeforeAThousandLeaders(t *testing.T) {
+	testsize.LongOnly(t, "it changes the leader a thousand times")
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		var cursors []zk.Zxid
+		for range 1030 {
+			cursors = append(cursors, writeMany(t, ctx, s, 1))
+			after(time.Millisecond)
+			must(t, c.Member(0).TransferLeadership(ctx, ""))
+		}
+		_, err := s.Feed(ctx, "/app", zk.FeedOptions{After: cursors[0]})
+		wants(t, err, zk.ErrCompacted)
+		f, err := s.Feed(ctx, "/app", zk.FeedOptions{After: cursors[10]})
+		must(t, err)
+		f.Close()
+	})
 }
 
 // RS-13

@@ -11,8 +11,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// The handler works below any prefix, whoever takes that off.
-func TestPrefix(t *testing.T) {
+// The handler works under any prefix, whether or not the caller strips it.
+func TestHandlerWorksUnderAnyPrefix(t *testing.T) {
 	_, m, _ := single(t, zk.Config{})
 	h := &Handler{Member: m}
 	mux := http.NewServeMux()
@@ -31,8 +31,9 @@ func TestPrefix(t *testing.T) {
 	}
 }
 
-// Unless the owner says otherwise only this host is let in, under a name that no other page has.
-func TestLocal(t *testing.T) {
+// By default only this host is admitted, and only under a host name that no
+// other site can use.
+func TestLocalAdmitsOnlyThisHost(t *testing.T) {
 	let := Local(Write)
 	for _, row := range []struct {
 		from, host, header string
@@ -43,7 +44,7 @@ func TestLocal(t *testing.T) {
 		{"[::1]:40000", "[::1]:8080", "", true},
 		{"[::ffff:127.0.0.1]:40000", "zk.localhost", "", true},
 		{"10.0.0.7:40000", "localhost", "", false},
-		{"127.0.0.1:40000", "attacker.example:8080", "", false}, // a name that leads here
+		{"127.0.0.1:40000", "attacker.example:8080", "", false}, // a foreign name that resolves to this host
 		{"127.0.0.1:40000", "localhost.attacker.example", "", false},
 		{"127.0.0.1:40000", "localhost", "X-Forwarded-For", false}, // a proxy on this host
 		{"", "localhost", "", false},
@@ -61,8 +62,8 @@ func TestLocal(t *testing.T) {
 	}
 }
 
-// Who has the password is let in, and everybody else is asked for it.
-func TestPassword(t *testing.T) {
+// A caller with the password is admitted. Everyone else is asked for it.
+func TestPasswordIsRequired(t *testing.T) {
 	let := Any(Local(Read), Password("alice", "secret", Caller{Access: Operate}))
 	for _, row := range []struct {
 		from, name, password string
@@ -90,6 +91,6 @@ func TestPassword(t *testing.T) {
 	must(t, err)
 	r.SetBasicAuth("alice", "")
 	if _, err := Password("alice", "", Caller{})(r); err == nil {
-		t.Error("an empty password is one")
+		t.Error("an empty password is accepted")
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/zk/zk"
 )
 
-func TestInputIsRejectedByName(t *testing.T) {
+func TestBadInputIsRejectedByName(t *testing.T) {
 	_, m, _ := single(t, zk.Config{})
 	h := &Handler{Member: m, Auth: Local(Operate)}
 	ask(h, "POST", "/api/v1/znodes/a", "\xff")
@@ -85,7 +85,7 @@ func TestUsualInputIsAccepted(t *testing.T) {
 	ask(h, "DELETE", "/api/v1/znodes/a?token=secret&dry-run", "").wants(t, 400, "BadRequest")
 }
 
-func TestOpenAPIHasTheParameters(t *testing.T) {
+func TestOpenAPIListsEveryParameter(t *testing.T) {
 	var api struct {
 		Paths map[string]map[string]struct{ Parameters []struct{ Name, In string } }
 	}

@@ -17,7 +17,7 @@ func TestPreconditions(t *testing.T) {
 	h := &Handler{Member: m, Auth: Local(Write)}
 	const match, none = "If-Match", "If-None-Match"
 	for i, row := range []struct {
-		request, header, value string // of a znode at version 1, whose ETags were OLD and are NEW
+		request, header, value string // for a znode at version 1, whose previous ETag is OLD and current one NEW
 		status                 int
 	}{
 		{"PUT @", match, "NEW", 200}, {"PUT @", match, "OLD", 412}, {"PUT @", match, `"other", OLD,NEW`, 200},
@@ -60,7 +60,7 @@ func TestPreconditions(t *testing.T) {
 	}
 }
 
-func TestETagFollowsTheAnswer(t *testing.T) {
+func TestETagChangesWithResponse(t *testing.T) {
 	_, m, _ := single(t, zk.Config{})
 	h := &Handler{Member: m, Auth: Local(Operate)}
 	const at, bytes = "/api/v1/znodes/a", "application/octet-stream"
@@ -78,7 +78,7 @@ func TestETagFollowsTheAnswer(t *testing.T) {
 	ask(h, "PUT", at, "bad, edited", "If-Match", etag).wants(t, 412, "BadVersion")
 }
 
-func TestConditionsOfACL(t *testing.T) {
+func TestPreconditionsApplyToACL(t *testing.T) {
 	_, m, _ := single(t, zk.Config{})
 	h := &Handler{Member: m, Auth: Local(Write)}
 	const at, acl = "/api/v1/znodes/a", "/api/v1/znodes/a?view=acl"
@@ -122,7 +122,7 @@ func TestConditionalWritesLoseNoUpdate(t *testing.T) {
 	}
 }
 
-func TestSessionsInPages(t *testing.T) {
+func TestSessionsArePaged(t *testing.T) {
 	ctx, m, _ := single(t, zk.Config{})
 	h := &Handler{Member: m}
 	open := map[string]*zk.Session{}

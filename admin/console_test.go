@@ -13,8 +13,9 @@ import (
 	"github.com/zk/zk"
 )
 
-// The console is one page and its files: small, ours alone, and found below any prefix.
-func TestConsole(t *testing.T) {
+// The console is one small page with its own files. It loads nothing from other
+// sites, and works under any prefix.
+func TestConsoleIsSelfContained(t *testing.T) {
 	_, m, _ := single(t, zk.Config{})
 	mux := http.NewServeMux()
 	mux.Handle("/any/zk/", http.StripPrefix("/any/zk", &Handler{Member: m}))
@@ -24,7 +25,7 @@ func TestConsole(t *testing.T) {
 	}
 	ask(mux, "GET", "/any/zk/", "", "If-None-Match", page.Header.Get("ETag")).wants(t, 304, "")
 	if regexp.MustCompile(`(?i)<script>|<style|\son\w+=|style=`).MatchString(page.body) {
-		t.Error("the page has code or style in it, which the policy forbids")
+		t.Error("the page has inline code or style, which the policy forbids")
 	}
 	size := 0
 	linked := regexp.MustCompile(`(?:src|href)="([^"#]+)"|from "([^"]+)"|src: "([^"]+)"`)
@@ -39,7 +40,7 @@ func TestConsole(t *testing.T) {
 		if path.Base(name) == "index.html" {
 			at = "/any/zk/"
 		} else if got := ask(mux, "GET", at, "").wants(t, 200, ""); got.body != string(b) || got.Header.Get("Content-Type") == "" {
-			t.Errorf("%s is not served as it is", name)
+			t.Errorf("%s is not served unchanged", name)
 		}
 		for _, l := range linked.FindAllStringSubmatch(string(b), -1) {
 			to := l[1] + l[2] + l[3]
@@ -48,7 +49,7 @@ func TestConsole(t *testing.T) {
 				continue
 			}
 			dir := path.Dir(at) + "/"
-			if l[2] == "" { // of the page, not of the module
+			if l[2] == "" { // relative to the page, not to the module
 				dir = "/any/zk/"
 			}
 			ask(mux, "GET", path.Join(dir, to), "").wants(t, 200, "")
@@ -62,7 +63,7 @@ func TestConsole(t *testing.T) {
 	ask(mux, "GET", "/any/zk/ui/nothing.js", "").wants(t, 404, "NoRoute")
 	ask(mux, "GET", "/any/zk/ui/%2e%2e/console.go", "").wants(t, 404, "NoRoute")
 
-	// Without a slash at the end its links would lead elsewhere.
+	// Without a trailing slash its relative links would break.
 	plain := http.NewServeMux()
 	plain.Handle("/zk", http.StripPrefix("/zk", &Handler{Member: m}))
 	if got := ask(plain, "GET", "/zk?x", "").wants(t, 307, "").Header.Get("Location"); got != "./zk/" {

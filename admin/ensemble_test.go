@@ -12,8 +12,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Members are shown, and steered without losing the quorum by mistake.
-func TestMembers(t *testing.T) {
+// Members can be listed and changed, but a mistake cannot cost the quorum.
+func TestMemberChangesKeepQuorum(t *testing.T) {
 	three(t, func(t *testing.T, c *zktest.Cluster, l int) {
 		h := &Handler{Member: c.Member(l), Auth: Local(Operate)}
 		members := func() (list []memberJSON) {
@@ -42,8 +42,9 @@ func TestMembers(t *testing.T) {
 	})
 }
 
-// A backup from one place goes into another, if that is the one that is meant.
-func TestBackupOverHTTP(t *testing.T) {
+// A backup of one ensemble can be restored into another, if the request names
+// the target's ID.
+func TestBackupRestoresIntoNamedEnsemble(t *testing.T) {
 	ctx, from, s := single(t, zk.Config{})
 	_, err := s.Create(ctx, "/kept", []byte("data"), zk.Persistent)
 	must(t, err)
@@ -62,15 +63,16 @@ func TestBackupOverHTTP(t *testing.T) {
 	}
 	ask(h, "POST", "/api/v1/snapshots", "").wants(t, 204, "")
 
-	// By the names of ZooKeeper's commands too.
+	// ZooKeeper's command names work too.
 	ask(&Handler{Member: to}, "GET", "/commands/snapshot", "").wants(t, 403, "ReadOnly")
 	again := ask(h, "GET", "/commands/snapshot?streaming=true", "").wants(t, 200, "").body
 	ask(h, "GET", "/commands/restore?ensemble="+to.ClusterID(), again).wants(t, 400, "BadRequest")
 	ask(h, "POST", "/commands/restore?ensemble="+to.ClusterID(), again).wants(t, 204, "")
 }
 
-// Sessions of callers own ephemerals as long as there are signs of life, and everybody's are shown with what they hold.
-func TestSessionsOverHTTP(t *testing.T) {
+// A caller's session keeps its ephemerals as long as it is renewed. All
+// sessions are listed with what they hold.
+func TestSessionsLiveWhileRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		c, err := zktest.Open(ctx, 1, quiet)
@@ -119,8 +121,8 @@ func TestSessionsOverHTTP(t *testing.T) {
 	})
 }
 
-// Callers read what they have written, whatever member they ask.
-func TestMinZxid(t *testing.T) {
+// Callers read their own writes on any member.
+func TestMinZxidReadsOwnWrites(t *testing.T) {
 	three(t, func(t *testing.T, c *zktest.Cluster, l int) {
 		ctx := t.Context()
 		h := &Handler{Member: c.Member((l + 1) % 3)}

@@ -14,7 +14,7 @@ import (
 	"github.com/zk/zk/admin"
 )
 
-// A service that speaks HTTP anyway shows its member below /zk/.
+// A service that already has an HTTP server mounts the handler under /zk/.
 func ExampleHandler() {
 	m, err := zk.Open(context.Background(), zk.Config{})
 	if err != nil {

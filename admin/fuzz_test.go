@@ -11,10 +11,12 @@ import (
 	"github.com/zk/zk"
 )
 
-// FuzzRequests sends what no client would. Nothing of it is a fault of ours, and no GET changes anything.
+// FuzzRequests sends malformed requests. None causes an internal error, and no
+// GET changes anything.
 func FuzzRequests(f *testing.F) {
 	for _, r := range routes {
-		if !strings.HasPrefix(r.path, "api/v1/watch") && r.path != "api/v1/locks/*" && r.path != "api/v1/elections/*" { // which wait
+		// These would block.
+		if !strings.HasPrefix(r.path, "api/v1/watch") && r.path != "api/v1/locks/*" && r.path != "api/v1/elections/*" {
 			f.Add(r.method, strings.Replace(r.path, "*", "a%2Fb", 1), "", `{"ops":[{"op":"set","path":"/","data":"\ud83d\ude00"}]}`)
 			for _, name := range r.parameters() {
 				f.Add(r.method, strings.Replace(r.path, "*", "a", 1)+"?"+name+"=1", `"1-2-3", W/"4"`, "")

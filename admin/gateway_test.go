@@ -16,7 +16,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// gateway asks as the clients of ZooKeeper's REST gateway do: without Accept, and with data as bytes.
+// gateway sends requests like a client of ZooKeeper's REST gateway: without
+// Accept, and with data as bytes.
 type gateway struct {
 	*testing.T
 	h *Handler
@@ -31,8 +32,8 @@ func (g gateway) do(method, at string, body string, status int) map[string]any {
 	return as[map[string]any](g.T, r)
 }
 
-// The scenarios of the tests that come with the gateway's Python client.
-func TestGateway(t *testing.T) {
+// These scenarios come from the tests of the gateway's Python client.
+func TestGatewayServesZooKeeperRESTClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, err := zktest.Open(t.Context(), 1, quiet)
 		must(t, err)
@@ -85,7 +86,7 @@ func TestGateway(t *testing.T) {
 		start := func(expire string) string {
 			id := g.do("POST", "/sessions/v1/?op=create&expire="+expire, "", 201)["id"].(string)
 			if len(id) != 36 {
-				t.Errorf("%q is no UUID", id)
+				t.Errorf("%q is not a UUID", id)
 			}
 			return id
 		}
@@ -110,8 +111,9 @@ func TestGateway(t *testing.T) {
 	})
 }
 
-// Answers come as bytes and as XML too, in which users' text stays text.
-func TestGatewayForms(t *testing.T) {
+// Responses are also available as bytes and as XML, in which user data is
+// escaped.
+func TestGatewayRespondsInBytesAndXML(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	h := &Handler{Member: m}
 	name := "<a>&\"b"

@@ -13,8 +13,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A member that is cut off gets no requests, and is not restarted: the others would have to be, too.
-func TestHealthOfOneCutOff(t *testing.T) {
+// A partitioned member is not ready, so it gets no requests. It stays live, or
+// an outage would restart every member.
+func TestPartitionedMemberIsLiveButNotReady(t *testing.T) {
 	three(t, func(t *testing.T, c *zktest.Cluster, leader int) {
 		ctx := t.Context()
 		for i := range 3 {
@@ -52,7 +53,7 @@ func TestHealthOfOneCutOff(t *testing.T) {
 	})
 }
 
-// brokenDisk keeps the log until it fails.
+// brokenDisk stores the log until it is told to fail.
 type brokenDisk struct {
 	*raft.InmemStore
 	broken atomic.Bool
@@ -65,8 +66,9 @@ func (d *brokenDisk) StoreLogs(l []*raft.Log) error {
 	return d.InmemStore.StoreLogs(l)
 }
 
-// A member that has stopped by itself is restarted; one that was closed, or removed, is not.
-func TestHealthOfOneStopped(t *testing.T) {
+// A member that has stopped by itself needs a restart. One that was closed or
+// removed does not.
+func TestOnlyFailedMemberIsNotLive(t *testing.T) {
 	disk := &brokenDisk{InmemStore: raft.NewInmemStore()}
 	ctx, m, s := single(t, zk.Config{Storage: zk.Storage{Log: disk, Stable: disk, Snapshots: raft.NewInmemSnapshotStore()}})
 	ask(&Handler{Member: m}, "GET", "/livez", "").wants(t, 200, "")

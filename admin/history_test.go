@@ -11,8 +11,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// What a caller has kept from before a rollback matches nothing after it, even if the same writes are made again (DM-39).
-func TestCursorsAndTagsOfALostHistory(t *testing.T) {
+// A cursor or ETag from before a rollback matches nothing after it, even if the
+// same writes are repeated (DM-39).
+func TestRollbackInvalidatesCursorsAndETags(t *testing.T) {
 	zktest.Run(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		write := func(ops ...zk.Op) *Handler {
 			s, err := c.Member(0).Session(ctx)

@@ -15,8 +15,9 @@ import (
 	"github.com/zk/zk"
 )
 
-// A request that is sent again with its key is not made again, and has the first answer, for ten minutes (REST-9).
-func TestIdempotencyKey(t *testing.T) {
+// For ten minutes, a request that is repeated with the same key gets the first
+// response and is not executed again (REST-9).
+func TestIdempotencyKeyReplaysResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, err := zk.Open(t.Context(), zk.Config{Logger: slog.New(slog.DiscardHandler)})
 		must(t, err)
@@ -57,13 +58,14 @@ func TestIdempotencyKey(t *testing.T) {
 		same(first, job("1"))
 		time.Sleep(2 * time.Second)
 		if late := job("1"); late.body == first.body || late.Header.Get("Idempotency-Replayed") != "" {
-			t.Error("it is kept for ever")
+			t.Error("the response is kept forever")
 		}
 		if n := len(h.responses.given); n != 1 || len(h.responses.of) != 1 || h.responses.bytes != h.responses.given[0].size() {
-			t.Errorf("%d answers with %d bytes are kept", n, h.responses.bytes)
+			t.Errorf("%d responses with %d bytes are kept", n, h.responses.bytes)
 		}
 
-		// A caller that leaves, and one that does not wait, find the same answer when they ask again.
+		// A caller that disconnects or does not wait gets the same response
+		// when it retries.
 		var all sync.WaitGroup
 		bodies := make([]string, 8)
 		for i := range bodies {
@@ -83,7 +85,7 @@ func TestIdempotencyKey(t *testing.T) {
 		h.ServeHTTP(httptest.NewRecorder(), r)
 		before = m.Applied()
 		if again := job("6"); again.Header.Get("Idempotency-Replayed") != "true" || m.Applied() != before {
-			t.Error("it was made twice")
+			t.Error("the request was executed twice")
 		}
 
 		h.responses.bytes = maxResponseBytes + 1
@@ -92,7 +94,7 @@ func TestIdempotencyKey(t *testing.T) {
 		must(t, m.Close())
 		ask(h, "PUT", at+"q", "", "Idempotency-Key", "8").wants(t, 503, "")
 		if h.responses.of[(Caller{Name: "local"}).identity()+" once 8"] != nil {
-			t.Error("who tries again later gets the same refusal")
+			t.Error("a later retry gets the same rejection")
 		}
 	})
 }

@@ -12,14 +12,15 @@ import (
 	"github.com/zk/zk"
 )
 
-// costsNoMore fails if what is refused takes much more memory or time than what is accepted. Of several tries the least
-// counts. Other programs run too and can only make a try dearer, so there are more for as long as the least is too much.
+// costsNoMore fails if a refused request takes much more memory or time than an
+// accepted one. The cheapest of several tries counts. Load on the machine can
+// only add cost, so it tries again while the minimum is too high.
 func costsNoMore(t *testing.T, refused, accepted func()) {
 	t.Helper()
 	var bytes [2]uint64
 	var took [2]time.Duration
-	dear := func() bool { return bytes[0] > 4*bytes[1]+1<<16 || took[0] > 4*took[1] }
-	for round := 0; round < 5 || round < 100 && dear(); round++ {
+	tooCostly := func() bool { return bytes[0] > 4*bytes[1]+1<<16 || took[0] > 4*took[1] }
+	for round := 0; round < 5 || round < 100 && tooCostly(); round++ {
 		for i, call := range [...]func(){refused, accepted} {
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
@@ -34,13 +35,14 @@ func costsNoMore(t *testing.T, refused, accepted func()) {
 			}
 		}
 	}
-	if dear() {
+	if tooCostly() {
 		t.Errorf("refused for %d bytes and %v, accepted for %d and %v", bytes[0], took[0], bytes[1], took[1])
 	}
 }
 
-// A request is as large as the limit says and no larger: of a larger one no more is read, and nothing is changed.
-func TestLimits(t *testing.T) {
+// A request may be as large as the limit. A larger one is not read beyond the
+// limit, and changes nothing.
+func TestOversizedRequestsAreRefused(t *testing.T) {
 	_, m, _ := single(t, zk.Config{MaxValueSize: maxData})
 	h := &Handler{Member: m, Auth: Local(Write)}
 	ask(h, "POST", "/api/v1/znodes/d", "").wants(t, 201, "")
@@ -86,7 +88,8 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// However many sessions callers open, a member bears them. One more is refused before it is opened.
+// The number of sessions is bounded. One too many is refused before it is
+// opened.
 func TestSessionsAreBounded(t *testing.T) {
 	_, m, one := single(t, zk.Config{})
 	h, other := &Handler{Member: m, Auth: Local(Write)}, &Handler{Member: m, Auth: Local(Write)}
@@ -103,10 +106,10 @@ func TestSessionsAreBounded(t *testing.T) {
 		}
 	}
 	costsNoMore(t, refused, func() {
-		for range 10 { // for all those that are open are looked at
+		for range 10 { // a refusal scans all open sessions
 			ask(other, "POST", "/api/v1/sessions", "").wants(t, 201, "")
 		}
 	})
-	must(t, one.Close()) // those that have ended make room
+	must(t, one.Close()) // closed sessions make room
 	ask(h, "POST", "/api/v1/sessions", "").wants(t, 201, "")
 }

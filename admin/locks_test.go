@@ -25,9 +25,9 @@ func number(t *testing.T, hex string) int64 {
 	return n
 }
 
-// A lock from the command line is one of package recipes: one holder at a time, whatever member is asked, until the signs of life
-// stay away.
-func TestLocksOverHTTP(t *testing.T) {
+// A lock taken over HTTP is a lock of package recipes. It has one holder at a
+// time, on any member, until the holder stops renewing it.
+func TestLockHasOneHolderWhileRenewed(t *testing.T) {
 	three(t, func(t *testing.T, c *zktest.Cluster, _ int) {
 		ctx := t.Context()
 		var h [3]*Handler
@@ -44,7 +44,7 @@ func TestLocksOverHTTP(t *testing.T) {
 			if !strings.Contains(busy.body, "the first") {
 				t.Errorf("%s", busy.body)
 			}
-			for i := range 20 { // to any member
+			for i := range 20 { // on any member
 				time.Sleep(5 * time.Second)
 				r := as[grantJSON](t, ask(h[i%3], "PUT", at, "", "Zk-Lock", first.Lock).wants(t, 200, ""))
 				if r.Token != first.Token {
@@ -67,13 +67,13 @@ func TestLocksOverHTTP(t *testing.T) {
 				t.Errorf("the token went from %s to %s", first.Token, then.Token)
 			}
 			ask(h[0], "DELETE", at, "", "Zk-Lock", first.Lock).wants(t, 410, "")
-			time.Sleep(time.Minute) // no sign of life
+			time.Sleep(time.Minute) // no renewal
 			ask(h[2], "PUT", at, "", "Zk-Lock", then.Lock).wants(t, 410, "SessionExpired")
 			if r := as[recipe](t, ask(h[0], "GET", at, "").wants(t, 200, "")); len(r.Holders) != 0 {
 				t.Errorf("%+v", r)
 			}
 		}
-		// A caller that has hung up stands in nobody's way.
+		// A caller that has disconnected blocks nobody.
 		held, err := recipes.NewLock(c.Member(0), "/l").Acquire(ctx)
 		must(t, err)
 		some, cancel := context.WithCancel(ctx)
@@ -94,8 +94,8 @@ func TestLocksOverHTTP(t *testing.T) {
 	})
 }
 
-// Who cannot get a right hears what is to be done about it.
-func TestRightsThatCannotBeHad(t *testing.T) {
+// A caller that cannot get a lock or leadership is told what to do about it.
+func TestFailedAcquireSaysWhy(t *testing.T) {
 	three(t, func(t *testing.T, c *zktest.Cluster, leader int) {
 		ctx := t.Context()
 		m := c.Member(leader)
@@ -129,7 +129,7 @@ func TestRightsThatCannotBeHad(t *testing.T) {
 			ask(h, "DELETE", at, "", "Zk-Lock", held.Lock).wants(t, 204, "")
 		}
 
-		// Nobody knows who holds a lock while there is no majority.
+		// Without a quorum, nobody knows who holds a lock.
 		ask(h, "POST", "/api/v1/locks/l?ttl=1h", "").wants(t, 200, "")
 		answer := make(chan reply, 1)
 		go func() { answer <- ask(h, "POST", "/api/v1/locks/l?ttl=30s&wait=1m", "") }()
@@ -139,8 +139,8 @@ func TestRightsThatCannotBeHad(t *testing.T) {
 	})
 }
 
-// Recipes are shown as what they are.
-func TestRecipes(t *testing.T) {
+// Each recipe is listed with its kind, holders and size.
+func TestRecipesAreListedByKind(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	h := &Handler{Member: m}
 	lock, err := recipes.NewLock(m, "/locks/report").Acquire(ctx)
@@ -172,7 +172,7 @@ func TestRecipes(t *testing.T) {
 	_, err = recipes.NewTimedLease(m, "/hourly", "me", time.Hour).Try(ctx)
 	must(t, err)
 	for len(as[recipe](t, ask(h, "GET", "/api/v1/locks/locks/report", "")).Waiting) == 0 {
-		time.Sleep(time.Millisecond) // until the other one stands in line
+		time.Sleep(time.Millisecond) // until the second caller waits
 	}
 	all := as[struct {
 		Recipes  []recipe
@@ -206,7 +206,7 @@ func TestRecipes(t *testing.T) {
 	if len(got) != 7 || !all.Complete {
 		t.Errorf("%d recipes, %v", len(got), all.Complete)
 	}
-	late, err := recipes.NewLock(m, "/some/where/late").Acquire(ctx) // shows at once, though the tree is not gone through again
+	late, err := recipes.NewLock(m, "/some/where/late").Acquire(ctx) // listed at once, without another scan of the tree
 	must(t, err)
 	defer late.Release(ctx)
 	must(t, queue.Put(ctx, "d"))
@@ -218,8 +218,8 @@ func TestRecipes(t *testing.T) {
 	}
 }
 
-// Changes come as server-sent events, and the next one alone to who only waits for that.
-func TestWatchOverHTTP(t *testing.T) {
+// Changes arrive as server-sent events. A long poll gets only the next one.
+func TestWatchStreamsAndPolls(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	server := httptest.NewServer(&Handler{Member: m})
 	defer server.Close()
@@ -266,8 +266,8 @@ func TestWatchOverHTTP(t *testing.T) {
 	}
 }
 
-// Who waits gets an answer, also from a server that is quick to give up.
-func TestWaitsOutliveTheServersPatience(t *testing.T) {
+// A waiting caller gets its response even if the server has short timeouts.
+func TestWaitsOutlastServerTimeouts(t *testing.T) {
 	ctx, m, _ := single(t, zk.Config{})
 	held, err := recipes.NewLock(m, "/l").Acquire(ctx)
 	must(t, err)

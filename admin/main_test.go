@@ -28,7 +28,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// single is a member alone, in memory, with its shared session.
+// single opens a standalone member in memory, with its shared session.
 func single(t *testing.T, cfg zk.Config) (context.Context, *zk.Member, *zk.Session) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -46,7 +46,8 @@ func single(t *testing.T, cfg zk.Config) (context.Context, *zk.Member, *zk.Sessi
 
 var quiet = zktest.Config{Base: zk.Config{Logger: slog.New(slog.DiscardHandler)}}
 
-// three runs a test in a bubble, with an ensemble of three and the number of the member that leads.
+// three runs a test in a bubble, with an ensemble of three and the index of its
+// leader.
 func three(t *testing.T, test func(t *testing.T, c *zktest.Cluster, leader int)) {
 	synctest.Test(t, func(t *testing.T) {
 		c, err := zktest.Open(t.Context(), 3, quiet)
@@ -58,14 +59,14 @@ func three(t *testing.T, test func(t *testing.T, c *zktest.Cluster, leader int))
 	})
 }
 
-// reply is an answer, read whole.
+// reply is a response with its body read.
 type reply struct {
 	*http.Response
 	body string
 }
 
-// ask sends a request as a program on this host does. Headers are pairs of names and values; Host and From, for the address of
-// the caller, are not sent as headers.
+// ask sends a request from this host. Headers are pairs of names and values.
+// Host and From set the request's host and remote address instead.
 func ask(h http.Handler, method, target, body string, headers ...string) reply {
 	r := httptest.NewRequest(method, target, strings.NewReader(body))
 	r.Host, r.RemoteAddr = "localhost:8080", "127.0.0.1:40000"
@@ -90,7 +91,7 @@ func read(r *http.Response) reply {
 	return reply{r, string(b)}
 }
 
-// wants checks the status, and the code of a problem.
+// wants checks the status and, for an error, its code.
 func (r reply) wants(t *testing.T, status int, code string) reply {
 	t.Helper()
 	var p problem
@@ -102,7 +103,7 @@ func (r reply) wants(t *testing.T, status int, code string) reply {
 	return r
 }
 
-// as reads the answer's JSON.
+// as decodes the response's JSON.
 func as[T any](t *testing.T, r reply) (v T) {
 	t.Helper()
 	d := json.NewDecoder(strings.NewReader(r.body))

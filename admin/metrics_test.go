@@ -19,8 +19,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// series are the samples of an exposition by their names with labels. It checks what Prometheus asks of the text: each name has
-// one type, its samples stand together, and none comes twice.
+// series returns the samples of an exposition, by name and labels. It checks
+// what Prometheus requires: each name has one type, its samples are adjacent,
+// and none appears twice.
 func series(t *testing.T, text string) map[string]string {
 	t.Helper()
 	all, types, now := map[string]string{}, map[string]bool{}, ""
@@ -51,8 +52,9 @@ func series(t *testing.T, text string) map[string]string {
 	return all
 }
 
-// The figures are those of the member, and the leader's tell of the others, whose ids are text.
-func TestMetrics(t *testing.T) {
+// The metrics describe the member. The leader's also describe the other
+// members, whose IDs may be any text.
+func TestMetricsDescribeMemberAndPeers(t *testing.T) {
 	three(t, func(t *testing.T, c *zktest.Cluster, l int) {
 		ctx := t.Context()
 		s, err := c.Member(l).Session(ctx)
@@ -87,8 +89,8 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// What alert rules and dashboard ask for is there.
-func TestNamesInRulesAndDashboard(t *testing.T) {
+// Every metric that the alert rules and the dashboard use exists.
+func TestRulesAndDashboardUseExistingMetrics(t *testing.T) {
 	ctx, c := t.Context(), (*zktest.Cluster)(nil)
 	c, err := zktest.Open(ctx, 2, quiet)
 	must(t, err)
@@ -109,7 +111,7 @@ func TestNamesInRulesAndDashboard(t *testing.T) {
 		must(t, err)
 		names := regexp.MustCompile(`\bzk_[a-z_]+`).FindAllString(string(text), -1)
 		if len(names) < 10 {
-			t.Errorf("%s asks for %d metrics", file, len(names))
+			t.Errorf("%s uses %d metrics", file, len(names))
 		}
 		for _, name := range names {
 			if !known[name] {
@@ -122,8 +124,9 @@ func TestNamesInRulesAndDashboard(t *testing.T) {
 	}
 }
 
-// With a *wire.Server there are ZooKeeper's metrics, by the names that its exporter has (OP-21), and its commands.
-func TestZooKeeperNames(t *testing.T) {
+// A handler with a *wire.Server also has ZooKeeper's commands, and its metrics
+// under the names that its exporter uses (OP-21).
+func TestZooKeeperMetricsAndCommandsAreServed(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	server := &wire.Server{Member: m}
 	defer server.Close()

@@ -11,7 +11,7 @@ import (
 	"github.com/zk/zk"
 )
 
-func TestBooleans(t *testing.T) {
+func TestBooleansAcceptUsualSpellings(t *testing.T) {
 	_, m, _ := single(t, zk.Config{})
 	h := &Handler{Member: m, Auth: Local(Write)}
 	for status, values := range map[int][]string{

@@ -84,7 +84,8 @@ func TestQueueOverHTTP(t *testing.T) {
 	})
 }
 
-// A redrive into a full queue ends at its time limit, and says how far it came.
+// A redrive into a full queue stops at its time limit, and reports its
+// progress.
 func TestRedriveTimesOut(t *testing.T) {
 	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
 		mail := recipes.NewQueue[string](s, "/mail")
@@ -151,7 +152,7 @@ func runOnce(ctx context.Context, s *zk.Session, path string, result error) {
 	recipes.NewCron(s, path, recipes.Every(time.Minute)).Run(ctx, func(context.Context, *recipes.Tick) error { return result })
 }
 
-// All of 1,000 locks are listed, and so are the queue and the schedule behind
+// All 1,000 locks are listed, and so are the queue and the schedule that follow
 // them.
 func TestRecipesArePaged(t *testing.T) {
 	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {

@@ -56,8 +56,8 @@ func eachLease(t *testing.T, test func(t *testing.T, c *zktest.Cluster, leader, 
 	}
 }
 
-// A confirmed renewal holds even if the member stops right after it, and also
-// if its answer is a replay (SS-37).
+// A confirmed renewal holds even if the member stops right after it, and even
+// if its response is a replay (SS-37).
 func TestRenewalSurvivesMember(t *testing.T) {
 	eachLease(t, func(t *testing.T, c *zktest.Cluster, leader, host int, h *Handler, l lease) {
 		for range 2 {
@@ -87,8 +87,8 @@ func TestKilledSessionIsNotRenewed(t *testing.T) {
 	})
 }
 
-// A member that lags neither confirms a lock whose znode is gone, nor changes
-// its time to live, nor calls it lost because it was renewed elsewhere.
+// A lagging member does not confirm a lock whose znode is gone or change its
+// time to live. Nor does it report a lock as lost that was renewed elsewhere.
 func TestRenewalOnLaggingMember(t *testing.T) {
 	three(t, func(t *testing.T, c *zktest.Cluster, leader int) {
 		const at = "/api/v1/locks/job"

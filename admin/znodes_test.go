@@ -13,8 +13,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// What is written is read, as text, as base64 and as it is, under any name that a znode may have.
-func TestZnodes(t *testing.T) {
+// Data can be read back as text, as base64 and raw, under any valid znode name.
+func TestZnodesRoundTripInEveryEncoding(t *testing.T) {
 	_, m, _ := single(t, zk.Config{})
 	h := &Handler{Member: m, Auth: Local(Write)}
 	for _, row := range []struct{ path, data, text, encoding string }{
@@ -29,7 +29,8 @@ func TestZnodes(t *testing.T) {
 			t.Errorf("Location: %s", to)
 		}
 		ask(h, "POST", at, "again").wants(t, 409, "NodeExists")
-		for _, at := range []string{at, "/api/v1/znodes/" + url.QueryEscape(row.path)} { // escaped altogether, as programs do
+		// Fully escaped, as client libraries do.
+		for _, at := range []string{at, "/api/v1/znodes/" + url.QueryEscape(row.path)} {
 			at = strings.ReplaceAll(at, "+", "%20")
 			z := as[znodeJSON](t, ask(h, "GET", at, "").wants(t, 200, ""))
 			if z.Path != row.path || *z.Data != row.text || z.Encoding != row.encoding || z.Stat.DataLength != len(row.data) {
@@ -71,7 +72,7 @@ func TestZnodes(t *testing.T) {
 		before := m.Applied()
 		r := ask(h, row.method, "/api/v1/"+row.at, row.body)
 		if row.at == "znodes/zookeeper?recursive" && r.StatusCode != 204 {
-			continue // some reason or other
+			continue // any error code
 		}
 		r.wants(t, row.status, row.code)
 		if row.status == 400 && row.code == "BadRequest" && m.Applied() != before {
@@ -80,8 +81,9 @@ func TestZnodes(t *testing.T) {
 	}
 }
 
-// A change with the ETag of what was read is refused if that has changed since, also if it was deleted and created again.
-func TestIfMatch(t *testing.T) {
+// A write with If-Match is refused if the znode has changed since it was read,
+// or was deleted and created again.
+func TestIfMatchRefusesStaleETag(t *testing.T) {
 	_, m, _ := single(t, zk.Config{})
 	h := &Handler{Member: m, Auth: Local(Write)}
 	const at = "/api/v1/znodes/a"
@@ -96,14 +98,14 @@ func TestIfMatch(t *testing.T) {
 	ask(h, "DELETE", at, "", "If-Match", first).wants(t, 412, "BadVersion")
 	ask(h, "DELETE", at, "", "If-Match", second).wants(t, 204, "")
 	ask(h, "PUT", at+"?create", "new").wants(t, 201, "")
-	ask(h, "PUT", at, "4", "If-Match", first).wants(t, 412, "Guard") // the version is the same, the znode is not
+	ask(h, "PUT", at, "4", "If-Match", first).wants(t, 412, "Guard") // same version, different znode
 	if z := as[znodeJSON](t, ask(h, "GET", at, "")); *z.Data != "new" {
 		t.Errorf("%s", *z.Data)
 	}
 	ask(h, "GET", at, "", "If-None-Match", first).wants(t, 200, "")
 }
 
-func TestChildrenInPages(t *testing.T) {
+func TestChildrenArePaged(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	h := &Handler{Member: m}
 	var want []string
@@ -143,13 +145,13 @@ func TestChildrenInPages(t *testing.T) {
 		must(t, json.Unmarshal([]byte(line), &z))
 		lines++
 	}
-	if lines != len(want) { // and /d, without the one that is hidden
+	if lines != len(want) { // plus /d, without the hidden one
 		t.Errorf("%d znodes", lines)
 	}
 }
 
-// Callers see and change what access control lists allow them, and no more.
-func TestACLs(t *testing.T) {
+// Callers can read and change only what the ACLs allow.
+func TestACLsAreEnforced(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	_, err := s.Do(ctx, zk.OpCreate("/secret", []byte("of alice"), 0).WithACL(zk.ACL{Perm: zk.PermAll, Scheme: "sasl", ID: "alice"}))
 	must(t, err)
@@ -158,7 +160,7 @@ func TestACLs(t *testing.T) {
 		Password("bob", "b", Caller{Access: Write, Auth: []zk.Auth{{Scheme: "sasl", Cred: []byte("bob")}}}),
 	)}
 	const alice, bob = "Basic YWxpY2U6YQ==", "Basic Ym9iOmI="
-	for range 2 { // their sessions are kept, each its own
+	for range 2 { // each caller keeps a separate session
 		ask(h, "GET", "/api/v1/znodes/secret", "", "Authorization", bob).wants(t, 403, "NoAuth")
 		ask(h, "GET", "/api/v1/znodes/secret", "", "Authorization", alice).wants(t, 200, "")
 		ask(h, "PUT", "/api/v1/znodes/secret", "x", "Authorization", bob).wants(t, 403, "NoAuth")
@@ -168,7 +170,7 @@ func TestACLs(t *testing.T) {
 		t.Error("no password is asked for")
 	}
 	if body := ask(h, "GET", "/api/v1/znodes/?view=tree&data", "", "Authorization", bob).body; strings.Contains(body, "of alice") {
-		t.Error("the tree tells what the znode does not")
+		t.Error("the tree reveals what the znode hides")
 	}
 	acl := ask(h, "GET", "/api/v1/znodes/secret?view=acl", "", "Authorization", alice).wants(t, 200, "").body
 	if want := `{"path":"/secret","acl":[{"scheme":"sasl","id":"alice","perms":"cdrwa"}]}` + "\n"; acl != want {
@@ -179,7 +181,7 @@ func TestACLs(t *testing.T) {
 	ask(h, "GET", "/api/v1/znodes/secret", "", "Authorization", bob).wants(t, 200, "")
 }
 
-func TestTransaction(t *testing.T) {
+func TestTransactionIsAtomic(t *testing.T) {
 	_, m, _ := single(t, zk.Config{})
 	h := &Handler{Member: m, Auth: Local(Write)}
 	made := as[struct{ Results []znodeJSON }](t, ask(h, "POST", "/api/v1/txn", "\ufeff"+`{"ops":[
@@ -199,8 +201,8 @@ func TestTransaction(t *testing.T) {
 	}
 }
 
-// Several znodes are read at one moment, each as far as the caller may.
-func TestMultiRead(t *testing.T) {
+// Several znodes are read from one snapshot, each subject to its ACL.
+func TestMultiReadRespectsACLs(t *testing.T) {
 	ctx, m, s := single(t, zk.Config{})
 	_, err := s.Do(ctx, zk.OpCreate("/secret", []byte("x"), 0).WithACL(zk.ACL{Perm: zk.PermAll, Scheme: "sasl", ID: "alice"}))
 	must(t, err)
@@ -226,7 +228,8 @@ func TestMultiRead(t *testing.T) {
 	ask(h, "POST", "/api/v1/multiread", `{"paths":"/"}`).wants(t, 400, "BadRequest")
 }
 
-// No GET changes anything, no other method works from a page of another site, and each takes the access that it says.
+// No GET changes anything, no other method works from another site's page, and
+// each route requires the access that it declares.
 func TestRoutesAreGuarded(t *testing.T) {
 	_, m, _ := single(t, zk.Config{})
 	for _, r := range routes {
@@ -245,7 +248,7 @@ func TestRoutesAreGuarded(t *testing.T) {
 			continue
 		}
 		code := func(name string) string {
-			if isGatewayPath(r.path) { // which has none
+			if isGatewayPath(r.path) { // its errors have no code
 				return ""
 			}
 			return name
@@ -263,8 +266,8 @@ func TestRoutesAreGuarded(t *testing.T) {
 	}
 }
 
-// The OpenAPI file has the routes that there are.
-func TestOpenAPI(t *testing.T) {
+// The OpenAPI file lists exactly the handler's routes.
+func TestOpenAPIListsEveryRoute(t *testing.T) {
 	_, m, _ := single(t, zk.Config{})
 	doc := as[struct {
 		Paths map[string]map[string]struct {
@@ -299,6 +302,6 @@ func TestOpenAPI(t *testing.T) {
 	slices.Sort(told)
 	slices.Sort(there)
 	if !slices.Equal(told, there) {
-		t.Errorf("the file has\n%s\nand there are\n%s", strings.Join(told, "\n"), strings.Join(there, "\n"))
+		t.Errorf("the file has\n%s\nand the handler has\n%s", strings.Join(told, "\n"), strings.Join(there, "\n"))
 	}
 }

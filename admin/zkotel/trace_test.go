@@ -26,7 +26,7 @@ func record(t *testing.T) (context.Context, *tracetest.SpanRecorder) {
 
 // Jobs without a valid trace context, and scheduled runs, do not join the trace
 // of the loop that runs them.
-func TestNewTraces(t *testing.T) {
+func TestJobsWithoutContextStartNewTraces(t *testing.T) {
 	ctx, spans := record(t)
 	for _, c := range []zkotel.Carrier{{}, {Parent: "nonsense"}} {
 		zkotel.Process(ctx, "/q", c, func(context.Context) error { return nil })
@@ -44,7 +44,7 @@ func TestNewTraces(t *testing.T) {
 
 func buggyJob(context.Context) error { panic("bug") }
 
-func TestFailures(t *testing.T) {
+func TestErrorsAndPanicsMarkSpans(t *testing.T) {
 	ctx, spans := record(t)
 	failure := errors.New("no quorum")
 	if _, err := zkotel.Acquire(ctx, "/lock", func(context.Context) (int, error) { return 0, failure }); err != failure {

@@ -23,8 +23,9 @@ func (s text) WriteMetrics(_ context.Context, w io.Writer) error {
 	return err
 }
 
-// What the source tells is in the registry, whatever its type and its labels.
-func TestCollector(t *testing.T) {
+// Every metric of the source reaches the registry, whatever its type and
+// labels.
+func TestCollectorExportsEveryMetric(t *testing.T) {
 	const told = `# HELP zk_up Whether the member runs.
 # TYPE zk_up gauge
 zk_up 1

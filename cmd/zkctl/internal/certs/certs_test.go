@@ -17,7 +17,8 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/textfile"
 )
 
-// serving returns the certificates of zkctl serve and what it logs of them.
+// serving loads certificates as zkctl serve does, and returns them with its
+// log.
 func serving(t *testing.T, files certFiles) (*Reloader, *bytes.Buffer) {
 	t.Helper()
 	var log bytes.Buffer
@@ -26,13 +27,14 @@ func serving(t *testing.T, files certFiles) (*Reloader, *bytes.Buffer) {
 	return c, &log
 }
 
-// TestExpiryIsTold warns before a certificate expires and when it has, once a day and not with each connection, and stops
-// when the file was renewed.
-func TestExpiryIsTold(t *testing.T) {
+// A warning is logged before a certificate expires and after it has expired. It
+// comes once a day, not with each connection, and stops when the file is
+// renewed.
+func TestExpiryIsLoggedOnceADay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const day = 24 * time.Hour
 		ca := certstest.NewAuthority(t)
-		ca.Cert = nil // one that lives for longer
+		ca.Cert = nil // a longer-lived one
 		ca.File, _ = ca.IssueFor("ca", 3650*day)
 		cert, key := ca.IssueFor("a", 90*day)
 		c, log := serving(t, certFiles{cert: textfile.File{Name: cert}, key: textfile.File{Name: key}, clientCA: textfile.File{Name: ca.File}})
@@ -56,7 +58,7 @@ func TestExpiryIsTold(t *testing.T) {
 		ends := time.Now().Add(90 * day).UTC().Format(time.DateOnly)
 		connect()
 		time.Sleep(70 * day)
-		connect() // whoever renews with a quarter of the time left is not bothered
+		connect() // renewing with a quarter of the lifetime left causes no warning
 		time.Sleep(3 * day)
 		connect("expires soon", cert, ends, "CN=a")
 		connect()
@@ -73,8 +75,9 @@ func TestExpiryIsTold(t *testing.T) {
 	})
 }
 
-// TestBrokenFiles goes on with what it has while new files are broken, and says so once.
-func TestBrokenFiles(t *testing.T) {
+// While new files are broken, the old certificates stay in use and one warning
+// is logged.
+func TestBrokenFilesKeepOldCertificates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca, next := certstest.NewAuthority(t), certstest.NewAuthority(t)
 		cert, key := ca.Issue("a")
@@ -93,7 +96,7 @@ func TestBrokenFiles(t *testing.T) {
 			says string
 		}{
 			{"a weak secret", func() error { return os.WriteFile(secret, []byte("secret"), 0o600) }, "shorter than 32"},
-			{"half an authority", func() error { return os.Truncate(ca.File, 100) }, "no END line"},
+			{"a truncated CA", func() error { return os.Truncate(ca.File, 100) }, "no END line"},
 			{"a certificate without its key", func() error { return os.Rename(renewed, cert) }, "does not match"},
 			{"no authority", func() error { return os.Remove(ca.File) }, "no such file"},
 		} {
@@ -113,7 +116,7 @@ func TestBrokenFiles(t *testing.T) {
 		must(t, os.Rename(renewedKey, key))
 		must(t, os.WriteFile(secret, []byte(was), 0o600))
 		if c.current() != good {
-			t.Error("it looked twice in a second")
+			t.Error("the files were read twice in a second")
 		}
 		time.Sleep(checkInterval)
 		if now := c.current(); now == good || now.clients.ClientCAs.Equal(good.clients.ClientCAs) {

@@ -15,8 +15,9 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/textfile"
 )
 
-// TestBundles reads all certificates of a file, however it was saved, or none and says where the trouble is.
-func TestBundles(t *testing.T) {
+// All certificates of a file are read, however it was saved. Otherwise none is,
+// and the error locates the problem.
+func TestBundleIsReadWholeOrRejected(t *testing.T) {
 	first, second := certstest.NewAuthority(t), certstest.NewAuthority(t)
 	a, b := read(t, first.File), read(t, second.File)
 	_, keyFile := first.Issue("a")
@@ -35,20 +36,20 @@ func TestBundles(t *testing.T) {
 		{"a byte-order mark in each file that was joined", bom + a + bom + b, ""},
 		{"CRLF", strings.ReplaceAll(a+b, "\n", "\r\n"), ""},
 		{"CR", strings.ReplaceAll(a+b, "\n", "\r"), ""},
-		{"UTF-16, little end first", utf16Of(a+b, binary.LittleEndian), ""},
-		{"UTF-16, big end first", utf16Of(a+b, binary.BigEndian), ""},
+		{"UTF-16, little-endian", utf16Of(a+b, binary.LittleEndian), ""},
+		{"UTF-16, big-endian", utf16Of(a+b, binary.BigEndian), ""},
 		{"text between them", "# ours\n" + a + "\nSubject: Zürich\n-- the next --\n" + b + "end\n", ""},
 		{"one commented out", a + "# " + strings.ReplaceAll(a, "\n", "\n# ") + "\n" + b, ""},
-		{"joined without a line's end", strings.TrimSpace(a) + strings.TrimSpace(b), ""},
+		{"joined without a newline", strings.TrimSpace(a) + strings.TrimSpace(b), ""},
 		{"indented", strings.ReplaceAll(a+b, "\n", "\n    "), ""},
-		{"a key beside them", a + key + b, ""},
+		{"with a key", a + key + b, ""},
 
 		{"the first without an end", a[:len(a)/2] + "\n" + b, "line 1 has no END line"},
 		{"the last without an end", a + b[:len(b)/2], in(lines+1) + " has no END line"},
 		{"a dash is missing before the second", a + b[1:], "damaged"},
 		{"no dash before the second", a + strings.TrimLeft(b, "-"), in(2*lines) + " has no BEGIN line"},
 		{"long dashes", a + strings.ReplaceAll(b, "-----", "—–-"), "damaged"},
-		{"a letter that is none", a + b[:100] + "?" + b[101:], in(lines+1) + " is damaged"},
+		{"invalid base64", a + b[:100] + "?" + b[101:], in(lines+1) + " is damaged"},
 		{"no certificate inside", a + string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: []byte("x")})), in(lines + 1)},
 		{"another kind of certificate", a + strings.ReplaceAll(b, "CERTIFICATE", "TRUSTED CERTIFICATE"), in(lines+1) + " begins a TRUSTED CERTIFICATE"},
 		{"UTF-16 joined with UTF-8", utf16Of(a, binary.LittleEndian) + b, "mixes encodings"},
@@ -77,8 +78,8 @@ func TestBundles(t *testing.T) {
 	}
 }
 
-// TestPairs reads keys with the same care.
-func TestPairs(t *testing.T) {
+// Key pairs are read as carefully as bundles.
+func TestKeyPairIsReadOrRejected(t *testing.T) {
 	ca := certstest.NewAuthority(t)
 	certFile, keyFile := ca.Issue("a")
 	_, otherFile := ca.Issue("b")

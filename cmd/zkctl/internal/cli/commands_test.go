@@ -20,18 +20,18 @@ import (
 	"github.com/zk/zk/internal/zookeeper"
 )
 
-// TestCommands runs every command once, and its refusals.
+// TestCommands runs every command, with good and bad arguments.
 func TestCommands(t *testing.T) {
 	t.Parallel()
 	_, addr := serve(t, "--super-digest", "super:"+digestOf("super:secret"))
 	testCommands(t, addr)
 }
 
-// TestCommandsZooKeeper does so with Apache ZooKeeper.
-func TestCommandsZooKeeper(t *testing.T) {
+// TestCommandsAgainstZooKeeper does the same against Apache ZooKeeper.
+func TestCommandsAgainstZooKeeper(t *testing.T) {
 	t.Parallel()
 	zookeeper.Require(t)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	s, err := zookeeper.Start(ctx, zookeeper.Options{Properties: []string{"zookeeper.DigestAuthenticationProvider.superDigest=super:" + digestOf("super:secret")}})
 	must(t, err)
@@ -39,7 +39,8 @@ func TestCommandsZooKeeper(t *testing.T) {
 	testCommands(t, s.Addr)
 }
 
-// testCommands checks what is printed, and where, and exit codes (CLI-3, CLI-4, CLI-7, CLI-8).
+// testCommands checks standard output, standard error and exit codes (CLI-3,
+// CLI-4, CLI-7, CLI-8).
 func testCommands(t *testing.T, addr string) {
 	useServers(t, addr)
 	file := filepath.Join(t.TempDir(), "data")
@@ -196,8 +197,7 @@ func testCommands(t *testing.T, addr string) {
 	})
 }
 
-// TestEphemeral keeps an ephemeral znode as long as the command runs.
-func TestEphemeral(t *testing.T) {
+func TestEphemeralLastsWhileCommandRuns(t *testing.T) {
 	t.Parallel()
 	_, addr := serve(t)
 	useServers(t, addr)
@@ -214,13 +214,13 @@ func TestEphemeral(t *testing.T) {
 		t.Errorf("it says %q", e)
 	}
 	p = start(t, "create", "-e", "--timeout", "1h", "/mine")
-	p.says("the session's timeout is 40s, not 1h0m0s")
+	p.awaitStderr("the session's timeout is 40s, not 1h0m0s")
 	p.end(os.Interrupt)
 }
 
-// TestLegacy runs the commands with a server that, like ZooKeeper 3.4, closes the connection of who asks for what came
-// later (WP-83).
-func TestLegacy(t *testing.T) {
+// The commands work with a server that, like ZooKeeper 3.4, closes the
+// connection on a newer request (WP-83).
+func TestCommandsWorkWithOldServers(t *testing.T) {
 	t.Parallel()
 	_, addr := serve(t)
 	useServers(t, oldServer(t, addr))
@@ -256,7 +256,8 @@ func TestLegacy(t *testing.T) {
 	}
 }
 
-// oldServer hands on to addr what clients of ZooKeeper 3.4 send, and hangs up on others.
+// oldServer proxies the requests of ZooKeeper 3.4 to addr, and closes the
+// connection on any other.
 func oldServer(t *testing.T, addr string) string {
 	t.Helper()
 	return filterFrames(t, addr, func(frame []byte, first bool) bool {
@@ -265,8 +266,8 @@ func oldServer(t *testing.T, addr string) string {
 	})
 }
 
-// olderMember makes addr look like a release without wire.Open: it spoils the
-// password that asks for such a session, which is then an unknown one.
+// olderMember makes addr look like a release without wire.Open. It corrupts the
+// password that requests such a session, so the session is unknown.
 func olderMember(t *testing.T, addr string) string {
 	t.Helper()
 	return filterFrames(t, addr, func(frame []byte, first bool) bool {
@@ -277,7 +278,8 @@ func olderMember(t *testing.T, addr string) string {
 	})
 }
 
-// filterFrames hands on to addr the frames that pass lets through, and hangs up on others.
+// filterFrames proxies to addr the frames that pass accepts, and closes the
+// connection on any other.
 func filterFrames(t *testing.T, addr string, pass func(frame []byte, first bool) bool) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")

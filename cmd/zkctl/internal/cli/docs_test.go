@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// TestTasks does with an ensemble of three what docs/zkctl.md says of four tasks.
-func TestTasks(t *testing.T) {
+// The four tasks that docs/zkctl.md describes work on an ensemble of three.
+func TestDocumentedTasksWork(t *testing.T) {
 	text, err := os.ReadFile("../../../../docs/zkctl.md")
 	must(t, err)
 	dir, ids := t.TempDir(), []string{"a", "b", "c"}
@@ -26,7 +26,7 @@ func TestTasks(t *testing.T) {
 		flags = append(flags, "--member", id+"="+peers[i])
 	}
 	members := map[string]*process{}
-	for _, id := range ids { // each prints its line once a majority is there
+	for _, id := range ids { // each prints its line once there is a quorum
 		members[id] = start(t, append([]string{"serve", "--client-addr", "127.0.0.1:0", "--id", id, "--dir", filepath.Join(dir, id)}, flags...)...)
 	}
 	var clients []string
@@ -35,7 +35,8 @@ func TestTasks(t *testing.T) {
 	}
 	t.Setenv("ZK_SERVERS", strings.Join(clients[:2], ","))
 	here := strings.NewReplacer("HERE:7001", "127.0.0.1:0 --client-addr 127.0.0.1:0", "THERE:7001", peers[0], "/var/lib/zk", filepath.Join(dir, "d"), "PASSWORD", "secret")
-	// run does what a row of the table has for zkctl, and returns what the last command printed.
+	// run runs the zkctl commands in a row of the table, and returns the output
+	// of the last one.
 	run := func(task string, between func()) string {
 		t.Helper()
 		row := regexp.MustCompile(`(?m)^\| ` + task + `[^|]* \| ([^|]*) \|`).FindSubmatch(text)
@@ -63,7 +64,7 @@ func TestTasks(t *testing.T) {
 	}
 
 	holder := start(t, "lock", "/locks/report", "sh", "-c", "echo held; exec sleep 1000")
-	t.Cleanup(func() { holder.end(sigterm) }) // a kill would leave its command behind
+	t.Cleanup(func() { holder.end(sigterm) }) // SIGKILL would leave its command running
 	holder.line()
 	if got := run("who holds", nil); !strings.HasPrefix(got, "holds") {
 		t.Errorf("it prints %q", got)
@@ -82,7 +83,7 @@ func TestTasks(t *testing.T) {
 	zkctl(t, "", "get", "/other").want(t, 0, "new\n")
 	members["c"].Kill()
 	run("replace a dead member", func() {})
-	eventually(t, "d is in the place of c", func() bool {
+	eventually(t, "d has replaced c", func() bool {
 		var has []string
 		for _, line := range strings.Split(strings.TrimSpace(zkctl(t, "", "members").out), "\n") {
 			id, _, _ := strings.Cut(line, " ")
@@ -92,8 +93,8 @@ func TestTasks(t *testing.T) {
 	})
 }
 
-// TestDocs runs what docs/zkctl.md shows, and compares what it says is printed (DOC-2).
-func TestDocs(t *testing.T) {
+// The commands in docs/zkctl.md print what the page shows (DOC-2).
+func TestDocumentedOutputMatches(t *testing.T) {
 	text, err := os.ReadFile("../../../../docs/zkctl.md")
 	must(t, err)
 	_, addr := serve(t)
@@ -112,7 +113,7 @@ func TestDocs(t *testing.T) {
 			}
 		}
 	}
-	// Every command is on the page, and every flag of serve.
+	// The page mentions every command, and every flag of serve.
 	for _, command := range regexp.MustCompile(`(?m)^  (\w+) +`).FindAllStringSubmatch(zkctl(t, "", "--help").out, -1) {
 		if name := command[1]; name != "help" && !strings.Contains(string(text), "`"+name) && !strings.Contains(string(text), "zkctl "+name) {
 			t.Errorf("docs/zkctl.md does not mention %s", name)
@@ -126,8 +127,9 @@ func TestDocs(t *testing.T) {
 	}
 }
 
-// TestExamples runs what the help shows, if it can run by itself, each command's lines one after the other on a tree of their own.
-func TestExamples(t *testing.T) {
+// The self-contained examples in the help succeed. Each command's examples run
+// in order, on a separate tree.
+func TestHelpExamplesRun(t *testing.T) {
 	_, addr := serve(t, "--words", "mntr")
 	dir := t.TempDir()
 	t.Setenv("PATH", filepath.Dir(program)+string(os.PathListSeparator)+os.Getenv("PATH"))
@@ -142,8 +144,8 @@ func TestExamples(t *testing.T) {
 		}
 	}
 	elsewhere := map[string]string{
-		"zkctl": "TestDocs", "serve": "TestServe of internal/manual", "members": "TestTasks", "add": "TestMembers", "reconfig": "TestMembers", "status": "TestStatus",
-		"migrate": "TestMigrate", "recover": "TestRecover", "inspect": "TestInspect", "watch": "TestWatch", "setquota": "TestCommands: there is none below a chroot",
+		"zkctl": "TestDocumentedOutputMatches", "serve": "TestServe of internal/manual", "members": "TestDocumentedTasksWork", "add": "TestMembersReplacesMember", "reconfig": "TestMembersReplacesMember", "status": "TestStatusShowsServersAndClients",
+		"migrate": "TestMigrateCopiesUnderWrites", "recover": "TestRecoverServesFromOneMember", "inspect": "TestInspectShowsDirectoryAndLog", "watch": "TestWatch", "setquota": "TestCommands: there is none below a chroot",
 	}
 	ran := 0
 	var all func(cmd *cobra.Command)
@@ -161,7 +163,7 @@ func TestExamples(t *testing.T) {
 		for line := range strings.Lines(cmd.Example) {
 			line = strings.TrimSpace(line)
 			if strings.HasPrefix(line, "zkctl deleteall /") || strings.HasPrefix(line, "zkctl restore --delete") || strings.HasPrefix(line, "zkctl import --to") {
-				line += " --yes" // there is no terminal to ask on
+				line += " --yes" // there is no terminal for a prompt
 			}
 			run(line)
 			ran++

@@ -12,8 +12,9 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
-// What is saved in the editor is written, unless somebody else was quicker: then the text is kept.
-func TestEdit(t *testing.T) {
+// The edited text is written, unless the znode has changed meanwhile. Then the
+// text is kept in a file.
+func TestEditWritesUnlessZnodeChanged(t *testing.T) {
 	_, addr := serve(t)
 	t.Setenv("ZK_SERVERS", addr)
 	t.Setenv("VISUAL", "")

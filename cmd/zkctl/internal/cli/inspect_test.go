@@ -13,8 +13,9 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
-// The directory of a member is shown while it runs and afterwards, and what its log has asked for (CLI-2).
-func TestInspect(t *testing.T) {
+// A member's directory and the requests in its log can be inspected, both while
+// it runs and afterwards (CLI-2).
+func TestInspectShowsDirectoryAndLog(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	data, backup := filepath.Join(dir, "m"), filepath.Join(dir, "backup.gz")

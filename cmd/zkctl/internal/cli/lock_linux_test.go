@@ -18,9 +18,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// family prints the pids of its supervisor, a child, an orphan, a daemon, and a
-// child that ignores SIGTERM.
-const family = `echo $PPID
+// processTree prints the pids of its supervisor, a child, an orphan, a daemon,
+// and a child that ignores SIGTERM.
+const processTree = `echo $PPID
 sleep 100 & echo $!
 (sleep 100 & echo $!)
 (setsid sh -c 'echo $$; exec sleep 100' &)
@@ -58,7 +58,7 @@ func testLostLock(t *testing.T, server testServer) {
 			}
 			t.Parallel()
 			path := "/" + how
-			holder := start(t, "--timeout", "4s", "lock", path, "sh", "-c", family)
+			holder := start(t, "--timeout", "4s", "lock", path, "sh", "-c", processTree)
 			supervisor := pidLine(t, holder)
 			pids := []int{pidLine(t, holder), pidLine(t, holder), pidLine(t, holder), pidLine(t, holder)}
 			znode := path + "/" + strings.TrimSpace(zkctl(t, "", "ls", path).out)
@@ -107,23 +107,23 @@ func TestLockWaitsForTree(t *testing.T) {
 		setsid sh -c 'echo $$; exec sleep 100 >&- 2>&-' &
 		exit 42`)
 	background, daemon := pidLine(t, holder), pidLine(t, holder)
-	holder.says("keeping the lock")
+	holder.awaitStderr("keeping the lock")
 	zkctl(t, "", "lock", "--try", "/l", "echo", "no").want(t, exit.NodeExists, "")
 	if code := holder.end(sigterm); code != 42 || running(background) || !running(daemon) {
 		t.Errorf("exit code %d, background process %v, daemon %v", code, running(background), running(daemon))
 	}
 
-	// SIGTERM ends the step that a script is in, too.
+	// SIGTERM also stops the script's current step.
 	holder = start(t, "lock", "/l", "sh", "-c", `sh -c 'echo $$; exec sleep 100 >&- 2>&-'; echo never`)
 	step := pidLine(t, holder)
 	if holder.end(sigterm); running(step) {
-		t.Error("the step goes on")
+		t.Error("the step is still running")
 	}
 }
 
 // A command under a lock reads its terminal, gets its interrupts, and inherits
 // the caller's descriptors.
-func TestLockOnTerminal(t *testing.T) {
+func TestLockedCommandKeepsTerminal(t *testing.T) {
 	t.Parallel()
 	_, addr := serve(t)
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)

@@ -36,7 +36,7 @@ func startServer(t *testing.T, kind string) testServer {
 	if kind == "apache" {
 		testsize.LongOnly(t, "it starts a JVM")
 		zookeeper.Require(t)
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
 		s, err := zookeeper.Start(ctx, zookeeper.Options{})
 		must(t, err)
@@ -68,8 +68,8 @@ func onEachServer(t *testing.T, test func(*testing.T, testServer)) {
 	}
 }
 
-// TestLock runs commands one at a time, and ends one that has lost its lock.
-func TestLock(t *testing.T) {
+// zkctl lock runs commands one at a time, and stops one that has lost its lock.
+func TestLockRunsOneCommandAtATime(t *testing.T) {
 	onEachServer(t, func(t *testing.T, server testServer) {
 		testLockExcludes(t)
 		testLockTurns(t, server)
@@ -98,7 +98,7 @@ func testLockTurns(t *testing.T, server testServer) {
 
 	stray := "/locks/b/_c_00000000-0000-4000-8000-000000000000-lock-0000000000"
 	zkctl(t, "", "create", "-p", stray).want(t, 0, stray+"\n")
-	// Else it would wait for ever, or say that somebody holds it.
+	// Otherwise it would wait forever, or report that the lock is held.
 	for _, flag := range []string{"--wait=1h", "--try"} {
 		if r := zkctl(t, "", "lock", flag, "/locks/b", "echo", "no"); r.code != exit.Internal || !strings.Contains(r.err, stray) {
 			t.Errorf("%s: %+v", flag, r)
@@ -116,7 +116,7 @@ func testLockTurns(t *testing.T, server testServer) {
 	zkctl(t, "", "lock", "--try", "/locks/a", "echo", "no").want(t, exit.NodeExists, "")
 	zkctl(t, "", "lock", "--wait", "100ms", "/locks/a", "echo", "no").want(t, exit.NodeExists, "")
 	waiter := start(t, "lock", "--timeout", "4s", "/locks/a", "sh", "-c", "cat "+end+"; echo mine; exec sleep 1000")
-	eventually(t, "two in line", func() bool { return strings.Count(zkctl(t, "", "ls", "/locks/a").out, "-lock-") == 2 })
+	eventually(t, "two contenders", func() bool { return strings.Count(zkctl(t, "", "ls", "/locks/a").out, "-lock-") == 2 })
 	var line []lock.Contender
 	must(t, json.Unmarshal([]byte(zkctl(t, "", "lock", "-o", "json", "/locks/a").out), &line))
 	if len(line) != 2 || !line[0].Holds || line[1].Holds || line[0].Session == line[1].Session || !strings.HasSuffix(line[0].Data, " "+strconv.Itoa(holder.Pid())) {
@@ -136,8 +136,8 @@ func testLockTurns(t *testing.T, server testServer) {
 	}
 }
 
-// TestLockBesideRecipes takes turns with a program that embeds zk.
-func TestLockBesideRecipes(t *testing.T) {
+// zkctl lock takes turns with a program that embeds zk.
+func TestLockExcludesRecipesLock(t *testing.T) {
 	t.Parallel()
 	m, err := zk.Open(t.Context(), zk.Config{Logger: slog.New(slog.DiscardHandler)})
 	must(t, err)
@@ -158,16 +158,17 @@ func TestLockBesideRecipes(t *testing.T) {
 	must(t, err)
 	zkctl(t, "", "lock", "--try", "/shared", "echo", "no").want(t, exit.NodeExists, "")
 	p := start(t, "lock", "/shared", "sh", "-c", "echo $ZK_TOKEN; read line")
-	eventually(t, "two in line", func() bool { return strings.Count(zkctl(t, "", "ls", "/shared").out, "\n") == 2 })
+	eventually(t, "two contenders", func() bool { return strings.Count(zkctl(t, "", "ls", "/shared").out, "\n") == 2 })
 	must(t, held.Release(t.Context()))
 	if token, err := strconv.ParseInt(p.line(), 10, 64); err != nil || zk.Token(token) <= held.Token() {
 		t.Errorf("token %v after %v, %v", token, held.Token(), err)
 	}
-	held, err = lock.Acquire(t.Context()) // once its standard input has ended, and so the command
+	held, err = lock.Acquire(t.Context()) // closing its standard input ends the command
 	must(t, err)
 	must(t, held.Release(t.Context()))
 
-	// It is the recipe itself, so it waits out the grace of a holder that has vanished.
+	// It uses recipes.Lock, so it waits for the grace period of a holder that
+	// has vanished.
 	gone, err := m.NewSession(t.Context(), zk.SessionConfig{})
 	must(t, err)
 	_, err = (&recipes.Lock{Session: gone, Path: "/shared", Grace: time.Hour}).Acquire(t.Context())
@@ -194,7 +195,7 @@ func testLockExcludes(t *testing.T) {
 	holder.line()
 	waiter := start(t, "lock", "/l", "echo", "no")
 	var names []string
-	eventually(t, "two in line", func() bool {
+	eventually(t, "two contenders", func() bool {
 		names = strings.Fields(zkctl(t, "", "ls", "/l").out)
 		return len(names) == 2
 	})

@@ -20,8 +20,9 @@ import (
 	"go.uber.org/goleak"
 )
 
-// patience bounds every wait of these tests; nothing takes nearly as long.
-const patience = 60 * time.Second
+// waitTimeout bounds every wait in these tests. None should take nearly as
+// long.
+const waitTimeout = 60 * time.Second
 
 // program is the binary that all tests run.
 var program string
@@ -47,13 +48,13 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// result is what a run of the program came to.
+// result is the outcome of a run of the program.
 type result struct {
 	out, err string
 	code     int
 }
 
-// zkctl runs the program to its end.
+// zkctl runs the program and waits for it to exit.
 func zkctl(t *testing.T, stdin string, args ...string) result {
 	t.Helper()
 	cmd := command(t, args...)
@@ -84,7 +85,7 @@ func command(t *testing.T, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// process is a run of the program that goes on.
+// process is a run of the program in the background.
 type process struct {
 	*testproc.Process
 	t *testing.T
@@ -103,8 +104,8 @@ func (p *process) line() string {
 	return p.Line(p.t)
 }
 
-// says waits until the standard error has text in it.
-func (p *process) says(text string) {
+// awaitStderr waits until the standard error contains text.
+func (p *process) awaitStderr(text string) {
 	p.t.Helper()
 	eventually(p.t, text, func() bool { return strings.Contains(p.Stderr(), text) })
 }
@@ -115,7 +116,7 @@ func (p *process) end(s os.Signal) int {
 	return p.Stop(p.t, s)
 }
 
-// field is the value of a key=value word of a line.
+// field returns the value of key=value in a line.
 func field(t *testing.T, line, key string) string {
 	t.Helper()
 	for w := range strings.FieldsSeq(line) {
@@ -127,7 +128,8 @@ func field(t *testing.T, line, key string) string {
 	return ""
 }
 
-// serve runs zkctl serve and returns it, with the client address, once it serves.
+// serve starts zkctl serve, waits until it is ready, and returns it with its
+// client address.
 func serve(t *testing.T, args ...string) (*process, string) {
 	t.Helper()
 	p := start(t, append([]string{"serve", "--client-addr", "127.0.0.1:0"}, args...)...)
@@ -136,7 +138,7 @@ func serve(t *testing.T, args ...string) (*process, string) {
 
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !ok(); {
+	for end := time.Now().Add(waitTimeout); !ok(); {
 		if time.Now().After(end) {
 			t.Fatal("never: " + what)
 		}
@@ -144,14 +146,14 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// word asks a server for a four-letter word, "" if it does not answer.
+// word sends a four-letter word, and returns "" if there is no response.
 func word(addr, w string) string {
 	nc, err := net.DialTimeout("tcp", addr, time.Second)
 	if err != nil {
 		return ""
 	}
 	defer nc.Close()
-	nc.SetDeadline(time.Now().Add(patience))
+	nc.SetDeadline(time.Now().Add(waitTimeout))
 	io.WriteString(nc, w)
 	b, _ := io.ReadAll(nc)
 	return string(b)
@@ -167,7 +169,7 @@ func (r result) want(t *testing.T, code int, out string) {
 
 const sigterm = syscall.SIGTERM
 
-// utf16Of saves text as editors on Windows do.
+// utf16Of encodes text as Windows editors do.
 func utf16Of(text string, order binary.AppendByteOrder) string {
 	b := order.AppendUint16(nil, 0xfeff)
 	for _, u := range utf16.Encode([]rune(text)) {

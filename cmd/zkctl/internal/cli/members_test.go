@@ -15,8 +15,9 @@ import (
 	"github.com/zk/zk/internal/zookeeper"
 )
 
-// TestMembers replaces a member of an ensemble: the new one joins as an observer, and gets the vote of the one that goes.
-func TestMembers(t *testing.T) {
+// A new member joins as an observer, and takes over the vote of the member that
+// is removed.
+func TestMembersReplacesMember(t *testing.T) {
 	t.Parallel()
 	super := "super:" + digestOf("super:secret")
 	_, addrs := serve(t, "--dev-cluster", "3", "--reconfig", "--super-digest", super, "--words", "*")
@@ -50,15 +51,15 @@ func TestMembers(t *testing.T) {
 	if r := zkctl(t, "", "members", "remove", "m3", "--auth", "digest:super:secret"); r.code != 0 {
 		t.Errorf("remove: %+v", r)
 	}
-	eventually(t, "m4 in the place of m3", func() bool { return members() == "m1 participant\nm2 participant\nm4 participant\n" })
-	zkctl(t, "", "members", "add", "m5=127.0.0.1:1", "--auth", "digest:super:secret").want(t, exit.NoQuorum, "") // nobody is there
+	eventually(t, "m4 has replaced m3", func() bool { return members() == "m1 participant\nm2 participant\nm4 participant\n" })
+	// Nothing listens there.
+	zkctl(t, "", "members", "add", "m5=127.0.0.1:1", "--auth", "digest:super:secret").want(t, exit.NoQuorum, "")
 	if r := zkctl(t, "", "members", "add", "--observer", "m5=127.0.0.1:1", "--auth", "digest:super:secret"); r.code != 0 {
 		t.Errorf("add: %+v", r)
 	}
 }
 
-// TestStatus tells how servers are, and who is connected.
-func TestStatus(t *testing.T) {
+func TestStatusShowsServersAndClients(t *testing.T) {
 	t.Parallel()
 	_, addr := serve(t, "--words", "*")
 	useServers(t, addr)
@@ -103,11 +104,10 @@ func TestStatus(t *testing.T) {
 	}
 }
 
-// TestMembersZooKeeper changes the members of an ensemble of Apache ZooKeeper.
-func TestMembersZooKeeper(t *testing.T) {
+func TestMembersReconfiguresZooKeeper(t *testing.T) {
 	t.Parallel()
 	zookeeper.Require(t)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	servers, err := zookeeper.StartEnsemble(ctx, 3, zookeeper.Options{Config: []string{"reconfigEnabled=true", "skipACL=yes", "standaloneEnabled=false"}})
 	must(t, err)
@@ -119,7 +119,7 @@ func TestMembersZooKeeper(t *testing.T) {
 	if r.code != 0 || strings.Count(r.out, "  participant  127.0.0.1:") != 3 || !strings.HasPrefix(r.out, "1  ") {
 		t.Fatalf("%+v", r)
 	}
-	for { // a server of its kind may close its connections while the ensemble changes: the outcome is unknown then
+	for { // ZooKeeper may close connections during a reconfiguration, which leaves the outcome unknown
 		r := zkctl(t, "", "members", "remove", "3")
 		if r.code == exit.Unreachable && ctx.Err() == nil {
 			continue

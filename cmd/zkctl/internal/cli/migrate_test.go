@@ -23,16 +23,17 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// TestMigrate moves a tree from Apache ZooKeeper to zk while clients go on writing, and back again (MIG-1, MIG-2, MIG-4).
-func TestMigrate(t *testing.T) {
+// A tree moves from Apache ZooKeeper to zk and back again, while clients keep
+// writing (MIG-1, MIG-2, MIG-4).
+func TestMigrateCopiesUnderWrites(t *testing.T) {
 	t.Parallel()
 	_, ours := serve(t)
 	theirs := ""
 	if !testsize.Long() || zookeeper.Installed() != nil {
-		t.Log("between two of ours")
+		t.Log("between two zk ensembles")
 		_, theirs = serve(t)
 	} else {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
 		s, err := zookeeper.Start(ctx, zookeeper.Options{})
 		must(t, err)
@@ -82,7 +83,7 @@ func TestMigrate(t *testing.T) {
 				})
 			}
 			writers.Wait()
-			follower.says("following")
+			follower.awaitStderr("following")
 			eventually(t, "the quota alone is left for the end", func() bool {
 				return zkctl(t, "", "--server", way.to, "--auth", "digest:ann:1", "migrate", "--verify", "--delete", "--from", way.from, root).out == limits
 			})
@@ -98,7 +99,7 @@ func TestMigrate(t *testing.T) {
 			if got := quota(root); !strings.Contains(got, "countLimit = 1000\nbytesLimit = -1\ncountHardLimit = -1\nbytesHardLimit = 99999\n") || strings.HasPrefix(got, "count = 0\n") {
 				t.Errorf("the quota is\n%s", got)
 			}
-			part := root + "-part" // into another chroot, outside of which the quota is
+			part := root + "-part" // into another chroot, which does not contain the quota
 			run(way.to, 0, part+"\n", "create", part)
 			run(way.to+part, 0, "", "migrate", "--yes", "--from", way.from+root, "--auth", "digest:ann:1")
 			if got := quota(part); !strings.Contains(got, "countLimit = 1000\n") {
@@ -114,8 +115,9 @@ func TestMigrate(t *testing.T) {
 	zkctl(t, "", "--server", ours, "migrate", "--from", "127.0.0.1:1").want(t, exit.Unreachable, "")
 }
 
-// A copy deletes empty containers and overdue znodes by itself, at about the time at which they go in the old ensemble.
-func TestMigrateWhileCopyChanges(t *testing.T) {
+// The target deletes empty containers and expired znodes by itself, at about
+// the same time as the source.
+func TestMigrateToleratesReapingInTarget(t *testing.T) {
 	t.Parallel()
 	_, old := serve(t)
 	_, copied := serve(t)
@@ -134,7 +136,7 @@ func TestMigrateWhileCopyChanges(t *testing.T) {
 	_, err := clients[0].Txn(t.Context(), ops...)
 	must(t, err)
 	follower := start(t, "--server", copied, "migrate", "--follow", "--from", old)
-	follower.says("following")
+	follower.awaitStderr("following")
 	var deleting sync.WaitGroup
 	for _, c := range clients {
 		deleting.Go(func() {
@@ -152,8 +154,9 @@ func TestMigrateWhileCopyChanges(t *testing.T) {
 	zkctl(t, "", "--server", copied, "ls", "/").want(t, 0, "zookeeper\n")
 }
 
-// What changes while there is no connection to the old ensemble, or no session any more, is copied afterwards, and deletions with it.
-func TestMigrateOverBrokenConnection(t *testing.T) {
+// Changes and deletions that happen while the connection or the session to the
+// source is lost are copied afterwards.
+func TestMigrateCatchesUpAfterDisconnect(t *testing.T) {
 	t.Parallel()
 	server := start(t, "serve", "--client-addr", "127.0.0.1:0", "--admin-addr", "127.0.0.1:0", "--admin-access", "operate")
 	line := server.line()
@@ -163,7 +166,7 @@ func TestMigrateOverBrokenConnection(t *testing.T) {
 	c, err := wire.Dial(t.Context(), wire.ClientConfig{Servers: []string{old}})
 	must(t, err)
 	defer c.Close()
-	const znodes = transfer.SweepBatch + 100 // more than are compared at a time
+	const znodes = transfer.SweepBatch + 100 // more than one batch of comparisons
 	for i := 0; i < znodes; i += 100 {
 		ops := []wire.Op{wire.OpCreate(fmt.Sprintf("/d%d", i), nil, zk.Persistent)}
 		for k := range 99 {
@@ -174,7 +177,7 @@ func TestMigrateOverBrokenConnection(t *testing.T) {
 	}
 	zkctl(t, "", "--server", copied, "create", "/ours").want(t, 0, "/ours\n")
 	follower := start(t, "--server", copied, "migrate", "--follow", "--from", between.addr)
-	follower.says("following")
+	follower.awaitStderr("following")
 
 	for i, expire := range [...]bool{false, true} {
 		between.cut(true)
@@ -182,7 +185,7 @@ func TestMigrateOverBrokenConnection(t *testing.T) {
 		zkctl(t, "", "--server", old, "create", "-p", fmt.Sprintf("/new%d/one", i), "1").want(t, 0, fmt.Sprintf("/new%d/one\n", i))
 		zkctl(t, "", "--server", old, "set", "/d500", fmt.Sprint(i)).want(t, 0, "")
 		if expire {
-			endOthers(t, page, c.ID())
+			closeOtherSessions(t, page, c.ID())
 		}
 		between.cut(false)
 		eventually(t, "both are the same but for what was there before", func() bool {
@@ -192,15 +195,15 @@ func TestMigrateOverBrokenConnection(t *testing.T) {
 	if !strings.Contains(follower.Stderr(), "session expired; trying again") {
 		t.Errorf("it says %s", follower.Stderr())
 	}
-	zkctl(t, "", "--server", old, "setAcl", "/d300", "world:anyone:r").want(t, 0, "") // of which no watch tells
+	zkctl(t, "", "--server", old, "setAcl", "/d300", "world:anyone:r").want(t, 0, "") // no watch reports this
 	if code := follower.end(os.Interrupt); code != 0 {
 		t.Errorf("code %d", code)
 	}
 	zkctl(t, "", "--server", copied, "getAcl", "/d300").want(t, 0, "world:anyone:r\n")
 }
 
-// endOthers ends all sessions but one, by the server's page.
-func endOthers(t *testing.T, page string, but zk.SessionID) {
+// closeOtherSessions closes all sessions but one, through the server's console.
+func closeOtherSessions(t *testing.T, page string, but zk.SessionID) {
 	t.Helper()
 	answer, err := http.Get(page + "api/v1/sessions")
 	must(t, err)
@@ -222,7 +225,7 @@ func endOthers(t *testing.T, page string, but zk.SessionID) {
 	http.DefaultClient.CloseIdleConnections()
 }
 
-// relayed is a server as others reach it, until the connections are cut.
+// relayed is a proxy to a server, whose connections can be cut.
 type relayed struct {
 	addr string
 	mu   sync.Mutex
@@ -276,7 +279,7 @@ func (r *relayed) all() []net.Conn {
 	return r.open
 }
 
-// cut closes all connections and refuses others, or lets them through again.
+// cut closes all connections, and sets whether new ones are refused.
 func (r *relayed) cut(off bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

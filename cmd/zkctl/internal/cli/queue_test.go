@@ -16,7 +16,7 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-func TestQueue(t *testing.T) {
+func TestQueueSubcommands(t *testing.T) {
 	t.Parallel()
 	_, addr := serve(t)
 	useServers(t, addr)

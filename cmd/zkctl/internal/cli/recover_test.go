@@ -13,8 +13,8 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
-// What is left of an ensemble of three is served again, by one of them alone.
-func TestRecover(t *testing.T) {
+// One surviving member of three can serve the data again on its own.
+func TestRecoverServesFromOneMember(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	p, addr := serve(t, "--dev-cluster", "3", "--dir", dir)

@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk/internal/testproc"
 )
 
-func TestSyntaxes(t *testing.T) {
+func TestLineIsSplitBySyntax(t *testing.T) {
 	const refused = "refused"
 	for _, c := range []struct {
 		data, auto, sh, zkCli string
@@ -64,7 +64,7 @@ func FuzzParseLine(f *testing.F) {
 	})
 }
 
-func TestScriptFiles(t *testing.T) {
+func TestScriptFileIsCheckedBeforeItRuns(t *testing.T) {
 	t.Parallel()
 	_, addr := serve(t)
 	useServers(t, addr)

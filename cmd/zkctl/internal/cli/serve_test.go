@@ -25,8 +25,8 @@ import (
 	"github.com/zk/zk/transport"
 )
 
-// TestBadFlags refuses what cannot work, before anything is opened.
-func TestBadFlags(t *testing.T) {
+// Invalid flags are refused before anything is opened.
+func TestServeRefusesBadFlags(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	here := filepath.Join(dir, "never")
@@ -34,7 +34,7 @@ func TestBadFlags(t *testing.T) {
 	must(t, os.WriteFile(cert, []byte("nonsense"), 0o600))
 	must(t, os.WriteFile(key, []byte("nonsense"), 0o600))
 	three := "--member a=127.0.0.1:7001 --member b=127.0.0.1:7002 --member c=127.0.0.1:7003 "
-	for args, says := range map[string]string{
+	for args, awaitStderr := range map[string]string{
 		"--nonsense":                "unknown flag",
 		"extra":                     "usage: zkctl serve",
 		"--client-addr nonsense":    "--client-addr",
@@ -82,8 +82,8 @@ func TestBadFlags(t *testing.T) {
 	} {
 		t.Run(args, func(t *testing.T) {
 			r := zkctl(t, "", append([]string{"serve", "--client-addr", "127.0.0.1:0"}, strings.Fields(args)...)...)
-			if r.want(t, exit.Usage, ""); !strings.Contains(r.err, says) {
-				t.Errorf("it says %q, without %q", r.err, says)
+			if r.want(t, exit.Usage, ""); !strings.Contains(r.err, awaitStderr) {
+				t.Errorf("it says %q, without %q", r.err, awaitStderr)
 			}
 		})
 	}
@@ -92,15 +92,15 @@ func TestBadFlags(t *testing.T) {
 	}
 }
 
-// TestServeEnds stops on SIGTERM, cleanly, and finds its state again.
-func TestServeEnds(t *testing.T) {
+// The server stops cleanly on SIGTERM, and has its state after a restart.
+func TestServeStopsCleanlyAndKeepsState(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	p, addr := serve(t, "--id", "a", "--dir", dir, "--client-addr", freeAddrs(t, 1)[0]) // to come back to
+	p, addr := serve(t, "--id", "a", "--dir", dir, "--client-addr", freeAddrs(t, 1)[0]) // for the restart
 	useServers(t, addr)
 	zkctl(t, "", "create", "/kept", "x").want(t, 0, "/kept\n")
 	w := start(t, "watch", "--timeout", "4s", "/")
-	w.says("watching") // a client that is connected does not hold it up
+	w.awaitStderr("watching") // a connected client does not delay it
 	if code := p.end(sigterm); code != 0 || p.Stderr() != "" {
 		t.Errorf("code %d, the log says\n%s", code, p.Stderr())
 	}
@@ -125,8 +125,9 @@ func TestServeEnds(t *testing.T) {
 	}
 }
 
-// TestServeStopsByItself says why once, whether the member was removed while it ran or before it came back.
-func TestServeStopsByItself(t *testing.T) {
+// A removed member exits and logs the reason once, whether it was running or
+// down at the time.
+func TestServeExitsWhenRemoved(t *testing.T) {
 	t.Parallel()
 	peer := freeAddrs(t, 1)[0]
 	_, addr := serve(t, "--id", "a", "--dir", t.TempDir(), "--peer-addr", peer, "--member", "a="+peer, "--reconfig", "--super-digest", "super:"+digestOf("super:secret"))
@@ -146,8 +147,7 @@ func TestServeStopsByItself(t *testing.T) {
 	}
 }
 
-// TestServeFlags looks at what flags do to a server.
-func TestServeFlags(t *testing.T) {
+func TestServeFlagsTakeEffect(t *testing.T) {
 	t.Parallel()
 	_, addr := serve(t, "--tick", "500ms", "--words", "conf,ruok", "--max-connections-per-address", "3", "--enforce-quota", "--container-check-interval", "100ms",
 		"--super-digest", "super:"+digestOf("super:secret"))
@@ -178,7 +178,7 @@ func TestServeFlags(t *testing.T) {
 	}
 	nc, err := net.Dial("tcp", addr)
 	must(t, err)
-	nc.SetDeadline(time.Now().Add(patience))
+	nc.SetDeadline(time.Now().Add(waitTimeout))
 	if n, err := nc.Read(make([]byte, 1)); n != 0 || err == nil || os.IsTimeout(err) {
 		t.Errorf("a fourth connection: %d, %v", n, err)
 	}
@@ -187,8 +187,8 @@ func TestServeFlags(t *testing.T) {
 	}
 }
 
-// TestDigest makes a digest from what is typed or piped, that --super-digest takes.
-func TestDigest(t *testing.T) {
+// zkctl digest turns a typed or piped password into a value for --super-digest.
+func TestDigestWorksAsSuperDigest(t *testing.T) {
 	t.Parallel()
 	want := "super:" + digestOf("super:secret:1") + "\n"
 	zkctl(t, "", "digest", "super:secret:1").want(t, 0, want)
@@ -203,8 +203,8 @@ func TestDigest(t *testing.T) {
 	zkctl(t, "", "get", "--server", addr, "--auth", "digest:super:secret:1", "/a").want(t, 0, "x\n")
 }
 
-// TestLocalSessions asks for ephemerals where new sessions are local (SS-22, SS-23).
-func TestLocalSessions(t *testing.T) {
+// A local session needs an upgrade to create ephemerals (SS-22, SS-23).
+func TestLocalSessionNeedsUpgradeForEphemerals(t *testing.T) {
 	t.Parallel()
 	script := "create /a\ncreate -e /a/e\nls /a\n"
 	_, addr := serve(t, "--local-sessions")
@@ -221,8 +221,7 @@ func TestLocalSessions(t *testing.T) {
 	}
 }
 
-// TestDevCluster plays with three members in one process.
-func TestDevCluster(t *testing.T) {
+func TestServeRunsThreeMembersInOneProcess(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	p, addrs := serve(t, "--dev-cluster", "3", "--dir", dir)
@@ -233,7 +232,7 @@ func TestDevCluster(t *testing.T) {
 	zkctl(t, "", "create", "--server", list[0], "/a", "x").want(t, 0, "/a\n")
 	for _, addr := range list {
 		// Local reads may be behind.
-		eventually(t, "it is everywhere", func() bool { return zkctl(t, "", "get", "--server", addr, "/a").code == 0 })
+		eventually(t, "every member has the znode", func() bool { return zkctl(t, "", "get", "--server", addr, "/a").code == 0 })
 	}
 	eventually(t, "one leader and two followers", func() bool {
 		modes := map[string]int{}
@@ -251,20 +250,21 @@ func TestDevCluster(t *testing.T) {
 	}
 	_, addrs = serve(t, "--dev-cluster", "3", "--dir", dir) // on other ports
 	zkctl(t, "", "get", "--server", addrs, "/a").want(t, 0, "x\n")
-	if r := zkctl(t, "", "sessions", "--server", addrs); r.code != 0 { // it needs words that have to be allowed elsewhere
+	// It needs four-letter words that other servers have to allow.
+	if r := zkctl(t, "", "sessions", "--server", addrs); r.code != 0 {
 		t.Errorf("sessions: %s", r.err)
 	}
 }
 
-// mode is what a server says it is.
+// mode returns the role that a server reports.
 func mode(addr string) string {
 	_, rest, _ := strings.Cut(word(addr, "srvr"), "Mode: ")
 	mode, _, _ := strings.Cut(rest, "\n")
 	return mode
 }
 
-// TestThreeProcesses kills the leader of an ensemble of three processes under a client that watches.
-func TestThreeProcesses(t *testing.T) {
+// A client's watch survives the kill of the leader of three processes.
+func TestWatchSurvivesLeaderKill(t *testing.T) {
 	t.Parallel()
 	ids := []string{"a", "b", "c"}
 	var flags []string
@@ -285,7 +285,7 @@ func TestThreeProcesses(t *testing.T) {
 	holder := start(t, "create", "-e", "/mine")
 	holder.line()
 	w := start(t, "watch", "/")
-	w.says("watching")
+	w.awaitStderr("watching")
 	leader := ""
 	eventually(t, "a leader", func() bool {
 		for i, addr := range clients {
@@ -303,7 +303,7 @@ func TestThreeProcesses(t *testing.T) {
 	if r.code != 0 && r.code != exit.NodeExists {
 		t.Fatalf("code %d: %s", r.code, r.err)
 	}
-	zkctl(t, "", "ls", "/").want(t, 0, "after\nmine\nzookeeper\n") // the session has moved, or never was there
+	zkctl(t, "", "ls", "/").want(t, 0, "after\nmine\nzookeeper\n") // the session has moved, or was on another member
 	zkctl(t, "", "create", "/end").want(t, 0, "/end\n")
 	for l := w.line(); !strings.HasPrefix(l, "created /end"); l = w.line() {
 	}
@@ -316,8 +316,9 @@ func TestThreeProcesses(t *testing.T) {
 	}
 }
 
-// Members that have nothing but the same names to look up, and no names of their own, make one ensemble.
-func TestServeDiscover(t *testing.T) {
+// Members without IDs that only share a list of names to resolve form one
+// ensemble.
+func TestServeBootstrapsByDiscovery(t *testing.T) {
 	t.Parallel()
 	peers := freeAddrs(t, 4)
 	flags := []string{"--discover", strings.Join(peers[:3], " "), "--peer-addr"}
@@ -335,8 +336,9 @@ func TestServeDiscover(t *testing.T) {
 	}
 }
 
-// All instances have the same flags but for their id. With --voters those beyond that number follow, also one that is in no list.
-func TestVoters(t *testing.T) {
+// All instances have the same flags except for their ID. Those beyond --voters
+// become observers, including one that is not listed.
+func TestServeLimitsVoters(t *testing.T) {
 	t.Parallel()
 	p, addrs := serve(t, "--dev-cluster", "3", "--voters", "1")
 	shape := func(addr string) string {
@@ -348,7 +350,7 @@ func TestVoters(t *testing.T) {
 		}
 		return fmt.Sprint(roles["participant"], " and ", roles["observer"])
 	}
-	eventually(t, "one votes and two follow", func() bool { return shape(addrs) == "1 and 2" })
+	eventually(t, "one voter and two observers", func() bool { return shape(addrs) == "1 and 2" })
 	p.end(os.Interrupt)
 
 	flags := []string{"--voters", "1", "--member", "a=" + freeAddrs(t, 1)[0]}
@@ -360,11 +362,11 @@ func TestVoters(t *testing.T) {
 		}
 		_, clients[id] = serve(t, mine...)
 	}
-	eventually(t, "the second one has joined and follows", func() bool { return shape(clients["b"]) == "1 and 1" })
+	eventually(t, "the second one has joined as an observer", func() bool { return shape(clients["b"]) == "1 and 1" })
 	zkctl(t, "", "--server", clients["b"], "create", "/a").want(t, 0, "/a\n")
 }
 
-// freeAddrs returns loopback addresses that nobody listens on at the moment.
+// freeAddrs returns loopback addresses that are currently unused.
 func freeAddrs(t *testing.T, n int) (addrs []string) {
 	t.Helper()
 	for range n {
@@ -373,8 +375,8 @@ func freeAddrs(t *testing.T, n int) (addrs []string) {
 	return addrs
 }
 
-// TestHostless listens on loopback where no host is named, and says so.
-func TestHostless(t *testing.T) {
+// An address without a host listens on loopback, and the log says so.
+func TestServeDefaultsToLoopback(t *testing.T) {
 	t.Parallel()
 	p := start(t, "serve", "--client-addr", ":0")
 	if line := p.line(); !strings.Contains(line, "client=127.0.0.1:") {
@@ -382,8 +384,9 @@ func TestHostless(t *testing.T) {
 	}
 }
 
-// TestPeerCA lets members in by an authority of their own: a client's certificate is good for the client port alone.
-func TestPeerCA(t *testing.T) {
+// Members can have their own CA. A client's certificate is then valid only on
+// the client port.
+func TestPeerCAKeepsClientsOffMemberPort(t *testing.T) {
 	t.Parallel()
 	clients, peers := certstest.NewAuthority(t), certstest.NewAuthority(t)
 	cert, key := peers.Issue("a")
@@ -406,8 +409,9 @@ func TestPeerCA(t *testing.T) {
 	}
 }
 
-// TestSecretFile runs two members that have nothing but a secret in common, which zkctl has made.
-func TestSecretFile(t *testing.T) {
+// Two members authenticate each other with only a secret that zkctl has
+// generated.
+func TestSecretFileAuthenticatesMembers(t *testing.T) {
 	t.Parallel()
 	r := zkctl(t, "", "secret")
 	if again := zkctl(t, "", "secret"); r.code != 0 || len(r.out) < 33 || r.out == again.out {
@@ -433,20 +437,20 @@ func TestSecretFile(t *testing.T) {
 	}
 }
 
-// TestTLS serves over TLS: with the server's certificate alone, with clients' certificates, and with plain connections
-// on the same port (WP-50, WP-51).
-func TestTLS(t *testing.T) {
+// The server speaks TLS with only its own certificate, with client
+// certificates, and together with plain connections on one port (WP-50, WP-51).
+func TestServeSpeaksTLS(t *testing.T) {
 	t.Parallel()
 	ca := certstest.NewAuthority(t)
 	cert, key := ca.Issue("a")
 	userCert, userKey := ca.Issue("user")
 
 	_, addr := serve(t, "--tls-cert", cert, "--tls-key", key)
-	hopeless := func(says string, args ...string) { // it does not take its time
+	hopeless := func(awaitStderr string, args ...string) { // it fails at once
 		t.Helper()
 		r := zkctl(t, "", append([]string{"ls", "--server", addr, "--timeout", "1h", "/"}, args...)...)
-		if r.want(t, exit.Unreachable, ""); !strings.Contains(r.err, says) {
-			t.Errorf("it says %q, without %q", r.err, says)
+		if r.want(t, exit.Unreachable, ""); !strings.Contains(r.err, awaitStderr) {
+			t.Errorf("it says %q, without %q", r.err, awaitStderr)
 		}
 	}
 	zkctl(t, "", "create", "--server", addr, "--ca", ca.File, "/a").want(t, 0, "/a\n")
@@ -484,8 +488,9 @@ func TestTLS(t *testing.T) {
 	}
 }
 
-// TestAdmin opens the console, which callers from this host may use as far as they are allowed.
-func TestAdmin(t *testing.T) {
+// Callers on this host can use the console with the access that the flags
+// grant.
+func TestServeOpensConsole(t *testing.T) {
 	t.Parallel()
 	p := start(t, "serve", "--client-addr", "127.0.0.1:0", "--admin-addr", ":0", "--admin-access", "write")
 	line := p.line()
@@ -522,8 +527,9 @@ func TestAdmin(t *testing.T) {
 	zkctl(t, "", "serve", "--admin-access", "all").want(t, exit.Usage, "")
 }
 
-// TestRenewal replaces the authority of an ensemble and of its clients, and all certificates, while it serves.
-func TestRenewal(t *testing.T) {
+// The CA and all certificates of an ensemble and its clients are replaced while
+// it serves.
+func TestCertificatesRotateWhileServing(t *testing.T) {
 	t.Parallel()
 	old, next := certstest.NewAuthority(t), certstest.NewAuthority(t)
 	ca := filepath.Join(t.TempDir(), "ca")
@@ -542,7 +548,7 @@ func TestRenewal(t *testing.T) {
 	userCert, userKey := next.Issue("user")
 	user := []string{"--server", addr, "--ca", next.File, "--cert", userCert, "--key", userKey}
 	if r := zkctl(t, "", append(user, "ls", "/")...); r.code != exit.Unreachable {
-		t.Errorf("the next authority is trusted already: %+v", r)
+		t.Errorf("the new CA is already trusted: %+v", r)
 	}
 	must(t, os.WriteFile(ca, []byte(read(t, old.File)+read(t, next.File)), 0o600))
 	for _, id := range ids {
@@ -550,8 +556,9 @@ func TestRenewal(t *testing.T) {
 		must(t, os.Rename(cert, filepath.Join(old.Dir, id+".crt")))
 		must(t, os.Rename(key, filepath.Join(old.Dir, id+".key")))
 	}
-	eventually(t, "clients of the next authority are served", func() bool { return zkctl(t, "", append(user, "ls", "/")...).code == 0 })
-	// b comes back with a certificate that a did not know when it started, and without b nothing can be written.
+	eventually(t, "clients of the new CA are served", func() bool { return zkctl(t, "", append(user, "ls", "/")...).code == 0 })
+	// b restarts with a certificate that a did not trust at startup. Writes
+	// need b, so they prove that a trusts it now.
 	if code := members[1].end(sigterm); code != 0 {
 		t.Errorf("code %d", code)
 	}

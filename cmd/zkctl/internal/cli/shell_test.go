@@ -46,8 +46,8 @@ func TestSplitWords(t *testing.T) {
 	}
 }
 
-// TestScript reads commands from the standard input: one session, one exit code (CLI-1).
-func TestScript(t *testing.T) {
+// Commands from the standard input share one session and one exit code (CLI-1).
+func TestScriptRunsInOneSession(t *testing.T) {
 	t.Parallel()
 	_, addr := serve(t)
 	useServers(t, addr)
@@ -62,7 +62,7 @@ func TestScript(t *testing.T) {
 	zkctl(t, "get 'x\n").want(t, exit.Usage, "")
 }
 
-// terminal runs the program on a terminal of script(1).
+// terminal runs the program in a terminal provided by script(1).
 type terminal struct {
 	t   *testing.T
 	in  io.Writer
@@ -76,7 +76,7 @@ func (p *terminal) Write(b []byte) (int, error) {
 	return p.out.Write(b)
 }
 
-// types sends text and waits until what follows contains shows.
+// types sends text, and waits until the output after it contains shows.
 func (p *terminal) types(text, shows string) {
 	p.t.Helper()
 	p.mu.Lock()
@@ -86,7 +86,7 @@ func (p *terminal) types(text, shows string) {
 	p.screen(func(screen string) bool { return strings.Contains(screen, shows) })
 }
 
-// enters sends a line, which shows something, and waits for the next prompt.
+// enters sends a line, checks its output, and waits for the next prompt.
 func (p *terminal) enters(text, shows string) {
 	p.t.Helper()
 	p.types(text+"\r", shows)
@@ -103,7 +103,7 @@ func (p *terminal) prompt() {
 
 func (p *terminal) screen(ok func(string) bool) {
 	p.t.Helper()
-	for end := time.Now().Add(patience / 4); ; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout / 4); ; time.Sleep(10 * time.Millisecond) {
 		p.mu.Lock()
 		screen := p.out.String()
 		p.mu.Unlock()
@@ -116,18 +116,20 @@ func (p *terminal) screen(ok func(string) bool) {
 	}
 }
 
-// TestShell types into a terminal: commands, completion, an interrupt, the history (CLI-5, CLI-6).
-func TestShell(t *testing.T) {
+// On a terminal the shell has commands, completion, interrupts and a history
+// (CLI-5, CLI-6).
+func TestShellWorksOnTerminal(t *testing.T) {
 	script, err := exec.LookPath("script")
 	if err != nil {
-		t.Skip("SKIPPED: there is no script(1) here, which gives a terminal")
+		t.Skip("SKIPPED: script(1) is needed for a terminal")
 	}
 	_, addr := serve(t)
 	t.Setenv("ZK_SERVERS", addr)
 	history := filepath.Join(t.TempDir(), "history")
 	t.Setenv("ZKCTL_HISTORY", history)
 	t.Setenv("TERM", "xterm")
-	cmd := exec.Command(script, "-qec", "stty cols 100 rows 30; exec "+program, os.DevNull) // a line editor needs a size
+	// The line editor needs a window size.
+	cmd := exec.Command(script, "-qec", "stty cols 100 rows 30; exec "+program, os.DevNull)
 	p := &terminal{t: t}
 	p.in, err = cmd.StdinPipe()
 	must(t, err)
@@ -183,14 +185,15 @@ func TestShell(t *testing.T) {
 	zkctl(t, "", "ls", "/").want(t, 0, "zookeeper\n")
 }
 
-// Command files are read as people save them, from --file as from the standard input.
-func TestScriptEncodings(t *testing.T) {
+// Scripts are read in the usual encodings, both from --file and from the
+// standard input.
+func TestScriptIsReadInUsualEncodings(t *testing.T) {
 	t.Parallel()
 	_, addr := serve(t)
 	useServers(t, addr)
 	text := "create /a 'zwölf Äpfel'\r\nget /a\r\ndelete /a\r\n"
 	file := filepath.Join(t.TempDir(), "commands")
-	for name, in := range map[string]string{"Windows": text, "BOM": "\ufeff" + text, "UTF-16": utf16Of("\ufeff"+text, binary.LittleEndian), "UTF-16, the other way": utf16Of("\ufeff"+text, binary.BigEndian)} {
+	for name, in := range map[string]string{"Windows": text, "BOM": "\ufeff" + text, "UTF-16": utf16Of("\ufeff"+text, binary.LittleEndian), "UTF-16, other byte order": utf16Of("\ufeff"+text, binary.BigEndian)} {
 		t.Run(name, func(t *testing.T) {
 			zkctl(t, in).want(t, 0, "/a\nzwölf Äpfel\n")
 			must(t, os.WriteFile(file, []byte(in), 0o600))

@@ -39,15 +39,15 @@ func TestWatch(t *testing.T) {
 
 func testWatch(t *testing.T) {
 	w := start(t, "watch", "/")
-	w.says("watching")
+	w.awaitStderr("watching")
 	three := start(t, "watch", "-o", "json", "--kind", "children", "--count", "1", "/")
-	three.says("watching")
+	three.awaitStderr("watching")
 	zkctl(t, "", "create", "/a", "x").want(t, 0, "/a\n")
 	zkctl(t, "", "set", "/a", "y").want(t, 0, "")
 	zkctl(t, "", "delete", "/a").want(t, 0, "")
 	w.prints("created /a 0x", "changed /a 0x", "deleted /a 0x")
 	reserved := start(t, "watch", "/zookeeper/quota")
-	reserved.says("watching")
+	reserved.awaitStderr("watching")
 	zkctl(t, "", "create", "/zookeeper/quota/a").want(t, 0, "/zookeeper/quota/a\n")
 	w.prints("created /zookeeper/quota/a 0x")
 	reserved.prints("created /zookeeper/quota/a 0x")
@@ -71,7 +71,7 @@ func TestWatchAfter(t *testing.T) {
 	useServers(t, addr+"/app")
 	zkctl(t, "", "--server", addr, "create", "/app").want(t, 0, "/app\n")
 	w := start(t, "watch", "--data", "/")
-	w.says("watching")
+	w.awaitStderr("watching")
 	zkctl(t, "", "create", "/a", "one\nline").want(t, 0, "/a\n")
 	first := strings.SplitN(w.prints("created /a 0x"), " ", 4)
 	if first[3] != `"one\nline"` {
@@ -111,9 +111,9 @@ func TestWatchResumes(t *testing.T) {
 	var cut atomic.Bool
 	proxy := filterFrames(t, addr, func([]byte, bool) bool { return !cut.Load() })
 	w := start(t, "--server", proxy, "--timeout", "1m", "watch", "/a") // the server gives 2 s
-	w.says("watching")
+	w.awaitStderr("watching")
 	cut.Store(true)
-	w.says("no contact with a leader")
+	w.awaitStderr("no contact with a leader")
 	zkctl(t, "", "create", "/a").want(t, 0, "/a\n")
 	zkctl(t, "", "delete", "/a").want(t, 0, "")
 	eventually(t, "the session expires", func() bool { return strings.Contains(word(addr, "mntr"), "global_sessions\t0\n") })

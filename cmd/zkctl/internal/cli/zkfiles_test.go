@@ -23,12 +23,14 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-var update = flag.Bool("update", false, "write testdata anew, with the ZooKeeper that is installed")
+var update = flag.Bool("update", false, "regenerate testdata with the installed ZooKeeper")
 
-// storedSample has the files of an Apache ZooKeeper 3.8, and what zkctl export printed of it while it ran.
+// storedSample holds the files of an Apache ZooKeeper 3.8, and the output of
+// zkctl export while it ran.
 const storedSample = "../zkdata/testdata/zookeeper.zip"
 
-// fill gives a ZooKeeper everything that it writes into its files, in an order that has no system.
+// fill makes a ZooKeeper write every kind of record to its files, in no
+// particular order.
 func fill(t *testing.T, addr string) {
 	t.Helper()
 	ctx := t.Context()
@@ -77,11 +79,11 @@ func fill(t *testing.T, addr string) {
 		}
 	}
 	for _, c := range clients {
-		c.Close() // its session may be over on a busy machine
+		c.Close() // its session may have expired on a busy machine
 	}
 }
 
-// export prints what a server has, without what it does not keep.
+// export returns a server's tree, without what the server does not persist.
 func export(t *testing.T, addr string) string {
 	t.Helper()
 	r := zkctl(t, "", "--server", addr, "--auth", "digest:ann:1", "export")
@@ -91,12 +93,13 @@ func export(t *testing.T, addr string) string {
 	return r.out
 }
 
-// What a ZooKeeper had when it was stopped is copied from its files, and is what it said while it ran (MIG-3).
-func TestMigrateFromFiles(t *testing.T) {
+// The tree copied from a stopped ZooKeeper's files equals the one that it
+// served (MIG-3).
+func TestMigrateReadsZooKeeperFiles(t *testing.T) {
 	t.Parallel()
 	zookeeper.Require(t)
 	ctx, dir := t.Context(), t.TempDir()
-	starting, cancel := context.WithTimeout(ctx, patience)
+	starting, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	s, err := zookeeper.Start(starting, zookeeper.Options{Dir: dir, Properties: []string{"zookeeper.preAllocSize=16", "zookeeper.snapCount=100"}})
 	must(t, err)
@@ -114,7 +117,7 @@ func TestMigrateFromFiles(t *testing.T) {
 	}
 	must(t, c.Close())
 	data := filepath.Join(dir, "data")
-	_, early := serve(t) // gets what it has so far from the files, and the rest from the server
+	_, early := serve(t) // reads the files first, and the rest from the server
 	zkctl(t, "", "--server", early, "migrate", "--from-dir", data, "--auth", "digest:ann:1").want(t, 0, "")
 	zkctl(t, "", "--server", s.Addr, "set", "/d1", "later").want(t, 0, "")
 	zkctl(t, "", "--server", early, "migrate", "--yes", "--from", s.Addr, "--auth", "digest:ann:1").want(t, 0, "")

@@ -14,8 +14,8 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
-// saveZooCfg writes a zoo.cfg and a myid to a new dataDir, and returns the name
-// of the former.
+// saveZooCfg writes a zoo.cfg and a myid to a new dataDir, and returns the path
+// of zoo.cfg.
 func saveZooCfg(t *testing.T, myid, text string) string {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "zoo.cfg")
@@ -24,7 +24,7 @@ func saveZooCfg(t *testing.T, myid, text string) string {
 	return file
 }
 
-func TestEnsembleFromZooCfg(t *testing.T) {
+func TestEnsembleStartsFromZooCfg(t *testing.T) {
 	t.Parallel()
 	peers := freeAddrs(t, 2)
 	text := fmt.Sprintf("initLimit=5\nclientPort=0\nserver.1=%s:3888\nserver.2=%s:3888:observer\n", peers[0], peers[1])
@@ -36,10 +36,10 @@ func TestEnsembleFromZooCfg(t *testing.T) {
 	if r := zkctl(t, "", "members"); !strings.Contains(r.out, "2  observer") {
 		t.Errorf("the members are\n%s", r.out)
 	}
-	voter.says("line 2: initLimit is not honoured")
+	voter.awaitStderr("line 2: initLimit is not honoured")
 }
 
-func TestTwoClientPortsFromZooCfg(t *testing.T) {
+func TestZooCfgOpensTwoClientPorts(t *testing.T) {
 	t.Parallel()
 	ca := certstest.NewAuthority(t)
 	cert, key := ca.Issue("server")
@@ -55,8 +55,9 @@ func TestTwoClientPortsFromZooCfg(t *testing.T) {
 	}
 }
 
-// The advice of serve leads to the znodes, with the log in a dataLogDir.
-func TestReplaceZooKeeper(t *testing.T) {
+// Following the advice that serve prints migrates the znodes, even with a
+// separate dataLogDir.
+func TestServeAdviceReplacesZooKeeper(t *testing.T) {
 	t.Parallel()
 	sample, err := zip.OpenReader("../zkdata/testdata/zookeeper.zip")
 	must(t, err)
@@ -85,7 +86,7 @@ func TestReplaceZooKeeper(t *testing.T) {
 		"--from-dir", filepath.Dir(file), "--from-dir", logs).want(t, 0, "")
 }
 
-func TestRequireSASL(t *testing.T) {
+func TestServeCanRequireSASL(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "jaas.conf")
 	must(t, os.WriteFile(file, []byte(`Server { a.DigestLoginModule required user_ann="1"; };`), 0o600))
@@ -95,7 +96,7 @@ func TestRequireSASL(t *testing.T) {
 	zkctl(t, "", "--server", addr, "ls", "/").want(t, exit.Auth, "")
 }
 
-func TestMembersFile(t *testing.T) {
+func TestMembersFileTakesOnlyServerLines(t *testing.T) {
 	got, err := readMembers(saveZooCfg(t, "", "server.1 = a:1:2;3\nserver.2=b\\:1\\:2\nclientPortAddress=1:2:3::4\n"))
 	if must(t, err); got != "server.1=a:1:2;3,server.2=b:1:2" {
 		t.Errorf("the members are %q", got)

@@ -4,7 +4,7 @@ package monitor
 
 import "testing"
 
-// A session shows its client's address, of either family.
+// A session shows its client's address, whether IPv4 or IPv6.
 func TestClientAddressOfConnection(t *testing.T) {
 	for _, client := range []string{"10.0.0.1:5000", "[fd00::1]:5000", "0:0:0:0:0:0:0:1:5000"} {
 		var s Session

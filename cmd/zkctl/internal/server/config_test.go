@@ -8,7 +8,7 @@ import (
 )
 
 // An address without a host means loopback, and the user is warned.
-func TestDefaultHost(t *testing.T) {
+func TestMissingHostMeansLoopback(t *testing.T) {
 	for addr, want := range map[string]string{":2181": "127.0.0.1:2181", "127.0.0.1:2181": "", "0.0.0.0:2181": "", "[::1]:2181": ""} {
 		f := Config{ClientAddr: addr}
 		if said := f.defaultClientHost(); (said != "") != (want != "") || want != "" && (f.ClientAddr != want || !strings.Contains(said, "0.0.0.0:2181")) {

@@ -14,7 +14,8 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
-// inDirWith changes to a new directory with files, given as names and texts.
+// inDirWith changes to a new directory with files, given as pairs of name and
+// content.
 func inDirWith(t *testing.T, files ...string) {
 	t.Helper()
 	t.Chdir(t.TempDir())
@@ -28,7 +29,7 @@ func inDirWith(t *testing.T, files ...string) {
 	}
 }
 
-// check gives f the defaults of the flags, and checks it.
+// check fills in the flags' defaults, and validates f.
 func check(f *Config, given ...string) (warnings string, err error) {
 	f.ClientAddr, f.AdminAccess, f.LogLevel = "127.0.0.1:2181", "read", "warn"
 	if f.Tick == 0 {
@@ -83,7 +84,7 @@ initLimit=10
 	}
 }
 
-func TestZooCfgStopsTheStart(t *testing.T) {
+func TestBadZooCfgPreventsStart(t *testing.T) {
 	for _, line := range []string{
 		"secureClientPort=2281", "ssl.keyStore.password=hunter2", "ssl.trustStore.location=a", "ssl.clientAuth=want",
 		"ssl.clientAuth=need", "ssl.ciphersuites=a", "sslQuorum=true", "quorum.auth.enableSasl=true", "skipACL=yes",
@@ -142,7 +143,7 @@ func TestZooCfgAddresses(t *testing.T) {
 	}
 }
 
-func TestDirOfZooKeeperPointsToMigrate(t *testing.T) {
+func TestZooKeeperDirSuggestsMigrate(t *testing.T) {
 	inDirWith(t, "old/version-2/snapshot.0", "", "logs/version-2/log.1a", "", "fresh/myid", "1",
 		"fresh/log.1", "a rotated log",
 		"both/version-2/log.1", "", "both/raft.db", "",

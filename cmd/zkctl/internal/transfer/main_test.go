@@ -30,20 +30,21 @@ func must(t *testing.T, err error) {
 }
 
 // ensemble is one member in memory, with its port. It is also the Dialer and
-// the Reporter of the copies into it.
+// the Reporter when it is the target of a copy.
 type ensemble struct {
 	t     *testing.T
 	m     *zk.Member
 	addr  string
-	super *zk.Session // passes every ACL
+	super *zk.Session // bypasses every ACL
 	c     *tree.Client
-	users []string // whom its clients authenticate as
+	users []string // the credentials of its clients
 
 	mu    sync.Mutex
 	notes strings.Builder
 }
 
-// newEnsemble starts a member whose clients are the given user:password.
+// newEnsemble starts a member whose clients authenticate with the given
+// user:password.
 func newEnsemble(t *testing.T, users ...string) *ensemble {
 	t.Helper()
 	quiet := slog.New(slog.DiscardHandler)
@@ -117,7 +118,7 @@ func (e *ensemble) memberBackup() []byte {
 	return b.Bytes()
 }
 
-// znodes returns all that the member has, without asking the code under test.
+// znodes returns the member's whole tree, without using the code under test.
 func (e *ensemble) znodes() []*Record {
 	e.t.Helper()
 	b, err := backup.Read(bytes.NewReader(e.memberBackup()))

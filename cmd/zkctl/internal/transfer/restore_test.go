@@ -56,7 +56,7 @@ func TestDeleteStaysWithinTheBackup(t *testing.T) {
 	e.wantPaths("/app /app/config /billing /copy /copy/app /copy/app/config /copy/other")
 }
 
-func TestRestoreBesideEphemerals(t *testing.T) {
+func TestRestoreKeepsEphemerals(t *testing.T) {
 	t.Parallel()
 	e := newEnsemble(t)
 	e.do(create("/app/config", "good"), create("/app/leader/since", ""))
@@ -67,7 +67,7 @@ func TestRestoreBesideEphemerals(t *testing.T) {
 	e.wantData("/app/config", "good")
 	e.wantPaths("/app /app/config /app/leader /app/leader/since /app/locks /app/locks/today")
 
-	// An ephemeral has the very path of a record: the rest is restored.
+	// An ephemeral occupies the path of a record. The rest is still restored.
 	must(t, e.super.DeleteTree(t.Context(), "/app/leader"))
 	e.do(zk.OpCreate("/app/leader", []byte("me"), zk.Ephemeral), zk.OpDelete("/app/config", zk.AnyVersion))
 	err := e.restore(saved, "/app", "")
@@ -90,7 +90,7 @@ func TestLockIsTakenDuringRestore(t *testing.T) {
 	e.wantPaths("/app /app/locks /app/locks/a")
 }
 
-func TestRestoreIntoClosedZnodes(t *testing.T) {
+func TestRestoreIntoRestrictedZnodes(t *testing.T) {
 	t.Parallel()
 	e := newEnsemble(t)
 	closed := anyone(zk.PermRead | zk.PermAdmin)
@@ -104,11 +104,11 @@ func TestRestoreIntoClosedZnodes(t *testing.T) {
 	e.wantACL("/top/frozen", closed)
 	e.wantACL("/top/frozen/a", closed)
 
-	// An ACL that the file does not give is not touched.
+	// An ACL that the file does not specify is left unchanged.
 	if err := e.importText(`{"path":"/top/frozen/a","data":"3"}`); !errors.Is(err, zk.ErrNoAuth) {
 		t.Errorf("got %v", err)
 	}
-	// A failure closes what was opened before it.
+	// After a failure, the ACLs that were widened are put back.
 	e.do(create("/z", "", anyone(zk.PermRead)))
 	err := e.importText(`{"path":"/top/frozen/a","data":"3","acl":["world:anyone:ra"]} {"path":"/z/new"}`)
 	if !errors.Is(err, zk.ErrNoAuth) {
@@ -117,7 +117,7 @@ func TestRestoreIntoClosedZnodes(t *testing.T) {
 	e.wantACL("/top/frozen/a", closed)
 }
 
-// The ACL of a directory that its owner restores is right from the start.
+// When an owner restores a directory, its ACL is correct from the start.
 func TestOwnACLIsNotWidened(t *testing.T) {
 	t.Parallel()
 	e := newEnsemble(t, "ann:1")
@@ -145,7 +145,7 @@ func TestImportKeepsWhatTheFileLeavesOut(t *testing.T) {
 	e.wantData("/b", "")
 }
 
-func TestRefusedBeforeAnyChange(t *testing.T) {
+func TestBadFileIsRefusedBeforeAnyChange(t *testing.T) {
 	t.Parallel()
 	e := newEnsemble(t)
 	first := `{"path":"/a","data":"` + strings.Repeat("x", 600_000) + `"}` // fills a transaction
@@ -163,7 +163,7 @@ func TestRefusedBeforeAnyChange(t *testing.T) {
 }
 
 // Together the paths are longer than a request may be.
-func TestManyLongPaths(t *testing.T) {
+func TestLongPathsAreSplitAcrossRequests(t *testing.T) {
 	t.Parallel()
 	source, e := newEnsemble(t), newEnsemble(t)
 	for i := range 80 {
@@ -191,7 +191,7 @@ func TestOnlyTheServersSubtreeIsLeftOut(t *testing.T) {
 	}
 }
 
-func TestMemberTakesBackupOfZkctl(t *testing.T) {
+func TestMemberRestoresZkctlBackup(t *testing.T) {
 	t.Parallel()
 	e := newEnsemble(t)
 	const limits = "/zookeeper/quota/app/zookeeper_limits"
@@ -221,7 +221,7 @@ func TestMemberTakesBackupOfZkctl(t *testing.T) {
 	}
 }
 
-func TestVerifyLooksBothWays(t *testing.T) {
+func TestVerifyComparesBothWays(t *testing.T) {
 	t.Parallel()
 	source, e := newEnsemble(t), newEnsemble(t)
 	source.do(create("/q", ""))

@@ -78,13 +78,13 @@ func (e *ensemble) fill(r *rand.Rand) {
 			dirs = append(dirs, result.Path)
 		}
 	}
-	// One znode is large, up to the most that a request can set.
+	// One znode is large, up to the limit of a request.
 	path := pick(r, dirs[1:]...)
 	size := pick(r, 600_000, tree.MaxRequest-setOverhead-len(path))
 	e.do(zk.OpSet(path, bytes.Repeat([]byte("x"), size), zk.AnyVersion))
 }
 
-// kept says what a way of copying keeps besides paths, data and ACLs.
+// kept lists what a copy method preserves besides paths, data and ACLs.
 type kept struct{ modes, counters bool }
 
 func (e *ensemble) wantZnodes(want []*Record, k kept) {
@@ -115,7 +115,7 @@ func (e *ensemble) wantZnodes(want []*Record, k kept) {
 	}
 }
 
-// TestRoundTrips copies random trees in every way there is.
+// TestRoundTrips copies random trees with every method.
 func TestRoundTrips(t *testing.T) {
 	t.Parallel()
 	for seed := uint64(1); seed <= *seeds; seed++ {

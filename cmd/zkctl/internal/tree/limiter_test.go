@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// Several that read at the same time keep to the rate together, also after a pause.
-func TestPace(t *testing.T) {
+// Concurrent readers share the rate, even after a pause.
+func TestConcurrentReadersShareRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &Limiter{perZnode: time.Millisecond}
 		for range 2 {
@@ -33,7 +33,7 @@ func TestPace(t *testing.T) {
 			}
 			readers.Wait()
 			if took := time.Since(began); took < 9800*time.Millisecond || took > 10*time.Second || most.Load() > 150 {
-				t.Errorf("10,000 znodes in %v, and up to %d before their time", took, most.Load())
+				t.Errorf("10,000 znodes in %v, and up to %d too early", took, most.Load())
 			}
 			time.Sleep(time.Hour)
 		}
@@ -41,7 +41,7 @@ func TestPace(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		if err := p.Wait(ctx, 1); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a wait that was given up: %v", err)
+			t.Errorf("a canceled wait: %v", err)
 		}
 		if n := p.Allowance(10*time.Millisecond, 100); n != 10 {
 			t.Errorf("%d znodes in 10 ms", n)

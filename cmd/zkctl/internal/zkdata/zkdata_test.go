@@ -17,11 +17,13 @@ import (
 	"github.com/zk/zk/internal/backup"
 )
 
-// storedSample has the files of an Apache ZooKeeper 3.8, and what zkctl export
-// printed of it. TestMigrateFromFiles of package cli writes it with -update.
+// storedSample holds the files of an Apache ZooKeeper 3.8, and the output of
+// zkctl export for it. TestMigrateReadsZooKeeperFiles in package cli writes it
+// with -update.
 const storedSample = "testdata/zookeeper.zip"
 
-// stoppedSample unpacks the sample and returns the data directory and what the server had said of it.
+// stoppedSample unpacks the sample, and returns the data directory and the
+// server's export.
 func stoppedSample(t testing.TB) (dir, said string) {
 	t.Helper()
 	z, err := zip.OpenReader(storedSample)
@@ -46,7 +48,7 @@ type notes struct{ strings.Builder }
 func (n *notes) Progress(string)                  {}
 func (n *notes) Notef(format string, args ...any) { fmt.Fprintf(n, format+"\n", args...) }
 
-// stoppedExport is what export would print of a server with these files.
+// stoppedExport returns what export would print for a server with these files.
 func stoppedExport(dir string) (text, warnings string, err error) {
 	var out bytes.Buffer
 	var errOut notes
@@ -65,9 +67,10 @@ func stoppedExport(dir string) (text, warnings string, err error) {
 	return out.String(), errOut.String(), err
 }
 
-// The files of a real server come to what it said. Of damaged ones the error tells which it is, and a damaged snapshot costs nothing as long as there
-// is an older one, and the log from there on.
-func TestStoppedServer(t *testing.T) {
+// A real server's files yield the tree that it served. An error names the
+// damaged file. A damaged snapshot loses nothing if there is an older one and
+// the log since then.
+func TestFilesYieldServersTree(t *testing.T) {
 	dir, said := stoppedSample(t)
 	if got, warnings, err := stoppedExport(dir); got != said || warnings != "" || err != nil {
 		t.Fatalf("%s%v, there is\n%s\ninstead of\n%s", warnings, err, got, said)
@@ -77,7 +80,7 @@ func TestStoppedServer(t *testing.T) {
 	logs, err := listFiles([]string{dir}, "log")
 	must(t, err)
 	if len(snapshots) < 3 || len(logs) < 3 {
-		t.Fatalf("%v, %v: the sample shows too little", snapshots, logs)
+		t.Fatalf("%v, %v: the sample covers too little", snapshots, logs)
 	}
 	with := func(f storedFile, change func([]byte) []byte, check func(got, warnings string, err error)) {
 		t.Helper()
@@ -91,7 +94,7 @@ func TestStoppedServer(t *testing.T) {
 	for range 15 {
 		newest := snapshots[len(snapshots)-1]
 		for _, change := range []func([]byte) []byte{
-			func(b []byte) []byte { b[r.Intn(len(b)-60)] ^= 1 << r.Intn(8); return b }, // the end has what nobody reads
+			func(b []byte) []byte { b[r.Intn(len(b)-60)] ^= 1 << r.Intn(8); return b }, // the end is never read
 			func(b []byte) []byte { return b[:r.Intn(len(b)-60)] },
 		} {
 			with(newest, change, func(got, warnings string, err error) {
@@ -113,7 +116,7 @@ func TestStoppedServer(t *testing.T) {
 	}
 	with(logs[len(logs)-1], func(b []byte) []byte { return b[:len(bytes.TrimRight(b, "\x00"))-5] }, func(_, _ string, err error) {
 		if err == nil || !strings.Contains(err.Error(), "was it copied completely?") {
-			t.Errorf("a log that is cut: %v", err)
+			t.Errorf("a truncated log: %v", err)
 		}
 	})
 	must(t, os.Remove(logs[len(logs)-2].path))
@@ -123,7 +126,7 @@ func TestStoppedServer(t *testing.T) {
 	}
 }
 
-// Whatever is in a file, reading it ends, with a tree that holds together or an error.
+// Reading any file terminates, with a consistent tree or an error.
 func FuzzStoppedServer(f *testing.F) {
 	dir, _ := stoppedSample(f)
 	for _, kind := range []string{"snapshot", "log"} {
@@ -155,7 +158,8 @@ func FuzzStoppedServer(f *testing.F) {
 	})
 }
 
-// A snapshot alone is not all that the server had, unless the user names it.
+// A snapshot without its log is incomplete, and is refused unless the user
+// names it.
 func TestLogIsRequired(t *testing.T) {
 	dir, _ := stoppedSample(t)
 	logs, err := listFiles([]string{dir}, "log")

@@ -9,8 +9,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A caller holds its lock for the time that it was promised, however its session
-// ends meanwhile (P11, SS-37).
+// A caller holds its lock for the promised time, no matter how its session ends
+// meanwhile (P11, SS-37).
 func TestLockOutlastsEndOfSession(t *testing.T) {
 	for _, end := range []string{"expiry", "restore", "kill", "restart", "shutdown"} {
 		t.Run(end, func(t *testing.T) {
@@ -37,7 +37,7 @@ func TestLockOutlastsEndOfSession(t *testing.T) {
 				}
 				ask(other, "POST", "/api/v1/locks/l?wait=1m", "").wants(t, 200, "")
 				if left := time.Until(promised); left > 0 {
-					t.Errorf("the lock passes on %v early", left)
+					t.Errorf("the lock was handed over %v early", left)
 				}
 			})
 		})

@@ -20,42 +20,43 @@ import (
 
 const (
 	rounds = 50
-	crowd  = 20 // contenders, where there are many
+	crowd  = 20 // contenders in the contended case
 )
 
-// cost is what some uses of a recipe took. Each is counted by the servers: on zk by its members (zk.Stats), on ZooKeeper
-// by the word mntr.
+// cost is what some uses of a recipe took, as counted by the servers: by
+// zk.Stats on zk, and by mntr on ZooKeeper.
 type cost struct {
-	writes  float64 // zxids
-	entries float64 // of the log
-	asked   float64 // requests that a server received over its port, reads and writes; pings too
-	reads   float64 // calls that a member answered by itself
-	told    float64 // watchers that were told of something
-	bytes   float64 // that a server received and sent over its port
-	logged  float64 // bytes of the log
+	writes            float64 // zxids
+	entries           float64 // in the log
+	asked             float64 // requests received on the client port, including pings
+	reads             float64 // calls that a member served locally
+	zooKeeperCounters float64 // watch notifications
+	bytes             float64 // received and sent on the client port
+	logged            float64 // bytes of the log
 }
 
 func (c cost) minus(d cost) cost {
-	return cost{c.writes - d.writes, c.entries - d.entries, c.asked - d.asked, c.reads - d.reads, c.told - d.told, c.bytes - d.bytes, c.logged - d.logged}
+	return cost{c.writes - d.writes, c.entries - d.entries, c.asked - d.asked, c.reads - d.reads, c.zooKeeperCounters - d.zooKeeperCounters, c.bytes - d.bytes, c.logged - d.logged}
 }
 
 func (c cost) per(n int) cost {
 	f := float64(n)
-	return cost{c.writes / f, c.entries / f, c.asked / f, c.reads / f, c.told / f, c.bytes / f, c.logged / f}
+	return cost{c.writes / f, c.entries / f, c.asked / f, c.reads / f, c.zooKeeperCounters / f, c.bytes / f, c.logged / f}
 }
 
-// TestCost prints what one use of a recipe costs, by one user alone and, of a lock, by many at a time. The first use,
-// which creates directories, is not counted. What docs/recipes.md says a use writes is demanded.
+// TestCost prints what one use of a recipe costs, uncontended and, for a lock,
+// under contention. The first use creates directories, and is not counted. The
+// number of writes must match the documentation.
 func TestCost(t *testing.T) {
 	t.Run("zk", func(t *testing.T) {
 		for what, writes := range map[string]float64{"lock": 2, "semaphore": 2, "items": 3, "locks": 2} {
 			c := zkCost(t, what)
 			t.Logf("zk         %-10s writes %.1f, log entries %.1f, requests over a port 0, local reads %.1f, watchers told %.1f, bytes over a port 0, of log %.0f",
-				what, c.writes, c.entries, c.reads, c.told, c.logged)
+				what, c.writes, c.entries, c.reads, c.zooKeeperCounters, c.logged)
 			if c.writes != writes {
 				t.Errorf("%s: %v writes for one use, want %v", what, c.writes, writes)
 			}
-			if c.entries > c.writes || c.told > 1.2 || c.reads > 8 {
+			if c.entries > c.writes || c.zooKeeperCounters > 1.2 || c.reads > 8 {
 				t.Errorf("%s: %+v", what, c)
 			}
 		}
@@ -67,7 +68,7 @@ func TestCost(t *testing.T) {
 			if what == "locks" {
 				users = crowd
 			}
-			theirCost(t, "curator", what, func(s *zookeeper.Server, n int) { run(t, command, what, s.Addr, fmt.Sprint(n), fmt.Sprint(users)) })
+			zooKeeperCost(t, "curator", what, func(s *zookeeper.Server, n int) { run(t, command, what, s.Addr, fmt.Sprint(n), fmt.Sprint(users)) })
 		}
 	})
 	t.Run("kazoo", func(t *testing.T) {
@@ -75,14 +76,14 @@ func TestCost(t *testing.T) {
 			t.Skip("SKIPPED: Debian's package python3-kazoo is not installed: ", err)
 		}
 		for _, what := range []string{"lock", "semaphore", "items"} {
-			theirCost(t, "kazoo", what, func(s *zookeeper.Server, n int) {
+			zooKeeperCost(t, "kazoo", what, func(s *zookeeper.Server, n int) {
 				run(t, []string{"/usr/bin/python3", "kazoo/recipes.py"}, what, s.Addr, fmt.Sprint(n))
 			})
 		}
 	})
 }
 
-// zkCost is what one use costs an ensemble of zk.
+// zkCost returns what one use costs a zk ensemble.
 func zkCost(t *testing.T, what string) cost {
 	t.Helper()
 	ms := openZK(t, members)
@@ -126,7 +127,7 @@ func zkCost(t *testing.T, what string) cost {
 	if err := use(); err != nil {
 		t.Fatal(err)
 	}
-	before, n := counted(t, ctx, ms), rounds
+	before, n := memberCounters(t, ctx, ms), rounds
 	if what == "locks" {
 		n = crowd * rounds
 		var all sync.WaitGroup
@@ -152,11 +153,12 @@ func zkCost(t *testing.T, what string) cost {
 			}
 		}
 	}
-	return counted(t, ctx, ms).minus(before).per(n)
+	return memberCounters(t, ctx, ms).minus(before).per(n)
 }
 
-// counted sums up what the members have counted, once all have applied the same.
-func counted(t *testing.T, ctx context.Context, ms []*zk.Member) (c cost) {
+// memberCounters sums the members' counters, once all have applied the same
+// entries.
+func memberCounters(t *testing.T, ctx context.Context, ms []*zk.Member) (c cost) {
 	t.Helper()
 	last := ms[0].Applied()
 	for _, m := range ms {
@@ -166,29 +168,30 @@ func counted(t *testing.T, ctx context.Context, ms []*zk.Member) (c cost) {
 		st := m.Stats()
 		c.entries += float64(st.Frames)
 		c.reads += float64(st.Reads)
-		c.told += float64(st.Created.Sum + st.Deleted.Sum + st.Changed.Sum + st.Children.Sum)
+		c.zooKeeperCounters += float64(st.Created.Sum + st.Deleted.Sum + st.Changed.Sum + st.Children.Sum)
 	}
 	c.writes = float64(last)
 	c.logged = float64(ms[0].Stats().LogBytes)
 	return c
 }
 
-// theirCost asks a stand-alone ZooKeeper what a use of another client costs it: the difference between one and many.
-func theirCost(t *testing.T, client, what string, use func(s *zookeeper.Server, n int)) {
+// zooKeeperCost measures what one use of another client's recipe costs a
+// standalone ZooKeeper, from the difference between one use and many.
+func zooKeeperCost(t *testing.T, client, what string, use func(s *zookeeper.Server, n int)) {
 	t.Helper()
 	s := openZooKeeper(t, 1)[0]
 	var costs [2]cost
 	for i, n := range []int{1, 1 + rounds} {
-		before := told(t, s)
+		before := zooKeeperCounters(t, s)
 		use(s, n)
-		costs[i] = told(t, s).minus(before)
+		costs[i] = zooKeeperCounters(t, s).minus(before)
 	}
 	c := costs[1].minus(costs[0]).per(rounds)
-	t.Logf("%-10s %-10s writes %.1f, requests over a port %.1f, watchers told %.1f, bytes over a port %.0f", client, what, c.writes, c.asked, c.told, c.bytes)
+	t.Logf("%-10s %-10s writes %.1f, requests over a port %.1f, watchers told %.1f, bytes over a port %.0f", client, what, c.writes, c.asked, c.zooKeeperCounters, c.bytes)
 }
 
-// told is what a ZooKeeper has counted.
-func told(t *testing.T, s *zookeeper.Server) (c cost) {
+// zooKeeperCounters returns a ZooKeeper's counters.
+func zooKeeperCounters(t *testing.T, s *zookeeper.Server) (c cost) {
 	t.Helper()
 	text, err := s.Word("mntr")
 	if err != nil {
@@ -211,7 +214,7 @@ func told(t *testing.T, s *zookeeper.Server) (c cost) {
 	c.asked = value("packets_received")
 	c.bytes = value("bytes_received_count") + value("response_bytes")
 	for _, kind := range []string{"created", "deleted", "changed", "children"} {
-		c.told += value("sum_node_" + kind + "_watch_count")
+		c.zooKeeperCounters += value("sum_node_" + kind + "_watch_count")
 	}
 	if text, err = s.Word("srvr"); err != nil {
 		t.Fatal(err)

@@ -11,9 +11,10 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// BenchmarkCounter adds to one counter from 64 goroutines on each of three members, with fsync on, and reports how long
-// one of them waits for its addition (CNT-L1). etcd's client has no counter: its transactions, which are tried again after
-// a conflict, do the same.
+// BenchmarkCounter adds to one counter from 64 goroutines on each of three
+// members, with fsync on, and reports the latency of an addition (CNT-L1).
+// etcd's client has no counter, so it uses transactions that retry after a
+// conflict.
 func BenchmarkCounter(b *testing.B) {
 	const workers = 64 * members
 	b.Run("zk", func(b *testing.B) {

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// BenchmarkFdatasync appends 4 KiB and syncs: what the disk allows at most, one after the other.
+// BenchmarkFdatasync appends 4 KiB and syncs. That is the disk's limit for
+// sequential writes.
 func BenchmarkFdatasync(b *testing.B) {
 	f, err := os.Create(filepath.Join(b.TempDir(), "f"))
 	if err != nil {

@@ -18,8 +18,8 @@ import (
 var writerCommand = testproc.Role("writer", runWriter)
 
 // runWriter is a member in its own process, which writes until it is killed. It
-// prints a line for each change of role and each acknowledged write. On its input
-// it takes the order "shutdown" or "saturate".
+// prints a line for each change of role and each acknowledged write. It accepts
+// the commands "shutdown" and "saturate" on its input.
 func runWriter(member setup) error {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, member.config())
@@ -108,8 +108,9 @@ func nextWrite(b *testing.B, p *testproc.Process) (at time.Time, term uint64) {
 	}
 }
 
-// BenchmarkFailover kills the leader's process and measures the time to the next write that a survivor is
-// answered, in ensembles of three processes, new ones each time. -benchtime 20x gives twenty.
+// BenchmarkFailover kills the leader's process, and measures the time until a
+// survivor's next write is acknowledged. Each run uses a new ensemble of three
+// processes. -benchtime 20x gives twenty runs.
 func BenchmarkFailover(b *testing.B) {
 	var took []time.Duration
 	for range b.N {
@@ -124,9 +125,10 @@ func failover(b *testing.B) time.Duration {
 	if err := leader.Signal(os.Kill); err != nil {
 		b.Fatal(err)
 	}
-	// Writes that were on their way when it died may still be answered: the gap ends with the first write that was
-	// begun after the kill and answered, which no dead leader can do. Each member writes one after the other, so
-	// that is its second answer after the kill.
+	// Writes in flight at the kill may still be acknowledged. The gap ends with
+	// the first acknowledged write that began after the kill, because the dead
+	// leader cannot have committed it. Each member writes sequentially, so that
+	// is its second acknowledgement after the kill.
 	first := time.Duration(1 << 62)
 	for _, p := range followers {
 		defer p.Kill()

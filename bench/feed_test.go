@@ -52,7 +52,7 @@ func BenchmarkFeed(b *testing.B) {
 			for i := range feedPairs {
 				var rates, costs [2]float64
 				for j := range 2 {
-					with := (i + j) % 2 // each is as often the first of its pair
+					with := (i + j) % 2 // each goes first equally often
 					rates[with], costs[with] = writeTurn(b, writers[with])
 				}
 				without = append(without, rates[0])
@@ -91,8 +91,8 @@ func readFeeds(b *testing.B, s *zk.Session, path string, n int) (stop func()) {
 	}
 }
 
-// writeTurn writes for a while, and returns the writes a second and the
-// processor time of one.
+// writeTurn writes for a while, and returns the writes per second and the
+// processor time per write.
 func writeTurn(b *testing.B, s *zk.Session) (rate, cost float64) {
 	var written atomic.Int64
 	before, began := processorTime(b), time.Now()

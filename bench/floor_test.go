@@ -11,7 +11,7 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// floor is a process of the least program that replicates writes: it sends a
+// floor is a process of a minimal program that replicates writes: it sends a
 // batch to the leader and on to each follower, flushes three logs, sends commit
 // notices, and stores the values. It has no sessions, watches, change feed,
 // snapshots, elections or timeouts. Process 0 leads.
@@ -47,8 +47,8 @@ const (
 	floorRelease
 )
 
-// floorOverlap is the size from which batches do better to overlap than to share
-// an entry.
+// floorOverlap is the size above which overlapping batches is faster than
+// sharing an entry.
 const floorOverlap = 32 << 10
 
 // submit sends a batch, and closes done once this process has applied it. With
@@ -105,7 +105,7 @@ func (f *floor) apply(index uint64, entry []byte) {
 	}
 }
 
-// apply lets a contender of origin join the line, or the holder leave it.
+// apply adds a contender of origin to the wait queue, or removes the holder.
 func (l *floorLock) apply(kind byte, origin, self int) {
 	if kind == floorAcquire {
 		l.line = append(l.line, origin)
@@ -229,12 +229,12 @@ func (c floorClient) set(path string, value []byte) error {
 
 // startFloors starts each kind of floor, and returns them with their callers
 // inside and with their callers at the port.
-func startFloors(tb testing.TB) (inside, ports []*rival) {
+func startFloors(tb testing.TB) (inside, ports []*contestant) {
 	tb.Helper()
 	clients, _ := startAll(tb, "floor's clients", members)
 	for _, system := range []string{"floor with raft and tree", "floor with raft", "floor"} {
 		all, addrs := startAll(tb, system, members)
-		inside, ports = append(inside, &rival{system, all, addrs}), append(ports, &rival{system, clients, addrs})
+		inside, ports = append(inside, &contestant{system, all, addrs}), append(ports, &contestant{system, clients, addrs})
 	}
 	return inside, ports
 }
@@ -246,11 +246,11 @@ func BenchmarkFloor(b *testing.B) {
 	all, addrs := startAll(b, "zk", members)
 	clients, _ := startAll(b, "", members)
 	inside, ports := startFloors(b)
-	zookeeper := &rival{"ZooKeeper", clients, clientAddrs(openZooKeeper(b, members))}
+	zookeeper := &contestant{"ZooKeeper", clients, clientAddrs(openZooKeeper(b, members))}
 	zookeeper.warmUpJava(b)
-	compare(b, workloads[:5], 12, append(append([]*rival{{"zk", all, addrs}}, inside...), zookeeper))
+	compare(b, workloads[:5], 12, append(append([]*contestant{{"zk", all, addrs}}, inside...), zookeeper))
 	compare(b, []workload{{name: "1 caller at the port", op: "write", callers: 1}}, 12,
-		append(append([]*rival{{"zk", clients, addrs}}, ports...), zookeeper))
+		append(append([]*contestant{{"zk", clients, addrs}}, ports...), zookeeper))
 }
 
 func TestFloor(t *testing.T) {

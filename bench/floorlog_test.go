@@ -23,7 +23,7 @@ type ordering interface {
 	commit(index uint64)          // on a follower
 }
 
-// floorLog is zk's log files, of which it keeps the last 32 to 64 MiB.
+// floorLog uses zk's log files, and keeps the last 32 to 64 MiB.
 type floorLog struct {
 	*raftstore.Segments
 	queue chan []*raft.Log // nil unless it flushes in the background

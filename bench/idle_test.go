@@ -18,9 +18,10 @@ import (
 
 const idleConnections = 5000
 
-// BenchmarkIdleConnections opens 5,000 connections that do nothing, and then one that asks for megabytes and reads
-// none of them, and measures what they cost: memory per connection, and the median latency of others, as a ratio
-// to that before. It is one measurement: -benchtime 1x.
+// BenchmarkIdleConnections opens 5,000 idle connections, and then one that
+// requests megabytes and reads none of them. It measures the memory per
+// connection, and the median latency of other clients relative to before. It is
+// one measurement: -benchtime 1x.
 func BenchmarkIdleConnections(b *testing.B) {
 	all, addrs := startAll(b, "zk", 1)
 	p, addr := all[0], addrs[0]
@@ -74,7 +75,7 @@ func BenchmarkIdleConnections(b *testing.B) {
 		}
 		return percentile(reads, 50), percentile(writes, 50)
 	}
-	median() // warm
+	median() // warm up
 	for range b.N {
 		read, write := median()
 		before := p.memory(b)
@@ -97,7 +98,7 @@ func BenchmarkIdleConnections(b *testing.B) {
 		}
 		stop := make(chan struct{})
 		var asking sync.WaitGroup
-		asking.Go(func() { // until the port reads no more of it, or closes it
+		asking.Go(func() { // until the port stops reading, or closes the connection
 			body := append(binary.BigEndian.AppendUint32(nil, 6), "/large\x00"...)
 			frame := binary.BigEndian.AppendUint32(nil, uint32(8+len(body)))
 			frame = binary.BigEndian.AppendUint32(frame, 1)
@@ -126,7 +127,7 @@ func BenchmarkIdleConnections(b *testing.B) {
 	}
 }
 
-// handshake opens a session, and leaves the connection to itself.
+// handshake opens a session, and leaves the connection idle.
 func handshake(addr string) (net.Conn, error) {
 	c, err := net.Dial("tcp", addr)
 	if err != nil {

@@ -47,9 +47,10 @@ func runObservers(r observerRange) error {
 	return errors.Join(errs...)
 }
 
-// BenchmarkObservers has 64 callers write through the leader, beside 0, 30 and 100 observers in processes of their own. It
-// measures what the three voters together pay: processor time for each write, and what they take while nothing happens.
-// All share one machine, so writes/s is mostly what so many copies of the tree cost there.
+// BenchmarkObservers has 64 callers write through the leader, with 0, 30 and
+// 100 observers in separate processes. It measures the processor time of the
+// three voters, per write and while idle. All share one machine, so writes/s
+// mostly reflects the cost of that many copies of the tree.
 func BenchmarkObservers(b *testing.B) {
 	ctx := context.Background()
 	members := openZK(b, 3)

@@ -22,16 +22,22 @@ import (
 	"github.com/zk/zk/admin"
 )
 
-// The turns of BenchmarkOperating: so short that what else goes on, such as the collection of garbage, is the same in both of a pair, and many.
+// BenchmarkOperating takes many short turns, so that background work such as
+// garbage collection affects both turns of a pair equally.
 const (
 	operatingTurn  = 200 * time.Millisecond
 	operatingPairs = 200
 )
 
-// BenchmarkOperating writes from 64 callers to an ensemble with a million znodes, in short turns: undisturbed and while somebody operates,
-// in pairs. Each turn has what Prometheus and the console ask for in a second or more, or a part of a backup. It reports what that costs the
-// writers, as the median of all pairs, with the bounds of its 95 % confidence interval: in writes a second, and in processor time for each
-// write, which the disk and other programs hardly change. zkctl is a process beside the members, whose own processor time is not in that.
+// BenchmarkOperating writes from 64 callers to an ensemble with a million
+// znodes. It alternates short turns with and without an operator's load. That
+// load is what Prometheus and the console request in a second or more, or a
+// part of a backup.
+//
+// It reports the cost to the writers as the median of all pairs of turns, with
+// its 95 % confidence interval. The cost is given in writes per second, and in
+// processor time per write, which the disk and other programs hardly affect.
+// zkctl is a separate process, so its own processor time is not included.
 func BenchmarkOperating(b *testing.B) {
 	const znodes = 1_000_000
 	ctx := context.Background()
@@ -71,7 +77,7 @@ func BenchmarkOperating(b *testing.B) {
 			b.Errorf("%s: %v", path, err)
 		}
 	}
-	// What each does until ctx ends, at the end of the turn.
+	// Each load runs until ctx is canceled at the end of the turn.
 	operations := []struct {
 		name string
 		do   func(ctx context.Context)
@@ -96,7 +102,8 @@ func BenchmarkOperating(b *testing.B) {
 		{"zkctl-backup-full-speed", func(ctx context.Context) { ctl.run(ctx, "backup", "--rate", "0", ctl.file, "/d1") }},
 	}
 
-	// turn writes for a while and returns the writes a second, and the processor time of one.
+	// turn writes for a while, and returns the writes per second and the
+	// processor time per write.
 	turn := func(operate func(context.Context)) (rate, cost float64) {
 		if operate != nil {
 			ctl.wake()
@@ -121,7 +128,7 @@ func BenchmarkOperating(b *testing.B) {
 		operator.Wait()
 		return rate, float64(processorTime(b)-before) / float64(written.Load())
 	}
-	for range 4 { // until it runs smoothly
+	for range 4 { // warm up
 		turn(nil)
 	}
 	for _, o := range operations {
@@ -130,7 +137,7 @@ func BenchmarkOperating(b *testing.B) {
 			for i := range operatingPairs {
 				var rates, costs [2]float64
 				for j := range 2 {
-					with := (i + j) % 2 // each is as often the first of its pair
+					with := (i + j) % 2 // each goes first equally often
 					rates[with], costs[with] = turn([...]func(context.Context){nil, o.do}[with])
 				}
 				alone = append(alone, rates[0])
@@ -154,11 +161,11 @@ func reportMedian(b *testing.B, unit string, list []float64) {
 	b.ReportMetric(high, unit+"-high")
 }
 
-// median returns the median of a list, and the bounds between which that of all such lists is, with 95 % confidence.
+// median returns the median of a sample, and its 95 % confidence interval.
 func median(list []float64) (m, low, high float64) {
 	slices.Sort(list)
 	n := len(list)
-	k := max(int(float64(n)/2-0.98*math.Sqrt(float64(n))), 0) // the binomial distribution, by the normal one
+	k := max(int(float64(n)/2-0.98*math.Sqrt(float64(n))), 0) // normal approximation of the binomial distribution
 	return list[n/2], list[k], list[n-1-k]
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/zk/zk/internal/testproc"
 )
 
-// slowWrite is the time between two acknowledgements from which writes count as
+// slowWrite is the gap between two acknowledgements above which writes count as
 // slow.
 const slowWrite = 50 * time.Millisecond
 
@@ -94,7 +94,7 @@ func BenchmarkOutage(b *testing.B) {
 
 func (o *outage) measure(fault func(*outage), watch time.Duration) (wait, slowUntil time.Duration, elections uint64) {
 	_, first := nextWrite(o.b, o.bystander)
-	time.Sleep(rand.N(time.Second)) // raft's timers have all just begun
+	time.Sleep(rand.N(time.Second)) // raft's timers have all just started
 	began := time.Now()
 	fault(o)
 	for last := began; last.Sub(began) < watch; {

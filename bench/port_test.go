@@ -42,8 +42,9 @@ func mode(addr string) string {
 	return text
 }
 
-// BenchmarkPort drives the ZooKeeper port and a real ZooKeeper with the same client program: connections that each
-// wait for one answer before they ask again, spread over the members, with values of 128 bytes.
+// BenchmarkPort drives the ZooKeeper port and a real ZooKeeper with the same
+// client program. The connections are spread over the members. Each has one
+// request in flight, with values of 128 bytes.
 func BenchmarkPort(b *testing.B) {
 	for _, members := range []int{1, 3} {
 		b.Run(fmt.Sprint("members=", members), func(b *testing.B) {
@@ -66,8 +67,8 @@ func BenchmarkPort(b *testing.B) {
 	}
 }
 
-// warmUpPorts reads and writes for a while: for a minute if Java's compiler has
-// work to do.
+// warmUpPorts reads and writes for a while, and for a minute if Java's JIT
+// compiler needs it.
 func warmUpPorts(b *testing.B, system string, addrs []string) {
 	b.Helper()
 	end := time.Now().Add(3 * time.Second)

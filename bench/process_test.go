@@ -22,7 +22,7 @@ import (
 
 var jobsCommand = testproc.Role("jobs", serveJobs)
 
-// setup is what a process is told before it starts: which member it is, if it is one.
+// setup configures a process before it starts: which member it is, if any.
 type setup struct {
 	System  string // see open; "remote" has zk's clients, "" ZooKeeper's
 	N       int    // of its addresses
@@ -36,14 +36,14 @@ type job struct {
 	Op      string // see callers; "memory" only asks for the bytes in use
 	Callers int
 	Bytes   int    // of each write; 0 means 100
-	Path    string // nobody has used it before
-	Addr    string // whom clients ask
+	Path    string // unique to this job
+	Addr    string // the servers that clients connect to
 	For     time.Duration
 }
 
 // place is where callers run.
 type place interface {
-	// connect opens a session, which ends with ctx if not before.
+	// connect opens a session, which closes at the latest when ctx is canceled.
 	connect(ctx context.Context, addr string) (session, error)
 	close()
 }
@@ -52,13 +52,14 @@ type place interface {
 type session interface {
 	create(path string) error
 	set(path string, value []byte) error
-	lock(path string) func() error // acquires it and gives it back
+	lock(path string) func() error // acquires and releases it
 	queue(path string) (put, take func() error)
 	close()
 }
 
-// serveJobs is the life of a process. It says "ready" when it can take jobs, and again when the callers of one have their sessions. At the next
-// line they begin, and then it prints their tally.
+// serveJobs is the main function of a process. It prints "ready" when it can
+// take jobs, and again when a job's callers have their sessions. They start at
+// the next line of input, and then it prints their tally.
 func serveJobs(s setup) error {
 	p, err := s.open()
 	if err != nil {
@@ -142,7 +143,7 @@ func p99Of(tallies []tally) time.Duration {
 	return 0
 }
 
-// callers returns what each caller does again and again.
+// callers returns the function that each caller repeats.
 func (j job) callers(ctx context.Context, p place) (do []func() error, sessions []session, _ error) {
 	value := make([]byte, cmp.Or(j.Bytes, 100))
 	for i := range j.Callers {
@@ -156,7 +157,7 @@ func (j job) callers(ctx context.Context, p place) (do []func() error, sessions 
 			})
 			continue
 		}
-		if j.Op != "write" || i < 10 { // more callers than that share sessions, as they do in a program
+		if j.Op != "write" || i < 10 { // additional callers share sessions, as they do in a program
 			s, err := p.connect(ctx, j.Addr)
 			if err != nil {
 				return nil, nil, err
@@ -218,7 +219,8 @@ func withProducer(ctx context.Context, put, take func() error) (consume func() e
 	}
 }
 
-// run has all callers at work, and times their calls once they have been for a fifth of the time. end lets those go that still wait then.
+// run starts all callers, and times their calls after a warm-up of a fifth of
+// the duration. end cancels the calls that still wait afterwards.
 func (j job) run(callers []func() error, end func()) ([]time.Duration, error) {
 	var counting, over atomic.Bool
 	took := make([][]time.Duration, len(callers))
@@ -268,7 +270,8 @@ func startAll(tb testing.TB, system string, n int) (all []process, clients []str
 	setups := newSetups(tb, system, n)
 	for _, s := range setups {
 		cmd := jobsCommand(s)
-		// etcd's client warns of each call that ends with the job.
+		// etcd's client warns about each call that is canceled at the end of
+		// the job.
 		cmd.Env = append(cmd.Env, "ETCD_CLIENT_DEBUG=fatal")
 		p := testproc.Start(tb, cmd)
 		tb.Cleanup(func() { stop(tb, p) })

@@ -18,8 +18,10 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// programs are six that services need. Each is written with zk, with etcd's client and, in java/Programs.java, with Curator, in the way that their
-// documentation shows. All do the same: they go on after an expiry, and stop in good order when their context ends, as at SIGTERM.
+// programs are six that services commonly need. Each is written with zk, with
+// etcd's client and, in java/Programs.java, with Curator, as their
+// documentation shows. All behave alike: they resume after a session expires,
+// and stop gracefully when their context is canceled, as on SIGTERM.
 type programs interface {
 	oneInstance(ctx context.Context, job func(ctx context.Context) error) error
 	configuration(ctx context.Context) (get func() settings, err error)
@@ -32,7 +34,8 @@ type programs interface {
 
 type settings struct{ Workers int }
 
-// leading is what a leader does; it saves its state by a function that fails once another leads.
+// leading is a leader's work. It saves its state through a function that fails
+// once there is another leader.
 type leading func(ctx context.Context, save func(state string) error) error
 
 // TestPrograms runs each program once.
@@ -63,7 +66,7 @@ func TestPrograms(t *testing.T) {
 func tryPrograms(t *testing.T, p programs, set, put func(ctx context.Context, x string) error) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	// start runs a program until stop, which waits for it.
+	// start runs a program until stop is called, which waits for it.
 	start := func(program func(ctx context.Context) error) (stop func()) {
 		some, cancel := context.WithCancel(ctx)
 		done := make(chan error, 1)
@@ -114,7 +117,7 @@ func tryPrograms(t *testing.T, p programs, set, put func(ctx context.Context, x 
 	}
 	for _, data := range []string{`{"Workers":8}`, `{`} {
 		must(set(ctx, data))
-		eventually("the settings are not taken", func() bool { return get().Workers == 8 })
+		eventually("the settings are not applied", func() bool { return get().Workers == 8 })
 	}
 
 	worked := make(chan string, 9)
@@ -167,8 +170,9 @@ func tryPrograms(t *testing.T, p programs, set, put func(ctx context.Context, x 
 	leader()
 }
 
-// TestProgramLines compares the table in docs/from-etcd.md with the programs.
-func TestProgramLines(t *testing.T) {
+// TestProgramLineCountsMatchGuide compares the table in docs/from-etcd.md with
+// the programs.
+func TestProgramLineCountsMatchGuide(t *testing.T) {
 	names, zk := programLines(t, "programzk_test.go")
 	_, etcd := programLines(t, "programetcd_test.go")
 	_, curator := programLines(t, "java/Programs.java")
@@ -191,7 +195,8 @@ func TestProgramLines(t *testing.T) {
 	}
 }
 
-// programLines counts the lines of each program, without blank ones and comments. Imports and what comes before the first one do not count.
+// programLines counts the lines of each program, without blank lines, comments,
+// imports and what precedes the first program.
 func programLines(t *testing.T, file string) (names []string, lines map[string]int) {
 	t.Helper()
 	f, err := os.Open(file)

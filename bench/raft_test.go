@@ -14,7 +14,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
-// empty is raft's state machine that does nothing.
+// empty is a raft state machine that does nothing.
 type empty struct{}
 
 func (empty) Apply(*raft.Log) any                 { return nil }

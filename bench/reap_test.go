@@ -11,8 +11,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// BenchmarkReap leaves b.N containers empty, as locks do of which there is one for each user, and tells how many of them go in a second once the
-// leader has begun.
+// BenchmarkReap leaves b.N containers empty, as per-user locks do, and reports
+// how many are deleted per second once the leader has begun.
 func BenchmarkReap(b *testing.B) {
 	members := openZK(b, 3, func(c *zk.Config) { c.ReapInterval = time.Second })
 	ctx, s := context.Background(), openSession(b, members[0])

@@ -25,7 +25,7 @@ func openEtcd(tb testing.TB) (clients []*clientv3.Client) {
 	tb.Helper()
 	setups := newSetups(tb, "etcd", members)
 	servers, errs := make([]place, members), make([]error, members)
-	var all sync.WaitGroup // each is ready when most of them are there
+	var all sync.WaitGroup // each is ready once there is a quorum
 	for i := range members {
 		all.Go(func() {
 			servers[i], errs[i] = setups[i].openEtcd()

@@ -18,8 +18,9 @@ import (
 	"github.com/zk/zk"
 )
 
-// BenchmarkTree fills a member with b.N thousand znodes of 128 bytes, and measures what each takes in memory and in a snapshot on disk, and how long the member
-// takes to start again: -benchtime 1000x for a million.
+// BenchmarkTree fills a member with b.N thousand znodes of 128 bytes. It
+// measures the size of a znode in memory and in a snapshot, and the time to
+// restart the member: -benchtime 1000x for a million.
 func BenchmarkTree(b *testing.B) {
 	ctx := context.Background()
 	cfg := zk.Config{Dir: b.TempDir(), Logger: slog.New(slog.DiscardHandler)}

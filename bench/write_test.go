@@ -99,7 +99,8 @@ func BenchmarkReads(b *testing.B) {
 	})
 }
 
-// BenchmarkSingleWrite is one write at a time, through the leader's own member and through a follower, in turn.
+// BenchmarkSingleWrite makes one write at a time, alternately through the
+// leader and through a follower.
 func BenchmarkSingleWrite(b *testing.B) {
 	members := openZK(b, 3)
 	ctx := context.Background()
@@ -124,7 +125,8 @@ func BenchmarkSingleWrite(b *testing.B) {
 	b.ReportMetric(float64(took[1][len(took[1])/2])/float64(took[0][len(took[0])/2]), "follower/leader")
 }
 
-// BenchmarkFirstWrite is from opening new directories to the first durable write, ten times, beside raft's own start.
+// BenchmarkFirstWrite measures the time from opening new directories to the
+// first durable write, ten times, compared with raft alone.
 func BenchmarkFirstWrite(b *testing.B) {
 	for _, n := range []int{1, 3} {
 		b.Run(fmt.Sprintf("members=%d", n), func(b *testing.B) {

@@ -19,7 +19,7 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// command is zkctl beside a member: a process that goes on only in its turns.
+// command is a zkctl process next to a member. It is paused between its turns.
 type command struct {
 	b             *testing.B
 	program, file string
@@ -50,7 +50,7 @@ func newCommand(b *testing.B, m *zk.Member) *command {
 	return c
 }
 
-// wake lets a command that was stopped make up for the time that it has lost, before anything is measured.
+// wake lets a paused command catch up before anything is measured.
 func (c *command) wake() {
 	if c.running != nil {
 		c.running.Signal(syscall.SIGCONT)
@@ -58,7 +58,7 @@ func (c *command) wake() {
 	}
 }
 
-// run goes on with a command until ctx ends, and begins anew whenever it is done.
+// run resumes a command until ctx is done, and restarts it whenever it exits.
 func (c *command) run(ctx context.Context, args ...string) {
 	if c.running != nil && !slices.Equal(c.args, args) {
 		c.stop()

@@ -21,20 +21,22 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// slowFsync is what an fsync takes on a slow disk.
+// slowFsync is the latency of an fsync on a slow disk.
 const slowFsync = 50 * time.Millisecond
 
-// BenchmarkTrouble shows what one paused or slow member of three costs everybody, zk beside a real ZooKeeper: for how long
-// nobody is answered a write while a process is stopped for 1.5 s or until another one leads, and how many writes a second
-// there are before its disk becomes slow, while it does, and after that. Disks are slowed down with strace. Six clients write
-// all the time, two on each member, through the port. -benchtime 5x makes five pauses.
+// BenchmarkTrouble shows how one paused or slow member of three affects all
+// clients, for zk and for a real ZooKeeper. It reports how long no write is
+// acknowledged while a process is stopped, for 1.5 s or until there is a new
+// leader. It also reports the writes per second before, while and after a disk
+// is slow. Disks are slowed down with strace. Six clients write continuously
+// through the port, two on each member. -benchtime 5x makes five pauses.
 func BenchmarkTrouble(b *testing.B) {
 	const pause = 1500 * time.Millisecond
 	for _, system := range []string{"zk", "zookeeper"} {
 		b.Run(system, func(b *testing.B) {
 			addrs, pids := startPorts(b, system, 3)
 			written := writeOn(b, addrs)
-			// who returns a server that leads, or one that does not.
+			// who returns the leader, or a follower.
 			who := func(leads bool) int {
 				for b.Context().Err() == nil {
 					for i, addr := range addrs {
@@ -71,7 +73,7 @@ func BenchmarkTrouble(b *testing.B) {
 					if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 						b.Fatal(err)
 					}
-					written.in(200 * time.Millisecond) // those that were committed before
+					written.in(200 * time.Millisecond) // skip the writes that were already committed
 					for written.in(50*time.Millisecond) == 0 && time.Since(began) < testproc.Timeout {
 					}
 					silent = append(silent, written.gap(began))
@@ -92,7 +94,7 @@ func BenchmarkTrouble(b *testing.B) {
 	}
 }
 
-// slowDisk makes every fsync of a process take longer until mend is called.
+// slowDisk delays every fsync of a process until mend is called.
 func slowDisk(b *testing.B, pid int) (mend func()) {
 	b.Helper()
 	if _, err := exec.LookPath("strace"); err != nil {
@@ -105,13 +107,13 @@ func slowDisk(b *testing.B, pid int) (mend func()) {
 	return func() { p.Stop(b, os.Interrupt) }
 }
 
-// acknowledged has the times of all writes that were answered.
+// acknowledged records the times of all acknowledged writes.
 type acknowledged struct {
 	mu sync.Mutex
 	at []time.Time
 }
 
-// in waits, and returns how many writes a second were answered meanwhile.
+// in waits, and returns the writes per second that were acknowledged meanwhile.
 func (a *acknowledged) in(d time.Duration) float64 {
 	a.mu.Lock()
 	before := len(a.at)
@@ -122,7 +124,7 @@ func (a *acknowledged) in(d time.Duration) float64 {
 	return float64(len(a.at)-before) / d.Seconds()
 }
 
-// gap returns the longest time since then in which nothing was answered.
+// gap returns the longest time without an acknowledgement since the given time.
 func (a *acknowledged) gap(since time.Time) (longest time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -150,7 +152,7 @@ func writeOn(b *testing.B, servers []string) *acknowledged {
 					continue
 				}
 				path := fmt.Sprint("/trouble-", i)
-				c.Create(ctx, path, nil, zk.Persistent) // it may be there
+				c.Create(ctx, path, nil, zk.Persistent) // it may already exist
 				for ctx.Err() == nil && c.Err() == nil {
 					if _, err := c.Set(ctx, path, make([]byte, valueSize), zk.AnyVersion); err == nil {
 						a.mu.Lock()

@@ -15,7 +15,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
-// leadOnPage is what docs/from-etcd.md shows of etcd.
+// leadOnPage is the etcd code in docs/from-etcd.md.
 func leadOnPage(ctx context.Context, client *clientv3.Client, lead func(ctx context.Context) error) error {
 	session, err := concurrency.NewSession(client, concurrency.WithTTL(10))
 	if err != nil {
@@ -42,8 +42,9 @@ func leadOnPage(ctx context.Context, client *clientv3.Client, lead func(ctx cont
 	return lead(held)
 }
 
-// TestPages runs the code of others that stands beside ours in the documents. That of Curator is run by TestPrograms.
-func TestPages(t *testing.T) {
+// The guides' code for other systems runs as shown. TestPrograms runs the code
+// for Curator.
+func TestGuidesCodeForOtherSystemsRuns(t *testing.T) {
 	for page, source := range map[string]string{"from-etcd.md golang": "pages_test.go", "from-curator.md java": "java/Programs.java"} {
 		page, language, _ := strings.Cut(page, " ")
 		text := func(name string) string {

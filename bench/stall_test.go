@@ -19,35 +19,38 @@ import (
 	"github.com/zk/zk"
 )
 
-// manyZnodes stands in where no limit applies. One DeleteTree takes as many.
+// manyZnodes is the size used where no limit applies. One DeleteTree can delete
+// that many.
 const manyZnodes = 100_000
 
-// scene is an ensemble with somebody who makes a request, and others.
-type scene struct {
+// stallSetup is an ensemble with one caller that makes a large request, and
+// others that it may stall.
+type stallSetup struct {
 	b       *testing.B
 	ctx     context.Context
-	m       *zk.Member // where the request is made; others use the last member, which is the same where there is only one
+	m       *zk.Member // serves the request; the others use the last member
 	s       *zk.Session
 	members []*zk.Member
 }
 
-func (c *scene) must(err error) {
+func (c *stallSetup) must(err error) {
 	c.b.Helper()
 	if err != nil {
 		c.b.Fatal(err)
 	}
 }
 
-// open opens a session there, with the events of a listener's watches dropped.
-func (c *scene) open(m *zk.Member, auth ...zk.Auth) *zk.Session {
+// open opens a session on that member, and drops the events of its listener.
+func (c *stallSetup) open(m *zk.Member, auth ...zk.Auth) *zk.Session {
 	c.b.Helper()
 	s, err := m.NewSession(c.ctx, zk.SessionConfig{Timeout: time.Minute, Auth: auth, Events: func(zk.Event) {}})
 	c.must(err)
 	return s
 }
 
-// fill creates n znodes below dir, which need not exist, in transactions of what fits.
-func (c *scene) fill(s *zk.Session, dir string, n int, mode zk.CreateMode, acl ...zk.ACL) {
+// fill creates n znodes below dir, which need not exist, in transactions as
+// large as possible.
+func (c *stallSetup) fill(s *zk.Session, dir string, n int, mode zk.CreateMode, acl ...zk.ACL) {
 	c.b.Helper()
 	if _, ok, err := s.Exists(c.ctx, dir); !ok {
 		c.must(err)
@@ -72,7 +75,7 @@ func (c *scene) fill(s *zk.Session, dir string, n int, mode zk.CreateMode, acl .
 }
 
 // quota puts the subtree at path under a quota.
-func (c *scene) quota(path string) {
+func (c *stallSetup) quota(path string) {
 	c.b.Helper()
 	_, err := c.s.Create(c.ctx, "/zookeeper/quota"+path+"/zookeeper_limits", []byte("count=-1,bytes=-1"), zk.Parents)
 	c.must(err)
@@ -80,13 +83,15 @@ func (c *scene) quota(path string) {
 	c.must(err)
 }
 
-// deepest is a directory with long names as deep as there may be children in it.
+// deepest is the deepest directory, with long names, that can still have
+// children.
 func deepest(length int) string {
 	const levels = 500
 	return strings.Repeat("/"+strings.Repeat("x", length/levels-1), levels)
 }
 
-// hugeACL is a list as long as there may be one, of which the last entry is for nobody who is asked here.
+// hugeACL is an ACL of the maximum length, whose last entry matches no caller
+// here.
 func hugeACL() (acl []zk.ACL) {
 	for i := range 1023 {
 		acl = append(acl, zk.ACL{Perm: zk.PermRead, Scheme: "ip", ID: fmt.Sprintf("10.%d.%d.0/24", i/256, i%256)})
@@ -94,20 +99,21 @@ func hugeACL() (acl []zk.ACL) {
 	return append(acl, zk.ACL{Perm: zk.PermAll, Scheme: "ip", ID: "127.0.0.0/8"})
 }
 
-// largest are the largest requests of every kind that the limits allow (docs/limits.md). Each makes ready and returns the request.
-var largest = map[string]func(c *scene) func(){
-	"nothing": func(*scene) func() { return func() { time.Sleep(300 * time.Millisecond) } },
-	"a value of 1 MiB": func(c *scene) func() {
+// largest are the largest requests of every kind that the limits allow
+// (docs/limits.md). Each function prepares and returns its request.
+var largest = map[string]func(c *stallSetup) func(){
+	"nothing": func(*stallSetup) func() { return func() { time.Sleep(300 * time.Millisecond) } },
+	"a value of 1 MiB": func(c *stallSetup) func() {
 		return func() { _, err := c.s.Create(c.ctx, "/v", make([]byte, 1<<20), zk.Persistent); c.must(err) }
 	},
-	"a transaction of 1,024 steps, 1 MiB": func(c *scene) func() {
+	"a transaction of 1,024 operations, 1 MiB": func(c *stallSetup) func() {
 		var ops []zk.Op
 		for i := range 1024 {
 			ops = append(ops, zk.OpCreate(fmt.Sprint("/t-", i), make([]byte, 900), zk.Persistent))
 		}
 		return func() { _, err := c.s.Txn(c.ctx, ops...); c.must(err) }
 	},
-	"a transaction on long paths, with quota and subtree watch": func(c *scene) func() {
+	"a transaction on long paths, with quota and subtree watch": func(c *stallSetup) func() {
 		dir := deepest(15_000)
 		c.fill(c.s, dir, 60, zk.Persistent)
 		c.quota("/elsewhere")
@@ -119,14 +125,14 @@ var largest = map[string]func(c *scene) func(){
 		}
 		return func() { _, err := c.s.Txn(c.ctx, ops...); c.must(err) }
 	},
-	"a transaction that makes 20,000 parents": func(c *scene) func() {
+	"a transaction that makes 20,000 parents": func(c *stallSetup) func() {
 		var ops []zk.Op
 		for i := range 26 {
 			ops = append(ops, zk.OpCreate(fmt.Sprint("/", i, strings.Repeat("/x", 500)), nil, zk.Parents))
 		}
 		return func() { _, err := c.s.Txn(c.ctx, ops...); c.must(err) }
 	},
-	"a transaction where the longest ACLs are asked": func(c *scene) func() {
+	"a transaction that checks the longest ACLs": func(c *stallSetup) func() {
 		var ops []zk.Op
 		s := c.open(c.m, zk.Auth{Scheme: "ip", Cred: []byte("127.0.0.1")})
 		for i := range 10 {
@@ -138,11 +144,11 @@ var largest = map[string]func(c *scene) func(){
 		}
 		return func() { _, err := s.Txn(c.ctx, ops...); c.must(err) }
 	},
-	"DeleteTree of 100,000": func(c *scene) func() {
+	"DeleteTree of 100,000": func(c *stallSetup) func() {
 		c.fill(c.s, "/t", manyZnodes-1, zk.Persistent)
 		return func() { c.must(c.s.DeleteTree(c.ctx, "/t")) }
 	},
-	"DeleteTree of 100,000, with 100 subtree watches": func(c *scene) func() {
+	"DeleteTree of 100,000, with 100 subtree watches": func(c *stallSetup) func() {
 		c.fill(c.s, "/t", manyZnodes-1, zk.Persistent)
 		for range 100 {
 			_, err := c.open(c.members[len(c.members)-1]).Watch(c.ctx, "/", zk.WatchSubtree)
@@ -150,7 +156,7 @@ var largest = map[string]func(c *scene) func(){
 		}
 		return func() { c.must(c.s.DeleteTree(c.ctx, "/t")) }
 	},
-	"DeleteTree of 100,000, 500 levels deep, with quota and subtree watch": func(c *scene) func() {
+	"DeleteTree of 100,000, 500 levels deep, with quota and subtree watch": func(c *stallSetup) func() {
 		dir := deepest(1000)
 		c.fill(c.s, dir, manyZnodes-500, zk.Persistent)
 		c.quota("/x")
@@ -158,7 +164,7 @@ var largest = map[string]func(c *scene) func(){
 		c.must(err)
 		return func() { c.must(c.s.DeleteTree(c.ctx, "/x")) }
 	},
-	"DeleteTree of 100,000, 500 levels deep, beside 1,000 watches elsewhere": func(c *scene) func() {
+	"DeleteTree of 100,000, 500 levels deep, with 1,000 watches elsewhere": func(c *stallSetup) func() {
 		c.fill(c.s, deepest(1000), manyZnodes-500, zk.Persistent)
 		var set zk.WatchSet
 		for i := range 500 {
@@ -168,25 +174,25 @@ var largest = map[string]func(c *scene) func(){
 		c.must(c.open(c.members[len(c.members)-1]).Listener().SetWatches(0, set))
 		return func() { c.must(c.s.DeleteTree(c.ctx, "/x")) }
 	},
-	"DeleteTree of 100,000 with the longest ACLs": func(c *scene) func() {
+	"DeleteTree of 100,000 with the longest ACLs": func(c *stallSetup) func() {
 		s := c.open(c.m, zk.Auth{Scheme: "ip", Cred: []byte("127.0.0.1")})
 		_, err := s.Do(c.ctx, zk.OpCreate("/t", nil, zk.Persistent).WithACL(hugeACL()...))
 		c.must(err)
-		for i := range 10 { // one list for each request: it goes into the log with each step
+		for i := range 10 { // one ACL per request, because it is logged with each operation
 			c.fill(s, fmt.Sprint("/t/", i), manyZnodes/10-2, zk.Persistent)
 		}
 		return func() { c.must(s.DeleteTree(c.ctx, "/t")) }
 	},
-	"a quota on 100,000": func(c *scene) func() {
+	"a quota on 100,000": func(c *stallSetup) func() {
 		c.fill(c.s, "/t", manyZnodes, zk.Persistent)
 		return func() { c.quota("/t") }
 	},
-	"the end of a session with 10,000 ephemerals": func(c *scene) func() {
+	"the end of a session with 10,000 ephemerals": func(c *stallSetup) func() {
 		s := c.open(c.m)
 		c.fill(s, "/t", 10_000, zk.Ephemeral)
 		return func() { c.must(s.Close()) }
 	},
-	"the end of a session with 1,000,000 watches": func(c *scene) func() {
+	"the end of a session with 1,000,000 watches": func(c *stallSetup) func() {
 		s := c.open(c.m)
 		var set zk.WatchSet
 		for i := range 1_000_000 {
@@ -195,7 +201,7 @@ var largest = map[string]func(c *scene) func(){
 		c.must(s.Listener().SetWatches(0, set))
 		return func() { c.must(s.Close()) }
 	},
-	"SetWatches of 250,000": func(c *scene) func() {
+	"SetWatches of 250,000": func(c *stallSetup) func() {
 		s := c.open(c.m)
 		var set zk.WatchSet
 		for i := range 250_000 {
@@ -203,14 +209,14 @@ var largest = map[string]func(c *scene) func(){
 		}
 		return func() { c.must(s.Listener().SetWatches(0, set)) }
 	},
-	"MultiRead of 60,000": func(c *scene) func() {
+	"MultiRead of 60,000": func(c *stallSetup) func() {
 		c.fill(c.s, "/t", 1000, zk.Persistent)
 		return func() {
 			_, _, err := c.s.Listener().MultiRead(c.ctx, slices.Repeat([]zk.ReadRequest{{Path: "/t"}}, 60_000)...)
 			c.must(err)
 		}
 	},
-	"MultiRead of 60,000 where the longest ACL is asked": func(c *scene) func() {
+	"MultiRead of 60,000 that checks the longest ACL": func(c *stallSetup) func() {
 		s := c.open(c.m, zk.Auth{Scheme: "ip", Cred: []byte("127.0.0.1")})
 		_, err := c.s.Do(c.ctx, zk.OpCreate("/t", nil, zk.Persistent).WithACL(hugeACL()...))
 		c.must(err)
@@ -219,22 +225,22 @@ var largest = map[string]func(c *scene) func(){
 			c.must(err)
 		}
 	},
-	"MultiRead of 64 MiB of names": func(c *scene) func() {
+	"MultiRead of 64 MiB of names": func(c *stallSetup) func() {
 		c.fill(c.s, "/t", manyZnodes, zk.Persistent)
 		return func() {
 			_, _, err := c.s.Listener().MultiRead(c.ctx, slices.Repeat([]zk.ReadRequest{{Path: "/t", Children: true}}, (64<<20)/(8*manyZnodes))...)
 			c.must(err)
 		}
 	},
-	"Children of 100,000": func(c *scene) func() {
+	"Children of 100,000": func(c *stallSetup) func() {
 		c.fill(c.s, "/t", manyZnodes, zk.Persistent)
 		return func() { _, _, err := c.s.Children(c.ctx, "/t"); c.must(err) }
 	},
-	"Descendants, 100,000": func(c *scene) func() {
+	"Descendants, 100,000": func(c *stallSetup) func() {
 		c.fill(c.s, "/t", manyZnodes, zk.Persistent)
 		return func() { _, _, err := c.s.Listener().Descendants(c.ctx, "/t"); c.must(err) }
 	},
-	"Walk over 100,000": func(c *scene) func() {
+	"Walk over 100,000": func(c *stallSetup) func() {
 		c.fill(c.s, "/t", manyZnodes, zk.Persistent)
 		return func() {
 			for _, err := range c.s.Walk(c.ctx, "/t") {
@@ -242,15 +248,15 @@ var largest = map[string]func(c *scene) func(){
 			}
 		}
 	},
-	"a snapshot of 100,000": func(c *scene) func() {
+	"a snapshot of 100,000": func(c *stallSetup) func() {
 		c.fill(c.s, "/t", manyZnodes, zk.Persistent)
 		return func() { c.must(c.m.Compact(c.ctx)) }
 	},
-	"a backup of 100,000": func(c *scene) func() {
+	"a backup of 100,000": func(c *stallSetup) func() {
 		c.fill(c.s, "/t", manyZnodes, zk.Persistent)
 		return func() { _, err := c.m.Backup(c.ctx, io.Discard); c.must(err) }
 	},
-	"a restore of 100,000, with subtree watch": func(c *scene) func() {
+	"a restore of 100,000, with subtree watch": func(c *stallSetup) func() {
 		c.fill(c.s, "/t", manyZnodes, zk.Persistent)
 		var saved bytes.Buffer
 		_, err := c.m.Backup(c.ctx, &saved)
@@ -261,19 +267,20 @@ var largest = map[string]func(c *scene) func(){
 	},
 }
 
-// gap is the longest time that others waited for one answer.
+// gap is the longest time that other callers waited for a response.
 type gap struct {
 	name              string
 	write, read, took time.Duration
 }
 
-// beside makes the request while others write a little and read a little, again and again.
-func (c *scene) beside(name string, request func()) gap {
+// underLoad makes the request while other callers keep making small writes and
+// reads.
+func (c *stallSetup) underLoad(name string, request func()) gap {
 	m := c.members[len(c.members)-1]
 	_, err := c.s.Create(c.ctx, "/others", nil, zk.Persistent)
 	c.must(err)
 	c.must(m.WaitZxid(c.ctx, c.s.LastZxid()))
-	runtime.GC() // what was made ready is not the request's
+	runtime.GC() // do not count the preparation
 	g, ended := gap{name: name}, make(chan struct{})
 	var others sync.WaitGroup
 	again := func(longest *time.Duration, do func(s *zk.Session) error) {
@@ -300,24 +307,25 @@ func (c *scene) beside(name string, request func()) gap {
 	began := time.Now()
 	request()
 	g.took = time.Since(began)
-	time.Sleep(50 * time.Millisecond) // what follows it counts too
+	time.Sleep(50 * time.Millisecond) // the aftermath counts too
 	close(ended)
 	others.Wait()
 	return g
 }
 
-// BenchmarkHeldUp makes the largest request of every kind that is permitted, once, and prints for how long it holds up others, the longest
-// first. "nothing" is what the machine itself does. Sizes without a limit are 100,000.
+// BenchmarkHeldUp makes the largest permitted request of every kind once, and
+// prints how long it stalls other callers, the longest first. The row "nothing"
+// is the machine's baseline. Sizes without a limit are 100,000.
 func BenchmarkHeldUp(b *testing.B) {
 	for _, n := range []int{1, 3} {
 		var all []gap
 		for _, name := range slices.Sorted(maps.Keys(largest)) {
 			b.Run(fmt.Sprintf("members=%d/%s", n, name), func(b *testing.B) {
 				for range b.N {
-					c := &scene{b: b, ctx: b.Context(), members: openZK(b, n)}
+					c := &stallSetup{b: b, ctx: b.Context(), members: openZK(b, n)}
 					c.m = c.members[0]
 					c.s = openSession(b, c.m)
-					g := c.beside(name, largest[name](c))
+					g := c.underLoad(name, largest[name](c))
 					closeAll(c.members)
 					b.ReportMetric(millis(g.write), "write-ms")
 					b.ReportMetric(millis(g.read), "read-ms")

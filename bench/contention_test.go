@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// increments are the ways to count on data that others change at the same time.
+// increments are the ways to increment a contended counter.
 var increments = []struct {
 	name string
 	make func(m *zk.Member) func(ctx context.Context) error
@@ -46,8 +46,8 @@ var increments = []struct {
 	}},
 }
 
-// BenchmarkBusy has several loops change the same data, and tells how many changes there are in a second, and how many the loop with the fewest
-// makes for each 100 of the one with the most.
+// BenchmarkBusy has several loops change the same data. It reports the changes
+// per second, and the slowest loop's changes as a percentage of the fastest's.
 func BenchmarkBusy(b *testing.B) {
 	members := openZK(b, 3)
 	if _, err := openSession(b, members[0]).Create(context.Background(), "/bench/number", []byte("0"), zk.Parents); err != nil {
@@ -59,7 +59,7 @@ func BenchmarkBusy(b *testing.B) {
 		for _, who := range []struct {
 			name  string
 			at    []*zk.Member
-			loops int // that share a Counter, or a Value
+			loops int // loops that share a Counter or a Value
 		}{
 			{"alone", []*zk.Member{second}, 1}, {"one-member", []*zk.Member{second, second, second, second}, 1},
 			{"three-members", []*zk.Member{first, second, third}, 1}, {"three-members-8", []*zk.Member{first, second, third}, 8},

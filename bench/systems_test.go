@@ -184,19 +184,20 @@ func (s *client) lock(path string) func() error {
 	}
 }
 
-// queue is the recipe of ZooKeeper's documentation: who deletes the first znode has the item.
+// queue is the recipe in ZooKeeper's documentation: the caller that deletes the
+// first znode gets the job.
 func (s *client) queue(path string) (put, take func() error) {
 	s.c.Create(path, nil, 0, openACL) // another caller may have been first
-	var seen []string
+	var measureStaleness []string
 	put = func() error {
 		_, err := s.c.Create(path+"/qn-", []byte("item"), gozk.FlagSequence, openACL)
 		return err
 	}
 	return put, func() error {
 		for {
-			for len(seen) > 0 {
-				item := path + "/" + seen[0]
-				seen = seen[1:]
+			for len(measureStaleness) > 0 {
+				item := path + "/" + measureStaleness[0]
+				measureStaleness = measureStaleness[1:]
 				_, _, err := s.c.Get(item)
 				if err == nil {
 					err = s.c.Delete(item, -1)
@@ -209,17 +210,17 @@ func (s *client) queue(path string) (put, take func() error) {
 			if err != nil {
 				return err
 			}
-			if seen = names; len(names) == 0 {
+			if measureStaleness = names; len(names) == 0 {
 				if e := <-changed; e.Err != nil {
 					return e.Err
 				}
 			}
-			slices.Sort(seen)
+			slices.Sort(measureStaleness)
 		}
 	}
 }
 
-// etcd is a process that has a server of etcd, and a client of that in it.
+// etcd is a process with an embedded etcd server and a client of it.
 type etcd struct {
 	server *embed.Etcd
 	c      *clientv3.Client

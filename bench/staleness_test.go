@@ -20,9 +20,11 @@ type endpoint struct {
 	get   func() (string, error)
 }
 
-// BenchmarkSeen writes through one member and reads on another as soon as the answer is there: programs inside the members' process,
-// and with clients of the ZooKeeper port beside the same clients of ZooKeeper. It prints how many reads in a hundred did not show the write, and
-// after what time 99 in a hundred writes were shown.
+// BenchmarkSeen writes through one member, and reads on another as soon as the
+// write is acknowledged. It measures callers inside the members' process,
+// clients of the ZooKeeper port, and the same clients on ZooKeeper. It prints
+// the percentage of stale reads, and the 99th percentile of the time until a
+// write is visible.
 func BenchmarkSeen(b *testing.B) {
 	ctx := b.Context()
 	b.Run("inside", func(b *testing.B) {
@@ -39,7 +41,7 @@ func BenchmarkSeen(b *testing.B) {
 				func(v string) error { _, err := s.Set(ctx, "/seen", []byte(v), zk.AnyVersion); return err },
 				func() (string, error) { v, _, err := s.GetString(ctx, "/seen"); return v, err }})
 		}
-		seen(b, endpoints)
+		measureStaleness(b, endpoints)
 	})
 	for _, server := range []string{"port", "zookeeper"} {
 		b.Run(server, func(b *testing.B) {
@@ -54,7 +56,7 @@ func BenchmarkSeen(b *testing.B) {
 				}
 				endpoints = append(endpoints, endpoint{role == "leader", setter(ctx, c), getter(ctx, c)})
 			}
-			seen(b, endpoints)
+			measureStaleness(b, endpoints)
 		})
 	}
 }
@@ -67,8 +69,8 @@ func getter(ctx context.Context, c *wire.Client) func() (string, error) {
 	return func() (string, error) { v, _, err := c.Get(ctx, "/bench-0"); return string(v), err }
 }
 
-// seen takes all pairs of endpoints in turn.
-func seen(b *testing.B, endpoints []endpoint) {
+// measureStaleness measures every pair of endpoints.
+func measureStaleness(b *testing.B, endpoints []endpoint) {
 	name := map[bool]string{true: "leader", false: "follower"}
 	stale, all := map[string]int{}, map[string]int{}
 	var took time.Duration
@@ -101,7 +103,7 @@ func seen(b *testing.B, endpoints []endpoint) {
 					if first {
 						stale[pair]++
 					}
-					runtime.Gosched() // a read inside the process waits for nothing, and would keep the processor
+					runtime.Gosched() // an in-process read never blocks, and would hog the processor
 				}
 				shown = append(shown, time.Since(answered))
 			}

@@ -15,14 +15,15 @@ import (
 	"github.com/zk/zk/internal/zookeeper"
 )
 
-// rival is a system, with the processes that have its callers.
-type rival struct {
+// contestant is a system under comparison, with the processes that run its
+// callers.
+type contestant struct {
 	name  string
 	all   []process
-	addrs []string // whom the callers of each process ask, if they are clients
+	addrs []string // the servers for each process's callers, if they are clients
 }
 
-var jobs atomic.Int64 // each has znodes of its own
+var jobs atomic.Int64 // each job uses separate znodes
 
 // workload is a row of the table.
 type workload struct {
@@ -56,7 +57,7 @@ func (w workload) callersIn(i, turn int) int {
 
 // run spreads a workload's callers over the three processes for a while, and returns their calls per second. A lone caller
 // is in the process whose turn it is.
-func (r *rival) run(tb testing.TB, w workload, turn int, while time.Duration) (rate float64, tallies []tally) {
+func (r *contestant) run(tb testing.TB, w workload, turn int, while time.Duration) (rate float64, tallies []tally) {
 	tb.Helper()
 	path := fmt.Sprint("/", w.op, jobs.Add(1))
 	for i, p := range r.all {
@@ -77,7 +78,7 @@ func (r *rival) run(tb testing.TB, w workload, turn int, while time.Duration) (r
 }
 
 // warmUp runs a workload until its rate has stopped rising: two seconds in a row are less than 5 % above the best before.
-func (r *rival) warmUp(tb testing.TB, w workload) {
+func (r *contestant) warmUp(tb testing.TB, w workload) {
 	tb.Helper()
 	for best, steady := 0.0, 0; steady < 2; steady++ {
 		if rate, _ := r.run(tb, w, 0, time.Second); rate > 1.05*best {
@@ -87,32 +88,33 @@ func (r *rival) warmUp(tb testing.TB, w workload) {
 }
 
 // warmUpJava gives Java's compiler a minute of writes.
-func (r *rival) warmUpJava(tb testing.TB) {
+func (r *contestant) warmUpJava(tb testing.TB) {
 	tb.Helper()
 	for turn := range members {
 		r.run(tb, workload{op: "write", callers: 64}, turn, 20*time.Second)
 	}
 }
 
-// startRivals starts zk, alone or beside those that are installed.
-func startRivals(tb testing.TB, alone bool) []*rival {
+// startContestants starts zk, and optionally the other systems that are
+// installed.
+func startContestants(tb testing.TB, alone bool) []*contestant {
 	tb.Helper()
 	zk, ports := startAll(tb, "zk", members)
 	clients, _ := startAll(tb, "", members)
 	remotes, _ := startAll(tb, "remote", members)
-	rivals := []*rival{{"zk", zk, ports}, {"zk's clients", remotes, ports}, {"zk's port", clients, ports}}
+	rivals := []*contestant{{"zk", zk, ports}, {"zk's clients", remotes, ports}, {"zk's port", clients, ports}}
 	if alone {
 		return rivals
 	}
 	if err := zookeeper.Installed(); err == nil {
-		r := &rival{"ZooKeeper", clients, clientAddrs(openZooKeeper(tb, members))}
+		r := &contestant{"ZooKeeper", clients, clientAddrs(openZooKeeper(tb, members))}
 		r.warmUpJava(tb)
 		rivals = append(rivals, r)
 	} else {
 		tb.Log("SKIPPED: ", err)
 	}
 	servers, addrs := startAll(tb, "etcd", members)
-	return append(rivals, &rival{"etcd", servers, addrs})
+	return append(rivals, &contestant{"etcd", servers, addrs})
 }
 
 var rows = flag.String("rivals.rows", "", "a regular expression that selects the rows of BenchmarkRivals")
@@ -120,10 +122,10 @@ var rows = flag.String("rivals.rows", "", "a regular expression that selects the
 // BenchmarkRivals measures three processes of each system, with their callers in them or, for clients, in three more. All run on this machine,
 // with fsync on, and take turns. Each system is warmed up for each row, and Java's compiler gets a minute of writes before that. The table has
 // the median rate of six rounds, its ratio to ZooKeeper's, and the 99th percentile of the latencies.
-func BenchmarkRivals(b *testing.B) { compare(b, workloads, 6, startRivals(b, false)) }
+func BenchmarkRivals(b *testing.B) { compare(b, workloads, 6, startContestants(b, false)) }
 
 // compare prints the table of some workloads.
-func compare(b *testing.B, workloads []workload, rounds int, rivals []*rival) {
+func compare(b *testing.B, workloads []workload, rounds int, rivals []*contestant) {
 	names := make([]string, len(rivals))
 	for i, r := range rivals {
 		names[i] = r.name
@@ -172,9 +174,9 @@ func TestP99OfTallies(t *testing.T) {
 	}
 }
 
-// TestRivals has the processes do a little of everything.
-func TestRivals(t *testing.T) {
-	for _, r := range startRivals(t, true) {
+// Every workload makes progress on every system that is started.
+func TestWorkloadsMakeProgress(t *testing.T) {
+	for _, r := range startContestants(t, true) {
 		for _, op := range []string{"write", "lock", "queue", "consume", "session"} {
 			r.try(t, workload{op: op, callers: 6}, 0)
 		}
@@ -182,7 +184,7 @@ func TestRivals(t *testing.T) {
 }
 
 // try fails unless a workload makes progress.
-func (r *rival) try(t *testing.T, w workload, turn int) {
+func (r *contestant) try(t *testing.T, w workload, turn int) {
 	t.Helper()
 	for range 50 {
 		if rate, _ := r.run(t, w, turn, 100*time.Millisecond); rate > 0 {

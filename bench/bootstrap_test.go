@@ -28,7 +28,8 @@ type instanceDirs struct{ Registry, Data string }
 
 var instanceCommand = testproc.Role("instance", runInstance)
 
-// registry shows where the instances of a service are: each has a file in this directory that is named after its port.
+// registry discovers the instances of a service. Each has a file in this
+// directory, named after its port.
 func registry(dir string) discover.Func {
 	return func(context.Context) (addrs []string, err error) {
 		files, err := os.ReadDir(dir)
@@ -78,7 +79,7 @@ func runInstance(dirs instanceDirs) error {
 	return m.Shutdown(grace)
 }
 
-// service has its instances in processes of their own.
+// service runs each of its instances in a separate process.
 type service struct {
 	b    *testing.B
 	at   string // where they register
@@ -92,7 +93,8 @@ type started struct {
 	began, written int64 // Unix nanoseconds
 }
 
-// newService starts instances at the same time, and returns when all have written. first is how long it took until one of them had.
+// newService starts instances at the same time, and returns when all have
+// written. first is the time to the first write.
 func newService(b *testing.B, instances int, disk bool) (s *service, first time.Duration) {
 	b.Helper()
 	s = &service{b: b, at: b.TempDir(), disk: disk}
@@ -132,7 +134,7 @@ func (s *service) kill() {
 	}
 }
 
-// watch opens an instance without a vote in this process.
+// watch opens an observer in this process.
 func (s *service) watch() *zk.Member {
 	s.b.Helper()
 	m, err := zk.Open(s.b.Context(), zk.Config{Addr: "127.0.0.1:0", NonVoter: true, Discover: registry(s.at), Logger: slog.New(slog.DiscardHandler)})
@@ -142,9 +144,12 @@ func (s *service) watch() *zk.Member {
 	return m
 }
 
-// BenchmarkForming measures how an ensemble of processes forms, heals and is replaced. All of them have the same configuration, and find each other.
+// BenchmarkForming measures how an ensemble of processes bootstraps, heals and
+// is replaced. All of them have the same configuration, and discover each
+// other.
 func BenchmarkForming(b *testing.B) {
-	// From the start of three instances with disks to the first write that is answered.
+	// From the start of three instances with disks to the first acknowledged
+	// write.
 	b.Run("three start", func(b *testing.B) {
 		var took []time.Duration
 		for range b.N {
@@ -154,7 +159,8 @@ func BenchmarkForming(b *testing.B) {
 		}
 		reportSpread(b, "first-write", took)
 	})
-	// From the end of a voter's process until three have a vote again. There are four instances.
+	// From the death of a voter until there are three voters again, among four
+	// instances.
 	b.Run("a voter dies", func(b *testing.B) {
 		var took []time.Duration
 		for range b.N {
@@ -189,8 +195,9 @@ func BenchmarkForming(b *testing.B) {
 		}
 		reportSpread(b, "three-voters", took)
 	})
-	// For how long one who writes all the time has no answer while leadership is handed over, and while ten instances without disks are replaced one
-	// after the other, the new one first.
+	// The longest gap that a continuous writer sees during a leadership
+	// transfer, and during a rolling replacement of ten diskless instances.
+	// Each new instance starts before the old one stops.
 	b.Run("all are replaced", func(b *testing.B) {
 		var planned, rolling []time.Duration
 		for range b.N {

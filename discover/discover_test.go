@@ -23,7 +23,7 @@ const (
 	typeSRV  = 33
 )
 
-// serve has the resolver ask a table: for each name and type what its records hold.
+// serve makes the resolver use a table of records, by name and type.
 func serve(t *testing.T, table map[string]map[uint16][][]byte) {
 	addr, stop, err := testproc.ServeNames(func(name string, kind uint16) ([][]byte, bool) {
 		records, ok := table[name]
@@ -52,8 +52,9 @@ func srv(port uint16, target string) []byte {
 	return append(b, 0)
 }
 
-// Every address of every name is found, and one that is not there is not passed over.
-func TestNames(t *testing.T) {
+// Every address of every name is found, and a name that does not resolve is not
+// skipped.
+func TestEveryAddressOfEveryNameIsFound(t *testing.T) {
 	serve(t, map[string]map[uint16][][]byte{
 		"app.example":          {typeA: {ip("10.0.0.1"), ip("10.0.0.2")}, typeAAAA: {ip("fd00::1"), ip("fd00::2")}},
 		"six.example":          {typeAAAA: {ip("fd00::3")}},
@@ -77,8 +78,9 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// Of a name with both families a host uses one that it can reach.
-func TestFamilyWithRoute(t *testing.T) {
+// For a name with IPv4 and IPv6 addresses, a host uses a family that it has a
+// route for.
+func TestRoutableFamilyIsChosen(t *testing.T) {
 	serve(t, map[string]map[uint16][][]byte{
 		"both.example": {typeA: {ip("127.0.0.1")}, typeAAAA: {ip("::1")}},
 		"four.example": {typeA: {ip("127.0.0.2")}},
@@ -98,14 +100,14 @@ func TestFamilyWithRoute(t *testing.T) {
 	}
 }
 
-// What names nothing is refused, and said.
-func TestBadNames(t *testing.T) {
+// An empty or malformed list of names is refused with an error.
+func TestBadNamesAreRefused(t *testing.T) {
 	for _, names := range []string{"", " \n", "app", "app:", ":7000", "app:0", "app:65536", "app:http", "a:1 b", "[::1]"} {
 		if _, err := Names(names).Gathering(); err == nil {
-			t.Errorf("%q is taken", names)
+			t.Errorf("%q is accepted", names)
 		}
 	}
 	if _, err := Func(nil).Gathering(); err == nil {
-		t.Error("no function is taken")
+		t.Error("a nil function is accepted")
 	}
 }

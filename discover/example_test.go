@@ -12,10 +12,11 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// All instances get the same function, and found an ensemble together. Here they share a process and a network in memory.
+// All instances get the same function, and bootstrap an ensemble together. Here
+// they share a process and an in-memory network.
 func ExampleFunc() {
 	ctx, network := context.Background(), memnet.New(1)
-	instances := discover.Func(func(context.Context) ([]string, error) { // it asks a registry, normally
+	instances := discover.Func(func(context.Context) ([]string, error) { // this would normally query a registry
 		return []string{"a:7000", "b:7000", "c:7000"}, nil
 	})
 	var members []*zk.Member

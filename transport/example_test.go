@@ -18,7 +18,7 @@ import (
 )
 
 func Example() {
-	a, err := transport.TCP(":0") // any port, loopback alone
+	a, err := transport.TCP(":0") // any port, on loopback only
 	if err != nil {
 		log.Fatal(err)
 	}

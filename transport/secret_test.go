@@ -18,9 +18,9 @@ func withSecret(t testing.TB, id string, secret Secret) *Transport {
 	return echo(t, tr)
 }
 
-// Members understand each other if they have a secret in common, whatever the order, and so each step of replacing one
-// can be made member by member.
-func TestSecret(t *testing.T) {
+// Members connect if they share a secret, in any position of their lists. So a
+// secret can be rotated one member at a time.
+func TestSharedSecretAuthenticates(t *testing.T) {
 	old, next, third := NewSecret(), NewSecret(), NewSecret()
 	for _, c := range []struct {
 		name string
@@ -30,8 +30,8 @@ func TestSecret(t *testing.T) {
 		{"the same", old, old, true},
 		{"the same, from a file", old, " " + old + "\r\n", true},
 		{"another", old, next, false},
-		{"the new one is added in front", old, next + "\n" + old, true},
-		{"the new one is added behind", old, old + " " + next, true},
+		{"the new one is prepended", old, next + "\n" + old, true},
+		{"the new one is appended", old, old + " " + next, true},
 		{"both, in two orders", next + " " + old, old + " " + next, true},
 		{"the old one is dropped", next + " " + old, next, true},
 		{"one in common, the last of both", old + " " + third, next + " " + third, true},
@@ -52,7 +52,7 @@ func TestSecret(t *testing.T) {
 	}
 }
 
-func TestWeakSecret(t *testing.T) {
+func TestWeakSecretIsRefused(t *testing.T) {
 	good := NewSecret()
 	for secret, says := range map[Secret]string{
 		"":                              "empty",

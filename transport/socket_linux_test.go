@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// Both ends of a TCP stream are probed when idle, and send at once.
-func TestSocketOptions(t *testing.T) {
+// Both ends of a TCP stream have keepalives and TCP_NODELAY.
+func TestStreamsHaveKeepAliveAndNoDelay(t *testing.T) {
 	a := newTCP(t)
 	defer a.Close()
 	dialled, err := a.Dial(t.Context(), a.Addr())

@@ -22,8 +22,8 @@ import (
 	"time"
 )
 
-// authority signs certificates in memory.
-type authority struct {
+// testCA is a CA in memory.
+type testCA struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 	pool *x509.CertPool
@@ -34,8 +34,8 @@ var bothUsages = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsage
 // Certificates are valid in the years of synctest bubbles, too.
 var validFrom, validTo = time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC), time.Date(2200, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// sign makes a certificate of template; parent nil means that it signs itself.
-func sign(t testing.TB, parent *authority, template *x509.Certificate) *authority {
+// sign makes a certificate from template. With a nil parent it is self-signed.
+func sign(t testing.TB, parent *testCA, template *x509.Certificate) *testCA {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(t, err)
@@ -46,7 +46,7 @@ func sign(t testing.TB, parent *authority, template *x509.Certificate) *authorit
 	if template.NotAfter.IsZero() {
 		template.NotAfter = validTo
 	}
-	signer := &authority{cert: template, key: key}
+	signer := &testCA{cert: template, key: key}
 	if parent != nil {
 		signer = parent
 	}
@@ -56,7 +56,7 @@ func sign(t testing.TB, parent *authority, template *x509.Certificate) *authorit
 	must(t, err)
 	pool := x509.NewCertPool()
 	pool.AddCert(cert)
-	return &authority{cert: cert, key: key, pool: pool}
+	return &testCA{cert: cert, key: key, pool: pool}
 }
 
 func caTemplate(name string) *x509.Certificate {
@@ -65,10 +65,10 @@ func caTemplate(name string) *x509.Certificate {
 	}
 }
 
-func newAuthority(t testing.TB) *authority { return sign(t, nil, caTemplate("authority")) }
+func newCA(t testing.TB) *testCA { return sign(t, nil, caTemplate("authority")) }
 
 // issue makes a member's certificate; change may alter its template.
-func (a *authority) issue(t testing.TB, id string, change func(*x509.Certificate)) tls.Certificate {
+func (a *testCA) issue(t testing.TB, id string, change func(*x509.Certificate)) tls.Certificate {
 	t.Helper()
 	template := &x509.Certificate{Subject: pkix.Name{CommonName: id}, DNSNames: []string{id}, ExtKeyUsage: bothUsages}
 	if change != nil {
@@ -78,12 +78,12 @@ func (a *authority) issue(t testing.TB, id string, change func(*x509.Certificate
 	return tls.Certificate{Certificate: [][]byte{leaf.cert.Raw}, PrivateKey: leaf.key}
 }
 
-func (a *authority) config(t testing.TB, id string) *tls.Config {
+func (a *testCA) config(t testing.TB, id string) *tls.Config {
 	t.Helper()
 	return &tls.Config{Certificates: []tls.Certificate{a.issue(t, id, nil)}, RootCAs: a.pool}
 }
 
-func (a *authority) transport(t testing.TB, id string) *Transport {
+func (a *testCA) transport(t testing.TB, id string) *Transport {
 	t.Helper()
 	return newTLS(t, a.config(t, id))
 }
@@ -105,8 +105,8 @@ func state(t testing.TB, c net.Conn) tls.ConnectionState {
 	return s.ConnectionState()
 }
 
-func TestTLS(t *testing.T) {
-	ca := newAuthority(t)
+func TestTLSAuthenticatesBothEnds(t *testing.T) {
+	ca := newCA(t)
 	a, b := ca.transport(t, "a"), ca.transport(t, "b")
 	type result struct {
 		conn net.Conn
@@ -125,21 +125,21 @@ func TestTLS(t *testing.T) {
 		}
 	}
 	must(t, out.Close())
-	hasEnded(t, in.conn)
+	wantClosed(t, in.conn)
 }
 
-func TestTLSConfig(t *testing.T) {
-	ca := newAuthority(t)
+func TestTLSRefusesIncompleteConfig(t *testing.T) {
+	ca := newCA(t)
 	mine := []tls.Certificate{ca.issue(t, "a", nil)}
 	get := func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &mine[0], nil }
 	getClient := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &mine[0], nil }
 	for name, cfg := range map[string]*tls.Config{
-		"nil":                        nil,
-		"no authority":               {Certificates: mine},
-		"no certificate":             {RootCAs: ca.pool},
-		"no certificate to dial":     {RootCAs: ca.pool, GetCertificate: get},
-		"no certificate to accept":   {RootCAs: ca.pool, GetClientCertificate: getClient},
-		"no version that we can use": {RootCAs: ca.pool, Certificates: mine, MaxVersion: tls.VersionTLS12},
+		"nil":                      nil,
+		"no authority":             {Certificates: mine},
+		"no certificate":           {RootCAs: ca.pool},
+		"no certificate to dial":   {RootCAs: ca.pool, GetCertificate: get},
+		"no certificate to accept": {RootCAs: ca.pool, GetClientCertificate: getClient},
+		"no usable version":        {RootCAs: ca.pool, Certificates: mine, MaxVersion: tls.VersionTLS12},
 	} {
 		if tr, err := TLS("127.0.0.1:0", cfg); !errors.Is(err, ErrConfig) || tr != nil {
 			t.Errorf("%s: %v", name, err)
@@ -157,9 +157,9 @@ func TestTLSConfig(t *testing.T) {
 	}
 }
 
-// The configuration given is copied, and left as it is.
+// The caller's configuration is copied, and not modified.
 func TestTLSConfigIsCopied(t *testing.T) {
-	ca := newAuthority(t)
+	ca := newCA(t)
 	cfg := ca.config(t, "a")
 	cfg.VerifyConnection = func(tls.ConnectionState) error { return nil }
 	a := echo(t, newTLS(t, cfg))
@@ -171,9 +171,9 @@ func TestTLSConfigIsCopied(t *testing.T) {
 	talk(t, a, a.Addr())
 }
 
-// Whom we would not believe in one role we do not believe in the other.
-func TestTLSRefuses(t *testing.T) {
-	ca, other := newAuthority(t), newAuthority(t)
+// A certificate that is invalid in one role is refused in both.
+func TestTLSRefusesInvalidCertificates(t *testing.T) {
+	ca, other := newCA(t), newCA(t)
 	a := echo(t, ca.transport(t, "a"))
 	middle := sign(t, other, caTemplate("between"))
 	withUsage := func(u ...x509.ExtKeyUsage) func(*x509.Certificate) {
@@ -188,36 +188,37 @@ func TestTLSRefuses(t *testing.T) {
 		"one below a stranger's":    {cert: middle.issue(t, "b", nil)},
 		"one that has expired":      {cert: ca.issue(t, "b", func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) })},
 		"one that is not valid yet": {cert: ca.issue(t, "b", func(c *x509.Certificate) { c.NotBefore = time.Now().Add(time.Hour) })},
-		"one for clients alone":     {cert: ca.issue(t, "b", withUsage(x509.ExtKeyUsageClientAuth)), dialler: true},
-		"one for servers alone":     {cert: ca.issue(t, "b", withUsage(x509.ExtKeyUsageServerAuth)), acceptor: true},
+		"one for clients only":      {cert: ca.issue(t, "b", withUsage(x509.ExtKeyUsageClientAuth)), dialler: true},
+		"one for servers only":      {cert: ca.issue(t, "b", withUsage(x509.ExtKeyUsageServerAuth)), acceptor: true},
 		"one for something else":    {cert: ca.issue(t, "b", withUsage(x509.ExtKeyUsageCodeSigning))},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if err := tryDial(t, a.Addr(), &tls.Config{Certificates: []tls.Certificate{shown.cert}}); (err == nil) != shown.dialler {
-				t.Errorf("shown by who dials: %v", err)
+				t.Errorf("presented by the dialer: %v", err)
 			}
 			them := echo(t, newTLS(t, &tls.Config{Certificates: []tls.Certificate{shown.cert}, RootCAs: ca.pool}))
 			c, err := a.Dial(t.Context(), them.Addr())
 			if (err == nil) != shown.acceptor {
-				t.Errorf("shown by who accepts: %v", err)
+				t.Errorf("presented by the listener: %v", err)
 			}
 			if err == nil {
-				hears(t, c)
+				wantEcho(t, c)
 			} else if _, ok := errors.AsType[*tls.CertificateVerificationError](err); !ok {
 				t.Errorf("%T %v", err, err)
 			}
 		})
 	}
 	if err := tryDial(t, a.Addr(), &tls.Config{}); err == nil {
-		t.Error("no certificate will do")
+		t.Error("a peer without a certificate is accepted")
 	}
 	if err := tryDial(t, a.Addr(), &tls.Config{MaxVersion: tls.VersionTLS12, Certificates: []tls.Certificate{ca.issue(t, "b", nil)}}); err == nil {
-		t.Error("TLS 1.2 will do")
+		t.Error("TLS 1.2 is accepted")
 	}
 	talk(t, a, a.Addr())
 }
 
-// tryDial checks whether the transport at addr talks with who is configured as cfg. That one believes anybody.
+// tryDial checks whether the transport at addr talks to a client with cfg. That
+// client trusts any server.
 func tryDial(t testing.TB, addr string, cfg *tls.Config) error {
 	t.Helper()
 	cfg.InsecureSkipVerify = true
@@ -236,8 +237,8 @@ func tryDial(t testing.TB, addr string, cfg *tls.Config) error {
 	return err
 }
 
-func TestTLSIntermediates(t *testing.T) {
-	ca := newAuthority(t)
+func TestTLSAcceptsIntermediateCAs(t *testing.T) {
+	ca := newCA(t)
 	middle := sign(t, ca, caTemplate("between"))
 	cert := middle.issue(t, "b", nil)
 	cert.Certificate = append(cert.Certificate, middle.cert.Raw)
@@ -249,7 +250,7 @@ func TestTLSIntermediates(t *testing.T) {
 
 // No field and no callback switches authentication off.
 func TestTLSCannotBeWeakened(t *testing.T) {
-	ca, other := newAuthority(t), newAuthority(t)
+	ca, other := newCA(t), newCA(t)
 	weak := ca.config(t, "a")
 	weak.InsecureSkipVerify, weak.ClientAuth, weak.MinVersion = true, tls.NoClientCert, tls.VersionTLS10
 	weak.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
@@ -259,23 +260,23 @@ func TestTLSCannotBeWeakened(t *testing.T) {
 	weak.VerifyConnection = func(tls.ConnectionState) error { return nil }
 	a, stranger := echo(t, newTLS(t, weak)), echo(t, other.transport(t, "b"))
 	if _, err := a.Dial(t.Context(), stranger.Addr()); err == nil {
-		t.Error("a stranger was believed")
+		t.Error("an unknown server was trusted")
 	}
 	if err := tryDial(t, a.Addr(), &tls.Config{}); err == nil {
-		t.Error("no certificate will do")
+		t.Error("a peer without a certificate is accepted")
 	}
 	if err := tryDial(t, a.Addr(), other.config(t, "b")); err == nil {
-		t.Error("a stranger's certificate will do")
+		t.Error("an unknown client was trusted")
 	}
 	if err := tryDial(t, a.Addr(), &tls.Config{MaxVersion: tls.VersionTLS12, Certificates: weak.Certificates}); err == nil {
-		t.Error("TLS 1.2 will do")
+		t.Error("TLS 1.2 is accepted")
 	}
 	talk(t, a, a.Addr())
 }
 
-// The checks that a configuration adds are made, in both roles.
-func TestTLSAddedChecks(t *testing.T) {
-	ca := newAuthority(t)
+// A configuration's own verification callbacks run in both roles.
+func TestTLSRunsCustomVerification(t *testing.T) {
+	ca := newCA(t)
 	var calls atomic.Int32
 	picky := ca.config(t, "a")
 	picky.VerifyConnection = func(s tls.ConnectionState) error {
@@ -303,9 +304,9 @@ func TestTLSAddedChecks(t *testing.T) {
 	}
 }
 
-// Certificates and the authorities of those who dial can change while the transport runs.
-func TestTLSRotation(t *testing.T) {
-	old, next := newAuthority(t), newAuthority(t)
+// Certificates and client CAs can change while the transport runs.
+func TestTLSCertificatesRotate(t *testing.T) {
+	old, next := newCA(t), newCA(t)
 	both := x509.NewCertPool()
 	both.AddCert(old.cert)
 	both.AddCert(next.cert)
@@ -325,7 +326,7 @@ func TestTLSRotation(t *testing.T) {
 		return c, nil
 	}
 	a := echo(t, newTLS(t, cfg))
-	issuedBy := func(c net.Conn, by *authority) {
+	issuedBy := func(c net.Conn, by *testCA) {
 		t.Helper()
 		if got := state(t, c).PeerCertificates[0].CheckSignatureFrom(by.cert); got != nil {
 			t.Error(got)
@@ -334,19 +335,19 @@ func TestTLSRotation(t *testing.T) {
 	issuedBy(talk(t, a, a.Addr()), old)
 	cert.Store(&second)
 	if err := tryDial(t, a.Addr(), &tls.Config{Certificates: []tls.Certificate{second}}); err == nil {
-		t.Error("the next authority is trusted already")
+		t.Error("the new CA is already trusted")
 	}
 	clients.Store(next.pool)
 	issuedBy(talk(t, a, a.Addr()), next)
 	if err := tryDial(t, a.Addr(), &tls.Config{Certificates: []tls.Certificate{first}}); err == nil {
-		t.Error("the old authority is still trusted")
+		t.Error("the old CA is still trusted")
 	}
 }
 
-// A configuration that is renewed as a whole counts for new streams, in both roles; a bad one does not, and streams that
-// are open stay.
-func TestTLSFunc(t *testing.T) {
-	old, next := newAuthority(t), newAuthority(t)
+// A new configuration applies to new streams in both roles. An invalid one is
+// ignored, and open streams stay open.
+func TestTLSFuncAppliesToNewStreams(t *testing.T) {
+	old, next := newCA(t), newCA(t)
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int32
 		var now atomic.Pointer[tls.Config]
@@ -363,7 +364,7 @@ func TestTLSFunc(t *testing.T) {
 		a := wrap(p, p.dial, defaultLimits)
 		a.renewal = &renewal{config: config, loaded: time.Now()}
 		echo(t, a.secure(server, client))
-		issuedBy := func(by *authority) net.Conn {
+		issuedBy := func(by *testCA) net.Conn {
 			t.Helper()
 			c := talk(t, a, "itself")
 			must(t, state(t, c).PeerCertificates[0].CheckSignatureFrom(by.cert))
@@ -376,7 +377,7 @@ func TestTLSFunc(t *testing.T) {
 			t.Errorf("asked %d times within a second", n)
 		}
 		time.Sleep(renewEvery)
-		a.currentRoles() // otherwise one end of the next stream asks, and the other one takes what there was
+		a.currentRoles() // otherwise one end of the next stream reloads, and the other uses the old configuration
 		issuedBy(next).Close()
 		for _, bad := range []*tls.Config{nil, {}} {
 			now.Store(bad)
@@ -386,7 +387,7 @@ func TestTLSFunc(t *testing.T) {
 		if n := asked.Load(); n != 3 {
 			t.Errorf("asked %d times", n)
 		}
-		hears(t, first)
+		wantEcho(t, first)
 		first.Close()
 	})
 
@@ -403,9 +404,9 @@ func TestTLSFunc(t *testing.T) {
 }
 
 // Config.Time decides what has expired, for both ends.
-func TestTLSTime(t *testing.T) {
+func TestTLSExpiryUsesConfigTime(t *testing.T) {
 	then := time.Date(2001, 2, 3, 0, 0, 0, 0, time.UTC)
-	ca := newAuthority(t)
+	ca := newCA(t)
 	cert := ca.issue(t, "a", func(c *x509.Certificate) { c.NotBefore, c.NotAfter = then, then.Add(time.Hour) })
 	cfg := &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: ca.pool}
 	now := echo(t, newTLS(t, cfg))
@@ -413,17 +414,17 @@ func TestTLSTime(t *testing.T) {
 	past := echo(t, newTLS(t, cfg))
 	talk(t, past, past.Addr())
 	if _, err := now.Dial(t.Context(), past.Addr()); err == nil {
-		t.Error("an expired certificate passed for one who accepts")
+		t.Error("an expired certificate was accepted from the listener")
 	}
 	if err := tryDial(t, now.Addr(), &tls.Config{Certificates: []tls.Certificate{cert}}); err == nil {
-		t.Error("an expired certificate passed for one who dials")
+		t.Error("an expired certificate was accepted from the dialer")
 	}
 }
 
-// Both ends learn why a handshake fails: a certificate that the other end will refuse is shown to it, and who does not speak
-// TLS hears that this end does.
-func TestTLSFailuresAreTold(t *testing.T) {
-	ca, other := newAuthority(t), sign(t, nil, caTemplate("another authority"))
+// Both ends learn why a handshake fails. A certificate is presented even if the
+// peer will refuse it, and a peer without TLS learns that this end uses it.
+func TestTLSFailuresAreReportedToBothEnds(t *testing.T) {
+	ca, other := newCA(t), sign(t, nil, caTemplate("another authority"))
 	a := echo(t, ca.transport(t, "a"))
 	told := make(chan error, 1)
 	a.OnFailedHandshake(func(addr string, err error) {
@@ -438,10 +439,10 @@ func TestTLSFailuresAreTold(t *testing.T) {
 	c, err := newTLS(t, cfg).Dial(t.Context(), a.Addr())
 	must(t, err)
 	if _, err = c.Read(make([]byte, 1)); err == nil || !strings.Contains(err.Error(), "unknown certificate authority") {
-		t.Errorf("who dials hears %v", err)
+		t.Errorf("the dialer got %v", err)
 	}
 	if err := <-told; !errors.As(err, new(x509.UnknownAuthorityError)) {
-		t.Errorf("who accepts is told %v", err)
+		t.Errorf("the listener got %v", err)
 	}
 
 	plain := newTCP(t)
@@ -451,27 +452,27 @@ func TestTLSFailuresAreTold(t *testing.T) {
 	_, err = c.Write([]byte("mntr is no TLS"))
 	must(t, err)
 	if heard, _ := io.ReadAll(c); !bytes.Equal(heard, alertUnexpected) {
-		t.Errorf("who does not speak TLS hears %q", heard)
+		t.Errorf("a peer without TLS got %q", heard)
 	}
 	if err := <-told; !errors.As(err, new(tls.RecordHeaderError)) {
-		t.Errorf("who accepts is told %v", err)
+		t.Errorf("the listener got %v", err)
 	}
 	talk(t, a, a.Addr())
 
 	go func() {
 		if s, err := plain.Accept(); err == nil {
-			s.Read(make([]byte, 1<<16)) // all of it: else the other end hears of a reset
+			s.Read(make([]byte, 1<<16)) // read it all, or the peer sees a reset
 			s.Close()
 		}
 	}()
 	if _, err := a.Dial(t.Context(), plain.Addr()); !errors.Is(err, io.EOF) || !strings.Contains(err.Error(), "may have no secret") {
-		t.Errorf("who dials a member without TLS hears %v", err)
+		t.Errorf("a dial to a member without TLS got %v", err)
 	}
 }
 
-// Streams that were TLS before they came to Wrap look like it.
+// Streams that already use TLS keep their ConnectionState through Wrap.
 func TestWrapShowsConnectionState(t *testing.T) {
-	ca := newAuthority(t)
+	ca := newCA(t)
 	server, client, err := splitConfig(ca.config(t, "a"))
 	must(t, err)
 	l, err := tls.Listen("tcp", "127.0.0.1:0", server)
@@ -488,7 +489,7 @@ func TestWrapShowsConnectionState(t *testing.T) {
 			close(done)
 			return
 		}
-		done <- state(t, c) // shakes hands
+		done <- state(t, c) // completes the handshake
 	}()
 	c, err := w.Dial(t.Context(), w.Addr())
 	must(t, err)
@@ -499,7 +500,7 @@ func TestWrapShowsConnectionState(t *testing.T) {
 	}
 	must(t, c.(interface{ HandshakeContext(context.Context) error }).HandshakeContext(t.Context()))
 	if opened(w) != 2 {
-		t.Errorf("%d streams are known", opened(w))
+		t.Errorf("%d streams are tracked", opened(w))
 	}
 }
 
@@ -512,9 +513,10 @@ func pipeTLS(t testing.TB, cfg *tls.Config, lim limits) (*Transport, *pipes) {
 	return echo(t, wrap(p, p.dial, lim).secure(server, client)), p
 }
 
-// Whoever is stuck in the handshake delays nobody, and is gone after 5 seconds.
-func TestTLSStuckHandshakes(t *testing.T) {
-	ca := newAuthority(t)
+// A peer that is stuck in the handshake delays nobody, and is dropped after 5
+// seconds.
+func TestTLSStuckHandshakesTimeOut(t *testing.T) {
+	ca := newCA(t)
 	synctest.Test(t, func(t *testing.T) {
 		a, p := pipeTLS(t, ca.config(t, "a"), defaultLimits)
 		began := time.Now()
@@ -537,12 +539,12 @@ func TestTLSStuckHandshakes(t *testing.T) {
 		// One too many is closed at once.
 		more, err := p.dial(t.Context(), "")
 		must(t, err)
-		hasEnded(t, more)
+		wantClosed(t, more)
 		if took := time.Since(began); took != 0 {
 			t.Errorf("it took %v", took)
 		}
 		for _, c := range stuck {
-			hasEnded(t, c)
+			wantClosed(t, c)
 		}
 		if took := time.Since(began); took != handshakeTimeout {
 			t.Errorf("the stuck ones were there for %v", took)
@@ -551,9 +553,10 @@ func TestTLSStuckHandshakes(t *testing.T) {
 	})
 }
 
-// A dial to someone who does not answer ends after 5 seconds, with its context, or with the transport.
-func TestTLSDialStuck(t *testing.T) {
-	ca := newAuthority(t)
+// A dial to an unresponsive peer stops after 5 seconds, when its context is
+// canceled, or when the transport closes.
+func TestTLSDialToSilentPeerStops(t *testing.T) {
+	ca := newCA(t)
 	synctest.Test(t, func(t *testing.T) {
 		server, client, err := splitConfig(ca.config(t, "a"))
 		must(t, err)
@@ -591,9 +594,10 @@ func TestTLSDialStuck(t *testing.T) {
 	})
 }
 
-// Close ends handshakes under way, and streams that nobody has taken.
+// Close interrupts handshakes in progress, and closes streams that were not
+// accepted yet.
 func TestTLSCloseEndsHandshakes(t *testing.T) {
-	ca := newAuthority(t)
+	ca := newCA(t)
 	synctest.Test(t, func(t *testing.T) {
 		server, client, err := splitConfig(ca.config(t, "a"))
 		must(t, err)
@@ -606,13 +610,13 @@ func TestTLSCloseEndsHandshakes(t *testing.T) {
 		synctest.Wait()
 		began := time.Now()
 		must(t, a.Close())
-		hasEnded(t, stuck)
-		hasEnded(t, untaken)
+		wantClosed(t, stuck)
+		wantClosed(t, untaken)
 		if took := time.Since(began); took != 0 {
 			t.Errorf("it took %v", took)
 		}
 		if opened(a) != 0 {
-			t.Errorf("%d streams are still known", opened(a))
+			t.Errorf("%d streams are still tracked", opened(a))
 		}
 	})
 }

@@ -28,10 +28,10 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// hasEnded checks that c's other end is gone.
-func hasEnded(t testing.TB, c net.Conn) {
+// wantClosed checks that the other end has closed c.
+func wantClosed(t testing.TB, c net.Conn) {
 	t.Helper()
-	_ = c.SetReadDeadline(time.Now().Add(10 * time.Second)) // refused if it has ended
+	_ = c.SetReadDeadline(time.Now().Add(10 * time.Second)) // fails if it is already closed
 	if _, err := c.Read(make([]byte, 1)); err == nil || isTimeout(err) {
 		t.Errorf("the stream is still open: %v", err)
 	}
@@ -42,7 +42,7 @@ func isTimeout(err error) bool {
 	return ok && ne.Timeout()
 }
 
-// echo answers every stream with what it says, and closes tr in the end.
+// echo echoes every stream, and closes tr when the test ends.
 func echo(t testing.TB, tr *Transport) *Transport {
 	t.Helper()
 	var all sync.WaitGroup
@@ -80,11 +80,11 @@ func talk(t testing.TB, from *Transport, addr string) net.Conn {
 	t.Helper()
 	c, err := from.Dial(t.Context(), addr)
 	must(t, err)
-	hears(t, c)
+	wantEcho(t, c)
 	return c
 }
 
-func hears(t testing.TB, c net.Conn) {
+func wantEcho(t testing.TB, c net.Conn) {
 	t.Helper()
 	_, err := c.Write([]byte("hello"))
 	must(t, err)
@@ -108,7 +108,7 @@ func TestAddr(t *testing.T) {
 	if _, err := TCP("127.0.0.1"); err == nil {
 		t.Error("an address without a port")
 	}
-	if _, err := TLS("127.0.0.1", newAuthority(t).config(t, "a")); err == nil || errors.Is(err, ErrConfig) {
+	if _, err := TLS("127.0.0.1", newCA(t).config(t, "a")); err == nil || errors.Is(err, ErrConfig) {
 		t.Errorf("an address without a port: %v", err)
 	}
 	taken := newTCP(t)
@@ -127,7 +127,7 @@ func TestDial(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	t.Run("a context that has ended", func(t *testing.T) {
+	t.Run("a canceled context", func(t *testing.T) {
 		a, b := newTCP(t), echo(t, newTCP(t))
 		defer a.Close()
 		ctx, cancel := context.WithCancel(t.Context())
@@ -147,19 +147,19 @@ func TestDial(t *testing.T) {
 					t.Error(err)
 					return
 				}
-				hears(t, c)
+				wantEcho(t, c)
 				c.Close()
 			})
 		}
 		all.Wait()
 		if n := opened(a); n != 0 {
-			t.Errorf("%d streams are still known", n)
+			t.Errorf("%d streams are still tracked", n)
 		}
 	})
 }
 
-// Windows numbers its socket errors otherwise.
-func TestRefusal(t *testing.T) {
+// Windows has different numbers for socket errors.
+func TestWindowsRefusalIsECONNREFUSED(t *testing.T) {
 	err := error(&net.OpError{Op: "dial", Net: "tcp", Err: syscall.Errno(10061)})
 	if got := normalizeRefused("windows", err); !errors.Is(got, syscall.ECONNREFUSED) || !errors.Is(got, err) || got.Error() != err.Error() {
 		t.Errorf("%v", got)
@@ -172,8 +172,9 @@ func TestRefusal(t *testing.T) {
 	}
 }
 
-// Plain TCP that other hosts reach is exposed. Nothing is opened here beyond loopback.
-func TestExposed(t *testing.T) {
+// Plain TCP that other hosts can reach counts as exposed. This test listens
+// only on loopback.
+func TestReachablePlainTCPIsExposed(t *testing.T) {
 	for addr, want := range map[string]bool{"127.0.0.1:1": false, "[::1]:1": false, "0.0.0.0:1": true, "[::]:1": true, "10.0.0.1:1": true} {
 		if got := beyondLoopback(net.TCPAddrFromAddrPort(netip.MustParseAddrPort(addr))); got != want {
 			t.Errorf("%s: %v", addr, got)
@@ -196,7 +197,7 @@ func TestClose(t *testing.T) {
 	each := func(t *testing.T, test func(t *testing.T, a, b *Transport)) {
 		t.Run("TCP", func(t *testing.T) { test(t, newTCP(t), newTCP(t)) })
 		t.Run("TLS", func(t *testing.T) {
-			ca := newAuthority(t)
+			ca := newCA(t)
 			test(t, ca.transport(t, "a"), ca.transport(t, "b"))
 		})
 	}
@@ -208,7 +209,7 @@ func TestClose(t *testing.T) {
 			in := talk(t, b, a.Addr())
 			must(t, a.Close())
 			for _, c := range []net.Conn{out, in} {
-				hasEnded(t, c)
+				wantClosed(t, c)
 			}
 			if _, err := a.Dial(t.Context(), b.Addr()); err != net.ErrClosed {
 				t.Errorf("a closed transport dials: %v", err)
@@ -258,7 +259,7 @@ func TestClose(t *testing.T) {
 	})
 }
 
-// Dials that hang end with the transport.
+// Close interrupts dials that hang.
 func TestCloseEndsDials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := Wrap(newPipes(), func(ctx context.Context, _ string) (net.Conn, error) {
@@ -275,8 +276,8 @@ func TestCloseEndsDials(t *testing.T) {
 	})
 }
 
-// A connection that comes when the transport is closed already is not forgotten.
-func TestCloseBeforeDialled(t *testing.T) {
+// A dial that completes after Close does not leak its connection.
+func TestDialAfterCloseLeaksNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mine, other := net.Pipe()
 		goOn := make(chan struct{})
@@ -312,10 +313,11 @@ func TestAcceptedAreBounded(t *testing.T) {
 	}
 	more, err := b.Dial(t.Context(), a.Addr())
 	must(t, err)
-	hasEnded(t, more)
-	// Those that were there first go on, and make room when they end. The other end sees that a moment later.
+	wantClosed(t, more)
+	// The earlier streams keep working, and make room when they close. The
+	// listener notices that a moment later.
 	for _, c := range open {
-		hears(t, c)
+		wantEcho(t, c)
 	}
 	must(t, open[0].Close())
 	for {
@@ -332,8 +334,8 @@ func TestAcceptedAreBounded(t *testing.T) {
 	}
 }
 
-// The surplus ends at once, and is not kept.
-func TestFarTooManyAccepted(t *testing.T) {
+// Streams beyond the limit are closed at once, and are not kept.
+func TestSurplusStreamsAreClosedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPipes()
 		a, began := echo(t, Wrap(p, p.dial)), time.Now()
@@ -346,10 +348,10 @@ func TestFarTooManyAccepted(t *testing.T) {
 		for range maxAccepted {
 			c, err := p.dial(t.Context(), "")
 			must(t, err)
-			hasEnded(t, c)
+			wantClosed(t, c)
 		}
-		hears(t, open[0])
-		hears(t, open[maxAccepted-1])
+		wantEcho(t, open[0])
+		wantEcho(t, open[maxAccepted-1])
 		if took := time.Since(began); took != 0 || opened(a) != maxAccepted {
 			t.Errorf("%d streams after %v", opened(a), took)
 		}
@@ -360,7 +362,7 @@ func TestFarTooManyAccepted(t *testing.T) {
 }
 
 func TestWrap(t *testing.T) {
-	t.Run("dials as it is told", func(t *testing.T) {
+	t.Run("uses the given dialer", func(t *testing.T) {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		must(t, err)
 		var dialled []string
@@ -389,9 +391,9 @@ func TestWrap(t *testing.T) {
 	})
 }
 
-// An error of the listener is Accept's to return, and not the end.
-func TestAcceptGoesOn(t *testing.T) {
-	ca := newAuthority(t)
+// Accept returns a listener's error, and keeps working afterwards.
+func TestAcceptSurvivesListenerError(t *testing.T) {
+	ca := newCA(t)
 	for name, secure := range map[string]bool{"plain": false, "TLS": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -459,9 +461,9 @@ func (p *pipes) Close() error {
 
 func (p *pipes) Addr() net.Addr { return &net.TCPAddr{} }
 
-// Only a host without IPv4 listens on the loopback of IPv6. A port that is in
-// use stays an error.
-func TestLoopbackWithoutIPv4(t *testing.T) {
+// Only a host without IPv4 listens on the IPv6 loopback. A port that is in use
+// is still an error.
+func TestLoopbackFallsBackToIPv6(t *testing.T) {
 	for _, tc := range []struct {
 		addr  string
 		fault error

@@ -15,7 +15,7 @@ import (
 
 // A nightly job runs for a week, in minutes of simulated time. No session
 // notices, and a member that restarts has the advanced clock.
-func TestAdvance(t *testing.T) {
+func TestAdvanceSkipsTimeAndKeepsSessions(t *testing.T) {
 	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		check := func(err error) {
 			t.Helper()

@@ -24,8 +24,8 @@ func write(t *testing.T, ctx context.Context, m *zk.Member, path string) {
 	}
 }
 
-// TestSlowDisk: a write waits for the disks of a majority.
-func TestSlowDisk(t *testing.T) {
+// A write waits for the disks of a quorum.
+func TestWriteWaitsForQuorumOfDisks(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(ctx context.Context, c *zktest.Cluster) {
 		l, err := c.Leader(ctx)
 		if err != nil {
@@ -42,16 +42,16 @@ func TestSlowDisk(t *testing.T) {
 			began := time.Now()
 			write(t, ctx, c.Member(l), "/"+slow.each.String())
 			if took := time.Since(began); took < slow.least || took > slow.least+time.Second {
-				t.Errorf("with disks that take %v for a write an answer takes %v", slow.each, took)
+				t.Errorf("with disk latencies %v a write takes %v", slow.each, took)
 			}
-			time.Sleep(time.Second) // what was under way is written
+			time.Sleep(time.Second) // let the writes in flight finish
 		}
 	})
 }
 
-// TestResizeDisk: log and snapshots count against the capacity, and a member
-// whose disk was filled opens again once there is space.
-func TestResizeDisk(t *testing.T) {
+// The log and snapshots count against the capacity. A member whose disk filled
+// up opens again once there is space.
+func TestFullDiskStopsMemberUntilResized(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(ctx context.Context, c *zktest.Cluster) {
 		s, err := c.Member(0).Session(ctx)
 		if err == nil {
@@ -83,8 +83,8 @@ func TestResizeDisk(t *testing.T) {
 	})
 }
 
-// TestCopyDisk: a member without a copy's later writes is a member that never had them.
-func TestCopyDisk(t *testing.T) {
+// A member that starts from a copy of its disk has none of the later writes.
+func TestCopiedDiskLacksLaterWrites(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(ctx context.Context, c *zktest.Cluster) {
 		write(t, ctx, c.Member(0), "/old")
 		restore, err := c.CopyDisk(0)
@@ -94,7 +94,7 @@ func TestCopyDisk(t *testing.T) {
 		for range 2 {
 			write(t, ctx, c.Member(0), "/new")
 			if restore() == nil {
-				t.Error("the disk of a member that runs is replaced")
+				t.Error("a running member's disk was replaced")
 			}
 			if err := c.Crash(0); err != nil {
 				t.Fatal(err)
@@ -114,18 +114,18 @@ func TestCopyDisk(t *testing.T) {
 			}
 			_, had, err := s.Exists(ctx, "/old")
 			if err != nil || !had {
-				t.Errorf("what the copy has is there: %v, %v", had, err)
+				t.Errorf("the znode from before the copy exists: %v, %v", had, err)
 			}
 			_, has, err := s.Exists(ctx, "/new")
 			if err != nil || has {
-				t.Errorf("what came after the copy is there: %v, %v", has, err)
+				t.Errorf("the znode from after the copy exists: %v, %v", has, err)
 			}
 		}
 	})
 }
 
-// TestStart: members begin as they are told, one that finds nobody on its own.
-func TestStart(t *testing.T) {
+// Members start as configured. One that lists only itself runs alone.
+func TestMembersStartAsConfigured(t *testing.T) {
 	bubble(t, 0, zktest.Config{}, func(ctx context.Context, c *zktest.Cluster) {
 		var peers []zk.Peer
 		for i := range 2 {

@@ -11,7 +11,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Three members in one process, one of which crashes. In a testing/synctest bubble the election takes no time at all.
+// Three members in one process, one of which crashes. In a testing/synctest
+// bubble the election takes no real time.
 func Example() {
 	ctx := context.Background()
 	c, err := zktest.Open(ctx, 3, zktest.Config{})

@@ -12,8 +12,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// An ensemble is there for one test, in which time is simulated, and is gone afterwards.
-func TestRun(t *testing.T) {
+// Run gives one test an ensemble in simulated time, and closes it afterwards.
+func TestRunOpensAndClosesEnsemble(t *testing.T) {
 	began, wait := time.Now(), testsize.Pick(time.Minute, time.Minute, 30*time.Minute)
 	var m *zk.Member
 	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

@@ -37,8 +37,9 @@ func bubble(t *testing.T, members int, cfg zktest.Config, fn func(ctx context.Co
 	})
 }
 
-// TestConfigure: each incarnation of each member is configured, after Base and what the cluster fills in.
-func TestConfigure(t *testing.T) {
+// Configure is called for each start of each member, after Base and the
+// cluster's own settings have been applied.
+func TestConfigureAppliesToEveryStart(t *testing.T) {
 	var mu sync.Mutex
 	seen := map[int]int{}
 	cfg := zktest.Config{Base: zk.Config{SessionTimeout: 5 * time.Second}, Configure: func(i int, cfg *zk.Config) {
@@ -73,8 +74,8 @@ func TestConfigure(t *testing.T) {
 	}
 }
 
-// TestRemove: a member that is removed is stopped, cannot come back, and is not missed.
-func TestRemove(t *testing.T) {
+// A removed member is stopped, cannot restart, and is not waited for.
+func TestRemovedMemberStaysDown(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(ctx context.Context, c *zktest.Cluster) {
 		o, err := c.Add(ctx, false)
 		if err != nil {
@@ -104,21 +105,22 @@ func TestRemove(t *testing.T) {
 		}
 		lone, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
-		l, err := c.Leader(ctx) // a leader that survives still leads for a moment, and may let the other go
+		l, err := c.Leader(ctx) // a surviving leader still leads for a moment, and may remove the other member
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := c.Crash(l); err != nil {
 			t.Fatal(err)
 		}
-		if err := c.Remove(lone, l); err == nil || errors.Is(err, zk.ErrBadArguments) { // it would have no majority
+		if err := c.Remove(lone, l); err == nil || errors.Is(err, zk.ErrBadArguments) { // there would be no quorum
 			t.Errorf("removing one of two, the other being down: %v", err)
 		}
 	})
 }
 
-// TestQuiesce: members that are down are named, with what stopped them, unless they do not belong to the ensemble.
-func TestQuiesce(t *testing.T) {
+// Quiesce names the members that are down and why they stopped, unless they are
+// not in the ensemble.
+func TestQuiesceNamesMembersThatAreDown(t *testing.T) {
 	bubble(t, 5, zktest.Config{}, func(ctx context.Context, c *zktest.Cluster) {
 		wants := func(names ...string) error {
 			t.Helper()
@@ -154,14 +156,14 @@ func TestQuiesce(t *testing.T) {
 		s, err := c.Member(l).Session(ctx)
 		must(err)
 		c.Pause(l)
-		_, err = s.Create(ctx, "/a", nil, zk.Persistent) // a call that the member gives up on, and its store too
+		_, err = s.Create(ctx, "/a", nil, zk.Persistent) // the member abandons this call, and then its store
 		if err == nil {
-			t.Error("a paused leader has answered")
+			t.Error("a paused leader has responded")
 		}
 		<-c.Member(l).Done()
 		other := (l + 1) % 3
 		must(c.Crash(other))
-		must(c.Restart(ctx, other)) // it is behind, and waited for
+		must(c.Restart(ctx, other)) // it lags, so Quiesce waits for it
 		if err := wants(zktest.Name(l)); !errors.Is(err, zk.ErrSystem) {
 			t.Errorf("it does not say why: %v", err)
 		}
@@ -177,10 +179,10 @@ func TestQuiesce(t *testing.T) {
 	})
 }
 
-// TestCrashOfAPausedMember: one that was paused until it gave its store up, with a call that is still under way, can be
-// crashed and comes back.
-func TestCrashOfAPausedMember(t *testing.T) {
-	for range 4 { // what Close finds first is chance
+// A member that was paused until it abandoned its store, with a call still in
+// flight, can be crashed and restarted.
+func TestPausedMemberCanCrashAndRestart(t *testing.T) {
+	for range 4 { // the order in which Close finds things is random
 		bubble(t, 3, zktest.Config{}, func(ctx context.Context, c *zktest.Cluster) {
 			i, err := c.Leader(ctx)
 			if err != nil {
@@ -203,7 +205,7 @@ func TestCrashOfAPausedMember(t *testing.T) {
 			c.Pause(i)
 			work, cancel := context.WithCancel(ctx)
 			defer cancel()
-			go s.Create(work, "/b", nil, zk.Persistent) // a call that the member gives up on
+			go s.Create(work, "/b", nil, zk.Persistent) // the member abandons this call
 			time.Sleep(30 * time.Second)
 			c.Heal()
 			if err := c.Crash(i); err != nil {

@@ -16,22 +16,22 @@ import (
 	"time"
 )
 
-// conformance is what every net.Conn must do, whatever lies between its ends.
+// conformance is what every net.Conn must do.
 var conformance = map[string]func(t *testing.T, a, b net.Conn){
-	"bytes arrive as they were sent":       bytesArrive,
-	"ping and pong":                        pingPong,
-	"readers and writers may race":         races,
-	"methods may be called all at once":    allAtOnce,
-	"a reader's deadline":                  readDeadline,
-	"a writer's deadline":                  writeDeadline,
-	"a deadline that is past":              pastDeadline,
-	"a deadline ends who waits already":    presentDeadline,
-	"a deadline can be put off and lifted": laterDeadline,
-	"close ends who waits":                 closeEnds,
-	"after close":                          afterClose,
+	"bytes arrive as they were sent":         bytesArrive,
+	"ping and pong":                          pingPong,
+	"readers and writers may race":           races,
+	"methods may be called all at once":      allAtOnce,
+	"a reader's deadline":                    readDeadline,
+	"a writer's deadline":                    writeDeadline,
+	"a deadline in the past":                 pastDeadline,
+	"a deadline interrupts a blocked call":   presentDeadline,
+	"a deadline can be extended and cleared": laterDeadline,
+	"close interrupts a blocked call":        closeInterrupts,
+	"after close":                            afterClose,
 }
 
-func TestConformance(t *testing.T) {
+func TestConnConformsToNetConn(t *testing.T) {
 	networks := map[string]func(n *Network){
 		"at once": func(*Network) {},
 		"delayed": func(n *Network) { n.Latency(time.Millisecond, 20*time.Millisecond) },
@@ -88,7 +88,7 @@ func bytesArrive(t *testing.T, a, b net.Conn) {
 				if n, err := ends[0].Write(data[:k]); n != k || err != nil {
 					t.Error(n, err)
 				}
-				clear(data[:k]) // a writer's bytes are its own again
+				clear(data[:k]) // the writer may reuse its buffer
 				data = data[k:]
 			}
 		})
@@ -194,13 +194,13 @@ func readDeadline(t *testing.T, a, b net.Conn) {
 		}
 		timedOut(t, err)
 	}
-	send(t, a, "writes go on")
-	receive(t, b, "writes go on")
+	send(t, a, "writes still work")
+	receive(t, b, "writes still work")
 }
 
 func writeDeadline(t *testing.T, a, b net.Conn) {
 	var k int
-	for d := deadline; k == 0; d *= 2 { // real time may be over before Write begins
+	for d := deadline; k == 0; d *= 2 { // in real time the deadline may pass before Write begins
 		must(t, a.SetWriteDeadline(time.Now().Add(d)))
 		var err error
 		k, err = a.Write(make([]byte, 2*window))
@@ -212,8 +212,8 @@ func writeDeadline(t *testing.T, a, b net.Conn) {
 	if k != window {
 		t.Errorf("%d bytes fit", k)
 	}
-	send(t, b, "reads go on")
-	receive(t, a, "reads go on")
+	send(t, b, "reads still work")
+	receive(t, a, "reads still work")
 }
 
 func pastDeadline(t *testing.T, a, b net.Conn) {
@@ -251,7 +251,8 @@ func laterDeadline(t *testing.T, a, b net.Conn) {
 	timedOut(t, err)
 	select {
 	case err := <-reading:
-		// Real time may have passed the first deadline before it was put off.
+		// In real time the first deadline may have passed before it was
+		// extended.
 		timedOut(t, err)
 		return
 	default:
@@ -260,7 +261,7 @@ func laterDeadline(t *testing.T, a, b net.Conn) {
 	must(t, <-reading)
 }
 
-func closeEnds(t *testing.T, a, b net.Conn) {
+func closeInterrupts(t *testing.T, a, b net.Conn) {
 	reading := background(func() error { _, err := a.Read(make([]byte, 1)); return err })
 	writing := background(func() error { _, err := a.Write(make([]byte, 2*window)); return err })
 	must(t, a.Close())
@@ -347,13 +348,13 @@ func TestStream(t *testing.T) {
 }
 
 func TestHost(t *testing.T) {
-	bubble(t, "is called as its address", func(t *testing.T, n *Network) {
+	bubble(t, "is named by its address", func(t *testing.T, n *Network) {
 		h := n.Host("a")
 		if h.Addr() != "a" || n.Host("a") != h {
 			t.Error(h.Addr())
 		}
 	})
-	bubble(t, "nobody is there", func(t *testing.T, n *Network) {
+	bubble(t, "nobody listens", func(t *testing.T, n *Network) {
 		refused(t, n, "a", "nobody")
 		must(t, n.Host("b").Close())
 		refused(t, n, "a", "b")
@@ -370,7 +371,7 @@ func TestHost(t *testing.T) {
 		_, err = n.Host("a").Dial(t.Context(), "b")
 		must(t, err)
 	})
-	bubble(t, "accepts when someone comes", func(t *testing.T, n *Network) {
+	bubble(t, "accepts a later dial", func(t *testing.T, n *Network) {
 		b := n.Host("b")
 		accepting := background(func() error { _, err := b.Accept(); return err })
 		waits(t, accepting)
@@ -378,7 +379,7 @@ func TestHost(t *testing.T) {
 		must(t, err)
 		must(t, <-accepting)
 	})
-	bubble(t, "closes in good order", func(t *testing.T, n *Network) {
+	bubble(t, "closes gracefully", func(t *testing.T, n *Network) {
 		a, b := pair(t, n)
 		untaken, err := n.Host("b").Dial(t.Context(), "a")
 		must(t, err)
@@ -410,18 +411,19 @@ func TestHost(t *testing.T) {
 		reads(t, b, io.EOF)
 		reads(t, untaken, io.EOF)
 	})
-	bubble(t, "comes back as a fresh one", func(t *testing.T, n *Network) {
+	bubble(t, "restarts as a new host", func(t *testing.T, n *Network) {
 		old := n.Host("a")
 		must(t, old.Close())
 		if n.Host("a") == old {
 			t.Error("the same")
 		}
-		must(t, old.Close()) // the fresh one stays
+		must(t, old.Close()) // the new host stays
 		a, b := pair(t, n)
 		send(t, a, "hello")
 		receive(t, b, "hello")
 	})
-	// Whoever closes its hosts can leave the bubble, whatever faults there still are.
+	// Once its hosts are closed, a test can leave the bubble, whatever faults
+	// remain.
 	bubble(t, "leaves no reader waiting", func(t *testing.T, n *Network) {
 		a, b := pair(t, n)
 		c, d := pair(t, n)

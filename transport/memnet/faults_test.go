@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// All that stalls a link both ways stalls it in the same way.
-func TestStalls(t *testing.T) {
+// Every fault that stalls a link in both directions behaves the same.
+func TestStallsBehaveAlike(t *testing.T) {
 	type fault struct{ begin, end func(n *Network) }
 	heal := (*Network).Heal
 	for name, f := range map[string]fault{
@@ -42,12 +42,12 @@ func TestStalls(t *testing.T) {
 			dialling := background(func() error { _, err := n.Host("a").Dial(t.Context(), "b"); return err })
 			waits(t, dialling)
 			f.end(n)
-			receive(t, b, "under way and held")
+			receive(t, b, "in flight and held")
 			receive(t, a, "held, too")
 			must(t, <-dialling)
 		})
-		bubble(t, name+", and its news", func(t *testing.T, n *Network) {
-			// That an end was closed crosses a stall no sooner than bytes do.
+		bubble(t, name+", then closed", func(t *testing.T, n *Network) {
+			// A close does not cross a stall any sooner than data does.
 			a, b := pair(t, n)
 			f.begin(n)
 			send(t, a, "last words")
@@ -64,7 +64,7 @@ func TestStalls(t *testing.T) {
 			reads(t, b, io.EOF)
 		})
 	}
-	bubble(t, "others are not concerned", func(t *testing.T, n *Network) {
+	bubble(t, "others are not affected", func(t *testing.T, n *Network) {
 		n.Partition([]string{"a"}, []string{"b", "c"})
 		n.Isolate("d")
 		n.Stall("c", "e")
@@ -105,7 +105,7 @@ func TestStalls(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	bubble(t, "a context that has ended", func(t *testing.T, n *Network) {
+	bubble(t, "a canceled context", func(t *testing.T, n *Network) {
 		n.Host("b")
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -140,7 +140,7 @@ func TestCut(t *testing.T) {
 	bubble(t, "closing behind it", func(t *testing.T, n *Network) {
 		a, b := pair(t, n)
 		n.Cut("a", "b")
-		must(t, b.Close()) // this way is free
+		must(t, b.Close()) // this direction is open
 		reads(t, a, io.EOF)
 		writes(t, a, syscall.ECONNRESET)
 	})
@@ -226,7 +226,7 @@ func TestDelay(t *testing.T) {
 			t.Errorf("it took %v", x)
 		}
 		n.Slow("a", "b", time.Second)
-		n.Heal() // of the slow link: the latency is no fault
+		n.Heal() // only the slow link: the base latency is not a fault
 		if x := arrival(t, a, b); x != time.Millisecond {
 			t.Errorf("it took %v", x)
 		}
@@ -244,11 +244,11 @@ func TestDelay(t *testing.T) {
 			send(t, a, s)
 			want += s
 		}
-		n.Latency(0, 0) // what is sent now does not overtake
+		n.Latency(0, 0) // later data does not overtake
 		send(t, a, "!")
 		receive(t, b, want+"!")
 	})
-	bubble(t, "is for bytes, not for each other", func(t *testing.T, n *Network) {
+	bubble(t, "does not add up across writes", func(t *testing.T, n *Network) {
 		a, b := pair(t, n)
 		n.Latency(time.Second, time.Second)
 		began := time.Now()
@@ -260,7 +260,7 @@ func TestDelay(t *testing.T) {
 			t.Errorf("it took %v", took)
 		}
 	})
-	bubble(t, "of the news that an end was closed", func(t *testing.T, n *Network) {
+	bubble(t, "of a close", func(t *testing.T, n *Network) {
 		a, b := pair(t, n)
 		n.Latency(time.Second, time.Second)
 		began := time.Now()
@@ -272,7 +272,7 @@ func TestDelay(t *testing.T) {
 			t.Errorf("it took %v", took)
 		}
 	})
-	bubble(t, "of the news to who waits for room", func(t *testing.T, n *Network) {
+	bubble(t, "of the notice to a blocked writer", func(t *testing.T, n *Network) {
 		a, b := pair(t, n)
 		n.Latency(time.Second, time.Second)
 		began := time.Now()
@@ -283,7 +283,7 @@ func TestDelay(t *testing.T) {
 			t.Error(err, time.Since(began))
 		}
 	})
-	bubble(t, "goes on during a stall", func(t *testing.T, n *Network) {
+	bubble(t, "elapses during a stall", func(t *testing.T, n *Network) {
 		a, b := pair(t, n)
 		n.Latency(time.Second, time.Second)
 		send(t, a, "x")
@@ -317,7 +317,7 @@ func TestReset(t *testing.T) {
 		bubble(t, hosts[0]+" and "+hosts[1], func(t *testing.T, n *Network) {
 			a, b := pair(t, n)
 			c, d := join(t, n, "a", "c")
-			n.Stall("a", "b") // a reset is there at once all the same
+			n.Stall("a", "b") // a reset still arrives at once
 			send(t, a, "lost")
 			reading := background(func() error { _, err := b.Read(make([]byte, 1)); return err })
 			writing := background(func() error { _, err := b.Write(make([]byte, 2*window)); return err })
@@ -332,8 +332,8 @@ func TestReset(t *testing.T) {
 				reads(t, end, syscall.ECONNRESET)
 				writes(t, end, syscall.ECONNRESET)
 			}
-			send(t, c, "others go on")
-			receive(t, d, "others go on")
+			send(t, c, "others keep working")
+			receive(t, d, "others keep working")
 			n.Heal()
 			a, b = pair(t, n)
 			send(t, a, "again")
@@ -361,7 +361,7 @@ func TestCrash(t *testing.T) {
 		untaken, err := n.Host("a").Dial(t.Context(), "b")
 		must(t, err)
 		send(t, b, "lost")
-		n.Isolate("a") // a reset is there at once all the same
+		n.Isolate("a") // a reset still arrives at once
 		h := n.Host("b")
 		n.Crash("b")
 		for _, end := range []net.Conn{a, b, c, d, untaken} {
@@ -375,7 +375,7 @@ func TestCrash(t *testing.T) {
 			t.Error(err)
 		}
 		must(t, h.Close())
-		n.Crash("b") // is gone already
+		n.Crash("b") // already gone
 	})
 	bubble(t, "refuses until it is back", func(t *testing.T, n *Network) {
 		pair(t, n)
@@ -385,7 +385,7 @@ func TestCrash(t *testing.T) {
 		send(t, a, "again")
 		receive(t, b, "again")
 	})
-	bubble(t, "ends who waits", func(t *testing.T, n *Network) {
+	bubble(t, "interrupts blocked calls", func(t *testing.T, n *Network) {
 		a, b := pair(t, n)
 		h := n.Host("b")
 		reading := background(func() error { _, err := a.Read(make([]byte, 1)); return err })
@@ -402,7 +402,7 @@ func TestCrash(t *testing.T) {
 		must(t, b.Close())
 		reads(t, b, net.ErrClosed)
 	})
-	bubble(t, "leaves what was closed before in good order", func(t *testing.T, n *Network) {
+	bubble(t, "keeps an earlier graceful close", func(t *testing.T, n *Network) {
 		a, b := pair(t, n)
 		send(t, b, "last words")
 		must(t, b.Close())
@@ -454,7 +454,7 @@ func TestDrop(t *testing.T) {
 		dialling := background(func() error { _, err := n.Host("a").Dial(t.Context(), "b"); return err })
 		waits(t, dialling)
 		n.Drop(0)
-		n.Slow("a", "c", 1) // a lost one is lost, whatever comes
+		n.Slow("a", "c", 1) // a lost stream stays lost
 		waits(t, dialling)
 		pair(t, n)
 		n.Heal()
@@ -469,8 +469,9 @@ func TestDrop(t *testing.T) {
 	})
 }
 
-// fates tells of streams from a to b how many chunks each delivers, and when.
-func fates(t *testing.T, seed uint64, streams int, disturb bool) []string {
+// deliveries returns how many chunks each stream from a to b delivers, and
+// when.
+func deliveries(t *testing.T, seed uint64, streams int, disturb bool) []string {
 	t.Helper()
 	var list []string
 	synctest.Test(t, func(t *testing.T) {
@@ -501,16 +502,16 @@ func fates(t *testing.T, seed uint64, streams int, disturb bool) []string {
 	return list
 }
 
-func TestSeed(t *testing.T) {
-	first := fates(t, 7, 20, false)
-	for name, again := range map[string][]string{"again": fates(t, 7, 20, false), "among others": fates(t, 7, 20, true)} {
+func TestSeedDeterminesLosses(t *testing.T) {
+	first := deliveries(t, 7, 20, false)
+	for name, again := range map[string][]string{"again": deliveries(t, 7, 20, false), "among others": deliveries(t, 7, 20, true)} {
 		for i := range first {
 			if first[i] != again[i] {
 				t.Errorf("%s: stream %d: %q, then %q", name, i, first[i], again[i])
 			}
 		}
 	}
-	other, same := fates(t, 8, 20, false), 0
+	other, same := deliveries(t, 8, 20, false), 0
 	chunks := 0
 	for i := range first {
 		if first[i] == other[i] {
@@ -523,6 +524,6 @@ func TestSeed(t *testing.T) {
 		t.Errorf("%d of 20 streams are the same under another seed", same)
 	}
 	if chunks < 60 || chunks > 500 {
-		t.Errorf("one of ten is lost, and %d chunks were delivered before 20 losses", chunks)
+		t.Errorf("one in ten is lost, and %d chunks were delivered before 20 losses", chunks)
 	}
 }

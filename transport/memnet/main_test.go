@@ -18,7 +18,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// The shape that the engine asks for.
+// The interface that a member needs.
 var _ interface {
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 	Accept() (net.Conn, error)
@@ -26,7 +26,7 @@ var _ interface {
 	Addr() string
 } = (*Host)(nil)
 
-// bubble runs a test on a network of its own, in virtual time.
+// bubble runs a test on a new network, in virtual time.
 func bubble(t *testing.T, name string, test func(t *testing.T, n *Network)) {
 	t.Helper()
 	t.Run(name, func(t *testing.T) {
@@ -41,7 +41,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// join makes a stream from one host to another, and returns both ends.
+// join opens a stream from one host to another, and returns both ends.
 func join(t testing.TB, n *Network, from, to string) (a, b net.Conn) {
 	t.Helper()
 	n.Host(to)
@@ -83,7 +83,7 @@ func silent(t testing.TB, c net.Conn) {
 	must(t, c.SetReadDeadline(time.Time{}))
 }
 
-// reads checks what the next Read returns instead of bytes.
+// reads checks the error of the next Read.
 func reads(t testing.TB, c net.Conn, want error) {
 	t.Helper()
 	if k, err := c.Read(make([]byte, 1)); k != 0 || !errors.Is(err, want) {
@@ -99,14 +99,14 @@ func writes(t testing.TB, c net.Conn, want error) {
 	}
 }
 
-// background runs fn, and returns where its error will be.
+// background starts fn, and returns a channel for its error.
 func background(fn func() error) <-chan error {
 	done := make(chan error, 1)
 	go func() { done <- fn() }()
 	return done
 }
 
-// waits checks that what runs in the background, with all else, has got stuck.
+// waits checks that a background call is still blocked once the bubble is idle.
 func waits(t testing.TB, done <-chan error) {
 	t.Helper()
 	synctest.Wait()
@@ -117,7 +117,7 @@ func waits(t testing.TB, done <-chan error) {
 	}
 }
 
-// dialError checks that a dial fails for want, after virtual time d.
+// dialError checks that a dial fails with want, after virtual time d.
 func dialError(t testing.TB, n *Network, from, to string, d time.Duration, want error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

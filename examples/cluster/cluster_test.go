@@ -21,8 +21,8 @@ import (
 	"github.com/zk/zk/internal/testsize"
 )
 
-// compiled builds the example and returns a function that prepares a run of it, with a directory of its own for
-// temporary files.
+// compiled builds the example, and returns a function that prepares a run with
+// its own temporary directory.
 func compiled(t *testing.T) func(args ...string) (cmd *exec.Cmd, temp string) {
 	t.Helper()
 	if testing.Short() {
@@ -46,7 +46,7 @@ func source(t *testing.T, below string) string {
 	return filepath.Join(src, filepath.FromSlash(below))
 }
 
-func TestCluster(t *testing.T) {
+func TestEveryFileIsCountedOnce(t *testing.T) {
 	prepare := compiled(t)
 	for _, test := range []struct {
 		name string
@@ -97,7 +97,7 @@ func TestCluster(t *testing.T) {
 	}
 }
 
-func TestBadArguments(t *testing.T) {
+func TestBadArgumentsAreRefused(t *testing.T) {
 	prepare := compiled(t)
 	hollow := t.TempDir()
 	if err := os.WriteFile(filepath.Join(hollow, "file.txt"), nil, 0o600); err != nil {
@@ -117,7 +117,7 @@ func TestBadArguments(t *testing.T) {
 		cmd, temp := prepare(strings.Fields(test.args)...)
 		var out, errout bytes.Buffer
 		cmd.Stdout, cmd.Stderr = &out, &errout
-		_ = cmd.Run() // its exit code is looked at below
+		_ = cmd.Run() // the exit code is checked below
 		if code := cmd.ProcessState.ExitCode(); code != 2 || !strings.Contains(errout.String(), test.want) {
 			t.Errorf("%s: exit code %d, message %q; want 2 and a message with %q", test.args, code, errout.String(), test.want)
 		}
@@ -128,8 +128,8 @@ func TestBadArguments(t *testing.T) {
 	}
 }
 
-// TestInterrupted stops the program in the midst of its work: nothing may be left.
-func TestInterrupted(t *testing.T) {
+// An interrupt in the middle of the work leaves nothing behind.
+func TestInterruptLeavesNothingBehind(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("no SIGTERM")
 	}
@@ -143,7 +143,7 @@ func TestInterrupted(t *testing.T) {
 			t.Fatal(err)
 		}
 		discard(stdout)
-		_ = cmd.Wait() // its exit code is looked at below; it returns when the members have closed their stderr, too
+		_ = cmd.Wait() // also waits for the members to close stderr; the exit code is checked below
 		if code := cmd.ProcessState.ExitCode(); code != 128+int(sig) || !strings.Contains(out.String(), "interrupted") {
 			t.Errorf("%v: exit code %d\n%s", sig, code, out.String())
 		}
@@ -151,8 +151,9 @@ func TestInterrupted(t *testing.T) {
 	}
 }
 
-// TestGoRunInterrupted ends the go command alone, which does not tell the program, and stops to read what it prints.
-func TestGoRunInterrupted(t *testing.T) {
+// The program cleans up when only the go command is stopped, which does not
+// forward the signal, and nobody reads its output any more.
+func TestStoppingGoRunLeavesNothingBehind(t *testing.T) {
 	testsize.LongOnly(t, "it links the program once more")
 	if runtime.GOOS == "windows" {
 		t.Skip("no SIGTERM")
@@ -161,7 +162,7 @@ func TestGoRunInterrupted(t *testing.T) {
 		temp := t.TempDir()
 		cmd := exec.Command("go", "run", ".", "-kill=false")
 		cmd.Env = append(os.Environ(), "TMPDIR="+temp)
-		stderr, err := cmd.StderrPipe() // all processes have it open
+		stderr, err := cmd.StderrPipe() // all processes hold it open
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -179,7 +180,7 @@ func TestGoRunInterrupted(t *testing.T) {
 		if err != nil || !strings.Contains(string(text), "interrupted") {
 			t.Errorf("%s: %q, %v", way, text, err)
 		}
-		_ = cmd.Wait() // the go command's own end does not matter
+		_ = cmd.Wait() // the go command's exit status does not matter
 		left, err := filepath.Glob(filepath.Join(temp, "zk-cluster-*"))
 		if err != nil || len(left) > 0 {
 			t.Errorf("%s: %v is left, %v", way, left, err)
@@ -198,8 +199,8 @@ func TestBuiltByGoRun(t *testing.T) {
 	}
 }
 
-// TestOrphan kills the first process, which then cannot clean up: the members must end nevertheless.
-func TestOrphan(t *testing.T) {
+// The members exit even if their parent is killed and cannot clean up.
+func TestMembersExitWithParent(t *testing.T) {
 	prepare := compiled(t)
 	cmd, _ := prepare("-kill=false")
 	stderr, err := cmd.StderrPipe()
@@ -213,19 +214,20 @@ func TestOrphan(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() {
 		var b bytes.Buffer
-		_, err := b.ReadFrom(stderr) // the members have it open, too
+		_, err := b.ReadFrom(stderr) // the members hold it open too
 		ended <- err
 	}()
 	select {
 	case <-ended:
 	case <-time.After(10 * time.Second):
-		t.Error("members live on without the first process")
+		t.Error("the members outlive their parent")
 	}
 	discard(stdout)
 	_ = cmd.Wait() // it was killed
 }
 
-// startWorking starts a run and returns when its members have a leader, with what it prints from then on.
+// startWorking starts a run, waits until its members have a leader, and returns
+// the rest of its output.
 func startWorking(t *testing.T, cmd *exec.Cmd) io.ReadCloser {
 	t.Helper()
 	stdout, err := cmd.StdoutPipe()
@@ -241,14 +243,14 @@ func startWorking(t *testing.T, cmd *exec.Cmd) io.ReadCloser {
 			return stdout
 		}
 	}
-	t.Fatal("it ends without a leader")
+	t.Fatal("it exited without a leader")
 	return nil
 }
 
-// discard reads to the end: a pipe that is full would hold a program up.
+// discard reads to the end, because a full pipe would block the program.
 func discard(r io.Reader) { _, _ = io.Copy(io.Discard, r) }
 
-func TestCount(t *testing.T) {
+func TestCountBytes(t *testing.T) {
 	for _, test := range []struct {
 		src  string
 		want Counts
@@ -271,6 +273,6 @@ func empty(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 	for _, e := range left {
-		t.Errorf("%s is left in the directory for temporary files", e.Name())
+		t.Errorf("%s is left in the temporary directory", e.Name())
 	}
 }

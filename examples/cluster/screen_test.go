@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// Elsewhere than on a terminal there are plain lines, and not too many.
-func TestPlainScreen(t *testing.T) {
+// Without a terminal the output is plain lines, at a limited rate.
+func TestPlainScreenLimitsLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		s := newScreen(&out)
@@ -28,8 +28,9 @@ func TestPlainScreen(t *testing.T) {
 	})
 }
 
-// On a terminal the last line is rewritten at each change, and never so long that it wraps; other lines stay.
-func TestLiveScreen(t *testing.T) {
+// On a terminal the last line is rewritten at each change, and is never long
+// enough to wrap. Other lines stay.
+func TestLiveScreenRewritesLastLine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		s := newScreen(&out)
@@ -54,14 +55,13 @@ func TestLiveScreen(t *testing.T) {
 	})
 }
 
-// What is no terminal is not taken for one.
-func TestScreenOfAFile(t *testing.T) {
+func TestFileIsNotATerminal(t *testing.T) {
 	f, err := os.Create(t.TempDir() + "/out")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
 	if newScreen(f).live {
-		t.Error("a file is taken for a terminal")
+		t.Error("a file is mistaken for a terminal")
 	}
 }

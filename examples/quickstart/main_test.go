@@ -11,8 +11,8 @@ import (
 	"github.com/zk/zk/internal/testproc"
 )
 
-// TestRunTwice runs the program as somebody does who tries it.
-func TestRunTwice(t *testing.T) {
+// The program runs twice in one directory, as it does for someone who tries it.
+func TestProgramRunsTwice(t *testing.T) {
 	program := testproc.Build(t, ".")
 	dir := t.TempDir()
 	for i, want := range []string{"created /runs/run-0000000000\n", "created /runs/run-0000000001\n"} {
@@ -24,8 +24,8 @@ func TestRunTwice(t *testing.T) {
 	}
 }
 
-// TestReadme holds the first program of README.md to this one.
-func TestReadme(t *testing.T) {
+// The first program in README.md is this one.
+func TestReadmeShowsThisProgram(t *testing.T) {
 	readme, err := os.ReadFile("../../README.md")
 	if err != nil {
 		t.Fatal(err)

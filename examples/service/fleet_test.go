@@ -54,13 +54,13 @@ var instanceCommand = testproc.Role("service", func(a instanceArgs) error {
 	return run(a.options, jobs{recipes.Every(500 * time.Millisecond), report, deliver})
 })
 
-// instance is one place in a fleet, through all its processes.
+// instance is one slot in a fleet, across restarts of its process.
 type instance struct {
 	args      instanceArgs
 	processes []*testproc.Process // the last is the current one
 
-	// A request holds balancer for reading. So locking it takes the instance out
-	// of the load balancer, once its requests are answered.
+	// A request holds balancer for reading. Locking it therefore takes the
+	// instance out of the load balancer, once its requests have completed.
 	balancer sync.RWMutex
 }
 
@@ -71,8 +71,8 @@ type fleet struct {
 	instances []*instance
 }
 
-// startFleet starts n instances, and waits until all are ready. One alone is
-// standalone.
+// startFleet starts n instances, and waits until all are ready. A single
+// instance runs standalone.
 func startFleet(t *testing.T, n int, hang bool) *fleet {
 	f := &fleet{t: t, client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: testproc.Timeout}}
 	members := []string{testproc.FreeAddr(t), testproc.FreeAddr(t), testproc.FreeAddr(t)}
@@ -95,7 +95,7 @@ func (f *fleet) start(in *instance) {
 
 func (in *instance) process() *testproc.Process { return in.processes[len(in.processes)-1] }
 
-// call returns the body of the answer, and an error unless its status is 2xx.
+// call returns the response's body, and an error unless its status is 2xx.
 func (f *fleet) call(in *instance, method, path, body string) (string, error) {
 	req, err := http.NewRequest(method, "http://"+in.args.Web+path, strings.NewReader(body))
 	if err != nil {
@@ -137,7 +137,7 @@ func (f *fleet) await(what string, ok func() bool) {
 	}
 }
 
-// awaitPage waits until the answer to a GET matches a pattern.
+// awaitPage waits until the response to a GET matches a pattern.
 func (f *fleet) awaitPage(in *instance, path, pattern string) {
 	f.t.Helper()
 	f.await(path+" to match "+pattern, func() bool {

@@ -21,7 +21,7 @@ func needsSIGTERM(t *testing.T) {
 
 // Three instances with 1,000 shards are restarted one after the other, and then
 // one is killed. No routed request fails, and no report is made twice.
-func TestRollingRestart(t *testing.T) {
+func TestRollingRestartLosesNoRequest(t *testing.T) {
 	needsSIGTERM(t)
 	t.Parallel()
 	f := startFleet(t, 3, false)
@@ -29,7 +29,7 @@ func TestRollingRestart(t *testing.T) {
 		clients          sync.WaitGroup
 		over             atomic.Bool
 		requests, failed atomic.Int64
-		owners           sync.Map // the addresses in answers
+		owners           sync.Map // the addresses in responses
 	)
 	stop := func() { over.Store(true); clients.Wait() }
 	defer stop()
@@ -99,9 +99,9 @@ func TestRollingRestart(t *testing.T) {
 	t.Logf("%d of %d requests failed, %d were sent before the kill; %d reports", failed.Load(), requests.Load(), graceful, len(runs))
 }
 
-// Another attempt follows when an instance is killed in the middle of a report,
-// or of a mail. A mail that crashes every instance becomes a dead letter.
-func TestKilled(t *testing.T) {
+// A report or a mail is retried when its instance is killed in the middle of
+// it. A mail that crashes every instance becomes a dead letter.
+func TestJobsAreRetriedAfterKill(t *testing.T) {
 	t.Parallel()
 	f := startFleet(t, 3, true)
 	kill := func(in *instance) {
@@ -122,7 +122,7 @@ func TestKilled(t *testing.T) {
 	kill(f.awaitLine(`mail to slow@example.com attempt 1`).by)
 	f.awaitLine(`mail to slow@example.com attempt [23]`)
 
-	f.await("the poison to be queued", func() bool { // it may crash the instance before that answers
+	f.await("the poison to be queued", func() bool { // it may crash the instance before the response
 		f.restartExited()
 		_, err := f.call(f.instances[0], "POST", "/mail?to=poison&key=once", "")
 		return err == nil
@@ -138,8 +138,8 @@ func TestKilled(t *testing.T) {
 	}
 }
 
-// The same program runs alone, with all that it does.
-func TestStandalone(t *testing.T) {
+// The same program runs standalone, with all its features.
+func TestServiceRunsStandalone(t *testing.T) {
 	needsSIGTERM(t)
 	t.Parallel()
 	f := startFleet(t, 1, false)

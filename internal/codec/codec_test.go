@@ -86,7 +86,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-func TestEmptyBytesAtEndOfNil(t *testing.T) {
+func TestEmptyBytesAreNotNil(t *testing.T) {
 	r := NewReader([]byte{0})
 	if got := r.Bytes(); got == nil {
 		t.Error("empty bytes read as nil")
@@ -96,7 +96,7 @@ func TestEmptyBytesAtEndOfNil(t *testing.T) {
 	}
 }
 
-func TestErrors(t *testing.T) {
+func TestMalformedInputFails(t *testing.T) {
 	max := binary.AppendUvarint(nil, math.MaxUint64)
 	for _, c := range []struct {
 		name string
@@ -148,7 +148,7 @@ func TestFirstErrorStays(t *testing.T) {
 	}
 }
 
-func TestTrailing(t *testing.T) {
+func TestDoneRejectsTrailingBytes(t *testing.T) {
 	r := NewReader([]byte{1, 2})
 	r.Byte()
 	if err := r.Err(); err != nil {
@@ -159,7 +159,7 @@ func TestTrailing(t *testing.T) {
 	}
 }
 
-func TestBytesAlias(t *testing.T) {
+func TestAppendToBytesLeavesInputAlone(t *testing.T) {
 	in := []byte{1, 'a', 9}
 	r := NewReader(in)
 	p := r.Bytes()

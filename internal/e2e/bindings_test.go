@@ -15,14 +15,15 @@ import (
 	"testing"
 )
 
-// TestBindings runs the programs of docs/client-bindings.md as a reader finds them, with another address.
-func TestBindings(t *testing.T) {
+// The programs in docs/client-bindings.md run as shown, with only the address
+// changed.
+func TestBindingsGuideRuns(t *testing.T) {
 	text, err := os.ReadFile("../../docs/client-bindings.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	e := open(t)
-	row := tried{t, newRow("the programs of [client-bindings.md](client-bindings.md): Java, C, Python, Perl, Node, two in Go")}
+	row := inProcessSuite{t, newRow("the programs of [client-bindings.md](client-bindings.md): Java, C, Python, Perl, Node, two in Go")}
 	row.row.client, row.row.version = "all bindings", "as above"
 	dir := t.TempDir()
 	programs := map[string][]string{}
@@ -95,7 +96,7 @@ func TestBindings(t *testing.T) {
 	}
 }
 
-// goProgram makes a program of a file that holds the body of a function.
+// goProgram turns a file with a function body into a program.
 func goProgram(t *testing.T, file string, imports ...string) string {
 	t.Helper()
 	body, err := os.ReadFile(file)

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-func TestC(t *testing.T) {
+func TestCClient(t *testing.T) {
 	t.Parallel()
 	needFiles(t, "gcc", "/usr/include/zookeeper/zookeeper.h")
 	program := filepath.Join(t.TempDir(), "suite")

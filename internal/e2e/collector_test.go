@@ -17,8 +17,9 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// A registry has what the handler's own page has, ZooKeeper's names too.
-func TestCollector(t *testing.T) {
+// A registry has the same metrics as the handler's own page, including
+// ZooKeeper's names.
+func TestCollectorMatchesMetricsPage(t *testing.T) {
 	m, err := zk.Open(t.Context(), zk.Config{})
 	if err != nil {
 		t.Fatal(err)
@@ -28,7 +29,7 @@ func TestCollector(t *testing.T) {
 	t.Cleanup(func() { server.Close() })
 	h := &admin.Handler{Member: m, ZooKeeper: server}
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(zkprom.New(&admin.Handler{Member: m})) // as docs/monitoring.md has it
+	registry.MustRegister(zkprom.New(&admin.Handler{Member: m})) // as in docs/monitoring.md
 	if families, err := registry.Gather(); err != nil || len(families) == 0 {
 		t.Errorf("%d metrics, %v", len(families), err)
 	}

@@ -32,7 +32,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// chromium is Debian's, or another one on the path.
+// chromium finds Debian's Chromium, or another one in PATH.
 func chromium(t *testing.T) string {
 	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
 		if path, err := exec.LookPath(name); err == nil {
@@ -43,8 +43,8 @@ func chromium(t *testing.T) string {
 	return ""
 }
 
-// The types that the console's comments state are right.
-func TestConsoleTypes(t *testing.T) {
+// The type annotations in the console's comments are correct.
+func TestConsoleTypeChecks(t *testing.T) {
 	tsc := filepath.Join(nodeModules(t), "typescript", "bin", "tsc")
 	needFiles(t, "node", tsc)
 	if out, err := exec.CommandContext(t.Context(), "node", tsc, "--project", "../../admin/ui/jsconfig.json").CombinedOutput(); err != nil {
@@ -52,13 +52,14 @@ func TestConsoleTypes(t *testing.T) {
 	}
 }
 
-// browser is one page. Whatever it complains of, and whatever it asks of anybody but us, fails the test.
+// browser is one page. Any error that it logs, and any request to another host,
+// fails the test.
 type browser struct {
 	*testing.T
 	ctx  context.Context
 	base string
 	mu   sync.Mutex
-	may  string // a complaint that is expected
+	may  string // an expected error
 }
 
 func browse(t *testing.T, base string) *browser {
@@ -68,14 +69,14 @@ func browse(t *testing.T, base string) *browser {
 	}
 	ctx, stop := chromedp.NewExecAllocator(t.Context(), opts...)
 	t.Cleanup(stop)
-	ctx, cancel := chromedp.NewContext(ctx, chromedp.WithErrorf(func(string, ...any) {})) // of events that it does not know
+	ctx, cancel := chromedp.NewContext(ctx, chromedp.WithErrorf(func(string, ...any) {})) // about unknown events
 	t.Cleanup(cancel)
 	b := &browser{T: t, ctx: ctx, base: base}
 	complain := func(text string) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		if b.may == "" || !strings.Contains(text, b.may) {
-			t.Errorf("the browser says: %s", text)
+			t.Errorf("the browser logged: %s", text)
 		}
 	}
 	chromedp.ListenTarget(ctx, func(ev any) {
@@ -86,7 +87,7 @@ func browse(t *testing.T, base string) *browser {
 			complain(ev.Entry.Text)
 		case *network.EventRequestWillBeSent:
 			if !strings.HasPrefix(ev.Request.URL, base) {
-				t.Errorf("the page asks for %s", ev.Request.URL)
+				t.Errorf("the page requests %s", ev.Request.URL)
 			}
 		}
 	})
@@ -96,7 +97,7 @@ func browse(t *testing.T, base string) *browser {
 	return b
 }
 
-// expects names the one complaint that is none.
+// expects names the one error that is allowed.
 func (b *browser) expects(text string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -117,7 +118,7 @@ func (b *browser) open(hash string) {
 	b.do(chromedp.Navigate("about:blank"), chromedp.Navigate(b.base+hash))
 }
 
-// shows waits until the text of what a selector finds contains a text.
+// shows waits until the element that a selector finds contains a text.
 func (b *browser) shows(selector, text string) {
 	b.Helper()
 	b.do(chromedp.Poll(fmt.Sprintf(`[...document.querySelectorAll(%q)].some((e) => e.innerText.includes(%q))`, selector, text), nil))
@@ -129,10 +130,10 @@ func eval[T any](b *browser, script string) (v T) {
 	return v
 }
 
-var screens = flag.String("screens", "", "directory for pictures of the console")
+var screens = flag.String("screens", "", "directory for screenshots of the console")
 
-// picture saves what the page shows, light and dark, if somebody wants to see it.
-func (b *browser) picture(name string) {
+// screenshot saves light and dark screenshots, if they were requested.
+func (b *browser) screenshot(name string) {
 	b.Helper()
 	if *screens == "" {
 		return
@@ -146,8 +147,9 @@ func (b *browser) picture(name string) {
 	}
 }
 
-// What the console is for, in a real browser: to find and change a value, to see who holds what, and how the members are.
-func TestConsole(t *testing.T) {
+// In a real browser, an operator can find and change a value, see who holds
+// each lock, and check the members' health.
+func TestConsoleWorksInBrowser(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	ok := func(err error) {
@@ -187,7 +189,7 @@ func TestConsole(t *testing.T) {
 	b.open("#/tree/config/mail")
 	b.shows(".data pre", `"host": "<b>one</b>"`)
 	b.shows(".row .name", "<img src=x onerror=alert(1)>")
-	b.picture("tree")
+	b.screenshot("tree")
 	b.do(chromedp.Click("[data-edit]"), chromedp.SetValue("textarea", `{"host":"mine"}`))
 	_, err = s.Set(ctx, "/config/mail", []byte(`{"host":"theirs"}`), zk.AnyVersion)
 	ok(err)
@@ -216,22 +218,23 @@ func TestConsole(t *testing.T) {
 			s.Set(busy, "/config/mail", fmt.Append(nil, "busy ", i), zk.AnyVersion)
 		}
 	})
-	b.shows(".data pre", "busy") // also while it changes all the time
+	b.shows(".data pre", "busy") // even while it keeps changing
 	if *screens != "" {
 		b.open("")
-		for eval[int](b, `Math.max(0, ...[...document.querySelectorAll("path")].map((e) => e.getAttribute("d").split("L").length))`) < 18 { // a look a second, under load
+		// One refresh per second, under load.
+		for eval[int](b, `Math.max(0, ...[...document.querySelectorAll("path")].map((e) => e.getAttribute("d").split("L").length))`) < 18 {
 			b.do(chromedp.Sleep(time.Second))
 		}
-		b.picture("charts")
+		b.screenshot("charts")
 		b.open("#/tree/config/mail")
 	}
 	calm()
 	writer.Wait()
 	_, err = s.Set(ctx, "/config/mail", []byte(`later`), zk.AnyVersion)
 	ok(err)
-	b.shows(".data pre", "later") // without anybody asking for it
+	b.shows(".data pre", "later") // without a manual refresh
 
-	b.open("#/tree/many/n-050000") // 100,000 children, of which some rows are there
+	b.open("#/tree/many/n-050000") // 100,000 children, of which only some rows are rendered
 	b.shows(".row.now", "n-050000")
 	b.do(chromedp.KeyEvent(kb.ArrowDown))
 	b.shows(".row.now", "n-050001")
@@ -255,7 +258,7 @@ func TestConsole(t *testing.T) {
 	b.open("#/recipes")
 	b.shows(".holders", "the holder")
 	b.shows(".waiting", "the next")
-	b.picture("lock")
+	b.screenshot("lock")
 	b.do(chromedp.Click(".recipe button.danger"), chromedp.Click("dialog button.danger"))
 	ok(<-granted)
 	<-held.Lost()
@@ -271,7 +274,7 @@ func TestConsole(t *testing.T) {
 	b.shows(".chip.leader", "leader")
 	ok(c.Crash(leader))
 	b.shows(".gone", zktest.Name(leader))
-	b.picture("members")
+	b.screenshot("members")
 	b.shows(".chip.leader", "leader")
 
 	b.do(chromedp.EmulateViewport(390, 844))
@@ -283,7 +286,7 @@ func TestConsole(t *testing.T) {
 		}
 	}
 
-	b.base = server.URL + "/read/" // nobody is offered what he may not do
+	b.base = server.URL + "/read/" // forbidden actions are not offered
 	read := browse(t, b.base)
 	read.open("#/tree/config/mail")
 	read.shows(".data pre", "later")
@@ -293,7 +296,7 @@ func TestConsole(t *testing.T) {
 	read.open("#/members")
 	read.shows(".chip.leader", "leader")
 	if n := eval[int](read, `document.querySelectorAll(".bar a").length`); n != 0 {
-		t.Error("he is offered a backup")
+		t.Error("a reader is offered a backup")
 	}
 }
 
@@ -355,7 +358,7 @@ func TestConsoleOperatesRecipes(t *testing.T) {
 
 	b.open("/write/#/recipes")
 	b.shows(".summary", "1,000 locks")
-	b.picture("locks")
+	b.screenshot("locks")
 	for page := 2; page <= 20; page++ {
 		b.click("[data-turn=next]")
 		b.shows(".pager", fmt.Sprint("Page ", page))
@@ -369,7 +372,7 @@ func TestConsoleOperatesRecipes(t *testing.T) {
 
 	b.open("/write/#/schedules")
 	b.shows("tbody .error", "no disk "+markup)
-	b.picture("schedules")
+	b.screenshot("schedules")
 
 	b.open("/read/#/queues/shop/mail-dead")
 	b.shows("tbody", "order 00")
@@ -379,10 +382,10 @@ func TestConsoleOperatesRecipes(t *testing.T) {
 
 	b.open("/write/#/queues")
 	b.shows("tbody .chip.bad", "53")
-	b.picture("queues")
+	b.screenshot("queues")
 	b.click("a[href$='mail-dead']")
 	b.shows("tbody .error", "smtp refuses "+markup)
-	b.picture("dead-letters")
+	b.screenshot("dead-letters")
 	b.click("[data-turn=next]")
 	b.shows("tbody", "order 52")
 	b.click("[data-redrive]")
@@ -395,7 +398,7 @@ func TestConsoleOperatesRecipes(t *testing.T) {
 	b.click("dialog button.danger")
 	b.shows(".summary", "51 dead letters")
 	b.do(chromedp.EmulateViewport(390, 844))
-	b.picture("dead-letters-phone")
+	b.screenshot("dead-letters-phone")
 	if wide := eval[int](b, `document.querySelector("#page").scrollWidth`); wide > 390 {
 		t.Errorf("the dead letters are %d wide on a phone", wide)
 	}
@@ -412,7 +415,7 @@ func TestConsoleOperatesRecipes(t *testing.T) {
 	b.do(chromedp.SetValue("[name=queue]", "/shop/new ?"), chromedp.SetValue("[name=job]", "no JSON"), chromedp.SetValue("[name=key]", "a&b"))
 	b.click("dialog button.main")
 	b.shows("dialog .note", "JSON")
-	b.picture("enqueue")
+	b.screenshot("enqueue")
 	b.do(chromedp.SetValue("[name=job]", `{"id": 9007199254740993}`))
 	b.click("dialog button.main")
 	b.shows("tbody .job", "9007199254740993")

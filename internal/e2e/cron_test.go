@@ -17,9 +17,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Expressions of robfig/cron drive a Cron. On its own that parser skips 02:30
-// in spring, and has it twice in autumn.
-func TestCronExpressions(t *testing.T) {
+// robfig/cron expressions can drive a Cron. By itself that parser skips 02:30
+// in spring, and returns it twice in autumn.
+func TestCronExpressionsSurviveDaylightSaving(t *testing.T) {
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	if err != nil {
 		t.Fatal(err)

@@ -20,13 +20,13 @@ import (
 	"github.com/zk/zk/internal/zookeeper"
 )
 
-// bound is how long anything may take before the test has failed.
+// bound is how long any step may take before the test fails.
 const bound = 60 * time.Second
 
 // ensemble is three servers, each a process.
 type ensemble struct {
 	members []*server
-	peers   []string // addresses of zk's members for each other
+	peers   []string // the addresses on which zk's members reach each other
 }
 
 // server is one of them, alive or killed.
@@ -36,7 +36,8 @@ type server struct {
 	kill func() // nil while it does not run
 }
 
-// open starts an ensemble of what the flag says, which ends with the test.
+// open starts an ensemble of the kind that the flag selects. It stops with the
+// test.
 func open(t *testing.T) *ensemble {
 	t.Helper()
 	switch *against {
@@ -76,7 +77,7 @@ func (e *ensemble) connect() string {
 	return strings.Join(list, ",")
 }
 
-// restart starts all that do not run, and returns when the whole ensemble serves.
+// restart starts the servers that are down, and returns when all serve.
 func (e *ensemble) restart(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, bound)
 	defer cancel()
@@ -112,7 +113,7 @@ func (e *ensemble) restart(ctx context.Context) error {
 	return err
 }
 
-// leader returns the server that leads, once all that run serve.
+// leader returns the leader, once all running servers are ready.
 func (e *ensemble) leader(ctx context.Context) (*server, error) {
 	ctx, cancel := context.WithTimeout(ctx, bound)
 	defer cancel()
@@ -168,7 +169,7 @@ func (s *server) word(word string) string {
 	return string(b)
 }
 
-// mode asks a server what it is; "" if it does not serve.
+// mode returns a server's role, or "" if it is not ready.
 func (s *server) mode() string {
 	_, mode, _ := strings.Cut(s.word("srvr"), "\nMode: ")
 	mode, _, _ = strings.Cut(mode, "\n")
@@ -201,8 +202,8 @@ func apacheServers(t *testing.T) []*server {
 	return list
 }
 
-// host is where all servers of this process's tests listen: loopback has many addresses, and another run of the tests
-// on this machine takes other ones.
+// host is the loopback address on which this process's servers listen. Other
+// runs on the same machine use other addresses.
 var host = fmt.Sprintf("127.%d.%d.%d", 1+os.Getpid()>>16&0x3f, os.Getpid()>>8&0xff, os.Getpid()&0xff)
 
 func freePort(t *testing.T) int {

@@ -53,12 +53,12 @@ func (c *goClient) await(t *testing.T, want gozk.State) {
 				return
 			}
 		case <-late:
-			t.Fatalf("the client does not come to %v", want)
+			t.Fatalf("the client does not reach %v", want)
 		}
 	}
 }
 
-// settle syncs until the client has come through a change of servers.
+// settle syncs until the client has reconnected after a change of servers.
 func (c *goClient) settle(t *testing.T, path string) {
 	t.Helper()
 	eventually(t, func() error {
@@ -116,7 +116,8 @@ func next(t *testing.T, events <-chan gozk.Event, kind gozk.EventType, path stri
 	}
 }
 
-// goVersion is the version of go-zookeeper that go.mod names; a test's build information does not say.
+// goVersion returns the version of go-zookeeper in go.mod, which a test's build
+// information lacks.
 func goVersion(t *testing.T) string {
 	t.Helper()
 	mod, err := os.ReadFile("go.mod")
@@ -128,13 +129,13 @@ func goVersion(t *testing.T) string {
 	return version
 }
 
-// tried is a suite that runs in this process.
-type tried struct {
+// inProcessSuite is a suite that runs in this process.
+type inProcessSuite struct {
 	t   *testing.T
 	row *row
 }
 
-func (s tried) run(name string, f func(*testing.T)) {
+func (s inProcessSuite) run(name string, f func(*testing.T)) {
 	skipped := false
 	ok := s.t.Run(name, func(t *testing.T) {
 		defer func() { skipped = t.Skipped() }()
@@ -150,9 +151,9 @@ func (s tried) run(name string, f func(*testing.T)) {
 	}
 }
 
-func TestGoZookeeper(t *testing.T) {
+func TestGoZookeeperClient(t *testing.T) {
 	e := open(t)
-	s := tried{t, newRow("every call of the API, watches, multi, its Lock, kill of the leader")}
+	s := inProcessSuite{t, newRow("every call of the API, watches, multi, its Lock, kill of the leader")}
 	s.row.client, s.row.version = "go-zookeeper/zk", goVersion(t)
 	everyone := gozk.WorldACL(gozk.PermAll)
 
@@ -298,7 +299,7 @@ func TestGoZookeeper(t *testing.T) {
 	s.run("four_letter_words", func(t *testing.T) {
 		c := goConnect(t, e)
 		servers := strings.Split(e.connect(), ",")
-		if *against == "zk" { // the client cannot parse the version that Debian's ZooKeeper tells
+		if *against == "zk" { // the client cannot parse the version that Debian's ZooKeeper reports
 			stats, ok := gozk.FLWSrvr(servers, bound)
 			leaders := 0
 			for _, s := range stats {
@@ -313,7 +314,8 @@ func TestGoZookeeper(t *testing.T) {
 				t.Errorf("%d leaders", leaders)
 			}
 		}
-		// FLWCons takes the connection that asks, which has no session, for a fault; what it found counts.
+		// FLWCons reports its own connection, which has no session, as an
+		// error. Its results are still valid.
 		listed, _ := gozk.FLWCons(servers, bound)
 		if !slices.ContainsFunc(listed, func(s *gozk.ServerClients) bool {
 			return slices.ContainsFunc(s.Clients, func(one *gozk.ServerClient) bool { return one.SessionID == c.SessionID() })

@@ -39,7 +39,7 @@ func java(t *testing.T, class string, path string, sources ...string) []string {
 		"-cp", dir + ":" + path, class}
 }
 
-func TestJava(t *testing.T) {
+func TestJavaClient(t *testing.T) {
 	t.Parallel()
 	cmd := java(t, "ZooKeeperSuite", javaClasses(t), "java/Suite.java", "java/ZooKeeperSuite.java")
 	e := open(t)
@@ -58,7 +58,7 @@ func curatorPath(t *testing.T) (path, version string) {
 	return path, strings.TrimSuffix(strings.TrimPrefix(filepath.Base(named[0]), "curator-recipes-"), ".jar")
 }
 
-func TestCurator(t *testing.T) {
+func TestCuratorClient(t *testing.T) {
 	t.Parallel()
 	path, version := curatorPath(t)
 	cmd := java(t, "CuratorSuite", path, "java/Suite.java", "java/CuratorSuite.java")

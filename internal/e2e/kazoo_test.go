@@ -22,7 +22,7 @@ func kazooVersion(t *testing.T) string {
 	return strings.TrimSpace(string(out))
 }
 
-func TestKazoo(t *testing.T) {
+func TestKazooClient(t *testing.T) {
 	t.Parallel()
 	needFiles(t, debianPython, "/usr/lib/python3/dist-packages/kazoo")
 	e := open(t)

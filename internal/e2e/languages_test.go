@@ -14,11 +14,12 @@ import (
 	"github.com/zk/zk/internal/testproc"
 )
 
-// TestLanguages runs examples/languages: a program in Go, one in Python and one in Java count under one lock, and no number is lost.
-func TestLanguages(t *testing.T) {
+// The Go, Python and Java programs in examples/languages count under one lock,
+// and lose no increment.
+func TestThreeLanguagesShareLock(t *testing.T) {
 	needFiles(t, debianPython, "/usr/lib/python3/dist-packages/kazoo")
 	path, _ := curatorPath(t)
-	row := tried{t, newRow("the three programs of examples/languages, which share a lock")}
+	row := inProcessSuite{t, newRow("the three programs of examples/languages, which share a lock")}
 	row.row.client, row.row.version = "Go, Python, Java", "as above"
 	row.run("count", func(t *testing.T) {
 		program := testproc.Build(t, "../../examples/languages")

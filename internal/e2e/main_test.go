@@ -17,7 +17,8 @@ import (
 
 var against = flag.String("server", "zk", `what the clients talk to: "zk", or "apache" for Debian's ZooKeeper`)
 
-// TestMain makes the test binary a member's process too, and prints the table of results.
+// TestMain lets the test binary also run as a member, and prints the table of
+// results.
 func TestMain(m *testing.M) {
 	testproc.RunRole()
 	before := goleak.IgnoreCurrent()

@@ -25,7 +25,7 @@ import (
 
 var memberCommand = testproc.Role("member", serveMember)
 
-// memberSpec is what a member's process is told.
+// memberSpec configures a member's process.
 type memberSpec struct {
 	ID, Dir string
 	Peers   []zk.Peer
@@ -33,7 +33,7 @@ type memberSpec struct {
 	TLS     string // directory with certificates; "" means plain connections only
 }
 
-// serveMember is the life of a member's process, until its input ends.
+// serveMember runs a member until its input is closed.
 func serveMember(spec memberSpec) error {
 	cfg := zk.Config{ID: spec.ID, Dir: spec.Dir, Peers: spec.Peers, ReapInterval: 2 * time.Second}
 	for _, p := range spec.Peers {
@@ -67,13 +67,15 @@ func serveMember(spec memberSpec) error {
 	return nil
 }
 
-// zkServers describes three members of one ensemble, each a process of this test binary, and where they reach each other.
+// zkServers describes three members of one ensemble and their peer addresses.
+// Each is a process of this test binary.
 func zkServers(t *testing.T) (list []*server, addrs []string) {
 	t.Helper()
 	return zkServersWith(t, "")
 }
 
-// zkServersWith is zkServers for clients that may use TLS, with a directory that certificates filled.
+// zkServersWith is zkServers with optional TLS for clients, using a directory
+// that certificates has filled.
 func zkServersWith(t *testing.T, certificates string) (list []*server, addrs []string) {
 	t.Helper()
 	const n = 3

@@ -27,8 +27,9 @@ import (
 
 var migrated = flag.Int("znodes", 2000, "how many znodes TestMigration moves; 100000 for a measurement")
 
-// TestMigration moves znodes from three servers of Debian's ZooKeeper to three that zkctl serves, while clients go on writing: how fast that is, how
-// late a change arrives, and whether both are the same in the end (MIG-1, MIG-2).
+// TestMigration moves znodes from three servers of Debian's ZooKeeper to three
+// zkctl servers, while clients keep writing. It measures the speed and the lag
+// of changes, and checks that both trees are equal in the end (MIG-1, MIG-2).
 func TestMigration(t *testing.T) {
 	t.Parallel()
 	if *against != "zk" {
@@ -62,7 +63,7 @@ func TestMigration(t *testing.T) {
 	for k := range 8 {
 		c := dial(theirs)
 		writers.Go(func() {
-			pace := time.NewTicker(20 * time.Millisecond) // 400 writes a second in all, if the machine can
+			pace := time.NewTicker(20 * time.Millisecond) // 400 writes per second in total, if the machine can
 			defer pace.Stop()
 			for i := k; writing.Err() == nil; i += 8 {
 				<-pace.C
@@ -101,7 +102,7 @@ func TestMigration(t *testing.T) {
 	meanwhile := writes.Load()
 
 	var late []time.Duration
-	for i := range 21 { // while the others write on; the first comes after all that was written until now
+	for i := range 21 { // while the others keep writing; the first waits for the backlog
 		p := fmt.Sprint("/mark-", i)
 		w := must(to.Watch(t.Context(), p, zk.WatchNode))(t)
 		sent := time.Now()
@@ -132,9 +133,9 @@ func TestMigration(t *testing.T) {
 		return string(must(exec.CommandContext(t.Context(), program, "--server", servers, "export").Output())(t))
 	}
 	if export(theirs) != export(ours) {
-		t.Error("what the two export differs")
+		t.Error("the two exports differ")
 	}
-	t.Logf("%d znodes in %.1f s, %.0f a second, beside %d writes, which it had copied %.1f s later; from then on a change arrived after %v in the median and %v at most, beside %.0f writes a second; verified in %.1f s",
+	t.Logf("%d znodes in %.1f s, %.0f a second, during %d writes, which it had copied %.1f s later; from then on a change arrived after %v in the median and %v at most, beside %.0f writes a second; verified in %.1f s",
 		*migrated, copied.Seconds(), float64(*migrated)/copied.Seconds(), meanwhile, behind.Seconds(), late[len(late)/2].Round(time.Millisecond), late[len(late)-1].Round(time.Millisecond),
 		float64(all)/took.Seconds(), verified.Seconds())
 }

@@ -57,7 +57,7 @@ func (n *nginx) configure(idleTimeout string) {
 	}
 }
 
-// awaitLog waits until nginx has logged a text so many times.
+// awaitLog waits until nginx has logged a text the given number of times.
 func (n *nginx) awaitLog(ctx context.Context, text string, times int) {
 	n.t.Helper()
 	if err := n.Await(ctx, func() bool { return strings.Count(n.Stderr(), text) >= times }); err != nil {
@@ -65,8 +65,8 @@ func (n *nginx) awaitLog(ctx context.Context, text string, times int) {
 	}
 }
 
-// Members and a client reach each other only through nginx, which cuts their
-// streams at a reload and when they are idle.
+// Members and a client reach each other only through nginx, which closes their
+// streams on a reload and when they are idle.
 func TestOnePortBehindNginx(t *testing.T) {
 	needFiles(t, nginxProgram)
 	t.Parallel()
@@ -94,7 +94,7 @@ func TestOnePortBehindNginx(t *testing.T) {
 	}
 	proxy.configure("15m")
 	proxy.Process = testproc.Start(t, exec.Command(nginxProgram, "-p", proxy.dir, "-c", "nginx.conf", "-e", "stderr"))
-	defer proxy.Stop(t, syscall.SIGTERM) // which ends its workers too
+	defer proxy.Stop(t, syscall.SIGTERM) // this stops its workers too
 	proxy.awaitLog(ctx, "start worker process ", 1)
 
 	members, errs := make([]*zk.Member, 3), make([]error, 3)
@@ -114,7 +114,7 @@ func TestOnePortBehindNginx(t *testing.T) {
 
 	dialer, dialed := httpport.Dialer{Secret: clientSecret}, make(chan struct{}, 1000)
 	client, err := wire.Open(ctx, wire.ClientConfig{
-		Servers: proxy.fronts, Timeout: time.Minute, // so it renews less often than nginx will wait
+		Servers: proxy.fronts, Timeout: time.Minute, // so it renews less often than nginx's idle timeout
 		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
 			defer func() { dialed <- struct{}{} }()
 			return dialer.Dial(ctx, addr)
@@ -130,8 +130,8 @@ func TestOnePortBehindNginx(t *testing.T) {
 	check(err)
 	defer feed.Close()
 
-	// works writes through each member, and sees that the client keeps its session
-	// and gets each change once.
+	// works writes through each member, and checks that the client keeps its
+	// session and gets each change once.
 	works := func(members ...*zk.Member) {
 		t.Helper()
 		for _, m := range members {
@@ -140,7 +140,7 @@ func TestOnePortBehindNginx(t *testing.T) {
 			st, err := s.Set(ctx, "/held", nil, zk.AnyVersion)
 			check(err)
 			var u zk.Update
-			for len(u.Changes) == 0 { // it may say that it is stale meanwhile
+			for len(u.Changes) == 0 { // it may report that it is stale meanwhile
 				u = <-feed.Updates()
 				check(feed.Err())
 			}

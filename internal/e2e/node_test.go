@@ -20,7 +20,7 @@ func nodeModules(t *testing.T) string {
 	return filepath.Join(cache, "zk-e2e", "node_modules")
 }
 
-func TestNode(t *testing.T) {
+func TestNodeClient(t *testing.T) {
 	modules := nodeModules(t)
 	needFiles(t, "node", filepath.Join(modules, "node-zookeeper-client"))
 	t.Setenv("NODE_PATH", modules)

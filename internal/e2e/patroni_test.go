@@ -73,7 +73,7 @@ func newPatroni(t *testing.T, e *ensemble, name, dir, bin string, account *sysca
 	return p
 }
 
-// command prepares a program to run as the account that PostgreSQL may run as.
+// command prepares a program to run under PostgreSQL's account.
 func (p *patroni) command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir = p.dir
@@ -89,25 +89,25 @@ func (p *patroni) start() {
 	p.proc = must(testproc.Launch(cmd))(p.t) // stop ends it gracefully
 }
 
-// kill ends patroni and its PostgreSQL without a word.
+// kill kills patroni and its PostgreSQL.
 func (p *patroni) kill() {
 	p.proc.Kill()
 	if pid := p.postmaster(); pid != 0 {
 		syscall.Kill(pid, syscall.SIGQUIT)
 		for late := time.Now().Add(bound); runs(pid) && time.Now().Before(late); {
-			time.Sleep(10 * time.Millisecond) // it is not this process's child: nothing tells of its end
+			time.Sleep(10 * time.Millisecond) // it is not our child, so we have to poll for its exit
 		}
 	}
 }
 
-// runs reports whether a process has not ended; one that nobody has waited for yet has.
+// runs reports whether a process is alive. A zombie is not.
 func runs(pid int) bool {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	_, state, _ := strings.Cut(string(b), ") ")
 	return err == nil && !strings.HasPrefix(state, "Z")
 }
 
-// postmaster is the process of the PostgreSQL that runs; 0 if none does.
+// postmaster returns the PID of the running PostgreSQL, or 0.
 func (p *patroni) postmaster() int {
 	b, err := os.ReadFile(filepath.Join(p.data, "postmaster.pid"))
 	if err != nil {
@@ -118,7 +118,7 @@ func (p *patroni) postmaster() int {
 	return pid
 }
 
-// stop ends patroni, which ends its PostgreSQL.
+// stop stops patroni, which stops its PostgreSQL.
 func (p *patroni) stop() {
 	if p.proc != nil {
 		p.proc.Signal(syscall.SIGTERM)
@@ -158,7 +158,7 @@ func (p *patroni) sql(query string) (string, error) {
 	return strings.TrimSpace(string(b)), nil
 }
 
-func TestPatroni(t *testing.T) {
+func TestPatroniFailsOver(t *testing.T) {
 	t.Parallel()
 	bins, _ := filepath.Glob("/usr/lib/postgresql/*/bin")
 	needFiles(t, debianPython, patroniProgram)
@@ -172,7 +172,7 @@ func TestPatroni(t *testing.T) {
 	dir := must(os.MkdirTemp("", "zk-e2e-patroni-"))(t)
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	var account *syscall.Credential
-	if os.Geteuid() == 0 { // which PostgreSQL does not run as
+	if os.Geteuid() == 0 { // PostgreSQL refuses to run as root
 		u := must(user.Lookup("postgres"))(t)
 		uid, gid := must(strconv.Atoi(u.Uid))(t), must(strconv.Atoi(u.Gid))(t)
 		account = &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
@@ -184,7 +184,7 @@ func TestPatroni(t *testing.T) {
 	e := open(t)
 	watcher := goConnect(t, e)
 	a, b := newPatroni(t, e, "pg1", dir, bin, account), newPatroni(t, e, "pg2", dir, bin, account)
-	s := tried{t, newRow("a PostgreSQL cluster of two: its leader's key, kill of zk's leader, failover, rejoin, switchover")}
+	s := inProcessSuite{t, newRow("a PostgreSQL cluster of two: its leader's key, kill of zk's leader, failover, rejoin, switchover")}
 	s.row.client, s.row.version = "patroni", strings.TrimPrefix(strings.TrimSpace(string(version)), "patroni ")+", PostgreSQL "+filepath.Base(filepath.Dir(bin))
 	// leads waits until a patroni leads and the ensemble says so, and returns the session of its key.
 	leads := func(t *testing.T, p *patroni) (owner int64) {

@@ -26,8 +26,9 @@ func perlModule(t *testing.T) string {
 	return dir
 }
 
-// TestPerl runs the tests that Net::ZooKeeper comes with, but for the one of what the C client logs, and when.
-func TestPerl(t *testing.T) {
+// TestPerlClient runs Net::ZooKeeper's own tests, except the one for the C
+// client's logging.
+func TestPerlClient(t *testing.T) {
 	t.Parallel()
 	dir := perlModule(t)
 	files, err := filepath.Glob(filepath.Join(dir, "t", "*.t"))
@@ -35,7 +36,7 @@ func TestPerl(t *testing.T) {
 		t.Fatalf("%s has no tests: %v", dir, err)
 	}
 	e := open(t)
-	row := tried{t, newRow("its own tests: calls, ACLs, watches, threads")}
+	row := inProcessSuite{t, newRow("its own tests: calls, ACLs, watches, threads")}
 	row.row.client, row.row.version = "Net::ZooKeeper", "3.8.0"
 	for _, file := range files {
 		if filepath.Base(file) == "35_log.t" {

@@ -23,13 +23,14 @@ import (
 // programBound is how long a suite may run.
 const programBound = 4 * time.Minute
 
-// suite runs a program that is one line of the table.
+// suite runs a program that is one row of the table.
 func suite(t *testing.T, e *ensemble, what, name string, args ...string) {
 	t.Helper()
 	program(t, e, newRow(what), name, args...)
 }
 
-// program runs a program as doc.go says, and counts in row; each of its cases becomes a subtest.
+// program runs a program as doc.go describes, and records its results in row.
+// Each of its cases becomes a subtest.
 func program(t *testing.T, e *ensemble, row *row, name string, args ...string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), programBound)
@@ -78,7 +79,7 @@ func program(t *testing.T, e *ensemble, row *row, name string, args ...string) {
 	}
 }
 
-// answer does what a program asks for.
+// answer carries out a program's request.
 func (e *ensemble) answer(ctx context.Context, request string) string {
 	var text string
 	var err error
@@ -101,7 +102,7 @@ func (e *ensemble) answer(ctx context.Context, request string) string {
 	return text
 }
 
-// row is one line of the table.
+// row is one row of the table.
 type row struct {
 	client, version, what   string
 	passed, failed, skipped int
@@ -140,8 +141,9 @@ func printTable(w io.Writer) {
 	fmt.Fprintf(w, "\nagainst %s: %d passed, %d failed, %d skipped\n", *against, sum.passed, sum.failed, sum.skipped)
 }
 
-// compareTable says which row of a whole run the document does not show, and, in CI, which of its rows nothing has
-// shown. It may show other versions, since those are what a machine has.
+// compareTable reports the rows of a full run that the document lacks and, in
+// CI, the document's rows that no test produced. Versions may differ, because
+// they depend on the machine.
 func compareTable(document string) error {
 	text, err := os.ReadFile(document)
 	if err != nil {
@@ -164,7 +166,7 @@ func compareTable(document string) error {
 	}
 	for line := range shown {
 		if os.Getenv("CI") != "" {
-			return fmt.Errorf("%s shows %s, which did not come about", document, line)
+			return fmt.Errorf("%s shows %s, which no test produced", document, line)
 		}
 	}
 	return nil

@@ -20,8 +20,9 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// TestSASL has Java's client and kazoo authenticate (WP-45, WP-46, WP-48, WP-49).
-func TestSASL(t *testing.T) {
+// The Java client and kazoo authenticate with SASL (WP-45, WP-46, WP-48,
+// WP-49).
+func TestClientsAuthenticateWithSASL(t *testing.T) {
 	if *against != "zk" {
 		t.Skip("SKIPPED: Debian's ZooKeeper is not set up for SASL here")
 	}

@@ -13,13 +13,14 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// A schema that is written here means the same to Curator, and values are what Jackson makes of them, which Curator's modeled
-// nodes have. What stores those, curator-x-async, is not in Debian.
-func TestCuratorSchema(t *testing.T) {
+// A schema written here means the same to Curator, and values are encoded as
+// Jackson encodes them for Curator's modeled nodes. The library that stores
+// those, curator-x-async, is not in Debian.
+func TestSchemasWorkWithCurator(t *testing.T) {
 	t.Parallel()
 	path, version := curatorPath(t)
 	ctx, m, p := shared(t, java(t, "SchemaPeer", path, "java/SchemaPeer.java")...)
-	row := tried{t, newRow("schemas and modeled values, beside ours on the same paths")}
+	row := inProcessSuite{t, newRow("schemas and modeled values, beside ours on the same paths")}
 	row.row.client, row.row.version = "Curator", version
 	raw, err := m.Session(ctx)
 	if err != nil {

@@ -47,7 +47,8 @@ func certificates(t *testing.T) (dir string) {
 	return dir
 }
 
-// serverTLS is a member's configuration from what certificates wrote: a client needs a certificate.
+// serverTLS is a member's configuration from the files that certificates wrote.
+// It requires client certificates.
 func serverTLS(dir string) (*tls.Config, error) {
 	pair, err := tls.LoadX509KeyPair(filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem"))
 	if err != nil {
@@ -64,8 +65,9 @@ func serverTLS(dir string) (*tls.Config, error) {
 	return &tls.Config{Certificates: []tls.Certificate{pair}, ClientCAs: pool, ClientAuth: tls.RequireAndVerifyClientCert}, nil
 }
 
-// TestTLS runs a part of two suites over TLS, on the port that answers plain words too (WP-50, WP-51).
-func TestTLS(t *testing.T) {
+// Parts of two suites run over TLS, on a port that also accepts plain
+// four-letter words (WP-50, WP-51).
+func TestClientsConnectOverTLS(t *testing.T) {
 	if *against != "zk" {
 		t.Skip("SKIPPED: Debian's ZooKeeper is not set up for TLS here")
 	}

@@ -23,7 +23,7 @@ import (
 
 // One trace leads from a scheduled run to a job, through an older worker's dead
 // letter and a redrive, to the lock that the job takes.
-func TestTracing(t *testing.T) {
+func TestTraceSpansCronQueueAndLock(t *testing.T) {
 	spans := tracetest.NewSpanRecorder()
 	otel.SetTracerProvider(sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans)))
 	type oldEmail struct{ To string }

@@ -19,16 +19,17 @@ import (
 
 const zkCliScript = "/usr/share/zookeeper/bin/zkCli.sh"
 
-// zkCli is a running zkCli.sh, which is told commands as a user would type them.
+// zkCli is a running zkCli.sh, which takes commands as a user would type them.
 type zkCli struct {
 	t    *testing.T
 	proc *testproc.Process
 
 	version string
-	events  []string // that came in the output of a command
+	events  []string // events that arrived within a command's output
 }
 
-// zkCliMark is what the command "version" prints: it tells that the command before it is done.
+// zkCliMark is the output of the command "version". It marks the end of the
+// previous command.
 const zkCliMark = "ZooKeeper CLI version: "
 
 func openCli(t *testing.T, e *ensemble) *zkCli {
@@ -37,7 +38,7 @@ func openCli(t *testing.T, e *ensemble) *zkCli {
 	cmd.Env = append(os.Environ(), "CLIENT_JVMFLAGS=-Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC", "ZOO_LOG_DIR="+t.TempDir())
 	c := &zkCli{t: t, proc: testproc.Start(t, cmd)}
 	t.Cleanup(func() {
-		c.proc.Stdin.Close() // the end of its input ends the script and the java under it
+		c.proc.Stdin.Close() // closing its input stops the script and its JVM
 		c.proc.Wait(t)
 	})
 	c.do("ls /") // it is connected then
@@ -62,7 +63,7 @@ func (c *zkCli) do(command string) string {
 			c.version, _, _ = strings.Cut(version, "-")
 			return strings.Join(said, "\n")
 		}
-		// Events come between, after "", "WATCHER::" and "".
+		// Events are interleaved, after "", "WATCHER::" and "".
 		if strings.HasPrefix(line, "WatchedEvent ") && len(said) >= 3 {
 			c.events = append(c.events, line)
 			said = said[:len(said)-3]
@@ -82,8 +83,8 @@ func (c *zkCli) expect(command, pattern string) string {
 	return said
 }
 
-// hears waits for a line that nobody asked for.
-func (c *zkCli) hears(pattern string) {
+// awaitEvent waits for an unsolicited line.
+func (c *zkCli) awaitEvent(pattern string) {
 	c.t.Helper()
 	re := regexp.MustCompile(pattern)
 	if slices.ContainsFunc(c.events, re.MatchString) {
@@ -93,11 +94,11 @@ func (c *zkCli) hears(pattern string) {
 	}
 }
 
-func TestZkCli(t *testing.T) {
+func TestZkCliCommands(t *testing.T) {
 	t.Parallel()
 	needFiles(t, zkCliScript, "java")
 	e := open(t)
-	s := tried{t, newRow("its commands through standard input, kill of the leader")}
+	s := inProcessSuite{t, newRow("its commands through standard input, kill of the leader")}
 	s.row.client, s.row.version = "zkCli.sh", "?"
 	s.run("commands", func(t *testing.T) {
 		c := openCli(t, e)
@@ -149,15 +150,15 @@ func TestZkCli(t *testing.T) {
 		w.expect("sync /cli-w", "^Sync is OK$")
 		w.expect("get -w /cli-w", "")
 		c.expect("set /cli-w x", "^$")
-		w.hears("WatchedEvent state:SyncConnected type:NodeDataChanged path:/cli-w")
+		w.awaitEvent("WatchedEvent state:SyncConnected type:NodeDataChanged path:/cli-w")
 		w.expect("ls -w /cli-w", "")
 		w.expect("addWatch -m PERSISTENT_RECURSIVE /cli-r", "^$")
 		c.expect("create /cli-w/kid", "^Created")
-		w.hears("type:NodeChildrenChanged path:/cli-w")
+		w.awaitEvent("type:NodeChildrenChanged path:/cli-w")
 		c.expect("create /cli-r", "^Created")
-		w.hears("type:NodeCreated path:/cli-r")
+		w.awaitEvent("type:NodeCreated path:/cli-r")
 		c.expect("create /cli-r/a", "^Created")
-		w.hears("type:NodeCreated path:/cli-r/a")
+		w.awaitEvent("type:NodeCreated path:/cli-r/a")
 		w.expect("removewatches /cli-r", `PersistentWatchRemoved|^\s*(WATCHER::)?$`)
 	})
 	s.run("quit_ends_ephemerals", func(t *testing.T) {
@@ -166,7 +167,7 @@ func TestZkCli(t *testing.T) {
 		w.expect("sync /", "^Sync is OK$")
 		w.expect("stat -w /cli-e", "ephemeralOwner = 0x[1-9a-f]")
 		fmt.Fprintln(c.proc.Stdin, "quit")
-		w.hears("type:NodeDeleted path:/cli-e")
+		w.awaitEvent("type:NodeDeleted path:/cli-e")
 	})
 	s.run("leader_kill", func(t *testing.T) {
 		leader := must(e.leader(t.Context()))(t)
@@ -195,7 +196,7 @@ func TestZkCli(t *testing.T) {
 		w.expect("sync /cli-k", "^Sync is OK$")
 		w.expect("stat /cli-k/e", owner)
 		w.expect("set /cli-k x", "^$")
-		c.hears("type:NodeDataChanged path:/cli-k")
+		c.awaitEvent("type:NodeDataChanged path:/cli-k")
 		if err := e.restart(t.Context()); err != nil {
 			t.Fatal(err)
 		}

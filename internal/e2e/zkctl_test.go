@@ -37,14 +37,15 @@ func zkctlServers(t *testing.T, program string) []*server {
 	return list
 }
 
-// TestZkctl runs the members that a user runs, and the commands that a user types.
-func TestZkctl(t *testing.T) {
+// Members that zkctl serve runs handle zkctl's commands and a Go client, across
+// a kill of the leader.
+func TestZkctlEnsembleSurvivesLeaderKill(t *testing.T) {
 	if *against != "zk" {
 		t.Skip("SKIPPED: zkctl serve is zk's")
 	}
 	program := testproc.Build(t, "../../cmd/zkctl")
 	e := openServers(t, zkctlServers(t, program), nil)
-	s := tried{t, newRow("zkctl serve as three processes, its one-shot commands, a Go client across the kill of the leader")}
+	s := inProcessSuite{t, newRow("zkctl serve as three processes, its one-shot commands, a Go client across the kill of the leader")}
 	s.row.client, s.row.version = "zkctl", "this one"
 	run := func(t *testing.T, args ...string) string {
 		t.Helper()

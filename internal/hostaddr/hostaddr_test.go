@@ -53,8 +53,9 @@ func TestFind(t *testing.T) {
 	}
 }
 
-// The kernel's answers have the form that find compares: no IPv4 within IPv6.
-func TestLoopback(t *testing.T) {
+// The kernel's addresses have the form that find compares, without IPv4-mapped
+// IPv6.
+func TestKernelAddressesAreUnmapped(t *testing.T) {
 	loopback := parse("127.0.0.1")
 	if got := Source(loopback); got != loopback {
 		t.Errorf("loopback is reached from %v", got)

@@ -36,7 +36,7 @@ func asZooKeeper(m *zk.Member) http.Handler {
 	return &admin.Handler{Member: m, ZooKeeper: &wire.Server{Member: m}}
 }
 
-func TestAdminPage(t *testing.T) {
+func TestAdminGuideRuns(t *testing.T) {
 	t.Setenv("ROOT", "secret of root")
 	t.Setenv("ALICE", "secret of alice")
 	m, err := zk.Open(t.Context(), zk.Config{})
@@ -70,8 +70,8 @@ func TestAdminPage(t *testing.T) {
 	}
 }
 
-// TestCurl runs the commands of docs/admin.md, each of which has to succeed.
-func TestCurl(t *testing.T) {
+// Every command in docs/admin.md succeeds.
+func TestCurlCommandsSucceed(t *testing.T) {
 	for _, tool := range []string{"sh", "curl", "jq"} {
 		if _, err := exec.LookPath(tool); err != nil && os.Getenv("CI") == "" {
 			t.Skip(err)

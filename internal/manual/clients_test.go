@@ -12,7 +12,7 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// The code of this file is that of docs/clients.md.
+// This file has the code of docs/clients.md.
 
 func asClient(ctx context.Context, servers []string, runImport func(context.Context, *recipes.Held) error) error {
 	client, err := wire.Open(ctx, wire.ClientConfig{Servers: servers}) // such as "a:2181", "b:2181", "c:2181"
@@ -23,7 +23,7 @@ func asClient(ctx context.Context, servers []string, runImport func(context.Cont
 	return recipes.NewLock(client, "/locks/import").Do(ctx, runImport)
 }
 
-func TestClientsPage(t *testing.T) {
+func TestClientsGuideRuns(t *testing.T) {
 	m, err := zk.Open(t.Context(), zk.Config{})
 	must(t, err)
 	defer m.Close()

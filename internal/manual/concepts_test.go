@@ -21,7 +21,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// The functions of this file have the code of docs/concepts.md and docs/errors.md in them.
+// The functions in this file contain the code of docs/concepts.md and
+// docs/errors.md.
 
 func changeConfig(ctx context.Context, s *zk.Session, change func([]byte) []byte) error {
 	data, st, err := s.Get(ctx, "/app/config")
@@ -61,7 +62,7 @@ func safely(ctx context.Context, lock *recipes.Lock, store func(context.Context,
 	})
 }
 
-func TestConcepts(t *testing.T) {
+func TestConceptsGuideRuns(t *testing.T) {
 	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, err := c.Member(0).Session(ctx)
 		must(t, err)
@@ -88,7 +89,7 @@ func TestConcepts(t *testing.T) {
 			return data
 		})
 		if !errors.Is(err, zk.ErrBadVersion) {
-			t.Errorf("a change of what somebody else has changed: %v", err)
+			t.Errorf("a change after a concurrent change: %v", err)
 		}
 
 		must(t, transfer(ctx, s, 0))
@@ -173,13 +174,13 @@ func pay(ctx, later context.Context, s *zk.Session, paid []byte, version int32) 
 	return err
 }
 
-func untilTold(ctx context.Context, work func(context.Context) error) {
+func untilCanceled(ctx context.Context, work func(context.Context) error) {
 	if err := recipes.Again(ctx, work); !recipes.Ended(ctx, err) {
 		log.Print(err)
 	}
 }
 
-func TestErrorsPage(t *testing.T) {
+func TestErrorsGuideRuns(t *testing.T) {
 	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l, err := c.Leader(ctx)
 		must(t, err)
@@ -187,7 +188,7 @@ func TestErrorsPage(t *testing.T) {
 		must(t, err)
 		_, err = s.Create(ctx, "/orders/17", nil, zk.Persistent|zk.Parents)
 		must(t, err)
-		c.DropForwards((l+1)%3, 1) // the leader has the write, and its answer is lost
+		c.DropForwards((l+1)%3, 1) // the leader gets the write, but its response is lost
 		waiting, stop := context.WithCancel(ctx)
 		stop()
 		if err := pay(waiting, ctx, s, []byte("paid"), 0); err == nil || zk.MaybeApplied(err) {
@@ -196,11 +197,11 @@ func TestErrorsPage(t *testing.T) {
 		must(t, pay(ctx, ctx, s, []byte("paid"), 0))
 
 		told, stop := context.WithCancel(ctx)
-		untilTold(told, func(ctx context.Context) error { stop(); return ctx.Err() })
+		untilCanceled(told, func(ctx context.Context) error { stop(); return ctx.Err() })
 	})
 }
 
-// Every error that a program can meet is on the page.
+// The page lists every error that a program can get.
 func TestErrorsAreListed(t *testing.T) {
 	text, err := os.ReadFile("../../docs/errors.md")
 	must(t, err)
@@ -226,7 +227,7 @@ func TestErrorsAreListed(t *testing.T) {
 					return true
 				}
 				names++
-				if !strings.Contains(string(text), pkg+"."+exported+"`") && !ofThePort(exported, doc) {
+				if !strings.Contains(string(text), pkg+"."+exported+"`") && !isPortOnly(exported, doc) {
 					t.Errorf("docs/errors.md does not mention %s.%s", pkg, exported)
 				}
 				return true
@@ -238,8 +239,9 @@ func TestErrorsAreListed(t *testing.T) {
 	}
 }
 
-// ofThePort tells whether only clients of the ZooKeeper port, or programs that serve them, meet an error.
-func ofThePort(name, doc string) bool {
+// isPortOnly reports whether only clients of the ZooKeeper port, or programs
+// that serve them, can get an error.
+func isPortOnly(name, doc string) bool {
 	switch name {
 	case "ErrMarshalling", "ErrTimeout", "ErrUnknownSession", "ErrNotReadOnly", "ErrEphemeralOnLocalSession", "ErrNoWatch", "ErrStream":
 		return true

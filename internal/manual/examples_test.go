@@ -13,10 +13,10 @@ import (
 )
 
 // go doc shows an example for every recipe, and for what most programs need of the other packages.
-func TestExamples(t *testing.T) {
+func TestCommonAPIHasExamples(t *testing.T) {
 	for _, pkg := range []struct {
 		dir    string
-		wanted []string // nil: whatever can be called or made
+		wanted []string // nil means every function and type
 	}{
 		{"../..", []string{"Open", "Member", "Session", "MaybeApplied"}},
 		{"../../recipes", nil},

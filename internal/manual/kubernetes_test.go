@@ -26,17 +26,18 @@ import (
 	"github.com/zk/zk/internal/testproc"
 )
 
-// TestKubernetes does with processes what Kubernetes does with the pods of docs/kubernetes.md: it starts them all at once, waits until they are ready, and then
-// replaces one after the other. A name server shows them where they are.
-func TestKubernetes(t *testing.T) {
+// This test does with processes what Kubernetes does with the pods of
+// docs/kubernetes.md: it starts them all at once, waits until they are ready,
+// and then replaces them one by one. They discover each other through DNS.
+func TestKubernetesManifestsSurviveRollout(t *testing.T) {
 	if runtime.GOOS != "linux" {
-		t.Skip("only Linux has all of 127.0.0.0/8 without being told")
+		t.Skip("only Linux routes all of 127.0.0.0/8 by default")
 	}
 	if testing.Short() {
 		t.Skip("many processes")
 	}
 	t.Parallel()
-	// Pods have an address each, the same ports, and a name server of their own.
+	// Each pod has its own address and name server, and all use the same ports.
 	program := build(t, "docs/kubernetes.md", "admin.Handler", `"0.0.0.0:`, `os.Getenv("POD_IP")+":`, `"net/http"`, "\"net\"\n\t\"net/http\"", "func main() {", `func init() {
 	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "udp", os.Getenv("NAME_SERVER"))
@@ -51,12 +52,12 @@ func main() {`)
 			s.start(i)
 		}
 		s.ready(t)
-		for i := s.replicas - 1; i >= 0; i-- { // each comes back under its name, with its disk
+		for i := s.replicas - 1; i >= 0; i-- { // each restarts with its name and its disk
 			s.stop(t, i)
 			s.start(i)
 			s.ready(t)
 		}
-		s.whole(t)
+		s.checkMembers(t)
 	})
 	t.Run("Deployment", func(t *testing.T) {
 		t.Parallel()
@@ -65,12 +66,12 @@ func main() {`)
 			s.start(i)
 		}
 		s.ready(t)
-		for i := range s.replicas { // a new one is ready before the old one goes
+		for i := range s.replicas { // a new pod is ready before the old one stops
 			s.start(s.replicas + i)
 			s.ready(t)
 			s.stop(t, i)
 		}
-		s.whole(t)
+		s.checkMembers(t)
 		s.loseVoters(t)
 	})
 }
@@ -124,7 +125,7 @@ func (s *pods) value(pattern string) string {
 	return found[1]
 }
 
-// addresses is what the name server says: the service's name has the address of each pod.
+// addresses resolves the service's name to the address of each pod.
 func (s *pods) addresses(name string, kind uint16) (list [][]byte, ok bool) {
 	if service, _, _ := strings.Cut(name, "."); service != "app" {
 		return nil, false
@@ -141,7 +142,8 @@ func (s *pods) addresses(name string, kind uint16) (list [][]byte, ok bool) {
 
 func (s *pods) at(i int) string { return fmt.Sprint(ownNet, s.first+i) }
 
-// start runs a pod. What the manifest tells each by itself is its name, and where its disk is.
+// start runs a pod. Only its name and the path of its disk differ from the
+// others.
 func (s *pods) start(i int) {
 	s.t.Helper()
 	cmd := exec.Command(s.program)
@@ -169,7 +171,7 @@ func (s *pods) stop(t *testing.T, i int) {
 	delete(s.running, i)
 }
 
-// kill ends a pod without a graceful shutdown.
+// kill stops a pod without a graceful shutdown.
 func (s *pods) kill(i int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -177,7 +179,8 @@ func (s *pods) kill(i int) {
 	delete(s.running, i)
 }
 
-// loseVoters loses two voters at once, saves the data from a pod that is left, and puts it back where all pods are new.
+// loseVoters kills two voters at once, takes a backup from a surviving pod, and
+// restores it into new pods.
 func (s *pods) loseVoters(t *testing.T) {
 	t.Helper()
 	send := func(i int, method, path, body string) {
@@ -249,7 +252,8 @@ func (s *pods) get(i int, path string) (status int, body string) {
 	return resp.StatusCode, text.String()
 }
 
-// ready waits until all pods are, and makes sure that they are of the same ensemble as before.
+// ready waits until all pods are ready, and checks that the ensemble is still
+// the same one.
 func (s *pods) ready(t *testing.T) {
 	t.Helper()
 	for _, i := range s.up() {
@@ -279,8 +283,8 @@ func (s *pods) ready(t *testing.T) {
 	}
 }
 
-// whole checks who belongs to the ensemble in the end.
-func (s *pods) whole(t *testing.T) {
+// checkMembers checks the ensemble's final membership.
+func (s *pods) checkMembers(t *testing.T) {
 	t.Helper()
 	_, body := s.get(s.up()[0], "/api/v1/members")
 	var list struct{ Members []struct{ Voter bool } }

@@ -15,8 +15,9 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// ownNet begins the loopback addresses of this process, so that another run does
-// not use the same. Tests that run in parallel differ in the last part or the port.
+// ownNet is the prefix of this process's loopback addresses, so that another
+// run does not collide with it. Parallel tests differ in the last byte or the
+// port.
 var ownNet = fmt.Sprintf("127.%d.%d.", 1+os.Getpid()>>8%250, os.Getpid()%256)
 
 func must(t *testing.T, err error) {
@@ -26,7 +27,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// elsewhere are the blocks that are not in this package as they stand, by page and language, or by their first line.
+// elsewhere names the tests for the blocks that this package does not contain
+// verbatim, by page and language, or by their first line.
 var elsewhere = map[string]string{
 	"docs/recipes.md go":             "TestCookbook of recipes",
 	"docs/cron.md go":                "TestCookbook of recipes",
@@ -36,25 +38,25 @@ var elsewhere = map[string]string{
 	"docs/shards.md go":              "TestCookbook of recipes",
 	"docs/from-curator.md go":        "TestCookbook of recipes",
 	"docs/from-etcd.md go":           "TestCookbook of recipes",
-	"docs/from-curator.md java":      "TestPages of bench",
-	"docs/from-etcd.md golang":       "TestPages of bench",
-	"docs/client-bindings.md java":   "TestBindings of internal/e2e",
-	"docs/client-bindings.md c":      "TestBindings of internal/e2e",
-	"docs/client-bindings.md python": "TestBindings of internal/e2e",
-	"docs/client-bindings.md perl":   "TestBindings of internal/e2e",
-	"docs/client-bindings.md js":     "TestBindings of internal/e2e",
-	"docs/client-bindings.md go":     "TestBindings of internal/e2e",
-	"docs/zkctl.md console":          "TestDocs of cmd/zkctl/internal/cli",
-	"docs/admin.md sh":               "TestCurl",
-	"docs/kubernetes.md yaml":        "TestKubernetes",
-	"README.md sh":                   "TestPublished; the others are what CI runs",
+	"docs/from-curator.md java":      "TestGuidesCodeForOtherSystemsRuns of bench",
+	"docs/from-etcd.md golang":       "TestGuidesCodeForOtherSystemsRuns of bench",
+	"docs/client-bindings.md java":   "TestBindingsGuideRuns of internal/e2e",
+	"docs/client-bindings.md c":      "TestBindingsGuideRuns of internal/e2e",
+	"docs/client-bindings.md python": "TestBindingsGuideRuns of internal/e2e",
+	"docs/client-bindings.md perl":   "TestBindingsGuideRuns of internal/e2e",
+	"docs/client-bindings.md js":     "TestBindingsGuideRuns of internal/e2e",
+	"docs/client-bindings.md go":     "TestBindingsGuideRuns of internal/e2e",
+	"docs/zkctl.md console":          "TestDocumentedOutputMatches of cmd/zkctl/internal/cli",
+	"docs/admin.md sh":               "TestCurlCommandsSucceed",
+	"docs/kubernetes.md yaml":        "TestKubernetesManifestsSurviveRollout",
+	"README.md sh":                   "TestInstallInstructionsWork; the others are what CI runs",
 	"docs/CONTRIBUTING.md sh":        "they are what CI runs",
 
-	"registry.MustRegister(zkprom.New(&admin.Handler{Member: m}))": "TestCollector of internal/e2e",
-	"go install github.com/zk/zk/cmd/zkctl@latest":      "TestPublished",
+	"registry.MustRegister(zkprom.New(&admin.Handler{Member: m}))": "TestCollectorMatchesMetricsPage of internal/e2e",
+	"go install github.com/zk/zk/cmd/zkctl@latest":      "TestInstallInstructionsWork",
 }
 
-// block is what stands between two fences.
+// block is a fenced code block.
 type block struct{ page, language, text string }
 
 func blocks(t *testing.T) (list []block) {
@@ -77,7 +79,8 @@ func lines(code string) string {
 	return regexp.MustCompile(`(?m)^\s+`).ReplaceAllString(code, "")
 }
 
-// Whatever code a page shows is run by a test: here it stands in a function of a test, as it is.
+// A test runs every code block of the guides. By default the block appears
+// verbatim in this package.
 func TestPagesAreRun(t *testing.T) {
 	sources, err := filepath.Glob("*_test.go")
 	must(t, err)
@@ -92,7 +95,7 @@ func TestPagesAreRun(t *testing.T) {
 		switch {
 		case b.language == "": // a drawing
 		case elsewhere[b.page+" "+b.language] != "" || elsewhere[first] != "":
-		case strings.HasPrefix(first, "zkctl serve"): // TestServe
+		case strings.HasPrefix(first, "zkctl serve"): // TestServeCommandsStart
 		case b.language != "go":
 			t.Errorf("%s: no test runs this %s:\n%s", b.page, b.language, b.text)
 		case strings.HasPrefix(b.text, "package main\n"): // see programs_test.go

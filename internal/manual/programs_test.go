@@ -18,7 +18,8 @@ import (
 	"github.com/zk/zk/internal/testsize"
 )
 
-// build makes a program of what a page shows from "package main" on, for one that has part in it.
+// build compiles the program on a page, from "package main" on, that contains
+// part.
 func build(t *testing.T, page, part string, instead ...string) string {
 	t.Helper()
 	for _, b := range blocks(t) {
@@ -33,7 +34,7 @@ func build(t *testing.T, page, part string, instead ...string) string {
 	return ""
 }
 
-// Every program that a page shows can be built as it stands.
+// Every program in the guides compiles as shown.
 func TestProgramsAreBuilt(t *testing.T) {
 	testsize.LongOnly(t, "it links every program")
 	t.Parallel()
@@ -49,10 +50,11 @@ func TestProgramsAreBuilt(t *testing.T) {
 	}
 }
 
-// The job of README.md runs on one of three instances, and on another one when that stops.
-func TestReadmeJob(t *testing.T) {
+// The job in README.md runs on one of three instances, and moves to another
+// when that one stops.
+func TestReadmeJobFailsOver(t *testing.T) {
 	if runtime.GOOS != "linux" {
-		t.Skip("only Linux has all of 127.0.0.0/8 without being told")
+		t.Skip("only Linux routes all of 127.0.0.0/8 by default")
 	}
 	if testing.Short() {
 		t.Skip("three processes")
@@ -69,7 +71,7 @@ func TestReadmeJob(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*testproc.Timeout)
 	defer cancel()
-	for len(running) > 1 { // the last one has no majority
+	for len(running) > 1 { // the last one has no quorum
 		var id string
 		anyOne := slices.Collect(maps.Values(running))[0]
 		must(t, anyOne.Await(ctx, func() bool {

@@ -21,8 +21,9 @@ import (
 
 const module = "github.com/zk/zk"
 
-// publish makes a proxy of files that has this module as it is now, and nothing else. Another content has another version: Go remembers
-// what the files of a version import.
+// publish creates a file-based module proxy with only this module, in its
+// current state. The version depends on the content, because Go caches the
+// imports of each version.
 func publish(t *testing.T) (proxy, version string) {
 	t.Helper()
 	root, err := filepath.Abs("../..")
@@ -30,7 +31,7 @@ func publish(t *testing.T) (proxy, version string) {
 	var names []string
 	files, hash := map[string][]byte{}, fnv.New64a()
 	must(t, filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
-		if errors.Is(err, fs.ErrNotExist) { // of a test that runs beside this one
+		if errors.Is(err, fs.ErrNotExist) { // deleted by a concurrent test
 			return nil
 		}
 		if err != nil || path == root {
@@ -38,7 +39,7 @@ func publish(t *testing.T) (proxy, version string) {
 		}
 		if d.IsDir() {
 			if _, err := os.Stat(filepath.Join(path, "go.mod")); err == nil || strings.HasPrefix(d.Name(), ".") {
-				return filepath.SkipDir // another module, or nothing that Go looks at
+				return filepath.SkipDir // another module, or a directory that Go ignores
 			}
 			return nil
 		}
@@ -81,14 +82,15 @@ func publish(t *testing.T) (proxy, version string) {
 	return proxy, version
 }
 
-// moduleCache makes an empty one. Its path is nearly always the same, so that what was compiled for an earlier run is not compiled again.
+// moduleCache creates an empty module cache. Its path is nearly always the
+// same, so that the build cache of an earlier run still applies.
 func moduleCache(t *testing.T) string {
 	t.Helper()
 	for i := 0; ; i++ {
 		dir := filepath.Join(os.TempDir(), fmt.Sprintf("zk-published-%d", i))
 		err := os.Mkdir(dir, 0o700)
 		if errors.Is(err, fs.ErrExist) {
-			continue // somebody else runs this test
+			continue // another run of this test is using it
 		}
 		must(t, err)
 		t.Cleanup(func() { os.RemoveAll(dir) })
@@ -96,8 +98,9 @@ func moduleCache(t *testing.T) string {
 	}
 }
 
-// What the pages say about getting this module works in a module that has nothing yet, and so do the programs of README.md there.
-func TestPublished(t *testing.T) {
+// The installation instructions and the programs in README.md work in a new,
+// empty module.
+func TestInstallInstructionsWork(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("the lines are for a shell")
 	}

@@ -15,10 +15,10 @@ import (
 	"github.com/zk/zk/internal/testsize"
 )
 
-// TestServe runs the commands of the pages that start members, until they say that they serve.
-func TestServe(t *testing.T) {
+// The guides' commands that start members get as far as serving.
+func TestServeCommandsStart(t *testing.T) {
 	if runtime.GOOS != "linux" {
-		t.Skip("only Linux has all of 127.0.0.0/8 without being told")
+		t.Skip("only Linux routes all of 127.0.0.0/8 by default")
 	}
 	testsize.LongOnly(t, "it starts many processes")
 	t.Parallel()
@@ -58,7 +58,7 @@ func TestServe(t *testing.T) {
 		command, then, _ := strings.Cut(strings.TrimSpace(text), "\n")
 		command, _, _ = strings.Cut(command, "#")
 		switch {
-		case !strings.Contains(command, "--id "): // alone
+		case !strings.Contains(command, "--id "): // standalone
 			dir := filepath.Join(home, fmt.Sprint(served))
 			serve(strings.ReplaceAll(command, "/var/lib/zk", dir) + " --client-addr " + net + "1:2181")()
 		case strings.Contains(command, "--id a"): // one of three, and the other two

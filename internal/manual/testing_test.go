@@ -11,7 +11,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// The tests of this file are those of docs/testing.md.
+// This file has the tests of docs/testing.md.
 
 func TestNextHolder(t *testing.T) {
 	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

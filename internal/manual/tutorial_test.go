@@ -15,7 +15,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// The functions of this file are those of docs/tutorial.md.
+// This file has the functions of docs/tutorial.md.
 
 func alone(ctx context.Context, try func(s *zk.Session) error) error {
 	m, err := zk.Open(ctx, zk.Config{}) // alone, in memory
@@ -94,11 +94,11 @@ func worker(ctx context.Context, m *zk.Member, resize func(context.Context, stri
 	})
 }
 
-func TestTutorialAlone(t *testing.T) {
+func TestTutorialRunsStandalone(t *testing.T) {
 	must(t, alone(t.Context(), func(s *zk.Session) error { return put(t.Context(), s, "/queue", nil) }))
 }
 
-func TestTutorialBarrier(t *testing.T) {
+func TestTutorialBarrierWaitsForAll(t *testing.T) {
 	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var all sync.WaitGroup
 		var mu sync.Mutex
@@ -144,7 +144,7 @@ func TestTutorialBarrier(t *testing.T) {
 	})
 }
 
-func TestTutorialQueue(t *testing.T) {
+func TestTutorialQueueDeliversJobs(t *testing.T) {
 	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var all sync.WaitGroup
 		var mu sync.Mutex

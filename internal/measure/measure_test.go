@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// OP-20: a summary is a count, a sum, the extremes and quantiles.
-func TestRecorder(t *testing.T) {
+// A summary has a count, a sum, the extremes and quantiles (OP-20).
+func TestRecorderSummarizesValues(t *testing.T) {
 	var r Recorder[time.Duration]
 	if got := r.Summary(); got != (Summary[time.Duration]{}) || r.Last() != -1 {
 		t.Errorf("nothing was added: %+v, last %v", got, r.Last())
@@ -42,12 +42,12 @@ func TestRecorder(t *testing.T) {
 	}
 	r.Add(-1)
 	if got := r.Summary(); got.Min != 0 || got.Count != 1002 {
-		t.Errorf("after what is below 0: %+v", got)
+		t.Errorf("after a negative value: %+v", got)
 	}
 }
 
-// One value is all quantiles of itself, and none falls out of the buckets.
-func TestBuckets(t *testing.T) {
+// Every quantile of a single value is that value, and every value has a bucket.
+func TestEveryValueHasBucket(t *testing.T) {
 	for _, v := range []int64{0, 1, 2, 3, 4, 5, 7, 8, 1000, 1<<40 + 1, math.MaxInt64} {
 		var r Recorder[int64]
 		r.Add(v)

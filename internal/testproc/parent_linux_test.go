@@ -25,7 +25,7 @@ func TestChildrenOfOthersSurvive(t *testing.T) {
 		other.Process.Signal(syscall.SIGTERM)
 		other.Wait()
 		if got := other.ProcessState.Sys().(syscall.WaitStatus).Signal(); got != syscall.SIGTERM {
-			t.Errorf("another's child has ended: %v", got)
+			t.Errorf("another library's child has exited: %v", got)
 		}
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// Each port is another one, nobody listens there, and no connection is given it.
-func TestFreePort(t *testing.T) {
+// Each port is distinct, unused, and outside the ephemeral range.
+func TestFreePortsAreDistinctAndUnused(t *testing.T) {
 	given := map[int]bool{}
 	for range 200 {
 		port, err := FreePort("127.0.0.1")
@@ -31,7 +31,7 @@ func TestFreePort(t *testing.T) {
 		}
 		defer any.Close()
 		if p := any.Addr().(*net.TCPAddr).Port; p >= firstPort && p < firstPort+portCount {
-			t.Errorf("port %d is given to whoever asks for any", p)
+			t.Errorf("port %d is in the ephemeral range", p)
 		}
 	}
 }

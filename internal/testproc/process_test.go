@@ -30,7 +30,7 @@ var echo = Role("echo", func(failure string) error {
 	return errors.New(failure)
 })
 
-// parent starts a child that shares its output and would last.
+// parent starts a long-lived child that shares its output.
 var parent = Role("parent", func(struct{}) error {
 	cmd := exec.Command("sleep", "600")
 	cmd.Stdout = os.Stdout
@@ -43,7 +43,7 @@ var parent = Role("parent", func(struct{}) error {
 	return nil
 })
 
-func TestLines(t *testing.T) {
+func TestOutputIsReadByLine(t *testing.T) {
 	p := Start(t, echo(""))
 	fmt.Fprint(p.Stdin, "one\r\n\nla")
 	for _, want := range []string{"one", ""} {
@@ -69,7 +69,7 @@ func TestLines(t *testing.T) {
 	}
 }
 
-func TestRun(t *testing.T) {
+func TestRunCollectsOutput(t *testing.T) {
 	if got, want := Run(t, echo("a=b")), (Result{"", "echo: a=b\n", 1}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
@@ -83,7 +83,7 @@ func TestRun(t *testing.T) {
 	}
 }
 
-func TestAwait(t *testing.T) {
+func TestAwaitStopsOnConditionCancelOrExit(t *testing.T) {
 	p := Start(t, echo("broken"))
 	fmt.Fprint(p.Stdin, "ready")
 	if err := p.Await(t.Context(), func() bool { return p.Stdout() == "ready" }); err != nil {
@@ -124,7 +124,7 @@ func TestProcessDiesWithItsParent(t *testing.T) {
 	}
 }
 
-func TestBuild(t *testing.T) {
+func TestBuildCompilesOrReportsErrors(t *testing.T) {
 	source := filepath.Join(t.TempDir(), "main.go")
 	write := func(body string) {
 		if err := os.WriteFile(source, []byte("package main\nfunc main() { "+body+" }\n"), 0o600); err != nil {

@@ -14,8 +14,9 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// A pause is as long as it says, and ends with its context. Attempts come fast at first, and ten times a second in the end.
-func TestPauses(t *testing.T) {
+// A pause lasts as long as requested, unless its context is canceled. Retries
+// are fast at first, and slow down to ten a second.
+func TestPausesBackOffAndCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		brief, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
@@ -35,12 +36,13 @@ func TestPauses(t *testing.T) {
 		}
 	}
 	if Backoff(1000) != 100*time.Millisecond {
-		t.Error("after many attempts it waits for another time")
+		t.Error("after many attempts it waits for the wrong time")
 	}
 }
 
-// A wait that keeps failing is tried less and less often, and every time again once it has paid off.
-func TestOptional(t *testing.T) {
+// A wait that keeps failing is skipped more and more often. After a success it
+// is no longer skipped.
+func TestOptionalSkipsAfterFailures(t *testing.T) {
 	var o Optional
 	skipped := func() (n int) {
 		for o.Skip() {
@@ -59,11 +61,11 @@ func TestOptional(t *testing.T) {
 	}
 }
 
-func TestCause(t *testing.T) {
+func TestCauseMatchesCauseAndContextError(t *testing.T) {
 	enough := errors.New("enough")
 	ctx, end := context.WithCancelCause(t.Context())
 	if err := Cause(ctx); err != nil {
-		t.Errorf("it goes on, and says %v", err)
+		t.Errorf("a live context has the cause %v", err)
 	}
 	end(enough)
 	if err := Cause(ctx); !errors.Is(err, enough) || !errors.Is(err, context.Canceled) {

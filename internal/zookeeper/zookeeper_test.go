@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func TestStart(t *testing.T) {
+func TestServerStartsAndCleansUp(t *testing.T) {
 	Require(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -24,7 +24,7 @@ func TestStart(t *testing.T) {
 	}
 	s.Stop()
 	if _, err := s.Word("ruok"); err == nil {
-		t.Error("answers after Stop")
+		t.Error("still responds after Stop")
 	}
 	if _, err := os.Stat(s.temp); !os.IsNotExist(err) {
 		t.Errorf("the directory is still there: %v", err)

@@ -32,11 +32,11 @@ func (text) Decode(b []byte) (string, error) { return string(b), nil }
 type peer struct {
 	t    *testing.T
 	proc *testproc.Process
-	got  []string // messages that came before an answer
+	got  []string // messages that arrived before a response
 }
 
-// run counts a part of a test in row.
-func (p *peer) run(row tried, name string, f func(*testing.T)) {
+// run runs a subtest, and records it in row.
+func (p *peer) run(row inProcessSuite, name string, f func(*testing.T)) {
 	outer := p.t
 	defer func() { p.t = outer }()
 	row.run(name, func(t *testing.T) {
@@ -45,7 +45,7 @@ func (p *peer) run(row tried, name string, f func(*testing.T)) {
 	})
 }
 
-// does makes the program do something and returns its answer.
+// does sends the program a command, and returns its response.
 func (p *peer) does(words ...any) string {
 	p.t.Helper()
 	fmt.Fprintln(p.proc.Stdin, words...)
@@ -73,9 +73,10 @@ func (p *peer) consumed(n int) (list []string) {
 	return list
 }
 
-// outlived returns once a znode with a time to live has been reaped that was written after the call began: what else is
-// due by then, or is an empty container, has been looked at too.
-func outlived(t *testing.T, ctx context.Context, m *zk.Member, ttl time.Duration) {
+// awaitReaper creates a znode with a time to live, and waits until it is
+// reaped. By then the reaper has also visited every other expired znode and
+// empty container.
+func awaitReaper(t *testing.T, ctx context.Context, m *zk.Member, ttl time.Duration) {
 	t.Helper()
 	s, err := m.Session(ctx)
 	done(t, err)
@@ -89,7 +90,8 @@ func outlived(t *testing.T, ctx context.Context, m *zk.Member, ttl time.Duration
 	})
 }
 
-// shared opens a member in this process, and starts a program that works with it through its port.
+// shared opens a member in this process, and starts a program that connects to
+// its port.
 func shared(t *testing.T, cmd ...string) (context.Context, *zk.Member, *peer) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 3*time.Minute) // the program ends by itself
@@ -151,12 +153,13 @@ func same(t *testing.T, what string, got []string, want ...string) {
 	}
 }
 
-// Curator's queues and ours on the same paths: what either puts the other receives, in all of Curator's variants.
-func TestSharedQueuesCurator(t *testing.T) {
+// Curator's queues work with ours on the same paths. Each receives what the
+// other enqueues, in all of Curator's variants.
+func TestQueuesWorkWithCurator(t *testing.T) {
 	t.Parallel()
 	path, version := curatorPath(t)
 	ctx, m, p := shared(t, java(t, "QueuePeer", path, "java/QueuePeer.java")...)
-	row := tried{t, newRow("queues, by priority, by time, by id and in shards, beside ours on the same paths")}
+	row := inProcessSuite{t, newRow("queues, by priority, by time, by id and in shards, beside ours on the same paths")}
 	row.row.client, row.row.version = "Curator", version
 	queue := func(path string, layout recipes.Layout) *recipes.Queue[string] {
 		return &recipes.Queue[string]{Session: m, Path: path, Layout: layout, Codec: text{}}
@@ -177,7 +180,7 @@ func TestSharedQueuesCurator(t *testing.T) {
 		p.does("put", "/plain", "b", "c", "d")
 		p.does("put", "/plain", "e")
 		same(t, "Curator's items", receive(t, ctx, plain, 5), "a", "b", "c", "d", "e")
-		outlived(t, ctx, m, time.Millisecond) // the queue is empty, and reaped if it could be
+		awaitReaper(t, ctx, m, time.Millisecond) // the queue is empty, and would be reaped by now
 		p.does("consume", "/plain")
 		done(t, plain.Put(ctx, "1"), plain.PutAll(ctx, "2", "3"))
 		same(t, "ours", p.consumed(3), "1", "2", "3")
@@ -198,7 +201,7 @@ func TestSharedQueuesCurator(t *testing.T) {
 
 	p.run(row, "by_time", func(t *testing.T) {
 		later := queue("/later", recipes.CuratorDelay)
-		now := time.Now().Truncate(time.Millisecond) // as Curator's layout has it
+		now := time.Now().Truncate(time.Millisecond) // as in Curator's layout
 		p.does("delay", "/later", now.Add(1500*time.Millisecond).UnixMilli(), "second")
 		p.does("delay", "/later", 1, "first")
 		if got := receive(t, ctx, later, 1); got[0] != "first" {
@@ -271,28 +274,29 @@ func TestSharedQueuesCurator(t *testing.T) {
 	})
 }
 
-// kazoo's LockingQueue and ours on the same path.
-func TestSharedQueuesKazoo(t *testing.T) {
+// kazoo's LockingQueue works with ours on the same path.
+func TestQueuesWorkWithKazoo(t *testing.T) {
 	t.Parallel()
 	needFiles(t, debianPython, "/usr/lib/python3/dist-packages/kazoo")
 	ctx, m, p := shared(t, debianPython, "-B", "kazoo/queue_peer.py")
-	row := tried{t, newRow("LockingQueue, beside ours on the same path")}
+	row := inProcessSuite{t, newRow("LockingQueue, beside ours on the same path")}
 	row.row.client, row.row.version = "kazoo", kazooVersion(t)
 	q := recipes.NewQueue[string](m, "/queue")
 	q.Codec = text{}
-	p.does("len", "/queue") // creates the directories, to stay
+	p.does("len", "/queue") // creates persistent directories
 
 	p.run(row, "each_others_items", func(t *testing.T) {
 		p.does("put", "/queue", 100, "a", "b")
 		p.does("put", "/queue", 5, "urgent")
 		same(t, "kazoo's items", receive(t, ctx, q, 3), "urgent", "a", "b")
-		outlived(t, ctx, m, time.Millisecond) // the queue is empty, and reaped if it could be
+		awaitReaper(t, ctx, m, time.Millisecond) // the queue is empty, and would be reaped by now
 		done(t, q.PutAll(ctx, "c", "d"), q.PutPriority(ctx, "e", 99), q.PutID(ctx, "f", "id"))
 		same(t, "ours", []string{p.does("get", "/queue"), p.does("consume", "/queue"), p.does("get", "/queue")}, "e", "True", "c")
 	})
 
 	p.run(row, "what_the_other_has_taken", func(t *testing.T) {
-		// What kazoo has locked is not ours, and what we have claimed is not kazoo's.
+		// We cannot receive a job that kazoo has locked, nor kazoo one that we
+		// have claimed.
 		msg, err := q.Receive(ctx)
 		done(t, err)
 		if msg.Value != "d" {

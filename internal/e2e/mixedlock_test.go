@@ -21,8 +21,9 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// section is what the lock guards: a directory with a counter that every holder reads and writes in two steps, a file
-// that is there while somebody is inside, and a log of the holders' sequence numbers in the order of the grants.
+// section is the critical section, a directory with three files: a counter that
+// each holder reads and writes in two steps, a marker that exists while a
+// holder is inside, and a log of the holders' sequence numbers.
 type section struct{ dir string }
 
 func newSection(t *testing.T) section {
@@ -34,7 +35,8 @@ func newSection(t *testing.T) section {
 	return s
 }
 
-// pass goes through the section as the holder with a contender's znode; it fails if anybody else is inside.
+// pass runs the critical section for a contender's znode. It fails if another
+// holder is inside.
 func (s section) pass(node, who string) error {
 	sequence, ok := zk.Sequence(node)
 	if !ok {
@@ -76,7 +78,8 @@ func (s section) count() (int, error) {
 	return strconv.Atoi(string(b))
 }
 
-// check says whether there were so many grants, one at a time, in the order of the line.
+// check verifies the number of grants, and that they came one at a time in the
+// order of the wait queue.
 func (s section) check(t *testing.T, want int) {
 	t.Helper()
 	if n, err := s.count(); n != want || err != nil {
@@ -114,7 +117,8 @@ func (s section) check(t *testing.T, want int) {
 	t.Logf("grants: %v; %d times to another kind than before", turns, changes)
 }
 
-// fleetTurns is how often each of the fleet's contenders takes the lock; there are two of each kind.
+// fleetTurns is how often each contender takes the lock. There are two
+// contenders of each kind.
 const fleetTurns = 12
 
 // Names of a holder, up to the sequence number.
@@ -123,7 +127,7 @@ const (
 	kazooHolder   = "00000000000000000000000000000000__lock__"
 )
 
-// observe opens a member without a vote in this process: recipes run on members.
+// observe opens an observer in this process, to run recipes on.
 func observe(t *testing.T, e *ensemble) *zk.Member {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), bound)
@@ -136,7 +140,7 @@ func observe(t *testing.T, e *ensemble) *zk.Member {
 	return m
 }
 
-// contendRecipes is the part of recipes.Lock.
+// contendRecipes contends with recipes.Lock.
 func contendRecipes(ctx context.Context, m *zk.Member, path, who string, layout recipes.Layout, s section) error {
 	session, err := m.NewSession(ctx, zk.SessionConfig{})
 	if err != nil {
@@ -160,8 +164,9 @@ func contendRecipes(ctx context.Context, m *zk.Member, path, who string, layout 
 	return nil
 }
 
-// contendGo is the part of go-zookeeper's Lock, which gives up when its connection breaks and leaves its znode behind:
-// its user has to close the session then.
+// contendGo contends with go-zookeeper's Lock. That gives up when its
+// connection breaks and leaves its znode behind, so its user has to close the
+// session.
 func contendGo(t *testing.T, e *ensemble, path, who string, s section) error {
 	c := goConnect(t, e)
 	for turn := 0; turn < fleetTurns; {
@@ -194,14 +199,14 @@ func contendGo(t *testing.T, e *ensemble, path, who string, s section) error {
 			if err := l.Unlock(); !errors.Is(err, gozk.ErrNoNode) {
 				return err
 			}
-			return nil // an attempt whose answer was lost
+			return nil // an attempt whose response was lost
 		})
 		turn++
 	}
 	return nil
 }
 
-func TestMixedFleet(t *testing.T) {
+func TestLockExcludesAcrossLibraries(t *testing.T) {
 	needFiles(t, debianPython, "/usr/lib/python3/dist-packages/kazoo")
 	path, version := curatorPath(t)
 	cmd := java(t, "Fleet", path, "fleet/Fleet.java")
@@ -211,7 +216,7 @@ func TestMixedFleet(t *testing.T) {
 		observer = observe(t, e)
 	}
 	owner := goConnect(t, e)
-	fleets := tried{t, newRow("Curator's InterProcessMutex, go-zookeeper's Lock, kazoo's Lock and recipes.Lock on one path, kill of the leader")}
+	fleets := inProcessSuite{t, newRow("Curator's InterProcessMutex, go-zookeeper's Lock, kazoo's Lock and recipes.Lock on one path, kill of the leader")}
 	fleets.row.client, fleets.row.version = "mixed fleet", "as above"
 
 	curator := func(t *testing.T, lock string, s section) {
@@ -222,7 +227,7 @@ func TestMixedFleet(t *testing.T) {
 		args := append([]string{"-B", "fleet/fleet.py", e.connect(), lock, s.dir, strconv.Itoa(fleetTurns)}, patterns...)
 		program(t, e, &row{}, debianPython, args...)
 	}
-	// ours runs two contenders of each kind that lives in this process.
+	// ours runs two contenders of each kind that can run in this process.
 	ours := func(t *testing.T, wg *sync.WaitGroup, lock string, layout recipes.Layout, withGo bool, s section) (contenders int) {
 		for i := range 2 {
 			if observer != nil {
@@ -246,7 +251,7 @@ func TestMixedFleet(t *testing.T) {
 	}
 	for _, fleet := range []struct {
 		name   string
-		holder string // a name that all of the fleet take for a contender
+		holder string // a name that every library treats as a contender
 		run    func(t *testing.T, wg *sync.WaitGroup, lock string, s section) (contenders int)
 	}{
 		{"curator_go_recipes", curatorHolder, func(t *testing.T, wg *sync.WaitGroup, lock string, s section) int {
@@ -264,10 +269,11 @@ func TestMixedFleet(t *testing.T) {
 	} {
 		fleets.run(fleet.name, func(t *testing.T) {
 			lock := "/fleet-" + fleet.name
-			// The parent is made first and stays: numbers are of one line from the first grant to the last.
+			// The parent is created first and stays, so that all sequence
+			// numbers come from one counter.
 			must(owner.Create(lock, nil, 0, gozk.WorldACL(gozk.PermAll)))(t)
 			s := newSection(t)
-			// Nobody is granted it before all are in line.
+			// Nobody gets the lock until all contenders wait.
 			first := must(owner.Create(lock+"/"+fleet.holder, nil, gozk.FlagEphemeral|gozk.FlagSequence, gozk.WorldACL(gozk.PermAll)))(t)
 			var wg sync.WaitGroup
 			contenders := fleet.run(t, &wg, lock, s)

@@ -18,8 +18,9 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// barrier is the part of a plain barrier, which both libraries have: whoever lifts it lets everybody go.
-func (g *guests) barrier(t *testing.T, waited string) {
+// barrier tests the plain barrier, which both libraries have: lifting it
+// releases every waiter.
+func (g *interop) barrier(t *testing.T, waited string) {
 	b := recipes.NewBarrier(g.m, "/barrier")
 	for _, lift := range []func() error{
 		func() error { g.does("x", "lift", b.Path); return nil },
@@ -39,8 +40,8 @@ func (g *guests) barrier(t *testing.T, waited string) {
 	}
 }
 
-// enter begins to enter, and returns what waits for that.
-func (g *guests) enter(b *recipes.DoubleBarrier) func() (*recipes.Membership, error) {
+// enter starts to enter, and returns a function that waits for the result.
+func (g *interop) enter(b *recipes.DoubleBarrier) func() (*recipes.Membership, error) {
 	var m *recipes.Membership
 	entered := make(chan error, 1)
 	go func() {
@@ -51,9 +52,10 @@ func (g *guests) enter(b *recipes.DoubleBarrier) func() (*recipes.Membership, er
 	return func() (*recipes.Membership, error) { err := <-entered; return m, err }
 }
 
-// leaving is met when one of ours has begun to leave, and so has read a znode.
-// Its watch may not show: all of ours have one session, which watches them already.
-func (g *guests) leaving() func() error {
+// leaving is true once one of our participants has begun to leave, and so has
+// read a znode. Its watch may not be visible, because they all share a session
+// that already watches those znodes.
+func (g *interop) leaving() func() error {
 	before := g.m.Stats().Reads
 	return func() error {
 		if g.m.Stats().Reads == before {
@@ -63,13 +65,14 @@ func (g *guests) leaving() func() error {
 	}
 }
 
-// Curator's barriers, counters, values and caches, and ours, on the same paths, in both directions.
-func TestSharedDataCurator(t *testing.T) {
+// Curator's barriers, counters, values and caches work with ours on the same
+// paths, in both directions.
+func TestDataRecipesWorkWithCurator(t *testing.T) {
 	t.Parallel()
 	path, version := curatorPath(t)
-	g := invite(t, java(t, "DataPeer", path, "java/Peer.java", "java/DataPeer.java")...)
+	g := startInterop(t, java(t, "DataPeer", path, "java/Peer.java", "java/DataPeer.java")...)
 	ctx, m := g.ctx, g.m
-	row := tried{t, newRow("barriers, counters, values and caches, beside ours on the same paths")}
+	row := inProcessSuite{t, newRow("barriers, counters, values and caches, beside ours on the same paths")}
 	row.row.client, row.row.version = "Curator", version
 
 	g.run(row, "barrier", func(t *testing.T) { g.barrier(t, "") })
@@ -79,7 +82,7 @@ func TestSharedDataCurator(t *testing.T) {
 		for round := range 4 {
 			if round%2 == 0 { // we come first, and leave first
 				enter := g.enter(b)
-				eventually(t, g.lined(b.Path, 1))
+				eventually(t, g.hasContenders(b.Path, 1))
 				g.does("c1", "enter", b.Path, 2)
 				us, err := enter()
 				done(t, err)
@@ -87,7 +90,7 @@ func TestSharedDataCurator(t *testing.T) {
 				g.does("c1", "release")
 				done(t, <-left)
 			} else {
-				g.waits(g.lined(b.Path, 1), "c1", "enter", b.Path, 2)
+				g.waits(g.hasContenders(b.Path, 1), "c1", "enter", b.Path, 2)
 				us, err := b.Enter(ctx)
 				done(t, err)
 				g.gets("c1=")
@@ -132,7 +135,7 @@ func TestSharedDataCurator(t *testing.T) {
 		}
 		var wg sync.WaitGroup
 		const each = 60
-		for i := range 3 { // whoever fails several times stands in one line, ours and Curator's
+		for i := range 3 { // after several failures, both libraries wait for the same lock
 			g.does(fmt.Sprint("~c", i), "long-count", "/long", each)
 			other := recipes.NewCounter(m, "/long")
 			wg.Go(func() {
@@ -184,7 +187,7 @@ func TestSharedDataCurator(t *testing.T) {
 		g.does("x", "count-set", "/int", -2147483648)
 		shared(-1 << 31)
 		if _, _, err := n.Add(ctx, -1); !errors.Is(err, recipes.ErrOverflow) { // CNT-S4
-			t.Errorf("added to the least: %v", err)
+			t.Errorf("added to the minimum: %v", err)
 		}
 		done(t, n.Set(ctx, 40))
 		shared(40)
@@ -252,7 +255,7 @@ func TestSharedDataCurator(t *testing.T) {
 		defer c.Close()
 		g.does("x", "cache", "/tree")
 		var mu sync.Mutex
-		told := map[string]string{} // what the changes make
+		told := map[string]string{} // the expected result of the changes
 		go func() {
 			for ch, err := range c.Changes(ctx) {
 				mu.Lock()
@@ -309,32 +312,33 @@ func TestSharedDataCurator(t *testing.T) {
 	})
 }
 
-// kazoo's barriers, counters and leases, and ours, on the same paths, in both directions.
-func TestSharedDataKazoo(t *testing.T) {
+// kazoo's barriers, counters and leases work with ours on the same paths, in
+// both directions.
+func TestDataRecipesWorkWithKazoo(t *testing.T) {
 	t.Parallel()
-	g := inviteKazoo(t)
+	g := startKazooInterop(t)
 	ctx, m := g.ctx, g.m
-	row := tried{t, newRow("barriers, counters and timed leases, beside ours on the same paths")}
+	row := inProcessSuite{t, newRow("barriers, counters and timed leases, beside ours on the same paths")}
 	row.row.client, row.row.version = "kazoo", g.does("x", "version")
 
 	g.run(row, "barrier", func(t *testing.T) { g.barrier(t, "True") })
 
 	g.run(row, "double_barrier", func(t *testing.T) {
-		g.stays("/double")
+		g.createPersistent("/double")
 		b := recipes.NewDoubleBarrier(m, "/double", 3)
 		others := recipes.NewDoubleBarrier(m, "/double", 3)
 		for round := range 6 {
-			// One of three comes last, and begins the round.
+			// The last of the three to arrive starts the round.
 			var k string
 			first := g.enter(b)
 			var second func() (*recipes.Membership, error)
 			if round%2 == 0 {
 				second = g.enter(others)
-				eventually(t, g.lined("/double", 2))
+				eventually(t, g.hasContenders("/double", 2))
 				k = g.does("k", "enter", "/double", 3)
 			} else {
-				eventually(t, g.lined("/double", 1))
-				g.waits(g.lined("/double", 2), "k", "enter", "/double", 3)
+				eventually(t, g.hasContenders("/double", 1))
+				g.waits(g.hasContenders("/double", 2), "k", "enter", "/double", 3)
 				second = g.enter(others)
 			}
 			a, err := first()
@@ -347,7 +351,8 @@ func TestSharedDataKazoo(t *testing.T) {
 			if k != "True" {
 				t.Fatalf("kazoo has not entered: %s", k)
 			}
-			// kazoo deletes ready when it begins to leave; nobody is out before all are.
+			// kazoo deletes ready when it begins to leave. Nobody is out until
+			// all are.
 			if round%3 == 0 {
 				g.waits(g.watching(), "k", "release")
 				left := g.ours(g.leaving(), func() error { return a.Leave(ctx) })
@@ -410,7 +415,7 @@ func TestSharedDataKazoo(t *testing.T) {
 
 	g.run(row, "timed_leases", func(t *testing.T) {
 		for _, path := range []string{"/lease", "/short", "/slots", "/slots/0", "/slots/1"} {
-			g.stays(path)
+			g.createPersistent(path)
 		}
 		lease := func(path, holder string, d time.Duration) *recipes.TimedLease {
 			return recipes.NewTimedLease(m, path, holder, d)
@@ -427,7 +432,7 @@ func TestSharedDataKazoo(t *testing.T) {
 		had("ours", "False", "lease", "/lease", "kazoo", 3600)
 		done(t, h.Err())
 		had("the same name", "True", "lease", "/lease", "us", 3600)
-		<-h.Lost() // the znode is another one
+		<-h.Lost() // it is a new znode
 		_, err = lease("/lease", "others", time.Hour).Try(ctx)
 		g.busy(err)
 		again, err := us.Try(ctx) // the same name

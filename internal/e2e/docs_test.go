@@ -57,8 +57,8 @@ func TestPagesAreRun(t *testing.T) {
 	}
 }
 
-// TestTracing checks the spans.
-func TestTracingPage(t *testing.T) {
+// TestTraceSpansCronQueueAndLock checks the spans.
+func TestTracingGuideRuns(t *testing.T) {
 	m := must(zk.Open(t.Context(), zk.Config{}))(t)
 	defer m.Close()
 	ctx, stop := context.WithCancel(t.Context())
@@ -78,7 +78,7 @@ func TestTracingPage(t *testing.T) {
 	}
 }
 
-func TestCronPage(t *testing.T) {
+func TestCronGuideRuns(t *testing.T) {
 	m := must(zk.Open(t.Context(), zk.Config{}))(t)
 	defer m.Close()
 	s := must(m.Session(t.Context()))(t)

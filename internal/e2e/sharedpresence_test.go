@@ -17,7 +17,7 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// becomes waits until something is as it is to be.
+// becomes waits until a value is the expected one.
 func becomes(t *testing.T, what, want string, look func() string) {
 	t.Helper()
 	eventually(t, func() error {
@@ -28,7 +28,7 @@ func becomes(t *testing.T, what, want string, look func() string) {
 	})
 }
 
-// roster shows a group's members.
+// roster formats a group's members.
 func roster(t *testing.T, ctx context.Context, g *recipes.Group) func() string {
 	return func() string {
 		list, err := g.Members(ctx)
@@ -41,7 +41,7 @@ func roster(t *testing.T, ctx context.Context, g *recipes.Group) func() string {
 	}
 }
 
-// catalogue shows a service's instances, as the program does.
+// catalogue formats a service's instances as the program does.
 func catalogue[T any](t *testing.T, ctx context.Context, r *recipes.Registry[T], service string) func() string {
 	return func() string {
 		list, err := r.Instances(ctx, service)
@@ -55,12 +55,13 @@ func catalogue[T any](t *testing.T, ctx context.Context, r *recipes.Registry[T],
 	}
 }
 
-// Curator's GroupMember, PersistentNode, PersistentTtlNode and service discovery, and ours, on the same paths.
-func TestSharedPresenceCurator(t *testing.T) {
+// Curator's GroupMember, PersistentNode, PersistentTtlNode and service
+// discovery work with ours on the same paths.
+func TestPresenceRecipesWorkWithCurator(t *testing.T) {
 	t.Parallel()
 	path, version := curatorPath(t)
 	ctx, m, p := shared(t, java(t, "PresencePeer", path, "java/PresencePeer.java")...)
-	row := tried{t, newRow("groups, persistent znodes, service discovery, beside ours on the same paths")}
+	row := inProcessSuite{t, newRow("groups, persistent znodes, service discovery, beside ours on the same paths")}
 	row.row.client, row.row.version = "Curator", version
 	s, err := m.Session(ctx)
 	done(t, err)
@@ -103,7 +104,7 @@ func TestSharedPresenceCurator(t *testing.T) {
 		p.does("unpublish", "/other/here")
 		done(t, <-started)
 		becomes(t, "ours after Curator's", "ours", value(t, "/other/here"))
-		p.does("publish", "/dir/here", "theirs") // Curator waits for it to go, and meanwhile it may write it
+		p.does("publish", "/dir/here", "theirs") // Curator waits for its deletion, and may write it meanwhile
 		done(t, ours.Stop(ctx))
 		eventually(t, func() error {
 			if z, ok, err := s.Exists(ctx, "/dir/here"); err != nil || !ok || z.EphemeralOwner == s.ID() {
@@ -131,14 +132,15 @@ func TestSharedPresenceCurator(t *testing.T) {
 			return nil
 		})
 		p.does("unkeep", "/lasting")
-		// Its child goes, and with it the znode, which this version of Curator makes a container; then there is one of ours.
+		// Its child is deleted, and then the znode, which this version of
+		// Curator creates as a container. Then we create our own.
 		eventually(t, func() error {
 			if _, ok, err := s.Exists(ctx, "/lasting/touch"); ok || err != nil {
 				return fmt.Errorf("Curator's child is still there, %v", err)
 			}
 			return nil
 		})
-		outlived(t, ctx, m, 10*time.Second)
+		awaitReaper(t, ctx, m, 10*time.Second)
 		becomes(t, "kept by us", "ours", value(t, "/lasting"))
 		done(t, ttl.Stop(ctx))
 		becomes(t, "kept by nobody", "", value(t, "/lasting"))
@@ -205,12 +207,12 @@ func TestSharedPresenceCurator(t *testing.T) {
 	})
 }
 
-// kazoo's parties and SetPartitioner, and ours, on the same paths.
-func TestSharedPresenceKazoo(t *testing.T) {
+// kazoo's Party and SetPartitioner work with ours on the same paths.
+func TestPresenceRecipesWorkWithKazoo(t *testing.T) {
 	t.Parallel()
 	needFiles(t, debianPython, "/usr/lib/python3/dist-packages/kazoo")
 	ctx, m, p := shared(t, debianPython, "-B", "kazoo/presence_peer.py")
-	row := tried{t, newRow("parties and SetPartitioner, beside ours on the same paths")}
+	row := inProcessSuite{t, newRow("parties and SetPartitioner, beside ours on the same paths")}
 	row.row.client, row.row.version = "kazoo", kazooVersion(t)
 	for verb, layout := range map[string]recipes.Layout{"party": recipes.Kazoo, "shallow": recipes.Shallow} {
 		p.run(row, verb, func(t *testing.T) {

@@ -11,7 +11,8 @@ import (
 	"testing"
 )
 
-// need skips a test for want of what ./install installs; in CI and as root, which can install it, that is a failure.
+// need skips a test that lacks something that ./install installs. In CI and as
+// root, where it could be installed, the test fails instead.
 func need(t *testing.T, err error) {
 	t.Helper()
 	switch {
@@ -23,7 +24,7 @@ func need(t *testing.T, err error) {
 	}
 }
 
-// needFiles needs files, and programs in PATH.
+// needFiles requires files, or programs in PATH.
 func needFiles(t *testing.T, names ...string) {
 	t.Helper()
 	for _, name := range names {

@@ -17,32 +17,33 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// guests is a program whose threads share recipes with those of a member in this process.
-type guests struct {
+// interop is a program whose threads share recipes with a member in this
+// process.
+type interop struct {
 	*peer
 	ctx context.Context
 	m   *zk.Member
 	s   *zk.Session
 }
 
-// invite opens a member and starts a program that works with it through its port.
-func invite(t *testing.T, cmd ...string) *guests {
+// startInterop opens a member, and starts a program that connects to its port.
+func startInterop(t *testing.T, cmd ...string) *interop {
 	t.Helper()
 	ctx, m, p := shared(t, cmd...)
 	s, err := m.Session(ctx)
 	done(t, err)
-	return &guests{p, ctx, m, s}
+	return &interop{p, ctx, m, s}
 }
 
-// inviteKazoo starts the program that uses kazoo.
-func inviteKazoo(t *testing.T) *guests {
+// startKazooInterop starts the program that uses kazoo.
+func startKazooInterop(t *testing.T) *interop {
 	t.Helper()
 	needFiles(t, debianPython, "/usr/lib/python3/dist-packages/kazoo")
-	return invite(t, debianPython, "-B", "kazoo/recipes_peer.py")
+	return startInterop(t, debianPython, "-B", "kazoo/recipes_peer.py")
 }
 
 // run is one case of a row.
-func (g *guests) run(row tried, name string, f func(t *testing.T)) {
+func (g *interop) run(row inProcessSuite, name string, f func(t *testing.T)) {
 	row.run(name, func(t *testing.T) {
 		before := g.t
 		g.t = t
@@ -51,17 +52,17 @@ func (g *guests) run(row tried, name string, f func(t *testing.T)) {
 	})
 }
 
-// quiet fails if the program has got anything that was not asked for yet.
-func (g *guests) quiet() {
+// quiet fails if the program has acquired anything unexpected.
+func (g *interop) quiet() {
 	g.t.Helper()
-	g.does("nobody", "ping") // what was said before is read
+	g.does("nobody", "ping") // read all earlier output
 	if len(g.got) > 0 {
 		g.t.Errorf("the program got %q, which it should wait for", g.got)
 	}
 }
 
-// gets waits for what those who wait get, in whatever order.
-func (g *guests) gets(want ...string) {
+// gets waits until the program's waiters have acquired, in any order.
+func (g *interop) gets(want ...string) {
 	g.t.Helper()
 	got := g.consumed(len(want))
 	slices.Sort(got)
@@ -69,16 +70,16 @@ func (g *guests) gets(want ...string) {
 	g.quiet()
 }
 
-// waits lets one of the program begin what it has to wait for, and returns when it does.
-func (g *guests) waits(does func() error, who string, words ...any) {
+// waits starts a blocking call in the program, and returns once it blocks.
+func (g *interop) waits(does func() error, who string, words ...any) {
 	g.t.Helper()
 	g.does(append([]any{"~" + who}, words...)...)
 	eventually(g.t, does)
 	g.quiet()
 }
 
-// ours begins something that has to wait, and returns when it does.
-func (g *guests) ours(does func() error, f func() error) <-chan error {
+// ours starts a blocking call in this process, and returns once it blocks.
+func (g *interop) ours(does func() error, f func() error) <-chan error {
 	g.t.Helper()
 	result := make(chan error, 1)
 	go func() { result <- f() }()
@@ -88,8 +89,8 @@ func (g *guests) ours(does func() error, f func() error) <-chan error {
 	return result
 }
 
-// pending fails if something is over that should wait.
-func (g *guests) pending(result <-chan error) {
+// pending fails if a call that should block has returned.
+func (g *interop) pending(result <-chan error) {
 	g.t.Helper()
 	select {
 	case err := <-result:
@@ -98,20 +99,20 @@ func (g *guests) pending(result <-chan error) {
 	}
 }
 
-// lined is met when so many znodes are in a directory.
-func (g *guests) lined(dir string, n int) func() error {
+// hasContenders is true when a directory has the given number of contenders.
+func (g *interop) hasContenders(dir string, n int) func() error {
 	return func() error {
 		names, _, err := g.s.Children(g.ctx, dir)
 		if err != nil || len(names) != n {
-			return fmt.Errorf("in line at %s: %q, %v, want %d", dir, names, err, n)
+			return fmt.Errorf("contenders at %s: %q, %v, want %d", dir, names, err, n)
 		}
 		return nil
 	}
 }
 
-// watching is met when a session watches a further znode. A count would not do,
-// because the watches of calls that have returned end in the background.
-func (g *guests) watching() func() error {
+// watching is true when a session watches one more znode. A count would not do,
+// because the watches of finished calls are removed in the background.
+func (g *interop) watching() func() error {
 	g.t.Helper()
 	before, err := g.m.Watches(g.ctx)
 	done(g.t, err)
@@ -124,21 +125,23 @@ func (g *guests) watching() func() error {
 	}
 }
 
-// stays creates a directory that is not reaped: kazoo creates it, once for each lock or barrier, and counts on it.
-func (g *guests) stays(path string) {
+// createPersistent creates a directory that is not reaped. kazoo creates it
+// once for each lock or barrier, and relies on it afterwards.
+func (g *interop) createPersistent(path string) {
 	g.t.Helper()
 	_, err := g.s.Create(g.ctx, path, nil, zk.Persistent)
 	done(g.t, err)
 }
 
-// pass goes into a room, stays a moment, and goes out again; it returns who was in.
-func (g *guests) pass(room, name string) ([]string, error) {
+// pass enters a critical section, stays a moment, and leaves. It returns who
+// was inside.
+func (g *interop) pass(room, name string) ([]string, error) {
 	name = room + "/" + name
 	if _, err := g.s.Create(g.ctx, name, nil, zk.Persistent); err != nil {
 		return nil, err
 	}
 	var errs [5]error
-	for i := range 3 { // others who may come in do so meanwhile
+	for i := range 3 { // gives other holders time to enter
 		_, errs[i] = g.s.Set(g.ctx, name, nil, zk.AnyVersion)
 	}
 	in, _, err := g.s.Children(g.ctx, room)
@@ -146,10 +149,11 @@ func (g *guests) pass(room, name string) ([]string, error) {
 	return in, errors.Join(errs[:]...)
 }
 
-// contend goes through a room several times, under a right, together with others.
-func (g *guests) contend(t *testing.T, wg *sync.WaitGroup, room, name string, acquire func(context.Context) (*recipes.Held, error), fits func(in []string) bool) {
+// contend runs a critical section several times under a grant, in contention
+// with others.
+func (g *interop) contend(t *testing.T, wg *sync.WaitGroup, room, name string, acquire func(context.Context) (*recipes.Held, error), fits func(in []string) bool) {
 	wg.Go(func() {
-		for range roomTurns {
+		for range sectionTurns {
 			h, err := acquire(g.ctx)
 			if err != nil {
 				t.Error(err)
@@ -157,7 +161,7 @@ func (g *guests) contend(t *testing.T, wg *sync.WaitGroup, room, name string, ac
 			}
 			in, err := g.pass(room, name)
 			if err != nil || !fits(in) {
-				t.Errorf("%q are in at once, %v", in, err)
+				t.Errorf("%q are inside at once, %v", in, err)
 			}
 			if err := h.Release(g.ctx); err != nil {
 				t.Error(err)
@@ -166,27 +170,28 @@ func (g *guests) contend(t *testing.T, wg *sync.WaitGroup, room, name string, ac
 	})
 }
 
-// roomTurns is how often each of those who contend goes through the room.
-const roomTurns = 60
+// sectionTurns is how often each contender runs the critical section.
+const sectionTurns = 60
 
-// alone is met by a room that has a writer.
+// alone checks a critical section that has a writer.
 func alone(in []string) bool { return len(in) == 1 }
 
-// readers is met by a room that has readers.
+// readers checks a critical section that has readers.
 func readers(in []string) bool {
 	return !slices.ContainsFunc(in, func(name string) bool { return strings.HasPrefix(name, "w") })
 }
 
-// take acquires what is free.
-func (g *guests) take(acquire func(context.Context) (*recipes.Held, error)) *recipes.Held {
+// take acquires a free lock.
+func (g *interop) take(acquire func(context.Context) (*recipes.Held, error)) *recipes.Held {
 	g.t.Helper()
 	h, err := acquire(g.ctx)
 	done(g.t, err)
 	return h
 }
 
-// seek begins to acquire what is not free; the right is there once the result is.
-func (g *guests) seek(does func() error, acquire func(context.Context) (*recipes.Held, error)) (<-chan error, **recipes.Held) {
+// startAcquire starts to acquire a held lock. The grant is set once the result
+// arrives.
+func (g *interop) startAcquire(does func() error, acquire func(context.Context) (*recipes.Held, error)) (<-chan error, **recipes.Held) {
 	g.t.Helper()
 	h := new(*recipes.Held)
 	return g.ours(does, func() (err error) {
@@ -195,31 +200,32 @@ func (g *guests) seek(does func() error, acquire func(context.Context) (*recipes
 	}), h
 }
 
-// busy fails if a try beside a holder was not refused.
-func (g *guests) busy(err error) {
+// busy fails unless a try on a held lock was refused.
+func (g *interop) busy(err error) {
 	g.t.Helper()
 	if !errors.Is(err, recipes.ErrNotAcquired) {
-		g.t.Errorf("a try beside a holder: %v", err)
+		g.t.Errorf("a try on a held lock: %v", err)
 	}
 }
 
-// Curator's locks, semaphores and elections, and ours, on the same paths, in both directions.
-func TestSharedRightsCurator(t *testing.T) {
+// Curator's locks, semaphores and elections work with ours on the same paths,
+// in both directions.
+func TestLocksWorkWithCurator(t *testing.T) {
 	t.Parallel()
 	path, version := curatorPath(t)
-	g := invite(t, java(t, "RightsPeer", path, "java/Peer.java", "java/RightsPeer.java")...)
+	g := startInterop(t, java(t, "RightsPeer", path, "java/Peer.java", "java/RightsPeer.java")...)
 	ctx, m := g.ctx, g.m
-	row := tried{t, newRow("read-write locks, semaphores, locks on several paths, revocation and elections, beside ours on the same paths")}
+	row := inProcessSuite{t, newRow("read-write locks, semaphores, locks on several paths, revocation and elections, beside ours on the same paths")}
 	row.row.client, row.row.version = "Curator", version
 
 	g.run(row, "read_write_lock", func(t *testing.T) {
 		l := recipes.NewRWLock(m, "/rw")
 		w := g.take(l.Lock)
-		g.waits(g.lined("/rw", 2), "r1", "read", "/rw")
-		g.waits(g.lined("/rw", 3), "w1", "write", "/rw")
-		g.waits(g.lined("/rw", 4), "r2", "read", "/rw")
-		r3, h3 := g.seek(g.lined("/rw", 5), l.RLock)
-		w2, h2 := g.seek(g.lined("/rw", 6), l.Lock)
+		g.waits(g.hasContenders("/rw", 2), "r1", "read", "/rw")
+		g.waits(g.hasContenders("/rw", 3), "w1", "write", "/rw")
+		g.waits(g.hasContenders("/rw", 4), "r2", "read", "/rw")
+		r3, h3 := g.startAcquire(g.hasContenders("/rw", 5), l.RLock)
+		w2, h2 := g.startAcquire(g.hasContenders("/rw", 6), l.Lock)
 		done(t, w.Release(ctx))
 		g.gets("r1=")
 		g.does("r1", "release")
@@ -235,19 +241,20 @@ func TestSharedRightsCurator(t *testing.T) {
 		_, err := l.TryRLock(ctx)
 		g.busy(err)
 		if got := g.does("w1", "try-write", "/rw"); got != "false" {
-			t.Errorf("Curator's writer beside ours: %s", got)
+			t.Errorf("Curator's writer while ours holds: %s", got)
 		}
 
-		// Who has turned a writer into a reader keeps out writers that came before that.
-		g.waits(g.lined("/rw", 2), "w3", "write", "/rw")
+		// A writer that downgrades to a reader keeps out the writers that were
+		// already waiting.
+		g.waits(g.hasContenders("/rw", 2), "w3", "write", "/rw")
 		read, err := l.Downgrade(ctx, *h2)
 		done(t, err)
 		g.quiet() // RW-S2
 		done(t, read.Release(ctx))
 		g.gets("w3=")
-		g.does("w3", "downgrade", "/rw") // with nobody in line: that of 5.4.0 goes to its end (CURATOR-621)
+		g.does("w3", "downgrade", "/rw") // with no waiters, because 5.4.0 queues it last (CURATOR-621)
 		h := g.take(l.RLock)
-		w4, h4 := g.seek(g.lined("/rw", 3), l.Lock)
+		w4, h4 := g.startAcquire(g.hasContenders("/rw", 3), l.Lock)
 		done(t, h.Release(ctx))
 		g.pending(w4)
 		g.does("w3", "release")
@@ -259,11 +266,11 @@ func TestSharedRightsCurator(t *testing.T) {
 	})
 
 	g.run(row, "read_write_lock_contended", func(t *testing.T) {
-		g.stays("/room")
+		g.createPersistent("/room")
 		var wg sync.WaitGroup
 		first := g.take(recipes.NewRWLock(m, "/rw").Lock)
 		for i := range 3 {
-			g.does(fmt.Sprint("~c", i), "contend-rw", "/rw", "/room", roomTurns)
+			g.does(fmt.Sprint("~c", i), "contend-rw", "/rw", "/room", sectionTurns)
 			l := recipes.NewRWLock(m, "/rw")
 			if i == 0 {
 				g.contend(t, &wg, "/room", "wus", l.Lock, alone)
@@ -271,7 +278,7 @@ func TestSharedRightsCurator(t *testing.T) {
 				g.contend(t, &wg, "/room", fmt.Sprint("rus", i), l.RLock, readers)
 			}
 		}
-		eventually(t, g.lined("/rw", 7))
+		eventually(t, g.hasContenders("/rw", 7))
 		done(t, first.Release(ctx))
 		wg.Wait()
 		g.gets("c0=", "c1=", "c2=")
@@ -286,8 +293,8 @@ func TestSharedRightsCurator(t *testing.T) {
 		if got := g.does("l2", "try-lease", "/sem", 2); got != "false" {
 			t.Errorf("Curator's third of two: %s", got)
 		}
-		g.waits(g.lined("/sem/leases", 3), "l2", "lease", "/sem", 2, 1) // it has a lease, which does not hold yet
-		b, hb := g.seek(g.lined("/sem/locks", 2), sem.Acquire)
+		g.waits(g.hasContenders("/sem/leases", 3), "l2", "lease", "/sem", 2, 1) // its lease is not granted yet
+		b, hb := g.startAcquire(g.hasContenders("/sem/locks", 2), sem.Acquire)
 		done(t, a.Release(ctx))
 		g.gets("l2=") // SEM-L1
 		g.pending(b)
@@ -296,16 +303,16 @@ func TestSharedRightsCurator(t *testing.T) {
 		if list, err := sem.Holders(ctx); err != nil || len(list) != 2 {
 			t.Errorf("holders %v, %v", list, err)
 		}
-		both, hboth := g.seek(g.lined("/sem/locks", 1), func(ctx context.Context) (*recipes.Held, error) { return sem.AcquireN(ctx, 2) })
+		both, hboth := g.startAcquire(g.hasContenders("/sem/locks", 1), func(ctx context.Context) (*recipes.Held, error) { return sem.AcquireN(ctx, 2) })
 		done(t, (*hb).Release(ctx))
 		g.quiet()
 		g.pending(both) // SEM-S2
 		g.does("l2", "release")
 		done(t, <-both)
-		g.waits(g.lined("/sem/leases", 3), "l3", "lease", "/sem", 2, 2)
+		g.waits(g.hasContenders("/sem/leases", 3), "l3", "lease", "/sem", 2, 2)
 		done(t, (*hboth).Release(ctx))
 		g.gets("l3=")
-		c, hc := g.seek(g.lined("/sem/locks", 1), sem.Acquire)
+		c, hc := g.startAcquire(g.hasContenders("/sem/locks", 1), sem.Acquire)
 		g.does("l3", "release")
 		done(t, <-c, (*hc).Release(ctx))
 	})
@@ -315,25 +322,25 @@ func TestSharedRightsCurator(t *testing.T) {
 		g.does("s1", "semaphore-mutex", "/one")
 		_, err := one.TryAcquire(ctx)
 		g.busy(err)
-		got, h := g.seek(g.lined("/one/locks", 1), one.Acquire)
+		got, h := g.startAcquire(g.hasContenders("/one/locks", 1), one.Acquire)
 		g.does("s1", "release")
 		done(t, <-got)
-		g.waits(g.lined("/one/leases", 2), "s2", "semaphore-mutex", "/one") // its lease does not hold yet
+		g.waits(g.hasContenders("/one/leases", 2), "s2", "semaphore-mutex", "/one") // its lease is not granted yet
 		done(t, (*h).Release(ctx))
 		g.gets("s2=")
 		g.does("s2", "release")
 	})
 
 	g.run(row, "semaphore_contended", func(t *testing.T) {
-		g.stays("/leases")
+		g.createPersistent("/leases")
 		var wg sync.WaitGroup
 		first, err := recipes.NewSemaphore(m, "/sem", 2).AcquireN(ctx, 2)
 		done(t, err)
 		for i := range 3 {
-			g.does(fmt.Sprint("~c", i), "contend-lease", "/sem", "/leases", roomTurns, 2)
+			g.does(fmt.Sprint("~c", i), "contend-lease", "/sem", "/leases", sectionTurns, 2)
 			g.contend(t, &wg, "/leases", fmt.Sprint("us", i), recipes.NewSemaphore(m, "/sem", 2).Acquire, func(in []string) bool { return len(in) <= 2 })
 		}
-		eventually(t, g.lined("/sem/locks", 6))
+		eventually(t, g.hasContenders("/sem/locks", 6))
 		done(t, first.Release(ctx))
 		wg.Wait()
 		g.gets("c0=", "c1=", "c2=")
@@ -344,15 +351,15 @@ func TestSharedRightsCurator(t *testing.T) {
 			return recipes.LockAll(ctx, m, "/multi-b", "/multi-a")
 		}
 		g.does("m1", "multi", "/multi-a", "/multi-b")
-		got, h := g.seek(g.lined("/multi-b", 2), all)
+		got, h := g.startAcquire(g.hasContenders("/multi-b", 2), all)
 		g.does("m1", "release")
 		done(t, <-got)
-		g.waits(g.lined("/multi-b", 2), "m2", "multi", "/multi-b", "/multi-a")
-		g.waits(g.lined("/multi-a", 2), "x", "mutex", "/multi-a")
+		g.waits(g.hasContenders("/multi-b", 2), "m2", "multi", "/multi-b", "/multi-a")
+		g.waits(g.hasContenders("/multi-a", 2), "x", "mutex", "/multi-a")
 		done(t, (*h).Release(ctx)) // MULTI-S1
 		g.gets("x=")
-		eventually(t, g.lined("/multi-a", 2)) // otherwise it could come after us there, and before us on the other path
-		got, h = g.seek(g.lined("/multi-b", 2), all)
+		eventually(t, g.hasContenders("/multi-a", 2)) // otherwise it could queue after us here, and before us on the other path
+		got, h = g.startAcquire(g.hasContenders("/multi-b", 2), all)
 		g.does("x", "release")
 		g.gets("m2=")
 		g.pending(got)
@@ -369,14 +376,14 @@ func TestSharedRightsCurator(t *testing.T) {
 		}
 		done(t, recipes.Revoke(ctx, m, line[0]))
 		g.gets("m1=asked")
-		got, h := g.seek(g.lined("/asked", 2), l.Acquire) // REV-S1
+		got, h := g.startAcquire(g.hasContenders("/asked", 2), l.Acquire) // REV-S1
 		g.does("m1", "release")
 		done(t, <-got)
 		g.does("x", "revoke", (*h).Path())
 		select {
 		case <-(*h).Revoked(): // REV-L1
 		case <-ctx.Done():
-			t.Error("Curator's wish is not heard")
+			t.Error("Curator's revocation request did not arrive")
 		}
 		done(t, (*h).Err(), (*h).Release(ctx))
 	})
@@ -400,14 +407,14 @@ func TestSharedRightsCurator(t *testing.T) {
 				return l.Held, nil
 			}
 			us := g.take(campaign)
-			g.waits(g.lined("/"+verb, 2), "c1", verb, "/"+verb, "curator")
+			g.waits(g.hasContenders("/"+verb, 2), "c1", verb, "/"+verb, "curator")
 			if got := g.does("x", who, "/"+verb); got != "*us,curator" && got != "us" {
 				t.Errorf("Curator sees %s", got)
 			}
 			done(t, us.Release(ctx))
 			g.gets("c1=")
 			becomes(t, "the leader", "curator", leader)
-			got, h := g.seek(g.lined("/"+verb, 2), campaign)
+			got, h := g.startAcquire(g.hasContenders("/"+verb, 2), campaign)
 			g.does("c1", "release")
 			done(t, <-got)
 			becomes(t, "the leader", "us", leader)
@@ -418,43 +425,44 @@ func TestSharedRightsCurator(t *testing.T) {
 	elections("leader_selector", recipes.Selector, "select", "selected")
 }
 
-// kazoo's read-write locks and elections, and ours, on the same paths. Its readers wait for writers that came after them
-// as well (kazoo #649), and those for them: nobody may ask for a write lock while a reader of kazoo's waits.
-func TestSharedRightsKazoo(t *testing.T) {
+// kazoo's read-write locks and elections work with ours on the same paths. Its
+// readers also wait for later writers (kazoo #649), which wait for them. So
+// nobody may request a write lock while a kazoo reader waits.
+func TestLocksWorkWithKazoo(t *testing.T) {
 	t.Parallel()
-	g := inviteKazoo(t)
+	g := startKazooInterop(t)
 	ctx, m := g.ctx, g.m
-	row := tried{t, newRow("read-write locks and elections, beside ours on the same paths")}
+	row := inProcessSuite{t, newRow("read-write locks and elections, beside ours on the same paths")}
 	row.row.client, row.row.version = "kazoo", g.does("x", "version")
 
 	g.run(row, "read_write_lock", func(t *testing.T) {
-		g.stays("/rw")
+		g.createPersistent("/rw")
 		l := recipes.NewRWLock(m, "/rw")
 		l.Layout = recipes.Kazoo
 		w := g.take(l.Lock)
-		g.waits(g.lined("/rw", 2), "r1", "read", "/rw")
-		r2, h2 := g.seek(g.lined("/rw", 3), l.RLock)
+		g.waits(g.hasContenders("/rw", 2), "r1", "read", "/rw")
+		r2, h2 := g.startAcquire(g.hasContenders("/rw", 3), l.RLock)
 		if got := g.does("x", "try-write", "/rw"); got != "False" {
-			t.Errorf("kazoo's writer beside ours: %s", got)
+			t.Errorf("kazoo's writer while ours holds: %s", got)
 		}
 		done(t, w.Release(ctx), <-r2)
 		g.gets("r1=")
 		_, err := l.TryLock(ctx)
 		g.busy(err)
-		g.waits(g.lined("/rw", 3), "w1", "write", "/rw")
+		g.waits(g.hasContenders("/rw", 3), "w1", "write", "/rw")
 		g.does("r1", "release")
 		g.quiet()
 		_, err = l.TryRLock(ctx)
 		g.busy(err)
 		done(t, (*h2).Release(ctx))
 		g.gets("w1=") // RW-S1
-		r3, h3 := g.seek(g.lined("/rw", 2), l.RLock)
-		w3, hw := g.seek(g.lined("/rw", 3), l.Lock)
+		r3, h3 := g.startAcquire(g.hasContenders("/rw", 2), l.RLock)
+		w3, hw := g.startAcquire(g.hasContenders("/rw", 3), l.Lock)
 		g.does("w1", "release")
 		done(t, <-r3)
 		g.pending(w3)
 		done(t, (*h3).Release(ctx), <-w3)
-		g.waits(g.lined("/rw", 2), "w4", "write", "/rw")
+		g.waits(g.hasContenders("/rw", 2), "w4", "write", "/rw")
 		read, err := l.Downgrade(ctx, *hw)
 		done(t, err)
 		g.quiet() // RW-S2
@@ -462,16 +470,16 @@ func TestSharedRightsKazoo(t *testing.T) {
 		g.gets("w4=")
 		g.does("w4", "release")
 		g.does("r1", "read", "/rw")
-		w5, h5 := g.seek(g.lined("/rw", 2), l.Lock)
+		w5, h5 := g.startAcquire(g.hasContenders("/rw", 2), l.Lock)
 		g.does("r1", "release")
 		done(t, <-w5, (*h5).Release(ctx))
 	})
 
 	g.run(row, "writers_contended", func(t *testing.T) {
-		g.stays("/room")
+		g.createPersistent("/room")
 		var wg sync.WaitGroup
 		first := g.take((&recipes.RWLock{Session: m, Path: "/rw", Layout: recipes.Kazoo}).Lock)
-		g.does("~k", "contend", "/rw", "/room", roomTurns)
+		g.does("~k", "contend", "/rw", "/room", sectionTurns)
 		for i := range 3 {
 			l := recipes.NewRWLock(m, "/rw")
 			l.Layout = recipes.Kazoo
@@ -481,20 +489,20 @@ func TestSharedRightsKazoo(t *testing.T) {
 				g.contend(t, &wg, "/room", fmt.Sprint("rus", i), l.RLock, readers)
 			}
 		}
-		eventually(t, g.lined("/rw", 5))
+		eventually(t, g.hasContenders("/rw", 5))
 		done(t, first.Release(ctx))
 		wg.Wait()
 		g.gets("k=")
 	})
 
 	g.run(row, "election", func(t *testing.T) {
-		g.stays("/lead")
+		g.createPersistent("/lead")
 		e := recipes.NewElection(m, "/lead")
 		e.Layout = recipes.Kazoo
 		us, err := e.Campaign(ctx, []byte("us"))
 		done(t, err)
 		g.does("k", "lead", "/lead", "kazoo")
-		eventually(t, g.lined("/lead", 2))
+		eventually(t, g.hasContenders("/lead", 2))
 		g.quiet()
 		if got := g.does("x", "candidates", "/lead"); got != "us,kazoo" {
 			t.Errorf("kazoo sees %s", got)
@@ -505,7 +513,7 @@ func TestSharedRightsKazoo(t *testing.T) {
 			t.Errorf("the leader is %q, %v", l.Value, err)
 		}
 		var again *recipes.Leadership
-		won := g.ours(g.lined("/lead", 2), func() (err error) {
+		won := g.ours(g.hasContenders("/lead", 2), func() (err error) {
 			again, err = e.Campaign(ctx, []byte("us"))
 			return err
 		})

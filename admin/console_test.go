@@ -45,7 +45,7 @@ func TestConsoleIsSelfContained(t *testing.T) {
 		for _, l := range linked.FindAllStringSubmatch(string(b), -1) {
 			to := l[1] + l[2] + l[3]
 			if strings.HasPrefix(to, "/") || strings.Contains(to, ":") {
-				t.Errorf("%s leads away: %s", name, to)
+				t.Errorf("%s links outside the console: %s", name, to)
 				continue
 			}
 			dir := path.Dir(at) + "/"

@@ -86,12 +86,12 @@ func TestSessionsLiveWhileRenewed(t *testing.T) {
 		}
 		mine := as[opened](t, ask(h, "POST", "/api/v1/sessions?ttl=10", "").wants(t, 201, ""))
 		ask(h, "POST", "/api/v1/znodes/here?mode=ephemeral", "", "Zk-Session", mine.Session).wants(t, 201, "")
-		shown := as[struct {
+		listed := as[struct {
 			ID, Name string
 			Paths    []string
 		}](t, ask(h, "GET", "/api/v1/sessions/"+mine.ID, "").wants(t, 200, ""))
-		if shown.ID != mine.ID || len(shown.Paths) != 1 || shown.Paths[0] != "/here" || shown.Name != "http local" {
-			t.Errorf("%+v", shown)
+		if listed.ID != mine.ID || len(listed.Paths) != 1 || listed.Paths[0] != "/here" || listed.Name != "http local" {
+			t.Errorf("%+v", listed)
 		}
 		for range 5 {
 			time.Sleep(8 * time.Second)

@@ -57,9 +57,9 @@ func TestLockHasOneHolderWhileRenewed(t *testing.T) {
 			second := make(chan reply)
 			go func() { second <- ask(h[2], "POST", at+"?wait=1m&ttl=10s", "the second") }()
 			synctest.Wait()
-			shown := as[recipe](t, ask(h[0], "GET", at, "").wants(t, 200, ""))
-			if len(shown.Holders) != 1 || shown.Holders[0].Data != "the first" || shown.Holders[0].Token != first.Token || len(shown.Waiting) != 1 || shown.Line != 1 || shown.Waiting[0].Name != "http local" || shown.Kind+"s" != kind {
-				t.Errorf("%+v", shown)
+			listed := as[recipe](t, ask(h[0], "GET", at, "").wants(t, 200, ""))
+			if len(listed.Holders) != 1 || listed.Holders[0].Data != "the first" || listed.Holders[0].Token != first.Token || len(listed.Waiting) != 1 || listed.Line != 1 || listed.Waiting[0].Name != "http local" || listed.Kind+"s" != kind {
+				t.Errorf("%+v", listed)
 			}
 			ask(h[0], "DELETE", at, "", "Zk-Lock", first.Lock).wants(t, 204, "")
 			then := as[grantJSON](t, (<-second).wants(t, 200, ""))
@@ -249,13 +249,13 @@ func TestWatchStreamsAndPolls(t *testing.T) {
 	}
 	h := &Handler{Member: m}
 	ask(h, "GET", "/api/v1/watch/x?wait=1ms", "").wants(t, 204, "")
-	told := make(chan reply)
-	go func() { told <- ask(h, "GET", "/api/v1/watch/x?wait=10s&mode=node", "") }()
+	polled := make(chan reply)
+	go func() { polled <- ask(h, "GET", "/api/v1/watch/x?wait=10s&mode=node", "") }()
 	for {
 		_, err := s.Create(ctx, "/x", nil, zk.Persistent)
 		must(t, err)
 		select {
-		case r := <-told:
+		case r := <-polled:
 			if ev := as[eventJSON](t, r.wants(t, 200, "")); ev.Path != "/x" {
 				t.Errorf("%+v", ev)
 			}

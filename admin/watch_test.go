@@ -100,7 +100,7 @@ func TestStreamResumesOnAnotherMember(t *testing.T) {
 	})
 }
 
-func TestStreamAfterLostChanges(t *testing.T) {
+func TestStreamReportsLostChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, m, s := single(t, zk.Config{FeedBytes: 64 << 10})
 		stream := openStream(t, m, "/", "")
@@ -114,8 +114,8 @@ func TestStreamAfterLostChanges(t *testing.T) {
 	})
 }
 
-// What has no feed is still watched, but cannot resume.
-func TestStreamWithoutFeed(t *testing.T) {
+// A watch without a feed still works, but cannot resume.
+func TestStreamWithoutFeedCannotResume(t *testing.T) {
 	for path, cfg := range map[string]zk.Config{"/zookeeper/quota/a": {}, "/a": {FeedBytes: -1}} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, m, s := single(t, cfg)

@@ -276,10 +276,10 @@ func TestOpenAPIListsEveryRoute(t *testing.T) {
 			Parameters  []struct{ Name, In string }
 		}
 	}](t, ask(&Handler{Member: m}, "GET", "/api/v1/openapi.json", "").wants(t, 200, ""))
-	var told, there []string
+	var documented, served []string
 	for path, methods := range doc.Paths {
 		for method, op := range methods {
-			told = append(told, fmt.Sprintf("%s %s %s", strings.ToUpper(method), path, strings.TrimSuffix(strings.TrimPrefix(op.Description, "Access: "), ".")))
+			documented = append(documented, fmt.Sprintf("%s %s %s", strings.ToUpper(method), path, strings.TrimSuffix(strings.TrimPrefix(op.Description, "Access: "), ".")))
 			if strings.Contains(path, "{") && !slices.ContainsFunc(op.Parameters, func(p struct{ Name, In string }) bool {
 				return p.In == "path" && strings.Contains(path, "{"+p.Name+"}")
 			}) {
@@ -296,12 +296,12 @@ func TestOpenAPIListsEveryRoute(t *testing.T) {
 			if strings.HasPrefix(path, "/sessions") || strings.HasPrefix(path, "/members") {
 				name = "{id}"
 			}
-			there = append(there, fmt.Sprintf("%s %s %s", r.method, strings.Replace(path, "*", name, 1), r.needs))
+			served = append(served, fmt.Sprintf("%s %s %s", r.method, strings.Replace(path, "*", name, 1), r.needs))
 		}
 	}
-	slices.Sort(told)
-	slices.Sort(there)
-	if !slices.Equal(told, there) {
-		t.Errorf("the file has\n%s\nand the handler has\n%s", strings.Join(told, "\n"), strings.Join(there, "\n"))
+	slices.Sort(documented)
+	slices.Sort(served)
+	if !slices.Equal(documented, served) {
+		t.Errorf("the file has\n%s\nand the handler has\n%s", strings.Join(documented, "\n"), strings.Join(served, "\n"))
 	}
 }

@@ -102,19 +102,19 @@ func startContestants(tb testing.TB, alone bool) []*contestant {
 	zk, ports := startAll(tb, "zk", members)
 	clients, _ := startAll(tb, "", members)
 	remotes, _ := startAll(tb, "remote", members)
-	rivals := []*contestant{{"zk", zk, ports}, {"zk's clients", remotes, ports}, {"zk's port", clients, ports}}
+	systems := []*contestant{{"zk", zk, ports}, {"zk's clients", remotes, ports}, {"zk's port", clients, ports}}
 	if alone {
-		return rivals
+		return systems
 	}
 	if err := zookeeper.Installed(); err == nil {
 		r := &contestant{"ZooKeeper", clients, clientAddrs(openZooKeeper(tb, members))}
 		r.warmUpJava(tb)
-		rivals = append(rivals, r)
+		systems = append(systems, r)
 	} else {
 		tb.Log("SKIPPED: ", err)
 	}
 	servers, addrs := startAll(tb, "etcd", members)
-	return append(rivals, &contestant{"etcd", servers, addrs})
+	return append(systems, &contestant{"etcd", servers, addrs})
 }
 
 var rows = flag.String("rivals.rows", "", "a regular expression that selects the rows of BenchmarkRivals")
@@ -125,35 +125,35 @@ var rows = flag.String("rivals.rows", "", "a regular expression that selects the
 func BenchmarkRivals(b *testing.B) { compare(b, workloads, 6, startContestants(b, false)) }
 
 // compare prints the table of some workloads.
-func compare(b *testing.B, workloads []workload, rounds int, rivals []*contestant) {
-	names := make([]string, len(rivals))
-	for i, r := range rivals {
+func compare(b *testing.B, workloads []workload, rounds int, systems []*contestant) {
+	names := make([]string, len(systems))
+	for i, r := range systems {
 		names[i] = r.name
 	}
-	fmt.Printf("\n| per second | %s |\n|---%s|\n", strings.Join(names, " | "), strings.Repeat("|--:", len(rivals)))
+	fmt.Printf("\n| per second | %s |\n|---%s|\n", strings.Join(names, " | "), strings.Repeat("|--:", len(systems)))
 	for _, w := range workloads {
 		if !regexp.MustCompile(*rows).MatchString(w.name) {
 			continue
 		}
-		for _, r := range rivals {
+		for _, r := range systems {
 			r.warmUp(b, w)
 		}
-		rates, tallies := make([][]float64, len(rivals)), make([][]tally, len(rivals))
+		rates, tallies := make([][]float64, len(systems)), make([][]tally, len(systems))
 		for turn := range rounds {
-			for i, r := range rivals {
+			for i, r := range systems {
 				rate, more := r.run(b, w, turn, time.Second)
 				rates[i], tallies[i] = append(rates[i], rate), append(tallies[i], more...)
 			}
 		}
-		base, medians := 0.0, make([]float64, len(rivals))
-		for i, r := range rivals {
+		base, medians := 0.0, make([]float64, len(systems))
+		for i, r := range systems {
 			slices.Sort(rates[i])
 			if medians[i] = (rates[i][(rounds-1)/2] + rates[i][rounds/2]) / 2; r.name == "ZooKeeper" {
 				base = medians[i]
 			}
 		}
 		fmt.Print("| ", w.name)
-		for i, r := range rivals {
+		for i, r := range systems {
 			fmt.Printf(" | %.0f", medians[i])
 			if base > 0 && r.name != "ZooKeeper" {
 				fmt.Printf(" (%.1f)", medians[i]/base)

@@ -26,22 +26,22 @@ const (
 // cost is what some uses of a recipe took, as counted by the servers: by
 // zk.Stats on zk, and by mntr on ZooKeeper.
 type cost struct {
-	writes            float64 // zxids
-	entries           float64 // in the log
-	asked             float64 // requests received on the client port, including pings
-	reads             float64 // calls that a member served locally
-	zooKeeperCounters float64 // watch notifications
-	bytes             float64 // received and sent on the client port
-	logged            float64 // bytes of the log
+	writes  float64 // zxids
+	entries float64 // in the log
+	asked   float64 // requests received on the client port, including pings
+	reads   float64 // calls that a member served locally
+	events  float64 // watch notifications
+	bytes   float64 // received and sent on the client port
+	logged  float64 // bytes of the log
 }
 
 func (c cost) minus(d cost) cost {
-	return cost{c.writes - d.writes, c.entries - d.entries, c.asked - d.asked, c.reads - d.reads, c.zooKeeperCounters - d.zooKeeperCounters, c.bytes - d.bytes, c.logged - d.logged}
+	return cost{c.writes - d.writes, c.entries - d.entries, c.asked - d.asked, c.reads - d.reads, c.events - d.events, c.bytes - d.bytes, c.logged - d.logged}
 }
 
 func (c cost) per(n int) cost {
 	f := float64(n)
-	return cost{c.writes / f, c.entries / f, c.asked / f, c.reads / f, c.zooKeeperCounters / f, c.bytes / f, c.logged / f}
+	return cost{c.writes / f, c.entries / f, c.asked / f, c.reads / f, c.events / f, c.bytes / f, c.logged / f}
 }
 
 // TestCost prints what one use of a recipe costs, uncontended and, for a lock,
@@ -52,11 +52,11 @@ func TestCost(t *testing.T) {
 		for what, writes := range map[string]float64{"lock": 2, "semaphore": 2, "items": 3, "locks": 2} {
 			c := zkCost(t, what)
 			t.Logf("zk         %-10s writes %.1f, log entries %.1f, requests over a port 0, local reads %.1f, watchers told %.1f, bytes over a port 0, of log %.0f",
-				what, c.writes, c.entries, c.reads, c.zooKeeperCounters, c.logged)
+				what, c.writes, c.entries, c.reads, c.events, c.logged)
 			if c.writes != writes {
 				t.Errorf("%s: %v writes for one use, want %v", what, c.writes, writes)
 			}
-			if c.entries > c.writes || c.zooKeeperCounters > 1.2 || c.reads > 8 {
+			if c.entries > c.writes || c.events > 1.2 || c.reads > 8 {
 				t.Errorf("%s: %+v", what, c)
 			}
 		}
@@ -168,7 +168,7 @@ func memberCounters(t *testing.T, ctx context.Context, ms []*zk.Member) (c cost)
 		st := m.Stats()
 		c.entries += float64(st.Frames)
 		c.reads += float64(st.Reads)
-		c.zooKeeperCounters += float64(st.Created.Sum + st.Deleted.Sum + st.Changed.Sum + st.Children.Sum)
+		c.events += float64(st.Created.Sum + st.Deleted.Sum + st.Changed.Sum + st.Children.Sum)
 	}
 	c.writes = float64(last)
 	c.logged = float64(ms[0].Stats().LogBytes)
@@ -187,7 +187,7 @@ func zooKeeperCost(t *testing.T, client, what string, use func(s *zookeeper.Serv
 		costs[i] = zooKeeperCounters(t, s).minus(before)
 	}
 	c := costs[1].minus(costs[0]).per(rounds)
-	t.Logf("%-10s %-10s writes %.1f, requests over a port %.1f, watchers told %.1f, bytes over a port %.0f", client, what, c.writes, c.asked, c.zooKeeperCounters, c.bytes)
+	t.Logf("%-10s %-10s writes %.1f, requests over a port %.1f, watchers told %.1f, bytes over a port %.0f", client, what, c.writes, c.asked, c.events, c.bytes)
 }
 
 // zooKeeperCounters returns a ZooKeeper's counters.
@@ -214,7 +214,7 @@ func zooKeeperCounters(t *testing.T, s *zookeeper.Server) (c cost) {
 	c.asked = value("packets_received")
 	c.bytes = value("bytes_received_count") + value("response_bytes")
 	for _, kind := range []string{"created", "deleted", "changed", "children"} {
-		c.zooKeeperCounters += value("sum_node_" + kind + "_watch_count")
+		c.events += value("sum_node_" + kind + "_watch_count")
 	}
 	if text, err = s.Word("srvr"); err != nil {
 		t.Fatal(err)

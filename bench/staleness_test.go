@@ -89,8 +89,8 @@ func measureStaleness(b *testing.B, endpoints []endpoint) {
 				if err := w.set(value); err != nil {
 					b.Fatal(err)
 				}
-				answered := time.Now()
-				took += answered.Sub(began)
+				acked := time.Now()
+				took += acked.Sub(began)
 				all[pair]++
 				for first := true; ; first = false {
 					got, err := r.get()
@@ -105,7 +105,7 @@ func measureStaleness(b *testing.B, endpoints []endpoint) {
 					}
 					runtime.Gosched() // an in-process read never blocks, and would hog the processor
 				}
-				shown = append(shown, time.Since(answered))
+				shown = append(shown, time.Since(acked))
 			}
 		}
 	}

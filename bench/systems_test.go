@@ -188,16 +188,16 @@ func (s *client) lock(path string) func() error {
 // first znode gets the job.
 func (s *client) queue(path string) (put, take func() error) {
 	s.c.Create(path, nil, 0, openACL) // another caller may have been first
-	var measureStaleness []string
+	var seen []string
 	put = func() error {
 		_, err := s.c.Create(path+"/qn-", []byte("item"), gozk.FlagSequence, openACL)
 		return err
 	}
 	return put, func() error {
 		for {
-			for len(measureStaleness) > 0 {
-				item := path + "/" + measureStaleness[0]
-				measureStaleness = measureStaleness[1:]
+			for len(seen) > 0 {
+				item := path + "/" + seen[0]
+				seen = seen[1:]
 				_, _, err := s.c.Get(item)
 				if err == nil {
 					err = s.c.Delete(item, -1)
@@ -210,12 +210,12 @@ func (s *client) queue(path string) (put, take func() error) {
 			if err != nil {
 				return err
 			}
-			if measureStaleness = names; len(names) == 0 {
+			if seen = names; len(names) == 0 {
 				if e := <-changed; e.Err != nil {
 					return e.Err
 				}
 			}
-			slices.Sort(measureStaleness)
+			slices.Sort(seen)
 		}
 	}
 }

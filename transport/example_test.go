@@ -39,8 +39,8 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	heard, err := io.ReadAll(in)
-	fmt.Println(string(heard), err)
+	received, err := io.ReadAll(in)
+	fmt.Println(string(received), err)
 
 	a.Close()
 	_, err = a.Accept()

@@ -179,7 +179,7 @@ func TestTLSRefusesInvalidCertificates(t *testing.T) {
 	withUsage := func(u ...x509.ExtKeyUsage) func(*x509.Certificate) {
 		return func(c *x509.Certificate) { c.ExtKeyUsage = u }
 	}
-	for name, shown := range map[string]struct {
+	for name, peer := range map[string]struct {
 		cert              tls.Certificate
 		dialler, acceptor bool // in which role it passes
 	}{
@@ -193,12 +193,12 @@ func TestTLSRefusesInvalidCertificates(t *testing.T) {
 		"one for something else":    {cert: ca.issue(t, "b", withUsage(x509.ExtKeyUsageCodeSigning))},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if err := tryDial(t, a.Addr(), &tls.Config{Certificates: []tls.Certificate{shown.cert}}); (err == nil) != shown.dialler {
+			if err := tryDial(t, a.Addr(), &tls.Config{Certificates: []tls.Certificate{peer.cert}}); (err == nil) != peer.dialler {
 				t.Errorf("presented by the dialer: %v", err)
 			}
-			them := echo(t, newTLS(t, &tls.Config{Certificates: []tls.Certificate{shown.cert}, RootCAs: ca.pool}))
+			them := echo(t, newTLS(t, &tls.Config{Certificates: []tls.Certificate{peer.cert}, RootCAs: ca.pool}))
 			c, err := a.Dial(t.Context(), them.Addr())
-			if (err == nil) != shown.acceptor {
+			if (err == nil) != peer.acceptor {
 				t.Errorf("presented by the listener: %v", err)
 			}
 			if err == nil {
@@ -426,12 +426,12 @@ func TestTLSExpiryUsesConfigTime(t *testing.T) {
 func TestTLSFailuresAreReportedToBothEnds(t *testing.T) {
 	ca, other := newCA(t), sign(t, nil, caTemplate("another authority"))
 	a := echo(t, ca.transport(t, "a"))
-	told := make(chan error, 1)
+	refused := make(chan error, 1)
 	a.OnFailedHandshake(func(addr string, err error) {
 		if !strings.HasPrefix(addr, "127.0.0.1:") {
 			t.Errorf("from %s", addr)
 		}
-		told <- err
+		refused <- err
 	})
 
 	cfg := other.config(t, "b")
@@ -441,7 +441,7 @@ func TestTLSFailuresAreReportedToBothEnds(t *testing.T) {
 	if _, err = c.Read(make([]byte, 1)); err == nil || !strings.Contains(err.Error(), "unknown certificate authority") {
 		t.Errorf("the dialer got %v", err)
 	}
-	if err := <-told; !errors.As(err, new(x509.UnknownAuthorityError)) {
+	if err := <-refused; !errors.As(err, new(x509.UnknownAuthorityError)) {
 		t.Errorf("the listener got %v", err)
 	}
 
@@ -451,10 +451,10 @@ func TestTLSFailuresAreReportedToBothEnds(t *testing.T) {
 	must(t, err)
 	_, err = c.Write([]byte("mntr is no TLS"))
 	must(t, err)
-	if heard, _ := io.ReadAll(c); !bytes.Equal(heard, alertUnexpected) {
-		t.Errorf("a peer without TLS got %q", heard)
+	if reply, _ := io.ReadAll(c); !bytes.Equal(reply, alertUnexpected) {
+		t.Errorf("a peer without TLS got %q", reply)
 	}
-	if err := <-told; !errors.As(err, new(tls.RecordHeaderError)) {
+	if err := <-refused; !errors.As(err, new(tls.RecordHeaderError)) {
 		t.Errorf("the listener got %v", err)
 	}
 	talk(t, a, a.Addr())

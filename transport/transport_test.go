@@ -92,7 +92,7 @@ func wantEcho(t testing.TB, c net.Conn) {
 	_, err = io.ReadFull(c, b)
 	must(t, err)
 	if string(b) != "hello" {
-		t.Fatalf("heard %q", b)
+		t.Fatalf("read %q", b)
 	}
 }
 

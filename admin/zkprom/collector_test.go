@@ -26,7 +26,7 @@ func (s text) WriteMetrics(_ context.Context, w io.Writer) error {
 // Every metric of the source reaches the registry, whatever its type and
 // labels.
 func TestCollectorExportsEveryMetric(t *testing.T) {
-	const told = `# HELP zk_up Whether the member runs.
+	const exposition = `# HELP zk_up Whether the member runs.
 # TYPE zk_up gauge
 zk_up 1
 # HELP zk_reads_total Reads of this member.
@@ -45,8 +45,8 @@ zk_write_duration_seconds_count 4
 znode_count 7
 `
 	registry := prometheus.NewPedanticRegistry()
-	registry.MustRegister(New(text(told)))
-	if err := testutil.GatherAndCompare(registry, strings.NewReader(told)); err != nil {
+	registry.MustRegister(New(text(exposition)))
+	if err := testutil.GatherAndCompare(registry, strings.NewReader(exposition)); err != nil {
 		t.Error(err)
 	}
 	failing := prometheus.NewRegistry()

@@ -43,17 +43,17 @@ func TestCollectorMatchesMetricsPage(t *testing.T) {
 	if err := h.WriteMetrics(t.Context(), &text); err != nil {
 		t.Fatal(err)
 	}
-	told, there := map[string]bool{}, map[string]bool{}
+	onPage, registered := map[string]bool{}, map[string]bool{}
 	for line := range strings.Lines(text.String()) {
 		if rest, ok := strings.CutPrefix(line, "# TYPE "); ok {
 			name, _, _ := strings.Cut(rest, " ")
-			told[name] = true
+			onPage[name] = true
 		}
 	}
 	for _, f := range families {
-		there[f.GetName()] = true
+		registered[f.GetName()] = true
 	}
-	if !maps.Equal(told, there) || !there["zk_up"] || !there["znode_count"] {
-		t.Errorf("the registry has\n%v\nand the page\n%v", slices.Sorted(maps.Keys(there)), slices.Sorted(maps.Keys(told)))
+	if !maps.Equal(onPage, registered) || !registered["zk_up"] || !registered["znode_count"] {
+		t.Errorf("the registry has\n%v\nand the page\n%v", slices.Sorted(maps.Keys(registered)), slices.Sorted(maps.Keys(onPage)))
 	}
 }

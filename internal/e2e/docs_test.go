@@ -46,7 +46,7 @@ func workTraced(ctx context.Context, jobs *recipes.Queue[Email], retry recipes.R
 // This file has the code of the guides that the root module cannot compile.
 func TestPagesAreRun(t *testing.T) {
 	plain := func(code []byte) string { return strings.Join(strings.Fields(string(code)), " ") }
-	source := plain(must(os.ReadFile("pages_test.go"))(t))
+	source := plain(must(os.ReadFile("docs_test.go"))(t))
 	for _, name := range []string{"cron.md", "monitoring.md"} {
 		page := must(os.ReadFile("../../docs/" + name))(t)
 		for _, block := range regexp.MustCompile("(?ms)^```golang\n(.*?)^```$").FindAllSubmatch(page, -1) {

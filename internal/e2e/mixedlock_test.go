@@ -280,7 +280,7 @@ func TestLockExcludesAcrossLibraries(t *testing.T) {
 			want := fleetTurns * contenders
 			eventually(t, func() error {
 				if names, _, err := owner.Children(lock); err != nil || len(names) != 1+contenders {
-					return fmt.Errorf("in line: %v, %v", names, err)
+					return fmt.Errorf("contenders: %v, %v", names, err)
 				}
 				return nil
 			})

@@ -255,16 +255,16 @@ func TestDataRecipesWorkWithCurator(t *testing.T) {
 		defer c.Close()
 		g.does("x", "cache", "/tree")
 		var mu sync.Mutex
-		told := map[string]string{} // the expected result of the changes
+		expected := map[string]string{} // the expected result of the changes
 		go func() {
 			for ch, err := range c.Changes(ctx) {
 				mu.Lock()
 				switch {
 				case err != nil: // the end
 				case ch.Kind == recipes.Removed:
-					delete(told, ch.Path)
+					delete(expected, ch.Path)
 				case ch.Kind != recipes.Reset:
-					told[ch.Path] = ch.New.Data
+					expected[ch.Path] = ch.New.Data
 				}
 				mu.Unlock()
 			}
@@ -288,7 +288,7 @@ func TestDataRecipesWorkWithCurator(t *testing.T) {
 			becomes(t, "the changes", want, func() string { // CACHE-S2
 				mu.Lock()
 				defer mu.Unlock()
-				return show(told)
+				return show(expected)
 			})
 			becomes(t, "Curator's cache", want, func() string { return g.does("x", "cached", "/tree") })
 		}

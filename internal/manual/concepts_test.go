@@ -196,8 +196,8 @@ func TestErrorsGuideRuns(t *testing.T) {
 		}
 		must(t, pay(ctx, ctx, s, []byte("paid"), 0))
 
-		told, stop := context.WithCancel(ctx)
-		untilCanceled(told, func(ctx context.Context) error { stop(); return ctx.Err() })
+		working, stop := context.WithCancel(ctx)
+		untilCanceled(working, func(ctx context.Context) error { stop(); return ctx.Err() })
 	})
 }
 

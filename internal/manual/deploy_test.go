@@ -21,28 +21,29 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A situation is one that a row of docs/deploy.md describes. It lasts until logged returns.
+// A situation is what a row of docs/deploy.md describes. It lasts until logged
+// returns.
 type situation func(t *testing.T, log *slog.Logger, logged func())
 
-// situations have the first line of their row.
+// situations are keyed by the first log message of their row.
 var situations = map[string]situation{
-	"waiting to bootstrap: some of the initial voters are unreachable": among(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"waiting to bootstrap: some of the initial voters are unreachable": inEnsemble(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		startWith(t, ctx, c, "m0", "m1", "m2")
 	}),
-	"cannot bootstrap: members have different Peers": among(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"cannot bootstrap: members have different Peers": inEnsemble(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		startWith(t, ctx, c, "m0", "m1", "m2")
 		startWith(t, ctx, c, "m0", "m1")
 	}),
-	"waiting to join: an ensemble already exists": among(1, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"waiting to join: an ensemble already exists": inEnsemble(1, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		startWith(t, ctx, c, "m0", "m1", "m2")
 	}),
-	"waiting to bootstrap": among(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		startShown(t, ctx, c, func() []string { return []string{"m0", "m1", "m2"} })
+	"waiting to bootstrap": inEnsemble(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		startDiscovering(t, ctx, c, func() []string { return []string{"m0", "m1", "m2"} })
 	}),
-	"there are two ensembles": among(0, 0, 1, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"there are two ensembles": inEnsemble(0, 0, 1, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		began := time.Now()
 		for i := range 2 {
-			startShown(t, ctx, c, func() []string {
+			startDiscovering(t, ctx, c, func() []string {
 				if time.Since(began) < 10*time.Second {
 					return []string{zktest.Name(i)}
 				}
@@ -51,45 +52,46 @@ var situations = map[string]situation{
 		}
 		time.Sleep(time.Minute)
 	}),
-	"no leader is known, so calls wait": among(3, 0, 0, func(t *testing.T, _ context.Context, c *zktest.Cluster) {
+	"no leader is known, so calls wait": inEnsemble(3, 0, 0, func(t *testing.T, _ context.Context, c *zktest.Cluster) {
 		must(t, c.Crash(1))
 		must(t, c.Crash(2))
 	}),
-	"quorum lost": among(3, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"quorum lost": inEnsemble(3, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		time.Sleep(time.Second) // the members record their storages
 		must(t, c.Crash(1))
 		must(t, c.Crash(2))
 		startAs(t, ctx, c, "m1")
 		startAs(t, ctx, c, "m2")
 	}),
-	"shutting down while still a voter": among(4, 1, 3, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"shutting down while still a voter": inEnsemble(4, 1, 3, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Isolate(1)
 		if c.Member(1).Shutdown(ctx) == nil {
 			t.Error("Shutdown reports no error")
 		}
 	}),
-	"unreachable voter demoted to observer": among(4, 1, 3, func(t *testing.T, _ context.Context, c *zktest.Cluster) {
+	"unreachable voter demoted to observer": inEnsemble(4, 1, 3, func(t *testing.T, _ context.Context, c *zktest.Cluster) {
 		must(t, c.Crash(0))
 		time.Sleep(time.Minute)
 	}),
-	"unreachable observer removed; it can rejoin": among(0, 0, 1, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		_, err := c.Start(ctx, func(cfg *zk.Config) { // the other one never comes, and so never says what it understands
+	"unreachable observer removed; it can rejoin": inEnsemble(0, 0, 1, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		// The other member never starts, so it never announces its versions.
+		_, err := c.Start(ctx, func(cfg *zk.Config) {
 			cfg.Peers = []zk.Peer{{ID: "m0", Addr: "m0", Voter: true}, {ID: "m1", Addr: "m1"}}
 		})
 		must(t, err)
 		time.Sleep(time.Hour)
 	}),
-	"not added to the ensemble yet": among(3, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"not added to the ensemble yet": inEnsemble(3, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		must(t, c.Crash(2))
 		startAs(t, ctx, c, "m2")
 	}),
-	"was replaced by an instance with another data directory": among(3, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"was replaced by an instance with another data directory": inEnsemble(3, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		must(t, c.Crash(2))
 		must(t, startAs(t, ctx, c, "m2").Ready(ctx))
 		must(t, c.Restart(ctx, 2))
 	}),
-	"another instance has the id": among(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		for i := range 3 { // the last one calls itself like the one before
+	"another instance has the id": inEnsemble(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		for i := range 3 { // the last one has the same ID as the one before
 			_, err := c.Start(ctx, func(cfg *zk.Config) {
 				cfg.ID = zktest.Name(min(i, 1))
 				cfg.Discover = discover.Func(func(context.Context) ([]string, error) { return []string{"m0", "m1", "m2"}, nil })
@@ -97,26 +99,27 @@ var situations = map[string]situation{
 			must(t, err)
 		}
 	}),
-	"has a duplicate id": among(3, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"has a duplicate id": inEnsemble(3, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		startAs(t, ctx, c, "m2")
 	}),
-	"an ensemble of two stops when either member does": among(2, 0, 0, nil),
-	"only one member has a vote":                       among(3, 2, 0, nil),
+	"an ensemble of two stops when either member does": inEnsemble(2, 0, 0, nil),
+	"only one member has a vote":                       inEnsemble(3, 2, 0, nil),
 
-	"anyone who can reach this member's port can join the ensemble, read everything and vote": among(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"anyone who can reach this member's port can join the ensemble, read everything and vote": inEnsemble(0, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		_, err := c.Start(ctx, func(cfg *zk.Config) { cfg.Transport = exposed{cfg.Transport} })
 		must(t, err)
 	}),
-	"member joined the ensemble": among(1, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	"member joined the ensemble": inEnsemble(1, 0, 0, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		_, err := c.Add(ctx, true)
 		must(t, err)
 	}),
-	"peer's certificate is not trusted":             strangers(transport.NewSecret()),
-	"peer does not speak TLS, and this member does": strangers(nil),
+	"peer's certificate is not trusted":             secretMismatch(transport.NewSecret()),
+	"peer does not speak TLS, and this member does": secretMismatch(nil),
 }
 
-// among is a situation of an ensemble of so many members, the last ones of which are observers. voters is their Config.Voters.
-func among(members, observers, voters int, happens func(t *testing.T, ctx context.Context, c *zktest.Cluster)) situation {
+// inEnsemble is a situation in an ensemble of the given size, whose last
+// members are observers. voters is their Config.Voters.
+func inEnsemble(members, observers, voters int, happens func(t *testing.T, ctx context.Context, c *zktest.Cluster)) situation {
 	return func(t *testing.T, log *slog.Logger, logged func()) {
 		cfg := zktest.Config{Base: zk.Config{Voters: voters, Logger: log}, NonVoters: observers}
 		zktest.Run(t, members, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -139,16 +142,16 @@ func startWith(t *testing.T, ctx context.Context, c *zktest.Cluster, peers ...st
 	must(t, err)
 }
 
-// startShown starts a member that is shown these addresses.
-func startShown(t *testing.T, ctx context.Context, c *zktest.Cluster, shown func() []string) {
+// startDiscovering starts a member that discovers these addresses.
+func startDiscovering(t *testing.T, ctx context.Context, c *zktest.Cluster, discovered func() []string) {
 	t.Helper()
 	_, err := c.Start(ctx, func(cfg *zk.Config) {
-		cfg.Discover = discover.Func(func(context.Context) ([]string, error) { return shown(), nil })
+		cfg.Discover = discover.Func(func(context.Context) ([]string, error) { return discovered(), nil })
 	})
 	must(t, err)
 }
 
-// startAs starts a member without a disk that has the id of another one.
+// startAs starts a diskless member with another member's ID.
 func startAs(t *testing.T, ctx context.Context, c *zktest.Cluster, id string) *zk.Member {
 	t.Helper()
 	i, err := c.Start(ctx, func(cfg *zk.Config) { cfg.ID, cfg.Storage, cfg.Join = id, zk.Storage{}, []string{"m0", "m1"} })
@@ -156,13 +159,14 @@ func startAs(t *testing.T, ctx context.Context, c *zktest.Cluster, id string) *z
 	return c.Member(i)
 }
 
-// exposed is a transport of which other hosts can reach the port.
+// exposed is a transport whose port other hosts can reach.
 type exposed struct{ zk.Transport }
 
 func (exposed) Exposed() bool { return true }
 
-// strangers is a situation of a member that has a secret, and one with another secret, or with none.
-func strangers(secret zk.Secret) situation {
+// secretMismatch is a situation with one member that has a secret, and one that
+// has another secret or none.
+func secretMismatch(secret zk.Secret) situation {
 	return func(t *testing.T, log *slog.Logger, logged func()) {
 		m, err := zk.Open(t.Context(), zk.Config{Addr: "127.0.0.1:0", Secret: transport.NewSecret(), Logger: log})
 		must(t, err)
@@ -180,7 +184,7 @@ func onePort(ctx context.Context, mux *http.ServeMux, secret transport.Secret, a
 	return zk.Open(ctx, zk.Config{Addr: addr, Secret: port, Discover: discover.Names(names)})
 }
 
-func TestOnePort(t *testing.T) {
+func TestMembersShareHTTPPort(t *testing.T) {
 	var muxes [3]http.ServeMux
 	var addrs []string
 	for i := range muxes {
@@ -201,26 +205,26 @@ func TestOnePort(t *testing.T) {
 	}
 }
 
-// said collects what members log.
-type said struct {
+// logBuffer collects the members' logs.
+type logBuffer struct {
 	mu   sync.Mutex
 	text strings.Builder
 }
 
-func (s *said) Write(p []byte) (int, error) {
+func (s *logBuffer) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.text.Write(p)
 }
 
-func (s *said) String() string {
+func (s *logBuffer) String() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.text.String()
 }
 
 // lacks returns one of these texts that was not logged, or "".
-func (s *said) lacks(texts []string) string {
+func (s *logBuffer) lacks(texts []string) string {
 	all := s.String()
 	for _, text := range texts {
 		if !strings.Contains(all, text) {
@@ -230,9 +234,10 @@ func (s *said) lacks(texts []string) string {
 	return ""
 }
 
-// Members log every line of the tables in docs/deploy.md in the situation that its row describes. What a row quotes is from the log, unless it
-// begins with a capital letter, as fields and methods do.
-func TestLogLines(t *testing.T) {
+// Members log every message in the tables of docs/deploy.md, in the situation
+// that its row describes. A row's quotes are log messages, unless they begin
+// with a capital letter, as fields and methods do.
+func TestDocumentedMessagesAreLogged(t *testing.T) {
 	page, err := os.ReadFile("../../docs/deploy.md")
 	must(t, err)
 	rows := 0
@@ -249,7 +254,7 @@ func TestLogLines(t *testing.T) {
 			}
 			rows++
 			t.Run(quoted[0], func(t *testing.T) {
-				var log said
+				var log logBuffer
 				situations[quoted[0]](t, slog.New(slog.NewTextHandler(&log, nil)), func() {
 					for began := time.Now(); log.lacks(quoted) != "" && time.Since(began) < time.Minute; {
 						time.Sleep(10 * time.Millisecond)

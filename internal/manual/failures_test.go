@@ -17,8 +17,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// promised returns the time that a row of docs/failures.md names in one of its columns. If it also says how long it mostly takes, usual is
-// that, and otherwise the same.
+// promised returns the time in one column of a row of docs/failures.md. usual
+// is the typical time if the row gives one, and otherwise the same.
 func promised(t *testing.T, row string, column int) (most, usual time.Duration) {
 	t.Helper()
 	text, err := os.ReadFile("../../docs/failures.md")
@@ -44,8 +44,8 @@ func promised(t *testing.T, row string, column int) (most, usual time.Duration) 
 // seeds is how often each fault is tried.
 const seeds = 9
 
-// For how long writes of the others wait is what the page says.
-func TestWritesWait(t *testing.T) {
+// Writes on the other members wait no longer than the page says.
+func TestWritesResumeInDocumentedTime(t *testing.T) {
 	for row, fault := range map[string]func(c *zktest.Cluster, leader int) error{
 		"a follower's process, host or network":           func(c *zktest.Cluster, leader int) error { c.Isolate((leader + 2) % 3); return nil },
 		"the leader's process":                            func(c *zktest.Cluster, leader int) error { return c.Crash(leader) },
@@ -72,7 +72,7 @@ func TestWritesWait(t *testing.T) {
 						t.Errorf("%s: a write took %v, and the page says %v", row, took, most)
 					}
 					if took > usual {
-						slow++ // once at most: the other writes find a leader
+						slow++ // at most once: the other writes find a leader
 					}
 				}
 				must(t, <-failed)
@@ -80,13 +80,14 @@ func TestWritesWait(t *testing.T) {
 			})
 		}
 		if slow > seeds/2 {
-			t.Errorf("%s: mostly a write took more than %v, %d times of %d", row, usual, slow, seeds)
+			t.Errorf("%s: a write usually took more than %v, %d times of %d", row, usual, slow, seeds)
 		}
 	}
 }
 
-// When a holder hears that its lock is lost, and when the next one gets it, is what the page says.
-func TestLocksFollowTheirHolders(t *testing.T) {
+// A holder learns that its lock is lost, and the next one gets it, within the
+// times on the page.
+func TestLocksFailOverInDocumentedTime(t *testing.T) {
 	for row, fault := range map[string]func(c *zktest.Cluster) error{
 		"the holder's process or host dies":         func(c *zktest.Cluster) error { return c.Crash(0) },
 		"the holder is partitioned from the others": func(c *zktest.Cluster) error { c.Isolate(0); return nil },
@@ -104,16 +105,16 @@ func TestLocksFollowTheirHolders(t *testing.T) {
 				}()
 				_, err = recipes.NewLock(c.Member(1), "/lock").Acquire(ctx)
 				must(t, err)
-				next, heard := time.Since(began), <-lost
+				next, noticed := time.Since(began), <-lost
 				if most, _ := promised(t, row, 1); next > most || next < most/3 {
 					t.Errorf("%s: the next one got the lock after %v, and the page says %v", row, next, most)
 				}
-				if heard > next {
-					t.Errorf("%s: the holder heard after %v, and the next one had the lock after %v", row, heard, next)
+				if noticed > next {
+					t.Errorf("%s: the holder noticed after %v, and the next one had the lock after %v", row, noticed, next)
 				}
 				if c.Up(0) {
-					if most, _ := promised(t, row, 0); heard > most {
-						t.Errorf("%s: the holder heard after %v, and the page says %v", row, heard, most)
+					if most, _ := promised(t, row, 0); noticed > most {
+						t.Errorf("%s: the holder noticed after %v, and the page says %v", row, noticed, most)
 					}
 				}
 			})
@@ -121,7 +122,8 @@ func TestLocksFollowTheirHolders(t *testing.T) {
 	}
 }
 
-// Without a majority a holder hears in time that its lock is lost, and nobody gets it before there is one again.
+// Without a quorum a holder learns in time that its lock is lost, and nobody
+// gets it until there is a quorum again.
 func TestLocksNeedMajority(t *testing.T) {
 	const row = "two of three instances"
 	most, _ := promised(t, row, 0)
@@ -138,12 +140,12 @@ func TestLocksNeedMajority(t *testing.T) {
 				next <- err
 			}()
 			<-h.Lost()
-			if heard := time.Since(began); heard > most {
-				t.Errorf("the holder heard after %v, and the page says %v", heard, most)
+			if noticed := time.Since(began); noticed > most {
+				t.Errorf("the holder noticed after %v, and the page says %v", noticed, most)
 			}
 			select {
 			case err := <-next:
-				t.Errorf("who waits has an answer without a majority: %v", err)
+				t.Errorf("a waiter returned without a quorum: %v", err)
 			case <-time.After(time.Minute):
 			}
 			must(t, c.Restart(ctx, 1))
@@ -177,7 +179,8 @@ func TestLeadershipLeavesSlowDisk(t *testing.T) {
 	}
 }
 
-// An instance whose disk is lost has its place and its data again as soon as the page says.
+// An instance that has lost its disk is a member again, with its data, as soon
+// as the page says.
 func TestLostDiskIsReplaced(t *testing.T) {
 	most, _ := promised(t, "a disk is lost", 0)
 	for seed := range uint64(seeds) {

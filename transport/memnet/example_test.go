@@ -30,8 +30,8 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	heard, err := io.ReadAll(in)
-	fmt.Println(string(heard), "from", in.RemoteAddr(), err)
+	received, err := io.ReadAll(in)
+	fmt.Println(string(received), "from", in.RemoteAddr(), err)
 
 	n.Crash("b")
 	_, err = a.Dial(context.Background(), "b")

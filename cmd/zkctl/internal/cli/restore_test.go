@@ -28,8 +28,8 @@ type exported struct {
 	Data *string
 }
 
-// TestBackupAndRestore takes a subtree away and puts it back, whole and in part (BAK-2, BAK-3, BAK-5).
-func TestBackupAndRestore(t *testing.T) {
+// A deleted subtree is restored, both whole and in part (BAK-2, BAK-3, BAK-5).
+func TestRestoreBringsBackSubtree(t *testing.T) {
 	t.Parallel()
 	_, addr := serve(t)
 	useServers(t, addr)
@@ -42,7 +42,8 @@ func TestBackupAndRestore(t *testing.T) {
 	run(0, "/app/config/db\n", "create", "-p", "/app/config/db", "host=1")
 	run(0, "/app/raw\n", "create", "/app/raw", "0xff00")
 	run(0, "/app/hers\n", "create", "/app/hers", "", "digest:ann:"+digestOf("ann:1")+":cdrwa,world:anyone:r")
-	zkctl(t, "create -e /app/passing\nbackup "+file+" /app\n").want(t, exit.Auth, "/app/passing\n") // a list that is hidden is not put back
+	// A hidden ACL is not restored.
+	zkctl(t, "create -e /app/passing\nbackup "+file+" /app\n").want(t, exit.Auth, "/app/passing\n")
 	if _, err := os.Stat(file); err == nil {
 		t.Error("half a backup is left")
 	}
@@ -55,7 +56,7 @@ func TestBackupAndRestore(t *testing.T) {
 	run(0, "", "set", "/app/config/db", "host=2")
 	run(0, "", "delete", "/app/raw")
 	run(0, "/app/new\n", "create", "/app/new")
-	run(exit.Usage, "", "restore", file, "--auth", "digest:ann:1") // it would change something, and nobody can be asked
+	run(exit.Usage, "", "restore", file, "--auth", "digest:ann:1") // it would change something, and cannot prompt
 	run(0, "set /app/config/db\ncreate /app/raw\n", "restore", "--dry-run", file, "--auth", "digest:ann:1")
 	run(0, "", "restore", "--yes", "--auth", "digest:ann:1", file, "/app/config") // a part
 	run(0, "host=1\n", "get", "/app/config/db")
@@ -69,7 +70,7 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Errorf("completion offers %q", r.out)
 	}
 
-	// What is damaged changes nothing.
+	// A damaged backup changes nothing.
 	packed, err := os.ReadFile(file)
 	must(t, err)
 	must(t, os.WriteFile(bad, packed[:len(packed)/2], 0o600))
@@ -82,14 +83,14 @@ func TestBackupAndRestore(t *testing.T) {
 	run(0, before, "export", "--auth", "digest:ann:1", "/app")
 }
 
-// TestImport reads JSON as people write and save it.
-func TestImport(t *testing.T) {
+// Import reads handwritten JSON in the usual encodings.
+func TestImportReadsHandwrittenJSON(t *testing.T) {
 	t.Parallel()
 	_, addr := serve(t)
 	useServers(t, addr)
 	text := "[{\"path\": \"/a\", \"data\": \"grüß dich\"},\r\n  {\"path\": \"/a/b\", \"data\": \"AP8=\", \"encoding\": \"base64\"}]\r\n"
 	for name, in := range map[string]string{
-		"lines": strings.NewReplacer("[", "", "]", "", "},", "}").Replace(text), "array": text, "BOM": "\ufeff" + text, "UTF-16": utf16Of("\ufeff"+text, binary.LittleEndian), "UTF-16, the other way": utf16Of("\ufeff"+text, binary.BigEndian),
+		"lines": strings.NewReplacer("[", "", "]", "", "},", "}").Replace(text), "array": text, "BOM": "\ufeff" + text, "UTF-16": utf16Of("\ufeff"+text, binary.LittleEndian), "UTF-16, other byte order": utf16Of("\ufeff"+text, binary.BigEndian),
 	} {
 		zkctl(t, in, "import", "-").want(t, 0, "")
 		zkctl(t, "", "get", "/a").want(t, 0, "grüß dich\n")
@@ -111,14 +112,15 @@ func TestImport(t *testing.T) {
 	zkctl(t, "", "ls", "/").want(t, 0, "zookeeper\n")
 }
 
-// TestBackupIsOfOneMoment takes backups while transactions go on that change many znodes alike (BAK-1).
-func TestBackupIsOfOneMoment(t *testing.T) {
+// A backup is a consistent snapshot, even while transactions change many znodes
+// together (BAK-1).
+func TestBackupIsConsistent(t *testing.T) {
 	_, addr := serve(t)
 	t.Setenv("ZK_SERVERS", addr)
 	c, err := wire.Dial(t.Context(), wire.ClientConfig{Servers: []string{addr}})
 	must(t, err)
 	defer c.Close()
-	const n = 100 // more than one request reads
+	const n = 100 // more than fit in one read request
 	all := func(op func(path string) wire.Op) (ops []wire.Op) {
 		for i := range n {
 			ops = append(ops, op(fmt.Sprint("/n", i)))
@@ -133,7 +135,8 @@ func TestBackupIsOfOneMoment(t *testing.T) {
 	defer stop()
 	writer.Go(func() {
 		for i := 1; busy.Err() == nil; i++ {
-			// Few at a time, so that the last ones can be read at once; a pair is always the same.
+			// Change a few at a time, so that the last ones fit in one read.
+			// The two of a pair are always equal.
 			k := i % (n / 2)
 			c.Txn(busy, wire.OpSet(fmt.Sprint("/n", 2*k), fmt.Append(nil, i), zk.AnyVersion), wire.OpSet(fmt.Sprint("/n", 2*k+1), fmt.Append(nil, i), zk.AnyVersion))
 		}
@@ -159,7 +162,7 @@ func TestBackupIsOfOneMoment(t *testing.T) {
 	}
 }
 
-func TestPaceFlag(t *testing.T) {
+func TestRateFlagSetsLimiter(t *testing.T) {
 	for text, want := range map[string]time.Duration{"": time.Second / tree.DefaultRate, "0": 0, "10": 100 * time.Millisecond, "-1": -1, "2000000000": -1} {
 		cmd := &cobra.Command{}
 		pace := rateFlag(cmd, "")
@@ -179,8 +182,9 @@ func TestPaceFlag(t *testing.T) {
 	}
 }
 
-// TestBackupAtAPace reads slowly while much changes and connections break: the backup is whole and of one moment.
-func TestBackupAtAPace(t *testing.T) {
+// A rate-limited backup is complete and consistent, despite many writes and
+// broken connections.
+func TestRateLimitedBackupIsConsistent(t *testing.T) {
 	_, addr := serve(t)
 	between := relay(t, addr)
 	c, err := wire.Dial(t.Context(), wire.ClientConfig{Servers: []string{addr}})
@@ -196,7 +200,7 @@ func TestBackupAtAPace(t *testing.T) {
 	began := time.Now()
 	backup := start(t, "--server", between.addr, "backup", "--rate", "300", "-")
 	eventually(t, "it is connected", func() bool { return len(between.all()) > 0 })
-	for i, done := 0, false; !done; i++ { // one after the other, again and again
+	for i, done := 0, false; !done; i++ { // round robin
 		_, err := c.Set(t.Context(), fmt.Sprint("/n", i%znodes), fmt.Append(nil, i/znodes), zk.AnyVersion)
 		must(t, err)
 		if i == znodes/2 {

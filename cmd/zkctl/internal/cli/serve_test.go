@@ -34,7 +34,7 @@ func TestServeRefusesBadFlags(t *testing.T) {
 	must(t, os.WriteFile(cert, []byte("nonsense"), 0o600))
 	must(t, os.WriteFile(key, []byte("nonsense"), 0o600))
 	three := "--member a=127.0.0.1:7001 --member b=127.0.0.1:7002 --member c=127.0.0.1:7003 "
-	for args, awaitStderr := range map[string]string{
+	for args, want := range map[string]string{
 		"--nonsense":                "unknown flag",
 		"extra":                     "usage: zkctl serve",
 		"--client-addr nonsense":    "--client-addr",
@@ -82,8 +82,8 @@ func TestServeRefusesBadFlags(t *testing.T) {
 	} {
 		t.Run(args, func(t *testing.T) {
 			r := zkctl(t, "", append([]string{"serve", "--client-addr", "127.0.0.1:0"}, strings.Fields(args)...)...)
-			if r.want(t, exit.Usage, ""); !strings.Contains(r.err, awaitStderr) {
-				t.Errorf("it says %q, without %q", r.err, awaitStderr)
+			if r.want(t, exit.Usage, ""); !strings.Contains(r.err, want) {
+				t.Errorf("it says %q, without %q", r.err, want)
 			}
 		})
 	}
@@ -446,25 +446,25 @@ func TestServeSpeaksTLS(t *testing.T) {
 	userCert, userKey := ca.Issue("user")
 
 	_, addr := serve(t, "--tls-cert", cert, "--tls-key", key)
-	hopeless := func(awaitStderr string, args ...string) { // it fails at once
+	failsAtOnce := func(want string, args ...string) { // it fails at once
 		t.Helper()
 		r := zkctl(t, "", append([]string{"ls", "--server", addr, "--timeout", "1h", "/"}, args...)...)
-		if r.want(t, exit.Unreachable, ""); !strings.Contains(r.err, awaitStderr) {
-			t.Errorf("it says %q, without %q", r.err, awaitStderr)
+		if r.want(t, exit.Unreachable, ""); !strings.Contains(r.err, want) {
+			t.Errorf("it says %q, without %q", r.err, want)
 		}
 	}
 	zkctl(t, "", "create", "--server", addr, "--ca", ca.File, "/a").want(t, 0, "/a\n")
-	hopeless("the server speaks TLS")
-	hopeless("zkctl --ca", "--ca", certstest.NewAuthority(t).File)
+	failsAtOnce("the server speaks TLS")
+	failsAtOnce("zkctl --ca", "--ca", certstest.NewAuthority(t).File)
 
 	_, addr = serve(t, "--tls-cert", cert, "--tls-key", key, "--tls-ca", ca.File)
-	hopeless("zkctl --cert and --key", "--ca", ca.File)
+	failsAtOnce("zkctl --cert and --key", "--ca", ca.File)
 	zkctl(t, "", "create", "--server", addr, "--ca", ca.File, "--cert", userCert, "--key", userKey, "/user", "x", "x509:CN=user:r").want(t, 0, "/user\n")
 	zkctl(t, "", "get", "--server", addr, "--ca", ca.File, "--cert", userCert, "--key", userKey, "/user").want(t, 0, "x\n")
 	zkctl(t, "", "get", "--server", addr, "--ca", ca.File, "--cert", cert, "--key", key, "/user").want(t, exit.Auth, "")
 
 	_, addr = serve(t)
-	hopeless("the server does not speak TLS", "--ca", ca.File)
+	failsAtOnce("the server does not speak TLS", "--ca", ca.File)
 
 	_, addr = serve(t, "--tls-cert", cert, "--tls-key", key, "--plain-too")
 	zkctl(t, "", "create", "--server", addr, "--ca", ca.File, "/a").want(t, 0, "/a\n")

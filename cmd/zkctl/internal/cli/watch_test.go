@@ -23,8 +23,8 @@ func (p *process) prints(prefixes ...string) (line string) {
 	return line
 }
 
-// TestWatch prints changes as they come, with a feed and without.
-func TestWatch(t *testing.T) {
+// Changes are printed as they happen, with and without a feed.
+func TestWatchPrintsChanges(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []string{"member", "older-member"} {
 		t.Run(kind, func(t *testing.T) {
@@ -65,7 +65,7 @@ func testWatch(t *testing.T) {
 	}
 }
 
-func TestWatchAfter(t *testing.T) {
+func TestWatchReplaysAfterZxid(t *testing.T) {
 	t.Parallel()
 	_, addr := serve(t)
 	useServers(t, addr+"/app")
@@ -102,15 +102,15 @@ func TestWatchAfter(t *testing.T) {
 	}
 }
 
-// What happens while a watcher has no connection is printed afterwards, even if
-// its session has expired.
-func TestWatchResumes(t *testing.T) {
+// Changes that happen while a watcher is disconnected are printed afterwards,
+// even if its session has expired.
+func TestWatchResumesAfterDisconnect(t *testing.T) {
 	t.Parallel()
 	_, addr := serve(t, "--tick", "100ms", "--words", "mntr")
 	useServers(t, addr)
 	var cut atomic.Bool
 	proxy := filterFrames(t, addr, func([]byte, bool) bool { return !cut.Load() })
-	w := start(t, "--server", proxy, "--timeout", "1m", "watch", "/a") // the server gives 2 s
+	w := start(t, "--server", proxy, "--timeout", "1m", "watch", "/a") // the server grants 2 s
 	w.awaitStderr("watching")
 	cut.Store(true)
 	w.awaitStderr("no contact with a leader")

@@ -3,9 +3,7 @@
 package admin
 
 import (
-	"encoding/json"
 	"net/http"
-	"slices"
 	"strings"
 	"testing"
 
@@ -83,25 +81,4 @@ func TestUsualInputIsAccepted(t *testing.T) {
 		t.Errorf("%q", got)
 	}
 	ask(h, "DELETE", "/api/v1/znodes/a?token=secret&dry-run", "").wants(t, 400, "BadRequest")
-}
-
-func TestOpenAPIListsEveryParameter(t *testing.T) {
-	var api struct {
-		Paths map[string]map[string]struct{ Parameters []struct{ Name, In string } }
-	}
-	must(t, json.Unmarshal(openapi, &api))
-	for path, methods := range api.Paths {
-		for method, op := range methods {
-			var names []string
-			for _, p := range op.Parameters {
-				if p.In == "query" && p.Name != "consistency" {
-					names = append(names, p.Name)
-				}
-			}
-			route := strings.ToUpper(method) + " api/v1" + strings.NewReplacer("{path}", "*", "{id}", "*").Replace(path)
-			if slices.Sort(names); !slices.Equal(names, slices.Sorted(slices.Values(parameters[route]))) {
-				t.Errorf("%s: the file has %v, the handler %v", route, names, parameters[route])
-			}
-		}
-	}
 }

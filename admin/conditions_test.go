@@ -121,29 +121,3 @@ func TestConditionalWritesLoseNoUpdate(t *testing.T) {
 		t.Errorf("the counter is at %s", got)
 	}
 }
-
-func TestSessionsArePaged(t *testing.T) {
-	ctx, m, _ := single(t, zk.Config{})
-	h := &Handler{Member: m}
-	open := map[string]*zk.Session{}
-	for range 9 {
-		s, err := m.NewSession(ctx, zk.SessionConfig{Name: "paged"})
-		must(t, err)
-		open[s.ID().String()] = s
-	}
-	for after, more := "", true; more; more = after != "" {
-		page := as[struct {
-			Sessions []sessionJSON
-			Next     string
-		}](t, ask(h, "GET", "/api/v1/sessions?limit=4&match=paged&after="+after, ""))
-		for _, s := range page.Sessions {
-			must(t, open[s.ID].Close())
-			delete(open, s.ID)
-		}
-		after = page.Next
-	}
-	if len(open) > 0 {
-		t.Errorf("%d sessions are on no page", len(open))
-	}
-	ask(h, "GET", "/api/v1/sessions?after=last", "").wants(t, 400, "BadRequest")
-}

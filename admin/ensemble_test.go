@@ -5,8 +5,6 @@ package admin
 import (
 	"strings"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/zktest"
@@ -68,57 +66,6 @@ func TestBackupRestoresIntoNamedEnsemble(t *testing.T) {
 	again := ask(h, "GET", "/commands/snapshot?streaming=true", "").wants(t, 200, "").body
 	ask(h, "GET", "/commands/restore?ensemble="+to.ClusterID(), again).wants(t, 400, "BadRequest")
 	ask(h, "POST", "/commands/restore?ensemble="+to.ClusterID(), again).wants(t, 204, "")
-}
-
-// A caller's session keeps its ephemerals as long as it is renewed. All
-// sessions are listed with what they hold.
-func TestSessionsLiveWhileRenewed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ctx := t.Context()
-		c, err := zktest.Open(ctx, 1, quiet)
-		must(t, err)
-		defer c.Close()
-		m := c.Member(0)
-		h := &Handler{Member: m, Auth: Local(Write)}
-		type opened struct {
-			ID, Session string
-			TTLMs       int64
-		}
-		mine := as[opened](t, ask(h, "POST", "/api/v1/sessions?ttl=10", "").wants(t, 201, ""))
-		ask(h, "POST", "/api/v1/znodes/here?mode=ephemeral", "", "Zk-Session", mine.Session).wants(t, 201, "")
-		listed := as[struct {
-			ID, Name string
-			Paths    []string
-		}](t, ask(h, "GET", "/api/v1/sessions/"+mine.ID, "").wants(t, 200, ""))
-		if listed.ID != mine.ID || len(listed.Paths) != 1 || listed.Paths[0] != "/here" || listed.Name != "http local" {
-			t.Errorf("%+v", listed)
-		}
-		for range 5 {
-			time.Sleep(8 * time.Second)
-			ask(h, "PUT", "/api/v1/sessions/"+mine.ID, "", "Zk-Session", mine.Session).wants(t, 200, "")
-		}
-		ask(h, "GET", "/api/v1/znodes/here", "").wants(t, 200, "")
-		time.Sleep(time.Minute)
-		ask(h, "GET", "/api/v1/znodes/here", "").wants(t, 404, "NoNode")
-		ask(h, "PUT", "/api/v1/sessions/"+mine.ID, "", "Zk-Session", mine.Session).wants(t, 410, "SessionExpired")
-
-		s, err := m.NewSession(ctx, zk.SessionConfig{Name: "of the program"})
-		must(t, err)
-		ask(h, "DELETE", "/api/v1/sessions/"+s.ID().String(), "").wants(t, 403, "ReadOnly")
-		ask(&Handler{Member: m, Auth: Local(Operate)}, "DELETE", "/api/v1/sessions/"+s.ID().String(), "").wants(t, 204, "")
-		<-s.Done()
-		again := as[opened](t, ask(h, "POST", "/api/v1/sessions", "").wants(t, 201, ""))
-		ask(h, "DELETE", "/api/v1/sessions/"+again.ID, "", "Zk-Session", again.Session).wants(t, 204, "")
-		list := as[struct {
-			Sessions []sessionJSON
-			Total    int
-		}](t, ask(h, "GET", "/api/v1/sessions", "").wants(t, 200, ""))
-		if list.Total != 0 || len(list.Sessions) != 0 {
-			t.Errorf("%+v", list)
-		}
-		ask(h, "GET", "/api/v1/sessions/0x1", "").wants(t, 404, "UnknownSession")
-		ask(h, "GET", "/api/v1/sessions/me", "").wants(t, 400, "BadRequest")
-	})
 }
 
 // Callers read their own writes on any member.

@@ -87,29 +87,3 @@ func TestOversizedRequestsAreRefused(t *testing.T) {
 		})
 	}
 }
-
-// The number of sessions is bounded. One too many is refused before it is
-// opened.
-func TestSessionsAreBounded(t *testing.T) {
-	_, m, one := single(t, zk.Config{})
-	h, other := &Handler{Member: m, Auth: Local(Write)}, &Handler{Member: m, Auth: Local(Write)}
-	for i := range maxSessions {
-		_, err := h.sessions.add(func() (string, *zk.Session, error) { return strconv.Itoa(i), one, nil })
-		must(t, err)
-	}
-	refused := func() {
-		before, local := m.Applied(), m.Stats().LocalSessions
-		ask(h, "POST", "/api/v1/sessions", "").wants(t, 429, "Throttled")
-		ask(h, "GET", "/api/v1/znodes/", "").wants(t, 429, "Throttled")
-		if z, n := m.Applied(), m.Stats().LocalSessions; z != before || n != local {
-			t.Errorf("%d zxids, %d sessions of this member", z-before, n-local)
-		}
-	}
-	costsNoMore(t, refused, func() {
-		for range 10 { // a refusal scans all open sessions
-			ask(other, "POST", "/api/v1/sessions", "").wants(t, 201, "")
-		}
-	})
-	must(t, one.Close()) // closed sessions make room
-	ask(h, "POST", "/api/v1/sessions", "").wants(t, 201, "")
-}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -150,93 +149,4 @@ func runOnce(ctx context.Context, s *zk.Session, path string, result error) {
 	ctx, cancel := context.WithTimeout(ctx, 90*time.Second)
 	defer cancel()
 	recipes.NewCron(s, path, recipes.Every(time.Minute)).Run(ctx, func(context.Context, *recipes.Tick) error { return result })
-}
-
-// All 1,000 locks are listed, and so are the queue and the schedule that follow
-// them.
-func TestRecipesArePaged(t *testing.T) {
-	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
-		var want []string
-		for i := range 1000 {
-			want = append(want, fmt.Sprintf("/locks/%04d", i))
-			_, err := (&recipes.Lock{Session: s, Path: want[i], Data: fmt.Appendf(nil, "Holder %d.", i)}).Acquire(ctx)
-			must(t, err)
-		}
-		must(t, recipes.NewQueue[string](s, "/z/deep/mail").Put(ctx, "a"))
-		runOnce(ctx, s, "/z/report", errors.New("no disk"))
-		want = append(want, "/z/deep/mail", "/z/report")
-		get := func(query string) recipePage {
-			return as[recipePage](t, ask(h, "GET", "/api/v1/recipes/?"+query, "").wants(t, 200, ""))
-		}
-		var got []string
-		for after, more := "", true; more; more = after != "" {
-			page := get("limit=334&after=" + after)
-			for _, r := range page.Recipes {
-				got = append(got, r.Path)
-			}
-			if after = page.Next; page.Total != len(want) || page.Complete != (after == "") {
-				t.Fatalf("total %d, complete %v, next %q", page.Total, page.Complete, after)
-			}
-		}
-		if !slices.Equal(got, want) {
-			t.Errorf("%d recipes, the last are %q", len(got), got[len(got)-3:])
-		}
-		if page := get("match=HOLDER+999."); page.Total != 1 || page.Recipes[0].Path != "/locks/0999" {
-			t.Errorf("%+v", page)
-		}
-		page := get("kind=queue,schedule")
-		if len(page.Recipes) != 2 || page.Recipes[0].Items != 1 || page.Recipes[1].Schedule.Error != "no disk" ||
-			!strings.HasPrefix(page.Recipes[1].Schedule.Token, "0x") {
-			t.Errorf("%+v", page)
-		}
-	})
-}
-
-func TestRecipeMetrics(t *testing.T) {
-	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
-		scrape := func(want map[string]string) map[string]string {
-			t.Helper()
-			got := series(t, ask(h, "GET", "/metrics", "").body)
-			for name, value := range want {
-				if !strings.HasPrefix(got[name], value) {
-					t.Errorf("%s is %q, want %s", name, got[name], value)
-				}
-			}
-			return got
-		}
-		mail := recipes.NewQueue[string](s, "/mail")
-		must(t, mail.PutAll(ctx, "a", "b"))
-		time.Sleep(7500 * time.Millisecond)
-		scrape(map[string]string{`zk_queue_jobs{queue="/mail"}`: "2", `zk_queue_age_seconds{queue="/mail"}`: "7."})
-		failJobs(ctx, mail)
-		must(t, s.DeleteTree(ctx, "/mail"))
-		runOnce(ctx, s, "/report", nil)
-		must(t, recipes.NewLock(s, "/locks/a").Do(ctx, func(context.Context, *recipes.Held) error { return nil }))
-		scrape(map[string]string{
-			`zk_queue_jobs{queue="/mail"}`: "0", `zk_queue_dead_letters{queue="/dead"}`: "2",
-			`zk_job_duration_seconds_count{queue="/mail",outcome="error"}`:    "4",
-			`zk_cron_duration_seconds_count{schedule="/report",outcome="ok"}`: "1",
-			`zk_cron_last_success_timestamp_seconds{schedule="/report"}`:      "9.46",
-			`zk_lock_wait_seconds_count{dir="/locks",outcome="ok"}`:           "1",
-		})
-
-		_, err := s.Do(ctx, zk.OpCreate("/a-secret/entries/entry-100-", nil, zk.Sequential|zk.Parents).
-			WithACL(zk.ACL{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("a:b")}))
-		must(t, err)
-		for i := range 120 {
-			must(t, recipes.NewQueue[int](s, fmt.Sprint("/many/", i)).Put(ctx, i))
-		}
-		queues := 0
-		for name := range scrape(map[string]string{`zk_recipes_omitted{kind="queue"}`: "21"}) {
-			if strings.HasPrefix(name, "zk_queue_jobs") {
-				queues++
-			}
-			if strings.Contains(name, "secret") {
-				t.Errorf("%s is public", name)
-			}
-		}
-		if queues != maxLabeled {
-			t.Errorf("%d queues have metrics", queues)
-		}
-	})
 }

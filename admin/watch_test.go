@@ -8,9 +8,11 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/zktest"
@@ -163,4 +165,52 @@ func TestPollMissesNoChange(t *testing.T) {
 			ask(h, "GET", "/api/v1/watch/config?wait=1s&after="+bad, "").wants(t, 400, "BadRequest")
 		}
 	})
+}
+
+// Changes arrive as server-sent events. A long poll gets only the next one.
+func TestWatchStreamsAndPolls(t *testing.T) {
+	ctx, m, s := single(t, zk.Config{})
+	server := httptest.NewServer(&Handler{Member: m})
+	defer server.Close()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	r, err := http.NewRequestWithContext(ctx, "GET", server.URL+"/api/v1/watch/", nil)
+	must(t, err)
+	stream, err := http.DefaultClient.Do(r)
+	must(t, err)
+	defer stream.Body.Close()
+	lines := bufio.NewScanner(stream.Body)
+	event := func() string {
+		text := ""
+		for lines.Scan() && lines.Text() != "" {
+			text += lines.Text() + "\n"
+		}
+		return text
+	}
+	if got := event(); !strings.HasPrefix(got, "event: sync\nid: 0x") || stream.Header.Get("Content-Type") != "text/event-stream" {
+		t.Errorf("%q", got)
+	}
+	z, err := s.Create(ctx, "/a\"b", nil, zk.Persistent)
+	must(t, err)
+	want := "event: created\nid: " + z.Stat.Czxid.String() + "\ndata: {\"type\":\"created\",\"path\":\"/a\\\"b\",\"zxid\":\"" + z.Stat.Czxid.String() + "\"}\n"
+	if got := event(); got != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+	h := &Handler{Member: m}
+	ask(h, "GET", "/api/v1/watch/x?wait=1ms", "").wants(t, 204, "")
+	polled := make(chan reply)
+	go func() { polled <- ask(h, "GET", "/api/v1/watch/x?wait=10s&mode=node", "") }()
+	for {
+		_, err := s.Create(ctx, "/x", nil, zk.Persistent)
+		must(t, err)
+		select {
+		case r := <-polled:
+			if ev := as[eventJSON](t, r.wants(t, 200, "")); ev.Path != "/x" {
+				t.Errorf("%+v", ev)
+			}
+			return
+		case <-time.After(time.Millisecond):
+			must(t, s.Delete(ctx, "/x", zk.AnyVersion))
+		}
+	}
 }

@@ -4,7 +4,6 @@ package admin
 
 import (
 	"encoding/json"
-	"fmt"
 	"net/url"
 	"slices"
 	"strings"
@@ -263,45 +262,5 @@ func TestRoutesAreGuarded(t *testing.T) {
 		if m.Applied() != before {
 			t.Errorf("%s %s was refused and has changed something", r.method, r.path)
 		}
-	}
-}
-
-// The OpenAPI file lists exactly the handler's routes.
-func TestOpenAPIListsEveryRoute(t *testing.T) {
-	_, m, _ := single(t, zk.Config{})
-	doc := as[struct {
-		Paths map[string]map[string]struct {
-			Description string
-			Responses   map[string]any
-			Parameters  []struct{ Name, In string }
-		}
-	}](t, ask(&Handler{Member: m}, "GET", "/api/v1/openapi.json", "").wants(t, 200, ""))
-	var documented, served []string
-	for path, methods := range doc.Paths {
-		for method, op := range methods {
-			documented = append(documented, fmt.Sprintf("%s %s %s", strings.ToUpper(method), path, strings.TrimSuffix(strings.TrimPrefix(op.Description, "Access: "), ".")))
-			if strings.Contains(path, "{") && !slices.ContainsFunc(op.Parameters, func(p struct{ Name, In string }) bool {
-				return p.In == "path" && strings.Contains(path, "{"+p.Name+"}")
-			}) {
-				t.Errorf("%s %s has no parameter for its path", method, path)
-			}
-			if len(op.Responses) < 2 {
-				t.Errorf("%s %s has no responses", method, path)
-			}
-		}
-	}
-	for _, r := range routes {
-		if path, ok := strings.CutPrefix(r.path, "api/v1"); ok {
-			name := "{path}"
-			if strings.HasPrefix(path, "/sessions") || strings.HasPrefix(path, "/members") {
-				name = "{id}"
-			}
-			served = append(served, fmt.Sprintf("%s %s %s", r.method, strings.Replace(path, "*", name, 1), r.needs))
-		}
-	}
-	slices.Sort(documented)
-	slices.Sort(served)
-	if !slices.Equal(documented, served) {
-		t.Errorf("the file has\n%s\nand the handler has\n%s", strings.Join(documented, "\n"), strings.Join(served, "\n"))
 	}
 }

@@ -198,8 +198,8 @@ func firstFormat(t *testing.T) func(root *inode) promised {
 			n := root
 			for name := range strings.SplitSeq(filepath.Join(memberDir, path), string(filepath.Separator)) {
 				if n.names[name] == nil {
-					n.move(move{to: name, node: newDirInode()})
-					n.sync()
+					n.names[name] = newDirInode()
+					n.syncedNames[name] = n.names[name]
 				}
 				n = n.names[name]
 			}
@@ -231,14 +231,19 @@ func TestCrashModel(t *testing.T) {
 func crashes(t *testing.T, chance *rand.Rand, root *inode, scratch string, before promised) {
 	const lives = 16
 	after, sector := before, []int{8, 512}[chance.IntN(2)]
+	dirty := false // the last process was killed at work, and the power has stayed
 	for life := range lives {
 		p := &process{
 			root: root, seed: chance.Uint64(), sector: sector, scratch: scratch,
-			risk: []float64{0, 0.03, 0.1}[chance.IntN(3)],
+			risk: []float64{0.05, 0.2}[chance.IntN(2)],
 			room: []uint64{0, segmentShare * minSegment}[chance.IntN(2)], // without spares, and with them
 		}
+		steps, lost := chance.IntN(60), chance.IntN(4) == 0
+		if dirty && chance.IntN(4) > 0 { // it relies on what it finds, and the power fails before much is synced
+			p.risk, steps, lost = p.risk/10, chance.IntN(1<<chance.IntN(4)), true
+		}
 		if life == lives-1 {
-			p.risk = 0
+			p.risk, steps = 0, 0
 		}
 		var r running
 		var found promised
@@ -256,7 +261,7 @@ func crashes(t *testing.T, chance *rand.Rand, root *inode, scratch string, befor
 			before, after = found, found
 		}
 		var did []string
-		for left := chance.IntN(1 << chance.IntN(7)); left > 0 && err == nil; left-- {
+		for len(did) < steps && err == nil {
 			next, name, do := r.next(chance, before)
 			after, did = next, append(did, name)
 			if err, _ = ends(do); err == nil {
@@ -266,13 +271,13 @@ func crashes(t *testing.T, chance *rand.Rand, root *inode, scratch string, befor
 		if err != nil && !p.killed() {
 			t.Error(err)
 		}
+		dirty = p.killed() && !lost
 		if chance.IntN(4) > 0 {
 			p.mu.Lock()
 			p.killedAt = cmp.Or(p.killedAt, "rest")
 			p.mu.Unlock()
 		}
 		r.stop()
-		lost := chance.IntN(5) < 2
 		t.Logf("life %d: %v, killed at %q, power lost: %v", life, did, p.killedAt, lost)
 		if t.Failed() {
 			return

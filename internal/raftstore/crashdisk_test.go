@@ -27,6 +27,7 @@ import (
 type inode struct {
 	names, syncedNames map[string]*inode // nil for a file
 	moves              []move
+	syncs              int // that had moves
 
 	data, synced []byte
 	writes       []write
@@ -74,6 +75,7 @@ func (n *inode) write(w write) {
 }
 
 func (n *inode) sync() {
+	n.syncs += min(len(n.moves), 1)
 	for _, w := range n.writes {
 		n.synced = w.apply(n.synced)
 	}
@@ -112,7 +114,7 @@ var errKilled = errors.New("killed")
 type process struct {
 	root    *inode
 	seed    uint64
-	risk    float64 // of being killed at a sync of a directory; other calls have less
+	risk    float64 // of being killed at a sync of changes; other calls have less
 	sector  int
 	room    uint64
 	scratch string // a real directory, for bbolt
@@ -129,13 +131,33 @@ func (p *process) killed() bool {
 
 // call runs do on the inode at path, unless the process is killed first.
 func (p *process) call(op, path string, do func(*inode) error) error {
+	return p.riskyCall(op, path, func() float64 { return p.risk / 100 }, do)
+}
+
+// sync is where a kill does most harm, so most kills come here. The first syncs of
+// a directory get even more, because they happen only once in its life.
+func (p *process) sync(path string, node func() *inode) error {
+	return p.riskyCall("sync", path, func() float64 {
+		switch n := node(); {
+		case len(n.moves) > 0 && n.syncs < 3:
+			return 3 * p.risk
+		case len(n.moves) > 0:
+			return p.risk
+		case len(n.writes) > 0:
+			return p.risk / 8
+		}
+		return p.risk / 100
+	}, func(*inode) error { node().sync(); return nil })
+}
+
+func (p *process) riskyCall(op, path string, risk func() float64, do func(*inode) error) error {
 	h := fnv.New64a()
 	fmt.Fprint(h, op, path, time.Now().UnixNano())
 	chance := rand.New(rand.NewPCG(p.seed, h.Sum64()))
 	time.Sleep(1 + time.Duration(chance.Int64N(int64(time.Millisecond))))
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.killedAt == "" && chance.Float64() < p.risk*cmp.Or(map[string]float64{"sync": 1, "sync file": 0.3}[op], 0.05) {
+	if p.killedAt == "" && chance.Float64() < risk() {
 		p.killedAt = op + " " + path
 	}
 	if p.killedAt != "" {
@@ -193,7 +215,7 @@ func (d processDir) list() (names []string, err error) {
 }
 
 func (d processDir) sync() error {
-	return d.p.call("sync", d.path, func(dir *inode) error { dir.sync(); return nil })
+	return d.p.sync(d.path, func() *inode { return d.p.find(d.path) })
 }
 
 func (d processDir) create(name string) (writer, error) {
@@ -266,7 +288,7 @@ func (f *processFile) WriteAt(b []byte, at int64) (int, error) {
 }
 
 func (f *processFile) Sync() error {
-	return f.p.call("sync file", f.name, func(*inode) error { f.node.sync(); return nil })
+	return f.p.sync(f.name, func() *inode { return f.node })
 }
 
 func (f *processFile) Close() error { return nil }

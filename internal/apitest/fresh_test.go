@@ -5,6 +5,7 @@ package apitest
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -37,43 +38,55 @@ func TestFreshHoldsForAnyBoundWhileAllIsWell(t *testing.T) {
 }
 
 // The member hears from a leader all the time, or has just done so. But what it
-// hears is old (P8, WT-52).
+// hears is old (P8).
 func TestContactDoesNotMakeAMemberFresh(t *testing.T) {
-	for name, fault := range map[string]func(c *zktest.Cluster, leader, reader int){
-		"messages are late": func(c *zktest.Cluster, leader, reader int) {
-			c.Network().Slow(zktest.Name(leader), zktest.Name(reader), 300*time.Millisecond)
-		},
-		"entries are not applied": func(c *zktest.Cluster, _, reader int) { c.SlowDisk(reader, 4*time.Second) },
-		"it is paused":            func(c *zktest.Cluster, _, reader int) { c.Pause(reader) },
-		"its leader is deposed":   func(c *zktest.Cluster, leader, reader int) { c.Partition([]int{leader, reader}) },
+	const leads, reads, writes, bound = 0, 1, 2, 50 * time.Millisecond
+	late := func(c *zktest.Cluster) { c.Network().Slow(zktest.Name(leads), zktest.Name(reads), 4*bound) }
+	patient := func(i int, cfg *zk.Config) { // the first leader takes long to notice that it is deposed
+		if i == leads {
+			cfg.Heartbeat, cfg.Election = 5*time.Second, 5*time.Second
+		}
+	}
+	for name, fault := range map[string]func(*zktest.Cluster){
+		"messages are late":       late,
+		"entries are not applied": func(c *zktest.Cluster) { c.SlowDisk(reads, 4*time.Second) },
+		"it was paused":           func(c *zktest.Cluster) { c.Pause(reads); late(c) },
+		"its leader is deposed":   func(c *zktest.Cluster) { c.Partition([]int{leads, reads}) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, 5, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				l := leader(t, ctx, c)
-				i := (l + 1) % c.Len()
-				remote, err := c.Client(ctx, "client", i)
+			bubble(t, 5, zktest.Config{Configure: patient}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				must(t, c.Member(leads).TransferLeadership(ctx, zktest.Name(leads)))
+				remote, err := c.Client(ctx, "client", reads)
 				must(t, err)
 				client, err := remote.Session(ctx)
 				must(t, err)
-				readers := []*zk.Session{session(t, ctx, c.Member(i)), session(t, ctx, c.Member(l)), client}
-				writer := session(t, ctx, c.Member((l+2)%c.Len()))
+				readers := []*zk.Session{session(t, ctx, c.Member(reads)), session(t, ctx, c.Member(leads)), client}
+				writer := session(t, ctx, c.Member(writes))
 				create(t, ctx, writer, "/n", zk.Persistent)
 				must(t, c.Quiesce(ctx))
-				fault(c, l, i)
-				for range 3 {
-					written, err := writer.Set(ctx, "/n", nil, zk.AnyVersion)
+				fault(c)
+				var written zk.Stat
+				for range 4 {
+					time.Sleep(2 * bound)
+					written, err = writer.Set(ctx, "/n", nil, zk.AnyVersion)
 					must(t, err)
-					time.Sleep(201 * time.Millisecond)
+				}
+				time.Sleep(bound)
+				c.Resume(reads)
+				var all sync.WaitGroup
+				for range 20 {
+					time.Sleep(bound / 5)
 					for _, s := range readers {
-						_, st, err := s.Get(ctx, "/n", zk.Fresh(200*time.Millisecond))
-						if err == nil && st.Version != written.Version || err != nil && !errors.Is(err, zk.ErrStale) {
-							t.Errorf("read version %d, not %d: %v", st.Version, written.Version, err)
-						}
+						all.Go(func() {
+							_, st, err := s.Get(ctx, "/n", zk.Fresh(bound))
+							if err == nil && st.Version != written.Version || err != nil && !errors.Is(err, zk.ErrStale) {
+								t.Errorf("read version %d, not %d: %v", st.Version, written.Version, err)
+							}
+						})
 					}
 				}
-				c.SlowDisk(i, 0)
-				c.Resume(i)
-				c.Heal()
+				all.Wait()
+				c.SlowDisk(reads, 0)
 			})
 		})
 	}

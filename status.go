@@ -295,6 +295,9 @@ const healthTime = time.Second
 // within three times Config.Heartbeat (see Fresh), and is not shutting down.
 // Health sends no message while the member is known to be that current.
 // Otherwise it asks the leader, for at most a second.
+//
+// A member that has met a larger ensemble is not ready: ErrClusterMismatch. It
+// gives no session a lease, and so grants no lock, until that ensemble is gone.
 func (m *Member) Health(ctx context.Context) (h Health) {
 	if ctx == nil {
 		return Health{Ready: badContext("health")}

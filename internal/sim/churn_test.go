@@ -35,17 +35,28 @@ func (e *company) churn() error {
 	if err != nil {
 		return err
 	}
-	e.h.note("the last writes of %v are applied, and they do not learn of it", away)
-	for _, i := range away {
-		e.c.Network().Cut(zktest.Name(l), zktest.Name(i))
-	}
-	sleep(e.whole, time.Second)
 	for _, i := range away {
 		e.leaves(i)
+	}
+	s, err := e.c.Member(runs).NewSession(e.whole, zk.SessionConfig{Timeout: 2 * time.Minute}) // it outlives the churn
+	if err != nil {
+		return err
+	}
+	sleep(e.whole, time.Second) // their clients have stopped
+	e.h.note("the last write of %s is applied, and it does not learn of it", zktest.Name(runs))
+	e.c.Network().Cut(zktest.Name(l), zktest.Name(runs))
+	last := make(chan error, 1)
+	e.work.Go(func() { last <- e.writes.one(e.whole, s, "/last") })
+	sleep(e.whole, time.Second)
+	for _, i := range away {
 		e.c.Isolate(i)
 		if err := e.drop(zktest.Name(i)); err != nil {
 			return err
 		}
+	}
+	e.idle(40 * time.Second) // the leader gives up telling them
+	for _, i := range away {
+		e.c.Network().Reset(zktest.Name(l), zktest.Name(i)) // and what is stalled is lost
 	}
 	for _, i := range []int{restarts, wiped} {
 		if err := e.c.Crash(i); err != nil {
@@ -63,7 +74,13 @@ func (e *company) churn() error {
 	for _, i := range away {
 		e.enters(i)
 	}
-	return e.well()
+	if err := e.well(); err != nil {
+		return err
+	}
+	if err := <-last; !zk.MaybeApplied(err) {
+		return fmt.Errorf("the ensemble has forgotten a write, and its outcome is: %v", err)
+	}
+	return nil
 }
 
 // pod starts an observer, which writes.
@@ -79,6 +96,18 @@ func (e *company) pod() (int, error) {
 	e.mute[i] = true
 	e.enters(i)
 	return i, e.burst(i, 2)
+}
+
+// idle lets time pass in which only one client writes.
+func (e *company) idle(d time.Duration) {
+	ids := e.members()[1:]
+	for _, i := range ids {
+		e.leaves(i)
+	}
+	sleep(e.whole, d)
+	for _, i := range ids {
+		e.enters(i)
+	}
 }
 
 func (e *company) drop(id string) error {

@@ -322,7 +322,13 @@ func TestLaggardWaitsBeforeItJudgesAZxid(t *testing.T) {
 		defer good.Close()
 		bad, err := behind.Feed(ctx, "/app", zk.FeedOptions{After: lost})
 		must(t, err)
+		if u := <-bad.Updates(); !u.Stale || u.Zxid != lost {
+			t.Fatalf("%+v before the member can tell", u)
+		}
+		c.DropForwards(l, 1000) // it catches up, and cannot ask the leader
 		c.Heal()
+		must(t, c.Member(l).WaitZxid(ctx, last))
+		c.DropForwards(l, 0)
 		must(t, c.Member(l).CheckZxid(ctx, ahead))
 		for u, err := range good.All() {
 			if must(t, err); len(u.Changes) > 0 {

@@ -154,9 +154,13 @@ func TestFeedOfPartitionedMember(t *testing.T) { // WT-49, WT-52
 				if len(u.Changes) == 0 { // the contact came before the entries
 					u = <-f.Updates()
 				}
-				if u.Stale || len(u.Changes) != 1 || u.Changes[0].Type != want {
+				if len(u.Changes) != 1 || u.Changes[0].Type != want {
 					t.Fatalf("got %+v (%v), want %v", u, f.Err(), want)
 				}
+				for u.Stale { // the entries came before the proof that they are the newest
+					u = <-f.Updates()
+				}
+				must(t, f.Err())
 			}
 		}
 	})

@@ -113,7 +113,9 @@ func (e *Ensemble) build(cfg *Config, store *Store, machine Machine) {
 	e.Reads = &ReadIndex{node: n, peers: p, roles: e.Roles, stats: stats, started: time.Now()}
 	e.Snapshots = newSnapshotter(n, e.Writes, e.Space, stats)
 	e.health = &health{node: n, peers: p, latency: e.latency}
-	e.Leases = &Leases{node: n, peers: p, roles: e.Roles, reads: e.Reads, writes: e.Writes, health: e.health, stats: stats}
+	e.Leases = &Leases{
+		node: n, peers: p, roles: e.Roles, reads: e.Reads, writes: e.Writes, health: e.health, stats: stats,
+	}
 	transfers := &transferer{node: n, peers: p, roles: e.Roles, health: e.health}
 	changes := &changer{node: n, peers: p, health: e.health, writes: e.Writes, transfers: transfers}
 	e.Membership = &Membership{node: n, peers: p, roles: e.Roles, health: e.health, changes: changes}

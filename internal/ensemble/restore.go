@@ -115,7 +115,7 @@ func (r *restore) drain(ctx context.Context) error {
 		}
 	}
 	if n := len(r.sessions()); n > 0 {
-		r.node.log.Warn("members of an earlier release keep opening sessions: the restore does not wait for their leases",
+		r.node.log.Warn("members of an earlier release keep opening sessions: the restore does not wait for them",
 			"sessions", n)
 	}
 	return nil

@@ -74,7 +74,7 @@ func TestContactDoesNotMakeAMemberFresh(t *testing.T) {
 				time.Sleep(bound)
 				c.Resume(reads)
 				var all sync.WaitGroup
-				for range 20 {
+				for range 60 {
 					time.Sleep(bound / 5)
 					for _, s := range readers {
 						all.Go(func() {

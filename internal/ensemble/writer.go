@@ -101,6 +101,25 @@ func (w *Writer) Submit(
 	return c.Out, nil
 }
 
+// Start is Submit without waiting: it fails if the queue is full. Unless it
+// fails, it calls done with the outcome, in the order of the calls. done must not
+// block.
+func (w *Writer) Start(ctx context.Context, op string, c *Call, done func(state.Outcome, error)) error {
+	began := time.Now()
+	c.After = func(out state.Outcome, err error) {
+		if err != nil {
+			err = &Error{Op: op, Code: state.CodeOf(err), MaybeApplied: c.MaybeApplied(), Err: UnlessCode(err)}
+		} else {
+			w.Record(op, len(c.Raw), time.Since(began), out.Code)
+		}
+		done(out, err)
+	}
+	if err := w.Enqueue(ctx, c, false); err != nil {
+		return &Error{Op: op, Code: state.CodeOf(err), Err: UnlessCode(err)}
+	}
+	return nil
+}
+
 // Record counts a write that has its outcome, and calls the hook.
 func (w *Writer) Record(op string, bytes int, took time.Duration, code state.Code) {
 	w.stats.Writes.Add(1)

@@ -11,7 +11,7 @@ import (
 // Code is a result code and an error.
 type Code int32
 
-// The codes that the state and the ensemble return. Package zk documents them,
+// The codes that internal packages return. Package zk documents them,
 // and has the others.
 const (
 	ErrSystem                  Code = -1
@@ -34,16 +34,21 @@ const (
 	ErrAuthFailed              Code = -115
 	ErrClosed                  Code = -116
 	ErrSessionMoved            Code = -118
+	ErrNotReadOnly             Code = -119
 	ErrEphemeralOnLocalSession Code = -120
 	ErrQuotaExceeded           Code = -125
 	ErrThrottled               Code = -127
+	ErrSuspended               Code = -1001
 	ErrClusterMismatch         Code = -1002
 	ErrTooLarge                Code = -1003
+	ErrRolledBack              Code = -1004
 	ErrGuard                   Code = -1005
 	ErrNotMember               Code = -1006
 	ErrWiped                   Code = -1007
 	ErrViewExpired             Code = -1008
+	ErrStalled                 Code = -1009
 	ErrLocked                  Code = -1010
+	ErrStale                   Code = -1011
 	ErrNoSpace                 Code = -1013
 	ErrCompacted               Code = -1014
 	ErrOtherHistory            Code = -1015

@@ -367,3 +367,16 @@ func ReadStat(r *codec.Reader) (s Stat) {
 	s.DataLength, s.NumChildren = int(r.Varint()), int(r.Varint())
 	return s
 }
+
+// IsCheck reports whether the operation only checks, and writes nothing.
+func (o *Op) IsCheck() bool { return o.Kind >= Check && o.Kind <= CheckChildren }
+
+// OnlyChecks reports whether no operation of ops writes.
+func OnlyChecks(ops []Op) bool {
+	for i := range ops {
+		if !ops[i].IsCheck() {
+			return false
+		}
+	}
+	return true
+}

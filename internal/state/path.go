@@ -175,3 +175,25 @@ func sharedPath(a, b string) int {
 	}
 	return max(strings.LastIndexByte(a[:i], '/'), 1)
 }
+
+// AddPrefix maps a path below prefix, which is "" for the root, to the tree's.
+func AddPrefix(prefix, path string) string {
+	switch {
+	case prefix == "":
+		return path
+	case path == "/":
+		return prefix
+	}
+	return prefix + path
+}
+
+// TrimPrefix is the reverse of AddPrefix.
+func TrimPrefix(prefix, path string) string {
+	if prefix == "" {
+		return path
+	}
+	if path = strings.TrimPrefix(path, prefix); path == "" {
+		return "/"
+	}
+	return path
+}

@@ -57,10 +57,21 @@ type versions struct {
 
 // OpenView freezes the tree as it is now.
 func (t *tree) OpenView(zxid Zxid, now int64, pinned bool) *View {
-	v := &View{tree: t, epoch: t.vers.epoch, lastCzxid: t.vers.lastCzxid, Zxid: zxid, now: now, pinned: pinned}
+	v := &View{Zxid: zxid, now: now, pinned: pinned}
+	t.openView(v)
+	return v
+}
+
+// OpenViewIn is OpenView for a view that may expire, in the caller's memory.
+func (s *State) OpenViewIn(v *View) {
+	*v = View{Zxid: s.Zxid, now: s.Now}
+	s.openView(v)
+}
+
+func (t *tree) openView(v *View) {
+	v.tree, v.epoch, v.lastCzxid = t, t.vers.epoch, t.vers.lastCzxid
 	t.vers.epoch++
 	t.vers.open = append(t.vers.open, v)
-	return v
 }
 
 // newestWith returns the newest open view, unless n was created after it.

@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package audit
+
+import (
+	"log/slog"
+	"strconv"
+	"strings"
+
+	"github.com/zk/zk/internal/state"
+)
+
+// Caller is the session that has asked for a change.
+type Caller struct {
+	Session    state.SessionID
+	Identities []state.Identity
+}
+
+// attrs lists IP addresses apart from the other identities, as ZooKeeper's
+// audit log does.
+func (c Caller) attrs() []slog.Attr {
+	var users, ips []string
+	for _, id := range c.Identities {
+		switch id.Scheme {
+		case state.SchemeIP:
+			ips = append(ips, id.ID)
+		case state.SchemeSuper:
+			users = append(users, state.SchemeSuper)
+		default:
+			users = append(users, formatID(id.Scheme, id.ID))
+		}
+	}
+	return []slog.Attr{
+		slog.String("session", c.Session.String()), slog.String("user", strings.Join(users, ",")),
+		slog.String("ip", strings.Join(ips, ",")),
+	}
+}
+
+func stepAttrs(o *state.Op, path string) []slog.Attr {
+	attrs := []slog.Attr{slog.String("path", path)}
+	switch {
+	case o.Kind == state.Create && o.HasTTL:
+		attrs = append(attrs, slog.String("mode", o.Mode.String()+"|ttl"))
+	case o.Kind == state.Create:
+		attrs = append(attrs, slog.String("mode", o.Mode.String()))
+	case o.Kind == state.SetACL:
+		attrs = append(attrs, slog.String("acl", formatACL(o.ACL)))
+	}
+	return attrs
+}
+
+func formatACL(list []state.ACL) string {
+	parts := make([]string, len(list))
+	for i, a := range list {
+		perms := a.Perm.String()
+		if a.Perm&^state.PermAll != 0 {
+			perms = strconv.Itoa(int(a.Perm))
+		}
+		parts[i] = a.Scheme + ":" + formatID(a.Scheme, a.ID) + ":" + perms
+	}
+	return strings.Join(parts, ",")
+}
+
+// formatID formats an identity for a comma-separated list. A digest keeps its
+// hash, because any client can claim the name alice. Its commas are escaped, so
+// that one name cannot pass for two.
+func formatID(scheme, id string) string {
+	if scheme == state.SchemeDigest {
+		return strings.ReplaceAll(id, ",", `\,`)
+	}
+	return id
+}

@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package hosted
+
+import (
+	"cmp"
+	"context"
+	cryptorand "crypto/rand"
+	"fmt"
+	"strings"
+
+	"github.com/zk/zk/internal/session"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
+)
+
+// credentials say whose a session is.
+type credentials struct {
+	id       state.SessionID
+	password string
+	ids      []state.Identity
+}
+
+// randomPassword is what proves a session's owner when it is attached (SS-2).
+func randomPassword() string {
+	b := make([]byte, 16)
+	cryptorand.Read(b)
+	return string(b)
+}
+
+// wrongPassword is the error of an Attach with another password than the
+// session's.
+func wrongPassword() error {
+	return zkerr.Reject("attach", "", state.ErrAuthFailed, "wrong session password")
+}
+
+// identities turns credentials into what ACLs are compared with.
+func (m *Manager) identities(auth []session.Auth) ([]state.Identity, error) {
+	ids := make([]state.Identity, 0, len(auth))
+	for _, a := range auth {
+		switch a.Scheme {
+		case state.SchemeDigest:
+			id := state.DigestID(string(a.Cred))
+			if m.cfg.SuperDigest != "" && id == m.cfg.SuperDigest {
+				ids = append(ids, state.Identity{Scheme: state.SchemeSuper, ID: ""})
+			}
+			ids = append(ids, state.Identity{Scheme: state.SchemeDigest, ID: id})
+		case state.SchemeIP, state.SchemeX509, state.SchemeSASL, state.SchemeSuper:
+			ids = append(ids, state.Identity{Scheme: a.Scheme, ID: string(a.Cred)})
+		default:
+			return nil, zkerr.Reject("auth", "", state.ErrAuthFailed, fmt.Sprintf("unknown scheme %q", a.Scheme))
+		}
+	}
+	return ids, nil
+}
+
+// The error below spells out these limits, so a change of one must not compile.
+var _ = [1]struct{}{}[(state.MaxIdentities^256)|(state.MaxIdentityBytes^65536)]
+
+// checkIdentities rejects more identities than a session may have. The state
+// would reject them too, but only after every member has logged them.
+func checkIdentities(op string, ids []state.Identity) error {
+	if state.Fit(ids) {
+		return nil
+	}
+	return zkerr.TooLarge(op, "", "%d identities of %d bytes, at most 256 of 65536 are allowed",
+		len(ids), state.IdentityBytes(ids))
+}
+
+func joinSchemes(auth []session.Auth) string {
+	list := make([]string, len(auth))
+	for i, a := range auth {
+		list[i] = a.Scheme
+	}
+	return strings.Join(list, ",")
+}
+
+// AddAuth implements zk.Listener.AddAuth.
+func (s *Session) AddAuth(ctx context.Context, auth []session.Auth) error {
+	var out state.Outcome
+	ids, err := s.m.identities(auth)
+	if err = cmp.Or(s.Check(ctx, "auth", ""), err); err == nil {
+		out, err = s.addIdentities(ctx, ids)
+	}
+	s.Audit.Auth(s.Caller(), joinSchemes(auth), ids, out, err)
+	return err
+}
+
+func (s *Session) addIdentities(ctx context.Context, ids []state.Identity) (out state.Outcome, err error) {
+	release := s.lockOrder()
+	err = checkIdentities("auth", state.Joined(s.Identities(), ids))
+	local := s.ReadOnly || s.isLocal()
+	if err == nil && local {
+		s.AddIdentities(ids)
+	}
+	release()
+	if err != nil || local {
+		return out, err
+	}
+	out, err = s.m.Ensemble.Writes.Request(ctx, "auth", &state.Request{
+		Kind: state.ReqAuth, Session: s.ID, AttachZxid: s.attachZxid, IDs: ids,
+	})
+	if err == nil {
+		s.AddIdentities(ids)
+	}
+	return out, err
+}

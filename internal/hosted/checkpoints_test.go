@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package hosted
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/zk/zk/internal/state"
+)
+
+func TestCheckpointsDetectDivergence(t *testing.T) {
+	var c checkpoints
+	if err := c.compare(state.Checkpoint{}, 0); err != nil {
+		t.Error(err)
+	}
+	for z := state.Zxid(2); z <= 1000; z += 2 {
+		c.add(state.Checkpoint{Zxid: z, Sum: uint64(z)})
+	}
+	for _, x := range []struct {
+		leader state.Checkpoint
+		differ bool
+	}{
+		{state.Checkpoint{Zxid: 1000, Sum: 1000}, false},
+		{state.Checkpoint{Zxid: 1000, Sum: 1}, true},
+		{state.Checkpoint{Zxid: 1000 - 2*(recentChecks-1), Sum: 1}, true},
+		{state.Checkpoint{Zxid: 1000 - 2*recentChecks, Sum: 1}, false}, // forgotten
+		{state.Checkpoint{Zxid: 901, Sum: 1}, true},                    // no batch ends there
+		{state.Checkpoint{Zxid: 1002, Sum: 1}, true},                   // this member is behind
+		{state.Checkpoint{}, false},                                    // the leader has none
+	} {
+		if err := c.compare(x.leader, 1000); (err != nil) != x.differ || x.differ && !errors.Is(err, state.ErrInconsistent) {
+			t.Errorf("%v: %v", x.leader, err)
+		}
+	}
+}
+
+// For operators there is one digest for every 128 requests, the first after them, and no more than 1,024 of them (OP-77).
+func TestCheckpointsForOperatorsAreBounded(t *testing.T) {
+	var c checkpoints
+	for z := state.Zxid(1); z < 128*3000; z += 5 {
+		c.add(state.Checkpoint{Zxid: z, Sum: uint64(z)})
+		if list := c.list(); z < 128 && len(list) > 0 || len(list) > 1024 || len(c.kept) > 2048 {
+			t.Fatalf("%d at %v", len(list), z)
+		}
+	}
+	list := c.list()
+	if len(list) != 1024 || list[1023].Zxid/128 != 2999 {
+		t.Fatalf("%d, the last at %v", len(list), list[len(list)-1].Zxid)
+	}
+	for i, k := range list {
+		if i > 0 && k.Zxid/128 != list[i-1].Zxid/128+1 || k.Zxid%128 >= 5 || k.Sum != uint64(k.Zxid) {
+			t.Fatalf("%v follows %v", k, list[max(0, i-1)])
+		}
+	}
+}

@@ -1,0 +1,215 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package hosted
+
+import (
+	"cmp"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/hostclock"
+	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+)
+
+// heartbeater renews the leases of this member's sessions, with one heartbeat
+// for all of them, three times in the shortest timeout. A new session gets a
+// heartbeat at once, which leaves out the others.
+type heartbeater struct {
+	ensemble *ensemble.Ensemble
+	replica  *Replica
+	clock    *hostclock.Clock
+	log      *slog.Logger
+	interval time.Duration // between heartbeats, unless a session needs them more often
+	clockSet logging.Limit // of the warning
+
+	wake        chan struct{} // capacity 1: the fields below have changed
+	clockJumped atomic.Bool   // a session has seen the wall clock jump since the last heartbeat
+
+	mu     sync.Mutex // guards the fields below
+	opened []*Session // since the last heartbeat
+	all    bool       // the leader or a clock has changed: all sessions are due now
+}
+
+// add makes a new session due.
+func (hb *heartbeater) add(s *Session) {
+	hb.mu.Lock()
+	hb.opened = append(hb.opened, s)
+	hb.mu.Unlock()
+	wait.Signal(hb.wake)
+}
+
+// renewAll makes all sessions due.
+func (hb *heartbeater) renewAll() {
+	hb.mu.Lock()
+	hb.all = true
+	hb.mu.Unlock()
+	wait.Signal(hb.wake)
+}
+
+// renewAfterJump makes all sessions due, because one of them has seen a clock
+// jump.
+func (hb *heartbeater) renewAfterJump(jump hostclock.Jump) {
+	if jump == hostclock.Set {
+		hb.clockJumped.Store(true)
+	}
+	hb.renewAll()
+}
+
+func (hb *heartbeater) takeDue() (opened []*Session, all bool) {
+	hb.mu.Lock()
+	defer hb.mu.Unlock()
+	opened, all = hb.opened, hb.all
+	hb.opened, hb.all = nil, false
+	return opened, all
+}
+
+// run sends heartbeats until the member stops.
+func (hb *heartbeater) run() {
+	renewed := map[state.SessionID]time.Time{} // external sessions: the touch that the last heartbeat carried
+	clockJumped := false                       // until the leader has confirmed all sessions after a jump
+	failures := 0
+	var next time.Time // when all sessions are due
+	for {
+		sessions, all := hb.takeDue()
+		if all = all || time.Until(next) <= 0; all {
+			sessions = hb.replica.liveSessions()
+			if clockJumped = hb.checkClocks(sessions) || clockJumped; clockJumped {
+				clear(renewed)
+			}
+		}
+		if hb.ensemble.Leases.Withheld() != nil {
+			for _, s := range sessions {
+				s.withdrawLease()
+			}
+		}
+		nextExpiry := expireLocal(sessions)
+		interval, ids, due := hb.selectDue(sessions, renewed)
+		if all {
+			forgetEnded(renewed, sessions)
+		}
+		again := time.Now().Add(interval)
+		switch {
+		case len(due) == 0:
+		case hb.send(ids, due, interval):
+			failures, clockJumped = 0, clockJumped && !all
+		default:
+			for _, s := range due {
+				delete(renewed, s.ID)
+			}
+			again = time.Now().Add(min(wait.Backoff(failures), interval))
+			failures++
+		}
+		if all || again.Before(next) {
+			next = again
+		}
+		if !nextExpiry.IsZero() && nextExpiry.Before(next) {
+			next = nextExpiry
+		}
+		if !hb.sleepUntil(next) {
+			return
+		}
+	}
+}
+
+// checkClocks lets each session look at the clocks, and reports whether the wall
+// clock has jumped since the last call.
+func (hb *heartbeater) checkClocks(sessions []*Session) (jumped bool) {
+	now := hb.clock.Now() // read first, so that each session notices a jump now or in the next round
+	for _, s := range sessions {
+		s.State()
+	}
+	hb.clock.Mark(now)
+	if !hb.clockJumped.Swap(false) {
+		return false
+	}
+	if quiet, ok := hb.clockSet.Allow(); ok {
+		hb.log.Warn("the wall clock was set ahead, or this machine was paused: "+
+			"asking the leader whether sessions are alive", "more", quiet)
+	}
+	return true
+}
+
+// selectDue sorts the sessions by id and returns those that need a heartbeat
+// now, with the shortest interval that any session needs. ids leaves out local
+// sessions: this member expires them, so the leader only has to confirm the
+// member.
+func (hb *heartbeater) selectDue(
+	all []*Session, renewed map[state.SessionID]time.Time,
+) (interval time.Duration, ids []state.SessionID, due []*Session) {
+	interval = hb.interval
+	slices.SortFunc(all, func(a, b *Session) int { return cmp.Compare(a.ID, b.ID) })
+	for _, s := range all {
+		if s.ReadOnly {
+			continue
+		}
+		interval = min(interval, s.renewInterval())
+		if s.Closing() {
+			continue
+		}
+		if s.external {
+			touched := s.lastTouch()
+			if touched.Equal(renewed[s.ID]) {
+				continue
+			}
+			renewed[s.ID] = touched
+		}
+		if !s.isLocal() {
+			ids = append(ids, s.ID)
+		}
+		due = append(due, s)
+	}
+	return interval, ids, due
+}
+
+// forgetEnded removes from renewed what is not in live, which is sorted by id.
+func forgetEnded(renewed map[state.SessionID]time.Time, live []*Session) {
+	if len(renewed) <= len(live) {
+		return
+	}
+	maps.DeleteFunc(renewed, func(id state.SessionID, _ time.Time) bool {
+		_, found := slices.BinarySearchFunc(live, id, func(s *Session, id state.SessionID) int {
+			return cmp.Compare(s.ID, id)
+		})
+		return !found
+	})
+}
+
+// send sends one heartbeat that names ids, and renews those of due that the
+// leader confirms. It reports false if no leader has answered within timeout.
+func (hb *heartbeater) send(ids []state.SessionID, due []*Session, timeout time.Duration) bool {
+	sent := time.Now()
+	refused, err := hb.ensemble.Leases.Heartbeat(ids, timeout)
+	if err != nil {
+		return false
+	}
+	for _, s := range due {
+		_, named := slices.BinarySearch(ids, s.ID)
+		_, rejected := slices.BinarySearch(refused, s.ID)
+		// A session that was upgraded meanwhile is the leader's to renew.
+		if named && !rejected || !named && s.isLocal() {
+			s.Renew(sent)
+		}
+	}
+	return true
+}
+
+// sleepUntil returns early if a session becomes due. It reports false once the
+// member stops.
+func (hb *heartbeater) sleepUntil(next time.Time) bool {
+	t := time.NewTimer(max(time.Until(next), 0))
+	defer t.Stop()
+	select {
+	case <-t.C:
+	case <-hb.wake:
+	case <-hb.ensemble.Life.Context().Done():
+		return false
+	}
+	return true
+}

@@ -1,0 +1,285 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package hosted
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+
+	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/session"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
+)
+
+// A local session is known to its member alone (SS-22): nothing in the log
+// opens, renews, expires or closes it. Its writes name its identities instead
+// of a session. Its attachZxid is 0, which no attach gives. So when it is
+// upgraded, requests that were made before the upgrade's outcome was known are
+// still the session's (SS-24).
+
+// What a session is to the ensemble. A local session goes from scopeMember
+// through scopeUpgrading to scopeEnsemble; all others begin there.
+const (
+	scopeEnsemble  uint32 = iota // the state has it
+	scopeMember                  // its member alone has it
+	scopeUpgrading               // its upgrade is in the queue, or in flight
+)
+
+// isLocal reports whether the session is local, and no upgrade has begun.
+func (s *Session) isLocal() bool { return s.scope.Load() == scopeMember }
+
+// replicated reports whether the state has a record of the session while it lives.
+func (s *Session) replicated() bool { return !s.ReadOnly && s.scope.Load() == scopeEnsemble }
+
+// lockOrder keeps a local session from being upgraded, attached again or ended
+// until release is called. A session that the ensemble knows needs no lock,
+// because the log orders these.
+func (s *Session) lockOrder() (release func()) {
+	if s.scope.Load() == scopeEnsemble {
+		return func() {}
+	}
+	s.order.Lock()
+	return s.order.Unlock
+}
+
+// OpenLocal implements zk.Member.LocalSession.
+func (m *Manager) OpenLocal(cfg session.Config) (*Session, error) {
+	const op = "local session"
+	if err := m.CheckOpen(op); err != nil {
+		return nil, err
+	}
+	s, err := m.addUnreplicated(op, cfg, m.newLocal)
+	if err != nil {
+		return nil, err
+	}
+	m.start(s, "local session opened")
+	return s, nil
+}
+
+// OpenReadOnly implements zk.Member.ReadOnlySession.
+func (m *Manager) OpenReadOnly(cfg session.Config) (*Session, error) {
+	const op = "read-only session"
+	if err := m.Ensemble.Life.Running(op); err != nil {
+		return nil, err
+	}
+	return m.addUnreplicated(op, cfg, func(who credentials, cfg session.Config) *Session {
+		s := m.newSession(who, 0, cfg, time.Now())
+		s.ReadOnly = true
+		return s
+	})
+}
+
+// addUnreplicated hosts a session that build makes for a random unused id.
+func (m *Manager) addUnreplicated(
+	op string, cfg session.Config, build func(credentials, session.Config) *Session,
+) (*Session, error) {
+	cfg, ids, err := m.negotiate(op, cfg)
+	if err != nil {
+		return nil, err
+	}
+	var s *Session
+	for taken := true; taken; {
+		s = build(credentials{state.LocalID | state.SessionID(rand.Int64N(1<<56)), randomPassword(), ids}, cfg)
+		m.Replica.Update(func(l Locked) {
+			if taken = l.inUse(s.ID); !taken {
+				l.add(s)
+			}
+		})
+	}
+	return m.unlessStopped(op, s)
+}
+
+// unlessStopped returns a session that was just added, unless the member has
+// stopped meanwhile.
+func (m *Manager) unlessStopped(op string, s *Session) (*Session, error) {
+	if err := m.Ensemble.Life.Running(op); err != nil {
+		m.drop(s)
+		return nil, err
+	}
+	return s, nil
+}
+
+func (m *Manager) newLocal(who credentials, cfg session.Config) *Session {
+	cfg.External = true
+	s := m.newSession(who, 0, cfg, time.Now())
+	s.created = m.Replica.Time().UnixMilli()
+	s.scope.Store(scopeMember)
+	return s
+}
+
+// AttachLocal implements zk.Member.AttachLocal.
+func (m *Manager) AttachLocal(id state.SessionID, password []byte, cfg session.Config) (s *Session, err error) {
+	const op = "attach"
+	defer func() { m.auditAttach(id, cfg.Auth, s, err) }()
+	if err := m.Ensemble.Life.Running(op); err != nil {
+		return nil, err
+	}
+	cfg, ids, err := m.negotiate(op, cfg)
+	if err != nil {
+		return nil, err
+	}
+	if s, here, err := m.attachLocal(credentials{id, string(password), ids}, cfg); here {
+		return s, err
+	}
+	if id&state.LocalID == 0 || m.Replica.live(id) != nil || m.Replica.record(id) != nil {
+		return nil, &zkerr.Error{Op: op, Code: state.ErrUnavailable}
+	}
+	return nil, &zkerr.Error{Op: op, Code: state.ErrSessionExpired}
+}
+
+// attachLocal attaches a local session of this member. here is false if there is
+// none with that id.
+func (m *Manager) attachLocal(who credentials, cfg session.Config) (s *Session, here bool, err error) {
+	for {
+		old := m.Replica.live(who.id)
+		if old == nil {
+			return nil, false, nil
+		}
+		if s, here, err = old.replaceLocal(who, cfg); s != nil || err != nil || !here {
+			return s, here, err
+		}
+	}
+}
+
+// replaceLocal hands a local session to a new owner. It returns neither a
+// session nor an error if s was attached or has ended while this call waited.
+func (s *Session) replaceLocal(who credentials, cfg session.Config) (next *Session, local bool, err error) {
+	defer s.lockOrder()()
+	switch {
+	case !s.isLocal():
+		return nil, false, nil
+	case who.password != s.password:
+		return nil, true, wrongPassword()
+	case time.Until(s.expiresAt()) <= 0:
+		s.endLocal()
+		return nil, true, &zkerr.Error{Op: "attach", Code: state.ErrSessionExpired}
+	}
+	next, replaced := s.m.newLocal(who, cfg), false
+	s.m.Replica.Update(func(l Locked) {
+		if replaced = l.hosts(s); replaced {
+			l.drop(s, state.ErrSessionMoved)
+			l.add(next)
+		}
+	})
+	if !replaced {
+		return nil, true, nil
+	}
+	if next, err = s.m.unlessStopped("attach", next); err == nil {
+		s.m.start(next, "local session opened")
+	}
+	return next, true, err
+}
+
+// closeLocal closes a local session, and reports whether it was one. If it was
+// attached again, it is its new owner's to close.
+func (s *Session) closeLocal() (local bool, err error) {
+	defer s.lockOrder()()
+	if !s.isLocal() {
+		return false, nil
+	}
+	s.MarkClosing()
+	ended := s.endLocal()
+	if s.m.Replica.live(s.ID) != nil {
+		err = &zkerr.Error{Op: opClose, Code: state.ErrSessionMoved}
+	}
+	if ended || err != nil {
+		s.Audit.Call(s.Caller(), opClose, state.Outcome{}, err)
+	}
+	return true, err
+}
+
+// expiresAt is when a local session expires unless its listener calls Touch.
+func (s *Session) expiresAt() time.Time { return s.lastTouch().Add(s.Timeout) }
+
+// expireLocal ends the local sessions that were not touched within their
+// timeout, and returns when the next one may expire; zero if there is none.
+func expireLocal(sessions []*Session) (next time.Time) {
+	for _, s := range sessions {
+		if !s.isLocal() {
+			continue
+		}
+		if at := s.expiresAt(); time.Until(at) <= 0 {
+			s.expireIfIdle()
+		} else if next.IsZero() || at.Before(next) {
+			next = at
+		}
+	}
+	return next
+}
+
+func (s *Session) expireIfIdle() {
+	defer s.lockOrder()()
+	if s.isLocal() && time.Until(s.expiresAt()) <= 0 {
+		s.endLocal()
+	}
+}
+
+// endLocal ends a local session that was closed or has expired, and reports
+// whether it was still alive. The caller has called lockOrder.
+func (s *Session) endLocal() (ended bool) {
+	s.m.Replica.Update(func(l Locked) {
+		if ended = l.hosts(s); ended {
+			l.endUnlessCurrent(s, nil)
+		}
+	})
+	return ended
+}
+
+// Upgrade implements zk.Listener.Upgrade.
+func (s *Session) Upgrade(ctx context.Context) error {
+	defer s.lockOrder()()
+	if !s.isLocal() {
+		return nil
+	}
+	if err := s.Check(ctx, "upgrade", ""); err != nil {
+		return err
+	}
+	if err := s.m.Ensemble.Leases.CheckOpen(); err != nil {
+		return &zkerr.Error{Op: "upgrade", Code: state.ErrUnavailable, Err: err}
+	}
+	q := state.Request{
+		Kind: state.ReqOpen, Session: s.ID, Timeout: s.Timeout.Milliseconds(), Password: s.password, Name: s.name,
+		IDs: s.Identities(), Limit: int64(s.Limits.Ephemerals), Holder: state.HolderClient,
+	}
+	sent := time.Now()
+	c := ensemble.NewCall(state.AppendRequest(nil, &q))
+	c.After = func(out state.Outcome, err error) {
+		if err == nil { // else the member stops
+			s.finishUpgrade(out.Code, sent)
+		}
+	}
+	s.scope.Store(scopeUpgrading) // before it can be applied: from then on the leader has to acknowledge it (D28)
+	if err := s.m.Ensemble.Writes.Enqueue(ctx, c, false); err != nil {
+		s.scope.Store(scopeMember)
+		return &zkerr.Error{Op: "upgrade", Code: state.CodeOf(err), Err: zkerr.UnlessCode(err)}
+	}
+	return nil
+}
+
+// finishUpgrade is called with the code of an upgrade that was applied. The
+// session may be over again by now.
+func (s *Session) finishUpgrade(code state.Code, sent time.Time) {
+	s.m.Replica.Update(func(l Locked) {
+		s.scope.Store(scopeEnsemble)
+		switch {
+		case !l.hosts(s): // it was detached, and may have been attached meanwhile
+		case code != 0:
+			l.endUnlessCurrent(s, nil)
+		default:
+			l.SyncSession(s.ID)
+		}
+	})
+	s.Renew(sent) // heartbeats that came too early were refused; the leader counts from later than this
+	s.m.RenewAll()
+	s.Log.Debug("local session upgraded", "session", s.ID, "name", s.name)
+}
+
+// awaitUpgrade waits until an upgrade that is under way has been applied,
+// because the leader refuses the session until then. It reports false if ctx or
+// the session ends first.
+func (s *Session) awaitUpgrade(ctx context.Context) bool {
+	applied := func(t *state.State) bool { return s.scope.Load() != scopeUpgrading || t.Session(s.ID) != nil }
+	return s.scope.Load() != scopeUpgrading || s.m.Replica.Wait(ctx, s.Done(), applied) == nil
+}

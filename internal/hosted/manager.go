@@ -1,0 +1,354 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package hosted
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/zk/zk/internal/audit"
+	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/feed"
+	"github.com/zk/zk/internal/hostclock"
+	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/session"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/watch"
+	"github.com/zk/zk/internal/zkerr"
+)
+
+// Config is the part of zk.Config that sessions need, with its defaults filled
+// in.
+type Config struct {
+	ID                                     string
+	SessionTimeout, MinTimeout, MaxTimeout time.Duration
+	Heartbeat                              time.Duration
+	Limits                                 session.Limits // Ephemerals and Watches are defaults
+	SuperDigest                            string
+	Now                                    func() time.Time
+
+	// Margin returns how long before a session's timeout its lease ends.
+	Margin func(timeout time.Duration) time.Duration
+
+	// Opened and Ended may be nil. They must return at once.
+	Opened, Ended func(session.Info)
+}
+
+// Parts are the parts of a member that its sessions use.
+type Parts struct {
+	Ensemble *ensemble.Ensemble
+	Replica  *Replica
+	Watches  *watch.Table
+	Feed     *feed.Ring // nil if the member keeps none
+	Log      *slog.Logger
+	Audit    *audit.Log
+}
+
+// Manager opens, attaches and ends the sessions that a member hosts. It is safe
+// for concurrent use.
+type Manager struct {
+	Parts
+	cfg         Config
+	clock       hostclock.Clock
+	heartbeater heartbeater
+	leaving     atomic.Bool // Shutdown or Leave is under way, so no session may be opened
+
+	suspended, tooShort, tooLong logging.Limit // of the warnings
+}
+
+// NewManager returns a Manager without sessions. Call RunHeartbeats once the
+// ensemble has started.
+func NewManager(cfg Config, parts Parts) *Manager {
+	m := &Manager{Parts: parts, cfg: cfg}
+	m.clock.Start(cfg.Now)
+	m.heartbeater = heartbeater{
+		ensemble: parts.Ensemble, replica: parts.Replica, clock: &m.clock, log: parts.Log,
+		interval: cfg.SessionTimeout / 3, wake: make(chan struct{}, 1),
+	}
+	return m
+}
+
+// RunHeartbeats renews the sessions' leases until the member stops.
+func (m *Manager) RunHeartbeats() { m.heartbeater.run() }
+
+// RenewAll sends a heartbeat for all sessions now, because the leader may have
+// changed.
+func (m *Manager) RenewAll() { m.heartbeater.renewAll() }
+
+// DefaultLimits returns the limits of a session that asks for none.
+func (m *Manager) DefaultLimits() session.Limits { return m.cfg.Limits }
+
+// CheckOpen rejects a call that would open a session on a member that has
+// stopped or is shutting down.
+func (m *Manager) CheckOpen(op string) error {
+	if err := m.Ensemble.Life.Running(op); err != nil || !m.leaving.Load() {
+		return err
+	}
+	return &zkerr.Error{Op: op, Code: state.ErrClosed}
+}
+
+// SetLeaving blocks or allows new sessions. During a graceful shutdown, a
+// recipe that keeps a znode alive must not open a session to create it again.
+func (m *Manager) SetLeaving(now bool) {
+	m.leaving.Store(now)
+	m.Ensemble.Membership.SetStopping(now)
+}
+
+// Open implements zk.Member.NewSession.
+func (m *Manager) Open(ctx context.Context, cfg session.Config) (*Session, error) {
+	const op = "new session"
+	if ctx == nil {
+		return nil, zkerr.NilContext(op)
+	}
+	if err := m.CheckOpen(op); err != nil {
+		return nil, err
+	}
+	cfg, ids, err := m.negotiate(op, cfg)
+	if err != nil {
+		return nil, err
+	}
+	password := randomPassword()
+	q := state.Request{
+		Kind: state.ReqOpen, Timeout: cfg.Timeout.Milliseconds(), Password: password, Name: cfg.Name, IDs: ids,
+		Limit: int64(cfg.MaxEphemerals), Holder: holderOf(cfg),
+	}
+	out, sent, err := m.Ensemble.Leases.Begin(ctx, op, &q)
+	if err != nil {
+		return nil, err
+	}
+	return m.host(op, credentials{out.ID, password, ids}, out.Zxid, cfg, sent)
+}
+
+func holderOf(cfg session.Config) state.Holder {
+	if cfg.External {
+		return state.HolderClient
+	}
+	return state.HolderMember
+}
+
+// negotiate validates a Config, fills in the defaults and brings the timeout
+// within this member's bounds (SS-4).
+func (m *Manager) negotiate(op string, cfg session.Config) (session.Config, []state.Identity, error) {
+	if err := cfg.Check(op); err != nil {
+		return cfg, nil, err
+	}
+	ids, err := m.identities(cfg.Auth)
+	if err != nil && op != "attach" { // Attach is audited in any case
+		m.Audit.Admin(op, err, slog.String("auth", joinSchemes(cfg.Auth)))
+	}
+	cfg.MaxEphemerals = cmp.Or(cfg.MaxEphemerals, m.cfg.Limits.Ephemerals)
+	cfg.MaxWatches = cmp.Or(cfg.MaxWatches, m.cfg.Limits.Watches)
+	requested := cmp.Or(cfg.Timeout, m.cfg.SessionTimeout)
+	cfg.Timeout = min(max(requested, m.cfg.MinTimeout), m.cfg.MaxTimeout)
+	if cfg.Timeout != requested && !cfg.External { // a listener reports the timeout to its client
+		about := &m.tooShort
+		if requested > cfg.Timeout {
+			about = &m.tooLong
+		}
+		if quiet, ok := about.Allow(); ok {
+			m.Log.Warn("session timeout brought within Config.MinTimeout and MaxTimeout",
+				"session", cfg.Name, "asked", requested, "given", cfg.Timeout, "more", quiet)
+		}
+	}
+	cfg.Timeout = cfg.Timeout.Truncate(time.Millisecond)
+	if err == nil {
+		err = checkIdentities(op, ids)
+	}
+	return cfg, ids, err
+}
+
+// host starts to host a session that the state has. Its lease counts from sent.
+func (m *Manager) host(
+	op string, who credentials, attachZxid state.Zxid, cfg session.Config, sent time.Time,
+) (*Session, error) {
+	if third := cfg.Timeout / 3; time.Since(sent) > third { // the request waited for a leader, so the lease may be over
+		sent = m.Ensemble.Leases.TryRenew(who.id, third, sent)
+	}
+	s := m.newSession(who, attachZxid, cfg, sent)
+	var why state.Code
+	m.Replica.Update(func(l Locked) {
+		// A later attach may have been applied at once.
+		rec := l.State().Session(who.id)
+		if why = s.endedBy(rec); why == 0 {
+			s.created = rec.Created
+			l.add(s)
+		} else {
+			s.releaseOwnLease(l.State())
+		}
+	})
+	if why != 0 {
+		return nil, &zkerr.Error{Op: op, Code: why}
+	}
+	if m.Ensemble.Life.Running(op) != nil { // it was opened while the member was closing
+		s.end(state.ErrClosed)
+	}
+	m.start(s, "session opened")
+	return s, nil
+}
+
+// start begins to renew a live session, and announces it.
+func (m *Manager) start(s *Session, message string) {
+	s.StartTimer()
+	m.heartbeater.add(s)
+	if m.cfg.Opened != nil {
+		m.cfg.Opened(s.info())
+	}
+	m.Log.Debug(message, "session", s.ID, "name", s.name)
+}
+
+// Attach implements zk.Member.Attach.
+func (m *Manager) Attach(
+	ctx context.Context, id state.SessionID, password []byte, cfg session.Config,
+) (s *Session, err error) {
+	const op = "attach"
+	defer func() { m.auditAttach(id, cfg.Auth, s, err) }()
+	if ctx == nil {
+		return nil, zkerr.NilContext(op)
+	}
+	if err := m.Ensemble.Life.Running(op); err != nil {
+		return nil, err
+	}
+	cfg, ids, err := m.negotiate(op, cfg)
+	if err != nil {
+		return nil, err
+	}
+	// A password has 16 bytes. A longer one stays wrong when cut, and takes less of the log.
+	who := credentials{id, string(password[:min(len(password), 32)]), ids}
+	if s, here, err := m.attachLocal(who, cfg); here {
+		return s, err
+	}
+	rec := m.Replica.record(id)
+	if rec == nil { // this member may lag behind the one that opened it
+		if err := m.AwaitCommitted(ctx, op, ""); err != nil {
+			return nil, err
+		}
+		rec = m.Replica.record(id)
+	}
+	// The request carries the timeout, so every leader honours it, also one
+	// that is elected later or runs an earlier release.
+	if rec != nil {
+		cfg.Timeout = max(cfg.Timeout, time.Duration(rec.Timeout)*time.Millisecond)
+	}
+	for {
+		q := state.Request{
+			Kind: state.ReqAttach, Session: id, Timeout: cfg.Timeout.Milliseconds(), Password: who.password, IDs: ids,
+			Holder: holderOf(cfg),
+		}
+		out, sent, err := m.Ensemble.Leases.Begin(ctx, op, &q)
+		switch {
+		case out.Code == state.ErrAuthFailed:
+			return nil, wrongPassword()
+		case err != nil:
+			return nil, err
+		case out.Shortened == 0:
+			return m.host(op, who, out.Zxid, cfg, sent)
+		}
+		// A concurrent Attach had just lengthened the timeout: restore that.
+		cfg.Timeout = max(cfg.Timeout, time.Duration(out.Shortened)*time.Millisecond)
+	}
+}
+
+// auditAttach records the identities that a session has from now on, or those
+// of a caller that failed to attach it.
+func (m *Manager) auditAttach(id state.SessionID, auth []session.Auth, s *Session, err error) {
+	if m.Audit == nil {
+		return
+	}
+	var out state.Outcome
+	if err == nil {
+		out.Zxid = s.attachZxid
+	}
+	ids, _ := m.identities(auth)
+	m.Audit.Call(audit.Caller{Session: id, Identities: ids}, "attach", out, err)
+}
+
+// Killed reports whether a session was killed and has not expired yet.
+func (m *Manager) Killed(id state.SessionID) bool {
+	rec := m.Replica.record(id)
+	return rec != nil && rec.Killed
+}
+
+// CloseOrphans closes this member's sessions with a name that it does not host
+// any more, so that the locks of its last process are released at once and not
+// after a timeout. No other process can be using them: a directory has one
+// process, and the ensemble rejects requests of an earlier incarnation (D27).
+func (m *Manager) CloseOrphans(ctx context.Context, name string) {
+	for _, rec := range m.Replica.orphans(m.cfg.ID, name) {
+		c := closeCall(rec.ID, rec.AttachZxid)
+		if out, err := m.Ensemble.Writes.Submit(ctx, "session", "", c, nil); err == nil { // else it ends at its timeout
+			m.Audit.Ephemerals(rec.ID, c.Gone, out)
+		}
+	}
+}
+
+// CloseAll closes the program's own sessions, and detaches the External ones,
+// whose clients attach them to another member. It waits for each at most for its
+// timeout, after which the ensemble closes it by itself.
+func (m *Manager) CloseAll(ctx context.Context) {
+	var closing sync.WaitGroup
+	for _, s := range m.Replica.liveSessions() {
+		if s.external {
+			s.Detach()
+			continue
+		}
+		closing.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, s.Timeout)
+			defer cancel()
+			s.Close(ctx)
+		})
+	}
+	closing.Wait()
+}
+
+// EndAll ends all sessions here, because the member is stopping. It sends no
+// request, so the ensemble lets them expire.
+func (m *Manager) EndAll() {
+	for _, s := range m.Replica.liveSessions() {
+		s.end(state.ErrClosed)
+	}
+}
+
+// drop stops hosting a session without closing it. The ensemble will expire it.
+func (m *Manager) drop(s *Session) {
+	m.Replica.Update(func(l Locked) {
+		if l.hosts(s) {
+			l.drop(s, state.ErrClosed)
+		}
+	})
+}
+
+// AwaitCommitted returns once this member has applied every write that was
+// acknowledged anywhere before the call.
+func (m *Manager) AwaitCommitted(ctx context.Context, op, path string) error {
+	if err := m.Ensemble.Reads.Barrier(ctx); err != nil {
+		return &zkerr.Error{Op: op, Path: path, Code: state.CodeOf(err), Err: err}
+	}
+	return nil
+}
+
+// AwaitReadable keeps a member that has just started from reporting committed
+// data as missing.
+func (m *Manager) AwaitReadable(ctx context.Context, op, path string) error {
+	if err := m.Ensemble.Reads.Readable(ctx); err != nil {
+		return &zkerr.Error{Op: op, Path: path, Code: state.CodeOf(err), Err: zkerr.UnlessCode(err)}
+	}
+	return nil
+}
+
+// CheckZxid implements zk.Member.CheckZxid.
+func (m *Manager) CheckZxid(ctx context.Context, op string, z state.Zxid) (err error) {
+	if z > m.Replica.Applied() {
+		err = m.AwaitCommitted(ctx, op, "")
+	}
+	switch reached := z <= m.Replica.Applied(); {
+	case !reached && err != nil:
+		return err
+	case !reached || m.Replica.Skipped(z):
+		return &zkerr.Error{Op: op, Code: state.ErrOtherHistory, Err: state.NotOurs(z)}
+	}
+	return nil
+}

@@ -1,0 +1,130 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package hosted
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/zk/zk/internal/session"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
+)
+
+// maxMultiRead is how many bytes one MultiRead may answer with.
+const maxMultiRead = 64 << 20
+
+// Query is one read of a MultiRead, and its result.
+type Query struct {
+	Path     string
+	Children bool // it asks for the names of children, and not for data
+
+	Code  state.Code // 0, ErrNoNode or ErrNoAuth
+	Node  session.Node
+	Names []string
+}
+
+// MultiRead answers all queries from one state, whose zxid it returns.
+func (s *Session) MultiRead(ctx context.Context, queries []Query) (z state.Zxid, err error) {
+	const op = "multi read"
+	m, few := multiRead{queries: queries}, true
+	err = s.Read(ctx, op, "", func(t *state.State) state.Code {
+		z = t.Zxid
+		for i := range queries {
+			q := &queries[i]
+			n, code := s.find(t, q.Path)
+			few = i < 4*state.Chunk && (code != 0 || !q.Children || m.names+n.NumChildren() <= stepSize)
+			if q.Code = code; few && code == 0 {
+				m.answer(q, &n.Content, stepSize)
+			}
+			if !few || m.tooLarge() {
+				break
+			}
+		}
+		return 0
+	})
+	if err == nil && !few { // once more, a little at a time
+		m = multiRead{queries: queries}
+		z, err = m.answerInSteps(ctx, s)
+	}
+	s.CountScanned(m.names)
+	if err == nil && m.tooLarge() {
+		err = zkerr.Reject(op, "", state.ErrTooLarge,
+			fmt.Sprintf("the results are larger than %d MiB", maxMultiRead>>20))
+	}
+	return z, err
+}
+
+// multiRead is a MultiRead under way.
+type multiRead struct {
+	queries []Query
+	size    int // of the answers
+	names   int // in them
+}
+
+func (m *multiRead) tooLarge() bool { return m.size > maxMultiRead }
+
+// answerInSteps answers all queries from a View.
+func (m *multiRead) answerInSteps(ctx context.Context, s *Session) (state.Zxid, error) {
+	v, err := s.Pin(ctx)
+	if err != nil {
+		return 0, err
+	}
+	defer v.Release()
+	for i, q := range m.queries {
+		m.queries[i] = Query{Path: q.Path, Children: q.Children}
+	}
+	for rest := m.queries; len(rest) > 0 && err == nil && !m.tooLarge(); {
+		if ctx.Err() != nil {
+			return v.Zxid(), zkerr.Canceled(ctx, "multi read", "")
+		}
+		err = v.Read("multi read", "", func(*state.View) state.Code {
+			rest = m.step(v, rest)
+			return 0
+		})
+	}
+	return v.Zxid(), err
+}
+
+// step answers some queries under the read lock, and returns the others.
+func (m *multiRead) step(v *View, rest []Query) []Query {
+	for room := state.Chunk; len(rest) > 0 && room > 0 && !m.tooLarge(); room-- {
+		q := &rest[0]
+		c, code := v.Find(session.At("", q.Path))
+		if code == state.ErrBadArguments {
+			code = state.ErrNoNode // nothing can be there
+		}
+		if q.Code = code; code == 0 {
+			before := m.names
+			if !m.answer(q, c, 4*state.Chunk) {
+				break
+			}
+			room -= m.names - before
+		}
+		rest = rest[1:]
+	}
+	return rest
+}
+
+// answer adds at most limit names to q's result, and reports whether that is
+// complete.
+func (m *multiRead) answer(q *Query, c *state.Content, limit int) (complete bool) {
+	if q.Node = nodeOf(q.Path, c); !q.Children {
+		m.size += len(q.Node.Data)
+		return true
+	}
+	after := ""
+	if len(q.Names) > 0 {
+		after = q.Names[len(q.Names)-1]
+	} else {
+		q.Names = make([]string, 0, min(c.NumChildren(), (maxMultiRead-m.size)/2))
+	}
+	state.ChildrenAfter(c, q.Path, after, func(n *state.Znode) bool {
+		q.Names = append(q.Names, state.BaseName(n.Path()))
+		m.names++
+		m.size += len(n.Path()) - len(q.Path)
+		limit--
+		return !m.tooLarge() && limit > 0
+	})
+	return len(q.Names) == c.NumChildren()
+}

@@ -1,0 +1,302 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package hosted
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/hostclock"
+	"github.com/zk/zk/internal/session"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/watch"
+	"github.com/zk/zk/internal/zkerr"
+)
+
+// Session is a session that lives on this member. It is safe for concurrent use.
+type Session struct {
+	session.Lease
+	m          *Manager
+	attachZxid state.Zxid // of the request that opened or attached it
+	name       string
+	password   string
+	created    int64
+	external   bool
+	watcher    watch.Watcher
+	events     *watch.Receiver // of a listener; nil without Config.Events
+	closedAt   atomic.Int64    // zxid of the request that closed it
+
+	scope atomic.Uint32 // scopeEnsemble, scopeMember or scopeUpgrading; changed under order
+	order sync.Mutex    // of a local session: see lockOrder; taken before all other locks
+
+	touchMu sync.Mutex // guards touched
+	touched time.Time  // when a listener last called Touch
+}
+
+var _ session.Backend = (*Session)(nil)
+
+// newSession returns a session whose lease counts from sent. cfg is negotiated.
+func (m *Manager) newSession(who credentials, attachZxid state.Zxid, cfg session.Config, sent time.Time) *Session {
+	s := &Session{
+		m: m, attachZxid: attachZxid, name: cfg.Name, password: who.password, external: cfg.External, touched: sent,
+	}
+	terms := session.Terms{
+		ID: who.id, Timeout: cfg.Timeout, Margin: m.cfg.Margin(cfg.Timeout), Limits: m.cfg.Limits,
+		Backend: s, Clock: &m.clock, Log: m.Log, Audit: m.Audit,
+	}
+	terms.Limits.Ephemerals, terms.Limits.Watches = cfg.MaxEphemerals, cfg.MaxWatches
+	s.Grant(terms, who.ids, sent.Add(terms.Timeout-terms.Margin))
+	s.watcher = s.NewWatcher()
+	if cfg.Events != nil {
+		s.events = &watch.Receiver{Sink: cfg.Events}
+		s.watcher.Adopt(s.events)
+	}
+	return s
+}
+
+func (s *Session) info() session.Info {
+	return session.Info{
+		ID: s.ID, Name: s.name, Member: s.m.cfg.ID, Timeout: s.Timeout, Created: time.UnixMilli(s.created),
+	}
+}
+
+// Password returns what proves the session's owner when it is attached.
+func (s *Session) Password() string { return s.password }
+
+// ClosedAt returns the zxid of the request by which Close ended the session, or 0.
+func (s *Session) ClosedAt() state.Zxid { return state.Zxid(s.closedAt.Load()) }
+
+// Now implements session.Backend.
+func (s *Session) Now() time.Time { return s.m.Replica.Time() }
+
+// LastZxid implements session.Backend.
+func (s *Session) LastZxid() state.Zxid { return s.m.Replica.Applied() }
+
+// Failure implements session.Backend.
+func (s *Session) Failure() error { return s.m.Ensemble.Life.Failure() }
+
+// RenewNow implements session.Backend.
+func (s *Session) RenewNow(jump hostclock.Jump) { s.m.heartbeater.renewAfterJump(jump) }
+
+// ReportSuspended implements session.Backend. It skips External sessions, where
+// a lapse may only mean that the client is idle.
+func (s *Session) ReportSuspended() {
+	if s.external || s.Closing() {
+		return
+	}
+	if quiet, ok := s.m.suspended.Allow(); ok {
+		s.Log.Warn("session suspended: no leader has acknowledged it in time",
+			"session", s.ID, "name", s.name, "more", quiet)
+	}
+}
+
+// Touch implements zk.Listener.Touch.
+func (s *Session) Touch() {
+	s.touchMu.Lock()
+	defer s.touchMu.Unlock()
+	s.touched = time.Now()
+}
+
+func (s *Session) lastTouch() time.Time {
+	s.touchMu.Lock()
+	defer s.touchMu.Unlock()
+	return s.touched
+}
+
+// Confirm implements zk.Listener.Renew.
+func (s *Session) Confirm(ctx context.Context) error {
+	const op = "renew"
+	if err := s.Check(ctx, op, ""); err != nil {
+		return err
+	}
+	s.Touch()
+	if s.ReadOnly || s.isLocal() {
+		return nil
+	}
+	if !s.awaitUpgrade(ctx) {
+		return s.Check(ctx, op, "")
+	}
+	sent, err := s.m.Ensemble.Leases.Renew(ctx, s.ID)
+	switch {
+	case err == nil:
+		s.Renew(sent)
+		return nil
+	case ctx.Err() != nil:
+		return zkerr.Canceled(ctx, op, "")
+	}
+	return &zkerr.Error{Op: op, Code: state.CodeOf(err)}
+}
+
+// renewInterval returns how often the session needs a heartbeat: three times in
+// its timeout. An idle client pings as often, and its ping then waits for the
+// next heartbeat. Where the margin is a large part of a short timeout, both
+// delays together would outlast the lease, so an External session gets more.
+func (s *Session) renewInterval() time.Duration {
+	third := s.Timeout / 3
+	if s.external {
+		return max(min(third, (2*third-s.Margin)*3/4), third/4)
+	}
+	return third
+}
+
+// endedBy returns why this owner's session is over, given its record in the
+// state or nil. It returns 0 if the session lives on here.
+func (s *Session) endedBy(rec *state.Session) state.Code {
+	switch {
+	case rec != nil && rec.AttachZxid == s.attachZxid:
+		return 0
+	case rec != nil:
+		return state.ErrSessionMoved
+	case s.Closing():
+		return state.ErrClosed
+	}
+	return state.ErrSessionExpired
+}
+
+// end ends the session's watches, and then its lease.
+func (s *Session) end(why state.Code) {
+	s.m.Watches.EndSession(&s.watcher, why == state.ErrSessionExpired)
+	s.Finish(why, nil)
+}
+
+// releaseOwnLease reports the end of the session here, if the ensemble would
+// otherwise wait for its lease. The client of an External session has a lease of
+// its own, which only the client can give up. The caller holds the state's lock.
+func (s *Session) releaseOwnLease(t *state.State) {
+	if !s.external && t.AwaitsRelease(s.ID, s.attachZxid) {
+		s.m.Ensemble.Leases.Release(s.ID, s.attachZxid)
+	}
+}
+
+// ReleaseClientLease reports that the lease of an External session's client is
+// over, if the ensemble waits for that and confirmed returns true.
+func (s *Session) ReleaseClientLease(confirmed func() bool) {
+	awaited := false
+	s.m.Replica.Read(func(t *state.State) { awaited = t.AwaitsRelease(s.ID, s.attachZxid) })
+	if awaited && confirmed() {
+		s.m.Ensemble.Leases.Release(s.ID, s.attachZxid)
+	}
+}
+
+// withdrawLease ends the lease at once. A listener's client is sent away, because
+// it could still take a lock with what is left of its own lease.
+func (s *Session) withdrawLease() {
+	if s.external && s.scope.Load() == scopeEnsemble {
+		s.Detach()
+	} else {
+		s.Suspend()
+	}
+}
+
+func (s *Session) reportEnded() {
+	s.Log.Info("session ended", "session", s.ID, "name", s.name)
+	if hook := s.m.cfg.Ended; hook != nil {
+		hook(s.info())
+	}
+}
+
+// Detach implements zk.Listener.Detach.
+func (s *Session) Detach() {
+	defer s.lockOrder()()
+	s.MarkClosing()
+	if s.isLocal() { // it stays in the table until its timeout, so that its client can attach it again
+		s.end(state.ErrClosed)
+	} else {
+		s.m.drop(s)
+	}
+}
+
+const opClose = "close session"
+
+func closeCall(id state.SessionID, attachZxid state.Zxid) *ensemble.Call {
+	q := state.Request{Kind: state.ReqClose, Session: id, AttachZxid: attachZxid}
+	return ensemble.NewCall(state.AppendRequest(nil, &q))
+}
+
+// Close implements session.Backend.
+func (s *Session) Close(ctx context.Context) error {
+	if s.ReadOnly {
+		s.Detach()
+		return nil
+	}
+	if local, err := s.closeLocal(); local {
+		return err
+	}
+	if s.MarkClosing() {
+		select {
+		case <-s.Done():
+			return s.finishClose(&zkerr.Error{Op: opClose, Code: state.ErrClosed, MaybeApplied: true})
+		case <-ctx.Done():
+			return s.finishClose(&zkerr.Error{
+				Op: opClose, Code: state.ErrUnavailable, MaybeApplied: true, Err: wait.Cause(ctx),
+			})
+		}
+	}
+	if !s.Release() {
+		return s.finishClose(&zkerr.Error{Op: opClose, Code: state.ErrClosed, Err: s.Failure()})
+	}
+	return s.requestClose(ctx)
+}
+
+// requestClose asks the ensemble to close the session, and stops hosting it
+// whatever the outcome.
+func (s *Session) requestClose(ctx context.Context) error {
+	c := closeCall(s.ID, s.attachZxid)
+	known := func(out state.Outcome, err error) {
+		if err == nil {
+			if out.Code == state.ErrUnavailable { // the close is recorded, and takes effect later
+				out.Code = 0
+			}
+			s.Audit.Call(s.Caller(), opClose, out, nil)
+			s.Audit.Ephemerals(s.ID, c.Gone, out)
+		}
+	}
+	out, err := s.m.Ensemble.Writes.Submit(ctx, opClose, "", c, known)
+	if known(out, err); err != nil {
+		s.Audit.Call(s.Caller(), opClose, out, err)
+	}
+	if out.Code == state.ErrUnavailable { // the session ends with the lease of the owner that it was taken from
+		select {
+		case <-s.Done():
+		case <-ctx.Done():
+		}
+		err = &zkerr.Error{Op: opClose, Code: state.ErrUnavailable, MaybeApplied: true, Err: wait.Cause(ctx)}
+	}
+	s.closedAt.Store(int64(out.Zxid))
+	s.m.drop(s)
+	if e, ok := errors.AsType[*zkerr.Error](err); ok {
+		return s.errUnlessGone(e)
+	}
+	if out.Code != 0 && out.Code != state.ErrSessionExpired {
+		return &zkerr.Error{Op: opClose, Code: out.Code}
+	}
+	return nil
+}
+
+// finishClose is errUnlessGone for a Close that sends no request of its own. It
+// audits only the case that the session may live on.
+func (s *Session) finishClose(why *zkerr.Error) error {
+	err := s.errUnlessGone(why)
+	if err != nil {
+		s.Audit.Call(s.Caller(), opClose, state.Outcome{}, err)
+	}
+	return err
+}
+
+// errUnlessGone returns nil if the state shows that the session is over,
+// whatever ended it. Otherwise this member cannot know, and it returns why with
+// a note that the session may live on.
+func (s *Session) errUnlessGone(why *zkerr.Error) error {
+	switch rec := s.m.Replica.record(s.ID); {
+	case rec == nil && s.replicated():
+		return nil
+	case rec != nil && rec.AttachZxid != s.attachZxid:
+		return &zkerr.Error{Op: why.Op, Code: state.ErrSessionMoved}
+	}
+	return s.CloseUnconfirmed(why)
+}

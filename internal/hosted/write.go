@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package hosted
+
+import (
+	"context"
+	"slices"
+	"strconv"
+
+	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/session"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
+)
+
+const (
+	maxRequestBytes = 1 << 20
+	maxRequestExtra = 64 << 10 // for paths and lists around one large value
+)
+
+// Submit implements session.Backend.
+func (s *Session) Submit(ctx context.Context, t session.Txn, late func(state.Outcome, error)) (state.Outcome, error) {
+	if t.Async {
+		return state.Outcome{}, s.enqueue(ctx, &t, late)
+	}
+	release := s.lockOrder()
+	raw, err := s.encode(&t)
+	release()
+	if err != nil {
+		return state.Outcome{}, err
+	}
+	steps, guards := t.Steps, t.Guards
+	var explained func(state.Outcome, error)
+	if late != nil {
+		explained = func(out state.Outcome, err error) { late(s.Explain(steps, guards, out), err) }
+	}
+	out, err := s.m.Ensemble.Writes.Submit(ctx, t.Op, t.Path, ensemble.NewCall(raw), explained)
+	return s.Explain(steps, guards, out), err
+}
+
+// enqueue queues a transaction without waiting, and calls done with its outcome
+// unless it returns an error.
+func (s *Session) enqueue(ctx context.Context, t *session.Txn, done func(state.Outcome, error)) error {
+	defer s.lockOrder()()
+	if s.isLocal() { // it may have been attached again since the transaction was validated
+		if err := s.Check(ctx, t.Op, t.Path); err != nil {
+			return err
+		}
+	}
+	raw, err := s.encode(t)
+	if err != nil {
+		return err
+	}
+	return s.m.Ensemble.Writes.Start(ctx, t.Op, ensemble.NewCall(raw), done)
+}
+
+// encode builds the request of a transaction. The caller has called lockOrder, so
+// a request names a local session only if its upgrade is already in the queue.
+func (s *Session) encode(t *session.Txn) ([]byte, error) {
+	q := state.Request{Kind: state.ReqTxn, Session: s.ID, AttachZxid: s.attachZxid, Ops: t.Steps}
+	switch {
+	case t.Number != 0:
+		q.Kind, q.Number, q.Acked = state.ReqNumbered, t.Number, t.Acked
+	case s.isLocal():
+		q = state.Request{Kind: state.ReqLocal, IDs: s.Identities(), Ops: t.Steps}
+	}
+	size, limit := t.Size, max(maxRequestBytes, s.Limits.ValueSize+maxRequestExtra)
+	if size <= limit { // else it would be copied in vain
+		raw := state.AppendRequest(make([]byte, 0, size+32*len(t.Steps)+64), &q)
+		if size = len(raw); size <= limit {
+			return raw, nil
+		}
+	}
+	return nil, zkerr.TooLarge(t.Op, t.Path, "transaction of %d bytes, at most %d are allowed", size, limit)
+}
+
+// Explain adds the version or the quota that made a step fail. The first guards
+// steps are checks. It shows a version only if the znode has not been set since,
+// and nothing that the session may not read.
+func (s *Session) Explain(steps []state.Op, guards int, out state.Outcome) state.Outcome {
+	if out.Code != state.ErrBadVersion && out.Code != state.ErrQuotaExceeded {
+		return out
+	}
+	i := slices.IndexFunc(out.Steps, func(r state.Result) bool { return r.Code == out.Code })
+	if i < 0 || i >= len(steps) {
+		return out
+	}
+	step, alone := &steps[i], len(steps) == guards+1
+	s.m.Replica.Read(func(t *state.State) {
+		if out.Code == state.ErrBadVersion {
+			out.Reason = "version " + strconv.Itoa(int(step.Version)) + " was expected"
+			n, code := s.find(t, step.Path)
+			if code == 0 && alone && step.Kind != state.SetACL && n.Mzxid <= out.Zxid {
+				out.Reason += ", it is " + strconv.Itoa(int(n.Version))
+			}
+			return
+		}
+		root, quota := t.Limits(step.Path)
+		out.Reason = "quota of " + root
+		if _, code := s.find(t, state.QuotaPath+root+"/"+state.LimitsName); code == 0 {
+			out.Reason += ": " + quota
+		}
+	})
+	return out
+}
+
+// WriteHistory returns the outcomes of a client's writes that the state keeps. It
+// reports false if the session has ended or moved.
+func (s *Session) WriteHistory() (state.WriteHistory, bool) {
+	rec := s.m.Replica.record(s.ID)
+	if s.endedBy(rec) != 0 {
+		return state.WriteHistory{}, false
+	}
+	return rec.Writes, true
+}

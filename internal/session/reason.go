@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package session
+
+import (
+	"strconv"
+	"strings"
+
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
+)
+
+// The replicated state returns only a code, and so do the checks that run under
+// a lock. The functions below add the reason afterwards, where the call was made.
+
+// The reasons spell out these limits, so a change of one must not compile.
+var _ = [1]struct{}{}[(state.MaxMade^20_000)|(state.MaxDeleteTree^100_000)|
+	(state.MaxACL^1024)|(state.MaxACLBytes^65536)|(state.MaxSessionName^256)]
+
+// RejectReadOnly returns the error of a call that needs a leader, on a read-only
+// session.
+func RejectReadOnly(op, path string) error {
+	return zkerr.Reject(op, path, state.ErrNotReadOnly, "the session is read-only")
+}
+
+// RejectRead returns the error of a read or a watch, and names the limit if one
+// caused it.
+func (l *Lease) RejectRead(op, path string, code state.Code) error {
+	why := ""
+	switch code {
+	case state.ErrThrottled:
+		why = zkerr.AtMost("watches of one session (SessionConfig.MaxWatches)", l.Limits.Watches)
+	case state.ErrBadArguments:
+		why = state.BadPath(path)
+	}
+	return zkerr.Reject(op, path, code, why)
+}
+
+// ExplainStep returns why a step, whose path is below prefix, has failed, or ""
+// if the code says all. It reveals nothing that the session may not read.
+func (l *Lease) ExplainStep(prefix string, o *state.Op, out *state.Outcome) string {
+	switch out.Code {
+	case state.ErrInvalidACL:
+		return aclProblem(o.ACL, l.Identities())
+	case state.ErrBadArguments:
+		return stepProblem(o)
+	case state.ErrNoAuth:
+		if state.Within(state.QuotaPath, state.AddPrefix(prefix, o.Path)) {
+			return "a quota needs PermAdmin on the znode that it limits, as well as the usual permissions"
+		}
+		return neededPermission[o.Kind]
+	case state.ErrNoNode:
+		if o.Kind == state.Create {
+			parent := max(o.Path[:strings.LastIndexByte(o.Path, '/')], "/")
+			return "its parent " + parent + " is missing: add zk.Parents to the mode to create it"
+		}
+	case state.ErrUnimplemented:
+		return "the leader does not accept TTL znodes (Config.RefuseTTL)"
+	case state.ErrThrottled:
+		return zkerr.AtMost("ephemerals of one session (SessionConfig.MaxEphemerals, Config.MaxEphemerals)",
+			l.Limits.Ephemerals)
+	case state.ErrTooLarge:
+		if o.Kind == state.DeleteTree {
+			return "more than 100000 znodes"
+		}
+		return "it makes more than 20000 missing parents, where long paths count more than once"
+	}
+	return out.Reason
+}
+
+// neededPermission is the permission that each step takes (DM-40 to DM-44).
+var neededPermission = [...]string{
+	state.Create:        "it needs PermCreate on the parent",
+	state.Set:           "it needs PermWrite",
+	state.Delete:        "it needs PermDelete on the parent",
+	state.Check:         "it needs PermRead",
+	state.CheckCreated:  "it needs PermRead",
+	state.CheckAbsent:   "it needs PermRead",
+	state.CheckChildren: "it needs PermRead",
+	state.SetACL:        "it needs PermAdmin",
+	state.DeleteTree:    "it needs PermDelete on the parent of each znode",
+}
+
+// aclProblem says which entry of a list is refused, and why. It does not show
+// ids: one that is no digest may be a password.
+func aclProblem(list []state.ACL, ids []state.Identity) string {
+	for i := range list {
+		if _, code := state.FixACL(list[i:i+1], ids, state.NewestFormat); code == 0 {
+			continue
+		}
+		why := "unknown scheme; the schemes are world, auth, digest, ip, x509 and sasl"
+		switch list[i].Scheme {
+		case state.SchemeWorld:
+			why = `the id of world is "anyone"`
+		case state.SchemeAuth:
+			why = "auth stands for the session's digest, x509 and sasl identities, and it has none"
+		case state.SchemeDigest:
+			why = `the id of a digest is "user:hash", as DigestID returns it`
+		case state.SchemeIP:
+			why = "the id of ip is an address, or a range such as 10.0.0.0/8"
+		case state.SchemeX509, state.SchemeSASL:
+			why = "no id"
+		}
+		return "entry " + strconv.Itoa(i) + ": " + why
+	}
+	return "no entries"
+}
+
+// stepProblem says what the state finds wrong with a step whose path is valid.
+func stepProblem(o *state.Op) string {
+	switch {
+	case o.Kind != state.Create:
+		return "this znode cannot be deleted"
+	case o.HasTTL:
+		return "a TTL must be from 1 ms to 34 years, and can only be combined with Persistent and Sequential"
+	case o.Mode&state.Container != 0:
+		return "Container can only be combined with Parents"
+	}
+	return "invalid mode, or the path is too long with its sequence number"
+}

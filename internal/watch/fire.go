@@ -1,0 +1,160 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package watch
+
+import (
+	"slices"
+
+	"github.com/zk/zk/internal/state"
+)
+
+// Fire notifies the watchers of a request's changes. The caller holds the
+// state's write lock, so each event is delivered before a read can show its
+// change (WT-20).
+func (t *Table) Fire(changes []state.Change, zxid state.Zxid) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.batch++
+	if t.count == 0 {
+		return
+	}
+	for i := range changes {
+		changes[i].Each(func(c state.Change) { t.fireLocked(c, zxid) })
+	}
+}
+
+// FireDifferences notifies every watcher of what changed between two states
+// when a snapshot replaces the tree. Changes in between collapse (WT-34), but
+// none is lost.
+func (t *Table) FireDifferences(old, now *state.State) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.batch++
+	var paths []string
+	for _, l := range [...]*list{t.data, t.child, t.subtree} {
+		for p := range l.at {
+			paths = append(paths, p)
+		}
+	}
+	slices.Sort(paths)
+	paths = slices.DeleteFunc(slices.Compact(paths), func(p string) bool {
+		above := t.subtree.trail(p) // a watch there makes a walk that comes by anyway
+		return len(above) > 1 || len(above) == 1 && above[0] < len(p)
+	})
+	// What is below comes first: a znode's own event before its parent's Children (WT-10).
+	for _, p := range slices.Backward(paths) {
+		now.Differences(old, p, t.subtree.at[p] != nil, func(c state.Change, silent bool) {
+			if silent { // clients of the port do not expect it (WT-6)
+				t.notifyAbove(Event{Type: EventType(c.Kind), Path: c.Path, Zxid: now.Zxid}, c.Path, c.ACL)
+			} else {
+				t.fireLocked(c, now.Zxid)
+			}
+		})
+	}
+}
+
+func (t *Table) fireLocked(c state.Change, zxid state.Zxid) {
+	t.serial++
+	ev := Event{Type: EventType(c.Kind), Path: c.Path, Zxid: zxid}
+	notified := 0
+	switch quiet := t.isUnwatched(&c); {
+	case quiet && (ev.Type == EventChildren || t.dirs.missed == t.batch):
+		return
+	case quiet:
+		if notified = t.notifyAbove(ev, c.Dir, c.ACL); notified == 0 && t.droppedAbove(c.Dir) {
+			t.dirs.missed = t.batch
+		}
+	case ev.Type == EventChildren:
+		notified = t.notifyAt(t.child, c.Path, ev, c.ACL)
+	default:
+		notified = t.notifyAt(t.data, c.Path, ev, c.ACL)
+		if ev.Type == EventDeleted {
+			notified += t.notifyAt(t.child, c.Path, ev, c.ACL)
+		}
+		notified += t.notifyAbove(ev, c.Path, c.ACL)
+	}
+	if notified > 0 {
+		t.notified[c.Kind].Add(int64(notified))
+	}
+}
+
+// droppedAbove reports whether all subtree watches at path and above it drop
+// the rest of this batch.
+func (t *Table) droppedAbove(path string) bool {
+	return !slices.ContainsFunc(t.subtree.trail(path), func(n int) bool {
+		return t.subtree.at[path[:n]].missed != t.batch
+	})
+}
+
+// isUnwatched reports whether only subtree watches further up can match a
+// change. It checks only changes in a deleted tree, where one lookup serves a
+// whole directory.
+func (t *Table) isUnwatched(c *state.Change) bool {
+	d := &t.dirs
+	switch {
+	case c.Dir == "":
+		return c.Kind == state.Children && c.Path == d.last && d.unread
+	case c.Dir != d.last:
+		d.last, d.empty, d.unread, d.missed = c.Dir, d.paths[c.Dir] == 0, t.child.at[c.Dir] == nil, 0
+	}
+	return d.empty
+}
+
+// notifyAbove notifies the subtree watches at a path and above it.
+func (t *Table) notifyAbove(ev Event, path string, acl *state.AccessList) (notified int) {
+	for _, n := range slices.Backward(t.subtree.trail(path)) {
+		notified += t.notifyAt(t.subtree, path[:n], ev, acl)
+	}
+	return notified
+}
+
+// notifyAt delivers ev to the entries that l has at path, and returns how many
+// receivers it notified.
+func (t *Table) notifyAt(l *list, path string, ev Event, acl *state.AccessList) (notified int) {
+	c := l.at[path]
+	if c == nil || c.missed == t.batch {
+		return 0
+	}
+	listening := false
+	for e := c.first; e != nil; {
+		next, r := e.next, e.to
+		if r.watcher.over || r.missed == t.batch {
+			e = next
+			continue
+		}
+		listening = true
+		if e.kind >= OnceData {
+			r.remove(e)
+			t.releaseLocked(e)
+		}
+		if e.kind != ChildSet || ev.Type == EventChildren {
+			// A filtered one-shot watch is consumed all the same (WT-24).
+			readable := acl == nil || r.Trusted || r.watcher.mayRead(acl)
+			wanted := ev.Type != EventChildren || e.kind != Subtree || r.wantsSubtreeChildren()
+			if readable && wanted && r.serial != t.serial {
+				r.serial = t.serial
+				t.deliver(r, ev)
+				notified++
+			}
+		}
+		if r.Once {
+			t.endLocked(r, nil)
+		}
+		e = next
+	}
+	if !listening {
+		c.missed = t.batch
+	}
+	return notified
+}
+
+// deliver hands one event to a receiver, and counts an overflow.
+func (t *Table) deliver(r *Receiver, ev Event) {
+	if r.Receive(ev) {
+		t.overflows++
+		t.overflowed(r.last.Path, r.watcher.id)
+	}
+	if r.dropping {
+		r.missed = t.batch
+	}
+}

@@ -1,0 +1,97 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package watch
+
+import (
+	"runtime"
+
+	"github.com/zk/zk/internal/state"
+)
+
+// Set has the watches that a client of the ZooKeeper port sets again after a
+// reconnect.
+type Set struct {
+	Data, Exist, Child, Persistent, Recursive []string
+}
+
+func (s *Set) weight() (sum int) {
+	for _, paths := range [...][]string{s.Data, s.Exist, s.Child, s.Persistent, s.Persistent, s.Recursive} {
+		for _, p := range paths {
+			sum += state.Weight(p)
+		}
+	}
+	return sum
+}
+
+// next takes the first watch off the set. If t shows that the watch has missed
+// a change after since, it returns that change's type too.
+func (s *Set) next(t *state.State, since state.Zxid) (path string, kind Kind, missed EventType, ok bool) {
+	take := func(paths *[]string) bool {
+		if ok = len(*paths) > 0; ok {
+			path, *paths = (*paths)[0], (*paths)[1:]
+		}
+		return ok
+	}
+	switch {
+	case take(&s.Data):
+		kind = OnceData
+		if n := t.Find(path); n == nil {
+			missed = EventDeleted
+		} else if n.Mzxid > since {
+			missed = EventChanged
+		}
+	case take(&s.Exist):
+		kind = OnceData
+		if t.Find(path) != nil {
+			missed = EventCreated
+		}
+	case take(&s.Child):
+		kind = OnceChildren
+		if n := t.Find(path); n == nil {
+			missed = EventDeleted
+		} else if n.Pzxid() > since {
+			missed = EventChildren
+		}
+	case take(&s.Persistent):
+		kind = Node
+	case take(&s.Recursive):
+		kind = Subtree
+	}
+	return path, kind, missed, ok
+}
+
+// Resume sets watches again. A one-shot watch that has missed a change after
+// since gets its event at once, with zxid -1. read runs a function under the
+// state's read lock; Resume calls it repeatedly, to let writes in between. The
+// codes are those of Register, and after ErrThrottled nothing has happened.
+func (t *Table) Resume(
+	w *Watcher, r *Receiver, since state.Zxid, set Set, read func(func(*state.State)),
+) (code state.Code) {
+	needed, more := set.weight(), true
+	step := func(st *state.State) {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		switch {
+		case r.ended || w.over:
+			code = state.ErrSessionExpired
+		case needed > 0 && w.weight+needed > w.limit:
+			code = state.ErrThrottled
+		}
+		needed = 0             // the first step has checked for all
+		if st.Skipped(since) { // it is of another history, so every znode counts as changed
+			since = -1
+		}
+		for n := 0; n < stepSize && more && code == 0; n++ {
+			path, kind, missed, ok := set.next(st, since)
+			if more = ok; missed != 0 {
+				r.Sink.Send(Event{Type: missed, Path: path, Zxid: -1})
+			} else if ok {
+				t.addLocked(w, r, Path(path), kind)
+			}
+		}
+	}
+	for read(step); more && code == 0; read(step) {
+		runtime.Gosched()
+	}
+	return code
+}

@@ -5,7 +5,6 @@ package zk
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"math"
@@ -16,16 +15,12 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/hostaddr"
+	"github.com/zk/zk/internal/hosted"
+	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/transport"
 )
-
-// Secret opens Addr to members that have the same secret. transport.Secret
-// implements it.
-type Secret interface {
-	Check() error
-	Listen(id, addr string) (*transport.Transport, error)
-}
 
 // Config describes a member. The zero value works: it is an ensemble of one, in
 // memory and without a socket. Open reads a Config and never changes it.
@@ -240,6 +235,13 @@ type Discovery interface {
 	Gathering() (ensemble.Gathering, error)
 }
 
+// Secret opens Addr to members that have the same secret. transport.Secret
+// implements it.
+type Secret interface {
+	Check() error
+	Listen(id, addr string) (*transport.Transport, error)
+}
+
 // Transport carries streams between members. Package transport has
 // implementations for TCP and TLS, and transport/memnet one in memory.
 type Transport interface {
@@ -259,46 +261,8 @@ type Transport interface {
 	Addr() string
 }
 
-// Hooks are called synchronously by the engine: they must not block or call
-// back into the member. Nil fields are skipped.
-type Hooks struct {
-	RoleChanged    func(RoleInfo)
-	SessionOpened  func(SessionInfo)
-	SessionEnded   func(SessionInfo)
-	OpDone         func(OpInfo)
-	WatchOverflow  func(path string, id SessionID)
-	SnapshotDone   func(SnapshotInfo)
-	SlowApply      func(d time.Duration, z Zxid)
-	MembersChanged func([]Peer)
-}
-
-// RoleInfo describes a change of role or leader.
-type RoleInfo struct {
-	Role   Role
-	Term   uint64
-	Leader string // "" if unknown
-}
-
-// OpInfo describes one write.
-type OpInfo struct {
-	Op        string
-	Bytes     int
-	Took      time.Duration
-	Forwarded bool
-	Code      Code
-}
-
-// SnapshotInfo describes one snapshot.
-type SnapshotInfo struct {
-	Zxid  Zxid
-	Bytes int64 // an estimate on a member without Dir and Storage
-	Took  time.Duration
-	Err   error
-}
-
 const (
 	defaultEphemerals = 10_000
-	defaultWatches    = 1_000_000
 	maxIDBytes        = state.MaxMemberID
 	maxSafeValue      = 3 << 19
 )
@@ -356,14 +320,6 @@ func (c Config) withDefaults() (Config, error) {
 		return c, &Error{Op: "open", Code: ErrBadArguments, Err: err}
 	}
 	return c, nil
-}
-
-// marginOf is by how much a lease ends before the timeout (D28).
-func (c *Config) marginOf(timeout time.Duration) time.Duration {
-	if c.LeaseMargin > 0 {
-		return c.LeaseMargin
-	}
-	return min(max(timeout/10, 100*time.Millisecond), timeout/2)
 }
 
 // validate checks a configuration that has its defaults.
@@ -442,7 +398,71 @@ func (c *Config) validate() error {
 	return nil
 }
 
-var errNilFunction = errors.New("nil function")
+// marginOf is by how much a lease ends before the timeout (D28).
+func (c *Config) marginOf(timeout time.Duration) time.Duration {
+	if c.LeaseMargin > 0 {
+		return c.LeaseMargin
+	}
+	return min(max(timeout/10, 100*time.Millisecond), timeout/2)
+}
+
+// forSessions returns the part of the configuration that sessions need.
+func (c *Config) forSessions() hosted.Config {
+	publicInfo := func(i session.Info) SessionInfo { return SessionInfo(i) }
+	return hosted.Config{
+		ID: c.ID, SessionTimeout: c.SessionTimeout, MinTimeout: c.MinTimeout, MaxTimeout: c.MaxTimeout,
+		Heartbeat: c.Heartbeat, SuperDigest: c.SuperDigest, Now: c.Now, Margin: c.marginOf,
+		Limits: session.Limits{
+			Ephemerals: c.MaxEphemerals, Watches: session.DefaultWatches,
+			TxnOps: c.MaxTxnOps, ValueSize: c.MaxValueSize, WatchBuffer: c.WatchBuffer,
+		},
+		Opened: adapt(c.Hooks.SessionOpened, publicInfo), Ended: adapt(c.Hooks.SessionEnded, publicInfo),
+	}
+}
+
+// forEnsemble returns the ensemble's part of the configuration.
+func (c *Config) forEnsemble(log *slog.Logger) ensemble.Config {
+	a := ensemble.Config{
+		ID: c.ID, Dir: c.Dir, Advertise: c.Advertise, Join: c.Join, Resolve: c.Resolve,
+		NonVoter: c.NonVoter, Standalone: c.Standalone, Voters: c.Voters, Zone: c.Zone,
+		Heartbeat: c.Heartbeat, Election: c.Election, DisableCommitNotice: c.DisableCommitNotice,
+		MaxQueuedWrites: c.MaxQueuedWrites, MaxQueuedBytes: c.MaxQueuedBytes,
+		SnapshotBytes: c.SnapshotBytes, MaxDataBytes: c.MaxDataBytes,
+		ReapInterval: c.ReapInterval, EnforceQuota: c.EnforceQuota, RefuseTTL: c.RefuseTTL,
+		Now: c.Now, Margin: c.marginOf, Log: log, Hooks: c.Hooks.forEnsemble(),
+	}
+	if c.Transport != nil { // a nil Transport is no nil raftnet.Transport
+		a.Transport = c.Transport
+	}
+	if c.Discover != nil {
+		a.Discover, _ = c.Discover.Gathering() // its error was returned already
+	}
+	for _, p := range c.Peers {
+		a.Peers = append(a.Peers, ensemble.Peer(p))
+	}
+	return a
+}
+
+// openTransport listens on Addr, unless there is a Transport or no network, and
+// fills in Advertise.
+func (c *Config) openTransport(log *slog.Logger) error {
+	if c.Transport == nil && c.Addr != "" {
+		tr, err := c.listen()
+		if err != nil {
+			return err
+		}
+		c.Transport = tr // not before: a nil *transport.Transport is no nil Transport
+	}
+	if c.Transport == nil {
+		return nil
+	}
+	c.warnIfExposed(log)
+	if c.Advertise = advertised(c, hostaddr.Find); c.Advertise != c.Transport.Addr() {
+		log.Info("the advertised address differs from the listen address",
+			"at", c.Advertise, "listens", c.Transport.Addr())
+	}
+	return nil
+}
 
 // advertised is the address that peers are given: Advertise, or the transport's
 // own. If that names no host, as [::]:7000 does, it is the address from Peers,

@@ -5,12 +5,10 @@ package zk
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strconv"
-	"strings"
 
-	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 // Code is a result code and an error. You can compare it, and use it with
@@ -159,7 +157,7 @@ type Error struct {
 
 // Error returns "op path: code: cause".
 func (e *Error) Error() string {
-	flat := ensemble.Error(*e)
+	flat := zkerr.Error(*e)
 	if cause, ok := e.Err.(*Error); ok && cause.Op == "path" && cause.Path == e.Path && cause.Code == e.Code {
 		flat.Err = cause.Err // ValidPath's error would repeat the path and the code
 	}
@@ -167,23 +165,50 @@ func (e *Error) Error() string {
 }
 
 // Unwrap returns the code and the cause.
-func (e *Error) Unwrap() []error { return (*ensemble.Error)(e).Unwrap() }
+func (e *Error) Unwrap() []error { return (*zkerr.Error)(e).Unwrap() }
 
-// public gives an error of the ensemble, and the one that it may wrap, the type that programs see.
+// Is makes errors.Is(err, ErrTimeout) true for a deadline that has passed.
+func (e *Error) Is(target error) bool {
+	if cause, ok := target.(*Error); ok { // such as Member.Err, which a cause may wrap in its internal type
+		return errors.Is(e.Err, (*zkerr.Error)(cause))
+	}
+	return target == ErrTimeout && errors.Is(e.Err, context.DeadlineExceeded)
+}
+
+// public gives an error of an internal package, and those that it wraps
+// directly, the type that programs see.
 func public(err error) error {
-	e, ok := err.(*ensemble.Error)
+	e, ok := err.(*zkerr.Error)
 	if !ok {
 		return err
 	}
-	if cause, ok := e.Err.(*ensemble.Error); ok { // why the member stopped: errors.Is finds what Member.Err returns
-		return &Error{e.Op, e.Path, e.Code, e.MaybeApplied, (*Error)(cause)}
+	if _, nested := e.Err.(*zkerr.Error); nested {
+		return &Error{e.Op, e.Path, e.Code, e.MaybeApplied, public(e.Err)}
 	}
 	return (*Error)(e)
 }
 
-// Is makes errors.Is(err, ErrTimeout) true for a deadline that has passed.
-func (e *Error) Is(target error) bool {
-	return target == ErrTimeout && errors.Is(e.Err, context.DeadlineExceeded)
+// internalError is the reverse of public, for an error that a program may have
+// wrapped.
+func internalError(err error) error {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return (*zkerr.Error)(e)
+	}
+	return err
+}
+
+// reject returns an Error with the reason why, unless that is empty.
+func reject(op, path string, code Code, why string) error {
+	return &Error{Op: op, Path: path, Code: code, Err: zkerr.Reason(why)}
+}
+
+func badContext(op string) error { return public(zkerr.NilContext(op)) }
+
+func badFunction(op, path string) error { return reject(op, path, ErrBadArguments, "nil function") }
+
+// canceled reports that ctx ended before anything could have happened.
+func canceled(ctx context.Context, op, path string) error {
+	return public(zkerr.Canceled(ctx, op, path))
 }
 
 // TxnError says which operation of a transaction has failed. errors.Is finds
@@ -209,163 +234,3 @@ func MaybeApplied(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && e.MaybeApplied
 }
-
-// The replicated state returns only a code, and so do the checks that run under
-// a lock. The functions below add the reason afterwards, on the member that got
-// the call.
-
-// Error messages spell out these limits, so a change of one must not compile.
-var _ = [1]struct{}{}[(state.MaxMade^20_000)|(state.MaxDeleteTree^100_000)|
-	(state.MaxACL^1024)|(state.MaxACLBytes^65536)|(state.MaxIdentities^256)|(state.MaxIdentityBytes^65536)|
-	(state.MaxSessionName^256)|(maxIDBytes^128)|(maxMultiRead^64<<20)|
-	(state.ViewBytesMax^256<<20)|(state.RestoreMax^8<<30)]
-
-// reason is what an error says besides its code.
-type reason string
-
-func (r reason) Error() string { return string(r) }
-
-// reject returns an Error with the reason why, unless that is empty.
-func reject(op, path string, code Code, why string) error {
-	e := &Error{Op: op, Path: path, Code: code}
-	if why != "" {
-		e.Err = reason(why)
-	}
-	return e
-}
-
-// causeOf returns the cause in err, or nil.
-func causeOf(err error) error {
-	if e, ok := err.(*Error); ok {
-		return e.Err
-	}
-	return nil
-}
-
-// tooLarge makes an Error from a size and what else the format asks for.
-func tooLarge(op, path, format string, n, more int) error {
-	return reject(op, path, ErrTooLarge, fmt.Sprintf(format, n, more))
-}
-
-const readOnlyText = "the session is read-only"
-
-func atMost(what string, n int) string { return what + ": at most " + strconv.Itoa(n) }
-
-// explainFailure returns the reason why a step has failed, or "" if the code
-// says all. The reason reveals nothing that the session may not read.
-func explainFailure(s *Session, o *state.Op, out *state.Outcome) string {
-	full := s.full(o.Path)
-	switch out.Code {
-	case ErrInvalidACL:
-		return aclProblem(o.ACL, s.identities())
-	case ErrBadArguments:
-		return stepProblem(o)
-	case ErrNoAuth:
-		if state.Within(state.QuotaPath, full) {
-			return "a quota needs PermAdmin on the znode that it limits, as well as the usual permissions"
-		}
-		return neededPermission[o.Kind]
-	case ErrNoNode:
-		if o.Kind == state.Create {
-			parent := max(o.Path[:strings.LastIndexByte(o.Path, '/')], "/")
-			return "its parent " + parent + " is missing: add zk.Parents to the mode to create it"
-		}
-	case ErrUnimplemented:
-		return "the leader does not accept TTL znodes (Config.RefuseTTL)"
-	case ErrThrottled:
-		return atMost("ephemerals of one session (SessionConfig.MaxEphemerals, Config.MaxEphemerals)",
-			s.limits.ephemerals)
-	case ErrTooLarge:
-		if o.Kind == state.DeleteTree {
-			return "more than 100000 znodes"
-		}
-		return "it makes more than 20000 missing parents, where long paths count more than once"
-	}
-	return out.Reason
-}
-
-// neededPermission is the permission that each step takes (DM-40 to DM-44).
-var neededPermission = [...]string{
-	state.Create:        "it needs PermCreate on the parent",
-	state.Set:           "it needs PermWrite",
-	state.Delete:        "it needs PermDelete on the parent",
-	state.Check:         "it needs PermRead",
-	state.CheckCreated:  "it needs PermRead",
-	state.CheckAbsent:   "it needs PermRead",
-	state.CheckChildren: "it needs PermRead",
-	state.SetACL:        "it needs PermAdmin",
-	state.DeleteTree:    "it needs PermDelete on the parent of each znode",
-}
-
-// aclProblem says which entry of a list is refused, and why. It does not show
-// ids: one that is no digest may be a password.
-func aclProblem(list []state.ACL, ids []state.Identity) string {
-	for i := range list {
-		if _, code := state.FixACL(list[i:i+1], ids, state.NewestFormat); code == 0 {
-			continue
-		}
-		why := "unknown scheme; the schemes are world, auth, digest, ip, x509 and sasl"
-		switch list[i].Scheme {
-		case state.SchemeWorld:
-			why = `the id of world is "anyone"`
-		case state.SchemeAuth:
-			why = "auth stands for the session's digest, x509 and sasl identities, and it has none"
-		case state.SchemeDigest:
-			why = `the id of a digest is "user:hash", as DigestID returns it`
-		case state.SchemeIP:
-			why = "the id of ip is an address, or a range such as 10.0.0.0/8"
-		case state.SchemeX509, state.SchemeSASL:
-			why = "no id"
-		}
-		return "entry " + strconv.Itoa(i) + ": " + why
-	}
-	return "no entries"
-}
-
-// stepProblem says what the state finds wrong with a step whose path is valid.
-func stepProblem(o *state.Op) string {
-	switch {
-	case o.Kind != state.Create:
-		return "this znode cannot be deleted"
-	case o.HasTTL:
-		return "a TTL must be from 1 ms to 34 years, and can only be combined with Persistent and Sequential"
-	case o.Mode&Container != 0:
-		return "Container can only be combined with Parents"
-	}
-	return "invalid mode, or the path is too long with its sequence number"
-}
-
-// rejectRead returns the error of a read or a watch, and names the limit if one
-// caused it.
-func (l *handle) rejectRead(op, path string, code Code) error {
-	why := ""
-	switch code {
-	case ErrThrottled:
-		why = atMost("watches of one session (SessionConfig.MaxWatches)", l.limits.watches)
-	case ErrTooLarge:
-		why = "the results are larger than 64 MiB"
-	case ErrBadArguments:
-		why = state.BadPath(path)
-	}
-	return reject(op, path, code, why)
-}
-
-// checkIdentities rejects more identities than a session may have. The state
-// would reject them too, but only after every member has logged them.
-func checkIdentities(op string, ids []state.Identity) error {
-	if state.Fit(ids) {
-		return nil
-	}
-	return tooLarge(op, "", "%d identities of %d bytes, at most 256 of 65536 are allowed",
-		len(ids), state.IdentityBytes(ids))
-}
-
-// mayLiveOn adds a note to the error of a Close whose outcome is unknown.
-func (l *handle) mayLiveOn(why *Error) error {
-	why.Err = errors.Join(fmt.Errorf("the session may live on until its timeout of %v", l.timeout), why.Err)
-	return why
-}
-
-// wrongPassword is the error of an Attach with another password than the
-// session's.
-func wrongPassword() error { return reject("attach", "", ErrAuthFailed, "wrong session password") }

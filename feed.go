@@ -6,9 +6,9 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"time"
 
 	"github.com/zk/zk/internal/feed"
+	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
 )
 
@@ -95,14 +95,14 @@ type Feed struct {
 // ErrBadArguments for a path in /zookeeper, ErrNoAuth if the session may not
 // read the root of a snapshot, ErrUnimplemented if the member keeps no feed.
 func (s *Session) Feed(ctx context.Context, path string, opt FeedOptions) (*Feed, error) {
-	r := &feedReader{s: s, at: target{op: "feed", path: path}, opt: opt, cursor: opt.After}
+	r := &feedReader{s: s, at: s.target("feed", path), opt: opt, cursor: opt.After}
 	if err := s.beginRead(ctx, &r.at, nil); err != nil {
 		return nil, err
 	}
 	switch {
 	case opt.After < 0:
 		return nil, reject("feed", path, ErrBadArguments, "the cursor is negative")
-	case state.Reserved(r.at.full):
+	case state.Reserved(r.at.Full):
 		return nil, reject("feed", path, ErrBadArguments, "/zookeeper has no feed: use a watch")
 	}
 	from, first, err := r.start(ctx)
@@ -167,7 +167,7 @@ func (f *Feed) Close() {
 // feedReader turns a backend's pages into updates.
 type feedReader struct {
 	s   *Session
-	at  target
+	at  session.Target
 	opt FeedOptions
 
 	cursor   Zxid
@@ -204,9 +204,9 @@ func (r *feedReader) run(ctx context.Context, updates []Update, out chan<- Updat
 			case out <- updates[i]:
 				updates[i] = Update{} // a snapshot must not stay in memory while the next call waits
 			case <-ctx.Done():
-				return ctxError(r.at.op, r.at.path, ctx)
-			case <-r.s.done:
-				return r.s.begin(ctx, r.at.op, r.at.path)
+				return canceled(ctx, r.at.Op, r.at.Path)
+			case <-r.s.Done():
+				return public(r.s.lease.Check(ctx, r.at.Op, r.at.Path))
 			}
 		}
 	}
@@ -215,16 +215,16 @@ func (r *feedReader) run(ctx context.Context, updates []Update, out chan<- Updat
 
 // next reads one page. It may return no updates.
 func (r *feedReader) next(ctx context.Context) ([]Update, error) {
-	if err := r.s.begin(ctx, r.at.op, r.at.path); err != nil {
-		return nil, err
+	if err := r.s.lease.Check(ctx, r.at.Op, r.at.Path); err != nil {
+		return nil, public(err)
 	}
 	q := feed.Query{After: r.cursor, Children: r.opt.Children, Wait: r.caughtUp, Stale: r.stale}
-	p, err := r.s.backend.changes(ctx, r.at, q)
+	p, err := r.s.lease.Backend.Changes(ctx, r.at, q)
 	if r.opt.Snapshot && errors.Is(err, ErrCompacted) {
 		return r.snapshot(ctx)
 	}
 	if err != nil {
-		return nil, err
+		return nil, public(err)
 	}
 	var updates []Update
 	changes, first := make([]Change, len(p.Changes)), 0
@@ -260,13 +260,13 @@ func (r *feedReader) snapshot(ctx context.Context) ([]Update, error) {
 		u := Update{Snapshot: true, Stale: r.stale}
 		err := r.s.View(ctx, func(v *View) error {
 			u.Zxid = v.Zxid()
-			for z, err := range v.Walk(r.at.path) {
+			for z, err := range v.Walk(r.at.Path) {
 				switch {
 				case err != nil:
 					return err
 				case ctx.Err() != nil:
-					return ctxError(r.at.op, r.at.path, ctx)
-				case r.at.full != "/" || !state.Reserved(z.Path):
+					return canceled(ctx, r.at.Op, r.at.Path)
+				case r.at.Full != "/" || !state.Reserved(z.Path):
 					u.Changes = append(u.Changes, Change{EventCreated, z})
 				}
 			}
@@ -280,91 +280,4 @@ func (r *feedReader) snapshot(ctx context.Context) ([]Update, error) {
 			return nil, err
 		}
 	}
-}
-
-// These count periods of Config.Heartbeat.
-const (
-	staleBeats    = 3 // without proof of being current, after which a member is stale; an election takes less
-	progressBeats = 5 // after which a waiting reader is told that its cursor has moved
-)
-
-func (h *hostedSession) changes(ctx context.Context, at target, q feed.Query) (feed.Page, error) {
-	ring, beat := h.sm.fsm.feed, h.sm.cfg.Heartbeat
-	if ring == nil {
-		return feed.Page{}, reject(at.op, at.path, ErrUnimplemented, "the member keeps no feed (Config.FeedBytes)")
-	}
-	if err := awaitReadable(ctx, h.sm.ensemble, at.op, at.path); err != nil {
-		return feed.Page{}, err
-	}
-	h.sm.stats.reads.Add(1)
-	for asked, began := q.After, time.Now(); ; {
-		// A feed that is stale already must not hold up its changes to ask the leader.
-		reads := h.sm.ensemble.Reads
-		stale := reads.Age() > staleBeats*beat && (q.Stale || !reads.Fresh(ctx, staleBeats*beat))
-		ours, err := h.checkCursor(ctx, at, q.After, stale)
-		if err != nil {
-			return feed.Page{}, err
-		}
-		p, code := feed.Page{Through: q.After}, Code(0)
-		if ours {
-			p, code = ring.Read(at.full, q, h.identities())
-		}
-		if code != 0 {
-			return feed.Page{}, reject(at.op, at.path, code,
-				"the member no longer has all changes after zxid "+asked.String()+" (Config.FeedBytes)")
-		}
-		p.Stale = stale
-		moved := p.Through > asked && time.Since(began) >= progressBeats*beat
-		if !q.Wait || len(p.Changes) > 0 || stale != q.Stale || moved {
-			return p, nil
-		}
-		if next := h.awaitChange(ctx, at.full, p.Through); ours {
-			q.After = next
-		}
-		if err := (&Session{handle: &h.handle}).begin(ctx, at.op, at.path); err != nil {
-			return feed.Page{}, err
-		}
-	}
-}
-
-// checkCursor fails for a cursor of another history, after which a feed would
-// skip changes in silence. It reports false if the member cannot tell yet.
-func (h *hostedSession) checkCursor(ctx context.Context, at target, cursor Zxid, stale bool) (ours bool, _ error) {
-	f := h.sm.fsm
-	if cursor > f.applied() {
-		if stale {
-			return false, nil
-		}
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, h.sm.cfg.Heartbeat)
-		defer cancel()
-	}
-	err := h.sm.checkZxid(ctx, at.op, cursor)
-	if isCode(err, ErrOtherHistory) {
-		return false, &Error{Op: at.op, Path: at.path, Code: ErrCompacted, Err: state.NotOurs(cursor)}
-	}
-	var forgotten bool
-	if f.reading(func() { forgotten = f.st.Forgotten(cursor) }); forgotten {
-		return false, reject(at.op, at.path, ErrCompacted, "zxid "+cursor.String()+" is too many leaders ago")
-	}
-	return err == nil, nil
-}
-
-// awaitChange waits for a change at or below full, for at most one heartbeat.
-// It returns the cursor, moved past the requests that changed nothing there.
-func (h *hostedSession) awaitChange(ctx context.Context, full string, cursor Zxid) Zxid {
-	ring := h.sm.fsm.feed
-	w := ring.Wait(full, cursor)
-	if w == nil {
-		return cursor
-	}
-	t := time.NewTimer(h.sm.cfg.Heartbeat)
-	defer t.Stop()
-	select {
-	case <-w.Woken():
-	case <-t.C:
-	case <-ctx.Done():
-	case <-h.done:
-	}
-	return max(cursor, ring.Leave(w))
 }

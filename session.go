@@ -3,17 +3,26 @@
 package zk
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"log/slog"
-	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/zk/zk/internal/hostclock"
+	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/watch"
+	"github.com/zk/zk/internal/zkerr"
 )
+
+// SessionID names a session, as an int64. No other session of the ensemble ever
+// has the same one, and it is never 0.
+//
+// Its method is:
+//
+//	func (SessionID) String() string // 0x and lower-case hex, as in ZooKeeper
+type SessionID = state.SessionID
 
 // State is the state of a session, as far as the session knows.
 type State uint8
@@ -73,11 +82,26 @@ type SessionConfig struct {
 	MaxWatches int
 }
 
+func (c *SessionConfig) internal() session.Config {
+	cfg := session.Config{
+		Timeout: c.Timeout, Name: c.Name, Auth: internalAuth(c.Auth), External: c.External,
+		MaxEphemerals: c.MaxEphemerals, MaxWatches: c.MaxWatches,
+	}
+	if c.Events != nil {
+		cfg.Events = eventFunc(c.Events)
+	}
+	return cfg
+}
+
 // Auth is one identity. For digest, Cred is "user:password". For x509, sasl, ip
 // and super it is the identity itself.
 type Auth struct {
 	Scheme string
 	Cred   []byte
+}
+
+func internalAuth(list []Auth) []session.Auth {
+	return convert(list, func(a Auth) session.Auth { return session.Auth(a) })
 }
 
 // SessionInfo describes a session, on whatever member it is.
@@ -103,166 +127,68 @@ var (
 	_ SessionSource = (*Member)(nil)
 )
 
-// noCopy makes go vet report copies. It has no fields, so a struct that has one
-// stays comparable.
-type noCopy struct{}
+// sharedSession is the session that all parts of a program share. The zero value
+// has none yet.
+type sharedSession struct {
+	mu      sync.Mutex // guards the fields below
+	current *Session
+	opening chan struct{} // closed when the attempt to open one ends; nil without one
+}
 
-func (*noCopy) Lock()   {}
-func (*noCopy) Unlock() {}
+// get returns the session, and calls open if there is none or it has ended.
+// Concurrent callers wait for that call, unless stop is closed first.
+func (ss *sharedSession) get(
+	ctx context.Context, stop <-chan struct{}, open func(context.Context) (*Session, error),
+) (*Session, error) {
+	if ctx == nil {
+		return nil, badContext("session")
+	}
+	for {
+		ss.mu.Lock()
+		s, opening := ss.current, ss.opening
+		if s != nil && s.Err() == nil && !s.lease.Closing() {
+			ss.mu.Unlock()
+			return s, nil
+		}
+		if opening == nil {
+			ss.opening = make(chan struct{})
+			ss.mu.Unlock()
+			return ss.opened(open(ctx))
+		}
+		ss.mu.Unlock()
+		select {
+		case <-opening:
+		case <-ctx.Done():
+			return nil, canceled(ctx, "session", "")
+		case <-stop:
+			return nil, &Error{Op: "session", Code: ErrClosed}
+		}
+	}
+}
 
-// Session says that its owner is alive, and is how you read and write znodes.
-// It owns ephemerals and watches. Sequential calls take effect in order, and a
-// session sees its own writes. Sessions are cheap, have no goroutine of their
-// own, and are safe for concurrent use. A session ends with its member's
-// process, unless a listener attaches it elsewhere in time.
+func (ss *sharedSession) opened(s *Session, err error) (*Session, error) {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	close(ss.opening)
+	ss.current, ss.opening = s, nil
+	return s, err
+}
+
+// Session is how a program reads, writes and watches znodes. It owns ephemerals
+// and watches, and the ensemble ends it if it hears nothing of it for its
+// timeout. Sequential calls take effect in order, and a session sees its own
+// writes. It is safe for concurrent use.
+//
+// On a member a session is cheap and has no goroutine. It ends with the member's
+// process, unless a listener attaches it elsewhere in time. On a [Remote] each
+// session has a connection and a goroutine, and outlives the member that serves
+// it.
 type Session struct {
-	_ noCopy
-	*handle
-	member *Member // only for Session.Member: all calls go to the handle's backend
-	prefix string  // of Sub; "" for the whole tree
-	guard  *guard  // of Guarded; nil for most
-}
-
-// handle is the identity and the lease of a session. All Sessions that Sub and
-// Guarded derive from one another share it.
-type handle struct {
-	backend  backend
-	clock    *hostclock.Clock
-	audit    *auditLog
-	log      *slog.Logger
-	id       SessionID
-	timeout  time.Duration
-	margin   time.Duration // by which the lease is shorter than the timeout
-	limits   limits
-	readOnly bool // of ReadOnlySession
-	ids      atomic.Pointer[[]state.Identity]
-	closing  atomic.Bool
-
-	mu       sync.Mutex // guards the fields below
-	state    State
-	err      error
-	deadline time.Time // the lease ends; monotonic
-	timer    *time.Timer
-	changed  chan struct{} // closed at the next change of state
-	done     chan struct{}
-	lease    context.Context // of the present active period
-	lapse    context.CancelCauseFunc
-}
-
-// limits are the Max fields of Config and SessionConfig that apply to one
-// session, and Config.WatchBuffer.
-type limits struct {
-	ephemerals, watches, txnOps, valueSize, watchBuffer int
-}
-
-// grantLease gives a new handle its first lease.
-func (l *handle) grantLease(deadline time.Time) {
-	l.changed, l.done = make(chan struct{}), make(chan struct{})
-	l.deadline = deadline
-	l.lease, l.lapse = context.WithCancelCause(context.Background())
-}
-
-// startTimer arms the lease's timer.
-func (l *handle) startTimer() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.timer == nil && l.state == StateActive {
-		l.timer = time.AfterFunc(time.Until(l.deadline), func() { l.checkState() })
-	}
-}
-
-func (l *handle) identities() []state.Identity { return *l.ids.Load() }
-
-// checkState returns the state after it has checked the clocks, so that a
-// program that was paused learns from its first call that its lease has lapsed.
-func (l *handle) checkState() State {
-	how := l.clock.Jump(l.margin)
-	st, lapsed := l.checkLease(how)
-	if how != hostclock.None { // after checkLease, which would shorten a lease that was just renewed
-		l.backend.renewNow(how)
-	}
-	if lapsed {
-		l.backend.reportSuspended()
-	}
-	return st
-}
-
-func (l *handle) checkLease(how hostclock.Jump) (st State, lapsed bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.state == StateActive && !l.readOnly {
-		if soon := time.Now().Add(l.margin); how == hostclock.Set && l.deadline.After(soon) {
-			l.deadline = soon // unless the heartbeat that checkState asks for renews it
-		}
-		left := time.Until(l.deadline)
-		if lapsed = left <= 0 || how == hostclock.Slept; lapsed {
-			l.setLocked(StateSuspended, nil)
-			l.lapse(ErrSuspended)
-		} else if l.timer != nil {
-			l.timer.Reset(left)
-		}
-	}
-	return l.state, lapsed
-}
-
-// renew extends the lease after the leader has acknowledged a heartbeat sent at sent (D28).
-func (l *handle) renew(sent time.Time) { l.extend(sent.Add(l.timeout - l.margin)) }
-
-func (l *handle) extend(deadline time.Time) {
-	left := time.Until(deadline)
-	if left <= 0 {
-		return
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.state > StateSuspended {
-		return
-	}
-	if deadline.After(l.deadline) {
-		l.deadline = deadline
-	}
-	if l.state == StateSuspended {
-		l.lease, l.lapse = context.WithCancelCause(context.Background())
-		l.setLocked(StateActive, nil)
-	}
-	if l.timer == nil {
-		l.timer = time.AfterFunc(left, func() { l.checkState() })
-	} else {
-		l.timer.Reset(left)
-	}
-}
-
-func (l *handle) setLocked(st State, err error) {
-	l.state, l.err = st, err
-	close(l.changed)
-	l.changed = make(chan struct{})
-}
-
-// endLease is the first step of Close: holders stop before the ensemble deletes
-// their znodes (HELD-S5). It reports false if the session is over already.
-func (l *handle) endLease() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.state > StateSuspended {
-		return false
-	}
-	l.lapse(ErrClosed)
-	return true
-}
-
-// finish puts the handle into a final state.
-func (l *handle) finish(st State, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.state > StateSuspended {
-		return
-	}
-	if l.timer != nil {
-		l.timer.Stop()
-	}
-	l.setLocked(st, err)
-	l.lapse(err)
-	close(l.done)
+	_      noCopy
+	lease  *session.Lease // shared with the Sessions that Sub and Guarded derive
+	member *Member        // only for Session.Member: all calls go to the lease's backend
+	prefix string         // of Sub; "" for the whole tree
+	guard  *session.Guard // of Guarded; nil for most
 }
 
 // Session returns s itself, or an error once it is over. So recipes can take a Session or a Member.
@@ -271,10 +197,8 @@ func (s *Session) Session(ctx context.Context) (*Session, error) {
 		return nil, badContext("session")
 	}
 	if err := s.Err(); err != nil {
-		if s.guard != nil {
-			if lost := s.guard.rejectWrite("session", "", false); lost != nil {
-				return nil, lost
-			}
+		if lost := s.guard.Reject("session", "", false); lost != nil {
+			return nil, public(lost)
 		}
 		return nil, &Error{Op: "session", Code: CodeOf(err), Err: err}
 	}
@@ -282,7 +206,7 @@ func (s *Session) Session(ctx context.Context) (*Session, error) {
 }
 
 // ID returns the session's id.
-func (s *Session) ID() SessionID { return s.id }
+func (s *Session) ID() SessionID { return s.lease.ID }
 
 // Member returns the member on which the session lives, or nil for a session of a
 // process that is not a member.
@@ -290,15 +214,15 @@ func (s *Session) Member() *Member { return s.member }
 
 // Logger returns the logger of the session's member or client, which is never
 // nil: see Config.Logger. Recipes log to it.
-func (s *Session) Logger() *slog.Logger { return s.log }
+func (s *Session) Logger() *slog.Logger { return s.lease.Log }
 
 // Timeout returns the session's timeout after negotiation.
-func (s *Session) Timeout() time.Duration { return s.timeout }
+func (s *Session) Timeout() time.Duration { return s.lease.Timeout }
 
 // State returns the state that the session knows, without I/O or waiting. It
 // looks at the clock, so a program that was paused for longer than its lease
 // learns it from the first call.
-func (s *Session) State() State { return s.checkState() }
+func (s *Session) State() State { return State(s.lease.State()) }
 
 // States yields the state, and then every change of it. A slow consumer gets
 // only the newest. It ends after a final state, or with ctx's error.
@@ -309,10 +233,8 @@ func (s *Session) States(ctx context.Context) iter.Seq2[State, error] {
 			return
 		}
 		for last, first := StateClosed, true; ; first = false {
-			s.checkState()
-			s.mu.Lock()
-			st, changed := s.state, s.changed
-			s.mu.Unlock()
+			now, changed := s.lease.WatchState()
+			st := State(now)
 			if (first || st != last) && !yield(st, nil) || st > StateSuspended {
 				return
 			}
@@ -320,7 +242,7 @@ func (s *Session) States(ctx context.Context) iter.Seq2[State, error] {
 			select {
 			case <-changed:
 			case <-ctx.Done():
-				yield(st, ctxError("states", "", ctx))
+				yield(st, canceled(ctx, "states", ""))
 				return
 			}
 		}
@@ -329,21 +251,12 @@ func (s *Session) States(ctx context.Context) iter.Seq2[State, error] {
 
 // Deadline returns when the lease ends if it is not renewed. It moves forward
 // with every heartbeat that the leader has acknowledged.
-func (s *Session) Deadline() time.Time {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.deadline
-}
+func (s *Session) Deadline() time.Time { return s.lease.Deadline() }
 
 // Context returns a context that ends when the lease ends or the session is
 // over. Its cause is the reason. If the session recovers from a suspension, it
 // has a new context, and the old one stays ended.
-func (s *Session) Context() context.Context {
-	s.checkState()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.lease
-}
+func (s *Session) Context() context.Context { return s.lease.Context() }
 
 // ContextWhile returns a context that ends when ctx does, when the lease ends,
 // or as soon as this member learns that the znode created at t is gone. In the
@@ -353,39 +266,36 @@ func (s *Session) Context() context.Context {
 func (s *Session) ContextWhile(
 	ctx context.Context, path string, t Token,
 ) (held context.Context, cancel context.CancelFunc, err error) {
-	if err := s.begin(ctx, "context while", path); err != nil {
-		return nil, nil, err
-	}
-	full := s.full(path)
-	if err := s.checkPath("context while", path, full); err != nil {
-		return nil, nil, err
+	at, backend := s.target("context while", path), s.lease.Backend
+	if err := cmp.Or(s.lease.Check(ctx, at.Op, path), at.Check()); err != nil {
+		return nil, nil, public(err)
 	}
 	// A child of the lease ends with it, not soon after. So Close cancels what the
 	// session holds before the ensemble deletes its znodes (HELD-S5).
 	lease := s.Context()
 	under, end := context.WithCancelCause(lease)
 	held = &whileContext{under, ctx}
-	r := &receiver{sink: func(ev Event) {
-		if ev.Type == EventDeleted {
+	r := &watch.Receiver{Trusted: true, Sink: watch.Func(func(ev watch.Event) {
+		if ev.Type == watch.EventDeleted { // the end of the session ends the lease, with the reason
 			end(ErrNoNode)
 		}
-	}, trusted: true} // the end of the session ends the lease, with the reason
+	})}
 	follow := context.AfterFunc(ctx, func() { end(context.Cause(ctx)) })
-	err = s.backend.watchCreated(under, target{"context while", path, full}, t, r)
-	if lease.Err() != nil && (err == nil || isCode(err, ErrUnavailable)) {
-		err = reject("context while", path, CodeOf(context.Cause(lease)), "")
+	err = backend.WatchCreated(under, at, t, r)
+	if lease.Err() != nil && (err == nil || zkerr.Is(err, ErrUnavailable)) {
+		err = at.Reject(CodeOf(context.Cause(lease)), "")
 	}
 	if err != nil {
 		follow()
-		s.backend.unwatch(r)
+		backend.Unwatch(r)
 		end(nil)
-		return nil, nil, err
+		return nil, nil, public(err)
 	}
-	unwatch := context.AfterFunc(held, func() { s.backend.unwatch(r) })
+	unwatch := context.AfterFunc(held, func() { backend.Unwatch(r) })
 	return held, func() {
 		follow()
 		if unwatch() {
-			s.backend.unwatch(r)
+			backend.Unwatch(r)
 		}
 		end(context.Canceled)
 	}, nil
@@ -408,61 +318,39 @@ func (c *whileContext) Value(key any) any {
 }
 
 // Done is closed when the session has expired or was closed.
-func (s *Session) Done() <-chan struct{} { return s.done }
+func (s *Session) Done() <-chan struct{} { return s.lease.Done() }
 
 // Err returns nil while the session may be alive, then ErrSessionExpired,
 // ErrSessionMoved or ErrClosed. On a Remote, an expiry may also match
 // ErrOtherHistory.
-func (s *Session) Err() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.err
-}
+func (s *Session) Err() error { return s.lease.Err() }
 
 // Now returns the ensemble's time as far as this member knows it. That is the
 // leader's timestamp of the last entry, continued by the local monotonic clock.
 // It never goes back on one member. So after a time without a leader, or if the
 // leader slows its timestamps down, it can be ahead of them. It then stands
 // still until they have caught up.
-func (s *Session) Now() time.Time { return s.backend.now() }
+func (s *Session) Now() time.Time { return s.lease.Backend.Now() }
 
 // LastZxid returns the zxid of the last request that this member has applied.
-func (s *Session) LastZxid() Zxid { return s.backend.lastZxid() }
+func (s *Session) LastZxid() Zxid { return s.lease.Backend.LastZxid() }
 
-// Sub returns a handle on the same session whose paths start below prefix: for
+// Sub returns a Session with the same id whose paths start below prefix: for
 // Sub("/app") the znode /app/config is /config. Closing it closes the session.
 func (s *Session) Sub(prefix string) *Session {
 	if prefix == "/" {
 		prefix = ""
 	}
-	return &Session{handle: s.handle, member: s.member, prefix: s.prefix + prefix, guard: s.guard}
+	return &Session{lease: s.lease, member: s.member, prefix: s.prefix + prefix, guard: s.guard}
 }
 
-// full maps a path of this handle to the tree's.
-func (s *Session) full(path string) string { return addPrefix(s.prefix, path) }
-
-// local maps a path of the tree to this handle's.
-func (s *Session) local(path string) string { return trimPrefix(s.prefix, path) }
-
-func addPrefix(prefix, path string) string {
-	switch {
-	case prefix == "":
-		return path
-	case path == "/":
-		return prefix
-	}
-	return prefix + path
+// target maps a path of this Session to the tree's.
+func (s *Session) target(op, path string) session.Target {
+	return session.Target{Op: op, Path: path, Full: state.AddPrefix(s.prefix, path)}
 }
 
-func trimPrefix(prefix, path string) string {
-	if prefix == "" {
-		return path
-	}
-	if path = strings.TrimPrefix(path, prefix); path == "" {
-		return "/"
-	}
-	return path
-}
+// local maps a path of the tree to this Session's.
+func (s *Session) local(path string) string { return state.TrimPrefix(s.prefix, path) }
 
 // Close ends the session. Before it returns, its ephemerals are deleted and its
 // watches closed. It waits at most for the session's timeout, after which the
@@ -473,7 +361,63 @@ func (s *Session) Close() error {
 	if s.guard != nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), s.timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), s.lease.Timeout)
 	defer cancel()
-	return s.backend.close(ctx)
+	return public(s.lease.Backend.Close(ctx))
+}
+
+// Sessions lists all sessions of the ensemble, by id.
+func (m *Member) Sessions(ctx context.Context) ([]SessionInfo, error) {
+	if err := m.awaitReadable(ctx, "sessions"); err != nil {
+		return nil, err
+	}
+	var list []SessionInfo
+	m.replica.Read(func(t *state.State) { list = sessionsOf(t) })
+	return list, nil
+}
+
+func sessionsOf(st *state.State) (list []SessionInfo) {
+	st.EachSession(func(s *state.Session) bool {
+		list = append(list, SessionInfo{
+			ID: s.ID, Name: s.Name, Member: s.Member, Timeout: time.Duration(s.Timeout) * time.Millisecond,
+			Created: time.UnixMilli(s.Created), Ephemerals: int(st.OwnedBy(s.ID)), Killed: s.Killed,
+		})
+		return true
+	})
+	return list
+}
+
+// Ephemerals lists the ephemerals of a session, on whatever member it is, by
+// path. Error: ErrUnknownSession.
+func (m *Member) Ephemerals(ctx context.Context, id SessionID) (paths []string, err error) {
+	if err := m.awaitReadable(ctx, "ephemerals"); err != nil {
+		return nil, err
+	}
+	m.replica.Read(func(t *state.State) {
+		if t.Session(id) == nil {
+			err = &Error{Op: "ephemerals", Code: ErrUnknownSession}
+		}
+		t.EphemeralsOf(id, func(path string) { paths = append(paths, path) })
+	})
+	return paths, err
+}
+
+// SessionTimeouts returns the limits for the timeouts of this member's sessions.
+func (m *Member) SessionTimeouts() (least, most time.Duration) {
+	return m.cfg.MinTimeout, m.cfg.MaxTimeout
+}
+
+// KillSession ends a session from outside. Its heartbeats are no longer
+// acknowledged, so its owner is suspended, and the session expires a full
+// timeout later. So the holder of a lock notices before another session gets
+// it. Error: ErrUnknownSession.
+func (m *Member) KillSession(ctx context.Context, id SessionID) error {
+	const op = "kill session"
+	return m.adminCall(ctx, op, "", func() error {
+		out, err := m.ensemble.Writes.Request(ctx, op, &state.Request{Kind: state.ReqKill, Session: id})
+		if out.Code != 0 {
+			err = &zkerr.Error{Op: op, Code: ErrUnknownSession}
+		}
+		return err
+	}, slog.String("session", id.String()))
 }

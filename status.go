@@ -3,69 +3,113 @@
 package zk
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"iter"
-	"log/slog"
-	"maps"
-	"slices"
-	"strconv"
-	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk/internal/ensemble"
-	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/hosted"
 	"github.com/zk/zk/internal/measure"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/watch"
 )
 
-// Role is a member's role in its ensemble.
-type Role uint8
-
-// The roles.
-const (
-	RoleFollower Role = iota
-	RoleCandidate
-	RoleLeader
-	RoleNonVoter // an observer
-	RoleStopped
-
-	// RoleUnknown is that of a member that does not answer.
-	RoleUnknown Role = 255
-)
-
-// String names the role.
-func (r Role) String() string {
-	if r <= RoleStopped {
-		return [...]string{"follower", "candidate", "leader", "non-voter", "stopped"}[r]
+// Ready returns once a leader is known, and this member has applied everything
+// that was committed when it asked. An error says why it stopped waiting: ctx
+// is done, or the member has stopped.
+func (m *Member) Ready(ctx context.Context) error {
+	if err := m.checkCall(ctx, "ready"); err != nil {
+		return err
 	}
-	return "unknown"
+	return m.ready(ctx, "ready")
 }
 
-// MarshalText returns the name of the role, for example for JSON.
-func (r Role) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
-
-// UnmarshalJSON reads a role by its name, or by its number, which earlier releases wrote.
-func (r *Role) UnmarshalJSON(b []byte) error {
-	text := strings.Trim(string(b), `"`)
-	if n, err := strconv.ParseUint(text, 10, 8); err == nil {
-		*r = Role(n)
-		return nil
+func (m *Member) ready(ctx context.Context, op string) error {
+	if err := public(m.ensemble.Reads.Ready(ctx)); err != nil {
+		return &Error{Op: op, Code: CodeOf(err), Err: err}
 	}
-	for known := range RoleStopped + 1 {
-		if known.String() == text {
-			*r = known
-			return nil
+	return nil
+}
+
+// Health is the member's liveness and readiness, for an orchestrator that
+// decides whether to restart its process, and whether to send it requests.
+type Health struct {
+	Live  error // why to restart the process; nil while that would not help. Other members have no part in it
+	Ready error // why to send requests elsewhere for now; nil while this member serves them
+}
+
+// healthTime bounds what Health asks of others.
+const healthTime = time.Second
+
+// Health returns the member's liveness and readiness. It is not live if it has
+// stopped by itself, for example because of a disk error. A member that was
+// closed or removed is live. It is ready if it knows a leader, was current
+// within three times Config.Heartbeat (see Fresh), and is not shutting down.
+// Health sends no message while the member is known to be that current.
+// Otherwise it asks the leader, for at most a second.
+//
+// A member that has met a larger ensemble is not ready: ErrClusterMismatch. It
+// gives no session a lease, and so grants no lock, until that ensemble is gone.
+func (m *Member) Health(ctx context.Context) (h Health) {
+	if ctx == nil {
+		return Health{Ready: badContext("health")}
+	}
+	if err := m.Err(); !errors.Is(err, ErrNotMember) {
+		h.Live = err
+	}
+	h.Ready = m.checkReady(ctx)
+	return h
+}
+
+func (m *Member) checkReady(ctx context.Context) error {
+	if err := m.sessions.CheckOpen("health"); err != nil {
+		return public(err)
+	}
+	e := m.ensemble
+	ctx, cancel := context.WithTimeout(ctx, healthTime)
+	defer cancel()
+	if !e.Reads.Current() {
+		if err := m.ready(ctx, "health"); err != nil {
+			return err
 		}
 	}
-	if text != RoleUnknown.String() {
-		return fmt.Errorf("unknown role %s", b)
+	if why := e.Roles.Leaderless(); why != "" {
+		return reject("health", "", ErrUnavailable, why)
 	}
-	*r = RoleUnknown
+	if !e.Reads.Fresh(ctx, hosted.StaleBeats*m.cfg.Heartbeat) {
+		return reject("health", "", ErrUnavailable, "this member is behind, or no quorum confirms its leader")
+	}
+	if why := e.Membership.Outnumbered(); why != "" {
+		return reject("health", "", ErrClusterMismatch, why)
+	}
 	return nil
+}
+
+// Digest returns the digest of the replicated state, and the zxid that it
+// belongs to. It is equal on all members that have applied the same log.
+// Changes that take no zxid, such as a new leader or configuration, change it
+// too.
+func (m *Member) Digest() (digest uint64, zxid Zxid) {
+	m.replica.Read(func(t *state.State) { digest, zxid = t.Digest(), t.Zxid })
+	return digest, zxid
+}
+
+// StateDigest is a digest of the replicated state as of one zxid.
+type StateDigest struct {
+	Zxid Zxid
+	Sum  uint64
+}
+
+// Digests returns a digest for every 128 requests, the oldest first, for up to
+// 1,024 of them. Each is as of the first log entry after those requests.
+// Members that have applied the same log have the same digests at the same
+// zxids, so you can compare them one by one. They are kept in memory since the
+// member started.
+func (m *Member) Digests() (list []StateDigest) {
+	for _, c := range m.replica.Checkpoints() {
+		list = append(list, StateDigest{c.Zxid, c.Sum})
+	}
+	return list
 }
 
 // Stats has a member's counters, for any metrics system. Counts and summaries
@@ -125,120 +169,45 @@ type Stats struct {
 	NoSpaceWrites  int64 // writes that this member refused with ErrNoSpace
 }
 
-// counters are written from everywhere.
-type counters struct {
-	ensemble.Counters
-	reads, scanned atomic.Int64
-}
-
 // Stats returns the member's counters.
 func (m *Member) Stats() Stats {
-	role, c := m.RoleInfo(), &m.stats
+	role := m.RoleInfo()
 	st := Stats{
-		Role: role.Role, Term: role.Term, Reads: c.reads.Load(), Scanned: c.scanned.Load(),
-		LinearReads: c.Linear.Load(), Writes: c.Writes.Load(),
-		Failures: c.Failures.Load(), Frames: c.Frames.Load(), FramedWrites: c.Packed.Load(),
-		Redrives: c.Redrives.Load(), Forwards: c.Forwards.Load(),
-		LogBytes: m.store.LogBytes(), Refusals: m.ensemble.Refusals(), TTLCreated: m.fsm.ttls.Load(),
+		Role: role.Role, Term: role.Term, LogBytes: m.store.LogBytes(), Refusals: m.ensemble.Refusals(),
+		TTLCreated: m.fsm.ttlsCreated(), LocalSessions: m.replica.LocalSessions(),
 	}
-	m.fsm.reading(func() {
-		size := m.fsm.st.Size()
-		st.Applied, st.Znodes, st.Ephemerals, st.Sessions = m.fsm.st.Zxid, size.Znodes, size.Ephemerals, size.Sessions
+	m.replica.Read(func(t *state.State) {
+		size := t.Size()
+		st.Applied, st.Znodes, st.Ephemerals, st.Sessions = t.Zxid, size.Znodes, size.Ephemerals, size.Sessions
 		st.DataBytes, st.KeptBytes = size.Bytes, size.Kept
-		for _, h := range m.fsm.handles {
-			if h.readOnly || h.scope.Load() != scopeEnsemble {
-				st.LocalSessions++
-			}
-		}
 	})
+	st.Reads, st.Scanned = m.replica.ReadCounts()
 	st.SizeBytes, st.SizeLimitBytes, st.DiskFreeBytes = m.ensemble.Space.Usage()
-	st.NoSpaceWrites = c.NoSpace.Load()
-	st.Committed = max(st.Applied, Zxid(m.stats.Committed.Load()))
-	n, overflows := m.watches.counts()
-	st.Watches, st.WatchOverflows = int64(n), overflows
-	c.summarize(&st)
-	for kind, to := range map[EventType]*Summary[int64]{
-		EventCreated: &st.Created, EventDeleted: &st.Deleted, EventChanged: &st.Changed, EventChildren: &st.Children,
-	} {
-		*to = Summary[int64](m.watches.notified[kind].Summary())
-	}
+	st.addWatches(m.watches)
+	st.addCounters(&m.stats)
 	return st
 }
 
-// Role returns this member's current role.
-func (m *Member) Role() Role { return m.RoleInfo().Role }
-
-// RoleInfo returns the role, the term and the leader that this member knows.
-func (m *Member) RoleInfo() RoleInfo { return publicRole(m.ensemble.Roles.Role()) }
-
-// Leader returns the leader that this member knows. It is false if it knows none.
-func (m *Member) Leader() (Peer, bool) {
-	info := m.RoleInfo()
-	if info.Leader == "" {
-		return Peer{}, false
-	}
-	return Peer{ID: info.Leader, Addr: m.ensemble.Membership.AddrOf(m.ensemble.Life.Context(), info.Leader), Voter: true}, true
+func (st *Stats) addWatches(t *watch.Table) {
+	n, overflows := t.Counts()
+	st.Watches, st.WatchOverflows = int64(n), overflows
+	notified := func(of watch.EventType) Summary[int64] { return Summary[int64](t.Notified(of)) }
+	st.Created, st.Deleted = notified(watch.EventCreated), notified(watch.EventDeleted)
+	st.Changed, st.Children = notified(watch.EventChanged), notified(watch.EventChildren)
 }
 
-// Roles yields the role, and then every change of role, term or leader. A slow
-// consumer gets only the newest. It ends after RoleStopped, or with ctx's
-// error.
-func (m *Member) Roles(ctx context.Context) iter.Seq2[RoleInfo, error] {
-	if ctx == nil {
-		return func(yield func(RoleInfo, error) bool) { yield(RoleInfo{}, badContext("roles")) }
+func (st *Stats) addCounters(c *ensemble.Counters) {
+	st.Committed = max(st.Applied, Zxid(c.Committed.Load()))
+	st.LinearReads, st.Writes, st.Failures = c.Linear.Load(), c.Writes.Load(), c.Failures.Load()
+	st.Frames, st.FramedWrites = c.Frames.Load(), c.Packed.Load()
+	st.Redrives, st.Forwards, st.NoSpaceWrites = c.Redrives.Load(), c.Forwards.Load(), c.NoSpace.Load()
+	times := func(r *measure.Recorder[time.Duration]) Summary[time.Duration] {
+		return Summary[time.Duration](r.Summary())
 	}
-	return func(yield func(RoleInfo, error) bool) {
-		for {
-			now, changed := m.ensemble.Roles.Watch()
-			info := publicRole(now)
-			if !yield(info, nil) || info.Role == RoleStopped {
-				return
-			}
-			select {
-			case <-changed:
-			case <-ctx.Done():
-				yield(info, ctxError("roles", "", ctx))
-				return
-			}
-		}
-	}
-}
-
-func publicRole(i ensemble.RoleInfo) RoleInfo { return RoleInfo{Role(i.Role), i.Term, i.Leader} }
-
-// Ready returns once a leader is known, and this member has applied everything
-// that was committed when it asked. An error says why it stopped waiting: ctx
-// is done, or the member has stopped.
-func (m *Member) Ready(ctx context.Context) error {
-	if ctx == nil {
-		return badContext("ready")
-	}
-	if err := m.running("ready"); err != nil {
-		return err
-	}
-	return m.ready(ctx, "ready")
-}
-
-func (m *Member) ready(ctx context.Context, op string) error {
-	if err := public(m.ensemble.Reads.Ready(ctx)); err != nil {
-		return &Error{Op: op, Code: CodeOf(err), Err: err}
-	}
-	return nil
-}
-
-// summarize fills in what the summaries have, and what is counted along with them.
-func (c *counters) summarize(st *Stats) {
-	writes := c.Latency.Summary()
+	writes := times(&c.Latency)
+	st.Commits, st.Applies, st.Propagation = times(&c.Commit), times(&c.Apply), times(&c.Propagation)
+	st.LogWrites, st.Snapshots = times(&c.Written), times(&c.Snapshots)
 	st.WriteP50, st.WriteP99 = writes.P50, writes.P99
-	for _, s := range [...]struct {
-		to   *Summary[time.Duration]
-		from *measure.Recorder[time.Duration]
-	}{
-		{&st.Commits, &c.Commit}, {&st.Applies, &c.Apply}, {&st.Propagation, &c.Propagation},
-		{&st.LogWrites, &c.Written}, {&st.Snapshots, &c.Snapshots},
-	} {
-		*s.to = Summary[time.Duration](s.from.Summary())
-	}
 	st.CommitP50, st.CommitP99 = st.Commits.P50, st.Commits.P99
 	st.ApplyP50, st.ApplyP99 = st.Applies.P50, st.Applies.P99
 	st.Proposals, st.LastProposal = Summary[int64](c.Proposals.Summary()), c.Proposals.Last()
@@ -253,6 +222,11 @@ func (c *counters) summarize(st *Stats) {
 		st.Elections, st.CatchUps = Summary[time.Duration](election), Summary[time.Duration](catchUp)
 		st.Outages, st.LeaderOutages = Summary[time.Duration](outage), Summary[time.Duration](leading)
 	})
+}
+
+// WriteTimes returns how long writes of this member took, from the call to its return.
+func (m *Member) WriteTimes() Summary[time.Duration] {
+	return Summary[time.Duration](m.stats.Latency.Summary())
 }
 
 // Summary summarizes measurements of one quantity, such as a latency or a size.
@@ -278,238 +252,3 @@ func (r *Recorder[T]) Last() T { return r.r.Last() }
 // Summary sums up what was added. A measurement that arrives meanwhile may be
 // in one field and not yet in another.
 func (r *Recorder[T]) Summary() Summary[T] { return Summary[T](r.r.Summary()) }
-
-// Health is the member's liveness and readiness, for an orchestrator that
-// decides whether to restart its process, and whether to send it requests.
-type Health struct {
-	Live  error // why to restart the process; nil while that would not help. Other members have no part in it
-	Ready error // why to send requests elsewhere for now; nil while this member serves them
-}
-
-// healthTime bounds what Health asks of others.
-const healthTime = time.Second
-
-// Health returns the member's liveness and readiness. It is not live if it has
-// stopped by itself, for example because of a disk error. A member that was
-// closed or removed is live. It is ready if it knows a leader, was current
-// within three times Config.Heartbeat (see Fresh), and is not shutting down.
-// Health sends no message while the member is known to be that current.
-// Otherwise it asks the leader, for at most a second.
-//
-// A member that has met a larger ensemble is not ready: ErrClusterMismatch. It
-// gives no session a lease, and so grants no lock, until that ensemble is gone.
-func (m *Member) Health(ctx context.Context) (h Health) {
-	if ctx == nil {
-		return Health{Ready: badContext("health")}
-	}
-	if err := m.Err(); !errors.Is(err, ErrNotMember) {
-		h.Live = err
-	}
-	h.Ready = m.checkReady(ctx)
-	return h
-}
-
-func (m *Member) checkReady(ctx context.Context) error {
-	if err := m.sessions.checkOpen("health"); err != nil {
-		return err
-	}
-	e := m.ensemble
-	ctx, cancel := context.WithTimeout(ctx, healthTime)
-	defer cancel()
-	if !e.Reads.Current() {
-		if err := m.ready(ctx, "health"); err != nil {
-			return err
-		}
-	}
-	if why := e.Roles.Leaderless(); why != "" {
-		return reject("health", "", ErrUnavailable, why)
-	}
-	if !e.Reads.Fresh(ctx, staleBeats*m.cfg.Heartbeat) {
-		return reject("health", "", ErrUnavailable, "this member is behind, or no quorum confirms its leader")
-	}
-	if why := e.Membership.Outnumbered(); why != "" {
-		return reject("health", "", ErrClusterMismatch, why)
-	}
-	return nil
-}
-
-// WriteTimes returns how long writes of this member took, from the call to its return.
-func (m *Member) WriteTimes() Summary[time.Duration] {
-	return Summary[time.Duration](m.stats.Latency.Summary())
-}
-
-// Members lists the members that this one knows, with what each of them
-// answers. A member that does not answer within a second has RoleUnknown, and
-// zero Applied and LastSeen.
-func (m *Member) Members(ctx context.Context) ([]MemberInfo, error) {
-	if ctx == nil {
-		return nil, badContext("members")
-	}
-	if err := m.running("members"); err != nil {
-		return nil, err
-	}
-	known, err := m.ensemble.Membership.List(ctx)
-	list := make([]MemberInfo, 0, len(known))
-	for _, i := range known {
-		list = append(list, MemberInfo{
-			Peer: Peer(i.Peer), Role: Role(i.Role), Applied: i.Applied, LastSeen: i.LastSeen, ClientAddr: i.Client,
-		})
-	}
-	return list, public(err)
-}
-
-// MemberInfo is what this member knows of another.
-type MemberInfo struct {
-	Peer
-	Role     Role
-	Applied  Zxid
-	LastSeen time.Time // zero if it did not answer
-
-	ClientAddr string // where it serves clients, as Member.SetClientAddr said; "" if it does not
-}
-
-// WatchInfo is one watch on this member. Watches are not replicated: each
-// member knows only those of its own sessions.
-type WatchInfo struct {
-	Path    string
-	Session SessionID
-	Type    WatchType // data, children, persistent or recursive
-}
-
-// Watches lists the watches on this member by path, session and type, each
-// once. ZooKeeper's own commands leave out those of type WatchTypeChildren. It
-// is for operators: the list is as long as there are watches.
-func (m *Member) Watches(ctx context.Context) ([]WatchInfo, error) {
-	if ctx == nil {
-		return nil, badContext("watches")
-	}
-	if err := m.running("watches"); err != nil {
-		return nil, err
-	}
-	list := m.watches.list()
-	slices.SortFunc(list, func(a, b WatchInfo) int {
-		return cmp.Or(cmp.Compare(a.Path, b.Path), cmp.Compare(a.Session, b.Session), cmp.Compare(a.Type, b.Type))
-	})
-	return slices.Compact(list), nil
-}
-
-// Listed reports whether a session without identities can find a path by
-// listing what is above it, because no access control list hides its name. The
-// path need not exist.
-func (m *Member) Listed(path string) bool {
-	listed := strings.HasPrefix(path, "/")
-	m.fsm.reading(func() {
-		for listed && path != "/" {
-			path = state.ParentPath(path)
-			n := m.fsm.st.Find(path)
-			listed = n == nil || n.ACL().Allows(PermRead, nil)
-		}
-	})
-	return listed
-}
-
-// list goes through the tables a little at a time: what is registered or
-// dropped meanwhile may or may not show.
-func (t *watchTable) list() (list []WatchInfo) {
-	for _, l := range [...]*watchList{t.data, t.child, t.subtree} {
-		t.mu.Lock()
-		paths := slices.Collect(maps.Keys(l.at))
-		t.mu.Unlock()
-		for page := range slices.Chunk(paths, state.Chunk) {
-			t.mu.Lock()
-			for _, p := range page {
-				if ends := l.at[p]; ends != nil {
-					for w := ends.first; w != nil; w = w.next {
-						if kind := w.kind(); kind != 0 {
-							list = append(list, WatchInfo{p, w.to.session.id, kind})
-						}
-					}
-				}
-			}
-			t.mu.Unlock()
-		}
-	}
-	return list
-}
-
-// kind is a watch's type; 0 for the second entry of a persistent watch, which
-// has one in either table.
-func (w *watch) kind() WatchType {
-	switch {
-	case w.mode == watchRecursive:
-		return WatchTypePersistentRecursive
-	case w.mode == watchChildSet, w.mode == watchOnce && w.child:
-		return WatchTypeChildren
-	case w.mode == watchOnce:
-		return WatchTypeData
-	case w.child:
-		return 0
-	}
-	return WatchTypePersistent
-}
-
-// Ephemerals lists the ephemerals of a session, on whatever member it is, by
-// path. Error: ErrUnknownSession.
-func (m *Member) Ephemerals(ctx context.Context, id SessionID) (paths []string, err error) {
-	if ctx == nil {
-		return nil, badContext("ephemerals")
-	}
-	if err := m.running("ephemerals"); err != nil {
-		return nil, err
-	}
-	if err := awaitReadable(ctx, m.ensemble, "ephemerals", ""); err != nil {
-		return nil, err
-	}
-	known := false
-	m.fsm.reading(func() {
-		known = m.fsm.st.Session(id) != nil
-		m.fsm.st.EphemeralsOf(id, func(path string) { paths = append(paths, path) })
-	})
-	if !known {
-		return nil, &Error{Op: "ephemerals", Code: ErrUnknownSession}
-	}
-	return paths, nil
-}
-
-// SessionTimeouts returns the limits for the timeouts of this member's sessions.
-func (m *Member) SessionTimeouts() (least, most time.Duration) {
-	return m.cfg.MinTimeout, m.cfg.MaxTimeout
-}
-
-// reporter passes the warnings of the state machine and the watch table on to
-// the log and the hooks. Its methods return at once.
-type reporter struct {
-	log     *slog.Logger
-	hooks   *Hooks
-	leading func() bool
-
-	overQuota, overflowed logging.Limit
-}
-
-// warnSoftQuota logs only on the leader, so that the ensemble warns once. It
-// runs on Raft's goroutine.
-func (r *reporter) warnSoftQuota(path string) {
-	if !r.leading() {
-		return
-	}
-	if quiet, ok := r.overQuota.Allow(); ok {
-		r.log.Warn("soft quota exceeded", "path", path, "more", quiet)
-	}
-}
-
-// warnOverflow runs under the watch table's lock.
-func (r *reporter) warnOverflow(path string, id SessionID) {
-	if quiet, ok := r.overflowed.Allow(); ok {
-		r.log.Warn("watch overflow: its consumer is too slow", "session", id, "path", path, "more", quiet)
-	}
-	if hook := r.hooks.WatchOverflow; hook != nil {
-		hook(path, id)
-	}
-}
-
-func (r *reporter) warnSlowApply(took time.Duration, z Zxid) {
-	r.log.Warn("slow apply", "took", took, "zxid", z)
-	if hook := r.hooks.SlowApply; hook != nil {
-		hook(took, z)
-	}
-}

@@ -3,6 +3,7 @@
 package zk
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"path/filepath"
@@ -190,3 +191,23 @@ const (
 	logName       = "log"
 	snapshotsName = "snapshots"
 )
+
+// Compact takes a snapshot now, and drops the log before it.
+func (m *Member) Compact(ctx context.Context) error {
+	if err := m.checkCall(ctx, "compact"); err != nil {
+		return err
+	}
+	result := make(chan error, 1)
+	if !m.ensemble.Life.Spawn(func() { result <- m.ensemble.Snapshots.Take() }) {
+		return m.checkCall(ctx, "compact")
+	}
+	select {
+	case err := <-result:
+		if err != nil {
+			return &Error{Op: "compact", Code: ErrSystem, Err: err}
+		}
+		return nil
+	case <-ctx.Done():
+		return canceled(ctx, "compact", "")
+	}
+}

@@ -27,8 +27,10 @@ import (
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/hosted"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/watch"
 	"github.com/zk/zk/transport/memnet"
 	"go.etcd.io/bbolt"
 )
@@ -594,14 +596,14 @@ func TestFormatsOfDirectories(t *testing.T) {
 // a newer format is never sent to members that may not know it.
 func TestBackupOfAnotherFormat(t *testing.T) {
 	backup := func(feature uint64) []byte {
-		w := newWatchedOf(feature)
+		w := newBareState(feature)
 		w.txn(w.open(), OpCreate("/written/child", nil, Parents), OpCreate("/bare/child", nil, Parents), OpSet("/written", []byte("1000"), AnyVersion))
 		return written(t, w.State)
 	}
 	for _, from := range []uint64{1, 2, 3} {
 		for _, to := range []uint64{1, 2, 3} {
 			ctx, m, _ := alone(t, Config{})
-			m.fsm.locked(func() { m.fsm.st.Feature = to }) // until the next write
+			tamper(m, func(st *state.State) { st.Feature = to }) // until the next write
 			parts, err := m.readBackup(ctx, bytes.NewReader(backup(from)))
 			if err != nil {
 				t.Fatal(err)
@@ -609,7 +611,7 @@ func TestBackupOfAnotherFormat(t *testing.T) {
 			if format := uint64(parts[0][len("zk snapshot\n")]); format != min(from, to) {
 				t.Errorf("from %d to %d: it is sent in format %d", from, to, format)
 			}
-			w := newWatchedOf(to)
+			w := newBareState(to)
 			old := w.open()
 			for i, p := range parts {
 				w.do(state.Request{Kind: state.ReqPart, Restore: 1, Number: uint64(i), Data: string(p)})
@@ -618,7 +620,7 @@ func TestBackupOfAnotherFormat(t *testing.T) {
 				t.Fatal(err)
 			}
 			w.do(state.Request{Kind: state.ReqRestore, Restore: 1, Number: uint64(len(parts))})
-			restored(t, w.State)
+			checkSnapshot(t, w.State)
 			if w.Feature != to || w.Session(old) != nil {
 				t.Errorf("from %d to %d: it is at format %d", from, to, w.Feature)
 			}
@@ -755,9 +757,8 @@ func sampleLog(version int) (entries []raft.Log) {
 // A log comes to the same state on every version, and on the way through a snapshot too (P18, DM-125).
 func TestFormatsOfLog(t *testing.T) {
 	fresh := func() *fsm {
-		f := newFSM(newWatchTable())
-		f.events = fsmEvents{expired: func(SessionInfo) {}, slow: func(time.Duration, Zxid) {}, overSoft: func(string) {}, restored: func(int64, int64) {}}
-		return f
+		warn := &warnings{log: slog.New(slog.DiscardHandler), hooks: &Hooks{}, leading: func() bool { return false }}
+		return &fsm{Replica: hosted.NewReplica(), watches: watch.NewTable(nil, nil), warn: warn, restored: func(int64, int64) {}}
 	}
 	// apply does what the ensemble does with an entry.
 	apply := func(f *fsm, l *raft.Log) {
@@ -793,7 +794,7 @@ func TestFormatsOfLog(t *testing.T) {
 		for _, e := range entries {
 			fmt.Fprintf(&b, "%d %d %d x%x x%x\n", e.Index, e.Term, e.Type, e.Extensions, e.Data)
 		}
-		fmt.Fprintf(&b, "digest %016x zxid %d\n", s.st.Digest(), s.st.Zxid)
+		fmt.Fprintf(&b, "digest %016x zxid %d\n", stateOf(s).Digest(), stateOf(s).Zxid)
 		return b.Bytes()
 	}
 	for v := range state.NewestFormat {
@@ -801,9 +802,9 @@ func TestFormatsOfLog(t *testing.T) {
 		for i := range entries {
 			apply(s, &entries[i])
 		}
-		restored(t, s.st)
-		if s.st.Find("/p") == nil || s.st.Find("/c/d") == nil || s.st.Find("/p/e") == nil || s.st.Size().Sessions != []int{3, 3, 4}[min(v, 2)] {
-			t.Fatalf("the sample does not do what it should: %q, %d sessions", listing(s.st), s.st.Size().Sessions)
+		checkSnapshot(t, stateOf(s))
+		if stateOf(s).Find("/p") == nil || stateOf(s).Find("/c/d") == nil || stateOf(s).Find("/p/e") == nil || stateOf(s).Size().Sessions != []int{3, 3, 4}[min(v, 2)] {
+			t.Fatalf("the sample does not do what it should: %q, %d sessions", listing(stateOf(s)), stateOf(s).Size().Sessions)
 		}
 		sampled(t, sample("log", v+1), text(entries, s))
 	}
@@ -846,10 +847,10 @@ func TestFormatsOfLog(t *testing.T) {
 			for i := range entries {
 				apply(s, &entries[i])
 				if i == from {
-					s.st = restored(t, s.st)
+					s.Replace(checkSnapshot(t, stateOf(s)))
 				}
 			}
-			if got := fmt.Sprintf("digest %016x zxid %d", s.st.Digest(), s.st.Zxid); got != end {
+			if got := fmt.Sprintf("digest %016x zxid %d", stateOf(s).Digest(), stateOf(s).Zxid); got != end {
 				t.Fatalf("%s with a snapshot after entry %d: %s, want %s", name, from+1, got, end)
 			}
 		}
@@ -966,10 +967,10 @@ func TestNewerBackup(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, change := range newerSnapshots {
-		saysNewer(t, m.Restore(ctx, bytes.NewReader(change(t, written(t, m.fsm.st)))))
+		saysNewer(t, m.Restore(ctx, bytes.NewReader(change(t, written(t, stateOf(m.fsm))))))
 	}
-	if m.Err() != nil || m.fsm.st.Find("/a") == nil {
-		t.Errorf("%v, %q", m.Err(), listing(m.fsm.st))
+	if m.Err() != nil || stateOf(m.fsm).Find("/a") == nil {
+		t.Errorf("%v, %q", m.Err(), listing(stateOf(m.fsm)))
 	}
 }
 
@@ -983,7 +984,7 @@ func TestNewerSnapshotIsSent(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		m.fsm.locked(func() { m.fsm.st.Feature = state.NewestFormat + 1 })
+		tamper(m, func(st *state.State) { st.Feature = state.NewestFormat + 1 })
 		if err := m.ensemble.Snapshots.Take(); err != nil {
 			t.Fatal(err)
 		}

@@ -5,11 +5,11 @@ package zk
 import (
 	"context"
 	"iter"
-	"sync/atomic"
 	"time"
 
-	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/watch"
 )
 
 // Znode is a znode as a read or a write has left it.
@@ -18,6 +18,74 @@ type Znode struct {
 	Data string // immutable and shared: never copied
 	Stat Stat
 }
+
+// Stat is what a znode has besides its data (section 5 of docs/spec/data-model.md).
+type Stat struct {
+	Czxid, Mzxid, Pzxid         Zxid // of its creation, its last Set, the last change of its children
+	Ctime, Mtime                time.Time
+	Version, Cversion, Aversion int32
+	EphemeralOwner              SessionID
+	DataLength, NumChildren     int
+}
+
+func publicStat(s state.Stat) Stat {
+	return Stat{
+		Czxid: s.Czxid, Mzxid: s.Mzxid, Pzxid: s.Pzxid, Ctime: time.UnixMilli(s.Ctime), Mtime: time.UnixMilli(s.Mtime),
+		Version: s.Version, Cversion: s.Cversion, Aversion: s.Aversion, EphemeralOwner: s.Owner,
+		DataLength: s.DataLength, NumChildren: s.NumChildren,
+	}
+}
+
+// publicZnode gives a backend's znode the path that a caller below prefix knows
+// it by.
+func publicZnode(prefix string, n *session.Node) Znode {
+	return Znode{state.TrimPrefix(prefix, n.Path), n.Data, publicStat(n.Stat)}
+}
+
+// copyData returns a znode's data as Get does.
+func copyData(n *session.Node) []byte {
+	if n.Null {
+		return nil
+	}
+	return []byte(n.Data)
+}
+
+// Zxid is an int64 that orders every write of the ensemble. It is the
+// replicated state's own counter, and every write request takes one, even if it
+// fails. It never repeats and never goes back, not even when a backup is
+// restored. It jumps ahead with each new leader, so that an ensemble which is
+// put back to an older copy does not use the lost ones again.
+//
+// Its method is:
+//
+//	func (Zxid) String() string // 0x and lower-case hex, as in ZooKeeper
+type Zxid = state.Zxid
+
+// Token is the zxid that created a znode, used as a fencing token. It strictly
+// increases from one holder of a lock to the next, for ever. It is an int64
+// without methods, so it prints in decimal.
+type Token = state.Token
+
+// CreateMode says what kind of znode to create.
+//
+// Its method is:
+//
+//	func (CreateMode) String() string // such as "ephemeral|sequential"
+type CreateMode = state.CreateMode
+
+// Modes can be combined: Ephemeral|Sequential|Parents. Container combines with
+// Parents alone. The parents that Parents creates are deleted like containers,
+// until they are written to.
+const (
+	Persistent CreateMode = 0
+	Ephemeral  CreateMode = 1 << (iota - 1) // goes with its session
+	Sequential                              // a number from the parent is appended to the name
+	Container                               // goes once it has lost its last child
+	Parents                                 // creates missing parents in the same transaction
+)
+
+// AnyVersion, given as a version, matches every version.
+const AnyVersion int32 = -1
 
 // ValidPath reports whether path names a znode: absolute, without a trailing
 // slash, empty, "." or ".." segments, and without the characters ZooKeeper
@@ -33,13 +101,59 @@ func ValidPath(path string) error {
 // false if the name does not end in at least ten digits.
 func Sequence(path string) (seq int64, ok bool) { return state.Sequence(path) }
 
+// Create creates a znode and returns it. Its path includes the sequence number,
+// if you asked for one. Data is copied, and nil is stored as null. The ACL is
+// OpenACL. For another ACL, or a time to live, use OpCreate and Do. Errors:
+// ErrNodeExists, ErrNoNode (parent), ErrNoChildrenForEphemerals, ErrNoAuth,
+// ErrQuotaExceeded, ErrTooLarge, ErrThrottled, ErrBadArguments, ErrNoSpace, and
+// those of every write.
+func (s *Session) Create(ctx context.Context, path string, data []byte, mode CreateMode) (Znode, error) {
+	o := OpCreate(path, data, mode)
+	r, err := s.Do(ctx, o)
+	if err != nil {
+		return Znode{}, err
+	}
+	return Znode{Path: r.Path, Data: o.step().Data, Stat: r.Stat}, nil
+}
+
+// Set replaces a znode's data if its version is the one given, or AnyVersion.
+// Errors: ErrNoNode, ErrBadVersion, ErrNoAuth, ErrQuotaExceeded, ErrTooLarge,
+// ErrNoSpace, and those of every write.
+func (s *Session) Set(ctx context.Context, path string, data []byte, version int32) (Stat, error) {
+	r, err := s.Do(ctx, OpSet(path, data, version))
+	return r.Stat, err
+}
+
+// Delete removes a znode without children if its version is the one given, or
+// AnyVersion. Errors: ErrNoNode, ErrNotEmpty, ErrBadVersion, ErrNoAuth, and
+// those of every write.
+func (s *Session) Delete(ctx context.Context, path string, version int32) error {
+	_, err := s.Do(ctx, OpDelete(path, version))
+	return err
+}
+
+// DeleteTree removes a znode and everything below it in one transaction, so no
+// reader sees a part of it. It refuses more than 100,000 znodes with
+// ErrTooLarge, because readers have to wait meanwhile.
+func (s *Session) DeleteTree(ctx context.Context, path string) error {
+	if s.guard != nil {
+		return s.deleteTreeGuarded(ctx, path)
+	}
+	_, err := s.Do(ctx, Op{&state.Op{Kind: state.DeleteTree, Path: path}})
+	return err
+}
+
 // ReadOption says how fresh a read must be. The zero value is ReadYourWrites.
 type ReadOption time.Duration
 
 const (
-	// ReadYourWrites is the default: local, never behind this session's own writes and events.
+	// ReadYourWrites is the default: it reads the member's own state, which is
+	// never behind this session's writes and events. It needs no quorum, except
+	// that a member that has restarted must have caught up once.
 	ReadYourWrites ReadOption = iota
-	// Local reads whatever this member has: it never waits and works without a quorum.
+	// Local is the same as ReadYourWrites.
+	//
+	// Deprecated: pass no option.
 	Local
 	// Linearizable reads what is current: it reflects every write that was
 	// acknowledged anywhere before the read began. It costs one message round
@@ -53,58 +167,34 @@ const (
 // read asks again, and waits for at most Config.Election.
 func Fresh(d time.Duration) ReadOption { return -ReadOption(max(d, 1)) }
 
-// beginRead checks a read of at.path, maps that path to at.full, and waits until
-// the backend is as fresh as opts demand.
-func (s *Session) beginRead(ctx context.Context, at *target, opts []ReadOption) error {
-	at.full = s.full(at.path)
-	if err := s.checkPath(at.op, at.path, at.full); err != nil {
-		return err
-	}
-	if err := s.begin(ctx, at.op, at.path); err != nil || len(opts) == 0 {
-		return err
+// beginRead checks a read, and waits until the backend is as fresh as opts demand.
+func (s *Session) beginRead(ctx context.Context, at *session.Target, opts []ReadOption) error {
+	if err := at.Check(); err != nil {
+		return public(err)
 	}
 	return s.awaitFresh(ctx, at, opts)
 }
 
-// awaitFresh applies the options of a read, in order.
-func (s *Session) awaitFresh(ctx context.Context, at *target, opts []ReadOption) error {
+// awaitFresh checks ctx and the session, and applies the options of a read in order.
+func (s *Session) awaitFresh(ctx context.Context, at *session.Target, opts []ReadOption) error {
+	if err := s.lease.Check(ctx, at.Op, at.Path); err != nil {
+		return public(err)
+	}
 	for _, opt := range opts {
 		if opt == ReadYourWrites || opt == Local { // every read is that fresh
 			continue
 		}
-		if err := s.backend.sync(ctx, *at, opt); err != nil {
-			return err
+		if err := s.lease.Backend.Sync(ctx, *at, session.ReadOption(opt)); err != nil {
+			return public(err)
 		}
 	}
 	return nil
 }
 
-// znode gives a backend's znode the path that the caller knows it by.
-func (s *Session) znode(n *node) Znode { return Znode{s.local(n.path), n.data, publicStat(n.stat)} }
-
-// awaitCommitted returns once this member has applied every write that was
-// acknowledged anywhere before the call.
-func awaitCommitted(ctx context.Context, e *ensemble.Ensemble, op, path string) error {
-	if err := public(e.Reads.Barrier(ctx)); err != nil {
-		return &Error{Op: op, Path: path, Code: CodeOf(err), Err: err}
-	}
-	return nil
-}
-
-// awaitReadable keeps a member that has just started from reporting committed data as
-// missing.
-func awaitReadable(ctx context.Context, e *ensemble.Ensemble, op, path string) error {
-	if err := e.Reads.Readable(ctx); err != nil {
-		return &Error{Op: op, Path: path, Code: CodeOf(err), Err: public(ensemble.UnlessCode(err))}
-	}
-	return nil
-}
-
-func copyData(data string, null bool) []byte {
-	if null {
-		return nil
-	}
-	return []byte(data)
+// Sync returns once this member has applied everything that was acknowledged
+// anywhere before the call. A read after it is linearizable.
+func (s *Session) Sync(ctx context.Context) error {
+	return s.awaitFresh(ctx, &session.Target{Op: "sync"}, []ReadOption{Linearizable})
 }
 
 // Get returns a copy of a znode's data, or nil if it is null, and its Stat.
@@ -113,29 +203,29 @@ func (s *Session) Get(ctx context.Context, path string, opt ...ReadOption) ([]by
 	return s.get(ctx, path, opt, nil)
 }
 
-func (s *Session) get(ctx context.Context, path string, opts []ReadOption, w *receiver) ([]byte, Stat, error) {
-	at := target{op: "get", path: path}
+func (s *Session) get(ctx context.Context, path string, opts []ReadOption, r *watch.Receiver) ([]byte, Stat, error) {
+	at := s.target("get", path)
 	if err := s.beginRead(ctx, &at, opts); err != nil {
 		return nil, Stat{}, err
 	}
-	data, null, st, err := s.backend.get(ctx, at, w)
+	n, _, err := s.lease.Backend.Get(ctx, at, r)
 	if err != nil {
-		return nil, Stat{}, err
+		return nil, Stat{}, public(err)
 	}
-	return copyData(data, null), publicStat(st), nil
+	return copyData(&n), publicStat(n.Stat), nil
 }
 
 // GetString is Get without the copy.
 func (s *Session) GetString(ctx context.Context, path string, opt ...ReadOption) (string, Stat, error) {
-	at := target{op: "get", path: path}
+	at := s.target("get", path)
 	if err := s.beginRead(ctx, &at, opt); err != nil {
 		return "", Stat{}, err
 	}
-	data, _, st, err := s.backend.get(ctx, at, nil)
+	n, _, err := s.lease.Backend.Get(ctx, at, nil)
 	if err != nil {
-		return "", Stat{}, err
+		return "", Stat{}, public(err)
 	}
-	return data, publicStat(st), nil
+	return n.Data, publicStat(n.Stat), nil
 }
 
 // Exists returns a znode's Stat. It is false if there is no such znode. Error: ErrNoAuth.
@@ -143,21 +233,16 @@ func (s *Session) Exists(ctx context.Context, path string, opt ...ReadOption) (S
 	return s.exists(ctx, path, opt, nil)
 }
 
-func (s *Session) exists(ctx context.Context, path string, opts []ReadOption, w *receiver) (Stat, bool, error) {
-	at := target{op: "exists", path: path}
+func (s *Session) exists(ctx context.Context, path string, opts []ReadOption, r *watch.Receiver) (Stat, bool, error) {
+	at := s.target("exists", path)
 	if err := s.beginRead(ctx, &at, opts); err != nil {
 		return Stat{}, false, err
 	}
-	st, ok, err := s.backend.exists(ctx, at, w)
+	st, ok, _, err := s.lease.Backend.Exists(ctx, at, r)
 	if err != nil || !ok {
-		return Stat{}, false, err
+		return Stat{}, false, public(err)
 	}
 	return publicStat(st), true, nil
-}
-
-func isCode(err error, c Code) bool {
-	e, ok := err.(*Error)
-	return ok && e.Code == c
 }
 
 // Children returns the names of a znode's children in byte order, and its Stat.
@@ -166,14 +251,16 @@ func (s *Session) Children(ctx context.Context, path string, opt ...ReadOption) 
 	return s.children(ctx, path, opt, nil)
 }
 
-func (s *Session) children(ctx context.Context, path string, opts []ReadOption, w *receiver) ([]string, Stat, error) {
-	at := target{op: "children", path: path}
+func (s *Session) children(
+	ctx context.Context, path string, opts []ReadOption, r *watch.Receiver,
+) ([]string, Stat, error) {
+	at := s.target("children", path)
 	if err := s.beginRead(ctx, &at, opts); err != nil {
 		return nil, Stat{}, err
 	}
-	names, st, err := s.backend.children(ctx, at, w)
+	names, st, _, err := s.lease.Backend.Children(ctx, at, r)
 	if err != nil {
-		return nil, Stat{}, err
+		return nil, Stat{}, public(err)
 	}
 	return names, publicStat(st), nil
 }
@@ -185,27 +272,26 @@ func (s *Session) children(ctx context.Context, path string, opts []ReadOption, 
 func (s *Session) ChildrenSeq(ctx context.Context, path, after string, opt ...ReadOption) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		// Copies, because the caller may range over the sequence again.
-		at, after, opt := target{op: "children", path: path}, after, opt
+		at, after, opt := s.target("children", path), after, opt
 		for buf := []string(nil); ; {
 			if err := s.beginRead(ctx, &at, opt); err != nil {
 				yield("", err)
 				return
 			}
-			p, err := s.backend.scanNames(ctx, at, after, buf)
+			p, err := s.lease.Backend.ScanNames(ctx, at, after, buf)
 			if err != nil {
-				yield("", err)
+				yield("", public(err))
 				return
 			}
-			names := p.slots()
-			for _, name := range names[:p.n] {
-				if !yield(name, nil) {
+			for _, after = range p.Items() {
+				if !yield(after, nil) {
 					return
 				}
 			}
-			if p.n < len(names) {
+			if p.Room() > 0 {
 				return
 			}
-			after, opt, buf = names[p.n-1], nil, p.nextBuffer(4*state.Chunk)
+			opt, buf = nil, p.NextBuffer(4*state.Chunk)
 		}
 	}
 }
@@ -221,27 +307,27 @@ func (s *Session) Sequential(ctx context.Context, path string, opt ...ReadOption
 // in that order, whether it is still there or not; "" for all.
 func (s *Session) SequentialAfter(ctx context.Context, path, after string, opt ...ReadOption) iter.Seq2[Znode, error] {
 	return func(yield func(Znode, error) bool) {
-		at, last, opt := target{op: "children", path: path}, after, opt
-		for buf := []node(nil); ; {
+		at, after, opt := s.target("children", path), after, opt
+		for buf := []session.Node(nil); ; {
 			if err := s.beginRead(ctx, &at, opt); err != nil {
 				yield(Znode{}, err)
 				return
 			}
-			p, err := s.backend.scanNumbered(ctx, at, last, buf)
+			p, err := s.lease.Backend.ScanNumbered(ctx, at, after, buf)
 			if err != nil {
-				yield(Znode{}, err)
+				yield(Znode{}, public(err))
 				return
 			}
-			nodes := p.slots()
-			for i := range p.n {
-				if !yield(s.znode(&nodes[i]), nil) {
+			nodes := p.Items()
+			for i := range nodes {
+				if !yield(publicZnode(s.prefix, &nodes[i]), nil) {
 					return
 				}
 			}
-			if p.n < len(nodes) {
+			if p.Room() > 0 {
 				return
 			}
-			last, opt, buf = state.BaseName(nodes[p.n-1].path), nil, p.nextBuffer(state.Chunk)
+			after, opt, buf = state.BaseName(nodes[len(nodes)-1].Path), nil, p.NextBuffer(state.Chunk)
 		}
 	}
 }
@@ -256,43 +342,20 @@ func (s *Session) Preceding(
 	ctx context.Context, path string, match func(name string) bool, opt ...ReadOption,
 ) (Znode, bool, error) {
 	if match == nil {
-		return Znode{}, false, &Error{Op: "preceding", Path: path, Code: ErrBadArguments, Err: errNilFunction}
+		return Znode{}, false, badFunction("preceding", path)
 	}
-	at := target{op: "preceding", path: path}
+	at := s.target("preceding", path)
 	if err := s.beginRead(ctx, &at, opt); err != nil {
 		return Znode{}, false, err
 	}
-	n, readable, err := s.backend.preceding(ctx, at, match)
+	n, readable, err := s.lease.Backend.Preceding(ctx, at, match)
 	switch {
-	case err != nil || n.path == "":
-		return Znode{}, false, err
+	case err != nil || n.Path == "":
+		return Znode{}, false, public(err)
 	case !readable:
-		return Znode{Path: s.local(n.path)}, true, nil
+		return Znode{Path: s.local(n.Path)}, true, nil
 	}
-	return s.znode(&n), true, nil
-}
-
-// GetACL returns a znode's access control list. Without PermAdmin the hashes of
-// digest identities are hidden. Errors: ErrNoNode, ErrNoAuth.
-func (s *Session) GetACL(ctx context.Context, path string, opt ...ReadOption) ([]ACL, Stat, error) {
-	at := target{op: "get acl", path: path}
-	if err := s.beginRead(ctx, &at, opt); err != nil {
-		return nil, Stat{}, err
-	}
-	acl, st, _, err := s.backend.getACL(ctx, at)
-	if err != nil {
-		return nil, Stat{}, err
-	}
-	return listedACL(acl), publicStat(st), nil
-}
-
-// Sync returns once this member has applied everything that was acknowledged
-// anywhere before the call. A read after it is linearizable.
-func (s *Session) Sync(ctx context.Context) error {
-	if err := s.begin(ctx, "sync", ""); err != nil {
-		return err
-	}
-	return s.backend.sync(ctx, target{op: "sync"}, Linearizable)
+	return publicZnode(s.prefix, &n), true, nil
 }
 
 // Walk yields root and everything below it as it was at one zxid, with the
@@ -304,7 +367,7 @@ func (s *Session) Walk(ctx context.Context, root string, opt ...ReadOption) iter
 		err := s.View(ctx, func(v *View) error {
 			for z, err := range v.Walk(root) {
 				if err == nil && ctx.Err() != nil {
-					err = ctxError("walk", root, ctx)
+					err = canceled(ctx, "walk", root)
 				}
 				if err != nil {
 					return err
@@ -318,154 +381,6 @@ func (s *Session) Walk(ctx context.Context, root string, opt ...ReadOption) iter
 		}, opt...)
 		if err != nil && !stopped {
 			yield(Znode{}, err)
-		}
-	}
-}
-
-// View is the tree as it was at one zxid. You can use it inside the function
-// that it is given to. Opening it takes constant time, and does not hold up
-// others. While it is open, the member keeps the old content of whatever
-// changes. All Views of a member together may keep 256 MiB of that. Beyond it
-// the oldest View ends, and its methods fail with ErrViewExpired. A View is for
-// one goroutine.
-type View struct {
-	source viewSource
-	prefix string // of the Session, see Session.Sub
-	done   atomic.Bool
-}
-
-// View calls fn with a snapshot of everything that the session may read.
-func (s *Session) View(ctx context.Context, fn func(*View) error, opt ...ReadOption) error {
-	if fn == nil {
-		return &Error{Op: "view", Code: ErrBadArguments, Err: errNilFunction}
-	}
-	if err := s.begin(ctx, "view", ""); err != nil {
-		return err
-	}
-	if err := s.awaitFresh(ctx, &target{op: "view"}, opt); err != nil {
-		return err
-	}
-	v, err := s.backend.openView(ctx)
-	if err != nil {
-		return err
-	}
-	v.prefix = s.prefix
-	return v.run(fn)
-}
-
-// View calls fn with a snapshot of the whole tree. It checks no permissions, so
-// it is for trusted code. After a start it waits until the member has caught
-// up, and fails with ErrUnavailable if there is no leader.
-func (m *Member) View(ctx context.Context, fn func(*View) error) error {
-	if ctx == nil {
-		return badContext("view")
-	}
-	if fn == nil {
-		return &Error{Op: "view", Code: ErrBadArguments, Err: errNilFunction}
-	}
-	if err := m.running("view"); err != nil {
-		return err
-	}
-	if err := awaitReadable(ctx, m.ensemble, "view", ""); err != nil {
-		return err
-	}
-	return pinView(m.fsm, &m.stats, nil).public.run(fn)
-}
-
-func (v *View) run(fn func(*View) error) error {
-	defer v.source.release()
-	defer v.done.Store(true)
-	return fn(v)
-}
-
-// checkOpen rejects a call after the function that was given the View has
-// returned.
-func (v *View) checkOpen(op, path string) error {
-	if v.done.Load() {
-		return &Error{Op: op, Path: path, Code: ErrClosed}
-	}
-	return nil
-}
-
-func (v *View) target(op, path string) target { return target{op, path, addPrefix(v.prefix, path)} }
-
-func (v *View) znode(n *node) Znode {
-	return Znode{trimPrefix(v.prefix, n.path), n.data, publicStat(n.stat)}
-}
-
-// Zxid returns the zxid whose state the View shows.
-func (v *View) Zxid() Zxid { return v.source.zxid() }
-
-// Get returns a znode. Errors: ErrNoNode, ErrNoAuth, ErrViewExpired, ErrBadArguments.
-func (v *View) Get(path string) (z Znode, err error) {
-	if err := v.checkOpen("get", path); err != nil {
-		return Znode{}, err
-	}
-	n, err := v.source.get(v.target("get", path))
-	if err != nil {
-		return Znode{}, err
-	}
-	return v.znode(&n), nil
-}
-
-// Children yields the names of a znode's children in byte order.
-func (v *View) Children(path string) iter.Seq2[string, error] {
-	return func(yield func(string, error) bool) {
-		for at, after := v.target("children", path), ""; ; {
-			if err := v.checkOpen(at.op, path); err != nil {
-				yield("", err)
-				return
-			}
-			names, n, err := v.source.scanNames(at, after)
-			if err != nil {
-				yield("", err)
-				return
-			}
-			for _, name := range names[:n] {
-				if !yield(name, nil) {
-					return
-				}
-			}
-			if n < len(names) {
-				return
-			}
-			after = names[n-1]
-		}
-	}
-}
-
-// Prev returns the name of the child of path that comes before name in byte
-// order. It is false if there is none.
-func (v *View) Prev(path, name string) (prev string, ok bool, err error) {
-	if err := v.checkOpen("prev", path); err != nil {
-		return "", false, err
-	}
-	return v.source.prev(v.target("prev", path), name)
-}
-
-// Walk yields root and everything below it, parents before their children, with
-// the children of each directory in byte order. If the session may not read a
-// znode, it leaves out that znode and everything below it.
-func (v *View) Walk(root string) iter.Seq2[Znode, error] {
-	return func(yield func(Znode, error) bool) {
-		for w := v.source.walk(v.target("walk", root)); ; {
-			if err := v.checkOpen("walk", root); err != nil {
-				yield(Znode{}, err)
-				return
-			}
-			nodes, more, err := w.next()
-			if err != nil {
-				yield(Znode{}, err)
-				return
-			}
-			for i := range nodes {
-				if !yield(v.znode(&nodes[i]), nil) {
-					return
-				}
-			}
-			if !more {
-				return
-			}
 		}
 	}
 }

@@ -5,17 +5,19 @@ package zk
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/zk/zk/internal/audit"
 	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/feed"
-	"github.com/zk/zk/internal/hostaddr"
+	"github.com/zk/zk/internal/hosted"
 	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/watch"
 )
 
 // Member makes this process a member of an ensemble. It is safe for concurrent
@@ -24,13 +26,15 @@ type Member struct {
 	_          noCopy
 	cfg        Config
 	log        *slog.Logger
-	stats      counters
+	stats      ensemble.Counters
 	store      *ensemble.Store
 	ensemble   *ensemble.Ensemble
 	fsm        *fsm
-	watches    *watchTable
-	sessions   *sessionManager
-	audit      *auditLog
+	replica    *hosted.Replica
+	watches    *watch.Table
+	sessions   *hosted.Manager
+	shared     sharedSession
+	audit      *audit.Log
 	clientAddr atomic.Pointer[string] // the last argument of SetClientAddr
 
 	hung chan struct{} // closed when the store holds up the end
@@ -52,14 +56,14 @@ func Open(ctx context.Context, cfg Config) (*Member, error) {
 		return nil, badContext("open")
 	}
 	if ctx.Err() != nil {
-		return nil, ctxError("open", "", ctx)
+		return nil, canceled(ctx, "open", "")
 	}
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
 	}
 	m := &Member{cfg: cfg, log: logging.Quiet(cfg.Logger), hung: make(chan struct{}), done: make(chan struct{})}
-	m.ensemble = ensemble.New(&m.stats.Counters)
+	m.ensemble = ensemble.New(&m.stats)
 	if err := m.open(ctx); err != nil {
 		m.abortOpen()
 		return nil, err
@@ -81,82 +85,38 @@ func (m *Member) open(ctx context.Context) (err error) {
 	m.stats.Loading.Add(int64(time.Since(began)))
 	m.cfg.ID = m.store.ID
 	m.log = m.log.With("zk", m.cfg.ID)
-	report := &reporter{log: m.log, hooks: &m.cfg.Hooks, leading: func() bool { return e.Roles.Leading() }}
-	m.audit = &auditLog{log: m.cfg.Audit, spawn: e.Life.Spawn}
-	m.watches = newWatchTable()
-	m.watches.overflowed, m.watches.spawn = report.warnOverflow, e.Life.Spawn
-	m.fsm = newFSM(m.watches)
+
+	warn := &warnings{log: m.log, hooks: &m.cfg.Hooks, leading: func() bool { return e.Roles.Leading() }}
+	var ring *feed.Ring
 	if m.cfg.FeedBytes > 0 {
-		m.fsm.feed = feed.NewRing(m.cfg.FeedBytes)
+		ring = feed.NewRing(m.cfg.FeedBytes)
 	}
-	m.sessions = newSessionManager(&m.cfg, m.log, m.audit, &m.stats, e, m.fsm)
-	m.fsm.events = fsmEvents{
-		expired: m.sessions.reportEnded, slow: report.warnSlowApply, overSoft: report.warnSoftQuota,
-		restored: e.Restored,
+	m.audit = audit.New(m.cfg.Audit, e.Life.Spawn)
+	m.replica = hosted.NewReplica()
+	m.watches = watch.NewTable(warn.overflow, e.Life.Spawn)
+	m.fsm = &fsm{
+		Replica: m.replica, watches: m.watches, feed: ring, warn: warn, restored: e.Restored, audits: m.audit != nil,
 	}
-	m.fsm.audits = m.cfg.Audit != nil
-	if m.cfg.Transport == nil && m.cfg.Addr != "" {
-		tr, err := m.cfg.listen()
-		if err != nil {
-			return &Error{Op: "open", Code: ErrBadArguments, Err: err}
-		}
-		m.cfg.Transport = tr // not before: a nil *transport.Transport is no nil Transport
+	m.sessions = hosted.NewManager(m.cfg.forSessions(), hosted.Parts{
+		Ensemble: e, Replica: m.replica, Watches: m.watches, Feed: ring, Log: m.log, Audit: m.audit,
+	})
+
+	if err := m.cfg.openTransport(m.log); err != nil {
+		return &Error{Op: "open", Code: ErrBadArguments, Err: err}
 	}
-	if m.cfg.Transport != nil {
-		m.cfg.warnIfExposed(m.log)
-		if m.cfg.Advertise = advertised(&m.cfg, hostaddr.Find); m.cfg.Advertise != m.cfg.Transport.Addr() {
-			m.log.Info("the advertised address differs from the listen address",
-				"at", m.cfg.Advertise, "listens", m.cfg.Transport.Addr())
-		}
-	}
-	return public(e.Start(ctx, m.ensembleConfig(), m.store, m.fsm, m.sessions.heartbeater.run))
+	cfg := m.cfg.forEnsemble(m.log)
+	cfg.Hooks.Stop, cfg.Hooks.Led, cfg.Hooks.Swept = func() { go m.shutdown() }, m.sessions.RenewAll, m.audit.Sweep
+	return public(e.Start(ctx, cfg, m.store, m.fsm, m.sessions.RunHeartbeats))
 }
 
-// ensembleConfig returns the ensemble's part of the configuration, with its
-// callbacks into this member.
-func (m *Member) ensembleConfig() ensemble.Config {
-	c := &m.cfg
-	a := ensemble.Config{
-		ID: c.ID, Dir: c.Dir, Advertise: c.Advertise, Join: c.Join, Resolve: c.Resolve,
-		NonVoter: c.NonVoter, Standalone: c.Standalone, Voters: c.Voters, Zone: c.Zone,
-		Heartbeat: c.Heartbeat, Election: c.Election, DisableCommitNotice: c.DisableCommitNotice,
-		MaxQueuedWrites: c.MaxQueuedWrites, MaxQueuedBytes: c.MaxQueuedBytes,
-		SnapshotBytes: c.SnapshotBytes, MaxDataBytes: c.MaxDataBytes,
-		ReapInterval: c.ReapInterval, EnforceQuota: c.EnforceQuota, RefuseTTL: c.RefuseTTL,
-		Now: c.Now, Margin: c.marginOf, Log: m.log,
+// abortOpen undoes a failed open.
+func (m *Member) abortOpen() {
+	if !m.ensemble.Halt() && m.cfg.Transport != nil {
+		m.cfg.Transport.Close()
 	}
-	if c.Transport != nil { // a nil Transport is no nil raftnet.Transport
-		a.Transport = c.Transport
+	if m.store != nil {
+		m.store.Close()
 	}
-	if c.Discover != nil {
-		a.Discover, _ = c.Discover.Gathering() // its error was returned already
-	}
-	for _, p := range c.Peers {
-		a.Peers = append(a.Peers, ensemble.Peer(p))
-	}
-	h := &c.Hooks
-	a.Hooks = ensemble.Hooks{
-		Stop: func() { go m.shutdown() }, Led: m.sessions.heartbeater.renewAll, Swept: m.audit.recordSweep,
-	}
-	if h.RoleChanged != nil {
-		a.Hooks.RoleChanged = func(i ensemble.RoleInfo) { h.RoleChanged(publicRole(i)) }
-	}
-	if h.MembersChanged != nil {
-		a.Hooks.MembersChanged = func(list []ensemble.Peer) {
-			peers := make([]Peer, 0, len(list))
-			for _, p := range list {
-				peers = append(peers, Peer(p))
-			}
-			h.MembersChanged(peers)
-		}
-	}
-	if h.SnapshotDone != nil {
-		a.Hooks.SnapshotDone = func(i ensemble.SnapshotInfo) { h.SnapshotDone(SnapshotInfo(i)) }
-	}
-	if h.OpDone != nil {
-		a.Hooks.OpDone = func(i ensemble.OpInfo) { h.OpDone(OpInfo(i)) }
-	}
-	return a
 }
 
 // ID returns the member's id.
@@ -166,19 +126,46 @@ func (m *Member) ID() string { return m.cfg.ID }
 func (m *Member) Addr() string { return m.cfg.Advertise }
 
 // ClusterID returns the ensemble's id, or "" until its first leader has fixed it.
-func (m *Member) ClusterID() (id string) { return m.fsm.cluster() }
+func (m *Member) ClusterID() (id string) {
+	id, _ = m.replica.Ensemble()
+	return id
+}
 
 // Applied returns the zxid of the last request that this member has applied.
-func (m *Member) Applied() (z Zxid) { return m.fsm.applied() }
+func (m *Member) Applied() (z Zxid) { return m.replica.Applied() }
 
-// Digest returns the digest of the replicated state, and the zxid that it
-// belongs to. It is equal on all members that have applied the same log.
-// Changes that take no zxid, such as a new leader or configuration, change it
-// too.
-func (m *Member) Digest() (digest uint64, zxid Zxid) {
-	m.fsm.mu.RLock()
-	defer m.fsm.mu.RUnlock()
-	return m.fsm.st.Digest(), m.fsm.st.Zxid
+// WaitZxid returns once this member has applied everything up to z, which may
+// lie in the future. It fails with ErrOtherHistory if the member has already
+// gone past z without using it. For a zxid that a client has seen, use CheckZxid.
+func (m *Member) WaitZxid(ctx context.Context, z Zxid) error {
+	if ctx == nil {
+		return badContext("wait")
+	}
+	if m.replica.Skipped(z) {
+		return &Error{Op: "wait", Code: ErrOtherHistory, Err: state.NotOurs(z)}
+	}
+	reached := func(st *state.State) bool { return st.Zxid >= z }
+	if err := m.replica.Wait(ctx, m.ensemble.Life.Context().Done(), reached); err != nil {
+		if errors.Is(err, ErrClosed) {
+			return &Error{Op: "wait", Code: ErrClosed}
+		}
+		return canceled(ctx, "wait", "")
+	}
+	return nil
+}
+
+// CheckZxid returns nil once this member has applied z, a zxid that its caller
+// has seen. If the member is behind, it asks the leader and catches up. Call it
+// before you serve a client that comes from another member, or Attach its
+// session.
+//
+// Errors: ErrOtherHistory if the ensemble has not used z, ErrUnavailable if ctx
+// is canceled before the member can tell, ErrClosed.
+func (m *Member) CheckZxid(ctx context.Context, z Zxid) error {
+	if ctx == nil {
+		return badContext("check zxid")
+	}
+	return public(m.sessions.CheckZxid(ctx, "check zxid", z))
 }
 
 // Done is closed when the member has stopped, by Close or by itself.
@@ -188,39 +175,84 @@ func (m *Member) Done() <-chan struct{} { return m.done }
 // removal. It is nil while the member runs, and after Close.
 func (m *Member) Err() error { return public(m.ensemble.Life.Failure()) }
 
-// running returns the error of a call on a member that has stopped.
-func (m *Member) running(op string) error { return public(m.ensemble.Life.Running(op)) }
+// checkCall rejects a call without a context, or on a member that has stopped.
+func (m *Member) checkCall(ctx context.Context, op string) error {
+	return m.checkArguments(ctx, op, "")
+}
+
+// checkArguments is checkCall for a call whose arguments have a problem, unless
+// that is "".
+func (m *Member) checkArguments(ctx context.Context, op, problem string) error {
+	if ctx == nil {
+		return badContext(op)
+	}
+	if problem != "" {
+		return reject(op, "", ErrBadArguments, problem)
+	}
+	return public(m.ensemble.Life.Running(op))
+}
+
+// adminCall checks an operator's call, makes it, and audits it.
+func (m *Member) adminCall(ctx context.Context, op, problem string, call func() error, about ...slog.Attr) error {
+	err := m.checkArguments(ctx, op, problem)
+	if err == nil {
+		err = public(call())
+	}
+	m.audit.Admin(op, internalError(err), about...)
+	return err
+}
+
+// awaitReadable is checkCall for a read, which waits until a member that has just
+// started has caught up.
+func (m *Member) awaitReadable(ctx context.Context, op string) error {
+	if err := m.checkCall(ctx, op); err != nil {
+		return err
+	}
+	return public(m.sessions.AwaitReadable(ctx, op, ""))
+}
+
+// sharedName is what the sessions of Member.Session are called. Those of a
+// listener's clients, which may reconnect, have other names.
+const sharedName = "shared"
+
+// Session returns the session that all parts of the program share. If there is
+// none yet, or the last one has ended, it opens a new one. Do not close it.
+func (m *Member) Session(ctx context.Context) (*Session, error) {
+	return m.shared.get(ctx, m.ensemble.Life.Context().Done(), m.openShared)
+}
+
+func (m *Member) openShared(ctx context.Context) (*Session, error) {
+	s, err := m.NewSession(ctx, SessionConfig{Name: sharedName})
+	if err == nil {
+		m.sessions.CloseOrphans(ctx, sharedName)
+	}
+	return s, err
+}
 
 // NewSession opens a separate session. This is a write: it returns once the
 // ensemble knows the session. Most programs use the shared one, which Session
 // returns. It waits while a restore outwaits the leases of earlier sessions, and
 // while this member knows of a larger ensemble (see Health).
 func (m *Member) NewSession(ctx context.Context, cfg SessionConfig) (*Session, error) {
-	return m.wrap(m.sessions.open(ctx, cfg))
-}
-
-// Session returns the session that all parts of the program share. If there is
-// none yet, or the last one has ended, it opens a new one. Do not close it.
-func (m *Member) Session(ctx context.Context) (*Session, error) {
-	return m.sessions.openShared(ctx, m.NewSession)
+	return m.publicSession(m.sessions.Open(ctx, cfg.internal()))
 }
 
 // Attach takes over a session that was opened anywhere in the ensemble. From
 // then on it lives on this member, with these identities. Requests through its
-// former handle fail with ErrSessionMoved, and a former handle on this member
+// former Session fail with ErrSessionMoved, and a former Session on this member
 // is closed. A local session can only be attached on its own member, and stays
 // local.
 //
 // Attach can lengthen the timeout of a session that the ensemble knows, but
 // does not shorten it, even if it exceeds this member's MaxTimeout: the former
 // owner may be partitioned and still rely on its lease. Session.Timeout returns
-// the result. For the same reason, if the former handle is not External, Close
+// the result. For the same reason, if the former Session is not External, Close
 // waits until its member has confirmed the move, or the session has expired.
 //
 // Errors: ErrSessionExpired for an unknown session, ErrAuthFailed for a wrong
 // password, ErrSessionMoved if another Attach has already taken it over again.
 func (m *Member) Attach(ctx context.Context, id SessionID, password []byte, cfg SessionConfig) (*Session, error) {
-	return m.wrap(m.sessions.attach(ctx, id, password, cfg))
+	return m.publicSession(m.sessions.Attach(ctx, id, password, cfg.internal()))
 }
 
 // LocalSession opens a session that only this member knows, for a listener's
@@ -235,7 +267,7 @@ func (m *Member) Attach(ctx context.Context, id SessionID, password []byte, cfg 
 // leader confirms its member, and ends with its member. Errors: ErrAuthFailed,
 // ErrBadArguments, ErrTooLarge, ErrClosed.
 func (m *Member) LocalSession(cfg SessionConfig) (*Session, error) {
-	return m.wrap(m.sessions.openLocal(cfg))
+	return m.publicSession(m.sessions.OpenLocal(cfg.internal()))
 }
 
 // AttachLocal is Attach for a listener that serves reads without a quorum, when
@@ -244,7 +276,7 @@ func (m *Member) LocalSession(cfg SessionConfig) (*Session, error) {
 // ErrUnavailable for a session that the ensemble may have, ErrAuthFailed,
 // ErrBadArguments, ErrClosed.
 func (m *Member) AttachLocal(id SessionID, password []byte, cfg SessionConfig) (s *Session, err error) {
-	return m.wrap(m.sessions.attachOffline(id, password, cfg))
+	return m.publicSession(m.sessions.AttachLocal(id, password, cfg.internal()))
 }
 
 // ReadOnlySession opens a session that only this member knows, for the clients
@@ -259,205 +291,14 @@ func (m *Member) AttachLocal(id SessionID, password []byte, cfg SessionConfig) (
 // A member that has not caught up since it started does not know which of its
 // log is committed. Until it has, reads fail with ErrUnavailable.
 func (m *Member) ReadOnlySession(cfg SessionConfig) (*Session, error) {
-	return m.wrap(m.sessions.openReadOnly(cfg))
+	return m.publicSession(m.sessions.OpenReadOnly(cfg.internal()))
 }
 
-// wrap turns what the session manager has opened into a Session of this member.
-func (m *Member) wrap(h *hostedSession, err error) (*Session, error) {
+func (m *Member) publicSession(s *hosted.Session, err error) (*Session, error) {
 	if err != nil {
-		return nil, err
+		return nil, public(err)
 	}
-	return &Session{handle: &h.handle, member: m}, nil
-}
-
-// Sessions lists all sessions of the ensemble, by id.
-func (m *Member) Sessions(ctx context.Context) ([]SessionInfo, error) {
-	if ctx == nil {
-		return nil, badContext("sessions")
-	}
-	if err := m.running("sessions"); err != nil {
-		return nil, err
-	}
-	if err := awaitReadable(ctx, m.ensemble, "sessions", ""); err != nil {
-		return nil, err
-	}
-	var list []SessionInfo
-	m.fsm.reading(func() { list = sessionsOf(m.fsm.st) })
-	return list, nil
-}
-
-func sessionsOf(st *state.State) (list []SessionInfo) {
-	st.EachSession(func(s *state.Session) bool {
-		list = append(list, SessionInfo{
-			ID: s.ID, Name: s.Name, Member: s.Member, Timeout: time.Duration(s.Timeout) * time.Millisecond,
-			Created: time.UnixMilli(s.Created), Ephemerals: int(st.OwnedBy(s.ID)), Killed: s.Killed,
-		})
-		return true
-	})
-	return list
-}
-
-// KillSession ends a session from outside. Its heartbeats are no longer
-// acknowledged, so its owner is suspended, and the session expires a full
-// timeout later. So the holder of a lock notices before another session gets
-// it. Error: ErrUnknownSession.
-func (m *Member) KillSession(ctx context.Context, id SessionID) error {
-	err := m.checkAdminCall(ctx, "kill session", true, "")
-	if err == nil {
-		var out state.Outcome
-		out, err = request(ctx, m.ensemble, "kill session", &state.Request{Kind: state.ReqKill, Session: id})
-		if out.Code != 0 {
-			err = &Error{Op: "kill session", Code: ErrUnknownSession}
-		}
-	}
-	m.audit.recordAdmin("kill session", err, slog.String("session", id.String()))
-	return err
-}
-
-// Compact takes a snapshot now, and drops the log before it.
-func (m *Member) Compact(ctx context.Context) error {
-	if ctx == nil {
-		return badContext("compact")
-	}
-	if err := m.running("compact"); err != nil {
-		return err
-	}
-	result := make(chan error, 1)
-	if !m.ensemble.Life.Spawn(func() { result <- m.ensemble.Snapshots.Take() }) {
-		return m.running("compact")
-	}
-	select {
-	case err := <-result:
-		if err != nil {
-			return &Error{Op: "compact", Code: ErrSystem, Err: err}
-		}
-		return nil
-	case <-ctx.Done():
-		return ctxError("compact", "", ctx)
-	}
-}
-
-// AddMember adds a member that runs with Config.Join at p.Addr. It is an
-// observer at first. If p.Voter is set, it becomes a voter once it is up to
-// date. AddMember is idempotent, and works on any member. It refuses a voter
-// that cannot be reached, because that would cost quorum. A member that was
-// removed needs an empty directory to come back, until 1,024 others have left
-// after it. Errors: ErrNotMember, ErrReconfigInProgress, ErrNoQuorumForConfig,
-// ErrWiped, ErrClusterMismatch if it has a log of its own, ErrTooLarge if the
-// list of members is full, ErrUnavailable.
-func (m *Member) AddMember(ctx context.Context, p Peer) error {
-	valid := p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != ""
-	err := m.checkAdminCall(ctx, "add member", valid, "a member needs an ID of at most 128 bytes and an Addr")
-	if err == nil {
-		err = public(m.ensemble.Membership.Add(ctx, "add member", ensemble.Peer(p)))
-	}
-	m.audit.recordAdmin("add member", err, slog.String("member", p.ID))
-	return err
-}
-
-// ExpectMember is AddMember for an observer that does not run yet. It takes
-// part as soon as it comes. It costs no quorum, but the leader cannot check
-// p.Addr. Errors: those of AddMember, and ErrUnimplemented from a leader of an
-// earlier release.
-func (m *Member) ExpectMember(ctx context.Context, p Peer) error {
-	valid := p.ID != "" && len(p.ID) <= maxIDBytes && p.Addr != "" && !p.Voter
-	err := m.checkAdminCall(ctx, "expect member", valid,
-		"an observer needs an ID of at most 128 bytes and an Addr, and cannot vote")
-	if err == nil {
-		err = public(m.ensemble.Membership.Expect(ctx, "expect member", ensemble.Peer(p)))
-	}
-	m.audit.recordAdmin("expect member", err, slog.String("member", p.ID))
-	return err
-}
-
-// RemoveMember removes a member. A leader transfers leadership first. The
-// removed member learns of it and stops with ErrNotMember. If you ask the
-// member itself, it stops a second later, so that it can still answer. Removing
-// a member that does not exist is fine.
-func (m *Member) RemoveMember(ctx context.Context, id string) error {
-	err := m.checkAdminCall(ctx, "remove member", id != "", "no id")
-	if err == nil {
-		err = public(m.ensemble.Membership.Remove(ctx, "remove member", id))
-	}
-	m.audit.recordAdmin("remove member", err, slog.String("member", id))
-	return err
-}
-
-// TransferLeadership makes another voter the leader. If toID is "", it takes
-// the one with the longest log. It waits until that one is up to date, while
-// writes continue, and returns once this ensemble has another leader. Errors:
-// ErrNoQuorumForConfig, ErrBadArguments, and ErrUnavailable, which says what it
-// was waiting for.
-func (m *Member) TransferLeadership(ctx context.Context, toID string) error {
-	err := m.checkAdminCall(ctx, "transfer leadership", true, "")
-	if err == nil {
-		err = public(m.ensemble.Membership.Transfer(ctx, "transfer leadership", toID))
-	}
-	m.audit.recordAdmin("transfer leadership", err, slog.String("member", toID))
-	return err
-}
-
-// SetClientAddr tells the ensemble where this member serves clients through the
-// ZooKeeper port, as "host:port", or "" if it no longer does. Members shows the
-// address, and so does the config znode, where clients look for other members.
-// It stays until you change it. Errors: ErrBadArguments, ErrNotMember, and
-// those of every write.
-func (m *Member) SetClientAddr(ctx context.Context, addr string) error {
-	err := m.checkAdminCall(ctx, "set client address", state.ValidClients(addr), "the address is not host:port")
-	if err == nil {
-		m.clientAddr.Store(&addr)
-		_, err = request(ctx, m.ensemble, "set client address", &state.Request{Kind: state.ReqClients, Addr: addr})
-	}
-	m.audit.recordAdmin("set client address", err, slog.String("addr", addr))
-	return err
-}
-
-// Leave removes this member from the ensemble and shuts it down. Its sessions
-// end as in Shutdown. The last voter cannot leave.
-func (m *Member) Leave(ctx context.Context) error {
-	err := m.leaveEnsemble(ctx)
-	m.audit.recordAdmin("leave", err, slog.String("member", m.cfg.ID))
-	if err != nil {
-		return err
-	}
-	return m.Close()
-}
-
-func (m *Member) leaveEnsemble(ctx context.Context) error {
-	if err := m.checkAdminCall(ctx, "leave", true, ""); err != nil {
-		return err
-	}
-	if m.ensemble.Membership.OnlyVoter() {
-		return reject("leave", "", ErrNoQuorumForConfig, "the only voter cannot leave")
-	}
-	if m.ensemble.Roles.Leading() {
-		if err := m.TransferLeadership(ctx, ""); err != nil {
-			return err
-		}
-	}
-	m.sessions.setLeaving(true)
-	for _, h := range m.fsm.sessions() {
-		if h.external {
-			h.detach()
-		} else {
-			h.close(ctx)
-		}
-	}
-	err := public(m.ensemble.Membership.Leave(ctx))
-	if err != nil {
-		m.sessions.setLeaving(false)
-	}
-	return err
-}
-
-func (m *Member) checkAdminCall(ctx context.Context, op string, ok bool, problem string) error {
-	if ctx == nil {
-		return badContext(op)
-	}
-	if !ok {
-		return reject(op, "", ErrBadArguments, problem)
-	}
-	return m.running(op)
+	return &Session{lease: &s.Lease, member: m}, nil
 }
 
 // closeBound is how long Close waits for a store call that hangs.
@@ -498,25 +339,13 @@ func (m *Member) Shutdown(ctx context.Context) error {
 	if ctx == nil {
 		return badContext("shutdown")
 	}
-	if m.running("shutdown") != nil {
+	if m.ensemble.Life.Running("shutdown") != nil {
 		return m.Close()
 	}
-	m.sessions.setLeaving(true)
+	m.sessions.SetLeaving(true)
 	led, stop := m.ensemble.Roles.WhileLeaderKnown(ctx)
 	defer stop()
-	var closing sync.WaitGroup
-	for _, h := range m.fsm.sessions() {
-		if h.external {
-			h.detach()
-			continue
-		}
-		closing.Go(func() {
-			ctx, cancel := context.WithTimeout(led, h.timeout) // after that the ensemble closes it by itself
-			defer cancel()
-			h.close(ctx)
-		})
-	}
-	closing.Wait()
+	m.sessions.CloseAll(led)
 	if m.ensemble.Roles.Leading() {
 		m.TransferLeadership(led, "")
 	}
@@ -539,57 +368,57 @@ func (m *Member) shutdown() {
 		cause = fmt.Errorf("%w: %w", ErrClosed, public(cause))
 	}
 	bound := time.Now().Add(closeBound)
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		m.ensemble.Halt()
-	}()
-	t := time.NewTimer(closeBound)
-	defer t.Stop()
-	hung := false
-	select {
-	case <-ended:
-	case <-t.C:
-		hung = true
+	halted, inTime := runUntil(bound, func() { m.ensemble.Halt() })
+	if !inTime {
 		close(m.hung)
 	}
-	m.sessions.endAll()
+	m.sessions.EndAll()
 	m.ensemble.Writes.Abort(cause)
-	if hung {
+	if !inTime {
 		m.log.Error("a storage call is stuck: the directory stays locked", "dir", m.cfg.Dir)
-		<-ended
+		<-halted
 	}
-	m.awaitLate(bound)
+	// The functions of TxnLate have their outcomes by now. One that blocks must
+	// not make Close hang.
+	if _, inTime := runUntil(bound, m.ensemble.Writes.AwaitLate); !inTime {
+		m.log.Error("a TxnLate callback has not returned")
+	}
 	if err := m.store.Close(); err != nil {
 		m.log.Warn("closing the store", "err", err)
 	}
 	close(m.done)
 }
 
-// awaitLate waits for the functions of TxnLate, which have their outcomes by
-// now. It gives up at bound, so that a function that blocks cannot make Close
-// hang.
-func (m *Member) awaitLate(bound time.Time) {
-	ended := make(chan struct{})
+// runUntil runs fn on a goroutine, and waits for it until bound. returned is
+// closed when fn returns.
+func runUntil(bound time.Time, fn func()) (returned <-chan struct{}, inTime bool) {
+	done := make(chan struct{})
 	go func() {
-		defer close(ended)
-		m.ensemble.Writes.AwaitLate()
+		defer close(done)
+		fn()
 	}()
 	t := time.NewTimer(time.Until(bound))
 	defer t.Stop()
 	select {
-	case <-ended:
+	case <-done:
+		return done, true
 	case <-t.C:
-		m.log.Error("a TxnLate callback has not returned")
+		return done, false
 	}
 }
 
-// abortOpen undoes a failed open.
-func (m *Member) abortOpen() {
-	if !m.ensemble.Halt() && m.cfg.Transport != nil {
-		m.cfg.Transport.Close()
+// noCopy makes go vet report copies. It has no fields, so a struct that has one
+// stays comparable.
+type noCopy struct{}
+
+func (*noCopy) Lock()   {}
+func (*noCopy) Unlock() {}
+
+// convert turns a list of one type into a list of another, which is never nil.
+func convert[From, To any](list []From, each func(From) To) []To {
+	out := make([]To, len(list))
+	for i, v := range list {
+		out[i] = each(v)
 	}
-	if m.store != nil {
-		m.store.Close()
-	}
+	return out
 }

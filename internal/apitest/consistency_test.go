@@ -235,7 +235,7 @@ func TestStaleReads(t *testing.T) {
 			opt := zk.Linearizable
 			if round%2 == 0 {
 				must(t, s.Sync(ctx))
-				opt = zk.Local
+				opt = zk.ReadYourWrites
 			}
 			_, fresh, err := s.Get(ctx, "/x", opt)
 			must(t, err)

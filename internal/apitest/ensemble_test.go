@@ -188,7 +188,7 @@ func TestNoStaleLinearizableRead(t *testing.T) {
 			if err != nil && !errors.Is(err, zk.ErrUnavailable) {
 				t.Fatal(err)
 			}
-			if _, _, err := old.Get(ctx, "/v", zk.Local); err != nil { // P8: local reads go on
+			if _, _, err := old.Get(ctx, "/v"); err != nil { // P8: local reads go on
 				t.Fatal(err)
 			}
 			time.Sleep(3 * time.Second)

@@ -653,7 +653,7 @@ func TestReadsAfterRestartWithoutQuorum(t *testing.T) {
 		must(t, err)
 		reads := map[string]func() error{
 			"local":      func() error { _, _, err := local.Get(ctx, "/conf"); return err },
-			"read-only":  func() error { _, _, err := readOnly.Children(ctx, "/conf", zk.Local); return err },
+			"read-only":  func() error { _, _, err := readOnly.Children(ctx, "/conf"); return err },
 			"view":       func() error { return m.View(ctx, func(*zk.View) error { return nil }) },
 			"sessions":   func() error { _, err := m.Sessions(ctx); return err },
 			"ephemerals": func() error { _, err := m.Ephemerals(ctx, owner.ID()); return err },

@@ -235,7 +235,7 @@ func TestEventBeforeData(t *testing.T) {
 		must(t, err)
 		version := []func() (int32, error){
 			func() (int32, error) {
-				_, st, err := o.Get(ctx, "/x", zk.Local)
+				_, st, err := o.Get(ctx, "/x")
 				return st.Version, err
 			},
 			func() (int32, error) {

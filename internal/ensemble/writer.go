@@ -97,7 +97,7 @@ func (w *Writer) Submit(
 	if c.Err != nil {
 		return fail(state.CodeOf(c.Err), c.MaybeApplied(), UnlessCode(c.Err))
 	}
-	w.Record(op, len(c.Raw), time.Since(began), c.Out.Code)
+	w.record(op, len(c.Raw), time.Since(began), c.Out.Code)
 	return c.Out, nil
 }
 
@@ -110,7 +110,7 @@ func (w *Writer) Start(ctx context.Context, op string, c *Call, done func(state.
 		if err != nil {
 			err = &Error{Op: op, Code: state.CodeOf(err), MaybeApplied: c.MaybeApplied(), Err: UnlessCode(err)}
 		} else {
-			w.Record(op, len(c.Raw), time.Since(began), out.Code)
+			w.record(op, len(c.Raw), time.Since(began), out.Code)
 		}
 		done(out, err)
 	}
@@ -120,8 +120,8 @@ func (w *Writer) Start(ctx context.Context, op string, c *Call, done func(state.
 	return nil
 }
 
-// Record counts a write that has its outcome, and calls the hook.
-func (w *Writer) Record(op string, bytes int, took time.Duration, code state.Code) {
+// record counts a write that has its outcome, and calls the hook.
+func (w *Writer) record(op string, bytes int, took time.Duration, code state.Code) {
 	w.stats.Writes.Add(1)
 	if code != 0 {
 		w.stats.Failures.Add(1)

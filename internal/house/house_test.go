@@ -115,11 +115,15 @@ func TestImports(t *testing.T) {
 	}{
 		{"the root has no idea that they exist", root, local("wire", "admin", "recipes", "zktest", "cmd", "examples")},
 		{"the root knows nothing of HTTP", root, func(p string) bool { return under(p, "net/http") }},
-		{"what the root rests on does not know it", in("internal/backup", "internal/codec", "internal/state", "internal/raftnet", "internal/raftstore", "internal/ensemble", "internal/feed", "internal/remote", "internal/hostaddr", "internal/hostclock", "internal/logging", "internal/measure"), func(p string) bool {
+		{"what the root rests on does not know it", in("internal/backup", "internal/codec", "internal/state", "internal/raftnet", "internal/raftstore", "internal/ensemble", "internal/feed", "internal/remote", "internal/zkerr", "internal/watch", "internal/audit", "internal/session", "internal/hosted", "internal/hostaddr", "internal/hostclock", "internal/logging", "internal/measure"), func(p string) bool {
 			dir, ok := m.local(p)
 			return ok && !under(dir, "internal")
 		}},
 		{"they do not know who agrees through them", in("internal/codec", "internal/state", "internal/raftnet", "internal/raftstore"), local("internal/ensemble")},
+		{"the layers are watch and audit, session, hosted, remote", in("internal/watch", "internal/audit"), local("internal/session", "internal/hosted", "internal/remote", "internal/ensemble")},
+		{"a session is the same on a member and on a client", in("internal/session"), local("internal/hosted", "internal/remote", "internal/ensemble")},
+		{"a member's sessions do not know who serves them", in("internal/hosted"), local("internal/remote")},
+		{"consensus knows neither watches nor live sessions", in("internal/ensemble"), local("internal/watch", "internal/session", "internal/hosted")},
 		{"a transport imports nothing of ours but package transport", in("transport"), func(p string) bool {
 			dir, ours := m.local(p)
 			return ours && dir != "transport"

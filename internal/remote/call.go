@@ -10,34 +10,10 @@ import (
 
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/zkerr"
 )
 
-// Error is what the methods of a Link return.
-type Error struct {
-	Code         state.Code
-	MaybeApplied bool
-	Err          error // or nil
-}
-
-// Error returns the code and the cause.
-func (e *Error) Error() string {
-	if e.Err == nil {
-		return e.Code.Error()
-	}
-	return e.Code.Error() + ": " + e.Err.Error()
-}
-
-// Unwrap returns the code.
-func (e *Error) Unwrap() error { return e.Code }
-
-func reasonOf(text string) error {
-	if text == "" {
-		return nil
-	}
-	return errors.New(text)
-}
-
-var errViewLost = &Error{Code: state.ErrViewExpired, Err: errors.New("the connection to its member was lost")}
+var errViewLost = &zkerr.Error{Code: state.ErrViewExpired, Err: errors.New("the connection to its member was lost")}
 
 // call is a request that has no reply yet.
 type call struct {
@@ -81,9 +57,9 @@ func (l *Link) completeLocked(c *call, p *Reply, err error) {
 	switch {
 	case err != nil || p.Code == 0:
 	case p.N == int64(state.ErrOtherHistory):
-		err = &Error{Code: p.Code, Err: state.OtherHistory(p.Reason)}
+		err = &zkerr.Error{Code: p.Code, Err: state.OtherHistory(p.Reason)}
 	default:
-		err = &Error{Code: p.Code, Err: reasonOf(p.Reason)}
+		err = &zkerr.Error{Code: p.Code, Err: zkerr.Reason(p.Reason)}
 	}
 	c.reply, c.err = p, err
 	delete(l.calls, c.ID)
@@ -133,7 +109,7 @@ func (l *Link) call(ctx context.Context, q *Request, w *Watch, on *connection) (
 		defer l.mu.Unlock()
 		if l.calls[c.ID] != nil {
 			l.releaseLocked(c.ID)
-			l.completeLocked(c, nil, &Error{Code: state.ErrUnavailable, Err: wait.Cause(ctx)})
+			l.completeLocked(c, nil, &zkerr.Error{Code: state.ErrUnavailable, Err: wait.Cause(ctx)})
 		}
 	}
 	return c, c.err
@@ -148,7 +124,7 @@ func checkSize(size int) error {
 		return nil
 	}
 	why := fmt.Errorf("request of %d bytes, at most %d are allowed", size, MaxRequest)
-	return &Error{Code: state.ErrTooLarge, Err: why}
+	return &zkerr.Error{Code: state.ErrTooLarge, Err: why}
 }
 
 // releaseLocked tells the member to end whatever the request id has begun.
@@ -243,7 +219,7 @@ func (l *Link) Write(
 	case <-ctx.Done():
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		gone := &Error{Code: state.ErrUnavailable, MaybeApplied: c.sent, Err: wait.Cause(ctx)}
+		gone := &zkerr.Error{Code: state.ErrUnavailable, MaybeApplied: c.sent, Err: wait.Cause(ctx)}
 		switch {
 		case l.calls[c.ID] == nil:
 		case c.sent:
@@ -271,7 +247,7 @@ func (l *Link) startWrite(ctx context.Context, q *Request, weight int) (*call, e
 		case <-ctx.Done():
 		}
 		if l.mu.Lock(); ctx.Err() != nil {
-			return nil, &Error{Code: state.ErrUnavailable, Err: wait.Cause(ctx)}
+			return nil, &zkerr.Error{Code: state.ErrUnavailable, Err: wait.Cause(ctx)}
 		}
 	}
 	if l.err != nil {
@@ -290,7 +266,7 @@ func (c *call) outcome() (state.Outcome, error) {
 	}
 	out := c.reply.Outcome
 	if out.Reason = c.reply.Reason; len(out.Steps) != len(c.Ops) && (out.Code == 0 || len(out.Steps) > 0) {
-		return state.Outcome{}, &Error{Code: state.ErrMarshalling, MaybeApplied: true, Err: ErrMalformed}
+		return state.Outcome{}, &zkerr.Error{Code: state.ErrMarshalling, MaybeApplied: true, Err: ErrMalformed}
 	}
 	return out, nil
 }

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/zk/zk/internal/watch"
 )
 
 const (
@@ -141,7 +143,7 @@ func (c *Conn) SendEvent(ev *Event, marked *uint64) {
 		return
 	}
 	if len(c.queued) > backlog {
-		ev.Type, *marked = EventOverflow, c.batch
+		ev.Type, *marked = watch.EventOverflow, c.batch
 	}
 	c.sendLocked(ev)
 }

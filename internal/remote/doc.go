@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
 // Package remote is the protocol between a member and a session in another
-// process, and the client's end of it. It carries the values of package state
-// in that package's encoding.
+// process, and both its ends: [Session] is the client's session.Backend, and
+// [Serve] answers it on a member. It carries the values of package state in that
+// package's encoding.
 //
 // A connection carries one session. The client sends a Hello and gets a
 // Welcome. After that it sends Requests, and the member sends Replies and

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/feed"
+	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/watch"
 	"go.uber.org/goleak"
 )
 
@@ -71,7 +73,8 @@ func FuzzWelcome(f *testing.F) {
 		return &m, err
 	}, &Welcome{
 		Reason: "r", Session: 1, Password: "p", Timeout: time.Second, Margin: 2, Lease: 3, Identities: []state.Identity{{Scheme: "ip", ID: "::1"}},
-		Ephemerals: 4, Watches: 5, TxnOps: 6, ValueSize: 7, WatchBuffer: 8, LastWrite: 9, Zxid: 10, Now: 11, Ensemble: Ensemble{"e", 6},
+		Limits:    session.Limits{Ephemerals: 4, Watches: 5, TxnOps: 6, ValueSize: 7, WatchBuffer: 8},
+		LastWrite: 9, Zxid: 10, Now: 11, Ensemble: Ensemble{"e", 6},
 	}, &oldWelcome)
 }
 
@@ -86,7 +89,7 @@ func FuzzRequest(f *testing.F) {
 }
 
 func FuzzResponse(f *testing.F) {
-	fuzzDecoder(f, ReadResponse, End{}, &Event{Watch: 1, Type: EventDeleted, Path: "/p", Zxid: 2}, &Reply{
+	fuzzDecoder(f, ReadResponse, End{}, &Event{Watch: 1, Type: watch.EventDeleted, Path: "/p", Zxid: 2}, &Reply{
 		ID: 1, Zxid: 2, Now: 3, Code: state.ErrNoNode, Reason: "r", N: 4, More: true, Stale: true,
 		Nodes: []Node{{"/p", "d", true, false, stat}}, Names: []string{"n"}, ACL: []state.ACL{{Perm: 1, Scheme: "s", ID: "i"}},
 		Outcome: state.Outcome{Zxid: 5, Steps: []state.Result{{Path: "/q", Stat: stat}}},

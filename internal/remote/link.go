@@ -14,6 +14,7 @@ import (
 
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 // Owner is the session that a Link serves. The Link holds no lock when it calls
@@ -122,7 +123,7 @@ func (l *Link) run(cn *connection) {
 		c, w, sent, err := l.connect(l.life)
 		if err != nil {
 			var cause error
-			if e := err.(*Error); errors.Is(e.Err, state.ErrOtherHistory) {
+			if e := err.(*zkerr.Error); errors.Is(e.Err, state.ErrOtherHistory) {
 				cause = e.Err
 			}
 			l.owner.Ended(cause)
@@ -144,7 +145,7 @@ func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time,
 			c.Close()
 			last = fmt.Errorf("%s: %w", l.members.last, errStray)
 			if l.skipStray(w.Ensemble) && !opening {
-				return nil, w, sent, &Error{Code: state.ErrSessionExpired, Err: errReplaced}
+				return nil, w, sent, &zkerr.Error{Code: state.ErrSessionExpired, Err: errReplaced}
 			}
 			continue
 		}
@@ -153,7 +154,7 @@ func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time,
 		case refused && opening:
 			// Dial names no ensemble, so the refusal may be a stray address's.
 			if refusals++; l.ensemble.ID == "" || refusals >= len(l.members.servers) {
-				return nil, w, sent, &Error{Code: code, Err: err}
+				return nil, w, sent, &zkerr.Error{Code: code, Err: err}
 			}
 		case err != nil && (ctx.Err() == nil || last == nil):
 			last = err
@@ -168,10 +169,10 @@ func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time,
 			c.Close()
 			l.home.Log.Warn("the ensemble was put back to an older copy, so the session ends",
 				"session", l.hello.Session, "seen", l.hello.Seen)
-			return nil, w, sent, &Error{Code: state.ErrSessionExpired, Err: state.NotOurs(l.hello.Seen)}
+			return nil, w, sent, &zkerr.Error{Code: state.ErrSessionExpired, Err: state.NotOurs(l.hello.Seen)}
 		case opening, w.Code == state.ErrSessionExpired:
 			c.Close()
-			return nil, w, sent, &Error{Code: w.Code, Err: reasonOf(w.Reason)}
+			return nil, w, sent, &zkerr.Error{Code: w.Code, Err: zkerr.Reason(w.Reason)}
 		default: // the session may live on, and another member may take it
 			c.Close()
 		}
@@ -180,7 +181,7 @@ func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time,
 	if last != nil && !errors.Is(why, last) && !errors.Is(last, ctx.Err()) {
 		why = fmt.Errorf("%w; %w", why, last)
 	}
-	return nil, w, sent, &Error{Code: state.ErrUnavailable, Err: why}
+	return nil, w, sent, &zkerr.Error{Code: state.ErrUnavailable, Err: why}
 }
 
 var errStray = errors.New("the address leads to another ensemble")
@@ -435,9 +436,9 @@ func (l *Link) end(cause error, unknown func(*call) bool) {
 	l.stop()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.err, l.watches = &Error{Code: code, Err: cause}, nil
+	l.err, l.watches = &zkerr.Error{Code: code, Err: cause}, nil
 	for _, c := range l.calls {
-		l.completeLocked(c, nil, &Error{Code: code, MaybeApplied: c.Kind == KindWrite && unknown(c), Err: cause})
+		l.completeLocked(c, nil, &zkerr.Error{Code: code, MaybeApplied: c.Kind == KindWrite && unknown(c), Err: cause})
 	}
 }
 

@@ -9,7 +9,9 @@ import (
 
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/feed"
+	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/watch"
 )
 
 // Version is the version of this protocol. It is the first byte of a Hello, and
@@ -101,8 +103,7 @@ type Welcome struct {
 	Lease           time.Duration // left on the member's own lease
 	Identities      []state.Identity
 
-	// The limits that the session has on this member.
-	Ephemerals, Watches, TxnOps, ValueSize, WatchBuffer int
+	session.Limits // that the session has on this member
 
 	// LastWrite is the ID of the session's newest write that was applied. No
 	// later one can be applied any more, unless the client sends it again.
@@ -139,9 +140,12 @@ func ReadWelcome(b []byte) (Welcome, error) {
 	w := Welcome{
 		Old: old, Ensemble: e, Code: state.Code(r.Int32()), Reason: r.String(), Session: state.SessionID(r.Varint()),
 		Timeout: time.Duration(r.Varint()), Margin: time.Duration(r.Varint()), Lease: time.Duration(r.Varint()),
-		Ephemerals: readLimit(&r), Watches: readLimit(&r), TxnOps: readLimit(&r), ValueSize: readLimit(&r),
-		WatchBuffer: min(readLimit(&r), maxWatchBuffer), LastWrite: uint64(r.Varint()),
-		Zxid: state.Zxid(r.Varint()), Now: r.Varint(), Password: r.String(), Identities: state.ReadIdentities(&r),
+		Limits: session.Limits{
+			Ephemerals: readLimit(&r), Watches: readLimit(&r), TxnOps: readLimit(&r), ValueSize: readLimit(&r),
+			WatchBuffer: min(readLimit(&r), maxWatchBuffer),
+		},
+		LastWrite: uint64(r.Varint()),
+		Zxid:      state.Zxid(r.Varint()), Now: r.Varint(), Password: r.String(), Identities: state.ReadIdentities(&r),
 	}
 	if r.Err() == nil && (w.Code > 0 || w.Code == 0 && (w.Session == 0 || w.Timeout < time.Millisecond)) {
 		return w, ErrMalformed
@@ -334,14 +338,14 @@ func readReply(r *codec.Reader) *Reply {
 // Event is an event of a watch.
 type Event struct {
 	Watch uint64
-	Type  uint8 // a zk.EventType
+	Type  watch.EventType
 	Path  string
 	Zxid  state.Zxid
 }
 
 // Append implements Message.
 func (e *Event) Append(b []byte) []byte {
-	return codec.AppendString(appendInts(append(b, tagEvent, e.Type), int64(e.Watch), int64(e.Zxid)), e.Path)
+	return codec.AppendString(appendInts(append(b, tagEvent, byte(e.Type)), int64(e.Watch), int64(e.Zxid)), e.Path)
 }
 
 // End says that the session is closed or has expired. It is the last message,
@@ -358,7 +362,9 @@ func ReadResponse(b []byte) (m Message, err error) {
 		m = readReply(&r)
 		return m, done(&r)
 	case tagEvent:
-		m = &Event{Type: r.Byte(), Watch: uint64(r.Varint()), Zxid: state.Zxid(r.Varint()), Path: r.String()}
+		m = &Event{
+			Type: watch.EventType(r.Byte()), Watch: uint64(r.Varint()), Zxid: state.Zxid(r.Varint()), Path: r.String(),
+		}
 		return m, done(&r)
 	case tagEnd:
 		return End{}, done(&r)

@@ -2,15 +2,9 @@
 
 package remote
 
-import "github.com/zk/zk/internal/state"
-
-// The types of an Event, which are those of package zk.
-const (
-	EventCreated  = uint8(state.Created)
-	EventDeleted  = uint8(state.Deleted)
-	EventChanged  = uint8(state.Changed)
-	EventChildren = uint8(state.Children)
-	EventOverflow = 5
+import (
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/watch"
 )
 
 // maxCompared bounds the descendants that Missed looks at, because writers wait
@@ -19,60 +13,60 @@ const maxCompared = 16 * state.Chunk
 
 // Missed answers KindResume. It returns the event that stands for what a watch
 // has missed since q.Since, or 0 if it has certainly missed nothing.
-func Missed(t *state.State, q *Request, reader []state.Identity) uint8 {
+func Missed(t *state.State, q *Request, reader []state.Identity) watch.EventType {
 	n := t.Find(q.Path)
 	switch q.Watch {
 	case WatchCreated:
 		if n == nil || int64(n.Czxid) != q.N {
-			return EventDeleted
+			return watch.EventDeleted
 		}
 		return 0
 	case WatchOnceData, WatchOnceChildren:
 		if n == nil || n.Czxid > q.Since {
-			return EventDeleted
+			return watch.EventDeleted
 		}
 	}
 	if t.Skipped(q.Since) { // a client of an earlier release can attach after a rollback
-		return EventOverflow
+		return watch.EventOverflow
 	}
 	if n == nil {
 		return missedWhileAbsent(t, q)
 	}
 	missed := missedAt(n, q)
 	if missed != 0 && !n.ACL().Allows(state.PermRead, reader) {
-		return EventOverflow
+		return watch.EventOverflow
 	}
 	return missed
 }
 
 // missedWhileAbsent looks at the nearest ancestor. If the znode was there in
 // between, that ancestor's children have changed.
-func missedWhileAbsent(t *state.State, q *Request) uint8 {
+func missedWhileAbsent(t *state.State, q *Request) watch.EventType {
 	var above *state.Znode
 	for path := q.Path; above == nil; above = t.Find(path) {
 		path = state.ParentPath(path)
 	}
 	if above.Pzxid() > q.Since {
-		return EventOverflow
+		return watch.EventOverflow
 	}
 	return 0
 }
 
-func missedAt(n *state.Znode, q *Request) uint8 {
+func missedAt(n *state.Znode, q *Request) watch.EventType {
 	changed := func(n *state.Znode) bool { // the config znode changes without a new zxid
 		return n.Mzxid > q.Since || n.Mzxid == q.Since && n.Path() == state.ConfigPath
 	}
 	switch {
 	case q.Watch == WatchOnceAbsent:
-		return EventCreated
+		return watch.EventCreated
 	case q.Watch == WatchOnceData && changed(n):
-		return EventChanged
+		return watch.EventChanged
 	case q.Watch == WatchOnceChildren && n.Pzxid() > q.Since:
-		return EventChildren
+		return watch.EventChildren
 	case q.Watch.Once():
 		return 0
 	case n.Pzxid() > q.Since, q.Watch != WatchChildSet && changed(n):
-		return EventOverflow
+		return watch.EventOverflow
 	case q.Watch != WatchSubtree:
 		return 0
 	}
@@ -81,7 +75,7 @@ func missedAt(n *state.Znode, q *Request) uint8 {
 		compared++
 		return compared <= maxCompared && !changed(below) && below.Pzxid() <= q.Since
 	}) {
-		return EventOverflow
+		return watch.EventOverflow
 	}
 	return 0
 }

@@ -1,0 +1,94 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package zk
+
+import (
+	"context"
+	"strings"
+
+	"github.com/zk/zk/internal/state"
+)
+
+// Perm is a set of permissions on one znode, which its children do not inherit.
+//
+// Its method is:
+//
+//	func (Perm) String() string // letters in ZooKeeper's order: cdrwa
+type Perm = state.Perm
+
+// The five permissions and their union.
+const (
+	PermRead Perm = 1 << iota
+	PermWrite
+	PermCreate
+	PermDelete
+	PermAdmin
+	PermAll = PermRead | PermWrite | PermCreate | PermDelete | PermAdmin
+)
+
+// ACL is one entry of a znode's access control list.
+type ACL struct {
+	Perm   Perm
+	Scheme string // world, auth, digest, ip, x509 or sasl
+	ID     string
+}
+
+// Identity identifies a session's user in one scheme. A session may have several.
+type Identity struct {
+	Scheme string
+	ID     string
+}
+
+// OpenACL is the default: every session may do everything.
+func OpenACL() []ACL { return []ACL{{PermAll, state.SchemeWorld, "anyone"}} }
+
+// CreatorACL gives everything to the identities of the session that creates the
+// znode, and nothing to others.
+func CreatorACL() []ACL { return []ACL{{PermAll, state.SchemeAuth, ""}} }
+
+// ReadACL lets every session read, and none write.
+func ReadACL() []ACL { return []ACL{{PermRead, state.SchemeWorld, "anyone"}} }
+
+// DigestID returns the identity for "user:password" as ZooKeeper computes it.
+func DigestID(userPassword string) string { return state.DigestID(userPassword) }
+
+// GetACL returns a znode's access control list. Without PermAdmin the hashes of
+// digest identities are hidden. Errors: ErrNoNode, ErrNoAuth.
+func (s *Session) GetACL(ctx context.Context, path string, opt ...ReadOption) ([]ACL, Stat, error) {
+	at := s.target("get acl", path)
+	if err := s.beginRead(ctx, &at, opt); err != nil {
+		return nil, Stat{}, err
+	}
+	acl, st, _, err := s.lease.Backend.GetACL(ctx, at)
+	if err != nil {
+		return nil, Stat{}, public(err)
+	}
+	return publicACL(acl), publicStat(st), nil
+}
+
+// SetACL replaces a znode's access control list if its aversion is the one given, or AnyVersion.
+func (s *Session) SetACL(ctx context.Context, path string, acl []ACL, version int32) (Stat, error) {
+	r, err := s.Do(ctx, OpSetACL(path, acl, version))
+	return r.Stat, err
+}
+
+// Listed reports whether a session without identities can find a path by
+// listing what is above it, because no access control list hides its name. The
+// path need not exist.
+func (m *Member) Listed(path string) bool {
+	listed := strings.HasPrefix(path, "/")
+	m.replica.Read(func(t *state.State) {
+		for listed && path != "/" {
+			path = state.ParentPath(path)
+			n := t.Find(path)
+			listed = n == nil || n.ACL().Allows(PermRead, nil)
+		}
+	})
+	return listed
+}
+
+func storedACL(list []ACL) []state.ACL {
+	return convert(list, func(a ACL) state.ACL { return state.ACL(a) })
+}
+
+func publicACL(list []state.ACL) []ACL { return convert(list, func(a state.ACL) ACL { return ACL(a) }) }

@@ -1,0 +1,110 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package remote
+
+import (
+	"context"
+
+	"github.com/zk/zk/internal/session"
+	"github.com/zk/zk/internal/state"
+)
+
+// OpenView implements session.Backend.
+func (s *Session) OpenView(ctx context.Context) (session.View, error) {
+	pinned, err := s.link.OpenView(ctx)
+	if err != nil {
+		return nil, s.wrap(session.Target{Op: "view"}, err)
+	}
+	return &sessionView{ctx: ctx, session: s, pinned: pinned}, nil
+}
+
+// sessionView is the session.View of a state that a member has pinned.
+type sessionView struct {
+	ctx     context.Context // of OpenView, since the methods of a View take none
+	session *Session
+	pinned  *View
+
+	// Recipes list a directory and then get each child. So a listing carries the
+	// children's data, which saves a round trip for each.
+	listed      map[string]session.Node
+	listedBytes int
+}
+
+// maxListed bounds the bytes of data that a sessionView keeps.
+const maxListed = 16 * MaxPageBytes
+
+func (v *sessionView) Zxid() state.Zxid { return v.pinned.Zxid }
+func (v *sessionView) Release()         { v.pinned.Release() }
+
+func (v *sessionView) call(at session.Target, q Request) (*Reply, error) {
+	if why := state.BadPath(at.Path); why != "" { // a prefix must not make it valid
+		return nil, at.Reject(state.ErrBadArguments, why)
+	}
+	q.Path = at.Full
+	p, err := v.pinned.Call(v.ctx, &q)
+	return p, v.session.wrap(at, err)
+}
+
+func (v *sessionView) Get(at session.Target) (session.Node, error) {
+	if n, ok := v.listed[at.Full]; ok && state.BadPath(at.Path) == "" {
+		return n, nil
+	}
+	p, err := v.call(at, Request{Kind: KindViewGet})
+	if err != nil {
+		return session.Node{}, err
+	}
+	if len(p.Nodes) != 1 {
+		return session.Node{}, badReply(at)
+	}
+	return nodeOf(&p.Nodes[0]), nil
+}
+
+func (v *sessionView) ScanNames(at session.Target, after string) (names [state.Chunk]string, n int, err error) {
+	if v.listed == nil || v.listedBytes > maxListed {
+		v.listed, v.listedBytes = map[string]session.Node{}, 0
+	}
+	err = scan(at, Request{Kind: KindViewNames, After: after},
+		func(q Request) (*Reply, error) { return v.call(at, q) },
+		func() int { return len(names) - n },
+		func(child *Node) bool {
+			if !child.PathOnly {
+				v.listed[child.Path] = nodeOf(child)
+				v.listedBytes += child.Size()
+			}
+			names[n] = nameOf(child)
+			n++
+			return n < len(names)
+		})
+	return names, n, err
+}
+
+func (v *sessionView) Prev(at session.Target, name string) (string, bool, error) {
+	p, err := v.call(at, Request{Kind: KindViewPrev, After: name})
+	if err != nil || len(p.Names) == 0 {
+		return "", false, err
+	}
+	return p.Names[0], true, nil
+}
+
+func (v *sessionView) Walk(at session.Target) session.Walker { return &walker{view: v, root: at} }
+
+// walker walks a subtree of a sessionView. The member keeps nothing for it.
+type walker struct {
+	view  *sessionView
+	root  session.Target
+	after string // the last path that the member has passed
+}
+
+func (w *walker) Next() (nodes []session.Node, more bool, err error) {
+	p, err := w.view.call(w.root, Request{Kind: KindViewWalk, After: w.after, N: MaxPage})
+	if err != nil {
+		return nil, false, err
+	}
+	for i := range p.Nodes {
+		if n := &p.Nodes[i]; !n.PathOnly {
+			nodes = append(nodes, nodeOf(n))
+		}
+		w.after = p.Nodes[i].Path
+	}
+	return nodes, p.More && len(p.Nodes) > 0, nil
+}

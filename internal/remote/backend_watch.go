@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package remote
+
+import (
+	"context"
+
+	"github.com/zk/zk/internal/feed"
+	"github.com/zk/zk/internal/session"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/watch"
+	"github.com/zk/zk/internal/zkerr"
+)
+
+// call sends a request about at. Unless r is nil, the request sets a watch for it,
+// which ends with ctx.
+func (s *Session) call(ctx context.Context, at session.Target, q Request, r *watch.Receiver) (*Reply, error) {
+	q.Path = at.Full
+	if r == nil {
+		q.Watch = 0
+		p, err := s.link.Call(ctx, &q)
+		return p, s.wrap(at, err)
+	}
+	w := &Watch{Deliver: func(ev *Event) { s.deliver(r, ev) }}
+	s.watchMu.Lock()
+	if s.watches != nil { // else the link fails the request
+		s.watches[r] = w
+	}
+	s.watchMu.Unlock()
+	p, err := s.link.Watch(ctx, &q, w)
+	if err != nil {
+		s.Unwatch(r)
+		return nil, s.wrap(at, err)
+	}
+	if ctx.Done() != nil && q.Watch != WatchCreated {
+		detach := context.AfterFunc(ctx, func() { s.Unwatch(r) })
+		s.watchMu.Lock()
+		defer s.watchMu.Unlock()
+		r.OnEnd(detach)
+	}
+	return p, nil
+}
+
+func (s *Session) deliver(r *watch.Receiver, ev *Event) {
+	s.watchMu.Lock()
+	defer s.watchMu.Unlock()
+	if ended, _ := r.Ended(); ended {
+		return
+	}
+	if r.Receive(watch.Event{Type: ev.Type, Path: ev.Path, Zxid: ev.Zxid}) {
+		if quiet, ok := s.overflowed.Allow(); ok {
+			s.Log.Warn("watch overflow: its consumer is too slow", "session", s.ID, "path", ev.Path, "more", quiet)
+		}
+	}
+	if r.Once {
+		delete(s.watches, r)
+		r.Finish(nil)
+	}
+}
+
+// Watch implements session.Backend.
+func (s *Session) Watch(
+	ctx context.Context, at session.Target, kind watch.Kind, r *watch.Receiver,
+) (state.Zxid, error) {
+	p, err := s.call(ctx, at, Request{Kind: KindWatch, Watch: WatchNode + WatchKind(kind)}, r)
+	if err != nil {
+		return 0, err
+	}
+	return state.Zxid(p.N), nil
+}
+
+// WatchCreated implements session.Backend.
+func (s *Session) WatchCreated(ctx context.Context, at session.Target, t state.Token, r *watch.Receiver) error {
+	_, err := s.call(ctx, at, Request{Kind: KindWatch, Watch: WatchCreated, N: int64(t)}, r)
+	return err
+}
+
+// Unwatch implements session.Backend.
+func (s *Session) Unwatch(r *watch.Receiver) {
+	s.watchMu.Lock()
+	defer s.watchMu.Unlock()
+	if w := s.watches[r]; w != nil {
+		delete(s.watches, r)
+		r.Finish(nil)
+		s.link.Unwatch(w)
+	}
+}
+
+// WatchEnded implements session.Backend.
+func (s *Session) WatchEnded(r *watch.Receiver) (ended, lost bool) {
+	s.watchMu.Lock()
+	defer s.watchMu.Unlock()
+	return r.Ended()
+}
+
+// Changes implements session.Backend. It reports a client without a lease as
+// stale, since no member can.
+func (s *Session) Changes(ctx context.Context, at session.Target, q feed.Query) (feed.Page, error) {
+	var flags int64
+	if q.Children {
+		flags |= FeedChildren
+	}
+	if q.Wait {
+		flags |= FeedWait
+	}
+	if q.Stale {
+		flags |= FeedStale
+	}
+	if q.Wait && q.Stale { // without a lease, the member's answer would change nothing
+		s.awaitLease(ctx)
+	}
+	leased, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if q.After != feed.Now && !q.Stale {
+		defer context.AfterFunc(s.Context(), cancel)()
+	}
+	p, err := s.call(leased, at, Request{Kind: KindChanges, Since: q.After, N: flags}, nil)
+	switch lapsed := ctx.Err() == nil && zkerr.Is(err, state.ErrUnavailable); {
+	case err == nil:
+		p.Stale = p.Stale || s.State() == session.Suspended // the reply may have waited out a pause
+		return feed.Page{Changes: p.Changes, Through: state.Zxid(p.N), More: p.More, Stale: p.Stale}, nil
+	case lapsed && s.State() == session.Suspended:
+		return feed.Page{Through: q.After, Stale: true}, nil
+	case lapsed: // the lease is back, or the session is over
+		return feed.Page{Through: q.After, Stale: q.Stale}, nil
+	}
+	return feed.Page{}, err
+}
+
+// awaitLease waits while the session is suspended, until ctx is canceled.
+func (s *Session) awaitLease(ctx context.Context) {
+	for st, changed := s.WatchState(); st == session.Suspended && ctx.Err() == nil; st, changed = s.WatchState() {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}

@@ -1,0 +1,304 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package remote
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/zk/zk/internal/hosted"
+	"github.com/zk/zk/internal/session"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/watch"
+	"github.com/zk/zk/internal/zkerr"
+)
+
+// Limits on what one client can cost its member.
+const (
+	maxViews      = 1024
+	maxWaits      = 1024 // syncs and feeds
+	maxWrites     = state.MaxKeptWrites
+	maxWriteBytes = 2 * state.MaxEntryBytes
+)
+
+// Serve implements zk.Member.ServeSession.
+func Serve(ctx context.Context, nc net.Conn, m *hosted.Manager, known session.Config) error {
+	c := &server{conn: NewConn(nc), idle: make(chan struct{}, 1), open: map[uint64]openRequest{}}
+	defer c.conn.Close()
+	c.ctx, c.cancel = context.WithCancelCause(ctx)
+	defer c.cancel(nil)
+	defer context.AfterFunc(c.ctx, c.conn.Abort)()
+	err := c.handshake(m, known)
+	if err == nil {
+		err = c.serve()
+	}
+	if _, ok := err.(*zkerr.Error); ok || err == nil {
+		return err
+	}
+	code := state.ErrUnavailable
+	if errors.Is(err, ErrMalformed) {
+		code = state.ErrMarshalling
+	}
+	return &zkerr.Error{Op: "serve session", Code: code, Err: err}
+}
+
+// server is the member's end of a client's connection. One goroutine reads the
+// requests and answers those that need not wait.
+//
+// Invariant: a request gets a reply only if another member would not do better.
+// Otherwise the connection ends, and the client sends the request again.
+type server struct {
+	conn    *Conn
+	ctx     context.Context // ends with the connection
+	cancel  context.CancelCauseFunc
+	s       *hosted.Session
+	history state.WriteHistory // as of the attach
+	expired atomic.Bool
+	work    sync.WaitGroup // the goroutines of waits
+	idle    chan struct{}  // capacity 1: no write is in progress
+
+	mu                 sync.Mutex // guards the fields below; never held while taking another lock
+	open               map[uint64]openRequest
+	views, waits       int
+	writes, writeBytes int
+}
+
+// openRequest is what a request has begun. One field is set.
+type openRequest struct {
+	watch *watch.Receiver
+	view  *hosted.View
+	wait  context.CancelFunc
+}
+
+// needsFailover reports whether an error is about this member or this
+// connection, and not about the request.
+func needsFailover(code state.Code) bool {
+	switch code {
+	case state.ErrSessionExpired, state.ErrSessionMoved, state.ErrClosed, state.ErrUnavailable,
+		state.ErrNotMember, state.ErrWiped, state.ErrStalled, state.ErrSystem:
+		return true
+	}
+	return false
+}
+
+// reasonText returns what an error says besides its code.
+func reasonText(err error) string {
+	if e, ok := err.(*zkerr.Error); ok && e.Err != nil {
+		return e.Err.Error()
+	}
+	return ""
+}
+
+// serve answers requests until the connection or the session ends.
+func (c *server) serve() error {
+	defer c.releaseAll()
+	for {
+		c.conn.AwaitRoom()
+		b, err := c.conn.Read(MaxRequest)
+		if c.expired.Load() {
+			c.sendEnd()
+			return nil
+		}
+		if err != nil {
+			return cmp.Or(context.Cause(c.ctx), c.s.Err(), err)
+		}
+		q, err := ReadRequest(b)
+		if err != nil && q.Kind != KindWrite {
+			return err
+		}
+		c.mu.Lock()
+		_, taken := c.open[q.ID]
+		c.mu.Unlock()
+		switch {
+		case err != nil: // a caller can build a step that does not decode, such as an unknown Cmp
+			c.reply(&Reply{ID: q.ID}, state.ErrMarshalling)
+		case q.Kind == KindRelease:
+			c.release(q.ID)
+		case taken || q.ID == 0:
+			return ErrMalformed
+		case q.Kind == KindClose:
+			return c.closeSession()
+		case q.Kind == KindRenew:
+			c.renew(q.ID)
+		case q.Kind == KindWrite:
+			c.write(&q, len(b))
+		case q.Kind == KindSync || q.Kind == KindChanges:
+			c.startWait(q.ID, maxWaits, func(ctx context.Context, p *Reply) error { return c.await(ctx, &q, p) })
+		default:
+			p := &Reply{ID: q.ID}
+			c.reply(p, c.read(&q, p))
+		}
+	}
+}
+
+func (c *server) closeSession() error {
+	ctx, cancel := context.WithTimeout(c.ctx, c.s.Timeout)
+	defer cancel()
+	err := c.s.Close(ctx)
+	if err == nil {
+		c.sendEnd()
+	}
+	return err
+}
+
+// sendEnd tells the client that its session is over, once all its writes have
+// their replies. The client then knows that the others were not applied.
+func (c *server) sendEnd() {
+	ctx, cancel := context.WithTimeout(c.ctx, c.s.Timeout)
+	defer cancel()
+	for ctx.Err() == nil {
+		c.mu.Lock()
+		writes := c.writes
+		c.mu.Unlock()
+		if writes == 0 && c.ctx.Err() == nil {
+			c.conn.Send(End{})
+			c.conn.Flush()
+			// A restore may wait for the client's word that its lease is over.
+			// Clients of earlier releases just hang up.
+			stop := context.AfterFunc(ctx, c.conn.Abort)
+			c.s.ReleaseClientLease(c.conn.AwaitClose)
+			stop()
+			return
+		}
+		select {
+		case <-c.idle:
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (c *server) releaseAll() {
+	c.cancel(nil)
+	c.conn.Close()
+	c.work.Wait()
+	c.s.Detach() // which ends the watches
+	c.mu.Lock()
+	open := c.open
+	c.open = nil
+	c.mu.Unlock()
+	for _, x := range open {
+		if x.view != nil {
+			x.view.Release()
+		}
+	}
+}
+
+// complete fills in the rest of a reply. It reports false if none is to be sent.
+func (c *server) complete(p *Reply, err error) bool {
+	switch code := state.CodeOf(err); {
+	case code == state.ErrSessionExpired: // sessionEnded is called, and End is the answer
+		return false
+	case needsFailover(code):
+		c.cancel(err)
+		return false
+	case code != 0:
+		*p = Reply{ID: p.ID, Code: code, Reason: reasonText(err)}
+		if errors.Is(err, state.ErrOtherHistory) {
+			p.N = int64(state.ErrOtherHistory)
+		}
+	}
+	p.Zxid, p.Now = c.s.LastZxid(), c.s.Now().UnixMilli()
+	return true
+}
+
+// reply is for the goroutine that reads requests.
+func (c *server) reply(p *Reply, err error) {
+	if c.complete(p, err) {
+		c.conn.Reply(p)
+	}
+}
+
+func (c *server) hold(id uint64, x openRequest) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.open[id] = x
+	if x.view != nil {
+		c.views++
+	}
+}
+
+// forget removes what a request holds, and returns it.
+func (c *server) forget(id uint64) openRequest {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	x := c.open[id]
+	delete(c.open, id)
+	if x.view != nil {
+		c.views--
+	}
+	return x
+}
+
+func (c *server) release(id uint64) {
+	switch x := c.forget(id); {
+	case x.watch != nil:
+		c.s.Unwatch(x.watch)
+	case x.view != nil:
+		x.view.Release()
+	case x.wait != nil:
+		x.wait()
+	}
+}
+
+// lease returns how long the member's own lease on the session lasts.
+func (c *server) lease() time.Duration {
+	if c.s.State() != session.Active {
+		return 0
+	}
+	return time.Until(c.s.Deadline())
+}
+
+// renew answers at once while heartbeats keep the lease fresh. Otherwise it waits
+// for the leader, and a client that gets no answer moves to another member.
+func (c *server) renew(id uint64) {
+	c.s.Touch()
+	if left := c.lease(); left >= (c.s.Timeout-c.s.Margin)/2 {
+		c.reply(&Reply{ID: id, N: int64(left)}, nil)
+		return
+	}
+	c.startWait(id, maxWaits+1, func(ctx context.Context, p *Reply) error {
+		// A killed session keeps what is left.
+		if err := c.s.Confirm(ctx); state.CodeOf(err) != state.ErrSessionExpired {
+			p.N = int64(c.lease())
+			return err
+		}
+		return nil
+	})
+}
+
+// startWait answers a request on a goroutine of its own, unless limit of them run.
+func (c *server) startWait(id uint64, limit int, fn func(context.Context, *Reply) error) {
+	p := &Reply{ID: id}
+	c.mu.Lock()
+	full := c.waits >= limit
+	if !full {
+		c.waits++
+	}
+	c.mu.Unlock()
+	if full {
+		c.reply(p, refuse(state.ErrThrottled, zkerr.AtMost("syncs and feeds of one client that wait", maxWaits)))
+		return
+	}
+	ctx, cancel := context.WithCancel(c.ctx)
+	c.hold(id, openRequest{wait: cancel})
+	c.work.Go(func() {
+		defer cancel()
+		err := fn(ctx, p)
+		c.conn.AwaitRoom()
+		c.forget(id)
+		c.mu.Lock()
+		c.waits--
+		c.mu.Unlock()
+		if ctx.Err() == nil && c.complete(p, err) {
+			c.conn.Send(p)
+		}
+	})
+}
+
+// refuse returns the error of a reply. The client adds the operation and the path.
+func refuse(code state.Code, why string) error { return zkerr.Reject("", "", code, why) }

@@ -1,0 +1,148 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package remote
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/zk/zk/internal/hosted"
+	"github.com/zk/zk/internal/session"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/watch"
+	"github.com/zk/zk/internal/zkerr"
+)
+
+const helloTimeout = 10 * time.Second
+
+// handshake reads the Hello, opens or attaches the session, and sends the Welcome.
+func (c *server) handshake(m *hosted.Manager, known session.Config) error {
+	c.conn.SetTimeout(helloTimeout)
+	b, err := c.conn.Read(MaxHello)
+	if err != nil {
+		return err
+	}
+	hello, err := ReadHello(b)
+	switch {
+	case errors.Is(err, ErrVersion):
+		err = &zkerr.Error{Op: "new session", Code: state.ErrUnimplemented, Err: err}
+	case err != nil:
+		return err
+	default:
+		c.s, err = c.host(m, &hello, known)
+	}
+	var ours Ensemble
+	ours.ID, ours.Format = m.Replica.Ensemble()
+	if err != nil {
+		code := state.CodeOf(err)
+		if code == state.ErrSessionExpired || !needsFailover(code) && code != state.ErrThrottled {
+			c.conn.Reply(&Welcome{Old: hello.Old, Ensemble: ours, Code: code, Reason: reasonText(err)})
+		}
+		return err
+	}
+	s, current := c.s, false
+	if c.history, current = s.WriteHistory(); !current {
+		return state.ErrSessionMoved
+	}
+	c.conn.SetTimeout(s.Timeout)
+	c.conn.Reply(&Welcome{
+		Old: hello.Old, Ensemble: ours,
+		Session: s.ID, Password: s.Password(), Timeout: s.Timeout, Margin: s.Margin, Lease: c.lease(),
+		Identities: s.Identities(), Limits: s.Limits,
+		LastWrite: c.history.Last, Zxid: s.LastZxid(), Now: s.Now().UnixMilli(),
+	})
+	return nil
+}
+
+func (c *server) host(m *hosted.Manager, hello *Hello, known session.Config) (*hosted.Session, error) {
+	ctx, cancel := context.WithTimeout(c.ctx, helloTimeout)
+	defer cancel()
+	if err := checkHistory(ctx, m, hello); err != nil {
+		return nil, err
+	}
+	if err := awaitFormat(ctx, m); err != nil {
+		return nil, err
+	}
+	cfg := sessionConfig(hello, known, m.DefaultLimits())
+	cfg.Events = watch.Func(c.sessionEnded)
+	if hello.Session == 0 {
+		return m.Open(ctx, cfg)
+	}
+	if hello.Session>>56 == state.LocalID>>56 { // its writes could not be numbered
+		return nil, &zkerr.Error{Op: "attach", Code: state.ErrSessionExpired}
+	}
+	if err := m.CheckOpen("attach"); err != nil { // a member that shuts down takes no more clients
+		return nil, err
+	}
+	// A killed session cannot be attached, but keeps its ephemerals until it
+	// expires. Only then may the client learn that it is over.
+	if m.Killed(hello.Session) {
+		return nil, &zkerr.Error{Op: "attach", Code: state.ErrUnavailable}
+	}
+	s, err := m.Attach(ctx, hello.Session, []byte(hello.Password), cfg)
+	if err != nil && m.Killed(hello.Session) {
+		return nil, &zkerr.Error{Op: "attach", Code: state.ErrUnavailable}
+	}
+	return s, err
+}
+
+// awaitFormat fails unless the ensemble's format has clients.
+func awaitFormat(ctx context.Context, m *hosted.Manager) error {
+	hasFormat := func() bool {
+		_, format := m.Replica.Ensemble()
+		return format >= state.FormatClients
+	}
+	if hasFormat() {
+		return nil
+	}
+	// The format rises with a log entry, and an idle ensemble may have had none
+	// since its last member was upgraded.
+	_, err := m.Ensemble.Writes.Request(ctx, "new session", &state.Request{Kind: state.ReqLocal})
+	if err == nil && !hasFormat() {
+		err = zkerr.Reject("new session", "", state.ErrUnimplemented, "upgrade all members to use remote sessions")
+	}
+	return err
+}
+
+// sessionConfig combines what a client asks for with what its listener knows.
+func sessionConfig(hello *Hello, known session.Config, defaults session.Limits) session.Config {
+	atMost := func(asked, limit int) int { return min(cmp.Or(asked, limit), limit) }
+	// The name is never "shared": a member closes those sessions when it restarts.
+	name := strings.Join(strings.Fields("client "+known.Name+" "+hello.Name), " ")
+	cfg := session.Config{
+		Timeout: hello.Timeout, Name: strings.ToValidUTF8(name[:min(len(name), state.MaxSessionName)], ""),
+		Auth: slices.Clip(known.Auth), External: true,
+		MaxEphemerals: atMost(hello.MaxEphemerals, cmp.Or(known.MaxEphemerals, defaults.Ephemerals)),
+		MaxWatches:    atMost(hello.MaxWatches, cmp.Or(known.MaxWatches, defaults.Watches)),
+	}
+	for _, cred := range hello.Digests {
+		cfg.Auth = append(cfg.Auth, session.Auth{Scheme: state.SchemeDigest, Cred: []byte(cred)})
+	}
+	return cfg
+}
+
+// checkHistory refuses a client of another ensemble, or one that has seen what
+// this ensemble has lost (RS-12, RS-13).
+func checkHistory(ctx context.Context, m *hosted.Manager, hello *Hello) error {
+	ours, _ := m.Replica.Ensemble()
+	if hello.Ensemble != "" && ours == "" { // the member has applied nothing yet
+		if err := m.AwaitCommitted(ctx, "attach", ""); err != nil {
+			return err
+		}
+		ours, _ = m.Replica.Ensemble()
+	}
+	if hello.Ensemble != "" && hello.Ensemble != ours {
+		return zkerr.Reject("attach", "", state.ErrClusterMismatch, "the client belongs to another ensemble")
+	}
+	return m.CheckZxid(ctx, "attach", hello.Seen)
+}
+
+// sessionEnded runs under the member's locks.
+func (c *server) sessionEnded(ev watch.Event) {
+	c.expired.Store(ev.Expired)
+	c.conn.Interrupt()
+}

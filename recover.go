@@ -1,0 +1,180 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package zk
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"log/slog"
+	"math"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/zk/zk/internal/backup"
+	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/raftstore"
+	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/zkerr"
+)
+
+// Recovered is what Recover has found. If there are several survivors, take the
+// one with the highest Term, and of those the one with the highest Index. It
+// has every acknowledged write if more than half of the voters are among the
+// survivors. Otherwise it misses the fewest.
+type Recovered struct {
+	Member      string // whose directory it is; "" of a backup
+	Term, Index uint64 // of the last entry of its log; 0 of a backup
+	Zxid        Zxid   // of the last write
+	Time        time.Time
+	Znodes      int
+}
+
+// Recover makes an ensemble of one member, with all znodes, from what is left
+// of an ensemble that has permanently lost more than half of its voters. from
+// is the directory of a member that has stopped, or a backup of Member.Backup
+// or zkctl. It stays as it is. cfg is what you will open the member with
+// afterwards. Dir is a new directory, or one that has no member yet. ID is that
+// of the survivor, unless you give another. Logger is used too, and nothing
+// else.
+//
+// The others come back with empty directories, under their old ids if you like,
+// with the same Peers or through Join. Sessions and ephemerals do not come
+// back. New fencing tokens are above all that were given out, as after
+// Member.Restore. This is a new ensemble: a member of the old one that comes
+// back with its old directory is refused with ErrClusterMismatch. But if more
+// than half of them come back, they resume as the old ensemble, so make sure
+// that they are gone.
+//
+// A holder of a lock may outlive its ensemble, and rely on its lease. So Recover
+// waits for the longest timeout of the sessions that it finds in from, except
+// those of the survivor's own program.
+//
+// Dir has a member if Recover returns no error, and has none otherwise. Errors:
+// ErrNoNode if from is neither a member nor a file, ErrNodeExists if Dir has a
+// member, ErrLocked if from is in use, and those of Open and Restore.
+func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
+	const op = "recover"
+	if ctx == nil {
+		return Recovered{}, badContext(op)
+	}
+	if cfg.Dir == "" {
+		return Recovered{}, reject(op, "", ErrBadArguments, "no Dir")
+	}
+	there := func(name ...string) bool {
+		_, err := os.Stat(filepath.Join(cfg.Dir, filepath.Join(name...)))
+		return err == nil
+	}
+	// An interrupted bootstrapFrom may have moved the log, but not the votes.
+	if there(stagingName, boltName) && !there(stagingName, logName) && !there(boltName) {
+		if err := os.RemoveAll(filepath.Join(cfg.Dir, logName)); err != nil {
+			return Recovered{}, recoverError(cfg.Dir, err)
+		}
+	}
+	for _, name := range [...]string{boltName, logName, snapshotsName} {
+		if there(name) {
+			return Recovered{}, reject(op, cfg.Dir, ErrNodeExists, "it already holds a member, in "+name)
+		}
+	}
+	found, st, err := readSurvivor(ctx, from, logging.Quiet(cfg.Logger))
+	if err != nil {
+		return found, recoverError(from, err)
+	}
+	found.Zxid, found.Time, found.Znodes = st.Zxid, time.UnixMilli(st.Now), st.Size().Znodes
+	if cfg.ID == "" {
+		cfg.ID = found.Member
+	}
+	if !wait.Sleep(ctx, time.Duration(st.LongestLease(found.Member))*time.Millisecond) {
+		return found, canceled(ctx, op, cfg.Dir)
+	}
+	return found, recoverError(cfg.Dir, bootstrapFrom(ctx, st, cfg))
+}
+
+func recoverError(path string, err error) error {
+	if err == nil {
+		return nil
+	}
+	code := CodeOf(err)
+	if errors.Is(err, fs.ErrNotExist) {
+		code = ErrNoNode
+	}
+	return &Error{Op: "recover", Path: path, Code: code, Err: zkerr.UnlessCode(err)}
+}
+
+// readSurvivor reads the state that a member's directory or a backup holds.
+func readSurvivor(ctx context.Context, from string, logger *slog.Logger) (found Recovered, st *state.State, err error) {
+	info, err := os.Stat(from)
+	if err != nil {
+		return found, nil, err
+	}
+	if !info.IsDir() {
+		f, err := os.Open(from)
+		if err != nil {
+			return found, nil, err
+		}
+		defer f.Close()
+		st, err = backup.ReadState(f)
+		return found, st, err
+	}
+	if _, err := os.Stat(filepath.Join(from, boltName)); err != nil {
+		return found, nil, err // opening it would make one
+	}
+	s, err := openStore(storeConfig{Dir: from, Logger: logger, Fail: func(error) {}})
+	if err != nil {
+		return found, nil, err
+	}
+	defer s.Close()
+	found.Member = s.ID
+	st, found.Term, found.Index, err = ensemble.Replay(ctx, s)
+	return found, st, err
+}
+
+// stagingName is the directory in which Recover builds the new member.
+const stagingName = "recovering"
+
+// bootstrapFrom creates an ensemble of one in cfg.Dir that has the znodes of
+// st. It builds the member in a staging directory, then moves the log, and the
+// votes last. So a crash before that leaves cfg.Dir without a member.
+func bootstrapFrom(ctx context.Context, st *state.State, cfg Config) (err error) {
+	staging := filepath.Join(cfg.Dir, stagingName)
+	if err := os.RemoveAll(staging); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(staging)) }()
+	m, err := Open(ctx, Config{
+		ID: cfg.ID, Dir: staging, Logger: cfg.Logger, Now: cfg.Now, SnapshotBytes: math.MaxInt64,
+	})
+	if err != nil {
+		return err
+	}
+	if err := m.Ready(ctx); err != nil { // before it is, it knows the first format alone
+		return errors.Join(err, m.Close())
+	}
+	r, w := io.Pipe()
+	written := make(chan struct{})
+	go func() {
+		defer close(written)
+		_, err := st.Freeze().Write(w, func(read func()) { read() })
+		w.CloseWithError(err)
+	}()
+	err = m.Restore(ctx, r)
+	r.Close()
+	<-written
+	if err = errors.Join(err, m.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(filepath.Join(staging, logName), filepath.Join(cfg.Dir, logName)); err != nil {
+		return err
+	}
+	if err := raftstore.SyncDir(cfg.Dir); err != nil { // no vote without a log
+		return err
+	}
+	if err := os.Rename(filepath.Join(staging, boltName), filepath.Join(cfg.Dir, boltName)); err != nil {
+		return errors.Join(err, os.RemoveAll(filepath.Join(cfg.Dir, logName)))
+	}
+	return raftstore.SyncDir(cfg.Dir)
+}

@@ -1,0 +1,189 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package zk
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/remote"
+	"github.com/zk/zk/internal/state"
+)
+
+// Remote gives sessions to a process that is not a member: a command-line tool, a
+// cron job, or one of thousands of workers. Get one from wire.Open. It needs no
+// port, disk or vote, and holds no copy of the tree. It is a SessionSource, so
+// all recipes take it. It is safe for concurrent use.
+//
+// Each session has a connection to one member, and moves to another by itself. A
+// write takes effect exactly once across such moves. The session's lease ends
+// before the ensemble can expire it, so the holder of a lock is the first to know
+// that it has lost it.
+//
+// These are the differences from a member's session. Each read is a round trip,
+// and waits while there is no connection. A move ends open Views
+// with ErrViewExpired. A watch that may have missed a change during a move gets
+// an EventOverflow. Session.Member returns nil.
+//
+// A Remote belongs to the ensemble of its first session. It skips and logs an
+// address that leads to another. Only if all addresses do, or most for a minute
+// while the rest are silent, do its sessions end, and new ones open there. A
+// session also ends if its ensemble was put back to a copy that lacks what it
+// has seen. Both errors match ErrSessionExpired and ErrOtherHistory.
+type Remote struct {
+	_       noCopy
+	cfg     RemoteConfig
+	home    remote.Home
+	life    context.Context
+	stop    context.CancelCauseFunc
+	shared  sharedSession
+	opening sync.WaitGroup // calls of NewSession
+
+	mu       sync.Mutex // guards sessions
+	sessions []*Session
+}
+
+var _ SessionSource = (*Remote)(nil)
+
+// RemoteConfig says how OpenRemote reaches the members.
+type RemoteConfig struct {
+	// Servers returns the members' addresses. A session calls it again when it has
+	// tried them all.
+	Servers func(ctx context.Context) ([]string, error)
+
+	// Dial returns a connection whose other end is passed to Member.ServeSession.
+	// If its error has a Code, a session that is not open yet fails with that.
+	Dial func(ctx context.Context, addr string) (net.Conn, error)
+
+	// Session describes the shared session. The others get its Auth too, and its
+	// Timeout as their default.
+	Session SessionConfig
+
+	// Chroot is the prefix of all sessions' paths, as in Session.Sub; "" for none.
+	Chroot string
+
+	// Logger is as in Config.
+	Logger *slog.Logger
+}
+
+// OpenRemote is wire.Open for a listener or a network of your own. It returns
+// once the shared session is open, and ctx bounds only that. Errors: those of
+// Remote.NewSession.
+func OpenRemote(ctx context.Context, cfg RemoteConfig) (*Remote, error) {
+	if cfg.Servers == nil || cfg.Dial == nil {
+		return nil, reject("open", "", ErrBadArguments, "Servers or Dial is nil")
+	}
+	if why := state.BadPath(cmp.Or(cfg.Chroot, "/")); why != "" {
+		return nil, reject("open", cfg.Chroot, ErrBadArguments, why)
+	}
+	cfg.Session.Auth = slices.Clone(cfg.Session.Auth)
+	for i := range cfg.Session.Auth {
+		cfg.Session.Auth[i].Cred = slices.Clone(cfg.Session.Auth[i].Cred)
+	}
+	cfg.Logger = logging.Quiet(cfg.Logger)
+	r := &Remote{cfg: cfg, home: remote.Home{Log: cfg.Logger}}
+	r.life, r.stop = context.WithCancelCause(context.Background())
+	if _, err := r.Session(ctx); err != nil {
+		r.stop(ErrClosed)
+		return nil, err
+	}
+	return r, nil
+}
+
+// Session returns the session that all parts of the program share. If the last
+// one has ended, it opens a new one. Do not close it.
+func (r *Remote) Session(ctx context.Context) (*Session, error) {
+	return r.shared.get(ctx, r.life.Done(), r.openShared)
+}
+
+func (r *Remote) openShared(ctx context.Context) (*Session, error) {
+	cfg := r.cfg.Session
+	cfg.Auth = nil // NewSession adds it
+	return r.NewSession(ctx, cfg)
+}
+
+// NewSession opens a session of its own, on a connection of its own. cfg.Auth may
+// only have digests, and External and Events must not be set. A member lowers
+// MaxEphemerals and MaxWatches to its own limits.
+//
+// Errors: ErrUnavailable if ctx is canceled first, ErrUnimplemented until all
+// members run a release that has remote sessions, ErrAuthFailed, ErrBadArguments,
+// ErrTooLarge, ErrClosed.
+func (r *Remote) NewSession(ctx context.Context, cfg SessionConfig) (*Session, error) {
+	if ctx == nil {
+		return nil, badContext("new session")
+	}
+	r.mu.Lock()
+	if r.life.Err() != nil {
+		r.mu.Unlock()
+		return nil, &Error{Op: "new session", Code: ErrClosed}
+	}
+	r.opening.Add(1)
+	r.mu.Unlock()
+	defer r.opening.Done()
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(r.life, cancel)()
+	cfg.Timeout, cfg.Auth = cmp.Or(cfg.Timeout, r.cfg.Session.Timeout), slices.Concat(r.cfg.Session.Auth, cfg.Auth)
+	backend, err := remote.Open(ctx, remote.Dialer{Servers: r.cfg.Servers, Dial: r.cfg.Dial}, &r.home, cfg.internal())
+	switch {
+	case err != nil && r.life.Err() != nil:
+		return nil, &Error{Op: "new session", Code: ErrClosed}
+	case err != nil:
+		return nil, public(err)
+	case cfg.Timeout != 0 && backend.Timeout != cfg.Timeout.Truncate(time.Millisecond):
+		backend.Log.Warn("session timeout changed to fit the member's MinTimeout and MaxTimeout",
+			"asked", cfg.Timeout, "given", backend.Timeout)
+	}
+	s := (&Session{lease: &backend.Lease}).Sub(r.cfg.Chroot)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.sessions = append(slices.DeleteFunc(r.sessions, func(s *Session) bool { return s.Err() != nil }), s)
+	return s, nil
+}
+
+// Close closes all sessions, which releases their locks and deletes their
+// ephemerals. It waits at most for their timeout. An error means that a session
+// may live on until then. It is idempotent.
+func (r *Remote) Close() error {
+	r.mu.Lock()
+	r.stop(ErrClosed)
+	r.mu.Unlock()
+	r.opening.Wait()
+	r.mu.Lock()
+	sessions := r.sessions
+	r.mu.Unlock()
+	errs := make([]error, len(sessions))
+	var closing sync.WaitGroup
+	for i, s := range sessions {
+		closing.Go(func() { errs[i] = s.Close() })
+	}
+	closing.Wait()
+	return errors.Join(errs...)
+}
+
+// ServeSession hosts the session of a Remote, until
+// the connection fails, the session ends or ctx is canceled. It then closes nc. A
+// session that has not ended lives on, and its client attaches it elsewhere. Most
+// programs use wire.Server, which calls this method.
+//
+// cfg has what the listener knows of the client: Auth are the identities that it
+// has verified, and Name comes before the client's own name. MaxEphemerals and
+// MaxWatches limit what the client may ask for. The other fields are ignored.
+//
+// The error is nil if the session has ended. Otherwise it says why the connection
+// has: ErrMarshalling means that the client broke the protocol.
+func (m *Member) ServeSession(ctx context.Context, nc net.Conn, cfg SessionConfig) error {
+	if ctx == nil || nc == nil {
+		return reject("serve session", "", ErrBadArguments, "nil context or connection")
+	}
+	return public(remote.Serve(ctx, nc, m.sessions, cfg.internal()))
+}

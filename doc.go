@@ -5,51 +5,80 @@
 // Every instance of a service opens a [Member], and together the members keep
 // one tree of znodes, replicated by Raft:
 //
-//	m, err := zk.Open(ctx, zk.Config{Dir: "data"}) // one instance; for several see Config.Discover
+//	m, err := zk.Open(ctx, zk.Config{Dir: "data"})
 //	s, err := m.Session(ctx)
 //	z, err := s.Create(ctx, "/greeting", []byte("hello"), zk.Persistent)
 //
-// Most programs need [Open], [Member.Session], [Member.Shutdown] and package
-// recipes, which has distributed locks, leader election, cron jobs, job queues,
-// shards and configuration. The methods of [Session] read, write and watch
-// znodes directly.
+// Most programs need [Open], [Member.Shutdown] and package recipes, which has
+// distributed locks, leader election, cron jobs, job queues, shards and
+// configuration. The methods of [Session] read, write and watch znodes directly.
 //
-// # Znodes
+// # Run several instances
 //
-// A znode has a path, data of at most 1 MiB, a [Stat], an access control list
-// and children. It is [Persistent], or [Ephemeral] (it goes with its session),
-// or a [Container] (it goes with its last child), or it has a time to live
-// ([Op.WithTTL]). [Sequential] adds a number to its name, and [Parents] creates
-// what is missing above it.
+// Give all instances the same [Config], with Addr, Secret and Discover. They
+// find each other and bootstrap an ensemble. [Member.Ready] waits for that.
+// Call [Member.Shutdown] when the process stops: it releases the locks and hands
+// over leadership. [Member.Close] acts like a crash.
 //
-// # Sessions
+// # Connect without being a member
 //
-// A [Session] says that its owner is alive. While the leader confirms that, the
-// session is [StateActive], and keeps what it owns. It becomes [StateSuspended]
-// before another session may take over, and ends as [StateExpired] or
-// [StateClosed].
+// A tool or a worker can be a client. wire.Open returns a [Remote], which gives
+// out the same sessions as a Member and works with every recipe. A client holds
+// no copy of the tree, so each of its reads is a round trip to a member.
 //
-// # Guarantees
+// # Read and write znodes
 //
-// A write is on the disks of a majority before it is acknowledged, and it is
-// applied exactly once, whatever happens to leaders and connections. Writes of
-// one session take effect in order. Reads are local. They always show the
-// session's own writes and everything that its events reported, but may be a
-// moment behind other members. If that matters, ask for [Linearizable], or call
-// [Session.Sync] first. A watch misses no change, and reports it before any
-// read on that member can show it. The numbered rules are in docs/spec.
+// A znode has a path, data of up to 1 MiB by default, a [Stat], an [ACL] and
+// children. Use [Session.Create], [Session.Get], [Session.Set],
+// [Session.Children] and [Session.Delete]. [Session.Txn] applies several
+// operations or none, and [Session.View] reads many znodes as of one zxid.
 //
-// # Caveats
+// A znode is [Persistent], or [Ephemeral] (deleted with its session), or a
+// [Container] (deleted with its data after its last child), or it has a time to
+// live ([Op.WithTTL]). [Sequential] adds a number to its name, and [Parents]
+// creates what is missing above it.
 //
-// A paused process can outlive its lock: fence its writes with a [Token].
+// # Read the newest data
 //
-// If a call's context is canceled when its write is already on the way, the
-// [Error] has MaybeApplied set, and the member still completes the write.
+// A member reads from its own memory, and a client from that of the member it
+// is connected to. A read shows the session's own writes and everything that its
+// events have reported, but may be a moment behind other members. If that
+// matters, pass [Linearizable] or [Fresh], or call [Session.Sync] first.
 //
-// # For operators and listeners
+// # React to changes
 //
-// [Member.Stats], [Member.Health], [Member.Members], [Member.Backup] and their
-// neighbours are for operators; package admin shows them over HTTP. [Listener],
-// [Member.Attach], [SessionConfig.External] and [Call] are for servers that
-// give others access to the tree, as package wire does.
+// [Session.WatchValue] and [Session.WatchChildren] yield the newest state after
+// each change. [Session.Watch] sends an event for each change on a channel,
+// before a read can show it, and says so if events are missing. A [Feed] streams
+// whole transactions with their data, and resumes from a cursor.
+//
+// # Know that a session is alive
+//
+// A [Session] owns ephemerals and watches, and lives as long as the leader hears
+// of it within its timeout. While the leader confirms that, it is [StateActive].
+// It becomes [StateSuspended] before the ensemble can expire it, which cancels
+// [Session.Context]. It ends as [StateExpired] or [StateClosed].
+//
+// A paused process can outlive its lock. Fence its writes with a [Token], or
+// with [Session.Guarded].
+//
+// # Handle errors
+//
+// A write is on the disks of a majority before it is acknowledged. It is applied
+// exactly once, whatever happens to leaders and connections, so there is no
+// "not leader" to retry. Match errors with errors.Is and a [Code], such as
+// [ErrNoNode]. If a call's context is canceled while its write is on the way,
+// [MaybeApplied] reports that the outcome is unknown.
+//
+// # Operate an ensemble
+//
+// [Member.Health], [Member.Stats] and [Member.Members] show how it is doing.
+// [Member.AddMember] and [Member.RemoveMember] change it. [Member.Backup],
+// [Member.Restore], [Recover] and [Inspect] work with its data. Package admin
+// offers most of these over HTTP.
+//
+// # Serve another protocol
+//
+// [Listener], [Member.Attach] and [SessionConfig.External] are for servers that
+// give others access to the tree, as package wire does for ZooKeeper's clients.
 package zk

@@ -219,7 +219,7 @@ func TestMembersExitWithParent(t *testing.T) {
 	}()
 	select {
 	case <-ended:
-	case <-time.After(10 * time.Second):
+	case <-time.After(testproc.Timeout):
 		t.Error("the members outlive their parent")
 	}
 	discard(stdout)

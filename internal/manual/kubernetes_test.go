@@ -96,7 +96,7 @@ func newPods(t *testing.T, program, kind string, first int) *pods {
 	s := &pods{
 		t: t, program: program, disks: t.TempDir(), running: map[int]*testproc.Process{},
 		first:  first,
-		client: http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}},
+		client: http.Client{Timeout: testproc.Timeout, Transport: &http.Transport{DisableKeepAlives: true}},
 	}
 	for _, b := range blocks(t) {
 		if b.page == "docs/kubernetes.md" && strings.Contains(b.text, "kind: "+kind+"\n") {

@@ -239,26 +239,28 @@ func presentDeadline(t *testing.T, a, b net.Conn) {
 }
 
 func laterDeadline(t *testing.T, a, b net.Conn) {
-	must(t, a.SetReadDeadline(time.Now().Add(deadline)))
+	first := time.Now().Add(deadline)
+	must(t, a.SetReadDeadline(first))
 	reading := background(func() error {
 		_, err := a.Read(make([]byte, 1))
 		return err
 	})
 	must(t, a.SetReadDeadline(time.Now().Add(time.Hour)))
+	// In real time the first deadline may pass before it is extended.
+	tooLate := !time.Now().Before(first)
 	must(t, a.SetReadDeadline(time.Time{}))
 	must(t, b.SetReadDeadline(time.Now().Add(2*deadline)))
 	_, err := b.Read(make([]byte, 1)) // time passes
 	timedOut(t, err)
-	select {
-	case err := <-reading:
-		// In real time the first deadline may have passed before it was
-		// extended.
-		timedOut(t, err)
-		return
-	default:
+	if len(reading) > 0 && !tooLate {
+		t.Fatalf("the read returned before there was data: %v", <-reading)
 	}
 	send(t, b, "x")
-	must(t, <-reading)
+	if err := <-reading; err != nil && tooLate {
+		timedOut(t, err)
+	} else {
+		must(t, err)
+	}
 }
 
 func closeInterrupts(t *testing.T, a, b net.Conn) {

@@ -12,10 +12,10 @@ import (
 	"testing"
 )
 
-// TestNeighbours builds and runs a program that has serf and memberlist beside
-// zk, in both ways that the FAQ gives. Raft imports a package of go-metrics
-// that the version required by memberlist v0.7 and serf v0.11 has dropped (D8).
-func TestNeighbours(t *testing.T) {
+// A program that also uses serf and memberlist builds and runs, in both ways
+// that the FAQ gives. Raft imports a package of go-metrics that the version
+// required by memberlist v0.7 and serf v0.11 has dropped (D8).
+func TestBuildsWithSerfAndMemberlist(t *testing.T) {
 	const hashicorp = "github.com/hashicorp/"
 	for _, way := range []struct{ name, memberlist, serf, metrics string }{
 		{"older releases", "v0.6.0", "v0.10.4", ""},

@@ -8,6 +8,7 @@ import (
 
 	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 // The proposer checks each write against the budget (see space.go) just before
@@ -119,7 +120,7 @@ func (g *admission) Admit(calls []*Call) (n int, err error) {
 	if more, ok := g.warned.Allow(); ok {
 		g.node.log.Warn("out of space: rejecting writes", "err", err, "more", more)
 	}
-	return 0, &Error{Code: state.ErrNoSpace, Err: err}
+	return 0, &zkerr.Error{Code: state.ErrNoSpace, Err: err}
 }
 
 func (g *admission) awaitBudget(timeout time.Duration) {

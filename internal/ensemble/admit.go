@@ -17,6 +17,7 @@ import (
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 // identity is what this member says of itself in every handshake.
@@ -253,7 +254,7 @@ func (p *peers) streamRefused(err *raftnet.RefusedError) {
 		return
 	}
 	if code != state.ErrClusterMismatch || !n.hadLeader.Load() && n.cfg.Discover == nil {
-		n.life.fail(&Error{Op: "member", Code: code, Err: err})
+		n.life.fail(&zkerr.Error{Op: "member", Code: code, Err: err})
 	}
 }
 
@@ -315,7 +316,7 @@ func (p *peers) checkNoCopyRuns(ctx context.Context) error {
 		if who.Storage == n.store.StorageID && who.Incarnation != n.store.Incarnation {
 			err := fmt.Errorf("%q runs on it at %s, or on a copy of it: stop that one first, "+
 				"or start this one with an empty directory and an id of its own", n.cfg.ID, addr)
-			return &Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrLocked, Err: err}
+			return &zkerr.Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrLocked, Err: err}
 		}
 	}
 	return nil

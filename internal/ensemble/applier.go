@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 // applier is raft's state machine. It decodes committed entries, has the Machine
@@ -79,7 +80,7 @@ func (a *applier) applyEntry(l *raft.Log) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			cause := fmt.Errorf("entry %d: %v\n%s", l.Index, p, debug.Stack())
-			err = &Error{Op: "apply", Code: state.ErrSystem, Err: cause}
+			err = &zkerr.Error{Op: "apply", Code: state.ErrSystem, Err: cause}
 		}
 	}()
 	if l.Type == raft.LogConfiguration {
@@ -99,7 +100,7 @@ func (a *applier) applyEntry(l *raft.Log) (err error) {
 	case errors.Is(err, state.ErrInconsistent):
 		code = state.ErrInconsistent
 	}
-	return &Error{Op: "apply", Code: code, Err: fmt.Errorf("entry %d: %w", l.Index, err)}
+	return &zkerr.Error{Op: "apply", Code: code, Err: fmt.Errorf("entry %d: %w", l.Index, err)}
 }
 
 // Servers decodes a configuration entry.
@@ -176,7 +177,7 @@ func (a *applier) Restore(rc io.ReadCloser) (err error) {
 	n := a.node
 	defer func() {
 		if p := recover(); p != nil {
-			err = &Error{Op: "restore", Code: state.ErrSystem, Err: fmt.Errorf("%v\n%s", p, debug.Stack())}
+			err = &zkerr.Error{Op: "restore", Code: state.ErrSystem, Err: fmt.Errorf("%v\n%s", p, debug.Stack())}
 		}
 		if err != nil {
 			a.failed = err
@@ -185,7 +186,7 @@ func (a *applier) Restore(rc io.ReadCloser) (err error) {
 	}()
 	st, err := state.ReadSnapshot(rc)
 	if err != nil {
-		return Unreadable("read snapshot", err)
+		return zkerr.Unreadable("read snapshot", err)
 	}
 	var kept []state.KeptBatch
 	var last uint64

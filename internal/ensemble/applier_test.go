@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 // faulty is a machine that fails when it is told to.
@@ -155,7 +156,7 @@ func TestApplyFails(t *testing.T) {
 				t.Errorf("%d answers", len(answers))
 			}
 			err := x.Life.Failure()
-			if e, ok := errors.AsType[*Error](err); !ok || e.Code != c.code || e.Op != "apply" || !errors.Is(err, c.fails) && c.fails != nil || !strings.Contains(err.Error(), "entry ") || strings.Contains(err.Error(), "\n") {
+			if e, ok := errors.AsType[*zkerr.Error](err); !ok || e.Code != c.code || e.Op != "apply" || !errors.Is(err, c.fails) && c.fails != nil || !strings.Contains(err.Error(), "entry ") || strings.Contains(err.Error(), "\n") {
 				t.Errorf("it fails with %v", err)
 			}
 			mismatches := int64(0)
@@ -348,7 +349,7 @@ func TestDamagedSnapshot(t *testing.T) {
 		x.fsm.ApplyBatch([]*raft.Log{x.frame("n", 1, 1, "/mine")})
 		x.machine.replace = c.panics
 		err := x.fsm.Restore(io.NopCloser(bytes.NewReader(c.snapshot)))
-		if e, ok := errors.AsType[*Error](err); !ok || c.code != 0 && e.Code != c.code || x.Life.Failure() != err || !x.has("/mine") {
+		if e, ok := errors.AsType[*zkerr.Error](err); !ok || c.code != 0 && e.Code != c.code || x.Life.Failure() != err || !x.has("/mine") {
 			t.Errorf("%s: %v, and the member says %v", name, err, x.Life.Failure())
 		}
 		x.fsm.ApplyBatch([]*raft.Log{x.frame("n", 1, 2, "/late")})

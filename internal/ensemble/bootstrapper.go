@@ -18,6 +18,7 @@ import (
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 // firstElectionSpacing keeps the first voters from splitting the vote (D26).
@@ -57,7 +58,7 @@ func (b *bootstrapper) start(ctx context.Context, fresh bool) error {
 	case cfg.Standalone:
 		err := fmt.Errorf("the directory belongs to an ensemble with the voters %q: "+
 			"give a standalone member another Dir", voters)
-		return &Error{Op: "open", Path: cfg.Dir, Code: state.ErrBadArguments, Err: err}
+		return &zkerr.Error{Op: "open", Path: cfg.Dir, Code: state.ErrBadArguments, Err: err}
 	case len(cfg.Join) > 0 && (fresh || !cfg.NonVoter && !slices.Contains(voters, cfg.ID)):
 		// It may have been stopped before it had its vote.
 		n.life.run(func() { b.join(func() []string { return cfg.Join }) })
@@ -236,7 +237,7 @@ func (b *bootstrapper) checkNotOutnumbered(ctx context.Context) error {
 			slices.Sort(ids)
 			err := fmt.Errorf("%q bootstrapped another ensemble while this member was down: decide which to keep, "+
 				"empty the directories of the other one, and start its members again", ids)
-			return &Error{Op: "open", Path: cfg.Dir, Code: state.ErrClusterMismatch, Err: err}
+			return &zkerr.Error{Op: "open", Path: cfg.Dir, Code: state.ErrClusterMismatch, Err: err}
 		}
 	}
 	return nil
@@ -247,7 +248,7 @@ func (b *bootstrapper) bootstrap(members []Peer) error {
 	first := firstConfiguration(members)
 	if err := raftnet.CheckConfiguration(first); err != nil {
 		err = fmt.Errorf("too many Peers, or an ID that is too long: %w", err)
-		b.node.life.fail(&Error{Op: "bootstrap", Code: state.ErrTooLarge, Err: err})
+		b.node.life.fail(&zkerr.Error{Op: "bootstrap", Code: state.ErrTooLarge, Err: err})
 		return err
 	}
 	return b.node.raft.BootstrapCluster(first).Error()
@@ -261,7 +262,7 @@ func (b *bootstrapper) bootstrapAlone() error {
 		return raft.BootstrapCluster(n.raftConfig(), s.Store, s.Store, s.Snapshots, b.peers.net.Raft(), alone)
 	})
 	if err != nil && !errors.Is(err, raft.ErrCantBootstrap) {
-		return &Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrSystem, Err: err}
+		return &zkerr.Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrSystem, Err: err}
 	}
 	return nil
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -309,7 +310,7 @@ func TestStartFails(t *testing.T) {
 		*left = n
 		stop := func() { t.Errorf("if the disk fails after %d calls it is told to stop before it has started", n) }
 		err := m.Start(t.Context(), defaults(Config{ID: "m", Dir: "/dir", Hooks: Hooks{Stop: stop}}), store, m.bare, func() { <-m.Life.done() })
-		if _, ok := errors.AsType[*Error](err); !ok || !errors.Is(err, want) || !strings.HasPrefix(err.Error(), says) {
+		if _, ok := errors.AsType[*zkerr.Error](err); !ok || !errors.Is(err, want) || !strings.HasPrefix(err.Error(), says) {
 			t.Errorf("if the disk fails after %d calls: %v", n, err)
 		}
 		m.Close()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -46,7 +47,7 @@ func TestChanges(t *testing.T) {
 		}
 		refused := func(what string, err error, want state.Code) {
 			t.Helper()
-			if e, ok := errors.AsType[*Error](err); !ok || e.Code != want || e.Op != "op" {
+			if e, ok := errors.AsType[*zkerr.Error](err); !ok || e.Code != want || e.Op != "op" {
 				t.Errorf("%s: %v, want %v", what, err, want)
 			}
 		}

@@ -28,5 +28,5 @@
 //	bootstrapper  the first start                             bootstrapper.go, bootstrap/
 //
 // A member calls [New], opens its store, and calls Start. All exported methods
-// are safe for concurrent use, and return errors of type [Error].
+// are safe for concurrent use, and return errors of type [zkerr.Error].
 package ensemble

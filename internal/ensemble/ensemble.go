@@ -12,6 +12,7 @@ import (
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 // Ensemble builds the parts of a member, starts them, and routes events to them.
@@ -69,7 +70,7 @@ func (e *Ensemble) StoreFailed(err error) {
 	} else if _, corrupt := errors.AsType[*raftstore.CorruptError](err); corrupt {
 		code = state.ErrDataInconsistency
 	}
-	e.Life.fail(&Error{Op: "store", Code: code, Err: err})
+	e.Life.fail(&zkerr.Error{Op: "store", Code: code, Err: err})
 }
 
 // Restored reports that a backup has replaced the state. The Machine calls it
@@ -150,7 +151,7 @@ func (e *Ensemble) boot(ctx context.Context) error {
 	n, b := e.node, e.bootstrapper
 	fresh, err := n.store.Fresh()
 	if err != nil {
-		return &Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrDataInconsistency, Err: err}
+		return &zkerr.Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrDataInconsistency, Err: err}
 	}
 	n.lastAtStart, _ = n.store.LastIndex()
 	if fresh && len(n.cfg.Join) == 0 && len(n.cfg.Peers) <= 1 && n.cfg.Discover == nil {
@@ -190,7 +191,7 @@ func (e *Ensemble) configApplied(servers []state.Server) {
 		hook(list)
 	}
 	if n.wasRemoved(servers) {
-		e.Life.fail(&Error{Op: "member", Code: state.ErrNotMember, Err: errors.New("removed from the ensemble")})
+		e.Life.fail(&zkerr.Error{Op: "member", Code: state.ErrNotMember, Err: errors.New("removed from the ensemble")})
 	}
 }
 

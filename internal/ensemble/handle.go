@@ -9,6 +9,7 @@ import (
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 // handle routes a call of another member to the part that responds to it. It
@@ -46,7 +47,7 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 	case kindBootstrap:
 		return e.bootstrapper.handleProbe(from.Addr)
 	case kindRegressed:
-		e.Life.fail(&Error{Op: "member", Code: state.ErrWiped, Err: errOlderCopy(e.node.cfg.ID)})
+		e.Life.fail(&zkerr.Error{Op: "member", Code: state.ErrWiped, Err: errOlderCopy(e.node.cfg.ID)})
 		return response(nil, nil)
 	}
 	return response(state.ErrUnimplemented, nil)

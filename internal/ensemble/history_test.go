@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -44,7 +45,7 @@ func (h *history) note(t *testing.T, path string, out state.Outcome, err error) 
 	} else {
 		h.late++
 	}
-	e, _ := errors.AsType[*Error](err)
+	e, _ := errors.AsType[*zkerr.Error](err)
 	switch {
 	case err == nil && out.Code != 0: // it can only be there if it was applied twice
 		t.Errorf("%s is answered %v", path, out.Code)

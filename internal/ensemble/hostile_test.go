@@ -15,6 +15,7 @@ import (
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -82,7 +83,7 @@ func TestMemberStops(t *testing.T) {
 			if n := m.stats.Faults.Load(); n != 1 { // OP-20
 				t.Errorf("%d faults", n)
 			}
-			e, ok := errors.AsType[*Error](m.write(t.Context(), "/late"))
+			e, ok := errors.AsType[*zkerr.Error](m.write(t.Context(), "/late"))
 			if !ok || e.MaybeApplied || !errors.Is(e, c.code) {
 				t.Errorf("a later call: %.200v", e)
 			}

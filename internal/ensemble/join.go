@@ -11,6 +11,7 @@ import (
 
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 // joinStagger is how long a request to join runs before the next address is tried
@@ -60,7 +61,7 @@ func (b *bootstrapper) joinAt(ctx context.Context, addr string, voter bool) erro
 	switch code := state.CodeOf(err); code {
 	case state.ErrUnimplemented, // it does not know the ensemble's format, which never goes back
 		state.ErrWiped: // another storage has its id
-		b.node.life.fail(&Error{Op: "join", Code: code, Err: err})
+		b.node.life.fail(&zkerr.Error{Op: "join", Code: code, Err: err})
 	}
 	b.node.log.Debug("join", "addr", addr, "err", err)
 	return err
@@ -145,7 +146,7 @@ func (b *bootstrapper) askMembership(pick int, lookUp func(context.Context) ([]s
 		ctx, cancel = context.WithTimeout(life.ctx, joinStagger)
 		defer cancel()
 		if err := b.joinAt(ctx, addr, false); state.CodeOf(err) == state.ErrNotMember {
-			life.fail(&Error{Op: "member", Code: state.ErrNotMember, Err: err})
+			life.fail(&zkerr.Error{Op: "member", Code: state.ErrNotMember, Err: err})
 		}
 	})
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/zk/zk/internal/measure"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -176,12 +177,12 @@ func TestCompacts(t *testing.T) {
 func TestSubmit(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, _ *member) {
 		network.Isolate("b")
-		gaveUp := func(path string, late func(state.Outcome, error)) *Error {
+		gaveUp := func(path string, late func(state.Outcome, error)) *zkerr.Error {
 			t.Helper()
 			brief, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
 			_, err := b.Writes.Submit(brief, "op", path, NewCall(state.AppendRequest(nil, request(create(path)))), late)
-			e, ok := errors.AsType[*Error](err)
+			e, ok := errors.AsType[*zkerr.Error](err)
 			if !ok || e.Op != "op" || e.Path != path || e.Code != state.ErrUnavailable || !errors.Is(err, context.DeadlineExceeded) {
 				t.Fatalf("%v", err)
 			}

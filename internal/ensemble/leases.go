@@ -12,6 +12,7 @@ import (
 	"github.com/zk/zk/internal/ensemble/lease"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 // reapBatch is how many znodes the leader reaps in one tick (DM-83).
@@ -98,9 +99,9 @@ func (s *Leases) awaitBegin(ctx context.Context, op string, opens bool) error {
 		case why == nil:
 			return nil
 		case n.life.ctx.Err() != nil:
-			return &Error{Op: op, Code: state.ErrClosed, Err: n.life.Failure()}
+			return &zkerr.Error{Op: op, Code: state.ErrClosed, Err: n.life.Failure()}
 		case ctx.Err() != nil:
-			return &Error{Op: op, Code: state.ErrUnavailable, Err: fmt.Errorf("%w; %w", s.roles.explainWait(ctx), why)}
+			return &zkerr.Error{Op: op, Code: state.ErrUnavailable, Err: fmt.Errorf("%w; %w", s.roles.explainWait(ctx), why)}
 		}
 	}
 }

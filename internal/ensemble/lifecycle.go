@@ -11,6 +11,7 @@ import (
 
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 // removalGrace is how long a member that has asked for its own removal still
@@ -101,7 +102,7 @@ func (l *Lifecycle) Running(op string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closing {
-		return &Error{Op: op, Code: state.ErrClosed, Err: l.cause}
+		return &zkerr.Error{Op: op, Code: state.ErrClosed, Err: l.cause}
 	}
 	return nil
 }

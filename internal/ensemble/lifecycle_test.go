@@ -13,6 +13,7 @@ import (
 
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -35,7 +36,7 @@ func TestStopsWithAReason(t *testing.T) {
 		if text.count("member stopped") != 1 || text.count(errFull.Error()) != 1 {
 			t.Errorf("its log has\n%s", text.b.String())
 		}
-		e, ok := errors.AsType[*Error](m.Life.Running("op"))
+		e, ok := errors.AsType[*zkerr.Error](m.Life.Running("op"))
 		if !ok || e.Op != "op" || e.Code != state.ErrClosed || !errors.Is(e, errFull) {
 			t.Errorf("a later call: %v", e)
 		}
@@ -68,7 +69,7 @@ func TestStopsWithWritesUnderWay(t *testing.T) {
 		b.Close()
 		unknown := 0
 		for range cap(said) {
-			e, ok := errors.AsType[*Error](<-said)
+			e, ok := errors.AsType[*zkerr.Error](<-said)
 			if !ok || e.Code != state.ErrClosed {
 				t.Errorf("it is answered %v", e)
 			}
@@ -94,7 +95,7 @@ func TestParting(t *testing.T) {
 			m := alone(t, Config{})
 			m.Life.leavers = c.parting
 			began := time.Now()
-			removed := &Error{Op: "member", Code: state.ErrNotMember}
+			removed := &zkerr.Error{Op: "member", Code: state.ErrNotMember}
 			m.Life.fail(removed)
 			m.Life.fail(removed)
 			if c.then != nil {
@@ -116,7 +117,7 @@ func TestStoreFails(t *testing.T) {
 	} {
 		m := still(t)
 		m.StoreFailed(err)
-		if e, ok := errors.AsType[*Error](m.Life.Failure()); !ok || e.Code != code || e.Op != "store" || !errors.Is(e, err) {
+		if e, ok := errors.AsType[*zkerr.Error](m.Life.Failure()); !ok || e.Code != code || e.Op != "store" || !errors.Is(e, err) {
 			t.Errorf("%v stops it with %v", err, m.Life.Failure())
 		}
 		if m.Halt() {
@@ -129,7 +130,7 @@ func TestStoreFails(t *testing.T) {
 // where the caller has stopped waiting.
 func TestErrors(t *testing.T) {
 	enough := errors.New("enough")
-	for want, e := range map[string]*Error{
+	for want, e := range map[string]*zkerr.Error{
 		"get /x: " + state.ErrNoNode.Error():                                    {Op: "get", Path: "/x", Code: state.ErrNoNode},
 		"get: " + state.ErrSystem.Error() + ": enough":                          {Op: "get", Code: state.ErrSystem, Err: enough},
 		"get: " + state.ErrUnavailable.Error() + ": enough":                     {Op: "get", Code: state.ErrUnavailable, Err: enough},
@@ -145,22 +146,22 @@ func TestErrors(t *testing.T) {
 			t.Errorf("%q, want %q", e, want)
 		}
 	}
-	if err := UnlessCode(state.ErrClosed); err != nil {
+	if err := zkerr.UnlessCode(state.ErrClosed); err != nil {
 		t.Errorf("a bare code says %v besides", err)
 	}
-	if err := UnlessCode(&Error{Code: state.ErrThrottled, Err: enough}); err != enough {
+	if err := zkerr.UnlessCode(&zkerr.Error{Code: state.ErrThrottled, Err: enough}); err != enough {
 		t.Errorf("%v", err)
 	}
-	for _, err := range []error{enough, &Error{Op: "set", Code: state.ErrThrottled, Err: enough}} {
-		if got := UnlessCode(err); got != err {
+	for _, err := range []error{enough, &zkerr.Error{Op: "set", Code: state.ErrThrottled, Err: enough}} {
+		if got := zkerr.UnlessCode(err); got != err {
 			t.Errorf("%v of %v", got, err)
 		}
 	}
-	damaged := Unreadable("read", &state.Fault{Code: state.ErrDataInconsistency, Err: enough}).(*Error)
+	damaged := zkerr.Unreadable("read", &state.Fault{Code: state.ErrDataInconsistency, Err: enough}).(*zkerr.Error)
 	if damaged.Op != "read" || damaged.Code != state.ErrDataInconsistency || damaged.Err != enough {
 		t.Errorf("%#v", damaged)
 	}
-	if e := Unreadable("read", errFull).(*Error); e.Code != state.ErrSystem || e.Err != errFull {
+	if e := zkerr.Unreadable("read", errFull).(*zkerr.Error); e.Code != state.ErrSystem || e.Err != errFull {
 		t.Errorf("%#v", e)
 	}
 }

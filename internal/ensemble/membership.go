@@ -15,6 +15,7 @@ import (
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 // The first byte of a kindAdmin call.
@@ -131,7 +132,7 @@ func (m *Membership) Depart(ctx context.Context, durable bool) error {
 			}
 			n.log.Warn("shutting down while still a voter: the ensemble may lose its quorum", "err", why)
 			err := fmt.Errorf("the vote was not handed over: %w", errors.Join(cause, why))
-			return &Error{Op: "shutdown", Code: state.ErrNoQuorumForConfig, Err: err}
+			return &zkerr.Error{Op: "shutdown", Code: state.ErrNoQuorumForConfig, Err: err}
 		}
 	}
 	return nil
@@ -201,16 +202,16 @@ func (m *Membership) request(ctx context.Context, op string, body []byte, applie
 			return nil
 		case state.ErrSystem, state.ErrUnavailable, state.ErrClosed: // it may be the leader that has closed
 		default:
-			return &Error{Op: op, Code: code, Err: err}
+			return &zkerr.Error{Op: op, Code: code, Err: err}
 		}
 		if why == nil || ctx.Err() == nil {
 			why = err
 		}
 		switch cause := m.node.life.sleep(ctx, wait.Backoff(attempt)); {
 		case cause == state.ErrClosed:
-			return &Error{Op: op, Code: state.ErrClosed, MaybeApplied: true, Err: err}
+			return &zkerr.Error{Op: op, Code: state.ErrClosed, MaybeApplied: true, Err: err}
 		case cause != nil:
-			return &Error{Op: op, Code: state.ErrUnavailable, MaybeApplied: true, Err: errors.Join(cause, why)}
+			return &zkerr.Error{Op: op, Code: state.ErrUnavailable, MaybeApplied: true, Err: errors.Join(cause, why)}
 		}
 	}
 }

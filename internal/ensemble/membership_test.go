@@ -20,6 +20,7 @@ import (
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -84,7 +85,7 @@ func TestJoins(t *testing.T) {
 		firstRelease(t, network, "old", true)
 		m, _ := join(plan{Config: Config{ID: "m"}}, "old")
 		<-m.done
-		if e, ok := errors.AsType[*Error](m.Life.Failure()); !ok || e.Op != "join" || e.Code != state.ErrUnimplemented {
+		if e, ok := errors.AsType[*zkerr.Error](m.Life.Failure()); !ok || e.Op != "join" || e.Code != state.ErrUnimplemented {
 			t.Errorf("who does not know the ensemble's format stops because of %v", m.Life.Failure())
 		}
 	})
@@ -380,7 +381,7 @@ func TestChangesFail(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		fails := func(what string, err error, want state.Code, maybe bool, says string) {
 			t.Helper()
-			if e, ok := errors.AsType[*Error](err); !ok || e.Op != "op" || e.Code != want || e.MaybeApplied != maybe || !strings.Contains(err.Error(), says) {
+			if e, ok := errors.AsType[*zkerr.Error](err); !ok || e.Op != "op" || e.Code != want || e.MaybeApplied != maybe || !strings.Contains(err.Error(), says) {
 				t.Errorf("%s: %v", what, err)
 			}
 		}

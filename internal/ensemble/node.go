@@ -14,6 +14,7 @@ import (
 
 	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 const (
@@ -87,10 +88,10 @@ func (n *node) startRaft(fsm raft.FSM, t raft.Transport) error {
 		if cause := n.life.Failure(); cause != nil { // raft only says that no snapshot was usable
 			return cause
 		}
-		if e, ok := errors.AsType[*Error](err); ok {
+		if e, ok := errors.AsType[*zkerr.Error](err); ok {
 			return e
 		}
-		return &Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrDataInconsistency, Err: err}
+		return &zkerr.Error{Op: "open", Path: n.cfg.Dir, Code: state.ErrDataInconsistency, Err: err}
 	}
 	n.store.Lead(raft.ServerID(n.cfg.ID), r)
 	n.store.Rounds.Gather(batchOrigin)

@@ -17,6 +17,7 @@ import (
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 func FuzzSessionIDs(f *testing.F) {
@@ -33,7 +34,7 @@ func FuzzSessionIDs(f *testing.F) {
 func FuzzAnswer(f *testing.F) {
 	f.Add(response(nil, []byte("body")))
 	f.Add(response(errNotLeader, nil))
-	f.Add(response(&Error{Op: "x", Code: state.ErrNoAuth}, nil))
+	f.Add(response(&zkerr.Error{Op: "x", Code: state.ErrNoAuth}, nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, err := readResponse(b)
 		switch {
@@ -122,7 +123,7 @@ func TestFormatsOfMessages(t *testing.T) {
 	line("sessions", appendSessionIDs(nil, ids))
 	line("answer", response(nil, []byte("x")))
 	line("answer-not-leader", response(errNotLeader, nil))
-	line("answer-error", response(&Error{Op: "x", Code: state.ErrNotMember}, nil))
+	line("answer-error", response(&zkerr.Error{Op: "x", Code: state.ErrNotMember}, nil))
 	const name = "testdata/formats/messages-v1.txt"
 	if *update {
 		if err := os.WriteFile(name, b.Bytes(), 0o666); err != nil {

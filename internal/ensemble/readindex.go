@@ -14,6 +14,7 @@ import (
 	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 const (
@@ -70,7 +71,7 @@ func (r *ReadIndex) Barrier(ctx context.Context) error {
 		case life.ctx.Err() != nil:
 			return state.ErrClosed
 		case ctx.Err() != nil:
-			return &Error{Op: "barrier", Code: state.ErrUnavailable, Err: r.roles.explainWait(ctx)}
+			return &zkerr.Error{Op: "barrier", Code: state.ErrUnavailable, Err: r.roles.explainWait(ctx)}
 		}
 		life.sleep(ctx, wait.Backoff(attempt))
 	}
@@ -129,7 +130,7 @@ func (r *ReadIndex) Readable(ctx context.Context) error {
 	err := r.Barrier(led)
 	if err != nil && ctx.Err() == nil && led.Err() != nil {
 		why := "this member has not caught up since it started; " + r.roles.Leaderless()
-		return &Error{Code: state.ErrUnavailable, Err: errors.New(why)}
+		return &zkerr.Error{Code: state.ErrUnavailable, Err: errors.New(why)}
 	}
 	return err
 }

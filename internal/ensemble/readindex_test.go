@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -148,7 +149,7 @@ func TestBarrierInVain(t *testing.T) {
 		defer cancel()
 		began := time.Now()
 		err := b.Reads.Barrier(brief)
-		e, ok := errors.AsType[*Error](err)
+		e, ok := errors.AsType[*zkerr.Error](err)
 		if !ok || e.Op != "barrier" || e.Code != state.ErrUnavailable || !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, enough) || time.Since(began) != 1234*time.Millisecond {
 			t.Errorf("after %v: %v", time.Since(began), err)
 		}

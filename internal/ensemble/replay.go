@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 // Entry is what one entry of a log says.
@@ -77,7 +78,7 @@ func ReplayEach(
 	}
 	for ; next <= last; next++ {
 		if ctx.Err() != nil {
-			return nil, 0, 0, &Error{Code: state.ErrUnavailable, Err: wait.Cause(ctx)}
+			return nil, 0, 0, &zkerr.Error{Code: state.ErrUnavailable, Err: wait.Cause(ctx)}
 		}
 		var l raft.Log
 		if err := s.ReadLog(next, &l); err != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 // A restore ends all sessions, and no lock may be granted while one of their
@@ -52,8 +53,8 @@ func (s *Leases) Restore(ctx context.Context, parts [][]byte) error {
 		s.node.await(ctx, func(st *state.State) bool { return st.Lapsing() == 0 })
 		return nil
 	}
-	e := Error{Op: "restore", Code: state.CodeOf(err), Err: UnlessCode(err)}
-	if cause, ok := errors.AsType[*Error](err); ok {
+	e := zkerr.Error{Op: "restore", Code: state.CodeOf(err), Err: zkerr.UnlessCode(err)}
+	if cause, ok := errors.AsType[*zkerr.Error](err); ok {
 		e.MaybeApplied, e.Err = cause.MaybeApplied && committing, cause.Err // parts alone change nothing
 	}
 	if !e.MaybeApplied {
@@ -88,9 +89,9 @@ func (r *restore) send(ctx context.Context, kind state.RequestKind, data []byte)
 	r.parts++
 	switch out.Code {
 	case state.ErrThrottled:
-		return &Error{Code: out.Code, Err: errors.New("another restore is in progress")}
+		return &zkerr.Error{Code: out.Code, Err: errors.New("another restore is in progress")}
 	case state.ErrUnavailable:
-		return &Error{Code: out.Code, Err: errors.New("it stood still for a minute, and was dropped")}
+		return &zkerr.Error{Code: out.Code, Err: errors.New("it stood still for a minute, and was dropped")}
 	}
 	return err
 }
@@ -160,7 +161,7 @@ func checkDrain(m Machine, b *state.Batch) (err error) {
 	now := m.Now()
 	m.Read(func(st *state.State) {
 		if by := st.Draining(now); by != "" && by != b.Origin {
-			err = &Error{Op: "new session", Code: state.ErrUnavailable, Err: errRestoring}
+			err = &zkerr.Error{Op: "new session", Code: state.ErrUnavailable, Err: errRestoring}
 		}
 	})
 	return err

@@ -13,6 +13,7 @@ import (
 	"github.com/zk/zk/internal/ensemble/proposer"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 )
 
 // maxRequestBytes leaves room for the header of a batch.
@@ -51,11 +52,11 @@ func newWriter(n *node, p *peers, roles *RoleTracker, space *DiskSpace, stats *C
 // block is set and ctx can be canceled. Otherwise it fails with ErrThrottled.
 func (w *Writer) Enqueue(ctx context.Context, c *Call, block bool) error {
 	if len(c.Raw) > maxRequestBytes { // no leader would take the batch
-		return &Error{Code: state.ErrTooLarge, Err: fmt.Errorf("bytes of one request: at most %d", maxRequestBytes)}
+		return &zkerr.Error{Code: state.ErrTooLarge, Err: fmt.Errorf("bytes of one request: at most %d", maxRequestBytes)}
 	}
 	err := w.proposer.Enqueue(ctx, c, block)
 	if errors.Is(err, proposer.ErrFull) {
-		return &Error{Code: state.ErrThrottled, Err: err}
+		return &zkerr.Error{Code: state.ErrThrottled, Err: err}
 	}
 	return err
 }
@@ -64,7 +65,7 @@ func (w *Writer) Enqueue(ctx context.Context, c *Call, block bool) error {
 func (w *Writer) Request(ctx context.Context, op string, q *state.Request) (state.Outcome, error) {
 	out, err := w.Submit(ctx, op, "", NewCall(state.AppendRequest(nil, q)), nil)
 	if err == nil && out.Code != 0 {
-		err = &Error{Op: op, Code: out.Code}
+		err = &zkerr.Error{Op: op, Code: out.Code}
 	}
 	return out, err
 }
@@ -77,10 +78,10 @@ func (w *Writer) Submit(
 ) (state.Outcome, error) {
 	began := time.Now()
 	fail := func(code state.Code, maybeApplied bool, err error) (state.Outcome, error) {
-		return state.Outcome{}, &Error{Op: op, Path: path, Code: code, MaybeApplied: maybeApplied, Err: err}
+		return state.Outcome{}, &zkerr.Error{Op: op, Path: path, Code: code, MaybeApplied: maybeApplied, Err: err}
 	}
 	if err := w.Enqueue(ctx, c, true); err != nil {
-		return fail(state.CodeOf(err), false, UnlessCode(err))
+		return fail(state.CodeOf(err), false, zkerr.UnlessCode(err))
 	}
 	select {
 	case <-c.Done:
@@ -95,7 +96,7 @@ func (w *Writer) Submit(
 		<-c.Done
 	}
 	if c.Err != nil {
-		return fail(state.CodeOf(c.Err), c.MaybeApplied(), UnlessCode(c.Err))
+		return fail(state.CodeOf(c.Err), c.MaybeApplied(), zkerr.UnlessCode(c.Err))
 	}
 	w.record(op, len(c.Raw), time.Since(began), c.Out.Code)
 	return c.Out, nil
@@ -108,14 +109,14 @@ func (w *Writer) Start(ctx context.Context, op string, c *Call, done func(state.
 	began := time.Now()
 	c.After = func(out state.Outcome, err error) {
 		if err != nil {
-			err = &Error{Op: op, Code: state.CodeOf(err), MaybeApplied: c.MaybeApplied(), Err: UnlessCode(err)}
+			err = &zkerr.Error{Op: op, Code: state.CodeOf(err), MaybeApplied: c.MaybeApplied(), Err: zkerr.UnlessCode(err)}
 		} else {
 			w.record(op, len(c.Raw), time.Since(began), out.Code)
 		}
 		done(out, err)
 	}
 	if err := w.Enqueue(ctx, c, false); err != nil {
-		return &Error{Op: op, Code: state.CodeOf(err), Err: UnlessCode(err)}
+		return &zkerr.Error{Op: op, Code: state.CodeOf(err), Err: zkerr.UnlessCode(err)}
 	}
 	return nil
 }
@@ -169,7 +170,7 @@ func (w *Writer) announce() {
 	switch {
 	case replaced: // the record is of its previous replica, or of the next one
 	case predates(n.store.Incarnation, incarnation):
-		n.life.fail(&Error{Op: "member", Code: state.ErrWiped, Err: errOlderCopy(self.ID)})
+		n.life.fail(&zkerr.Error{Op: "member", Code: state.ErrWiped, Err: errOlderCopy(self.ID)})
 	case !recorded:
 		w.post(&state.Request{Kind: state.ReqMember, Member: self})
 	}

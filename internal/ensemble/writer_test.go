@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk/internal/ensemble/proposer"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/zkerr"
 	"github.com/zk/zk/transport/memnet"
 )
 
@@ -108,7 +109,7 @@ func TestGivesUpAtTheLastMoment(t *testing.T) {
 		}
 		var f *proposer.Inflight
 		_, err := m.Writes.Submit(ending{t.Context(), func() { f = m.Writes.proposer.Next() }}, "op", "", NewCall(nil), late)
-		if e, ok := errors.AsType[*Error](err); !ok || !e.MaybeApplied || !errors.Is(err, context.Canceled) || len(told) > 0 {
+		if e, ok := errors.AsType[*zkerr.Error](err); !ok || !e.MaybeApplied || !errors.Is(err, context.Canceled) || len(told) > 0 {
 			t.Fatalf("in a frame: %v", err)
 		}
 		if w, f := m.stats.Writes.Load(), m.stats.Failures.Load(); w != 20 || f != 1 {
@@ -120,7 +121,7 @@ func TestGivesUpAtTheLastMoment(t *testing.T) {
 			t.Error("its outcome is not told")
 		}
 		_, err = m.Writes.Submit(ending{t.Context(), func() { m.Writes.proposer.Next(); m.Writes.Abort(errFull) }}, "op", "", NewCall(nil), late)
-		if e, ok := errors.AsType[*Error](err); !ok || !e.MaybeApplied || !errors.Is(err, errFull) || len(told) > 0 {
+		if e, ok := errors.AsType[*zkerr.Error](err); !ok || !e.MaybeApplied || !errors.Is(err, errFull) || len(told) > 0 {
 			t.Errorf("as the member stops: %v", err)
 		}
 		if m.Writes.proposer.Abandon(NewCall(nil), late) { // it is about to be answered

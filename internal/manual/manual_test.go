@@ -47,6 +47,7 @@ var elsewhere = map[string]string{
 	"docs/client-bindings.md js":     "TestBindingsGuideRuns of internal/e2e",
 	"docs/client-bindings.md go":     "TestBindingsGuideRuns of internal/e2e",
 	"docs/zkctl.md console":          "TestDocumentedOutputMatches of cmd/zkctl/internal/cli",
+	"docs/faq.md sh":                 "TestBuildsWithSerfAndMemberlist of internal/e2e",
 	"docs/admin.md sh":               "TestCurlCommandsSucceed",
 	"docs/kubernetes.md yaml":        "TestKubernetesManifestsSurviveRollout",
 	"README.md sh":                   "TestInstallInstructionsWork; the others are what CI runs",

@@ -7,72 +7,73 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // Every request of the port that has to do with a znode is refused to a client without an identity and to one with a wrong
 // one, and allowed to the right one (DM-102); all others are here with the reason why nobody is refused.
 func TestAccess(t *testing.T) {
-	multi := func(op opcode, body []byte) []byte {
-		return multiEnd.append(append(multiHeader{op, false, -1}.append(nil), body...))
+	multi := func(op zkproto.Opcode, body []byte) []byte {
+		return zkproto.MultiEnd.Append(append(zkproto.MultiHeader{Op: op, Code: -1}.Append(nil), body...))
 	}
 	hers := []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("alice:right")}}
 	const p = "/hers"
 	ways := []struct {
-		op   opcode
+		op   zkproto.Opcode
 		free string // why nobody is refused
 		body []byte
 	}{
-		{op: opExists, body: pathWatch(p, false)},
-		{op: opGetData, body: pathWatch(p, false)},
-		{op: opGetACL, body: path(p)},
-		{op: opGetChildren, body: pathWatch(p, false)},
-		{op: opGetChildren2, body: pathWatch(p, false)},
-		{op: opCountChildren, body: path(p)},
-		{op: opMultiRead, body: multi(opGetData, pathWatch(p, false))},
-		{op: opMultiRead, body: multi(opGetChildren, pathWatch(p, false))},
-		{op: opSetData, body: setBody(p, "x", -1)},
-		{op: opSetACL, body: setACLBody(p, hers, -1)},
-		{op: opCreate, body: createBody(p+"/n-", "", flagSequential)},
-		{op: opCreate2, body: createBody(p+"/n-", "", flagSequential)},
-		{op: opCreateContainer, body: createBody(p+"/container", "", flagContainer)},
-		{op: opCreateTTL, body: createTTL(p+"/n-", flagPersistentSequentTTL, 1000)},
-		{op: opDelete, body: pathVersion(p+"/gone", -1)},
-		{op: opMulti, body: multi(opCheck, pathVersion(p, -1))},
-		{op: opMulti, body: multi(opSetData, setBody(p, "x", -1))},
-		{op: opMulti, body: multi(opCreate, createBody(p+"/n-", "", flagSequential))},
+		{op: zkproto.OpExists, body: pathWatch(p, false)},
+		{op: zkproto.OpGetData, body: pathWatch(p, false)},
+		{op: zkproto.OpGetACL, body: path(p)},
+		{op: zkproto.OpGetChildren, body: pathWatch(p, false)},
+		{op: zkproto.OpGetChildren2, body: pathWatch(p, false)},
+		{op: zkproto.OpCountChildren, body: path(p)},
+		{op: zkproto.OpMultiRead, body: multi(zkproto.OpGetData, pathWatch(p, false))},
+		{op: zkproto.OpMultiRead, body: multi(zkproto.OpGetChildren, pathWatch(p, false))},
+		{op: zkproto.OpSetData, body: setBody(p, "x", -1)},
+		{op: zkproto.OpSetACL, body: setACLBody(p, hers, -1)},
+		{op: zkproto.OpCreate, body: createBody(p+"/n-", "", zkproto.FlagSequential)},
+		{op: zkproto.OpCreate2, body: createBody(p+"/n-", "", zkproto.FlagSequential)},
+		{op: zkproto.OpCreateContainer, body: createBody(p+"/container", "", zkproto.FlagContainer)},
+		{op: zkproto.OpCreateTTL, body: createTTL(p+"/n-", zkproto.FlagPersistentSequentialTTL, 1000)},
+		{op: zkproto.OpDelete, body: pathVersion(p+"/gone", -1)},
+		{op: zkproto.OpMulti, body: multi(zkproto.OpCheck, pathVersion(p, -1))},
+		{op: zkproto.OpMulti, body: multi(zkproto.OpSetData, setBody(p, "x", -1))},
+		{op: zkproto.OpMulti, body: multi(zkproto.OpCreate, createBody(p+"/n-", "", zkproto.FlagSequential))},
 
-		{op: opAddWatch, free: "events ask when they are due: TestUnreadable", body: pathVersion(p, 0)},
-		{op: opCheckWatches, free: "a client's own watches", body: pathVersion(p, int32(zk.WatchTypePersistent))},
-		{op: opRemoveWatches, free: "as checkWatches", body: pathVersion(p, int32(zk.WatchTypePersistent))},
-		{op: opSetWatches, free: "as in ZooKeeper (WT-33)", body: watchesBody(0, []string{p}, nil, nil)},
-		{op: opSetWatches2, free: "as in ZooKeeper (WT-33)", body: watchesBody(0, []string{p}, nil, nil, nil, nil)},
-		{op: opGetEphemerals, free: "a client's own znodes", body: path(p)},
-		{op: opSync, free: "tells nothing", body: path(p)},
-		{op: opPing, free: "tells nothing"},
-		{op: opWhoAmI, free: "a client itself"},
-		{op: opAuth, free: "a client that knows a password is believed (WP-41)", body: authBodyOf("digest", "mallory:x")},
-		{op: opCloseSession, free: "a client's own session"},
+		{op: zkproto.OpAddWatch, free: "events ask when they are due: TestUnreadable", body: pathVersion(p, 0)},
+		{op: zkproto.OpCheckWatches, free: "a client's own watches", body: pathVersion(p, int32(zk.WatchTypePersistent))},
+		{op: zkproto.OpRemoveWatches, free: "as checkWatches", body: pathVersion(p, int32(zk.WatchTypePersistent))},
+		{op: zkproto.OpSetWatches, free: "as in ZooKeeper (WT-33)", body: watchesBody(0, []string{p}, nil, nil)},
+		{op: zkproto.OpSetWatches2, free: "as in ZooKeeper (WT-33)", body: watchesBody(0, []string{p}, nil, nil, nil, nil)},
+		{op: zkproto.OpGetEphemerals, free: "a client's own znodes", body: path(p)},
+		{op: zkproto.OpSync, free: "tells nothing", body: path(p)},
+		{op: zkproto.OpPing, free: "tells nothing"},
+		{op: zkproto.OpWhoAmI, free: "a client itself"},
+		{op: zkproto.OpAuth, free: "a client that knows a password is believed (WP-41)", body: authBodyOf("digest", "mallory:x")},
+		{op: zkproto.OpCloseSession, free: "a client's own session"},
 	}
 	m := member(t, zk.Config{})
 	addr := serve(t, &Server{Member: m})
 	owner := open(t, addr)
-	owner.want(0, opAuth, authBodyOf("digest", "alice:right"))
-	owner.want(0, opCreate, createACL(p, hers, 0))
+	owner.want(0, zkproto.OpAuth, authBodyOf("digest", "alice:right"))
+	owner.want(0, zkproto.OpCreate, createACL(p, hers, 0))
 	for who, cred := range map[string]string{"nobody": "", "the wrong one": "alice:wrong", "the right one": "alice:right"} {
 		c := open(t, addr)
 		if cred != "" {
-			c.want(0, opAuth, authBodyOf("digest", cred))
+			c.want(0, zkproto.OpAuth, authBodyOf("digest", cred))
 		}
 		for _, w := range ways {
-			if w.op == opDelete {
-				owner.call(opCreate, createBody(p+"/gone", "", 0))
+			if w.op == zkproto.OpDelete {
+				owner.call(zkproto.OpCreate, createBody(p+"/gone", "", 0))
 			}
 			answer := c.call(w.op, w.body)
-			code := answer.code
-			if w.op == opMulti || w.op == opMultiRead { // the only step tells
-				var h multiHeader
-				if h.decode(answer.Decoder); h.op == opError {
-					code = h.code
+			code := answer.Code
+			if w.op == zkproto.OpMulti || w.op == zkproto.OpMultiRead { // the only step tells
+				var h zkproto.MultiHeader
+				if h.Decode(answer.Decoder); h.Op == zkproto.OpError {
+					code = h.Code
 				}
 			}
 			want := zk.ErrNoAuth
@@ -85,9 +86,9 @@ func TestAccess(t *testing.T) {
 		}
 	}
 
-	known := map[opcode]bool{
-		opReconfig: true, // it asks for WRITE on the config znode: TestReconfig
-		opSASL:     true, // it takes a password: TestSASL
+	known := map[zkproto.Opcode]bool{
+		zkproto.OpReconfig: true, // it asks for WRITE on the config znode: TestReconfig
+		zkproto.OpSASL:     true, // it takes a password: TestSASL
 	}
 	for _, w := range ways {
 		known[w.op] = true
@@ -121,9 +122,9 @@ func TestWordsTellNoSecrets(t *testing.T) {
 	}
 	addr := serve(t, &Server{Member: m, Words: []string{"*"}})
 	c := open(t, addr)
-	c.want(0, opExists, pathWatch("/public", false))
-	c.want(0, opAuth, authBodyOf("digest", "alice:right"))
-	c.want(0, opExists, pathWatch("/hers", false))
+	c.want(0, zkproto.OpExists, pathWatch("/public", false))
+	c.want(0, zkproto.OpAuth, authBodyOf("digest", "alice:right"))
+	c.want(0, zkproto.OpExists, pathWatch("/hers", false))
 	tells := map[string]string{"dump": "/public/seen\n", "wchc": "/public/seen\n", "wchp": "/public/seen\n", "wchs": "watching 3 paths",
 		"mntr": "zk_cnt_hers_read_per_namespace"} // of what everybody sees in the root
 	for w := range words {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // has says whether the step, or a step of the multi, is such a one.
@@ -18,26 +19,28 @@ var allowances = []struct {
 	match    func(*difference) bool
 }{
 	{"watch-types", "WT-27", func(d *difference) bool {
-		return d.what == "code" && (d.step.op == opCheckWatches || d.step.op == opRemoveWatches) && (d.step.number == 4 || d.step.number == 5) && d.real.header.code == zk.ErrMarshalling
+		return d.what == "code" && (d.step.op == zkproto.OpCheckWatches || d.step.op == zkproto.OpRemoveWatches) && (d.step.number == 4 || d.step.number == 5) && d.real.header.Code == zk.ErrMarshalling
 	}},
 	{"container-flags", "DM-22", func(d *difference) bool {
 		return (d.what == "code" || d.what == "answer") && d.step.has(func(s step) bool {
-			return s.op == opCreateContainer && s.flags >= 1 && s.flags <= 3
+			return s.op == zkproto.OpCreateContainer && s.flags >= 1 && s.flags <= 3
 		})
 	}},
 	{"exists-needs-read", "DM-45", func(d *difference) bool {
-		return d.what == "code" && d.step.op == opExists && d.real.header.code == 0 && d.our.header.code == zk.ErrNoAuth
+		return d.what == "code" && d.step.op == zkproto.OpExists && d.real.header.Code == 0 && d.our.header.Code == zk.ErrNoAuth
 	}},
 	{"check-watches-of-others", "WT-27", func(d *difference) bool {
-		return d.what == "code" && d.step.op == opCheckWatches && d.real.header.code == 0 && d.our.header.code == zk.ErrNoWatch
+		return d.what == "code" && d.step.op == zkproto.OpCheckWatches && d.real.header.Code == 0 && d.our.header.Code == zk.ErrNoWatch
 	}},
 	{"check-watches-path", "WT-27", func(d *difference) bool {
-		return d.what == "code" && d.step.op == opCheckWatches && d.real.header.code == zk.ErrMarshalling && zk.ValidPath(full("", d.step.path)) != nil
+		return d.what == "code" && d.step.op == zkproto.OpCheckWatches && d.real.header.Code == zk.ErrMarshalling && zk.ValidPath(full("", d.step.path)) != nil
 	}},
 	{"multi-create-stat", "WP-31", func(d *difference) bool {
-		return d.what == "answer" && d.step.op == opMulti && d.step.has(func(s step) bool { return s.op == opCreate2 || s.op == opCreateContainer && s.flags == 0 })
+		return d.what == "answer" && d.step.op == zkproto.OpMulti && d.step.has(func(s step) bool {
+			return s.op == zkproto.OpCreate2 || s.op == zkproto.OpCreateContainer && s.flags == 0
+		})
 	}},
 	{"multi-ttl-flags", "WP-33", func(d *difference) bool {
-		return d.what == "code" && slices.ContainsFunc(d.step.multi, func(s step) bool { return s.op != opCreateTTL && (s.flags == 5 || s.flags == 6) }) && d.our.header.code == zk.ErrMarshalling
+		return d.what == "code" && slices.ContainsFunc(d.step.multi, func(s step) bool { return s.op != zkproto.OpCreateTTL && (s.flags == 5 || s.flags == 6) }) && d.our.header.Code == zk.ErrMarshalling
 	}},
 }

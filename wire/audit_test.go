@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/zktest"
 )
 
@@ -50,33 +51,33 @@ func TestAudit(t *testing.T) {
 		for _, tc := range []struct {
 			what string
 			code zk.Code
-			op   opcode
+			op   zkproto.Opcode
 			body []byte
 			want string
 		}{
-			{"a create", zk.ErrMarshalling, opCreate, nil, nobody + "op=create " + malformed},
-			{"a create with a TTL", zk.ErrMarshalling, opCreateTTL, path("/a"), nobody + "op=create " + malformed},
-			{"a delete", zk.ErrMarshalling, opDelete, path("/a"), nobody + "op=delete " + malformed},
-			{"a set", zk.ErrMarshalling, opSetData, path("/a"), nobody + "op=set " + malformed},
-			{"a setACL", zk.ErrMarshalling, opSetACL, path("/a"), nobody + `op="set acl" ` + malformed},
-			{"a multi", zk.ErrMarshalling, opMulti, nil, nobody + "op=txn " + malformed},
-			{"a reconfig", zk.ErrMarshalling, opReconfig, nil, nobody + "op=reconfig " + malformed},
-			{"an identity", zk.ErrMarshalling, opAuth, nil, nobody + `op="add auth" ` + malformed},
-			{"a read", zk.ErrMarshalling, opGetData, nil, ""},
-			{"a bad path", zk.ErrBadArguments, opDelete, pathVersion("a", -1), nobody + `op=delete path=a result=failure err="bad arguments"` + "\n"},
-			{"nobody's reconfig", zk.ErrNoAuth, opReconfig, reconfigBody("", gone, "", -1), nobody + `op=reconfig result=failure err="not authorized"` + "\n"},
-			{"a password", 0, opAuth, authBodyOf("digest", "super:secret"), super + `op="add auth" auth="super:,digest:` + zk.DigestID("super:secret") + `" result=success` + "\n"},
-			{"a bad reconfig", zk.ErrBadArguments, opReconfig, reconfigBody("nonsense", "", "", -1), super + `op=reconfig result=failure err="bad arguments"` + "\n"},
-			{"a reconfig", 0, opReconfig, reconfigBody("", gone, "", -1),
+			{"a create", zk.ErrMarshalling, zkproto.OpCreate, nil, nobody + "op=create " + malformed},
+			{"a create with a TTL", zk.ErrMarshalling, zkproto.OpCreateTTL, path("/a"), nobody + "op=create " + malformed},
+			{"a delete", zk.ErrMarshalling, zkproto.OpDelete, path("/a"), nobody + "op=delete " + malformed},
+			{"a set", zk.ErrMarshalling, zkproto.OpSetData, path("/a"), nobody + "op=set " + malformed},
+			{"a setACL", zk.ErrMarshalling, zkproto.OpSetACL, path("/a"), nobody + `op="set acl" ` + malformed},
+			{"a multi", zk.ErrMarshalling, zkproto.OpMulti, nil, nobody + "op=txn " + malformed},
+			{"a reconfig", zk.ErrMarshalling, zkproto.OpReconfig, nil, nobody + "op=reconfig " + malformed},
+			{"an identity", zk.ErrMarshalling, zkproto.OpAuth, nil, nobody + `op="add auth" ` + malformed},
+			{"a read", zk.ErrMarshalling, zkproto.OpGetData, nil, ""},
+			{"a bad path", zk.ErrBadArguments, zkproto.OpDelete, pathVersion("a", -1), nobody + `op=delete path=a result=failure err="bad arguments"` + "\n"},
+			{"nobody's reconfig", zk.ErrNoAuth, zkproto.OpReconfig, reconfigBody("", gone, "", -1), nobody + `op=reconfig result=failure err="not authorized"` + "\n"},
+			{"a password", 0, zkproto.OpAuth, authBodyOf("digest", "super:secret"), super + `op="add auth" auth="super:,digest:` + zk.DigestID("super:secret") + `" result=success` + "\n"},
+			{"a bad reconfig", zk.ErrBadArguments, zkproto.OpReconfig, reconfigBody("nonsense", "", "", -1), super + `op=reconfig result=failure err="bad arguments"` + "\n"},
+			{"a reconfig", 0, zkproto.OpReconfig, reconfigBody("", gone, "", -1),
 				`op="remove member" member=` + gone + " result=success\n" + super + "op=reconfig result=success\n"},
-			{"a claim", zk.ErrAuthFailed, opAuth, authBodyOf("sasl", "alice"), super + `op="add auth" auth=sasl result=failure err="authentication failed"` + "\n"},
+			{"a claim", zk.ErrAuthFailed, zkproto.OpAuth, authBodyOf("sasl", "alice"), super + `op="add auth" auth=sasl result=failure err="authentication failed"` + "\n"},
 		} {
 			c.want(tc.code, tc.op, tc.body)
 			if got := log.take(); got != tc.want {
 				t.Errorf("%s left\n%s, want\n%s", tc.what, got, tc.want)
 			}
 		}
-		for op, want := range map[opcode]string{20: nobody + `op="opcode 20" result=failure err="not implemented at this feature level"` + "\n", opCheck: ""} {
+		for op, want := range map[zkproto.Opcode]string{20: nobody + `op="opcode 20" result=failure err="not implemented at this feature level"` + "\n", zkproto.OpCheck: ""} {
 			c := e.open(i)
 			log.take()
 			c.want(zk.ErrUnimplemented, op, pathVersion("/a", -1))

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // ClientConfig says where Open or Dial connects, and as whom. It only needs Servers.
@@ -217,7 +218,7 @@ func newClient(cfg ClientConfig) (*Client, error) {
 	if cfg.Timeout == 0 {
 		cfg.Timeout = defaultClientTimeout
 	}
-	orElse(&cfg.MaxFrame, maxFrame)
+	orElse(&cfg.MaxFrame, zkproto.MaxFrame)
 	orElse(&cfg.MaxReply, 64<<20)
 	orElse(&cfg.MaxOutstanding, 1024)
 	orElse(&cfg.MaxOutstandingBytes, 16<<20)
@@ -355,7 +356,7 @@ func (c *Client) Close() error {
 	}
 	c.closing = true
 	conn, timeout := c.conn, c.timeout
-	call := &clientCall{op: opCloseSession, done: make(chan struct{})}
+	call := &clientCall{op: zkproto.OpCloseSession, done: make(chan struct{})}
 	if conn != nil {
 		conn.add(call, c.nextXid(call.op), noBody)
 	}

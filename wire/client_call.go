@@ -8,7 +8,7 @@ import (
 	"fmt"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/jute"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 var (
@@ -19,14 +19,14 @@ var (
 
 // clientRequest is what a method asks the connection for.
 type clientRequest struct {
-	op   opcode
+	op   zkproto.Opcode
 	name string // of the operation, for errors
 	path string // as the caller gave it, for errors
 	size int    // roughly, of the body
 	read bool   // changes nothing: may be repeated
 
-	body   func([]byte) []byte // appends the body; called under the client's lock
-	decode func(*jute.Decoder) // reads the body of a good reply; nil if there is none
+	body   func([]byte) []byte    // appends the body; called under the client's lock
+	decode func(*zkproto.Decoder) // reads the body of a good reply; nil if there is none
 
 	// register sets the watch that the request asked for. It is called under the
 	// client's lock, before any event that follows the reply is looked at. watch
@@ -40,11 +40,11 @@ type clientRequest struct {
 
 // clientCall is a request under way on one connection.
 type clientCall struct {
-	op       opcode
+	op       zkproto.Opcode
 	xid      int32
 	size     int // what it takes of the window; 0 for the client's own
 	sent     bool
-	decode   func(*jute.Decoder)
+	decode   func(*zkproto.Decoder)
 	register func(zk.Code)
 	watch    string
 	accepted func()
@@ -65,8 +65,8 @@ func (k *clientCall) finish() {
 
 // supportsOpcode reports whether the client may send an opcode: with Legacy
 // those of ZooKeeper 3.4 alone.
-func (c *Client) supportsOpcode(op opcode) bool {
-	return !c.cfg.Legacy || op < opCreate2 || op == opAuth || op == opSetWatches || op == opSASL
+func (c *Client) supportsOpcode(op zkproto.Opcode) bool {
+	return !c.cfg.Legacy || op < zkproto.OpCreate2 || op == zkproto.OpAuth || op == zkproto.OpSetWatches || op == zkproto.OpSASL
 }
 
 // do sends a request and waits for its answer. A read is repeated when its
@@ -184,12 +184,12 @@ func (c *Client) send(ctx context.Context, call *clientCall, body func([]byte) [
 }
 
 // nextXid numbers a request. c.mu is held.
-func (c *Client) nextXid(op opcode) int32 {
+func (c *Client) nextXid(op zkproto.Opcode) int32 {
 	switch op {
-	case opPing:
-		return xidPing
-	case opAuth:
-		return xidAuth
+	case zkproto.OpPing:
+		return zkproto.XidPing
+	case zkproto.OpAuth:
+		return zkproto.XidAuth
 	}
 	if c.xid++; c.xid <= 0 {
 		c.xid = 1

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // clientConn is one connection of a Client. Its lists are guarded by the client's lock.
@@ -45,7 +46,7 @@ func (cn *clientConn) silenceTimeout() time.Duration { return max(cn.timeout*2/3
 func (cn *clientConn) add(call *clientCall, xid int32, body func([]byte) []byte) int {
 	call.xid = xid
 	start := len(cn.out)
-	cn.out = requestHeader{xid, call.op}.append(appendInt(cn.out, 0))
+	cn.out = zkproto.RequestHeader{Xid: xid, Op: call.op}.Append(zkproto.AppendInt(cn.out, 0))
 	cn.out = body(cn.out)
 	n := len(cn.out) - start - 4
 	binary.BigEndian.PutUint32(cn.out[start:], uint32(n))
@@ -69,9 +70,9 @@ func (cn *clientConn) withdraw(call *clientCall, n int) {
 
 func (cn *clientConn) queue(xid int32) *[]*clientCall {
 	switch xid {
-	case xidAuth:
+	case zkproto.XidAuth:
 		return &cn.auths
-	case xidPing:
+	case zkproto.XidPing:
 		return &cn.pings
 	}
 	return &cn.replies
@@ -148,18 +149,18 @@ func (c *Client) lastFailure() error {
 func (c *Client) connect(server string) (*clientConn, error) {
 	c.mu.Lock()
 	patience := max(c.timeout/time.Duration(len(c.cfg.Servers)), time.Second)
-	q := connectRequest{
-		lastZxid: int64(max(c.seen, c.notified)), timeout: int32(min(max(c.cfg.Timeout.Milliseconds(), 1), 1<<31-1)),
-		password: make([]byte, passwordSize), readOnly: c.cfg.ReadOnly, hasRO: true,
+	q := zkproto.ConnectRequest{
+		LastZxid: int64(max(c.seen, c.notified)), Timeout: int32(min(max(c.cfg.Timeout.Milliseconds(), 1), 1<<31-1)),
+		Password: make([]byte, zkproto.PasswordSize), ReadOnly: c.cfg.ReadOnly, HasReadOnly: true,
 	}
 	if c.wasRW {
-		q.session, q.password = int64(c.id), c.password
+		q.Session, q.Password = int64(c.id), c.password
 	}
 	c.mu.Unlock()
 
 	ctx, cancel := context.WithTimeout(c.ctx, patience)
 	defer cancel()
-	var r connectResponse
+	var r zkproto.ConnectResponse
 	nc, err := c.cfg.connect(ctx, server, func(nc net.Conn) (err error) {
 		r, err = clientHandshake(nc, &q)
 		return err
@@ -167,21 +168,21 @@ func (c *Client) connect(server string) (*clientConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.session == 0 || r.timeout <= 0 {
+	if r.Session == 0 || r.Timeout <= 0 {
 		nc.Close()
-		if q.session == 0 {
+		if q.Session == 0 {
 			return nil, errNoSession
 		}
-		if string(r.password) == otherHistoryPassword {
+		if string(r.Password) == otherHistoryPassword {
 			return nil, c.disowned(server)
 		}
 		c.finish(zk.StateExpired, zk.ErrSessionExpired,
-			fmt.Errorf("%s knows no session %v with this password", server, zk.SessionID(q.session)))
+			fmt.Errorf("%s knows no session %v with this password", server, zk.SessionID(q.Session)))
 		return nil, zk.ErrSessionExpired
 	}
 	clear(c.strays)
 	cn := &clientConn{
-		nc: nc, server: server, readOnly: r.readOnly, timeout: time.Duration(r.timeout) * time.Millisecond,
+		nc: nc, server: server, readOnly: r.ReadOnly, timeout: time.Duration(r.Timeout) * time.Millisecond,
 		wake: make(chan struct{}, 1),
 	}
 
@@ -189,9 +190,9 @@ func (c *Client) connect(server string) (*clientConn, error) {
 		nc.Close()
 		return nil, zk.ErrClosed
 	}
-	c.log.Debug("connected", "server", server, "session", zk.SessionID(r.session), "timeout", cn.timeout,
+	c.log.Debug("connected", "server", server, "session", zk.SessionID(r.Session), "timeout", cn.timeout,
 		"readonly", cn.readOnly)
-	if requested := time.Duration(q.timeout) * time.Millisecond; cn.timeout != requested && cn.timeout != c.warned {
+	if requested := time.Duration(q.Timeout) * time.Millisecond; cn.timeout != requested && cn.timeout != c.warned {
 		c.warned = cn.timeout
 		c.log.Warn("the server gives the session another timeout", "asked", requested, "given", cn.timeout,
 			"server", server,
@@ -204,22 +205,22 @@ func (c *Client) connect(server string) (*clientConn, error) {
 var errNoSession = errors.New("the server opens no session")
 
 // attach makes cn the connection that requests go to, after what it has to begin with (WP-80).
-func (c *Client) attach(cn *clientConn, r connectResponse) bool {
+func (c *Client) attach(cn *clientConn, r zkproto.ConnectResponse) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.state > zk.StateSuspended || c.closing {
 		return false
 	}
 	again := c.id != 0
-	c.id, c.password, c.timeout = zk.SessionID(r.session), bytes.Clone(r.password), cn.timeout
-	c.wasRW = c.wasRW || !r.readOnly
+	c.id, c.password, c.timeout = zk.SessionID(r.Session), bytes.Clone(r.Password), cn.timeout
+	c.wasRW = c.wasRW || !r.ReadOnly
 	cn.unanswered = len(c.auth)
 	for _, a := range c.auth {
-		cn.add(&clientCall{op: opAuth, scheme: a.Scheme, accepted: func() {
+		cn.add(&clientCall{op: zkproto.OpAuth, scheme: a.Scheme, accepted: func() {
 			if cn.unanswered--; cn.unanswered == 0 {
 				c.broadcast() // Dial waits for that
 			}
-		}}, xidAuth, authBody(a))
+		}}, zkproto.XidAuth, authBody(a))
 	}
 	c.watches.restore(cn, c.seen)
 	c.conn, c.state, c.fault = cn, zk.StateActive, nil
@@ -230,8 +231,8 @@ func (c *Client) attach(cn *clientConn, r connectResponse) bool {
 	return true
 }
 
-func clientHandshake(nc net.Conn, q *connectRequest) (r connectResponse, err error) {
-	frame := q.append(appendInt(nil, 0))
+func clientHandshake(nc net.Conn, q *zkproto.ConnectRequest) (r zkproto.ConnectResponse, err error) {
+	frame := q.Append(zkproto.AppendInt(nil, 0))
 	binary.BigEndian.PutUint32(frame, uint32(len(frame)-4))
 	_, lost := nc.Write(frame)
 	// Not a byte beyond the frame may be taken. Why nothing can be written may be there to be read.
@@ -239,7 +240,7 @@ func clientHandshake(nc net.Conn, q *connectRequest) (r connectResponse, err err
 	if err = cmp.Or(err, lost); err != nil {
 		return r, err
 	}
-	return r, r.decode(newDecoder(b))
+	return r, r.Decode(zkproto.NewFrameDecoder(b))
 }
 
 // serve runs a connection until it breaks and fails what is still under way on it.
@@ -322,7 +323,7 @@ func (c *Client) writeTo(ctx context.Context, cn *clientConn) {
 		case <-cn.wake:
 		case <-idle.C:
 			c.mu.Lock()
-			cn.add(&clientCall{op: opPing}, xidPing, noBody)
+			cn.add(&clientCall{op: zkproto.OpPing}, zkproto.XidPing, noBody)
 			c.mu.Unlock()
 		case <-ctx.Done():
 			return
@@ -357,7 +358,7 @@ func readReplyFrame(r io.Reader, buf []byte, limit int) (frame, next []byte, err
 	}
 	n := int(int32(binary.BigEndian.Uint32(head[:])))
 	if n < 0 || n > limit {
-		return nil, buf, fmt.Errorf("%w: %d bytes", errFrameTooLarge, n)
+		return nil, buf, fmt.Errorf("%w: %d bytes", zkproto.ErrFrameTooLarge, n)
 	}
 	const small = 64 << 10
 	if n > small {
@@ -376,19 +377,19 @@ func readReplyFrame(r io.Reader, buf []byte, limit int) (frame, next []byte, err
 
 // handle acts on one frame. An error ends the connection.
 func (c *Client) handle(cn *clientConn, frame []byte) error {
-	d := newDecoder(frame)
-	var h replyHeader
-	h.decode(d)
+	d := zkproto.NewFrameDecoder(frame)
+	var h zkproto.ReplyHeader
+	h.Decode(d)
 	if d.Err() != nil {
 		return d.Err()
 	}
-	if h.xid == xidEvent {
-		var e watcherEvent
-		e.decode(d)
+	if h.Xid == zkproto.XidEvent {
+		var e zkproto.WatcherEvent
+		e.Decode(d)
 		if d.Err() != nil {
 			return d.Err()
 		}
-		if ev, ok := e.event(h.zxid); ok {
+		if ev, ok := e.Event(h.Zxid); ok {
 			c.mu.Lock()
 			c.notified = max(c.notified, ev.Zxid)
 			c.watches.deliver(c, ev)
@@ -397,18 +398,18 @@ func (c *Client) handle(cn *clientConn, frame []byte) error {
 		return nil
 	}
 	c.mu.Lock()
-	q := cn.queue(h.xid)
-	if len(*q) == 0 || (*q)[0].xid != h.xid {
+	q := cn.queue(h.Xid)
+	if len(*q) == 0 || (*q)[0].xid != h.Xid {
 		c.mu.Unlock()
-		return fmt.Errorf("%w: reply to %d out of turn", errMalformed, h.xid)
+		return fmt.Errorf("%w: reply to %d out of turn", zkproto.ErrMalformed, h.Xid)
 	}
 	call := (*q)[0]
 	(*q)[0] = nil
 	*q = (*q)[1:]
 	c.mu.Unlock()
 
-	call.code, call.zxid = h.code, zk.Zxid(h.zxid)
-	if h.code == 0 && call.decode != nil {
+	call.code, call.zxid = h.Code, zk.Zxid(h.Zxid)
+	if h.Code == 0 && call.decode != nil {
 		if call.decode(d); d.Err() != nil {
 			call.err = d.Err()
 		}
@@ -422,10 +423,10 @@ func (c *Client) handle(cn *clientConn, frame []byte) error {
 	switch {
 	case call.err != nil:
 		return call.err
-	case h.code != 0 && call.op == opAuth:
+	case h.Code != 0 && call.op == zkproto.OpAuth:
 		return c.handleAuthFailure(cn, call)
-	case h.code != 0 && (call.op == opSetWatches || call.op == opSetWatches2):
-		return fmt.Errorf("watches cannot be set again: %w", h.code) // better none than a watch that never hears
+	case h.Code != 0 && (call.op == zkproto.OpSetWatches || call.op == zkproto.OpSetWatches2):
+		return fmt.Errorf("watches cannot be set again: %w", h.Code) // better none than a watch that never hears
 	}
 	return nil
 }

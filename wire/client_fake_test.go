@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // fake is a server that a test plays, frame by frame, in a synctest bubble.
@@ -37,14 +38,14 @@ func (f *fake) dial(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 // accept takes the next connection and answers its handshake.
-func (f *fake) accept(timeout time.Duration) (*raw, connectRequest) {
+func (f *fake) accept(timeout time.Duration) (*raw, zkproto.ConnectRequest) {
 	f.t.Helper()
 	r := use(f.t, <-f.conns)
 	r.bound = 0
-	var q connectRequest
-	must(f.t, q.decode(newDecoder(r.receive())))
-	res := connectResponse{timeout: int32(timeout.Milliseconds()), session: 7, password: bytes.Repeat([]byte{9}, passwordSize), hasRO: true}
-	r.send(res.append(nil))
+	var q zkproto.ConnectRequest
+	must(f.t, q.Decode(zkproto.NewFrameDecoder(r.receive())))
+	res := zkproto.ConnectResponse{Timeout: int32(timeout.Milliseconds()), Session: 7, Password: bytes.Repeat([]byte{9}, zkproto.PasswordSize), HasReadOnly: true}
+	r.send(res.Append(nil))
 	return r, q
 }
 
@@ -64,7 +65,7 @@ func (f *fake) client(cfg ClientConfig, timeout time.Duration) (*Client, *raw) {
 	r, _ := f.accept(timeout)
 	for range cfg.Auth {
 		r.receive()
-		r.answer(xidAuth, 0, 0)
+		r.answer(zkproto.XidAuth, 0, 0)
 	}
 	d := <-ch
 	must(f.t, d.err)
@@ -82,7 +83,7 @@ func (r *raw) expect(hex string) {
 // answer sends a good reply with a body.
 func (r *raw) answer(xid int32, zxid int64, code zk.Code, body ...byte) {
 	r.t.Helper()
-	r.send(append(replyHeader{xid, zxid, code}.append(nil), body...))
+	r.send(append(zkproto.ReplyHeader{Xid: xid, Zxid: zxid, Code: code}.Append(nil), body...))
 }
 
 // later runs fn on a goroutine and returns a channel for its error.
@@ -299,7 +300,7 @@ func TestClientHandshake(t *testing.T) {
 		const auth = "fffffffc 00000064 00000000 00000006 646967657374 00000003 613a62"
 		done := later(func() error { _, _, _, err := c.GetW(t.Context(), "/d"); return err })
 		r.expect("00000001 00000004 00000002 2f64 01")
-		r.answer(1, 21, 0, append(appendBuffer(nil, nil), appendStat(nil, zk.Stat{})...)...)
+		r.answer(1, 21, 0, append(zkproto.AppendBuffer(nil, nil), zkproto.AppendStat(nil, zk.Stat{})...)...)
 		must(t, result(t, done))
 		done = later(func() error { _, _, _, err := c.ExistsW(t.Context(), "/e"); return err })
 		r.expect("00000002 00000003 00000002 2f65 01")
@@ -307,20 +308,20 @@ func TestClientHandshake(t *testing.T) {
 		must(t, result(t, done))
 		done = later(func() error { _, _, _, err := c.ChildrenW(t.Context(), "/c"); return err })
 		r.expect("00000003 0000000c 00000002 2f63 01")
-		r.answer(3, 23, 0, append(appendStrings(nil, nil), appendStat(nil, zk.Stat{})...)...)
+		r.answer(3, 23, 0, append(zkproto.AppendStrings(nil, nil), zkproto.AppendStat(nil, zk.Stat{})...)...)
 		must(t, result(t, done))
 		// An event's zxid does not count: what else its transaction did may still be on its way.
-		r.send((&watcherEvent{3, stateConnected, "/other"}).append(replyHeader{xidEvent, 99, 0}.append(nil)))
+		r.send((&zkproto.WatcherEvent{Kind: 3, State: zkproto.StateConnected, Path: "/other"}).Append(zkproto.ReplyHeader{Xid: zkproto.XidEvent, Zxid: 99}.Append(nil)))
 		r.nc.Close()
 
 		r, q := f.accept(hour)
-		if q.lastZxid != 23 || q.session != 7 || !bytes.Equal(q.password, bytes.Repeat([]byte{9}, 16)) || q.timeout != 4000 || q.readOnly || !q.hasRO {
+		if q.LastZxid != 23 || q.Session != 7 || !bytes.Equal(q.Password, bytes.Repeat([]byte{9}, 16)) || q.Timeout != 4000 || q.ReadOnly || !q.HasReadOnly {
 			t.Errorf("connect request %+v", q)
 		}
 		r.expect(auth)
 		r.expect("fffffff8 00000065 0000000000000017 00000001 00000002 2f64 00000001 00000002 2f65 00000001 00000002 2f63")
-		r.answer(xidSetWatches, 23, 0)
-		r.answer(xidAuth, 0, 0) // out of turn (WP-40)
+		r.answer(zkproto.XidSetWatches, 23, 0)
+		r.answer(zkproto.XidAuth, 0, 0) // out of turn (WP-40)
 		done = later(func() error { _, err := c.Watch(t.Context(), "/p", zk.WatchNode); return err })
 		r.expect("00000004 0000006a 00000002 2f70 00000000")
 		r.answer(4, 24, 0, 0, 0, 0, 0)
@@ -410,7 +411,7 @@ func TestClientPings(t *testing.T) {
 		c, r := f.client(ClientConfig{}, 3*time.Second)
 		for range 3 {
 			r.expect("fffffffe 0000000b")
-			r.answer(xidPing, 1, 0)
+			r.answer(zkproto.XidPing, 1, 0)
 		}
 		if d := time.Since(began); d != 3*time.Second {
 			t.Errorf("three pings of a session of 3 s took %v", d)
@@ -423,7 +424,7 @@ func TestClientPings(t *testing.T) {
 		r, _ = f.accept(3 * time.Second)
 		ping := later(func() error { return c.Ping(t.Context()) })
 		r.expect("fffffffe 0000000b")
-		r.answer(xidPing, 1, 0)
+		r.answer(zkproto.XidPing, 1, 0)
 		must(t, result(t, ping))
 		c.Detach()
 	})
@@ -551,14 +552,14 @@ func TestClientIsNotBelieved(t *testing.T) {
 		r, _ := f.accept(hour)
 		r.receive()
 		r.receive()
-		r.answer(xidAuth, 0, 0)
+		r.answer(zkproto.XidAuth, 0, 0)
 		synctest.Wait()
 		select {
 		case err := <-done:
 			t.Errorf("Dial returns %v before the second identity is accepted", err)
 		default:
 		}
-		r.answer(xidAuth, 0, zk.ErrAuthFailed)
+		r.answer(zkproto.XidAuth, 0, zk.ErrAuthFailed)
 		if says(result(t, done), zk.ErrAuthFailed, "fake:1", `"nonsense"`); time.Since(began) != 0 {
 			t.Errorf("it took %v", time.Since(began))
 		}
@@ -567,12 +568,12 @@ func TestClientIsNotBelieved(t *testing.T) {
 		r, _ = f.accept(hour)
 		r.receive()
 		r.receive()
-		r.answer(xidAuth, 0, zk.ErrThrottled) // for now: the next connection may do
+		r.answer(zkproto.XidAuth, 0, zk.ErrThrottled) // for now: the next connection may do
 		r.ended()
 		r, _ = f.accept(hour)
 		r.receive()
 		r.receive()
-		r.answer(xidAuth, 0, zk.ErrBadArguments) // for ever
+		r.answer(zkproto.XidAuth, 0, zk.ErrBadArguments) // for ever
 		says(result(t, done), zk.ErrAuthFailed, `"digest"`, "bad arguments")
 
 		cfg.Auth = nil
@@ -580,7 +581,7 @@ func TestClientIsNotBelieved(t *testing.T) {
 		add := func(scheme string, code zk.Code) error {
 			done := later(func() error { return c.AddAuth(t.Context(), zk.Auth{Scheme: scheme}) })
 			r.receive()
-			r.answer(xidAuth, 0, code)
+			r.answer(zkproto.XidAuth, 0, code)
 			return result(t, done)
 		}
 		if says(add("digest", zk.ErrBadArguments), zk.ErrBadArguments, `"digest"`); c.Err() != nil {

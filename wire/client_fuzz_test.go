@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // stubborn is a connection that takes everything and says one thing.
@@ -35,38 +36,38 @@ func FuzzClientReplies(f *testing.F) {
 		f.Fatal(err)
 	}
 	ctx := context.Background()
-	stat := appendStat(nil, zk.Stat{})
+	stat := zkproto.AppendStat(nil, zk.Stat{})
 	// Each kind of request with a good answer's body.
 	kinds := []struct {
 		do   func(c *Client) error
 		body []byte
 	}{
-		{func(c *Client) error { _, err := c.Create(ctx, "/a", nil, 0); return err }, append(appendString(nil, "/a"), stat...)},
-		{func(c *Client) error { _, _, _, err := c.GetW(ctx, "/a"); return err }, append(appendBuffer(nil, []byte("x")), stat...)},
+		{func(c *Client) error { _, err := c.Create(ctx, "/a", nil, 0); return err }, append(zkproto.AppendString(nil, "/a"), stat...)},
+		{func(c *Client) error { _, _, _, err := c.GetW(ctx, "/a"); return err }, append(zkproto.AppendBuffer(nil, []byte("x")), stat...)},
 		{func(c *Client) error { _, _, _, err := c.ExistsW(ctx, "/a"); return err }, stat},
-		{func(c *Client) error { _, _, _, err := c.ChildrenW(ctx, "/a"); return err }, append(appendStrings(nil, []string{"b", "c"}), stat...)},
-		{func(c *Client) error { _, _, err := c.GetACL(ctx, "/a"); return err }, append(appendACL(nil, zk.OpenACL()), stat...)},
-		{func(c *Client) error { _, err := c.Ephemerals(ctx, "/a"); return err }, appendStrings(nil, []string{"/a"})},
-		{func(c *Client) error { _, err := c.Identities(ctx); return err }, appendString(appendString(appendInt(nil, 1), "ip"), "::")},
-		{func(c *Client) error { _, _, err := c.Config(ctx); return err }, append(appendString(nil, "version=0"), stat...)},
-		{func(c *Client) error { _, err := c.Watch(ctx, "/a", zk.WatchSubtree); return err }, appendInt(nil, 0)},
-		{func(c *Client) error { _, err := c.Descendants(ctx, "/a"); return err }, appendInt(nil, 3)},
-		{func(c *Client) error { return c.Sync(ctx) }, appendString(nil, "/")},
-		{func(c *Client) error { _, err := c.SASL(ctx, nil); return err }, appendBuffer(nil, nil)},
+		{func(c *Client) error { _, _, _, err := c.ChildrenW(ctx, "/a"); return err }, append(zkproto.AppendStrings(nil, []string{"b", "c"}), stat...)},
+		{func(c *Client) error { _, _, err := c.GetACL(ctx, "/a"); return err }, append(zkproto.AppendACL(nil, zk.OpenACL()), stat...)},
+		{func(c *Client) error { _, err := c.Ephemerals(ctx, "/a"); return err }, zkproto.AppendStrings(nil, []string{"/a"})},
+		{func(c *Client) error { _, err := c.Identities(ctx); return err }, zkproto.AppendString(zkproto.AppendString(zkproto.AppendInt(nil, 1), "ip"), "::")},
+		{func(c *Client) error { _, _, err := c.Config(ctx); return err }, append(zkproto.AppendString(nil, "version=0"), stat...)},
+		{func(c *Client) error { _, err := c.Watch(ctx, "/a", zk.WatchSubtree); return err }, zkproto.AppendInt(nil, 0)},
+		{func(c *Client) error { _, err := c.Descendants(ctx, "/a"); return err }, zkproto.AppendInt(nil, 3)},
+		{func(c *Client) error { return c.Sync(ctx) }, zkproto.AppendString(nil, "/")},
+		{func(c *Client) error { _, err := c.SASL(ctx, nil); return err }, zkproto.AppendBuffer(nil, nil)},
 		{func(c *Client) error { _, err := c.Txn(ctx, OpCreate("/a", nil, 0), OpDelete("/a", -1)); return err },
-			multiEnd.append(multiHeader{op: opDelete}.append(append(appendString(multiHeader{op: opCreate2}.append(nil), "/a"), stat...)))},
+			zkproto.MultiEnd.Append(zkproto.MultiHeader{Op: zkproto.OpDelete}.Append(append(zkproto.AppendString(zkproto.MultiHeader{Op: zkproto.OpCreate2}.Append(nil), "/a"), stat...)))},
 		{func(c *Client) error { _, err := c.Txn(ctx, OpDelete("/a", -1)); return err },
-			multiEnd.append(appendInt(multiHeader{op: opError, code: -101}.append(nil), -101))},
+			zkproto.MultiEnd.Append(zkproto.AppendInt(zkproto.MultiHeader{Op: zkproto.OpError, Code: -101}.Append(nil), -101))},
 		{func(c *Client) error {
 			_, err := c.MultiRead(ctx, zk.ReadRequest{Path: "/a"}, zk.ReadRequest{Path: "/a", Children: true})
 			return err
-		}, multiEnd.append(appendStrings(multiHeader{op: opGetChildren}.append(append(appendBuffer(multiHeader{op: opGetData}.append(nil), nil), stat...)), []string{"b"}))},
+		}, zkproto.MultiEnd.Append(zkproto.AppendStrings(zkproto.MultiHeader{Op: zkproto.OpGetChildren}.Append(append(zkproto.AppendBuffer(zkproto.MultiHeader{Op: zkproto.OpGetData}.Append(nil), nil), stat...)), []string{"b"}))},
 	}
 	for i, k := range kinds {
-		frame := append(replyHeader{1, 5, 0}.append(nil), k.body...)
+		frame := append(zkproto.ReplyHeader{Xid: 1, Zxid: 5}.Append(nil), k.body...)
 		f.Add(byte(i), append(binary.BigEndian.AppendUint32(nil, uint32(len(frame))), frame...))
 	}
-	event := (&watcherEvent{4, stateConnected, "/a"}).append(replyHeader{xidEvent, 5, 0}.append(nil))
+	event := (&zkproto.WatcherEvent{Kind: 4, State: zkproto.StateConnected, Path: "/a"}).Append(zkproto.ReplyHeader{Xid: zkproto.XidEvent, Zxid: 5}.Append(nil))
 	f.Add(byte(0), append(binary.BigEndian.AppendUint32(nil, uint32(len(event))), event...))
 	f.Add(byte(0), []byte{0x7f, 0xff, 0xff, 0xff, 1, 2, 3})
 
@@ -106,13 +107,13 @@ func FuzzConnectResponse(f *testing.F) {
 	f.Add(frameOf("00000000 00000fa0 010000219d440000 00000010 7ef36fab33122b1c8c5db55934e5f65e 00"))
 	f.Add(frameOf("00000000 00000000 0000000000000000 00000010 00000000000000000000000000000000 00"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		var r connectResponse
-		if r.decode(newDecoder(b)) != nil {
+		var r zkproto.ConnectResponse
+		if r.Decode(zkproto.NewFrameDecoder(b)) != nil {
 			return
 		}
-		var again connectResponse
-		must(t, again.decode(newDecoder(r.append(nil))))
-		if again.session != r.session || again.timeout != r.timeout || !bytes.Equal(again.password, r.password) || again.readOnly != r.readOnly {
+		var again zkproto.ConnectResponse
+		must(t, again.Decode(zkproto.NewFrameDecoder(r.Append(nil))))
+		if again.Session != r.Session || again.Timeout != r.Timeout || !bytes.Equal(again.Password, r.Password) || again.ReadOnly != r.ReadOnly {
 			t.Errorf("%+v became %+v", r, again)
 		}
 	})

@@ -14,13 +14,14 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // recorder is a way to the servers that notes what is asked for.
 type recorder struct {
 	mu   sync.Mutex
-	ops  []opcode // of requests, and behind a multi or a multiRead those of its steps; without pings that nobody asked for
-	conn net.Conn // the newest
+	ops  []zkproto.Opcode // of requests, and behind a multi or a multiRead those of its steps; without pings that nobody asked for
+	conn net.Conn         // the newest
 }
 
 // recorded is a connection of a recorder. The client writes whole frames; the first has no header.
@@ -57,28 +58,28 @@ func (c *recorded) Write(b []byte) (int, error) {
 }
 
 // asked are the opcodes of a request and of its steps.
-func asked(frame []byte) []opcode {
-	d := newDecoder(frame)
-	var h requestHeader
-	h.decode(d)
-	ops := []opcode{h.op}
-	if h.op != opMulti && h.op != opMultiRead {
+func asked(frame []byte) []zkproto.Opcode {
+	d := zkproto.NewFrameDecoder(frame)
+	var h zkproto.RequestHeader
+	h.Decode(d)
+	ops := []zkproto.Opcode{h.Op}
+	if h.Op != zkproto.OpMulti && h.Op != zkproto.OpMultiRead {
 		return ops
 	}
 	for {
-		var step multiHeader
-		if step.decode(d); d.Err() != nil || step.done {
+		var step zkproto.MultiHeader
+		if step.Decode(d); d.Err() != nil || step.Done {
 			return ops
 		}
-		ops = append(ops, step.op)
-		switch step.op {
-		case opCreate, opCreate2, opCreateContainer, opCreateTTL:
-			new(createRequest).decode(d, step.op)
-		case opSetData:
+		ops = append(ops, step.Op)
+		switch step.Op {
+		case zkproto.OpCreate, zkproto.OpCreate2, zkproto.OpCreateContainer, zkproto.OpCreateTTL:
+			new(zkproto.CreateRequest).Decode(d, step.Op)
+		case zkproto.OpSetData:
 			d.Text()
 			d.Buffer()
 			d.Int()
-		case opDelete, opCheck:
+		case zkproto.OpDelete, zkproto.OpCheck:
 			d.Text()
 			d.Int()
 		default: // a read
@@ -89,12 +90,12 @@ func asked(frame []byte) []opcode {
 }
 
 // take returns what was asked for since it was last called, without the pings that the client sends by itself.
-func (r *recorder) take(pings bool) []opcode {
+func (r *recorder) take(pings bool) []zkproto.Opcode {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	ops := r.ops
 	r.ops = nil
-	return slices.DeleteFunc(ops, func(op opcode) bool { return op == opPing && !pings })
+	return slices.DeleteFunc(ops, func(op zkproto.Opcode) bool { return op == zkproto.OpPing && !pings })
 }
 
 // cut breaks the connection there is.
@@ -123,35 +124,35 @@ func everyOpcode(t *testing.T, servers []string) {
 		r.cut()
 		return c.Ping(ctx)
 	}
-	named := map[opcode]bool{}
+	named := map[zkproto.Opcode]bool{}
 	for _, tt := range []struct {
-		sent   []opcode // by call, in this order
+		sent   []zkproto.Opcode // by call, in this order
 		legacy bool
 		call   func(c *Client) error
 		codes  []zk.Code // what the server may answer, other than 0
 	}{
-		{[]opcode{opCreate}, legacy, func(c *Client) error {
+		{[]zkproto.Opcode{zkproto.OpCreate}, legacy, func(c *Client) error {
 			z, err := c.Create(ctx, "/ops/a", nil, zk.Persistent)
 			if z.Path != "/ops/a" || z.Stat != (zk.Stat{}) { // WP-25
 				t.Errorf("create returned %+v", z)
 			}
 			return err
 		}, nil},
-		{[]opcode{opMulti, opCreate, opSetData, opCheck, opDelete}, legacy, func(c *Client) error {
+		{[]zkproto.Opcode{zkproto.OpMulti, zkproto.OpCreate, zkproto.OpSetData, zkproto.OpCheck, zkproto.OpDelete}, legacy, func(c *Client) error {
 			results, err := c.Txn(ctx, OpCreate("/ops/t-", nil, zk.Sequential), OpSet("/ops/a", nil, 0), OpCheck("/ops/a", 1), OpDelete("/ops/a", 1))
 			if err == nil && results[0].Path != "/ops/t-0000000002" {
 				t.Errorf("results %+v", results)
 			}
 			return err
 		}, nil},
-		{[]opcode{opGetChildren}, legacy, func(c *Client) error {
+		{[]zkproto.Opcode{zkproto.OpGetChildren}, legacy, func(c *Client) error {
 			names, st, err := c.Children(ctx, "/ops")
 			if !slices.Equal(names, []string{"d", "t-0000000002"}) || st != (zk.Stat{}) {
 				t.Errorf("children %q, %+v", names, st)
 			}
 			return err
 		}, nil},
-		{[]opcode{opGetChildren, opDelete, opGetData, opExists, opSetData, opSync}, legacy, func(c *Client) error {
+		{[]zkproto.Opcode{zkproto.OpGetChildren, zkproto.OpDelete, zkproto.OpGetData, zkproto.OpExists, zkproto.OpSetData, zkproto.OpSync}, legacy, func(c *Client) error {
 			_, _, children, err := c.ChildrenW(ctx, "/ops")
 			must(t, err)
 			must(t, c.Delete(ctx, "/ops/t-0000000002", 0))
@@ -191,7 +192,7 @@ func everyOpcode(t *testing.T, servers []string) {
 			none(err)
 			return nil
 		}, nil},
-		{[]opcode{opGetData, opExists}, legacy, func(c *Client) error { // nor to take a watch back
+		{[]zkproto.Opcode{zkproto.OpGetData, zkproto.OpExists}, legacy, func(c *Client) error { // nor to take a watch back
 			watching, stop := context.WithCancel(ctx)
 			_, _, data, err := c.GetW(watching, "/ops/d")
 			must(t, err)
@@ -202,76 +203,76 @@ func everyOpcode(t *testing.T, servers []string) {
 			_, _, err = c.Exists(ctx, "/ops")
 			return err
 		}, nil},
-		{[]opcode{opCreate2}, modern, func(c *Client) error {
+		{[]zkproto.Opcode{zkproto.OpCreate2}, modern, func(c *Client) error {
 			z, err := c.Create(ctx, "/ops/b", nil, zk.Persistent)
 			if z.Stat.Czxid == 0 {
 				t.Errorf("create returned %+v", z)
 			}
 			return err
 		}, nil},
-		{[]opcode{opCreateContainer}, modern, func(c *Client) error {
+		{[]zkproto.Opcode{zkproto.OpCreateContainer}, modern, func(c *Client) error {
 			_, err := c.Create(ctx, "/ops/box", nil, zk.Container)
 			return err
 		}, nil},
-		{[]opcode{opCreateTTL}, modern, func(c *Client) error {
+		{[]zkproto.Opcode{zkproto.OpCreateTTL}, modern, func(c *Client) error {
 			_, err := c.Do(ctx, OpCreate("/ops/ttl", nil, zk.Persistent).WithTTL(time.Hour))
 			return err
 		}, nil},
-		{[]opcode{opDelete}, modern, func(c *Client) error { return c.Delete(ctx, "/ops/ttl", 0) }, nil},
-		{[]opcode{opExists}, modern, func(c *Client) error { _, _, err := c.Exists(ctx, "/ops"); return err }, nil},
-		{[]opcode{opGetData}, modern, func(c *Client) error { _, _, err := c.Get(ctx, "/ops"); return err }, nil},
-		{[]opcode{opSetData}, modern, func(c *Client) error { _, err := c.Set(ctx, "/ops/b", nil, 0); return err }, nil},
-		{[]opcode{opGetACL}, modern, func(c *Client) error { _, _, err := c.GetACL(ctx, "/ops/b"); return err }, nil},
-		{[]opcode{opSetACL}, modern, func(c *Client) error { _, err := c.SetACL(ctx, "/ops/b", zk.OpenACL(), 0); return err }, nil},
-		{[]opcode{opGetChildren2}, modern, func(c *Client) error {
+		{[]zkproto.Opcode{zkproto.OpDelete}, modern, func(c *Client) error { return c.Delete(ctx, "/ops/ttl", 0) }, nil},
+		{[]zkproto.Opcode{zkproto.OpExists}, modern, func(c *Client) error { _, _, err := c.Exists(ctx, "/ops"); return err }, nil},
+		{[]zkproto.Opcode{zkproto.OpGetData}, modern, func(c *Client) error { _, _, err := c.Get(ctx, "/ops"); return err }, nil},
+		{[]zkproto.Opcode{zkproto.OpSetData}, modern, func(c *Client) error { _, err := c.Set(ctx, "/ops/b", nil, 0); return err }, nil},
+		{[]zkproto.Opcode{zkproto.OpGetACL}, modern, func(c *Client) error { _, _, err := c.GetACL(ctx, "/ops/b"); return err }, nil},
+		{[]zkproto.Opcode{zkproto.OpSetACL}, modern, func(c *Client) error { _, err := c.SetACL(ctx, "/ops/b", zk.OpenACL(), 0); return err }, nil},
+		{[]zkproto.Opcode{zkproto.OpGetChildren2}, modern, func(c *Client) error {
 			_, st, err := c.Children(ctx, "/ops")
 			if st.NumChildren != 3 {
 				t.Errorf("stat %+v", st)
 			}
 			return err
 		}, nil},
-		{[]opcode{opSync}, modern, func(c *Client) error { return c.Sync(ctx) }, nil},
-		{[]opcode{opPing}, modern, func(c *Client) error { return c.Ping(ctx) }, nil},
-		{[]opcode{opMulti, opCheck}, modern, func(c *Client) error { _, err := c.Do(ctx, OpCheck("/ops", 0)); return err }, nil}, // alone it is no request (WP-23)
-		{[]opcode{opMulti, opCreate2, opCreateContainer, opCreateTTL}, modern, func(c *Client) error {
+		{[]zkproto.Opcode{zkproto.OpSync}, modern, func(c *Client) error { return c.Sync(ctx) }, nil},
+		{[]zkproto.Opcode{zkproto.OpPing}, modern, func(c *Client) error { return c.Ping(ctx) }, nil},
+		{[]zkproto.Opcode{zkproto.OpMulti, zkproto.OpCheck}, modern, func(c *Client) error { _, err := c.Do(ctx, OpCheck("/ops", 0)); return err }, nil}, // alone it is no request (WP-23)
+		{[]zkproto.Opcode{zkproto.OpMulti, zkproto.OpCreate2, zkproto.OpCreateContainer, zkproto.OpCreateTTL}, modern, func(c *Client) error {
 			_, err := c.Txn(ctx, OpCreate("/ops/1", nil, zk.Persistent), OpCreate("/ops/2", nil, zk.Container), OpCreate("/ops/3", nil, zk.Sequential).WithTTL(time.Hour))
 			return err
 		}, nil},
-		{[]opcode{opMultiRead, opGetData, opGetChildren}, modern, func(c *Client) error {
+		{[]zkproto.Opcode{zkproto.OpMultiRead, zkproto.OpGetData, zkproto.OpGetChildren}, modern, func(c *Client) error {
 			_, err := c.MultiRead(ctx, zk.ReadRequest{Path: "/ops"}, zk.ReadRequest{Path: "/ops", Children: true})
 			return err
 		}, nil},
-		{[]opcode{opReconfig}, modern, func(c *Client) error {
+		{[]zkproto.Opcode{zkproto.OpReconfig}, modern, func(c *Client) error {
 			_, _, err := c.Reconfig(ctx, nil, []string{"9"}, nil, -1)
 			return err
 		}, []zk.Code{zk.ErrReconfigDisabled}},
-		{[]opcode{opGetEphemerals}, modern, func(c *Client) error { _, err := c.Ephemerals(ctx, "/"); return err }, nil},
-		{[]opcode{opCountChildren}, modern, func(c *Client) error { _, err := c.Descendants(ctx, "/ops"); return err }, nil},
-		{[]opcode{opWhoAmI}, modern, func(c *Client) error { _, err := c.Identities(ctx); return err }, nil},
-		{[]opcode{opAuth}, modern, func(c *Client) error { return c.AddAuth(ctx, zk.Auth{Scheme: "digest", Cred: []byte("ann:1")}) }, nil},
-		{[]opcode{opGetData, opCheckWatches, opRemoveWatches}, modern, func(c *Client) error {
+		{[]zkproto.Opcode{zkproto.OpGetEphemerals}, modern, func(c *Client) error { _, err := c.Ephemerals(ctx, "/"); return err }, nil},
+		{[]zkproto.Opcode{zkproto.OpCountChildren}, modern, func(c *Client) error { _, err := c.Descendants(ctx, "/ops"); return err }, nil},
+		{[]zkproto.Opcode{zkproto.OpWhoAmI}, modern, func(c *Client) error { _, err := c.Identities(ctx); return err }, nil},
+		{[]zkproto.Opcode{zkproto.OpAuth}, modern, func(c *Client) error { return c.AddAuth(ctx, zk.Auth{Scheme: "digest", Cred: []byte("ann:1")}) }, nil},
+		{[]zkproto.Opcode{zkproto.OpGetData, zkproto.OpCheckWatches, zkproto.OpRemoveWatches}, modern, func(c *Client) error {
 			_, _, _, err := c.GetW(ctx, "/ops")
 			must(t, err)
 			must(t, c.CheckWatches(ctx, "/ops", zk.WatchTypeData))
 			return c.RemoveWatches(ctx, "/ops", zk.WatchTypeAny)
 		}, nil},
-		{[]opcode{opGetData, opAuth, opSetWatches}, modern, func(c *Client) error { // WT-30
+		{[]zkproto.Opcode{zkproto.OpGetData, zkproto.OpAuth, zkproto.OpSetWatches}, modern, func(c *Client) error { // WT-30
 			_, _, _, err := c.GetW(ctx, "/ops")
 			must(t, err)
 			return again(c, way[modern])
 		}, nil},
-		{[]opcode{opAddWatch, opAuth, opSetWatches2}, modern, func(c *Client) error {
+		{[]zkproto.Opcode{zkproto.OpAddWatch, zkproto.OpAuth, zkproto.OpSetWatches2}, modern, func(c *Client) error {
 			_, err := c.Watch(ctx, "/ops", zk.WatchSubtree)
 			must(t, err)
 			return again(c, way[modern])
 		}, nil},
-		{[]opcode{opCloseSession}, modern, func(c *Client) error { return c.Close() }, nil},
+		{[]zkproto.Opcode{zkproto.OpCloseSession}, modern, func(c *Client) error { return c.Close() }, nil},
 	} {
 		err := tt.call(clients[tt.legacy])
 		if code := clientCode(err); err != nil && !slices.Contains(tt.codes, code) {
 			t.Errorf("%v: %v", tt.sent, err)
 		}
-		if sent := way[tt.legacy].take(slices.Contains(tt.sent, opPing)); !slices.Equal(sent, tt.sent) {
+		if sent := way[tt.legacy].take(slices.Contains(tt.sent, zkproto.OpPing)); !slices.Equal(sent, tt.sent) {
 			t.Errorf("the client sent %v, want %v", sent, tt.sent)
 		}
 		for _, op := range tt.sent {
@@ -284,11 +285,11 @@ func everyOpcode(t *testing.T, servers []string) {
 	if err != nil && !errors.Is(err, zk.ErrAuthFailed) { // ZooKeeper answers with nothing
 		t.Errorf("SASL: %v", err)
 	}
-	if sent := r.take(false); !slices.Equal(sent, []opcode{opSASL}) {
+	if sent := r.take(false); !slices.Equal(sent, []zkproto.Opcode{zkproto.OpSASL}) {
 		t.Errorf("the client sent %v for SASL", sent)
 	}
-	named[opSASL] = true
-	all := map[opcode]bool{opCheck: true}
+	named[zkproto.OpSASL] = true
+	all := map[zkproto.Opcode]bool{zkproto.OpCheck: true}
 	for op := range operations {
 		all[op] = true
 	}
@@ -320,7 +321,7 @@ func TestClientLegacy(t *testing.T) {
 	}
 	must(t, c.Close())
 	for _, op := range r.take(true) {
-		if op > opMulti && op != opAuth && op != opSetWatches && op != opSASL {
+		if op > zkproto.OpMulti && op != zkproto.OpAuth && op != zkproto.OpSetWatches && op != zkproto.OpSASL {
 			t.Errorf("sent %d", op)
 		}
 	}

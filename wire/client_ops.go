@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/jute"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // full puts the chroot before a path.
@@ -36,7 +36,7 @@ func (c *Client) local(full string) string {
 
 // newPathRequest starts a request on a znode, whose path it looks at before
 // anything is sent (DM-10).
-func (c *Client) newPathRequest(op opcode, name, path string) (clientRequest, error) {
+func (c *Client) newPathRequest(op zkproto.Opcode, name, path string) (clientRequest, error) {
 	q := clientRequest{op: op, name: name, path: path, size: len(c.chroot) + len(path)}
 	if err := zk.ValidPath(path); err != nil {
 		return q, &zk.Error{Op: name, Path: path, Code: zk.ErrBadArguments, Err: err}
@@ -45,11 +45,11 @@ func (c *Client) newPathRequest(op opcode, name, path string) (clientRequest, er
 }
 
 func pathBody(full string) func([]byte) []byte {
-	return func(b []byte) []byte { return appendString(b, full) }
+	return func(b []byte) []byte { return zkproto.AppendString(b, full) }
 }
 
 func pathWatchBody(full string, watch bool) func([]byte) []byte {
-	return func(b []byte) []byte { return appendBool(appendString(b, full), watch) }
+	return func(b []byte) []byte { return zkproto.AppendBool(zkproto.AppendString(b, full), watch) }
 }
 
 // Get returns a znode's data, or nil if it is null, and its Stat. Errors: ErrNoNode, ErrNoAuth.
@@ -74,12 +74,12 @@ func (c *Client) get(ctx context.Context, path string, watch bool) ([]byte, zk.S
 		st   zk.Stat
 		w    *clientWatcher
 	}
-	q, err := c.newPathRequest(opGetData, "get", path)
+	q, err := c.newPathRequest(zkproto.OpGetData, "get", path)
 	if err != nil {
 		return nil, zk.Stat{}, nil, err
 	}
 	q.read, q.body = true, pathWatchBody(c.full(path), watch)
-	q.decode = func(d *jute.Decoder) { r.data, r.st = bytes.Clone(d.Buffer()), d.Stat() }
+	q.decode = func(d *zkproto.Decoder) { r.data, r.st = bytes.Clone(d.Buffer()), d.Stat() }
 	if watch {
 		c.watchOnce(ctx, &q, func(zk.Code) int { return watchData }, &r.w)
 	}
@@ -107,12 +107,12 @@ func (c *Client) exists(ctx context.Context, path string, watch bool) (zk.Stat, 
 		st zk.Stat
 		w  *clientWatcher
 	}
-	q, err := c.newPathRequest(opExists, "exists", path)
+	q, err := c.newPathRequest(zkproto.OpExists, "exists", path)
 	if err != nil {
 		return zk.Stat{}, false, nil, err
 	}
 	q.read, q.body = true, pathWatchBody(c.full(path), watch)
-	q.decode = func(d *jute.Decoder) { r.st = d.Stat() }
+	q.decode = func(d *zkproto.Decoder) { r.st = d.Stat() }
 	if watch {
 		c.watchOnce(ctx, &q, func(code zk.Code) int {
 			if code == zk.ErrNoNode {
@@ -151,17 +151,17 @@ func (c *Client) children(ctx context.Context, path string, watch bool) ([]strin
 		st    zk.Stat
 		w     *clientWatcher
 	}
-	op := opGetChildren2
+	op := zkproto.OpGetChildren2
 	if c.cfg.Legacy {
-		op = opGetChildren
+		op = zkproto.OpGetChildren
 	}
 	q, err := c.newPathRequest(op, "children", path)
 	if err != nil {
 		return nil, zk.Stat{}, nil, err
 	}
 	q.read, q.body = true, pathWatchBody(c.full(path), watch)
-	q.decode = func(d *jute.Decoder) {
-		if r.names = d.Texts(); op == opGetChildren2 {
+	q.decode = func(d *zkproto.Decoder) {
+		if r.names = d.Texts(); op == zkproto.OpGetChildren2 {
 			r.st = d.Stat()
 		}
 	}
@@ -177,12 +177,12 @@ func (c *Client) children(ctx context.Context, path string, watch bool) ([]strin
 
 // Descendants counts everything below a znode. Errors: ErrNoNode, ErrNoAuth.
 func (c *Client) Descendants(ctx context.Context, path string) (int, error) {
-	q, err := c.newPathRequest(opCountChildren, "count", path)
+	q, err := c.newPathRequest(zkproto.OpCountChildren, "count", path)
 	if err != nil {
 		return 0, err
 	}
 	var n int32
-	q.read, q.body, q.decode = true, pathBody(c.full(path)), func(d *jute.Decoder) { n = d.Int() }
+	q.read, q.body, q.decode = true, pathBody(c.full(path)), func(d *zkproto.Decoder) { n = d.Int() }
 	if err := c.do(ctx, q); err != nil {
 		return 0, err
 	}
@@ -193,8 +193,8 @@ func (c *Client) Descendants(ctx context.Context, path string) (int, error) {
 // prefix, compared as text, in byte order.
 func (c *Client) Ephemerals(ctx context.Context, prefix string) ([]string, error) {
 	var paths []string
-	q := clientRequest{op: opGetEphemerals, name: "ephemerals", path: prefix, size: len(prefix), read: true,
-		body: pathBody(c.chroot + prefix), decode: func(d *jute.Decoder) { paths = d.Texts() }}
+	q := clientRequest{op: zkproto.OpGetEphemerals, name: "ephemerals", path: prefix, size: len(prefix), read: true,
+		body: pathBody(c.chroot + prefix), decode: func(d *zkproto.Decoder) { paths = d.Texts() }}
 	if err := c.do(ctx, q); err != nil {
 		return nil, err
 	}
@@ -208,7 +208,7 @@ func (c *Client) Ephemerals(ctx context.Context, prefix string) ([]string, error
 // GetACL returns a znode's access control list. Without PermAdmin the hashes of
 // digest identities are hidden. Errors: ErrNoNode, ErrNoAuth.
 func (c *Client) GetACL(ctx context.Context, path string) ([]zk.ACL, zk.Stat, error) {
-	q, err := c.newPathRequest(opGetACL, "get acl", path)
+	q, err := c.newPathRequest(zkproto.OpGetACL, "get acl", path)
 	if err != nil {
 		return nil, zk.Stat{}, err
 	}
@@ -216,7 +216,7 @@ func (c *Client) GetACL(ctx context.Context, path string) ([]zk.ACL, zk.Stat, er
 		acl []zk.ACL
 		st  zk.Stat
 	}
-	q.read, q.body, q.decode = true, pathBody(c.full(path)), func(d *jute.Decoder) { r.acl, r.st = d.ACL(), d.Stat() }
+	q.read, q.body, q.decode = true, pathBody(c.full(path)), func(d *zkproto.Decoder) { r.acl, r.st = d.ACL(), d.Stat() }
 	if err := c.do(ctx, q); err != nil {
 		return nil, zk.Stat{}, err
 	}
@@ -227,7 +227,7 @@ func (c *Client) GetACL(ctx context.Context, path string) ([]zk.ACL, zk.Stat, er
 // given, or AnyVersion. Errors: ErrNoNode, ErrNoAuth, ErrBadVersion,
 // ErrInvalidACL, and those of every write.
 func (c *Client) SetACL(ctx context.Context, path string, acl []zk.ACL, version int32) (zk.Stat, error) {
-	q, err := c.newPathRequest(opSetACL, "set acl", path)
+	q, err := c.newPathRequest(zkproto.OpSetACL, "set acl", path)
 	if err != nil {
 		return zk.Stat{}, err
 	}
@@ -237,8 +237,10 @@ func (c *Client) SetACL(ctx context.Context, path string, acl []zk.ACL, version 
 	for _, a := range acl {
 		q.size += 12 + len(a.Scheme) + len(a.ID)
 	}
-	q.body = func(b []byte) []byte { return appendInt(appendACL(appendString(b, full), acl), version) }
-	q.decode = func(d *jute.Decoder) { st = d.Stat() }
+	q.body = func(b []byte) []byte {
+		return zkproto.AppendInt(zkproto.AppendACL(zkproto.AppendString(b, full), acl), version)
+	}
+	q.decode = func(d *zkproto.Decoder) { st = d.Stat() }
 	if err := c.do(ctx, q); err != nil {
 		return zk.Stat{}, err
 	}
@@ -248,13 +250,13 @@ func (c *Client) SetACL(ctx context.Context, path string, acl []zk.ACL, version 
 // Sync returns once the server has applied everything that was answered anywhere before the call.
 func (c *Client) Sync(ctx context.Context) error {
 	return c.do(ctx, clientRequest{
-		op: opSync, name: "sync", read: true, body: pathBody(c.full("/")), decode: func(d *jute.Decoder) { d.Text() },
+		op: zkproto.OpSync, name: "sync", read: true, body: pathBody(c.full("/")), decode: func(d *zkproto.Decoder) { d.Text() },
 	})
 }
 
 // Ping returns once the server has answered, after all requests that were sent before.
 func (c *Client) Ping(ctx context.Context) error {
-	return c.do(ctx, clientRequest{op: opPing, name: "ping", read: true, body: noBody})
+	return c.do(ctx, clientRequest{op: zkproto.OpPing, name: "ping", read: true, body: noBody})
 }
 
 // AddAuth adds identities to the session, on this connection and all later
@@ -264,7 +266,7 @@ func (c *Client) AddAuth(ctx context.Context, auth ...zk.Auth) error {
 	for _, a := range auth {
 		a.Cred = bytes.Clone(a.Cred)
 		q := clientRequest{
-			op: opAuth, name: "auth", size: len(a.Scheme) + len(a.Cred), read: true, body: authBody(a),
+			op: zkproto.OpAuth, name: "auth", size: len(a.Scheme) + len(a.Cred), read: true, body: authBody(a),
 			scheme: a.Scheme,
 		}
 		q.accepted = func() {
@@ -282,13 +284,15 @@ func (c *Client) AddAuth(ctx context.Context, auth ...zk.Auth) error {
 }
 
 func authBody(a zk.Auth) func([]byte) []byte {
-	return func(b []byte) []byte { return appendBuffer(appendString(appendInt(b, 0), a.Scheme), a.Cred) }
+	return func(b []byte) []byte {
+		return zkproto.AppendBuffer(zkproto.AppendString(zkproto.AppendInt(b, 0), a.Scheme), a.Cred)
+	}
 }
 
 // Identities returns the identities that the server has for this client.
 func (c *Client) Identities(ctx context.Context) ([]zk.Identity, error) {
 	var ids []zk.Identity
-	q := clientRequest{op: opWhoAmI, name: "who am i", read: true, body: noBody, decode: func(d *jute.Decoder) {
+	q := clientRequest{op: zkproto.OpWhoAmI, name: "who am i", read: true, body: noBody, decode: func(d *zkproto.Decoder) {
 		ids = nil
 		for range max(d.Count(8), 0) {
 			ids = append(ids, zk.Identity{Scheme: d.NullableText(), ID: d.NullableText()})
@@ -306,17 +310,14 @@ func (c *Client) Identities(ctx context.Context) ([]zk.Identity, error) {
 func (c *Client) SASL(ctx context.Context, token []byte) ([]byte, error) {
 	token = append([]byte{}, token...) // never null: ZooKeeper 3.8.0 would close the connection
 	var answer []byte
-	q := clientRequest{op: opSASL, name: "sasl", size: len(token),
-		body:   func(b []byte) []byte { return appendBuffer(b, token) },
-		decode: func(d *jute.Decoder) { answer = bytes.Clone(d.Buffer()) }}
+	q := clientRequest{op: zkproto.OpSASL, name: "sasl", size: len(token),
+		body:   func(b []byte) []byte { return zkproto.AppendBuffer(b, token) },
+		decode: func(d *zkproto.Decoder) { answer = bytes.Clone(d.Buffer()) }}
 	if err := c.do(ctx, q); err != nil {
 		return nil, err
 	}
 	return answer, nil
 }
-
-// configPath is where an ensemble publishes who its members are (OP-40). No chroot applies to it.
-const configPath = "/zookeeper/config"
 
 // Config returns the members of the ensemble, with one "server.ID=..." line for
 // each, and then the version.
@@ -325,9 +326,9 @@ func (c *Client) Config(ctx context.Context) (string, zk.Stat, error) {
 		text string
 		st   zk.Stat
 	}
-	q := clientRequest{op: opGetData, name: "config", path: configPath, read: true,
-		body:   pathWatchBody(configPath, false),
-		decode: func(d *jute.Decoder) { r.text, r.st = d.NullableText(), d.Stat() }}
+	q := clientRequest{op: zkproto.OpGetData, name: "config", path: zkproto.ConfigPath, read: true,
+		body:   pathWatchBody(zkproto.ConfigPath, false),
+		decode: func(d *zkproto.Decoder) { r.text, r.st = d.NullableText(), d.Stat() }}
 	if err := c.do(ctx, q); err != nil {
 		return "", zk.Stat{}, err
 	}
@@ -348,14 +349,14 @@ func (c *Client) Reconfig(
 	// A list that is not there is null, which is not the same as empty.
 	list := func(b []byte, ss []string) []byte {
 		if len(ss) == 0 {
-			return appendInt(b, -1)
+			return zkproto.AppendInt(b, -1)
 		}
-		return appendString(b, strings.Join(ss, ","))
+		return zkproto.AppendString(b, strings.Join(ss, ","))
 	}
 	joining, leaving, members = slices.Clone(joining), slices.Clone(leaving), slices.Clone(members)
-	q := clientRequest{op: opReconfig, name: "reconfig", path: configPath,
-		body:   func(b []byte) []byte { return appendLong(list(list(list(b, joining), leaving), members), from) },
-		decode: func(d *jute.Decoder) { r.text, r.st = d.NullableText(), d.Stat() }}
+	q := clientRequest{op: zkproto.OpReconfig, name: "reconfig", path: zkproto.ConfigPath,
+		body:   func(b []byte) []byte { return zkproto.AppendLong(list(list(list(b, joining), leaving), members), from) },
+		decode: func(d *zkproto.Decoder) { r.text, r.st = d.NullableText(), d.Stat() }}
 	if err := c.do(ctx, q); err != nil {
 		return "", zk.Stat{}, err
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 var superDigest = zk.DigestID("super:secret")
@@ -475,7 +476,7 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		if paths, err := b.Ephemerals(ctx, "/taken"); err != nil || len(paths) != 1 {
 			t.Errorf("ephemerals %q, %v", paths, err)
 		}
-		_, err = Dial(ctx, ClientConfig{Servers: servers(t), Session: a.ID(), Password: make([]byte, passwordSize)})
+		_, err = Dial(ctx, ClientConfig{Servers: servers(t), Session: a.ID(), Password: make([]byte, zkproto.PasswordSize)})
 		want(t, err, zk.ErrSessionExpired)
 		must(t, b.Ping(ctx)) // a wrong password kills nothing
 		must(t, b.Close())

@@ -10,14 +10,14 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/jute"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // Op is one step of a Client's transaction. Make it with the functions below,
 // which are those of zk.Op as far as the protocol allows. The zero Op is
 // invalid. An Op is a plain value, and you may use it again.
 type Op struct {
-	op      opcode
+	op      zkproto.Opcode
 	path    string
 	data    []byte
 	mode    zk.CreateMode
@@ -30,19 +30,23 @@ type Op struct {
 // OpCreate creates a znode. Data is copied; nil is stored as null. The default
 // ACL is zk.OpenACL. zk.Parents is not part of the protocol.
 func OpCreate(path string, data []byte, mode zk.CreateMode) Op {
-	return Op{op: opCreate2, path: path, data: bytes.Clone(data), mode: mode, acl: zk.OpenACL()}
+	return Op{op: zkproto.OpCreate2, path: path, data: bytes.Clone(data), mode: mode, acl: zk.OpenACL()}
 }
 
 // OpSet replaces a znode's data if its version is the one given, or zk.AnyVersion.
 func OpSet(path string, data []byte, version int32) Op {
-	return Op{op: opSetData, path: path, data: bytes.Clone(data), version: version}
+	return Op{op: zkproto.OpSetData, path: path, data: bytes.Clone(data), version: version}
 }
 
 // OpDelete removes a znode without children if its version is the one given, or zk.AnyVersion.
-func OpDelete(path string, version int32) Op { return Op{op: opDelete, path: path, version: version} }
+func OpDelete(path string, version int32) Op {
+	return Op{op: zkproto.OpDelete, path: path, version: version}
+}
 
 // OpCheck fails the transaction unless the znode exists with that version, or zk.AnyVersion.
-func OpCheck(path string, version int32) Op { return Op{op: opCheck, path: path, version: version} }
+func OpCheck(path string, version int32) Op {
+	return Op{op: zkproto.OpCheck, path: path, version: version}
+}
 
 // WithACL gives a create its access control list.
 func (o Op) WithACL(acl ...zk.ACL) Op {
@@ -62,48 +66,48 @@ func (o Op) Path() string { return o.path }
 
 func (o *Op) name() string {
 	switch o.op {
-	case opCreate2:
+	case zkproto.OpCreate2:
 		return "create"
-	case opSetData:
+	case zkproto.OpSetData:
 		return "set"
-	case opDelete:
+	case zkproto.OpDelete:
 		return "delete"
-	case opCheck:
+	case zkproto.OpCheck:
 		return "check"
 	}
 	return "op"
 }
 
 // create returns the opcode and the flags of a create.
-func (o *Op) create() (opcode, int32, error) {
+func (o *Op) create() (zkproto.Opcode, int32, error) {
 	if o.hasTTL {
 		switch o.mode {
 		case zk.Persistent:
-			return opCreateTTL, flagPersistentTTL, nil
+			return zkproto.OpCreateTTL, zkproto.FlagPersistentTTL, nil
 		case zk.Sequential:
-			return opCreateTTL, flagPersistentSequentTTL, nil
+			return zkproto.OpCreateTTL, zkproto.FlagPersistentSequentialTTL, nil
 		}
 		return 0, 0, errors.New("a time to live goes with persistent znodes only")
 	}
 	switch o.mode {
 	case zk.Persistent:
-		return opCreate2, flagPersistent, nil
+		return zkproto.OpCreate2, zkproto.FlagPersistent, nil
 	case zk.Ephemeral:
-		return opCreate2, flagEphemeral, nil
+		return zkproto.OpCreate2, zkproto.FlagEphemeral, nil
 	case zk.Sequential:
-		return opCreate2, flagSequential, nil
+		return zkproto.OpCreate2, zkproto.FlagSequential, nil
 	case zk.Ephemeral | zk.Sequential:
-		return opCreate2, flagEphemeralSequential, nil
+		return zkproto.OpCreate2, zkproto.FlagEphemeralSequential, nil
 	case zk.Container:
-		return opCreateContainer, flagContainer, nil
+		return zkproto.OpCreateContainer, zkproto.FlagContainer, nil
 	}
 	return 0, 0, errors.New("the protocol has no mode " + o.mode.String())
 }
 
 // prepare checks a step and returns its opcode, its body and roughly its size.
-func (c *Client) prepare(o *Op) (opcode, func([]byte) []byte, int, error) {
+func (c *Client) prepare(o *Op) (zkproto.Opcode, func([]byte) []byte, int, error) {
 	path := o.path
-	if o.op == opCreate2 && o.mode&zk.Sequential != 0 {
+	if o.op == zkproto.OpCreate2 && o.mode&zk.Sequential != 0 {
 		path += "0" // the name may end in a slash (DM-9)
 	}
 	if err := zk.ValidPath(path); err != nil {
@@ -111,38 +115,38 @@ func (c *Client) prepare(o *Op) (opcode, func([]byte) []byte, int, error) {
 	}
 	full, size := c.full(o.path), 32+len(c.chroot)+len(o.path)+len(o.data)
 	switch o.op {
-	case opCreate2:
+	case zkproto.OpCreate2:
 		op, flags, err := o.create()
 		if err != nil {
 			return 0, nil, 0, err
 		}
-		if op == opCreate2 && c.cfg.Legacy {
-			op = opCreate
+		if op == zkproto.OpCreate2 && c.cfg.Legacy {
+			op = zkproto.OpCreate
 		}
 		for _, a := range o.acl {
 			size += 12 + len(a.Scheme) + len(a.ID)
 		}
-		r := createRequest{path: full, data: o.data, acl: o.acl, flags: flags, ttl: o.ttl.Milliseconds()}
-		return op, func(b []byte) []byte { return r.append(b, op) }, size, nil
-	case opSetData:
+		r := zkproto.CreateRequest{Path: full, Data: o.data, ACL: o.acl, Flags: flags, TTL: o.ttl.Milliseconds()}
+		return op, func(b []byte) []byte { return r.Append(b, op) }, size, nil
+	case zkproto.OpSetData:
 		return o.op, func(b []byte) []byte {
-			return appendInt(appendBuffer(appendString(b, full), o.data), o.version)
+			return zkproto.AppendInt(zkproto.AppendBuffer(zkproto.AppendString(b, full), o.data), o.version)
 		}, size, nil
-	case opDelete, opCheck:
-		return o.op, func(b []byte) []byte { return appendInt(appendString(b, full), o.version) }, size, nil
+	case zkproto.OpDelete, zkproto.OpCheck:
+		return o.op, func(b []byte) []byte { return zkproto.AppendInt(zkproto.AppendString(b, full), o.version) }, size, nil
 	}
 	return 0, nil, 0, errors.New("a zero Op")
 }
 
 // result reads the outcome of a step that went well.
-func (c *Client) result(d *jute.Decoder, op opcode) (r zk.Result) {
+func (c *Client) result(d *zkproto.Decoder, op zkproto.Opcode) (r zk.Result) {
 	switch op {
-	case opCreate:
+	case zkproto.OpCreate:
 		r.Path = c.local(d.Text())
-	case opCreate2, opCreateContainer, opCreateTTL:
+	case zkproto.OpCreate2, zkproto.OpCreateContainer, zkproto.OpCreateTTL:
 		r.Path = c.local(d.Text())
 		r.Stat = d.Stat()
-	case opSetData:
+	case zkproto.OpSetData:
 		r.Stat = d.Stat()
 	}
 	return r
@@ -150,7 +154,7 @@ func (c *Client) result(d *jute.Decoder, op opcode) (r zk.Result) {
 
 // Do performs a single step.
 func (c *Client) Do(ctx context.Context, op Op) (zk.Result, error) {
-	if op.op == opCheck { // the protocol has no such request but in a transaction
+	if op.op == zkproto.OpCheck { // the protocol has no such request but in a transaction
 		results, err := c.Txn(ctx, op)
 		if err != nil {
 			return zk.Result{}, err
@@ -163,7 +167,7 @@ func (c *Client) Do(ctx context.Context, op Op) (zk.Result, error) {
 	}
 	var r zk.Result
 	err = c.do(ctx, clientRequest{
-		op: code, name: op.name(), path: op.path, size: size, body: body, decode: func(d *jute.Decoder) {
+		op: code, name: op.name(), path: op.path, size: size, body: body, decode: func(d *zkproto.Decoder) {
 			r = c.result(d, code)
 		},
 	})
@@ -214,22 +218,22 @@ type clientStep struct {
 }
 
 // steps reads the results of a multi (section 5 of docs/spec/wire-protocol.md).
-func (c *Client) steps(d *jute.Decoder, want int) (steps []clientStep) {
+func (c *Client) steps(d *zkproto.Decoder, want int) (steps []clientStep) {
 	for {
-		var h multiHeader
-		h.decode(d)
-		if d.Err() != nil || h.done != (len(steps) == want) {
+		var h zkproto.MultiHeader
+		h.Decode(d)
+		if d.Err() != nil || h.Done != (len(steps) == want) {
 			d.Fail()
 			return nil
 		}
-		if h.done {
+		if h.Done {
 			return steps
 		}
 		var s clientStep
-		if h.op == opError {
+		if h.Op == zkproto.OpError {
 			s.code = zk.Code(d.Int())
 		} else {
-			s.Result = c.result(d, h.op)
+			s.Result = c.result(d, h.Op)
 		}
 		steps = append(steps, s)
 	}
@@ -238,9 +242,9 @@ func (c *Client) steps(d *jute.Decoder, want int) (steps []clientStep) {
 // Txn performs all steps or none, under one zxid. If a step fails,
 // errors.AsType finds a *zk.TxnError. A transaction may have no steps.
 func (c *Client) Txn(ctx context.Context, ops ...Op) ([]zk.Result, error) {
-	q := clientRequest{op: opMulti, name: "txn"}
+	q := clientRequest{op: zkproto.OpMulti, name: "txn"}
 	bodies := make([]func([]byte) []byte, len(ops))
-	codes := make([]opcode, len(ops))
+	codes := make([]zkproto.Opcode, len(ops))
 	for i := range ops {
 		code, body, size, err := c.prepare(&ops[i])
 		if err != nil {
@@ -254,12 +258,12 @@ func (c *Client) Txn(ctx context.Context, ops ...Op) ([]zk.Result, error) {
 	}
 	q.body = func(b []byte) []byte {
 		for i, body := range bodies {
-			b = body(multiHeader{op: codes[i], code: -1}.append(b))
+			b = body(zkproto.MultiHeader{Op: codes[i], Code: -1}.Append(b))
 		}
-		return multiEnd.append(b)
+		return zkproto.MultiEnd.Append(b)
 	}
 	var steps []clientStep
-	q.decode = func(d *jute.Decoder) { steps = c.steps(d, len(ops)) }
+	q.decode = func(d *zkproto.Decoder) { steps = c.steps(d, len(ops)) }
 	if err := c.do(ctx, q); err != nil {
 		return nil, err
 	}
@@ -297,7 +301,7 @@ func txnError(ops []Op, steps []clientStep) error {
 
 // MultiRead answers all requests from one state, each by itself.
 func (c *Client) MultiRead(ctx context.Context, reads ...zk.ReadRequest) ([]zk.ReadResult, error) {
-	q := clientRequest{op: opMultiRead, name: "multi read", read: true}
+	q := clientRequest{op: zkproto.OpMultiRead, name: "multi read", read: true}
 	reads = slices.Clone(reads)
 	for _, r := range reads {
 		if err := zk.ValidPath(r.Path); err != nil {
@@ -307,17 +311,17 @@ func (c *Client) MultiRead(ctx context.Context, reads ...zk.ReadRequest) ([]zk.R
 	}
 	q.body = func(b []byte) []byte {
 		for _, r := range reads {
-			op := opGetData
+			op := zkproto.OpGetData
 			if r.Children {
-				op = opGetChildren
+				op = zkproto.OpGetChildren
 			}
-			b = multiHeader{op: op, code: -1}.append(b)
-			b = appendBool(appendString(b, c.full(r.Path)), false)
+			b = zkproto.MultiHeader{Op: op, Code: -1}.Append(b)
+			b = zkproto.AppendBool(zkproto.AppendString(b, c.full(r.Path)), false)
 		}
-		return multiEnd.append(b)
+		return zkproto.MultiEnd.Append(b)
 	}
 	var results []zk.ReadResult
-	q.decode = func(d *jute.Decoder) { results = readResults(d, len(reads)) }
+	q.decode = func(d *zkproto.Decoder) { results = readResults(d, len(reads)) }
 	if err := c.do(ctx, q); err != nil {
 		return nil, err
 	}
@@ -325,24 +329,24 @@ func (c *Client) MultiRead(ctx context.Context, reads ...zk.ReadRequest) ([]zk.R
 }
 
 // readResults reads the results of a multiRead.
-func readResults(d *jute.Decoder, want int) (results []zk.ReadResult) {
+func readResults(d *zkproto.Decoder, want int) (results []zk.ReadResult) {
 	for {
-		var h multiHeader
-		h.decode(d)
-		if d.Err() != nil || h.done != (len(results) == want) {
+		var h zkproto.MultiHeader
+		h.Decode(d)
+		if d.Err() != nil || h.Done != (len(results) == want) {
 			d.Fail()
 			return nil
 		}
-		if h.done {
+		if h.Done {
 			return results
 		}
 		var r zk.ReadResult
-		switch h.op {
-		case opError:
+		switch h.Op {
+		case zkproto.OpError:
 			r.Code = zk.Code(d.Int())
-		case opGetData:
+		case zkproto.OpGetData:
 			r.Data, r.Stat = bytes.Clone(d.Buffer()), d.Stat()
-		case opGetChildren:
+		case zkproto.OpGetChildren:
 			r.Names = d.Texts()
 			slices.Sort(r.Names)
 		default:

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // The tables of watches: the three one-shot ones that setWatches names (WT-31),
@@ -162,15 +163,15 @@ func (t *clientWatches) restore(cn *clientConn, since zk.Zxid) {
 	var batch [watchTableCount][]string
 	size := 0
 	flush := func() {
-		op := opSetWatches
+		op := zkproto.OpSetWatches
 		if len(batch[watchPersistent])+len(batch[watchRecursive]) > 0 {
-			op = opSetWatches2
+			op = zkproto.OpSetWatches2
 		}
-		cn.add(&clientCall{op: op}, xidSetWatches, func(b []byte) []byte {
-			b = appendLong(b, int64(since))
+		cn.add(&clientCall{op: op}, zkproto.XidSetWatches, func(b []byte) []byte {
+			b = zkproto.AppendLong(b, int64(since))
 			for i, paths := range batch {
-				if i < watchPersistent || op == opSetWatches2 {
-					b = appendStrings(b, paths)
+				if i < watchPersistent || op == zkproto.OpSetWatches2 {
+					b = zkproto.AppendStrings(b, paths)
 				}
 			}
 			return b
@@ -206,7 +207,7 @@ func (t *clientWatches) resync() {
 // selects. ctx governs the watch as well.
 func (c *Client) watchOnce(ctx context.Context, q *clientRequest, table func(zk.Code) int, to **clientWatcher) {
 	q.watch = c.full(q.path)
-	exists := q.op == opExists
+	exists := q.op == zkproto.OpExists
 	q.register = func(code zk.Code) {
 		if code == 0 || exists && code == zk.ErrNoNode {
 			*to = c.watcher(ctx, table(code), q.watch, 0)
@@ -246,7 +247,7 @@ func (c *Client) unwatch(w *clientWatcher, err error) {
 		return
 	}
 	c.watches.end(w, err)
-	if c.conn == nil || c.closing || c.watches.pending[w.path] > 0 || !c.supportsOpcode(opRemoveWatches) {
+	if c.conn == nil || c.closing || c.watches.pending[w.path] > 0 || !c.supportsOpcode(zkproto.OpRemoveWatches) {
 		return // what the server keeps then goes with its first event, or with the connection
 	}
 	t := zk.WatchTypeAny // which servers before 3.9 know too, unlike those of persistent watches
@@ -261,19 +262,19 @@ func (c *Client) unwatch(w *clientWatcher, err error) {
 		}
 		t = watchTypes[w.table]
 	}
-	call := &clientCall{op: opRemoveWatches}
+	call := &clientCall{op: zkproto.OpRemoveWatches}
 	c.conn.add(call, c.nextXid(call.op), watchTypeBody(w.path, t))
 }
 
 func watchTypeBody(full string, t zk.WatchType) func([]byte) []byte {
-	return func(b []byte) []byte { return appendInt(appendString(b, full), int32(t)) }
+	return func(b []byte) []byte { return zkproto.AppendInt(zkproto.AppendString(b, full), int32(t)) }
 }
 
 // CheckWatches returns nil if the server has such a watch of this client on
 // path, and ErrNoWatch if not.
 func (c *Client) CheckWatches(ctx context.Context, path string, t zk.WatchType) error {
 	return c.do(ctx, clientRequest{
-		op: opCheckWatches, name: "check watches", path: path, size: len(path), read: true,
+		op: zkproto.OpCheckWatches, name: "check watches", path: path, size: len(path), read: true,
 		body: watchTypeBody(c.full(path), t),
 	})
 }
@@ -284,7 +285,7 @@ func (c *Client) CheckWatches(ctx context.Context, path string, t zk.WatchType) 
 func (c *Client) RemoveWatches(ctx context.Context, path string, t zk.WatchType) error {
 	full := c.full(path)
 	q := clientRequest{
-		op: opRemoveWatches, name: "remove watches", path: path, size: len(path), body: watchTypeBody(full, t),
+		op: zkproto.OpRemoveWatches, name: "remove watches", path: path, size: len(path), body: watchTypeBody(full, t),
 	}
 	q.accepted = func() { c.forgetWatches(full, t) }
 	return c.do(ctx, q)
@@ -338,14 +339,14 @@ func (c *Client) Watch(ctx context.Context, path string, kind zk.WatchKind) (*Wa
 			Op: "watch", Path: path, Code: zk.ErrBadArguments, Err: errors.New("unknown kind of watch"),
 		}
 	}
-	q, err := c.newPathRequest(opAddWatch, "watch", path)
+	q, err := c.newPathRequest(zkproto.OpAddWatch, "watch", path)
 	if err != nil {
 		return nil, err
 	}
 	full := c.full(path)
 	var w *clientWatcher
 	q.read, q.watch = true, full
-	q.body = func(b []byte) []byte { return appendInt(appendString(b, full), mode) }
+	q.body = func(b []byte) []byte { return zkproto.AppendInt(zkproto.AppendString(b, full), mode) }
 	q.register = func(code zk.Code) {
 		if code == 0 {
 			w = c.watcher(ctx, table, full, only)

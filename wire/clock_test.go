@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/zktest"
 )
 
@@ -24,7 +25,7 @@ func TestClockSetAheadKeepsClients(t *testing.T) {
 			ahead.Add(int64(time.Hour))
 			time.Sleep(4 * time.Second) // beyond the margin, and what the server grants those whose sessions are suspended
 			for _, c := range clients {
-				c.call(opPing, nil)
+				c.call(zkproto.OpPing, nil)
 			}
 		}
 	})

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/zktest"
 )
 
@@ -36,19 +37,19 @@ func TestCloseUnanswered(t *testing.T) {
 			bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 				i := (e.leader() + 1) % 3
 				c, o := e.open(i), e.open((i+1)%3)
-				c.want(0, opCreate, createBody("/lock", "", 1))
+				c.want(0, zkproto.OpCreate, createBody("/lock", "", 1))
 				began := time.Now()
 				stop(e, i)
 				c.xid++
-				if _, err := c.nc.Write(append(appendInt(nil, 8), requestHeader{c.xid, opCloseSession}.append(nil)...)); err == nil {
+				if _, err := c.nc.Write(append(zkproto.AppendInt(nil, 8), zkproto.RequestHeader{Xid: c.xid, Op: zkproto.OpCloseSession}.Append(nil)...)); err == nil {
 					c.ended()
 				}
 				if d := time.Since(began); d > 5*time.Second {
 					t.Errorf("it was kept waiting for %v", d)
 				}
-				e.attach((i+1)%3, c, 0).want(0, opCloseSession, nil)
-				o.want(0, opSync, path("/"))
-				o.want(zk.ErrNoNode, opExists, pathWatch("/lock", false))
+				e.attach((i+1)%3, c, 0).want(0, zkproto.OpCloseSession, nil)
+				o.want(0, zkproto.OpSync, path("/"))
+				o.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/lock", false))
 			})
 		})
 	}
@@ -57,28 +58,28 @@ func TestCloseUnanswered(t *testing.T) {
 // A client that hangs up without waiting for the answer has closed its session all the same (WP-27).
 func TestCloseAndHangUp(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
-		for _, before := range [][]opcode{nil, {opSetData}, {opGetData, opSetData, opGetData, opSetData}} {
+		for _, before := range [][]zkproto.Opcode{nil, {zkproto.OpSetData}, {zkproto.OpGetData, zkproto.OpSetData, zkproto.OpGetData, zkproto.OpSetData}} {
 			i := (e.leader() + 1) % 3
 			c, o := e.open(i), e.open((i+1)%3)
-			c.want(0, opCreate, createBody("/lock", "", 1))
+			c.want(0, zkproto.OpCreate, createBody("/lock", "", 1))
 			var b []byte
-			add := func(op opcode, body []byte) {
+			add := func(op zkproto.Opcode, body []byte) {
 				c.xid++
-				b = append(requestHeader{c.xid, op}.append(appendInt(b, int32(8+len(body)))), body...)
+				b = append(zkproto.RequestHeader{Xid: c.xid, Op: op}.Append(zkproto.AppendInt(b, int32(8+len(body)))), body...)
 			}
 			for _, op := range before {
 				body := pathWatch("/lock", false)
-				if op == opSetData {
+				if op == zkproto.OpSetData {
 					body = setBody("/lock", "", -1)
 				}
 				add(op, body)
 			}
-			add(opCloseSession, nil)
+			add(zkproto.OpCloseSession, nil)
 			c.write(b)
 			c.nc.Close()
 			time.Sleep(time.Second)
-			o.want(0, opSync, path("/"))
-			o.want(zk.ErrNoNode, opExists, pathWatch("/lock", false))
+			o.want(0, zkproto.OpSync, path("/"))
+			o.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/lock", false))
 		}
 	})
 }

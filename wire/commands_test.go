@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/zktest"
 )
 
@@ -15,8 +16,8 @@ func TestCommands(t *testing.T) {
 	m := member(t, zk.Config{})
 	s := &Server{Member: m}
 	c := open(t, serve(t, s))
-	c.want(0, opCreate, createBody("/e", "data", 1))
-	c.want(0, opGetData, pathWatch("/e", true))
+	c.want(0, zkproto.OpCreate, createBody("/e", "data", 1))
+	c.want(0, zkproto.OpGetData, pathWatch("/e", true))
 	id := int64(c.session)
 	ask := func(name string) fields { return s.Command(t.Context(), name, nil, false) }
 

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // Why a connection ends, besides what its network reports. The client is not told.
@@ -200,7 +201,7 @@ func (c *conn) read() error {
 		r := decodeRequest(frame)
 		r.at = time.Now()
 		// The session may be one that could write.
-		if c.readOnly && r.code == 0 && (r.kind == kindWrite || r.op == opSync) {
+		if c.readOnly && r.code == 0 && (r.kind == kindWrite || r.op == zkproto.OpSync) {
 			r.kind, r.code = kindPlain, zk.ErrNotReadOnly
 		}
 		c.checkSASL(&r)
@@ -208,7 +209,7 @@ func (c *conn) read() error {
 			c.auditRejected(&r, r.code)
 		}
 		last := r.last
-		c.closeRequested = r.op == opCloseSession && r.code == 0
+		c.closeRequested = r.op == zkproto.OpCloseSession && r.code == 0
 		if err := c.push(&r); err != nil || last {
 			return err
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // open is the beginning of a connection: TLS, a four-letter word, or the
@@ -37,10 +38,10 @@ func (c *conn) open() bool {
 		c.srv.logViolation(c, "first frame is too long")
 		return false
 	}
-	var q connectRequest
+	var q zkproto.ConnectRequest
 	frame, err := c.in.next()
 	if err == nil {
-		err = q.decode(newDecoder(frame))
+		err = q.Decode(zkproto.NewFrameDecoder(frame))
 	}
 	if err != nil {
 		if c.ctx.Err() == nil {
@@ -50,7 +51,7 @@ func (c *conn) open() bool {
 	}
 	c.usage.received()
 	c.srv.stats.received.Add(1)
-	if q.isUpgrade() {
+	if isUpgrade(&q) {
 		c.serveUpgrade()
 		return false
 	}
@@ -58,13 +59,13 @@ func (c *conn) open() bool {
 }
 
 // connect opens a session, or attaches one (WP-13, WP-14).
-func (c *conn) connect(q *connectRequest) bool {
+func (c *conn) connect(q *zkproto.ConnectRequest) bool {
 	s, m := c.srv, c.srv.Member
-	s.stats.countConnect(q.session)
+	s.stats.countConnect(q.Session)
 	ctx, cancel := context.WithDeadline(c.ctx, c.until)
 	defer cancel()
 	now := s.state.now()
-	if now == servingNothing || now == servingReadOnly && !q.readOnly {
+	if now == servingNothing || now == servingReadOnly && !q.ReadOnly {
 		s.stats.unserved.Add(1)
 		return false
 	}
@@ -74,7 +75,7 @@ func (c *conn) connect(q *connectRequest) bool {
 		defer led()
 	}
 	cfg := zk.SessionConfig{
-		Timeout: max(time.Duration(q.timeout)*time.Millisecond, time.Millisecond), // WP-12
+		Timeout: max(time.Duration(q.Timeout)*time.Millisecond, time.Millisecond), // WP-12
 		Name:    "zookeeper " + c.addr.String(), Auth: c.identities(), External: true, Events: c.receiveEvent,
 		MaxWatches: s.limits.Watches,
 	}
@@ -82,46 +83,46 @@ func (c *conn) connect(q *connectRequest) bool {
 	err := c.checkHistory(ctx, q)
 	switch {
 	case err != nil:
-	case now == servingReadOnly && q.session == 0:
+	case now == servingReadOnly && q.Session == 0:
 		session, err = m.ReadOnlySession(cfg)
 	case now == servingReadOnly:
-		session, err = m.AttachLocal(zk.SessionID(q.session), q.password, cfg)
-	case q.session == 0 && s.LocalSessions:
+		session, err = m.AttachLocal(zk.SessionID(q.Session), q.Password, cfg)
+	case q.Session == 0 && s.LocalSessions:
 		session, err = m.LocalSession(cfg)
-	case q.session == 0:
+	case q.Session == 0:
 		session, err = m.NewSession(ctx, cfg)
 	default:
-		session, err = m.Attach(ctx, zk.SessionID(q.session), q.password, cfg)
+		session, err = m.Attach(ctx, zk.SessionID(q.Session), q.Password, cfg)
 	}
-	res := connectResponse{password: make([]byte, passwordSize), hasRO: q.hasRO}
+	res := zkproto.ConnectResponse{Password: make([]byte, zkproto.PasswordSize), HasReadOnly: q.HasReadOnly}
 	if err == nil {
 		c.mu.Lock()
 		c.session, c.listener, c.timeout = session, session.Listener(), session.Timeout()
 		c.readOnly = now == servingReadOnly
 		late := c.draining
 		c.mu.Unlock()
-		res.timeout, res.session = int32(c.timeout.Milliseconds()), int64(session.ID())
-		res.password = c.listener.Password()
-		res.readOnly = c.readOnly
+		res.Timeout, res.Session = int32(c.timeout.Milliseconds()), int64(session.ID())
+		res.Password = c.listener.Password()
+		res.ReadOnly = c.readOnly
 		c.until = time.Time{}
 		if late || !s.state.still(now) { // the server began to drain, or lost its leader, during the handshake
 			c.end(errNoLeader)
 		}
 	} else if code := zk.CodeOf(err); code == zk.ErrOtherHistory {
-		res.password = []byte(otherHistoryPassword)
+		res.Password = []byte(otherHistoryPassword)
 	} else if code != zk.ErrSessionExpired && code != zk.ErrAuthFailed {
 		return false
 	}
 	c.usage.connected(m.Applied())
 	c.buffer()
-	b := res.append(append(c.out, 0, 0, 0, 0))
+	b := res.Append(append(c.out, 0, 0, 0, 0))
 	binary.BigEndian.PutUint32(b, uint32(len(b)-4))
 	c.out = b
 	s.stats.sent.Add(1)
 	if err != nil { // WP-14
 		s.stats.refused.Add(1)
 		if zk.CodeOf(err) == zk.ErrAuthFailed {
-			s.logViolation(c, "wrong password for session "+zk.SessionID(q.session).String())
+			s.logViolation(c, "wrong password for session "+zk.SessionID(q.Session).String())
 		}
 		c.flush()
 		c.linger()

@@ -10,12 +10,13 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // step is one request of the comparison, whole in itself, so that a trace can be cut at will.
 type step struct {
 	who     int // which of the two sessions
-	op      opcode
+	op      zkproto.Opcode
 	path    string // below the run's own root, or absolute with a leading "!"
 	data    []byte
 	version int32
@@ -47,7 +48,7 @@ func (s step) String() string {
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "session %d: op %d path %q data %.40q version %d flags %d ttl %d acl %v watch %t number %d", s.who, s.op, s.path, s.data, s.version, s.flags, s.ttl, s.acl, s.flag, s.number)
-	if s.op == opSetWatches || s.op == opSetWatches2 {
+	if s.op == zkproto.OpSetWatches || s.op == zkproto.OpSetWatches2 {
 		fmt.Fprintf(&b, " lists %q since %d", s.lists, s.since)
 	}
 	if s.raw != nil {
@@ -81,38 +82,38 @@ func (s step) body(root string, since int64) []byte {
 	path := full(root, s.path)
 	b := []byte{}
 	switch s.op {
-	case opCreate, opCreate2, opCreateContainer, opCreateTTL:
-		r := createRequest{path: path, data: s.data, acl: s.acl, flags: s.flags, ttl: s.ttl}
-		return r.append(b, s.op)
-	case opDelete, opCheck:
-		return appendInt(appendString(b, path), s.version)
-	case opExists, opGetData, opGetChildren, opGetChildren2:
-		return appendBool(appendString(b, path), s.flag)
-	case opSetData:
-		return appendInt(appendBuffer(appendString(b, path), s.data), s.version)
-	case opSetACL:
-		return appendInt(appendACL(appendString(b, path), s.acl), s.version)
-	case opGetACL, opSync, opGetEphemerals, opCountChildren:
-		return appendString(b, path)
-	case opCheckWatches, opRemoveWatches, opAddWatch:
-		return appendInt(appendString(b, path), s.number)
-	case opAuth:
-		return appendBuffer(appendString(appendInt(b, 0), s.path[1:]), s.data)
-	case opSetWatches, opSetWatches2:
-		b = appendLong(b, since)
+	case zkproto.OpCreate, zkproto.OpCreate2, zkproto.OpCreateContainer, zkproto.OpCreateTTL:
+		r := zkproto.CreateRequest{Path: path, Data: s.data, ACL: s.acl, Flags: s.flags, TTL: s.ttl}
+		return r.Append(b, s.op)
+	case zkproto.OpDelete, zkproto.OpCheck:
+		return zkproto.AppendInt(zkproto.AppendString(b, path), s.version)
+	case zkproto.OpExists, zkproto.OpGetData, zkproto.OpGetChildren, zkproto.OpGetChildren2:
+		return zkproto.AppendBool(zkproto.AppendString(b, path), s.flag)
+	case zkproto.OpSetData:
+		return zkproto.AppendInt(zkproto.AppendBuffer(zkproto.AppendString(b, path), s.data), s.version)
+	case zkproto.OpSetACL:
+		return zkproto.AppendInt(zkproto.AppendACL(zkproto.AppendString(b, path), s.acl), s.version)
+	case zkproto.OpGetACL, zkproto.OpSync, zkproto.OpGetEphemerals, zkproto.OpCountChildren:
+		return zkproto.AppendString(b, path)
+	case zkproto.OpCheckWatches, zkproto.OpRemoveWatches, zkproto.OpAddWatch:
+		return zkproto.AppendInt(zkproto.AppendString(b, path), s.number)
+	case zkproto.OpAuth:
+		return zkproto.AppendBuffer(zkproto.AppendString(zkproto.AppendInt(b, 0), s.path[1:]), s.data)
+	case zkproto.OpSetWatches, zkproto.OpSetWatches2:
+		b = zkproto.AppendLong(b, since)
 		n := 3
-		if s.op == opSetWatches2 {
+		if s.op == zkproto.OpSetWatches2 {
 			n = 5
 		}
 		for _, l := range s.lists[:n] {
-			b = appendStrings(b, fullAll(root, l))
+			b = zkproto.AppendStrings(b, fullAll(root, l))
 		}
 		return b
-	case opMulti, opMultiRead:
+	case zkproto.OpMulti, zkproto.OpMultiRead:
 		for _, m := range s.multi {
-			b = append(multiHeader{m.op, false, -1}.append(b), m.body(root, 0)...)
+			b = append(zkproto.MultiHeader{Op: m.op, Code: -1}.Append(b), m.body(root, 0)...)
 		}
-		return multiEnd.append(b)
+		return zkproto.MultiEnd.Append(b)
 	}
 	return b
 }
@@ -204,15 +205,15 @@ func (g *generator) acl() []zk.ACL {
 }
 
 // create fills in a create of any kind.
-func (g *generator) create(op opcode) step {
+func (g *generator) create(op zkproto.Opcode) step {
 	s := step{op: op, path: g.path(), data: g.content(), acl: g.acl()}
 	switch op {
-	case opCreateContainer:
+	case zkproto.OpCreateContainer:
 		s.flags = pick[int32](g, 4, 4, 4, 4, 0, 0, 9, 5)
 		if g.r.IntN(30) == 0 {
 			s.flags = pick[int32](g, 1, 2, 3)
 		}
-	case opCreateTTL:
+	case zkproto.OpCreateTTL:
 		s.flags = pick[int32](g, 5, 5, 6, 6, 0, 1, 4)
 		s.ttl = pick[int64](g, 3_600_000, 3_600_000, 1<<39, 0, -1, 1<<40, 1<<41)
 		if s.flags < 5 { // a negative one stops ZooKeeper 3.8.0 for ever: the entry in its log fails again at each start
@@ -233,15 +234,15 @@ func (g *generator) create(op opcode) step {
 func (g *generator) writeStep() step {
 	switch g.r.IntN(12) {
 	case 0, 1, 2, 3:
-		return g.create(pick(g, opCreate, opCreate, opCreate2))
+		return g.create(pick(g, zkproto.OpCreate, zkproto.OpCreate, zkproto.OpCreate2))
 	case 4:
-		return g.create(pick(g, opCreateContainer, opCreateTTL))
+		return g.create(pick(g, zkproto.OpCreateContainer, zkproto.OpCreateTTL))
 	case 5, 6:
-		return step{op: opDelete, path: g.path(), version: g.ver()}
+		return step{op: zkproto.OpDelete, path: g.path(), version: g.ver()}
 	case 8:
-		return step{op: opCheck, path: g.path(), version: g.ver()}
+		return step{op: zkproto.OpCheck, path: g.path(), version: g.ver()}
 	}
-	return step{op: opSetData, path: g.path(), data: g.content(), version: g.ver()}
+	return step{op: zkproto.OpSetData, path: g.path(), data: g.content(), version: g.ver()}
 }
 
 // step makes the next one.
@@ -251,7 +252,7 @@ func (g *generator) step() step {
 		s.who = g.r.IntN(2)
 		// Other runs share what is outside of the run's own root: it is left as it is, and neither read nor watched.
 		shared := func(s step) bool {
-			return strings.HasPrefix(s.path, "!/zookeeper") && s.op != opDelete && s.op != opCreate || s.path == "!" && !s.writes()
+			return strings.HasPrefix(s.path, "!/zookeeper") && s.op != zkproto.OpDelete && s.op != zkproto.OpCreate || s.path == "!" && !s.writes()
 		}
 		if !s.has(shared) && !slices.ContainsFunc(slices.Concat(s.lists[:]...), func(p string) bool { return p[:min(1, len(p))] == "!" }) {
 			return s
@@ -260,7 +261,7 @@ func (g *generator) step() step {
 }
 
 func (g *generator) any() step {
-	read := func(of ...opcode) step {
+	read := func(of ...zkproto.Opcode) step {
 		s := step{op: pick(g, of...), path: g.path()}
 		if g.r.IntN(2) == 0 {
 			s.path, s.flag = g.watched(0), true
@@ -269,51 +270,51 @@ func (g *generator) any() step {
 	}
 	switch n := g.r.IntN(100); {
 	case n < 36:
-		if s := g.writeStep(); s.op != opCheck {
+		if s := g.writeStep(); s.op != zkproto.OpCheck {
 			return s
 		}
-		return read(opExists)
+		return read(zkproto.OpExists)
 	case n < 43:
-		s := step{op: opMulti}
+		s := step{op: zkproto.OpMulti}
 		for range g.r.IntN(5) {
 			w := g.writeStep()
-			if w.op == opCreate2 && g.r.IntN(20) > 0 { // each one is a difference: see multi-create-stat
-				w.op = opCreate
+			if w.op == zkproto.OpCreate2 && g.r.IntN(20) > 0 { // each one is a difference: see multi-create-stat
+				w.op = zkproto.OpCreate
 			}
 			s.multi = append(s.multi, w)
 		}
 		return s
 	case n < 45:
-		s := step{op: opMultiRead}
+		s := step{op: zkproto.OpMultiRead}
 		for range g.r.IntN(4) {
-			s.multi = append(s.multi, step{op: pick(g, opGetData, opGetChildren), path: g.path()})
+			s.multi = append(s.multi, step{op: pick(g, zkproto.OpGetData, zkproto.OpGetChildren), path: g.path()})
 		}
 		return s
 	case n < 65:
-		return read(opExists, opGetData, opGetChildren, opGetChildren2)
+		return read(zkproto.OpExists, zkproto.OpGetData, zkproto.OpGetChildren, zkproto.OpGetChildren2)
 	case n < 68:
-		return step{op: opSetACL, path: g.path(), acl: g.acl(), version: g.ver()}
+		return step{op: zkproto.OpSetACL, path: g.path(), acl: g.acl(), version: g.ver()}
 	case n < 71:
-		return step{op: opGetACL, path: g.path()}
+		return step{op: zkproto.OpGetACL, path: g.path()}
 	case n < 77:
-		s := step{op: opAddWatch, number: pick[int32](g, 0, 0, 0, 1, 1, 1, 2, -1)}
+		s := step{op: zkproto.OpAddWatch, number: pick[int32](g, 0, 0, 0, 1, 1, 1, 2, -1)}
 		s.path = g.watched(1 + int(s.number&1))
 		return s
 	case n < 81:
-		s := step{op: pick(g, opCheckWatches, opRemoveWatches), number: pick[int32](g, 1, 2, 3, 1, 2, 3, 4, 5, 0, 9)}
+		s := step{op: pick(g, zkproto.OpCheckWatches, zkproto.OpRemoveWatches), number: pick[int32](g, 1, 2, 3, 1, 2, 3, 4, 5, 0, 9)}
 		s.path = g.watched(0)
 		if s.number == 3 { // 3.8.0 takes 1 and 2 for all modes
 			s.path = g.path()
 		}
 		return s
 	case n < 83:
-		return step{op: pick(g, opGetEphemerals, opCountChildren, opSync), path: g.path()}
+		return step{op: pick(g, zkproto.OpGetEphemerals, zkproto.OpCountChildren, zkproto.OpSync), path: g.path()}
 	case n < 84:
-		return step{op: opWhoAmI}
+		return step{op: zkproto.OpWhoAmI}
 	case n < 86:
-		return step{op: opAuth, path: "!" + pick(g, "digest", "digest", "digest", "nonsense", "world", "ip"), data: pick(g, []byte("bob:secret"), []byte("amy:word"), []byte("bob"), []byte{}), xid: xidAuth}
+		return step{op: zkproto.OpAuth, path: "!" + pick(g, "digest", "digest", "digest", "nonsense", "world", "ip"), data: pick(g, []byte("bob:secret"), []byte("amy:word"), []byte("bob"), []byte{}), xid: zkproto.XidAuth}
 	case n < 91:
-		s := step{op: pick(g, opSetWatches, opSetWatches2), since: g.r.IntN(12), xid: xidSetWatches}
+		s := step{op: pick(g, zkproto.OpSetWatches, zkproto.OpSetWatches2), since: g.r.IntN(12), xid: zkproto.XidSetWatches}
 		for i := range s.lists {
 			s.lists[i] = g.paths(max(0, i-2))
 		}
@@ -323,10 +324,10 @@ func (g *generator) any() step {
 	case n < 97:
 		return step{life: renew}
 	case n < 98:
-		return step{op: opPing, xid: pick(g, xidPing, 77)}
+		return step{op: zkproto.OpPing, xid: pick(g, zkproto.XidPing, 77)}
 	case n < 99: // requests that cannot be read
-		return step{op: pick(g, opCreate, opGetData, opSetData, opDelete, opSetACL, opMulti, opAddWatch), raw: pick(g, []byte{}, []byte{0, 0, 0}, []byte{255, 255, 255, 255}, []byte{0, 0, 0, 9, '/'}, []byte{127, 255, 255, 255, 1, 2})}
+		return step{op: pick(g, zkproto.OpCreate, zkproto.OpGetData, zkproto.OpSetData, zkproto.OpDelete, zkproto.OpSetACL, zkproto.OpMulti, zkproto.OpAddWatch), raw: pick(g, []byte{}, []byte{0, 0, 0}, []byte{255, 255, 255, 255}, []byte{0, 0, 0, 9, '/'}, []byte{127, 255, 255, 255, 1, 2})}
 	}
 	// not 13, which ZooKeeper 3.8.0 leaves unanswered, nor 20, 0 and -10, which it takes for internal ones
-	return step{op: pick[opcode](g, 10, 99, 12345, 108, -12)}
+	return step{op: pick[zkproto.Opcode](g, 10, 99, 12345, 108, -12)}
 }

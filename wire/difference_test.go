@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/internal/zookeeper"
 )
 
@@ -33,13 +34,13 @@ var (
 // observation is what one side showed of one step.
 type observation struct {
 	values
-	header replyHeader
+	header zkproto.ReplyHeader
 	closed bool
 	events [2][]rawEvent
 }
 
 func (o *observation) String() string {
-	return fmt.Sprintf("code %d xid %d closed %t events %v %v %s", o.header.code, o.header.xid, o.closed, o.events[0], o.events[1], strings.Join(o.text, " "))
+	return fmt.Sprintf("code %d xid %d closed %t events %v %v %s", o.header.Code, o.header.Xid, o.closed, o.events[0], o.events[1], strings.Join(o.text, " "))
 }
 
 // side is one of the two servers, with two sessions of a run.
@@ -74,18 +75,18 @@ func (s *side) begin(i int) error {
 		c.nc.Close()
 	}
 	c.nc = nc
-	q := connectRequest{lastZxid: c.zxid, timeout: int32(sessionTimeout.Milliseconds()), session: c.session, password: c.password, hasRO: true}
+	q := zkproto.ConnectRequest{LastZxid: c.zxid, Timeout: int32(sessionTimeout.Milliseconds()), Session: c.session, Password: c.password, HasReadOnly: true}
 	if c.session == 0 {
-		q.password = make([]byte, passwordSize)
+		q.Password = make([]byte, zkproto.PasswordSize)
 	}
-	if err := c.trySend(q.append(nil)); err != nil {
+	if err := c.trySend(q.Append(nil)); err != nil {
 		return err
 	}
 	if err := c.tryConnected(); err != nil {
 		return err
 	}
 	if c.session == 0 {
-		return fmt.Errorf("session %#x is refused", q.session)
+		return fmt.Errorf("session %#x is refused", q.Session)
 	}
 	s.names[zk.SessionID(s.conns[i].session)] = fmt.Sprint("session ", i)
 	return nil
@@ -96,7 +97,7 @@ func (s *side) name(id zk.SessionID) string { return cmp.Or(s.names[id], "a stra
 // end closes both sessions, so that nothing of the run expires later.
 func (s *side) end() {
 	for _, c := range s.conns {
-		c.tryCall(1, opCloseSession, nil)
+		c.tryCall(1, zkproto.OpCloseSession, nil)
 		c.nc.Close()
 	}
 }
@@ -112,10 +113,10 @@ func (s *side) do(st step, root string) (o observation, err error) {
 			return o, err
 		}
 	case renew:
-		if p, own, err = c.tryCall(c.nextXid(), opCloseSession, nil); err != nil {
+		if p, own, err = c.tryCall(c.nextXid(), zkproto.OpCloseSession, nil); err != nil {
 			return o, err
 		}
-		o.header = p.replyHeader
+		o.header = p.ReplyHeader
 		if _, err := c.tryReceive(); err != errEnded {
 			return o, fmt.Errorf("not closed after closeSession")
 		}
@@ -134,11 +135,11 @@ func (s *side) do(st step, root string) (o observation, err error) {
 			since = s.zxids[n]
 		}
 		p, own, err = c.tryCall(xid, st.op, st.body(root, since))
-		o.header, o.closed = p.replyHeader, err != nil
+		o.header, o.closed = p.ReplyHeader, err != nil
 		if err == nil && len(p.Rest()) > 0 {
 			o.reply(st.op, p.Rest(), s.name)
 		}
-		if err == nil && o.header.code != 0 && st.mayClose() { // ZooKeeper closes some time after the answer
+		if err == nil && o.header.Code != 0 && st.mayClose() { // ZooKeeper closes some time after the answer
 			for until := time.Now().Add(2 * time.Second); !o.closed && time.Now().Before(until); {
 				more, err := c.tryPing()
 				own = append(own, more...)
@@ -171,20 +172,20 @@ func (s *side) do(st step, root string) (o observation, err error) {
 // writes says whether the step may change the tree.
 func (s step) writes() bool {
 	switch s.op {
-	case opCreate, opCreate2, opCreateContainer, opCreateTTL, opDelete, opSetData, opSetACL, opMulti:
+	case zkproto.OpCreate, zkproto.OpCreate2, zkproto.OpCreateContainer, zkproto.OpCreateTTL, zkproto.OpDelete, zkproto.OpSetData, zkproto.OpSetACL, zkproto.OpMulti:
 		return s.life == asks
 	}
 	return false
 }
 
 // mayClose says whether the connection may end after the step's answer.
-func (s step) mayClose() bool { return s.op == opAuth || !s.op.public() }
+func (s step) mayClose() bool { return s.op == zkproto.OpAuth || !isPublic(s.op) }
 
-func (op opcode) public() bool {
+func isPublic(op zkproto.Opcode) bool {
 	switch op {
-	case opCreate, opDelete, opExists, opGetData, opSetData, opGetACL, opSetACL, opGetChildren, opSync, opPing, opGetChildren2, opMulti, opCreate2,
-		opCheckWatches, opRemoveWatches, opCreateContainer, opCreateTTL, opMultiRead, opAuth, opSetWatches, opGetEphemerals, opCountChildren, opSetWatches2,
-		opAddWatch, opWhoAmI:
+	case zkproto.OpCreate, zkproto.OpDelete, zkproto.OpExists, zkproto.OpGetData, zkproto.OpSetData, zkproto.OpGetACL, zkproto.OpSetACL, zkproto.OpGetChildren, zkproto.OpSync, zkproto.OpPing, zkproto.OpGetChildren2, zkproto.OpMulti, zkproto.OpCreate2,
+		zkproto.OpCheckWatches, zkproto.OpRemoveWatches, zkproto.OpCreateContainer, zkproto.OpCreateTTL, zkproto.OpMultiRead, zkproto.OpAuth, zkproto.OpSetWatches, zkproto.OpGetEphemerals, zkproto.OpCountChildren, zkproto.OpSetWatches2,
+		zkproto.OpAddWatch, zkproto.OpWhoAmI:
 		return true
 	}
 	return false
@@ -225,7 +226,7 @@ func newTally() *tally { return &tally{allowed: map[string]int{}} }
 // one leaves two trees that differ, the steps that follow it run with new sessions below another root.
 func compare(zookeeper, ours string, steps []step, t *tally) (*difference, error) {
 	for from := 0; ; {
-		first := []step{{op: opCreate, acl: zk.OpenACL()}}
+		first := []step{{op: zkproto.OpCreate, acl: zk.OpenACL()}}
 		if from > 0 {
 			first = append(first, firstSteps...)
 		}
@@ -269,9 +270,9 @@ func compareFrom(zookeeper, ours string, first, steps []step, t *tally) (int, *d
 		switch {
 		case theirs.closed != mine.closed:
 			what = "closed"
-		case !theirs.closed && theirs.header.code != mine.header.code:
+		case !theirs.closed && theirs.header.Code != mine.header.Code:
 			what = "code"
-		case !theirs.closed && theirs.header.xid != mine.header.xid:
+		case !theirs.closed && theirs.header.Xid != mine.header.Xid:
 			what = "xid"
 		case !slices.Equal(theirs.text, mine.text):
 			what = "answer"
@@ -339,7 +340,7 @@ func (d *difference) report(seed uint64, steps []step) string {
 // firstSteps give the others something to work on.
 var firstSteps = func() (steps []step) {
 	for _, path := range []string{"/a", "/a/a", "/b"} {
-		steps = append(steps, step{op: opCreate, path: path, data: []byte("first"), acl: zk.OpenACL()})
+		steps = append(steps, step{op: zkproto.OpCreate, path: path, data: []byte("first"), acl: zk.OpenACL()})
 	}
 	return steps
 }()
@@ -433,19 +434,19 @@ func TestDifferenceIsSeen(t *testing.T) {
 	theirs, ours := realZooKeeper(t), ourServer(t)
 	for name, lie := range map[string]func(frame []byte) []byte{
 		"a version": func(f []byte) []byte {
-			if len(f) == replyHeaderSize+statSize && f[replyHeaderSize+35] == 1 {
-				f[replyHeaderSize+35]++
+			if len(f) == zkproto.ReplyHeaderSize+zkproto.StatSize && f[zkproto.ReplyHeaderSize+35] == 1 {
+				f[zkproto.ReplyHeaderSize+35]++
 			}
 			return f
 		},
 		"an event": func(f []byte) []byte {
-			if int32(binary.BigEndian.Uint32(f)) == xidEvent {
+			if int32(binary.BigEndian.Uint32(f)) == zkproto.XidEvent {
 				return nil
 			}
 			return f
 		},
 		"a code": func(f []byte) []byte {
-			if len(f) == replyHeaderSize && int32(binary.BigEndian.Uint32(f[12:])) == int32(zk.ErrBadVersion) {
+			if len(f) == zkproto.ReplyHeaderSize && int32(binary.BigEndian.Uint32(f[12:])) == int32(zk.ErrBadVersion) {
 				binary.BigEndian.PutUint32(f[12:], 0xffffffff&uint32(0xffffff92)) // -110
 			}
 			return f

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/jute"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // values is a reply in comparable form: text, and numbers of which only the order is compared.
@@ -43,68 +43,68 @@ func (v *values) acl(acl []zk.ACL) {
 }
 
 // reply decodes a reply's body. Sets are sorted: ZooKeeper gives them in the order of a hash table.
-func (v *values) reply(op opcode, body []byte, who func(zk.SessionID) string) {
-	d := newDecoder(body)
+func (v *values) reply(op zkproto.Opcode, body []byte, who func(zk.SessionID) string) {
+	d := zkproto.NewFrameDecoder(body)
 	switch op {
-	case opCreate, opSync:
+	case zkproto.OpCreate, zkproto.OpSync:
 		v.say("path %s", d.Text())
-	case opCreate2, opCreateContainer, opCreateTTL:
+	case zkproto.OpCreate2, zkproto.OpCreateContainer, zkproto.OpCreateTTL:
 		v.say("path %s", d.Text())
 		v.stat(d.Stat(), who)
-	case opExists, opSetData, opSetACL:
+	case zkproto.OpExists, zkproto.OpSetData, zkproto.OpSetACL:
 		v.stat(d.Stat(), who)
-	case opGetData:
+	case zkproto.OpGetData:
 		v.data(d.Buffer())
 		v.stat(d.Stat(), who)
-	case opGetACL:
+	case zkproto.OpGetACL:
 		v.acl(d.ACL())
 		v.stat(d.Stat(), who)
-	case opGetChildren, opGetEphemerals:
+	case zkproto.OpGetChildren, zkproto.OpGetEphemerals:
 		v.set(d.Texts())
-	case opGetChildren2:
+	case zkproto.OpGetChildren2:
 		v.set(d.Texts())
 		v.stat(d.Stat(), who)
-	case opCountChildren, opAddWatch:
+	case zkproto.OpCountChildren, zkproto.OpAddWatch:
 		v.say("%d", d.Int())
-	case opWhoAmI:
+	case zkproto.OpWhoAmI:
 		var ids []string
 		for range d.Count(8) {
 			ids = append(ids, d.NullableText()+":"+d.NullableText())
 		}
 		v.set(ids)
-	case opMulti, opMultiRead:
+	case zkproto.OpMulti, zkproto.OpMultiRead:
 		for {
-			var h multiHeader
-			h.decode(d)
-			v.say("step(%d,%t,%d)", h.op, h.done, h.code)
-			if d.Err() != nil || h.done {
+			var h zkproto.MultiHeader
+			h.Decode(d)
+			v.say("step(%d,%t,%d)", h.Op, h.Done, h.Code)
+			if d.Err() != nil || h.Done {
 				break
 			}
 			switch {
-			case h.op == opError:
+			case h.Op == zkproto.OpError:
 				v.say("code %d", d.Int())
-			case h.op == opDelete || h.op == opCheck:
+			case h.Op == zkproto.OpDelete || h.Op == zkproto.OpCheck:
 			default:
-				v.stepResult(h.op, d, who)
+				v.stepResult(h.Op, d, who)
 			}
 		}
 	}
 	v.say("rest %d, %v", len(d.Rest()), d.Err())
 }
 
-func (v *values) stepResult(op opcode, d *jute.Decoder, who func(zk.SessionID) string) {
+func (v *values) stepResult(op zkproto.Opcode, d *zkproto.Decoder, who func(zk.SessionID) string) {
 	switch op {
-	case opCreate:
+	case zkproto.OpCreate:
 		v.say("path %s", d.Text())
-	case opCreate2:
+	case zkproto.OpCreate2:
 		v.say("path %s", d.Text())
 		v.stat(d.Stat(), who)
-	case opSetData:
+	case zkproto.OpSetData:
 		v.stat(d.Stat(), who)
-	case opGetData:
+	case zkproto.OpGetData:
 		v.data(d.Buffer())
 		v.stat(d.Stat(), who)
-	case opGetChildren:
+	case zkproto.OpGetChildren:
 		v.set(d.Texts())
 	}
 }
@@ -117,6 +117,6 @@ func (v *values) set(ss []string) {
 // sorted orders events as sets are ordered.
 func sorted(events []rawEvent) []rawEvent {
 	return slices.SortedFunc(slices.Values(events), func(a, b rawEvent) int {
-		return cmp.Or(cmp.Compare(a.path, b.path), cmp.Compare(a.kind, b.kind))
+		return cmp.Or(cmp.Compare(a.Path, b.Path), cmp.Compare(a.Kind, b.Kind))
 	})
 }

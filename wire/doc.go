@@ -7,7 +7,7 @@
 // returns a [Client] of ZooKeeper's own protocol, for tools that must also work
 // with Apache ZooKeeper.
 //
-// The package only uses the public API of package zk. Its rules are in
-// docs/spec/wire-protocol.md. docs/compatibility.md lists what differs from
-// ZooKeeper on purpose, and which clients were tested.
+// The package reaches a member only through the public API of package zk. Its
+// rules are in docs/spec/wire-protocol.md. docs/compatibility.md lists what
+// differs from ZooKeeper on purpose, and which clients were tested.
 package wire

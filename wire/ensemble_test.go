@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
 )
@@ -89,7 +90,7 @@ func (e *ensemble) dial(i int) *raw {
 func (e *ensemble) open(i int) *raw {
 	e.t.Helper()
 	r := e.dial(i)
-	if !r.connect(connectRequest{timeout: 10_000, hasRO: true}) || r.session == 0 {
+	if !r.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) || r.session == 0 {
 		e.t.Fatal("no session")
 	}
 	return r
@@ -106,7 +107,7 @@ func (e *ensemble) leader() int {
 func (e *ensemble) attach(i int, r *raw, seen int64) *raw {
 	e.t.Helper()
 	d := e.dial(i)
-	if !d.connect(connectRequest{timeout: 10_000, session: r.session, password: r.password, lastZxid: seen, hasRO: true}) || d.session != r.session {
+	if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: r.session, Password: r.password, LastZxid: seen, HasReadOnly: true}) || d.session != r.session {
 		e.t.Fatalf("not attached: %+v", d)
 	}
 	return d
@@ -120,7 +121,7 @@ func TestNewClientsWithoutLeader(t *testing.T) {
 		asked := make(chan *raw)
 		go func() {
 			r := e.dial(l)
-			r.connect(connectRequest{timeout: 10_000, hasRO: true})
+			r.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true})
 			asked <- r
 		}()
 		must(t, e.Member(l).TransferLeadership(e.ctx, ""))
@@ -133,7 +134,7 @@ func TestNewClientsWithoutLeader(t *testing.T) {
 			for since := time.Duration(0); since < 4*time.Second; since += 500 * time.Millisecond {
 				began := time.Now()
 				r := e.dial(i)
-				if r.connect(connectRequest{timeout: 10_000, hasRO: true}) {
+				if r.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
 					t.Fatal("a session without a quorum")
 				}
 				if took := time.Since(began); took > 3*time.Second+catchUp || since > 3*time.Second && took > 0 { // a follower's raft may take three to miss its leader
@@ -152,32 +153,32 @@ func TestNewClientsWithoutLeader(t *testing.T) {
 func TestSessionMoves(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		x, o := e.open(0), e.open(2)
-		x.want(0, opCreate, createBody("/e", "", 1))
-		x.want(0, opCreate, createBody("/x", "", 0))
-		x.want(0, opGetData, pathWatch("/x", true))
-		seen := x.call(opPing, nil).zxid
-		o.want(0, opSetData, setBody("/x", "1", -1)) // before y is there
+		x.want(0, zkproto.OpCreate, createBody("/e", "", 1))
+		x.want(0, zkproto.OpCreate, createBody("/x", "", 0))
+		x.want(0, zkproto.OpGetData, pathWatch("/x", true))
+		seen := x.call(zkproto.OpPing, nil).Zxid
+		o.want(0, zkproto.OpSetData, setBody("/x", "1", -1)) // before y is there
 		y := e.attach(1, x, seen)
-		y.want(0, opSetWatches, watchesBody(seen, []string{"/x", "/e"}, []string{"/n"}, []string{"/"}))
+		y.want(0, zkproto.OpSetWatches, watchesBody(seen, []string{"/x", "/e"}, []string{"/n"}, []string{"/"}))
 		if ev := y.heard(); ev != "3:/x" { // WT-32
 			t.Errorf("catching up: %q", ev)
 		}
-		if p := y.want(0, opGetEphemerals, path("/")); fmt.Sprint(p.Texts()) != "[/e]" {
+		if p := y.want(0, zkproto.OpGetEphemerals, path("/")); fmt.Sprint(p.Texts()) != "[/e]" {
 			t.Error("the ephemeral is not the session's")
 		}
 		// x may have been told already: its events come first, and no answer (WP-34).
-		x.nc.Write(appendInt(nil, 0)[:0])
-		b := append(requestHeader{9, opSetData}.append(nil), setBody("/x", "stale", -1)...)
-		x.nc.Write(append(appendInt(nil, int32(len(b))), b...))
+		x.nc.Write(zkproto.AppendInt(nil, 0)[:0])
+		b := append(zkproto.RequestHeader{Xid: 9, Op: zkproto.OpSetData}.Append(nil), setBody("/x", "stale", -1)...)
+		x.nc.Write(append(zkproto.AppendInt(nil, int32(len(b))), b...))
 		for b := x.receive(); b != nil; b = x.receive() {
-			if p := newDecoder(b).Int(); p != xidEvent {
+			if p := zkproto.NewFrameDecoder(b).Int(); p != zkproto.XidEvent {
 				t.Errorf("the old connection was answered: %x", b)
 			}
 		}
-		y.want(0, opSetData, setBody("/x", "2", 1)) // what x sent was not done
-		o.want(0, opSync, path("/"))
-		o.want(0, opCreate, createBody("/n", "", 0))
-		if p := y.want(0, opSync, path("/")); p.zxid == 0 {
+		y.want(0, zkproto.OpSetData, setBody("/x", "2", 1)) // what x sent was not done
+		o.want(0, zkproto.OpSync, path("/"))
+		o.want(0, zkproto.OpCreate, createBody("/n", "", 0))
+		if p := y.want(0, zkproto.OpSync, path("/")); p.Zxid == 0 {
 			t.Error("zxid 0")
 		}
 		if ev := y.heard(); ev != "1:/n 4:/" {
@@ -192,15 +193,15 @@ func TestLeaderCrash(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		l := e.leader()
 		kept, lost := e.open((l+1)%3), e.open(l)
-		kept.want(0, opCreate, createBody("/kept", "", 1))
-		lost.want(0, opCreate, createBody("/lost", "", 1))
-		kept.want(zk.ErrNoNode, opExists, pathWatch("/later", true))
-		seen := lost.call(opPing, nil).zxid
+		kept.want(0, zkproto.OpCreate, createBody("/kept", "", 1))
+		lost.want(0, zkproto.OpCreate, createBody("/lost", "", 1))
+		kept.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/later", true))
+		seen := lost.call(zkproto.OpPing, nil).Zxid
 		must(t, e.Crash(l))
 		lost.ended() // the server saw that its member stopped
-		kept.want(0, opCreate, createBody("/later", "", 0))
+		kept.want(0, zkproto.OpCreate, createBody("/later", "", 0))
 		again := e.attach((l+2)%3, lost, seen)
-		if p := again.want(0, opGetEphemerals, path("/")); fmt.Sprint(p.Texts()) != "[/lost]" {
+		if p := again.want(0, zkproto.OpGetEphemerals, path("/")); fmt.Sprint(p.Texts()) != "[/lost]" {
 			t.Error("the ephemeral is gone")
 		}
 		if ev := kept.heard(); ev != "1:/later" {
@@ -214,8 +215,8 @@ func TestLeaderCrash(t *testing.T) {
 func TestNoQuorum(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(s *Server) { s.Words = []string{"*"} }, func(t *testing.T, e *ensemble) {
 		c, d := e.open(0), e.open(1)
-		c.want(0, opCreate, createBody("/e", "", 1))
-		seen := c.call(opPing, nil).zxid
+		c.want(0, zkproto.OpCreate, createBody("/e", "", 1))
+		seen := c.call(zkproto.OpPing, nil).Zxid
 		for i := range 3 {
 			e.Isolate(i)
 		}
@@ -226,11 +227,11 @@ func TestNoQuorum(t *testing.T) {
 			t.Errorf("it took %v", took)
 		}
 		n := e.dial(0)
-		if n.connect(connectRequest{timeout: 10_000, hasRO: true}) {
+		if n.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
 			t.Error("a session without a quorum")
 		}
 		n = e.dial(0)
-		if n.connect(connectRequest{timeout: 10_000, hasRO: true, readOnly: true}) { // SS-26: disabled
+		if n.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true, ReadOnly: true}) { // SS-26: disabled
 			t.Error("a read-only session, which nobody allowed")
 		}
 		for w, want := range map[string]string{"srvr": notServing + "\n", "isro": "null", "ruok": "imok", "mntr": notServing + "\n", "hash": notServing, "gtmk": "306"} {
@@ -243,7 +244,7 @@ func TestNoQuorum(t *testing.T) {
 			eventually(t, "serving again", func() bool { return s.state.now() == servingAll })
 		}
 		again := e.attach(0, c, seen) // SS-11
-		again.want(0, opExists, pathWatch("/e", false))
+		again.want(0, zkproto.OpExists, pathWatch("/e", false))
 	})
 }
 
@@ -252,7 +253,7 @@ func TestNoQuorum(t *testing.T) {
 func TestReadOnly(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(s *Server) { s.ReadOnly, s.Words = true, []string{"*"} }, func(t *testing.T, e *ensemble) {
 		c := e.open(0)
-		c.want(0, opCreate, createBody("/x", "data", 0))
+		c.want(0, zkproto.OpCreate, createBody("/x", "data", 0))
 		if got := e.dial(0).word("isro"); got != "rw" {
 			t.Errorf("isro: %q", got)
 		}
@@ -262,35 +263,35 @@ func TestReadOnly(t *testing.T) {
 		c.ended()
 		s := e.servers[0]
 		eventually(t, "read-only service", func() bool { return s.state.now() == servingReadOnly })
-		for what, q := range map[string]connectRequest{ // SS-27, SS-29
-			"does not ask for it": {timeout: 10_000, hasRO: true},
-			"cannot ask for it":   {timeout: 10_000},
-			"has a session":       {timeout: 10_000, session: c.session, password: c.password, readOnly: true, hasRO: true},
+		for what, q := range map[string]zkproto.ConnectRequest{ // SS-27, SS-29
+			"does not ask for it": {Timeout: 10_000, HasReadOnly: true},
+			"cannot ask for it":   {Timeout: 10_000},
+			"has a session":       {Timeout: 10_000, Session: c.session, Password: c.password, ReadOnly: true, HasReadOnly: true},
 		} {
 			if e.dial(0).connect(q) {
 				t.Errorf("a client that %s was let in", what)
 			}
 		}
 		r := e.dial(0)
-		if !r.connect(connectRequest{timeout: 10_000, readOnly: true, hasRO: true}) || !r.readOnly || r.session == 0 || r.timeout != 10_000 {
+		if !r.connect(zkproto.ConnectRequest{Timeout: 10_000, ReadOnly: true, HasReadOnly: true}) || !r.readOnly || r.session == 0 || r.timeout != 10_000 {
 			t.Fatalf("no read-only session: %+v", r)
 		}
-		if p := r.want(0, opGetData, pathWatch("/x", true)); string(p.Buffer()) != "data" {
+		if p := r.want(0, zkproto.OpGetData, pathWatch("/x", true)); string(p.Buffer()) != "data" {
 			t.Error("other data")
 		}
-		r.want(zk.ErrNoNode, opExists, pathWatch("/none", true))
-		r.want(0, opPing, nil)
-		r.want(0, opAddWatch, pathVersion("/x", 0))
-		r.want(0, opSetWatches, watchesBody(1<<62, []string{"/x"}, nil, nil))
-		r.want(0, opAuth, authBodyOf("digest", "u:p"))
-		if p := r.want(0, opGetEphemerals, path("/")); p.Count(4) != 0 {
+		r.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/none", true))
+		r.want(0, zkproto.OpPing, nil)
+		r.want(0, zkproto.OpAddWatch, pathVersion("/x", 0))
+		r.want(0, zkproto.OpSetWatches, watchesBody(1<<62, []string{"/x"}, nil, nil))
+		r.want(0, zkproto.OpAuth, authBodyOf("digest", "u:p"))
+		if p := r.want(0, zkproto.OpGetEphemerals, path("/")); p.Count(4) != 0 {
 			t.Error("a local session has ephemerals")
 		}
-		multi := append(multiHeader{opDelete, false, -1}.append(nil), pathVersion("/x", -1)...)
-		for op, body := range map[opcode][]byte{
-			opCreate: createBody("/y", "", 0), opCreate2: createBody("/y", "", 1), opCreateContainer: createBody("/y", "", 4), opCreateTTL: createTTL("/y", 5, 100),
-			opDelete: pathVersion("/x", -1), opSetData: setBody("/x", "", -1), opSetACL: setACLBody("/x", openACL, -1),
-			opMulti: multiEnd.append(multi), opSync: path("/x"),
+		multi := append(zkproto.MultiHeader{Op: zkproto.OpDelete, Code: -1}.Append(nil), pathVersion("/x", -1)...)
+		for op, body := range map[zkproto.Opcode][]byte{
+			zkproto.OpCreate: createBody("/y", "", 0), zkproto.OpCreate2: createBody("/y", "", 1), zkproto.OpCreateContainer: createBody("/y", "", 4), zkproto.OpCreateTTL: createTTL("/y", 5, 100),
+			zkproto.OpDelete: pathVersion("/x", -1), zkproto.OpSetData: setBody("/x", "", -1), zkproto.OpSetACL: setACLBody("/x", openACL, -1),
+			zkproto.OpMulti: zkproto.MultiEnd.Append(multi), zkproto.OpSync: path("/x"),
 		} {
 			r.want(zk.ErrNotReadOnly, op, body)
 		}
@@ -304,19 +305,19 @@ func TestReadOnly(t *testing.T) {
 			t.Errorf("mntr: %q", text)
 		}
 		q := e.dial(0)
-		if !q.connect(connectRequest{timeout: 10_000, readOnly: true, hasRO: true}) {
+		if !q.connect(zkproto.ConnectRequest{Timeout: 10_000, ReadOnly: true, HasReadOnly: true}) {
 			t.Fatal("not let in")
 		}
-		q.want(0, opCloseSession, nil)
+		q.want(0, zkproto.OpCloseSession, nil)
 		q.ended()
 		e.Heal()
 		r.ended() // SS-30
 		eventually(t, "serving again", func() bool { return s.state.now() == servingAll })
 		eventually(t, "its watches are gone", func() bool { return s.Member.Stats().Watches == 0 }) // WT-2
 		again := e.attach(0, c, 0)
-		again.want(0, opSetData, setBody("/x", "", -1))
+		again.want(0, zkproto.OpSetData, setBody("/x", "", -1))
 		n := e.dial(0)
-		if !n.connect(connectRequest{timeout: 10_000, session: r.session, password: r.password, readOnly: true, hasRO: true}) || n.session != 0 {
+		if !n.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: r.session, Password: r.password, ReadOnly: true, HasReadOnly: true}) || n.session != 0 {
 			t.Error("a local session survived")
 		}
 	})
@@ -334,9 +335,9 @@ func TestHandshakeTimeout(t *testing.T) {
 		}
 		late := e.dial(0)
 		time.Sleep(5 * time.Second)
-		c.want(0, opPing, nil)
+		c.want(0, zkproto.OpPing, nil)
 		time.Sleep(4 * time.Second)
-		if !late.connect(connectRequest{timeout: 10_000, hasRO: true}) {
+		if !late.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
 			t.Error("closed after 9 s")
 		}
 		for _, d := range mute {
@@ -346,7 +347,7 @@ func TestHandshakeTimeout(t *testing.T) {
 			t.Errorf("closed after %v", took)
 		}
 		time.Sleep(4 * time.Second)
-		c.want(0, opPing, nil) // who has shaken hands goes on
+		c.want(0, zkproto.OpPing, nil) // who has shaken hands goes on
 		eventually(t, "counted", func() bool { st := e.servers[0].Stats(); return st.RuleBreakers == 3 && st.Silent == 3 })
 	})
 }
@@ -357,13 +358,13 @@ func TestSilence(t *testing.T) {
 	var log lockedBuffer
 	bubble(t, 1, zktest.Config{}, func(s *Server) { s.Logger = slog.New(slog.NewTextHandler(&log, nil)) }, func(t *testing.T, e *ensemble) {
 		silent, lively, o := e.open(0), e.open(0), e.open(0)
-		silent.want(0, opCreate, createBody("/silent", "", 1))
-		lively.want(0, opCreate, createBody("/lively", "", 1))
-		o.want(0, opExists, pathWatch("/silent", true))
+		silent.want(0, zkproto.OpCreate, createBody("/silent", "", 1))
+		lively.want(0, zkproto.OpCreate, createBody("/lively", "", 1))
+		o.want(0, zkproto.OpExists, pathWatch("/silent", true))
 		for range 15 {
 			time.Sleep(3 * time.Second)
-			lively.want(0, opPing, nil) // SS-6
-			o.want(0, opPing, nil)
+			lively.want(0, zkproto.OpPing, nil) // SS-6
+			o.want(0, zkproto.OpPing, nil)
 		}
 		silent.ended()
 		if st := e.servers[0].Stats(); st.RuleBreakers != 1 || st.Dropped != 1 || st.Connections != 2 || strings.Count(log.String(), "level=WARN") != 1 {
@@ -372,9 +373,9 @@ func TestSilence(t *testing.T) {
 		if ev := o.heard(); ev != "2:/silent" {
 			t.Errorf("events %q", ev)
 		}
-		o.want(0, opExists, pathWatch("/lively", false))
+		o.want(0, zkproto.OpExists, pathWatch("/lively", false))
 		d := e.dial(0)
-		if !d.connect(connectRequest{timeout: 10_000, session: silent.session, password: silent.password, hasRO: true}) || d.session != 0 { // SS-10
+		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: silent.session, Password: silent.password, HasReadOnly: true}) || d.session != 0 { // SS-10
 			t.Error("an expired session was attached")
 		}
 	})
@@ -390,7 +391,7 @@ func TestSilenceWithoutLeader(t *testing.T) {
 		must(t, e.Crash((l+2)%3))
 		began := time.Now()
 		d := e.dial(l)
-		if d.connect(connectRequest{timeout: 10_000, hasRO: true}) {
+		if d.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
 			t.Errorf("session %#x was opened without a majority", d.session)
 		}
 		silent.ended()
@@ -409,18 +410,18 @@ func TestSilenceWithoutLeader(t *testing.T) {
 func TestKilled(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		c, o := e.open(0), e.open(0)
-		c.want(0, opCreate, createBody("/e", "", 1))
-		o.want(0, opExists, pathWatch("/e", true))
+		c.want(0, zkproto.OpCreate, createBody("/e", "", 1))
+		o.want(0, zkproto.OpExists, pathWatch("/e", true))
 		must(t, e.Member(0).KillSession(e.ctx, zk.SessionID(c.session)))
 		ping := []byte{0, 0, 0, 8, 0xff, 0xff, 0xff, 0xfe, 0, 0, 0, 11}
 		for b := []byte{}; b != nil; b = c.receive() {
 			time.Sleep(500 * time.Millisecond)
 			c.nc.Write(ping)
-			o.want(0, opPing, nil)
+			o.want(0, zkproto.OpPing, nil)
 		}
-		o.want(0, opExists, pathWatch("/e", false))
+		o.want(0, zkproto.OpExists, pathWatch("/e", false))
 		d := e.dial(0)
-		if !d.connect(connectRequest{timeout: 10_000, session: c.session, password: c.password, hasRO: true}) || d.session != 0 {
+		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password, HasReadOnly: true}) || d.session != 0 {
 			t.Error("a killed session was attached")
 		}
 		if n := e.servers[0].Stats().RuleBreakers; n != 0 {
@@ -428,7 +429,7 @@ func TestKilled(t *testing.T) {
 		}
 		for range 40 {
 			time.Sleep(time.Second)
-			o.want(0, opPing, nil)
+			o.want(0, zkproto.OpPing, nil)
 		}
 		if got := o.heard(); got != "2:/e" {
 			t.Errorf("events %q", got)
@@ -460,22 +461,22 @@ func TestUnheard(t *testing.T) {
 func TestShutdown(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		c, idle := e.open(0), e.open(0)
-		c.want(0, opCreate, createBody("/e", "", 1))
+		c.want(0, zkproto.OpCreate, createBody("/e", "", 1))
 		const n = 100
 		for i := range int32(n) {
-			c.send(append(requestHeader{i, opSetData}.append(nil), setBody("/e", "", -1)...))
+			c.send(append(zkproto.RequestHeader{Xid: i, Op: zkproto.OpSetData}.Append(nil), setBody("/e", "", -1)...))
 		}
 		synctest.Wait()
 		must(t, e.servers[0].Shutdown(e.ctx))
 		for i := range int32(n) {
-			if p := c.reply(); p.xid != i || p.code != 0 {
+			if p := c.reply(); p.Xid != i || p.Code != 0 {
 				t.Fatalf("answer %x", p.raw)
 			}
 		}
 		c.ended()
 		idle.ended()
 		d := e.attach(1, c, 0)
-		d.want(0, opExists, pathWatch("/e", false))
+		d.want(0, zkproto.OpExists, pathWatch("/e", false))
 		if _, err := e.net.Host("late").Dial(e.ctx, portName(0)); err == nil {
 			t.Error("the port is still open")
 		}

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"io"
 	"sync"
+
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // frames takes a stream of bytes apart into frames. An idle one holds no more
@@ -36,7 +38,7 @@ func (f *frames) next() ([]byte, error) {
 	}
 	n := int(int32(binary.BigEndian.Uint32(f.buf[f.r:])))
 	if n < 0 || n > f.limit {
-		return nil, errFrameTooLarge
+		return nil, zkproto.ErrFrameTooLarge
 	}
 	if err := f.need(4 + n); err != nil {
 		if errors.Is(err, io.EOF) {

@@ -9,6 +9,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"testing/iotest"
+
+	"github.com/zk/zk/internal/zkproto"
 )
 
 func framesFrom(r io.Reader, limit int) *frames {
@@ -26,7 +28,7 @@ func TestFrames(t *testing.T) {
 		for j := range b {
 			b[j] = byte(chance.Uint32())
 		}
-		stream = append(append(stream, appendInt(nil, int32(n))...), b...)
+		stream = append(append(stream, zkproto.AppendInt(nil, int32(n))...), b...)
 		want = append(want, b)
 	}
 	for name, r := range map[string]io.Reader{
@@ -54,7 +56,7 @@ func TestFrames(t *testing.T) {
 // A length takes no memory before the bytes arrive, and what ends within a frame is no end (WP-2, DM-90).
 func TestFrameMemory(t *testing.T) {
 	for _, n := range []int{0, 1, 300, 20_000, 100_000} {
-		b := append(appendInt(nil, 1<<20), make([]byte, n)...)
+		b := append(zkproto.AppendInt(nil, 1<<20), make([]byte, n)...)
 		f := framesFrom(bytes.NewReader(b), 1<<20)
 		if _, err := f.next(); !errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Errorf("%d bytes of a frame: %v", n, err)
@@ -64,7 +66,7 @@ func TestFrameMemory(t *testing.T) {
 		}
 	}
 	for _, n := range []int32{-1, -1 << 31, 1001, 1<<31 - 1} {
-		if _, err := framesFrom(bytes.NewReader(appendInt(nil, n)), 1000).next(); err != errFrameTooLarge {
+		if _, err := framesFrom(bytes.NewReader(zkproto.AppendInt(nil, n)), 1000).next(); err != zkproto.ErrFrameTooLarge {
 			t.Errorf("length %d: %v", n, err)
 		}
 	}

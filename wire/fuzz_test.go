@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // What strangers send is taken apart without a panic, and takes memory in proportion to its length, not to the lengths
@@ -37,20 +38,20 @@ func allocated(fn func()) uint64 {
 func allowance(n int) uint64 { return 64*uint64(n) + 1<<16 }
 
 func FuzzConnectRequest(f *testing.F) {
-	f.Add((&connectRequest{timeout: 4000, password: make([]byte, 16), hasRO: true}).append(nil))
-	f.Add((&connectRequest{timeout: 4000, password: make([]byte, 16)}).append(nil))
-	f.Add((&connectRequest{session: -1, lastZxid: 1 << 62}).append(nil))
+	f.Add((&zkproto.ConnectRequest{Timeout: 4000, Password: make([]byte, 16), HasReadOnly: true}).Append(nil))
+	f.Add((&zkproto.ConnectRequest{Timeout: 4000, Password: make([]byte, 16)}).Append(nil))
+	f.Add((&zkproto.ConnectRequest{Session: -1, LastZxid: 1 << 62}).Append(nil))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		var q connectRequest
+		var q zkproto.ConnectRequest
 		var err error
-		if n := allocated(func() { err = q.decode(newDecoder(b)) }); n > allowance(len(b)) {
+		if n := allocated(func() { err = q.Decode(zkproto.NewFrameDecoder(b)) }); n > allowance(len(b)) {
 			t.Fatalf("%d bytes allocated for %d", n, len(b))
 		}
 		if err != nil {
 			return
 		}
-		again := q.append(nil)
+		again := q.Append(nil)
 		if len(again) > len(b) || !bytes.Equal(again[:len(again)-1], b[:len(again)-1]) { // a boolean may be any byte
 			t.Fatalf("%x became %x", b, again)
 		}
@@ -67,14 +68,14 @@ func FuzzRequest(f *testing.F) {
 			f.Add(b)
 		}
 	}
-	for op, body := range map[opcode][]byte{
-		opCreateTTL: createTTL("/a", 5, 10), opCreateContainer: createBody("/a", "", 4), opSetACL: setACLBody("/a", openACL, 1), opGetACL: path("/a"),
-		opDelete: pathVersion("/a", 1), opSetWatches: watchesBody(1, []string{"/a"}, nil, []string{"/b"}), opAuth: authBodyOf("digest", "a:b"),
-		opSetWatches2: watchesBody(1, nil, nil, nil, []string{"/a"}, []string{"/b"}), opAddWatch: pathVersion("/a", 1), opReconfig: reconfigBody("a", "b", "c", 1),
-		opGetEphemerals: appendInt(nil, -1), opRemoveWatches: pathVersion("/a", 3), opSASL: appendBuffer(nil, nil), opWhoAmI: nil, 13: pathVersion("/a", 1),
-		opMultiRead: multiEnd.append(append(multiHeader{opGetData, false, -1}.append(nil), pathWatch("/", true)...)),
+	for op, body := range map[zkproto.Opcode][]byte{
+		zkproto.OpCreateTTL: createTTL("/a", 5, 10), zkproto.OpCreateContainer: createBody("/a", "", 4), zkproto.OpSetACL: setACLBody("/a", openACL, 1), zkproto.OpGetACL: path("/a"),
+		zkproto.OpDelete: pathVersion("/a", 1), zkproto.OpSetWatches: watchesBody(1, []string{"/a"}, nil, []string{"/b"}), zkproto.OpAuth: authBodyOf("digest", "a:b"),
+		zkproto.OpSetWatches2: watchesBody(1, nil, nil, nil, []string{"/a"}, []string{"/b"}), zkproto.OpAddWatch: pathVersion("/a", 1), zkproto.OpReconfig: reconfigBody("a", "b", "c", 1),
+		zkproto.OpGetEphemerals: zkproto.AppendInt(nil, -1), zkproto.OpRemoveWatches: pathVersion("/a", 3), zkproto.OpSASL: zkproto.AppendBuffer(nil, nil), zkproto.OpWhoAmI: nil, 13: pathVersion("/a", 1),
+		zkproto.OpMultiRead: zkproto.MultiEnd.Append(append(zkproto.MultiHeader{Op: zkproto.OpGetData, Code: -1}.Append(nil), pathWatch("/", true)...)),
 	} {
-		f.Add(append(requestHeader{1, op}.append(nil), body...))
+		f.Add(append(zkproto.RequestHeader{Xid: 1, Op: op}.Append(nil), body...))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) < 8 {
@@ -91,28 +92,28 @@ func FuzzRequest(f *testing.F) {
 			t.Fatalf("opcode %d is answered with %v", r.op, r.code)
 		case r.code != 0 && (r.ops != nil || r.kind != kindPlain):
 			t.Fatalf("%+v is refused and done", r)
-		case r.code == 0 && r.kind == kindWrite && r.op != opMulti && len(r.ops) != 1:
+		case r.code == 0 && r.kind == kindWrite && r.op != zkproto.OpMulti && len(r.ops) != 1:
 			t.Fatalf("%d steps", len(r.ops))
 		}
 	})
 }
 
 func FuzzMulti(f *testing.F) {
-	step := func(b []byte, op opcode, body []byte) []byte {
-		return append(multiHeader{op, false, -1}.append(b), body...)
+	step := func(b []byte, op zkproto.Opcode, body []byte) []byte {
+		return append(zkproto.MultiHeader{Op: op, Code: -1}.Append(b), body...)
 	}
-	b := step(nil, opCreate, createBody("/a", "x", 0))
-	b = step(b, opCreateTTL, createTTL("/t", 5, 1))
-	b = step(b, opSetData, setBody("/a", "y", 0))
-	b = step(b, opCheck, pathVersion("/a", 1))
-	b = step(b, opDelete, pathVersion("/a", 1))
-	f.Add(multiEnd.append(b))
+	b := step(nil, zkproto.OpCreate, createBody("/a", "x", 0))
+	b = step(b, zkproto.OpCreateTTL, createTTL("/t", 5, 1))
+	b = step(b, zkproto.OpSetData, setBody("/a", "y", 0))
+	b = step(b, zkproto.OpCheck, pathVersion("/a", 1))
+	b = step(b, zkproto.OpDelete, pathVersion("/a", 1))
+	f.Add(zkproto.MultiEnd.Append(b))
 	f.Add(b)
-	f.Add(multiEnd.append(nil))
-	f.Add(multiEnd.append(step(nil, opGetData, pathWatch("/", false))))
+	f.Add(zkproto.MultiEnd.Append(nil))
+	f.Add(zkproto.MultiEnd.Append(step(nil, zkproto.OpGetData, pathWatch("/", false))))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		for _, op := range [...]opcode{opMulti, opMultiRead} {
-			frame := append(requestHeader{1, op}.append(nil), b...)
+		for _, op := range [...]zkproto.Opcode{zkproto.OpMulti, zkproto.OpMultiRead} {
+			frame := append(zkproto.RequestHeader{Xid: 1, Op: op}.Append(nil), b...)
 			var r request
 			if n := allocated(func() { r = decodeRequest(frame) }); n > allowance(len(b)) {
 				t.Fatalf("%d bytes allocated for %d", n, len(b))
@@ -120,12 +121,12 @@ func FuzzMulti(f *testing.F) {
 			if r.code != 0 {
 				continue
 			}
-			if kinds, ok := r.body.([]opcode); ok && len(kinds) != len(r.ops) {
+			if kinds, ok := r.body.([]zkproto.Opcode); ok && len(kinds) != len(r.ops) {
 				t.Fatalf("%d steps of %d kinds", len(r.ops), len(kinds))
 			}
 			// However it ends, it can be answered.
 			call := &zk.Call{Results: make([]zk.Result, len(r.ops)), Codes: make([]zk.Code, len(r.ops))}
-			if op == opMulti {
+			if op == zkproto.OpMulti {
 				appendMulti(nil, &r, call)
 				call.Error = zk.ErrNoNode
 				appendMulti(nil, &r, call)
@@ -195,11 +196,11 @@ func sane(t *testing.T, s *Server) {
 		c.serve()
 	}()
 	r := use(t, client)
-	if !r.connect(connectRequest{timeout: 1000, hasRO: true}) || r.session == 0 {
+	if !r.connect(zkproto.ConnectRequest{Timeout: 1000, HasReadOnly: true}) || r.session == 0 {
 		t.Fatal("no session")
 	}
-	r.want(0, opExists, pathWatch("/", false))
-	r.want(0, opCloseSession, nil)
+	r.want(0, zkproto.OpExists, pathWatch("/", false))
+	r.want(0, zkproto.OpCloseSession, nil)
 	r.ended()
 	<-ended
 }
@@ -223,8 +224,8 @@ func FuzzWords(f *testing.F) {
 
 func FuzzConnection(f *testing.F) {
 	s := fuzzed(f)
-	frame := func(b []byte) []byte { return append(appendInt(nil, int32(len(b))), b...) }
-	connect := frame((&connectRequest{timeout: 1000, password: make([]byte, 16), hasRO: true}).append(nil))
+	frame := func(b []byte) []byte { return append(zkproto.AppendInt(nil, int32(len(b))), b...) }
+	connect := frame((&zkproto.ConnectRequest{Timeout: 1000, Password: make([]byte, 16), HasReadOnly: true}).Append(nil))
 	all := []byte{}
 	for _, g := range golden {
 		b, err := hex.DecodeString(strings.Join(strings.Fields(g.send), ""))
@@ -239,8 +240,8 @@ func FuzzConnection(f *testing.F) {
 	f.Add(false, all)
 	f.Add(true, append(connect, all...))
 	f.Add(true, connect[:30])
-	f.Add(false, frame(requestHeader{1, 20}.append(nil)))
-	f.Add(false, frame(append(requestHeader{1, opAuth}.append(nil), authBodyOf("sasl", "x")...)))
+	f.Add(false, frame(zkproto.RequestHeader{Xid: 1, Op: 20}.Append(nil)))
+	f.Add(false, frame(append(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpAuth}.Append(nil), authBodyOf("sasl", "x")...)))
 	f.Add(false, frame([]byte{1, 2, 3}))
 	f.Add(false, []byte{0x7f, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, bare bool, b []byte) {

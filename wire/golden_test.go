@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // The frames of a session with a stand-alone ZooKeeper 3.8.0, in section 12 of docs/spec/wire-protocol.md. T is a byte
@@ -75,14 +76,14 @@ func TestGoldenRefusal(t *testing.T) {
 	m := member(t, zk.Config{})
 	addr := serve(t, &Server{Member: m})
 	c := dial(t, addr)
-	c.send((&connectRequest{timeout: 4000, session: 77, password: make([]byte, 16), hasRO: true}).append(nil))
+	c.send((&zkproto.ConnectRequest{Timeout: 4000, Session: 77, Password: make([]byte, 16), HasReadOnly: true}).Append(nil))
 	const refused = "0000000000000000000000000000000000000010" + "00000000000000000000000000000000" + "00"
 	if got := hex.EncodeToString(c.receive()); got != refused { // WP-14
 		t.Errorf("refusal %s, want %s", got, refused)
 	}
 	c.ended()
 	c = open(t, addr)
-	if p := c.want(0, opMulti, multiEnd.append(nil)); hex.EncodeToString(p.Rest()) != "ffffffff01ffffffff" { // DM-60
+	if p := c.want(0, zkproto.OpMulti, zkproto.MultiEnd.Append(nil)); hex.EncodeToString(p.Rest()) != "ffffffff01ffffffff" { // DM-60
 		t.Errorf("empty multi %x", p.Rest())
 	}
 }

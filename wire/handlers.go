@@ -3,13 +3,13 @@
 package wire
 
 import (
-	"time"
-
 	"errors"
 	"log/slog"
 	"strings"
+	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // The answers to requests that are not writes. Each runs when its turn comes,
@@ -22,39 +22,39 @@ func handleExists(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	if err == nil && !ok {
 		err = zk.ErrNoNode // the watch is set all the same (WP-24)
 	}
-	return appendStat(b, c.clientStat(r.path, st)), z, err
+	return zkproto.AppendStat(b, c.clientStat(r.path, st)), z, err
 }
 
 func handleGetData(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	data, st, z, err := c.listener.Read(c.ctx, r.path, r.watch)
-	if r.path == configPath && len(data) > 0 {
+	if r.path == zkproto.ConfigPath && len(data) > 0 {
 		data = []byte(forClients(string(data)))
 		st.DataLength = len(data)
 	}
-	return appendStat(appendBuffer(b, data), st), z, err
+	return zkproto.AppendStat(zkproto.AppendBuffer(b, data), st), z, err
 }
 
 func handleGetACL(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	acl, st, z, err := c.listener.ACL(c.ctx, r.path)
-	return appendStat(appendACL(b, acl), c.clientStat(r.path, st)), z, err
+	return zkproto.AppendStat(zkproto.AppendACL(b, acl), c.clientStat(r.path, st)), z, err
 }
 
 func handleGetChildren(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	names, st, z, err := c.listener.List(c.ctx, r.path, r.watch)
-	if b = appendStrings(b, names); r.op == opGetChildren2 {
-		b = appendStat(b, c.clientStat(r.path, st))
+	if b = zkproto.AppendStrings(b, names); r.op == zkproto.OpGetChildren2 {
+		b = zkproto.AppendStat(b, c.clientStat(r.path, st))
 	}
 	return b, z, err
 }
 
 func handleCountChildren(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	n, z, err := c.listener.Descendants(c.ctx, r.path)
-	return appendInt(b, int32(n)), z, err
+	return zkproto.AppendInt(b, int32(n)), z, err
 }
 
 func handleGetEphemerals(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	paths, z, err := c.listener.Ephemerals(c.ctx, r.path)
-	return appendStrings(b, paths), z, err
+	return zkproto.AppendStrings(b, paths), z, err
 }
 
 // handleSync also confirms the lease, which the answer to a ping cannot: the
@@ -65,11 +65,11 @@ func handleSync(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 			return b, 0, err
 		}
 	}
-	return appendString(b, r.path), 0, c.session.Sync(c.ctx)
+	return zkproto.AppendString(b, r.path), 0, c.session.Sync(c.ctx)
 }
 
 func handleAddWatch(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
-	return appendInt(b, 0), 0, c.listener.AddWatch(r.path, r.number == 1)
+	return zkproto.AppendInt(b, 0), 0, c.listener.AddWatch(r.path, r.number == 1)
 }
 
 func handleCheckWatches(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
@@ -114,13 +114,13 @@ func handleAuth(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 // handleWhoAmI tells who the session is; of a digest only the user, never the hash (DM-52).
 func handleWhoAmI(c *conn, _ *request, b []byte) ([]byte, zk.Zxid, error) {
 	ids := c.listener.Identities()
-	b = appendInt(b, int32(len(ids)))
+	b = zkproto.AppendInt(b, int32(len(ids)))
 	for _, id := range ids {
 		user := id.ID
 		if id.Scheme == "digest" {
 			user, _, _ = strings.Cut(user, ":")
 		}
-		b = appendString(appendString(b, id.Scheme), user)
+		b = zkproto.AppendString(zkproto.AppendString(b, id.Scheme), user)
 	}
 	return b, 0, nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // ZooKeeper's handshake names no ensemble. If a client has seen a zxid that this
@@ -36,20 +37,20 @@ const (
 
 // checkHistory returns nil if a client may go on. ErrOtherHistory ends its
 // session. After any other error it is sent away without an answer.
-func (c *conn) checkHistory(ctx context.Context, q *connectRequest) error {
+func (c *conn) checkHistory(ctx context.Context, q *zkproto.ConnectRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, catchUp)
 	defer cancel()
-	s, seen := c.srv, zk.Zxid(q.lastZxid)
+	s, seen := c.srv, zk.Zxid(q.LastZxid)
 	err := s.Member.CheckZxid(ctx, seen)
 	if zk.CodeOf(err) != zk.ErrOtherHistory {
 		return err
 	}
-	if q.session == 0 && seen <= s.Member.Applied() { // it starts afresh, and its zxid goes on growing
+	if q.Session == 0 && seen <= s.Member.Applied() { // it starts afresh, and its zxid goes on growing
 		return nil
 	}
 	s.clientLog.warn("client refused: it has seen zxid "+seen.String()+
 		", which is from another ensemble or was lost in a rollback", c.addr)
-	if q.session == 0 || !s.strangers.stranded(q) {
+	if q.Session == 0 || !s.strangers.stranded(q) {
 		return zk.ErrUnavailable
 	}
 	return err
@@ -71,13 +72,13 @@ type visits struct {
 
 // stranded counts a visit, and reports whether the client has found no other
 // server for its whole session timeout.
-func (s *strangers) stranded(q *connectRequest) bool {
+func (s *strangers) stranded(q *zkproto.ConnectRequest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.visits == nil {
 		s.visits = map[stranger]visits{}
 	}
-	who := stranger{q.session, q.lastZxid}
+	who := stranger{q.Session, q.LastZxid}
 	v, known := s.visits[who]
 	if !known {
 		v.first = time.Now()
@@ -90,7 +91,7 @@ func (s *strangers) stranded(q *connectRequest) bool {
 	}
 	v.count++
 	s.visits[who] = v
-	return v.count >= strangerVisits && time.Since(v.first) >= time.Duration(q.timeout)*time.Millisecond
+	return v.count >= strangerVisits && time.Since(v.first) >= time.Duration(q.Timeout)*time.Millisecond
 }
 
 // disowned notes that a server has called the session one of another history. It

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/zktest"
 )
 
@@ -128,7 +129,7 @@ func TestStrayAddressEndsNoSessionOnThePort(t *testing.T) {
 // A ZooKeeper client cannot be told more than "expired". It is once it has found no other server for its timeout (SS-17).
 func TestStrangerIsSentAwayUntilItsTimeout(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
-		q := connectRequest{timeout: 10_000, lastZxid: 5, session: 7, password: make([]byte, passwordSize), hasRO: true}
+		q := zkproto.ConnectRequest{Timeout: 10_000, LastZxid: 5, Session: 7, Password: make([]byte, zkproto.PasswordSize), HasReadOnly: true}
 		for range 10 {
 			if e.dial(0).connect(q) {
 				t.Fatal("it has an answer before its timeout")
@@ -138,10 +139,10 @@ func TestStrangerIsSentAwayUntilItsTimeout(t *testing.T) {
 		if r := e.dial(0); !r.connect(q) || r.session != 0 {
 			t.Fatalf("no expiry, but the session %x", r.session)
 		}
-		if q.lastZxid++; e.dial(0).connect(q) {
+		if q.LastZxid++; e.dial(0).connect(q) {
 			t.Fatal("it has found its ensemble meanwhile, and has an answer")
 		}
-		q.session = 0
+		q.Session = 0
 		if r := e.dial(0); !r.connect(q) || r.session == 0 {
 			t.Fatal("it gets no new session")
 		}
@@ -151,7 +152,7 @@ func TestStrangerIsSentAwayUntilItsTimeout(t *testing.T) {
 func TestStrangersAreBounded(t *testing.T) {
 	var s strangers
 	for id := range int64(maxStrangers + 10) {
-		s.stranded(&connectRequest{session: id})
+		s.stranded(&zkproto.ConnectRequest{Session: id})
 	}
 	if len(s.visits) != maxStrangers {
 		t.Errorf("%d strangers", len(s.visits))

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/zktest"
 )
 
@@ -19,7 +20,7 @@ func TestSyncConfirmsLease(t *testing.T) {
 		c := e.open(host)
 		timeout := time.Duration(c.timeout) * time.Millisecond
 		time.Sleep(timeout * 3 / 4)
-		c.want(0, opSync, path("/"))
+		c.want(0, zkproto.OpSync, path("/"))
 		must(t, e.Crash(host))
 		time.Sleep(timeout * 2 / 3)
 		_, err := e.Member(l).Ephemerals(e.ctx, zk.SessionID(c.session))
@@ -31,7 +32,7 @@ func TestSyncConfirmsLease(t *testing.T) {
 func TestReconnectKeepsTimeout(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		c, d := e.open(0), e.dial(1)
-		q := connectRequest{timeout: c.timeout / 2, session: c.session, password: c.password, hasRO: true}
+		q := zkproto.ConnectRequest{Timeout: c.timeout / 2, Session: c.session, Password: c.password, HasReadOnly: true}
 		if !d.connect(q) || d.timeout != c.timeout {
 			t.Errorf("the timeout went from %d to %d ms", c.timeout, d.timeout)
 		}

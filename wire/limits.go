@@ -7,6 +7,8 @@ import (
 	"net"
 	"net/netip"
 	"time"
+
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // Limits limit what clients can cost a server. For each, 0 means its default,
@@ -63,7 +65,7 @@ func (l Limits) withDefaults() Limits {
 			*v = math.MaxInt
 		}
 	}
-	set(&l.Frame, maxFrame)
+	set(&l.Frame, zkproto.MaxFrame)
 	l.Frame = min(l.Frame, math.MaxInt32) // the protocol has no longer ones
 	set(&l.PerAddress, 60)
 	set(&l.Connections, 10_000)
@@ -88,9 +90,6 @@ func (l *Limits) clients() int {
 	}
 	return l.PerAddress
 }
-
-// maxFrame is ZooKeeper's jute.maxbuffer.
-const maxFrame = 1<<20 - 1
 
 // addressOf is what connections are counted by; the zero address where there is none, as of a pipe.
 func addressOf(c net.Conn) netip.Addr {

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
 )
@@ -74,7 +75,7 @@ func TestTooManyConnections(t *testing.T) {
 			for range 2 * c.most {
 				surplus()
 			}
-			list[0].want(0, opPing, nil)
+			list[0].want(0, zkproto.OpPing, nil)
 			costsNoMore(t, surplus, func() {
 				list[1].nc.Close()
 				eventually(t, "one has gone", func() bool { return s.Stats().Connections == c.most-1 })
@@ -90,15 +91,15 @@ func TestSlowReader(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		s := e.servers[0]
 		slow, fast, c := e.open(0), e.open(0), e.open(0)
-		slow.want(0, opAddWatch, pathVersion("/", 1))
-		fast.want(0, opAddWatch, pathVersion("/", 1))
+		slow.want(0, zkproto.OpAddWatch, pathVersion("/", 1))
+		fast.want(0, zkproto.OpAddWatch, pathVersion("/", 1))
 		const size, network = 10_000, 1 << 20
 		path := "/" + strings.Repeat("x", size-1)
 		c.do("+" + path)
 		events := 1
 		for ; s.Stats().SlowReaders == 0 && events < 1000; events++ {
 			c.do("=" + path)
-			fast.want(0, opPing, nil)
+			fast.want(0, zkproto.OpPing, nil)
 			synctest.Wait()
 		}
 		if waited := events * size; waited < 4<<20 || waited > 4<<20+network+10*size {
@@ -128,13 +129,13 @@ func backpressure(t *testing.T, limits Limits) {
 	addr := serve(t, s)
 	c := open(t, addr)
 	data := strings.Repeat("d", 100_000)
-	c.want(0, opCreate, createBody("/big", data, 0))
+	c.want(0, zkproto.OpCreate, createBody("/big", data, 0))
 	const n = 400 // answers of 40 MB
 	sent := make(chan error, 1)
 	go func() {
 		for i := range int32(n) {
-			b := append(requestHeader{i, opGetData}.append(nil), pathWatch("/big", false)...)
-			if _, err := c.nc.Write(append(appendInt(nil, int32(len(b))), b...)); err != nil {
+			b := append(zkproto.RequestHeader{Xid: i, Op: zkproto.OpGetData}.Append(nil), pathWatch("/big", false)...)
+			if _, err := c.nc.Write(append(zkproto.AppendInt(nil, int32(len(b))), b...)); err != nil {
 				sent <- err
 				return
 			}
@@ -145,7 +146,7 @@ func backpressure(t *testing.T, limits Limits) {
 		eventually(t, "the server stops to read", func() bool { return s.Stats().Outstanding >= 9 })
 		o := open(t, addr)
 		for range 100 {
-			o.want(0, opPing, nil)
+			o.want(0, zkproto.OpPing, nil)
 			if n := s.Stats().Outstanding; n > 11 {
 				t.Fatalf("%d requests wait", n)
 			}
@@ -155,8 +156,8 @@ func backpressure(t *testing.T, limits Limits) {
 		t.Errorf("%d bytes were taken for answers that nobody takes", taken)
 	}
 	for i := range int32(n) {
-		if p := c.reply(); p.xid != i || p.code != 0 || len(p.Buffer()) != len(data) {
-			t.Fatalf("answer %d: xid %d, code %d", i, p.xid, p.code)
+		if p := c.reply(); p.Xid != i || p.Code != 0 || len(p.Buffer()) != len(data) {
+			t.Fatalf("answer %d: xid %d, code %d", i, p.Xid, p.Code)
 		}
 	}
 	must(t, <-sent)
@@ -172,22 +173,22 @@ func TestClientWatchesAreBounded(t *testing.T) {
 	addr := serve(t, &Server{Member: m, Limits: Limits{Watches: 5}})
 	c, o := open(t, addr), open(t, addr)
 	for i := range 5 {
-		c.want(zk.ErrNoNode, opExists, pathWatch(fmt.Sprint("/", i), true))
+		c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch(fmt.Sprint("/", i), true))
 	}
 	for range 100 {
-		c.want(zk.ErrThrottled, opExists, pathWatch("/5", true))
-		c.want(zk.ErrThrottled, opGetData, pathWatch("/", true))
-		c.want(zk.ErrThrottled, opGetChildren, pathWatch("/", true))
-		c.want(zk.ErrThrottled, opAddWatch, pathVersion("/", 1))
-		c.want(zk.ErrThrottled, opSetWatches, watchesBody(0, []string{"/"}, []string{"/6"}, nil))
+		c.want(zk.ErrThrottled, zkproto.OpExists, pathWatch("/5", true))
+		c.want(zk.ErrThrottled, zkproto.OpGetData, pathWatch("/", true))
+		c.want(zk.ErrThrottled, zkproto.OpGetChildren, pathWatch("/", true))
+		c.want(zk.ErrThrottled, zkproto.OpAddWatch, pathVersion("/", 1))
+		c.want(zk.ErrThrottled, zkproto.OpSetWatches, watchesBody(0, []string{"/"}, []string{"/6"}, nil))
 	}
 	if n := m.Stats().Watches; n != 5 {
 		t.Errorf("%d watches", n)
 	}
-	c.want(0, opGetData, pathWatch("/", false))
-	o.want(zk.ErrNoNode, opExists, pathWatch("/5", true))
+	c.want(0, zkproto.OpGetData, pathWatch("/", false))
+	o.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/5", true))
 	o.do("+/0", "+/5")
-	c.want(0, opExists, pathWatch("/5", true)) // an event has made room
+	c.want(0, zkproto.OpExists, pathWatch("/5", true)) // an event has made room
 
 	// Many at once. A request names the same path as often as it takes, which counts although it makes one watch.
 	c = open(t, serve(t, &Server{Member: m, Limits: Limits{Watches: 25_000}}))
@@ -196,14 +197,14 @@ func TestClientWatchesAreBounded(t *testing.T) {
 	for i := range made - 1 {
 		paths[i] = fmt.Sprintf("/%05d", i)
 	}
-	c.want(0, opSetWatches, watchesBody(0, nil, paths, nil))
+	c.want(0, zkproto.OpSetWatches, watchesBody(0, nil, paths, nil))
 	before, most := m.Stats().Watches, slices.Repeat([]string{"/x"}, named)
 	within, beyond := watchesBody(0, nil, most, nil), watchesBody(0, nil, append(most, "/y"), nil)
-	costsNoMore(t, func() { c.want(zk.ErrThrottled, opSetWatches, beyond) }, func() { c.want(0, opSetWatches, within) })
+	costsNoMore(t, func() { c.want(zk.ErrThrottled, zkproto.OpSetWatches, beyond) }, func() { c.want(0, zkproto.OpSetWatches, within) })
 	if n := m.Stats().Watches; n != before {
 		t.Errorf("%d watches, before %d", n, before)
 	}
-	o.want(zk.ErrNoNode, opExists, pathWatch("/z", true))
+	o.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/z", true))
 }
 
 // The port accepts what ZooKeeper accepts: watches on invalid paths, which
@@ -213,33 +214,33 @@ func TestAcceptedAsByZooKeeper(t *testing.T) {
 		const dataWatch, anyWatch = 2, 3
 		invalid := []string{"/a/", "a", "//", "/a//b", "/a/.", "/a/..", "/a\x01", strings.Repeat("/x", 1000), "/" + strings.Repeat("x", 20_000)}
 		for _, p := range invalid {
-			c.want(zk.ErrNoNode, opGetData, pathWatch(p, true))
-			c.want(zk.ErrNoNode, opGetChildren, pathWatch(p, true))
-			c.want(zk.ErrNoWatch, opRemoveWatches, pathVersion(p, anyWatch))
-			c.want(zk.ErrNoNode, opExists, pathWatch(p, true))
-			c.want(zk.ErrNoWatch, opRemoveWatches, pathVersion(p+"/", anyWatch))
-			c.want(0, opRemoveWatches, pathVersion(p, dataWatch))
-			c.want(0, opSetWatches, watchesBody(0, nil, []string{p}, nil))
-			c.want(0, opRemoveWatches, pathVersion(p, dataWatch))
-			c.want(0, opAddWatch, pathVersion(p, 0))
-			c.want(0, opRemoveWatches, pathVersion(p, anyWatch))
-			c.want(0, opAddWatch, pathVersion(p, 1))
+			c.want(zk.ErrNoNode, zkproto.OpGetData, pathWatch(p, true))
+			c.want(zk.ErrNoNode, zkproto.OpGetChildren, pathWatch(p, true))
+			c.want(zk.ErrNoWatch, zkproto.OpRemoveWatches, pathVersion(p, anyWatch))
+			c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch(p, true))
+			c.want(zk.ErrNoWatch, zkproto.OpRemoveWatches, pathVersion(p+"/", anyWatch))
+			c.want(0, zkproto.OpRemoveWatches, pathVersion(p, dataWatch))
+			c.want(0, zkproto.OpSetWatches, watchesBody(0, nil, []string{p}, nil))
+			c.want(0, zkproto.OpRemoveWatches, pathVersion(p, dataWatch))
+			c.want(0, zkproto.OpAddWatch, pathVersion(p, 0))
+			c.want(0, zkproto.OpRemoveWatches, pathVersion(p, anyWatch))
+			c.want(0, zkproto.OpAddWatch, pathVersion(p, 1))
 		}
-		c.want(0, opAddWatch, pathVersion("", 1))
+		c.want(0, zkproto.OpAddWatch, pathVersion("", 1))
 		c.do("+/a", "+/a/b")
 		if got := c.heard(); got != "" {
 			t.Errorf("events %q", got)
 		}
 
-		creates := multiOf(10_000, opCreate, func(i int) []byte { return createBody(fmt.Sprint("/a/b/", i), "", 0) })
-		c.want(0, opMulti, creates)
-		if p := c.want(0, opCountChildren, path("/a/b")); p.Int() != 10_000 {
+		creates := multiOf(10_000, zkproto.OpCreate, func(i int) []byte { return createBody(fmt.Sprint("/a/b/", i), "", 0) })
+		c.want(0, zkproto.OpMulti, creates)
+		if p := c.want(0, zkproto.OpCountChildren, path("/a/b")); p.Int() != 10_000 {
 			t.Errorf("not all are created: %x", p.raw)
 		}
 		const check = 9 + 4 + len("/") + 4
-		most := (maxFrame - 8 - 9) / check
-		p := c.want(0, opMulti, multiOf(most, opCheck, func(int) []byte { return pathVersion("/", -1) }))
-		if want := multiEnd.append(bytes.Repeat(multiHeader{op: opCheck}.append(nil), most)); !bytes.Equal(p.Rest(), want) {
+		most := (zkproto.MaxFrame - 8 - 9) / check
+		p := c.want(0, zkproto.OpMulti, multiOf(most, zkproto.OpCheck, func(int) []byte { return pathVersion("/", -1) }))
+		if want := zkproto.MultiEnd.Append(bytes.Repeat(zkproto.MultiHeader{Op: zkproto.OpCheck}.Append(nil), most)); !bytes.Equal(p.Rest(), want) {
 			t.Errorf("%d checks: an answer of %d bytes, want %d", most, len(p.Rest()), len(want))
 		}
 	}
@@ -248,11 +249,11 @@ func TestAcceptedAsByZooKeeper(t *testing.T) {
 }
 
 // multiOf is the body of a multi of n steps.
-func multiOf(n int, op opcode, step func(i int) []byte) (b []byte) {
+func multiOf(n int, op zkproto.Opcode, step func(i int) []byte) (b []byte) {
 	for i := range n {
-		b = append(multiHeader{op: op, code: -1}.append(b), step(i)...)
+		b = append(zkproto.MultiHeader{Op: op, Code: -1}.Append(b), step(i)...)
 	}
-	return multiEnd.append(b)
+	return zkproto.MultiEnd.Append(b)
 }
 
 // heapInUse is how many bytes are reachable.
@@ -272,13 +273,13 @@ func TestWatchesOnInvalidPathsAreBounded(t *testing.T) {
 	c := open(t, serve(t, &Server{Member: m, Limits: Limits{Watches: n}}))
 	before := heapInUse()
 	for i := range n {
-		c.want(zk.ErrNoNode, opExists, pathWatch(fmt.Sprint("/", strings.Repeat("x", size), i), true))
+		c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch(fmt.Sprint("/", strings.Repeat("x", size), i), true))
 	}
-	c.want(zk.ErrThrottled, opExists, pathWatch("a", true))
+	c.want(zk.ErrThrottled, zkproto.OpExists, pathWatch("a", true))
 	if grown := heapInUse() - before; grown > n*size/4 {
 		t.Errorf("%d watches take %d bytes", n, grown)
 	}
-	c.want(0, opCloseSession, nil)
+	c.want(0, zkproto.OpCloseSession, nil)
 	eventually(t, "the watches are gone", func() bool { return m.Stats().Watches == 0 })
 }
 
@@ -288,11 +289,11 @@ func TestLongMultiIsBounded(t *testing.T) {
 	m := member(t, zk.Config{})
 	s := &Server{Member: m, Limits: Limits{Queued: 1 << 20}}
 	c := open(t, serve(t, s))
-	c.want(0, opAuth, appendBuffer(appendString(appendInt(nil, 0), "digest"), []byte(strings.Repeat("u", 60_000)+":word")))
+	c.want(0, zkproto.OpAuth, zkproto.AppendBuffer(zkproto.AppendString(zkproto.AppendInt(nil, 0), "digest"), []byte(strings.Repeat("u", 60_000)+":word")))
 	before := m.Applied()
-	c.want(zk.ErrBadArguments, opMulti, multiOf(2000, opCreate, func(i int) []byte {
-		q := createRequest{path: fmt.Sprint("/", i), acl: []zk.ACL{{Perm: zk.Perm(i), Scheme: "auth"}}}
-		return q.append(nil, opCreate)
+	c.want(zk.ErrBadArguments, zkproto.OpMulti, multiOf(2000, zkproto.OpCreate, func(i int) []byte {
+		q := zkproto.CreateRequest{Path: fmt.Sprint("/", i), ACL: []zk.ACL{{Perm: zk.Perm(i), Scheme: "auth"}}}
+		return q.Append(nil, zkproto.OpCreate)
 	}))
 	if m.Applied() != before {
 		t.Error("the refusal took a zxid")
@@ -302,7 +303,7 @@ func TestLongMultiIsBounded(t *testing.T) {
 	stuck := newConn(s, c.nc, netip.Addr{}, portPlain)
 	defer stuck.cancel(nil)
 	defer stuck.abandon()
-	frame := append(requestHeader{1, opMulti}.append(nil), multiOf(3000, opCheck, func(int) []byte { return pathVersion("/", -1) })...)
+	frame := append(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpMulti}.Append(nil), multiOf(3000, zkproto.OpCheck, func(int) []byte { return pathVersion("/", -1) })...)
 	for i, r := range []request{{kind: kindRead}, decodeRequest(frame), decodeRequest(frame)} {
 		if queued, err := stuck.tryPush(&r); err != nil || queued != (i < 2) {
 			t.Errorf("request %d, of %d bytes: queued %t, %v", i, r.size, queued, err)
@@ -346,9 +347,9 @@ func TestNoBounds(t *testing.T) {
 	addr := serve(t, s)
 	for range 70 {
 		c := open(t, addr)
-		c.want(zk.ErrNoNode, opExists, pathWatch("/x", true))
+		c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/x", true))
 	}
-	open(t, addr).want(zk.ErrNoNode, opExists, pathWatch("/"+strings.Repeat("x", 2*maxFrame), false))
+	open(t, addr).want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/"+strings.Repeat("x", 2*zkproto.MaxFrame), false))
 }
 
 // What clients do wrong makes a bounded number of lines, and none is lost from the count (D20).
@@ -416,7 +417,7 @@ func TestIdleConnections(t *testing.T) {
 	addr := serve(t, s)
 	patient := func() *raw {
 		c := dial(t, addr)
-		if !c.connect(connectRequest{timeout: 120_000, hasRO: true}) {
+		if !c.connect(zkproto.ConnectRequest{Timeout: 120_000, HasReadOnly: true}) {
 			t.Fatal("closed instead of a session")
 		}
 		return c
@@ -430,9 +431,9 @@ func TestIdleConnections(t *testing.T) {
 			var reads, writes []time.Duration
 			for range 200 {
 				began := time.Now()
-				c.want(0, opSetData, setBody("/x", "", -1))
+				c.want(0, zkproto.OpSetData, setBody("/x", "", -1))
 				wrote := time.Now()
-				c.want(0, opGetData, pathWatch("/x", false))
+				c.want(0, zkproto.OpGetData, pathWatch("/x", false))
 				reads, writes = append(reads, time.Since(wrote)), append(writes, wrote.Sub(began))
 			}
 			slices.Sort(reads)
@@ -455,14 +456,14 @@ func TestIdleConnections(t *testing.T) {
 	idle := make([]*raw, n)
 	for i := range idle {
 		idle[i] = patient()
-		idle[i].want(0, opSetData, setBody("/x", "", -1)) // none has been idle for ever
-		idle[i].want(0, opGetData, pathWatch("/x", false))
+		idle[i].want(0, zkproto.OpSetData, setBody("/x", "", -1)) // none has been idle for ever
+		idle[i].want(0, zkproto.OpGetData, pathWatch("/x", false))
 	}
 	each := (memory() - before) / uint64(n)
 	slow := patient()
-	slow.want(0, opCreate, createBody("/big", strings.Repeat("d", 100_000), 0))
+	slow.want(0, zkproto.OpCreate, createBody("/big", strings.Repeat("d", 100_000), 0))
 	for i := range int32(500) { // it will not take the answers
-		slow.send(append(requestHeader{i, opGetData}.append(nil), pathWatch("/big", false)...))
+		slow.send(append(zkproto.RequestHeader{Xid: i, Op: zkproto.OpGetData}.Append(nil), pathWatch("/big", false)...))
 	}
 	eventually(t, "the slow one is read no more", func() bool { return s.Stats().Outstanding > 0 })
 	crowdedRead, crowdedWrite := latency(3*read, 3*write) // it is about once; noise does not reach three times

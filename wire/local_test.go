@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/zktest"
 )
 
@@ -24,7 +25,7 @@ func localSessions(upgrade bool) func(*Server) {
 func (e *ensemble) refused(i int, r *raw) {
 	e.t.Helper()
 	d := e.dial(i)
-	if !d.connect(connectRequest{timeout: 10_000, session: r.session, password: r.password, hasRO: true}) || d.session != 0 || d.timeout != 0 {
+	if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: r.session, Password: r.password, HasReadOnly: true}) || d.session != 0 || d.timeout != 0 {
 		e.t.Errorf("session %#x is not answered as expired: %+v", r.session, d)
 	}
 	d.ended()
@@ -42,8 +43,8 @@ func (e *ensemble) counts(i int) string {
 }
 
 // step appends a step of a multi.
-func (r multiRequest) step(op opcode, body []byte) multiRequest {
-	return append(multiHeader{op, false, -1}.append(r), body...)
+func (r multiRequest) step(op zkproto.Opcode, body []byte) multiRequest {
+	return append(zkproto.MultiHeader{Op: op, Code: -1}.Append(r), body...)
 }
 
 type multiRequest []byte
@@ -53,19 +54,19 @@ func codes(t *testing.T, p *reply) string {
 	t.Helper()
 	var list []string
 	for {
-		var h multiHeader
-		h.decode(p.Decoder)
-		if h.done || p.Err() != nil {
+		var h zkproto.MultiHeader
+		h.Decode(p.Decoder)
+		if h.Done || p.Err() != nil {
 			must(t, p.Err())
 			return strings.Join(list, " ")
 		}
 		code := int32(0)
-		switch h.op {
-		case opError:
+		switch h.Op {
+		case zkproto.OpError:
 			code = p.Int()
-		case opCreate:
+		case zkproto.OpCreate:
 			p.Text()
-		case opSetData:
+		case zkproto.OpSetData:
 			p.Stat()
 		}
 		list = append(list, fmt.Sprint(code))
@@ -82,83 +83,83 @@ func TestLocalSessions(t *testing.T) {
 		o := e.open(1)
 		for range 10 {
 			time.Sleep(3 * time.Second)
-			c.want(0, opPing, nil)
-			o.want(0, opPing, nil)
+			c.want(0, zkproto.OpPing, nil)
+			o.want(0, zkproto.OpPing, nil)
 		}
-		c.want(0, opAuth, authBodyOf("digest", "u:p"))
+		c.want(0, zkproto.OpAuth, authBodyOf("digest", "u:p"))
 		silent := e.open(0)
-		silent.want(zk.ErrNoNode, opExists, pathWatch("/p", true))
+		silent.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/p", true))
 		if got := e.counts(0); got != "2+0" {
 			t.Errorf("sessions %s", got)
 		}
 		for range 5 {
 			time.Sleep(3 * time.Second)
-			c.want(0, opPing, nil)
-			o.want(0, opPing, nil)
+			c.want(0, zkproto.OpPing, nil)
+			o.want(0, zkproto.OpPing, nil)
 		}
 		silent.ended()
 		if got := e.counts(0); got != "1+0" {
 			t.Errorf("sessions %s", got)
 		}
 		q := e.open(0)
-		q.want(0, opCloseSession, nil)
+		q.want(0, zkproto.OpCloseSession, nil)
 		q.ended()
 		if st := m.Stats(); st.Applied != before.Applied || st.Watches != 0 {
 			t.Errorf("%v applied, and before %v; %d watches", st.Applied, before.Applied, st.Watches)
 		}
 
-		c.want(0, opCreate, createBody("/p", "", 0))
-		o.want(0, opSync, path("/"))
-		o.want(0, opGetData, pathWatch("/p", true))
-		c.want(0, opCreateContainer, createBody("/p/c", "", 4))
-		c.want(0, opCreateTTL, createTTL("/p/t", 5, 100_000))
-		c.want(0, opCreate2, createBody("/p/s", "", 2))
-		c.want(0, opSetACL, setACLBody("/p/s0000000002", []zk.ACL{{Perm: zk.PermAll, Scheme: "auth"}}, 0))
-		p := c.want(0, opMulti, multiEnd.append(multiRequest{}.step(opCheck, pathVersion("/p", 0)).step(opSetData, setBody("/p", "x", 0))))
-		if p.zxid != int64(m.Applied()) {
-			t.Errorf("zxid %d", p.zxid)
+		c.want(0, zkproto.OpCreate, createBody("/p", "", 0))
+		o.want(0, zkproto.OpSync, path("/"))
+		o.want(0, zkproto.OpGetData, pathWatch("/p", true))
+		c.want(0, zkproto.OpCreateContainer, createBody("/p/c", "", 4))
+		c.want(0, zkproto.OpCreateTTL, createTTL("/p/t", 5, 100_000))
+		c.want(0, zkproto.OpCreate2, createBody("/p/s", "", 2))
+		c.want(0, zkproto.OpSetACL, setACLBody("/p/s0000000002", []zk.ACL{{Perm: zk.PermAll, Scheme: "auth"}}, 0))
+		p := c.want(0, zkproto.OpMulti, zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCheck, pathVersion("/p", 0)).step(zkproto.OpSetData, setBody("/p", "x", 0))))
+		if p.Zxid != int64(m.Applied()) {
+			t.Errorf("zxid %d", p.Zxid)
 		}
-		o.want(0, opSync, path("/"))
+		o.want(0, zkproto.OpSync, path("/"))
 		if ev := o.heard(); ev != "3:/p" {
 			t.Errorf("events %q", ev)
 		}
-		o.want(zk.ErrNoAuth, opGetData, pathWatch("/p/s0000000002", false))
-		for op, body := range map[opcode][]byte{opCreate: createBody("/e", "", 1), opCreate2: createBody("/e-", "", 3)} {
+		o.want(zk.ErrNoAuth, zkproto.OpGetData, pathWatch("/p/s0000000002", false))
+		for op, body := range map[zkproto.Opcode][]byte{zkproto.OpCreate: createBody("/e", "", 1), zkproto.OpCreate2: createBody("/e-", "", 3)} {
 			c.want(zk.ErrEphemeralOnLocalSession, op, body)
 		}
-		p = c.want(0, opMulti, multiEnd.append(multiRequest{}.step(opCreate, createBody("/x", "", 0)).step(opCreate, createBody("/x/e", "", 1)).step(opDelete, pathVersion("/p", -1))))
+		p = c.want(0, zkproto.OpMulti, zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCreate, createBody("/x", "", 0)).step(zkproto.OpCreate, createBody("/x/e", "", 1)).step(zkproto.OpDelete, pathVersion("/p", -1))))
 		if got := codes(t, &p); got != "0 -120 -2" {
 			t.Errorf("multi: %s", got)
 		}
-		c.want(zk.ErrNoNode, opExists, pathWatch("/x", false))
-		if p := c.want(0, opGetEphemerals, path("/")); p.Count(4) != 0 {
+		c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/x", false))
+		if p := c.want(0, zkproto.OpGetEphemerals, path("/")); p.Count(4) != 0 {
 			t.Error("a local session has ephemerals")
 		}
 		applied := m.Applied()
 
 		// It is attached again on its own server, after a break, or by who drives out another connection.
-		c.want(0, opGetData, pathWatch("/p", true))
+		c.want(0, zkproto.OpGetData, pathWatch("/p", true))
 		c.nc.Close()
 		eventually(t, "the watch is gone", func() bool { return m.Stats().Watches == 0 })
 		time.Sleep(8 * time.Second)
 		d := e.attach(0, c, int64(applied))
-		d.want(zk.ErrNoAuth, opGetData, pathWatch("/p/s0000000002", false)) // it has to authenticate anew
+		d.want(zk.ErrNoAuth, zkproto.OpGetData, pathWatch("/p/s0000000002", false)) // it has to authenticate anew
 		again := e.attach(0, c, int64(applied))
 		d.ended()
 		d = e.dial(0)
-		if !d.connect(connectRequest{timeout: 10_000, session: c.session, password: make([]byte, passwordSize), hasRO: true}) || d.session != 0 { // SS-14
+		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: make([]byte, zkproto.PasswordSize), HasReadOnly: true}) || d.session != 0 { // SS-14
 			t.Error("attached with a wrong password")
 		}
-		again.want(0, opSetWatches, watchesBody(int64(applied), []string{"/p"}, nil, nil))
+		again.want(0, zkproto.OpSetWatches, watchesBody(int64(applied), []string{"/p"}, nil, nil))
 		if m.Applied() != applied {
 			t.Errorf("attaching took %v", m.Applied()-applied)
 		}
-		again.want(0, opSetData, setBody("/p", "", -1))
+		again.want(0, zkproto.OpSetData, setBody("/p", "", -1))
 		if ev := again.heard(); ev != "3:/p" {
 			t.Errorf("events %q", ev)
 		}
 		e.refused(1, again)
-		again.want(0, opPing, nil) // and goes on here
+		again.want(0, zkproto.OpPing, nil) // and goes on here
 		again.nc.Close()
 		time.Sleep(14 * time.Second)
 		e.refused(0, again)
@@ -170,39 +171,39 @@ func TestLocalSessions(t *testing.T) {
 func TestLocalSessionsAreUpgraded(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, localSessions(true), func(t *testing.T, e *ensemble) {
 		c, o := e.open(0), e.open(0)
-		c.want(zk.ErrNoNode, opExists, pathWatch("/e", true))
-		c.want(0, opAddWatch, pathVersion("/w", 1))
-		c.want(0, opAuth, authBodyOf("digest", "u:p"))
-		o.want(0, opCreate, createBody("/w", "", 0))
-		for op, body := range map[opcode][]byte{
-			opCreateTTL: createTTL("/t", 1, -1), opCreateContainer: createBody("/c", "", 1), // SS-23: these upgrade nothing
+		c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/e", true))
+		c.want(0, zkproto.OpAddWatch, pathVersion("/w", 1))
+		c.want(0, zkproto.OpAuth, authBodyOf("digest", "u:p"))
+		o.want(0, zkproto.OpCreate, createBody("/w", "", 0))
+		for op, body := range map[zkproto.Opcode][]byte{
+			zkproto.OpCreateTTL: createTTL("/t", 1, -1), zkproto.OpCreateContainer: createBody("/c", "", 1), // SS-23: these upgrade nothing
 		} {
-			if p := o.call(op, body); p.code != zk.ErrBadArguments && p.code != zk.ErrEphemeralOnLocalSession {
-				t.Errorf("request of type %d: %v", op, p.code)
+			if p := o.call(op, body); p.Code != zk.ErrBadArguments && p.Code != zk.ErrEphemeralOnLocalSession {
+				t.Errorf("request of type %d: %v", op, p.Code)
 			}
 		}
-		o.want(0, opMulti, multiEnd.append(multiRequest{}.step(opCreate, createBody("/w/o", "", 0)).step(opSetData, setBody("/w", "", 0))))
+		o.want(0, zkproto.OpMulti, zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCreate, createBody("/w/o", "", 0)).step(zkproto.OpSetData, setBody("/w", "", 0))))
 		if got := e.counts(0); got != "2+0" {
 			t.Errorf("sessions %s", got)
 		}
 		before := e.Member(0).Applied()
 		requests := []struct {
-			op   opcode
+			op   zkproto.Opcode
 			body []byte
 		}{
-			{opSetData, setBody("/w", "", 1)}, {opGetData, pathWatch("/w", false)}, {opCreate, createBody("/w/s", "", 2)},
-			{opCreate2, createBody("/e", "", 1)}, {opCreate, createBody("/w/s", "", 3)}, {opGetEphemerals, path("/")}, {opSetData, setBody("/w", "", 2)},
+			{zkproto.OpSetData, setBody("/w", "", 1)}, {zkproto.OpGetData, pathWatch("/w", false)}, {zkproto.OpCreate, createBody("/w/s", "", 2)},
+			{zkproto.OpCreate2, createBody("/e", "", 1)}, {zkproto.OpCreate, createBody("/w/s", "", 3)}, {zkproto.OpGetEphemerals, path("/")}, {zkproto.OpSetData, setBody("/w", "", 2)},
 		}
 		for i, q := range requests {
-			c.send(append(requestHeader{int32(i), q.op}.append(nil), q.body...))
+			c.send(append(zkproto.RequestHeader{Xid: int32(i), Op: q.op}.Append(nil), q.body...))
 		}
 		last := int64(0)
 		for i := range requests {
 			p := c.reply()
-			if p.xid != int32(i) || p.code != 0 || p.zxid < last {
+			if p.Xid != int32(i) || p.Code != 0 || p.Zxid < last {
 				t.Fatalf("answer %d: %x", i, p.raw)
 			}
-			if last = p.zxid; i == 5 {
+			if last = p.Zxid; i == 5 {
 				if got := strings.Join(p.Texts(), " "); got != "/e /w/s0000000002" {
 					t.Errorf("ephemerals %q", got)
 				}
@@ -221,37 +222,37 @@ func TestLocalSessionsAreUpgraded(t *testing.T) {
 		if err != nil || len(list) != 1 || list[0].ID != zk.SessionID(c.session) || list[0].Timeout != 10*time.Second {
 			t.Errorf("sessions %+v, %v", list, err)
 		}
-		p := o.want(0, opMulti, multiEnd.append(multiRequest{}.step(opCreate, createBody("/m", "", 0)).step(opCreate, createBody("/m/e", "", 1))))
+		p := o.want(0, zkproto.OpMulti, zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCreate, createBody("/m", "", 0)).step(zkproto.OpCreate, createBody("/m/e", "", 1))))
 		if got := codes(t, &p); got != "0 0" {
 			t.Errorf("multi: %s", got)
 		}
-		p = o.want(0, opMulti, multiEnd.append(multiRequest{}.step(opCreate, createBody("/m/e", "", 1))))
+		p = o.want(0, zkproto.OpMulti, zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCreate, createBody("/m/e", "", 1))))
 		if got := codes(t, &p); got != "-110" {
 			t.Errorf("multi: %s", got)
 		}
 		e.refused(1, e.open(0)) // who asked for none is local still
 		for range 10 {
 			time.Sleep(3 * time.Second)
-			c.want(0, opPing, nil)
+			c.want(0, zkproto.OpPing, nil)
 		}
 		o.ended() // it fell silent, and the leader expired it
-		c.want(zk.ErrNoNode, opExists, pathWatch("/m/e", false))
+		c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/m/e", false))
 
 		d := e.attach(1, c, last)
 		c.events = nil
 		for b := c.receive(); b != nil; b = c.receive() {
 		}
-		if p := d.want(0, opGetEphemerals, path("/")); strings.Join(p.Texts(), " ") != "/e /w/s0000000002" {
+		if p := d.want(0, zkproto.OpGetEphemerals, path("/")); strings.Join(p.Texts(), " ") != "/e /w/s0000000002" {
 			t.Error("other ephemerals after a move")
 		}
 		must(t, e.Crash(0))
-		d.want(0, opSync, path("/"))
+		d.want(0, zkproto.OpSync, path("/"))
 		f := e.attach(2, d, 0)
-		f.want(0, opExists, pathWatch("/e", false))
-		f.want(0, opCloseSession, nil)
+		f.want(0, zkproto.OpExists, pathWatch("/e", false))
+		f.want(0, zkproto.OpCloseSession, nil)
 		l := e.open(1)
-		l.want(0, opSync, path("/"))
-		l.want(zk.ErrNoNode, opExists, pathWatch("/e", false))
+		l.want(0, zkproto.OpSync, path("/"))
+		l.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/e", false))
 	})
 }
 
@@ -261,39 +262,39 @@ func TestUpgradeWaits(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{MaxQueuedWrites: 8}}, func(s *Server) { localSessions(true)(s); s.LeaderGrace = time.Hour }, func(t *testing.T, e *ensemble) {
 		i := (e.leader() + 1) % 3
 		c, o := e.open(i), e.open(i)
-		o.want(0, opCreate, createBody("/o", "", 0))
+		o.want(0, zkproto.OpCreate, createBody("/o", "", 0))
 		e.Isolate(i)
-		c.send(append(requestHeader{1, opCreate}.append(nil), createBody("/e", "", 1)...))
+		c.send(append(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpCreate}.Append(nil), createBody("/e", "", 1)...))
 		synctest.Wait()
 		const n = 20
 		for k := range int32(n) {
-			o.send(append(requestHeader{k, opSetData}.append(nil), setBody("/o", "", -1)...))
+			o.send(append(zkproto.RequestHeader{Xid: k, Op: zkproto.OpSetData}.Append(nil), setBody("/o", "", -1)...))
 		}
 		synctest.Wait()
-		o.send(append(requestHeader{n, opCreate}.append(nil), createBody("/o/e", "", 1)...))
+		o.send(append(zkproto.RequestHeader{Xid: n, Op: zkproto.OpCreate}.Append(nil), createBody("/o/e", "", 1)...))
 		synctest.Wait()
 		e.Heal()
-		if p := c.reply(); p.xid != 1 || p.code != 0 {
+		if p := c.reply(); p.Xid != 1 || p.Code != 0 {
 			t.Errorf("answer %x", p.raw)
 		}
 		throttled := 0
 		for k := range int32(n + 1) {
 			p := o.reply()
-			if p.xid != k || p.code != 0 && p.code != zk.ErrThrottled {
+			if p.Xid != k || p.Code != 0 && p.Code != zk.ErrThrottled {
 				t.Errorf("answer %d: %x", k, p.raw)
 			}
-			if p.code == zk.ErrThrottled {
+			if p.Code == zk.ErrThrottled {
 				throttled++
 			}
-			if k == n && p.code != zk.ErrThrottled {
-				t.Errorf("the ephemeral: %v", p.code)
+			if k == n && p.Code != zk.ErrThrottled {
+				t.Errorf("the ephemeral: %v", p.Code)
 			}
 		}
 		if throttled == 0 || throttled == n+1 {
 			t.Errorf("%d requests refused", throttled)
 		}
-		o.want(0, opCreate, createBody("/oe", "", 1))
-		c.want(0, opExists, pathWatch("/e", false))
+		o.want(0, zkproto.OpCreate, createBody("/oe", "", 1))
+		c.want(0, zkproto.OpExists, pathWatch("/e", false))
 	})
 }
 
@@ -303,40 +304,40 @@ func TestUpgradeWaits(t *testing.T) {
 func TestLocalSessionsWithoutQuorum(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, localSessions(false), func(t *testing.T, e *ensemble) {
 		c, late, foreign := e.open(0), e.open(0), e.open(1)
-		c.want(0, opCreate, createBody("/x", "data", 0))
+		c.want(0, zkproto.OpCreate, createBody("/x", "data", 0))
 		e.Isolate(0)
 		c.ended()
 		late.ended()
 		s := e.servers[0]
 		eventually(t, "read-only service", func() bool { return s.state.now() == servingReadOnly })
 		d := e.dial(0)
-		if d.connect(connectRequest{timeout: 10_000, session: c.session, password: c.password, hasRO: true}) {
+		if d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password, HasReadOnly: true}) {
 			t.Error("attached for reading, which it did not ask for")
 		}
 		d = e.dial(0)
-		if !d.connect(connectRequest{timeout: 10_000, session: foreign.session, password: foreign.password, readOnly: true, hasRO: true}) || d.session != 0 {
+		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: foreign.session, Password: foreign.password, ReadOnly: true, HasReadOnly: true}) || d.session != 0 {
 			t.Error("another member's local session is not answered as expired")
 		}
 		d = e.dial(0)
-		if d.connect(connectRequest{timeout: 10_000, session: 1<<56 | 99, password: c.password, readOnly: true, hasRO: true}) {
+		if d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: 1<<56 | 99, Password: c.password, ReadOnly: true, HasReadOnly: true}) {
 			t.Error("a session that the ensemble may have is answered")
 		}
 		d = e.dial(0)
-		if !d.connect(connectRequest{timeout: 10_000, session: c.session, password: c.password, readOnly: true, hasRO: true}) || !d.readOnly || d.session != c.session {
+		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password, ReadOnly: true, HasReadOnly: true}) || !d.readOnly || d.session != c.session {
 			t.Fatal("its own member does not give a local session back")
 		}
 		for range 5 {
 			time.Sleep(3 * time.Second)
-			d.want(0, opGetData, pathWatch("/x", false))
-			d.want(zk.ErrNotReadOnly, opSetData, setBody("/x", "", -1))
-			d.want(zk.ErrNotReadOnly, opSync, path("/"))
+			d.want(0, zkproto.OpGetData, pathWatch("/x", false))
+			d.want(zk.ErrNotReadOnly, zkproto.OpSetData, setBody("/x", "", -1))
+			d.want(zk.ErrNotReadOnly, zkproto.OpSync, path("/"))
 		}
 		r := e.dial(0)
-		if !r.connect(connectRequest{timeout: 10_000, readOnly: true, hasRO: true}) || !r.readOnly {
+		if !r.connect(zkproto.ConnectRequest{Timeout: 10_000, ReadOnly: true, HasReadOnly: true}) || !r.readOnly {
 			t.Fatal("no read-only session")
 		}
-		r.want(0, opGetData, pathWatch("/x", false))
-		r.want(zk.ErrNotReadOnly, opCreate, createBody("/e", "", 1))
+		r.want(0, zkproto.OpGetData, pathWatch("/x", false))
+		r.want(zk.ErrNotReadOnly, zkproto.OpCreate, createBody("/e", "", 1))
 		if got := e.counts(0); got != "2+0" { // late has expired
 			t.Errorf("sessions %s", got)
 		}
@@ -345,10 +346,10 @@ func TestLocalSessionsWithoutQuorum(t *testing.T) {
 		d.ended()
 		eventually(t, "serving again", func() bool { return s.state.now() == servingAll })
 		again := e.attach(0, c, 0)
-		again.want(0, opSetData, setBody("/x", "", -1))
+		again.want(0, zkproto.OpSetData, setBody("/x", "", -1))
 		for range 5 {
 			time.Sleep(3 * time.Second)
-			again.want(0, opPing, nil)
+			again.want(0, zkproto.OpPing, nil)
 		}
 		e.refused(0, late)
 	})
@@ -359,17 +360,17 @@ func TestLocalSessionsWithoutQuorum(t *testing.T) {
 func TestLocalSessionsShutdown(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, localSessions(true), func(t *testing.T, e *ensemble) {
 		c, up := e.open(0), e.open(0)
-		c.want(0, opCreate, createBody("/p", "", 0))
+		c.want(0, zkproto.OpCreate, createBody("/p", "", 0))
 		const n = 50
 		for i := range int32(n) {
-			c.send(append(requestHeader{i, opSetData}.append(nil), setBody("/p", "", -1)...))
-			up.send(append(requestHeader{i, opCreate}.append(nil), createBody(fmt.Sprint("/p/", i), "", 1)...))
+			c.send(append(zkproto.RequestHeader{Xid: i, Op: zkproto.OpSetData}.Append(nil), setBody("/p", "", -1)...))
+			up.send(append(zkproto.RequestHeader{Xid: i, Op: zkproto.OpCreate}.Append(nil), createBody(fmt.Sprint("/p/", i), "", 1)...))
 		}
 		synctest.Wait()
 		must(t, e.servers[0].Shutdown(e.ctx))
 		for _, r := range []*raw{c, up} {
 			for i := range int32(n) {
-				if p := r.reply(); p.xid != i || p.code != 0 {
+				if p := r.reply(); p.Xid != i || p.Code != 0 {
 					t.Fatalf("answer %x", p.raw)
 				}
 			}
@@ -377,7 +378,7 @@ func TestLocalSessionsShutdown(t *testing.T) {
 		}
 		e.refused(1, c)
 		moved := e.attach(1, up, 0)
-		if p := moved.want(0, opGetEphemerals, path("/")); len(p.Texts()) != n {
+		if p := moved.want(0, zkproto.OpGetEphemerals, path("/")); len(p.Texts()) != n {
 			t.Error("ephemerals are missing")
 		}
 		s := &Server{Member: e.Member(0), Logger: slog.New(slog.DiscardHandler), LocalSessions: true}
@@ -387,10 +388,10 @@ func TestLocalSessionsShutdown(t *testing.T) {
 		nc, err := e.net.Host("client").Dial(e.ctx, "another")
 		must(t, err)
 		d := use(t, nc)
-		if !d.connect(connectRequest{timeout: 10_000, session: c.session, password: c.password, hasRO: true}) || d.session != c.session {
+		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password, HasReadOnly: true}) || d.session != c.session {
 			t.Error("not attached at another server of its member")
 		}
-		d.want(0, opSetData, setBody("/p", "", n))
+		d.want(0, zkproto.OpSetData, setBody("/p", "", n))
 		must(t, s.Shutdown(e.ctx))
 		if err := <-ended; err != ErrServerClosed {
 			t.Errorf("Serve: %v", err)

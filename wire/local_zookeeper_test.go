@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/internal/zookeeper"
 	"github.com/zk/zk/zktest"
 )
@@ -19,16 +20,16 @@ import (
 func localScript(t *testing.T, root, here, elsewhere string) (lines []string) {
 	t.Helper()
 	c := dial(t, here)
-	if !c.connect(connectRequest{timeout: 10_000, password: make([]byte, passwordSize), hasRO: true}) {
+	if !c.connect(zkproto.ConnectRequest{Timeout: 10_000, Password: make([]byte, zkproto.PasswordSize), HasReadOnly: true}) {
 		t.Fatal("no session")
 	}
-	say := func(what string, op opcode, body []byte) {
+	say := func(what string, op zkproto.Opcode, body []byte) {
 		p := c.call(op, body)
-		text := fmt.Sprintf("%s %d", what, int32(p.code))
-		if op == opMulti && p.code == 0 {
+		text := fmt.Sprintf("%s %d", what, int32(p.Code))
+		if op == zkproto.OpMulti && p.Code == 0 {
 			text += ": " + codes(t, &p)
 		}
-		if op == opGetEphemerals && p.code == 0 {
+		if op == zkproto.OpGetEphemerals && p.Code == 0 {
 			paths := p.Texts()
 			slices.Sort(paths) // DM-49
 			text += ": " + strings.Join(paths, " ")
@@ -37,31 +38,31 @@ func localScript(t *testing.T, root, here, elsewhere string) (lines []string) {
 	}
 	attach := func(what string, addr string) {
 		d := dial(t, addr)
-		lines = append(lines, fmt.Sprint(what, " ", d.connect(connectRequest{timeout: 10_000, session: c.session, password: c.password, hasRO: true}), " ", d.session == c.session, " ", d.timeout))
+		lines = append(lines, fmt.Sprint(what, " ", d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password, HasReadOnly: true}), " ", d.session == c.session, " ", d.timeout))
 		if d.session != 0 {
 			c = d
 		}
 	}
-	say("create", opCreate, createBody(root, "", 0))
-	say("set", opSetData, setBody(root, "", 0))
-	say("container", opCreateContainer, createBody(root+"/c", "", 4))
-	say("ttl", opCreateTTL, createTTL(root+"/t", 5, 100_000))
-	say("multi", opMulti, multiEnd.append(multiRequest{}.step(opCreate, createBody(root+"/m", "", 0)).step(opSetData, setBody(root+"/m", "", 0))))
-	say("ephemerals", opGetEphemerals, path("/"))
+	say("create", zkproto.OpCreate, createBody(root, "", 0))
+	say("set", zkproto.OpSetData, setBody(root, "", 0))
+	say("container", zkproto.OpCreateContainer, createBody(root+"/c", "", 4))
+	say("ttl", zkproto.OpCreateTTL, createTTL(root+"/t", 5, 100_000))
+	say("multi", zkproto.OpMulti, zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCreate, createBody(root+"/m", "", 0)).step(zkproto.OpSetData, setBody(root+"/m", "", 0))))
+	say("ephemerals", zkproto.OpGetEphemerals, path("/"))
 	attach("another server", elsewhere)
 	attach("the same server", here)
-	say("watch", opExists, pathWatch(root+"/e", true))
-	say("a bad multi", opMulti, multiEnd.append(multiRequest{}.step(opCreate, createBody(root+"/x", "", 0)).step(opCreate, createBody(root+"/none/e", "", 1)).step(opDelete, pathVersion(root+"/m", -1))))
-	say("ephemeral", opCreate, createBody(root+"/e", "", 1))
-	say("sequential", opCreate2, createBody(root+"/s-", "", 3))
-	say("a bad path", opCreate, createBody(root[1:], "", 1))
-	say("no parent", opCreate, createBody(root+"-none/e", "", 1))
-	say("multi", opMulti, multiEnd.append(multiRequest{}.step(opCreate, createBody(root+"/x", "", 0)).step(opCreate, createBody(root+"/x/e", "", 1)).step(opDelete, pathVersion(root+"/m", -1))))
-	say("ephemerals", opGetEphemerals, path("/"))
-	say("exists", opExists, pathWatch(root+"/x", false))
+	say("watch", zkproto.OpExists, pathWatch(root+"/e", true))
+	say("a bad multi", zkproto.OpMulti, zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCreate, createBody(root+"/x", "", 0)).step(zkproto.OpCreate, createBody(root+"/none/e", "", 1)).step(zkproto.OpDelete, pathVersion(root+"/m", -1))))
+	say("ephemeral", zkproto.OpCreate, createBody(root+"/e", "", 1))
+	say("sequential", zkproto.OpCreate2, createBody(root+"/s-", "", 3))
+	say("a bad path", zkproto.OpCreate, createBody(root[1:], "", 1))
+	say("no parent", zkproto.OpCreate, createBody(root+"-none/e", "", 1))
+	say("multi", zkproto.OpMulti, zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCreate, createBody(root+"/x", "", 0)).step(zkproto.OpCreate, createBody(root+"/x/e", "", 1)).step(zkproto.OpDelete, pathVersion(root+"/m", -1))))
+	say("ephemerals", zkproto.OpGetEphemerals, path("/"))
+	say("exists", zkproto.OpExists, pathWatch(root+"/x", false))
 	lines = append(lines, strings.ReplaceAll(fmt.Sprint("events ", c.events), root+"/", ""))
 	attach("another server", elsewhere)
-	say("ephemerals", opGetEphemerals, path("/"))
+	say("ephemerals", zkproto.OpGetEphemerals, path("/"))
 	return lines
 }
 

@@ -11,38 +11,39 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // requestNames are what mntr calls the requests in its keys op_count_NAME.
-var requestNames = map[opcode]string{
-	opPing:            "ping",
-	opCreate:          "create",
-	opCreate2:         "create2",
-	opCreateContainer: "create_container",
-	opCreateTTL:       "create_ttl",
-	opDelete:          "delete",
-	opSetData:         "set_data",
-	opSetACL:          "set_acl",
-	opMulti:           "multi",
-	opExists:          "exists",
-	opGetData:         "get_data",
-	opGetACL:          "get_acl",
-	opGetChildren:     "get_children",
-	opGetChildren2:    "get_children2",
-	opCountChildren:   "get_all_children_number",
-	opGetEphemerals:   "get_ephemerals",
-	opMultiRead:       "multi_read",
-	opSync:            "sync",
-	opAddWatch:        "add_watch",
-	opCheckWatches:    "check_watches",
-	opRemoveWatches:   "remove_watches",
-	opSetWatches:      "set_watches",
-	opSetWatches2:     "set_watches2",
-	opAuth:            "auth",
-	opSASL:            "sasl",
-	opWhoAmI:          "who_am_i",
-	opReconfig:        "reconfig",
-	opCloseSession:    "close_session",
+var requestNames = map[zkproto.Opcode]string{
+	zkproto.OpPing:            "ping",
+	zkproto.OpCreate:          "create",
+	zkproto.OpCreate2:         "create2",
+	zkproto.OpCreateContainer: "create_container",
+	zkproto.OpCreateTTL:       "create_ttl",
+	zkproto.OpDelete:          "delete",
+	zkproto.OpSetData:         "set_data",
+	zkproto.OpSetACL:          "set_acl",
+	zkproto.OpMulti:           "multi",
+	zkproto.OpExists:          "exists",
+	zkproto.OpGetData:         "get_data",
+	zkproto.OpGetACL:          "get_acl",
+	zkproto.OpGetChildren:     "get_children",
+	zkproto.OpGetChildren2:    "get_children2",
+	zkproto.OpCountChildren:   "get_all_children_number",
+	zkproto.OpGetEphemerals:   "get_ephemerals",
+	zkproto.OpMultiRead:       "multi_read",
+	zkproto.OpSync:            "sync",
+	zkproto.OpAddWatch:        "add_watch",
+	zkproto.OpCheckWatches:    "check_watches",
+	zkproto.OpRemoveWatches:   "remove_watches",
+	zkproto.OpSetWatches:      "set_watches",
+	zkproto.OpSetWatches2:     "set_watches2",
+	zkproto.OpAuth:            "auth",
+	zkproto.OpSASL:            "sasl",
+	zkproto.OpWhoAmI:          "who_am_i",
+	zkproto.OpReconfig:        "reconfig",
+	zkproto.OpCloseSession:    "close_session",
 }
 
 // emitMeasurements says the part of mntr that is counted and measured over time

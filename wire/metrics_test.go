@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/zktest"
 )
 
@@ -107,50 +108,50 @@ func TestMonitorMoves(t *testing.T) {
 			t.Errorf("mntr of one member alone has %s %s", key, v)
 		}
 	}
-	c.want(0, opCreate, createBody("/zookeeper/quota/app", "", 0))
-	c.want(0, opCreate, createBody("/zookeeper/quota/app/zookeeper_limits", "count=2,bytes=100=;byteHardLimit=200;countHardLimit=-1", 0))
-	c.want(0, opCreate, createBody("/zookeeper/quota/app/zookeeper_stats", "", 0))
+	c.want(0, zkproto.OpCreate, createBody("/zookeeper/quota/app", "", 0))
+	c.want(0, zkproto.OpCreate, createBody("/zookeeper/quota/app/zookeeper_limits", "count=2,bytes=100=;byteHardLimit=200;countHardLimit=-1", 0))
+	c.want(0, zkproto.OpCreate, createBody("/zookeeper/quota/app/zookeeper_stats", "", 0))
 	for _, tt := range []struct {
 		what  string
 		do    func()
 		moved string // KEY=BY; BY + is any that is more than 0
 	}{
-		{"a write", func() { c.want(0, opCreate, createBody("/app", "data", 0)) },
+		{"a write", func() { c.want(0, zkproto.OpCreate, createBody("/app", "data", 0)) },
 			"cnt_updatelatency=1 op_count_create=1 op_count_total=1 bytes_received_count=59 response_bytes=28 cnt_fsynctime=+ proposal_count=1 commit_count=1 cnt_quorum_ack_latency=1 cnt_propagation_latency=1 cnt_readlatency=0 packets_received=1 cnt_app_write_per_namespace=1 sum_app_write_per_namespace=55 app_quota_count_usage_per_namespace=1 app_quota_bytes_usage_per_namespace=4"},
-		{"a read", func() { c.want(0, opGetData, pathWatch("/app", true)) },
+		{"a read", func() { c.want(0, zkproto.OpGetData, pathWatch("/app", true)) },
 			"cnt_readlatency=1 op_count_get_data=1 cnt_updatelatency=0 proposal_count=0 watch_count=1 cnt_app_read_per_namespace=1 sum_app_read_per_namespace=96"},
-		{"a change that is watched", func() { c.want(0, opSetData, setBody("/app", "more", -1)) },
+		{"a change that is watched", func() { c.want(0, zkproto.OpSetData, setBody("/app", "more", -1)) },
 			"cnt_updatelatency=1 op_count_set_data=1 watch_count=-1 watch_bytes=36 cnt_node_changed_watch_count=1 sum_node_changed_watch_count=1 cnt_node_created_watch_count=0"},
 		{"a persistent watch, and a creation and a deletion below it", func() {
-			c.want(0, opAddWatch, pathVersion("/app", 1))
-			c.want(0, opGetChildren, pathWatch("/app", true))
-			c.want(0, opCreate2, createBody("/app/x", "", 0))
-			c.want(0, opDelete, pathVersion("/app/x", -1))
+			c.want(0, zkproto.OpAddWatch, pathVersion("/app", 1))
+			c.want(0, zkproto.OpGetChildren, pathWatch("/app", true))
+			c.want(0, zkproto.OpCreate2, createBody("/app/x", "", 0))
+			c.want(0, zkproto.OpDelete, pathVersion("/app/x", -1))
 		}, "op_count_add_watch=1 op_count_get_children=1 op_count_create2=1 op_count_delete=1 cnt_node_created_watch_count=1 cnt_node_deleted_watch_count=1 cnt_node_children_watch_count=1 cnt_app_write_per_namespace=2"},
 		{"what the quota refuses", func() {
-			c.want(zk.ErrQuotaExceeded, opCreate, createBody("/app/y", strings.Repeat("y", 300), 0))
+			c.want(zk.ErrQuotaExceeded, zkproto.OpCreate, createBody("/app/y", strings.Repeat("y", 300), 0))
 		}, "app_quota_exceeded_error_per_namespace=1 cnt_app_write_per_namespace=0 op_count_create=1 app_quota_bytes_usage_per_namespace=0"},
 		{"ping, sync and exists of nothing", func() {
-			c.want(0, opPing, nil)
-			c.want(0, opSync, appendString(nil, "/"))
-			c.want(zk.ErrNoNode, opExists, pathWatch("/app/none", false))
+			c.want(0, zkproto.OpPing, nil)
+			c.want(0, zkproto.OpSync, zkproto.AppendString(nil, "/"))
+			c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/app/none", false))
 		}, "op_count_ping=1 op_count_sync=1 op_count_exists=1 cnt_readlatency=2 cnt_app_read_per_namespace=0"},
 		{"a TTL znode", func() {
-			c.want(0, opCreateTTL, appendLong(createBody("/ttl", "", flagPersistentTTL), 100_000))
+			c.want(0, zkproto.OpCreateTTL, zkproto.AppendLong(createBody("/ttl", "", zkproto.FlagPersistentTTL), 100_000))
 		}, "ttl_node_created_count=1 ttl_node_deleted_count=0 op_count_create_ttl=1 cnt_ttl_write_per_namespace=+"},
 		{"a session that comes back, and is closed", func() {
 			a := open(t, addr)
 			a.nc.Close()
 			eventually(t, "it has gone", func() bool { return s.Stats().Connections == 1 })
 			b := dial(t, addr)
-			if !b.connect(connectRequest{timeout: 10_000, session: a.session, password: a.password, hasRO: true}) {
+			if !b.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: a.session, Password: a.password, HasReadOnly: true}) {
 				t.Fatal("not attached")
 			}
-			b.want(0, opCloseSession, nil)
+			b.want(0, zkproto.OpCloseSession, nil)
 		}, "connection_request_count=2 connection_revalidate_count=1 connection_drop_count=1 op_count_close_session=1 global_sessions=0 sessionless_connections_expired=0"},
 		{"a request that is too long", func() {
 			a := open(t, addr)
-			a.write(appendInt(nil, 6000))
+			a.write(zkproto.AppendInt(nil, 6000))
 			a.ended()
 		}, "large_requests_rejected=1 connection_drop_count=1"},
 		{"a snapshot", func() { must(t, m.Compact(t.Context())) }, "cnt_snapshottime=1"},
@@ -191,8 +192,8 @@ func TestMonitorOfAnEnsemble(t *testing.T) {
 		l := e.leader()
 		other := (l + 1) % 3
 		c := e.open(other)
-		c.want(0, opCreate, createBody("/large", strings.Repeat("d", 9000), 0))
-		c.want(0, opCreate, createBody("/small", "", 0))
+		c.want(0, zkproto.OpCreate, createBody("/large", strings.Repeat("d", 9000), 0))
+		c.want(0, zkproto.OpCreate, createBody("/small", "", 0))
 		must(t, e.Quiesce(e.ctx))
 		m := monitor(t, e.dial(l))
 		for _, key := range append(everyKey(), leaderKeys...) {
@@ -239,7 +240,7 @@ func TestMonitorOfAnEnsemble(t *testing.T) {
 
 // Every request that is answered has a counter of its own (OP-20).
 func TestRequestNames(t *testing.T) {
-	names, slots := map[string]opcode{}, map[int]opcode{}
+	names, slots := map[string]zkproto.Opcode{}, map[int]zkproto.Opcode{}
 	for op := range operations {
 		name := requestNames[op]
 		if other, taken := names[name]; name == "" || taken {

@@ -4,41 +4,41 @@ package wire
 
 import (
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/jute"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // decodeMulti reads the steps of a multi up to its end. A step that may not be
 // there makes the whole undecodable (DM-55, WP-33). The opcodes of the steps
 // are kept for the answer.
-func decodeMulti(d *jute.Decoder, r *request) {
-	var kinds []opcode
+func decodeMulti(d *zkproto.Decoder, r *request) {
+	var kinds []zkproto.Opcode
 	for {
-		var h multiHeader
-		h.decode(d)
-		if d.Err() != nil || h.done {
+		var h zkproto.MultiHeader
+		h.Decode(d)
+		if d.Err() != nil || h.Done {
 			break
 		}
-		switch h.op {
-		case opCreate, opCreate2, opCreateContainer, opCreateTTL:
-			var q createRequest
-			q.decode(d, h.op)
-			if h.op = stepOpcode(h.op, q.flags); h.op == opError {
+		switch h.Op {
+		case zkproto.OpCreate, zkproto.OpCreate2, zkproto.OpCreateContainer, zkproto.OpCreateTTL:
+			var q zkproto.CreateRequest
+			q.Decode(d, h.Op)
+			if h.Op = stepOpcode(h.Op, q.Flags); h.Op == zkproto.OpError {
 				d.Fail()
 			}
-			r.ops = append(r.ops, createOp(&q, h.op))
-		case opDelete:
+			r.ops = append(r.ops, createOp(&q, h.Op))
+		case zkproto.OpDelete:
 			path, version := d.Text(), d.Int()
 			r.ops = append(r.ops, zk.OpDelete(path, version))
-		case opSetData:
+		case zkproto.OpSetData:
 			path, data, version := d.Text(), d.Buffer(), d.Int()
 			r.ops = append(r.ops, zk.OpSet(path, data, version))
-		case opCheck:
+		case zkproto.OpCheck:
 			path, version := d.Text(), d.Int()
 			r.ops = append(r.ops, zk.OpCheck(path, version))
 		default:
 			d.Fail()
 		}
-		kinds = append(kinds, h.op)
+		kinds = append(kinds, h.Op)
 	}
 	r.body = kinds
 }
@@ -46,16 +46,16 @@ func decodeMulti(d *jute.Decoder, r *request) {
 // stepOpcode is what a create comes to among the steps of a multi: there
 // ZooKeeper goes by the flags first, and only createTTL brings the time to live
 // that two of them need (WP-31).
-func stepOpcode(op opcode, flags int32) opcode {
+func stepOpcode(op zkproto.Opcode, flags int32) zkproto.Opcode {
 	switch {
-	case flags == flagContainer:
-		return opCreateContainer
-	case flags == flagPersistentTTL || flags == flagPersistentSequentTTL:
-		if op != opCreateTTL {
-			return opError
+	case flags == zkproto.FlagContainer:
+		return zkproto.OpCreateContainer
+	case flags == zkproto.FlagPersistentTTL || flags == zkproto.FlagPersistentSequentialTTL:
+		if op != zkproto.OpCreateTTL {
+			return zkproto.OpError
 		}
-	case op == opCreateTTL:
-		return opCreate
+	case op == zkproto.OpCreateTTL:
+		return zkproto.OpCreate
 	}
 	return op
 }
@@ -67,45 +67,45 @@ func appendMulti(b []byte, r *request, call *zk.Call) []byte {
 		for _, code := range call.Codes {
 			b = appendStepError(b, clientVisibleCode(code))
 		}
-		return multiEnd.append(b)
+		return zkproto.MultiEnd.Append(b)
 	}
-	for i, op := range r.body.([]opcode) {
+	for i, op := range r.body.([]zkproto.Opcode) {
 		res := &call.Results[i]
 		switch op {
-		case opCreate:
-			b = appendString(multiHeader{op: op}.append(b), res.Path)
-		case opCreate2, opCreateContainer, opCreateTTL:
-			b = appendString(multiHeader{op: opCreate2}.append(b), res.Path)
-			b = appendStat(b, res.Stat)
-		case opSetData:
-			b = appendStat(multiHeader{op: op}.append(b), res.Stat)
+		case zkproto.OpCreate:
+			b = zkproto.AppendString(zkproto.MultiHeader{Op: op}.Append(b), res.Path)
+		case zkproto.OpCreate2, zkproto.OpCreateContainer, zkproto.OpCreateTTL:
+			b = zkproto.AppendString(zkproto.MultiHeader{Op: zkproto.OpCreate2}.Append(b), res.Path)
+			b = zkproto.AppendStat(b, res.Stat)
+		case zkproto.OpSetData:
+			b = zkproto.AppendStat(zkproto.MultiHeader{Op: op}.Append(b), res.Stat)
 		default:
-			b = multiHeader{op: op}.append(b)
+			b = zkproto.MultiHeader{Op: op}.Append(b)
 		}
 	}
-	return multiEnd.append(b)
+	return zkproto.MultiEnd.Append(b)
 }
 
 // appendStepError appends the result of a step that failed, or was rolled back
 // with one that did: the code twice.
 func appendStepError(b []byte, code zk.Code) []byte {
-	return appendInt(multiHeader{op: opError, code: code}.append(b), int32(code))
+	return zkproto.AppendInt(zkproto.MultiHeader{Op: zkproto.OpError, Code: code}.Append(b), int32(code))
 }
 
 // decodeMultiRead reads the parts of a multiRead; their watch flags are ignored (DM-55).
-func decodeMultiRead(d *jute.Decoder, r *request) {
+func decodeMultiRead(d *zkproto.Decoder, r *request) {
 	var reads []zk.ReadRequest
 	for {
-		var h multiHeader
-		h.decode(d)
-		if d.Err() != nil || h.done {
+		var h zkproto.MultiHeader
+		h.Decode(d)
+		if d.Err() != nil || h.Done {
 			break
 		}
-		if h.op != opGetData && h.op != opGetChildren {
+		if h.Op != zkproto.OpGetData && h.Op != zkproto.OpGetChildren {
 			d.Fail()
 			break
 		}
-		reads = append(reads, zk.ReadRequest{Path: d.Text(), Children: h.op == opGetChildren})
+		reads = append(reads, zk.ReadRequest{Path: d.Text(), Children: h.Op == zkproto.OpGetChildren})
 		d.Bool()
 	}
 	r.body = reads
@@ -118,7 +118,7 @@ func handleMultiRead(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 		return b, z, err
 	}
 	for i := range results {
-		if reads[i].Path == configPath && len(results[i].Data) > 0 {
+		if reads[i].Path == zkproto.ConfigPath && len(results[i].Data) > 0 {
 			results[i].Data = []byte(forClients(string(results[i].Data)))
 			results[i].Stat.DataLength = len(results[i].Data)
 		}
@@ -126,11 +126,11 @@ func handleMultiRead(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 		case res.Code != 0:
 			b = appendStepError(b, res.Code)
 		case reads[i].Children:
-			b = appendStrings(multiHeader{op: opGetChildren}.append(b), res.Names)
+			b = zkproto.AppendStrings(zkproto.MultiHeader{Op: zkproto.OpGetChildren}.Append(b), res.Names)
 		default:
-			b = appendBuffer(multiHeader{op: opGetData}.append(b), res.Data)
-			b = appendStat(b, res.Stat)
+			b = zkproto.AppendBuffer(zkproto.MultiHeader{Op: zkproto.OpGetData}.Append(b), res.Data)
+			b = zkproto.AppendStat(b, res.Stat)
 		}
 	}
-	return multiEnd.append(b), z, nil
+	return zkproto.MultiEnd.Append(b), z, nil
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // NamespaceStats counts the requests for one child of the root and everything
@@ -58,7 +59,7 @@ func (s *namespaces) countReply(r *request, code zk.Code, size int) {
 		}
 	case code == 0:
 		switch r.op {
-		case opGetData, opExists, opGetChildren, opGetChildren2, opGetACL, opCountChildren:
+		case zkproto.OpGetData, zkproto.OpExists, zkproto.OpGetChildren, zkproto.OpGetChildren2, zkproto.OpGetACL, zkproto.OpCountChildren:
 			if n := s.of(r.path); n != nil {
 				n.read.Add(int64(size))
 			}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/discover"
+	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/zktest"
 )
 
@@ -108,7 +109,7 @@ func TestUpgradeNeedsSASL(t *testing.T) {
 				}
 				nc, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 				must(t, err)
-				_, err = clientHandshake(nc, &connectRequest{session: upgradeSession, password: []byte(upgradePassword)})
+				_, err = clientHandshake(nc, &zkproto.ConnectRequest{Session: upgradeSession, Password: []byte(upgradePassword)})
 				must(t, err)
 				return nc, writeFrame(nc, nil)
 			},

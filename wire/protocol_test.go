@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // Frames that cannot be followed end the connection, and no other one (WP-2, DM-90, section 10).
@@ -45,7 +46,7 @@ func TestBadFrames(t *testing.T) {
 		broken++
 	}
 	eventually(t, "all of them counted", func() bool { return s.Stats().RuleBreakers == broken })
-	other.want(0, opPing, nil)
+	other.want(0, zkproto.OpPing, nil)
 }
 
 // A frame may be as long as the limit, and the data in it nearly so (WP-2, DM-90, DM-93); answers that are longer than
@@ -54,25 +55,25 @@ func TestLongestFrame(t *testing.T) {
 	s := &Server{Member: member(t, zk.Config{})}
 	addr := serve(t, s)
 	c := open(t, addr)
-	q := createRequest{path: "/long", data: nil, acl: zk.OpenACL()}
-	q.data = bytes.Repeat([]byte("x"), maxFrame-8-len(q.append(nil, opCreate)))
-	c.want(0, opCreate, q.append(nil, opCreate))
-	p := c.want(0, opGetData, pathWatch("/long", false))
-	if data := p.Buffer(); !bytes.Equal(data, q.data) {
-		t.Errorf("%d bytes came back, of %d", len(data), len(q.data))
+	q := zkproto.CreateRequest{Path: "/long", Data: nil, ACL: zk.OpenACL()}
+	q.Data = bytes.Repeat([]byte("x"), zkproto.MaxFrame-8-len(q.Append(nil, zkproto.OpCreate)))
+	c.want(0, zkproto.OpCreate, q.Append(nil, zkproto.OpCreate))
+	p := c.want(0, zkproto.OpGetData, pathWatch("/long", false))
+	if data := p.Buffer(); !bytes.Equal(data, q.Data) {
+		t.Errorf("%d bytes came back, of %d", len(data), len(q.Data))
 	}
 	if n := s.Stats().Large; n != 1 {
 		t.Errorf("%d large answers", n)
 	}
-	c.write(requestHeader{7, opCreate}.append(appendInt(nil, maxFrame+1))) // the rest is not read
+	c.write(zkproto.RequestHeader{Xid: 7, Op: zkproto.OpCreate}.Append(zkproto.AppendInt(nil, zkproto.MaxFrame+1))) // the rest is not read
 	c.ended()
 
 	o := open(t, addr)
 	costsNoMore(t, func() { // it is not believed what it announces
 		c := dial(t, addr)
-		c.write(appendInt(nil, math.MaxInt32))
+		c.write(zkproto.AppendInt(nil, math.MaxInt32))
 		c.ended()
-	}, func() { o.want(0, opSetData, setBody("/long", string(q.data), -1)) })
+	}, func() { o.want(0, zkproto.OpSetData, setBody("/long", string(q.Data), -1)) })
 }
 
 // What is in a frame and cannot be decoded is -5, and the connection goes on (WP-5, WP-6, WP-33, DM-55, DM-91).
@@ -80,39 +81,41 @@ func TestBadBodies(t *testing.T) {
 	m := member(t, zk.Config{})
 	c := open(t, serve(t, &Server{Member: m}))
 	before := m.Applied()
-	step := func(op opcode, body []byte) []byte { return append(multiHeader{op, false, -1}.append(nil), body...) }
+	step := func(op zkproto.Opcode, body []byte) []byte {
+		return append(zkproto.MultiHeader{Op: op, Code: -1}.Append(nil), body...)
+	}
 	for what, q := range map[string]struct {
-		op   opcode
+		op   zkproto.Opcode
 		body []byte
 	}{
-		"nothing":                        {opCreate, nil},
-		"a null path":                    {opGetData, appendBool(appendInt(nil, -1), false)},
-		"a null path to create":          {opCreate, append(appendInt(nil, -1), createBody("/x", "", 0)[6:]...)},
-		"a path of negative length":      {opExists, appendInt(nil, -5)},
-		"a path beyond the frame":        {opExists, appendInt(nil, 1<<30)},
-		"a list beyond the frame":        {opSetWatches, appendInt(appendLong(nil, 0), 1<<30)},
-		"a list of negative length":      {opSetWatches, appendInt(appendLong(nil, 0), -2)},
-		"no watch flag":                  {opGetData, path("/")},
-		"an unknown mode of watch":       {opAddWatch, pathVersion("/", 2)},
-		"an unknown type of watch":       {opRemoveWatches, pathVersion("/", 6)},
-		"a multi without an end":         {opMulti, step(opDelete, pathVersion("/x", -1))},
-		"a multi of nothing at all":      {opMulti, nil},
-		"a multi with a read":            {opMulti, multiEnd.append(step(opGetData, pathWatch("/", false)))},
-		"a multi with setACL":            {opMulti, multiEnd.append(step(opSetACL, setACLBody("/", openACL, -1)))},
-		"a multi with an unknown step":   {opMulti, multiEnd.append(step(77, nil))},
-		"a multiRead with a write":       {opMultiRead, multiEnd.append(step(opDelete, pathVersion("/x", -1)))},
-		"a multiRead without an end":     {opMultiRead, step(opGetData, pathWatch("/", false))},
-		"a multi that fails and is torn": {opMulti, append(step(opDelete, pathVersion("/x", -1)), 0, 0)},
+		"nothing":                        {zkproto.OpCreate, nil},
+		"a null path":                    {zkproto.OpGetData, zkproto.AppendBool(zkproto.AppendInt(nil, -1), false)},
+		"a null path to create":          {zkproto.OpCreate, append(zkproto.AppendInt(nil, -1), createBody("/x", "", 0)[6:]...)},
+		"a path of negative length":      {zkproto.OpExists, zkproto.AppendInt(nil, -5)},
+		"a path beyond the frame":        {zkproto.OpExists, zkproto.AppendInt(nil, 1<<30)},
+		"a list beyond the frame":        {zkproto.OpSetWatches, zkproto.AppendInt(zkproto.AppendLong(nil, 0), 1<<30)},
+		"a list of negative length":      {zkproto.OpSetWatches, zkproto.AppendInt(zkproto.AppendLong(nil, 0), -2)},
+		"no watch flag":                  {zkproto.OpGetData, path("/")},
+		"an unknown mode of watch":       {zkproto.OpAddWatch, pathVersion("/", 2)},
+		"an unknown type of watch":       {zkproto.OpRemoveWatches, pathVersion("/", 6)},
+		"a multi without an end":         {zkproto.OpMulti, step(zkproto.OpDelete, pathVersion("/x", -1))},
+		"a multi of nothing at all":      {zkproto.OpMulti, nil},
+		"a multi with a read":            {zkproto.OpMulti, zkproto.MultiEnd.Append(step(zkproto.OpGetData, pathWatch("/", false)))},
+		"a multi with setACL":            {zkproto.OpMulti, zkproto.MultiEnd.Append(step(zkproto.OpSetACL, setACLBody("/", openACL, -1)))},
+		"a multi with an unknown step":   {zkproto.OpMulti, zkproto.MultiEnd.Append(step(77, nil))},
+		"a multiRead with a write":       {zkproto.OpMultiRead, zkproto.MultiEnd.Append(step(zkproto.OpDelete, pathVersion("/x", -1)))},
+		"a multiRead without an end":     {zkproto.OpMultiRead, step(zkproto.OpGetData, pathWatch("/", false))},
+		"a multi that fails and is torn": {zkproto.OpMulti, append(step(zkproto.OpDelete, pathVersion("/x", -1)), 0, 0)},
 	} {
-		if p := c.call(q.op, q.body); p.code != zk.ErrMarshalling || len(p.Rest()) > 0 || p.zxid != int64(before) {
-			t.Errorf("%s: code %d, zxid %d, body %x", what, p.code, p.zxid, p.Rest())
+		if p := c.call(q.op, q.body); p.Code != zk.ErrMarshalling || len(p.Rest()) > 0 || p.Zxid != int64(before) {
+			t.Errorf("%s: code %d, zxid %d, body %x", what, p.Code, p.Zxid, p.Rest())
 		}
 	}
 	if z := m.Applied(); z != before {
 		t.Errorf("something was applied: %v, then %v", before, z)
 	}
-	c.want(0, opExists, append(pathWatch("/", false), "trailing bytes"...)) // WP-6
-	p := c.want(0, opCreate, append(createBody("/x", "", 0), 1, 2, 3))
+	c.want(0, zkproto.OpExists, append(pathWatch("/", false), "trailing bytes"...)) // WP-6
+	p := c.want(0, zkproto.OpCreate, append(createBody("/x", "", 0), 1, 2, 3))
 	if p.Text() != "/x" {
 		t.Error("trailing bytes changed a create")
 	}
@@ -123,17 +126,17 @@ func TestUnknownOpcodes(t *testing.T) {
 	m := member(t, zk.Config{})
 	addr := serve(t, &Server{Member: m})
 	seed := open(t, addr)
-	seed.want(0, opCreateContainer, createBody("/c", "", 0))
-	for _, op := range []opcode{13, 20, 99, 10, 23, 108, -10, -1, 0, 1 << 30, -1 << 31} {
+	seed.want(0, zkproto.OpCreateContainer, createBody("/c", "", 0))
+	for _, op := range []zkproto.Opcode{13, 20, 99, 10, 23, 108, -10, -1, 0, 1 << 30, -1 << 31} {
 		c := open(t, addr)
-		c.send(append(requestHeader{5, op}.append(nil), pathVersion("/c", -1)...))
-		c.send(append(requestHeader{6, opDelete}.append(nil), pathVersion("/c", -1)...)) // not looked at
-		if p := c.reply(); p.xid != 5 || p.code != zk.ErrUnimplemented || len(p.Rest()) > 0 {
+		c.send(append(zkproto.RequestHeader{Xid: 5, Op: op}.Append(nil), pathVersion("/c", -1)...))
+		c.send(append(zkproto.RequestHeader{Xid: 6, Op: zkproto.OpDelete}.Append(nil), pathVersion("/c", -1)...)) // not looked at
+		if p := c.reply(); p.Xid != 5 || p.Code != zk.ErrUnimplemented || len(p.Rest()) > 0 {
 			t.Errorf("opcode %d: %x", op, p.raw)
 		}
 		c.ended()
 	}
-	seed.want(0, opExists, pathWatch("/c", false))
+	seed.want(0, zkproto.OpExists, pathWatch("/c", false))
 }
 
 // Requests of old and of odd clients to connect (WP-10 to WP-14, SS-4).
@@ -142,33 +145,33 @@ func TestConnect(t *testing.T) {
 	addr := serve(t, &Server{Member: m})
 	for _, tc := range []struct {
 		what    string
-		q       connectRequest
+		q       zkproto.ConnectRequest
 		timeout int32
 		size    int
 	}{
-		{"usual", connectRequest{timeout: 10_000, password: make([]byte, 16), hasRO: true}, 10_000, 37},
-		{"up to 3.3", connectRequest{timeout: 10_000, password: make([]byte, 16)}, 10_000, 36}, // WP-11
-		{"of another version", connectRequest{version: 7, timeout: 10_000, hasRO: true}, 10_000, 37},
-		{"of a timeout that is too short", connectRequest{timeout: 1, hasRO: true}, 2000, 37},
-		{"of a timeout that is too long", connectRequest{timeout: 1_000_000, hasRO: true}, 40_000, 37},
-		{"without a timeout", connectRequest{hasRO: true}, 2000, 37},
-		{"of a negative timeout", connectRequest{timeout: -5, hasRO: true}, 2000, 37},
-		{"with an odd password", connectRequest{timeout: 10_000, password: []byte("short"), hasRO: true}, 10_000, 37},
-		{"that would read only", connectRequest{timeout: 10_000, readOnly: true, hasRO: true}, 10_000, 37},
+		{"usual", zkproto.ConnectRequest{Timeout: 10_000, Password: make([]byte, 16), HasReadOnly: true}, 10_000, 37},
+		{"up to 3.3", zkproto.ConnectRequest{Timeout: 10_000, Password: make([]byte, 16)}, 10_000, 36}, // WP-11
+		{"of another version", zkproto.ConnectRequest{Version: 7, Timeout: 10_000, HasReadOnly: true}, 10_000, 37},
+		{"of a timeout that is too short", zkproto.ConnectRequest{Timeout: 1, HasReadOnly: true}, 2000, 37},
+		{"of a timeout that is too long", zkproto.ConnectRequest{Timeout: 1_000_000, HasReadOnly: true}, 40_000, 37},
+		{"without a timeout", zkproto.ConnectRequest{HasReadOnly: true}, 2000, 37},
+		{"of a negative timeout", zkproto.ConnectRequest{Timeout: -5, HasReadOnly: true}, 2000, 37},
+		{"with an odd password", zkproto.ConnectRequest{Timeout: 10_000, Password: []byte("short"), HasReadOnly: true}, 10_000, 37},
+		{"that would read only", zkproto.ConnectRequest{Timeout: 10_000, ReadOnly: true, HasReadOnly: true}, 10_000, 37},
 	} {
 		c := dial(t, addr)
-		c.send(tc.q.append(nil))
+		c.send(tc.q.Append(nil))
 		b := c.receive()
-		var res connectResponse
-		must(t, res.decode(newDecoder(b)))
-		if len(b) != tc.size || res.timeout != tc.timeout || res.session == 0 || len(res.password) != 16 || res.readOnly {
+		var res zkproto.ConnectResponse
+		must(t, res.Decode(zkproto.NewFrameDecoder(b)))
+		if len(b) != tc.size || res.Timeout != tc.timeout || res.Session == 0 || len(res.Password) != 16 || res.ReadOnly {
 			t.Errorf("a client %s: %x", tc.what, b)
 		}
-		c.want(0, opPing, nil)
+		c.want(0, zkproto.OpPing, nil)
 	}
 	for what, b := range map[string][]byte{
-		"cut short":             (&connectRequest{timeout: 1}).append(nil)[:20],
-		"of a negative session": appendInt((&connectRequest{}).append(nil)[:24], -7),
+		"cut short":             (&zkproto.ConnectRequest{Timeout: 1}).Append(nil)[:20],
+		"of a negative session": zkproto.AppendInt((&zkproto.ConnectRequest{}).Append(nil)[:24], -7),
 	} {
 		c := dial(t, addr)
 		c.send(b)
@@ -183,17 +186,17 @@ func TestSeenMore(t *testing.T) {
 	m := member(t, zk.Config{})
 	addr := serve(t, &Server{Member: m})
 	c := open(t, addr)
-	for _, q := range []connectRequest{
-		{timeout: 10_000, lastZxid: 1 << 62, hasRO: true},
-		{timeout: 10_000, lastZxid: 1 << 62, session: c.session, password: c.password, hasRO: true},
+	for _, q := range []zkproto.ConnectRequest{
+		{Timeout: 10_000, LastZxid: 1 << 62, HasReadOnly: true},
+		{Timeout: 10_000, LastZxid: 1 << 62, Session: c.session, Password: c.password, HasReadOnly: true},
 	} {
 		if dial(t, addr).connect(q) {
 			t.Error("it was let in")
 		}
 	}
-	c.want(0, opPing, nil) // it was not driven out
+	c.want(0, zkproto.OpPing, nil) // it was not driven out
 	d := dial(t, addr)
-	if !d.connect(connectRequest{timeout: 10_000, lastZxid: int64(m.Applied()), hasRO: true}) {
+	if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, LastZxid: int64(m.Applied()), HasReadOnly: true}) {
 		t.Error("who has seen as much was sent away")
 	}
 }
@@ -204,31 +207,31 @@ func TestAttach(t *testing.T) {
 	s := &Server{Member: m}
 	addr := serve(t, s)
 	c := open(t, addr)
-	c.want(0, opCreate, createBody("/e", "", 1))
-	for what, q := range map[string]connectRequest{
-		"a wrong password":   {timeout: 10_000, session: c.session, password: make([]byte, 16), hasRO: true},
-		"no password":        {timeout: 10_000, session: c.session, hasRO: true},
-		"an unknown session": {timeout: 10_000, session: c.session + 1, password: c.password, hasRO: true},
-		"a session below 0":  {timeout: 10_000, session: -1, password: c.password, hasRO: true},
+	c.want(0, zkproto.OpCreate, createBody("/e", "", 1))
+	for what, q := range map[string]zkproto.ConnectRequest{
+		"a wrong password":   {Timeout: 10_000, Session: c.session, Password: make([]byte, 16), HasReadOnly: true},
+		"no password":        {Timeout: 10_000, Session: c.session, HasReadOnly: true},
+		"an unknown session": {Timeout: 10_000, Session: c.session + 1, Password: c.password, HasReadOnly: true},
+		"a session below 0":  {Timeout: 10_000, Session: -1, Password: c.password, HasReadOnly: true},
 	} {
 		d := dial(t, addr)
-		d.write(append(appendInt(nil, int32(len(q.append(nil)))), q.append(nil)...))
-		d.write(append([]byte{0, 0, 0, 23}, append(requestHeader{1, opCreate}.append(nil), createBody("/never", "", 0)[:15]...)...)) // WP-15
+		d.write(append(zkproto.AppendInt(nil, int32(len(q.Append(nil)))), q.Append(nil)...))
+		d.write(append([]byte{0, 0, 0, 23}, append(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpCreate}.Append(nil), createBody("/never", "", 0)[:15]...)...)) // WP-15
 		if !d.connected() || d.session != 0 || d.timeout != 0 || !bytes.Equal(d.password, make([]byte, 16)) {
 			t.Errorf("%s: %+v", what, d)
 		}
 		d.ended()
 	}
 	eventually(t, "refusals counted", func() bool { return s.Stats().Refused == 4 })
-	c.want(0, opExists, pathWatch("/e", false))
-	c.want(zk.ErrNoNode, opExists, pathWatch("/never", false))
+	c.want(0, zkproto.OpExists, pathWatch("/e", false))
+	c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/never", false))
 	for range 3 { // SS-16, SS-19: on the same member too, each drives the one before out
 		d := dial(t, addr)
-		if !d.connect(connectRequest{timeout: 20_000, session: c.session, password: c.password, hasRO: true}) || d.session != c.session || d.timeout != 20_000 || !bytes.Equal(d.password, c.password) { // SS-15
+		if !d.connect(zkproto.ConnectRequest{Timeout: 20_000, Session: c.session, Password: c.password, HasReadOnly: true}) || d.session != c.session || d.timeout != 20_000 || !bytes.Equal(d.password, c.password) { // SS-15
 			t.Fatalf("not attached: %+v", d)
 		}
 		c.ended()
-		p := d.want(0, opGetEphemerals, path(""))
+		p := d.want(0, zkproto.OpGetEphemerals, path(""))
 		if list := p.Texts(); fmt.Sprint(list) != "[/e]" {
 			t.Errorf("ephemerals %v", list)
 		}
@@ -237,15 +240,15 @@ func TestAttach(t *testing.T) {
 	// SS-5, WP-27: without a connection the session lives on.
 	c.nc.Close()
 	o := open(t, addr)
-	o.want(0, opExists, pathWatch("/e", false))
+	o.want(0, zkproto.OpExists, pathWatch("/e", false))
 	d := dial(t, addr)
-	if !d.connect(connectRequest{timeout: 10_000, session: c.session, password: c.password, hasRO: true}) || d.session != c.session {
+	if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password, HasReadOnly: true}) || d.session != c.session {
 		t.Error("not attached again")
 	}
-	d.want(0, opCloseSession, nil)
-	o.want(zk.ErrNoNode, opExists, pathWatch("/e", false))
+	d.want(0, zkproto.OpCloseSession, nil)
+	o.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/e", false))
 	d = dial(t, addr)
-	if !d.connect(connectRequest{timeout: 10_000, session: c.session, password: c.password, hasRO: true}) || d.session != 0 {
+	if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password, HasReadOnly: true}) || d.session != 0 {
 		t.Error("a closed session was attached")
 	}
 }
@@ -255,19 +258,19 @@ func TestEverythingAtOnce(t *testing.T) {
 	m := member(t, zk.Config{})
 	addr := serve(t, &Server{Member: m})
 	c := open(t, addr)
-	c.want(0, opAuth, authBodyOf("digest", "u:p"))
-	c.want(0, opCreate, createACL("/secret", []zk.ACL{{Perm: 31, Scheme: "auth"}}, 0))
+	c.want(0, zkproto.OpAuth, authBodyOf("digest", "u:p"))
+	c.want(0, zkproto.OpCreate, createACL("/secret", []zk.ACL{{Perm: 31, Scheme: "auth"}}, 0))
 	d := dial(t, addr)
 	var b bytes.Buffer
-	put := func(frame []byte) { b.Write(append(appendInt(nil, int32(len(frame))), frame...)) }
-	put((&connectRequest{timeout: 10_000, hasRO: true}).append(nil))
-	put(append(requestHeader{xidAuth, opAuth}.append(nil), authBodyOf("digest", "v:q")...))
-	put(append(requestHeader{xidAuth, opAuth}.append(nil), authBodyOf("digest", "u:p")...))
-	put(append(requestHeader{xidSetWatches, opSetWatches}.append(nil), watchesBody(0, []string{"/secret"}, []string{"/none"}, nil)...))
-	put(append(requestHeader{1, opGetData}.append(nil), pathWatch("/secret", false)...))
-	put(append(requestHeader{2, opCreate}.append(nil), createBody("/none", "", 0)...))
-	put(append(requestHeader{-22, opExists}.append(nil), pathWatch("/none", false)...)) // any number will do
-	put(requestHeader{-2, opPing}.append(nil))
+	put := func(frame []byte) { b.Write(append(zkproto.AppendInt(nil, int32(len(frame))), frame...)) }
+	put((&zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}).Append(nil))
+	put(append(zkproto.RequestHeader{Xid: zkproto.XidAuth, Op: zkproto.OpAuth}.Append(nil), authBodyOf("digest", "v:q")...))
+	put(append(zkproto.RequestHeader{Xid: zkproto.XidAuth, Op: zkproto.OpAuth}.Append(nil), authBodyOf("digest", "u:p")...))
+	put(append(zkproto.RequestHeader{Xid: zkproto.XidSetWatches, Op: zkproto.OpSetWatches}.Append(nil), watchesBody(0, []string{"/secret"}, []string{"/none"}, nil)...))
+	put(append(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpGetData}.Append(nil), pathWatch("/secret", false)...))
+	put(append(zkproto.RequestHeader{Xid: 2, Op: zkproto.OpCreate}.Append(nil), createBody("/none", "", 0)...))
+	put(append(zkproto.RequestHeader{Xid: -22, Op: zkproto.OpExists}.Append(nil), pathWatch("/none", false)...)) // any number will do
+	put(zkproto.RequestHeader{Xid: -2, Op: zkproto.OpPing}.Append(nil))
 	d.write(b.Bytes())
 	if !d.connected() {
 		t.Fatal("closed")
@@ -275,7 +278,7 @@ func TestEverythingAtOnce(t *testing.T) {
 	var got []string
 	for range 7 {
 		p := d.reply()
-		got = append(got, fmt.Sprint(p.xid, ":", int32(p.code)))
+		got = append(got, fmt.Sprint(p.Xid, ":", int32(p.Code)))
 	}
 	if s := strings.Join(got, " "); s != "-4:0 -4:0 -8:0 1:0 2:0 -22:0 -2:0" {
 		t.Errorf("answers %s", s)
@@ -290,19 +293,21 @@ func TestEverythingAtOnce(t *testing.T) {
 func TestPipelining(t *testing.T) {
 	m := member(t, zk.Config{})
 	c := open(t, serve(t, &Server{Member: m}))
-	c.want(0, opCreate, createBody("/p", "", 0))
+	c.want(0, zkproto.OpCreate, createBody("/p", "", 0))
 	base := int64(m.Applied())
-	send := func(xid int32, op opcode, body []byte) { c.send(append(requestHeader{xid, op}.append(nil), body...)) }
-	send(50, opDelete, pathVersion("/p", -1))
-	send(51, opExists, pathWatch("/p", false))
-	send(52, opCreate, createBody("/p", "", 0))
-	send(53, opExists, pathWatch("/p", false))
+	send := func(xid int32, op zkproto.Opcode, body []byte) {
+		c.send(append(zkproto.RequestHeader{Xid: xid, Op: op}.Append(nil), body...))
+	}
+	send(50, zkproto.OpDelete, pathVersion("/p", -1))
+	send(51, zkproto.OpExists, pathWatch("/p", false))
+	send(52, zkproto.OpCreate, createBody("/p", "", 0))
+	send(53, zkproto.OpExists, pathWatch("/p", false))
 	for i, want := range []struct {
 		code zk.Code
 		zxid int64
 	}{{0, 1}, {zk.ErrNoNode, 1}, {0, 2}, {0, 2}} {
-		if p := c.reply(); p.xid != int32(50+i) || p.code != want.code || p.zxid != base+want.zxid {
-			t.Errorf("answer %d: xid %d, code %d, zxid %d", i, p.xid, p.code, p.zxid-base)
+		if p := c.reply(); p.Xid != int32(50+i) || p.Code != want.code || p.Zxid != base+want.zxid {
+			t.Errorf("answer %d: xid %d, code %d, zxid %d", i, p.Xid, p.Code, p.Zxid-base)
 		}
 	}
 	// The same at length, with everything mixed: the version that a read shows is the number of sets before it.
@@ -312,25 +317,25 @@ func TestPipelining(t *testing.T) {
 			var b []byte
 			switch i % 5 {
 			case 0, 1, 3:
-				b = append(requestHeader{i, opSetData}.append(nil), setBody("/p", fmt.Sprint(i), -1)...)
+				b = append(zkproto.RequestHeader{Xid: i, Op: zkproto.OpSetData}.Append(nil), setBody("/p", fmt.Sprint(i), -1)...)
 			case 2:
-				b = append(requestHeader{i, opGetData}.append(nil), pathWatch("/p", i%10 == 2)...)
+				b = append(zkproto.RequestHeader{Xid: i, Op: zkproto.OpGetData}.Append(nil), pathWatch("/p", i%10 == 2)...)
 			case 4:
-				b = requestHeader{i, opPing}.append(nil)
+				b = zkproto.RequestHeader{Xid: i, Op: zkproto.OpPing}.Append(nil)
 			}
-			c.nc.Write(append(appendInt(nil, int32(len(b))), b...))
+			c.nc.Write(append(zkproto.AppendInt(nil, int32(len(b))), b...))
 		}
 	}()
 	sets, last := int32(0), base
 	for i := range int32(n) {
 		p := c.reply()
-		if p.code != 0 || p.xid != i && !(i%5 == 4 && p.xid == xidPing) {
-			t.Fatalf("answer %d: xid %d, code %d", i, p.xid, p.code)
+		if p.Code != 0 || p.Xid != i && !(i%5 == 4 && p.Xid == zkproto.XidPing) {
+			t.Fatalf("answer %d: xid %d, code %d", i, p.Xid, p.Code)
 		}
-		if p.zxid < last { // CG-4
-			t.Fatalf("answer %d: zxid %d after %d", i, p.zxid, last)
+		if p.Zxid < last { // CG-4
+			t.Fatalf("answer %d: zxid %d after %d", i, p.Zxid, last)
 		}
-		last = p.zxid
+		last = p.Zxid
 		switch i % 5 {
 		case 0, 1, 3:
 			if sets++; p.Stat().Version != sets {
@@ -348,21 +353,21 @@ func TestPipelining(t *testing.T) {
 func TestBehindClose(t *testing.T) {
 	addr := serve(t, &Server{Member: member(t, zk.Config{})})
 	c, o := open(t, addr), open(t, addr)
-	c.want(0, opCreate, createBody("/e", "", 1))
-	o.want(0, opExists, pathWatch("/e", true))
+	c.want(0, zkproto.OpCreate, createBody("/e", "", 1))
+	o.want(0, zkproto.OpExists, pathWatch("/e", true))
 	for i, q := range [][]byte{
-		append(requestHeader{1, opCreate}.append(nil), createBody("/before", "", 0)...),
-		requestHeader{2, opCloseSession}.append(nil),
-		append(requestHeader{3, opCreate}.append(nil), createBody("/behind", "", 0)...),
+		append(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpCreate}.Append(nil), createBody("/before", "", 0)...),
+		zkproto.RequestHeader{Xid: 2, Op: zkproto.OpCloseSession}.Append(nil),
+		append(zkproto.RequestHeader{Xid: 3, Op: zkproto.OpCreate}.Append(nil), createBody("/behind", "", 0)...),
 	} {
 		if i < 2 {
 			c.send(q)
 		} else {
-			c.nc.Write(append(appendInt(nil, int32(len(q))), q...)) // it may be closed already
+			c.nc.Write(append(zkproto.AppendInt(nil, int32(len(q))), q...)) // it may be closed already
 		}
 	}
 	for xid := range int32(2) {
-		if p := c.reply(); p.xid != xid+1 || p.code != 0 || len(p.Rest()) > 0 && xid == 1 {
+		if p := c.reply(); p.Xid != xid+1 || p.Code != 0 || len(p.Rest()) > 0 && xid == 1 {
 			t.Errorf("answer %x", p.raw)
 		}
 	}
@@ -370,8 +375,8 @@ func TestBehindClose(t *testing.T) {
 	if ev := o.heard(); ev != "2:/e" {
 		t.Errorf("events %q", ev)
 	}
-	o.want(0, opExists, pathWatch("/before", false))
-	o.want(zk.ErrNoNode, opExists, pathWatch("/behind", false))
+	o.want(0, zkproto.OpExists, pathWatch("/before", false))
+	o.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/behind", false))
 }
 
 // Steps of a multi that fails are told their codes (DM-57, DM-58, DM-61).
@@ -380,15 +385,15 @@ func TestMultiCodes(t *testing.T) {
 	codes := func(p reply) (list []zk.Code) {
 		t.Helper()
 		for {
-			var h multiHeader
-			h.decode(p.Decoder)
-			if h.done {
+			var h zkproto.MultiHeader
+			h.Decode(p.Decoder)
+			if h.Done {
 				break
 			}
-			if code := zk.Code(p.Int()); h.op != opError || code != h.code {
+			if code := zk.Code(p.Int()); h.Op != zkproto.OpError || code != h.Code {
 				t.Errorf("%x", p.raw)
 			}
-			list = append(list, h.code)
+			list = append(list, h.Code)
 		}
 		if p.Err() != nil || len(p.Rest()) > 0 {
 			t.Errorf("%x", p.raw)
@@ -396,7 +401,7 @@ func TestMultiCodes(t *testing.T) {
 		return list
 	}
 	create := func(b []byte, p string, flags int32) []byte {
-		return append(multiHeader{opCreate, false, -1}.append(b), createBody(p, "", flags)...)
+		return append(zkproto.MultiHeader{Op: zkproto.OpCreate, Code: -1}.Append(b), createBody(p, "", flags)...)
 	}
 	for what, tc := range map[string]struct {
 		body []byte
@@ -406,11 +411,11 @@ func TestMultiCodes(t *testing.T) {
 		"a bad path":      {create(create(nil, "/a", 0), "/a/..", 0), "[0 -8]"},
 		"an unknown flag": {create(create(nil, "/a", 0), "/b", 77), "[0 -8]"},
 	} {
-		if p := c.call(opMulti, multiEnd.append(tc.body)); p.code != 0 || fmt.Sprintf("%d", codes(p)) != tc.want {
+		if p := c.call(zkproto.OpMulti, zkproto.MultiEnd.Append(tc.body)); p.Code != 0 || fmt.Sprintf("%d", codes(p)) != tc.want {
 			t.Errorf("%s: %x, want %s", what, p.raw, tc.want)
 		}
 	}
-	c.want(zk.ErrNoNode, opExists, pathWatch("/a", false)) // DM-57
+	c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/a", false)) // DM-57
 }
 
 // Our own codes leave in the guise of ZooKeeper's (D25).

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/jute"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // patience bounds every wait of these tests; nothing takes nearly as long.
@@ -106,7 +106,7 @@ func (r *raw) wait() {
 func open(t *testing.T, addr string) *raw {
 	t.Helper()
 	r := dial(t, addr)
-	if !r.connect(connectRequest{timeout: 10_000, hasRO: true}) {
+	if !r.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
 		t.Fatal("closed instead of a session")
 	}
 	if r.session == 0 {
@@ -127,7 +127,7 @@ func (r *raw) write(b []byte) {
 }
 
 func (r *raw) trySend(frame []byte) error {
-	return r.tryWrite(append(appendInt(nil, int32(len(frame))), frame...))
+	return r.tryWrite(append(zkproto.AppendInt(nil, int32(len(frame))), frame...))
 }
 
 func (r *raw) send(frame []byte) {
@@ -163,9 +163,9 @@ func (r *raw) receive() []byte {
 }
 
 // connect sends q and reads the response; it reports whether there was one.
-func (r *raw) connect(q connectRequest) bool {
+func (r *raw) connect(q zkproto.ConnectRequest) bool {
 	r.t.Helper()
-	r.send(q.append(nil))
+	r.send(q.Append(nil))
 	return r.connected()
 }
 
@@ -175,9 +175,9 @@ func (r *raw) tryConnected() error {
 	if err != nil {
 		return err
 	}
-	var res connectResponse
-	err = res.decode(newDecoder(b))
-	r.session, r.password, r.timeout, r.readOnly = res.session, append([]byte{}, res.password...), res.timeout, res.readOnly
+	var res zkproto.ConnectResponse
+	err = res.Decode(zkproto.NewFrameDecoder(b))
+	r.session, r.password, r.timeout, r.readOnly = res.Session, append([]byte{}, res.Password...), res.Timeout, res.ReadOnly
 	return err
 }
 
@@ -199,19 +199,19 @@ func (r *raw) ended() {
 }
 
 type reply struct {
-	replyHeader
-	*jute.Decoder
+	zkproto.ReplyHeader
+	*zkproto.Decoder
 	raw []byte
 }
 
 // rawEvent is an event as it was received, with the code of its header.
 type rawEvent struct {
-	watcherEvent
+	zkproto.WatcherEvent
 	code zk.Code
 }
 
 func (e rawEvent) String() string {
-	return fmt.Sprintf("event(%d,%d,%s,%d)", e.kind, e.state, e.path, e.code)
+	return fmt.Sprintf("event(%d,%d,%s,%d)", e.Kind, e.State, e.Path, e.code)
 }
 
 // tryReply returns the next answer and the events before it.
@@ -221,15 +221,15 @@ func (r *raw) tryReply() (p reply, events []rawEvent, err error) {
 		if err != nil {
 			return reply{}, events, err
 		}
-		p = reply{raw: b, Decoder: newDecoder(b)}
-		if p.replyHeader.decode(p.Decoder); p.xid != xidEvent {
-			if p.zxid > 0 {
-				r.zxid = p.zxid
+		p = reply{raw: b, Decoder: zkproto.NewFrameDecoder(b)}
+		if p.ReplyHeader.Decode(p.Decoder); p.Xid != zkproto.XidEvent {
+			if p.Zxid > 0 {
+				r.zxid = p.Zxid
 			}
 			return p, events, p.Err()
 		}
-		e := rawEvent{code: p.code}
-		if e.decode(p.Decoder); p.Err() != nil {
+		e := rawEvent{code: p.Code}
+		if e.Decode(p.Decoder); p.Err() != nil {
 			return p, events, p.Err()
 		}
 		events = append(events, e)
@@ -241,8 +241,8 @@ func (r *raw) reply() reply {
 	r.t.Helper()
 	p, events, err := r.tryReply()
 	for _, e := range events {
-		r.events = append(r.events, fmt.Sprintf("%d:%s", e.kind, e.path))
-		if e.code != 0 || e.state != stateConnected {
+		r.events = append(r.events, fmt.Sprintf("%d:%s", e.Kind, e.Path))
+		if e.code != 0 || e.State != zkproto.StateConnected {
 			r.t.Error(e)
 		}
 	}
@@ -251,8 +251,8 @@ func (r *raw) reply() reply {
 }
 
 // tryCall sends a request and returns its answer, and the events before it.
-func (r *raw) tryCall(xid int32, op opcode, body []byte) (reply, []rawEvent, error) {
-	if err := r.trySend(append(requestHeader{xid, op}.append(nil), body...)); err != nil {
+func (r *raw) tryCall(xid int32, op zkproto.Opcode, body []byte) (reply, []rawEvent, error) {
+	if err := r.trySend(append(zkproto.RequestHeader{Xid: xid, Op: op}.Append(nil), body...)); err != nil {
 		return reply{}, nil, err
 	}
 	return r.tryReply()
@@ -260,7 +260,7 @@ func (r *raw) tryCall(xid int32, op opcode, body []byte) (reply, []rawEvent, err
 
 // tryPing returns the events that are under way: the answer comes after them (WP-26).
 func (r *raw) tryPing() ([]rawEvent, error) {
-	_, events, err := r.tryCall(xidPing, opPing, nil)
+	_, events, err := r.tryCall(zkproto.XidPing, zkproto.OpPing, nil)
 	return events, err
 }
 
@@ -270,22 +270,22 @@ func (r *raw) nextXid() int32 {
 }
 
 // call sends one request and returns its answer.
-func (r *raw) call(op opcode, body []byte) reply {
+func (r *raw) call(op zkproto.Opcode, body []byte) reply {
 	r.t.Helper()
-	r.send(append(requestHeader{r.nextXid(), op}.append(nil), body...))
+	r.send(append(zkproto.RequestHeader{Xid: r.nextXid(), Op: op}.Append(nil), body...))
 	p := r.reply()
-	if want := r.xid; p.xid != want && op != opPing {
-		r.t.Fatalf("answer to %d instead of %d", p.xid, want)
+	if want := r.xid; p.Xid != want && op != zkproto.OpPing {
+		r.t.Fatalf("answer to %d instead of %d", p.Xid, want)
 	}
 	return p
 }
 
 // want calls and checks the code.
-func (r *raw) want(code zk.Code, op opcode, body []byte) reply {
+func (r *raw) want(code zk.Code, op zkproto.Opcode, body []byte) reply {
 	r.t.Helper()
 	p := r.call(op, body)
-	if p.code != code {
-		r.t.Fatalf("request of type %d: code %d, want %d", op, int32(p.code), int32(code))
+	if p.Code != code {
+		r.t.Fatalf("request of type %d: code %d, want %d", op, int32(p.Code), int32(code))
 	}
 	if code != 0 && len(p.Rest()) > 0 { // WP-20
 		r.t.Fatalf("request of type %d: an error with a body: %x", op, p.raw)
@@ -308,7 +308,7 @@ func (r *raw) word(w string) string {
 // heard returns the events that came before an answer that it asks for.
 func (r *raw) heard() string {
 	r.t.Helper()
-	r.call(opPing, nil)
+	r.call(zkproto.OpPing, nil)
 	got := strings.Join(r.events, " ")
 	r.events = nil
 	return got
@@ -321,19 +321,19 @@ func unhex(t *testing.T, s string) []byte {
 	return b
 }
 
-func path(p string) []byte { return appendString(nil, p) }
+func path(p string) []byte { return zkproto.AppendString(nil, p) }
 
-func pathWatch(p string, watch bool) []byte { return appendBool(path(p), watch) }
+func pathWatch(p string, watch bool) []byte { return zkproto.AppendBool(path(p), watch) }
 
-func pathVersion(p string, v int32) []byte { return appendInt(path(p), v) }
+func pathVersion(p string, v int32) []byte { return zkproto.AppendInt(path(p), v) }
 
 func createBody(p, data string, flags int32) []byte {
-	q := createRequest{path: p, data: []byte(data), acl: zk.OpenACL(), flags: flags}
-	return q.append(nil, opCreate)
+	q := zkproto.CreateRequest{Path: p, Data: []byte(data), ACL: zk.OpenACL(), Flags: flags}
+	return q.Append(nil, zkproto.OpCreate)
 }
 
 func setBody(p, data string, version int32) []byte {
-	return appendInt(appendBuffer(path(p), []byte(data)), version)
+	return zkproto.AppendInt(zkproto.AppendBuffer(path(p), []byte(data)), version)
 }
 
 func eventually(t *testing.T, what string, ok func() bool) {

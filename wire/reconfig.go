@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // reconfigTime bounds one reconfig: a new voter has to catch up first.
@@ -28,14 +29,14 @@ func handleReconfig(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	if err != nil {
 		return b, z, err
 	}
-	data, st, z, err := c.listener.Read(ctx, configPath, false)
+	data, st, z, err := c.listener.Read(ctx, zkproto.ConfigPath, false)
 	now, _ := serversOf(string(data))
 	if self && slices.ContainsFunc(now, func(s server) bool { return s.id == c.srv.Member.ID() }) {
 		err = zk.ErrUnavailable // it has heard of its removal, not of the new configuration
 	}
 	data = []byte(forClients(string(data)))
 	st.DataLength = len(data)
-	return appendStat(appendBuffer(b, data), st), z, err
+	return zkproto.AppendStat(zkproto.AppendBuffer(b, data), st), z, err
 }
 
 // reconfigure does what is asked for, and tells whether this member was removed.
@@ -43,7 +44,7 @@ func (c *conn) reconfigure(ctx context.Context, q *reconfigRequest) (self bool, 
 	if !c.srv.Reconfig {
 		return false, 0, zk.ErrReconfigDisabled
 	}
-	data, st, z, err := c.listener.Read(ctx, configPath, false)
+	data, st, z, err := c.listener.Read(ctx, zkproto.ConfigPath, false)
 	switch {
 	case err != nil:
 		return false, z, err
@@ -57,7 +58,7 @@ func (c *conn) reconfigure(ctx context.Context, q *reconfigRequest) (self bool, 
 	have, _ := serversOf(string(data))
 	join, leave, err := q.changes(have)
 	if err == nil {
-		err = c.listener.Allowed(ctx, configPath, zk.PermWrite)
+		err = c.listener.Allowed(ctx, zkproto.ConfigPath, zk.PermWrite)
 	}
 	m := c.srv.Member
 	for _, id := range leave {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/zktest"
 )
 
@@ -19,9 +20,9 @@ func TestReconfig(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{SuperDigest: super}}, func(s *Server) { s.Reconfig = true }, func(t *testing.T, e *ensemble) {
 		l := e.leader()
 		c := e.open(l)
-		c.want(0, opGetData, pathWatch("/zookeeper/config", true))
+		c.want(0, zkproto.OpGetData, pathWatch("/zookeeper/config", true))
 		read := func() (string, int64) {
-			p := c.want(0, opGetData, pathWatch("/zookeeper/config", false))
+			p := c.want(0, zkproto.OpGetData, pathWatch("/zookeeper/config", false))
 			text := string(p.Buffer())
 			return text, int64(p.Stat().Mzxid)
 		}
@@ -34,16 +35,16 @@ func TestReconfig(t *testing.T) {
 		if !strings.Contains(text, "#name."+gone+"="+name+"\n") || !strings.Contains(text, "server."+gone+"="+name+":0:1:participant\n") {
 			t.Fatalf("config %q", text)
 		}
-		if p := c.want(0, opExists, pathWatch("/zookeeper/config", false)); p.Stat().DataLength != len(text) {
+		if p := c.want(0, zkproto.OpExists, pathWatch("/zookeeper/config", false)); p.Stat().DataLength != len(text) {
 			t.Error("exists tells of another length than there is to read")
 		}
-		c.want(zk.ErrNoAuth, opReconfig, reconfigBody("", gone, "", -1))
-		c.want(0, opAuth, authBodyOf("digest", "super:secret"))
-		c.want(zk.ErrBadVersion, opReconfig, reconfigBody("", gone, "", version+1))
-		c.want(zk.ErrBadArguments, opReconfig, reconfigBody("nonsense", "", "", -1))
-		c.want(zk.ErrBadArguments, opReconfig, reconfigBody("server."+gone+"=127.0.0.1:1:1:observer", "", "", -1))
-		c.want(zk.ErrBadArguments, opReconfig, reconfigBody("server."+name+"=127.0.0.1:1:1:observer", "", "", -1))
-		p := c.want(0, opReconfig, reconfigBody("", gone, "", version))
+		c.want(zk.ErrNoAuth, zkproto.OpReconfig, reconfigBody("", gone, "", -1))
+		c.want(0, zkproto.OpAuth, authBodyOf("digest", "super:secret"))
+		c.want(zk.ErrBadVersion, zkproto.OpReconfig, reconfigBody("", gone, "", version+1))
+		c.want(zk.ErrBadArguments, zkproto.OpReconfig, reconfigBody("nonsense", "", "", -1))
+		c.want(zk.ErrBadArguments, zkproto.OpReconfig, reconfigBody("server."+gone+"=127.0.0.1:1:1:observer", "", "", -1))
+		c.want(zk.ErrBadArguments, zkproto.OpReconfig, reconfigBody("server."+name+"=127.0.0.1:1:1:observer", "", "", -1))
+		p := c.want(0, zkproto.OpReconfig, reconfigBody("", gone, "", version))
 		text = string(p.Buffer())
 		if st := p.Stat(); int64(st.Mzxid) <= version || st.Version != -1 || strings.Contains(text, "server."+gone+"=") || strings.Count(text, ":participant") != 2 {
 			t.Errorf("config %q, %+v", text, st)
@@ -51,9 +52,9 @@ func TestReconfig(t *testing.T) {
 		if ev := c.heard(); ev != "3:/zookeeper/config" {
 			t.Errorf("events %q", ev)
 		}
-		c.want(0, opReconfig, reconfigBody("", "nobody", "", -1)) // OP-44
-		c.want(zk.ErrNoQuorumForConfig, opReconfig, reconfigBody("server.7=nowhere:1:2:participant", "", "", -1))
-		p = c.want(0, opReconfig, reconfigBody("server.7=nowhere:1:2:observer;2181", "", "", -1)) // which starts later
+		c.want(0, zkproto.OpReconfig, reconfigBody("", "nobody", "", -1)) // OP-44
+		c.want(zk.ErrNoQuorumForConfig, zkproto.OpReconfig, reconfigBody("server.7=nowhere:1:2:participant", "", "", -1))
+		p = c.want(0, zkproto.OpReconfig, reconfigBody("server.7=nowhere:1:2:observer;2181", "", "", -1)) // which starts later
 		if text := string(p.Buffer()); !strings.Contains(text, "server.7=nowhere:1:2:observer\n") {
 			t.Errorf("config %q", text)
 		}
@@ -65,8 +66,8 @@ func TestReconfig(t *testing.T) {
 		want zk.Code
 	}{{false, zk.ErrReconfigDisabled}, {true, zk.ErrUnimplemented}} {
 		c := open(t, serve(t, &Server{Member: m, Reconfig: tc.on}))
-		c.want(0, opAuth, authBodyOf("digest", "super:secret"))
-		c.want(tc.want, opReconfig, reconfigBody("", "1", "", -1))
+		c.want(0, zkproto.OpAuth, authBodyOf("digest", "super:secret"))
+		c.want(tc.want, zkproto.OpReconfig, reconfigBody("", "1", "", -1))
 	}
 }
 
@@ -77,8 +78,8 @@ func TestReconfigItself(t *testing.T) {
 		bubble(t, 3, zktest.Config{Base: zk.Config{SuperDigest: super}}, func(s *Server) { s.Reconfig = true }, func(t *testing.T, e *ensemble) {
 			i := (e.leader() + leads) % 3
 			c := e.open(i)
-			c.want(0, opAuth, authBodyOf("digest", "super:secret"))
-			p := c.want(0, opReconfig, reconfigBody("", zktest.Name(i), "", -1))
+			c.want(0, zkproto.OpAuth, authBodyOf("digest", "super:secret"))
+			p := c.want(0, zkproto.OpReconfig, reconfigBody("", zktest.Name(i), "", -1))
 			text := string(p.Buffer())
 			if st := p.Stat(); !strings.HasSuffix(text, fmt.Sprintf("\nversion=%x", int64(st.Mzxid))) || st.Mzxid == 0 || strings.Contains(text, "="+zktest.Name(i)+"\n") || strings.Count(text, ":participant") != 2 {
 				t.Errorf("config %q, %+v", text, st)
@@ -86,7 +87,7 @@ func TestReconfigItself(t *testing.T) {
 			for b := c.receive(); b != nil; b = c.receive() {
 			}
 			<-e.Member(i).Done()
-			e.attach((i+1)%3, c, 0).want(0, opCloseSession, nil) // it lives on elsewhere
+			e.attach((i+1)%3, c, 0).want(0, zkproto.OpCloseSession, nil) // it lives on elsewhere
 		})
 	}
 }

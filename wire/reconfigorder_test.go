@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/zktest"
 )
 
@@ -18,7 +19,7 @@ func TestReconfigOrder(t *testing.T) {
 		want zk.Code
 	}{{false, zk.ErrReconfigDisabled}, {true, zk.ErrUnimplemented}} {
 		c := open(t, serve(t, &Server{Member: member(t, zk.Config{}), Reconfig: tc.on}))
-		c.want(tc.want, opReconfig, reconfigBody(nonsense, "", "", stale)) // OP-42
+		c.want(tc.want, zkproto.OpReconfig, reconfigBody(nonsense, "", "", stale)) // OP-42
 	}
 	super := zk.DigestID("super:secret")
 	for _, on := range []bool{false, true} {
@@ -26,23 +27,23 @@ func TestReconfigOrder(t *testing.T) {
 			l := e.leader()
 			c := e.open(l)
 			read := func() string {
-				p := c.want(0, opGetData, pathWatch("/zookeeper/config", false))
+				p := c.want(0, zkproto.OpGetData, pathWatch("/zookeeper/config", false))
 				return string(p.Buffer())
 			}
 			before := read()
 			gone := zktest.Name((l + 1) % 3)
 			observer := "server." + gone + "=127.0.0.1:1:1:observer"
 			if !on {
-				c.want(zk.ErrReconfigDisabled, opReconfig, reconfigBody(nonsense, "", "", stale)) // OP-42
-				c.want(0, opAuth, authBodyOf("digest", "super:secret"))
-				c.want(zk.ErrReconfigDisabled, opReconfig, reconfigBody("", gone, "", -1)) // OP-42: for whoever asks
+				c.want(zk.ErrReconfigDisabled, zkproto.OpReconfig, reconfigBody(nonsense, "", "", stale)) // OP-42
+				c.want(0, zkproto.OpAuth, authBodyOf("digest", "super:secret"))
+				c.want(zk.ErrReconfigDisabled, zkproto.OpReconfig, reconfigBody("", gone, "", -1)) // OP-42: for whoever asks
 			} else {
 				for _, text := range []string{nonsense, observer} {
-					c.want(zk.ErrBadVersion, opReconfig, reconfigBody(text, "", "", stale)) // OP-42
-					c.want(zk.ErrBadArguments, opReconfig, reconfigBody(text, "", "", -1))  // OP-42
+					c.want(zk.ErrBadVersion, zkproto.OpReconfig, reconfigBody(text, "", "", stale)) // OP-42
+					c.want(zk.ErrBadArguments, zkproto.OpReconfig, reconfigBody(text, "", "", -1))  // OP-42
 				}
-				c.want(zk.ErrBadVersion, opReconfig, reconfigBody("", gone, "", stale)) // OP-42
-				c.want(zk.ErrNoAuth, opReconfig, reconfigBody("", gone, "", -1))        // OP-42: at the end
+				c.want(zk.ErrBadVersion, zkproto.OpReconfig, reconfigBody("", gone, "", stale)) // OP-42
+				c.want(zk.ErrNoAuth, zkproto.OpReconfig, reconfigBody("", gone, "", -1))        // OP-42: at the end
 			}
 			if now := read(); now != before {
 				t.Errorf("config %q was %q", now, before)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 const maxZxid = zk.Zxid(math.MaxInt64)
@@ -49,7 +50,7 @@ func (c *conn) reply(r *request) bool {
 	}
 	c.buffer()
 	start := len(c.out)
-	c.out = append(c.out, make([]byte, 4+replyHeaderSize)...)
+	c.out = append(c.out, make([]byte, 4+zkproto.ReplyHeaderSize)...)
 	body := len(c.out)
 	code, zxid := r.code, zk.Zxid(0)
 	switch {
@@ -57,7 +58,7 @@ func (c *conn) reply(r *request) bool {
 	case r.kind == kindWrite:
 		zxid, code = r.call.Zxid, zk.CodeOf(r.call.Error)
 		switch {
-		case r.op == opMulti && (code == 0 || len(r.call.Codes) > 0):
+		case r.op == zkproto.OpMulti && (code == 0 || len(r.call.Codes) > 0):
 			c.out, code = appendMulti(c.out, r, r.call), 0
 		case code == 0 && o.wrote != nil:
 			c.out = o.wrote(c.out, r, r.call.Results)
@@ -73,7 +74,7 @@ func (c *conn) reply(r *request) bool {
 		c.end(errOver)
 		return false
 	}
-	if code != 0 && r.op != opSASL {
+	if code != 0 && r.op != zkproto.OpSASL {
 		c.out = c.out[:body] // an error has no body (WP-20)
 	}
 	if zxid == 0 {
@@ -90,15 +91,15 @@ func (c *conn) reply(r *request) bool {
 	}
 	c.last = zxid
 	shown := zxid
-	if r.op == opAuth || r.op == opSASL { // WP-40
+	if r.op == zkproto.OpAuth || r.op == zkproto.OpSASL { // WP-40
 		shown = 0
 	}
 	binary.BigEndian.PutUint32(c.out[start:], uint32(len(c.out)-start-4))
-	replyHeader{r.xid, int64(shown), clientVisibleCode(code)}.append(c.out[start+4 : start+4 : start+4+replyHeaderSize])
+	zkproto.ReplyHeader{Xid: r.xid, Zxid: int64(shown), Code: clientVisibleCode(code)}.Append(c.out[start+4 : start+4 : start+4+zkproto.ReplyHeaderSize])
 	c.countReply(r, code, zxid, len(c.out)-start)
 
 	if r.last || code == zk.ErrAuthFailed || code == zk.ErrAuthRequired {
-		if r.code != 0 || r.op == opAuth || r.op == opSASL {
+		if r.code != 0 || r.op == zkproto.OpAuth || r.op == zkproto.OpSASL {
 			c.srv.logViolation(c, describeViolation(r, code))
 		}
 		c.finish()
@@ -134,14 +135,14 @@ func (c *conn) appendEvents(events []zk.Event) {
 
 // appendEvent appends an event's frame (WP-22, WT-17, WT-18).
 func (c *conn) appendEvent(b []byte, ev *zk.Event) []byte {
-	e := watcherEvent{eventKind(ev.Type), stateConnected, ev.Path}
-	size := replyHeaderSize + 12 + len(ev.Path)
-	b = appendInt(b, int32(size))
-	b = replyHeader{xid: xidEvent, zxid: int64(ev.Zxid)}.append(b)
+	e := zkproto.WatcherEvent{Kind: zkproto.EventKind(ev.Type), State: zkproto.StateConnected, Path: ev.Path}
+	size := zkproto.ReplyHeaderSize + 12 + len(ev.Path)
+	b = zkproto.AppendInt(b, int32(size))
+	b = zkproto.ReplyHeader{Xid: zkproto.XidEvent, Zxid: int64(ev.Zxid)}.Append(b)
 	c.usage.sent()
 	c.srv.stats.sent.Add(1)
 	c.srv.stats.bytesTold.Add(int64(4 + size))
-	return e.append(b)
+	return e.Append(b)
 }
 
 // receiveEvent takes an event from the member. It is called under the member's locks.

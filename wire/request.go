@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/jute"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // kind says how a request goes through its connection.
@@ -25,7 +25,7 @@ const (
 // request is one request of a client, decoded.
 type request struct {
 	xid  int32
-	op   opcode
+	op   zkproto.Opcode
 	kind kind
 	last bool    // nothing after it is looked at
 	code zk.Code // if not 0, the whole answer
@@ -46,7 +46,7 @@ type operation struct {
 	kind   kind
 	last   bool
 	slow   bool // it waits for others: what can be sent is sent before
-	decode func(d *jute.Decoder, r *request)
+	decode func(d *zkproto.Decoder, r *request)
 
 	// read runs a request and appends the body of its answer. The zxid is that of
 	// the state it looked at, 0 if it did not.
@@ -59,47 +59,47 @@ type operation struct {
 // operations is the table of section 4 of docs/spec/wire-protocol.md. What is
 // not in it is answered with -6, and the connection is closed: check outside of
 // multi, deleteContainer, the internal ones (WP-23, DM-44, DM-53).
-var operations = map[opcode]*operation{
-	opPing:            {name: "PING", read: handlePing},
-	opCreate:          {name: "CREA", kind: kindWrite, decode: decodeCreate, wrote: appendPath},
-	opCreate2:         {name: "CREA", kind: kindWrite, decode: decodeCreate, wrote: appendPathStat},
-	opCreateContainer: {name: "CREA", kind: kindWrite, decode: decodeCreate, wrote: appendPathStat},
-	opCreateTTL:       {name: "CREA", kind: kindWrite, decode: decodeCreate, wrote: appendPathStat},
-	opDelete:          {name: "DELE", kind: kindWrite, decode: decodeDelete},
-	opSetData:         {name: "SETD", kind: kindWrite, decode: decodeSetData, wrote: appendResultStat},
-	opSetACL:          {name: "SETA", kind: kindWrite, decode: decodeSetACL, wrote: appendResultStat},
-	opMulti:           {name: "MULT", kind: kindWrite, decode: decodeMulti},
-	opExists:          {name: "EXIS", kind: kindRead, decode: decodePathWatch, read: handleExists},
-	opGetData:         {name: "GETD", kind: kindRead, decode: decodePathWatch, read: handleGetData},
-	opGetACL:          {name: "GETA", kind: kindRead, decode: decodePath, read: handleGetACL},
-	opGetChildren:     {name: "GETC", kind: kindRead, decode: decodePathWatch, read: handleGetChildren},
-	opGetChildren2:    {name: "GETC", kind: kindRead, decode: decodePathWatch, read: handleGetChildren},
-	opCountChildren:   {name: "GETACN", kind: kindRead, decode: decodePath, read: handleCountChildren},
-	opGetEphemerals:   {name: "GETE", kind: kindRead, decode: decodePrefix, read: handleGetEphemerals},
-	opMultiRead:       {name: "MLTR", kind: kindRead, decode: decodeMultiRead, read: handleMultiRead},
-	opSync:            {name: "SYNC", kind: kindRead, slow: true, decode: decodePath, read: handleSync},
-	opAddWatch:        {name: "ADDW", kind: kindRead, decode: decodeAddWatch, read: handleAddWatch},
-	opCheckWatches:    {name: "CHKW", kind: kindRead, decode: decodePathNumber, read: handleCheckWatches},
-	opRemoveWatches:   {name: "REMW", kind: kindRead, decode: decodePathNumber, read: handleRemoveWatches},
-	opSetWatches:      {name: "SETW", kind: kindRead, decode: decodeSetWatches, read: handleSetWatches},
-	opSetWatches2:     {name: "STW2", kind: kindRead, decode: decodeSetWatches, read: handleSetWatches},
-	opAuth:            {name: "NA", kind: kindRead, slow: true, decode: decodeAuth, read: handleAuth},
-	opSASL:            {name: "NA", kind: kindRead, slow: true, decode: decodeSASL, read: handleSASL},
-	opWhoAmI:          {name: "HOMI", kind: kindRead, read: handleWhoAmI},
-	opReconfig:        {name: "RECO", kind: kindRead, slow: true, decode: decodeReconfig, read: handleReconfig},
-	opCloseSession:    {name: "CLOS", kind: kindRead, slow: true, last: true, read: handleClose},
+var operations = map[zkproto.Opcode]*operation{
+	zkproto.OpPing:            {name: "PING", read: handlePing},
+	zkproto.OpCreate:          {name: "CREA", kind: kindWrite, decode: decodeCreate, wrote: appendPath},
+	zkproto.OpCreate2:         {name: "CREA", kind: kindWrite, decode: decodeCreate, wrote: appendPathStat},
+	zkproto.OpCreateContainer: {name: "CREA", kind: kindWrite, decode: decodeCreate, wrote: appendPathStat},
+	zkproto.OpCreateTTL:       {name: "CREA", kind: kindWrite, decode: decodeCreate, wrote: appendPathStat},
+	zkproto.OpDelete:          {name: "DELE", kind: kindWrite, decode: decodeDelete},
+	zkproto.OpSetData:         {name: "SETD", kind: kindWrite, decode: decodeSetData, wrote: appendResultStat},
+	zkproto.OpSetACL:          {name: "SETA", kind: kindWrite, decode: decodeSetACL, wrote: appendResultStat},
+	zkproto.OpMulti:           {name: "MULT", kind: kindWrite, decode: decodeMulti},
+	zkproto.OpExists:          {name: "EXIS", kind: kindRead, decode: decodePathWatch, read: handleExists},
+	zkproto.OpGetData:         {name: "GETD", kind: kindRead, decode: decodePathWatch, read: handleGetData},
+	zkproto.OpGetACL:          {name: "GETA", kind: kindRead, decode: decodePath, read: handleGetACL},
+	zkproto.OpGetChildren:     {name: "GETC", kind: kindRead, decode: decodePathWatch, read: handleGetChildren},
+	zkproto.OpGetChildren2:    {name: "GETC", kind: kindRead, decode: decodePathWatch, read: handleGetChildren},
+	zkproto.OpCountChildren:   {name: "GETACN", kind: kindRead, decode: decodePath, read: handleCountChildren},
+	zkproto.OpGetEphemerals:   {name: "GETE", kind: kindRead, decode: decodePrefix, read: handleGetEphemerals},
+	zkproto.OpMultiRead:       {name: "MLTR", kind: kindRead, decode: decodeMultiRead, read: handleMultiRead},
+	zkproto.OpSync:            {name: "SYNC", kind: kindRead, slow: true, decode: decodePath, read: handleSync},
+	zkproto.OpAddWatch:        {name: "ADDW", kind: kindRead, decode: decodeAddWatch, read: handleAddWatch},
+	zkproto.OpCheckWatches:    {name: "CHKW", kind: kindRead, decode: decodePathNumber, read: handleCheckWatches},
+	zkproto.OpRemoveWatches:   {name: "REMW", kind: kindRead, decode: decodePathNumber, read: handleRemoveWatches},
+	zkproto.OpSetWatches:      {name: "SETW", kind: kindRead, decode: decodeSetWatches, read: handleSetWatches},
+	zkproto.OpSetWatches2:     {name: "STW2", kind: kindRead, decode: decodeSetWatches, read: handleSetWatches},
+	zkproto.OpAuth:            {name: "NA", kind: kindRead, slow: true, decode: decodeAuth, read: handleAuth},
+	zkproto.OpSASL:            {name: "NA", kind: kindRead, slow: true, decode: decodeSASL, read: handleSASL},
+	zkproto.OpWhoAmI:          {name: "HOMI", kind: kindRead, read: handleWhoAmI},
+	zkproto.OpReconfig:        {name: "RECO", kind: kindRead, slow: true, decode: decodeReconfig, read: handleReconfig},
+	zkproto.OpCloseSession:    {name: "CLOS", kind: kindRead, slow: true, last: true, read: handleClose},
 }
 
 // decodeRequest reads a frame of at least 8 bytes. What it cannot make sense of
 // it answers by itself: an unknown opcode with -6, a bad body with -5 (WP-5,
 // WP-6, WP-23). Bytes after the body are ignored.
 func decodeRequest(frame []byte) (r request) {
-	d := newDecoder(frame)
-	var h requestHeader
-	h.decode(d)
-	r.xid, r.op, r.size = h.xid, h.op, len(frame)
-	if r.op == opPing {
-		r.xid = xidPing // WP-22
+	d := zkproto.NewFrameDecoder(frame)
+	var h zkproto.RequestHeader
+	h.Decode(d)
+	r.xid, r.op, r.size = h.Xid, h.Op, len(frame)
+	if r.op == zkproto.OpPing {
+		r.xid = zkproto.XidPing // WP-22
 	}
 	o := operations[r.op]
 	if o == nil {
@@ -122,21 +122,21 @@ func decodeRequest(frame []byte) (r request) {
 func (c *conn) auditRejected(r *request, why error) {
 	name := ""
 	switch r.op {
-	case opCreate, opCreate2, opCreateContainer, opCreateTTL:
+	case zkproto.OpCreate, zkproto.OpCreate2, zkproto.OpCreateContainer, zkproto.OpCreateTTL:
 		name = "create"
-	case opDelete:
+	case zkproto.OpDelete:
 		name = "delete"
-	case opSetData:
+	case zkproto.OpSetData:
 		name = "set"
-	case opSetACL:
+	case zkproto.OpSetACL:
 		name = "set acl"
-	case opMulti:
+	case zkproto.OpMulti:
 		name = "txn"
-	case opAuth:
+	case zkproto.OpAuth:
 		name = "add auth"
-	case opReconfig:
+	case zkproto.OpReconfig:
 		name = "reconfig"
-	case opCheck:
+	case zkproto.OpCheck:
 		return
 	default:
 		if operations[r.op] != nil {
@@ -155,25 +155,25 @@ func (c *conn) auditRejected(r *request, why error) {
 // that upgrade a local session (SS-23, DM-67).
 func (r *request) ephemeral() bool {
 	switch r.op {
-	case opCreate, opCreate2, opMulti:
+	case zkproto.OpCreate, zkproto.OpCreate2, zkproto.OpMulti:
 		return slices.ContainsFunc(r.ops, func(o zk.Op) bool { return o.Mode()&zk.Ephemeral != 0 })
 	}
 	return false
 }
 
-func decodePath(d *jute.Decoder, r *request) { r.path = d.Text() }
+func decodePath(d *zkproto.Decoder, r *request) { r.path = d.Text() }
 
-func decodePathWatch(d *jute.Decoder, r *request) { r.path, r.watch = d.Text(), d.Bool() }
+func decodePathWatch(d *zkproto.Decoder, r *request) { r.path, r.watch = d.Text(), d.Bool() }
 
-func decodePathNumber(d *jute.Decoder, r *request) { r.path, r.number = d.Text(), d.Int() }
+func decodePathNumber(d *zkproto.Decoder, r *request) { r.path, r.number = d.Text(), d.Int() }
 
-func decodePrefix(d *jute.Decoder, r *request) {
+func decodePrefix(d *zkproto.Decoder, r *request) {
 	if r.path = d.NullableText(); strings.TrimSpace(r.path) == "" { // DM-49
 		r.path = ""
 	}
 }
 
-func decodeAddWatch(d *jute.Decoder, r *request) {
+func decodeAddWatch(d *zkproto.Decoder, r *request) {
 	if decodePathNumber(d, r); r.number != 0 && r.number != 1 { // WT-5
 		d.Fail()
 	}
@@ -186,62 +186,62 @@ const unknownMode = zk.CreateMode(1 << 15)
 const maxTTL = 1 << 40
 
 // createOp makes a step of a create. Which combinations are refused, and how, is in DM-17 to DM-22.
-func createOp(q *createRequest, op opcode) zk.Op {
+func createOp(q *zkproto.CreateRequest, op zkproto.Opcode) zk.Op {
 	mode, ttl := unknownMode, int64(-1)
-	switch q.flags {
-	case flagPersistent:
+	switch q.Flags {
+	case zkproto.FlagPersistent:
 		mode = zk.Persistent
-	case flagEphemeral:
+	case zkproto.FlagEphemeral:
 		mode = zk.Ephemeral
-	case flagSequential:
+	case zkproto.FlagSequential:
 		mode = zk.Sequential
-	case flagEphemeralSequential:
+	case zkproto.FlagEphemeralSequential:
 		mode = zk.Ephemeral | zk.Sequential
-	case flagContainer:
-		if op == opCreate || op == opCreate2 { // as go-zookeeper's Create asks for one
+	case zkproto.FlagContainer:
+		if op == zkproto.OpCreate || op == zkproto.OpCreate2 { // as go-zookeeper's Create asks for one
 			mode = zk.Container
 		}
-	case flagPersistentTTL, flagPersistentSequentTTL:
-		if mode = zk.Persistent; q.flags == flagPersistentSequentTTL {
+	case zkproto.FlagPersistentTTL, zkproto.FlagPersistentSequentialTTL:
+		if mode = zk.Persistent; q.Flags == zkproto.FlagPersistentSequentialTTL {
 			mode = zk.Sequential
 		}
 		ttl = 0 // no TTL, where one is needed
 	}
 	switch {
-	case op == opCreateContainer:
-		if mode = unknownMode; q.flags == flagPersistent || q.flags == flagContainer {
+	case op == zkproto.OpCreateContainer:
+		if mode = unknownMode; q.Flags == zkproto.FlagPersistent || q.Flags == zkproto.FlagContainer {
 			mode = zk.Container
 		}
 		ttl = -1
-	case op == opCreateTTL && ttl == 0:
-		ttl = min(max(q.ttl, 0), maxTTL)
-	case op == opCreateTTL && q.ttl >= 0:
+	case op == zkproto.OpCreateTTL && ttl == 0:
+		ttl = min(max(q.TTL, 0), maxTTL)
+	case op == zkproto.OpCreateTTL && q.TTL >= 0:
 		mode = unknownMode
 	}
-	o := zk.OpCreate(q.path, q.data, mode).WithACL(plainAddresses(q.acl)...)
+	o := zk.OpCreate(q.Path, q.Data, mode).WithACL(plainAddresses(q.ACL)...)
 	if ttl >= 0 {
 		o = o.WithTTL(time.Duration(ttl) * time.Millisecond)
 	}
 	return o
 }
 
-func decodeCreate(d *jute.Decoder, r *request) {
-	var q createRequest
-	q.decode(d, r.op)
+func decodeCreate(d *zkproto.Decoder, r *request) {
+	var q zkproto.CreateRequest
+	q.Decode(d, r.op)
 	r.ops = []zk.Op{createOp(&q, r.op)}
 }
 
-func decodeDelete(d *jute.Decoder, r *request) {
+func decodeDelete(d *zkproto.Decoder, r *request) {
 	path, version := d.Text(), d.Int()
 	r.ops = []zk.Op{zk.OpDelete(path, version)}
 }
 
-func decodeSetData(d *jute.Decoder, r *request) {
+func decodeSetData(d *zkproto.Decoder, r *request) {
 	path, data, version := d.Text(), d.Buffer(), d.Int()
 	r.ops = []zk.Op{zk.OpSet(path, data, version)}
 }
 
-func decodeSetACL(d *jute.Decoder, r *request) {
+func decodeSetACL(d *zkproto.Decoder, r *request) {
 	path, acl, version := d.Text(), d.ACL(), d.Int()
 	r.ops = []zk.Op{zk.OpSetACL(path, plainAddresses(acl), version)}
 }
@@ -280,10 +280,10 @@ type watchSet struct {
 	set   zk.WatchSet
 }
 
-func decodeSetWatches(d *jute.Decoder, r *request) {
+func decodeSetWatches(d *zkproto.Decoder, r *request) {
 	w := watchSet{since: zk.Zxid(d.Long())}
 	w.set.Data, w.set.Exist, w.set.Child = d.Texts(), d.Texts(), d.Texts()
-	if r.op == opSetWatches2 {
+	if r.op == zkproto.OpSetWatches2 {
 		w.set.Persistent, w.set.Recursive = d.Texts(), d.Texts()
 	}
 	r.body = &w
@@ -295,7 +295,7 @@ type authPacket struct {
 	data   []byte
 }
 
-func decodeAuth(d *jute.Decoder, r *request) {
+func decodeAuth(d *zkproto.Decoder, r *request) {
 	d.Int() // its type means nothing (WP-41)
 	a := authPacket{scheme: d.NullableText()}
 	a.data = append(a.data, d.Buffer()...)
@@ -308,18 +308,18 @@ type reconfigRequest struct {
 	version                   int64
 }
 
-func decodeReconfig(d *jute.Decoder, r *request) {
+func decodeReconfig(d *zkproto.Decoder, r *request) {
 	r.body = &reconfigRequest{d.NullableText(), d.NullableText(), d.NullableText(), d.Long()}
 }
 
 func appendPath(b []byte, _ *request, results []zk.Result) []byte {
-	return appendString(b, results[0].Path)
+	return zkproto.AppendString(b, results[0].Path)
 }
 
 func appendPathStat(b []byte, _ *request, results []zk.Result) []byte {
-	return appendStat(appendString(b, results[0].Path), results[0].Stat)
+	return zkproto.AppendStat(zkproto.AppendString(b, results[0].Path), results[0].Stat)
 }
 
 func appendResultStat(b []byte, _ *request, results []zk.Result) []byte {
-	return appendStat(b, results[0].Stat)
+	return zkproto.AppendStat(b, results[0].Stat)
 }

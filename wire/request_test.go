@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // BenchmarkDecodeRequest measures what the server spends on a frame before the
@@ -14,15 +16,15 @@ func BenchmarkDecodeRequest(b *testing.B) {
 	value := strings.Repeat("v", 128)
 	for _, q := range []struct {
 		name string
-		op   opcode
+		op   zkproto.Opcode
 		body []byte
 	}{
-		{"get", opGetData, pathWatch("/app/config", true)},
-		{"create", opCreate, createBody("/app/jobs/job-", value, flagSequential)},
-		{"multi", opMulti, multiOf(100, opSetData, func(int) []byte { return setBody("/app/config", value, -1) })},
-		{"watches", opSetWatches, watchesBody(0, slices.Repeat([]string{"/app/config"}, 100), nil, nil)},
+		{"get", zkproto.OpGetData, pathWatch("/app/config", true)},
+		{"create", zkproto.OpCreate, createBody("/app/jobs/job-", value, zkproto.FlagSequential)},
+		{"multi", zkproto.OpMulti, multiOf(100, zkproto.OpSetData, func(int) []byte { return setBody("/app/config", value, -1) })},
+		{"watches", zkproto.OpSetWatches, watchesBody(0, slices.Repeat([]string{"/app/config"}, 100), nil, nil)},
 	} {
-		frame := append(requestHeader{1, q.op}.append(nil), q.body...)
+		frame := append(zkproto.RequestHeader{Xid: 1, Op: q.op}.Append(nil), q.body...)
 		b.Run(q.name, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {

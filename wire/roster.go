@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // Java's clients read in /zookeeper/config who the members are, and want what
@@ -115,7 +116,7 @@ func forClients(config string) string {
 // clientStat is a znode's Stat as clients see it: what they read of the config
 // znode has another length.
 func (c *conn) clientStat(path string, st zk.Stat) zk.Stat {
-	if path == configPath && st.DataLength > 0 {
+	if path == zkproto.ConfigPath && st.DataLength > 0 {
 		st.DataLength = len(forClients(c.srv.ensemble(c.ctx)))
 	}
 	return st
@@ -166,7 +167,7 @@ func reachable(member string, listeners map[net.Listener]port) string {
 // has only been one member.
 func (s *Server) ensemble(ctx context.Context) (text string) {
 	s.Member.View(ctx, func(v *zk.View) error {
-		z, err := v.Get(configPath)
+		z, err := v.Get(zkproto.ConfigPath)
 		text = z.Data
 		return err
 	})

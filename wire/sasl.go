@@ -14,7 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/jute"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // SASL lets clients authenticate with the mechanism DIGEST-MD5, which gives
@@ -64,7 +64,7 @@ type saslStep struct {
 	err      error
 }
 
-func decodeSASL(d *jute.Decoder, r *request) { r.body = &saslStep{token: d.NullableText()} }
+func decodeSASL(d *zkproto.Decoder, r *request) { r.body = &saslStep{token: d.NullableText()} }
 
 // checkSASL advances the exchange if r is part of it. Otherwise it rejects r if
 // the client has to authenticate first (WP-45, WP-48).
@@ -72,7 +72,7 @@ func (c *conn) checkSASL(r *request) {
 	if step, ok := r.body.(*saslStep); ok {
 		step.err = c.sasl.advance(c.srv.SASL.Users, step)
 		r.last = step.err != nil
-	} else if c.srv.SASL.Required && !c.sasl.authenticated && r.op != opAuth && r.op != opSASL {
+	} else if c.srv.SASL.Required && !c.sasl.authenticated && r.op != zkproto.OpAuth && r.op != zkproto.OpSASL {
 		r.kind, r.code, r.last = kindPlain, zk.ErrAuthRequired, true
 	}
 }
@@ -89,14 +89,14 @@ func handleSASL(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 		c.srv.stats.authFailed.Add(1)
 		c.srv.clientLog.warn("SASL: "+step.err.Error(), c.addr)
 		c.listener.Audit("add auth", code, slog.String("auth", "sasl:"+step.user))
-		return appendBuffer(b, nil), 0, code
+		return zkproto.AppendBuffer(b, nil), 0, code
 	}
 	if step.user != "" {
 		if err := c.listener.AddAuth(c.ctx, c.srv.SASL.identities(step.user)...); err != nil {
-			return appendBuffer(b, nil), 0, err
+			return zkproto.AppendBuffer(b, nil), 0, err
 		}
 	}
-	return appendBuffer(b, step.response), 0, nil
+	return zkproto.AppendBuffer(b, step.response), 0, nil
 }
 
 // identities returns those of a user who has authenticated.

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/zktest"
 )
 
@@ -19,7 +20,7 @@ var saslUsers = map[string]string{"alice": "a", "bob": "b", "root": "r", "super"
 // saslResponse asks for a challenge, and returns the response to it.
 func (r *raw) saslResponse(user, password string) string {
 	r.t.Helper()
-	challenge, err := parseDigestResponse(r.want(0, opSASL, appendBuffer(nil, nil)).Text())
+	challenge, err := parseDigestResponse(r.want(0, zkproto.OpSASL, zkproto.AppendBuffer(nil, nil)).Text())
 	must(r.t, err)
 	text := fmt.Sprintf(`username=%q,realm=%q,nonce=%q,nc=00000001,cnonce="c",digest-uri=%q,qop=auth,authzid="root"`,
 		user, challenge["realm"], challenge["nonce"], saslURI)
@@ -30,7 +31,7 @@ func (r *raw) saslResponse(user, password string) string {
 
 func (r *raw) login(user string) *raw {
 	r.t.Helper()
-	r.want(0, opSASL, appendString(nil, r.saslResponse(user, saslUsers[user])))
+	r.want(0, zkproto.OpSASL, zkproto.AppendString(nil, r.saslResponse(user, saslUsers[user])))
 	return r
 }
 
@@ -38,10 +39,10 @@ func (r *raw) login(user string) *raw {
 // connection ends after the code.
 func (r *raw) saslFails(code zk.Code, token string) {
 	r.t.Helper()
-	r.write(append(appendBuffer(nil, appendString(requestHeader{1, opSASL}.append(nil), token)),
-		appendBuffer(nil, append(requestHeader{2, opCreate}.append(nil), createBody("/intruder", "", 0)...))...))
-	if p := r.reply(); p.code != code || p.Buffer() != nil || p.Err() != nil {
-		r.t.Errorf("%q: code %d in %x", token, p.code, p.raw)
+	r.write(append(zkproto.AppendBuffer(nil, zkproto.AppendString(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpSASL}.Append(nil), token)),
+		zkproto.AppendBuffer(nil, append(zkproto.RequestHeader{Xid: 2, Op: zkproto.OpCreate}.Append(nil), createBody("/intruder", "", 0)...))...))
+	if p := r.reply(); p.Code != code || p.Buffer() != nil || p.Err() != nil {
+		r.t.Errorf("%q: code %d in %x", token, p.Code, p.raw)
 	}
 	r.ended()
 }
@@ -67,19 +68,19 @@ func TestSASL(t *testing.T) {
 	change := func(s *Server) { s.SASL = SASL{Users: saslUsers, SuperUsers: []string{"root"}} }
 	bubble(t, 3, cfg, change, func(t *testing.T, e *ensemble) {
 		alice := e.open(0).login("alice")
-		create := createRequest{path: "/a", acl: zk.CreatorACL()}
-		alice.want(0, opCreate, create.append(nil, opCreate))
-		if acl := alice.want(0, opGetACL, path("/a")).ACL(); len(acl) != 1 || acl[0].Scheme+":"+acl[0].ID != "sasl:alice" {
+		create := zkproto.CreateRequest{Path: "/a", ACL: zk.CreatorACL()}
+		alice.want(0, zkproto.OpCreate, create.Append(nil, zkproto.OpCreate))
+		if acl := alice.want(0, zkproto.OpGetACL, path("/a")).ACL(); len(acl) != 1 || acl[0].Scheme+":"+acl[0].ID != "sasl:alice" {
 			t.Errorf("%v", acl)
 		}
 		read := pathWatch("/a", false)
-		e.open(0).want(zk.ErrNoAuth, opGetData, read)
+		e.open(0).want(zk.ErrNoAuth, zkproto.OpGetData, read)
 		for user, code := range map[string]zk.Code{"alice": 0, "bob": zk.ErrNoAuth, "root": 0, "super": 0} {
-			e.open(0).login(user).want(code, opGetData, read)
+			e.open(0).login(user).want(code, zkproto.OpGetData, read)
 		}
 		moved := e.attach(1, alice, alice.zxid)
-		moved.want(zk.ErrNoAuth, opGetData, read)
-		moved.login("alice").want(0, opGetData, read)
+		moved.want(zk.ErrNoAuth, zkproto.OpGetData, read)
+		moved.login("alice").want(0, zkproto.OpGetData, read)
 		moved.saslFails(zk.ErrAuthFailed, "")
 
 		for _, wrong := range [][2]string{{"alice", "b"}, {"unknown", ""}, {"locked", ""}, {"", ""}} {
@@ -99,7 +100,7 @@ func TestSASL(t *testing.T) {
 			c := e.open(0)
 			c.saslFails(zk.ErrAuthFailed, c.saslResponse("alice", "a")+tail)
 		}
-		e.open(0).want(zk.ErrNoNode, opExists, pathWatch("/intruder", false))
+		e.open(0).want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/intruder", false))
 	})
 }
 
@@ -108,9 +109,9 @@ func TestSASLRequired(t *testing.T) {
 	change := func(s *Server) { s.SASL = SASL{Users: saslUsers, Required: true} }
 	bubble(t, 1, zktest.Config{}, change, func(t *testing.T, e *ensemble) {
 		for op := range operations {
-			if op != opAuth && op != opSASL {
+			if op != zkproto.OpAuth && op != zkproto.OpSASL {
 				c := e.open(0)
-				c.want(0, opAuth, authBodyOf("digest", "alice:a"))
+				c.want(0, zkproto.OpAuth, authBodyOf("digest", "alice:a"))
 				c.saslResponse("alice", "a") // half an exchange is not enough
 				c.want(zk.ErrAuthRequired, op, createBody("/intruder", "", 0))
 				c.ended()
@@ -121,14 +122,14 @@ func TestSASLRequired(t *testing.T) {
 
 		// A write behind the last token has the identity.
 		c = e.open(0)
-		create := createRequest{path: "/a", acl: zk.CreatorACL()}
-		c.write(append(appendBuffer(nil, appendString(requestHeader{1, opSASL}.append(nil), c.saslResponse("alice", "a"))),
-			appendBuffer(nil, create.append(requestHeader{2, opCreate}.append(nil), opCreate))...))
-		if first, second := c.reply(), c.reply(); first.code != 0 || second.code != 0 {
-			t.Errorf("%v, %v", first.code, second.code)
+		create := zkproto.CreateRequest{Path: "/a", ACL: zk.CreatorACL()}
+		c.write(append(zkproto.AppendBuffer(nil, zkproto.AppendString(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpSASL}.Append(nil), c.saslResponse("alice", "a"))),
+			zkproto.AppendBuffer(nil, create.Append(zkproto.RequestHeader{Xid: 2, Op: zkproto.OpCreate}.Append(nil), zkproto.OpCreate))...))
+		if first, second := c.reply(), c.reply(); first.Code != 0 || second.Code != 0 {
+			t.Errorf("%v, %v", first.Code, second.Code)
 		}
-		c.want(zk.ErrNoNode, opExists, pathWatch("/intruder", false))
-		e.attach(0, c, 0).want(zk.ErrAuthRequired, opExists, pathWatch("/", false))
+		c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/intruder", false))
+		e.attach(0, c, 0).want(zk.ErrAuthRequired, zkproto.OpExists, pathWatch("/", false))
 	})
 
 	l, err := net.Listen("tcp", "127.0.0.1:0")

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 	"go.uber.org/goleak"
 )
 
@@ -15,12 +16,12 @@ func TestFirst(t *testing.T) {
 	m := member(t, zk.Config{})
 	addr := serve(t, &Server{Member: m})
 	c := open(t, addr)
-	c.want(0, opCreate, createBody("/a", "x", 0))
-	p := c.want(0, opGetData, pathWatch("/a", false))
+	c.want(0, zkproto.OpCreate, createBody("/a", "x", 0))
+	p := c.want(0, zkproto.OpGetData, pathWatch("/a", false))
 	if data := p.Buffer(); string(data) != "x" {
 		t.Errorf("data %q", data)
 	}
-	c.want(0, opPing, nil)
-	c.want(0, opCloseSession, nil)
+	c.want(0, zkproto.OpPing, nil)
+	c.want(0, zkproto.OpCloseSession, nil)
 	c.ended()
 }

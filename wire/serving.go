@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // What the server can do at present.
@@ -268,7 +269,7 @@ func (s *Server) countDisconnect(c *conn, why error) {
 	case why == errSlow:
 		s.stats.slow.Add(1)
 		s.logViolation(c, why.Error())
-	case why == errFrameTooLarge:
+	case why == zkproto.ErrFrameTooLarge:
 		s.stats.tooLong.Add(1)
 		s.logViolation(c, why.Error())
 	case why == errBadFrame:

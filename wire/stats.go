@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // Stats has a server's counters, for any metrics system. Latencies are measured
@@ -69,7 +70,7 @@ type counters struct {
 }
 
 // slot is an opcode's place among the counters: the low bits tell those of requestNames apart.
-func slot(op opcode) int { return int(op) & 127 }
+func slot(op zkproto.Opcode) int { return int(op) & 127 }
 
 // latency sums up durations.
 type latency struct {
@@ -127,7 +128,7 @@ func (k *counters) countReply(r *request, code zk.Code, took time.Duration, size
 		k.requests[slot(r.op)].Add(1)
 	}
 	switch {
-	case r.kind == kindWrite, r.op == opAuth, r.op == opCloseSession, r.op == opReconfig:
+	case r.kind == kindWrite, r.op == zkproto.OpAuth, r.op == zkproto.OpCloseSession, r.op == zkproto.OpReconfig:
 		k.updates.Add(took)
 	case r.kind == kindRead:
 		k.reads.Add(took)
@@ -198,10 +199,10 @@ type usage struct {
 	mu         sync.Mutex // guards the fields below
 	recv, send int64
 	latency    latency
-	heard      time.Time // when a request arrived last
-	last       opcode    // of the last answer, as the fields below; 0 before the first
-	xid        int64     // -1 before the first
-	zxid       zk.Zxid   // -1 before the first
+	heard      time.Time      // when a request arrived last
+	last       zkproto.Opcode // of the last answer, as the fields below; 0 before the first
+	xid        int64          // -1 before the first
+	zxid       zk.Zxid        // -1 before the first
 	at         time.Time
 	took       time.Duration
 }
@@ -243,7 +244,7 @@ func (u *usage) connected(z zk.Zxid) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.send++
-	u.last, u.xid, u.zxid, u.at = opCreateSession, 0, z, time.Now()
+	u.last, u.xid, u.zxid, u.at = zkproto.OpCreateSession, 0, z, time.Now()
 	u.took = u.at.Sub(u.heard)
 	u.latency.add(u.took)
 }

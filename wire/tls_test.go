@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // authority signs certificates for these tests.
@@ -90,16 +91,16 @@ func TestTLS(t *testing.T) {
 	own := &Server{Member: m, Logger: s.Logger} // a listener that shakes hands by itself
 	wrapped := serveOn(t, own, func(l net.Listener) error { plain.Close(); return own.Serve(tls.NewListener(l, cfg)) })
 
-	connect := func(c *raw, q connectRequest) *raw {
+	connect := func(c *raw, q zkproto.ConnectRequest) *raw {
 		t.Helper()
-		q.timeout, q.hasRO = 10_000, true
+		q.Timeout, q.HasReadOnly = 10_000, true
 		if !c.connect(q) || c.session == 0 {
 			t.Fatal("no session")
 		}
 		return c
 	}
 	who := func(c *raw) map[string]string {
-		p := c.want(0, opWhoAmI, nil)
+		p := c.want(0, zkproto.OpWhoAmI, nil)
 		ids := map[string]string{}
 		for range p.Count(8) {
 			scheme := p.Text()
@@ -111,30 +112,30 @@ func TestTLS(t *testing.T) {
 	for what, addr := range map[string]string{"its own port": secure, "the port for both": both, "a TLS listener": wrapped} {
 		c, err := a.dial(t, addr, alice)
 		must(t, err)
-		connect(c, connectRequest{})
+		connect(c, zkproto.ConnectRequest{})
 		if ids := who(c); ids["x509"] != dn || ids["ip"] != "127.0.0.1" {
 			t.Errorf("%s: identities %v", what, ids)
 		}
-		c.want(0, opCreate, createBody("/"+what, "", 1))
+		c.want(0, zkproto.OpCreate, createBody("/"+what, "", 1))
 		if first == nil {
 			first = c
 		}
 	}
 	// Without a certificate, or in plain text, nobody is alice.
-	first.want(0, opCreate, createACL("/alice", []zk.ACL{{Perm: 31, Scheme: "x509", ID: dn}}, 0))
+	first.want(0, zkproto.OpCreate, createACL("/alice", []zk.ACL{{Perm: 31, Scheme: "x509", ID: dn}}, 0))
 	anybody, err := a.dial(t, secure)
 	must(t, err)
-	connect(anybody, connectRequest{})
+	connect(anybody, zkproto.ConnectRequest{})
 	for _, c := range []*raw{anybody, open(t, both)} {
 		if ids := who(c); ids["x509"] != "" {
 			t.Errorf("identities %v", ids)
 		}
-		c.want(zk.ErrNoAuth, opGetData, pathWatch("/alice", false))
+		c.want(zk.ErrNoAuth, zkproto.OpGetData, pathWatch("/alice", false))
 	}
-	first.want(0, opGetData, pathWatch("/alice", false))
+	first.want(0, zkproto.OpGetData, pathWatch("/alice", false))
 	// A session moves from one port to the other; identities belong to the connection (DM-112).
-	moved := connect(dial(t, both), connectRequest{session: first.session, password: first.password})
-	moved.want(zk.ErrNoAuth, opGetData, pathWatch("/alice", false))
+	moved := connect(dial(t, both), zkproto.ConnectRequest{Session: first.session, Password: first.password})
+	moved.want(zk.ErrNoAuth, zkproto.OpGetData, pathWatch("/alice", false))
 	first.ended()
 	// Words work on both (WP-51); plain text on the TLS port does not.
 	w, err := a.dial(t, both)
@@ -167,7 +168,7 @@ func TestHandshakes(t *testing.T) {
 	served := func() *raw {
 		c, err := a.dial(t, addr)
 		must(t, err)
-		if !c.connect(connectRequest{timeout: 10_000, hasRO: true}) {
+		if !c.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
 			t.Fatal("no session")
 		}
 		return c
@@ -192,7 +193,7 @@ func TestHandshakes(t *testing.T) {
 		if refused++; s.Stats().Rejected != refused {
 			t.Errorf("%d rejected, of %d", s.Stats().Rejected, refused)
 		}
-		early.want(0, opPing, nil)
+		early.want(0, zkproto.OpPing, nil)
 	}, func() {
 		stuck.nc.Close()
 		underWay(1)
@@ -212,7 +213,7 @@ func TestFrameByRecord(t *testing.T) {
 	nc, err := tls.Dial("tcp", serveOn(t, s, s.ServeTLS), &tls.Config{RootCAs: a.pool})
 	must(t, err)
 	c := use(t, nc)
-	if !c.connect(connectRequest{timeout: 10_000, hasRO: true}) {
+	if !c.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
 		t.Fatal("no session")
 	}
 	const n = 50
@@ -227,7 +228,7 @@ func TestFrameByRecord(t *testing.T) {
 		must(t, nc.SetReadDeadline(time.Now().Add(patience)))
 		got, err := nc.Read(b) // of one record
 		must(t, err)
-		if got != 4+replyHeaderSize {
+		if got != 4+zkproto.ReplyHeaderSize {
 			t.Fatalf("a record of %d bytes", got)
 		}
 	}

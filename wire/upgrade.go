@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // The sessions of a zk.Remote share the port with ZooKeeper's clients, and so its
@@ -48,21 +49,21 @@ func (r *refusal) Unwrap() error { return r.code }
 
 // requestUpgrade is the client's side. login may be nil.
 func requestUpgrade(nc net.Conn, login *saslLogin) error {
-	r, err := clientHandshake(nc, &connectRequest{
-		timeout: 1, session: upgradeSession, password: []byte(upgradePassword), hasRO: true,
+	r, err := clientHandshake(nc, &zkproto.ConnectRequest{
+		Timeout: 1, Session: upgradeSession, Password: []byte(upgradePassword), HasReadOnly: true,
 	})
 	switch {
 	case err != nil:
 		return err
-	case r.session != upgradeSession || len(r.password) == 0:
+	case r.Session != upgradeSession || len(r.Password) == 0:
 		return &refusal{zk.ErrUnimplemented, "the server is Apache ZooKeeper or an earlier release: use wire.Dial"}
-	case login != nil && r.password[0] == saslNone:
+	case login != nil && r.Password[0] == saslNone:
 		return &refusal{zk.ErrAuthFailed, "the server has no SASL users"}
 	case login != nil:
-		return login.answer(nc, string(r.password[1:]))
-	case r.password[0] == saslRequired:
+		return login.answer(nc, string(r.Password[1:]))
+	case r.Password[0] == saslRequired:
 		return &refusal{zk.ErrAuthRequired, "the server requires an identity of the scheme sasl"}
-	case r.password[0] == saslOptional:
+	case r.Password[0] == saslOptional:
 		return writeFrame(nc, nil)
 	}
 	return nil
@@ -101,8 +102,8 @@ func (l *saslLogin) answer(nc net.Conn, challenge string) error {
 	return err
 }
 
-func (q *connectRequest) isUpgrade() bool {
-	return q.session == upgradeSession && string(q.password) == upgradePassword
+func isUpgrade(q *zkproto.ConnectRequest) bool {
+	return q.Session == upgradeSession && string(q.Password) == upgradePassword
 }
 
 // serveUpgrade is the server's side. It returns when the connection has ended.
@@ -143,8 +144,8 @@ func (c *conn) confirmUpgrade() (auth []zk.Auth, ok bool) {
 			offer[0] = saslRequired
 		}
 	}
-	res := connectResponse{timeout: 1, session: upgradeSession, password: offer, hasRO: true}
-	if err := writeFrame(c.nc, res.append(nil)); err != nil || offer[0] == saslNone {
+	res := zkproto.ConnectResponse{Timeout: 1, Session: upgradeSession, Password: offer, HasReadOnly: true}
+	if err := writeFrame(c.nc, res.Append(nil)); err != nil || offer[0] == saslNone {
 		return nil, err == nil
 	}
 	token, err := c.in.next()

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // do makes one change of the traces: "+" creates, "-" deletes, "=" sets, "a" sets the ACL.
@@ -16,13 +17,13 @@ func (r *raw) do(changes ...string) {
 	for _, ch := range changes {
 		switch p := ch[1:]; ch[0] {
 		case '+':
-			r.want(0, opCreate, createBody(p, "", 0))
+			r.want(0, zkproto.OpCreate, createBody(p, "", 0))
 		case '-':
-			r.want(0, opDelete, pathVersion(p, -1))
+			r.want(0, zkproto.OpDelete, pathVersion(p, -1))
 		case '=':
-			r.want(0, opSetData, setBody(p, "", -1))
+			r.want(0, zkproto.OpSetData, setBody(p, "", -1))
 		case 'a':
-			r.want(0, opSetACL, setACLBody(p, openACL, -1))
+			r.want(0, zkproto.OpSetACL, setACLBody(p, openACL, -1))
 		}
 	}
 }
@@ -31,10 +32,16 @@ func (r *raw) do(changes ...string) {
 func TestTracesOnTheWire(t *testing.T) {
 	m := member(t, zk.Config{})
 	addr := serve(t, &Server{Member: m})
-	get := func(r *raw, p string, code zk.Code) { r.t.Helper(); r.want(code, opGetData, pathWatch(p, true)) }
-	list := func(r *raw, p string, code zk.Code) { r.t.Helper(); r.want(code, opGetChildren2, pathWatch(p, true)) }
-	exists := func(r *raw, p string, code zk.Code) { r.t.Helper(); r.want(code, opExists, pathWatch(p, true)) }
-	add := func(r *raw, p string, mode int32) { r.t.Helper(); r.want(0, opAddWatch, pathVersion(p, mode)) }
+	get := func(r *raw, p string, code zk.Code) {
+		r.t.Helper()
+		r.want(code, zkproto.OpGetData, pathWatch(p, true))
+	}
+	list := func(r *raw, p string, code zk.Code) {
+		r.t.Helper()
+		r.want(code, zkproto.OpGetChildren2, pathWatch(p, true))
+	}
+	exists := func(r *raw, p string, code zk.Code) { r.t.Helper(); r.want(code, zkproto.OpExists, pathWatch(p, true)) }
+	add := func(r *raw, p string, mode int32) { r.t.Helper(); r.want(0, zkproto.OpAddWatch, pathVersion(p, mode)) }
 	c := open(t, addr)
 	for _, tc := range []struct {
 		name  string
@@ -59,14 +66,14 @@ func TestTracesOnTheWire(t *testing.T) {
 		{"TR-13", nil, func(w *raw) { add(w, "/m", 0) }, []string{"+/m"}, "1:/m"},
 		{"TR-14", nil, func(w *raw) {
 			add(w, "/m", 0)
-			w.want(0, opRemoveWatches, pathVersion("/m", 3))
-			w.want(zk.ErrNoWatch, opRemoveWatches, pathVersion("/m", 3))
-			w.want(zk.ErrNoWatch, opCheckWatches, pathVersion("/m", 3))
+			w.want(0, zkproto.OpRemoveWatches, pathVersion("/m", 3))
+			w.want(zk.ErrNoWatch, zkproto.OpRemoveWatches, pathVersion("/m", 3))
+			w.want(zk.ErrNoWatch, zkproto.OpCheckWatches, pathVersion("/m", 3))
 		}, []string{"=/m"}, ""},
 		{"recursive on the root", nil, func(w *raw) { add(w, "/", 1) }, []string{"+/zookeeper/foo", "-/zookeeper/foo"}, "1:/zookeeper/foo 2:/zookeeper/foo"}, // WT-11
 		{"a removal elsewhere", nil, func(w *raw) { // WT-29
 			add(w, "/x", 1)
-			w.want(zk.ErrNoWatch, opRemoveWatches, pathVersion("/x/k", 3))
+			w.want(zk.ErrNoWatch, zkproto.OpRemoveWatches, pathVersion("/x/k", 3))
 		}, []string{"=/x/k"}, "3:/x/k"},
 	} {
 		c.do(tc.setup...)
@@ -76,7 +83,7 @@ func TestTracesOnTheWire(t *testing.T) {
 		if got := w.heard(); got != tc.want {
 			t.Errorf("%s: %q, want %q", tc.name, got, tc.want)
 		}
-		w.want(0, opCloseSession, nil)
+		w.want(0, zkproto.OpCloseSession, nil)
 	}
 
 	// TR-12: one transaction.
@@ -88,40 +95,40 @@ func TestTracesOnTheWire(t *testing.T) {
 	add(w, "/", 1)
 	var b []byte
 	for _, s := range []struct {
-		op   opcode
+		op   zkproto.Opcode
 		body []byte
-	}{{opSetData, setBody("/a", "", -1)}, {opSetData, setBody("/a", "", -1)}, {opCreate, createBody("/n", "", 0)}, {opDelete, pathVersion("/n", -1)}, {opCreate, createBody("/n2", "", 0)}} {
-		b = append(multiHeader{s.op, false, -1}.append(b), s.body...)
+	}{{zkproto.OpSetData, setBody("/a", "", -1)}, {zkproto.OpSetData, setBody("/a", "", -1)}, {zkproto.OpCreate, createBody("/n", "", 0)}, {zkproto.OpDelete, pathVersion("/n", -1)}, {zkproto.OpCreate, createBody("/n2", "", 0)}} {
+		b = append(zkproto.MultiHeader{Op: s.op, Code: -1}.Append(b), s.body...)
 	}
-	c.want(0, opMulti, multiEnd.append(b))
+	c.want(0, zkproto.OpMulti, zkproto.MultiEnd.Append(b))
 	if got := w.heard(); got != "3:/a 3:/a 1:/n 4:/ 2:/n 1:/n2" { // DM-63
 		t.Errorf("TR-12: %q", got)
 	}
 	// TR-15 to TR-17.
 	s := open(t, addr)
-	s.want(0, opSetWatches, watchesBody(0, []string{"/x", "/none"}, []string{"/x", "/none2"}, []string{"/x", "/none3"}))
+	s.want(0, zkproto.OpSetWatches, watchesBody(0, []string{"/x", "/none"}, []string{"/x", "/none2"}, []string{"/x", "/none3"}))
 	if got := fmt.Sprint(s.events); got != "[3:/x 2:/none 1:/x 4:/x 2:/none3]" {
 		t.Errorf("TR-15: %s", got)
 	}
 	s = open(t, addr)
-	s.want(0, opSetWatches, watchesBody(1<<62, []string{"/x"}, nil, []string{"/x"}))
+	s.want(0, zkproto.OpSetWatches, watchesBody(1<<62, []string{"/x"}, nil, []string{"/x"}))
 	c.do("=/x", "+/x/tr16")
 	if got := s.heard(); got != "3:/x 4:/x" {
 		t.Errorf("TR-16: %q", got)
 	}
 	s = open(t, addr)
-	s.want(0, opSetWatches2, watchesBody(0, nil, nil, nil, []string{"/x", "/np"}, []string{"/x/k"}))
+	s.want(0, zkproto.OpSetWatches2, watchesBody(0, nil, nil, nil, []string{"/x", "/np"}, []string{"/x/k"}))
 	if c.do("+/np", "=/x/k"); s.heard() != "1:/np 3:/x/k" {
 		t.Error("TR-17")
 	}
 	// TR-18.
 	e := open(t, addr)
-	e.want(0, opCreate, createBody("/e1", "", 1))
-	e.want(0, opCreate, createBody("/e2", "", 1))
+	e.want(0, zkproto.OpCreate, createBody("/e1", "", 1))
+	e.want(0, zkproto.OpCreate, createBody("/e2", "", 1))
 	w.events = nil
 	exists(w, "/e1", 0)
 	w.heard()
-	e.want(0, opCloseSession, nil)
+	e.want(0, zkproto.OpCloseSession, nil)
 	e.ended()
 	if got := w.heard(); got != "2:/e1 2:/e2" {
 		t.Errorf("TR-18: %q", got)
@@ -129,9 +136,9 @@ func TestTracesOnTheWire(t *testing.T) {
 	// TR-20, WT-21: the event, then the answer.
 	w = open(t, addr)
 	get(w, "/x", 0)
-	w.send(append(requestHeader{77, opSetData}.append(nil), setBody("/x", "", -1)...))
-	for _, want := range []int32{xidEvent, 77} {
-		d := newDecoder(w.receive())
+	w.send(append(zkproto.RequestHeader{Xid: 77, Op: zkproto.OpSetData}.Append(nil), setBody("/x", "", -1)...))
+	for _, want := range []int32{zkproto.XidEvent, 77} {
+		d := zkproto.NewFrameDecoder(w.receive())
 		if xid, zxid := d.Int(), d.Long(); xid != want || zxid != int64(m.Applied()) { // WT-18
 			t.Errorf("TR-20: xid %d, zxid %d", xid, zxid)
 		}
@@ -142,16 +149,16 @@ func TestTracesOnTheWire(t *testing.T) {
 func TestEventUnasked(t *testing.T) {
 	addr := serve(t, &Server{Member: member(t, zk.Config{})})
 	w, c := open(t, addr), open(t, addr)
-	w.want(0, opAddWatch, pathVersion("/", 1))
+	w.want(0, zkproto.OpAddWatch, pathVersion("/", 1))
 	for _, change := range []string{"+/x", "=/x", "-/x"} {
 		c.do(change)
-		var e watcherEvent
-		d := newDecoder(w.receive())
-		if xid := d.Int(); xid != xidEvent {
+		var e zkproto.WatcherEvent
+		d := zkproto.NewFrameDecoder(w.receive())
+		if xid := d.Int(); xid != zkproto.XidEvent {
 			t.Errorf("xid %d", xid)
 		}
 		d.Take(12)
-		if e.decode(d); e.path != "/x" || d.Err() != nil {
+		if e.Decode(d); e.Path != "/x" || d.Err() != nil {
 			t.Errorf("%+v", e)
 		}
 	}
@@ -162,38 +169,38 @@ func TestUnreadable(t *testing.T) {
 	addr := serve(t, &Server{Member: member(t, zk.Config{})})
 	owner, stranger, friend := open(t, addr), open(t, addr), open(t, addr)
 	for _, c := range []*raw{owner, friend} {
-		c.want(0, opAuth, authBodyOf("digest", "u:p"))
+		c.want(0, zkproto.OpAuth, authBodyOf("digest", "u:p"))
 	}
 	mine := []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("u:p")}}
-	owner.want(0, opCreate, createACL("/s", mine, 0))
+	owner.want(0, zkproto.OpCreate, createACL("/s", mine, 0))
 	for _, c := range []*raw{stranger, friend} {
-		c.want(0, opAddWatch, pathVersion("/", 1))
-		c.want(0, opAddWatch, pathVersion("/s", 0))
+		c.want(0, zkproto.OpAddWatch, pathVersion("/", 1))
+		c.want(0, zkproto.OpAddWatch, pathVersion("/s", 0))
 	}
-	stranger.want(zk.ErrNoAuth, opGetData, pathWatch("/s", true))
-	stranger.want(zk.ErrNoAuth, opExists, pathWatch("/s", true)) // DM-45
-	stranger.want(zk.ErrNoAuth, opGetChildren, pathWatch("/s", true))
-	stranger.want(zk.ErrNoAuth, opCountChildren, path("/s"))
-	stranger.want(zk.ErrNoAuth, opGetACL, path("/s"))
-	owner.want(0, opSetData, setBody("/s", "", -1))
-	owner.want(0, opCreate, createACL("/s/k", openACL, 0))
-	owner.want(0, opDelete, pathVersion("/s/k", -1))
-	owner.want(0, opDelete, pathVersion("/s", -1))
+	stranger.want(zk.ErrNoAuth, zkproto.OpGetData, pathWatch("/s", true))
+	stranger.want(zk.ErrNoAuth, zkproto.OpExists, pathWatch("/s", true)) // DM-45
+	stranger.want(zk.ErrNoAuth, zkproto.OpGetChildren, pathWatch("/s", true))
+	stranger.want(zk.ErrNoAuth, zkproto.OpCountChildren, path("/s"))
+	stranger.want(zk.ErrNoAuth, zkproto.OpGetACL, path("/s"))
+	owner.want(0, zkproto.OpSetData, setBody("/s", "", -1))
+	owner.want(0, zkproto.OpCreate, createACL("/s/k", openACL, 0))
+	owner.want(0, zkproto.OpDelete, pathVersion("/s/k", -1))
+	owner.want(0, zkproto.OpDelete, pathVersion("/s", -1))
 	if got := friend.heard(); got != "3:/s 1:/s/k 4:/s 2:/s/k 4:/s 2:/s" {
 		t.Errorf("who may read heard %q", got)
 	}
 	if got := stranger.heard(); got != "1:/s/k 2:/s/k" {
 		t.Errorf("who may not read heard %q", got)
 	}
-	stranger.want(0, opSetWatches, watchesBody(0, []string{"/s"}, nil, nil))
+	stranger.want(0, zkproto.OpSetWatches, watchesBody(0, []string{"/s"}, nil, nil))
 	if got := stranger.heard(); got != "2:/s" {
 		t.Errorf("catching up: %q", got)
 	}
-	stranger.want(zk.ErrInvalidACL, opCreate, createACL("/auth", []zk.ACL{{Perm: 31, Scheme: "auth"}}, 0)) // DM-103, DM-104
-	stranger.want(0, opCreate, createACL("/ip", []zk.ACL{{Perm: 31, Scheme: "ip", ID: "127.0.0.1/8"}}, 0)) // DM-108
-	friend.want(0, opSetData, setBody("/ip", "", -1))
-	stranger.want(0, opSetACL, setACLBody("/ip", []zk.ACL{{Perm: 31, Scheme: "ip", ID: "10.0.0.1"}}, -1))
-	stranger.want(zk.ErrNoAuth, opGetData, pathWatch("/ip", false))
+	stranger.want(zk.ErrInvalidACL, zkproto.OpCreate, createACL("/auth", []zk.ACL{{Perm: 31, Scheme: "auth"}}, 0)) // DM-103, DM-104
+	stranger.want(0, zkproto.OpCreate, createACL("/ip", []zk.ACL{{Perm: 31, Scheme: "ip", ID: "127.0.0.1/8"}}, 0)) // DM-108
+	friend.want(0, zkproto.OpSetData, setBody("/ip", "", -1))
+	stranger.want(0, zkproto.OpSetACL, setACLBody("/ip", []zk.ACL{{Perm: 31, Scheme: "ip", ID: "10.0.0.1"}}, -1))
+	stranger.want(zk.ErrNoAuth, zkproto.OpGetData, pathWatch("/ip", false))
 }
 
 // A client that watches and writes at once hears of everything in the order of zxids, whoever wrote it, and never reads
@@ -209,7 +216,7 @@ func eventOrder(t *testing.T, window int) {
 	addr := serve(t, &Server{Member: m})
 	a, b := open(t, addr), open(t, addr)
 	a.do("+/r", "+/w")
-	a.want(0, opAddWatch, pathVersion("/", 1))
+	a.want(0, zkproto.OpAddWatch, pathVersion("/", 1))
 	const n = 2000
 	tokens := make(chan struct{}, window)
 	write := func(c *raw, p string, read bool) {
@@ -217,14 +224,14 @@ func eventOrder(t *testing.T, window int) {
 			if read {
 				tokens <- struct{}{}
 			}
-			f := append(requestHeader{i, opSetData}.append(nil), setBody(p, "", -1)...)
+			f := append(zkproto.RequestHeader{Xid: i, Op: zkproto.OpSetData}.Append(nil), setBody(p, "", -1)...)
 			if read && i%16 == 3 {
-				f = append(requestHeader{i, opGetData}.append(nil), pathWatch("/r", false)...)
+				f = append(zkproto.RequestHeader{Xid: i, Op: zkproto.OpGetData}.Append(nil), pathWatch("/r", false)...)
 			}
 			if read && i%4 == 1 {
-				f = requestHeader{i, opPing}.append(nil)
+				f = zkproto.RequestHeader{Xid: i, Op: zkproto.OpPing}.Append(nil)
 			}
-			c.nc.Write(append(appendInt(nil, int32(len(f))), f...))
+			c.nc.Write(append(zkproto.AppendInt(nil, int32(len(f))), f...))
 		}
 	}
 	go write(a, "/w", true)
@@ -232,23 +239,23 @@ func eventOrder(t *testing.T, window int) {
 	go io.Copy(io.Discard, b.nc) // its answers, until the test closes it
 	events, last, heard, version := int32(0), int64(0), int64(0), int32(0)
 	for answers := int32(0); answers < n; {
-		p := reply{Decoder: newDecoder(a.receive())}
-		p.replyHeader.decode(p.Decoder)
-		if p.zxid < last {
-			t.Fatalf("zxid %d after %d", p.zxid, last)
+		p := reply{Decoder: zkproto.NewFrameDecoder(a.receive())}
+		p.ReplyHeader.Decode(p.Decoder)
+		if p.Zxid < last {
+			t.Fatalf("zxid %d after %d", p.Zxid, last)
 		}
-		last = p.zxid
-		if p.xid == xidEvent {
-			var e watcherEvent
-			if e.decode(p.Decoder); e.path == "/r" {
+		last = p.Zxid
+		if p.Xid == zkproto.XidEvent {
+			var e zkproto.WatcherEvent
+			if e.Decode(p.Decoder); e.Path == "/r" {
 				events++
 			}
-			heard = p.zxid
+			heard = p.Zxid
 			continue
 		}
 		switch i := answers; {
-		case p.code != 0 || p.xid != i && !(i%4 == 1 && p.xid == xidPing):
-			t.Fatalf("answer %d: xid %d, code %d", i, p.xid, p.code)
+		case p.Code != 0 || p.Xid != i && !(i%4 == 1 && p.Xid == zkproto.XidPing):
+			t.Fatalf("answer %d: xid %d, code %d", i, p.Xid, p.Code)
 		case i%4 == 1:
 		case i%16 == 3:
 			p.Buffer()

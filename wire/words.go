@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // DefaultVersion is the version that a Server tells.
@@ -228,7 +229,7 @@ func (c *conn) client() (t client) {
 	t.op = "NA"
 	if o := operations[u.last]; o != nil {
 		t.op = o.name
-	} else if u.last == opCreateSession {
+	} else if u.last == zkproto.OpCreateSession {
 		t.op = "SESS"
 	}
 	if !u.at.IsZero() {

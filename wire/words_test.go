@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/zktest"
 )
 
@@ -18,11 +19,11 @@ func TestWords(t *testing.T) {
 	s := &Server{Member: m, Words: []string{"*"}}
 	addr := serve(t, s)
 	c := open(t, addr)
-	c.want(0, opCreate, createBody("/e", "1234", 1))
-	c.want(0, opExists, pathWatch("/e", true))
-	c.want(0, opGetChildren, pathWatch("/e", true))
-	c.want(0, opAddWatch, pathVersion("/e", 1))
-	c.want(0, opSetData, setBody("/", "", -1))
+	c.want(0, zkproto.OpCreate, createBody("/e", "1234", 1))
+	c.want(0, zkproto.OpExists, pathWatch("/e", true))
+	c.want(0, zkproto.OpGetChildren, pathWatch("/e", true))
+	c.want(0, zkproto.OpAddWatch, pathVersion("/e", 1))
+	c.want(0, zkproto.OpSetData, setBody("/", "", -1))
 	id := zk.SessionID(c.session).String()
 	gone := func() {
 		t.Helper()
@@ -78,7 +79,7 @@ func TestWords(t *testing.T) {
 		}
 	}
 	for range 1200 { // digests are few
-		c.want(0, opSetData, setBody("/", "", -1))
+		c.want(0, zkproto.OpSetData, setBody("/", "", -1))
 	}
 	if got := dial(t, addr).word("hash"); !regexp.MustCompile(`^([0-9a-f]+: \d+\n)+$`).MatchString(got) {
 		t.Errorf("hash: %q", got)
@@ -121,11 +122,11 @@ func TestResets(t *testing.T) {
 	must(t, second.nc.Close())
 	alone()
 	stranger := open(t, addr)
-	stranger.want(zk.ErrAuthFailed, opAuth, appendBuffer(appendString(appendInt(nil, 0), "nobody"), nil))
+	stranger.want(zk.ErrAuthFailed, zkproto.OpAuth, zkproto.AppendBuffer(zkproto.AppendString(zkproto.AppendInt(nil, 0), "nobody"), nil))
 	stranger.ended()
 	alone()
-	c.want(0, opCreate, createBody("/x", strings.Repeat("x", 5000), 0))
-	c.want(0, opGetData, pathWatch("/x", false))
+	c.want(0, zkproto.OpCreate, createBody("/x", strings.Repeat("x", 5000), 0))
+	c.want(0, zkproto.OpGetData, pathWatch("/x", false))
 	cons(`recved=3,sent=3,lop=GETD,est=\d{13},to=10000,lcxid=0x2,.*`)
 
 	alone()
@@ -153,7 +154,7 @@ func TestResets(t *testing.T) {
 		}
 	}
 	cons(`recved=3,sent=3,lop=GETD,.*`)
-	c.want(0, opGetData, pathWatch("/x", false))
+	c.want(0, zkproto.OpGetData, pathWatch("/x", false))
 	if st := s.Stats(); st.Received != 1 || st.Sent != 1 || st.MinLatency == 0 || st.MinLatency != st.MaxLatency || st.AvgLatency != st.MaxLatency || st.Reads.Count != was.Reads.Count+1 || st.RuleBreakers != was.RuleBreakers || was.RuleBreakers == 0 {
 		t.Errorf("after srst and a request: %+v", st)
 	}
@@ -162,7 +163,7 @@ func TestResets(t *testing.T) {
 		t.Errorf("crst: %q", got)
 	}
 	cons(`recved=0,sent=0,lop=NA,est=\d{13},to=10000,lzxid=0xffffffffffffffff,lresp=0,llat=0,minlat=0,avglat=0,maxlat=0`)
-	c.want(0, opSetData, setBody("/x", "", -1))
+	c.want(0, zkproto.OpSetData, setBody("/x", "", -1))
 	cons(`recved=1,sent=1,lop=SETD,est=\d{13},to=10000,lcxid=0x4,lzxid=0x[1-9a-f][0-9a-f]*,lresp=\d+,.*`)
 	if st := s.Stats(); st.Received != 2 || st.Sent != 2 {
 		t.Errorf("after crst: %+v", st)

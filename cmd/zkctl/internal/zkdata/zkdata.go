@@ -17,7 +17,7 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/quota"
 	"github.com/zk/zk/cmd/zkctl/internal/transfer"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
-	"github.com/zk/zk/internal/jute"
+	"github.com/zk/zk/internal/zkproto"
 )
 
 // What a ZooKeeper server has stored is read as the server itself does when it
@@ -77,7 +77,7 @@ const (
 )
 
 // readHeader reads the beginning of either kind of file.
-func readHeader(j *jute.Decoder, magic string) error {
+func readHeader(j *zkproto.Decoder, magic string) error {
 	if string(j.Take(4)) != magic || j.Err() != nil {
 		return fmt.Errorf("it does not begin with %s", magic)
 	}
@@ -91,7 +91,7 @@ func readHeader(j *jute.Decoder, magic string) error {
 // readSnapshot reads a snapshot and checks its checksum. What newer servers
 // write behind that is not needed.
 func readSnapshot(b []byte) (*Tree, error) {
-	j := jute.NewDecoder(b, errTruncated)
+	j := zkproto.NewDecoder(b, errTruncated)
 	if err := readHeader(j, zkSnapshotMagic); err != nil {
 		return nil, err
 	}
@@ -194,7 +194,7 @@ const (
 )
 
 // apply makes the change of one entry.
-func (t *Tree) apply(kind int32, session int64, j *jute.Decoder) error {
+func (t *Tree) apply(kind int32, session int64, j *zkproto.Decoder) error {
 	switch kind {
 	case txnCreate, txnCreate2, txnCreateContainer, txnCreateTTL:
 		path := j.NullableText()
@@ -245,7 +245,7 @@ func (t *Tree) apply(kind int32, session int64, j *jute.Decoder) error {
 
 // applyMulti applies a transaction. The log also has rejected ones, which
 // contain an error step and change nothing.
-func (t *Tree) applyMulti(session int64, j *jute.Decoder) error {
+func (t *Tree) applyMulti(session int64, j *zkproto.Decoder) error {
 	type step struct {
 		kind int32
 		data []byte
@@ -265,7 +265,7 @@ func (t *Tree) applyMulti(session int64, j *jute.Decoder) error {
 		if j.Err() != nil {
 			break
 		}
-		if err := t.apply(s.kind, session, jute.NewDecoder(s.data, errTruncated)); err != nil {
+		if err := t.apply(s.kind, session, zkproto.NewDecoder(s.data, errTruncated)); err != nil {
 			return err
 		}
 	}
@@ -277,7 +277,7 @@ func (t *Tree) applyMulti(session int64, j *jute.Decoder) error {
 // end mark was being written when the server stopped, and was never
 // acknowledged.
 func (t *Tree) readLog(b []byte) error {
-	j := jute.NewDecoder(b, errTruncated)
+	j := zkproto.NewDecoder(b, errTruncated)
 	if len(b) == 0 { // made, and never written
 		return nil
 	}
@@ -297,7 +297,7 @@ func (t *Tree) readLog(b []byte) error {
 		if sum != int64(adler32.Checksum(entry)) {
 			return fmt.Errorf("the entry at byte %d is damaged: checksum mismatch", at)
 		}
-		e := jute.NewDecoder(entry, errTruncated)
+		e := zkproto.NewDecoder(entry, errTruncated)
 		session, _, zxid := e.Long(), e.Int(), e.Long()
 		e.Long() // time
 		kind := e.Int()

@@ -310,12 +310,13 @@ func TestClientHandshake(t *testing.T) {
 		r.expect("00000003 0000000c 00000002 2f63 01")
 		r.answer(3, 23, 0, append(zkproto.AppendStrings(nil, nil), zkproto.AppendStat(nil, zk.Stat{})...)...)
 		must(t, result(t, done))
-		// An event's zxid does not count: what else its transaction did may still be on its way.
+		// An event's zxid counts in the connect request (SS-17). It does not count in
+		// setWatches, because other events of its transaction may be lost.
 		r.send((&zkproto.WatcherEvent{Kind: 3, State: zkproto.StateConnected, Path: "/other"}).Append(zkproto.ReplyHeader{Xid: zkproto.XidEvent, Zxid: 99}.Append(nil)))
 		r.nc.Close()
 
 		r, q := f.accept(hour)
-		if q.LastZxid != 23 || q.Session != 7 || !bytes.Equal(q.Password, bytes.Repeat([]byte{9}, 16)) || q.Timeout != 4000 || q.ReadOnly || !q.HasReadOnly {
+		if q.LastZxid != 99 || q.Session != 7 || !bytes.Equal(q.Password, bytes.Repeat([]byte{9}, 16)) || q.Timeout != 4000 || q.ReadOnly || !q.HasReadOnly {
 			t.Errorf("connect request %+v", q)
 		}
 		r.expect(auth)

@@ -36,7 +36,8 @@ import (
 // address that leads to another. Only if all addresses do, or most for a minute
 // while the rest are silent, do its sessions end, and new ones open there. A
 // session also ends if its ensemble was put back to a copy that lacks what it
-// has seen. Both errors match ErrSessionExpired and ErrOtherHistory.
+// has seen. In both cases its calls fail with an error that matches
+// ErrSessionExpired and ErrOtherHistory.
 type Remote struct {
 	_       noCopy
 	cfg     RemoteConfig

@@ -196,11 +196,11 @@ func (s *Session) Session(ctx context.Context) (*Session, error) {
 	if ctx == nil {
 		return nil, badContext("session")
 	}
-	if err := s.Err(); err != nil {
+	if why, cause := s.lease.Ended(); why != 0 {
 		if lost := s.guard.Reject("session", "", false); lost != nil {
 			return nil, public(lost)
 		}
-		return nil, &Error{Op: "session", Code: CodeOf(err), Err: err}
+		return nil, &Error{Op: "session", Code: why, Err: cause}
 	}
 	return s, nil
 }
@@ -321,8 +321,8 @@ func (c *whileContext) Value(key any) any {
 func (s *Session) Done() <-chan struct{} { return s.lease.Done() }
 
 // Err returns nil while the session may be alive, then ErrSessionExpired,
-// ErrSessionMoved or ErrClosed. On a Remote, an expiry may also match
-// ErrOtherHistory.
+// ErrSessionMoved or ErrClosed. The errors of its calls say more: on a Remote
+// they may also match ErrOtherHistory.
 func (s *Session) Err() error { return s.lease.Err() }
 
 // Now returns the ensemble's time as far as this member knows it. That is the

@@ -217,7 +217,10 @@ func TestRollbackEndsTheSessionsThatSawWhatIsLost(t *testing.T) {
 				point()
 				_, _, err = reader.Get(ctx, "/")
 				wantsOtherHistory(t, err, zk.ErrSessionExpired)
-				wantsOtherHistory(t, reader.Err(), zk.ErrSessionExpired)
+				if err := reader.Err(); err != zk.ErrSessionExpired { // programs may compare it
+					t.Errorf("the session's error is %v", err)
+				}
+				wantsOtherHistory(t, reader.Sync(ctx), zk.ErrSessionExpired)
 				_, err = reader.Create(ctx, "/late", nil, zk.Persistent)
 				wantsOtherHistory(t, err, zk.ErrSessionExpired)
 				for range watch.Events() {
@@ -370,8 +373,8 @@ func TestStrayAddressIsSkipped(t *testing.T) {
 				a.point(ours, nil, other)
 				<-s.Done() // it has expired there
 				reaches(t, client, "ours")
-				if errors.Is(s.Err(), zk.ErrOtherHistory) || !a.logged("skipping an address") {
-					t.Errorf("%v, or the log is silent", s.Err())
+				if err := s.Sync(t.Context()); errors.Is(err, zk.ErrOtherHistory) || !a.logged("skipping an address") {
+					t.Errorf("%v, or the log is silent", err)
 				}
 			})
 		})
@@ -479,7 +482,7 @@ func TestClientFollowsAnEnsembleThatWasReplaced(t *testing.T) {
 				}
 				a.point(second, third, second)
 				<-s.Done()
-				wantsOtherHistory(t, s.Err(), zk.ErrSessionExpired)
+				wantsOtherHistory(t, s.Sync(t.Context()), zk.ErrSessionExpired)
 				if took := time.Since(began); took < row.min || took > row.most || !a.logged("another ensemble now") {
 					t.Errorf("it took %v, or the log is silent", took)
 				}

@@ -54,9 +54,9 @@ type Lease struct {
 
 	mu       sync.Mutex // guards the fields below
 	state    State
-	err      error
-	cause    error     // in err, if that is more than a code
-	deadline time.Time // monotonic
+	why      state.Code // of a final state
+	cause    error      // what else is known of why; or nil
+	deadline time.Time  // monotonic
 	timer    *time.Timer
 	changed  chan struct{}   // closed at the next change of state
 	ctx      context.Context // of the present active period
@@ -120,7 +120,7 @@ func (l *Lease) checkDeadline(jump hostclock.Jump) (st State, lapsed bool) {
 		}
 		left := time.Until(l.deadline)
 		if lapsed = left <= 0 || jump == hostclock.Slept; lapsed {
-			l.setLocked(Suspended, nil)
+			l.setLocked(Suspended)
 			l.lapse(state.ErrSuspended)
 		} else if l.timer != nil {
 			l.timer.Reset(left)
@@ -155,22 +155,20 @@ func (l *Lease) Deadline() time.Time {
 // Done is closed when the session is in a final state.
 func (l *Lease) Done() <-chan struct{} { return l.done }
 
-// Err returns nil until the session is in a final state, and then why it has
-// ended. errors.Is finds the code, and the cause of Finish.
+// Err returns nil until the session is in a final state, and then a bare
+// state.Code, which programs may compare with ==.
 func (l *Lease) Err() error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.err
+	if why, _ := l.Ended(); why != 0 {
+		return why
+	}
+	return nil
 }
 
 // Ended returns the arguments of Finish, or 0 before that.
 func (l *Lease) Ended() (why state.Code, cause error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.err == nil {
-		return 0, nil
-	}
-	return state.CodeOf(l.err), l.cause
+	return l.why, l.cause
 }
 
 // Check is the first check of every call: it fails if ctx or the session has
@@ -214,7 +212,7 @@ func (l *Lease) Extend(deadline time.Time) {
 	}
 	if l.state == Suspended {
 		l.ctx, l.lapse = context.WithCancelCause(context.Background())
-		l.setLocked(Active, nil)
+		l.setLocked(Active)
 	}
 	if l.timer == nil {
 		l.timer = time.AfterFunc(left, func() { l.State() })
@@ -223,8 +221,8 @@ func (l *Lease) Extend(deadline time.Time) {
 	}
 }
 
-func (l *Lease) setLocked(st State, err error) {
-	l.state, l.err = st, err
+func (l *Lease) setLocked(st State) {
+	l.state = st
 	close(l.changed)
 	l.changed = make(chan struct{})
 }
@@ -274,12 +272,9 @@ func (l *Lease) Finish(why state.Code, cause error) {
 	if why == state.ErrSessionExpired {
 		st = Expired
 	}
-	err := error(why)
-	if l.cause = cause; cause != nil {
-		err = fmt.Errorf("%w: %w", why, cause)
-	}
-	l.setLocked(st, err)
-	l.lapse(err)
+	l.why, l.cause = why, cause
+	l.setLocked(st)
+	l.lapse(why)
 	close(l.done)
 }
 

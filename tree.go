@@ -84,7 +84,7 @@ const (
 	Parents                                 // creates missing parents in the same transaction
 )
 
-// AnyVersion, given as a version, matches every version.
+// AnyVersion matches every version, where a call takes one.
 const AnyVersion int32 = -1
 
 // ValidPath reports whether path names a znode: absolute, without a trailing

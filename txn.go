@@ -125,36 +125,36 @@ func (o Op) Data() []byte {
 // is the same in all versions of this package, so you can make checksums of it
 // and compare it. It never fails. The line has the data in it, so do not log
 // it.
-func (op Op) AppendText(b []byte) ([]byte, error) {
-	o := op.step()
-	b = append(b, o.Kind.String()...)
-	b = strconv.AppendQuoteToASCII(append(b, ' '), o.Path)
-	switch o.Kind {
+func (o Op) AppendText(b []byte) ([]byte, error) {
+	step := o.step()
+	b = append(b, step.Kind.String()...)
+	b = strconv.AppendQuoteToASCII(append(b, ' '), step.Path)
+	switch step.Kind {
 	case state.Create, state.Set:
-		if b = append(b, ' '); o.Null {
+		if b = append(b, ' '); step.Null {
 			b = append(b, "null"...)
 		} else {
-			b = strconv.AppendQuoteToASCII(b, o.Data)
+			b = strconv.AppendQuoteToASCII(b, step.Data)
 		}
 	}
-	switch o.Kind {
+	switch step.Kind {
 	case state.Create:
-		b = append(append(b, ' '), o.Mode.String()...)
-		if o.HasTTL {
-			b = strconv.AppendInt(append(b, " ttl "...), o.N, 10)
+		b = append(append(b, ' '), step.Mode.String()...)
+		if step.HasTTL {
+			b = strconv.AppendInt(append(b, " ttl "...), step.N, 10)
 		}
 	case state.Set, state.Delete, state.Check, state.SetACL:
-		b = strconv.AppendInt(append(b, " version "...), int64(o.Version), 10)
+		b = strconv.AppendInt(append(b, " version "...), int64(step.Version), 10)
 	case state.CheckCreated:
-		b = strconv.AppendInt(append(b, ' '), int64(o.Token), 10)
+		b = strconv.AppendInt(append(b, ' '), int64(step.Token), 10)
 	case state.CheckChildren:
-		b = append(append(b, ' '), o.Cmp.String()...)
-		b = strconv.AppendInt(append(b, ' '), o.N, 10)
+		b = append(append(b, ' '), step.Cmp.String()...)
+		b = strconv.AppendInt(append(b, ' '), step.N, 10)
 	}
-	if o.ACL != nil {
+	if step.ACL != nil {
 		b = append(b, " acl"...)
 	}
-	for _, a := range o.ACL {
+	for _, a := range step.ACL {
 		b = strconv.AppendUint(append(b, ' '), uint64(a.Perm), 10)
 		b = strconv.AppendQuoteToASCII(append(b, ':'), a.Scheme+":"+a.ID)
 	}

@@ -238,7 +238,8 @@ func (w *Watch) Close() { w.lease.Backend.Unwatch(w.r) }
 // piled up. It reports false if the watch has ended.
 func (w *Watch) awaitEvent(skip EventType) bool {
 	for found := false; ; {
-		ev, ok := Event{}, true
+		var ev Event
+		var ok bool
 		if !found {
 			ev, ok = <-w.events
 		} else {

@@ -54,7 +54,9 @@ var (
 		Err: errors.New("only local requests to localhost or a loopback address are allowed: " +
 			"set Handler.Auth to allow others"),
 	}
-	errNoPassword = &zk.Error{Op: "http", Code: zk.ErrAuthFailed, Err: errors.New("a user name and a password are required")}
+	errNoPassword = &zk.Error{
+		Op: "http", Code: zk.ErrAuthFailed, Err: errors.New("a user name and a password are required"),
+	}
 )
 
 // Local lets in callers from this host only. It refuses requests

@@ -68,7 +68,8 @@ func closeSession(ctx context.Context, s *zk.Session) error {
 	}
 }
 
-var errShutdown = reject(http.StatusServiceUnavailable, "ShuttingDown", "the server is shutting down: try another member")
+var errShutdown = reject(http.StatusServiceUnavailable, "ShuttingDown",
+	"the server is shutting down: try another member")
 
 // shutdowns tracks the servers that the handler runs in. http.Server.Shutdown
 // waits for requests without canceling them, so a stream would block it.

@@ -33,6 +33,9 @@ func ExampleHandler() {
 	}
 	defer answer.Body.Close()
 	text, err := io.ReadAll(answer.Body)
+	if err != nil {
+		log.Fatal(err)
+	}
 	fmt.Print(answer.StatusCode, " ", string(text))
 	// Output: 200 ok
 }

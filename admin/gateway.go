@@ -156,7 +156,8 @@ func readGatewayChange(c *call) (o gatewayChange, err error) {
 // readGatewayBody is the data that was sent, nil with null=true.
 func readGatewayBody(c *call) ([]byte, error) {
 	if kind := c.r.Header.Get("Content-Type"); !strings.HasPrefix(kind, "application/octet-stream") {
-		return nil, reject(http.StatusUnsupportedMediaType, "MediaType", "data must be sent as application/octet-stream")
+		return nil, reject(http.StatusUnsupportedMediaType, "MediaType",
+			"data must be sent as application/octet-stream")
 	}
 	data, err := c.readBody(maxData)
 	if c.has("null") {

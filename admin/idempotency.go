@@ -152,7 +152,8 @@ func serveOnce(c *call) error {
 		case err != nil:
 			return err
 		case a.requestHash != hash:
-			return reject(http.StatusUnprocessableEntity, "KeyReused", "this Idempotency-Key was used for a different request")
+			return reject(http.StatusUnprocessableEntity, "KeyReused",
+				"this Idempotency-Key was used for a different request")
 		case first:
 			return serveFirst(c, a, data)
 		}

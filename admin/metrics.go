@@ -117,7 +117,8 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	times("zk_commit_duration_seconds", "Log entries, from the leader's proposal until it has applied them.",
 		st.Commits)
 	times("zk_apply_duration_seconds", "Log entries in the state machine.", st.Applies)
-	times("zk_propagation_seconds", "Log entries, from the leader's timestamp to their application here, by both clocks.",
+	times("zk_propagation_seconds",
+		"Log entries, from the leader's timestamp to their application here, by both clocks.",
 		st.Propagation)
 	times("zk_log_fsync_duration_seconds", "Writes to the log, until they are on disk.", st.LogWrites)
 	times("zk_snapshot_duration_seconds", "Writing a snapshot.", st.Snapshots)
@@ -152,7 +153,8 @@ func peerMetrics(ctx context.Context, m *zk.Member, applied zk.Zxid) (list []met
 		}
 		peer := []label{{"peer", p.ID}}
 		here := metric{
-			name: "zk_member_reachable", help: "Whether the leader can reach another member.", kind: gauged, labels: peer,
+			name: "zk_member_reachable", help: "Whether the leader can reach another member.",
+			kind: gauged, labels: peer,
 		}
 		if !p.LastSeen.IsZero() {
 			here.value = 1

@@ -66,7 +66,8 @@ func showData(data, encoding string) (*string, string) {
 }
 
 // errNotText rejects a read that could only be answered with other bytes.
-var errNotText = reject(http.StatusNotAcceptable, "NotText", "the data is not valid text in this encoding: request base64")
+var errNotText = reject(http.StatusNotAcceptable, "NotText",
+	"the data is not valid text in this encoding: request base64")
 
 func getZnode(c *call) error {
 	view, err := c.choice("view", "data", "children", "tree", "acl", "count")

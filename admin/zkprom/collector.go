@@ -67,7 +67,8 @@ func metric(f *dto.MetricFamily, m *dto.Metric) prometheus.Metric {
 		for _, q := range m.GetSummary().GetQuantile() {
 			quantiles[q.GetQuantile()] = q.GetValue()
 		}
-		made, err = prometheus.NewConstSummary(desc, m.GetSummary().GetSampleCount(), m.GetSummary().GetSampleSum(), quantiles, values...)
+		made, err = prometheus.NewConstSummary(desc,
+			m.GetSummary().GetSampleCount(), m.GetSummary().GetSampleSum(), quantiles, values...)
 	case dto.MetricType_COUNTER:
 		made, err = prometheus.NewConstMetric(desc, prometheus.CounterValue, m.GetCounter().GetValue(), values...)
 	case dto.MetricType_GAUGE:

@@ -711,7 +711,7 @@ func TestRecover(t *testing.T) {
 	}
 	a, b, c := open("a", "a"), open("b", "b"), open("c", "c")
 	s := session(t, ctx, c) // Recover would outwait a session of another member
-	for i := range 300 { // some in a snapshot, some in the log
+	for i := range 300 {    // some in a snapshot, some in the log
 		create(t, ctx, s, fmt.Sprint("/app/", i), zk.Parents)
 		if i == 200 {
 			must(t, c.Compact(ctx))

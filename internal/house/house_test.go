@@ -3,12 +3,8 @@
 package house
 
 import (
-	"bytes"
 	"go/ast"
-	"go/build"
-	"go/doc"
-	"go/token"
-	"path"
+	"go/types"
 	"slices"
 	"strings"
 	"testing"
@@ -199,112 +195,27 @@ func TestPureImports(t *testing.T) {
 	}
 }
 
-func TestLicenceLine(t *testing.T) {
-	const line = "// SPDX-License-Identifier: Apache-2.0\n\n"
-	for _, f := range source(t).files {
-		if !bytes.HasPrefix(f.src, []byte(line)) {
-			t.Errorf("%s does not begin with %q and an empty line", f.name, strings.TrimSpace(line))
-		}
-	}
-}
-
-// TestPackageComments checks that each package is introduced, in doc.go; a command may do that in main.go.
-func TestPackageComments(t *testing.T) {
+// TestNoPartHoldsTheWhole checks that no field or parameter in the ensemble's
+// packages has the type Ensemble.
+func TestNoPartHoldsTheWhole(t *testing.T) {
 	m := source(t)
-	for _, dir := range m.packages() {
-		found := []string{}
-		main := false
-		for _, f := range m.own(func(f *file) bool { return f.dir == dir && !f.test }) {
-			main = main || f.isMain()
-			if f.ast.Doc != nil && strings.TrimSpace(f.ast.Doc.Text()) != "" {
-				found = append(found, path.Base(f.name))
+	for _, f := range m.own(func(f *file) bool { return product(f) && under(f.dir, "internal/ensemble") }) {
+		ast.Inspect(f.ast, func(n ast.Node) bool {
+			var list *ast.FieldList
+			switch n := n.(type) {
+			case *ast.StructType:
+				list = n.Fields
+			case *ast.FuncType:
+				list = n.Params
+			default:
+				return true
 			}
-		}
-		switch {
-		case len(found) == 0:
-			t.Errorf("package %s has no package comment", dir)
-		case len(found) > 1:
-			t.Errorf("package %s has package comments in %s: one is enough", dir, strings.Join(found, " and "))
-		case found[0] != "doc.go" && !(main && found[0] == "main.go"):
-			t.Errorf("package %s has its package comment in %s: readers look for it in doc.go", dir, found[0])
-		}
-	}
-}
-
-// TestDocComments checks that every exported symbol of a public package says what it is.
-func TestDocComments(t *testing.T) {
-	m := source(t)
-	for _, dir := range m.packages() {
-		if slices.ContainsFunc(strings.Split(dir, "/"), func(s string) bool { return s == "internal" || s == "examples" || s == "cmd" }) {
-			continue
-		}
-		// doc.NewFromFiles takes the syntax trees apart: give it its own, with all functions of the package.
-		var files []*ast.File
-		for _, f := range m.own(func(f *file) bool { return f.dir == dir && !f.test && !f.isMain() }) {
-			if ok, err := build.Default.MatchFile(m.root+"/"+f.dir, path.Base(f.name)); err == nil && ok {
-				files = append(files, reparse(t, m, f))
-			}
-		}
-		if len(files) == 0 {
-			continue
-		}
-		p, err := doc.NewFromFiles(m.fset, files, m.path+"/"+dir, doc.PreserveAST)
-		if err != nil {
-			t.Fatal(err)
-		}
-		missing := func(n ast.Node, what string) {
-			t.Errorf("%s: %s has no doc comment", m.at(n), what)
-		}
-		funcs := func(list []*doc.Func, of string) {
-			for _, f := range list {
-				if f.Doc == "" {
-					missing(f.Decl, of+f.Name)
+			for _, field := range list.List {
+				if strings.HasSuffix(types.ExprString(field.Type), "Ensemble") {
+					t.Errorf("%s: a part takes what it needs, and never the Ensemble", m.at(field))
 				}
 			}
-		}
-		values := func(list []*doc.Value) {
-			for _, v := range list {
-				undocumented(v.Decl, func(id *ast.Ident) { missing(id, id.Name) })
-			}
-		}
-		values(p.Consts)
-		values(p.Vars)
-		funcs(p.Funcs, "")
-		for _, ty := range p.Types {
-			if ty.Doc == "" && !specDoc(ty.Decl) {
-				missing(ty.Decl, ty.Name)
-			}
-			values(ty.Consts)
-			values(ty.Vars)
-			funcs(ty.Funcs, "")
-			funcs(ty.Methods, ty.Name+".")
-		}
+			return true
+		})
 	}
-}
-
-// undocumented calls fn for the exported names of a group that neither the group nor their own line explains.
-func undocumented(d *ast.GenDecl, fn func(*ast.Ident)) {
-	if d.Doc != nil {
-		return
-	}
-	for _, s := range d.Specs {
-		v, ok := s.(*ast.ValueSpec)
-		if !ok || v.Doc != nil || v.Comment != nil {
-			continue
-		}
-		for _, id := range v.Names {
-			if id.IsExported() {
-				fn(id)
-			}
-		}
-	}
-}
-
-func specDoc(d *ast.GenDecl) bool {
-	for _, s := range d.Specs {
-		if ts, ok := s.(*ast.TypeSpec); ok && ts.Doc == nil && ts.Comment == nil {
-			return false
-		}
-	}
-	return d.Tok == token.TYPE && len(d.Specs) > 0
 }

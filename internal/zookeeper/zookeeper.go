@@ -118,21 +118,29 @@ func Start(ctx context.Context, o Options) (_ *Server, err error) {
 		}
 	}
 	lines := append([]string{
-		"tickTime=500", "maxSessionTimeout=30000", "maxClientCnxns=0", "admin.enableServer=false", "4lw.commands.whitelist=*",
+		"tickTime=500", "maxSessionTimeout=30000", "maxClientCnxns=0",
+		"admin.enableServer=false", "4lw.commands.whitelist=*",
 		"clientPortAddress=" + host, "clientPort=" + port, "dataDir=" + data,
 	}, o.Config...)
 	cfg := filepath.Join(o.Dir, "zoo.cfg")
 	if err := os.WriteFile(cfg, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
 		return nil, err
 	}
-	if s.log, err = os.OpenFile(filepath.Join(o.Dir, "zookeeper.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600); err != nil {
+	logFile := filepath.Join(o.Dir, "zookeeper.log")
+	if s.log, err = os.OpenFile(logFile, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600); err != nil {
 		return nil, err
 	}
 	var path []string
 	for _, j := range jars {
 		path = append(path, filepath.Join(jarDir, j))
 	}
-	args := []string{"-cp", strings.Join(path, ":"), "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-Dzookeeper.extendedTypesEnabled=true", "-Dzookeeper.jmx.log4j.disable=true", "-Dzookeeper.forceSync=" + map[bool]string{true: "yes", false: "no"}[o.Sync]}
+	args := []string{
+		"-cp", strings.Join(path, ":"),
+		"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+		"-Dzookeeper.extendedTypesEnabled=true",
+		"-Dzookeeper.jmx.log4j.disable=true",
+		"-Dzookeeper.forceSync=" + map[bool]string{true: "yes", false: "no"}[o.Sync],
+	}
 	if !o.Sync { // nothing is measured: a test lasts too short for Java's second compiler to pay
 		args = append([]string{"-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m"}, args...)
 	} else {

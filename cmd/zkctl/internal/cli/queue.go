@@ -38,7 +38,8 @@ func (g *queueCommands) command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "queue list|stats|enqueue|redrive|delete PATH ...",
 		Short: "List, enqueue and redrive the jobs of a queue",
-		Long: "Operate a job queue or a dead-letter queue of package recipes, kazoo or Curator. For a sharded queue,\n" +
+		Long: "Operate a job queue or a dead-letter queue of package recipes, kazoo or Curator. " +
+			"For a sharded queue,\n" +
 			"PATH is one of its shards. It needs servers that embed zk.",
 		Example: `  zkctl queue enqueue /app/mail '{"to": "ada@example.com"}' --dedup-key welcome/ada` + "\n" +
 			"  zkctl queue list /app/mail-dead\n" +

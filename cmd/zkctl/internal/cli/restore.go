@@ -136,7 +136,8 @@ func (g *jobCommands) restoreCommand() *cobra.Command {
 			"and those that\n" +
 			"differ are changed. Znodes that are not in the backup stay, unless you give --delete.\n" +
 			"\n" +
-			"FILE comes from zkctl backup, from the console or from Member.Backup. Up to 500 changes are made in one\n" +
+			"FILE comes from zkctl backup, from the console or from Member.Backup. " +
+			"Up to 500 changes are made in one\n" +
 			"transaction. If the file is damaged, nothing is changed.",
 		Example: "  zkctl restore --dry-run last-night.gz\n" +
 			"  zkctl restore --delete last-night.gz /app",

@@ -1,0 +1,15 @@
+# Shortcuts for the commands of docs/CONTRIBUTING.md. CI runs `make ci vuln`.
+
+.PHONY: test lint cross race ci vuln
+
+test:
+	go test ./...
+
+lint cross race:
+	.ci/run $@
+
+ci:
+	.ci/run
+
+vuln:
+	go run golang.org/x/vuln/cmd/govulncheck@v1.10.0 ./...

@@ -483,3 +483,24 @@ func (c *Client) servesWrites(ctx context.Context, server string) bool {
 	defer context.AfterFunc(ctx, func() { nc.Close() })()
 	return strings.TrimSpace(sendWord(nc, "isro")) == "rw"
 }
+
+// disowned notes that a server has called the session one of another history. It
+// ends the session only once most servers have, so one stray address cannot.
+func (c *Client) disowned(server string) error {
+	why := &zk.Error{Op: "attach", Code: zk.ErrOtherHistory}
+	if c.strays[server] {
+		return why
+	}
+	c.strays[server] = true
+	c.log.Warn("the server belongs to another ensemble, or was put back to an older copy", "server", server)
+	strays := 0
+	for _, s := range c.cfg.Servers { // only this goroutine changes the list
+		if c.strays[s] {
+			strays++
+		}
+	}
+	if strays > len(c.cfg.Servers)/2 {
+		c.finish(zk.StateExpired, &zk.Error{Op: "session", Code: zk.ErrSessionExpired, Err: why}, why)
+	}
+	return why
+}

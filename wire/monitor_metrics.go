@@ -4,46 +4,134 @@ package wire
 
 import (
 	"context"
+	"fmt"
+	"iter"
 	"maps"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/zkproto"
 )
 
-// requestNames are what mntr calls the requests in its keys op_count_NAME.
-var requestNames = map[zkproto.Opcode]string{
-	zkproto.OpPing:            "ping",
-	zkproto.OpCreate:          "create",
-	zkproto.OpCreate2:         "create2",
-	zkproto.OpCreateContainer: "create_container",
-	zkproto.OpCreateTTL:       "create_ttl",
-	zkproto.OpDelete:          "delete",
-	zkproto.OpSetData:         "set_data",
-	zkproto.OpSetACL:          "set_acl",
-	zkproto.OpMulti:           "multi",
-	zkproto.OpExists:          "exists",
-	zkproto.OpGetData:         "get_data",
-	zkproto.OpGetACL:          "get_acl",
-	zkproto.OpGetChildren:     "get_children",
-	zkproto.OpGetChildren2:    "get_children2",
-	zkproto.OpCountChildren:   "get_all_children_number",
-	zkproto.OpGetEphemerals:   "get_ephemerals",
-	zkproto.OpMultiRead:       "multi_read",
-	zkproto.OpSync:            "sync",
-	zkproto.OpAddWatch:        "add_watch",
-	zkproto.OpCheckWatches:    "check_watches",
-	zkproto.OpRemoveWatches:   "remove_watches",
-	zkproto.OpSetWatches:      "set_watches",
-	zkproto.OpSetWatches2:     "set_watches2",
-	zkproto.OpAuth:            "auth",
-	zkproto.OpSASL:            "sasl",
-	zkproto.OpWhoAmI:          "who_am_i",
-	zkproto.OpReconfig:        "reconfig",
-	zkproto.OpCloseSession:    "close_session",
+// monitor answers mntr.
+func (s *Server) monitor(ctx context.Context) string {
+	var b strings.Builder
+	for key, value := range s.Figures(ctx) {
+		emitFlat(key, value, func(key string, value any) {
+			if v, ok := value.(float64); ok {
+				value = double(v)
+			}
+			fmt.Fprintf(&b, "zk_%s\t%v\n", key, value)
+		})
+	}
+	return b.String()
+}
+
+// Figures yields ZooKeeper's metrics by their names, as far as zk has something
+// for them to show. They are those of mntr, for programs that show figures in
+// another way. A value is a string, an int64, a float64, a zk.Summary of times
+// or numbers, or a map from namespaces to numbers or their summaries.
+func (s *Server) Figures(ctx context.Context) iter.Seq2[string, any] {
+	return func(yield func(string, any) bool) {
+		if s.Member == nil {
+			return
+		}
+		going := true
+		s.emitMetrics(ctx, func(key string, value any) {
+			switch v := value.(type) {
+			case int:
+				value = int64(v)
+			case uint64:
+				value = int64(v)
+			}
+			going = going && yield(key, value)
+		})
+	}
+}
+
+func (s *Server) emitMetrics(ctx context.Context, emit func(key string, value any)) {
+	st, m, mode := s.Stats(), s.Member.Stats(), s.mode(ctx)
+	s.stats.mu.Lock()
+	sizes := s.stats.responses
+	s.stats.mu.Unlock()
+	emit("version", s.version())
+	emit("server_state", mode)
+	emit("avg_latency", millis(st.AvgLatency))
+	emit("min_latency", st.MinLatency.Milliseconds())
+	emit("max_latency", st.MaxLatency.Milliseconds())
+	emit("packets_received", st.Received)
+	emit("packets_sent", st.Sent)
+	emit("num_alive_connections", st.Connections)
+	emit("outstanding_requests", st.Outstanding)
+	emit("znode_count", m.Znodes+1) // DM-16
+	emit("watch_count", m.Watches)  // WT-39
+	emit("ephemerals_count", m.Ephemerals)
+	emit("approximate_data_size", m.DataBytes)
+	emit("global_sessions", m.Sessions)
+	emit("local_sessions", m.LocalSessions)
+	emit("uptime", st.Uptime.Milliseconds())
+	emit("last_client_response_size", sizes.last)
+	emit("min_client_response_size", sizes.min)
+	emit("max_client_response_size", sizes.max)
+	emit("connection_rejected", st.Rejected)
+	emit("auth_failed_count", st.AuthFailed)
+	emit("outstanding_tls_handshake", s.handshakes.Load())
+	if open, highest, ok := descriptors(); ok {
+		emit("open_file_descriptor_count", open)
+		emit("max_file_descriptor_count", highest)
+	}
+	s.emitMeasurements(ctx, mode, &st, &m, emit)
+	config := s.ensemble(ctx)
+	if config == "" {
+		emit("quorum_size", 1)
+		return
+	}
+	emit("quorum_size", strings.Count(config, ":participant"))
+	switch mode {
+	case "leader":
+		emit("peer_state", "leading - broadcast")
+		followers, observers := 0, 0
+		list, _ := s.Member.Members(ctx)
+		for _, i := range list {
+			switch {
+			case i.ID == s.Member.ID() || i.LastSeen.IsZero():
+			case i.Voter:
+				followers++
+			default:
+				observers++
+			}
+		}
+		emit("learners", followers+observers)
+		emit("synced_followers", followers)
+		emit("synced_non_voting_followers", 0)
+		emit("synced_observers", observers)
+	case "follower":
+		emit("peer_state", "following - broadcast")
+	case "observer":
+		emit("peer_state", "observing - broadcast")
+	}
+}
+
+// descriptors counts the files that the process has open, where the system tells.
+func descriptors() (open, highest int, ok bool) {
+	list, err := os.ReadDir("/proc/self/fd")
+	if err != nil {
+		return 0, 0, false
+	}
+	limits, err := os.ReadFile("/proc/self/limits")
+	if err != nil {
+		return 0, 0, false
+	}
+	_, after, found := strings.Cut(string(limits), "Max open files")
+	fields := strings.Fields(after)
+	if !found || len(fields) == 0 {
+		return 0, 0, false
+	}
+	highest, err = strconv.Atoi(fields[0])
+	return len(list), highest, err == nil
 }
 
 // emitMeasurements says the part of mntr that is counted and measured over time

@@ -6,6 +6,8 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"maps"
+	"net"
 	"os"
 	"runtime"
 	"slices"
@@ -14,11 +16,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/zkproto"
 )
-
-// DefaultVersion is the version that a Server tells.
-const DefaultVersion = "3.9.3-zk, built on 01/01/2026 00:00 GMT"
 
 // telnetInterrupt is what telnet sends for an interrupt; it closes the connection (WP-61).
 const telnetInterrupt = "\xff\xf4\xff\xfd"
@@ -54,18 +52,6 @@ func allowedWords(list []string, readOnly bool) map[string]bool {
 }
 
 const notServing = "This ZooKeeper instance is not currently serving requests"
-
-// serveWord answers a four-letter word and ends the connection. What follows
-// the word is ignored, but for the mask of stmk (WP-60).
-func (c *conn) serveWord(w string) {
-	if w == telnetInterrupt {
-		return
-	}
-	c.raw.SetWriteDeadline(c.until)
-	if _, err := c.nc.Write([]byte(c.srv.handleWord(c, w))); err == nil {
-		c.linger()
-	}
-}
 
 // wordTime bounds what a word may ask other members.
 const wordTime = time.Second
@@ -132,36 +118,12 @@ func (s *Server) handleWord(c *conn, w string) string {
 	return s.watches(ctx, w)
 }
 
-func (s *Server) version() string {
-	if s.Version == "" {
-		return DefaultVersion
-	}
-	return s.Version
-}
-
 func (s *Server) head() string {
 	text := "Zookeeper version: " + s.version() + "\n"
 	if s.state.now() == servingReadOnly {
 		text += "READ-ONLY mode; serving only read-only clients\n"
 	}
 	return text
-}
-
-// mode is the member's part, in ZooKeeper's words.
-func (s *Server) mode(ctx context.Context) string {
-	if s.state.now() == servingReadOnly {
-		return "read-only"
-	}
-	switch s.Member.Role() {
-	case zk.RoleNonVoter:
-		return "observer"
-	case zk.RoleLeader:
-		if s.ensemble(ctx) == "" {
-			return "standalone"
-		}
-		return "leader"
-	}
-	return "follower"
 }
 
 func (s *Server) summary(ctx context.Context) string {
@@ -199,45 +161,6 @@ func (s *Server) clients(detailed bool) string {
 	return strings.Join(lines, "")
 }
 
-// client is what is told of a connection.
-type client struct {
-	addr             string
-	interest, queued int // 1 if it is read from; requests that wait
-	recv, send       int64
-	session          *zk.Session // nil before there is one; what follows is nothing then
-	op               string      // of the last answer
-	timeout          time.Duration
-	xid              int64 // -1 before the first
-	zxid             zk.Zxid
-	answered         time.Duration // since the server began
-	took             time.Duration
-	latency          latency
-}
-
-func (c *conn) client() (t client) {
-	c.mu.Lock()
-	t.queued, t.session, t.timeout, t.interest = c.queue.len(), c.session, c.timeout, 1
-	if c.waiting {
-		t.interest = 0
-	}
-	c.mu.Unlock()
-	u := &c.usage
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	t.addr, t.recv, t.send = c.raw.RemoteAddr().String(), u.recv, u.send
-	t.xid, t.zxid, t.took, t.latency = u.xid, u.zxid, u.took, u.latency
-	t.op = "NA"
-	if o := operations[u.last]; o != nil {
-		t.op = o.name
-	} else if u.last == zkproto.OpCreateSession {
-		t.op = "SESS"
-	}
-	if !u.at.IsZero() {
-		t.answered = u.at.Sub(c.srv.began)
-	}
-	return t
-}
-
 func (c *conn) line(detailed bool) string {
 	t := c.client()
 	b := fmt.Sprintf(" /%v[%d](queued=%d,recved=%d,sent=%d", t.addr, t.interest, t.queued, t.recv, t.send)
@@ -259,43 +182,6 @@ func (s *Server) environment() string {
 	return "Environment:\nzookeeper.version=" + s.version() + "\nhost.name=" + host + "\ngo.version=" +
 		runtime.Version() +
 		"\nos.name=" + runtime.GOOS + "\nos.arch=" + runtime.GOARCH + "\n"
-}
-
-// watched lists the watches on znodes, not on their children (WT-39), by path
-// and session; all of them, or those on paths that everybody can find (WP-67).
-func (s *Server) watched(ctx context.Context, all bool) ([]zk.WatchInfo, error) {
-	list, err := s.Member.Watches(ctx)
-	return slices.DeleteFunc(list, func(i zk.WatchInfo) bool {
-		return i.Type == zk.WatchTypeChildren || !all && !s.Member.Listed(i.Path)
-	}), err
-}
-
-func watchPath(i zk.WatchInfo) string    { return i.Path }
-func watchSession(i zk.WatchInfo) string { return i.Session.String() }
-
-// grouped puts together what the watches of one key have, each once.
-func grouped(list []zk.WatchInfo, key, value func(zk.WatchInfo) string) (keys []string, values map[string][]string) {
-	values = map[string][]string{}
-	for _, i := range list {
-		k, v := key(i), value(i)
-		if values[k] == nil {
-			keys = append(keys, k)
-		}
-		if n := len(values[k]); n == 0 || values[k][n-1] != v { // the list is sorted by path and session
-			values[k] = append(values[k], v)
-		}
-	}
-	return keys, values
-}
-
-// watchSummary counts the watching sessions, the watched paths, and the watches.
-func watchSummary(list []zk.WatchInfo) (sessions, paths, total int) {
-	by, _ := grouped(list, watchSession, watchPath)
-	at, all := grouped(list, watchPath, watchSession)
-	for _, list := range all {
-		total += len(list)
-	}
-	return len(by), len(at), total
 }
 
 // watches answers wchs, wchc and wchp.
@@ -321,4 +207,96 @@ func (s *Server) watches(ctx context.Context, w string) string {
 		}
 	}
 	return b.String() + "\n"
+}
+
+// configuration answers conf. The word asks for no password, so paths of the host are not told.
+func (s *Server) configuration(ctx context.Context) string {
+	lowest, highest := s.Member.SessionTimeouts()
+	st := s.Member.Stats()
+	tick := s.Tick
+	if tick <= 0 {
+		tick = 2 * time.Second
+	}
+	config, self := s.ensemble(ctx), s.Member.ID()
+	list, _ := serversOf(config)
+	for _, v := range list {
+		if v.id == self {
+			self = strconv.FormatInt(v.number, 10)
+		}
+	}
+	text := fmt.Sprintf("clientPort=%d\nsecureClientPort=%d\ndataDir=\ndataDirSize=%d\ndataLogDir=\n"+
+		"dataLogSize=%d\ntickTime=%d\nmaxClientCnxns=%d\nminSessionTimeout=%d\nmaxSessionTimeout=%d\n"+
+		"clientPortListenBacklog=-1\nserverId=%s\n",
+		s.portOf(portPlain), s.portOf(portTLS), st.DataBytes, st.LogBytes, tick.Milliseconds(), s.limits.clients(),
+		lowest.Milliseconds(), highest.Milliseconds(), self)
+	if config == "" {
+		return text
+	}
+	_, peer, _ := net.SplitHostPort(s.Member.Addr())
+	kind := 0
+	if s.Member.Role() == zk.RoleNonVoter {
+		kind = 1
+	}
+	return text + fmt.Sprintf("initLimit=0\nsyncLimit=0\nelectionAlg=3\nelectionPort=%[1]s\nquorumPort=%[1]s\n"+
+		"peerType=%[2]d\nmembership: \n%[3]s", peer, kind, forClients(config))
+}
+
+// dump answers with the ensemble's sessions and ephemerals, and this server's
+// connections. When a session expires the leader alone knows, so the time is
+// the latest there can be.
+func (s *Server) dump(ctx context.Context) string {
+	sessions, err := s.Member.Sessions(ctx)
+	if err != nil {
+		return notServing + "\n"
+	}
+	var b strings.Builder
+	b.WriteString("SessionTracker dump:\n")
+	if s.Member.Role() == zk.RoleLeader {
+		sets := map[time.Duration][]string{}
+		for _, i := range sessions {
+			sets[i.Timeout] = append(sets[i.Timeout], "\t"+i.ID.String()+"\n")
+		}
+		fmt.Fprintf(&b, "Session Sets (%d)/(%d):\n", len(sets), len(sessions))
+		writeSets(&b, sets, func(d time.Duration) time.Time { return time.Now().Add(d) })
+	} else {
+		fmt.Fprintf(&b, "Global Sessions(%d):\n", len(sessions))
+		for _, i := range sessions {
+			fmt.Fprintf(&b, "%v\t%dms\n", i.ID, i.Timeout.Milliseconds())
+		}
+	}
+	owners := slices.DeleteFunc(sessions, func(i zk.SessionInfo) bool { return i.Ephemerals == 0 })
+	fmt.Fprintf(&b, "ephemeral nodes dump:\nSessions with Ephemerals (%d):\n", len(owners))
+	for _, i := range owners {
+		fmt.Fprintf(&b, "%v:\n", i.ID)
+		paths, _ := s.Member.Ephemerals(ctx, i.ID)
+		for _, p := range paths {
+			if s.Member.Listed(p) {
+				b.WriteString("\t" + p + "\n")
+			}
+		}
+	}
+	sets, n := map[time.Duration][]string{}, 0
+	for _, c := range s.listConns() {
+		c.mu.Lock()
+		session, timeout := c.session, c.timeout
+		c.mu.Unlock()
+		id := zk.SessionID(0)
+		if session != nil {
+			id = session.ID()
+		}
+		at := (c.usage.lastContact().Sub(s.began) + timeout).Truncate(time.Second) + time.Second
+		sets[at] = append(sets[at], fmt.Sprintf("\tip: /%v sessionId: %v\n", c.raw.RemoteAddr(), id))
+		n++
+	}
+	fmt.Fprintf(&b, "Connections dump:\nConnections Sets (%d)/(%d):\n", len(sets), n)
+	writeSets(&b, sets, func(d time.Duration) time.Time { return s.began.Add(d) })
+	return b.String()
+}
+
+func writeSets(b *strings.Builder, sets map[time.Duration][]string, at func(time.Duration) time.Time) {
+	for _, d := range slices.Sorted(maps.Keys(sets)) {
+		fmt.Fprintf(b, "%d expire at %s:\n", len(sets[d]), at(d).Format(time.UnixDate))
+		slices.Sort(sets[d])
+		b.WriteString(strings.Join(sets[d], ""))
+	}
 }

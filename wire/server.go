@@ -231,18 +231,6 @@ func (s *Server) accept(nc net.Conn, p port) {
 	}()
 }
 
-func (s *Server) removeConn(c *conn) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.conns, c)
-}
-
-func (s *Server) isClosing() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.closing
-}
-
 // stopError is why Serve ends.
 func (s *Server) stopError() error {
 	select {
@@ -254,39 +242,6 @@ func (s *Server) stopError() error {
 	default:
 		return ErrServerClosed
 	}
-}
-
-// listConns returns the connections there are.
-func (s *Server) listConns() []*conn {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	list := make([]*conn, 0, len(s.conns))
-	for c := range s.conns {
-		list = append(list, c)
-	}
-	return list
-}
-
-// stop makes Serve return and refuses connections. It returns a channel that is
-// closed when there are none left.
-func (s *Server) stop() <-chan struct{} {
-	s.mu.Lock()
-	s.closing = true
-	listeners := s.listeners
-	s.listeners = map[net.Listener]port{}
-	if s.drained == nil {
-		s.drained = make(chan struct{})
-	}
-	drained := s.drained
-	if s.connections == 0 {
-		close(drained)
-		s.drained = nil
-	}
-	s.mu.Unlock()
-	for l := range listeners {
-		l.Close()
-	}
-	return drained
 }
 
 // Shutdown accepts no more clients and reads no more requests. It answers those
@@ -342,14 +297,3 @@ func (warnings) Handle(ctx context.Context, r slog.Record) error {
 
 func (warnings) WithAttrs(a []slog.Attr) slog.Handler { return slog.Default().Handler().WithAttrs(a) }
 func (warnings) WithGroup(name string) slog.Handler   { return slog.Default().Handler().WithGroup(name) }
-
-type onceListener struct {
-	net.Listener
-	once sync.Once
-	err  error
-}
-
-func (l *onceListener) Close() error {
-	l.once.Do(func() { l.err = l.Listener.Close() })
-	return l.err
-}

@@ -157,3 +157,15 @@ func (p *prefixed) Read(b []byte) (int, error) {
 	}
 	return p.Conn.Read(b)
 }
+
+// serveWord answers a four-letter word and ends the connection. What follows
+// the word is ignored, but for the mask of stmk (WP-60).
+func (c *conn) serveWord(w string) {
+	if w == telnetInterrupt {
+		return
+	}
+	c.raw.SetWriteDeadline(c.until)
+	if _, err := c.nc.Write([]byte(c.srv.handleWord(c, w))); err == nil {
+		c.linger()
+	}
+}

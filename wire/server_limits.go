@@ -4,8 +4,6 @@ package wire
 
 import (
 	"math"
-	"net"
-	"net/netip"
 	"time"
 
 	"github.com/zk/zk/internal/zkproto"
@@ -89,42 +87,4 @@ func (l *Limits) clients() int {
 		return 0
 	}
 	return l.PerAddress
-}
-
-// addressOf is what connections are counted by; the zero address where there is none, as of a pipe.
-func addressOf(c net.Conn) netip.Addr {
-	if a, ok := c.RemoteAddr().(*net.TCPAddr); ok {
-		return a.AddrPort().Addr().Unmap().WithZone("")
-	}
-	return netip.Addr{}
-}
-
-// acquireSlot counts a connection, or refuses it.
-func (s *Server) acquireSlot(addr netip.Addr) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch {
-	case s.closing:
-		return false
-	case s.connections >= s.limits.Connections:
-		return false
-	case addr.IsValid() && s.perAddress[addr] >= s.limits.PerAddress:
-		return false
-	}
-	s.connections++
-	s.perAddress[addr]++
-	return true
-}
-
-func (s *Server) releaseSlot(addr netip.Addr) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.connections--
-	if s.perAddress[addr]--; s.perAddress[addr] == 0 {
-		delete(s.perAddress, addr)
-	}
-	if s.connections == 0 && s.drained != nil {
-		close(s.drained)
-		s.drained = nil
-	}
 }

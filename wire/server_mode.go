@@ -4,14 +4,10 @@ package wire
 
 import (
 	"context"
-	"errors"
-	"os"
-	"runtime/debug"
 	"sync"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/zkproto"
 )
 
 // What the server can do at present.
@@ -232,52 +228,4 @@ func (s *Server) endSuspended() {
 			c.end(errSuspended)
 		}
 	}
-}
-
-// recoverPanic keeps a fault of this package within its connection.
-func (s *Server) recoverPanic(c *conn) {
-	if p := recover(); p != nil {
-		s.stats.panics.Add(1)
-		s.log.Error("panic", "client", c.addr, "panic", p, "stack", string(debug.Stack()))
-		c.end(errFinished)
-	}
-}
-
-// logViolation counts and logs that a client broke a rule; its connection ends.
-func (s *Server) logViolation(c *conn, how string) {
-	s.stats.broken.Add(1)
-	s.clientLog.warn(how, c.addr)
-}
-
-// logNoRequest counts and logs that no request for a session came, or none that
-// can be read; the connection ends.
-func (s *Server) logNoRequest(c *conn, what string, err error) {
-	if errors.Is(err, os.ErrDeadlineExceeded) {
-		s.stats.silent.Add(1)
-	}
-	s.logViolation(c, what+": "+err.Error())
-}
-
-// countDisconnect counts how a connection with a session ended. A session that
-// ended because nothing was heard of its client for as long as its timeout,
-// before or after the deadline of the read, ended for a rule (WP-17, SS-10).
-func (s *Server) countDisconnect(c *conn, why error) {
-	if !c.leaving.Load() {
-		s.stats.dropped.Add(1)
-	}
-	switch {
-	case why == errSlow:
-		s.stats.slow.Add(1)
-		s.logViolation(c, why.Error())
-	case why == zkproto.ErrFrameTooLarge:
-		s.stats.tooLong.Add(1)
-		s.logViolation(c, why.Error())
-	case why == errBadFrame:
-		s.logViolation(c, why.Error())
-	case why == errOver, errors.Is(why, os.ErrDeadlineExceeded):
-		if time.Since(c.usage.lastContact()) >= c.timeout {
-			s.logViolation(c, "no request for the timeout of the session")
-		}
-	}
-	s.log.Debug("connection closed", "client", c.addr, "session", c.session.ID(), "why", why)
 }

@@ -3,9 +3,6 @@
 package wire
 
 import (
-	"fmt"
-	"log/slog"
-	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -260,40 +257,73 @@ func (u *usage) countReply(r *request, z zk.Zxid, took time.Duration) {
 	u.last, u.zxid, u.at, u.took = r.op, z, time.Now(), took
 }
 
-// throttledLog logs clients' faults, but only a few lines a second, so that a
-// client cannot flood the log.
-type throttledLog struct {
-	log *slog.Logger
-
-	mu      sync.Mutex
-	since   time.Time
-	lines   int
-	dropped int64
+// client is what is told of a connection.
+type client struct {
+	addr             string
+	interest, queued int // 1 if it is read from; requests that wait
+	recv, send       int64
+	session          *zk.Session // nil before there is one; what follows is nothing then
+	op               string      // of the last answer
+	timeout          time.Duration
+	xid              int64 // -1 before the first
+	zxid             zk.Zxid
+	answered         time.Duration // since the server began
+	took             time.Duration
+	latency          latency
 }
 
-const linesPerSecond = 5
-
-func (n *throttledLog) warn(what string, from netip.Addr) {
-	n.mu.Lock()
-	if now := time.Now(); now.Sub(n.since) > time.Second {
-		n.since, n.lines = now, 0
+func (c *conn) client() (t client) {
+	c.mu.Lock()
+	t.queued, t.session, t.timeout, t.interest = c.queue.len(), c.session, c.timeout, 1
+	if c.waiting {
+		t.interest = 0
 	}
-	n.lines++
-	if n.lines > linesPerSecond {
-		n.dropped++
-		n.mu.Unlock()
-		return
+	c.mu.Unlock()
+	u := &c.usage
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	t.addr, t.recv, t.send = c.raw.RemoteAddr().String(), u.recv, u.send
+	t.xid, t.zxid, t.took, t.latency = u.xid, u.zxid, u.took, u.latency
+	t.op = "NA"
+	if o := operations[u.last]; o != nil {
+		t.op = o.name
+	} else if u.last == zkproto.OpCreateSession {
+		t.op = "SESS"
 	}
-	dropped := n.dropped
-	n.dropped = 0
-	n.mu.Unlock()
-	attrs := []any{"client", from}
-	if dropped > 0 {
-		attrs = append(attrs, "more", dropped)
+	if !u.at.IsZero() {
+		t.answered = u.at.Sub(c.srv.began)
 	}
-	n.log.Warn(what, attrs...)
+	return t
 }
 
-func describeViolation(r *request, code zk.Code) string {
-	return fmt.Sprintf("request of type %d: %v", r.op, clientVisibleCode(code))
+// requestNames are what mntr calls the requests in its keys op_count_NAME.
+var requestNames = map[zkproto.Opcode]string{
+	zkproto.OpPing:            "ping",
+	zkproto.OpCreate:          "create",
+	zkproto.OpCreate2:         "create2",
+	zkproto.OpCreateContainer: "create_container",
+	zkproto.OpCreateTTL:       "create_ttl",
+	zkproto.OpDelete:          "delete",
+	zkproto.OpSetData:         "set_data",
+	zkproto.OpSetACL:          "set_acl",
+	zkproto.OpMulti:           "multi",
+	zkproto.OpExists:          "exists",
+	zkproto.OpGetData:         "get_data",
+	zkproto.OpGetACL:          "get_acl",
+	zkproto.OpGetChildren:     "get_children",
+	zkproto.OpGetChildren2:    "get_children2",
+	zkproto.OpCountChildren:   "get_all_children_number",
+	zkproto.OpGetEphemerals:   "get_ephemerals",
+	zkproto.OpMultiRead:       "multi_read",
+	zkproto.OpSync:            "sync",
+	zkproto.OpAddWatch:        "add_watch",
+	zkproto.OpCheckWatches:    "check_watches",
+	zkproto.OpRemoveWatches:   "remove_watches",
+	zkproto.OpSetWatches:      "set_watches",
+	zkproto.OpSetWatches2:     "set_watches2",
+	zkproto.OpAuth:            "auth",
+	zkproto.OpSASL:            "sasl",
+	zkproto.OpWhoAmI:          "who_am_i",
+	zkproto.OpReconfig:        "reconfig",
+	zkproto.OpCloseSession:    "close_session",
 }

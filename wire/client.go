@@ -122,25 +122,25 @@ type Client struct {
 	over    chan struct{} // closed in a final state
 	stopped chan struct{} // closed when the last goroutine is gone
 
-	mu       sync.Mutex // guards everything below
-	state    zk.State
-	changed  chan struct{} // closed, and replaced, when state or conn change
-	err      error         // of a final state
-	why      error         // what led to it; nil where err says it all
-	closing  bool
-	conn     *clientConn // nil while there is none
-	id       zk.SessionID
-	password []byte
-	timeout  time.Duration
-	seen     zk.Zxid // in a reply
-	notified zk.Zxid // in an event
-	failure  error   // of the connection tried last
-	fault    error   // the last failure that was one, since there was a connection
-	wasRW    bool    // the session is known to the ensemble, not to one read-only server alone
-	xid      int32
-	auth     []zk.Auth
-	window   clientWindow
-	watches  clientWatches
+	mu        sync.Mutex // guards everything below
+	state     zk.State
+	changed   chan struct{} // closed, and replaced, when state or conn change
+	err       error         // of a final state
+	why       error         // what led to it; nil where err says it all
+	closing   bool
+	conn      *clientConn // nil while there is none
+	id        zk.SessionID
+	password  []byte
+	timeout   time.Duration
+	seen      zk.Zxid // in a reply
+	notified  zk.Zxid // in an event
+	failure   error   // of the connection tried last
+	permanent error   // the last permanentError since there was a connection
+	wasRW     bool    // the session is known to the ensemble, not to one read-only server alone
+	xid       int32
+	auth      []zk.Auth
+	window    clientWindow
+	watches   clientWatches
 
 	// These belong to run.
 	warned time.Duration   // the timeout that was warned of last
@@ -390,7 +390,7 @@ func (c *Client) Detach() {
 	<-c.stopped
 }
 
-// finish ends the client for good; the first reason counts.
+// finish ends the client permanently; the first reason counts.
 func (c *Client) finish(s zk.State, err, why error) {
 	c.mu.Lock()
 	if c.state > zk.StateSuspended {
@@ -405,7 +405,7 @@ func (c *Client) finish(s zk.State, err, why error) {
 	c.mu.Unlock()
 	c.cancel()
 	if conn != nil {
-		conn.nc.Close() // without the lock: over TLS there is a farewell
+		conn.nc.Close() // without the lock: TLS writes an alert when it closes
 	}
 }
 

@@ -81,19 +81,19 @@ func (cn *clientConn) queue(xid int32) *[]*clientCall {
 // run keeps a connection until the client is over.
 func (c *Client) run() {
 	defer close(c.stopped)
-	hopes := &dialFailures{found: map[string]string{}} // nil once there was a connection
+	failures := &dialFailures{found: map[string]string{}} // nil once there was a connection
 	for failed := 0; c.ctx.Err() == nil; {
 		server := c.nextServer()
 		began := time.Now()
 		cn, err := c.connect(server)
 		if err == nil {
-			hopes = nil
+			failures = nil
 			err = c.serve(cn)
-		} else if hopes != nil {
-			err = hopes.diagnose(c.ctx, &c.cfg, server, err)
+		} else if failures != nil {
+			err = failures.diagnose(c.ctx, &c.cfg, server, err)
 		}
 		c.disconnected(server, err)
-		if hopes != nil && hopes.allFaulty(len(c.cfg.Servers)) {
+		if failures != nil && failures.allPermanent(len(c.cfg.Servers)) {
 			c.finish(zk.StateClosed, zk.ErrUnavailable, c.lastFailure())
 			return
 		}
@@ -128,18 +128,18 @@ func (c *Client) disconnected(server string, err error) {
 	defer c.mu.Unlock()
 	if c.state <= zk.StateSuspended {
 		c.failure = fmt.Errorf("%s: %w", server, err)
-		if _, ok := errors.AsType[*fault](err); ok {
-			c.fault = c.failure
+		if _, ok := errors.AsType[*permanentError](err); ok {
+			c.permanent = c.failure
 		}
 	}
 }
 
-// lastFailure returns why there is no connection, with a fault that another server has.
+// lastFailure returns why there is no connection, with another server's permanent error.
 func (c *Client) lastFailure() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.fault != nil && c.fault != c.failure {
-		return fmt.Errorf("%w; %w", c.failure, c.fault)
+	if c.permanent != nil && c.permanent != c.failure {
+		return fmt.Errorf("%w; %w", c.failure, c.permanent)
 	}
 	return c.failure
 }
@@ -223,7 +223,7 @@ func (c *Client) attach(cn *clientConn, r zkproto.ConnectResponse) bool {
 		}}, zkproto.XidAuth, authBody(a))
 	}
 	c.watches.restore(cn, c.seen)
-	c.conn, c.state, c.fault = cn, zk.StateActive, nil
+	c.conn, c.state, c.permanent = cn, zk.StateActive, nil
 	c.broadcast()
 	if again {
 		c.watches.resync()

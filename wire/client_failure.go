@@ -12,17 +12,17 @@ import (
 	"time"
 )
 
-// fault is a failure to connect that retrying cannot cure: the user has to
-// correct the configuration.
-type fault struct {
+// permanentError is a failure to connect that retrying cannot cure: the user
+// has to correct the configuration.
+type permanentError struct {
 	error
 	why   string // and what to do
 	guess bool   // from what the server says to others
 }
 
-func (f *fault) Unwrap() error { return f.error }
+func (f *permanentError) Unwrap() error { return f.error }
 
-func (f *fault) Error() string {
+func (f *permanentError) Error() string {
 	if f.guess { // all that it says is that the server hung up
 		return f.why
 	}
@@ -33,15 +33,14 @@ func (f *fault) Error() string {
 // that has too much to do hangs up as well.
 const guesses = 3
 
-// suspect is a failure that may be a fault: the server hung up before it had
-// said anything, as those do that do not speak TLS where the client does, or
-// the other way round.
-type suspect struct{ error }
+// possibleTLSMismatch is a failure that may be permanent: the server hung up
+// before it sent anything, as it does if only one end speaks TLS.
+type possibleTLSMismatch struct{ error }
 
-func (s suspect) Unwrap() error { return s.error }
+func (s possibleTLSMismatch) Unwrap() error { return s.error }
 
-// classifyFailure makes a fault of err if it is one. conf is nil without TLS,
-// and silent says that nothing was heard of the server.
+// classifyFailure wraps err in a permanentError if retrying cannot help. conf
+// is nil without TLS, and silent says that the server has sent nothing.
 func classifyFailure(err error, conf *tls.Config, silent bool) error {
 	why := ""
 	var (
@@ -65,7 +64,7 @@ func classifyFailure(err error, conf *tls.Config, silent bool) error {
 	case errors.As(err, &header):
 		why = withoutTLS
 	case silent && hungUp(err):
-		return suspect{err}
+		return possibleTLSMismatch{err}
 	case alert == "" || alert == "tls: internal error" || alert == "tls: user canceled":
 		// The last two are the server's trouble, and may pass.
 		return err
@@ -78,7 +77,7 @@ func classifyFailure(err error, conf *tls.Config, silent bool) error {
 		why = "the server refuses this client's certificate: it must be valid, and signed by a CA that " +
 			"the server trusts"
 	}
-	return &fault{error: err, why: why}
+	return &permanentError{error: err, why: why}
 }
 
 const (
@@ -123,38 +122,38 @@ func hungUp(err error) bool {
 
 // dialFailures tracks the failures before the first connection, so that Dial can give up early.
 type dialFailures struct {
-	faults  int // one after the other, with no failure between them that may pass
-	guessed bool
-	found   map[string]string // by findTLSMismatch, of servers that hung up
+	permanent int // permanent errors in a row
+	guessed   bool
+	found     map[string]string // by findTLSMismatch, of servers that hung up
 }
 
-// allFaulty reports whether every server has a fault.
-func (h *dialFailures) allFaulty(servers int) bool {
+// allPermanent reports whether every server has failed permanently.
+func (h *dialFailures) allPermanent(servers int) bool {
 	if h.guessed {
 		servers *= guesses
 	}
-	return h.faults >= servers
+	return h.permanent >= servers
 }
 
 // diagnose counts a failure to connect, and returns it with what can be found out about it.
 func (h *dialFailures) diagnose(ctx context.Context, cfg *ClientConfig, server string, err error) error {
-	f, ok := errors.AsType[*fault](err)
-	if s, silent := errors.AsType[suspect](err); silent {
+	f, ok := errors.AsType[*permanentError](err)
+	if s, silent := errors.AsType[possibleTLSMismatch](err); silent {
 		why, known := h.found[server]
 		if !known {
 			why = cfg.findTLSMismatch(ctx, server)
 			h.found[server] = why
 		}
 		if ok = why != ""; ok {
-			f = &fault{error: s.error, why: why, guess: true}
+			f = &permanentError{error: s.error, why: why, guess: true}
 			err = f
 		}
 	}
 	if !ok {
-		h.faults, h.guessed = 0, false
+		h.permanent, h.guessed = 0, false
 		return err
 	}
-	h.faults++
+	h.permanent++
 	h.guessed = h.guessed || f.guess
 	return err
 }

@@ -21,7 +21,7 @@ import (
 // monitored is what mntr says, without zk_.
 type monitored map[string]string
 
-func monitor(t *testing.T, c *raw) monitored {
+func readMntr(t *testing.T, c *raw) monitored {
 	t.Helper()
 	m := monitored{}
 	for line := range strings.Lines(c.word("mntr")) {
@@ -95,7 +95,7 @@ func TestMonitorMoves(t *testing.T) {
 			n := st.Proposals.Count
 			return s.Stats().Connections == 1 && st.Commits.Count == n && st.Applies.Count == n && st.Propagation.Count == n
 		})
-		return monitor(t, dial(t, addr))
+		return readMntr(t, dial(t, addr))
 	}
 	first := quiet()
 	for _, key := range everyKey() {
@@ -195,7 +195,7 @@ func TestMonitorOfAnEnsemble(t *testing.T) {
 		c.want(0, zkproto.OpCreate, createBody("/large", strings.Repeat("d", 9000), 0))
 		c.want(0, zkproto.OpCreate, createBody("/small", "", 0))
 		must(t, e.Quiesce(e.ctx))
-		m := monitor(t, e.dial(l))
+		m := readMntr(t, e.dial(l))
 		for _, key := range append(everyKey(), leaderKeys...) {
 			if _, ok := m[key]; !ok {
 				t.Errorf("mntr has no %s", key)
@@ -205,7 +205,7 @@ func TestMonitorOfAnEnsemble(t *testing.T) {
 		if text := e.dial(l).word("srvr"); !strings.HasSuffix(text, sizes) || m.number("max_proposal_size") < 9000 || m.number("last_proposal_size") > 1000 || m.number("min_proposal_size") < 1 {
 			t.Errorf("%s%s", text, sizes)
 		}
-		f := monitor(t, e.dial(other))
+		f := readMntr(t, e.dial(other))
 		for _, key := range leaderKeys[1:] {
 			if v, ok := f[key]; ok {
 				t.Errorf("a follower has %s %s", key, v)
@@ -220,7 +220,7 @@ func TestMonitorOfAnEnsemble(t *testing.T) {
 		e.open(other).nc.Close()
 		e.dial(l).ended()
 		time.Sleep(time.Minute)
-		later := monitor(t, e.dial(l))
+		later := readMntr(t, e.dial(l))
 		if got := later.number("stale_sessions_expired") - m.number("stale_sessions_expired"); got < 1 {
 			t.Errorf("%v sessions expired", got)
 		}
@@ -231,7 +231,7 @@ func TestMonitorOfAnEnsemble(t *testing.T) {
 		must(t, e.Crash(l))
 		must(t, e.Member(other).Ready(e.ctx))
 		must(t, e.servers[other].Ready(e.ctx))
-		after := monitor(t, e.dial(other))
+		after := readMntr(t, e.dial(other))
 		if after.number("looking_count") <= f.number("looking_count") || after.number("cnt_election_time") <= f.number("cnt_election_time") {
 			t.Errorf("after an election: looking_count %s, was %s; election_time %s, was %s", after["looking_count"], f["looking_count"], after["cnt_election_time"], f["cnt_election_time"])
 		}
@@ -276,7 +276,7 @@ func leftOut(t *testing.T) (keys []string) {
 // What docs/compatibility.md says is not in mntr is not there.
 func TestMonitorLeavesOut(t *testing.T) {
 	addr := serve(t, &Server{Member: member(t, zk.Config{}), Words: []string{"mntr"}})
-	m, keys := monitor(t, dial(t, addr)), leftOut(t)
+	m, keys := readMntr(t, dial(t, addr)), leftOut(t)
 	for _, key := range keys {
 		for _, k := range append(summaryKeys(key, false), key) {
 			if _, ok := m[k]; ok || slices.Contains(everyKey(), k) || slices.Contains(leaderKeys, k) {
@@ -291,8 +291,8 @@ func TestMonitorLeavesOut(t *testing.T) {
 
 // Every key that a ZooKeeper has is in our mntr, or docs/compatibility.md says why not (OP-20).
 func TestMonitorHasZooKeepersKeys(t *testing.T) {
-	theirs := monitor(t, dial(t, realZooKeeper(t)))
-	ours := monitor(t, dial(t, serve(t, &Server{Member: member(t, zk.Config{}), Words: []string{"mntr"}})))
+	theirs := readMntr(t, dial(t, realZooKeeper(t)))
+	ours := readMntr(t, dial(t, serve(t, &Server{Member: member(t, zk.Config{}), Words: []string{"mntr"}})))
 	parts := regexp.MustCompile("^(avg|min|max|cnt|sum|p50|p95|p99|p999)_")
 	keys, known := leftOut(t), map[string]bool{}
 	for key := range theirs {

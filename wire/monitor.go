@@ -19,8 +19,8 @@ func (s *Server) version() string {
 	return s.Version
 }
 
-// mode is the member's part, in ZooKeeper's words.
-func (s *Server) mode(ctx context.Context) string {
+// serverState is the member's part, in ZooKeeper's words.
+func (s *Server) serverState(ctx context.Context) string {
 	if s.state.now() == servingReadOnly {
 		return "read-only"
 	}
@@ -28,7 +28,7 @@ func (s *Server) mode(ctx context.Context) string {
 	case zk.RoleNonVoter:
 		return "observer"
 	case zk.RoleLeader:
-		if s.ensemble(ctx) == "" {
+		if s.configText(ctx) == "" {
 			return "standalone"
 		}
 		return "leader"

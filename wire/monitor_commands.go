@@ -67,7 +67,7 @@ func commands() []command {
 		}},
 		{"leader lead", false, false, func(s *Server, ctx context.Context, _ map[string][]string) (fields, error) {
 			p, ok := s.Member.Leader()
-			if !ok || s.ensemble(ctx) == "" {
+			if !ok || s.configText(ctx) == "" {
 				return fields{}, errors.New("server is not initialized")
 			}
 			host, _, _ := net.SplitHostPort(p.Addr)
@@ -225,7 +225,7 @@ func (s *Server) reportConfiguration(ctx context.Context, _ map[string][]string)
 func (s *Server) reportClients(detailed bool) fields {
 	plain, secure := []fields{}, []fields{}
 	for _, c := range s.listConns() {
-		t := c.client()
+		t := c.info()
 		f := fields{
 			"remote_socket_address": t.addr, "interest_ops": t.interest, "outstanding_requests": t.queued,
 			"packets_received": t.recv, "packets_sent": t.send,
@@ -274,7 +274,7 @@ func (s *Server) reportDump(ctx context.Context, _ map[string][]string) (fields,
 }
 
 func (s *Server) reportStats(ctx context.Context) fields {
-	st, m, mode := s.Stats(), s.Member.Stats(), s.mode(ctx)
+	st, m, mode := s.Stats(), s.Member.Stats(), s.serverState(ctx)
 	s.stats.mu.Lock()
 	sizes := s.stats.responses
 	s.stats.mu.Unlock()
@@ -329,7 +329,7 @@ func (s *Server) reportObservers(ctx context.Context, _ map[string][]string) (fi
 // reportVoters reads the config znode (OP-40).
 func (s *Server) reportVoters(ctx context.Context, _ map[string][]string) (fields, error) {
 	view := fields{}
-	for line := range strings.Lines(s.ensemble(ctx)) {
+	for line := range strings.Lines(s.configText(ctx)) {
 		id, server, ok := strings.Cut(strings.TrimPrefix(strings.TrimSpace(line), "server."), "=")
 		server, clients, _ := strings.Cut(server, ";")
 		addr, isVoter := strings.CutSuffix(server, ":participant")
@@ -348,7 +348,7 @@ func (s *Server) reportVoters(ctx context.Context, _ map[string][]string) (field
 }
 
 func (s *Server) reportState(ctx context.Context, _ map[string][]string) (fields, error) {
-	info, mode, z := s.Member.RoleInfo(), s.mode(ctx), s.Member.Applied()
+	info, mode, z := s.Member.RoleInfo(), s.serverState(ctx), s.Member.Applied()
 	state := "broadcast"
 	switch {
 	case mode == "standalone":

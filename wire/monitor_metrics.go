@@ -16,8 +16,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// monitor answers mntr.
-func (s *Server) monitor(ctx context.Context) string {
+// mntr answers mntr.
+func (s *Server) mntr(ctx context.Context) string {
 	var b strings.Builder
 	for key, value := range s.Figures(ctx) {
 		emitFlat(key, value, func(key string, value any) {
@@ -53,7 +53,7 @@ func (s *Server) Figures(ctx context.Context) iter.Seq2[string, any] {
 }
 
 func (s *Server) emitMetrics(ctx context.Context, emit func(key string, value any)) {
-	st, m, mode := s.Stats(), s.Member.Stats(), s.mode(ctx)
+	st, m, mode := s.Stats(), s.Member.Stats(), s.serverState(ctx)
 	s.stats.mu.Lock()
 	sizes := s.stats.responses
 	s.stats.mu.Unlock()
@@ -84,7 +84,7 @@ func (s *Server) emitMetrics(ctx context.Context, emit func(key string, value an
 		emit("max_file_descriptor_count", highest)
 	}
 	s.emitMeasurements(ctx, mode, &st, &m, emit)
-	config := s.ensemble(ctx)
+	config := s.configText(ctx)
 	if config == "" {
 		emit("quorum_size", 1)
 		return

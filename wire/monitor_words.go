@@ -107,7 +107,7 @@ func (s *Server) handleWord(c *conn, w string) string {
 	case "dump":
 		return s.dump(ctx)
 	case "mntr":
-		return s.monitor(ctx)
+		return s.mntr(ctx)
 	case "hash":
 		var b strings.Builder
 		for _, d := range s.Member.Digests() {
@@ -128,7 +128,7 @@ func (s *Server) head() string {
 
 func (s *Server) summary(ctx context.Context) string {
 	st, m := s.Stats(), s.Member.Stats()
-	mode := s.mode(ctx)
+	mode := s.serverState(ctx)
 	text := fmt.Sprintf("Latency min/avg/max: %d/%s/%d\nReceived: %d\nSent: %d\nConnections: %d\nOutstanding: "+
 		"%d\nZxid: %v\nMode: %s\nNode count: %d\n",
 		st.MinLatency.Milliseconds(), double(millis(st.AvgLatency)), st.MaxLatency.Milliseconds(), st.Received, st.Sent,
@@ -162,7 +162,7 @@ func (s *Server) clients(detailed bool) string {
 }
 
 func (c *conn) line(detailed bool) string {
-	t := c.client()
+	t := c.info()
 	b := fmt.Sprintf(" /%v[%d](queued=%d,recved=%d,sent=%d", t.addr, t.interest, t.queued, t.recv, t.send)
 	if detailed && t.session != nil {
 		b += fmt.Sprintf(",sid=%v,lop=%s,est=%d,to=%d", t.session.ID(), t.op, c.began.UnixMilli(),
@@ -217,8 +217,8 @@ func (s *Server) configuration(ctx context.Context) string {
 	if tick <= 0 {
 		tick = 2 * time.Second
 	}
-	config, self := s.ensemble(ctx), s.Member.ID()
-	list, _ := serversOf(config)
+	config, self := s.configText(ctx), s.Member.ID()
+	list, _ := parseConfig(config)
 	for _, v := range list {
 		if v.id == self {
 			self = strconv.FormatInt(v.number, 10)

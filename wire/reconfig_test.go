@@ -109,7 +109,7 @@ func TestParseServers(t *testing.T) {
 			t.Errorf("%q: %v, %v", text, got, ok)
 		}
 	}
-	have, version := serversOf("server.1=a:1:1:participant;b:1\nserver.2=c:1:1:participant\nserver.3=d:1:1:observer;e:1\nserver.x=f:1:1:observer\nversion=100")
+	have, version := parseConfig("server.1=a:1:1:participant;b:1\nserver.2=c:1:1:participant\nserver.3=d:1:1:observer;e:1\nserver.x=f:1:1:observer\nversion=100")
 	if fmt.Sprint(have) != "[{1 1 a:1 b:1 true} {2 2 c:1  true} {3 3 d:1 e:1 false} {x 2363233923 f:1  false}]" || version != "100" {
 		t.Error(have, version)
 	}

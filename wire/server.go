@@ -97,7 +97,7 @@ type Server struct {
 	kill       context.CancelFunc
 	work       sync.WaitGroup // every goroutine but those of Serve's callers
 	began      time.Time
-	state      serving
+	state      serveState
 	stats      counters
 	clientLog  throttledLog
 	strangers  strangers

@@ -65,7 +65,7 @@ func (s *Server) recoverPanic(c *conn) {
 
 // logViolation counts and logs that a client broke a rule; its connection ends.
 func (s *Server) logViolation(c *conn, how string) {
-	s.stats.broken.Add(1)
+	s.stats.violations.Add(1)
 	s.clientLog.warn(how, c.addr)
 }
 

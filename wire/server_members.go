@@ -19,18 +19,18 @@ import (
 // Members have names and one port. So clients are shown numbers, and may name
 // members by them.
 
-// server is a line of the configuration.
-type server struct {
+// configEntry is a line of the configuration.
+type configEntry struct {
 	id           string
 	number       int64
 	addr, client string // host:port for members, and for clients; "" if it has none
 	voter        bool
 }
 
-// serversOf reads the config znode. What is no number gets one: the CRC-32 of
+// parseConfig reads the config znode. What is no number gets one: the CRC-32 of
 // the id, so that it stays the same when other members come and go; should two
 // have the same, the later id has the next one that is free.
-func serversOf(config string) (list []server, version string) {
+func parseConfig(config string) (list []configEntry, version string) {
 	taken := map[int64]bool{}
 	for line := range strings.Lines(config) {
 		line = strings.TrimSpace(line)
@@ -41,7 +41,7 @@ func serversOf(config string) (list []server, version string) {
 		if !ok || id == "version" {
 			continue
 		}
-		s := server{id: id, number: -1}
+		s := configEntry{id: id, number: -1}
 		rest, s.client, _ = strings.Cut(rest, ";")
 		if rest, ok = strings.CutSuffix(rest, ":observer"); !ok {
 			rest, s.voter = strings.CutSuffix(rest, ":participant")
@@ -67,10 +67,10 @@ func serversOf(config string) (list []server, version string) {
 }
 
 // idOf is the id of the member that a client names, by its number or by its id.
-func idOf(list []server, name string) string {
-	i := slices.IndexFunc(list, func(s server) bool { return s.id == name })
+func idOf(list []configEntry, name string) string {
+	i := slices.IndexFunc(list, func(s configEntry) bool { return s.id == name })
 	if i < 0 {
-		i = slices.IndexFunc(list, func(s server) bool { return strconv.FormatInt(s.number, 10) == name })
+		i = slices.IndexFunc(list, func(s configEntry) bool { return strconv.FormatInt(s.number, 10) == name })
 	}
 	if i < 0 {
 		return name
@@ -81,7 +81,7 @@ func idOf(list []server, name string) string {
 // forClients is the text of the config znode as clients see it (WP-91). The ids
 // that are no numbers are in comments.
 func forClients(config string) string {
-	list, version := serversOf(config)
+	list, version := parseConfig(config)
 	if len(list) == 0 {
 		return config
 	}
@@ -117,7 +117,7 @@ func forClients(config string) string {
 // znode has another length.
 func (c *conn) clientStat(path string, st zk.Stat) zk.Stat {
 	if path == zkproto.ConfigPath && st.DataLength > 0 {
-		st.DataLength = len(forClients(c.srv.ensemble(c.ctx)))
+		st.DataLength = len(forClients(c.srv.configText(c.ctx)))
 	}
 	return st
 }
@@ -163,9 +163,9 @@ func reachable(member string, listeners map[net.Listener]port) string {
 	return net.JoinHostPort(host, strconv.Itoa(at.Port))
 }
 
-// ensemble is the config znode's text as the state has it, empty while there
+// configText is the config znode's text as the state has it, empty while there
 // has only been one member.
-func (s *Server) ensemble(ctx context.Context) (text string) {
+func (s *Server) configText(ctx context.Context) (text string) {
 	s.Member.View(ctx, func(v *zk.View) error {
 		z, err := v.Get(zkproto.ConfigPath)
 		text = z.Data

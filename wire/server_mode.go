@@ -10,34 +10,34 @@ import (
 	"github.com/zk/zk"
 )
 
-// What the server can do at present.
-type service uint8
+// serveMode is what the server can do at present.
+type serveMode uint8
 
 const (
-	servingNothing service = iota
+	servingNothing serveMode = iota
 	servingReadOnly
 	servingAll
 )
 
-type serving struct {
+type serveState struct {
 	mu      sync.Mutex
-	what    service
+	mode    serveMode
 	changed chan struct{}   // closed when what changes; nil unless Ready waits for that
 	led     context.Context // ends soon after the member has lost its leader
 	unled   context.CancelFunc
 }
 
-func (s *serving) now() service {
+func (s *serveState) now() serveMode {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.what
+	return s.mode
 }
 
 // still reports whether what was the case when a connection began is so now that it has a session.
-func (s *serving) still(what service) bool { return s.now() == what }
+func (s *serveState) still(what serveMode) bool { return s.now() == what }
 
 // setHasLeader notes whether the member has a leader.
-func (s *serving) setHasLeader(is bool) {
+func (s *serveState) setHasLeader(is bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.led != nil && s.led.Err() == nil {
@@ -51,7 +51,7 @@ func (s *serving) setHasLeader(is bool) {
 
 // withLeader returns a context that is canceled when the member loses its
 // leader, because a connecting client then does better on another member.
-func (s *serving) withLeader(ctx context.Context) (context.Context, context.CancelFunc) {
+func (s *serveState) withLeader(ctx context.Context) (context.Context, context.CancelFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ctx, cancel := context.WithCancel(ctx)
@@ -123,7 +123,7 @@ func (s *Server) trackLeader() {
 		case err := <-ready:
 			asking = false
 			if err == nil && leader {
-				s.setService(servingAll)
+				s.setMode(servingAll)
 			} else if leader && s.life.Err() == nil && s.Member.Err() == nil {
 				asking = true
 				s.work.Go(func() { ready <- s.Member.Ready(s.life) })
@@ -137,15 +137,15 @@ func (s *Server) trackLeader() {
 			case leader:
 			case inGrace:
 				inGrace = false
-				s.setService(servingNothing)
+				s.setMode(servingNothing)
 				without.Reset(readOnlyAfter - min(max(grace, 0), readOnlyAfter))
 			case s.ReadOnly:
-				s.setService(servingReadOnly)
+				s.setMode(servingReadOnly)
 			}
 		case <-poll.C:
 			s.endSuspended()
 		case <-s.Member.Done():
-			s.setService(servingNothing)
+			s.setMode(servingNothing)
 			return
 		case <-s.life.Done():
 			return
@@ -166,7 +166,7 @@ func (s *Server) Ready(ctx context.Context) error {
 			return s.stopError()
 		}
 		s.state.mu.Lock()
-		if s.state.what == servingAll {
+		if s.state.mode == servingAll {
 			s.state.mu.Unlock()
 			return nil
 		}
@@ -187,12 +187,12 @@ func (s *Server) Ready(ctx context.Context) error {
 	}
 }
 
-// setService changes what is served; connections of another kind of service are
+// setMode changes what is served; connections of another kind of service are
 // closed (OP-60, SS-30).
-func (s *Server) setService(what service) {
+func (s *Server) setMode(what serveMode) {
 	s.state.mu.Lock()
-	changed := s.state.what != what
-	s.state.what = what
+	changed := s.state.mode != what
+	s.state.mode = what
 	if changed && s.state.changed != nil {
 		close(s.state.changed)
 		s.state.changed = nil

@@ -30,8 +30,8 @@ func handleReconfig(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 		return b, z, err
 	}
 	data, st, z, err := c.listener.Read(ctx, zkproto.ConfigPath, false)
-	now, _ := serversOf(string(data))
-	if self && slices.ContainsFunc(now, func(s server) bool { return s.id == c.srv.Member.ID() }) {
+	now, _ := parseConfig(string(data))
+	if self && slices.ContainsFunc(now, func(s configEntry) bool { return s.id == c.srv.Member.ID() }) {
 		err = zk.ErrUnavailable // it has heard of its removal, not of the new configuration
 	}
 	data = []byte(forClients(string(data)))
@@ -55,7 +55,7 @@ func (c *conn) reconfigure(ctx context.Context, q *reconfigRequest) (self bool, 
 	case q.version != -1 && q.version != int64(st.Mzxid):
 		return false, z, zk.ErrBadVersion
 	}
-	have, _ := serversOf(string(data))
+	have, _ := parseConfig(string(data))
 	join, leave, err := q.changes(have)
 	if err == nil {
 		err = c.listener.Allowed(ctx, zkproto.ConfigPath, zk.PermWrite)
@@ -81,7 +81,7 @@ func (c *conn) reconfigure(ctx context.Context, q *reconfigRequest) (self bool, 
 
 // changes is whom to add and whom to remove: what is asked for, or, given a
 // full list, what leads to it (OP-43).
-func (q *reconfigRequest) changes(have []server) (join []zk.Peer, leave []string, err error) {
+func (q *reconfigRequest) changes(have []configEntry) (join []zk.Peer, leave []string, err error) {
 	separated := func(s string) []string {
 		return strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == '\n' })
 	}
@@ -102,7 +102,7 @@ func (q *reconfigRequest) changes(have []server) (join []zk.Peer, leave []string
 		p, ok := parseServer(text)
 		p.ID = idOf(have, p.ID)
 		// A voter does not become an observer.
-		if !ok || !p.Voter && slices.ContainsFunc(have, func(s server) bool { return s.id == p.ID && s.voter }) {
+		if !ok || !p.Voter && slices.ContainsFunc(have, func(s configEntry) bool { return s.id == p.ID && s.voter }) {
 			return nil, nil, zk.ErrBadArguments
 		}
 		named[p.ID] = true

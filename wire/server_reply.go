@@ -141,7 +141,7 @@ func (c *conn) appendEvent(b []byte, ev *zk.Event) []byte {
 	b = zkproto.ReplyHeader{Xid: zkproto.XidEvent, Zxid: int64(ev.Zxid)}.Append(b)
 	c.usage.sent()
 	c.srv.stats.sent.Add(1)
-	c.srv.stats.bytesTold.Add(int64(4 + size))
+	c.srv.stats.eventBytes.Add(int64(4 + size))
 	return e.Append(b)
 }
 

@@ -52,14 +52,14 @@ type Stats struct {
 
 // counters are written from everywhere.
 type counters struct {
-	outstanding, received, sent                                atomic.Int64
-	rejected, refused, broken, slow, authFailed, large, panics atomic.Int64
-	connects, attaches, dropped, silent, tooLong, throttled    atomic.Int64
-	unserved, shakesRefused, shakesFailed                      atomic.Int64
-	bytesIn, bytesOut, bytesTold                               atomic.Int64
-	reads, updates                                             zk.Recorder[time.Duration]
-	requests                                                   [128]atomic.Int64 // by slot
-	namespaces                                                 namespaces
+	outstanding, received, sent                                    atomic.Int64
+	rejected, refused, violations, slow, authFailed, large, panics atomic.Int64
+	connects, attaches, dropped, silent, tooLong, throttled        atomic.Int64
+	unserved, handshakesRefused, handshakesFailed                  atomic.Int64
+	bytesIn, bytesOut, eventBytes                                  atomic.Int64
+	reads, updates                                                 zk.Recorder[time.Duration]
+	requests                                                       [128]atomic.Int64 // by slot
+	namespaces                                                     namespaces
 
 	mu        sync.Mutex // guards the fields below
 	latency   latency
@@ -167,7 +167,7 @@ func (s *Server) Stats() Stats {
 		MinLatency: l.min, AvgLatency: l.avg(), MaxLatency: l.max, Uptime: time.Since(s.began),
 		Rejected:          k.rejected.Load(),
 		Refused:           k.refused.Load(),
-		RuleBreakers:      k.broken.Load(),
+		RuleBreakers:      k.violations.Load(),
 		SlowReaders:       k.slow.Load(),
 		AuthFailed:        k.authFailed.Load(),
 		Large:             k.large.Load(),
@@ -179,11 +179,11 @@ func (s *Server) Stats() Stats {
 		TooLong:           k.tooLong.Load(),
 		Throttled:         k.throttled.Load(),
 		Unserved:          k.unserved.Load(),
-		HandshakesRefused: k.shakesRefused.Load(),
-		HandshakesFailed:  k.shakesFailed.Load(),
+		HandshakesRefused: k.handshakesRefused.Load(),
+		HandshakesFailed:  k.handshakesFailed.Load(),
 		BytesReceived:     k.bytesIn.Load(),
 		BytesSent:         k.bytesOut.Load(),
-		EventBytes:        k.bytesTold.Load(),
+		EventBytes:        k.eventBytes.Load(),
 		Reads:             k.reads.Summary(),
 		Updates:           k.updates.Summary(),
 		Requests:          requests,
@@ -257,8 +257,8 @@ func (u *usage) countReply(r *request, z zk.Zxid, took time.Duration) {
 	u.last, u.zxid, u.at, u.took = r.op, z, time.Now(), took
 }
 
-// client is what is told of a connection.
-type client struct {
+// connInfo is what is told of a connection.
+type connInfo struct {
 	addr             string
 	interest, queued int // 1 if it is read from; requests that wait
 	recv, send       int64
@@ -272,7 +272,7 @@ type client struct {
 	latency          latency
 }
 
-func (c *conn) client() (t client) {
+func (c *conn) info() (t connInfo) {
 	c.mu.Lock()
 	t.queued, t.session, t.timeout, t.interest = c.queue.len(), c.session, c.timeout, 1
 	if c.waiting {

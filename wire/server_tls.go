@@ -56,7 +56,7 @@ func (c *conn) handshakeTLS(t *tls.Conn) error {
 	defer s.handshakes.Add(-1)
 	if n := s.handshakes.Add(1); s.limits.Handshakes > 0 && n > int64(s.limits.Handshakes) { // WP-53
 		s.stats.rejected.Add(1)
-		s.stats.shakesRefused.Add(1)
+		s.stats.handshakesRefused.Add(1)
 		return errHandshakes
 	}
 	if err := c.armDeadline(); err != nil {
@@ -64,7 +64,7 @@ func (c *conn) handshakeTLS(t *tls.Conn) error {
 	}
 	err := t.HandshakeContext(c.ctx)
 	if err != nil {
-		s.stats.shakesFailed.Add(1)
+		s.stats.handshakesFailed.Add(1)
 	}
 	return err
 }

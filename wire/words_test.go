@@ -130,7 +130,7 @@ func TestResets(t *testing.T) {
 	cons(`recved=3,sent=3,lop=GETD,est=\d{13},to=10000,lcxid=0x2,.*`)
 
 	alone()
-	before, was := monitor(t, dial(t, addr)), s.Stats()
+	before, was := readMntr(t, dial(t, addr)), s.Stats()
 	if was.Received < 4 || was.Sent < 4 || was.MaxLatency == 0 || before.number("max_client_response_size") < 5000 {
 		t.Errorf("%+v, %v", was, before)
 	}
@@ -141,7 +141,7 @@ func TestResets(t *testing.T) {
 		t.Errorf("after srst:\n%s", text)
 	}
 	alone()
-	after := monitor(t, dial(t, addr))
+	after := readMntr(t, dial(t, addr))
 	for key, want := range map[string]float64{"packets_received": 0, "packets_sent": 0, "max_latency": 0, "min_latency": 0, "avg_latency": 0, "last_client_response_size": -1, "min_client_response_size": -1, "max_client_response_size": -1} {
 		if got := after.number(key); got != want {
 			t.Errorf("after srst %s is %v", key, got)

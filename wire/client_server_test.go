@@ -261,7 +261,7 @@ func TestClientSetsManyWatches(t *testing.T) {
 		born = append(born, ch)
 	}
 	way.shut()
-	for _, sc := range s.listConns() {
+	for _, sc := range s.registry.listConns() {
 		sc.nc.Close()
 	}
 	suspended(t, ctx, c)
@@ -302,7 +302,7 @@ func TestClientExpires(t *testing.T) { // SS-14, WT-36, WT-40
 		time.Sleep(time.Second) // it keeps its session
 		must(t, c.Ping(ctx))
 		way.shut()
-		for _, sc := range e.servers[0].listConns() {
+		for _, sc := range e.servers[0].registry.listConns() {
 			sc.nc.Close()
 		}
 		wantEvent(t, ctx, end, zk.EventDeleted, "/mine")

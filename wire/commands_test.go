@@ -46,7 +46,7 @@ func TestCommands(t *testing.T) {
 	if got := s.Command(t.Context(), "srst", nil, true); got["error"] != nil || s.Stats().Received != 0 {
 		t.Errorf("stat_reset: %v", got)
 	}
-	if got := s.Command(t.Context(), "stmk", map[string][]string{"traceMask": {"7"}}, true); got["tracemask"] != int64(7) || s.traceMask.Load() != 7 {
+	if got := s.Command(t.Context(), "stmk", map[string][]string{"traceMask": {"7"}}, true); got["tracemask"] != int64(7) || s.monitor.traceMask.Load() != 7 {
 		t.Errorf("set_trace_mask: %v", got)
 	}
 	if got := ask("leader"); got["error"] != "server is not initialized" {

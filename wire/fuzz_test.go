@@ -158,14 +158,14 @@ func fuzzed(f *testing.F) *Server {
 func connection(t *testing.T, s *Server, b []byte) []byte {
 	t.Helper()
 	client, server := net.Pipe()
-	if !s.acquireSlot(netip.Addr{}) {
+	if !s.registry.acquireSlot(netip.Addr{}, &s.limits) {
 		t.Fatal("not admitted")
 	}
 	c := newConn(s, server, netip.Addr{}, portPlain)
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		defer s.releaseSlot(netip.Addr{})
+		defer s.registry.releaseSlot(netip.Addr{})
 		c.serve()
 	}()
 	got := make(chan []byte)
@@ -189,10 +189,10 @@ func sane(t *testing.T, s *Server) {
 	client, server := net.Pipe()
 	c := newConn(s, server, netip.Addr{}, portPlain)
 	ended := make(chan struct{})
-	s.acquireSlot(netip.Addr{})
+	s.registry.acquireSlot(netip.Addr{}, &s.limits)
 	go func() {
 		defer close(ended)
-		defer s.releaseSlot(netip.Addr{})
+		defer s.registry.releaseSlot(netip.Addr{})
 		c.serve()
 	}()
 	r := use(t, client)

@@ -375,7 +375,12 @@ func TestQuiet(t *testing.T) {
 	var log lockedBuffer
 	before := slog.Default()
 	defer slog.SetDefault(before)
-	l := defaultLogger(nil)
+	logOf := func(l *slog.Logger) *slog.Logger {
+		s := &Server{Logger: l}
+		must(t, s.Close())
+		return s.log
+	}
+	l := logOf(nil)
 	slog.SetDefault(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug})))
 	l.Info("nothing")
 	l.Debug("nothing")
@@ -386,7 +391,7 @@ func TestQuiet(t *testing.T) {
 	if !strings.Contains(log.String(), "something") {
 		t.Error("a warning was lost")
 	}
-	if defaultLogger(before) != before {
+	if logOf(before) != before {
 		t.Error("a logger that was given is not used")
 	}
 }

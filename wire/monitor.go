@@ -5,30 +5,76 @@ package wire
 import (
 	"context"
 	"slices"
+	"sync/atomic"
+	"time"
 
 	"github.com/zk/zk"
 )
 
+// monitor answers the four-letter words and the AdminServer's commands, and
+// collects the metrics. It knows no more of its server than these fields.
+type monitor struct {
+	member     *zk.Member
+	version    string
+	tick       time.Duration
+	perAddress int             // the limit on connections; 0 means none
+	allowed    map[string]bool // the words that are answered
+	began      time.Time       // when the server started
+
+	counters   *counters // for srst, and for what Stats does not export
+	stats      func() Stats
+	mode       func() serveMode
+	conns      func() []connInfo
+	resetConns func()
+	portOf     func(port) int
+
+	traceMask atomic.Int64 // of the words gtmk and stmk; it has no effect
+}
+
+// defaultTraceMask is ZooKeeper's.
+const defaultTraceMask = 306
+
+// connInfo is a copy of one connection's state.
+type connInfo struct {
+	addr       string
+	secure     bool
+	began      time.Time
+	heard      time.Time // when the last request arrived
+	interest   int       // 1 if the server reads from it, or 0
+	queued     int       // requests that wait
+	recv, send int64
+
+	session  zk.SessionID // 0 before there is one; the fields below mean nothing then
+	timeout  time.Duration
+	op       string // of the last answer
+	xid      int64  // -1 before the first
+	zxid     zk.Zxid
+	answered time.Time
+	took     time.Duration
+	latency  latency
+}
+
+// sinceStart shows a time as ZooKeeper's monotonic clock does. It keeps zero.
+func (m *monitor) sinceStart(t time.Time) time.Duration {
+	if t.IsZero() {
+		return 0
+	}
+	return t.Sub(m.began)
+}
+
 // DefaultVersion is the version that a Server tells.
 const DefaultVersion = "3.9.3-zk, built on 01/01/2026 00:00 GMT"
 
-func (s *Server) version() string {
-	if s.Version == "" {
-		return DefaultVersion
-	}
-	return s.Version
-}
-
 // serverState is the member's part, in ZooKeeper's words.
-func (s *Server) serverState(ctx context.Context) string {
-	if s.state.now() == servingReadOnly {
+func (m *monitor) serverState(ctx context.Context) string {
+	if m.mode() == servingReadOnly {
 		return "read-only"
 	}
-	switch s.Member.Role() {
+	switch m.member.Role() {
 	case zk.RoleNonVoter:
 		return "observer"
 	case zk.RoleLeader:
-		if s.configText(ctx) == "" {
+		if configText(ctx, m.member) == "" {
 			return "standalone"
 		}
 		return "leader"
@@ -38,10 +84,10 @@ func (s *Server) serverState(ctx context.Context) string {
 
 // watched lists the watches on znodes, not on their children (WT-39), by path
 // and session; all of them, or those on paths that everybody can find (WP-67).
-func (s *Server) watched(ctx context.Context, all bool) ([]zk.WatchInfo, error) {
-	list, err := s.Member.Watches(ctx)
+func (m *monitor) watched(ctx context.Context, all bool) ([]zk.WatchInfo, error) {
+	list, err := m.member.Watches(ctx)
 	return slices.DeleteFunc(list, func(i zk.WatchInfo) bool {
-		return i.Type == zk.WatchTypeChildren || !all && !s.Member.Listed(i.Path)
+		return i.Type == zk.WatchTypeChildren || !all && !m.member.Listed(i.Path)
 	}), err
 }
 

@@ -22,39 +22,37 @@ type command struct {
 	names   string // its own, and then shorter ones
 	always  bool   // it works while nothing is served
 	changes bool
-	answer  func(s *Server, ctx context.Context, args map[string][]string) (fields, error)
+	answer  func(m *monitor, ctx context.Context, args map[string][]string) (fields, error)
 }
 
 // commands have the fields of ZooKeeper's, in which ids of sessions are decimal
 // numbers (OP-5). Those that are not here have nothing that they could tell.
 func commands() []command {
 	return []command{
-		{"configuration conf config", false, false, (*Server).reportConfiguration},
+		{"configuration conf config", false, false, (*monitor).reportConfiguration},
 		{"connection_stat_reset crst", false, true,
-			func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
-				for _, c := range s.listConns() {
-					c.usage.reset()
-				}
+			func(m *monitor, _ context.Context, _ map[string][]string) (fields, error) {
+				m.resetConns()
 				return fields{}, nil
 			}},
-		{"connections cons", false, false, func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
-			return s.reportClients(true), nil
+		{"connections cons", false, false, func(m *monitor, _ context.Context, _ map[string][]string) (fields, error) {
+			return m.reportClients(true), nil
 		}},
-		{"dirs", false, false, func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
-			st := s.Member.Stats()
+		{"dirs", false, false, func(m *monitor, _ context.Context, _ map[string][]string) (fields, error) {
+			st := m.member.Stats()
 			return fields{"datadir_size": st.DataBytes, "logdir_size": st.LogBytes}, nil
 		}},
-		{"dump", false, false, (*Server).reportDump},
+		{"dump", false, false, (*monitor).reportDump},
 		{"environment env envi", true, false,
-			func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
-				return pairs(s.environment(), func(key string) string { return key }), nil
+			func(m *monitor, _ context.Context, _ map[string][]string) (fields, error) {
+				return pairs(m.environment(), func(key string) string { return key }), nil
 			}},
-		{"get_trace_mask gtmk", true, false, func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
-			return fields{"tracemask": s.traceMask.Load()}, nil
+		{"get_trace_mask gtmk", true, false, func(m *monitor, _ context.Context, _ map[string][]string) (fields, error) {
+			return fields{"tracemask": m.traceMask.Load()}, nil
 		}},
-		{"hash", false, false, func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
+		{"hash", false, false, func(m *monitor, _ context.Context, _ map[string][]string) (fields, error) {
 			list := []fields{}
-			for _, d := range s.Member.Digests() {
+			for _, d := range m.member.Digests() {
 				list = append(list, fields{
 					"zxid": strconv.FormatUint(uint64(d.Zxid), 16), "digest": strconv.FormatUint(d.Sum, 10),
 					"digest_version": 1,
@@ -62,70 +60,70 @@ func commands() []command {
 			}
 			return fields{"digests": list}, nil
 		}},
-		{"is_read_only isro", false, false, func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
-			return fields{"read_only": s.state.now() == servingReadOnly}, nil
+		{"is_read_only isro", false, false, func(m *monitor, _ context.Context, _ map[string][]string) (fields, error) {
+			return fields{"read_only": m.mode() == servingReadOnly}, nil
 		}},
-		{"leader lead", false, false, func(s *Server, ctx context.Context, _ map[string][]string) (fields, error) {
-			p, ok := s.Member.Leader()
-			if !ok || s.configText(ctx) == "" {
+		{"leader lead", false, false, func(m *monitor, ctx context.Context, _ map[string][]string) (fields, error) {
+			p, ok := m.member.Leader()
+			if !ok || configText(ctx, m.member) == "" {
 				return fields{}, errors.New("server is not initialized")
 			}
 			host, _, _ := net.SplitHostPort(p.Addr)
-			return fields{"is_leader": p.ID == s.Member.ID(), "leader_id": p.ID, "leader_ip": host}, nil
+			return fields{"is_leader": p.ID == m.member.ID(), "leader_id": p.ID, "leader_ip": host}, nil
 		}},
-		{"monitor mntr", true, false, func(s *Server, ctx context.Context, _ map[string][]string) (fields, error) {
+		{"monitor mntr", true, false, func(m *monitor, ctx context.Context, _ map[string][]string) (fields, error) {
 			all := fields{}
-			for key, value := range s.Figures(ctx) {
+			for key, value := range m.metrics(ctx) {
 				emitFlat(key, value, func(key string, value any) { all[key] = value })
 			}
 			return all, nil
 		}},
-		{"observers obsr", false, false, (*Server).reportObservers},
-		{"ruok", false, false, func(*Server, context.Context, map[string][]string) (fields, error) {
+		{"observers obsr", false, false, (*monitor).reportObservers},
+		{"ruok", false, false, func(*monitor, context.Context, map[string][]string) (fields, error) {
 			return fields{}, nil
 		}},
 		{"server_stats srvr", false, false,
-			func(s *Server, ctx context.Context, _ map[string][]string) (fields, error) {
-				return s.reportStats(ctx), nil
+			func(m *monitor, ctx context.Context, _ map[string][]string) (fields, error) {
+				return m.reportStats(ctx), nil
 			}},
 		{"set_trace_mask stmk", true, true,
-			func(s *Server, _ context.Context, args map[string][]string) (fields, error) {
+			func(m *monitor, _ context.Context, args map[string][]string) (fields, error) {
 				n, err := strconv.ParseInt(first(args["traceMask"]), 10, 64)
 				if err != nil {
 					return fields{}, errors.New("traceMask is not a number")
 				}
-				s.traceMask.Store(n)
+				m.traceMask.Store(n)
 				return fields{"tracemask": n}, nil
 			}},
-		{"stat_reset srst", false, true, func(s *Server, _ context.Context, _ map[string][]string) (fields, error) {
-			s.stats.reset()
+		{"stat_reset srst", false, true, func(m *monitor, _ context.Context, _ map[string][]string) (fields, error) {
+			m.counters.reset()
 			return fields{}, nil
 		}},
-		{"stats stat", false, false, func(s *Server, ctx context.Context, _ map[string][]string) (fields, error) {
-			all := s.reportStats(ctx)
-			for key, list := range s.reportClients(false) {
+		{"stats stat", false, false, func(m *monitor, ctx context.Context, _ map[string][]string) (fields, error) {
+			all := m.reportStats(ctx)
+			for key, list := range m.reportClients(false) {
 				all[key] = list
 			}
 			return all, nil
 		}},
-		{"system_properties sysp", true, false, func(*Server, context.Context, map[string][]string) (fields, error) {
+		{"system_properties sysp", true, false, func(*monitor, context.Context, map[string][]string) (fields, error) {
 			return fields{}, nil
 		}},
-		{"voting_view", false, false, (*Server).reportVoters},
+		{"voting_view", false, false, (*monitor).reportVoters},
 		{"watch_summary wchs", false, false,
-			func(s *Server, ctx context.Context, _ map[string][]string) (fields, error) {
-				list, err := s.watched(ctx, true)
+			func(m *monitor, ctx context.Context, _ map[string][]string) (fields, error) {
+				list, err := m.watched(ctx, true)
 				sessions, paths, total := watchSummary(list)
 				return fields{"num_connections": sessions, "num_paths": paths, "num_total_watches": total}, err
 			}},
-		{"watches wchc", false, false, func(s *Server, ctx context.Context, _ map[string][]string) (fields, error) {
-			list, err := s.watched(ctx, false)
+		{"watches wchc", false, false, func(m *monitor, ctx context.Context, _ map[string][]string) (fields, error) {
+			list, err := m.watched(ctx, false)
 			_, paths := grouped(list, func(i zk.WatchInfo) string { return decimal(i.Session) }, watchPath)
 			return fields{"session_id_to_watched_paths": paths}, err
 		}},
 		{"watches_by_path wchp", false, false,
-			func(s *Server, ctx context.Context, _ map[string][]string) (fields, error) {
-				list, err := s.watched(ctx, false)
+			func(m *monitor, ctx context.Context, _ map[string][]string) (fields, error) {
+				list, err := m.watched(ctx, false)
 				ids := map[string][]int64{}
 				for _, i := range list {
 					if at := ids[i.Path]; !slices.Contains(at, int64(i.Session)) {
@@ -134,53 +132,47 @@ func commands() []command {
 				}
 				return fields{"path_to_session_ids": ids}, err
 			}},
-		{"zabstate", true, false, (*Server).reportState},
+		{"zabstate", true, false, (*monitor).reportState},
 	}
 }
 
-// Commands lists ZooKeeper's AdminServer commands by their names, in order.
-func (s *Server) Commands() (names []string) {
+func (c command) name() string {
+	name, _, _ := strings.Cut(c.names, " ")
+	return name
+}
+
+// findCommand looks a command up by any of its names.
+func findCommand(name string) (command, bool) {
 	for _, c := range commands() {
-		name, _, _ := strings.Cut(c.names, " ")
-		names = append(names, name)
-	}
-	return names
-}
-
-// Command answers a command of ZooKeeper's AdminServer, under any of its names,
-// with the fields of its JSON. "command" and "error" are always there. Commands
-// that change something do so only if change is set. The server need not serve.
-func (s *Server) Command(ctx context.Context, name string, args map[string][]string, change bool) map[string]any {
-	answer, own, why := fields{}, name, ""
-	i := slices.IndexFunc(commands(), func(c command) bool {
-		return slices.Contains(strings.Fields(c.names), name)
-	})
-	switch {
-	case i < 0:
-		why = "Unknown command: " + name
-	case s.Member == nil:
-		why = errNoMember.Error()
-	default:
-		s.start()
-		c := commands()[i]
-		own, _, _ = strings.Cut(c.names, " ")
-		switch {
-		case !c.always && s.state.now() == servingNothing:
-			why = notServing
-		case c.changes && !change:
-			why = own + " changes something: ask for it by POST"
-		default:
-			ctx, cancel := context.WithTimeout(ctx, wordTime)
-			defer cancel()
-			var err error
-			if answer, err = c.answer(s, ctx, args); err != nil {
-				why = err.Error()
-			}
+		if slices.Contains(strings.Fields(c.names), name) {
+			return c, true
 		}
 	}
-	answer["command"], answer["error"] = own, nil
-	if why != "" {
-		answer["error"] = why
+	return command{}, false
+}
+
+// run answers a command. One that changes something runs only if change is set.
+func (m *monitor) run(ctx context.Context, c command, args map[string][]string, change bool) fields {
+	switch {
+	case !c.always && m.mode() == servingNothing:
+		return commandResult(c.name(), fields{}, notServing)
+	case c.changes && !change:
+		return commandResult(c.name(), fields{}, c.name()+" changes something: ask for it by POST")
+	}
+	ctx, cancel := context.WithTimeout(ctx, wordTime)
+	defer cancel()
+	answer, err := c.answer(m, ctx, args)
+	if err != nil {
+		return commandResult(c.name(), answer, err.Error())
+	}
+	return commandResult(c.name(), answer, "")
+}
+
+// commandResult adds the two fields that every answer has.
+func commandResult(name string, answer fields, failure string) fields {
+	answer["command"], answer["error"] = name, nil
+	if failure != "" {
+		answer["error"] = failure
 	}
 	return answer
 }
@@ -206,8 +198,8 @@ func pairs(text string, rename func(string) string) fields {
 }
 
 // reportConfiguration has the lines of the word conf, by names such as client_port.
-func (s *Server) reportConfiguration(ctx context.Context, _ map[string][]string) (fields, error) {
-	text, _, _ := strings.Cut(s.configuration(ctx), "membership:")
+func (m *monitor) reportConfiguration(ctx context.Context, _ map[string][]string) (fields, error) {
+	text, _, _ := strings.Cut(m.configuration(ctx), "membership:")
 	return pairs(text, func(key string) string {
 		var b strings.Builder
 		for _, r := range key {
@@ -222,23 +214,22 @@ func (s *Server) reportConfiguration(ctx context.Context, _ map[string][]string)
 }
 
 // reportClients lists the connections, plain ones and those over TLS.
-func (s *Server) reportClients(detailed bool) fields {
+func (m *monitor) reportClients(detailed bool) fields {
 	plain, secure := []fields{}, []fields{}
-	for _, c := range s.listConns() {
-		t := c.info()
+	for _, t := range m.conns() {
 		f := fields{
 			"remote_socket_address": t.addr, "interest_ops": t.interest, "outstanding_requests": t.queued,
 			"packets_received": t.recv, "packets_sent": t.send,
 		}
-		if detailed && t.session != nil {
+		if detailed && t.session != 0 {
 			for key, value := range (fields{
-				"session_id":         int64(t.session.ID()),
+				"session_id":         int64(t.session),
 				"last_operation":     t.op,
-				"established":        c.began.UTC().Format(time.RFC3339),
+				"established":        t.began.UTC().Format(time.RFC3339),
 				"session_timeout":    t.timeout.Milliseconds(),
 				"last_cxid":          t.xid,
 				"last_zxid":          int64(t.zxid),
-				"last_response_time": t.answered.Milliseconds(),
+				"last_response_time": m.sinceStart(t.answered).Milliseconds(),
 				"last_latency":       t.took.Milliseconds(),
 				"min_latency":        t.latency.min.Milliseconds(),
 				"avg_latency":        t.latency.avg().Milliseconds(),
@@ -247,7 +238,7 @@ func (s *Server) reportClients(detailed bool) fields {
 				f[key] = value
 			}
 		}
-		if c.nc != c.raw {
+		if t.secure {
 			secure = append(secure, f)
 		} else {
 			plain = append(plain, f)
@@ -256,42 +247,40 @@ func (s *Server) reportClients(detailed bool) fields {
 	return fields{"connections": plain, "secure_connections": secure}
 }
 
-func (s *Server) reportDump(ctx context.Context, _ map[string][]string) (fields, error) {
-	sessions, err := s.Member.Sessions(ctx)
+func (m *monitor) reportDump(ctx context.Context, _ map[string][]string) (fields, error) {
+	sessions, err := m.member.Sessions(ctx)
 	expiry, owned := map[string][]int64{}, map[string][]string{}
 	for _, i := range sessions {
-		if s.Member.Role() == zk.RoleLeader { // the latest there can be, as dump says it
+		if m.member.Role() == zk.RoleLeader { // the latest there can be, as dump says it
 			at := strconv.FormatInt(time.Now().Add(i.Timeout).UnixMilli(), 10)
 			expiry[at] = append(expiry[at], int64(i.ID))
 		}
 		if i.Ephemerals == 0 {
 			continue
 		}
-		paths, _ := s.Member.Ephemerals(ctx, i.ID)
-		owned[decimal(i.ID)] = slices.DeleteFunc(paths, func(p string) bool { return !s.Member.Listed(p) }) // WP-67
+		paths, _ := m.member.Ephemerals(ctx, i.ID)
+		owned[decimal(i.ID)] = slices.DeleteFunc(paths, func(p string) bool { return !m.member.Listed(p) }) // WP-67
 	}
 	return fields{"expiry_time_to_session_ids": expiry, "session_id_to_ephemeral_paths": owned}, err
 }
 
-func (s *Server) reportStats(ctx context.Context) fields {
-	st, m, mode := s.Stats(), s.Member.Stats(), s.serverState(ctx)
-	s.stats.mu.Lock()
-	sizes := s.stats.responses
-	s.stats.mu.Unlock()
+func (m *monitor) reportStats(ctx context.Context) fields {
+	st, ms, mode := m.stats(), m.member.Stats(), m.serverState(ctx)
+	sizes := m.counters.responseSizes()
 	response := fields{"last_buffer_size": sizes.last, "min_buffer_size": sizes.min, "max_buffer_size": sizes.max}
 	all := fields{
-		"version": s.version(), "read_only": s.state.now() == servingReadOnly, "client_response": response,
-		"node_count": m.Znodes + 1, // DM-16
+		"version": m.version, "read_only": m.mode() == servingReadOnly, "client_response": response,
+		"node_count": ms.Znodes + 1, // DM-16
 		"server_stats": fields{
 			"packets_sent":                 st.Sent,
 			"packets_received":             st.Received,
 			"fsync_threshold_exceed_count": 0,
 			"client_response_stats":        response,
-			"data_dir_size":                m.DataBytes,
-			"log_dir_size":                 m.LogBytes,
+			"data_dir_size":                ms.DataBytes,
+			"log_dir_size":                 ms.LogBytes,
 			"provider_null":                false,
 			"server_state":                 mode,
-			"last_processed_zxid":          int64(m.Applied),
+			"last_processed_zxid":          int64(ms.Applied),
 			"outstanding_requests":         st.Outstanding,
 			"avg_latency":                  millis(st.AvgLatency),
 			"max_latency":                  st.MaxLatency.Milliseconds(),
@@ -304,16 +293,16 @@ func (s *Server) reportStats(ctx context.Context) fields {
 		},
 	}
 	if mode == "leader" {
-		last, lowest, highest := proposalSizes(&m)
+		last, lowest, highest := proposalSizes(&ms)
 		all["proposal_stats"] = fields{"last_buffer_size": last, "min_buffer_size": lowest, "max_buffer_size": highest}
 	}
 	return all
 }
 
-func (s *Server) reportObservers(ctx context.Context, _ map[string][]string) (fields, error) {
+func (m *monitor) reportObservers(ctx context.Context, _ map[string][]string) (fields, error) {
 	list := []fields{}
-	if s.Member.Role() == zk.RoleLeader {
-		members, err := s.Member.Members(ctx)
+	if m.member.Role() == zk.RoleLeader {
+		members, err := m.member.Members(ctx)
 		if err != nil {
 			return fields{}, err
 		}
@@ -327,9 +316,9 @@ func (s *Server) reportObservers(ctx context.Context, _ map[string][]string) (fi
 }
 
 // reportVoters reads the config znode (OP-40).
-func (s *Server) reportVoters(ctx context.Context, _ map[string][]string) (fields, error) {
+func (m *monitor) reportVoters(ctx context.Context, _ map[string][]string) (fields, error) {
 	view := fields{}
-	for line := range strings.Lines(s.configText(ctx)) {
+	for line := range strings.Lines(configText(ctx, m.member)) {
 		id, server, ok := strings.Cut(strings.TrimPrefix(strings.TrimSpace(line), "server."), "=")
 		server, clients, _ := strings.Cut(server, ";")
 		addr, isVoter := strings.CutSuffix(server, ":participant")
@@ -347,8 +336,8 @@ func (s *Server) reportVoters(ctx context.Context, _ map[string][]string) (field
 	return fields{"current_config": view}, nil
 }
 
-func (s *Server) reportState(ctx context.Context, _ map[string][]string) (fields, error) {
-	info, mode, z := s.Member.RoleInfo(), s.serverState(ctx), s.Member.Applied()
+func (m *monitor) reportState(ctx context.Context, _ map[string][]string) (fields, error) {
+	info, mode, z := m.member.RoleInfo(), m.serverState(ctx), m.member.Applied()
 	state := "broadcast"
 	switch {
 	case mode == "standalone":
@@ -359,10 +348,10 @@ func (s *Server) reportState(ctx context.Context, _ map[string][]string) (fields
 	return fields{
 		"voting":           state != "" && info.Role != zk.RoleNonVoter,
 		"zabstate":         state,
-		"myid":             s.Member.ID(),
+		"myid":             m.member.ID(),
 		"is_leader":        info.Role == zk.RoleLeader,
-		"quorum_address":   s.Member.Addr(),
-		"election_address": s.Member.Addr(),
+		"quorum_address":   m.member.Addr(),
+		"election_address": m.member.Addr(),
 		"client_address":   "",
 		"last_zxid":        z.String(),
 		"zab_epoch":        info.Term,

@@ -17,9 +17,9 @@ import (
 )
 
 // mntr answers mntr.
-func (s *Server) mntr(ctx context.Context) string {
+func (m *monitor) mntr(ctx context.Context) string {
 	var b strings.Builder
-	for key, value := range s.Figures(ctx) {
+	for key, value := range m.metrics(ctx) {
 		emitFlat(key, value, func(key string, value any) {
 			if v, ok := value.(float64); ok {
 				value = double(v)
@@ -30,17 +30,11 @@ func (s *Server) mntr(ctx context.Context) string {
 	return b.String()
 }
 
-// Figures yields ZooKeeper's metrics by their names, as far as zk has something
-// for them to show. They are those of mntr, for programs that show figures in
-// another way. A value is a string, an int64, a float64, a zk.Summary of times
-// or numbers, or a map from namespaces to numbers or their summaries.
-func (s *Server) Figures(ctx context.Context) iter.Seq2[string, any] {
+// metrics yields what Server.Figures documents.
+func (m *monitor) metrics(ctx context.Context) iter.Seq2[string, any] {
 	return func(yield func(string, any) bool) {
-		if s.Member == nil {
-			return
-		}
 		going := true
-		s.emitMetrics(ctx, func(key string, value any) {
+		m.emitMetrics(ctx, func(key string, value any) {
 			switch v := value.(type) {
 			case int:
 				value = int64(v)
@@ -52,12 +46,10 @@ func (s *Server) Figures(ctx context.Context) iter.Seq2[string, any] {
 	}
 }
 
-func (s *Server) emitMetrics(ctx context.Context, emit func(key string, value any)) {
-	st, m, mode := s.Stats(), s.Member.Stats(), s.serverState(ctx)
-	s.stats.mu.Lock()
-	sizes := s.stats.responses
-	s.stats.mu.Unlock()
-	emit("version", s.version())
+func (m *monitor) emitMetrics(ctx context.Context, emit func(key string, value any)) {
+	st, ms, mode := m.stats(), m.member.Stats(), m.serverState(ctx)
+	sizes := m.counters.responseSizes()
+	emit("version", m.version)
 	emit("server_state", mode)
 	emit("avg_latency", millis(st.AvgLatency))
 	emit("min_latency", st.MinLatency.Milliseconds())
@@ -66,25 +58,25 @@ func (s *Server) emitMetrics(ctx context.Context, emit func(key string, value an
 	emit("packets_sent", st.Sent)
 	emit("num_alive_connections", st.Connections)
 	emit("outstanding_requests", st.Outstanding)
-	emit("znode_count", m.Znodes+1) // DM-16
-	emit("watch_count", m.Watches)  // WT-39
-	emit("ephemerals_count", m.Ephemerals)
-	emit("approximate_data_size", m.DataBytes)
-	emit("global_sessions", m.Sessions)
-	emit("local_sessions", m.LocalSessions)
+	emit("znode_count", ms.Znodes+1) // DM-16
+	emit("watch_count", ms.Watches)  // WT-39
+	emit("ephemerals_count", ms.Ephemerals)
+	emit("approximate_data_size", ms.DataBytes)
+	emit("global_sessions", ms.Sessions)
+	emit("local_sessions", ms.LocalSessions)
 	emit("uptime", st.Uptime.Milliseconds())
 	emit("last_client_response_size", sizes.last)
 	emit("min_client_response_size", sizes.min)
 	emit("max_client_response_size", sizes.max)
 	emit("connection_rejected", st.Rejected)
 	emit("auth_failed_count", st.AuthFailed)
-	emit("outstanding_tls_handshake", s.handshakes.Load())
+	emit("outstanding_tls_handshake", m.counters.handshakes.Load())
 	if open, highest, ok := descriptors(); ok {
 		emit("open_file_descriptor_count", open)
 		emit("max_file_descriptor_count", highest)
 	}
-	s.emitMeasurements(ctx, mode, &st, &m, emit)
-	config := s.configText(ctx)
+	m.emitMeasurements(ctx, mode, &st, &ms, emit)
+	config := configText(ctx, m.member)
 	if config == "" {
 		emit("quorum_size", 1)
 		return
@@ -94,10 +86,10 @@ func (s *Server) emitMetrics(ctx context.Context, emit func(key string, value an
 	case "leader":
 		emit("peer_state", "leading - broadcast")
 		followers, observers := 0, 0
-		list, _ := s.Member.Members(ctx)
+		list, _ := m.member.Members(ctx)
 		for _, i := range list {
 			switch {
-			case i.ID == s.Member.ID() || i.LastSeen.IsZero():
+			case i.ID == m.member.ID() || i.LastSeen.IsZero():
 			case i.Voter:
 				followers++
 			default:
@@ -134,26 +126,26 @@ func descriptors() (open, highest int, ok bool) {
 	return len(list), highest, err == nil
 }
 
-// emitMeasurements says the part of mntr that is counted and measured over time
+// emitMeasurements emits the part of mntr that is counted and measured over time
 // (OP-20). Keys that are not there, and why, are in docs/compatibility.md.
-func (s *Server) emitMeasurements(ctx context.Context, mode string, st *Stats, m *zk.Stats, emit func(string, any)) {
-	emit("quorum_ack_latency", m.Commits)
-	emit("fsynctime", m.LogWrites)
-	emit("snapshottime", m.Snapshots)
-	emit("dbinittime", once(m.Loading))
-	emit("election_time", m.Elections)
-	emit("follower_sync_time", m.CatchUps)
-	emit("unavailable_time", m.Outages)
-	emit("leader_unavailable_time", m.LeaderOutages)
+func (m *monitor) emitMeasurements(ctx context.Context, mode string, st *Stats, ms *zk.Stats, emit func(string, any)) {
+	emit("quorum_ack_latency", ms.Commits)
+	emit("fsynctime", ms.LogWrites)
+	emit("snapshottime", ms.Snapshots)
+	emit("dbinittime", once(ms.Loading))
+	emit("election_time", ms.Elections)
+	emit("follower_sync_time", ms.CatchUps)
+	emit("unavailable_time", ms.Outages)
+	emit("leader_unavailable_time", ms.LeaderOutages)
 	emit("readlatency", st.Reads)
 	emit("updatelatency", st.Updates)
-	emit("propagation_latency", m.Propagation)
-	emit("write_final_proc_time_ms", m.Applies)
-	emit("startup_txns_loaded", once(m.Loaded))
-	emit("node_created_watch_count", m.Created)
-	emit("node_deleted_watch_count", m.Deleted)
-	emit("node_changed_watch_count", m.Changed)
-	emit("node_children_watch_count", m.Children)
+	emit("propagation_latency", ms.Propagation)
+	emit("write_final_proc_time_ms", ms.Applies)
+	emit("startup_txns_loaded", once(ms.Loaded))
+	emit("node_created_watch_count", ms.Created)
+	emit("node_deleted_watch_count", ms.Deleted)
+	emit("node_changed_watch_count", ms.Changed)
+	emit("node_children_watch_count", ms.Children)
 
 	total := int64(0)
 	for _, name := range slices.Sorted(maps.Keys(st.Requests)) {
@@ -172,44 +164,44 @@ func (s *Server) emitMeasurements(ctx context.Context, mode string, st *Stats, m
 		{"connection_revalidate_count", st.Attaches},
 		{"connection_drop_count", st.Dropped},
 		{"sessionless_connections_expired", st.Silent},
-		{"stale_sessions_expired", m.Expired},
+		{"stale_sessions_expired", ms.Expired},
 		{"cnxn_closed_without_zk_server_running", st.Unserved},
 		{"tls_handshake_exceeded", st.HandshakesRefused},
 		{"unsuccessful_handshake", st.HandshakesFailed},
 		{"throttled_ops", st.Throttled},
 		{"large_requests_rejected", st.TooLong},
-		{"ttl_node_created_count", m.TTLCreated},
-		{"ttl_node_deleted_count", m.TTLReaped},
-		{"looking_count", m.LeaderLosses},
-		{"snap_count", m.SnapshotsSent},
-		{"proposal_count", m.Proposals.Count},
-		{"commit_count", m.Commits.Count},
-		{"pending_syncs", m.Waiting},
-		{"digest_mismatches_count", m.DigestMismatches},
-		{"ensemble_auth_fail", m.Refusals},
-		{"unrecoverable_error_count", m.Faults},
+		{"ttl_node_created_count", ms.TTLCreated},
+		{"ttl_node_deleted_count", ms.TTLReaped},
+		{"looking_count", ms.LeaderLosses},
+		{"snap_count", ms.SnapshotsSent},
+		{"proposal_count", ms.Proposals.Count},
+		{"commit_count", ms.Commits.Count},
+		{"pending_syncs", ms.Waiting},
+		{"digest_mismatches_count", ms.DigestMismatches},
+		{"ensemble_auth_fail", ms.Refusals},
+		{"unrecoverable_error_count", ms.Faults},
 	} {
 		emit(c.key, c.count)
 	}
 	if mode == "leader" {
-		last, lowest, highest := proposalSizes(m)
+		last, lowest, highest := proposalSizes(ms)
 		emit("last_proposal_size", last)
 		emit("min_proposal_size", lowest)
 		emit("max_proposal_size", highest)
-		if !m.LeaderSince.IsZero() {
-			emit("leader_uptime", time.Since(m.LeaderSince).Milliseconds())
+		if !ms.LeaderSince.IsZero() {
+			emit("leader_uptime", time.Since(ms.LeaderSince).Milliseconds())
 		}
 	}
 	read, written, exceeded := map[string]zk.Summary[int64]{}, map[string]zk.Summary[int64]{}, map[string]int64{}
 	for name, n := range st.Namespaces {
-		if s.Member.Listed("/" + name) { // WP-67
+		if m.member.Listed("/" + name) { // WP-67
 			read[name], written[name], exceeded[name] = n.Read, n.Written, n.QuotaExceeded
 		}
 	}
 	emit("read_per_namespace", read)
 	emit("write_per_namespace", written)
 	emit("quota_exceeded_error_per_namespace", exceeded)
-	s.quotas(ctx, emit)
+	m.quotas(ctx, emit)
 }
 
 // once is the summary of what is measured a single time.
@@ -221,7 +213,7 @@ var detailed = map[string]bool{
 	"write_final_proc_time_ms": true,
 }
 
-// emitFlat says a figure as mntr has it: a summary is five keys, or nine, with
+// emitFlat emits a metric as mntr has it: a summary is five keys, or nine, with
 // times in ms; what there is of each namespace begins with its name.
 func emitFlat(key string, value any, emit func(key string, value any)) {
 	switch v := value.(type) {
@@ -261,27 +253,27 @@ func emitMean(emit func(string, any), key string, sum float64, count int64) {
 }
 
 // proposalSizes are -1 before the first.
-func proposalSizes(m *zk.Stats) (last, lowest, highest int64) {
-	if m.Proposals.Count == 0 {
+func proposalSizes(ms *zk.Stats) (last, lowest, highest int64) {
+	if ms.Proposals.Count == 0 {
 		return -1, -1, -1
 	}
-	return m.LastProposal, m.Proposals.Min, m.Proposals.Max
+	return ms.LastProposal, ms.Proposals.Min, ms.Proposals.Max
 }
 
 const quotaRoot = "/zookeeper/quota"
 
-// quotas says limits and usage, summed up by namespace (DM-78). A hard limit
+// quotas emits limits and usage, summed up by namespace (DM-78). A hard limit
 // goes before a soft one.
-func (s *Server) quotas(ctx context.Context, emit func(string, any)) {
+func (m *monitor) quotas(ctx context.Context, emit func(string, any)) {
 	sums := map[string]map[string]int64{}
-	err := s.Member.View(ctx, func(v *zk.View) error {
+	err := m.member.View(ctx, func(v *zk.View) error {
 		for z, err := range v.Walk(quotaRoot) {
 			if err != nil {
 				return err
 			}
 			slash := strings.LastIndexByte(z.Path, '/')
 			name := topOf(strings.TrimPrefix(z.Path[:slash], quotaRoot))
-			if name == "" || !s.Member.Listed(z.Path+"/") {
+			if name == "" || !m.member.Listed(z.Path+"/") {
 				continue // a quota on the root counts nothing (DM-77), and not everybody may read each one (WP-67)
 			}
 			fields := quotaFields(z.Data)

@@ -56,85 +56,84 @@ const notServing = "This ZooKeeper instance is not currently serving requests"
 // wordTime bounds what a word may ask other members.
 const wordTime = time.Second
 
-func (s *Server) handleWord(c *conn, w string) string {
-	if !s.words[w] {
+// word answers a four-letter word. in still begins with it.
+func (m *monitor) word(ctx context.Context, w string, in *frames) string {
+	if !m.allowed[w] {
 		return w + " is not executed because it is not in the whitelist.\n"
 	}
-	what := s.state.now()
-	if words[w] && what == servingNothing { // WP-63
+	mode := m.mode()
+	if words[w] && mode == servingNothing { // WP-63
 		if w == "hash" {
 			return notServing
 		}
 		return notServing + "\n"
 	}
-	ctx, cancel := context.WithTimeout(s.life, wordTime)
+	ctx, cancel := context.WithTimeout(ctx, wordTime)
 	defer cancel()
 	switch w {
 	case "ruok":
 		return "imok"
 	case "isro":
-		return [...]string{"null", "ro", "rw"}[what]
+		return [...]string{"null", "ro", "rw"}[mode]
 	case "gtmk":
-		return strconv.FormatInt(s.traceMask.Load(), 10)
+		return strconv.FormatInt(m.traceMask.Load(), 10)
 	case "stmk":
-		b, err := c.in.peek(12)
+		b, err := in.peek(12)
 		if err != nil {
 			return ""
 		}
-		s.traceMask.Store(int64(binary.BigEndian.Uint64(b[4:])))
-		return strconv.FormatInt(s.traceMask.Load(), 10)
+		m.traceMask.Store(int64(binary.BigEndian.Uint64(b[4:])))
+		return strconv.FormatInt(m.traceMask.Load(), 10)
 	case "envi":
-		return s.environment()
+		return m.environment()
 	case "srvr":
-		return s.head() + s.summary(ctx)
+		return m.head() + m.summary(ctx)
 	case "stat":
-		return s.head() + "Clients:\n" + s.clients(false) + "\n" + s.summary(ctx)
+		return m.head() + "Clients:\n" + m.clients(false) + "\n" + m.summary(ctx)
 	case "cons":
-		return s.clients(true) + "\n"
+		return m.clients(true) + "\n"
 	case "crst":
-		for _, c := range s.listConns() {
-			c.usage.reset()
-		}
+		m.resetConns()
 		return "Connection stats reset.\n"
 	case "srst":
-		s.stats.reset()
+		m.counters.reset()
 		return "Server stats reset.\n"
 	case "conf":
-		return s.configuration(ctx)
+		return m.configuration(ctx)
 	case "dirs":
-		st := s.Member.Stats()
+		st := m.member.Stats()
 		return fmt.Sprintf("datadir_size: %d\nlogdir_size: %d\n", st.DataBytes, st.LogBytes)
 	case "dump":
-		return s.dump(ctx)
+		return m.dump(ctx)
 	case "mntr":
-		return s.mntr(ctx)
+		return m.mntr(ctx)
 	case "hash":
 		var b strings.Builder
-		for _, d := range s.Member.Digests() {
+		for _, d := range m.member.Digests() {
 			fmt.Fprintf(&b, "%x: %d\n", uint64(d.Zxid), d.Sum)
 		}
 		return b.String()
 	}
-	return s.watches(ctx, w)
+	return m.watches(ctx, w)
 }
 
-func (s *Server) head() string {
-	text := "Zookeeper version: " + s.version() + "\n"
-	if s.state.now() == servingReadOnly {
+func (m *monitor) head() string {
+	text := "Zookeeper version: " + m.version + "\n"
+	if m.mode() == servingReadOnly {
 		text += "READ-ONLY mode; serving only read-only clients\n"
 	}
 	return text
 }
 
-func (s *Server) summary(ctx context.Context) string {
-	st, m := s.Stats(), s.Member.Stats()
-	mode := s.serverState(ctx)
+func (m *monitor) summary(ctx context.Context) string {
+	st, ms := m.stats(), m.member.Stats()
+	mode := m.serverState(ctx)
 	text := fmt.Sprintf("Latency min/avg/max: %d/%s/%d\nReceived: %d\nSent: %d\nConnections: %d\nOutstanding: "+
 		"%d\nZxid: %v\nMode: %s\nNode count: %d\n",
 		st.MinLatency.Milliseconds(), double(millis(st.AvgLatency)), st.MaxLatency.Milliseconds(), st.Received, st.Sent,
-		st.Connections, st.Outstanding, m.Applied, mode, m.Znodes+1) // DM-16
+		st.Connections, st.Outstanding, ms.Applied, mode, ms.Znodes+1) // DM-16
 	if mode == "leader" {
-		last, lowest, highest := proposalSizes(&m)
+		last, lowest, highest := proposalSizes(&ms)
 		text += fmt.Sprintf("Proposal sizes last/min/max: %d/%d/%d\n", last, lowest, highest)
 	}
 	return text
@@ -152,41 +151,40 @@ func double(v float64) string {
 }
 
 // clients lists the connections, one a line (WP-65).
-func (s *Server) clients(detailed bool) string {
+func (m *monitor) clients(detailed bool) string {
 	lines := []string{}
-	for _, c := range s.listConns() {
-		lines = append(lines, c.line(detailed))
+	for _, t := range m.conns() {
+		lines = append(lines, m.line(&t, detailed))
 	}
 	slices.Sort(lines)
 	return strings.Join(lines, "")
 }
 
-func (c *conn) line(detailed bool) string {
-	t := c.info()
+func (m *monitor) line(t *connInfo, detailed bool) string {
 	b := fmt.Sprintf(" /%v[%d](queued=%d,recved=%d,sent=%d", t.addr, t.interest, t.queued, t.recv, t.send)
-	if detailed && t.session != nil {
-		b += fmt.Sprintf(",sid=%v,lop=%s,est=%d,to=%d", t.session.ID(), t.op, c.began.UnixMilli(),
+	if detailed && t.session != 0 {
+		b += fmt.Sprintf(",sid=%v,lop=%s,est=%d,to=%d", t.session, t.op, t.began.UnixMilli(),
 			t.timeout.Milliseconds())
 		if t.xid >= 0 {
 			b += fmt.Sprintf(",lcxid=0x%x", t.xid)
 		}
 		b += fmt.Sprintf(",lzxid=%v,lresp=%d,llat=%d,minlat=%d,avglat=%d,maxlat=%d", t.zxid,
-			t.answered.Milliseconds(), t.took.Milliseconds(),
+			m.sinceStart(t.answered).Milliseconds(), t.took.Milliseconds(),
 			t.latency.min.Milliseconds(), t.latency.avg().Milliseconds(), t.latency.max.Milliseconds())
 	}
 	return b + ")\n"
 }
 
-func (s *Server) environment() string {
+func (m *monitor) environment() string {
 	host, _ := os.Hostname()
-	return "Environment:\nzookeeper.version=" + s.version() + "\nhost.name=" + host + "\ngo.version=" +
+	return "Environment:\nzookeeper.version=" + m.version + "\nhost.name=" + host + "\ngo.version=" +
 		runtime.Version() +
 		"\nos.name=" + runtime.GOOS + "\nos.arch=" + runtime.GOARCH + "\n"
 }
 
 // watches answers wchs, wchc and wchp.
-func (s *Server) watches(ctx context.Context, w string) string {
-	list, err := s.watched(ctx, w == "wchs")
+func (m *monitor) watches(ctx context.Context, w string) string {
+	list, err := m.watched(ctx, w == "wchs")
 	if err != nil {
 		return notServing + "\n"
 	}
@@ -210,14 +208,10 @@ func (s *Server) watches(ctx context.Context, w string) string {
 }
 
 // configuration answers conf. The word asks for no password, so paths of the host are not told.
-func (s *Server) configuration(ctx context.Context) string {
-	lowest, highest := s.Member.SessionTimeouts()
-	st := s.Member.Stats()
-	tick := s.Tick
-	if tick <= 0 {
-		tick = 2 * time.Second
-	}
-	config, self := s.configText(ctx), s.Member.ID()
+func (m *monitor) configuration(ctx context.Context) string {
+	lowest, highest := m.member.SessionTimeouts()
+	st := m.member.Stats()
+	config, self := configText(ctx, m.member), m.member.ID()
 	list, _ := parseConfig(config)
 	for _, v := range list {
 		if v.id == self {
@@ -227,14 +221,14 @@ func (s *Server) configuration(ctx context.Context) string {
 	text := fmt.Sprintf("clientPort=%d\nsecureClientPort=%d\ndataDir=\ndataDirSize=%d\ndataLogDir=\n"+
 		"dataLogSize=%d\ntickTime=%d\nmaxClientCnxns=%d\nminSessionTimeout=%d\nmaxSessionTimeout=%d\n"+
 		"clientPortListenBacklog=-1\nserverId=%s\n",
-		s.portOf(portPlain), s.portOf(portTLS), st.DataBytes, st.LogBytes, tick.Milliseconds(), s.limits.clients(),
+		m.portOf(portPlain), m.portOf(portTLS), st.DataBytes, st.LogBytes, m.tick.Milliseconds(), m.perAddress,
 		lowest.Milliseconds(), highest.Milliseconds(), self)
 	if config == "" {
 		return text
 	}
-	_, peer, _ := net.SplitHostPort(s.Member.Addr())
+	_, peer, _ := net.SplitHostPort(m.member.Addr())
 	kind := 0
-	if s.Member.Role() == zk.RoleNonVoter {
+	if m.member.Role() == zk.RoleNonVoter {
 		kind = 1
 	}
 	return text + fmt.Sprintf("initLimit=0\nsyncLimit=0\nelectionAlg=3\nelectionPort=%[1]s\nquorumPort=%[1]s\n"+
@@ -244,14 +238,14 @@ func (s *Server) configuration(ctx context.Context) string {
 // dump answers with the ensemble's sessions and ephemerals, and this server's
 // connections. When a session expires the leader alone knows, so the time is
 // the latest there can be.
-func (s *Server) dump(ctx context.Context) string {
-	sessions, err := s.Member.Sessions(ctx)
+func (m *monitor) dump(ctx context.Context) string {
+	sessions, err := m.member.Sessions(ctx)
 	if err != nil {
 		return notServing + "\n"
 	}
 	var b strings.Builder
 	b.WriteString("SessionTracker dump:\n")
-	if s.Member.Role() == zk.RoleLeader {
+	if m.member.Role() == zk.RoleLeader {
 		sets := map[time.Duration][]string{}
 		for _, i := range sessions {
 			sets[i.Timeout] = append(sets[i.Timeout], "\t"+i.ID.String()+"\n")
@@ -268,28 +262,21 @@ func (s *Server) dump(ctx context.Context) string {
 	fmt.Fprintf(&b, "ephemeral nodes dump:\nSessions with Ephemerals (%d):\n", len(owners))
 	for _, i := range owners {
 		fmt.Fprintf(&b, "%v:\n", i.ID)
-		paths, _ := s.Member.Ephemerals(ctx, i.ID)
+		paths, _ := m.member.Ephemerals(ctx, i.ID)
 		for _, p := range paths {
-			if s.Member.Listed(p) {
+			if m.member.Listed(p) {
 				b.WriteString("\t" + p + "\n")
 			}
 		}
 	}
 	sets, n := map[time.Duration][]string{}, 0
-	for _, c := range s.listConns() {
-		c.mu.Lock()
-		session, timeout := c.session, c.timeout
-		c.mu.Unlock()
-		id := zk.SessionID(0)
-		if session != nil {
-			id = session.ID()
-		}
-		at := (c.usage.lastContact().Sub(s.began) + timeout).Truncate(time.Second) + time.Second
-		sets[at] = append(sets[at], fmt.Sprintf("\tip: /%v sessionId: %v\n", c.raw.RemoteAddr(), id))
+	for _, t := range m.conns() {
+		at := (t.heard.Sub(m.began) + t.timeout).Truncate(time.Second) + time.Second
+		sets[at] = append(sets[at], fmt.Sprintf("\tip: /%v sessionId: %v\n", t.addr, t.session))
 		n++
 	}
 	fmt.Fprintf(&b, "Connections dump:\nConnections Sets (%d)/(%d):\n", len(sets), n)
-	writeSets(&b, sets, func(d time.Duration) time.Time { return s.began.Add(d) })
+	writeSets(&b, sets, func(d time.Duration) time.Time { return m.began.Add(d) })
 	return b.String()
 }
 

@@ -3,17 +3,17 @@
 package wire
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"log/slog"
 	"net"
-	"net/netip"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/logging"
 )
 
 // ErrServerClosed is what Serve returns after Shutdown or Close.
@@ -89,44 +89,46 @@ type Server struct {
 	// and errors go to slog.Default, and the rest is dropped.
 	Logger *slog.Logger
 
-	once       sync.Once
-	limits     Limits
-	words      map[string]bool
-	log        *slog.Logger
-	life       context.Context
-	kill       context.CancelFunc
-	work       sync.WaitGroup // every goroutine but those of Serve's callers
-	began      time.Time
-	state      serveState
-	stats      counters
-	clientLog  throttledLog
-	strangers  strangers
-	handshakes atomic.Int64 // TLS handshakes under way
-	traceMask  atomic.Int64 // of the words gtmk and stmk; it means nothing here
-
-	mu          sync.Mutex // guards the fields below
-	closing     bool
-	listeners   map[net.Listener]port
-	conns       map[*conn]struct{}
-	connections int
-	perAddress  map[netip.Addr]int
-	drained     chan struct{} // closed when the last connection has ended; nil until Shutdown or Close waits
+	once      sync.Once
+	limits    Limits
+	log       *slog.Logger
+	life      context.Context
+	kill      context.CancelFunc
+	work      sync.WaitGroup // every goroutine but those of Serve's callers
+	began     time.Time
+	state     serveState
+	stats     counters
+	clientLog throttledLog
+	strangers strangers
+	registry  *registry
+	monitor   *monitor
 }
 
 // start fills in the defaults and begins to follow the member's leader, once.
 func (s *Server) start() {
 	s.once.Do(func() {
 		s.limits = s.Limits.withDefaults()
-		s.words = allowedWords(s.Words, s.ReadOnly)
-		s.traceMask.Store(306)
-		s.log = defaultLogger(s.Logger)
+		s.log = logging.Quiet(s.Logger)
 		s.life, s.kill = context.WithCancel(context.Background())
 		s.began = time.Now()
 		s.stats.reset()
 		s.clientLog.log = s.log
-		s.listeners = map[net.Listener]port{}
-		s.conns = map[*conn]struct{}{}
-		s.perAddress = map[netip.Addr]int{}
+		s.registry = newRegistry()
+		s.monitor = &monitor{
+			member:     s.Member,
+			version:    cmp.Or(s.Version, DefaultVersion),
+			tick:       cmp.Or(max(s.Tick, 0), 2*time.Second),
+			perAddress: s.limits.clients(),
+			allowed:    allowedWords(s.Words, s.ReadOnly),
+			began:      s.began,
+			counters:   &s.stats,
+			stats:      s.Stats,
+			mode:       s.state.now,
+			conns:      s.registry.describeConns,
+			resetConns: s.registry.resetUsage,
+			portOf:     s.registry.portOf,
+		}
+		s.monitor.traceMask.Store(defaultTraceMask)
 		if s.Member != nil {
 			s.work.Go(s.trackLeader)
 		}
@@ -164,21 +166,14 @@ func (s *Server) serve(l net.Listener, p port) error {
 		return errNoUsers
 	}
 	s.start()
-	s.mu.Lock()
-	if s.closing {
-		s.mu.Unlock()
+	if !s.registry.addListener(l, p, func() {
+		if s.state.now() == servingAll { // else it is announced once the server serves
+			s.work.Go(s.announce)
+		}
+	}) {
 		return s.stopError()
 	}
-	s.listeners[l] = p
-	if s.state.now() == servingAll { // else it is announced once the server serves
-		s.work.Go(s.announce)
-	}
-	s.mu.Unlock()
-	defer func() {
-		s.mu.Lock()
-		delete(s.listeners, l)
-		s.mu.Unlock()
-	}()
+	defer s.registry.removeListener(l)
 	for pause := time.Duration(0); ; {
 		nc, err := l.Accept()
 		if err == nil {
@@ -186,7 +181,7 @@ func (s *Server) serve(l net.Listener, p port) error {
 			s.accept(nc, p)
 			continue
 		}
-		if s.isClosing() {
+		if s.registry.isClosing() {
 			return s.stopError()
 		}
 		if t, ok := err.(interface{ Temporary() bool }); !ok || !t.Temporary() { // out of descriptors passes
@@ -204,29 +199,22 @@ func (s *Server) serve(l net.Listener, p port) error {
 
 func (s *Server) accept(nc net.Conn, p port) {
 	addr := addressOf(nc)
-	if !s.acquireSlot(addr) {
+	if !s.registry.acquireSlot(addr, &s.limits) {
 		s.stats.rejected.Add(1)
 		s.clientLog.warn("connection refused: too many", addr)
 		nc.Close()
 		return
 	}
 	c := newConn(s, nc, addr, p)
-	s.mu.Lock()
-	closing := s.closing
-	if !closing {
-		s.conns[c] = struct{}{}
-		s.work.Add(1) // before Close waits
-	}
-	s.mu.Unlock()
-	if closing {
+	if !s.registry.addConn(c, &s.work) {
 		c.end(errShutdown)
-		s.releaseSlot(addr)
+		s.registry.releaseSlot(addr)
 		return
 	}
 	go func() {
 		defer s.work.Done()
-		defer s.releaseSlot(addr)
-		defer s.removeConn(c)
+		defer s.registry.releaseSlot(addr)
+		defer s.registry.removeConn(c)
 		c.serve()
 	}()
 }
@@ -250,8 +238,8 @@ func (s *Server) stopError() error {
 // clients take them to another member.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.start()
-	drained := s.stop()
-	for _, c := range s.listConns() {
+	drained := s.registry.stop()
+	for _, c := range s.registry.listConns() {
 		c.drain()
 	}
 	var err error
@@ -266,34 +254,9 @@ func (s *Server) Shutdown(ctx context.Context) error {
 // Close closes all connections at once, but not the sessions.
 func (s *Server) Close() error {
 	s.start()
-	s.stop()
+	s.registry.stop()
 	s.kill()
-	for _, c := range s.listConns() {
-		c.end(errShutdown)
-	}
+	s.registry.endConns(errShutdown)
 	s.work.Wait()
 	return nil
 }
-
-// defaultLogger is the logger of a guest: the user's, or slog.Default for
-// warnings and errors alone (D20).
-func defaultLogger(l *slog.Logger) *slog.Logger {
-	if l != nil {
-		return l
-	}
-	return slog.New(warnings{})
-}
-
-// warnings hands warnings and errors to whatever is the default logger at that time.
-type warnings struct{}
-
-func (warnings) Enabled(ctx context.Context, l slog.Level) bool {
-	return l >= slog.LevelWarn && slog.Default().Handler().Enabled(ctx, l)
-}
-
-func (warnings) Handle(ctx context.Context, r slog.Record) error {
-	return slog.Default().Handler().Handle(ctx, r)
-}
-
-func (warnings) WithAttrs(a []slog.Attr) slog.Handler { return slog.Default().Handler().WithAttrs(a) }
-func (warnings) WithGroup(name string) slog.Handler   { return slog.Default().Handler().WithGroup(name) }

@@ -68,6 +68,7 @@ type conn struct {
 
 	graceful atomic.Bool // what was answered is to arrive
 	leaving  atomic.Bool // the client has closed its session
+	secure   atomic.Bool // the client speaks TLS
 	usage    usage
 
 	wake chan struct{} // capacity 1: there are requests or events
@@ -98,6 +99,7 @@ func newConn(s *Server, nc net.Conn, addr netip.Addr, p port) *conn {
 	c.events.limit = s.limits.Queued
 	if t, ok := nc.(*tls.Conn); ok {
 		c.raw = t.NetConn()
+		c.secure.Store(true)
 	}
 	c.usage.begin(c.began)
 	return c
@@ -141,7 +143,7 @@ func (c *conn) isDraining() bool {
 // serve is the first goroutine.
 func (c *conn) serve() {
 	defer c.end(errFinished)
-	defer c.srv.recoverPanic(c)
+	defer c.recoverPanic()
 	if !c.open() {
 		return
 	}
@@ -160,7 +162,7 @@ func (c *conn) serve() {
 	default:
 		c.listener.Detach()
 	}
-	c.srv.countDisconnect(c, context.Cause(c.ctx))
+	c.countDisconnect(context.Cause(c.ctx))
 	if c.graceful.Load() {
 		c.linger()
 	}
@@ -186,7 +188,7 @@ func (c *conn) armDeadline() error {
 
 // read takes requests in until the connection ends, or is to be ended.
 func (c *conn) read() error {
-	defer c.srv.recoverPanic(c)
+	defer c.recoverPanic()
 	for {
 		frame, err := c.in.next()
 		if err != nil {
@@ -324,7 +326,7 @@ func (c *conn) pop() {
 
 // writeReplies is the second goroutine.
 func (c *conn) writeReplies() {
-	defer c.srv.recoverPanic(c)
+	defer c.recoverPanic()
 	defer c.abandon()
 	for c.ctx.Err() == nil {
 		r, ok, events := c.head()

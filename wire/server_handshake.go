@@ -27,7 +27,7 @@ func (c *conn) open() bool {
 	case err != nil:
 		// A client that hung up before it said anything broke no rule: tools probe the port so.
 		if !errors.Is(err, io.EOF) && c.ctx.Err() == nil {
-			c.srv.logNoRequest(c, "no request", err)
+			c.logNoRequest("no request", err)
 		}
 		return false
 	case isWord(first):
@@ -35,7 +35,7 @@ func (c *conn) open() bool {
 		return false
 	}
 	if n := binary.BigEndian.Uint32(first); n > uint32(c.srv.limits.Frame) {
-		c.srv.logViolation(c, "first frame is too long")
+		c.logViolation("first frame is too long")
 		return false
 	}
 	var q zkproto.ConnectRequest
@@ -45,7 +45,7 @@ func (c *conn) open() bool {
 	}
 	if err != nil {
 		if c.ctx.Err() == nil {
-			c.srv.logNoRequest(c, "connect request", err)
+			c.logNoRequest("connect request", err)
 		}
 		return false
 	}
@@ -105,7 +105,7 @@ func (c *conn) connect(q *zkproto.ConnectRequest) bool {
 		res.Password = c.listener.Password()
 		res.ReadOnly = c.readOnly
 		c.until = time.Time{}
-		if late || !s.state.still(now) { // the server began to drain, or lost its leader, during the handshake
+		if late || s.state.now() != now { // the server began to drain, or lost its leader, during the handshake
 			c.end(errNoLeader)
 		}
 	} else if code := zk.CodeOf(err); code == zk.ErrOtherHistory {
@@ -122,7 +122,7 @@ func (c *conn) connect(q *zkproto.ConnectRequest) bool {
 	if err != nil { // WP-14
 		s.stats.refused.Add(1)
 		if zk.CodeOf(err) == zk.ErrAuthFailed {
-			s.logViolation(c, "wrong password for session "+zk.SessionID(q.Session).String())
+			c.logViolation("wrong password for session " + zk.SessionID(q.Session).String())
 		}
 		c.flush()
 		c.linger()
@@ -165,7 +165,7 @@ func (c *conn) serveWord(w string) {
 		return
 	}
 	c.raw.SetWriteDeadline(c.until)
-	if _, err := c.nc.Write([]byte(c.srv.handleWord(c, w))); err == nil {
+	if _, err := c.nc.Write([]byte(c.srv.monitor.word(c.srv.life, w, &c.in))); err == nil {
 		c.linger()
 	}
 }

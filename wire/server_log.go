@@ -16,8 +16,8 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// throttledLog logs clients' faults, but only a few lines a second, so that a
-// client cannot flood the log.
+// throttledLog logs clients' violations, but only a few lines a second, so that
+// a client cannot flood the log.
 type throttledLog struct {
 	log *slog.Logger
 
@@ -54,50 +54,50 @@ func describeViolation(r *request, code zk.Code) string {
 	return fmt.Sprintf("request of type %d: %v", r.op, clientVisibleCode(code))
 }
 
-// recoverPanic keeps a fault of this package within its connection.
-func (s *Server) recoverPanic(c *conn) {
+// recoverPanic keeps a panic of this package within its connection.
+func (c *conn) recoverPanic() {
 	if p := recover(); p != nil {
-		s.stats.panics.Add(1)
-		s.log.Error("panic", "client", c.addr, "panic", p, "stack", string(debug.Stack()))
+		c.srv.stats.panics.Add(1)
+		c.srv.log.Error("panic", "client", c.addr, "panic", p, "stack", string(debug.Stack()))
 		c.end(errFinished)
 	}
 }
 
 // logViolation counts and logs that a client broke a rule; its connection ends.
-func (s *Server) logViolation(c *conn, how string) {
-	s.stats.violations.Add(1)
-	s.clientLog.warn(how, c.addr)
+func (c *conn) logViolation(how string) {
+	c.srv.stats.violations.Add(1)
+	c.srv.clientLog.warn(how, c.addr)
 }
 
 // logNoRequest counts and logs that no request for a session came, or none that
 // can be read; the connection ends.
-func (s *Server) logNoRequest(c *conn, what string, err error) {
+func (c *conn) logNoRequest(what string, err error) {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		s.stats.silent.Add(1)
+		c.srv.stats.silent.Add(1)
 	}
-	s.logViolation(c, what+": "+err.Error())
+	c.logViolation(what + ": " + err.Error())
 }
 
 // countDisconnect counts how a connection with a session ended. A session that
 // ended because nothing was heard of its client for as long as its timeout,
 // before or after the deadline of the read, ended for a rule (WP-17, SS-10).
-func (s *Server) countDisconnect(c *conn, why error) {
+func (c *conn) countDisconnect(why error) {
 	if !c.leaving.Load() {
-		s.stats.dropped.Add(1)
+		c.srv.stats.dropped.Add(1)
 	}
 	switch {
 	case why == errSlow:
-		s.stats.slow.Add(1)
-		s.logViolation(c, why.Error())
+		c.srv.stats.slow.Add(1)
+		c.logViolation(why.Error())
 	case why == zkproto.ErrFrameTooLarge:
-		s.stats.tooLong.Add(1)
-		s.logViolation(c, why.Error())
+		c.srv.stats.tooLong.Add(1)
+		c.logViolation(why.Error())
 	case why == errBadFrame:
-		s.logViolation(c, why.Error())
+		c.logViolation(why.Error())
 	case why == errOver, errors.Is(why, os.ErrDeadlineExceeded):
 		if time.Since(c.usage.lastContact()) >= c.timeout {
-			s.logViolation(c, "no request for the timeout of the session")
+			c.logViolation("no request for the timeout of the session")
 		}
 	}
-	s.log.Debug("connection closed", "client", c.addr, "session", c.session.ID(), "why", why)
+	c.srv.log.Debug("connection closed", "client", c.addr, "session", c.session.ID(), "why", why)
 }

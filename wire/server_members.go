@@ -117,7 +117,7 @@ func forClients(config string) string {
 // znode has another length.
 func (c *conn) clientStat(path string, st zk.Stat) zk.Stat {
 	if path == zkproto.ConfigPath && st.DataLength > 0 {
-		st.DataLength = len(forClients(c.srv.configText(c.ctx)))
+		st.DataLength = len(forClients(configText(c.ctx, c.srv.Member)))
 	}
 	return st
 }
@@ -126,9 +126,7 @@ func (c *conn) clientStat(path string, st zk.Stat) zk.Stat {
 // other members learn of it (WP-87). What the program has said with
 // Member.SetClientAddr counts instead.
 func (s *Server) announce() {
-	s.mu.Lock()
-	addr := reachable(s.Member.Addr(), s.listeners)
-	s.mu.Unlock()
+	addr := s.registry.clientAddr(s.Member.Addr())
 	if addr == "" {
 		return
 	}
@@ -137,36 +135,10 @@ func (s *Server) announce() {
 	}
 }
 
-// reachable is the address of the port for clients, the plain one if there are
-// two; "" if clients could not reach it. A port on all interfaces is reached at
-// the host that other members dial.
-func reachable(member string, listeners map[net.Listener]port) string {
-	host, _, err := net.SplitHostPort(member)
-	if err != nil { // alone, or on a network of the program's own
-		return ""
-	}
-	var at *net.TCPAddr
-	plain := false
-	for l, kind := range listeners {
-		if a, ok := l.Addr().(*net.TCPAddr); ok && (at == nil || !plain && kind != portTLS) {
-			at, plain = a, kind != portTLS
-		}
-	}
-	if at == nil {
-		return ""
-	}
-	if !at.IP.IsUnspecified() {
-		host = at.IP.String()
-	} else if at.IP.To4() != nil && strings.Contains(host, ":") {
-		return "" // members dial IPv6, and the port listens on IPv4 alone
-	}
-	return net.JoinHostPort(host, strconv.Itoa(at.Port))
-}
-
 // configText is the config znode's text as the state has it, empty while there
 // has only been one member.
-func (s *Server) configText(ctx context.Context) (text string) {
-	s.Member.View(ctx, func(v *zk.View) error {
+func configText(ctx context.Context, m *zk.Member) (text string) {
+	m.View(ctx, func(v *zk.View) error {
 		z, err := v.Get(zkproto.ConfigPath)
 		text = z.Data
 		return err

@@ -19,10 +19,11 @@ const (
 	servingAll
 )
 
+// serveState has the mode, and knows whether the member has a leader.
 type serveState struct {
 	mu      sync.Mutex
 	mode    serveMode
-	changed chan struct{}   // closed when what changes; nil unless Ready waits for that
+	changed chan struct{}   // closed when mode changes; nil unless Ready waits for that
 	led     context.Context // ends soon after the member has lost its leader
 	unled   context.CancelFunc
 }
@@ -33,8 +34,31 @@ func (s *serveState) now() serveMode {
 	return s.mode
 }
 
-// still reports whether what was the case when a connection began is so now that it has a session.
-func (s *serveState) still(what serveMode) bool { return s.now() == what }
+// watch returns the mode. Unless that is servingAll, it also returns a channel
+// that is closed at the next change.
+func (s *serveState) watch() (serveMode, <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mode != servingAll && s.changed == nil {
+		s.changed = make(chan struct{})
+	}
+	return s.mode, s.changed
+}
+
+// set reports whether the mode has changed.
+func (s *serveState) set(mode serveMode) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mode == mode {
+		return false
+	}
+	s.mode = mode
+	if s.changed != nil {
+		close(s.changed)
+		s.changed = nil
+	}
+	return true
+}
 
 // setHasLeader notes whether the member has a leader.
 func (s *serveState) setHasLeader(is bool) {
@@ -84,10 +108,8 @@ func (s *Server) trackLeader() {
 			known <- info.Leader != ""
 		}
 		<-s.Member.Done()
-		s.stop()
-		for _, c := range s.listConns() {
-			c.end(errNoLeader)
-		}
+		s.registry.stop()
+		s.registry.endConns(errNoLeader)
 	})
 	ready := make(chan error, 1)
 	asking := false
@@ -143,7 +165,9 @@ func (s *Server) trackLeader() {
 				s.setMode(servingReadOnly)
 			}
 		case <-poll.C:
-			s.endSuspended()
+			for _, c := range s.registry.listConns() {
+				c.endIfSuspended()
+			}
 		case <-s.Member.Done():
 			s.setMode(servingNothing)
 			return
@@ -162,19 +186,13 @@ func (s *Server) Ready(ctx context.Context) error {
 	}
 	s.start()
 	for {
-		if s.isClosing() {
+		if s.registry.isClosing() {
 			return s.stopError()
 		}
-		s.state.mu.Lock()
-		if s.state.mode == servingAll {
-			s.state.mu.Unlock()
+		mode, changed := s.state.watch()
+		if mode == servingAll {
 			return nil
 		}
-		if s.state.changed == nil {
-			s.state.changed = make(chan struct{})
-		}
-		changed := s.state.changed
-		s.state.mu.Unlock()
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -187,45 +205,40 @@ func (s *Server) Ready(ctx context.Context) error {
 	}
 }
 
-// setMode changes what is served; connections of another kind of service are
-// closed (OP-60, SS-30).
-func (s *Server) setMode(what serveMode) {
-	s.state.mu.Lock()
-	changed := s.state.mode != what
-	s.state.mode = what
-	if changed && s.state.changed != nil {
-		close(s.state.changed)
-		s.state.changed = nil
-	}
-	s.state.mu.Unlock()
-	if !changed {
+// setMode changes what is served, and closes the connections that were opened in
+// another mode (OP-60, SS-30).
+func (s *Server) setMode(mode serveMode) {
+	if !s.state.set(mode) {
 		return
 	}
-	if what == servingAll {
+	if mode == servingAll {
 		s.work.Go(s.announce)
 	}
-	s.log.Info("service", "now", [...]string{"none", "read-only", "all"}[what])
-	for _, c := range s.listConns() {
-		c.mu.Lock()
-		other := (c.listener != nil || c.upgraded) && (what == servingNothing || c.readOnly != (what == servingReadOnly))
-		c.mu.Unlock()
-		if other {
-			c.end(errNoLeader)
-		}
+	s.log.Info("service", "now", [...]string{"none", "read-only", "all"}[mode])
+	for _, c := range s.registry.listConns() {
+		c.endUnlessServed(mode)
 	}
 }
 
-// endSuspended closes the connections of clients that are alive and whose
-// sessions the leader does not confirm: they may find a member that reaches it
+// endUnlessServed ends a connection whose session does not fit the mode.
+func (c *conn) endUnlessServed(mode serveMode) {
+	c.mu.Lock()
+	hasSession, readOnly := c.listener != nil || c.upgraded, c.readOnly
+	c.mu.Unlock()
+	if hasSession && (mode == servingNothing || readOnly != (mode == servingReadOnly)) {
+		c.end(errNoLeader)
+	}
+}
+
+// endIfSuspended ends the connection if its client is alive and the leader does
+// not confirm its session. The client may find a member that reaches the leader
 // (D29).
-func (s *Server) endSuspended() {
-	for _, c := range s.listConns() {
-		c.mu.Lock()
-		session, readOnly := c.session, c.readOnly
-		c.mu.Unlock()
-		if session != nil && !readOnly && session.State() == zk.StateSuspended &&
-			time.Since(c.usage.lastContact()) < session.Timeout()/3 {
-			c.end(errSuspended)
-		}
+func (c *conn) endIfSuspended() {
+	c.mu.Lock()
+	session, readOnly := c.session, c.readOnly
+	c.mu.Unlock()
+	if session != nil && !readOnly && session.State() == zk.StateSuspended &&
+		time.Since(c.usage.lastContact()) < session.Timeout()/3 {
+		c.end(errSuspended)
 	}
 }

@@ -3,10 +3,205 @@
 package wire
 
 import (
+	"maps"
 	"net"
 	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
 	"sync"
 )
+
+// registry has a server's listeners and connections, and enforces the limits on
+// their number.
+type registry struct {
+	mu         sync.Mutex // guards the fields below
+	closing    bool
+	listeners  map[net.Listener]port
+	conns      map[*conn]struct{}
+	slots      int // connections that count towards the limits
+	perAddress map[netip.Addr]int
+	drained    chan struct{} // closed when the last slot is released; nil until stop
+}
+
+func newRegistry() *registry {
+	return &registry{
+		listeners: map[net.Listener]port{}, conns: map[*conn]struct{}{}, perAddress: map[netip.Addr]int{},
+	}
+}
+
+// addListener reports false after stop. Otherwise it calls added before stop can
+// return, so that added may start work for which Close waits.
+func (r *registry) addListener(l net.Listener, p port, added func()) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closing {
+		return false
+	}
+	r.listeners[l] = p
+	added()
+	return true
+}
+
+func (r *registry) removeListener(l net.Listener) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.listeners, l)
+}
+
+// portOf is the number of a port, or -1 if there is none.
+func (r *registry) portOf(p port) int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for l, kind := range r.listeners {
+		if a, ok := l.Addr().(*net.TCPAddr); ok && (kind == p || kind == portBoth) {
+			return a.Port
+		}
+	}
+	return -1
+}
+
+// clientAddr is where clients reach the member that has the given address.
+func (r *registry) clientAddr(member string) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return reachable(member, r.listeners)
+}
+
+// reachable is the address of the port for clients, the plain one if there are
+// two; "" if clients could not reach it. A port on all interfaces is reached at
+// the host that other members dial.
+func reachable(member string, listeners map[net.Listener]port) string {
+	host, _, err := net.SplitHostPort(member)
+	if err != nil { // alone, or on a network of the program's own
+		return ""
+	}
+	var at *net.TCPAddr
+	plain := false
+	for l, kind := range listeners {
+		if a, ok := l.Addr().(*net.TCPAddr); ok && (at == nil || !plain && kind != portTLS) {
+			at, plain = a, kind != portTLS
+		}
+	}
+	if at == nil {
+		return ""
+	}
+	if !at.IP.IsUnspecified() {
+		host = at.IP.String()
+	} else if at.IP.To4() != nil && strings.Contains(host, ":") {
+		return "" // members dial IPv6, and the port listens on IPv4 alone
+	}
+	return net.JoinHostPort(host, strconv.Itoa(at.Port))
+}
+
+// acquireSlot counts a connection, or refuses it.
+func (r *registry) acquireSlot(addr netip.Addr, limits *Limits) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closing || r.slots >= limits.Connections || addr.IsValid() && r.perAddress[addr] >= limits.PerAddress {
+		return false
+	}
+	r.slots++
+	r.perAddress[addr]++
+	return true
+}
+
+func (r *registry) releaseSlot(addr netip.Addr) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.slots--
+	if r.perAddress[addr]--; r.perAddress[addr] == 0 {
+		delete(r.perAddress, addr)
+	}
+	if r.slots == 0 && r.drained != nil {
+		close(r.drained)
+		r.drained = nil
+	}
+}
+
+// count returns how many connections hold a slot.
+func (r *registry) count() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.slots
+}
+
+// addConn reports false after stop. Otherwise it adds one to work before stop
+// can return, and so before Close waits.
+func (r *registry) addConn(c *conn, work *sync.WaitGroup) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closing {
+		return false
+	}
+	r.conns[c] = struct{}{}
+	work.Add(1)
+	return true
+}
+
+func (r *registry) removeConn(c *conn) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.conns, c)
+}
+
+// listConns returns the current connections.
+func (r *registry) listConns() []*conn {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.AppendSeq(make([]*conn, 0, len(r.conns)), maps.Keys(r.conns))
+}
+
+// describeConns returns the state of each connection.
+func (r *registry) describeConns() []connInfo {
+	conns := r.listConns()
+	list := make([]connInfo, len(conns))
+	for i, c := range conns {
+		list[i] = c.info()
+	}
+	return list
+}
+
+// resetUsage clears the counters of each connection.
+func (r *registry) resetUsage() {
+	for _, c := range r.listConns() {
+		c.usage.reset()
+	}
+}
+
+func (r *registry) endConns(why error) {
+	for _, c := range r.listConns() {
+		c.end(why)
+	}
+}
+
+func (r *registry) isClosing() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.closing
+}
+
+// stop closes the listeners and refuses further connections. It returns a
+// channel that is closed when no connection is left.
+func (r *registry) stop() <-chan struct{} {
+	r.mu.Lock()
+	r.closing = true
+	listeners := r.listeners
+	r.listeners = map[net.Listener]port{}
+	if r.drained == nil {
+		r.drained = make(chan struct{})
+	}
+	drained := r.drained
+	if r.slots == 0 {
+		close(drained)
+		r.drained = nil
+	}
+	r.mu.Unlock()
+	for l := range listeners {
+		l.Close()
+	}
+	return drained
+}
 
 // addressOf is what connections are counted by; the zero address where there is none, as of a pipe.
 func addressOf(c net.Conn) netip.Addr {
@@ -14,81 +209,6 @@ func addressOf(c net.Conn) netip.Addr {
 		return a.AddrPort().Addr().Unmap().WithZone("")
 	}
 	return netip.Addr{}
-}
-
-// acquireSlot counts a connection, or refuses it.
-func (s *Server) acquireSlot(addr netip.Addr) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch {
-	case s.closing:
-		return false
-	case s.connections >= s.limits.Connections:
-		return false
-	case addr.IsValid() && s.perAddress[addr] >= s.limits.PerAddress:
-		return false
-	}
-	s.connections++
-	s.perAddress[addr]++
-	return true
-}
-
-func (s *Server) releaseSlot(addr netip.Addr) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.connections--
-	if s.perAddress[addr]--; s.perAddress[addr] == 0 {
-		delete(s.perAddress, addr)
-	}
-	if s.connections == 0 && s.drained != nil {
-		close(s.drained)
-		s.drained = nil
-	}
-}
-
-func (s *Server) removeConn(c *conn) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.conns, c)
-}
-
-func (s *Server) isClosing() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.closing
-}
-
-// listConns returns the connections there are.
-func (s *Server) listConns() []*conn {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	list := make([]*conn, 0, len(s.conns))
-	for c := range s.conns {
-		list = append(list, c)
-	}
-	return list
-}
-
-// stop makes Serve return and refuses connections. It returns a channel that is
-// closed when there are none left.
-func (s *Server) stop() <-chan struct{} {
-	s.mu.Lock()
-	s.closing = true
-	listeners := s.listeners
-	s.listeners = map[net.Listener]port{}
-	if s.drained == nil {
-		s.drained = make(chan struct{})
-	}
-	drained := s.drained
-	if s.connections == 0 {
-		close(drained)
-		s.drained = nil
-	}
-	s.mu.Unlock()
-	for l := range listeners {
-		l.Close()
-	}
-	return drained
 }
 
 type onceListener struct {
@@ -100,16 +220,4 @@ type onceListener struct {
 func (l *onceListener) Close() error {
 	l.once.Do(func() { l.err = l.Listener.Close() })
 	return l.err
-}
-
-// portOf is the number of a port, -1 where there is none.
-func (s *Server) portOf(p port) int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for l, kind := range s.listeners {
-		if a, ok := l.Addr().(*net.TCPAddr); ok && (kind == p || kind == portBoth) {
-			return a.Port
-		}
-	}
-	return -1
 }

@@ -100,7 +100,7 @@ func (c *conn) reply(r *request) bool {
 
 	if r.last || code == zk.ErrAuthFailed || code == zk.ErrAuthRequired {
 		if r.code != 0 || r.op == zkproto.OpAuth || r.op == zkproto.OpSASL {
-			c.srv.logViolation(c, describeViolation(r, code))
+			c.logViolation(describeViolation(r, code))
 		}
 		c.finish()
 		return false

@@ -3,6 +3,8 @@
 package wire
 
 import (
+	"context"
+	"iter"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -56,6 +58,7 @@ type counters struct {
 	rejected, refused, violations, slow, authFailed, large, panics atomic.Int64
 	connects, attaches, dropped, silent, tooLong, throttled        atomic.Int64
 	unserved, handshakesRefused, handshakesFailed                  atomic.Int64
+	handshakes                                                     atomic.Int64 // of TLS, under way
 	bytesIn, bytesOut, eventBytes                                  atomic.Int64
 	reads, updates                                                 zk.Recorder[time.Duration]
 	requests                                                       [128]atomic.Int64 // by slot
@@ -148,13 +151,20 @@ func (k *counters) reset() {
 	k.responses = sizes{-1, -1, -1}
 }
 
+// responseSizes returns the sizes of the answers since the last reset.
+func (k *counters) responseSizes() sizes {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.responses
+}
+
 // Stats returns the server's counters.
 func (s *Server) Stats() Stats {
 	s.start()
-	k := &s.stats
-	s.mu.Lock()
-	n := s.connections
-	s.mu.Unlock()
+	return s.stats.snapshot(s.registry.count(), time.Since(s.began))
+}
+
+func (k *counters) snapshot(connections int, uptime time.Duration) Stats {
 	k.mu.Lock()
 	l := k.latency
 	k.mu.Unlock()
@@ -163,8 +173,8 @@ func (s *Server) Stats() Stats {
 		requests[name] = k.requests[slot(op)].Load()
 	}
 	return Stats{
-		Connections: n, Outstanding: k.outstanding.Load(), Received: k.received.Load(), Sent: k.sent.Load(),
-		MinLatency: l.min, AvgLatency: l.avg(), MaxLatency: l.max, Uptime: time.Since(s.began),
+		Connections: connections, Outstanding: k.outstanding.Load(), Received: k.received.Load(), Sent: k.sent.Load(),
+		MinLatency: l.min, AvgLatency: l.avg(), MaxLatency: l.max, Uptime: uptime,
 		Rejected:          k.rejected.Load(),
 		Refused:           k.refused.Load(),
 		RuleBreakers:      k.violations.Load(),
@@ -189,111 +199,6 @@ func (s *Server) Stats() Stats {
 		Requests:          requests,
 		Namespaces:        k.namespaces.stats(),
 	}
-}
-
-// usage is what the word cons tells of a connection.
-type usage struct {
-	mu         sync.Mutex // guards the fields below
-	recv, send int64
-	latency    latency
-	heard      time.Time      // when a request arrived last
-	last       zkproto.Opcode // of the last answer, as the fields below; 0 before the first
-	xid        int64          // -1 before the first
-	zxid       zk.Zxid        // -1 before the first
-	at         time.Time
-	took       time.Duration
-}
-
-// reset clears what the word crst clears (OP-22).
-func (u *usage) reset() {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.recv, u.send, u.latency, u.last, u.xid, u.zxid, u.at, u.took = 0, 0, latency{}, 0, -1, -1, time.Time{}, 0
-}
-
-// begin is called once, with the time of the connection.
-func (u *usage) begin(at time.Time) {
-	u.heard = at
-	u.reset()
-}
-
-func (u *usage) received() {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.recv++
-	u.heard = time.Now()
-}
-
-func (u *usage) lastContact() time.Time {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	return u.heard
-}
-
-func (u *usage) sent() {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.send++
-}
-
-// connected counts the answer to the request for a session, the last one that was heard.
-func (u *usage) connected(z zk.Zxid) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.send++
-	u.last, u.xid, u.zxid, u.at = zkproto.OpCreateSession, 0, z, time.Now()
-	u.took = u.at.Sub(u.heard)
-	u.latency.add(u.took)
-}
-
-func (u *usage) countReply(r *request, z zk.Zxid, took time.Duration) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.send++
-	u.latency.add(took)
-	if r.xid >= 0 { // the last one that the client chose
-		u.xid = int64(r.xid)
-	}
-	u.last, u.zxid, u.at, u.took = r.op, z, time.Now(), took
-}
-
-// connInfo is what is told of a connection.
-type connInfo struct {
-	addr             string
-	interest, queued int // 1 if it is read from; requests that wait
-	recv, send       int64
-	session          *zk.Session // nil before there is one; what follows is nothing then
-	op               string      // of the last answer
-	timeout          time.Duration
-	xid              int64 // -1 before the first
-	zxid             zk.Zxid
-	answered         time.Duration // since the server began
-	took             time.Duration
-	latency          latency
-}
-
-func (c *conn) info() (t connInfo) {
-	c.mu.Lock()
-	t.queued, t.session, t.timeout, t.interest = c.queue.len(), c.session, c.timeout, 1
-	if c.waiting {
-		t.interest = 0
-	}
-	c.mu.Unlock()
-	u := &c.usage
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	t.addr, t.recv, t.send = c.raw.RemoteAddr().String(), u.recv, u.send
-	t.xid, t.zxid, t.took, t.latency = u.xid, u.zxid, u.took, u.latency
-	t.op = "NA"
-	if o := operations[u.last]; o != nil {
-		t.op = o.name
-	} else if u.last == zkproto.OpCreateSession {
-		t.op = "SESS"
-	}
-	if !u.at.IsZero() {
-		t.answered = u.at.Sub(c.srv.began)
-	}
-	return t
 }
 
 // requestNames are what mntr calls the requests in its keys op_count_NAME.
@@ -326,4 +231,40 @@ var requestNames = map[zkproto.Opcode]string{
 	zkproto.OpWhoAmI:          "who_am_i",
 	zkproto.OpReconfig:        "reconfig",
 	zkproto.OpCloseSession:    "close_session",
+}
+
+// Figures yields ZooKeeper's metrics by their names, as far as zk has something
+// for them to show. They are those of mntr, for programs that show figures in
+// another way. A value is a string, an int64, a float64, a zk.Summary of times
+// or numbers, or a map from namespaces to numbers or their summaries.
+func (s *Server) Figures(ctx context.Context) iter.Seq2[string, any] {
+	return func(yield func(string, any) bool) {
+		if s.Member != nil {
+			s.start()
+			s.monitor.metrics(ctx)(yield)
+		}
+	}
+}
+
+// Commands lists ZooKeeper's AdminServer commands by their names, in order.
+func (s *Server) Commands() (names []string) {
+	for _, c := range commands() {
+		names = append(names, c.name())
+	}
+	return names
+}
+
+// Command answers a command of ZooKeeper's AdminServer, under any of its names,
+// with the fields of its JSON. "command" and "error" are always there. Commands
+// that change something do so only if change is set. The server need not serve.
+func (s *Server) Command(ctx context.Context, name string, args map[string][]string, change bool) map[string]any {
+	c, ok := findCommand(name)
+	switch {
+	case !ok:
+		return commandResult(name, fields{}, "Unknown command: "+name)
+	case s.Member == nil:
+		return commandResult(name, fields{}, errNoMember.Error())
+	}
+	s.start()
+	return s.monitor.run(ctx, c, args, change)
 }

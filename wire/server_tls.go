@@ -48,13 +48,14 @@ func (c *conn) startTLS() error {
 	t := tls.Server(&prefixed{c.raw, slices.Clone(c.in.buffered())}, c.srv.TLS)
 	c.in.release()
 	c.nc, c.in.from = t, t
+	c.secure.Store(true)
 	return c.handshakeTLS(t)
 }
 
 func (c *conn) handshakeTLS(t *tls.Conn) error {
 	s := c.srv
-	defer s.handshakes.Add(-1)
-	if n := s.handshakes.Add(1); s.limits.Handshakes > 0 && n > int64(s.limits.Handshakes) { // WP-53
+	defer s.stats.handshakes.Add(-1)
+	if n := s.stats.handshakes.Add(1); s.limits.Handshakes > 0 && n > int64(s.limits.Handshakes) { // WP-53
 		s.stats.rejected.Add(1)
 		s.stats.handshakesRefused.Add(1)
 		return errHandshakes

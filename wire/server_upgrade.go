@@ -62,7 +62,7 @@ func (c *conn) serveUpgrade() {
 		Name: name, Auth: append(c.identities(), auth...), MaxWatches: s.limits.Watches,
 	})
 	if zk.CodeOf(err) == zk.ErrMarshalling {
-		s.logViolation(c, err.Error())
+		c.logViolation(err.Error())
 	}
 	s.log.Debug("connection closed", "client", c.addr, "why", err)
 }

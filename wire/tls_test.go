@@ -174,7 +174,7 @@ func TestHandshakes(t *testing.T) {
 		return c
 	}
 	underWay := func(n int64) {
-		eventually(t, fmt.Sprint(n, " handshakes"), func() bool { return s.handshakes.Load() == n })
+		eventually(t, fmt.Sprint(n, " handshakes"), func() bool { return s.stats.handshakes.Load() == n })
 	}
 	begin := func() *raw {
 		c := dial(t, addr)

@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package wire
+
+import (
+	"sync"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkproto"
+)
+
+// usage is what the word cons tells of a connection.
+type usage struct {
+	mu         sync.Mutex // guards the fields below
+	recv, send int64
+	latency    latency
+	heard      time.Time      // when a request arrived last
+	last       zkproto.Opcode // of the last answer, as the fields below; 0 before the first
+	xid        int64          // -1 before the first
+	zxid       zk.Zxid        // -1 before the first
+	at         time.Time
+	took       time.Duration
+}
+
+// reset clears what the word crst clears (OP-22).
+func (u *usage) reset() {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.recv, u.send, u.latency, u.last, u.xid, u.zxid, u.at, u.took = 0, 0, latency{}, 0, -1, -1, time.Time{}, 0
+}
+
+// begin is called once, with the time of the connection.
+func (u *usage) begin(at time.Time) {
+	u.heard = at
+	u.reset()
+}
+
+func (u *usage) received() {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.recv++
+	u.heard = time.Now()
+}
+
+func (u *usage) lastContact() time.Time {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.heard
+}
+
+func (u *usage) sent() {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.send++
+}
+
+// connected counts the answer to the request for a session, the last one that was heard.
+func (u *usage) connected(z zk.Zxid) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.send++
+	u.last, u.xid, u.zxid, u.at = zkproto.OpCreateSession, 0, z, time.Now()
+	u.took = u.at.Sub(u.heard)
+	u.latency.add(u.took)
+}
+
+func (u *usage) countReply(r *request, z zk.Zxid, took time.Duration) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.send++
+	u.latency.add(took)
+	if r.xid >= 0 { // the last one that the client chose
+		u.xid = int64(r.xid)
+	}
+	u.last, u.zxid, u.at, u.took = r.op, z, time.Now(), took
+}
+
+// describe fills in the part of t that u knows.
+func (u *usage) describe(t *connInfo) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	t.recv, t.send, t.heard, t.answered = u.recv, u.send, u.heard, u.at
+	t.xid, t.zxid, t.took, t.latency = u.xid, u.zxid, u.took, u.latency
+	t.op = "NA"
+	if o := operations[u.last]; o != nil {
+		t.op = o.name
+	} else if u.last == zkproto.OpCreateSession {
+		t.op = "SESS"
+	}
+}
+
+// info returns the connection's state for the monitor.
+func (c *conn) info() connInfo {
+	t := connInfo{addr: c.raw.RemoteAddr().String(), began: c.began, secure: c.secure.Load(), interest: 1}
+	c.mu.Lock()
+	t.queued, t.timeout = c.queue.len(), c.timeout
+	if c.session != nil {
+		t.session = c.session.ID()
+	}
+	if c.waiting {
+		t.interest = 0
+	}
+	c.mu.Unlock()
+	c.usage.describe(&t)
+	return t
+}

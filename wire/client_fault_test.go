@@ -7,13 +7,16 @@ import (
 	"crypto/tls"
 	"crypto/x509/pkix"
 	"errors"
+	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/zktest"
 )
 
 // TestClientFaults connects where TLS cannot work: Dial says so at once, and what to do (WP-89). ZooKeeper, without TLS, is
@@ -99,17 +102,11 @@ func dialFaulty(t *testing.T, says string, cfg ClientConfig) {
 // TestClientHopes goes on with what may pass: a server that does not listen yet, or hangs up, be another one hopeless or not
 // (WP-89).
 func TestClientHopes(t *testing.T) {
-	ca := newAuthority(t)
-	s := &Server{Member: member(t, zk.Config{}), TLS: &tls.Config{Certificates: []tls.Certificate{ca.issue(pkix.Name{CommonName: "server"})}}}
-	plain, secure := serve(t, s), serveOn(t, s, s.ServeTLS)
-	for name, c := range map[string]struct {
-		servers []string
-		cfg     *tls.Config
-	}{
-		"alone":                   {[]string{plain}, nil},
-		"alone, TLS":              {[]string{secure}, &tls.Config{RootCAs: ca.pool}},
-		"beside a hopeless one":   {[]string{secure, plain}, &tls.Config{RootCAs: ca.pool}},
-		"beside one that has TLS": {[]string{plain, secure}, nil},
+	for name, c := range map[string]struct{ tls, other bool }{
+		"alone":                         {},
+		"alone, TLS":                    {tls: true},
+		"with a server without TLS":     {tls: true, other: true},
+		"with a server that speaks TLS": {other: true},
 	} {
 		for what, fail := range map[string]func() (net.Conn, error){
 			"refuses": func() (net.Conn, error) { return nil, errors.New("refused") },
@@ -120,14 +117,28 @@ func TestClientHopes(t *testing.T) {
 			},
 		} {
 			t.Run(name+" "+what, func(t *testing.T) {
-				t.Parallel()
-				var tries atomic.Int32
-				dialFaulty(t, "", ClientConfig{Servers: c.servers, TLS: c.cfg, Dial: func(ctx context.Context, addr string) (net.Conn, error) {
-					if addr == c.servers[0] && tries.Add(1) <= guesses+1 {
-						return fail()
+				bubble(t, 1, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
+					ca := newAuthority(t)
+					s := &Server{Member: e.Member(0), TLS: ca.serverConfig(), Logger: slog.New(slog.DiscardHandler)}
+					defer s.Close()
+					cfg := ClientConfig{Servers: []string{e.listen(1, s.Serve), e.listen(2, s.ServeTLS)}}
+					must(t, s.Ready(e.ctx))
+					if c.tls {
+						cfg.TLS = &tls.Config{RootCAs: ca.pool}
+						slices.Reverse(cfg.Servers)
 					}
-					return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
-				}})
+					if !c.other {
+						cfg.Servers = cfg.Servers[:1]
+					}
+					var tries atomic.Int32
+					cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+						if addr == cfg.Servers[0] && tries.Add(1) <= guesses+1 {
+							return fail()
+						}
+						return e.dialClient(ctx, addr)
+					}
+					dialFaulty(t, "", cfg)
+				})
 			})
 		}
 	}
@@ -136,7 +147,7 @@ func TestClientHopes(t *testing.T) {
 // TestClientTellsFaults says what is wrong with one server when the time is over for the other one.
 func TestClientTellsFaults(t *testing.T) {
 	ca := newAuthority(t)
-	s := &Server{Member: member(t, zk.Config{}), TLS: &tls.Config{Certificates: []tls.Certificate{ca.issue(pkix.Name{CommonName: "server"})}}}
+	s := &Server{Member: member(t, zk.Config{}), TLS: ca.serverConfig()}
 	addr := serveOn(t, s, s.ServeTLS)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -164,28 +175,28 @@ func TestClientTellsFaults(t *testing.T) {
 // TestClientWaitsForLeader connects with a member without a leader, which hangs up. That it takes plain connections as well
 // says nothing against TLS.
 func TestClientWaitsForLeader(t *testing.T) {
-	t.Parallel()
-	p := newPorted(t, 3, zk.Config{})
-	ca := newAuthority(t)
-	s := &Server{Member: p.Member(0), OnePort: true, TLS: &tls.Config{Certificates: []tls.Certificate{ca.issue(pkix.Name{CommonName: "server"})}}}
-	addr := serve(t, s)
-	p.Isolate(0)
-	eventually(t, "it serves nothing", func() bool { return s.state.now() == servingNothing })
-	for name, cfg := range map[string]*tls.Config{"plain": nil, "TLS": {RootCAs: ca.pool}} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			ctx, cancel := context.WithCancel(t.Context())
-			defer cancel()
+	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
+		ca := newAuthority(t)
+		s := &Server{Member: e.Member(0), OnePort: true, TLS: ca.serverConfig(), Logger: slog.New(slog.DiscardHandler)}
+		defer s.Close()
+		addr := e.listen(1, s.Serve)
+		must(t, s.Ready(e.ctx))
+		e.Isolate(0)
+		eventually(t, "it serves nothing", func() bool { return s.state.now() == servingNothing })
+		for name, cfg := range map[string]*tls.Config{"plain": nil, "TLS": {RootCAs: ca.pool}} {
+			ctx, cancel := context.WithCancel(e.ctx)
 			var tries atomic.Int32
-			_, err := Dial(ctx, ClientConfig{Servers: []string{addr}, TLS: cfg, Dial: func(ctx context.Context, addr string) (net.Conn, error) {
+			dial := func(ctx context.Context, addr string) (net.Conn, error) {
 				if tries.Add(1) > 2*guesses {
 					cancel()
 				}
-				return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
-			}})
-			if !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "hung up") {
-				t.Errorf("it gave up: %v", err)
+				return e.dialClient(ctx, addr)
 			}
-		})
-	}
+			_, err := Dial(ctx, ClientConfig{Servers: []string{addr}, TLS: cfg, Dial: dial})
+			cancel()
+			if !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "hung up") {
+				t.Errorf("%s: Dial gave up: %v", name, err)
+			}
+		}
+	})
 }

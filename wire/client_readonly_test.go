@@ -3,73 +3,57 @@
 package wire
 
 import (
-	"bytes"
 	"context"
-	"log/slog"
 	"net"
 	"testing"
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/zktest"
 )
 
 // TestClientReadOnly stays on a member without a quorum and moves to one that has it (SS-26 to SS-30).
 func TestClientReadOnly(t *testing.T) {
-	t.Parallel()
-	p := newPorted(t, 3, zk.Config{Logger: slog.New(slog.DiscardHandler)})
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
-	defer cancel()
-	ro := &Server{Member: p.Member(0), ReadOnly: true, LeaderGrace: -1}
-	addr := serve(t, ro)
-	p.Isolate(0)
-	eventually(t, "a read-only member", func() bool { return fourLetters(addr, "isro") == "ro" })
-	_, err := Dial(ctxFor(t, time.Second), ClientConfig{Servers: []string{addr}})
-	want(t, err, zk.ErrUnavailable)
-	// The read-only one is the only one for now.
-	other := serve(t, &Server{Member: p.Member(1), ReadOnly: true})
-	way := newGate()
-	dial := func(ctx context.Context, a string) (net.Conn, error) {
-		if a == other {
-			return way.dial(ctx, a)
+	bubble(t, 3, zktest.Config{}, func(s *Server) { s.ReadOnly = true }, func(t *testing.T, e *ensemble) {
+		addr, other := portName(0), portName(1)
+		e.Isolate(0)
+		eventually(t, "a read-only member", func() bool { return e.servers[0].state.now() == servingReadOnly })
+		if got := e.dial(0).word("isro"); got != "ro" {
+			t.Fatalf("isro: %q", got)
 		}
-		var d net.Dialer
-		return d.DialContext(ctx, "tcp", a)
-	}
-	way.shut()
-	_, c := newTestClient(t, ClientConfig{Servers: []string{addr, other}, ReadOnly: true, Dial: dial})
-	if !c.ReadOnly() {
-		t.Fatal("not read-only")
-	}
-	first := c.ID()
-	_, _, err = c.Get(ctx, "/")
-	must(t, err)
-	_, err = c.Create(ctx, "/x", nil, zk.Persistent)
-	want(t, err, zk.ErrNotReadOnly)
-	way.unlock()
-	eventually(t, "a server that writes", func() bool { return c.State() == zk.StateActive && !c.ReadOnly() })
-	if c.ID() == first || c.Server() != other {
-		t.Errorf("session %v on %s", c.ID(), c.Server())
-	}
-	_, err = c.Create(ctx, "/x", nil, zk.Persistent)
-	must(t, err)
-}
+		short, cancel := context.WithTimeout(e.ctx, time.Second)
+		defer cancel()
+		_, err := Dial(short, ClientConfig{Servers: []string{addr}, Dial: e.dialClient})
+		want(t, err, zk.ErrUnavailable)
 
-func ctxFor(t *testing.T, d time.Duration) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), d)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-// fourLetters returns what a server answers to a four-letter word, "" if it does not.
-func fourLetters(addr, word string) string {
-	nc, err := net.DialTimeout("tcp", addr, time.Second)
-	if err != nil {
-		return ""
-	}
-	defer nc.Close()
-	nc.SetDeadline(time.Now().Add(patience))
-	nc.Write([]byte(word))
-	var b bytes.Buffer
-	b.ReadFrom(nc)
-	return b.String()
+		// At first the client can only reach the read-only member.
+		way := newGate()
+		dial := func(ctx context.Context, a string) (net.Conn, error) {
+			if a == other {
+				if err := way.pass(ctx); err != nil {
+					return nil, err
+				}
+			}
+			return e.dialClient(ctx, a)
+		}
+		way.shut()
+		c, err := Dial(e.ctx, ClientConfig{Servers: []string{addr, other}, ReadOnly: true, Dial: dial})
+		must(t, err)
+		defer c.Close()
+		if !c.ReadOnly() {
+			t.Fatal("not read-only")
+		}
+		first := c.ID()
+		_, _, err = c.Get(e.ctx, "/")
+		must(t, err)
+		_, err = c.Create(e.ctx, "/x", nil, zk.Persistent)
+		want(t, err, zk.ErrNotReadOnly)
+		way.unlock()
+		eventually(t, "a server that writes", func() bool { return c.State() == zk.StateActive && !c.ReadOnly() })
+		if c.ID() == first || c.Server() != other {
+			t.Errorf("session %v on %s", c.ID(), c.Server())
+		}
+		_, err = c.Create(e.ctx, "/x", nil, zk.Persistent)
+		must(t, err)
+	})
 }

@@ -283,7 +283,7 @@ func TestClientExpires(t *testing.T) { // SS-14, WT-36, WT-40
 			if err := way.pass(ctx); err != nil {
 				return nil, err
 			}
-			return e.net.Host("client").Dial(ctx, addr)
+			return e.dialClient(ctx, addr)
 		}
 		ctx, c := newTestClient(t, ClientConfig{Servers: []string{portName(0)}, Dial: dial, Timeout: time.Millisecond})
 		if c.Timeout() != 200*time.Millisecond { // SS-4
@@ -331,26 +331,24 @@ func TestClientExpires(t *testing.T) { // SS-14, WT-36, WT-40
 
 // TestServerReady waits for service, and for what ends it.
 func TestServerReady(t *testing.T) {
-	t.Parallel()
-	p := newPorted(t, 3, zk.Config{})
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	s := &Server{Member: p.Member(0)}
-	must(t, s.Ready(ctx)) // without a port yet
-	must(t, s.Close())
-	want(t, s.Ready(ctx), ErrServerClosed)
-	must(t, p.Crash(1))
-	must(t, p.Crash(2))
-	eventually(t, "no leader", func() bool { _, known := p.Member(0).Leader(); return !known })
-	alone := &Server{Member: p.Member(0)}
-	defer alone.Close()
-	short, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
-	defer cancel()
-	want(t, alone.Ready(short), context.DeadlineExceeded)
-	ended := make(chan error, 1)
-	go func() { ended <- alone.Ready(ctx) }()
-	must(t, p.Crash(0))
-	want(t, <-ended, zk.ErrClosed)
+	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
+		s := &Server{Member: e.Member(0)}
+		must(t, s.Ready(e.ctx)) // without a port yet
+		must(t, s.Close())
+		want(t, s.Ready(e.ctx), ErrServerClosed)
+		must(t, e.Crash(1))
+		must(t, e.Crash(2))
+		eventually(t, "no leader", func() bool { _, known := e.Member(0).Leader(); return !known })
+		alone := &Server{Member: e.Member(0)}
+		defer alone.Close()
+		short, cancel := context.WithTimeout(e.ctx, 50*time.Millisecond)
+		defer cancel()
+		want(t, alone.Ready(short), context.DeadlineExceeded)
+		ended := make(chan error, 1)
+		go func() { ended <- alone.Ready(e.ctx) }()
+		must(t, e.Crash(0))
+		want(t, <-ended, zk.ErrClosed)
+	})
 }
 
 // TestClientTellsWatchesApart has watches of several kinds on one path, whose events the server sends once (WT-6, WT-13,

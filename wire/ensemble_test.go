@@ -87,6 +87,20 @@ func (e *ensemble) dial(i int) *raw {
 	return r
 }
 
+// dialClient is a ClientConfig.Dial for the ensemble's network.
+func (e *ensemble) dialClient(ctx context.Context, addr string) (net.Conn, error) {
+	return e.net.Host("client").Dial(ctx, addr)
+}
+
+// listen runs serve on another address of the ensemble's network, until its
+// server is closed. The address has the host of the tests' certificates.
+func (e *ensemble) listen(port int, serve func(net.Listener) error) string {
+	addr := fmt.Sprint("127.0.0.1:", port)
+	go serve(memListener{e.net.Host(addr)})
+	synctest.Wait()
+	return addr
+}
+
 func (e *ensemble) open(i int) *raw {
 	e.t.Helper()
 	r := e.dial(i)

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/internal/zkproto"
 	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
@@ -268,7 +269,8 @@ func heapInUse() int64 {
 // A watch on an invalid path counts towards the limit, and the server does not
 // keep the path (WT-5, WT-46).
 func TestWatchesOnInvalidPathsAreBounded(t *testing.T) {
-	const n, size = 32, 1_000_000
+	const size = 1_000_000
+	n := testsize.Pick(16, 32, 32)
 	m := member(t, zk.Config{})
 	c := open(t, serve(t, &Server{Member: m, Limits: Limits{Watches: n}}))
 	before := heapInUse()
@@ -276,7 +278,7 @@ func TestWatchesOnInvalidPathsAreBounded(t *testing.T) {
 		c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch(fmt.Sprint("/", strings.Repeat("x", size), i), true))
 	}
 	c.want(zk.ErrThrottled, zkproto.OpExists, pathWatch("a", true))
-	if grown := heapInUse() - before; grown > n*size/4 {
+	if grown := heapInUse() - before; grown > int64(n)*size/4 {
 		t.Errorf("%d watches take %d bytes", n, grown)
 	}
 	c.want(0, zkproto.OpCloseSession, nil)
@@ -434,7 +436,7 @@ func TestIdleConnections(t *testing.T) {
 		read, write = time.Hour, time.Hour
 		for try := 0; try < 5 || try < 100 && (read > mostRead || write > mostWrite); try++ {
 			var reads, writes []time.Duration
-			for range 200 {
+			for range testsize.Pick(40, 200, 200) {
 				began := time.Now()
 				c.want(0, zkproto.OpSetData, setBody("/x", "", -1))
 				wrote := time.Now()
@@ -464,7 +466,7 @@ func TestIdleConnections(t *testing.T) {
 		idle[i].want(0, zkproto.OpSetData, setBody("/x", "", -1)) // none has been idle for ever
 		idle[i].want(0, zkproto.OpGetData, pathWatch("/x", false))
 	}
-	each := (memory() - before) / uint64(n)
+	each := int64(memory()-before) / int64(n) // negative if earlier tests still free memory
 	slow := patient()
 	slow.want(0, zkproto.OpCreate, createBody("/big", strings.Repeat("d", 100_000), 0))
 	for i := range int32(500) { // it will not take the answers

@@ -65,6 +65,10 @@ func (a *authority) issue(name pkix.Name) tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{a.sign(name, &key.PublicKey)}, PrivateKey: key}
 }
 
+func (a *authority) serverConfig() *tls.Config {
+	return &tls.Config{Certificates: []tls.Certificate{a.issue(pkix.Name{CommonName: "server"})}}
+}
+
 func (a *authority) dial(t *testing.T, addr string, certs ...tls.Certificate) (*raw, error) {
 	t.Helper()
 	nc, err := tls.DialWithDialer(&net.Dialer{Timeout: patience}, "tcp", addr, &tls.Config{RootCAs: a.pool, Certificates: certs})

@@ -32,7 +32,7 @@ func compress(text string) string {
 	return b.String()
 }
 
-// mistakes has what the error says for each second line of a file.
+// mistakes has the expected error text for each bad second line of a file.
 var mistakes = map[string]string{
 	`{"path":"b"}`:                                 `line 2: "path": "b": path does not start with /`,
 	`{"path":""}`:                                  `line 2: "path": "": path is empty`,
@@ -74,7 +74,7 @@ func TestMistakesAreNamed(t *testing.T) {
 	}
 }
 
-func TestTextStaysAsItIs(t *testing.T) {
+func TestTextRoundTripsUnchanged(t *testing.T) {
 	const a, b = `{"Path":"/a","data":"` + "\ufeff-----é😀" + `\r\n\ud83d\ude00\\ud800"}`, `{"path":"/b","acl":null}`
 	want := []*Record{{Path: "/a", Data: []byte("\ufeff-----é😀\r\n😀\\ud800")}, {Path: "/b", KeepData: true}}
 	for _, text := range []string{
@@ -139,7 +139,7 @@ func TestExportKeepsHighSequence(t *testing.T) {
 	}
 }
 
-// Whatever is accepted is written and read again as the same.
+// Any accepted input survives a round trip.
 func FuzzParseRecords(f *testing.F) {
 	for line := range mistakes {
 		f.Add(line)

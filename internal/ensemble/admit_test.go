@@ -18,9 +18,10 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// A member talks to others of its ensemble, each with the storage and the newest run that anybody knows of, and to strangers. Who is
-// refused is told why, and what to do (D27).
-func TestAdmits(t *testing.T) {
+// A member admits unknown peers, and members of its ensemble that have the
+// known storage and the newest incarnation. A refused peer is told why, and
+// what to do (D27).
+func TestAdmitChecksClusterAndIncarnation(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		if err := errors.Join(b.write(ctx, "/b"), a.Membership.Expect(ctx, "op", Peer{ID: "g", Addr: "g"})); err != nil {
 			t.Fatal(err)
@@ -39,16 +40,16 @@ func TestAdmits(t *testing.T) {
 		is("b", b.peers.identity(), 0, "")
 		is("itself", like(b, func(i *raftnet.Identity) { i.ID = "a" }), state.ErrBadArguments, `this member's id, "a"`)
 		is("another ensemble's b", like(b, func(i *raftnet.Identity) { i.Cluster = "other" }), state.ErrClusterMismatch, `"a" has the log of `+a.peers.cluster()+` and "b" that of other: switching ensembles needs an empty directory`)
-		is("b, which does not know yet whose it is", like(b, func(i *raftnet.Identity) { i.Cluster = "" }), 0, "")
+		is("b, which does not know its ensemble yet", like(b, func(i *raftnet.Identity) { i.Cluster = "" }), 0, "")
 		older := like(b, func(i *raftnet.Identity) { i.Incarnation-- })
 		const runsOnOlder = `"b" runs on an older copy of its directory`
-		is("b in an older run, as it was met", older, state.ErrWiped, runsOnOlder)
+		is("b in an older incarnation than its last handshake", older, state.ErrWiped, runsOnOlder)
 		a.peers.mu.Lock()
 		delete(a.peers.known, "b")
 		a.peers.mu.Unlock()
-		is("b in an older run, as it is recorded", older, state.ErrWiped, runsOnOlder)
-		is("b in a later run", like(b, func(i *raftnet.Identity) { i.Incarnation += 1 << 32 }), 0, "")
-		is("b, of which there was a later run", b.peers.identity(), state.ErrWiped, runsOnOlder)
+		is("b in an older incarnation than the state has", older, state.ErrWiped, runsOnOlder)
+		is("b in a later incarnation", like(b, func(i *raftnet.Identity) { i.Incarnation += 1 << 32 }), 0, "")
+		is("b, which has had a later incarnation", b.peers.identity(), state.ErrWiped, runsOnOlder)
 		for i := range 2 * maxKnown {
 			is("a stranger", raftnet.Identity{ID: fmt.Sprint("s", i%(maxKnown+9)), Storage: fmt.Sprint(i)}, 0, "")
 		}
@@ -61,9 +62,9 @@ func TestAdmits(t *testing.T) {
 	})
 }
 
-// Who comes from another directory than a member is not that member. It may ask for its place, and nobody takes one for the other. Who was
-// removed hears so (D27).
-func TestAdmitsNoOtherStorage(t *testing.T) {
+// A peer with a member's id but another directory is not that member, though it
+// may ask to replace it. A removed member is told that it was removed (D27).
+func TestOtherStorageIsNotTheMember(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		is := func(what string, who raftnet.Identity, want state.Code, says string) {
 			t.Helper()
@@ -75,12 +76,12 @@ func TestAdmitsNoOtherStorage(t *testing.T) {
 		other.Storage, other.Incarnation = "other", 1
 		is("another b", other, 0, "")
 		if err := a.peers.checkStorage(other); !errors.Is(err, state.ErrUnavailable) || a.peers.checkStorage(b.peers.identity()) != nil {
-			t.Errorf("another b where a looks for b: %v", err)
+			t.Errorf("a dials b and reaches another storage: %v", err)
 		}
 		for format, want := range map[uint64]bool{state.FormatSuccessors - 1: false, state.FormatSuccessors: true} {
-			a.bare.change(func() { a.bare.st.Feature = format })
+			a.plainMachine.change(func() { a.plainMachine.st.Feature = format })
 			if a.peers.mustRejoin(other) != want || a.peers.mustRejoin(b.peers.identity()) {
-				t.Errorf("in format %d another b may ask for the place of b: %t", format, !want)
+				t.Errorf("in format %d a new storage may replace b: %t", format, !want)
 			}
 		}
 		a.peers.mu.Lock()
@@ -102,22 +103,23 @@ func TestAdmitsNoOtherStorage(t *testing.T) {
 		l.changes.removing.Delete("b")
 		is("b, later", gone, state.ErrNotMember, `"b" was removed`)
 		is("another b, later", other, 0, "")
-		next := arrives(t, network, "b")
+		next := openUnlisted(t, network, "b")
 		if err := a.Membership.Add(ctx, "op", Peer{ID: "b", Addr: "b"}); err != nil || a.peers.storageOf("b") != next.store.StorageID {
-			t.Errorf("another b is not added: %v", err)
+			t.Errorf("the new storage of b is not added: %v", err)
 		}
 	})
 }
 
-// A member has the others note its address and its run where they are not known, and nothing if they are. If there was a later run it
-// stops: it may have forgotten what it said then (D27).
-func TestAnnounces(t *testing.T) {
+// A member records its address and incarnation in the state, unless they are
+// there already. It stops if the state knows a later incarnation, because it
+// may have lost what it acknowledged then (D27).
+func TestAnnouncesAddressAndIncarnation(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		synctest.Wait()
 		for _, m := range []*member{a, b, c} {
-			a.bare.Read(func(st *state.State) {
+			a.plainMachine.Read(func(st *state.State) {
 				if r, o := st.Member(m.cfg.ID), st.Origin(m.cfg.ID); r == nil || r.Storage != m.store.StorageID || r.Addr != m.cfg.ID || o == nil || o.Incarnation != m.store.Incarnation {
-					t.Errorf("%s is known as %+v, in run %+v", m.cfg.ID, r, o)
+					t.Errorf("%s is known as %+v, with incarnation %+v", m.cfg.ID, r, o)
 				}
 			})
 		}
@@ -129,35 +131,35 @@ func TestAnnounces(t *testing.T) {
 		b.Writes.announce()
 		synctest.Wait()
 		if now := a.raft.LastIndex(); now != index {
-			t.Errorf("%d entries for what is known", now-index)
+			t.Errorf("%d entries were written although nothing changed", now-index)
 		}
 		for _, m := range []*member{a, b, c} {
-			m.bare.change(func() { m.bare.st.Member("b").Addr = "old" })
+			m.plainMachine.change(func() { m.plainMachine.st.Member("b").Addr = "old" })
 		}
 		b.Writes.announce()
 		synctest.Wait()
-		a.bare.Read(func(st *state.State) {
+		a.plainMachine.Read(func(st *state.State) {
 			if addr := st.Member("b").Addr; addr != "b" {
 				t.Errorf("b is at %q", addr)
 			}
 		})
 		index = a.raft.LastIndex()
-		b.bare.change(func() { b.bare.st.Member("b").Storage = "another" })
+		b.plainMachine.change(func() { b.plainMachine.st.Member("b").Storage = "another" })
 		b.Writes.announce()
 		synctest.Wait()
 		if now := a.raft.LastIndex(); now != index {
-			t.Error("b replaces it back from who has it now")
+			t.Error("b overwrites the record of its replacement")
 		}
-		b.bare.change(func() { b.bare.st.Member("b").Storage = b.store.StorageID })
+		b.plainMachine.change(func() { b.plainMachine.st.Member("b").Storage = b.store.StorageID })
 		if time.Sleep(2 * followTick); b.store.Ensemble() != a.peers.cluster() || a.peers.cluster() == "" {
-			t.Errorf("beside the log of b stands %q", b.store.Ensemble())
+			t.Errorf("b has stored the ensemble id %q", b.store.Ensemble())
 		}
 		early := alone(t, Config{}) // which the first release may open again
-		early.bare.change(func() { early.bare.st.Feature = 1 })
+		early.plainMachine.change(func() { early.plainMachine.st.Feature = 1 })
 		if time.Sleep(2 * followTick); early.store.Ensemble() != "" {
-			t.Errorf("beside a log of the first format stands %q", early.store.Ensemble())
+			t.Errorf("in the first format the ensemble id %q was stored", early.store.Ensemble())
 		}
-		c.bare.change(func() { c.bare.st.Origin("c").Incarnation += 1 << 32 })
+		c.plainMachine.change(func() { c.plainMachine.st.Origin("c").Incarnation += 1 << 32 })
 		c.Writes.announce()
 		<-c.done
 		if err := c.Life.Failure(); !errors.Is(err, state.ErrWiped) || !strings.Contains(err.Error(), "older copy") {
@@ -166,8 +168,9 @@ func TestAnnounces(t *testing.T) {
 	})
 }
 
-// Runs of a directory count upwards, with bits of chance behind the count; those of the first release have none.
-func TestPredates(t *testing.T) {
+// An incarnation counts starts in its upper half, and is random in its lower
+// half. Those of the first release only count.
+func TestPredatesOrdersIncarnations(t *testing.T) {
 	const run = 1 << 32
 	for _, c := range []struct {
 		run, newest uint64
@@ -182,21 +185,22 @@ func TestPredates(t *testing.T) {
 	}
 }
 
-// Raft hears members of its ensemble alone, and of what concerns elections voters. A member that has no log yet takes that of whoever
-// sends the first entry, and then no other's: raft would take one for the other (D27).
-func TestHears(t *testing.T) {
+// Raft gets requests only from members of its ensemble, and election requests
+// only from voters. A member without a log adopts the ensemble that first sends
+// it entries, and rejects all others: raft would mix up their logs (D27).
+func TestRaftHearsOnlyItsEnsemble(t *testing.T) {
 	entries := &raft.AppendEntriesRequest{Entries: []*raft.Log{{Index: 1}}}
 	t.Run("without a log", func(t *testing.T) {
 		for name, first := range map[string]any{"an entry": entries, "a snapshot": &raft.InstallSnapshotRequest{}} {
 			synctest.Test(t, func(t *testing.T) {
-				m := arrives(t, memnet.New(1), "m")
+				m := openUnlisted(t, memnet.New(1), "m")
 				one, two, none := raftnet.Identity{ID: "x", Cluster: "one"}, raftnet.Identity{ID: "y", Cluster: "two"}, raftnet.Identity{ID: "z"}
 				for _, who := range []raftnet.Identity{one, two, none} {
 					if err := errors.Join(m.peers.admitRaft(who, &raft.AppendEntriesRequest{}), m.peers.admitRaft(who, &raft.RequestVoteRequest{})); err != nil || m.peers.cluster() != "" {
-						t.Errorf("%s: a heartbeat or a vote decides: %v", name, err)
+						t.Errorf("%s: a heartbeat or a vote decided the ensemble: %v", name, err)
 					}
 				}
-				for last, want := range []error{nil, nil, state.ErrUnavailable} { // who has more than a founding may have had this member's help, which it has forgotten
+				for last, want := range []error{nil, nil, state.ErrUnavailable} { // a longer log may rest on a vote that this member has lost
 					for _, rpc := range []any{&raft.RequestVoteRequest{LastLogIndex: uint64(last)}, &raft.RequestPreVoteRequest{LastLogIndex: uint64(last)}} {
 						if err := m.peers.admitRaft(none, rpc); !errors.Is(err, want) {
 							t.Errorf("%s: a vote for a log of %d entries: %v", name, last, err)
@@ -215,7 +219,7 @@ func TestHears(t *testing.T) {
 		}
 	})
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, _, _ *member) {
-		o := arrives(t, network, "o")
+		o := openUnlisted(t, network, "o")
 		if err := a.Membership.Add(ctx, "op", Peer{ID: "o", Addr: "o"}); err != nil {
 			t.Fatal(err)
 		}
@@ -234,17 +238,18 @@ func TestHears(t *testing.T) {
 			}
 		}
 	})
-	e := still(t) // raft is not there yet
+	e := unstarted(t) // raft is not there yet
 	e.Life.cancel()
 	if err := e.peers.admitRaft(raftnet.Identity{}, entries); !errors.Is(err, state.ErrUnavailable) {
-		t.Errorf("a member that stops before it has begun says %v", err)
+		t.Errorf("a member that stops while it boots returns %v", err)
 	}
 }
 
-// A member may be wherever anybody says, the likeliest place first. What is no address of one place does not count (D18).
-func TestResolve(t *testing.T) {
-	e := still(t)
-	machine := e.bare
+// Every source of addresses counts, the likeliest first. An address that names
+// no host is left out (D18).
+func TestResolveListsLikeliestAddressFirst(t *testing.T) {
+	e := unstarted(t)
+	machine := e.plainMachine
 	e.cfg.Peers = []Peer{{ID: "x", Addr: "given:1"}, {ID: "y", Addr: ":1"}, {ID: "z", Addr: "given:2"}}
 	e.cfg.Resolve = func(_ context.Context, id string) (string, error) {
 		if id == "x" {
@@ -270,15 +275,16 @@ func TestResolve(t *testing.T) {
 	}
 }
 
-// Whose storage is whose the state knows best, then the log, and of members of the ensemble what they have said.
-func TestStorageIsKnown(t *testing.T) {
-	m := still(t)
+// A member's storage id comes from the state, else from the log, else from its
+// last handshake.
+func TestStorageIDSourcesAreRanked(t *testing.T) {
+	m := unstarted(t)
 	m.peers.logged = map[string]state.Member{"s": {Storage: "logged"}, "l": {Storage: "logged"}}
 	m.peers.members = []string{"s", "l", "k"}
 	for _, id := range []string{"s", "l", "k", "stranger"} {
 		m.peers.known[id] = raftnet.Identity{Storage: "said"}
 	}
-	m.bare.st.OpenEpoch(state.Epoch{Members: []state.Member{{ID: "s", Storage: "recorded"}}}, state.Stamp{})
+	m.plainMachine.st.OpenEpoch(state.Epoch{Members: []state.Member{{ID: "s", Storage: "recorded"}}}, state.Stamp{})
 	for id, want := range map[string]string{"s": "recorded", "l": "logged", "k": "said", "stranger": "", "nobody": ""} {
 		if got := m.peers.storageOf(id); got != want {
 			t.Errorf("%s has %q, want %q", id, got, want)
@@ -286,20 +292,20 @@ func TestStorageIsKnown(t *testing.T) {
 	}
 }
 
-// What a log says about its ensemble counts before there is a leader: its name only if that is known to be committed, and where
-// the others were, by the newest entry.
-func TestMemory(t *testing.T) {
+// Before there is a leader, the log supplies the ensemble's id if that is
+// provably committed, and the newest address of each member.
+func TestLogSummaryBeforeElection(t *testing.T) {
 	epoch := func(name string, members ...state.Member) raft.Log {
 		return raft.Log{Type: raft.LogCommand, Data: state.AppendEpoch(nil, &state.Epoch{Cluster: name, Members: members}), Extensions: state.AppendStamp(nil, state.Stamp{Feature: 1})}
 	}
-	frame := func(zxid state.Zxid, members ...state.Member) raft.Log {
+	batch := func(zxid state.Zxid, members ...state.Member) raft.Log {
 		f := &state.Batch{Origin: "a", Requests: [][]byte{{}, {99}, state.AppendRequest(nil, &state.Request{Kind: state.ReqClose, Session: 5})}}
 		for _, m := range members {
 			f.Requests = append(f.Requests, state.AppendRequest(nil, &state.Request{Kind: state.ReqMember, Member: m}))
 		}
 		return raft.Log{Type: raft.LogCommand, Data: state.AppendBatch(nil, f), Extensions: state.AppendStamp(nil, state.Stamp{Feature: 1, Check: state.Checkpoint{Zxid: zxid}})}
 	}
-	founding := raft.Log{Type: raft.LogConfiguration}
+	bootstrapping := raft.Log{Type: raft.LogConfiguration}
 	at := func(id, addr string) state.Member { return state.Member{ID: id, Addr: addr} }
 	for name, c := range map[string]struct {
 		first    uint64
@@ -307,15 +313,15 @@ func TestMemory(t *testing.T) {
 		ensemble string
 		addrs    string
 	}{
-		"nothing":                          {1, nil, "", ""},
-		"a founding":                       {1, []raft.Log{founding}, "", ""},
-		"a name that was never used":       {1, []raft.Log{founding, epoch("one", at("a", "a:1"))}, "", "a:1"},
-		"and another one":                  {1, []raft.Log{founding, epoch("one"), epoch("two"), frame(0)}, "", ""},
-		"a name that was":                  {1, []raft.Log{founding, epoch("one", at("a", "a:1"), at("b", "b:1")), frame(0, at("b", "b:2")), frame(1), epoch("two")}, "one", "a:1 b:2"},
-		"the last entries of a long log":   {2, []raft.Log{epoch("three", at("c", "c:1")), frame(9, at("c", "c:2"), at("d", "d:1"))}, "", "c:2 d:1"},
-		"entries that say nothing of that": {1, []raft.Log{founding, {Type: raft.LogNoop}, {Type: raft.LogCommand, Data: []byte("?")}}, "", ""},
+		"nothing":                        {1, nil, "", ""},
+		"only the bootstrap entry":       {1, []raft.Log{bootstrapping}, "", ""},
+		"a name that was never used":     {1, []raft.Log{bootstrapping, epoch("one", at("a", "a:1"))}, "", "a:1"},
+		"and another one":                {1, []raft.Log{bootstrapping, epoch("one"), epoch("two"), batch(0)}, "", ""},
+		"a name that was":                {1, []raft.Log{bootstrapping, epoch("one", at("a", "a:1"), at("b", "b:1")), batch(0, at("b", "b:2")), batch(1), epoch("two")}, "one", "a:1 b:2"},
+		"the last entries of a long log": {2, []raft.Log{epoch("three", at("c", "c:1")), batch(9, at("c", "c:2"), at("d", "d:1"))}, "", "c:2 d:1"},
+		"unrelated entries":              {1, []raft.Log{bootstrapping, {Type: raft.LogNoop}, {Type: raft.LogCommand, Data: []byte("?")}}, "", ""},
 	} {
-		e := still(t)
+		e := unstarted(t)
 		for i := range c.log {
 			c.log[i].Index = c.first + uint64(i)
 			e.ScanEntry(&c.log[i])
@@ -333,14 +339,15 @@ func TestMemory(t *testing.T) {
 	}
 }
 
-// The leader asks the others what they are like, and goes to a newer format once all know it. It never goes back.
-func TestSurvey(t *testing.T) {
+// The leader polls the others, and raises the format once all of them know a
+// newer one. It never lowers it.
+func TestLeaderRaisesFormatWhenAllKnowIt(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		time.Sleep(2 * pollEvery)
 		if err := b.write(ctx, "/x"); err != nil {
 			t.Fatal(err)
 		}
-		b.bare.Read(func(st *state.State) {
+		b.plainMachine.Read(func(st *state.State) {
 			if st.Feature != state.NewestFormat {
 				t.Errorf("all know format %d, and it stays at %d", state.NewestFormat, st.Feature)
 			}
@@ -353,7 +360,7 @@ func TestSurvey(t *testing.T) {
 		}
 		x := serverStats{format: 2, clock: 3, write: 4, eligible: true, zone: "z"}
 		whole := appendStats(nil, x)
-		for _, b := range [][]byte{whole, append(slices.Clone(whole), 7, 7), whole[:len(whole)-1], whole[:len(whole)-3], whole[:len(whole)-5], whole[:len(whole)-6], whole[:1]} { // of this release, a later one, four earlier ones, and cut
+		for _, b := range [][]byte{whole, append(slices.Clone(whole), 7, 7), whole[:len(whole)-1], whole[:len(whole)-3], whole[:len(whole)-5], whole[:len(whole)-6], whole[:1]} { // from this release, a later one, four earlier ones, and truncated
 			r, want := response(nil, b), x
 			got, err := readStats(readResponse(r))
 			want.received, want.eligible = got.received, len(b) >= len(whole)-5

@@ -18,7 +18,7 @@ import (
 
 // faulty is a machine that fails when it is told to.
 type faulty struct {
-	*bare
+	*plainMachine
 	apply   error // from Apply
 	replace any   // panics in Replace
 	thawed  int
@@ -28,32 +28,33 @@ func (f *faulty) Apply(w *Work) error {
 	if f.apply != nil {
 		return f.apply
 	}
-	return f.bare.Apply(w)
+	return f.plainMachine.Apply(w)
 }
 
 func (f *faulty) Replace(st *state.State) {
 	if f.replace != nil {
 		panic(f.replace)
 	}
-	f.bare.Replace(st)
+	f.plainMachine.Replace(st)
 }
 
 func (f *faulty) Release(v *state.View) {
 	f.thawed++
-	f.bare.Release(v)
+	f.plainMachine.Release(v)
 }
 
-// machinery is the state machine of m, a member that has not begun, in an ensemble with n.
-type machinery struct {
+// applierTest is the applier of m, a member that has not started, in an
+// ensemble with n.
+type applierTest struct {
 	*member
 	fsm     *applier
 	machine *faulty
 	index   uint64
 }
 
-func newMachinery(t *testing.T) *machinery {
-	m := still(t)
-	x := &machinery{member: m, fsm: m.applier, machine: &faulty{bare: m.bare}}
+func newApplierTest(t *testing.T) *applierTest {
+	m := unstarted(t)
+	x := &applierTest{member: m, fsm: m.applier, machine: &faulty{plainMachine: m.plainMachine}}
 	m.node.machine = x.machine
 	x.fsm.ApplyBatch([]*raft.Log{
 		{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(firstConfiguration([]Peer{{ID: "m", Voter: true}, {ID: "n", Voter: true}}))},
@@ -62,14 +63,14 @@ func newMachinery(t *testing.T) *machinery {
 	return x
 }
 
-// entry is the next one of the log.
-func (x *machinery) entry(data []byte) *raft.Log {
+// entry returns the next entry of the log.
+func (x *applierTest) entry(data []byte) *raft.Log {
 	x.index = max(x.index, 1) + 1
 	return &raft.Log{Index: x.index, Term: 1, Data: data, Extensions: state.AppendStamp(nil, state.Stamp{Now: 1000, Feature: state.NewestFormat})}
 }
 
-// frame is an entry in which a run of a member creates znodes.
-func (x *machinery) frame(origin string, run, number uint64, paths ...string) *raft.Log {
+// batch returns an entry in which one incarnation of a member creates znodes.
+func (x *applierTest) batch(origin string, run, number uint64, paths ...string) *raft.Log {
 	f := state.Batch{Origin: origin, Incarnation: run, Number: number}
 	for _, path := range paths {
 		f.Requests = append(f.Requests, state.AppendRequest(nil, request(create(path))))
@@ -77,8 +78,8 @@ func (x *machinery) frame(origin string, run, number uint64, paths ...string) *r
 	return x.entry(state.AppendBatch(nil, &f))
 }
 
-func (x *machinery) has(path string) (has bool) {
-	x.bare.Read(func(st *state.State) { has = st.Find(path) != nil })
+func (x *applierTest) has(path string) (has bool) {
+	x.plainMachine.Read(func(st *state.State) { has = st.Find(path) != nil })
 	return has
 }
 
@@ -91,10 +92,11 @@ func done(c *Call) bool {
 	}
 }
 
-// A caller has the outcome of its own request, in whatever parts its frame is applied. Frames of the last run of its member, and of
-// others, may have the same numbers (D11, D12).
-func TestAnswersOwnFrames(t *testing.T) {
-	x := newMachinery(t)
+// A caller gets the outcome of its own request, even if its batch is applied in
+// parts. Batches of other members, and of an earlier incarnation, may have the
+// same numbers (D11, D12).
+func TestCallersGetTheirOwnOutcomes(t *testing.T) {
+	x := newApplierTest(t)
 	run := x.store.Incarnation
 	paths := []string{"/a", "/b", "/c", "/d", "/a", "/e", "/f", "/g"}
 	var calls []*Call
@@ -107,11 +109,11 @@ func TestAnswersOwnFrames(t *testing.T) {
 	}
 	f := x.Writes.proposer.Next()
 	if len(f.Requests) != len(calls)+1 {
-		t.Fatalf("%d calls wait, and no word of this run of the member", len(f.Requests))
+		t.Fatalf("%d calls wait, and this incarnation has no batch applied", len(f.Requests))
 	}
-	x.fsm.ApplyBatch([]*raft.Log{x.frame("m", run-1, 1, "/of the last run"), x.frame("n", run, 1, "/of another")})
+	x.fsm.ApplyBatch([]*raft.Log{x.batch("m", run-1, 1, "/of the last run"), x.batch("n", run, 1, "/of another")})
 	if !x.has("/of the last run") || !x.has("/of another") || done(calls[0]) || x.Reads.Current() {
-		t.Error("a call is answered by another one's frame")
+		t.Error("a call got the outcome of another batch")
 	}
 	x.fsm.ApplyBatch([]*raft.Log{x.entry(f.Data)})
 	for i, c := range calls {
@@ -120,39 +122,40 @@ func TestAnswersOwnFrames(t *testing.T) {
 		}
 	}
 	if n := x.stats.Apply.Summary().Count; n != 3 {
-		t.Errorf("%d frames were applied", n)
+		t.Errorf("%d batches were applied", n)
 	}
 }
 
-// What cannot be applied stops the member, with a code that says what to do, and nothing that comes after it is applied, kept or
-// replaced. What came before it is.
-func TestApplyFails(t *testing.T) {
+// An entry that cannot be applied stops the member, with a code that says what
+// to do. Earlier entries are applied. After it the member applies nothing, and
+// neither takes nor installs a snapshot.
+func TestApplyFailureStopsMember(t *testing.T) {
 	for name, c := range map[string]struct {
-		entry func(x *machinery) *raft.Log
+		entry func(x *applierTest) *raft.Log
 		fails error
 		code  state.Code
 	}{
 		"another state than the leader's": {fails: fmt.Errorf("%w: digests", state.ErrInconsistent), code: state.ErrInconsistent},
-		"a newer format":                  {fails: fmt.Errorf("frame: %w", state.ErrFormat), code: state.ErrUnimplemented},
+		"a newer format":                  {fails: fmt.Errorf("batch: %w", state.ErrFormat), code: state.ErrUnimplemented},
 		"anything else":                   {fails: errFull, code: state.ErrSystem},
-		"nothing":                         {entry: func(x *machinery) *raft.Log { return x.entry(nil) }, code: state.ErrSystem},
-		"no stamp": {entry: func(x *machinery) *raft.Log {
-			l := x.frame("n", 1, 2, "/bad")
+		"nothing":                         {entry: func(x *applierTest) *raft.Log { return x.entry(nil) }, code: state.ErrSystem},
+		"no stamp": {entry: func(x *applierTest) *raft.Log {
+			l := x.batch("n", 1, 2, "/bad")
 			l.Extensions = nil
 			return l
 		}, code: state.ErrSystem},
-		"a cut epoch": {entry: func(x *machinery) *raft.Log { return x.entry(state.AppendEpoch(nil, &state.Epoch{Cluster: "c"})[:3]) }, code: state.ErrSystem},
+		"a truncated epoch": {entry: func(x *applierTest) *raft.Log { return x.entry(state.AppendEpoch(nil, &state.Epoch{Cluster: "c"})[:3]) }, code: state.ErrSystem},
 	} {
 		t.Run(name, func(t *testing.T) {
-			x := newMachinery(t)
-			good := x.frame("n", 1, 1, "/good")
+			x := newApplierTest(t)
+			good := x.batch("n", 1, 1, "/good")
 			x.fsm.ApplyBatch([]*raft.Log{good})
 			x.machine.apply = c.fails
-			bad := x.frame("n", 1, 2, "/bad")
+			bad := x.batch("n", 1, 2, "/bad")
 			if c.entry != nil {
 				bad = c.entry(x)
 			}
-			if answers := x.fsm.ApplyBatch([]*raft.Log{bad, x.frame("n", 1, 2, "/late")}); len(answers) != 2 {
+			if answers := x.fsm.ApplyBatch([]*raft.Log{bad, x.batch("n", 1, 2, "/late")}); len(answers) != 2 {
 				t.Errorf("%d answers", len(answers))
 			}
 			err := x.Life.Failure()
@@ -167,7 +170,7 @@ func TestApplyFails(t *testing.T) {
 				t.Errorf("%d faults and %d mismatches are counted", x.stats.Faults.Load(), x.stats.Mismatches.Load())
 			}
 			x.machine.apply = nil
-			x.fsm.ApplyBatch([]*raft.Log{x.frame("n", 1, 2, "/late")})
+			x.fsm.ApplyBatch([]*raft.Log{x.batch("n", 1, 2, "/late")})
 			if !x.has("/good") || x.has("/late") || x.applied.Load() != good.Index {
 				t.Errorf("it is at entry %d", x.applied.Load())
 			}
@@ -176,7 +179,7 @@ func TestApplyFails(t *testing.T) {
 			}
 			from := &stream{}
 			if now := x.fsm.Restore(from); now != err || !from.closed {
-				t.Errorf("it takes over a snapshot: %v", now)
+				t.Errorf("it installs a snapshot: %v", now)
 			}
 		})
 	}
@@ -219,14 +222,15 @@ func (s *sink) Cancel() error {
 	return nil
 }
 
-// A snapshot is the state as it was when it was asked for. There is none before the ensemble has its name, nor while a backup is on
-// its way; one that cannot be written is given up, and what was kept for it let go of.
-func TestSnapshots(t *testing.T) {
-	if _, err := still(t).applier.Snapshot(); !errors.Is(err, raft.ErrNothingNewToSnapshot) {
+// A snapshot has the state of the moment at which it was requested. There is
+// none before the ensemble has an id, or during a restore. One that cannot be
+// written is canceled, and its view is released.
+func TestSnapshotFreezesState(t *testing.T) {
+	if _, err := unstarted(t).applier.Snapshot(); !errors.Is(err, raft.ErrNothingNewToSnapshot) {
 		t.Errorf("of nothing: %v", err)
 	}
-	x := newMachinery(t)
-	x.fsm.ApplyBatch([]*raft.Log{x.frame("n", 1, 1, "/early")})
+	x := newApplierTest(t)
+	x.fsm.ApplyBatch([]*raft.Log{x.batch("n", 1, 1, "/early")})
 	take := func(s *sink) error {
 		t.Helper()
 		p, err := x.fsm.Snapshot()
@@ -241,66 +245,67 @@ func TestSnapshots(t *testing.T) {
 		t.Fatal(err)
 	}
 	at := x.zxid()
-	x.fsm.ApplyBatch([]*raft.Log{x.frame("n", 1, 2, "/late")})
+	x.fsm.ApplyBatch([]*raft.Log{x.batch("n", 1, 2, "/late")})
 	var good sink
 	if err := p.Persist(&good); err != nil || !good.closed || good.cancelled {
 		t.Errorf("%v", err)
 	}
 	if i := x.Snapshots.latest.Load(); i.Zxid != at || i.Bytes != int64(good.Len()) || x.stats.Snapshots.Summary().Count != 1 {
-		t.Errorf("told is %+v of %d bytes at %v", i, good.Len(), at)
+		t.Errorf("the hook got %+v of %d bytes at %v", i, good.Len(), at)
 	}
 	if p.Release(); x.machine.thawed != 1 {
-		t.Error("what was kept for it stays")
+		t.Error("the view was not released")
 	}
 	if st, err := state.ReadSnapshot(&good.Buffer); err != nil || st.Find("/early") == nil || st.Find("/late") != nil {
-		t.Errorf("the snapshot is another one: %v", err)
+		t.Errorf("the snapshot differs: %v", err)
 	}
 	full := sink{write: errFull}
 	if err := take(&full); !errors.Is(err, errFull) || !full.cancelled || full.closed {
-		t.Errorf("that cannot be written: %v", err)
+		t.Errorf("a sink that fails to write: %v", err)
 	}
 	if err := take(&sink{close: errFull}); !errors.Is(err, errFull) {
-		t.Errorf("that cannot be closed: %v", err)
+		t.Errorf("a sink that fails to close: %v", err)
 	}
 	part := state.AppendRequest(nil, &state.Request{Kind: state.ReqPart, Restore: 5, Data: "x"})
 	x.fsm.ApplyBatch([]*raft.Log{x.entry(state.AppendBatch(nil, &state.Batch{Origin: "n", Incarnation: 1, Number: 3, Requests: [][]byte{part}}))})
 	if _, err := x.fsm.Snapshot(); !errors.Is(err, state.ErrStaged) {
-		t.Errorf("beside a backup: %v", err)
+		t.Errorf("during a restore: %v", err)
 	}
-	x.bare.change(func() { x.bare.st = state.New(); x.bare.st.Cluster = "c" })
+	x.plainMachine.change(func() { x.plainMachine.st = state.New(); x.plainMachine.st.Cluster = "c" })
 	x.Life.cancel()
 	var late sink
 	if err := take(&late); !errors.Is(err, state.ErrClosed) || !late.cancelled {
-		t.Errorf("of a member that stops: %v", err)
+		t.Errorf("a snapshot of a stopping member: %v", err)
 	}
 	if n := x.stats.Snapshots.Summary().Count; n != 1 {
 		t.Errorf("%d snapshots are counted", n)
 	}
 }
 
-// Callers whose frame lies in a snapshot that is taken over have their outcomes from it. A frame that it does not have is still on its
-// way; and where outcomes are missing, which cannot be, nobody waits for ever.
-func TestTakesOverASnapshot(t *testing.T) {
+// Callers whose batch is in an installed snapshot get their outcomes from it. A
+// batch that the snapshot lacks stays in flight. If the outcomes are missing,
+// which should never happen, the callers get an error.
+func TestInstalledSnapshotCompletesCalls(t *testing.T) {
 	for name, c := range map[string]struct {
-		acked uint64 // by the frame that comes last
+		acked uint64 // in the last batch
 		run   uint64 // by how much it is older
-		old   bool   // it has no frame of the member
+		old   bool   // the snapshot has no batch of the member
 		want  error
 	}{
-		"with the outcome":    {},
-		"of an earlier run":   {run: 1},
-		"without the outcome": {acked: 1, want: state.ErrSystem},
-		"of long ago":         {old: true},
+		"with the outcome":          {},
+		"of an earlier incarnation": {run: 1},
+		"without the outcome":       {acked: 1, want: state.ErrSystem},
+		"of long ago":               {old: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			x, far := newMachinery(t), newMachinery(t)
+			x, far := newApplierTest(t), newApplierTest(t)
 			call := NewCall(state.AppendRequest(nil, request(create("/x-"))))
 			if err := x.Writes.Enqueue(t.Context(), call, false); err != nil {
 				t.Fatal(err)
 			}
 			f := x.Writes.proposer.Next()
 			f.Incarnation -= c.run
-			far.fsm.ApplyBatch([]*raft.Log{far.frame("n", 1, 1, "/x-"), far.frame("n", 1, 2, "/x-")})
+			far.fsm.ApplyBatch([]*raft.Log{far.batch("n", 1, 1, "/x-"), far.batch("n", 1, 2, "/x-")})
 			if !c.old {
 				far.fsm.ApplyBatch([]*raft.Log{far.entry(state.AppendBatch(nil, &f.Batch))})
 			}
@@ -318,7 +323,7 @@ func TestTakesOverASnapshot(t *testing.T) {
 			}
 			answered := c.run == 0 && !c.old
 			if done(call) != answered || !errors.Is(call.Err, c.want) || answered && c.want == nil && call.Out.Steps[0].Path != "/x-0000000002" {
-				t.Errorf("it is answered %+v, %v", call.Out, call.Err)
+				t.Errorf("the outcome is %+v, %v", call.Out, call.Err)
 			}
 			if others := x.peers.others(); len(others) != 1 || others[0] != "n" || x.stats.Elections.epoch != 1 {
 				t.Errorf("it knows %q", others)
@@ -327,9 +332,10 @@ func TestTakesOverASnapshot(t *testing.T) {
 	}
 }
 
-// A snapshot that cannot be read, or taken over, stops the member with the state that it had.
-func TestDamagedSnapshot(t *testing.T) {
-	x := newMachinery(t)
+// A snapshot that cannot be read or installed stops the member, which keeps its
+// old state.
+func TestDamagedSnapshotStopsMember(t *testing.T) {
+	x := newApplierTest(t)
 	var s sink
 	p, err := x.fsm.Snapshot()
 	if err := errors.Join(err, p.Persist(&s)); err != nil {
@@ -341,30 +347,31 @@ func TestDamagedSnapshot(t *testing.T) {
 		panics   any
 		code     state.Code
 	}{
-		"cut":        {good[:len(good)/2], nil, state.ErrDataInconsistency},
-		"panics":     {good, "oh", state.ErrSystem},
-		"of a later": {append([]byte{good[0], 99}, good[2:]...), nil, 0},
+		"cut":                    {good[:len(good)/2], nil, state.ErrDataInconsistency},
+		"panics":                 {good, "oh", state.ErrSystem},
+		"of a later incarnation": {append([]byte{good[0], 99}, good[2:]...), nil, 0},
 	} {
-		x := newMachinery(t)
-		x.fsm.ApplyBatch([]*raft.Log{x.frame("n", 1, 1, "/mine")})
+		x := newApplierTest(t)
+		x.fsm.ApplyBatch([]*raft.Log{x.batch("n", 1, 1, "/mine")})
 		x.machine.replace = c.panics
 		err := x.fsm.Restore(io.NopCloser(bytes.NewReader(c.snapshot)))
 		if e, ok := errors.AsType[*zkerr.Error](err); !ok || c.code != 0 && e.Code != c.code || x.Life.Failure() != err || !x.has("/mine") {
 			t.Errorf("%s: %v, and the member says %v", name, err, x.Life.Failure())
 		}
-		x.fsm.ApplyBatch([]*raft.Log{x.frame("n", 1, 2, "/late")})
+		x.fsm.ApplyBatch([]*raft.Log{x.batch("n", 1, 2, "/late")})
 		if x.has("/late") {
-			t.Errorf("%s: it goes on", name)
+			t.Errorf("%s: the member keeps running", name)
 		}
 	}
 }
 
-// How long news is on its way is measured by the clocks, and only for what is news.
-func TestPropagation(t *testing.T) {
-	x := newMachinery(t)
+// The propagation delay is measured by the wall clocks, and only for entries
+// that arrived after the start.
+func TestPropagationTimesOnlyNewEntries(t *testing.T) {
+	x := newApplierTest(t)
 	x.cfg.Now = func() time.Time { return time.UnixMilli(1250) }
 	x.lastAtStart = x.index + 1
-	x.fsm.ApplyBatch([]*raft.Log{x.frame("n", 1, 1, "/read from the log"), x.frame("n", 1, 2, "/news")})
+	x.fsm.ApplyBatch([]*raft.Log{x.batch("n", 1, 1, "/read from the log"), x.batch("n", 1, 2, "/news")})
 	if s := x.stats.Propagation.Summary(); s.Count != 1 || s.Sum != 250*time.Millisecond {
 		t.Errorf("%+v", s)
 	}

@@ -33,8 +33,9 @@ func peersOf(names string) (peers []Peer) {
 	return peers
 }
 
-// again closes a member and opens it on the same disks, with some of its configuration changed.
-func (m *member) again(t *testing.T, network *memnet.Network, change func(*Config)) *member {
+// reopen closes a member and opens it on the same disks, with a changed
+// configuration.
+func (m *member) reopen(t *testing.T, network *memnet.Network, change func(*Config)) *member {
 	t.Helper()
 	m.Close()
 	m.plan.Transport = network.Host(m.cfg.ID)
@@ -42,7 +43,8 @@ func (m *member) again(t *testing.T, network *memnet.Network, change func(*Confi
 	return open(t, m.plan)
 }
 
-// firstRelease is a member of that, which does not know most questions. It has state, or none.
+// firstRelease is a member of the first release, which does not know most
+// calls. It may or may not have state.
 func firstRelease(t *testing.T, network *memnet.Network, id string, settled bool) {
 	n := raftnet.New(raftnet.Config{
 		Transport: network.Host(id),
@@ -57,9 +59,9 @@ func firstRelease(t *testing.T, network *memnet.Network, id string, settled bool
 	t.Cleanup(func() { n.Close() })
 }
 
-// A majority of the first voters founds without the others, once it has been together for a while; who is silent is named
-// before. Whoever comes later is taken in.
-func TestFoundedWithoutOne(t *testing.T) {
+// A majority of the first voters bootstraps without the others after a timeout.
+// Until then it logs which ones are silent. Those that start later are added.
+func TestMajorityBootstrapsAfterTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, said := memnet.New(1), map[string]*lines{}
 		began := time.Now()
@@ -76,12 +78,12 @@ func TestFoundedWithoutOne(t *testing.T) {
 		const since = 8 * time.Second
 		at(since)
 		if said["c"].count("WARN") != 1 || said["c"].count(`some of the initial voters are unreachable; start them" silent="[a b]"`) != 1 {
-			t.Errorf("it says %s", said["c"].b.String())
+			t.Errorf("it logs %s", said["c"].b.String())
 		}
 		b := start("b", "(o) c b a")
 		at(since + bootstrap.Timeout - time.Millisecond)
 		if b.raft.LastIndex()+c.raft.LastIndex() != 0 {
-			t.Error("they have waited for too short")
+			t.Error("they did not wait long enough")
 		}
 		at(since + bootstrap.Timeout + 600*time.Millisecond)
 		leader := b.Roles.Role().Leader // b, if raft's own timeout does not come first
@@ -105,8 +107,9 @@ func TestFoundedWithoutOne(t *testing.T) {
 	})
 }
 
-// Who was given another list founds nothing, nor do those who meet it. All say so, and not too often.
-func TestFoundersDiffer(t *testing.T) {
+// A member with another list of Peers does not bootstrap, nor do those that
+// meet it. All of them log that, at a limited rate.
+func TestDifferingPeersPreventBootstrap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, members := memnet.New(1), []*member(nil)
 		for id, c := range map[string]struct{ peers, says string }{
@@ -116,7 +119,7 @@ func TestFoundersDiffer(t *testing.T) {
 			m := open(t, plan{Config: Config{ID: id, Peers: peersOf(c.peers), Transport: network.Host(id), Log: said.logger()}})
 			defer func() {
 				if n := said.count(`members have different Peers; give all of them the same list" ` + c.says); m.raft.LastIndex() != 0 || n < 5 || n > 6 {
-					t.Errorf("%s is at %d, and says %s", id, m.raft.LastIndex(), said.b.String())
+					t.Errorf("%s is at index %d, and logs %s", id, m.raft.LastIndex(), said.b.String())
 				}
 			}()
 			members = append(members, m)
@@ -124,15 +127,16 @@ func TestFoundersDiffer(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		for _, m := range members {
-			if n := held(reflect.ValueOf(m.Life.ctx)); n != 0 {
+			if n := childContexts(reflect.ValueOf(m.Life.ctx)); n != 0 {
 				t.Errorf("%s keeps %d contexts", m.cfg.ID, n)
 			}
 		}
 	})
 }
 
-// An ensemble of two, or with one vote among many members, is founded, with a warning.
-func TestFoundingWarns(t *testing.T) {
+// An ensemble of two, or with one voter among many members, bootstraps with a
+// warning.
+func TestBootstrapWarnsOfFewVoters(t *testing.T) {
 	for peers, says := range map[string]string{
 		"a b": "an ensemble of two stops", "a b (c)": "an ensemble of two stops", "a (b) (c)": "only one member has a vote: the ensemble stops when it does\" members=3",
 		"a (b)": "", "a b c": "",
@@ -151,15 +155,16 @@ func TestFoundingWarns(t *testing.T) {
 			time.Sleep(time.Second)
 			for m, text := range said {
 				if n := text.count("WARN"); m.Roles.Role().Leader != "a" || n > 1 || (n == 1) != (says != "") || text.count(says) < n {
-					t.Errorf("%s: %s follows %q, and says %s", peers, m.cfg.ID, m.Roles.Role().Leader, text.b.String())
+					t.Errorf("%s: %s follows %q, and logs %s", peers, m.cfg.ID, m.Roles.Role().Leader, text.b.String())
 				}
 			}
 		})
 	}
 }
 
-// A member of the first release says only whether it has state. It is founded with if it has none.
-func TestFoundersOfTheFirstRelease(t *testing.T) {
+// A member of the first release says only whether it has state. If it has none,
+// the others bootstrap with it.
+func TestBootstrapsWithFirstRelease(t *testing.T) {
 	for _, settled := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			network, said := memnet.New(1), new(lines)
@@ -167,14 +172,15 @@ func TestFoundersOfTheFirstRelease(t *testing.T) {
 			firstRelease(t, network, "y", settled)
 			m := open(t, plan{Config: Config{ID: "m", Peers: peersOf("m x y"), Transport: network.Host("m"), Log: said.logger()}})
 			time.Sleep(warnAfter + time.Second)
-			if founded := m.raft.LastIndex() == 1; founded == settled || settled != (said.count(`waiting to join: an ensemble already exists; add this member to it, or start its members with these Peers" members=[y]`) == 1) {
-				t.Errorf("there is an ensemble, %t; it has founded one, %t, and says %s", settled, founded, said.b.String())
+			if bootstrapped := m.raft.LastIndex() == 1; bootstrapped == settled || settled != (said.count(`waiting to join: an ensemble already exists; add this member to it, or start its members with these Peers" members=[y]`) == 1) {
+				t.Errorf("an ensemble exists: %t; bootstrapped: %t; log: %s", settled, bootstrapped, said.b.String())
 			}
 			if settled {
 				return
 			}
-			// With whom it has founded it says when it comes back, whatever it is given then.
-			m.again(t, network, func(cfg *Config) { cfg.Peers = peersOf("m x") })
+			// After a restart it reports the members that it bootstrapped with,
+			// whatever its Peers are now.
+			m.reopen(t, network, func(cfg *Config) { cfg.Peers = peersOf("m x") })
 			b, _, err := peer(t, network, "z", "").CallAddr(t.Context(), "m", kindBootstrap, nil)
 			if err != nil {
 				t.Fatal(err)
@@ -194,60 +200,62 @@ func TestFoundersOfTheFirstRelease(t *testing.T) {
 	}
 }
 
-// An ensemble of one grows to the Peers that its member and the others are given, whoever starts first: voters get a vote and
-// observers none. Who is not given the same waits to be added, and so does who is invited into two ensembles.
-func TestGrows(t *testing.T) {
+// An ensemble of one grows to the Peers that all members are given, in any
+// order of starts. Voters get a vote, and observers do not. A member waits to
+// be added if its list differs, or if two ensembles invite it.
+func TestSingleMemberGrowsToPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, said := memnet.New(1), new(lines)
-		founded := func(id, peers string) *member {
+		bootstrapped := func(id, peers string) *member {
 			m := open(t, plan{Config: Config{ID: id, Transport: network.Host(id)}})
 			if err := m.write(t.Context(), "/"+id); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(2 * followTick) // by then its ensemble's name stands beside the log
-			return m.again(t, network, func(cfg *Config) { cfg.Peers = peersOf(peers) })
+			time.Sleep(2 * followTick) // by then it has stored the ensemble's id
+			return m.reopen(t, network, func(cfg *Config) { cfg.Peers = peersOf(peers) })
 		}
 		start := func(id, peers string) *member {
 			return open(t, plan{Config: Config{ID: id, Peers: peersOf(peers), Transport: network.Host(id), Log: said.logger()}})
 		}
 		b, c, other := start("b", "a b c d (o)"), start("c", "a b c d (o)"), start("n", "a b n")
 		time.Sleep(3 * time.Second)
-		a := founded("a", "(o) a b c d")
+		a := bootstrapped("a", "(o) a b c d")
 		time.Sleep(time.Second)
 		d, o := start("d", "d c b a (o)"), start("o", "d c b a (o)")
 		time.Sleep(time.Second)
 		synctest.Wait()
 		for _, m := range []*member{a, b, c, d, o} {
 			there := false
-			m.bare.Read(func(st *state.State) { there = st.Find("/a") != nil })
+			m.plainMachine.Read(func(st *state.State) { there = st.Find("/a") != nil })
 			if !there || !slices.Equal(m.voters(), []string{"a", "b", "c", "d"}) || !m.isServer("o") || m.peers.cluster() != a.peers.cluster() {
-				t.Errorf("%s has what was there, %t, and voters %v", m.cfg.ID, there, m.voters())
+				t.Errorf("%s has the old data: %t; voters: %v", m.cfg.ID, there, m.voters())
 			}
-			if n := held(reflect.ValueOf(m.Life.ctx)); n > 1 || n > 0 && m != a { // a leadership
+			if n := childContexts(reflect.ValueOf(m.Life.ctx)); n > 1 || n > 0 && m != a { // a leadership
 				t.Errorf("%s keeps %d contexts", m.cfg.ID, n)
 			}
 		}
 
-		founded("x", "x y z")
-		founded("y", "x y z")
+		bootstrapped("x", "x y z")
+		bootstrapped("y", "x y z")
 		between := start("z", "x y z")
 		time.Sleep(warnAfter + time.Second)
 		for _, m := range []*member{other, between} {
 			if m.raft.LastIndex() != 0 {
-				t.Errorf("%s was taken in", m.cfg.ID)
+				t.Errorf("%s was added", m.cfg.ID)
 			}
 		}
 		if said.count(`an ensemble already exists; add this member to it, or start its members with these Peers" members="[a b]"`) == 0 || said.count(`members="[x y]"`) != 1 {
-			t.Errorf("they say %s", said.b.String())
+			t.Errorf("they log %s", said.b.String())
 		}
 	})
 }
 
-// Who has run alone, and is then given others, goes on alone unless most of them belong to another ensemble: both would grant the same lock. Where
-// there are two ensembles they say so.
-func TestHasRunAlone(t *testing.T) {
+// A member that has run alone and is then given Peers stays alone. It stops if
+// most of them belong to another ensemble, because both would grant the same
+// lock. Members log it when there are two ensembles.
+func TestOutnumberedSingleMemberStops(t *testing.T) {
 	for _, c := range []struct {
-		peers, others string // it is given, and the others have an ensemble of
+		peers, others string // its Peers, and the members of the other ensemble
 		starts, warns bool
 	}{
 		{"a b c", "b c", false, false},
@@ -263,7 +271,7 @@ func TestHasRunAlone(t *testing.T) {
 				open(t, plan{Config: Config{ID: p.ID, Peers: peersOf(c.others), Transport: network.Host(p.ID)}})
 			}
 			a := alone(t, Config{ID: "a"})
-			time.Sleep(2 * followTick) // by then the ensembles' names stand beside the logs
+			time.Sleep(2 * followTick) // by then they have stored their ensembles' ids
 			a.Close()
 			a.plan.Peers, a.plan.Transport, a.plan.Log = peersOf(c.peers), network.Host("a"), said.logger()
 			a, err := start(t, a.plan)
@@ -272,19 +280,19 @@ func TestHasRunAlone(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 			if c.starts && (!a.Roles.Leading() || a.Life.Failure() != nil) || (said.count("there are two ensembles") == 1) != c.warns {
-				t.Errorf("%+v: it stops because of %v, and says %s", c, a.Life.Failure(), said.b.String())
+				t.Errorf("%+v: it stops because of %v, and logs %s", c, a.Life.Failure(), said.b.String())
 			}
 		})
 	}
 }
 
-// unread is a disk that cannot be read any more after a while.
-type unread struct {
+// failingReads is a disk whose reads begin to fail after a while.
+type failingReads struct {
 	*raft.InmemStore
-	left int // reads that go well; negative for all
+	left int // reads that succeed; negative for all
 }
 
-func (u *unread) Get(key []byte) ([]byte, error) {
+func (u *failingReads) Get(key []byte) ([]byte, error) {
 	if u.left == 0 {
 		return nil, errFull
 	}
@@ -292,24 +300,25 @@ func (u *unread) Get(key []byte) ([]byte, error) {
 	return u.InmemStore.Get(key)
 }
 
-// rotten has snapshots with something else in them.
-type rotten struct{ raft.SnapshotStore }
+// garbledSnapshots is a store whose snapshots contain garbage.
+type garbledSnapshots struct{ raft.SnapshotStore }
 
-func (r rotten) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+func (r garbledSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	meta, _, err := r.SnapshotStore.Open(id)
 	return meta, io.NopCloser(strings.NewReader("rot")), err
 }
 
-// A member that cannot read what it has, or write the first entry, does not start, and says why.
-func TestStartFails(t *testing.T) {
+// A member that cannot read its storage, or write the first entry, fails to
+// start and says why.
+func TestStartFailsOnBadStorage(t *testing.T) {
 	start := func(t *testing.T, disk disk, left *int, n int, snapshots raft.SnapshotStore, want error, says string) {
 		t.Helper()
-		m := &member{bare: newBare(), done: make(chan struct{}), Ensemble: New(new(Counters))}
+		m := &member{plainMachine: newPlainMachine(), done: make(chan struct{}), Ensemble: New(new(Counters))}
 		*left = 100
 		store := m.openStore(t, "m", disk, snapshots)
 		*left = n
-		stop := func() { t.Errorf("if the disk fails after %d calls it is told to stop before it has started", n) }
-		err := m.Start(t.Context(), defaults(Config{ID: "m", Dir: "/dir", Hooks: Hooks{Stop: stop}}), store, m.bare, func() { <-m.Life.done() })
+		stop := func() { t.Errorf("disk fails after %d calls: the Stop hook ran before Start returned", n) }
+		err := m.Start(t.Context(), defaults(Config{ID: "m", Dir: "/dir", Hooks: Hooks{Stop: stop}}), store, m.plainMachine, func() { <-m.Life.done() })
 		if _, ok := errors.AsType[*zkerr.Error](err); !ok || !errors.Is(err, want) || !strings.HasPrefix(err.Error(), says) {
 			t.Errorf("if the disk fails after %d calls: %v", n, err)
 		}
@@ -317,14 +326,14 @@ func TestStartFails(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		for n, says := range []string{"open /dir: damaged data: reading", "open /dir: system error: reading", "store: system error: reading"} {
-			disk := &unread{InmemStore: raft.NewInmemStore()}
+			disk := &failingReads{InmemStore: raft.NewInmemStore()}
 			start(t, disk, &disk.left, n, nil, errFull, says)
 		}
 		for n, says := range []string{"open /dir: system error: storing", "open /dir: system error: appending"} {
 			disk := &failing{InmemStore: raft.NewInmemStore()}
 			start(t, disk, &disk.left, n, nil, errFull, says)
 		}
-		disk := &unread{InmemStore: raft.NewInmemStore(), left: -1}
+		disk := &failingReads{InmemStore: raft.NewInmemStore(), left: -1}
 		m := open(t, plan{Config: Config{ID: "m"}, disk: disk})
 		if err := errors.Join(m.write(t.Context(), "/x"), m.Snapshots.Take()); err != nil {
 			t.Fatal(err)
@@ -333,13 +342,14 @@ func TestStartFails(t *testing.T) {
 		for n, says := range []string{"open /dir: damaged data: reading", "store: system error: reading"} {
 			start(t, disk, &disk.left, n, m.plan.snapshots, errFull, says)
 		}
-		start(t, disk, &disk.left, 100, rotten{m.plan.snapshots}, state.ErrDataInconsistency, "read snapshot: damaged data")
+		start(t, disk, &disk.left, 100, garbledSnapshots{m.plan.snapshots}, state.ErrDataInconsistency, "read snapshot: damaged data")
 	})
 }
 
-// Who finds an ensemble that was given the same Peers gives it a moment before it asks to be added: one that was founded just now has
-// it already, and a change of members that somebody asks for would meet another one.
-func TestInvited(t *testing.T) {
+// A member that finds an ensemble with the same Peers waits a moment before it
+// asks to join. A new ensemble lists it already, and a needless change could
+// collide with an operator's.
+func TestInvitedMemberWaitsBeforeJoining(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, asked := memnet.New(1), make(chan time.Time, 10)
 		a := raftnet.New(raftnet.Config{
@@ -363,8 +373,8 @@ func TestInvited(t *testing.T) {
 	})
 }
 
-// Who is invited by a member that has not said yet of which ensemble it is waits for that.
-func TestInvitedWithoutAName(t *testing.T) {
+// An invited member waits until the inviting one has named its ensemble.
+func TestInvitedMemberWaitsForClusterID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, said := memnet.New(1), new(lines)
 		a := raftnet.New(raftnet.Config{
@@ -378,13 +388,14 @@ func TestInvitedWithoutAName(t *testing.T) {
 		b := open(t, plan{Config: Config{ID: "b", Peers: peersOf("a b"), Transport: network.Host("b"), Log: said.logger()}})
 		time.Sleep(warnAfter + time.Second)
 		if b.Life.Failure() != nil || b.raft.LastIndex() != 0 || said.count(`not added to the ensemble yet" members=[a]`) != 1 {
-			t.Errorf("it says %s", said.b.String())
+			t.Errorf("it logs %s", said.b.String())
 		}
 	})
 }
 
-// An ensemble of one is there at once, and knows how much log it has read.
-func TestAlone(t *testing.T) {
+// An ensemble of one is ready at once, and counts the entries that it has
+// loaded.
+func TestSingleMemberStartsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, began := open(t, plan{Config: Config{ID: "m"}}), time.Now()
 		for range 2 {
@@ -394,7 +405,7 @@ func TestAlone(t *testing.T) {
 				}
 			}
 			last := int64(m.raft.LastIndex())
-			if m = m.again(t, memnet.New(1), func(*Config) {}); m.stats.Loaded.Load() != last {
+			if m = m.reopen(t, memnet.New(1), func(*Config) {}); m.stats.Loaded.Load() != last {
 				t.Errorf("it has read %d of %d entries", m.stats.Loaded.Load(), last)
 			}
 		}
@@ -403,13 +414,13 @@ func TestAlone(t *testing.T) {
 		}
 	})
 	if took := alone(t, Config{}).stats.Loading.Load(); took <= 0 {
-		t.Errorf("to read the log took %d", took)
+		t.Errorf("loading the log took %d", took)
 	}
 }
 
-// Raft gets the timeouts of the configuration, keeps some log for those who are a little behind, and leaves the rest to the ensemble:
-// when snapshots are taken, what a removed member does, and where its words go.
-func TestRaftConfig(t *testing.T) {
+// Raft gets the configured timeouts, and keeps some log for lagging followers.
+// Snapshots, shutdown after a removal and logging are left to the ensemble.
+func TestRaftConfigFollowsConfig(t *testing.T) {
 	e := node{log: slog.New(slog.DiscardHandler)}
 	e.cfg = &Config{ID: "m", Heartbeat: 3 * time.Second, Election: 4 * time.Second}
 	c := e.raftConfig()
@@ -422,7 +433,7 @@ func TestRaftConfig(t *testing.T) {
 }
 
 // Members with the same list write the same first entry.
-func TestFirstConfiguration(t *testing.T) {
+func TestSamePeersGiveSameFirstEntry(t *testing.T) {
 	if a, b := fmt.Sprint(firstConfiguration(peersOf("b a (o)"))), fmt.Sprint(firstConfiguration(peersOf("(o) a b"))); a != b {
 		t.Errorf("the first entry is %s or %s", a, b)
 	}

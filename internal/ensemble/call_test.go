@@ -20,10 +20,11 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// An answer says what the other member said: what was asked for, that it does not lead, or an error with its code and its words.
-func TestAnswers(t *testing.T) {
+// A response carries a body, "not the leader", or an error with its code and
+// text.
+func TestResponsesRoundTrip(t *testing.T) {
 	if r, err := readResponse(response(nil, []byte("body"))); err != nil || !bytes.Equal(r.Rest(), []byte("body")) {
-		t.Errorf("what was asked for: %v", err)
+		t.Errorf("a response with a body: %v", err)
 	}
 	if _, err := readResponse(response(fmt.Errorf("late: %w", errNotLeader), nil)); err != errNotLeader {
 		t.Errorf("not the leader: %v", err)
@@ -39,20 +40,21 @@ func TestAnswers(t *testing.T) {
 	}
 }
 
-// Why a peer has refused a stream it says by a code, or in words alone if it is of the first release.
-func TestWhyRefused(t *testing.T) {
+// A peer gives the reason for refusing a stream as a code. The first release
+// sends only text.
+func TestRefusalCodeFromCauseOrText(t *testing.T) {
 	for _, code := range []state.Code{state.ErrNotMember, state.ErrWiped, state.ErrClusterMismatch} {
 		for _, err := range []error{
 			&raftnet.RefusedError{Reason: "no", Cause: code}, &raftnet.RefusedError{Reason: code.Error() + ": no"}, &raftnet.RefusedError{Reason: "hello: " + code.Error()},
 		} {
 			if got := refusalCode(fmt.Errorf("call: %w", err)); got != code {
-				t.Errorf("%v is taken for %v", err, got)
+				t.Errorf("%v is read as %v", err, got)
 			}
 		}
 	}
 	for _, err := range []error{nil, errFull, state.ErrWiped, &raftnet.RefusedError{Reason: "no"}, &raftnet.RefusedError{Reason: "x" + state.ErrWiped.Error()}} {
 		if got := refusalCode(err); got != 0 {
-			t.Errorf("%v is taken for %v", err, got)
+			t.Errorf("%v is read as %v", err, got)
 		}
 	}
 	if refusalCode(&raftnet.RefusedError{Reason: `an earlier incarnation of "m"`}) != state.ErrWiped {
@@ -60,11 +62,12 @@ func TestWhyRefused(t *testing.T) {
 	}
 }
 
-// Who has never had a leader does not belong to the ensemble of those who refuse it. While it boots it cannot know yet.
-func TestRefusedFromTheStart(t *testing.T) {
+// A member that has never had a leader stops when another ensemble refuses it.
+// While it boots it ignores the refusal.
+func TestClusterMismatchStopsLeaderlessMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		other := &raftnet.RefusedError{ID: "other", Reason: "no", Cause: state.ErrClusterMismatch}
-		m := still(t)
+		m := unstarted(t)
 		if m.peers.streamRefused(other); m.Life.Failure() != nil {
 			t.Errorf("while it boots it stops because of %v", m.Life.Failure())
 		}
@@ -73,7 +76,7 @@ func TestRefusedFromTheStart(t *testing.T) {
 		if synctest.Wait(); m.Life.Failure() != nil {
 			t.Errorf("it leads itself, and stops because of %v", m.Life.Failure())
 		}
-		m = arrives(t, memnet.New(1), "m")
+		m = openUnlisted(t, memnet.New(1), "m")
 		m.peers.streamRefused(other)
 		synctest.Wait()
 		if !errors.Is(m.Life.Failure(), state.ErrClusterMismatch) {
@@ -82,8 +85,9 @@ func TestRefusedFromTheStart(t *testing.T) {
 	})
 }
 
-// Who has had a leader stays with that one, whatever members of another ensemble say.
-func TestRefusedWhileLed(t *testing.T) {
+// A member that has had a leader keeps running when another ensemble refuses
+// it.
+func TestClusterMismatchIsIgnoredAfterLeader(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
 		for _, m := range []*member{a, b} {
 			m.peers.streamRefused(&raftnet.RefusedError{ID: "other", Reason: "no", Cause: state.ErrClusterMismatch})
@@ -94,8 +98,9 @@ func TestRefusedWhileLed(t *testing.T) {
 	})
 }
 
-// A request as large as it may be reaches the state from every member, and what is larger than that no leader would take.
-func TestLargestRequest(t *testing.T) {
+// A request of the maximum size is applied, from any member. No leader accepts
+// a larger one.
+func TestLargestRequestIsApplied(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
 		for _, m := range []*member{a, b} {
 			if out, err := m.Writes.Submit(ctx, "op", "", NewCall(make([]byte, maxRequestBytes)), nil); err != nil || out.Code != state.ErrMarshalling {
@@ -105,20 +110,20 @@ func TestLargestRequest(t *testing.T) {
 				t.Errorf("%s: %v", m.cfg.ID, err)
 			}
 		}
-		frame := state.Batch{Origin: "c", Incarnation: 1, Number: 1, Requests: [][]byte{make([]byte, maxRequestBytes)}}
-		room := state.MaxEntryBytes - len(state.AppendBatch(nil, &frame))
+		batch := state.Batch{Origin: "c", Incarnation: 1, Number: 1, Requests: [][]byte{make([]byte, maxRequestBytes)}}
+		room := state.MaxEntryBytes - len(state.AppendBatch(nil, &batch))
 		for more, want := range map[int]state.Code{0: state.ErrNoAuth, 1: state.ErrMarshalling} { // c has another incarnation
-			frame.Requests[0] = make([]byte, maxRequestBytes+room+more)
-			if err := a.Writes.handleForward(ctx, raftnet.Identity{ID: "c"}, state.AppendBatch(nil, &frame)); state.CodeOf(err) != want {
-				t.Errorf("a frame of %d bytes more than may be: %v", more, err)
+			batch.Requests[0] = make([]byte, maxRequestBytes+room+more)
+			if err := a.Writes.handleForward(ctx, raftnet.Identity{ID: "c"}, state.AppendBatch(nil, &batch)); state.CodeOf(err) != want {
+				t.Errorf("a batch %d bytes over the limit: %v", more, err)
 			}
 		}
 	})
 }
 
-// Who has asked the leader does not wait for its answer once another one leads, and for a heartbeat no longer than until the next one is
-// due.
-func TestAsksNoLongerThanItLeads(t *testing.T) {
+// A call to the leader ends when another member leads. A heartbeat also ends
+// when the next one is due.
+func TestCallToLeaderEndsWithItsLeadership(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		if _, err := a.peers.callLeader(ctx, kindReadIndex, nil); err != errNotLeader {
 			t.Errorf("the leader asks itself: %v", err)
@@ -135,7 +140,7 @@ func TestAsksNoLongerThanItLeads(t *testing.T) {
 					return errFull
 				})
 				if !over {
-					t.Error("it returns, and asks on")
+					t.Error("it returned, and the call still runs")
 				}
 				asked <- err
 			}()
@@ -164,21 +169,21 @@ func TestAsksNoLongerThanItLeads(t *testing.T) {
 		}
 		was := time.Now().Add(-time.Hour)
 		if at := b.Leases.TryRenew(session, 100*time.Millisecond, was); at != was {
-			t.Errorf("nobody has answered, and it is vouched for at %v", at)
+			t.Errorf("no leader responded, and the session is renewed at %v", at)
 		}
 		network.Release("c")
 		if at := b.Leases.TryRenew(session, 100*time.Millisecond, was); at != time.Now() {
-			t.Errorf("it is vouched for %v ago", time.Since(at))
+			t.Errorf("the session was renewed %v ago", time.Since(at))
 		}
 		if at := b.Leases.TryRenew(12345, 100*time.Millisecond, was); at != was {
-			t.Errorf("a session that nobody knows is vouched for at %v", at)
+			t.Errorf("an unknown session is renewed at %v", at)
 		}
 
-		// It is asked for again, until somebody leads who answers.
+		// Renew retries until a leader responds.
 		began = time.Now()
 		network.Isolate("c")
 		if at := b.Leases.TryRenew(session, 10*time.Second, was); !at.After(began) || at != time.Now() {
-			t.Errorf("with the next leader it is vouched for %v after the last one went", at.Sub(began))
+			t.Errorf("the next leader renewed it %v after the last one was lost", at.Sub(began))
 		}
 		network.Isolate("b")
 		time.Sleep(20 * time.Second)
@@ -197,8 +202,9 @@ func TestAsksNoLongerThanItLeads(t *testing.T) {
 	})
 }
 
-// A leader that does not answer, or does not get on, holds up nobody for longer than it takes to try again.
-func TestBounds(t *testing.T) {
+// A leader that does not respond, or makes no progress, delays a caller for one
+// attempt at most.
+func TestStuckLeaderDelaysOnlyOneAttempt(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		if err := errors.Join(b.write(ctx, "/b"), c.write(ctx, "/c")); err != nil {
 			t.Fatal(err)
@@ -222,41 +228,41 @@ func TestBounds(t *testing.T) {
 			}
 			all.Wait()
 		}
-		frame := state.Batch{Origin: "c", Incarnation: c.store.Incarnation, Number: 1000}
-		data := state.AppendBatch(nil, &frame)
-		a.bare.slow.Store(int64(10 * time.Second)) // a leader that applies nothing for a while
+		batch := state.Batch{Origin: "c", Incarnation: c.store.Incarnation, Number: 1000}
+		data := state.AppendBatch(nil, &batch)
+		a.plainMachine.slow.Store(int64(10 * time.Second)) // a leader that applies nothing for a while
 		go b.write(ctx, "/x")
 		synctest.Wait()
 		try(
-			wait{"a frame that was forwarded", 2 * proposer.ResendAfter, func() error { return a.Writes.handleForward(ctx, c.peers.identity(), data) }},
-			wait{"a frame at the leader", 2 * proposer.ResendAfter, func() error { return a.Writes.send(data) }},
+			wait{"a forwarded batch", 2 * proposer.ResendAfter, func() error { return a.Writes.handleForward(ctx, c.peers.identity(), data) }},
+			wait{"a batch at the leader", 2 * proposer.ResendAfter, func() error { return a.Writes.send(data) }},
 			wait{"a round", roundTimeout, func() error { _, err := a.Reads.runRound(a.leadership.Load()); return err }},
 		)
-		a.bare.slow.Store(0)
+		a.plainMachine.slow.Store(0)
 		time.Sleep(20 * time.Second)
-		b.bare.slow.Store(int64(10 * time.Second)) // a member that does not see its frame come down
+		b.plainMachine.slow.Store(int64(10 * time.Second)) // a member that does not see its batch applied
 		redrives := b.stats.Redrives.Load()
 		go b.write(ctx, "/y")
 		for again, after := range []time.Duration{proposer.ResendAfter - 1, 1, proposer.ResendAfter - 1, 1} {
 			time.Sleep(after)
 			synctest.Wait()
 			if n := b.stats.Redrives.Load() - redrives; n != int64(again+1)/2 {
-				t.Errorf("a frame was sent %d times again", n)
+				t.Errorf("a batch was resent %d times", n)
 			}
 		}
-		b.bare.slow.Store(0)
+		b.plainMachine.slow.Store(0)
 		time.Sleep(20 * time.Second)
 		network.Hold("a")
 		try(
-			wait{"a frame for the leader", 2 * proposer.ResendAfter, func() error { return b.Writes.send(data) }},
+			wait{"a batch for the leader", 2 * proposer.ResendAfter, func() error { return b.Writes.send(data) }},
 			wait{"a leader's word", roundTimeout, func() error { _, err := b.Reads.callLeader(ctx); return err }},
 		)
 		network.Release("a")
 	})
 }
 
-// Nobody waits for who is silent for longer than there is time for each question.
-func TestSilence(t *testing.T) {
+// Each kind of call to a silent peer ends at its own timeout.
+func TestCallsToSilentPeerTimeOut(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		time.Sleep(time.Second)
 		network.Hold("b")
@@ -276,7 +282,7 @@ func TestSilence(t *testing.T) {
 		} {
 			all.Go(func() {
 				if answered := q.ask(); answered || time.Since(began) != q.most {
-					t.Errorf("%s: an answer, %t, after %v", name, answered, time.Since(began))
+					t.Errorf("%s: responded: %t, after %v", name, answered, time.Since(began))
 				}
 			})
 		}
@@ -284,8 +290,9 @@ func TestSilence(t *testing.T) {
 	}, func(p *plan) { p.Peers = peersOf("a b c") })
 }
 
-// Who says its term says to which question: an answer that comes late proves nothing now (D15).
-func TestTermsAreAskedFor(t *testing.T) {
+// A voter's term counts only with the nonce of the request, because a late
+// response proves nothing (D15).
+func TestTermResponseEchoesNonce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New(1)
 		m := alone(t, Config{Transport: network.Host("m")})
@@ -318,14 +325,15 @@ func TestTermsAreAskedFor(t *testing.T) {
 		} {
 			reply = c.reply
 			if term, err := m.Reads.callTerm(t.Context(), "other"); term != c.term || !errors.Is(err, c.err) {
-				t.Errorf("who says %s is understood as %d, %v", name, term, err)
+				t.Errorf("the response %s is read as %d, %v", name, term, err)
 			}
 		}
 	})
 }
 
-// Each question has its answer, from whom it is for. A leader alone answers for the ensemble.
-func TestQuestions(t *testing.T) {
+// Each kind of call gets its response from the right member. Only the leader
+// responds for the ensemble.
+func TestHandleRespondsToEachKind(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, c *member) {
 		term := a.store.Term()
 		if err := a.write(ctx, "/x"); err != nil {
@@ -336,7 +344,7 @@ func TestQuestions(t *testing.T) {
 		for _, q := range []struct {
 			kind             byte
 			body             []byte
-			leader, follower error // nil for an answer
+			leader, follower error // nil for success
 			answers          []byte
 		}{
 			{kindHello, nil, nil, nil, []byte{1}},
@@ -358,7 +366,7 @@ func TestQuestions(t *testing.T) {
 		}
 		remove := codec.AppendString([]byte{adminRemove}, "stranger")
 		if _, err := readResponse(b.handle(ctx, a.peers.identity(), kindAdmin, remove)); err != errNotLeader {
-			t.Errorf("a change that the leader does not make itself is handed back to it: %v", err)
+			t.Errorf("a change that the leader sent is forwarded back to it: %v", err)
 		}
 		status := codec.AppendVarint(codec.AppendUvarint([]byte{byte(RoleFollower)}, term), int64(b.zxid()))
 		if r, err := readResponse(b.handle(ctx, c.peers.identity(), kindStatus, nil)); err != nil || !bytes.Equal(r.Rest(), status) {
@@ -367,8 +375,9 @@ func TestQuestions(t *testing.T) {
 	})
 }
 
-// A member of the first release does not understand that it has forgotten something. It is told once.
-func TestForgetfulMemberOfTheFirstRelease(t *testing.T) {
+// The first release does not know the call that reports lost entries, so the
+// leader does not repeat it.
+func TestFirstReleaseIsToldOfLostEntriesOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New(1)
 		m := alone(t, Config{Transport: network.Host("m")})
@@ -392,8 +401,9 @@ func TestForgetfulMemberOfTheFirstRelease(t *testing.T) {
 	})
 }
 
-// Everybody can tell who is there: it takes a second where somebody does not answer.
-func TestMembersAreListed(t *testing.T) {
+// Any member can list the members. That takes a second if one of them does not
+// respond.
+func TestAnyMemberListsMembers(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		if _, err := b.Writes.Request(ctx, "clients", &state.Request{Kind: state.ReqClients, Addr: "host:1000"}); err != nil {
 			t.Fatal(err)
@@ -419,14 +429,14 @@ func TestMembersAreListed(t *testing.T) {
 		}
 		a.End()
 		if _, err := a.Membership.List(ctx); !errors.Is(err, state.ErrClosed) {
-			t.Errorf("of a closed member: %v", err)
+			t.Errorf("listing on a closed member: %v", err)
 		}
 	})
 }
 
-// A member that has lost what it had acknowledged is told by its leader, as soon as it can be reached, and stops: it must not vote. For
-// the operator the leader says so as well (D27).
-func TestForgetfulMember(t *testing.T) {
+// A member that has lost acknowledged entries must not vote. The leader tells
+// it as soon as it is reachable, and it stops. The leader also logs it (D27).
+func TestMemberThatLostEntriesStops(t *testing.T) {
 	var text lines
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		told := time.Now()
@@ -437,7 +447,7 @@ func TestForgetfulMember(t *testing.T) {
 			t.Errorf("it stops %v later because of %v", time.Since(told), err)
 		}
 		if text.count("a member has lost entries that it had acknowledged") != 1 || text.count("member=c") != 1 {
-			t.Errorf("the leader says\n%s", text.b.String())
+			t.Errorf("the leader logs\n%s", text.b.String())
 		}
 		if err := b.write(ctx, "/x"); err != nil {
 			t.Error(err)
@@ -449,15 +459,15 @@ func TestForgetfulMember(t *testing.T) {
 	})
 }
 
-// Who was removed while it was away learns that from the others when it is back, and stops. An observer, which nobody asks for its vote,
-// asks by itself.
-func TestRemovedWhileAway(t *testing.T) {
+// A member that was removed while it was away learns that from the others, and
+// stops. An observer gets no vote requests, so it asks by itself.
+func TestRemovedWhileAwayStopsOnReturn(t *testing.T) {
 	for _, id := range []string{"c", "o"} {
 		for _, away := range []time.Duration{0, time.Minute} {
 			t.Run(fmt.Sprint(id, " for ", away), func(t *testing.T) {
 				inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, _, gone *member) {
 					if id == "o" {
-						gone = observes(t, ctx, network, a, id)
+						gone = addObserver(t, ctx, network, a, id)
 					}
 					time.Sleep(time.Second)
 					network.Isolate(id)
@@ -465,7 +475,7 @@ func TestRemovedWhileAway(t *testing.T) {
 						t.Fatal(err)
 					}
 					if time.Sleep(away); gone.Life.Failure() != nil {
-						t.Error("it has stopped before anybody could tell it")
+						t.Error("it stopped before any peer could tell it")
 					}
 					network.Heal()
 					back := time.Now()
@@ -474,7 +484,7 @@ func TestRemovedWhileAway(t *testing.T) {
 						t.Errorf("it stops %v later because of %v", time.Since(back), err)
 					}
 					if _, err := readResponse(a.handle(ctx, gone.peers.identity(), kindHello, nil)); state.CodeOf(err) != state.ErrNotMember {
-						t.Errorf("on a stream from before it is told %v", err)
+						t.Errorf("on an older stream it gets %v", err)
 					}
 				})
 			})
@@ -482,11 +492,12 @@ func TestRemovedWhileAway(t *testing.T) {
 	}
 }
 
-// Whose id has another storage now is told that it does not belong to the ensemble, and asks the leader for its place.
-func TestNamesakeHasNoPlace(t *testing.T) {
+// A storage whose id now belongs to another one is told that it is no member,
+// and asks the leader to rejoin.
+func TestReplacedStorageIsNotAMember(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
 		for !a.canReplace() {
-			time.Sleep(pollEvery) // all members have to say that they know how, and the next entry carries it
+			time.Sleep(pollEvery) // all members must report the format, and the next entry carries it
 			if err := b.write(ctx, "/x-"); err != nil {
 				t.Fatal(err)
 			}
@@ -500,9 +511,9 @@ func TestNamesakeHasNoPlace(t *testing.T) {
 		}
 		other, index := b.peers.identity(), a.raft.LastIndex()
 		other.Storage = "another"
-		frame := state.AppendBatch(nil, &state.Batch{Origin: "b", Incarnation: other.Incarnation, Number: 1000})
-		if err := a.Writes.handleForward(ctx, other, frame); !errors.Is(err, state.ErrUnavailable) || a.raft.LastIndex() != index {
-			t.Errorf("its frame is taken for one of the member: %v", err)
+		batch := state.AppendBatch(nil, &state.Batch{Origin: "b", Incarnation: other.Incarnation, Number: 1000})
+		if err := a.Writes.handleForward(ctx, other, batch); !errors.Is(err, state.ErrUnavailable) || a.raft.LastIndex() != index {
+			t.Errorf("its batch is accepted as the member's: %v", err)
 		}
 	})
 }

@@ -25,20 +25,21 @@ func inBubble(t *testing.T, fn func(t *testing.T, ctx context.Context, network *
 		defer cancel()
 		network := memnet.New(1)
 		a, b, c := three(t, ctx, network, change...)
-		synctest.Wait() // each has told the leader of itself
+		synctest.Wait() // each has announced itself to the leader
 		fn(t, ctx, network, a, b, c)
 	})
 }
 
-// arrives opens a member that asks nobody to be added.
-func arrives(t *testing.T, network *memnet.Network, id string) *member {
+// openUnlisted opens a member that does not ask to join.
+func openUnlisted(t *testing.T, network *memnet.Network, id string) *member {
 	t.Helper()
 	return open(t, plan{Config: Config{ID: id, Peers: []Peer{{ID: id, Addr: id, Voter: true}, {ID: "nobody", Addr: "nobody", Voter: true}}, Transport: network.Host(id)}})
 }
 
-// A change of members is there when it is answered: on the member that was asked, which may be a follower, and with all that a voter
-// needs. What would cost the ensemble its quorum is refused.
-func TestChanges(t *testing.T) {
+// When a membership change returns, it is visible on the member that was asked,
+// even a follower, and a new voter has caught up. A change that would cost the
+// quorum is refused.
+func TestChangeIsVisibleOnReturn(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		for range 3 * maxLag {
 			if err := a.write(ctx, "/x-"); err != nil {
@@ -52,12 +53,12 @@ func TestChanges(t *testing.T) {
 			}
 		}
 		has := func(m *member, id string) (voter, is bool) {
-			m.bare.Read(func(st *state.State) { voter, is = st.Server(id) })
+			m.plainMachine.Read(func(st *state.State) { voter, is = st.Server(id) })
 			return voter, is
 		}
-		refused("nobody is there", b.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d", Voter: true}), state.ErrNoQuorumForConfig)
-		d := arrives(t, network, "d")
-		refused("somebody else is there", b.Membership.Add(ctx, "op", Peer{ID: "e", Addr: "d"}), state.ErrBadArguments)
+		refused("the member does not run", b.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d", Voter: true}), state.ErrNoQuorumForConfig)
+		d := openUnlisted(t, network, "d")
+		refused("another member is at the address", b.Membership.Add(ctx, "op", Peer{ID: "e", Addr: "d"}), state.ErrBadArguments)
 		alone := open(t, plan{Config: Config{ID: "f", Transport: network.Host("f")}})
 		if err := alone.write(ctx, "/mine"); err != nil {
 			t.Fatal(err)
@@ -73,8 +74,8 @@ func TestChanges(t *testing.T) {
 		if d.zxid()+maxLag < a.zxid() {
 			t.Errorf("it has a vote, and is at %v of %v", d.zxid(), a.zxid())
 		}
-		if err := errors.Join(b.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d", Voter: true}), c.Membership.Remove(ctx, "op", "stranger"), b.Membership.Add(ctx, "op", Peer{ID: "a", Addr: "whoever leads is there"})); err != nil {
-			t.Errorf("what is so already: %v", err)
+		if err := errors.Join(b.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d", Voter: true}), c.Membership.Remove(ctx, "op", "stranger"), b.Membership.Add(ctx, "op", Peer{ID: "a", Addr: "the leader is a member already"})); err != nil {
+			t.Errorf("a change without effect: %v", err)
 		}
 		if err := a.Membership.Expect(ctx, "op", Peer{ID: "g", Addr: "g"}); err != nil {
 			t.Error(err)
@@ -102,7 +103,7 @@ func TestChanges(t *testing.T) {
 		refused("another change is under way", b.Membership.Remove(ctx, "op", "d"), state.ErrReconfigInProgress)
 		a.leadership.Load().changes.end()
 
-		// The leader removes itself, and hears of it before it stops.
+		// The leader removes itself, and gets the result before it stops.
 		if err := a.Membership.Remove(ctx, "op", "a"); err != nil {
 			t.Fatal(err)
 		}
@@ -118,7 +119,7 @@ func TestChanges(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		refused("nobody would be left", c.Membership.Remove(ctx, "op", "c"), state.ErrNoQuorumForConfig)
+		refused("no voter would be left", c.Membership.Remove(ctx, "op", "c"), state.ErrNoQuorumForConfig)
 		if !c.Membership.OnlyVoter() || b.Membership.OnlyVoter() {
 			t.Error("c does not know that it is alone")
 		}
@@ -128,13 +129,14 @@ func TestChanges(t *testing.T) {
 	})
 }
 
-// Each change of the configuration shows under a zxid of its own, also if an address is told in between (DM-15).
-func TestChangesShow(t *testing.T) {
+// Each configuration appears under its own zxid, even if an address is
+// announced in between (DM-15).
+func TestEachConfigurationHasItsOwnZxid(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, _ *member) {
 		shown := map[state.Zxid]string{}
 		look := func() {
 			t.Helper()
-			a.bare.Read(func(st *state.State) {
+			a.plainMachine.Read(func(st *state.State) {
 				at, text := st.ShownAt(), st.Find("/zookeeper/config").Data()
 				if was, ok := shown[at]; ok && was != text {
 					t.Errorf("%v shows %q, and once %q", at, text, was)
@@ -144,7 +146,7 @@ func TestChangesShow(t *testing.T) {
 		}
 		for i := range 3 {
 			id := fmt.Sprint("n", i)
-			arrives(t, network, id)
+			openUnlisted(t, network, id)
 			look()
 			told := make(chan error, 1)
 			go func() {
@@ -162,16 +164,17 @@ func TestChangesShow(t *testing.T) {
 	})
 }
 
-// An error of the disk at the founding is an error of Start: a member that has half an ensemble must not run.
-func TestFoundingFails(t *testing.T) {
-	for after := range 4 { // writes to the log and the votes that go well
+// A disk error during the bootstrap makes Start fail: a half-bootstrapped
+// member must not run.
+func TestDiskErrorDuringBootstrapFailsStart(t *testing.T) {
+	for after := range 4 { // writes to the log and the votes that succeed
 		synctest.Test(t, func(t *testing.T) {
-			m := &member{bare: newBare(), done: make(chan struct{}), Ensemble: New(new(Counters))}
+			m := &member{plainMachine: newPlainMachine(), done: make(chan struct{}), Ensemble: New(new(Counters))}
 			disk := &failing{InmemStore: raft.NewInmemStore(), left: 100}
 			store := m.openStore(t, "m", disk, nil)
 			disk.left = after
-			err := m.Start(t.Context(), defaults(Config{ID: "m"}), store, m.bare, func() { <-m.Life.done() })
-			if err == nil { // it was founded, and learns of the error with the first thing that it writes
+			err := m.Start(t.Context(), defaults(Config{ID: "m"}), store, m.plainMachine, func() { <-m.Life.done() })
+			if err == nil { // it has bootstrapped, and its next write fails
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 				err = m.Reads.Barrier(ctx)
 				cancel()

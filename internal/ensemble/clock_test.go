@@ -13,15 +13,15 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// Time goes on from the newest stamp in the log, whether that is applied or not: a new leader may have entries that are not committed
-// yet, and will be (D19).
-func TestNewestStamp(t *testing.T) {
-	m := still(t)
+// Time resumes from the newest timestamp in the log, applied or not. A new
+// leader may have entries that it has yet to commit (D19).
+func TestNewestStampIncludesUnappliedEntries(t *testing.T) {
+	m := unstarted(t)
 	if fresh, err := m.store.Fresh(); !fresh || err != nil {
 		t.Errorf("it has nothing, and is not fresh: %v", err)
 	}
 	if at := m.newestStamp(); at != 0 {
-		t.Errorf("of an empty log it is %d", at)
+		t.Errorf("newest timestamp of an empty log: %d", at)
 	}
 	entry := func(index uint64, kind raft.LogType, now int64) *raft.Log {
 		return &raft.Log{Index: index, Term: 1, Type: kind, Data: []byte{1}, Extensions: state.AppendStamp(nil, state.Stamp{Now: now, Feature: 1})}
@@ -33,16 +33,17 @@ func TestNewestStamp(t *testing.T) {
 		t.Errorf("it is fresh, and has a log: %v", err)
 	}
 	if at := m.newestStamp(); at != 700 {
-		t.Errorf("of a log it is %d", at)
+		t.Errorf("newest timestamp of the log: %d", at)
 	}
-	m.bare.st.Now = 800
+	m.plainMachine.st.Now = 800
 	if at := m.newestStamp(); at != 800 {
-		t.Errorf("the state is further, and it is %d", at)
+		t.Errorf("newest timestamp when the state is ahead: %d", at)
 	}
 }
 
-// A leader's clock goes on by itself, follows what it is told, and takes no notice of one voter alone (D19).
-func TestClocks(t *testing.T) {
+// A leader's clock advances by itself, follows the voters, and ignores a single
+// one of them (D19).
+func TestLeaderClockFollowsQuorum(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
 		now := time.Now().UnixMilli()
 		for name, c := range map[string]struct {
@@ -50,7 +51,7 @@ func TestClocks(t *testing.T) {
 			goal    int64
 			ok      bool
 		}{
-			"nobody else's":       {nil, 0, false},
+			"no other clock":      {nil, 0, false},
 			"one that is unknown": {map[string]serverStats{"b": {}}, 0, false},
 			"one that is behind":  {map[string]serverStats{"b": {clock: now - 5000, received: time.Now()}}, now - 5000, true},
 			"heard a while ago":   {map[string]serverStats{"b": {clock: now - 5000, received: time.Now().Add(-time.Second)}}, now - 4000, true},
@@ -64,10 +65,11 @@ func TestClocks(t *testing.T) {
 	})
 }
 
-// Stamps follow those of a backup that is restored, and what it had does not grow older by the time since it was taken (D33).
-func TestRestoredClock(t *testing.T) {
+// Timestamps continue from those of a restored backup. Its znodes do not age by
+// the time since it was taken (D33).
+func TestRestoreDoesNotAgeZnodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := still(t)
+		m := unstarted(t)
 		m.clock.begin(10_000)
 		time.Sleep(time.Second)
 		if at := m.clock.now(); at != 11_000 {
@@ -76,7 +78,7 @@ func TestRestoredClock(t *testing.T) {
 		m.clock.raise(20_000)
 		m.clock.raise(5_000)
 		if at := m.clock.now(); at != 20_000 {
-			t.Errorf("after a stamp of 20,000 it is %d", at)
+			t.Errorf("after a timestamp of 20,000 it is %d", at)
 		}
 		m.Restored(9_000, 30_000)
 		time.Sleep(2 * time.Second)
@@ -85,14 +87,15 @@ func TestRestoredClock(t *testing.T) {
 		}
 		m.clock.with(func(line *timeline, now int64) {
 			if old, young := line.lived(now, 8_000), line.lived(now, 31_000); old != 11_000 || young != 32_000 {
-				t.Errorf("what is of 8,000 in the backup is as old as at %d, what came since as at %d", old, young)
+				t.Errorf("effective time: %d for a znode of the backup, %d for a later one", old, young)
 			}
 		})
 	})
 }
 
-// A new ensemble begins with the time that the middle one of its clocks shows, not with that of its first leader (D19).
-func TestFirstStamp(t *testing.T) {
+// A new ensemble starts at the median of its clocks, not at its first leader's
+// (D19).
+func TestFirstTimestampIsMedianClock(t *testing.T) {
 	off := map[string]time.Duration{"a": -time.Hour, "b": 0, "c": time.Second}
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, _, _ *member) {
 		var l raft.Log
@@ -102,7 +105,7 @@ func TestFirstStamp(t *testing.T) {
 			}
 		}
 		if st, err := state.ReadStamp(l.Extensions); err != nil || time.Since(time.UnixMilli(st.Now)).Abs() > 2*time.Second {
-			t.Errorf("the first stamp is %v behind, %v", time.Since(time.UnixMilli(st.Now)), err)
+			t.Errorf("the first timestamp is %v behind, %v", time.Since(time.UnixMilli(st.Now)), err)
 		}
 	}, func(p *plan) { p.Now = func() time.Time { return time.Now().Add(off[p.ID]) } })
 }

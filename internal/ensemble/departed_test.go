@@ -17,7 +17,7 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-func TestLateTracesOfDepartedMembersGo(t *testing.T) {
+func TestDepartedMembersAreForgotten(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		a.failover.streamLost("gone", 1)
 		a.failover.streamLost("b", 1)
@@ -50,7 +50,8 @@ func TestDiscoveryForgetsCallers(t *testing.T) {
 	})
 }
 
-// An observer that was away finds the ensemble, although all that it knew have left.
+// An observer that was away finds the ensemble, although all members that it
+// knew have left.
 func TestRejoinsThroughSeeds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Hour)
@@ -89,7 +90,7 @@ func TestConfigurationStaysReadable(t *testing.T) {
 		a := alone(t, Config{ID: "a", Peers: peers[:len(peers)-1], Transport: network.Host("a")})
 		id := func(i int) string { return fmt.Sprintf("%0*d", state.MaxMemberID, i) }
 		a.Membership.Expect(ctx, "op", Peer{ID: id(1), Addr: "nowhere"}) // it may still fit
-		arrives(t, network, id(3))
+		openUnlisted(t, network, id(3))
 		for id, err := range map[string]error{
 			id(2): a.Membership.Expect(ctx, "op", Peer{ID: id(2), Addr: "nowhere"}),
 			id(3): a.Membership.Add(ctx, "op", Peer{ID: id(3), Addr: id(3)}),
@@ -101,7 +102,7 @@ func TestConfigurationStaysReadable(t *testing.T) {
 	})
 }
 
-func TestPeersThatNoFollowerTakes(t *testing.T) {
+func TestOversizedPeersStopBootstrap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		peers := []Peer{{ID: "a", Addr: "a", Voter: true}, {ID: strings.Repeat("b", 256), Addr: "b"}}
 		m := open(t, plan{Config: Config{ID: "a", Peers: peers, Transport: memnet.New(1).Host("a")}})

@@ -18,8 +18,9 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// What operators read of elections: an outage lasts from the loss of a leader until the beginning of the next leadership is applied.
-func TestElections(t *testing.T) {
+// An outage lasts from the loss of a leader until the next leader's epoch is
+// applied.
+func TestElectionMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const s = time.Second
 		var e Elections
@@ -50,10 +51,10 @@ func TestElections(t *testing.T) {
 		follows := func(r Role, term uint64, leader string) func() { return func() { e.follow(RoleInfo{r, term, leader}) } }
 		begun := func(term uint64) func() { return func() { e.begun(term) } }
 		step("it looks for a leader", s, func() {}, figures{losses: 1})
-		step("it stands", s, follows(RoleCandidate, 1, ""), figures{losses: 1})
+		step("it campaigns", s, follows(RoleCandidate, 1, ""), figures{losses: 1})
 		want := figures{losses: 1, election: [2]time.Duration{1, 3 * s}}
 		step("it has one", s, follows(RoleFollower, 2, "b"), want)
-		step("whose beginning is not here yet", s, begun(1), want)
+		step("a leader whose epoch is not applied yet", s, begun(1), want)
 		want.catchUp, want.outage = [2]time.Duration{1, 2 * s}, [2]time.Duration{1, 5 * s}
 		step("and is now", s, begun(2), want)
 		step("nothing new", s, follows(RoleFollower, 3, "b"), want)
@@ -77,8 +78,9 @@ func TestElections(t *testing.T) {
 	})
 }
 
-// A member without a leader says so after a while, and not in every second: whom it cannot reach, and what is needed.
-func TestTellsThatThereIsNoLeader(t *testing.T) {
+// A member without a leader warns after a while, at a limited rate. It names
+// the members that it cannot reach, and what is needed.
+func TestLeaderlessMemberWarns(t *testing.T) {
 	var text lines
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		const says = "no leader is known, so calls wait"
@@ -87,20 +89,20 @@ func TestTellsThatThereIsNoLeader(t *testing.T) {
 		b.Roles.awaitLeaderless(ctx)
 		time.Sleep(warnAfter - 2*time.Second)
 		if text.count(says) != 0 {
-			t.Error("it says so at once")
+			t.Error("it warns at once")
 		}
 		time.Sleep(3 * time.Second)
 		if text.count(says) != 1 || text.count("voters=\"[a b c]\"") != 1 {
-			t.Errorf("it says\n%s", text.b.String())
+			t.Errorf("it logs\n%s", text.b.String())
 		}
 		time.Sleep(20 * time.Second)
 		if n := text.count(says); n != 3 || !strings.Contains(text.b.String(), "a: ") {
-			t.Errorf("it says so %d times in 21 s\n%s", n, text.b.String())
+			t.Errorf("it warns %d times in 21 s\n%s", n, text.b.String())
 		}
 		network.Heal()
 		time.Sleep(time.Minute)
 		if n := text.count(says); n != 3 {
-			t.Errorf("it says so %d times, and has a leader", n)
+			t.Errorf("it warns %d times although it has a leader", n)
 		}
 	}, func(p *plan) {
 		if p.ID == "b" {
@@ -109,7 +111,8 @@ func TestTellsThatThereIsNoLeader(t *testing.T) {
 	})
 }
 
-// A write that waits for a leader is on its way as soon as there is one, however long that took.
+// A write that waits for a leader is sent as soon as there is one, however long
+// that took.
 func TestWaitingWriteGoesAtOnce(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		for range 3 {
@@ -130,8 +133,9 @@ func TestWaitingWriteGoesAtOnce(t *testing.T) {
 	})
 }
 
-// A leader may be known before it has begun, and refuse a write. That goes again as soon as the leader has begun.
-func TestRefusedWriteGoesWithTheBeginning(t *testing.T) {
+// A new leader may refuse a write before its epoch has begun. The write is
+// resent as soon as the epoch is applied.
+func TestRefusedWriteIsResentAtEpoch(t *testing.T) {
 	var members atomic.Pointer[[]*member]
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		members.Store(&[]*member{a, b, c})
@@ -143,7 +147,7 @@ func TestRefusedWriteGoesWithTheBeginning(t *testing.T) {
 				written, term := make(chan error, 1), m.store.Term()
 				go func() { written <- m.write(ctx, "/x-") }()
 				all.Go(func() {
-					err := m.bare.Wait(ctx, m.Life.done(), func(st *state.State) bool { return st.Term > term })
+					err := m.plainMachine.Wait(ctx, m.Life.done(), func(st *state.State) bool { return st.Term > term })
 					began := time.Now()
 					if err := errors.Join(err, <-written); err != nil || time.Since(began) > time.Millisecond {
 						t.Errorf("%s knows the next leader, and is served %v later: %v", m.cfg.ID, time.Since(began), err)
@@ -156,16 +160,17 @@ func TestRefusedWriteGoesWithTheBeginning(t *testing.T) {
 		}
 	}, func(p *plan) {
 		p.Now = func() time.Time {
-			if m := members.Load(); m != nil && who(*m) == nil {
-				time.Sleep(130 * time.Millisecond) // who is about to lead takes a moment to begin
+			if m := members.Load(); m != nil && leaderOf(*m) == nil {
+				time.Sleep(130 * time.Millisecond) // the next leader takes a moment to begin
 			}
 			return time.Now()
 		}
 	})
 }
 
-// Who renews leases is told at once that somebody else may lead: when a leader is known, and when its leadership has begun and it answers.
-func TestTellsOfLeaders(t *testing.T) {
+// The Led hook runs as soon as a new leader is known, and again when its epoch
+// is applied, so that leases are renewed at once.
+func TestLedHookFiresAtOnce(t *testing.T) {
 	var last atomic.Int64
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		time.Sleep(time.Second)
@@ -176,15 +181,15 @@ func TestTellsOfLeaders(t *testing.T) {
 		}
 		synctest.Wait()
 		if known := time.Now(); last.Load() != known.UnixNano() {
-			t.Errorf("it is told %v late that there is another leader", known.Sub(time.Unix(0, last.Load())))
+			t.Errorf("the hook runs %v after the new leader is known", known.Sub(time.Unix(0, last.Load())))
 		}
 		term := b.store.Term()
-		if err := b.bare.Wait(ctx, b.Life.done(), func(st *state.State) bool { return st.Term >= term }); err != nil {
+		if err := b.plainMachine.Wait(ctx, b.Life.done(), func(st *state.State) bool { return st.Term >= term }); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
 		if begun := time.Now(); last.Load() != begun.UnixNano() {
-			t.Errorf("it is told %v late that the leader has begun", begun.Sub(time.Unix(0, last.Load())))
+			t.Errorf("the hook runs %v after the epoch", begun.Sub(time.Unix(0, last.Load())))
 		}
 	}, func(p *plan) {
 		if p.ID == "b" {
@@ -193,9 +198,10 @@ func TestTellsOfLeaders(t *testing.T) {
 	})
 }
 
-// What a member is before it belongs to an ensemble its configuration says. It has not heard of any leader, and does not complain that there
-// is none: it waits for something else.
-func TestRoleBeforeItBelongs(t *testing.T) {
+// Before it belongs to an ensemble, a member takes its role from its
+// configuration. It does not warn of a missing leader, because it waits for
+// something else.
+func TestRoleBeforeJoining(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New(1)
 		var text lines
@@ -211,13 +217,14 @@ func TestRoleBeforeItBelongs(t *testing.T) {
 			m.Close()
 		}
 		if text.count("no leader is known") != 0 || text.count("level=WARN") == 0 {
-			t.Errorf("it says\n%s", text.b.String())
+			t.Errorf("it logs\n%s", text.b.String())
 		}
 	})
 }
 
-// Who waits for the end of a leader waits for the time of an election longer, since the next one is often there by then.
-func TestAwaitLeaderless(t *testing.T) {
+// awaitLeaderless returns an election timeout after the leader is lost, because
+// the next one is often there by then.
+func TestAwaitLeaderlessAllowsOneElection(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		brief, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
@@ -246,8 +253,8 @@ func TestAwaitLeaderless(t *testing.T) {
 	})
 }
 
-// What the leader has committed its followers hear at once, where nobody writes any more as well (D13).
-func TestCommitNotice(t *testing.T) {
+// Followers learn of a commit at once, even if no further write follows (D13).
+func TestCommitNoticeReachesFollowersAtOnce(t *testing.T) {
 	const way = time.Millisecond
 	for _, off := range []bool{false, true} {
 		inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
@@ -272,9 +279,9 @@ func TestCommitNotice(t *testing.T) {
 	}
 }
 
-// Leadership is handed to who has all that was written when it was asked for, and lacks little of what came since. Until then writes go
-// on (D37).
-func TestChoosesASuccessor(t *testing.T) {
+// The transferee must have all entries from before the request, and nearly all
+// later ones. Writes continue until it does (D37).
+func TestTransfereeMustHaveCaughtUp(t *testing.T) {
 	disk := newSlowDisk(0)
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		chosen := func(id string) (string, time.Duration, error) {
@@ -283,7 +290,7 @@ func TestChoosesASuccessor(t *testing.T) {
 			return got, time.Since(began), err
 		}
 		if id, took, err := chosen(""); id != "b" || err != nil || took > 0 {
-			t.Errorf("of equals it is %q after %v, %v", id, took, err)
+			t.Errorf("among equal voters it chose %q after %v, %v", id, took, err)
 		}
 		network.Cut("a", "b")
 		if err := a.write(ctx, "/x"); err != nil {
@@ -300,7 +307,7 @@ func TestChoosesASuccessor(t *testing.T) {
 			t.Errorf("b comes back, and it is %q after %v, %v", id, took, err)
 		}
 		if _, took, err := chosen("a"); !errors.Is(err, state.ErrBadArguments) || took > 0 {
-			t.Errorf("who leads is chosen: %v", err)
+			t.Errorf("the leader chose itself: %v", err)
 		}
 		time.Sleep(time.Second)
 		network.Isolate("c")
@@ -309,7 +316,7 @@ func TestChoosesASuccessor(t *testing.T) {
 		}
 		network.Heal()
 
-		// It lacks next to nothing: what it does lack raft brings it.
+		// It lacks very little, and raft sends it the rest.
 		time.Sleep(time.Second)
 		disk.each.Store(int64(3 * time.Second))
 		index := a.raft.LastIndex()
@@ -332,19 +339,20 @@ func TestChoosesASuccessor(t *testing.T) {
 	})
 }
 
-// Leadership is handed to one member at a time. Who does not take it in time leaves it where it is, and another one may have it then.
-func TestHandsOverOnce(t *testing.T) {
+// Only one transfer runs at a time. If the transferee does not take over in
+// time, the leader stays, and can transfer to another member.
+func TestOneTransferAtATime(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		l := a.leadership.Load()
 		if !a.leads("b", l.term) || a.leads("b", l.term+1) || a.leads("stranger", l.term) || b.leads("a", l.term) {
-			t.Error("it does not know whom it leads")
+			t.Error("leads reports the wrong followers")
 		}
 		if err := b.raft.Shutdown().Error(); err != nil { // it answers, and does not take over
 			t.Fatal(err)
 		}
 		began := time.Now()
 		first := make(chan error, 3)
-		for _, id := range []string{"b", "b", ""} { // who asks for the same has the same answer
+		for _, id := range []string{"b", "b", ""} { // a request for the same transferee gets the same result
 			go func() { first <- a.pilot.transfers.transfer(ctx, l, id) }()
 		}
 		synctest.Wait()
@@ -360,7 +368,7 @@ func TestHandsOverOnce(t *testing.T) {
 			}
 		}
 		if l.transfer.to() != "" || !a.Roles.Leading() || b.Roles.Role().Role != RoleStopped {
-			t.Errorf("it goes to %q still", l.transfer.to())
+			t.Errorf("the transferee is still %q", l.transfer.to())
 		}
 		if err := a.pilot.transfers.transfer(ctx, l, "c"); err != nil || a.Roles.Role().Leader != "c" {
 			t.Errorf("%q leads, %v", a.Roles.Role().Leader, err)
@@ -368,7 +376,8 @@ func TestHandsOverOnce(t *testing.T) {
 	})
 }
 
-// A leader whose disk is much slower than that of another member hands over to that one by itself, and says so (D36).
+// A leader whose disk is much slower than another voter's transfers leadership
+// to that voter, and logs it (D36).
 func TestSlowDiskDoesNotLead(t *testing.T) {
 	var text lines
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
@@ -383,7 +392,7 @@ func TestSlowDiskDoesNotLead(t *testing.T) {
 			t.Errorf("after %v %q leads", took, b.Roles.Role().Leader)
 		}
 		if text.count("slow disk: transferring leadership to a member with a faster one") != 1 || text.count("write=50ms to=c") != 1 || text.count("stays") != 0 || a.stats.Written.Summary().Max < 50*time.Millisecond {
-			t.Errorf("it says\n%s", text.b.String())
+			t.Errorf("it logs\n%s", text.b.String())
 		}
 	}, func(p *plan) {
 		p.Log = text.logger()
@@ -412,7 +421,7 @@ func TestWritesDoNotWaitForTheLeadersDisk(t *testing.T) {
 	})
 }
 
-// slowDisk takes its time for each append.
+// slowDisk delays each append.
 type slowDisk struct {
 	*raft.InmemStore
 	each atomic.Int64

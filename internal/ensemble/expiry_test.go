@@ -14,8 +14,9 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// A leader that was stalled has missed heartbeats: it does not count that time against anybody, and gives everybody the
-// time for another one. A tick that is late by less than the margin is none of that (SS-7, P11).
+// A stalled leader has missed heartbeats. It does not count the stall against
+// any session, and leaves time for another heartbeat. A tick that is late by
+// less than the margin is no stall (SS-7, P11).
 func TestStalledLeaderExpiresNobody(t *testing.T) {
 	const (
 		timeout = 3 * time.Second // so the margin is 300 ms
@@ -40,7 +41,7 @@ func TestStalledLeaderExpiresNobody(t *testing.T) {
 				l := a.leadership.Load()
 				expired := func(id state.SessionID) {
 					t.Helper()
-					if err := b.bare.Wait(ctx, b.Life.done(), func(st *state.State) bool { return st.Session(id) == nil }); err != nil {
+					if err := b.plainMachine.Wait(ctx, b.Life.done(), func(st *state.State) bool { return st.Session(id) == nil }); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -60,7 +61,8 @@ func TestStalledLeaderExpiresNobody(t *testing.T) {
 					t.Errorf("it expired after %v, not %v", took, c.want)
 				}
 
-				// Whoever is there lives: its next heartbeat is in time.
+				// A live session survives, because its next heartbeat comes in
+				// time.
 				if c.want == timeout {
 					return
 				}
@@ -71,7 +73,7 @@ func TestStalledLeaderExpiresNobody(t *testing.T) {
 				heard := heartbeat(id)
 				expired(id)
 				if took := time.Since(heard); took < timeout || took > timeout+lease.Tick {
-					t.Errorf("it expired %v after it was heard of", took)
+					t.Errorf("it expired %v after its heartbeat", took)
 				}
 			})
 		})

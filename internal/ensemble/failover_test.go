@@ -16,19 +16,19 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// observes opens a member, and has another one add it as an observer.
-func observes(t *testing.T, ctx context.Context, network *memnet.Network, m *member, id string) *member {
+// addObserver opens a member, and has another one add it as an observer.
+func addObserver(t *testing.T, ctx context.Context, network *memnet.Network, m *member, id string) *member {
 	t.Helper()
-	time.Sleep(time.Second) // a founder may have asked to be added before it saw that it was there
-	o := arrives(t, network, id)
+	time.Sleep(time.Second) // a first voter may still be asking to join
+	o := openUnlisted(t, network, id)
 	if err := m.Membership.Add(ctx, "op", Peer{ID: id, Addr: id}); err != nil {
 		t.Fatal(err)
 	}
 	return o
 }
 
-// who returns the member that leads.
-func who(members []*member) *member {
+// leaderOf returns the member that leads.
+func leaderOf(members []*member) *member {
 	for _, m := range members {
 		if m.Roles.Leading() {
 			return m
@@ -37,9 +37,10 @@ func who(members []*member) *member {
 	return nil
 }
 
-// When the leader's process dies the next voter takes over at once, in one election, and who has no vote keeps out of it. It is all the
-// same whether the process stays away or is back at once, and how often that happens (D17).
-func TestCrashedLeader(t *testing.T) {
+// When the leader's process dies, the next voter takes over at once, in one
+// election. Observers take no part. That holds whether or not the process
+// restarts at once, and however often it happens (D17).
+func TestCrashedLeaderIsReplacedAtOnce(t *testing.T) {
 	for _, c := range []struct {
 		voters string
 		away   time.Duration
@@ -50,11 +51,11 @@ func TestCrashedLeader(t *testing.T) {
 				defer cancel()
 				network := memnet.New(1)
 				members := several(t, ctx, network, c.voters)
-				observer := observes(t, ctx, network, members[0], "0")
+				observer := addObserver(t, ctx, network, members[0], "0")
 				network.Latency(time.Millisecond, time.Millisecond)
 				for range 3 {
 					time.Sleep(3 * time.Second)
-					old := who(members)
+					old := leaderOf(members)
 					i, term := slices.Index(members, old), old.store.Term()
 					next := members[0]
 					if i == 0 {
@@ -76,8 +77,8 @@ func TestCrashedLeader(t *testing.T) {
 	}
 }
 
-// A leader whose streams broke and who lives stays the leader. When it dies later, in the same term, it is missed as soon as any other
-// (D17).
+// A live leader whose streams broke stays the leader. If it dies later in the
+// same term, it is still replaced at once (D17).
 func TestBrokenStreamsDeposeNobody(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		term := a.store.Term()
@@ -101,16 +102,17 @@ func TestBrokenStreamsDeposeNobody(t *testing.T) {
 	})
 }
 
-// An observer never stands: nobody would vote for it, and its terms would depose whoever is elected later (D17).
-func TestObserverDoesNotStand(t *testing.T) {
+// An observer never campaigns. It would get no votes, and its higher term would
+// depose the next leader (D17).
+func TestObserverDoesNotCampaign(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
-		o := observes(t, ctx, network, a, "o")
+		o := addObserver(t, ctx, network, a, "o")
 		time.Sleep(10 * time.Second)
 		term := o.store.Term()
 		network.Crash("c")
 		c.Close()
 		network.Crash("a")
-		a.Close() // b is a witness of that, and has no majority
+		a.Close() // b confirms it, and has no majority
 		time.Sleep(10 * time.Second)
 		if o.store.Term() != term || o.Roles.Role().Role != RoleNonVoter || b.store.Term() != term {
 			t.Errorf("it is %+v, and was in term %d", o.Roles.Role(), term)
@@ -118,9 +120,9 @@ func TestObserverDoesNotStand(t *testing.T) {
 	})
 }
 
-// A voter whose log ends before that of another does not take over: it would be elected by nobody, and only hold up who can be. That one
-// stands when it is its turn (D17).
-func TestSuspectIsBehind(t *testing.T) {
+// A voter with a shorter log does not campaign. It could not win, and would
+// only delay the voter that can, which campaigns in its turn (D17).
+func TestLaggingVoterDoesNotCampaign(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		term := a.store.Term()
 		network.Stall("a", "b")
@@ -140,15 +142,16 @@ func TestSuspectIsBehind(t *testing.T) {
 	})
 }
 
-// A leader that was cut off for so long that it gave up, and no longer, leads on: the others would take another second to find that they
-// have none (D17). Chance has a say in it: now and then another one finds out first.
-func TestPausedLeaderLeadsOn(t *testing.T) {
+// A leader that was partitioned just long enough to step down is elected again.
+// The others would need another second to notice that they have no leader
+// (D17). Raft's timeouts are random, so now and then another member wins.
+func TestPausedLeaderRegainsLeadership(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		members := []*member{a, b, c}
 		again, outages := 0, time.Duration(0)
 		for range 10 {
 			time.Sleep(3 * time.Second)
-			leader := who(members)
+			leader := leaderOf(members)
 			network.Isolate(leader.cfg.ID)
 			for leader.Roles.Leading() {
 				time.Sleep(time.Millisecond)
@@ -163,20 +166,21 @@ func TestPausedLeaderLeadsOn(t *testing.T) {
 			}
 		}
 		if again < 7 || outages > 3*time.Second {
-			t.Errorf("%d of 10 lead on, and writes waited for %v", again, outages)
+			t.Errorf("%d of 10 leaders were elected again, and writes waited for %v", again, outages)
 		}
 	})
 }
 
-// A process is gone if its streams broke and nobody answers in its place, or a later run does (D17).
-func TestGone(t *testing.T) {
+// A process has ended if its streams broke, and its address refuses connections
+// or has a later incarnation (D17).
+func TestProcessEndedNeedsRefusalOrNewIncarnation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New(1)
 		m := alone(t, Config{Transport: network.Host("m"), Resolve: func(_ context.Context, id string) (string, error) { return id, nil }})
 		gone := func(run uint64, want bool) {
 			t.Helper()
 			if got := m.failover.processEnded(t.Context(), "x", run); got != want {
-				t.Errorf("run %d is gone: %t", run, got)
+				t.Errorf("incarnation %d has ended: %t", run, got)
 			}
 		}
 		gone(1, false)
@@ -184,7 +188,7 @@ func TestGone(t *testing.T) {
 		m.failover.streamLost("x", 3)
 		gone(5, true)
 		gone(6, false)
-		x := peer(t, network, "x", m.peers.cluster()) // its run has the number 7
+		x := peer(t, network, "x", m.peers.cluster()) // its incarnation is 7
 		gone(5, true)
 		m.failover.streamLost("x", 7)
 		gone(7, false)
@@ -194,7 +198,7 @@ func TestGone(t *testing.T) {
 		brief, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if peer(t, network, "x", ""); m.failover.processEnded(brief, "x", 7) {
-			t.Error("who cannot be reached is gone")
+			t.Error("an unreachable process counts as ended")
 		}
 	})
 }
@@ -208,13 +212,14 @@ func leaderDownRequest(leader string, incarnation, term, lastTerm, lastIndex uin
 	return b
 }
 
-// Whom a member follows, and for whose loss it is a witness: of its own leader's, in this term, and if its log is no longer than that of who
-// asks. It says no at once where it cannot change its mind (D17).
-func TestWitness(t *testing.T) {
+// A voter confirms only the loss of its own leader in the current term, and
+// only if its log is no longer than the caller's. It refuses at once if waiting
+// cannot change that (D17).
+func TestConfirmsLeaderDownOnlyForOwnLeader(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		leader, run, term := b.peers.net.Leader()
 		if !b.failover.follows("a", term) || b.failover.follows("c", term) || b.failover.follows("a", term+1) || b.failover.follows("a", term-1) || a.failover.follows("a", term) {
-			t.Error("it does not know whom it follows")
+			t.Error("follows reports the wrong leader")
 		}
 		lastIndex, lastTerm := c.store.Last()
 		asks := func(what string, leader string, run, term, lastTerm, lastIndex uint64, want bool, most time.Duration) {
@@ -226,8 +231,8 @@ func TestWitness(t *testing.T) {
 				t.Errorf("%s: %t after %v, %v", what, got, time.Since(began), err)
 			}
 		}
-		asks("a leader that lives", leader, run, term, lastTerm, lastIndex, false, leaderDownTimeout)
-		for _, m := range []*member{b, c} { // so that they do not stand themselves
+		asks("a live leader", leader, run, term, lastTerm, lastIndex, false, leaderDownTimeout)
+		for _, m := range []*member{b, c} { // so that they do not campaign themselves
 			m.failover.mu.Lock()
 			m.failover.suspected = term
 			m.failover.mu.Unlock()
@@ -239,17 +244,18 @@ func TestWitness(t *testing.T) {
 			t.Fatal("there was an election: this tests nothing")
 		}
 		asks("a leader that is gone", leader, run, term, lastTerm, lastIndex, true, 0)
-		asks("from who has more", leader, run, term, lastTerm, lastIndex+1, true, 0)
-		asks("from who has less, in a later term", leader, run, term, lastTerm+1, lastIndex-1, true, 0)
-		asks("from who has less", leader, run, term, lastTerm, lastIndex-1, false, 0)
-		asks("from who has more, of an earlier term", leader, run, term, lastTerm-1, lastIndex+1, false, 0)
+		asks("from a longer log", leader, run, term, lastTerm, lastIndex+1, true, 0)
+		asks("from a shorter log of a later term", leader, run, term, lastTerm+1, lastIndex-1, true, 0)
+		asks("from a shorter log", leader, run, term, lastTerm, lastIndex-1, false, 0)
+		asks("from a longer log of an earlier term", leader, run, term, lastTerm-1, lastIndex+1, false, 0)
 		asks("of another term", leader, run, term+1, lastTerm, lastIndex, false, 0)
 		asks("another's leader", "c", run, term, lastTerm, lastIndex, false, 0)
 	})
 }
 
-// A majority is more than half of the voters. Who asks says yes; who is left out, or does not answer, does not.
-func TestMajority(t *testing.T) {
+// A quorum is more than half of the voters. The caller agrees. A voter that is
+// left out, or does not respond, does not.
+func TestQuorumIsMoreThanHalf(t *testing.T) {
 	for _, c := range []struct {
 		voters, but, yes string
 		want             bool
@@ -268,7 +274,7 @@ func TestMajority(t *testing.T) {
 		{"a b c d m", "a", "c d", true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			m := still(t)
+			m := unstarted(t)
 			asked := make(chan string, 10)
 			began := time.Now()
 			got := m.quorumAgrees(t.Context(), strings.Fields(c.voters), func(id string) bool {
@@ -287,8 +293,8 @@ func TestMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		brief, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if still(t).quorumAgrees(brief, []string{"a", "b", "m"}, func(id string) bool { return id == "m" || wait.Sleep(context.Background(), time.Minute) }) {
-			t.Error("who has not answered in time says yes")
+		if unstarted(t).quorumAgrees(brief, []string{"a", "b", "m"}, func(id string) bool { return id == "m" || wait.Sleep(context.Background(), time.Minute) }) {
+			t.Error("a voter that timed out counts as agreeing")
 		}
 	})
 }

@@ -12,8 +12,9 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// Whoever leads next knows for how long a member has been away, unless it was told that too long ago. Nobody else is believed (D38).
-func TestAbsenceIsHandedOn(t *testing.T) {
+// The next leader knows how long a member has been unreachable, unless that
+// report is stale. Only reports from the leader count (D38).
+func TestNextLeaderInheritsUnreachableMembers(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		c.Close()
 		gone := time.Now()
@@ -25,17 +26,17 @@ func TestAbsenceIsHandedOn(t *testing.T) {
 		l := b.leadership.Load()
 		last, _ := l.contacts.LastContact("c")
 		if off := last.Sub(gone).Abs(); off > 2*pollEvery {
-			t.Errorf("the next leader has its last answer %v off", off)
+			t.Errorf("the next leader's last contact is off by %v", off)
 		}
 
 		was := a.health.absent.Load()
 		lie := appendAbsentees(nil, map[string]time.Time{"b": gone}, time.Now())
 		a.handle(ctx, c.peers.identity(), kindHealth, lie)
 		if now := a.health.absent.Load(); now != was && !now.lastContact["b"].IsZero() {
-			t.Error("whoever does not lead is believed")
+			t.Error("a report from a follower was accepted")
 		}
 		if a.handle(ctx, b.peers.identity(), kindHealth, []byte{200, 1}); a.health.absent.Load() != nil {
-			t.Error("what is cut is believed")
+			t.Error("a truncated report was accepted")
 		}
 	})
 	now := time.Unix(1000, 0)
@@ -44,9 +45,9 @@ func TestAbsenceIsHandedOn(t *testing.T) {
 	var h health
 	h.absent.Store(readAbsentees(&r, now))
 	if p := h.inherit(now.Add(autopilot.StableAfter - 1))["x"]; p != now.Add(-time.Hour) {
-		t.Errorf("it hears %+v", p)
+		t.Errorf("it has received %+v", p)
 	}
 	if p := h.inherit(now.Add(autopilot.StableAfter))["x"]; !p.IsZero() {
-		t.Errorf("after a while it still believes %+v", p)
+		t.Errorf("a stale report is still used: %+v", p)
 	}
 }

@@ -48,7 +48,7 @@ func sameDigests(t *testing.T, members ...*member) {
 	time.Sleep(10 * time.Second)
 	digests := map[uint64][]string{}
 	for _, m := range members {
-		m.bare.Read(func(st *state.State) { digests[st.Digest()] = append(digests[st.Digest()], m.cfg.ID) })
+		m.plainMachine.Read(func(st *state.State) { digests[st.Digest()] = append(digests[st.Digest()], m.cfg.ID) })
 	}
 	if len(digests) != 1 {
 		t.Fatalf("the states differ: %v", digests)
@@ -114,19 +114,19 @@ func TestHeldSnapshotOutlivesItsSuccessor(t *testing.T) {
 		m := several(t, t.Context(), memnet.New(1), "a", withoutDisk)[0]
 		m.fill(t, "/a", 4)
 		var want uint64
-		m.bare.Read(func(st *state.State) { want = st.Digest() })
+		m.plainMachine.Read(func(st *state.State) { want = st.Digest() })
 		if err := m.Snapshots.Take(); err != nil {
 			t.Fatal(err)
 		}
 		list, _ := m.store.Snapshots.List()
 		held := m.Snapshots.held.held[list[0].ID]
 		meta, whole, err := m.store.Snapshots.Open(list[0].ID)
-		_, unread, err2 := m.store.Snapshots.Open(list[0].ID)
+		_, failingReads, err2 := m.store.Snapshots.Open(list[0].ID)
 		if err := errors.Join(err, err2); err != nil {
 			t.Fatal(err)
 		}
 		_, err = m.Writes.Request(t.Context(), "delete", request(state.Op{Kind: state.Delete, Path: "/a3", Version: -1}))
-		if err := errors.Join(err, m.Snapshots.Take(), unread.Close()); err != nil {
+		if err := errors.Join(err, m.Snapshots.Take(), failingReads.Close()); err != nil {
 			t.Fatal(err)
 		}
 		data := &io.LimitedReader{R: whole, N: meta.Size}
@@ -144,7 +144,7 @@ func TestHeldSnapshotOutlivesItsSuccessor(t *testing.T) {
 
 // A snapshot that ends before one that was installed meanwhile fails, so that raft does not go back to it.
 func TestHeldSnapshotIsSuperseded(t *testing.T) {
-	m := still(t)
+	m := unstarted(t)
 	h := newHeldSnapshots(m.node)
 	begin := func(index uint64) raft.SnapshotSink {
 		sink, err := h.Create(raft.SnapshotVersionMax, index, 1, raft.Configuration{}, 0, nil)
@@ -157,7 +157,7 @@ func TestHeldSnapshotIsSuperseded(t *testing.T) {
 	if _, err := received.Write([]byte("state")); errors.Join(err, received.Close()) != nil {
 		t.Fatal(err)
 	}
-	s := &snapshot{owner: m.Snapshots, frozen: m.bare.Freeze()}
+	s := &snapshot{owner: m.Snapshots, frozen: m.plainMachine.Freeze()}
 	if err := h.hold(s, own); !errors.Is(err, errSuperseded) || s.users.Load() != 0 {
 		t.Errorf("%v, with %d users", err, s.users.Load())
 	}

@@ -25,14 +25,15 @@ type written struct {
 	unknown bool       // whether it was applied
 }
 
-// history is what all callers know, and the members, of which any may start again.
+// history has the results of all callers, and the members, any of which may
+// restart.
 type history struct {
 	members [3]atomic.Pointer[member]
-	newest  atomic.Int64 // zxid that anybody was answered
+	newest  atomic.Int64 // the highest acknowledged zxid
 
 	mu     sync.Mutex // guards the fields below
 	writes map[string]*written
-	late   int // outcomes that were told after the caller had given up
+	late   int // outcomes that arrived after the caller had given up
 }
 
 func (h *history) note(t *testing.T, path string, out state.Outcome, err error) (unknown bool) {
@@ -59,7 +60,8 @@ func (h *history) note(t *testing.T, path string, out state.Outcome, err error) 
 	return w.unknown
 }
 
-// write creates one znode after the other under a member, each once, and gives up now and then.
+// write creates znodes one after the other on a member, each once, and
+// sometimes gives up.
 func (h *history) write(t *testing.T, ctx context.Context, rnd *rand.Rand, i int, name string) {
 	last := state.Zxid(0)
 	for n := 0; ctx.Err() == nil; n++ {
@@ -77,7 +79,7 @@ func (h *history) write(t *testing.T, ctx context.Context, rnd *rand.Rand, i int
 	}
 }
 
-// read asks members for the newest state.
+// read makes linearizable reads on the members.
 func (h *history) read(t *testing.T, ctx context.Context, rnd *rand.Rand) {
 	for ctx.Err() == nil {
 		time.Sleep(time.Duration(rnd.IntN(100)) * time.Millisecond)
@@ -85,17 +87,17 @@ func (h *history) read(t *testing.T, ctx context.Context, rnd *rand.Rand) {
 		newest := state.Zxid(h.newest.Load())
 		brief, cancel := context.WithTimeout(context.Background(), time.Second)
 		if err := m.Reads.Barrier(brief); err == nil && m.zxid() < newest {
-			t.Errorf("%s is up to date with %v, where %v was answered before", m.cfg.ID, m.zxid(), newest)
+			t.Errorf("%s passed a barrier at %v, although %v was acknowledged before", m.cfg.ID, m.zxid(), newest)
 		}
 		cancel()
 	}
 }
 
-// harm does something to the members, and ends it.
-func (h *history) harm(t *testing.T, ctx context.Context, network *memnet.Network, rnd *rand.Rand) {
+// injectFault injects one fault, and heals it.
+func (h *history) injectFault(t *testing.T, ctx context.Context, network *memnet.Network, rnd *rand.Rand) {
 	i := rnd.IntN(3)
 	m := h.members[i].Load()
-	if l := h.members[(i+1)%3].Load(); l.Roles.Leading() { // most of all to leaders
+	if l := h.members[(i+1)%3].Load(); l.Roles.Leading() { // leaders are hit most often
 		i, m = (i+1)%3, l
 	}
 	id, other := m.cfg.ID, h.members[(i+2)%3].Load().cfg.ID
@@ -125,10 +127,11 @@ func (h *history) harm(t *testing.T, ctx context.Context, network *memnet.Networ
 	network.Heal()
 }
 
-// Whatever happens to processes and links: a write that was answered is there, once; those of one caller are in its order; what was given
-// up in time is not there; who does not know learns it, if its member lives; and who asks for the newest state has all that anybody was
-// answered before (P1 to P5, D11, D15).
-func TestHistory(t *testing.T) {
+// Whatever happens to processes and links, an acknowledged write is applied
+// once, in its caller's order. A withdrawn write is not applied. An unknown
+// outcome is reported later if the member survives. A linearizable read sees
+// all earlier acknowledged writes (P1 to P5, D11, D15).
+func TestWritesSurviveFaults(t *testing.T) {
 	seeds := uint64(3)
 	if testing.Short() { // for the race detector: all seeds run the same code
 		seeds = 1
@@ -152,7 +155,7 @@ func TestHistory(t *testing.T) {
 				callers.Go(func() { h.read(t, busy, rand.New(rand.NewPCG(seed, 77))) })
 				rnd := rand.New(rand.NewPCG(seed, 88))
 				for range 10 {
-					h.harm(t, ctx, network, rnd)
+					h.injectFault(t, ctx, network, rnd)
 					time.Sleep(time.Duration(rnd.IntN(1500)) * time.Millisecond)
 				}
 				end()
@@ -164,7 +167,7 @@ func TestHistory(t *testing.T) {
 					if err := m.Reads.Barrier(ctx); err != nil {
 						t.Fatal(err)
 					}
-					m.bare.Read(func(st *state.State) {
+					m.plainMachine.Read(func(st *state.State) {
 						if i == 0 {
 							digest = st.Digest()
 						} else if st.Digest() != digest {
@@ -175,20 +178,20 @@ func TestHistory(t *testing.T) {
 				h.mu.Lock()
 				defer h.mu.Unlock()
 				sure, unknown := 0, 0
-				h.members[0].Load().bare.Read(func(st *state.State) {
+				h.members[0].Load().plainMachine.Read(func(st *state.State) {
 					for path, w := range h.writes {
 						n := st.Find(path)
 						switch {
 						case w.unknown:
 							unknown++
 						case (n != nil) != (w.zxid != 0) || n != nil && n.Czxid != w.zxid:
-							t.Errorf("%s was answered %v, and it is there: %t", path, w.zxid, n != nil)
+							t.Errorf("%s has the result %v, and exists: %t", path, w.zxid, n != nil)
 						case n != nil:
 							sure++
 						}
 					}
 				})
-				t.Logf("%d writes were answered, %d late, of %d nobody knows", sure, h.late, unknown)
+				t.Logf("%d writes have a result, %d a late one, and %d an unknown outcome", sure, h.late, unknown)
 				if sure < 500 {
 					t.Error("hardly anything was written")
 				}

@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// What a member says of its disk is about the present, and one slow write does not count.
-func TestPace(t *testing.T) {
+// The disk latency covers only recent writes, and one slow write does not
+// change it.
+func TestDiskLatencyIsRecentMedian(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var p diskLatency
 		says := func(want time.Duration) {
@@ -20,7 +21,7 @@ func TestPace(t *testing.T) {
 		}
 		says(0)
 		p.add(0)
-		says(1) // a disk that takes no time is a known one
+		says(1) // a latency of zero still counts as known
 		for range 8 {
 			p.add(3 * time.Millisecond)
 		}

@@ -22,8 +22,9 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// A leader deletes empty containers and znodes whose time is over, some at a time, and says so (DM-82, DM-83).
-func TestReaps(t *testing.T) {
+// The leader deletes empty containers and expired znodes, a limited number at a
+// time, and reports them (DM-82, DM-83).
+func TestLeaderReapsOverdueZnodes(t *testing.T) {
 	var mu sync.Mutex
 	var swept []string
 	note := func(q *state.Request, _ []string, out state.Outcome) {
@@ -46,7 +47,7 @@ func TestReaps(t *testing.T) {
 			t.Fatal(out.Code, err)
 		}
 		time.Sleep(time.Minute + 5*lease.Tick)
-		b.bare.Read(func(st *state.State) {
+		b.plainMachine.Read(func(st *state.State) {
 			if n := st.Size().Znodes; st.Find("/kept") == nil || st.Find("/c") != nil || st.Find("/t00") != nil || st.Find(fmt.Sprintf("/t%02d", reapBatch+4)) != nil {
 				t.Errorf("%d znodes are left", n)
 			}
@@ -54,19 +55,20 @@ func TestReaps(t *testing.T) {
 		mu.Lock()
 		defer mu.Unlock()
 		if n := a.stats.Reaped.Load(); n != reapBatch+5 || len(swept) != reapBatch+6 || !slices.Contains(swept, "/c") {
-			t.Errorf("%d znodes were reaped, and %d told of", n, len(swept))
+			t.Errorf("%d znodes were reaped, and %d reported", n, len(swept))
 		}
 	}, func(p *plan) { p.Hooks.Swept = note })
 }
 
-// A heartbeat keeps a session alive for its timeout from when the leader had it. Sessions that are killed or unknown are refused, and
-// the next leader gives everybody a full timeout (SS-7, SS-11, D28).
-func TestHeartbeats(t *testing.T) {
+// A heartbeat keeps a session alive for its timeout from when the leader
+// received it. Killed and unknown sessions are rejected. The next leader gives
+// every session a full timeout (SS-7, SS-11, D28).
+func TestHeartbeatsRenewSessions(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, c *member) {
 		const timeout = 4 * time.Second
 		live, silent, killed := b.session(t, timeout), b.session(t, timeout), b.session(t, timeout)
 		there := func(id state.SessionID) (is bool) {
-			b.bare.Read(func(st *state.State) { is = st.Session(id) != nil })
+			b.plainMachine.Read(func(st *state.State) { is = st.Session(id) != nil })
 			return is
 		}
 		if _, err := a.Writes.Request(ctx, "kill", &state.Request{Kind: state.ReqKill, Session: killed}); err != nil { // the leader's answer: it has applied it
@@ -80,7 +82,7 @@ func TestHeartbeats(t *testing.T) {
 			time.Sleep(timeout / 2)
 		}
 		if !there(live) || there(silent) || there(killed) {
-			t.Error("the wrong sessions are over")
+			t.Error("the wrong sessions have ended")
 		}
 		if refused, err := a.Leases.Heartbeat([]state.SessionID{silent, live}, time.Second); err != nil || !slices.Equal(refused, []state.SessionID{silent}) {
 			t.Errorf("%v, %v", refused, err)
@@ -98,16 +100,17 @@ func TestHeartbeats(t *testing.T) {
 		}
 		time.Sleep(time.Second + 2*lease.Tick)
 		if there(live) {
-			t.Error("it lives on")
+			t.Error("the session did not expire")
 		}
 		if at := c.Leases.TryRenew(live, time.Second, time.Time{}); !at.IsZero() {
-			t.Error("the leader vouches for a session that is over")
+			t.Error("the leader renews a session that has ended")
 		}
 	})
 }
 
-// Stamps follow the middle one of the voters' clocks, whoever leads, and never go back (D19).
-func TestStampsFollowClocks(t *testing.T) {
+// Timestamps follow the median of the voters' clocks under any leader, and
+// never go back (D19).
+func TestTimestampsFollowMedianClock(t *testing.T) {
 	off := map[string]time.Duration{"a": 24 * time.Hour, "b": time.Minute, "c": 0}
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
 		last := int64(0)
@@ -119,7 +122,7 @@ func TestStampsFollowClocks(t *testing.T) {
 			if err := b.write(ctx, "/x-"); err != nil {
 				t.Fatal(err)
 			}
-			b.bare.Read(func(st *state.State) {
+			b.plainMachine.Read(func(st *state.State) {
 				if ahead := st.Now - time.Now().UnixMilli(); st.Now < last || ahead > 62_000 {
 					t.Errorf("%s leads, and time is %d ms ahead; it was %d and is %d", to, ahead, last, st.Now)
 				}
@@ -129,8 +132,9 @@ func TestStampsFollowClocks(t *testing.T) {
 	}, func(p *plan) { p.Now = func() time.Time { return time.Now().Add(off[p.ID]) } })
 }
 
-// A snapshot is taken whenever enough log has been written, and put off, with a warning, while there is no room for it.
-func TestCompacts(t *testing.T) {
+// A snapshot is taken whenever enough log has been written. It is postponed,
+// with a warning, while there is no room for it.
+func TestCompactionWaitsForRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var text lines
 		var full atomic.Bool
@@ -163,7 +167,7 @@ func TestCompacts(t *testing.T) {
 		full.Store(false)
 		i := <-told
 		if first, _ := m.store.FirstIndex(); first < 200 || i.Err != nil || i.Zxid != m.zxid() || i.Bytes < 1000 {
-			t.Errorf("the log begins at %d, and told was %+v", first, i)
+			t.Errorf("the log begins at %d, and the hook got %+v", first, i)
 		}
 		grow()
 		if len(told) != 1 {
@@ -172,9 +176,10 @@ func TestCompacts(t *testing.T) {
 	})
 }
 
-// The queue is bounded. Who gives up before its request is in a frame knows that it was not applied; afterwards nobody knows, until
-// the outcome is there, and then it is told (D11, D25).
-func TestSubmit(t *testing.T) {
+// The queue is bounded. A caller that gives up before its request is in a batch
+// knows that it was not applied. After that the outcome is unknown, and is
+// reported later (D11, D25).
+func TestCanceledSubmitReportsOutcome(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, _ *member) {
 		network.Isolate("b")
 		gaveUp := func(path string, late func(state.Outcome, error)) *zkerr.Error {
@@ -190,10 +195,10 @@ func TestSubmit(t *testing.T) {
 		}
 		known := make(chan state.Outcome, 1)
 		if e := gaveUp("/framed", func(out state.Outcome, err error) { known <- out }); !e.MaybeApplied {
-			t.Errorf("in a frame: %v", e)
+			t.Errorf("in a batch: %v", e)
 		}
 		time.Sleep(20 * time.Second) // until calls to the others have failed
-		if e := gaveUp("/queued", func(state.Outcome, error) { t.Error("it was told of what was withdrawn") }); e.MaybeApplied || !strings.Contains(e.Error(), "no leader is known") {
+		if e := gaveUp("/queued", func(state.Outcome, error) { t.Error("a withdrawn request got a late outcome") }); e.MaybeApplied || !strings.Contains(e.Error(), "no leader is known") {
 			t.Errorf("in the queue: %v", e)
 		}
 		raw := make([]byte, maxRequestBytes+1)
@@ -218,7 +223,7 @@ func TestSubmit(t *testing.T) {
 		if out := <-known; out.Code != 0 {
 			t.Errorf("its outcome is %v", out.Code)
 		}
-		b.bare.Read(func(st *state.State) {
+		b.plainMachine.Read(func(st *state.State) {
 			if st.Find("/framed") == nil || st.Find("/queued") != nil {
 				t.Error("the wrong one was applied")
 			}
@@ -227,14 +232,15 @@ func TestSubmit(t *testing.T) {
 			t.Error(err)
 		}
 		network.Isolate("b")
-		if n := fill(2000); n < (1<<20)/2000 { // the room is there again; one more may be in a frame
+		if n := fill(2000); n < (1<<20)/2000 { // there is room again; one more may be in a batch
 			t.Errorf("later only %d requests wait", n)
 		}
 		network.Heal()
 	})
 }
 
-// An outage is measured from the loss of a leader until the next one's beginning is applied; its parts are told apart.
+// An outage lasts from the loss of a leader until the next epoch is applied.
+// Its phases are measured separately.
 func TestOutagesAreMeasured(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		read := func(m *member) (e struct {
@@ -247,14 +253,14 @@ func TestOutagesAreMeasured(t *testing.T) {
 			})
 			return e
 		}
-		synctest.Wait() // who leads is noted beside what is applied
+		synctest.Wait() // the role is published concurrently with the epoch
 		began := read(b)
 		if began.losses != 1 || began.outage.Count != 1 || read(a).leading.Count != 1 || read(a).since.IsZero() || !began.since.IsZero() {
 			t.Errorf("at the start: %+v, the leader %+v", began, read(a))
 		}
 		time.Sleep(time.Minute)
 		network.Isolate("a")
-		if err := errors.Join(b.write(ctx, "/x"), c.Reads.Barrier(ctx)); err != nil { // both have applied the beginning
+		if err := errors.Join(b.write(ctx, "/x"), c.Reads.Barrier(ctx)); err != nil { // both have applied the epoch
 			t.Fatal(err)
 		}
 		lost := time.Now()
@@ -270,19 +276,19 @@ func TestOutagesAreMeasured(t *testing.T) {
 		network.Heal()
 		time.Sleep(10 * time.Second)
 		if e := read(a); e.losses != 2 || e.outage.Max < 10*time.Second || e.outage.Max > time.Since(lost)+5*time.Second || e.leading.Count != 1 || !e.since.IsZero() {
-			t.Errorf("who was cut off: %+v", e)
+			t.Errorf("the partitioned member: %+v", e)
 		}
 	})
 }
 
-// Leadership goes to a voter that is there and up to date, and to nobody else.
-func TestTransfers(t *testing.T) {
+// Leadership goes only to a voter that is reachable and has caught up.
+func TestTransferNeedsReachableVoter(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		if err := b.Membership.Transfer(ctx, "op", "nobody"); !errors.Is(err, state.ErrBadArguments) {
-			t.Errorf("to nobody: %v", err)
+			t.Errorf("a transfer to an unknown member: %v", err)
 		}
 		if err := b.Membership.Transfer(ctx, "op", "a"); err != nil || !a.Roles.Leading() {
-			t.Errorf("to who leads: %v", err)
+			t.Errorf("a transfer to the leader: %v", err)
 		}
 		for _, to := range []*member{c, b, a} {
 			err := b.Membership.Transfer(ctx, "op", to.cfg.ID)
@@ -298,8 +304,8 @@ func TestTransfers(t *testing.T) {
 	})
 }
 
-// An address that means all interfaces, or nothing, is nowhere to be reached.
-func TestReachable(t *testing.T) {
+// An empty address, or one that stands for all interfaces, cannot be dialed.
+func TestWildcardAddressIsNotReachable(t *testing.T) {
 	for addr, want := range map[string]bool{"": false, ":7000": false, "0.0.0.0:7000": false, "[::]:7000": false, "10.0.0.1:7000": true, "[::1]:7000": true, "a.example:7000": true, "name": true} {
 		if Reachable(addr) != want {
 			t.Errorf("%q: %t", addr, !want)
@@ -307,12 +313,13 @@ func TestReachable(t *testing.T) {
 	}
 }
 
-// Whoever belongs to an ensemble knows its role, its leader, and for how long it has heard of none.
-func TestRoles(t *testing.T) {
+// A member knows its role, its leader, and how long ago it last heard from a
+// leader.
+func TestMemberKnowsRoleAndLeader(t *testing.T) {
 	var mu sync.Mutex
 	told := map[RoleInfo]bool{}
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
-		o := arrives(t, network, "o")
+		o := openUnlisted(t, network, "o")
 		if err := a.Membership.Add(ctx, "op", Peer{ID: "o", Addr: "o"}); err != nil {
 			t.Fatal(err)
 		}
@@ -332,12 +339,12 @@ func TestRoles(t *testing.T) {
 		}
 		a.Roles.awaitLeaderless(ctx)
 		if a.Roles.Role().Leader != "" || a.sinceLeaderContact() < time.Second {
-			t.Errorf("who is cut off follows %+v", a.Roles.Role())
+			t.Errorf("the partitioned member has the role %+v", a.Roles.Role())
 		}
 		mu.Lock()
 		defer mu.Unlock()
 		if len(told) < 4 {
-			t.Errorf("told was %v", told)
+			t.Errorf("the hook got %v", told)
 		}
 	}, func(p *plan) {
 		p.Hooks.RoleChanged = func(i RoleInfo) {
@@ -348,7 +355,8 @@ func TestRoles(t *testing.T) {
 	})
 }
 
-// An ensemble stays at the format that all its members know, and refuses who does not know the one that it has (D35).
+// An ensemble stays at the format that all its members know. It refuses a new
+// member that does not know that format (D35).
 func TestFormatIsAgreedOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New(1)
@@ -357,13 +365,13 @@ func TestFormatIsAgreedOn(t *testing.T) {
 			t.Fatal(err)
 		}
 		feature := func() (f uint64) {
-			m.bare.Read(func(st *state.State) { f = st.Feature })
+			m.plainMachine.Read(func(st *state.State) { f = st.Feature })
 			return f
 		}
 		if feature() != state.NewestFormat {
 			t.Errorf("alone it is at format %d", feature())
 		}
-		// Whoever answers like this knows the first format alone.
+		// A peer that responds like this knows only the first format.
 		old := raftnet.New(raftnet.Config{
 			Transport: network.Host("old"),
 			Local:     func() raftnet.Identity { return raftnet.Identity{ID: "old", Storage: "x", Incarnation: 7, Addr: "old"} },
@@ -379,7 +387,8 @@ func TestFormatIsAgreedOn(t *testing.T) {
 			t.Errorf("%v", err)
 		}
 
-		// Where one member is of the first release the others stay at its format, and take another one like it.
+		// With one member of the first release, the others stay at its format,
+		// and accept another such member.
 		firstRelease(t, network, "x", false)
 		firstRelease(t, network, "y", false)
 		for _, id := range []string{"a", "b"} {

@@ -37,27 +37,28 @@ func (m *member) sessions(t *testing.T, n int, timeout time.Duration) (ids []sta
 }
 
 func (m *member) expired(l *leadership, now time.Time) (list []state.Request) {
-	m.bare.Read(func(st *state.State) { list = l.leases.Expired(st, now, l.term) })
+	m.plainMachine.Read(func(st *state.State) { list = l.leases.Expired(st, now, l.term) })
 	return list
 }
 
 func (m *member) renew(l *leadership, ids []state.SessionID, now time.Time) (rejected []state.SessionID) {
-	m.bare.Read(func(st *state.State) { rejected = l.leases.Renew(st, ids, now) })
+	m.plainMachine.Read(func(st *state.State) { rejected = l.leases.Renew(st, ids, now) })
 	return rejected
 }
 
-// When many sessions fall silent at once they expire some at a time. Who is chosen is not acknowledged any more, and is chosen again if
-// its expiry did not come through; nothing is remembered of those that are gone.
-func TestManyExpire(t *testing.T) {
+// When many sessions fall silent at once, a limited number expire at a time. A
+// session whose expiry was proposed is never renewed, and is proposed again if
+// that request was lost. Ended sessions are forgotten.
+func TestMassExpiryIsSpreadOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timeout = 10 * time.Second
 		m := alone(t, Config{})
 		l := m.leadership.Load()
 		ids := m.sessions(t, lease.MaxExpiries+100, timeout)
 		now := time.Now()
-		m.bare.Read(func(st *state.State) { l.leases.Grant(st, now) })
+		m.plainMachine.Read(func(st *state.State) { l.leases.Grant(st, now) })
 		if list := m.expired(l, now.Add(timeout)); len(list) != 0 {
-			t.Errorf("%d are silent for no longer than they may", len(list))
+			t.Errorf("%d sessions expire before their timeout", len(list))
 		}
 		first := m.expired(l, now.Add(timeout+1))
 		if q := first[0]; len(first) != lease.MaxExpiries || q.Kind != state.ReqExpire || q.Session != ids[0] || q.AttachZxid == 0 || q.Term != l.term {
@@ -84,7 +85,7 @@ func TestManyExpire(t *testing.T) {
 
 // A member that leads again in the same term remembers the expiries that it has
 // proposed (D28).
-func TestLeases(t *testing.T) {
+func TestSameTermRemembersExpiries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timeout = 10 * time.Second
 		m := alone(t, Config{})
@@ -94,7 +95,7 @@ func TestLeases(t *testing.T) {
 		m.expired(l, time.Now().Add(time.Minute))
 		m.stopLeading(l)
 		if m.Roles.Leading() || l.ctx.Err() == nil {
-			t.Error("it goes on leading")
+			t.Error("it still leads")
 		}
 		again := m.startLeading(l.term, l)
 		for !m.Roles.Leading() {
@@ -106,7 +107,7 @@ func TestLeases(t *testing.T) {
 		m.stopLeading(again)
 		next := m.startLeading(l.term+1, again)
 		if len(m.renew(next, []state.SessionID{id}, time.Now())) != 0 {
-			t.Error("the next leadership remembers what can have no effect any more")
+			t.Error("the next leadership remembers expiries of an earlier term")
 		}
 		if <-next.ended; m.Roles.Leading() || next.ctx.Err() == nil {
 			t.Error("it leads in a term that is not there")
@@ -114,11 +115,12 @@ func TestLeases(t *testing.T) {
 	})
 }
 
-// A new leader that has yet to apply what was written before it acknowledges nobody until then: the session may have been killed (SS-11).
+// A new leader acknowledges no heartbeat until it has applied the earlier log,
+// because the session may have been killed (SS-11).
 func TestNewLeaderKnowsWhoWasKilled(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, c *member) {
 		id := b.session(t, time.Hour)
-		c.bare.slow.Store(int64(300 * time.Millisecond))
+		c.plainMachine.slow.Store(int64(300 * time.Millisecond))
 		if _, err := a.Writes.Request(ctx, "kill", &state.Request{Kind: state.ReqKill, Session: id}); err != nil {
 			t.Fatal(err)
 		}
@@ -136,20 +138,21 @@ func TestNewLeaderKnowsWhoWasKilled(t *testing.T) {
 	})
 }
 
-// A new leader that takes long to apply what was written before it leads all the same, and sessions expire once it has.
-func TestLateLeaderLeads(t *testing.T) {
+// A new leader that is slow to apply the earlier log keeps leading, and expires
+// sessions once it has caught up.
+func TestSlowNewLeaderExpiresSessions(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, c *member) {
 		const timeout, late = 5 * time.Second, 5 * proposer.ResendAfter
 		id := b.session(t, timeout)
-		c.bare.slow.Store(int64(late))
+		c.plainMachine.slow.Store(int64(late))
 		err := a.write(ctx, "/x")
 		synctest.Wait() // c has begun with it
 		if err := errors.Join(err, a.Membership.Transfer(ctx, "op", "c")); err != nil {
 			t.Fatal(err)
 		}
-		c.bare.slow.Store(0)
+		c.plainMachine.slow.Store(0)
 		began := time.Now()
-		if err := a.bare.Wait(ctx, a.Life.done(), func(st *state.State) bool { return st.Session(id) == nil }); err != nil {
+		if err := a.plainMachine.Wait(ctx, a.Life.done(), func(st *state.State) bool { return st.Session(id) == nil }); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); !c.Roles.Leading() || took < late+timeout-100*time.Millisecond || took > late+timeout+lease.Tick {
@@ -158,7 +161,8 @@ func TestLateLeaderLeads(t *testing.T) {
 	})
 }
 
-// A leadership that is over acknowledges nothing, also if its member leads again (D28).
+// A leadership that has ended acknowledges nothing, even if its member leads
+// again (D28).
 func TestFormerLeadershipExtendsNoLease(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, _ *member) {
 		ids := []state.SessionID{b.session(t, time.Hour)}
@@ -178,7 +182,8 @@ func TestFormerLeadershipExtendsNoLease(t *testing.T) {
 	})
 }
 
-// What is overdue goes within the interval, not at once: to look costs time.
+// An overdue znode is reaped within the interval, but not at once, because the
+// scan is costly.
 func TestReapsAtIntervals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := alone(t, Config{})
@@ -189,11 +194,11 @@ func TestReapsAtIntervals(t *testing.T) {
 			if out, err := m.Writes.Request(t.Context(), "create", request(o)); err != nil {
 				t.Fatal(out, err)
 			}
-			if err := m.bare.Wait(t.Context(), m.Life.done(), func(st *state.State) bool { return st.Find("/t") == nil }); err != nil {
+			if err := m.plainMachine.Wait(t.Context(), m.Life.done(), func(st *state.State) bool { return st.Find("/t") == nil }); err != nil {
 				t.Fatal(err)
 			}
 			if at, due := time.Since(began), time.Duration(i+1)*m.cfg.ReapInterval; at < due || at > due+time.Duration(2*i+2)*lease.Tick {
-				t.Errorf("it goes after %v", at)
+				t.Errorf("it is reaped after %v", at)
 			}
 		}
 		if n := m.stats.Reaped.Load(); n != 3 {
@@ -202,13 +207,14 @@ func TestReapsAtIntervals(t *testing.T) {
 		var count atomic.Int64
 		m.Leases.propose(m.leadership.Load(), state.Request{Kind: state.ReqExpire, Session: 12345, Term: m.store.Term()}, &count)
 		if synctest.Wait(); count.Load() != 0 {
-			t.Error("what was in vain is counted")
+			t.Error("a failed reap is counted")
 		}
 	})
 }
 
-// The sessions of a heartbeat are written as differences, and read back as they were; what is cut is an error.
-func TestSessionIDs(t *testing.T) {
+// The sessions of a heartbeat are encoded as differences, and decode unchanged.
+// Truncated input is an error.
+func TestSessionIDsRoundTrip(t *testing.T) {
 	for _, ids := range [][]state.SessionID{{}, {7}, {1, 2, 3}, {5, 5}, {9, 4, state.LocalID, 1}} {
 		b := appendSessionIDs(nil, ids)
 		r := codec.NewReader(b)
@@ -217,12 +223,13 @@ func TestSessionIDs(t *testing.T) {
 		}
 		r = codec.NewReader(b[:len(b)-1])
 		if readSessionIDs(&r); r.Done() == nil {
-			t.Errorf("%v, cut, are read", ids)
+			t.Errorf("%v are decoded although truncated", ids)
 		}
 	}
 }
 
-// A leader sees to sessions after it has begun only: who it has deposed may have heard of them later than it has.
+// A new leader counts timeouts from its own epoch, because its predecessor may
+// have received later heartbeats.
 func TestNextLeaderGrantsFullTimeouts(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		const timeout = 5 * time.Second
@@ -234,7 +241,7 @@ func TestNextLeaderGrantsFullTimeouts(t *testing.T) {
 			t.Fatal(err)
 		}
 		began := time.Now()
-		if err := c.bare.Wait(ctx, c.Life.done(), func(st *state.State) bool { return st.Session(id) == nil }); err != nil {
+		if err := c.plainMachine.Wait(ctx, c.Life.done(), func(st *state.State) bool { return st.Session(id) == nil }); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took < timeout-10*time.Millisecond || took > timeout+lease.Tick+100*time.Millisecond || b.stats.Expired.Load() != 1 {

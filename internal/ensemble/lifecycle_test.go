@@ -17,7 +17,8 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// A member that has to stop says why, once: to whoever calls it, in its log, and in its figures. It begins nothing more.
+// A member that has to stop reports the reason once: to its callers, in its
+// log, and in its metrics. It starts nothing new.
 func TestStopsWithAReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var text lines
@@ -40,7 +41,7 @@ func TestStopsWithAReason(t *testing.T) {
 		if !ok || e.Op != "op" || e.Code != state.ErrClosed || !errors.Is(e, errFull) {
 			t.Errorf("a later call: %v", e)
 		}
-		if m.Life.Spawn(func() { t.Error("it begins something") }) || m.Life.Context().Err() == nil || m.Roles.Role().Role != RoleStopped || m.Roles.Leading() {
+		if m.Life.Spawn(func() { t.Error("it starts a goroutine after it has stopped") }) || m.Life.Context().Err() == nil || m.Roles.Role().Role != RoleStopped || m.Roles.Leading() {
 			t.Errorf("it is a %v", m.Roles.Role())
 		}
 		if _, first := m.End(); first {
@@ -52,8 +53,8 @@ func TestStopsWithAReason(t *testing.T) {
 	})
 }
 
-// When a member stopped nobody knows of a write that is on its way; what still waits in the queue was not applied, and is said to be so
-// (D25).
+// When a member stops, the outcome of a write in flight is unknown. A queued
+// write is reported as not applied (D25).
 func TestStopsWithWritesUnderWay(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		network.Isolate("b")
@@ -71,21 +72,21 @@ func TestStopsWithWritesUnderWay(t *testing.T) {
 		for range cap(said) {
 			e, ok := errors.AsType[*zkerr.Error](<-said)
 			if !ok || e.Code != state.ErrClosed {
-				t.Errorf("it is answered %v", e)
+				t.Errorf("the call returns %v", e)
 			}
 			if e.MaybeApplied {
 				unknown++
 			}
 		}
-		if unknown != 1 { // there was one when the frame was packed
+		if unknown != 1 { // it was queued when the batch was packed
 			t.Errorf("of %d calls that waited %d may be applied", cap(said), unknown)
 		}
 	})
 }
 
-// A member that is removed while somebody waits for just that goes on for a moment, so that the answer comes first. For any other reason it
-// stops at once.
-func TestParting(t *testing.T) {
+// A member that has asked for its own removal keeps running for a moment, so
+// that the caller gets the result. For any other reason it stops at once.
+func TestRequestedRemovalDelaysStop(t *testing.T) {
 	for name, c := range map[string]struct {
 		parting int
 		then    error
@@ -108,14 +109,15 @@ func TestParting(t *testing.T) {
 	}
 }
 
-// Whose fault it was the code says: a newer release is needed, what was stored is damaged, or neither.
-func TestStoreFails(t *testing.T) {
+// The code says whether a newer release is needed, the storage is damaged, or
+// neither.
+func TestStoreFailureCodes(t *testing.T) {
 	for code, err := range map[state.Code]error{
 		state.ErrUnimplemented:     fmt.Errorf("open: %w", &raftstore.NewerError{}),
 		state.ErrDataInconsistency: fmt.Errorf("read: %w", &raftstore.CorruptError{}),
 		state.ErrSystem:            errFull,
 	} {
-		m := still(t)
+		m := unstarted(t)
 		m.StoreFailed(err)
 		if e, ok := errors.AsType[*zkerr.Error](m.Life.Failure()); !ok || e.Code != code || e.Op != "store" || !errors.Is(e, err) {
 			t.Errorf("%v stops it with %v", err, m.Life.Failure())

@@ -30,9 +30,10 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// bare is a Machine with a state and a lock: nobody watches, and there are no sessions of its own.
-type bare struct {
-	slow atomic.Int64 // what it takes to apply some of a frame, and again until it says so
+// plainMachine is a Machine with only a state and a lock. It has no watches and
+// no sessions of its own.
+type plainMachine struct {
+	slow atomic.Int64 // how long it takes to apply part of a batch, and again to return
 
 	mu      sync.RWMutex // guards the fields below
 	st      *state.State
@@ -40,10 +41,13 @@ type bare struct {
 	moved   chan struct{}
 }
 
-func newBare() *bare { return &bare{st: state.New(), moved: make(chan struct{})} }
+func newPlainMachine() *plainMachine {
+	return &plainMachine{st: state.New(), moved: make(chan struct{})}
+}
 
-// change makes a change under the lock, forgets whom it concerns, and wakes who waits.
-func (b *bare) change(fn func()) {
+// change changes the state under the lock, discards the effects, and wakes the
+// waiters.
+func (b *plainMachine) change(fn func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	fn()
@@ -52,13 +56,13 @@ func (b *bare) change(fn func()) {
 	b.moved = make(chan struct{})
 }
 
-func (b *bare) Read(fn func(*state.State)) {
+func (b *plainMachine) Read(fn func(*state.State)) {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	fn(b.st)
 }
 
-func (b *bare) Wait(ctx context.Context, stop <-chan struct{}, reached func(*state.State) bool) error {
+func (b *plainMachine) Wait(ctx context.Context, stop <-chan struct{}, reached func(*state.State) bool) error {
 	for {
 		b.mu.RLock()
 		ok, moved := reached(b.st), b.moved
@@ -76,19 +80,19 @@ func (b *bare) Wait(ctx context.Context, stop <-chan struct{}, reached func(*sta
 	}
 }
 
-func (b *bare) Wake() { b.change(func() {}) }
+func (b *plainMachine) Wake() { b.change(func() {}) }
 
-func (b *bare) Lead(e state.Epoch, st state.Stamp) {
+func (b *plainMachine) Lead(e state.Epoch, st state.Stamp) {
 	b.change(func() { b.st.OpenEpoch(e, st); b.stamped = time.Now() })
 }
 
-func (b *bare) Configure(servers []state.Server) (shown bool) {
+func (b *plainMachine) Configure(servers []state.Server) (shown bool) {
 	b.change(func() { shown = b.st.ShownAt() == b.st.Zxid; b.st.Configure(servers) })
 	return shown
 }
 
 // Apply carries out three requests at a time.
-func (b *bare) Apply(w *Work) (err error) {
+func (b *plainMachine) Apply(w *Work) (err error) {
 	time.Sleep(time.Duration(b.slow.Load()))
 	defer func() { time.Sleep(time.Duration(b.slow.Load())) }()
 	b.change(func() {
@@ -113,23 +117,25 @@ func (b *bare) Apply(w *Work) (err error) {
 	return err
 }
 
-func (b *bare) Replace(st *state.State) { b.change(func() { b.st, b.stamped = st, time.Now() }) }
+func (b *plainMachine) Replace(st *state.State) {
+	b.change(func() { b.st, b.stamped = st, time.Now() })
+}
 
-func (b *bare) Freeze() (f *state.Frozen) {
+func (b *plainMachine) Freeze() (f *state.Frozen) {
 	b.change(func() { f = b.st.Freeze() })
 	return f
 }
 
-func (b *bare) Release(v *state.View) {
+func (b *plainMachine) Release(v *state.View) {
 	b.change(func() {
 		for v.Close(1000) {
 		}
 	})
 }
 
-func (b *bare) Checkpoint() state.Checkpoint { return state.Checkpoint{} }
+func (b *plainMachine) Checkpoint() state.Checkpoint { return state.Checkpoint{} }
 
-func (b *bare) Now() (now int64) {
+func (b *plainMachine) Now() (now int64) {
 	b.Read(func(st *state.State) { now = st.Now + time.Since(b.stamped).Milliseconds() })
 	return now
 }
@@ -138,18 +144,18 @@ func (b *bare) Now() (now int64) {
 type member struct {
 	*Ensemble
 	*node
-	bare *bare
-	plan plan
-	done chan struct{}
-	once sync.Once
+	plainMachine *plainMachine
+	plan         plan
+	done         chan struct{}
+	once         sync.Once
 }
 
-// plan is how a member is opened. Its storage is in memory.
+// plan says how to open a member. Its storage is in memory.
 type plan struct {
 	Config
 	disk      disk                    // nil for one in memory
 	snapshots raft.SnapshotStore      // the same
-	room      func(bytes int64) error // nil: there always is
+	room      func(bytes int64) error // nil if there is always room
 	inMemory  bool                    // it holds its snapshots, as a member without Dir does
 }
 
@@ -214,10 +220,10 @@ func open(t testing.TB, p plan) *member {
 	return m
 }
 
-// start is open where that may fail.
+// start is open, but returns the error.
 func start(t testing.TB, p plan) (*member, error) {
 	t.Helper()
-	m := &member{bare: newBare(), done: make(chan struct{}), Ensemble: New(new(Counters))}
+	m := &member{plainMachine: newPlainMachine(), done: make(chan struct{}), Ensemble: New(new(Counters))}
 	if p.disk == nil {
 		p.disk = raft.NewInmemStore()
 	}
@@ -233,7 +239,7 @@ func start(t testing.TB, p plan) (*member, error) {
 	p.Hooks.Stop = func() { go m.Close() }
 	t.Cleanup(m.Close)
 	beside := make(chan struct{})
-	err := m.Start(t.Context(), defaults(p.Config), store, m.bare, func() { close(beside); <-m.Life.done() })
+	err := m.Start(t.Context(), defaults(p.Config), store, m.plainMachine, func() { close(beside); <-m.Life.done() })
 	m.node = m.Ensemble.node
 	if err == nil {
 		<-beside
@@ -241,7 +247,8 @@ func start(t testing.TB, p plan) (*member, error) {
 	return m, err
 }
 
-// crash ends the member as a killed process ends, and returns it as it starts again, on the disks that it had, after a while.
+// crash ends the member as if its process were killed. After a while it
+// restarts it on the same disks, and returns it.
 func (m *member) crash(t testing.TB, network *memnet.Network, while time.Duration) *member {
 	t.Helper()
 	network.Crash(m.cfg.ID)
@@ -251,15 +258,16 @@ func (m *member) crash(t testing.TB, network *memnet.Network, while time.Duratio
 	return open(t, m.plan)
 }
 
-// still returns a member that has not begun: the test does what its goroutines and raft would.
-func still(t testing.TB, change ...func(*Config)) *member {
+// unstarted returns a member that has not started. The test stands in for its
+// goroutines and for raft.
+func unstarted(t testing.TB, change ...func(*Config)) *member {
 	t.Helper()
-	m := &member{bare: newBare(), Ensemble: New(new(Counters))}
+	m := &member{plainMachine: newPlainMachine(), Ensemble: New(new(Counters))}
 	cfg := defaults(Config{ID: "m"})
 	for _, change := range change {
 		change(&cfg)
 	}
-	m.build(&cfg, m.openStore(t, "m", raft.NewInmemStore(), nil), m.bare)
+	m.build(&cfg, m.openStore(t, "m", raft.NewInmemStore(), nil), m.plainMachine)
 	m.node = m.Ensemble.node
 	t.Cleanup(func() { m.Halt(); m.store.Close() })
 	return m
@@ -288,7 +296,7 @@ func three(t *testing.T, ctx context.Context, network *memnet.Network, change ..
 // several opens an ensemble of voters, of which the first leads (D26).
 func several(t *testing.T, ctx context.Context, network *memnet.Network, ids string, change ...func(*plan)) (members []*member) {
 	t.Helper()
-	hangs := time.AfterFunc(2*time.Hour, func() { panic("somebody waits in vain") }) // for ever, since the members' clocks go on
+	hangs := time.AfterFunc(2*time.Hour, func() { panic("the test hangs") }) // for ever, since the members' clocks go on
 	t.Cleanup(func() { hangs.Stop() })
 	var peers []Peer
 	for _, id := range strings.Fields(ids) {
@@ -326,12 +334,12 @@ func alone(t testing.TB, cfg Config) *member {
 // super may do everything.
 var super = []state.Identity{{Scheme: state.SchemeSuper}}
 
-// request is a transaction of steps that no session makes.
+// request returns a transaction without a session.
 func request(ops ...state.Op) *state.Request {
 	return &state.Request{Kind: state.ReqLocal, IDs: super, Ops: ops}
 }
 
-// create is a step; a path that ends in - gets a number.
+// create returns an operation. A path that ends in - is sequential.
 func create(path string) state.Op {
 	o := state.Op{Kind: state.Create, Path: path, ACL: state.OpenACL()}
 	if strings.HasSuffix(path, "-") {
@@ -346,7 +354,7 @@ func (m *member) write(ctx context.Context, path string) error {
 	return err
 }
 
-// session opens one, of which nobody sends heartbeats.
+// session opens a session that gets no heartbeats.
 func (m *member) session(t *testing.T, timeout time.Duration) state.SessionID {
 	t.Helper()
 	out, err := m.Writes.Request(t.Context(), "open", &state.Request{Kind: state.ReqOpen, Timeout: timeout.Milliseconds()})
@@ -356,7 +364,7 @@ func (m *member) session(t *testing.T, timeout time.Duration) state.SessionID {
 	return out.ID
 }
 
-// peer is somebody on the network who speaks the members' language.
+// peer returns an endpoint that speaks the members' protocol.
 func peer(t *testing.T, network *memnet.Network, id, cluster string) *raftnet.Net {
 	n := raftnet.New(raftnet.Config{
 		Transport: network.Host(id),
@@ -368,7 +376,7 @@ func peer(t *testing.T, network *memnet.Network, id, cluster string) *raftnet.Ne
 	return n
 }
 
-// lines are what a member logs, warnings and errors.
+// lines collects the warnings and errors that a member logs.
 type lines struct {
 	mu sync.Mutex
 	b  strings.Builder

@@ -24,15 +24,17 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// shows tells whether a member is in the configuration that another one has applied, and with a vote.
+// shows reports whether this member's applied configuration lists another, and
+// whether as a voter.
 func (m *member) shows(id string) (voter, is bool) {
-	m.bare.Read(func(st *state.State) { voter, is = st.Server(id) })
+	m.plainMachine.Read(func(st *state.State) { voter, is = st.Server(id) })
 	return voter, is
 }
 
-// A new member asks the addresses that it was given until one answers, and is a voter or an observer as it wants. One that was stopped before
-// it had its vote asks again.
-func TestJoins(t *testing.T) {
+// A new member tries its Join addresses until one responds, and becomes a voter
+// or an observer as configured. One that was stopped before it got its vote
+// asks again.
+func TestJoinTriesEachAddress(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		for range 2 * trailingLogs {
 			if err := a.write(ctx, "/x-"); err != nil {
@@ -49,7 +51,7 @@ func TestJoins(t *testing.T) {
 			return open(t, p), said
 		}
 		lost, says := join(plan{Config: Config{ID: "lost"}}, "nobody")
-		network.Host("silent") // takes connections, and says nothing
+		network.Host("silent") // accepts connections, and never responds
 		n, _ := join(plan{Config: Config{ID: "n"}}, "nobody silent b c")
 		o, _ := join(plan{Config: Config{ID: "o", NonVoter: true}}, "b")
 		o.Reads.Barrier(ctx)
@@ -57,7 +59,7 @@ func TestJoins(t *testing.T) {
 			t.Errorf("after %v: o is there, %t, as a voter, %t", time.Since(began), is, voter)
 		}
 		if says.count("WARN") != 0 {
-			t.Errorf("who finds nobody says at once %s", says.b.String())
+			t.Errorf("a member that reaches no peer warns at once: %s", says.b.String())
 		}
 		n.Reads.Barrier(ctx)
 		synctest.Wait()
@@ -72,27 +74,28 @@ func TestJoins(t *testing.T) {
 			t.Errorf("%d snapshots were sent to two new members", sent)
 		}
 		for _, wants := range []bool{false, true} {
-			o = o.again(t, network, func(cfg *Config) { cfg.NonVoter = !wants })
+			o = o.reopen(t, network, func(cfg *Config) { cfg.NonVoter = !wants })
 			time.Sleep(2 * time.Second)
 			if voter, _ := a.shows("o"); voter != wants {
 				t.Errorf("o was given a vote, %t, and wants one, %t", voter, wants)
 			}
 		}
 		if says.count(`not added to the ensemble yet" asked=nobody`) != 1 || lost.raft.LastIndex() != 0 {
-			t.Errorf("who finds nobody says %s", says.b.String())
+			t.Errorf("a member that reaches no peer logs %s", says.b.String())
 		}
 
 		firstRelease(t, network, "old", true)
 		m, _ := join(plan{Config: Config{ID: "m"}}, "old")
 		<-m.done
 		if e, ok := errors.AsType[*zkerr.Error](m.Life.Failure()); !ok || e.Op != "join" || e.Code != state.ErrUnimplemented {
-			t.Errorf("who does not know the ensemble's format stops because of %v", m.Life.Failure())
+			t.Errorf("a member that lacks the ensemble's format stops because of %v", m.Life.Failure())
 		}
 	})
 }
 
-// An observer that stays away for an hour is forgotten, but not in an earlier format, in which it could never come back.
-func TestForgetsWhoMayReturn(t *testing.T) {
+// An observer that is away for an hour is forgotten. That does not happen in an
+// earlier format, in which it could never come back.
+func TestAbsentObserverIsForgotten(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		o := open(t, plan{Config: Config{ID: "o", Join: []string{"a"}, Voters: 3, NonVoter: true, Transport: network.Host("o")}})
 		if err := o.Reads.Barrier(ctx); err != nil {
@@ -102,7 +105,7 @@ func TestForgetsWhoMayReturn(t *testing.T) {
 		time.Sleep(autopilot.StableAfter) // a new leader looks first
 		for _, format := range []uint64{state.FormatSuccessors - 1, state.FormatSuccessors} {
 			l.format.Store(format)
-			a.bare.change(func() { a.bare.st.Feature = format })
+			a.plainMachine.change(func() { a.plainMachine.st.Feature = format })
 			l.contacts.Forget("o")
 			l.contacts.Record(time.Now().Add(-autopilot.RemoveAfter), "o", nil)
 			a.pilot.reconcile(l, map[string]serverStats{"b": {}, "c": {}})
@@ -113,9 +116,10 @@ func TestForgetsWhoMayReturn(t *testing.T) {
 	}, func(p *plan) { p.Voters = 3 })
 }
 
-// Only as many members as are wanted get a vote by themselves. One that is away for long loses it to another that has been there
-// for a while, and one that leaves hands it on first; who wants none gets none.
-func TestVotesMove(t *testing.T) {
+// Only Config.Voters members get a vote automatically. A voter that is away for
+// long loses its vote to a stable observer, and one that leaves hands it over
+// first. A NonVoter never gets one.
+func TestAutopilotKeepsVoterCount(t *testing.T) {
 	said := new(lines)
 	var told atomic.Value
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
@@ -141,7 +145,7 @@ func TestVotesMove(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		votes("it has been for more", "a", "b", "e")
 		if said.count("unreachable voter demoted to observer\" member=c") != 1 {
-			t.Errorf("the leader says %s", said.b.String())
+			t.Errorf("the leader logs %s", said.b.String())
 		}
 		network.Heal()
 		time.Sleep(time.Minute)
@@ -155,22 +159,22 @@ func TestVotesMove(t *testing.T) {
 			t.Fatal(err)
 		}
 		votes("an observer has left", "a", "c", "e")
-		if err := a.Membership.Add(ctx, "op", Peer{ID: arrives(t, network, "f").cfg.ID, Addr: "f", Voter: true}); err != nil {
+		if err := a.Membership.Add(ctx, "op", Peer{ID: openUnlisted(t, network, "f").cfg.ID, Addr: "f", Voter: true}); err != nil {
 			t.Fatal(err)
 		}
-		votes("somebody wants it to have one", "a", "c", "e", "f")
+		votes("an operator gives it a vote", "a", "c", "e", "f")
 		if err := a.Membership.Remove(ctx, "op", "e"); err != nil {
 			t.Fatal(err)
 		}
 		votes("there was one too many", "a", "c", "f")
 		synctest.Wait()
 		if want := peersOf("a c f (g)"); !slices.Equal(told.Load().([]Peer), want) {
-			t.Errorf("told was %v", told.Load())
+			t.Errorf("the hook got %v", told.Load())
 		}
 		if err := errors.Join(a.Membership.Remove(ctx, "op", "g"), a.Membership.Remove(ctx, "op", "f")); err != nil {
 			t.Fatal(err)
 		}
-		votes("nobody was there to take over", "a", "c")
+		votes("no observer could take over", "a", "c")
 	}, func(p *plan) {
 		if p.Voters = 3; p.ID == "a" {
 			p.Log, p.Hooks.MembersChanged = said.logger(), func(list []Peer) { told.Store(list) }
@@ -178,9 +182,10 @@ func TestVotesMove(t *testing.T) {
 	})
 }
 
-// Who leaves hands its vote to an observer whose zone has the fewest other voters, and of these to the newest: the older ones may be about to
-// leave as well.
-func TestWhoGetsTheVoteOfALeaver(t *testing.T) {
+// A member that leaves hands its vote to an observer in the zone with the
+// fewest other voters. Of those it picks the newest, because older ones may be
+// about to leave too.
+func TestLeaverHandsVoteToBestObserver(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		leaves := func(id, joining string, want ...string) {
 			t.Helper()
@@ -200,11 +205,12 @@ func TestWhoGetsTheVoteOfALeaver(t *testing.T) {
 	}, func(p *plan) { p.Voters, p.Zone = 3, map[string]string{"a": "1", "b": "2", "c": "3"}[p.ID] })
 }
 
-// Who is removed learns of it at once, also if it lacks entries, and stops. If it has asked for that itself it is answered before, even if the
-// first answer is lost, and waits for other changes.
-func TestLeaves(t *testing.T) {
+// A removed member learns of it at once, even if it lacks entries, and stops.
+// One that asked to leave waits for other changes, and gets its result before
+// it stops, even if the first response is lost.
+func TestRemovedMemberStops(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
-		d, e := arrives(t, network, "d"), arrives(t, network, "e")
+		d, e := openUnlisted(t, network, "d"), openUnlisted(t, network, "e")
 		if err := errors.Join(a.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d", Voter: true}), a.Membership.Add(ctx, "op", Peer{ID: "e", Addr: "e", Voter: true})); err != nil {
 			t.Fatal(err)
 		}
@@ -245,12 +251,12 @@ func TestLeaves(t *testing.T) {
 		network.Cut("a", "c")
 		time.AfterFunc(4*time.Second, network.Heal)
 		if err := c.Membership.Leave(ctx); err != nil {
-			t.Errorf("whose answer was lost: %v", err)
+			t.Errorf("after a lost response: %v", err)
 		}
 		stopped(c, removalGrace)
 
-		// Who was away hears of its removal when it is back.
-		g := arrives(t, network, "g")
+		// A member that was away learns of its removal when it is back.
+		g := openUnlisted(t, network, "g")
 		if err := errors.Join(a.Membership.Add(ctx, "op", Peer{ID: "g", Addr: "g"}), g.Reads.Barrier(ctx)); err != nil {
 			t.Fatal(err)
 		}
@@ -261,9 +267,10 @@ func TestLeaves(t *testing.T) {
 		}
 		stopped(g.crash(t, network, time.Minute), 4*followTick)
 
-		// Who was refused its own removal waits no longer than others when somebody else removes it.
-		f := arrives(t, network, "f")
-		if err := errors.Join(a.Membership.Add(ctx, "op", Peer{ID: "f", Addr: "f"}), f.Reads.Barrier(ctx)); err != nil { // without an entry it would not know that it belonged to anybody
+		// A member whose own request to leave was refused stops as promptly as
+		// any other when it is removed later.
+		f := openUnlisted(t, network, "f")
+		if err := errors.Join(a.Membership.Add(ctx, "op", Peer{ID: "f", Addr: "f"}), f.Reads.Barrier(ctx)); err != nil { // without an entry it would not know its ensemble
 			t.Fatal(err)
 		}
 		l.changes.begin()
@@ -281,12 +288,12 @@ func TestLeaves(t *testing.T) {
 	})
 }
 
-// Who lost its disk has its place again once the old one has been silent for a while, and then that one has none. Who was given the id of a
-// member that runs stops (D27).
+// A member that has lost its disk replaces its old replica once that has been
+// silent for a while. An instance with the id of a running member stops (D27).
 func TestReplacesLostDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		for !a.canReplace() {
-			time.Sleep(pollEvery) // all members have to say that they know how, and the next entry carries it
+			time.Sleep(pollEvery) // all members must report the format, and the next entry carries it
 			if err := b.write(ctx, "/x-"); err != nil {
 				t.Fatal(err)
 			}
@@ -301,7 +308,7 @@ func TestReplacesLostDisk(t *testing.T) {
 				t.Errorf("it stops because of %v", err)
 			}
 		}
-		for _, id := range []string{"a", "c"} { // who leads, and another one
+		for _, id := range []string{"a", "c"} { // the leader, and one more
 			stops(comes(id, "instead of "+id), fmt.Sprintf("member %q is running, so give this one its own id", id))
 		}
 		network.Crash("c")
@@ -312,7 +319,7 @@ func TestReplacesLostDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took < autopilot.StableAfter-pollEvery || took > autopilot.StableAfter+2*pollEvery {
-			t.Errorf("it has its place again after %v", took)
+			t.Errorf("it is a member again after %v", took)
 		}
 		time.Sleep(time.Second)
 		if voter, _ := a.shows("c"); !voter || a.peers.storageOf("c") != next.store.StorageID || next.zxid() != a.zxid() {
@@ -323,10 +330,11 @@ func TestReplacesLostDisk(t *testing.T) {
 	})
 }
 
-// Nothing is kept of a member that has left, by who leads or has led: others come, and never end.
-func TestForgetsWhoHasLeft(t *testing.T) {
+// Present and former leaders keep nothing of a member that has left. Otherwise
+// their memory would grow with every new member.
+func TestLeadersForgetDepartedMembers(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
-		d := observes(t, ctx, network, a, "d")
+		d := addObserver(t, ctx, network, a, "d")
 		if err := errors.Join(a.Membership.Transfer(ctx, "op", "b"), a.write(ctx, "/x"), a.Membership.Transfer(ctx, "op", "a"), d.Reads.Barrier(ctx)); err != nil {
 			t.Fatal(err)
 		}
@@ -343,7 +351,7 @@ func TestForgetsWhoHasLeft(t *testing.T) {
 			return known && m == b || lost || m.peers.net.Matched("d") > 0 // a may meet it once more, to tell it
 		}
 		if !kept(a) || !kept(b) {
-			t.Fatal("nobody knows it: this tests nothing")
+			t.Fatal("no member knows it: this tests nothing")
 		}
 		if err := a.Membership.Remove(ctx, "op", "d"); err != nil {
 			t.Fatal(err)
@@ -358,10 +366,11 @@ func TestForgetsWhoHasLeft(t *testing.T) {
 	})
 }
 
-// A change shows on the member that was asked for it once that has answered, also if it hears of commits late.
-func TestShows(t *testing.T) {
+// A change is visible on the member that was asked when the call returns, even
+// if that member learns of commits late.
+func TestChangeIsVisibleDespiteLateCommit(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
-		arrives(t, network, "d")
+		openUnlisted(t, network, "d")
 		shows := func(id string, voter, is bool, err error) {
 			t.Helper()
 			if v, i := b.shows(id); err != nil || v != voter || i != is {
@@ -376,8 +385,8 @@ func TestShows(t *testing.T) {
 	}, func(p *plan) { p.DisableCommitNotice = true })
 }
 
-// A change that cannot be made says why, and what is known of it.
-func TestChangesFail(t *testing.T) {
+// A change that fails says why, and whether it may have been applied.
+func TestFailedChangeSaysWhy(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		fails := func(what string, err error, want state.Code, maybe bool, says string) {
 			t.Helper()
@@ -408,7 +417,7 @@ func TestChangesFail(t *testing.T) {
 			"transfer, and more":      {append(codec.AppendString([]byte{adminTransfer}, "c"), 0), state.ErrMarshalling},
 			"something else":          {[]byte{99}, state.ErrUnimplemented},
 		} {
-			for _, at := range []string{"a", "b"} { // b hands it on
+			for _, at := range []string{"a", "b"} { // b forwards it
 				answer, err := evil.Call(ctx, at, kindAdmin, c.body)
 				if err == nil {
 					_, err = readResponse(answer)
@@ -426,23 +435,23 @@ func TestChangesFail(t *testing.T) {
 		}
 		index = a.raft.LastIndex()
 		if err := errors.Join(b.Membership.Expect(ctx, "op", Peer{ID: long[1:], Addr: "x"}), b.Membership.Expect(ctx, "op", Peer{ID: "c", Addr: "x"}), b.Membership.Remove(ctx, "op", "nobody")); err != nil || a.raft.LastIndex() != index {
-			t.Errorf("%d entries for what is so already, %v", a.raft.LastIndex()-index, err)
+			t.Errorf("%d entries for a change without effect, %v", a.raft.LastIndex()-index, err)
 		}
 
-		network.Host("silent") // takes connections, and says nothing
+		network.Host("silent") // accepts connections, and never responds
 		began := time.Now()
-		fails("who does not answer", a.Membership.Add(ctx, "op", Peer{ID: "silent", Addr: "silent"}), state.ErrNoQuorumForConfig, false, `"silent" at silent`)
+		fails("a silent member", a.Membership.Add(ctx, "op", Peer{ID: "silent", Addr: "silent"}), state.ErrNoQuorumForConfig, false, `"silent" at silent`)
 		if took := time.Since(began); took != 5*time.Second {
-			t.Errorf("who does not answer is waited for %v", took)
+			t.Errorf("waited %v for a silent member", took)
 		}
 
-		// It has the first entry of another log, of which nobody knows yet what becomes of it.
+		// It has the first entry of another log, whose fate is still open.
 		firstRelease(t, network, "x", false)
 		open(t, plan{Config: Config{ID: "d", Peers: peersOf("d x"), Transport: network.Host("d")}})
 		time.Sleep(time.Second)
-		fails("who has founded with others", b.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d"}), state.ErrClusterMismatch, false, `"d" has bootstrapped its own ensemble: empty its directory, and start it again`)
+		fails("a member that has bootstrapped with others", b.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d"}), state.ErrClusterMismatch, false, `"d" has bootstrapped its own ensemble: empty its directory, and start it again`)
 
-		// Nobody leads: the caller waits as long as it likes.
+		// Without a leader, the call waits until its context is canceled.
 		network.Partition([]string{"a"}, []string{"b"}, []string{"c"})
 		time.Sleep(5 * time.Second)
 		brief, cancel := context.WithTimeout(ctx, time.Minute)
@@ -458,10 +467,11 @@ func TestChangesFail(t *testing.T) {
 	})
 }
 
-// A new leader that has yet to apply what was written before it decides nothing about the members: it does not know them.
+// A new leader changes no membership until it has applied the earlier log,
+// because it does not know the members yet.
 func TestNewLeaderKnowsTheMembers(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, _, c *member) {
-		c.bare.slow.Store(int64(10 * time.Second))
+		c.plainMachine.slow.Store(int64(10 * time.Second))
 		if err := errors.Join(a.write(ctx, "/x"), a.Membership.Expect(ctx, "op", Peer{ID: "o", Addr: "o"}), a.Membership.Transfer(ctx, "op", "c")); err != nil {
 			t.Fatal(err)
 		}
@@ -473,16 +483,17 @@ func TestNewLeaderKnowsTheMembers(t *testing.T) {
 		if _, is := a.shows("o"); !is {
 			t.Error("it is gone")
 		}
-		c.bare.slow.Store(0)
+		c.plainMachine.slow.Store(0)
 		if err := c.Membership.Remove(ctx, "op", "o"); err != nil || c.isServer("o") {
 			t.Errorf("later: %v", err)
 		}
 	})
 }
 
-// A change of raft's configuration is done when it shows. If raft refuses it that is heard at once; if it cannot be committed the
-// leader gives up after a while, and a leader that is none any more says so.
-func TestReshape(t *testing.T) {
+// A configuration change is done when it is applied. A refusal by raft is
+// reported at once. A change that cannot be committed times out, and a deposed
+// leader says that it no longer leads.
+func TestChangeConfigOutcomes(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		l := a.leadership.Load()
 		never := func(*state.State) bool { return false }
@@ -513,9 +524,9 @@ func TestReshape(t *testing.T) {
 		}, func(s *state.State) bool { return s.IsServer("w") }); err != nil {
 			t.Error(err)
 		}
-		a.bare.Read(func(st *state.State) {
+		a.plainMachine.Read(func(st *state.State) {
 			if st.ShownAt() <= told {
-				t.Error("an address that was told in between and the new configuration show under one zxid")
+				t.Error("an announced address and the new configuration share a zxid")
 			}
 		})
 		if err := took(0, 0, expects("y", 1), never); err == nil || !strings.Contains(err.Error(), "configuration changed since") {
@@ -531,8 +542,9 @@ func TestReshape(t *testing.T) {
 	})
 }
 
-// Who cannot catch up gets no vote, and whoever asked for it hears so. If another member leads meanwhile that one goes on at once.
-func TestCatchesUp(t *testing.T) {
+// A member that cannot catch up gets no vote, and the caller is told so. If the
+// leader changes meanwhile, the new one resumes at once.
+func TestNoVoteUntilCaughtUp(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		mute := raftnet.New(raftnet.Config{ // it answers, but not to raft
 			Transport: network.Host("mute"),
@@ -547,7 +559,7 @@ func TestCatchesUp(t *testing.T) {
 			},
 		})
 		defer mute.Close()
-		arrives(t, network, "away")
+		openUnlisted(t, network, "away")
 		if err := a.Membership.Add(ctx, "op", Peer{ID: "away", Addr: "away", Voter: true}); err != nil {
 			t.Fatal(err)
 		}
@@ -558,20 +570,20 @@ func TestCatchesUp(t *testing.T) {
 		if voter, is := a.shows("mute"); !errors.Is(err, state.ErrUnavailable) || brief.Err() == nil || !strings.Contains(err.Error(), `"mute" is not catching up`) || voter || !is {
 			t.Errorf("it is there, %t, as a voter, %t: %v", is, voter, err)
 		}
-		a.bare.Read(func(st *state.State) {
+		a.plainMachine.Read(func(st *state.State) {
 			if got := st.Member("mute").Storage; got != "x" {
 				t.Errorf("its storage is known as %q", got)
 			}
 		})
-		time.Sleep(100 * time.Millisecond) // by then the leader knows that nobody waits for it any more
+		time.Sleep(100 * time.Millisecond) // by then the leader knows that the caller has left
 		if err := a.Membership.Remove(ctx, "op", "mute"); err != nil {
 			t.Error(err)
 		}
 		if time.Sleep(2 * pollEvery); !a.isVoter("away") {
-			t.Error("a member has lost its vote, and nobody has said how many there are to be")
+			t.Error("a member was demoted although Config.Voters is not set")
 		}
 
-		arrives(t, network, "d")
+		openUnlisted(t, network, "d")
 		network.Slow("a", "d", time.Second)
 		began := time.Now()
 		time.AfterFunc(9*time.Second, func() { a.Membership.Transfer(ctx, "op", "b") })
@@ -584,8 +596,9 @@ func TestCatchesUp(t *testing.T) {
 	})
 }
 
-// Who has a log is added if it is the ensemble's own, also if nobody here has heard of that member.
-func TestAddsWhoHasTheLog(t *testing.T) {
+// A member that has a log is added if that log is the ensemble's own, even if
+// no member here knows it.
+func TestAddsMemberWithEnsemblesLog(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, _, _ *member) {
 		for id, c := range map[string]struct {
 			cluster string
@@ -611,10 +624,10 @@ func TestAddsWhoHasTheLog(t *testing.T) {
 	})
 }
 
-// What a call needs ends with it: nothing hangs on the caller's context for longer.
-func TestCallsLetGo(t *testing.T) {
+// A call leaves nothing attached to the caller's context.
+func TestMembershipCallsReleaseContexts(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
-		arrives(t, network, "d")
+		openUnlisted(t, network, "d")
 		on, end := context.WithCancel(ctx)
 		defer end()
 		for _, m := range []*member{a, b} {
@@ -637,7 +650,7 @@ func TestCallsLetGo(t *testing.T) {
 					t.Errorf("call %d on %s: %v", i, m.cfg.ID, err)
 				}
 				synctest.Wait()
-				if n := held(reflect.ValueOf(on)); n != 0 {
+				if n := childContexts(reflect.ValueOf(on)); n != 0 {
 					t.Fatalf("call %d on %s leaves %d contexts", i, m.cfg.ID, n)
 				}
 			}
@@ -645,8 +658,9 @@ func TestCallsLetGo(t *testing.T) {
 	})
 }
 
-// Observers do not make up for the last voter, which stays; a list of Peers with itself alone founds at once, as none does.
-func TestLastVoter(t *testing.T) {
+// The last voter cannot be removed, even if there are observers. A member whose
+// Peers list only itself bootstraps at once.
+func TestLastVoterCannotBeRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
@@ -654,11 +668,11 @@ func TestLastVoter(t *testing.T) {
 		began := time.Now()
 		m := alone(t, Config{ID: "m", Peers: []Peer{{ID: "m", Addr: "m", Voter: true}}, Transport: network.Host("m")})
 		if took := time.Since(began); took > 10*time.Millisecond {
-			t.Errorf("it serves after %v", took)
+			t.Errorf("it is ready after %v", took)
 		}
-		observes(t, ctx, network, m, "o")
+		addObserver(t, ctx, network, m, "o")
 		if err := m.Membership.Remove(ctx, "op", "m"); !errors.Is(err, state.ErrNoQuorumForConfig) || !strings.Contains(err.Error(), `"m" is the last voter`) {
-			t.Errorf("to remove the last voter: %v", err)
+			t.Errorf("removing the last voter: %v", err)
 		}
 	})
 }

@@ -39,7 +39,7 @@ func FuzzAnswer(f *testing.F) {
 		r, err := readResponse(b)
 		switch {
 		case err == nil && (len(b) == 0 || b[0] != responseOK || r.Len() != len(b)-1):
-			t.Fatalf("%x is taken for an answer", b)
+			t.Fatalf("%x is accepted as a response", b)
 		case err != nil:
 			_ = err.Error()
 			if again, err2 := readResponse(response(err, nil)); err2 == nil || state.CodeOf(err2) != state.CodeOf(err) && !errors.Is(err, errNotLeader) {
@@ -49,7 +49,7 @@ func FuzzAnswer(f *testing.F) {
 	})
 }
 
-// FuzzHandle asks a member what no member would ask.
+// FuzzHandle sends a member arbitrary calls.
 func FuzzHandle(f *testing.F) {
 	m := alone(f, Config{})
 	strange := &state.Batch{Origin: "x", Incarnation: 1, Number: 1, Requests: [][]byte{{1, 2, 3}}}
@@ -79,7 +79,7 @@ func FuzzHandle(f *testing.F) {
 	})
 }
 
-// sampleBatch has a request of each kind that members make of themselves.
+// sampleBatch has a request of each kind that members propose on their own.
 func sampleBatch() *state.Batch {
 	f := &state.Batch{Origin: "m", Incarnation: 1, Number: 1}
 	for _, q := range []state.Request{
@@ -115,7 +115,8 @@ func FuzzEntry(f *testing.F) {
 
 var update = flag.Bool("update", false, "write the samples anew")
 
-// What members tell each other besides log entries. A sample never changes once its version is released.
+// These are the messages between members, other than log entries. A sample
+// never changes once its version is released.
 func TestFormatsOfMessages(t *testing.T) {
 	var b bytes.Buffer
 	line := func(name string, bytes []byte) { fmt.Fprintf(&b, "%s %x\n", name, bytes) }

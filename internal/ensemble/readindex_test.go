@@ -15,8 +15,8 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// A leader answers for the newest state only as long as more than half of the voters say that it leads. It goes on believing so for a
-// while when it is cut off from them (D15).
+// A leader serves a read index only while a majority confirms that it leads.
+// When it is partitioned, it still believes for a while that it does (D15).
 func TestConfirmNeedsAMajority(t *testing.T) {
 	for _, c := range []struct {
 		voters, observer, with string
@@ -38,7 +38,7 @@ func TestConfirmNeedsAMajority(t *testing.T) {
 				network := memnet.New(1)
 				a := several(t, ctx, network, c.voters)[0]
 				if c.observer != "" {
-					observes(t, ctx, network, a, c.observer)
+					addObserver(t, ctx, network, a, c.observer)
 				}
 				network.Partition(strings.Fields(c.with))
 				brief, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
@@ -60,8 +60,8 @@ func TestConfirmNeedsAMajority(t *testing.T) {
 	}
 }
 
-// Who has been deposed, and whose goroutines do not know it yet, is confirmed by nobody: not by who has not heard of the next leader
-// either (D15).
+// A deposed leader that has not noticed yet is not confirmed, even by a voter
+// that has not heard of the next leader (D15).
 func TestDeposedLeaderIsNotConfirmed(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		term := a.leadership.Load().term
@@ -78,12 +78,13 @@ func TestDeposedLeaderIsNotConfirmed(t *testing.T) {
 		}
 		end()
 		if _, err := a.Reads.runRound(&leadership{node: a.node, term: term, ctx: over}); !errors.Is(err, errNotLeader) {
-			t.Errorf("who knows it is told %v", err)
+			t.Errorf("a leader that knows it was deposed gets %v", err)
 		}
 	})
 }
 
-// All who ask while a round is under way share the next one, whoever leads. Nobody is content with one that began before (D15).
+// Callers that arrive during a round share the next one, on any member. None of
+// them uses a round that began before its call (D15).
 func TestRoundsAreShared(t *testing.T) {
 	const way = 10 * time.Millisecond
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, _ *member) {
@@ -114,24 +115,26 @@ func TestRoundsAreShared(t *testing.T) {
 	})
 }
 
-// What another member has answered is there for who asks the leader afterwards, also if the leader has yet to apply it; and what is there
-// waits for nothing.
+// A read index covers every write that another member has acknowledged, even if
+// the leader has yet to apply it. If it is applied already, the call does not
+// wait.
 func TestConfirmWaitsForWhatIsCommitted(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, c *member) {
 		const slow = 300 * time.Millisecond
-		a.bare.slow.Store(int64(slow))
+		a.plainMachine.slow.Store(int64(slow))
 		out, err := b.Writes.Request(ctx, "create", request(create("/x")))
 		if err != nil || a.zxid() >= out.Zxid {
 			t.Fatalf("the leader has applied it first: this tests nothing, %v", err)
 		}
 		if z, _, err := a.Reads.confirm(ctx); err != nil || z < out.Zxid || a.zxid() < out.Zxid {
-			t.Errorf("%v is answered, and the leader confirms %v, %v", out.Zxid, z, err)
+			t.Errorf("%v is acknowledged, and the leader confirms %v, %v", out.Zxid, z, err)
 		}
-		// A session is alive that was opened where its opening is known already.
+		// The leader renews a session that another member has applied before
+		// it.
 		if refused, err := b.Leases.Heartbeat([]state.SessionID{b.session(t, time.Minute)}, 10*time.Second); err != nil || len(refused) > 0 {
 			t.Errorf("%v is refused, %v", refused, err)
 		}
-		a.bare.slow.Store(0)
+		a.plainMachine.slow.Store(0)
 		began := time.Now()
 		if err := errors.Join(a.Reads.Barrier(ctx), c.Reads.Barrier(ctx)); err != nil || time.Since(began) > 0 {
 			t.Errorf("%v after %v", err, time.Since(began))
@@ -139,8 +142,8 @@ func TestConfirmWaitsForWhatIsCommitted(t *testing.T) {
 	})
 }
 
-// Who waits in vain is told when, and why; and a member that stops lets everybody go.
-func TestBarrierInVain(t *testing.T) {
+// A barrier that times out says why. A member that stops releases all waiters.
+func TestFailedBarrierSaysWhy(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, _ *member) {
 		network.Isolate("b")
 		time.Sleep(20 * time.Second)
@@ -168,7 +171,7 @@ func TestBarrierInVain(t *testing.T) {
 			t.Errorf("%v after it was closed: %v", time.Since(began), err)
 		}
 		if _, _, err := b.Reads.confirm(ctx); !errors.Is(err, state.ErrClosed) || !errors.Is(b.Reads.Barrier(ctx), state.ErrClosed) {
-			t.Errorf("of a closed member: %v", err)
+			t.Errorf("a barrier on a closed member: %v", err)
 		}
 	})
 }

@@ -50,9 +50,9 @@ func (d damaged) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return meta, reading{r, d.open}, err
 }
 
-// What a store has is replayed to its last entry, from the newest snapshot that can be read and that the log goes on from. Where there is
-// none nothing is made up.
-func TestReplay(t *testing.T) {
+// A store is replayed to its last entry, from the newest readable snapshot that
+// the log continues. Without such a snapshot the replay fails.
+func TestReplayUsesNewestUsableSnapshot(t *testing.T) {
 	m := alone(t, Config{})
 	write := func(n int) {
 		for range n {
@@ -72,8 +72,8 @@ func TestReplay(t *testing.T) {
 			return
 		}
 		last, _ := s.LastIndex()
-		if st.Digest() != m.bare.st.Digest() || st.Zxid != m.bare.st.Zxid || !st.IsServer("m") || index != last || term != m.store.Term() {
-			t.Errorf("%s: it is at %v and entry %d in term %d, not at %v and %d", what, st.Zxid, index, term, m.bare.st.Zxid, last)
+		if st.Digest() != m.plainMachine.st.Digest() || st.Zxid != m.plainMachine.st.Zxid || !st.IsServer("m") || index != last || term != m.store.Term() {
+			t.Errorf("%s: it is at %v and entry %d in term %d, not at %v and %d", what, st.Zxid, index, term, m.plainMachine.st.Zxid, last)
 		}
 	}
 	snapshots, open := m.plan.snapshots, 0
@@ -85,7 +85,7 @@ func TestReplay(t *testing.T) {
 		}
 	}
 	snapshot()
-	replayed("a snapshot with nothing behind it", snapshots, nil)
+	replayed("a snapshot with no entry after it", snapshots, nil)
 	write(10)
 	replayed("a snapshot and a log", snapshots, nil)
 	snapshot()
@@ -100,8 +100,8 @@ func TestReplay(t *testing.T) {
 	}
 	replayed("a snapshot and the rest of the log", snapshots, nil)
 	replayed("the snapshot before the rest is damaged", damaged{snapshots, 1, &open}, state.ErrDataInconsistency)
-	replayed("no snapshot can be opened", shut{snapshots}, state.ErrDataInconsistency)
-	replayed("nobody can tell what snapshots there are", unlisted{snapshots}, errFull)
+	replayed("no snapshot can be opened", unopenable{snapshots}, state.ErrDataInconsistency)
+	replayed("the snapshots cannot be listed", unlisted{snapshots}, errFull)
 	replayed("the rest alone", raft.NewInmemSnapshotStore(), state.ErrDataInconsistency)
 	if open != 0 {
 		t.Errorf("%d snapshots are open still", open)
@@ -119,9 +119,9 @@ func TestReplay(t *testing.T) {
 	if err := m.plan.disk.DeleteRange(1, newest[0].Index); err != nil {
 		t.Fatal(err)
 	}
-	rest := (&member{bare: newBare(), Ensemble: New(new(Counters))}).openStore(t, "m", m.plan.disk, snapshots)
+	rest := (&member{plainMachine: newPlainMachine(), Ensemble: New(new(Counters))}).openStore(t, "m", m.plan.disk, snapshots)
 	defer rest.Close()
-	if st, _, _, err := Replay(t.Context(), rest); err != nil || st.Digest() != m.bare.st.Digest() {
+	if st, _, _, err := Replay(t.Context(), rest); err != nil || st.Digest() != m.plainMachine.st.Digest() {
 		t.Errorf("a log that begins where the snapshot ends: %v", err)
 	}
 	torn := &unreadable{InmemStore: raft.NewInmemStore()}
@@ -140,7 +140,7 @@ func TestReplay(t *testing.T) {
 	if _, _, _, err := Replay(t.Context(), &Store{Store: worn, Snapshots: raft.NewInmemSnapshotStore()}); !errors.Is(err, errFull) {
 		t.Errorf("an entry that cannot be read: %v", err)
 	}
-	bad := still(t).store
+	bad := unstarted(t).store
 	if err := bad.StoreLogs([]*raft.Log{{Index: 1, Term: 1, Data: []byte{1}, Extensions: []byte{99}}}); err != nil {
 		t.Fatal(err)
 	}
@@ -162,23 +162,24 @@ func (u *unreadable) GetLog(index uint64, l *raft.Log) error {
 	return u.InmemStore.GetLog(index, l)
 }
 
-// unlisted has snapshots that cannot be found.
+// unlisted is a snapshot store whose List fails.
 type unlisted struct{ raft.SnapshotStore }
 
 func (unlisted) List() ([]*raft.SnapshotMeta, error) { return nil, errFull }
 
-// shut has snapshots that cannot be opened.
-type shut struct{ raft.SnapshotStore }
+// unopenable is a snapshot store whose Open fails.
+type unopenable struct{ raft.SnapshotStore }
 
-func (shut) Open(string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+func (unopenable) Open(string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	return nil, nil, os.ErrPermission
 }
 
-// A snapshot waits for a backup that is on its way, for as long as somebody goes on with it; there is none of nothing.
-func TestSnapshotWaits(t *testing.T) {
+// A snapshot waits for a restore as long as that makes progress. An empty state
+// has no snapshot.
+func TestSnapshotWaitsForRestore(t *testing.T) {
 	told := make(chan SnapshotInfo, 10)
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
-		alien := arrives(t, network, "alien")
+		alien := openUnlisted(t, network, "alien")
 		if err := alien.Snapshots.Take(); err != nil || len(told) > 0 {
 			t.Errorf("of nothing: %v", err)
 		}
@@ -195,7 +196,7 @@ func TestSnapshotWaits(t *testing.T) {
 			t.Errorf("%v after %v", err, time.Since(began))
 		}
 		if i := <-told; i.Err != nil || i.Zxid != a.zxid() || i.Bytes == 0 || i.Took != 0 {
-			t.Errorf("told is %+v", i)
+			t.Errorf("the hook got %+v", i)
 		}
 		part(0)
 		said := make(chan error, 1)
@@ -208,7 +209,8 @@ func TestSnapshotWaits(t *testing.T) {
 	}, func(p *plan) { p.Hooks.SnapshotDone = func(i SnapshotInfo) { told <- i } })
 }
 
-// What the log had when the member was opened counts for its next snapshot: otherwise one that starts often would never take any.
+// The log from before a restart counts towards the next snapshot. Otherwise a
+// member that restarts often would never take one.
 func TestCompactsAfterRestarts(t *testing.T) {
 	told := make(chan SnapshotInfo, 10)
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {

@@ -12,9 +12,10 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// Who starts again on its disks has what was written before, learns what came since, and writes on: its frames are counted anew,
-// and are no repeats of those of its last run (D11). What it reads in its log does not count as news.
-func TestStartsAgain(t *testing.T) {
+// A restarted member has its old data, catches up, and writes again. Its
+// batches are numbered anew, and do not count as repeats of the last
+// incarnation's (D11). Entries from its own log do not count as propagated.
+func TestRestartedMemberResumes(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		if err := errors.Join(a.write(ctx, "/1"), b.write(ctx, "/2"), c.write(ctx, "/3")); err != nil {
 			t.Fatal(err)
@@ -28,7 +29,7 @@ func TestStartsAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, m := range []*member{a, b} {
-			m.bare.Read(func(st *state.State) {
+			m.plainMachine.Read(func(st *state.State) {
 				for _, path := range []string{"/1", "/2", "/3", "/4", "/5", "/6"} {
 					if st.Find(path) == nil {
 						t.Errorf("%s has no %s", m.cfg.ID, path)
@@ -39,8 +40,8 @@ func TestStartsAgain(t *testing.T) {
 		if id := a.peers.cluster(); id != b.peers.cluster() || len(id) != 32 || id == alone(t, Config{}).peers.cluster() {
 			t.Errorf("the ensemble is %q, and %q", id, b.peers.cluster())
 		}
-		if all, news := a.stats.Apply.Summary().Count, a.stats.Propagation.Summary().Count; news == 0 || news > all-5 {
-			t.Errorf("%d of %d frames were news", news, all)
+		if all, noticeEnsemble := a.stats.Apply.Summary().Count, a.stats.Propagation.Summary().Count; noticeEnsemble == 0 || noticeEnsemble > all-5 {
+			t.Errorf("%d of %d batches counted as propagated", noticeEnsemble, all)
 		}
 	})
 }

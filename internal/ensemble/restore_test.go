@@ -13,8 +13,8 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// A member of an earlier release opens sessions whatever a restore does. The
-// leader holds that back until the drain is over (SS-38).
+// A member of an earlier release opens sessions even during a restore. The
+// leader holds them back until the drain is over (SS-38).
 func TestLeaderHoldsBackSessionsDuringDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()

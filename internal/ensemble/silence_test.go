@@ -26,7 +26,7 @@ import (
 // When the leader's host vanishes, writes, linearizable reads and heartbeats resume
 // within 1.2 s in the median. Raft's own timeouts are random, and split the vote in
 // rare cases, so the worst case has a loose bound (D17, P23).
-func TestVanishedLeader(t *testing.T) {
+func TestVanishedLeaderIsReplacedQuickly(t *testing.T) {
 	for _, voters := range []string{"a b c", "a b c d e"} {
 		var waits []time.Duration
 		for seed := range uint64(testsize.Pick(21, 21, 41)) {
@@ -41,8 +41,8 @@ func TestVanishedLeader(t *testing.T) {
 	}
 }
 
-// loseLeaderHost returns how long it takes until all calls on a survivor are
-// answered, of those that went to the vanished leader.
+// loseLeaderHost returns how long a survivor takes to complete the calls that
+// it had sent to the vanished leader.
 func loseLeaderHost(t *testing.T, voters string, seed uint64) time.Duration {
 	ctx, network, random := t.Context(), memnet.New(seed), rand.New(rand.NewPCG(seed, 0))
 	members := several(t, ctx, network, voters)
@@ -104,7 +104,7 @@ func TestAbandonedPreVoteIsNoContact(t *testing.T) {
 
 // A voter confirms a silence only when it is the caller's turn by its own
 // measure, and not once it campaigns itself. Both keep votes from splitting (D17).
-func TestConfirmSilence(t *testing.T) {
+func TestSilenceIsConfirmedOnlyInTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, network := t.Context(), memnet.New(1)
 		members := several(t, ctx, network, "a b c d e")
@@ -191,7 +191,7 @@ type troubled struct {
 	perByte  atomic.Int64
 	disks    []*slowDisk // of the followers
 	members  []*member
-	minority []string // the followers that the leader can do without
+	minority []string // the followers that the quorum does not need
 }
 
 func (e *troubled) write(size int) {
@@ -232,7 +232,7 @@ func TestHealthyLeaderStays(t *testing.T) {
 		"a minority pauses":       func(e *troubled) { e.cutMinority(e.Isolate) },
 		"a minority is not heard": func(e *troubled) { e.cutMinority(func(id string) { e.Cut(id, "a") }) },
 		"a minority cannot hear":  func(e *troubled) { e.cutMinority(func(id string) { e.Cut("a", id) }) },
-		"followers are cut off in turn": func(e *troubled) {
+		"followers are partitioned in turn": func(e *troubled) {
 			for _, m := range e.members[1:] {
 				e.Stall("a", m.cfg.ID)
 				time.Sleep(1500 * time.Millisecond)

@@ -79,7 +79,7 @@ func TestLargeStateIsWrittenRarely(t *testing.T) {
 	}
 }
 
-// filled makes a znode with so many bytes of data.
+// filled creates a znode with so many bytes of data.
 func filled(path string, bytes int) *state.Request {
 	o := create(path)
 	o.Data = string(make([]byte, bytes))

@@ -8,8 +8,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// D19: no single clock moves the stamps ahead, whatever it says.
-func TestMiddleClock(t *testing.T) {
+// No single clock moves the timestamps ahead (D19).
+func TestMedianIgnoresOneWrongClock(t *testing.T) {
 	const right, ahead, behind = 1000, 9000, 10
 	for _, c := range []struct {
 		clocks []int64
@@ -37,12 +37,13 @@ func TestMiddleClock(t *testing.T) {
 	}
 }
 
-// D19: what time has leapt over does not make a znode older, however often it leaps. Of many leaps the oldest are told apart no more, and then
-// count for whatever is older than the latest of them.
-func TestTimelineLeaps(t *testing.T) {
+// Jumps of the clock do not age a znode, however many there are. The oldest of
+// many jumps are merged, and then count for every znode that is older than the
+// latest of them (D19).
+func TestClockJumpsDoNotAgeZnodes(t *testing.T) {
 	const leaps, each, by = gapsKept + 8, 10_000, 5000
 	l := timeline{}
-	l.skip(1, 1+gapMillis) // which is none
+	l.skip(1, 1+gapMillis) // too small for a jump
 	for i := range int64(leaps) {
 		l.skip(i*each, i*each+by)
 	}
@@ -51,13 +52,14 @@ func TestTimelineLeaps(t *testing.T) {
 		0: leaps, 1: leaps, 7 * each: leaps, 8 * each: leaps, 8*each + 1: leaps - 9, 9 * each: leaps - 9, 20 * each: leaps - 20, 20*each + 1: leaps - 21, now: 0,
 	} {
 		if got := l.lived(now, mtime); got != now-older*by {
-			t.Errorf("for what is of %d it is %d, after %d leaps", mtime, got, (now-got)/by)
+			t.Errorf("effective time for mtime %d is %d, after %d jumps", mtime, got, (now-got)/by)
 		}
 	}
 }
 
-// D19: the stamps of a leadership that begins when the last one in the log is 1000, by the steady clock at 50.
-func TestTimeline(t *testing.T) {
+// The leadership begins at monotonic time 50, and the last timestamp in the log
+// is 1000 (D19).
+func TestTimelineSteersTowardsClocks(t *testing.T) {
 	const hour = 3_600_000
 	type at struct{ now, stamp int64 }
 	for name, c := range map[string]struct {
@@ -68,9 +70,9 @@ func TestTimeline(t *testing.T) {
 		"the clocks agree":            {func(l *timeline) { l.steer(60, 1010) }, []at{{60, 1010}, {80, 1030}}},
 		"it was off for an hour":      {func(l *timeline) { l.steer(60, hour) }, []at{{60, hour}, {80, hour + 20}}},
 		"it is ahead by 100":          {func(l *timeline) { l.steer(60, 910) }, []at{{60, 1010}, {160, 1060}, {258, 1109}, {260, 1110}, {262, 1112}, {360, 1210}}},
-		"it is told so again":         {func(l *timeline) { l.steer(60, 910); l.steer(160, 1010) }, []at{{160, 1060}, {260, 1110}, {360, 1210}}},
-		"a newer stamp turns up":      {func(l *timeline) { l.steer(60, 1010); l.raise(70, 1120) }, []at{{70, 1120}, {170, 1170}, {270, 1220}, {370, 1320}}},
-		"an older stamp turns up":     {func(l *timeline) { l.raise(70, 7) }, []at{{70, 1020}, {80, 1030}}},
+		"it is steered there again":   {func(l *timeline) { l.steer(60, 910); l.steer(160, 1010) }, []at{{160, 1060}, {260, 1110}, {360, 1210}}},
+		"a newer timestamp turns up":  {func(l *timeline) { l.steer(60, 1010); l.raise(70, 1120) }, []at{{70, 1120}, {170, 1170}, {270, 1220}, {370, 1320}}},
+		"an older timestamp turns up": {func(l *timeline) { l.raise(70, 7) }, []at{{70, 1020}, {80, 1030}}},
 		"the clocks are set forward":  {func(l *timeline) { l.steer(60, 1010); l.steer(70, hour) }, []at{{70, hour}, {80, hour + 10}}},
 		"and back before many notice": {func(l *timeline) { l.steer(60, hour); l.steer(70, 1020) }, []at{{70, hour + 10}, {90, hour + 20}, {2 * hour, 2*hour + 950}}},
 	} {
@@ -84,8 +86,9 @@ func TestTimeline(t *testing.T) {
 	}
 }
 
-// DM-82: what is due is due by the stamps and by the clocks, and never because time leapt.
-func TestTimelineOfZnode(t *testing.T) {
+// A znode is due only if both the timestamps and the clocks say so, and never
+// because of a jump (DM-82).
+func TestZnodeAgeNeedsTimestampsAndClocks(t *testing.T) {
 	const hour = 3_600_000
 	for name, c := range map[string]struct {
 		steer              func(l *timeline)
@@ -108,7 +111,8 @@ func TestTimelineOfZnode(t *testing.T) {
 	}
 }
 
-// Whatever the clocks say, stamps never go back, go at half speed at least, and nothing is older than its stamps say.
+// Whatever the clocks say, timestamps never go back, and advance at half speed
+// at least. No znode is older than the timestamps say.
 func TestTimelineNeverGoesBack(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var l timeline

@@ -16,10 +16,11 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// Whoever waits for room in the queue goes on as soon as there is some, whatever made it, and as soon as that is in vain.
-func TestQueueHasRoomAgain(t *testing.T) {
+// A caller that waits for the queue resumes as soon as there is room, whatever
+// made it. It also returns as soon as waiting is pointless.
+func TestWaiterResumesWhenQueueHasRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := still(t)
+		m := unstarted(t)
 		var last *Call
 		fill := func() {
 			for c := NewCall(nil); m.Writes.Enqueue(t.Context(), c, false) == nil; c = NewCall(nil) {
@@ -45,7 +46,7 @@ func TestQueueHasRoomAgain(t *testing.T) {
 		said = waits(t.Context())
 		m.Writes.proposer.Next()
 		if err := <-said; err != nil {
-			t.Errorf("after a frame: %v", err)
+			t.Errorf("after a batch: %v", err)
 		}
 		why := errors.New("enough")
 		brief, cancel := context.WithTimeoutCause(t.Context(), time.Second, why)
@@ -55,7 +56,7 @@ func TestQueueHasRoomAgain(t *testing.T) {
 		}
 		fill()
 		if err := m.Writes.Enqueue(context.Background(), NewCall(nil), true); !errors.Is(err, state.ErrThrottled) {
-			t.Errorf("who would wait for ever: %v", err)
+			t.Errorf("with a context that cannot be canceled: %v", err)
 		}
 		said = waits(t.Context())
 		m.Life.cancel()
@@ -64,7 +65,7 @@ func TestQueueHasRoomAgain(t *testing.T) {
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
-		m := still(t)
+		m := unstarted(t)
 		for m.Writes.Enqueue(t.Context(), NewCall(nil), false) == nil {
 		}
 		said := make(chan error, 1)
@@ -77,7 +78,8 @@ func TestQueueHasRoomAgain(t *testing.T) {
 	})
 }
 
-// ending is a context that ends as soon as somebody asks for its end, when something else has happened.
+// ending is a context that runs a function, and is then canceled, when Done is
+// called.
 type ending struct {
 	context.Context
 	first func()
@@ -92,16 +94,16 @@ func (e ending) Done() <-chan struct{} {
 
 func (e ending) Err() error { return context.Canceled }
 
-// Who gives up at the moment in which the answer comes has the answer, and nobody is told of it twice. In a frame that is on its way
-// it is told later (D25).
-func TestGivesUpAtTheLastMoment(t *testing.T) {
+// A caller that gives up just as its outcome arrives gets that outcome, exactly
+// once. If its batch is still in flight, the outcome is reported later (D25).
+func TestCancelRacingWithOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := still(t)
+		m := unstarted(t)
 		m.Roles.role.Leader = "x"
 		outcomes := []state.Outcome{{Zxid: 7}}
 		told := make(chan state.Outcome, 1)
 		late := func(out state.Outcome, err error) { told <- out }
-		for range 20 { // the two ends come at once, so chance decides which is seen
+		for range 20 { // both happen at once, so select picks either
 			out, err := m.Writes.Submit(ending{t.Context(), func() { m.Writes.proposer.Applied(m.Writes.proposer.Next().Number, 0, outcomes, nil, true) }}, "op", "", NewCall(nil), late)
 			if err != nil || out.Zxid != 7 {
 				t.Fatalf("%v, %v", out, err)
@@ -110,7 +112,7 @@ func TestGivesUpAtTheLastMoment(t *testing.T) {
 		var f *proposer.Inflight
 		_, err := m.Writes.Submit(ending{t.Context(), func() { f = m.Writes.proposer.Next() }}, "op", "", NewCall(nil), late)
 		if e, ok := errors.AsType[*zkerr.Error](err); !ok || !e.MaybeApplied || !errors.Is(err, context.Canceled) || len(told) > 0 {
-			t.Fatalf("in a frame: %v", err)
+			t.Fatalf("in a batch: %v", err)
 		}
 		if w, f := m.stats.Writes.Load(), m.stats.Failures.Load(); w != 20 || f != 1 {
 			t.Errorf("%d writes and %d failures are counted", w, f)
@@ -118,21 +120,22 @@ func TestGivesUpAtTheLastMoment(t *testing.T) {
 		m.Writes.proposer.Applied(f.Number, 0, outcomes, nil, true)
 		m.Writes.AwaitLate()
 		if len(told) != 1 || (<-told).Zxid != 7 {
-			t.Error("its outcome is not told")
+			t.Error("its outcome is not reported")
 		}
 		_, err = m.Writes.Submit(ending{t.Context(), func() { m.Writes.proposer.Next(); m.Writes.Abort(errFull) }}, "op", "", NewCall(nil), late)
 		if e, ok := errors.AsType[*zkerr.Error](err); !ok || !e.MaybeApplied || !errors.Is(err, errFull) || len(told) > 0 {
 			t.Errorf("as the member stops: %v", err)
 		}
-		if m.Writes.proposer.Abandon(NewCall(nil), late) { // it is about to be answered
-			t.Error("somebody is to be told later, and nobody waits for that")
+		if m.Writes.proposer.Abandon(NewCall(nil), late) { // it is about to finish
+			t.Error("a late outcome is registered, and AwaitLate does not cover it")
 		}
 	})
 }
 
-// Callers that write again as soon as they are answered go on in one frame. In two that take turns each would wait twice as long. Those
-// in other processes need a moment.
-func TestCallersStayTogether(t *testing.T) {
+// Callers that write again at once stay in one batch. In two alternating
+// batches each would wait twice as long. Callers in other processes take a
+// moment to return.
+func TestRepeatCallersShareOneBatch(t *testing.T) {
 	t.Run("in this process", func(t *testing.T) { stayTogether(t, 0) })
 	t.Run("in others", func(t *testing.T) { stayTogether(t, 200*time.Microsecond) })
 }
@@ -145,7 +148,7 @@ func stayTogether(t *testing.T, pause time.Duration) {
 		const callers, rounds = 8, 50
 		for _, m := range []*member{a, b} {
 			least := int64(callers * rounds)
-			for range 10 { // who runs first is up to the scheduler, now and then
+			for range 10 { // the scheduler sometimes decides which runs first
 				before := m.stats.Frames.Load()
 				var all sync.WaitGroup
 				for range callers {
@@ -162,7 +165,7 @@ func stayTogether(t *testing.T, pause time.Duration) {
 				least = min(least, m.stats.Frames.Load()-before)
 			}
 			if least > rounds*3/2 {
-				t.Errorf("%s sends %d frames for %d rounds at best", m.cfg.ID, least, rounds)
+				t.Errorf("%s sends %d batches for %d rounds at best", m.cfg.ID, least, rounds)
 			}
 		}
 	})

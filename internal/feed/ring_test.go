@@ -26,7 +26,7 @@ func set(r *Ring, size int, paths ...string) (changes []Change) {
 	return changes
 }
 
-// A reader gets exactly what a list of everything has, or ErrCompacted.
+// A reader gets exactly what a plain list of all changes has, or ErrCompacted.
 func TestRingModel(t *testing.T) { // WT-47, WT-49, WT-50
 	paths := rapid.SampledFrom([]string{"/", "/a", "/a/b", "/a/b/c", "/ab", "/b"})
 	sizes := rapid.SampledFrom([]int{0, 10, 1000, 5000, 20_000})
@@ -80,7 +80,7 @@ func TestPagesEndBetweenTransactions(t *testing.T) { // WT-47
 	}
 }
 
-func TestWaiter(t *testing.T) { // WT-50
+func TestWaiterWakesOnlyForItsPaths(t *testing.T) { // WT-50
 	woken := func(w *Waiter) bool {
 		select {
 		case <-w.Woken():

@@ -60,7 +60,7 @@ func mustCall(t *testing.T, n *Net, id, want string) {
 	}
 }
 
-func TestCall(t *testing.T) {
+func TestCallsReuseOneStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		a, ap := member(t, h, "a", nil)
@@ -79,10 +79,10 @@ func TestCall(t *testing.T) {
 			t.Errorf("Probe: %+v, %v", who, err)
 		}
 		if _, err = a.Probe(t.Context(), "nobody"); !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("Probe of nobody: %v", err)
+			t.Errorf("Probe of an absent member: %v", err)
 		}
 		if _, err = a.Call(t.Context(), "b", kindReserved, nil); err == nil {
-			t.Error("called with a kind of raft's")
+			t.Error("a call with a reserved kind was accepted")
 		}
 		if _, err = a.Call(t.Context(), "b", 1, make([]byte, defaultMaxFrame+1)); !errors.Is(err, ErrTooLarge) {
 			t.Errorf("too large a call: %v", err)
@@ -90,7 +90,7 @@ func TestCall(t *testing.T) {
 	})
 }
 
-func TestLargeCall(t *testing.T) {
+func TestCallSizeIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		a, _ := member(t, h, "a", nil)
@@ -115,7 +115,7 @@ func TestLargeCall(t *testing.T) {
 	})
 }
 
-func TestNoNetwork(t *testing.T) {
+func TestWithoutTransportCallsFail(t *testing.T) {
 	n := New(Config{Local: func() Identity { return Identity{ID: "a"} }})
 	if _, err := n.Call(t.Context(), "b", 1, nil); !errors.Is(err, ErrNoTransport) {
 		t.Errorf("Call: %v", err)
@@ -136,7 +136,7 @@ func TestNoNetwork(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
 	if err := n.TimeoutNow(ctx, nil); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("TimeoutNow that nobody hears: %v", err)
+		t.Errorf("TimeoutNow without a raft: %v", err)
 	}
 	if err := n.Close(); err != nil {
 		t.Error(err)
@@ -149,7 +149,7 @@ func TestNoNetwork(t *testing.T) {
 	}
 }
 
-func TestPeerRestarts(t *testing.T) {
+func TestCallReachesRestartedPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		a, _ := member(t, h, "a", nil)
@@ -163,14 +163,14 @@ func TestPeerRestarts(t *testing.T) {
 		mustCall(t, a, "b", "a to b: 7 x")
 		b.Close()
 		member(t, h, "b", announce(func(id *Identity) { id.Incarnation = 2 }))
-		mustCall(t, a, "b", "a to b: 7 x") // on a stream of the former life, which is dead
+		mustCall(t, a, "b", "a to b: 7 x") // on a dead stream of the previous incarnation
 		if who, err := a.Probe(t.Context(), "b"); err != nil || who.Incarnation != 2 {
 			t.Errorf("Probe: %+v, %v", who, err)
 		}
 	})
 }
 
-func TestRefused(t *testing.T) {
+func TestRefusalCarriesReason(t *testing.T) {
 	no := errors.New("not a friend")
 	for _, c := range []struct {
 		name   string
@@ -240,8 +240,8 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// A member that is refused still learns who it talked to.
-func TestProbeRefused(t *testing.T) {
+// A member that is refused still learns the peer's identity.
+func TestRefusedProbeLearnsIdentity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		a, _ := member(t, h, "a", nil)
@@ -254,7 +254,7 @@ func TestProbeRefused(t *testing.T) {
 	})
 }
 
-func TestCallerGivesUp(t *testing.T) {
+func TestCanceledCallCancelsHandler(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		a, _ := member(t, h, "a", nil)
@@ -287,9 +287,9 @@ func TestCallerGivesUp(t *testing.T) {
 	})
 }
 
-// Many callers at once, of a member that is there and of one that is not, dial
-// no more than they need, and never two at a time.
-func TestNoStampede(t *testing.T) {
+// Concurrent callers dial no more than they need, and one at a time, whether
+// the member is up or down.
+func TestConcurrentCallersShareDials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		a, ap := member(t, h, "a", nil)
@@ -329,7 +329,7 @@ func TestNoStampede(t *testing.T) {
 		start = time.Now()
 		call("nobody", false)
 		if d := ap.dials() - before; d != 1 {
-			t.Errorf("%d dials of who does not answer", d)
+			t.Errorf("%d dials of a silent member", d)
 		}
 		if took := time.Since(start); took != openTimeout {
 			t.Errorf("took %v", took)
@@ -373,7 +373,7 @@ func TestIdleStreamsArePruned(t *testing.T) {
 	})
 }
 
-func TestClose(t *testing.T) {
+func TestCloseEndsAllCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		a, _ := member(t, h, "a", nil)
@@ -410,7 +410,7 @@ func TestClose(t *testing.T) {
 	})
 }
 
-func TestStreamLost(t *testing.T) {
+func TestStreamLostReportsLastRaftStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		a, _ := member(t, h, "a", nil)
@@ -491,8 +491,8 @@ func TestStreamLost(t *testing.T) {
 	})
 }
 
-// Whatever arrives, it ends the stream it arrives on and nothing else.
-func TestHostileBytes(t *testing.T) {
+// Invalid bytes end the stream that they arrive on, and nothing else.
+func TestBadBytesEndOnlyTheirStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		a, _ := member(t, h, "a", nil)
@@ -532,22 +532,22 @@ func TestHostileBytes(t *testing.T) {
 			return p
 		}
 		cases := map[string][]byte{
-			"nothing":              {},
-			"http":                 []byte("GET / HTTP/1.1\r\n\r\n"),
-			"tls":                  {0x16, 3, 1, 2, 0, 1, 0},
-			"version":              {magic, 99, 1, 0, 0},
-			"class":                {magic, version, 9, 0, 0},
-			"long identity":        append([]byte{magic, version, 1, 0xff, 0xff}, noise(70000)...),
-			"empty identity":       {magic, version, 1, 0, 0},
-			"cut hello":            hello(classRaft)[:7],
-			"huge frame":           append(hello(classCalls), frame(1<<32-1, 1, "")...),
-			"huge raft frame":      append(hello(classRaft), frame(1<<32-1, kindAppendEntries, "")...),
-			"large frame cut":      append(hello(classRaft), frame(maxRaftFrame, kindAppendEntries, strings.Repeat("x", 5000))...),
-			"raft kind on calls":   append(hello(classCalls), frame(0, kindTimeoutNow, "")...),
-			"call on raft":         append(hello(classRaft), frame(0, 1, "")...),
-			"empty append":         append(hello(classRaft), frame(0, kindAppendEntries, "")...),
-			"append cut in fields": append(hello(classRaft), frame(3, kindAppendEntries, "\x03\x01\x01")...),
-			"huge snapshot config": append(hello(classRaft), frame(9, kindInstallSnapshot, "\x03\x01\x01\x01\x01\xff\xff\xff\x7f")...),
+			"nothing":                        {},
+			"http":                           []byte("GET / HTTP/1.1\r\n\r\n"),
+			"tls":                            {0x16, 3, 1, 2, 0, 1, 0},
+			"version":                        {magic, 99, 1, 0, 0},
+			"class":                          {magic, version, 9, 0, 0},
+			"long identity":                  append([]byte{magic, version, 1, 0xff, 0xff}, noise(70000)...),
+			"empty identity":                 {magic, version, 1, 0, 0},
+			"truncated hello":                hello(classRaft)[:7],
+			"huge frame":                     append(hello(classCalls), frame(1<<32-1, 1, "")...),
+			"huge raft frame":                append(hello(classRaft), frame(1<<32-1, kindAppendEntries, "")...),
+			"truncated large frame":          append(hello(classRaft), frame(maxRaftFrame, kindAppendEntries, strings.Repeat("x", 5000))...),
+			"raft kind on calls":             append(hello(classCalls), frame(0, kindTimeoutNow, "")...),
+			"call on raft":                   append(hello(classRaft), frame(0, 1, "")...),
+			"empty append":                   append(hello(classRaft), frame(0, kindAppendEntries, "")...),
+			"append truncated in its fields": append(hello(classRaft), frame(3, kindAppendEntries, "\x03\x01\x01")...),
+			"huge snapshot config":           append(hello(classRaft), frame(9, kindInstallSnapshot, "\x03\x01\x01\x01\x01\xff\xff\xff\x7f")...),
 		}
 		for i := range 200 {
 			cases[fmt.Sprint("noise ", i)] = noise(rnd.IntN(200))
@@ -579,8 +579,8 @@ func TestHostileBytes(t *testing.T) {
 	})
 }
 
-// Who says nothing, or little by little, does not stay for ever.
-func TestSlowStranger(t *testing.T) {
+// A peer that sends nothing, or sends very slowly, is disconnected.
+func TestSlowHandshakeTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		member(t, h, "b", nil)
@@ -600,7 +600,7 @@ func TestSlowStranger(t *testing.T) {
 	})
 }
 
-func TestLimits(t *testing.T) {
+func TestInboundStreamsAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		a, _ := member(t, h, "a", nil)
@@ -652,9 +652,10 @@ func TestLimits(t *testing.T) {
 	})
 }
 
-// However many members there are, the streams that they open are bounded. The surplus ends at once and leaves nothing, and
-// those that were there go on.
-func TestStreamsInAllAreBounded(t *testing.T) {
+// The number of inbound streams is bounded, however many members there are.
+// Surplus streams are closed at once and leave nothing behind. The others keep
+// working.
+func TestTotalInboundStreamsAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		b, _ := member(t, h, "b", nil)
@@ -683,7 +684,7 @@ func TestStreamsInAllAreBounded(t *testing.T) {
 				t.Fatal(err)
 			}
 			if _, err := conn.Read(make([]byte, 1)); err == nil {
-				t.Fatal("a surplus stream hears something")
+				t.Fatal("a surplus stream got a response")
 			}
 			conn.Close()
 		}
@@ -696,13 +697,13 @@ func TestStreamsInAllAreBounded(t *testing.T) {
 	})
 }
 
-func TestComplaints(t *testing.T) {
+func TestPeerFailuresAreLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var buf bytes.Buffer
 		c := peerLog{log: slog.New(slog.NewTextHandler(&buf, nil)), entries: make(map[logKey]*peerLogEntry)}
 		lines := func() int { k := strings.Count(buf.String(), "\n"); buf.Reset(); return k }
 		b := logKey{id: "b"}
-		for range 600 { // of which one is told
+		for range 600 { // only one is logged
 			c.failed(slog.LevelWarn, b, "cannot reach peer", io.EOF)
 			time.Sleep(time.Second)
 		}
@@ -714,7 +715,7 @@ func TestComplaints(t *testing.T) {
 		if k := lines(); k != 1 {
 			t.Errorf("%d lines of a recovery", k)
 		}
-		for range 100 { // comes and goes in an instant
+		for range 100 { // it flaps
 			c.failed(slog.LevelWarn, b, "cannot reach peer", io.EOF)
 			c.recovered(b)
 		}
@@ -730,8 +731,8 @@ func TestComplaints(t *testing.T) {
 	})
 }
 
-// A clean life is silent.
-func TestNothingToLog(t *testing.T) {
+// A run without faults logs nothing.
+func TestHealthyNetLogsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var buf bytes.Buffer
 		log := func(c *Config) {
@@ -752,23 +753,23 @@ func TestNothingToLog(t *testing.T) {
 	})
 }
 
-// A transport that fails to accept now and then is asked again.
-func TestAcceptFails(t *testing.T) {
+// A transport that sometimes fails to accept is asked again.
+func TestFailedAcceptIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		a, _ := member(t, h, "a", nil)
-		member(t, h, "b", func(c *Config) { c.Transport = &moody{Transport: c.Transport, fail: 5} })
+		member(t, h, "b", func(c *Config) { c.Transport = &flakyAccept{Transport: c.Transport, fail: 5} })
 		mustCall(t, a, "b", "a to b: 7 x")
 	})
 }
 
-// moody fails to accept a few times.
-type moody struct {
+// flakyAccept fails to accept a few times.
+type flakyAccept struct {
 	Transport
 	fail int
 }
 
-func (m *moody) Accept() (net.Conn, error) {
+func (m *flakyAccept) Accept() (net.Conn, error) {
 	if m.fail > 0 {
 		m.fail--
 		return nil, errors.New("too many open files")
@@ -788,8 +789,9 @@ func vote(id string) *raft.RequestVoteRequest {
 	return &raft.RequestVoteRequest{RPCHeader: header(id), Term: 2}
 }
 
-// Who asks whether to stand while raft votes for somebody else gets the answer of afterwards.
-func TestTimeoutNowHolds(t *testing.T) {
+// If raft is voting for another candidate, TimeoutNow checks its condition
+// after that vote.
+func TestTimeoutNowChecksAfterPendingVote(t *testing.T) {
 	for _, voted := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			n := New(Config{Local: func() Identity { return Identity{ID: "a"} }})
@@ -809,11 +811,11 @@ func TestTimeoutNowHolds(t *testing.T) {
 			case rpc := <-n.Raft().Consumer():
 				rpc.Respond(&raft.TimeoutNowResponse{}, nil)
 				if voted {
-					t.Errorf("raft, which has voted for somebody else, is told %T", rpc.Command)
+					t.Errorf("raft has voted for another candidate, and still gets %T", rpc.Command)
 				}
 			default:
 				if !voted {
-					t.Error("raft is not told to stand")
+					t.Error("raft is not told to campaign")
 				}
 			}
 			if err := <-result; (err != nil) != voted {

@@ -10,8 +10,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// An observer is told at once what is new, and four times a second that nothing is. A voter is told each time.
-func TestObserversAreSpared(t *testing.T) {
+// An observer gets new entries and commits at once, and an empty request four
+// times a second. A voter gets every request.
+func TestIdleObserversGetFewerRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		a, _ := member(t, h, "a", nil)

@@ -23,7 +23,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// readOnly is a stream with nobody at the other end.
+// readOnly is a stream without a peer.
 type readOnly struct{ io.Reader }
 
 func (readOnly) Write(p []byte) (int, error)      { return len(p), nil }
@@ -34,7 +34,7 @@ func (readOnly) SetDeadline(time.Time) error      { return nil }
 func (readOnly) SetReadDeadline(time.Time) error  { return nil }
 func (readOnly) SetWriteDeadline(time.Time) error { return nil }
 
-// consume answers what arrives at n's raft until the test ends.
+// consume responds to the requests for n's raft until the test ends.
 func consume(t *testing.T, n *Net, answer func(raft.RPC)) {
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
@@ -51,7 +51,8 @@ func consume(t *testing.T, n *Net, answer func(raft.RPC)) {
 	t.Cleanup(func() { close(stop); wg.Wait() })
 }
 
-// lacks answers what a Net asks raft by itself about a snapshot that raft does not have. It reports false for all else.
+// lacks responds to the Net's own requests about a snapshot that raft does not
+// have. It reports false for any other request.
 func lacks(rpc raft.RPC) bool {
 	a, ok := rpc.Command.(*raft.AppendEntriesRequest)
 	if ok {
@@ -60,7 +61,7 @@ func lacks(rpc raft.RPC) bool {
 	return ok
 }
 
-func TestRaftRequests(t *testing.T) {
+func TestRaftRequestsRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		a, _ := member(t, h, "a", nil)
@@ -121,8 +122,8 @@ func TestRaftRequests(t *testing.T) {
 	})
 }
 
-// Raft that does not listen costs a member nothing but the calls to it.
-func TestDeafRaft(t *testing.T) {
+// If raft takes no requests, only the calls to raft are affected.
+func TestUnresponsiveRaftBlocksOnlyItsOwnCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		a, _ := member(t, h, "a", nil)
@@ -146,7 +147,7 @@ func TestDeafRaft(t *testing.T) {
 	})
 }
 
-func TestStalled(t *testing.T) {
+func TestStalledDiskNeitherVotesNorSends(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		var aStalled, bStalled, bStallsInVote atomic.Bool
@@ -180,7 +181,7 @@ func TestStalled(t *testing.T) {
 			t.Errorf("TimeoutNow: %v", err)
 		}
 		if err := a.Raft().TimeoutNow("b", "b", &raft.TimeoutNowRequest{RPCHeader: header("a")}, new(raft.TimeoutNowResponse)); err == nil {
-			t.Error("a stalled disk was told to stand for election")
+			t.Error("a member with a stalled disk was told to campaign")
 		}
 		bStallsInVote.Store(false)
 		bStalled.Store(false)
@@ -202,7 +203,7 @@ func TestStalled(t *testing.T) {
 	})
 }
 
-// A heartbeat passes a large AppendEntries and a snapshot.
+// A heartbeat overtakes a large AppendEntries and a snapshot.
 func TestNothingWaitsBehindBulk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
@@ -295,7 +296,7 @@ func TestSnapshotTransfer(t *testing.T) {
 			io.CopyN(io.Discard, rpc.Reader, 1000)
 			rpc.Respond(nil, errors.New("no thanks"))
 		}, false, "no thanks", nil},
-		{"vetoed", iotest.ErrReader(errors.New("read in vain")), nil, true, "vetoed", nil},
+		{"vetoed", iotest.ErrReader(errors.New("must not be read")), nil, true, "vetoed", nil},
 		{"long restore", bytes.NewReader(content), func(t *testing.T, rpc raft.RPC) {
 			io.Copy(io.Discard, rpc.Reader)
 			time.Sleep(10 * time.Minute)
@@ -313,7 +314,7 @@ func TestSnapshotTransfer(t *testing.T) {
 			}
 			rpc.Respond(nil, errors.New("short"))
 		}, false, "unexpected EOF", nil},
-		{"source stands still", &slowReader{r: bytes.NewReader(content), pause: time.Minute}, func(t *testing.T, rpc raft.RPC) {
+		{"source stalls", &slowReader{r: bytes.NewReader(content), pause: time.Minute}, func(t *testing.T, rpc raft.RPC) {
 			start := time.Now()
 			if _, err := io.Copy(io.Discard, rpc.Reader); err == nil {
 				t.Error("no error")
@@ -326,7 +327,7 @@ func TestSnapshotTransfer(t *testing.T) {
 			}
 			rpc.Respond(nil, errors.New("nothing comes"))
 		}, false, "closed", nil},
-		{"sink stands still", bytes.NewReader(content), func(t *testing.T, rpc raft.RPC) {
+		{"sink stalls", bytes.NewReader(content), func(t *testing.T, rpc raft.RPC) {
 			io.CopyN(io.Discard, rpc.Reader, 1000)
 			time.Sleep(5 * time.Minute)
 			if _, err := io.Copy(io.Discard, rpc.Reader); err == nil {
@@ -378,7 +379,7 @@ func TestSnapshotTransfer(t *testing.T) {
 	}
 }
 
-func TestMatched(t *testing.T) {
+func TestMatchedCountsCurrentTermOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		a, _ := member(t, h, "a", nil)
@@ -425,7 +426,7 @@ func TestMatched(t *testing.T) {
 	})
 }
 
-func TestNotify(t *testing.T) {
+func TestNotifySendsCommitNotices(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		a, _ := member(t, h, "a", nil)
@@ -479,7 +480,7 @@ func TestNotify(t *testing.T) {
 		for i := range uint64(10) {
 			notify(3 + i)
 		}
-		arrived("old news")
+		arrived("an old commit")
 		a.Notify("b", 4, 100, 4, "a")
 		arrived("of an old term")
 
@@ -496,8 +497,8 @@ func TestNotify(t *testing.T) {
 		arrived("what no append has carried", 14)
 		gate <- struct{}{}
 
-		a.Notify("z", 5, 20, 4, "a") // nobody there, nothing happens
-		a.Notify("b", 6, 20, 4, "x") // not us, nothing happens
+		a.Notify("z", 5, 20, 4, "a") // an absent member: nothing happens
+		a.Notify("b", 6, 20, 4, "x") // another leader's id: nothing happens
 		arrived("nothing")
 		a.Notify("b", 5, 21, 4, "a")
 		arrived("after a failure", 21)
@@ -512,8 +513,10 @@ func TestNotify(t *testing.T) {
 	})
 }
 
-// A notice goes out while the entries are on their way. Where it was quicker than they it goes out again, for the member need not have them on its disk.
-// Once they were refused, or something holds them up, it waits until they are there. Of more than these entries the member is told as far as they go.
+// A notice is sent while the entries are in flight. If it overtakes them it is
+// sent again, because the member need not have them on disk. If they were
+// rejected or are delayed, it waits for their acknowledgement. A notice for
+// later entries is cut down to those in flight.
 func TestNotifyBeforeTheAcknowledgement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		entries := func(last uint64) *raft.AppendEntriesRequest {
@@ -546,7 +549,7 @@ func TestNotifyBeforeTheAcknowledgement(t *testing.T) {
 		p.recordResult(first, false, "x")
 		sends("refused", 0, 0)
 		if !p.recordResult(first, true, "x") {
-			t.Error("it is forgotten")
+			t.Error("the notice was dropped")
 		}
 		sends("acknowledged", 1, 5)
 		p.recordResult(notice(1), true, "x")
@@ -555,10 +558,10 @@ func TestNotifyBeforeTheAcknowledgement(t *testing.T) {
 		p.recordSend(second)
 		time.Sleep(inflightTimeout)
 		if p.queueNotice(notice(2)) {
-			t.Error("it is sent after entries that may be stuck")
+			t.Error("the notice follows entries that may be stuck")
 		}
 		if !p.recordResult(second, true, "x") {
-			t.Error("it is not sent when they are there")
+			t.Error("the notice is not sent once the entries are acknowledged")
 		}
 		sends("acknowledged", 2, 5)
 		p.recordResult(notice(2), true, "x")
@@ -566,7 +569,7 @@ func TestNotifyBeforeTheAcknowledgement(t *testing.T) {
 
 		p.recordSend(entries(3))
 		if !p.queueNotice(notice(9)) {
-			t.Error("nothing is said of a part")
+			t.Error("no partial notice was sent")
 		}
 		sends("a part is under way", 3, 4)
 		p.requeueNotice(notice(3))
@@ -612,7 +615,7 @@ type voter struct {
 	runs atomic.Pointer[raft.Raft]
 }
 
-// term is the one that raft has stored, before it has taken it up.
+// term returns the term that raft has stored, which it may not use yet.
 func (v *voter) term() uint64 {
 	term, _ := v.logs.GetUint64([]byte("CurrentTerm"))
 	return term
@@ -624,7 +627,7 @@ func (v *voter) leads(_ string, term uint64) bool {
 	return r != nil && v.term() == term && r.State() == raft.Leader
 }
 
-// cluster is three of them.
+// cluster has three voters.
 type cluster struct {
 	t      *testing.T
 	hub    *hub
@@ -707,7 +710,7 @@ func (c *cluster) apply(text string) {
 	}
 }
 
-// wait waits until everyone has as many entries.
+// wait waits until every member has so many entries.
 func (c *cluster) wait(count int) {
 	c.t.Helper()
 	for range 60_000 {
@@ -778,7 +781,7 @@ func (i image) Persist(sink raft.SnapshotSink) error {
 
 func (image) Release() {}
 
-func TestCluster(t *testing.T) {
+func TestClusterSurvivesLeaderChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, true, nil)
 		for i := range 500 {
@@ -786,7 +789,7 @@ func TestCluster(t *testing.T) {
 		}
 		c.wait(500)
 
-		// The leader goes and comes back.
+		// The leader stops and restarts.
 		old := c.leader()
 		c.stop(old)
 		rest := slices.DeleteFunc(slices.Clone(c.all), func(v *voter) bool { return v == old })
@@ -799,7 +802,7 @@ func TestCluster(t *testing.T) {
 		c.apply("with it")
 		c.wait(502)
 
-		// Leadership is handed over.
+		// Leadership is transferred.
 		from := c.leader()
 		if err := from.raft.LeadershipTransfer().Error(); err != nil {
 			t.Fatal(err)
@@ -810,7 +813,7 @@ func TestCluster(t *testing.T) {
 		c.apply("later")
 		c.wait(503)
 
-		// A follower takes it.
+		// A follower takes over leadership.
 		to := c.all[0]
 		if to == c.leader() {
 			to = c.all[1]
@@ -840,7 +843,7 @@ func TestCluster(t *testing.T) {
 	})
 }
 
-func TestClusterLargeEntries(t *testing.T) {
+func TestClusterReplicatesLargeEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, false, func(r *raft.Config) { r.MaxAppendEntries = 64 })
 		c.apply("first")
@@ -857,7 +860,7 @@ func TestClusterLargeEntries(t *testing.T) {
 	})
 }
 
-func TestClusterSnapshot(t *testing.T) {
+func TestClusterCatchesUpBySnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, true, func(r *raft.Config) { r.TrailingLogs = 5 })
 		c.apply("first")
@@ -889,8 +892,9 @@ func TestClusterSnapshot(t *testing.T) {
 	})
 }
 
-// A cut-off member neither disturbs nor misses anything for long.
-func TestClusterPartition(t *testing.T) {
+// A partitioned member does not disturb the others, and catches up soon after
+// it is back.
+func TestClusterHealsAfterPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, true, nil)
 		c.apply("before")
@@ -912,9 +916,9 @@ func TestClusterPartition(t *testing.T) {
 	})
 }
 
-// A lone write reaches the followers at once with commit notices, and by
-// raft's own means only after its CommitTimeout.
-func TestCommitNotice(t *testing.T) {
+// With commit notices, followers apply a single write at once. Without them
+// that takes raft's CommitTimeout.
+func TestCommitNoticeBeatsCommitTimeout(t *testing.T) {
 	reach := func(notify bool) (most, least time.Duration) {
 		least = time.Hour
 		synctest.Test(t, func(t *testing.T) {

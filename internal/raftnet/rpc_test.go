@@ -75,7 +75,7 @@ func encodeRequest(req any) (kind byte, b []byte, err error) {
 	return kind, b, err
 }
 
-func TestRequestsComeThrough(t *testing.T) {
+func TestRequestsRoundTrip(t *testing.T) {
 	for name, req := range requests() {
 		t.Run(name, func(t *testing.T) {
 			kind, b, err := encodeRequest(req)
@@ -101,7 +101,7 @@ func TestRequestsComeThrough(t *testing.T) {
 	}
 }
 
-func TestResponsesComeThrough(t *testing.T) {
+func TestResponsesRoundTrip(t *testing.T) {
 	for _, c := range []struct{ resp, into any }{
 		{&raft.AppendEntriesResponse{RPCHeader: header("b"), Term: 3, LastLog: 4, Success: true, NoRetryBackoff: true}, &raft.AppendEntriesResponse{}},
 		{&raft.RequestVoteResponse{RPCHeader: header("b"), Term: 3, Granted: true}, &raft.RequestVoteResponse{}},
@@ -130,9 +130,9 @@ func TestResponsesComeThrough(t *testing.T) {
 
 var update = flag.Bool("update", false, "rewrite testdata")
 
-// What is on the wire is fixed: members of different releases talk to each
+// The wire format is fixed, because members of different releases talk to each
 // other. A new version gets a new file, and the old ones stay.
-func TestFormat(t *testing.T) {
+func TestWireFormatIsStable(t *testing.T) {
 	lines := []string{fmt.Sprintf("identity %x", appendIdentity(nil, Identity{Cluster: "c", ID: "a", Storage: "s", Incarnation: 300, Addr: "host:1"}))}
 	for name, req := range requests() {
 		kind, b, err := encodeRequest(req)
@@ -168,8 +168,8 @@ func TestFormat(t *testing.T) {
 	}
 }
 
-// hostileAppends are requests that raft must not see.
-func hostileAppends() map[string][]byte {
+// invalidAppends are requests that raft must not see.
+func invalidAppends() map[string][]byte {
 	fields := func(xs ...uint64) (b []byte) {
 		for _, x := range xs {
 			b = codec.AppendUvarint(b, x)
@@ -217,20 +217,20 @@ func hostileAppends() map[string][]byte {
 	}
 }
 
-func TestHostileAppends(t *testing.T) {
-	for name, b := range hostileAppends() {
+func TestInvalidAppendsAreRejected(t *testing.T) {
+	for name, b := range invalidAppends() {
 		if got, err := decodeRequest(kindAppendEntries, b, "a"); !errors.Is(err, errViolation) {
 			t.Errorf("%s: %+v, %v", name, got, err)
 		}
 	}
 	if allocated := testing.AllocsPerRun(10, func() {
-		decodeRequest(kindAppendEntries, hostileAppends()["announced entries"], "a")
+		decodeRequest(kindAppendEntries, invalidAppends()["announced entries"], "a")
 	}); allocated > 1e6 {
 		t.Errorf("%v allocations", allocated)
 	}
 }
 
-func TestHostileSnapshots(t *testing.T) {
+func TestInvalidSnapshotsAreRejected(t *testing.T) {
 	good := *requests()["snapshot"].(*raft.InstallSnapshotRequest)
 	for name, change := range map[string]func(*raft.InstallSnapshotRequest){
 		"no configuration": func(s *raft.InstallSnapshotRequest) { s.Configuration = nil },
@@ -297,7 +297,7 @@ func FuzzRequest(f *testing.F) {
 		kind, b, _ := encodeRequest(req)
 		f.Add(kind, b)
 	}
-	for _, b := range hostileAppends() {
+	for _, b := range invalidAppends() {
 		if len(b) < 4096 {
 			f.Add(byte(kindAppendEntries), b)
 		}

@@ -113,8 +113,9 @@ func (a *authority) issue(c *x509.Certificate) (*x509.Certificate, *ecdsa.Privat
 	return c, key
 }
 
-// config is that of a member whose certificate bears these names. All
-// certificates share one more name, by which the hosts are known.
+// config returns the TLS configuration of a member whose certificate bears
+// these names. All certificates share one more name, by which the hosts are
+// known.
 func (a *authority) config(names ...string) *tls.Config {
 	c := &x509.Certificate{DNSNames: []string{"host"}, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth}}
 	for _, name := range names {
@@ -135,7 +136,7 @@ func (a *authority) config(names ...string) *tls.Config {
 	}
 }
 
-func TestTLS(t *testing.T) {
+func TestTLSCertificateMustBearID(t *testing.T) {
 	ca := newAuthority(t)
 	type names []string
 	for _, c := range []struct {
@@ -178,15 +179,15 @@ func TestTLS(t *testing.T) {
 				t.Errorf("call: %v", err)
 			case err == nil:
 			case slices.Contains(c.a, "a") && !errors.As(err, &identity):
-				t.Errorf("b's certificate is wrong, and a says %v", err)
+				t.Errorf("b's certificate is wrong, and a gets %v", err)
 			case !slices.Contains(c.a, "a") && !errors.As(err, &refused):
-				t.Errorf("a's certificate is wrong, and a hears %v", err)
+				t.Errorf("a's certificate is wrong, and a gets %v", err)
 			}
 		})
 	}
 }
 
-func TestTLSWithoutCertificate(t *testing.T) {
+func TestTLSRequiresCertificate(t *testing.T) {
 	ca := newAuthority(t)
 	server, client := ca.config("b"), ca.config("a")
 	server.ClientAuth = tls.NoClientCert
@@ -202,7 +203,7 @@ func TestTLSWithoutCertificate(t *testing.T) {
 	}
 }
 
-func TestTCP(t *testing.T) {
+func TestCallsOverTCP(t *testing.T) {
 	sa, sb := listen(t, nil), listen(t, nil)
 	addr := sb.Addr()
 	resolve := func(context.Context, string) ([]string, error) { return []string{addr}, nil }

@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// role is a raft that says what it is told to.
+// role is a fake raft with a fixed state and configuration.
 type role struct {
 	state   raft.RaftState
 	servers []raft.Server
@@ -39,8 +39,9 @@ func serversOf(voters ...raft.ServerID) (list []raft.Server) {
 	return list
 }
 
-// besideTest is a leader whose disk has entries 1 to 9 and writes entry 10 since a while.
-type besideTest struct {
+// asyncTest is a leader whose disk has entries 1 to 9, and is still writing
+// entry 10.
+type asyncTest struct {
 	*testing.T
 	s    *Store
 	d    *disk
@@ -49,7 +50,7 @@ type besideTest struct {
 }
 
 // returns reports whether f returns, or ends its goroutine, before the disk has written.
-func (b *besideTest) returns(f func() error) (err error, early bool) {
+func (b *asyncTest) returns(f func() error) (err error, early bool) {
 	done := make(chan error, 1)
 	go func() {
 		err := errEnded
@@ -65,12 +66,12 @@ func (b *besideTest) returns(f func() error) (err error, early bool) {
 	}
 }
 
-func besides(t *testing.T, name string, test func(b *besideTest)) {
+func newAsyncTest(t *testing.T, name string, test func(b *asyncTest)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			d := filled(t)
 			s, told := opened(t, d)
-			b := &besideTest{t, s, d, &role{raft.Leader, serversOf("a", "b", "c")}, told}
+			b := &asyncTest{t, s, d, &role{raft.Leader, serversOf("a", "b", "c")}, told}
 			s.Lead("a", b.r)
 			d.failAt(0, hangs)
 			if err, early := b.returns(func() error { return s.StoreLog(entry(10, 4, "ten")) }); err != nil || !early {
@@ -90,15 +91,16 @@ func besides(t *testing.T, name string, test func(b *besideTest)) {
 	})
 }
 
-func (b *besideTest) waits(what string, f func() error) {
+func (b *asyncTest) waits(what string, f func() error) {
 	b.Helper()
 	if err, early := b.returns(f); early {
 		b.Errorf("%s does not wait for the disk: %v", what, err)
 	}
 }
 
-// last checks that f, while entry 11 waits too, comes after all that the leader has appended.
-func (b *besideTest) last(what string, f func() error, want ...string) {
+// last checks that f runs after all of the leader's appends, while entry 11
+// waits too.
+func (b *asyncTest) last(what string, f func() error, want ...string) {
 	b.Helper()
 	if last, _ := b.s.LastIndex(); last == 10 {
 		if err := b.s.StoreLog(entry(11, 4, "eleven")); err != nil {
@@ -117,9 +119,10 @@ func (b *besideTest) last(what string, f func() error, want ...string) {
 	b.told.none(b.T)
 }
 
-// What a leader has appended counts for nobody until it is durable, whatever raft does meanwhile.
-func TestBesideTheDisk(t *testing.T) {
-	besides(t, "it is there", func(b *besideTest) {
+// An entry that a leader has appended does not count until it is durable,
+// whatever raft does meanwhile.
+func TestAsyncAppendCountsOnlyWhenDurable(t *testing.T) {
+	newAsyncTest(t, "it is there", func(b *asyncTest) {
 		var l raft.Log
 		if err := b.s.GetLog(10, &l); err != nil || string(l.Data) != "ten" {
 			b.Error(l, err)
@@ -142,13 +145,13 @@ func TestBesideTheDisk(t *testing.T) {
 			b.Errorf("the disk has the log up to %d", last)
 		}
 	})
-	besides(t, "one follower of two", func(b *besideTest) {
+	newAsyncTest(t, "one follower of two", func(b *asyncTest) {
 		b.waits("an answer", func() error { return b.s.Stored("b", 4, 10) })
 		if err, early := b.returns(func() error { return b.s.Stored("b", 4, 9) }); err != nil || !early {
-			b.Error("an answer for what the disk has does not count:", err)
+			b.Error("an acknowledgement of flushed entries does not count:", err)
 		}
 	})
-	besides(t, "a majority without it", func(b *besideTest) {
+	newAsyncTest(t, "a majority without it", func(b *asyncTest) {
 		first := make(chan error, 1)
 		go func() { first <- b.s.Stored("b", 4, 10) }()
 		if err, early := b.returns(func() error { return b.s.Stored("c", 4, 10) }); err != nil || !early {
@@ -158,57 +161,57 @@ func TestBesideTheDisk(t *testing.T) {
 			b.Error(err)
 		}
 	})
-	besides(t, "one that has no vote", func(b *besideTest) {
+	newAsyncTest(t, "one that has no vote", func(b *asyncTest) {
 		b.r.servers = append(b.r.servers, raft.Server{ID: "d", Suffrage: raft.Nonvoter}, raft.Server{ID: "e", Suffrage: raft.Nonvoter})
 		go b.s.Stored("b", 4, 10)
 		go b.s.Stored("e", 4, 10)
 		b.waits("an answer", func() error { return b.s.Stored("d", 4, 10) })
 	})
-	besides(t, "its own voice", func(b *besideTest) {
+	newAsyncTest(t, "its own voice", func(b *asyncTest) {
 		go b.s.Stored("b", 4, 10)
 		b.waits("an answer", func() error { return b.s.Stored("a", 4, 10) })
 	})
-	besides(t, "an answer of an older term", func(b *besideTest) {
+	newAsyncTest(t, "an answer of an older term", func(b *asyncTest) {
 		go b.s.Stored("b", 3, 10)
 		synctest.Wait()
 		answered := make(chan error, 1)
 		b.waits("an answer", func() error { answered <- b.s.Stored("c", 4, 10); return nil })
-		b.waits("an answer that comes late", func() error { return b.s.Stored("b", 3, 10) })
+		b.waits("a late acknowledgement", func() error { return b.s.Stored("b", 3, 10) })
 		if len(answered) > 0 {
-			b.Error("an answer counts together with one of an older term")
+			b.Error("an acknowledgement counts together with one of an older term")
 		}
 	})
-	besides(t, "another term", func(b *besideTest) {
-		b.last("who may follow", func() error { return b.s.SetUint64(keyTerm, 5) }, "Set")
+	newAsyncTest(t, "another term", func(b *asyncTest) {
+		b.last("a newer term", func() error { return b.s.SetUint64(keyTerm, 5) }, "Set")
 	})
-	besides(t, "a follower", func(b *besideTest) {
+	newAsyncTest(t, "a follower", func(b *asyncTest) {
 		b.r.state, b.r.servers = raft.Follower, nil
 		if err, early := b.returns(func() error { return b.s.StoreLog(entry(11, 4, "x")) }); err != nil || !early {
 			b.Error("a follower's raft waits for the disk:", err)
 		}
 		if err, early := b.returns(func() error { return b.s.Flushed(9) }); err != nil || !early {
-			b.Error("an answer for what the disk has waits:", err)
+			b.Error("a response for flushed entries waits:", err)
 		}
 		b.waits("an answer for one entry more", func() error { return b.s.Flushed(10) })
-		b.last("who may follow another", func() error { return b.s.SetUint64(keyTerm, 5) }, "Set")
+		b.last("a newer term", func() error { return b.s.SetUint64(keyTerm, 5) }, "Set")
 	})
-	besides(t, "a candidate", func(b *besideTest) {
+	newAsyncTest(t, "a candidate", func(b *asyncTest) {
 		b.r.state = raft.Candidate
 		b.waits("a candidate", func() error { return b.s.StoreLog(entry(11, 4, "x")) })
 	})
-	besides(t, "the only voter", func(b *besideTest) {
+	newAsyncTest(t, "the only voter", func(b *asyncTest) {
 		b.r.servers = b.r.servers[:1]
 		b.waits("the only voter", func() error { return b.s.StoreLog(entry(11, 4, "x")) })
 	})
-	besides(t, "another configuration", func(b *besideTest) {
+	newAsyncTest(t, "another configuration", func(b *asyncTest) {
 		b.last("a change of the configuration", func() error {
 			return b.s.StoreLog(&raft.Log{Index: 12, Term: 4, Type: raft.LogConfiguration})
 		}, "StoreLogs")
 	})
-	besides(t, "deleted", func(b *besideTest) {
+	newAsyncTest(t, "deleted", func(b *asyncTest) {
 		b.last("compaction", func() error { return b.s.DeleteRange(1, 11) }, "DeleteRange")
 	})
-	besides(t, "far behind", func(b *besideTest) {
+	newAsyncTest(t, "far behind", func(b *asyncTest) {
 		for i := uint64(11); i < 20; i++ {
 			if err, early := b.returns(func() error { return b.s.StoreLog(entry(i, 4, string(make([]byte, maxPendingBytes/4)))) }); err != nil || !early {
 				if i < 14 {
@@ -217,25 +220,25 @@ func TestBesideTheDisk(t *testing.T) {
 				return
 			}
 		}
-		b.Error("there is no bound")
+		b.Error("pending appends are not bounded")
 	})
-	besides(t, "the disk fails", func(b *besideTest) {
+	newAsyncTest(t, "the disk fails", func(b *asyncTest) {
 		answer := make(chan error, 1)
 		go func() { answer <- b.s.Stored("b", 4, 10) }()
 		time.Sleep(2 * defaultStall)
 		if err := <-answer; !is[*StallError](err) || !is[*StallError](b.told.only(b.T)) {
-			b.Errorf("an answer counts: %v", err)
+			b.Errorf("an acknowledgement counts: %v", err)
 		}
 		if err := b.s.Stored("c", 4, 10); !is[*StallError](err) {
-			b.Errorf("an answer counts: %v", err)
+			b.Errorf("an acknowledgement counts: %v", err)
 		}
 	})
-	besides(t, "closed", func(b *besideTest) {
+	newAsyncTest(t, "closed", func(b *asyncTest) {
 		b.waits("Close", b.s.Close)
 		close(b.d.wake)
 		synctest.Wait()
 		if err := b.s.Stored("b", 4, 10); err != ErrClosed {
-			b.Errorf("an answer counts: %v", err)
+			b.Errorf("an acknowledgement counts: %v", err)
 		}
 		s, _ := opened(b.T, b.d)
 		if last, _ := s.LastIndex(); last != 10 {
@@ -244,7 +247,7 @@ func TestBesideTheDisk(t *testing.T) {
 	})
 }
 
-// lateLog is a log on a disk that takes its time.
+// lateLog is a log on a slow disk.
 type lateLog struct {
 	*raft.InmemStore
 	mu    sync.Mutex
@@ -282,8 +285,9 @@ func (d *lateLog) has(data string) bool {
 	return false
 }
 
-// Whatever disks take, and whoever is cut off or loses leadership, a command is confirmed only when the disks of a majority have it.
-func TestConfirmedIsOnDisks(t *testing.T) {
+// A command is acknowledged only when the disks of a majority have it. That
+// holds for any disk latency, partition or change of leader.
+func TestAcknowledgedIsOnQuorumOfDisks(t *testing.T) {
 	ids := []string{"a", "b", "c"}
 	total := 0
 	for seed := range uint64(60) {
@@ -338,11 +342,11 @@ func TestConfirmedIsOnDisks(t *testing.T) {
 							}
 						}
 						if have < 2 {
-							t.Errorf("seed %d: command %d is confirmed, and %d disks have it", seed, n, have)
+							t.Errorf("seed %d: command %d is acknowledged, and %d disks have it", seed, n, have)
 						}
 					})
 				}
-				if chance.IntN(6) == 0 { // cut somebody off, before the others know or after
+				if chance.IntN(6) == 0 { // partition a member, before or after the others know
 					time.Sleep(time.Duration(chance.IntN(30)) * time.Millisecond)
 					i := chance.IntN(3)
 					trs[i].DisconnectAll()

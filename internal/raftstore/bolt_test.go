@@ -17,8 +17,9 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// firstRelease writes a file as the first releases did, with the log beside the votes. raft-boltdb writes an entry's time in one of
-// two forms, and they used both.
+// firstRelease writes a file as the first releases did, with both the log and
+// the votes. raft-boltdb has two encodings of an entry's time, and those
+// releases used both.
 func firstRelease(t *testing.T, path string, timeNotBuiltin bool, entries int) {
 	t.Helper()
 	b, err := openBolt(path, 4096)
@@ -64,7 +65,7 @@ func firstRelease(t *testing.T, path string, timeNotBuiltin bool, entries int) {
 	}
 }
 
-// foundInDir is what a store has that is opened as a member opens it.
+// foundInDir opens a store as a member does, and returns its contents.
 func foundInDir(t *testing.T, dir string) (c contents, err error) {
 	t.Helper()
 	b, err := OpenBolt(dir, "raft.db", "log")
@@ -84,8 +85,9 @@ func foundInDir(t *testing.T, dir string) (c contents, err error) {
 	return contentsOf(t, s), nil
 }
 
-// What the first releases have stored is read, in segments and in a copy.
-func TestLogOfFirstReleases(t *testing.T) {
+// The data of the first releases is read, both after its migration into
+// segments and from a copy.
+func TestReadsLogOfFirstReleases(t *testing.T) {
 	for _, timeNotBuiltin := range []bool{true, false} {
 		dir := t.TempDir()
 		path := filepath.Join(dir, "raft.db")
@@ -109,13 +111,14 @@ func TestLogOfFirstReleases(t *testing.T) {
 			}
 		}
 		if votes, log, err := CopyBolt(dir, "raft.db"); votes == nil || log != nil || err != nil {
-			t.Errorf("the log is still beside the votes, %v", err)
+			t.Errorf("the log is still in the file of votes, %v", err)
 		}
 	}
 }
 
-// Wherever the process stops while a log moves into segments, the old file counts until the new one is in its place.
-func TestMoveCutShort(t *testing.T) {
+// Wherever the migration into segments is interrupted, the old file counts
+// until the new one has replaced it.
+func TestInterruptedMigrationIsRepeated(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "raft.db")
 	firstRelease(t, path, false, 3000) // 4.5 MB: several groups, and two segments
@@ -144,8 +147,8 @@ func TestMoveCutShort(t *testing.T) {
 	}
 }
 
-// A damaged log stays where it is, and so does one that another store has.
-func TestLogStays(t *testing.T) {
+// A damaged log is not migrated, nor is a log that another store keeps.
+func TestDamagedOrForeignLogIsNotMigrated(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "raft.db")
 	firstRelease(t, path, false, 100)
@@ -178,10 +181,11 @@ func TestLogStays(t *testing.T) {
 	}
 }
 
-// Earlier releases ran on a file of votes whose name was not durable. If a power
-// loss brings the file from before the move back, the newer one is found under its
-// temporary name. Without that one, the log that the member went on with stays (P1).
-func TestMoveTakenBack(t *testing.T) {
+// Earlier releases ran on a file of votes whose name was not durable. If a
+// power loss brings back the file from before the migration, the newer one is
+// found under its temporary name. Even without that file, the newer log is kept
+// (P1).
+func TestMigrationSurvivesReturnOfOldFile(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "raft.db")
 	firstRelease(t, path, false, 10)

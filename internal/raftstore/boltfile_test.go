@@ -25,12 +25,13 @@ func openBolt(path string, page int) (*raftboltdb.BoltStore, error) {
 	})
 }
 
-// check is CheckBolt for who does not want to know what is in the file.
+// check is CheckBolt without a callback.
 func check(r io.ReaderAt, size int) error {
 	return CheckBolt(r, int64(size), func(string, []byte, []byte) error { return nil })
 }
 
-// listFree does what any tool does that opens the file for writing: it stores the list of free pages.
+// listFree stores the list of free pages, as any tool does that opens the file
+// for writing.
 func listFree(path string) error {
 	db, err := bbolt.Open(path, 0o600, nil)
 	if err != nil {
@@ -67,8 +68,8 @@ func boltFileOf(tb testing.TB, page int, fill func(s *Store), then ...func(path 
 	return bytes.Clone(file[:min(len(file), 64*page)])
 }
 
-// life fills a store, with values from a few bytes to several pages.
-func life(s *Store) {
+// fillStore fills a store, with values from a few bytes to several pages.
+func fillStore(s *Store) {
 	s.Boot("a")
 	s.SetUint64(keyTerm, 1)
 	for i := uint64(1); i < 25; i++ {
@@ -80,7 +81,8 @@ func life(s *Store) {
 	s.StoreLog(entry(25, 2, "last"))
 }
 
-// foundIn is what a store opened on a file says, or why it cannot be opened.
+// foundIn returns the contents of a store on a file, or why it cannot be
+// opened.
 func foundIn(t *testing.T, file []byte, page int) (c contents, err error) {
 	t.Helper()
 	if err := check(bytes.NewReader(file), len(file)); err != nil {
@@ -109,11 +111,12 @@ func foundIn(t *testing.T, file []byte, page int) (c contents, err error) {
 	return contentsOf(t, s), nil
 }
 
-// A bit that flips anywhere in the log's file is found, or it was in a place that nothing uses (P19, P22). Nothing that
-// was voted or acknowledged goes missing, and bbolt does not get to see what would make it panic.
-func TestEveryBitOfTheFile(t *testing.T) {
-	everyBit(t, boltFileOf(t, 1024, life))
-	everyBit(t, boltFileOf(t, 1024, life, listFree))
+// A flipped bit anywhere in the file is detected, unless that place is unused
+// (P19, P22). No vote or acknowledged entry is lost, and bbolt never sees what
+// would make it panic.
+func TestBoltBitFlipsAreDetected(t *testing.T) {
+	everyBit(t, boltFileOf(t, 1024, fillStore))
+	everyBit(t, boltFileOf(t, 1024, fillStore, listFree))
 }
 
 func everyBit(t *testing.T, file []byte) {
@@ -136,7 +139,7 @@ func everyBit(t *testing.T, file []byte) {
 			continue
 		}
 		if bit/step%12 != 0 {
-			continue // opening takes its time
+			continue // opening is slow
 		}
 		damaged := bytes.Clone(file)
 		damaged[bit/8] ^= 1 << (bit % 8)
@@ -158,10 +161,11 @@ func everyBit(t *testing.T, file []byte) {
 	}
 }
 
-// Several faults at once, aimed at the structure, do not get past the check to where bbolt panics or never returns.
-func TestSeveralFaults(t *testing.T) {
+// Several structural faults at once do not get past the check, to where bbolt
+// would panic or hang.
+func TestBoltStructuralDamageIsDetected(t *testing.T) {
 	const page = 1024
-	good := boltFileOf(t, page, life)
+	good := boltFileOf(t, page, fillStore)
 	used := len(bytes.TrimRight(good, "\x00"))
 	rapid.Check(t, func(rt *rapid.T) {
 		file := bytes.Clone(good)
@@ -175,7 +179,7 @@ func TestSeveralFaults(t *testing.T) {
 				native.PutUint32(b, uint32(rapid.IntRange(0, 70).Draw(rt, "value")))
 			case 1:
 				b[rapid.IntRange(0, 3).Draw(rt, "byte")] ^= 1 << rapid.IntRange(0, 7).Draw(rt, "bit")
-			case 2: // what a write to the wrong place does
+			case 2: // as a misdirected write does
 				from := rapid.IntRange(2, used/page-1).Draw(rt, "page")
 				copy(file[at/page*page:], file[from*page:][:page])
 				native.PutUint64(file[at/page*page:], uint64(at/page))
@@ -185,10 +189,11 @@ func TestSeveralFaults(t *testing.T) {
 	})
 }
 
-// A file that was cut, or never was one, is found, and a healthy one of any age and page size is not.
-func TestCheckBolt(t *testing.T) {
+// A truncated or foreign file is rejected. A healthy one passes, whatever its
+// age and page size.
+func TestCheckBoltRejectsOnlyBadFiles(t *testing.T) {
 	for _, page := range []int{1024, 4096, 16384} {
-		file := boltFileOf(t, page, life)
+		file := boltFileOf(t, page, fillStore)
 		if err := check(bytes.NewReader(file), len(file)); err != nil {
 			t.Fatal(err)
 		}
@@ -225,7 +230,8 @@ func (b broken) ReadAt(p []byte, off int64) (int, error) {
 	return b.Reader.ReadAt(p, off)
 }
 
-// Whatever bbolt makes of the operations of a long life, the check finds nothing wrong with it.
+// Whatever file bbolt makes of a long series of operations, the check accepts
+// it.
 func TestCheckBoltIsNotTooStrict(t *testing.T) {
 	dir := t.TempDir()
 	files := 0
@@ -307,9 +313,9 @@ func TestCheckBoltIsNotTooStrict(t *testing.T) {
 
 // FuzzBolt looks for a file that passes the check and makes bbolt fail in any other way than by an error.
 func FuzzBolt(f *testing.F) {
-	file := boltFileOf(f, 1024, life)
+	file := boltFileOf(f, 1024, fillStore)
 	f.Add(file)
-	f.Add(boltFileOf(f, 1024, life, listFree))
+	f.Add(boltFileOf(f, 1024, fillStore, listFree))
 	f.Add(boltFileOf(f, 1024, func(s *Store) {}))
 	f.Add(boltFileOf(f, 1024, func(s *Store) { s.Boot("a") }))
 	for _, n := range []int{0, 16, 1024, 5000, len(file) - 1} {

@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// What is stored has this form for ever; checksumVersion changes with it.
-func TestSealFormat(t *testing.T) {
+// The stored form never changes without a new checksumVersion.
+func TestChecksumFormatIsStable(t *testing.T) {
 	l := checksumEntry(&raft.Log{Index: 7, Term: 3, Type: raft.LogConfiguration, Data: []byte("data"), Extensions: []byte("ext"), AppendedAt: time.Now()})
 	if got := hex.EncodeToString(l.Extensions); got != "65787401a8aba9c9" {
 		t.Errorf("the extensions are %s", got)
@@ -22,11 +22,12 @@ func TestSealFormat(t *testing.T) {
 		t.Errorf("the value is %s", got)
 	}
 	if !l.AppendedAt.IsZero() {
-		t.Error("what no checksum covers is stored")
+		t.Error("a field without a checksum is stored")
 	}
 }
 
-// Nothing that comes back from the store below is believed: neither a panic nor an entry that was not sealed.
+// Whatever the underlying store returns, it causes no panic, and no entry
+// passes without its checksum.
 func FuzzEntry(f *testing.F) {
 	for _, l := range []*raft.Log{entry(1, 2, "data"), {Index: 1}, {Index: 9, Term: 1 << 60, Type: raft.LogBarrier, Extensions: make([]byte, 40)}} {
 		s := checksumEntry(l)

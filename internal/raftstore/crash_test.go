@@ -23,14 +23,14 @@ import (
 
 var crashSeeds = flag.Int("crash.seeds", 0, "how many directories go through the crash model")
 
-// promised is what a member has told others, or has found at a start.
+// promised is what a member has acknowledged, or has found at a start.
 type promised struct {
 	storage  string
 	boots    uint64
 	term     uint64
 	vote     string
 	snapshot position
-	log      naive // behind the snapshot
+	log      naive // after the snapshot
 }
 
 func (p promised) last() uint64 { return max(p.snapshot.index, p.log.last()) }
@@ -44,7 +44,7 @@ func (p promised) equal(o promised) bool {
 	return p.term == o.term && p.vote == o.vote && p.snapshot == o.snapshot && same(p.log, o.log)
 }
 
-// running is a store that is open, with all its parts.
+// running is an open store with all its parts.
 type running struct {
 	*Store
 	snapshots raft.SnapshotStore
@@ -177,7 +177,7 @@ func (r *running) next(chance *rand.Rand, p promised) (_ promised, name string, 
 }
 
 // firstFormat returns a function that makes a directory as the first releases
-// wrote it, with the log beside the votes.
+// wrote it, with the log in the file of votes.
 func firstFormat(t *testing.T) func(root *inode) promised {
 	dir := t.TempDir()
 	firstRelease(t, filepath.Join(dir, "raft.db"), false, 150) // two segments on a small volume
@@ -210,9 +210,9 @@ func firstFormat(t *testing.T) func(root *inode) promised {
 }
 
 // A member's directory goes through kills at any call, clean restarts and power
-// losses, in any order, from its first start or from the first format on. It
-// always opens, and has all that was acknowledged or was found at an earlier start
-// (P1, P19).
+// losses, in any order. It begins empty or in the first format. It always
+// opens, and has all that was acknowledged or found at an earlier start (P1,
+// P19).
 func TestCrashModel(t *testing.T) {
 	old, scratch := firstFormat(t), t.TempDir()
 	for seed := range uint64(cmp.Or(*crashSeeds, testsize.Pick(20, 100, 600))) {
@@ -231,7 +231,7 @@ func TestCrashModel(t *testing.T) {
 func crashes(t *testing.T, chance *rand.Rand, root *inode, scratch string, before promised) {
 	const lives = 16
 	after, sector := before, []int{8, 512}[chance.IntN(2)]
-	dirty := false // the last process was killed at work, and the power has stayed
+	dirty := false // the last process was killed, without a power loss
 	for life := range lives {
 		p := &process{
 			root: root, seed: chance.Uint64(), sector: sector, scratch: scratch,

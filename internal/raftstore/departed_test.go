@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-func TestAcknowledgementsOfDepartedFollowersGo(t *testing.T) {
+func TestDepartedFollowersAreForgotten(t *testing.T) {
 	disk := raft.NewInmemStore()
 	s, err := Open(Config{Log: disk, Stable: disk, Fail: func(err error) { t.Error(err) }})
 	if err != nil {

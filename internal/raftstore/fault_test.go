@@ -44,7 +44,8 @@ func (f fault) String() string {
 
 var errDisk = errors.New("input/output error")
 
-// disk is an underlying store whose calls can be made to fail. What it holds is there after a crash.
+// disk is an underlying store whose calls can be made to fail. Its contents
+// survive a crash.
 type disk struct {
 	*raft.InmemStore
 	wake chan struct{}
@@ -144,7 +145,7 @@ func (d *disk) SetUint64([]byte, uint64) error { return errors.New("a number wit
 
 func (d *disk) GetUint64([]byte) (uint64, error) { return 0, errors.New("a number without a checksum") }
 
-// failures collects what Config.Fail is told.
+// failures collects the errors passed to Config.Fail.
 type failures struct {
 	mu   sync.Mutex
 	errs []error
@@ -176,7 +177,7 @@ func (f *failures) none(t *testing.T) {
 	}
 }
 
-// opened opens a store on d that keeps nothing in memory, so that every read is one.
+// opened opens a store on d without a cache, so that every read reaches d.
 func opened(t *testing.T, d *disk) (*Store, *failures) {
 	t.Helper()
 	told := &failures{}
@@ -197,7 +198,7 @@ func entry(index, term uint64, data string) *raft.Log {
 	return &raft.Log{Index: index, Term: term, Type: raft.LogCommand, Data: []byte(data), Extensions: []byte("stamp")}
 }
 
-// contents is all that a store tells of its log and its votes.
+// contents is all that a store reports of its log and its votes.
 type contents struct {
 	Term, VoteTerm uint64
 	Candidate      string
@@ -243,7 +244,8 @@ type step struct {
 	do   func(s *Store) error
 }
 
-// steps are the life of a member: terms, votes, entries, a conflict, a compaction, an installed snapshot.
+// steps are the calls of a typical member: terms, votes, entries, a conflict, a
+// compaction and an installed snapshot.
 var steps = []step{
 	{"term 1", func(s *Store) error { return s.SetUint64(keyTerm, 1) }},
 	{"configuration", func(s *Store) error {
@@ -260,7 +262,7 @@ var steps = []step{
 	{"other entries", func(s *Store) error { return s.StoreLogs([]*raft.Log{entry(4, 3, "w"), entry(5, 3, "v")}) }},
 	{"compaction", func(s *Store) error { return s.DeleteRange(1, 2) }},
 	{"snapshot installed", func(s *Store) error { return s.DeleteRange(3, 5) }},
-	{"entries behind it", func(s *Store) error { return s.StoreLogs([]*raft.Log{entry(90, 3, "u"), entry(91, 3, "t")}) }},
+	{"entries after it", func(s *Store) error { return s.StoreLogs([]*raft.Log{entry(90, 3, "u"), entry(91, 3, "t")}) }},
 	{"a gap", func(s *Store) error { return s.StoreLogs([]*raft.Log{entry(200, 3, "s")}) }},
 	{"vote again", func(s *Store) error { return vote(s, 3, "a longer name") }},
 }
@@ -272,8 +274,8 @@ func vote(s *Store, term uint64, candidate string) error {
 	return s.Set(keyVoteCand, []byte(candidate))
 }
 
-// A crash or an error at any call leaves what was there before it or what is there after it, and nothing is written
-// behind an error (P19, D16).
+// A crash or an error at any call leaves the state from before that call or
+// after it. Nothing is written after an error (P19, D16).
 func TestCrashAtEveryCall(t *testing.T) {
 	d := newDisk()
 	s, told := opened(t, d)
@@ -313,10 +315,10 @@ func TestCrashAtEveryCall(t *testing.T) {
 			}
 			cause := told.only(t)
 			if f <= failsHalf && !errors.Is(cause, errDisk) {
-				t.Errorf("call %d %v: Fail was told %v", n, f, cause)
+				t.Errorf("call %d %v: Fail got %v", n, f, cause)
 			}
 			if !s.Stalled() {
-				t.Error("it goes on sending and voting")
+				t.Error("the store does not report that it has stalled")
 			}
 			for _, st := range steps[done:] { // nothing reaches the disk any more
 				ends(func() error { return st.do(s) })
@@ -336,7 +338,8 @@ func TestCrashAtEveryCall(t *testing.T) {
 	}
 }
 
-// between reports whether got is one of two states, or the log got some way from the one to the other.
+// between reports whether got is one of two states, or has a log that is part
+// of the way from one to the other.
 func between(got, before, after contents) bool {
 	same := func(a, b contents) bool { return reflect.DeepEqual(a, b) }
 	if same(got, before) || same(got, after) {

@@ -72,9 +72,9 @@ func mustSave(t *testing.T, s raft.SnapshotStore, index, term uint64, data strin
 
 var quiet = slog.New(slog.DiscardHandler)
 
-// Snapshots come back as they were written, the newest first, and the two newest are kept: in memory, and on disk over
-// restarts.
-func TestSnapshots(t *testing.T) {
+// Snapshots are read back as they were written, and listed newest first. The
+// two newest are kept, in memory and on disk across restarts.
+func TestFilesKeepTwoNewestSnapshots(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "snapshots")
 	disk, err := OpenFiles(dir, quiet)
 	if err != nil {
@@ -120,8 +120,9 @@ func TestSnapshots(t *testing.T) {
 	}
 }
 
-// What is not complete is in no list, leaves nothing behind, and takes no writes after its end.
-func TestUnfinishedSnapshot(t *testing.T) {
+// An incomplete snapshot is not listed, leaves nothing behind, and takes no
+// writes once it has ended.
+func TestUnfinishedSnapshotLeavesNothing(t *testing.T) {
 	dir := t.TempDir()
 	s, err := OpenFiles(dir, quiet)
 	if err != nil {
@@ -159,7 +160,7 @@ func TestUnfinishedSnapshot(t *testing.T) {
 		}
 	}
 	if runtime.GOOS == "windows" {
-		return // the file is open, as it is not after a crash
+		return // the file is open, unlike after a crash
 	}
 	s, err = OpenFiles(dir, quiet) // a crash has left it
 	if err != nil || ids(t, s) != nil {
@@ -179,8 +180,9 @@ func TestUnfinishedSnapshot(t *testing.T) {
 	}
 }
 
-// Every byte of a file counts, and so does its end: what is damaged stays in the list and cannot be opened (P19).
-func TestDamagedSnapshot(t *testing.T) {
+// Every byte of a file is checked, and so is its length. A damaged snapshot
+// stays in the list, and cannot be opened (P19).
+func TestDamagedSnapshotCannotBeOpened(t *testing.T) {
 	s := NewMemory(quiet)
 	files := s.folder.(*memory).files
 	mustSave(t, s, 9, 2, "an older one")
@@ -215,8 +217,8 @@ func TestDamagedSnapshot(t *testing.T) {
 	}
 }
 
-// What is stored has this form for ever; the last byte of tailMagic changes with it.
-func TestSnapshotFormat(t *testing.T) {
+// The stored form never changes without a new last byte of tailMagic.
+func TestSnapshotFormatIsStable(t *testing.T) {
 	s := NewMemory(quiet)
 	id := mustSave(t, s, 300, 2, "data")
 	if id != "2-300-1.snapshot" {
@@ -232,8 +234,9 @@ func TestSnapshotFormat(t *testing.T) {
 	}
 }
 
-// A crash at any step leaves the newest snapshot that was completed, or the one under way if that is complete, and
-// nothing that is damaged. The step that failed is told, whichever it is.
+// A crash at any step leaves the newest completed snapshot, or the one in
+// progress if that is complete, and nothing damaged. Every failed step is
+// reported.
 func TestSnapshotCrashAtEveryStep(t *testing.T) {
 	total := 1 << 30
 	for failAt := 0; failAt <= total; failAt++ {
@@ -248,7 +251,7 @@ func TestSnapshotCrashAtEveryStep(t *testing.T) {
 			}
 		}
 		if err == nil {
-			total = len(disk.ops) // all steps have had their turn
+			total = len(disk.ops) // all steps are covered
 		}
 		lastOp := disk.ops[min(failAt, len(disk.ops)-1)]
 		for found := range disk.crashed {
@@ -284,8 +287,9 @@ func newer(a, b string) bool {
 	return x.index > y.index
 }
 
-// An old snapshot that cannot be removed, as on Windows while it is read, waits for the next time.
-func TestSnapshotInUse(t *testing.T) {
+// An old snapshot that cannot be removed, as on Windows while it is read, is
+// removed next time.
+func TestSnapshotInUseIsRemovedLater(t *testing.T) {
 	stuck := &stuckFolder{memory: &memory{files: map[string][]byte{}}}
 	s, err := openFiles(stuck, quiet)
 	if err != nil {
@@ -334,7 +338,8 @@ func FuzzSnapshot(f *testing.F) {
 		if err == nil && (m.Size < 0 || m.Size > int64(len(b)-tailSize)) {
 			t.Errorf("%d bytes of data in %d", m.Size, len(b))
 		}
-		// The same as a description, which no checksum hides from the fuzzer.
+		// The same bytes as metadata, so that no checksum hides it from the
+		// fuzzer.
 		if m, err := readMeta(b); err == nil {
 			if _, err := readMeta(appendMeta(nil, &m)); err != nil {
 				t.Errorf("%+v does not survive: %v", m, err)
@@ -343,8 +348,8 @@ func FuzzSnapshot(f *testing.F) {
 	})
 }
 
-// A directory knows its free space, and memory has none to tell.
-func TestFree(t *testing.T) {
+// A directory reports its free space, and a store in memory does not.
+func TestFreeSpaceIsKnownOnlyOnDisk(t *testing.T) {
 	s, err := OpenFiles(t.TempDir(), quiet)
 	if err != nil {
 		t.Fatal(err)
@@ -358,9 +363,9 @@ func TestFree(t *testing.T) {
 	}
 }
 
-// Earlier releases deleted the log behind a snapshot whose name was not durable.
-// One that has its temporary name again counts (P1).
-func TestSnapshotWithTemporaryName(t *testing.T) {
+// Earlier releases deleted the log after a snapshot whose name was not durable.
+// So a snapshot that has its temporary name again still counts (P1).
+func TestSnapshotWithTemporaryNameIsAdopted(t *testing.T) {
 	s := NewMemory(quiet)
 	id := mustSave(t, s, 10, 2, "the only copy")
 	if err := s.folder.rename(id, id+tmpSuffix); err != nil {
@@ -376,7 +381,7 @@ func TestSnapshotWithTemporaryName(t *testing.T) {
 }
 
 // A snapshot that could be written can be read, however large its configuration is.
-func TestHugeConfiguration(t *testing.T) {
+func TestSnapshotWithHugeConfigurationOpens(t *testing.T) {
 	s := NewMemory(quiet)
 	huge := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(strings.Repeat("x", 17<<20))}}}
 	k, err := s.Create(1, 5, 1, huge, 1, nil)

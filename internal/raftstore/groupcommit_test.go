@@ -11,8 +11,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// gathering is a leader with group commit. An entry's data is the name of its member, in upper case if that is busy.
-type gathering struct {
+// groupLeader is a leader with group commit. An entry's data is the name of its
+// member, in upper case if that is busy.
+type groupLeader struct {
 	*testing.T
 	s    *Store
 	d    *disk
@@ -20,12 +21,12 @@ type gathering struct {
 	last uint64
 }
 
-func gathers(t *testing.T, name string, test func(g *gathering)) {
+func newGroupLeader(t *testing.T, name string, test func(g *groupLeader)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			d := filled(t)
 			s, _ := opened(t, d)
-			g := &gathering{t, s, d, &role{raft.Leader, serversOf("a", "b", "c")}, 9}
+			g := &groupLeader{t, s, d, &role{raft.Leader, serversOf("a", "b", "c")}, 9}
 			s.Lead("a", g.r)
 			s.Rounds.Gather(func(l *raft.Log) (string, bool) { return strings.ToLower(string(l.Data[:1])), l.Data[0] < 'a' })
 			test(g)
@@ -37,7 +38,7 @@ func gathers(t *testing.T, name string, test func(g *gathering)) {
 	})
 }
 
-func (g *gathering) append(data ...string) {
+func (g *groupLeader) append(data ...string) {
 	g.Helper()
 	for _, d := range data {
 		g.last++
@@ -48,7 +49,7 @@ func (g *gathering) append(data ...string) {
 }
 
 // released checks how far the log may be replicated, and that the disk has just as much.
-func (g *gathering) released(when string, want uint64) {
+func (g *groupLeader) released(when string, want uint64) {
 	g.Helper()
 	synctest.Wait()
 	stored, _ := g.d.InmemStore.LastIndex()
@@ -58,14 +59,14 @@ func (g *gathering) released(when string, want uint64) {
 }
 
 // waited returns how long the newest entry is held from now on.
-func (g *gathering) waited() time.Duration {
+func (g *groupLeader) waited() time.Duration {
 	began := time.Now()
 	g.s.Rounds.Await(g.last)
 	return time.Since(began)
 }
 
 func TestGroupCommit(t *testing.T) {
-	gathers(t, "busy members come to share a round", func(g *gathering) {
+	newGroupLeader(t, "busy members come to share a round", func(g *groupLeader) {
 		g.append("A", "B", "c")
 		g.released("a's round is under way", 10)
 		time.Sleep(time.Millisecond)
@@ -80,13 +81,13 @@ func TestGroupCommit(t *testing.T) {
 		g.append("b")
 		g.released("b is back, and c is not awaited", 15)
 	})
-	gathers(t, "members that are not busy never wait for each other", func(g *gathering) {
+	newGroupLeader(t, "members that are not busy never wait for each other", func(g *groupLeader) {
 		for _, member := range []string{"a", "b", "c", "a"} {
 			g.append(member)
 			g.released(member, g.last)
 		}
 	})
-	gathers(t, "a busy member alone never waits", func(g *gathering) {
+	newGroupLeader(t, "a busy member alone never waits", func(g *groupLeader) {
 		for range 3 {
 			g.append("A")
 			g.released("its entry", g.last)
@@ -94,7 +95,7 @@ func TestGroupCommit(t *testing.T) {
 		}
 	})
 	for took, want := range map[time.Duration]time.Duration{maxGather / 10: maxGather / 5, 5 * maxGather: maxGather} {
-		gathers(t, "a member that does not come back is given up", func(g *gathering) {
+		newGroupLeader(t, "a member that does not come back is given up", func(g *groupLeader) {
 			g.append("A", "b")
 			time.Sleep(took)
 			g.s.Applied(10)
@@ -103,13 +104,13 @@ func TestGroupCommit(t *testing.T) {
 			}
 		})
 	}
-	gathers(t, "a round that is not applied is given up", func(g *gathering) {
+	newGroupLeader(t, "a round that is not applied is given up", func(g *groupLeader) {
 		g.append("A", "b")
 		if got := g.waited(); got != maxHold {
 			g.Errorf("it waits for %v", got)
 		}
 	})
-	gathers(t, "members that keep coming late are rarely awaited", func(g *gathering) {
+	newGroupLeader(t, "members that keep coming late are rarely awaited", func(g *groupLeader) {
 		waits := 0
 		for i := range 200 {
 			g.append([]string{"A", "B"}[i%2])
@@ -123,13 +124,13 @@ func TestGroupCommit(t *testing.T) {
 			g.Errorf("it waits %d times in 200", waits)
 		}
 	})
-	gathers(t, "large entries overlap", func(g *gathering) {
+	newGroupLeader(t, "large entries overlap", func(g *groupLeader) {
 		g.append("A", "B"+strings.Repeat(".", fullRound))
 		g.released("a full round waits", 11)
 		g.append("c")
 		g.released("the last round was full", 12)
 	})
-	gathers(t, "a new term flushes what is held", func(g *gathering) {
+	newGroupLeader(t, "a new term flushes what is held", func(g *groupLeader) {
 		g.append("A", "b")
 		began := time.Now()
 		if err := g.s.SetUint64(keyTerm, 5); err != nil || time.Since(began) > 0 {
@@ -137,7 +138,7 @@ func TestGroupCommit(t *testing.T) {
 		}
 		g.released("the term is stored", 11)
 	})
-	gathers(t, "a follower holds nothing back", func(g *gathering) {
+	newGroupLeader(t, "a follower holds nothing back", func(g *groupLeader) {
 		g.append("A", "b")
 		g.r.state = raft.Follower
 		for _, member := range []string{"B", "c"} {
@@ -145,5 +146,5 @@ func TestGroupCommit(t *testing.T) {
 			g.released(member, g.last)
 		}
 	})
-	gathers(t, "Close flushes what is held", func(g *gathering) { g.append("A", "b") })
+	newGroupLeader(t, "Close flushes what is held", func(g *groupLeader) { g.append("A", "b") })
 }

@@ -8,8 +8,9 @@ import (
 	"testing"
 )
 
-// The identity is made once, another one is refused, and each start counts (D27).
-func TestIdentity(t *testing.T) {
+// The identity is created once, another id is refused, and each start is
+// counted (D27).
+func TestBootKeepsIdentityAndCountsStarts(t *testing.T) {
 	d := newDisk()
 	s, _ := opened(t, d)
 	first, err := s.Boot("a")
@@ -35,7 +36,7 @@ func TestIdentity(t *testing.T) {
 }
 
 // A generated id is kept, and no two are the same.
-func TestGeneratedIdentity(t *testing.T) {
+func TestGeneratedIDIsKeptAndUnique(t *testing.T) {
 	seen := map[string]bool{}
 	for range 10 {
 		d := newDisk()
@@ -52,8 +53,9 @@ func TestGeneratedIdentity(t *testing.T) {
 	}
 }
 
-// What was there before and has no more than a founding becomes another storage, without that; all others stay what they are.
-func TestRenew(t *testing.T) {
+// A restarted store with at most the bootstrap entry gets a new storage id, and
+// loses that entry. All other stores stay as they are.
+func TestRenewReplacesOnlyBootstrapStorage(t *testing.T) {
 	for name, c := range map[string]struct {
 		starts, entries uint64
 		ensemble        string
@@ -61,7 +63,7 @@ func TestRenew(t *testing.T) {
 	}{
 		"at the first start":      {1, 1, "", false},
 		"without a log":           {2, 0, "", true},
-		"with a founding":         {3, 1, "", true},
+		"with a bootstrap entry":  {3, 1, "", true},
 		"with a log":              {2, 2, "", false},
 		"that knows its ensemble": {2, 1, "e", false},
 	} {
@@ -103,7 +105,7 @@ func TestRenew(t *testing.T) {
 }
 
 // However a start ends, the next one has a higher incarnation than any that was announced, and the same storage.
-func TestIdentityOverCrashes(t *testing.T) {
+func TestIncarnationGrowsAcrossCrashes(t *testing.T) {
 	for _, f := range []fault{failsBefore, failsAfter, failsHalf, panics} {
 		d := newDisk()
 		var storage string
@@ -130,8 +132,9 @@ func TestIdentityOverCrashes(t *testing.T) {
 	}
 }
 
-// A log without an owner is not taken over: whoever lost the one may have lost part of the other.
-func TestLogWithoutIdentity(t *testing.T) {
+// A log without an identity is refused. A store that has lost its identity may
+// have lost part of its log too.
+func TestLogWithoutIdentityIsRefused(t *testing.T) {
 	d := filled(t)
 	d.InmemStore.Set(keyIdentity, nil)
 	s, _ := opened(t, d)
@@ -160,9 +163,10 @@ func FuzzIdentity(f *testing.F) {
 	})
 }
 
-// A store that is put back to an older copy of itself counts its starts again, and no two of them are the same. One that the
-// first release has counted from 1 on goes further.
-func TestRunsDiffer(t *testing.T) {
+// A store that is restored from an older copy repeats its count of starts, but
+// never an incarnation. The count of the first release, which began at 1,
+// continues.
+func TestRestoredCopyGetsNewIncarnation(t *testing.T) {
 	seen := map[uint64]bool{}
 	for range 100 {
 		seen[nextIncarnation(7<<32|5)] = true
@@ -173,15 +177,15 @@ func TestRunsDiffer(t *testing.T) {
 		}
 	}
 	if len(seen) < 100 {
-		t.Errorf("%d of 100 runs differ", len(seen))
+		t.Errorf("%d of 100 incarnations differ", len(seen))
 	}
 	if next := nextIncarnation(1000); next <= 1000 {
 		t.Errorf("%d after 1000", next)
 	}
 }
 
-// The store knows whose log it has, through all its lives.
-func TestEnsembleIsKept(t *testing.T) {
+// The store remembers its ensemble's id across restarts.
+func TestEnsembleIDSurvivesRestarts(t *testing.T) {
 	d := newDisk()
 	for _, id := range []string{"", "one", "two"} {
 		s, _ := opened(t, d)

@@ -62,8 +62,9 @@ func (n naive) without(from, to uint64) (left naive) {
 	return left
 }
 
-// The store, with caches of all sizes and over restarts, answers as a slice does, on a log in segments too.
-func TestAgainstModel(t *testing.T) {
+// The store behaves like a slice, with any cache size, across restarts, and on
+// segments too.
+func TestStoreModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		d, segments := newDisk(), newPlatter(1<<30)
 		segmented := rapid.Bool().Draw(t, "segmented")
@@ -180,7 +181,7 @@ func TestAgainstModel(t *testing.T) {
 }
 
 // The cache has the newest entries that fit, and no other.
-func TestCache(t *testing.T) {
+func TestCacheKeepsNewestEntries(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		c := cache{limit: rapid.IntRange(0, 12*entryOverhead).Draw(t, "limit")}
 		var all naive // as much of it as fits is in the cache

@@ -14,7 +14,8 @@ import (
 	"testing"
 )
 
-// A file that is mapped and cut short raises a signal at the next look; here it is an error. bbolt maps its file.
+// Reading a mapped file that was truncated raises a signal, which Protect turns
+// into an error. bbolt maps its file.
 func TestProtectFromFault(t *testing.T) {
 	f, err := os.Create(filepath.Join(t.TempDir(), "mapped"))
 	if err != nil {
@@ -42,11 +43,11 @@ func TestProtectFromFault(t *testing.T) {
 		return fine
 	}
 	if _, ended := ends(func() error { return s.SetUint64(keyTerm, 1) }); !ended {
-		t.Error("it goes on")
+		t.Error("the goroutine was not ended")
 	}
 	cause, ok := errors.AsType[*PanicError](told.only(t))
 	if !ok || !is[runtime.Error](cause) {
-		t.Errorf("Fail was told %v", told.errs)
+		t.Errorf("Fail got %v", told.errs)
 	}
 	if debug.SetPanicOnFault(false) {
 		t.Error("the setting of this goroutine has changed")

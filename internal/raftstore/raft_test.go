@@ -65,7 +65,8 @@ func (f frozen) Persist(k raft.SnapshotSink) error {
 
 func (frozen) Release() {}
 
-// network is the transport of a node. It does not pipeline, and asks the stores whether an answer may be given and counts.
+// network is the transport of a node. It does not pipeline, and asks the stores
+// when a response may be sent and counted.
 type network struct {
 	*raft.InmemTransport
 	node *node
@@ -79,7 +80,7 @@ func (n network) AppendEntries(id raft.ServerID, at raft.ServerAddress, args *ra
 	return err
 }
 
-// Consumer has raft's answers wait for the disk.
+// Consumer makes raft's responses wait for the disk.
 func (n network) Consumer() <-chan raft.RPC {
 	to, quit := make(chan raft.RPC), n.node.quit
 	go func() {
@@ -102,7 +103,8 @@ func (n network) Consumer() <-chan raft.RPC {
 	return to
 }
 
-// whenFlushed returns where raft is to answer a leader. The answer goes on to it once the disk has the log up to index.
+// whenFlushed returns the channel for raft's response to a leader. The response
+// is passed on once the disk has the log up to index.
 func (n *node) whenFlushed(index uint64, to chan<- raft.RPCResponse) chan<- raft.RPCResponse {
 	from := make(chan raft.RPCResponse, 1)
 	go func() {
@@ -122,7 +124,7 @@ func (network) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.Ap
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
-// node is a member of an ensemble of raft alone.
+// node is a member that runs only raft.
 type node struct {
 	disk  *disk
 	log   raft.LogStore // the disk, unless there is another one
@@ -197,7 +199,8 @@ func alone(t *testing.T, n *node) error {
 	return n.start([]string{"a"}, "a", network{tr, n})
 }
 
-// work applies entries and takes a snapshot, until something fails; it returns what was confirmed.
+// work applies entries and takes a snapshot, until something fails. It returns
+// what was acknowledged.
 func (n *node) work(name string) (confirmed []string, err error) {
 	for n.raft.State() != raft.Leader && !n.store.Stalled() {
 		time.Sleep(time.Second) // in a bubble
@@ -217,8 +220,9 @@ func (n *node) work(name string) (confirmed []string, err error) {
 	return confirmed, nil
 }
 
-// Whichever call of the store fails, and however, raft ends without a panic, every caller gets an answer, Shutdown
-// returns, and what was confirmed is there at the next start (P19, P22, D16).
+// Whichever call of the store fails, and in whatever way, raft ends without a
+// panic. Every caller gets a result, Shutdown returns, and acknowledged entries
+// are there at the next start (P19, P22, D16).
 func TestRaftOverFailingStore(t *testing.T) {
 	faults := []fault{failsBefore, failsAfter, failsHalf, panics, exits, hangs}
 	for round := range 2 { // a new store, and one that has a log and a snapshot
@@ -239,7 +243,7 @@ func TestRaftOverFailingStore(t *testing.T) {
 						confirmed = append(confirmed, done...)
 						node.stop(t)
 					}
-					if f == hangs { // opening a store may take its time
+					if f == hangs { // opening a store may be slow
 						node.arm = func() { node.disk.failAt(n, f) }
 					} else {
 						node.disk.failAt(n, f)
@@ -254,7 +258,7 @@ func TestRaftOverFailingStore(t *testing.T) {
 					reached := len(node.disk.log()) > n
 					more = more || reached
 					if failed := err != nil || len(node.told.errs) > 0; failed != reached {
-						t.Errorf("call %d %v: reached %v, %v, Fail was told %v", n, f, reached, err, node.told.errs)
+						t.Errorf("call %d %v: reached %v, %v, Fail got %v", n, f, reached, err, node.told.errs)
 					}
 					if f == hangs {
 						close(node.disk.wake)
@@ -305,7 +309,7 @@ func TestRaftOverFailingSnapshots(t *testing.T) {
 			more = len(folder.ops) > folder.failAt
 			if more {
 				if !errors.Is(before.told.only(t), errDisk) || err == nil {
-					t.Errorf("step %d: %v, Fail was told %v", n, err, before.told.errs)
+					t.Errorf("step %d: %v, Fail got %v", n, err, before.told.errs)
 				}
 			} else if err != nil {
 				t.Errorf("step %d: %v", n, err)
@@ -333,7 +337,8 @@ func TestRaftOverFailingSnapshots(t *testing.T) {
 	}
 }
 
-// A member whose store fails, whether it leads or follows, stops; the others go on without it, and nothing hangs.
+// A leader or follower whose store fails stops. The others continue without it,
+// and nothing hangs.
 func TestEnsembleOverFailingStore(t *testing.T) {
 	ids := []string{"a", "b", "c"}
 	for _, leads := range []bool{true, false} {
@@ -391,7 +396,7 @@ func TestEnsembleOverFailingStore(t *testing.T) {
 					trs[slices.Index(nodes, victim)].DisconnectAll()
 					last := leader(others)
 					if last.raft.Apply([]byte("three"), 0).Error() != nil {
-						t.Error("the others do not go on")
+						t.Error("the others make no progress")
 					}
 					for _, n := range nodes {
 						n.stop(t)
@@ -404,7 +409,7 @@ func TestEnsembleOverFailingStore(t *testing.T) {
 						n.told.none(t)
 					}
 					if !slices.Contains(last.fsm.list, "one") {
-						t.Errorf("what was confirmed is lost: %v", last.fsm.list)
+						t.Errorf("an acknowledged entry is lost: %v", last.fsm.list)
 					}
 				})
 			}

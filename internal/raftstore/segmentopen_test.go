@@ -41,9 +41,9 @@ func reopened(t *testing.T, disk folder) (naive, error) {
 	return readAll(t, g), nil
 }
 
-// However much of its end the log loses, that is found after a kill. After a power
-// loss it is found unless only the last group is hit (P19).
-func TestLostEndOfLog(t *testing.T) {
+// After a kill, any loss at the end of the log is detected. After a power loss
+// it is detected unless only the last group is hit (P19).
+func TestLostEndOfLogIsDetected(t *testing.T) {
 	disk := newPlatter(1 << 30)
 	g, _ := appended(t, disk, 4096, 20, 30)
 	lastGroup := int(g.locations[19].at) - headSize - 1
@@ -66,7 +66,7 @@ func TestLostEndOfLog(t *testing.T) {
 
 // A seal that lags, as earlier releases leave it, is no damage, and is brought up
 // to date.
-func TestLaggingSeal(t *testing.T) {
+func TestLaggingSealIsUpdated(t *testing.T) {
 	disk := newPlatter(1 << 30)
 	g, want := appended(t, disk, 4096, 20, 30)
 	files := disk.files()
@@ -82,8 +82,8 @@ func TestLaggingSeal(t *testing.T) {
 	}
 }
 
-// Any of the segments that compaction has removed may come back. A gap among those
-// that are needed is damage, and then nothing is removed (P19).
+// Segments that compaction has removed may reappear. A gap among the needed
+// ones is damage, and then nothing is removed (P19).
 func TestGapsBetweenSegments(t *testing.T) {
 	for _, to := range []uint64{4, 6} {
 		disk := newPlatter(1 << 30)
@@ -125,12 +125,12 @@ func TestGapsBetweenSegments(t *testing.T) {
 }
 
 // Earlier releases wrote to segments whose names were not durable. One that has
-// its temporary name again is found, even beside a blank one of its number (P1).
-func TestSegmentWithTemporaryName(t *testing.T) {
+// its temporary name again is found, even if a blank one has its number (P1).
+func TestSegmentWithTemporaryNameIsAdopted(t *testing.T) {
 	disk := newPlatter(1 << 30)
 	_, want := appended(t, disk, smallSegment, 3, 2*smallSegment/3)
 	for _, name := range slices.Sorted(maps.Keys(disk.files()))[:3] {
-		for _, last := range []string{"", "4.segment"} { // which was only made ahead
+		for _, last := range []string{"", "4.segment"} { // which was only preallocated
 			files := disk.files()
 			delete(files, last)
 			_, blank := newBlankSegment(segmentNumber(name), smallSegment)
@@ -144,7 +144,7 @@ func TestSegmentWithTemporaryName(t *testing.T) {
 	}
 }
 
-// What could not be read again is not written.
+// An entry that could not be read back is not written.
 func TestUnreadableEntriesAreRefused(t *testing.T) {
 	for entries, indexes := range map[int][]uint64{0: {0, math.MaxInt64 + 1}, 2: {2, 4}} {
 		disk := newPlatter(1 << 30)

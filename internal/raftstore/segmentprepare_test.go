@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// Once the log has been compacted it lives in the files that it has, and keeps no more of them than the volume can spare.
+// After a compaction the log reuses its files, and keeps no more spares than
+// the volume has room for.
 func TestSegmentsAreReused(t *testing.T) {
 	disk := &tight{newPlatter(1 << 30), 1 << 40}
 	g, err := openSegments(disk, minSegment, true)
@@ -67,7 +68,8 @@ func TestSegmentsAreReused(t *testing.T) {
 	}
 }
 
-// The spares go as soon as their room is needed, without a compaction, and the log goes on (D43).
+// Spares are removed as soon as their room is needed, without a compaction, and
+// the log keeps working (D43).
 func TestSparesMakeRoom(t *testing.T) {
 	disk := tight{newPlatter(1 << 30), 1 << 30}
 	g, _ := appended(t, disk, smallSegment, 6, 2*smallSegment/3)

@@ -22,7 +22,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// platter is a folder as a disk has it: what was not synced may be there after a crash or not, each piece of a file for itself.
+// platter is a folder on a simulated disk. After a crash, each unsynced piece
+// of a file may or may not be there.
 type platter struct {
 	mu      sync.Mutex // guards the fields below, and those of its files
 	now     map[string]*platterFile
@@ -41,7 +42,7 @@ func newPlatter(failAt int) *platter {
 	return &platter{now: map[string]*platterFile{}, durable: map[string]*platterFile{}, failAt: failAt}
 }
 
-// op does something, unless the disk is gone by then.
+// op runs an operation, unless the disk has failed by then.
 func (p *platter) op(name string, do func()) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -115,7 +116,7 @@ func (f *platterFile) Write(b []byte) (int, error) {
 	return len(b), f.op("write", func() { f.data = append(f.data, b...) })
 }
 
-// WriteAt writes half of it where it fails.
+// WriteAt writes half of the data if it fails.
 func (f *platterFile) WriteAt(b []byte, at int64) (int, error) {
 	err := f.op("write at", func() { copy(f.data[at:], b) })
 	if err != nil {
@@ -132,7 +133,8 @@ func (f *platterFile) Sync() error {
 
 func (f *platterFile) Close() error { return f.op("close", func() {}) }
 
-// crashed is what the next process may find: what was not made durable may be there, not be there, or be there in part.
+// crashed returns what the next process may find. Unsynced changes may be
+// there, be missing, or be there in part.
 func (p *platter) crashed(yield func(*platter) bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -206,15 +208,16 @@ func readAll(t *testing.T, g raft.LogStore) (log naive) {
 
 func same(a, b naive) bool { return len(a) == 0 && len(b) == 0 || reflect.DeepEqual(a, b) }
 
-// change is a step in the life of a log: what it does, and what the log has afterwards.
+// change is one operation on a log, and the log's contents afterwards.
 type change struct {
 	name string
 	do   func(g *Segments) error
 	log  naive
 }
 
-// lifeOf is a life with all that raft does: appends of all sizes, conflicts, compaction, the log deleted and begun elsewhere.
-func lifeOf() (life []change) {
+// workload returns all that raft does to a log: appends of all sizes,
+// conflicts, compaction, and a restart of the log at another index.
+func workload() (changes []change) {
 	var log naive
 	add := func(first uint64, sizes ...int) {
 		var logs []*raft.Log
@@ -223,11 +226,11 @@ func lifeOf() (life []change) {
 			logs = append(logs, l)
 			log = append(slices.Clone(log), bareEntry(l))
 		}
-		life = append(life, change{fmt.Sprint("append ", first), func(g *Segments) error { return g.StoreLogs(logs) }, log})
+		changes = append(changes, change{fmt.Sprint("append ", first), func(g *Segments) error { return g.StoreLogs(logs) }, log})
 	}
 	drop := func(from, to uint64) {
 		log = log.without(from, to)
-		life = append(life, change{fmt.Sprint("delete ", from, " to ", to), func(g *Segments) error { return g.DeleteRange(from, to) }, log})
+		changes = append(changes, change{fmt.Sprint("delete ", from, " to ", to), func(g *Segments) error { return g.DeleteRange(from, to) }, log})
 	}
 	add(1, 3)
 	add(2, 40, 0, 100)
@@ -245,11 +248,12 @@ func lifeOf() (life []change) {
 	drop(8, 8)
 	add(100, 30, 30)
 	add(102, 400)
-	return life
+	return changes
 }
 
-// A crash at any step leaves the log as it was before the call or after it, whatever of it the disk has, and the log goes on
-// from there. The step that failed is told, whichever it is (P19).
+// A crash at any step leaves the log as it was before the call or after it,
+// whatever has reached the disk. The log then keeps working. Every failed step
+// is reported (P19).
 func TestSegmentsCrashAtEveryStep(t *testing.T) {
 	t.Run("new files", func(t *testing.T) { crashAtEveryStep(t, 0) })
 	t.Run("reused files", func(t *testing.T) { crashAtEveryStep(t, 1<<40) })
@@ -266,11 +270,11 @@ func isHousekeeping(ops []string, step int) bool {
 }
 
 func crashAtEveryStep(t *testing.T, free uint64) {
-	life := lifeOf()
+	changes := workload()
 	for i := uint64(103); free > 0 && i < 109; i++ { // each segment is retired just before the next one is prepared
 		l := entry(i, 11, strings.Repeat("x", smallSegment/3))
-		log := append(slices.Clone(life[len(life)-1].log), bareEntry(l))
-		life = append(life, change{"append", func(g *Segments) error { return g.StoreLog(l) }, log},
+		log := append(slices.Clone(changes[len(changes)-1].log), bareEntry(l))
+		changes = append(changes, change{"append", func(g *Segments) error { return g.StoreLog(l) }, log},
 			change{"compact", func(g *Segments) error { return g.DeleteRange(0, i-1) }, log[len(log)-1:]})
 	}
 	more := true
@@ -280,7 +284,7 @@ func crashAtEveryStep(t *testing.T, free uint64) {
 		before, after := naive(nil), naive(nil)
 		g, err := openSegments(tight{disk, free}, smallSegment, true)
 		opened := err == nil
-		for _, c := range life {
+		for _, c := range changes {
 			if err != nil {
 				break
 			}
@@ -295,11 +299,11 @@ func crashAtEveryStep(t *testing.T, free uint64) {
 		}
 		steps, step := disk.steps()
 		if more = steps > failAt; more && err == nil && !isHousekeeping(disk.ops, failAt) {
-			t.Errorf("step %d, %s: nobody was told", failAt, step)
+			t.Errorf("step %d, %s: the failure was not reported", failAt, step)
 		}
 		for found := range disk.crashed {
 			states++
-			for range 2 { // the second time after a clean end
+			for range 2 { // the second time after a clean close
 				g, err := openSegments(found, smallSegment, len(before) == 0)
 				if err != nil {
 					t.Fatalf("step %d, %s: %v", failAt, step, err)
@@ -313,7 +317,7 @@ func crashAtEveryStep(t *testing.T, free uint64) {
 					t.Fatal(err)
 				}
 				if got := readAll(t, g); len(got) != len(after)+1 || !same(got[:len(before)], before) {
-					t.Fatalf("step %d, %s: it goes on with %v", failAt, step, got)
+					t.Fatalf("step %d, %s: it continues with %v", failAt, step, got)
 				}
 				if err := errors.Join(g.DeleteRange(log.last()+1, log.last()+1), g.Close()); err != nil {
 					t.Fatal(err)
@@ -327,16 +331,17 @@ func crashAtEveryStep(t *testing.T, free uint64) {
 	}
 }
 
-// lived returns the files of a log that has had a life, and whether it was closed or its process killed.
-func lived(t *testing.T, closed bool) (map[string][]byte, naive) {
+// usedLog returns the files of a log after a workload. The log was either
+// closed, or its process killed.
+func usedLog(t *testing.T, closed bool) (map[string][]byte, naive) {
 	t.Helper()
 	disk := newPlatter(1 << 30)
 	g, err := openSegments(disk, smallSegment, true)
 	if err != nil {
 		t.Fatal(err)
 	}
-	life := lifeOf()
-	for _, c := range life {
+	changes := workload()
+	for _, c := range changes {
 		if err := c.do(g); err != nil {
 			t.Fatal(c.name, err)
 		}
@@ -348,14 +353,14 @@ func lived(t *testing.T, closed bool) (map[string][]byte, naive) {
 	if closed {
 		files = disk.files()
 	}
-	return files, life[len(life)-1].log
+	return files, changes[len(changes)-1].log
 }
 
-// A bit that flips anywhere is found, or it was in a place that nothing uses, in a log that was closed and in one whose process was
-// killed: nothing that was acknowledged goes missing (P19, P22).
-func TestEveryBitOfSegments(t *testing.T) {
+// A flipped bit is detected unless that place is unused, both after a clean
+// close and after a kill. No acknowledged entry is lost (P19, P22).
+func TestSegmentBitFlipsAreDetected(t *testing.T) {
 	for _, closed := range []bool{true, false} {
-		files, want := lived(t, closed)
+		files, want := usedLog(t, closed)
 		found, unused := 0, 0
 		for name, data := range files {
 			for bit := range 8 * len(data) {
@@ -382,9 +387,10 @@ func TestEveryBitOfSegments(t *testing.T) {
 	}
 }
 
-// What a disk loses of a log that was closed is found: pieces of zeros, the end of a file, a file, and one in another's place.
-func TestLostParts(t *testing.T) {
-	files, want := lived(t, true)
+// Any loss from a closed log is detected: zeroed ranges, a truncated file, a
+// missing file, and a file in another's place.
+func TestLostPartsOfSegmentsAreDetected(t *testing.T) {
+	files, want := usedLog(t, true)
 	check := func(what string, damaged map[string][]byte) {
 		t.Helper()
 		g, err := openSegments(put(damaged), smallSegment, false)
@@ -426,15 +432,15 @@ func TestLostParts(t *testing.T) {
 		}
 		refused(name+" with a byte more", with(name, append(bytes.Clone(data), 0)))
 		refused("another one as "+name, with(name, files[names[(i+1)%len(names)]]))
-		if i > 0 && i+1 < len(names) { // the last one was only made ahead
+		if i > 0 && i+1 < len(names) { // the last one was only preallocated
 			refused("no "+name, with(name, nil))
 		}
 	}
 	refused("nothing", nil)
 }
 
-// A log of a later version is not called damaged.
-func TestNewerSegments(t *testing.T) {
+// A log of a later version is not reported as damaged.
+func TestNewerSegmentsAreNotReportedAsDamage(t *testing.T) {
 	disk := newPlatter(1 << 30)
 	g, err := openSegments(disk, smallSegment, true)
 	if err != nil {
@@ -452,8 +458,8 @@ func TestNewerSegments(t *testing.T) {
 	}
 }
 
-// What is stored has this form for ever.
-func TestSegmentFormat(t *testing.T) {
+// The stored form never changes.
+func TestSegmentFormatIsStable(t *testing.T) {
 	disk := newPlatter(1 << 30)
 	g, err := openSegments(disk, 200, true)
 	if err != nil {
@@ -482,8 +488,9 @@ func TestSegmentFormat(t *testing.T) {
 	}
 }
 
-// What is appended at once is flushed once, and so is a deletion; a new segment costs some more, a megabyte apart.
-func TestOneFlush(t *testing.T) {
+// One append of many entries costs one flush, and so does a deletion. A new
+// segment costs a few more, once a megabyte.
+func TestAppendCostsOneFlush(t *testing.T) {
 	disk := newPlatter(1 << 30)
 	g, err := openSegments(disk, 1<<20, true)
 	if err != nil {
@@ -516,7 +523,8 @@ func TestOneFlush(t *testing.T) {
 	}
 }
 
-// Segments without an entry go, and no more of them is there than the log needs; a file that cannot be removed is told.
+// Segments without entries are removed, so that only those remain that the log
+// needs. A file that cannot be removed is reported.
 func TestSegmentsAreRemoved(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
 	votes := raft.NewInmemStore()
@@ -563,7 +571,8 @@ func TestSegmentsAreRemoved(t *testing.T) {
 	}
 }
 
-// Raft over a log in segments keeps what was confirmed, whichever step of the disk fails, and whatever a crash leaves there.
+// Raft on segments keeps every acknowledged entry, whichever step of the disk
+// fails, and whatever a crash leaves there.
 func TestRaftOverFailingSegments(t *testing.T) {
 	for step, more := 0, true; more; step++ {
 		synctest.Test(t, func(t *testing.T) {
@@ -619,7 +628,8 @@ func TestRaftOverFailingSegments(t *testing.T) {
 	}
 }
 
-// FuzzSegments looks for a file, and for a group with the right checksum, that cannot be opened in any other way than by an error.
+// FuzzSegments looks for a file, or a group with a valid checksum, that makes
+// opening fail with anything but an error.
 func FuzzSegments(f *testing.F) {
 	disk := newPlatter(1 << 30)
 	g, err := openSegments(disk, smallSegment, true)
@@ -693,7 +703,7 @@ func TestSegmentsInUse(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, c := range lifeOf() {
+		for _, c := range workload() {
 			if err := c.do(g); err != nil {
 				t.Fatalf("%v, %s: %v", held, c.name, err)
 			}
@@ -730,7 +740,7 @@ type tight struct {
 func (f tight) free() (uint64, bool) { return f.bytes, true }
 
 // On a volume that is nearly full the log makes small segments.
-func TestSegmentsShrink(t *testing.T) {
+func TestSegmentsShrinkOnFullVolume(t *testing.T) {
 	for free, want := range map[uint64]int{1 << 30: segmentSize, 32 << 20: 1 << 20, 100 << 10: minSegment} {
 		disk := tight{newPlatter(1 << 30), free}
 		g, err := openSegments(disk, segmentSize, true)

@@ -39,8 +39,8 @@ func guarded(t *testing.T, s *Store, under raft.SnapshotStore) raft.SnapshotStor
 	return snaps
 }
 
-// A snapshot goes through the guard and comes back.
-func TestGuardedSnapshot(t *testing.T) {
+// A snapshot that is written through the guard is read back unchanged.
+func TestGuardedSnapshotRoundTrips(t *testing.T) {
 	s, told := logged(t, 1, 9, 2)
 	snaps := guarded(t, s, NewMemory(quiet))
 	id := mustSave(t, snaps, 5, 2, "some state")
@@ -55,14 +55,14 @@ func TestGuardedSnapshot(t *testing.T) {
 		t.Error(err)
 	}
 	if _, _, err := snaps.Open("2-99-1.snapshot"); err == nil { // it was replaced meanwhile
-		t.Error("opened what is not there")
+		t.Error("opened a snapshot that does not exist")
 	}
 	told.none(t)
 }
 
-// An older snapshot takes the place of a damaged one where the log leads from the one to the other. Where it does not,
-// something that was answered would be lost: the member stops (P19).
-func TestDamagedNewestSnapshot(t *testing.T) {
+// An older snapshot replaces a damaged one if the log covers the difference.
+// Otherwise acknowledged writes would be lost, so the member stops (P19).
+func TestOlderSnapshotReplacesDamagedOne(t *testing.T) {
 	for name, c := range map[string]struct {
 		first, last, term uint64 // of the log
 		older, newest     uint64 // indexes
@@ -94,7 +94,7 @@ func TestDamagedNewestSnapshot(t *testing.T) {
 		}
 		if !c.falls {
 			if !is[*CorruptError](told.only(t)) {
-				t.Errorf("%s: Fail was told %v", name, told.errs)
+				t.Errorf("%s: Fail got %v", name, told.errs)
 			}
 			continue
 		}
@@ -115,8 +115,8 @@ func TestDamagedNewestSnapshot(t *testing.T) {
 	}
 }
 
-// When the older one is damaged too, that is the end.
-func TestDamagedSnapshots(t *testing.T) {
+// If the older snapshot is damaged too, the store fails.
+func TestTwoDamagedSnapshotsFailStore(t *testing.T) {
 	s, told := logged(t, 1, 30, 2)
 	files := NewMemory(quiet)
 	older, newest := mustSave(t, files, 10, 2, "older"), mustSave(t, files, 20, 2, "newest")
@@ -133,7 +133,8 @@ func TestDamagedSnapshots(t *testing.T) {
 	}
 }
 
-// A log that no snapshot leads to, and a term that is behind, are found at open.
+// A log that continues no snapshot, and a term that is too old, are detected at
+// open.
 func TestSnapshotAndLogDisagree(t *testing.T) {
 	files := NewMemory(quiet)
 	for name, c := range map[string]struct {
@@ -144,7 +145,7 @@ func TestSnapshotAndLogDisagree(t *testing.T) {
 		"empty":                {1, 0, 9, 0, true},
 		"all of the log":       {1, 5, 9, 0, true},
 		"snapshot alone":       {1, 0, 9, 20, true},
-		"log right behind":     {21, 30, 9, 20, true},
+		"log right after it":   {21, 30, 9, 20, true},
 		"log around":           {15, 30, 9, 20, true},
 		"log before":           {1, 10, 9, 20, true},
 		"a gap":                {22, 30, 9, 20, false},
@@ -175,8 +176,9 @@ func TestSnapshotAndLogDisagree(t *testing.T) {
 	told.none(t)
 }
 
-// A founding that a crash cut short has left nothing (P19); a vote, an entry, a snapshot or a later term is something.
-func TestUnfounded(t *testing.T) {
+// A bootstrap that a crash has interrupted leaves a fresh store (P19). A vote,
+// an entry, a snapshot or a later term counts as state.
+func TestInterruptedBootstrapLeavesFreshStore(t *testing.T) {
 	for name, c := range map[string]struct {
 		do   func(s *Store) error
 		none bool
@@ -216,7 +218,7 @@ type brokenSnapshots struct {
 	*Files
 	at   string
 	hang chan struct{}
-	late bool // what hung is done after all
+	late bool // the call that hung completes after all
 }
 
 func (b *brokenSnapshots) check(op string) error {
@@ -280,13 +282,14 @@ func (k *brokenSink) Cancel() error {
 	return k.SnapshotSink.Cancel()
 }
 
-// An error of the store below ends the member, and its goroutine lives on to tell who asked for the snapshot. A call
-// that hangs is an error where raft's main goroutine waits for it.
+// An error of the underlying store stops the member, and is also returned to
+// the caller that asked for the snapshot. A call that hangs is an error if
+// raft's main goroutine waits for it.
 func TestSnapshotStoreFails(t *testing.T) {
 	for _, op := range []string{"Create", "Write", "Close", "Cancel", "List", "Open"} {
 		for _, hangs := range []bool{false, true} {
 			if hangs && (op == "List" || op == "Open") {
-				continue // reading a large one may take its time
+				continue // reading a large one may be slow
 			}
 			synctest.Test(t, func(t *testing.T) {
 				s, told := logged(t, 1, 9, 2)
@@ -313,20 +316,21 @@ func TestSnapshotStoreFails(t *testing.T) {
 				})
 				cause := told.only(t)
 				if ended || err == nil || hangs != is[*StallError](cause) || !hangs && !errors.Is(cause, errDisk) {
-					t.Errorf("%s: ended %v, %v; Fail was told %v", op, ended, err, cause)
+					t.Errorf("%s: ended %v, %v; Fail got %v", op, ended, err, cause)
 				}
 				if took := time.Since(began); took > defaultStall+time.Second {
 					t.Errorf("%s: it took %v", op, took)
 				}
 				if _, ended := ends(func() error { return s.StoreLog(entry(10, 2, "")) }); !ended {
-					t.Errorf("%s: the log is written on", op)
+					t.Errorf("%s: the log still takes writes", op)
 				}
 			})
 		}
 	}
 }
 
-// A writer may use its buffer again, although a call that was given up on still reads it.
+// A writer may reuse its buffer, although a call that has timed out still reads
+// it.
 func TestSnapshotWriteCopies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := logged(t, 1, 9, 2)
@@ -375,9 +379,9 @@ func TestPruneAndTrim(t *testing.T) {
 	}
 }
 
-// A crash between the installation of a snapshot and the deletion of the log leaves
-// entries that may never have been committed. They are gone at the next start, and
-// the member stands for election with the snapshot's end (P19).
+// A crash between the installation of a snapshot and the deletion of the log
+// leaves entries that may never have been committed. They are gone at the next
+// start, and the member campaigns with the snapshot's last index (P19).
 func TestLogEndsBeforeSnapshot(t *testing.T) {
 	for _, c := range []struct{ copies, damaged int }{{1, 0}, {1, 1}, {2, 1}} {
 		s, _ := logged(t, 1, 10, 2)
@@ -390,7 +394,7 @@ func TestLogEndsBeforeSnapshot(t *testing.T) {
 		index, term := s.Last()
 		if c.damaged == c.copies {
 			if !is[*CorruptError](err) || index != 10 {
-				t.Errorf("beside a damaged snapshot the log ends at %d: %v", index, err)
+				t.Errorf("with a damaged snapshot the log ends at %d: %v", index, err)
 			}
 		} else if err != nil || index != 20 || term != 3 || s.GetLog(10, new(raft.Log)) != raft.ErrLogNotFound {
 			t.Errorf("%+v: the log ends at %d of term %d: %v", c, index, term, err)

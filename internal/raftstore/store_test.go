@@ -15,7 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// filled has a term, a vote and entries 1 to 9.
+// filled returns a disk with a term, a vote and entries 1 to 9.
 func filled(t *testing.T) *disk {
 	t.Helper()
 	d := newDisk()
@@ -35,7 +35,7 @@ func filled(t *testing.T) *disk {
 	return d
 }
 
-// damage is one way in which an entry can be other than it was written.
+// damage lists the ways in which an entry can differ from what was written.
 func damage(yield func(name string, change func(l *raft.Log)) bool) {
 	flip := func(b []byte, bit int) []byte {
 		b = bytes.Clone(b)
@@ -80,8 +80,9 @@ func damage(yield func(name string, change func(l *raft.Log)) bool) {
 	}
 }
 
-// Whatever is wrong with an entry is found at open, at a read, and by raft, and the entry is never handed out (P19).
-func TestDamagedEntry(t *testing.T) {
+// Any damage to an entry is detected at open, by a read, and by raft. The entry
+// is never returned (P19).
+func TestDamagedEntryIsNeverReturned(t *testing.T) {
 	for name, change := range damage {
 		d := filled(t)
 		s, told := opened(t, d)
@@ -97,7 +98,7 @@ func TestDamagedEntry(t *testing.T) {
 			t.Errorf("%s: raft got %v", name, out)
 		}
 		if err := told.only(t); !is[*CorruptError](err) || !strings.Contains(err.Error(), "entry 5") {
-			t.Errorf("%s: Fail was told %v", name, err)
+			t.Errorf("%s: Fail got %v", name, err)
 		}
 		_, err := Open(Config{Log: damaged, Stable: d})
 		if corrupt, ok := errors.AsType[*CorruptError](err); !ok || corrupt.Index != 5 {
@@ -126,8 +127,9 @@ func is[E error](err error) bool {
 	return ok
 }
 
-// Entries in the wrong order, missing ones and an older state are found at open.
-func TestDamagedStore(t *testing.T) {
+// Misordered entries, missing entries and an outdated term are detected at
+// open.
+func TestDamagedStoreFailsToOpen(t *testing.T) {
 	for name, change := range map[string]func(d *raft.InmemStore){
 		"two entries swapped": func(d *raft.InmemStore) {
 			var a, b raft.Log
@@ -185,8 +187,8 @@ func TestDamagedStore(t *testing.T) {
 	}
 }
 
-// Whatever fails while the store is opened is returned, and nobody is told.
-func TestOpenFails(t *testing.T) {
+// An error during Open is returned, and Config.Fail is not called.
+func TestOpenReturnsErrorsWithoutFail(t *testing.T) {
 	d := filled(t)
 	d.failAt(-1, fine)
 	opened(t, d)
@@ -215,7 +217,7 @@ func TestOpenFails(t *testing.T) {
 	}
 }
 
-// bounds is a log that says something else about itself.
+// bounds is a log that misreports its first and last index.
 type bounds struct {
 	*disk
 	first, last uint64
@@ -230,8 +232,9 @@ func (b bounds) LastIndex() (uint64, error) {
 	return b.last, nil
 }
 
-// Of a key that is not there raft expects these words, whatever the store below says.
-func TestMissingKeys(t *testing.T) {
+// Raft expects the text "not found" for a missing key, whatever the underlying
+// store says.
+func TestMissingKeyIsNotFound(t *testing.T) {
 	s, told := opened(t, newDisk())
 	for _, k := range []string{"CurrentTerm", "LastVoteTerm", "LastVoteCand", "other"} {
 		if _, err := s.Get([]byte(k)); err == nil || err.Error() != "not found" {
@@ -252,8 +255,8 @@ func TestMissingKeys(t *testing.T) {
 	told.none(t)
 }
 
-// What is not raft's is stored like the rest.
-func TestOtherValues(t *testing.T) {
+// Keys that are not raft's are stored in the same way.
+func TestOtherKeysAreStored(t *testing.T) {
 	d := newDisk()
 	s, _ := opened(t, d)
 	key, val := []byte("key"), []byte("value")
@@ -274,8 +277,9 @@ func TestOtherValues(t *testing.T) {
 	}
 }
 
-// What raft stores at every start, the term that it has read, costs no write. A term never goes back.
-func TestTerm(t *testing.T) {
+// At every start raft stores the term that it has read, which costs no write. A
+// term never goes back.
+func TestTermNeverGoesBack(t *testing.T) {
 	d := newDisk()
 	s, told := opened(t, d)
 	d.failAt(-1, fine)
@@ -306,8 +310,9 @@ func TestVoteNeedsTerm(t *testing.T) {
 	told.only(t)
 }
 
-// What would leave a hole, or a second entry of the same index, is refused before it reaches the disk.
-func TestOutOfLine(t *testing.T) {
+// A change that would leave a hole, or repeat an index, is refused before it
+// reaches the disk.
+func TestOutOfSequenceEntriesAreRefused(t *testing.T) {
 	for name, f := range map[string]func(s *Store) error{
 		"a hole in a batch": func(s *Store) error { return s.StoreLogs([]*raft.Log{entry(10, 4, ""), entry(12, 4, "")}) },
 		"the same twice":    func(s *Store) error { return s.StoreLogs([]*raft.Log{entry(9, 4, "")}) },
@@ -324,7 +329,8 @@ func TestOutOfLine(t *testing.T) {
 	}
 }
 
-// Compaction lets appends in between; what comes off the end comes off at once.
+// Compaction deletes in chunks, and lets appends in between. A truncation at
+// the end happens at once.
 func TestDeleteInChunks(t *testing.T) {
 	const n = 3*deleteChunk + 7
 	d := newDisk()
@@ -358,8 +364,8 @@ func TestDeleteInChunks(t *testing.T) {
 	told.none(t)
 }
 
-// A failed compaction is an error for whoever asked, and the end of the member.
-func TestCompactionFails(t *testing.T) {
+// A failed compaction is returned to its caller, and stops the member.
+func TestFailedCompactionFailsStore(t *testing.T) {
 	d := filled(t)
 	s, told := opened(t, d)
 	d.failAt(0, failsBefore)
@@ -367,17 +373,18 @@ func TestCompactionFails(t *testing.T) {
 		t.Error(err)
 	}
 	if !errors.Is(told.only(t), errDisk) {
-		t.Error("Fail was not told")
+		t.Error("Fail was not called")
 	}
 }
 
-// A read that comes upon a compaction is told that the entry is not there, not that the log is damaged.
+// A read that races with a compaction gets "not found", and does not report
+// damage.
 func TestReadDuringCompaction(t *testing.T) {
 	d := filled(t)
 	s, told := opened(t, d)
 	d.plan = func(_ int, op string) fault {
 		if first, _ := s.bounds(); op == "GetLog" && first == 1 {
-			s.DeleteRange(1, 4) // between the look and the read
+			s.DeleteRange(1, 4) // between the bounds check and the read
 		}
 		return fine
 	}
@@ -394,9 +401,10 @@ func TestReadDuringCompaction(t *testing.T) {
 	told.only(t)
 }
 
-// A call that does not return ends the member after Stall; nothing is called any more, and Close does not wait for it
-// a second time. What the store stands on is released when the call has returned, not before.
-func TestStalledCall(t *testing.T) {
+// A call that does not return stops the member after Stall. No further call is
+// made, and Close does not wait for it again. The underlying stores are
+// released only once the call has returned.
+func TestStalledCallFailsStore(t *testing.T) {
 	for op, f := range map[string]func(s *Store) error{
 		"StoreLogs":   func(s *Store) error { return s.StoreLog(entry(10, 4, "")) },
 		"DeleteRange": func(s *Store) error { return s.DeleteRange(1, 3) },
@@ -422,7 +430,7 @@ func TestStalledCall(t *testing.T) {
 				t.Errorf("%s: given up after %v", op, took)
 			}
 			if !is[*StallError](told.only(t)) || !s.Stalled() {
-				t.Errorf("%s: %v, Fail was told %v", op, err, told.errs)
+				t.Errorf("%s: %v, Fail got %v", op, err, told.errs)
 			}
 			ends(func() error { return s.StoreLog(entry(10, 4, "")) })
 			ends(func() error { return s.Set([]byte("k"), nil) })
@@ -448,7 +456,7 @@ func TestStalledCall(t *testing.T) {
 }
 
 // A slow disk is not a stalled one, and Close waits for it.
-func TestSlowCall(t *testing.T) {
+func TestCloseWaitsForSlowCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := filled(t)
 		told := &failures{}
@@ -483,7 +491,7 @@ func TestSlowCall(t *testing.T) {
 }
 
 // After Close every call returns ErrClosed, and none ends its goroutine.
-func TestClosed(t *testing.T) {
+func TestCallsAfterCloseReturnErrClosed(t *testing.T) {
 	d := filled(t)
 	s, told := opened(t, d)
 	snaps, err := s.GuardSnapshots(NewMemory(s.logger))
@@ -517,7 +525,8 @@ func TestClosed(t *testing.T) {
 	told.none(t)
 }
 
-// Several writers and a failure: all of them end, and only the first error counts.
+// When the store fails, all concurrent writers end, and only the first error
+// counts.
 func TestFailureEndsAllWriters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := filled(t)
@@ -541,7 +550,7 @@ func TestFailureEndsAllWriters(t *testing.T) {
 }
 
 // Guard turns what ends a goroutine into an error.
-func TestGuard(t *testing.T) {
+func TestGuardTurnsGoexitIntoError(t *testing.T) {
 	d := filled(t)
 	s, told := opened(t, d)
 	if err := s.Guard(func() error { return errDisk }); err != errDisk {
@@ -562,7 +571,7 @@ func TestGuard(t *testing.T) {
 }
 
 // A store without Fail, Release and Logger works.
-func TestBareConfig(t *testing.T) {
+func TestMinimalConfigWorks(t *testing.T) {
 	d := newDisk()
 	s, err := Open(Config{Log: d, Stable: d, Stall: -1})
 	if err != nil {
@@ -573,15 +582,15 @@ func TestBareConfig(t *testing.T) {
 	}
 	d.failAt(0, panics)
 	if _, ended := ends(func() error { return s.StoreLog(entry(1, 1, "")) }); !ended {
-		t.Error("it goes on")
+		t.Error("the goroutine was not ended")
 	}
 	if !s.IsMonotonic() || s.Close() != nil {
 		t.Error("close")
 	}
 }
 
-// What the state machine has applied is never taken back; what it has not may be.
-func TestAppliedIsNotTakenBack(t *testing.T) {
+// Applied entries are never truncated. Others may be.
+func TestAppliedEntriesCannotBeTruncated(t *testing.T) {
 	d := newDisk()
 	s, told := opened(t, d)
 	if err := s.SetUint64(keyTerm, 1); err != nil {
@@ -598,12 +607,12 @@ func TestAppliedIsNotTakenBack(t *testing.T) {
 	}
 	told.none(t)
 	if err, ended := ends(func() error { return s.DeleteRange(3, 3) }); !ended {
-		t.Errorf("an applied entry is taken back: %v", err)
+		t.Errorf("an applied entry is truncated: %v", err)
 	}
 	if _, last := s.bounds(); last != 3 {
 		t.Errorf("the log ends with %d", last)
 	}
 	if err := told.only(t); !is[*CorruptError](err) {
-		t.Errorf("told of %v", err)
+		t.Errorf("Fail got %v", err)
 	}
 }

@@ -18,7 +18,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var stat = state.Stat{Czxid: 1, Mzxid: 2, Pzxid: 3, Ctime: 4, Mtime: 5, Version: 6, Owner: 7, DataLength: 8, NumChildren: 9}
 
-// fuzzDecoder checks that the samples decode to themselves, and that whatever else decodes survives another round.
+// fuzzDecoder checks that the samples survive a round trip, and so does any
+// other input that decodes.
 func fuzzDecoder(f *testing.F, read func([]byte) (Message, error), samples ...Message) {
 	for _, m := range samples {
 		b := m.Append(nil)

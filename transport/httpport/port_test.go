@@ -59,7 +59,7 @@ func serve(t *testing.T, h http.Handler) (addr string) {
 	return s.Listener.Addr().String()
 }
 
-func TestEnsembleAndClient(t *testing.T) {
+func TestMembersAndClientShareHTTPPort(t *testing.T) {
 	for _, scheme := range []string{"http", "https"} {
 		t.Run(scheme, func(t *testing.T) {
 			t.Parallel()
@@ -125,7 +125,7 @@ func TestClientSecretGrantsNoVote(t *testing.T) {
 	_, err = other.Dial(ctx, addr)
 	wants(t, err, fs.ErrPermission)
 
-	// The members' token, which a proxy sees, does not make up for the secret.
+	// The members' token, which a proxy sees, is no substitute for the secret.
 	c, err := Dialer{Secret: secret}.dial(ctx, addr, memberProtocol)
 	must(t, err)
 	defer c.Close()
@@ -142,7 +142,7 @@ func TestClientSecretGrantsNoVote(t *testing.T) {
 		t.Error("the member has not refused the certificate")
 	}
 
-	// And one secret cannot be both.
+	// One secret cannot serve both members and clients.
 	_, err = zk.Open(ctx, zk.Config{Addr: addr, Secret: &Port{Secret: secret, ClientSecret: clientSecret + " " + secret}})
 	wants(t, err, transport.ErrConfig)
 }
@@ -192,13 +192,13 @@ func TestDialErrors(t *testing.T) {
 	wants(t, err, context.Canceled)
 }
 
-func TestListen(t *testing.T) {
+func TestListenChecksAddressAndAllowsOneMember(t *testing.T) {
 	port := &Port{Secret: secret}
 	for _, addr := range []string{"", "host", "host:0", "host:http", "host:70000"} {
 		_, err := port.Listen("a", addr)
 		wants(t, err, transport.ErrConfig)
 	}
-	for range 2 { // a member that is opened again finds the port free
+	for range 2 { // a reopened member finds the port free
 		tr, err := port.Listen("a", ":8080")
 		must(t, err)
 		if tr.Addr() != "127.0.0.1:8080" {
@@ -211,7 +211,7 @@ func TestListen(t *testing.T) {
 }
 
 // A stream has the address that middleware gives it, and outlives the server.
-func TestClientStream(t *testing.T) {
+func TestClientStreamKeepsAddressAndOutlivesServer(t *testing.T) {
 	ctx, port := testContext(t), &Port{Secret: secret, ClientSecret: clientSecret}
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.RemoteAddr = "192.0.2.7"

@@ -98,8 +98,9 @@ func hasQuorum(servers []Server, counts func(Server) bool) bool {
 	return count(servers, func(s Server) bool { return s.Voter && counts(s) }) > voters/2
 }
 
-// In every ensemble of up to five, each step can be committed. In the end those
-// that stay have a quorum, unless too few of them are left (P20).
+// In every ensemble of up to five members, each step can be committed. In the
+// end the remaining members have a quorum, unless too few of them are left
+// (P20).
 func TestDepartModel(t *testing.T) {
 	kinds := []string{"v", "vs", "vq", "vg", "", "s", "q", "g", "l", "n"}
 	for _, ids := range []string{"", "b", "bc", "bcd", "bcde"} {
@@ -130,7 +131,7 @@ func TestNeedsLeader(t *testing.T) {
 		"a:vs b:vq c:v d":     true,
 		"a:vs b:vq c:vg d":    true,  // the observer can take the vote
 		"a:vs b:vq c:vg d:n":  false, // but not this one
-		"a:vs b:vg c:vg d":    false, // nobody is left to lead
+		"a:vs b:vg c:vg d":    false, // no member is left to lead
 		"a:vs b:vs c:vs d:s":  false,
 		"a:vs b:vq c:vq d:vq": true,
 	} {

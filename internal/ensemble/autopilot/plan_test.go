@@ -11,24 +11,25 @@ import (
 
 const pollEvery = 2 * time.Second
 
-// Votes change one at a time, are taken before they are given, and never where that risks the quorum.
-func TestVotes(t *testing.T) {
+// Votes change one at a time, demotions come before promotions, and no change
+// risks the quorum.
+func TestPlanChangesOneVoteAtATime(t *testing.T) {
 	for name, x := range map[string]struct {
 		want                int
 		voters, spare, away string
 		steps               string // +x gets a vote, -x loses it
 	}{
-		"all are there":                      {3, "abc", "de", "", ""},
-		"one is replaced":                    {3, "abc", "de", "b", "-b +d"},
-		"nobody can take over":               {3, "abc", "", "b", ""},
-		"who could is away too":              {3, "abc", "d", "bd", ""},
-		"two of five, and nobody takes over": {5, "abcde", "", "bc", "-b -c"},
-		"two of five are replaced":           {5, "abcde", "fg", "bc", "-b -c +f +g"},
-		"it grows in pairs":                  {5, "abc", "d", "", ""},
-		"it grows":                           {5, "abc", "defg", "", "+d +e"},
-		"there is one too many":              {3, "abcd", "", "c", "-c"},
-		"there are too many":                 {3, "abcde", "", "", ""},
-		"no quorum":                          {3, "abc", "de", "bc", ""},
+		"all are there":                {3, "abc", "de", "", ""},
+		"one is replaced":              {3, "abc", "de", "b", "-b +d"},
+		"no observer can take over":    {3, "abc", "", "b", ""},
+		"the observer is away too":     {3, "abc", "d", "bd", ""},
+		"two of five, and no observer": {5, "abcde", "", "bc", "-b -c"},
+		"two of five are replaced":     {5, "abcde", "fg", "bc", "-b -c +f +g"},
+		"it grows in pairs":            {5, "abc", "d", "", ""},
+		"it grows":                     {5, "abc", "defg", "", "+d +e"},
+		"there is one too many":        {3, "abcd", "", "c", "-c"},
+		"there are too many":           {3, "abcde", "", "", ""},
+		"no quorum":                    {3, "abc", "de", "bc", ""},
 	} {
 		if got := votes(t, x.want, x.voters, x.spare, x.away, ""); got != x.steps {
 			t.Errorf("%s: %q, want %q", name, got, x.steps)
@@ -36,8 +37,9 @@ func TestVotes(t *testing.T) {
 	}
 }
 
-// Votes go to zones that have none, one at a time, and stay where that makes nothing better. The leader is a.
-func TestVotesInZones(t *testing.T) {
+// Votes move one at a time to zones that have none, and stay put if moving
+// would not help. The leader is a.
+func TestPlanSpreadsVotesOverZones(t *testing.T) {
 	for name, x := range map[string]struct {
 		want                 int
 		voters, spare, zones string // x1 is in zone 1
@@ -48,7 +50,7 @@ func TestVotesInZones(t *testing.T) {
 		"nothing gets better":              {3, "abc", "de", "a1 b1 c2 d1 e2", "", ""},
 		"one each":                         {3, "abc", "def", "a1 b2 c3 d1 e2 f3", "", ""},
 		"five in three zones":              {5, "abcde", "fgh", "a1 b1 c1 d1 e2 f2 g3 h3", "", "+g -b +f -c"},
-		"nobody names one":                 {3, "abc", "de", "", "", ""},
+		"no member names a zone":           {3, "abc", "de", "", "", ""},
 		"the others name none":             {3, "abc", "de", "d1 e2", "", ""},
 		"a lost one is replaced in a zone": {3, "abc", "defg", "a1 b2 c3 d1 e1 f2 g3", "b", "-b +f"},
 		"not while one is away":            {3, "abc", "d", "a1 b1 c1 d2", "cd", ""},
@@ -124,8 +126,8 @@ func votes(t *testing.T, want int, voters, observers, away, zones string) string
 	return strings.Join(steps, " ")
 }
 
-// A member that comes and goes loses no vote, and gets none.
-func TestVotesOfWhoComesAndGoes(t *testing.T) {
+// A member that flaps is neither demoted nor promoted.
+func TestFlappingMemberKeepsItsRole(t *testing.T) {
 	f := newFleet("abc", "de")
 	for i := range 300 {
 		answers := map[string]bool{"a": true, "b": i%20 <= 4, "c": true, "d": i%5 != 4, "e": i%5 != 4}
@@ -135,8 +137,8 @@ func TestVotesOfWhoComesAndGoes(t *testing.T) {
 	}
 }
 
-// An answer that is late now and then does not keep an observer from a vote.
-func TestVotesDespiteALateAnswer(t *testing.T) {
+// An occasional late response does not keep an observer from being promoted.
+func TestLateResponseDoesNotPreventPromotion(t *testing.T) {
 	f := newFleet("abc", "d")
 	for i := range 40 {
 		step := f.poll(3, func(id string) *Report { return answersIf(id != "b" && (id != "d" || i%4 != 0)) })
@@ -189,7 +191,7 @@ func TestPlanModel(t *testing.T) {
 
 // No observer is promoted while a voter is silent. If that voter is lost, the
 // ensemble would need the new one at once.
-func TestVotesWait(t *testing.T) {
+func TestNoPromotionWhileVoterIsSilent(t *testing.T) {
 	f := newFleet("ab", "c")
 	for i := range 20 {
 		step := f.poll(3, func(id string) *Report { return answersIf(id != "b" || i < 10 || i > 15) })

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// A leader's slow disk is reason to hand over when another one is much faster, for some seconds on end, and the next time
-// only after a longer rest.
-func TestSlowDisk(t *testing.T) {
+// A leader hands over when another disk has been much faster than its own for
+// several seconds. Each further transfer needs a longer cooldown.
+func TestSlowDiskTriggersTransfer(t *testing.T) {
 	const ms = time.Millisecond
 	type disks = map[string]time.Duration
 	slow, fine := disks{"b": 4 * ms, "c": 2 * ms}, disks{"b": 40 * ms, "c": 45 * ms}
@@ -28,7 +28,7 @@ func TestSlowDisk(t *testing.T) {
 		"slow everywhere":           {{0, 50 * ms, fine, ""}, {slowFor, 50 * ms, fine, ""}, {slowFor, 50 * ms, fine, ""}},
 		"a difference of no matter": {{0, 5 * ms, disks{"b": ms / 10}, ""}, {slowFor, 5 * ms, disks{"b": ms / 10}, ""}},
 		"a third of the time":       {{0, 30 * ms, disks{"b": 10 * ms}, ""}, {slowFor, 30 * ms, disks{"b": 10 * ms}, ""}},
-		"of whom nothing is known":  {{0, 50 * ms, disks{"b": 0}, ""}, {slowFor, 50 * ms, disks{"b": 0}, ""}, {slowFor, 50 * ms, nil, ""}},
+		"an unknown latency":        {{0, 50 * ms, disks{"b": 0}, ""}, {slowFor, 50 * ms, disks{"b": 0}, ""}, {slowFor, 50 * ms, nil, ""}},
 		"nothing is written here":   {{0, 0, slow, ""}, {slowFor, 0, slow, ""}},
 		"longer rests": {
 			{0, 50 * ms, slow, ""}, {slowFor, 50 * ms, slow, "c"},
@@ -54,7 +54,7 @@ func TestSlowDisk(t *testing.T) {
 			}
 		})
 	}
-	var s SlowDisk // by turns for a day
+	var s SlowDisk // the disks are slow by turns, for a day
 	moves, now := 0, time.Now()
 	for range int(24 * time.Hour / pollEvery) {
 		if now = now.Add(pollEvery); s.Transferee(now, 50*ms, slow) != "" {

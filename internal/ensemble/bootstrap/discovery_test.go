@@ -12,35 +12,37 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// How instances without a list of members found an ensemble, exhausted: every order in which they ask each other, are paused or cut off, for any
-// time, and start again with no memory of what they said. The decisions are those of the product. Logs are not lost (P1).
+// This model checks discovery exhaustively. It tries every order in which
+// instances probe each other, are paused or partitioned for any time, and
+// restart without remembering their endorsements. The decisions come from the
+// real code. Logs are never lost (P1).
 
-// claim names a Ticket: who that is, and how many began to wait before.
+// claim stands for a Ticket: its owner, and how many began to wait before it.
 type claim struct{ who, age int8 }
 
-// crowd is where all instances stand. Unused ones have no claim.
-type crowd struct {
-	backs [4]claim
-	heard [4]uint8 // who has told each, while it backed itself, that it backs it: a bit for each
-	lost  [4]uint8 // of these, who has started again since
-	gave  [4]uint8 // whom each has given up last
-	left  [4]uint8 // whom each has given up, and has backed others since
-	with  [4]uint8 // with whom each has founded; 0 if it has not
-	again int8     // how many have started again, if that is limited
-	log   [4]int8  // who has founded the ensemble whose log it has, counted from 1; 0 for no log
+// worldState is the state of all instances. Unused ones have no claim.
+type worldState struct {
+	endorses [4]claim
+	heard    [4]uint8 // a bit for each instance that has endorsed it while it endorsed itself
+	lost     [4]uint8 // of these, the ones that have restarted since
+	gave     [4]uint8 // the instance that each has abandoned last
+	left     [4]uint8 // those that each has abandoned, and endorsed others since
+	with     [4]uint8 // the members that each has bootstrapped with; 0 if none
+	again    int8     // how many have restarted, if that is limited
+	log      [4]int8  // the bootstrapper of its log, counted from 1; 0 for no log
 }
 
-type gatherModel struct {
-	shown  []string // the others that each instance is shown, by letters
-	voters int
-	again  int8 // how often any of them may start again; -1 for any number
-	names  [4]string
-	claims [4][10]Endorsement
-	heard  [4]Probe // what an instance hears: one at a time does
+type discoveryModel struct {
+	discovered []string // the others that each instance discovers, as letters
+	voters     int
+	again      int8 // how many restarts are allowed; -1 for any number
+	names      [4]string
+	claims     [4][10]Endorsement
+	heard      [4]Probe // the probes of an instance; only one probes at a time
 }
 
-func (m *gatherModel) start() {
-	for i := range m.shown {
+func (m *discoveryModel) start() {
+	for i := range m.discovered {
 		m.names[i] = string(rune('a' + i))
 		for age := range m.claims[i] {
 			m.claims[i][age] = Endorsement{Ticket: fmt.Sprint(age, m.names[i]), Addr: m.names[i], MayVote: true}
@@ -48,36 +50,38 @@ func (m *gatherModel) start() {
 	}
 }
 
-// tidy counts the claims anew, so that there are few, and forgets what has no meaning any more.
-func (m *gatherModel) tidy(w crowd) crowd {
+// tidy renumbers the claims to keep the state space small, and drops what no
+// longer matters.
+func (m *discoveryModel) tidy(w worldState) worldState {
 	var there [10]bool
-	for i := range m.shown {
+	for i := range m.discovered {
 		if w.log[i] != 0 {
-			w.backs[i], w.heard[i], w.gave[i], w.left[i] = claim{}, 0, 0, 0
+			w.endorses[i], w.heard[i], w.gave[i], w.left[i] = claim{}, 0, 0, 0
 		}
-		if w.backs[i].who != int8(i) {
+		if w.endorses[i].who != int8(i) {
 			w.heard[i] = 0
 		}
 		w.lost[i] &= w.heard[i]
-		there[w.backs[i].age] = true
+		there[w.endorses[i].age] = true
 	}
-	for i := range m.shown {
+	for i := range m.discovered {
 		n := int8(0)
-		for age := int8(1); age <= w.backs[i].age; age++ {
+		for age := int8(1); age <= w.endorses[i].age; age++ {
 			if there[age] {
 				n++
 			}
 		}
-		w.backs[i].age = n
+		w.endorses[i].age = n
 	}
 	return w
 }
 
-// voice is what i hears from j now; or, with said, that j backs i; or else nothing.
-func (m *gatherModel) voice(w *crowd, i, j int, now, said bool) Probe {
+// probe returns j's response to i. That is its present state, or with said an
+// earlier endorsement of i, or else no response.
+func (m *discoveryModel) probe(w *worldState, i, j int, now, said bool) Probe {
 	name := m.names[j]
 	v := Probe{Addr: name, Instance: Instance{ID: name, Storage: name, Addr: name}, Err: state.ErrUnavailable}
-	of := w.backs[j]
+	of := w.endorses[j]
 	switch {
 	case now && w.log[j] != 0:
 		v.Instance.Cluster, v.LastIndex, v.Err = m.names[w.log[j]-1], 2, nil
@@ -87,28 +91,28 @@ func (m *gatherModel) voice(w *crowd, i, j int, now, said bool) Probe {
 	case now:
 		v.Err = nil
 	case said:
-		v.Err, of = nil, w.backs[i]
+		v.Err, of = nil, w.endorses[i]
 	}
 	if v.Err == nil {
-		v.Endorses = m.backing(of)
+		v.Endorses = m.endorsement(of)
 	}
 	return v
 }
 
-func (m *gatherModel) backing(c claim) Endorsement { return m.claims[c.who][c.age] }
+func (m *discoveryModel) endorsement(c claim) Endorsement { return m.claims[c.who][c.age] }
 
-// stand makes i a founder that has waited for less than anybody else.
-func (m *gatherModel) stand(w *crowd, i int) {
-	w.backs[i], w.heard[i] = claim{int8(i), 9}, 0
+// endorseSelf has i endorse itself, with the newest ticket.
+func (m *discoveryModel) endorseSelf(w *worldState, i int) {
+	w.endorses[i], w.heard[i] = claim{int8(i), 9}, 0
 }
 
-func (m *gatherModel) next(w crowd, to func(w crowd, i int, does string, j int)) {
-	for i := range m.shown {
+func (m *discoveryModel) next(w worldState, to func(w worldState, i int, does string, j int)) {
+	for i := range m.discovered {
 		me := m.names[i]
 		switch {
 		case w.log[i] != 0:
-			for j := range m.shown {
-				if w.log[j] == 0 && strings.Contains(m.shown[j], me) {
+			for j := range m.discovered {
+				if w.log[j] == 0 && strings.Contains(m.discovered[j], me) {
 					joins := w
 					joins.log[j], joins.with[j] = w.log[i], 0
 					to(joins, j, "joins", i)
@@ -120,23 +124,23 @@ func (m *gatherModel) next(w crowd, to func(w crowd, i int, does string, j int))
 		}
 		if w.with[i] != 0 && m.again != 0 {
 			back := w
-			back.with[i] = 0 // nobody else has the entry that it wrote
-			m.stand(&back, i)
+			back.with[i] = 0 // no other instance has its first entry
+			m.endorseSelf(&back, i)
 			if m.again > 0 {
 				back.again++
 			}
 			if m.again < 0 || back.again <= m.again {
-				to(back, i, "takes back what it has founded", i)
+				to(back, i, "aborts its bootstrap", i)
 			}
 		}
 		again := w
 		again.with[i] = 0
-		m.stand(&again, i)
+		m.endorseSelf(&again, i)
 		again.gave[i], again.left[i] = 0, 0
 		if m.again >= 0 {
 			again.again++
 		}
-		for j := range m.shown { // it has another storage now, and whoever means the old one does not reach it
+		for j := range m.discovered { // it has a new storage, so calls for the old one do not reach it
 			again.with[j] &^= 1 << i
 			again.gave[j] &^= 1 << i
 			again.left[j] &^= 1 << i
@@ -149,67 +153,68 @@ func (m *gatherModel) next(w crowd, to func(w crowd, i int, does string, j int))
 			continue
 		}
 
-		self := w.backs[i].who == int8(i)
-		for j := -1; j < len(m.shown); j++ { // whom it hears now: one that it is shown, or backs, or that has asked it; nobody at first
-			if j == i || j >= 0 && !strings.Contains(m.shown[i]+string('a'+rune(w.backs[i].who)), m.names[j]) && !strings.Contains(m.shown[j], me) || j >= 0 && w.log[j] != 0 {
+		self := w.endorses[i].who == int8(i)
+		for j := -1; j < len(m.discovered); j++ { // the instances that it discovers, endorses or was probed by; none at first
+			if j == i || j >= 0 && !strings.Contains(m.discovered[i]+string('a'+rune(w.endorses[i].who)), m.names[j]) && !strings.Contains(m.discovered[j], me) || j >= 0 && w.log[j] != 0 {
 				continue
 			}
-			voices := m.heard[:0]
+			probes := m.heard[:0]
 			heard := w.heard[i]
-			for k := range m.shown {
-				if k == i || k != j && !strings.Contains(m.shown[i], m.names[k]) && int8(k) != w.backs[i].who {
+			for k := range m.discovered {
+				if k == i || k != j && !strings.Contains(m.discovered[i], m.names[k]) && int8(k) != w.endorses[i].who {
 					continue
 				}
-				v := m.voice(&w, i, k, k == j, self && heard&(1<<k) != 0)
-				if voices = append(voices, v); k == j {
+				v := m.probe(&w, i, k, k == j, self && heard&(1<<k) != 0)
+				if probes = append(probes, v); k == j {
 					heard &^= 1 << k
-					if self && v.LastIndex == 0 && w.backs[k] == w.backs[i] {
+					if self && v.LastIndex == 0 && w.endorses[k] == w.endorses[i] {
 						heard |= 1 << k
 					}
 				}
 			}
-			v := Observe(m.backing(w.backs[i]), voices)
+			v := Observe(m.endorsement(w.endorses[i]), probes)
 			for _, patient := range []bool{false, true} {
 				then := w
 				then.heard[i] = heard
 				if j >= 0 {
 					then.lost[i] &^= 1 << j
 				}
-				switch v.Decide(m.backing(w.backs[i]), self, patient, m.voters) {
+				switch v.Decide(m.endorsement(w.endorses[i]), self, patient, m.voters) {
 				case Wait, Join:
 					if j >= 0 {
 						to(then, i, "hears", j)
 					}
 				case EndorseOldest:
-					then.backs[i] = w.backs[j]
-					then.gave[i], then.left[i] = 0, (w.left[i]|w.gave[i])&^(1<<w.backs[j].who)
-					to(then, i, "backs", j)
+					then.endorses[i] = w.endorses[j]
+					then.gave[i], then.left[i] = 0, (w.left[i]|w.gave[i])&^(1<<w.endorses[j].who)
+					to(then, i, "endorses", j)
 				case EndorseSelf:
-					rose := "leaves, because it stands no more,"
-					then.gave[i] = 1 << w.backs[i].who
+					rose := "abandons, because it has stepped back,"
+					then.gave[i] = 1 << w.endorses[i].who
 					if !v.EndorsedAnswers {
 						rose = "gives up"
-						then.heard, then.lost = [4]uint8{}, [4]uint8{} // that took long, and nobody goes by what it has heard long ago
+						then.heard, then.lost = [4]uint8{}, [4]uint8{} // that took long, and stale responses do not count
 					}
-					m.stand(&then, i)
-					to(then, i, rose, int(w.backs[i].who))
+					m.endorseSelf(&then, i)
+					to(then, i, rose, int(w.endorses[i].who))
 				case Bootstrap:
 					then.with[i] = 1 << i
 					for _, p := range v.Agreeing[:min(len(v.Agreeing), m.voters-1)] {
 						then.with[i] |= 1 << (p.ID[0] - 'a')
 					}
 					then.with[i] &^= w.lost[i]
-					to(then, i, "founds", i)
+					to(then, i, "bootstraps", i)
 				}
 			}
 		}
 	}
 }
 
-// elect has a founder elected by a majority of those with whom it has founded: who has no log, and has not given it up.
-func (m *gatherModel) elect(w *crowd, i int, to func(w crowd, i int, does string, j int)) {
+// elect has a majority of its first voters elect a bootstrapper. A voter takes
+// part if it has no log and has not abandoned that bootstrapper.
+func (m *discoveryModel) elect(w *worldState, i int, to func(w worldState, i int, does string, j int)) {
 	leads, votes := *w, 1
-	for j := range m.shown {
+	for j := range m.discovered {
 		if j != i && w.with[i]&(1<<j) != 0 && w.log[j] == 0 && w.with[j] == 0 && w.left[j]&(1<<i) == 0 {
 			votes++
 			leads.log[j] = int8(i) + 1
@@ -221,19 +226,20 @@ func (m *gatherModel) elect(w *crowd, i int, to func(w crowd, i int, does string
 	}
 }
 
-// explore goes through all that can come about. It returns how two ensembles do, if they can.
-func (m *gatherModel) explore() (n int, two, stuck string) {
+// explore visits every reachable state. It returns a path to two ensembles, if
+// there is one.
+func (m *discoveryModel) explore() (n int, two, stuck string) {
 	type step struct {
 		from int
 		i, j int
 		does string
 	}
 	m.start()
-	var first crowd
-	for i := range m.shown {
-		first.backs[i] = claim{int8(i), int8(i) + 1}
+	var first worldState
+	for i := range m.discovered {
+		first.endorses[i] = claim{int8(i), int8(i) + 1}
 	}
-	list, seen, came, back := []crowd{first}, map[crowd]int{first: 0}, []step{{}}, [][]int{nil}
+	list, seen, came, back := []worldState{first}, map[worldState]int{first: 0}, []step{{}}, [][]int{nil}
 	story := func(n int) string {
 		var lines []string
 		for ; n != 0; n = came[n].from {
@@ -244,17 +250,17 @@ func (m *gatherModel) explore() (n int, two, stuck string) {
 	}
 	var good []int
 	for n := 0; n < len(list); n++ {
-		logs := slices.Clone(list[n].log[:len(m.shown)])
+		logs := slices.Clone(list[n].log[:len(m.discovered)])
 		slices.Sort(logs)
 		logs = slices.Compact(logs)
-		takesBack := m.again == 0 && list[n].with != [4]uint8{} // which this model has no steps for
+		takesBack := m.again == 0 && list[n].with != [4]uint8{} // the model has no steps for this
 		if len(logs) == 1 && logs[0] != 0 || takesBack {
 			good = append(good, n)
 		}
 		if len(logs) > 2 || len(logs) == 2 && logs[0] != 0 {
 			return len(list), story(n), ""
 		}
-		m.next(list[n], func(next crowd, i int, does string, j int) {
+		m.next(list[n], func(next worldState, i int, does string, j int) {
 			next = m.tidy(next)
 			at, met := seen[next]
 			if !met {
@@ -278,24 +284,25 @@ func (m *gatherModel) explore() (n int, two, stuck string) {
 	return len(list), "", ""
 }
 
-var restarts = flag.Int("gather.again", 0, "how often one of four instances starts again in TestGatherModel, or takes a founding back: 1 takes minutes")
+var restarts = flag.Int("bootstrap.restarts", 0, "how often one of four instances restarts or aborts a bootstrap in TestDiscoveryModel: 1 takes minutes")
 
-// P1, D42: one ensemble comes about, whatever happens, and all are in it in the end. There can be two only if one half is shown nothing of the other.
-func TestGatherModel(t *testing.T) {
+// Whatever happens, one ensemble forms, and all instances end up in it. Two can
+// form only if one half discovers none of the other (P1, D42).
+func TestDiscoveryModel(t *testing.T) {
 	for name, m := range map[string]struct {
-		gatherModel
+		discoveryModel
 		two bool
 	}{
-		"three":                     {gatherModel{shown: []string{"bc", "ac", "ab"}, voters: 3, again: -1}, false},
-		"three, one has a vote":     {gatherModel{shown: []string{"bc", "ac", "ab"}, voters: 1, again: -1}, false},
-		"three, two have a vote":    {gatherModel{shown: []string{"bc", "ac", "ab"}, voters: 2, again: -1}, false},
-		"four":                      {gatherModel{shown: []string{"bcd", "acd", "abd", "abc"}, voters: 3}, false},
-		"four, shown two others":    {gatherModel{shown: []string{"bc", "cd", "ad", "ab"}, voters: 3}, false},
-		"two halves that are apart": {gatherModel{shown: []string{"b", "a", "d", "c"}, voters: 2}, true},
+		"three":                              {discoveryModel{discovered: []string{"bc", "ac", "ab"}, voters: 3, again: -1}, false},
+		"three, one has a vote":              {discoveryModel{discovered: []string{"bc", "ac", "ab"}, voters: 1, again: -1}, false},
+		"three, two have a vote":             {discoveryModel{discovered: []string{"bc", "ac", "ab"}, voters: 2, again: -1}, false},
+		"four":                               {discoveryModel{discovered: []string{"bcd", "acd", "abd", "abc"}, voters: 3}, false},
+		"four that each discover two others": {discoveryModel{discovered: []string{"bc", "cd", "ad", "ab"}, voters: 3}, false},
+		"two halves that are apart":          {discoveryModel{discovered: []string{"b", "a", "d", "c"}, voters: 2}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if testing.Short() && m.voters < len(m.shown) && !m.two && m.again == 0 {
-				t.Skip("some hundred thousand situations")
+			if testing.Short() && m.voters < len(m.discovered) && !m.two && m.again == 0 {
+				t.Skip("explores several hundred thousand states")
 			}
 			if m.again == 0 {
 				m.again = int8(*restarts)
@@ -305,7 +312,7 @@ func TestGatherModel(t *testing.T) {
 				t.Errorf("two ensembles after\n%s", two)
 			}
 			if stuck != "" && m.again <= 0 { // else it may need one more
-				t.Errorf("they cannot come together any more: %s", stuck)
+				t.Errorf("the instances can no longer form one ensemble: %s", stuck)
 			}
 			t.Logf("%d situations", n)
 		})

@@ -11,24 +11,27 @@ import (
 	"go.uber.org/goleak"
 )
 
-// The rules of founding and joining, exhausted: three first voters, and a newcomer whose Peers list itself beside them. Every
-// order in which answers come, get lost or are late is gone through, and in which members decide, are patient, crash and start
-// again. What a member acts on may be out of date by then. The decisions are those of the product. Disks are not lost (P1).
+// This model checks bootstrapping and joining exhaustively. It has three first
+// voters, and a newcomer whose Peers list them and itself. It tries every order
+// in which responses arrive, are lost or are late, and in which members decide,
+// time out, crash and restart. So a member may act on stale responses. The
+// decisions come from the real code. Disks are never lost (P1).
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// situation is where all members stand.
+// situation is the state of all members.
 type situation struct {
 	log   [4]logOf
-	heard [4][4]logOf // what each was told by the others since it started
+	heard [4][4]logOf // the responses that each has received since it started
 }
 
-// logOf says what a log is: "" not known, otherwise one of these, or the name of an ensemble.
+// logOf describes a log: "" if unknown, one of the constants below, or the id
+// of an ensemble.
 type logOf string
 
 const (
-	noLog    logOf = "none"
-	founding logOf = "founding"
+	noLog      logOf = "none"
+	firstEntry logOf = "founding"
 )
 
 var modelNames = []string{"a", "b", "c", "newcomer"}
@@ -36,29 +39,29 @@ var modelNames = []string{"a", "b", "c", "newcomer"}
 const newcomer = 3
 
 func (l logOf) last() uint64 {
-	return map[logOf]uint64{noLog: 0, founding: 1, "": 0}[l] + 2*min(1, uint64(len(l.ensemble())))
+	return map[logOf]uint64{noLog: 0, firstEntry: 1, "": 0}[l] + 2*min(1, uint64(len(l.ensemble())))
 }
 
 func (l logOf) ensemble() string {
-	if l == "" || l == noLog || l == founding {
+	if l == "" || l == noLog || l == firstEntry {
 		return ""
 	}
 	return string(l)
 }
 
-// foundingModel has the rules by which one situation leads to another.
-type foundingModel struct {
+// peersModel has the rules by which one situation leads to another.
+type peersModel struct {
 	lists [4]string // the members' Peers, a letter for each
 }
 
-func (m *foundingModel) peers(i int) (peers []Peer) {
+func (m *peersModel) peers(i int) (peers []Peer) {
 	for _, r := range m.lists[i] {
 		peers = append(peers, Peer{ID: modelNames[strings.IndexRune("abcn", r)], Voter: true})
 	}
 	return peers
 }
 
-// counts how many of the first voters have one of these logs.
+// counts returns how many of the first voters have one of these logs.
 func (w *situation) counts(logs ...logOf) (n int) {
 	for _, l := range w.log[:newcomer] {
 		if slices.Contains(logs, l) {
@@ -69,7 +72,7 @@ func (w *situation) counts(logs ...logOf) (n int) {
 }
 
 // next calls fn with every situation that can come next.
-func (m *foundingModel) next(w situation, fn func(what string, w situation)) {
+func (m *peersModel) next(w situation, fn func(what string, w situation)) {
 	for i, name := range modelNames {
 		again := w
 		again.heard[i] = [4]logOf{}
@@ -85,9 +88,9 @@ func (m *foundingModel) next(w situation, fn func(what string, w situation)) {
 			c := Count(m.peers(i), answers)
 			for _, patient := range []bool{false, true} {
 				if c.MayBootstrap(patient) {
-					founds := w
-					founds.log[i], founds.heard[i] = founding, [4]logOf{}
-					fn(fmt.Sprintf("%s founds with %q, without %q", name, c.Present, c.Silent), founds)
+					bootstraps := w
+					bootstraps.log[i], bootstraps.heard[i] = firstEntry, [4]logOf{}
+					fn(fmt.Sprintf("%s bootstraps with %q, without %q", name, c.Present, c.Silent), bootstraps)
 				}
 			}
 			for j, other := range modelNames {
@@ -98,8 +101,9 @@ func (m *foundingModel) next(w situation, fn func(what string, w situation)) {
 				}
 			}
 		case i == newcomer:
-		case mine == founding && w.counts(noLog, founding) >= 2:
-			// It is elected: who has no ensemble's log votes for it. Its first entry gives the ensemble its name, once a majority has it.
+		case mine == firstEntry && w.counts(noLog, firstEntry) >= 2:
+			// It is elected by those that have no ensemble's log. Its first
+			// entry gives the ensemble an id, once a majority has that entry.
 			for j := range newcomer {
 				if i != j && w.log[j].last() < 2 {
 					leads := w
@@ -108,9 +112,9 @@ func (m *foundingModel) next(w situation, fn func(what string, w situation)) {
 					fn(name+" leads, with "+modelNames[j], leads)
 				}
 			}
-		case mine != founding && w.counts(mine) >= 2:
+		case mine != firstEntry && w.counts(mine) >= 2:
 			for j, other := range modelNames { // also a newcomer that was added, which has no log of its own
-				if l := w.log[j]; l == noLog || l == founding && j != newcomer {
+				if l := w.log[j]; l == noLog || l == firstEntry && j != newcomer {
 					sends := w
 					sends.log[j], sends.heard[j] = mine, [4]logOf{}
 					fn(name+" sends its log to "+other, sends)
@@ -120,9 +124,9 @@ func (m *foundingModel) next(w situation, fn func(what string, w situation)) {
 	}
 }
 
-// explore goes through all situations. It returns how many there are, and how one comes about that ok refuses, or from which no
-// good end can be reached any more.
-func (m *foundingModel) explore(ok, good func(w *situation) bool) (n int, bad, stuck string) {
+// explore visits all situations, and returns their number. It also returns a
+// path to one that ok rejects, or from which no good end is reachable.
+func (m *peersModel) explore(ok, good func(w *situation) bool) (n int, bad, stuck string) {
 	type step struct {
 		from int
 		what string
@@ -168,7 +172,8 @@ func (m *foundingModel) explore(ok, good func(w *situation) bool) (n int, bad, s
 	return len(list), "", stuck
 }
 
-// oneEnsemble tells whether all that belong to an ensemble belong to the same, and the newcomer to none that it founded.
+// oneEnsemble reports whether there is at most one ensemble, which the newcomer
+// has not bootstrapped.
 func oneEnsemble(w *situation) bool {
 	name := ""
 	for _, l := range w.log {
@@ -178,16 +183,17 @@ func oneEnsemble(w *situation) bool {
 			name = e
 		}
 	}
-	return w.log[newcomer] != founding
+	return w.log[newcomer] != firstEntry
 }
 
 func together(w *situation) bool {
 	return w.log[0].ensemble() != "" && w.log == [4]logOf{w.log[0], w.log[0], w.log[0], w.log[0]}
 }
 
-// P1, D26: one ensemble comes about, whatever happens, and all are in it in the end; with different Peers at most one does.
-func TestFoundingModel(t *testing.T) {
-	for name, m := range map[string]foundingModel{
+// Whatever happens, one ensemble forms, and all members end up in it. With
+// different Peers at most one forms (P1, D26).
+func TestPeersModel(t *testing.T) {
+	for name, m := range map[string]peersModel{
 		"three and a newcomer": {lists: [4]string{"abc", "abc", "abc", "abcn"}},
 		"one list is shorter":  {lists: [4]string{"abc", "ab", "abc", "abcn"}},
 		"one list is longer":   {lists: [4]string{"abc", "abcn", "abc", "abcn"}},
@@ -198,39 +204,40 @@ func TestFoundingModel(t *testing.T) {
 				t.Errorf("two ensembles after\n%s", bad)
 			}
 			if stuck != "" {
-				t.Errorf("they cannot come together any more: %s", stuck)
+				t.Errorf("the members can no longer form one ensemble: %s", stuck)
 			}
 			t.Logf("%d situations", n)
 		})
 	}
 }
 
-// What the founders answer decides whether an ensemble is founded, at once or after a while, and whom there is to join (D26).
-func TestCount(t *testing.T) {
+// The responses of the first members decide whether to bootstrap, at once or
+// after Timeout, and which members can be joined (D26).
+func TestTallyDecidesBootstrap(t *testing.T) {
 	const list = "a, b, c, d, o (observer)"
 	fresh, other := Status{Members: list, Peers: list}, Status{Members: "a, b", Peers: "a, b"}
 	for name, c := range map[string]struct {
-		answers map[string]Status
-		want    string // present, silent, settled, inviting and differ
-		founds  string
+		answers    map[string]Status
+		want       string // present, silent, established, inviting and differing
+		bootstraps string
 	}{
-		"all are there":                {map[string]Status{"a": fresh, "b": {LastIndex: 1, Members: list}, "c": {}, "d": fresh}, "{[b a c d] [] [] 0 []}", "at once"},
-		"one is silent":                {map[string]Status{"a": fresh, "b": fresh, "c": fresh, "o": fresh}, "{[b a c] [d] [] 0 []}", "later"},
-		"half of them are":             {map[string]Status{"a": fresh, "b": fresh}, "{[b a] [c d] [] 0 []}", "never"},
-		"one was given another list":   {map[string]Status{"a": fresh, "b": fresh, "c": other, "d": fresh}, "{[b a d] [] [] 0 [c: a, b]}", "never"},
-		"an observer was":              {map[string]Status{"a": fresh, "b": fresh, "c": fresh, "d": fresh, "o": other}, "{[b a c d] [] [] 0 [o: a, b]}", "never"},
-		"one has founded with others":  {map[string]Status{"a": fresh, "b": fresh, "c": {LastIndex: 1, Members: "c, x", Peers: list}, "d": fresh}, "{[b a d] [] [] 0 [c: c, x]}", "never"},
-		"there is an ensemble already": {map[string]Status{"a": fresh, "b": fresh, "c": {LastIndex: 2, Members: "c"}, "d": {LastIndex: 9, Members: "d", Peers: list}}, "{[b a] [] [c d] 1 []}", "never"},
+		"all are there":                    {map[string]Status{"a": fresh, "b": {LastIndex: 1, Members: list}, "c": {}, "d": fresh}, "{[b a c d] [] [] 0 []}", "at once"},
+		"one is silent":                    {map[string]Status{"a": fresh, "b": fresh, "c": fresh, "o": fresh}, "{[b a c] [d] [] 0 []}", "later"},
+		"half of them are":                 {map[string]Status{"a": fresh, "b": fresh}, "{[b a] [c d] [] 0 []}", "never"},
+		"one was given another list":       {map[string]Status{"a": fresh, "b": fresh, "c": other, "d": fresh}, "{[b a d] [] [] 0 [c: a, b]}", "never"},
+		"an observer was":                  {map[string]Status{"a": fresh, "b": fresh, "c": fresh, "d": fresh, "o": other}, "{[b a c d] [] [] 0 [o: a, b]}", "never"},
+		"one has bootstrapped with others": {map[string]Status{"a": fresh, "b": fresh, "c": {LastIndex: 1, Members: "c, x", Peers: list}, "d": fresh}, "{[b a d] [] [] 0 [c: c, x]}", "never"},
+		"there is an ensemble already":     {map[string]Status{"a": fresh, "b": fresh, "c": {LastIndex: 2, Members: "c"}, "d": {LastIndex: 9, Members: "d", Peers: list}}, "{[b a] [] [c d] 1 []}", "never"},
 	} {
 		got := Count([]Peer{{"b", "", true}, {"a", "", true}, {"c", "", true}, {"d", "", true}, {"o", "", false}}, c.answers)
-		founds := "never"
+		bootstraps := "never"
 		if got.MayBootstrap(false) {
-			founds = "at once"
+			bootstraps = "at once"
 		} else if got.MayBootstrap(true) {
-			founds = "later"
+			bootstraps = "later"
 		}
-		if fmt.Sprint(got) != c.want || founds != c.founds {
-			t.Errorf("%s: %v, and they found %s", name, got, founds)
+		if fmt.Sprint(got) != c.want || bootstraps != c.bootstraps {
+			t.Errorf("%s: %v, and they bootstrap %s", name, got, bootstraps)
 		}
 	}
 }

@@ -28,7 +28,7 @@ func apply(t *testing.T, st *state.State, q state.Request) state.SessionID {
 
 // A lease counts from the newest heartbeat, whichever arrives last. An owner that
 // attaches the session has a new lease, even if the old one was being expired.
-func TestRenew(t *testing.T) {
+func TestLeaseCountsFromNewestHeartbeat(t *testing.T) {
 	st, table := state.New(), NewTable()
 	ids := []state.SessionID{apply(t, st, state.Request{Kind: state.ReqOpen})}
 	table.Grant(st, start)
@@ -64,7 +64,7 @@ func TestEndedSessionsAreForgotten(t *testing.T) {
 // Through every sequence of six heartbeats, ticks and stalls: no session expires
 // within its timeout of a renewal, none is renewed after its expiry was proposed,
 // and a silent one does expire (P9, P10).
-func TestModel(t *testing.T) {
+func TestTableModel(t *testing.T) {
 	st := state.New()
 	ids := []state.SessionID{apply(t, st, state.Request{Kind: state.ReqOpen})}
 	margin := func(d time.Duration) time.Duration { return d / 10 }
@@ -107,7 +107,7 @@ func TestModel(t *testing.T) {
 }
 
 // A stall counts only if it is longer than the margin.
-func TestStall(t *testing.T) {
+func TestStallExtendsOnlyBeyondMargin(t *testing.T) {
 	const margin = time.Second
 	for gap, extra := range map[time.Duration]time.Duration{Tick + margin: 0, Tick + margin + 1: Tick + margin + 1} {
 		st, table := state.New(), NewTable()

@@ -17,18 +17,19 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// The queue against a plain list: what waits goes into frames in its order, as much as fits at a time, each call is answered once,
-// and only of one that is in a frame may anybody think that it was applied (P3, P4, D9).
+// This compares the queue with a plain list. Calls go into batches in order, as
+// many as fit. Each call finishes once, and only one that is in a batch may
+// have been applied (P3, P4, D9).
 func TestQueueModel(t *testing.T) {
 	zeros := make([]byte, state.MaxEntryBytes)
 	sizes := []int{0, 1, 1, 2, 100, 100, 3000, 3000, state.MaxBatchBytes / 2, state.MaxBatchBytes/2 + 1, state.MaxBatchBytes, state.MaxBatchBytes + 1}
 	for seed := range uint64(60) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		p := New(t.Context(), Config{Origin: "m", Incarnation: 7, MaxCalls: 1000, MaxBytes: 1 << 20, Stats: new(Stats)})
-		var waiting, riding, ended []*Call // in the queue, in the frame, and answered since the last look
-		var want []*Call                   // to be answered by the last step
+		var waiting, riding, ended []*Call // queued, in the batch, and finished since the last check
+		var want []*Call                   // those that the last step must finish
 		var f *Inflight
-		first, frames, packed := 0, int64(0), int64(0)
+		first, batches, packed := 0, int64(0), int64(0)
 		size := func() (n int) {
 			for _, c := range waiting {
 				n += len(c.Raw)
@@ -54,7 +55,7 @@ func TestQueueModel(t *testing.T) {
 				for range n {
 					fits := len(waiting) == 0 || len(waiting) < p.cfg.MaxCalls && size()+each <= p.cfg.MaxBytes
 					if err := enqueue(each); fits != (err == nil) || !fits && !errors.Is(err, ErrFull) {
-						t.Fatalf("%d more bytes beside %d calls with %d: %v", each, len(waiting), size(), err)
+						t.Fatalf("%d more bytes after %d calls with %d: %v", each, len(waiting), size(), err)
 					}
 				}
 			case step == 4 && len(waiting) > 0:
@@ -74,18 +75,18 @@ func TestQueueModel(t *testing.T) {
 				}
 				if f = p.Next(); n == 0 {
 					if f != nil {
-						t.Fatal("a frame of nothing")
+						t.Fatal("an empty batch")
 					}
 					break
 				}
-				frames, packed = frames+1, packed+int64(n)
+				batches, packed = batches+1, packed+int64(n)
 				riding, waiting, first = waiting[:n:n], waiting[n:], 0
 				fr, err := state.ReadBatch(f.Data)
-				if err != nil || fr.Origin != "m" || fr.Incarnation != 7 || fr.Number != uint64(frames) || fr.Acked != uint64(frames-1) {
-					t.Fatalf("frame %d: %v, %+v", frames, err, f.Batch)
+				if err != nil || fr.Origin != "m" || fr.Incarnation != 7 || fr.Number != uint64(batches) || fr.Acked != uint64(batches-1) {
+					t.Fatalf("batch %d: %v, %+v", batches, err, f.Batch)
 				}
 				if !slices.Equal(f.calls, riding) || !slices.EqualFunc(fr.Requests, riding, func(raw []byte, c *Call) bool { return bytes.Equal(raw, c.Raw) }) {
-					t.Fatalf("%d calls are in a frame that should have %d", len(f.calls), n)
+					t.Fatalf("%d calls are in the batch, want %d", len(f.calls), n)
 				}
 				if p.Withdraw(riding[0]) || !riding[n-1].MaybeApplied() || len(waiting) > 0 && waiting[0].MaybeApplied() {
 					t.Fatal("the wrong calls may be applied")
@@ -108,7 +109,7 @@ func TestQueueModel(t *testing.T) {
 			case f != nil && first == 0:
 				p.Skipped(f.Number - 1)
 				if len(ended) > 0 {
-					t.Fatal("a frame that was not applied is answered")
+					t.Fatal("a batch that was not applied has finished")
 				}
 				p.Skipped(f.Number)
 				if want = riding; !errors.Is(want[0].Err, state.ErrSystem) {
@@ -118,11 +119,11 @@ func TestQueueModel(t *testing.T) {
 				f = nil
 			}
 			if !slices.Equal(ended, want) {
-				t.Fatalf("%d calls are answered that should be %d", len(ended), len(want))
+				t.Fatalf("%d calls have finished, want %d", len(ended), len(want))
 			}
 			ended, want = nil, nil
-			if p.bytes != size() || p.cfg.Stats.Frames.Load() != frames || p.cfg.Stats.Packed.Load() != packed {
-				t.Fatalf("%d bytes wait, and are said to be %d", size(), p.bytes)
+			if p.bytes != size() || p.cfg.Stats.Frames.Load() != batches || p.cfg.Stats.Packed.Load() != packed {
+				t.Fatalf("%d bytes are queued, and %d are counted", size(), p.bytes)
 			}
 		}
 		cause := errors.New("enough")
@@ -132,23 +133,23 @@ func TestQueueModel(t *testing.T) {
 			waiting = append(waiting, riding[first:]...)
 		}
 		if !slices.Equal(ended, waiting) || slices.ContainsFunc(waiting, func(c *Call) bool { return c.Err != cause }) {
-			t.Fatalf("%d of %d calls are answered at the end", len(ended), len(waiting))
+			t.Fatalf("%d of %d calls have finished at the end", len(ended), len(waiting))
 		}
 		if err := enqueue(1); err != cause || p.Next() != nil || p.bytes != 0 {
-			t.Fatalf("at the end it says %v", err)
+			t.Fatalf("after Close it returns %v", err)
 		}
 	}
 }
 
-// Where callers do not come back, others hardly wait for them.
-func TestNobodyComesBack(t *testing.T) {
+// If callers do not write again, the proposer soon stops waiting for them.
+func TestLingerBacksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, began := New(t.Context(), Config{}), time.Now()
 		for range 1000 {
 			p.linger(&Inflight{calls: make([]*Call, 4)}, time.Second)
 		}
 		if took := time.Since(began); took < maxLinger || took > 25*maxLinger {
-			t.Errorf("waited for %v in 1000 frames", took)
+			t.Errorf("waited for %v in 1000 batches", took)
 		}
 	})
 }

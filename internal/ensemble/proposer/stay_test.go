@@ -11,8 +11,9 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// P3: a batch goes into a new stay only if it was certainly not applied in the old one.
-func TestNewStay(t *testing.T) {
+// A batch is resent in a new stay only if it was certainly not applied in the
+// old one (P3).
+func TestBatchIsResentInNewStayOnlyIfUnapplied(t *testing.T) {
 	for _, snapshot := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			sent := make(chan string, 8)

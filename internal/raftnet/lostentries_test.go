@@ -12,9 +12,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A leader hears once that a member has lost what is committed and what the member had acknowledged. It hears nothing of a
-// member that is behind, that has lost what was not committed, or that has another storage.
-func TestRegressed(t *testing.T) {
+// A leader is told once that a member has lost committed entries that it had
+// acknowledged. It is not told of a member that lags, has lost uncommitted
+// entries, or has another storage.
+func TestLostAcknowledgedEntriesAreReportedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		var told []string
@@ -55,7 +56,7 @@ func TestRegressed(t *testing.T) {
 		hears := func(when string, want ...string) {
 			t.Helper()
 			if !slices.Equal(told, want) {
-				t.Errorf("%s: told of %q, want %q", when, told, want)
+				t.Errorf("%s: reported %q, want %q", when, told, want)
 			}
 			told = nil
 		}
@@ -82,12 +83,13 @@ func TestRegressed(t *testing.T) {
 	})
 }
 
-// A promise counts for what is sent after it: an answer that was given before may arrive later.
-func TestPromiseIsNoneBefore(t *testing.T) {
+// An acknowledgement counts only for requests that are sent after it, because
+// an earlier response may arrive later.
+func TestAcknowledgementCountsOnlyForLaterRequests(t *testing.T) {
 	var p progress
 	first := p.recordSend(&raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 9})
 	p.recordResult(&raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 5, LeaderCommitIndex: 5}, true, "s")
 	if second := p.recordSend(&raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 9}); first.upTo != 0 || second != (ackedCommit{"s", 5}) {
-		t.Errorf("promised %+v before and %+v after", first, second)
+		t.Errorf("acknowledged %+v before and %+v after", first, second)
 	}
 }

@@ -19,7 +19,8 @@ import (
 
 var lockCommand = testproc.Role("lock", lockAndWait)
 
-// lockAndWait locks a directory, says so, and holds it until its input ends.
+// lockAndWait locks a directory, reports that, and holds the lock until its
+// input ends.
 func lockAndWait(dir string) error {
 	lock, err := LockDir(dir)
 	if err != nil {
@@ -39,8 +40,9 @@ func held(t *testing.T, dir string, pid int) {
 	}
 }
 
-// A directory is locked against this process and every other, and free again when its holder closes or dies.
-func TestLock(t *testing.T) {
+// A directory is locked against this process and every other. It is free again
+// when its holder closes it or dies.
+func TestLockExcludesAllProcesses(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "a", "b")
 	lock, err := LockDir(dir)
 	if err != nil {
@@ -72,8 +74,9 @@ func TestLock(t *testing.T) {
 	}
 }
 
-// A holder that has not said who it is, or not all of it, is another process.
-func TestUnsignedLock(t *testing.T) {
+// If the lock file has no complete process id, the holder is reported as
+// "another process".
+func TestLockWithoutPIDNamesNoHolder(t *testing.T) {
 	name := filepath.Join(t.TempDir(), lockName)
 	for text, pid := range map[string]int{"": 0, "12": 0, "12\n": 12, "x\n": 0, "-3\n": 0, "12\n13\n": 0} {
 		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
@@ -88,8 +91,9 @@ func TestUnsignedLock(t *testing.T) {
 	}
 }
 
-// Directories are made where they are missing, for the owner alone; a file in their place is an error.
-func TestMakeDir(t *testing.T) {
+// Missing directories are created, accessible only to their owner. A file in
+// their place is an error.
+func TestMissingDirectoriesAreCreated(t *testing.T) {
 	dir := t.TempDir()
 	deep := filepath.Join(dir, "a", "b", "c")
 	if err := makeTopDir(osFiles{}, deep); err != nil {
@@ -115,8 +119,9 @@ func TestMakeDir(t *testing.T) {
 	}
 }
 
-// The directories that lead to a member's are synced, wherever a link to it is.
-func TestAncestors(t *testing.T) {
+// The directories above a member's are synced, even if it is reached through a
+// link.
+func TestAncestorsFollowSymlinks(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("directories cannot be synced")
 	}

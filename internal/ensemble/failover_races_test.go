@@ -17,18 +17,19 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// A member that was told to stand and has lost may be a candidate still when it hears of the leader, and goes on being
-// one if that leader goes before it speaks again. It must not hold on to that leader for ever: raft refuses every
-// pre-vote as long as it knows of one, and the member may be too far behind to be elected itself (P20). If the leader's
-// process is gone it is a witness of that like all others (D17).
-func TestLoserOfAnElection(t *testing.T) {
+// After TimeoutNow, a member that has lost may stay a candidate although it has
+// heard of the winner. If the winner then dies, the candidate must forget it.
+// Raft refuses every pre-vote while it knows a leader, and this member may lag
+// too much to win itself (P20). It confirms the end of the leader's process
+// like any other voter (D17).
+func TestLosingCandidateForgetsDeadLeader(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		goes  func(*memnet.Network, *member) error
 		bound time.Duration
 	}{
 		{"forgets a leader that is silent", func(n *memnet.Network, m *member) error { n.Isolate(m.cfg.ID); return nil }, 10 * time.Second},
-		{"witnesses a crash", func(n *memnet.Network, m *member) error { n.Crash(m.cfg.ID); n.Heal(); m.Close(); return nil }, 200 * time.Millisecond},
+		{"confirms a crash", func(n *memnet.Network, m *member) error { n.Crash(m.cfg.ID); n.Heal(); m.Close(); return nil }, 200 * time.Millisecond},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -46,7 +47,8 @@ func TestLoserOfAnElection(t *testing.T) {
 					}
 				}
 
-				// b stands, and nobody hears of it; c is elected in the same term.
+				// b campaigns, but its requests are lost. c is elected in the
+				// same term.
 				network.Isolate("b")
 				if err := b.peers.net.TimeoutNow(ctx, nil); err != nil {
 					t.Fatal(err)
@@ -78,7 +80,8 @@ func TestLoserOfAnElection(t *testing.T) {
 	}
 }
 
-// dying is a network in which an address goes on taking connections, only to reset them.
+// dying is a network in which an address still accepts connections, but resets
+// them.
 type dying struct {
 	raftnet.Transport
 	addr *atomic.Value
@@ -91,9 +94,9 @@ func (d dying) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return d.Transport.Dial(ctx, addr)
 }
 
-// The streams of a process that ends may break before its address refuses connections: whoever suspects it looks again
-// (D17).
-func TestLeaderDiesSlowly(t *testing.T) {
+// The streams of a dying process may break before its address refuses
+// connections, so the voter probes it again (D17).
+func TestSlowlyDyingLeaderIsProbedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
@@ -115,7 +118,7 @@ func TestLeaderDiesSlowly(t *testing.T) {
 	})
 }
 
-// gated is a snapshot store that takes its time, and whose sinks do not close until the gate opens.
+// gated is a slow snapshot store whose sinks do not close until the gate opens.
 type gated struct {
 	raft.SnapshotStore
 	held, gate chan struct{}
@@ -138,9 +141,10 @@ func (s gatedSink) Close() error {
 	return s.SnapshotSink.Close()
 }
 
-// A member that receives a snapshot neither stands nor witnesses: its raft does nothing else meanwhile, so whoever counted
-// on its vote would wait for it, and the end of its log is about to be another (D17).
-func TestReceiverOfASnapshotIsNoWitness(t *testing.T) {
+// A member that installs a snapshot neither campaigns nor confirms that the
+// leader is down. Its raft is busy, so a candidate would wait for its vote, and
+// its log is about to change (D17).
+func TestInstallingMemberStaysOutOfFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
@@ -179,7 +183,7 @@ func TestReceiverOfASnapshotIsNoWitness(t *testing.T) {
 		}
 		for range 8 { // longer than its end of the stream is kept
 			if asks(c) {
-				t.Error("it is a witness")
+				t.Error("it confirms that the leader is down")
 			}
 			if c.raft.State() != raft.Follower || c.store.Term() != term {
 				t.Errorf("it is a %v in term %d", c.raft.State(), c.store.Term())
@@ -187,7 +191,7 @@ func TestReceiverOfASnapshotIsNoWitness(t *testing.T) {
 			time.Sleep(500 * time.Millisecond)
 		}
 		if c.peers.net.HasStreamFrom(leader, incarnation) || !asks(b) {
-			t.Error("nobody would be a witness: this tests nothing")
+			t.Error("no member would confirm it: this tests nothing")
 		}
 		close(g.gate)
 		if err := b.write(ctx, "/y"); err != nil {

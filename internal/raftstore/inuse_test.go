@@ -10,14 +10,15 @@ import (
 	"testing"
 )
 
-// Who asks whether a directory is locked is told so, leaves nothing behind, and stands in nobody's way.
-func TestInUse(t *testing.T) {
+// InUse reports whether a directory is locked. It creates no file, and does not
+// keep another caller from locking.
+func TestInUseProbesWithoutSideEffects(t *testing.T) {
 	dir := t.TempDir()
 	if InUse(dir) {
-		t.Error("nobody has locked it")
+		t.Error("an unlocked directory is in use")
 	}
 	if _, err := os.Stat(filepath.Join(dir, lockName)); err == nil {
-		t.Error("there is a file now")
+		t.Error("InUse has created a file")
 	}
 	var over atomic.Bool
 	var askers sync.WaitGroup

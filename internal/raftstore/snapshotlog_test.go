@@ -10,10 +10,11 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Whatever snapshots a member takes and is sent, and wherever a crash comes in between, the log goes on from the newest one
-// without a gap. What was behind it and matches it stays; what conflicts with it or ends before it is gone when raft has been told where its
-// log ends, or at the next start.
-func TestLogBehindSnapshots(t *testing.T) {
+// The log continues the newest snapshot without a gap, whichever snapshots a
+// member takes or receives, and wherever it crashes. Matching entries after the
+// snapshot stay. A log that conflicts with it or ends before it is gone once
+// raft has been told where its log ends, or at the next start.
+func TestLogContinuesNewestSnapshot(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		must := func(err error) {
 			if err != nil {
@@ -25,7 +26,7 @@ func TestLogBehindSnapshots(t *testing.T) {
 		var snaps raft.SnapshotStore
 		var log naive
 		var end position             // of the newest snapshot
-		terms := map[uint64]uint64{} // of all entries that were ever there
+		terms := map[uint64]uint64{} // of all entries that ever existed
 		term := uint64(1)
 		restart := func() {
 			var err error
@@ -103,7 +104,7 @@ func TestLogBehindSnapshots(t *testing.T) {
 					if crash > 0 {
 						log = log.without(0, to.index)
 					}
-				case crash > 1: // raft compares the entry, and takes it over
+				case crash > 1: // raft compares the entry, and adopts it
 					if log.last() >= to.index {
 						must(s.DeleteRange(to.index, log.last()))
 					}
@@ -138,7 +139,8 @@ func TestLogBehindSnapshots(t *testing.T) {
 	})
 }
 
-// A leader could send what stands for the first entry of all: it reads none before that.
+// The first entry has no stand-in. A leader could replicate that, because it
+// reads no entry before it.
 func TestFirstEntryHasNoStandIn(t *testing.T) {
 	s, told := opened(t, newDisk())
 	snaps := guarded(t, s, NewMemory(quiet))
@@ -151,8 +153,9 @@ func TestFirstEntryHasNoStandIn(t *testing.T) {
 	told.none(t)
 }
 
-// A snapshot that was dropped stands for nothing, nor does one that is complete after a newer one.
-func TestWhichSnapshotCounts(t *testing.T) {
+// A canceled snapshot does not count, nor does one that completes after a newer
+// one.
+func TestOnlyNewestCompleteSnapshotCounts(t *testing.T) {
 	s, told := opened(t, newDisk())
 	snaps := guarded(t, s, NewMemory(quiet))
 	begin := func(index uint64) raft.SnapshotSink {

@@ -10,8 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// What a member's old storage says counts for nobody who has its place (D18).
-func TestSucceeded(t *testing.T) {
+// Responses from a member's old storage do not count for its replacement (D18).
+func TestOldStorageDoesNotCountForReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		a, _ := member(t, h, "a", nil)
@@ -47,7 +47,7 @@ func TestSucceeded(t *testing.T) {
 		}
 		a.Forget("b")
 		if a.Matched("b") != 0 {
-			t.Error("who comes under its id is taken to have its log")
+			t.Error("the replacement is assumed to have the old log")
 		}
 	})
 }

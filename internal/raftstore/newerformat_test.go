@@ -14,13 +14,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// newerValue is a value as the next version of the format seals it.
+// newerValue returns a value with the checksum of the next format version.
 func newerValue(key, val []byte) []byte {
 	return binary.BigEndian.AppendUint32(append(bytes.Clone(val), checksumVersion+1), valueSum(checksumVersion+1, key, val))
 }
 
-// What a newer release has stored, in whatever place, is not called damaged.
-func TestNewerFormat(t *testing.T) {
+// Data from a newer release is never reported as damaged, wherever it is.
+func TestNewerFormatIsNotReportedAsDamage(t *testing.T) {
 	newer := func(what string, err error) {
 		t.Helper()
 		if !is[*NewerError](err) || is[*CorruptError](err) || !strings.Contains(err.Error(), "newer release") {
@@ -44,12 +44,12 @@ func TestNewerFormat(t *testing.T) {
 	newer("an entry", err)
 
 	file := boltFileOf(t, 4096, func(s *Store) {
-		life(s)
+		fillStore(s)
 		s.Set([]byte("More"), []byte("what only a newer release knows"))
 	})
 	newer("a value that is new", check(bytes.NewReader(file), len(file)))
 
-	// The releases before segments did not know where the log is now.
+	// Releases from before segments do not know where the log is now.
 	dir := t.TempDir()
 	open := func() error {
 		b, err := OpenBolt(dir, "raft.db", "log")
@@ -85,7 +85,7 @@ func TestNewerFormat(t *testing.T) {
 }
 
 // An older snapshot never takes the place of one of a newer format.
-func TestNewerSnapshot(t *testing.T) {
+func TestNewerSnapshotIsNotSkipped(t *testing.T) {
 	s, told := logged(t, 1, 30, 2)
 	files := NewMemory(quiet)
 	older, newest := mustSave(t, files, 10, 2, "older"), mustSave(t, files, 20, 2, "newest")

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// follower is a member with a real raft and this log, whose entries all have the text and the term given, in a cluster of a,
-// b and c. It shuts down with the test.
+// follower is a member of a cluster of a, b and c, with a real raft. All
+// entries of its log have the given text and term. It shuts down with the test.
 func follower(t *testing.T, h *hub, id string, entries ...raft.Log) *journal {
 	t.Helper()
 	n, _ := member(t, h, id, nil)
@@ -41,9 +41,10 @@ func follower(t *testing.T, h *hub, id string, entries ...raft.Log) *journal {
 	return fsm
 }
 
-// A deposed leader has an entry that nobody else has. It does not take it for committed, although what the new leader has
-// committed since has the same index, and the first request that it gets shows nothing of that.
-func TestCommitIsWhatWasShown(t *testing.T) {
+// A deposed leader has an entry that no other member has. The new leader has
+// committed another one at that index, and its first request carries no
+// entries. The old entry must not count as committed.
+func TestStaleEntryIsNotCommitted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		fsm := follower(t, h, "b", raft.Log{Term: 2, Data: []byte("everybody's")}, raft.Log{Term: 3, Data: []byte("lost")})
@@ -68,8 +69,8 @@ func TestCommitIsWhatWasShown(t *testing.T) {
 	})
 }
 
-// A member holds to that whatever another sends.
-func TestCommitIsCutByItsReader(t *testing.T) {
+// The receiver caps the commit index too, whatever the sender does.
+func TestReceiverCapsCommitIndex(t *testing.T) {
 	for _, entries := range [][]*raft.Log{nil, {{Index: 4, Term: 4}, {Index: 5, Term: 4}}} {
 		end := uint64(3 + len(entries))
 		req := &raft.AppendEntriesRequest{RPCHeader: header("a"), Term: 4, PrevLogEntry: 3, PrevLogTerm: 2, Entries: entries, LeaderCommitIndex: end}
@@ -77,7 +78,7 @@ func TestCommitIsCutByItsReader(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		const at = 4 // of the commit index: what comes before it are numbers of one byte each
+		const at = 4 // of the commit index; the numbers before it take one byte each
 		for _, c := range []struct{ sent, want uint64 }{{2, 2}, {end, end}, {end + 1, end}, {100, end}} {
 			if b[at] = byte(c.sent); c.sent > 127 {
 				t.Fatal("not one byte")

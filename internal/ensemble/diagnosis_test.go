@@ -14,8 +14,9 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// A call that gives up says what its member waits for, whom that has asked, and what each has answered.
-func TestWhoWaitsHearsWhy(t *testing.T) {
+// A call that gives up says what its member waits for, which peers it has
+// asked, and what each has responded.
+func TestCanceledCallExplainsWait(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		hears := func(m *member, patience time.Duration, parts ...string) {
 			t.Helper()
@@ -24,7 +25,7 @@ func TestWhoWaitsHearsWhy(t *testing.T) {
 			err := m.Reads.Barrier(brief)
 			for _, part := range parts {
 				if !strings.Contains(fmt.Sprint(err), part) {
-					t.Errorf("%s hears %v, without %q", m.cfg.ID, err, part)
+					t.Errorf("%s gets %v, which lacks %q", m.cfg.ID, err, part)
 				}
 			}
 		}
@@ -36,14 +37,14 @@ func TestWhoWaitsHearsWhy(t *testing.T) {
 		hears(start("x", Config{Peers: peersOf("x y")}), 2*time.Second, "start them; silent: [y]", "y: dial y")
 		hears(start("y", Config{Peers: peersOf("x y z")}), 2*time.Second, "members have different Peers; give all of them the same list; here: x, y, z; differ: [x: x, y]")
 
-		c.bare.slow.Store(int64(100 * time.Millisecond))
+		c.plainMachine.slow.Store(int64(100 * time.Millisecond))
 		for i := range 2 * maxLag {
 			if err := a.write(ctx, fmt.Sprint("/n", i)); err != nil {
 				t.Fatal(err)
 			}
 		}
 		hears(c, time.Second, "this member is catching up: it has applied ")
-		c.bare.slow.Store(0)
+		c.plainMachine.slow.Store(0)
 
 		network.Isolate("b")
 		network.Isolate("c")
@@ -52,9 +53,10 @@ func TestWhoWaitsHearsWhy(t *testing.T) {
 	})
 }
 
-// Two instances were given one id by mistake when all start for the first time. Nobody founds an ensemble in which both could vote. All say which two it
-// is, and go on once one of them has gone.
-func TestGatherWithNamesakes(t *testing.T) {
+// Two new instances were given the same id by mistake. No instance bootstraps
+// an ensemble in which both could vote. All log the duplicate, and proceed once
+// one of the two has stopped.
+func TestDuplicateIDPreventsBootstrap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, addrs := memnet.New(1), new(atomic.Pointer[[]string])
 		addrs.Store(&[]string{"a", "b", "b2", "c"})
@@ -70,11 +72,11 @@ func TestGatherWithNamesakes(t *testing.T) {
 		time.Sleep(time.Minute)
 		for i, m := range members {
 			if m.raft.LastIndex() != 0 || said[i].count(`another instance has the id \"b\" too, give each its own`) == 0 {
-				t.Errorf("%s is at %d, and says %s", m.cfg.Advertise, m.raft.LastIndex(), said[i].b.String())
+				t.Errorf("%s is at index %d, and logs %s", m.cfg.Advertise, m.raft.LastIndex(), said[i].b.String())
 			}
 		}
 		members[2].Close()
 		addrs.Store(&[]string{"a", "b", "c"})
-		united(t, members[0], members[1], members[3])
+		requireOneEnsemble(t, members[0], members[1], members[3])
 	})
 }

@@ -19,7 +19,8 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// sender notes up to where a member has told others that the log is committed, and how often, by address.
+// sender records, by address, the commit index that a member has sent, and how
+// many requests.
 type sender struct {
 	raftnet.Transport
 	mu    sync.Mutex
@@ -49,7 +50,7 @@ type sending struct {
 }
 
 func (c *sending) Write(b []byte) (int, error) {
-	if len(b) > 5 && b[4] == 0xf0 { // an AppendEntries: protocol, term, the entry before and its term, and what is committed
+	if len(b) > 5 && b[4] == 0xf0 { // an AppendEntries: protocol, term, previous index and term, commit index
 		r, index := codec.NewReader(b[5:]), uint64(0)
 		for range 5 {
 			index = r.Uvarint()
@@ -62,7 +63,7 @@ func (c *sending) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// lateDisk takes its time to append.
+// lateDisk delays each append.
 type lateDisk struct {
 	*raft.InmemStore
 	takes time.Duration
@@ -76,27 +77,30 @@ func (d *lateDisk) StoreLogs(logs []*raft.Log) error {
 // trip is how long a message takes.
 const trip = time.Millisecond
 
-// rarely is how often an entry may leave so late that others have committed it: raft asks every follower one thing at a time.
+// rarely bounds how often an entry may be sent after others have committed it.
+// Raft has one request in flight per follower.
 const rarely = 2
 
-// news opens an ensemble of a, which leads, b and c, where messages take a trip.
-func news(t *testing.T, change func(*plan)) []*member {
+// noticeEnsemble opens an ensemble of a, which leads, b and c. Each message
+// takes a trip.
+func noticeEnsemble(t *testing.T, change func(*plan)) []*member {
 	t.Helper()
 	network := memnet.New(1)
 	a, b, c := three(t, t.Context(), network, change)
 	network.Latency(trip, trip)
-	if err := a.write(t.Context(), "/first"); err != nil { // from now on there are streams enough
+	if err := a.write(t.Context(), "/first"); err != nil { // from now on there are enough streams
 		t.Fatal(err)
 	}
 	time.Sleep(time.Second)
 	return []*member{a, b, c}
 }
 
-// When the leader answers a caller, the news that the write is committed is on its way to all others, even if no disk of theirs has it but one (D13).
-func TestNewsLeavesBeforeTheAnswer(t *testing.T) {
+// When a write returns on the leader, its commit notice is on the way to all
+// others, even if only one of their disks has the entry (D13).
+func TestCommitNoticePrecedesResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s *sender
-		a := news(t, func(p *plan) {
+		a := noticeEnsemble(t, func(p *plan) {
 			switch p.ID {
 			case "a":
 				s = newSender(p.Transport)
@@ -118,27 +122,28 @@ func TestNewsLeavesBeforeTheAnswer(t *testing.T) {
 			synctest.Wait()
 			for _, id := range []string{"b", "c"} {
 				if told[id] != last {
-					t.Logf("write %d, entry %d, is answered, and %s is told of %d", i, last, id, told[id])
+					t.Logf("write %d, entry %d, is acknowledged, and %s was sent the commit index %d", i, last, id, told[id])
 					late++
 				}
 			}
 		}
 		if late > rarely {
-			t.Errorf("the news is late %d times of 40", late)
+			t.Errorf("the commit notice is late %d times of 40", late)
 		}
 	})
 }
 
-// Where nothing is written voters are told many times a second that the leader leads, and observers, of whom there may be hundreds, less often.
-func TestObserversAreToldLessOften(t *testing.T) {
+// An idle leader sends voters many requests a second. Observers get fewer,
+// because there may be hundreds of them.
+func TestIdleObserversGetFewerRequests(t *testing.T) {
 	var s *sender
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, _, _ *member) {
-		observes(t, ctx, network, a, "o")
+		addObserver(t, ctx, network, a, "o")
 		time.Sleep(time.Minute)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if voter, observer := s.times["b"], s.times["o"]; observer < 60 || observer > voter/2 {
-			t.Errorf("a voter is told %d times, and an observer %d times", voter, observer)
+			t.Errorf("a voter gets %d requests, and an observer %d", voter, observer)
 		}
 	}, func(p *plan) {
 		if p.ID == "a" {
@@ -148,11 +153,12 @@ func TestObserversAreToldLessOften(t *testing.T) {
 	})
 }
 
-// Whoever hears of an answer by a message finds the write on every member, whoever made it and however slow one of the disks is.
-func TestOthersHaveWhatIsAnswered(t *testing.T) {
+// A client that hears of an acknowledged write by a message finds it on every
+// member. That holds whichever member wrote it, and however slow one disk is.
+func TestAcknowledgedWriteIsVisibleEverywhere(t *testing.T) {
 	for slow := range 3 {
 		synctest.Test(t, func(t *testing.T) {
-			members := news(t, func(p *plan) {
+			members := noticeEnsemble(t, func(p *plan) {
 				if p.ID == string(rune('a'+slow)) {
 					p.disk = &lateDisk{raft.NewInmemStore(), 20 * trip}
 				}
@@ -167,26 +173,27 @@ func TestOthersHaveWhatIsAnswered(t *testing.T) {
 				}
 				time.Sleep(trip + trip/10)
 				for _, m := range members {
-					m.bare.Read(func(st *state.State) {
+					m.plainMachine.Read(func(st *state.State) {
 						if st.Zxid < out.Zxid {
-							t.Logf("the disk of %c is slow: what %s has answered %s does not have a message later", 'a'+slow, by.cfg.ID, m.cfg.ID)
+							t.Logf("the disk of %c is slow: %s has acknowledged a write that %s lacks a message later", 'a'+slow, by.cfg.ID, m.cfg.ID)
 							late++
 						}
 					})
 				}
 			}
 			if late > rarely {
-				t.Errorf("%d of 90 looks show an old state", late)
+				t.Errorf("%d of 90 reads are stale", late)
 			}
 		})
 	}
 }
 
-// A client that comes a little later than the news finds the write, unless applying takes too long. Then it is not made to wait, nor is
-// anybody after it.
-func TestCatchUp(t *testing.T) {
+// A read that arrives just after the commit notice sees the write, unless
+// applying it takes too long. Then that read stops waiting, and later ones do
+// not wait at all.
+func TestCatchUpWaitsBriefly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		members := news(t, func(*plan) {})
+		members := noticeEnsemble(t, func(*plan) {})
 		a, b := members[0], members[1]
 		catchUp := func(what string, want time.Duration) {
 			t.Helper()
@@ -208,7 +215,7 @@ func TestCatchUp(t *testing.T) {
 			var out state.Outcome
 			for late := 0; late == 0 || late <= rarely && b.leaderCommit.Load() < a.raft.LastIndex(); late++ {
 				time.Sleep(time.Second)
-				b.bare.slow.Store(int64(c.slow))
+				b.plainMachine.slow.Store(int64(c.slow))
 				var err error
 				if out, err = a.Writes.Request(t.Context(), "create", request(create("/x-"))); err != nil {
 					t.Fatal(err)
@@ -216,18 +223,18 @@ func TestCatchUp(t *testing.T) {
 				time.Sleep(trip + time.Microsecond)
 			}
 			catchUp(c.what, c.answer)
-			b.bare.Read(func(st *state.State) {
+			b.plainMachine.Read(func(st *state.State) {
 				if has := st.Zxid >= out.Zxid; has != c.has {
-					t.Errorf("%s: that the write is there is %v", c.what, has)
+					t.Errorf("%s: the write is visible: %v", c.what, has)
 				}
 			})
 		}
-		catchUp("somebody has waited in vain", 0)
+		catchUp("an earlier read has timed out", 0)
 	})
 }
 
 // A member that lacks thousands of small entries gets them in a few messages.
-func TestMuchIsSentTogether(t *testing.T) {
+func TestSmallEntriesAreSentTogether(t *testing.T) {
 	var s *sender
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
 		const entries = 2000

@@ -16,8 +16,9 @@ import (
 	"github.com/zk/zk/internal/raftstore"
 )
 
-// keeper is a member with a real raft and a real store, whose log can be looked at.
-type keeper struct {
+// storedMember is a member with a real raft and a real store, whose log the
+// test can inspect.
+type storedMember struct {
 	*Net
 	disk  *raft.InmemStore
 	files *raftstore.Files
@@ -26,8 +27,8 @@ type keeper struct {
 	raft  *raft.Raft
 }
 
-// entriesOf makes a log that begins with the configuration of a, b and c. Each term is one more entry, which names its index
-// and its term.
+// entriesOf returns a log that begins with the configuration of a, b and c.
+// Each term adds one entry, which names its index and its term.
 func entriesOf(terms ...uint64) []*raft.Log {
 	list := []*raft.Log{{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(configuration("a", "b", "c"))}}
 	for _, term := range terms {
@@ -37,10 +38,10 @@ func entriesOf(terms ...uint64) []*raft.Log {
 	return list
 }
 
-func newKeeper(t *testing.T, h *hub, log []*raft.Log) *keeper {
+func newStoredMember(t *testing.T, h *hub, log []*raft.Log) *storedMember {
 	t.Helper()
 	quiet := slog.New(slog.DiscardHandler)
-	k := &keeper{disk: raft.NewInmemStore(), files: raftstore.NewMemory(quiet)}
+	k := &storedMember{disk: raft.NewInmemStore(), files: raftstore.NewMemory(quiet)}
 	k.open(t)
 	if err := k.store.SetUint64([]byte("CurrentTerm"), 5); err != nil {
 		t.Fatal(err)
@@ -53,7 +54,7 @@ func newKeeper(t *testing.T, h *hub, log []*raft.Log) *keeper {
 	return k
 }
 
-func (k *keeper) open(t *testing.T) {
+func (k *storedMember) open(t *testing.T) {
 	t.Helper()
 	var err error
 	if k.store, err = raftstore.Open(raftstore.Config{Log: k.disk, Stable: k.disk, Fail: func(err error) { t.Error(err) }}); err != nil {
@@ -61,7 +62,7 @@ func (k *keeper) open(t *testing.T) {
 	}
 }
 
-func (k *keeper) start(t *testing.T, h *hub) {
+func (k *storedMember) start(t *testing.T, h *hub) {
 	t.Helper()
 	k.Net, _ = member(t, h, "b", func(c *Config) { c.Applied = func() uint64 { return k.raft.AppliedIndex() } })
 	snaps, err := k.store.GuardSnapshots(k.files)
@@ -76,7 +77,7 @@ func (k *keeper) start(t *testing.T, h *hub) {
 	}
 }
 
-func (k *keeper) stop(t *testing.T) {
+func (k *storedMember) stop(t *testing.T) {
 	k.Net.Close()
 	if err := k.raft.Shutdown().Error(); err != nil {
 		t.Error(err)
@@ -84,8 +85,8 @@ func (k *keeper) stop(t *testing.T) {
 	k.store.Close()
 }
 
-// last is where the log ends.
-func (k *keeper) last(t *testing.T) (index, term uint64) {
+// last returns where the log ends.
+func (k *storedMember) last(t *testing.T) (index, term uint64) {
 	t.Helper()
 	index, _ = k.store.LastIndex()
 	var l raft.Log
@@ -95,10 +96,11 @@ func (k *keeper) last(t *testing.T) (index, term uint64) {
 	return index, l.Term
 }
 
-// Whatever the log of a member holds when it is sent a snapshot, it then votes by what it has, takes what follows the
-// snapshot, as often as that is sent, and applies it. What it has acknowledged behind the snapshot stays. A restart in
-// between changes nothing.
-func TestLogsBehindSnapshots(t *testing.T) {
+// Whatever a member's log holds when it is sent a snapshot, it then votes by
+// what it has. It accepts and applies the entries after the snapshot, however
+// often they are sent. Entries that it has acknowledged after the snapshot
+// stay. A restart in between changes nothing.
+func TestLogContinuesAfterInstalledSnapshot(t *testing.T) {
 	leads := entriesOf(2, 2, 4, 4, 5, 5, 5) // the leader's log; its snapshot ends at 5, of term 4
 	const end, endTerm = 5, 4
 	for name, log := range map[string][]*raft.Log{
@@ -111,7 +113,7 @@ func TestLogsBehindSnapshots(t *testing.T) {
 		"as much of another leader":          entriesOf(2, 2, 3, 3),
 		"more of another leader":             entriesOf(2, 2, 3, 3, 3, 3, 3, 3, 3),
 		"more of another leader, from there": entriesOf(2, 2, 2, 2, 2, 2, 2),
-		"more of another leader, behind it":  append(slices.Clone(leads[:5]), entriesOf(2, 2, 4, 4, 4, 4, 4, 4)[5:]...),
+		"more of another leader, after it":   append(slices.Clone(leads[:5]), entriesOf(2, 2, 4, 4, 4, 4, 4, 4)[5:]...),
 	} {
 		for _, restarts := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, restarts %v", name, restarts), func(t *testing.T) {
@@ -119,10 +121,10 @@ func TestLogsBehindSnapshots(t *testing.T) {
 					h := newHub()
 					a, _ := member(t, h, "a", nil)
 					c, _ := member(t, h, "c", nil)
-					b := newKeeper(t, h, log)
+					b := newStoredMember(t, h, log)
 					has := len(log) >= end && log[end-1].Term == endTerm
 					state := strings.Join([]string{"2 of 2", "3 of 2", "4 of 4", "5 of 4"}, "\n")
-					for range 3 { // the answer gets lost
+					for range 3 { // the response is lost
 						data := strings.NewReader(state)
 						var resp raft.InstallSnapshotResponse
 						if err := a.Raft().InstallSnapshot("b", "b", snapshotOf(end, endTerm, int64(len(state))), &resp, data); err != nil || !resp.Success {
@@ -139,7 +141,7 @@ func TestLogsBehindSnapshots(t *testing.T) {
 						b.start(t, h)
 					}
 
-					// Its vote is worth what it has.
+					// It votes by its new last entry.
 					index, term := b.last(t)
 					if index < end {
 						index, term = end, endTerm
@@ -156,7 +158,7 @@ func TestLogsBehindSnapshots(t *testing.T) {
 						return resp.Granted
 					}
 					if grants(index-1, term) || grants(index+9, term-1) || !grants(index, term) {
-						t.Errorf("it does not vote as one whose log ends at %d, of term %d", index, term)
+						t.Errorf("it does not vote as if its log ended at %d, of term %d", index, term)
 					}
 
 					for range 3 {

@@ -13,10 +13,11 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// founded opens an instance that is shown nobody, and has founded an ensemble with b and c. Its log goes on with more entries.
-func founded(t *testing.T, more ...*raft.Log) *member {
+// bootstrapped opens an instance that discovers no peers, and has bootstrapped
+// an ensemble with b and c. Its log continues with more entries.
+func bootstrapped(t *testing.T, more ...*raft.Log) *member {
 	t.Helper()
-	m := gather(t, memnet.New(1), "a", new(lines), shown())
+	m := openDiscovering(t, memnet.New(1), "a", new(lines), discovers())
 	if err := m.bootstrapper.bootstrap(peersOf("a b c")); err != nil {
 		t.Fatal(err)
 	}
@@ -33,8 +34,9 @@ func founded(t *testing.T, more ...*raft.Log) *member {
 	return m
 }
 
-// A founding has come to nothing if nobody can have been answered anything by its ensemble, and none can come of it (P1).
-func TestUnfounded(t *testing.T) {
+// A bootstrap has failed if its ensemble cannot have acknowledged a write, and
+// never will (P1).
+func TestDetectsFailedBootstrap(t *testing.T) {
 	epoch := func() *raft.Log {
 		return &raft.Log{Data: state.AppendEpoch(nil, &state.Epoch{Cluster: "e"}), Extensions: state.AppendStamp(nil, state.Stamp{})}
 	}
@@ -50,53 +52,55 @@ func TestUnfounded(t *testing.T) {
 		voices []bootstrap.Probe
 		ok     bool
 	}{
-		"nobody has heard of it":             {nil, nil, true},
+		"no peer has the entry":              {nil, nil, true},
 		"the others have nothing":            {[]*raft.Log{noop(), epoch()}, []bootstrap.Probe{b, c}, true},
 		"one of the others is silent":        {[]*raft.Log{noop(), epoch()}, []bootstrap.Probe{silent, c}, false},
 		"one of the others has it too":       {[]*raft.Log{noop(), epoch()}, []bootstrap.Probe{has, c}, false},
-		"others than the founders":           {[]*raft.Log{noop()}, []bootstrap.Probe{c, d}, false},
+		"others than the first voters":       {[]*raft.Log{noop()}, []bootstrap.Probe{c, d}, false},
 		"one belongs to an ensemble":         {[]*raft.Log{noop()}, []bootstrap.Probe{elsewhere, c}, true},
 		"one belongs to an ensemble with it": {[]*raft.Log{noop()}, []bootstrap.Probe{with, c}, false},
-		"somebody has written":               {[]*raft.Log{noop(), epoch(), {Data: []byte("x")}}, []bootstrap.Probe{b, c}, false},
+		"a client has written":               {[]*raft.Log{noop(), epoch(), {Data: []byte("x")}}, []bootstrap.Probe{b, c}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				m := founded(t, test.more...)
+				m := bootstrapped(t, test.more...)
 				if got := m.bootstrapper.discovery.cameToNothing(m.lastIndex(), test.voices); got != test.ok {
-					t.Errorf("it came to nothing: %t", got)
+					t.Errorf("bootstrap counts as failed: %t", got)
 				}
 				m.peers.mu.Lock()
 				m.peers.adopted = "e"
 				m.peers.mu.Unlock()
 				if m.bootstrapper.discovery.cameToNothing(m.lastIndex(), test.voices) {
-					t.Error("it came to nothing, and the ensemble has a name")
+					t.Error("bootstrap counts as failed although the ensemble has an id")
 				}
 			})
 		})
 	}
 }
 
-// Who takes its founding back has no log and no members any more, and can found again. It does not if its log went on meanwhile, or there is a leader.
-func TestTakesBack(t *testing.T) {
+// An instance that aborts its bootstrap has no log and no members, and can
+// bootstrap again. It does not abort if its log has grown meanwhile, or if
+// there is a leader.
+func TestAbortedBootstrapDiscardsLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := founded(t, &raft.Log{Type: raft.LogNoop})
+		m := bootstrapped(t, &raft.Log{Type: raft.LogNoop})
 		m.bootstrapper.adoptConfig()
 		if m.bootstrapper.discovery.abortBootstrap(1) || m.lastIndex() != 2 {
-			t.Fatalf("it has taken back a log that ends with %d", m.lastIndex())
+			t.Fatalf("discarded a log that ends at %d", m.lastIndex())
 		}
 		if !m.bootstrapper.discovery.abortBootstrap(2) || m.lastIndex() != 0 || len(m.voters()) != 0 || m.bootstrapper.status().LastIndex != 0 || len(m.peers.others()) != 0 {
-			t.Fatalf("it has %d entries, founded with %v, and %v are its members", m.lastIndex(), m.voters(), m.peers.others())
+			t.Fatalf("%d entries, initial members %v, current members %v", m.lastIndex(), m.voters(), m.peers.others())
 		}
 		if err := m.bootstrapper.discovery.bootstrapAgain(peersOf("a d e")); err != nil || m.lastIndex() != 1 || !slices.Equal(m.voters(), []string{"a", "d", "e"}) {
-			t.Errorf("it has founded with %v: %v", m.voters(), err)
+			t.Errorf("bootstrapped with %v: %v", m.voters(), err)
 		}
 		if err := m.bootstrapper.discovery.bootstrapAgain(peersOf("a b c")); err == nil || !slices.Equal(m.voters(), []string{"a", "d", "e"}) {
-			t.Errorf("it has founded again, with %v", m.voters())
+			t.Errorf("bootstrapped again, with %v", m.voters())
 		}
 
 		one := alone(t, Config{})
 		if last := one.lastIndex(); newDiscovery(one.bootstrapper).abortBootstrap(last) || one.lastIndex() < last {
-			t.Error("a leader has taken back its log")
+			t.Error("a leader has discarded its log")
 		}
 	})
 }

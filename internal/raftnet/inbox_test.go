@@ -16,9 +16,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// While raft is long at something that a leader has sent, its heartbeats in that term are answered, and nobody else's; but
-// not for longer than a store would take, nor when it has failed.
-func TestHeartbeatWhileBusy(t *testing.T) {
+// While raft is busy with a leader's request, the Net answers that leader's
+// heartbeats in that term, and no others. It stops after the store's time
+// limit, and when the store has failed.
+func TestBusyRaftsHeartbeatsAreAnswered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		var stalled atomic.Bool
@@ -35,7 +36,7 @@ func TestHeartbeatWhileBusy(t *testing.T) {
 			if took := time.Since(began); err == nil && (took > heartbeatTimeout || !resp.Success || resp.Term != term) {
 				t.Errorf("a heartbeat took %v: %+v", took, resp)
 			}
-			synctest.Wait() // until the other end has noticed that nobody waits any more
+			synctest.Wait() // until the other end has noticed that the caller has left
 			return err == nil
 		}
 		busy := func(send func() error) (raft.RPC, *sync.WaitGroup) {
@@ -52,15 +53,15 @@ func TestHeartbeatWhileBusy(t *testing.T) {
 			t.Error("the leader waits for the disk")
 		}
 		if beats(a, "a", 6) || beats(c, "c", 5) {
-			t.Error("the answer is given to another leadership")
+			t.Error("the Net answers another leadership")
 		}
 		stalled.Store(true)
 		if beats(a, "a", 5) {
-			t.Error("the answer is given although the store has failed")
+			t.Error("the Net answers although the store has failed")
 		}
 		stalled.Store(false)
 		if sent.Wait(); beats(a, "a", 5) {
-			t.Error("the answer is given for ever")
+			t.Error("the Net keeps answering for ever")
 		}
 		rpc.Respond(&raft.AppendEntriesResponse{Term: 5, Success: true}, nil)
 
@@ -68,7 +69,7 @@ func TestHeartbeatWhileBusy(t *testing.T) {
 			return a.Raft().RequestVote("b", "b", vote("a"), new(raft.RequestVoteResponse))
 		})
 		if beats(a, "a", 2) {
-			t.Error("the answer is given while raft is at an election")
+			t.Error("the Net answers while raft handles an election")
 		}
 		rpc.Respond(&raft.RequestVoteResponse{}, nil)
 		sent.Wait()
@@ -88,7 +89,7 @@ func TestHeartbeatWhileBusy(t *testing.T) {
 	})
 }
 
-// snapshotOf is a request of member a in term 5.
+// snapshotOf returns a request of member a in term 5.
 func snapshotOf(index, term uint64, size int64) *raft.InstallSnapshotRequest {
 	return &raft.InstallSnapshotRequest{
 		RPCHeader: header("a"), SnapshotVersion: 1, Term: 5, LastLogIndex: index, LastLogTerm: term,
@@ -96,8 +97,9 @@ func snapshotOf(index, term uint64, size int64) *raft.InstallSnapshotRequest {
 	}
 }
 
-// A snapshot that raft has is not sent, nor does an older one take the place of a newer state, nor one of a deposed leader.
-func TestSnapshotIsNotWanted(t *testing.T) {
+// A snapshot is not sent if raft has it already. It does not replace a newer
+// state, and is refused from a deposed leader.
+func TestUnneededSnapshotIsNotInstalled(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer  *raft.AppendEntriesResponse
 		applied uint64
@@ -139,8 +141,9 @@ func TestSnapshotIsNotWanted(t *testing.T) {
 	}
 }
 
-// sluggish is a raft that lacks the snapshot and takes that long for every 4 KiB of it.
-func sluggish(t *testing.T, size int, each time.Duration) func(raft.RPC) {
+// slowRaft is a raft that lacks the snapshot, and takes that long for every 4
+// KiB of it.
+func slowRaft(t *testing.T, size int, each time.Duration) func(raft.RPC) {
 	return func(rpc raft.RPC) {
 		if lacks(rpc) {
 			return
@@ -157,14 +160,14 @@ func sluggish(t *testing.T, size int, each time.Duration) func(raft.RPC) {
 	}
 }
 
-// However slow a disk is that works, its snapshot arrives the first time.
-func TestSnapshotForSlowDisk(t *testing.T) {
+// A snapshot arrives at the first attempt, however slow a working disk is.
+func TestSnapshotReachesSlowDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 256 << 10
 		h := newHub()
 		a, _ := member(t, h, "a", nil)
 		b, _ := member(t, h, "b", nil)
-		consume(t, b, sluggish(t, size, 4900*time.Millisecond))
+		consume(t, b, slowRaft(t, size, 4900*time.Millisecond))
 		var resp raft.InstallSnapshotResponse
 		if err := a.Raft().InstallSnapshot("b", "b", snapshotOf(7, 4, size), &resp, bytes.NewReader(make([]byte, size))); err != nil || !resp.Success {
 			t.Error(resp, err)
@@ -172,15 +175,16 @@ func TestSnapshotForSlowDisk(t *testing.T) {
 	})
 }
 
-// A leader of the release before does nothing but write while it sends the contents. What the member says meanwhile waits
-// for it in buffers, and it takes any number of that.
+// A leader of the previous release only writes while it sends the contents. The
+// member's progress reports wait in buffers meanwhile, and the leader accepts
+// any number of them.
 func TestSnapshotFromOlderLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 256 << 10
 		h := newHub()
 		a, _ := member(t, h, "a", nil)
 		b, _ := member(t, h, "b", nil)
-		consume(t, b, sluggish(t, size, time.Second))
+		consume(t, b, slowRaft(t, size, time.Second))
 		s, _, err := a.open(t.Context(), classRaft, "b", "")
 		if err != nil {
 			t.Fatal(err)
@@ -212,7 +216,7 @@ func TestSnapshotFromOlderLeader(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(buffer) < 10 {
-			t.Errorf("the member has said only %d times that it is at it", len(buffer))
+			t.Errorf("the member has reported progress only %d times", len(buffer))
 		}
 		last := byte(statusOngoing)
 		for last == statusOngoing {
@@ -226,7 +230,7 @@ func TestSnapshotFromOlderLeader(t *testing.T) {
 	})
 }
 
-// A member of the release before says nothing while contents come in.
+// A member of the previous release reports nothing while the contents arrive.
 func TestSnapshotToOlderMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
@@ -273,8 +277,9 @@ func TestSnapshotToOlderMember(t *testing.T) {
 	})
 }
 
-// Raft hears nobody while it reads a snapshot. When that stands still, and others elect a leader or have one, it is given up soon.
-func TestSnapshotStandsStill(t *testing.T) {
+// Raft takes no requests while it reads a snapshot. So a stalled snapshot is
+// abandoned soon if the others elect a leader or have one.
+func TestStalledSnapshotYieldsToNewerTerm(t *testing.T) {
 	asks := func(term uint64, election bool) func(*Net) error {
 		return func(c *Net) error {
 			if election {
@@ -291,7 +296,7 @@ func TestSnapshotStandsStill(t *testing.T) {
 		ask  func(*Net) error
 		want time.Duration
 	}{
-		"nobody else speaks":     {func(*Net) error { return nil }, stallTimeout},
+		"no other member calls":  {func(*Net) error { return nil }, stallTimeout},
 		"a vote in its own term": {asks(5, true), stallTimeout},
 		"a vote in a newer term": {asks(6, true), outdatedTimeout},
 		"a newer leader":         {asks(6, false), outdatedTimeout},

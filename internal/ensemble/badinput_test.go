@@ -19,9 +19,9 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// A member that meets what it must not go on with stops, says why, and lets its host live: an entry of a newer format, a
-// damaged one, a panic of its own (section 4 of docs/spec/reliability.md).
-func TestMemberStops(t *testing.T) {
+// An entry of a newer format, a damaged entry, or a panic stops the member with
+// a reason. The host process survives (section 4 of docs/spec/reliability.md).
+func TestBadEntryStopsOnlyTheMember(t *testing.T) {
 	good := func(m *member, change func(*state.Stamp)) []byte {
 		s := m.leadership.Load().stamp()
 		change(&s)
@@ -29,15 +29,15 @@ func TestMemberStops(t *testing.T) {
 	}
 	asIs := func(*state.Stamp) {}
 	frameOf := func(m *member, raws ...[]byte) []byte {
-		return state.AppendBatch(nil, &state.Batch{Origin: m.cfg.ID, Incarnation: m.store.Incarnation, Number: m.bare.st.Origin(m.cfg.ID).Last + 1, Requests: raws})
+		return state.AppendBatch(nil, &state.Batch{Origin: m.cfg.ID, Incarnation: m.store.Incarnation, Number: m.plainMachine.st.Origin(m.cfg.ID).Last + 1, Requests: raws})
 	}
 	for name, c := range map[string]struct {
 		entry func(m *member) raft.Log
 		code  state.Code
 		says  string
 	}{
-		"newer frame": {func(m *member) raft.Log {
-			return raft.Log{Data: []byte{frameByte, state.NewestFormat + 1}, Extensions: good(m, asIs)}
+		"newer batch": {func(m *member) raft.Log {
+			return raft.Log{Data: []byte{batchByte, state.NewestFormat + 1}, Extensions: good(m, asIs)}
 		}, state.ErrUnimplemented, "newer release"},
 		"newer epoch": {func(m *member) raft.Log {
 			return raft.Log{Data: []byte{state.CommandEpoch, state.NewestFormat + 1}, Extensions: good(m, asIs)}
@@ -51,14 +51,14 @@ func TestMemberStops(t *testing.T) {
 		"newer feature": {func(m *member) raft.Log {
 			return raft.Log{Data: frameOf(m), Extensions: good(m, func(s *state.Stamp) { s.Feature++ })}
 		}, state.ErrUnimplemented, "newer release"},
-		"damaged frame": {func(m *member) raft.Log {
+		"damaged batch": {func(m *member) raft.Log {
 			return raft.Log{Data: frameOf(m, []byte{1, 2, 3})[:9], Extensions: good(m, asIs)}
 		}, state.ErrSystem, "entry"},
 		"panic": {func(m *member) raft.Log {
 			if err := m.write(t.Context(), "/gone"); err != nil {
 				t.Error(err)
 			}
-			m.bare.change(func() { *m.bare.st.Find("/") = *state.Named("/") }) // the parent forgets its children
+			m.plainMachine.change(func() { *m.plainMachine.st.Find("/") = *state.Named("/") }) // the parent forgets its children
 			raw := state.AppendRequest(nil, request(state.Op{Kind: state.Delete, Path: "/gone", Version: -1}))
 			return raft.Log{Data: frameOf(m, raw), Extensions: good(m, asIs)}
 		}, state.ErrSystem, "state.go"},
@@ -88,17 +88,18 @@ func TestMemberStops(t *testing.T) {
 				t.Errorf("a later call: %.200v", e)
 			}
 			if name != "panic" && m.zxid() != before {
-				t.Errorf("it went on from %v to %v", before, m.zxid())
+				t.Errorf("it advanced from %v to %v", before, m.zxid())
 			}
 		})
 	}
 }
 
-// frameByte is how a frame begins.
-var frameByte = state.AppendBatch(nil, &state.Batch{})[0]
+// batchByte is the first byte of a batch.
+var batchByte = state.AppendBatch(nil, &state.Batch{})[0]
 
-// An undecodable request inside a good frame harms nobody: it has its zxid and its code, like the others beside it (D9).
-func TestUndecodableRequest(t *testing.T) {
+// An undecodable request in a valid batch does no harm. It gets a zxid and a
+// code, like the other requests (D9).
+func TestUndecodableRequestFailsAlone(t *testing.T) {
 	m := alone(t, Config{})
 	before := m.zxid()
 	var codes []state.Code
@@ -127,9 +128,10 @@ func TestUndecodableRequest(t *testing.T) {
 	}
 }
 
-// What another member hands on is taken only in its own name, in its own incarnation, and within the bounds of an entry
-// (D9, P3): nothing else reaches the log. A stranger is not even listened to.
-func TestHostileFrames(t *testing.T) {
+// A forwarded batch reaches the log only if it names its sender and that
+// sender's incarnation, and fits into an entry (D9, P3). Calls from unknown
+// peers are rejected.
+func TestForgedBatchesAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, network := t.Context(), memnet.New(1)
 		m := alone(t, Config{Transport: network.Host("m")})
@@ -138,7 +140,7 @@ func TestHostileFrames(t *testing.T) {
 		}
 		session := m.session(t, time.Minute)
 		evil, stranger := peer(t, network, "evil", m.peers.cluster()), peer(t, network, "stranger", "")
-		// asked returns the code of an answer.
+		// asked returns the code of a response.
 		asked := func(n *raftnet.Net, kind byte, body []byte) state.Code {
 			t.Helper()
 			brief, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -154,25 +156,25 @@ func TestHostileFrames(t *testing.T) {
 		frameOf := func(origin string, incarnation uint64, requests ...[]byte) []byte {
 			return state.AppendBatch(nil, &state.Batch{Origin: origin, Incarnation: incarnation, Number: 1, Requests: requests})
 		}
-		synctest.Wait() // a second copy of a frame of its own may be on its way
+		synctest.Wait() // a second copy of one of its own batches may be in flight
 		index, term := m.raft.LastIndex(), m.store.Term()
 		for name, c := range map[string]struct {
-			frame []byte
+			batch []byte
 			want  state.Code
 		}{
-			"in another's name":       {state.AppendBatch(nil, &state.Batch{Origin: "m", Incarnation: m.store.Incarnation, Number: m.bare.st.Origin("m").Last + 1, Requests: [][]byte{steal}}), state.ErrNoAuth},
+			"in another's name":       {state.AppendBatch(nil, &state.Batch{Origin: "m", Incarnation: m.store.Incarnation, Number: m.plainMachine.st.Origin("m").Last + 1, Requests: [][]byte{steal}}), state.ErrNoAuth},
 			"of another incarnation":  {frameOf("evil", 8, steal), state.ErrNoAuth},
 			"of an older incarnation": {frameOf("evil", 6, steal), state.ErrNoAuth},
 			"too many requests":       {frameOf("evil", 7, make([][]byte, state.MaxBatchRequests+1)...), state.ErrMarshalling},
 			"too large":               {frameOf("evil", 7, make([]byte, state.MaxEntryBytes)), state.ErrMarshalling},
 			"cut":                     {frameOf("evil", 7, steal)[:20], state.ErrMarshalling},
 			"with a tail":             {append(frameOf("evil", 7, steal), 0), state.ErrMarshalling},
-			"of another version":      {append([]byte{frameByte, state.NewestFormat + 1}, frameOf("evil", 7, steal)[2:]...), state.ErrMarshalling},
+			"of another version":      {append([]byte{batchByte, state.NewestFormat + 1}, frameOf("evil", 7, steal)[2:]...), state.ErrMarshalling},
 			"an epoch":                {state.AppendEpoch(nil, &state.Epoch{Cluster: "c"}), state.ErrMarshalling},
 			"nothing":                 {nil, state.ErrMarshalling},
 		} {
-			if got := asked(evil, kindForward, c.frame); got != c.want {
-				t.Errorf("a frame %s: %v, want %v", name, got, c.want)
+			if got := asked(evil, kindForward, c.batch); got != c.want {
+				t.Errorf("a batch %s: %v, want %v", name, got, c.want)
 			}
 		}
 		for kind, body := range map[byte][]byte{kindHeartbeat: {0xff}, kindTerm: {1}, kindLeaderDown: {0x80}, kindAdmin: {adminJoin, 0xff}, 99: nil} {
@@ -180,7 +182,8 @@ func TestHostileFrames(t *testing.T) {
 				t.Errorf("kind %d is answered", kind)
 			}
 		}
-		// Who does not name the ensemble and is no member of it may introduce itself, and ask to become one.
+		// A peer that is no member and does not name the ensemble may only say
+		// hello, and ask to join.
 		for kind, body := range map[byte][]byte{
 			kindForward: frameOf("stranger", 7, steal), kindHeartbeat: appendSessionIDs(nil, []state.SessionID{session}), kindReadIndex: nil, kindTerm: make([]byte, 8), kindStatus: nil,
 			kindLeaderDown: nil, kindAdmin: codec.AppendString([]byte{adminRemove}, "m"),
@@ -198,12 +201,13 @@ func TestHostileFrames(t *testing.T) {
 		if now := m.raft.LastIndex(); now != index || m.store.Term() != term {
 			t.Errorf("%d entries reached the log, term %d was %d", now-index, m.store.Term(), term)
 		}
-		// A frame in its own name reaches the log, and not the state: its origin is no member.
+		// A batch in its own name reaches the log, but the state ignores it:
+		// its origin is no member.
 		brief, cancel := context.WithTimeout(ctx, time.Second)
 		evil.Call(brief, "m", kindForward, frameOf("evil", 7, steal))
 		cancel()
-		if m.raft.LastIndex() != index+1 || m.bare.st.Origin("evil") != nil || m.bare.st.Find("/before") == nil {
-			t.Error("a frame of who is no member was applied")
+		if m.raft.LastIndex() != index+1 || m.plainMachine.st.Origin("evil") != nil || m.plainMachine.st.Find("/before") == nil {
+			t.Error("a batch from a non-member was applied")
 		}
 		b, err := evil.Call(ctx, "m", kindHeartbeat, appendSessionIDs(nil, []state.SessionID{1, session}))
 		if err != nil {
@@ -218,17 +222,17 @@ func TestHostileFrames(t *testing.T) {
 	})
 }
 
-// A refusal that the peers put into words stops the member that it is about, and no other: what is not a refusal of this
-// kind is ignored.
-func TestRefusals(t *testing.T) {
+// A refusal with a known cause stops the refused member, and no other. Other
+// refusals are ignored.
+func TestRefusalStopsTheRefusedMember(t *testing.T) {
 	for _, said := range []struct {
 		text  string
 		cause error
 		want  state.Code
 	}{
-		{"the peers of today say it in a code", state.ErrWiped, state.ErrWiped},
+		{"current peers send a code", state.ErrWiped, state.ErrWiped},
 		{state.ErrNotMember.Error() + ` is the name of a member`, state.ErrClusterMismatch, 0},
-		// those of the first release have words alone
+		// The first release sends only text.
 		{state.ErrNotMember.Error() + `: "m" was removed`, nil, state.ErrNotMember},
 		{state.ErrWiped.Error() + ": remove it", nil, state.ErrWiped},
 		{state.ErrClusterMismatch.Error() + `: "a", "b"`, nil, 0}, // it has a leader: the other one is wrong

@@ -14,9 +14,9 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// The figures of a write say where it was and for how long. As long as nothing goes wrong each one is sent once, also the first one under
-// a new leader.
-func TestWritesAreCounted(t *testing.T) {
+// The metrics of a write show where it spent its time. Without faults each
+// write is sent once, even the first under a new leader.
+func TestWriteMetrics(t *testing.T) {
 	const way = 10 * time.Millisecond
 	told := make(chan OpInfo, 10)
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
@@ -31,9 +31,9 @@ func TestWritesAreCounted(t *testing.T) {
 				redrives, proposals, committed := m.stats.Redrives.Load(), leader.stats.Proposals.Summary(), leader.stats.Commit.Summary().Count
 				least := 2 * way // to the others and back
 				if m == b {
-					least += 2 * way // to the leader, and the news of the commit
+					least += 2 * way // to the leader, and the commit notice back
 				}
-				path := "/" + m.cfg.ID + leader.cfg.ID + codeless(leader)
+				path := "/" + m.cfg.ID + leader.cfg.ID + termDigit(leader)
 				for _, code := range []state.Code{0, state.ErrNodeExists} {
 					began := time.Now()
 					raw := state.AppendRequest(nil, request(create(path)))
@@ -43,7 +43,7 @@ func TestWritesAreCounted(t *testing.T) {
 						t.Fatalf("%s, where %s leads: %v, %v after %v, not %v", path, leader.cfg.ID, out.Code, err, took, least)
 					}
 					if i := <-told; i != (OpInfo{"create", len(raw), took, m == b, code}) || m.stats.Latency.Last() != took {
-						t.Errorf("told is %+v", i)
+						t.Errorf("the hook got %+v", i)
 					}
 					if at := leader.stats.Commit.Last(); at < 2*way || at > 2*way+70*time.Millisecond {
 						t.Errorf("it was committed after %v", at)
@@ -52,17 +52,17 @@ func TestWritesAreCounted(t *testing.T) {
 				forwarded := int64(0)
 				if m == b {
 					forwarded = 2
-					if news := b.stats.Propagation.Last(); news < 3*way || news > 3*way+80*time.Millisecond {
-						t.Errorf("the news took %v", news)
+					if noticeEnsemble := b.stats.Propagation.Last(); noticeEnsemble < 3*way || noticeEnsemble > 3*way+80*time.Millisecond {
+						t.Errorf("propagation took %v", noticeEnsemble)
 					}
 				}
 				if m.stats.Frames.Load() != sent+2 || m.stats.Packed.Load() != packed+2 || m.stats.Forwards.Load() != forwards+forwarded || m.stats.Redrives.Load() != redrives {
-					t.Errorf("%d frames are counted, %d times again", m.stats.Frames.Load()-sent, m.stats.Redrives.Load()-redrives)
+					t.Errorf("%d batches and %d resends are counted", m.stats.Frames.Load()-sent, m.stats.Redrives.Load()-redrives)
 				}
 				if m.stats.Writes.Load() != writes+2 || m.stats.Failures.Load() != failures+1 {
 					t.Errorf("%d writes are counted, and %d failures", m.stats.Writes.Load()-writes, m.stats.Failures.Load()-failures)
 				}
-				synctest.Wait() // it is noted beside the answer
+				synctest.Wait() // it is counted concurrently with the result
 				if n := leader.stats.Commit.Summary().Count - committed; n != 2 {
 					t.Errorf("%d commits are timed", n)
 				}
@@ -80,22 +80,24 @@ func TestWritesAreCounted(t *testing.T) {
 	})
 }
 
-// codeless tells two leaderships of one member apart.
-func codeless(m *member) string { return string('0' + rune(m.store.Term()%10)) }
+// termDigit tells two leaderships of one member apart.
+func termDigit(m *member) string { return string('0' + rune(m.store.Term()%10)) }
 
-// held counts the contexts that were made from one and are not let go of: each keeps its timer until its time is over.
-func held(ctx reflect.Value) (n int) {
+// childContexts counts the uncanceled contexts derived from one. Each of them
+// keeps its timer until its deadline.
+func childContexts(ctx reflect.Value) (n int) {
 	for ctx.Kind() != reflect.Struct {
 		ctx = ctx.Elem()
 	}
 	for _, c := range ctx.FieldByName("children").MapKeys() {
-		n += 1 + held(c)
+		n += 1 + childContexts(c)
 	}
 	return n
 }
 
-// What a call waits with is let go of when the call returns: a busy member makes thousands in the time for which each may last.
-func TestCallsLeaveNothing(t *testing.T) {
+// A call releases its contexts when it returns. A busy member makes thousands
+// of calls within one timeout.
+func TestCallsReleaseTheirContexts(t *testing.T) {
 	inBubble(t, func(t *testing.T, _ context.Context, network *memnet.Network, a, b, c *member) {
 		session := b.session(t, time.Hour)
 		time.Sleep(time.Minute)
@@ -131,11 +133,11 @@ func TestCallsLeaveNothing(t *testing.T) {
 				},
 				"witnessed": func() error { m.failover.confirmLeaderDown(ctx, "nobody", 1, 1); return nil },
 				"forward": func() error {
-					c.bare.mu.RLock()
-					number := c.bare.st.Origin("c").Last + 1
-					c.bare.mu.RUnlock()
-					frame := state.AppendBatch(nil, &state.Batch{Origin: "c", Incarnation: c.store.Incarnation, Number: number})
-					_, err := readResponse(m.handle(ctx, c.peers.identity(), kindForward, frame))
+					c.plainMachine.mu.RLock()
+					number := c.plainMachine.st.Origin("c").Last + 1
+					c.plainMachine.mu.RUnlock()
+					batch := state.AppendBatch(nil, &state.Batch{Origin: "c", Incarnation: c.store.Incarnation, Number: number})
+					_, err := readResponse(m.handle(ctx, c.peers.identity(), kindForward, batch))
 					if m == b && err == errNotLeader {
 						return nil
 					}
@@ -143,12 +145,12 @@ func TestCallsLeaveNothing(t *testing.T) {
 				},
 			} {
 				synctest.Wait()
-				before := held(reflect.ValueOf(m.Life.ctx))
+				before := childContexts(reflect.ValueOf(m.Life.ctx))
 				if err := call(); err != nil {
 					t.Errorf("%s at %s: %v", name, m.cfg.ID, err)
 				}
 				synctest.Wait()
-				if after := held(reflect.ValueOf(m.Life.ctx)); after != before {
+				if after := childContexts(reflect.ValueOf(m.Life.ctx)); after != before {
 					t.Errorf("%s at %s leaves %d contexts", name, m.cfg.ID, after-before)
 				}
 			}
@@ -157,8 +159,9 @@ func TestCallsLeaveNothing(t *testing.T) {
 	})
 }
 
-// What is known to be committed never becomes less, in whatever order members hear of it.
-func TestCommittedGrows(t *testing.T) {
+// The known committed zxid never decreases, in whatever order the reports
+// arrive.
+func TestCommittedZxidNeverDecreases(t *testing.T) {
 	var c Counters
 	for _, step := range [][2]int64{{5, 5}, {3, 5}, {5, 5}, {9, 9}, {4, 9}} {
 		if c.knowCommitted(state.Zxid(step[0])); c.Committed.Load() != step[1] {

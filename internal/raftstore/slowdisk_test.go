@@ -24,8 +24,8 @@ func (d *slowDisk) StoreLogs(l []*raft.Log) error {
 	return d.InmemStore.StoreLogs(l)
 }
 
-// A disk that takes longer than a second is warned of, at most every 10 s.
-func TestSlowDiskIsWarnedOf(t *testing.T) {
+// A write that takes longer than a second logs a warning, at most every 10 s.
+func TestSlowDiskLogsWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		d := &slowDisk{raft.NewInmemStore(), time.Second}

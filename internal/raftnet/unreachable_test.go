@@ -15,9 +15,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// What a leader sends to a member that is away fails once, when the member is back, and not while it is away: raft counts
-// failures. Heartbeats fail at once, and nothing waits when leadership or the network ends.
-func TestOutlast(t *testing.T) {
+// Raft backs off after each failure. So a request to an unreachable member
+// fails only once, when the member is back. Heartbeats fail at once, and
+// nothing waits once leadership or the Net has ended.
+func TestReplicationFailsOncePerOutage(t *testing.T) {
 	entries := func() *raft.AppendEntriesRequest {
 		a := heartbeat("a")
 		a.Term, a.PrevLogEntry, a.PrevLogTerm = 5, 3, 5
@@ -72,7 +73,7 @@ func TestOutlast(t *testing.T) {
 					}
 					end(t, h, a, &leads)
 					if err := <-done; err == nil {
-						t.Error("what was sent before is said to have arrived")
+						t.Error("a request from before the outage is reported as delivered")
 					}
 					if took := time.Since(began); took > redialEvery {
 						t.Errorf("returned after %v", took)
@@ -83,8 +84,8 @@ func TestOutlast(t *testing.T) {
 	}
 }
 
-// However long a member was away, it has everything a moment after it is back.
-func TestClusterLongAbsence(t *testing.T) {
+// However long a member was away, it catches up a moment after it is back.
+func TestClusterCatchesUpAfterLongAbsence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, true, nil)
 		c.apply("before")
@@ -108,8 +109,9 @@ func TestClusterLongAbsence(t *testing.T) {
 	})
 }
 
-// Raft is at a snapshot from when it takes it until it answers, even if the stream breaks meanwhile.
-func TestInstalling(t *testing.T) {
+// Installing is true from when raft takes a snapshot until it responds, even if
+// the stream breaks meanwhile.
+func TestInstallingLastsUntilRaftResponds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHub()
 		a, port := member(t, h, "a", nil)
@@ -129,7 +131,7 @@ func TestInstalling(t *testing.T) {
 		rpc := <-b.Raft().Consumer()
 		synctest.Wait()
 		if !b.Installing() {
-			t.Error("does not install while raft is at it")
+			t.Error("not installing while raft reads the snapshot")
 		}
 		if id, incarnation, term := b.Leader(); id != "a" || incarnation != 1 || term != 5 {
 			t.Errorf("led by %q of incarnation %d in term %d", id, incarnation, term)

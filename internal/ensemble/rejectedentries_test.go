@@ -15,9 +15,10 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// While leadership is being handed over raft refuses entries, and says so. Frames that it refused are sent again until it
-// takes them, each takes effect once and in order, and nobody waits for the proposer's net (D11, P3, P4).
-func TestWriteDuringTransfer(t *testing.T) {
+// Raft rejects entries during a leadership transfer. Rejected batches are
+// resent without waiting for ResendAfter, and each takes effect once and in
+// order (D11, P3, P4).
+func TestWriteDuringTransferIsResent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
@@ -30,7 +31,8 @@ func TestWriteDuringTransfer(t *testing.T) {
 			}
 		}
 
-		// The successor does not hear of it, and raft waits for the call to fail.
+		// The transferee does not get the request, and raft waits for the call
+		// to fail.
 		network.Hold("b")
 		began := time.Now()
 		a.pilot.transfers.begin(a.leadership.Load(), "b")
@@ -77,8 +79,9 @@ func TestWriteDuringTransfer(t *testing.T) {
 	})
 }
 
-// What raft says to an entry is heard, and whoever does not want to hear it any more need not wait: raft may never say it.
-func TestWhenRefused(t *testing.T) {
+// awaitFuture returns raft's error. It also returns when its context is
+// canceled, because raft may never respond.
+func TestAwaitFutureReportsRejection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
@@ -88,30 +91,32 @@ func TestWhenRefused(t *testing.T) {
 			return awaitFuture(ctx, m.raft.ApplyLog(raft.Log{Data: []byte("?")}, time.Second))
 		}
 		if err := apply(ctx, b); !errors.Is(err, raft.ErrNotLeader) {
-			t.Errorf("a follower's raft says %v", err)
+			t.Errorf("a follower's raft returns %v", err)
 		}
 
 		network.Isolate("a")
 		short, stop := context.WithTimeout(ctx, time.Millisecond)
 		defer stop()
 		if err := apply(short, a); err != context.DeadlineExceeded {
-			t.Errorf("a leader without a quorum says %v", err)
+			t.Errorf("a leader without a quorum returns %v", err)
 		}
 
 		a.Close()
 		if err := apply(ctx, a); !errors.Is(err, raft.ErrRaftShutdown) {
-			t.Errorf("a raft that is shut down says %v", err)
+			t.Errorf("a raft that is shut down returns %v", err)
 		}
 	})
 }
 
-// newerFuture is a future of another release of raft: its fields may be others, and nobody knows what ends the waiting for it.
+// newerFuture is a future of another release of raft. Its fields may differ, so
+// there is no known way to stop waiting for it.
 type newerFuture[T any] struct{ ShutdownCh T }
 
 func (newerFuture[T]) Error() error { panic("asked, with no way to stop waiting") }
 
-// Where raft's futures have another form, nobody waits for what they say: the proposer's net catches what was refused.
-func TestFuturesOfAnotherForm(t *testing.T) {
+// A future of an unknown form is not awaited. The proposer's timeout catches a
+// rejected batch.
+func TestUnknownFuturesAreNotAwaited(t *testing.T) {
 	for _, future := range []raft.Future{new(newerFuture[chan int]), new(newerFuture[string]), &struct{ raft.Future }{}} {
 		if err := awaitFuture(t.Context(), future); err != nil {
 			t.Error(err)
@@ -119,10 +124,10 @@ func TestFuturesOfAnotherForm(t *testing.T) {
 	}
 }
 
-// Leadership is not handed to a member that is gone, and to try costs nobody anything. If it goes just then, the others
-// wait for no more than the time of an election, however often that happens: replication to that member, which waits
-// for it, ends first.
-func TestTransferToWhoIsGone(t *testing.T) {
+// Leadership is not transferred to a dead member, and the attempt delays no
+// write. If the transferee dies during the transfer, writes wait for one
+// election timeout at most, however often that happens.
+func TestTransferToDeadMemberFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
@@ -145,7 +150,7 @@ func TestTransferToWhoIsGone(t *testing.T) {
 		for range 3 {
 			short, end := context.WithTimeout(ctx, 10*time.Millisecond)
 			if err := a.Membership.Transfer(short, "transfer", "b"); !errors.Is(err, state.ErrUnavailable) {
-				t.Errorf("to hand over to a member that is gone: %v", err)
+				t.Errorf("a transfer to a dead member: %v", err)
 			}
 			end()
 			writes(0)
@@ -164,8 +169,9 @@ func TestTransferToWhoIsGone(t *testing.T) {
 	})
 }
 
-// A log from which raft takes back what is applied here has parted from the others': the member stops.
-func TestAppliedEntryTakenBack(t *testing.T) {
+// If raft truncates an applied entry, this log has diverged from the others,
+// and the member stops.
+func TestTruncatingAppliedEntryStopsMember(t *testing.T) {
 	m := alone(t, Config{})
 	last := func() uint64 { // after a write: by the next one the store knows that it is applied
 		if err := m.write(t.Context(), "/x-"); err != nil {
@@ -178,7 +184,7 @@ func TestAppliedEntryTakenBack(t *testing.T) {
 		return i
 	}
 	first := last()
-	go m.store.DeleteRange(first, last()) // the store ends who asks for that
+	go m.store.DeleteRange(first, last()) // the store ends the calling goroutine
 	<-m.done
 	if err := m.Life.Failure(); !errors.Is(err, state.ErrDataInconsistency) {
 		t.Errorf("%v", err)

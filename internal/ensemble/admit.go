@@ -165,7 +165,7 @@ func (p *peers) belongs(remote raftnet.Identity) bool {
 	if len(p.node.servers()) == 0 {
 		last := p.lastHandshake(remote.ID) // the stream may be older than the ensemble
 		established := remote.Cluster != "" || last.Cluster != "" && last.Storage == remote.Storage
-		return established || p.gaveUp == nil || !p.gaveUp(remote.Storage)
+		return established || p.hasAbandoned == nil || !p.hasAbandoned(remote.Storage)
 	}
 	if p.node.isServer(remote.ID) {
 		return true

@@ -64,13 +64,13 @@ func TestDetectsFailedBootstrap(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := bootstrapped(t, test.more...)
-				if got := m.bootstrapper.discovery.cameToNothing(m.lastIndex(), test.voices); got != test.ok {
+				if got := m.bootstrapper.discovery.bootstrapFailed(m.lastIndex(), test.voices); got != test.ok {
 					t.Errorf("bootstrap counts as failed: %t", got)
 				}
 				m.peers.mu.Lock()
 				m.peers.adopted = "e"
 				m.peers.mu.Unlock()
-				if m.bootstrapper.discovery.cameToNothing(m.lastIndex(), test.voices) {
+				if m.bootstrapper.discovery.bootstrapFailed(m.lastIndex(), test.voices) {
 					t.Error("bootstrap counts as failed although the ensemble has an id")
 				}
 			})

@@ -40,7 +40,7 @@ func newBootstrapper(n *node, p *peers, roles *RoleTracker, onConfig func([]stat
 	b := &bootstrapper{node: n, peers: p, roles: roles, onConfig: onConfig}
 	if n.cfg.Discover != nil {
 		b.discovery = newDiscovery(b)
-		p.gaveUp = b.discovery.gaveUp
+		p.hasAbandoned = b.discovery.hasAbandoned
 	}
 	return b
 }
@@ -175,7 +175,8 @@ func (b *bootstrapper) runWithPeers() {
 			present, since = len(t.Present), time.Now()
 		}
 		timedOut := time.Since(since) >= bootstrap.Timeout
-		// Raft refuses if it has voted for another bootstrapper, which then sends the entry.
+		// Raft refuses if it has voted for another bootstrapper, which then
+		// sends the entry.
 		if t.MayBootstrap(timedOut) && cfg.isFirstVoter() && b.bootstrap(cfg.Peers) == nil {
 			b.electFirstLeader(b.adoptConfig())
 			return

@@ -11,10 +11,10 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// clock makes the leader's stamps. It is a timeline with a lock and a monotonic
-// clock (D19).
+// clock makes the leader's timestamps. It is a timeline with a lock and a
+// monotonic clock (D19).
 //
-// Invariant: stamps never go back.
+// Invariant: timestamps never go back.
 type clock struct {
 	began time.Time
 
@@ -31,17 +31,17 @@ func (c *clock) with(fn func(line *timeline, now int64)) {
 	fn(&c.line, time.Since(c.began).Milliseconds())
 }
 
-// begin starts the time of a leadership at the newest stamp of the log.
+// begin starts the time of a leadership at the newest timestamp of the log.
 func (c *clock) begin(newest int64) {
 	c.with(func(line *timeline, now int64) { *line = timeline{since: now, stamp: newest} })
 }
 
-// raise keeps later stamps behind one that was found in the log.
+// raise keeps later timestamps at or above one that was found in the log.
 func (c *clock) raise(newest int64) {
 	c.with(func(line *timeline, now int64) { line.raise(now, newest) })
 }
 
-// steer moves the stamps towards the voters' clocks.
+// steer moves the timestamps towards the voters' clocks.
 func (c *clock) steer(goal int64) {
 	c.with(func(line *timeline, now int64) { line.steer(now, goal) })
 }
@@ -54,23 +54,24 @@ func (c *clock) restored(taken, newest int64) {
 	})
 }
 
-// now returns the stamp for an entry that is proposed now.
+// now returns the timestamp for an entry that is proposed now.
 func (c *clock) now() (stamp int64) {
 	c.with(func(line *timeline, now int64) { stamp = line.at(now) })
 	return stamp
 }
 
-// lived returns timeline.lived as of now, for use without the lock.
-func (c *clock) lived() (of func(mtime int64) int64) {
+// effectiveNow returns timeline.effectiveNow as of now, for use without the
+// lock.
+func (c *clock) effectiveNow() (of func(mtime int64) int64) {
 	c.with(func(line *timeline, now int64) {
 		copied := *line
-		of = func(mtime int64) int64 { return copied.lived(now, mtime) }
+		of = func(mtime int64) int64 { return copied.effectiveNow(now, mtime) }
 	})
 	return of
 }
 
-// newestStamp returns the last stamp of the log, applied or not. It is 0 in a new
-// ensemble.
+// newestStamp returns the last timestamp of the log, applied or not. It is 0 in
+// a new ensemble.
 func (n *node) newestStamp() int64 {
 	newest := n.appliedStamp()
 	last, _ := n.store.LastIndex()

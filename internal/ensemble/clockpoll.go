@@ -14,8 +14,8 @@ import (
 const tieBreak = 100 * time.Millisecond
 
 // pollClocks returns the answers of a quorum of voters, or nil if ctx ends
-// first. A leadership's zxids begin at its first stamp (D10), which so must not
-// be that of an old log. It does not wait for a lost voter, as poll does.
+// first. A leadership's zxids begin at its first timestamp (D10), so that must
+// not come from an old log. Unlike poll, it does not wait for a lost voter.
 func (h *health) pollClocks(ctx context.Context) map[string]serverStats {
 	for ctx.Err() == nil {
 		if answers, ok := h.askVoters(ctx); ok {

@@ -53,7 +53,7 @@ type Gathering func(context.Context) ([]string, error)
 // Hooks are how an ensemble notifies its member. They must return at once.
 type Hooks struct {
 	Stop func() // the member has to stop, and Lifecycle.Failure says why
-	Led  func() // the leader may have changed
+	Led  func() // the leader, or the result of Leases.Withheld, may have changed
 
 	// Swept reports that the leader has expired a session or reaped a znode.
 	Swept func(q *state.Request, gone []string, out state.Outcome)
@@ -104,9 +104,9 @@ type Machine interface {
 	// Lead applies the first entry of a leadership.
 	Lead(state.Epoch, state.Stamp)
 
-	// Configure applies a configuration. shown reports that the config znode has
-	// already shown another one under the same zxid.
-	Configure([]state.Server) (shown bool)
+	// Configure applies a configuration. sharesZxid reports that the config
+	// znode has already had another one under the same zxid.
+	Configure([]state.Server) (sharesZxid bool)
 
 	// Apply applies the next part of a batch. After an error the state cannot be
 	// trusted.

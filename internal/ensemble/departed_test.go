@@ -30,7 +30,7 @@ func TestDepartedMembersAreForgotten(t *testing.T) {
 		synctest.Wait()
 		a.failover.mu.Lock()
 		defer a.failover.mu.Unlock()
-		if got := fmt.Sprint(a.failover.lost, b.health.lastAbsent(), a.peers.net.Unreached()); got != "map[b:1] map[]" {
+		if got := fmt.Sprint(a.failover.lost, b.health.lastUnreachable(), a.peers.net.Unreached()); got != "map[b:1] map[]" {
 			t.Errorf("lost, absent and unreached: %s", got)
 		}
 		if a.peers.net.Matched("b") == 0 {
@@ -43,7 +43,7 @@ func TestDiscoveryForgetsCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &discovery{callers: map[string]time.Time{}}
 		d.appendEndorsement(nil, "pod-1")
-		time.Sleep(callerLife + 1)
+		time.Sleep(callerTTL + 1)
 		if d.appendEndorsement(nil, "pod-2"); len(d.callers) != 1 {
 			t.Errorf("%v", d.callers)
 		}

@@ -21,10 +21,10 @@ import (
 )
 
 const (
-	probeEvery = time.Second            // by an instance that has waited for long
-	callerLife = 5 * time.Second        // for so long a caller's address is probed too
-	firstLogIn = 100 * time.Millisecond // a new ensemble has sent its log to its first voters
-	electedIn  = 5 * time.Second        // a bootstrapper is elected, if ever; no instance gives it up sooner
+	probeEvery     = time.Second            // by an instance that has waited for long
+	callerTTL      = 5 * time.Second        // how long a caller's address is probed too
+	firstLogWithin = 100 * time.Millisecond // a new ensemble has sent its log to its first voters
+	electedWithin  = 5 * time.Second        // a bootstrapper is elected, if ever; no instance gives it up sooner
 )
 
 // discovery is the loop around bootstrap.View, for an instance with Discover.
@@ -36,8 +36,8 @@ type discovery struct {
 	peers *peers
 	boot  *bootstrapper
 
-	newCaller    chan struct{}
-	warnedRivals logging.Limit
+	newCaller        chan struct{}
+	warnedSplitBrain logging.Limit
 
 	// These belong to run.
 	began        time.Time
@@ -50,7 +50,7 @@ type discovery struct {
 	mu        sync.Mutex // guards the fields below; run reads own without it
 	own       bootstrap.Endorsement
 	abandoned []string             // storages that it has endorsed, and others since
-	callers   map[string]time.Time // addresses learned from peers, which Discover may not show
+	callers   map[string]time.Time // addresses learned from peers, which Discover may not return
 }
 
 func newDiscovery(b *bootstrapper) *discovery {
@@ -80,7 +80,7 @@ func (d *discovery) run() {
 						attempt, pause = 0, next
 					}
 				}
-			case time.Since(waitingSince) > electedIn && d.cameToNothing(last, probes) && d.abortBootstrap(last):
+			case time.Since(waitingSince) > electedWithin && d.bootstrapFailed(last, probes) && d.abortBootstrap(last):
 				d.endorseSelf()
 				attempt, pause = 0, 0
 			}
@@ -116,14 +116,14 @@ func (d *discovery) step(v bootstrap.View, lookUpErr error) (pause time.Duration
 	case bootstrap.Bootstrap:
 		if lookUpErr == nil { // or it may have missed an instance
 			d.bootstrapWith(v.Agreeing)
-			return firstLogIn, true
+			return firstLogWithin, true
 		}
 	case bootstrap.Join:
 		if d.foundAt.IsZero() {
 			d.foundAt = time.Now()
-			return firstLogIn, true // it may be one of the first voters
+			return firstLogWithin, true // it may be one of the first voters
 		}
-		if time.Since(d.foundAt) >= firstLogIn {
+		if time.Since(d.foundAt) >= firstLogWithin {
 			d.join(v.Established)
 		}
 		if lookUpErr == nil {
@@ -179,7 +179,7 @@ func (d *discovery) endorse(e bootstrap.Endorsement) {
 	d.own, d.lastEndorsed = e, ""
 }
 
-func (d *discovery) gaveUp(storage string) bool {
+func (d *discovery) hasAbandoned(storage string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.Contains(d.abandoned, storage)
@@ -198,7 +198,7 @@ func (d *discovery) appendEndorsement(b []byte, from string) []byte {
 }
 
 func (d *discovery) dropOldCallersLocked() {
-	maps.DeleteFunc(d.callers, func(_ string, at time.Time) bool { return time.Since(at) > callerLife })
+	maps.DeleteFunc(d.callers, func(_ string, at time.Time) bool { return time.Since(at) > callerTTL })
 }
 
 // probe calls whichever instance is at an address.
@@ -243,7 +243,7 @@ func (d *discovery) probeAll() ([]bootstrap.Probe, error) {
 		all.Go(func() { probes[i] = d.peers.probe(ctx, addr) })
 	}
 	all.Wait()
-	if time.Since(began) > electedIn {
+	if time.Since(began) > electedWithin {
 		err = errors.New("this process was paused, so their responses are stale")
 	}
 
@@ -264,7 +264,7 @@ func (d *discovery) checkOneEnsemble(probes []bootstrap.Probe) bool {
 		members[own] = slices.Insert(members[own], 0, d.node.cfg.Advertise)
 	}
 	if len(members) > 1 {
-		logRivals(d.node.log, &d.warnedRivals, members)
+		logSplitBrain(d.node.log, &d.warnedSplitBrain, members)
 	}
 	return len(members) <= 1
 }
@@ -274,7 +274,7 @@ func (d *discovery) join(members []string) {
 	d.setEndorsement(bootstrap.Endorsement{Addr: members[0]}) // leads others to the ensemble too
 	probed := time.Now()
 	d.boot.join(func() []string {
-		if time.Since(probed) > callerLife {
+		if time.Since(probed) > callerTTL {
 			probes, _ := d.probeAll()
 			members, probed = bootstrap.Observe(d.own, probes).Established, time.Now()
 		}
@@ -312,9 +312,10 @@ func (d *discovery) unchanged(last uint64) func() bool {
 	return func() bool { return d.node.leader() == "" && d.node.lastIndex() == last }
 }
 
-// cameToNothing reports whether the log, which ends at last, is of a bootstrap that
-// has failed. No client has written to it, and no ensemble can come of it.
-func (d *discovery) cameToNothing(last uint64, probes []bootstrap.Probe) bool {
+// bootstrapFailed reports whether the log, which ends at last, is of a
+// bootstrap that has failed. No client has written to it, and no ensemble can
+// come of it.
+func (d *discovery) bootstrapFailed(last uint64, probes []bootstrap.Probe) bool {
 	if d.peers.cluster() != "" {
 		return false
 	}

@@ -180,9 +180,9 @@ func TestDiscoveryLookupRate(t *testing.T) {
 		if took := time.Since(began); took > 200*time.Millisecond {
 			t.Errorf("the third one comes, and it takes %v", took)
 		}
-		time.Sleep(rivalsEvery)
+		time.Sleep(splitBrainEvery)
 		looked.Store(0)
-		time.Sleep(10 * rivalsEvery)
+		time.Sleep(10 * splitBrainEvery)
 		if n := looked.Load(); n < 9 || n > 11 {
 			t.Errorf("in ten rounds they look %d times", n)
 		}
@@ -308,7 +308,7 @@ func TestSplitBrainIsReported(t *testing.T) {
 		}
 		requireOneEnsemble(t, one...)
 		requireOneEnsemble(t, two...)
-		time.Sleep(time.Minute + 2*rivalsEvery)
+		time.Sleep(time.Minute + 2*splitBrainEvery)
 		const says = "there are two ensembles: stop the members of the one to discard, empty their directories, and start them again"
 		if n := said.count(says); n < 2 {
 			t.Errorf("it was logged %d times: %s", n, said.b.String())

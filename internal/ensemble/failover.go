@@ -156,19 +156,19 @@ func (f *failover) campaignDelay(id, leader string) (delay time.Duration, votes 
 	return time.Duration(rank) * campaignSpacing, rank >= 0
 }
 
-// campaign starts the election that ends a term, if holds still reports true when
-// raft is free. This member may have voted for another one since it asked, and
-// would only depose that one.
-func (f *failover) campaign(ctx context.Context, term uint64, holds func() bool) bool {
+// campaign starts the election that ends a term, if precondition is still true
+// when raft is free. This member may have voted for another one since it asked,
+// and would only depose that one.
+func (f *failover) campaign(ctx context.Context, term uint64, precondition func() bool) bool {
 	net := f.peers.net
 	ctx, cancel := context.WithTimeout(ctx, campaignTimeout)
 	defer cancel()
 	// Raft's own timeout may have come first. The others have then rejected its
 	// pre-vote, because they still knew the leader.
-	if f.node.raft.State() == raft.Candidate && net.AbandonPreVote(ctx, holds, term) != nil {
+	if f.node.raft.State() == raft.Candidate && net.AbandonPreVote(ctx, precondition, term) != nil {
 		return false
 	}
-	if net.TimeoutNow(ctx, holds) != nil {
+	if net.TimeoutNow(ctx, precondition) != nil {
 		return false
 	}
 	f.campaigned.Store(term)

@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// followTick is how often a member without a leader looks into that.
+// followTick is how often follow does its housekeeping, and looks for a missing
+// leader.
 const followTick = time.Second
 
 // follow routes raft's changes of role and leader to the parts. It is the only

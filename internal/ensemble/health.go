@@ -27,8 +27,8 @@ type health struct {
 	busy     atomic.Bool  // that was long, several times in a row
 
 	// The leader sends these with each poll.
-	absent atomic.Pointer[absentees]
-	rival  atomic.Pointer[string] // a larger ensemble that it has met
+	unreachable atomic.Pointer[unreachableSince]
+	splitBrain  atomic.Pointer[string] // describes a larger ensemble that it has met
 }
 
 // serverStats is what a member says of itself in a poll.
@@ -56,7 +56,8 @@ func appendStats(b []byte, s serverStats) []byte {
 }
 
 // readStats decodes the result of a poll. The first release does not know the
-// call, and so has format 1. Later ones end after each of the checks below.
+// call, and so has format 1. Later releases may end the response at any of the
+// checks below.
 func readStats(r codec.Reader, err error) (serverStats, error) {
 	if state.CodeOf(err) == state.ErrUnimplemented {
 		return serverStats{format: 1}, nil
@@ -83,15 +84,16 @@ func readStats(r codec.Reader, err error) (serverStats, error) {
 // idle reports whether a member would make a good leader.
 func (s serverStats) idle() bool { return !s.stopping && s.delay < autopilot.BusyDelay }
 
-// absentees are the members that did not answer the leader's last poll. Every
-// member learns of them, so that the next leader goes on counting. An overloaded
-// ensemble may change its leader several times a minute.
-type absentees struct {
+// unreachableSince has the last contact of each member that missed the leader's
+// last poll. Every member learns of them, so that the next leader keeps
+// counting. An overloaded ensemble may change its leader several times a
+// minute.
+type unreachableSince struct {
 	asOf        time.Time
 	lastContact map[string]time.Time
 }
 
-func appendAbsentees(b []byte, lastContact map[string]time.Time, now time.Time) []byte {
+func appendUnreachable(b []byte, lastContact map[string]time.Time, now time.Time) []byte {
 	b = codec.AppendUvarint(b, uint64(len(lastContact)))
 	for id, last := range lastContact {
 		b = codec.AppendVarint(codec.AppendString(b, id), int64(now.Sub(last)))
@@ -99,8 +101,8 @@ func appendAbsentees(b []byte, lastContact map[string]time.Time, now time.Time) 
 	return b
 }
 
-func readAbsentees(r *codec.Reader, now time.Time) *absentees {
-	a := &absentees{asOf: now, lastContact: map[string]time.Time{}}
+func readUnreachable(r *codec.Reader, now time.Time) *unreachableSince {
+	a := &unreachableSince{asOf: now, lastContact: map[string]time.Time{}}
 	for n := r.Uvarint(); n > 0 && r.Err() == nil; n-- {
 		id := r.String()
 		a.lastContact[id] = now.Add(-time.Duration(r.Varint()))
@@ -111,24 +113,26 @@ func readAbsentees(r *codec.Reader, now time.Time) *absentees {
 	return a
 }
 
-// lastAbsent returns the absentees as last known, however long ago that was.
-func (h *health) lastAbsent() map[string]time.Time {
-	if a := h.absent.Load(); a != nil {
+// lastUnreachable returns the last report of unreachable members, however old.
+func (h *health) lastUnreachable() map[string]time.Time {
+	if a := h.unreachable.Load(); a != nil {
 		return a.lastContact
 	}
 	return nil
 }
 
-// inherit returns the absentees for a new leader, unless they are stale.
+// inherit returns the unreachable members for a new leader, unless the report
+// is stale.
 func (h *health) inherit(now time.Time) map[string]time.Time {
-	if a := h.absent.Load(); a != nil && now.Sub(a.asOf) < autopilot.StableAfter {
+	if a := h.unreachable.Load(); a != nil && now.Sub(a.asOf) < autopilot.StableAfter {
 		return a.lastContact
 	}
 	return nil
 }
 
-func (h *health) largerRival() string {
-	if text := h.rival.Load(); text != nil {
+// splitBrainReason says why this ensemble yields to another, or is "".
+func (h *health) splitBrainReason() string {
+	if text := h.splitBrain.Load(); text != nil {
 		return *text
 	}
 	return ""
@@ -147,8 +151,8 @@ func (h *health) own() serverStats {
 // has nothing to report, or is of an earlier release.
 func (h *health) handlePoll(fromLeader bool, r *codec.Reader) []byte {
 	if fromLeader {
-		h.absent.Store(readAbsentees(r, time.Now()))
-		h.setRival(r.String())
+		h.unreachable.Store(readUnreachable(r, time.Now()))
+		h.setSplitBrain(r.String())
 	}
 	return response(nil, appendStats(nil, h.own()))
 }
@@ -159,8 +163,9 @@ func (h *health) probe(ctx context.Context, id string) (serverStats, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second+4*min(time.Duration(h.delay.Load()), time.Second))
 	defer cancel()
 	var body []byte
-	if absent, rival := h.lastAbsent(), h.largerRival(); len(absent) > 0 || rival != "" { // only a leader's count
-		body = codec.AppendString(appendAbsentees(nil, absent, time.Now()), rival)
+	absent, splitBrain := h.lastUnreachable(), h.splitBrainReason()
+	if len(absent) > 0 || splitBrain != "" { // the receiver ignores these unless this member leads
+		body = codec.AppendString(appendUnreachable(nil, absent, time.Now()), splitBrain)
 	}
 	return readStats(h.peers.call(ctx, id, kindHealth, body))
 }
@@ -195,7 +200,7 @@ func (h *health) observe(l *leadership, answers map[string]serverStats) []autopi
 	now := time.Now()
 	servers := h.describe(now, l.contacts, answers)
 	l.contacts.Retain(servers)
-	h.absent.Store(&absentees{asOf: now, lastContact: l.contacts.Absent(now)})
+	h.unreachable.Store(&unreachableSince{asOf: now, lastContact: l.contacts.Absent(now)})
 	return servers
 }
 

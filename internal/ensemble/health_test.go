@@ -29,21 +29,21 @@ func TestNextLeaderInheritsUnreachableMembers(t *testing.T) {
 			t.Errorf("the next leader's last contact is off by %v", off)
 		}
 
-		was := a.health.absent.Load()
-		lie := appendAbsentees(nil, map[string]time.Time{"b": gone}, time.Now())
+		was := a.health.unreachable.Load()
+		lie := appendUnreachable(nil, map[string]time.Time{"b": gone}, time.Now())
 		a.handle(ctx, c.peers.identity(), kindHealth, lie)
-		if now := a.health.absent.Load(); now != was && !now.lastContact["b"].IsZero() {
+		if now := a.health.unreachable.Load(); now != was && !now.lastContact["b"].IsZero() {
 			t.Error("a report from a follower was accepted")
 		}
-		if a.handle(ctx, b.peers.identity(), kindHealth, []byte{200, 1}); a.health.absent.Load() != nil {
+		if a.handle(ctx, b.peers.identity(), kindHealth, []byte{200, 1}); a.health.unreachable.Load() != nil {
 			t.Error("a truncated report was accepted")
 		}
 	})
 	now := time.Unix(1000, 0)
-	told := appendAbsentees(nil, map[string]time.Time{"x": now.Add(-time.Hour)}, now)
+	told := appendUnreachable(nil, map[string]time.Time{"x": now.Add(-time.Hour)}, now)
 	r := codec.NewReader(told)
 	var h health
-	h.absent.Store(readAbsentees(&r, now))
+	h.unreachable.Store(readUnreachable(&r, now))
 	if p := h.inherit(now.Add(autopilot.StableAfter - 1))["x"]; p != now.Add(-time.Hour) {
 		t.Errorf("it has received %+v", p)
 	}

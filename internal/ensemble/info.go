@@ -41,7 +41,7 @@ type MemberInfo struct {
 	Client   string    // where it serves clients
 }
 
-// OpInfo tells of one write.
+// OpInfo describes one write.
 type OpInfo struct {
 	Op        string
 	Bytes     int
@@ -50,7 +50,7 @@ type OpInfo struct {
 	Code      state.Code
 }
 
-// SnapshotInfo tells of one snapshot.
+// SnapshotInfo describes one snapshot.
 type SnapshotInfo struct {
 	Zxid  state.Zxid
 	Bytes int64

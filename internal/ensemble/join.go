@@ -93,8 +93,8 @@ const seedsAfter = 20
 // checkMembership asks one peer whether this member still belongs to the ensemble.
 // No leader calls a member that was removed. round picks the peer and its address.
 //
-// All that a member knew may have left while it was away. So it also asks where a
-// new member would.
+// All the peers that a member knew may have left while it was away. So it also
+// asks where a new member would.
 func (b *bootstrapper) checkMembership(round int) {
 	others := b.peers.others()
 	if len(others) == 0 {

@@ -40,7 +40,7 @@ type Leases struct {
 // Withheld returns why this member grants and renews no lease, or nil: it has met
 // a larger ensemble, which may grant the same locks (D42).
 func (s *Leases) Withheld() error {
-	if why := s.health.largerRival(); why != "" {
+	if why := s.health.splitBrainReason(); why != "" {
 		return fmt.Errorf("%w: %s", state.ErrClusterMismatch, why)
 	}
 	return nil
@@ -101,15 +101,16 @@ func (s *Leases) awaitBegin(ctx context.Context, op string, opens bool) error {
 		case n.life.ctx.Err() != nil:
 			return &zkerr.Error{Op: op, Code: state.ErrClosed, Err: n.life.Failure()}
 		case ctx.Err() != nil:
-			return &zkerr.Error{Op: op, Code: state.ErrUnavailable, Err: fmt.Errorf("%w; %w", s.roles.explainWait(ctx), why)}
+			err := fmt.Errorf("%w; %w", s.roles.explainWait(ctx), why)
+			return &zkerr.Error{Op: op, Code: state.ErrUnavailable, Err: err}
 		}
 	}
 }
 
-// Release tells the ensemble that the handle with that mark has ended, and its
-// lease with it. It does not wait. If that is lost, the leader outwaits the lease.
-func (s *Leases) Release(id state.SessionID, mark state.Zxid) {
-	q := &state.Request{Kind: state.ReqRelease, Session: id, AttachZxid: mark}
+// Release tells the ensemble that the lease that began at attachZxid has ended.
+// It does not wait. If the request is lost, the leader lets the lease run out.
+func (s *Leases) Release(id state.SessionID, attachZxid state.Zxid) {
+	q := &state.Request{Kind: state.ReqRelease, Session: id, AttachZxid: attachZxid}
 	c := NewCall(state.AppendRequest(nil, q))
 	c.After = func(out state.Outcome, _ error) { s.node.cfg.Hooks.Swept(q, c.Gone, out) }
 	s.node.life.Spawn(func() { s.writes.Enqueue(s.node.life.ctx, c, true) }) // the caller may hold the state's lock
@@ -259,11 +260,11 @@ func (s *Leases) expireSessions(l *leadership, last, now time.Time) {
 }
 
 // reap proposes to delete overdue containers and TTL znodes, from a path on. It
-// returns where to go on, or "" at the end.
+// returns where to resume, or "" at the end.
 func (s *Leases) reap(l *leadership, after string) string {
 	var due []state.Overdue
-	lived := l.clock.lived()
-	s.node.machine.Read(func(st *state.State) { due, after = st.Overdues(after, reapBatch, lived) })
+	effectiveNow := l.clock.effectiveNow()
+	s.node.machine.Read(func(st *state.State) { due, after = st.Overdues(after, reapBatch, effectiveNow) })
 	for _, z := range due {
 		var count *atomic.Int64
 		if z.TTL {

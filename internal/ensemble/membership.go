@@ -160,7 +160,7 @@ func (m *Membership) mayKeepVote(ctx context.Context, d autopilot.Departure) boo
 		return true
 	}
 	answers, failures := m.health.poll(ctx)
-	servers := m.health.describe(time.Now(), autopilot.NewHealth(m.health.lastAbsent()), answers)
+	servers := m.health.describe(time.Now(), autopilot.NewHealth(m.health.lastUnreachable()), answers)
 	for i, s := range servers {
 		if errors.Is(failures[s.ID], syscall.ECONNREFUSED) {
 			servers[i].Silent = autopilot.DemoteAfter
@@ -177,7 +177,7 @@ func (m *Membership) OnlyVoter() bool {
 
 // Outnumbered describes a larger ensemble that this one has met. It is "" if there
 // is none.
-func (m *Membership) Outnumbered() string { return m.health.largerRival() }
+func (m *Membership) Outnumbered() string { return m.health.splitBrainReason() }
 
 // request has the leader make a change. It then waits until applied is true of this
 // member's state, so that a read sees the change. applied may be nil.
@@ -230,7 +230,8 @@ func (m *Membership) handleAdmin(ctx context.Context, from raftnet.Identity, r *
 	case leader == m.node.cfg.ID:
 		return response(errNotLeader, nil)
 	case leader == from.ID && m.peers.checkStorage(from) == nil:
-		// The leader itself asks. Another storage with its id is forwarded, and rejected there.
+		// The leader itself asks. Another storage with its id is forwarded, and
+		// rejected there.
 		return response(errNotLeader, nil)
 	}
 	return response(m.roles.whileSameLeader(ctx, func(ctx context.Context) error {

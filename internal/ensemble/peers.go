@@ -27,9 +27,9 @@ type peers struct {
 	net    *raftnet.Net
 	logged map[string]state.Member // the members by the log, as it was at the start
 
-	// gaveUp reports whether this instance has endorsed a bootstrapper, and another
-	// one since. It is nil without Discover.
-	gaveUp func(storage string) bool
+	// hasAbandoned reports whether this instance has endorsed a bootstrapper,
+	// and another one since. It is nil without Discover.
+	hasAbandoned func(storage string) bool
 
 	clusterPersisted atomic.Bool
 

@@ -35,14 +35,15 @@ type pilot struct {
 	changes   *changer
 	transfers *transferer
 
-	warnedRivals logging.Limit
+	warnedSplitBrain logging.Limit
 
 	mu       sync.Mutex // the loop of one leadership may overlap with the next
 	slowDisk autopilot.SlowDisk
 }
 
-// startClock begins the stamps of a leadership. They go on from the last one, and
-// towards a quorum's clocks. It returns false if the leadership is over.
+// startClock begins the timestamps of a leadership. They continue from the last
+// one, and move towards a quorum's clocks. It returns false if the leadership
+// is over.
 func (p *pilot) startClock(l *leadership) bool {
 	newest := p.node.newestStamp()
 	for newest == 0 && l.ctx.Err() == nil {
@@ -57,9 +58,10 @@ func (p *pilot) startClock(l *leadership) bool {
 	return l.ctx.Err() == nil
 }
 
-// startEnsemble finds the time and the format of a new ensemble. Its first token
-// must already come from the clock, so it does not wait for absent members to
-// learn which formats they know. It fails without a quorum of answers.
+// startEnsemble finds the time and the format of a new ensemble. Its first
+// fencing token must already come from the clock, so it does not wait for
+// absent members to learn which formats they know. It fails without a quorum of
+// answers.
 func (p *pilot) startEnsemble(l *leadership) (now int64, ok bool) {
 	answers, _ := p.health.poll(l.ctx)
 	voters := p.node.voters()
@@ -86,7 +88,7 @@ func (p *pilot) run(l *leadership) {
 	for pause := pollSoon; l.ctx.Err() == nil; pause = min(2*pause, pollEvery) {
 		answers, _ := p.health.poll(l.ctx)
 		if l.lastPoll.Swap(&answers) == nil {
-			p.node.life.Spawn(func() { p.watchRivals(l) })
+			p.node.life.Spawn(func() { p.watchSplitBrain(l) })
 		}
 		p.raiseFormat(l, answers)
 		p.steerClock(l, answers)

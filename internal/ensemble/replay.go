@@ -20,8 +20,8 @@ type Entry struct {
 	Now         int64          // of the leader's clock, in milliseconds; 0 where raft wrote the entry for itself
 	Servers     []state.Server // of an entry that changes the configuration
 	Lead        bool           // it opens a leadership
-	Batch       state.Batch    // of all others but raft's own
-	Known       bool           // the state was known before it, so that there are
+	Batch       state.Batch    // of any other command
+	Known       bool           // the state before it is known, so Outcomes is set
 	Outcomes    []state.Outcome
 }
 

@@ -15,12 +15,13 @@ import (
 )
 
 // A restore ends all sessions, and no lock may be granted while one of their
-// leases runs (D33). From format 6 on the state sees to that, after the restore.
-// In earlier formats the restoring member drains the ensemble before it, with
-// requests that every release knows.
+// leases runs (D33). From format 6 on the state enforces that, after the
+// restore. In earlier formats the restoring member drains the ensemble before
+// it, with requests that every release knows.
 
 const (
-	// drainEvery is how often a drain tells the state that its restore goes on.
+	// drainEvery is how often a drain tells the state that its restore is still
+	// running.
 	drainEvery = 10 * time.Second
 
 	// drainRounds is how often a drain kills all sessions. The second round takes

@@ -30,7 +30,7 @@ const (
 	maxReserve = 64 << 20
 
 	spaceBusyEvery = 100 * time.Millisecond // between measurements while the log grows
-	budgetLife     = 5 * time.Second        // of a budget that is not renewed
+	budgetTTL      = 5 * time.Second        // of a budget that is not renewed
 
 	// scarceBytes is more than the log grows between two polls at the idle
 	// pace. With less room the leader polls at the busy pace.
@@ -70,7 +70,7 @@ func (b budget) restrict(o budget) budget {
 }
 
 // appendBudget encodes the budget of a log that ends at index. A reader ignores
-// what a later release puts behind.
+// what a later release appends.
 func appendBudget(to []byte, b budget, index uint64) []byte {
 	to = codec.AppendUvarint(to, index)
 	for _, v := range [...]int64{b.limit, b.room, b.soon, b.spare} {
@@ -99,12 +99,13 @@ type heldBudget struct {
 // this id.
 const fromLeader = ""
 
-// token is a lock that may be held across calls of the disk. Unlike a mutex, it
-// lets the clock of a testing/synctest bubble advance while others wait for it.
-type token chan struct{}
+// chanMutex is a lock that may be held across calls of the disk. Unlike a
+// sync.Mutex, it lets the clock of a testing/synctest bubble advance while
+// others wait for it.
+type chanMutex chan struct{}
 
-func (t token) Lock()   { t <- struct{}{} }
-func (t token) Unlock() { <-t }
+func (m chanMutex) Lock()   { m <- struct{}{} }
+func (m chanMutex) Unlock() { <-m }
 
 // DiskSpace is what a member knows of its own disk and of the voters'.
 type DiskSpace struct {
@@ -114,12 +115,12 @@ type DiskSpace struct {
 	due     chan struct{} // capacity 1: the disk needs a snapshot
 	changed chan struct{} // capacity 1: a budget was renewed
 
-	compacting token // held from the check for room until the snapshot is done
+	compacting chanMutex // held from the check for room until the snapshot is done
 
 	unmeasured atomic.Int64 // by how much the last snapshot exceeded its estimate
 	free       atomic.Int64 // as last measured; -1 if unknown
 
-	measuring token // orders measurements, and guards the fields below
+	measuring chanMutex // orders measurements, and guards the fields below
 	capacity  int64
 	writing   bool // a snapshot is under way
 
@@ -133,7 +134,7 @@ func newDiskSpace(n *node, p *peers) *DiskSpace {
 	s := &DiskSpace{
 		node: n, peers: p,
 		due: make(chan struct{}, 1), changed: make(chan struct{}, 1),
-		compacting: make(token, 1), measuring: make(token, 1),
+		compacting: make(chanMutex, 1), measuring: make(chanMutex, 1),
 		own: heldBudget{budget: noBudget}, others: map[string]heldBudget{}, polling: map[string]bool{},
 	}
 	s.free.Store(-1)
@@ -252,7 +253,7 @@ func (s *DiskSpace) budget(relayed bool) budget {
 	defer s.mu.Unlock()
 	b := s.own.spend(appended - s.own.appended)
 	for id, o := range s.others {
-		if time.Since(o.at) > budgetLife {
+		if time.Since(o.at) > budgetTTL {
 			delete(s.others, id)
 		} else if relayed || id != fromLeader {
 			b = b.restrict(o.spend(appended - o.appended))

@@ -34,7 +34,7 @@ func (c *Counters) knowCommitted(z state.Zxid) {
 	}
 }
 
-// stopped counts what made the member stop by itself. To be removed is no fault.
+// stopped counts what made the member stop by itself. A removal is no fault.
 func (c *Counters) stopped(err error) {
 	if errors.Is(err, state.ErrNotMember) {
 		return

@@ -4,12 +4,14 @@ package ensemble
 
 import "slices"
 
-// timeline steers a leader's stamps towards the voters' clocks (D19). It is pure:
-// the caller passes in a monotonic time, with any origin. All is in milliseconds.
+// timeline steers a leader's timestamps towards the voters' clocks (D19). It is
+// pure: the caller passes in a monotonic time, with any origin. All is in
+// milliseconds.
 //
-// Invariant: stamps never go back. If they are behind the clocks they jump ahead.
-// If they are ahead they run at half speed until the clocks have caught up. Until
-// a quorum of clocks is known they go on from the last stamp of the log.
+// Invariant: timestamps never go back. If they are behind the clocks they jump
+// ahead. If they are ahead they run at half speed until the clocks have caught
+// up. Until a quorum of clocks is known they continue from the last timestamp
+// of the log.
 type timeline struct {
 	since int64 // the monotonic time at which stamp and goal were true
 	stamp int64
@@ -19,7 +21,8 @@ type timeline struct {
 	gaps []gap // of this leadership
 }
 
-// gap is a jump of the stamps. It does not count towards the age of a znode.
+// gap is a jump of the timestamps. It does not count towards the age of a
+// znode.
 type gap struct{ from, by int64 }
 
 const (
@@ -31,8 +34,8 @@ const (
 )
 
 // median returns the median of the voters' clocks, the earlier of two, if more
-// than half of them are known: no single clock that is ahead moves it, and one
-// that is behind slows it at most.
+// than half of them are known: a single fast clock cannot move it, and a slow
+// one can only hold it back.
 func median(clocks []int64, voters int) (goal int64, ok bool) {
 	if len(clocks) <= voters/2 {
 		return 0, false
@@ -41,7 +44,7 @@ func median(clocks []int64, voters int) (goal int64, ok bool) {
 	return clocks[(len(clocks)-1)/2], true
 }
 
-// at returns the stamp of what is written now.
+// at returns the timestamp of what is written now.
 func (t *timeline) at(now int64) int64 {
 	passed := now - t.since
 	if !t.known {
@@ -50,21 +53,21 @@ func (t *timeline) at(now int64) int64 {
 	return max(t.stamp+passed/2, t.goal+passed)
 }
 
-// steer takes over what the clocks say now.
+// steer takes the voters' present time as the goal.
 func (t *timeline) steer(now, goal int64) {
 	t.raise(now, 0)
 	t.skip(t.stamp, goal)
 	t.goal, t.known = goal, true
 }
 
-// raise keeps all later stamps at or above newest.
+// raise keeps all later timestamps at or above newest.
 func (t *timeline) raise(now, newest int64) {
 	stamp := max(t.at(now), newest)
 	t.goal += now - t.since
 	t.stamp, t.since = stamp, now
 }
 
-// skip records a gap between two stamps.
+// skip records a gap between two timestamps.
 func (t *timeline) skip(from, to int64) {
 	if to-from <= gapMillis {
 		return
@@ -75,10 +78,11 @@ func (t *timeline) skip(from, to int64) {
 	}
 }
 
-// lived returns the present time for the expiry of a znode that was written at
-// mtime. It leaves out the gaps since then, and is no later than the voters'
-// clocks, unless the znode was written by a clock that was ahead of them.
-func (t *timeline) lived(now, mtime int64) int64 {
+// effectiveNow returns the present time for the expiry of a znode that was
+// written at mtime. It leaves out the gaps since then, and is no later than the
+// voters' clocks, unless the znode was written by a clock that was ahead of
+// them.
+func (t *timeline) effectiveNow(now, mtime int64) int64 {
 	stamp, goal := t.at(now), t.goal+now-t.since
 	for _, g := range t.gaps {
 		if mtime <= g.from {

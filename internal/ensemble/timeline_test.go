@@ -51,7 +51,7 @@ func TestClockJumpsDoNotAgeZnodes(t *testing.T) {
 	for mtime, older := range map[int64]int64{
 		0: leaps, 1: leaps, 7 * each: leaps, 8 * each: leaps, 8*each + 1: leaps - 9, 9 * each: leaps - 9, 20 * each: leaps - 20, 20*each + 1: leaps - 21, now: 0,
 	} {
-		if got := l.lived(now, mtime); got != now-older*by {
+		if got := l.effectiveNow(now, mtime); got != now-older*by {
 			t.Errorf("effective time for mtime %d is %d, after %d jumps", mtime, got, (now-got)/by)
 		}
 	}
@@ -105,7 +105,7 @@ func TestZnodeAgeNeedsTimestampsAndClocks(t *testing.T) {
 	} {
 		l := timeline{since: 50, stamp: 1000}
 		c.steer(&l)
-		if got := l.lived(c.now, c.mtime) - c.mtime; got != c.passed {
+		if got := l.effectiveNow(c.now, c.mtime) - c.mtime; got != c.passed {
 			t.Errorf("%s: it is %d old, want %d", name, got, c.passed)
 		}
 	}
@@ -133,7 +133,7 @@ func TestTimelineNeverGoesBack(t *testing.T) {
 				t.Fatalf("%d, then %d", last, got)
 			}
 			last = l.at(now)
-			if got := l.lived(now, rapid.Int64Range(0, last).Draw(t, "mtime")); got > last {
+			if got := l.effectiveNow(now, rapid.Int64Range(0, last).Draw(t, "mtime")); got > last {
 				t.Fatalf("it is %d for a znode, and %d", got, last)
 			}
 		}

@@ -52,7 +52,8 @@ func newWriter(n *node, p *peers, roles *RoleTracker, space *DiskSpace, stats *C
 // block is set and ctx can be canceled. Otherwise it fails with ErrThrottled.
 func (w *Writer) Enqueue(ctx context.Context, c *Call, block bool) error {
 	if len(c.Raw) > maxRequestBytes { // no leader would take the batch
-		return &zkerr.Error{Code: state.ErrTooLarge, Err: fmt.Errorf("bytes of one request: at most %d", maxRequestBytes)}
+		err := fmt.Errorf("bytes of one request: at most %d", maxRequestBytes)
+		return &zkerr.Error{Code: state.ErrTooLarge, Err: err}
 	}
 	err := w.proposer.Enqueue(ctx, c, block)
 	if errors.Is(err, proposer.ErrFull) {
@@ -109,7 +110,9 @@ func (w *Writer) Start(ctx context.Context, op string, c *Call, done func(state.
 	began := time.Now()
 	c.After = func(out state.Outcome, err error) {
 		if err != nil {
-			err = &zkerr.Error{Op: op, Code: state.CodeOf(err), MaybeApplied: c.MaybeApplied(), Err: zkerr.UnlessCode(err)}
+			err = &zkerr.Error{
+				Op: op, Code: state.CodeOf(err), MaybeApplied: c.MaybeApplied(), Err: zkerr.UnlessCode(err),
+			}
 		} else {
 			w.record(op, len(c.Raw), time.Since(began), out.Code)
 		}

@@ -28,18 +28,19 @@
 //
 // # Identity
 //
-// Raft knows members by id alone: raft.ServerAddress is the member id, and the
-// network address is looked up at each dial. Requests do not carry the sender's
-// id. The leader or candidate is the owner of the stream, so a member cannot
-// impersonate another. If streams are TLS, the certificate must bear the id;
-// without TLS an id is only a claim.
+// Raft knows no network addresses: those are looked up by id at each dial. A
+// raft.ServerAddress is the member's storage id, or its id if that is unknown.
+// Requests do not carry the sender's id. The leader or candidate is the owner
+// of the stream, so a member cannot impersonate another. If streams are TLS,
+// the certificate must bear the id; without TLS an id is only a claim.
 //
 // # What reaches raft
 //
 // Bytes from the network are checked in full before anything is handed to raft,
 // which panics on some of what it does not expect. No AppendEntries names a
 // commit index beyond its entries, neither where it is sent nor where it
-// arrives: raft would commit what no leader has shown it.
+// arrives: raft would commit entries that the leader has not checked against
+// its own.
 //
 // Raft gets one request at a time. While it is busy with one from its leader,
 // the Net answers that leader's heartbeats. The Net also makes sure that raft

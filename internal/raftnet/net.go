@@ -65,7 +65,7 @@ var (
 // A RefusedError says that the other end refused a stream.
 type RefusedError struct {
 	ID     string // who refused, as far as known
-	Reason string // in its words
+	Reason string // as the peer has put it
 	Cause  error  // one of Config.Causes, if it has said so; the first release does not
 }
 
@@ -199,7 +199,8 @@ type Config struct {
 
 	// CallTimeout is how long a raft RPC may take, not counting the time in
 	// which a large one visibly moves on. Heartbeats, votes and commit notices
-	// have a quarter of it: later their answers mean nothing. Zero means 10 s.
+	// have a quarter of it, because a later response is useless. TimeoutNow has
+	// a tenth. Zero means 10 s.
 	CallTimeout time.Duration
 
 	// MaxFrame is the size of the largest request and response of a call,

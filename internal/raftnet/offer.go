@@ -23,8 +23,8 @@ const (
 	// A new leader needs that many at once: for entries, heartbeats and calls.
 	maxOffers = 4
 
-	// offerLife is how long an offered connection is kept if it is not needed.
-	offerLife = 10 * time.Second
+	// offerTTL is how long an offered connection is kept if it is not needed.
+	offerTTL = 10 * time.Second
 )
 
 // An offer is a connection that a peer has dialled for this member to use.
@@ -51,7 +51,7 @@ func (n *Net) offer(p *peer) {
 		resp, err := s.call(context.Background(), openTimeout, kindOffer, nil, n.cfg.MaxFrame, false)
 		if err == nil && len(resp) == 0 {
 			n.offerMore(p)
-			s.setDeadline(offerLife + openTimeout)
+			s.setDeadline(offerTTL + openTimeout)
 			_, err = s.in.Peek(1)
 			taken = err == nil
 		}
@@ -66,7 +66,8 @@ func (n *Net) offer(p *peer) {
 	}
 }
 
-// holdOffer keeps an accepted stream until openOffered takes it, or for offerLife.
+// holdOffer keeps an accepted stream until openOffered takes it, or for
+// offerTTL.
 func (n *Net) holdOffer(s *stream) error {
 	id, o := s.remote.ID, &offer{s: s, taken: make(chan struct{})}
 	if err := s.respond(n.cfg.CallTimeout, statusOK, nil); err != nil {
@@ -77,7 +78,7 @@ func (n *Net) holdOffer(s *stream) error {
 	n.mu.Unlock()
 	select {
 	case <-o.taken:
-	case <-time.After(offerLife):
+	case <-time.After(offerTTL):
 	case <-n.ctx.Done():
 	}
 	n.mu.Lock()

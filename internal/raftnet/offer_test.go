@@ -43,7 +43,7 @@ func TestOfferedConnectionsReplaceDials(t *testing.T) {
 			mustCall(t, a, "b", "a to b: 7 x")
 			synctest.Wait()
 		}
-		time.Sleep(2 * offerLife)
+		time.Sleep(2 * offerTTL)
 		mustCall(t, a, "b", "a to b: 7 x") // the stream outlives the offer
 		if a.CannotDial("b") || a.hasOffer("b") {
 			t.Error("a failed dial or an unused offer is remembered")

@@ -19,10 +19,10 @@ type pool struct {
 	id    string
 	class byte
 
-	failed atomic.Bool // the last dial has
+	failed atomic.Bool // the last dial has failed
 
 	mu      sync.Mutex // never held during I/O
-	idle    []*stream  // last used last
+	idle    []*stream  // the most recently used at the end
 	waiting []chan poolResult
 	open    int // idle, lent or being dialled
 	dialing bool
@@ -84,7 +84,8 @@ func (p *pool) idleLocked() (s *stream) {
 }
 
 // send writes a small request to an idle stream, and returns the stream; nil if
-// none is idle. The write does not block, because the peer has read all earlier requests.
+// none is idle. The write does not block, because the peer has read all earlier
+// requests.
 func (p *pool) send(kind byte, req []byte) *stream {
 	p.mu.Lock()
 	s := p.idleLocked()

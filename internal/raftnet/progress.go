@@ -26,7 +26,7 @@ type progress struct {
 	knownCommit   uint64 // commit index that the follower has seen
 
 	observer    bool      // it has no vote: see Observes
-	lastSuccess time.Time // when it has taken something last
+	lastSuccess time.Time // when it last accepted a request
 
 	sentCommit   uint64 // commit index in flight
 	sentCommitAt time.Time
@@ -239,7 +239,8 @@ func (p *progress) requeueNotice(args *raft.AppendEntriesRequest) {
 	}
 }
 
-// dropNotice ends the sending of notices: where one failed the next fails too.
+// dropNotice stops sending notices, because after one failure the next would
+// fail too.
 func (p *progress) dropNotice() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

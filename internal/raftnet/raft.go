@@ -15,8 +15,8 @@ import (
 )
 
 // A RaftTransport is a Net as raft sees it. It does not pipeline: with one
-// AppendEntries under way per member, replication cannot wedge. Raft has no
-// second way in for heartbeats, where they would race with its main loop.
+// AppendEntries under way per member, replication cannot wedge. Heartbeats do
+// not take raft's fast path, where they would race with its main loop.
 //
 // Raft cannot close it. It belongs to the Net, which outlives a raft that is
 // shut down.

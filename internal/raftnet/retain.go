@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// Retain forgets all that the Net holds of the peers for which keep is false. The
-// Net makes a record of whomever it is asked about, also of a member that has just
-// left, so its owner calls Retain from time to time.
+// Retain forgets all that the Net holds of the peers for which keep is false.
+// The Net makes a record of every peer that it is asked about, even a member
+// that has just left, so its owner calls Retain from time to time.
 func (n *Net) Retain(keep func(id string) bool) {
 	n.mu.Lock()
 	ids := slices.AppendSeq(slices.Collect(maps.Keys(n.peers)), maps.Keys(n.lastAddrs))

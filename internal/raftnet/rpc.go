@@ -335,8 +335,8 @@ func protocolVersion(r *codec.Reader) raft.ProtocolVersion {
 	return raft.ProtocolVersion(min(r.Uvarint(), math.MaxInt16))
 }
 
-// nanos encodes a time, with zero for the zero time. Of times further from
-// 1970 than 292 years not much is left; raft uses them for information only.
+// nanos encodes a time, with zero for the zero time. Times more than 292 years
+// from 1970 overflow, but raft uses them only for information.
 func nanos(t time.Time) uint64 {
 	if t.IsZero() {
 		return 0

@@ -57,16 +57,16 @@ const (
 
 	statusOK      = 0
 	statusError   = 1 // the body is a text
-	statusOngoing = 2 // not yet: go on sending, or go on waiting
+	statusOngoing = 2 // not done yet: keep sending, or keep waiting
 )
 
 const (
 	frameHeader = 5
 	// chunkSize bounds what is allocated ahead of arriving bytes, and what is
 	// sent under one deadline.
-	chunkSize = 1 << 20
-	together  = 16 << 10 // header and body in one write, up to here
-	maxText   = 1024     // of a RemoteError
+	chunkSize      = 1 << 20
+	maxSingleWrite = 16 << 10 // header and body in one write, up to here
+	maxText        = 1024     // of a RemoteError
 )
 
 // errViolation marks a peer's violation of the protocol.
@@ -378,7 +378,7 @@ func (s *stream) call(
 			return nil, err
 		}
 	}
-	if timeout > 0 && len(req) > together { // writing it may have taken long
+	if timeout > 0 && len(req) > maxSingleWrite { // writing it may have taken long
 		s.conn.SetReadDeadline(time.Now().Add(timeout))
 	}
 	status, resp, err := s.readResponse(timeout, limit)
@@ -414,8 +414,8 @@ func (s *stream) setDeadline(timeout time.Duration) {
 	}
 }
 
-// readResponse reads a response of status OK or Ongoing. An error answered is
-// a RemoteError.
+// readResponse reads a response of status OK or Ongoing. An error response
+// becomes a RemoteError.
 func (s *stream) readResponse(timeout time.Duration, limit int) (byte, []byte, error) {
 	status, body, err := s.readFrame(timeout, max(limit, maxText), &s.responseBegun)
 	if err != nil {
@@ -436,7 +436,7 @@ func (s *stream) readResponse(timeout time.Duration, limit int) (byte, []byte, e
 func (s *stream) writeFrame(timeout time.Duration, kind byte, body []byte) error {
 	s.out = binary.BigEndian.AppendUint32(s.out[:0], uint32(len(body)))
 	s.out = append(s.out, kind)
-	k := min(len(body), together)
+	k := min(len(body), maxSingleWrite)
 	s.out = append(s.out, body[:k]...)
 	if _, err := s.conn.Write(s.out); err != nil {
 		return err

@@ -254,7 +254,8 @@ func checkNotAhead(log, d folder, name string) error {
 // rejects the file as a newer format.
 var keyLog, segmented = []byte("Log"), []byte{1}
 
-// inSegments reports whether the log is in segments beside the file that has these values.
+// inSegments reports whether the log is in segments beside the file that has
+// these values.
 func inSegments(votes raft.StableStore) (bool, error) {
 	v, _ := votes.Get(keyLog)
 	if v == nil {

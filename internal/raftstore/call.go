@@ -24,7 +24,8 @@ func spawn(f func() error) <-chan error {
 	return done
 }
 
-// await returns what comes out of done, or a StallError once that takes longer than limit.
+// await returns what comes out of done, or a StallError once that takes longer
+// than limit.
 func await(done <-chan error, op string, limit time.Duration) error {
 	if limit < 0 {
 		return <-done

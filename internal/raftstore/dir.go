@@ -64,8 +64,8 @@ func readPID(name string) int {
 	return pid
 }
 
-// makeTopDir makes a member's directory, and every name on the way to it durable,
-// whoever has made them.
+// makeTopDir makes a member's directory. It makes every name on the way to it
+// durable, even those that it has not created.
 func makeTopDir(fsys fileSystem, path string) error {
 	if err := mkdirAll(fsys, path); err != nil {
 		return err

@@ -8,10 +8,10 @@
 // puts a checksum on everything and checks it on every read; it writes a vote
 // as one record; it notices calls that do not return. After the first error it
 // writes nothing again. It has an Identity, and stands between raft and a store
-// of snapshots as well, so that an older snapshot is never restored where the
-// log has a gap behind it. A leader writes its entries while it replicates
-// them, and Stored keeps raft from committing them before a quorum has them on
-// disk. Its Rounds gather the entries of busy members first.
+// of snapshots as well, so that an older snapshot is never restored if the log
+// has a gap after it. A leader writes its entries while it replicates them, and
+// Stored keeps raft from committing them before a quorum has them on disk. Its
+// Rounds gather the entries of busy members first.
 //
 // The package also has the storage under a Store: the directory lock, the log
 // in segments, snapshots in files, and votes in a raft-boltdb file, with a

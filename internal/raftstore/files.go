@@ -48,7 +48,8 @@ type Files struct {
 
 var _ raft.SnapshotStore = (*Files)(nil)
 
-// OpenFiles opens a store of snapshots in a directory, which it makes if it is not there.
+// OpenFiles opens a store of snapshots in a directory, which it makes if it is
+// not there.
 func OpenFiles(dir string, logger *slog.Logger) (*Files, error) {
 	f, err := makeDir(osFiles{}, dir)
 	if err != nil {
@@ -153,8 +154,8 @@ func (s *Files) names() ([]snapName, error) {
 	return list, nil
 }
 
-// List describes the snapshots, the newest first. Of one that cannot be read
-// it knows what the name says.
+// List describes the snapshots, the newest first. For one that cannot be read
+// it reports the index and term in its name.
 func (s *Files) List() ([]*raft.SnapshotMeta, error) {
 	names, err := s.names()
 	if err != nil {

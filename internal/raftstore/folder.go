@@ -16,8 +16,8 @@ import (
 )
 
 // A name that a process sees need not be on the disk: an earlier process may
-// have been killed before it synced the directory. So whoever opens a folder
-// syncs it first, and removes nothing before it has found all that it needs.
+// have been killed before it synced the directory. So a folder is synced when
+// it is opened, and nothing is removed until all needed files are found.
 
 // fileSystem is where a member's directory is.
 type fileSystem interface {

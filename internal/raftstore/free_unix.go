@@ -6,7 +6,8 @@ package raftstore
 
 import "syscall"
 
-// freeIn returns how many bytes may still be written below a directory; false if that is not known.
+// freeIn returns how many bytes may still be written below a directory; false
+// if that is not known.
 func freeIn(dir string) (bytes uint64, ok bool) {
 	var s syscall.Statfs_t
 	if err := syscall.Statfs(dir, &s); err != nil || s.Bsize <= 0 {

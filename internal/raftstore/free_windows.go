@@ -7,7 +7,8 @@ import (
 	"unsafe"
 )
 
-// freeIn returns how many bytes may still be written below a directory; false if that is not known.
+// freeIn returns how many bytes may still be written below a directory; false
+// if that is not known.
 func freeIn(dir string) (bytes uint64, ok bool) {
 	path, err := syscall.UTF16PtrFromString(dir)
 	if err != nil {

@@ -90,7 +90,8 @@ func (g *Segments) replay(body []byte, segment uint64, end, size int) error {
 	return r.Done()
 }
 
-// follows reports whether a log that ends at last, or is empty, can go on with index.
+// follows reports whether a log that ends at last, or is empty, can continue
+// with index.
 func follows(index, last uint64) bool {
 	return index > 0 && index <= maxIndex && (last == 0 || index == last+1)
 }
@@ -225,7 +226,8 @@ func (g *Segments) advance(room int) error {
 // StoreLog appends one entry.
 func (g *Segments) StoreLog(l *raft.Log) error { return g.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs appends entries. Where a crash comes in between, the first of them may be there.
+// StoreLogs appends entries. A crash may leave only the first few of them
+// stored.
 func (g *Segments) StoreLogs(logs []*raft.Log) error {
 	last, _ := g.LastIndex()
 	for _, l := range logs {

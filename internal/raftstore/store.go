@@ -131,8 +131,8 @@ func (s *Store) Term() uint64 { return s.currentStatus().term }
 // position is an entry's place in the log, which no two entries share.
 type position struct{ index, term uint64 }
 
-// entryMeta is the size of an entry's payload, and one bit whether it is something
-// else than a command.
+// entryMeta is the size of an entry's payload, and a bit that is set unless it
+// is a command.
 type entryMeta uint32
 
 const notCommand entryMeta = 1 << 31
@@ -291,13 +291,14 @@ func (s *Store) Last() (index, term uint64) {
 
 // IsMonotonic makes raft delete the whole log when it has installed a snapshot,
 // instead of leaving entries below a gap. Those may never have been committed,
-// and raft would send them to followers. DeleteRange keeps those that follow the snapshot.
+// and raft would send them to followers. DeleteRange keeps those that follow
+// the snapshot.
 func (s *Store) IsMonotonic() bool { return true }
 
 // GetLog reads an entry for raft. Where an error is fatal it does not return.
 //
 // For the index just before the log, it returns a stand-in with only the index
-// and term. Raft asks for that when a leader resends the entries behind a
+// and term. Raft asks for that when a leader resends the entries after a
 // snapshot, and would otherwise reject them. The stand-in is never replicated:
 // a leader also reads the entry before the first that it sends, and that one is
 // missing. Index 1 has no entry before it, so it gets no stand-in.
@@ -355,15 +356,15 @@ func (s *Store) ReadLog(index uint64, out *raft.Log) error {
 	}
 }
 
-// StoreLog appends one entry. It returns only once that is done.
+// StoreLog is StoreLogs for one entry.
 func (s *Store) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
 // StoreLogs appends entries. It returns once they are on disk, unless Lead has
 // made appends asynchronous. The data of the entries is kept in memory and must
 // not be changed afterwards.
 //
-// The last entry of the newest snapshot is not stored: with it the log begins
-// anew behind the snapshot. That way raft can be told where its log ends.
+// The last entry of the newest snapshot is not stored: it makes the log begin
+// anew after the snapshot. That way raft can be told where its log ends.
 func (s *Store) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil

@@ -115,7 +115,7 @@ func (t *Table) Renew(st *state.State, ids []state.SessionID, received time.Time
 //
 // If the stall was longer than a lease's margin, it does not count. Nor does the
 // session expire before its next heartbeat can arrive: after a third of the
-// timeout, and the margin for the way. No deadline gets later than if a
+// timeout, plus the margin for the network. No deadline gets later than if a
 // heartbeat had come just now.
 func (t *Table) ExtendAfterStall(st *state.State, last, now time.Time, marginOf func(time.Duration) time.Duration) {
 	gap := now.Sub(last)
@@ -146,7 +146,9 @@ func (t *Table) Expired(st *state.State, now time.Time, term uint64) (requests [
 		if now.After(t.deadlineLocked(s, now).at) {
 			t.expiring[s.ID] = true
 			t.deadlines[s.ID] = deadline{now.Add(retryAfter), s.AttachZxid}
-			requests = append(requests, state.Request{Kind: state.ReqExpire, Session: s.ID, AttachZxid: s.AttachZxid, Term: term})
+			requests = append(requests, state.Request{
+				Kind: state.ReqExpire, Session: s.ID, AttachZxid: s.AttachZxid, Term: term,
+			})
 		}
 		return len(requests) < MaxExpiries
 	})

@@ -14,7 +14,7 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// ErrFull is in the error of a call for which the queue has no room.
+// ErrFull is wrapped by the error of a call for which the queue has no room.
 var ErrFull = errors.New("the write queue is full (Config.MaxQueuedWrites, Config.MaxQueuedBytes)")
 
 // Config is all that a Proposer knows of its member.
@@ -81,11 +81,11 @@ type Inflight struct {
 	state.Batch
 	Data []byte // the encoded Batch
 
-	calls  []*Call
-	behind int // how many calls were queued when it was applied
-	sent   bool
-	jumped bool // a snapshot has replaced the state since it was sent
-	done   chan struct{}
+	calls       []*Call
+	behind      int // how many calls were queued when it was applied
+	sent        bool
+	sawSnapshot bool // a snapshot has replaced the state since it was sent
+	done        chan struct{}
 }
 
 // fail ends a batch whose outcome is unknown.
@@ -286,7 +286,7 @@ func (p *Proposer) Skipped(applied uint64) {
 	p.mu.Lock()
 	b := p.inflight
 	if b != nil {
-		b.jumped = b.sent
+		b.sawSnapshot = b.sent
 	}
 	if b == nil || b.Number > applied {
 		p.mu.Unlock()

@@ -31,7 +31,7 @@ func (p *Proposer) Joined(at state.Zxid) {
 	}
 	b := p.inflight
 	p.joined, p.number, p.acked = at, 0, 0
-	lost := b != nil && b.jumped
+	lost := b != nil && b.sawSnapshot
 	if lost {
 		p.inflight = nil
 	} else if b != nil {

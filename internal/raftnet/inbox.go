@@ -52,11 +52,11 @@ func newInbox(ctx context.Context, cfg Config, spawn func(func()) bool) *inbox {
 
 // raftRequest describes the request that raft is handling.
 type raftRequest struct {
-	from    peerIncarnation // the leader that sent it; zero for an election
-	term    uint64          // in which it leads
-	since   time.Time
-	install *snapshotReader // nil unless it is a snapshot, which may take any time
-	holds   func() bool     // if not nil, must report true just before raft gets it
+	from         peerIncarnation // the leader that sent it; zero for an election
+	term         uint64          // in which it leads
+	since        time.Time
+	install      *snapshotReader // nil unless it is a snapshot, which may take any time
+	precondition func() bool     // if not nil, must report true just before raft gets it
 }
 
 // takeTurn waits until raft has answered all earlier requests. The caller must
@@ -102,7 +102,7 @@ func (in *inbox) deliver(ctx context.Context, w raftRequest, cmd any) (raft.RPCR
 	if err := in.takeTurn(ctx); err != nil {
 		return raft.RPCResponse{}, err
 	}
-	if w.holds != nil && !w.holds() {
+	if w.precondition != nil && !w.precondition() {
 		in.endTurn()
 		return raft.RPCResponse{}, errAbandoned
 	}
@@ -286,5 +286,5 @@ func (in *inbox) observeTerm(term uint64) {
 }
 
 // Installing reports whether raft is receiving or restoring a snapshot.
-// Meanwhile it neither campaigns nor votes.
+// Meanwhile the Net requests no vote, and raft handles no request for one.
 func (n *Net) Installing() bool { return n.inbox.installing.Load() > 0 }

@@ -15,20 +15,20 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// Instances that could not discover each other may have bootstrapped two ensembles,
-// which both grant the same lock. Only an operator knows which data to keep, so
-// both keep theirs, and log it. The smaller one is not ready, and gives no session
-// a lease: see Leases.Withheld. A stray instance therefore never takes a healthy
-// service out of rotation.
+// Instances that could not discover each other may have bootstrapped two
+// ensembles, which both grant the same lock: a split brain. Only an operator
+// knows which data to keep, so both keep theirs, and log it. The smaller one is
+// not ready, and gives no session a lease: see Leases.Withheld. A stray
+// instance therefore never takes a healthy service out of rotation.
 
-// rivalsEvery is how often a leader looks for another ensemble.
-const rivalsEvery = 10 * time.Second
+// splitBrainEvery is how often a leader looks for another ensemble.
+const splitBrainEvery = 10 * time.Second
 
 const twoEnsembles = "there are two ensembles: stop the members of the one to discard, " +
 	"empty their directories, and start them again"
 
-// watchRivals looks for other ensembles until the leadership ends.
-func (p *pilot) watchRivals(l *leadership) {
+// watchSplitBrain looks for other ensembles until the leadership ends.
+func (p *pilot) watchSplitBrain(l *leadership) {
 	for {
 		members := p.probeEnsembles(l)
 		if l.ctx.Err() != nil {
@@ -36,23 +36,24 @@ func (p *pilot) watchRivals(l *leadership) {
 		}
 		text := ""
 		if len(members) > 1 {
-			logRivals(p.node.log, &p.warnedRivals, members)
+			logSplitBrain(p.node.log, &p.warnedSplitBrain, members)
 			if larger := bootstrap.Largest(members); larger != p.peers.cluster() {
 				text = fmt.Sprintf("%s; the other one is at %q", twoEnsembles, members[larger])
 			}
 		}
-		p.health.setRival(text)
-		if !wait.Sleep(l.ctx, rivalsEvery) {
+		p.health.setSplitBrain(text)
+		if !wait.Sleep(l.ctx, splitBrainEvery) {
 			return
 		}
 	}
 }
 
-// setRival notes why this ensemble yields to another, or "" if it does not. A
-// change makes all sessions due, so that their leases end or resume at once.
-func (h *health) setRival(why string) {
-	changed := why != h.largerRival()
-	if h.rival.Store(&why); changed {
+// setSplitBrain notes why this ensemble yields to another, or "" if it does
+// not. A change makes all sessions due, so that their leases end or resume at
+// once.
+func (h *health) setSplitBrain(why string) {
+	changed := why != h.splitBrainReason()
+	if h.splitBrain.Store(&why); changed {
 		h.node.cfg.Hooks.Led()
 	}
 }
@@ -94,7 +95,7 @@ func (p *pilot) probeEnsembles(l *leadership) map[string][]string {
 	return members
 }
 
-func logRivals(log *slog.Logger, limit *logging.Limit, members map[string][]string) {
+func logSplitBrain(log *slog.Logger, limit *logging.Limit, members map[string][]string) {
 	if more, ok := limit.Allow(); ok {
 		log.Error(twoEnsembles, "members", members, "more", more)
 	}

@@ -19,7 +19,7 @@ import (
 // change. A copy made during a write can look damaged, and succeeds a moment
 // later.
 
-// CopyBolt reads a file of votes. log is nil where the log is in segments.
+// CopyBolt reads a file of votes. log is nil if the log is in segments.
 func CopyBolt(dir, name string) (votes, log *raft.InmemStore, err error) {
 	log = raft.NewInmemStore()
 	votes, err = readBolt(&directory{dir}, name, log.StoreLog)
@@ -35,7 +35,8 @@ func CopyBolt(dir, name string) (votes, log *raft.InmemStore, err error) {
 // IsSegment reports whether a file has the name of a segment of a log.
 func IsSegment(path string) bool { return segmentNumber(filepath.Base(path)) > 0 }
 
-// CopySegments opens a copy, in memory, of the log in a directory, or of a single segment.
+// CopySegments opens a copy, in memory, of the log in a directory, or of a
+// single segment.
 func CopySegments(path string) (*Segments, error) {
 	d, only := &directory{path}, ""
 	if info, err := os.Stat(path); err != nil {
@@ -67,7 +68,8 @@ func CopySegments(path string) (*Segments, error) {
 	return openSegments(c, segmentSize, false)
 }
 
-// ReadFiles opens the snapshots in a directory, of which there may be none, to be read alone.
+// ReadFiles opens the snapshots in a directory, only for reading. The directory
+// may be missing.
 func ReadFiles(dir string) (*Files, error) {
 	d := &directory{dir}
 	_, err := d.list()

@@ -30,7 +30,11 @@ func TestTheServerAndTheLeaderShutDownInEitherOrder(t *testing.T) {
 				must(t, m.Ready(ctx))
 				servers, members, join = append(servers, s), append(members, m), append(join, addr)
 			}
-			i := slices.IndexFunc(members, func(m *zk.Member) bool { return m.Role() == zk.RoleLeader })
+			i := -1
+			for i < 0 { // on a busy host an election may be under way
+				must(t, members[0].Ready(ctx))
+				i = slices.IndexFunc(members, func(m *zk.Member) bool { return m.Role() == zk.RoleLeader })
+			}
 			if serverFirst {
 				must(t, servers[i].Config.Shutdown(ctx))
 			}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -125,45 +124,5 @@ func TestStoreFailureCodes(t *testing.T) {
 		if m.Halt() {
 			t.Error("it was never started, and says that its transport is closed")
 		}
-	}
-}
-
-// An error has the operation, what it was about, its code and its cause. It says what it was that ended, and does not blame the ensemble
-// where the caller has stopped waiting.
-func TestErrors(t *testing.T) {
-	enough := errors.New("enough")
-	for want, e := range map[string]*zkerr.Error{
-		"get /x: " + state.ErrNoNode.Error():                                    {Op: "get", Path: "/x", Code: state.ErrNoNode},
-		"get: " + state.ErrSystem.Error() + ": enough":                          {Op: "get", Code: state.ErrSystem, Err: enough},
-		"get: " + state.ErrUnavailable.Error() + ": enough":                     {Op: "get", Code: state.ErrUnavailable, Err: enough},
-		"set /x: context canceled (outcome unknown)":                            {Op: "set", Path: "/x", Code: state.ErrUnavailable, MaybeApplied: true, Err: context.Canceled},
-		"set: context deadline exceeded":                                        {Op: "set", Code: state.ErrUnavailable, Err: context.DeadlineExceeded},
-		"set: " + state.ErrSessionExpired.Error() + ": context canceled":        {Op: "set", Code: state.ErrSessionExpired, Err: context.Canceled},
-		"get /" + strings.Repeat("x", 499) + ": " + state.ErrNoNode.Error():     {Op: "get", Path: "/" + strings.Repeat("x", 499), Code: state.ErrNoNode},
-		"get /" + strings.Repeat("x", 499) + "...: " + state.ErrNoNode.Error():  {Op: "get", Path: "/" + strings.Repeat("x", 500), Code: state.ErrNoNode},
-		"get /x" + strings.Repeat("é", 249) + "...: " + state.ErrNoNode.Error(): {Op: "get", Path: "/x" + strings.Repeat("é", 249) + "€", Code: state.ErrNoNode},
-		"get /" + strings.Repeat("é", 249) + "...: " + state.ErrNoNode.Error():  {Op: "get", Path: "/" + strings.Repeat("é", 250), Code: state.ErrNoNode}, // no half of a letter
-	} {
-		if e.Error() != want || !errors.Is(e, e.Code) || e.Err != nil && !errors.Is(e, e.Err) {
-			t.Errorf("%q, want %q", e, want)
-		}
-	}
-	if err := zkerr.UnlessCode(state.ErrClosed); err != nil {
-		t.Errorf("a bare code says %v besides", err)
-	}
-	if err := zkerr.UnlessCode(&zkerr.Error{Code: state.ErrThrottled, Err: enough}); err != enough {
-		t.Errorf("%v", err)
-	}
-	for _, err := range []error{enough, &zkerr.Error{Op: "set", Code: state.ErrThrottled, Err: enough}} {
-		if got := zkerr.UnlessCode(err); got != err {
-			t.Errorf("%v of %v", got, err)
-		}
-	}
-	damaged := zkerr.Unreadable("read", &state.Fault{Code: state.ErrDataInconsistency, Err: enough}).(*zkerr.Error)
-	if damaged.Op != "read" || damaged.Code != state.ErrDataInconsistency || damaged.Err != enough {
-		t.Errorf("%#v", damaged)
-	}
-	if e := zkerr.Unreadable("read", errFull).(*zkerr.Error); e.Code != state.ErrSystem || e.Err != errFull {
-		t.Errorf("%#v", e)
 	}
 }

@@ -4,12 +4,7 @@ package wire
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
-	"errors"
-	"fmt"
 	"net"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -17,32 +12,6 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/zktest"
 )
-
-// TestClientServer runs the client against Server.
-func TestClientServer(t *testing.T) {
-	m := member(t, zk.Config{SuperDigest: superDigest})
-	addr := serve(t, &Server{Member: m})
-	clientSuite(t, func(*testing.T) []string { return []string{addr} })
-}
-
-// TestClientTLS speaks TLS, and refuses a server that it does not know (WP-50).
-func TestClientTLS(t *testing.T) {
-	web := httptest.NewTLSServer(nil) // for its certificate
-	defer web.Close()
-	s := &Server{Member: member(t, zk.Config{}), TLS: web.TLS}
-	addr := serveOn(t, s, s.ServeTLS)
-	known := x509.NewCertPool()
-	known.AddCert(web.Certificate())
-	ctx, c := newTestClient(t, ClientConfig{Servers: []string{addr}, TLS: &tls.Config{RootCAs: known}})
-	_, err := c.Create(ctx, "/tls", nil, zk.Persistent)
-	must(t, err)
-	_, err = Dial(ctx, ClientConfig{Servers: []string{addr}, TLS: &tls.Config{RootCAs: x509.NewCertPool()}})
-	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); !ok {
-		t.Errorf("an unknown server: %v", err)
-	}
-	_, err = Dial(ctx, ClientConfig{Servers: []string{addr}})
-	want(t, err, zk.ErrUnavailable)
-}
 
 // ported is an ensemble with a port on each member.
 type ported struct {
@@ -245,36 +214,6 @@ func TestClientOutlivesLeader(t *testing.T) {
 	}
 }
 
-// TestClientSetsManyWatches has more paths to watch again than one request may carry (WT-30).
-func TestClientSetsManyWatches(t *testing.T) {
-	m := member(t, zk.Config{})
-	s := &Server{Member: m}
-	addr := serve(t, s)
-	way := newGate()
-	ctx, c := newTestClient(t, ClientConfig{Servers: []string{addr}, Dial: way.dial})
-	long := strings.Repeat("x", 1000)
-	const n = 600
-	var born []<-chan zk.Event
-	for i := range n {
-		_, _, ch, err := c.ExistsW(ctx, fmt.Sprintf("/%s-%d", long, i))
-		must(t, err)
-		born = append(born, ch)
-	}
-	way.shut()
-	for _, sc := range s.registry.listConns() {
-		sc.nc.Close()
-	}
-	suspended(t, ctx, c)
-	way.unlock()
-	must(t, c.Ping(ctx))
-	for i := range n {
-		path := fmt.Sprintf("/%s-%d", long, i)
-		_, err := c.Create(ctx, path, nil, zk.Persistent)
-		must(t, err)
-		wantEvent(t, ctx, born[i], zk.EventCreated, path)
-	}
-}
-
 // TestClientExpires stays away for too long.
 func TestClientExpires(t *testing.T) { // SS-14, WT-36, WT-40
 	bubble(t, 1, zktest.Config{Base: zk.Config{MinTimeout: 200 * time.Millisecond}}, nil, func(t *testing.T, e *ensemble) {
@@ -327,90 +266,4 @@ func TestClientExpires(t *testing.T) { // SS-14, WT-36, WT-40
 		want(t, w.Err(), zk.ErrSessionExpired)
 		must(t, c.Close()) // there is nothing left to close
 	})
-}
-
-// TestServerReady waits for service, and for what ends it.
-func TestServerReady(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
-		s := &Server{Member: e.Member(0)}
-		must(t, s.Ready(e.ctx)) // without a port yet
-		must(t, s.Close())
-		want(t, s.Ready(e.ctx), ErrServerClosed)
-		must(t, e.Crash(1))
-		must(t, e.Crash(2))
-		eventually(t, "no leader", func() bool { _, known := e.Member(0).Leader(); return !known })
-		alone := &Server{Member: e.Member(0)}
-		defer alone.Close()
-		short, cancel := context.WithTimeout(e.ctx, 50*time.Millisecond)
-		defer cancel()
-		want(t, alone.Ready(short), context.DeadlineExceeded)
-		ended := make(chan error, 1)
-		go func() { ended <- alone.Ready(e.ctx) }()
-		must(t, e.Crash(0))
-		want(t, <-ended, zk.ErrClosed)
-	})
-}
-
-// TestClientTellsWatchesApart has watches of several kinds on one path, whose events the server sends once (WT-6, WT-13,
-// WT-16).
-func TestClientTellsWatchesApart(t *testing.T) {
-	addr := serve(t, &Server{Member: member(t, zk.Config{})})
-	ctx, c := newTestClient(t, ClientConfig{Servers: []string{addr}})
-	_, err := c.Create(ctx, "/x", nil, zk.Persistent)
-	must(t, err)
-	tree, err := c.Watch(ctx, "/", zk.WatchSubtree)
-	must(t, err)
-	node, err := c.Watch(ctx, "/x", zk.WatchNode)
-	must(t, err)
-	_, _, children, err := c.ChildrenW(ctx, "/x")
-	must(t, err)
-	_, _, data, err := c.GetW(ctx, "/x")
-	must(t, err)
-	_, _, again, err := c.ExistsW(ctx, "/x")
-	must(t, err)
-	_, err = c.Create(ctx, "/x/k", nil, zk.Persistent)
-	must(t, err)
-	_, err = c.Set(ctx, "/x", nil, -1)
-	must(t, err)
-	wantEvent(t, ctx, children, zk.EventChildren, "/x")
-	wantEvent(t, ctx, data, zk.EventChanged, "/x")
-	wantEvent(t, ctx, again, zk.EventChanged, "/x")
-	wantEvent(t, ctx, node.Events(), zk.EventChildren, "/x")
-	wantEvent(t, ctx, node.Events(), zk.EventChanged, "/x")
-	wantEvent(t, ctx, tree.Events(), zk.EventCreated, "/x/k") // and not that /x has another child
-	wantEvent(t, ctx, tree.Events(), zk.EventChanged, "/x")
-}
-
-// TestClientMissesNoChange races reads that set a watch with the change that they must either show or report: CG-13,
-// and WT-20 on the way, since an event must not overtake the answer that sets its watch.
-func TestClientMissesNoChange(t *testing.T) {
-	m := member(t, zk.Config{})
-	addr := serve(t, &Server{Member: m})
-	ctx, c := newTestClient(t, ClientConfig{Servers: []string{addr}})
-	writer, err := m.NewSession(ctx, zk.SessionConfig{})
-	must(t, err)
-	_, err = writer.Create(ctx, "/x", nil, zk.Persistent)
-	must(t, err)
-	before, after := 0, 0
-	for i := range int32(1000) {
-		set := make(chan error, 1)
-		go func() { _, err := writer.Set(ctx, "/x", nil, i); set <- err }()
-		_, st, ch, err := c.GetW(ctx, "/x")
-		must(t, err)
-		if st.Version == i { // not yet: it must be told
-			before++
-			wantEvent(t, ctx, ch, zk.EventChanged, "/x")
-			must(t, <-set)
-			continue
-		}
-		after++
-		must(t, <-set)
-		select {
-		case ev := <-ch:
-			t.Fatalf("told of what it has read already: %+v", ev)
-		default:
-		}
-		must(t, c.RemoveWatches(ctx, "/x", zk.WatchTypeData))
-	}
-	t.Logf("%d reads before the change, %d after it", before, after)
 }

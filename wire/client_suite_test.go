@@ -484,3 +484,10 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		want(t, err, zk.ErrSessionExpired)
 	})
 }
+
+// TestClientServer runs the client against Server.
+func TestClientServer(t *testing.T) {
+	m := member(t, zk.Config{SuperDigest: superDigest})
+	addr := serve(t, &Server{Member: m})
+	clientSuite(t, func(*testing.T) []string { return []string{addr} })
+}

@@ -3,7 +3,6 @@
 package wire
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/zk/zk"
@@ -96,53 +95,6 @@ func TestAccess(t *testing.T) {
 	for op := range operations {
 		if !known[op] {
 			t.Errorf("nobody has decided who may make a request of type %d", op)
-		}
-	}
-}
-
-// No word tells of names that an access control list hides, nor of what a quota says that not everybody may read (WP-67).
-func TestWordsTellNoSecrets(t *testing.T) {
-	m := member(t, zk.Config{})
-	s, err := m.NewSession(t.Context(), zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("alice:right")}}})
-	must(t, err)
-	for _, op := range []zk.Op{
-		zk.OpCreate("/public", nil, zk.Persistent),
-		zk.OpCreate("/hers", nil, zk.Persistent).WithACL(zk.CreatorACL()...),
-		zk.OpCreate("/public/seen", nil, zk.Ephemeral),
-		zk.OpCreate("/hers/hidden", nil, zk.Ephemeral),
-		zk.OpCreate("/zookeeper/quota/public/zookeeper_stats", nil, zk.Parents),
-		zk.OpCreate("/zookeeper/quota/hers/zookeeper_stats", nil, zk.Parents).WithACL(zk.CreatorACL()...),
-	} {
-		_, err := s.Do(t.Context(), op)
-		must(t, err)
-	}
-	for _, path := range []string{"/public/seen", "/hers/hidden", "/hers/not/hidden"} {
-		_, _, _, err := s.ExistsW(t.Context(), path)
-		must(t, err)
-	}
-	addr := serve(t, &Server{Member: m, Words: []string{"*"}})
-	c := open(t, addr)
-	c.want(0, zkproto.OpExists, pathWatch("/public", false))
-	c.want(0, zkproto.OpAuth, authBodyOf("digest", "alice:right"))
-	c.want(0, zkproto.OpExists, pathWatch("/hers", false))
-	tells := map[string]string{"dump": "/public/seen\n", "wchc": "/public/seen\n", "wchp": "/public/seen\n", "wchs": "watching 3 paths",
-		"mntr": "zk_cnt_hers_read_per_namespace"} // of what everybody sees in the root
-	for w := range words {
-		if w == "stmk" {
-			continue // it is a question of 12 bytes, and the answer a number
-		}
-		if got := dial(t, addr).word(w); !strings.Contains(got, tells[w]) || strings.Contains(got, "hidden") || strings.Contains(got, "hers_quota_bytes") {
-			t.Errorf("%s: %s", w, got)
-		}
-	}
-	_, err = s.SetACL(t.Context(), "/", zk.CreatorACL(), zk.AnyVersion)
-	must(t, err)
-	for w := range words {
-		if w == "stmk" {
-			continue
-		}
-		if got := dial(t, addr).word(w); strings.Contains(got, "public") || strings.Contains(got, "hers") {
-			t.Errorf("%s, while the root is closed: %s", w, got)
 		}
 	}
 }

@@ -3,6 +3,10 @@
 package wire
 
 import (
+	"bytes"
+	"log/slog"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -36,5 +40,161 @@ func TestReconnectKeepsTimeout(t *testing.T) {
 		if !d.connect(q) || d.timeout != c.timeout {
 			t.Errorf("the timeout went from %d to %d ms", c.timeout, d.timeout)
 		}
+	})
+}
+
+// A member whose wall clock is set ahead keeps its clients, also those that have nothing to say at that moment (SS-36).
+func TestClockSetAheadKeepsClients(t *testing.T) {
+	var ahead atomic.Int64
+	now := func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+	bubble(t, 3, zktest.Config{Base: zk.Config{Now: now}}, nil, func(t *testing.T, e *ensemble) {
+		var clients []*raw
+		for i := range 3 {
+			clients = append(clients, e.open(i))
+		}
+		for range 10 {
+			ahead.Add(int64(time.Hour))
+			time.Sleep(4 * time.Second) // beyond the margin, and what the server grants those whose sessions are suspended
+			for _, c := range clients {
+				c.call(zkproto.OpPing, nil)
+			}
+		}
+	})
+}
+
+// A client that hears nothing relies on its session for its timeout. A server
+// that stops leaves the session alone, and after a restore no other one opens
+// in that time (P11, SS-38).
+func TestSilentClientIsOutwaited(t *testing.T) {
+	for _, end := range []string{"close", "shutdown", "restore"} {
+		t.Run(end, func(t *testing.T) {
+			bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
+				began, m := time.Now(), e.Member(1)
+				c := e.open(0)
+				switch end {
+				case "close":
+					must(t, e.servers[0].Close())
+				case "shutdown":
+					must(t, e.servers[0].Shutdown(e.ctx))
+				case "restore":
+					var saved bytes.Buffer
+					_, err := m.Backup(e.ctx, &saved)
+					must(t, err)
+					must(t, m.Restore(e.ctx, &saved))
+				}
+				s, err := m.Session(e.ctx)
+				must(t, err)
+				must(t, s.Sync(e.ctx))
+				_, err = m.Ephemerals(e.ctx, zk.SessionID(c.session))
+				if took := time.Since(began); err != nil && took < time.Duration(c.timeout)*time.Millisecond {
+					t.Errorf("another session finds it gone after %v: %v", took, err)
+				}
+			})
+		})
+	}
+}
+
+// A client that falls silent loses its session, and so its connection, without a word; others do not (WP-17, WP-28,
+// SS-6, SS-7, SS-10, SS-35).
+func TestSilence(t *testing.T) {
+	var log lockedBuffer
+	bubble(t, 1, zktest.Config{}, func(s *Server) { s.Logger = slog.New(slog.NewTextHandler(&log, nil)) }, func(t *testing.T, e *ensemble) {
+		silent, lively, o := e.open(0), e.open(0), e.open(0)
+		silent.want(0, zkproto.OpCreate, createBody("/silent", "", 1))
+		lively.want(0, zkproto.OpCreate, createBody("/lively", "", 1))
+		o.want(0, zkproto.OpExists, pathWatch("/silent", true))
+		for range 15 {
+			time.Sleep(3 * time.Second)
+			lively.want(0, zkproto.OpPing, nil) // SS-6
+			o.want(0, zkproto.OpPing, nil)
+		}
+		silent.ended()
+		if st := e.servers[0].Stats(); st.RuleBreakers != 1 || st.Dropped != 1 || st.Connections != 2 || strings.Count(log.String(), "level=WARN") != 1 {
+			t.Errorf("%+v\n%s", st, log.String())
+		}
+		if ev := o.heard(); ev != "2:/silent" {
+			t.Errorf("events %q", ev)
+		}
+		o.want(0, zkproto.OpExists, pathWatch("/lively", false))
+		d := e.dial(0)
+		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: silent.session, Password: silent.password, HasReadOnly: true}) || d.session != 0 { // SS-10
+			t.Error("an expired session was attached")
+		}
+	})
+}
+
+// While there is no leader no session expires: who falls silent is ended by the connection's own deadline, and counted,
+// and who asks for a session that cannot be opened in time was not silent (WP-17).
+func TestSilenceWithoutLeader(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(s *Server) { s.LeaderGrace = time.Minute }, func(t *testing.T, e *ensemble) {
+		l := e.leader()
+		silent, s := e.open(l), e.servers[l]
+		must(t, e.Crash((l+1)%3))
+		must(t, e.Crash((l+2)%3))
+		began := time.Now()
+		d := e.dial(l)
+		if d.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
+			t.Errorf("session %#x was opened without a majority", d.session)
+		}
+		silent.ended()
+		if took := time.Since(began); took < 10*time.Second || took > 12*time.Second {
+			t.Errorf("ended after %v", took)
+		}
+		eventually(t, "both have gone", func() bool { return s.Stats().Connections == 0 })
+		if st := s.Stats(); st.RuleBreakers != 1 || st.Silent != 0 || st.Dropped != 1 || st.Connects != 2 {
+			t.Errorf("%+v", st)
+		}
+	})
+}
+
+// A session that an operator ends is not confirmed any more: its client is cut off before its ephemerals go, and cannot
+// come back (D28, D29).
+func TestKilled(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
+		c, o := e.open(0), e.open(0)
+		c.want(0, zkproto.OpCreate, createBody("/e", "", 1))
+		o.want(0, zkproto.OpExists, pathWatch("/e", true))
+		must(t, e.Member(0).KillSession(e.ctx, zk.SessionID(c.session)))
+		ping := []byte{0, 0, 0, 8, 0xff, 0xff, 0xff, 0xfe, 0, 0, 0, 11}
+		for b := []byte{}; b != nil; b = c.receive() {
+			time.Sleep(500 * time.Millisecond)
+			c.nc.Write(ping)
+			o.want(0, zkproto.OpPing, nil)
+		}
+		o.want(0, zkproto.OpExists, pathWatch("/e", false))
+		d := e.dial(0)
+		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password, HasReadOnly: true}) || d.session != 0 {
+			t.Error("a killed session was attached")
+		}
+		if n := e.servers[0].Stats().RuleBreakers; n != 0 {
+			t.Errorf("%d rule breakers", n)
+		}
+		for range 40 {
+			time.Sleep(time.Second)
+			o.want(0, zkproto.OpPing, nil)
+		}
+		if got := o.heard(); got != "2:/e" {
+			t.Errorf("events %q", got)
+		}
+	})
+}
+
+// A member that hears its leader and is not heard by it cannot keep sessions: its clients go elsewhere (D29).
+func TestUnheard(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
+		l := e.leader()
+		f := (l + 1) % 3
+		c := e.open(f)
+		e.Network().Cut(zktest.Name(f), zktest.Name(l))
+		began := time.Now()
+		for b := []byte{}; b != nil && time.Since(began) < time.Minute; b = c.receive() {
+			time.Sleep(500 * time.Millisecond)
+			c.nc.Write([]byte{0, 0, 0, 8, 0xff, 0xff, 0xff, 0xfe, 0, 0, 0, 11})
+		}
+		if took := time.Since(began); took > 12*time.Second {
+			t.Errorf("it took %v", took)
+		}
+		e.Heal()
+		e.attach((l+2)%3, c, 0)
 	})
 }

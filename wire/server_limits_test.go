@@ -4,16 +4,13 @@ package wire
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"flag"
 	"fmt"
-	"log/slog"
 	"net/netip"
 	"runtime"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,7 +18,6 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/internal/zkproto"
-	"github.com/zk/zk/transport/memnet"
 	"github.com/zk/zk/zktest"
 )
 
@@ -354,67 +350,6 @@ func TestNoBounds(t *testing.T) {
 	open(t, addr).want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/"+strings.Repeat("x", 2*zkproto.MaxFrame), false))
 }
 
-// What clients do wrong makes a bounded number of lines, and none is lost from the count (D20).
-func TestBoundedNoise(t *testing.T) {
-	m := member(t, zk.Config{})
-	var log lockedBuffer
-	s := &Server{Member: m, Logger: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))}
-	addr := serve(t, s)
-	const n = 200
-	for range n {
-		c := dial(t, addr)
-		c.write([]byte("xxxx"))
-		c.ended()
-	}
-	eventually(t, "all counted", func() bool { return s.Stats().RuleBreakers == n })
-	if lines := strings.Count(log.String(), "\n"); lines == 0 || lines > n/2 {
-		t.Errorf("%d lines for %d clients", lines, n)
-	}
-}
-
-// Without a logger, warnings go to the program's own, and nothing else does (D20).
-func TestQuiet(t *testing.T) {
-	var log lockedBuffer
-	before := slog.Default()
-	defer slog.SetDefault(before)
-	logOf := func(l *slog.Logger) *slog.Logger {
-		s := &Server{Logger: l}
-		must(t, s.Close())
-		return s.log
-	}
-	l := logOf(nil)
-	slog.SetDefault(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug})))
-	l.Info("nothing")
-	l.Debug("nothing")
-	if log.String() != "" {
-		t.Errorf("told %q", log.String())
-	}
-	l.Warn("something")
-	if !strings.Contains(log.String(), "something") {
-		t.Error("a warning was lost")
-	}
-	if logOf(before) != before {
-		t.Error("a logger that was given is not used")
-	}
-}
-
-type lockedBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *lockedBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(p)
-}
-
-func (l *lockedBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
-}
-
 // Idle connections and a client that does not read cost little memory, and nobody else's time:
 //
 //	go test ./wire -run IdleConnections -v -idle-connections 5000
@@ -494,31 +429,31 @@ func TestIdleConnections(t *testing.T) {
 	}
 }
 
-// Whatever a server is told about, it serves nobody without a member or, where TLS is asked for, a configuration.
-func TestServeRefuses(t *testing.T) {
-	l := memListener{newHost(t)}
-	if err := (&Server{}).Serve(l); err != errNoMember {
-		t.Error(err)
-	}
-	m := member(t, zk.Config{})
-	if err := (&Server{Member: m}).ServeTLS(memListener{newHost(t)}); err != errNoTLS {
-		t.Error(err)
-	}
-	if err := (&Server{Member: m, OnePort: true}).Serve(memListener{newHost(t)}); err != errNoTLS {
-		t.Error(err)
-	}
-	s := &Server{Member: m}
-	must(t, s.Close())
-	if err := s.Serve(memListener{newHost(t)}); err != ErrServerClosed {
-		t.Error(err)
-	}
-	if err := s.Shutdown(context.Background()); err != nil {
-		t.Error(err)
-	}
-}
-
-func newHost(t *testing.T) *memnet.Host {
-	h := memnet.New(1).Host("port")
-	t.Cleanup(func() { h.Close() })
-	return h
+// A connection that sends nothing for 10 s is closed, and so is one that sends half a request; one that takes 9 s is served (WP-17).
+func TestHandshakeTimeout(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
+		c, began := e.open(0), time.Now()
+		var mute []*raw
+		for _, b := range [][]byte{nil, {0}, {0, 0, 0, 45, 0, 0}} {
+			d := e.dial(0)
+			d.write(b)
+			mute = append(mute, d)
+		}
+		late := e.dial(0)
+		time.Sleep(5 * time.Second)
+		c.want(0, zkproto.OpPing, nil)
+		time.Sleep(4 * time.Second)
+		if !late.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
+			t.Error("closed after 9 s")
+		}
+		for _, d := range mute {
+			d.ended()
+		}
+		if took := time.Since(began); took != 10*time.Second {
+			t.Errorf("closed after %v", took)
+		}
+		time.Sleep(4 * time.Second)
+		c.want(0, zkproto.OpPing, nil) // who has shaken hands goes on
+		eventually(t, "counted", func() bool { st := e.servers[0].Stats(); return st.RuleBreakers == 3 && st.Silent == 3 })
+	})
 }

@@ -3,10 +3,14 @@
 package wire
 
 import (
+	"context"
 	"testing"
+	"testing/synctest"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/zkproto"
+	"github.com/zk/zk/transport/memnet"
+	"github.com/zk/zk/zktest"
 	"go.uber.org/goleak"
 )
 
@@ -24,4 +28,60 @@ func TestFirst(t *testing.T) {
 	c.want(0, zkproto.OpPing, nil)
 	c.want(0, zkproto.OpCloseSession, nil)
 	c.ended()
+}
+
+// A server that shuts down answers what it has read, and sessions live on (SS-5).
+func TestShutdown(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
+		c, idle := e.open(0), e.open(0)
+		c.want(0, zkproto.OpCreate, createBody("/e", "", 1))
+		const n = 100
+		for i := range int32(n) {
+			c.send(append(zkproto.RequestHeader{Xid: i, Op: zkproto.OpSetData}.Append(nil), setBody("/e", "", -1)...))
+		}
+		synctest.Wait()
+		must(t, e.servers[0].Shutdown(e.ctx))
+		for i := range int32(n) {
+			if p := c.reply(); p.Xid != i || p.Code != 0 {
+				t.Fatalf("answer %x", p.raw)
+			}
+		}
+		c.ended()
+		idle.ended()
+		d := e.attach(1, c, 0)
+		d.want(0, zkproto.OpExists, pathWatch("/e", false))
+		if _, err := e.net.Host("late").Dial(e.ctx, portName(0)); err == nil {
+			t.Error("the port is still open")
+		}
+		must(t, e.servers[0].Shutdown(e.ctx)) // again
+	})
+}
+
+// Whatever a server is told about, it serves nobody without a member or, where TLS is asked for, a configuration.
+func TestServeRefuses(t *testing.T) {
+	l := memListener{newHost(t)}
+	if err := (&Server{}).Serve(l); err != errNoMember {
+		t.Error(err)
+	}
+	m := member(t, zk.Config{})
+	if err := (&Server{Member: m}).ServeTLS(memListener{newHost(t)}); err != errNoTLS {
+		t.Error(err)
+	}
+	if err := (&Server{Member: m, OnePort: true}).Serve(memListener{newHost(t)}); err != errNoTLS {
+		t.Error(err)
+	}
+	s := &Server{Member: m}
+	must(t, s.Close())
+	if err := s.Serve(memListener{newHost(t)}); err != ErrServerClosed {
+		t.Error(err)
+	}
+	if err := s.Shutdown(context.Background()); err != nil {
+		t.Error(err)
+	}
+}
+
+func newHost(t *testing.T) *memnet.Host {
+	h := memnet.New(1).Host("port")
+	t.Cleanup(func() { h.Close() })
+	return h
 }

@@ -13,21 +13,21 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// ported is an ensemble with a port on each member.
-type ported struct {
+// tcpEnsemble is an ensemble with a port on each member.
+type tcpEnsemble struct {
 	*zktest.Cluster
 	servers []*Server
 	addrs   []string
 }
 
-func newPorted(t *testing.T, members int, base zk.Config) *ported {
+func newTCPEnsemble(t *testing.T, members int, base zk.Config) *tcpEnsemble {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 	defer cancel()
 	c, err := zktest.Open(ctx, members, zktest.Config{Base: base})
 	must(t, err)
 	t.Cleanup(func() { c.Close() })
-	p := &ported{Cluster: c}
+	p := &tcpEnsemble{Cluster: c}
 	for i := range members {
 		s := &Server{Member: c.Member(i)}
 		p.servers = append(p.servers, s)
@@ -36,8 +36,8 @@ func newPorted(t *testing.T, members int, base zk.Config) *ported {
 	return p
 }
 
-// of returns the member that serves addr.
-func (p *ported) of(addr string) int {
+// memberAt returns the member that serves addr.
+func (p *tcpEnsemble) memberAt(addr string) int {
 	for i, a := range p.addrs {
 		if a == addr {
 			return i
@@ -46,8 +46,8 @@ func (p *ported) of(addr string) int {
 	return -1
 }
 
-// suspended waits until the client has noticed that its connection is gone.
-func suspended(t *testing.T, ctx context.Context, c *Client) {
+// awaitSuspended waits until the client has noticed that its connection is gone.
+func awaitSuspended(t *testing.T, ctx context.Context, c *Client) {
 	t.Helper()
 	for st, err := range c.States(ctx) {
 		if must(t, err); st == zk.StateSuspended {
@@ -57,7 +57,7 @@ func suspended(t *testing.T, ctx context.Context, c *Client) {
 	t.Fatalf("the session is over: %v", c.Err())
 }
 
-// gate is a way to the servers that can be shut.
+// gate is a dialer that can be blocked.
 type gate struct {
 	open chan chan struct{} // holds the channel that is closed while the gate is open
 }
@@ -70,19 +70,19 @@ func newGate() *gate {
 	return g
 }
 
-func (g *gate) shut() {
+func (g *gate) block() {
 	<-g.open
 	g.open <- make(chan struct{})
 }
 
-func (g *gate) unlock() {
+func (g *gate) unblock() {
 	ch := <-g.open
 	close(ch)
 	g.open <- ch
 }
 
-// pass waits until the gate is open.
-func (g *gate) pass(ctx context.Context) error {
+// wait waits until the gate is open.
+func (g *gate) wait(ctx context.Context) error {
 	ch := <-g.open
 	g.open <- ch
 	select {
@@ -94,17 +94,17 @@ func (g *gate) pass(ctx context.Context) error {
 }
 
 func (g *gate) dial(ctx context.Context, addr string) (net.Conn, error) {
-	if err := g.pass(ctx); err != nil {
+	if err := g.wait(ctx); err != nil {
 		return nil, err
 	}
 	var d net.Dialer
 	return d.DialContext(ctx, "tcp", addr)
 }
 
-// TestClientMoves loses its server, and finds on another one the same session with its ephemerals, identities and
-// watches (SS-15, WT-30 to WT-34, DM-112).
-func TestClientMoves(t *testing.T) {
-	p := newPorted(t, 3, zk.Config{})
+// A client that loses its server resumes its session on another, with its
+// ephemerals, identities and watches (SS-15, WT-30 to WT-34, DM-112).
+func TestClientKeepsSessionAfterFailover(t *testing.T) {
+	p := newTCPEnsemble(t, 3, zk.Config{})
 	way := newGate()
 	ctx, c := newTestClient(t, ClientConfig{Servers: p.addrs, Dial: way.dial, Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("ann:1")}}})
 	must(t, c.AddAuth(ctx, zk.Auth{Scheme: "digest", Cred: []byte("bob:2")}))
@@ -133,15 +133,15 @@ func TestClientMoves(t *testing.T) {
 	must(t, err)
 	id, before := c.ID(), c.Server()
 
-	way.shut()
-	must(t, p.servers[p.of(before)].Close())
-	suspended(t, ctx, c)
-	other, err := p.Member((p.of(before)+1)%3).NewSession(ctx, zk.SessionConfig{})
+	way.block()
+	must(t, p.servers[p.memberAt(before)].Close())
+	awaitSuspended(t, ctx, c)
+	other, err := p.Member((p.memberAt(before)+1)%3).NewSession(ctx, zk.SessionConfig{})
 	must(t, err)
 	_, err = other.Txn(ctx, zk.OpSet("/data", nil, -1), zk.OpDelete("/gone", -1), zk.OpCreate("/born", nil, zk.Persistent),
 		zk.OpCreate("/parent/child", nil, zk.Persistent), zk.OpCreate("/tree/leaf", nil, zk.Persistent))
 	must(t, err)
-	way.unlock()
+	way.unblock()
 
 	for ch, e := range map[<-chan zk.Event]zk.Event{
 		data: {Type: zk.EventChanged, Path: "/data"}, gone: {Type: zk.EventDeleted, Path: "/gone"}, born: {Type: zk.EventCreated, Path: "/born"},
@@ -161,7 +161,7 @@ func TestClientMoves(t *testing.T) {
 	must(t, err)
 	select {
 	case ev := <-same:
-		t.Errorf("nothing happened, and yet %+v", ev)
+		t.Errorf("unexpected event %+v", ev)
 	default:
 	}
 	_, err = other.Txn(ctx, zk.OpSet("/same", nil, -1), zk.OpSet("/tree/leaf", nil, -1), zk.OpSet("/tree", nil, -1))
@@ -172,10 +172,10 @@ func TestClientMoves(t *testing.T) {
 	wantEvent(t, ctx, node.Events(), zk.EventChanged, "/tree")
 }
 
-// TestClientOutlivesLeader crashes the leader under a client of the leader.
-func TestClientOutlivesLeader(t *testing.T) {
-	p := newPorted(t, 3, zk.Config{})
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+// A client of the leader keeps its session when the leader crashes.
+func TestClientSurvivesLeaderCrash(t *testing.T) {
+	p := newTCPEnsemble(t, 3, zk.Config{})
+	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 	defer cancel()
 	leader, err := p.Leader(ctx)
 	must(t, err)
@@ -214,12 +214,13 @@ func TestClientOutlivesLeader(t *testing.T) {
 	}
 }
 
-// TestClientExpires stays away for too long.
-func TestClientExpires(t *testing.T) { // SS-14, WT-36, WT-40
+// A client that is disconnected for longer than its timeout reports the expiry
+// to all calls and watches.
+func TestClientExpiresAfterLongDisconnect(t *testing.T) { // SS-14, WT-36, WT-40
 	bubble(t, 1, zktest.Config{Base: zk.Config{MinTimeout: 200 * time.Millisecond}}, nil, func(t *testing.T, e *ensemble) {
 		way := newGate()
 		dial := func(ctx context.Context, addr string) (net.Conn, error) {
-			if err := way.pass(ctx); err != nil {
+			if err := way.wait(ctx); err != nil {
 				return nil, err
 			}
 			return e.dialClient(ctx, addr)
@@ -240,19 +241,19 @@ func TestClientExpires(t *testing.T) { // SS-14, WT-36, WT-40
 		must(t, err)
 		time.Sleep(time.Second) // it keeps its session
 		must(t, c.Ping(ctx))
-		way.shut()
+		way.block()
 		for _, sc := range e.servers[0].registry.listConns() {
 			sc.nc.Close()
 		}
 		wantEvent(t, ctx, end, zk.EventDeleted, "/mine")
-		way.unlock()
+		way.unblock()
 		last := zk.StateActive
 		for st, err := range c.States(ctx) {
 			must(t, err)
 			last = st
 		}
 		if last != zk.StateExpired || c.State() != last {
-			t.Errorf("it ends %v", last)
+			t.Errorf("final state %v", last)
 		}
 		<-c.Done()
 		want(t, c.Err(), zk.ErrSessionExpired)
@@ -260,7 +261,7 @@ func TestClientExpires(t *testing.T) { // SS-14, WT-36, WT-40
 		want(t, err, zk.ErrSessionExpired)
 		for _, ch := range [...]<-chan zk.Event{mine, w.Events()} {
 			if ev := nextEvent(t, ctx, ch); ev.Type != zk.EventSession || ev.State != zk.StateExpired {
-				t.Errorf("at the end %+v", ev)
+				t.Errorf("last event %+v", ev)
 			}
 		}
 		want(t, w.Err(), zk.ErrSessionExpired)

@@ -19,12 +19,12 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// TestClientFaults connects where TLS cannot work: Dial says so at once, and what to do (WP-89). ZooKeeper, without TLS, is
-// one of the servers where it is installed.
-func TestClientFaults(t *testing.T) {
+// If TLS cannot work, Dial and Open fail at once and say what to do. If
+// ZooKeeper is installed, it is one of the servers without TLS (WP-89).
+func TestDialFailsFastOnTLSErrors(t *testing.T) {
 	t.Parallel()
 	m := member(t, zk.Config{})
-	ca, other := newAuthority(t), newAuthority(t)
+	ca, other := newTestCA(t), newTestCA(t)
 	mine := []tls.Certificate{ca.issue(pkix.Name{CommonName: "server"})}
 	port := func(cfg *tls.Config) string {
 		s := &Server{Member: m, TLS: cfg}
@@ -38,7 +38,7 @@ func TestClientFaults(t *testing.T) {
 	wanting := &tls.Config{Certificates: mine, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: ca.pool}
 	picky := port(wanting)
 	wanting = wanting.Clone()
-	wanting.MaxVersion = tls.VersionTLS12 // tells it in the handshake
+	wanting.MaxVersion = tls.VersionTLS12 // TLS 1.2 rejects during the handshake
 	pickyOld := port(wanting)
 	trust := func(certs ...tls.Certificate) *tls.Config { return &tls.Config{RootCAs: ca.pool, Certificates: certs} }
 	stranger := other.issue(pkix.Name{CommonName: "alice"})
@@ -50,36 +50,36 @@ func TestClientFaults(t *testing.T) {
 		cfg        *tls.Config
 		says       string // "" if it works
 	}{
-		{"as it should be", secure, trust(), ""},
-		{"another authority", secure, &tls.Config{RootCAs: other.pool}, "zkctl --ca"},
+		{"valid", secure, trust(), ""},
+		{"another CA", secure, &tls.Config{RootCAs: other.pool}, "zkctl --ca"},
 		{"another name", secure, &tls.Config{RootCAs: ca.pool, ServerName: "db.example"}, "for another host"},
 		{"expired", secure, &tls.Config{RootCAs: ca.pool, Time: func() time.Time { return time.Now().Add(48 * time.Hour) }}, "has expired"},
 		{"a server without TLS", plain, trust(), "does not speak TLS"},
 		{"a server with TLS", secure, nil, "speaks TLS"},
-		{"one that wants a certificate, too", picky, nil, "speaks TLS"},
+		{"a server with mutual TLS", picky, nil, "speaks TLS"},
 		{"no version in common", old, &tls.Config{RootCAs: ca.pool, MinVersion: tls.VersionTLS13}, "versions"},
 		{"no certificate", picky, trust(), "wants a certificate"},
 		{"no certificate, TLS 1.2", pickyOld, trust(), "wants a certificate"},
-		{"a certificate that is not shown", picky, trust(stranger), "refuses this client's certificate"},
-		{"a stranger's certificate", picky, forced, "refuses this client's certificate"},
-		{"a stranger's certificate, TLS 1.2", pickyOld, forced, "refuses this client's certificate"},
+		{"a certificate that the client withholds", picky, trust(stranger), "refuses this client's certificate"},
+		{"an untrusted certificate", picky, forced, "refuses this client's certificate"},
+		{"an untrusted certificate, TLS 1.2", pickyOld, forced, "refuses this client's certificate"},
 		{"a certificate", picky, trust(ca.issue(pkix.Name{CommonName: "alice"})), ""},
 	} {
-		t.Run(c.name, func(t *testing.T) { dialFaulty(t, c.says, ClientConfig{Servers: []string{c.addr}, TLS: c.cfg}) })
+		t.Run(c.name, func(t *testing.T) { checkDial(t, c.says, ClientConfig{Servers: []string{c.addr}, TLS: c.cfg}) })
 	}
 	t.Run("two servers", func(t *testing.T) {
-		dialFaulty(t, "for another host", ClientConfig{Servers: []string{secure, picky}, TLS: &tls.Config{RootCAs: ca.pool, ServerName: "db.example"}})
-		dialFaulty(t, "", ClientConfig{Servers: []string{picky, secure, plain}, TLS: trust()}) // one of them is enough
+		checkDial(t, "for another host", ClientConfig{Servers: []string{secure, picky}, TLS: &tls.Config{RootCAs: ca.pool, ServerName: "db.example"}})
+		checkDial(t, "", ClientConfig{Servers: []string{picky, secure, plain}, TLS: trust()}) // one of them is enough
 	})
 	t.Run("ZooKeeper without TLS", func(t *testing.T) {
-		dialFaulty(t, "does not speak TLS", ClientConfig{Servers: []string{startZooKeeper(t).Addr}, TLS: trust()})
+		checkDial(t, "does not speak TLS", ClientConfig{Servers: []string{startZooKeeper(t).Addr}, TLS: trust()})
 	})
 }
 
-// dialFaulty dials with all the time of the world, and checks what comes of it.
-func dialFaulty(t *testing.T, says string, cfg ClientConfig) {
+// checkDial calls Dial and Open. Both must fail fast with says, or succeed if it is empty.
+func checkDial(t *testing.T, says string, cfg ClientConfig) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 	defer cancel()
 	c, dialErr := Dial(ctx, cfg)
 	if dialErr == nil {
@@ -99,9 +99,9 @@ func dialFaulty(t *testing.T, says string, cfg ClientConfig) {
 	}
 }
 
-// TestClientHopes goes on with what may pass: a server that does not listen yet, or hangs up, be another one hopeless or not
-// (WP-89).
-func TestClientHopes(t *testing.T) {
+// Dial and Open retry a server that refuses or hangs up, even if another server
+// has a permanent error (WP-89).
+func TestDialRetriesTemporaryFailures(t *testing.T) {
 	for name, c := range map[string]struct{ tls, other bool }{
 		"alone":                         {},
 		"alone, TLS":                    {tls: true},
@@ -118,7 +118,7 @@ func TestClientHopes(t *testing.T) {
 		} {
 			t.Run(name+" "+what, func(t *testing.T) {
 				bubble(t, 1, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
-					ca := newAuthority(t)
+					ca := newTestCA(t)
 					s := &Server{Member: e.Member(0), TLS: ca.serverConfig(), Logger: slog.New(slog.DiscardHandler)}
 					defer s.Close()
 					cfg := ClientConfig{Servers: []string{e.listen(1, s.Serve), e.listen(2, s.ServeTLS)}}
@@ -137,16 +137,17 @@ func TestClientHopes(t *testing.T) {
 						}
 						return e.dialClient(ctx, addr)
 					}
-					dialFaulty(t, "", cfg)
+					checkDial(t, "", cfg)
 				})
 			})
 		}
 	}
 }
 
-// TestClientTellsFaults says what is wrong with one server when the time is over for the other one.
-func TestClientTellsFaults(t *testing.T) {
-	ca := newAuthority(t)
+// When Dial is canceled, its error includes one server's permanent error and
+// the other's last failure.
+func TestDialErrorIncludesPermanentFailure(t *testing.T) {
+	ca := newTestCA(t)
 	s := &Server{Member: member(t, zk.Config{}), TLS: ca.serverConfig()}
 	addr := serveOn(t, s, s.ServeTLS)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -172,11 +173,11 @@ func TestClientTellsFaults(t *testing.T) {
 	}
 }
 
-// TestClientWaitsForLeader connects with a member without a leader, which hangs up. That it takes plain connections as well
-// says nothing against TLS.
-func TestClientWaitsForLeader(t *testing.T) {
+// A member without a leader hangs up, and Dial retries. A port that also
+// accepts plain connections is no TLS mismatch.
+func TestDialRetriesServerWithoutLeader(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
-		ca := newAuthority(t)
+		ca := newTestCA(t)
 		s := &Server{Member: e.Member(0), OnePort: true, TLS: ca.serverConfig(), Logger: slog.New(slog.DiscardHandler)}
 		defer s.Close()
 		addr := e.listen(1, s.Serve)

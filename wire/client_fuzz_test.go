@@ -17,19 +17,19 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// stubborn is a connection that takes everything and says one thing.
-type stubborn struct{ bytes.Reader }
+// cannedConn discards all writes, and returns fixed bytes.
+type cannedConn struct{ bytes.Reader }
 
-func (s *stubborn) Write(b []byte) (int, error)      { return len(b), nil }
-func (s *stubborn) Close() error                     { return nil }
-func (s *stubborn) LocalAddr() net.Addr              { return nil }
-func (s *stubborn) RemoteAddr() net.Addr             { return nil }
-func (s *stubborn) SetDeadline(time.Time) error      { return nil }
-func (s *stubborn) SetReadDeadline(time.Time) error  { return nil }
-func (s *stubborn) SetWriteDeadline(time.Time) error { return nil }
+func (s *cannedConn) Write(b []byte) (int, error)      { return len(b), nil }
+func (s *cannedConn) Close() error                     { return nil }
+func (s *cannedConn) LocalAddr() net.Addr              { return nil }
+func (s *cannedConn) RemoteAddr() net.Addr             { return nil }
+func (s *cannedConn) SetDeadline(time.Time) error      { return nil }
+func (s *cannedConn) SetReadDeadline(time.Time) error  { return nil }
+func (s *cannedConn) SetWriteDeadline(time.Time) error { return nil }
 
 // FuzzClientReplies gives a client that waits for an answer of every kind whatever bytes a server may send: it must
-// neither panic nor take more memory than the bytes are worth, and every caller must get an answer.
+// neither panic nor take memory out of proportion to the bytes, and every caller must get an answer.
 func FuzzClientReplies(f *testing.F) {
 	c, err := newClient(ClientConfig{Servers: []string{"none:1"}})
 	if err != nil {
@@ -75,7 +75,7 @@ func FuzzClientReplies(f *testing.F) {
 		k := kinds[int(kind)%len(kinds)]
 		fresh, err := newClient(c.cfg)
 		must(t, err)
-		cn := &clientConn{nc: &stubborn{*bytes.NewReader(sent)}, timeout: time.Hour, wake: make(chan struct{}, 1)}
+		cn := &clientConn{nc: &cannedConn{*bytes.NewReader(sent)}, timeout: time.Hour, wake: make(chan struct{}, 1)}
 		fresh.state, fresh.conn = zk.StateActive, cn
 		answered := make(chan error, 1)
 		go func() { answered <- k.do(fresh) }()

@@ -17,15 +17,15 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// recorder is a way to the servers that notes what is asked for.
+// recorder is a dialer that records the opcodes of requests.
 type recorder struct {
 	mu   sync.Mutex
-	ops  []zkproto.Opcode // of requests, and behind a multi or a multiRead those of its steps; without pings that nobody asked for
+	ops  []zkproto.Opcode // of requests, each followed by those of its operations
 	conn net.Conn         // the newest
 }
 
-// recorded is a connection of a recorder. The client writes whole frames; the first has no header.
-type recorded struct {
+// recordedConn is a connection of a recorder. The client writes whole frames; the first has no header.
+type recordedConn struct {
 	net.Conn
 	r         *recorder
 	connected bool
@@ -40,15 +40,15 @@ func (r *recorder) dial(ctx context.Context, addr string) (net.Conn, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.conn = nc
-	return &recorded{Conn: nc, r: r}, nil
+	return &recordedConn{Conn: nc, r: r}, nil
 }
 
-func (c *recorded) Write(b []byte) (int, error) {
+func (c *recordedConn) Write(b []byte) (int, error) {
 	c.r.mu.Lock()
 	for rest := b; len(rest) > 4; {
 		n := 4 + int(binary.BigEndian.Uint32(rest))
 		if c.connected {
-			c.r.ops = append(c.r.ops, asked(rest[4:n])...)
+			c.r.ops = append(c.r.ops, opcodesOf(rest[4:n])...)
 		}
 		c.connected = true
 		rest = rest[n:]
@@ -57,8 +57,8 @@ func (c *recorded) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// asked are the opcodes of a request and of its steps.
-func asked(frame []byte) []zkproto.Opcode {
+// opcodesOf returns the opcodes of a request and of its operations.
+func opcodesOf(frame []byte) []zkproto.Opcode {
 	d := zkproto.NewFrameDecoder(frame)
 	var h zkproto.RequestHeader
 	h.Decode(d)
@@ -89,7 +89,7 @@ func asked(frame []byte) []zkproto.Opcode {
 	}
 }
 
-// take returns what was asked for since it was last called, without the pings that the client sends by itself.
+// take returns the opcodes since the last call, without the client's own pings.
 func (r *recorder) take(pings bool) []zkproto.Opcode {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -98,7 +98,7 @@ func (r *recorder) take(pings bool) []zkproto.Opcode {
 	return slices.DeleteFunc(ops, func(op zkproto.Opcode) bool { return op == zkproto.OpPing && !pings })
 }
 
-// cut breaks the connection there is.
+// cut breaks the current connection.
 func (r *recorder) cut() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -165,7 +165,7 @@ func everyOpcode(t *testing.T, servers []string) {
 			must(t, err)
 			return c.Sync(ctx)
 		}, nil},
-		{nil, legacy, func(c *Client) error { // nothing that such a server does not know
+		{nil, legacy, func(c *Client) error { // no opcode that an old server lacks
 			none := func(err error) {
 				t.Helper()
 				if want(t, err, zk.ErrUnimplemented); zk.MaybeApplied(err) {
@@ -192,13 +192,13 @@ func everyOpcode(t *testing.T, servers []string) {
 			none(err)
 			return nil
 		}, nil},
-		{[]zkproto.Opcode{zkproto.OpGetData, zkproto.OpExists}, legacy, func(c *Client) error { // nor to take a watch back
+		{[]zkproto.Opcode{zkproto.OpGetData, zkproto.OpExists}, legacy, func(c *Client) error { // not even to remove a watch
 			watching, stop := context.WithCancel(ctx)
 			_, _, data, err := c.GetW(watching, "/ops/d")
 			must(t, err)
 			stop()
 			if ev, open := <-data; open {
-				t.Errorf("a watch that was given up yields %v", ev)
+				t.Errorf("a closed watch yields %v", ev)
 			}
 			_, _, err = c.Exists(ctx, "/ops")
 			return err
@@ -279,7 +279,7 @@ func everyOpcode(t *testing.T, servers []string) {
 			named[op] = true
 		}
 	}
-	r := &recorder{} // a client of its own: it costs the connection
+	r := &recorder{} // a separate client, because the server closes the connection
 	_, c := newTestClient(t, ClientConfig{Servers: servers, Dial: r.dial})
 	_, err = c.SASL(ctx, nil)
 	if err != nil && !errors.Is(err, zk.ErrAuthFailed) { // ZooKeeper answers with nothing
@@ -294,13 +294,14 @@ func everyOpcode(t *testing.T, servers []string) {
 		all[op] = true
 	}
 	if !maps.Equal(named, all) {
-		t.Errorf("sent were %v, the protocol has %v", slices.Sorted(maps.Keys(named)), slices.Sorted(maps.Keys(all)))
+		t.Errorf("sent %v, but the protocol has %v", slices.Sorted(maps.Keys(named)), slices.Sorted(maps.Keys(all)))
 	}
 }
 
-// TestClientLegacy does with Legacy what there was to do before ZooKeeper 3.5, and sends nothing that came later: it would
-// cost the connection (WP-23, WP-83).
-func TestClientLegacy(t *testing.T) {
+// With Legacy the client can do what ZooKeeper could before 3.5. It sends no
+// later opcode, because such a server would close the connection (WP-23,
+// WP-83).
+func TestLegacyClientSendsOnlyOldOpcodes(t *testing.T) {
 	addr := serve(t, &Server{Member: member(t, zk.Config{})})
 	r := &recorder{}
 	ctx, c := newTestClient(t, ClientConfig{Servers: []string{addr}, Legacy: true, Dial: r.dial})

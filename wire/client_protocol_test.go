@@ -19,15 +19,15 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// fake is a server that a test plays, frame by frame, in a synctest bubble.
-type fake struct {
+// fakeServer is a server that a test scripts frame by frame, in a synctest bubble.
+type fakeServer struct {
 	t     *testing.T
 	conns chan net.Conn
 }
 
-func newFake(t *testing.T) *fake { return &fake{t, make(chan net.Conn)} }
+func newFakeServer(t *testing.T) *fakeServer { return &fakeServer{t, make(chan net.Conn)} }
 
-func (f *fake) dial(ctx context.Context, addr string) (net.Conn, error) {
+func (f *fakeServer) dial(ctx context.Context, addr string) (net.Conn, error) {
 	a, b := net.Pipe()
 	select {
 	case f.conns <- b:
@@ -38,10 +38,10 @@ func (f *fake) dial(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 // accept takes the next connection and answers its handshake.
-func (f *fake) accept(timeout time.Duration) (*raw, zkproto.ConnectRequest) {
+func (f *fakeServer) accept(timeout time.Duration) (*rawClient, zkproto.ConnectRequest) {
 	f.t.Helper()
-	r := use(f.t, <-f.conns)
-	r.bound = 0
+	r := newRawClient(f.t, <-f.conns)
+	r.waitLimit = 0
 	var q zkproto.ConnectRequest
 	must(f.t, q.Decode(zkproto.NewFrameDecoder(r.receive())))
 	res := zkproto.ConnectResponse{Timeout: int32(timeout.Milliseconds()), Session: 7, Password: bytes.Repeat([]byte{9}, zkproto.PasswordSize), HasReadOnly: true}
@@ -50,7 +50,7 @@ func (f *fake) accept(timeout time.Duration) (*raw, zkproto.ConnectRequest) {
 }
 
 // client dials a fake that accepts, and returns both ends.
-func (f *fake) client(cfg ClientConfig, timeout time.Duration) (*Client, *raw) {
+func (f *fakeServer) client(cfg ClientConfig, timeout time.Duration) (*Client, *rawClient) {
 	f.t.Helper()
 	cfg.Servers, cfg.Dial = []string{"fake:1"}, f.dial
 	type dialled struct {
@@ -73,7 +73,7 @@ func (f *fake) client(cfg ClientConfig, timeout time.Duration) (*Client, *raw) {
 }
 
 // expect reads one frame and compares it.
-func (r *raw) expect(hex string) {
+func (r *rawClient) expect(hex string) {
 	r.t.Helper()
 	if got, want := r.receive(), unhex(r.t, hex); !bytes.Equal(got, want) {
 		r.t.Fatalf("the client sent\n%x, want\n%x", got, want)
@@ -81,13 +81,13 @@ func (r *raw) expect(hex string) {
 }
 
 // answer sends a good reply with a body.
-func (r *raw) answer(xid int32, zxid int64, code zk.Code, body ...byte) {
+func (r *rawClient) answer(xid int32, zxid int64, code zk.Code, body ...byte) {
 	r.t.Helper()
 	r.send(append(zkproto.ReplyHeader{Xid: xid, Zxid: zxid, Code: code}.Append(nil), body...))
 }
 
-// later runs fn on a goroutine and returns a channel for its error.
-func later(fn func() error) <-chan error {
+// async runs fn on a goroutine and returns a channel for its error.
+func async(fn func() error) <-chan error {
 	ch := make(chan error, 1)
 	go func() { ch <- fn() }()
 	return ch
@@ -105,11 +105,11 @@ func result(t *testing.T, ch <-chan error) error {
 	}
 }
 
-const hour = time.Hour // a session timeout that does not come into play
+const hour = time.Hour // a session timeout that is never reached
 
-// TestClientBytes compares what is sent, byte for byte, and decodes what a real server has sent (sections 4, 5 and 12
-// of docs/spec/wire-protocol.md).
-func TestClientBytes(t *testing.T) {
+// The client's requests are exact to the byte, and it decodes the replies of a
+// real server (sections 4, 5 and 12 of docs/spec/wire-protocol.md).
+func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 	const stat = "0000000000000002 0000000000000005 000001a209a0b173 000001a209a0b173 00000002 00000001 00000000 0000000000000000 00000001 00000001 0000000000000003"
 	const acl = "00000001 0000001f 00000005 776f726c64 00000006 616e796f6e65"
 	same := func(t *testing.T, st zk.Stat) {
@@ -119,7 +119,7 @@ func TestClientBytes(t *testing.T) {
 			t.Errorf("stat %+v, want %+v", st, want)
 		}
 	}
-	ctx := context.Background() // that of t belongs to no bubble
+	ctx := context.Background() // t.Context is outside the bubbles
 	for _, tt := range []struct {
 		name     string
 		do       func(t *testing.T, c *Client) error
@@ -272,8 +272,8 @@ func TestClientBytes(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c, r := newFake(t).client(ClientConfig{}, hour)
-				done := later(func() error { return tt.do(t, c) })
+				c, r := newFakeServer(t).client(ClientConfig{}, hour)
+				done := async(func() error { return tt.do(t, c) })
 				r.expect("00000001" + tt.request)
 				r.answer(1, 11, tt.refusing, unhex(t, tt.reply)...)
 				if err := result(t, done); tt.refusing == 0 && err != nil || tt.refusing != 0 && !errors.Is(err, tt.refusing) {
@@ -282,31 +282,32 @@ func TestClientBytes(t *testing.T) {
 				if c.LastZxid() != 11 { // WP-21
 					t.Errorf("zxid %v", c.LastZxid())
 				}
-				done = later(c.Close)
+				done = async(c.Close)
 				r.expect("00000002 fffffff5")
 				r.answer(2, 12, 0)
 				must(t, result(t, done))
-				r.ended()
+				r.wantClosed()
 			})
 		})
 	}
 }
 
-// TestClientHandshake looks at what a connection begins with, the first time and after a break (WP-10, WP-80).
-func TestClientHandshake(t *testing.T) {
+// After a reconnect the client sends its session, its identities and its
+// watches (WP-10, WP-80).
+func TestClientRestoresAuthAndWatchesOnReconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t)
+		f := newFakeServer(t)
 		c, r := f.client(ClientConfig{Timeout: 4 * time.Second, Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("a:b")}}}, hour)
 		const auth = "fffffffc 00000064 00000000 00000006 646967657374 00000003 613a62"
-		done := later(func() error { _, _, _, err := c.GetW(t.Context(), "/d"); return err })
+		done := async(func() error { _, _, _, err := c.GetW(t.Context(), "/d"); return err })
 		r.expect("00000001 00000004 00000002 2f64 01")
 		r.answer(1, 21, 0, append(zkproto.AppendBuffer(nil, nil), zkproto.AppendStat(nil, zk.Stat{})...)...)
 		must(t, result(t, done))
-		done = later(func() error { _, _, _, err := c.ExistsW(t.Context(), "/e"); return err })
+		done = async(func() error { _, _, _, err := c.ExistsW(t.Context(), "/e"); return err })
 		r.expect("00000002 00000003 00000002 2f65 01")
 		r.answer(2, 22, zk.ErrNoNode)
 		must(t, result(t, done))
-		done = later(func() error { _, _, _, err := c.ChildrenW(t.Context(), "/c"); return err })
+		done = async(func() error { _, _, _, err := c.ChildrenW(t.Context(), "/c"); return err })
 		r.expect("00000003 0000000c 00000002 2f63 01")
 		r.answer(3, 23, 0, append(zkproto.AppendStrings(nil, nil), zkproto.AppendStat(nil, zk.Stat{})...)...)
 		must(t, result(t, done))
@@ -322,12 +323,12 @@ func TestClientHandshake(t *testing.T) {
 		r.expect(auth)
 		r.expect("fffffff8 00000065 0000000000000017 00000001 00000002 2f64 00000001 00000002 2f65 00000001 00000002 2f63")
 		r.answer(zkproto.XidSetWatches, 23, 0)
-		r.answer(zkproto.XidAuth, 0, 0) // out of turn (WP-40)
-		done = later(func() error { _, err := c.Watch(t.Context(), "/p", zk.WatchNode); return err })
+		r.answer(zkproto.XidAuth, 0, 0) // out of order (WP-40)
+		done = async(func() error { _, err := c.Watch(t.Context(), "/p", zk.WatchNode); return err })
 		r.expect("00000004 0000006a 00000002 2f70 00000000")
 		r.answer(4, 24, 0, 0, 0, 0, 0)
 		must(t, result(t, done))
-		done = later(func() error { _, err := c.Watch(t.Context(), "/r", zk.WatchSubtree); return err })
+		done = async(func() error { _, err := c.Watch(t.Context(), "/r", zk.WatchSubtree); return err })
 		r.expect("00000005 0000006a 00000002 2f72 00000001")
 		r.answer(5, 25, 0, 0, 0, 0, 0)
 		must(t, result(t, done))
@@ -337,25 +338,26 @@ func TestClientHandshake(t *testing.T) {
 		r.expect(auth)
 		r.expect("fffffff8 00000069 0000000000000019 00000001 00000002 2f64 00000001 00000002 2f65 00000001 00000002 2f63 00000001 00000002 2f70 00000001 00000002 2f72")
 		go c.Detach()
-		r.ended()
+		r.wantClosed()
 	})
 }
 
-// TestClientLosesAnswers breaks connections under requests (SS-32, SS-34).
-func TestClientLosesAnswers(t *testing.T) {
+// If the connection breaks, a read is retried and a write has an unknown
+// outcome (SS-32, SS-34).
+func TestClientRetriesOnlyReadsAfterDisconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t)
+		f := newFakeServer(t)
 		c, r := f.client(ClientConfig{}, hour)
-		write := later(func() error { return c.Delete(t.Context(), "/g", -1) })
+		write := async(func() error { return c.Delete(t.Context(), "/g", -1) })
 		r.expect("00000001 00000002 00000002 2f67 ffffffff")
-		read := later(func() error { _, _, err := c.Get(t.Context(), "/g"); return err })
+		read := async(func() error { _, _, err := c.Get(t.Context(), "/g"); return err })
 		r.expect("00000002 00000004 00000002 2f67 00")
 		r.nc.Close()
 		err := result(t, write)
 		if want(t, err, zk.ErrUnavailable); !zk.MaybeApplied(err) {
 			t.Errorf("the outcome is unknown: %v", err)
 		}
-		// While there is no connection nothing happens, so nothing is in doubt.
+		// Without a connection nothing is sent, so the outcome is known.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		err = c.Delete(ctx, "/g", -1)
@@ -370,12 +372,12 @@ func TestClientLosesAnswers(t *testing.T) {
 	})
 }
 
-// TestClientGivesUpWaiting ends the context of a request under way: later answers are not mixed up.
-func TestClientGivesUpWaiting(t *testing.T) {
+// A request that is canceled in flight does not mix up later replies.
+func TestCanceledRequestKeepsRepliesInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, r := newFake(t).client(ClientConfig{MaxOutstanding: 2}, hour)
+		c, r := newFakeServer(t).client(ClientConfig{MaxOutstanding: 2}, hour)
 		ctx, cancel := context.WithCancelCause(t.Context())
-		write := later(func() error { return c.Delete(ctx, "/g", -1) })
+		write := async(func() error { return c.Delete(ctx, "/g", -1) })
 		r.expect("00000001 00000002 00000002 2f67 ffffffff")
 		why := errors.New("enough")
 		cancel(why)
@@ -383,16 +385,16 @@ func TestClientGivesUpWaiting(t *testing.T) {
 		if want(t, err, context.Canceled); !zk.MaybeApplied(err) || !errors.Is(err, why) {
 			t.Errorf("error %v", err)
 		}
-		second := later(func() error { return c.Delete(t.Context(), "/h", -1) })
+		second := async(func() error { return c.Delete(t.Context(), "/h", -1) })
 		r.expect("00000002 00000002 00000002 2f68 ffffffff")
-		// The window is full, the one that was given up included: the third waits, and may leave.
+		// The canceled request still fills the window, so the third waits until its deadline.
 		ctx, cancel2 := context.WithTimeout(t.Context(), time.Second)
 		defer cancel2()
 		err = c.Delete(ctx, "/i", -1)
 		if want(t, err, context.DeadlineExceeded); zk.MaybeApplied(err) {
 			t.Errorf("it was never sent: %v", err)
 		}
-		third := later(func() error { return c.Delete(t.Context(), "/j", -1) })
+		third := async(func() error { return c.Delete(t.Context(), "/j", -1) })
 		synctest.Wait()
 		r.answer(1, 1, zk.ErrNoAuth)
 		r.expect("00000003 00000002 00000002 2f6a ffffffff")
@@ -404,10 +406,10 @@ func TestClientGivesUpWaiting(t *testing.T) {
 	})
 }
 
-// TestClientPings pings when there is nothing else to say, and leaves a server that does not answer (SS-33, WP-85).
-func TestClientPings(t *testing.T) {
+// An idle client pings, and leaves a server that does not reply (SS-33, WP-85).
+func TestClientPingsAndLeavesSilentServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t)
+		f := newFakeServer(t)
 		began := time.Now()
 		c, r := f.client(ClientConfig{}, 3*time.Second)
 		for range 3 {
@@ -423,7 +425,7 @@ func TestClientPings(t *testing.T) {
 			t.Errorf("it left after %v", d)
 		}
 		r, _ = f.accept(3 * time.Second)
-		ping := later(func() error { return c.Ping(t.Context()) })
+		ping := async(func() error { return c.Ping(t.Context()) })
 		r.expect("fffffffe 0000000b")
 		r.answer(zkproto.XidPing, 1, 0)
 		must(t, result(t, ping))
@@ -431,9 +433,9 @@ func TestClientPings(t *testing.T) {
 	})
 }
 
-// TestClientLeavesLiars sends what no server should: the client goes to another connection and takes no harm.
-func TestClientLeavesLiars(t *testing.T) {
-	for name, lie := range map[string][]byte{
+// After an invalid frame the client reconnects and still works.
+func TestClientReconnectsAfterInvalidReply(t *testing.T) {
+	for name, corrupt := range map[string][]byte{
 		"another xid":     unhex(t, "00000010 00000009 0000000000000001 00000000"),
 		"no such request": unhex(t, "00000010 fffffffc 0000000000000001 00000000"),
 		"short":           unhex(t, "00000003 000000"),
@@ -443,12 +445,12 @@ func TestClientLeavesLiars(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFake(t)
+				f := newFakeServer(t)
 				c, r := f.client(ClientConfig{}, hour)
-				read := later(func() error { _, _, err := c.Exists(t.Context(), "/g"); return err })
+				read := async(func() error { _, _, err := c.Exists(t.Context(), "/g"); return err })
 				r.expect("00000001 00000003 00000002 2f67 00")
-				go r.nc.Write(lie)
-				r.ended()
+				go r.nc.Write(corrupt)
+				r.wantClosed()
 				r, _ = f.accept(hour)
 				r.expect("00000002 00000003 00000002 2f67 00")
 				r.answer(2, 1, zk.ErrNoNode)
@@ -459,17 +461,17 @@ func TestClientLeavesLiars(t *testing.T) {
 	}
 	t.Run("a bad body", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			f := newFake(t)
+			f := newFakeServer(t)
 			c, r := f.client(ClientConfig{}, hour)
-			read := later(func() error { _, _, err := c.Get(t.Context(), "/g"); return err })
+			read := async(func() error { _, _, err := c.Get(t.Context(), "/g"); return err })
 			r.expect("00000001 00000004 00000002 2f67 00")
 			r.answer(1, 1, 0, 0, 0, 0, 9)
-			want(t, result(t, read), zk.ErrMarshalling) // asking again would bring the same
-			r.ended()
+			want(t, result(t, read), zk.ErrMarshalling) // a retry would get the same reply
+			r.wantClosed()
 			r, _ = f.accept(hour)
-			write := later(func() error { _, err := c.Txn(t.Context(), OpDelete("/g", 0)); return err })
+			write := async(func() error { _, err := c.Txn(t.Context(), OpDelete("/g", 0)); return err })
 			r.receive()
-			r.answer(2, 1, 0, unhex(t, "00000002 00 00000000 00000002 00 00000000 ffffffff 01 ffffffff")...) // two results of one step
+			r.answer(2, 1, 0, unhex(t, "00000002 00 00000000 00000002 00 00000000 ffffffff 01 ffffffff")...) // two results for one operation
 			err := result(t, write)
 			if want(t, err, zk.ErrMarshalling); !zk.MaybeApplied(err) {
 				t.Errorf("error %v", err)
@@ -479,14 +481,15 @@ func TestClientLeavesLiars(t *testing.T) {
 	})
 }
 
-// TestClientCloses closes in the midst of things: what was sent before is answered, nothing is left behind.
-func TestClientCloses(t *testing.T) {
+// Requests that were sent before Close get their replies, and nothing leaks.
+// Dial rejects a bad configuration.
+func TestClientCloseWaitsForPendingReplies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t)
+		f := newFakeServer(t)
 		c, r := f.client(ClientConfig{}, 30*time.Second)
-		write := later(func() error { return c.Delete(t.Context(), "/g", -1) })
+		write := async(func() error { return c.Delete(t.Context(), "/g", -1) })
 		r.expect("00000001 00000002 00000002 2f67 ffffffff")
-		closed := later(c.Close)
+		closed := async(c.Close)
 		r.expect("00000002 fffffff5")
 		want(t, c.Delete(t.Context(), "/h", -1), zk.ErrClosed)
 		r.answer(1, 1, zk.ErrNotEmpty)
@@ -497,15 +500,15 @@ func TestClientCloses(t *testing.T) {
 		want(t, c.Err(), zk.ErrClosed)
 
 		c, r = f.client(ClientConfig{}, 30*time.Second)
-		closed = later(c.Close)
+		closed = async(c.Close)
 		r.expect("00000001 fffffff5")
 		r.nc.Close() // before an answer
 		want(t, result(t, closed), zk.ErrUnavailable)
 
 		c, r = f.client(ClientConfig{}, 30*time.Second)
 		r.nc.Close()
-		suspended(t, t.Context(), c)
-		want(t, c.Close(), zk.ErrUnavailable) // the session goes on until it expires
+		awaitSuspended(t, t.Context(), c)
+		want(t, c.Close(), zk.ErrUnavailable) // the session lives until it expires
 
 		_, err := Dial(t.Context(), ClientConfig{})
 		want(t, err, zk.ErrBadArguments)
@@ -525,14 +528,14 @@ func TestClientCloses(t *testing.T) {
 	})
 }
 
-// TestClientIsNotBelieved gives a client identities that the server refuses: Dial returns it, with the scheme, and so does
-// AddAuth; what else the server says to one of them costs nobody the session (DM-111, DM-112).
-func TestClientIsNotBelieved(t *testing.T) {
+// Dial and AddAuth report a rejected identity with its scheme. Other errors in
+// reply to an identity do not end the session (DM-111, DM-112).
+func TestClientReportsRejectedAuth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t)
+		f := newFakeServer(t)
 		cfg := ClientConfig{Servers: []string{"fake:1"}, Dial: f.dial, Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("a:b")}, {Scheme: "nonsense"}}}
 		dial := func() <-chan error {
-			return later(func() error {
+			return async(func() error {
 				c, err := Dial(t.Context(), cfg)
 				if err == nil {
 					c.Detach()
@@ -569,18 +572,18 @@ func TestClientIsNotBelieved(t *testing.T) {
 		r, _ = f.accept(hour)
 		r.receive()
 		r.receive()
-		r.answer(zkproto.XidAuth, 0, zk.ErrThrottled) // for now: the next connection may do
-		r.ended()
+		r.answer(zkproto.XidAuth, 0, zk.ErrThrottled) // temporary: the next connection may succeed
+		r.wantClosed()
 		r, _ = f.accept(hour)
 		r.receive()
 		r.receive()
-		r.answer(zkproto.XidAuth, 0, zk.ErrBadArguments) // for ever
+		r.answer(zkproto.XidAuth, 0, zk.ErrBadArguments) // permanent
 		says(result(t, done), zk.ErrAuthFailed, `"digest"`, "bad arguments")
 
 		cfg.Auth = nil
 		c, r := f.client(cfg, hour)
 		add := func(scheme string, code zk.Code) error {
-			done := later(func() error { return c.AddAuth(t.Context(), zk.Auth{Scheme: scheme}) })
+			done := async(func() error { return c.AddAuth(t.Context(), zk.Auth{Scheme: scheme}) })
 			r.receive()
 			r.answer(zkproto.XidAuth, 0, code)
 			return result(t, done)
@@ -597,10 +600,10 @@ func TestClientIsNotBelieved(t *testing.T) {
 	})
 }
 
-// TestClientTellsWhy reads the errors of calls that could not be made.
-func TestClientTellsWhy(t *testing.T) {
+// The error of a request that was never sent says why.
+func TestClientExplainsUnsentRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t)
+		f := newFakeServer(t)
 		c, r := f.client(ClientConfig{MaxFrame: 100}, hour)
 		says := func(err error, words string) {
 			t.Helper()
@@ -615,7 +618,7 @@ func TestClientTellsWhy(t *testing.T) {
 		r.nc.Close()
 		nc := <-f.conns
 		go io.Copy(io.Discard, nc)
-		time.Sleep(time.Millisecond) // of the bubble: it has asked
+		time.Sleep(time.Millisecond) // virtual time: the client has sent its request
 		nc.Close()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
@@ -626,12 +629,12 @@ func TestClientTellsWhy(t *testing.T) {
 	})
 }
 
-// TestClientTimeoutIsChanged asks for a session timeout that the server does not give. The client knows the one it has and
-// warns of it, but not for each connection (SS-4).
-func TestClientTimeoutIsChanged(t *testing.T) {
+// If the server changes the session timeout, the client uses the new one. It
+// warns once, not on each connection (SS-4).
+func TestClientWarnsOnceOfChangedTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		f := newFake(t)
+		f := newFakeServer(t)
 		c, r := f.client(ClientConfig{Timeout: 2 * time.Second, Logger: slog.New(slog.NewTextHandler(&log, nil))}, 2*time.Second)
 		again := func(timeout time.Duration, warnings int) {
 			t.Helper()
@@ -647,7 +650,7 @@ func TestClientTimeoutIsChanged(t *testing.T) {
 		again(4*time.Second, 1)
 		again(time.Second, 2)
 		if !strings.Contains(log.String(), "asked=2s given=4s server=fake:1") {
-			t.Errorf("it logs %s", &log)
+			t.Errorf("log: %s", &log)
 		}
 		c.Detach()
 	})

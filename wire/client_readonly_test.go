@@ -12,8 +12,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// TestClientReadOnly stays on a member without a quorum and moves to one that has it (SS-26 to SS-30).
-func TestClientReadOnly(t *testing.T) {
+// A read-only client uses a member without a quorum, and moves to one that has
+// a quorum (SS-26 to SS-30).
+func TestReadOnlyClientMovesToWritableServer(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(s *Server) { s.ReadOnly = true }, func(t *testing.T, e *ensemble) {
 		addr, other := portName(0), portName(1)
 		e.Isolate(0)
@@ -30,13 +31,13 @@ func TestClientReadOnly(t *testing.T) {
 		way := newGate()
 		dial := func(ctx context.Context, a string) (net.Conn, error) {
 			if a == other {
-				if err := way.pass(ctx); err != nil {
+				if err := way.wait(ctx); err != nil {
 					return nil, err
 				}
 			}
 			return e.dialClient(ctx, a)
 		}
-		way.shut()
+		way.block()
 		c, err := Dial(e.ctx, ClientConfig{Servers: []string{addr, other}, ReadOnly: true, Dial: dial})
 		must(t, err)
 		defer c.Close()
@@ -48,7 +49,7 @@ func TestClientReadOnly(t *testing.T) {
 		must(t, err)
 		_, err = c.Create(e.ctx, "/x", nil, zk.Persistent)
 		want(t, err, zk.ErrNotReadOnly)
-		way.unlock()
+		way.unblock()
 		eventually(t, "a server that writes", func() bool { return c.State() == zk.StateActive && !c.ReadOnly() })
 		if c.ID() == first || c.Server() != other {
 			t.Errorf("session %v on %s", c.ID(), c.Server())

@@ -22,7 +22,7 @@ var superDigest = zk.DigestID("super:secret")
 // newTestClient dials, and closes the client at the end. The context bounds every wait of the test.
 func newTestClient(t *testing.T, cfg ClientConfig) (context.Context, *Client) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 	t.Cleanup(cancel)
 	c, err := Dial(ctx, cfg)
 	must(t, err)
@@ -80,7 +80,7 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		want(t, err, zk.ErrNodeExists)
 		want(t, err, fs.ErrExist)
 		if zk.MaybeApplied(err) {
-			t.Error("a refused write is not in doubt")
+			t.Error("a refused write has an unknown outcome")
 		}
 		data, st, err := c.Get(ctx, "/znodes")
 		must(t, err)
@@ -96,7 +96,7 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		want(t, err, zk.ErrBadVersion)
 		_, ok, err := c.Exists(ctx, "/znodes/none")
 		if must(t, err); ok {
-			t.Error("a znode that nobody has created is there")
+			t.Error("a znode exists that was never created")
 		}
 		_, _, err = c.Get(ctx, "/znodes/none")
 		want(t, err, zk.ErrNoNode)
@@ -239,7 +239,7 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		_, w := dial(t, nil)
 		_, ok, born, err := w.ExistsW(ctx, "/once")
 		if must(t, err); ok {
-			t.Fatal("it is there")
+			t.Fatal("the znode exists")
 		}
 		_, _, _, err = w.GetW(ctx, "/once")
 		want(t, err, zk.ErrNoNode)
@@ -278,7 +278,7 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		must(t, w.CheckWatches(ctx, "/once", zk.WatchTypeData))
 		stop()
 		if ev, open := <-data; open {
-			t.Errorf("a watch that was given up yields %v", ev) // WT-44
+			t.Errorf("a closed watch yields %v", ev) // WT-44
 		}
 		want(t, w.CheckWatches(ctx, "/once", zk.WatchTypeData), zk.ErrNoWatch)
 
@@ -298,7 +298,7 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		}
 	})
 
-	t.Run("watch for long", func(t *testing.T) {
+	t.Run("persistent watch", func(t *testing.T) {
 		ctx, c := dial(t, nil)
 		_, client := dial(t, nil)
 		node, err := client.Watch(ctx, "/long/x", zk.WatchNode)
@@ -340,7 +340,7 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		}
 	})
 
-	t.Run("others watch on", func(t *testing.T) { // WT-44: to give one up costs nobody else
+	t.Run("others watch on", func(t *testing.T) { // WT-44: closing one watch keeps the others
 		ctx, c := dial(t, nil)
 		_, err := c.Create(ctx, "/on", nil, zk.Persistent)
 		must(t, err)
@@ -368,7 +368,7 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		must(t, err)
 		stop()
 		if ev, open := <-gone; open {
-			t.Errorf("a watch that was given up yields %v", ev)
+			t.Errorf("a closed watch yields %v", ev)
 		}
 		_, err = c.Create(ctx, "/on/k", nil, zk.Persistent)
 		must(t, err)
@@ -478,15 +478,14 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		}
 		_, err = Dial(ctx, ClientConfig{Servers: servers(t), Session: a.ID(), Password: make([]byte, zkproto.PasswordSize)})
 		want(t, err, zk.ErrSessionExpired)
-		must(t, b.Ping(ctx)) // a wrong password kills nothing
+		must(t, b.Ping(ctx)) // a wrong password does not end the session
 		must(t, b.Close())
 		_, err = Dial(ctx, ClientConfig{Servers: servers(t), Session: a.ID(), Password: a.Password()})
 		want(t, err, zk.ErrSessionExpired)
 	})
 }
 
-// TestClientServer runs the client against Server.
-func TestClientServer(t *testing.T) {
+func TestClientWorksWithServer(t *testing.T) {
 	m := member(t, zk.Config{SuperDigest: superDigest})
 	addr := serve(t, &Server{Member: m})
 	clientSuite(t, func(*testing.T) []string { return []string{addr} })

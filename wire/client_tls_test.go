@@ -12,8 +12,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// TestClientTLS speaks TLS, and refuses a server that it does not know (WP-50).
-func TestClientTLS(t *testing.T) {
+// The client speaks TLS, and refuses a server that it does not trust (WP-50).
+func TestClientVerifiesServerCertificate(t *testing.T) {
 	web := httptest.NewTLSServer(nil) // for its certificate
 	defer web.Close()
 	s := &Server{Member: member(t, zk.Config{}), TLS: web.TLS}

@@ -10,8 +10,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// TestClientSetsManyWatches has more paths to watch again than one request may carry (WT-30).
-func TestClientSetsManyWatches(t *testing.T) {
+// The client restores more watches than fit one request (WT-30).
+func TestClientRestoresWatchesInBatches(t *testing.T) {
 	m := member(t, zk.Config{})
 	s := &Server{Member: m}
 	addr := serve(t, s)
@@ -25,12 +25,12 @@ func TestClientSetsManyWatches(t *testing.T) {
 		must(t, err)
 		born = append(born, ch)
 	}
-	way.shut()
+	way.block()
 	for _, sc := range s.registry.listConns() {
 		sc.nc.Close()
 	}
-	suspended(t, ctx, c)
-	way.unlock()
+	awaitSuspended(t, ctx, c)
+	way.unblock()
 	must(t, c.Ping(ctx))
 	for i := range n {
 		path := fmt.Sprintf("/%s-%d", long, i)
@@ -40,9 +40,9 @@ func TestClientSetsManyWatches(t *testing.T) {
 	}
 }
 
-// TestClientTellsWatchesApart has watches of several kinds on one path, whose events the server sends once (WT-6, WT-13,
-// WT-16).
-func TestClientTellsWatchesApart(t *testing.T) {
+// The server sends one event for several kinds of watch on a path, and the
+// client delivers it to the right ones (WT-6, WT-13, WT-16).
+func TestClientRoutesEventsByWatchKind(t *testing.T) {
 	addr := serve(t, &Server{Member: member(t, zk.Config{})})
 	ctx, c := newTestClient(t, ClientConfig{Servers: []string{addr}})
 	_, err := c.Create(ctx, "/x", nil, zk.Persistent)
@@ -70,8 +70,9 @@ func TestClientTellsWatchesApart(t *testing.T) {
 	wantEvent(t, ctx, tree.Events(), zk.EventChanged, "/x")
 }
 
-// TestClientMissesNoChange races reads that set a watch with the change that they must either show or report: CG-13,
-// and WT-20 on the way, since an event must not overtake the answer that sets its watch.
+// A read that sets a watch races with a change, and must either return the
+// change or report it (CG-13). An event must not overtake the reply that sets
+// its watch (WT-20).
 func TestClientMissesNoChange(t *testing.T) {
 	m := member(t, zk.Config{})
 	addr := serve(t, &Server{Member: m})
@@ -86,7 +87,7 @@ func TestClientMissesNoChange(t *testing.T) {
 		go func() { _, err := writer.Set(ctx, "/x", nil, i); set <- err }()
 		_, st, ch, err := c.GetW(ctx, "/x")
 		must(t, err)
-		if st.Version == i { // not yet: it must be told
+		if st.Version == i { // the read was too early, so an event must follow
 			before++
 			wantEvent(t, ctx, ch, zk.EventChanged, "/x")
 			must(t, <-set)
@@ -96,7 +97,7 @@ func TestClientMissesNoChange(t *testing.T) {
 		must(t, <-set)
 		select {
 		case ev := <-ch:
-			t.Fatalf("told of what it has read already: %+v", ev)
+			t.Fatalf("event for a change that was already read: %+v", ev)
 		default:
 		}
 		must(t, c.RemoveWatches(ctx, "/x", zk.WatchTypeData))

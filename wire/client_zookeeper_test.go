@@ -26,8 +26,7 @@ func startZooKeeper(t *testing.T) *zookeeper.Server {
 	return s
 }
 
-// TestClientZooKeeper runs the client against Apache ZooKeeper.
-func TestClientZooKeeper(t *testing.T) {
+func TestClientWorksWithZooKeeper(t *testing.T) {
 	s := startZooKeeper(t)
 	if _, err := Open(t.Context(), ClientConfig{Servers: []string{s.Addr}}); !errors.Is(err, zk.ErrUnimplemented) { // RS-1
 		t.Errorf("Open: %v", err)

@@ -52,7 +52,7 @@ func bubble(t *testing.T, members int, cfg zktest.Config, change func(*Server), 
 			for _, s := range e.servers {
 				s.Close()
 				err := <-ended
-				crashed := errors.Is(err, zk.ErrSystem) && strings.HasSuffix(err.Error(), "the member has crashed") // its store met that before the member ended
+				crashed := errors.Is(err, zk.ErrSystem) && strings.HasSuffix(err.Error(), "the member has crashed") // its store failed before the member stopped
 				if !crashed && !errors.Is(err, ErrServerClosed) && !errors.Is(err, zk.ErrClosed) && !errors.Is(err, zk.ErrNotMember) {
 					t.Errorf("Serve: %v", err)
 				}
@@ -77,13 +77,13 @@ func bubble(t *testing.T, members int, cfg zktest.Config, change func(*Server), 
 func portName(i int) string { return fmt.Sprint("port", i) }
 
 // dial connects to the port of member i.
-func (e *ensemble) dial(i int) *raw {
+func (e *ensemble) dial(i int) *rawClient {
 	e.t.Helper()
 	e.dials++
 	nc, err := e.net.Host(fmt.Sprint("client", e.dials)).Dial(e.ctx, portName(i))
 	must(e.t, err)
-	r := use(e.t, nc)
-	r.bound = 30 * time.Minute
+	r := newRawClient(e.t, nc)
+	r.waitLimit = 30 * time.Minute
 	return r
 }
 
@@ -101,7 +101,7 @@ func (e *ensemble) listen(port int, serve func(net.Listener) error) string {
 	return addr
 }
 
-func (e *ensemble) open(i int) *raw {
+func (e *ensemble) open(i int) *rawClient {
 	e.t.Helper()
 	r := e.dial(i)
 	if !r.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) || r.session == 0 {
@@ -118,7 +118,7 @@ func (e *ensemble) leader() int {
 }
 
 // attach takes over r's session at the port of member i.
-func (e *ensemble) attach(i int, r *raw, seen int64) *raw {
+func (e *ensemble) attach(i int, r *rawClient, seen int64) *rawClient {
 	e.t.Helper()
 	d := e.dial(i)
 	if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: r.session, Password: r.password, LastZxid: seen, HasReadOnly: true}) || d.session != r.session {

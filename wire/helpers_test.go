@@ -19,8 +19,8 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// patience bounds every wait of these tests; nothing takes nearly as long.
-const patience = 20 * time.Second
+// waitLimit bounds every wait of these tests.
+const waitLimit = 20 * time.Second
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -32,7 +32,7 @@ func must(t *testing.T, err error) {
 func member(t *testing.T, cfg zk.Config) *zk.Member {
 	t.Helper()
 	cfg.Logger = slog.New(slog.DiscardHandler)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 	defer cancel()
 	m, err := zk.Open(ctx, cfg)
 	must(t, err)
@@ -66,48 +66,48 @@ func serveOn(t *testing.T, s *Server, serve func(net.Listener) error) string {
 	return l.Addr().String()
 }
 
-// raw is a client that sends and receives frames as they are. The methods whose
-// names begin with try return what goes wrong, and need no t. The others fail
+// rawClient is a client that sends and receives frames as they are. The methods whose
+// names begin with try return errors, and need no t. The others fail
 // the test.
-type raw struct {
-	t        *testing.T
-	nc       net.Conn
-	session  int64
-	password []byte
-	timeout  int32
-	readOnly bool
-	events   []string // "type:path" of those that came before what was waited for
-	xid      int32
-	zxid     int64         // the newest in an answer's header
-	bound    time.Duration // of each wait; 0 for none
+type rawClient struct {
+	t         *testing.T
+	nc        net.Conn
+	session   int64
+	password  []byte
+	timeout   int32
+	readOnly  bool
+	events    []string // "type:path" of those that came before what was waited for
+	xid       int32
+	zxid      int64         // the newest in an answer's header
+	waitLimit time.Duration // of each wait; 0 for none
 }
 
-func dial(t *testing.T, addr string) *raw {
+func dial(t *testing.T, addr string) *rawClient {
 	t.Helper()
-	nc, err := net.DialTimeout("tcp", addr, patience)
+	nc, err := net.DialTimeout("tcp", addr, waitLimit)
 	must(t, err)
-	return use(t, nc)
+	return newRawClient(t, nc)
 }
 
-func use(t *testing.T, nc net.Conn) *raw {
+func newRawClient(t *testing.T, nc net.Conn) *rawClient {
 	t.Helper()
 	t.Cleanup(func() { nc.Close() })
-	return &raw{t: t, nc: nc, bound: patience}
+	return &rawClient{t: t, nc: nc, waitLimit: waitLimit}
 }
 
-// wait begins a wait: a connection may last for as long as its test takes.
-func (r *raw) wait() {
-	if r.bound > 0 {
-		r.nc.SetDeadline(time.Now().Add(r.bound))
+// armDeadline bounds the next wait, not the connection's life.
+func (r *rawClient) armDeadline() {
+	if r.waitLimit > 0 {
+		r.nc.SetDeadline(time.Now().Add(r.waitLimit))
 	}
 }
 
 // open connects with a new session.
-func open(t *testing.T, addr string) *raw {
+func open(t *testing.T, addr string) *rawClient {
 	t.Helper()
 	r := dial(t, addr)
 	if !r.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
-		t.Fatal("closed instead of a session")
+		t.Fatal("the connection was closed during the handshake")
 	}
 	if r.session == 0 {
 		t.Fatal("session refused")
@@ -115,37 +115,37 @@ func open(t *testing.T, addr string) *raw {
 	return r
 }
 
-func (r *raw) tryWrite(b []byte) error {
-	r.wait()
+func (r *rawClient) tryWrite(b []byte) error {
+	r.armDeadline()
 	_, err := r.nc.Write(b)
 	return err
 }
 
-func (r *raw) write(b []byte) {
+func (r *rawClient) write(b []byte) {
 	r.t.Helper()
 	must(r.t, r.tryWrite(b))
 }
 
-func (r *raw) trySend(frame []byte) error {
+func (r *rawClient) trySend(frame []byte) error {
 	return r.tryWrite(append(zkproto.AppendInt(nil, int32(len(frame))), frame...))
 }
 
-func (r *raw) send(frame []byte) {
+func (r *rawClient) send(frame []byte) {
 	r.t.Helper()
 	must(r.t, r.trySend(frame))
 }
 
-var errEnded = errors.New("closed instead of a frame")
+var errConnClosed = errors.New("the connection was closed")
 
 // tryReceive returns the next frame, or errEnded at the end of the connection.
-func (r *raw) tryReceive() ([]byte, error) {
-	r.wait()
+func (r *rawClient) tryReceive() ([]byte, error) {
+	r.armDeadline()
 	var head [4]byte
 	if _, err := io.ReadFull(r.nc, head[:]); err != nil {
 		if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
-			return nil, errors.New("neither a frame nor the end")
+			return nil, errors.New("timed out waiting for a frame")
 		}
-		return nil, errEnded
+		return nil, errConnClosed
 	}
 	b := make([]byte, binary.BigEndian.Uint32(head[:]))
 	_, err := io.ReadFull(r.nc, b)
@@ -153,24 +153,24 @@ func (r *raw) tryReceive() ([]byte, error) {
 }
 
 // receive returns the next frame, or nil at the end of the connection.
-func (r *raw) receive() []byte {
+func (r *rawClient) receive() []byte {
 	r.t.Helper()
 	b, err := r.tryReceive()
-	if err != errEnded {
+	if err != errConnClosed {
 		must(r.t, err)
 	}
 	return b
 }
 
 // connect sends q and reads the response; it reports whether there was one.
-func (r *raw) connect(q zkproto.ConnectRequest) bool {
+func (r *rawClient) connect(q zkproto.ConnectRequest) bool {
 	r.t.Helper()
 	r.send(q.Append(nil))
 	return r.connected()
 }
 
 // tryConnected reads the response to a connectRequest.
-func (r *raw) tryConnected() error {
+func (r *rawClient) tryConnected() error {
 	b, err := r.tryReceive()
 	if err != nil {
 		return err
@@ -181,20 +181,20 @@ func (r *raw) tryConnected() error {
 	return err
 }
 
-func (r *raw) connected() bool {
+func (r *rawClient) connected() bool {
 	r.t.Helper()
 	err := r.tryConnected()
-	if err != errEnded {
+	if err != errConnClosed {
 		must(r.t, err)
 	}
 	return err == nil
 }
 
-// ended fails unless the connection is closed without another frame.
-func (r *raw) ended() {
+// wantClosed fails unless the connection is closed without another frame.
+func (r *rawClient) wantClosed() {
 	r.t.Helper()
 	if b := r.receive(); b != nil {
-		r.t.Fatalf("%x instead of the end", b)
+		r.t.Fatalf("got %x, want a closed connection", b)
 	}
 }
 
@@ -215,7 +215,7 @@ func (e rawEvent) String() string {
 }
 
 // tryReply returns the next answer and the events before it.
-func (r *raw) tryReply() (p reply, events []rawEvent, err error) {
+func (r *rawClient) tryReply() (p reply, events []rawEvent, err error) {
 	for {
 		b, err := r.tryReceive()
 		if err != nil {
@@ -237,7 +237,7 @@ func (r *raw) tryReply() (p reply, events []rawEvent, err error) {
 }
 
 // reply returns the next answer and notes the events before it.
-func (r *raw) reply() reply {
+func (r *rawClient) reply() reply {
 	r.t.Helper()
 	p, events, err := r.tryReply()
 	for _, e := range events {
@@ -251,7 +251,7 @@ func (r *raw) reply() reply {
 }
 
 // tryCall sends a request and returns its answer, and the events before it.
-func (r *raw) tryCall(xid int32, op zkproto.Opcode, body []byte) (reply, []rawEvent, error) {
+func (r *rawClient) tryCall(xid int32, op zkproto.Opcode, body []byte) (reply, []rawEvent, error) {
 	if err := r.trySend(append(zkproto.RequestHeader{Xid: xid, Op: op}.Append(nil), body...)); err != nil {
 		return reply{}, nil, err
 	}
@@ -259,29 +259,29 @@ func (r *raw) tryCall(xid int32, op zkproto.Opcode, body []byte) (reply, []rawEv
 }
 
 // tryPing returns the events that are under way: the answer comes after them (WP-26).
-func (r *raw) tryPing() ([]rawEvent, error) {
+func (r *rawClient) tryPing() ([]rawEvent, error) {
 	_, events, err := r.tryCall(zkproto.XidPing, zkproto.OpPing, nil)
 	return events, err
 }
 
-func (r *raw) nextXid() int32 {
+func (r *rawClient) nextXid() int32 {
 	r.xid++
 	return r.xid
 }
 
 // call sends one request and returns its answer.
-func (r *raw) call(op zkproto.Opcode, body []byte) reply {
+func (r *rawClient) call(op zkproto.Opcode, body []byte) reply {
 	r.t.Helper()
 	r.send(append(zkproto.RequestHeader{Xid: r.nextXid(), Op: op}.Append(nil), body...))
 	p := r.reply()
 	if want := r.xid; p.Xid != want && op != zkproto.OpPing {
-		r.t.Fatalf("answer to %d instead of %d", p.Xid, want)
+		r.t.Fatalf("got a reply to xid %d, want %d", p.Xid, want)
 	}
 	return p
 }
 
 // want calls and checks the code.
-func (r *raw) want(code zk.Code, op zkproto.Opcode, body []byte) reply {
+func (r *rawClient) want(code zk.Code, op zkproto.Opcode, body []byte) reply {
 	r.t.Helper()
 	p := r.call(op, body)
 	if p.Code != code {
@@ -294,7 +294,7 @@ func (r *raw) want(code zk.Code, op zkproto.Opcode, body []byte) reply {
 }
 
 // word sends a four-letter word and returns the answer.
-func (r *raw) word(w string) string {
+func (r *rawClient) word(w string) string {
 	r.t.Helper()
 	r.write([]byte(w))
 	b, err := io.ReadAll(r.nc)
@@ -305,8 +305,8 @@ func (r *raw) word(w string) string {
 	return string(b)
 }
 
-// heard returns the events that came before an answer that it asks for.
-func (r *raw) heard() string {
+// takeEvents pings, and returns the events that have arrived since the last call.
+func (r *rawClient) takeEvents() string {
 	r.t.Helper()
 	r.call(zkproto.OpPing, nil)
 	got := strings.Join(r.events, " ")
@@ -338,9 +338,9 @@ func setBody(p, data string, version int32) []byte {
 
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !ok(); {
+	for end := time.Now().Add(waitLimit); !ok(); {
 		if time.Now().After(end) {
-			t.Fatal("never: " + what)
+			t.Fatal("timed out waiting for: " + what)
 		}
 		time.Sleep(2 * time.Millisecond)
 	}

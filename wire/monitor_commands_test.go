@@ -11,8 +11,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Commands tell what the four-letter words tell, in fields (OP-3 to OP-5), and change nothing unless they are let.
-func TestCommands(t *testing.T) {
+// Commands report what the four-letter words do, as fields. They change
+// something only if the caller allows it (OP-3 to OP-5).
+func TestCommandsReportServerState(t *testing.T) {
 	m := member(t, zk.Config{})
 	s := &Server{Member: m}
 	c := open(t, serve(t, s))
@@ -41,7 +42,7 @@ func TestCommands(t *testing.T) {
 		t.Errorf("server_stats: %v", got)
 	}
 	if got := ask("srst"); got["error"] == nil || s.Stats().Received != 3 {
-		t.Errorf("without leave it changes something: %v", got)
+		t.Errorf("srst ran without permission to change: %v", got)
 	}
 	if got := s.Command(t.Context(), "srst", nil, true); got["error"] != nil || s.Stats().Received != 0 {
 		t.Errorf("stat_reset: %v", got)
@@ -50,18 +51,18 @@ func TestCommands(t *testing.T) {
 		t.Errorf("set_trace_mask: %v", got)
 	}
 	if got := ask("leader"); got["error"] != "server is not initialized" {
-		t.Errorf("leader of one alone: %v", got)
+		t.Errorf("leader of a single member: %v", got)
 	}
 	if got := (&Server{}).Command(t.Context(), "ruok", nil, false); got["error"] != errNoMember.Error() {
 		t.Errorf("without a member: %v", got)
 	}
 	for key := range (&Server{}).Figures(t.Context()) {
-		t.Errorf("without a member there is %s", key)
+		t.Errorf("got the metric %s without a member", key)
 	}
 }
 
-// In an ensemble they tell who leads, votes and observes.
-func TestCommandsOfAnEnsemble(t *testing.T) {
+// In an ensemble, commands report the leader, the voters and the observers.
+func TestCommandsReportRoles(t *testing.T) {
 	bubble(t, 3, zktest.Config{NonVoters: 1}, func(*Server) {}, func(t *testing.T, e *ensemble) {
 		l := e.leader()
 		s := e.servers[l]

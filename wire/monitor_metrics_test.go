@@ -18,12 +18,12 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// monitored is what mntr says, without zk_.
-type monitored map[string]string
+// mntrValues is what mntr says, without zk_.
+type mntrValues map[string]string
 
-func readMntr(t *testing.T, c *raw) monitored {
+func readMntr(t *testing.T, c *rawClient) mntrValues {
 	t.Helper()
-	m := monitored{}
+	m := mntrValues{}
 	for line := range strings.Lines(c.word("mntr")) {
 		key, value, ok := strings.Cut(strings.TrimSuffix(line, "\n"), "\t")
 		if !ok || !strings.HasPrefix(key, "zk_") || m[strings.TrimPrefix(key, "zk_")] != "" {
@@ -35,7 +35,7 @@ func readMntr(t *testing.T, c *raw) monitored {
 }
 
 // number is a key's value, -1000 where it is not there.
-func (m monitored) number(key string) float64 {
+func (m mntrValues) number(key string) float64 {
 	v, err := strconv.ParseFloat(m[key], 64)
 	if err != nil {
 		return -1000
@@ -56,7 +56,7 @@ func summaryKeys(key string, detailed bool) (keys []string) {
 	return keys
 }
 
-// everyKey are the keys that mntr has in whatever role (OP-20, OP-24).
+// everyKey are the keys that mntr has in every role (OP-20, OP-24).
 func everyKey() []string {
 	keys := strings.Fields(`version server_state avg_latency min_latency max_latency packets_received packets_sent num_alive_connections
 		outstanding_requests znode_count ephemerals_count watch_count approximate_data_size open_file_descriptor_count max_file_descriptor_count
@@ -79,18 +79,19 @@ func everyKey() []string {
 // leaderKeys are those that the leader of an ensemble has as well.
 var leaderKeys = strings.Fields("peer_state leader_uptime learners synced_followers synced_non_voting_followers synced_observers last_proposal_size min_proposal_size max_proposal_size")
 
-// What a client does moves the keys that count it, and by how much (OP-20, DM-78).
-func TestMonitorMoves(t *testing.T) {
+// Each action of a client changes the keys that count it by the right amount
+// (OP-20, DM-78).
+func TestMntrCountsRequests(t *testing.T) {
 	if _, _, ok := descriptors(); !ok {
-		t.Skip("SKIPPED: this system does not tell how many files are open")
+		t.Skip("SKIPPED: this system does not report how many files are open")
 	}
 	m := member(t, zk.Config{EnforceQuota: true})
 	s := &Server{Member: m, Words: []string{"mntr"}, Limits: Limits{Frame: 5000}}
 	addr := serve(t, s)
 	c := open(t, addr)
-	quiet := func() monitored {
+	quiet := func() mntrValues {
 		t.Helper()
-		eventually(t, "those that asked before have gone, and what was answered is counted", func() bool {
+		eventually(t, "earlier connections are closed, and their replies counted", func() bool {
 			st := m.Stats()
 			n := st.Proposals.Count
 			return s.Stats().Connections == 1 && st.Commits.Count == n && st.Applies.Count == n && st.Propagation.Count == n
@@ -105,7 +106,7 @@ func TestMonitorMoves(t *testing.T) {
 	}
 	for _, key := range leaderKeys {
 		if v, ok := first[key]; ok {
-			t.Errorf("mntr of one member alone has %s %s", key, v)
+			t.Errorf("mntr of a single member has %s %s", key, v)
 		}
 	}
 	c.want(0, zkproto.OpCreate, createBody("/zookeeper/quota/app", "", 0))
@@ -142,7 +143,7 @@ func TestMonitorMoves(t *testing.T) {
 		{"a session that comes back, and is closed", func() {
 			a := open(t, addr)
 			a.nc.Close()
-			eventually(t, "it has gone", func() bool { return s.Stats().Connections == 1 })
+			eventually(t, "the connection is closed", func() bool { return s.Stats().Connections == 1 })
 			b := dial(t, addr)
 			if !b.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: a.session, Password: a.password, HasReadOnly: true}) {
 				t.Fatal("not attached")
@@ -152,7 +153,7 @@ func TestMonitorMoves(t *testing.T) {
 		{"a request that is too long", func() {
 			a := open(t, addr)
 			a.write(zkproto.AppendInt(nil, 6000))
-			a.ended()
+			a.wantClosed()
 		}, "large_requests_rejected=1 connection_drop_count=1"},
 		{"a snapshot", func() { must(t, m.Compact(t.Context())) }, "cnt_snapshottime=1"},
 	} {
@@ -163,7 +164,7 @@ func TestMonitorMoves(t *testing.T) {
 			key, by, _ := strings.Cut(f, "=")
 			was := before.number(key)
 			if _, ok := before[key]; !ok {
-				was = 0 // a namespace that nobody has met
+				was = 0 // a new namespace
 			}
 			moved := after.number(key) - was
 			if want, err := strconv.ParseFloat(by, 64); err == nil && moved != want || err != nil && moved <= 0 {
@@ -185,9 +186,9 @@ func TestMonitorMoves(t *testing.T) {
 	}
 }
 
-// The leader of an ensemble has keys of its own, and so has the word srvr; an election counts on all that are there for it
-// (OP-20, OP-24).
-func TestMonitorOfAnEnsemble(t *testing.T) {
+// The leader has additional keys in mntr and srvr. Every member that takes part
+// in an election counts it (OP-20, OP-24).
+func TestMntrReportsLeaderAndElections(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(s *Server) { s.Words = []string{"*"} }, func(t *testing.T, e *ensemble) {
 		l := e.leader()
 		other := (l + 1) % 3
@@ -218,7 +219,7 @@ func TestMonitorOfAnEnsemble(t *testing.T) {
 		// A session that falls silent is counted by the leader that lets it expire, a client that never said anything by its
 		// server.
 		e.open(other).nc.Close()
-		e.dial(l).ended()
+		e.dial(l).wantClosed()
 		time.Sleep(time.Minute)
 		later := readMntr(t, e.dial(l))
 		if got := later.number("stale_sessions_expired") - m.number("stale_sessions_expired"); got < 1 {
@@ -238,8 +239,8 @@ func TestMonitorOfAnEnsemble(t *testing.T) {
 	})
 }
 
-// Every request that is answered has a counter of its own (OP-20).
-func TestRequestNames(t *testing.T) {
+// Every request that gets a reply has its own counter (OP-20).
+func TestEveryOpcodeHasItsOwnCounter(t *testing.T) {
 	names, slots := map[string]zkproto.Opcode{}, map[int]zkproto.Opcode{}
 	for op := range operations {
 		name := requestNames[op]
@@ -256,8 +257,8 @@ func TestRequestNames(t *testing.T) {
 	}
 }
 
-// leftOut are the keys that docs/compatibility.md says mntr does not have.
-func leftOut(t *testing.T) (keys []string) {
+// omittedKeys are the keys that docs/compatibility.md says mntr does not have.
+func omittedKeys(t *testing.T) (keys []string) {
 	text, err := os.ReadFile("../docs/compatibility.md")
 	must(t, err)
 	_, section, ok := strings.Cut(string(text), "\n## Keys of mntr\n")
@@ -273,10 +274,10 @@ func leftOut(t *testing.T) (keys []string) {
 	return keys
 }
 
-// What docs/compatibility.md says is not in mntr is not there.
-func TestMonitorLeavesOut(t *testing.T) {
+// mntr has none of the keys that docs/compatibility.md lists as missing.
+func TestMntrOmitsDocumentedKeys(t *testing.T) {
 	addr := serve(t, &Server{Member: member(t, zk.Config{}), Words: []string{"mntr"}})
-	m, keys := readMntr(t, dial(t, addr)), leftOut(t)
+	m, keys := readMntr(t, dial(t, addr)), omittedKeys(t)
 	for _, key := range keys {
 		for _, k := range append(summaryKeys(key, false), key) {
 			if _, ok := m[k]; ok || slices.Contains(everyKey(), k) || slices.Contains(leaderKeys, k) {
@@ -289,12 +290,13 @@ func TestMonitorLeavesOut(t *testing.T) {
 	}
 }
 
-// Every key that a ZooKeeper has is in our mntr, or docs/compatibility.md says why not (OP-20).
-func TestMonitorHasZooKeepersKeys(t *testing.T) {
+// mntr has every key of ZooKeeper's, unless docs/compatibility.md says why not
+// (OP-20).
+func TestMntrHasZooKeepersKeys(t *testing.T) {
 	theirs := readMntr(t, dial(t, realZooKeeper(t)))
 	ours := readMntr(t, dial(t, serve(t, &Server{Member: member(t, zk.Config{}), Words: []string{"mntr"}})))
 	parts := regexp.MustCompile("^(avg|min|max|cnt|sum|p50|p95|p99|p999)_")
-	keys, known := leftOut(t), map[string]bool{}
+	keys, known := omittedKeys(t), map[string]bool{}
 	for key := range theirs {
 		name := parts.ReplaceAllString(key, "")
 		known[name] = true
@@ -309,7 +311,8 @@ func TestMonitorHasZooKeepersKeys(t *testing.T) {
 	}
 }
 
-// Clients can make only so many namespaces cost memory (DM-78).
+// Clients can make the server count only a bounded number of namespaces
+// (DM-78).
 func TestNamespacesAreBounded(t *testing.T) {
 	s := &Server{Member: member(t, zk.Config{})}
 	addr := serve(t, s)

@@ -13,8 +13,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Each word's answer has the shape of ZooKeeper's (WP-60, WP-65, WP-66, WP-84, WP-86, WP-88, DM-16, WT-39, OP-20).
-func TestWords(t *testing.T) {
+// The reply to each word has ZooKeeper's format (WP-60, WP-65, WP-66, WP-84,
+// WP-86, WP-88, DM-16, WT-39, OP-20).
+func TestWordsHaveZooKeepersFormat(t *testing.T) {
 	m := member(t, zk.Config{})
 	s := &Server{Member: m, Words: []string{"*"}}
 	addr := serve(t, s)
@@ -27,7 +28,7 @@ func TestWords(t *testing.T) {
 	id := zk.SessionID(c.session).String()
 	gone := func() {
 		t.Helper()
-		eventually(t, "those that asked before have gone", func() bool { return s.Stats().Connections == 1 })
+		eventually(t, "earlier connections are closed", func() bool { return s.Stats().Connections == 1 })
 	}
 	const number = `\d+`
 	version := regexp.QuoteMeta(DefaultVersion)
@@ -89,18 +90,19 @@ func TestWords(t *testing.T) {
 	}
 	// WP-60: after the handshake a word is a length.
 	c.write([]byte("ruok"))
-	c.ended()
+	c.wantClosed()
 }
 
-// The words crst and srst restart what cons and srvr tell of packets and latencies, each its own, and no counter (OP-22).
-func TestResets(t *testing.T) {
+// crst resets the packets and latencies of cons, and srst those of srvr.
+// Neither resets another counter (OP-22).
+func TestResetWordsClearTheirOwnStats(t *testing.T) {
 	s := &Server{Member: member(t, zk.Config{}), Words: []string{"*"}, Limits: Limits{PerAddress: 2}}
 	addr := serve(t, s)
 	c := open(t, addr)
 	id := zk.SessionID(c.session).String()
 	alone := func() {
 		t.Helper()
-		eventually(t, "the others have gone", func() bool { return s.Stats().Connections == 1 })
+		eventually(t, "the other connections are closed", func() bool { return s.Stats().Connections == 1 })
 	}
 	ask := func(w string) string {
 		t.Helper()
@@ -118,12 +120,12 @@ func TestResets(t *testing.T) {
 
 	alone()
 	second, third := dial(t, addr), dial(t, addr)
-	third.ended()
+	third.wantClosed()
 	must(t, second.nc.Close())
 	alone()
 	stranger := open(t, addr)
 	stranger.want(zk.ErrAuthFailed, zkproto.OpAuth, zkproto.AppendBuffer(zkproto.AppendString(zkproto.AppendInt(nil, 0), "nobody"), nil))
-	stranger.ended()
+	stranger.wantClosed()
 	alone()
 	c.want(0, zkproto.OpCreate, createBody("/x", strings.Repeat("x", 5000), 0))
 	c.want(0, zkproto.OpGetData, pathWatch("/x", false))
@@ -170,8 +172,8 @@ func TestResets(t *testing.T) {
 	}
 }
 
-// Words that are not on the list are not answered (WP-61, WP-64).
-func TestWordList(t *testing.T) {
+// Words that are not in Server.Words are refused (WP-61, WP-64).
+func TestUnlistedWordsAreRefused(t *testing.T) {
 	m := member(t, zk.Config{})
 	for _, tc := range []struct {
 		s    *Server
@@ -196,14 +198,15 @@ func TestWordList(t *testing.T) {
 				t.Errorf("srvr: %q", got)
 			}
 		}
-		if n := s.Stats().RuleBreakers; n != 0 { // asking is no offence
-			t.Errorf("%d rule breakers", n)
+		if n := s.Stats().RuleBreakers; n != 0 { // a refused word is no violation
+			t.Errorf("%d protocol violations", n)
 		}
 	}
 }
 
-// In an ensemble the words tell who leads, who is a member and where clients are served (WP-87, OP-20, OP-40).
-func TestWordsOfAnEnsemble(t *testing.T) {
+// In an ensemble the words report the leader, the members and their client
+// addresses (WP-87, OP-20, OP-40).
+func TestWordsReportRolesAndMembers(t *testing.T) {
 	bubble(t, 3, zktest.Config{NonVoters: 1}, func(s *Server) { s.Words = []string{"*"} }, func(t *testing.T, e *ensemble) {
 		l := e.leader()
 		modes := map[string]int{}
@@ -244,8 +247,7 @@ func TestWordsOfAnEnsemble(t *testing.T) {
 	})
 }
 
-// Numbers look as Java prints them.
-func TestDouble(t *testing.T) {
+func TestDoublesPrintAsInJava(t *testing.T) {
 	for v, want := range map[float64]string{0: "0.0", 1: "1.0", 4.17264: "4.1726", 0.5: "0.5", 120.00001: "120.0"} {
 		if got := double(v); got != want {
 			t.Errorf("%v is printed %s", v, got)
@@ -253,8 +255,9 @@ func TestDouble(t *testing.T) {
 	}
 }
 
-// No word tells of names that an access control list hides, nor of what a quota says that not everybody may read (WP-67).
-func TestWordsTellNoSecrets(t *testing.T) {
+// No word shows a name that an ACL hides, or a quota that not everybody may
+// read (WP-67).
+func TestWordsHideUnreadablePaths(t *testing.T) {
 	m := member(t, zk.Config{})
 	s, err := m.NewSession(t.Context(), zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("alice:right")}}})
 	must(t, err)
@@ -279,10 +282,10 @@ func TestWordsTellNoSecrets(t *testing.T) {
 	c.want(0, zkproto.OpAuth, authBodyOf("digest", "alice:right"))
 	c.want(0, zkproto.OpExists, pathWatch("/hers", false))
 	tells := map[string]string{"dump": "/public/seen\n", "wchc": "/public/seen\n", "wchp": "/public/seen\n", "wchs": "watching 3 paths",
-		"mntr": "zk_cnt_hers_read_per_namespace"} // of what everybody sees in the root
+		"mntr": "zk_cnt_hers_read_per_namespace"} // everybody can list the root
 	for w := range words {
 		if w == "stmk" {
-			continue // it is a question of 12 bytes, and the answer a number
+			continue // it needs 12 bytes, and returns only a number
 		}
 		if got := dial(t, addr).word(w); !strings.Contains(got, tells[w]) || strings.Contains(got, "hidden") || strings.Contains(got, "hers_quota_bytes") {
 			t.Errorf("%s: %s", w, got)
@@ -295,7 +298,7 @@ func TestWordsTellNoSecrets(t *testing.T) {
 			continue
 		}
 		if got := dial(t, addr).word(w); strings.Contains(got, "public") || strings.Contains(got, "hers") {
-			t.Errorf("%s, while the root is closed: %s", w, got)
+			t.Errorf("%s, while the root is unreadable: %s", w, got)
 		}
 	}
 }

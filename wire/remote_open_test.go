@@ -47,8 +47,8 @@ func identitiesOf(t *testing.T, s *zk.Session) (ids []string) {
 }
 
 // A remote session has the identities of its certificate, its address, its SASL user and its digests (RS-2).
-func TestOpenWithCredentials(t *testing.T) {
-	m, ca := member(t, zk.Config{}), newAuthority(t)
+func TestOpenPassesAllIdentities(t *testing.T) {
+	m, ca := member(t, zk.Config{}), newTestCA(t)
 	const user = `bob "the\builder"`
 	server := &Server{
 		Member: m, SASL: SASL{Users: map[string]string{user: "pass:wörd", "super": "secret"}, Required: true},
@@ -93,12 +93,12 @@ func TestOpenWithCredentials(t *testing.T) {
 	}
 }
 
-// The server enforces SASL itself, whatever the client makes of its offer.
-func TestUpgradeNeedsSASL(t *testing.T) {
+// The server enforces SASL even if the client ignores its offer.
+func TestServerEnforcesSASLForRemotes(t *testing.T) {
 	m := member(t, zk.Config{})
 	for _, required := range []bool{false, true} {
 		addr := serve(t, &Server{Member: m, SASL: SASL{Users: map[string]string{"u": "pw"}, Required: required}})
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 		defer cancel()
 		dials := 0
 		r, err := zk.OpenRemote(ctx, zk.RemoteConfig{
@@ -126,7 +126,7 @@ func TestUpgradeNeedsSASL(t *testing.T) {
 func TestOpenRefusesWhatItCannotHonour(t *testing.T) {
 	servers := []string{"127.0.0.1:1"}
 	dial := func(context.Context, string) (net.Conn, error) {
-		t.Error("it has dialed")
+		t.Error("Open dialed")
 		return nil, io.EOF
 	}
 	for _, cfg := range []ClientConfig{

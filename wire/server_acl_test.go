@@ -9,9 +9,10 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// Every request of the port that has to do with a znode is refused to a client without an identity and to one with a wrong
-// one, and allowed to the right one (DM-102); all others are here with the reason why nobody is refused.
-func TestAccess(t *testing.T) {
+// Every request for a znode is refused without an identity or with a wrong one,
+// and allowed with the right one. Each other request is listed with the reason
+// why it needs no permission (DM-102).
+func TestEveryRequestChecksACLs(t *testing.T) {
 	multi := func(op zkproto.Opcode, body []byte) []byte {
 		return zkproto.MultiEnd.Append(append(zkproto.MultiHeader{Op: op, Code: -1}.Append(nil), body...))
 	}
@@ -19,7 +20,7 @@ func TestAccess(t *testing.T) {
 	const p = "/hers"
 	ways := []struct {
 		op   zkproto.Opcode
-		free string // why nobody is refused
+		free string // why it needs no permission
 		body []byte
 	}{
 		{op: zkproto.OpExists, body: pathWatch(p, false)},
@@ -41,16 +42,16 @@ func TestAccess(t *testing.T) {
 		{op: zkproto.OpMulti, body: multi(zkproto.OpSetData, setBody(p, "x", -1))},
 		{op: zkproto.OpMulti, body: multi(zkproto.OpCreate, createBody(p+"/n-", "", zkproto.FlagSequential))},
 
-		{op: zkproto.OpAddWatch, free: "events ask when they are due: TestUnreadable", body: pathVersion(p, 0)},
+		{op: zkproto.OpAddWatch, free: "each event is checked: TestEventsNeedReadPermission", body: pathVersion(p, 0)},
 		{op: zkproto.OpCheckWatches, free: "a client's own watches", body: pathVersion(p, int32(zk.WatchTypePersistent))},
 		{op: zkproto.OpRemoveWatches, free: "as checkWatches", body: pathVersion(p, int32(zk.WatchTypePersistent))},
 		{op: zkproto.OpSetWatches, free: "as in ZooKeeper (WT-33)", body: watchesBody(0, []string{p}, nil, nil)},
 		{op: zkproto.OpSetWatches2, free: "as in ZooKeeper (WT-33)", body: watchesBody(0, []string{p}, nil, nil, nil, nil)},
 		{op: zkproto.OpGetEphemerals, free: "a client's own znodes", body: path(p)},
-		{op: zkproto.OpSync, free: "tells nothing", body: path(p)},
-		{op: zkproto.OpPing, free: "tells nothing"},
-		{op: zkproto.OpWhoAmI, free: "a client itself"},
-		{op: zkproto.OpAuth, free: "a client that knows a password is believed (WP-41)", body: authBodyOf("digest", "mallory:x")},
+		{op: zkproto.OpSync, free: "reveals nothing", body: path(p)},
+		{op: zkproto.OpPing, free: "reveals nothing"},
+		{op: zkproto.OpWhoAmI, free: "a client's own identities"},
+		{op: zkproto.OpAuth, free: "the password is the proof (WP-41)", body: authBodyOf("digest", "mallory:x")},
 		{op: zkproto.OpCloseSession, free: "a client's own session"},
 	}
 	m := member(t, zk.Config{})
@@ -58,7 +59,7 @@ func TestAccess(t *testing.T) {
 	owner := open(t, addr)
 	owner.want(0, zkproto.OpAuth, authBodyOf("digest", "alice:right"))
 	owner.want(0, zkproto.OpCreate, createACL(p, hers, 0))
-	for who, cred := range map[string]string{"nobody": "", "the wrong one": "alice:wrong", "the right one": "alice:right"} {
+	for who, cred := range map[string]string{"nobody": "", "a wrong identity": "alice:wrong", "the owner": "alice:right"} {
 		c := open(t, addr)
 		if cred != "" {
 			c.want(0, zkproto.OpAuth, authBodyOf("digest", cred))
@@ -69,14 +70,14 @@ func TestAccess(t *testing.T) {
 			}
 			answer := c.call(w.op, w.body)
 			code := answer.Code
-			if w.op == zkproto.OpMulti || w.op == zkproto.OpMultiRead { // the only step tells
+			if w.op == zkproto.OpMulti || w.op == zkproto.OpMultiRead { // the result of its only operation
 				var h zkproto.MultiHeader
 				if h.Decode(answer.Decoder); h.Op == zkproto.OpError {
 					code = h.Code
 				}
 			}
 			want := zk.ErrNoAuth
-			if w.free != "" || who == "the right one" {
+			if w.free != "" || who == "the owner" {
 				want = 0
 			}
 			if code != want {
@@ -86,15 +87,15 @@ func TestAccess(t *testing.T) {
 	}
 
 	known := map[zkproto.Opcode]bool{
-		zkproto.OpReconfig: true, // it asks for WRITE on the config znode: TestReconfig
-		zkproto.OpSASL:     true, // it takes a password: TestSASL
+		zkproto.OpReconfig: true, // it asks for WRITE on the config znode: TestReconfigChangesMembers
+		zkproto.OpSASL:     true, // it takes a password: TestSASLAuthenticatesOnlyKnownUsers
 	}
 	for _, w := range ways {
 		known[w.op] = true
 	}
 	for op := range operations {
 		if !known[op] {
-			t.Errorf("nobody has decided who may make a request of type %d", op)
+			t.Errorf("no row says who may send a request of type %d", op)
 		}
 	}
 }

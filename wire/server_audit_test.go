@@ -14,13 +14,13 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// records collects an audit log.
-type records struct {
+// auditBuffer collects an audit log.
+type auditBuffer struct {
 	mu   sync.Mutex
 	text strings.Builder
 }
 
-func (r *records) Write(p []byte) (int, error) {
+func (r *auditBuffer) Write(p []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.text.Write(p)
@@ -28,8 +28,8 @@ func (r *records) Write(p []byte) (int, error) {
 
 var varying = regexp.MustCompile(`time=\S+ level=INFO msg=audit |session=0x\S+ | zxid=0x\S+|ip=\S+ `)
 
-// take returns what came since the last time, without what differs from run to run.
-func (r *records) take() string {
+// take returns the new records, without the fields that vary between runs.
+func (r *auditBuffer) take() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := varying.ReplaceAllString(r.text.String(), "")
@@ -37,10 +37,11 @@ func (r *records) take() string {
 	return s
 }
 
-// A change that the port refuses by itself has one record, as those have that get to the session; so have identities, and a
-// reconfig with who asked for it (OP-30, OP-35).
-func TestAudit(t *testing.T) {
-	var log records
+// A change that the server rejects has one audit record, like one that reaches
+// the session. So do identities, and a reconfig's record names its client
+// (OP-30, OP-35).
+func TestRejectedRequestsAreAudited(t *testing.T) {
+	var log auditBuffer
 	cfg := zk.Config{Audit: slog.New(slog.NewTextHandler(&log, nil)), SuperDigest: zk.DigestID("super:secret")}
 	bubble(t, 3, zktest.Config{Base: cfg}, func(s *Server) { s.Reconfig = true }, func(t *testing.T, e *ensemble) {
 		i := (e.leader() + 1) % 3
@@ -65,16 +66,16 @@ func TestAudit(t *testing.T) {
 			{"an identity", zk.ErrMarshalling, zkproto.OpAuth, nil, nobody + `op="add auth" ` + malformed},
 			{"a read", zk.ErrMarshalling, zkproto.OpGetData, nil, ""},
 			{"a bad path", zk.ErrBadArguments, zkproto.OpDelete, pathVersion("a", -1), nobody + `op=delete path=a result=failure err="bad arguments"` + "\n"},
-			{"nobody's reconfig", zk.ErrNoAuth, zkproto.OpReconfig, reconfigBody("", gone, "", -1), nobody + `op=reconfig result=failure err="not authorized"` + "\n"},
+			{"an anonymous reconfig", zk.ErrNoAuth, zkproto.OpReconfig, reconfigBody("", gone, "", -1), nobody + `op=reconfig result=failure err="not authorized"` + "\n"},
 			{"a password", 0, zkproto.OpAuth, authBodyOf("digest", "super:secret"), super + `op="add auth" auth="super:,digest:` + zk.DigestID("super:secret") + `" result=success` + "\n"},
 			{"a bad reconfig", zk.ErrBadArguments, zkproto.OpReconfig, reconfigBody("nonsense", "", "", -1), super + `op=reconfig result=failure err="bad arguments"` + "\n"},
 			{"a reconfig", 0, zkproto.OpReconfig, reconfigBody("", gone, "", -1),
 				`op="remove member" member=` + gone + " result=success\n" + super + "op=reconfig result=success\n"},
-			{"a claim", zk.ErrAuthFailed, zkproto.OpAuth, authBodyOf("sasl", "alice"), super + `op="add auth" auth=sasl result=failure err="authentication failed"` + "\n"},
+			{"a forbidden scheme", zk.ErrAuthFailed, zkproto.OpAuth, authBodyOf("sasl", "alice"), super + `op="add auth" auth=sasl result=failure err="authentication failed"` + "\n"},
 		} {
 			c.want(tc.code, tc.op, tc.body)
 			if got := log.take(); got != tc.want {
-				t.Errorf("%s left\n%s, want\n%s", tc.what, got, tc.want)
+				t.Errorf("%s logged\n%s, want\n%s", tc.what, got, tc.want)
 			}
 		}
 		for op, want := range map[zkproto.Opcode]string{20: nobody + `op="opcode 20" result=failure err="not implemented at this feature level"` + "\n", zkproto.OpCheck: ""} {
@@ -82,7 +83,7 @@ func TestAudit(t *testing.T) {
 			log.take()
 			c.want(zk.ErrUnimplemented, op, pathVersion("/a", -1))
 			if got := log.take(); got != want {
-				t.Errorf("opcode %d left\n%s, want\n%s", op, got, want)
+				t.Errorf("opcode %d logged\n%s, want\n%s", op, got, want)
 			}
 		}
 	})

@@ -11,9 +11,10 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A client is never told that its session is closed while it may live on: the connection ends without an answer, and the
-// client closes the session through another member (WP-27).
-func TestCloseUnanswered(t *testing.T) {
+// A client is never told that its session is closed while it may still be
+// alive. The connection ends without a reply, and the client closes the session
+// through another member (WP-27).
+func TestUnconfirmedCloseGetsNoReply(t *testing.T) {
 	for name, stop := range map[string]func(e *ensemble, i int){
 		"crash": func(e *ensemble, i int) {
 			e.Isolate(i)
@@ -27,7 +28,7 @@ func TestCloseUnanswered(t *testing.T) {
 		"removed": func(e *ensemble, i int) {
 			must(e.t, e.Member((i+1)%3).RemoveMember(e.ctx, zktest.Name(i)))
 		},
-		"removed and cut off": func(e *ensemble, i int) {
+		"removed and partitioned": func(e *ensemble, i int) {
 			e.Isolate(i)
 			must(e.t, e.Member((i+1)%3).RemoveMember(e.ctx, zktest.Name(i)))
 			e.Heal()
@@ -42,7 +43,7 @@ func TestCloseUnanswered(t *testing.T) {
 				stop(e, i)
 				c.xid++
 				if _, err := c.nc.Write(append(zkproto.AppendInt(nil, 8), zkproto.RequestHeader{Xid: c.xid, Op: zkproto.OpCloseSession}.Append(nil)...)); err == nil {
-					c.ended()
+					c.wantClosed()
 				}
 				if d := time.Since(began); d > 5*time.Second {
 					t.Errorf("it was kept waiting for %v", d)
@@ -55,8 +56,8 @@ func TestCloseUnanswered(t *testing.T) {
 	}
 }
 
-// A client that hangs up without waiting for the answer has closed its session all the same (WP-27).
-func TestCloseAndHangUp(t *testing.T) {
+// A session is closed even if its client hangs up before the reply (WP-27).
+func TestCloseWorksIfClientHangsUp(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		for _, before := range [][]zkproto.Opcode{nil, {zkproto.OpSetData}, {zkproto.OpGetData, zkproto.OpSetData, zkproto.OpGetData, zkproto.OpSetData}} {
 			i := (e.leader() + 1) % 3

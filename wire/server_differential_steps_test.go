@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// step is one request of the comparison, whole in itself, so that a trace can be cut at will.
+// step is one request of the comparison, and is self-contained, so that a trace can be shrunk.
 type step struct {
 	who     int // which of the two sessions
 	op      zkproto.Opcode
@@ -30,16 +30,16 @@ type step struct {
 	multi   []step
 	raw     []byte // sent as the body, if not nil
 	xid     int32  // 0: the next
-	life    life
+	life    sessionAction
 }
 
-// life is what happens to a session instead of a request.
-type life uint8
+// sessionAction is what happens to a session instead of a request.
+type sessionAction uint8
 
 const (
-	asks      life = iota
-	reconnect      // the connection is cut, the session resumed
-	renew          // the session is closed and another begun
+	asks      sessionAction = iota
+	reconnect               // the connection is cut, the session resumed
+	renew                   // the session is closed and another begun
 )
 
 func (s step) String() string {
@@ -125,7 +125,7 @@ type generator struct {
 
 func pick[T any](g *generator, of ...T) T { return of[g.r.IntN(len(of))] }
 
-// path is mostly one of a few, so that the steps meet; some are wrong in a way of their own.
+// path is mostly one of a few, so that the steps collide. Some are invalid, each in another way.
 func (g *generator) path() string {
 	switch g.r.IntN(40) {
 	case 0:
@@ -216,7 +216,7 @@ func (g *generator) create(op zkproto.Opcode) step {
 	case zkproto.OpCreateTTL:
 		s.flags = pick[int32](g, 5, 5, 6, 6, 0, 1, 4)
 		s.ttl = pick[int64](g, 3_600_000, 3_600_000, 1<<39, 0, -1, 1<<40, 1<<41)
-		if s.flags < 5 { // a negative one stops ZooKeeper 3.8.0 for ever: the entry in its log fails again at each start
+		if s.flags < 5 { // a negative one stops ZooKeeper 3.8.0 permanently: the entry in its log fails again at each start
 			s.ttl = max(s.ttl, 0)
 		}
 	default:

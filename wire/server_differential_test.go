@@ -26,8 +26,8 @@ import (
 )
 
 var (
-	seeds     = flag.Int("wire.seeds", 100, "how many seeds TestDifference compares; 2,000 is the full size")
-	firstSeed = flag.Uint64("wire.first", 1, "the first seed of TestDifference")
+	seeds     = flag.Int("wire.seeds", 100, "how many seeds TestRepliesMatchZooKeeper compares; 2,000 is the full size")
+	firstSeed = flag.Uint64("wire.first", 1, "the first seed of TestRepliesMatchZooKeeper")
 	stepCount = flag.Int("wire.steps", 60, "steps of a seed")
 )
 
@@ -46,7 +46,7 @@ func (o *observation) String() string {
 // side is one of the two servers, with two sessions of a run.
 type side struct {
 	addr  string
-	conns [2]*raw
+	conns [2]*rawClient
 	names map[zk.SessionID]string
 	zxids []int64 // in the header of each step's reply, for setWatches
 }
@@ -56,7 +56,7 @@ const sessionTimeout = 20 * time.Second
 func newSide(addr string) (*side, error) {
 	s := &side{addr: addr, names: map[zk.SessionID]string{0: "none"}}
 	for i := range s.conns {
-		s.conns[i] = &raw{bound: patience}
+		s.conns[i] = &rawClient{waitLimit: waitLimit}
 		if err := s.begin(i); err != nil {
 			return nil, err
 		}
@@ -66,7 +66,7 @@ func newSide(addr string) (*side, error) {
 
 // begin gives a client a new connection, on which it resumes its session if it has one.
 func (s *side) begin(i int) error {
-	nc, err := net.DialTimeout("tcp", s.addr, patience)
+	nc, err := net.DialTimeout("tcp", s.addr, waitLimit)
 	if err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func (s *side) begin(i int) error {
 	return nil
 }
 
-func (s *side) name(id zk.SessionID) string { return cmp.Or(s.names[id], "a stranger") }
+func (s *side) name(id zk.SessionID) string { return cmp.Or(s.names[id], "another session") }
 
 // end closes both sessions, so that nothing of the run expires later.
 func (s *side) end() {
@@ -102,7 +102,7 @@ func (s *side) end() {
 	}
 }
 
-// do performs a step and observes what it did, on both connections. Its error is a fault of the comparison.
+// do performs a step and observes what it did, on both connections. An error means that the comparison itself failed.
 func (s *side) do(st step, root string) (o observation, err error) {
 	c, other := s.conns[st.who], s.conns[1-st.who]
 	var p reply
@@ -117,7 +117,7 @@ func (s *side) do(st step, root string) (o observation, err error) {
 			return o, err
 		}
 		o.header = p.ReplyHeader
-		if _, err := c.tryReceive(); err != errEnded {
+		if _, err := c.tryReceive(); err != errConnClosed {
 			return o, fmt.Errorf("not closed after closeSession")
 		}
 		c.session, c.xid = 0, 0
@@ -214,17 +214,17 @@ type difference struct {
 
 var runs atomic.Int64 // names the root of each run
 
-// tally says how much was compared, and how often an allowance explained a difference.
-type tally struct {
+// comparisonStats says how much was compared, and how often an allowance explained a difference.
+type comparisonStats struct {
 	steps   int
 	allowed map[string]int
 }
 
-func newTally() *tally { return &tally{allowed: map[string]int{}} }
+func newComparisonStats() *comparisonStats { return &comparisonStats{allowed: map[string]int{}} }
 
 // compare runs the steps on both servers. It returns the first difference that no allowance explains. Where an allowed
 // one leaves two trees that differ, the steps that follow it run with new sessions below another root.
-func compare(zookeeper, ours string, steps []step, t *tally) (*difference, error) {
+func compare(zookeeper, ours string, steps []step, t *comparisonStats) (*difference, error) {
 	for from := 0; ; {
 		first := []step{{op: zkproto.OpCreate, acl: zk.OpenACL()}}
 		if from > 0 {
@@ -242,7 +242,7 @@ func compare(zookeeper, ours string, steps []step, t *tally) (*difference, error
 }
 
 // compareFrom runs steps after the first ones, until two trees differ by an allowed difference. It returns how many it ran.
-func compareFrom(zookeeper, ours string, first, steps []step, t *tally) (int, *difference, error) {
+func compareFrom(zookeeper, ours string, first, steps []step, t *comparisonStats) (int, *difference, error) {
 	a, err := newSide(zookeeper)
 	if err != nil {
 		return 0, nil, err
@@ -315,7 +315,7 @@ func shrink(zookeeper, ours string, steps []step, d *difference) ([]step, *diffe
 	for size := max(1, len(steps)/2); ; size /= 2 {
 		for from := 0; from < len(steps); {
 			less := slices.Delete(slices.Clone(steps), from, min(from+size, len(steps)))
-			if e, err := compare(zookeeper, ours, less, newTally()); err == nil && e != nil && e.what == d.what {
+			if e, err := compare(zookeeper, ours, less, newComparisonStats()); err == nil && e != nil && e.what == d.what {
 				steps, d = less[:min(e.at, len(less))], e
 			} else {
 				from += size
@@ -337,7 +337,7 @@ func (d *difference) report(seed uint64, steps []step) string {
 	return b.String()
 }
 
-// firstSteps give the others something to work on.
+// firstSteps create znodes for the other steps.
 var firstSteps = func() (steps []step) {
 	for _, path := range []string{"/a", "/a/a", "/b"} {
 		steps = append(steps, step{op: zkproto.OpCreate, path: path, data: []byte("first"), acl: zk.OpenACL()})
@@ -375,9 +375,10 @@ func ourServer(t *testing.T) string {
 	return serve(t, &Server{Member: m, Limits: Limits{PerAddress: -1}})
 }
 
-// TestDifference asks a real ZooKeeper and zk the same, and compares every answer, error, Stat, name and event. What
-// may differ is in allowances, which docs/compatibility.md lists.
-func TestDifference(t *testing.T) {
+// A real ZooKeeper and zk get the same requests, and every reply, error, Stat,
+// name and event is compared. The intended differences are in allowances, which
+// docs/compatibility.md lists.
+func TestRepliesMatchZooKeeper(t *testing.T) {
 	theirs, ours := realZooKeeper(t), ourServer(t)
 	if testing.Short() {
 		*seeds = min(*seeds, 20)
@@ -386,7 +387,7 @@ func TestDifference(t *testing.T) {
 		work   sync.WaitGroup
 		mu     sync.Mutex
 		failed bool
-		sum    = newTally()
+		sum    = newComparisonStats()
 		next   atomic.Uint64
 		ran    atomic.Int64
 		began  = time.Now()
@@ -403,7 +404,7 @@ func TestDifference(t *testing.T) {
 				}
 				seed := *firstSeed + n
 				steps := stepsOf(seed, *stepCount)
-				mine := newTally()
+				mine := newComparisonStats()
 				d, err := compare(theirs, ours, steps, mine)
 				ran.Add(1)
 				mu.Lock()
@@ -428,11 +429,11 @@ func TestDifference(t *testing.T) {
 	t.Logf("%d seeds, %d steps, %.0f steps/s on each server; differences allowed: %v", ran.Load(), sum.steps, float64(sum.steps)/time.Since(began).Seconds(), sum.allowed)
 }
 
-// TestDifferenceIsSeen puts a liar between the comparison and zk: one that adds one to a Stat's version, one that
-// swallows an event, one that answers a set with another code.
-func TestDifferenceIsSeen(t *testing.T) {
+// The comparison catches a proxy that changes a Stat's version, drops an event,
+// or changes the code of a set.
+func TestComparisonCatchesCorruptedReplies(t *testing.T) {
 	theirs, ours := realZooKeeper(t), ourServer(t)
-	for name, lie := range map[string]func(frame []byte) []byte{
+	for name, corrupt := range map[string]func(frame []byte) []byte{
 		"a version": func(f []byte) []byte {
 			if len(f) == zkproto.ReplyHeaderSize+zkproto.StatSize && f[zkproto.ReplyHeaderSize+35] == 1 {
 				f[zkproto.ReplyHeaderSize+35]++
@@ -453,10 +454,10 @@ func TestDifferenceIsSeen(t *testing.T) {
 		},
 	} {
 		t.Run(strings.ReplaceAll(name, " ", "_"), func(t *testing.T) {
-			liar := lyingProxy(t, ours, lie)
+			liar := corruptingProxy(t, ours, corrupt)
 			for seed := uint64(1); seed < 60; seed++ {
 				steps := stepsOf(seed, *stepCount)
-				d, err := compare(theirs, liar, steps, newTally())
+				d, err := compare(theirs, liar, steps, newComparisonStats())
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -475,8 +476,8 @@ func TestDifferenceIsSeen(t *testing.T) {
 	}
 }
 
-// lyingProxy passes frames through, changed by lie on the way to the client; nil drops one.
-func lyingProxy(t *testing.T, to string, lie func([]byte) []byte) string {
+// corruptingProxy passes frames through, changed by corrupt on the way to the client; nil drops one.
+func corruptingProxy(t *testing.T, to string, corrupt func([]byte) []byte) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -499,14 +500,14 @@ func lyingProxy(t *testing.T, to string, lie func([]byte) []byte) string {
 			})
 			work.Go(func() {
 				defer c.Close()
-				server, client := &raw{nc: s}, &raw{nc: c, bound: patience}
+				server, client := &rawClient{nc: s}, &rawClient{nc: c, waitLimit: waitLimit}
 				for first := true; ; first = false {
 					frame, err := server.tryReceive()
 					if err != nil {
 						return
 					}
 					if !first {
-						frame = lie(frame)
+						frame = corrupt(frame)
 					}
 					if frame != nil && client.trySend(frame) != nil {
 						return
@@ -522,8 +523,9 @@ func lyingProxy(t *testing.T, to string, lie func([]byte) []byte) string {
 	return l.Addr().String()
 }
 
-// TestAllowances holds docs/compatibility.md to the code: its table names the same differences, with the same rules.
-func TestAllowances(t *testing.T) {
+// The table in docs/compatibility.md has the same differences and rules as
+// allowances.
+func TestAllowancesMatchTheDocs(t *testing.T) {
 	text, err := os.ReadFile("../docs/compatibility.md")
 	if err != nil {
 		t.Fatal(err)

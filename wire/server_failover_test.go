@@ -11,25 +11,26 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A session moves between members: its ephemerals stay, its watches are set anew, and what the old connection sends
-// later is not done (WP-34, WP-52, SS-15, SS-18, WT-2, WT-30 to WT-33, DM-38, TR-21, TR-22).
-func TestSessionMoves(t *testing.T) {
+// A session that moves keeps its ephemerals and sets its watches again. Later
+// requests on the old connection are not applied (WP-34, WP-52, SS-15, SS-18,
+// WT-2, WT-30 to WT-33, DM-38, TR-21, TR-22).
+func TestSessionMovesBetweenMembers(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		x, o := e.open(0), e.open(2)
 		x.want(0, zkproto.OpCreate, createBody("/e", "", 1))
 		x.want(0, zkproto.OpCreate, createBody("/x", "", 0))
 		x.want(0, zkproto.OpGetData, pathWatch("/x", true))
 		seen := x.call(zkproto.OpPing, nil).Zxid
-		o.want(0, zkproto.OpSetData, setBody("/x", "1", -1)) // before y is there
+		o.want(0, zkproto.OpSetData, setBody("/x", "1", -1)) // before y attaches
 		y := e.attach(1, x, seen)
 		y.want(0, zkproto.OpSetWatches, watchesBody(seen, []string{"/x", "/e"}, []string{"/n"}, []string{"/"}))
-		if ev := y.heard(); ev != "3:/x" { // WT-32
+		if ev := y.takeEvents(); ev != "3:/x" { // WT-32
 			t.Errorf("catching up: %q", ev)
 		}
 		if p := y.want(0, zkproto.OpGetEphemerals, path("/")); fmt.Sprint(p.Texts()) != "[/e]" {
 			t.Error("the ephemeral is not the session's")
 		}
-		// x may have been told already: its events come first, and no answer (WP-34).
+		// x may still get events, but no reply (WP-34).
 		x.nc.Write(zkproto.AppendInt(nil, 0)[:0])
 		b := append(zkproto.RequestHeader{Xid: 9, Op: zkproto.OpSetData}.Append(nil), setBody("/x", "stale", -1)...)
 		x.nc.Write(append(zkproto.AppendInt(nil, int32(len(b))), b...))
@@ -38,21 +39,22 @@ func TestSessionMoves(t *testing.T) {
 				t.Errorf("the old connection was answered: %x", b)
 			}
 		}
-		y.want(0, zkproto.OpSetData, setBody("/x", "2", 1)) // what x sent was not done
+		y.want(0, zkproto.OpSetData, setBody("/x", "2", 1)) // x's write was not applied
 		o.want(0, zkproto.OpSync, path("/"))
 		o.want(0, zkproto.OpCreate, createBody("/n", "", 0))
 		if p := y.want(0, zkproto.OpSync, path("/")); p.Zxid == 0 {
 			t.Error("zxid 0")
 		}
-		if ev := y.heard(); ev != "1:/n 4:/" {
+		if ev := y.takeEvents(); ev != "1:/n 4:/" {
 			t.Errorf("events %q", ev)
 		}
 	})
 }
 
-// A new leader takes over: connections to members that stay are kept, sessions, ephemerals and watches with them
-// (SS-11, CG-7); a session of the member that went is attached elsewhere.
-func TestLeaderCrash(t *testing.T) {
+// After a leader crash the other members keep their connections, sessions,
+// ephemerals and watches. A session of the crashed member attaches elsewhere
+// (SS-11, CG-7).
+func TestSessionsSurviveLeaderCrash(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		l := e.leader()
 		kept, lost := e.open((l+1)%3), e.open(l)
@@ -61,13 +63,13 @@ func TestLeaderCrash(t *testing.T) {
 		kept.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/later", true))
 		seen := lost.call(zkproto.OpPing, nil).Zxid
 		must(t, e.Crash(l))
-		lost.ended() // the server saw that its member stopped
+		lost.wantClosed() // the server saw that its member stopped
 		kept.want(0, zkproto.OpCreate, createBody("/later", "", 0))
 		again := e.attach((l+2)%3, lost, seen)
 		if p := again.want(0, zkproto.OpGetEphemerals, path("/")); fmt.Sprint(p.Texts()) != "[/lost]" {
 			t.Error("the ephemeral is gone")
 		}
-		if ev := kept.heard(); ev != "1:/later" {
+		if ev := kept.takeEvents(); ev != "1:/later" {
 			t.Errorf("events %q", ev)
 		}
 	})

@@ -17,8 +17,8 @@ func framesFrom(r io.Reader, limit int) *frames {
 	return &frames{from: r, limit: limit, arm: func() error { return nil }}
 }
 
-// Frames come out as they went in, however the network cuts them (WP-1).
-func TestFrames(t *testing.T) {
+// Frames are read back unchanged, however the network splits them (WP-1).
+func TestFramesSurviveFragmentation(t *testing.T) {
 	chance := rand.New(rand.NewPCG(1, 2))
 	var stream []byte
 	var want [][]byte
@@ -53,8 +53,9 @@ func TestFrames(t *testing.T) {
 	}
 }
 
-// A length takes no memory before the bytes arrive, and what ends within a frame is no end (WP-2, DM-90).
-func TestFrameMemory(t *testing.T) {
+// An announced length takes no memory before the bytes arrive. An end within a
+// frame is an error (WP-2, DM-90).
+func TestFrameMemoryGrowsWithReceivedBytes(t *testing.T) {
 	for _, n := range []int{0, 1, 300, 20_000, 100_000} {
 		b := append(zkproto.AppendInt(nil, 1<<20), make([]byte, n)...)
 		f := framesFrom(bytes.NewReader(b), 1<<20)

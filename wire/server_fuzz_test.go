@@ -19,7 +19,7 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// What strangers send is taken apart without a panic, and takes memory in proportion to its length, not to the lengths
+// Untrusted input is decoded without a panic, and takes memory in proportion to its length, not to the lengths
 // it claims (WP-2, WP-5, WP-6, DM-91):
 //
 //	go test ./wire -fuzz FuzzRequest -fuzztime 1m
@@ -33,9 +33,9 @@ func allocated(fn func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-// allowance is what decoding n bytes may allocate: a step of a multi takes 17 bytes at least, and becomes a zk.Op in a
+// allocLimit is what decoding n bytes may allocate: an operation of a multi takes 17 bytes at least, and becomes a zk.Op in a
 // list that grows.
-func allowance(n int) uint64 { return 64*uint64(n) + 1<<16 }
+func allocLimit(n int) uint64 { return 64*uint64(n) + 1<<16 }
 
 func FuzzConnectRequest(f *testing.F) {
 	f.Add((&zkproto.ConnectRequest{Timeout: 4000, Password: make([]byte, 16), HasReadOnly: true}).Append(nil))
@@ -45,7 +45,7 @@ func FuzzConnectRequest(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var q zkproto.ConnectRequest
 		var err error
-		if n := allocated(func() { err = q.Decode(zkproto.NewFrameDecoder(b)) }); n > allowance(len(b)) {
+		if n := allocated(func() { err = q.Decode(zkproto.NewFrameDecoder(b)) }); n > allocLimit(len(b)) {
 			t.Fatalf("%d bytes allocated for %d", n, len(b))
 		}
 		if err != nil {
@@ -82,7 +82,7 @@ func FuzzRequest(f *testing.F) {
 			return
 		}
 		var r request
-		if n := allocated(func() { r = decodeRequest(b) }); n > allowance(len(b)) {
+		if n := allocated(func() { r = decodeRequest(b) }); n > allocLimit(len(b)) {
 			t.Fatalf("%d bytes allocated for %d", n, len(b))
 		}
 		switch known := operations[r.op] != nil; {
@@ -91,7 +91,7 @@ func FuzzRequest(f *testing.F) {
 		case known && r.code != 0 && r.code != zk.ErrMarshalling:
 			t.Fatalf("opcode %d is answered with %v", r.op, r.code)
 		case r.code != 0 && (r.ops != nil || r.kind != kindPlain):
-			t.Fatalf("%+v is refused and done", r)
+			t.Fatalf("%+v is both refused and executable", r)
 		case r.code == 0 && r.kind == kindWrite && r.op != zkproto.OpMulti && len(r.ops) != 1:
 			t.Fatalf("%d steps", len(r.ops))
 		}
@@ -115,7 +115,7 @@ func FuzzMulti(f *testing.F) {
 		for _, op := range [...]zkproto.Opcode{zkproto.OpMulti, zkproto.OpMultiRead} {
 			frame := append(zkproto.RequestHeader{Xid: 1, Op: op}.Append(nil), b...)
 			var r request
-			if n := allocated(func() { r = decodeRequest(frame) }); n > allowance(len(b)) {
+			if n := allocated(func() { r = decodeRequest(frame) }); n > allocLimit(len(b)) {
 				t.Fatalf("%d bytes allocated for %d", n, len(b))
 			}
 			if r.code != 0 {
@@ -124,7 +124,7 @@ func FuzzMulti(f *testing.F) {
 			if kinds, ok := r.body.([]zkproto.Opcode); ok && len(kinds) != len(r.ops) {
 				t.Fatalf("%d steps of %d kinds", len(r.ops), len(kinds))
 			}
-			// However it ends, it can be answered.
+			// Both success and failure can be encoded.
 			call := &zk.Call{Results: make([]zk.Result, len(r.ops)), Codes: make([]zk.Code, len(r.ops))}
 			if op == zkproto.OpMulti {
 				appendMulti(nil, &r, call)
@@ -135,8 +135,8 @@ func FuzzMulti(f *testing.F) {
 	})
 }
 
-// fuzzed is a server for whole connections.
-func fuzzed(f *testing.F) *Server {
+// newFuzzServer is a server for whole connections.
+func newFuzzServer(f *testing.F) *Server {
 	f.Helper()
 	m, err := zk.Open(context.Background(), zk.Config{SessionTimeout: time.Second, MaxTimeout: time.Second, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
@@ -154,8 +154,8 @@ func fuzzed(f *testing.F) *Server {
 	return s
 }
 
-// connection sends bytes to a server and hangs up once they are read; it returns what came back.
-func connection(t *testing.T, s *Server, b []byte) []byte {
+// exchangeBytes sends bytes to a server and hangs up once they are read; it returns what came back.
+func exchangeBytes(t *testing.T, s *Server, b []byte) []byte {
 	t.Helper()
 	client, server := net.Pipe()
 	if !s.registry.acquireSlot(netip.Addr{}, &s.limits) {
@@ -173,7 +173,7 @@ func connection(t *testing.T, s *Server, b []byte) []byte {
 		b, _ := io.ReadAll(client)
 		got <- b
 	}()
-	client.SetWriteDeadline(time.Now().Add(patience))
+	client.SetWriteDeadline(time.Now().Add(waitLimit))
 	client.Write(b)
 	client.Close()
 	<-ended
@@ -183,8 +183,8 @@ func connection(t *testing.T, s *Server, b []byte) []byte {
 	return <-got
 }
 
-// sane fails unless a client that follows the rules is served.
-func sane(t *testing.T, s *Server) {
+// checkStillServes fails unless a client that follows the rules is served.
+func checkStillServes(t *testing.T, s *Server) {
 	t.Helper()
 	client, server := net.Pipe()
 	c := newConn(s, server, netip.Addr{}, portPlain)
@@ -195,18 +195,18 @@ func sane(t *testing.T, s *Server) {
 		defer s.registry.releaseSlot(netip.Addr{})
 		c.serve()
 	}()
-	r := use(t, client)
+	r := newRawClient(t, client)
 	if !r.connect(zkproto.ConnectRequest{Timeout: 1000, HasReadOnly: true}) || r.session == 0 {
 		t.Fatal("no session")
 	}
 	r.want(0, zkproto.OpExists, pathWatch("/", false))
 	r.want(0, zkproto.OpCloseSession, nil)
-	r.ended()
+	r.wantClosed()
 	<-ended
 }
 
 func FuzzWords(f *testing.F) {
-	s := fuzzed(f)
+	s := newFuzzServer(f)
 	for w := range words {
 		f.Add([]byte(w))
 	}
@@ -214,16 +214,16 @@ func FuzzWords(f *testing.F) {
 	f.Add([]byte("GET / HTTP/1.1\r\n\r\n"))
 	f.Add([]byte(telnetInterrupt))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		got := connection(t, s, b)
+		got := exchangeBytes(t, s, b)
 		if !isWord(b[:min(4, len(b))]) && len(b) < 48 && len(got) > 0 {
 			t.Fatalf("%q was answered with %q", b, got)
 		}
-		sane(t, s)
+		checkStillServes(t, s)
 	})
 }
 
 func FuzzConnection(f *testing.F) {
-	s := fuzzed(f)
+	s := newFuzzServer(f)
 	frame := func(b []byte) []byte { return append(zkproto.AppendInt(nil, int32(len(b))), b...) }
 	connect := frame((&zkproto.ConnectRequest{Timeout: 1000, Password: make([]byte, 16), HasReadOnly: true}).Append(nil))
 	all := []byte{}
@@ -248,7 +248,7 @@ func FuzzConnection(f *testing.F) {
 		if !bare {
 			b = append(connect[:len(connect):len(connect)], b...)
 		}
-		connection(t, s, b)
-		sane(t, s)
+		exchangeBytes(t, s, b)
+		checkStillServes(t, s)
 	})
 }

@@ -35,9 +35,9 @@ var golden = []struct{ what, send, answer string }{
 	{"close", "00000009 fffffff5", "00000009 0000000000000006 00000000"},
 }
 
-// A session whose every frame is what ZooKeeper's was, byte for byte, but for times and the first zxid (WP-1, WP-10, WP-20 to WP-22,
-// WP-24 to WP-27, WP-30 to WP-32).
-func TestGoldenFrames(t *testing.T) {
+// Every frame of a session equals ZooKeeper's, except for times and the first
+// zxid (WP-1, WP-10, WP-20 to WP-22, WP-24 to WP-27, WP-30 to WP-32).
+func TestSessionMatchesGoldenFrames(t *testing.T) {
 	m := member(t, zk.Config{MinTimeout: 4e9, MaxTimeout: 4e9, SessionTimeout: 4e9})
 	c := dial(t, serve(t, &Server{Member: m}))
 	c.send(unhex(t, "00000000 0000000000000000 00000fa0 0000000000000000 00000010 00000000000000000000000000000000 00"))
@@ -68,11 +68,10 @@ func TestGoldenFrames(t *testing.T) {
 			}
 		}
 	}
-	c.ended()
+	c.wantClosed()
 }
 
-// Golden frames that are not part of one session: a refused one, an empty multi.
-func TestGoldenRefusal(t *testing.T) {
+func TestRefusalAndEmptyMultiMatchGoldenFrames(t *testing.T) {
 	m := member(t, zk.Config{})
 	addr := serve(t, &Server{Member: m})
 	c := dial(t, addr)
@@ -81,7 +80,7 @@ func TestGoldenRefusal(t *testing.T) {
 	if got := hex.EncodeToString(c.receive()); got != refused { // WP-14
 		t.Errorf("refusal %s, want %s", got, refused)
 	}
-	c.ended()
+	c.wantClosed()
 	c = open(t, addr)
 	if p := c.want(0, zkproto.OpMulti, zkproto.MultiEnd.Append(nil)); hex.EncodeToString(p.Rest()) != "ffffffff01ffffffff" { // DM-60
 		t.Errorf("empty multi %x", p.Rest())

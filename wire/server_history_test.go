@@ -24,22 +24,22 @@ func (e *ensemble) serveAs(name string, m *zk.Member) (stop func()) {
 	return func() { s.Close() }
 }
 
-// switchboard leads a client's addresses to the ports that a test chooses.
-type switchboard struct {
+// addrRouter maps a client's addresses to the ports that a test chooses.
+type addrRouter struct {
 	e *ensemble
 
 	mu    sync.Mutex
 	ports map[string]string
 }
 
-func (b *switchboard) point(a, bb, c string) {
+func (b *addrRouter) route(a, bb, c string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.ports = map[string]string{"a:1": a, "b:1": bb, "c:1": c}
 	b.e.net.Crash("client")
 }
 
-func (b *switchboard) config() ClientConfig {
+func (b *addrRouter) config() ClientConfig {
 	return ClientConfig{
 		Servers: []string{"a:1", "b:1", "c:1"}, Logger: slog.New(slog.DiscardHandler),
 		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
@@ -51,11 +51,12 @@ func (b *switchboard) config() ClientConfig {
 	}
 }
 
-// SS-17
+// A session that has seen an event of a lost write expires after the rollback
+// (SS-17).
 func TestDialEndsItsSessionAfterARollback(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
-		b := &switchboard{e: e}
-		b.point(portName(0), portName(0), portName(0))
+		b := &addrRouter{e: e}
+		b.route(portName(0), portName(0), portName(0))
 		c, err := Dial(e.ctx, b.config())
 		must(t, err)
 		defer c.Close()
@@ -72,16 +73,16 @@ func TestDialEndsItsSessionAfterARollback(t *testing.T) {
 			}
 		}
 		write(1)
-		<-w.Events() // no reply has told it of the write
+		<-w.Events() // only the event has the write's zxid
 
-		b.point("none", "none", "none")
+		b.route("none", "none", "none")
 		must(t, e.Crash(0))
 		must(t, restore())
 		<-time.After(time.Second)
 		must(t, e.Restart(e.ctx, 0))
 		write(20)
 		defer e.serveAs("restored", e.Member(0))()
-		b.point("restored", "restored", "none")
+		b.route("restored", "restored", "none")
 		_, _, err = c.Get(e.ctx, "/")
 		for _, err := range []error{err, c.Err()} {
 			if zk.CodeOf(err) != zk.ErrSessionExpired || !errors.Is(err, zk.ErrOtherHistory) {
@@ -91,7 +92,8 @@ func TestDialEndsItsSessionAfterARollback(t *testing.T) {
 	})
 }
 
-// SS-17, RS-13
+// A server of another ensemble in the list ends no session, of Dial or of Open
+// (SS-17, RS-13).
 func TestStrayAddressEndsNoSessionOnThePort(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		<-time.After(time.Second) // so that the stray's zxids are higher
@@ -99,8 +101,8 @@ func TestStrayAddressEndsNoSessionOnThePort(t *testing.T) {
 		must(t, err)
 		defer other.Close()
 		defer e.serveAs("stray", other)()
-		b, ours := &switchboard{e: e}, portName(0)
-		b.point(ours, ours, ours)
+		b, ours := &addrRouter{e: e}, portName(0)
+		b.route(ours, ours, ours)
 		cfg := b.config()
 		cfg.Timeout = 20 * time.Second
 		c, err := Dial(e.ctx, cfg)
@@ -114,25 +116,27 @@ func TestStrayAddressEndsNoSessionOnThePort(t *testing.T) {
 		s, err := r.Session(e.ctx)
 		must(t, err)
 		for range 20 {
-			b.point("stray", ours, "stray")
+			b.route("stray", ours, "stray")
 			_, _, dialed := c.Get(e.ctx, "/ours")
 			_, _, opened := s.Get(e.ctx, "/ours")
 			must(t, errors.Join(dialed, opened))
 			<-time.After(5 * time.Second)
 		}
-		b.point("stray", "none", "none")
+		b.route("stray", "none", "none")
 		<-time.After(5 * time.Minute)
 		must(t, errors.Join(c.Err(), s.Err()))
 	})
 }
 
-// A ZooKeeper client cannot be told more than "expired". It is once it has found no other server for its timeout (SS-17).
-func TestStrangerIsSentAwayUntilItsTimeout(t *testing.T) {
+// The protocol can only tell a client of another history that its session has
+// expired. The server does so after the client has found no other server for
+// its timeout (SS-17).
+func TestClientOfOtherHistoryIsRefusedUntilItsTimeout(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		q := zkproto.ConnectRequest{Timeout: 10_000, LastZxid: 5, Session: 7, Password: make([]byte, zkproto.PasswordSize), HasReadOnly: true}
 		for range 10 {
 			if e.dial(0).connect(q) {
-				t.Fatal("it has an answer before its timeout")
+				t.Fatal("got a reply before the timeout")
 			}
 			<-time.After(time.Second)
 		}
@@ -140,16 +144,16 @@ func TestStrangerIsSentAwayUntilItsTimeout(t *testing.T) {
 			t.Fatalf("no expiry, but the session %x", r.session)
 		}
 		if q.LastZxid++; e.dial(0).connect(q) {
-			t.Fatal("it has found its ensemble meanwhile, and has an answer")
+			t.Fatal("got a reply although the client's zxid has advanced")
 		}
 		q.Session = 0
 		if r := e.dial(0); !r.connect(q) || r.session == 0 {
-			t.Fatal("it gets no new session")
+			t.Fatal("no new session")
 		}
 	})
 }
 
-func TestStrangersAreBounded(t *testing.T) {
+func TestRememberedStrangersAreBounded(t *testing.T) {
 	var s strangers
 	for id := range int64(maxStrangers + 10) {
 		s.stranded(&zkproto.ConnectRequest{Session: id})

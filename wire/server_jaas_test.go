@@ -28,7 +28,7 @@ QuorumServer { com.sun.security.auth.module.Krb5LoginModule required keyTab="${h
 }
 Client { m required username="alice" password="a"; };`
 
-func TestParseJAAS(t *testing.T) {
+func TestParseJAASReadsUsersAndRejectsBadFiles(t *testing.T) {
 	want := map[string]string{
 		"alice": "a;b}//c/*#", "bob.smith-2": "plain", "eve@example.com": "q\"\\\tA 0d", "zoë": "pässword", "carol": "1234",
 	}

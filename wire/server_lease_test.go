@@ -43,18 +43,19 @@ func TestReconnectKeepsTimeout(t *testing.T) {
 	})
 }
 
-// A member whose wall clock is set ahead keeps its clients, also those that have nothing to say at that moment (SS-36).
+// A member whose wall clock jumps ahead keeps its clients, even idle ones
+// (SS-36).
 func TestClockSetAheadKeepsClients(t *testing.T) {
 	var ahead atomic.Int64
 	now := func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	bubble(t, 3, zktest.Config{Base: zk.Config{Now: now}}, nil, func(t *testing.T, e *ensemble) {
-		var clients []*raw
+		var clients []*rawClient
 		for i := range 3 {
 			clients = append(clients, e.open(i))
 		}
 		for range 10 {
 			ahead.Add(int64(time.Hour))
-			time.Sleep(4 * time.Second) // beyond the margin, and what the server grants those whose sessions are suspended
+			time.Sleep(4 * time.Second) // longer than the margin plus the grace for suspended sessions
 			for _, c := range clients {
 				c.call(zkproto.OpPing, nil)
 			}
@@ -62,10 +63,10 @@ func TestClockSetAheadKeepsClients(t *testing.T) {
 	})
 }
 
-// A client that hears nothing relies on its session for its timeout. A server
-// that stops leaves the session alone, and after a restore no other one opens
-// in that time (P11, SS-38).
-func TestSilentClientIsOutwaited(t *testing.T) {
+// A client that hears nothing relies on its session until the timeout. A server
+// that stops leaves the session alone, and after a restore no other session
+// opens in that time (P11, SS-38).
+func TestSessionOutlastsStoppedServer(t *testing.T) {
 	for _, end := range []string{"close", "shutdown", "restore"} {
 		t.Run(end, func(t *testing.T) {
 			bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
@@ -87,16 +88,16 @@ func TestSilentClientIsOutwaited(t *testing.T) {
 				must(t, s.Sync(e.ctx))
 				_, err = m.Ephemerals(e.ctx, zk.SessionID(c.session))
 				if took := time.Since(began); err != nil && took < time.Duration(c.timeout)*time.Millisecond {
-					t.Errorf("another session finds it gone after %v: %v", took, err)
+					t.Errorf("another session sees it expired after %v: %v", took, err)
 				}
 			})
 		})
 	}
 }
 
-// A client that falls silent loses its session, and so its connection, without a word; others do not (WP-17, WP-28,
-// SS-6, SS-7, SS-10, SS-35).
-func TestSilence(t *testing.T) {
+// A silent client loses its session, and its connection closes without a reply.
+// Other clients keep theirs (WP-17, WP-28, SS-6, SS-7, SS-10, SS-35).
+func TestSilentClientLosesItsSession(t *testing.T) {
 	var log lockedBuffer
 	bubble(t, 1, zktest.Config{}, func(s *Server) { s.Logger = slog.New(slog.NewTextHandler(&log, nil)) }, func(t *testing.T, e *ensemble) {
 		silent, lively, o := e.open(0), e.open(0), e.open(0)
@@ -108,11 +109,11 @@ func TestSilence(t *testing.T) {
 			lively.want(0, zkproto.OpPing, nil) // SS-6
 			o.want(0, zkproto.OpPing, nil)
 		}
-		silent.ended()
+		silent.wantClosed()
 		if st := e.servers[0].Stats(); st.RuleBreakers != 1 || st.Dropped != 1 || st.Connections != 2 || strings.Count(log.String(), "level=WARN") != 1 {
 			t.Errorf("%+v\n%s", st, log.String())
 		}
-		if ev := o.heard(); ev != "2:/silent" {
+		if ev := o.takeEvents(); ev != "2:/silent" {
 			t.Errorf("events %q", ev)
 		}
 		o.want(0, zkproto.OpExists, pathWatch("/lively", false))
@@ -123,9 +124,10 @@ func TestSilence(t *testing.T) {
 	})
 }
 
-// While there is no leader no session expires: who falls silent is ended by the connection's own deadline, and counted,
-// and who asks for a session that cannot be opened in time was not silent (WP-17).
-func TestSilenceWithoutLeader(t *testing.T) {
+// Without a leader no session expires, so the read deadline ends a silent
+// client's connection. A client whose session cannot be opened in time does not
+// count as silent (WP-17).
+func TestSilentClientTimesOutWithoutLeader(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(s *Server) { s.LeaderGrace = time.Minute }, func(t *testing.T, e *ensemble) {
 		l := e.leader()
 		silent, s := e.open(l), e.servers[l]
@@ -136,20 +138,20 @@ func TestSilenceWithoutLeader(t *testing.T) {
 		if d.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
 			t.Errorf("session %#x was opened without a majority", d.session)
 		}
-		silent.ended()
+		silent.wantClosed()
 		if took := time.Since(began); took < 10*time.Second || took > 12*time.Second {
 			t.Errorf("ended after %v", took)
 		}
-		eventually(t, "both have gone", func() bool { return s.Stats().Connections == 0 })
+		eventually(t, "both connections are closed", func() bool { return s.Stats().Connections == 0 })
 		if st := s.Stats(); st.RuleBreakers != 1 || st.Silent != 0 || st.Dropped != 1 || st.Connects != 2 {
 			t.Errorf("%+v", st)
 		}
 	})
 }
 
-// A session that an operator ends is not confirmed any more: its client is cut off before its ephemerals go, and cannot
-// come back (D28, D29).
-func TestKilled(t *testing.T) {
+// The client of a killed session is disconnected before its ephemerals are
+// deleted, and cannot attach again (D28, D29).
+func TestKilledSessionCannotReattach(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		c, o := e.open(0), e.open(0)
 		c.want(0, zkproto.OpCreate, createBody("/e", "", 1))
@@ -167,20 +169,21 @@ func TestKilled(t *testing.T) {
 			t.Error("a killed session was attached")
 		}
 		if n := e.servers[0].Stats().RuleBreakers; n != 0 {
-			t.Errorf("%d rule breakers", n)
+			t.Errorf("%d protocol violations", n)
 		}
 		for range 40 {
 			time.Sleep(time.Second)
 			o.want(0, zkproto.OpPing, nil)
 		}
-		if got := o.heard(); got != "2:/e" {
+		if got := o.takeEvents(); got != "2:/e" {
 			t.Errorf("events %q", got)
 		}
 	})
 }
 
-// A member that hears its leader and is not heard by it cannot keep sessions: its clients go elsewhere (D29).
-func TestUnheard(t *testing.T) {
+// A member that hears its leader but cannot reach it cannot renew sessions, so
+// it disconnects its clients (D29).
+func TestOneWayPartitionDisconnectsClients(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		l := e.leader()
 		f := (l + 1) % 3

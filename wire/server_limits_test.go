@@ -21,16 +21,16 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-var idleConnections = flag.Int("idle-connections", 400, "how many idle connections TestIdleConnections opens")
+var idleConnections = flag.Int("idle-connections", 400, "how many idle connections TestIdleConnectionsAreCheap opens")
 
-// costsNoMore fails if what is refused takes much more memory or time than what is accepted. Of several tries the least
-// counts. Other programs run too and can only make a try dearer, so there are more for as long as the least is too much.
+// costsNoMore fails if a refused request takes much more memory or time than an accepted one. The cheapest try
+// counts. Load on the machine can only make a try slower, so it tries again while the cheapest is too costly.
 func costsNoMore(t *testing.T, refused, accepted func()) {
 	t.Helper()
 	var bytes [2]uint64
 	var took [2]time.Duration
-	dear := func() bool { return bytes[0] > 4*bytes[1]+1<<16 || took[0] > 4*took[1] }
-	for round := 0; round < 5 || round < 100 && dear(); round++ {
+	tooCostly := func() bool { return bytes[0] > 4*bytes[1]+1<<16 || took[0] > 4*took[1] }
+	for round := 0; round < 5 || round < 100 && tooCostly(); round++ {
 		for i, call := range [...]func(){refused, accepted} {
 			began := time.Now()
 			n := allocated(call)
@@ -41,22 +41,23 @@ func costsNoMore(t *testing.T, refused, accepted func()) {
 			}
 		}
 	}
-	if dear() {
+	if tooCostly() {
 		t.Errorf("refused for %d bytes and %v, accepted for %d and %v", bytes[0], took[0], bytes[1], took[1])
 	}
 }
 
-// Connections beyond a limit are closed without a byte; when others have gone there is room again (WP-70).
-func TestTooManyConnections(t *testing.T) {
+// Connections beyond a limit are closed without a reply. When one ends, another
+// is accepted (WP-70).
+func TestConnectionsBeyondLimitAreClosed(t *testing.T) {
 	m := member(t, zk.Config{})
 	for name, c := range map[string]struct {
 		limits Limits
 		most   int
-	}{"per address": {Limits{}, 60}, "in all": {Limits{Connections: 3, PerAddress: -1}, 3}} {
+	}{"per address": {Limits{}, 60}, "in total": {Limits{Connections: 3, PerAddress: -1}, 3}} {
 		t.Run(name, func(t *testing.T) {
 			s := &Server{Member: m, Limits: c.limits}
 			addr := serve(t, s)
-			list := make([]*raw, c.most)
+			list := make([]*rawClient, c.most)
 			for i := range list {
 				list[i] = open(t, addr)
 			}
@@ -64,7 +65,7 @@ func TestTooManyConnections(t *testing.T) {
 			surplus := func() {
 				c := dial(t, addr)
 				c.nc.Write(make([]byte, 8))
-				c.ended()
+				c.wantClosed()
 				if refused++; s.Stats().Rejected != refused {
 					t.Errorf("%d rejected, of %d", s.Stats().Rejected, refused)
 				}
@@ -75,16 +76,17 @@ func TestTooManyConnections(t *testing.T) {
 			list[0].want(0, zkproto.OpPing, nil)
 			costsNoMore(t, surplus, func() {
 				list[1].nc.Close()
-				eventually(t, "one has gone", func() bool { return s.Stats().Connections == c.most-1 })
+				eventually(t, "one connection is closed", func() bool { return s.Stats().Connections == c.most-1 })
 				list[1] = open(t, addr)
 			})
 		})
 	}
 }
 
-// A client that does not take its events is closed when 4 MiB of them wait, besides what the network holds; the others get
-// theirs, and its session lives on (WT-26, WP-75).
-func TestSlowReader(t *testing.T) {
+// A client that does not read its events is disconnected when 4 MiB are queued,
+// plus what the network holds. Its session stays alive, and other clients get
+// their events (WT-26, WP-75).
+func TestSlowReaderIsDisconnected(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		s := e.servers[0]
 		slow, fast, c := e.open(0), e.open(0), e.open(0)
@@ -112,10 +114,10 @@ func TestSlowReader(t *testing.T) {
 	})
 }
 
-// A client that sends and does not take its answers is not read from any more, at a bounded number of bytes; when it
-// does, it gets all of them (WP-71).
-func TestBackpressure(t *testing.T) {
-	for name, limits := range map[string]Limits{"of one": {Requests: 10, Queued: 64 << 10}, "of all": {InFlight: 10, Queued: 64 << 10}} {
+// The server stops reading from a client that does not read its replies, so
+// memory is bounded. The client gets all of them later (WP-71).
+func TestUnreadRepliesStopReading(t *testing.T) {
+	for name, limits := range map[string]Limits{"per connection": {Requests: 10, Queued: 64 << 10}, "per server": {InFlight: 10, Queued: 64 << 10}} {
 		t.Run(name, func(t *testing.T) { backpressure(t, limits) })
 	}
 }
@@ -140,7 +142,7 @@ func backpressure(t *testing.T, limits Limits) {
 		sent <- nil
 	}()
 	taken := allocated(func() {
-		eventually(t, "the server stops to read", func() bool { return s.Stats().Outstanding >= 9 })
+		eventually(t, "the server stops reading", func() bool { return s.Stats().Outstanding >= 9 })
 		o := open(t, addr)
 		for range 100 {
 			o.want(0, zkproto.OpPing, nil)
@@ -149,8 +151,8 @@ func backpressure(t *testing.T, limits Limits) {
 			}
 		}
 	})
-	if taken > n*100_000/2 { // the network holds some answers, the others are not made yet
-		t.Errorf("%d bytes were taken for answers that nobody takes", taken)
+	if taken > n*100_000/2 { // the network holds some answers, the rest are not built yet
+		t.Errorf("%d bytes were allocated for unread replies", taken)
 	}
 	for i := range int32(n) {
 		if p := c.reply(); p.Xid != i || p.Code != 0 || len(p.Buffer()) != len(data) {
@@ -159,12 +161,12 @@ func backpressure(t *testing.T, limits Limits) {
 	}
 	must(t, <-sent)
 	if n := s.Stats().Outstanding; n != 0 {
-		t.Errorf("%d requests wait for ever", n)
+		t.Errorf("%d requests are still outstanding", n)
 	}
 }
 
-// A connection has a bound on its watches. What would go past it is refused and sets none; reads without a watch, and
-// other connections, are served as before (WT-46).
+// A request that would exceed a connection's watch limit is refused and sets no
+// watch. Reads without a watch, and other connections, still work (WT-46).
 func TestClientWatchesAreBounded(t *testing.T) {
 	m := member(t, zk.Config{})
 	addr := serve(t, &Server{Member: m, Limits: Limits{Watches: 5}})
@@ -187,7 +189,7 @@ func TestClientWatchesAreBounded(t *testing.T) {
 	o.do("+/0", "+/5")
 	c.want(0, zkproto.OpExists, pathWatch("/5", true)) // an event has made room
 
-	// Many at once. A request names the same path as often as it takes, which counts although it makes one watch.
+	// Many at once. A repeated path counts each time, although it sets one watch.
 	c = open(t, serve(t, &Server{Member: m, Limits: Limits{Watches: 25_000}}))
 	const made, named = 8000, 17_000
 	paths := slices.Repeat([]string{"/x"}, made)
@@ -204,10 +206,10 @@ func TestClientWatchesAreBounded(t *testing.T) {
 	o.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/z", true))
 }
 
-// The port accepts what ZooKeeper accepts: watches on invalid paths, which
-// never fire (WT-5), and a multi of as many steps as fit its frame (DM-62).
-func TestAcceptedAsByZooKeeper(t *testing.T) {
-	test := func(t *testing.T, c *raw) {
+// Like ZooKeeper, the server accepts watches on invalid paths, which never
+// fire, and a multi with as many operations as fit its frame (WT-5, DM-62).
+func TestInvalidWatchPathsAndLongMultisAreAccepted(t *testing.T) {
+	test := func(t *testing.T, c *rawClient) {
 		const dataWatch, anyWatch = 2, 3
 		invalid := []string{"/a/", "a", "//", "/a//b", "/a/.", "/a/..", "/a\x01", strings.Repeat("/x", 1000), "/" + strings.Repeat("x", 20_000)}
 		for _, p := range invalid {
@@ -225,7 +227,7 @@ func TestAcceptedAsByZooKeeper(t *testing.T) {
 		}
 		c.want(0, zkproto.OpAddWatch, pathVersion("", 1))
 		c.do("+/a", "+/a/b")
-		if got := c.heard(); got != "" {
+		if got := c.takeEvents(); got != "" {
 			t.Errorf("events %q", got)
 		}
 
@@ -245,7 +247,7 @@ func TestAcceptedAsByZooKeeper(t *testing.T) {
 	t.Run("ZooKeeper", func(t *testing.T) { test(t, open(t, realZooKeeper(t))) })
 }
 
-// multiOf is the body of a multi of n steps.
+// multiOf is the body of a multi of n operations.
 func multiOf(n int, op zkproto.Opcode, step func(i int) []byte) (b []byte) {
 	for i := range n {
 		b = append(zkproto.MultiHeader{Op: op, Code: -1}.Append(b), step(i)...)
@@ -281,8 +283,8 @@ func TestWatchesOnInvalidPathsAreBounded(t *testing.T) {
 	eventually(t, "the watches are gone", func() bool { return m.Stats().Watches == 0 })
 }
 
-// A multi may take far more memory than its frame has bytes: by its steps, and
-// by what auth stands for. Both are bounded (DM-62, WP-71).
+// A multi can take far more memory than its frame, because of its operations
+// and because the scheme auth expands. Both are bounded (DM-62, WP-71).
 func TestLongMultiIsBounded(t *testing.T) {
 	m := member(t, zk.Config{})
 	s := &Server{Member: m, Limits: Limits{Queued: 1 << 20}}
@@ -309,15 +311,16 @@ func TestLongMultiIsBounded(t *testing.T) {
 	}
 }
 
-// Answers of one request that are longer than clients take are refused before they are made (DM-66).
+// A reply that would be too long for clients is refused before it is built
+// (DM-66).
 func TestMultiReadIsBounded(t *testing.T) {
 	m := member(t, zk.Config{})
 	_, c := newTestClient(t, ClientConfig{Servers: []string{serve(t, &Server{Member: m})}, MaxReply: 65 << 20})
-	ctx := t.Context() // it moves much
+	ctx := t.Context() // without a deadline, because it transfers a lot
 	_, err := c.Create(ctx, "/v", make([]byte, 1_000_000), zk.Persistent)
 	must(t, err)
 	reads := slices.Repeat([]zk.ReadRequest{{Path: "/v"}}, 20_000)
-	if !testing.Short() { // it moves 67 MB
+	if !testing.Short() { // it transfers 67 MB
 		results, err := c.MultiRead(ctx, reads[:67]...)
 		if must(t, err); len(results) != 67 || len(results[66].Data) != 1_000_000 {
 			t.Errorf("%d results", len(results))
@@ -336,8 +339,7 @@ func TestMultiReadIsBounded(t *testing.T) {
 	})
 }
 
-// Negative limits are no bounds, each of them.
-func TestNoBounds(t *testing.T) {
+func TestNegativeLimitsMeanNoLimit(t *testing.T) {
 	m := member(t, zk.Config{})
 	s := &Server{Member: m, Limits: Limits{
 		Frame: -1, PerAddress: -1, Connections: -1, Requests: -1, InFlight: -1, Queued: -1, Handshake: -1, Handshakes: -1, Watches: -1,
@@ -350,23 +352,23 @@ func TestNoBounds(t *testing.T) {
 	open(t, addr).want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/"+strings.Repeat("x", 2*zkproto.MaxFrame), false))
 }
 
-// Idle connections and a client that does not read cost little memory, and nobody else's time:
+// Idle connections and a slow reader take little memory, and do not slow others:
 //
 //	go test ./wire -run IdleConnections -v -idle-connections 5000
-func TestIdleConnections(t *testing.T) {
+func TestIdleConnectionsAreCheap(t *testing.T) {
 	m := member(t, zk.Config{})
 	s := &Server{Member: m, Limits: Limits{PerAddress: -1}}
 	addr := serve(t, s)
-	patient := func() *raw {
+	patient := func() *rawClient {
 		c := dial(t, addr)
 		if !c.connect(zkproto.ConnectRequest{Timeout: 120_000, HasReadOnly: true}) {
-			t.Fatal("closed instead of a session")
+			t.Fatal("the connection was closed during the handshake")
 		}
 		return c
 	}
 	c := patient()
 	c.do("+/x")
-	// latency returns medians, the best of some. Other programs run too, so it goes on for a while if one is above its bound.
+	// latency returns the best medians of several tries. The machine may be busy, so it retries while one is above its bound.
 	latency := func(mostRead, mostWrite time.Duration) (read, write time.Duration) {
 		read, write = time.Hour, time.Hour
 		for try := 0; try < 5 || try < 100 && (read > mostRead || write > mostWrite); try++ {
@@ -391,36 +393,36 @@ func TestIdleConnections(t *testing.T) {
 		runtime.ReadMemStats(&st)
 		return st.HeapInuse + st.StackInuse
 	}
-	latency(time.Hour, time.Hour) // everything is warm
+	latency(time.Hour, time.Hour) // warm up
 	read, write := latency(time.Hour, time.Hour)
 	before := memory()
 	n := *idleConnections
-	idle := make([]*raw, n)
+	idle := make([]*rawClient, n)
 	for i := range idle {
 		idle[i] = patient()
-		idle[i].want(0, zkproto.OpSetData, setBody("/x", "", -1)) // none has been idle for ever
+		idle[i].want(0, zkproto.OpSetData, setBody("/x", "", -1)) // each has been used
 		idle[i].want(0, zkproto.OpGetData, pathWatch("/x", false))
 	}
 	each := int64(memory()-before) / int64(n) // negative if earlier tests still free memory
 	slow := patient()
 	slow.want(0, zkproto.OpCreate, createBody("/big", strings.Repeat("d", 100_000), 0))
-	for i := range int32(500) { // it will not take the answers
+	for i := range int32(500) { // it never reads the replies
 		slow.send(append(zkproto.RequestHeader{Xid: i, Op: zkproto.OpGetData}.Append(nil), pathWatch("/big", false)...))
 	}
-	eventually(t, "the slow one is read no more", func() bool { return s.Stats().Outstanding > 0 })
-	crowdedRead, crowdedWrite := latency(3*read, 3*write) // it is about once; noise does not reach three times
+	eventually(t, "the server stops reading from the slow client", func() bool { return s.Stats().Outstanding > 0 })
+	crowdedRead, crowdedWrite := latency(3*read, 3*write) // the ratio is about 1, and noise stays below 3
 	if n := s.Stats().Outstanding; n == 0 {
-		t.Error("the slow one has taken its answers")
+		t.Error("the slow client has no outstanding requests")
 	}
 	for _, c := range append(idle, slow) {
 		c.nc.Close()
 	}
-	eventually(t, "all have gone", func() bool { return s.Stats().Connections == 1 })
+	eventually(t, "all connections are closed", func() bool { return s.Stats().Connections == 1 })
 	if each > 40<<10 {
 		t.Errorf("%d bytes for an idle connection", each)
 	}
 	readAfter, writeAfter := latency(time.Hour, time.Hour)
-	read, write = max(read, readAfter), max(write, writeAfter) // others may have come to stay
+	read, write = max(read, readAfter), max(write, writeAfter) // the machine may have become busier
 	ratioRead, ratioWrite := float64(crowdedRead)/float64(read), float64(crowdedWrite)/float64(write)
 	t.Logf("%d idle connections: %d bytes each, both ends and sessions included; with them and a client that does not read, a read took %v instead of %v (%.2f times), a write %v instead of %v (%.2f times)",
 		n, each, crowdedRead, read, ratioRead, crowdedWrite, write, ratioWrite)
@@ -429,11 +431,12 @@ func TestIdleConnections(t *testing.T) {
 	}
 }
 
-// A connection that sends nothing for 10 s is closed, and so is one that sends half a request; one that takes 9 s is served (WP-17).
-func TestHandshakeTimeout(t *testing.T) {
+// A connection that sends no complete request for 10 s is closed. One that
+// takes 9 s is served (WP-17).
+func TestSlowHandshakeTimesOut(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		c, began := e.open(0), time.Now()
-		var mute []*raw
+		var mute []*rawClient
 		for _, b := range [][]byte{nil, {0}, {0, 0, 0, 45, 0, 0}} {
 			d := e.dial(0)
 			d.write(b)
@@ -447,13 +450,13 @@ func TestHandshakeTimeout(t *testing.T) {
 			t.Error("closed after 9 s")
 		}
 		for _, d := range mute {
-			d.ended()
+			d.wantClosed()
 		}
 		if took := time.Since(began); took != 10*time.Second {
 			t.Errorf("closed after %v", took)
 		}
 		time.Sleep(4 * time.Second)
-		c.want(0, zkproto.OpPing, nil) // who has shaken hands goes on
+		c.want(0, zkproto.OpPing, nil) // an established connection stays open
 		eventually(t, "counted", func() bool { st := e.servers[0].Stats(); return st.RuleBreakers == 3 && st.Silent == 3 })
 	})
 }

@@ -21,18 +21,18 @@ func localSessions(upgrade bool) func(*Server) {
 	}
 }
 
-// refused fails unless the session is answered as expired at the port of member i.
-func (e *ensemble) refused(i int, r *raw) {
+// wantExpired fails unless the session is answered as expired at the port of member i.
+func (e *ensemble) wantExpired(i int, r *rawClient) {
 	e.t.Helper()
 	d := e.dial(i)
 	if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: r.session, Password: r.password, HasReadOnly: true}) || d.session != 0 || d.timeout != 0 {
 		e.t.Errorf("session %#x is not answered as expired: %+v", r.session, d)
 	}
-	d.ended()
+	d.wantClosed()
 }
 
-// counts returns the numbers of local sessions and of the ensemble's, as mntr tells them.
-func (e *ensemble) counts(i int) string {
+// sessionCounts returns the numbers of local sessions and of the ensemble's, as mntr reports them.
+func (e *ensemble) sessionCounts(i int) string {
 	e.t.Helper()
 	var local, global int
 	for line := range strings.Lines(e.dial(i).word("mntr")) {
@@ -42,14 +42,14 @@ func (e *ensemble) counts(i int) string {
 	return fmt.Sprint(local, "+", global)
 }
 
-// step appends a step of a multi.
+// step appends an operation of a multi.
 func (r multiRequest) step(op zkproto.Opcode, body []byte) multiRequest {
 	return append(zkproto.MultiHeader{Op: op, Code: -1}.Append(r), body...)
 }
 
 type multiRequest []byte
 
-// codes reads a multi's answer: of each step its error, or 0.
+// codes reads a multi's answer: each operation's error, or 0.
 func codes(t *testing.T, p *reply) string {
 	t.Helper()
 	var list []string
@@ -73,9 +73,10 @@ func codes(t *testing.T, p *reply) string {
 	}
 }
 
-// With LocalSessions a new session is this server's alone: nothing in the log opens, renews, expires or closes it, no
-// other server takes it over, and it owns no ephemerals; all else it does as others do (SS-22, SS-23, SS-25, DM-67).
-func TestLocalSessions(t *testing.T) {
+// Only its own server knows a local session. No log entry opens, renews,
+// expires or closes it, no other server attaches it, and it owns no ephemerals.
+// Otherwise it is like any session (SS-22, SS-23, SS-25, DM-67).
+func TestLocalSessionsStayOutOfTheLog(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, localSessions(false), func(t *testing.T, e *ensemble) {
 		m := e.Member(0)
 		before := m.Stats()
@@ -89,7 +90,7 @@ func TestLocalSessions(t *testing.T) {
 		c.want(0, zkproto.OpAuth, authBodyOf("digest", "u:p"))
 		silent := e.open(0)
 		silent.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/p", true))
-		if got := e.counts(0); got != "2+0" {
+		if got := e.sessionCounts(0); got != "2+0" {
 			t.Errorf("sessions %s", got)
 		}
 		for range 5 {
@@ -97,13 +98,13 @@ func TestLocalSessions(t *testing.T) {
 			c.want(0, zkproto.OpPing, nil)
 			o.want(0, zkproto.OpPing, nil)
 		}
-		silent.ended()
-		if got := e.counts(0); got != "1+0" {
+		silent.wantClosed()
+		if got := e.sessionCounts(0); got != "1+0" {
 			t.Errorf("sessions %s", got)
 		}
 		q := e.open(0)
 		q.want(0, zkproto.OpCloseSession, nil)
-		q.ended()
+		q.wantClosed()
 		if st := m.Stats(); st.Applied != before.Applied || st.Watches != 0 {
 			t.Errorf("%v applied, and before %v; %d watches", st.Applied, before.Applied, st.Watches)
 		}
@@ -120,7 +121,7 @@ func TestLocalSessions(t *testing.T) {
 			t.Errorf("zxid %d", p.Zxid)
 		}
 		o.want(0, zkproto.OpSync, path("/"))
-		if ev := o.heard(); ev != "3:/p" {
+		if ev := o.takeEvents(); ev != "3:/p" {
 			t.Errorf("events %q", ev)
 		}
 		o.want(zk.ErrNoAuth, zkproto.OpGetData, pathWatch("/p/s0000000002", false))
@@ -137,15 +138,15 @@ func TestLocalSessions(t *testing.T) {
 		}
 		applied := m.Applied()
 
-		// It is attached again on its own server, after a break, or by who drives out another connection.
+		// It is attached again on its own server, after a break, or by a connection that replaces another.
 		c.want(0, zkproto.OpGetData, pathWatch("/p", true))
 		c.nc.Close()
 		eventually(t, "the watch is gone", func() bool { return m.Stats().Watches == 0 })
 		time.Sleep(8 * time.Second)
 		d := e.attach(0, c, int64(applied))
-		d.want(zk.ErrNoAuth, zkproto.OpGetData, pathWatch("/p/s0000000002", false)) // it has to authenticate anew
+		d.want(zk.ErrNoAuth, zkproto.OpGetData, pathWatch("/p/s0000000002", false)) // it has to authenticate again
 		again := e.attach(0, c, int64(applied))
-		d.ended()
+		d.wantClosed()
 		d = e.dial(0)
 		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: make([]byte, zkproto.PasswordSize), HasReadOnly: true}) || d.session != 0 { // SS-14
 			t.Error("attached with a wrong password")
@@ -155,19 +156,20 @@ func TestLocalSessions(t *testing.T) {
 			t.Errorf("attaching took %v", m.Applied()-applied)
 		}
 		again.want(0, zkproto.OpSetData, setBody("/p", "", -1))
-		if ev := again.heard(); ev != "3:/p" {
+		if ev := again.takeEvents(); ev != "3:/p" {
 			t.Errorf("events %q", ev)
 		}
-		e.refused(1, again)
-		again.want(0, zkproto.OpPing, nil) // and goes on here
+		e.wantExpired(1, again)
+		again.want(0, zkproto.OpPing, nil) // and continues here
 		again.nc.Close()
 		time.Sleep(14 * time.Second)
-		e.refused(0, again)
+		e.wantExpired(0, again)
 	})
 }
 
-// With UpgradeLocalSessions the first ephemeral makes the ensemble know the session: nothing that the client sent is lost
-// or overtaken, and from then on it moves as others do (SS-23, SS-24, SS-25, DM-67).
+// With UpgradeLocalSessions the first ephemeral makes a local session global.
+// No request is lost or reordered, and the session can then move (SS-23, SS-24,
+// SS-25, DM-67).
 func TestLocalSessionsAreUpgraded(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, localSessions(true), func(t *testing.T, e *ensemble) {
 		c, o := e.open(0), e.open(0)
@@ -183,7 +185,7 @@ func TestLocalSessionsAreUpgraded(t *testing.T) {
 			}
 		}
 		o.want(0, zkproto.OpMulti, zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCreate, createBody("/w/o", "", 0)).step(zkproto.OpSetData, setBody("/w", "", 0))))
-		if got := e.counts(0); got != "2+0" {
+		if got := e.sessionCounts(0); got != "2+0" {
 			t.Errorf("sessions %s", got)
 		}
 		before := e.Member(0).Applied()
@@ -215,7 +217,7 @@ func TestLocalSessionsAreUpgraded(t *testing.T) {
 		if got := strings.Join(c.events, " "); got != "1:/w 1:/w/o 3:/w 3:/w 1:/w/s0000000001 1:/e 1:/w/s0000000002 3:/w" {
 			t.Errorf("events %q", got)
 		}
-		if got := e.counts(0); got != "1+1" {
+		if got := e.sessionCounts(0); got != "1+1" {
 			t.Errorf("sessions %s", got)
 		}
 		list, err := e.Member(0).Sessions(e.ctx)
@@ -230,12 +232,12 @@ func TestLocalSessionsAreUpgraded(t *testing.T) {
 		if got := codes(t, &p); got != "-110" {
 			t.Errorf("multi: %s", got)
 		}
-		e.refused(1, e.open(0)) // who asked for none is local still
+		e.wantExpired(1, e.open(0)) // a session without ephemerals stays local
 		for range 10 {
 			time.Sleep(3 * time.Second)
 			c.want(0, zkproto.OpPing, nil)
 		}
-		o.ended() // it fell silent, and the leader expired it
+		o.wantClosed() // it fell silent, and the leader expired it
 		c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/m/e", false))
 
 		d := e.attach(1, c, last)
@@ -256,9 +258,10 @@ func TestLocalSessionsAreUpgraded(t *testing.T) {
 	})
 }
 
-// What a client sends while its member cannot reach the leader waits, the upgrade with it, and is done in the end; and a
-// full queue refuses the request, not the session (SS-24).
-func TestUpgradeWaits(t *testing.T) {
+// While the member cannot reach the leader, requests and the upgrade wait, and
+// are applied later. A full queue refuses the request but keeps the session
+// (SS-24).
+func TestLocalSessionUpgradeWaitsForLeader(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{MaxQueuedWrites: 8}}, func(s *Server) { localSessions(true)(s); s.LeaderGrace = time.Hour }, func(t *testing.T, e *ensemble) {
 		i := (e.leader() + 1) % 3
 		c, o := e.open(i), e.open(i)
@@ -298,16 +301,16 @@ func TestUpgradeWaits(t *testing.T) {
 	})
 }
 
-// Without a leader local sessions have no connections either. While service is read-only their own member gives them back
-// for reading, and every other says that they have expired, so that their clients begin anew: nobody is left without service
-// (SS-26 to SS-30, OP-60).
-func TestLocalSessionsWithoutQuorum(t *testing.T) {
+// Local sessions lose their connections without a leader. In read-only mode
+// their own member attaches them for reading. Other members call them expired,
+// so that their clients open new ones (SS-26 to SS-30, OP-60).
+func TestLocalSessionsAreReadOnlyWithoutQuorum(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, localSessions(false), func(t *testing.T, e *ensemble) {
 		c, late, foreign := e.open(0), e.open(0), e.open(1)
 		c.want(0, zkproto.OpCreate, createBody("/x", "data", 0))
 		e.Isolate(0)
-		c.ended()
-		late.ended()
+		c.wantClosed()
+		late.wantClosed()
 		s := e.servers[0]
 		eventually(t, "read-only service", func() bool { return s.state.now() == servingReadOnly })
 		d := e.dial(0)
@@ -324,7 +327,7 @@ func TestLocalSessionsWithoutQuorum(t *testing.T) {
 		}
 		d = e.dial(0)
 		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password, ReadOnly: true, HasReadOnly: true}) || !d.readOnly || d.session != c.session {
-			t.Fatal("its own member does not give a local session back")
+			t.Fatal("a local session's own member does not attach it")
 		}
 		for range 5 {
 			time.Sleep(3 * time.Second)
@@ -338,12 +341,12 @@ func TestLocalSessionsWithoutQuorum(t *testing.T) {
 		}
 		r.want(0, zkproto.OpGetData, pathWatch("/x", false))
 		r.want(zk.ErrNotReadOnly, zkproto.OpCreate, createBody("/e", "", 1))
-		if got := e.counts(0); got != "2+0" { // late has expired
+		if got := e.sessionCounts(0); got != "2+0" { // late has expired
 			t.Errorf("sessions %s", got)
 		}
 		e.Heal()
-		r.ended()
-		d.ended()
+		r.wantClosed()
+		d.wantClosed()
 		eventually(t, "serving again", func() bool { return s.state.now() == servingAll })
 		again := e.attach(0, c, 0)
 		again.want(0, zkproto.OpSetData, setBody("/x", "", -1))
@@ -351,13 +354,14 @@ func TestLocalSessionsWithoutQuorum(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			again.want(0, zkproto.OpPing, nil)
 		}
-		e.refused(0, late)
+		e.wantExpired(0, late)
 	})
 }
 
-// A server that shuts down answers what local sessions have asked for. They stay on their member, for another server
-// there, and are unknown elsewhere; a member whom its leader does not hear sends their clients away (SS-22, D29).
-func TestLocalSessionsShutdown(t *testing.T) {
+// A server that shuts down replies to its local sessions. Another server of the
+// same member can attach them, and no other member can. A member that cannot
+// reach its leader disconnects their clients (SS-22, D29).
+func TestLocalSessionsSurviveServerShutdown(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, localSessions(true), func(t *testing.T, e *ensemble) {
 		c, up := e.open(0), e.open(0)
 		c.want(0, zkproto.OpCreate, createBody("/p", "", 0))
@@ -368,15 +372,15 @@ func TestLocalSessionsShutdown(t *testing.T) {
 		}
 		synctest.Wait()
 		must(t, e.servers[0].Shutdown(e.ctx))
-		for _, r := range []*raw{c, up} {
+		for _, r := range []*rawClient{c, up} {
 			for i := range int32(n) {
 				if p := r.reply(); p.Xid != i || p.Code != 0 {
 					t.Fatalf("answer %x", p.raw)
 				}
 			}
-			r.ended()
+			r.wantClosed()
 		}
-		e.refused(1, c)
+		e.wantExpired(1, c)
 		moved := e.attach(1, up, 0)
 		if p := moved.want(0, zkproto.OpGetEphemerals, path("/")); len(p.Texts()) != n {
 			t.Error("ephemerals are missing")
@@ -387,7 +391,7 @@ func TestLocalSessionsShutdown(t *testing.T) {
 		eventually(t, "serving", func() bool { return s.state.now() == servingAll })
 		nc, err := e.net.Host("client").Dial(e.ctx, "another")
 		must(t, err)
-		d := use(t, nc)
+		d := newRawClient(t, nc)
 		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password, HasReadOnly: true}) || d.session != c.session {
 			t.Error("not attached at another server of its member")
 		}
@@ -410,7 +414,7 @@ func TestLocalSessionsShutdown(t *testing.T) {
 			u.nc.Write([]byte{0, 0, 0, 8, 0xff, 0xff, 0xff, 0xfe, 0, 0, 0, 11})
 		}
 		if took := time.Since(began); took > 12*time.Second {
-			t.Errorf("its client was sent away after %v", took)
+			t.Errorf("its client was disconnected after %v", took)
 		}
 		e.Heal()
 	})

@@ -66,9 +66,10 @@ func localScript(t *testing.T, root, here, elsewhere string) (lines []string) {
 	return lines
 }
 
-// A client with a local session sees the same of Apache ZooKeeper and of zk, with upgrades and without, whether its
-// server leads or follows (SS-22, SS-23, DM-67). Where ZooKeeper's own servers do not agree, zk does as the leader.
-func TestLocalSessionsAsZooKeeper(t *testing.T) {
+// A local session behaves as on Apache ZooKeeper, with and without upgrades, on
+// the leader and on a follower. Where ZooKeeper's servers disagree, zk behaves
+// like the leader (SS-22, SS-23, DM-67).
+func TestLocalSessionsMatchZooKeeper(t *testing.T) {
 	zookeeper.Require(t)
 	for _, upgrade := range []bool{false, true} {
 		t.Run(fmt.Sprint("upgrade ", upgrade), func(t *testing.T) {

@@ -12,8 +12,9 @@ import (
 	"github.com/zk/zk"
 )
 
-// What clients do wrong makes a bounded number of lines, and none is lost from the count (D20).
-func TestBoundedNoise(t *testing.T) {
+// Protocol violations cause a bounded number of log lines, and all of them are
+// counted (D20).
+func TestViolationLogIsRateLimited(t *testing.T) {
 	m := member(t, zk.Config{})
 	var log lockedBuffer
 	s := &Server{Member: m, Logger: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))}
@@ -22,7 +23,7 @@ func TestBoundedNoise(t *testing.T) {
 	for range n {
 		c := dial(t, addr)
 		c.write([]byte("xxxx"))
-		c.ended()
+		c.wantClosed()
 	}
 	eventually(t, "all counted", func() bool { return s.Stats().RuleBreakers == n })
 	if lines := strings.Count(log.String(), "\n"); lines == 0 || lines > n/2 {
@@ -30,8 +31,8 @@ func TestBoundedNoise(t *testing.T) {
 	}
 }
 
-// Without a logger, warnings go to the program's own, and nothing else does (D20).
-func TestQuiet(t *testing.T) {
+// Without a logger, warnings go to slog.Default and the rest is dropped (D20).
+func TestDefaultLoggerGetsOnlyWarnings(t *testing.T) {
 	var log lockedBuffer
 	before := slog.Default()
 	defer slog.SetDefault(before)
@@ -45,7 +46,7 @@ func TestQuiet(t *testing.T) {
 	l.Info("nothing")
 	l.Debug("nothing")
 	if log.String() != "" {
-		t.Errorf("told %q", log.String())
+		t.Errorf("logged %q", log.String())
 	}
 	l.Warn("something")
 	if !strings.Contains(log.String(), "something") {

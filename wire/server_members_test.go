@@ -7,16 +7,16 @@ import (
 	"testing"
 )
 
-// What clients see of the members can be read by Java's: ids are numbers, which stay the same whoever comes and goes, and the
-// two ports of a member differ (DM-15, WP-91).
-func TestConfigForClients(t *testing.T) {
+// Java's client can parse the config znode: ids are numbers that stay the same
+// when members change, and a member's two ports differ (DM-15, WP-91).
+func TestConfigZnodeIsReadableByJavaClients(t *testing.T) {
 	for state, want := range map[string]string{
 		"": "",
 		"server.5=[::1]:65535:65535:participant;[::1]:2181\nversion=a": "server.5=[::1]:65535:65534:participant;[::1]:2181\nversion=a",
 		"server.kitchen=h:7001:7001:observer\nserver.m=m:participant\nversion=1f": "server.3936603700=h:7001:7002:observer\n#name.3936603700=kitchen\n" +
 			"server.3775001192=m:0:1:participant\n#name.3775001192=m\nversion=1f",
 		"server.007=h:1:1:observer\nserver.plumless=h:2:2:observer\nserver.buckeroo=h:3:3:observer\nversion=1": "server.3167858558=h:1:2:observer\n#name.3167858558=007\n" +
-			"server.1306201125=h:2:3:observer\n#name.1306201125=plumless\nserver.1306201126=h:3:4:observer\n#name.1306201126=buckeroo\nversion=1", // two that have the same
+			"server.1306201125=h:2:3:observer\n#name.1306201125=plumless\nserver.1306201126=h:3:4:observer\n#name.1306201126=buckeroo\nversion=1", // two ids with the same checksum
 	} {
 		if got := forClients(state); got != want {
 			t.Errorf("%q\nis shown as %q\nwant        %q", state, got, want)
@@ -24,9 +24,10 @@ func TestConfigForClients(t *testing.T) {
 	}
 }
 
-// A server announces where clients of other hosts reach it: its plain port before that for TLS, and, if it listens on all
-// interfaces, the host that members dial (WP-87).
-func TestAnnouncedAddress(t *testing.T) {
+// A server announces an address that other hosts can reach. It prefers its
+// plain port, and uses the host that members dial if it listens on all
+// interfaces (WP-87).
+func TestServerAnnouncesReachableAddress(t *testing.T) {
 	for _, tc := range []struct {
 		member string
 		ports  map[port]string
@@ -44,7 +45,7 @@ func TestAnnouncedAddress(t *testing.T) {
 		for p, at := range tc.ports {
 			addr, err := net.ResolveTCPAddr("tcp", at)
 			must(t, err)
-			listeners[placed{at: addr}] = p
+			listeners[addrListener{at: addr}] = p
 		}
 		if got := reachable(tc.member, listeners); got != tc.want {
 			t.Errorf("%+v: %q", tc, got)
@@ -52,10 +53,10 @@ func TestAnnouncedAddress(t *testing.T) {
 	}
 }
 
-// placed is a listener that has nothing but an address.
-type placed struct {
+// addrListener is a listener that has nothing but an address.
+type addrListener struct {
 	net.Listener
 	at net.Addr
 }
 
-func (p placed) Addr() net.Addr { return p.at }
+func (p addrListener) Addr() net.Addr { return p.at }

@@ -13,12 +13,12 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A client that comes to a member without a leader goes on to the next one at once, and does not notice leadership that is
-// handed over (WP-16).
-func TestNewClientsWithoutLeader(t *testing.T) {
+// A member without a leader refuses a new client at once, so that it tries the
+// next one. Clients do not notice a leadership transfer (WP-16).
+func TestNewClientsAreRefusedWithoutLeader(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		l := e.leader()
-		asked := make(chan *raw)
+		asked := make(chan *rawClient)
 		go func() {
 			r := e.dial(l)
 			r.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true})
@@ -26,7 +26,7 @@ func TestNewClientsWithoutLeader(t *testing.T) {
 		}()
 		must(t, e.Member(l).TransferLeadership(e.ctx, ""))
 		if r := <-asked; r.session == 0 {
-			t.Error("no session while leadership is handed over")
+			t.Error("no session during a leadership transfer")
 		}
 		l = e.leader()
 		for _, i := range []int{l, (l + 1) % 3} {
@@ -37,8 +37,8 @@ func TestNewClientsWithoutLeader(t *testing.T) {
 				if r.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
 					t.Fatal("a session without a quorum")
 				}
-				if took := time.Since(began); took > 3*time.Second+catchUp || since > 3*time.Second && took > 0 { // a follower's raft may take three to miss its leader
-					t.Errorf("%v after the loss it was kept for %v", since, took)
+				if took := time.Since(began); took > 3*time.Second+catchUp || since > 3*time.Second && took > 0 { // a follower may take 3 s to notice
+					t.Errorf("%v after the partition, the refusal took %v", since, took)
 				}
 				time.Sleep(500 * time.Millisecond)
 			}
@@ -48,9 +48,9 @@ func TestNewClientsWithoutLeader(t *testing.T) {
 	})
 }
 
-// Without a quorum connections are closed, new ones refused, and words say so; when it is back, all is well (WP-16,
-// WP-63, OP-60, CG-7).
-func TestNoQuorum(t *testing.T) {
+// Without a quorum the server closes connections and refuses new ones, and the
+// words say so. It resumes when the quorum is back (WP-16, WP-63, OP-60, CG-7).
+func TestServerClosesConnectionsWithoutQuorum(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(s *Server) { s.Words = []string{"*"} }, func(t *testing.T, e *ensemble) {
 		c, d := e.open(0), e.open(1)
 		c.want(0, zkproto.OpCreate, createBody("/e", "", 1))
@@ -59,8 +59,8 @@ func TestNoQuorum(t *testing.T) {
 			e.Isolate(i)
 		}
 		began := time.Now()
-		c.ended()
-		d.ended()
+		c.wantClosed()
+		d.wantClosed()
 		if took := time.Since(began); took > 6*time.Second { // before the sessions' timeout, which closes them too
 			t.Errorf("it took %v", took)
 		}
@@ -70,7 +70,7 @@ func TestNoQuorum(t *testing.T) {
 		}
 		n = e.dial(0)
 		if n.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true, ReadOnly: true}) { // SS-26: disabled
-			t.Error("a read-only session, which nobody allowed")
+			t.Error("got a read-only session without Server.ReadOnly")
 		}
 		for w, want := range map[string]string{"srvr": notServing + "\n", "isro": "null", "ruok": "imok", "mntr": notServing + "\n", "hash": notServing, "gtmk": "306"} {
 			if got := e.dial(0).word(w); got != want {
@@ -86,9 +86,9 @@ func TestNoQuorum(t *testing.T) {
 	})
 }
 
-// With ReadOnly, clients that ask for it are served without a quorum: reads, watches, ping and close, nothing else,
-// until it is back (SS-25 to SS-30).
-func TestReadOnly(t *testing.T) {
+// With ReadOnly and no quorum, clients that ask for it can read, watch, ping
+// and close, and nothing else (SS-25 to SS-30).
+func TestReadOnlyServerServesReadsWithoutQuorum(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(s *Server) { s.ReadOnly, s.Words = true, []string{"*"} }, func(t *testing.T, e *ensemble) {
 		c := e.open(0)
 		c.want(0, zkproto.OpCreate, createBody("/x", "data", 0))
@@ -98,7 +98,7 @@ func TestReadOnly(t *testing.T) {
 		for i := range 3 {
 			e.Isolate(i)
 		}
-		c.ended()
+		c.wantClosed()
 		s := e.servers[0]
 		eventually(t, "read-only service", func() bool { return s.state.now() == servingReadOnly })
 		for what, q := range map[string]zkproto.ConnectRequest{ // SS-27, SS-29
@@ -107,7 +107,7 @@ func TestReadOnly(t *testing.T) {
 			"has a session":       {Timeout: 10_000, Session: c.session, Password: c.password, ReadOnly: true, HasReadOnly: true},
 		} {
 			if e.dial(0).connect(q) {
-				t.Errorf("a client that %s was let in", what)
+				t.Errorf("a client that %s was accepted", what)
 			}
 		}
 		r := e.dial(0)
@@ -115,7 +115,7 @@ func TestReadOnly(t *testing.T) {
 			t.Fatalf("no read-only session: %+v", r)
 		}
 		if p := r.want(0, zkproto.OpGetData, pathWatch("/x", true)); string(p.Buffer()) != "data" {
-			t.Error("other data")
+			t.Error("wrong data")
 		}
 		r.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/none", true))
 		r.want(0, zkproto.OpPing, nil)
@@ -144,12 +144,12 @@ func TestReadOnly(t *testing.T) {
 		}
 		q := e.dial(0)
 		if !q.connect(zkproto.ConnectRequest{Timeout: 10_000, ReadOnly: true, HasReadOnly: true}) {
-			t.Fatal("not let in")
+			t.Fatal("not accepted")
 		}
 		q.want(0, zkproto.OpCloseSession, nil)
-		q.ended()
+		q.wantClosed()
 		e.Heal()
-		r.ended() // SS-30
+		r.wantClosed() // SS-30
 		eventually(t, "serving again", func() bool { return s.state.now() == servingAll })
 		eventually(t, "its watches are gone", func() bool { return s.Member.Stats().Watches == 0 }) // WT-2
 		again := e.attach(0, c, 0)
@@ -161,8 +161,9 @@ func TestReadOnly(t *testing.T) {
 	})
 }
 
-// TestServerReady waits for service, and for what ends it.
-func TestServerReady(t *testing.T) {
+// Ready returns when the server serves, or when the context, the server or the
+// member ends.
+func TestReadyWaitsForLeader(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		s := &Server{Member: e.Member(0)}
 		must(t, s.Ready(e.ctx)) // without a port yet

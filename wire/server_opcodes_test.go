@@ -49,8 +49,9 @@ func reconfigBody(joining, leaving, members string, version int64) []byte {
 	return zkproto.AppendLong(zkproto.AppendString(zkproto.AppendString(zkproto.AppendString(nil, joining), leaving), members), version)
 }
 
-// Every opcode: what it answers, and in which cases with an error (section 4, WP-24, WP-25, DM-40 to DM-53).
-func TestOpcodes(t *testing.T) {
+// Every opcode has the specified reply and errors (section 4 of
+// docs/spec/wire-protocol.md) (WP-24, WP-25, DM-40 to DM-53).
+func TestEveryOpcodeRepliesAsSpecified(t *testing.T) {
 	m := member(t, zk.Config{SuperDigest: zk.DigestID("super:secret")})
 	addr := serve(t, &Server{Member: m})
 	c := open(t, addr)
@@ -145,7 +146,7 @@ func TestOpcodes(t *testing.T) {
 			done(&p)
 			c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/none", true)) // WP-24
 			c.want(0, zkproto.OpCreate, createBody("/none", "", 0))
-			same("events", c.heard(), "1:/none")
+			same("events", c.takeEvents(), "1:/none")
 			c.want(0, zkproto.OpDelete, pathVersion("/none", -1))
 			c.want(zk.ErrBadArguments, zkproto.OpExists, pathWatch("/a\x00", false)) // DM-45
 			c.want(0, zkproto.OpExists, pathWatch("", false))                        // DM-8
@@ -178,7 +179,7 @@ func TestOpcodes(t *testing.T) {
 		zkproto.OpDelete: func() {
 			c.want(zk.ErrNotEmpty, zkproto.OpDelete, pathVersion("/n", -1))
 			c.want(zk.ErrBadVersion, zkproto.OpDelete, pathVersion("/n", 77)) // DM-41: before the children
-			c.want(zk.ErrNoNode, zkproto.OpDelete, pathVersion("/n/", -1))    // DM-41: the light check alone
+			c.want(zk.ErrNoNode, zkproto.OpDelete, pathVersion("/n/", -1))    // DM-41: only the light check
 			c.want(zk.ErrBadArguments, zkproto.OpDelete, pathVersion("nothing", -1))
 			for _, p := range []string{"/", "/zookeeper", "/zookeeper/quota", "/zookeeper/config"} { // DM-7
 				c.want(zk.ErrBadArguments, zkproto.OpDelete, pathVersion(p, -1))
@@ -214,7 +215,7 @@ func TestOpcodes(t *testing.T) {
 			for _, scheme := range []string{"world", "sasl", "x509", "super", "auth", "", "nothing"} {
 				c := open(t, addr)
 				c.want(zk.ErrAuthFailed, zkproto.OpAuth, authBodyOf(scheme, "super"))
-				c.ended()
+				c.wantClosed()
 			}
 		},
 		zkproto.OpWhoAmI: func() {
@@ -316,7 +317,7 @@ func TestOpcodes(t *testing.T) {
 			same("end", h, zkproto.MultiEnd)
 			done(&p)
 			c.want(0, zkproto.OpSetData, setBody("/n", "one", -1))
-			same("events", c.heard(), "") // the watch flags are ignored
+			same("events", c.takeEvents(), "") // the watch flags are ignored
 		},
 		zkproto.OpAddWatch: func() {
 			p := c.want(0, zkproto.OpAddWatch, pathVersion("/w", 0)) // WT-5
@@ -325,7 +326,7 @@ func TestOpcodes(t *testing.T) {
 			c.want(0, zkproto.OpAddWatch, pathVersion("no path", 1))
 			c.want(zk.ErrMarshalling, zkproto.OpAddWatch, pathVersion("/w", 2))
 			c.want(0, zkproto.OpCreate, createBody("/w", "", 0))
-			same("events", c.heard(), "1:/w")
+			same("events", c.takeEvents(), "1:/w")
 		},
 		zkproto.OpCheckWatches: func() {
 			c.want(0, zkproto.OpCheckWatches, pathVersion("/w", 4))
@@ -342,18 +343,18 @@ func TestOpcodes(t *testing.T) {
 			c.want(zk.ErrNoWatch, zkproto.OpRemoveWatches, pathVersion("/w", 3))
 			c.want(zk.ErrMarshalling, zkproto.OpRemoveWatches, pathVersion("/w", 9))
 			c.want(0, zkproto.OpDelete, pathVersion("/w", -1))
-			same("events", c.heard(), "")
+			same("events", c.takeEvents(), "")
 		},
 		zkproto.OpSetWatches: func() {
 			p := c.want(0, zkproto.OpSetWatches, watchesBody(0, []string{"/n"}, []string{"/m"}, []string{"/none"}))
 			done(&p)
-			same("events", c.heard(), "3:/n 1:/m 2:/none") // WT-32
+			same("events", c.takeEvents(), "3:/n 1:/m 2:/none") // WT-32
 		},
 		zkproto.OpSetWatches2: func() {
 			c.want(0, zkproto.OpSetWatches2, watchesBody(1<<62, []string{"/n"}, nil, nil, []string{"/m"}, []string{"/n"}))
 			c.want(0, zkproto.OpSetData, setBody("/n", "", -1))
 			c.want(0, zkproto.OpSetData, setBody("/m", "", -1))
-			same("events", c.heard(), "3:/n 3:/m")
+			same("events", c.takeEvents(), "3:/n 3:/m")
 			c.want(0, zkproto.OpRemoveWatches, pathVersion("/n", 5))
 			c.want(0, zkproto.OpRemoveWatches, pathVersion("/m", 4))
 		},
@@ -364,7 +365,7 @@ func TestOpcodes(t *testing.T) {
 			same("null token", p.Buffer() == nil, true)
 			same("zxid", p.Zxid, 0)
 			done(&p)
-			o.ended()
+			o.wantClosed()
 		},
 		zkproto.OpReconfig: func() {
 			c.want(zk.ErrReconfigDisabled, zkproto.OpReconfig, reconfigBody("", "1", "", -1))
@@ -372,7 +373,7 @@ func TestOpcodes(t *testing.T) {
 		zkproto.OpCloseSession: func() {
 			p := c.want(0, zkproto.OpCloseSession, nil) // WP-27
 			done(&p)
-			c.ended()
+			c.wantClosed()
 			o := open(t, addr)
 			o.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/n/mine", false)) // SS-12
 		},
@@ -393,7 +394,8 @@ func TestOpcodes(t *testing.T) {
 	}
 }
 
-// A session that closes is told the zxid of its end, however much others write meanwhile (WP-21).
+// The reply to a close has the zxid of the close, even while others write
+// (WP-21).
 func TestCloseSessionHasItsOwnZxid(t *testing.T) {
 	m := member(t, zk.Config{})
 	addr := serve(t, &Server{Member: m})
@@ -418,7 +420,7 @@ func TestCloseSessionHasItsOwnZxid(t *testing.T) {
 		p := c.want(0, zkproto.OpCloseSession, nil)
 		<-w.Events() // its creation
 		if gone := <-w.Events(); p.Zxid != int64(gone.Zxid) {
-			t.Fatalf("closed at %v, and told %#x", gone, p.Zxid)
+			t.Fatalf("closed at %v, but the reply has %#x", gone, p.Zxid)
 		}
 	}
 }

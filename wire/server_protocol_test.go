@@ -14,8 +14,9 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// Frames that cannot be followed end the connection, and no other one (WP-2, DM-90, section 10).
-func TestBadFrames(t *testing.T) {
+// An invalid frame closes its connection, and no other (section 10 of
+// docs/spec/wire-protocol.md) (WP-2, DM-90).
+func TestBadFrameClosesOnlyItsConnection(t *testing.T) {
 	m := member(t, zk.Config{})
 	s := &Server{Member: m}
 	addr := serve(t, s)
@@ -32,7 +33,7 @@ func TestBadFrames(t *testing.T) {
 	} {
 		c := dial(t, addr)
 		c.write(b)
-		c.ended()
+		c.wantClosed()
 		if what == "telnet's interrupt" {
 			continue
 		}
@@ -42,16 +43,16 @@ func TestBadFrames(t *testing.T) {
 			b = b[:4]
 		}
 		c.write(b)
-		c.ended()
+		c.wantClosed()
 		broken++
 	}
 	eventually(t, "all of them counted", func() bool { return s.Stats().RuleBreakers == broken })
 	other.want(0, zkproto.OpPing, nil)
 }
 
-// A frame may be as long as the limit, and the data in it nearly so (WP-2, DM-90, DM-93); answers that are longer than
-// clients may take are counted (DM-92).
-func TestLongestFrame(t *testing.T) {
+// A frame may be as long as the limit. Replies that may be too long for clients
+// are counted (WP-2, DM-90, DM-93, DM-92).
+func TestFrameAtTheLimitIsAccepted(t *testing.T) {
 	s := &Server{Member: member(t, zk.Config{})}
 	addr := serve(t, s)
 	c := open(t, addr)
@@ -66,18 +67,19 @@ func TestLongestFrame(t *testing.T) {
 		t.Errorf("%d large answers", n)
 	}
 	c.write(zkproto.RequestHeader{Xid: 7, Op: zkproto.OpCreate}.Append(zkproto.AppendInt(nil, zkproto.MaxFrame+1))) // the rest is not read
-	c.ended()
+	c.wantClosed()
 
 	o := open(t, addr)
-	costsNoMore(t, func() { // it is not believed what it announces
+	costsNoMore(t, func() { // the announced length alone closes it
 		c := dial(t, addr)
 		c.write(zkproto.AppendInt(nil, math.MaxInt32))
-		c.ended()
+		c.wantClosed()
 	}, func() { o.want(0, zkproto.OpSetData, setBody("/long", string(q.Data), -1)) })
 }
 
-// What is in a frame and cannot be decoded is -5, and the connection goes on (WP-5, WP-6, WP-33, DM-55, DM-91).
-func TestBadBodies(t *testing.T) {
+// A body that cannot be decoded gets -5, and the connection stays open (WP-5,
+// WP-6, WP-33, DM-55, DM-91).
+func TestMalformedBodyKeepsConnection(t *testing.T) {
 	m := member(t, zk.Config{})
 	c := open(t, serve(t, &Server{Member: m}))
 	before := m.Applied()
@@ -121,8 +123,9 @@ func TestBadBodies(t *testing.T) {
 	}
 }
 
-// Opcodes that are unknown, internal, or only for multi: -6, then the end (WP-23, DM-44, DM-53).
-func TestUnknownOpcodes(t *testing.T) {
+// An opcode that is unknown, internal or only for multi gets -6, and the
+// connection is closed (WP-23, DM-44, DM-53).
+func TestUnknownOpcodeClosesConnection(t *testing.T) {
 	m := member(t, zk.Config{})
 	addr := serve(t, &Server{Member: m})
 	seed := open(t, addr)
@@ -130,17 +133,18 @@ func TestUnknownOpcodes(t *testing.T) {
 	for _, op := range []zkproto.Opcode{13, 20, 99, 10, 23, 108, -10, -1, 0, 1 << 30, -1 << 31} {
 		c := open(t, addr)
 		c.send(append(zkproto.RequestHeader{Xid: 5, Op: op}.Append(nil), pathVersion("/c", -1)...))
-		c.send(append(zkproto.RequestHeader{Xid: 6, Op: zkproto.OpDelete}.Append(nil), pathVersion("/c", -1)...)) // not looked at
+		c.send(append(zkproto.RequestHeader{Xid: 6, Op: zkproto.OpDelete}.Append(nil), pathVersion("/c", -1)...)) // ignored
 		if p := c.reply(); p.Xid != 5 || p.Code != zk.ErrUnimplemented || len(p.Rest()) > 0 {
 			t.Errorf("opcode %d: %x", op, p.raw)
 		}
-		c.ended()
+		c.wantClosed()
 	}
 	seed.want(0, zkproto.OpExists, pathWatch("/c", false))
 }
 
-// Requests of old and of odd clients to connect (WP-10 to WP-14, SS-4).
-func TestConnect(t *testing.T) {
+// The server handles the connect requests of old and unusual clients (WP-10 to
+// WP-14, SS-4).
+func TestOldAndUnusualConnectRequestsWork(t *testing.T) {
 	m := member(t, zk.Config{MinTimeout: 2 * time.Second, MaxTimeout: 40 * time.Second})
 	addr := serve(t, &Server{Member: m})
 	for _, tc := range []struct {
@@ -181,8 +185,9 @@ func TestConnect(t *testing.T) {
 	}
 }
 
-// A client that has seen more than the member has is sent away, with a new session or an old one (WP-13, SS-17).
-func TestSeenMore(t *testing.T) {
+// A client that has seen a later zxid than the member is refused, with a new or
+// an existing session (WP-13, SS-17).
+func TestClientAheadOfMemberIsRefused(t *testing.T) {
 	m := member(t, zk.Config{})
 	addr := serve(t, &Server{Member: m})
 	c := open(t, addr)
@@ -191,18 +196,19 @@ func TestSeenMore(t *testing.T) {
 		{Timeout: 10_000, LastZxid: 1 << 62, Session: c.session, Password: c.password, HasReadOnly: true},
 	} {
 		if dial(t, addr).connect(q) {
-			t.Error("it was let in")
+			t.Error("it was accepted")
 		}
 	}
-	c.want(0, zkproto.OpPing, nil) // it was not driven out
+	c.want(0, zkproto.OpPing, nil) // the first connection stays open
 	d := dial(t, addr)
 	if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, LastZxid: int64(m.Applied()), HasReadOnly: true}) {
-		t.Error("who has seen as much was sent away")
+		t.Error("a client with the member's own zxid was refused")
 	}
 }
 
-// A session can be attached by who knows its password, and nobody else harms it (WP-14, WP-15, SS-14 to SS-16, SS-19).
-func TestAttach(t *testing.T) {
+// A client with the password can attach a session. Other clients cannot harm it
+// (WP-14, WP-15, SS-14 to SS-16, SS-19).
+func TestAttachNeedsThePassword(t *testing.T) {
 	m := member(t, zk.Config{})
 	s := &Server{Member: m}
 	addr := serve(t, s)
@@ -220,17 +226,17 @@ func TestAttach(t *testing.T) {
 		if !d.connected() || d.session != 0 || d.timeout != 0 || !bytes.Equal(d.password, make([]byte, 16)) {
 			t.Errorf("%s: %+v", what, d)
 		}
-		d.ended()
+		d.wantClosed()
 	}
 	eventually(t, "refusals counted", func() bool { return s.Stats().Refused == 4 })
 	c.want(0, zkproto.OpExists, pathWatch("/e", false))
 	c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/never", false))
-	for range 3 { // SS-16, SS-19: on the same member too, each drives the one before out
+	for range 3 { // SS-16, SS-19: on the same member too, each connection replaces the previous one
 		d := dial(t, addr)
 		if !d.connect(zkproto.ConnectRequest{Timeout: 20_000, Session: c.session, Password: c.password, HasReadOnly: true}) || d.session != c.session || d.timeout != 20_000 || !bytes.Equal(d.password, c.password) { // SS-15
 			t.Fatalf("not attached: %+v", d)
 		}
-		c.ended()
+		c.wantClosed()
 		p := d.want(0, zkproto.OpGetEphemerals, path(""))
 		if list := p.Texts(); fmt.Sprint(list) != "[/e]" {
 			t.Errorf("ephemerals %v", list)
@@ -253,8 +259,9 @@ func TestAttach(t *testing.T) {
 	}
 }
 
-// What a client sends behind its request to connect waits for the session, and is done in order (WP-15, WP-80, WP-42).
-func TestEverythingAtOnce(t *testing.T) {
+// Requests that follow the connect request wait for the session, and run in
+// order (WP-15, WP-80, WP-42).
+func TestRequestsBehindConnectRunInOrder(t *testing.T) {
 	m := member(t, zk.Config{})
 	addr := serve(t, &Server{Member: m})
 	c := open(t, addr)
@@ -288,9 +295,9 @@ func TestEverythingAtOnce(t *testing.T) {
 	}
 }
 
-// Answers come in the order of requests, and each sees those before it and none behind it (WP-4, WP-26, WP-90, CG-2,
-// DM-38).
-func TestPipelining(t *testing.T) {
+// Replies come in the order of the requests. Each request sees all earlier ones
+// and no later one (WP-4, WP-26, WP-90, CG-2, DM-38).
+func TestPipelinedRequestsRunInOrder(t *testing.T) {
 	m := member(t, zk.Config{})
 	c := open(t, serve(t, &Server{Member: m}))
 	c.want(0, zkproto.OpCreate, createBody("/p", "", 0))
@@ -349,8 +356,9 @@ func TestPipelining(t *testing.T) {
 	}
 }
 
-// What comes behind a close is not looked at; the answer comes after the ephemerals are gone (WP-27, SS-12, SS-13).
-func TestBehindClose(t *testing.T) {
+// Requests that follow a close are ignored. The reply comes after the
+// ephemerals are deleted (WP-27, SS-12, SS-13).
+func TestRequestsBehindCloseAreIgnored(t *testing.T) {
 	addr := serve(t, &Server{Member: member(t, zk.Config{})})
 	c, o := open(t, addr), open(t, addr)
 	c.want(0, zkproto.OpCreate, createBody("/e", "", 1))
@@ -371,16 +379,16 @@ func TestBehindClose(t *testing.T) {
 			t.Errorf("answer %x", p.raw)
 		}
 	}
-	c.ended()
-	if ev := o.heard(); ev != "2:/e" {
+	c.wantClosed()
+	if ev := o.takeEvents(); ev != "2:/e" {
 		t.Errorf("events %q", ev)
 	}
 	o.want(0, zkproto.OpExists, pathWatch("/before", false))
 	o.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/behind", false))
 }
 
-// Steps of a multi that fails are told their codes (DM-57, DM-58, DM-61).
-func TestMultiCodes(t *testing.T) {
+// Each operation of a failed multi gets its own code (DM-57, DM-58, DM-61).
+func TestFailedMultiHasCodeForEachOperation(t *testing.T) {
 	c := open(t, serve(t, &Server{Member: member(t, zk.Config{})}))
 	codes := func(p reply) (list []zk.Code) {
 		t.Helper()
@@ -418,8 +426,8 @@ func TestMultiCodes(t *testing.T) {
 	c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/a", false)) // DM-57
 }
 
-// Our own codes leave in the guise of ZooKeeper's (D25).
-func TestVisibleCodes(t *testing.T) {
+// zk's own error codes are mapped to ZooKeeper's (D25).
+func TestClientsSeeOnlyZooKeepersCodes(t *testing.T) {
 	for code := zk.Code(-2000); code <= 0; code++ {
 		got := clientVisibleCode(code)
 		if got <= -1000 || code > -1000 && got != code {
@@ -427,6 +435,6 @@ func TestVisibleCodes(t *testing.T) {
 		}
 	}
 	if clientVisibleCode(zk.ErrTooLarge) != zk.ErrBadArguments {
-		t.Error("a transaction that is too large is no bad argument")
+		t.Error("ErrTooLarge is not shown as ErrBadArguments")
 	}
 }

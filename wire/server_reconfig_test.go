@@ -13,8 +13,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Clients that may change the ensemble's members, under ZooKeeper's checks (DM-54, WP-87, OP-40, OP-42 to OP-44, OP-47).
-func TestReconfig(t *testing.T) {
+// Authorized clients can change the members, with ZooKeeper's checks (DM-54,
+// WP-87, OP-40, OP-42 to OP-44, OP-47).
+func TestReconfigChangesMembers(t *testing.T) {
 	super := zk.DigestID("super:secret")
 	bubble(t, 3, zktest.Config{Base: zk.Config{SuperDigest: super}}, func(s *Server) { s.Reconfig = true }, func(t *testing.T, e *ensemble) {
 		l := e.leader()
@@ -35,7 +36,7 @@ func TestReconfig(t *testing.T) {
 			t.Fatalf("config %q", text)
 		}
 		if p := c.want(0, zkproto.OpExists, pathWatch("/zookeeper/config", false)); p.Stat().DataLength != len(text) {
-			t.Error("exists tells of another length than there is to read")
+			t.Error("exists and getData report different lengths")
 		}
 		c.want(zk.ErrNoAuth, zkproto.OpReconfig, reconfigBody("", gone, "", -1))
 		c.want(0, zkproto.OpAuth, authBodyOf("digest", "super:secret"))
@@ -48,7 +49,7 @@ func TestReconfig(t *testing.T) {
 		if st := p.Stat(); int64(st.Mzxid) <= version || st.Version != -1 || strings.Contains(text, "server."+gone+"=") || strings.Count(text, ":participant") != 2 {
 			t.Errorf("config %q, %+v", text, st)
 		}
-		if ev := c.heard(); ev != "3:/zookeeper/config" {
+		if ev := c.takeEvents(); ev != "3:/zookeeper/config" {
 			t.Errorf("events %q", ev)
 		}
 		c.want(0, zkproto.OpReconfig, reconfigBody("", "nobody", "", -1)) // OP-44
@@ -58,7 +59,7 @@ func TestReconfig(t *testing.T) {
 			t.Errorf("config %q", text)
 		}
 	})
-	// Off, and alone.
+	// Disabled, and on a single member.
 	m := member(t, zk.Config{SuperDigest: super})
 	for _, tc := range []struct {
 		on   bool
@@ -70,8 +71,9 @@ func TestReconfig(t *testing.T) {
 	}
 }
 
-// The member that is asked answers with the new configuration, also if it goes itself, and leads (OP-47).
-func TestReconfigItself(t *testing.T) {
+// A member replies with the new configuration even if it removes itself, and
+// even if it is the leader (OP-47).
+func TestReconfigCanRemoveItsOwnServer(t *testing.T) {
 	super := zk.DigestID("super:secret")
 	for _, leads := range []int{0, 1} {
 		bubble(t, 3, zktest.Config{Base: zk.Config{SuperDigest: super}}, func(s *Server) { s.Reconfig = true }, func(t *testing.T, e *ensemble) {
@@ -91,8 +93,9 @@ func TestReconfigItself(t *testing.T) {
 	}
 }
 
-// What joins and leaves is read from text, in the forms that ZooKeeper takes (OP-43).
-func TestParseServers(t *testing.T) {
+// Joining and leaving members are parsed in the forms that ZooKeeper accepts
+// (OP-43).
+func TestReconfigParsesZooKeepersServerSyntax(t *testing.T) {
 	for text, want := range map[string]string{
 		"server.1=a:2888:3888:participant;0.0.0.0:2181": "{1 a:2888 true}",
 		"server.1=a:2888:3888:observer;2181":            "{1 a:2888 false}",
@@ -132,10 +135,11 @@ func TestParseServers(t *testing.T) {
 	}
 }
 
-// Of several things that are wrong with a reconfig the first one in ZooKeeper's order is told, and nothing is changed (OP-42).
-func TestReconfigOrder(t *testing.T) {
+// A reconfig with several errors reports the first in ZooKeeper's order, and
+// changes nothing (OP-42).
+func TestReconfigChecksInZooKeepersOrder(t *testing.T) {
 	const nonsense, stale = "nonsense", int64(12345)
-	// The service is off, the member is alone, the version is old, the text cannot be read, and it is not allowed.
+	// The order is: disabled, single member, stale version, bad syntax, no permission.
 	for _, tc := range []struct {
 		on   bool
 		want zk.Code
@@ -158,14 +162,14 @@ func TestReconfigOrder(t *testing.T) {
 			if !on {
 				c.want(zk.ErrReconfigDisabled, zkproto.OpReconfig, reconfigBody(nonsense, "", "", stale)) // OP-42
 				c.want(0, zkproto.OpAuth, authBodyOf("digest", "super:secret"))
-				c.want(zk.ErrReconfigDisabled, zkproto.OpReconfig, reconfigBody("", gone, "", -1)) // OP-42: for whoever asks
+				c.want(zk.ErrReconfigDisabled, zkproto.OpReconfig, reconfigBody("", gone, "", -1)) // OP-42: even for the super user
 			} else {
 				for _, text := range []string{nonsense, observer} {
 					c.want(zk.ErrBadVersion, zkproto.OpReconfig, reconfigBody(text, "", "", stale)) // OP-42
 					c.want(zk.ErrBadArguments, zkproto.OpReconfig, reconfigBody(text, "", "", -1))  // OP-42
 				}
 				c.want(zk.ErrBadVersion, zkproto.OpReconfig, reconfigBody("", gone, "", stale)) // OP-42
-				c.want(zk.ErrNoAuth, zkproto.OpReconfig, reconfigBody("", gone, "", -1))        // OP-42: at the end
+				c.want(zk.ErrNoAuth, zkproto.OpReconfig, reconfigBody("", gone, "", -1))        // OP-42: checked last
 			}
 			if now := read(); now != before {
 				t.Errorf("config %q was %q", now, before)

@@ -18,7 +18,7 @@ import (
 var saslUsers = map[string]string{"alice": "a", "bob": "b", "root": "r", "super": "s", "locked": ""}
 
 // saslResponse asks for a challenge, and returns the response to it.
-func (r *raw) saslResponse(user, password string) string {
+func (r *rawClient) saslResponse(user, password string) string {
 	r.t.Helper()
 	challenge, err := parseDigestResponse(r.want(0, zkproto.OpSASL, zkproto.AppendBuffer(nil, nil)).Text())
 	must(r.t, err)
@@ -29,7 +29,7 @@ func (r *raw) saslResponse(user, password string) string {
 	return text + ",response=" + digestProof(user+":"+saslRealm+":"+password, "AUTHENTICATE", fields)
 }
 
-func (r *raw) login(user string) *raw {
+func (r *rawClient) login(user string) *rawClient {
 	r.t.Helper()
 	r.want(0, zkproto.OpSASL, zkproto.AppendString(nil, r.saslResponse(user, saslUsers[user])))
 	return r
@@ -37,18 +37,18 @@ func (r *raw) login(user string) *raw {
 
 // saslFails sends a token with a create right behind it, and expects that the
 // connection ends after the code.
-func (r *raw) saslFails(code zk.Code, token string) {
+func (r *rawClient) saslFails(code zk.Code, token string) {
 	r.t.Helper()
 	r.write(append(zkproto.AppendBuffer(nil, zkproto.AppendString(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpSASL}.Append(nil), token)),
 		zkproto.AppendBuffer(nil, append(zkproto.RequestHeader{Xid: 2, Op: zkproto.OpCreate}.Append(nil), createBody("/intruder", "", 0)...))...))
 	if p := r.reply(); p.Code != code || p.Buffer() != nil || p.Err() != nil {
 		r.t.Errorf("%q: code %d in %x", token, p.Code, p.raw)
 	}
-	r.ended()
+	r.wantClosed()
 }
 
 // The example is that of RFC 2831, section 4.
-func TestDigestProof(t *testing.T) {
+func TestDigestProofMatchesRFC2831(t *testing.T) {
 	fields, err := parseDigestResponse(`charset=utf-8,username="chris",realm="elwood.innosoft.com",nonce="OA6MG9tEQGm2hh",
 		nc=00000001,cnonce="OA6MHXh6VqTrRk", digest-uri = "imap/elwood\.innosoft.com",qop=auth`)
 	must(t, err)
@@ -62,8 +62,8 @@ func TestDigestProof(t *testing.T) {
 }
 
 // WP-45, WP-46, WP-49
-func TestSASL(t *testing.T) {
-	var log records
+func TestSASLAuthenticatesOnlyKnownUsers(t *testing.T) {
+	var log auditBuffer
 	cfg := zktest.Config{Base: zk.Config{Audit: slog.New(slog.NewTextHandler(&log, nil))}}
 	change := func(s *Server) { s.SASL = SASL{Users: saslUsers, SuperUsers: []string{"root"}} }
 	bubble(t, 3, cfg, change, func(t *testing.T, e *ensemble) {
@@ -105,7 +105,7 @@ func TestSASL(t *testing.T) {
 }
 
 // WP-48, DM-113
-func TestSASLRequired(t *testing.T) {
+func TestRequiredSASLRejectsAnonymousClients(t *testing.T) {
 	change := func(s *Server) { s.SASL = SASL{Users: saslUsers, Required: true} }
 	bubble(t, 1, zktest.Config{}, change, func(t *testing.T, e *ensemble) {
 		for op := range operations {
@@ -114,7 +114,7 @@ func TestSASLRequired(t *testing.T) {
 				c.want(0, zkproto.OpAuth, authBodyOf("digest", "alice:a"))
 				c.saslResponse("alice", "a") // half an exchange is not enough
 				c.want(zk.ErrAuthRequired, op, createBody("/intruder", "", 0))
-				c.ended()
+				c.wantClosed()
 			}
 		}
 		c := e.open(0)

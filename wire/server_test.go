@@ -16,7 +16,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestFirst(t *testing.T) {
+func TestServerServesOneSession(t *testing.T) {
 	m := member(t, zk.Config{})
 	addr := serve(t, &Server{Member: m})
 	c := open(t, addr)
@@ -27,11 +27,12 @@ func TestFirst(t *testing.T) {
 	}
 	c.want(0, zkproto.OpPing, nil)
 	c.want(0, zkproto.OpCloseSession, nil)
-	c.ended()
+	c.wantClosed()
 }
 
-// A server that shuts down answers what it has read, and sessions live on (SS-5).
-func TestShutdown(t *testing.T) {
+// A server that shuts down replies to the requests that it has read. The
+// sessions stay alive (SS-5).
+func TestShutdownAnswersPendingRequests(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		c, idle := e.open(0), e.open(0)
 		c.want(0, zkproto.OpCreate, createBody("/e", "", 1))
@@ -46,8 +47,8 @@ func TestShutdown(t *testing.T) {
 				t.Fatalf("answer %x", p.raw)
 			}
 		}
-		c.ended()
-		idle.ended()
+		c.wantClosed()
+		idle.wantClosed()
 		d := e.attach(1, c, 0)
 		d.want(0, zkproto.OpExists, pathWatch("/e", false))
 		if _, err := e.net.Host("late").Dial(e.ctx, portName(0)); err == nil {
@@ -57,8 +58,9 @@ func TestShutdown(t *testing.T) {
 	})
 }
 
-// Whatever a server is told about, it serves nobody without a member or, where TLS is asked for, a configuration.
-func TestServeRefuses(t *testing.T) {
+// Serve fails without a member, without a TLS configuration that it needs, and
+// after Close.
+func TestServeFailsIfMisconfiguredOrClosed(t *testing.T) {
 	l := memListener{newHost(t)}
 	if err := (&Server{}).Serve(l); err != errNoMember {
 		t.Error(err)

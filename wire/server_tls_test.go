@@ -19,8 +19,8 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// authority signs certificates for these tests.
-type authority struct {
+// testCA signs certificates for these tests.
+type testCA struct {
 	t    *testing.T
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
@@ -28,9 +28,9 @@ type authority struct {
 	next int64
 }
 
-func newAuthority(t *testing.T) *authority {
+func newTestCA(t *testing.T) *testCA {
 	t.Helper()
-	a := &authority{t: t, pool: x509.NewCertPool()}
+	a := &testCA{t: t, pool: x509.NewCertPool()}
 	var err error
 	a.key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(t, err)
@@ -41,7 +41,7 @@ func newAuthority(t *testing.T) *authority {
 	return a
 }
 
-func (a *authority) sign(name pkix.Name, key *ecdsa.PublicKey) []byte {
+func (a *testCA) sign(name pkix.Name, key *ecdsa.PublicKey) []byte {
 	a.t.Helper()
 	a.next++
 	tmpl := &x509.Certificate{
@@ -58,31 +58,31 @@ func (a *authority) sign(name pkix.Name, key *ecdsa.PublicKey) []byte {
 	return der
 }
 
-func (a *authority) issue(name pkix.Name) tls.Certificate {
+func (a *testCA) issue(name pkix.Name) tls.Certificate {
 	a.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(a.t, err)
 	return tls.Certificate{Certificate: [][]byte{a.sign(name, &key.PublicKey)}, PrivateKey: key}
 }
 
-func (a *authority) serverConfig() *tls.Config {
+func (a *testCA) serverConfig() *tls.Config {
 	return &tls.Config{Certificates: []tls.Certificate{a.issue(pkix.Name{CommonName: "server"})}}
 }
 
-func (a *authority) dial(t *testing.T, addr string, certs ...tls.Certificate) (*raw, error) {
+func (a *testCA) dial(t *testing.T, addr string, certs ...tls.Certificate) (*rawClient, error) {
 	t.Helper()
-	nc, err := tls.DialWithDialer(&net.Dialer{Timeout: patience}, "tcp", addr, &tls.Config{RootCAs: a.pool, Certificates: certs})
+	nc, err := tls.DialWithDialer(&net.Dialer{Timeout: waitLimit}, "tcp", addr, &tls.Config{RootCAs: a.pool, Certificates: certs})
 	if err != nil {
 		return nil, err
 	}
-	return use(t, nc), nil
+	return newRawClient(t, nc), nil
 }
 
-// Clients speak TLS, on a port of their own or on one for both; a certificate is an identity, and sessions move between
-// ports (WP-50 to WP-52, DM-109, DM-112).
-func TestTLS(t *testing.T) {
+// Clients speak TLS on a separate or a shared port. A certificate is an
+// identity, and sessions move between ports (WP-50 to WP-52, DM-109, DM-112).
+func TestTLSCertificateIsAnIdentity(t *testing.T) {
 	m := member(t, zk.Config{})
-	a := newAuthority(t)
+	a := newTestCA(t)
 	name := pkix.Name{CommonName: "alice, or so", Organization: []string{"Example"}, Country: []string{"CH"}}
 	alice := a.issue(name)
 	const dn = `CN=alice\, or so,O=Example,C=CH`
@@ -92,10 +92,10 @@ func TestTLS(t *testing.T) {
 	both := serve(t, s)
 	plain, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
-	own := &Server{Member: m, Logger: s.Logger} // a listener that shakes hands by itself
+	own := &Server{Member: m, Logger: s.Logger} // a listener that does its own TLS handshake
 	wrapped := serveOn(t, own, func(l net.Listener) error { plain.Close(); return own.Serve(tls.NewListener(l, cfg)) })
 
-	connect := func(c *raw, q zkproto.ConnectRequest) *raw {
+	connect := func(c *rawClient, q zkproto.ConnectRequest) *rawClient {
 		t.Helper()
 		q.Timeout, q.HasReadOnly = 10_000, true
 		if !c.connect(q) || c.session == 0 {
@@ -103,7 +103,7 @@ func TestTLS(t *testing.T) {
 		}
 		return c
 	}
-	who := func(c *raw) map[string]string {
+	who := func(c *rawClient) map[string]string {
 		p := c.want(0, zkproto.OpWhoAmI, nil)
 		ids := map[string]string{}
 		for range p.Count(8) {
@@ -112,7 +112,7 @@ func TestTLS(t *testing.T) {
 		}
 		return ids
 	}
-	var first *raw
+	var first *rawClient
 	for what, addr := range map[string]string{"its own port": secure, "the port for both": both, "a TLS listener": wrapped} {
 		c, err := a.dial(t, addr, alice)
 		must(t, err)
@@ -130,7 +130,7 @@ func TestTLS(t *testing.T) {
 	anybody, err := a.dial(t, secure)
 	must(t, err)
 	connect(anybody, zkproto.ConnectRequest{})
-	for _, c := range []*raw{anybody, open(t, both)} {
+	for _, c := range []*rawClient{anybody, open(t, both)} {
 		if ids := who(c); ids["x509"] != "" {
 			t.Errorf("identities %v", ids)
 		}
@@ -140,7 +140,7 @@ func TestTLS(t *testing.T) {
 	// A session moves from one port to the other; identities belong to the connection (DM-112).
 	moved := connect(dial(t, both), zkproto.ConnectRequest{Session: first.session, Password: first.password})
 	moved.want(zk.ErrNoAuth, zkproto.OpGetData, pathWatch("/alice", false))
-	first.ended()
+	first.wantClosed()
 	// Words work on both (WP-51); plain text on the TLS port does not.
 	w, err := a.dial(t, both)
 	must(t, err)
@@ -152,24 +152,24 @@ func TestTLS(t *testing.T) {
 	}
 	c := dial(t, secure)
 	c.write([]byte("ruok"))
-	c.ended()
-	// A certificate that nobody vouches for is refused.
-	stranger := newAuthority(t).issue(name)
+	c.wantClosed()
+	// An untrusted certificate is refused.
+	stranger := newTestCA(t).issue(name)
 	if c, err := a.dial(t, secure, stranger); err == nil {
 		c.nc.Write(make([]byte, 8))
-		c.ended()
+		c.wantClosed()
 	}
 	eventually(t, "both are counted", func() bool { return s.Stats().RuleBreakers == 2 })
 }
 
-// Only so many TLS handshakes are under way at once (WP-53). Who has made his is served meanwhile, and there is room when one
-// has gone.
-func TestHandshakes(t *testing.T) {
+// The number of concurrent TLS handshakes is limited. Established connections
+// are served meanwhile, and a slot is free again when a handshake ends (WP-53).
+func TestConcurrentTLSHandshakesAreBounded(t *testing.T) {
 	m := member(t, zk.Config{})
-	a := newAuthority(t)
+	a := newTestCA(t)
 	s := &Server{Member: m, TLS: &tls.Config{Certificates: []tls.Certificate{a.issue(pkix.Name{CommonName: "server"})}}, Limits: Limits{Handshakes: 2}}
 	addr := serveOn(t, s, s.ServeTLS)
-	served := func() *raw {
+	served := func() *rawClient {
 		c, err := a.dial(t, addr)
 		must(t, err)
 		if !c.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
@@ -180,7 +180,7 @@ func TestHandshakes(t *testing.T) {
 	underWay := func(n int64) {
 		eventually(t, fmt.Sprint(n, " handshakes"), func() bool { return s.stats.handshakes.Load() == n })
 	}
-	begin := func() *raw {
+	begin := func() *rawClient {
 		c := dial(t, addr)
 		c.write([]byte{tlsRecord, 3, 1}) // and no more
 		return c
@@ -193,7 +193,7 @@ func TestHandshakes(t *testing.T) {
 	underWay(2)
 	refused := int64(0)
 	costsNoMore(t, func() {
-		begin().ended()
+		begin().wantClosed()
 		if refused++; s.Stats().Rejected != refused {
 			t.Errorf("%d rejected, of %d", s.Stats().Rejected, refused)
 		}
@@ -207,16 +207,16 @@ func TestHandshakes(t *testing.T) {
 	})
 }
 
-// Each answer over TLS comes in a record of its own, though many are sent at once: clients that ask whether their socket
-// is readable do not see what a record held beyond the frame that they took.
-func TestFrameByRecord(t *testing.T) {
+// Each reply has its own TLS record, even in a batch. A client that polls its
+// socket would miss a second frame in a record.
+func TestEachFrameHasItsOwnTLSRecord(t *testing.T) {
 	m := member(t, zk.Config{})
-	a := newAuthority(t)
+	a := newTestCA(t)
 	cfg := &tls.Config{Certificates: []tls.Certificate{a.issue(pkix.Name{CommonName: "server"})}}
 	s := &Server{Member: m, TLS: cfg}
 	nc, err := tls.Dial("tcp", serveOn(t, s, s.ServeTLS), &tls.Config{RootCAs: a.pool})
 	must(t, err)
-	c := use(t, nc)
+	c := newRawClient(t, nc)
 	if !c.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
 		t.Fatal("no session")
 	}
@@ -229,7 +229,7 @@ func TestFrameByRecord(t *testing.T) {
 	must(t, err)
 	for range n {
 		b := make([]byte, 4096)
-		must(t, nc.SetReadDeadline(time.Now().Add(patience)))
+		must(t, nc.SetReadDeadline(time.Now().Add(waitLimit)))
 		got, err := nc.Read(b) // of one record
 		must(t, err)
 		if got != 4+zkproto.ReplyHeaderSize {

@@ -12,7 +12,7 @@ import (
 )
 
 // do makes one change of the traces: "+" creates, "-" deletes, "=" sets, "a" sets the ACL.
-func (r *raw) do(changes ...string) {
+func (r *rawClient) do(changes ...string) {
 	r.t.Helper()
 	for _, ch := range changes {
 		switch p := ch[1:]; ch[0] {
@@ -28,50 +28,57 @@ func (r *raw) do(changes ...string) {
 	}
 }
 
-// The traces of docs/spec/watches-sessions.md, between two connections (WT-1 to WT-15, WT-17, WT-20 to WT-23, WT-27).
-func TestTracesOnTheWire(t *testing.T) {
+// The traces of docs/spec/watches-sessions.md hold between two connections
+// (WT-1 to WT-15, WT-17, WT-20 to WT-23, WT-27).
+func TestWatchTracesMatchTheSpec(t *testing.T) {
 	m := member(t, zk.Config{})
 	addr := serve(t, &Server{Member: m})
-	get := func(r *raw, p string, code zk.Code) {
+	get := func(r *rawClient, p string, code zk.Code) {
 		r.t.Helper()
 		r.want(code, zkproto.OpGetData, pathWatch(p, true))
 	}
-	list := func(r *raw, p string, code zk.Code) {
+	list := func(r *rawClient, p string, code zk.Code) {
 		r.t.Helper()
 		r.want(code, zkproto.OpGetChildren2, pathWatch(p, true))
 	}
-	exists := func(r *raw, p string, code zk.Code) { r.t.Helper(); r.want(code, zkproto.OpExists, pathWatch(p, true)) }
-	add := func(r *raw, p string, mode int32) { r.t.Helper(); r.want(0, zkproto.OpAddWatch, pathVersion(p, mode)) }
+	exists := func(r *rawClient, p string, code zk.Code) {
+		r.t.Helper()
+		r.want(code, zkproto.OpExists, pathWatch(p, true))
+	}
+	add := func(r *rawClient, p string, mode int32) {
+		r.t.Helper()
+		r.want(0, zkproto.OpAddWatch, pathVersion(p, mode))
+	}
 	c := open(t, addr)
 	for _, tc := range []struct {
 		name  string
 		setup []string
-		w     func(w *raw)
+		w     func(w *rawClient)
 		c     []string
 		want  string
 	}{
-		{"TR-1", nil, func(w *raw) { get(w, "/x", zk.ErrNoNode); list(w, "/x", zk.ErrNoNode) }, []string{"+/x"}, ""},
-		{"TR-2", []string{"-/x"}, func(w *raw) { exists(w, "/x", zk.ErrNoNode) }, []string{"+/x", "=/x"}, "1:/x"},
-		{"TR-3", nil, func(w *raw) { exists(w, "/x", 0); get(w, "/x", 0) }, []string{"=/x", "=/x"}, "3:/x"},
-		{"TR-4", nil, func(w *raw) { get(w, "/x", 0); list(w, "/x", 0); list(w, "/", 0) }, []string{"-/x"}, "2:/x 4:/"},
-		{"TR-5", []string{"+/x", "+/x/k"}, func(w *raw) { list(w, "/x", 0) }, []string{"=/x/k", "=/x", "a/x"}, ""},
-		{"TR-5, then", nil, func(w *raw) { list(w, "/x", 0) }, []string{"-/x/k"}, "4:/x"},
-		{"TR-6", nil, func(w *raw) { get(w, "/x", 0) }, []string{"+/x/k", "a/x"}, ""},
-		{"TR-7", nil, func(w *raw) { add(w, "/x", 0) }, []string{"=/x", "-/x/k", "+/x/k", "-/x/k", "-/x", "+/x", "+/x/k", "+/x/k/j", "=/x/k"},
+		{"TR-1", nil, func(w *rawClient) { get(w, "/x", zk.ErrNoNode); list(w, "/x", zk.ErrNoNode) }, []string{"+/x"}, ""},
+		{"TR-2", []string{"-/x"}, func(w *rawClient) { exists(w, "/x", zk.ErrNoNode) }, []string{"+/x", "=/x"}, "1:/x"},
+		{"TR-3", nil, func(w *rawClient) { exists(w, "/x", 0); get(w, "/x", 0) }, []string{"=/x", "=/x"}, "3:/x"},
+		{"TR-4", nil, func(w *rawClient) { get(w, "/x", 0); list(w, "/x", 0); list(w, "/", 0) }, []string{"-/x"}, "2:/x 4:/"},
+		{"TR-5", []string{"+/x", "+/x/k"}, func(w *rawClient) { list(w, "/x", 0) }, []string{"=/x/k", "=/x", "a/x"}, ""},
+		{"TR-5, then", nil, func(w *rawClient) { list(w, "/x", 0) }, []string{"-/x/k"}, "4:/x"},
+		{"TR-6", nil, func(w *rawClient) { get(w, "/x", 0) }, []string{"+/x/k", "a/x"}, ""},
+		{"TR-7", nil, func(w *rawClient) { add(w, "/x", 0) }, []string{"=/x", "-/x/k", "+/x/k", "-/x/k", "-/x", "+/x", "+/x/k", "+/x/k/j", "=/x/k"},
 			"3:/x 4:/x 4:/x 4:/x 2:/x 1:/x 4:/x"},
-		{"TR-8", nil, func(w *raw) { add(w, "/x", 1) }, []string{"=/x", "+/x/k/z", "=/x/k/z", "-/x/k/z"}, "3:/x 1:/x/k/z 3:/x/k/z 2:/x/k/z"},
-		{"TR-9", nil, func(w *raw) { add(w, "/x", 1); list(w, "/x/k", 0) }, []string{"+/x/k/z"}, "1:/x/k/z 4:/x/k"},
-		{"TR-10", nil, func(w *raw) { add(w, "/x", 1); get(w, "/x/k", 0) }, []string{"=/x/k"}, "3:/x/k"},
-		{"TR-11", nil, func(w *raw) { add(w, "/x", 1); add(w, "/x", 0) }, []string{"=/x", "+/x/n"}, "3:/x 1:/x/n 4:/x"},
-		{"TR-13", nil, func(w *raw) { add(w, "/m", 0) }, []string{"+/m"}, "1:/m"},
-		{"TR-14", nil, func(w *raw) {
+		{"TR-8", nil, func(w *rawClient) { add(w, "/x", 1) }, []string{"=/x", "+/x/k/z", "=/x/k/z", "-/x/k/z"}, "3:/x 1:/x/k/z 3:/x/k/z 2:/x/k/z"},
+		{"TR-9", nil, func(w *rawClient) { add(w, "/x", 1); list(w, "/x/k", 0) }, []string{"+/x/k/z"}, "1:/x/k/z 4:/x/k"},
+		{"TR-10", nil, func(w *rawClient) { add(w, "/x", 1); get(w, "/x/k", 0) }, []string{"=/x/k"}, "3:/x/k"},
+		{"TR-11", nil, func(w *rawClient) { add(w, "/x", 1); add(w, "/x", 0) }, []string{"=/x", "+/x/n"}, "3:/x 1:/x/n 4:/x"},
+		{"TR-13", nil, func(w *rawClient) { add(w, "/m", 0) }, []string{"+/m"}, "1:/m"},
+		{"TR-14", nil, func(w *rawClient) {
 			add(w, "/m", 0)
 			w.want(0, zkproto.OpRemoveWatches, pathVersion("/m", 3))
 			w.want(zk.ErrNoWatch, zkproto.OpRemoveWatches, pathVersion("/m", 3))
 			w.want(zk.ErrNoWatch, zkproto.OpCheckWatches, pathVersion("/m", 3))
 		}, []string{"=/m"}, ""},
-		{"recursive on the root", nil, func(w *raw) { add(w, "/", 1) }, []string{"+/zookeeper/foo", "-/zookeeper/foo"}, "1:/zookeeper/foo 2:/zookeeper/foo"}, // WT-11
-		{"a removal elsewhere", nil, func(w *raw) { // WT-29
+		{"recursive on the root", nil, func(w *rawClient) { add(w, "/", 1) }, []string{"+/zookeeper/foo", "-/zookeeper/foo"}, "1:/zookeeper/foo 2:/zookeeper/foo"}, // WT-11
+		{"a removal elsewhere", nil, func(w *rawClient) { // WT-29
 			add(w, "/x", 1)
 			w.want(zk.ErrNoWatch, zkproto.OpRemoveWatches, pathVersion("/x/k", 3))
 		}, []string{"=/x/k"}, "3:/x/k"},
@@ -80,7 +87,7 @@ func TestTracesOnTheWire(t *testing.T) {
 		w := open(t, addr)
 		tc.w(w)
 		c.do(tc.c...)
-		if got := w.heard(); got != tc.want {
+		if got := w.takeEvents(); got != tc.want {
 			t.Errorf("%s: %q, want %q", tc.name, got, tc.want)
 		}
 		w.want(0, zkproto.OpCloseSession, nil)
@@ -101,7 +108,7 @@ func TestTracesOnTheWire(t *testing.T) {
 		b = append(zkproto.MultiHeader{Op: s.op, Code: -1}.Append(b), s.body...)
 	}
 	c.want(0, zkproto.OpMulti, zkproto.MultiEnd.Append(b))
-	if got := w.heard(); got != "3:/a 3:/a 1:/n 4:/ 2:/n 1:/n2" { // DM-63
+	if got := w.takeEvents(); got != "3:/a 3:/a 1:/n 4:/ 2:/n 1:/n2" { // DM-63
 		t.Errorf("TR-12: %q", got)
 	}
 	// TR-15 to TR-17.
@@ -113,12 +120,12 @@ func TestTracesOnTheWire(t *testing.T) {
 	s = open(t, addr)
 	s.want(0, zkproto.OpSetWatches, watchesBody(1<<62, []string{"/x"}, nil, []string{"/x"}))
 	c.do("=/x", "+/x/tr16")
-	if got := s.heard(); got != "3:/x 4:/x" {
+	if got := s.takeEvents(); got != "3:/x 4:/x" {
 		t.Errorf("TR-16: %q", got)
 	}
 	s = open(t, addr)
 	s.want(0, zkproto.OpSetWatches2, watchesBody(0, nil, nil, nil, []string{"/x", "/np"}, []string{"/x/k"}))
-	if c.do("+/np", "=/x/k"); s.heard() != "1:/np 3:/x/k" {
+	if c.do("+/np", "=/x/k"); s.takeEvents() != "1:/np 3:/x/k" {
 		t.Error("TR-17")
 	}
 	// TR-18.
@@ -127,10 +134,10 @@ func TestTracesOnTheWire(t *testing.T) {
 	e.want(0, zkproto.OpCreate, createBody("/e2", "", 1))
 	w.events = nil
 	exists(w, "/e1", 0)
-	w.heard()
+	w.takeEvents()
 	e.want(0, zkproto.OpCloseSession, nil)
-	e.ended()
-	if got := w.heard(); got != "2:/e1 2:/e2" {
+	e.wantClosed()
+	if got := w.takeEvents(); got != "2:/e1 2:/e2" {
 		t.Errorf("TR-18: %q", got)
 	}
 	// TR-20, WT-21: the event, then the answer.
@@ -145,8 +152,8 @@ func TestTracesOnTheWire(t *testing.T) {
 	}
 }
 
-// An event is sent at once to a client that asks for nothing (WT-25).
-func TestEventUnasked(t *testing.T) {
+// A client gets an event at once, without sending a request (WT-25).
+func TestIdleClientGetsEventAtOnce(t *testing.T) {
 	addr := serve(t, &Server{Member: member(t, zk.Config{})})
 	w, c := open(t, addr), open(t, addr)
 	w.want(0, zkproto.OpAddWatch, pathVersion("/", 1))
@@ -164,16 +171,17 @@ func TestEventUnasked(t *testing.T) {
 	}
 }
 
-// Events of znodes that a client may not read are not for it; what it asks about on its return is (WT-24, DM-115).
-func TestUnreadable(t *testing.T) {
+// A client gets no events of znodes that it may not read, except those that
+// setWatches asks for (WT-24, DM-115).
+func TestEventsNeedReadPermission(t *testing.T) {
 	addr := serve(t, &Server{Member: member(t, zk.Config{})})
 	owner, stranger, friend := open(t, addr), open(t, addr), open(t, addr)
-	for _, c := range []*raw{owner, friend} {
+	for _, c := range []*rawClient{owner, friend} {
 		c.want(0, zkproto.OpAuth, authBodyOf("digest", "u:p"))
 	}
 	mine := []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("u:p")}}
 	owner.want(0, zkproto.OpCreate, createACL("/s", mine, 0))
-	for _, c := range []*raw{stranger, friend} {
+	for _, c := range []*rawClient{stranger, friend} {
 		c.want(0, zkproto.OpAddWatch, pathVersion("/", 1))
 		c.want(0, zkproto.OpAddWatch, pathVersion("/s", 0))
 	}
@@ -186,14 +194,14 @@ func TestUnreadable(t *testing.T) {
 	owner.want(0, zkproto.OpCreate, createACL("/s/k", openACL, 0))
 	owner.want(0, zkproto.OpDelete, pathVersion("/s/k", -1))
 	owner.want(0, zkproto.OpDelete, pathVersion("/s", -1))
-	if got := friend.heard(); got != "3:/s 1:/s/k 4:/s 2:/s/k 4:/s 2:/s" {
-		t.Errorf("who may read heard %q", got)
+	if got := friend.takeEvents(); got != "3:/s 1:/s/k 4:/s 2:/s/k 4:/s 2:/s" {
+		t.Errorf("the client that may read got %q", got)
 	}
-	if got := stranger.heard(); got != "1:/s/k 2:/s/k" {
-		t.Errorf("who may not read heard %q", got)
+	if got := stranger.takeEvents(); got != "1:/s/k 2:/s/k" {
+		t.Errorf("the client that may not read got %q", got)
 	}
 	stranger.want(0, zkproto.OpSetWatches, watchesBody(0, []string{"/s"}, nil, nil))
-	if got := stranger.heard(); got != "2:/s" {
+	if got := stranger.takeEvents(); got != "2:/s" {
 		t.Errorf("catching up: %q", got)
 	}
 	stranger.want(zk.ErrInvalidACL, zkproto.OpCreate, createACL("/auth", []zk.ACL{{Perm: 31, Scheme: "auth"}}, 0)) // DM-103, DM-104
@@ -203,9 +211,9 @@ func TestUnreadable(t *testing.T) {
 	stranger.want(zk.ErrNoAuth, zkproto.OpGetData, pathWatch("/ip", false))
 }
 
-// A client that watches and writes at once hears of everything in the order of zxids, whoever wrote it, and never reads
-// a change before it hears of it (WT-20, WT-22, CG-9, CG-13, DM-64).
-func TestEventOrder(t *testing.T) {
+// A client that watches and writes gets everything in zxid order. It never
+// reads a change before it gets the event (WT-20, WT-22, CG-9, CG-13, DM-64).
+func TestEventsAndRepliesAreInZxidOrder(t *testing.T) {
 	for name, window := range map[string]int{"one by one": 1, "pipelined": 2000} {
 		t.Run(name, func(t *testing.T) { eventOrder(t, window) })
 	}
@@ -219,7 +227,7 @@ func eventOrder(t *testing.T, window int) {
 	a.want(0, zkproto.OpAddWatch, pathVersion("/", 1))
 	const n = 2000
 	tokens := make(chan struct{}, window)
-	write := func(c *raw, p string, read bool) {
+	write := func(c *rawClient, p string, read bool) {
 		for i := range int32(n) {
 			if read {
 				tokens <- struct{}{}

@@ -28,6 +28,7 @@ func (m *member) fill(t *testing.T, prefix string, count int) {
 		}
 	}
 	time.Sleep(3 * time.Second)
+	synctest.Wait() // the snapshotter ticks at this very moment
 }
 
 // storedBytes returns the size of the snapshots that a member has in encoded form.
@@ -121,12 +122,12 @@ func TestHeldSnapshotOutlivesItsSuccessor(t *testing.T) {
 		list, _ := m.store.Snapshots.List()
 		held := m.Snapshots.held.held[list[0].ID]
 		meta, whole, err := m.store.Snapshots.Open(list[0].ID)
-		_, failingReads, err2 := m.store.Snapshots.Open(list[0].ID)
+		_, unread, err2 := m.store.Snapshots.Open(list[0].ID)
 		if err := errors.Join(err, err2); err != nil {
 			t.Fatal(err)
 		}
 		_, err = m.Writes.Request(t.Context(), "delete", request(state.Op{Kind: state.Delete, Path: "/a3", Version: -1}))
-		if err := errors.Join(err, m.Snapshots.Take(), failingReads.Close()); err != nil {
+		if err := errors.Join(err, m.Snapshots.Take(), unread.Close()); err != nil {
 			t.Fatal(err)
 		}
 		data := &io.LimitedReader{R: whole, N: meta.Size}

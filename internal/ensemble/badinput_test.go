@@ -28,7 +28,7 @@ func TestBadEntryStopsOnlyTheMember(t *testing.T) {
 		return state.AppendStamp(nil, s)
 	}
 	asIs := func(*state.Stamp) {}
-	frameOf := func(m *member, raws ...[]byte) []byte {
+	batchOf := func(m *member, raws ...[]byte) []byte {
 		return state.AppendBatch(nil, &state.Batch{Origin: m.cfg.ID, Incarnation: m.store.Incarnation, Number: m.plainMachine.st.Origin(m.cfg.ID).Last + 1, Requests: raws})
 	}
 	for name, c := range map[string]struct {
@@ -46,13 +46,13 @@ func TestBadEntryStopsOnlyTheMember(t *testing.T) {
 			return raft.Log{Data: []byte{77, state.NewestFormat}, Extensions: good(m, asIs)}
 		}, state.ErrUnimplemented, "newer release"},
 		"newer stamp": {func(m *member) raft.Log {
-			return raft.Log{Data: frameOf(m), Extensions: []byte{state.NewestFormat + 1}}
+			return raft.Log{Data: batchOf(m), Extensions: []byte{state.NewestFormat + 1}}
 		}, state.ErrUnimplemented, "newer release"},
 		"newer feature": {func(m *member) raft.Log {
-			return raft.Log{Data: frameOf(m), Extensions: good(m, func(s *state.Stamp) { s.Feature++ })}
+			return raft.Log{Data: batchOf(m), Extensions: good(m, func(s *state.Stamp) { s.Feature++ })}
 		}, state.ErrUnimplemented, "newer release"},
 		"damaged batch": {func(m *member) raft.Log {
-			return raft.Log{Data: frameOf(m, []byte{1, 2, 3})[:9], Extensions: good(m, asIs)}
+			return raft.Log{Data: batchOf(m, []byte{1, 2, 3})[:9], Extensions: good(m, asIs)}
 		}, state.ErrSystem, "entry"},
 		"panic": {func(m *member) raft.Log {
 			if err := m.write(t.Context(), "/gone"); err != nil {
@@ -60,7 +60,7 @@ func TestBadEntryStopsOnlyTheMember(t *testing.T) {
 			}
 			m.plainMachine.change(func() { *m.plainMachine.st.Find("/") = *state.Named("/") }) // the parent forgets its children
 			raw := state.AppendRequest(nil, request(state.Op{Kind: state.Delete, Path: "/gone", Version: -1}))
-			return raft.Log{Data: frameOf(m, raw), Extensions: good(m, asIs)}
+			return raft.Log{Data: batchOf(m, raw), Extensions: good(m, asIs)}
 		}, state.ErrSystem, "state.go"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -153,7 +153,7 @@ func TestForgedBatchesAreRejected(t *testing.T) {
 			return state.CodeOf(err)
 		}
 		steal := state.AppendRequest(nil, request(state.Op{Kind: state.Delete, Path: "/before", Version: -1}))
-		frameOf := func(origin string, incarnation uint64, requests ...[]byte) []byte {
+		batchOf := func(origin string, incarnation uint64, requests ...[]byte) []byte {
 			return state.AppendBatch(nil, &state.Batch{Origin: origin, Incarnation: incarnation, Number: 1, Requests: requests})
 		}
 		synctest.Wait() // a second copy of one of its own batches may be in flight
@@ -163,13 +163,13 @@ func TestForgedBatchesAreRejected(t *testing.T) {
 			want  state.Code
 		}{
 			"in another's name":       {state.AppendBatch(nil, &state.Batch{Origin: "m", Incarnation: m.store.Incarnation, Number: m.plainMachine.st.Origin("m").Last + 1, Requests: [][]byte{steal}}), state.ErrNoAuth},
-			"of another incarnation":  {frameOf("evil", 8, steal), state.ErrNoAuth},
-			"of an older incarnation": {frameOf("evil", 6, steal), state.ErrNoAuth},
-			"too many requests":       {frameOf("evil", 7, make([][]byte, state.MaxBatchRequests+1)...), state.ErrMarshalling},
-			"too large":               {frameOf("evil", 7, make([]byte, state.MaxEntryBytes)), state.ErrMarshalling},
-			"cut":                     {frameOf("evil", 7, steal)[:20], state.ErrMarshalling},
-			"with a tail":             {append(frameOf("evil", 7, steal), 0), state.ErrMarshalling},
-			"of another version":      {append([]byte{batchByte, state.NewestFormat + 1}, frameOf("evil", 7, steal)[2:]...), state.ErrMarshalling},
+			"of another incarnation":  {batchOf("evil", 8, steal), state.ErrNoAuth},
+			"of an older incarnation": {batchOf("evil", 6, steal), state.ErrNoAuth},
+			"too many requests":       {batchOf("evil", 7, make([][]byte, state.MaxBatchRequests+1)...), state.ErrMarshalling},
+			"too large":               {batchOf("evil", 7, make([]byte, state.MaxEntryBytes)), state.ErrMarshalling},
+			"truncated":               {batchOf("evil", 7, steal)[:20], state.ErrMarshalling},
+			"with a tail":             {append(batchOf("evil", 7, steal), 0), state.ErrMarshalling},
+			"of another version":      {append([]byte{batchByte, state.NewestFormat + 1}, batchOf("evil", 7, steal)[2:]...), state.ErrMarshalling},
 			"an epoch":                {state.AppendEpoch(nil, &state.Epoch{Cluster: "c"}), state.ErrMarshalling},
 			"nothing":                 {nil, state.ErrMarshalling},
 		} {
@@ -185,7 +185,7 @@ func TestForgedBatchesAreRejected(t *testing.T) {
 		// A peer that is no member and does not name the ensemble may only say
 		// hello, and ask to join.
 		for kind, body := range map[byte][]byte{
-			kindForward: frameOf("stranger", 7, steal), kindHeartbeat: appendSessionIDs(nil, []state.SessionID{session}), kindReadIndex: nil, kindTerm: make([]byte, 8), kindStatus: nil,
+			kindForward: batchOf("stranger", 7, steal), kindHeartbeat: appendSessionIDs(nil, []state.SessionID{session}), kindReadIndex: nil, kindTerm: make([]byte, 8), kindStatus: nil,
 			kindLeaderDown: nil, kindAdmin: codec.AppendString([]byte{adminRemove}, "m"),
 		} {
 			if got := asked(stranger, kind, body); got != state.ErrNotMember {
@@ -204,7 +204,7 @@ func TestForgedBatchesAreRejected(t *testing.T) {
 		// A batch in its own name reaches the log, but the state ignores it:
 		// its origin is no member.
 		brief, cancel := context.WithTimeout(ctx, time.Second)
-		evil.Call(brief, "m", kindForward, frameOf("evil", 7, steal))
+		evil.Call(brief, "m", kindForward, batchOf("evil", 7, steal))
 		cancel()
 		if m.raft.LastIndex() != index+1 || m.plainMachine.st.Origin("evil") != nil || m.plainMachine.st.Find("/before") == nil {
 			t.Error("a batch from a non-member was applied")

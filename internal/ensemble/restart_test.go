@@ -40,8 +40,8 @@ func TestRestartedMemberResumes(t *testing.T) {
 		if id := a.peers.cluster(); id != b.peers.cluster() || len(id) != 32 || id == alone(t, Config{}).peers.cluster() {
 			t.Errorf("the ensemble is %q, and %q", id, b.peers.cluster())
 		}
-		if all, noticeEnsemble := a.stats.Apply.Summary().Count, a.stats.Propagation.Summary().Count; noticeEnsemble == 0 || noticeEnsemble > all-5 {
-			t.Errorf("%d of %d batches counted as propagated", noticeEnsemble, all)
+		if all, propagated := a.stats.Apply.Summary().Count, a.stats.Propagation.Summary().Count; propagated == 0 || propagated > all-5 {
+			t.Errorf("%d of %d batches counted as propagated", propagated, all)
 		}
 	})
 }

@@ -52,8 +52,8 @@ func TestWriteMetrics(t *testing.T) {
 				forwarded := int64(0)
 				if m == b {
 					forwarded = 2
-					if noticeEnsemble := b.stats.Propagation.Last(); noticeEnsemble < 3*way || noticeEnsemble > 3*way+80*time.Millisecond {
-						t.Errorf("propagation took %v", noticeEnsemble)
+					if propagation := b.stats.Propagation.Last(); propagation < 3*way || propagation > 3*way+80*time.Millisecond {
+						t.Errorf("propagation took %v", propagation)
 					}
 				}
 				if m.stats.Frames.Load() != sent+2 || m.stats.Packed.Load() != packed+2 || m.stats.Forwards.Load() != forwards+forwarded || m.stats.Redrives.Load() != redrives {

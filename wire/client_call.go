@@ -66,7 +66,8 @@ func (k *clientCall) finish() {
 // supportsOpcode reports whether the client may send an opcode: with Legacy
 // those of ZooKeeper 3.4 alone.
 func (c *Client) supportsOpcode(op zkproto.Opcode) bool {
-	return !c.cfg.Legacy || op < zkproto.OpCreate2 || op == zkproto.OpAuth || op == zkproto.OpSetWatches || op == zkproto.OpSASL
+	return !c.cfg.Legacy || op < zkproto.OpCreate2 || op == zkproto.OpAuth || op == zkproto.OpSetWatches ||
+		op == zkproto.OpSASL
 }
 
 // do sends a request and waits for its answer. A read is repeated when its

@@ -42,7 +42,8 @@ func ExampleDial() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	results, err := c.Txn(ctx, wire.OpCreate("/jobs", nil, zk.Persistent), wire.OpCreate("/jobs/job-", []byte("sweep"), zk.Sequential))
+	results, err := c.Txn(ctx, wire.OpCreate("/jobs", nil, zk.Persistent),
+		wire.OpCreate("/jobs/job-", []byte("sweep"), zk.Sequential))
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -106,9 +106,13 @@ func (g *gate) dial(ctx context.Context, addr string) (net.Conn, error) {
 func TestClientKeepsSessionAfterFailover(t *testing.T) {
 	p := newTCPEnsemble(t, 3, zk.Config{})
 	way := newGate()
-	ctx, c := newTestClient(t, ClientConfig{Servers: p.addrs, Dial: way.dial, Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("ann:1")}}})
+	ctx, c := newTestClient(t, ClientConfig{
+		Servers: p.addrs, Dial: way.dial, Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("ann:1")}},
+	})
 	must(t, c.AddAuth(ctx, zk.Auth{Scheme: "digest", Cred: []byte("bob:2")}))
-	_, err := c.Do(ctx, OpCreate("/private", nil, zk.Persistent).WithACL(zk.ACL{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("bob:2")}))
+	_, err := c.Do(ctx, OpCreate("/private", nil, zk.Persistent).WithACL(zk.ACL{
+		Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("bob:2"),
+	}))
 	must(t, err)
 	for _, path := range [...]string{"/data", "/same", "/gone", "/parent", "/tree"} {
 		_, err := c.Create(ctx, path, nil, zk.Persistent)
@@ -138,14 +142,17 @@ func TestClientKeepsSessionAfterFailover(t *testing.T) {
 	awaitSuspended(t, ctx, c)
 	other, err := p.Member((p.memberAt(before)+1)%3).NewSession(ctx, zk.SessionConfig{})
 	must(t, err)
-	_, err = other.Txn(ctx, zk.OpSet("/data", nil, -1), zk.OpDelete("/gone", -1), zk.OpCreate("/born", nil, zk.Persistent),
+	_, err = other.Txn(ctx, zk.OpSet("/data", nil, -1), zk.OpDelete("/gone", -1),
+		zk.OpCreate("/born", nil, zk.Persistent),
 		zk.OpCreate("/parent/child", nil, zk.Persistent), zk.OpCreate("/tree/leaf", nil, zk.Persistent))
 	must(t, err)
 	way.unblock()
 
 	for ch, e := range map[<-chan zk.Event]zk.Event{
-		data: {Type: zk.EventChanged, Path: "/data"}, gone: {Type: zk.EventDeleted, Path: "/gone"}, born: {Type: zk.EventCreated, Path: "/born"},
-		parent: {Type: zk.EventChildren, Path: "/parent"}, node.Events(): {Type: zk.EventOverflow, Path: "/tree"}, tree.Events(): {Type: zk.EventOverflow, Path: "/tree"},
+		data: {Type: zk.EventChanged, Path: "/data"}, gone: {Type: zk.EventDeleted, Path: "/gone"},
+		born:   {Type: zk.EventCreated, Path: "/born"},
+		parent: {Type: zk.EventChildren, Path: "/parent"}, node.Events(): {Type: zk.EventOverflow, Path: "/tree"},
+		tree.Events(): {Type: zk.EventOverflow, Path: "/tree"},
 	} {
 		if ev := nextEvent(t, ctx, ch); ev.Type != e.Type || ev.Path != e.Path || ev.Zxid != -1 {
 			t.Errorf("after the move %+v, want %v %s", ev, e.Type, e.Path)
@@ -217,54 +224,57 @@ func TestClientSurvivesLeaderCrash(t *testing.T) {
 // A client that is disconnected for longer than its timeout reports the expiry
 // to all calls and watches.
 func TestClientExpiresAfterLongDisconnect(t *testing.T) { // SS-14, WT-36, WT-40
-	bubble(t, 1, zktest.Config{Base: zk.Config{MinTimeout: 200 * time.Millisecond}}, nil, func(t *testing.T, e *ensemble) {
-		way := newGate()
-		dial := func(ctx context.Context, addr string) (net.Conn, error) {
-			if err := way.wait(ctx); err != nil {
-				return nil, err
+	bubble(t, 1, zktest.Config{Base: zk.Config{MinTimeout: 200 * time.Millisecond}}, nil,
+		func(t *testing.T, e *ensemble) {
+			way := newGate()
+			dial := func(ctx context.Context, addr string) (net.Conn, error) {
+				if err := way.wait(ctx); err != nil {
+					return nil, err
+				}
+				return e.dialClient(ctx, addr)
 			}
-			return e.dialClient(ctx, addr)
-		}
-		ctx, c := newTestClient(t, ClientConfig{Servers: []string{portName(0)}, Dial: dial, Timeout: time.Millisecond})
-		if c.Timeout() != 200*time.Millisecond { // SS-4
-			t.Errorf("timeout %v", c.Timeout())
-		}
-		_, err := c.Create(ctx, "/mine", nil, zk.Ephemeral)
-		must(t, err)
-		_, _, mine, err := c.GetW(ctx, "/mine")
-		must(t, err)
-		w, err := c.Watch(ctx, "/x", zk.WatchNode)
-		must(t, err)
-		other, err := e.Member(0).NewSession(ctx, zk.SessionConfig{})
-		must(t, err)
-		_, _, end, err := other.GetW(ctx, "/mine")
-		must(t, err)
-		time.Sleep(time.Second) // it keeps its session
-		must(t, c.Ping(ctx))
-		way.block()
-		for _, sc := range e.servers[0].registry.listConns() {
-			sc.nc.Close()
-		}
-		wantEvent(t, ctx, end, zk.EventDeleted, "/mine")
-		way.unblock()
-		last := zk.StateActive
-		for st, err := range c.States(ctx) {
+			ctx, c := newTestClient(t, ClientConfig{
+				Servers: []string{portName(0)}, Dial: dial, Timeout: time.Millisecond,
+			})
+			if c.Timeout() != 200*time.Millisecond { // SS-4
+				t.Errorf("timeout %v", c.Timeout())
+			}
+			_, err := c.Create(ctx, "/mine", nil, zk.Ephemeral)
 			must(t, err)
-			last = st
-		}
-		if last != zk.StateExpired || c.State() != last {
-			t.Errorf("final state %v", last)
-		}
-		<-c.Done()
-		want(t, c.Err(), zk.ErrSessionExpired)
-		_, _, err = c.Get(ctx, "/")
-		want(t, err, zk.ErrSessionExpired)
-		for _, ch := range [...]<-chan zk.Event{mine, w.Events()} {
-			if ev := nextEvent(t, ctx, ch); ev.Type != zk.EventSession || ev.State != zk.StateExpired {
-				t.Errorf("last event %+v", ev)
+			_, _, mine, err := c.GetW(ctx, "/mine")
+			must(t, err)
+			w, err := c.Watch(ctx, "/x", zk.WatchNode)
+			must(t, err)
+			other, err := e.Member(0).NewSession(ctx, zk.SessionConfig{})
+			must(t, err)
+			_, _, end, err := other.GetW(ctx, "/mine")
+			must(t, err)
+			time.Sleep(time.Second) // it keeps its session
+			must(t, c.Ping(ctx))
+			way.block()
+			for _, sc := range e.servers[0].registry.listConns() {
+				sc.nc.Close()
 			}
-		}
-		want(t, w.Err(), zk.ErrSessionExpired)
-		must(t, c.Close()) // there is nothing left to close
-	})
+			wantEvent(t, ctx, end, zk.EventDeleted, "/mine")
+			way.unblock()
+			last := zk.StateActive
+			for st, err := range c.States(ctx) {
+				must(t, err)
+				last = st
+			}
+			if last != zk.StateExpired || c.State() != last {
+				t.Errorf("final state %v", last)
+			}
+			<-c.Done()
+			want(t, c.Err(), zk.ErrSessionExpired)
+			_, _, err = c.Get(ctx, "/")
+			want(t, err, zk.ErrSessionExpired)
+			for _, ch := range [...]<-chan zk.Event{mine, w.Events()} {
+				if ev := nextEvent(t, ctx, ch); ev.Type != zk.EventSession || ev.State != zk.StateExpired {
+					t.Errorf("last event %+v", ev)
+				}
+			}
+			want(t, w.Err(), zk.ErrSessionExpired)
+			must(t, c.Close()) // there is nothing left to close
+		})
 }

@@ -53,7 +53,8 @@ func TestDialFailsFastOnTLSErrors(t *testing.T) {
 		{"valid", secure, trust(), ""},
 		{"another CA", secure, &tls.Config{RootCAs: other.pool}, "zkctl --ca"},
 		{"another name", secure, &tls.Config{RootCAs: ca.pool, ServerName: "db.example"}, "for another host"},
-		{"expired", secure, &tls.Config{RootCAs: ca.pool, Time: func() time.Time { return time.Now().Add(48 * time.Hour) }}, "has expired"},
+		{"expired", secure, &tls.Config{RootCAs: ca.pool,
+			Time: func() time.Time { return time.Now().Add(48 * time.Hour) }}, "has expired"},
 		{"a server without TLS", plain, trust(), "does not speak TLS"},
 		{"a server with TLS", secure, nil, "speaks TLS"},
 		{"a server with mutual TLS", picky, nil, "speaks TLS"},
@@ -68,7 +69,9 @@ func TestDialFailsFastOnTLSErrors(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) { checkDial(t, c.says, ClientConfig{Servers: []string{c.addr}, TLS: c.cfg}) })
 	}
 	t.Run("two servers", func(t *testing.T) {
-		checkDial(t, "for another host", ClientConfig{Servers: []string{secure, picky}, TLS: &tls.Config{RootCAs: ca.pool, ServerName: "db.example"}})
+		checkDial(t, "for another host", ClientConfig{
+			Servers: []string{secure, picky}, TLS: &tls.Config{RootCAs: ca.pool, ServerName: "db.example"},
+		})
 		checkDial(t, "", ClientConfig{Servers: []string{picky, secure, plain}, TLS: trust()}) // one of them is enough
 	})
 	t.Run("ZooKeeper without TLS", func(t *testing.T) {
@@ -76,7 +79,8 @@ func TestDialFailsFastOnTLSErrors(t *testing.T) {
 	})
 }
 
-// checkDial calls Dial and Open. Both must fail fast with says, or succeed if it is empty.
+// checkDial calls Dial and Open. Both must fail fast with says, or succeed if
+// it is empty.
 func checkDial(t *testing.T, says string, cfg ClientConfig) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
@@ -93,7 +97,8 @@ func checkDial(t *testing.T, says string, cfg ClientConfig) {
 		switch {
 		case says == "":
 			must(t, err)
-		case !errors.Is(err, zk.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), says) || !strings.Contains(err.Error(), cfg.Servers[0][:10]):
+		case !errors.Is(err, zk.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) ||
+			!strings.Contains(err.Error(), says) || !strings.Contains(err.Error(), cfg.Servers[0][:10]):
 			t.Errorf("%v, want %q", err, says)
 		}
 	}
@@ -154,18 +159,19 @@ func TestDialErrorIncludesPermanentFailure(t *testing.T) {
 	defer cancel()
 	refused := errors.New("refused")
 	tries := 0
-	_, err := Dial(ctx, ClientConfig{Servers: []string{addr, "b:1"}, TLS: &tls.Config{}, Dial: func(ctx context.Context, to string) (net.Conn, error) {
-		if to != addr {
-			tries++
-			return nil, refused
-		}
-		if tries < 2 {
-			return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
-		}
-		cancel() // both have failed, and are remembered
-		<-ctx.Done()
-		return nil, ctx.Err()
-	}})
+	_, err := Dial(ctx, ClientConfig{Servers: []string{addr, "b:1"}, TLS: &tls.Config{},
+		Dial: func(ctx context.Context, to string) (net.Conn, error) {
+			if to != addr {
+				tries++
+				return nil, refused
+			}
+			if tries < 2 {
+				return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
+			}
+			cancel() // both have failed, and are remembered
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}})
 	want(t, err, zk.ErrUnavailable)
 	want(t, err, refused)
 	if err == nil || !strings.Contains(err.Error(), "a CA that is not trusted") {

@@ -9,6 +9,7 @@ import (
 	"encoding/hex"
 	"net"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -28,8 +29,9 @@ func (s *cannedConn) SetDeadline(time.Time) error      { return nil }
 func (s *cannedConn) SetReadDeadline(time.Time) error  { return nil }
 func (s *cannedConn) SetWriteDeadline(time.Time) error { return nil }
 
-// FuzzClientReplies gives a client that waits for an answer of every kind whatever bytes a server may send: it must
-// neither panic nor take memory out of proportion to the bytes, and every caller must get an answer.
+// FuzzClientReplies gives a client that waits for an answer of every kind
+// whatever bytes a server may send: it must neither panic nor take memory out
+// of proportion to the bytes, and every caller must get an answer.
 func FuzzClientReplies(f *testing.F) {
 	c, err := newClient(ClientConfig{Servers: []string{"none:1"}})
 	if err != nil {
@@ -37,37 +39,62 @@ func FuzzClientReplies(f *testing.F) {
 	}
 	ctx := context.Background()
 	stat := zkproto.AppendStat(nil, zk.Stat{})
+	header := func(op zkproto.Opcode) []byte { return zkproto.MultiHeader{Op: op}.Append(nil) }
+	multi := func(parts ...[]byte) []byte { return zkproto.MultiEnd.Append(slices.Concat(parts...)) }
 	// Each kind of request with a good answer's body.
 	kinds := []struct {
 		do   func(c *Client) error
 		body []byte
 	}{
-		{func(c *Client) error { _, err := c.Create(ctx, "/a", nil, 0); return err }, append(zkproto.AppendString(nil, "/a"), stat...)},
-		{func(c *Client) error { _, _, _, err := c.GetW(ctx, "/a"); return err }, append(zkproto.AppendBuffer(nil, []byte("x")), stat...)},
+		{func(c *Client) error {
+			_, err := c.Create(ctx, "/a", nil, 0)
+			return err
+		}, append(zkproto.AppendString(nil, "/a"), stat...)},
+		{func(c *Client) error {
+			_, _, _, err := c.GetW(ctx, "/a")
+			return err
+		}, append(zkproto.AppendBuffer(nil, []byte("x")), stat...)},
 		{func(c *Client) error { _, _, _, err := c.ExistsW(ctx, "/a"); return err }, stat},
-		{func(c *Client) error { _, _, _, err := c.ChildrenW(ctx, "/a"); return err }, append(zkproto.AppendStrings(nil, []string{"b", "c"}), stat...)},
-		{func(c *Client) error { _, _, err := c.GetACL(ctx, "/a"); return err }, append(zkproto.AppendACL(nil, zk.OpenACL()), stat...)},
-		{func(c *Client) error { _, err := c.Ephemerals(ctx, "/a"); return err }, zkproto.AppendStrings(nil, []string{"/a"})},
-		{func(c *Client) error { _, err := c.Identities(ctx); return err }, zkproto.AppendString(zkproto.AppendString(zkproto.AppendInt(nil, 1), "ip"), "::")},
-		{func(c *Client) error { _, _, err := c.Config(ctx); return err }, append(zkproto.AppendString(nil, "version=0"), stat...)},
-		{func(c *Client) error { _, err := c.Watch(ctx, "/a", zk.WatchSubtree); return err }, zkproto.AppendInt(nil, 0)},
+		{func(c *Client) error {
+			_, _, _, err := c.ChildrenW(ctx, "/a")
+			return err
+		}, append(zkproto.AppendStrings(nil, []string{"b", "c"}), stat...)},
+		{func(c *Client) error {
+			_, _, err := c.GetACL(ctx, "/a")
+			return err
+		}, append(zkproto.AppendACL(nil, zk.OpenACL()), stat...)},
+		{func(c *Client) error {
+			_, err := c.Ephemerals(ctx, "/a")
+			return err
+		}, zkproto.AppendStrings(nil, []string{"/a"})},
+		{func(c *Client) error { _, err := c.Identities(ctx); return err },
+			zkproto.AppendString(zkproto.AppendString(zkproto.AppendInt(nil, 1), "ip"), "::")},
+		{func(c *Client) error { _, _, err := c.Config(ctx); return err },
+			append(zkproto.AppendString(nil, "version=0"), stat...)},
+		{func(c *Client) error {
+			_, err := c.Watch(ctx, "/a", zk.WatchSubtree)
+			return err
+		}, zkproto.AppendInt(nil, 0)},
 		{func(c *Client) error { _, err := c.Descendants(ctx, "/a"); return err }, zkproto.AppendInt(nil, 3)},
 		{func(c *Client) error { return c.Sync(ctx) }, zkproto.AppendString(nil, "/")},
 		{func(c *Client) error { _, err := c.SASL(ctx, nil); return err }, zkproto.AppendBuffer(nil, nil)},
 		{func(c *Client) error { _, err := c.Txn(ctx, OpCreate("/a", nil, 0), OpDelete("/a", -1)); return err },
-			zkproto.MultiEnd.Append(zkproto.MultiHeader{Op: zkproto.OpDelete}.Append(append(zkproto.AppendString(zkproto.MultiHeader{Op: zkproto.OpCreate2}.Append(nil), "/a"), stat...)))},
+			multi(header(zkproto.OpCreate2), path("/a"), stat, header(zkproto.OpDelete))},
 		{func(c *Client) error { _, err := c.Txn(ctx, OpDelete("/a", -1)); return err },
-			zkproto.MultiEnd.Append(zkproto.AppendInt(zkproto.MultiHeader{Op: zkproto.OpError, Code: -101}.Append(nil), -101))},
+			zkproto.MultiEnd.Append(zkproto.AppendInt(zkproto.MultiHeader{Op: zkproto.OpError, Code: -101}.Append(nil),
+				-101))},
 		{func(c *Client) error {
 			_, err := c.MultiRead(ctx, zk.ReadRequest{Path: "/a"}, zk.ReadRequest{Path: "/a", Children: true})
 			return err
-		}, zkproto.MultiEnd.Append(zkproto.AppendStrings(zkproto.MultiHeader{Op: zkproto.OpGetChildren}.Append(append(zkproto.AppendBuffer(zkproto.MultiHeader{Op: zkproto.OpGetData}.Append(nil), nil), stat...)), []string{"b"}))},
+		}, multi(header(zkproto.OpGetData), zkproto.AppendBuffer(nil, nil), stat,
+			header(zkproto.OpGetChildren), zkproto.AppendStrings(nil, []string{"b"}))},
 	}
 	for i, k := range kinds {
 		frame := append(zkproto.ReplyHeader{Xid: 1, Zxid: 5}.Append(nil), k.body...)
 		f.Add(byte(i), append(binary.BigEndian.AppendUint32(nil, uint32(len(frame))), frame...))
 	}
-	event := (&zkproto.WatcherEvent{Kind: 4, State: zkproto.StateConnected, Path: "/a"}).Append(zkproto.ReplyHeader{Xid: zkproto.XidEvent, Zxid: 5}.Append(nil))
+	event := (&zkproto.WatcherEvent{Kind: 4, State: zkproto.StateConnected,
+		Path: "/a"}).Append(zkproto.ReplyHeader{Xid: zkproto.XidEvent, Zxid: 5}.Append(nil))
 	f.Add(byte(0), append(binary.BigEndian.AppendUint32(nil, uint32(len(event))), event...))
 	f.Add(byte(0), []byte{0x7f, 0xff, 0xff, 0xff, 1, 2, 3})
 
@@ -113,7 +140,8 @@ func FuzzConnectResponse(f *testing.F) {
 		}
 		var again zkproto.ConnectResponse
 		must(t, again.Decode(zkproto.NewFrameDecoder(r.Append(nil))))
-		if again.Session != r.Session || again.Timeout != r.Timeout || !bytes.Equal(again.Password, r.Password) || again.ReadOnly != r.ReadOnly {
+		if again.Session != r.Session || again.Timeout != r.Timeout || !bytes.Equal(again.Password, r.Password) ||
+			again.ReadOnly != r.ReadOnly {
 			t.Errorf("%+v became %+v", r, again)
 		}
 	})

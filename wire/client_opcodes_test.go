@@ -24,7 +24,8 @@ type recorder struct {
 	conn net.Conn         // the newest
 }
 
-// recordedConn is a connection of a recorder. The client writes whole frames; the first has no header.
+// recordedConn is a connection of a recorder. The client writes whole frames;
+// the first has no header.
 type recordedConn struct {
 	net.Conn
 	r         *recorder
@@ -105,21 +106,25 @@ func (r *recorder) cut() {
 	r.conn.Close()
 }
 
-// everyOpcode sends every request of the protocol that a client may send (section 4 of docs/spec/wire-protocol.md), by
-// the call that is for it, and looks at the frames.
+// everyOpcode sends every request of the protocol that a client may send
+// (section 4 of docs/spec/wire-protocol.md), by the call that is for it, and
+// looks at the frames.
 func everyOpcode(t *testing.T, servers []string) {
 	way := map[bool]*recorder{false: {}, true: {}}
 	clients := map[bool]*Client{}
 	var ctx context.Context
 	for legacy, r := range way {
-		ctx, clients[legacy] = newTestClient(t, ClientConfig{Servers: servers, Legacy: legacy, Dial: r.dial, Timeout: time.Minute})
+		ctx, clients[legacy] = newTestClient(t, ClientConfig{
+			Servers: servers, Legacy: legacy, Dial: r.dial, Timeout: time.Minute,
+		})
 	}
 	_, err := clients[false].Txn(ctx, OpCreate("/ops", nil, zk.Persistent), OpCreate("/ops/d", nil, zk.Persistent))
 	must(t, err)
 	way[false].take(false)
 
 	const modern, legacy = false, true
-	// again breaks the connection under a watch and returns when the client has another: a ping that is lost is repeated.
+	// again breaks the connection under a watch and returns when the client has
+	// another: a ping that is lost is repeated.
 	again := func(c *Client, r *recorder) error {
 		r.cut()
 		return c.Ping(ctx)
@@ -138,13 +143,15 @@ func everyOpcode(t *testing.T, servers []string) {
 			}
 			return err
 		}, nil},
-		{[]zkproto.Opcode{zkproto.OpMulti, zkproto.OpCreate, zkproto.OpSetData, zkproto.OpCheck, zkproto.OpDelete}, legacy, func(c *Client) error {
-			results, err := c.Txn(ctx, OpCreate("/ops/t-", nil, zk.Sequential), OpSet("/ops/a", nil, 0), OpCheck("/ops/a", 1), OpDelete("/ops/a", 1))
-			if err == nil && results[0].Path != "/ops/t-0000000002" {
-				t.Errorf("results %+v", results)
-			}
-			return err
-		}, nil},
+		{[]zkproto.Opcode{zkproto.OpMulti, zkproto.OpCreate, zkproto.OpSetData, zkproto.OpCheck, zkproto.OpDelete},
+			legacy, func(c *Client) error {
+				results, err := c.Txn(ctx, OpCreate("/ops/t-", nil, zk.Sequential), OpSet("/ops/a", nil, 0),
+					OpCheck("/ops/a", 1), OpDelete("/ops/a", 1))
+				if err == nil && results[0].Path != "/ops/t-0000000002" {
+					t.Errorf("results %+v", results)
+				}
+				return err
+			}, nil},
 		{[]zkproto.Opcode{zkproto.OpGetChildren}, legacy, func(c *Client) error {
 			names, st, err := c.Children(ctx, "/ops")
 			if !slices.Equal(names, []string{"d", "t-0000000002"}) || st != (zk.Stat{}) {
@@ -152,7 +159,8 @@ func everyOpcode(t *testing.T, servers []string) {
 			}
 			return err
 		}, nil},
-		{[]zkproto.Opcode{zkproto.OpGetChildren, zkproto.OpDelete, zkproto.OpGetData, zkproto.OpExists, zkproto.OpSetData, zkproto.OpSync}, legacy, func(c *Client) error {
+		{[]zkproto.Opcode{zkproto.OpGetChildren, zkproto.OpDelete, zkproto.OpGetData, zkproto.OpExists,
+			zkproto.OpSetData, zkproto.OpSync}, legacy, func(c *Client) error {
 			_, _, children, err := c.ChildrenW(ctx, "/ops")
 			must(t, err)
 			must(t, c.Delete(ctx, "/ops/t-0000000002", 0))
@@ -174,7 +182,8 @@ func everyOpcode(t *testing.T, servers []string) {
 			}
 			_, err := c.Create(ctx, "/ops/box", nil, zk.Container)
 			none(err)
-			_, err = c.Txn(ctx, OpCreate("/ops/t", nil, zk.Persistent), OpCreate("/ops/ttl", nil, zk.Persistent).WithTTL(time.Hour))
+			_, err = c.Txn(ctx, OpCreate("/ops/t", nil, zk.Persistent),
+				OpCreate("/ops/ttl", nil, zk.Persistent).WithTTL(time.Hour))
 			none(err)
 			_, err = c.Watch(ctx, "/ops", zk.WatchNode)
 			none(err)
@@ -192,7 +201,8 @@ func everyOpcode(t *testing.T, servers []string) {
 			none(err)
 			return nil
 		}, nil},
-		{[]zkproto.Opcode{zkproto.OpGetData, zkproto.OpExists}, legacy, func(c *Client) error { // not even to remove a watch
+		// not even to remove a watch
+		{[]zkproto.Opcode{zkproto.OpGetData, zkproto.OpExists}, legacy, func(c *Client) error {
 			watching, stop := context.WithCancel(ctx)
 			_, _, data, err := c.GetW(watching, "/ops/d")
 			must(t, err)
@@ -218,12 +228,28 @@ func everyOpcode(t *testing.T, servers []string) {
 			_, err := c.Do(ctx, OpCreate("/ops/ttl", nil, zk.Persistent).WithTTL(time.Hour))
 			return err
 		}, nil},
-		{[]zkproto.Opcode{zkproto.OpDelete}, modern, func(c *Client) error { return c.Delete(ctx, "/ops/ttl", 0) }, nil},
-		{[]zkproto.Opcode{zkproto.OpExists}, modern, func(c *Client) error { _, _, err := c.Exists(ctx, "/ops"); return err }, nil},
-		{[]zkproto.Opcode{zkproto.OpGetData}, modern, func(c *Client) error { _, _, err := c.Get(ctx, "/ops"); return err }, nil},
-		{[]zkproto.Opcode{zkproto.OpSetData}, modern, func(c *Client) error { _, err := c.Set(ctx, "/ops/b", nil, 0); return err }, nil},
-		{[]zkproto.Opcode{zkproto.OpGetACL}, modern, func(c *Client) error { _, _, err := c.GetACL(ctx, "/ops/b"); return err }, nil},
-		{[]zkproto.Opcode{zkproto.OpSetACL}, modern, func(c *Client) error { _, err := c.SetACL(ctx, "/ops/b", zk.OpenACL(), 0); return err }, nil},
+		{[]zkproto.Opcode{zkproto.OpDelete}, modern, func(c *Client) error { return c.Delete(ctx, "/ops/ttl", 0) },
+			nil},
+		{[]zkproto.Opcode{zkproto.OpExists}, modern, func(c *Client) error {
+			_, _, err := c.Exists(ctx, "/ops")
+			return err
+		}, nil},
+		{[]zkproto.Opcode{zkproto.OpGetData}, modern, func(c *Client) error {
+			_, _, err := c.Get(ctx, "/ops")
+			return err
+		}, nil},
+		{[]zkproto.Opcode{zkproto.OpSetData}, modern, func(c *Client) error {
+			_, err := c.Set(ctx, "/ops/b", nil, 0)
+			return err
+		}, nil},
+		{[]zkproto.Opcode{zkproto.OpGetACL}, modern, func(c *Client) error {
+			_, _, err := c.GetACL(ctx, "/ops/b")
+			return err
+		}, nil},
+		{[]zkproto.Opcode{zkproto.OpSetACL}, modern, func(c *Client) error {
+			_, err := c.SetACL(ctx, "/ops/b", zk.OpenACL(), 0)
+			return err
+		}, nil},
 		{[]zkproto.Opcode{zkproto.OpGetChildren2}, modern, func(c *Client) error {
 			_, st, err := c.Children(ctx, "/ops")
 			if st.NumChildren != 3 {
@@ -233,30 +259,48 @@ func everyOpcode(t *testing.T, servers []string) {
 		}, nil},
 		{[]zkproto.Opcode{zkproto.OpSync}, modern, func(c *Client) error { return c.Sync(ctx) }, nil},
 		{[]zkproto.Opcode{zkproto.OpPing}, modern, func(c *Client) error { return c.Ping(ctx) }, nil},
-		{[]zkproto.Opcode{zkproto.OpMulti, zkproto.OpCheck}, modern, func(c *Client) error { _, err := c.Do(ctx, OpCheck("/ops", 0)); return err }, nil}, // alone it is no request (WP-23)
-		{[]zkproto.Opcode{zkproto.OpMulti, zkproto.OpCreate2, zkproto.OpCreateContainer, zkproto.OpCreateTTL}, modern, func(c *Client) error {
-			_, err := c.Txn(ctx, OpCreate("/ops/1", nil, zk.Persistent), OpCreate("/ops/2", nil, zk.Container), OpCreate("/ops/3", nil, zk.Sequential).WithTTL(time.Hour))
+		// alone it is no request (WP-23)
+		{[]zkproto.Opcode{zkproto.OpMulti, zkproto.OpCheck}, modern, func(c *Client) error {
+			_, err := c.Do(ctx, OpCheck("/ops", 0))
 			return err
 		}, nil},
-		{[]zkproto.Opcode{zkproto.OpMultiRead, zkproto.OpGetData, zkproto.OpGetChildren}, modern, func(c *Client) error {
-			_, err := c.MultiRead(ctx, zk.ReadRequest{Path: "/ops"}, zk.ReadRequest{Path: "/ops", Children: true})
-			return err
-		}, nil},
+		{[]zkproto.Opcode{zkproto.OpMulti, zkproto.OpCreate2, zkproto.OpCreateContainer, zkproto.OpCreateTTL}, modern,
+			func(c *Client) error {
+				_, err := c.Txn(ctx, OpCreate("/ops/1", nil, zk.Persistent), OpCreate("/ops/2", nil, zk.Container),
+					OpCreate("/ops/3", nil, zk.Sequential).WithTTL(time.Hour))
+				return err
+			}, nil},
+		{[]zkproto.Opcode{zkproto.OpMultiRead, zkproto.OpGetData, zkproto.OpGetChildren}, modern,
+			func(c *Client) error {
+				_, err := c.MultiRead(ctx, zk.ReadRequest{Path: "/ops"}, zk.ReadRequest{Path: "/ops", Children: true})
+				return err
+			}, nil},
 		{[]zkproto.Opcode{zkproto.OpReconfig}, modern, func(c *Client) error {
 			_, _, err := c.Reconfig(ctx, nil, []string{"9"}, nil, -1)
 			return err
 		}, []zk.Code{zk.ErrReconfigDisabled}},
-		{[]zkproto.Opcode{zkproto.OpGetEphemerals}, modern, func(c *Client) error { _, err := c.Ephemerals(ctx, "/"); return err }, nil},
-		{[]zkproto.Opcode{zkproto.OpCountChildren}, modern, func(c *Client) error { _, err := c.Descendants(ctx, "/ops"); return err }, nil},
-		{[]zkproto.Opcode{zkproto.OpWhoAmI}, modern, func(c *Client) error { _, err := c.Identities(ctx); return err }, nil},
-		{[]zkproto.Opcode{zkproto.OpAuth}, modern, func(c *Client) error { return c.AddAuth(ctx, zk.Auth{Scheme: "digest", Cred: []byte("ann:1")}) }, nil},
-		{[]zkproto.Opcode{zkproto.OpGetData, zkproto.OpCheckWatches, zkproto.OpRemoveWatches}, modern, func(c *Client) error {
-			_, _, _, err := c.GetW(ctx, "/ops")
-			must(t, err)
-			must(t, c.CheckWatches(ctx, "/ops", zk.WatchTypeData))
-			return c.RemoveWatches(ctx, "/ops", zk.WatchTypeAny)
+		{[]zkproto.Opcode{zkproto.OpGetEphemerals}, modern, func(c *Client) error {
+			_, err := c.Ephemerals(ctx, "/")
+			return err
 		}, nil},
-		{[]zkproto.Opcode{zkproto.OpGetData, zkproto.OpAuth, zkproto.OpSetWatches}, modern, func(c *Client) error { // WT-30
+		{[]zkproto.Opcode{zkproto.OpCountChildren}, modern, func(c *Client) error {
+			_, err := c.Descendants(ctx, "/ops")
+			return err
+		}, nil},
+		{[]zkproto.Opcode{zkproto.OpWhoAmI}, modern, func(c *Client) error { _, err := c.Identities(ctx); return err },
+			nil},
+		{[]zkproto.Opcode{zkproto.OpAuth}, modern, func(c *Client) error {
+			return c.AddAuth(ctx, zk.Auth{Scheme: "digest", Cred: []byte("ann:1")})
+		}, nil},
+		{[]zkproto.Opcode{zkproto.OpGetData, zkproto.OpCheckWatches, zkproto.OpRemoveWatches}, modern,
+			func(c *Client) error {
+				_, _, _, err := c.GetW(ctx, "/ops")
+				must(t, err)
+				must(t, c.CheckWatches(ctx, "/ops", zk.WatchTypeData))
+				return c.RemoveWatches(ctx, "/ops", zk.WatchTypeAny)
+			}, nil},
+		// WT-30
+		{[]zkproto.Opcode{zkproto.OpGetData, zkproto.OpAuth, zkproto.OpSetWatches}, modern, func(c *Client) error {
 			_, _, _, err := c.GetW(ctx, "/ops")
 			must(t, err)
 			return again(c, way[modern])

@@ -216,7 +216,8 @@ func (c *Client) GetACL(ctx context.Context, path string) ([]zk.ACL, zk.Stat, er
 		acl []zk.ACL
 		st  zk.Stat
 	}
-	q.read, q.body, q.decode = true, pathBody(c.full(path)), func(d *zkproto.Decoder) { r.acl, r.st = d.ACL(), d.Stat() }
+	q.read, q.body = true, pathBody(c.full(path))
+	q.decode = func(d *zkproto.Decoder) { r.acl, r.st = d.ACL(), d.Stat() }
 	if err := c.do(ctx, q); err != nil {
 		return nil, zk.Stat{}, err
 	}
@@ -250,7 +251,8 @@ func (c *Client) SetACL(ctx context.Context, path string, acl []zk.ACL, version 
 // Sync returns once the server has applied everything that was answered anywhere before the call.
 func (c *Client) Sync(ctx context.Context) error {
 	return c.do(ctx, clientRequest{
-		op: zkproto.OpSync, name: "sync", read: true, body: pathBody(c.full("/")), decode: func(d *zkproto.Decoder) { d.Text() },
+		op: zkproto.OpSync, name: "sync", read: true, body: pathBody(c.full("/")),
+		decode: func(d *zkproto.Decoder) { d.Text() },
 	})
 }
 
@@ -292,12 +294,13 @@ func authBody(a zk.Auth) func([]byte) []byte {
 // Identities returns the identities that the server has for this client.
 func (c *Client) Identities(ctx context.Context) ([]zk.Identity, error) {
 	var ids []zk.Identity
-	q := clientRequest{op: zkproto.OpWhoAmI, name: "who am i", read: true, body: noBody, decode: func(d *zkproto.Decoder) {
-		ids = nil
-		for range max(d.Count(8), 0) {
-			ids = append(ids, zk.Identity{Scheme: d.NullableText(), ID: d.NullableText()})
-		}
-	}}
+	q := clientRequest{op: zkproto.OpWhoAmI, name: "who am i", read: true, body: noBody,
+		decode: func(d *zkproto.Decoder) {
+			ids = nil
+			for range max(d.Count(8), 0) {
+				ids = append(ids, zk.Identity{Scheme: d.NullableText(), ID: d.NullableText()})
+			}
+		}}
 	if err := c.do(ctx, q); err != nil {
 		return nil, err
 	}
@@ -355,7 +358,9 @@ func (c *Client) Reconfig(
 	}
 	joining, leaving, members = slices.Clone(joining), slices.Clone(leaving), slices.Clone(members)
 	q := clientRequest{op: zkproto.OpReconfig, name: "reconfig", path: zkproto.ConfigPath,
-		body:   func(b []byte) []byte { return zkproto.AppendLong(list(list(list(b, joining), leaving), members), from) },
+		body: func(b []byte) []byte {
+			return zkproto.AppendLong(list(list(list(b, joining), leaving), members), from)
+		},
 		decode: func(d *zkproto.Decoder) { r.text, r.st = d.NullableText(), d.Stat() }}
 	if err := c.do(ctx, q); err != nil {
 		return "", zk.Stat{}, err

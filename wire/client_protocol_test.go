@@ -44,7 +44,10 @@ func (f *fakeServer) accept(timeout time.Duration) (*rawClient, zkproto.ConnectR
 	r.waitLimit = 0
 	var q zkproto.ConnectRequest
 	must(f.t, q.Decode(zkproto.NewFrameDecoder(r.receive())))
-	res := zkproto.ConnectResponse{Timeout: int32(timeout.Milliseconds()), Session: 7, Password: bytes.Repeat([]byte{9}, zkproto.PasswordSize), HasReadOnly: true}
+	res := zkproto.ConnectResponse{
+		Timeout: int32(timeout.Milliseconds()), Session: 7, Password: bytes.Repeat([]byte{9}, zkproto.PasswordSize),
+		HasReadOnly: true,
+	}
 	r.send(res.Append(nil))
 	return r, q
 }
@@ -93,7 +96,8 @@ func async(fn func() error) <-chan error {
 	return ch
 }
 
-// result waits for what later's function returns, in the bubble's time: a call that nobody answers fails the test.
+// result waits for what later's function returns, in the bubble's time: a call
+// that nobody answers fails the test.
 func result(t *testing.T, ch <-chan error) error {
 	t.Helper()
 	select {
@@ -110,11 +114,15 @@ const hour = time.Hour // a session timeout that is never reached
 // The client's requests are exact to the byte, and it decodes the replies of a
 // real server (sections 4, 5 and 12 of docs/spec/wire-protocol.md).
 func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
-	const stat = "0000000000000002 0000000000000005 000001a209a0b173 000001a209a0b173 00000002 00000001 00000000 0000000000000000 00000001 00000001 0000000000000003"
+	const stat = "0000000000000002 0000000000000005 000001a209a0b173 000001a209a0b173 00000002 00000001 00000000 " +
+		"0000000000000000 00000001 00000001 0000000000000003"
 	const acl = "00000001 0000001f 00000005 776f726c64 00000006 616e796f6e65"
 	same := func(t *testing.T, st zk.Stat) {
 		t.Helper()
-		want := zk.Stat{Czxid: 2, Mzxid: 5, Pzxid: 3, Ctime: time.UnixMilli(0x1a209a0b173), Mtime: time.UnixMilli(0x1a209a0b173), Version: 2, Cversion: 1, DataLength: 1, NumChildren: 1}
+		want := zk.Stat{
+			Czxid: 2, Mzxid: 5, Pzxid: 3, Ctime: time.UnixMilli(0x1a209a0b173), Mtime: time.UnixMilli(0x1a209a0b173),
+			Version: 2, Cversion: 1, DataLength: 1, NumChildren: 1,
+		}
 		if st != want {
 			t.Errorf("stat %+v, want %+v", st, want)
 		}
@@ -143,10 +151,13 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 			return err
 		}, "00000013 00000002 2f67 00000000 " + acl + " 00000004", "00000002 2f67 " + stat, 0},
 		{"create ttl", func(t *testing.T, c *Client) error {
-			_, err := c.Do(ctx, OpCreate("/g", nil, zk.Persistent).WithTTL(time.Second).WithACL(zk.ACL{Perm: 1, Scheme: "ip", ID: "::"}))
+			_, err := c.Do(ctx, OpCreate("/g", nil, zk.Persistent).WithTTL(time.Second).WithACL(zk.ACL{Perm: 1,
+				Scheme: "ip", ID: "::"}))
 			return err
-		}, "00000015 00000002 2f67 ffffffff 00000001 00000001 00000002 6970 00000002 3a3a 00000005 00000000000003e8", "00000002 2f67 " + stat, 0},
-		{"delete", func(t *testing.T, c *Client) error { return c.Delete(ctx, "/g", 3) }, "00000002 00000002 2f67 00000003", "", 0},
+		}, "00000015 00000002 2f67 ffffffff 00000001 00000001 00000002 6970 00000002 3a3a 00000005 00000000000003e8",
+			"00000002 2f67 " + stat, 0},
+		{"delete", func(t *testing.T, c *Client) error { return c.Delete(ctx, "/g", 3) },
+			"00000002 00000002 2f67 00000003", "", 0},
 		{"exists", func(t *testing.T, c *Client) error {
 			st, ok, _, err := c.ExistsW(ctx, "/g")
 			if same(t, st); !ok {
@@ -188,7 +199,8 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 				t.Errorf("children %q", names)
 			}
 			return err
-		}, "0000000c 0000000a 2f7a6f6f6b6565706572 01", "00000002 00000005 71756f7461 00000006 636f6e666967 " + stat, 0},
+		}, "0000000c 0000000a 2f7a6f6f6b6565706572 01", "00000002 00000005 71756f7461 00000006 636f6e666967 " + stat,
+			0},
 		{"sync", func(t *testing.T, c *Client) error { return c.Sync(ctx) }, "00000009 00000001 2f", "00000001 2f", 0},
 		{"descendants", func(t *testing.T, c *Client) error {
 			n, err := c.Descendants(ctx, "/g")
@@ -232,8 +244,12 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 			}
 			return err
 		}, "00000010 00000003 612c62 00000001 63 ffffffff 0000000000000009", "00000001 78 " + stat, 0},
-		{"check watches", func(t *testing.T, c *Client) error { return c.CheckWatches(ctx, "/g", zk.WatchTypeData) }, "00000011 00000002 2f67 00000002", "", 0},
-		{"remove watches", func(t *testing.T, c *Client) error { return c.RemoveWatches(ctx, "/g", zk.WatchTypeAny) }, "00000012 00000002 2f67 00000003", "", zk.ErrNoWatch},
+		{"check watches", func(t *testing.T, c *Client) error {
+			return c.CheckWatches(ctx, "/g", zk.WatchTypeData)
+		}, "00000011 00000002 2f67 00000002", "", 0},
+		{"remove watches", func(t *testing.T, c *Client) error {
+			return c.RemoveWatches(ctx, "/g", zk.WatchTypeAny)
+		}, "00000012 00000002 2f67 00000003", "", zk.ErrNoWatch},
 		{"add watch", func(t *testing.T, c *Client) error {
 			_, err := c.Watch(ctx, "/g", zk.WatchSubtree)
 			return err
@@ -244,7 +260,9 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 				same(t, results[1].Stat)
 			}
 			return err
-		}, "0000000e  0000000d 00 ffffffff 00000002 2f67 00000001  00000005 00 ffffffff 00000002 2f67 00000001 7a 00000001  ffffffff 01 ffffffff",
+		},
+			"0000000e  0000000d 00 ffffffff 00000002 2f67 00000001  00000005 00 ffffffff 00000002 2f67 00000001 7a " +
+				"00000001  ffffffff 01 ffffffff",
 			"0000000d 00 00000000  00000005 00 00000000 " + stat + " ffffffff 01 ffffffff", 0},
 		{"failed txn", func(t *testing.T, c *Client) error { // WP-32
 			_, err := c.Txn(ctx, OpCheck("/g", 1), OpDelete("/nope", -1), OpCheck("/g", 1))
@@ -255,20 +273,29 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 				return nil
 			}
 			return err
-		}, "0000000e  0000000d 00 ffffffff 00000002 2f67 00000001  00000002 00 ffffffff 00000005 2f6e6f7065 ffffffff  0000000d 00 ffffffff 00000002 2f67 00000001  ffffffff 01 ffffffff",
-			"ffffffff 00 00000000 00000000  ffffffff 00 ffffff9b ffffff9b  ffffffff 00 fffffffe fffffffe  ffffffff 01 ffffffff", 0},
+		},
+			"0000000e  0000000d 00 ffffffff 00000002 2f67 00000001  00000002 00 ffffffff 00000005 2f6e6f7065 " +
+				"ffffffff  " +
+				"0000000d 00 ffffffff 00000002 2f67 00000001  ffffffff 01 ffffffff",
+			"ffffffff 00 00000000 00000000  ffffffff 00 ffffff9b ffffff9b  ffffffff 00 fffffffe fffffffe  ffffffff " +
+				"01 ffffffff", 0},
 		{"empty txn", func(t *testing.T, c *Client) error {
 			_, err := c.Txn(ctx)
 			return err
 		}, "0000000e ffffffff 01 ffffffff", "ffffffff 01 ffffffff", 0},
 		{"multi read", func(t *testing.T, c *Client) error {
-			results, err := c.MultiRead(ctx, zk.ReadRequest{Path: "/g"}, zk.ReadRequest{Path: "/g", Children: true}, zk.ReadRequest{Path: "/g"})
-			if err == nil && (string(results[0].Data) != "v" || results[1].Names[0] != "k" || results[2].Code != zk.ErrNoAuth) {
+			results, err := c.MultiRead(ctx, zk.ReadRequest{Path: "/g"}, zk.ReadRequest{Path: "/g", Children: true},
+				zk.ReadRequest{Path: "/g"})
+			if err == nil && (string(results[0].Data) != "v" || results[1].Names[0] != "k" ||
+				results[2].Code != zk.ErrNoAuth) {
 				t.Errorf("results %+v", results)
 			}
 			return err
-		}, "00000016  00000004 00 ffffffff 00000002 2f67 00  00000008 00 ffffffff 00000002 2f67 00  00000004 00 ffffffff 00000002 2f67 00  ffffffff 01 ffffffff",
-			"00000004 00 00000000 00000001 76 " + stat + " 00000008 00 00000000 00000001 00000001 6b  ffffffff 00 ffffff9a ffffff9a  ffffffff 01 ffffffff", 0},
+		},
+			"00000016  00000004 00 ffffffff 00000002 2f67 00  00000008 00 ffffffff 00000002 2f67 00  00000004 00 " +
+				"ffffffff 00000002 2f67 00  ffffffff 01 ffffffff",
+			"00000004 00 00000000 00000001 76 " + stat +
+				" 00000008 00 00000000 00000001 00000001 6b  ffffffff 00 ffffff9a ffffff9a  ffffffff 01 ffffffff", 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -276,7 +303,8 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 				done := async(func() error { return tt.do(t, c) })
 				r.expect("00000001" + tt.request)
 				r.answer(1, 11, tt.refusing, unhex(t, tt.reply)...)
-				if err := result(t, done); tt.refusing == 0 && err != nil || tt.refusing != 0 && !errors.Is(err, tt.refusing) {
+				if err := result(t, done); tt.refusing == 0 && err != nil ||
+					tt.refusing != 0 && !errors.Is(err, tt.refusing) {
 					t.Errorf("error %v, want %v", err, tt.refusing)
 				}
 				if c.LastZxid() != 11 { // WP-21
@@ -297,7 +325,9 @@ func TestClientEncodesRequestsAndDecodesReplies(t *testing.T) {
 func TestClientRestoresAuthAndWatchesOnReconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeServer(t)
-		c, r := f.client(ClientConfig{Timeout: 4 * time.Second, Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("a:b")}}}, hour)
+		c, r := f.client(ClientConfig{
+			Timeout: 4 * time.Second, Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("a:b")}},
+		}, hour)
 		const auth = "fffffffc 00000064 00000000 00000006 646967657374 00000003 613a62"
 		done := async(func() error { _, _, _, err := c.GetW(t.Context(), "/d"); return err })
 		r.expect("00000001 00000004 00000002 2f64 01")
@@ -313,15 +343,18 @@ func TestClientRestoresAuthAndWatchesOnReconnect(t *testing.T) {
 		must(t, result(t, done))
 		// An event's zxid counts in the connect request (SS-17). It does not count in
 		// setWatches, because other events of its transaction may be lost.
-		r.send((&zkproto.WatcherEvent{Kind: 3, State: zkproto.StateConnected, Path: "/other"}).Append(zkproto.ReplyHeader{Xid: zkproto.XidEvent, Zxid: 99}.Append(nil)))
+		r.send((&zkproto.WatcherEvent{Kind: 3, State: zkproto.StateConnected,
+			Path: "/other"}).Append(zkproto.ReplyHeader{Xid: zkproto.XidEvent, Zxid: 99}.Append(nil)))
 		r.nc.Close()
 
 		r, q := f.accept(hour)
-		if q.LastZxid != 99 || q.Session != 7 || !bytes.Equal(q.Password, bytes.Repeat([]byte{9}, 16)) || q.Timeout != 4000 || q.ReadOnly || !q.HasReadOnly {
+		if q.LastZxid != 99 || q.Session != 7 || !bytes.Equal(q.Password, bytes.Repeat([]byte{9}, 16)) ||
+			q.Timeout != 4000 || q.ReadOnly || !q.HasReadOnly {
 			t.Errorf("connect request %+v", q)
 		}
 		r.expect(auth)
-		r.expect("fffffff8 00000065 0000000000000017 00000001 00000002 2f64 00000001 00000002 2f65 00000001 00000002 2f63")
+		r.expect("fffffff8 00000065 0000000000000017 00000001 00000002 2f64 00000001 00000002 2f65 00000001 " +
+			"00000002 2f63")
 		r.answer(zkproto.XidSetWatches, 23, 0)
 		r.answer(zkproto.XidAuth, 0, 0) // out of order (WP-40)
 		done = async(func() error { _, err := c.Watch(t.Context(), "/p", zk.WatchNode); return err })
@@ -336,7 +369,8 @@ func TestClientRestoresAuthAndWatchesOnReconnect(t *testing.T) {
 
 		r, _ = f.accept(hour)
 		r.expect(auth)
-		r.expect("fffffff8 00000069 0000000000000019 00000001 00000002 2f64 00000001 00000002 2f65 00000001 00000002 2f63 00000001 00000002 2f70 00000001 00000002 2f72")
+		r.expect("fffffff8 00000069 0000000000000019 00000001 00000002 2f64 00000001 00000002 2f65 00000001 00000002 " +
+			"2f63 00000001 00000002 2f70 00000001 00000002 2f72")
 		go c.Detach()
 		r.wantClosed()
 	})
@@ -387,7 +421,8 @@ func TestCanceledRequestKeepsRepliesInOrder(t *testing.T) {
 		}
 		second := async(func() error { return c.Delete(t.Context(), "/h", -1) })
 		r.expect("00000002 00000002 00000002 2f68 ffffffff")
-		// The canceled request still fills the window, so the third waits until its deadline.
+		// The canceled request still fills the window, so the third waits until
+		// its deadline.
 		ctx, cancel2 := context.WithTimeout(t.Context(), time.Second)
 		defer cancel2()
 		err = c.Delete(ctx, "/i", -1)
@@ -471,7 +506,8 @@ func TestClientReconnectsAfterInvalidReply(t *testing.T) {
 			r, _ = f.accept(hour)
 			write := async(func() error { _, err := c.Txn(t.Context(), OpDelete("/g", 0)); return err })
 			r.receive()
-			r.answer(2, 1, 0, unhex(t, "00000002 00 00000000 00000002 00 00000000 ffffffff 01 ffffffff")...) // two results for one operation
+			// two results for one operation
+			r.answer(2, 1, 0, unhex(t, "00000002 00 00000000 00000002 00 00000000 ffffffff 01 ffffffff")...)
 			err := result(t, write)
 			if want(t, err, zk.ErrMarshalling); !zk.MaybeApplied(err) {
 				t.Errorf("error %v", err)
@@ -521,7 +557,11 @@ func TestClientCloseWaitsForPendingReplies(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		refused := errors.New("refused")
-		_, err = Dial(ctx, ClientConfig{Servers: []string{"a:1", "b:2"}, Dial: func(context.Context, string) (net.Conn, error) { return nil, refused }})
+		_, err = Dial(ctx, ClientConfig{
+			Servers: []string{"a:1", "b:2"}, Dial: func(context.Context, string) (net.Conn, error) {
+				return nil, refused
+			},
+		})
 		want(t, err, zk.ErrUnavailable)
 		want(t, err, refused)
 		want(t, err, context.DeadlineExceeded)
@@ -533,7 +573,11 @@ func TestClientCloseWaitsForPendingReplies(t *testing.T) {
 func TestClientReportsRejectedAuth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeServer(t)
-		cfg := ClientConfig{Servers: []string{"fake:1"}, Dial: f.dial, Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("a:b")}, {Scheme: "nonsense"}}}
+		cfg := ClientConfig{
+			Servers: []string{"fake:1"}, Dial: f.dial, Auth: []zk.Auth{
+				{Scheme: "digest", Cred: []byte("a:b")}, {Scheme: "nonsense"},
+			},
+		}
 		dial := func() <-chan error {
 			return async(func() error {
 				c, err := Dial(t.Context(), cfg)
@@ -635,7 +679,8 @@ func TestClientWarnsOnceOfChangedTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		f := newFakeServer(t)
-		c, r := f.client(ClientConfig{Timeout: 2 * time.Second, Logger: slog.New(slog.NewTextHandler(&log, nil))}, 2*time.Second)
+		c, r := f.client(ClientConfig{Timeout: 2 * time.Second, Logger: slog.New(slog.NewTextHandler(&log, nil))},
+			2*time.Second)
 		again := func(timeout time.Duration, warnings int) {
 			t.Helper()
 			r.nc.Close()

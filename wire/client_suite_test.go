@@ -19,7 +19,8 @@ import (
 
 var superDigest = zk.DigestID("super:secret")
 
-// newTestClient dials, and closes the client at the end. The context bounds every wait of the test.
+// newTestClient dials, and closes the client at the end. The context bounds
+// every wait of the test.
 func newTestClient(t *testing.T, cfg ClientConfig) (context.Context, *Client) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
@@ -145,7 +146,8 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		if z.Path != "/modes/0000000002" { // DM-9
 			t.Errorf("a sequential znode is called %s", z.Path)
 		}
-		if paths, err := c.Ephemerals(ctx, "/modes"); err != nil || !slices.Equal(paths, []string{"/modes/0000000002", "/modes/e"}) {
+		if paths, err := c.Ephemerals(ctx, "/modes"); err != nil ||
+			!slices.Equal(paths, []string{"/modes/0000000002", "/modes/e"}) {
 			t.Errorf("ephemerals %q, %v", paths, err)
 		}
 		_, err = c.Create(ctx, "/modes/e/child", nil, zk.Persistent)
@@ -172,7 +174,8 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 
 	t.Run("txn", func(t *testing.T) {
 		ctx, c := dial(t, nil)
-		results, err := c.Txn(ctx, OpCreate("/txn", nil, zk.Persistent), OpCreate("/txn/s-", []byte("x"), zk.Sequential), OpSet("/txn", []byte("v"), 0),
+		results, err := c.Txn(ctx, OpCreate("/txn", nil, zk.Persistent),
+			OpCreate("/txn/s-", []byte("x"), zk.Sequential), OpSet("/txn", []byte("v"), 0),
 			OpCheck("/txn", 1), OpCreate("/txn/box", nil, zk.Container), OpDelete("/txn/box", 0))
 		must(t, err)
 		if results[1].Path != "/txn/s-0000000000" || results[2].Stat.Version != 1 || results[3].Path != "/txn" {
@@ -181,7 +184,8 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		_, err = c.Txn(ctx, OpSet("/txn", nil, 1), OpDelete("/none", -1), OpCheck("/txn", -1)) // DM-58
 		want(t, err, zk.ErrNoNode)
 		failed, ok := errors.AsType[*zk.TxnError](err)
-		if !ok || failed.Index != 1 || !errors.Is(failed.Steps[0], zk.ErrRolledBack) || !errors.Is(failed.Steps[2], zk.ErrRolledBack) {
+		if !ok || failed.Index != 1 || !errors.Is(failed.Steps[0], zk.ErrRolledBack) ||
+			!errors.Is(failed.Steps[2], zk.ErrRolledBack) {
 			t.Errorf("error %v, %+v", err, failed)
 		}
 		if st, _, err := c.Exists(ctx, "/txn"); err != nil || st.Version != 1 {
@@ -191,9 +195,12 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		must(t, err) // DM-60
 		_, err = c.Do(ctx, OpCheck("/txn", 7))
 		want(t, err, zk.ErrBadVersion)
-		reads, err := c.MultiRead(ctx, zk.ReadRequest{Path: "/txn"}, zk.ReadRequest{Path: "/none"}, zk.ReadRequest{Path: "/txn", Children: true}) // DM-66
+		// DM-66
+		reads, err := c.MultiRead(ctx, zk.ReadRequest{Path: "/txn"}, zk.ReadRequest{Path: "/none"},
+			zk.ReadRequest{Path: "/txn", Children: true})
 		must(t, err)
-		if string(reads[0].Data) != "v" || reads[1].Code != zk.ErrNoNode || !slices.Equal(reads[2].Names, []string{"s-0000000000"}) {
+		if string(reads[0].Data) != "v" || reads[1].Code != zk.ErrNoNode ||
+			!slices.Equal(reads[2].Names, []string{"s-0000000000"}) {
 			t.Errorf("reads %+v", reads)
 		}
 	})
@@ -222,7 +229,9 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		want(t, err, zk.ErrInvalidACL)
 		ids, err := other.Identities(ctx)
 		must(t, err)
-		if !slices.ContainsFunc(ids, func(id zk.Identity) bool { return id.Scheme == "digest" && strings.HasPrefix(id.ID, "ann") }) {
+		if !slices.ContainsFunc(ids, func(id zk.Identity) bool {
+			return id.Scheme == "digest" && strings.HasPrefix(id.ID, "ann")
+		}) {
 			t.Errorf("identities %v", ids)
 		}
 		_, third := dial(t, nil)
@@ -319,11 +328,17 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		must(t, err)
 		must(t, c.Delete(ctx, "/long/x/k", -1))
 		must(t, c.Delete(ctx, "/long/x", -1))
-		for _, e := range [...]zk.EventType{zk.EventCreated, zk.EventChildren, zk.EventChanged, zk.EventChildren, zk.EventDeleted} { // WT-7
+		// WT-7
+		for _, e := range [...]zk.EventType{
+			zk.EventCreated, zk.EventChildren, zk.EventChanged, zk.EventChildren, zk.EventDeleted,
+		} {
 			wantEvent(t, ctx, node.Events(), e, "/long/x")
 		}
-		for _, e := range [...]zk.Event{{Type: zk.EventCreated, Path: "/long"}, {Type: zk.EventCreated, Path: "/long/x"}, {Type: zk.EventCreated, Path: "/long/x/k"},
-			{Type: zk.EventChanged, Path: "/long/x/k"}, {Type: zk.EventChanged, Path: "/long/x"}, {Type: zk.EventDeleted, Path: "/long/x/k"}, {Type: zk.EventDeleted, Path: "/long/x"}} { // WT-6
+		for _, e := range [...]zk.Event{{Type: zk.EventCreated, Path: "/long"},
+			{Type: zk.EventCreated, Path: "/long/x"}, {Type: zk.EventCreated, Path: "/long/x/k"},
+			// WT-6
+			{Type: zk.EventChanged, Path: "/long/x/k"}, {Type: zk.EventChanged, Path: "/long/x"},
+			{Type: zk.EventDeleted, Path: "/long/x/k"}, {Type: zk.EventDeleted, Path: "/long/x"}} {
 			wantEvent(t, ctx, tree.Events(), e.Type, e.Path)
 		}
 		wantEvent(t, ctx, set.Events(), zk.EventChildren, "/long/x")
@@ -333,7 +348,8 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 			t.Errorf("a closed watch: %v", node.Err())
 		}
 		must(t, client2.Close())
-		want(t, client.RemoveWatches(ctx, "/long/x", zk.WatchTypeAny), zk.ErrNoWatch) // where others watch, 3.8.0's CheckWatches errs
+		// where others watch, 3.8.0's CheckWatches errs
+		want(t, client.RemoveWatches(ctx, "/long/x", zk.WatchTypeAny), zk.ErrNoWatch)
 		wantEvent(t, ctx, tree.Events(), zk.EventSession, "/long")
 		for _, err := range tree.All() {
 			want(t, err, zk.ErrClosed)
@@ -469,14 +485,18 @@ func clientSuite(t *testing.T, servers func(*testing.T) []string) {
 		want(t, a.Err(), zk.ErrClosed)
 		_, _, err = a.Get(ctx, "/")
 		want(t, err, zk.ErrClosed)
-		_, b := dial(t, func(cfg *ClientConfig) { cfg.Session, cfg.Password, cfg.LastZxid = a.ID(), a.Password(), a.LastZxid() })
+		_, b := dial(t, func(cfg *ClientConfig) {
+			cfg.Session, cfg.Password, cfg.LastZxid = a.ID(), a.Password(), a.LastZxid()
+		})
 		if b.ID() != a.ID() {
 			t.Errorf("session %v became %v", a.ID(), b.ID())
 		}
 		if paths, err := b.Ephemerals(ctx, "/taken"); err != nil || len(paths) != 1 {
 			t.Errorf("ephemerals %q, %v", paths, err)
 		}
-		_, err = Dial(ctx, ClientConfig{Servers: servers(t), Session: a.ID(), Password: make([]byte, zkproto.PasswordSize)})
+		_, err = Dial(ctx, ClientConfig{
+			Servers: servers(t), Session: a.ID(), Password: make([]byte, zkproto.PasswordSize),
+		})
 		want(t, err, zk.ErrSessionExpired)
 		must(t, b.Ping(ctx)) // a wrong password does not end the session
 		must(t, b.Close())

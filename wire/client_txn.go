@@ -133,7 +133,9 @@ func (c *Client) prepare(o *Op) (zkproto.Opcode, func([]byte) []byte, int, error
 			return zkproto.AppendInt(zkproto.AppendBuffer(zkproto.AppendString(b, full), o.data), o.version)
 		}, size, nil
 	case zkproto.OpDelete, zkproto.OpCheck:
-		return o.op, func(b []byte) []byte { return zkproto.AppendInt(zkproto.AppendString(b, full), o.version) }, size, nil
+		return o.op, func(b []byte) []byte {
+			return zkproto.AppendInt(zkproto.AppendString(b, full), o.version)
+		}, size, nil
 	}
 	return 0, nil, 0, errors.New("a zero Op")
 }

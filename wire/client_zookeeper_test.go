@@ -18,7 +18,9 @@ func startZooKeeper(t *testing.T) *zookeeper.Server {
 	zookeeper.Require(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	s, err := zookeeper.Start(ctx, zookeeper.Options{Properties: []string{"zookeeper.DigestAuthenticationProvider.superDigest=" + superDigest}})
+	s, err := zookeeper.Start(ctx, zookeeper.Options{
+		Properties: []string{"zookeeper.DigestAuthenticationProvider.superDigest=" + superDigest},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +30,8 @@ func startZooKeeper(t *testing.T) *zookeeper.Server {
 
 func TestClientWorksWithZooKeeper(t *testing.T) {
 	s := startZooKeeper(t)
-	if _, err := Open(t.Context(), ClientConfig{Servers: []string{s.Addr}}); !errors.Is(err, zk.ErrUnimplemented) { // RS-1
+	// RS-1
+	if _, err := Open(t.Context(), ClientConfig{Servers: []string{s.Addr}}); !errors.Is(err, zk.ErrUnimplemented) {
 		t.Errorf("Open: %v", err)
 	}
 	clientSuite(t, func(*testing.T) []string { return []string{s.Addr} })

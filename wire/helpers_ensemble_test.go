@@ -19,7 +19,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// ensemble is an ensemble in virtual time whose members all serve clients, over a network in memory.
+// ensemble is an ensemble in virtual time whose members all serve clients, over
+// a network in memory.
 type ensemble struct {
 	*zktest.Cluster
 	t       *testing.T
@@ -52,8 +53,10 @@ func bubble(t *testing.T, members int, cfg zktest.Config, change func(*Server), 
 			for _, s := range e.servers {
 				s.Close()
 				err := <-ended
-				crashed := errors.Is(err, zk.ErrSystem) && strings.HasSuffix(err.Error(), "the member has crashed") // its store failed before the member stopped
-				if !crashed && !errors.Is(err, ErrServerClosed) && !errors.Is(err, zk.ErrClosed) && !errors.Is(err, zk.ErrNotMember) {
+				// its store failed before the member stopped
+				crashed := errors.Is(err, zk.ErrSystem) && strings.HasSuffix(err.Error(), "the member has crashed")
+				if !crashed && !errors.Is(err, ErrServerClosed) && !errors.Is(err, zk.ErrClosed) &&
+					!errors.Is(err, zk.ErrNotMember) {
 					t.Errorf("Serve: %v", err)
 				}
 			}
@@ -121,7 +124,8 @@ func (e *ensemble) leader() int {
 func (e *ensemble) attach(i int, r *rawClient, seen int64) *rawClient {
 	e.t.Helper()
 	d := e.dial(i)
-	if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: r.session, Password: r.password, LastZxid: seen, HasReadOnly: true}) || d.session != r.session {
+	if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: r.session, Password: r.password, LastZxid: seen,
+		HasReadOnly: true}) || d.session != r.session {
 		e.t.Fatalf("not attached: %+v", d)
 	}
 	return d

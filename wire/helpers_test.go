@@ -177,7 +177,8 @@ func (r *rawClient) tryConnected() error {
 	}
 	var res zkproto.ConnectResponse
 	err = res.Decode(zkproto.NewFrameDecoder(b))
-	r.session, r.password, r.timeout, r.readOnly = res.Session, append([]byte{}, res.Password...), res.Timeout, res.ReadOnly
+	r.session, r.password, r.timeout, r.readOnly = res.Session, append([]byte{}, res.Password...), res.Timeout,
+		res.ReadOnly
 	return err
 }
 

@@ -47,9 +47,10 @@ func commands() []command {
 			func(m *monitor, _ context.Context, _ map[string][]string) (fields, error) {
 				return pairs(m.environment(), func(key string) string { return key }), nil
 			}},
-		{"get_trace_mask gtmk", true, false, func(m *monitor, _ context.Context, _ map[string][]string) (fields, error) {
-			return fields{"tracemask": m.traceMask.Load()}, nil
-		}},
+		{"get_trace_mask gtmk", true, false,
+			func(m *monitor, _ context.Context, _ map[string][]string) (fields, error) {
+				return fields{"tracemask": m.traceMask.Load()}, nil
+			}},
 		{"hash", false, false, func(m *monitor, _ context.Context, _ map[string][]string) (fields, error) {
 			list := []fields{}
 			for _, d := range m.member.Digests() {

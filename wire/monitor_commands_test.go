@@ -23,22 +23,27 @@ func TestCommandsReportServerState(t *testing.T) {
 	ask := func(name string) fields { return s.Command(t.Context(), name, nil, false) }
 
 	clients := ask("cons")["connections"].([]fields)
-	if len(clients) != 1 || clients[0]["session_id"] != id || clients[0]["last_operation"] != "GETD" || clients[0]["packets_received"] != int64(3) {
+	if len(clients) != 1 || clients[0]["session_id"] != id || clients[0]["last_operation"] != "GETD" ||
+		clients[0]["packets_received"] != int64(3) {
 		t.Errorf("connections: %v", clients)
 	}
-	if got := ask("watches")["session_id_to_watched_paths"].(map[string][]string); !slices.Equal(got[decimal(zk.SessionID(id))], []string{"/e"}) {
-		t.Errorf("watches: %v", got)
+	watched := ask("watches")["session_id_to_watched_paths"].(map[string][]string)
+	if !slices.Equal(watched[decimal(zk.SessionID(id))], []string{"/e"}) {
+		t.Errorf("watches: %v", watched)
 	}
 	if got := ask("wchp")["path_to_session_ids"].(map[string][]int64); !slices.Equal(got["/e"], []int64{id}) {
 		t.Errorf("watches by path: %v", got)
 	}
-	if got := ask("dump")["session_id_to_ephemeral_paths"].(map[string][]string); !slices.Equal(got[decimal(zk.SessionID(id))], []string{"/e"}) {
-		t.Errorf("dump: %v", got)
+	owned := ask("dump")["session_id_to_ephemeral_paths"].(map[string][]string)
+	if !slices.Equal(owned[decimal(zk.SessionID(id))], []string{"/e"}) {
+		t.Errorf("dump: %v", owned)
 	}
-	if got := ask("conf"); got["command"] != "configuration" || got["max_client_cnxns"] != int64(60) || got["client_port"].(int64) <= 0 {
+	if got := ask("conf"); got["command"] != "configuration" || got["max_client_cnxns"] != int64(60) ||
+		got["client_port"].(int64) <= 0 {
 		t.Errorf("configuration: %v", got)
 	}
-	if got := ask("srvr"); got["node_count"] != m.Stats().Znodes+1 || got["server_stats"].(fields)["server_state"] != "standalone" {
+	if got := ask("srvr"); got["node_count"] != m.Stats().Znodes+1 ||
+		got["server_stats"].(fields)["server_state"] != "standalone" {
 		t.Errorf("server_stats: %v", got)
 	}
 	if got := ask("srst"); got["error"] == nil || s.Stats().Received != 3 {
@@ -47,7 +52,8 @@ func TestCommandsReportServerState(t *testing.T) {
 	if got := s.Command(t.Context(), "srst", nil, true); got["error"] != nil || s.Stats().Received != 0 {
 		t.Errorf("stat_reset: %v", got)
 	}
-	if got := s.Command(t.Context(), "stmk", map[string][]string{"traceMask": {"7"}}, true); got["tracemask"] != int64(7) || s.monitor.traceMask.Load() != 7 {
+	if got := s.Command(t.Context(), "stmk", map[string][]string{"traceMask": {"7"}},
+		true); got["tracemask"] != int64(7) || s.monitor.traceMask.Load() != 7 {
 		t.Errorf("set_trace_mask: %v", got)
 	}
 	if got := ask("leader"); got["error"] != "server is not initialized" {
@@ -72,7 +78,8 @@ func TestCommandsReportRoles(t *testing.T) {
 		if got := s.Command(e.ctx, "obsr", nil, false); got["synced_observers"] != 1 {
 			t.Errorf("observers: %v", got)
 		}
-		if got := s.Command(e.ctx, "voting_view", nil, false)["current_config"].(fields); len(got) != 2 || got[zktest.Name(l)] == nil {
+		if got := s.Command(e.ctx, "voting_view", nil, false)["current_config"].(fields); len(got) != 2 ||
+			got[zktest.Name(l)] == nil {
 			t.Errorf("voting_view: %v", got)
 		}
 		if got := s.Command(e.ctx, "zabstate", nil, false); got["voting"] != true || got["zabstate"] != "broadcast" {

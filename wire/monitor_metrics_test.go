@@ -58,26 +58,35 @@ func summaryKeys(key string, detailed bool) (keys []string) {
 
 // everyKey are the keys that mntr has in every role (OP-20, OP-24).
 func everyKey() []string {
-	keys := strings.Fields(`version server_state avg_latency min_latency max_latency packets_received packets_sent num_alive_connections
-		outstanding_requests znode_count ephemerals_count watch_count approximate_data_size open_file_descriptor_count max_file_descriptor_count
-		uptime global_sessions local_sessions quorum_size pending_syncs last_client_response_size min_client_response_size max_client_response_size
-		auth_failed_count outstanding_tls_handshake looking_count snap_count commit_count proposal_count connection_request_count
-		connection_revalidate_count connection_drop_count connection_rejected stale_sessions_expired sessionless_connections_expired
-		cnxn_closed_without_zk_server_running tls_handshake_exceeded unsuccessful_handshake bytes_received_count response_bytes watch_bytes throttled_ops large_requests_rejected digest_mismatches_count ensemble_auth_fail unrecoverable_error_count
-		ttl_node_created_count ttl_node_deleted_count op_count_total op_count_create op_count_delete op_count_get_data op_count_set_data
-		op_count_get_children op_count_exists op_count_multi op_count_sync op_count_ping`)
-	for _, key := range strings.Fields("readlatency updatelatency propagation_latency quorum_ack_latency write_final_proc_time_ms") {
+	keys := strings.Fields(`
+		version server_state avg_latency min_latency max_latency packets_received packets_sent
+		num_alive_connections outstanding_requests znode_count ephemerals_count watch_count approximate_data_size
+		open_file_descriptor_count max_file_descriptor_count uptime global_sessions local_sessions quorum_size
+		pending_syncs last_client_response_size min_client_response_size max_client_response_size
+		auth_failed_count outstanding_tls_handshake looking_count snap_count commit_count proposal_count
+		connection_request_count connection_revalidate_count connection_drop_count connection_rejected
+		stale_sessions_expired sessionless_connections_expired cnxn_closed_without_zk_server_running
+		tls_handshake_exceeded unsuccessful_handshake bytes_received_count response_bytes watch_bytes
+		throttled_ops large_requests_rejected digest_mismatches_count ensemble_auth_fail unrecoverable_error_count
+		ttl_node_created_count ttl_node_deleted_count op_count_total op_count_create op_count_delete
+		op_count_get_data op_count_set_data op_count_get_children op_count_exists op_count_multi op_count_sync
+		op_count_ping`)
+	for _, key := range strings.Fields("readlatency updatelatency propagation_latency quorum_ack_latency " +
+		"write_final_proc_time_ms") {
 		keys = append(keys, summaryKeys(key, true)...)
 	}
-	for _, key := range strings.Fields(`fsynctime snapshottime dbinittime startup_txns_loaded election_time follower_sync_time unavailable_time
-		leader_unavailable_time node_created_watch_count node_deleted_watch_count node_changed_watch_count node_children_watch_count`) {
+	for _, key := range strings.Fields(`
+		fsynctime snapshottime dbinittime startup_txns_loaded election_time follower_sync_time unavailable_time
+		leader_unavailable_time node_created_watch_count node_deleted_watch_count node_changed_watch_count
+		node_children_watch_count`) {
 		keys = append(keys, summaryKeys(key, false)...)
 	}
 	return keys
 }
 
 // leaderKeys are those that the leader of an ensemble has as well.
-var leaderKeys = strings.Fields("peer_state leader_uptime learners synced_followers synced_non_voting_followers synced_observers last_proposal_size min_proposal_size max_proposal_size")
+var leaderKeys = strings.Fields("peer_state leader_uptime learners synced_followers synced_non_voting_followers " +
+	"synced_observers last_proposal_size min_proposal_size max_proposal_size")
 
 // Each action of a client changes the keys that count it by the right amount
 // (OP-20, DM-78).
@@ -94,7 +103,8 @@ func TestMntrCountsRequests(t *testing.T) {
 		eventually(t, "earlier connections are closed, and their replies counted", func() bool {
 			st := m.Stats()
 			n := st.Proposals.Count
-			return s.Stats().Connections == 1 && st.Commits.Count == n && st.Applies.Count == n && st.Propagation.Count == n
+			return s.Stats().Connections == 1 && st.Commits.Count == n && st.Applies.Count == n &&
+				st.Propagation.Count == n
 		})
 		return readMntr(t, dial(t, addr))
 	}
@@ -110,7 +120,8 @@ func TestMntrCountsRequests(t *testing.T) {
 		}
 	}
 	c.want(0, zkproto.OpCreate, createBody("/zookeeper/quota/app", "", 0))
-	c.want(0, zkproto.OpCreate, createBody("/zookeeper/quota/app/zookeeper_limits", "count=2,bytes=100=;byteHardLimit=200;countHardLimit=-1", 0))
+	c.want(0, zkproto.OpCreate, createBody("/zookeeper/quota/app/zookeeper_limits",
+		"count=2,bytes=100=;byteHardLimit=200;countHardLimit=-1", 0))
 	c.want(0, zkproto.OpCreate, createBody("/zookeeper/quota/app/zookeeper_stats", "", 0))
 	for _, tt := range []struct {
 		what  string
@@ -118,38 +129,53 @@ func TestMntrCountsRequests(t *testing.T) {
 		moved string // KEY=BY; BY + is any that is more than 0
 	}{
 		{"a write", func() { c.want(0, zkproto.OpCreate, createBody("/app", "data", 0)) },
-			"cnt_updatelatency=1 op_count_create=1 op_count_total=1 bytes_received_count=59 response_bytes=28 cnt_fsynctime=+ proposal_count=1 commit_count=1 cnt_quorum_ack_latency=1 cnt_propagation_latency=1 cnt_readlatency=0 packets_received=1 cnt_app_write_per_namespace=1 sum_app_write_per_namespace=55 app_quota_count_usage_per_namespace=1 app_quota_bytes_usage_per_namespace=4"},
+			"cnt_updatelatency=1 op_count_create=1 op_count_total=1 bytes_received_count=59 response_bytes=28 " +
+				"cnt_fsynctime=+ proposal_count=1 commit_count=1 cnt_quorum_ack_latency=1 cnt_propagation_latency=1 " +
+				"cnt_readlatency=0 packets_received=1 cnt_app_write_per_namespace=1 sum_app_write_per_namespace=55 " +
+				"app_quota_count_usage_per_namespace=1 app_quota_bytes_usage_per_namespace=4"},
 		{"a read", func() { c.want(0, zkproto.OpGetData, pathWatch("/app", true)) },
-			"cnt_readlatency=1 op_count_get_data=1 cnt_updatelatency=0 proposal_count=0 watch_count=1 cnt_app_read_per_namespace=1 sum_app_read_per_namespace=96"},
+			"cnt_readlatency=1 op_count_get_data=1 cnt_updatelatency=0 proposal_count=0 watch_count=1 " +
+				"cnt_app_read_per_namespace=1 sum_app_read_per_namespace=96"},
 		{"a change that is watched", func() { c.want(0, zkproto.OpSetData, setBody("/app", "more", -1)) },
-			"cnt_updatelatency=1 op_count_set_data=1 watch_count=-1 watch_bytes=36 cnt_node_changed_watch_count=1 sum_node_changed_watch_count=1 cnt_node_created_watch_count=0"},
+			"cnt_updatelatency=1 op_count_set_data=1 watch_count=-1 watch_bytes=36 cnt_node_changed_watch_count=1 " +
+				"sum_node_changed_watch_count=1 cnt_node_created_watch_count=0"},
 		{"a persistent watch, and a creation and a deletion below it", func() {
 			c.want(0, zkproto.OpAddWatch, pathVersion("/app", 1))
 			c.want(0, zkproto.OpGetChildren, pathWatch("/app", true))
 			c.want(0, zkproto.OpCreate2, createBody("/app/x", "", 0))
 			c.want(0, zkproto.OpDelete, pathVersion("/app/x", -1))
-		}, "op_count_add_watch=1 op_count_get_children=1 op_count_create2=1 op_count_delete=1 cnt_node_created_watch_count=1 cnt_node_deleted_watch_count=1 cnt_node_children_watch_count=1 cnt_app_write_per_namespace=2"},
+		},
+			"op_count_add_watch=1 op_count_get_children=1 op_count_create2=1 op_count_delete=1 " +
+				"cnt_node_created_watch_count=1 cnt_node_deleted_watch_count=1 cnt_node_children_watch_count=1 " +
+				"cnt_app_write_per_namespace=2"},
 		{"what the quota refuses", func() {
 			c.want(zk.ErrQuotaExceeded, zkproto.OpCreate, createBody("/app/y", strings.Repeat("y", 300), 0))
-		}, "app_quota_exceeded_error_per_namespace=1 cnt_app_write_per_namespace=0 op_count_create=1 app_quota_bytes_usage_per_namespace=0"},
+		},
+			"app_quota_exceeded_error_per_namespace=1 cnt_app_write_per_namespace=0 op_count_create=1 " +
+				"app_quota_bytes_usage_per_namespace=0"},
 		{"ping, sync and exists of nothing", func() {
 			c.want(0, zkproto.OpPing, nil)
 			c.want(0, zkproto.OpSync, zkproto.AppendString(nil, "/"))
 			c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/app/none", false))
 		}, "op_count_ping=1 op_count_sync=1 op_count_exists=1 cnt_readlatency=2 cnt_app_read_per_namespace=0"},
 		{"a TTL znode", func() {
-			c.want(0, zkproto.OpCreateTTL, zkproto.AppendLong(createBody("/ttl", "", zkproto.FlagPersistentTTL), 100_000))
+			c.want(0, zkproto.OpCreateTTL,
+				zkproto.AppendLong(createBody("/ttl", "", zkproto.FlagPersistentTTL), 100_000))
 		}, "ttl_node_created_count=1 ttl_node_deleted_count=0 op_count_create_ttl=1 cnt_ttl_write_per_namespace=+"},
 		{"a session that comes back, and is closed", func() {
 			a := open(t, addr)
 			a.nc.Close()
 			eventually(t, "the connection is closed", func() bool { return s.Stats().Connections == 1 })
 			b := dial(t, addr)
-			if !b.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: a.session, Password: a.password, HasReadOnly: true}) {
+			if !b.connect(zkproto.ConnectRequest{
+				Timeout: 10_000, Session: a.session, Password: a.password, HasReadOnly: true,
+			}) {
 				t.Fatal("not attached")
 			}
 			b.want(0, zkproto.OpCloseSession, nil)
-		}, "connection_request_count=2 connection_revalidate_count=1 connection_drop_count=1 op_count_close_session=1 global_sessions=0 sessionless_connections_expired=0"},
+		},
+			"connection_request_count=2 connection_revalidate_count=1 connection_drop_count=1 " +
+				"op_count_close_session=1 global_sessions=0 sessionless_connections_expired=0"},
 		{"a request that is too long", func() {
 			a := open(t, addr)
 			a.write(zkproto.AppendInt(nil, 6000))
@@ -174,14 +200,17 @@ func TestMntrCountsRequests(t *testing.T) {
 	}
 	end := quiet()
 	for key, want := range map[string]float64{
-		"app_quota_count_limit_per_namespace": 2, "app_quota_bytes_limit_per_namespace": 200, "cnt_dbinittime": 1, "cnt_startup_txns_loaded": 1, "looking_count": 1,
-		"cnt_election_time": 1, "digest_mismatches_count": 0, "unrecoverable_error_count": 0, "throttled_ops": 0, "pending_syncs": 0,
+		"app_quota_count_limit_per_namespace": 2, "app_quota_bytes_limit_per_namespace": 200, "cnt_dbinittime": 1,
+		"cnt_startup_txns_loaded": 1, "looking_count": 1,
+		"cnt_election_time": 1, "digest_mismatches_count": 0, "unrecoverable_error_count": 0, "throttled_ops": 0,
+		"pending_syncs": 0,
 	} {
 		if got := end.number(key); got != want {
 			t.Errorf("%s is %s, not %v", key, end[key], want)
 		}
 	}
-	if end.number("max_readlatency") < end.number("p50_readlatency") || end.number("sum_readlatency") < end.number("max_readlatency") {
+	if end.number("max_readlatency") < end.number("p50_readlatency") ||
+		end.number("sum_readlatency") < end.number("max_readlatency") {
 		t.Errorf("read latencies do not fit: %v", end)
 	}
 }
@@ -202,8 +231,10 @@ func TestMntrReportsLeaderAndElections(t *testing.T) {
 				t.Errorf("mntr has no %s", key)
 			}
 		}
-		sizes := fmt.Sprintf("Proposal sizes last/min/max: %s/%s/%s\n", m["last_proposal_size"], m["min_proposal_size"], m["max_proposal_size"])
-		if text := e.dial(l).word("srvr"); !strings.HasSuffix(text, sizes) || m.number("max_proposal_size") < 9000 || m.number("last_proposal_size") > 1000 || m.number("min_proposal_size") < 1 {
+		sizes := fmt.Sprintf("Proposal sizes last/min/max: %s/%s/%s\n",
+			m["last_proposal_size"], m["min_proposal_size"], m["max_proposal_size"])
+		if text := e.dial(l).word("srvr"); !strings.HasSuffix(text, sizes) || m.number("max_proposal_size") < 9000 ||
+			m.number("last_proposal_size") > 1000 || m.number("min_proposal_size") < 1 {
 			t.Errorf("%s%s", text, sizes)
 		}
 		f := readMntr(t, e.dial(other))
@@ -212,12 +243,14 @@ func TestMntrReportsLeaderAndElections(t *testing.T) {
 				t.Errorf("a follower has %s %s", key, v)
 			}
 		}
-		if f["peer_state"] != "following - broadcast" || f.number("cnt_updatelatency") != 2 || f.number("proposal_count") != 0 || m.number("proposal_count") < 2 || m.number("cnt_leader_unavailable_time") != 1 || f.number("cnt_follower_sync_time") != 1 {
+		if f["peer_state"] != "following - broadcast" || f.number("cnt_updatelatency") != 2 ||
+			f.number("proposal_count") != 0 || m.number("proposal_count") < 2 ||
+			m.number("cnt_leader_unavailable_time") != 1 || f.number("cnt_follower_sync_time") != 1 {
 			t.Errorf("the follower says %v,\nthe leader %v", f, m)
 		}
 
-		// A session that falls silent is counted by the leader that lets it expire, a client that never said anything by its
-		// server.
+		// A session that falls silent is counted by the leader that lets it
+		// expire, a client that never said anything by its server.
 		e.open(other).nc.Close()
 		e.dial(l).wantClosed()
 		time.Sleep(time.Minute)
@@ -225,16 +258,20 @@ func TestMntrReportsLeaderAndElections(t *testing.T) {
 		if got := later.number("stale_sessions_expired") - m.number("stale_sessions_expired"); got < 1 {
 			t.Errorf("%v sessions expired", got)
 		}
-		if got := later.number("sessionless_connections_expired") - m.number("sessionless_connections_expired"); got != 1 || later["connection_request_count"] != m["connection_request_count"] {
-			t.Errorf("%v connections ended without a session, of %s that asked for one, %s before", got, later["connection_request_count"], m["connection_request_count"])
+		got := later.number("sessionless_connections_expired") - m.number("sessionless_connections_expired")
+		if got != 1 || later["connection_request_count"] != m["connection_request_count"] {
+			t.Errorf("%v connections ended without a session, of %s that asked for one, %s before",
+				got, later["connection_request_count"], m["connection_request_count"])
 		}
 
 		must(t, e.Crash(l))
 		must(t, e.Member(other).Ready(e.ctx))
 		must(t, e.servers[other].Ready(e.ctx))
 		after := readMntr(t, e.dial(other))
-		if after.number("looking_count") <= f.number("looking_count") || after.number("cnt_election_time") <= f.number("cnt_election_time") {
-			t.Errorf("after an election: looking_count %s, was %s; election_time %s, was %s", after["looking_count"], f["looking_count"], after["cnt_election_time"], f["cnt_election_time"])
+		if after.number("looking_count") <= f.number("looking_count") ||
+			after.number("cnt_election_time") <= f.number("cnt_election_time") {
+			t.Errorf("after an election: looking_count %s, was %s; election_time %s, was %s",
+				after["looking_count"], f["looking_count"], after["cnt_election_time"], f["cnt_election_time"])
 		}
 	})
 }

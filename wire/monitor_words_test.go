@@ -32,18 +32,27 @@ func TestWordsHaveZooKeepersFormat(t *testing.T) {
 	}
 	const number = `\d+`
 	version := regexp.QuoteMeta(DefaultVersion)
-	summary := `Latency min/avg/max: \d+/\d+\.\d{1,4}/\d+\nReceived: \d+\nSent: \d+\nConnections: 2\nOutstanding: 0\nZxid: 0x[0-9a-f]+\nMode: standalone\nNode count: 6\n`
+	summary := `Latency min/avg/max: \d+/\d+\.\d{1,4}/\d+\nReceived: \d+\nSent: \d+\nConnections: 2\nOutstanding: ` +
+		`0\nZxid: 0x[0-9a-f]+\nMode: standalone\nNode count: 6\n`
 	client := ` /127\.0\.0\.1:\d+\[1\]\(queued=0,recved=\d+,sent=\d+`
 	for _, tc := range [][2]string{
 		{"ruok", `imok`},
 		{"isro", `rw`},
 		{"srvr", `Zookeeper version: ` + version + `\n` + summary},
 		{"stat", `Zookeeper version: ` + version + `\nClients:\n(` + client + `\)\n){2}\n` + summary},
-		{"cons", `(` + client + `,sid=` + id + `,lop=SETD,est=\d{13},to=10000,lcxid=0x5,lzxid=0x[0-9a-f]+,lresp=\d+,llat=\d+,minlat=\d+,avglat=\d+,maxlat=\d+\)\n|` + client + `\)\n){2}\n`},
-		{"conf", `clientPort=\d+\nsecureClientPort=-1\ndataDir=\ndataDirSize=\d+\ndataLogDir=\ndataLogSize=\d+\ntickTime=2000\nmaxClientCnxns=60\nminSessionTimeout=1000\nmaxSessionTimeout=120000\nclientPortListenBacklog=-1\nserverId=.*\n`},
+		{"cons", `(` + client + `,sid=` + id +
+			`,lop=SETD,est=\d{13},to=10000,lcxid=0x5,lzxid=0x[0-9a-f]+,lresp=\d+,llat=\d+,minlat=\d+,avglat=\d+,` +
+			`maxlat=\d+\)\n|` + client + `\)\n){2}\n`},
+		{"conf",
+			`clientPort=\d+\nsecureClientPort=-1\ndataDir=\ndataDirSize=\d+\ndataLogDir=\ndataLogSize=\d+\n` +
+				`tickTime=2000\nmaxClientCnxns=60\nminSessionTimeout=1000\nmaxSessionTimeout=120000\n` +
+				`clientPortListenBacklog=-1\nserverId=.*\n`},
 		{"envi", `Environment:\nzookeeper\.version=3\.\d+\.\d+.*\nhost\.name=.*\n(\S+=.*\n)+`},
 		{"dirs", `datadir_size: \d+\nlogdir_size: \d+\n`},
-		{"dump", `SessionTracker dump:\nSession Sets \(1\)/\(1\):\n1 expire at .*:\n\t` + id + `\nephemeral nodes dump:\nSessions with Ephemerals \(1\):\n` + id + `:\n\t/e\nConnections dump:\nConnections Sets \(\d\)/\(2\):\n(\d expire at .*:\n(\tip: /127\.0\.0\.1:\d+ sessionId: 0x[0-9a-f]+\n)+)+`},
+		{"dump", `SessionTracker dump:\nSession Sets \(1\)/\(1\):\n1 expire at .*:\n\t` + id +
+			`\nephemeral nodes dump:\nSessions with Ephemerals \(1\):\n` + id +
+			`:\n\t/e\nConnections dump:\nConnections Sets \(\d\)/\(2\):\n(\d expire at .*:\n(\tip: /127\.0\.0\.1:\d+ ` +
+			`sessionId: 0x[0-9a-f]+\n)+)+`},
 		{"wchs", `1 connections watching 1 paths\nTotal watches:1\n`},
 		{"wchc", id + `\n\t/e\n\n`},
 		{"wchp", `/e\n\t` + id + `\n\n`},
@@ -70,9 +79,12 @@ func TestWordsHaveZooKeepersFormat(t *testing.T) {
 	gone()
 	got := dial(t, addr).word("mntr")
 	for key, want := range map[string]string{
-		"version": version, "server_state": "standalone", "znode_count": "6", "ephemerals_count": "1", "watch_count": "3", "global_sessions": "1",
-		"local_sessions": "0", "num_alive_connections": "2", "outstanding_requests": "0", "approximate_data_size": number, "uptime": number, "quorum_size": "1",
-		"avg_latency": `\d+\.\d+`, "min_latency": number, "max_latency": number, "packets_received": number, "packets_sent": number, "auth_failed_count": "0",
+		"version": version, "server_state": "standalone", "znode_count": "6", "ephemerals_count": "1",
+		"watch_count": "3", "global_sessions": "1",
+		"local_sessions": "0", "num_alive_connections": "2", "outstanding_requests": "0",
+		"approximate_data_size": number, "uptime": number, "quorum_size": "1",
+		"avg_latency": `\d+\.\d+`, "min_latency": number, "max_latency": number, "packets_received": number,
+		"packets_sent": number, "auth_failed_count": "0",
 		"max_client_response_size": `-?\d+`, "connection_rejected": "0",
 	} {
 		if !regexp.MustCompile(`(?m)^zk_` + key + `\t` + want + `$`).MatchString(got) {
@@ -112,11 +124,13 @@ func TestResetWordsClearTheirOwnStats(t *testing.T) {
 	cons := func(want string) {
 		t.Helper()
 		text := ask("cons")
-		if !regexp.MustCompile(`(?m)\(queued=0,` + strings.Replace(want, ",lop=", ",sid="+id+",lop=", 1) + `\)$`).MatchString(text) {
+		if !regexp.MustCompile(`(?m)\(queued=0,` + strings.Replace(want, ",lop=", ",sid="+id+",lop=", 1) +
+			`\)$`).MatchString(text) {
 			t.Errorf("cons has no %s:\n%s", want, text)
 		}
 	}
-	cons(`recved=1,sent=1,lop=SESS,est=\d{13},to=10000,lcxid=0x0,lzxid=0x[1-9a-f][0-9a-f]*,lresp=\d+,llat=\d+,minlat=\d+,avglat=\d+,maxlat=\d+`)
+	cons(`recved=1,sent=1,lop=SESS,est=\d{13},to=10000,lcxid=0x0,lzxid=0x[1-9a-f][0-9a-f]*,lresp=\d+,llat=\d+,` +
+		`minlat=\d+,avglat=\d+,maxlat=\d+`)
 
 	alone()
 	second, third := dial(t, addr), dial(t, addr)
@@ -124,7 +138,8 @@ func TestResetWordsClearTheirOwnStats(t *testing.T) {
 	must(t, second.nc.Close())
 	alone()
 	stranger := open(t, addr)
-	stranger.want(zk.ErrAuthFailed, zkproto.OpAuth, zkproto.AppendBuffer(zkproto.AppendString(zkproto.AppendInt(nil, 0), "nobody"), nil))
+	stranger.want(zk.ErrAuthFailed, zkproto.OpAuth,
+		zkproto.AppendBuffer(zkproto.AppendString(zkproto.AppendInt(nil, 0), "nobody"), nil))
 	stranger.wantClosed()
 	alone()
 	c.want(0, zkproto.OpCreate, createBody("/x", strings.Repeat("x", 5000), 0))
@@ -144,27 +159,35 @@ func TestResetWordsClearTheirOwnStats(t *testing.T) {
 	}
 	alone()
 	after := readMntr(t, dial(t, addr))
-	for key, want := range map[string]float64{"packets_received": 0, "packets_sent": 0, "max_latency": 0, "min_latency": 0, "avg_latency": 0, "last_client_response_size": -1, "min_client_response_size": -1, "max_client_response_size": -1} {
+	for key, want := range map[string]float64{
+		"packets_received": 0, "packets_sent": 0, "max_latency": 0, "min_latency": 0, "avg_latency": 0,
+		"last_client_response_size": -1, "min_client_response_size": -1, "max_client_response_size": -1,
+	} {
 		if got := after.number(key); got != want {
 			t.Errorf("after srst %s is %v", key, got)
 		}
 	}
-	for _, key := range strings.Fields(`auth_failed_count connection_rejected connection_request_count connection_drop_count bytes_received_count response_bytes
-		op_count_create op_count_get_data op_count_auth op_count_total cnt_readlatency sum_updatelatency cnt_updatelatency proposal_count cnt_fsynctime cnt_x_read_per_namespace`) {
+	for _, key := range strings.Fields(`
+		auth_failed_count connection_rejected connection_request_count connection_drop_count bytes_received_count
+		response_bytes op_count_create op_count_get_data op_count_auth op_count_total cnt_readlatency
+		sum_updatelatency cnt_updatelatency proposal_count cnt_fsynctime cnt_x_read_per_namespace`) {
 		if got := after.number(key); got < before.number(key) || got <= 0 && key != "sum_updatelatency" {
 			t.Errorf("srst took %s from %s to %s", key, before[key], after[key])
 		}
 	}
 	cons(`recved=3,sent=3,lop=GETD,.*`)
 	c.want(0, zkproto.OpGetData, pathWatch("/x", false))
-	if st := s.Stats(); st.Received != 1 || st.Sent != 1 || st.MinLatency == 0 || st.MinLatency != st.MaxLatency || st.AvgLatency != st.MaxLatency || st.Reads.Count != was.Reads.Count+1 || st.RuleBreakers != was.RuleBreakers || was.RuleBreakers == 0 {
+	if st := s.Stats(); st.Received != 1 || st.Sent != 1 || st.MinLatency == 0 || st.MinLatency != st.MaxLatency ||
+		st.AvgLatency != st.MaxLatency || st.Reads.Count != was.Reads.Count+1 || st.RuleBreakers != was.RuleBreakers ||
+		was.RuleBreakers == 0 {
 		t.Errorf("after srst and a request: %+v", st)
 	}
 
 	if got := ask("crst"); got != "Connection stats reset.\n" {
 		t.Errorf("crst: %q", got)
 	}
-	cons(`recved=0,sent=0,lop=NA,est=\d{13},to=10000,lzxid=0xffffffffffffffff,lresp=0,llat=0,minlat=0,avglat=0,maxlat=0`)
+	cons(`recved=0,sent=0,lop=NA,est=\d{13},to=10000,lzxid=0xffffffffffffffff,lresp=0,llat=0,minlat=0,` +
+		`avglat=0,maxlat=0`)
 	c.want(0, zkproto.OpSetData, setBody("/x", "", -1))
 	cons(`recved=1,sent=1,lop=SETD,est=\d{13},to=10000,lcxid=0x4,lzxid=0x[1-9a-f][0-9a-f]*,lresp=\d+,.*`)
 	if st := s.Stats(); st.Received != 2 || st.Sent != 2 {
@@ -184,7 +207,10 @@ func TestUnlistedWordsAreRefused(t *testing.T) {
 		{&Server{Words: []string{"ruok", " mntr"}}, map[string]bool{"ruok": true, "mntr": true}},
 		{&Server{Words: []string{}}, map[string]bool{}},
 	} {
-		s := &Server{Member: m, Words: tc.s.Words, ReadOnly: tc.s.ReadOnly, Limits: Limits{PerAddress: -1}, Version: "3.8.4-test"}
+		s := &Server{
+			Member: m, Words: tc.s.Words, ReadOnly: tc.s.ReadOnly, Limits: Limits{PerAddress: -1},
+			Version: "3.8.4-test",
+		}
 		addr := serve(t, s)
 		for w := range words {
 			if w == "stmk" {
@@ -207,7 +233,9 @@ func TestUnlistedWordsAreRefused(t *testing.T) {
 // In an ensemble the words report the leader, the members and their client
 // addresses (WP-87, OP-20, OP-40).
 func TestWordsReportRolesAndMembers(t *testing.T) {
-	bubble(t, 3, zktest.Config{NonVoters: 1}, func(s *Server) { s.Words = []string{"*"} }, func(t *testing.T, e *ensemble) {
+	bubble(t, 3, zktest.Config{NonVoters: 1}, func(s *Server) {
+		s.Words = []string{"*"}
+	}, func(t *testing.T, e *ensemble) {
 		l := e.leader()
 		modes := map[string]int{}
 		for i := range 3 {
@@ -225,7 +253,10 @@ func TestWordsReportRolesAndMembers(t *testing.T) {
 			t.Error(modes)
 		}
 		text := e.dial(l).word("mntr")
-		for _, want := range []string{"zk_quorum_size\t2\n", "zk_learners\t2\n", "zk_synced_followers\t1\n", "zk_synced_observers\t1\n", "zk_server_state\tleader\n", "zk_peer_state\tleading - broadcast\n"} {
+		for _, want := range []string{
+			"zk_quorum_size\t2\n", "zk_learners\t2\n", "zk_synced_followers\t1\n", "zk_synced_observers\t1\n",
+			"zk_server_state\tleader\n", "zk_peer_state\tleading - broadcast\n",
+		} {
 			if !strings.Contains(text, want) {
 				t.Errorf("mntr has no %q:\n%s", want, text)
 			}
@@ -241,7 +272,8 @@ func TestWordsReportRolesAndMembers(t *testing.T) {
 			t.Errorf("conf: %q", text)
 		}
 		c := e.open(2)
-		if text := e.dial(2).word("dump"); !strings.HasPrefix(text, "SessionTracker dump:\nGlobal Sessions(1):\n"+zk.SessionID(c.session).String()+"\t10000ms\nephemeral nodes dump:\n") {
+		if text := e.dial(2).word("dump"); !strings.HasPrefix(text, "SessionTracker dump:\nGlobal Sessions(1):\n"+
+			zk.SessionID(c.session).String()+"\t10000ms\nephemeral nodes dump:\n") {
 			t.Errorf("dump: %q", text)
 		}
 	})
@@ -259,7 +291,9 @@ func TestDoublesPrintAsInJava(t *testing.T) {
 // read (WP-67).
 func TestWordsHideUnreadablePaths(t *testing.T) {
 	m := member(t, zk.Config{})
-	s, err := m.NewSession(t.Context(), zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("alice:right")}}})
+	s, err := m.NewSession(t.Context(), zk.SessionConfig{
+		Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("alice:right")}},
+	})
 	must(t, err)
 	for _, op := range []zk.Op{
 		zk.OpCreate("/public", nil, zk.Persistent),
@@ -281,13 +315,15 @@ func TestWordsHideUnreadablePaths(t *testing.T) {
 	c.want(0, zkproto.OpExists, pathWatch("/public", false))
 	c.want(0, zkproto.OpAuth, authBodyOf("digest", "alice:right"))
 	c.want(0, zkproto.OpExists, pathWatch("/hers", false))
-	tells := map[string]string{"dump": "/public/seen\n", "wchc": "/public/seen\n", "wchp": "/public/seen\n", "wchs": "watching 3 paths",
+	tells := map[string]string{"dump": "/public/seen\n", "wchc": "/public/seen\n", "wchp": "/public/seen\n",
+		"wchs": "watching 3 paths",
 		"mntr": "zk_cnt_hers_read_per_namespace"} // everybody can list the root
 	for w := range words {
 		if w == "stmk" {
 			continue // it needs 12 bytes, and returns only a number
 		}
-		if got := dial(t, addr).word(w); !strings.Contains(got, tells[w]) || strings.Contains(got, "hidden") || strings.Contains(got, "hers_quota_bytes") {
+		if got := dial(t, addr).word(w); !strings.Contains(got, tells[w]) || strings.Contains(got, "hidden") ||
+			strings.Contains(got, "hers_quota_bytes") {
 			t.Errorf("%s: %s", w, got)
 		}
 	}

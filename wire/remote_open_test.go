@@ -46,7 +46,8 @@ func identitiesOf(t *testing.T, s *zk.Session) (ids []string) {
 	return ids
 }
 
-// A remote session has the identities of its certificate, its address, its SASL user and its digests (RS-2).
+// A remote session has the identities of its certificate, its address, its SASL
+// user and its digests (RS-2).
 func TestOpenPassesAllIdentities(t *testing.T) {
 	m, ca := member(t, zk.Config{}), newTestCA(t)
 	const user = `bob "the\builder"`
@@ -59,7 +60,9 @@ func TestOpenPassesAllIdentities(t *testing.T) {
 	}
 	cfg := ClientConfig{
 		Servers: []string{serveOn(t, server, server.ServeTLS)},
-		TLS:     &tls.Config{RootCAs: ca.pool, Certificates: []tls.Certificate{ca.issue(pkix.Name{CommonName: "alice"})}},
+		TLS: &tls.Config{
+			RootCAs: ca.pool, Certificates: []tls.Certificate{ca.issue(pkix.Name{CommonName: "alice"})},
+		},
 	}
 	open := func(auth ...zk.Auth) (*zk.Session, error) {
 		cfg.Auth = auth
@@ -69,7 +72,8 @@ func TestOpenPassesAllIdentities(t *testing.T) {
 
 	s, err := open(sasl(user+":pass:wörd"), zk.Auth{Scheme: "digest", Cred: []byte("carol:pw")})
 	must(t, err)
-	if got, want := identitiesOf(t, s), []string{"digest:" + zk.DigestID("carol:pw"), "sasl:" + user, "x509:CN=alice"}; !slices.Equal(got, want) {
+	if got, want := identitiesOf(t, s),
+		[]string{"digest:" + zk.DigestID("carol:pw"), "sasl:" + user, "x509:CN=alice"}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
 	for path, id := range map[string]string{"/near": "127.0.0.1", "/far": "192.0.2.1"} {
@@ -109,7 +113,8 @@ func TestServerEnforcesSASLForRemotes(t *testing.T) {
 				}
 				nc, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 				must(t, err)
-				_, err = clientHandshake(nc, &zkproto.ConnectRequest{Session: upgradeSession, Password: []byte(upgradePassword)})
+				_, err = clientHandshake(nc,
+					&zkproto.ConnectRequest{Session: upgradeSession, Password: []byte(upgradePassword)})
 				must(t, err)
 				return nc, writeFrame(nc, nil)
 			},
@@ -139,18 +144,22 @@ func TestOpenRefusesWhatItCannotHonour(t *testing.T) {
 			t.Errorf("%+v: %v", cfg, err)
 		}
 	}
-	if _, err := Dial(t.Context(), ClientConfig{Servers: servers, Discover: discover.Names("app:2181"), Dial: dial}); !errors.Is(err, zk.ErrBadArguments) {
+	if _, err := Dial(t.Context(), ClientConfig{Servers: servers, Discover: discover.Names("app:2181"),
+		Dial: dial}); !errors.Is(err, zk.ErrBadArguments) {
 		t.Errorf("Dial with Discover: %v", err)
 	}
 }
 
-// A client finds a server that was not there when it opened, and leaves one that shuts down or has no leader (RS-4).
+// A client finds a server that was not there when it opened, and leaves one
+// that shuts down or has no leader (RS-4).
 func TestOpenFollowsDiscovery(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(s *Server) { s.Limits.Watches = 1 }, func(t *testing.T, e *ensemble) {
 		var shown atomic.Int64
 		r, err := Open(e.ctx, ClientConfig{
 			Chroot: "/app/", Timeout: 30 * time.Second, Dial: e.net.Host("client").Dial,
-			Discover: discover.Func(func(context.Context) ([]string, error) { return []string{portName(int(shown.Load()))}, nil }),
+			Discover: discover.Func(func(context.Context) ([]string, error) {
+				return []string{portName(int(shown.Load()))}, nil
+			}),
 		})
 		must(t, err)
 		defer r.Close()

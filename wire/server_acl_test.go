@@ -43,10 +43,12 @@ func TestEveryRequestChecksACLs(t *testing.T) {
 		{op: zkproto.OpMulti, body: multi(zkproto.OpCreate, createBody(p+"/n-", "", zkproto.FlagSequential))},
 
 		{op: zkproto.OpAddWatch, free: "each event is checked: TestEventsNeedReadPermission", body: pathVersion(p, 0)},
-		{op: zkproto.OpCheckWatches, free: "a client's own watches", body: pathVersion(p, int32(zk.WatchTypePersistent))},
+		{op: zkproto.OpCheckWatches, free: "a client's own watches",
+			body: pathVersion(p, int32(zk.WatchTypePersistent))},
 		{op: zkproto.OpRemoveWatches, free: "as checkWatches", body: pathVersion(p, int32(zk.WatchTypePersistent))},
 		{op: zkproto.OpSetWatches, free: "as in ZooKeeper (WT-33)", body: watchesBody(0, []string{p}, nil, nil)},
-		{op: zkproto.OpSetWatches2, free: "as in ZooKeeper (WT-33)", body: watchesBody(0, []string{p}, nil, nil, nil, nil)},
+		{op: zkproto.OpSetWatches2, free: "as in ZooKeeper (WT-33)",
+			body: watchesBody(0, []string{p}, nil, nil, nil, nil)},
 		{op: zkproto.OpGetEphemerals, free: "a client's own znodes", body: path(p)},
 		{op: zkproto.OpSync, free: "reveals nothing", body: path(p)},
 		{op: zkproto.OpPing, free: "reveals nothing"},
@@ -59,7 +61,9 @@ func TestEveryRequestChecksACLs(t *testing.T) {
 	owner := open(t, addr)
 	owner.want(0, zkproto.OpAuth, authBodyOf("digest", "alice:right"))
 	owner.want(0, zkproto.OpCreate, createACL(p, hers, 0))
-	for who, cred := range map[string]string{"nobody": "", "a wrong identity": "alice:wrong", "the owner": "alice:right"} {
+	for who, cred := range map[string]string{
+		"nobody": "", "a wrong identity": "alice:wrong", "the owner": "alice:right",
+	} {
 		c := open(t, addr)
 		if cred != "" {
 			c.want(0, zkproto.OpAuth, authBodyOf("digest", cred))

@@ -57,7 +57,8 @@ func TestRejectedRequestsAreAudited(t *testing.T) {
 			want string
 		}{
 			{"a create", zk.ErrMarshalling, zkproto.OpCreate, nil, nobody + "op=create " + malformed},
-			{"a create with a TTL", zk.ErrMarshalling, zkproto.OpCreateTTL, path("/a"), nobody + "op=create " + malformed},
+			{"a create with a TTL", zk.ErrMarshalling, zkproto.OpCreateTTL, path("/a"),
+				nobody + "op=create " + malformed},
 			{"a delete", zk.ErrMarshalling, zkproto.OpDelete, path("/a"), nobody + "op=delete " + malformed},
 			{"a set", zk.ErrMarshalling, zkproto.OpSetData, path("/a"), nobody + "op=set " + malformed},
 			{"a setACL", zk.ErrMarshalling, zkproto.OpSetACL, path("/a"), nobody + `op="set acl" ` + malformed},
@@ -65,20 +66,29 @@ func TestRejectedRequestsAreAudited(t *testing.T) {
 			{"a reconfig", zk.ErrMarshalling, zkproto.OpReconfig, nil, nobody + "op=reconfig " + malformed},
 			{"an identity", zk.ErrMarshalling, zkproto.OpAuth, nil, nobody + `op="add auth" ` + malformed},
 			{"a read", zk.ErrMarshalling, zkproto.OpGetData, nil, ""},
-			{"a bad path", zk.ErrBadArguments, zkproto.OpDelete, pathVersion("a", -1), nobody + `op=delete path=a result=failure err="bad arguments"` + "\n"},
-			{"an anonymous reconfig", zk.ErrNoAuth, zkproto.OpReconfig, reconfigBody("", gone, "", -1), nobody + `op=reconfig result=failure err="not authorized"` + "\n"},
-			{"a password", 0, zkproto.OpAuth, authBodyOf("digest", "super:secret"), super + `op="add auth" auth="super:,digest:` + zk.DigestID("super:secret") + `" result=success` + "\n"},
-			{"a bad reconfig", zk.ErrBadArguments, zkproto.OpReconfig, reconfigBody("nonsense", "", "", -1), super + `op=reconfig result=failure err="bad arguments"` + "\n"},
+			{"a bad path", zk.ErrBadArguments, zkproto.OpDelete, pathVersion("a", -1),
+				nobody + `op=delete path=a result=failure err="bad arguments"` + "\n"},
+			{"an anonymous reconfig", zk.ErrNoAuth, zkproto.OpReconfig, reconfigBody("", gone, "", -1),
+				nobody + `op=reconfig result=failure err="not authorized"` + "\n"},
+			{"a password", 0, zkproto.OpAuth, authBodyOf("digest", "super:secret"),
+				super + `op="add auth" auth="super:,digest:` + zk.DigestID("super:secret") + `" result=success` + "\n"},
+			{"a bad reconfig", zk.ErrBadArguments, zkproto.OpReconfig, reconfigBody("nonsense", "", "", -1),
+				super + `op=reconfig result=failure err="bad arguments"` + "\n"},
 			{"a reconfig", 0, zkproto.OpReconfig, reconfigBody("", gone, "", -1),
 				`op="remove member" member=` + gone + " result=success\n" + super + "op=reconfig result=success\n"},
-			{"a forbidden scheme", zk.ErrAuthFailed, zkproto.OpAuth, authBodyOf("sasl", "alice"), super + `op="add auth" auth=sasl result=failure err="authentication failed"` + "\n"},
+			{"a forbidden scheme", zk.ErrAuthFailed, zkproto.OpAuth, authBodyOf("sasl", "alice"),
+				super + `op="add auth" auth=sasl result=failure err="authentication failed"` + "\n"},
 		} {
 			c.want(tc.code, tc.op, tc.body)
 			if got := log.take(); got != tc.want {
 				t.Errorf("%s logged\n%s, want\n%s", tc.what, got, tc.want)
 			}
 		}
-		for op, want := range map[zkproto.Opcode]string{20: nobody + `op="opcode 20" result=failure err="not implemented at this feature level"` + "\n", zkproto.OpCheck: ""} {
+		for op, want := range map[zkproto.Opcode]string{
+			20: nobody + `op="opcode 20" result=failure err="not implemented at this feature level"` +
+				"\n",
+			zkproto.OpCheck: "",
+		} {
 			c := e.open(i)
 			log.take()
 			c.want(zk.ErrUnimplemented, op, pathVersion("/a", -1))

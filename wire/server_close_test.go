@@ -42,7 +42,8 @@ func TestUnconfirmedCloseGetsNoReply(t *testing.T) {
 				began := time.Now()
 				stop(e, i)
 				c.xid++
-				if _, err := c.nc.Write(append(zkproto.AppendInt(nil, 8), zkproto.RequestHeader{Xid: c.xid, Op: zkproto.OpCloseSession}.Append(nil)...)); err == nil {
+				if _, err := c.nc.Write(append(zkproto.AppendInt(nil, 8),
+					zkproto.RequestHeader{Xid: c.xid, Op: zkproto.OpCloseSession}.Append(nil)...)); err == nil {
 					c.wantClosed()
 				}
 				if d := time.Since(began); d > 5*time.Second {
@@ -59,14 +60,17 @@ func TestUnconfirmedCloseGetsNoReply(t *testing.T) {
 // A session is closed even if its client hangs up before the reply (WP-27).
 func TestCloseWorksIfClientHangsUp(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
-		for _, before := range [][]zkproto.Opcode{nil, {zkproto.OpSetData}, {zkproto.OpGetData, zkproto.OpSetData, zkproto.OpGetData, zkproto.OpSetData}} {
+		for _, before := range [][]zkproto.Opcode{
+			nil, {zkproto.OpSetData}, {zkproto.OpGetData, zkproto.OpSetData, zkproto.OpGetData, zkproto.OpSetData},
+		} {
 			i := (e.leader() + 1) % 3
 			c, o := e.open(i), e.open((i+1)%3)
 			c.want(0, zkproto.OpCreate, createBody("/lock", "", 1))
 			var b []byte
 			add := func(op zkproto.Opcode, body []byte) {
 				c.xid++
-				b = append(zkproto.RequestHeader{Xid: c.xid, Op: op}.Append(zkproto.AppendInt(b, int32(8+len(body)))), body...)
+				b = append(zkproto.RequestHeader{Xid: c.xid, Op: op}.Append(zkproto.AppendInt(b, int32(8+len(body)))),
+					body...)
 			}
 			for _, op := range before {
 				body := pathWatch("/lock", false)

@@ -13,7 +13,8 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// step is one request of the comparison, and is self-contained, so that a trace can be shrunk.
+// step is one request of the comparison, and is self-contained, so that a trace
+// can be shrunk.
 type step struct {
 	who     int // which of the two sessions
 	op      zkproto.Opcode
@@ -47,7 +48,8 @@ func (s step) String() string {
 		return fmt.Sprintf("session %d: %s", s.who, []string{"", "reconnect", "close and open"}[s.life])
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "session %d: op %d path %q data %.40q version %d flags %d ttl %d acl %v watch %t number %d", s.who, s.op, s.path, s.data, s.version, s.flags, s.ttl, s.acl, s.flag, s.number)
+	fmt.Fprintf(&b, "session %d: op %d path %q data %.40q version %d flags %d ttl %d acl %v watch %t number %d", s.who,
+		s.op, s.path, s.data, s.version, s.flags, s.ttl, s.acl, s.flag, s.number)
 	if s.op == zkproto.OpSetWatches || s.op == zkproto.OpSetWatches2 {
 		fmt.Fprintf(&b, " lists %q since %d", s.lists, s.since)
 	}
@@ -125,11 +127,13 @@ type generator struct {
 
 func pick[T any](g *generator, of ...T) T { return of[g.r.IntN(len(of))] }
 
-// path is mostly one of a few, so that the steps collide. Some are invalid, each in another way.
+// path is mostly one of a few, so that the steps collide. Some are invalid,
+// each in another way.
 func (g *generator) path() string {
 	switch g.r.IntN(40) {
 	case 0:
-		return pick(g, "/", "/a/", "//a", "/a//b", "/./a", "/a/..", "/\x01", "/a\u0080b", "/\uf000", "!", "!a", "!/zookeeper", "!/zookeeper/config", "!/zookeeper/quota")
+		return pick(g, "/", "/a/", "//a", "/a//b", "/./a", "/a/..", "/\x01", "/a\u0080b", "/\uf000", "!", "!a",
+			"!/zookeeper", "!/zookeeper/config", "!/zookeeper/quota")
 	case 1:
 		return ""
 	case 2:
@@ -142,11 +146,13 @@ func (g *generator) path() string {
 	return p
 }
 
-// watchMode is the one mode of watch that a path may have in a run: ZooKeeper 3.8.0 keeps one per connection and path,
-// the last one (WT-4), so that mixed ones differ from then on.
+// watchMode is the one mode of watch that a path may have in a run: ZooKeeper
+// 3.8.0 keeps one per connection and path, the last one (WT-4), so that mixed
+// ones differ from then on.
 func (g *generator) watchMode(path string) int { return int(crc32.ChecksumIEEE([]byte(path)) % 3) }
 
-// watched picks a path that may have watches of a mode: 0 standard, 1 persistent, 2 recursive.
+// watched picks a path that may have watches of a mode: 0 standard, 1
+// persistent, 2 recursive.
 func (g *generator) watched(mode int) string {
 	for {
 		if p := g.path(); g.watchMode(p) == mode {
@@ -189,15 +195,24 @@ func (g *generator) acl() []zk.ACL {
 	case 1:
 		return []zk.ACL{{Perm: zk.PermAll, Scheme: "auth", ID: ""}}
 	case 2:
-		return []zk.ACL{{Perm: zk.Perm(g.r.IntN(32)), Scheme: "digest", ID: pick(g, digests...)}, {Perm: zk.PermRead, Scheme: "world", ID: "anyone"}}
+		return []zk.ACL{
+			{Perm: zk.Perm(g.r.IntN(32)), Scheme: "digest", ID: pick(g, digests...)},
+			{Perm: zk.PermRead, Scheme: "world", ID: "anyone"},
+		}
 	case 3, 7, 8:
 		return []zk.ACL{{Perm: zk.Perm(g.r.IntN(32)), Scheme: "world", ID: "anyone"}}
 	case 9, 10:
 		return []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: pick(g, digests...)}}
 	case 4:
-		return []zk.ACL{{Perm: zk.PermAll, Scheme: "ip", ID: pick(g, "127.0.0.1", "127.0.0.0/8", "10.0.0.1", "10.0.0.0/8", "nonsense", "127.0.0.1/99")}}
+		return []zk.ACL{
+			{Perm: zk.PermAll, Scheme: "ip",
+				ID: pick(g, "127.0.0.1", "127.0.0.0/8", "10.0.0.1", "10.0.0.0/8", "nonsense", "127.0.0.1/99")},
+		}
 	case 5:
-		return []zk.ACL{{Perm: zk.PermAll, Scheme: pick(g, "nonsense", "world", "digest", ""), ID: pick(g, "anybody", "", "bob:x", "x")}}
+		return []zk.ACL{
+			{Perm: zk.PermAll, Scheme: pick(g, "nonsense", "world", "digest", ""),
+				ID: pick(g, "anybody", "", "bob:x", "x")},
+		}
 	case 6:
 		return append(open, open...)
 	}
@@ -216,7 +231,9 @@ func (g *generator) create(op zkproto.Opcode) step {
 	case zkproto.OpCreateTTL:
 		s.flags = pick[int32](g, 5, 5, 6, 6, 0, 1, 4)
 		s.ttl = pick[int64](g, 3_600_000, 3_600_000, 1<<39, 0, -1, 1<<40, 1<<41)
-		if s.flags < 5 { // a negative one stops ZooKeeper 3.8.0 permanently: the entry in its log fails again at each start
+		// a negative one stops ZooKeeper 3.8.0 permanently: the entry in its
+		// log fails again at each start
+		if s.flags < 5 {
 			s.ttl = max(s.ttl, 0)
 		}
 	default:
@@ -250,11 +267,15 @@ func (g *generator) step() step {
 	for {
 		s := g.any()
 		s.who = g.r.IntN(2)
-		// Other runs share what is outside of the run's own root: it is left as it is, and neither read nor watched.
+		// Other runs share what is outside of the run's own root: it is left as
+		// it is, and neither read nor watched.
 		shared := func(s step) bool {
-			return strings.HasPrefix(s.path, "!/zookeeper") && s.op != zkproto.OpDelete && s.op != zkproto.OpCreate || s.path == "!" && !s.writes()
+			return strings.HasPrefix(s.path, "!/zookeeper") && s.op != zkproto.OpDelete && s.op != zkproto.OpCreate ||
+				s.path == "!" && !s.writes()
 		}
-		if !s.has(shared) && !slices.ContainsFunc(slices.Concat(s.lists[:]...), func(p string) bool { return p[:min(1, len(p))] == "!" }) {
+		if !s.has(shared) && !slices.ContainsFunc(slices.Concat(s.lists[:]...), func(p string) bool {
+			return p[:min(1, len(p))] == "!"
+		}) {
 			return s
 		}
 	}
@@ -301,7 +322,10 @@ func (g *generator) any() step {
 		s.path = g.watched(1 + int(s.number&1))
 		return s
 	case n < 81:
-		s := step{op: pick(g, zkproto.OpCheckWatches, zkproto.OpRemoveWatches), number: pick[int32](g, 1, 2, 3, 1, 2, 3, 4, 5, 0, 9)}
+		s := step{
+			op:     pick(g, zkproto.OpCheckWatches, zkproto.OpRemoveWatches),
+			number: pick[int32](g, 1, 2, 3, 1, 2, 3, 4, 5, 0, 9),
+		}
 		s.path = g.watched(0)
 		if s.number == 3 { // 3.8.0 takes 1 and 2 for all modes
 			s.path = g.path()
@@ -312,9 +336,14 @@ func (g *generator) any() step {
 	case n < 84:
 		return step{op: zkproto.OpWhoAmI}
 	case n < 86:
-		return step{op: zkproto.OpAuth, path: "!" + pick(g, "digest", "digest", "digest", "nonsense", "world", "ip"), data: pick(g, []byte("bob:secret"), []byte("amy:word"), []byte("bob"), []byte{}), xid: zkproto.XidAuth}
+		return step{
+			op: zkproto.OpAuth, path: "!" + pick(g, "digest", "digest", "digest", "nonsense", "world", "ip"),
+			data: pick(g, []byte("bob:secret"), []byte("amy:word"), []byte("bob"), []byte{}), xid: zkproto.XidAuth,
+		}
 	case n < 91:
-		s := step{op: pick(g, zkproto.OpSetWatches, zkproto.OpSetWatches2), since: g.r.IntN(12), xid: zkproto.XidSetWatches}
+		s := step{
+			op: pick(g, zkproto.OpSetWatches, zkproto.OpSetWatches2), since: g.r.IntN(12), xid: zkproto.XidSetWatches,
+		}
 		for i := range s.lists {
 			s.lists[i] = g.paths(max(0, i-2))
 		}
@@ -326,8 +355,13 @@ func (g *generator) any() step {
 	case n < 98:
 		return step{op: zkproto.OpPing, xid: pick(g, zkproto.XidPing, 77)}
 	case n < 99: // requests that cannot be read
-		return step{op: pick(g, zkproto.OpCreate, zkproto.OpGetData, zkproto.OpSetData, zkproto.OpDelete, zkproto.OpSetACL, zkproto.OpMulti, zkproto.OpAddWatch), raw: pick(g, []byte{}, []byte{0, 0, 0}, []byte{255, 255, 255, 255}, []byte{0, 0, 0, 9, '/'}, []byte{127, 255, 255, 255, 1, 2})}
+		return step{
+			op: pick(g, zkproto.OpCreate, zkproto.OpGetData, zkproto.OpSetData, zkproto.OpDelete, zkproto.OpSetACL,
+				zkproto.OpMulti, zkproto.OpAddWatch), raw: pick(g, []byte{}, []byte{0, 0, 0},
+				[]byte{255, 255, 255, 255}, []byte{0, 0, 0, 9, '/'}, []byte{127, 255, 255, 255, 1, 2}),
+		}
 	}
-	// not 13, which ZooKeeper 3.8.0 leaves unanswered, nor 20, 0 and -10, which it takes for internal ones
+	// not 13, which ZooKeeper 3.8.0 leaves unanswered, nor 20, 0 and -10, which
+	// it takes for internal ones
 	return step{op: pick[zkproto.Opcode](g, 10, 99, 12345, 108, -12)}
 }

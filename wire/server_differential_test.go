@@ -40,7 +40,8 @@ type observation struct {
 }
 
 func (o *observation) String() string {
-	return fmt.Sprintf("code %d xid %d closed %t events %v %v %s", o.header.Code, o.header.Xid, o.closed, o.events[0], o.events[1], strings.Join(o.text, " "))
+	return fmt.Sprintf("code %d xid %d closed %t events %v %v %s",
+		o.header.Code, o.header.Xid, o.closed, o.events[0], o.events[1], strings.Join(o.text, " "))
 }
 
 // side is one of the two servers, with two sessions of a run.
@@ -75,7 +76,10 @@ func (s *side) begin(i int) error {
 		c.nc.Close()
 	}
 	c.nc = nc
-	q := zkproto.ConnectRequest{LastZxid: c.zxid, Timeout: int32(sessionTimeout.Milliseconds()), Session: c.session, Password: c.password, HasReadOnly: true}
+	q := zkproto.ConnectRequest{
+		LastZxid: c.zxid, Timeout: int32(sessionTimeout.Milliseconds()), Session: c.session, Password: c.password,
+		HasReadOnly: true,
+	}
 	if c.session == 0 {
 		q.Password = make([]byte, zkproto.PasswordSize)
 	}
@@ -102,7 +106,8 @@ func (s *side) end() {
 	}
 }
 
-// do performs a step and observes what it did, on both connections. An error means that the comparison itself failed.
+// do performs a step and observes what it did, on both connections. An error
+// means that the comparison itself failed.
 func (s *side) do(st step, root string) (o observation, err error) {
 	c, other := s.conns[st.who], s.conns[1-st.who]
 	var p reply
@@ -172,7 +177,8 @@ func (s *side) do(st step, root string) (o observation, err error) {
 // writes says whether the step may change the tree.
 func (s step) writes() bool {
 	switch s.op {
-	case zkproto.OpCreate, zkproto.OpCreate2, zkproto.OpCreateContainer, zkproto.OpCreateTTL, zkproto.OpDelete, zkproto.OpSetData, zkproto.OpSetACL, zkproto.OpMulti:
+	case zkproto.OpCreate, zkproto.OpCreate2, zkproto.OpCreateContainer, zkproto.OpCreateTTL, zkproto.OpDelete,
+		zkproto.OpSetData, zkproto.OpSetACL, zkproto.OpMulti:
 		return s.life == asks
 	}
 	return false
@@ -183,15 +189,20 @@ func (s step) mayClose() bool { return s.op == zkproto.OpAuth || !isPublic(s.op)
 
 func isPublic(op zkproto.Opcode) bool {
 	switch op {
-	case zkproto.OpCreate, zkproto.OpDelete, zkproto.OpExists, zkproto.OpGetData, zkproto.OpSetData, zkproto.OpGetACL, zkproto.OpSetACL, zkproto.OpGetChildren, zkproto.OpSync, zkproto.OpPing, zkproto.OpGetChildren2, zkproto.OpMulti, zkproto.OpCreate2,
-		zkproto.OpCheckWatches, zkproto.OpRemoveWatches, zkproto.OpCreateContainer, zkproto.OpCreateTTL, zkproto.OpMultiRead, zkproto.OpAuth, zkproto.OpSetWatches, zkproto.OpGetEphemerals, zkproto.OpCountChildren, zkproto.OpSetWatches2,
+	case zkproto.OpCreate, zkproto.OpDelete, zkproto.OpExists, zkproto.OpGetData, zkproto.OpSetData, zkproto.OpGetACL,
+		zkproto.OpSetACL, zkproto.OpGetChildren, zkproto.OpSync, zkproto.OpPing, zkproto.OpGetChildren2,
+		zkproto.OpMulti, zkproto.OpCreate2,
+		zkproto.OpCheckWatches, zkproto.OpRemoveWatches, zkproto.OpCreateContainer, zkproto.OpCreateTTL,
+		zkproto.OpMultiRead, zkproto.OpAuth, zkproto.OpSetWatches, zkproto.OpGetEphemerals, zkproto.OpCountChildren,
+		zkproto.OpSetWatches2,
 		zkproto.OpAddWatch, zkproto.OpWhoAmI:
 		return true
 	}
 	return false
 }
 
-// order holds pairs of zxids that stand for the same moment on both sides, and finds one that breaks the order.
+// order holds pairs of zxids that stand for the same moment on both sides, and
+// finds one that breaks the order.
 type order struct{ pairs [][2]int64 }
 
 func (o *order) add(a, b int64) bool {
@@ -214,7 +225,8 @@ type difference struct {
 
 var runs atomic.Int64 // names the root of each run
 
-// comparisonStats says how much was compared, and how often an allowance explained a difference.
+// comparisonStats says how much was compared, and how often an allowance
+// explained a difference.
 type comparisonStats struct {
 	steps   int
 	allowed map[string]int
@@ -222,8 +234,9 @@ type comparisonStats struct {
 
 func newComparisonStats() *comparisonStats { return &comparisonStats{allowed: map[string]int{}} }
 
-// compare runs the steps on both servers. It returns the first difference that no allowance explains. Where an allowed
-// one leaves two trees that differ, the steps that follow it run with new sessions below another root.
+// compare runs the steps on both servers. It returns the first difference that
+// no allowance explains. Where an allowed one leaves two trees that differ, the
+// steps that follow it run with new sessions below another root.
 func compare(zookeeper, ours string, steps []step, t *comparisonStats) (*difference, error) {
 	for from := 0; ; {
 		first := []step{{op: zkproto.OpCreate, acl: zk.OpenACL()}}
@@ -241,7 +254,8 @@ func compare(zookeeper, ours string, steps []step, t *comparisonStats) (*differe
 	}
 }
 
-// compareFrom runs steps after the first ones, until two trees differ by an allowed difference. It returns how many it ran.
+// compareFrom runs steps after the first ones, until two trees differ by an
+// allowed difference. It returns how many it ran.
 func compareFrom(zookeeper, ours string, first, steps []step, t *comparisonStats) (int, *difference, error) {
 	a, err := newSide(zookeeper)
 	if err != nil {
@@ -315,7 +329,8 @@ func shrink(zookeeper, ours string, steps []step, d *difference) ([]step, *diffe
 	for size := max(1, len(steps)/2); ; size /= 2 {
 		for from := 0; from < len(steps); {
 			less := slices.Delete(slices.Clone(steps), from, min(from+size, len(steps)))
-			if e, err := compare(zookeeper, ours, less, newComparisonStats()); err == nil && e != nil && e.what == d.what {
+			if e, err := compare(zookeeper, ours, less, newComparisonStats()); err == nil && e != nil &&
+				e.what == d.what {
 				steps, d = less[:min(e.at, len(less))], e
 			} else {
 				from += size
@@ -360,7 +375,11 @@ func realZooKeeper(t *testing.T) string {
 	zookeeper.Require(t)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	s, err := zookeeper.Start(ctx, zookeeper.Options{Config: []string{"globalOutstandingLimit=10000"}, Properties: []string{"znode.container.checkIntervalMs=86400000", "zookeeper.snapCount=10000000"}})
+	s, err := zookeeper.Start(ctx, zookeeper.Options{
+		Config: []string{"globalOutstandingLimit=10000"}, Properties: []string{
+			"znode.container.checkIntervalMs=86400000", "zookeeper.snapCount=10000000",
+		},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -426,7 +445,8 @@ func TestRepliesMatchZooKeeper(t *testing.T) {
 		})
 	}
 	work.Wait()
-	t.Logf("%d seeds, %d steps, %.0f steps/s on each server; differences allowed: %v", ran.Load(), sum.steps, float64(sum.steps)/time.Since(began).Seconds(), sum.allowed)
+	t.Logf("%d seeds, %d steps, %.0f steps/s on each server; differences allowed: %v",
+		ran.Load(), sum.steps, float64(sum.steps)/time.Since(began).Seconds(), sum.allowed)
 }
 
 // The comparison catches a proxy that changes a Stat's version, drops an event,
@@ -476,7 +496,8 @@ func TestComparisonCatchesCorruptedReplies(t *testing.T) {
 	}
 }
 
-// corruptingProxy passes frames through, changed by corrupt on the way to the client; nil drops one.
+// corruptingProxy passes frames through, changed by corrupt on the way to the
+// client; nil drops one.
 func corruptingProxy(t *testing.T, to string, corrupt func([]byte) []byte) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -531,7 +552,8 @@ func TestAllowancesMatchTheDocs(t *testing.T) {
 		t.Fatal(err)
 	}
 	listed := map[string]string{}
-	for _, m := range regexp.MustCompile("(?m)^\\| `([a-z-]+)` \\|.*\\| ([^|]+) \\|$").FindAllStringSubmatch(string(text), -1) {
+	row := regexp.MustCompile("(?m)^\\| `([a-z-]+)` \\|.*\\| ([^|]+) \\|$")
+	for _, m := range row.FindAllStringSubmatch(string(text), -1) {
 		listed[m[1]] = m[2]
 	}
 	for _, a := range allowances {

@@ -12,7 +12,8 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// values is a reply in comparable form: text, and numbers of which only the order is compared.
+// values is a reply in comparable form: text, and numbers of which only the
+// order is compared.
 type values struct {
 	text  []string
 	zxids []int64
@@ -24,8 +25,10 @@ func (v *values) say(format string, args ...any) {
 
 func (v *values) stat(st zk.Stat, who func(zk.SessionID) string) {
 	v.zxids = append(v.zxids, int64(st.Czxid), int64(st.Mzxid), int64(st.Pzxid))
-	v.say("stat(v=%d,cv=%d,av=%d,owner=%s,len=%d,children=%d,modified=%t,changed=%t,timed=%t)", st.Version, st.Cversion, st.Aversion,
-		who(st.EphemeralOwner), st.DataLength, st.NumChildren, st.Mzxid != st.Czxid, st.Pzxid != st.Czxid, st.Ctime.UnixMilli() > 0 && !st.Mtime.Before(st.Ctime))
+	v.say("stat(v=%d,cv=%d,av=%d,owner=%s,len=%d,children=%d,modified=%t,changed=%t,timed=%t)",
+		st.Version, st.Cversion, st.Aversion,
+		who(st.EphemeralOwner), st.DataLength, st.NumChildren, st.Mzxid != st.Czxid, st.Pzxid != st.Czxid,
+		st.Ctime.UnixMilli() > 0 && !st.Mtime.Before(st.Ctime))
 }
 
 func (v *values) data(b []byte) {
@@ -42,7 +45,8 @@ func (v *values) acl(acl []zk.ACL) {
 	}
 }
 
-// reply decodes a reply's body. Sets are sorted: ZooKeeper gives them in the order of a hash table.
+// reply decodes a reply's body. Sets are sorted: ZooKeeper gives them in the
+// order of a hash table.
 func (v *values) reply(op zkproto.Opcode, body []byte, who func(zk.SessionID) string) {
 	d := zkproto.NewFrameDecoder(body)
 	switch op {

@@ -23,7 +23,8 @@ func TestFramesSurviveFragmentation(t *testing.T) {
 	var stream []byte
 	var want [][]byte
 	for i := range 400 {
-		n := [...]int{0, 1, 8, 60, 251, 252, 253, 5000, readChunk - 4, readChunk - 3, 3 * readChunk, 1 << 20}[chance.IntN(11+i/399)]
+		n := [...]int{0, 1, 8, 60, 251, 252, 253, 5000, readChunk - 4, readChunk - 3, 3 * readChunk,
+			1 << 20}[chance.IntN(11+i/399)]
 		b := make([]byte, n)
 		for j := range b {
 			b[j] = byte(chance.Uint32())
@@ -67,7 +68,8 @@ func TestFrameMemoryGrowsWithReceivedBytes(t *testing.T) {
 		}
 	}
 	for _, n := range []int32{-1, -1 << 31, 1001, 1<<31 - 1} {
-		if _, err := framesFrom(bytes.NewReader(zkproto.AppendInt(nil, n)), 1000).next(); err != zkproto.ErrFrameTooLarge {
+		if _, err := framesFrom(bytes.NewReader(zkproto.AppendInt(nil, n)),
+			1000).next(); err != zkproto.ErrFrameTooLarge {
 			t.Errorf("length %d: %v", n, err)
 		}
 	}

@@ -19,8 +19,8 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// Untrusted input is decoded without a panic, and takes memory in proportion to its length, not to the lengths
-// it claims (WP-2, WP-5, WP-6, DM-91):
+// Untrusted input is decoded without a panic, and takes memory in proportion to
+// its length, not to the lengths it claims (WP-2, WP-5, WP-6, DM-91):
 //
 //	go test ./wire -fuzz FuzzRequest -fuzztime 1m
 
@@ -33,8 +33,8 @@ func allocated(fn func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-// allocLimit is what decoding n bytes may allocate: an operation of a multi takes 17 bytes at least, and becomes a zk.Op in a
-// list that grows.
+// allocLimit is what decoding n bytes may allocate: an operation of a multi
+// takes 17 bytes at least, and becomes a zk.Op in a list that grows.
 func allocLimit(n int) uint64 { return 64*uint64(n) + 1<<16 }
 
 func FuzzConnectRequest(f *testing.F) {
@@ -69,11 +69,16 @@ func FuzzRequest(f *testing.F) {
 		}
 	}
 	for op, body := range map[zkproto.Opcode][]byte{
-		zkproto.OpCreateTTL: createTTL("/a", 5, 10), zkproto.OpCreateContainer: createBody("/a", "", 4), zkproto.OpSetACL: setACLBody("/a", openACL, 1), zkproto.OpGetACL: path("/a"),
-		zkproto.OpDelete: pathVersion("/a", 1), zkproto.OpSetWatches: watchesBody(1, []string{"/a"}, nil, []string{"/b"}), zkproto.OpAuth: authBodyOf("digest", "a:b"),
-		zkproto.OpSetWatches2: watchesBody(1, nil, nil, nil, []string{"/a"}, []string{"/b"}), zkproto.OpAddWatch: pathVersion("/a", 1), zkproto.OpReconfig: reconfigBody("a", "b", "c", 1),
-		zkproto.OpGetEphemerals: zkproto.AppendInt(nil, -1), zkproto.OpRemoveWatches: pathVersion("/a", 3), zkproto.OpSASL: zkproto.AppendBuffer(nil, nil), zkproto.OpWhoAmI: nil, 13: pathVersion("/a", 1),
-		zkproto.OpMultiRead: zkproto.MultiEnd.Append(append(zkproto.MultiHeader{Op: zkproto.OpGetData, Code: -1}.Append(nil), pathWatch("/", true)...)),
+		zkproto.OpCreateTTL: createTTL("/a", 5, 10), zkproto.OpCreateContainer: createBody("/a", "", 4),
+		zkproto.OpSetACL: setACLBody("/a", openACL, 1), zkproto.OpGetACL: path("/a"),
+		zkproto.OpDelete: pathVersion("/a", 1), zkproto.OpSetWatches: watchesBody(1, []string{"/a"}, nil,
+			[]string{"/b"}), zkproto.OpAuth: authBodyOf("digest", "a:b"),
+		zkproto.OpSetWatches2: watchesBody(1, nil, nil, nil, []string{"/a"}, []string{"/b"}),
+		zkproto.OpAddWatch:    pathVersion("/a", 1), zkproto.OpReconfig: reconfigBody("a", "b", "c", 1),
+		zkproto.OpGetEphemerals: zkproto.AppendInt(nil, -1), zkproto.OpRemoveWatches: pathVersion("/a", 3),
+		zkproto.OpSASL: zkproto.AppendBuffer(nil, nil), zkproto.OpWhoAmI: nil, 13: pathVersion("/a", 1),
+		zkproto.OpMultiRead: zkproto.MultiEnd.Append(append(zkproto.MultiHeader{Op: zkproto.OpGetData,
+			Code: -1}.Append(nil), pathWatch("/", true)...)),
 	} {
 		f.Add(append(zkproto.RequestHeader{Xid: 1, Op: op}.Append(nil), body...))
 	}
@@ -138,11 +143,16 @@ func FuzzMulti(f *testing.F) {
 // newFuzzServer is a server for whole connections.
 func newFuzzServer(f *testing.F) *Server {
 	f.Helper()
-	m, err := zk.Open(context.Background(), zk.Config{SessionTimeout: time.Second, MaxTimeout: time.Second, Logger: slog.New(slog.DiscardHandler)})
+	m, err := zk.Open(context.Background(), zk.Config{
+		SessionTimeout: time.Second, MaxTimeout: time.Second, Logger: slog.New(slog.DiscardHandler),
+	})
 	if err != nil {
 		f.Fatal(err)
 	}
-	s := &Server{Member: m, Words: []string{"*"}, Reconfig: true, Logger: slog.New(slog.DiscardHandler), Limits: Limits{Frame: 1 << 16}}
+	s := &Server{
+		Member: m, Words: []string{"*"}, Reconfig: true, Logger: slog.New(slog.DiscardHandler),
+		Limits: Limits{Frame: 1 << 16},
+	}
 	s.start()
 	for s.state.now() != servingAll {
 		time.Sleep(time.Millisecond)
@@ -154,7 +164,8 @@ func newFuzzServer(f *testing.F) *Server {
 	return s
 }
 
-// exchangeBytes sends bytes to a server and hangs up once they are read; it returns what came back.
+// exchangeBytes sends bytes to a server and hangs up once they are read; it
+// returns what came back.
 func exchangeBytes(t *testing.T, s *Server, b []byte) []byte {
 	t.Helper()
 	client, server := net.Pipe()
@@ -225,7 +236,8 @@ func FuzzWords(f *testing.F) {
 func FuzzConnection(f *testing.F) {
 	s := newFuzzServer(f)
 	frame := func(b []byte) []byte { return append(zkproto.AppendInt(nil, int32(len(b))), b...) }
-	connect := frame((&zkproto.ConnectRequest{Timeout: 1000, Password: make([]byte, 16), HasReadOnly: true}).Append(nil))
+	connect := frame((&zkproto.ConnectRequest{Timeout: 1000, Password: make([]byte, 16),
+		HasReadOnly: true}).Append(nil))
 	all := []byte{}
 	for _, g := range golden {
 		b, err := hex.DecodeString(strings.Join(strings.Fields(g.send), ""))
@@ -241,7 +253,8 @@ func FuzzConnection(f *testing.F) {
 	f.Add(true, append(connect, all...))
 	f.Add(true, connect[:30])
 	f.Add(false, frame(zkproto.RequestHeader{Xid: 1, Op: 20}.Append(nil)))
-	f.Add(false, frame(append(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpAuth}.Append(nil), authBodyOf("sasl", "x")...)))
+	f.Add(false, frame(append(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpAuth}.Append(nil),
+		authBodyOf("sasl", "x")...)))
 	f.Add(false, frame([]byte{1, 2, 3}))
 	f.Add(false, []byte{0x7f, 0xff, 0xff, 0xff})
 	f.Fuzz(func(t *testing.T, bare bool, b []byte) {

@@ -133,7 +133,9 @@ func TestStrayAddressEndsNoSessionOnThePort(t *testing.T) {
 // its timeout (SS-17).
 func TestClientOfOtherHistoryIsRefusedUntilItsTimeout(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
-		q := zkproto.ConnectRequest{Timeout: 10_000, LastZxid: 5, Session: 7, Password: make([]byte, zkproto.PasswordSize), HasReadOnly: true}
+		q := zkproto.ConnectRequest{
+			Timeout: 10_000, LastZxid: 5, Session: 7, Password: make([]byte, zkproto.PasswordSize), HasReadOnly: true,
+		}
 		for range 10 {
 			if e.dial(0).connect(q) {
 				t.Fatal("got a reply before the timeout")

@@ -30,7 +30,8 @@ Client { m required username="alice" password="a"; };`
 
 func TestParseJAASReadsUsersAndRejectsBadFiles(t *testing.T) {
 	want := map[string]string{
-		"alice": "a;b}//c/*#", "bob.smith-2": "plain", "eve@example.com": "q\"\\\tA 0d", "zoë": "pässword", "carol": "1234",
+		"alice": "a;b}//c/*#", "bob.smith-2": "plain", "eve@example.com": "q\"\\\tA 0d", "zoë": "pässword",
+		"carol": "1234",
 	}
 	for _, end := range []string{"\n", "\r\n"} {
 		got, err := ParseJAAS([]byte(strings.ReplaceAll(jaasFile, "\n", end)), "")

@@ -99,7 +99,9 @@ func TestSessionOutlastsStoppedServer(t *testing.T) {
 // Other clients keep theirs (WP-17, WP-28, SS-6, SS-7, SS-10, SS-35).
 func TestSilentClientLosesItsSession(t *testing.T) {
 	var log lockedBuffer
-	bubble(t, 1, zktest.Config{}, func(s *Server) { s.Logger = slog.New(slog.NewTextHandler(&log, nil)) }, func(t *testing.T, e *ensemble) {
+	bubble(t, 1, zktest.Config{}, func(s *Server) {
+		s.Logger = slog.New(slog.NewTextHandler(&log, nil))
+	}, func(t *testing.T, e *ensemble) {
 		silent, lively, o := e.open(0), e.open(0), e.open(0)
 		silent.want(0, zkproto.OpCreate, createBody("/silent", "", 1))
 		lively.want(0, zkproto.OpCreate, createBody("/lively", "", 1))
@@ -110,7 +112,8 @@ func TestSilentClientLosesItsSession(t *testing.T) {
 			o.want(0, zkproto.OpPing, nil)
 		}
 		silent.wantClosed()
-		if st := e.servers[0].Stats(); st.RuleBreakers != 1 || st.Dropped != 1 || st.Connections != 2 || strings.Count(log.String(), "level=WARN") != 1 {
+		if st := e.servers[0].Stats(); st.RuleBreakers != 1 || st.Dropped != 1 || st.Connections != 2 ||
+			strings.Count(log.String(), "level=WARN") != 1 {
 			t.Errorf("%+v\n%s", st, log.String())
 		}
 		if ev := o.takeEvents(); ev != "2:/silent" {
@@ -118,7 +121,9 @@ func TestSilentClientLosesItsSession(t *testing.T) {
 		}
 		o.want(0, zkproto.OpExists, pathWatch("/lively", false))
 		d := e.dial(0)
-		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: silent.session, Password: silent.password, HasReadOnly: true}) || d.session != 0 { // SS-10
+		// SS-10
+		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: silent.session, Password: silent.password,
+			HasReadOnly: true}) || d.session != 0 {
 			t.Error("an expired session was attached")
 		}
 	})
@@ -165,7 +170,8 @@ func TestKilledSessionCannotReattach(t *testing.T) {
 		}
 		o.want(0, zkproto.OpExists, pathWatch("/e", false))
 		d := e.dial(0)
-		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password, HasReadOnly: true}) || d.session != 0 {
+		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password,
+			HasReadOnly: true}) || d.session != 0 {
 			t.Error("a killed session was attached")
 		}
 		if n := e.servers[0].Stats().RuleBreakers; n != 0 {

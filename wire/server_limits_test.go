@@ -23,8 +23,9 @@ import (
 
 var idleConnections = flag.Int("idle-connections", 400, "how many idle connections TestIdleConnectionsAreCheap opens")
 
-// costsNoMore fails if a refused request takes much more memory or time than an accepted one. The cheapest try
-// counts. Load on the machine can only make a try slower, so it tries again while the cheapest is too costly.
+// costsNoMore fails if a refused request takes much more memory or time than an
+// accepted one. The cheapest try counts. Load on the machine can only make a
+// try slower, so it tries again while the cheapest is too costly.
 func costsNoMore(t *testing.T, refused, accepted func()) {
 	t.Helper()
 	var bytes [2]uint64
@@ -117,7 +118,9 @@ func TestSlowReaderIsDisconnected(t *testing.T) {
 // The server stops reading from a client that does not read its replies, so
 // memory is bounded. The client gets all of them later (WP-71).
 func TestUnreadRepliesStopReading(t *testing.T) {
-	for name, limits := range map[string]Limits{"per connection": {Requests: 10, Queued: 64 << 10}, "per server": {InFlight: 10, Queued: 64 << 10}} {
+	for name, limits := range map[string]Limits{
+		"per connection": {Requests: 10, Queued: 64 << 10}, "per server": {InFlight: 10, Queued: 64 << 10},
+	} {
 		t.Run(name, func(t *testing.T) { backpressure(t, limits) })
 	}
 }
@@ -199,7 +202,9 @@ func TestClientWatchesAreBounded(t *testing.T) {
 	c.want(0, zkproto.OpSetWatches, watchesBody(0, nil, paths, nil))
 	before, most := m.Stats().Watches, slices.Repeat([]string{"/x"}, named)
 	within, beyond := watchesBody(0, nil, most, nil), watchesBody(0, nil, append(most, "/y"), nil)
-	costsNoMore(t, func() { c.want(zk.ErrThrottled, zkproto.OpSetWatches, beyond) }, func() { c.want(0, zkproto.OpSetWatches, within) })
+	costsNoMore(t, func() {
+		c.want(zk.ErrThrottled, zkproto.OpSetWatches, beyond)
+	}, func() { c.want(0, zkproto.OpSetWatches, within) })
 	if n := m.Stats().Watches; n != before {
 		t.Errorf("%d watches, before %d", n, before)
 	}
@@ -211,7 +216,10 @@ func TestClientWatchesAreBounded(t *testing.T) {
 func TestInvalidWatchPathsAndLongMultisAreAccepted(t *testing.T) {
 	test := func(t *testing.T, c *rawClient) {
 		const dataWatch, anyWatch = 2, 3
-		invalid := []string{"/a/", "a", "//", "/a//b", "/a/.", "/a/..", "/a\x01", strings.Repeat("/x", 1000), "/" + strings.Repeat("x", 20_000)}
+		invalid := []string{
+			"/a/", "a", "//", "/a//b", "/a/.", "/a/..", "/a\x01", strings.Repeat("/x", 1000),
+			"/" + strings.Repeat("x", 20_000),
+		}
 		for _, p := range invalid {
 			c.want(zk.ErrNoNode, zkproto.OpGetData, pathWatch(p, true))
 			c.want(zk.ErrNoNode, zkproto.OpGetChildren, pathWatch(p, true))
@@ -231,15 +239,19 @@ func TestInvalidWatchPathsAndLongMultisAreAccepted(t *testing.T) {
 			t.Errorf("events %q", got)
 		}
 
-		creates := multiOf(10_000, zkproto.OpCreate, func(i int) []byte { return createBody(fmt.Sprint("/a/b/", i), "", 0) })
+		creates := multiOf(10_000, zkproto.OpCreate, func(i int) []byte {
+			return createBody(fmt.Sprint("/a/b/", i), "", 0)
+		})
 		c.want(0, zkproto.OpMulti, creates)
 		if p := c.want(0, zkproto.OpCountChildren, path("/a/b")); p.Int() != 10_000 {
 			t.Errorf("not all are created: %x", p.raw)
 		}
 		const check = 9 + 4 + len("/") + 4
 		most := (zkproto.MaxFrame - 8 - 9) / check
-		p := c.want(0, zkproto.OpMulti, multiOf(most, zkproto.OpCheck, func(int) []byte { return pathVersion("/", -1) }))
-		if want := zkproto.MultiEnd.Append(bytes.Repeat(zkproto.MultiHeader{Op: zkproto.OpCheck}.Append(nil), most)); !bytes.Equal(p.Rest(), want) {
+		p := c.want(0, zkproto.OpMulti,
+			multiOf(most, zkproto.OpCheck, func(int) []byte { return pathVersion("/", -1) }))
+		if want := zkproto.MultiEnd.Append(bytes.Repeat(zkproto.MultiHeader{Op: zkproto.OpCheck}.Append(nil),
+			most)); !bytes.Equal(p.Rest(), want) {
 			t.Errorf("%d checks: an answer of %d bytes, want %d", most, len(p.Rest()), len(want))
 		}
 	}
@@ -289,7 +301,8 @@ func TestLongMultiIsBounded(t *testing.T) {
 	m := member(t, zk.Config{})
 	s := &Server{Member: m, Limits: Limits{Queued: 1 << 20}}
 	c := open(t, serve(t, s))
-	c.want(0, zkproto.OpAuth, zkproto.AppendBuffer(zkproto.AppendString(zkproto.AppendInt(nil, 0), "digest"), []byte(strings.Repeat("u", 60_000)+":word")))
+	c.want(0, zkproto.OpAuth, zkproto.AppendBuffer(zkproto.AppendString(zkproto.AppendInt(nil, 0), "digest"),
+		[]byte(strings.Repeat("u", 60_000)+":word")))
 	before := m.Applied()
 	c.want(zk.ErrBadArguments, zkproto.OpMulti, multiOf(2000, zkproto.OpCreate, func(i int) []byte {
 		q := zkproto.CreateRequest{Path: fmt.Sprint("/", i), ACL: []zk.ACL{{Perm: zk.Perm(i), Scheme: "auth"}}}
@@ -303,7 +316,8 @@ func TestLongMultiIsBounded(t *testing.T) {
 	stuck := newConn(s, c.nc, netip.Addr{}, portPlain)
 	defer stuck.cancel(nil)
 	defer stuck.abandon()
-	frame := append(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpMulti}.Append(nil), multiOf(3000, zkproto.OpCheck, func(int) []byte { return pathVersion("/", -1) })...)
+	frame := append(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpMulti}.Append(nil),
+		multiOf(3000, zkproto.OpCheck, func(int) []byte { return pathVersion("/", -1) })...)
 	for i, r := range []request{{kind: kindRead}, decodeRequest(frame), decodeRequest(frame)} {
 		if queued, err := stuck.tryPush(&r); err != nil || queued != (i < 2) {
 			t.Errorf("request %d, of %d bytes: queued %t, %v", i, r.size, queued, err)
@@ -342,7 +356,8 @@ func TestMultiReadIsBounded(t *testing.T) {
 func TestNegativeLimitsMeanNoLimit(t *testing.T) {
 	m := member(t, zk.Config{})
 	s := &Server{Member: m, Limits: Limits{
-		Frame: -1, PerAddress: -1, Connections: -1, Requests: -1, InFlight: -1, Queued: -1, Handshake: -1, Handshakes: -1, Watches: -1,
+		Frame: -1, PerAddress: -1, Connections: -1, Requests: -1, InFlight: -1, Queued: -1, Handshake: -1,
+		Handshakes: -1, Watches: -1,
 	}}
 	addr := serve(t, s)
 	for range 70 {
@@ -368,7 +383,8 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 	}
 	c := patient()
 	c.do("+/x")
-	// latency returns the best medians of several tries. The machine may be busy, so it retries while one is above its bound.
+	// latency returns the best medians of several tries. The machine may be
+	// busy, so it retries while one is above its bound.
 	latency := func(mostRead, mostWrite time.Duration) (read, write time.Duration) {
 		read, write = time.Hour, time.Hour
 		for try := 0; try < 5 || try < 100 && (read > mostRead || write > mostWrite); try++ {
@@ -424,7 +440,8 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 	readAfter, writeAfter := latency(time.Hour, time.Hour)
 	read, write = max(read, readAfter), max(write, writeAfter) // the machine may have become busier
 	ratioRead, ratioWrite := float64(crowdedRead)/float64(read), float64(crowdedWrite)/float64(write)
-	t.Logf("%d idle connections: %d bytes each, both ends and sessions included; with them and a client that does not read, a read took %v instead of %v (%.2f times), a write %v instead of %v (%.2f times)",
+	t.Logf("%d idle connections: %d bytes each, both ends and sessions included; with them and a client that does not "+
+		"read, a read took %v instead of %v (%.2f times), a write %v instead of %v (%.2f times)",
 		n, each, crowdedRead, read, ratioRead, crowdedWrite, write, ratioWrite)
 	if ratioRead > 3 || ratioWrite > 3 {
 		t.Errorf("a read took %.2f times, a write %.2f times what it took alone", ratioRead, ratioWrite)
@@ -457,6 +474,9 @@ func TestSlowHandshakeTimesOut(t *testing.T) {
 		}
 		time.Sleep(4 * time.Second)
 		c.want(0, zkproto.OpPing, nil) // an established connection stays open
-		eventually(t, "counted", func() bool { st := e.servers[0].Stats(); return st.RuleBreakers == 3 && st.Silent == 3 })
+		eventually(t, "counted", func() bool {
+			st := e.servers[0].Stats()
+			return st.RuleBreakers == 3 && st.Silent == 3
+		})
 	})
 }

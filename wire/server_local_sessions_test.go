@@ -25,13 +25,15 @@ func localSessions(upgrade bool) func(*Server) {
 func (e *ensemble) wantExpired(i int, r *rawClient) {
 	e.t.Helper()
 	d := e.dial(i)
-	if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: r.session, Password: r.password, HasReadOnly: true}) || d.session != 0 || d.timeout != 0 {
+	if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: r.session, Password: r.password,
+		HasReadOnly: true}) || d.session != 0 || d.timeout != 0 {
 		e.t.Errorf("session %#x is not answered as expired: %+v", r.session, d)
 	}
 	d.wantClosed()
 }
 
-// sessionCounts returns the numbers of local sessions and of the ensemble's, as mntr reports them.
+// sessionCounts returns the numbers of local sessions and of the ensemble's, as
+// mntr reports them.
 func (e *ensemble) sessionCounts(i int) string {
 	e.t.Helper()
 	var local, global int
@@ -116,7 +118,9 @@ func TestLocalSessionsStayOutOfTheLog(t *testing.T) {
 		c.want(0, zkproto.OpCreateTTL, createTTL("/p/t", 5, 100_000))
 		c.want(0, zkproto.OpCreate2, createBody("/p/s", "", 2))
 		c.want(0, zkproto.OpSetACL, setACLBody("/p/s0000000002", []zk.ACL{{Perm: zk.PermAll, Scheme: "auth"}}, 0))
-		p := c.want(0, zkproto.OpMulti, zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCheck, pathVersion("/p", 0)).step(zkproto.OpSetData, setBody("/p", "x", 0))))
+		p := c.want(0, zkproto.OpMulti,
+			zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCheck, pathVersion("/p", 0)).step(zkproto.OpSetData,
+				setBody("/p", "x", 0))))
 		if p.Zxid != int64(m.Applied()) {
 			t.Errorf("zxid %d", p.Zxid)
 		}
@@ -125,10 +129,15 @@ func TestLocalSessionsStayOutOfTheLog(t *testing.T) {
 			t.Errorf("events %q", ev)
 		}
 		o.want(zk.ErrNoAuth, zkproto.OpGetData, pathWatch("/p/s0000000002", false))
-		for op, body := range map[zkproto.Opcode][]byte{zkproto.OpCreate: createBody("/e", "", 1), zkproto.OpCreate2: createBody("/e-", "", 3)} {
+		for op, body := range map[zkproto.Opcode][]byte{
+			zkproto.OpCreate: createBody("/e", "", 1), zkproto.OpCreate2: createBody("/e-", "", 3),
+		} {
 			c.want(zk.ErrEphemeralOnLocalSession, op, body)
 		}
-		p = c.want(0, zkproto.OpMulti, zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCreate, createBody("/x", "", 0)).step(zkproto.OpCreate, createBody("/x/e", "", 1)).step(zkproto.OpDelete, pathVersion("/p", -1))))
+		p = c.want(0, zkproto.OpMulti,
+			zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCreate,
+				createBody("/x", "", 0)).step(zkproto.OpCreate, createBody("/x/e", "", 1)).step(zkproto.OpDelete,
+				pathVersion("/p", -1))))
 		if got := codes(t, &p); got != "0 -120 -2" {
 			t.Errorf("multi: %s", got)
 		}
@@ -138,7 +147,8 @@ func TestLocalSessionsStayOutOfTheLog(t *testing.T) {
 		}
 		applied := m.Applied()
 
-		// It is attached again on its own server, after a break, or by a connection that replaces another.
+		// It is attached again on its own server, after a break, or by a
+		// connection that replaces another.
 		c.want(0, zkproto.OpGetData, pathWatch("/p", true))
 		c.nc.Close()
 		eventually(t, "the watch is gone", func() bool { return m.Stats().Watches == 0 })
@@ -148,7 +158,9 @@ func TestLocalSessionsStayOutOfTheLog(t *testing.T) {
 		again := e.attach(0, c, int64(applied))
 		d.wantClosed()
 		d = e.dial(0)
-		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: make([]byte, zkproto.PasswordSize), HasReadOnly: true}) || d.session != 0 { // SS-14
+		// SS-14
+		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session,
+			Password: make([]byte, zkproto.PasswordSize), HasReadOnly: true}) || d.session != 0 {
 			t.Error("attached with a wrong password")
 		}
 		again.want(0, zkproto.OpSetWatches, watchesBody(int64(applied), []string{"/p"}, nil, nil))
@@ -178,13 +190,16 @@ func TestLocalSessionsAreUpgraded(t *testing.T) {
 		c.want(0, zkproto.OpAuth, authBodyOf("digest", "u:p"))
 		o.want(0, zkproto.OpCreate, createBody("/w", "", 0))
 		for op, body := range map[zkproto.Opcode][]byte{
-			zkproto.OpCreateTTL: createTTL("/t", 1, -1), zkproto.OpCreateContainer: createBody("/c", "", 1), // SS-23: these upgrade nothing
+			// SS-23: these upgrade nothing
+			zkproto.OpCreateTTL: createTTL("/t", 1, -1), zkproto.OpCreateContainer: createBody("/c", "", 1),
 		} {
 			if p := o.call(op, body); p.Code != zk.ErrBadArguments && p.Code != zk.ErrEphemeralOnLocalSession {
 				t.Errorf("request of type %d: %v", op, p.Code)
 			}
 		}
-		o.want(0, zkproto.OpMulti, zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCreate, createBody("/w/o", "", 0)).step(zkproto.OpSetData, setBody("/w", "", 0))))
+		o.want(0, zkproto.OpMulti,
+			zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCreate,
+				createBody("/w/o", "", 0)).step(zkproto.OpSetData, setBody("/w", "", 0))))
 		if got := e.sessionCounts(0); got != "2+0" {
 			t.Errorf("sessions %s", got)
 		}
@@ -193,8 +208,10 @@ func TestLocalSessionsAreUpgraded(t *testing.T) {
 			op   zkproto.Opcode
 			body []byte
 		}{
-			{zkproto.OpSetData, setBody("/w", "", 1)}, {zkproto.OpGetData, pathWatch("/w", false)}, {zkproto.OpCreate, createBody("/w/s", "", 2)},
-			{zkproto.OpCreate2, createBody("/e", "", 1)}, {zkproto.OpCreate, createBody("/w/s", "", 3)}, {zkproto.OpGetEphemerals, path("/")}, {zkproto.OpSetData, setBody("/w", "", 2)},
+			{zkproto.OpSetData, setBody("/w", "", 1)}, {zkproto.OpGetData, pathWatch("/w", false)},
+			{zkproto.OpCreate, createBody("/w/s", "", 2)},
+			{zkproto.OpCreate2, createBody("/e", "", 1)}, {zkproto.OpCreate, createBody("/w/s", "", 3)},
+			{zkproto.OpGetEphemerals, path("/")}, {zkproto.OpSetData, setBody("/w", "", 2)},
 		}
 		for i, q := range requests {
 			c.send(append(zkproto.RequestHeader{Xid: int32(i), Op: q.op}.Append(nil), q.body...))
@@ -214,7 +231,8 @@ func TestLocalSessionsAreUpgraded(t *testing.T) {
 		if last != int64(before)+6 { // five writes and the upgrade
 			t.Errorf("zxid %d, and before %v", last, before)
 		}
-		if got := strings.Join(c.events, " "); got != "1:/w 1:/w/o 3:/w 3:/w 1:/w/s0000000001 1:/e 1:/w/s0000000002 3:/w" {
+		if got := strings.Join(c.events,
+			" "); got != "1:/w 1:/w/o 3:/w 3:/w 1:/w/s0000000001 1:/e 1:/w/s0000000002 3:/w" {
 			t.Errorf("events %q", got)
 		}
 		if got := e.sessionCounts(0); got != "1+1" {
@@ -224,11 +242,14 @@ func TestLocalSessionsAreUpgraded(t *testing.T) {
 		if err != nil || len(list) != 1 || list[0].ID != zk.SessionID(c.session) || list[0].Timeout != 10*time.Second {
 			t.Errorf("sessions %+v, %v", list, err)
 		}
-		p := o.want(0, zkproto.OpMulti, zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCreate, createBody("/m", "", 0)).step(zkproto.OpCreate, createBody("/m/e", "", 1))))
+		p := o.want(0, zkproto.OpMulti,
+			zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCreate,
+				createBody("/m", "", 0)).step(zkproto.OpCreate, createBody("/m/e", "", 1))))
 		if got := codes(t, &p); got != "0 0" {
 			t.Errorf("multi: %s", got)
 		}
-		p = o.want(0, zkproto.OpMulti, zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCreate, createBody("/m/e", "", 1))))
+		p = o.want(0, zkproto.OpMulti,
+			zkproto.MultiEnd.Append(multiRequest{}.step(zkproto.OpCreate, createBody("/m/e", "", 1))))
 		if got := codes(t, &p); got != "-110" {
 			t.Errorf("multi: %s", got)
 		}
@@ -262,7 +283,10 @@ func TestLocalSessionsAreUpgraded(t *testing.T) {
 // are applied later. A full queue refuses the request but keeps the session
 // (SS-24).
 func TestLocalSessionUpgradeWaitsForLeader(t *testing.T) {
-	bubble(t, 3, zktest.Config{Base: zk.Config{MaxQueuedWrites: 8}}, func(s *Server) { localSessions(true)(s); s.LeaderGrace = time.Hour }, func(t *testing.T, e *ensemble) {
+	bubble(t, 3, zktest.Config{Base: zk.Config{MaxQueuedWrites: 8}}, func(s *Server) {
+		localSessions(true)(s)
+		s.LeaderGrace = time.Hour
+	}, func(t *testing.T, e *ensemble) {
 		i := (e.leader() + 1) % 3
 		c, o := e.open(i), e.open(i)
 		o.want(0, zkproto.OpCreate, createBody("/o", "", 0))
@@ -314,19 +338,25 @@ func TestLocalSessionsAreReadOnlyWithoutQuorum(t *testing.T) {
 		s := e.servers[0]
 		eventually(t, "read-only service", func() bool { return s.state.now() == servingReadOnly })
 		d := e.dial(0)
-		if d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password, HasReadOnly: true}) {
+		if d.connect(zkproto.ConnectRequest{
+			Timeout: 10_000, Session: c.session, Password: c.password, HasReadOnly: true,
+		}) {
 			t.Error("attached for reading, which it did not ask for")
 		}
 		d = e.dial(0)
-		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: foreign.session, Password: foreign.password, ReadOnly: true, HasReadOnly: true}) || d.session != 0 {
+		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: foreign.session, Password: foreign.password,
+			ReadOnly: true, HasReadOnly: true}) || d.session != 0 {
 			t.Error("another member's local session is not answered as expired")
 		}
 		d = e.dial(0)
-		if d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: 1<<56 | 99, Password: c.password, ReadOnly: true, HasReadOnly: true}) {
+		if d.connect(zkproto.ConnectRequest{
+			Timeout: 10_000, Session: 1<<56 | 99, Password: c.password, ReadOnly: true, HasReadOnly: true,
+		}) {
 			t.Error("a session that the ensemble may have is answered")
 		}
 		d = e.dial(0)
-		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password, ReadOnly: true, HasReadOnly: true}) || !d.readOnly || d.session != c.session {
+		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password, ReadOnly: true,
+			HasReadOnly: true}) || !d.readOnly || d.session != c.session {
 			t.Fatal("a local session's own member does not attach it")
 		}
 		for range 5 {
@@ -368,7 +398,8 @@ func TestLocalSessionsSurviveServerShutdown(t *testing.T) {
 		const n = 50
 		for i := range int32(n) {
 			c.send(append(zkproto.RequestHeader{Xid: i, Op: zkproto.OpSetData}.Append(nil), setBody("/p", "", -1)...))
-			up.send(append(zkproto.RequestHeader{Xid: i, Op: zkproto.OpCreate}.Append(nil), createBody(fmt.Sprint("/p/", i), "", 1)...))
+			up.send(append(zkproto.RequestHeader{Xid: i, Op: zkproto.OpCreate}.Append(nil),
+				createBody(fmt.Sprint("/p/", i), "", 1)...))
 		}
 		synctest.Wait()
 		must(t, e.servers[0].Shutdown(e.ctx))
@@ -392,7 +423,8 @@ func TestLocalSessionsSurviveServerShutdown(t *testing.T) {
 		nc, err := e.net.Host("client").Dial(e.ctx, "another")
 		must(t, err)
 		d := newRawClient(t, nc)
-		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password, HasReadOnly: true}) || d.session != c.session {
+		if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password,
+			HasReadOnly: true}) || d.session != c.session {
 			t.Error("not attached at another server of its member")
 		}
 		d.want(0, zkproto.OpSetData, setBody("/p", "", n))

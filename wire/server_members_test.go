@@ -12,11 +12,16 @@ import (
 func TestConfigZnodeIsReadableByJavaClients(t *testing.T) {
 	for state, want := range map[string]string{
 		"": "",
-		"server.5=[::1]:65535:65535:participant;[::1]:2181\nversion=a": "server.5=[::1]:65535:65534:participant;[::1]:2181\nversion=a",
-		"server.kitchen=h:7001:7001:observer\nserver.m=m:participant\nversion=1f": "server.3936603700=h:7001:7002:observer\n#name.3936603700=kitchen\n" +
+		"server.5=[::1]:65535:65535:participant;[::1]:2181\nversion=a": "server.5=[::1]:65535:65534:" +
+			"participant;[::1]:2181\nversion=a",
+		"server.kitchen=h:7001:7001:observer\nserver.m=m:participant\n" +
+			"version=1f": "server.3936603700=h:7001:7002:observer\n#name.3936603700=kitchen\n" +
 			"server.3775001192=m:0:1:participant\n#name.3775001192=m\nversion=1f",
-		"server.007=h:1:1:observer\nserver.plumless=h:2:2:observer\nserver.buckeroo=h:3:3:observer\nversion=1": "server.3167858558=h:1:2:observer\n#name.3167858558=007\n" +
-			"server.1306201125=h:2:3:observer\n#name.1306201125=plumless\nserver.1306201126=h:3:4:observer\n#name.1306201126=buckeroo\nversion=1", // two ids with the same checksum
+		"server.007=h:1:1:observer\nserver.plumless=h:2:2:observer\n" +
+			"server.buckeroo=h:3:3:observer\nversion=1": "server.3167858558=h:1:2:observer\n#name.3167858558=007\n" +
+			// two ids with the same checksum
+			"server.1306201125=h:2:3:observer\n#name.1306201125=plumless\nserver.1306201126=h:3:4:observer\n" +
+			"#name.1306201126=buckeroo\nversion=1",
 	} {
 		if got := forClients(state); got != want {
 			t.Errorf("%q\nis shown as %q\nwant        %q", state, got, want)
@@ -37,7 +42,8 @@ func TestServerAnnouncesReachableAddress(t *testing.T) {
 		{"db1.example:7001", map[port]string{portPlain: "0.0.0.0:2181", portTLS: "0.0.0.0:2281"}, "db1.example:2181"},
 		{"[fe80::1]:7001", map[port]string{portTLS: "[::]:2281"}, "[fe80::1]:2281"},
 		{"[fd00::1]:7001", map[port]string{portPlain: "[fd00::9]:2181"}, "[fd00::9]:2181"},
-		{"[fd00::1]:7001", map[port]string{portPlain: "0.0.0.0:2181"}, ""}, // tcp4: a listener on both families says [::]
+		// tcp4: a listener on both families says [::]
+		{"[fd00::1]:7001", map[port]string{portPlain: "0.0.0.0:2181"}, ""},
 		{"db1.example:7001", nil, ""},
 		{"a name of the program's", map[port]string{portPlain: "10.0.0.9:2181"}, ""},
 	} {

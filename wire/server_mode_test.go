@@ -37,7 +37,8 @@ func TestNewClientsAreRefusedWithoutLeader(t *testing.T) {
 				if r.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}) {
 					t.Fatal("a session without a quorum")
 				}
-				if took := time.Since(began); took > 3*time.Second+catchUp || since > 3*time.Second && took > 0 { // a follower may take 3 s to notice
+				// a follower may take 3 s to notice
+				if took := time.Since(began); took > 3*time.Second+catchUp || since > 3*time.Second && took > 0 {
 					t.Errorf("%v after the partition, the refusal took %v", since, took)
 				}
 				time.Sleep(500 * time.Millisecond)
@@ -72,7 +73,10 @@ func TestServerClosesConnectionsWithoutQuorum(t *testing.T) {
 		if n.connect(zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true, ReadOnly: true}) { // SS-26: disabled
 			t.Error("got a read-only session without Server.ReadOnly")
 		}
-		for w, want := range map[string]string{"srvr": notServing + "\n", "isro": "null", "ruok": "imok", "mntr": notServing + "\n", "hash": notServing, "gtmk": "306"} {
+		for w, want := range map[string]string{
+			"srvr": notServing + "\n", "isro": "null", "ruok": "imok", "mntr": notServing + "\n", "hash": notServing,
+			"gtmk": "306",
+		} {
 			if got := e.dial(0).word(w); got != want {
 				t.Errorf("%s: %q", w, got)
 			}
@@ -89,7 +93,9 @@ func TestServerClosesConnectionsWithoutQuorum(t *testing.T) {
 // With ReadOnly and no quorum, clients that ask for it can read, watch, ping
 // and close, and nothing else (SS-25 to SS-30).
 func TestReadOnlyServerServesReadsWithoutQuorum(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(s *Server) { s.ReadOnly, s.Words = true, []string{"*"} }, func(t *testing.T, e *ensemble) {
+	bubble(t, 3, zktest.Config{}, func(s *Server) {
+		s.ReadOnly, s.Words = true, []string{"*"}
+	}, func(t *testing.T, e *ensemble) {
 		c := e.open(0)
 		c.want(0, zkproto.OpCreate, createBody("/x", "data", 0))
 		if got := e.dial(0).word("isro"); got != "rw" {
@@ -104,14 +110,16 @@ func TestReadOnlyServerServesReadsWithoutQuorum(t *testing.T) {
 		for what, q := range map[string]zkproto.ConnectRequest{ // SS-27, SS-29
 			"does not ask for it": {Timeout: 10_000, HasReadOnly: true},
 			"cannot ask for it":   {Timeout: 10_000},
-			"has a session":       {Timeout: 10_000, Session: c.session, Password: c.password, ReadOnly: true, HasReadOnly: true},
+			"has a session": {Timeout: 10_000, Session: c.session, Password: c.password, ReadOnly: true,
+				HasReadOnly: true},
 		} {
 			if e.dial(0).connect(q) {
 				t.Errorf("a client that %s was accepted", what)
 			}
 		}
 		r := e.dial(0)
-		if !r.connect(zkproto.ConnectRequest{Timeout: 10_000, ReadOnly: true, HasReadOnly: true}) || !r.readOnly || r.session == 0 || r.timeout != 10_000 {
+		if !r.connect(zkproto.ConnectRequest{Timeout: 10_000, ReadOnly: true, HasReadOnly: true}) || !r.readOnly ||
+			r.session == 0 || r.timeout != 10_000 {
 			t.Fatalf("no read-only session: %+v", r)
 		}
 		if p := r.want(0, zkproto.OpGetData, pathWatch("/x", true)); string(p.Buffer()) != "data" {
@@ -127,16 +135,19 @@ func TestReadOnlyServerServesReadsWithoutQuorum(t *testing.T) {
 		}
 		multi := append(zkproto.MultiHeader{Op: zkproto.OpDelete, Code: -1}.Append(nil), pathVersion("/x", -1)...)
 		for op, body := range map[zkproto.Opcode][]byte{
-			zkproto.OpCreate: createBody("/y", "", 0), zkproto.OpCreate2: createBody("/y", "", 1), zkproto.OpCreateContainer: createBody("/y", "", 4), zkproto.OpCreateTTL: createTTL("/y", 5, 100),
-			zkproto.OpDelete: pathVersion("/x", -1), zkproto.OpSetData: setBody("/x", "", -1), zkproto.OpSetACL: setACLBody("/x", openACL, -1),
-			zkproto.OpMulti: zkproto.MultiEnd.Append(multi), zkproto.OpSync: path("/x"),
+			zkproto.OpCreate: createBody("/y", "", 0), zkproto.OpCreate2: createBody("/y", "", 1),
+			zkproto.OpCreateContainer: createBody("/y", "", 4), zkproto.OpCreateTTL: createTTL("/y", 5, 100),
+			zkproto.OpDelete: pathVersion("/x", -1), zkproto.OpSetData: setBody("/x", "", -1),
+			zkproto.OpSetACL: setACLBody("/x", openACL, -1),
+			zkproto.OpMulti:  zkproto.MultiEnd.Append(multi), zkproto.OpSync: path("/x"),
 		} {
 			r.want(zk.ErrNotReadOnly, op, body)
 		}
 		if text := e.dial(0).word("isro"); text != "ro" {
 			t.Errorf("isro: %q", text)
 		}
-		if text := e.dial(0).word("srvr"); !strings.Contains(text, "\nREAD-ONLY mode; serving only read-only clients\n") || !strings.Contains(text, "\nMode: read-only\n") {
+		if text := e.dial(0).word("srvr"); !strings.Contains(text,
+			"\nREAD-ONLY mode; serving only read-only clients\n") || !strings.Contains(text, "\nMode: read-only\n") {
 			t.Errorf("srvr: %q", text)
 		}
 		if text := e.dial(0).word("mntr"); !strings.Contains(text, "zk_local_sessions\t1\n") { // SS-25
@@ -155,7 +166,8 @@ func TestReadOnlyServerServesReadsWithoutQuorum(t *testing.T) {
 		again := e.attach(0, c, 0)
 		again.want(0, zkproto.OpSetData, setBody("/x", "", -1))
 		n := e.dial(0)
-		if !n.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: r.session, Password: r.password, ReadOnly: true, HasReadOnly: true}) || n.session != 0 {
+		if !n.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: r.session, Password: r.password, ReadOnly: true,
+			HasReadOnly: true}) || n.session != 0 {
 			t.Error("a local session survived")
 		}
 	})

@@ -59,7 +59,8 @@ func (s *namespaces) countReply(r *request, code zk.Code, size int) {
 		}
 	case code == 0:
 		switch r.op {
-		case zkproto.OpGetData, zkproto.OpExists, zkproto.OpGetChildren, zkproto.OpGetChildren2, zkproto.OpGetACL, zkproto.OpCountChildren:
+		case zkproto.OpGetData, zkproto.OpExists, zkproto.OpGetChildren, zkproto.OpGetChildren2, zkproto.OpGetACL,
+			zkproto.OpCountChildren:
 			if n := s.of(r.path); n != nil {
 				n.read.Add(int64(size))
 			}

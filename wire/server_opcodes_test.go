@@ -34,7 +34,8 @@ func setACLBody(p string, acl []zk.ACL, version int32) []byte {
 }
 
 func authBodyOf(scheme, cred string) []byte {
-	return zkproto.AppendBuffer(zkproto.AppendString(zkproto.AppendInt(nil, 7), scheme), []byte(cred)) // the type means nothing (WP-41)
+	// the type means nothing (WP-41)
+	return zkproto.AppendBuffer(zkproto.AppendString(zkproto.AppendInt(nil, 7), scheme), []byte(cred))
 }
 
 func watchesBody(since int64, lists ...[]string) []byte {
@@ -46,7 +47,8 @@ func watchesBody(since int64, lists ...[]string) []byte {
 }
 
 func reconfigBody(joining, leaving, members string, version int64) []byte {
-	return zkproto.AppendLong(zkproto.AppendString(zkproto.AppendString(zkproto.AppendString(nil, joining), leaving), members), version)
+	return zkproto.AppendLong(zkproto.AppendString(zkproto.AppendString(zkproto.AppendString(nil, joining), leaving),
+		members), version)
 }
 
 // Every opcode has the specified reply and errors (section 4 of
@@ -92,23 +94,31 @@ func TestEveryOpcodeRepliesAsSpecified(t *testing.T) {
 			}
 			c.want(zk.ErrInvalidACL, zkproto.OpCreate, createACL("/acl", nil, 0)) // DM-103
 			c.want(zk.ErrInvalidACL, zkproto.OpCreate, createACL("/none/acl", []zk.ACL{}, 0))
-			c.want(zk.ErrInvalidACL, zkproto.OpCreate, createACL("/acl", []zk.ACL{{Perm: 31, Scheme: "nobody", ID: "x"}}, 0))
+			c.want(zk.ErrInvalidACL, zkproto.OpCreate,
+				createACL("/acl", []zk.ACL{{Perm: 31, Scheme: "nobody", ID: "x"}}, 0))
 			for i, ip := range []string{"127.0.0.01", "+127.0.0.1/024", "127.000.0.1/0"} { // DM-108
 				p := fmt.Sprint("/ip", i)
-				c.want(0, zkproto.OpCreate, createACL(p, []zk.ACL{{Perm: 31, Scheme: "ip", ID: ip}, {Perm: 31, Scheme: "world", ID: "anyone"}}, 0))
+				c.want(0, zkproto.OpCreate, createACL(p, []zk.ACL{
+					{Perm: 31, Scheme: "ip", ID: ip}, {Perm: 31, Scheme: "world", ID: "anyone"},
+				}, 0))
 				got := c.want(0, zkproto.OpGetACL, path(p))
 				same("address", got.ACL()[0].ID, []string{"127.0.0.1", "127.0.0.1/24", "127.0.0.1/0"}[i])
 			}
-			for _, ip := range []string{"127.0.0.256", "127.0.0", "127.0.0.1/33", "127.0.0.x", "127.0.0.1/", "-1.0.0.1"} {
-				c.want(zk.ErrInvalidACL, zkproto.OpCreate, createACL("/ip", []zk.ACL{{Perm: 31, Scheme: "ip", ID: ip}}, 0))
+			for _, ip := range []string{
+				"127.0.0.256", "127.0.0", "127.0.0.1/33", "127.0.0.x", "127.0.0.1/", "-1.0.0.1",
+			} {
+				c.want(zk.ErrInvalidACL, zkproto.OpCreate,
+					createACL("/ip", []zk.ACL{{Perm: 31, Scheme: "ip", ID: ip}}, 0))
 			}
-			c.want(0, zkproto.OpCreate, createACL("/perm", []zk.ACL{{Perm: 99, Scheme: "world", ID: "anyone"}}, 0)) // DM-105
+			// DM-105
+			c.want(0, zkproto.OpCreate, createACL("/perm", []zk.ACL{{Perm: 99, Scheme: "world", ID: "anyone"}}, 0))
 		},
 		zkproto.OpCreate2: func() {
 			p := c.want(0, zkproto.OpCreate2, createBody("/n/two", "12345", 0))
 			same("path", p.Text(), "/n/two")
 			st := p.Stat()
-			same("stat", fmt.Sprint(st.Czxid, st.Mzxid, st.DataLength, st.EphemeralOwner), fmt.Sprint(zk.Zxid(p.Zxid), zk.Zxid(p.Zxid), 5, zk.SessionID(0)))
+			same("stat", fmt.Sprint(st.Czxid, st.Mzxid, st.DataLength, st.EphemeralOwner),
+				fmt.Sprint(zk.Zxid(p.Zxid), zk.Zxid(p.Zxid), 5, zk.SessionID(0)))
 			done(&p)
 			p = c.want(0, zkproto.OpCreate2, createBody("/n/mine", "", 1))
 			p.Text()
@@ -189,7 +199,10 @@ func TestEveryOpcodeRepliesAsSpecified(t *testing.T) {
 		},
 		zkproto.OpSetACL: func() {
 			c.want(0, zkproto.OpCreate, createBody("/acl", "", 0))
-			p := c.want(0, zkproto.OpSetACL, setACLBody("/acl", []zk.ACL{{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("u:p")}, {Perm: zk.PermRead, Scheme: "world", ID: "anyone"}}, 0))
+			p := c.want(0, zkproto.OpSetACL, setACLBody("/acl", []zk.ACL{
+				{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("u:p")},
+				{Perm: zk.PermRead, Scheme: "world", ID: "anyone"},
+			}, 0))
 			same("aversion", p.Stat().Aversion, 1)
 			done(&p)
 			c.want(zk.ErrNoAuth, zkproto.OpSetACL, setACLBody("/acl", openACL, -1))
@@ -198,7 +211,9 @@ func TestEveryOpcodeRepliesAsSpecified(t *testing.T) {
 		},
 		zkproto.OpGetACL: func() {
 			p := c.want(0, zkproto.OpGetACL, path("/acl"))
-			same("masked", fmt.Sprint(p.ACL()), fmt.Sprint([]zk.ACL{{Perm: 31, Scheme: "digest", ID: "u:x"}, {Perm: 1, Scheme: "world", ID: "anyone"}})) // DM-50
+			// DM-50
+			same("masked", fmt.Sprint(p.ACL()),
+				fmt.Sprint([]zk.ACL{{Perm: 31, Scheme: "digest", ID: "u:x"}, {Perm: 1, Scheme: "world", ID: "anyone"}}))
 			same("aversion", p.Stat().Aversion, 1)
 			done(&p)
 			c.want(zk.ErrNoNode, zkproto.OpGetACL, path("/none"))
@@ -273,7 +288,8 @@ func TestEveryOpcodeRepliesAsSpecified(t *testing.T) {
 			b := zkproto.MultiHeader{Op: zkproto.OpCreate, Code: -1}.Append(nil)
 			b = append(b, createBody("/m", "", 0)...)
 			b = append(zkproto.MultiHeader{Op: zkproto.OpCreate2, Code: -1}.Append(b), createBody("/m/1", "", 2)...)
-			b = append(zkproto.MultiHeader{Op: zkproto.OpCreateContainer, Code: -1}.Append(b), createBody("/m/c", "", 4)...)
+			b = append(zkproto.MultiHeader{Op: zkproto.OpCreateContainer, Code: -1}.Append(b),
+				createBody("/m/c", "", 4)...)
 			b = append(zkproto.MultiHeader{Op: zkproto.OpCreateTTL, Code: -1}.Append(b), createTTL("/m/t", 5, 5000)...)
 			b = append(zkproto.MultiHeader{Op: zkproto.OpCheck, Code: -1}.Append(b), pathVersion("/m", 0)...)
 			b = append(zkproto.MultiHeader{Op: zkproto.OpSetData, Code: -1}.Append(b), setBody("/m", "x", 0)...)
@@ -304,7 +320,8 @@ func TestEveryOpcodeRepliesAsSpecified(t *testing.T) {
 		zkproto.OpMultiRead: func() {
 			b := append(zkproto.MultiHeader{Op: zkproto.OpGetData, Code: -1}.Append(nil), pathWatch("/n", true)...)
 			b = append(zkproto.MultiHeader{Op: zkproto.OpGetData, Code: -1}.Append(b), pathWatch("/none", true)...)
-			b = append(zkproto.MultiHeader{Op: zkproto.OpGetChildren, Code: -1}.Append(b), pathWatch("/zookeeper", true)...)
+			b = append(zkproto.MultiHeader{Op: zkproto.OpGetChildren, Code: -1}.Append(b),
+				pathWatch("/zookeeper", true)...)
 			p := c.want(0, zkproto.OpMultiRead, zkproto.MultiEnd.Append(b)) // DM-66
 			var h zkproto.MultiHeader
 			h.Decode(p.Decoder)
@@ -351,7 +368,8 @@ func TestEveryOpcodeRepliesAsSpecified(t *testing.T) {
 			same("events", c.takeEvents(), "3:/n 1:/m 2:/none") // WT-32
 		},
 		zkproto.OpSetWatches2: func() {
-			c.want(0, zkproto.OpSetWatches2, watchesBody(1<<62, []string{"/n"}, nil, nil, []string{"/m"}, []string{"/n"}))
+			c.want(0, zkproto.OpSetWatches2,
+				watchesBody(1<<62, []string{"/n"}, nil, nil, []string{"/m"}, []string{"/n"}))
 			c.want(0, zkproto.OpSetData, setBody("/n", "", -1))
 			c.want(0, zkproto.OpSetData, setBody("/m", "", -1))
 			same("events", c.takeEvents(), "3:/n 3:/m")
@@ -378,8 +396,12 @@ func TestEveryOpcodeRepliesAsSpecified(t *testing.T) {
 			o.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/n/mine", false)) // SS-12
 		},
 	}
-	order := []zkproto.Opcode{zkproto.OpCreate, zkproto.OpCreate2, zkproto.OpCreateContainer, zkproto.OpCreateTTL, zkproto.OpExists, zkproto.OpGetData, zkproto.OpSetData, zkproto.OpDelete, zkproto.OpSetACL, zkproto.OpGetACL, zkproto.OpAuth, zkproto.OpWhoAmI,
-		zkproto.OpGetChildren, zkproto.OpGetChildren2, zkproto.OpCountChildren, zkproto.OpGetEphemerals, zkproto.OpSync, zkproto.OpPing, zkproto.OpMulti, zkproto.OpMultiRead, zkproto.OpAddWatch, zkproto.OpCheckWatches, zkproto.OpRemoveWatches,
+	order := []zkproto.Opcode{zkproto.OpCreate, zkproto.OpCreate2, zkproto.OpCreateContainer, zkproto.OpCreateTTL,
+		zkproto.OpExists, zkproto.OpGetData, zkproto.OpSetData, zkproto.OpDelete, zkproto.OpSetACL, zkproto.OpGetACL,
+		zkproto.OpAuth, zkproto.OpWhoAmI,
+		zkproto.OpGetChildren, zkproto.OpGetChildren2, zkproto.OpCountChildren, zkproto.OpGetEphemerals, zkproto.OpSync,
+		zkproto.OpPing, zkproto.OpMulti, zkproto.OpMultiRead, zkproto.OpAddWatch, zkproto.OpCheckWatches,
+		zkproto.OpRemoveWatches,
 		zkproto.OpSetWatches, zkproto.OpSetWatches2, zkproto.OpSASL, zkproto.OpReconfig, zkproto.OpCloseSession}
 	for op := range operations {
 		if tested[op] == nil {

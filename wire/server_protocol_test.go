@@ -66,7 +66,8 @@ func TestFrameAtTheLimitIsAccepted(t *testing.T) {
 	if n := s.Stats().Large; n != 1 {
 		t.Errorf("%d large answers", n)
 	}
-	c.write(zkproto.RequestHeader{Xid: 7, Op: zkproto.OpCreate}.Append(zkproto.AppendInt(nil, zkproto.MaxFrame+1))) // the rest is not read
+	// the rest is not read
+	c.write(zkproto.RequestHeader{Xid: 7, Op: zkproto.OpCreate}.Append(zkproto.AppendInt(nil, zkproto.MaxFrame+1)))
 	c.wantClosed()
 
 	o := open(t, addr)
@@ -90,24 +91,29 @@ func TestMalformedBodyKeepsConnection(t *testing.T) {
 		op   zkproto.Opcode
 		body []byte
 	}{
-		"nothing":                        {zkproto.OpCreate, nil},
-		"a null path":                    {zkproto.OpGetData, zkproto.AppendBool(zkproto.AppendInt(nil, -1), false)},
-		"a null path to create":          {zkproto.OpCreate, append(zkproto.AppendInt(nil, -1), createBody("/x", "", 0)[6:]...)},
-		"a path of negative length":      {zkproto.OpExists, zkproto.AppendInt(nil, -5)},
-		"a path beyond the frame":        {zkproto.OpExists, zkproto.AppendInt(nil, 1<<30)},
-		"a list beyond the frame":        {zkproto.OpSetWatches, zkproto.AppendInt(zkproto.AppendLong(nil, 0), 1<<30)},
-		"a list of negative length":      {zkproto.OpSetWatches, zkproto.AppendInt(zkproto.AppendLong(nil, 0), -2)},
-		"no watch flag":                  {zkproto.OpGetData, path("/")},
-		"an unknown mode of watch":       {zkproto.OpAddWatch, pathVersion("/", 2)},
-		"an unknown type of watch":       {zkproto.OpRemoveWatches, pathVersion("/", 6)},
-		"a multi without an end":         {zkproto.OpMulti, step(zkproto.OpDelete, pathVersion("/x", -1))},
-		"a multi of nothing at all":      {zkproto.OpMulti, nil},
-		"a multi with a read":            {zkproto.OpMulti, zkproto.MultiEnd.Append(step(zkproto.OpGetData, pathWatch("/", false)))},
-		"a multi with setACL":            {zkproto.OpMulti, zkproto.MultiEnd.Append(step(zkproto.OpSetACL, setACLBody("/", openACL, -1)))},
-		"a multi with an unknown step":   {zkproto.OpMulti, zkproto.MultiEnd.Append(step(77, nil))},
-		"a multiRead with a write":       {zkproto.OpMultiRead, zkproto.MultiEnd.Append(step(zkproto.OpDelete, pathVersion("/x", -1)))},
-		"a multiRead without an end":     {zkproto.OpMultiRead, step(zkproto.OpGetData, pathWatch("/", false))},
-		"a multi that fails and is torn": {zkproto.OpMulti, append(step(zkproto.OpDelete, pathVersion("/x", -1)), 0, 0)},
+		"nothing":     {zkproto.OpCreate, nil},
+		"a null path": {zkproto.OpGetData, zkproto.AppendBool(zkproto.AppendInt(nil, -1), false)},
+		"a null path to create": {zkproto.OpCreate,
+			append(zkproto.AppendInt(nil, -1), createBody("/x", "", 0)[6:]...)},
+		"a path of negative length": {zkproto.OpExists, zkproto.AppendInt(nil, -5)},
+		"a path beyond the frame":   {zkproto.OpExists, zkproto.AppendInt(nil, 1<<30)},
+		"a list beyond the frame":   {zkproto.OpSetWatches, zkproto.AppendInt(zkproto.AppendLong(nil, 0), 1<<30)},
+		"a list of negative length": {zkproto.OpSetWatches, zkproto.AppendInt(zkproto.AppendLong(nil, 0), -2)},
+		"no watch flag":             {zkproto.OpGetData, path("/")},
+		"an unknown mode of watch":  {zkproto.OpAddWatch, pathVersion("/", 2)},
+		"an unknown type of watch":  {zkproto.OpRemoveWatches, pathVersion("/", 6)},
+		"a multi without an end":    {zkproto.OpMulti, step(zkproto.OpDelete, pathVersion("/x", -1))},
+		"a multi of nothing at all": {zkproto.OpMulti, nil},
+		"a multi with a read": {zkproto.OpMulti,
+			zkproto.MultiEnd.Append(step(zkproto.OpGetData, pathWatch("/", false)))},
+		"a multi with setACL": {zkproto.OpMulti,
+			zkproto.MultiEnd.Append(step(zkproto.OpSetACL, setACLBody("/", openACL, -1)))},
+		"a multi with an unknown step": {zkproto.OpMulti, zkproto.MultiEnd.Append(step(77, nil))},
+		"a multiRead with a write": {zkproto.OpMultiRead,
+			zkproto.MultiEnd.Append(step(zkproto.OpDelete, pathVersion("/x", -1)))},
+		"a multiRead without an end": {zkproto.OpMultiRead, step(zkproto.OpGetData, pathWatch("/", false))},
+		"a multi that fails and is torn": {zkproto.OpMulti,
+			append(step(zkproto.OpDelete, pathVersion("/x", -1)), 0, 0)},
 	} {
 		if p := c.call(q.op, q.body); p.Code != zk.ErrMarshalling || len(p.Rest()) > 0 || p.Zxid != int64(before) {
 			t.Errorf("%s: code %d, zxid %d, body %x", what, p.Code, p.Zxid, p.Rest())
@@ -133,7 +139,8 @@ func TestUnknownOpcodeClosesConnection(t *testing.T) {
 	for _, op := range []zkproto.Opcode{13, 20, 99, 10, 23, 108, -10, -1, 0, 1 << 30, -1 << 31} {
 		c := open(t, addr)
 		c.send(append(zkproto.RequestHeader{Xid: 5, Op: op}.Append(nil), pathVersion("/c", -1)...))
-		c.send(append(zkproto.RequestHeader{Xid: 6, Op: zkproto.OpDelete}.Append(nil), pathVersion("/c", -1)...)) // ignored
+		// ignored
+		c.send(append(zkproto.RequestHeader{Xid: 6, Op: zkproto.OpDelete}.Append(nil), pathVersion("/c", -1)...))
 		if p := c.reply(); p.Xid != 5 || p.Code != zk.ErrUnimplemented || len(p.Rest()) > 0 {
 			t.Errorf("opcode %d: %x", op, p.raw)
 		}
@@ -160,15 +167,18 @@ func TestOldAndUnusualConnectRequestsWork(t *testing.T) {
 		{"of a timeout that is too long", zkproto.ConnectRequest{Timeout: 1_000_000, HasReadOnly: true}, 40_000, 37},
 		{"without a timeout", zkproto.ConnectRequest{HasReadOnly: true}, 2000, 37},
 		{"of a negative timeout", zkproto.ConnectRequest{Timeout: -5, HasReadOnly: true}, 2000, 37},
-		{"with an odd password", zkproto.ConnectRequest{Timeout: 10_000, Password: []byte("short"), HasReadOnly: true}, 10_000, 37},
-		{"that would read only", zkproto.ConnectRequest{Timeout: 10_000, ReadOnly: true, HasReadOnly: true}, 10_000, 37},
+		{"with an odd password", zkproto.ConnectRequest{Timeout: 10_000, Password: []byte("short"), HasReadOnly: true},
+			10_000, 37},
+		{"that would read only", zkproto.ConnectRequest{Timeout: 10_000, ReadOnly: true, HasReadOnly: true}, 10_000,
+			37},
 	} {
 		c := dial(t, addr)
 		c.send(tc.q.Append(nil))
 		b := c.receive()
 		var res zkproto.ConnectResponse
 		must(t, res.Decode(zkproto.NewFrameDecoder(b)))
-		if len(b) != tc.size || res.Timeout != tc.timeout || res.Session == 0 || len(res.Password) != 16 || res.ReadOnly {
+		if len(b) != tc.size || res.Timeout != tc.timeout || res.Session == 0 || len(res.Password) != 16 ||
+			res.ReadOnly {
 			t.Errorf("a client %s: %x", tc.what, b)
 		}
 		c.want(0, zkproto.OpPing, nil)
@@ -222,7 +232,9 @@ func TestAttachNeedsThePassword(t *testing.T) {
 	} {
 		d := dial(t, addr)
 		d.write(append(zkproto.AppendInt(nil, int32(len(q.Append(nil)))), q.Append(nil)...))
-		d.write(append([]byte{0, 0, 0, 23}, append(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpCreate}.Append(nil), createBody("/never", "", 0)[:15]...)...)) // WP-15
+		// WP-15
+		d.write(append([]byte{0, 0, 0, 23}, append(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpCreate}.Append(nil),
+			createBody("/never", "", 0)[:15]...)...))
 		if !d.connected() || d.session != 0 || d.timeout != 0 || !bytes.Equal(d.password, make([]byte, 16)) {
 			t.Errorf("%s: %+v", what, d)
 		}
@@ -233,7 +245,10 @@ func TestAttachNeedsThePassword(t *testing.T) {
 	c.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/never", false))
 	for range 3 { // SS-16, SS-19: on the same member too, each connection replaces the previous one
 		d := dial(t, addr)
-		if !d.connect(zkproto.ConnectRequest{Timeout: 20_000, Session: c.session, Password: c.password, HasReadOnly: true}) || d.session != c.session || d.timeout != 20_000 || !bytes.Equal(d.password, c.password) { // SS-15
+		// SS-15
+		if !d.connect(zkproto.ConnectRequest{
+			Timeout: 20_000, Session: c.session, Password: c.password, HasReadOnly: true,
+		}) || d.session != c.session || d.timeout != 20_000 || !bytes.Equal(d.password, c.password) {
 			t.Fatalf("not attached: %+v", d)
 		}
 		c.wantClosed()
@@ -248,13 +263,15 @@ func TestAttachNeedsThePassword(t *testing.T) {
 	o := open(t, addr)
 	o.want(0, zkproto.OpExists, pathWatch("/e", false))
 	d := dial(t, addr)
-	if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password, HasReadOnly: true}) || d.session != c.session {
+	if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password,
+		HasReadOnly: true}) || d.session != c.session {
 		t.Error("not attached again")
 	}
 	d.want(0, zkproto.OpCloseSession, nil)
 	o.want(zk.ErrNoNode, zkproto.OpExists, pathWatch("/e", false))
 	d = dial(t, addr)
-	if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password, HasReadOnly: true}) || d.session != 0 {
+	if !d.connect(zkproto.ConnectRequest{Timeout: 10_000, Session: c.session, Password: c.password,
+		HasReadOnly: true}) || d.session != 0 {
 		t.Error("a closed session was attached")
 	}
 }
@@ -271,12 +288,16 @@ func TestRequestsBehindConnectRunInOrder(t *testing.T) {
 	var b bytes.Buffer
 	put := func(frame []byte) { b.Write(append(zkproto.AppendInt(nil, int32(len(frame))), frame...)) }
 	put((&zkproto.ConnectRequest{Timeout: 10_000, HasReadOnly: true}).Append(nil))
-	put(append(zkproto.RequestHeader{Xid: zkproto.XidAuth, Op: zkproto.OpAuth}.Append(nil), authBodyOf("digest", "v:q")...))
-	put(append(zkproto.RequestHeader{Xid: zkproto.XidAuth, Op: zkproto.OpAuth}.Append(nil), authBodyOf("digest", "u:p")...))
-	put(append(zkproto.RequestHeader{Xid: zkproto.XidSetWatches, Op: zkproto.OpSetWatches}.Append(nil), watchesBody(0, []string{"/secret"}, []string{"/none"}, nil)...))
+	put(append(zkproto.RequestHeader{Xid: zkproto.XidAuth, Op: zkproto.OpAuth}.Append(nil),
+		authBodyOf("digest", "v:q")...))
+	put(append(zkproto.RequestHeader{Xid: zkproto.XidAuth, Op: zkproto.OpAuth}.Append(nil),
+		authBodyOf("digest", "u:p")...))
+	put(append(zkproto.RequestHeader{Xid: zkproto.XidSetWatches, Op: zkproto.OpSetWatches}.Append(nil),
+		watchesBody(0, []string{"/secret"}, []string{"/none"}, nil)...))
 	put(append(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpGetData}.Append(nil), pathWatch("/secret", false)...))
 	put(append(zkproto.RequestHeader{Xid: 2, Op: zkproto.OpCreate}.Append(nil), createBody("/none", "", 0)...))
-	put(append(zkproto.RequestHeader{Xid: -22, Op: zkproto.OpExists}.Append(nil), pathWatch("/none", false)...)) // any number will do
+	// any number will do
+	put(append(zkproto.RequestHeader{Xid: -22, Op: zkproto.OpExists}.Append(nil), pathWatch("/none", false)...))
 	put(zkproto.RequestHeader{Xid: -2, Op: zkproto.OpPing}.Append(nil))
 	d.write(b.Bytes())
 	if !d.connected() {
@@ -317,16 +338,19 @@ func TestPipelinedRequestsRunInOrder(t *testing.T) {
 			t.Errorf("answer %d: xid %d, code %d, zxid %d", i, p.Xid, p.Code, p.Zxid-base)
 		}
 	}
-	// The same at length, with everything mixed: the version that a read shows is the number of sets before it.
+	// The same at length, with everything mixed: the version that a read shows
+	// is the number of sets before it.
 	const n = 3000
 	go func() {
 		for i := range int32(n) {
 			var b []byte
 			switch i % 5 {
 			case 0, 1, 3:
-				b = append(zkproto.RequestHeader{Xid: i, Op: zkproto.OpSetData}.Append(nil), setBody("/p", fmt.Sprint(i), -1)...)
+				b = append(zkproto.RequestHeader{Xid: i, Op: zkproto.OpSetData}.Append(nil),
+					setBody("/p", fmt.Sprint(i), -1)...)
 			case 2:
-				b = append(zkproto.RequestHeader{Xid: i, Op: zkproto.OpGetData}.Append(nil), pathWatch("/p", i%10 == 2)...)
+				b = append(zkproto.RequestHeader{Xid: i, Op: zkproto.OpGetData}.Append(nil),
+					pathWatch("/p", i%10 == 2)...)
 			case 4:
 				b = zkproto.RequestHeader{Xid: i, Op: zkproto.OpPing}.Append(nil)
 			}
@@ -419,7 +443,8 @@ func TestFailedMultiHasCodeForEachOperation(t *testing.T) {
 		"a bad path":      {create(create(nil, "/a", 0), "/a/..", 0), "[0 -8]"},
 		"an unknown flag": {create(create(nil, "/a", 0), "/b", 77), "[0 -8]"},
 	} {
-		if p := c.call(zkproto.OpMulti, zkproto.MultiEnd.Append(tc.body)); p.Code != 0 || fmt.Sprintf("%d", codes(p)) != tc.want {
+		if p := c.call(zkproto.OpMulti, zkproto.MultiEnd.Append(tc.body)); p.Code != 0 ||
+			fmt.Sprintf("%d", codes(p)) != tc.want {
 			t.Errorf("%s: %x, want %s", what, p.raw, tc.want)
 		}
 	}

@@ -17,7 +17,9 @@ import (
 // WP-87, OP-40, OP-42 to OP-44, OP-47).
 func TestReconfigChangesMembers(t *testing.T) {
 	super := zk.DigestID("super:secret")
-	bubble(t, 3, zktest.Config{Base: zk.Config{SuperDigest: super}}, func(s *Server) { s.Reconfig = true }, func(t *testing.T, e *ensemble) {
+	bubble(t, 3, zktest.Config{Base: zk.Config{SuperDigest: super}}, func(s *Server) {
+		s.Reconfig = true
+	}, func(t *testing.T, e *ensemble) {
 		l := e.leader()
 		c := e.open(l)
 		c.want(0, zkproto.OpGetData, pathWatch("/zookeeper/config", true))
@@ -32,7 +34,8 @@ func TestReconfigChangesMembers(t *testing.T) {
 		}
 		name := zktest.Name((l + 1) % 3)
 		gone := fmt.Sprint(crc32.ChecksumIEEE([]byte(name)))
-		if !strings.Contains(text, "#name."+gone+"="+name+"\n") || !strings.Contains(text, "server."+gone+"="+name+":0:1:participant\n") {
+		if !strings.Contains(text, "#name."+gone+"="+name+"\n") ||
+			!strings.Contains(text, "server."+gone+"="+name+":0:1:participant\n") {
 			t.Fatalf("config %q", text)
 		}
 		if p := c.want(0, zkproto.OpExists, pathWatch("/zookeeper/config", false)); p.Stat().DataLength != len(text) {
@@ -42,19 +45,24 @@ func TestReconfigChangesMembers(t *testing.T) {
 		c.want(0, zkproto.OpAuth, authBodyOf("digest", "super:secret"))
 		c.want(zk.ErrBadVersion, zkproto.OpReconfig, reconfigBody("", gone, "", version+1))
 		c.want(zk.ErrBadArguments, zkproto.OpReconfig, reconfigBody("nonsense", "", "", -1))
-		c.want(zk.ErrBadArguments, zkproto.OpReconfig, reconfigBody("server."+gone+"=127.0.0.1:1:1:observer", "", "", -1))
-		c.want(zk.ErrBadArguments, zkproto.OpReconfig, reconfigBody("server."+name+"=127.0.0.1:1:1:observer", "", "", -1))
+		c.want(zk.ErrBadArguments, zkproto.OpReconfig,
+			reconfigBody("server."+gone+"=127.0.0.1:1:1:observer", "", "", -1))
+		c.want(zk.ErrBadArguments, zkproto.OpReconfig,
+			reconfigBody("server."+name+"=127.0.0.1:1:1:observer", "", "", -1))
 		p := c.want(0, zkproto.OpReconfig, reconfigBody("", gone, "", version))
 		text = string(p.Buffer())
-		if st := p.Stat(); int64(st.Mzxid) <= version || st.Version != -1 || strings.Contains(text, "server."+gone+"=") || strings.Count(text, ":participant") != 2 {
+		if st := p.Stat(); int64(st.Mzxid) <= version || st.Version != -1 ||
+			strings.Contains(text, "server."+gone+"=") || strings.Count(text, ":participant") != 2 {
 			t.Errorf("config %q, %+v", text, st)
 		}
 		if ev := c.takeEvents(); ev != "3:/zookeeper/config" {
 			t.Errorf("events %q", ev)
 		}
 		c.want(0, zkproto.OpReconfig, reconfigBody("", "nobody", "", -1)) // OP-44
-		c.want(zk.ErrNoQuorumForConfig, zkproto.OpReconfig, reconfigBody("server.7=nowhere:1:2:participant", "", "", -1))
-		p = c.want(0, zkproto.OpReconfig, reconfigBody("server.7=nowhere:1:2:observer;2181", "", "", -1)) // which starts later
+		c.want(zk.ErrNoQuorumForConfig, zkproto.OpReconfig,
+			reconfigBody("server.7=nowhere:1:2:participant", "", "", -1))
+		// which starts later
+		p = c.want(0, zkproto.OpReconfig, reconfigBody("server.7=nowhere:1:2:observer;2181", "", "", -1))
 		if text := string(p.Buffer()); !strings.Contains(text, "server.7=nowhere:1:2:observer\n") {
 			t.Errorf("config %q", text)
 		}
@@ -76,13 +84,17 @@ func TestReconfigChangesMembers(t *testing.T) {
 func TestReconfigCanRemoveItsOwnServer(t *testing.T) {
 	super := zk.DigestID("super:secret")
 	for _, leads := range []int{0, 1} {
-		bubble(t, 3, zktest.Config{Base: zk.Config{SuperDigest: super}}, func(s *Server) { s.Reconfig = true }, func(t *testing.T, e *ensemble) {
+		bubble(t, 3, zktest.Config{Base: zk.Config{SuperDigest: super}}, func(s *Server) {
+			s.Reconfig = true
+		}, func(t *testing.T, e *ensemble) {
 			i := (e.leader() + leads) % 3
 			c := e.open(i)
 			c.want(0, zkproto.OpAuth, authBodyOf("digest", "super:secret"))
 			p := c.want(0, zkproto.OpReconfig, reconfigBody("", zktest.Name(i), "", -1))
 			text := string(p.Buffer())
-			if st := p.Stat(); !strings.HasSuffix(text, fmt.Sprintf("\nversion=%x", int64(st.Mzxid))) || st.Mzxid == 0 || strings.Contains(text, "="+zktest.Name(i)+"\n") || strings.Count(text, ":participant") != 2 {
+			if st := p.Stat(); !strings.HasSuffix(text, fmt.Sprintf("\nversion=%x", int64(st.Mzxid))) ||
+				st.Mzxid == 0 || strings.Contains(text, "="+zktest.Name(i)+"\n") ||
+				strings.Count(text, ":participant") != 2 {
 				t.Errorf("config %q, %+v", text, st)
 			}
 			for b := c.receive(); b != nil; b = c.receive() {
@@ -103,7 +115,8 @@ func TestReconfigParsesZooKeepersServerSyntax(t *testing.T) {
 		"m0=127.0.0.1:1:1":                              "{m0 127.0.0.1:1 true}",
 		"server.3=[::1]:2888:3888:observer;[::1]:2181":  "{3 [::1]:2888 false}",
 		"server.1=a:2888:3888|b:1:2;2181":               "{1 a:2888 true}",
-		"server.1=a:2888":                               "", "server.1=": "", "server.=a:1:1": "", "": "", "=": "", "1=:1:1": "", "1=a:x:1": "", "1=a:1:70000": "", "1=a:1:0": "",
+		"server.1=a:2888":                               "", "server.1=": "", "server.=a:1:1": "", "": "", "=": "",
+		"1=:1:1": "", "1=a:x:1": "", "1=a:1:70000": "", "1=a:1:0": "",
 		"1=a:1:1:learner": "", "1=a:1:1:observer:x": "", "version=100": "", "1=[::1:1:1": "",
 	} {
 		p, ok := parseServer(text)
@@ -111,8 +124,10 @@ func TestReconfigParsesZooKeepersServerSyntax(t *testing.T) {
 			t.Errorf("%q: %v, %v", text, got, ok)
 		}
 	}
-	have, version := parseConfig("server.1=a:1:1:participant;b:1\nserver.2=c:1:1:participant\nserver.3=d:1:1:observer;e:1\nserver.x=f:1:1:observer\nversion=100")
-	if fmt.Sprint(have) != "[{1 1 a:1 b:1 true} {2 2 c:1  true} {3 3 d:1 e:1 false} {x 2363233923 f:1  false}]" || version != "100" {
+	have, version := parseConfig("server.1=a:1:1:participant;b:1\nserver.2=c:1:1:participant\n" +
+		"server.3=d:1:1:observer;e:1\nserver.x=f:1:1:observer\nversion=100")
+	if fmt.Sprint(have) != "[{1 1 a:1 b:1 true} {2 2 c:1  true} {3 3 d:1 e:1 false} {x 2363233923 f:1  false}]" ||
+		version != "100" {
 		t.Error(have, version)
 	}
 	for _, tc := range []struct {
@@ -122,11 +137,14 @@ func TestReconfigParsesZooKeepersServerSyntax(t *testing.T) {
 		{reconfigRequest{}, "[] [] <nil>"},
 		{reconfigRequest{leaving: "1,9,server.2,2363233923,x"}, "[] [1 9 2 x x] <nil>"},
 		{reconfigRequest{joining: "server.2363233923=f:2:3:participant"}, "[{x f:2 true}] [] <nil>"},
-		{reconfigRequest{members: forClients("server.1=a:1:1:participant;b:1\nserver.x=f:1:1:observer\nversion=100")}, "[{1 a:1 true} {x f:1 false}] [2 3] <nil>"},
-		{reconfigRequest{joining: "4=a:1:1;1,5=b:2:2:observer;1", leaving: "1"}, "[{4 a:1 true} {5 b:2 false}] [1] <nil>"},
+		{reconfigRequest{members: forClients("server.1=a:1:1:participant;b:1\nserver.x=f:1:1:observer\nversion=100")},
+			"[{1 a:1 true} {x f:1 false}] [2 3] <nil>"},
+		{reconfigRequest{joining: "4=a:1:1;1,5=b:2:2:observer;1", leaving: "1"},
+			"[{4 a:1 true} {5 b:2 false}] [1] <nil>"},
 		{reconfigRequest{joining: "3=a:1:1"}, "[{3 a:1 true}] [] <nil>"},
 		{reconfigRequest{joining: "1=a:1:1:observer"}, "[] [] bad arguments"},
-		{reconfigRequest{members: "server.1=a:1:1\nserver.4=b:1:1:observer\nversion=5", joining: "ignored", leaving: "1"}, "[{1 a:1 true} {4 b:1 false}] [2 3 x] <nil>"},
+		{reconfigRequest{members: "server.1=a:1:1\nserver.4=b:1:1:observer\nversion=5", joining: "ignored",
+			leaving: "1"}, "[{1 a:1 true} {4 b:1 false}] [2 3 x] <nil>"},
 	} {
 		join, leave, err := tc.q.changes(have)
 		if got := fmt.Sprint(join, leave, err); got != tc.want {
@@ -149,7 +167,9 @@ func TestReconfigChecksInZooKeepersOrder(t *testing.T) {
 	}
 	super := zk.DigestID("super:secret")
 	for _, on := range []bool{false, true} {
-		bubble(t, 3, zktest.Config{Base: zk.Config{SuperDigest: super}}, func(s *Server) { s.Reconfig = on }, func(t *testing.T, e *ensemble) {
+		bubble(t, 3, zktest.Config{Base: zk.Config{SuperDigest: super}}, func(s *Server) {
+			s.Reconfig = on
+		}, func(t *testing.T, e *ensemble) {
 			l := e.leader()
 			c := e.open(l)
 			read := func() string {
@@ -162,7 +182,8 @@ func TestReconfigChecksInZooKeepersOrder(t *testing.T) {
 			if !on {
 				c.want(zk.ErrReconfigDisabled, zkproto.OpReconfig, reconfigBody(nonsense, "", "", stale)) // OP-42
 				c.want(0, zkproto.OpAuth, authBodyOf("digest", "super:secret"))
-				c.want(zk.ErrReconfigDisabled, zkproto.OpReconfig, reconfigBody("", gone, "", -1)) // OP-42: even for the super user
+				// OP-42: even for the super user
+				c.want(zk.ErrReconfigDisabled, zkproto.OpReconfig, reconfigBody("", gone, "", -1))
 			} else {
 				for _, text := range []string{nonsense, observer} {
 					c.want(zk.ErrBadVersion, zkproto.OpReconfig, reconfigBody(text, "", "", stale)) // OP-42

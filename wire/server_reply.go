@@ -95,7 +95,8 @@ func (c *conn) reply(r *request) bool {
 		shown = 0
 	}
 	binary.BigEndian.PutUint32(c.out[start:], uint32(len(c.out)-start-4))
-	zkproto.ReplyHeader{Xid: r.xid, Zxid: int64(shown), Code: clientVisibleCode(code)}.Append(c.out[start+4 : start+4 : start+4+zkproto.ReplyHeaderSize])
+	header := zkproto.ReplyHeader{Xid: r.xid, Zxid: int64(shown), Code: clientVisibleCode(code)}
+	header.Append(c.out[start+4 : start+4 : start+4+zkproto.ReplyHeaderSize])
 	c.countReply(r, code, zxid, len(c.out)-start)
 
 	if r.last || code == zk.ErrAuthFailed || code == zk.ErrAuthRequired {

@@ -21,7 +21,8 @@ func BenchmarkDecodeRequest(b *testing.B) {
 	}{
 		{"get", zkproto.OpGetData, pathWatch("/app/config", true)},
 		{"create", zkproto.OpCreate, createBody("/app/jobs/job-", value, zkproto.FlagSequential)},
-		{"multi", zkproto.OpMulti, multiOf(100, zkproto.OpSetData, func(int) []byte { return setBody("/app/config", value, -1) })},
+		{"multi", zkproto.OpMulti,
+			multiOf(100, zkproto.OpSetData, func(int) []byte { return setBody("/app/config", value, -1) })},
 		{"watches", zkproto.OpSetWatches, watchesBody(0, slices.Repeat([]string{"/app/config"}, 100), nil, nil)},
 	} {
 		frame := append(zkproto.RequestHeader{Xid: 1, Op: q.op}.Append(nil), q.body...)

@@ -39,8 +39,10 @@ func (r *rawClient) login(user string) *rawClient {
 // connection ends after the code.
 func (r *rawClient) saslFails(code zk.Code, token string) {
 	r.t.Helper()
-	r.write(append(zkproto.AppendBuffer(nil, zkproto.AppendString(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpSASL}.Append(nil), token)),
-		zkproto.AppendBuffer(nil, append(zkproto.RequestHeader{Xid: 2, Op: zkproto.OpCreate}.Append(nil), createBody("/intruder", "", 0)...))...))
+	r.write(append(zkproto.AppendBuffer(nil,
+		zkproto.AppendString(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpSASL}.Append(nil), token)),
+		zkproto.AppendBuffer(nil, append(zkproto.RequestHeader{Xid: 2, Op: zkproto.OpCreate}.Append(nil),
+			createBody("/intruder", "", 0)...))...))
 	if p := r.reply(); p.Code != code || p.Buffer() != nil || p.Err() != nil {
 		r.t.Errorf("%q: code %d in %x", token, p.Code, p.raw)
 	}
@@ -49,7 +51,8 @@ func (r *rawClient) saslFails(code zk.Code, token string) {
 
 // The example is that of RFC 2831, section 4.
 func TestDigestProofMatchesRFC2831(t *testing.T) {
-	fields, err := parseDigestResponse(`charset=utf-8,username="chris",realm="elwood.innosoft.com",nonce="OA6MG9tEQGm2hh",
+	fields, err := parseDigestResponse(
+		`charset=utf-8,username="chris",realm="elwood.innosoft.com",nonce="OA6MG9tEQGm2hh",
 		nc=00000001,cnonce="OA6MHXh6VqTrRk", digest-uri = "imap/elwood\.innosoft.com",qop=auth`)
 	must(t, err)
 	for method, want := range map[string]string{
@@ -70,7 +73,8 @@ func TestSASLAuthenticatesOnlyKnownUsers(t *testing.T) {
 		alice := e.open(0).login("alice")
 		create := zkproto.CreateRequest{Path: "/a", ACL: zk.CreatorACL()}
 		alice.want(0, zkproto.OpCreate, create.Append(nil, zkproto.OpCreate))
-		if acl := alice.want(0, zkproto.OpGetACL, path("/a")).ACL(); len(acl) != 1 || acl[0].Scheme+":"+acl[0].ID != "sasl:alice" {
+		if acl := alice.want(0, zkproto.OpGetACL, path("/a")).ACL(); len(acl) != 1 ||
+			acl[0].Scheme+":"+acl[0].ID != "sasl:alice" {
 			t.Errorf("%v", acl)
 		}
 		read := pathWatch("/a", false)
@@ -123,8 +127,11 @@ func TestRequiredSASLRejectsAnonymousClients(t *testing.T) {
 		// A write behind the last token has the identity.
 		c = e.open(0)
 		create := zkproto.CreateRequest{Path: "/a", ACL: zk.CreatorACL()}
-		c.write(append(zkproto.AppendBuffer(nil, zkproto.AppendString(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpSASL}.Append(nil), c.saslResponse("alice", "a"))),
-			zkproto.AppendBuffer(nil, create.Append(zkproto.RequestHeader{Xid: 2, Op: zkproto.OpCreate}.Append(nil), zkproto.OpCreate))...))
+		c.write(append(zkproto.AppendBuffer(nil,
+			zkproto.AppendString(zkproto.RequestHeader{Xid: 1, Op: zkproto.OpSASL}.Append(nil),
+				c.saslResponse("alice", "a"))),
+			zkproto.AppendBuffer(nil,
+				create.Append(zkproto.RequestHeader{Xid: 2, Op: zkproto.OpCreate}.Append(nil), zkproto.OpCreate))...))
 		if first, second := c.reply(), c.reply(); first.Code != 0 || second.Code != 0 {
 			t.Errorf("%v, %v", first.Code, second.Code)
 		}
@@ -134,14 +141,16 @@ func TestRequiredSASLRejectsAnonymousClients(t *testing.T) {
 
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
-	if err := (&Server{Member: member(t, zk.Config{}), SASL: SASL{Required: true}}).Serve(l); !errors.Is(err, errNoUsers) {
+	if err := (&Server{Member: member(t, zk.Config{}), SASL: SASL{Required: true}}).Serve(l); !errors.Is(err,
+		errNoUsers) {
 		t.Errorf("without users: %v", err)
 	}
 }
 
 // No token passes without the password, even if it has the nonce.
 func FuzzSASLResponse(f *testing.F) {
-	f.Add(`username="alice",realm="zk-sasl-md5",nonce="n",nc=00000001,cnonce="\"",digest-uri="` + saslURI + `",response=0`)
+	f.Add(`username="alice",realm="zk-sasl-md5",nonce="n",nc=00000001,cnonce="\"",digest-uri="` + saslURI +
+		`",response=0`)
 	f.Add("username=\"\xe9\\")
 	f.Fuzz(func(t *testing.T, token string) {
 		x := saslExchange{nonce: "n"}

@@ -45,9 +45,12 @@ func (a *testCA) sign(name pkix.Name, key *ecdsa.PublicKey) []byte {
 	a.t.Helper()
 	a.next++
 	tmpl := &x509.Certificate{
-		SerialNumber: big.NewInt(a.next), Subject: name, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		BasicConstraintsValid: true, IsCA: a.cert == nil, KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		SerialNumber: big.NewInt(a.next), Subject: name, NotBefore: time.Now().Add(-time.Hour),
+		NotAfter:              time.Now().Add(time.Hour),
+		BasicConstraintsValid: true, IsCA: a.cert == nil,
+		KeyUsage:    x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 	}
 	parent := a.cert
 	if parent == nil {
@@ -71,7 +74,8 @@ func (a *testCA) serverConfig() *tls.Config {
 
 func (a *testCA) dial(t *testing.T, addr string, certs ...tls.Certificate) (*rawClient, error) {
 	t.Helper()
-	nc, err := tls.DialWithDialer(&net.Dialer{Timeout: waitLimit}, "tcp", addr, &tls.Config{RootCAs: a.pool, Certificates: certs})
+	nc, err := tls.DialWithDialer(&net.Dialer{Timeout: waitLimit}, "tcp", addr,
+		&tls.Config{RootCAs: a.pool, Certificates: certs})
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +90,10 @@ func TestTLSCertificateIsAnIdentity(t *testing.T) {
 	name := pkix.Name{CommonName: "alice, or so", Organization: []string{"Example"}, Country: []string{"CH"}}
 	alice := a.issue(name)
 	const dn = `CN=alice\, or so,O=Example,C=CH`
-	cfg := &tls.Config{Certificates: []tls.Certificate{a.issue(pkix.Name{CommonName: "server"})}, ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: a.pool}
+	cfg := &tls.Config{
+		Certificates: []tls.Certificate{a.issue(pkix.Name{CommonName: "server"})},
+		ClientAuth:   tls.VerifyClientCertIfGiven, ClientCAs: a.pool,
+	}
 	s := &Server{Member: m, TLS: cfg, Words: []string{"ruok", "conf"}, OnePort: true}
 	secure := serveOn(t, s, s.ServeTLS)
 	both := serve(t, s)
@@ -113,7 +120,9 @@ func TestTLSCertificateIsAnIdentity(t *testing.T) {
 		return ids
 	}
 	var first *rawClient
-	for what, addr := range map[string]string{"its own port": secure, "the port for both": both, "a TLS listener": wrapped} {
+	for what, addr := range map[string]string{
+		"its own port": secure, "the port for both": both, "a TLS listener": wrapped,
+	} {
 		c, err := a.dial(t, addr, alice)
 		must(t, err)
 		connect(c, zkproto.ConnectRequest{})
@@ -137,7 +146,8 @@ func TestTLSCertificateIsAnIdentity(t *testing.T) {
 		c.want(zk.ErrNoAuth, zkproto.OpGetData, pathWatch("/alice", false))
 	}
 	first.want(0, zkproto.OpGetData, pathWatch("/alice", false))
-	// A session moves from one port to the other; identities belong to the connection (DM-112).
+	// A session moves from one port to the other; identities belong to the
+	// connection (DM-112).
 	moved := connect(dial(t, both), zkproto.ConnectRequest{Session: first.session, Password: first.password})
 	moved.want(zk.ErrNoAuth, zkproto.OpGetData, pathWatch("/alice", false))
 	first.wantClosed()
@@ -167,7 +177,10 @@ func TestTLSCertificateIsAnIdentity(t *testing.T) {
 func TestConcurrentTLSHandshakesAreBounded(t *testing.T) {
 	m := member(t, zk.Config{})
 	a := newTestCA(t)
-	s := &Server{Member: m, TLS: &tls.Config{Certificates: []tls.Certificate{a.issue(pkix.Name{CommonName: "server"})}}, Limits: Limits{Handshakes: 2}}
+	s := &Server{
+		Member: m, TLS: &tls.Config{Certificates: []tls.Certificate{a.issue(pkix.Name{CommonName: "server"})}},
+		Limits: Limits{Handshakes: 2},
+	}
 	addr := serveOn(t, s, s.ServeTLS)
 	served := func() *rawClient {
 		c, err := a.dial(t, addr)

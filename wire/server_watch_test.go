@@ -11,7 +11,8 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// do makes one change of the traces: "+" creates, "-" deletes, "=" sets, "a" sets the ACL.
+// do makes one change of the traces: "+" creates, "-" deletes, "=" sets, "a"
+// sets the ACL.
 func (r *rawClient) do(changes ...string) {
 	r.t.Helper()
 	for _, ch := range changes {
@@ -57,19 +58,32 @@ func TestWatchTracesMatchTheSpec(t *testing.T) {
 		c     []string
 		want  string
 	}{
-		{"TR-1", nil, func(w *rawClient) { get(w, "/x", zk.ErrNoNode); list(w, "/x", zk.ErrNoNode) }, []string{"+/x"}, ""},
+		{"TR-1", nil, func(w *rawClient) {
+			get(w, "/x", zk.ErrNoNode)
+			list(w, "/x", zk.ErrNoNode)
+		}, []string{"+/x"}, ""},
 		{"TR-2", []string{"-/x"}, func(w *rawClient) { exists(w, "/x", zk.ErrNoNode) }, []string{"+/x", "=/x"}, "1:/x"},
 		{"TR-3", nil, func(w *rawClient) { exists(w, "/x", 0); get(w, "/x", 0) }, []string{"=/x", "=/x"}, "3:/x"},
-		{"TR-4", nil, func(w *rawClient) { get(w, "/x", 0); list(w, "/x", 0); list(w, "/", 0) }, []string{"-/x"}, "2:/x 4:/"},
-		{"TR-5", []string{"+/x", "+/x/k"}, func(w *rawClient) { list(w, "/x", 0) }, []string{"=/x/k", "=/x", "a/x"}, ""},
+		{"TR-4", nil, func(w *rawClient) {
+			get(w, "/x", 0)
+			list(w, "/x", 0)
+			list(w, "/", 0)
+		}, []string{"-/x"}, "2:/x 4:/"},
+		{"TR-5", []string{"+/x", "+/x/k"}, func(w *rawClient) { list(w, "/x", 0) }, []string{"=/x/k", "=/x", "a/x"},
+			""},
 		{"TR-5, then", nil, func(w *rawClient) { list(w, "/x", 0) }, []string{"-/x/k"}, "4:/x"},
 		{"TR-6", nil, func(w *rawClient) { get(w, "/x", 0) }, []string{"+/x/k", "a/x"}, ""},
-		{"TR-7", nil, func(w *rawClient) { add(w, "/x", 0) }, []string{"=/x", "-/x/k", "+/x/k", "-/x/k", "-/x", "+/x", "+/x/k", "+/x/k/j", "=/x/k"},
+		{"TR-7", nil, func(w *rawClient) { add(w, "/x", 0) }, []string{
+			"=/x", "-/x/k", "+/x/k", "-/x/k", "-/x", "+/x", "+/x/k", "+/x/k/j", "=/x/k",
+		},
 			"3:/x 4:/x 4:/x 4:/x 2:/x 1:/x 4:/x"},
-		{"TR-8", nil, func(w *rawClient) { add(w, "/x", 1) }, []string{"=/x", "+/x/k/z", "=/x/k/z", "-/x/k/z"}, "3:/x 1:/x/k/z 3:/x/k/z 2:/x/k/z"},
-		{"TR-9", nil, func(w *rawClient) { add(w, "/x", 1); list(w, "/x/k", 0) }, []string{"+/x/k/z"}, "1:/x/k/z 4:/x/k"},
+		{"TR-8", nil, func(w *rawClient) { add(w, "/x", 1) }, []string{"=/x", "+/x/k/z", "=/x/k/z", "-/x/k/z"},
+			"3:/x 1:/x/k/z 3:/x/k/z 2:/x/k/z"},
+		{"TR-9", nil, func(w *rawClient) { add(w, "/x", 1); list(w, "/x/k", 0) }, []string{"+/x/k/z"},
+			"1:/x/k/z 4:/x/k"},
 		{"TR-10", nil, func(w *rawClient) { add(w, "/x", 1); get(w, "/x/k", 0) }, []string{"=/x/k"}, "3:/x/k"},
-		{"TR-11", nil, func(w *rawClient) { add(w, "/x", 1); add(w, "/x", 0) }, []string{"=/x", "+/x/n"}, "3:/x 1:/x/n 4:/x"},
+		{"TR-11", nil, func(w *rawClient) { add(w, "/x", 1); add(w, "/x", 0) }, []string{"=/x", "+/x/n"},
+			"3:/x 1:/x/n 4:/x"},
 		{"TR-13", nil, func(w *rawClient) { add(w, "/m", 0) }, []string{"+/m"}, "1:/m"},
 		{"TR-14", nil, func(w *rawClient) {
 			add(w, "/m", 0)
@@ -77,7 +91,9 @@ func TestWatchTracesMatchTheSpec(t *testing.T) {
 			w.want(zk.ErrNoWatch, zkproto.OpRemoveWatches, pathVersion("/m", 3))
 			w.want(zk.ErrNoWatch, zkproto.OpCheckWatches, pathVersion("/m", 3))
 		}, []string{"=/m"}, ""},
-		{"recursive on the root", nil, func(w *rawClient) { add(w, "/", 1) }, []string{"+/zookeeper/foo", "-/zookeeper/foo"}, "1:/zookeeper/foo 2:/zookeeper/foo"}, // WT-11
+		// WT-11
+		{"recursive on the root", nil, func(w *rawClient) { add(w, "/", 1) },
+			[]string{"+/zookeeper/foo", "-/zookeeper/foo"}, "1:/zookeeper/foo 2:/zookeeper/foo"},
 		{"a removal elsewhere", nil, func(w *rawClient) { // WT-29
 			add(w, "/x", 1)
 			w.want(zk.ErrNoWatch, zkproto.OpRemoveWatches, pathVersion("/x/k", 3))
@@ -104,7 +120,11 @@ func TestWatchTracesMatchTheSpec(t *testing.T) {
 	for _, s := range []struct {
 		op   zkproto.Opcode
 		body []byte
-	}{{zkproto.OpSetData, setBody("/a", "", -1)}, {zkproto.OpSetData, setBody("/a", "", -1)}, {zkproto.OpCreate, createBody("/n", "", 0)}, {zkproto.OpDelete, pathVersion("/n", -1)}, {zkproto.OpCreate, createBody("/n2", "", 0)}} {
+	}{
+		{zkproto.OpSetData, setBody("/a", "", -1)}, {zkproto.OpSetData, setBody("/a", "", -1)},
+		{zkproto.OpCreate, createBody("/n", "", 0)}, {zkproto.OpDelete, pathVersion("/n", -1)},
+		{zkproto.OpCreate, createBody("/n2", "", 0)},
+	} {
 		b = append(zkproto.MultiHeader{Op: s.op, Code: -1}.Append(b), s.body...)
 	}
 	c.want(0, zkproto.OpMulti, zkproto.MultiEnd.Append(b))
@@ -113,7 +133,8 @@ func TestWatchTracesMatchTheSpec(t *testing.T) {
 	}
 	// TR-15 to TR-17.
 	s := open(t, addr)
-	s.want(0, zkproto.OpSetWatches, watchesBody(0, []string{"/x", "/none"}, []string{"/x", "/none2"}, []string{"/x", "/none3"}))
+	s.want(0, zkproto.OpSetWatches,
+		watchesBody(0, []string{"/x", "/none"}, []string{"/x", "/none2"}, []string{"/x", "/none3"}))
 	if got := fmt.Sprint(s.events); got != "[3:/x 2:/none 1:/x 4:/x 2:/none3]" {
 		t.Errorf("TR-15: %s", got)
 	}
@@ -204,8 +225,10 @@ func TestEventsNeedReadPermission(t *testing.T) {
 	if got := stranger.takeEvents(); got != "2:/s" {
 		t.Errorf("catching up: %q", got)
 	}
-	stranger.want(zk.ErrInvalidACL, zkproto.OpCreate, createACL("/auth", []zk.ACL{{Perm: 31, Scheme: "auth"}}, 0)) // DM-103, DM-104
-	stranger.want(0, zkproto.OpCreate, createACL("/ip", []zk.ACL{{Perm: 31, Scheme: "ip", ID: "127.0.0.1/8"}}, 0)) // DM-108
+	// DM-103, DM-104
+	stranger.want(zk.ErrInvalidACL, zkproto.OpCreate, createACL("/auth", []zk.ACL{{Perm: 31, Scheme: "auth"}}, 0))
+	// DM-108
+	stranger.want(0, zkproto.OpCreate, createACL("/ip", []zk.ACL{{Perm: 31, Scheme: "ip", ID: "127.0.0.1/8"}}, 0))
 	friend.want(0, zkproto.OpSetData, setBody("/ip", "", -1))
 	stranger.want(0, zkproto.OpSetACL, setACLBody("/ip", []zk.ACL{{Perm: 31, Scheme: "ip", ID: "10.0.0.1"}}, -1))
 	stranger.want(zk.ErrNoAuth, zkproto.OpGetData, pathWatch("/ip", false))

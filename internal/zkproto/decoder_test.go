@@ -66,7 +66,8 @@ var fields = []struct {
 		"Stat", `0000000000000001 0000000000000002 0000000000000003 0000000000000004 00000005 00000006 00000007
 		0000000000000008 00000009 0000000a 000000000000000b`,
 		zk.Stat{
-			Czxid: 1, Mzxid: 2, Ctime: time.UnixMilli(3), Mtime: time.UnixMilli(4), Version: 5, Cversion: 6, Aversion: 7,
+			Czxid: 1, Mzxid: 2, Ctime: time.UnixMilli(3), Mtime: time.UnixMilli(4), Version: 5, Cversion: 6,
+			Aversion:       7,
 			EphemeralOwner: 8, DataLength: 9, NumChildren: 10, Pzxid: 11,
 		},
 	},

@@ -87,3 +87,22 @@ func TestCommandsReportRoles(t *testing.T) {
 		}
 	})
 }
+
+// The command cons lists TLS connections separately, also on a shared port.
+func TestConsSeparatesTLSConnections(t *testing.T) {
+	ca := newTestCA(t)
+	s := &Server{Member: member(t, zk.Config{}), TLS: ca.serverConfig(), OnePort: true}
+	addr := serve(t, s)
+	plain := open(t, addr)
+	secure, err := ca.dial(t, addr)
+	must(t, err)
+	if !secure.connect(zkproto.ConnectRequest{Timeout: 10_000}) {
+		t.Fatal("no session")
+	}
+	got := s.Command(t.Context(), "cons", nil, false)
+	for key, c := range map[string]*rawClient{"connections": plain, "secure_connections": secure} {
+		if list := got[key].([]fields); len(list) != 1 || list[0]["session_id"] != c.session {
+			t.Errorf("%s: %v, want only session %d", key, list, c.session)
+		}
+	}
+}

@@ -15,14 +15,15 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// purses is how many znodes transactions move coins between. An empty purse does not exist.
+// purses is how many znodes transactions move coins between. An empty purse
+// does not exist.
 const (
 	purses = 4
-	coins  = 10 // there are from the beginning, all in the first purse
+	coins  = 10 // in total, all in the first purse at the start
 )
 
-// serial is the model of transactions that read all purses and move coins from one to another: strictly serializable
-// (STM-S1).
+// serial is the model of transactions that read all purses and move coins from
+// one to another: strictly serializable (STM-S1).
 type (
 	purse  [purses]int
 	moveIn struct {
@@ -105,7 +106,7 @@ func (r *run) atomicClient(client int, random *rand.Rand) {
 		ctx, cancel := context.WithTimeout(context.Background(), millis(1+random.IntN(4000)))
 		in := moveIn{from: random.IntN(purses)}
 		in.to = (in.from + 1 + random.IntN(purses-1)) % purses
-		most := random.IntN(4) // 0: only look
+		most := random.IntN(4) // 0: read only
 		call := r.moves.now()
 		err = recipes.Atomically(ctx, s, func(tx *recipes.Tx) error {
 			in.amount = most
@@ -127,10 +128,10 @@ func (r *run) atomicClient(client int, random *rand.Rand) {
 	}
 }
 
-func TestSerialChecker(t *testing.T) {
+func TestSerializabilityChecker(t *testing.T) {
 	move := func(saw purse) moveIn { return moveIn{saw: saw, to: 1, amount: 2} }
 	look := func(saw purse) moveIn { return moveIn{saw: saw} }
-	judge(t, serial, []judged{
+	judge(t, serial, []checkerCase{
 		{"one after the other", true, []porcupine.Operation{did(1, 2, move(purse{10}), moveOut{}), did(3, 4, move(purse{8, 2}), moveOut{}), did(5, 6, look(purse{6, 4}), moveOut{})}},
 		{"two from one state", false, []porcupine.Operation{did(1, 4, move(purse{10}), moveOut{}), did(2, 3, move(purse{10}), moveOut{})}},
 		{"a look at the past", false, []porcupine.Operation{did(1, 2, move(purse{10}), moveOut{}), did(3, 4, look(purse{10}), moveOut{})}},

@@ -14,7 +14,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// transfers is the model of transactions over all accounts at once: money moves, none is made.
+// transfers is the model of transactions over all accounts at once: money
+// moves, none is made.
 type (
 	transferIn struct {
 		read           bool
@@ -67,7 +68,8 @@ var transfers = porcupine.Model{
 	DescribeOperation: describe,
 }
 
-// bankClient moves money between two accounts in one transaction, under the versions it has seen.
+// bankClient moves money between two accounts in one transaction, conditional
+// on the versions that it read.
 func (r *run) bankClient(client int, random *rand.Rand) {
 	for r.idle(random, 1700) {
 		s, err := r.source(random)
@@ -117,7 +119,7 @@ func TestBankChecker(t *testing.T) {
 	move := transferIn{from: 0, to: 1, amount: 5}
 	whole := transferOut{balances: [accounts]int{95, 105, 100, 100}, versions: [accounts]int32{1, 1}}
 	half := transferOut{balances: [accounts]int{95, 100, 100, 100}, versions: [accounts]int32{1}}
-	judge(t, transfers, []judged{
+	judge(t, transfers, []checkerCase{
 		{"a transfer", true, []porcupine.Operation{did(1, 2, move, transferOut{}), did(3, 4, transferIn{read: true}, whole)}},
 		{"half a transfer", false, []porcupine.Operation{did(1, 2, move, transferOut{}), did(3, 4, transferIn{read: true}, half)}},
 		{"refused and done", false, []porcupine.Operation{did(1, 2, move, transferOut{refused: true}), did(3, 4, transferIn{read: true}, whole)}},

@@ -12,7 +12,8 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// barriers is the model of a barrier: up or down. Who waits passes at a moment at which it is down (BAR-S1).
+// barriers is the model of a barrier: up or down. A waiter passes only while it
+// is down (BAR-S1).
 type barrierIn uint8
 
 const (
@@ -58,7 +59,7 @@ func (r *run) barrierClient(client int, random *rand.Rand) {
 }
 
 func TestBarrierChecker(t *testing.T) {
-	judge(t, barriers, []judged{
+	judge(t, barriers, []checkerCase{
 		{"lifted while one waits", true, []porcupine.Operation{did(1, 2, barrierSet, nil), did(3, 8, barrierPass, nil), did(4, 5, barrierLift, nil), did(6, 7, barrierSet, nil)}},
 		{"perhaps lifted", true, []porcupine.Operation{did(1, 2, barrierSet, nil), did(3, forever, barrierLift, nil), did(4, 5, barrierPass, nil)}},
 		{"through the barrier", false, []porcupine.Operation{did(1, 2, barrierSet, nil), did(3, 4, barrierPass, nil), did(5, 6, barrierLift, nil)}},

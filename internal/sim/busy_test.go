@@ -12,8 +12,8 @@ import (
 
 // loseBusyMembers has every member write from several goroutines without a
 // pause, so that the leader holds entries back for its rounds (D53). Meanwhile
-// members are cut off or killed, the leader among them.
-func (e *company) loseBusyMembers() error {
+// members are partitioned or killed, the leader among them.
+func (e *memberRun) loseBusyMembers() error {
 	for fault := range 4 {
 		victim, err := e.leader()
 		if err != nil {
@@ -37,19 +37,19 @@ func (e *company) loseBusyMembers() error {
 		}
 		sleep(ctx, 10*time.Millisecond+e.upTo(30*time.Millisecond))
 		if fault%2 == 0 {
-			e.h.note("%s is cut off while all are busy", zktest.Name(victim))
+			e.h.note("%s is partitioned while all are busy", zktest.Name(victim))
 			e.c.Isolate(victim)
 		} else {
 			e.h.note("%s is killed while all are busy", zktest.Name(victim))
 			err = e.c.Crash(victim)
 		}
 		if err == nil {
-			_, err = e.through(e.any(e.others(victim)), 10*time.Second)
+			_, err = e.writeThrough(e.any(e.others(victim)), 10*time.Second)
 		}
 		stop()
 		callers.Wait()
 		if err == nil {
-			err = e.well()
+			err = e.heal()
 		}
 		if err != nil {
 			return err

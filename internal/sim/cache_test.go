@@ -33,15 +33,17 @@ func covers(shape int, path string) bool {
 	return ok && (c.depth == 0 || strings.Count(below, "/") < c.depth)
 }
 
-// image is what somebody has seen at a zxid, all of it and all Stats; "" where there was nothing.
+// image is a subtree with all its Stats, as seen at one zxid; "" if it did not
+// exist.
 type image struct {
 	zxid    zk.Zxid
 	content string
-	by      string // who has seen it
+	by      string // the observer
 }
 
-// torn finds images that cannot be those of one tree (CACHE-S1). Nothing is ever the same again after a change, because
-// it has other zxids: all images between two that are the same must be so too. There may be nothing more than once.
+// torn finds images that cannot come from one tree (CACHE-S1). A change brings
+// new zxids, so a state never recurs: all images between two equal ones must
+// equal them. Only the empty image may recur.
 func torn(images []image) error {
 	type span struct{ from, to image }
 	spans := map[string]*span{}
@@ -79,14 +81,16 @@ func torn(images []image) error {
 	return nil
 }
 
-// cacheCheck collects images of all shapes, from caches and from the trees themselves.
+// cacheCheck collects images of all shapes, from caches and from the trees
+// themselves.
 type cacheCheck struct {
 	mu     sync.Mutex
 	images [len(cacheShapes)][]image
 	caches map[*cacheCopy]bool // those that run
 }
 
-// cacheCopy is what a consumer of Changes makes of them, and the cache that they come from.
+// cacheCopy is the copy that a consumer builds from Changes, and the cache that
+// they come from.
 type cacheCopy struct {
 	member int
 	shape  int
@@ -107,7 +111,7 @@ func (c *cacheCheck) see(by string, shape int, z zk.Zxid, znodes []zk.Znode) {
 	c.images[shape] = append(c.images[shape], image{z, b.String(), by})
 }
 
-// seeTree looks at the tree of one member.
+// seeTree records an image of one member's tree.
 func (c *cacheCheck) seeTree(ctx context.Context, s *zk.Session) error {
 	return s.View(ctx, func(v *zk.View) error {
 		var all []zk.Znode
@@ -127,7 +131,7 @@ func (c *cacheCheck) seeTree(ctx context.Context, s *zk.Session) error {
 	})
 }
 
-// seeCache looks at a cache, unless it changes meanwhile.
+// seeCache records an image of a cache, unless it changes meanwhile.
 func (c *cacheCheck) seeCache(p *cacheCopy) error {
 	from := p.cache.Zxid()
 	var all []zk.Znode
@@ -145,7 +149,8 @@ func (c *cacheCheck) seeCache(p *cacheCopy) error {
 	return nil
 }
 
-// apply does what a change says, if that can be done to what there is (CACHE-S2, CACHE-S3).
+// apply applies a change, and fails if it does not fit the copy (CACHE-S2,
+// CACHE-S3).
 func (p *cacheCopy) apply(ch recipes.Change) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -176,12 +181,12 @@ func (p *cacheCopy) apply(ch recipes.Change) error {
 	return nil
 }
 
-// sameZnode compares what Changes are about.
+// sameZnode compares the fields that Changes reports.
 func sameZnode(a, b zk.Znode) bool {
 	return a.Path == b.Path && a.Data == b.Data && a.Stat.Czxid == b.Stat.Czxid && a.Stat.Mzxid == b.Stat.Mzxid
 }
 
-// differs compares a copy with the tree, which stands still.
+// differs compares a copy with the tree, once writes have stopped.
 func (p *cacheCopy) differs(want []zk.Znode) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -238,7 +243,8 @@ func (r *run) cachePart() part {
 	}}
 }
 
-// cached checks that a member has a cache of each shape that has come to the end (CACHE-S2, CACHE-L1).
+// cached checks that a member has a cache of each shape that has caught up
+// (CACHE-S2, CACHE-L1).
 func (c *cacheCheck) cached(ctx context.Context, s *zk.Session, member int) error {
 	if err := c.seeTree(ctx, s); err != nil {
 		return err
@@ -271,7 +277,8 @@ func (c *cacheCheck) cached(ctx context.Context, s *zk.Session, member int) erro
 	return nil
 }
 
-// followCache keeps a cache, and a copy that is made of its changes, for a while or until the member stops.
+// followCache keeps a cache, and a copy that is made of its changes, for a
+// while or until the member stops.
 func (r *run) followCache(ctx context.Context, c *cacheCheck, i, shape int, m *zk.Member, src zk.SessionSource, random *rand.Rand) {
 	watching, cancel := context.WithCancel(ctx)
 	if r.ctx.Err() == nil && random.IntN(2) == 0 {
@@ -300,7 +307,7 @@ func (r *run) followCache(ctx context.Context, c *cacheCheck, i, shape int, m *z
 	}
 	for ch, err := range p.cache.Changes(watching) {
 		if err != nil {
-			if watching.Err() == nil && src == zk.SessionSource(m) && !r.stops(m) { // 3.7: an expired session is not the end
+			if watching.Err() == nil && src == zk.SessionSource(m) && !r.stops(m) { // 3.7: a cache survives an expired session
 				r.t.Errorf("member %d: the cache has ended: %v", i, err)
 			}
 			return
@@ -314,7 +321,8 @@ func (r *run) followCache(ctx context.Context, c *cacheCheck, i, shape int, m *z
 	}
 }
 
-// cacheClient changes what is cached, and looks whether the caches of its member show it.
+// cacheClient changes what is cached, and checks that the caches of its member
+// show it.
 func (r *run) cacheClient(c *cacheCheck, client int, random *rand.Rand) {
 	for n := 0; r.idle(random, 2000); n++ {
 		s, err := r.source(random)
@@ -385,8 +393,8 @@ func cacheWrite(ctx context.Context, s *zk.Session, data string, random *rand.Ra
 	return path, st, s.Delete(ctx, path, zk.AnyVersion)
 }
 
-// shownSoon checks that what was written through a member is in its caches at once, by the clock of the simulation, or soon
-// if views have to be taken anew (CACHE-L1).
+// shownSoon checks that a write through a member reaches its caches at once in
+// virtual time, or soon if they have to reload (CACHE-L1).
 func (r *run) shownSoon(c *cacheCheck, s *zk.Session, path string, st zk.Stat) {
 	c.mu.Lock()
 	copies := slices.Collect(maps.Keys(c.caches))

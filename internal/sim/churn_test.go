@@ -14,14 +14,15 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// TestChurn has so many members come and go that the ensemble forgets the first.
-// Those then come back, and write again: no write twice, and none stuck (P3).
-func TestChurn(t *testing.T) {
+// TestForgottenMembersComeBackAndWriteOnce has so many members join and leave
+// that the ensemble forgets the first ones. Those then come back and write
+// again. No write is applied twice, and none is stuck (P3).
+func TestForgottenMembersComeBackAndWriteOnce(t *testing.T) {
 	t.Parallel()
-	inCompany(t, *first, (*company).churn)
+	runMembers(t, *first, (*memberRun).churn)
 }
 
-func (e *company) churn() error {
+func (e *memberRun) churn() error {
 	var away []int
 	for range 3 {
 		i, err := e.pod()
@@ -72,9 +73,9 @@ func (e *company) churn() error {
 	e.h.note("%s has kept running, %s restarts, and %s has lost its disk", zktest.Name(runs), zktest.Name(restarts), zktest.Name(wiped))
 	e.bare[wiped] = true
 	for _, i := range away {
-		e.enters(i)
+		e.addWriter(i)
 	}
-	if err := e.well(); err != nil {
+	if err := e.heal(); err != nil {
 		return err
 	}
 	if err := <-last; !zk.MaybeApplied(err) {
@@ -84,7 +85,7 @@ func (e *company) churn() error {
 }
 
 // pod starts an observer, which writes.
-func (e *company) pod() (int, error) {
+func (e *memberRun) pod() (int, error) {
 	ctx, cancel := context.WithTimeout(e.whole, time.Minute)
 	defer cancel()
 	i, err := e.c.Start(ctx, func(cfg *zk.Config) {
@@ -94,29 +95,29 @@ func (e *company) pod() (int, error) {
 		return 0, err
 	}
 	e.mute[i] = true
-	e.enters(i)
+	e.addWriter(i)
 	return i, e.burst(i, 2)
 }
 
 // idle lets time pass in which only one client writes.
-func (e *company) idle(d time.Duration) {
+func (e *memberRun) idle(d time.Duration) {
 	ids := e.members()[1:]
 	for _, i := range ids {
 		e.leaves(i)
 	}
 	sleep(e.whole, d)
 	for _, i := range ids {
-		e.enters(i)
+		e.addWriter(i)
 	}
 }
 
-func (e *company) drop(id string) error {
+func (e *memberRun) drop(id string) error {
 	return e.ask(func(ctx context.Context, m *zk.Member) error { return m.RemoveMember(ctx, id) })
 }
 
-// passPods has so many ids come and go. Most are expected in vain, which is cheap.
-// Now and then one runs, or the leader changes.
-func (e *company) passPods(n int) error {
+// passPods has many ids join and leave. Most are added but never started, which
+// is cheap. Now and then one runs, or the leader changes.
+func (e *memberRun) passPods(n int) error {
 	e.c.Network().Latency(0, 0) // or the clients write for minutes
 	defer e.c.Network().Latency(100*time.Microsecond, 2*time.Millisecond)
 	for pod := range n {
@@ -145,9 +146,9 @@ func (e *company) passPods(n int) error {
 	return nil
 }
 
-// forgotten checks that the state has nothing of some members, and takes snapshots,
-// so that the log has nothing either.
-func (e *company) forgotten(ids []int) error {
+// forgotten checks that the state has nothing of some members, and takes
+// snapshots, so that the log has nothing either.
+func (e *memberRun) forgotten(ids []int) error {
 	for _, i := range e.members() {
 		m := e.c.Member(i)
 		var b bytes.Buffer

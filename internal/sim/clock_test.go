@@ -16,11 +16,12 @@ import (
 	"github.com/zk/zk"
 )
 
-// clocks are the members' wall clocks: each is wrong in its own way, and some jump.
+// clocks are the members' wall clocks: each is wrong in its own way, and some
+// jump.
 type clocks struct {
 	mu   sync.Mutex
 	rand *rand.Rand
-	most time.Duration // by which they are wrong at first
+	most time.Duration // the largest initial error
 	off  map[int]time.Duration
 }
 
@@ -28,7 +29,7 @@ func newClocks(seed uint64, most time.Duration) *clocks {
 	return &clocks{rand: rand.New(rand.NewPCG(seed, 3)), most: most, off: map[int]time.Duration{}}
 }
 
-// wrong is a member's first error.
+// wrong returns a member's initial clock error.
 func (c *clocks) wrong() time.Duration { return time.Duration(c.rand.Int64N(int64(2*c.most))) - c.most }
 
 func (c *clocks) configure(i int, cfg *zk.Config) {
@@ -50,31 +51,31 @@ func (c *clocks) jump(i int, by time.Duration) {
 	c.off[i] += by
 }
 
-// stampCheck collects which zxid bears which time.
-type stampCheck struct {
+// timestampCheck collects the timestamp of each zxid.
+type timestampCheck struct {
 	mu   sync.Mutex
 	seen map[zk.Zxid]int64
 	err  error
 }
 
-func newStampCheck() *stampCheck { return &stampCheck{seen: map[zk.Zxid]int64{}} }
+func newTimestampCheck() *timestampCheck { return &timestampCheck{seen: map[zk.Zxid]int64{}} }
 
-func (c *stampCheck) see(st zk.Stat) {
+func (c *timestampCheck) see(st zk.Stat) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.seeLocked(st.Czxid, st.Ctime)
 	c.seeLocked(st.Mzxid, st.Mtime)
 }
 
-func (c *stampCheck) seeLocked(z zk.Zxid, at time.Time) {
+func (c *timestampCheck) seeLocked(z zk.Zxid, at time.Time) {
 	if before, ok := c.seen[z]; ok && before != at.UnixMilli() {
 		c.err = fmt.Errorf("zxid %v is of %v and of %v", z, time.UnixMilli(before), at)
 	}
 	c.seen[z] = at.UnixMilli()
 }
 
-// check says whether times never go back with zxids (E9).
-func (c *stampCheck) check() error {
+// check fails if a later zxid has an earlier timestamp (E9).
+func (c *timestampCheck) check() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	type stamp struct {
@@ -94,14 +95,16 @@ func (c *stampCheck) check() error {
 	return c.err
 }
 
-// presence is what one incarnation of a member has said the time is.
-type presence struct {
+// reportedTime is the ensemble's time as one incarnation of a member last
+// reported it.
+type reportedTime struct {
 	member *zk.Member
 	now    time.Time
 }
 
-// says takes the ensemble's time as a member knows it: it never goes back.
-func (p *presence) says(m *zk.Member, now time.Time) error {
+// says records the ensemble's time as a member knows it, which must never go
+// back.
+func (p *reportedTime) says(m *zk.Member, now time.Time) error {
 	if p.member == m && now.Before(p.now) {
 		return fmt.Errorf("%s: the time goes back from %v to %v", m.ID(), p.now, now)
 	}
@@ -109,8 +112,9 @@ func (p *presence) says(m *zk.Member, now time.Time) error {
 	return nil
 }
 
-// mortalClient makes znodes with a time to live and waits for their end, which never comes early (DM-82).
-func (r *run) mortalClient(client int, random *rand.Rand) {
+// ttlClient creates znodes with a TTL and waits until they expire, which is
+// never early (DM-82).
+func (r *run) ttlClient(client int, random *rand.Rand) {
 	for i := 0; r.idle(random, 1000); i++ {
 		s, err := r.source(random)
 		if err != nil {
@@ -137,7 +141,7 @@ func (r *run) mortalClient(client int, random *rand.Rand) {
 				continue
 			}
 			if ok {
-				r.stamps.see(st)
+				r.timestamps.see(st)
 				continue
 			}
 			if err := reaped(born.Mtime, ttl, s.Now()); err != nil {
@@ -155,8 +159,8 @@ func reaped(since time.Time, ttl time.Duration, now time.Time) error {
 	return nil
 }
 
-// mortal waits until the last of them is gone.
-func (r *run) mortal(ctx context.Context, s *zk.Session) {
+// awaitTTLs waits until the last TTL znode has expired.
+func (r *run) awaitTTLs(ctx context.Context, s *zk.Session) {
 	for {
 		names, _, err := s.Children(ctx, "/ttl")
 		if err == nil && len(names) == 0 || errors.Is(err, zk.ErrNoNode) {
@@ -183,7 +187,7 @@ func TestClockChecker(t *testing.T) {
 		{"back", false, []zk.Stat{st(2, 20), st(1, 10), st(3, 19)}},
 		{"two times for one zxid", false, []zk.Stat{st(2, 20), st(2, 21)}},
 	} {
-		check := newStampCheck()
+		check := newTimestampCheck()
 		for _, st := range c.stats {
 			check.see(st)
 		}
@@ -196,7 +200,7 @@ func TestClockChecker(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer m.Close()
-	var p presence
+	var p reportedTime
 	if p.says(m, at) != nil || p.says(m, at.Add(1)) != nil || p.says(m, at) == nil {
 		t.Error("a time that goes back is not seen")
 	}

@@ -14,11 +14,12 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// counterPath is a counter that only goes up. So its history needs no search: the values say in which order everything
-// took effect.
+// counterPath is a counter that only goes up. So its history needs no search:
+// the values say in which order everything took effect.
 const counterPath = "/counter"
 
-// tally is an addition whose outcome is known, or a look, for which after is before.
+// tally is an addition whose outcome is known, or a read, for which after
+// equals before.
 type tally struct {
 	call, returned int64
 	before, after  int64
@@ -39,9 +40,10 @@ func (c *countCheck) did(t tally) {
 	c.list = append(c.list, t)
 }
 
-// miscounted checks that additions lie beside each other, that nothing took effect before something that had returned
-// when it was called, and that the last value is the sum (CNT-S1, CNT-S2).
-func miscounted(list []tally, open, last int64) error {
+// checkTallies checks that additions do not overlap, that no operation took
+// effect before one that had returned when it was called, and that the last
+// value is the sum (CNT-S1, CNT-S2).
+func checkTallies(list []tally, open, last int64) error {
 	byCall, byReturn, byValue := slices.Clone(list), slices.Clone(list), slices.Clone(list)
 	slices.SortFunc(byCall, func(a, b tally) int { return int(a.call - b.call) })
 	slices.SortFunc(byReturn, func(a, b tally) int { return int(a.returned - b.returned) })
@@ -80,7 +82,7 @@ func (r *run) counterClient(client int, random *rand.Rand) {
 		ctx, cancel := context.WithTimeout(context.Background(), millis(1+random.IntN(4000)))
 		n := recipes.NewCounter(s, counterPath)
 		var adds sync.WaitGroup
-		for range 1 + random.IntN(3) { // some of them are one write
+		for range 1 + random.IntN(3) { // some are batched into one write
 			delta := int64(1 + random.IntN(3))
 			adds.Go(func() { r.add(ctx, n, delta) })
 		}
@@ -118,7 +120,7 @@ func (r *run) counted(ctx context.Context, s *zk.Session) {
 	if err == nil {
 		r.counts.mu.Lock()
 		defer r.counts.mu.Unlock()
-		err = miscounted(r.counts.list, r.counts.open, last)
+		err = checkTallies(r.counts.list, r.counts.open, last)
 	}
 	if err != nil {
 		r.t.Errorf("counter: %v", err)
@@ -143,7 +145,7 @@ func TestCounterChecker(t *testing.T) {
 		{"an addition to the past", false, 0, 5, []tally{{1, 2, 3, 5}, {3, 4, 0, 3}}},
 		{"lost", false, 0, 2, []tally{{1, 2, 0, 2}, {3, 4, 2, 5}}},
 	} {
-		if err := miscounted(j.list, j.open, j.last); (err == nil) != j.ok {
+		if err := checkTallies(j.list, j.open, j.last); (err == nil) != j.ok {
 			t.Errorf("%s: the checker says %v", j.name, err)
 		}
 	}

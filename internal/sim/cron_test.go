@@ -113,8 +113,8 @@ func (c *cronCheck) watch(ctx context.Context, m *zk.Member) {
 }
 
 // oncePerTick checks that, in the order of their tokens, runs are in the order
-// of their ticks. A tick is repeated only by a later leader, as a later attempt,
-// and never once it has an outcome (CRON-S1 to CRON-S3).
+// of their ticks. A tick is repeated only by a later leader, as a later
+// attempt, and never once it has an outcome (CRON-S1 to CRON-S3).
 func oncePerTick(starts []cronStart, finished map[int64]int) error {
 	slices.SortStableFunc(starts, func(a, b cronStart) int { return cmp.Compare(a.token, b.token) })
 	for i, s := range starts {

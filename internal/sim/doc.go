@@ -6,43 +6,46 @@
 //
 //	go test ./internal/sim -sim.seeds 1000 -sim.seconds 300
 //
-// Members crash, pause, are cut off, lose answers, have wrong clocks that jump,
-// and on some seeds come and go or have no vote. Meanwhile clients work on
-// registers, transactions, locks of all kinds, semaphores, elections, counters,
-// queues in shards and without, barriers, latches, values, caches, presences,
-// groups, registries, partitions, timed leases, migrations, cron jobs, sessions, znodes
-// with a time to live and watches. Histories of operations go to porcupine,
-// stays of readers, writers and holders of units are compared by their times
-// and tokens, the values of a counter by themselves; what a history cannot say
-// is sampled: leases against the end of ephemerals, mirrors that are kept by
-// events and caches against the tree at their zxids, znodes against what their
-// owners have set last, times and sequence numbers against zxids, members
-// against each other. Once everything is healed, writes succeed and every
-// recipe serves whoever waits. Each checker has a test that feeds it wrong
-// histories.
+// Members crash, pause, are partitioned, lose replies, and have wrong clocks
+// that jump. On some seeds they join and leave, or have no vote. Meanwhile
+// clients use registers, transactions, sessions, TTL znodes, watches, feeds and
+// the recipes.
+//
+// Porcupine checks the histories of operations. Grants of locks and semaphores
+// are compared by their times and tokens. What a history cannot express is
+// sampled:
+//
+//   - leases against the deletion of ephemerals
+//   - caches and event-driven mirrors against the tree at their zxids
+//   - znodes against what their owners set last
+//   - timestamps and sequence numbers against zxids
+//   - members against each other
+//
+// Once everything is healed, writes must succeed, and so must every waiter of a
+// recipe. Each checker has a test that feeds it invalid histories.
 //
 // On even seeds, half of the sessions belong to processes that are not members.
 // Their connections break, stall and lose replies too.
 //
-// A second simulation, TestMembersComeAndGo, is about the members themselves:
-// they found an ensemble, join it in right and wrong ways, are replaced, moved,
-// killed, paused and started from older copies of their disks, while others are
-// down, slow or cut off. Its clients only write, and every write is looked for
-// on every member; whole trees are compared at equal zxids and when all is at
-// rest.
+// TestMembershipChangesLoseNoWrite simulates the members themselves. They
+// bootstrap an ensemble and join it with correct and incorrect settings. They
+// are replaced, moved, killed, paused and started from older copies of their
+// disks, while others are down, slow or partitioned. Its clients only write,
+// and every member must have every write. Whole trees are compared at equal
+// zxids and at the end.
 //
-//	go test ./internal/sim -run ComeAndGo -sim.members 500 -sim.turns 10
+//	go test ./internal/sim -run MembershipChanges -sim.members 500 -sim.events 10
 //
-// A third one, TestGather, is about instances that know nothing but what
-// discovery shows them, and have to found one ensemble.
+// TestDiscoveryBootstrapsOneEnsemble starts instances that know only what
+// discovery returns.
 //
 // TestOrchestrator operates a service as Kubernetes does. It draws rolling
 // updates, scaling, evictions and emptied volumes during pauses, partitions and
 // full disks. It checks one ensemble, acknowledged writes, one holder, growing
 // tokens, and recovery.
 //
-// A seed fixes the faults and the work, not how goroutines interleave nor
-// raft's own jitter: a failure is diagnosed from the record and the histories
-// that it leaves behind, in a directory that it names or where -artifacts puts
-// them, and a seed is worth running many times.
+// A seed fixes the faults and the work, but not how goroutines interleave, nor
+// raft's own jitter. So a seed is worth running many times. Diagnose a failure
+// from the log and the histories that it saves, in the directory that it names
+// or that -artifacts sets.
 package sim

@@ -16,26 +16,27 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// visit is one attempt at a double barrier, from Enter to Leave. Times are 0 where it did not get that far.
+// visit is one attempt at a double barrier, from Enter to Leave. Times are 0
+// where it did not get that far.
 type visit struct {
 	client        int
 	call, entered int64 // Enter
 	leave, left   int64 // Leave
 	valid         int64 // when the membership was last valid
-	gone          int64 // when its znode was known to be gone for good; forever if never
+	gone          int64 // when its znode was known to be deleted; forever if never
 }
 
-// roomCheck collects the visits.
-type roomCheck struct {
+// doubleBarrierCheck collects the visits.
+type doubleBarrierCheck struct {
 	h *history
 
 	mu   sync.Mutex
 	list []*visit
 }
 
-const roomSize = 3
+const doubleBarrierSize = 3
 
-func (c *roomCheck) visits() (list []visit) {
+func (c *doubleBarrierCheck) visits() (list []visit) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, v := range c.list {
@@ -45,15 +46,16 @@ func (c *roomCheck) visits() (list []visit) {
 	return list
 }
 
-func (c *roomCheck) set(field *int64, at int64) {
+func (c *doubleBarrierCheck) set(field *int64, at int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	*field = at
 }
 
-// misled finds who passed Enter although there were never enough at one moment (DB-S1, DB-S3), and who passed Leave
-// although another one of the round was still inside.
-func misled(visits []visit, size int) error {
+// checkVisits finds a participant that passed Enter although there were never
+// enough at one moment (DB-S1, DB-S3), or passed Leave while another of its
+// round was still inside.
+func checkVisits(visits []visit, size int) error {
 	for _, v := range visits {
 		if v.entered == 0 {
 			continue
@@ -73,7 +75,7 @@ func misled(visits []visit, size int) error {
 		if most < size {
 			return fmt.Errorf("%+v has entered, at most %d of %d were there", v, most, size)
 		}
-		if v.left == 0 || v.valid < v.leave { // it may have been lost, and the round gone on to its end
+		if v.left == 0 || v.valid < v.leave { // it may have been lost, and the round finished without it
 			continue
 		}
 		for _, o := range visits {
@@ -85,8 +87,9 @@ func misled(visits []visit, size int) error {
 	return nil
 }
 
-// roomClient enters and leaves under a session of its own, so that it is known when nothing of it is left.
-func (r *run) roomClient(client int, random *rand.Rand) {
+// doubleBarrierClient enters and leaves under a session of its own, so that it
+// is known when nothing of it is left.
+func (r *run) doubleBarrierClient(client int, random *rand.Rand) {
 	for r.idle(random, 500) {
 		m := r.member(random.IntN(r.c.Len()))
 		if m == nil {
@@ -102,17 +105,17 @@ func (r *run) roomClient(client int, random *rand.Rand) {
 }
 
 func (r *run) visit(ctx context.Context, client int, s *zk.Session, work func()) error {
-	c := r.rooms
+	c := r.doubleBarriers
 	opened := s.LastZxid()
 	v := &visit{client: client, call: c.h.now(), gone: forever}
 	c.mu.Lock()
 	c.list = append(c.list, v)
 	c.mu.Unlock()
-	m, err := recipes.NewDoubleBarrier(s, "/room", roomSize).Enter(ctx)
+	m, err := recipes.NewDoubleBarrier(s, "/room", doubleBarrierSize).Enter(ctx)
 	if err == nil {
 		c.set(&v.entered, c.h.now())
 		stop := make(chan struct{})
-		r.work.Go(func() { // Valid is looked at until Leave makes it false
+		r.work.Go(func() { // Valid is polled until Leave makes it false
 			for at := c.h.now(); m.Valid(); at = c.h.now() {
 				c.set(&v.valid, at)
 				select {
@@ -143,7 +146,8 @@ func (r *run) visit(ctx context.Context, client int, s *zk.Session, work func())
 	return err
 }
 
-// over reports whether some member that has come as far as zxid knows nothing of a session any more.
+// over reports whether some member that has applied zxid no longer has a
+// session.
 func (r *run) over(id zk.SessionID, zxid zk.Zxid) bool {
 	for _, i := range r.members() {
 		m := r.member(i)
@@ -158,7 +162,7 @@ func (r *run) over(id zk.SessionID, zxid zk.Zxid) bool {
 	return false
 }
 
-func TestRoomChecker(t *testing.T) {
+func TestDoubleBarrierChecker(t *testing.T) {
 	two := []visit{
 		{call: 1, entered: 5, leave: 10, left: 14, valid: 11, gone: 15}, {call: 2, entered: 6, leave: 12, left: 13, valid: 12, gone: 16},
 	}
@@ -175,7 +179,7 @@ func TestRoomChecker(t *testing.T) {
 		{"a late one passes alone", false, []visit{{call: 17, entered: 20, gone: forever}}, 2},
 		{"one is still inside", false, []visit{{call: 3, entered: 4, valid: 20, gone: forever}}, 2},
 	} {
-		if err := misled(slices.Concat(two, c.more), c.size); (err == nil) != c.ok {
+		if err := checkVisits(slices.Concat(two, c.more), c.size); (err == nil) != c.ok {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}

@@ -15,9 +15,11 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// downgrade has a newer release write a follower's snapshot, and then starts this one there. It refuses, says that a newer
-// release is needed and calls nothing damaged, or people would delete good data. With the newer release all is there again.
-func (e *company) downgrade() error {
+// downgrade has a newer release write a follower's snapshot, and then starts
+// this release on it. It must refuse and ask for a newer release. It must not
+// report damage, or people would delete good data. The newer release then finds
+// all the data.
+func (e *memberRun) downgrade() error {
 	return e.follower(func(i int) error {
 		ctx, cancel := context.WithTimeout(e.whole, 20*time.Second)
 		defer cancel()

@@ -10,7 +10,7 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// electionPath is a lock in the model: who leads holds it (ELEC-S1).
+// electionPath is a lock in the model: the leader holds it (ELEC-S1).
 const electionPath = "/election"
 
 // electionClient campaigns, leads for a while, proclaims, and resigns.
@@ -40,14 +40,15 @@ func (r *run) electionClient(client int, random *rand.Rand) {
 			}
 		}
 		stop()
-		if random.IntN(6) == 0 { // who goes on beyond the end is fenced off
+		if random.IntN(6) == 0 { // a holder that continues too long is fenced off
 			r.fenced(client, []string{electionPath}, l.Held)
 		}
 		r.release(l.Held)
 	}
 }
 
-// observe follows the election on one member: tokens never go back, as long as the member is the same (ELEC-S3).
+// observe follows the election on one member: tokens never go back, as long as
+// the member is the same (ELEC-S3).
 func (r *run) observe(ctx context.Context, i int) {
 	for sleep(ctx, millis(100)) {
 		m := r.member(i)

@@ -53,7 +53,7 @@ func (p *replica) apply(u zk.Update) error {
 	return nil
 }
 
-// feedCheck has what all readers have seen.
+// feedCheck holds what all readers have seen.
 type feedCheck struct {
 	mu           sync.Mutex
 	replicas     []*replica

@@ -19,7 +19,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// workload says what the pods of a fleet keep when they are replaced.
+// workload is what the pods of a fleet keep when they are replaced.
 type workload int
 
 const (
@@ -39,8 +39,8 @@ type pod struct {
 
 func (p *pod) String() string { return zktest.Name(p.slot) + p.id }
 
-// grant is one turn at the lock. until is the last moment at which the holder
-// was told that it held it.
+// grant is one acquisition of the lock. until is the last moment at which the
+// holder saw it as valid.
 type grant struct {
 	holder      string
 	token       zk.Token
@@ -82,7 +82,7 @@ func (f *fleet) close() {
 		f.kill(p)
 	}
 	if f.c.Close(); f.t.Failed() {
-		path := filepath.Join(place(f.t, f.seed), "record.txt")
+		path := filepath.Join(artifactDir(f.t, f.seed), "record.txt")
 		f.t.Log("what happened is in", path, os.WriteFile(path, []byte(f.h.text()), 0o644))
 	}
 }
@@ -244,7 +244,7 @@ func (f *fleet) shutDown(p *pod) error {
 	ctx, cancel := context.WithTimeout(context.Background(), gracePeriod)
 	defer cancel()
 	m := f.c.Member(p.slot)
-	err := m.Err() // one that has stopped by itself cannot hand over its vote
+	err := m.Err() // one that has stopped by itself cannot hand off its vote
 	if err == nil {
 		err = m.Shutdown(ctx)
 	}
@@ -284,8 +284,8 @@ func (f *fleet) forgetData() {
 	f.pods, f.writes = nil, nil
 }
 
-// pause holds a pod's traffic. Its timers go on, unlike those of a process that
-// is stopped.
+// pause holds a pod's traffic. Its timers keep running, unlike those of a
+// process that is stopped.
 func (f *fleet) pause(p *pod) {
 	f.fault("pause", p, func(i int) { f.c.Network().Hold(zktest.Name(i)) })
 }
@@ -320,7 +320,8 @@ func (f *fleet) allWrites() []string {
 	return slices.Clone(f.writes)
 }
 
-// allGrants returns the finished turns at the lock, in the order of their starts.
+// allGrants returns the finished grants of the lock, in the order of their
+// starts.
 func (f *fleet) allGrants() []grant {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -30,8 +30,8 @@ func (c *freshCheck) wrote(zxid zk.Zxid, at time.Time) {
 	c.writes = append(c.writes, acknowledgement{zxid, at})
 }
 
-// saw fails if a read lacks a write that was acknowledged more than bound before
-// the read began.
+// saw fails if a read lacks a write that was acknowledged more than bound
+// before the read began.
 func (c *freshCheck) saw(zxid zk.Zxid, began time.Time, bound time.Duration) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

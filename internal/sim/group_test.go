@@ -20,8 +20,9 @@ import (
 
 const groupPath = "/group"
 
-// groupCheck knows the stints of all members. They come in pairs: the first one's number is changed, and only when that is
-// acknowledged the second one's, so that at no moment the first is behind the second, or more than one before it.
+// groupCheck tracks all members of the group. They come in pairs. The first
+// one's number changes, and the second one's only after that is acknowledged.
+// So the first is never behind the second, nor more than one ahead.
 type groupCheck struct {
 	presenceCheck
 
@@ -30,7 +31,7 @@ type groupCheck struct {
 	views map[int]*groupWatch // by members of the ensemble
 }
 
-// groupWatch is what a Watch on a member of the ensemble has shown.
+// groupWatch is what a Watch on a member of the ensemble has yielded.
 type groupWatch struct {
 	member  *zk.Member
 	last    []recipes.Member
@@ -38,7 +39,8 @@ type groupWatch struct {
 	changed time.Time           // when somebody was last seen to come or go
 }
 
-// mixed finds a list that was never true at one moment (GRP-S1), or is not in order.
+// mixed finds a list that was never true at any one moment (GRP-S1), or is out
+// of order.
 func (c *groupCheck) mixed(list []recipes.Member) error {
 	numbers := map[string]int{}
 	for i, m := range list {
@@ -62,7 +64,7 @@ func (c *groupCheck) mixed(list []recipes.Member) error {
 	return nil
 }
 
-// show takes the next list of a Watch.
+// show records the next list of a Watch.
 func (w *groupWatch) show(list []recipes.Member) error {
 	came := len(list) != len(w.last)
 	for _, m := range list {
@@ -80,8 +82,9 @@ func (w *groupWatch) show(list []recipes.Member) error {
 	return nil
 }
 
-// agrees compares a list with those who are to be there: each with what it has set last.
-func agrees(list []recipes.Member, kept []*stint) error {
+// agrees compares a list with the expected members, each with the data that it
+// set last.
+func agrees(list []recipes.Member, kept []*presenceRun) error {
 	if len(list) != len(kept) {
 		return fmt.Errorf("%d are there, of %d", len(list), len(kept))
 	}
@@ -98,7 +101,7 @@ func agrees(list []recipes.Member, kept []*stint) error {
 }
 
 func (r *run) groupPart() part {
-	c := &groupCheck{presenceCheck: presenceCheck{all: map[string]*stint{}}, pairs: map[string]string{}, views: map[int]*groupWatch{}}
+	c := &groupCheck{presenceCheck: presenceCheck{all: map[string]*presenceRun{}}, pairs: map[string]string{}, views: map[int]*groupWatch{}}
 	following := r.lasting()
 	return part{"Group", 3, func(client int, random *rand.Rand) {
 		if client == 0 {
@@ -112,7 +115,7 @@ func (r *run) groupPart() part {
 		}
 	}, func(ctx context.Context, s *zk.Session) error {
 		defer following.end()
-		kept := slices.DeleteFunc(c.kept(), func(t *stint) bool { return !r.runs(t.member) })
+		kept := slices.DeleteFunc(c.kept(), func(t *presenceRun) bool { return !r.runs(t.member) })
 		whole := func() error {
 			for _, i := range r.members() {
 				list, err := recipes.NewGroup(r.c.Member(i), groupPath).Members(ctx)
@@ -143,7 +146,7 @@ func (r *run) groupPart() part {
 			}
 		}
 		for _, t := range c.kept() {
-			r.stopStint(ctx, t)
+			r.stopPresence(ctx, t)
 		}
 		kept = nil
 		if err := r.eventually(ctx, whole); err != nil {
@@ -154,13 +157,14 @@ func (r *run) groupPart() part {
 	}}
 }
 
-// joinGroup makes a pair of members, has them change their numbers in turn, and leave.
-func (r *run) joinGroup(following *lasting, c *groupCheck, client int, m *zk.Member, random *rand.Rand) {
+// joinGroup makes a pair of members, has them change their numbers in turn, and
+// leave.
+func (r *run) joinGroup(following *background, c *groupCheck, client int, m *zk.Member, random *rand.Rand) {
 	g := recipes.NewGroup(m, groupPath)
-	var pair [2]*stint
+	var pair [2]*presenceRun
 	for i := range pair {
 		name := fmt.Sprint("client-", client, "-", i)
-		t := c.add(&stint{path: groupPath + "/" + name, mode: zk.Ephemeral, member: m}, client)
+		t := c.add(&presenceRun{path: groupPath + "/" + name, mode: zk.Ephemeral, member: m}, client)
 		ctx, cancel := context.WithTimeout(r.ctx, millis(1+random.IntN(10000)))
 		p, err := g.Join(ctx, name, []byte(t.last))
 		cancel()
@@ -196,11 +200,11 @@ func (r *run) joinGroup(following *lasting, c *groupCheck, client int, m *zk.Mem
 	for _, t := range pair {
 		for stopped := t == nil; !stopped; {
 			ctx, cancel := context.WithTimeout(r.whole, millis(1+random.IntN(4000)))
-			stopped = r.stopStint(ctx, t)
+			stopped = r.stopPresence(ctx, t)
 			cancel()
 		}
 	}
-	if list, err := g.Members(r.ctx); err == nil && r.runs(m) { // who has left is gone at once (GRP-L1)
+	if list, err := g.Members(r.ctx); err == nil && r.runs(m) { // a member that has left is gone at once (GRP-L1)
 		for _, t := range pair {
 			if t != nil && slices.ContainsFunc(list, func(m recipes.Member) bool { return idOf(string(m.Data)) == t.id }) {
 				r.t.Errorf("%s is there after it has left", t.id)
@@ -209,8 +213,9 @@ func (r *run) joinGroup(following *lasting, c *groupCheck, client int, m *zk.Mem
 	}
 }
 
-// setUntil sets again and again, until that is acknowledged. It is false at the end of the work.
-func (r *run) setUntil(t *stint, data string, random *rand.Rand) bool {
+// setUntil retries Set until it is acknowledged. It returns false when the
+// workload ends.
+func (r *run) setUntil(t *presenceRun, data string, random *rand.Rand) bool {
 	for r.ctx.Err() == nil {
 		ctx, cancel := context.WithTimeout(r.ctx, millis(1+random.IntN(4000)))
 		err := t.Set(ctx, []byte(data))
@@ -222,7 +227,8 @@ func (r *run) setUntil(t *stint, data string, random *rand.Rand) bool {
 	return false
 }
 
-// lookAtGroup reads who is there on some member, waits until that stands still, or is an operator.
+// lookAtGroup lists the group on some member, waits until the list is stable,
+// or acts as an operator.
 func (r *run) lookAtGroup(ctx context.Context, c *groupCheck, random *rand.Rand) {
 	i := random.IntN(r.c.Len())
 	m := r.member(i)
@@ -249,7 +255,7 @@ func (r *run) lookAtGroup(ctx context.Context, c *groupCheck, random *rand.Rand)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		w := c.views[i]
-		slack := 500 * time.Millisecond // a view may have to be taken anew
+		slack := 500 * time.Millisecond // the view may have to reload
 		if now := time.Now(); r.dir == "" && (now.Sub(began) < quiet || w != nil && w.member == m && now.Sub(w.changed) < quiet-slack) {
 			r.t.Errorf("member %d has settled for %v after %v, the last change is of %v ago", i, quiet, now.Sub(began), now.Sub(w.changed))
 		}
@@ -323,7 +329,7 @@ func TestGroupChecker(t *testing.T) {
 	if w.show(x(3)) == nil {
 		t.Error("somebody comes back from the past, and nobody sees it")
 	}
-	kept := []*stint{{id: "a", path: groupPath + "/x", last: "a 5", phase: stintKept}}
+	kept := []*presenceRun{{id: "a", path: groupPath + "/x", last: "a 5", phase: stintKept}}
 	if err := agrees(x(3), kept); err != nil {
 		t.Error(err)
 	}

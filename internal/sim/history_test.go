@@ -16,8 +16,9 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// history records operations for porcupine, and what else happened. An operation whose outcome stays unknown is open to
-// the end: it may take effect at any later time.
+// history records operations for porcupine, and what else happened. An
+// operation whose outcome stays unknown is open to the end: it may take effect
+// at any later time.
 type history struct {
 	began time.Time
 
@@ -29,7 +30,8 @@ type history struct {
 
 func newHistory() *history { return &history{began: time.Now()} }
 
-// now is the time, later at each call: what happens at one virtual moment has its order too.
+// now returns a strictly increasing time, so that events at one virtual moment
+// are ordered too.
 func (h *history) now() int64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -52,7 +54,7 @@ func (h *history) note(format string, args ...any) {
 	h.events = append(h.events, fmt.Sprintf("%12v  ", time.Since(h.began))+fmt.Sprintf(format, args...))
 }
 
-// text is the history for a human.
+// text formats the history for people.
 func (h *history) text() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -104,17 +106,17 @@ func (r *run) linearizable(name string, model porcupine.Model, h *history) { // 
 	}
 }
 
-// place is where this run leaves its histories.
+// place returns the directory for this run's histories.
 func (r *run) place() string {
 	if r.left == "" {
-		r.left = place(r.t, r.seed)
+		r.left = artifactDir(r.t, r.seed)
 	}
 	return r.left
 }
 
-// place makes a directory for what a run leaves: with go test -artifacts where that puts it, else one that outlives the
-// test, unlike that of the test.
-func place(t *testing.T, seed uint64) string {
+// artifactDir makes a directory for a run's artifacts. It is the one of go test
+// -artifacts, or else one that outlives the test.
+func artifactDir(t *testing.T, seed uint64) string {
 	if f := flag.Lookup("test.artifacts"); f != nil && f.Value.String() == "true" {
 		return t.ArtifactDir()
 	}
@@ -125,13 +127,13 @@ func place(t *testing.T, seed uint64) string {
 	return dir
 }
 
-// leave writes the record and the histories of a failed run where they can be found.
-func (r *run) leave() {
+// saveHistories saves the log and the histories of a failed run.
+func (r *run) saveHistories() {
 	dir := r.place()
 	for name, text := range map[string]string{
 		"record": r.h.text(), "registers": r.registers.text(), "bank": r.bank.text(), "counter": fmt.Sprintf("%+v\n", r.counts.list), "transactions": r.moves.text(), "lock": r.locks.h.text(),
-		"queue": r.queues.h.text(), "barrier": r.barrier.text(), "rooms": fmt.Sprintf("%+v\n", r.rooms.visits()),
-		"sessions": fmt.Sprintf("%+v\n", r.lives.list()), "stays": fmt.Sprintf("%+v\n", r.stays.stays()),
+		"queue": r.queues.h.text(), "barrier": r.barrier.text(), "rooms": fmt.Sprintf("%+v\n", r.doubleBarriers.visits()),
+		"sessions": fmt.Sprintf("%+v\n", r.lives.list()), "stays": fmt.Sprintf("%+v\n", r.grants.stays()),
 	} {
 		if err := os.WriteFile(filepath.Join(dir, fmt.Sprintf("%s-%d.txt", name, r.seed)), []byte(text), 0o644); err != nil {
 			r.t.Log(err)
@@ -140,16 +142,16 @@ func (r *run) leave() {
 	r.t.Logf("the record and the histories of this run are in %s", dir)
 }
 
-// TestHistoryIsLeft: what a failed run leaves is there when its test has ended, and can be read.
-func TestHistoryIsLeft(t *testing.T) {
+// The histories of a failed run can be read after its test has ended.
+func TestFailedRunSavesItsHistories(t *testing.T) {
 	var dir string
 	t.Run("a run", func(t *testing.T) {
 		r := &run{shape: shape{seed: 7}, t: t, h: newHistory(), registers: newHistory(), bank: newHistory(), barrier: newHistory(), moves: newHistory(),
-			counts: &countCheck{h: newHistory()}, locks: &lockCheck{h: newHistory()}, stays: &stayCheck{h: newHistory()}, rooms: &roomCheck{h: newHistory()},
-			lives: newLifeCheck(), queues: &queueCheck{h: newHistory()}}
+			counts: &countCheck{h: newHistory()}, locks: &lockCheck{h: newHistory()}, grants: &grantCheck{h: newHistory()}, doubleBarriers: &doubleBarrierCheck{h: newHistory()},
+			lives: newSessionCheck(), queues: &queueCheck{h: newHistory()}}
 		r.h.note("crash %s", "m1")
 		r.registers.add(3, 1, registerIn{key: "/register/0", write: true, value: "x"}, registerOut{unknown: true}, forever)
-		r.leave()
+		r.saveHistories()
 		dir = r.place()
 	})
 	if f := flag.Lookup("test.artifacts"); f.Value.String() != "true" {
@@ -162,19 +164,20 @@ func TestHistoryIsLeft(t *testing.T) {
 	}
 }
 
-// did is an operation of a history that a test of a checker makes up.
+// did makes up an operation for the test of a checker.
 func did(call, returned int64, in, out any) porcupine.Operation {
 	return porcupine.Operation{Input: in, Call: call, Output: out, Return: returned}
 }
 
-// judged is a history that a test of a checker makes up, and whether it is in order.
-type judged struct {
+// checkerCase is a made-up history for the test of a checker, and whether it is
+// valid.
+type checkerCase struct {
 	name string
 	ok   bool
 	ops  []porcupine.Operation
 }
 
-func judge(t *testing.T, model porcupine.Model, list []judged) {
+func judge(t *testing.T, model porcupine.Model, list []checkerCase) {
 	t.Helper()
 	for _, j := range list {
 		if ok := porcupine.CheckOperations(model, j.ops); ok != j.ok {

@@ -16,7 +16,8 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// latching is the model of a Latch, one per path: how often is left to count. One that is not there has its whole count.
+// latching is the model of a Latch, one per path: its remaining count. A latch
+// that does not exist has its full count.
 type (
 	latchStep uint8
 	latchIn   struct {
@@ -45,7 +46,7 @@ func (in latchIn) String() string {
 	return in.path + ": " + [...]string{"counted", "passed", "cleared", "absent"}[in.step]
 }
 
-var latching = porcupine.Model{
+var latchModel = porcupine.Model{
 	Partition: partition(func(in latchIn) string { return in.path }),
 	Init:      func() any { return latchCount },
 	Step: func(state, input, output any) (bool, any) {
@@ -64,7 +65,7 @@ var latching = porcupine.Model{
 	DescribeOperation: describe,
 }
 
-// latchCheck knows what has become of everybody who waits.
+// latchCheck tracks the outcome of every wait.
 type latchCheck struct {
 	h *history
 
@@ -74,8 +75,9 @@ type latchCheck struct {
 	passed [latchPaths]map[int]bool // by members, after that
 }
 
-// unbroken finds somebody who was told that a latch was deleted when nobody did so.
-func unbroken(broken, ops []porcupine.Operation) error {
+// checkDeletions finds a waiter that was told of a deletion that never
+// happened.
+func checkDeletions(broken, ops []porcupine.Operation) error {
 	for _, b := range broken {
 		ok := false
 		for _, o := range ops {
@@ -135,12 +137,13 @@ func (r *run) latchPart() part {
 			err = r.breaks(ctx, s)
 		}
 		waiting.end()
-		r.linearizable("latch", latching, c.h)
-		return errors.Join(err, unbroken(c.broken, c.h.ops), r.watched(ctx, "/latch"))
+		r.linearizable("latch", latchModel, c.h)
+		return errors.Join(err, checkDeletions(c.broken, c.h.ops), r.watched(ctx, "/latch"))
 	}}
 }
 
-// breaks checks that everybody who waits at a latch is told when it is deleted, and waits at no other one (3.7).
+// breaks checks that every waiter is told when its latch is deleted, and does
+// not wait at a new one (3.7).
 func (r *run) breaks(ctx context.Context, s *zk.Session) error {
 	const path = "/latch/broken"
 	ctx, cancel := context.WithTimeout(ctx, r.settle)
@@ -220,7 +223,7 @@ func (r *run) latchClient(c *latchCheck, client int, random *rand.Rand) {
 		case 2, 3, 4, 5, 6:
 			left, err = countLatch(ctx, c, client, n, src)
 		}
-		if err == nil && (left == 0 && random.IntN(2) == 0 || random.IntN(20) == 0) { // to use the path anew, or by mistake
+		if err == nil && (left == 0 && random.IntN(2) == 0 || random.IntN(20) == 0) { // to reuse the path, or by mistake
 			in, call := latchIn{latchPath(n), latchCleared}, c.h.now()
 			err := s.Delete(ctx, in.path, zk.AnyVersion)
 			switch {
@@ -244,7 +247,7 @@ func TestLatchChecker(t *testing.T) {
 	}
 	cleared := did(10, 11, in(latchCleared), latchOut{})
 	down := []porcupine.Operation{count(1, 3), count(3, 2), count(5, 1), count(7, 0)}
-	judge(t, latching, []judged{
+	judge(t, latchModel, []checkerCase{
 		{"down to zero", true, append(down[:4:4], did(2, 9, in(latchPassed), latchOut{}), count(10, 0))},
 		{"used anew", true, append(down[:4:4], cleared, did(12, 13, in(latchAbsent), latchOut{}), count(14, 3))},
 		{"unknown, and counted", true, []porcupine.Operation{did(1, forever, in(latchCounted), latchOut{unknown: true}), count(3, 2)}},
@@ -257,10 +260,10 @@ func TestLatchChecker(t *testing.T) {
 		{"closed again", false, append(down[:4:4], count(10, 3))},
 	})
 	broken := []porcupine.Operation{did(5, 10, in(latchPassed), latchOut{})}
-	if err := unbroken(broken, []porcupine.Operation{cleared}); err != nil {
+	if err := checkDeletions(broken, []porcupine.Operation{cleared}); err != nil {
 		t.Error(err)
 	}
-	if unbroken(broken, []porcupine.Operation{did(3, 4, in(latchCleared), latchOut{}), did(5, 6, in(latchAbsent), latchOut{})}) == nil {
+	if checkDeletions(broken, []porcupine.Operation{did(3, 4, in(latchCleared), latchOut{}), did(5, 6, in(latchAbsent), latchOut{})}) == nil {
 		t.Error("nobody has deleted the latch, and it is broken")
 	}
 }

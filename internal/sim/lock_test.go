@@ -16,8 +16,9 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// locking is the model of a lock, one per path. A right begins within the call that grants it, and ends between the
-// last moment at which Valid was true and the moment at which Lost was closed.
+// locking is the model of a lock, one per path. A grant begins within the call
+// that returns it, and ends between the last moment at which Valid was true and
+// the moment at which Lost was closed.
 type (
 	lockStep uint8
 	lockIn   struct {
@@ -44,7 +45,7 @@ func (in lockIn) String() string {
 	return fmt.Sprintf("%s: %s %d", in.path, [...]string{"granted", "ended", "glimpsed", "wrote", "fenced"}[in.step], in.token)
 }
 
-var locking = porcupine.Model{
+var lockModel = porcupine.Model{
 	Partition: partition(func(in lockIn) string { return in.path }),
 	Init:      func() any { return lockState{} },
 	Step: func(state, input, _ any) (bool, any) {
@@ -69,7 +70,7 @@ var locking = porcupine.Model{
 	DescribeOperation: describe,
 }
 
-// lockCheck watches over everything that is held.
+// lockCheck tracks all grants of locks.
 type lockCheck struct {
 	h *history
 
@@ -83,7 +84,7 @@ type hold struct {
 	valid int64 // when Valid was last true
 }
 
-// look asks every right whether it is valid.
+// look polls Valid of every grant.
 func (l *lockCheck) look() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -94,7 +95,8 @@ func (l *lockCheck) look() {
 	}
 }
 
-// granted takes over a right. What ends is noted by a goroutine of its own, as soon as it has.
+// granted starts to track a grant. A goroutine of its own records the end as
+// soon as it happens.
 func (l *lockCheck) granted(work *sync.WaitGroup, client int, path string, call int64, held *recipes.Held) {
 	h := &hold{Held: held, in: lockIn{path, lockGranted, held.Token()}}
 	returned := l.h.now()
@@ -117,12 +119,12 @@ func (l *lockCheck) granted(work *sync.WaitGroup, client int, path string, call 
 		l.mu.Unlock()
 		l.h.add(client, h.valid, h.in, nil, l.h.now())
 	})
-	l.look() // at the others
+	l.look() // polls the other grants
 }
 
 const lockPaths = 2
 
-// lock is lock n. The second has a grace: it writes more.
+// lock returns lock n. The second has a grace period, so it writes more.
 func (r *run) lock(n int, src zk.SessionSource) *recipes.Lock {
 	l := recipes.NewLock(src, fmt.Sprint("/lock/", n))
 	if n > 0 {
@@ -166,7 +168,7 @@ func (r *run) lockClient(client int, random *rand.Rand) {
 			}
 		}
 		stop()
-		if random.IntN(8) == 0 { // who goes on beyond the end is fenced off
+		if random.IntN(8) == 0 { // a holder that continues too long is fenced off
 			r.fenced(client, paths, held)
 		}
 		r.release(held)
@@ -176,8 +178,9 @@ func (r *run) lockClient(client int, random *rand.Rand) {
 	}
 }
 
-// fenced writes under the guards of a right, or by the session that has them in every write. What that refuses says nothing of the tree: it may
-// know of the loss first.
+// fenced writes with the preconditions of a grant, or through the session that
+// adds them to every write. A refusal by that session says nothing about the
+// tree: it may learn of the loss first.
 func (r *run) fenced(client int, paths []string, held *recipes.Held) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
@@ -216,7 +219,7 @@ func (r *run) release(held *recipes.Held) {
 
 func TestLockChecker(t *testing.T) {
 	in := func(step lockStep, token zk.Token) lockIn { return lockIn{"/l", step, token} }
-	judge(t, locking, []judged{
+	judge(t, lockModel, []checkerCase{
 		{"one after the other", true, []porcupine.Operation{
 			did(1, 2, in(lockGranted, 5), nil), did(3, 4, in(lockWrote, 5), nil), did(5, 8, in(lockEnded, 5), nil), did(1, 7, in(lockGranted, 6), nil), did(9, 10, in(lockEnded, 6), nil),
 		}},

@@ -20,12 +20,12 @@ import (
 
 const (
 	migrationID = "/migration/steps"
-	migrated    = "/migration/done" // its data is what the steps have made of it, its children the steps that were taken
+	migrated    = "/migration/done" // its data is the result of the steps, its children are the steps that ran
 	mostSteps   = 60
 )
 
-// step is step i of a program. It adds a numbered child, so that a step that is taken twice, or in another order, shows. Each third
-// one reads what is there.
+// step is step i of a program. It adds a numbered child, so that a step that
+// runs twice, or in another order, shows. Each third one reads the znode.
 func step(i int) recipes.Step {
 	name := fmt.Sprint("step-", i)
 	took := zk.OpCreate(path.Join(migrated, fmt.Sprint(name, "-")), nil, zk.Persistent|zk.Sequential)
@@ -57,8 +57,9 @@ func program(steps int) (list []recipes.Step) {
 	return list
 }
 
-// mistaken compares what is there with the steps, of which at least so many were taken.
-func mistaken(children []string, data string, least int) error {
+// checkSteps compares the znodes with the steps, of which a minimum must have
+// run.
+func checkSteps(children []string, data string, least int) error {
 	children = slices.Clone(children)
 	slices.SortFunc(children, func(a, b string) int {
 		return strings.Compare(a[strings.LastIndex(a, "-"):], b[strings.LastIndex(b, "-"):])
@@ -85,7 +86,7 @@ type migrationCheck struct {
 	r *run
 
 	mu    sync.Mutex
-	taken int // that are known to be
+	taken int // steps known to have run
 	older int // programs that were told that they are too old
 }
 
@@ -135,7 +136,7 @@ func (c *migrationCheck) migrate(ctx context.Context, s *zk.Session, steps int) 
 	return c.look(ctx, s, steps)
 }
 
-// look compares what is there with what was done.
+// look compares the znodes with the steps that ran.
 func (c *migrationCheck) look(ctx context.Context, s *zk.Session, least int) error {
 	var children []string
 	var data string
@@ -153,14 +154,15 @@ func (c *migrationCheck) look(ctx context.Context, s *zk.Session, least int) err
 		return nil
 	})
 	if err == nil {
-		if err = mistaken(children, data, least); err != nil {
+		if err = checkSteps(children, data, least); err != nil {
 			c.r.t.Errorf("migration: %v", err)
 		}
 	}
 	return err
 }
 
-// evict waits for one who has the lock, and deletes its znode, as an operator does.
+// evict waits for a holder of the lock, and deletes its znode, as an operator
+// does.
 func (c *migrationCheck) evict(ctx context.Context, s *zk.Session) {
 	for names, err := range s.WatchChildren(ctx, migrationID+"-lock") {
 		if err != nil || len(names) > 0 && s.Delete(ctx, path.Join(migrationID+"-lock", names[0]), zk.AnyVersion) == nil {
@@ -169,7 +171,7 @@ func (c *migrationCheck) evict(ctx context.Context, s *zk.Session) {
 	}
 }
 
-// finish starts the newest program on every member at a time.
+// finish starts the newest program on every member at once.
 func (c *migrationCheck) finish(ctx context.Context, s *zk.Session) error {
 	var all sync.WaitGroup
 	for _, i := range c.r.members() {
@@ -206,7 +208,7 @@ func TestMigrateChecker(t *testing.T) {
 		{"one is missing", false, s("step-0-0000000000", "step-2-0000000002"), "0", 2},
 		{"one as a half", false, s("step-0-0000000000", "step-1-0000000001", "step-2-0000000002", "step-3-0000000003"), "0", 2},
 	} {
-		if err := mistaken(j.children, j.data, j.least); (err == nil) != j.ok {
+		if err := checkSteps(j.children, j.data, j.least); (err == nil) != j.ok {
 			t.Errorf("%s: the checker says %v", j.name, err)
 		}
 	}

@@ -14,7 +14,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// nemesis does harm, and undoes it, until ctx ends. What it does is fixed by its random source.
+// nemesis injects faults and heals them until ctx is canceled. Its random
+// source determines which.
 type nemesis struct {
 	r    *run
 	c    *zktest.Cluster
@@ -111,7 +112,7 @@ func (n *nemesis) strike(ctx context.Context) error {
 			return n.change(ctx, i)
 		}
 	case 15:
-		if n.c.Up(i) { // the next leader knows writes that nobody was answered
+		if n.c.Up(i) { // the next leader has writes that were never acknowledged
 			n.r.struck("lose answers and transfer", "to %s, from %s", b, a)
 			n.c.DropForwards(j, 1+n.rand.IntN(4))
 			tctx, cancel := context.WithTimeout(ctx, 2*time.Second)
@@ -121,7 +122,7 @@ func (n *nemesis) strike(ctx context.Context) error {
 	case 16:
 		n.kill(ctx, i)
 	case 17:
-		each := min(millis(20+n.rand.IntN(5000)>>n.rand.IntN(8)), 4900*time.Millisecond) // after 5 s a member takes its disk for broken
+		each := min(millis(20+n.rand.IntN(5000)>>n.rand.IntN(8)), 4900*time.Millisecond) // after 5 s a member treats its disk as broken
 		n.r.struck("slow disk", "of %s: %v for each write", a, each)
 		n.c.SlowDisk(i, each)
 	case 18:
@@ -147,7 +148,7 @@ func (n *nemesis) strike(ctx context.Context) error {
 	return nil
 }
 
-// kill expires a session of those of which nobody asks when it may end.
+// kill expires a session whose time of expiry is not checked.
 func (n *nemesis) kill(ctx context.Context, i int) {
 	if !n.c.Up(i) {
 		return
@@ -219,7 +220,7 @@ func (n *nemesis) heal(ctx context.Context) error {
 	return nil
 }
 
-// finish does what a change of membership has left undone.
+// finish completes an unfinished membership change.
 func (n *nemesis) finish() error {
 	ctx, cancel := n.r.within(60 * time.Second)
 	defer cancel()

@@ -45,9 +45,9 @@ func TestOrchestrator(t *testing.T) {
 	}
 }
 
-// TestOrchestratorStories replays sequences that have broken an ensemble, so
-// that they do not depend on the luck of a seed.
-func TestOrchestratorStories(t *testing.T) {
+// TestOrchestratorRegressions replays sequences that have broken an ensemble,
+// so that they do not depend on the luck of a seed.
+func TestOrchestratorRegressions(t *testing.T) {
 	t.Parallel()
 	for name, story := range map[string]struct {
 		workload workload
@@ -139,8 +139,8 @@ type orchestrator struct {
 	rand     *rand.Rand
 	replicas int
 
-	// quorumAtRisk is set when Shutdown has reported that it took a vote along.
-	// Only then may writes stop for good.
+	// quorumAtRisk is set when Shutdown has reported that it could not hand off
+	// its vote. Only then may writes stop permanently.
 	quorumAtRisk bool
 }
 
@@ -286,7 +286,7 @@ func (o *orchestrator) destroyIfSpare(p *pod) {
 	}
 }
 
-// startAnew loses all pods and all data. Only the tokens have to go on.
+// startAnew loses all pods and all data. Only the tokens must keep growing.
 func (o *orchestrator) startAnew() {
 	o.h.note("start anew")
 	for _, p := range o.running() {
@@ -410,7 +410,7 @@ func checkGrants(grants []grant) error {
 	return nil
 }
 
-func TestCheckGrants(t *testing.T) {
+func TestGrantOrderChecker(t *testing.T) {
 	at := func(s int64) time.Time { return time.Unix(s, 0) }
 	a := grant{zktest.Name(0), 5, at(1), at(3)}
 	for want, b := range map[string]grant{

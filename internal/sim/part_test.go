@@ -19,16 +19,17 @@ import (
 
 var only = flag.String("sim.only", "", "a regular expression: run no clients but those of parts whose name it matches, 3 times as many")
 
-// part is a kind of clients, named after the recipe or the calls that they use, and what is checked of them at the end.
-// A part that checks elsewhere has no check.
+// part is one kind of client, named after the recipe or the calls that it uses,
+// and its final check. A part that checks elsewhere has no check.
 type part struct {
 	name    string
 	clients int
-	work    func(client int, random *rand.Rand) // until r.ctx ends
+	work    func(client int, random *rand.Rand) // until r.ctx is canceled
 	check   func(ctx context.Context, s *zk.Session) error
 }
 
-// kinds are all kinds of clients. New ones come last: the place of a part is a part of the seeds of its clients.
+// kinds lists all parts. Add new ones last: the index of a part goes into the
+// seeds of its clients.
 func (r *run) kinds() []part {
 	return []part{
 		{"Get and Set", 6, r.registerClient, nil},
@@ -36,9 +37,9 @@ func (r *run) kinds() []part {
 		{"Lock", 4, r.lockClient, nil},
 		{"Queue", 4, r.queueClient, nil},
 		{"Barrier", 3, r.barrierClient, nil},
-		{"DoubleBarrier", 5, r.roomClient, nil},
+		{"DoubleBarrier", 5, r.doubleBarrierClient, nil},
 		{"sessions", 3, r.sessionClient, nil},
-		{"TTL", 2, r.mortalClient, nil},
+		{"TTL", 2, r.ttlClient, nil},
 		{"one-shot watches", 3, r.onceClient, nil},
 		{"tree", 3, r.treeClient, nil},
 		{"RWLock", 4, r.rwClient, nil},
@@ -48,7 +49,7 @@ func (r *run) kinds() []part {
 		{"Atomically", 3, r.atomicClient, nil},
 		{"Partitioner", 4, r.partitionClient, nil},
 		{"TwoPhase", 2, r.proposeClient, nil},
-		{"TwoPhase", pactSites, r.siteClient, nil},
+		{"TwoPhase", twoPhaseSites, r.siteClient, nil},
 		r.valuePart(),
 		r.cachePart(),
 		r.presencePart(),
@@ -67,7 +68,7 @@ func (r *run) kinds() []part {
 	}
 }
 
-// chosen are the parts of this run, by their places.
+// chosen returns the parts of this run, by index.
 func (r *run) chosen() map[int]part {
 	chosen := map[int]part{}
 	for i, p := range r.kinds() {
@@ -75,7 +76,7 @@ func (r *run) chosen() map[int]part {
 			if !regexp.MustCompile(*only).MatchString(p.name) {
 				continue
 			}
-			if p.name != "TwoPhase" { // it has as many sites as it has
+			if p.name != "TwoPhase" { // the number of sites is fixed
 				p.clients *= 3
 			}
 		}
@@ -84,7 +85,7 @@ func (r *run) chosen() map[int]part {
 	return chosen
 }
 
-// effort counts what was done, and what was done to it.
+// effort counts the clients' rounds and the faults.
 type effort struct {
 	mu     sync.Mutex
 	runs   int
@@ -102,7 +103,7 @@ func (r *run) did(part string) {
 	total.rounds[part]++
 }
 
-// struck notes and counts a fault.
+// struck logs and counts a fault.
 func (r *run) struck(kind, format string, args ...any) {
 	r.h.note(kind+" "+format, args...)
 	total.mu.Lock()

@@ -12,8 +12,8 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// What is shared among those who take part is what locks are for: an item's owner is the holder of its lock in the model
-// (PART-S1), and what it writes is fenced.
+// The model treats a shard as a lock: its owner is the holder (PART-S1), and
+// the owner's writes are fenced.
 var partItems = []string{"a", "b", "c", "d"}
 
 func (r *run) partitionClient(client int, random *rand.Rand) {
@@ -37,7 +37,7 @@ func (r *run) partitionClient(client int, random *rand.Rand) {
 			}
 			busy[item] = true
 			mu.Unlock()
-			r.ownItem(ctx, client, "/part/locks/"+item, began, held, rand.New(rand.NewPCG(r.seed, uint64(held.Token()))))
+			r.ownShard(ctx, client, "/part/locks/"+item, began, held, rand.New(rand.NewPCG(r.seed, uint64(held.Token()))))
 			mu.Lock()
 			defer mu.Unlock()
 			busy[item] = false
@@ -50,10 +50,11 @@ func (r *run) partitionClient(client int, random *rand.Rand) {
 	}
 }
 
-// ownItem works on an item until it is to be given up, and at times a little longer.
-func (r *run) ownItem(ctx context.Context, client int, path string, began int64, held *recipes.Held, random *rand.Rand) {
+// ownShard works on a shard until it must be released, and sometimes a little
+// longer.
+func (r *run) ownShard(ctx context.Context, client int, path string, began int64, held *recipes.Held, random *rand.Rand) {
 	call := r.locks.h.now()
-	if !held.Valid() { // it was granted, and over, before
+	if !held.Valid() { // the grant has already ended
 		call = began
 	}
 	r.locks.granted(&r.work, client, path, call, held)

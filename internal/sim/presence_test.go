@@ -25,8 +25,9 @@ type keeper interface {
 	Err() error
 }
 
-// stint is what is known of one keeper, from Start to Stop. Its data are its id and a number.
-type stint struct {
+// presenceRun is what is known of one Presence or TTLPresence, from Start to
+// Stop. Its data is its id and a number.
+type presenceRun struct {
 	keeper
 	id     string
 	path   string
@@ -35,7 +36,7 @@ type stint struct {
 	bound  bool // to one session
 
 	mu      sync.Mutex
-	phase   stintPhase
+	phase   presencePhase
 	last    string   // that was acknowledged
 	perhaps []string // those that may be written since
 	final   zk.Zxid  // of a stint that has stopped: nothing is written after it
@@ -43,23 +44,23 @@ type stint struct {
 	over    bool     // Published is closed
 }
 
-type stintPhase uint8
+type presencePhase uint8
 
 const (
-	stintStarting stintPhase = iota
+	stintStarting presencePhase = iota
 	stintKept
 	stintStopping // or it could not be started
 	stintStopped
 )
 
-func (t *stint) set(phase stintPhase) {
+func (t *presenceRun) set(phase presencePhase) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.phase = max(t.phase, phase)
 }
 
-// wrote notes what became of a Set.
-func (t *stint) wrote(data string, err error) {
+// wrote records the outcome of a Set.
+func (t *presenceRun) wrote(data string, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
@@ -70,8 +71,8 @@ func (t *stint) wrote(data string, err error) {
 	}
 }
 
-// may says whether a znode that is read now may be ours and have that data.
-func (t *stint) may(data string) error {
+// may reports whether a znode that is read now may be ours and have that data.
+func (t *presenceRun) may(data string) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
@@ -83,8 +84,9 @@ func (t *stint) may(data string) error {
 	return nil
 }
 
-// remains says whether a znode of a stint may be there when everybody has had the time to go.
-func (t *stint) remains(running bool) error {
+// remains reports whether the znode may still exist after all sessions have had
+// time to expire.
+func (t *presenceRun) remains(running bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.phase == stintKept && running || t.phase != stintStopped && (!running || t.bound) && t.mode&zk.Ephemeral == 0 {
@@ -98,10 +100,10 @@ func idOf(data string) string {
 	return id
 }
 
-// presenceCheck knows all stints.
+// presenceCheck tracks all presences.
 type presenceCheck struct {
 	mu   sync.Mutex
-	all  map[string]*stint
+	all  map[string]*presenceRun
 	next int
 }
 
@@ -110,7 +112,7 @@ const (
 	foreign      = "foreign"
 )
 
-func (c *presenceCheck) add(t *stint, client int) *stint {
+func (c *presenceCheck) add(t *presenceRun, client int) *presenceRun {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.next++
@@ -120,8 +122,8 @@ func (c *presenceCheck) add(t *stint, client int) *stint {
 	return t
 }
 
-// kept are those that are to be there.
-func (c *presenceCheck) kept() (list []*stint) {
+// kept returns the presences whose znodes must exist.
+func (c *presenceCheck) kept() (list []*presenceRun) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(c.all)) {
@@ -140,7 +142,7 @@ func (r *run) runs(m *zk.Member) bool {
 }
 
 func (r *run) presencePart() part {
-	c := &presenceCheck{all: map[string]*stint{}}
+	c := &presenceCheck{all: map[string]*presenceRun{}}
 	following := r.lasting()
 	return part{"Presence", 4, func(client int, random *rand.Rand) {
 		for r.idle(random, 1000) {
@@ -148,22 +150,22 @@ func (r *run) presencePart() part {
 			if m == nil {
 				continue
 			}
-			t := r.newStint(c, client, m, random)
-			if t != nil && r.startStint(following, t, random) {
-				r.keepStint(t, random)
+			t := r.newPresence(c, client, m, random)
+			if t != nil && r.startPresence(following, t, random) {
+				r.keepPresence(t, random)
 			}
 		}
 	}, func(ctx context.Context, s *zk.Session) error {
 		defer following.end()
 		for _, t := range c.kept() {
 			if t.bound { // it may have ended with its session
-				r.stopStint(ctx, t)
+				r.stopPresence(ctx, t)
 			}
 		}
 		if err := r.tidy(ctx, s, c, presenceRoot); err != nil {
 			return err
 		}
-		kept := slices.DeleteFunc(c.kept(), func(t *stint) bool { return !r.runs(t.member) })
+		kept := slices.DeleteFunc(c.kept(), func(t *presenceRun) bool { return !r.runs(t.member) })
 		for range 2 { // the second time after all of it was deleted
 			if err := r.eventually(ctx, func() error { return published(ctx, s, kept) }); err != nil {
 				return err
@@ -173,7 +175,7 @@ func (r *run) presencePart() part {
 			}
 		}
 		for _, t := range c.kept() {
-			r.stopStint(ctx, t)
+			r.stopPresence(ctx, t)
 		}
 		return r.eventually(ctx, func() error {
 			return errors.Join(gone(ctx, s, presenceRoot), r.watched(ctx, presenceRoot), closed(kept)) // PRES-S3, PRES-L2
@@ -181,8 +183,9 @@ func (r *run) presencePart() part {
 	}}
 }
 
-// newStint makes a Presence: at a path of the client's own, at one that several have, or at a numbered one.
-func (r *run) newStint(c *presenceCheck, client int, m *zk.Member, random *rand.Rand) *stint {
+// newPresence makes a Presence: at a path of the client's own, at one that several
+// share, or at a sequential one.
+func (r *run) newPresence(c *presenceCheck, client int, m *zk.Member, random *rand.Rand) *presenceRun {
 	r.did("Presence")
 	src := zk.SessionSource(m)
 	bound := random.IntN(5) == 0
@@ -195,7 +198,7 @@ func (r *run) newStint(c *presenceCheck, client int, m *zk.Member, random *rand.
 		}
 		src = s
 	}
-	t := c.add(&stint{path: fmt.Sprint(presenceRoot, "/own-", client), mode: zk.Ephemeral, member: m, bound: bound}, client)
+	t := c.add(&presenceRun{path: fmt.Sprint(presenceRoot, "/own-", client), mode: zk.Ephemeral, member: m, bound: bound}, client)
 	switch random.IntN(6) {
 	case 0:
 		t.path = presenceRoot + "/shared"
@@ -210,8 +213,8 @@ func (r *run) newStint(c *presenceCheck, client int, m *zk.Member, random *rand.
 	return t
 }
 
-// startStint starts a keeper, and follows what it tells.
-func (r *run) startStint(following *lasting, t *stint, random *rand.Rand) bool {
+// startPresence starts a presence, and follows what it reports.
+func (r *run) startPresence(following *background, t *presenceRun, random *rand.Rand) bool {
 	ctx, cancel := context.WithTimeout(r.ctx, millis(1+random.IntN(10000)))
 	defer cancel()
 	if err := t.Start(ctx); err != nil {
@@ -242,8 +245,9 @@ func (r *run) startStint(following *lasting, t *stint, random *rand.Rand) bool {
 	return true
 }
 
-// keepStint does to a presence what its owner and operators do, and stops it if there is time.
-func (r *run) keepStint(t *stint, random *rand.Rand) {
+// keepPresence acts on a presence as its owner and operators would, and stops
+// it if there is time.
+func (r *run) keepPresence(t *presenceRun, random *rand.Rand) {
 	for n := 1; random.IntN(8) > 0 && r.runs(t.member); n++ {
 		if !sleep(r.ctx, millis(random.IntN(3000))) {
 			return // it is kept
@@ -254,7 +258,7 @@ func (r *run) keepStint(t *stint, random *rand.Rand) {
 	}
 	for stopped := false; !stopped && r.whole.Err() == nil; {
 		ctx, cancel := context.WithTimeout(r.whole, millis(1+random.IntN(4000)))
-		stopped = r.stopStint(ctx, t)
+		stopped = r.stopPresence(ctx, t)
 		cancel()
 	}
 	ctx, cancel := context.WithTimeout(r.whole, millis(2000))
@@ -262,8 +266,8 @@ func (r *run) keepStint(t *stint, random *rand.Rand) {
 	r.seen(ctx, t, random)
 }
 
-// stopStint reports whether nothing more can be done.
-func (r *run) stopStint(ctx context.Context, t *stint) bool {
+// stopPresence stops a presence, and reports whether nothing more can be done.
+func (r *run) stopPresence(ctx context.Context, t *presenceRun) bool {
 	t.set(stintStopping)
 	err := t.Stop(ctx)
 	switch {
@@ -284,8 +288,8 @@ func (r *run) stopStint(ctx context.Context, t *stint) bool {
 	return ctx.Err() == nil
 }
 
-// seen reads what is there of a stint, by a read that is not older than the call, on any member.
-func (r *run) seen(ctx context.Context, t *stint, random *rand.Rand) {
+// seen reads the znode of a presence on any member, linearizably.
+func (r *run) seen(ctx context.Context, t *presenceRun, random *rand.Rand) {
 	s, err := r.source(random)
 	if err != nil || s.Sync(ctx) != nil {
 		return
@@ -308,7 +312,7 @@ func (r *run) seen(ctx context.Context, t *stint, random *rand.Rand) {
 	}
 	for _, path := range paths {
 		data, _, err := s.GetString(ctx, path)
-		if err == nil && idOf(data) == t.id && r.runs(t.member) { // a crash leaves what it has begun to itself
+		if err == nil && idOf(data) == t.id && r.runs(t.member) { // a crash leaves its writes in flight
 			if err := t.may(data); err != nil {
 				r.t.Errorf("%s: %v", path, err)
 			}
@@ -316,7 +320,7 @@ func (r *run) seen(ctx context.Context, t *stint, random *rand.Rand) {
 	}
 }
 
-func (r *run) meddle(ctx context.Context, t *stint, n int, random *rand.Rand) {
+func (r *run) meddle(ctx context.Context, t *presenceRun, n int, random *rand.Rand) {
 	switch random.IntN(6) {
 	case 0, 1:
 		data := fmt.Sprint(t.id, " ", n)
@@ -333,10 +337,10 @@ func (r *run) meddle(ctx context.Context, t *stint, n int, random *rand.Rand) {
 		if p, ok := t.keeper.(*recipes.Presence); ok {
 			path = p.ActualPath()
 		}
-		if st, ok, err := s.Exists(ctx, path); err == nil && ok { // it may be done later than the call returns
+		if st, ok, err := s.Exists(ctx, path); err == nil && ok { // it may take effect after the call returns
 			s.Txn(ctx, zk.OpCheckCreated(path, zk.Token(st.Czxid)), zk.OpDelete(path, zk.AnyVersion))
 		}
-	case 5: // an operator puts another one there, for a while; nobody else does at the client's own path
+	case 5: // an operator replaces it for a while; no one else writes the client's own path
 		s, err := r.source(random)
 		if err != nil || t.mode&zk.Sequential != 0 || strings.HasSuffix(t.path, "/shared") {
 			return
@@ -351,7 +355,7 @@ func (r *run) meddle(ctx context.Context, t *stint, n int, random *rand.Rand) {
 		}
 		if random.IntN(2) == 0 {
 			stop, cancel := context.WithTimeout(context.Background(), millis(1+random.IntN(2000)))
-			r.stopStint(stop, t) // PRES-S2
+			r.stopPresence(stop, t) // PRES-S2
 			cancel()
 		}
 		sleep(r.ctx, millis(random.IntN(2000)))
@@ -367,7 +371,8 @@ func (r *run) meddle(ctx context.Context, t *stint, n int, random *rand.Rand) {
 	}
 }
 
-// tidy deletes what is not kept by anybody who runs. Nothing may be there that somebody was to delete.
+// tidy deletes the znodes that no running presence maintains. It fails on one
+// that its owner should have deleted.
 func (r *run) tidy(ctx context.Context, s *zk.Session, c *presenceCheck, root string) error {
 	for z, err := range s.Walk(ctx, root, zk.Linearizable) {
 		if errors.Is(err, zk.ErrNoNode) {
@@ -398,8 +403,9 @@ func (r *run) tidy(ctx context.Context, s *zk.Session, c *presenceCheck, root st
 	return nil
 }
 
-// published checks that all of some are there: one of those who have one path.
-func published(ctx context.Context, s *zk.Session, kept []*stint) error {
+// published checks that the znodes of some presences exist. Of those that share
+// a path, one is enough.
+func published(ctx context.Context, s *zk.Session, kept []*presenceRun) error {
 	there := map[string]int{}
 	for _, t := range kept {
 		path := t.path
@@ -425,7 +431,7 @@ func published(ctx context.Context, s *zk.Session, kept []*stint) error {
 	}
 	for path, n := range there {
 		if n != 1 {
-			return fmt.Errorf("%s is not there, or not of those who keep it", path)
+			return fmt.Errorf("%s is missing, or belongs to no running owner", path)
 		}
 	}
 	return nil
@@ -443,7 +449,7 @@ func gone(ctx context.Context, s *zk.Session, root string) error {
 	return err
 }
 
-func closed(list []*stint) error {
+func closed(list []*presenceRun) error {
 	for _, t := range list {
 		t.mu.Lock()
 		over := t.over
@@ -460,28 +466,28 @@ func TestPresenceChecker(t *testing.T) {
 	for _, j := range []struct {
 		name string
 		ok   bool
-		fn   func(t *stint) error
+		fn   func(t *presenceRun) error
 	}{
-		{"as it began", true, func(t *stint) error { return t.may("a 0") }},
-		{"set", true, func(t *stint) error { t.wrote("a 1", nil); return t.may("a 1") }},
-		{"perhaps", true, func(t *stint) error { t.wrote("a 1", maybe); return errors.Join(t.may("a 1"), t.may("a 0")) }},
-		{"refused", false, func(t *stint) error { t.wrote("a 1", zk.ErrBadArguments); return t.may("a 1") }},
-		{"republished with old data", false, func(t *stint) error { t.wrote("a 1", nil); return t.may("a 0") }},
-		{"replaced, and perhaps", false, func(t *stint) error { t.wrote("a 1", maybe); t.wrote("a 2", nil); return t.may("a 1") }},
-		{"after Stop", false, func(t *stint) error { t.set(stintStopped); return t.may("a 0") }},
-		{"kept", true, func(t *stint) error { return t.remains(true) }},
-		{"kept, and crashed", false, func(t *stint) error { return t.remains(false) }},
-		{"never started", false, func(t *stint) error { t.set(stintStopping); return t.remains(true) }},
-		{"stopped", false, func(t *stint) error { t.set(stintStopped); return t.remains(true) }},
-		{"persistent, and crashed", true, func(t *stint) error { t.mode = zk.Persistent; return t.remains(false) }},
-		{"persistent, stopped, and crashed", false, func(t *stint) error { t.mode = zk.Persistent; t.set(stintStopped); return t.remains(false) }},
+		{"as it began", true, func(t *presenceRun) error { return t.may("a 0") }},
+		{"set", true, func(t *presenceRun) error { t.wrote("a 1", nil); return t.may("a 1") }},
+		{"perhaps", true, func(t *presenceRun) error { t.wrote("a 1", maybe); return errors.Join(t.may("a 1"), t.may("a 0")) }},
+		{"refused", false, func(t *presenceRun) error { t.wrote("a 1", zk.ErrBadArguments); return t.may("a 1") }},
+		{"republished with old data", false, func(t *presenceRun) error { t.wrote("a 1", nil); return t.may("a 0") }},
+		{"replaced, and perhaps", false, func(t *presenceRun) error { t.wrote("a 1", maybe); t.wrote("a 2", nil); return t.may("a 1") }},
+		{"after Stop", false, func(t *presenceRun) error { t.set(stintStopped); return t.may("a 0") }},
+		{"kept", true, func(t *presenceRun) error { return t.remains(true) }},
+		{"kept, and crashed", false, func(t *presenceRun) error { return t.remains(false) }},
+		{"never started", false, func(t *presenceRun) error { t.set(stintStopping); return t.remains(true) }},
+		{"stopped", false, func(t *presenceRun) error { t.set(stintStopped); return t.remains(true) }},
+		{"persistent, and crashed", true, func(t *presenceRun) error { t.mode = zk.Persistent; return t.remains(false) }},
+		{"persistent, stopped, and crashed", false, func(t *presenceRun) error { t.mode = zk.Persistent; t.set(stintStopped); return t.remains(false) }},
 	} {
-		s := &stint{id: "a", mode: zk.Ephemeral, last: "a 0", phase: stintKept}
+		s := &presenceRun{id: "a", mode: zk.Ephemeral, last: "a 0", phase: stintKept}
 		if err := j.fn(s); (err == nil) != j.ok {
 			t.Errorf("%s: %v", j.name, err)
 		}
 	}
-	if closed([]*stint{{over: true}}) != nil || closed([]*stint{{over: true}, {}}) == nil {
+	if closed([]*presenceRun{{over: true}}) != nil || closed([]*presenceRun{{over: true}, {}}) == nil {
 		t.Error("a channel that stays open is not seen")
 	}
 }

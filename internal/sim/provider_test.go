@@ -28,9 +28,9 @@ var strategies = map[string]func() recipes.Strategy[int]{
 	"sticky":  func() recipes.Strategy[int] { return recipes.Sticky(recipes.RoundRobin[int]()) },
 }
 
-// mispicked compares picks, one after the other, with the instances that could be picked all the while, and with the one that
-// was picked before.
-func mispicked(strategy string, fit, picks []string, before string) error {
+// checkPicks checks a series of picks against the instances that were eligible
+// throughout, and each against the previous pick.
+func checkPicks(strategy string, fit, picks []string, before string) error {
 	for i, id := range picks {
 		switch again := i > 0 && slices.Contains(picks[max(0, i-len(fit)+1):i], id); {
 		case !slices.Contains(fit, id):
@@ -48,24 +48,24 @@ func mispicked(strategy string, fit, picks []string, before string) error {
 	return nil
 }
 
-// desk is a Provider, and what it was told.
-type desk struct {
+// trackedProvider is a Provider and the errors that were reported to it.
+type trackedProvider struct {
 	*recipes.Provider[int]
 	strategy string
 	before   string
 	errs     map[string][]time.Time // by instance, as it is registered
 }
 
-func newDesk(m *zk.Member, strategy string) *desk {
-	d := &desk{Provider: registry(m).Provider(poolName, strategies[strategy]()), strategy: strategy, errs: map[string][]time.Time{}}
+func newTrackedProvider(m *zk.Member, strategy string) *trackedProvider {
+	d := &trackedProvider{Provider: registry(m).Provider(poolName, strategies[strategy]()), strategy: strategy, errs: map[string][]time.Time{}}
 	d.Window = poolWindow
 	return d
 }
 
 func named(in recipes.Instance[int]) string { return fmt.Sprint(in.ID, " ", in.Registered.UnixMilli()) }
 
-// fit are the instances that can be picked now.
-func (d *desk) fit(all []recipes.Instance[int]) (ids []string) {
+// fit returns the instances that can be picked now.
+func (d *trackedProvider) fit(all []recipes.Instance[int]) (ids []string) {
 	for _, in := range all {
 		errs := d.errs[named(in)]
 		if n := len(errs); in.Enabled && (n < 2 || time.Since(errs[n-2]) >= poolWindow) {
@@ -89,7 +89,7 @@ func (r *run) providerPart() part {
 }
 
 func (c *providerCheck) client(client int, random *rand.Rand) {
-	desks := map[*zk.Member]*desk{}
+	desks := map[*zk.Member]*trackedProvider{}
 	staff := map[string]*recipes.Registration[int]{}
 	for n := 0; c.r.idle(random, 1000); n++ {
 		m := c.r.member(random.IntN(c.r.c.Len()))
@@ -99,11 +99,11 @@ func (c *providerCheck) client(client int, random *rand.Rand) {
 		c.r.did("Provider")
 		ctx, cancel := context.WithTimeout(c.r.ctx, millis(1+random.IntN(2000)))
 		if id := fmt.Sprint(client, ".", random.IntN(3)); random.IntN(3) == 0 {
-			c.hire(ctx, m, staff, id, random)
+			c.changeInstance(ctx, m, staff, id, random)
 		}
 		d := desks[m]
 		if d == nil {
-			d = newDesk(m, []string{"in turn", "any", "sticky"}[random.IntN(3)])
+			d = newTrackedProvider(m, []string{"in turn", "any", "sticky"}[random.IntN(3)])
 			desks[m] = d
 		}
 		c.pick(ctx, m, d, random)
@@ -118,8 +118,9 @@ func (c *providerCheck) client(client int, random *rand.Rand) {
 	}
 }
 
-// hire registers an instance, changes whether it is enabled, or takes it off.
-func (c *providerCheck) hire(ctx context.Context, m *zk.Member, staff map[string]*recipes.Registration[int], id string, random *rand.Rand) {
+// changeInstance registers an instance, enables or disables it, or deregisters
+// it.
+func (c *providerCheck) changeInstance(ctx context.Context, m *zk.Member, staff map[string]*recipes.Registration[int], id string, random *rand.Rand) {
 	in := recipes.Instance[int]{Name: poolName, ID: id, Enabled: random.IntN(3) > 0}
 	k := staff[id]
 	switch {
@@ -135,8 +136,9 @@ func (c *providerCheck) hire(ctx context.Context, m *zk.Member, staff map[string
 	}
 }
 
-// pick picks so often that every instance's turn comes, and compares that with what is registered, if nothing has changed.
-func (c *providerCheck) pick(ctx context.Context, m *zk.Member, d *desk, random *rand.Rand) {
+// pick picks so often that every instance's turn comes, and compares that with
+// what is registered, if nothing has changed.
+func (c *providerCheck) pick(ctx context.Context, m *zk.Member, d *trackedProvider, random *rand.Rand) {
 	s, err := m.Session(ctx)
 	if err != nil {
 		return
@@ -163,7 +165,7 @@ func (c *providerCheck) pick(ctx context.Context, m *zk.Member, d *desk, random 
 		if s.LastZxid() != zxid || !time.Now().Equal(began) {
 			continue
 		}
-		if err := mispicked(d.strategy, fit, picks, before); err != nil {
+		if err := checkPicks(d.strategy, fit, picks, before); err != nil {
 			c.r.t.Errorf("member %s: %v", m.ID(), err)
 		}
 		if len(picks) > 0 && random.IntN(2) == 0 {
@@ -189,7 +191,7 @@ func (c *providerCheck) finish(ctx context.Context, s *zk.Session) error {
 		return err
 	}
 	for _, i := range c.r.members() {
-		d := newDesk(c.r.c.Member(i), "in turn")
+		d := newTrackedProvider(c.r.c.Member(i), "in turn")
 		c.pick(ctx, c.r.c.Member(i), d, rand.New(rand.NewPCG(c.r.seed, uint64(i))))
 		if d.before == "" {
 			return fmt.Errorf("member %d picks nothing", i)
@@ -220,7 +222,7 @@ func TestProviderChecker(t *testing.T) {
 		{"it does not stay", "sticky", false, s("a", "b"), s("a", "a"), "b"},
 		{"it changes", "sticky", false, s("a", "b"), s("a", "b"), ""},
 	} {
-		if err := mispicked(j.strategy, j.fit, j.picks, j.before); (err == nil) != j.ok {
+		if err := checkPicks(j.strategy, j.fit, j.picks, j.before); (err == nil) != j.ok {
 			t.Errorf("%s: the checker says %v", j.name, err)
 		}
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// queueing is the model of one item of a queue: put, then claimed any number of times, then removed once. What order
-// the items have among each other is the matter of overtaken.
+// queueing is the model of one job of a queue: put, claimed any number of
+// times, then removed once. overtaken checks the order among jobs.
 type (
 	queueStep uint8
 	queueIn   struct {
@@ -43,9 +43,9 @@ const (
 	queuePut queueStep = iota
 	queueReceived
 	queueAcked
-	queueReturned // the claim is over, the item is not removed
+	queueReturned // the claim has ended, the job is not removed
 	queueTaken
-	queueMissing // the queue was seen empty: the item is not in it
+	queueMissing // the queue was seen empty: the job is not in it
 )
 
 const (
@@ -60,7 +60,7 @@ func (in queueIn) String() string {
 	return fmt.Sprintf("queue %d: %s %s, claim %d, prio %d", in.queue, step, in.item, in.claim, in.prio)
 }
 
-var queueing = porcupine.Model{
+var queueModel = porcupine.Model{
 	Partition: partition(func(in queueIn) string { return fmt.Sprint(in.queue, " ", in.item) }),
 	Init:      func() any { return queueItem{} },
 	Step: func(state, input, output any) (bool, any) {
@@ -99,8 +99,8 @@ var queueing = porcupine.Model{
 	DescribeOperation: describe,
 }
 
-// overtaken finds an item that was delivered although another one, put before it and never claimed until then, was
-// free (Q-S4).
+// overtaken finds a job that was delivered while an earlier one, never yet
+// claimed, was available (Q-S4).
 func overtaken(ops []porcupine.Operation) error {
 	type item struct {
 		put, first porcupine.Operation
@@ -139,7 +139,8 @@ func overtaken(ops []porcupine.Operation) error {
 	return nil
 }
 
-// queueCheck knows what was put, and how often nobody knows what was taken.
+// queueCheck tracks the jobs that were put, and the number of takes with an
+// unknown outcome.
 type queueCheck struct {
 	h      *history
 	shared *recipes.Queue[string] // the second queue, of all consumers together
@@ -153,15 +154,15 @@ type queueCheck struct {
 
 const (
 	queuePaths = 2
-	queueBound = 8 // items of the second queue
+	queueBound = 8 // jobs of the second queue
 )
 
 type sourceFunc func(context.Context) (*zk.Session, error)
 
 func (f sourceFunc) Session(ctx context.Context) (*zk.Session, error) { return f(ctx) }
 
-// anybody gives a session of any member, another one each time.
-func (r *run) anybody() zk.SessionSource {
+// anySession returns a source of sessions that uses another member each time.
+func (r *run) anySession() zk.SessionSource {
 	random := rand.New(rand.NewPCG(r.seed, 4))
 	return sourceFunc(func(ctx context.Context) (*zk.Session, error) {
 		r.mu.Lock()
@@ -181,7 +182,8 @@ func newQueueCheck(src zk.SessionSource) *queueCheck {
 	return q
 }
 
-// queue is queue n. The consumers of the first have a Queue each, so that its order is exact.
+// queue is queue n. The consumers of the first have a Queue each, so that its
+// order is exact.
 func (r *run) queue(n int, s zk.SessionSource) *recipes.Queue[string] {
 	if n == 0 {
 		return recipes.NewQueue[string](s, "/queue/0")
@@ -215,13 +217,13 @@ func (r *run) put(ctx context.Context, client, n int, q *recipes.Queue[string], 
 	return r.queues.put(client, n, item, prio, func() error { return q.PutPriority(ctx, item, prio) })
 }
 
-// receive receives an item and acknowledges it, or gives it back.
+// receive receives a job, and acknowledges or releases it.
 func (r *run) receive(ctx context.Context, client, n int, q *recipes.Queue[string], back bool, work func()) error {
 	_, err := r.queues.receive(r.t, client, n, func() (*recipes.Message[string], error) { return q.Receive(ctx) }, back, work)
 	return err
 }
 
-// put notes what becomes of an item that is put.
+// put puts a job and records the outcome.
 func (c *queueCheck) put(client, n int, item string, prio int, put func() error) error {
 	h, in := c.h, queueIn{queue: n, item: item, step: queuePut, prio: prio}
 	call := h.now()
@@ -240,7 +242,8 @@ func (c *queueCheck) put(client, n int, item string, prio int, put func() error)
 	return err
 }
 
-// receive notes what becomes of an item that is received and then acknowledged, or given back. The message is nil if there is none.
+// receive receives a job, acknowledges or releases it, and records the outcome.
+// The message is nil if there is none.
 func (c *queueCheck) receive(t *testing.T, client, n int, receive func() (*recipes.Message[string], error), back bool, work func()) (*recipes.Message[string], error) {
 	h := c.h
 	call := h.now()
@@ -252,7 +255,7 @@ func (c *queueCheck) receive(t *testing.T, client, n int, receive func() (*recip
 	c.claims++
 	in := queueIn{queue: n, item: msg.Value, step: queueReceived, claim: c.claims}
 	c.mu.Unlock()
-	valid := h.now() // the claim stands at least until then
+	valid := h.now() // the claim is valid at least until then
 	h.add(client, call, in, queueOut{again: msg.Redelivered()}, valid)
 	work()
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
@@ -273,7 +276,7 @@ func (c *queueCheck) receive(t *testing.T, client, n int, receive func() (*recip
 		t.Errorf("acknowledging %q: %v", msg.Value, err)
 	}
 	c.mu.Lock()
-	if at, ok := c.evicted[msg.Token()]; ok { // until it hears of that it takes the claim for valid (HELD-S1)
+	if at, ok := c.evicted[msg.Token()]; ok { // until it learns of that, it treats the claim as valid (HELD-S1)
 		valid = min(valid, at)
 	}
 	c.mu.Unlock()
@@ -301,7 +304,7 @@ func (r *run) take(ctx context.Context, client, n int, q *recipes.Queue[string])
 	return err
 }
 
-// bounded looks whether a queue has more entries than it may (Q-S5).
+// bounded checks that a queue does not exceed its capacity (Q-S5).
 func (r *run) bounded(ctx context.Context, s *zk.Session) {
 	st, _, err := s.Exists(ctx, "/queue/1/entries")
 	if err == nil && st.NumChildren > queueBound {
@@ -309,7 +312,7 @@ func (r *run) bounded(ctx context.Context, s *zk.Session) {
 	}
 }
 
-// drain empties the queues and accounts for every item.
+// drain empties the queues and accounts for every job.
 func (r *run) drain(ctx context.Context, s *zk.Session) {
 	for n := range queuePaths {
 		q := r.queue(n, s)
@@ -332,7 +335,8 @@ func (r *run) drain(ctx context.Context, s *zk.Session) {
 	}
 }
 
-// empty notes that a queue has no items any more, and returns how many are gone that nobody has removed.
+// empty records that a queue is empty, and returns how many jobs are gone
+// without a known removal.
 func (c *queueCheck) empty(n int) (vanished int) {
 	removed := map[string]bool{}
 	for _, o := range c.h.ops {
@@ -364,8 +368,8 @@ func TestQueueChecker(t *testing.T) {
 	maybe := did(1, forever, in(queuePut, 0), queueOut{unknown: true})
 	first := did(3, 4, in(queueReceived, 1), queueOut{})
 	empty := did(20, 21, in(queueMissing, 0), queueOut{})
-	judge(t, queueing, []judged{
-		{"received, given back, received, acknowledged", true, []porcupine.Operation{
+	judge(t, queueModel, []checkerCase{
+		{"received, released, received, acknowledged", true, []porcupine.Operation{
 			put, first, did(5, forever, in(queueReturned, 1), queueOut{}), did(6, 8, in(queueReceived, 2), queueOut{again: true}), did(9, 10, in(queueAcked, 2), queueOut{}), empty,
 		}},
 		{"unknown, never there", true, []porcupine.Operation{maybe, empty}},
@@ -383,7 +387,7 @@ func TestQueueChecker(t *testing.T) {
 	})
 }
 
-func TestOvertaken(t *testing.T) {
+func TestQueueOrderChecker(t *testing.T) {
 	op := func(call, returned int64, item string, step queueStep, again bool) porcupine.Operation {
 		return did(call, returned, queueIn{item: item, step: step, prio: 100}, queueOut{again: again})
 	}

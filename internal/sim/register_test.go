@@ -13,7 +13,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// registers is the model of znodes written by compare-and-set, one per key: the state is version and value.
+// registers is the model of znodes written by compare-and-set, one per key: the
+// state is version and value.
 type (
 	registerIn struct {
 		key     string
@@ -47,7 +48,8 @@ var registers = porcupine.Model{
 		next := register{s.version + 1, in.value}
 		switch {
 		case out.unknown:
-			// Applied or not: where it was not applied, or did not match, porcupine may put it at the very end.
+			// Applied or not: where it was not applied, or did not match,
+			// porcupine may put it at the very end.
 			if matches {
 				return true, next
 			}
@@ -73,7 +75,7 @@ func (r *run) registerClient(client int, random *rand.Rand) {
 		call := r.registers.now()
 		value, st, err := s.GetString(ctx, key, zk.Linearizable)
 		if err == nil {
-			r.stamps.see(st)
+			r.timestamps.see(st)
 			r.registers.add(client, call, in, registerOut{version: st.Version, value: value}, r.registers.now())
 			if random.IntN(2) == 0 {
 				in = registerIn{key: key, write: true, version: st.Version, value: fmt.Sprintf("%d.%d", client, i)}
@@ -84,7 +86,7 @@ func (r *run) registerClient(client int, random *rand.Rand) {
 				st, err := s.Set(ctx, key, []byte(in.value), in.version)
 				switch {
 				case err == nil:
-					r.stamps.see(st)
+					r.timestamps.see(st)
 					r.registers.add(client, call, in, registerOut{version: st.Version}, r.registers.now())
 				case errors.Is(err, zk.ErrBadVersion):
 					r.registers.add(client, call, in, registerOut{refused: true}, r.registers.now())
@@ -100,7 +102,7 @@ func (r *run) registerClient(client int, random *rand.Rand) {
 func TestRegisterChecker(t *testing.T) {
 	write := registerIn{key: "a", write: true, value: "x"}
 	read := registerIn{key: "a"}
-	judge(t, registers, []judged{
+	judge(t, registers, []checkerCase{
 		{"a write and a read", true, []porcupine.Operation{did(1, 2, write, registerOut{version: 1}), did(3, 4, read, registerOut{version: 1, value: "x"})}},
 		{"a stale read", false, []porcupine.Operation{did(1, 2, write, registerOut{version: 1}), did(3, 4, read, registerOut{})}},
 		{"a lost update", false, []porcupine.Operation{did(1, 2, write, registerOut{version: 1}), did(3, 4, write, registerOut{version: 1})}},

@@ -23,33 +23,35 @@ const (
 	serviceName  = "mail"
 )
 
-// filing is what is known of one instance: its payload is 1 when it is registered, and one more with each update.
-type filing struct {
+// instanceRecord is what is known of one instance: its payload is 1 when it is
+// registered, and one more with each update.
+type instanceRecord struct {
 	tried  []int64 // when payload i+1 was first written
 	shown  []int64 // when it was acknowledged; 0: never
 	listed []span  // times in which it is there
 	absent []span  // times in which it is not
 }
 
-// span is a time in which something is so. It is open if it ends forever.
+// span is an interval in which something holds. It is open if it ends at
+// forever.
 type span struct{ from, until int64 }
 
 func (s span) covers(l listing) bool { return s.from < l.call && l.returned < s.until }
 
-// listing is what somebody has read who was up to date.
+// listing is a list of instances from an up-to-date read.
 type listing struct {
 	call, returned int64
-	all            []offer
+	all            []listedInstance
 }
 
-// offer is an instance that was listed.
-type offer struct {
+// listedInstance is an instance that was listed.
+type listedInstance struct {
 	id      string
 	payload int
 }
 
-// misfiled compares listings with what was registered.
-func misfiled(filings map[string]*filing, listings []listing) error {
+// checkListings compares listings with what was registered.
+func checkListings(filings map[string]*instanceRecord, listings []listing) error {
 	for _, l := range listings {
 		found := map[string]bool{}
 		for _, o := range l.all {
@@ -80,19 +82,19 @@ func misfiled(filings map[string]*filing, listings []listing) error {
 	return nil
 }
 
-// registryCheck knows all that was registered.
+// registryCheck tracks all registrations.
 type registryCheck struct {
 	r *run
 	h *history
 
 	mu       sync.Mutex
-	clerks   map[string]*clerk
+	clerks   map[string]*registrant
 	listings []listing
-	latest   map[int][]offer // by member: what Watch has yielded last
+	latest   map[int][]listedInstance // by member: what Watch has yielded last
 }
 
 func (r *run) registryPart() part {
-	c := &registryCheck{r: r, h: newHistory(), clerks: map[string]*clerk{}, latest: map[int][]offer{}}
+	c := &registryCheck{r: r, h: newHistory(), clerks: map[string]*registrant{}, latest: map[int][]listedInstance{}}
 	following := r.lasting()
 	return part{"Registry", 3, func(client int, random *rand.Rand) {
 		if client == 0 {
@@ -110,7 +112,7 @@ func registry(src zk.SessionSource) *recipes.Registry[int] {
 }
 
 func (c *registryCheck) client(client int, random *rand.Rand) {
-	var mine []*clerk
+	var mine []*registrant
 	for n := 0; c.r.idle(random, 1500); n++ {
 		m := c.r.member(random.IntN(c.r.c.Len()))
 		if m == nil {
@@ -124,7 +126,7 @@ func (c *registryCheck) client(client int, random *rand.Rand) {
 		case k == 4:
 			c.litter(ctx, m, client, random.IntN(2) == 0)
 		case len(mine) < 2:
-			w := &clerk{registryCheck: c, id: fmt.Sprintf("%d.%d", client, n), kind: recipes.InstanceType(random.IntN(4))}
+			w := &registrant{registryCheck: c, id: fmt.Sprintf("%d.%d", client, n), kind: recipes.InstanceType(random.IntN(4))}
 			c.mu.Lock()
 			c.clerks[w.id] = w
 			c.mu.Unlock()
@@ -134,18 +136,19 @@ func (c *registryCheck) client(client int, random *rand.Rand) {
 			mine[random.IntN(len(mine))].work(ctx, m, random)
 		}
 		cancel()
-		mine = slices.DeleteFunc(mine, func(w *clerk) bool { return w.done })
+		mine = slices.DeleteFunc(mine, func(w *registrant) bool { return w.done })
 	}
 }
 
-func offers(list []recipes.Instance[int]) (all []offer) {
+func listedInstances(list []recipes.Instance[int]) (all []listedInstance) {
 	for _, in := range list {
-		all = append(all, offer{in.ID, in.Payload})
+		all = append(all, listedInstance{in.ID, in.Payload})
 	}
 	return all
 }
 
-// list reads what is registered. What is no instance is no reason to fail (REG-L2).
+// list reads the registered instances. A child that is not an instance must not
+// make it fail (REG-L2).
 func (c *registryCheck) list(ctx context.Context, m *zk.Member) error {
 	s, err := m.Session(ctx)
 	if err != nil {
@@ -162,14 +165,14 @@ func (c *registryCheck) list(ctx context.Context, m *zk.Member) error {
 		}
 		return err
 	}
-	l.returned, l.all = c.h.now(), offers(all)
+	l.returned, l.all = c.h.now(), listedInstances(all)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.listings = append(c.listings, l)
 	return nil
 }
 
-// litter writes a child that is no instance, or removes it.
+// litter writes a child that is not an instance, or removes it.
 func (c *registryCheck) litter(ctx context.Context, m *zk.Member, client int, write bool) {
 	s, err := m.Session(ctx)
 	if err != nil {
@@ -183,7 +186,8 @@ func (c *registryCheck) litter(ctx context.Context, m *zk.Member, client int, wr
 	}
 }
 
-// follow watches the service on one member: what is new never goes back to what was before.
+// follow watches the service on one member. It must never go back to an older
+// state.
 func (c *registryCheck) follow(ctx context.Context, i int, m *zk.Member) {
 	last, ended := map[string]int{}, error(nil)
 	for all, err := range registry(m).Watch(ctx, serviceName) {
@@ -196,7 +200,7 @@ func (c *registryCheck) follow(ctx context.Context, i int, m *zk.Member) {
 		case err != nil:
 			ended = err
 		default:
-			c.see(i, offers(all), last)
+			c.see(i, listedInstances(all), last)
 		}
 	}
 	if ended == nil { // REG-L2
@@ -207,7 +211,7 @@ func (c *registryCheck) follow(ctx context.Context, i int, m *zk.Member) {
 	delete(c.latest, i)
 }
 
-func (c *registryCheck) see(i int, all []offer, last map[string]int) {
+func (c *registryCheck) see(i int, all []listedInstance, last map[string]int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.latest[i] = all
@@ -219,14 +223,15 @@ func (c *registryCheck) see(i int, all []offer, last map[string]int) {
 	}
 }
 
-// clerk registers one instance: it updates it, registers it anew where that is needed, or another time elsewhere, and takes it off.
-type clerk struct {
+// registrant registers one instance. It updates it, registers it again when
+// needed or on another member, and deregisters it.
+type registrant struct {
 	*registryCheck
-	filing
+	instanceRecord
 	id    string
 	kind  recipes.InstanceType
 	entry *recipes.Registration[int]
-	runs  []func() bool // of each by which it was registered: it has a session yet
+	runs  []func() bool // of each session that registered it and is still alive
 	known bool          // it is in the tree
 	doubt bool          // an operator may still be about to delete it
 	gone  bool          // it was taken off
@@ -235,23 +240,25 @@ type clerk struct {
 	moving bool // guarded by registryCheck.mu: two registrations may take turns
 }
 
-// lasts tells whether it outlives its session and its registrar.
-func (w *clerk) lasts() bool { return w.kind == recipes.Static || w.kind == recipes.Permanent }
+// lasts reports whether it outlives its session and its registrar.
+func (w *registrant) lasts() bool { return w.kind == recipes.Static || w.kind == recipes.Permanent }
 
-// over tells whether the registration has ended with its session or its member.
-func (w *clerk) over() bool {
+// over reports whether the registration has ended with its session or its
+// member.
+func (w *registrant) over() bool {
 	err := w.entry.Err()
 	return errors.Is(err, zk.ErrClosed) || errors.Is(err, zk.ErrSessionExpired)
 }
 
 // next is the instance with its next payload, which is about to be written.
-func (w *clerk) next() recipes.Instance[int] {
+func (w *registrant) next() recipes.Instance[int] {
 	w.tried, w.shown = append(w.tried, w.h.now()), append(w.shown, 0)
 	return recipes.Instance[int]{Name: serviceName, ID: w.id, Payload: len(w.tried), Type: w.kind, Enabled: true}
 }
 
-// is notes that the instance is there with its last payload, and stays if it does not go with its session.
-func (w *clerk) is() {
+// is records that the instance exists with its last payload, and stays unless
+// its session ends.
+func (w *registrant) is() {
 	now := w.h.now()
 	w.shown[len(w.shown)-1] = now
 	if !w.lasts() || w.doubt {
@@ -263,15 +270,15 @@ func (w *clerk) is() {
 	w.known = true
 }
 
-// unclear notes that it may go.
-func (w *clerk) unclear() {
+// unclear records that the instance may disappear.
+func (w *registrant) unclear() {
 	if w.known {
 		w.listed[len(w.listed)-1].until = w.h.now()
 	}
 	w.known = false
 }
 
-func (w *clerk) register(ctx context.Context, m *zk.Member, random *rand.Rand) bool {
+func (w *registrant) register(ctx context.Context, m *zk.Member, random *rand.Rand) bool {
 	up := func() bool { return w.r.runs(m) && m.Err() == nil } // one that stops by itself has closed its sessions before it says so
 	src, runs := zk.SessionSource(m), up
 	if s, err := m.Session(ctx); err == nil && random.IntN(4) == 0 {
@@ -289,10 +296,10 @@ func (w *clerk) register(ctx context.Context, m *zk.Member, random *rand.Rand) b
 }
 
 // work does something to an instance that is registered, or is to be.
-func (w *clerk) work(ctx context.Context, m *zk.Member, random *rand.Rand) {
+func (w *registrant) work(ctx context.Context, m *zk.Member, random *rand.Rand) {
 	switch k := random.IntN(6); {
 	case w.entry != nil && w.over():
-		if !w.lasts() || !w.known { // it goes with its session, or nobody knows
+		if !w.lasts() || !w.known { // it ends with its session, or the outcome is unknown
 			w.unclear()
 			w.done = true
 		} else if w.register(ctx, m, random) { // after a restart, elsewhere
@@ -311,7 +318,7 @@ func (w *clerk) work(ctx context.Context, m *zk.Member, random *rand.Rand) {
 	}
 }
 
-func (w *clerk) update(ctx context.Context) {
+func (w *registrant) update(ctx context.Context) {
 	err := w.entry.Update(ctx, w.next())
 	switch {
 	case err == nil:
@@ -321,8 +328,8 @@ func (w *clerk) update(ctx context.Context) {
 	}
 }
 
-// deregister takes it off.
-func (w *clerk) deregister() {
+// deregister removes the registration.
+func (w *registrant) deregister() {
 	w.unclear()
 	w.done = true
 	if err := w.leave(w.entry); err == nil && (w.lasts() || w.runs[len(w.runs)-1]()) {
@@ -331,8 +338,9 @@ func (w *clerk) deregister() {
 	}
 }
 
-// leave ends a registration, and tries again if it is not done in time. The error says that it cannot be.
-func (w *clerk) leave(entry *recipes.Registration[int]) error {
+// leave ends a registration, and tries again if it is not done in time. The
+// error says that it cannot be.
+func (w *registrant) leave(entry *recipes.Registration[int]) error {
 	for {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		err := entry.Deregister(ctx)
@@ -345,7 +353,7 @@ func (w *clerk) leave(entry *recipes.Registration[int]) error {
 }
 
 // evict deletes its znode, as an operator does.
-func (w *clerk) evict(ctx context.Context, m *zk.Member) {
+func (w *registrant) evict(ctx context.Context, m *zk.Member) {
 	s, err := m.Session(ctx)
 	if err != nil {
 		return
@@ -363,9 +371,10 @@ func (w *clerk) evict(ctx context.Context, m *zk.Member) {
 	}
 }
 
-// move registers it once more, elsewhere, and then takes off the first registration. There is no gap: the second takes the
-// znode's place, and the first writes nothing as long as that stands, whatever it is asked for.
-func (w *clerk) move(ctx context.Context, m *zk.Member, random *rand.Rand) {
+// move registers the instance again on another member, and then ends the first
+// registration. There is no gap: the second replaces the znode, and the first
+// writes nothing while that exists.
+func (w *registrant) move(ctx context.Context, m *zk.Member, random *rand.Rand) {
 	turns := func(moving bool) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -389,8 +398,9 @@ func (w *clerk) move(ctx context.Context, m *zk.Member, random *rand.Rand) {
 	}
 }
 
-// wants says what is to be listed of it when everybody has had the time to go: its payload, 0 for nothing, or -1 for anything.
-func (w *clerk) wants() int {
+// wants returns what must be listed after all sessions have had time to expire:
+// the payload, 0 for nothing, or -1 for anything.
+func (w *registrant) wants() int {
 	switch {
 	case w.gone:
 		return 0
@@ -407,8 +417,8 @@ func (w *clerk) wants() int {
 	return 0
 }
 
-// settled says whether that is what there is.
-func (c *registryCheck) settled(all []offer) error {
+// settled checks that the list is as expected.
+func (c *registryCheck) settled(all []listedInstance) error {
 	found := map[string]int{}
 	for _, o := range all {
 		found[o.id] = o.payload
@@ -422,7 +432,7 @@ func (c *registryCheck) settled(all []offer) error {
 }
 
 func (c *registryCheck) finish(ctx context.Context, s *zk.Session) error {
-	list := func() ([]offer, error) {
+	list := func() ([]listedInstance, error) {
 		if err := c.list(ctx, s.Member()); err != nil {
 			return nil, err
 		}
@@ -466,42 +476,42 @@ func (c *registryCheck) finish(ctx context.Context, s *zk.Session) error {
 	if _, err := list(); err != nil && !strings.Contains(err.Error(), "told") {
 		return err
 	}
-	filings := map[string]*filing{}
+	filings := map[string]*instanceRecord{}
 	for id, w := range c.clerks {
-		filings[id] = &w.filing
+		filings[id] = &w.instanceRecord
 	}
 	c.r.t.Logf("registry: %v instances by type, registered %d times again, %d listings, %d evictions in doubt", kinds, moved, len(c.listings), evicted)
-	return misfiled(filings, c.listings)
+	return checkListings(filings, c.listings)
 }
 
 func TestRegistryChecker(t *testing.T) {
-	filings := map[string]*filing{
+	filings := map[string]*instanceRecord{
 		"a": {tried: []int64{1, 20}, shown: []int64{2, 21}, listed: []span{{2, 50}}, absent: []span{{60, forever}}},
 		"b": {tried: []int64{30, 40}, shown: []int64{31, 0}},
 	}
-	a1, a2, b1, b2 := offer{"a", 1}, offer{"a", 2}, offer{"b", 1}, offer{"b", 2}
+	a1, a2, b1, b2 := listedInstance{"a", 1}, listedInstance{"a", 2}, listedInstance{"b", 1}, listedInstance{"b", 2}
 	for _, j := range []struct {
 		name           string
 		ok             bool
 		call, returned int64
-		all            []offer
+		all            []listedInstance
 	}{
-		{"as it was registered", true, 10, 11, []offer{a1}},
-		{"while it is updated", true, 20, 22, []offer{a1}},
-		{"after the update", true, 22, 23, []offer{a2}},
-		{"what was before the update", false, 22, 23, []offer{a1}},
-		{"an update that is to come", false, 10, 11, []offer{a2}},
+		{"as it was registered", true, 10, 11, []listedInstance{a1}},
+		{"while it is updated", true, 20, 22, []listedInstance{a1}},
+		{"after the update", true, 22, 23, []listedInstance{a2}},
+		{"what was before the update", false, 22, 23, []listedInstance{a1}},
+		{"an update that is to come", false, 10, 11, []listedInstance{a2}},
 		{"not listed", false, 10, 11, nil},
 		{"not listed before it was there", true, 1, 3, nil},
 		{"while it is deregistered", true, 49, 59, nil},
-		{"and it is still there", true, 55, 62, []offer{a2}},
-		{"it has come back", false, 61, 62, []offer{a2}},
-		{"two", true, 41, 42, []offer{a2, b1}},
-		{"an update of which nobody knows", true, 41, 42, []offer{a2, b2}},
-		{"one of them twice", false, 41, 42, []offer{a2, b1, b2}},
-		{"nobody's", false, 41, 42, []offer{a2, {"c", 1}}},
+		{"and it is still there", true, 55, 62, []listedInstance{a2}},
+		{"it has come back", false, 61, 62, []listedInstance{a2}},
+		{"two", true, 41, 42, []listedInstance{a2, b1}},
+		{"an update of which nobody knows", true, 41, 42, []listedInstance{a2, b2}},
+		{"one of them twice", false, 41, 42, []listedInstance{a2, b1, b2}},
+		{"nobody's", false, 41, 42, []listedInstance{a2, {"c", 1}}},
 	} {
-		if err := misfiled(filings, []listing{{j.call, j.returned, j.all}}); (err == nil) != j.ok {
+		if err := checkListings(filings, []listing{{j.call, j.returned, j.all}}); (err == nil) != j.ok {
 			t.Errorf("%s: the checker says %v", j.name, err)
 		}
 	}

@@ -12,8 +12,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// On some seeds part of the work comes from processes that are not members. The same checks then hold for their sessions,
-// while their members fail and their own network does too.
+// On some seeds part of the work comes from processes that are not members. The
+// same checks then hold for their sessions, while their members fail and their
+// own network does too.
 
 // process is what has sessions: a *zk.Member or a *zk.Remote.
 type process interface {
@@ -56,7 +57,8 @@ func (r *run) origin(s *zk.Session) zk.SessionSource {
 	return p.(process)
 }
 
-// disturbRemotes harms the network of the remote processes until the faults end. The nemesis heals it.
+// disturbRemotes injects faults into the network of the remote processes until
+// the faults end. The nemesis heals it.
 func (r *run) disturbRemotes(random *rand.Rand) {
 	net := r.c.ClientNetwork()
 	net.Latency(0, millis(3))

@@ -19,10 +19,10 @@ import (
 )
 
 // A restore undoes writes, so it cannot run among the other work. Here members
-// and clients only compete for locks. Backups are restored while holders are cut
-// off, while leaders and restoring members crash, and by callers that give up.
-// No lock ever has two valid holders (P11, HELD-S1, HELD-S2).
-func TestRestoresAmongLockHolders(t *testing.T) {
+// and clients only compete for locks. Backups are restored while holders are
+// partitioned, while leaders and restoring members crash, and by callers that
+// give up. No lock ever has two valid holders (P11, HELD-S1, HELD-S2).
+func TestRestoreNeverGivesALockTwoHolders(t *testing.T) {
 	t.Parallel()
 	for seed := *first; seed < *first+uint64(max(*seeds, testsize.Pick(1, 2, 8))); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
@@ -60,7 +60,8 @@ func (l *lastHolders) ownerOf(lock int) int {
 	return l.owner[lock]
 }
 
-// compete takes locks on sessions with different timeouts, until ctx ends.
+// compete takes locks on sessions with different timeouts, until ctx is
+// canceled.
 func (l *lastHolders) compete(ctx context.Context, t *testing.T, i int, p func() process, random *rand.Rand) {
 	for sleep(ctx, millis(1+random.IntN(300))) {
 		s, err := p().NewSession(ctx, zk.SessionConfig{Timeout: millis(2000 + random.IntN(6000))})
@@ -148,7 +149,7 @@ func restoreAmongHolders(t *testing.T, seed uint64) {
 		c.Heal()
 		c.ClientNetwork().Heal()
 	}
-	for i := range members { // every member serves again
+	for i := range members { // every member is ready again
 		_, err := c.Member(i).Session(ctx)
 		must(err)
 	}

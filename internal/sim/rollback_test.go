@@ -18,8 +18,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// rollbacks is an ensemble whose volumes are copied and put back, between the usual faults. One member's clock is a
-// year wrong. A client keeps a cache, and a consumer that comes and goes keeps a mirror by its cursor.
+// rollbacks is an ensemble whose volumes are copied and put back, between the
+// usual faults. One member's clock is a year wrong. A client keeps a cache, and
+// a consumer that comes and goes keeps a mirror by its cursor.
 type rollbacks struct {
 	t      *testing.T
 	ctx    context.Context
@@ -38,8 +39,9 @@ type rollbacks struct {
 	newest  zk.Zxid        // that any write has had
 }
 
-// DM-39, RS-12, WT-49, P13
-func TestRollbacks(t *testing.T) {
+// A cache and a feed's mirror match the tree after volumes are rolled back
+// (DM-39, RS-12, WT-49, P13).
+func TestCachesAndFeedsRecoverFromRollbacks(t *testing.T) {
 	t.Parallel()
 	for seed := *first; seed < *first+uint64(max(*seeds, testsize.Pick(1, 3, 18))); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
@@ -108,7 +110,8 @@ func (r *rollbacks) run() {
 	}
 }
 
-// write changes a few znodes through member i. Their zxids are what fencing tokens are made of.
+// write changes a few znodes through member i. Their zxids are what fencing
+// tokens are made of.
 func (r *rollbacks) write(i int) {
 	s, err := r.c.Member(i).Session(r.ctx)
 	r.must(err)
@@ -127,7 +130,8 @@ func (r *rollbacks) write(i int) {
 	}
 }
 
-// copyVolumes copies the disks of running members, with writes in between. A majority has what the first copy has.
+// copyVolumes copies the disks of running members, with writes in between. A
+// majority has what the first copy has.
 func (r *rollbacks) copyVolumes() {
 	r.h.note("copy the volumes")
 	r.must(r.c.Quiesce(r.ctx))
@@ -158,7 +162,7 @@ func (r *rollbacks) rollBack() {
 	}
 	r.c.ClientNetwork().Heal()
 	if err := r.session.Sync(r.ctx); !errors.Is(err, zk.ErrOtherHistory) {
-		r.must(fmt.Errorf("the session that has seen %v goes on: %v", r.session.LastZxid(), err))
+		r.must(fmt.Errorf("the session that has seen %v is still alive: %v", r.session.LastZxid(), err))
 	}
 	r.must(r.c.Member(r.random.IntN(3)).CheckZxid(r.ctx, r.copied))
 	var err error
@@ -166,7 +170,8 @@ func (r *rollbacks) rollBack() {
 	r.must(err)
 }
 
-// compare brings the mirror up to date, and compares it and the cache with the tree.
+// compare brings the mirror up to date, and compares it and the cache with the
+// tree.
 func (r *rollbacks) compare() {
 	sleep(r.ctx, time.Second)
 	tree, cached := map[string]string{}, map[string]string{}

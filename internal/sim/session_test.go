@@ -13,26 +13,26 @@ import (
 	"github.com/zk/zk"
 )
 
-// life is what is known of one session with one ephemeral.
-type life struct {
+// sessionRecord is what is known of one session with one ephemeral.
+type sessionRecord struct {
 	id       zk.SessionID
 	path     string
 	timeout  time.Duration
-	deadline time.Time // the latest at which the lease was to end, as its owner saw it while Active
+	deadline time.Time // the latest end of the lease that its owner saw while Active
 	closing  time.Time // when its owner began to close it; zero if it did not
-	gone     time.Time // when a member first told that the ephemeral is gone; zero if none has
+	gone     time.Time // when a member first reported the ephemeral deleted; zero if none has
 }
 
-// lifeCheck knows all of them.
-type lifeCheck struct {
+// sessionCheck tracks all such sessions.
+type sessionCheck struct {
 	mu     sync.Mutex
-	lives  []*life
-	byPath map[string]*life
+	lives  []*sessionRecord
+	byPath map[string]*sessionRecord
 }
 
-func newLifeCheck() *lifeCheck { return &lifeCheck{byPath: map[string]*life{}} }
+func newSessionCheck() *sessionCheck { return &sessionCheck{byPath: map[string]*sessionRecord{}} }
 
-func (c *lifeCheck) list() (list []life) {
+func (c *sessionCheck) list() (list []sessionRecord) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, l := range c.lives {
@@ -41,7 +41,7 @@ func (c *lifeCheck) list() (list []life) {
 	return list
 }
 
-func (c *lifeCheck) begin(l *life) {
+func (c *sessionCheck) begin(l *sessionRecord) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.lives = append(c.lives, l)
@@ -49,7 +49,7 @@ func (c *lifeCheck) begin(l *life) {
 }
 
 // look samples the lease.
-func (c *lifeCheck) look(l *life, s *zk.Session) zk.State {
+func (c *sessionCheck) look(l *sessionRecord, s *zk.Session) zk.State {
 	deadline := s.Deadline() // it only moves forward
 	st := s.State()
 	if st == zk.StateActive {
@@ -60,8 +60,8 @@ func (c *lifeCheck) look(l *life, s *zk.Session) zk.State {
 	return st
 }
 
-// heard takes a Deleted event of a member.
-func (c *lifeCheck) heard(path string) {
+// heard records a member's Deleted event.
+func (c *sessionCheck) heard(path string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if l := c.byPath[path]; l != nil && l.gone.IsZero() {
@@ -69,8 +69,9 @@ func (c *lifeCheck) heard(path string) {
 	}
 }
 
-// early finds a session that expired before its owner had to expect it (P9, P11).
-func early(lives []life) error {
+// early finds a session that expired before its owner had to expect it (P9,
+// P11).
+func early(lives []sessionRecord) error {
 	for _, l := range lives {
 		if l.gone.IsZero() || !l.closing.IsZero() && !l.gone.Before(l.closing) {
 			continue
@@ -84,7 +85,7 @@ func early(lives []life) error {
 
 const longestLife = 2 // times the default timeout
 
-// lifeName is the name of the sessions that are watched for when they end.
+// lifeName is the name of the sessions whose time of expiry is checked.
 const lifeName = "life"
 
 func (r *run) sessionClient(client int, random *rand.Rand) {
@@ -104,9 +105,9 @@ func (r *run) sessionClient(client int, random *rand.Rand) {
 	}
 }
 
-// live is the life of one session.
+// live runs one session from start to end.
 func (r *run) live(ctx context.Context, s *zk.Session, path string, random *rand.Rand) {
-	l := &life{id: s.ID(), path: path, timeout: s.Timeout()}
+	l := &sessionRecord{id: s.ID(), path: path, timeout: s.Timeout()}
 	r.lives.begin(l)
 	_, err := s.Create(ctx, path, nil, zk.Ephemeral)
 	created := err == nil
@@ -147,8 +148,8 @@ func (r *run) live(ctx context.Context, s *zk.Session, path string, random *rand
 	s.Close()
 }
 
-// buried reports which of the sessions that are over the ensemble still has (P10).
-func buried(lives []life, have map[zk.SessionID]bool) error {
+// checkEnded reports the ended sessions that the ensemble still has (P10).
+func checkEnded(lives []sessionRecord, have map[zk.SessionID]bool) error {
 	for _, l := range lives {
 		if have[l.id] {
 			return fmt.Errorf("session %v of %s is there for ever", l.id, l.path)
@@ -157,25 +158,25 @@ func buried(lives []life, have map[zk.SessionID]bool) error {
 	return nil
 }
 
-func TestLifeChecker(t *testing.T) {
+func TestSessionChecker(t *testing.T) {
 	now := time.Now()
 	lease := now.Add(time.Second)
 	for _, c := range []struct {
 		name string
 		ok   bool
-		life life
+		life sessionRecord
 	}{
-		{"alive", true, life{deadline: lease}},
-		{"expired in time", true, life{deadline: lease, gone: lease.Add(time.Millisecond)}},
-		{"closed", true, life{deadline: lease, closing: now, gone: now}},
-		{"expired early", false, life{deadline: lease, gone: now}},
-		{"expired early, then closed", false, life{deadline: lease, gone: now, closing: now.Add(time.Millisecond)}},
+		{"alive", true, sessionRecord{deadline: lease}},
+		{"expired in time", true, sessionRecord{deadline: lease, gone: lease.Add(time.Millisecond)}},
+		{"closed", true, sessionRecord{deadline: lease, closing: now, gone: now}},
+		{"expired early", false, sessionRecord{deadline: lease, gone: now}},
+		{"expired early, then closed", false, sessionRecord{deadline: lease, gone: now, closing: now.Add(time.Millisecond)}},
 	} {
-		if err := early([]life{c.life}); (err == nil) != c.ok {
+		if err := early([]sessionRecord{c.life}); (err == nil) != c.ok {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}
-	if buried([]life{{id: 7}}, map[zk.SessionID]bool{7: true}) == nil || buried([]life{{id: 7}}, map[zk.SessionID]bool{8: true}) != nil {
-		t.Error("buried does not see who is there")
+	if checkEnded([]sessionRecord{{id: 7}}, map[zk.SessionID]bool{7: true}) == nil || checkEnded([]sessionRecord{{id: 7}}, map[zk.SessionID]bool{8: true}) != nil {
+		t.Error("checkEnded misses a live session")
 	}
 }

@@ -22,21 +22,22 @@ const (
 	shardItems = 2 // that a shard has before another is added
 )
 
-// shardedCheck knows what was put into two queues, and into which shard each item went. The consumers of the first have a
-// ShardedQueue each, so that the order in a shard is exact; those of the second share one.
+// shardedCheck knows what was put into two queues, and into which shard each
+// job went. The consumers of the first have a ShardedQueue each, so that the
+// order in a shard is exact; those of the second share one.
 type shardedCheck struct {
 	*queueCheck
 	r      *run
 	shared *recipes.ShardedQueue[string]
 
 	mu      sync.Mutex
-	shards  map[string]string // by item of the first queue
+	shards  map[string]string // by job of the first queue
 	most    int               // shards at a time
 	removed int               // shards
 }
 
 func (r *run) shardedPart() part {
-	c := &shardedCheck{queueCheck: newQueueCheck(nil), r: r, shared: sharded(1, r.anybody()), shards: map[string]string{}}
+	c := &shardedCheck{queueCheck: newQueueCheck(nil), r: r, shared: sharded(1, r.anySession()), shards: map[string]string{}}
 	return part{"ShardedQueue", 3, c.client, c.finish}
 }
 
@@ -78,7 +79,8 @@ func (c *shardedCheck) client(client int, random *rand.Rand) {
 	}
 }
 
-// fill puts some items at a time, on several members: each of them may find that a shard is to be added.
+// fill puts several jobs at once, on several members. Each put may find that it
+// has to add a shard.
 func (c *shardedCheck) fill(ctx context.Context, client, n, round int, random *rand.Rand) {
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -97,7 +99,7 @@ func (c *shardedCheck) fill(ctx context.Context, client, n, round int, random *r
 	}
 }
 
-// receive receives an item, and notes its shard.
+// receive receives a job, and records its shard.
 func (c *shardedCheck) receive(ctx context.Context, client, n int, q *recipes.ShardedQueue[string], back bool, work func()) error {
 	msg, err := c.queueCheck.receive(c.r.t, client, n, func() (*recipes.Message[string], error) { return q.Receive(ctx) }, back, work)
 	if msg == nil || n > 0 {
@@ -144,7 +146,7 @@ func (c *shardedCheck) operate(ctx context.Context, s *zk.Session, n int, random
 	s.Txn(ctx, zk.OpCheckCreated(claim, token), zk.OpDelete(claim, zk.AnyVersion))
 }
 
-// bounded looks whether there are more shards than there may be.
+// bounded checks that the number of shards is within its limit.
 func (c *shardedCheck) bounded(ctx context.Context, s *zk.Session) {
 	for n := range 2 {
 		st, _, err := s.Exists(ctx, shardedPath(n))
@@ -172,7 +174,7 @@ func (c *shardedCheck) left(ctx context.Context, s *zk.Session, n int) (entries 
 	return entries, err
 }
 
-// free says whether nothing is claimed.
+// free reports whether nothing is claimed.
 func (c *shardedCheck) free(ctx context.Context, s *zk.Session, n int) error {
 	for z, err := range s.Walk(ctx, shardedPath(n)+"-locks") {
 		if err != nil {
@@ -185,7 +187,7 @@ func (c *shardedCheck) free(ctx context.Context, s *zk.Session, n int) error {
 	return nil
 }
 
-// finish empties the queues and accounts for every item (Q-S1, Q-S2, Q-L1).
+// finish empties the queues and accounts for every job (Q-S1, Q-S2, Q-L1).
 func (c *shardedCheck) finish(ctx context.Context, s *zk.Session) error {
 	for n := range 2 {
 		q := c.queue(n, s)
@@ -209,15 +211,16 @@ func (c *shardedCheck) finish(ctx context.Context, s *zk.Session) error {
 		}
 	}
 	c.r.t.Logf("sharded queues: %d operations, up to %d shards, %d removed, %d claims deleted", len(c.h.ops), c.most, c.removed, len(c.evicted))
-	c.r.linearizable("sharded queue", queueing, c.h)
-	if err := overtaken(apart(c.h.ops, c.shards)); err != nil {
+	c.r.linearizable("sharded queue", queueModel, c.h)
+	if err := overtaken(splitByShard(c.h.ops, c.shards)); err != nil {
 		return err
 	}
 	return nil
 }
 
-// apart are the operations of the first queue by shards, as if each were a queue of its own.
-func apart(ops []porcupine.Operation, shards map[string]string) (list []porcupine.Operation) {
+// splitByShard splits the operations of the first queue by shard, as if each
+// were a queue of its own.
+func splitByShard(ops []porcupine.Operation, shards map[string]string) (list []porcupine.Operation) {
 	number := map[string]int{}
 	for _, o := range onlyQueue(ops, 0) {
 		in := o.Input.(queueIn)
@@ -252,7 +255,7 @@ func TestShardedQueueChecker(t *testing.T) {
 		for i, shard := range strings.Split(j.shards, "") {
 			shards["ab"[i:i+1]] = shard
 		}
-		if err := overtaken(apart(ops, shards)); (err == nil) != j.ok {
+		if err := overtaken(splitByShard(ops, shards)); (err == nil) != j.ok {
 			t.Errorf("%s: the checker says %v", j.name, err)
 		}
 	}

@@ -39,7 +39,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// TestSimulation runs work under faults, one seed after the other, and checks what happened.
+// TestSimulation runs work under faults, one seed after the other, and checks
+// what happened.
 func TestSimulation(t *testing.T) {
 	t.Parallel()
 	t.Cleanup(func() { t.Log(&total) })
@@ -52,8 +53,8 @@ func TestSimulation(t *testing.T) {
 	}
 }
 
-// TestOnDisk runs one seed on real files and in real time.
-func TestOnDisk(t *testing.T) {
+// TestSimulationOnDisk runs one seed on real files and in real time.
+func TestSimulationOnDisk(t *testing.T) {
 	testsize.LongOnly(t, "it takes real time")
 	t.Parallel()
 	simulate(t, shape{seed: *first, members: 3, faults: 4 * time.Second, timeout: time.Second, dir: t.TempDir()})
@@ -65,7 +66,7 @@ type shape struct {
 	members   int
 	observers int  // of the members
 	remotes   int  // processes that are not members
-	reshape   bool // one is added and one removed
+	reshape   bool // one member is added and one removed
 	faults    time.Duration
 	timeout   time.Duration // of a session
 	dir       string        // "": disks in memory
@@ -102,7 +103,7 @@ type run struct {
 	clocks  *clocks
 	taps    *taps
 	outside remotes
-	parts   map[int]part // by their places among all
+	parts   map[int]part // by index among all parts
 
 	mu      sync.Mutex
 	leaving map[int]bool
@@ -112,11 +113,11 @@ type run struct {
 	counts                   *countCheck
 	locks                    *lockCheck
 	queues                   *queueCheck
-	stays                    *stayCheck
-	rooms                    *roomCheck
-	pacts                    *pactCheck
-	lives                    *lifeCheck
-	stamps                   *stampCheck
+	grants                   *grantCheck
+	doubleBarriers           *doubleBarrierCheck
+	proposals                *twoPhaseCheck
+	lives                    *sessionCheck
+	timestamps               *timestampCheck
 	digests                  *digestCheck
 	numbers                  numberCheck
 	mirrors                  map[int][]*mirror
@@ -126,11 +127,11 @@ func simulate(t *testing.T, sh shape) {
 	r := &run{
 		shape: sh, t: t, h: newHistory(), settle: 2*longestLife*sh.timeout + 2*time.Second, clocks: newClocks(sh.seed, 3*time.Hour), taps: newTaps(), leaving: map[int]bool{},
 		registers: newHistory(), bank: newHistory(), barrier: newHistory(), moves: newHistory(), counts: &countCheck{h: newHistory()}, locks: &lockCheck{h: newHistory(), holds: map[*hold]struct{}{}},
-		stays: &stayCheck{h: newHistory(), open: map[*recipes.Held]*stay{}},
-		pacts: &pactCheck{list: map[string]*pact{}},
-		rooms: &roomCheck{h: newHistory()}, lives: newLifeCheck(), stamps: newStampCheck(), digests: newDigestCheck(), mirrors: map[int][]*mirror{},
+		grants:         &grantCheck{h: newHistory(), open: map[*recipes.Held]*grantSpan{}},
+		proposals:      &twoPhaseCheck{list: map[string]*proposal{}},
+		doubleBarriers: &doubleBarrierCheck{h: newHistory()}, lives: newSessionCheck(), timestamps: newTimestampCheck(), digests: newDigestCheck(), mirrors: map[int][]*mirror{},
 	}
-	r.queues = newQueueCheck(r.anybody())
+	r.queues = newQueueCheck(r.anySession())
 	logger := slog.New(slog.NewTextHandler(recordWriter{r.h}, &slog.HandlerOptions{Level: slog.LevelInfo, ReplaceAttr: r.digests.heard}))
 	ctx := context.Background()
 	var err error
@@ -142,7 +143,7 @@ func simulate(t *testing.T, sh shape) {
 	}
 	defer func() {
 		if t.Failed() {
-			r.leave()
+			r.saveHistories()
 		}
 	}()
 	defer func() {
@@ -165,13 +166,13 @@ func simulate(t *testing.T, sh shape) {
 			r.work.Go(func() { p.work(client, rand.New(rand.NewPCG(sh.seed, uint64(100*(i+1)+client)))) })
 		}
 	}
-	for i := range sh.members + 1 { // one may come
+	for i := range sh.members + 1 { // one may be added
 		for n, root := range mirrored {
 			m := &mirror{root: root, leaves: map[string]leaf{}}
 			r.mirrors[i] = append(r.mirrors[i], m)
 			r.watch.Go(func() { r.follow(whole, i, m, rand.New(rand.NewPCG(sh.seed, uint64(2000+10*i+n)))) })
 		}
-		r.watch.Go(func() { r.mourn(whole, i) })
+		r.watch.Go(func() { r.watchEphemerals(whole, i) })
 		r.watch.Go(func() { r.observe(whole, i) })
 	}
 	r.watch.Go(func() { r.sample(whole) })
@@ -194,12 +195,13 @@ func simulate(t *testing.T, sh shape) {
 		t.Fatal(err)
 	}
 	time.Sleep(r.settle)
-	r.serves()
+	r.recipesAlive()
 	r.rest()
 	r.check()
 }
 
-// rest waits for the clients: with everything healed no call of theirs takes for ever.
+// rest waits for the clients. With everything healed, none of their calls may
+// hang.
 func (r *run) rest() {
 	done := make(chan struct{})
 	go func() {
@@ -252,7 +254,8 @@ func (r *run) setUp() {
 	}
 }
 
-// members are those that belong to the ensemble, or may do so, and are not about to leave it.
+// members lists those that belong to the ensemble, or may, and are not about to
+// leave it.
 func (r *run) members() []int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -282,7 +285,7 @@ func (r *run) member(i int) *zk.Member {
 	return r.c.Member(i)
 }
 
-// source gives a session of any member that is up, or of a remote process.
+// source returns a session of any member that is up, or of a remote process.
 func (r *run) source(random *rand.Rand) (*zk.Session, error) {
 	m := r.c.Member(random.IntN(r.c.Len()))
 	if m == nil {
@@ -300,11 +303,12 @@ func (r *run) source(random *rand.Rand) (*zk.Session, error) {
 
 func millis(n int) time.Duration { return time.Duration(n) * time.Millisecond }
 
-// idle waits for a random time, up to so many milliseconds. It is false at the end of the work.
+// idle waits for a random time, up to a number of milliseconds. It returns
+// false when the workload ends.
 func (r *run) idle(random *rand.Rand, most int) bool { return sleep(r.ctx, millis(random.IntN(most))) }
 
-// mourn listens, on one member, for ephemerals that vanish.
-func (r *run) mourn(ctx context.Context, i int) {
+// watchEphemerals watches one member for the deletion of ephemerals.
+func (r *run) watchEphemerals(ctx context.Context, i int) {
 	for ctx.Err() == nil {
 		if m := r.member(i); m != nil {
 			if s, err := m.Session(ctx); err == nil {
@@ -321,9 +325,9 @@ func (r *run) mourn(ctx context.Context, i int) {
 	}
 }
 
-// sample looks at all members, again and again.
+// sample samples all members, repeatedly.
 func (r *run) sample(ctx context.Context) {
-	said := map[int]*presence{}
+	said := map[int]*reportedTime{}
 	for n := 0; sleep(ctx, 50*time.Millisecond); n++ {
 		for _, i := range r.members() {
 			m := r.c.Member(i)
@@ -331,7 +335,7 @@ func (r *run) sample(ctx context.Context) {
 				continue
 			}
 			if n%8 == 0 {
-				if sum, zxid, err := fingerprint(m, r.stamps.see); err == nil {
+				if sum, zxid, err := fingerprint(m, r.timestamps.see); err == nil {
 					if err := r.digests.take(m.ID(), sum, zxid); err != nil {
 						r.t.Error(err)
 					}
@@ -344,7 +348,7 @@ func (r *run) sample(ctx context.Context) {
 				continue
 			}
 			if said[i] == nil {
-				said[i] = &presence{}
+				said[i] = &reportedTime{}
 			}
 			if err := said[i].says(m, s.Now()); err != nil {
 				r.t.Error(err)
@@ -365,7 +369,7 @@ func (r *run) check() {
 		r.t.Fatal(err)
 	}
 	r.drain(ctx, s)
-	r.mortal(ctx, s)
+	r.awaitTTLs(ctx, s)
 	r.agrees(ctx)
 	r.counted(ctx, s)
 	for _, i := range slices.Sorted(maps.Keys(r.parts)) {
@@ -375,7 +379,8 @@ func (r *run) check() {
 			}
 		}
 	}
-	// Ephemerals go with their sessions, everywhere; then all members agree (P10, P18, CG-4).
+	// Ephemerals go with their sessions, everywhere; then all members agree
+	// (P10, P18, CG-4).
 	time.Sleep(r.settle)
 	if err := r.c.Quiesce(ctx); err != nil {
 		r.t.Error(err)
@@ -395,25 +400,25 @@ func (r *run) check() {
 			break
 		}
 		if z.Path != "/zookeeper/config" { // it changes without a zxid
-			r.stamps.see(z.Stat)
+			r.timestamps.see(z.Stat)
 		}
 		if o := z.Stat.EphemeralOwner; o != 0 && !alive[o] { // DM-124
 			r.t.Errorf("%s outlived its session %v", z.Path, o)
 		}
 	}
 	lives := r.lives.list()
-	for _, err := range []error{early(lives), buried(lives, alive), r.stamps.check(), r.numbers.check(), misled(r.rooms.visits(), roomSize), together(r.stays.stays(), mostUnits), r.pacts.check()} {
+	for _, err := range []error{early(lives), checkEnded(lives, alive), r.timestamps.check(), r.numbers.check(), checkVisits(r.doubleBarriers.visits(), doubleBarrierSize), checkOverlap(r.grants.stays(), mostUnits), r.proposals.check()} {
 		if err != nil {
 			r.t.Error(err)
 		}
 	}
-	committed, aborted := r.pacts.count()
-	r.t.Logf("operations: registers %d, bank %d, counter %d, transactions %d, locks and elections %d, read-write locks and semaphores %d, queues %d, barrier %d, double barrier %d; %d proposals committed, %d aborted; %d sessions, %d numbers, %d stamps, %d digests compared",
-		len(r.registers.ops), len(r.bank.ops), len(r.counts.list), len(r.moves.ops), len(r.locks.h.ops), len(r.stays.stays()), len(r.queues.h.ops), len(r.barrier.ops), len(r.rooms.list), committed, aborted, len(lives), len(r.numbers.list), len(r.stamps.seen), r.digests.compared)
+	committed, aborted := r.proposals.count()
+	r.t.Logf("operations: registers %d, bank %d, counter %d, transactions %d, locks and elections %d, read-write locks and semaphores %d, queues %d, barrier %d, double barrier %d; %d proposals committed, %d aborted; %d sessions, %d numbers, %d timestamps, %d digests compared",
+		len(r.registers.ops), len(r.bank.ops), len(r.counts.list), len(r.moves.ops), len(r.locks.h.ops), len(r.grants.stays()), len(r.queues.h.ops), len(r.barrier.ops), len(r.doubleBarriers.list), committed, aborted, len(lives), len(r.numbers.list), len(r.timestamps.seen), r.digests.compared)
 	r.linearizable("registers", registers, r.registers)
 	r.linearizable("bank", transfers, r.bank)
 	r.linearizable("transactions", serial, r.moves)
-	r.linearizable("lock", locking, r.locks.h)
-	r.linearizable("queue", queueing, r.queues.h)
+	r.linearizable("lock", lockModel, r.locks.h)
+	r.linearizable("queue", queueModel, r.queues.h)
 	r.linearizable("barrier", barriers, r.barrier)
 }

@@ -46,7 +46,7 @@ func runOnSmallDisks(t *testing.T, cfg zktest.Config, fn func(r spaceRun)) {
 		r.leader, err = r.c.Leader(ctx)
 		r.must(err)
 		fn(r)
-		r.must(r.c.Quiesce(ctx)) // no member has stopped
+		r.must(r.c.Quiesce(ctx)) // checks that no member has stopped
 	})
 }
 
@@ -97,7 +97,7 @@ func (r spaceRun) lock() {
 // All members fill the tree, and then overwrite it as fast as they can, while
 // one of them is down for a time. Only one disk is small. No member runs out of
 // space, and deleting makes room again (P21).
-func TestTreeOutgrowsDisk(t *testing.T) {
+func TestTreeCannotOutgrowTheSmallestDisk(t *testing.T) {
 	for seed := range uint64(3) {
 		runOnSmallDisks(t, zktest.Config{Seed: seed}, func(r spaceRun) {
 			small := (r.leader + int(seed)) % 3
@@ -146,9 +146,9 @@ func TestTreeOutgrowsDisk(t *testing.T) {
 }
 
 // Another program takes nearly all of a follower's disk, so that no snapshot
-// fits. Large writes fail on every member, the rest goes on, and deleting frees
-// the disk (P21).
-func TestNeighbourFillsDisk(t *testing.T) {
+// fits. Large writes fail on every member, the rest keeps working, and deleting
+// frees the disk (P21).
+func TestDiskFilledByAnotherProgramRefusesLargeWrites(t *testing.T) {
 	runOnSmallDisks(t, zktest.Config{}, func(r spaceRun) {
 		s, full := r.session(r.leader), (r.leader+1)%3
 		for i := range 50 {
@@ -180,9 +180,9 @@ func TestNeighbourFillsDisk(t *testing.T) {
 	})
 }
 
-// A disk is full of log, as earlier releases left it, or of the entries that stay
-// after a snapshot. The member frees it, and writes wait for that (P21).
-func TestDiskFullOfLog(t *testing.T) {
+// A disk is full of log, as earlier releases left it, or of the entries that
+// stay after a snapshot. The member frees it, and writes wait for that (P21).
+func TestMemberFreesADiskFullOfLog(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		runOnSmallDisks(t, zktest.Config{}, func(r spaceRun) {
 			write := func() {

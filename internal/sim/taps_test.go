@@ -10,7 +10,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// moment is a step of a snapshot's installation, or of the entries behind it, as the member's disk sees it.
+// moment is a step of a snapshot's installation, or of the entries behind it,
+// as the member's disk sees it.
 type moment int
 
 const (
@@ -26,23 +27,25 @@ func (m moment) String() string {
 	return [...]string{"the snapshot is begun", "a part of it is stored", "it is stored", "the first entries behind it are stored", "more entries are stored"}[m]
 }
 
-// taps tell when a member's disk has come to a moment.
+// taps report when a member's disk reaches a moment.
 type taps struct {
 	mu   sync.Mutex
 	open map[int]*tap
 }
 
-// tap waits for a moment of one member, which is not over while the disk is in do: the answer is still to come.
+// tap waits for one member's disk to reach a moment. The member does not reply
+// to the leader until do returns.
 type tap struct {
 	at      moment
 	do      func()
 	reached chan struct{}
-	stored  int // times that entries were stored behind the snapshot; -1: it is not there yet
+	stored  int // appends after the snapshot; -1: it is not installed yet
 }
 
 func newTaps() *taps { return &taps{open: map[int]*tap{}} }
 
-// await has do run at a moment of the next snapshot that member i receives. What is returned is closed then.
+// await has do run at a moment of the next snapshot that member i receives. It
+// closes the returned channel then.
 func (t *taps) await(i int, at moment, do func()) <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -69,7 +72,7 @@ func (p *tap) isLocked(what moment) bool {
 	switch {
 	case what == snapshotStored:
 		p.stored = 0
-	case what == firstEntries && p.stored < 0: // they are not behind a snapshot
+	case what == firstEntries && p.stored < 0: // they do not follow a snapshot
 		return false
 	case what == firstEntries:
 		if p.stored++; p.stored > 1 {

@@ -22,12 +22,13 @@ import (
 
 const (
 	leasePaths = 2                      // the second has two slots
-	leaseUnit  = 250 * time.Millisecond // between two looks at what is held
+	leaseUnit  = 250 * time.Millisecond // between two polls of a grant
 )
 
-// tenancy is a timed lease that was got or renewed, as its znode says. Without a slot nobody knows whether it was: then
-// end is the latest there can be.
-type tenancy struct {
+// leaseGrant is a timed lease that was acquired or renewed, as its znode
+// records it. Without a slot the outcome is unknown, and end is the latest
+// possible.
+type leaseGrant struct {
 	lease, slot, holder string
 	token               zk.Token
 	zxid                zk.Zxid
@@ -39,35 +40,38 @@ type tenancy struct {
 type refusal struct {
 	lease, holder  string
 	call, returned int64
-	at             time.Time // the newest of the ensemble's stamps, when it was called
+	at             time.Time // the ensemble's newest timestamp at the call
 }
 
-// removal is a lease that was deleted by its holder or an operator, who is done at a time, or is not known to be.
+// removal is the deletion of a lease by its holder or an operator, and when it
+// finished, if that is known.
 type removal struct {
 	slot           string
 	call, returned int64
 }
 
-// tenancies are what was done to timed leases.
-type tenancies struct {
-	list     []tenancy
+// leaseHistory is the history of the timed leases.
+type leaseHistory struct {
+	list     []leaseGrant
 	refusals []refusal
 	removed  map[zk.Token]removal
 	valid    map[zk.Token]int64 // when Valid was last true
-	guarded  map[zk.Token]int64 // when the last transaction with the guard that came through began
+	guarded  map[zk.Token]int64 // the start of the last guarded transaction that succeeded
 }
 
-// check says whether nobody got a lease before another one's time was over, by the ensemble's stamps and, unless a new
-// leader's clock made these jump ahead, by the holder's clock; and whether nobody was refused what was free.
-func (x *tenancies) check() error {
-	bySlot := map[string][]tenancy{}
+// check fails if a lease was granted before another had expired, or a free
+// lease was refused. It judges expiry by the ensemble's timestamps. It also
+// uses the holder's clock, unless a new leader's clock made the timestamps jump
+// ahead.
+func (x *leaseHistory) check() error {
+	bySlot := map[string][]leaseGrant{}
 	for _, t := range x.list {
 		if t.slot != "" {
 			bySlot[t.slot] = append(bySlot[t.slot], t)
 		}
 	}
 	for _, list := range bySlot {
-		slices.SortFunc(list, func(a, b tenancy) int { return cmp.Compare(a.zxid, b.zxid) })
+		slices.SortFunc(list, func(a, b leaseGrant) int { return cmp.Compare(a.zxid, b.zxid) })
 		for i, b := range list {
 			for k, a := range list[:i] {
 				switch {
@@ -109,9 +113,9 @@ func (x *tenancies) check() error {
 	return nil
 }
 
-// freed tells whether somebody may have deleted a before b was got, or what the same holder may have got since, which may
-// have been for less time.
-func (x *tenancies) freed(a, b tenancy) bool {
+// freed reports whether a may have been deleted before b was acquired. That
+// includes a later, possibly shorter, lease of the same holder.
+func (x *leaseHistory) freed(a, b leaseGrant) bool {
 	for _, t := range x.list {
 		if t.slot == "" && t.lease == a.lease && t.holder == a.holder && t.call < b.returned {
 			return true
@@ -127,7 +131,7 @@ func (x *tenancies) freed(a, b tenancy) bool {
 
 func leasePath(n int) string { return fmt.Sprint("/lease/", n+1) }
 
-// leaseSlots says how many may have a lease at a time.
+// leaseSlots returns how many may hold a lease at a time.
 func leaseSlots(lease string) int { return int(lease[len(lease)-1] - '0') }
 
 type leaseCheck struct {
@@ -135,18 +139,19 @@ type leaseCheck struct {
 	h *history
 
 	mu sync.Mutex
-	tenancies
+	leaseHistory
 	got    int
-	newest time.Time // of the ensemble's stamps
+	newest time.Time // of the ensemble's timestamps
 }
 
 func (r *run) leasePart() part {
-	c := &leaseCheck{r: r, h: newHistory(), tenancies: tenancies{removed: map[zk.Token]removal{}, valid: map[zk.Token]int64{}, guarded: map[zk.Token]int64{}}}
+	c := &leaseCheck{r: r, h: newHistory(), leaseHistory: leaseHistory{removed: map[zk.Token]removal{}, valid: map[zk.Token]int64{}, guarded: map[zk.Token]int64{}}}
 	return part{"TimedLease", 3, c.client, c.finish}
 }
 
-// client tries for a lease, renews it, works under its guard, and gives it back, or leaves it to its time. At times it
-// goes by the name of another one, which was restarted here, and at times it is the operator who deletes a lease.
+// client tries to acquire a lease, renews it, writes with its precondition, and
+// releases it or lets it expire. Sometimes it takes another holder's name, as
+// after a restart. Sometimes it deletes a lease, as an operator does.
 func (c *leaseCheck) client(client int, random *rand.Rand) {
 	for c.r.idle(random, 2500) {
 		m := c.r.c.Member(random.IntN(c.r.c.Len()))
@@ -189,7 +194,8 @@ func (c *leaseCheck) client(client int, random *rand.Rand) {
 	}
 }
 
-// try asks for a lease, or renews it, and notes what became of that. If it is dated it is known when that was.
+// try acquires or renews a lease, and records the outcome. If it is dated, the
+// time of the write is known.
 func (c *leaseCheck) try(ctx context.Context, m *zk.Member, l *recipes.TimedLease, dated bool) *recipes.Held {
 	s, err := m.Session(ctx)
 	if err != nil {
@@ -199,7 +205,7 @@ func (c *leaseCheck) try(ctx context.Context, m *zk.Member, l *recipes.TimedLeas
 		c.stamp(s.Set(ctx, "/fenced", nil, zk.AnyVersion))
 	}
 	c.mu.Lock()
-	t, began := tenancy{lease: l.Path, holder: l.Holder, call: c.h.now()}, c.newest
+	t, began := leaseGrant{lease: l.Path, holder: l.Holder, call: c.h.now()}, c.newest
 	c.mu.Unlock()
 	h, err := l.Try(ctx)
 	if err == nil {
@@ -240,7 +246,7 @@ func (c *leaseCheck) stamp(st zk.Stat, err error) {
 	}
 }
 
-// follow looks at a right until it has ended, and why it has.
+// follow polls a grant until it has ended, and checks why.
 func (c *leaseCheck) follow(h *recipes.Held, m *zk.Member, l *recipes.TimedLease) {
 	for replaced := 0; ; {
 		if at := c.h.now(); h.Valid() {
@@ -255,7 +261,7 @@ func (c *leaseCheck) follow(h *recipes.Held, m *zk.Member, l *recipes.TimedLease
 		case <-time.After(leaseUnit):
 		}
 		if s := l.Session; s != m {
-			continue // the session may be over, and then nobody sees what becomes of the znode
+			continue // the session may have ended, and then the znode is not watched
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), time.Nanosecond)
 		s, err := m.Session(ctx)
@@ -267,14 +273,15 @@ func (c *leaseCheck) follow(h *recipes.Held, m *zk.Member, l *recipes.TimedLease
 		if st, _, err := s.Exists(context.Background(), h.Path()); err != nil || zk.Token(st.Czxid) == h.Token() {
 			replaced = 0
 		} else if replaced++; replaced > 2 && h.Valid() {
-			c.r.t.Errorf("%s is gone for %v and the right is valid", h.Path(), 2*leaseUnit)
+			c.r.t.Errorf("%s was deleted %v ago and the grant is still valid", h.Path(), 2*leaseUnit)
 			return
 		}
 	}
 }
 
-// lost is told of a right that has ended: one that was neither released nor taken away ends with its time, however its
-// session and its member fare (TL-S2).
+// lost checks a grant that has ended. Unless it was released or deleted, it
+// ends only at its expiry, whatever happens to its session and its member
+// (TL-S2).
 func (c *leaseCheck) lost(h *recipes.Held) {
 	now, at := h.Session().Now(), c.h.now()
 	if !errors.Is(h.Err(), context.DeadlineExceeded) {
@@ -292,7 +299,7 @@ func (c *leaseCheck) lost(h *recipes.Held) {
 	}
 }
 
-// guard writes under a right's guard.
+// guard writes with a grant's precondition.
 func (c *leaseCheck) guard(h *recipes.Held) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
@@ -310,7 +317,7 @@ func (c *leaseCheck) release(h *recipes.Held) {
 		if err := h.Release(ctx); err != nil {
 			return err
 		}
-		if err := h.Err(); !errors.Is(err, recipes.ErrReleased) { // its time was over: the znode stays and says so
+		if err := h.Err(); !errors.Is(err, recipes.ErrReleased) { // it has expired: the znode stays and says so
 			return err
 		}
 		return nil
@@ -364,7 +371,8 @@ func (c *leaseCheck) remove(slot string, token zk.Token, remove func(ctx context
 	}
 }
 
-// over waits until the time of all that was had is over. The ensemble's time may pass at half speed (D19).
+// over waits until all leases have expired. The ensemble's time may pass at
+// half speed (D19).
 func (c *leaseCheck) over(ctx context.Context, s *zk.Session) error {
 	var last time.Time
 	c.mu.Lock()
@@ -383,7 +391,8 @@ func (c *leaseCheck) over(ctx context.Context, s *zk.Session) error {
 	}
 }
 
-// finish tries for every lease with one holder more than there are slots, when all that was had is over.
+// finish tries for every lease with one holder more than there are slots, when
+// all earlier leases have expired.
 func (c *leaseCheck) finish(ctx context.Context, s *zk.Session) error {
 	if err := c.over(ctx, s); err != nil {
 		return err
@@ -414,14 +423,14 @@ func (c *leaseCheck) finish(ctx context.Context, s *zk.Session) error {
 		}
 		h := one(len(held))
 		if h == nil {
-			return fmt.Errorf("nobody has got %s, which was given back", lease)
+			return fmt.Errorf("no one acquired %s after it was released", lease)
 		}
 		c.remove(h.Path(), h.Token(), h.Release)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.r.t.Logf("timed leases: %d got or renewed, %d refused, %d released or evicted", c.got, len(c.refusals), len(c.removed))
-	if err := c.tenancies.check(); err != nil {
+	if err := c.leaseHistory.check(); err != nil {
 		var b strings.Builder
 		for _, t := range c.list {
 			fmt.Fprintf(&b, "\n%+v", t)
@@ -435,11 +444,11 @@ func (c *leaseCheck) finish(ctx context.Context, s *zk.Session) error {
 func TestTimedLeaseChecker(t *testing.T) {
 	at := func(n int64) time.Time { return time.Unix(0, n) }
 	s := func(n int64) int64 { return n * int64(time.Second) }
-	one := func(slot int, holder string, token zk.Token, zxid zk.Zxid, from, until int64) tenancy {
-		return tenancy{"/lease/2", fmt.Sprint("/lease/2/", slot), holder, token, zxid, at(s(from)), at(s(until)), s(from) - 1, s(from) + 1}
+	one := func(slot int, holder string, token zk.Token, zxid zk.Zxid, from, until int64) leaseGrant {
+		return leaseGrant{"/lease/2", fmt.Sprint("/lease/2/", slot), holder, token, zxid, at(s(from)), at(s(until)), s(from) - 1, s(from) + 1}
 	}
 	a, b := one(0, "a", 1, 1, 1, 10), one(1, "b", 2, 2, 2, 10)
-	maybe := tenancy{lease: "/lease/2", holder: "b", end: at(s(10)), call: s(2), returned: s(3)}
+	maybe := leaseGrant{lease: "/lease/2", holder: "b", end: at(s(10)), call: s(2), returned: s(3)}
 	refused := []refusal{{"/lease/2", "c", s(3), s(4), at(s(3))}}
 	late := []refusal{{"/lease/2", "c", s(11), s(12), at(s(11))}}
 	ahead := one(0, "c", 3, 3, 3, 20)
@@ -447,28 +456,28 @@ func TestTimedLeaseChecker(t *testing.T) {
 	for _, j := range []struct {
 		name string
 		ok   bool
-		x    tenancies
+		x    leaseHistory
 	}{
-		{"one after the other", true, tenancies{list: []tenancy{a, b, one(0, "c", 3, 3, 10, 20)}}},
-		{"two in one slot", false, tenancies{list: []tenancy{a, one(0, "c", 3, 3, 9, 20)}}},
-		{"two in one slot, one that was renewed", false, tenancies{list: []tenancy{a, one(0, "a", 1, 2, 5, 15), one(0, "c", 3, 3, 10, 20)}}},
-		{"the same holder elsewhere", true, tenancies{list: []tenancy{a, one(0, "a", 3, 3, 9, 20)}}},
-		{"released", true, tenancies{list: []tenancy{a, one(0, "c", 3, 3, 9, 20)}, removed: map[zk.Token]removal{1: {a.slot, s(3), s(4)}}}},
-		{"deleted, after the same holder had got it elsewhere", true, tenancies{list: []tenancy{a, one(0, "c", 4, 4, 9, 20)}, removed: map[zk.Token]removal{3: {a.slot, s(3), 0}}}},
-		{"the same holder may have got it elsewhere", true, tenancies{list: []tenancy{b, maybe, one(1, "c", 4, 4, 9, 20)}}},
-		{"another one may have got it elsewhere", false, tenancies{list: []tenancy{a, maybe, one(0, "c", 4, 4, 9, 20)}}},
-		{"deleted in another slot", false, tenancies{list: []tenancy{a, one(0, "c", 4, 4, 9, 20)}, removed: map[zk.Token]removal{3: {b.slot, s(3), 0}}}},
-		{"released later", false, tenancies{list: []tenancy{a, one(0, "c", 3, 3, 5, 20)}, removed: map[zk.Token]removal{1: {a.slot, s(6), s(7)}}}},
-		{"valid until the other has got it", true, tenancies{list: []tenancy{a, one(0, "c", 3, 3, 10, 20)}, valid: map[zk.Token]int64{1: s(10)}}},
-		{"valid when another has it", false, tenancies{list: []tenancy{a, one(0, "c", 3, 3, 10, 20)}, valid: map[zk.Token]int64{1: s(11)}}},
-		{"the ensemble's time jumped", true, tenancies{list: []tenancy{a, ahead}, valid: map[zk.Token]int64{1: s(5)}}},
-		{"a token goes back", false, tenancies{list: []tenancy{one(0, "a", 4, 1, 1, 5), one(0, "c", 3, 3, 10, 20)}}},
-		{"a write of one that is over", false, tenancies{list: []tenancy{a, one(0, "c", 3, 3, 10, 20)}, guarded: map[zk.Token]int64{1: s(11)}}},
-		{"refused", true, tenancies{list: []tenancy{a, b}, refusals: refused}},
-		{"refused, maybe rightly", true, tenancies{list: []tenancy{a, maybe}, refusals: refused}},
-		{"refused where there is a slot", false, tenancies{list: []tenancy{a}, refusals: refused}},
-		{"refused after the time", false, tenancies{list: []tenancy{a, b}, refusals: late}},
-		{"refused after a release", false, tenancies{list: []tenancy{a, b}, refusals: refused, removed: map[zk.Token]removal{2: {b.slot, s(2), s(2) + 5}}}},
+		{"one after the other", true, leaseHistory{list: []leaseGrant{a, b, one(0, "c", 3, 3, 10, 20)}}},
+		{"two in one slot", false, leaseHistory{list: []leaseGrant{a, one(0, "c", 3, 3, 9, 20)}}},
+		{"two in one slot, one that was renewed", false, leaseHistory{list: []leaseGrant{a, one(0, "a", 1, 2, 5, 15), one(0, "c", 3, 3, 10, 20)}}},
+		{"the same holder elsewhere", true, leaseHistory{list: []leaseGrant{a, one(0, "a", 3, 3, 9, 20)}}},
+		{"released", true, leaseHistory{list: []leaseGrant{a, one(0, "c", 3, 3, 9, 20)}, removed: map[zk.Token]removal{1: {a.slot, s(3), s(4)}}}},
+		{"deleted, after the same holder had got it elsewhere", true, leaseHistory{list: []leaseGrant{a, one(0, "c", 4, 4, 9, 20)}, removed: map[zk.Token]removal{3: {a.slot, s(3), 0}}}},
+		{"the same holder may have got it elsewhere", true, leaseHistory{list: []leaseGrant{b, maybe, one(1, "c", 4, 4, 9, 20)}}},
+		{"another one may have got it elsewhere", false, leaseHistory{list: []leaseGrant{a, maybe, one(0, "c", 4, 4, 9, 20)}}},
+		{"deleted in another slot", false, leaseHistory{list: []leaseGrant{a, one(0, "c", 4, 4, 9, 20)}, removed: map[zk.Token]removal{3: {b.slot, s(3), 0}}}},
+		{"released later", false, leaseHistory{list: []leaseGrant{a, one(0, "c", 3, 3, 5, 20)}, removed: map[zk.Token]removal{1: {a.slot, s(6), s(7)}}}},
+		{"valid until the other has got it", true, leaseHistory{list: []leaseGrant{a, one(0, "c", 3, 3, 10, 20)}, valid: map[zk.Token]int64{1: s(10)}}},
+		{"valid when another has it", false, leaseHistory{list: []leaseGrant{a, one(0, "c", 3, 3, 10, 20)}, valid: map[zk.Token]int64{1: s(11)}}},
+		{"the ensemble's time jumped", true, leaseHistory{list: []leaseGrant{a, ahead}, valid: map[zk.Token]int64{1: s(5)}}},
+		{"a token goes back", false, leaseHistory{list: []leaseGrant{one(0, "a", 4, 1, 1, 5), one(0, "c", 3, 3, 10, 20)}}},
+		{"a write of one that is over", false, leaseHistory{list: []leaseGrant{a, one(0, "c", 3, 3, 10, 20)}, guarded: map[zk.Token]int64{1: s(11)}}},
+		{"refused", true, leaseHistory{list: []leaseGrant{a, b}, refusals: refused}},
+		{"refused, perhaps correctly", true, leaseHistory{list: []leaseGrant{a, maybe}, refusals: refused}},
+		{"refused where there is a slot", false, leaseHistory{list: []leaseGrant{a}, refusals: refused}},
+		{"refused after the time", false, leaseHistory{list: []leaseGrant{a, b}, refusals: late}},
+		{"refused after a release", false, leaseHistory{list: []leaseGrant{a, b}, refusals: refused, removed: map[zk.Token]removal{2: {b.slot, s(2), s(2) + 5}}}},
 	} {
 		if err := j.x.check(); (err == nil) != j.ok {
 			t.Errorf("%s: the checker says %v", j.name, err)

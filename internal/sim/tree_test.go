@@ -28,7 +28,8 @@ func treePath(random *rand.Rand) string {
 	return path
 }
 
-// treeClient creates, changes and deletes znodes with few names, and numbered ones.
+// treeClient creates, changes and deletes znodes with few names, and sequential
+// ones.
 func (r *run) treeClient(client int, random *rand.Rand) {
 	for i := 0; r.idle(random, 300); i++ {
 		s, err := r.source(random)
@@ -55,20 +56,20 @@ func (r *run) treeClient(client int, random *rand.Rand) {
 			for _, res := range results {
 				r.numbers.add(res)
 			}
-			if len(results) > 0 && random.IntN(3) > 0 { // a number is not free again
+			if len(results) > 0 && random.IntN(3) > 0 { // a sequence number is never reused
 				s.Delete(ctx, results[random.IntN(2)].Path, zk.AnyVersion)
 			}
 		}
 		for _, res := range results {
 			if res.Stat.Czxid != 0 {
-				r.stamps.see(res.Stat)
+				r.timestamps.see(res.Stat)
 			}
 		}
 		cancel()
 	}
 }
 
-// numberCheck collects the numbers that one parent has given.
+// numberCheck collects the sequence numbers of one parent.
 type numberCheck struct {
 	mu   sync.Mutex
 	list []number
@@ -86,7 +87,8 @@ func (c *numberCheck) add(res zk.Result) {
 	c.list = append(c.list, number{res.Stat.Czxid, seq})
 }
 
-// check says whether numbers grow with zxids, and none came twice (DM-25, E11).
+// check fails unless the numbers grow with the zxids, without repeats (DM-25,
+// E11).
 func (c *numberCheck) check() error {
 	slices.SortFunc(c.list, func(a, b number) int { return cmp.Or(cmp.Compare(a.zxid, b.zxid), cmp.Compare(a.seq, b.seq)) })
 	for i := 1; i < len(c.list); i++ {
@@ -97,9 +99,11 @@ func (c *numberCheck) check() error {
 	return nil
 }
 
-// digestCheck compares what members are at equal zxids. It makes a digest of its own, of the znodes alone: what else
-// the state has, such as the term, may change without a zxid, and is compared at the end, when all stands still. It
-// samples; members compare themselves with their leader at every entry, and it hears of those that stop for that.
+// digestCheck compares members at equal zxids. It computes its own digest, of
+// the znodes alone. The rest of the state, such as the term, may change without
+// a zxid, and is compared at the end. This check only samples. Members also
+// compare themselves with their leader at every entry, and it notices those
+// that stop for that reason.
 type digestCheck struct {
 	mu       sync.Mutex
 	seen     map[zk.Zxid]digest
@@ -114,8 +118,9 @@ type digest struct {
 
 func newDigestCheck() *digestCheck { return &digestCheck{seen: map[zk.Zxid]digest{}} }
 
-// heard looks at what members log, as slog.HandlerOptions.ReplaceAttr: one that differs stops, and says so once. When it
-// is started again it may well be sound.
+// heard reads the members' logs, as slog.HandlerOptions.ReplaceAttr. A member
+// that diverges stops, and logs that once. After a restart it may be correct
+// again.
 func (c *digestCheck) heard(_ []string, a slog.Attr) slog.Attr {
 	if err, ok := a.Value.Any().(error); ok && errors.Is(err, zk.ErrInconsistent) {
 		c.mu.Lock()
@@ -125,8 +130,8 @@ func (c *digestCheck) heard(_ []string, a slog.Attr) slog.Attr {
 	return a
 }
 
-// take compares with what another member was at that zxid (P18, CG-4). It fails as well if a member has stopped because
-// it differed.
+// take compares a digest with another member's at that zxid (P18, CG-4). It
+// also fails if a member has stopped because it diverged.
 func (c *digestCheck) take(member string, sum uint64, z zk.Zxid) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -148,14 +153,14 @@ func (c *digestCheck) take(member string, sum uint64, z zk.Zxid) error {
 	return nil
 }
 
-// fingers make fingerprints the same on all members.
-var fingers = maphash.MakeSeed()
+// fingerprintSeed makes fingerprints the same on all members.
+var fingerprintSeed = maphash.MakeSeed()
 
-// fingerprint is the digest of a member's znodes, and the zxid it belongs to. The configuration is left out: it changes
-// without a zxid.
+// fingerprint is the digest of a member's znodes, and the zxid it belongs to.
+// The configuration is left out: it changes without a zxid.
 func fingerprint(m *zk.Member, see func(zk.Stat)) (sum uint64, zxid zk.Zxid, err error) {
 	var h maphash.Hash
-	h.SetSeed(fingers)
+	h.SetSeed(fingerprintSeed)
 	var b []byte
 	err = m.View(context.Background(), func(v *zk.View) error {
 		zxid = v.Zxid()

@@ -15,7 +15,8 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// ttlCheck knows who keeps a znode with a time to live, and how its incarnations have ended.
+// ttlCheck tracks the owners of a znode with a TTL, and how its incarnations
+// have ended.
 type ttlCheck struct {
 	presenceCheck
 	ttl time.Duration
@@ -34,8 +35,8 @@ type ttlEnd struct {
 
 const ttlPath = "/kept"
 
-// shortLived finds a znode that has gone before its time was over, although nobody deleted it. Who could not start may have
-// deleted what it had created.
+// shortLived finds a znode that vanished before its TTL although no one deleted
+// it. A presence that failed to start may have deleted its own znode.
 func (c *ttlCheck) shortLived() error {
 	for _, e := range c.ends {
 		if t := c.all[e.by]; c.doomed[e.last.Czxid] || t == nil || t.phase == stintStarting || t.phase == stintStopping {
@@ -48,7 +49,7 @@ func (c *ttlCheck) shortLived() error {
 	return nil
 }
 
-// late finds a write of somebody who has stopped (PRES-S3).
+// late finds a write by a presence that has stopped (PRES-S3).
 func (c *ttlCheck) late(z zk.Znode) error {
 	c.presenceCheck.mu.Lock()
 	t := c.all[idOf(z.Data)]
@@ -65,7 +66,7 @@ func (c *ttlCheck) late(z zk.Znode) error {
 }
 
 func (r *run) ttlPart() part {
-	c := &ttlCheck{presenceCheck: presenceCheck{all: map[string]*stint{}}, ttl: r.timeout / 2, doomed: map[zk.Zxid]bool{}}
+	c := &ttlCheck{presenceCheck: presenceCheck{all: map[string]*presenceRun{}}, ttl: r.timeout / 2, doomed: map[zk.Zxid]bool{}}
 	following := r.lasting()
 	return part{"TTLPresence", 3, func(client int, random *rand.Rand) {
 		if client == 0 {
@@ -77,11 +78,11 @@ func (r *run) ttlPart() part {
 				continue
 			}
 			r.did("TTLPresence")
-			t := c.add(&stint{path: ttlPath, mode: zk.Persistent, member: m}, client)
+			t := c.add(&presenceRun{path: ttlPath, mode: zk.Persistent, member: m}, client)
 			p := recipes.NewTTLPresence(m, ttlPath, c.ttl)
 			p.Data = []byte(t.last)
 			t.keeper = p
-			if r.startStint(following, t, random) {
+			if r.startPresence(following, t, random) {
 				r.keepTTL(c, t, random)
 			}
 		}
@@ -97,7 +98,7 @@ func (r *run) ttlPart() part {
 	}}
 }
 
-func (r *run) keepTTL(c *ttlCheck, t *stint, random *rand.Rand) {
+func (r *run) keepTTL(c *ttlCheck, t *presenceRun, random *rand.Rand) {
 	for n := 1; random.IntN(8) > 0 && r.runs(t.member); n++ {
 		if !sleep(r.ctx, millis(random.IntN(3000))) {
 			return // it is kept
@@ -118,7 +119,7 @@ func (r *run) keepTTL(c *ttlCheck, t *stint, random *rand.Rand) {
 	}
 	for stopped := false; !stopped && r.whole.Err() == nil; {
 		ctx, cancel := context.WithTimeout(r.whole, millis(1+random.IntN(4000)))
-		stopped = r.stopStint(ctx, t)
+		stopped = r.stopPresence(ctx, t)
 		cancel()
 	}
 }
@@ -162,8 +163,9 @@ func (r *run) followKept(ctx context.Context, c *ttlCheck, m *zk.Member) {
 	}
 }
 
-// outlives checks, with everything healed, that the znode is there as long as somebody keeps it, with the data of one who
-// does, and then for its time to live and not for ever.
+// outlives checks, with everything healed, that the znode exists with an
+// owner's data as long as it has an owner. After that it must last for its TTL,
+// and then expire.
 func (r *run) outlives(ctx context.Context, c *ttlCheck, s *zk.Session) error {
 	var st zk.Stat
 	there := func() (err error) {
@@ -176,7 +178,7 @@ func (r *run) outlives(ctx context.Context, c *ttlCheck, s *zk.Session) error {
 				return t.may(data)
 			}
 		}
-		return fmt.Errorf("%q is of nobody who keeps it", data)
+		return fmt.Errorf("%q belongs to no running owner", data)
 	}
 	for _, t := range c.kept() {
 		if !r.runs(t.member) {
@@ -194,7 +196,7 @@ func (r *run) outlives(ctx context.Context, c *ttlCheck, s *zk.Session) error {
 			return err
 		}
 		made := st.Czxid
-		for end := time.Now().Add(2*c.ttl + 6*time.Second); time.Now().Before(end) && r.dir == ""; sleep(ctx, 200*time.Millisecond) { // the leader looks meanwhile
+		for end := time.Now().Add(2*c.ttl + 6*time.Second); time.Now().Before(end) && r.dir == ""; sleep(ctx, 200*time.Millisecond) { // the leader reaps meanwhile
 			if err := there(); err != nil {
 				return err
 			}
@@ -203,7 +205,7 @@ func (r *run) outlives(ctx context.Context, c *ttlCheck, s *zk.Session) error {
 			}
 		}
 		for _, t := range c.kept() {
-			r.stopStint(ctx, t)
+			r.stopPresence(ctx, t)
 		}
 		var err error
 		if st, _, err = s.Exists(ctx, ttlPath, zk.Linearizable); err != nil || st.Czxid == 0 {
@@ -231,7 +233,7 @@ func TestTTLPresenceChecker(t *testing.T) {
 		name  string
 		ok    bool
 		end   ttlEnd
-		phase stintPhase
+		phase presencePhase
 	}{
 		{"in time", true, ttlEnd{st, "a", at.Add(time.Second)}, stintKept},
 		{"too early", false, ttlEnd{st, "a", at.Add(999 * time.Millisecond)}, stintKept},
@@ -240,7 +242,7 @@ func TestTTLPresenceChecker(t *testing.T) {
 		{"not known by whom", true, ttlEnd{st, "", at}, stintKept},
 		{"deleted", true, ttlEnd{zk.Stat{Czxid: 6, Mtime: at}, "a", at}, stintKept},
 	} {
-		c := &ttlCheck{presenceCheck: presenceCheck{all: map[string]*stint{"a": {phase: j.phase, final: 9}}}, ttl: time.Second, doomed: map[zk.Zxid]bool{6: true}, ends: []ttlEnd{j.end}}
+		c := &ttlCheck{presenceCheck: presenceCheck{all: map[string]*presenceRun{"a": {phase: j.phase, final: 9}}}, ttl: time.Second, doomed: map[zk.Zxid]bool{6: true}, ends: []ttlEnd{j.end}}
 		if err := c.shortLived(); (err == nil) != j.ok {
 			t.Errorf("%s: %v", j.name, err)
 		}

@@ -15,26 +15,27 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// pactCheck notes what sites have voted and what everybody was told: one decision for all, true to the votes (2PC-S1), and
-// votes that never change (2PC-S2).
-type pactCheck struct {
+// twoPhaseCheck records the sites' votes and the decisions that were reported.
+// There is one decision for all, consistent with the votes (2PC-S1), and votes
+// never change (2PC-S2).
+type twoPhaseCheck struct {
 	mu   sync.Mutex
 	made int
-	list map[string]*pact
+	list map[string]*proposal
 }
 
-type pact struct {
-	votes   map[string]map[bool]bool // of each site: those that stand
-	perhaps map[string]map[bool]bool // those that may
+type proposal struct {
+	votes   map[string]map[bool]bool // by site: the votes that were recorded
+	perhaps map[string]map[bool]bool // the votes that may have been
 	told    map[bool]int             // decisions
 }
 
 const (
-	pactSites = 4
-	pactTime  = 6 * time.Second
+	twoPhaseSites = 4
+	pactTime      = 6 * time.Second
 )
 
-func pactSite(i int) string { return fmt.Sprint("site", i) }
+func twoPhaseSite(i int) string { return fmt.Sprint("site", i) }
 
 func (r *run) pact(src zk.SessionSource) *recipes.TwoPhase {
 	p := recipes.NewTwoPhase(src, "/pacts")
@@ -43,26 +44,26 @@ func (r *run) pact(src zk.SessionSource) *recipes.TwoPhase {
 }
 
 // id returns the id of one more proposal.
-func (c *pactCheck) id() string {
+func (c *twoPhaseCheck) id() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.made++
 	return fmt.Sprint("pact", c.made)
 }
 
-func (c *pactCheck) see(id string, fn func(p *pact)) {
+func (c *twoPhaseCheck) see(id string, fn func(p *proposal)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	p := c.list[id]
 	if p == nil {
-		p = &pact{votes: map[string]map[bool]bool{}, perhaps: map[string]map[bool]bool{}, told: map[bool]int{}}
+		p = &proposal{votes: map[string]map[bool]bool{}, perhaps: map[string]map[bool]bool{}, told: map[bool]int{}}
 		c.list[id] = p
 	}
 	fn(p)
 }
 
-func (c *pactCheck) voted(id, site string, commit bool, err error) {
-	c.see(id, func(p *pact) {
+func (c *twoPhaseCheck) voted(id, site string, commit bool, err error) {
+	c.see(id, func(p *proposal) {
 		at := p.votes
 		switch {
 		case err == nil:
@@ -80,12 +81,12 @@ func (c *pactCheck) voted(id, site string, commit bool, err error) {
 	})
 }
 
-func (c *pactCheck) decided(id string, commit bool) {
-	c.see(id, func(p *pact) { p.told[commit]++ })
+func (c *twoPhaseCheck) decided(id string, commit bool) {
+	c.see(id, func(p *proposal) { p.told[commit]++ })
 }
 
-// check says what is wrong.
-func (c *pactCheck) check() error {
+// check returns the first violation.
+func (c *twoPhaseCheck) check() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var errs []error
@@ -93,13 +94,13 @@ func (c *pactCheck) check() error {
 		if len(p.told) > 1 { // 2PC-S1
 			errs = append(errs, fmt.Errorf("%s was both committed and aborted", id))
 		}
-		for i := range pactSites {
-			votes := p.votes[pactSite(i)]
+		for i := range twoPhaseSites {
+			votes := p.votes[twoPhaseSite(i)]
 			if len(votes) > 1 { // 2PC-S2
-				errs = append(errs, fmt.Errorf("%s of %s has voted for it and against it", pactSite(i), id))
+				errs = append(errs, fmt.Errorf("%s of %s has voted for it and against it", twoPhaseSite(i), id))
 			}
-			if p.told[true] > 0 && (votes[false] || !votes[true] && !p.perhaps[pactSite(i)][true]) { // 2PC-S1
-				errs = append(errs, fmt.Errorf("%s was committed without %s", id, pactSite(i)))
+			if p.told[true] > 0 && (votes[false] || !votes[true] && !p.perhaps[twoPhaseSite(i)][true]) { // 2PC-S1
+				errs = append(errs, fmt.Errorf("%s was committed without %s", id, twoPhaseSite(i)))
 			}
 		}
 	}
@@ -114,26 +115,27 @@ func (r *run) proposeClient(client int, random *rand.Rand) {
 			continue
 		}
 		r.did("TwoPhase")
-		id := r.pacts.id()
+		id := r.proposals.id()
 		ctx, cancel := context.WithTimeout(r.ctx, millis(1+random.IntN(15000)))
 		var sites []string
-		for i := range pactSites {
-			sites = append(sites, pactSite(i))
+		for i := range twoPhaseSites {
+			sites = append(sites, twoPhaseSite(i))
 		}
 		p, err := r.pact(s).Propose(ctx, id, []byte(id), sites...)
 		if err == nil || zk.MaybeApplied(err) {
-			r.pacts.see(id, func(*pact) {})
+			r.proposals.see(id, func(*proposal) {})
 		}
 		if err == nil && random.IntN(2) == 0 {
 			if commit, err := p.Decision(ctx); err == nil {
-				r.pacts.decided(id, commit)
+				r.proposals.decided(id, commit)
 			}
 		}
 		cancel()
 	}
 }
 
-// siteClient is one site. It stops at any time and forgets everything, also what it has voted.
+// siteClient is one site. It stops at any time and forgets everything, also
+// what it has voted.
 func (r *run) siteClient(client int, random *rand.Rand) {
 	for r.idle(random, 500) {
 		m := r.c.Member(random.IntN(r.c.Len()))
@@ -143,7 +145,7 @@ func (r *run) siteClient(client int, random *rand.Rand) {
 		r.did("TwoPhase")
 		life, cancel := context.WithTimeout(r.ctx, millis(2000+random.IntN(20000)))
 		var waiting sync.WaitGroup
-		for p, err := range r.pact(m).Proposals(life, pactSite(client)) {
+		for p, err := range r.pact(m).Proposals(life, twoPhaseSite(client)) {
 			if err != nil || !sleep(life, millis(random.IntN(500))) {
 				break
 			}
@@ -153,10 +155,10 @@ func (r *run) siteClient(client int, random *rand.Rand) {
 				ctx, stop = context.WithTimeout(life, millis(random.IntN(50)))
 				waiting.Go(func() { <-ctx.Done(); stop() })
 			}
-			r.pacts.voted(p.ID(), pactSite(client), commit, p.Vote(ctx, commit))
+			r.proposals.voted(p.ID(), twoPhaseSite(client), commit, p.Vote(ctx, commit))
 			waiting.Go(func() {
 				if commit, err := p.Decision(life); err == nil {
-					r.pacts.decided(p.ID(), commit)
+					r.proposals.decided(p.ID(), commit)
 				}
 			})
 		}
@@ -165,14 +167,15 @@ func (r *run) siteClient(client int, random *rand.Rand) {
 	}
 }
 
-// agrees has everybody who may ask about each proposal do so: with everything healed there is an answer (2PC-L1), the same for all.
+// agrees asks for the decision of each proposal everywhere. With everything
+// healed there is one (2PC-L1), the same for all.
 func (r *run) agrees(ctx context.Context) {
-	r.pacts.mu.Lock()
+	r.proposals.mu.Lock()
 	var ids []string
-	for id := range r.pacts.list {
+	for id := range r.proposals.list {
 		ids = append(ids, id)
 	}
-	r.pacts.mu.Unlock()
+	r.proposals.mu.Unlock()
 	for _, i := range r.members() {
 		for _, id := range ids {
 			p, err := r.pact(r.c.Member(i)).Find(ctx, id)
@@ -187,13 +190,13 @@ func (r *run) agrees(ctx context.Context) {
 				r.t.Errorf("member %d after healing: %s: %v", i, id, err)
 				return
 			}
-			r.pacts.decided(id, commit)
+			r.proposals.decided(id, commit)
 		}
 	}
 }
 
 // count counts the proposals that were committed and aborted.
-func (c *pactCheck) count() (committed, aborted int) {
+func (c *twoPhaseCheck) count() (committed, aborted int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, p := range c.list {
@@ -203,11 +206,11 @@ func (c *pactCheck) count() (committed, aborted int) {
 	return committed, aborted
 }
 
-func TestPactChecker(t *testing.T) {
-	whole := func() *pactCheck {
-		c := &pactCheck{list: map[string]*pact{}}
-		for i := range pactSites {
-			c.voted("p", pactSite(i), true, nil)
+func TestTwoPhaseChecker(t *testing.T) {
+	whole := func() *twoPhaseCheck {
+		c := &twoPhaseCheck{list: map[string]*proposal{}}
+		for i := range twoPhaseSites {
+			c.voted("p", twoPhaseSite(i), true, nil)
 		}
 		return c
 	}
@@ -215,16 +218,16 @@ func TestPactChecker(t *testing.T) {
 	for _, j := range []struct {
 		name string
 		ok   bool
-		fn   func(c *pactCheck)
+		fn   func(c *twoPhaseCheck)
 	}{
-		{"committed", true, func(c *pactCheck) { c.decided("p", true); c.decided("p", true) }},
-		{"aborted at the deadline", true, func(c *pactCheck) { c.decided("p", false) }},
-		{"voted again", true, func(c *pactCheck) { c.voted("p", "site1", false, recipes.ErrVoted); c.decided("p", true) }},
-		{"perhaps against it", true, func(c *pactCheck) { c.voted("p", "site1", false, unknown); c.decided("p", true) }},
-		{"both", false, func(c *pactCheck) { c.decided("p", true); c.decided("p", false) }},
-		{"against a vote", false, func(c *pactCheck) { c.voted("q", "site1", false, nil); c.decided("q", true) }},
-		{"without a vote", false, func(c *pactCheck) { c.decided("q", true) }},
-		{"two votes", false, func(c *pactCheck) { c.voted("p", "site1", false, nil) }},
+		{"committed", true, func(c *twoPhaseCheck) { c.decided("p", true); c.decided("p", true) }},
+		{"aborted at the deadline", true, func(c *twoPhaseCheck) { c.decided("p", false) }},
+		{"voted again", true, func(c *twoPhaseCheck) { c.voted("p", "site1", false, recipes.ErrVoted); c.decided("p", true) }},
+		{"perhaps against it", true, func(c *twoPhaseCheck) { c.voted("p", "site1", false, unknown); c.decided("p", true) }},
+		{"both", false, func(c *twoPhaseCheck) { c.decided("p", true); c.decided("p", false) }},
+		{"against a vote", false, func(c *twoPhaseCheck) { c.voted("q", "site1", false, nil); c.decided("q", true) }},
+		{"without a vote", false, func(c *twoPhaseCheck) { c.decided("q", true) }},
+		{"two votes", false, func(c *twoPhaseCheck) { c.voted("p", "site1", false, nil) }},
 	} {
 		c := whole()
 		j.fn(c)

@@ -13,9 +13,10 @@ import (
 )
 
 // stopListening has a member of each role close its listener, and shut down a
-// moment later, while all members write. None may take a vote along (D44).
-func (e *company) stopListening() error {
-	if err := e.observed(); err != nil {
+// moment later, while all members write. Each voter must hand off its vote
+// (D44).
+func (e *memberRun) stopListening() error {
+	if err := e.addObservers(); err != nil {
 		return err
 	}
 	for _, role := range []zk.Role{zk.RoleLeader, zk.RoleFollower, zk.RoleNonVoter} {
@@ -27,20 +28,20 @@ func (e *company) stopListening() error {
 		if err := e.shutDownUndialable(ids[at]); err != nil {
 			return fmt.Errorf("%v: %w", role, err)
 		}
-		if err := e.well(); err != nil {
+		if err := e.heal(); err != nil {
 			return err
 		}
-		if err := e.threeVote(); err != nil {
+		if err := e.awaitThreeVoters(); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (e *company) shutDownUndialable(i int) error {
+func (e *memberRun) shutDownUndialable(i int) error {
 	name, other := zktest.Name(i), e.any(e.others(i))
 	e.h.note("%s stops listening, and shuts down", name)
-	e.places.move(i) // it goes on advertising the old place
+	e.places.move(i) // it still advertises the old address
 	e.c.Network().Reset(name, zktest.Name(other))
 	sleep(e.whole, e.upTo(3*time.Second))
 	ctx, cancel := context.WithTimeout(e.whole, 10*time.Second)

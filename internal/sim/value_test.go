@@ -15,7 +15,8 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// sharing is the model of a Value: what was written last, "" where there is no znode. Nothing is written twice.
+// sharing is the model of a Value: what was written last, "" where there is no
+// znode. Nothing is written twice.
 type (
 	valueStep uint8
 	valueIn   struct {
@@ -36,7 +37,7 @@ func (in valueIn) String() string {
 	return fmt.Sprintf("%s %q %q", [...]string{"read", "set", "swap", "clear"}[in.step], in.from, in.to)
 }
 
-var sharing = porcupine.Model{
+var valueModel = porcupine.Model{
 	Init: func() any { return "" },
 	Step: func(state, input, output any) (bool, any) {
 		now, in, out := state.(string), input.(valueIn), output.(valueOut)
@@ -59,7 +60,7 @@ var sharing = porcupine.Model{
 	DescribeOperation: describe,
 }
 
-// valueCheck knows what was done to a Value, and what those who watch it were shown.
+// valueCheck tracks the writes of a Value, and what its watchers received.
 type valueCheck struct {
 	h *history
 
@@ -108,7 +109,8 @@ func (c *valueCheck) ended(s *valueStream) {
 	s.open = false
 }
 
-// backwards finds a stream that shows the same twice, or something older than before (VAL-S1).
+// backwards finds a stream that shows the same twice, or something older than
+// before (VAL-S1).
 func backwards(streams []*valueStream, written map[string]zk.Zxid) error {
 	for _, s := range streams {
 		var last zk.Zxid
@@ -116,7 +118,7 @@ func backwards(streams []*valueStream, written map[string]zk.Zxid) error {
 		for n, v := range s.shown {
 			z := written[v]
 			if n > 0 && v == s.shown[n-1] || v != "" && seen[v] || z != 0 && z < last {
-				return fmt.Errorf("member %d: %q of %v is shown after %q (of %v) in %q", s.member, v, z, s.shown[max(0, n-1)], last, s.shown)
+				return fmt.Errorf("member %d: %q of %v is yielded after %q (of %v) in %q", s.member, v, z, s.shown[max(0, n-1)], last, s.shown)
 			}
 			seen[v], last = true, max(last, z)
 		}
@@ -124,7 +126,7 @@ func backwards(streams []*valueStream, written map[string]zk.Zxid) error {
 	return nil
 }
 
-// lags finds a member of which no stream has come to the last value (VAL-L1).
+// lags finds a member of which no stream has reached the last value (VAL-L1).
 func (c *valueCheck) lags(members []int, last string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -164,14 +166,15 @@ func (r *run) valuePart() part {
 			return err
 		}
 		following.end()
-		r.linearizable("value", sharing, c.h)
+		r.linearizable("value", valueModel, c.h)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return errors.Join(append(c.errs, backwards(c.streams, c.written), r.watched(ctx, valuePath))...) // VAL-L2
 	}}
 }
 
-// followValue watches the value on one member for a while, or until that is over. Some consumers are slow.
+// followValue watches the value on one member for a while, or until that is
+// over. Some consumers are slow.
 func (r *run) followValue(ctx context.Context, c *valueCheck, i int, m *zk.Member, random *rand.Rand) {
 	watching, cancel := ctx, context.CancelFunc(func() {})
 	if r.ctx.Err() == nil && random.IntN(2) == 0 {
@@ -182,7 +185,7 @@ func (r *run) followValue(ctx context.Context, c *valueCheck, i int, m *zk.Membe
 	defer c.ended(stream)
 	for x, err := range recipes.NewValue[string](m, valuePath).Watch(watching) {
 		if err != nil {
-			if watching.Err() == nil && !r.stops(m) { // 3.7: an expired session is not the end
+			if watching.Err() == nil && !r.stops(m) { // 3.7: the watch survives an expired session
 				r.t.Errorf("member %d: the stream of values has ended: %v", i, err)
 			}
 			return
@@ -211,7 +214,7 @@ func (r *run) valueClient(c *valueCheck, client int, random *rand.Rand) {
 	}
 }
 
-// useValue does one thing to the value.
+// useValue runs one random operation on the value.
 func (r *run) useValue(ctx context.Context, c *valueCheck, client int, v *recipes.Value[string], s *zk.Session, next string, random *rand.Rand) {
 	in, call := valueIn{to: next}, c.h.now()
 	did := func(err error) {
@@ -245,7 +248,7 @@ func (r *run) useValue(ctx context.Context, c *valueCheck, client int, v *recipe
 	case 4:
 		in.step = valueSet
 		did(v.Set(ctx, next))
-	case 5: // perhaps of the past
+	case 5: // possibly stale
 		in.step = valueSwap
 		old, st, err := v.Get(ctx)
 		if err != nil {
@@ -287,7 +290,7 @@ func (r *run) useValue(ctx context.Context, c *valueCheck, client int, v *recipe
 func TestValueChecker(t *testing.T) {
 	in := func(step valueStep, from, to string) valueIn { return valueIn{step, from, to} }
 	first := did(1, 2, in(valueSwap, "", "a"), valueOut{})
-	judge(t, sharing, []judged{
+	judge(t, valueModel, []checkerCase{
 		{"one after the other", true, []porcupine.Operation{
 			first, did(3, 4, in(valueSet, "", "b"), valueOut{}), did(5, 6, in(valueSwap, "a", "c"), valueOut{refused: true}), did(7, 8, in(valueSwap, "b", "d"), valueOut{}), did(9, 10, in(valueRead, "d", ""), valueOut{}),
 		}},

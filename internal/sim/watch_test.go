@@ -23,11 +23,12 @@ type leaf struct {
 	data         string
 }
 
-// mirror is a copy of the tree that is kept up to date by events, and by reading what they name.
+// mirror is a copy of the tree that is kept up to date by events, and by
+// reading what they name.
 type mirror struct {
 	root string
 
-	mu                        sync.Mutex // guards the fields below; only the one who follows changes them
+	mu                        sync.Mutex // guards the fields below; only follow changes them
 	leaves                    map[string]leaf
 	events, compared, reloads int
 
@@ -35,7 +36,7 @@ type mirror struct {
 	touched map[string]bool // while it is compared: what has changed since
 }
 
-// mirrored are the subtrees that are.
+// mirrored lists the subtrees that are mirrored.
 var mirrored = []string{"/tree", "/register", "/queue", "/lock"}
 
 // differs lists where a mirror and the tree are not the same.
@@ -68,7 +69,8 @@ func leavesOf(ctx context.Context, s *zk.Session, root string) (map[string]leaf,
 	return leaves, nil
 }
 
-// ordered says whether an event may follow what came before, and whether its zxid is applied (WT-20, WT-22).
+// ordered reports whether an event may follow what came before, and whether its
+// zxid is applied (WT-20, WT-22).
 func ordered(ev zk.Event, last, applied zk.Zxid) error {
 	if ev.Zxid < last {
 		return fmt.Errorf("event %+v after zxid %v", ev, last)
@@ -79,7 +81,8 @@ func ordered(ev zk.Event, last, applied zk.Zxid) error {
 	return nil
 }
 
-// follow keeps a mirror on one member, through its incarnations, until ctx ends.
+// follow keeps a mirror on one member, through its incarnations, until ctx is
+// canceled.
 func (r *run) follow(ctx context.Context, i int, m *mirror, random *rand.Rand) {
 	for ctx.Err() == nil {
 		if member := r.member(i); member != nil {
@@ -134,7 +137,8 @@ func (m *mirror) reload(ctx context.Context, s *zk.Session) bool {
 	return true
 }
 
-// take brings the mirror up to date with an event. It is false when it cannot be.
+// take brings the mirror up to date with an event. It returns false if it
+// cannot.
 func (m *mirror) take(ctx context.Context, s *zk.Session, ev zk.Event) bool {
 	m.last = ev.Zxid
 	m.count(&m.events)
@@ -164,7 +168,8 @@ func (m *mirror) count(n *int) {
 	*n++
 }
 
-// compare looks at the tree and then at the events: what the tree shows to have changed has its event in the channel.
+// compare reads the tree and then the events. Every change that the tree shows
+// must have its event in the channel.
 func (m *mirror) compare(ctx context.Context, s *zk.Session, w *zk.Watch) []string {
 	want, err := leavesOf(ctx, s, m.root)
 	if err != nil {
@@ -187,7 +192,8 @@ func (m *mirror) compare(ctx context.Context, s *zk.Session, w *zk.Watch) []stri
 	}
 }
 
-// same compares all mirrors with their members' trees, which stand still (WT-35, P17).
+// same compares all mirrors with their members' trees, once writes have stopped
+// (WT-35, P17).
 func (r *run) same(ctx context.Context) {
 	events, compared, reloads := 0, 0, 0
 	for i, list := range r.mirrors {
@@ -263,7 +269,8 @@ func (r *run) onceClient(client int, random *rand.Rand) {
 	}
 }
 
-// once says whether a one-shot watch may have told that (WT-8, WT-40).
+// once reports whether a one-shot watch may have delivered that event (WT-8,
+// WT-40).
 func once(events []zk.Event, path string, from zk.Zxid) error {
 	if len(events) > 1 {
 		return fmt.Errorf("a one-shot watch fired more than once: %+v", events)

@@ -19,8 +19,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// writeCheck knows which znodes were written. Each write has a name of its own, to which the ensemble adds a number: a
-// write that took effect twice shows.
+// writeCheck knows which znodes were written. Each write has a name of its own,
+// to which the ensemble adds a number: a write that took effect twice shows.
 type writeCheck struct {
 	mu    sync.Mutex
 	named int
@@ -81,8 +81,9 @@ func (c *writeCheck) check(paths []string) error {
 	return nil
 }
 
-// write is a member's client: it writes one znode after the other until the member leaves.
-func (e *company) write(i int, random *rand.Rand) {
+// write is a member's client: it writes one znode after the other until the
+// member leaves.
+func (e *memberRun) write(i int, random *rand.Rand) {
 	for sleep(e.whole, millis(random.IntN(100))) && e.belongs(i) {
 		ctx, cancel := context.WithTimeout(e.whole, millis(1+random.IntN(4000)))
 		if s, err := e.session(ctx, i); err == nil {
@@ -93,7 +94,7 @@ func (e *company) write(i int, random *rand.Rand) {
 }
 
 // sample compares the znodes of members at equal zxids, again and again (P18).
-func (e *company) sample() {
+func (e *memberRun) sample() {
 	for sleep(e.whole, 2*time.Second) {
 		for _, i := range e.members() {
 			if !e.c.Up(i) {
@@ -109,7 +110,7 @@ func (e *company) sample() {
 	}
 }
 
-// tree is all that a member has, by paths.
+// tree returns all znodes of a member, by path.
 func tree(m *zk.Member) (znodes map[string]string, zxid zk.Zxid, err error) {
 	znodes = map[string]string{}
 	err = m.View(context.Background(), func(v *zk.View) error {
@@ -146,8 +147,9 @@ func differ(a, b map[string]string) error {
 	return fmt.Errorf("%d znodes, %d znodes, %d paths differ, the first is %s: %s, %s", len(a), len(b), len(paths), first, cmp.Or(a[first], "missing"), cmp.Or(b[first], "missing"))
 }
 
-// atRest compares whole trees when no client writes any more, and looks for every write on every member.
-func (e *company) atRest() error {
+// atRest compares whole trees when no client writes any more, and looks for
+// every write on every member.
+func (e *memberRun) atRest() error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	if err := e.c.Quiesce(ctx); err != nil {
@@ -155,7 +157,7 @@ func (e *company) atRest() error {
 	}
 	var trees []map[string]string
 	ids := e.members()
-	for at := zk.Zxid(-1); len(trees) < len(ids); { // a session may still end, and a container go
+	for at := zk.Zxid(-1); len(trees) < len(ids); { // a session may still expire, and a container be reaped
 		znodes, zxid, err := tree(e.c.Member(ids[len(trees)]))
 		if err != nil {
 			return err

@@ -16,97 +16,97 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-var onlyTurn = flag.String("sim.turn", "", "a regular expression: nothing befalls the members but what has a name that matches")
+var onlyEvent = flag.String("sim.event", "", "a regular expression: run only the membership events whose names match")
 
-func befall(name string) bool { return regexp.MustCompile(*onlyTurn).MatchString(name) }
+func eventEnabled(name string) bool { return regexp.MustCompile(*onlyEvent).MatchString(name) }
 
-// event is something that befalls an ensemble in which all is well.
+// event is a fault or a membership change that happens to a healthy ensemble.
 type event struct {
 	name string
-	do   func(*company) error
+	do   func(*memberRun) error
 }
 
-var befalls = []event{
-	{"arrive", func(e *company) error {
-		return e.arrive(way(e.rand.IntN(ways)), trouble(e.rand.IntN(troubles)), e.rand.IntN(4) > 0)
+var memberEvents = []event{
+	{"arrive", func(e *memberRun) error {
+		return e.arrive(joinMethod(e.rand.IntN(joinMethods)), joinFault(e.rand.IntN(joinFaults)), e.rand.IntN(4) > 0)
 	}},
-	{"arrive in pairs", (*company).arriveInPairs},
-	{"depart", func(e *company) error { return e.depart(e.any(e.members())) }},
-	{"lose an answer", func(e *company) error {
-		return e.loseAnswer(moment(e.rand.IntN(moments)), e.upTo(15*time.Second)*time.Duration(e.rand.IntN(2)), e.rand.IntN(2) == 0)
+	{"arrive in pairs", (*memberRun).arriveInPairs},
+	{"depart", func(e *memberRun) error { return e.depart(e.any(e.members())) }},
+	{"lose a reply", func(e *memberRun) error {
+		return e.loseReply(moment(e.rand.IntN(moments)), e.upTo(15*time.Second)*time.Duration(e.rand.IntN(2)), e.rand.IntN(2) == 0)
 	}},
-	{"roll back", func(e *company) error { return e.rollBack(e.any(e.members()), e.rand.IntN(2) == 0) }},
-	{"slow leader", func(e *company) error { return e.slowLeader(millis(20 + e.rand.IntN(500))) }},
-	{"slow followers", func(e *company) error { return e.slowFollowers(millis(20 + e.rand.IntN(3500))) }},
-	{"pause", func(e *company) error { return e.pause(e.any(e.members()), millis(500+e.rand.IntN(4500)), unlucky) }},
-	{"pause the leader", func(e *company) error {
+	{"roll back", func(e *memberRun) error { return e.rollBack(e.any(e.members()), e.rand.IntN(2) == 0) }},
+	{"slow leader", func(e *memberRun) error { return e.slowLeader(millis(20 + e.rand.IntN(500))) }},
+	{"slow followers", func(e *memberRun) error { return e.slowFollowers(millis(20 + e.rand.IntN(3500))) }},
+	{"pause", func(e *memberRun) error { return e.pause(e.any(e.members()), millis(500+e.rand.IntN(4500)), unlucky) }},
+	{"pause the leader", func(e *memberRun) error {
 		l, err := e.leader()
 		if err != nil {
 			return err
 		}
 		return e.pause(l, millis(500+e.rand.IntN(4500)), unlucky)
 	}},
-	{"wrong clock", func(e *company) error {
+	{"wrong clock", func(e *memberRun) error {
 		return e.wrongClock([]time.Duration{-year, -time.Hour, time.Minute, time.Hour, 24 * time.Hour, year, 10 * year}[e.rand.IntN(7)])
 	}},
-	{"hand over to a laggard", (*company).handOverToLaggard},
-	{"lose the sender", (*company).loseSender},
-	{"move", func(e *company) error { return e.move(e.rand.IntN(2) == 0, true) }},
-	{"crash", func(e *company) error { return e.crash(1 + e.rand.IntN(len(e.members()))) }},
+	{"hand over to a laggard", (*memberRun).handOverToLaggard},
+	{"lose the sender", (*memberRun).loseSender},
+	{"move", func(e *memberRun) error { return e.move(e.rand.IntN(2) == 0, true) }},
+	{"crash", func(e *memberRun) error { return e.crash(1 + e.rand.IntN(len(e.members()))) }},
 }
 
-// turn lets something happen, and makes all well again.
-func (e *company) turn() error {
-	list := slices.DeleteFunc(slices.Clone(befalls), func(b event) bool { return !befall(b.name) })
-	b := event{"nothing", func(e *company) error { sleep(e.whole, 10*time.Second); return nil }}
+// runEvent runs one random event, and then heals the ensemble.
+func (e *memberRun) runEvent() error {
+	list := slices.DeleteFunc(slices.Clone(memberEvents), func(b event) bool { return !eventEnabled(b.name) })
+	b := event{"nothing", func(e *memberRun) error { sleep(e.whole, 10*time.Second); return nil }}
 	if len(list) > 0 {
 		b = list[e.rand.IntN(len(list))]
 	}
 	if len(e.members()) > most {
-		b = event{"too many", func(e *company) error { return e.depart(e.any(e.members())) }}
+		b = event{"too many", func(e *memberRun) error { return e.depart(e.any(e.members())) }}
 	}
 	if err := b.do(e); err != nil {
 		return fmt.Errorf("%s: %w", b.name, err)
 	}
-	if err := e.well(); err != nil {
+	if err := e.heal(); err != nil {
 		return fmt.Errorf("%s: healed: %w", b.name, err)
 	}
 	return nil
 }
 
-// way is how a new member comes to an ensemble.
-type way int
+// joinMethod is how a new member joins an ensemble.
+type joinMethod int
 
 const (
-	listed way = iota // Peers are all members and itself; somebody adds it
-	asks              // it asks to be added itself
-	alone             // Peers are itself alone: it has an ensemble of its own, and is added all the same
-	behind            // Peers are itself and one member; somebody adds it
-	ways   int = iota
+	listed      joinMethod = iota // Peers lists all members and itself; an operator adds it
+	asks                          // it asks to be added itself
+	alone                         // Peers are itself alone: it has an ensemble of its own, and is added all the same
+	behind                        // Peers are itself and one member; somebody adds it
+	joinMethods int        = iota
 )
 
-func (w way) String() string {
+func (w joinMethod) String() string {
 	return [...]string{"with the right Peers", "with Join", "with itself as its only peer", "with Peers that lack members"}[w]
 }
 
-// trouble is what is wrong when a new member starts for the first time.
-type trouble int
+// joinFault is the fault that is present when a new member first starts.
+type joinFault int
 
 const (
-	noTrouble trouble = iota
+	noTrouble joinFault = iota
 	othersDown
 	othersSilent
 	othersFar
-	cutOff
-	troubles int = iota
+	partitioned
+	joinFaults int = iota
 )
 
-func (t trouble) String() string {
-	return [...]string{"all is well", "the others are down", "the others do not answer", "answers take long", "it is cut off"}[t]
+func (t joinFault) String() string {
+	return [...]string{"all is well", "the others are down", "the others do not answer", "answers take long", "it is partitioned"}[t]
 }
 
-// arrive has a new member come.
-func (e *company) arrive(w way, wrong trouble, voter bool) error {
+// arrive has a new member join.
+func (e *memberRun) arrive(w joinMethod, wrong joinFault, voter bool) error {
 	before, n := e.members(), e.c.Len()
 	name := zktest.Name(n)
 	e.h.note("%s starts %v while %v; voter: %v", name, w, wrong, voter)
@@ -129,7 +129,7 @@ func (e *company) arrive(w way, wrong trouble, voter bool) error {
 			e.c.Network().Slow(name, zktest.Name(i), far)
 			e.c.Network().Slow(zktest.Name(i), name, far)
 		}
-	case cutOff:
+	case partitioned:
 		e.c.Isolate(n)
 	}
 	begin := func(cfg *zk.Config) {
@@ -151,11 +151,11 @@ func (e *company) arrive(w way, wrong trouble, voter bool) error {
 		return err
 	}
 	sleep(ctx, e.upTo(3*time.Second))
-	if err := e.well(); err != nil {
+	if err := e.heal(); err != nil {
 		return fmt.Errorf("%s is there, and was not added yet: %w", name, err)
 	}
-	if e.rand.IntN(2) == 0 && len(e.voters()) >= fewest { // two voters can bear nothing
-		if err := e.hurt(e.any(before)); err != nil {
+	if e.rand.IntN(2) == 0 && len(e.voters()) >= fewest { // two voters tolerate no failure
+		if err := e.injectFault(e.any(before)); err != nil {
 			return err
 		}
 	}
@@ -167,13 +167,15 @@ func (e *company) arrive(w way, wrong trouble, voter bool) error {
 		return e.c.Crash(n)
 	}
 	e.mute[n] = !voter
-	e.enters(n)
+	e.addWriter(n)
 	return nil
 }
 
-// arriveInPairs has two members come that name each other and one member, while nobody else is there. They are a majority
-// of what they know. They may be added later, unless they have founded an ensemble of their own by then: that is refused.
-func (e *company) arriveInPairs() error {
+// arriveInPairs starts two new members that name each other and one member,
+// while the others are down. They are a majority of the peers that they know.
+// They may be added later, unless they have bootstrapped their own ensemble by
+// then.
+func (e *memberRun) arriveInPairs() error {
 	before, n := e.members(), e.c.Len()
 	pair := []int{n, n + 1}
 	old := e.any(before)
@@ -192,13 +194,13 @@ func (e *company) arriveInPairs() error {
 	alone := e.upTo(20 * time.Second)
 	e.h.note("%s and %s start, and have nobody but each other for %v", zktest.Name(n), zktest.Name(n+1), alone)
 	sleep(ctx, alone)
-	if err := e.well(); err != nil {
+	if err := e.heal(); err != nil {
 		return err
 	}
 	for _, i := range pair {
 		if err := e.admit(i, listed, true); err != nil {
 			e.h.note("%s is not added: %v", zktest.Name(i), err)
-			if alone < 9*time.Second || !errors.Is(err, zk.ErrClusterMismatch) { // it has founded nothing yet
+			if alone < 9*time.Second || !errors.Is(err, zk.ErrClusterMismatch) { // it has not bootstrapped yet
 				return err
 			}
 			if err := e.c.Crash(i); err != nil {
@@ -206,13 +208,13 @@ func (e *company) arriveInPairs() error {
 			}
 			continue
 		}
-		e.enters(i)
+		e.addWriter(i)
 	}
 	return nil
 }
 
-// admit has somebody add a new member, or waits until it is added.
-func (e *company) admit(n int, w way, voter bool) error {
+// admit adds a new member, or waits until it is added.
+func (e *memberRun) admit(n int, w joinMethod, voter bool) error {
 	if w == asks {
 		ctx, cancel := context.WithTimeout(e.whole, 30*time.Second)
 		defer cancel()
@@ -223,8 +225,8 @@ func (e *company) admit(n int, w way, voter bool) error {
 	})
 }
 
-// hurt does something to one member that the others can bear.
-func (e *company) hurt(i int) error {
+// injectFault injects a fault into one member that the others can tolerate.
+func (e *memberRun) injectFault(i int) error {
 	name := zktest.Name(i)
 	switch e.rand.IntN(5) {
 	case 0:
@@ -248,27 +250,29 @@ func (e *company) hurt(i int) error {
 	return nil
 }
 
-// An ensemble has at least so many voters, and seldom more members.
+// An ensemble has at least fewest voters, and seldom more than most members.
 const fewest, most = 3, 5
 
-// depart removes a member while another one may be down or slow. Where there would be too few a new one comes first.
-func (e *company) depart(i int) error {
+// depart removes a member while another one may be down or slow. If too few
+// would remain, a new one joins first.
+func (e *memberRun) depart(i int) error {
 	if len(e.voters()) <= fewest {
 		if err := e.arrive(listed, noTrouble, true); err != nil {
 			return err
 		}
-		if err := e.well(); err != nil {
+		if err := e.heal(); err != nil {
 			return err
 		}
 	}
-	if err := e.hurt(e.any(e.others(i))); err != nil {
+	if err := e.injectFault(e.any(e.others(i))); err != nil {
 		return err
 	}
 	return e.remove(i)
 }
 
-// fallBehind stops a follower and writes so much that it needs a snapshot when it comes back.
-func (e *company) fallBehind() (leader, laggard int, err error) {
+// fallBehind stops a follower and writes so much that it needs a snapshot when
+// it comes back.
+func (e *memberRun) fallBehind() (leader, laggard int, err error) {
 	if leader, err = e.leader(); err != nil {
 		return 0, 0, err
 	}
@@ -287,9 +291,10 @@ func (e *company) fallBehind() (leader, laggard int, err error) {
 	return leader, laggard, e.burst(leader, 10)
 }
 
-// loseAnswer has a follower install a snapshot, and loses its answer at a moment of that: the connection breaks, or, if late
-// is more than 0, the answer comes that much later. The leader may die soon after.
-func (e *company) loseAnswer(at moment, late time.Duration, dies bool) error {
+// loseReply has a follower install a snapshot, and loses its reply at the
+// given moment. The connection breaks or, if late is positive, the reply is
+// delayed by that much. The leader may die soon after.
+func (e *memberRun) loseReply(at moment, late time.Duration, dies bool) error {
 	leader, laggard, err := e.fallBehind()
 	if err != nil {
 		return err
@@ -306,7 +311,7 @@ func (e *company) loseAnswer(at moment, late time.Duration, dies bool) error {
 	if err := e.up(laggard); err != nil {
 		return err
 	}
-	if err := e.burst(leader, 3); err != nil { // what comes behind the snapshot
+	if err := e.burst(leader, 3); err != nil { // the entries after the snapshot
 		return err
 	}
 	select {
@@ -332,8 +337,9 @@ func (e *company) loseAnswer(at moment, late time.Duration, dies bool) error {
 	return nil
 }
 
-// rollBack starts a member from an older copy of its disk, which was made while it ran or while it was down.
-func (e *company) rollBack(i int, running bool) error {
+// rollBack starts a member from an older copy of its disk, which was made while
+// it ran or while it was down.
+func (e *memberRun) rollBack(i int, running bool) error {
 	name := zktest.Name(i)
 	e.h.note("copy the disk of %s; it runs: %v", name, running)
 	if !running {
@@ -348,7 +354,7 @@ func (e *company) rollBack(i int, running bool) error {
 	if err := e.up(i); err != nil {
 		return err
 	}
-	if _, err := e.through(i, 10*time.Second); err != nil {
+	if _, err := e.writeThrough(i, 10*time.Second); err != nil {
 		return err
 	}
 	for range e.rand.IntN(2) {
@@ -356,11 +362,11 @@ func (e *company) rollBack(i int, running bool) error {
 			return err
 		}
 	}
-	if err := e.serve(10 * time.Second); err != nil { // all have what it is to forget
+	if err := e.awaitReady(10 * time.Second); err != nil { // all members have the writes that it will lose
 		return err
 	}
 	e.rolled[i] = true
-	for range 1 + e.rand.IntN(2) { // what it did in between it does not know either
+	for range 1 + e.rand.IntN(2) { // it also forgets what it did in between
 		if !e.belongs(i) {
 			return nil
 		}
@@ -379,8 +385,9 @@ func (e *company) rollBack(i int, running bool) error {
 	return nil
 }
 
-// slowLeader slows the leader's disk down. Somebody else is to lead soon (P20).
-func (e *company) slowLeader(each time.Duration) error {
+// slowLeader slows the leader's disk down. Another member must take over soon
+// (P20).
+func (e *memberRun) slowLeader(each time.Duration) error {
 	l, err := e.leader()
 	if err != nil {
 		return err
@@ -399,7 +406,7 @@ func (e *company) slowLeader(each time.Duration) error {
 	return nil
 }
 
-func (e *company) term() (newest uint64) {
+func (e *memberRun) term() (newest uint64) {
 	for _, i := range e.members() {
 		if e.c.Up(i) {
 			newest = max(newest, e.c.Member(i).RoleInfo().Term)
@@ -408,8 +415,9 @@ func (e *company) term() (newest uint64) {
 	return newest
 }
 
-// slowFollowers slows the disks of all followers down, which is no reason to elect anybody.
-func (e *company) slowFollowers(each time.Duration) error {
+// slowFollowers slows the disks of all followers down, which must not cause an
+// election.
+func (e *memberRun) slowFollowers(each time.Duration) error {
 	l, err := e.leader()
 	if err != nil {
 		return err
@@ -426,16 +434,18 @@ func (e *company) slowFollowers(each time.Duration) error {
 	return nil
 }
 
-// unlucky is how long writes may wait where an election is lost before one is won.
+// unlucky is how long writes may wait where an election is lost before one is
+// won.
 const unlucky = 3 * time.Second
 
-// pause stops a member for a while. Writes through others go on soon when it is over.
-func (e *company) pause(i int, d, soon time.Duration) error {
+// pause stops a member for a while. Writes through others resume soon after the
+// pause.
+func (e *memberRun) pause(i int, d, soon time.Duration) error {
 	e.h.note("pause %s for %v", zktest.Name(i), d)
 	e.c.Pause(i)
 	sleep(e.whole, d)
 	e.c.Resume(i)
-	took, err := e.through(e.any(e.others(i)), 10*time.Second)
+	took, err := e.writeThrough(e.any(e.others(i)), 10*time.Second)
 	if err == nil && took > soon {
 		err = fmt.Errorf("the first write takes %v after a pause of %v", took, d)
 	}
@@ -444,9 +454,9 @@ func (e *company) pause(i int, d, soon time.Duration) error {
 
 const year = 365 * 24 * time.Hour
 
-// wrongClock has a member lead whose clock is wrong. Nothing ends before its time, and when the clock is right so are
-// the times of znodes.
-func (e *company) wrongClock(by time.Duration) error {
+// wrongClock makes a member with a wrong clock the leader. Nothing expires
+// early. Once the clock is corrected, so are the timestamps of znodes.
+func (e *memberRun) wrongClock(by time.Duration) error {
 	l, err := e.leader()
 	if err != nil {
 		return err
@@ -454,7 +464,7 @@ func (e *company) wrongClock(by time.Duration) error {
 	if len(e.voters()) < 2 {
 		return nil // nobody else can lead
 	}
-	i := e.any(e.heirs(l))
+	i := e.any(e.otherVoters(l))
 	e.h.note("the clock of %s, which is to lead, is wrong by %v", zktest.Name(i), by)
 	path := fmt.Sprint("/lasts-", e.c.Len(), "-", e.rand.Uint32())
 	if err := e.on(e.any(e.members()), func(ctx context.Context, s *zk.Session) error {
@@ -469,7 +479,7 @@ func (e *company) wrongClock(by time.Duration) error {
 	}
 	sleep(e.whole, e.upTo(10*time.Second))
 	e.clocks.jump(i, -by)
-	if err := e.lead(e.any(e.heirs(i))); err != nil {
+	if err := e.lead(e.any(e.otherVoters(i))); err != nil {
 		return err
 	}
 	return e.on(e.any(e.members()), func(ctx context.Context, s *zk.Session) error {
@@ -480,14 +490,14 @@ func (e *company) wrongClock(by time.Duration) error {
 			return fmt.Errorf("what was to last an hour is there: %v, %v", there, err)
 		}
 		if off := time.Until(s.Now()); off.Abs() > time.Minute {
-			return fmt.Errorf("all clocks are right again, and the ensemble's time is %v ahead", off)
+			return fmt.Errorf("all clocks are correct again, and the ensemble's time is %v ahead", off)
 		}
 		return nil
 	})
 }
 
 // lead makes a member the leader.
-func (e *company) lead(i int) error {
+func (e *memberRun) lead(i int) error {
 	ctx, cancel := context.WithTimeout(e.whole, 20*time.Second)
 	defer cancel()
 	for {
@@ -502,8 +512,8 @@ func (e *company) lead(i int) error {
 	}
 }
 
-// on does something with the session of a member in which all is well.
-func (e *company) on(i int, do func(ctx context.Context, s *zk.Session) error) error {
+// on runs an operation with the session of a healthy member.
+func (e *memberRun) on(i int, do func(ctx context.Context, s *zk.Session) error) error {
 	ctx, cancel := context.WithTimeout(e.whole, 10*time.Second)
 	defer cancel()
 	s, err := e.session(ctx, i)
@@ -513,8 +523,9 @@ func (e *company) on(i int, do func(ctx context.Context, s *zk.Session) error) e
 	return do(ctx, s)
 }
 
-// handOverToLaggard has leadership go to a follower that still receives a snapshot. That may fail, and writes go on.
-func (e *company) handOverToLaggard() error {
+// handOverToLaggard transfers leadership to a follower that is still receiving
+// a snapshot. The transfer may fail, but writes must continue.
+func (e *memberRun) handOverToLaggard() error {
 	leader, laggard, err := e.fallBehind()
 	if err != nil {
 		return err
@@ -533,17 +544,18 @@ func (e *company) handOverToLaggard() error {
 	defer cancel()
 	err = e.c.Member(leader).TransferLeadership(ctx, zktest.Name(laggard))
 	e.h.note("the transfer has ended: %v", err)
-	_, err = e.through(leader, 3*time.Second)
+	_, err = e.writeThrough(leader, 3*time.Second)
 	return err
 }
 
-// loseSender cuts the leader off while a follower receives a snapshot from it. The others need that one's vote.
-func (e *company) loseSender() error {
+// loseSender partitions the leader while a follower receives a snapshot from
+// it. The others need that one's vote.
+func (e *memberRun) loseSender() error {
 	leader, laggard, err := e.fallBehind()
 	if err != nil {
 		return err
 	}
-	e.h.note("%s is cut off while it sends a snapshot to %s", zktest.Name(leader), zktest.Name(laggard))
+	e.h.note("%s is partitioned while it sends a snapshot to %s", zktest.Name(leader), zktest.Name(laggard))
 	begun := e.taps.await(laggard, snapshotBegun, func() { e.c.Isolate(leader) })
 	if err := e.up(laggard); err != nil {
 		return err
@@ -553,16 +565,16 @@ func (e *company) loseSender() error {
 	case <-time.After(20 * time.Second):
 		return errors.New("no snapshot was sent")
 	}
-	if took, err := e.through(laggard, 12*time.Second); err != nil {
+	if took, err := e.writeThrough(laggard, 12*time.Second); err != nil {
 		return fmt.Errorf("without the leader %s takes no writes for %v: %w", zktest.Name(laggard), took, err)
 	}
 	return nil
 }
 
-// move has members come back on new addresses, all at once or one after the other. A snapshot has the old ones; Peers may
-// be told to have the new ones.
-func (e *company) move(together, told bool) error {
-	e.h.note("all members move, together: %v; Peers are right: %v", together, told)
+// move has members come back on new addresses, all at once or one after the
+// other. A snapshot has the old ones; Peers may list the new ones.
+func (e *memberRun) move(together, told bool) error {
+	e.h.note("all members move, together: %v; Peers are updated: %v", together, told)
 	e.told = told
 	ids := e.members()
 	for _, i := range ids {
@@ -584,7 +596,7 @@ func (e *company) move(together, told bool) error {
 		if err := e.up(i); err != nil {
 			return err
 		}
-		if err := e.serve(10 * time.Second); err != nil {
+		if err := e.awaitReady(10 * time.Second); err != nil {
 			return err
 		}
 	}
@@ -592,7 +604,7 @@ func (e *company) move(together, told bool) error {
 }
 
 // crash kills some members at once.
-func (e *company) crash(n int) error {
+func (e *memberRun) crash(n int) error {
 	ids := e.members()
 	e.rand.Shuffle(len(ids), func(i, j int) { ids[i], ids[j] = ids[j], ids[i] })
 	var names []string
@@ -608,7 +620,7 @@ func (e *company) crash(n int) error {
 }
 
 // follower picks a member that does not lead.
-func (e *company) follower(do func(i int) error) error {
+func (e *memberRun) follower(do func(i int) error) error {
 	l, err := e.leader()
 	if err != nil {
 		return err

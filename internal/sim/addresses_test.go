@@ -15,30 +15,31 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// places are the members' addresses, which change when a member moves: "m1/0", then "m1/1". Nobody answers at an old one.
-type places struct {
+// addresses are the members' addresses, which change when a member moves:
+// "m1/0", then "m1/1". Nothing listens at an old one.
+type addresses struct {
 	mu    sync.Mutex
 	moves map[string]int
 }
 
-func newPlaces() *places { return &places{moves: map[string]int{}} }
+func newAddresses() *addresses { return &addresses{moves: map[string]int{}} }
 
-// of is where member i is now.
-func (p *places) of(i int) string {
+// of returns the current address of member i.
+func (p *addresses) of(i int) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return fmt.Sprint(zktest.Name(i), "/", p.moves[zktest.Name(i)])
 }
 
 // move gives a member that is down another address.
-func (p *places) move(i int) {
+func (p *addresses) move(i int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.moves[zktest.Name(i)]++
 }
 
-// at is the host at an address, "" if nobody is there.
-func (p *places) at(addr string) string {
+// at returns the host at an address, or "" if there is none.
+func (p *addresses) at(addr string) string {
 	name, n, _ := strings.Cut(addr, "/")
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -48,18 +49,18 @@ func (p *places) at(addr string) string {
 	return name
 }
 
-func (p *places) configure(i int, cfg *zk.Config) {
+func (p *addresses) configure(i int, cfg *zk.Config) {
 	cfg.Advertise = p.of(i)
-	cfg.Transport = placed{cfg.Transport, p}
+	cfg.Transport = addressedTransport{cfg.Transport, p}
 }
 
-// placed is a transport that knows where the hosts are.
-type placed struct {
+// addressedTransport is a transport that knows where the hosts are.
+type addressedTransport struct {
 	zk.Transport
-	places *places
+	places *addresses
 }
 
-func (t placed) Dial(ctx context.Context, addr string) (net.Conn, error) {
+func (t addressedTransport) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	host := t.places.at(addr)
 	if host == "" {
 		return nil, &net.OpError{Op: "dial", Net: "mem", Err: syscall.ECONNREFUSED}

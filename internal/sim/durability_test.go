@@ -15,9 +15,10 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// The leader's disk writes beside those of its followers. Whenever all members crash, any two of them have every write that
-// was answered, however long each disk takes (P19, CG-5).
-func TestCrashWhileDisksWrite(t *testing.T) {
+// The leader writes to its disk in parallel with its followers. Whenever all
+// members crash, any two of them have every acknowledged write, however long
+// each disk takes (P19, CG-5).
+func TestAcknowledgedWritesSurviveACrashOfAllMembers(t *testing.T) {
 	const step = 500 * time.Microsecond
 	steps := 60
 	if testing.Short() {
@@ -26,7 +27,7 @@ func TestCrashWhileDisksWrite(t *testing.T) {
 	disks := [][3]time.Duration{{20 * time.Millisecond, 0, 50 * time.Millisecond}, {50 * time.Millisecond, 3 * time.Millisecond, 3 * time.Millisecond}, {0, 9 * time.Millisecond, 30 * time.Millisecond}}
 	answered := 0
 	for n := range steps {
-		for lost := range 3 { // who does not come back
+		for lost := range 3 { // the member that does not come back
 			synctest.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
@@ -101,7 +102,7 @@ func TestCrashWhileDisksWrite(t *testing.T) {
 					}
 					for _, path := range written {
 						if _, ok, err := s.Exists(ctx, path, zk.Linearizable); !ok {
-							t.Fatalf("crash at step %d, member %d did not come back: %s was answered and is lost: %v", n, lost, path, err)
+							t.Fatalf("crash at step %d, member %d did not come back: %s was acknowledged and is lost: %v", n, lost, path, err)
 						}
 					}
 				}
@@ -109,7 +110,7 @@ func TestCrashWhileDisksWrite(t *testing.T) {
 			})
 		}
 	}
-	t.Logf("%d writes were answered", answered)
+	t.Logf("%d writes were acknowledged", answered)
 	if answered < 3*steps {
 		t.Error("hardly any")
 	}

@@ -26,22 +26,23 @@ import (
 )
 
 var (
-	companies = flag.Int("sim.members", 0, "seeds of TestMembersComeAndGo; 0 lets the size of the run decide")
-	turns     = flag.Int("sim.turns", 6, "what befalls the members in each of them")
+	memberSeeds = flag.Int("sim.members", 0, "seeds of TestMembershipChangesLoseNoWrite; 0 lets the size of the run decide")
+	eventCount  = flag.Int("sim.events", 6, "membership events in each of them")
 )
 
-// TestMembersComeAndGo runs ensembles whose members are founded, join, are replaced, moved and restored, with slow disks and
-// wrong clocks, one thing after the other.
-func TestMembersComeAndGo(t *testing.T) {
+// TestMembershipChangesLoseNoWrite runs ensembles whose members bootstrap,
+// join, and are replaced, moved and restored, with slow disks and wrong clocks,
+// one event after the other.
+func TestMembershipChangesLoseNoWrite(t *testing.T) {
 	t.Parallel()
-	n := cmp.Or(*companies, testsize.Pick(3, 3, 9))
-	t.Cleanup(func() { t.Logf("%d ensembles have lived for %v", n, time.Duration(lived.Load())) })
+	n := cmp.Or(*memberSeeds, testsize.Pick(3, 3, 9))
+	t.Cleanup(func() { t.Logf("%d ensembles ran for %v", n, time.Duration(simulatedTime.Load())) })
 	for seed := *first; seed < *first+uint64(n); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
-			inCompany(t, seed, func(e *company) error {
-				for range *turns {
-					if err := e.turn(); err != nil {
+			runMembers(t, seed, func(e *memberRun) error {
+				for range *eventCount {
+					if err := e.runEvent(); err != nil {
 						return err
 					}
 				}
@@ -51,42 +52,43 @@ func TestMembersComeAndGo(t *testing.T) {
 	}
 }
 
-// lived is how long all ensembles have lived, in virtual time.
-var lived atomic.Int64
+// simulatedTime is how long all ensembles have run, in virtual time.
+var simulatedTime atomic.Int64
 
-// company is an ensemble whose members come and go.
-type company struct {
+// memberRun is a run of an ensemble whose members join and leave.
+type memberRun struct {
 	t       *testing.T
 	seed    uint64
 	c       *zktest.Cluster
 	rand    *rand.Rand
 	h       *history
 	clocks  *clocks
-	places  *places
+	places  *addresses
 	taps    *taps
 	writes  *writeCheck
-	stamps  *stampCheck
+	stamps  *timestampCheck
 	digests *digestCheck
-	newer   func(raft.SnapshotStore) raft.SnapshotStore // has written the snapshots of who starts now
+	newer   func(raft.SnapshotStore) raft.SnapshotStore // has written the snapshots of the member that starts now
 	whole   context.Context                             // ends with the run
 	work    sync.WaitGroup
 
 	mu     sync.Mutex
 	ids    []int        // who belongs to it
-	rolled map[int]bool // who was started from an older copy, and may refuse to go on
-	mute   map[int]bool // who has no vote
-	spared map[int]bool // whose slow disk has cost it leadership, which does not happen again soon
+	rolled map[int]bool // members started from an older copy, which may refuse to run
+	mute   map[int]bool // members without a vote
+	spared map[int]bool // members that lost leadership to a slow disk, which does not recur soon
 	seats  int          // Config.Voters of who starts now
 	told   bool         // each member that starts is given the present list of Peers
-	bare   map[int]bool // who starts without its disk, each time
+	bare   map[int]bool // members that lose their disk at each start
 }
 
-// inCompany founds an ensemble of three in a bubble, has play do with it what it wants, and checks what became of it.
-func inCompany(t *testing.T, seed uint64, play func(*company) error) {
+// runMembers bootstraps an ensemble of three in a bubble, runs play on it, and
+// checks the result.
+func runMembers(t *testing.T, seed uint64, play func(*memberRun) error) {
 	synctest.Test(t, func(t *testing.T) {
-		e := &company{
-			t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 5)), h: newHistory(), clocks: newClocks(seed, 100*time.Millisecond), places: newPlaces(), taps: newTaps(),
-			writes: newWriteCheck(), stamps: newStampCheck(), digests: newDigestCheck(), rolled: map[int]bool{}, mute: map[int]bool{}, spared: map[int]bool{}, bare: map[int]bool{},
+		e := &memberRun{
+			t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 5)), h: newHistory(), clocks: newClocks(seed, 100*time.Millisecond), places: newAddresses(), taps: newTaps(),
+			writes: newWriteCheck(), stamps: newTimestampCheck(), digests: newDigestCheck(), rolled: map[int]bool{}, mute: map[int]bool{}, spared: map[int]bool{}, bare: map[int]bool{},
 		}
 		logger := slog.New(slog.NewTextHandler(recordWriter{e.h}, &slog.HandlerOptions{Level: slog.LevelInfo, ReplaceAttr: e.digests.heard}))
 		var err error
@@ -105,20 +107,20 @@ func inCompany(t *testing.T, seed uint64, play func(*company) error) {
 				t.Error(err)
 			}
 			if t.Failed() {
-				e.leave()
+				e.saveLog()
 			}
 		}()
-		if err := e.found(); err != nil {
+		if err := e.bootstrap(); err != nil {
 			t.Fatal(err)
 		}
 		e.work.Go(e.sample)
-		if befall("containers") {
-			e.work.Go(e.hoard)
+		if eventEnabled("containers") {
+			e.work.Go(e.parentData)
 		}
 		if err := play(e); err != nil {
 			t.Fatal(err)
 		}
-		if err := e.well(); err != nil {
+		if err := e.heal(); err != nil {
 			t.Fatal(err)
 		}
 		end()
@@ -126,17 +128,17 @@ func inCompany(t *testing.T, seed uint64, play func(*company) error) {
 		if err := e.atRest(); err != nil {
 			t.Fatal(err)
 		}
-		lived.Add(int64(time.Since(e.h.began)))
+		simulatedTime.Add(int64(time.Since(e.h.began)))
 	})
 }
 
-// leave writes the record where it can be found.
-func (e *company) leave() {
-	path := filepath.Join(place(e.t, e.seed), "record.txt")
+// saveLog saves the log of the run.
+func (e *memberRun) saveLog() {
+	path := filepath.Join(artifactDir(e.t, e.seed), "record.txt")
 	e.t.Log("what happened is in", path, os.WriteFile(path, []byte(e.h.text()), 0o644))
 }
 
-func (e *company) configure(i int, cfg *zk.Config) {
+func (e *memberRun) configure(i int, cfg *zk.Config) {
 	e.clocks.configure(i, cfg)
 	e.taps.configure(i, cfg)
 	e.places.configure(i, cfg)
@@ -153,26 +155,27 @@ func (e *company) configure(i int, cfg *zk.Config) {
 }
 
 // voters are the members that have a vote.
-func (e *company) voters() []int {
+func (e *memberRun) voters() []int {
 	return slices.DeleteFunc(e.members(), func(i int) bool { return e.mute[i] })
 }
 
-// heirs are the voters but one.
-func (e *company) heirs(but int) []int {
+// otherVoters returns all voters but one.
+func (e *memberRun) otherVoters(but int) []int {
 	return slices.DeleteFunc(e.voters(), func(i int) bool { return i == but })
 }
 
-// members lists who belongs to the ensemble.
-func (e *company) members() []int {
+// members lists the members of the ensemble.
+func (e *memberRun) members() []int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return slices.Clone(e.ids)
 }
 
-func (e *company) belongs(i int) bool { return slices.Contains(e.members(), i) }
+func (e *memberRun) belongs(i int) bool { return slices.Contains(e.members(), i) }
 
-// enters makes i a member, and has a client write there for as long as it is one.
-func (e *company) enters(i int) {
+// addWriter records i as a member, and has a client write there until it
+// leaves.
+func (e *memberRun) addWriter(i int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.ids = append(e.ids, i)
@@ -180,43 +183,44 @@ func (e *company) enters(i int) {
 	e.work.Go(func() { e.write(i, random) })
 }
 
-func (e *company) leaves(i int) {
+func (e *memberRun) leaves(i int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.ids = slices.DeleteFunc(e.ids, func(j int) bool { return j == i })
 }
 
-// others lists the members besides some.
-func (e *company) others(but ...int) []int {
+// others lists all members except some.
+func (e *memberRun) others(but ...int) []int {
 	return slices.DeleteFunc(e.members(), func(i int) bool { return slices.Contains(but, i) })
 }
 
 // any picks one.
-func (e *company) any(of []int) int { return of[e.rand.IntN(len(of))] }
+func (e *memberRun) any(of []int) int { return of[e.rand.IntN(len(of))] }
 
 // upTo is a random duration.
-func (e *company) upTo(most time.Duration) time.Duration {
+func (e *memberRun) upTo(most time.Duration) time.Duration {
 	return time.Duration(e.rand.Int64N(int64(most)))
 }
 
-// peers are members, and who else is named, as Config.Peers has them.
-func (e *company) peers(ids ...int) (list []zk.Peer) {
+// peers lists the members, and any others named, in the form of Config.Peers.
+func (e *memberRun) peers(ids ...int) (list []zk.Peer) {
 	for _, i := range ids {
 		list = append(list, zk.Peer{ID: zktest.Name(i), Addr: e.places.of(i), Voter: true})
 	}
 	return list
 }
 
-// found opens three members, which found the ensemble. They start one after the other, and may be far from each other.
-// One may have another list of Peers at first.
-func (e *company) found() error {
+// bootstrap opens three members, which bootstrap the ensemble. They start one
+// after the other, and may be far from each other. One may have another list of
+// Peers at first.
+func (e *memberRun) bootstrap() error {
 	ctx, cancel := context.WithTimeout(e.whole, time.Minute)
 	defer cancel()
 	far, wrong := e.upTo(300*time.Millisecond), -1
-	if befall("found") && e.rand.IntN(3) == 0 {
+	if eventEnabled("bootstrap") && e.rand.IntN(3) == 0 {
 		wrong = e.rand.IntN(3)
 	}
-	e.h.note("found the ensemble, with a latency of %v; the Peers of m%d are wrong", far, wrong)
+	e.h.note("bootstrap the ensemble, with a latency of %v; the Peers of m%d are wrong", far, wrong)
 	e.c.Network().Latency(far/2, far)
 	for i := range 3 {
 		if _, err := e.c.Start(ctx, func(cfg *zk.Config) {
@@ -225,9 +229,9 @@ func (e *company) found() error {
 				cfg.Peers = e.peers([][]int{{i, (i + 1) % 3}, {0, 1, 2, 3}}[e.seed%2]...)
 			}
 		}); err != nil {
-			return fmt.Errorf("founding: %w", err)
+			return fmt.Errorf("bootstrap: %w", err)
 		}
-		e.enters(i)
+		e.addWriter(i)
 		sleep(ctx, e.upTo(time.Second))
 	}
 	if i := wrong; i >= 0 {
@@ -240,15 +244,15 @@ func (e *company) found() error {
 			return err
 		}
 	}
-	if err := e.serve(20 * time.Second); err != nil {
-		return fmt.Errorf("founding: %w", err)
+	if err := e.awaitReady(20 * time.Second); err != nil {
+		return fmt.Errorf("bootstrap: %w", err)
 	}
 	e.c.Network().Latency(100*time.Microsecond, 2*time.Millisecond)
 	return nil
 }
 
-// leader is who leads now.
-func (e *company) leader() (int, error) {
+// leader returns the current leader.
+func (e *memberRun) leader() (int, error) {
 	ctx, cancel := context.WithTimeout(e.whole, 20*time.Second)
 	defer cancel()
 	l, err := e.c.Leader(ctx)
@@ -259,16 +263,16 @@ func (e *company) leader() (int, error) {
 }
 
 // session is the shared session of a member that runs.
-func (e *company) session(ctx context.Context, i int) (*zk.Session, error) {
+func (e *memberRun) session(ctx context.Context, i int) (*zk.Session, error) {
 	if !e.c.Up(i) {
 		return nil, zk.ErrClosed
 	}
 	return e.c.Member(i).Session(ctx)
 }
 
-// through writes one znode through a member, and returns how long that took. An error means that it could not be done
-// in time.
-func (e *company) through(i int, most time.Duration) (time.Duration, error) {
+// writeThrough writes one znode through a member, and returns how long that
+// took. An error means that it could not be done in time.
+func (e *memberRun) writeThrough(i int, most time.Duration) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(e.whole, most)
 	defer cancel()
 	began, err := time.Now(), error(nil)
@@ -285,8 +289,8 @@ func (e *company) through(i int, most time.Duration) (time.Duration, error) {
 	}
 }
 
-// burst writes so many znodes through a member, each an entry of the log.
-func (e *company) burst(i, n int) error {
+// burst writes a number of znodes through a member, each in its own log entry.
+func (e *memberRun) burst(i, n int) error {
 	ctx, cancel := context.WithTimeout(e.whole, 30*time.Second)
 	defer cancel()
 	for done := 0; done < n; {
@@ -303,14 +307,15 @@ func (e *company) burst(i, n int) error {
 	return nil
 }
 
-// serve waits until each member takes writes and has what was written through others before.
-func (e *company) serve(most time.Duration) error {
+// awaitReady waits until each member accepts writes and has the earlier writes
+// of the others.
+func (e *memberRun) awaitReady(most time.Duration) error {
 	var all sync.WaitGroup
 	ids := e.members()
 	errs := make([]error, len(ids))
 	for n, i := range ids {
 		all.Go(func() {
-			if _, errs[n] = e.through(i, most); errs[n] != nil {
+			if _, errs[n] = e.writeThrough(i, most); errs[n] != nil {
 				return
 			}
 			ctx, cancel := context.WithTimeout(e.whole, most)
@@ -324,8 +329,8 @@ func (e *company) serve(most time.Duration) error {
 	return errors.Join(errs...)
 }
 
-// well undoes every fault, and then all members serve (P20).
-func (e *company) well() error {
+// heal undoes every fault, and waits until all members are ready (P20).
+func (e *memberRun) heal() error {
 	e.h.note("heal")
 	for _, i := range e.members() {
 		e.c.Resume(i)
@@ -337,15 +342,15 @@ func (e *company) well() error {
 			return err
 		}
 	}
-	err := e.serve(20 * time.Second)
-	if err == nil && len(e.rolled) > 0 { // who has forgotten something may serve until it has read the log, or is told
+	err := e.awaitReady(20 * time.Second)
+	if err == nil && len(e.rolled) > 0 { // one that has lost data may be ready until it reads the log or is told
 		sleep(e.whole, time.Second)
 	}
 	return e.replaceRolled(err)
 }
 
 // up starts a member that is down, or has stopped by itself.
-func (e *company) up(i int) error {
+func (e *memberRun) up(i int) error {
 	if e.c.Up(i) {
 		return nil
 	}
@@ -358,9 +363,9 @@ func (e *company) up(i int) error {
 	return nil
 }
 
-// replaceRolled puts new members in the place of those that were started from an older copy and refuse to go on, which
-// is their right; they say why. Otherwise it returns err.
-func (e *company) replaceRolled(err error) error {
+// replaceRolled replaces the members that were started from an older copy and
+// refuse to run. They may refuse if they say why. Otherwise it returns err.
+func (e *memberRun) replaceRolled(err error) error {
 	for _, i := range e.members() {
 		if !e.rolled[i] || e.c.Up(i) {
 			continue
@@ -369,21 +374,21 @@ func (e *company) replaceRolled(err error) error {
 		if err := e.replace(i); err != nil {
 			return fmt.Errorf("replacing a member that was started from an older copy: %w", err)
 		}
-		return e.well()
+		return e.heal()
 	}
 	return err
 }
 
-// replace takes a member out and has a new one join, in the plain way.
-func (e *company) replace(i int) error {
+// replace removes a member and has a new one join.
+func (e *memberRun) replace(i int) error {
 	if err := e.remove(i); err != nil {
 		return err
 	}
 	return e.arrive(asks, noTrouble, true)
 }
 
-// remove takes a member out for good.
-func (e *company) remove(i int) error {
+// remove removes a member permanently.
+func (e *memberRun) remove(i int) error {
 	e.h.note("remove %s", zktest.Name(i))
 	e.leaves(i)
 	if err := e.ask(func(ctx context.Context, m *zk.Member) error { return m.RemoveMember(ctx, zktest.Name(i)) }); err != nil {
@@ -392,8 +397,8 @@ func (e *company) remove(i int) error {
 	return e.c.Crash(i)
 }
 
-// ask has a member do something, and another one if that cannot.
-func (e *company) ask(do func(ctx context.Context, m *zk.Member) error) error {
+// ask runs an operation on a member, and on another one if that fails.
+func (e *memberRun) ask(do func(ctx context.Context, m *zk.Member) error) error {
 	whole, cancel := context.WithTimeout(e.whole, 30*time.Second)
 	defer cancel()
 	for n := e.rand.IntN(most); ; n++ {

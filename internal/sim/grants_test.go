@@ -18,37 +18,38 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// stay is a right that was certainly valid from one moment to another, by the order of stayCheck's history. It is valid
-// from when its grant was returned until Valid was last true: a right that was valid at a moment was so all the time before.
-type stay struct {
+// grantSpan is an interval in which a grant was certainly valid, in the order
+// of the checker's history. It lasts from the return of the grant until Valid
+// was last true: a grant never becomes valid again.
+type grantSpan struct {
 	path        string
 	units       int  // of a semaphore; 0: of a read-write lock
 	writer      bool // of a read-write lock
 	token       zk.Token
-	first, last int64 // last < first: nobody has seen it valid
+	first, last int64 // last < first: it was never seen valid
 }
 
-// stayCheck watches over read-write locks and semaphores.
-type stayCheck struct {
+// grantCheck tracks the grants of read-write locks and semaphores.
+type grantCheck struct {
 	h *history
 
 	mu   sync.Mutex
-	open map[*recipes.Held]*stay
-	all  []*stay
+	open map[*recipes.Held]*grantSpan
+	all  []*grantSpan
 }
 
-// begins takes over a right that was just granted.
-func (c *stayCheck) begins(held *recipes.Held, s stay) {
+// begins starts to track a new grant.
+func (c *grantCheck) begins(held *recipes.Held, s grantSpan) {
 	s.token, s.first = held.Token(), c.h.now()
 	c.mu.Lock()
 	c.open[held] = &s
 	c.all = append(c.all, &s)
 	c.mu.Unlock()
-	c.look() // at the others too
+	c.look() // polls the other grants too
 }
 
-// look asks every right whether it is valid.
-func (c *stayCheck) look() {
+// look polls Valid of every grant.
+func (c *grantCheck) look() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for held, s := range c.open {
@@ -58,26 +59,26 @@ func (c *stayCheck) look() {
 	}
 }
 
-// ends is called before a right is given back.
-func (c *stayCheck) ends(held *recipes.Held) {
+// ends is called before a grant is released.
+func (c *grantCheck) ends(held *recipes.Held) {
 	c.look()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.open, held)
 }
 
-func (c *stayCheck) stays() []stay {
+func (c *grantCheck) stays() []grantSpan {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	list := make([]stay, len(c.all))
+	list := make([]grantSpan, len(c.all))
 	for i, s := range c.all {
 		list[i] = *s
 	}
 	return list
 }
 
-// together checks which stays overlap. most is how many units a semaphore may have at a time.
-func together(list []stay, most func(path string) int) error {
+// checkOverlap checks which grants overlap. most is the limit of a semaphore.
+func checkOverlap(list []grantSpan, most func(path string) int) error {
 	var errs []error
 	for i, w := range list {
 		for _, o := range list[i+1:] {
@@ -93,7 +94,7 @@ func together(list []stay, most func(path string) int) error {
 			}
 			switch {
 			case w.first <= o.last && o.first <= w.last: // RW-S1
-				errs = append(errs, fmt.Errorf("a writer beside another: %+v and %+v", w, o))
+				errs = append(errs, fmt.Errorf("a writer overlaps another: %+v and %+v", w, o))
 			case o.last < w.first && o.token >= w.token, w.last < o.first && o.token < w.token: // RW-S3; a downgraded one keeps its token
 				errs = append(errs, fmt.Errorf("the token of a writer is out of order: %+v and %+v", w, o))
 			}
@@ -138,7 +139,7 @@ func mostUnits(path string) int {
 	return mostShared
 }
 
-// rwClient reads, writes, and goes on reading what it has written.
+// rwClient takes read locks and write locks, and downgrades write locks.
 func (r *run) rwClient(_ int, random *rand.Rand) {
 	for r.idle(random, 500) {
 		s, err := r.source(random)
@@ -163,10 +164,10 @@ func (r *run) rwClient(_ int, random *rand.Rand) {
 			cancel()
 			continue
 		}
-		r.stays.begins(held, stay{path: rwPath, writer: writer})
-		r.stay(random, held)
+		r.grants.begins(held, grantSpan{path: rwPath, writer: writer})
+		r.holdGrant(random, held)
 		if writer && random.IntN(2) == 0 {
-			r.stays.ends(held)
+			r.grants.ends(held)
 			down, err := l.Downgrade(ctx, held)
 			if held.Valid() { // HELD-S5
 				r.t.Errorf("%s is valid after its downgrade", held.Path())
@@ -176,8 +177,8 @@ func (r *run) rwClient(_ int, random *rand.Rand) {
 				continue
 			}
 			held = down
-			r.stays.begins(held, stay{path: rwPath})
-			r.stay(random, held)
+			r.grants.begins(held, grantSpan{path: rwPath})
+			r.holdGrant(random, held)
 		}
 		cancel()
 		r.giveBack(held)
@@ -203,7 +204,7 @@ func (r *run) semaphoreClient(_ int, random *rand.Rand) {
 		m := r.semaphore(path, s)
 		ctx, cancel := context.WithTimeout(r.ctx, millis(1+random.IntN(8000)))
 		if path == sharedPath && random.IntN(10) == 0 {
-			m.SetLimit(ctx, 1+random.IntN(mostShared)) // whatever comes of it: the bound is the highest
+			m.SetLimit(ctx, 1+random.IntN(mostShared)) // the outcome does not matter: the check uses the highest limit
 		}
 		units := 1 + random.IntN(semaphoreUnits)
 		var held *recipes.Held
@@ -220,23 +221,23 @@ func (r *run) semaphoreClient(_ int, random *rand.Rand) {
 			}
 			continue
 		}
-		r.stays.begins(held, stay{path: path, units: units})
-		r.stay(random, held)
+		r.grants.begins(held, grantSpan{path: path, units: units})
+		r.holdGrant(random, held)
 		r.giveBack(held)
 	}
 }
 
-// stay holds a right for a while, or until it is lost.
-func (r *run) stay(random *rand.Rand, held *recipes.Held) {
+// holdGrant holds a grant for a while, or until it is lost.
+func (r *run) holdGrant(random *rand.Rand, held *recipes.Held) {
 	work, stop := held.Context(r.ctx)
 	defer stop()
 	for random.IntN(5) != 0 && sleep(work, millis(random.IntN(300))) {
-		r.stays.look()
+		r.grants.look()
 	}
 }
 
 func (r *run) giveBack(held *recipes.Held) {
-	r.stays.ends(held)
+	r.grants.ends(held)
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	held.Release(ctx)
@@ -245,8 +246,8 @@ func (r *run) giveBack(held *recipes.Held) {
 	}
 }
 
-// crowded looks at a member's tree for more leases than there may be.
-func crowded(m *zk.Member) error {
+// checkLeaseCount checks a member's tree for more leases than the limit allows.
+func checkLeaseCount(m *zk.Member) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	return m.View(ctx, func(v *zk.View) error {
@@ -271,12 +272,12 @@ func crowded(m *zk.Member) error {
 	})
 }
 
-// count looks at all members, again and again.
+// count checks the trees of all members, repeatedly.
 func (r *run) count(ctx context.Context) {
 	for sleep(ctx, 20*time.Millisecond) {
 		for _, i := range r.members() {
 			if m := r.c.Member(i); r.c.Up(i) {
-				if err := crowded(m); err != nil && strings.Contains(err.Error(), "leases of") {
+				if err := checkLeaseCount(m); err != nil && strings.Contains(err.Error(), "leases of") {
 					r.t.Error(err)
 				}
 			}
@@ -284,12 +285,13 @@ func (r *run) count(ctx context.Context) {
 	}
 }
 
-// lets is for the end: whatever the faults have left behind, everybody who waits is let in (RW-L1, SEM-L1, SEM-L2).
-func (r *run) lets(each func(what string, fn func(n int, s *zk.Session) error), ctx context.Context) {
+// waitersAcquire is the liveness check: whatever the faults have left behind,
+// every waiter acquires (RW-L1, SEM-L1, SEM-L2).
+func (r *run) waitersAcquire(each func(what string, fn func(n int, s *zk.Session) error), ctx context.Context) {
 	each("write lock", func(_ int, s *zk.Session) error {
 		held, err := recipes.NewRWLock(s, rwPath).Lock(ctx)
 		if err == nil {
-			r.stays.begins(held, stay{path: rwPath, writer: true})
+			r.grants.begins(held, grantSpan{path: rwPath, writer: true})
 			r.giveBack(held)
 		}
 		return err
@@ -297,7 +299,7 @@ func (r *run) lets(each func(what string, fn func(n int, s *zk.Session) error), 
 	each("read lock", func(_ int, s *zk.Session) error {
 		held, err := recipes.NewRWLock(s, rwPath).RLock(ctx)
 		if err == nil {
-			r.stays.begins(held, stay{path: rwPath})
+			r.grants.begins(held, grantSpan{path: rwPath})
 			r.giveBack(held)
 		}
 		return err
@@ -311,41 +313,41 @@ func (r *run) lets(each func(what string, fn func(n int, s *zk.Session) error), 
 		}
 		held, err := m.AcquireN(ctx, semaphoreUnits)
 		if err == nil {
-			r.stays.begins(held, stay{path: m.Path, units: semaphoreUnits})
+			r.grants.begins(held, grantSpan{path: m.Path, units: semaphoreUnits})
 			r.giveBack(held)
 		}
 		return err
 	})
 }
 
-func TestStayChecker(t *testing.T) {
-	reader := func(token zk.Token, first, last int64) stay {
-		return stay{path: "/rw", token: token, first: first, last: last}
+func TestGrantOverlapChecker(t *testing.T) {
+	reader := func(token zk.Token, first, last int64) grantSpan {
+		return grantSpan{path: "/rw", token: token, first: first, last: last}
 	}
-	writer := func(token zk.Token, first, last int64) stay {
-		return stay{path: "/rw", writer: true, token: token, first: first, last: last}
+	writer := func(token zk.Token, first, last int64) grantSpan {
+		return grantSpan{path: "/rw", writer: true, token: token, first: first, last: last}
 	}
-	units := func(n int, first, last int64) stay {
-		return stay{path: "/sem", units: n, token: zk.Token(first), first: first, last: last}
+	units := func(n int, first, last int64) grantSpan {
+		return grantSpan{path: "/sem", units: n, token: zk.Token(first), first: first, last: last}
 	}
 	for _, tc := range []struct {
 		name string
 		ok   bool
-		list []stay
+		list []grantSpan
 	}{
-		{"one after the other", true, []stay{writer(1, 1, 2), reader(2, 3, 9), reader(3, 4, 6), writer(4, 10, 11), reader(4, 12, 14), writer(7, 15, 16)}},
-		{"a reader beside a writer", false, []stay{writer(1, 1, 5), reader(2, 5, 9)}},
-		{"two writers", false, []stay{writer(1, 1, 5), writer(2, 3, 4)}},
-		{"one that nobody saw valid", true, []stay{writer(1, 1, 5), writer(2, 3, 0)}},
-		{"a writer with an old token", false, []stay{reader(5, 1, 2), writer(4, 3, 4)}},
-		{"a writer with the token of a reader", false, []stay{reader(5, 1, 2), writer(5, 3, 4)}},
-		{"a reader with an old token", false, []stay{writer(5, 1, 2), reader(4, 3, 4)}},
-		{"other paths", true, []stay{writer(5, 1, 2), {path: "/other", writer: true, token: 1, first: 1, last: 2}}},
-		{"as many units as there are", true, []stay{units(2, 1, 5), units(1, 2, 3), units(1, 4, 9)}},
-		{"one after the other at once", true, []stay{units(3, 1, 5), units(2, 6, 7)}},
-		{"too many units", false, []stay{units(2, 1, 5), units(1, 2, 3), units(1, 3, 9)}},
+		{"one after the other", true, []grantSpan{writer(1, 1, 2), reader(2, 3, 9), reader(3, 4, 6), writer(4, 10, 11), reader(4, 12, 14), writer(7, 15, 16)}},
+		{"a reader overlaps a writer", false, []grantSpan{writer(1, 1, 5), reader(2, 5, 9)}},
+		{"two writers", false, []grantSpan{writer(1, 1, 5), writer(2, 3, 4)}},
+		{"one that nobody saw valid", true, []grantSpan{writer(1, 1, 5), writer(2, 3, 0)}},
+		{"a writer with an old token", false, []grantSpan{reader(5, 1, 2), writer(4, 3, 4)}},
+		{"a writer with the token of a reader", false, []grantSpan{reader(5, 1, 2), writer(5, 3, 4)}},
+		{"a reader with an old token", false, []grantSpan{writer(5, 1, 2), reader(4, 3, 4)}},
+		{"other paths", true, []grantSpan{writer(5, 1, 2), {path: "/other", writer: true, token: 1, first: 1, last: 2}}},
+		{"as many units as there are", true, []grantSpan{units(2, 1, 5), units(1, 2, 3), units(1, 4, 9)}},
+		{"one after the other at once", true, []grantSpan{units(3, 1, 5), units(2, 6, 7)}},
+		{"too many units", false, []grantSpan{units(2, 1, 5), units(1, 2, 3), units(1, 3, 9)}},
 	} {
-		if err := together(tc.list, func(string) int { return 3 }); (err == nil) != tc.ok {
+		if err := checkOverlap(tc.list, func(string) int { return 3 }); (err == nil) != tc.ok {
 			t.Errorf("%s: %v", tc.name, err)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 // loseLeaderHosts has one leader after the other vanish without closing a
 // connection, while all members write. Raft's random timeouts can split a vote
 // now and then, so only the median has a tight bound (D17).
-func (e *company) loseLeaderHosts() error {
+func (e *memberRun) loseLeaderHosts() error {
 	var waits []time.Duration
 	for range 9 {
 		l, err := e.leader()
@@ -22,12 +22,12 @@ func (e *company) loseLeaderHosts() error {
 		}
 		e.h.note("the host of %s vanishes", zktest.Name(l))
 		e.c.Isolate(l)
-		took, err := e.through(e.any(e.others(l)), 10*time.Second)
+		took, err := e.writeThrough(e.any(e.others(l)), 10*time.Second)
 		if err != nil {
 			return err
 		}
 		waits = append(waits, took)
-		if err := e.well(); err != nil {
+		if err := e.heal(); err != nil {
 			return err
 		}
 		sleep(e.whole, e.upTo(time.Second))

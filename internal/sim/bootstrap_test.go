@@ -16,12 +16,13 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// TestFounderFails has an instance fail at every moment at which an ensemble is founded, most often the founder. In the end all are in one
+// TestBootstrapSurvivesAFailureAtEveryStep has an instance fail at every step
+// of a bootstrap, most often the bootstrapper. In the end all are in one
 // ensemble.
-func TestFounderFails(t *testing.T) {
+func TestBootstrapSurvivesAFailureAtEveryStep(t *testing.T) {
 	t.Parallel()
 	sizes, step := []int{4}, testsize.Pick[time.Duration](20, 20, 5)*time.Millisecond
-	if *gatherings > 100 {
+	if *bootstrapSeeds > 100 {
 		sizes = []int{3, 4, 6}
 	}
 	for name, fails := range map[string]func(context.Context, *zktest.Cluster, int) error{
@@ -52,7 +53,7 @@ func TestFounderFails(t *testing.T) {
 				for at := time.Duration(0); at < 400*time.Millisecond; at += step {
 					t.Run(fmt.Sprintf("m%d of %d %s after %v", who, size, name, at), func(t *testing.T) {
 						t.Parallel()
-						synctest.Test(t, func(t *testing.T) { founderFails(t, size, who, at, fails) })
+						synctest.Test(t, func(t *testing.T) { failDuringBootstrap(t, size, who, at, fails) })
 					})
 				}
 			}
@@ -60,7 +61,7 @@ func TestFounderFails(t *testing.T) {
 	}
 }
 
-func founderFails(t *testing.T, size, who int, at time.Duration, fails func(context.Context, *zktest.Cluster, int) error) {
+func failDuringBootstrap(t *testing.T, size, who int, at time.Duration, fails func(context.Context, *zktest.Cluster, int) error) {
 	h := newHistory()
 	var c *zktest.Cluster
 	find := func(context.Context) (addrs []string, _ error) {

@@ -12,8 +12,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// bares has a member start again with an empty disk, or with the one that it had.
-func (e *company) bares(i int, bare bool) error {
+// setDiskless sets whether a member restarts with an empty disk or with its
+// own.
+func (e *memberRun) setDiskless(i int, bare bool) error {
 	if err := e.c.Crash(i); err != nil {
 		return err
 	}
@@ -24,22 +25,22 @@ func (e *company) bares(i int, bare bool) error {
 	return e.c.Restart(ctx, i)
 }
 
-// loseDisk has the disks of all members lost, one after the other. Each is a member again by itself. Then the first one has its old
-// disk again, and is refused.
-func (e *company) loseDisk() error {
+// loseDisk has all members lose their disks, one after the other. Each rejoins
+// by itself. Then the first one gets its old disk back, and is refused.
+func (e *memberRun) loseDisk() error {
 	for _, i := range e.members() {
-		if err := e.bares(i, true); err != nil {
+		if err := e.setDiskless(i, true); err != nil {
 			return err
 		}
-		if err := e.serve(time.Minute); err != nil {
+		if err := e.awaitReady(time.Minute); err != nil {
 			return fmt.Errorf("%s has lost its disk: %w", zktest.Name(i), err)
 		}
-		if err := e.threeVote(); err != nil {
+		if err := e.awaitThreeVoters(); err != nil {
 			return err
 		}
 	}
 	i := e.members()[0]
-	if err := e.bares(i, false); err != nil {
+	if err := e.setDiskless(i, false); err != nil {
 		return err
 	}
 	select {
@@ -47,13 +48,13 @@ func (e *company) loseDisk() error {
 	case <-time.After(time.Minute):
 	}
 	if err := e.c.Member(i).Err(); !errors.Is(err, zk.ErrWiped) {
-		return fmt.Errorf("%s has its old disk again, and goes on: %w", zktest.Name(i), err)
+		return fmt.Errorf("%s has its old disk again, and still runs: %w", zktest.Name(i), err)
 	}
-	return e.bares(i, true)
+	return e.setDiskless(i, true)
 }
 
-// five makes it an ensemble of five.
-func (e *company) five() error {
+// growToFive grows the ensemble to five members.
+func (e *memberRun) growToFive() error {
 	ctx, cancel := context.WithTimeout(e.whole, time.Minute)
 	defer cancel()
 	for range 2 {
@@ -61,7 +62,7 @@ func (e *company) five() error {
 		if err != nil {
 			return err
 		}
-		e.enters(n)
+		e.addWriter(n)
 	}
 	for {
 		list, err := e.c.Member(0).Members(ctx)
@@ -72,7 +73,7 @@ func (e *company) five() error {
 			}
 		}
 		if vote == 5 {
-			return e.serve(30 * time.Second)
+			return e.awaitReady(30 * time.Second)
 		}
 		if !sleep(ctx, 100*time.Millisecond) {
 			return fmt.Errorf("%d of five have a vote: %w", vote, err)
@@ -80,10 +81,11 @@ func (e *company) five() error {
 	}
 }
 
-// loseMemories has two of five members lose their disks, and leaves them alone with one that lags: these three are a majority that does
-// not know what was acknowledged.
-func (e *company) loseMemories() error {
-	if err := e.five(); err != nil {
+// loseTwoDisks has two of five members lose their disks, and leaves them alone
+// with one that lags: these three are a majority that does not know what was
+// acknowledged.
+func (e *memberRun) loseTwoDisks() error {
+	if err := e.growToFive(); err != nil {
 		return err
 	}
 	l, err := e.leader()
@@ -108,7 +110,7 @@ func (e *company) loseMemories() error {
 	e.c.Heal()
 	e.c.Partition([]int{lags, lost[0], lost[1]}, []int{l, others[3]})
 	for _, i := range lost {
-		if err := e.bares(i, true); err != nil {
+		if err := e.setDiskless(i, true); err != nil {
 			return err
 		}
 	}
@@ -117,13 +119,15 @@ func (e *company) loseMemories() error {
 	}
 	sleep(e.whole, 20*time.Second)
 	e.c.Heal()
-	return e.serve(time.Minute)
+	return e.awaitReady(time.Minute)
 }
 
-// succeedBesideLaggard has a member without a disk take its predecessor's place while another one is cut off. That one knows nothing of it
-// when it comes back, and is needed at once, for the leader and one more are gone.
-func (e *company) succeedBesideLaggard() error {
-	if err := e.five(); err != nil {
+// replaceWhileOneLags has a member without a disk take its predecessor's place
+// while another member is partitioned. That one comes back unaware of the
+// change. It is needed at once, because the leader and one more member are
+// gone.
+func (e *memberRun) replaceWhileOneLags() error {
+	if err := e.growToFive(); err != nil {
 		return err
 	}
 	l, err := e.leader()
@@ -133,10 +137,10 @@ func (e *company) succeedBesideLaggard() error {
 	others := e.others(l)
 	lags, lost := others[0], others[1]
 	e.c.Isolate(lags)
-	if err := e.bares(lost, true); err != nil {
+	if err := e.setDiskless(lost, true); err != nil {
 		return err
 	}
-	if _, err := e.through(lost, time.Minute); err != nil {
+	if _, err := e.writeThrough(lost, time.Minute); err != nil {
 		return err
 	}
 	sleep(e.whole, 5*time.Second) // it has its vote
@@ -147,6 +151,6 @@ func (e *company) succeedBesideLaggard() error {
 		}
 	}
 	e.c.Heal()
-	_, err = e.through(lost, 30*time.Second)
+	_, err = e.writeThrough(lost, 30*time.Second)
 	return err
 }

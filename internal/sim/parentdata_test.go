@@ -14,51 +14,53 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// kept is a recipe that keeps something in a znode, to which others add children. Numbers are kept that are never 0.
-type kept struct {
+// parentRecipe is a recipe that stores a number in a znode to which others add
+// children. The number is never 0.
+type parentRecipe struct {
 	path string
 	put  func(ctx context.Context, s *zk.Session, n int) error
 	get  func(ctx context.Context, s *zk.Session) (int, error)
 }
 
 func limit(s *zk.Session) *recipes.Semaphore {
-	return &recipes.Semaphore{Session: s, Path: "/hoard/limit", SharedLimit: true}
+	return &recipes.Semaphore{Session: s, Path: "/parent/limit", SharedLimit: true}
 }
 
-var hoarded = []kept{
-	{"/hoard/counter", func(ctx context.Context, s *zk.Session, n int) error {
-		return recipes.NewCounter(s, "/hoard/counter").Set(ctx, int64(n))
+var parentRecipes = []parentRecipe{
+	{"/parent/counter", func(ctx context.Context, s *zk.Session, n int) error {
+		return recipes.NewCounter(s, "/parent/counter").Set(ctx, int64(n))
 	}, func(ctx context.Context, s *zk.Session) (int, error) {
-		n, err := recipes.NewCounter(s, "/hoard/counter").Get(ctx)
+		n, err := recipes.NewCounter(s, "/parent/counter").Get(ctx)
 		return int(n), err
 	}},
-	{"/hoard/value", func(ctx context.Context, s *zk.Session, n int) error {
-		return recipes.NewValue[int](s, "/hoard/value").Set(ctx, n)
+	{"/parent/value", func(ctx context.Context, s *zk.Session, n int) error {
+		return recipes.NewValue[int](s, "/parent/value").Set(ctx, n)
 	}, func(ctx context.Context, s *zk.Session) (int, error) {
-		n, _, err := recipes.NewValue[int](s, "/hoard/value").Get(ctx)
+		n, _, err := recipes.NewValue[int](s, "/parent/value").Get(ctx)
 		return n, err
 	}},
-	{"/hoard/limit", func(ctx context.Context, s *zk.Session, n int) error {
+	{"/parent/limit", func(ctx context.Context, s *zk.Session, n int) error {
 		return limit(s).SetLimit(ctx, n)
 	}, func(ctx context.Context, s *zk.Session) (int, error) {
-		data, _, err := s.Get(ctx, "/hoard/limit")
+		data, _, err := s.Get(ctx, "/parent/limit")
 		if errors.Is(err, zk.ErrNoNode) {
 			return 0, nil
 		}
 		n, _ := strconv.Atoi(string(data))
 		return n, err
 	}},
-	{"/hoard/barrier", func(ctx context.Context, s *zk.Session, n int) error {
-		return recipes.NewBarrier(s, "/hoard/barrier").Set(ctx)
+	{"/parent/barrier", func(ctx context.Context, s *zk.Session, n int) error {
+		return recipes.NewBarrier(s, "/parent/barrier").Set(ctx)
 	}, nil}, // it is up, or it is not
 }
 
-// hoard keeps things where znodes began as parents of others, which come and go. What is kept stays.
-func (e *company) hoard() {
+// parentData stores data in znodes that were created as parents of others,
+// which come and go. The data must stay.
+func (e *memberRun) parentData() {
 	random := rand.New(rand.NewPCG(e.seed, 6))
-	may := map[string][]int{} // by path: the newest, and what may come back because nobody knows whether it was written
+	may := map[string][]int{} // by path: the newest value, and those whose writes had an unknown outcome
 	for n := 1; sleep(e.whole, millis(random.IntN(1000))); n++ {
-		k := hoarded[random.IntN(len(hoarded))]
+		k := parentRecipes[random.IntN(len(parentRecipes))]
 		if len(may[k.path]) > 0 {
 			e.anywhere(random, func(ctx context.Context, s *zk.Session) error { return e.isKept(ctx, s, k, may[k.path]) })
 		}
@@ -92,7 +94,7 @@ func (e *company) hoard() {
 	}
 }
 
-func (e *company) isKept(ctx context.Context, s *zk.Session, k kept, may []int) error {
+func (e *memberRun) isKept(ctx context.Context, s *zk.Session, k parentRecipe, may []int) error {
 	if err := s.Sync(ctx); err != nil {
 		return err
 	}
@@ -112,8 +114,9 @@ func (e *company) isKept(ctx context.Context, s *zk.Session, k kept, may []int) 
 	return err
 }
 
-// anywhere does something on a member until it has worked. It is false at the end of the run.
-func (e *company) anywhere(random *rand.Rand, do func(ctx context.Context, s *zk.Session) error) bool {
+// anywhere retries an operation on any member until it succeeds. It returns
+// false when the run ends.
+func (e *memberRun) anywhere(random *rand.Rand, do func(ctx context.Context, s *zk.Session) error) bool {
 	for e.whole.Err() == nil {
 		ids := e.members()
 		ctx, cancel := context.WithTimeout(e.whole, 3*time.Second)

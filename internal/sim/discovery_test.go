@@ -20,31 +20,32 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-var gatherings = flag.Int("sim.gatherings", 0, "seeds of TestGather; 0 lets the size of the run decide")
+var bootstrapSeeds = flag.Int("sim.bootstraps", 0, "seeds of TestDiscoveryBootstrapsOneEnsemble; 0 lets the size of the run decide")
 
-// TestGather has instances found an ensemble that know nothing but what discovery shows them: who had begun some time ago, and addresses that
-// nobody has. They begin at any pace, and are killed, paused and cut off meanwhile. There is never more than one ensemble, and in
-// the end all are in it.
-func TestGather(t *testing.T) {
+// TestDiscoveryBootstrapsOneEnsemble bootstraps instances that know only what
+// discovery returns: a stale list of instances, and unused addresses. They
+// start at any pace, and are killed, paused and partitioned meanwhile. There is
+// never more than one ensemble, and in the end all are in it.
+func TestDiscoveryBootstrapsOneEnsemble(t *testing.T) {
 	t.Parallel()
-	n := cmp.Or(*gatherings, testsize.Pick(15, 15, 30))
+	n := cmp.Or(*bootstrapSeeds, testsize.Pick(15, 15, 30))
 	for seed := *first; seed < *first+uint64(n); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { gather(t, seed) })
+			synctest.Test(t, func(t *testing.T) { bootstrapByDiscovery(t, seed) })
 		})
 	}
 }
 
-func gather(t *testing.T, seed uint64) {
+func bootstrapByDiscovery(t *testing.T, seed uint64) {
 	random, h := rand.New(rand.NewPCG(seed, 6)), newHistory()
 	var mu sync.Mutex               // guards the fields below
 	var begun []time.Time           // of each instance
-	nobody := max(int(seed%5)-2, 0) // addresses that are shown and that nobody has
+	nobody := max(int(seed%5)-2, 0) // unused addresses that discovery returns
 	find := func(context.Context) (addrs []string, _ error) {
 		mu.Lock()
 		defer mu.Unlock()
-		lag := time.Duration(seed%4) * 3 * time.Second // for all the same: what is shown is how it once was
+		lag := time.Duration(seed%4) * 3 * time.Second // the same for all: discovery returns a past state
 		for i, at := range begun {
 			if time.Since(at) >= lag {
 				addrs = append(addrs, zktest.Name(i))
@@ -97,7 +98,7 @@ func gather(t *testing.T, seed uint64) {
 					t.Fatal(err)
 				}
 			case 1:
-				h.note("cut off m%d", j)
+				h.note("partition m%d", j)
 				c.Isolate(j)
 			case 2:
 				h.note("heal")

@@ -13,12 +13,13 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// patience is five election timeouts. A member that raft could not reach for long is not left alone for longer than that
-// afterwards: see raftnet.
+// patience is five election timeouts. Raft retries a member that was
+// unreachable for long within that time: see raftnet.
 const patience = 5 * time.Second
 
-// within is a context for what is to be done in so much virtual time. In real time nobody knows how long other programs
-// keep the processor and the disk busy; there the bound is that of the test binary, which says where everybody stands.
+// within returns a context with a timeout in virtual time. In real time other
+// programs may keep the processor and the disk busy for any time. There the
+// only bound is the test binary's, which dumps all goroutines.
 func (r *run) within(d time.Duration) (context.Context, context.CancelFunc) {
 	if r.dir != "" {
 		return context.WithCancel(context.Background())
@@ -26,7 +27,8 @@ func (r *run) within(d time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), d)
 }
 
-// alive is the liveness check: with everything healed, writes succeed through every member (P20).
+// alive is the liveness check: with everything healed, writes succeed through
+// every member (P20).
 func (r *run) alive() {
 	ctx, cancel := r.within(patience)
 	defer cancel()
@@ -46,9 +48,10 @@ func (r *run) alive() {
 	}
 }
 
-// serves is the same for recipes: whatever the faults have left behind, everybody who waits is served in bounded time
-// (LOCK-L2, BAR-L1, DB-L3, Q-L1).
-func (r *run) serves() {
+// recipesAlive is the liveness check of the recipes: whatever the faults have
+// left behind, every waiter succeeds in bounded time (LOCK-L2, BAR-L1, DB-L3,
+// Q-L1).
+func (r *run) recipesAlive() {
 	ctx, cancel := r.within(5 * r.settle)
 	defer cancel()
 	ids := r.members()
@@ -77,7 +80,7 @@ func (r *run) serves() {
 			return err
 		})
 	}
-	r.lets(each, ctx)
+	r.waitersAcquire(each, ctx)
 	each("election", func(n int, s *zk.Session) error { // ELEC-L1
 		call := r.locks.h.now()
 		l, err := recipes.NewElection(s, electionPath).Campaign(ctx, nil)
@@ -112,7 +115,7 @@ func (r *run) serves() {
 			return r.put(ctx, 100+n, path, q, fmt.Sprintf("alive.%d", n), 100)
 		})
 	}
-	for n := range roomSize {
+	for n := range doubleBarrierSize {
 		s, err := r.c.Member(ids[n%len(ids)]).NewSession(ctx, zk.SessionConfig{Name: "room"})
 		if err != nil {
 			r.t.Error(err)

@@ -12,9 +12,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// closeWhileStopping closes sessions of a member that stops at some moment. Where one is said to be over its znode is gone,
-// for everybody.
-func (e *company) closeWhileStopping() error {
+// closeWhileStopping closes sessions of a member that stops at a random moment.
+// If Close succeeds, the session's znode is gone on every member.
+func (e *memberRun) closeWhileStopping() error {
 	ctx, cancel := context.WithTimeout(e.whole, 30*time.Second)
 	defer cancel()
 	l, err := e.leader()
@@ -59,8 +59,9 @@ func (e *company) closeWhileStopping() error {
 	})
 }
 
-// leaveThroughItself has the leader removed through itself: it answers with the configuration that holds then.
-func (e *company) leaveThroughItself() error {
+// leaveThroughItself has the leader removed through itself: it returns the
+// resulting configuration.
+func (e *memberRun) leaveThroughItself() error {
 	i, err := e.leader()
 	if err != nil {
 		return err

@@ -13,21 +13,22 @@ import (
 	"github.com/zk/zk"
 )
 
-// lasting is what clients have begun that goes on after the faults, so that it can be looked at when everything is healed.
-type lasting struct {
-	ctx  context.Context // ends when check is done with it
+// background is the clients' work that continues after the faults, so that it
+// can be checked when everything is healed.
+type background struct {
+	ctx  context.Context // canceled when check is done with it
 	stop context.CancelFunc
 	all  sync.WaitGroup
 }
 
-func (r *run) lasting() *lasting {
-	l := &lasting{}
+func (r *run) lasting() *background {
+	l := &background{}
 	l.ctx, l.stop = context.WithCancel(r.whole)
 	return l
 }
 
 // start runs fn, which ends with l.ctx.
-func (l *lasting) start(r *run, fn func()) {
+func (l *background) start(r *run, fn func()) {
 	l.all.Add(1)
 	r.watch.Go(func() {
 		defer l.all.Done()
@@ -36,8 +37,8 @@ func (l *lasting) start(r *run, fn func()) {
 }
 
 // onEach runs fn on every member, on one incarnation after the other.
-func (l *lasting) onEach(r *run, fn func(i int, m *zk.Member, random *rand.Rand)) {
-	for i := range r.shape.members + 1 { // one may come
+func (l *background) onEach(r *run, fn func(i int, m *zk.Member, random *rand.Rand)) {
+	for i := range r.shape.members + 1 { // one may be added
 		random := rand.New(rand.NewPCG(r.seed, uint64(3000+i)))
 		l.start(r, func() {
 			for l.ctx.Err() == nil {
@@ -50,13 +51,13 @@ func (l *lasting) onEach(r *run, fn func(i int, m *zk.Member, random *rand.Rand)
 	}
 }
 
-// end ends all of it.
-func (l *lasting) end() {
+// end stops all of the work.
+func (l *background) end() {
 	l.stop()
 	l.all.Wait()
 }
 
-// stops waits for a member that is said to stop.
+// stops waits for a member that is stopping.
 func (r *run) stops(m *zk.Member) bool {
 	t := time.NewTimer(2 * r.settle)
 	defer t.Stop()
@@ -68,7 +69,8 @@ func (r *run) stops(m *zk.Member) bool {
 	}
 }
 
-// eventually waits until something is in order, for as long as sessions may take to go.
+// eventually waits until a check passes, for as long as sessions may take to
+// expire.
 func (r *run) eventually(ctx context.Context, wrong func() error) error {
 	for end := time.Now().Add(r.settle); ; {
 		err := wrong()
@@ -81,7 +83,7 @@ func (r *run) eventually(ctx context.Context, wrong func() error) error {
 	}
 }
 
-// watched finds a watch at a path or below it that somebody has left behind on a member.
+// watched finds a watch that has leaked on a member, at a path or below it.
 func (r *run) watched(ctx context.Context, path string) error {
 	for _, i := range r.members() {
 		list, err := r.c.Member(i).Watches(ctx)

@@ -13,22 +13,23 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// loseVoters has two of five members lost for good, one after the other, and a third one for a while. Two of them alone would have
-// stopped an ensemble of three voters, had nobody taken their place.
-func (e *company) loseVoters() error {
-	if err := e.observed(); err != nil {
+// loseVoters has two of five members lost permanently, one after the other, and
+// a third for a while. Losing two would stop an ensemble of three voters unless
+// observers took their place.
+func (e *memberRun) loseVoters() error {
+	if err := e.addObservers(); err != nil {
 		return err
 	}
 	var lost []int
 	for range 2 {
 		i := e.any(e.members())
 		lost = append(lost, i)
-		e.h.note("%s is lost for good", zktest.Name(i))
+		e.h.note("%s is lost permanently", zktest.Name(i))
 		e.leaves(i)
 		if err := e.c.Crash(i); err != nil {
 			return err
 		}
-		if err := e.threeVote(); err != nil {
+		if err := e.awaitThreeVoters(); err != nil {
 			return err
 		}
 	}
@@ -36,7 +37,7 @@ func (e *company) loseVoters() error {
 	if err := e.c.Crash(i); err != nil {
 		return err
 	}
-	if _, err := e.through(e.others(i)[0], 20*time.Second); err != nil {
+	if _, err := e.writeThrough(e.others(i)[0], 20*time.Second); err != nil {
 		return err
 	}
 	if err := e.up(i); err != nil {
@@ -50,10 +51,11 @@ func (e *company) loseVoters() error {
 	return nil
 }
 
-// loseVoterAmidElections has a voter lost while others lead for half a minute each, as under a load that is too much for them. An observer takes its place
-// as soon as under one leader.
-func (e *company) loseVoterAmidElections() error {
-	if err := e.observed(); err != nil {
+// loseVoterAmidElections loses a voter while the leader changes every half
+// minute, as under overload. An observer takes its place as soon as it would
+// under a stable leader.
+func (e *memberRun) loseVoterAmidElections() error {
+	if err := e.addObservers(); err != nil {
 		return err
 	}
 	list, err := e.c.Member(0).Members(e.whole)
@@ -66,7 +68,7 @@ func (e *company) loseVoterAmidElections() error {
 	}
 	i = e.members()[i]
 	lost := time.Now()
-	e.h.note("%s is lost for good", zktest.Name(i))
+	e.h.note("%s is lost permanently", zktest.Name(i))
 	e.leaves(i)
 	if err := e.c.Crash(i); err != nil {
 		return err
@@ -77,7 +79,7 @@ func (e *company) loseVoterAmidElections() error {
 			return err
 		}
 	}
-	if err := e.threeVote(); err != nil {
+	if err := e.awaitThreeVoters(); err != nil {
 		return err
 	}
 	if took := time.Since(lost); took > 95*time.Second {
@@ -86,8 +88,8 @@ func (e *company) loseVoterAmidElections() error {
 	return e.ask(func(ctx context.Context, m *zk.Member) error { return m.RemoveMember(ctx, zktest.Name(i)) })
 }
 
-// observed gives the ensemble two observers, and has it keep three voters.
-func (e *company) observed() error {
+// addObservers gives the ensemble two observers, and has it keep three voters.
+func (e *memberRun) addObservers() error {
 	e.seats = 3
 	for _, i := range e.members() {
 		if err := e.c.Crash(i); err != nil {
@@ -104,16 +106,16 @@ func (e *company) observed() error {
 		if err != nil {
 			return err
 		}
-		e.enters(n)
+		e.addWriter(n)
 	}
-	if err := e.serve(30 * time.Second); err != nil {
+	if err := e.awaitReady(30 * time.Second); err != nil {
 		return err
 	}
-	return e.threeVote()
+	return e.awaitThreeVoters()
 }
 
-// threeVote waits until three of those that are there have a vote, and nobody else.
-func (e *company) threeVote() error {
+// awaitThreeVoters waits until exactly three members vote, and all of them run.
+func (e *memberRun) awaitThreeVoters() error {
 	ctx, cancel := context.WithTimeout(e.whole, 2*time.Minute)
 	defer cancel()
 	for {

@@ -31,8 +31,12 @@ func (m *Member) Backup(ctx context.Context, w io.Writer) (Zxid, error) {
 	defer m.replica.Release(frozen.View)
 	frozen.ForgetSecrets()
 	locked := func(read func()) { m.replica.Read(func(*state.State) { read() }) }
-	if _, err := frozen.Write(&stream{ctx, w, nil}, locked); err != nil {
+	size, err := frozen.Write(&stream{ctx, w, nil}, locked)
+	if err != nil {
 		return 0, streamError(ctx, "backup", err)
+	}
+	if size > state.RestoreMax {
+		m.log.Warn("the backup is larger than 8 GiB, so Restore would refuse it: make the tree smaller", "bytes", size)
 	}
 	return frozen.Zxid, nil
 }
@@ -146,7 +150,7 @@ func (m *Member) readBackup(ctx context.Context, r io.Reader) ([][]byte, error) 
 	return slices.Collect(slices.Chunk(converted.Bytes(), state.RestorePart)), nil
 }
 
-// The error above spells out this limit, so a change of it must not compile.
+// Messages in this file spell out this limit, so a change of it must not compile.
 var _ = [1]struct{}{}[state.RestoreMax^8<<30]
 
 // source keeps what is read from it, in parts.

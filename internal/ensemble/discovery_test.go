@@ -43,7 +43,9 @@ func requireOneEnsemble(t *testing.T, members ...*member) {
 		if err := m.Reads.Barrier(ctx); err != nil {
 			t.Fatal(err)
 		}
-		for m.peers.cluster() == "" { // the first entries have no zxid to wait for
+		// The first entries and configurations have no zxid for a barrier to
+		// wait for.
+		for ctx.Err() == nil && (m.peers.cluster() == "" || !m.isServer(m.cfg.ID)) {
 			time.Sleep(time.Millisecond)
 		}
 	}

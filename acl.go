@@ -33,7 +33,8 @@ type ACL struct {
 	ID     string
 }
 
-// Identity identifies a session's user in one scheme. A session may have several.
+// Identity identifies a session's user in one scheme. A session may have
+// several.
 type Identity struct {
 	Scheme string
 	ID     string
@@ -66,7 +67,8 @@ func (s *Session) GetACL(ctx context.Context, path string, opt ...ReadOption) ([
 	return publicACL(acl), publicStat(st), nil
 }
 
-// SetACL replaces a znode's access control list if its aversion is the one given, or AnyVersion.
+// SetACL replaces a znode's access control list if its aversion is the one
+// given, or AnyVersion.
 func (s *Session) SetACL(ctx context.Context, path string, acl []ACL, version int32) (Stat, error) {
 	r, err := s.Do(ctx, OpSetACL(path, acl, version))
 	return r.Stat, err

@@ -153,9 +153,9 @@ type Config struct {
 	// Where the disk is short of space, snapshots come sooner and fewer entries
 	// stay.
 	//
-	// Without Dir and Storage a snapshot shares the tree's memory and costs little.
-	// Then this is the memory that the log takes between snapshots, 4 MiB by
-	// default. The leader keeps more while a member is behind.
+	// Without Dir and Storage a snapshot shares the tree's memory and costs
+	// little. Then this is the memory that the log takes between snapshots, 4 MiB
+	// by default. The leader keeps more while a member is behind.
 	SnapshotBytes int64
 
 	// MaxDataBytes limits the size of the tree: its paths, data and ACLs, with 64

@@ -11,14 +11,15 @@
 //
 // Most programs need [Open], [Member.Shutdown] and package recipes, which has
 // distributed locks, leader election, cron jobs, job queues, shards and
-// configuration. The methods of [Session] read, write and watch znodes directly.
+// configuration. The methods of [Session] read, write and watch znodes
+// directly.
 //
 // # Run several instances
 //
 // Give all instances the same [Config], with Addr, Secret and Discover. They
 // find each other and bootstrap an ensemble. [Member.Ready] waits for that.
-// Call [Member.Shutdown] when the process stops: it releases the locks and hands
-// over leadership. [Member.Close] acts like a crash.
+// Call [Member.Shutdown] when the process stops: it releases the locks and
+// hands over leadership. [Member.Close] acts like a crash.
 //
 // # Connect without being a member
 //
@@ -41,34 +42,34 @@
 // # Read the newest data
 //
 // A member reads from its own memory, and a client from that of the member it
-// is connected to. A read shows the session's own writes and everything that its
-// events have reported, but may be a moment behind other members. If that
+// is connected to. A read shows the session's own writes and everything that
+// its events have reported, but may be a moment behind other members. If that
 // matters, pass [Linearizable] or [Fresh], or call [Session.Sync] first.
 //
 // # React to changes
 //
 // [Session.WatchValue] and [Session.WatchChildren] yield the newest state after
 // each change. [Session.Watch] sends an event for each change on a channel,
-// before a read can show it, and says so if events are missing. A [Feed] streams
-// whole transactions with their data, and resumes from a cursor.
+// before a read can show it, and says so if events are missing. A [Feed]
+// streams whole transactions with their data, and resumes from a cursor.
 //
 // # Know that a session is alive
 //
-// A [Session] owns ephemerals and watches, and lives as long as the leader hears
-// of it within its timeout. While the leader confirms that, it is [StateActive].
-// It becomes [StateSuspended] before the ensemble can expire it, which cancels
-// [Session.Context]. It ends as [StateExpired] or [StateClosed].
+// A [Session] owns ephemerals and watches, and lives as long as the leader
+// hears of it within its timeout. While the leader confirms that, it is
+// [StateActive]. It becomes [StateSuspended] before the ensemble can expire it,
+// which cancels [Session.Context]. It ends as [StateExpired] or [StateClosed].
 //
 // A paused process can outlive its lock. Fence its writes with a [Token], or
 // with [Session.Guarded].
 //
 // # Handle errors
 //
-// A write is on the disks of a majority before it is acknowledged. It is applied
-// exactly once, whatever happens to leaders and connections, so there is no
-// "not leader" to retry. Match errors with errors.Is and a [Code], such as
-// [ErrNoNode]. If a call's context is canceled while its write is on the way,
-// [MaybeApplied] reports that the outcome is unknown.
+// A write is on the disks of a majority before it is acknowledged. It is
+// applied exactly once, whatever happens to leaders and connections, so there
+// is no "not leader" to retry. Match errors with errors.Is and a [Code], such
+// as [ErrNoNode]. If a call's context is canceled while its write is on the
+// way, [MaybeApplied] reports that the outcome is unknown.
 //
 // # Operate an ensemble
 //

@@ -28,18 +28,21 @@ const (
 	// ErrSystem is an internal error: a bug, or a failed disk. The member stops,
 	// and Member.Err has the cause.
 	ErrSystem Code = -1
-	// ErrInconsistent is the result of the operations of a transaction after the one that failed.
+	// ErrInconsistent is the result of the operations of a transaction after the
+	// one that failed.
 	ErrInconsistent Code = -2
 	// ErrDataInconsistency means that a log, snapshot or backup is damaged.
 	ErrDataInconsistency Code = -3
-	// ErrUnavailable means that no leader could be reached before the context was done.
+	// ErrUnavailable means that no leader could be reached before the context was
+	// done.
 	ErrUnavailable Code = -4
 	// ErrMarshalling means that a request could not be decoded.
 	ErrMarshalling Code = -5
 	// ErrUnimplemented means that the ensemble does not support the request yet,
 	// or that a newer release has written the data.
 	ErrUnimplemented Code = -6
-	// ErrTimeout matches a deadline that has passed. The error itself is context.DeadlineExceeded.
+	// ErrTimeout matches a deadline that has passed. The error itself is
+	// context.DeadlineExceeded.
 	ErrTimeout Code = -7
 	// ErrBadArguments means that a path, mode, TTL or configuration is invalid, or
 	// an argument is nil.
@@ -54,7 +57,8 @@ const (
 	ErrAPI Code = -100
 	// ErrNoNode means that the znode does not exist. It matches fs.ErrNotExist.
 	ErrNoNode Code = -101
-	// ErrNoAuth means that the session lacks the permission. It matches fs.ErrPermission.
+	// ErrNoAuth means that the session lacks the permission. It matches
+	// fs.ErrPermission.
 	ErrNoAuth Code = -102
 	// ErrBadVersion means that the znode has another version than the one given.
 	ErrBadVersion Code = -103
@@ -66,27 +70,32 @@ const (
 	ErrNotEmpty Code = -111
 	// ErrSessionExpired means that the session is over.
 	ErrSessionExpired Code = -112
-	// ErrInvalidACL means that an ACL is empty, malformed or names an unknown scheme.
+	// ErrInvalidACL means that an ACL is empty, malformed or names an unknown
+	// scheme.
 	ErrInvalidACL Code = -114
 	// ErrAuthFailed means that an identity was refused.
 	ErrAuthFailed Code = -115
-	// ErrClosed means that the member or the session was closed. It matches fs.ErrClosed.
+	// ErrClosed means that the member or the session was closed. It matches
+	// fs.ErrClosed.
 	ErrClosed Code = -116
 	// ErrSessionMoved means that the session was attached elsewhere.
 	ErrSessionMoved Code = -118
 	// ErrNotReadOnly means that a read-only session was asked for a write, or for
 	// a read that needs a leader.
 	ErrNotReadOnly Code = -119
-	// ErrEphemeralOnLocalSession means that a local session was asked for an ephemeral znode.
+	// ErrEphemeralOnLocalSession means that a local session was asked for an
+	// ephemeral znode.
 	ErrEphemeralOnLocalSession Code = -120
 	// ErrNoWatch means that there is no such watch.
 	ErrNoWatch Code = -121
-	// ErrRequestTimeout is ZooKeeper's timeout of a request. This package never returns it.
+	// ErrRequestTimeout is ZooKeeper's timeout of a request. This package never
+	// returns it.
 	ErrRequestTimeout Code = -122
 	// ErrReconfigDisabled is ZooKeeper's answer while reconfiguration is switched
 	// off. This package never returns it.
 	ErrReconfigDisabled Code = -123
-	// ErrAuthRequired is ZooKeeper's answer if an authentication scheme is enforced.
+	// ErrAuthRequired is ZooKeeper's answer if an authentication scheme is
+	// enforced.
 	ErrAuthRequired Code = -124
 	// ErrQuotaExceeded means that a hard quota would be exceeded.
 	ErrQuotaExceeded Code = -125
@@ -96,7 +105,8 @@ const (
 
 // Our own codes.
 const (
-	// ErrSuspended means that the session's lease has ended. The session may recover.
+	// ErrSuspended means that the session's lease has ended. The session may
+	// recover.
 	ErrSuspended Code = -1001
 	// ErrClusterMismatch means that a peer belongs to another ensemble.
 	ErrClusterMismatch Code = -1002
@@ -106,9 +116,11 @@ const (
 	// while another failed, and of a write that the checks of its session refuse
 	// (Session.Guarded).
 	ErrRolledBack Code = -1004
-	// ErrGuard means that OpCheckCreated, OpCheckAbsent or OpCheckChildren did not hold.
+	// ErrGuard means that OpCheckCreated, OpCheckAbsent or OpCheckChildren did not
+	// hold.
 	ErrGuard Code = -1005
-	// ErrNotMember means that this member was removed from the ensemble, or never was in it.
+	// ErrNotMember means that this member was removed from the ensemble, or never
+	// was in it.
 	ErrNotMember Code = -1006
 	// ErrWiped means that another member runs with this one's id, or that this
 	// one's directory is an older copy or was replaced. The error says what to do.
@@ -123,7 +135,8 @@ const (
 	ErrLocked Code = -1010
 	// ErrStale means that the member is not known to be as current as Fresh asks.
 	ErrStale Code = -1011
-	// ErrStream means that the caller's reader or writer failed. The error wraps that one's own.
+	// ErrStream means that the caller's reader or writer failed. The error wraps
+	// that one's own.
 	ErrStream Code = -1012
 	// ErrNoSpace means that a write was refused, and has changed nothing,
 	// because the tree is at its size limit or a voter's disk is nearly full.
@@ -141,7 +154,8 @@ const (
 	ErrOtherHistory Code = -1015
 )
 
-// Error is what every method of this package returns. errors.Is finds its Code and its cause.
+// Error is what every method of this package returns. errors.Is finds its Code
+// and its cause.
 type Error struct {
 	Op   string // the operation, such as "create"
 	Path string // the znode, if there is one
@@ -226,7 +240,8 @@ func (e *TxnError) Error() string {
 // Unwrap returns the failing operation's error.
 func (e *TxnError) Unwrap() error { return e.Steps[e.Index] }
 
-// CodeOf returns the code in err: 0 for nil, and ErrSystem if the error has none.
+// CodeOf returns the code in err: 0 for nil, and ErrSystem if the error has
+// none.
 func CodeOf(err error) Code { return state.CodeOf(err) }
 
 // MaybeApplied reports whether err says that a write's outcome is unknown.

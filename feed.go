@@ -90,10 +90,11 @@ type Feed struct {
 // read it. So is all of /zookeeper. A slow consumer delays no write, but the
 // member keeps only Config.FeedBytes of changes.
 //
-// Errors: ErrCompacted if the cursor is too old. It also matches ErrOtherHistory
-// if the cursor is from another ensemble, or from writes that this one has lost.
-// ErrBadArguments for a path in /zookeeper, ErrNoAuth if the session may not
-// read the root of a snapshot, ErrUnimplemented if the member keeps no feed.
+// Errors: ErrCompacted if the cursor is too old. It also matches
+// ErrOtherHistory if the cursor is from another ensemble, or from writes that
+// this one has lost. ErrBadArguments for a path in /zookeeper, ErrNoAuth if the
+// session may not read the root of a snapshot, ErrUnimplemented if the member
+// keeps no feed.
 func (s *Session) Feed(ctx context.Context, path string, opt FeedOptions) (*Feed, error) {
 	r := &feedReader{s: s, at: s.target("feed", path), opt: opt, cursor: opt.After}
 	if err := s.beginRead(ctx, &r.at, nil); err != nil {

@@ -14,8 +14,8 @@ import (
 )
 
 // fsm is the state machine: the only code that applies log entries. It changes
-// the replica on behalf of the ensemble, about state.Chunk operations at a time,
-// and carries out the effects before it releases the lock.
+// the replica on behalf of the ensemble, about state.Chunk operations at a
+// time, and carries out the effects before it releases the lock.
 type fsm struct {
 	*hosted.Replica // implements the methods of ensemble.Machine that only read
 

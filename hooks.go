@@ -70,8 +70,8 @@ type warnings struct {
 	overQuota, overflowed logging.Limit
 }
 
-// softQuota logs only on the leader, so that the ensemble warns once. It runs on
-// Raft's goroutine.
+// softQuota logs only on the leader, so that the ensemble warns once. It runs
+// on Raft's goroutine.
 func (w *warnings) softQuota(path string) {
 	if !w.leading() {
 		return

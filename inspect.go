@@ -17,7 +17,8 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// Inspection is what Inspect has found. Fields that its Kind does not have are zero.
+// Inspection is what Inspect has found. Fields that its Kind does not have are
+// zero.
 type Inspection struct {
 	Kind    string // "member", "log", "snapshot" or "backup"
 	Running bool   // a member runs on the directory: it may have written more since
@@ -47,7 +48,8 @@ type StoredSnapshot struct {
 	Err         error // why it cannot be used
 }
 
-// LoggedRequest is a request in a log. If an entry has no request, it says what the entry is.
+// LoggedRequest is a request in a log. If an entry has no request, it says what
+// the entry is.
 type LoggedRequest struct {
 	Index, Term uint64    // of the entry; several requests may share one
 	Time        time.Time // by the leader's clock; zero where the entry has none
@@ -122,7 +124,8 @@ func inspectError(path string, err error) error {
 	return &Error{Op: "inspect", Path: path, Code: code, Err: zkerr.UnlessCode(err)}
 }
 
-// member reads a member's directory, each part of it whatever is wrong with the others.
+// member reads a member's directory, each part of it whatever is wrong with the
+// others.
 func (in *Inspection) member(ctx context.Context, dir string, visit func(*ensemble.Entry) error) error {
 	snapshots, err := raftstore.ReadFiles(filepath.Join(dir, snapshotsName))
 	if err != nil {
@@ -163,7 +166,8 @@ func (in *Inspection) list(files *raftstore.Files) error {
 	return errors.Join(errs...)
 }
 
-// newest takes what the newest whole snapshot has, where there is nothing better.
+// newest takes what the newest whole snapshot has, where there is nothing
+// better.
 func (in *Inspection) newest(files *raftstore.Files) error {
 	for _, s := range in.Snapshots {
 		if s.Err != nil {
@@ -211,7 +215,8 @@ func (in *Inspection) replay(ctx context.Context, parts Storage, votes bool, vis
 	return err
 }
 
-// log reads a log that has come alone. Unless it has everything there is no state for it.
+// log reads a log that has come alone. Unless it has everything there is no
+// state for it.
 func (in *Inspection) log(ctx context.Context, path string, visit func(*ensemble.Entry) error) error {
 	log, err := raftstore.CopySegments(path)
 	if err != nil {

@@ -26,8 +26,8 @@ type Listener struct {
 }
 
 // Listener returns what a network listener needs of the session. Only a member
-// can listen: for a session of another process, the Listener's methods fail with
-// ErrUnimplemented or do nothing.
+// can listen: for a session of another process, the Listener's methods fail
+// with ErrUnimplemented or do nothing.
 func (s *Session) Listener() *Listener {
 	h, _ := s.lease.Backend.(*hosted.Session)
 	return &Listener{&Session{lease: s.lease, member: s.member}, h}
@@ -199,9 +199,9 @@ func (c *pendingCall) complete(out state.Outcome, err error) {
 	}
 }
 
-// beginRead checks a read, and returns the receiver of its watch if it sets one.
-// It lets the member catch up first, because the client may have seen a write on
-// another member that this one is about to apply.
+// beginRead checks a read, and returns the receiver of its watch if it sets
+// one. It lets the member catch up first, because the client may have seen a
+// write on another member that this one is about to apply.
 func (l *Listener) beginRead(ctx context.Context, op, path string, watched bool) (r *watch.Receiver, err error) {
 	if err = l.checkHosted(op); err == nil && watched {
 		r, err = l.h.Events(), l.checkEvents(op)
@@ -399,17 +399,20 @@ func (l *Listener) AddWatch(path string, recursive bool) error {
 	return public(l.h.AddWatch(path, kind))
 }
 
-// RemoveWatches removes watches on path. The error is ErrNoWatch if there were none.
+// RemoveWatches removes watches on path. The error is ErrNoWatch if there were
+// none.
 func (l *Listener) RemoveWatches(path string, t WatchType) error {
 	return l.eachWatch(path, t, (*hosted.Session).RemoveWatch)
 }
 
-// CheckWatches returns nil if there is such a watch, and ErrNoWatch if there is none.
+// CheckWatches returns nil if there is such a watch, and ErrNoWatch if there is
+// none.
 func (l *Listener) CheckWatches(path string, t WatchType) error {
 	return l.eachWatch(path, t, (*hosted.Session).HasWatch)
 }
 
-// eachWatch calls try for each kind of t, and fails unless one call finds a watch.
+// eachWatch calls try for each kind of t, and fails unless one call finds a
+// watch.
 func (l *Listener) eachWatch(path string, t WatchType, try func(*hosted.Session, string, watch.Kind) bool) error {
 	if err := l.checkHosted("watches"); err != nil {
 		return err

@@ -203,7 +203,8 @@ func (r Role) String() string {
 // MarshalText returns the name of the role, for example for JSON.
 func (r Role) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 
-// UnmarshalJSON reads a role by its name, or by its number, which earlier releases wrote.
+// UnmarshalJSON reads a role by its name, or by its number, which earlier
+// releases wrote.
 func (r *Role) UnmarshalJSON(b []byte) error {
 	text := strings.Trim(string(b), `"`)
 	if n, err := strconv.ParseUint(text, 10, 8); err == nil {
@@ -262,7 +263,8 @@ func (m *Member) Roles(ctx context.Context) iter.Seq2[RoleInfo, error] {
 	}
 }
 
-// Leader returns the leader that this member knows. It is false if it knows none.
+// Leader returns the leader that this member knows. It is false if it knows
+// none.
 func (m *Member) Leader() (Peer, bool) {
 	id := m.RoleInfo().Leader
 	if id == "" {

@@ -50,9 +50,9 @@ type Recovered struct {
 // than half of them come back, they resume as the old ensemble, so make sure
 // that they are gone.
 //
-// A holder of a lock may outlive its ensemble, and rely on its lease. So Recover
-// waits for the longest timeout of the sessions that it finds in from, except
-// those of the survivor's own program.
+// A holder of a lock may outlive its ensemble, and rely on its lease. So
+// Recover waits for the longest timeout of the sessions that it finds in from,
+// except those of the survivor's own program.
 //
 // Dir has a member if Recover returns no error, and has none otherwise. Errors:
 // ErrNoNode if from is neither a member nor a file, ErrNodeExists if Dir has a

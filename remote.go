@@ -17,20 +17,20 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Remote gives sessions to a process that is not a member: a command-line tool, a
-// cron job, or one of thousands of workers. Get one from wire.Open. It needs no
-// port, disk or vote, and holds no copy of the tree. It is a SessionSource, so
-// all recipes take it. It is safe for concurrent use.
+// Remote gives sessions to a process that is not a member: a command-line tool,
+// a cron job, or one of thousands of workers. Get one from wire.Open. It needs
+// no port, disk or vote, and holds no copy of the tree. It is a SessionSource,
+// so all recipes take it. It is safe for concurrent use.
 //
-// Each session has a connection to one member, and moves to another by itself. A
-// write takes effect exactly once across such moves. The session's lease ends
-// before the ensemble can expire it, so the holder of a lock is the first to know
-// that it has lost it.
+// Each session has a connection to one member, and moves to another by itself.
+// A write takes effect exactly once across such moves. The session's lease ends
+// before the ensemble can expire it, so the holder of a lock is the first to
+// know that it has lost it.
 //
 // These are the differences from a member's session. Each read is a round trip,
-// and waits while there is no connection. A move ends open Views
-// with ErrViewExpired. A watch that may have missed a change during a move gets
-// an EventOverflow. Session.Member returns nil.
+// and waits while there is no connection. A move ends open Views with
+// ErrViewExpired. A watch that may have missed a change during a move gets an
+// EventOverflow. Session.Member returns nil.
 //
 // A Remote belongs to the ensemble of its first session. It skips and logs an
 // address that leads to another. Only if all addresses do, or most for a minute
@@ -110,13 +110,13 @@ func (r *Remote) openShared(ctx context.Context) (*Session, error) {
 	return r.NewSession(ctx, cfg)
 }
 
-// NewSession opens a session of its own, on a connection of its own. cfg.Auth may
-// only have digests, and External and Events must not be set. A member lowers
-// MaxEphemerals and MaxWatches to its own limits.
+// NewSession opens a session of its own, on a connection of its own. cfg.Auth
+// may only have digests, and External and Events must not be set. A member
+// lowers MaxEphemerals and MaxWatches to its own limits.
 //
 // Errors: ErrUnavailable if ctx is canceled first, ErrUnimplemented until all
-// members run a release that has remote sessions, ErrAuthFailed, ErrBadArguments,
-// ErrTooLarge, ErrClosed.
+// members run a release that has remote sessions, ErrAuthFailed,
+// ErrBadArguments, ErrTooLarge, ErrClosed.
 func (r *Remote) NewSession(ctx context.Context, cfg SessionConfig) (*Session, error) {
 	if ctx == nil {
 		return nil, badContext("new session")
@@ -171,17 +171,18 @@ func (r *Remote) Close() error {
 	return errors.Join(errs...)
 }
 
-// ServeSession hosts the session of a Remote, until
-// the connection fails, the session ends or ctx is canceled. It then closes nc. A
-// session that has not ended lives on, and its client attaches it elsewhere. Most
-// programs use wire.Server, which calls this method.
+// ServeSession hosts the session of a Remote, until the connection fails, the
+// session ends or ctx is canceled. It then closes nc. A session that has not
+// ended lives on, and its client attaches it elsewhere. Most programs use
+// wire.Server, which calls this method.
 //
-// cfg has what the listener knows of the client: Auth are the identities that it
-// has verified, and Name comes before the client's own name. MaxEphemerals and
-// MaxWatches limit what the client may ask for. The other fields are ignored.
+// cfg has what the listener knows of the client: Auth are the identities that
+// it has verified, and Name comes before the client's own name. MaxEphemerals
+// and MaxWatches limit what the client may ask for. The other fields are
+// ignored.
 //
-// The error is nil if the session has ended. Otherwise it says why the connection
-// has: ErrMarshalling means that the client broke the protocol.
+// The error is nil if the session has ended. Otherwise it says why the
+// connection has: ErrMarshalling means that the client broke the protocol.
 func (m *Member) ServeSession(ctx context.Context, nc net.Conn, cfg SessionConfig) error {
 	if ctx == nil || nc == nil {
 		return reject("serve session", "", ErrBadArguments, "nil context or connection")

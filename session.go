@@ -30,13 +30,16 @@ type State uint8
 // A session starts Active, may be Suspended and Active again any number of
 // times, and ends Expired or Closed.
 const (
-	// StateActive: the lease is valid. No leader can expire the session before the lease ends.
+	// StateActive: the lease is valid. No leader can expire the session before the
+	// lease ends.
 	StateActive State = iota
-	// StateSuspended: the lease has ended. The session may have expired, or may recover.
+	// StateSuspended: the lease has ended. The session may have expired, or may
+	// recover.
 	StateSuspended
 	// StateExpired: the ensemble has ended the session. Final.
 	StateExpired
-	// StateClosed: the session was closed here, moved elsewhere, or its member was closed. Final.
+	// StateClosed: the session was closed here, moved elsewhere, or its member was
+	// closed. Final.
 	StateClosed
 )
 
@@ -48,7 +51,8 @@ func (s State) String() string {
 	return "unknown"
 }
 
-// SessionConfig describes a session. The zero value takes the member's defaults.
+// SessionConfig describes a session. The zero value takes the member's
+// defaults.
 type SessionConfig struct {
 	// Timeout is how long the session lives on when its member is silent; 0 means
 	// Config.SessionTimeout. A timeout outside Config.MinTimeout and
@@ -73,7 +77,8 @@ type SessionConfig struct {
 	// so it must not block or call back.
 	Events func(Event)
 
-	// MaxEphemerals is how many ephemerals the session may own; 0 means Config.MaxEphemerals.
+	// MaxEphemerals is how many ephemerals the session may own; 0 means
+	// Config.MaxEphemerals.
 	MaxEphemerals int
 
 	// MaxWatches is how many watches the session may have; 0 means 1,000,000. Each
@@ -127,8 +132,8 @@ var (
 	_ SessionSource = (*Member)(nil)
 )
 
-// sharedSession is the session that all parts of a program share. The zero value
-// has none yet.
+// sharedSession is the session that all parts of a program share. The zero
+// value has none yet.
 type sharedSession struct {
 	mu      sync.Mutex // guards the fields below
 	current *Session
@@ -179,10 +184,10 @@ func (ss *sharedSession) opened(s *Session, err error) (*Session, error) {
 // timeout. Sequential calls take effect in order, and a session sees its own
 // writes. It is safe for concurrent use.
 //
-// On a member a session is cheap and has no goroutine. It ends with the member's
-// process, unless a listener attaches it elsewhere in time. On a [Remote] each
-// session has a connection and a goroutine, and outlives the member that serves
-// it.
+// On a member a session is cheap and has no goroutine. It ends with the
+// member's process, unless a listener attaches it elsewhere in time. On a
+// [Remote] each session has a connection and a goroutine, and outlives the
+// member that serves it.
 type Session struct {
 	_      noCopy
 	lease  *session.Lease // shared with the Sessions that Sub and Guarded derive
@@ -191,7 +196,8 @@ type Session struct {
 	guard  *session.Guard // of Guarded; nil for most
 }
 
-// Session returns s itself, or an error once it is over. So recipes can take a Session or a Member.
+// Session returns s itself, or an error once it is over. So recipes can take a
+// Session or a Member.
 func (s *Session) Session(ctx context.Context) (*Session, error) {
 	if ctx == nil {
 		return nil, badContext("session")
@@ -208,8 +214,8 @@ func (s *Session) Session(ctx context.Context) (*Session, error) {
 // ID returns the session's id.
 func (s *Session) ID() SessionID { return s.lease.ID }
 
-// Member returns the member on which the session lives, or nil for a session of a
-// process that is not a member.
+// Member returns the member on which the session lives, or nil for a session of
+// a process that is not a member.
 func (s *Session) Member() *Member { return s.member }
 
 // Logger returns the logger of the session's member or client, which is never
@@ -402,7 +408,8 @@ func (m *Member) Ephemerals(ctx context.Context, id SessionID) (paths []string, 
 	return paths, err
 }
 
-// SessionTimeouts returns the limits for the timeouts of this member's sessions.
+// SessionTimeouts returns the limits for the timeouts of this member's
+// sessions.
 func (m *Member) SessionTimeouts() (least, most time.Duration) {
 	return m.cfg.MinTimeout, m.cfg.MaxTimeout
 }

@@ -224,7 +224,8 @@ func (st *Stats) addCounters(c *ensemble.Counters) {
 	})
 }
 
-// WriteTimes returns how long writes of this member took, from the call to its return.
+// WriteTimes returns how long writes of this member took, from the call to its
+// return.
 func (m *Member) WriteTimes() Summary[time.Duration] {
 	return Summary[time.Duration](m.stats.Latency.Summary())
 }

@@ -24,7 +24,8 @@ import (
 // The first error ends the member. So does a call of Log or Stable, or of a
 // snapshot's sink, that takes longer than 5 s.
 type Storage struct {
-	// Log keeps log entries. It may take their bytes as they are and must not change them.
+	// Log keeps log entries. It may take their bytes as they are and must not
+	// change them.
 	Log raft.LogStore
 
 	// Stable keeps the term, the vote and the member's identity, and so belongs to
@@ -56,7 +57,8 @@ type storeConfig struct {
 	Read      func(*raft.Log)     // called with each entry of the log, in order, before openStore returns
 }
 
-// openStore locks the directory, opens what is in it, checks it and counts one more start.
+// openStore locks the directory, opens what is in it, checks it and counts one
+// more start.
 func openStore(cfg storeConfig) (_ *ensemble.Store, err error) {
 	var opened releases
 	defer func() {

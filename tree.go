@@ -19,7 +19,8 @@ type Znode struct {
 	Stat Stat
 }
 
-// Stat is what a znode has besides its data (section 5 of docs/spec/data-model.md).
+// Stat is what a znode has besides its data (section 5 of
+// docs/spec/data-model.md).
 type Stat struct {
 	Czxid, Mzxid, Pzxid         Zxid // of its creation, its last Set, the last change of its children
 	Ctime, Mtime                time.Time
@@ -167,7 +168,8 @@ const (
 // read asks again, and waits for at most Config.Election.
 func Fresh(d time.Duration) ReadOption { return -ReadOption(max(d, 1)) }
 
-// beginRead checks a read, and waits until the backend is as fresh as opts demand.
+// beginRead checks a read, and waits until the backend is as fresh as opts
+// demand.
 func (s *Session) beginRead(ctx context.Context, at *session.Target, opts []ReadOption) error {
 	if err := at.Check(); err != nil {
 		return public(err)
@@ -175,7 +177,8 @@ func (s *Session) beginRead(ctx context.Context, at *session.Target, opts []Read
 	return s.awaitFresh(ctx, at, opts)
 }
 
-// awaitFresh checks ctx and the session, and applies the options of a read in order.
+// awaitFresh checks ctx and the session, and applies the options of a read in
+// order.
 func (s *Session) awaitFresh(ctx context.Context, at *session.Target, opts []ReadOption) error {
 	if err := s.lease.Check(ctx, at.Op, at.Path); err != nil {
 		return public(err)
@@ -228,7 +231,8 @@ func (s *Session) GetString(ctx context.Context, path string, opt ...ReadOption)
 	return n.Data, publicStat(n.Stat), nil
 }
 
-// Exists returns a znode's Stat. It is false if there is no such znode. Error: ErrNoAuth.
+// Exists returns a znode's Stat. It is false if there is no such znode. Error:
+// ErrNoAuth.
 func (s *Session) Exists(ctx context.Context, path string, opt ...ReadOption) (Stat, bool, error) {
 	return s.exists(ctx, path, opt, nil)
 }

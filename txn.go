@@ -25,7 +25,8 @@ func (o Op) step() *state.Op {
 	return o.of
 }
 
-// OpCreate creates a znode. Data is copied; nil is stored as null. The default ACL is OpenACL.
+// OpCreate creates a znode. Data is copied; nil is stored as null. The default
+// ACL is OpenACL.
 func OpCreate(path string, data []byte, mode CreateMode) Op {
 	return Op{&state.Op{Kind: state.Create, Path: path, Data: string(data), Null: data == nil, Mode: mode}}
 }
@@ -35,12 +36,14 @@ func OpSet(path string, data []byte, version int32) Op {
 	return Op{&state.Op{Kind: state.Set, Path: path, Data: string(data), Null: data == nil, Version: version}}
 }
 
-// OpDelete removes a znode without children if its version is the one given, or AnyVersion.
+// OpDelete removes a znode without children if its version is the one given, or
+// AnyVersion.
 func OpDelete(path string, version int32) Op {
 	return Op{&state.Op{Kind: state.Delete, Path: path, Version: version}}
 }
 
-// OpCheck fails the transaction unless the znode exists with that version, or AnyVersion.
+// OpCheck fails the transaction unless the znode exists with that version, or
+// AnyVersion.
 func OpCheck(path string, version int32) Op {
 	return Op{&state.Op{Kind: state.Check, Path: path, Version: version}}
 }
@@ -79,7 +82,8 @@ func OpCheckChildren(path string, cmp Cmp, n int) Op {
 	return Op{&state.Op{Kind: state.CheckChildren, Path: path, Cmp: cmp, N: int64(n)}}
 }
 
-// OpSetACL replaces a znode's access control list if its aversion is the one given, or AnyVersion.
+// OpSetACL replaces a znode's access control list if its aversion is the one
+// given, or AnyVersion.
 func OpSetACL(path string, acl []ACL, version int32) Op {
 	return Op{&state.Op{Kind: state.SetACL, Path: path, Version: version, ACL: storedACL(acl)}}
 }
@@ -232,8 +236,8 @@ func (s *Session) submit(ctx context.Context, w *session.Write, ops []Op) (state
 	return s.lease.Write(ctx, w, len(ops), func(i int) *state.Op { return ops[i].step() })
 }
 
-// results turns an outcome into what the caller sees. With explain, the error of
-// a step that has failed gives the reason.
+// results turns an outcome into what the caller sees. With explain, the error
+// of a step that has failed gives the reason.
 func (s *Session) results(op string, ops []Op, out state.Outcome, explain bool) ([]Result, error) {
 	switch out = s.guard.Strip(out); {
 	case out.Code == ErrRolledBack && s.guard != nil:

@@ -73,7 +73,8 @@ func (v *View) target(op, path string) session.Target {
 // Zxid returns the zxid whose state the View shows.
 func (v *View) Zxid() Zxid { return v.source.Zxid() }
 
-// Get returns a znode. Errors: ErrNoNode, ErrNoAuth, ErrViewExpired, ErrBadArguments.
+// Get returns a znode. Errors: ErrNoNode, ErrNoAuth, ErrViewExpired,
+// ErrBadArguments.
 func (v *View) Get(path string) (z Znode, err error) {
 	if err := v.checkOpen("get", path); err != nil {
 		return Znode{}, err

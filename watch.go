@@ -114,8 +114,8 @@ func (s *Session) GetW(ctx context.Context, path string) ([]byte, Stat, <-chan E
 
 // ExistsW is Exists with a one-shot watch, which it sets whether or not the
 // znode exists. The channel yields one event when the znode is created, changed
-// or deleted. On a Remote it may be EventOverflow, if the znode may have come and
-// gone while there was no connection. Otherwise it works as GetW.
+// or deleted. On a Remote it may be EventOverflow, if the znode may have come
+// and gone while there was no connection. Otherwise it works as GetW.
 func (s *Session) ExistsW(ctx context.Context, path string) (Stat, bool, <-chan Event, error) {
 	r, events := s.oneShot()
 	st, ok, err := s.exists(ctx, path, nil, r)

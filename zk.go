@@ -122,10 +122,12 @@ func (m *Member) abortOpen() {
 // ID returns the member's id.
 func (m *Member) ID() string { return m.cfg.ID }
 
-// Addr returns the address that other members are given, or "" without a network.
+// Addr returns the address that other members are given, or "" without a
+// network.
 func (m *Member) Addr() string { return m.cfg.Advertise }
 
-// ClusterID returns the ensemble's id, or "" until its first leader has fixed it.
+// ClusterID returns the ensemble's id, or "" until its first leader has fixed
+// it.
 func (m *Member) ClusterID() (id string) {
 	id, _ = m.replica.Ensemble()
 	return id
@@ -136,7 +138,8 @@ func (m *Member) Applied() (z Zxid) { return m.replica.Applied() }
 
 // WaitZxid returns once this member has applied everything up to z, which may
 // lie in the future. It fails with ErrOtherHistory if the member has already
-// gone past z without using it. For a zxid that a client has seen, use CheckZxid.
+// gone past z without using it. For a zxid that a client has seen, use
+// CheckZxid.
 func (m *Member) WaitZxid(ctx context.Context, z Zxid) error {
 	if ctx == nil {
 		return badContext("wait")
@@ -202,8 +205,8 @@ func (m *Member) adminCall(ctx context.Context, op, problem string, call func() 
 	return err
 }
 
-// awaitReadable is checkCall for a read, which waits until a member that has just
-// started has caught up.
+// awaitReadable is checkCall for a read, which waits until a member that has
+// just started has caught up.
 func (m *Member) awaitReadable(ctx context.Context, op string) error {
 	if err := m.checkCall(ctx, op); err != nil {
 		return err
@@ -231,8 +234,8 @@ func (m *Member) openShared(ctx context.Context) (*Session, error) {
 
 // NewSession opens a separate session. This is a write: it returns once the
 // ensemble knows the session. Most programs use the shared one, which Session
-// returns. It waits while a restore outwaits the leases of earlier sessions, and
-// while this member knows of a larger ensemble (see Health).
+// returns. It waits while a restore outwaits the leases of earlier sessions,
+// and while this member knows of a larger ensemble (see Health).
 func (m *Member) NewSession(ctx context.Context, cfg SessionConfig) (*Session, error) {
 	return m.publicSession(m.sessions.Open(ctx, cfg.internal()))
 }
@@ -327,14 +330,14 @@ func (m *Member) Close() error {
 
 // Shutdown stops the member gracefully. It closes its sessions, so that their
 // ephemerals are gone at once, and transfers leadership. It leaves External
-// sessions open, because their clients attach them to another member. ctx bounds
-// the handoff; the member always closes.
+// sessions open, because their clients attach them to another member. ctx
+// bounds the handoff; the member always closes.
 //
 // With Config.Voters it also hands its vote to the members that stay, and waits
-// up to 30 s for a leader to do that. Only the last three members with a Dir keep
-// their votes. A member that has its state only in memory leaves the ensemble too.
-// Errors: ErrNoQuorumForConfig if the vote could not be handed over, and those of
-// Close.
+// up to 30 s for a leader to do that. Only the last three members with a Dir
+// keep their votes. A member that has its state only in memory leaves the
+// ensemble too. Errors: ErrNoQuorumForConfig if the vote could not be handed
+// over, and those of Close.
 func (m *Member) Shutdown(ctx context.Context) error {
 	if ctx == nil {
 		return badContext("shutdown")

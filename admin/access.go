@@ -21,7 +21,8 @@ const (
 	// Read lets callers see sessions, members and metrics, and what access control
 	// lists let them see.
 	Read Access = iota
-	// Write lets callers change znodes, within access control lists, and hold locks.
+	// Write lets callers change znodes, within access control lists, and hold
+	// locks.
 	Write
 	// Operate lets callers do what no access control list guards: end sessions,
 	// change members, back up and restore everything.
@@ -59,9 +60,9 @@ var (
 	}
 )
 
-// Local lets in callers from this host only. It refuses requests
-// with a proxy's headers, such as X-Forwarded-For, and those that use a name
-// under which a page from elsewhere could reach this host.
+// Local lets in callers from this host only. It refuses requests with a proxy's
+// headers, such as X-Forwarded-For, and those that use a name under which a
+// page from elsewhere could reach this host.
 //
 // Do not use it, not even within [Any], if a proxy, a tunnel or a service mesh
 // sidecar on this host forwards to the handler. Many of them add no header, so

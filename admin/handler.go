@@ -190,7 +190,8 @@ func (c *call) authorize() error {
 	return nil
 }
 
-// catchUpTime is how long a request waits for what its caller has seen elsewhere.
+// catchUpTime is how long a request waits for what its caller has seen
+// elsewhere.
 const catchUpTime = 5 * time.Second
 
 // catchUp waits until this member has applied the zxid in the header
@@ -313,7 +314,8 @@ func (c *call) session() (*zk.Session, error) {
 	return c.sessions().local()
 }
 
-// clearWriteDeadline lifts the server's WriteTimeout, which would cut off a stream or a long wait.
+// clearWriteDeadline lifts the server's WriteTimeout, which would cut off a
+// stream or a long wait.
 func (c *call) clearWriteDeadline() { http.NewResponseController(c.w).SetWriteDeadline(time.Time{}) }
 
 // writeBody writes what the caller has asked for.

@@ -25,7 +25,8 @@ const (
 
 type label struct{ name, value string }
 
-// metric is one value, or the summary of many measurements. Times are in seconds.
+// metric is one value, or the summary of many measurements. Times are in
+// seconds.
 type metric struct {
 	name   string
 	help   string

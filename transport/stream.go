@@ -18,7 +18,8 @@ type stream struct {
 	err     error // what closing has said; set by once
 }
 
-// track makes c a stream. It returns nil once the transport is closed, or if too many are open.
+// track makes c a stream. It returns nil once the transport is closed, or if
+// too many are open.
 func (t *Transport) track(c net.Conn, inbound bool) *stream {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -14,7 +14,8 @@ import (
 	"time"
 )
 
-// ErrConfig is the error of a TLS configuration that cannot authenticate both ends.
+// ErrConfig is the error of a TLS configuration that cannot authenticate both
+// ends.
 var ErrConfig = errors.New("transport: TLS configuration")
 
 // TLS is TCP with mutual authentication, TLS 1.3. The streams that it returns
@@ -144,7 +145,8 @@ func splitConfig(cfg *tls.Config) (server, client *tls.Config, err error) {
 	return serverConfig(cfg, clients), clientConfig(cfg, roots), nil
 }
 
-// serverConfig returns cfg for the accepting side, which verifies certificates against clients.
+// serverConfig returns cfg for the accepting side, which verifies certificates
+// against clients.
 func serverConfig(cfg *tls.Config, clients *x509.CertPool) *tls.Config {
 	server := cfg.Clone()
 	server.MinVersion = tls.VersionTLS13
@@ -166,7 +168,8 @@ func serverConfig(cfg *tls.Config, clients *x509.CertPool) *tls.Config {
 	return server
 }
 
-// clientConfig returns cfg for the dialling side, which verifies certificates against roots.
+// clientConfig returns cfg for the dialling side, which verifies certificates
+// against roots.
 func clientConfig(cfg *tls.Config, roots *x509.CertPool) *tls.Config {
 	client := cfg.Clone()
 	client.MinVersion = tls.VersionTLS13
@@ -273,7 +276,8 @@ func (t *Transport) reserveHandshake() bool {
 // alertUnexpected is a record of TLS: a fatal alert, unexpected message.
 var alertUnexpected = []byte{0x15, 3, 3, 0, 2, 2, 10}
 
-// serverHandshake authenticates both ends of a stream that was accepted, and hands it to Accept.
+// serverHandshake authenticates both ends of a stream that was accepted, and
+// hands it to Accept.
 func (t *Transport) serverHandshake(s *stream) {
 	ctx, cancel := context.WithTimeout(t.life, t.limits.handshake)
 	c := tls.Server(s, t.currentRoles().server)

@@ -12,9 +12,9 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// Client returns what wire.Open gives a process that is not a member. It connects
-// to the given members, or to any member if there are none. name is its host on
-// the ClientNetwork. Close closes the client too.
+// Client returns what wire.Open gives a process that is not a member. It
+// connects to the given members, or to any member if there are none. name is
+// its host on the ClientNetwork. Close closes the client too.
 func (c *Cluster) Client(ctx context.Context, name string, members ...int) (*zk.Remote, error) {
 	members = slices.Clone(members)
 	r, err := zk.OpenRemote(ctx, zk.RemoteConfig{
@@ -45,8 +45,8 @@ func (c *Cluster) Client(ctx context.Context, name string, members ...int) (*zk.
 	return r, nil
 }
 
-// ClientNetwork returns the network between clients and members. It is apart from
-// the members' own, so a member that Isolate has partitioned still has its
+// ClientNetwork returns the network between clients and members. It is apart
+// from the members' own, so a member that Isolate has partitioned still has its
 // clients until they move. Crash, Pause and Heal act on both networks.
 func (c *Cluster) ClientNetwork() *memnet.Network { return c.clients.net }
 

@@ -190,7 +190,8 @@ func (m *mount) do(fn func(*content) error) error {
 	return fn(&d.stored)
 }
 
-// write is do for what changes the disk. A crash before its end leaves nothing of it.
+// write is do for what changes the disk. A crash before its end leaves nothing
+// of it.
 func (m *mount) write(fn func(*content) error) error {
 	m.disk.mu.Lock()
 	slow := m.disk.slow

@@ -122,7 +122,8 @@ func (c *Cluster) Member(i int) *zk.Member {
 // have the names of members.
 func (c *Cluster) Network() *memnet.Network { return c.net }
 
-// Up reports whether member i runs: it has neither crashed nor stopped by itself.
+// Up reports whether member i runs: it has neither crashed nor stopped by
+// itself.
 func (c *Cluster) Up(i int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -187,7 +188,8 @@ func (c *Cluster) Crash(i int) error {
 	return c.close(s.member)
 }
 
-// close waits for a member whose store calls return again, even if it has given up on them itself.
+// close waits for a member whose store calls return again, even if it has given
+// up on them itself.
 func (c *Cluster) close(m *zk.Member) error {
 	err := m.Close()
 	if errors.Is(err, zk.ErrStalled) && c.cfg.OnDisk == "" {
@@ -197,7 +199,8 @@ func (c *Cluster) close(m *zk.Member) error {
 	return err
 }
 
-// Restart opens member i again, with what it had synced. It is then no longer paused.
+// Restart opens member i again, with what it had synced. It is then no longer
+// paused.
 func (c *Cluster) Restart(ctx context.Context, i int) error {
 	if c.Up(i) {
 		return nil
@@ -302,8 +305,8 @@ func (c *Cluster) Partition(groups ...[]int) {
 	c.net.Partition(names...)
 }
 
-// Heal ends every fault of both networks, but keeps their latency. Crashed members
-// stay down, and paused ones stay paused.
+// Heal ends every fault of both networks, but keeps their latency. Crashed
+// members stay down, and paused ones stay paused.
 func (c *Cluster) Heal() {
 	c.net.Heal()
 	c.clients.net.Heal()
@@ -430,7 +433,8 @@ func (c *Cluster) Quiesce(ctx context.Context) error {
 	}
 }
 
-// missing returns an error if members that are down belong to the ensemble, as m knows it.
+// missing returns an error if members that are down belong to the ensemble, as
+// m knows it.
 func (c *Cluster) missing(ctx context.Context, m *zk.Member, down []int) error {
 	if len(down) == 0 {
 		return nil

@@ -22,11 +22,11 @@
 //
 // # Shutdown
 //
-// Call http.Server.Shutdown and Member.Shutdown in either order. Stop the server
-// first if its requests use the member. It closes its listener, so nobody can
-// dial the member any more. Open streams stay, and the member dials the
-// connections that the others need to reach it. A member of an earlier release
-// cannot use those: while one runs, shut down the member first.
+// Call http.Server.Shutdown and Member.Shutdown in either order. Stop the
+// server first if its requests use the member. It closes its listener, so
+// nobody can dial the member any more. Open streams stay, and the member dials
+// the connections that the others need to reach it. A member of an earlier
+// release cannot use those: while one runs, shut down the member first.
 //
 // # Security
 //

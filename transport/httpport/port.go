@@ -46,7 +46,8 @@ type Port struct {
 }
 
 // Check returns an error that matches transport.ErrConfig if a secret could be
-// guessed, if clients would have a secret of the members, or if Path is invalid.
+// guessed, if clients would have a secret of the members, or if Path is
+// invalid.
 func (p *Port) Check() error {
 	if err := p.Secret.Check(); err != nil {
 		return err

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// fault changes what is wrong with the network, and wakes the dials, reads and writes that wait.
+// fault changes what is wrong with the network, and wakes the dials, reads and
+// writes that wait.
 func (n *Network) fault(change func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -48,7 +49,8 @@ func (n *Network) Stall(a, b string) {
 // paused, until Release. Heal does not end it.
 func (n *Network) Hold(name string) { n.fault(func() { n.held[name] = true }) }
 
-// Release ends Hold, and delivers what was held. If a host is not held, nothing changes.
+// Release ends Hold, and delivers what was held. If a host is not held, nothing
+// changes.
 func (n *Network) Release(name string) { n.fault(func() { delete(n.held, name) }) }
 
 // Latency delays each chunk on every link by a random time from min to max. If

@@ -8,10 +8,12 @@ import (
 )
 
 const (
-	// window is how many bytes a direction holds before its writer waits, as a socket's buffers do.
+	// window is how many bytes a direction holds before its writer waits, as a
+	// socket's buffers do.
 	window = 1 << 20
 
-	// small bounds the chunks that are joined: writes of a few bytes must not cost a hundred each.
+	// small bounds the chunks that are joined: writes of a few bytes must not cost
+	// a hundred each.
 	small = 4 << 10
 )
 

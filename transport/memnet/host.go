@@ -8,7 +8,8 @@ import (
 	"syscall"
 )
 
-// backlog is how many streams wait to be accepted; more are refused, as by a full listen queue.
+// backlog is how many streams wait to be accepted; more are refused, as by a
+// full listen queue.
 const backlog = 1024
 
 // Host is one place in a network. It implements zk.Transport. Its methods are
@@ -122,7 +123,8 @@ func (h *Host) Close() error {
 	return nil
 }
 
-// endLocked takes the host off the network, and calls end for each of its streams.
+// endLocked takes the host off the network, and calls end for each of its
+// streams.
 func (h *Host) endLocked(end func(*stream)) {
 	if h.closed {
 		return

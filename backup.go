@@ -85,9 +85,9 @@ func streamError(ctx context.Context, op string, err error) error {
 //
 // No lock gets a second holder: new sessions wait until the leases of the old
 // ones are over. Members and their connected Remotes confirm that at once. For
-// an owner that is cut off, or a client of ZooKeeper or HTTP, it takes up to
-// its session's timeout. Restore waits for that too. If ctx ends only then, it
-// returns nil: the backup is restored, and the ensemble waits by itself.
+// an owner that is partitioned, or a client of ZooKeeper or HTTP, it takes up
+// to its session's timeout. Restore waits for that too. If ctx ends only then,
+// it returns nil: the backup is restored, and the ensemble waits by itself.
 //
 // While a member runs a release that does not know format 6, Restore kills all
 // sessions first, as KillSession does, and waits until they have expired. If it

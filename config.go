@@ -79,7 +79,7 @@ type Config struct {
 	Peers []Peer
 
 	// Join are addresses of members of a running ensemble. A new member asks them
-	// to add it. Once it is added, Join has no meaning. The member gets a vote
+	// to add it. Later they only help to find the others. The member gets a vote
 	// when it is up to date. From then on it counts for the quorum until it is
 	// removed, even while it is gone. So call Leave on an instance that will not
 	// come back.
@@ -90,7 +90,7 @@ type Config struct {
 	// observer. A voter that has been unreachable for a minute loses its vote to
 	// an observer that is up to date, and is an observer when it comes back. An
 	// observer that has been unreachable for an hour is removed until it comes
-	// back. AddMember and RemoveMember still work. Use an odd number.
+	// back. AddMember and RemoveMember still work. Use an odd number, at most 15.
 	//
 	// With Voters all instances can have the same Config but for ID: one that
 	// Peers does not list joins through those that it does.
@@ -129,17 +129,17 @@ type Config struct {
 
 	// LeaseMargin is how long before the ensemble may expire a session the
 	// session's own lease ends. It must be longer than the clocks of two members
-	// can drift apart in one timeout. Default: a tenth of the timeout, at least
-	// 100 ms.
+	// can drift apart in one timeout. Default: a tenth of the timeout, but at
+	// least 100 ms and at most half.
 	LeaseMargin time.Duration
 
 	Heartbeat time.Duration // raft's heartbeat timeout; default 1 s, at least 500 ms
-	Election  time.Duration // raft's election timeout; default 1 s, at least 500 ms
+	Election  time.Duration // raft's election timeout; default 1 s, at least Heartbeat
 
 	MaxValueSize    int // bytes; default 1 MiB, at most 1.5 MiB
 	MaxTxnOps       int // operations of a transaction, except on the ZooKeeper port; default 1024, at most 65,536
 	MaxQueuedWrites int // requests that wait on this member; default 65,536
-	MaxQueuedBytes  int // bytes of these requests; default 64 MiB
+	MaxQueuedBytes  int // bytes of these requests; default 64 MiB, at least twice MaxValueSize
 	WatchBuffer     int // unread events that a watch has room for, 40 bytes each; default 128, at most 2^20
 
 	// MaxEphemerals is how many ephemerals a session may have, unless its

@@ -65,7 +65,7 @@
 //
 // # Handle errors
 //
-// A write is on the disks of a majority before it is acknowledged. It is
+// A majority of the voters has stored a write before it is acknowledged. It is
 // applied exactly once, whatever happens to leaders and connections, so there
 // is no "not leader" to retry. Match errors with errors.Is and a [Code], such
 // as [ErrNoNode]. If a call's context is canceled while its write is on the

@@ -28,13 +28,13 @@ const (
 	// ErrSystem is an internal error: a bug, or a failed disk. The member stops,
 	// and Member.Err has the cause.
 	ErrSystem Code = -1
-	// ErrInconsistent is the result of the operations of a transaction after the
-	// one that failed.
+	// ErrInconsistent is ZooKeeper's result for the operations of a transaction
+	// after the one that failed. Call.Codes has it; a TxnError does not.
 	ErrInconsistent Code = -2
 	// ErrDataInconsistency means that a log, snapshot or backup is damaged.
 	ErrDataInconsistency Code = -3
-	// ErrUnavailable means that no leader could be reached before the context was
-	// done.
+	// ErrUnavailable means that no leader, or on a Remote no member, could be
+	// reached before the context was done.
 	ErrUnavailable Code = -4
 	// ErrMarshalling means that a request could not be decoded.
 	ErrMarshalling Code = -5
@@ -75,8 +75,8 @@ const (
 	ErrInvalidACL Code = -114
 	// ErrAuthFailed means that an identity was refused.
 	ErrAuthFailed Code = -115
-	// ErrClosed means that the member or the session was closed. It matches
-	// fs.ErrClosed.
+	// ErrClosed means that the Member, the Remote or the session was closed. It
+	// matches fs.ErrClosed.
 	ErrClosed Code = -116
 	// ErrSessionMoved means that the session was attached elsewhere.
 	ErrSessionMoved Code = -118
@@ -108,12 +108,13 @@ const (
 	// ErrSuspended means that the session's lease has ended. The session may
 	// recover.
 	ErrSuspended Code = -1001
-	// ErrClusterMismatch means that a peer belongs to another ensemble.
+	// ErrClusterMismatch means that a peer belongs to another ensemble, or that
+	// this ensemble has met a larger one (Member.Health).
 	ErrClusterMismatch Code = -1002
 	// ErrTooLarge means that a value, path or transaction exceeds its limit.
 	ErrTooLarge Code = -1003
-	// ErrRolledBack is the result of an operation of a transaction that was fine
-	// while another failed, and of a write that the checks of its session refuse
+	// ErrRolledBack is the result of an operation of a transaction in which
+	// another has failed, and of a write that the checks of its session refuse
 	// (Session.Guarded).
 	ErrRolledBack Code = -1004
 	// ErrGuard means that OpCheckCreated, OpCheckAbsent or OpCheckChildren did not
@@ -154,16 +155,16 @@ const (
 	ErrOtherHistory Code = -1015
 )
 
-// Error is what every method of this package returns. errors.Is finds its Code
-// and its cause.
+// Error is the error of a call that has failed. errors.Is finds its Code and
+// its cause. Session.Err returns a bare Code instead.
 type Error struct {
 	Op   string // the operation, such as "create"
 	Path string // the znode, if there is one
 	Code Code
 
-	// MaybeApplied is true if, and only if, the outcome of a write is unknown: the
-	// caller stopped waiting, or the member stopped, when the request was already
-	// on its way. Reads never set it.
+	// MaybeApplied is true if, and only if, the outcome of a write is unknown. For
+	// example, the request was on its way when the caller stopped waiting, the
+	// member stopped, or a Remote's session expired. Reads never set it.
 	MaybeApplied bool
 
 	Err error // the cause, such as a context's error or a disk's, or details that the code does not have; or nil
@@ -229,7 +230,7 @@ func canceled(ctx context.Context, op, path string) error {
 // the error of that operation.
 type TxnError struct {
 	Index int     // of the operation that failed
-	Steps []error // one per operation; ErrRolledBack for those that were fine
+	Steps []error // one per operation; ErrRolledBack for all others
 }
 
 // Error names the failing operation and its error.

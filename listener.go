@@ -26,8 +26,8 @@ type Listener struct {
 }
 
 // Listener returns what a network listener needs of the session. Only a member
-// can listen: for a session of another process, the Listener's methods fail
-// with ErrUnimplemented or do nothing.
+// can listen: on a Remote, all methods but Identities fail with
+// ErrUnimplemented or do nothing.
 func (s *Session) Listener() *Listener {
 	h, _ := s.lease.Backend.(*hosted.Session)
 	return &Listener{&Session{lease: s.lease, member: s.member}, h}

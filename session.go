@@ -38,8 +38,8 @@ const (
 	StateSuspended
 	// StateExpired: the ensemble has ended the session. Final.
 	StateExpired
-	// StateClosed: the session was closed here, moved elsewhere, or its member was
-	// closed. Final.
+	// StateClosed: the session was closed here, moved elsewhere, or its Member or
+	// Remote was closed. Final.
 	StateClosed
 )
 
@@ -52,9 +52,9 @@ func (s State) String() string {
 }
 
 // SessionConfig describes a session. The zero value takes the member's
-// defaults.
+// defaults. [Remote.NewSession] says what a client may set.
 type SessionConfig struct {
-	// Timeout is how long the session lives on when its member is silent; 0 means
+	// Timeout is how long the session lives on without a heartbeat; 0 means
 	// Config.SessionTimeout. A timeout outside Config.MinTimeout and
 	// Config.MaxTimeout is changed to the nearest allowed one. The log mentions
 	// that, and Session.Timeout returns it.
@@ -63,8 +63,8 @@ type SessionConfig struct {
 	// Name is shown by Sessions and in logs; at most 256 bytes.
 	Name string
 
-	// Auth has the identities for access control lists. The member does not verify
-	// them, because the program is trusted.
+	// Auth has the identities for access control lists. A Member does not verify
+	// them, because its program is trusted. A Remote takes only digests.
 	Auth []Auth
 
 	// External leaves it to a listener to say that the session is alive: it lives
@@ -120,9 +120,9 @@ type SessionInfo struct {
 	Killed     bool
 }
 
-// SessionSource returns the session to work with. A *Member returns its shared
-// session, and a new one after an expiry. A *Session returns itself as long as
-// it lives.
+// SessionSource returns the session to work with. A *Member or *Remote returns
+// its shared session, and a new one after an expiry. A *Session returns itself
+// as long as it lives.
 type SessionSource interface {
 	Session(ctx context.Context) (*Session, error)
 }
@@ -186,8 +186,9 @@ func (ss *sharedSession) opened(s *Session, err error) (*Session, error) {
 //
 // On a member a session is cheap and has no goroutine. It ends with the
 // member's process, unless a listener attaches it elsewhere in time. On a
-// [Remote] each session has a connection and a goroutine, and outlives the
-// member that serves it.
+// [Remote] each session has a connection and goroutines of its own, and each
+// read is a round trip. Its member is the one that it is connected to at the
+// moment, whose Config sets its limits. The session outlives that member.
 type Session struct {
 	_      noCopy
 	lease  *session.Lease // shared with the Sessions that Sub and Guarded derive
@@ -196,8 +197,8 @@ type Session struct {
 	guard  *session.Guard // of Guarded; nil for most
 }
 
-// Session returns s itself, or an error once it is over. So recipes can take a
-// Session or a Member.
+// Session returns s itself, or an error once it is over. So a Session is a
+// SessionSource.
 func (s *Session) Session(ctx context.Context) (*Session, error) {
 	if ctx == nil {
 		return nil, badContext("session")
@@ -265,7 +266,7 @@ func (s *Session) Deadline() time.Time { return s.lease.Deadline() }
 func (s *Session) Context() context.Context { return s.lease.Context() }
 
 // ContextWhile returns a context that ends when ctx does, when the lease ends,
-// or as soon as this member learns that the znode created at t is gone. In the
+// or as soon as the session learns that the znode created at t is gone. In the
 // last case its cause is ErrNoNode. Recipes build their locks and leaderships
 // on it. It starts no goroutine. Call cancel to free it. Errors: ErrNoNode if
 // that znode is not there now, ErrNoAuth if the session may not read it.
@@ -331,14 +332,16 @@ func (s *Session) Done() <-chan struct{} { return s.lease.Done() }
 // they may also match ErrOtherHistory.
 func (s *Session) Err() error { return s.lease.Err() }
 
-// Now returns the ensemble's time as far as this member knows it. That is the
+// Now returns the ensemble's time as far as the session knows it. That is the
 // leader's timestamp of the last entry, continued by the local monotonic clock.
-// It never goes back on one member. So after a time without a leader, or if the
-// leader slows its timestamps down, it can be ahead of them. It then stands
-// still until they have caught up.
+// A Remote takes it from its member's last reply. It never goes back on one
+// member, or in one session of a Remote. So after a time without a leader, or
+// if the leader slows its timestamps down, it can be ahead of them. It then
+// stands still until they have caught up.
 func (s *Session) Now() time.Time { return s.lease.Backend.Now() }
 
-// LastZxid returns the zxid of the last request that this member has applied.
+// LastZxid returns the zxid of the last request that the session's member has
+// applied. On a Remote it is the newest that a reply has shown, so it can lag.
 func (s *Session) LastZxid() Zxid { return s.lease.Backend.LastZxid() }
 
 // Sub returns a Session with the same id whose paths start below prefix: for
@@ -361,7 +364,7 @@ func (s *Session) local(path string) string { return state.TrimPrefix(s.prefix, 
 // Close ends the session. Before it returns, its ephemerals are deleted and its
 // watches closed. It waits at most for the session's timeout, after which the
 // ensemble ends the session by itself. An error means that the session and its
-// ephemerals may live on until then, because no leader was found, the member
+// ephemerals may live on until then, because no leader was reached, the member
 // has stopped, or a listener has detached the session. You may close twice.
 func (s *Session) Close() error {
 	if s.guard != nil {
@@ -416,8 +419,8 @@ func (m *Member) SessionTimeouts() (least, most time.Duration) {
 
 // KillSession ends a session from outside. Its heartbeats are no longer
 // acknowledged, so its owner is suspended, and the session expires a full
-// timeout later. So the holder of a lock notices before another session gets
-// it. Error: ErrUnknownSession.
+// timeout after the last one that was. So the holder of a lock notices before
+// another session gets it. Error: ErrUnknownSession.
 func (m *Member) KillSession(ctx context.Context, id SessionID) error {
 	const op = "kill session"
 	return m.adminCall(ctx, op, "", func() error {

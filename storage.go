@@ -194,7 +194,8 @@ const (
 	snapshotsName = "snapshots"
 )
 
-// Compact takes a snapshot now, and drops the log before it.
+// Compact takes a snapshot now, and drops the log before it, except for its
+// last entries (see Config.SnapshotBytes).
 func (m *Member) Compact(ctx context.Context) error {
 	if err := m.checkCall(ctx, "compact"); err != nil {
 		return err

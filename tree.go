@@ -81,7 +81,7 @@ const (
 	Persistent CreateMode = 0
 	Ephemeral  CreateMode = 1 << (iota - 1) // goes with its session
 	Sequential                              // a number from the parent is appended to the name
-	Container                               // goes once it has lost its last child
+	Container                               // goes with its data once it has lost its last child
 	Parents                                 // creates missing parents in the same transaction
 )
 
@@ -148,9 +148,10 @@ func (s *Session) DeleteTree(ctx context.Context, path string) error {
 type ReadOption time.Duration
 
 const (
-	// ReadYourWrites is the default: it reads the member's own state, which is
-	// never behind this session's writes and events. It needs no quorum, except
-	// that a member that has restarted must have caught up once.
+	// ReadYourWrites is the default: it reads the state of the session's member,
+	// which is never behind this session's writes and events. It needs no quorum,
+	// except that a member that has restarted must have caught up once. On a
+	// Remote it waits for a connection.
 	ReadYourWrites ReadOption = iota
 	// Local is the same as ReadYourWrites.
 	//
@@ -165,7 +166,9 @@ const (
 // Fresh makes a read reflect every write that was acknowledged more than d
 // before it began, or fail with ErrStale. A member confirms with a quorum that
 // it is current once every Config.Heartbeat. If that was longer ago than d, the
-// read asks again, and waits for at most Config.Election.
+// read asks again, and waits for at most Config.Election. On a Remote it also
+// fails if no member answers within d, or within a sixth of the session's
+// timeout if that is longer.
 func Fresh(d time.Duration) ReadOption { return -ReadOption(max(d, 1)) }
 
 // beginRead checks a read, and waits until the backend is as fresh as opts
@@ -194,8 +197,8 @@ func (s *Session) awaitFresh(ctx context.Context, at *session.Target, opts []Rea
 	return nil
 }
 
-// Sync returns once this member has applied everything that was acknowledged
-// anywhere before the call. A read after it is linearizable.
+// Sync returns once the session's member has applied everything that was
+// acknowledged anywhere before the call. A read after it is linearizable.
 func (s *Session) Sync(ctx context.Context) error {
 	return s.awaitFresh(ctx, &session.Target{Op: "sync"}, []ReadOption{Linearizable})
 }
@@ -250,7 +253,8 @@ func (s *Session) exists(ctx context.Context, path string, opts []ReadOption, r 
 }
 
 // Children returns the names of a znode's children in byte order, and its Stat.
-// Errors: ErrNoNode, ErrNoAuth. For large directories use ChildrenSeq.
+// Errors: ErrNoNode, ErrNoAuth, and on a Remote ErrTooLarge above 64 MiB of
+// names. For large directories use ChildrenSeq.
 func (s *Session) Children(ctx context.Context, path string, opt ...ReadOption) ([]string, Stat, error) {
 	return s.children(ctx, path, opt, nil)
 }
@@ -337,10 +341,10 @@ func (s *Session) SequentialAfter(ctx context.Context, path, after string, opt .
 }
 
 // Preceding returns the nearest sibling before path, in the order of sequence
-// numbers, whose name matches. It is false if there is none. It takes O(log n)
-// if the nearest one matches, copies nothing, and needs no list. match runs
-// under the state's lock, so it must only look at the name. If the session may
-// not read the sibling, it gets only its path, which Children shows too.
+// numbers, whose name matches. It is false if there is none. If the nearest one
+// matches, it takes O(log n), or one round trip on a Remote. On a member match
+// runs under the state's lock, so it must only look at the name. If the session
+// may not read the sibling, it gets only its path, which Children shows too.
 // Errors: ErrNoNode if path is gone, ErrNoAuth.
 func (s *Session) Preceding(
 	ctx context.Context, path string, match func(name string) bool, opt ...ReadOption,
@@ -364,7 +368,8 @@ func (s *Session) Preceding(
 
 // Walk yields root and everything below it as it was at one zxid, with the
 // children of each directory in order. If the session may not read a znode, it
-// leaves out that znode and everything below it.
+// leaves out that znode and everything below it. It reads a View, and so can
+// fail with ErrViewExpired.
 func (s *Session) Walk(ctx context.Context, root string, opt ...ReadOption) iter.Seq2[Znode, error] {
 	return func(yield func(Znode, error) bool) {
 		stopped := false

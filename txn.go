@@ -192,12 +192,12 @@ func (s *Session) Txn(ctx context.Context, ops ...Op) ([]Result, error) {
 
 // TxnLate is Txn for callers that have to clean up after themselves. If ctx
 // ends while the transaction's outcome is unknown, TxnLate returns as Txn does,
-// with MaybeApplied, and the member still completes the transaction. When the
-// outcome is known, it calls late once, on a goroutine of its own, with what
-// Txn would have returned. In all other cases it does not call late. The
-// member's Close waits for late, within its limit, so late must not close the
-// member. Once the member is stopping, writes in late are refused with
-// ErrClosed.
+// with MaybeApplied, and the transaction goes on. When it is over, the session
+// calls late once, on a goroutine of its own, with what Txn would have
+// returned. In all other cases it does not call late. Member.Close waits for
+// late, within its limit, so late must not close the member. Once the member is
+// stopping, writes in late are refused with ErrClosed. Remote.Close does not
+// wait for late.
 func (s *Session) TxnLate(ctx context.Context, late func([]Result, error), ops ...Op) ([]Result, error) {
 	w := session.Write{Op: "txn"}
 	w.Late = func(out state.Outcome, err error) {

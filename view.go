@@ -17,6 +17,9 @@ import (
 // changes. All Views of a member together may keep 256 MiB of that. Beyond it
 // the oldest View ends, and its methods fail with ErrViewExpired. A View is for
 // one goroutine.
+//
+// On a Remote the member holds the View, and reading it takes round trips. It
+// also ends with ErrViewExpired when its connection does.
 type View struct {
 	source session.View
 	prefix string // of the Session, see Session.Sub

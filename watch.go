@@ -23,8 +23,8 @@ const (
 	EventChildren // a child was created or deleted
 
 	// EventOverflow says that events may be missing: read again, then continue.
-	// Either the consumer was too slow, or a client had no connection while
-	// something changed.
+	// Either the consumer or its connection was too slow, or a client had no
+	// connection while something changed.
 	EventOverflow
 
 	// EventSession says that the session is over, in the State the event carries.
@@ -101,8 +101,9 @@ func (s *Session) oneShot() (*watch.Receiver, <-chan Event) {
 
 // GetW is Get with a one-shot watch on the znode's data. The channel yields one
 // event and is then closed. The event comes when the znode is changed or
-// deleted; if the session ends first, it is EventSession. When ctx ends, the
-// channel is closed without an event. If Get fails, no watch is left.
+// deleted; if the session ends first, it is EventSession. On a Remote it may be
+// EventOverflow after a reconnect. When ctx ends, the channel is closed without
+// an event. If Get fails, no watch is left.
 func (s *Session) GetW(ctx context.Context, path string) ([]byte, Stat, <-chan Event, error) {
 	r, events := s.oneShot()
 	data, st, err := s.get(ctx, path, nil, r)
@@ -161,11 +162,12 @@ func (s *Session) Watch(ctx context.Context, path string, kind WatchKind) (*Watc
 	return &Watch{lease: s.lease, ctx: ctx, r: r, events: events, from: from}, nil
 }
 
-// WatchFunc is Watch for consumers that must not lose an event. It calls fn
-// with each event, in order, before any read can show the change. It does so
-// under the state machine's lock, so fn must not block or call back. Soon after
-// ctx has ended, or after EventSession, fn is called no more. In a process that
-// is not a member, fn gets an EventOverflow for what it has missed.
+// WatchFunc is Watch without a buffer that could overflow. It calls fn with
+// each event, in order, before any read can show the change. It does so under
+// the state machine's lock, or on a Remote on the goroutine of its connection.
+// So fn must not block or call back. Soon after ctx has ended, or after
+// EventSession, fn is called no more. On a Remote fn can still get an
+// EventOverflow, for what a lost or slow connection has missed.
 func (s *Session) WatchFunc(ctx context.Context, path string, kind WatchKind, fn func(Event)) error {
 	if fn == nil {
 		return badFunction("watch", path)
@@ -197,8 +199,8 @@ func (w *Watch) Events() <-chan Event { return w.events }
 // From returns the zxid after which the watch reports every matching change.
 func (w *Watch) From() Zxid { return w.from }
 
-// Err returns why Events was closed: ctx's error, ErrSessionExpired, or
-// ErrClosed after Close. Before that it is nil.
+// Err returns why Events was closed: ctx's error, the session's, or ErrClosed
+// after Close. Before that it is nil.
 func (w *Watch) Err() error {
 	ended, lost := w.lease.Backend.WatchEnded(w.r)
 	switch {

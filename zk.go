@@ -47,10 +47,10 @@ type Member struct {
 // ErrDataInconsistency if its files are damaged, ErrUnimplemented if a newer
 // release has written them, and what the disk or the network reports.
 //
-// If Dir has the state of a member, Peers and Join only help to find the
-// others. Otherwise the new member joins through Join, or bootstraps an
-// ensemble with Peers, or is an ensemble of one. So you can always use the same
-// Config.
+// If Dir has the state of a member, Peers, Join and Discover only help to find
+// the others. Otherwise the new member uses them to join or bootstrap an
+// ensemble. Without them it is an ensemble of one. So you can always use the
+// same Config.
 func Open(ctx context.Context, cfg Config) (*Member, error) {
 	if ctx == nil {
 		return nil, badContext("open")
@@ -311,8 +311,9 @@ const closeBound = 5 * time.Second
 // pending calls return, watches end, goroutines and files are gone. It returns
 // within 5 s. If a system call on the store hangs for longer, it returns
 // ErrStalled, touches nothing afterwards, and the directory stays locked. It is
-// idempotent. Its locks stay held until its sessions expire, or it restarts.
-// For a graceful stop, call Shutdown instead.
+// idempotent. Its locks stay held until its sessions expire. If it restarts
+// before that, its next shared session closes the last one. For a graceful
+// stop, call Shutdown instead.
 func (m *Member) Close() error {
 	go m.shutdown()
 	select {

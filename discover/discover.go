@@ -17,9 +17,9 @@ import (
 )
 
 // Func returns the addresses of all instances, each as "host:port". It may
-// leave out the caller's own. The member calls it again and again until it
-// belongs to an ensemble, and the leader once a minute. It should return within
-// 5 seconds, because ctx is done then.
+// leave out the caller's own. A member calls it repeatedly until it belongs to
+// an ensemble, and later while it knows no leader. The leader calls it every 10
+// seconds. It should return quickly: ctx is canceled after 1 to 5 seconds.
 type Func func(ctx context.Context) ([]string, error)
 
 // Gathering is called by package zk.

@@ -18,8 +18,8 @@ import (
 
 // Config describes an ensemble. The zero value works.
 type Config struct {
-	// Base is the template of each member's configuration. ID, Peers, Transport,
-	// Storage and Dir are filled in.
+	// Base is the template of each member's configuration. ID, Peers, Join,
+	// Transport, Advertise, and Storage or Dir are filled in. Secret is ignored.
 	Base zk.Config
 
 	// Configure, if not nil, changes the configuration of member i, which is Base
@@ -139,7 +139,8 @@ func (c *Cluster) Up(i int) bool {
 	}
 }
 
-// Leader returns the leader, once there is one that most members agree on.
+// Leader returns the leader, once there is one that most running members agree
+// on.
 func (c *Cluster) Leader(ctx context.Context) (int, error) {
 	for {
 		votes := map[string]int{}

@@ -25,7 +25,7 @@ var onMembersOnly = map[string]*regexp.Regexp{
 			`member_closes|/the_member_dies|^TestRightReactions/.*whole_ensemble_restarts`),
 	"it counts what a member does, and a client reads in pages and attaches": regexp.MustCompile(
 		`^Test(AtomicallyCost|TwoPhaseCost|ElectionManyCandidates|LockManyWaiters|SemaphoreManyWaiters|RWLockWakeups|` +
-			`TTLPresenceOfALeaderThatIsBehind|PeerControls)$|^TestPeerControls/`),
+			`TTLPresenceOfALeaderThatIsBehind)$`),
 	"a member learns outcomes after the session has ended, and a client calls them unknown": regexp.MustCompile(
 		`^TestPeer05AnswerOfValueLost/the_session_`),
 	"it needs Session.Listener": regexp.MustCompile(

@@ -56,6 +56,55 @@ func costs(t *testing.T, ctx context.Context, c *zktest.Cluster, what string, wa
 	}
 }
 
+// total adds up the counters of the members.
+func (sc *scene) total() (sum zk.Stats) {
+	synctest.Wait()
+	for _, m := range sc.at {
+		st := sc.c.Member(m).Stats()
+		sum.Writes += st.Writes
+		sum.Frames += st.Frames
+		sum.Reads += st.Reads
+		sum.LinearReads += st.LinearReads
+		sum.Watches += st.Watches
+	}
+	return sum
+}
+
+// costs returns a function that fails unless fn costs that many writes and
+// linearizable reads, and at most that many local reads.
+func (sc *scene) costs(t *testing.T, ctx context.Context) func(what string, writes, linear, mostReads int64, fn func()) {
+	return func(what string, writes, linear, mostReads int64, fn func()) {
+		t.Helper()
+		must(t, sc.c.Quiesce(ctx))
+		a := sc.total()
+		fn()
+		must(t, sc.c.Quiesce(ctx))
+		b := sc.total()
+		if w := b.Writes - a.Writes; w != writes || b.Frames-a.Frames != writes {
+			t.Errorf("%s: %d writes in %d log entries, want %d", what, w, b.Frames-a.Frames, writes)
+		}
+		if l := b.LinearReads - a.LinearReads; l != linear {
+			t.Errorf("%s: %d rounds of messages, want %d", what, l, linear)
+		}
+		if r := b.Reads - a.Reads; r > mostReads {
+			t.Errorf("%s: %d local reads, want at most %d", what, r, mostReads)
+		}
+	}
+}
+
+// spendOn returns what fn costs one member.
+func spendOn(m *zk.Member, fn func()) price {
+	synctest.Wait()
+	zxid, before := m.Applied(), m.Stats()
+	fn()
+	synctest.Wait()
+	after := m.Stats()
+	return price{
+		int64(m.Applied() - zxid), after.Writes - before.Writes, after.LinearReads - before.LinearReads,
+		after.Watches - before.Watches, after.Reads - before.Reads, after.Scanned - before.Scanned,
+	}
+}
+
 // What a barrier costs is what its comment says.
 func TestBarrierCost(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

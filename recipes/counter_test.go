@@ -261,13 +261,8 @@ func TestCounterCost(t *testing.T) {
 		n := recipes.NewCounter(s, "/c")
 		costs := func(what string, entries, linear, watches int64, fn func()) {
 			t.Helper()
-			synctest.Wait()
-			z, before := m.Applied(), m.Stats()
-			fn()
-			synctest.Wait()
-			after := m.Stats()
-			if e, l, w := int64(m.Applied()-z), after.LinearReads-before.LinearReads, after.Watches-before.Watches; e != entries || l != linear || w != watches {
-				t.Errorf("%s: %d log entries, %d rounds, %d watches; want %d, %d, %d", what, e, l, w, entries, linear, watches)
+			if p := spendOn(m, fn); p.entries != entries || p.rounds != linear || p.watches != watches {
+				t.Errorf("%s: %+v, want %d entries, %d rounds, %d watches", what, p, entries, linear, watches)
 			}
 		}
 		costs("the first add", 1, 0, 0, func() { n.Add(ctx, 1) })

@@ -77,16 +77,10 @@ type hustings struct {
 func onHustings(t *testing.T, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, h *hustings)) {
 	t.Helper()
 	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		f := follower(t, ctx, c)
-		h := &hustings{c: c, at: [3]int{f, (f + 1) % 3, (f + 2) % 3}}
-		for i, m := range h.at {
-			var timeout time.Duration
-			if i > 0 {
-				timeout = 2 * time.Minute
-			}
-			s, err := newSession(ctx, c.Member(m), zk.SessionConfig{Timeout: timeout})
-			must(t, err)
-			h.s[i], h.e[i] = s, recipes.NewElection(s, "/app/leader")
+		sc := newScene(t, ctx, c)
+		h := &hustings{c: c, at: sc.at, s: sc.s}
+		for i, s := range h.s {
+			h.e[i] = recipes.NewElection(s, "/app/leader")
 		}
 		fn(t, ctx, h)
 		c.Heal()
@@ -186,13 +180,8 @@ func TestElectionCost(t *testing.T) {
 		m := h.c.Member(h.at[0])
 		costs := func(what string, entries, linear int64, fn func()) {
 			t.Helper()
-			synctest.Wait()
-			z, before := m.Applied(), m.Stats()
-			fn()
-			synctest.Wait()
-			after := m.Stats()
-			if n := int64(m.Applied() - z); n != entries || after.LinearReads-before.LinearReads != linear {
-				t.Errorf("%s: %d log entries and %d rounds, want %d and %d", what, n, after.LinearReads-before.LinearReads, entries, linear)
+			if p := spendOn(m, fn); p.entries != entries || p.rounds != linear {
+				t.Errorf("%s: %+v, want %d entries, %d rounds", what, p, entries, linear)
 			}
 		}
 		var l *recipes.Leadership

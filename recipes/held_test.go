@@ -22,38 +22,9 @@ type reaction struct {
 	fn    func(t *testing.T, ctx context.Context, sc *scene)
 }
 
-// reactions is the table "What happens by default" of docs/spec/recipes.md: one sub-test for each cell.
+// reactions has the cells of the table "What happens by default" in
+// docs/spec/recipes.md that only Lock is tested for. rightReactions has the rest.
 var reactions = []reaction{
-	{"session suspended", "waits", func(t *testing.T, ctx context.Context, sc *scene) {
-		h := acquire(t, ctx, sc.locks[1])
-		next := queue(t, ctx, sc.locks[0])
-		place := inLine(t, ctx, sc.locks[0])[1].Path
-		sc.suspend(t, 0)
-		waiting(t, next)
-		sc.c.Heal()
-		sc.active(t, 0)
-		waiting(t, next)
-		if list := inLine(t, ctx, sc.locks[0]); len(list) != 2 || list[1].Path != place {
-			t.Fatalf("in line: %+v", list)
-		}
-		must(t, h.Release(ctx))
-		must(t, granted(t, next).Release(ctx))
-	}},
-	{"session suspended", "is next", func(t *testing.T, ctx context.Context, sc *scene) {
-		h := acquire(t, ctx, sc.locks[1])
-		next := queue(t, ctx, sc.locks[0])
-		l := sc.at[1]
-		if sc.c.Member(sc.at[2]).Role() == zk.RoleLeader {
-			l = sc.at[2]
-		}
-		// Its heartbeats do not arrive, what is committed does: the release is seen, but there is no lease.
-		sc.c.Network().Cut(zktest.Name(sc.at[0]), zktest.Name(l))
-		eventually(t, "not suspended", func() bool { return sc.s[0].State() == zk.StateSuspended })
-		must(t, h.Release(ctx))
-		waiting(t, next)
-		sc.c.Heal()
-		must(t, granted(t, next).Release(ctx))
-	}},
 	{"session suspended", "tries", func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[1])
 		must(t, sc.c.Quiesce(ctx))
@@ -64,66 +35,10 @@ var reactions = []reaction{
 		wants(t, soon(t, "no answer", try).err, recipes.ErrNotAcquired)
 		must(t, h.Release(ctx))
 	}},
-	{"session suspended", "holds", func(t *testing.T, ctx context.Context, sc *scene) {
-		h := acquire(t, ctx, sc.locks[0])
-		next := queue(t, ctx, sc.locks[1])
-		sc.suspend(t, 0)
-		isLost(t, h, zk.ErrSuspended)
-		waiting(t, next)
-		sc.c.Heal()
-		sc.active(t, 0)
-		if sc.s[0].Err() != nil {
-			t.Fatal("the session did not recover")
-		}
-		isLost(t, h, zk.ErrSuspended) // for good
-		must(t, granted(t, next).Release(ctx))
-	}},
-	{"session expired", "waits", func(t *testing.T, ctx context.Context, sc *scene) {
-		h := acquire(t, ctx, sc.locks[1])
-		next := queue(t, ctx, sc.locks[0])
-		must(t, sc.c.Expire(ctx, sc.s[0]))
-		synctest.Wait()
-		select {
-		case a := <-next: // at once: no time has passed since
-			wants(t, a.err, zk.ErrSessionExpired)
-		default:
-			t.Fatal("it waits although its session is over")
-		}
-		isHeld(t, h)
-		must(t, h.Release(ctx))
-	}},
 	{"session expired", "tries", func(t *testing.T, ctx context.Context, sc *scene) {
 		must(t, sc.c.Expire(ctx, sc.s[0]))
 		_, err := sc.locks[0].TryAcquire(ctx)
 		wants(t, err, zk.ErrSessionExpired)
-	}},
-	{"session expired", "holds", func(t *testing.T, ctx context.Context, sc *scene) {
-		h := acquire(t, ctx, sc.locks[0])
-		lostAt := stopwatch(h.Lost())
-		next := queue(t, ctx, sc.locks[1])
-		over := sc.c.Expire(ctx, sc.s[0])
-		a := soon(t, "not granted", next)
-		must(t, errors.Join(over, a.err))
-		if end := lostAt(); end.After(a.at) {
-			t.Fatalf("granted at %v, lost at %v", a.at, end)
-		}
-		isLost(t, h, zk.ErrSuspended)
-		n := a.h
-		must(t, n.Release(ctx))
-	}},
-	{"leader changes", "waits", func(t *testing.T, ctx context.Context, sc *scene) {
-		h := acquire(t, ctx, sc.locks[0])
-		next := queue(t, ctx, sc.locks[0])
-		watches := sc.c.Member(sc.at[0]).Stats().Watches
-		for range 3 {
-			must(t, sc.c.Member(sc.at[0]).TransferLeadership(ctx, ""))
-			waiting(t, next)
-		}
-		if n := sc.c.Member(sc.at[0]).Stats().Watches; n != watches {
-			t.Errorf("%d watches were %d", n, watches)
-		}
-		must(t, h.Release(ctx))
-		must(t, granted(t, next).Release(ctx))
 	}},
 	{"leader changes", "tries", func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[1])
@@ -147,35 +62,6 @@ var reactions = []reaction{
 		must(t, h.Release(ctx))
 		must(t, granted(t, try).Release(ctx))
 	}},
-	{"leader crashes", "holds", func(t *testing.T, ctx context.Context, sc *scene) {
-		s, err := newSession(ctx, sc.c.Member(sc.at[0]), zk.SessionConfig{Timeout: 10 * time.Second}) // elections take less
-		must(t, err)
-		h := acquire(t, ctx, recipes.NewLock(s, "/app/lock"))
-		l := leader(t, ctx, sc.c)
-		must(t, sc.c.Crash(l))
-		if leader(t, ctx, sc.c) == l {
-			t.Fatal("the same leader")
-		}
-		must(t, h.Verify(ctx))
-		isHeld(t, h)
-		must(t, sc.c.Restart(ctx, l))
-		must(t, sc.c.Member(l).Ready(ctx))
-		isHeld(t, h)
-		must(t, h.Release(ctx))
-	}},
-	{"no quorum", "waits", func(t *testing.T, ctx context.Context, sc *scene) {
-		h := acquire(t, ctx, sc.locks[1])
-		next := queue(t, ctx, sc.locks[0])
-		sc.c.Partition([]int{0}, []int{1}, []int{2})
-		time.Sleep(30 * time.Second) // longer than its lease, shorter than the holder's
-		if sc.s[0].State() != zk.StateSuspended {
-			t.Fatal(sc.s[0].State())
-		}
-		waiting(t, next)
-		sc.c.Heal()
-		must(t, h.Release(ctx))
-		must(t, granted(t, next).Release(ctx))
-	}},
 	{"no quorum", "tries", func(t *testing.T, ctx context.Context, sc *scene) {
 		sc.c.Partition([]int{0}, []int{1}, []int{2})
 		try := start(ctx, sc.locks[0].TryAcquire)
@@ -183,39 +69,6 @@ var reactions = []reaction{
 		waiting(t, try)
 		sc.c.Heal()
 		must(t, granted(t, try).Release(ctx))
-	}},
-	{"no quorum", "holds", func(t *testing.T, ctx context.Context, sc *scene) {
-		h := acquire(t, ctx, sc.locks[0])
-		next := queue(t, ctx, sc.locks[1])
-		deadline := sc.s[0].Deadline()
-		sc.c.Partition([]int{0}, []int{1}, []int{2})
-		soon(t, "not lost", h.Lost())
-		if time.Now().After(deadline.Add(sc.s[0].Timeout())) { // HELD-L1; what was acknowledged during the cut counts
-			t.Errorf("lost %v after the lease it had when the quorum was lost", time.Since(deadline))
-		}
-		isLost(t, h, zk.ErrSuspended)
-		waiting(t, next)
-		if len(inLine(t, ctx, sc.locks[1])) != 2 {
-			t.Error("its znode went without a quorum")
-		}
-		sc.c.Heal()
-		must(t, granted(t, next).Release(ctx)) // its znode went
-	}},
-	{"ctx ends", "waits", func(t *testing.T, ctx context.Context, sc *scene) {
-		h := acquire(t, ctx, sc.locks[1])
-		some, cancel := context.WithCancelCause(ctx)
-		next := queue(t, some, sc.locks[0])
-		after := queue(t, ctx, sc.locks[2])
-		cancel(zk.ErrNotMember)
-		began := time.Now()
-		a := soon(t, "still waiting", next)
-		wants(t, a.err, context.Canceled, zk.ErrNotMember)
-		if a.at != began {
-			t.Error("time had to pass")
-		}
-		waiting(t, after)
-		must(t, h.Release(ctx))
-		must(t, granted(t, after).Release(ctx)) // its znode is in nobody's way
 	}},
 	{"ctx ends", "tries", func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[1])
@@ -228,33 +81,6 @@ var reactions = []reaction{
 		sc.c.Heal()
 		must(t, h.Release(ctx))
 	}},
-	{"ctx ends", "holds", func(t *testing.T, ctx context.Context, sc *scene) {
-		some, cancel := context.WithCancel(ctx)
-		h := acquire(t, some, sc.locks[0])
-		cancel()
-		time.Sleep(time.Minute)
-		isHeld(t, h)
-		must(t, h.Verify(ctx))
-		must(t, h.Release(ctx))
-		some, cancel = context.WithCancel(ctx)
-		h, err := sc.locks[0].TryAcquire(some)
-		must(t, err)
-		cancel()
-		time.Sleep(time.Minute)
-		isHeld(t, h)
-		must(t, h.Release(ctx))
-	}},
-	{"holder's process dies", "waits", func(t *testing.T, ctx context.Context, sc *scene) {
-		acquire(t, ctx, sc.locks[0])
-		next := queue(t, ctx, sc.locks[1])
-		began := time.Now()
-		must(t, sc.c.Crash(sc.at[0]))
-		h := granted(t, next)
-		if took := time.Since(began); took < sc.s[0].Timeout()/2 || took > 3*sc.s[0].Timeout() {
-			t.Errorf("granted after %v, its timeout is %v", took, sc.s[0].Timeout())
-		}
-		must(t, h.Release(ctx))
-	}},
 	{"holder's process dies", "tries", func(t *testing.T, ctx context.Context, sc *scene) {
 		acquire(t, ctx, sc.locks[0])
 		must(t, sc.c.Crash(sc.at[0]))
@@ -264,22 +90,6 @@ var reactions = []reaction{
 		h, err := sc.locks[1].TryAcquire(ctx)
 		must(t, err)
 		must(t, h.Release(ctx))
-	}},
-	{"holder's session closes", "waits", func(t *testing.T, ctx context.Context, sc *scene) {
-		acquire(t, ctx, sc.locks[0])
-		next := queue(t, ctx, sc.locks[1])
-		began := time.Now()
-		must(t, sc.s[0].Close())
-		h := granted(t, next)
-		if took := time.Since(began); took > 200*time.Millisecond {
-			t.Errorf("granted after %v", took)
-		}
-		must(t, h.Release(ctx))
-	}},
-	{"holder's session closes", "holds", func(t *testing.T, ctx context.Context, sc *scene) {
-		h := acquire(t, ctx, sc.locks[0])
-		must(t, sc.s[0].Close())
-		isLost(t, h, zk.ErrClosed)
 	}},
 	{"holder's member closes", "both", func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
@@ -296,68 +106,40 @@ var reactions = []reaction{
 		must(t, h.Release(ctx))
 		must(t, n.Release(ctx))
 	}},
-	{"waiter's session closes", "waits", func(t *testing.T, ctx context.Context, sc *scene) {
+	{"snapshot installed", "waits behind who stays", func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[1])
+		between := queue(t, ctx, sc.locks[2])
 		next := queue(t, ctx, sc.locks[0])
-		must(t, sc.s[0].Close())
-		wants(t, soon(t, "still waiting", next).err, zk.ErrClosed)
-		must(t, h.Release(ctx))
-	}},
-	{"operator deletes the znode", "waits", func(t *testing.T, ctx context.Context, sc *scene) {
-		h := acquire(t, ctx, sc.locks[1])
-		next := queue(t, ctx, sc.locks[0])
-		must(t, sc.s[1].Delete(ctx, inLine(t, ctx, sc.locks[1])[1].Path, zk.AnyVersion))
-		wants(t, soon(t, "still waiting", next).err, recipes.ErrBroken)
-		if n := len(inLine(t, ctx, sc.locks[1])); n != 1 { // it did not join again at the end
-			t.Errorf("%d in line", n)
-		}
-		must(t, h.Release(ctx))
-	}},
-	{"operator deletes the znode", "holds", func(t *testing.T, ctx context.Context, sc *scene) {
-		h := acquire(t, ctx, sc.locks[0])
-		must(t, sc.c.Quiesce(ctx))
-		next := queue(t, ctx, sc.locks[1])
-		must(t, sc.s[0].Delete(ctx, h.Path(), zk.AnyVersion)) // answered once it is applied here
-		isLost(t, h, zk.ErrNoNode)                            // HELD-L1
-		n := granted(t, next)
-		if n.Token() <= h.Token() { // HELD-S2
-			t.Errorf("token %v after %v", n.Token(), h.Token())
-		}
-		must(t, n.Release(ctx))
-	}},
-	{"operator deletes the parent", "both", func(t *testing.T, ctx context.Context, sc *scene) {
-		h := acquire(t, ctx, sc.locks[0])
-		must(t, sc.c.Quiesce(ctx))
-		first, second := queue(t, ctx, sc.locks[1]), queue(t, ctx, sc.locks[2])
-		must(t, sc.s[0].DeleteTree(ctx, "/app"))
-		isLost(t, h, zk.ErrNoNode)
-		for _, next := range []<-chan attempt{first, second} {
-			wants(t, soon(t, "still waiting", next).err, recipes.ErrBroken)
-		}
-		n, err := sc.locks[0].TryAcquire(ctx)
-		must(t, err)
-		if n.Token() <= h.Token() { // HELD-S2: sequence numbers begin again, tokens do not
-			t.Errorf("token %v after %v", n.Token(), h.Token())
-		}
-		if n.Path()[len(n.Path())-10:] != "0000000000" {
-			t.Errorf("path %s", n.Path())
-		}
-		must(t, n.Release(ctx))
-	}},
-	{"foreign child", "both", func(t *testing.T, ctx context.Context, sc *scene) {
-		foreign := func(path string) {
-			_, err := sc.s[1].Create(ctx, "/app/lock/"+path, nil, zk.Ephemeral|zk.Sequential|zk.Parents)
-			must(t, err)
-		}
-		foreign("x-")
-		h := acquire(t, ctx, sc.locks[0])
-		foreign("y-")
-		next := queue(t, ctx, sc.locks[2])
-		foreign("z-")
-		isHeld(t, h)
+		bySnapshot(t, ctx, sc.c, sc.at[0], sc.s[1], func() {
+			must(t, h.Release(ctx))
+			h = granted(t, between)
+		})
+		waiting(t, next) // LOCK-S1
 		must(t, h.Release(ctx))
 		must(t, granted(t, next).Release(ctx))
-		must(t, sc.s[1].DeleteTree(ctx, "/app/lock"))
+	}},
+	{"snapshot installed", "holds", func(t *testing.T, ctx context.Context, sc *scene) {
+		s, err := newSession(ctx, sc.c.Member(sc.at[0]), zk.SessionConfig{Timeout: time.Minute})
+		must(t, err)
+		l := recipes.NewLock(s, "/app/lock")
+		h := acquire(t, ctx, l)
+		next := queue(t, ctx, sc.locks[1])
+		bySnapshot(t, ctx, sc.c, sc.at[0], sc.s[1], func() {})
+		isHeld(t, h)
+		must(t, h.Verify(ctx))
+		waiting(t, next)
+		bySnapshot(t, ctx, sc.c, sc.at[0], sc.s[1], func() { must(t, sc.s[1].Delete(ctx, h.Path(), zk.AnyVersion)) })
+		isLost(t, h, zk.ErrNoNode) // HELD-L1, E8
+		must(t, granted(t, next).Release(ctx))
+		must(t, s.Close())
+	}},
+	{"snapshot installed", "has its znode deleted while it waits", func(t *testing.T, ctx context.Context, sc *scene) {
+		h := acquire(t, ctx, sc.locks[1])
+		next := queue(t, ctx, sc.locks[0])
+		mine := inLine(t, ctx, sc.locks[1])[1].Path
+		bySnapshot(t, ctx, sc.c, sc.at[0], sc.s[1], func() { must(t, sc.s[1].Delete(ctx, mine, zk.AnyVersion)) })
+		wants(t, soon(t, "still waiting", next).err, recipes.ErrBroken)
+		must(t, h.Release(ctx))
 	}},
 }
 

@@ -133,6 +133,22 @@ type scene struct {
 	s     [3]*zk.Session
 }
 
+func newScene(t *testing.T, ctx context.Context, c *zktest.Cluster) *scene {
+	t.Helper()
+	f := follower(t, ctx, c)
+	sc := &scene{c: c, at: [3]int{f, (f + 1) % 3, (f + 2) % 3}}
+	for i, m := range sc.at {
+		var timeout time.Duration
+		if i > 0 {
+			timeout = 2 * time.Minute
+		}
+		s, err := newSession(ctx, c.Member(m), zk.SessionConfig{Timeout: timeout})
+		must(t, err)
+		sc.s[i], sc.locks[i] = s, recipes.NewLock(s, "/app/lock")
+	}
+	return sc
+}
+
 // onStage makes a scene. The last two sessions have time to spare: what happens to the first is what counts.
 func onStage(t *testing.T, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, sc *scene)) {
 	t.Helper()
@@ -142,17 +158,7 @@ func onStage(t *testing.T, cfg zktest.Config, fn func(t *testing.T, ctx context.
 // staged is what a bubble of three members plays to have fn on a stage.
 func staged(fn func(t *testing.T, ctx context.Context, sc *scene)) func(*testing.T, context.Context, *zktest.Cluster) {
 	return func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		f := follower(t, ctx, c)
-		sc := &scene{c: c, at: [3]int{f, (f + 1) % 3, (f + 2) % 3}}
-		for i, m := range sc.at {
-			var timeout time.Duration
-			if i > 0 {
-				timeout = 2 * time.Minute
-			}
-			s, err := newSession(ctx, c.Member(m), zk.SessionConfig{Timeout: timeout})
-			must(t, err)
-			sc.s[i], sc.locks[i] = s, recipes.NewLock(s, "/app/lock")
-		}
+		sc := newScene(t, ctx, c)
 		fn(t, ctx, sc)
 		c.Heal()
 		residue(t, ctx, c, "/app/lock")
@@ -527,36 +533,7 @@ func TestTryAcquireAtOnce(t *testing.T) {
 // Costs, by counters: a change that makes something dearer fails here.
 func TestLockCosts(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
-		total := func() (sum zk.Stats) {
-			synctest.Wait()
-			for _, m := range sc.at {
-				st := sc.c.Member(m).Stats()
-				sum.Writes += st.Writes
-				sum.Frames += st.Frames
-				sum.Reads += st.Reads
-				sum.LinearReads += st.LinearReads
-				sum.Watches += st.Watches
-			}
-			sum.Applied = sc.c.Member(sc.at[0]).Applied()
-			return sum
-		}
-		costs := func(what string, writes, linear, mostReads int64, fn func()) {
-			t.Helper()
-			must(t, sc.c.Quiesce(ctx))
-			a := total()
-			fn()
-			must(t, sc.c.Quiesce(ctx))
-			b := total()
-			if w := b.Writes - a.Writes; w != writes || b.Frames-a.Frames != writes {
-				t.Errorf("%s: %d writes in %d log entries, want %d", what, w, b.Frames-a.Frames, writes)
-			}
-			if l := b.LinearReads - a.LinearReads; l != linear {
-				t.Errorf("%s: %d rounds of messages, want %d", what, l, linear)
-			}
-			if r := b.Reads - a.Reads; r > mostReads {
-				t.Errorf("%s: %d local reads, want at most %d", what, r, mostReads)
-			}
-		}
+		costs := sc.costs(t, ctx)
 		l := sc.locks[0]
 		h := acquire(t, ctx, l)
 		must(t, h.Release(ctx)) // the directory is there
@@ -585,7 +562,7 @@ func TestLockCosts(t *testing.T) {
 			next = start(ctx, sc.locks[1].Acquire)
 			eventually(t, "not in line", func() bool { return sc.c.Member(sc.at[1]).Stats().Watches == 2 })
 		})
-		if n := total().Watches; n != 3 { // the holder's, and two of the waiter
+		if n := sc.total().Watches; n != 3 { // the holder's, and two of the waiter
 			t.Errorf("%d watches", n)
 		}
 		own := inLine(t, ctx, sc.locks[1])[1].Path
@@ -596,7 +573,7 @@ func TestLockCosts(t *testing.T) {
 				synctest.Wait()
 			}
 		})
-		if n := total().Watches; n != 3 { // they do not pile up
+		if n := sc.total().Watches; n != 3 { // they do not pile up
 			t.Errorf("%d watches", n)
 		}
 		costs("hand-over", 1, 0, 4, func() {

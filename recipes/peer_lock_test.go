@@ -196,30 +196,6 @@ func TestPeer03AnotherInItsPlace(t *testing.T) {
 	})
 }
 
-// A create whose answer is lost made one znode, and it is found.
-func TestPeer04LostAnswer(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
-		for n := range 6 {
-			for name, acquire := range map[string]func(context.Context) (*recipes.Held, error){"acquire": sc.locks[0].Acquire, "try": sc.locks[0].TryAcquire} {
-				sc.c.DropForwards(sc.at[0], n)
-				h, err := acquire(ctx)
-				must(t, err)
-				must(t, sc.c.Quiesce(ctx))
-				if list := inLine(t, ctx, sc.locks[1]); len(list) != 1 || list[0].Token != h.Token() { // PEER-04, E1
-					t.Fatalf("%s, %d answers lost: in line %+v", name, n, list)
-				}
-				sc.c.DropForwards(sc.at[0], n)
-				must(t, h.Release(ctx))
-				must(t, sc.c.Quiesce(ctx))
-				if list := inLine(t, ctx, sc.locks[1]); len(list) != 0 {
-					t.Fatalf("%s, %d answers lost: in line %+v", name, n, list)
-				}
-				sc.c.DropForwards(sc.at[0], 0)
-			}
-		}
-	})
-}
-
 // The leader dies after it has committed, before the answer: each write takes effect once (E1).
 func TestPeer05LeaderDiesAfterCommit(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -345,31 +321,6 @@ func TestPeer06FailedTries(t *testing.T) {
 	})
 }
 
-// What cleans up after a cancelled wait is not cancelled with it: nothing of it stands in the successor's way.
-func TestPeer07CancelledWait(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
-		for _, cut := range []bool{false, true} {
-			h := acquire(t, ctx, sc.locks[1])
-			must(t, sc.c.Quiesce(ctx))
-			some, cancel := context.WithCancel(ctx)
-			gone := queue(t, some, sc.locks[0])
-			next := queue(t, ctx, sc.locks[2])
-			if cut {
-				sc.c.Isolate(sc.at[0])
-			}
-			cancel()
-			wants(t, soon(t, "still waiting", gone).err, context.Canceled)
-			must(t, h.Release(ctx))
-			if cut {
-				time.Sleep(time.Second)
-				waiting(t, next)
-				sc.c.Heal()
-			}
-			must(t, granted(t, next).Release(ctx)) // PEER-07, E10
-		}
-	})
-}
-
 // A member that has too much to do when a wait is cancelled does not leave the znode behind (E10).
 func TestPeer07Throttled(t *testing.T) {
 	const queued = 8
@@ -470,53 +421,31 @@ func TestPeer09ExpiredWaiterReturns(t *testing.T) {
 	})
 }
 
-// Wherever a context ends, there is a lock or an error, and with the error nothing else.
-func TestPeer10CancelAtEachStep(t *testing.T) {
+// Wherever ctx is canceled, Do either runs its function or fails, and leaves no
+// znode (PEER-10).
+func TestDoCanceledAtEachStep(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, busy := range []bool{false, true} {
-			for name, l := range map[string]func(context.Context) (*recipes.Held, error){
-				"acquire": sc.locks[0].Acquire, "try": sc.locks[0].TryAcquire,
-				"do": func(ctx context.Context) (got *recipes.Held, err error) {
-					err = sc.locks[0].Do(ctx, func(_ context.Context, h *recipes.Held) error { got = h; return nil })
-					return got, err
-				},
-			} {
-				var h *recipes.Held
-				if busy {
-					h = acquire(t, ctx, sc.locks[1])
-				}
-				sc.c.Network().Latency(2*time.Millisecond, 2*time.Millisecond)
-				outcomes := map[bool]int{}
-				for d := time.Duration(0); d < 30*time.Millisecond; d += 500 * time.Microsecond {
-					some, cancel := context.WithTimeout(ctx, d)
-					got, err := l(some)
-					cancel()
-					if (got == nil) == (err == nil) { // PEER-10
-						t.Fatalf("%s, cut after %v: %v and %v", name, d, got, err)
-					}
-					if got != nil {
-						if busy {
-							t.Fatal("granted beside a holder")
-						}
-						must(t, got.Release(ctx))
-					} else {
-						if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, recipes.ErrNotAcquired) {
-							t.Fatalf("%s, cut after %v: %v", name, d, err)
-						}
-					}
-					outcomes[err == nil]++
-				}
-				sc.c.Heal()
-				if outcomes[false] == 0 || (outcomes[true] == 0) != busy {
-					t.Errorf("%s: outcomes %v", name, outcomes)
-				}
-				if busy {
-					eventually(t, "something is left in line", func() bool { return len(inLine(t, ctx, sc.locks[1])) == 1 })
-					must(t, h.Verify(ctx))
-					must(t, h.Release(ctx))
-				}
-				eventually(t, "something is left in line", func() bool { return len(inLine(t, ctx, sc.locks[1])) == 0 })
+			if busy {
+				defer acquire(t, ctx, sc.locks[1]).Close()
 			}
+			sc.c.Network().Latency(2*time.Millisecond, 2*time.Millisecond)
+			outcomes := map[bool]int{}
+			for d := time.Duration(0); d < 30*time.Millisecond; d += 500 * time.Microsecond {
+				some, cancel := context.WithTimeout(ctx, d)
+				ran := false
+				err := sc.locks[0].Do(some, func(context.Context, *recipes.Held) error { ran = true; return nil })
+				cancel()
+				if ran != (err == nil) || !ran && !errors.Is(err, context.DeadlineExceeded) {
+					t.Fatalf("canceled after %v: ran %v, %v", d, ran, err)
+				}
+				outcomes[ran]++
+			}
+			sc.c.Heal()
+			if outcomes[false] == 0 || (outcomes[true] == 0) != busy {
+				t.Errorf("outcomes %v", outcomes)
+			}
+			sc.none(t, ctx, 0)
 		}
 	})
 }
@@ -956,62 +885,14 @@ func TestPeer24HalfReentrant(t *testing.T) {
 	})
 }
 
-// lockFaults is what goes wrong while a call is under way. Each is given the scene, of which the first is the victim.
-var lockFaults = map[string]func(t *testing.T, ctx context.Context, sc *scene, r *rand.Rand){
-	"suspend": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
-		sc.c.Partition([]int{0}, []int{1}, []int{2})
-		for sc.s[0].State() == zk.StateActive {
-			time.Sleep(10 * time.Millisecond)
-		}
-	},
-	"isolate": func(t *testing.T, ctx context.Context, sc *scene, r *rand.Rand) {
-		sc.c.Isolate(sc.at[0])
-		time.Sleep(time.Duration(r.IntN(1500)) * time.Millisecond)
-	},
-	"isolate until it is expired": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
-		sc.c.Isolate(sc.at[0])
-		time.Sleep(3 * sc.s[0].Timeout())
-	},
-	"expire": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) { must(t, sc.c.Expire(ctx, sc.s[0])) },
-	"crash the leader": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
-		l := sc.at[2]
-		must(t, sc.c.Crash(l))
-		leader(t, ctx, sc.c)
-		must(t, sc.c.Restart(ctx, l))
-		must(t, sc.c.Member(l).Ready(ctx))
-	},
-	"lose answers": func(_ *testing.T, _ context.Context, sc *scene, r *rand.Rand) {
-		sc.c.DropForwards(sc.at[0], 1+r.IntN(4))
-	},
-	"change leader": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
-		sc.c.Member(sc.at[0]).TransferLeadership(ctx, "")
-	},
-	"cancel": nil,
-	"delete its znode": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
-		for _, c := range inLine(t, ctx, sc.locks[1]) {
-			if c.Session == sc.s[0].ID() {
-				must(t, sc.locks[1].Break(ctx, c))
-			}
-		}
-	},
-	"delete the parent": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
-		if err := sc.s[1].DeleteTree(ctx, "/app/lock"); err != nil && !errors.Is(err, zk.ErrNoNode) {
-			t.Error(err)
-		}
-	},
-	"snapshot": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
-		sc.c.Isolate(sc.at[0])
-		outgrow(t, ctx, sc.c, sc.at[0], sc.s[1])
-	},
-}
-
-// Whatever goes wrong at whatever step of whichever call: nobody is granted beside another, and nothing is left.
+// TestRightFaults for the calls that it lacks: TryAcquire, and Acquire with a
+// grace period. There is never a second holder, and no znode is left.
 func TestLockFaults(t *testing.T) {
 	rounds := size(12, testsize.Pick(1, 1, 4))
 	for n, name := range slices.Sorted(maps.Keys(lockFaults)) {
 		fault := lockFaults[name]
-		for k, what := range []string{"acquire", "acquire busy", "try", "try busy", "release", "grace"} {
-			if testing.Short() && (n+k)%3 > 0 { // each fault twice
+		for k, what := range []string{"try", "try busy", "grace"} {
+			if testing.Short() && (n+k)%3 > 0 { // each fault once
 				continue
 			}
 			t.Run(name+" during "+what, func(t *testing.T) {
@@ -1019,16 +900,7 @@ func TestLockFaults(t *testing.T) {
 					g := &ledger{operator: strings.HasPrefix(name, "delete")}
 					for round := range rounds {
 						r := rand.New(rand.NewPCG(uint64(round), uint64(len(name)+100*len(what))))
-						at := follower(t, ctx, c) // the third member leads, and has no session of ours
-						sc := &scene{c: c, at: [3]int{at, (at + 1) % 3, (at + 2) % 3}}
-						if leader(t, ctx, c) == sc.at[1] {
-							sc.at[1], sc.at[2] = sc.at[2], sc.at[1]
-						}
-						for i := range sc.s {
-							s, err := newSession(ctx, c.Member(sc.at[min(i, 1)]), zk.SessionConfig{Timeout: time.Duration(min(i, 1)) * time.Minute})
-							must(t, err)
-							sc.s[i], sc.locks[i] = s, recipes.NewLock(s, "/app/lock")
-						}
+						sc := faultScene(t, ctx, c)
 						if what == "grace" {
 							sc.locks[0].Grace = 100 * time.Millisecond
 						}
@@ -1037,13 +909,8 @@ func TestLockFaults(t *testing.T) {
 							rival = acquire(t, ctx, sc.locks[1])
 							g.enter(t, rival)
 						}
-						var h *recipes.Held
-						if what == "release" {
-							h = acquire(t, ctx, sc.locks[0])
-							g.enter(t, h)
-						}
 						var other <-chan attempt // comes before the call under test where that has to wait anyway
-						if what == "release" || rival != nil {
+						if rival != nil {
 							other = queue(t, ctx, sc.locks[2])
 						}
 						must(t, c.Quiesce(ctx))
@@ -1052,13 +919,10 @@ func TestLockFaults(t *testing.T) {
 						done := make(chan attempt, 1)
 						go func() {
 							var a attempt
-							switch what {
-							case "release":
-								a.err = h.Release(some)
-							case "try", "try busy":
-								a.h, a.err = sc.locks[0].TryAcquire(some)
-							default:
+							if what == "grace" {
 								a.h, a.err = sc.locks[0].Acquire(some)
+							} else {
+								a.h, a.err = sc.locks[0].TryAcquire(some)
 							}
 							if a.h != nil {
 								g.enter(t, a.h)
@@ -1101,14 +965,7 @@ func TestLockFaults(t *testing.T) {
 						case <-time.After(10 * time.Minute):
 							t.Fatal("both hang")
 						}
-						if what == "release" {
-							if a.err != nil && fault != nil {
-								t.Errorf("release: %v", a.err)
-							}
-							if h.Valid() {
-								t.Error("released and valid")
-							}
-						} else if (a.h == nil) == (a.err == nil) { // PEER-10
+						if (a.h == nil) == (a.err == nil) { // PEER-10
 							t.Errorf("%v and %v", a.h, a.err)
 						}
 						if err := a.err; err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, recipes.ErrNotAcquired) && !errors.Is(err, zk.ErrSessionExpired) &&

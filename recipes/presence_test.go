@@ -527,16 +527,9 @@ func TestPresenceCosts(t *testing.T) {
 		costs := func(what string, entries, mostReads int64, fn func()) {
 			t.Helper()
 			must(t, sc.c.Quiesce(ctx))
-			z, before := m.Applied(), m.Stats()
-			fn()
-			must(t, sc.c.Quiesce(ctx))
-			synctest.Wait()
-			after := m.Stats()
-			if n := int64(m.Applied() - z); n != entries || after.LinearReads != before.LinearReads {
-				t.Errorf("%s: %d log entries and %d rounds, want %d and none", what, n, after.LinearReads-before.LinearReads, entries)
-			}
-			if n := after.Reads - before.Reads; n > mostReads {
-				t.Errorf("%s: %d local reads, want at most %d", what, n, mostReads)
+			p := spendOn(m, func() { fn(); must(t, sc.c.Quiesce(ctx)) })
+			if p.entries != entries || p.rounds != 0 || p.reads > mostReads {
+				t.Errorf("%s: %+v, want %d entries, no round, at most %d reads", what, p, entries, mostReads)
 			}
 		}
 		watches := func(what string, want int64) {

@@ -61,7 +61,9 @@ type receipt struct {
 }
 
 // receiving starts a Receive and returns when it waits, or has something.
-func receiving(ctx context.Context, q *intQueue) <-chan receipt {
+func receiving(ctx context.Context, q interface {
+	Receive(context.Context) (*recipes.Message[int], error)
+}) <-chan receipt {
 	ch := make(chan receipt, 1)
 	go func() {
 		m, err := q.Receive(ctx)

@@ -3,7 +3,6 @@
 package recipes_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -41,77 +40,6 @@ func oneIsAway(t *testing.T, fn func(t *testing.T, ctx context.Context, c *zktes
 		}
 		fn(t, ctx, c, at, s)
 	})
-}
-
-func init() {
-	reactions = append(reactions, []reaction{
-		{"snapshot installed", "waits", func(t *testing.T, ctx context.Context, sc *scene) {
-			h := acquire(t, ctx, sc.locks[1])
-			next := queue(t, ctx, sc.locks[0])
-			bySnapshot(t, ctx, sc.c, sc.at[0], sc.s[1], func() { must(t, h.Release(ctx)) })
-			must(t, granted(t, next).Release(ctx)) // E8: it was the release that the snapshot brought
-		}},
-		{"snapshot installed", "waits behind who stays", func(t *testing.T, ctx context.Context, sc *scene) {
-			h := acquire(t, ctx, sc.locks[1])
-			between := queue(t, ctx, sc.locks[2])
-			next := queue(t, ctx, sc.locks[0])
-			bySnapshot(t, ctx, sc.c, sc.at[0], sc.s[1], func() {
-				must(t, h.Release(ctx))
-				h = granted(t, between)
-			})
-			waiting(t, next) // LOCK-S1
-			must(t, h.Release(ctx))
-			must(t, granted(t, next).Release(ctx))
-		}},
-		{"snapshot installed", "holds", func(t *testing.T, ctx context.Context, sc *scene) {
-			s, err := newSession(ctx, sc.c.Member(sc.at[0]), zk.SessionConfig{Timeout: time.Minute})
-			must(t, err)
-			l := recipes.NewLock(s, "/app/lock")
-			h := acquire(t, ctx, l)
-			next := queue(t, ctx, sc.locks[1])
-			bySnapshot(t, ctx, sc.c, sc.at[0], sc.s[1], func() {})
-			isHeld(t, h)
-			must(t, h.Verify(ctx))
-			waiting(t, next)
-			bySnapshot(t, ctx, sc.c, sc.at[0], sc.s[1], func() { must(t, sc.s[1].Delete(ctx, h.Path(), zk.AnyVersion)) })
-			isLost(t, h, zk.ErrNoNode) // HELD-L1, E8
-			must(t, granted(t, next).Release(ctx))
-			must(t, s.Close())
-		}},
-		{"snapshot installed", "has its znode deleted while it waits", func(t *testing.T, ctx context.Context, sc *scene) {
-			h := acquire(t, ctx, sc.locks[1])
-			next := queue(t, ctx, sc.locks[0])
-			mine := inLine(t, ctx, sc.locks[1])[1].Path
-			bySnapshot(t, ctx, sc.c, sc.at[0], sc.s[1], func() { must(t, sc.s[1].Delete(ctx, mine, zk.AnyVersion)) })
-			wants(t, soon(t, "still waiting", next).err, recipes.ErrBroken)
-			must(t, h.Release(ctx))
-		}},
-		{"backup restored", "both", func(t *testing.T, ctx context.Context, sc *scene) {
-			before := acquire(t, ctx, sc.locks[0])
-			must(t, sc.c.Quiesce(ctx))
-			var saved bytes.Buffer
-			_, err := sc.c.Member(sc.at[1]).Backup(ctx, &saved)
-			must(t, err)
-			next := queue(t, ctx, sc.locks[1])
-			must(t, sc.c.Member(sc.at[2]).Restore(ctx, &saved))
-			wants(t, soon(t, "still waiting", next).err, zk.ErrSessionExpired) // all sessions end
-			soon(t, "not lost", before.Lost())
-			wants(t, before.Err(), recipes.ErrLost)
-			must(t, sc.c.Quiesce(ctx))
-			s, err := sc.c.Member(sc.at[1]).Session(ctx)
-			must(t, err)
-			l := recipes.NewLock(s, "/app/lock")
-			n := acquire(t, ctx, l)          // the backup's ephemerals do not come back: nobody is in the way
-			if n.Token() <= before.Token() { // HELD-S2
-				t.Errorf("token %v after %v", n.Token(), before.Token())
-			}
-			must(t, before.Release(ctx))
-			_, err = s.Txn(ctx, before.Guard())
-			wants(t, err, zk.ErrGuard) // HELD-S3
-			must(t, n.Verify(ctx))     // HELD-S4
-			must(t, n.Release(ctx))
-		}},
-	}...)
 }
 
 // A restore ends the right without a release. The grace that the backup tells of is waited for, whoever has left it, and
@@ -464,7 +392,7 @@ func TestShardedQueueRestored(t *testing.T) {
 		must(t, far.Put(ctx, 1))
 		must(t, c.Quiesce(ctx))
 		shards := len(shardNames(t, ctx, session(t, ctx, c.Member(2))))
-		r := soon(t, "nothing received", shardReceiving(ctx, q))
+		r := soon(t, "nothing received", receiving(ctx, q))
 		must(t, r.err)
 		backup()
 		must(t, far.Put(ctx, 2))
@@ -473,18 +401,18 @@ func TestShardedQueueRestored(t *testing.T) {
 		if n := len(shardNames(t, ctx, session(t, ctx, c.Member(2)))); n <= shards {
 			t.Fatalf("%d shards", n)
 		}
-		waits := shardReceiving(ctx, newSharded(session(t, ctx, c.Member(2)), 1, 2))
+		waits := receiving(ctx, newSharded(session(t, ctx, c.Member(2)), 1, 2))
 		if r := soon(t, "nothing received", waits); r.err != nil || r.m.Value == 1 {
 			t.Fatalf("%+v", r)
 		}
 		drain(t, ctx, far, 1)
-		waits = shardReceiving(ctx, q)
+		waits = receiving(ctx, q)
 		restore()
 		wants(t, soon(t, "it waits", waits).err, zk.ErrSessionExpired)
 		soon(t, "not lost", r.m.Lost())
 		wants(t, r.m.Ack(ctx), recipes.ErrLost)
 		same(t, "as in the backup", drain(t, ctx, far, 1), 1) // Q-S2
-		ch := shardReceiving(ctx, far)
+		ch := receiving(ctx, far)
 		still(t, "nothing else is there", ch)
 		must(t, newSharded(c.Member(2), 1, 2).Put(ctx, 4))
 		same(t, "it goes on", []int{soon(t, "nothing received", ch).m.Value}, 4)

@@ -31,6 +31,15 @@ type exclusion struct {
 	tries        func(s *zk.Session) call // what waits, without waiting; may be nil
 	znodes       [2]int                   // of who holds, and of who waits
 	line         string                   // where a foreign child may be
+	waitersShare bool                     // waiters do not exclude each other
+}
+
+// calls returns list, and x.tries if there is one.
+func (x exclusion) calls(list ...func(*zk.Session) call) []func(*zk.Session) call {
+	if x.tries != nil {
+		list = append(list, x.tries)
+	}
+	return list
 }
 
 func rwLock(s *zk.Session) *recipes.RWLock { return recipes.NewRWLock(s, "/app/lock/rw") }
@@ -47,13 +56,22 @@ func units(s *zk.Session, limit, n int) call {
 	return func(ctx context.Context) (*recipes.Held, error) { return semaphore(s, limit).AcquireN(ctx, n) }
 }
 
+func appLock(s *zk.Session) *recipes.Lock { return recipes.NewLock(s, "/app/lock") }
+
 var exclusions = []exclusion{
+	{
+		name:   "a lock",
+		holds:  func(s *zk.Session) call { return appLock(s).Acquire },
+		waits:  func(s *zk.Session) call { return appLock(s).Acquire },
+		tries:  func(s *zk.Session) call { return appLock(s).TryAcquire },
+		znodes: [2]int{1, 1}, line: "/app/lock",
+	},
 	{
 		name:   "a reader waits for a writer",
 		holds:  func(s *zk.Session) call { return rwLock(s).Lock },
 		waits:  func(s *zk.Session) call { return rwLock(s).RLock },
 		tries:  func(s *zk.Session) call { return rwLock(s).TryRLock },
-		znodes: [2]int{1, 1}, line: "/app/lock/rw",
+		znodes: [2]int{1, 1}, line: "/app/lock/rw", waitersShare: true,
 	},
 	{
 		name:   "a writer waits for a reader",
@@ -234,7 +252,9 @@ var rightReactions = []struct {
 		h := granted(t, start(ctx, x.holds(s)))
 		l := leader(t, ctx, sc.c)
 		must(t, sc.c.Crash(l))
-		leader(t, ctx, sc.c)
+		if leader(t, ctx, sc.c) == l {
+			t.Fatal("the same leader")
+		}
 		must(t, h.Verify(ctx))
 		isHeld(t, h)
 		must(t, sc.c.Restart(ctx, l))
@@ -258,10 +278,17 @@ var rightReactions = []struct {
 	{"no quorum", "holds", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
 		h := granted(t, start(ctx, x.holds(sc.s[0])))
 		next := sc.joins(t, ctx, 1, x.znodes[1], x.waits(sc.s[1]))
+		deadline := sc.s[0].Deadline()
 		sc.c.Partition([]int{0}, []int{1}, []int{2})
 		soon(t, "not lost", h.Lost())
+		if time.Now().After(deadline.Add(sc.s[0].Timeout())) { // HELD-L1; a renewal may have been in flight
+			t.Errorf("lost %v after the lease it had when the quorum was lost", time.Since(deadline))
+		}
 		isLost(t, h, zk.ErrSuspended)
 		waiting(t, next)
+		if n := sc.c.Member(sc.at[1]).Stats().Ephemerals; n != x.znodes[0]+x.znodes[1] {
+			t.Errorf("%d znodes: some were deleted without a quorum", n)
+		}
 		sc.c.Heal()
 		must(t, granted(t, next).Release(ctx))
 	}},
@@ -284,6 +311,10 @@ var rightReactions = []struct {
 			waiting(t, after)
 			must(t, h.Release(ctx))
 			if cut {
+				time.Sleep(time.Second)
+				if !x.waitersShare {
+					waiting(t, after) // the canceled waiter cannot delete its znode yet
+				}
 				sc.c.Heal()
 			}
 			must(t, granted(t, after).Release(ctx)) // PEER-07, PEER-29: nothing of it is in anybody's way
@@ -291,13 +322,15 @@ var rightReactions = []struct {
 		}
 	}},
 	{"ctx ends", "holds", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
-		some, cancel := context.WithCancel(ctx)
-		h := granted(t, start(some, x.holds(sc.s[0])))
-		cancel()
-		time.Sleep(time.Minute)
-		isHeld(t, h)
-		must(t, h.Verify(ctx))
-		must(t, h.Release(ctx))
+		for _, get := range x.calls(x.holds) {
+			some, cancel := context.WithCancel(ctx)
+			h := granted(t, start(some, get(sc.s[0])))
+			cancel()
+			time.Sleep(time.Minute)
+			isHeld(t, h)
+			must(t, h.Verify(ctx))
+			must(t, h.Release(ctx))
+		}
 	}},
 	{"holder's process dies", "waits", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
 		granted(t, start(ctx, x.holds(sc.s[0])))
@@ -370,10 +403,15 @@ var rightReactions = []struct {
 	{"operator deletes the parent", "both", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
 		h := granted(t, start(ctx, x.holds(sc.s[0])))
 		next := sc.joins(t, ctx, 1, x.znodes[1], x.waits(sc.s[1]))
+		after := sc.joins(t, ctx, 2, x.znodes[1], x.waits(sc.s[2]))
 		must(t, sc.s[0].DeleteTree(ctx, "/app"))
 		isLost(t, h, zk.ErrNoNode)
 		wants(t, soon(t, "still waiting", next).err, recipes.ErrBroken)
+		wants(t, soon(t, "still waiting", after).err, recipes.ErrBroken)
 		n := granted(t, start(ctx, x.holds(sc.s[0])))
+		if seq, _ := zk.Sequence(n.Path()); seq > int64(x.znodes[0]) {
+			t.Errorf("path %s", n.Path())
+		}
 		if n.Token() <= h.Token() { // HELD-S2: sequence numbers begin again, tokens do not
 			t.Errorf("token %v after %v", n.Token(), h.Token())
 		}
@@ -476,9 +514,10 @@ var rightReactions = []struct {
 }
 
 // some thins out a table of recipes by events. Each event runs with one recipe
-// under -short, with every second one by default, and with all in the long form.
+// under -short, with Lock and every second one by default, and with all in the
+// long form.
 func some(recipe, event int) bool {
-	return *full || (recipe+event)%testsize.Pick(len(exclusions), 2, 1) == 0
+	return *full || recipe == 0 && !testing.Short() || (recipe+event)%testsize.Pick(len(exclusions), 2, 1) == 0
 }
 
 func TestRightReactions(t *testing.T) {
@@ -506,10 +545,7 @@ func TestRightCancelledAtEachStep(t *testing.T) {
 		t.Run(x.name, func(t *testing.T) {
 			onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 				for _, busy := range []bool{false, true} {
-					for _, get := range []func(*zk.Session) call{x.holds, x.waits, x.tries} {
-						if get == nil {
-							continue
-						}
+					for i, get := range x.calls(x.holds, x.waits) {
 						var h *recipes.Held
 						if busy {
 							h = granted(t, start(ctx, x.holds(sc.s[1])))
@@ -524,6 +560,9 @@ func TestRightCancelledAtEachStep(t *testing.T) {
 								t.Fatalf("cut after %v: %v and %v", d, got, err)
 							}
 							if err == nil {
+								if busy && i > 0 { // holders may share, as readers do
+									t.Fatal("granted while another holds it")
+								}
 								must(t, got.Release(ctx))
 							} else if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, recipes.ErrNotAcquired) {
 								t.Fatalf("cut after %v: %v", d, err)
@@ -551,40 +590,93 @@ func TestRightLostAnswers(t *testing.T) {
 	for _, x := range exclusions {
 		t.Run(x.name, func(t *testing.T) {
 			onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
-				for n := range 4 {
-					sc.c.DropForwards(sc.at[0], n)
-					h, err := x.holds(sc.s[0])(ctx)
-					must(t, err)
-					must(t, sc.c.Quiesce(ctx))
-					if list := sc.znodes(t, ctx, 0); len(list) != x.znodes[0] { // PEER-04, E1
-						t.Fatalf("%d answers lost: %+v", n, list)
+				for n := range 6 {
+					for i, get := range x.calls(x.holds) {
+						sc.c.DropForwards(sc.at[0], n)
+						h, err := get(sc.s[0])(ctx)
+						must(t, err)
+						must(t, sc.c.Quiesce(ctx))
+						list := sc.znodes(t, ctx, 0)
+						if len(list) != x.znodes[i] || !slices.Contains(slices.Collect(paths(list)), h.Path()) || h.Verify(ctx) != nil { // PEER-04, E1
+							t.Fatalf("%d replies lost: holds %s, znodes %+v", n, h.Path(), list)
+						}
+						sc.c.DropForwards(sc.at[0], n)
+						must(t, h.Release(ctx))
+						sc.c.DropForwards(sc.at[0], 0)
+						if left := sc.znodes(t, ctx, 0); len(left) != 0 {
+							t.Fatalf("%d replies lost: left %+v", n, left)
+						}
 					}
-					sc.c.DropForwards(sc.at[0], n)
-					must(t, h.Release(ctx))
-					sc.c.DropForwards(sc.at[0], 0)
-					sc.none(t, ctx, 0)
 				}
 			})
 		})
 	}
 }
 
-// rightFaults is what goes wrong while a call is under way. The first session is the victim; the third one's member leads.
-var rightFaults = map[string]func(t *testing.T, ctx context.Context, sc *scene, r *rand.Rand){
+// lockFaults is what can go wrong during a call. The first session is the
+// victim, and the third one's member leads. nil cancels the call.
+var lockFaults = map[string]func(t *testing.T, ctx context.Context, sc *scene, r *rand.Rand){
+	"suspend": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
+		sc.c.Partition([]int{0}, []int{1}, []int{2})
+		for sc.s[0].State() == zk.StateActive {
+			time.Sleep(10 * time.Millisecond)
+		}
+	},
+	"isolate": func(t *testing.T, ctx context.Context, sc *scene, r *rand.Rand) {
+		sc.c.Isolate(sc.at[0])
+		time.Sleep(time.Duration(r.IntN(1500)) * time.Millisecond)
+	},
+	"isolate until it is expired": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
+		sc.c.Isolate(sc.at[0])
+		time.Sleep(3 * sc.s[0].Timeout())
+	},
+	"expire": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) { must(t, sc.c.Expire(ctx, sc.s[0])) },
+	"crash the leader": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
+		l := sc.at[2]
+		must(t, sc.c.Crash(l))
+		leader(t, ctx, sc.c)
+		must(t, sc.c.Restart(ctx, l))
+		must(t, sc.c.Member(l).Ready(ctx))
+	},
+	"lose answers": func(_ *testing.T, _ context.Context, sc *scene, r *rand.Rand) {
+		sc.c.DropForwards(sc.at[0], 1+r.IntN(4))
+	},
+	"change leader": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
+		sc.c.Member(sc.at[0]).TransferLeadership(ctx, "")
+	},
+	"cancel": nil,
 	"delete a znode": func(t *testing.T, ctx context.Context, sc *scene, r *rand.Rand) {
 		if list := sc.znodes(t, ctx, 0); len(list) > 0 {
 			z := list[r.IntN(len(list))]
 			must(t, recipes.NewLock(sc.s[1], "/x").Break(ctx, recipes.Contender{Path: z.Path, Token: zk.Token(z.Stat.Czxid)}))
 		}
 	},
+	"delete the parent": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
+		if err := sc.s[1].DeleteTree(ctx, "/app/lock"); err != nil && !errors.Is(err, zk.ErrNoNode) {
+			t.Error(err)
+		}
+	},
+	"snapshot": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
+		sc.c.Isolate(sc.at[0])
+		outgrow(t, ctx, sc.c, sc.at[0], sc.s[1])
+	},
 }
 
-func init() {
-	for name, fault := range lockFaults {
-		if name != "delete its znode" {
-			rightFaults[name] = fault
-		}
+// faultScene returns a scene for lockFaults. The leader hosts no session, so it
+// can crash.
+func faultScene(t *testing.T, ctx context.Context, c *zktest.Cluster) *scene {
+	t.Helper()
+	at := follower(t, ctx, c)
+	sc := &scene{c: c, at: [3]int{at, (at + 1) % 3, (at + 2) % 3}}
+	if leader(t, ctx, c) == sc.at[1] {
+		sc.at[1], sc.at[2] = sc.at[2], sc.at[1]
 	}
+	for i := range sc.s {
+		s, err := newSession(ctx, c.Member(sc.at[min(i, 1)]), zk.SessionConfig{Timeout: time.Duration(min(i, 1)) * time.Minute})
+		must(t, err)
+		sc.s[i], sc.locks[i] = s, appLock(s)
+	}
+	return sc
 }
 
 // Whatever goes wrong at whatever step of whichever call: there is a right or an error, a right that was got is not valid
@@ -595,8 +687,8 @@ func TestRightFaults(t *testing.T) {
 		rounds = 1
 	}
 	for i, x := range exclusions {
-		for j, name := range slices.Sorted(maps.Keys(rightFaults)) {
-			fault := rightFaults[name]
+		for j, name := range slices.Sorted(maps.Keys(lockFaults)) {
+			fault := lockFaults[name]
 			if !some(i, j) {
 				continue
 			}
@@ -606,16 +698,7 @@ func TestRightFaults(t *testing.T) {
 					for round := range 4 * rounds {
 						what := []string{"hold", "wait", "wait for who leaves", "release"}[round%4]
 						r := rand.New(rand.NewPCG(uint64(round), uint64(len(name)+100*len(x.name))))
-						at := follower(t, ctx, c)
-						sc := &scene{c: c, at: [3]int{at, (at + 1) % 3, (at + 2) % 3}}
-						if leader(t, ctx, c) == sc.at[1] {
-							sc.at[1], sc.at[2] = sc.at[2], sc.at[1]
-						}
-						for i := range sc.s {
-							s, err := newSession(ctx, c.Member(sc.at[min(i, 1)]), zk.SessionConfig{Timeout: time.Duration(min(i, 1)) * time.Minute})
-							must(t, err)
-							sc.s[i] = s
-						}
+						sc := faultScene(t, ctx, c)
 						var rival, mine *recipes.Held
 						call := x.holds(sc.s[0])
 						switch what {
@@ -653,6 +736,9 @@ func TestRightFaults(t *testing.T) {
 							!(operator && (errors.Is(err, recipes.ErrBroken) || errors.Is(err, recipes.ErrLost))) {
 							t.Errorf("%s: %v", what, err)
 						}
+						if mine != nil && fault != nil && a.err != nil {
+							t.Errorf("release: %v", a.err)
+						}
 						if mine != nil && mine.Valid() { // HELD-S5
 							t.Error("released and valid")
 						}
@@ -667,7 +753,14 @@ func TestRightFaults(t *testing.T) {
 							}
 							must(t, a.h.Release(ctx))
 						}
-						must(t, granted(t, next).Release(ctx)) // PEER-29
+						last := granted(t, next) // PEER-29
+						for _, earlier := range []*recipes.Held{rival, mine, a.h} {
+							if earlier != nil && earlier.Token() >= last.Token() { // HELD-S2
+								t.Errorf("token %v after %v", last.Token(), earlier.Token())
+							}
+						}
+						must(t, last.Release(ctx))
+						sc.none(t, ctx, 0)
 						for _, s := range sc.s {
 							must(t, s.Close())
 						}
@@ -727,29 +820,8 @@ func TestRightLeaderDiesAfterCommit(t *testing.T) {
 			}, 1},
 			{"release of a unit", release, 0},
 		} {
-			if leader(t, ctx, c) == 0 {
-				must(t, c.Member(0).TransferLeadership(ctx, ""))
-			}
-			_, err := s.Txn(ctx) // by the stream that is to be cut
-			must(t, err)
-			must(t, c.Quiesce(ctx))
-			synctest.Wait() // until that has its answer
-			lead := leader(t, ctx, c)
-			third := 3 - lead
-			z := c.Member(third).Applied()
-			c.Network().Cut(zktest.Name(lead), zktest.Name(0))
-			done := make(chan error, 1)
-			go func() { done <- w.call() }()
-			eventually(t, w.name+" was not committed", func() bool { return c.Member(third).Applied() > z })
-			must(t, c.Crash(lead))
-			c.Heal()
-			if err := soon(t, w.name+": no answer", done); err != nil { // PEER-05
-				t.Fatalf("%s: %v", w.name, err)
-			}
-			must(t, c.Restart(ctx, lead))
-			must(t, c.Member(lead).Ready(ctx))
-			must(t, c.Quiesce(ctx))
-			if n := c.Member(third).Stats().Ephemerals; n != w.ephemerals { // PEER-04
+			leaderDiesAfterCommit(t, ctx, c, w.name, w.call)            // PEER-05
+			if n := c.Member(1).Stats().Ephemerals; n != w.ephemerals { // PEER-04
 				t.Errorf("%s: %d ephemerals, want %d", w.name, n, w.ephemerals)
 			}
 			if st, ok, err := s.Exists(ctx, "/app/timed/lease_holder"); err != nil || w.name == "renewal" && (!ok || st.Version != 1) || w.name == "release of a lease" && ok {
@@ -796,38 +868,10 @@ func TestRevokeEveryRight(t *testing.T) {
 // Costs, by counters, against what the comments of the recipes claim.
 func TestRightCosts(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
-		total := func() (sum zk.Stats) {
-			synctest.Wait()
-			for _, m := range sc.at {
-				st := sc.c.Member(m).Stats()
-				sum.Writes += st.Writes
-				sum.Frames += st.Frames
-				sum.Reads += st.Reads
-				sum.LinearReads += st.LinearReads
-				sum.Watches += st.Watches
-			}
-			return sum
-		}
-		costs := func(what string, writes, linear, mostReads int64, fn func()) {
-			t.Helper()
-			must(t, sc.c.Quiesce(ctx))
-			a := total()
-			fn()
-			must(t, sc.c.Quiesce(ctx))
-			b := total()
-			if w := b.Writes - a.Writes; w != writes || b.Frames-a.Frames != writes {
-				t.Errorf("%s: %d writes in %d log entries, want %d", what, w, b.Frames-a.Frames, writes)
-			}
-			if l := b.LinearReads - a.LinearReads; l != linear {
-				t.Errorf("%s: %d rounds of messages, want %d", what, l, linear)
-			}
-			if r := b.Reads - a.Reads; r > mostReads {
-				t.Errorf("%s: %d local reads, want at most %d", what, r, mostReads)
-			}
-		}
+		costs := sc.costs(t, ctx)
 		watches := func(what string, want int64) {
 			t.Helper()
-			if n := total().Watches; n != want {
+			if n := sc.total().Watches; n != want {
 				t.Errorf("%s: %d watches, want %d", what, n, want)
 			}
 		}

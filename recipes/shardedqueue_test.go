@@ -26,21 +26,11 @@ func newSharded(s zk.SessionSource, threshold, shards int) *sharded {
 	return &sharded{Session: s, Path: "/s", Threshold: threshold, MaxShards: shards}
 }
 
-func shardReceiving(ctx context.Context, q *sharded) <-chan receipt {
-	ch := make(chan receipt, 1)
-	go func() {
-		m, err := q.Receive(ctx)
-		ch <- receipt{m, err}
-	}()
-	synctest.Wait()
-	return ch
-}
-
 // drain receives and acknowledges what is there.
 func drain(t *testing.T, ctx context.Context, q *sharded, n int) (items []int) {
 	t.Helper()
 	for range n {
-		r := soon(t, "nothing received", shardReceiving(ctx, q))
+		r := soon(t, "nothing received", receiving(ctx, q))
 		must(t, r.err)
 		items = append(items, r.m.Value)
 		must(t, r.m.Ack(ctx))
@@ -63,7 +53,7 @@ func TestShardedQueue(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, far := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(1))
 		q, other := newSharded(s, 10, 3), newSharded(far, 10, 3)
-		ch := shardReceiving(ctx, other) // waits where there is nothing at all yet
+		ch := receiving(ctx, other) // waits where there is nothing at all yet
 		must(t, q.Put(ctx, -1))
 		must(t, received(t, ch, -1).Ack(ctx))
 		for i := range 10 {
@@ -94,7 +84,7 @@ func TestShardedQueue(t *testing.T) {
 		var all []int
 		for i := range 60 {
 			must(t, s.Sync(ctx))
-			r := soon(t, "nothing received", shardReceiving(ctx, []*sharded{q, other}[i%2]))
+			r := soon(t, "nothing received", receiving(ctx, []*sharded{q, other}[i%2]))
 			must(t, r.err)
 			dir := "/s" + r.m.Path()[len("/s-locks"):]
 			dir = dir[:strings.LastIndexByte(dir, '/')]
@@ -114,7 +104,7 @@ func TestShardedQueue(t *testing.T) {
 		}
 		// A delay is refused, and the claim stays.
 		must(t, q.Put(ctx, 1))
-		r := soon(t, "nothing received", shardReceiving(ctx, q))
+		r := soon(t, "nothing received", receiving(ctx, q))
 		wants(t, r.m.Nack(ctx, time.Second), zk.ErrBadArguments)
 		must(t, r.m.Ack(ctx))
 		wants(t, q.Put(nil, 1), zk.ErrBadArguments) //nolint:staticcheck // that is the point
@@ -194,7 +184,7 @@ func TestShardedQueueOthers(t *testing.T) {
 		var got []int
 		reports := 0
 		for len(got) < 4 {
-			r := soon(t, "nothing received", shardReceiving(ctx, q))
+			r := soon(t, "nothing received", receiving(ctx, q))
 			if damaged, ok := errors.AsType[*recipes.DecodeError](r.err); ok { // Q-S7
 				if reports++; damaged.Path != bad.Path || damaged.Zxid != bad.Stat.Mzxid {
 					t.Errorf("%+v", damaged)
@@ -227,7 +217,7 @@ func TestShardedQueueEvents(t *testing.T) {
 	}
 	receives := func(t *scene, q *sharded, want int) *recipes.Message[int] {
 		t.Helper()
-		return received(t.T, shardReceiving(t.ctx, q), want)
+		return received(t.T, receiving(t.ctx, q), want)
 	}
 	// claimed is a message of the consumer's on a member that has two shards.
 	claimed := func(t *scene) *recipes.Message[int] {
@@ -251,7 +241,7 @@ func TestShardedQueueEvents(t *testing.T) {
 		},
 		"session expires, claimed": func(t *scene) {
 			m := claimed(t)
-			ch := shardReceiving(t.ctx, t.alt)
+			ch := receiving(t.ctx, t.alt)
 			must(t.T, t.c.Expire(t.ctx, t.s))
 			again := received(t.T, ch, 1) // Q-L1
 			if !again.Redelivered() {
@@ -264,12 +254,12 @@ func TestShardedQueueEvents(t *testing.T) {
 			m := claimed(t)
 			t.c.Isolate(t.f)
 			lost(t, m, zk.ErrSuspended) // Q-S1
-			ch := shardReceiving(t.ctx, t.alt)
+			ch := receiving(t.ctx, t.alt)
 			t.c.Heal()
 			must(t.T, received(t.T, ch, 1).Ack(t.ctx))
 		},
 		"cut off, waiting": func(t *scene) {
-			ch := shardReceiving(t.ctx, t.q)
+			ch := receiving(t.ctx, t.q)
 			t.c.Isolate(t.f)
 			time.Sleep(t.s.Timeout() * 95 / 100)
 			must(t.T, t.alt.Put(t.ctx, 1))
@@ -301,7 +291,7 @@ func TestShardedQueueEvents(t *testing.T) {
 		},
 		"leader changes": func(t *scene) {
 			m := claimed(t)
-			ch := shardReceiving(t.ctx, t.q)
+			ch := receiving(t.ctx, t.q)
 			crashLeader(t.T, t.ctx, t.c)
 			if !m.Valid() {
 				t.Error(m.Err())
@@ -356,7 +346,7 @@ func TestShardedQueueEvents(t *testing.T) {
 		},
 		"operator deletes a shard": func(t *scene) {
 			m := claimed(t)
-			ch := shardReceiving(t.ctx, t.q)
+			ch := receiving(t.ctx, t.q)
 			dir := "/s" + strings.TrimPrefix(m.Path(), "/s-locks")
 			must(t.T, t.far.DeleteTree(t.ctx, dir[:strings.LastIndexByte(dir, '/')]))
 			must(t.T, t.s.Sync(t.ctx))
@@ -377,7 +367,7 @@ func TestShardedQueueEvents(t *testing.T) {
 		},
 		"operator deletes everything": func(t *scene) {
 			m := claimed(t)
-			ch := shardReceiving(t.ctx, t.q)
+			ch := receiving(t.ctx, t.q)
 			must(t.T, t.far.DeleteTree(t.ctx, "/s"))
 			must(t.T, t.far.DeleteTree(t.ctx, "/s-locks"))
 			lost(t, m, zk.ErrNoNode)
@@ -386,7 +376,7 @@ func TestShardedQueueEvents(t *testing.T) {
 		},
 		"a snapshot is installed": func(t *scene) {
 			m := claimed(t)
-			ch := shardReceiving(t.ctx, t.q)
+			ch := receiving(t.ctx, t.q)
 			leaveBehind(t.T, t.ctx, t.c, t.f, t.far, func() { must(t.T, t.alt.Put(t.ctx, 2)) })
 			t.c.Heal()
 			must(t.T, received(t.T, ch, 2).Ack(t.ctx)) // Q-L2
@@ -408,7 +398,7 @@ func TestShardedQueueEvents(t *testing.T) {
 				must(t, s.s.Sync(ctx))
 				run(s)
 				if s.far.Err() == nil {
-					ch := shardReceiving(ctx, s.alt)
+					ch := receiving(ctx, s.alt)
 					still(t, "something is left", ch)
 					must(t, s.alt.Put(ctx, 9))
 					must(t, received(t, ch, 9).Ack(ctx))

@@ -558,12 +558,8 @@ func TestTwoPhaseCost(t *testing.T) {
 		costs := func(what string, entries, watches int64, fn func()) {
 			t.Helper()
 			must(t, c.Quiesce(ctx))
-			before, z := m.Stats(), m.Applied()
-			fn()
-			synctest.Wait()
-			after := m.Stats()
-			if e, l, w := int64(m.Applied()-z), after.LinearReads-before.LinearReads, after.Watches-before.Watches; e != entries || l != 0 || w != watches {
-				t.Errorf("%s: %d log entries, %d rounds and %d watches, want %d, 0 and %d", what, e, l, w, entries, watches)
+			if p := spendOn(m, fn); p.entries != entries || p.rounds != 0 || p.watches != watches {
+				t.Errorf("%s: %+v, want %d entries, no round, %d watches", what, p, entries, watches)
 			}
 		}
 		var sites []string

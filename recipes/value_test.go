@@ -384,12 +384,8 @@ func TestValueCost(t *testing.T) {
 		v := recipes.NewValue[int](s, "/v")
 		costs := func(what string, entries, linear int64, fn func()) {
 			t.Helper()
-			synctest.Wait()
-			z, before := m.Applied(), m.Stats()
-			fn()
-			synctest.Wait()
-			if e, l := int64(m.Applied()-z), m.Stats().LinearReads-before.LinearReads; e != entries || l != linear {
-				t.Errorf("%s: %d log entries, %d rounds; want %d, %d", what, e, l, entries, linear)
+			if p := spendOn(m, fn); p.entries != entries || p.rounds != linear {
+				t.Errorf("%s: %+v, want %d entries, %d rounds", what, p, entries, linear)
 			}
 		}
 		one := func(x int) (int, error) { return x + 1, nil }

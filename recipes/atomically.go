@@ -427,9 +427,3 @@ func (tx *Tx) commit(ctx context.Context, t *turn) (again bool, err error) {
 	tx.conflictPath = ops[txn.Index].Path()
 	return errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrBadVersion) || noNode(err), err
 }
-
-// split returns the path of the parent, and the last name: "" for the root.
-func split(path string) (dir, name string) {
-	i := strings.LastIndexByte(path, '/')
-	return path[:max(i, 1)], path[i+1:]
-}

@@ -61,15 +61,6 @@ func createContenderUndo(ctx context.Context, s *zk.Session, n int, undo []zk.Op
 	return made(results), nil
 }
 
-// preferContextError returns ctx's error in place of err if ctx is done, unless
-// err already wraps it or says that the session is over.
-func preferContextError(ctx context.Context, err error) error {
-	if err != nil && ctx.Err() != nil && !sessionOver(err) && !errors.Is(err, ctx.Err()) {
-		return contextError(ctx)
-	}
-	return err
-}
-
 // znodes returns one contender for each of c's znodes.
 func (c *contender) znodes() []contender {
 	list := []contender{{s: c.s, path: c.path, token: c.token}}

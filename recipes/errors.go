@@ -69,6 +69,15 @@ func contextError(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", err, cause)
 }
 
+// preferContextError returns ctx's error in place of err if ctx is done, unless
+// err already wraps it or says that the session is over.
+func preferContextError(ctx context.Context, err error) error {
+	if err != nil && ctx.Err() != nil && !sessionOver(err) && !errors.Is(err, ctx.Err()) {
+		return contextError(ctx)
+	}
+	return err
+}
+
 // Ended reports whether err only says that ctx is done, as in a graceful
 // shutdown. There is nothing to log then. This includes errors which add that
 // the call was still waiting for another holder, or for a quorum. It is false

@@ -9,17 +9,9 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/zk/zk"
 )
-
-// noCopy makes go vet report copies. It has no fields, so a struct that has one
-// stays comparable.
-type noCopy struct{}
-
-func (*noCopy) Lock()   {}
-func (*noCopy) Unlock() {}
 
 // Held is a lock, lease, leadership or claim that you hold. It belongs to a
 // session and to a znode, or to several that were created together. It ends
@@ -488,25 +480,3 @@ func Do[R Right](
 // shutdown: defer h.Close(). It waits for at most the session's timeout. It is
 // idempotent.
 func (h *Held) Close() error { return withTimeout(h.grant.s.Timeout(), h.Release) }
-
-// closeTimeout bounds a Close that has neither a context nor a session timeout.
-const closeTimeout = 10 * time.Second
-
-// withTimeout calls fn with a new context that expires after d.
-func withTimeout(d time.Duration, fn func(ctx context.Context) error) error {
-	ctx, cancel := context.WithTimeout(context.Background(), d)
-	defer cancel()
-	return fn(ctx)
-}
-
-// cleanupTimeout is the time for a cleanup whose context is already done.
-const cleanupTimeout = time.Second
-
-// cleanupContext returns ctx, or a short-lived context if ctx is already done,
-// so that a program that is shutting down can still clean up.
-func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	if ctx == nil || ctx.Err() == nil {
-		return ctx, func() {}
-	}
-	return context.WithTimeoutCause(context.WithoutCancel(ctx), cleanupTimeout, contextError(ctx))
-}

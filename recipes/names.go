@@ -111,19 +111,8 @@ func newUUID() string {
 	return h[:8] + "-" + h[8:12] + "-" + h[12:16] + "-" + h[16:20] + "-" + h[20:]
 }
 
-// join returns the path of a child.
-func join(dir, name string) string {
-	if dir == "/" {
-		return "/" + name
-	}
-	return dir + "/" + name
-}
-
 // distinct returns names sorted, each once.
 func distinct(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
-
-// base returns the last name of a path.
-func base(path string) string { return path[strings.LastIndexByte(path, '/')+1:] }
 
 // Part says what a znode does for a recipe, as far as its name shows.
 type Part uint8

@@ -57,10 +57,6 @@ type setRequest struct {
 	err  error
 }
 
-// retryBackoff spaces the attempts after a rejection that may be temporary,
-// such as a full quota.
-var retryBackoff = Backoff{Base: 100 * time.Millisecond, Max: 5 * time.Second}
-
 // run publishes until it is stopped, or cannot go on.
 func (p *publication) run() {
 	defer close(p.done)

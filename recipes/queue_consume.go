@@ -349,22 +349,6 @@ func (q *Queue[T]) claim(ctx context.Context, s *zk.Session, e entry, mode pickM
 	return m, nil
 }
 
-// outlastContext returns a context that is canceled cleanupTimeout after ctx.
-func outlastContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	later, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
-	stop := context.AfterFunc(ctx, func() {
-		select {
-		case <-time.After(cleanupTimeout):
-			cancel(contextError(ctx))
-		case <-later.Done():
-		}
-	})
-	return later, func() {
-		stop()
-		cancel(nil)
-	}
-}
-
 // Messages yields what Receive returns, until ctx is done or there is an
 // error. After a *DecodeError it continues.
 func (q *Queue[T]) Messages(ctx context.Context) iter.Seq2[*Message[T], error] {

@@ -84,15 +84,6 @@ func readFailure[T any](
 	return nil, preferContextError(ctx, err)
 }
 
-// relativePath returns the path that leads from one znode to another.
-func relativePath(from, to string) string {
-	up := ""
-	for ; from != "/" && !strings.HasPrefix(to+"/", from+"/"); from = path.Dir(from) {
-		up += "../"
-	}
-	return path.Clean(up + "./" + strings.TrimPrefix(to, from))
-}
-
 // sourcePath returns the path of the queue that a dead letter came from, or ""
 // if that is outside the session's prefix.
 func (r *failureRecord) sourcePath(deadLetters string) string {

@@ -53,6 +53,10 @@ func Again(ctx context.Context, fn func(ctx context.Context) error) error {
 	}
 }
 
+// retryBackoff spaces the attempts after a rejection that may be temporary,
+// such as a full quota.
+var retryBackoff = Backoff{Base: 100 * time.Millisecond, Max: 5 * time.Second}
+
 // isRecoverable reports whether another attempt can regain what err says was
 // lost.
 func isRecoverable(err error) bool {

@@ -50,3 +50,10 @@ func (b *notifier) notify() {
 	default:
 	}
 }
+
+// noCopy makes go vet report copies. It has no fields, so a struct that has one
+// stays comparable.
+type noCopy struct{}
+
+func (*noCopy) Lock()   {}
+func (*noCopy) Unlock() {}

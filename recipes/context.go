@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"context"
+	"time"
+)
+
+// closeTimeout bounds a Close that has neither a context nor a session timeout.
+const closeTimeout = 10 * time.Second
+
+// withTimeout calls fn with a new context that expires after d.
+func withTimeout(d time.Duration, fn func(ctx context.Context) error) error {
+	ctx, cancel := context.WithTimeout(context.Background(), d)
+	defer cancel()
+	return fn(ctx)
+}
+
+// cleanupTimeout is the time for a cleanup whose context is already done.
+const cleanupTimeout = time.Second
+
+// cleanupContext returns ctx, or a short-lived context if ctx is already done,
+// so that a program that is shutting down can still clean up.
+func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	if ctx == nil || ctx.Err() == nil {
+		return ctx, func() {}
+	}
+	return context.WithTimeoutCause(context.WithoutCancel(ctx), cleanupTimeout, contextError(ctx))
+}
+
+// outlastContext returns a context that is canceled cleanupTimeout after ctx.
+func outlastContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	later, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() {
+		select {
+		case <-time.After(cleanupTimeout):
+			cancel(contextError(ctx))
+		case <-later.Done():
+		}
+	})
+	return later, func() {
+		stop()
+		cancel(nil)
+	}
+}

@@ -44,7 +44,7 @@ func Atomically(ctx context.Context, src zk.SessionSource, fn func(tx *Tx) error
 }
 
 func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt []zk.ReadOption) error {
-	var t turn
+	var t casTicket
 	defer t.end()
 	for conflicts := 0; ; {
 		t.readAt = time.Now()
@@ -87,7 +87,7 @@ func conflictQueuePath(path string) string {
 
 // awaitTurn waits for a turn if other writers are queued for a znode that the
 // transaction has read. If it waited, the transaction must run again.
-func (tx *Tx) awaitTurn(ctx context.Context, t *turn) (waited bool, err error) {
+func (tx *Tx) awaitTurn(ctx context.Context, t *casTicket) (waited bool, err error) {
 	if len(tx.writes) == 0 {
 		return false, nil
 	}
@@ -387,7 +387,7 @@ func (tx *Tx) guards() []zk.Op {
 }
 
 // commit applies what was written if what was read still holds; otherwise fn is to run again.
-func (tx *Tx) commit(ctx context.Context, t *turn) (again bool, err error) {
+func (tx *Tx) commit(ctx context.Context, t *casTicket) (again bool, err error) {
 	for _, h := range tx.held {
 		if err := h.Err(); err != nil {
 			return false, err

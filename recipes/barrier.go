@@ -42,7 +42,7 @@ func (b *Barrier) Set(ctx context.Context) error {
 		mode = zk.Ephemeral
 	}
 	return onSession(ctx, b.Session, "set barrier", b.Path, func(s *zk.Session) error {
-		return establish(ctx, s, b.Path, mode)
+		return ensurePath(ctx, s, b.Path, mode)
 	})
 }
 

@@ -56,7 +56,7 @@ func NewCache(s zk.SessionSource, root string) *Cache { return &Cache{Session: s
 // cacheSnapshot is the copy as of one zxid. It is immutable: the cache replaces
 // it as a whole.
 type cacheSnapshot struct {
-	tree     *ordered
+	tree     *treap
 	zxid     zk.Zxid
 	walks    int           // how often the tree was read from scratch
 	err      error         // why the cache stopped; set in the last snapshot only
@@ -167,7 +167,7 @@ func (c *Cache) Err() error {
 }
 
 // tree is the copy as it is now.
-func (c *Cache) tree() *ordered {
+func (c *Cache) tree() *treap {
 	if at := c.now.Load(); at != nil {
 		return at.tree
 	}
@@ -243,7 +243,7 @@ func (c *Cache) Changes(ctx context.Context) iter.Seq2[Change, error] {
 			return
 		}
 		at := c.now.Load()
-		var yielded *ordered
+		var yielded *treap
 		for walks := at.walks; ; {
 			if at.walks != walks && !yield(Change{Kind: Reset}, nil) {
 				return
@@ -464,7 +464,7 @@ func (c *Cache) covers(path string) bool {
 }
 
 // walk reads what belongs into the cache.
-func (c *Cache) walk(v *zk.View, pause func()) (*ordered, error) {
+func (c *Cache) walk(v *zk.View, pause func()) (*treap, error) {
 	var list []zk.Znode
 	var err error
 	if c.Depth == 0 {

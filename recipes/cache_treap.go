@@ -11,15 +11,15 @@ import (
 	"github.com/zk/zk"
 )
 
-// ordered is an immutable map of znodes by path, parents before their children,
-// directories in byte order; nil is the empty one. It is a treap whose ranks
+// treap is an immutable map of znodes by path, parents before their children,
+// directories in byte order; nil is the empty one. Its ranks
 // are hashes of the paths: the same paths always make the same shape, so that
 // two versions share all that they have in common, and are compared in the time
 // of what they do not.
-type ordered struct {
+type treap struct {
 	z           zk.Znode
 	rank        uint64
-	left, right *ordered
+	left, right *treap
 }
 
 var rankSeed = maphash.MakeSeed()
@@ -45,19 +45,19 @@ func comparePaths(a, b string) int {
 func beyondPath(path string) string { return path + "\x01" }
 
 // above tells which of two nodes is nearer to the root of a treap.
-func (t *ordered) above(o *ordered) bool {
+func (t *treap) above(o *treap) bool {
 	return t.rank > o.rank || t.rank == o.rank && comparePaths(t.z.Path, o.z.Path) < 0
 }
 
-func newOrdered(z zk.Znode) *ordered {
-	return &ordered{z: z, rank: maphash.String(rankSeed, z.Path)}
+func newTreap(z zk.Znode) *treap {
+	return &treap{z: z, rank: maphash.String(rankSeed, z.Path)}
 }
 
 // grow builds a treap from sorted znodes, in linear time.
-func grow(sorted []zk.Znode) *ordered {
-	var spine []*ordered // the right edge
+func grow(sorted []zk.Znode) *treap {
+	var spine []*treap // the right edge
 	for _, z := range sorted {
-		t := newOrdered(z)
+		t := newTreap(z)
 		for len(spine) > 0 && t.above(spine[len(spine)-1]) {
 			t.left = spine[len(spine)-1]
 			spine = spine[:len(spine)-1]
@@ -74,7 +74,7 @@ func grow(sorted []zk.Znode) *ordered {
 }
 
 // get finds a znode.
-func (t *ordered) get(path string) (zk.Znode, bool) {
+func (t *treap) get(path string) (zk.Znode, bool) {
 	for t != nil {
 		switch c := comparePaths(path, t.z.Path); {
 		case c == 0:
@@ -89,7 +89,7 @@ func (t *ordered) get(path string) (zk.Znode, bool) {
 }
 
 // ceiling finds the first znode at or after a bound.
-func (t *ordered) ceiling(bound string) (z zk.Znode, ok bool) {
+func (t *treap) ceiling(bound string) (z zk.Znode, ok bool) {
 	for t != nil {
 		if comparePaths(t.z.Path, bound) < 0 {
 			t = t.right
@@ -101,12 +101,12 @@ func (t *ordered) ceiling(bound string) (z zk.Znode, ok bool) {
 }
 
 // with returns a copy of t with other children.
-func (t *ordered) with(left, right *ordered) *ordered {
-	return &ordered{z: t.z, rank: t.rank, left: left, right: right}
+func (t *treap) with(left, right *treap) *treap {
+	return &treap{z: t.z, rank: t.rank, left: left, right: right}
 }
 
 // split returns what is before path, at it (nil if nothing is), and after it.
-func (t *ordered) split(path string) (before, at, after *ordered) {
+func (t *treap) split(path string) (before, at, after *treap) {
 	if t == nil {
 		return nil, nil, nil
 	}
@@ -123,7 +123,7 @@ func (t *ordered) split(path string) (before, at, after *ordered) {
 }
 
 // merge joins two maps of which all of a is before all of b.
-func merge(a, b *ordered) *ordered {
+func merge(a, b *treap) *treap {
 	switch {
 	case a == nil:
 		return b
@@ -136,12 +136,12 @@ func merge(a, b *ordered) *ordered {
 }
 
 // put returns t with z in the place of what was at its path.
-func (t *ordered) put(z zk.Znode) *ordered {
-	n := newOrdered(z)
+func (t *treap) put(z zk.Znode) *treap {
+	n := newTreap(z)
 	return t.insert(n)
 }
 
-func (t *ordered) insert(n *ordered) *ordered {
+func (t *treap) insert(n *treap) *treap {
 	if t == nil || n.above(t) {
 		n.left, _, n.right = t.split(n.z.Path)
 		return n
@@ -157,7 +157,7 @@ func (t *ordered) insert(n *ordered) *ordered {
 }
 
 // remove returns t without path.
-func (t *ordered) remove(path string) *ordered {
+func (t *treap) remove(path string) *treap {
 	if _, ok := t.get(path); !ok {
 		return t
 	}
@@ -166,13 +166,13 @@ func (t *ordered) remove(path string) *ordered {
 }
 
 // ascend calls fn with all znodes in order until it returns false.
-func (t *ordered) ascend(fn func(zk.Znode) bool) bool {
+func (t *treap) ascend(fn func(zk.Znode) bool) bool {
 	return t == nil || t.left.ascend(fn) && fn(t.z) && t.right.ascend(fn)
 }
 
 // differ calls fn with each node of a or b that the other does not share, in
 // order; nil where one has none.
-func differ(a, b *ordered, fn func(old, now *ordered)) {
+func differ(a, b *treap, fn func(old, now *treap)) {
 	switch {
 	case a == b:
 	case a == nil || b != nil && b.above(a):
@@ -196,9 +196,9 @@ func differ(a, b *ordered, fn func(old, now *ordered)) {
 // children before their parents, and then what is added or updated, in order.
 // Znodes are told apart by when they were created and written, not by versions,
 // which start anew with each incarnation.
-func changes(a, b *ordered) []Change {
+func changes(a, b *treap) []Change {
 	var list, rest []Change
-	differ(a, b, func(old, now *ordered) {
+	differ(a, b, func(old, now *treap) {
 		if old != nil && (now == nil || old.z.Stat.Czxid != now.z.Stat.Czxid) {
 			list = append(list, Change{Kind: Removed, Path: old.z.Path, Old: old.z})
 			old = nil

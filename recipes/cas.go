@@ -43,7 +43,7 @@ func peek(ctx context.Context, s *zk.Session, path string, opt ...zk.ReadOption)
 func change(
 	ctx context.Context, s *zk.Session, path string, next func(z zk.Znode) (data []byte, write bool, err error),
 ) (zk.Stat, error) {
-	var t turn
+	var t casTicket
 	defer t.end()
 	current := false
 	var fresh []zk.ReadOption
@@ -125,9 +125,9 @@ func unchangedOps(path string, created zk.Token, version int32) []zk.Op {
 	return []zk.Op{zk.OpCheckCreated(path, created), zk.OpCheck(path, version)}
 }
 
-// touchOps returns operations whose only effect is to raise a znode's Cversion
+// countDeliveryOps returns operations whose only effect is to raise a znode's Cversion
 // by two.
-func touchOps(path string) []zk.Op {
+func countDeliveryOps(path string) []zk.Op {
 	mark := join(path, "claimed")
 	return []zk.Op{zk.OpCreate(mark, nil, zk.Persistent), zk.OpDelete(mark, zk.AnyVersion)}
 }
@@ -170,11 +170,11 @@ func putOn(ctx context.Context, src zk.SessionSource, op, path string, data []by
 	return onSession(ctx, src, op, path, func(s *zk.Session) error { return put(ctx, s, path, data) })
 }
 
-// establish creates a znode unless it exists. If it exists only as an implicit
-// parent, it would be reaped with its last child, so establish writes to it: a
+// ensurePath creates a znode unless it exists. If it exists only as an implicit
+// parent, it would be reaped with its last child, so ensurePath writes to it: a
 // znode that was written to stays, and its Stat does not show whether it is a
 // container.
-func establish(ctx context.Context, s *zk.Session, path string, mode zk.CreateMode) error {
+func ensurePath(ctx context.Context, s *zk.Session, path string, mode zk.CreateMode) error {
 	for {
 		_, err := s.Create(ctx, path, nil, mode|zk.Parents)
 		if !errors.Is(err, zk.ErrNodeExists) {

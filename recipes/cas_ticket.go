@@ -10,10 +10,10 @@ import (
 	"github.com/zk/zk"
 )
 
-// turn makes concurrent compare-and-set loops on the same data fair. Without
+// casTicket makes concurrent compare-and-set loops on the same data fair. Without
 // it, the member nearest to the leader wins nearly always. It is only a hint:
 // the compare-and-set provides the safety.
-type turn struct {
+type casTicket struct {
 	group    *writerGroup // the group whose turn the call has; nil without contention
 	readAt   time.Time    // when the call last read the data
 	leaves   bool         // the write also gives up the group's place
@@ -71,7 +71,7 @@ const (
 // there is no contention. conflicts counts the call's conflicts so far; a
 // negative value means that all wait queues are known to be empty. waited
 // reports that others may have changed the data meanwhile.
-func (t *turn) await(ctx context.Context, s *zk.Session, dir string, conflicts int) (waited bool, err error) {
+func (t *casTicket) await(ctx context.Context, s *zk.Session, dir string, conflicts int) (waited bool, err error) {
 	if t.group == nil || t.group.dir != dir {
 		t.end() // holding one turn while waiting for another could deadlock
 		if !t.unqueued {
@@ -132,7 +132,7 @@ func hasWaiters(ctx context.Context, s *zk.Session, dir string) bool {
 
 // join waits for the turn in a group. If there is no group, it creates one only
 // if met reports contention.
-func (t *turn) join(ctx context.Context, key writerGroupKey, met bool) (waited bool, err error) {
+func (t *casTicket) join(ctx context.Context, key writerGroupKey, met bool) (waited bool, err error) {
 	writerGroups.Lock()
 	m := writerGroups.all[key]
 	if m == nil {
@@ -194,7 +194,7 @@ func (m *writerGroup) dissolve() {
 // dequeueOps returns the operations that give up the group's place in the same
 // transaction as the change, so that the next writer sees both at once. The
 // first change of a group always does, so sporadic calls do not keep a place.
-func (t *turn) dequeueOps() []zk.Op {
+func (t *casTicket) dequeueOps() []zk.Op {
 	m := t.group
 	if t.leaves = m != nil && m.place != nil && (m.changed.IsZero() || time.Since(m.first) > maxTurn); !t.leaves {
 		return nil
@@ -204,7 +204,7 @@ func (t *turn) dequeueOps() []zk.Op {
 
 // recordWrite records that the change was made, or that the group has lost its
 // place.
-func (t *turn) recordWrite() {
+func (t *casTicket) recordWrite() {
 	if t.group == nil {
 		return
 	}
@@ -214,7 +214,7 @@ func (t *turn) recordWrite() {
 }
 
 // end passes the turn to the next call.
-func (t *turn) end() {
+func (t *casTicket) end() {
 	m := t.group
 	if m == nil {
 		return

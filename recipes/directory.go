@@ -180,7 +180,7 @@ func watchDirectory(ctx context.Context, src zk.SessionSource, op, path string) 
 }
 
 // differs reports whether the children, or their data, are not the same.
-func differs(a, b *ordered, dir string) bool {
+func differs(a, b *treap, dir string) bool {
 	for _, c := range changes(a, b) {
 		if c.Path != dir {
 			return true

@@ -468,12 +468,12 @@ func Do[R Right](
 	if acquire == nil || fn == nil {
 		return badArgument("do", "", "nil function")
 	}
-	right, err := acquire(ctx)
+	held, err := acquire(ctx)
 	if err != nil {
 		return err
 	}
-	h := right.self()
-	return h.do(ctx, func(ctx context.Context) error { return fn(ctx, right) }, h.Release)
+	h := held.self()
+	return h.do(ctx, func(ctx context.Context) error { return fn(ctx, held) }, h.Release)
 }
 
 // Close is Release for callers whose context is already done, as in a graceful

@@ -13,7 +13,7 @@ import (
 )
 
 // listed is what a map has, in its order.
-func (t *ordered) listed() (paths []string) {
+func (t *treap) listed() (paths []string) {
 	t.ascend(func(z zk.Znode) bool {
 		paths = append(paths, z.Path)
 		return true
@@ -22,7 +22,7 @@ func (t *ordered) listed() (paths []string) {
 }
 
 // sound checks order, heap and shape: what the same paths make when they are put in order.
-func (t *ordered) sound() error {
+func (t *treap) sound() error {
 	var list []zk.Znode
 	t.ascend(func(z zk.Znode) bool {
 		list = append(list, z)
@@ -33,8 +33,8 @@ func (t *ordered) sound() error {
 			return fmt.Errorf("%s before %s", list[i-1].Path, list[i].Path)
 		}
 	}
-	var same func(a, b *ordered) bool
-	same = func(a, b *ordered) bool {
+	var same func(a, b *treap) bool
+	same = func(a, b *treap) bool {
 		return a == nil && b == nil || a != nil && b != nil && a.z == b.z && same(a.left, b.left) && same(a.right, b.right)
 	}
 	if !same(t, grow(list)) {
@@ -79,7 +79,7 @@ func TestComparePaths(t *testing.T) {
 // Against a plain map: every version stays what it was, and what changes lists turns one into another.
 func TestOrdered(t *testing.T) {
 	type version struct {
-		tree  *ordered
+		tree  *treap
 		model map[string]zk.Znode
 	}
 	r := rand.New(rand.NewPCG(1, 12))
@@ -183,7 +183,7 @@ func TestOrderedSharing(t *testing.T) {
 		b = b.put(zk.Znode{Path: fmt.Sprintf("/%05d", 2000*i), Stat: zk.Stat{Czxid: 2}})
 	}
 	looked := 0
-	differ(a, b, func(old, now *ordered) { looked++ })
+	differ(a, b, func(old, now *treap) { looked++ })
 	if looked < 10 || looked > 1000 {
 		t.Errorf("looked at %d nodes for 10 changes", looked)
 	}

@@ -71,7 +71,7 @@ type Partitioner struct {
 	running  bool
 	list     *itemList // nil before the first use
 	replaced bool      // list is from SetItems
-	owned    map[string]*tenure
+	owned    map[string]*shardOwnership
 }
 
 // NewPartitioner returns a member of the party at path. Call Run to take part.
@@ -177,23 +177,23 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 		defer p.mu.Unlock()
 		p.running = false
 	}()
-	party := p.party()
+	group := p.group()
 	if p.Quiet < 0 {
 		return badArgument("partition", p.Path, "a negative Quiet")
 	}
-	seat, err := party.Join(ctx, p.ID, []byte(p.ID+items.mark))
+	membership, err := group.Join(ctx, p.ID, []byte(p.ID+items.mark))
 	if err != nil {
 		return err
 	}
 	defer func() {
 		rest, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.Timeout())
 		defer cancel()
-		seat.Stop(rest) // continues in the background after a timeout
+		membership.Stop(rest) // continues in the background after a timeout
 	}()
-	return p.share(ctx, s, party, seat, items, own)
+	return p.share(ctx, s, group, membership, items, own)
 }
 
-func (p *Partitioner) party() *Group {
+func (p *Partitioner) group() *Group {
 	return &Group{Session: p.Session, Path: join(p.Path, "party"), Layout: Shallow}
 }
 
@@ -221,12 +221,12 @@ const maxItemDebounces = 10
 func (p *Partitioner) share(
 	ctx context.Context,
 	s *zk.Session,
-	party *Group,
-	seat *Presence,
+	group *Group,
+	membership *Presence,
 	items *itemList,
 	own func(ctx context.Context, item string, h *Held) error,
 ) (err error) {
-	d, err := openDirectory(ctx, p.Session, party.Path)
+	d, err := openDirectory(ctx, p.Session, group.Path)
 	if err != nil {
 		return err
 	}
@@ -236,7 +236,7 @@ func (p *Partitioner) share(
 		own:     own,
 		log:     s.Logger(),
 		cancels: map[string]context.CancelCauseFunc{},
-		exits:   make(chan workerExit),
+		exits:   make(chan shardExit),
 	}
 	defer func() {
 		panicked, late := f.stopAll()
@@ -261,14 +261,14 @@ func (p *Partitioner) share(
 		}
 	}
 	warned := false
-	sharing, everyone := p.sharing(party.members(d.entries()), items)
+	sharing, everyone := p.sharing(group.members(d.entries()), items)
 	for {
 		select {
 		case <-d.changed():
 			if err := d.advance(); err != nil {
 				return err
 			}
-			next, all := p.sharing(party.members(d.entries()), items)
+			next, all := p.sharing(group.members(d.entries()), items)
 			switch {
 			case slices.Equal(sharing, next):
 			case slices.Equal(everyone, all):
@@ -286,10 +286,10 @@ func (p *Partitioner) share(
 				continue
 			}
 			items = next
-			if err := seat.Set(ctx, []byte(p.ID+items.mark)); err != nil {
+			if err := membership.Set(ctx, []byte(p.ID+items.mark)); err != nil {
 				return preferContextError(ctx, err)
 			}
-			sharing, everyone = p.sharing(party.members(d.entries()), items)
+			sharing, everyone = p.sharing(group.members(d.entries()), items)
 			debounceItems()
 		case <-still.C:
 			differ := len(sharing) < len(everyone)
@@ -348,13 +348,13 @@ type workers struct {
 	log     *slog.Logger
 	wants   map[string]bool
 	cancels map[string]context.CancelCauseFunc // of the goroutines
-	exits   chan workerExit
+	exits   chan shardExit
 
 	panicked *panicError // the first
 }
 
-// workerExit reports how an item's goroutine ended.
-type workerExit struct {
+// shardExit reports how an item's goroutine ended.
+type shardExit struct {
 	item string
 	err  error
 }
@@ -383,7 +383,7 @@ func (f *workers) start(ctx context.Context, item string) {
 }
 
 // recordExit forgets a worker that has exited, and returns its error.
-func (f *workers) recordExit(gone workerExit) error {
+func (f *workers) recordExit(gone shardExit) error {
 	f.cancels[gone.item](nil)
 	delete(f.cancels, gone.item)
 	if p, ok := gone.err.(*panicError); ok && p.value != nil {
@@ -411,7 +411,7 @@ func (f *workers) work(ctx context.Context, item string) {
 		if p, ok := err.(*panicError); ok {
 			f.log.Error("shard's function panicked", "path", f.p.Path, "shard", item, "err", p)
 		}
-		f.exits <- workerExit{item, err}
+		f.exits <- shardExit{item, err}
 	})
 }
 
@@ -445,8 +445,8 @@ func (f *workers) hold(ctx context.Context, item string, h *Held) error {
 		if under.Err() != nil {
 			return nil
 		}
-		t := f.p.beginTenure(under, item, h)
-		defer f.p.endTenure(item, t)
+		t := f.p.beginOwnership(under, item, h)
+		defer f.p.endOwnership(item, t)
 		err := f.own(t.ctx, item, h)
 		if err == nil {
 			<-t.ctx.Done() // the item stays ours

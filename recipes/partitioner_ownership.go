@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// tenure is the time in which a member holds an item's lock. It orders a
+// shardOwnership is the time in which a member holds an item's lock. It orders a
 // handover: first Do refuses new calls, then the running ones finish, and only
 // then is the item's function told to stop.
-type tenure struct {
+type shardOwnership struct {
 	held    *Held
 	ctx     context.Context         // of the item's function, and of calls of Do
 	end     context.CancelCauseFunc // begins the handover
@@ -23,9 +23,9 @@ type tenure struct {
 	calls  sync.WaitGroup
 }
 
-// beginTenure makes an item available to Do, until ctx ends.
-func (p *Partitioner) beginTenure(ctx context.Context, item string, h *Held) *tenure {
-	t := &tenure{held: h, stopped: make(chan struct{})}
+// beginOwnership makes an item available to Do, until ctx ends.
+func (p *Partitioner) beginOwnership(ctx context.Context, item string, h *Held) *shardOwnership {
+	t := &shardOwnership{held: h, stopped: make(chan struct{})}
 	t.ending, t.end = context.WithCancelCause(ctx)
 	var cancel context.CancelCauseFunc
 	t.ctx, cancel = context.WithCancelCause(context.WithoutCancel(ctx))
@@ -36,14 +36,14 @@ func (p *Partitioner) beginTenure(ctx context.Context, item string, h *Held) *te
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.owned == nil {
-		p.owned = map[string]*tenure{}
+		p.owned = map[string]*shardOwnership{}
 	}
 	p.owned[item] = t
 	return t
 }
 
-// endTenure returns when no call of Do uses the item any more.
-func (p *Partitioner) endTenure(item string, t *tenure) {
+// endOwnership returns when no call of Do uses the item any more.
+func (p *Partitioner) endOwnership(item string, t *shardOwnership) {
 	t.end(errMoved)
 	<-t.stopped
 	p.mu.Lock()
@@ -51,8 +51,8 @@ func (p *Partitioner) endTenure(item string, t *tenure) {
 	delete(p.owned, item)
 }
 
-// obeyRevoke ends the tenure when Revoke has overwritten the owner's address.
-func (t *tenure) obeyRevoke() {
+// obeyRevoke ends the ownership when Revoke has overwritten the owner's address.
+func (t *shardOwnership) obeyRevoke() {
 	select {
 	case <-t.held.Revoked():
 		t.end(errMoved)
@@ -62,7 +62,7 @@ func (t *tenure) obeyRevoke() {
 
 // handOver waits for the calls of Do, and cancels t.ctx. It cancels it earlier
 // if the lock is lost, or if the calls take longer than a session timeout.
-func (t *tenure) handOver(cancel context.CancelCauseFunc) {
+func (t *shardOwnership) handOver(cancel context.CancelCauseFunc) {
 	defer close(t.stopped)
 	stop := func() { cancel(context.Cause(t.ending)) }
 	defer stop()
@@ -75,7 +75,7 @@ func (t *tenure) handOver(cancel context.CancelCauseFunc) {
 }
 
 // enter admits a call of Do, which must then call leave.
-func (t *tenure) enter() bool {
+func (t *shardOwnership) enter() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closed || !t.held.Valid() {
@@ -85,4 +85,4 @@ func (t *tenure) enter() bool {
 	return true
 }
 
-func (t *tenure) leave() { t.calls.Done() }
+func (t *shardOwnership) leave() { t.calls.Done() }

@@ -78,10 +78,10 @@ func (p *Partitioner) Owner(ctx context.Context, key string) (o Owner, err error
 // idOf returns the id under which a session is in the party, or "" unless there
 // is exactly one. Earlier releases do not put their id into their locks.
 func (p *Partitioner) idOf(ctx context.Context, s *zk.Session, owner zk.SessionID) (id string, err error) {
-	party := p.party()
-	list, err := readChildren(ctx, s, party.Path)
+	group := p.group()
+	list, err := readChildren(ctx, s, group.Path)
 	for _, z := range list {
-		if found, ok := party.id(base(z.Path), z.Data); ok && z.Stat.EphemeralOwner == owner {
+		if found, ok := group.id(base(z.Path), z.Data); ok && z.Stat.EphemeralOwner == owner {
 			if id != "" {
 				return "", err
 			}

@@ -305,7 +305,7 @@ func (q *Queue[T]) insert(ctx context.Context, s *zk.Session, before, ops []zk.O
 		case errors.Is(err, zk.ErrGuard):
 			err = q.waitRoom(ctx, s, q.MaxItems-n)
 		case noNode(err) && q.shard == nil:
-			err = establish(ctx, s, q.entries(), zk.Persistent)
+			err = ensurePath(ctx, s, q.entries(), zk.Persistent)
 		default:
 			return err
 		}

@@ -317,7 +317,7 @@ func (q *Queue[T]) claim(ctx context.Context, s *zk.Session, e entry, mode pickM
 		return nil, err
 	}
 	z := m.stored
-	steps := append(unchangedOps(z.Path, zk.Token(z.Stat.Czxid), z.Stat.Version), touchOps(z.Path)...)
+	steps := append(unchangedOps(z.Path, zk.Token(z.Stat.Czxid), z.Stat.Version), countDeliveryOps(z.Path)...)
 	steps = append(steps, zk.OpCreate(q.claimPath(e), contenderData(s, nil), zk.Ephemeral|q.names().missing()))
 	refund := z.refundOps() // a claim that never reaches the caller is not an attempt
 	c, err := createContenderUndo(ctx, s, 1, refund, steps...)
@@ -325,7 +325,7 @@ func (q *Queue[T]) claim(ctx context.Context, s *zk.Session, e entry, mode pickM
 	case isConflict(err):
 		return nil, nil
 	case noNode(err):
-		return nil, preferContextError(ctx, establish(ctx, s, q.claims(), zk.Persistent))
+		return nil, preferContextError(ctx, ensurePath(ctx, s, q.claims(), zk.Persistent))
 	case err != nil:
 		return nil, err
 	}

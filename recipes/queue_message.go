@@ -223,7 +223,7 @@ func (m *Message[T]) delayOps(after time.Duration, attempts int) ([]zk.Op, error
 		steps = append(steps, zk.OpSet(path, data, zk.AnyVersion))
 	}
 	for range deliveries {
-		steps = append(steps, touchOps(path)...)
+		steps = append(steps, countDeliveryOps(path)...)
 	}
 	return steps, nil
 }

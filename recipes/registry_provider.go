@@ -214,9 +214,9 @@ type Strategy[T any] func(instances []Instance[T]) int
 // processes all begin with the same instance. It takes constant time and no
 // lock, and is safe for concurrent use.
 func RoundRobin[T any]() Strategy[T] {
-	var turn atomic.Uint64
+	var picks atomic.Uint64
 	return func(instances []Instance[T]) int {
-		return int((turn.Add(1) - 1) % uint64(len(instances)))
+		return int((picks.Add(1) - 1) % uint64(len(instances)))
 	}
 }
 

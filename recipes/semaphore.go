@@ -231,8 +231,8 @@ func (m *Semaphore) readState(ctx context.Context, s *zk.Session) (t semaphoreSt
 	if err != nil {
 		return t, err
 	}
-	line, _, err := s.Exists(ctx, m.locks())
-	t.leases, t.waiting = room.NumChildren, line.NumChildren
+	waiters, _, err := s.Exists(ctx, m.locks())
+	t.leases, t.waiting = room.NumChildren, waiters.NumChildren
 	return t, err
 }
 

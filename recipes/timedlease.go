@@ -56,8 +56,8 @@ type TimedLease struct {
 	Slots  int           // so many holders at a time; 0 means 1. It must be the same for all
 
 	once    sync.Once
-	turn    chan struct{} // has an element while a call is in progress
-	current *timedGrant   // the last grant; guarded by turn
+	busy    chan struct{} // has an element while a call is in progress
+	current *timedGrant   // the last grant; guarded by busy
 }
 
 // NewTimedLease returns a lease on path for a time d at once.
@@ -108,10 +108,10 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 		return nil, badArgument("try lease", t.Path,
 			"a timed lease needs a UTF-8 holder name, a duration, and a slot count that is not negative")
 	}
-	t.once.Do(func() { t.turn = make(chan struct{}, 1) })
+	t.once.Do(func() { t.busy = make(chan struct{}, 1) })
 	select {
-	case t.turn <- struct{}{}:
-		defer func() { <-t.turn }()
+	case t.busy <- struct{}{}:
+		defer func() { <-t.busy }()
 	case <-ctx.Done():
 		return nil, contextError(ctx)
 	}
@@ -246,7 +246,7 @@ func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*
 // resumes from that timestamp. Now is then ahead by the length of the election,
 // and would end another holder's lease early.
 func (p *slot) fetchTime(ctx context.Context, s *zk.Session) (time.Time, error) {
-	results, err := s.Txn(ctx, append(p.steps, touchOps(p.path)...)...)
+	results, err := s.Txn(ctx, append(p.steps, countDeliveryOps(p.path)...)...) // any write that has a Stat
 	if err != nil {
 		return time.Time{}, err
 	}

@@ -17,47 +17,6 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// started runs fn n times at once, and returns when all of them wait for something.
-func started(n int, fn func(i int) error) <-chan error {
-	done := make(chan error, n)
-	for i := range n {
-		go func() { done <- fn(i) }()
-	}
-	synctest.Wait()
-	return done
-}
-
-// still fails if something has come through ch although it should wait, also when time passes.
-func still[T any](t *testing.T, what string, ch <-chan T) {
-	t.Helper()
-	time.Sleep(3 * time.Second)
-	synctest.Wait()
-	select {
-	case v := <-ch:
-		t.Fatalf("%s: %v", what, v)
-	default:
-	}
-}
-
-// all receives n nils.
-func all(t *testing.T, what string, n int, ch <-chan error) {
-	t.Helper()
-	for range n {
-		if err := soon(t, what, ch); err != nil {
-			t.Fatalf("%s: %v", what, err)
-		}
-	}
-}
-
-// crashLeader makes somebody else the leader while fn's callers wait, and returns who it was.
-func crashLeader(t *testing.T, ctx context.Context, c *zktest.Cluster) int {
-	t.Helper()
-	l := leader(t, ctx, c)
-	must(t, c.Crash(l))
-	leader(t, ctx, c)
-	return l
-}
-
 func TestBarrier(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		here := recipes.NewBarrier(session(t, ctx, c.Member(0)), "/gates/one")

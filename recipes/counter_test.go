@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -535,4 +537,82 @@ func TestCounterEvents(t *testing.T) {
 			}
 		})
 	})
+}
+
+// Answers are lost and members cut off under load: what was added is the sum, nothing is added twice.
+func TestPeer54AddedTwice(t *testing.T) {
+	seeds := size(20, testsize.Pick(2, 1, 2))
+	for seed := range seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 4 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				c.Network().Latency(0, 2*time.Millisecond)
+				var mu sync.Mutex
+				type done struct {
+					interval
+					at   int // the member
+					when time.Time
+				}
+				var sure []done
+				unknown := 0
+				some, stop := context.WithTimeout(ctx, time.Minute)
+				defer stop()
+				var all sync.WaitGroup
+				for i := range 6 {
+					r := rand.New(rand.NewPCG(uint64(seed), uint64(100+i)))
+					n := recipes.NewCounter(c.Member(i%3), "/n")
+					all.Go(func() {
+						for some.Err() == nil {
+							ctx, cancel := context.WithTimeout(ctx, time.Duration(1+r.IntN(2000))*time.Millisecond)
+							before, after, err := n.Add(ctx, 1)
+							cancel()
+							mu.Lock()
+							switch {
+							case err == nil:
+								sure = append(sure, done{interval{before, after}, i % 3, time.Now()})
+							case zk.MaybeApplied(err):
+								unknown++
+							}
+							mu.Unlock()
+							time.Sleep(time.Duration(r.IntN(200)) * time.Millisecond)
+						}
+					})
+				}
+				r := rand.New(rand.NewPCG(uint64(seed), 54))
+				for some.Err() == nil {
+					i := r.IntN(3)
+					switch r.IntN(4) {
+					case 0, 1:
+						c.DropForwards(i, 1+r.IntN(4))
+					case 2:
+						c.Isolate(i)
+						time.Sleep(time.Duration(r.IntN(3000)) * time.Millisecond)
+					case 3:
+						c.Member(leader(t, ctx, c)).TransferLeadership(some, "")
+					}
+					c.Heal()
+					time.Sleep(time.Duration(r.IntN(2000)) * time.Millisecond)
+				}
+				all.Wait()
+				c.Heal()
+				must(t, c.Quiesce(ctx))
+				for i := range 3 {
+					if !c.Up(i) {
+						t.Errorf("member %d has stopped: %v", i, c.Member(i).Err())
+					}
+				}
+				total := count(t, ctx, recipes.NewCounter(c.Member(0), "/n"))
+				seen := map[int64]done{}
+				for _, d := range sure {
+					if o, twice := seen[d.before]; twice || d.after != d.before+1 || d.after > total { // CNT-S1, CNT-S2
+						t.Errorf("an Add from %d to %d on member %d at %v, the total is %d; another one on member %d at %v", d.before, d.after, d.at, d.when, total, o.at, o.when)
+					}
+					seen[d.before] = d
+				}
+				if total < int64(len(sure)) || total > int64(len(sure)+unknown) { // PEER-54
+					t.Errorf("the total is %d, %d have counted and %d may have", total, len(sure), unknown)
+				}
+				t.Logf("%d have counted, %d may have, the total is %d", len(sure), unknown, total)
+			})
+		})
+	}
 }

@@ -758,3 +758,16 @@ func TestElectionFromWithin(t *testing.T) {
 		}
 	})
 }
+
+// A leader whose function returns at once does not keep the ensemble busy with its elections.
+func TestRunDoesNotSpin(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		some, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
+		n := 0
+		wants(t, recipes.NewElection(c.Member(0), "/job").Run(some, nil, func(context.Context, *recipes.Leadership) error { n++; return nil }), context.DeadlineExceeded)
+		if n > 100 || n < 50 {
+			t.Errorf("%d elections in 10 s", n)
+		}
+	})
+}

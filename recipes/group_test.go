@@ -5,7 +5,6 @@ package recipes_test
 import (
 	"context"
 	"fmt"
-	"iter"
 	"slices"
 	"strings"
 	"testing"
@@ -33,58 +32,6 @@ func join(t *testing.T, ctx context.Context, g *recipes.Group, id, data string) 
 	p, err := g.Join(ctx, id, payload)
 	must(t, err)
 	return p
-}
-
-// following reads an iterator on a goroutine, until ctx ends.
-type following[T any] struct {
-	t    *testing.T
-	got  chan T
-	errs chan error
-}
-
-func follow[T any](t *testing.T, seq iter.Seq2[T, error]) *following[T] {
-	f := &following[T]{t, make(chan T, 100), make(chan error, 100)}
-	go func() {
-		defer close(f.got)
-		for v, err := range seq {
-			if err != nil {
-				f.errs <- err
-			} else {
-				f.got <- v
-			}
-		}
-	}()
-	return f
-}
-
-func (f *following[T]) next() T {
-	f.t.Helper()
-	return soon(f.t, "nothing is yielded", f.got)
-}
-
-// quiet fails if anything was yielded.
-func (f *following[T]) quiet() {
-	f.t.Helper()
-	synctest.Wait()
-	select {
-	case v, ok := <-f.got:
-		if ok {
-			f.t.Fatalf("yielded %v", v)
-		}
-	default:
-	}
-}
-
-// end waits for the end of the iteration, and its last error.
-func (f *following[T]) end(targets ...error) {
-	f.t.Helper()
-	for range f.got {
-	}
-	var last error
-	for len(f.errs) > 0 {
-		last = <-f.errs
-	}
-	wants(f.t, last, targets...)
 }
 
 // All three layouts are read by all, and each is written as its programs write it.

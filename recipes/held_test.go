@@ -143,16 +143,6 @@ var reactions = []reaction{
 	}},
 }
 
-// stopwatch returns a function that waits for ch to be closed and tells when it was.
-func stopwatch(ch <-chan struct{}) func() time.Time {
-	at := make(chan time.Time, 1)
-	go func() {
-		<-ch
-		at <- time.Now()
-	}()
-	return func() time.Time { return <-at }
-}
-
 func TestReactions(t *testing.T) {
 	for _, r := range reactions {
 		t.Run(fmt.Sprintf("%s, who %s", r.event, r.who), func(t *testing.T) {

@@ -141,3 +141,63 @@ func TestLiveKeepsLastGoodAfterPanic(t *testing.T) {
 		}
 	})
 }
+
+type panicky struct {
+	recipes.JSON[string]
+	calls *int
+}
+
+func (p panicky) Decode(b []byte) (string, error) {
+	if *p.calls++; *p.calls == 1 {
+		panic("a bug in the codec")
+	}
+	return p.JSON.Decode(b)
+}
+
+// An item on which a codec has panicked once is received all the same, by whoever waits.
+func TestCodecPanics(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		queue, sharded := recipes.NewQueue[string](s, "/queue"), recipes.NewShardedQueue[string](s, "/sharded")
+		receive := func(receive func(ctx context.Context) (*recipes.Message[string], error)) func() (string, error) {
+			return func() (string, error) {
+				m, err := receive(ctx)
+				if err != nil {
+					return "", err
+				}
+				return m.Value, m.Ack(ctx)
+			}
+		}
+		for name, tc := range map[string]struct {
+			put   func(ctx context.Context, item string) error
+			codec *recipes.Codec[string]
+			get   func() (string, error)
+		}{
+			"Receive":              {queue.Put, &queue.Codec, receive(queue.Receive)},
+			"Take":                 {queue.Put, &queue.Codec, func() (string, error) { return queue.Take(ctx) }},
+			"ShardedQueue.Receive": {sharded.Put, &sharded.Codec, receive(sharded.Receive)},
+		} {
+			*tc.codec = panicky{calls: new(int)}
+			got := make(chan string, 2)
+			for range 2 {
+				go func() {
+					defer func() {
+						if p := recover(); p != nil {
+							got <- "panic"
+						}
+					}()
+					item, err := tc.get()
+					if err != nil {
+						item = err.Error()
+					}
+					got <- item
+				}()
+			}
+			time.Sleep(time.Second)
+			must(t, tc.put(ctx, "job"))
+			if a, b := soon(t, name+" does not return", got), soon(t, name+" has lost the item", got); a != "panic" || b != "job" {
+				t.Errorf("%s: %s, %s", name, a, b)
+			}
+		}
+	})
+}

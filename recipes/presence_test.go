@@ -588,3 +588,66 @@ func TestPresenceCosts(t *testing.T) {
 		residue(t, ctx, sc.c, "/app")
 	})
 }
+
+// NewPresence takes Mode at its word, and what stays is taken over by the next process.
+func TestPresenceMode(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		for _, data := range []string{"version 1", "version 2"} {
+			p := recipes.NewPresence(s, "/installed/here", []byte(data))
+			p.Mode = zk.Persistent
+			must(t, p.Start(ctx))
+			z, st, err := s.GetString(ctx, "/installed/here")
+			if z != data || st.EphemeralOwner != 0 || err != nil {
+				t.Errorf("%q, %+v, %v", z, st, err)
+			}
+			if data == "version 2" {
+				must(t, p.Stop(ctx))
+			} else {
+				defer p.Stop(ctx)
+			}
+		}
+		if _, ok, _ := s.Exists(ctx, "/installed/here"); ok {
+			t.Log("the first one keeps it")
+		}
+		p := &recipes.Presence{Session: s, Path: "/here"}
+		must(t, p.Start(ctx))
+		defer p.Stop(ctx)
+		if st, _, _ := s.Exists(ctx, "/here"); st.EphemeralOwner != s.ID() {
+			t.Errorf("%+v", st)
+		}
+	})
+}
+
+// Who waits for another's znode for longer than a dead session lives is told so, and so is who registers what nobody picks.
+func TestWaitsAreLogged(t *testing.T) {
+	log := &logged{}
+	bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		first := recipes.NewPresence(session(t, ctx, c.Member(0)), "/here/me", nil)
+		must(t, first.Start(ctx))
+		second := recipes.NewPresence(session(t, ctx, c.Member(0)), "/here/me", nil)
+		done := started(1, func(int) error { return second.Start(ctx) })
+		time.Sleep(15 * time.Second)
+		if log.has("/here/me") {
+			t.Error("it was told too early")
+		}
+		eventually(t, "nobody is told", func() bool { return log.has("path=/here/me") })
+		must(t, first.Stop(ctx))
+		must(t, soon(t, "it waits for ever", done))
+		must(t, second.Stop(ctx))
+		some, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		must(t, recipes.NewBarrier(c.Member(0), "/services").Wait(some))
+		_, err := session(t, ctx, c.Member(0)).Create(ctx, "/services/web", nil, zk.Persistent|zk.Parents)
+		must(t, err)
+		if wants(t, recipes.NewBarrier(c.Member(0), "/services").Wait(some), context.DeadlineExceeded); !log.has("path=/services") {
+			t.Error("it waits at the parent of others without a word")
+		}
+		in, err := recipes.NewRegistry[int](c.Member(0), "/services").Register(ctx, recipes.Instance[int]{Name: "web", ID: "1"})
+		must(t, err)
+		if !log.has("/services/web/1") {
+			t.Error("an instance that nobody picks is registered without a word")
+		}
+		must(t, in.Deregister(ctx))
+	})
+}

@@ -88,15 +88,6 @@ func receive(t *testing.T, ctx context.Context, q *intQueue, want int) *recipes.
 	return received(t, receiving(ctx, q), want)
 }
 
-func names(t *testing.T, ctx context.Context, s *zk.Session, path string) []string {
-	t.Helper()
-	list, _, err := s.Children(ctx, path, zk.Linearizable)
-	if !errors.Is(err, zk.ErrNoNode) {
-		must(t, err)
-	}
-	return list
-}
-
 func TestQueueOrder(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -1300,5 +1291,18 @@ func TestQueueShared(t *testing.T) {
 			t.Errorf("%d writes, %d of them refused", w, f)
 		}
 		empty(t, ctx, q)
+	})
+}
+
+// Raw stores bytes as they are.
+func TestRaw(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		q := &recipes.Queue[[]byte]{Session: c.Member(0), Path: "/app/raw", Codec: recipes.Raw{}}
+		must(t, q.Put(ctx, []byte("\x00\xff")))
+		z := dataOf(t, ctx, c.Member(0), below(t, ctx, c.Member(0), "/app/raw/entries")[0])
+		got, err := q.Take(ctx)
+		if z.Data != "\x00\xff" || string(got) != z.Data || err != nil {
+			t.Errorf("%q, stored as %q, %v", got, z.Data, err)
+		}
 	})
 }

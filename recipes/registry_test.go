@@ -3,10 +3,12 @@
 package recipes_test
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"runtime"
 	"slices"
 	"strings"
@@ -549,5 +551,79 @@ func TestProviderCalledFromWithin(t *testing.T) {
 			break
 		}
 		residue(t, ctx, c, "/")
+	})
+}
+
+// An instance is found where it said it is, in either family of addresses, and one that fails is passed over without further ado.
+func TestOffer(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		services := recipes.NewRegistry[string](c.Member(0), "/app/services")
+		want := []string{"10.0.0.7:80", "[2001:db8::1]:443", "web.example:8080"}
+		for _, addr := range want {
+			in, err := services.Offer(ctx, "web", addr, "")
+			must(t, err)
+			defer in.Close()
+		}
+		for _, bad := range []string{"", "10.0.0.7", ":80", "2001:db8::1:80", "a:b", "a:0", "a:70000"} {
+			_, err := services.Offer(ctx, "web", bad, "")
+			wants(t, err, zk.ErrBadArguments)
+		}
+		web := services.Provider("web", nil)
+		var got []string
+		down := errors.New("down")
+		for range 12 {
+			err := web.Do(ctx, func(_ context.Context, in recipes.Instance[string]) error {
+				if host, _, err := net.SplitHostPort(in.HostPort()); err != nil || host != in.Address {
+					t.Errorf("%q, %v", in.HostPort(), err)
+				}
+				if in.HostPort() == want[0] {
+					return down
+				}
+				got = append(got, in.HostPort())
+				return nil
+			})
+			if err != nil {
+				wants(t, err, down)
+			}
+		}
+		if len(got) != 10 {
+			t.Errorf("the one that fails was asked %d times", 12-len(got))
+		}
+		slices.Sort(got)
+		if got = slices.Compact(got); !slices.Equal(got, []string{want[1], want[2]}) {
+			t.Errorf("%q", got)
+		}
+	})
+}
+
+// Bytes that no codec can like never get further than an error of their own.
+func FuzzRegistryDecode(f *testing.F) {
+	for _, seed := range []string{"", "{}", `{"name":"a","id":"b","serviceType":"DYNAMIC"}`, `{"name":"a","id":"b","serviceType":"STATIC","payload":["x",{"zone":1}],"uriSpec":{"parts":[{}]}}`} {
+		f.Add([]byte(seed))
+	}
+	m, err := zk.Open(f.Context(), zk.Config{})
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Cleanup(func() { m.Close() })
+	s, err := m.Session(f.Context())
+	if err != nil {
+		f.Fatal(err)
+	}
+	r := recipes.NewRegistry[meta](s, "/r")
+	if _, err := r.Register(f.Context(), recipes.Instance[meta]{Name: "s", ID: "good"}); err != nil {
+		f.Fatal(err)
+	}
+	if _, err := s.Create(f.Context(), "/r/s/odd", nil, zk.Persistent); err != nil {
+		f.Fatal(err)
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		if _, err := s.Set(t.Context(), "/r/s/odd", bytes.Clone(data), zk.AnyVersion); err != nil {
+			t.Fatal(err)
+		}
+		list, err := r.Instances(t.Context(), "s")
+		if err != nil || len(list) == 0 || list[0].ID != "good" { // PEER-62: CURATOR-574
+			t.Fatalf("%+v, %v", list, err)
+		}
 	})
 }

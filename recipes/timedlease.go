@@ -246,7 +246,7 @@ func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*
 // resumes from that timestamp. Now is then ahead by the length of the election,
 // and would end another holder's lease early.
 func (p *slot) fetchTime(ctx context.Context, s *zk.Session) (time.Time, error) {
-	results, err := s.Txn(ctx, append(p.steps, countDeliveryOps(p.path)...)...) // any write that has a Stat
+	results, err := s.Txn(ctx, append(p.steps, countDeliveryOps(p.path)...)...) // for the Ctime of its child
 	if err != nil {
 		return time.Time{}, err
 	}

@@ -531,3 +531,71 @@ func TestTimedLeaseClockFallsBehind(t *testing.T) {
 		residue(t, ctx, c, "/")
 	})
 }
+
+// An end that an operator has brought forward is the end; one that was put off is not (TL-S1).
+func TestTimedLeaseShortened(t *testing.T) {
+	testsize.LongOnly(t, "little happens for long")
+	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+		a, b := timedLease(sc.s[0], "a"), timedLease(sc.s[1], "b")
+		h := tried(t, ctx, a)
+		write := func(left time.Duration) (end time.Time) {
+			end = sc.s[0].Now().Add(left).UTC().Truncate(time.Second)
+			_, err := sc.s[0].Set(ctx, leaseHolder, fmt.Appendf(nil, `{"version":1,"holder":"a","end":%q}`, end.Format("2006-01-02T15:04:05")), zk.AnyVersion)
+			must(t, err)
+			must(t, sc.c.Quiesce(ctx))
+			synctest.Wait()
+			return end
+		}
+		end := write(time.Minute)
+		isHeld(t, h)
+		refusedLease(t, ctx, b)
+		lost := stopwatch(h.Lost())
+		time.Sleep(end.Sub(sc.s[1].Now()) + time.Second)
+		n := tried(t, ctx, b) // TL-S1
+		isLost(t, h, context.DeadlineExceeded)
+		if took := lost().Sub(end); took > time.Second {
+			t.Errorf("lost %v after its end", took)
+		}
+		must(t, n.Release(ctx))
+		must(t, sc.c.Quiesce(ctx))
+		h = tried(t, ctx, a)
+		end = write(time.Minute)
+		if tried(t, ctx, a) != h { // renewed: it has its time again
+			t.Error("another right")
+		}
+		time.Sleep(end.Sub(sc.s[1].Now()) + time.Minute)
+		isHeld(t, h)
+		refusedLease(t, ctx, b)
+		write(time.Hour)
+		time.Sleep(10 * time.Minute)
+		isLost(t, h, context.DeadlineExceeded)
+		must(t, sc.s[0].DeleteTree(ctx, leasePath))
+	})
+}
+
+// An operator who deletes a lease's znode frees it: whoever had it is told as soon as that is applied there, and the next Try has it.
+func TestTimedLeaseDeleted(t *testing.T) {
+	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+		for _, all := range []bool{false, true} {
+			h := tried(t, ctx, timedLease(sc.s[0], "a"))
+			must(t, sc.c.Quiesce(ctx))
+			refusedLease(t, ctx, timedLease(sc.s[1], "b"))
+			if all {
+				must(t, sc.s[0].DeleteTree(ctx, leasePath)) // answered once it is applied here
+			} else {
+				must(t, sc.s[0].Delete(ctx, leaseHolder, zk.AnyVersion))
+			}
+			isLost(t, h, zk.ErrNoNode)
+			must(t, sc.c.Quiesce(ctx))
+			n := tried(t, ctx, timedLease(sc.s[1], "b"))
+			if n.Token() <= h.Token() { // HELD-S2
+				t.Errorf("token %v after %v", n.Token(), h.Token())
+			}
+			_, err := sc.s[0].Txn(ctx, h.Guard())
+			wants(t, err, zk.ErrGuard) // HELD-S3
+			must(t, h.Release(ctx))
+			must(t, n.Verify(ctx)) // HELD-S4
+			must(t, n.Release(ctx))
+		}
+	})
+}

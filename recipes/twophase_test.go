@@ -468,33 +468,6 @@ func TestTwoPhaseReactions(t *testing.T) {
 	}
 }
 
-// leaderDiesAfterCommit kills the leader after it has committed what call writes on member 0, before it has answered.
-func leaderDiesAfterCommit(t *testing.T, ctx context.Context, c *zktest.Cluster, what string, call func() error) {
-	t.Helper()
-	if leader(t, ctx, c) == 0 {
-		must(t, c.Member(0).TransferLeadership(ctx, ""))
-	}
-	s, err := c.Member(0).Session(ctx)
-	must(t, err)
-	_, err = s.Txn(ctx) // by the stream that is to be cut
-	must(t, err)
-	must(t, c.Quiesce(ctx))
-	synctest.Wait() // until that has its answer
-	lead := leader(t, ctx, c)
-	z := c.Member(3 - lead).Applied()
-	c.Network().Cut(zktest.Name(lead), zktest.Name(0))
-	done := started(1, func(int) error { return call() })
-	eventually(t, what+" was not committed", func() bool { return c.Member(3-lead).Applied() > z })
-	must(t, c.Crash(lead))
-	c.Heal()
-	if err := soon(t, what+": no answer", done); err != nil {
-		t.Fatalf("%s: %v", what, err)
-	}
-	must(t, c.Restart(ctx, lead))
-	must(t, c.Member(lead).Ready(ctx))
-	must(t, c.Quiesce(ctx))
-}
-
 // Each write takes effect once, whoever dies between commit and answer (PEER-04, PEER-05, E1).
 func TestTwoPhaseLeaderDiesAfterCommit(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 30 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

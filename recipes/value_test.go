@@ -414,197 +414,6 @@ func TestValueCost(t *testing.T) {
 	})
 }
 
-func TestLatch(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		const count, waiters = 30, 12
-		done := started(waiters, func(i int) error { return recipes.NewLatch(c.Member(i%3), "/latch", count).Wait(ctx) })
-		var mu sync.Mutex
-		left := map[int]bool{}
-		var counting sync.WaitGroup
-		for i := range count {
-			counting.Go(func() {
-				n, err := recipes.NewLatch(c.Member(i%3), "/latch", count).CountDown(ctx)
-				mu.Lock()
-				defer mu.Unlock()
-				if left[n] || err != nil { // LATCH-S1
-					t.Errorf("%d twice, %v", n, err)
-				}
-				left[n] = true
-				if n > 0 && len(done) > 0 {
-					t.Errorf("open with %d left", n)
-				}
-			})
-		}
-		counting.Wait()
-		for n := range count {
-			if !left[n] {
-				t.Errorf("never %d", n)
-			}
-		}
-		all(t, "it is open", waiters, done)
-		l := recipes.NewLatch(c.Member(0), "/latch", count)
-		if n, err := l.CountDown(ctx); n != 0 || err != nil { // LATCH-S1
-			t.Errorf("%d, %v", n, err)
-		}
-		must(t, l.Wait(ctx))
-		wants(t, recipes.NewLatch(c.Member(0), "/latch", -1).Wait(ctx), zk.ErrBadArguments)
-		wants(t, recipes.NewLatch(c.Member(0), "latch", 1).Wait(ctx), zk.ErrBadArguments)
-		wants(t, l.Wait(nil), zk.ErrBadArguments)
-		must(t, recipes.NewLatch(c.Member(0), "/zero", 0).Wait(ctx))
-		if n, err := recipes.NewLatch(c.Member(0), "/one", 2).CountDown(ctx); n != 1 || err != nil {
-			t.Errorf("%d, %v", n, err)
-		}
-	})
-}
-
-// What is stored and makes no sense is told, and left alone.
-func TestLatchBadBytes(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
-		l := recipes.NewLatch(s, "/latch", 3)
-		waits := started(1, func(int) error { return l.Wait(ctx) })
-		still(t, "nobody has counted", waits)
-		for _, data := range []string{"", "x", "-1", "1.0", "99999999999999999999"} {
-			st, err := s.Set(ctx, "/latch", []byte(data), zk.AnyVersion)
-			must(t, err)
-			_, err = l.CountDown(ctx)
-			for _, err := range []error{err, l.Wait(ctx)} {
-				if decode, ok := errors.AsType[*recipes.DecodeError](err); !ok || decode.Path != "/latch" || decode.Zxid != st.Mzxid {
-					t.Errorf("%q: %v", data, err)
-				}
-			}
-			if now, _, _ := s.GetString(ctx, "/latch"); now != data {
-				t.Errorf("%q was replaced by %q", data, now)
-			}
-		}
-		if _, ok := errors.AsType[*recipes.DecodeError](soon(t, "it waits", waits)); !ok {
-			t.Error("a waiter was not told")
-		}
-		_, err := s.Set(ctx, "/latch", []byte("4"), zk.AnyVersion)
-		must(t, err)
-		wants(t, l.Wait(ctx), recipes.ErrMismatch)
-		_, err = l.CountDown(ctx)
-		wants(t, err, recipes.ErrMismatch)
-	})
-}
-
-// The rows of the table of reactions.
-func TestLatchEvents(t *testing.T) {
-	for name, row := range map[string]func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s *zk.Session, done <-chan error){
-		"the waiter's session expires": func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s *zk.Session, done <-chan error) {
-			must(t, c.Expire(ctx, s))
-			wants(t, soon(t, "it waits", done), zk.ErrSessionExpired)
-			if n, err := recipes.NewLatch(c.Member(at), "/latch", 3).CountDown(ctx); n != 1 || err != nil { // no znode goes with a session
-				t.Errorf("%d, %v", n, err)
-			}
-		},
-		"the ensemble's leader changes": func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s *zk.Session, done <-chan error) {
-			crashLeader(t, ctx, c)
-			still(t, "two are left", done)
-			for range 2 {
-				_, err := recipes.NewLatch(s, "/latch", 3).CountDown(ctx)
-				must(t, err)
-			}
-			must(t, soon(t, "it is open", done))
-		},
-		"an operator deletes the znode": func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s *zk.Session, done <-chan error) {
-			must(t, s.Delete(ctx, "/latch", zk.AnyVersion))
-			wants(t, soon(t, "it waits", done), recipes.ErrBroken)
-		},
-		"an operator replaces the znode": func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s *zk.Session, done <-chan error) {
-			_, err := s.Txn(ctx, zk.OpDelete("/latch", zk.AnyVersion), zk.OpCreate("/latch", []byte("2"), zk.Persistent))
-			must(t, err)
-			wants(t, soon(t, "it waits", done), recipes.ErrBroken)
-		},
-		"a partition": func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s *zk.Session, done <-chan error) {
-			c.Isolate(at)
-			other := recipes.NewLatch(c.Member((at+1)%3), "/latch", 3)
-			for range 2 {
-				_, err := other.CountDown(ctx)
-				must(t, err)
-			}
-			still(t, "it is open, but not here", done)
-			c.Heal()
-			must(t, soon(t, "it is open", done))
-		},
-		"who counts dies": func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s *zk.Session, done <-chan error) {
-			i := (at + 1) % 3
-			_, err := recipes.NewLatch(c.Member(i), "/latch", 3).CountDown(ctx)
-			must(t, err)
-			must(t, c.Crash(i))
-			time.Sleep(time.Minute)
-			still(t, "one is left", done) // what was counted stays
-			_, err = recipes.NewLatch(s, "/latch", 3).CountDown(ctx)
-			must(t, err)
-			must(t, soon(t, "it is open", done))
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				at := follower(t, ctx, c)
-				s := session(t, ctx, c.Member(at))
-				if n, err := recipes.NewLatch(s, "/latch", 3).CountDown(ctx); n != 2 || err != nil {
-					t.Errorf("%d, %v", n, err)
-				}
-				done := started(1, func(int) error { return recipes.NewLatch(s, "/latch", 3).Wait(ctx) })
-				still(t, "two are left", done)
-				row(t, ctx, c, at, s, done)
-				c.Heal()
-			})
-		})
-	}
-	t.Run("ctx ends", func(t *testing.T) {
-		bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-			why := errors.New("why")
-			some, cancel := context.WithCancelCause(ctx)
-			done := started(10, func(int) error { return recipes.NewLatch(c.Member(0), "/latch", 1).Wait(some) })
-			still(t, "nobody has counted", done)
-			began := time.Now()
-			cancel(why)
-			for range 10 {
-				wants(t, soon(t, "it waits", done), context.Canceled, why)
-			}
-			synctest.Wait()
-			if n := c.Member(0).Stats().Watches; n != 0 || time.Now() != began {
-				t.Errorf("%d watches, %v later", n, time.Since(began))
-			}
-		})
-	})
-	t.Run("an answer is lost", func(t *testing.T) {
-		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-			at := follower(t, ctx, c)
-			l := recipes.NewLatch(session(t, ctx, c.Member(at)), "/latch", 10)
-			for i := range 10 {
-				c.DropForwards(at, i%4)
-				if n, err := l.CountDown(ctx); n != 9-i || err != nil { // LATCH-S1, E1
-					t.Errorf("%s: %v", fmt.Sprint(n, " left, not ", 9-i), err)
-				}
-			}
-		})
-	})
-}
-
-func TestLatchCost(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		at := follower(t, ctx, c)
-		m := c.Member(at)
-		l := recipes.NewLatch(session(t, ctx, m), "/latch", 3)
-		z := m.Applied()
-		for i := range 3 {
-			_, err := l.CountDown(ctx)
-			must(t, err)
-			if n := int(m.Applied() - z); n != i+1 {
-				t.Errorf("%d log entries for %d", n, i+1)
-			}
-		}
-		before := m.Stats()
-		must(t, l.Wait(ctx))
-		if m.Applied()-z != 3 || m.Stats().LinearReads-before.LinearReads != 1 {
-			t.Errorf("waiting took %d entries and %d rounds", m.Applied()-z-3, m.Stats().LinearReads-before.LinearReads)
-		}
-	})
-}
-
 // What a function says of data that could not be confirmed is no answer: a newer value may have been written before the call.
 func TestValueRefusalUnconfirmed(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -631,5 +440,182 @@ func TestValueRefusalUnconfirmed(t *testing.T) {
 				t.Errorf("the update ended with %v", err)
 			}
 		}
+	})
+}
+
+// What a recipe returns is the caller's: who changes it changes nobody else's.
+func TestReturnedIsCopied(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		m := c.Member(0)
+		type node struct {
+			Tags map[string][]string
+			Any  any
+			Next *node
+		}
+		v := recipes.NewValue[*node](m, "/value")
+		v.Default = &node{Tags: map[string][]string{"a": {"b"}}, Any: []any{map[string]any{"n": 1}}}
+		v.Default.Next = v.Default // a codec of the caller's own may store that
+		for range 2 {
+			x, _, err := v.Get(ctx)
+			must(t, err)
+			if x == v.Default || x.Next != x || x.Tags["a"][0] != "b" || x.Any.([]any)[0].(map[string]any)["n"] != 1 {
+				t.Errorf("%+v", x)
+			}
+			x.Tags["a"][0], x.Tags["c"] = "changed", nil
+			x.Any.([]any)[0].(map[string]any)["n"] = 2
+		}
+		if len(v.Default.Tags) != 1 {
+			t.Errorf("the default is %v", v.Default.Tags)
+		}
+		services := recipes.NewRegistry[map[string]string](m, "/services")
+		in := recipes.Instance[map[string]string]{Name: "web", ID: "1", Enabled: true, Payload: map[string]string{"zone": "a"}}
+		registered, err := services.Register(ctx, in)
+		must(t, err)
+		defer registered.Deregister(ctx)
+		in.Payload["zone"] = "changed"
+		web := services.Provider("web", nil)
+		for range 2 {
+			one, err := web.Pick(ctx)
+			must(t, err)
+			for _, payload := range []map[string]string{one.Payload, registered.Instance().Payload} {
+				if payload["zone"] != "a" {
+					t.Errorf("%v", payload)
+				}
+				payload["zone"] = "changed"
+			}
+		}
+	})
+}
+
+// What is only the parent of others, or was created without data, has no value yet; what was written has, also if it is empty.
+func TestNoValueYet(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		for _, path := range []string{"/above/a/b", "/made"} {
+			_, err := s.Create(ctx, path, nil, zk.Persistent|zk.Parents)
+			must(t, err)
+		}
+		for _, path := range []string{"/above", "/above/a", "/made"} {
+			v := recipes.NewValue[settings](s, path)
+			v.Default.Workers = 4
+			x, st, err := v.Get(ctx)
+			must(t, err)
+			if x.Workers != 4 {
+				t.Errorf("%s is %+v", path, x)
+			}
+			must(t, v.SetIf(ctx, settings{Workers: 5}, st))
+			x, err = v.Update(ctx, func(x settings) (settings, error) { x.Workers++; return x, nil })
+			if x.Workers != 6 || err != nil {
+				t.Errorf("%s became %+v, %v", path, x, err)
+			}
+		}
+		_, err := s.Create(ctx, "/gates/north", nil, zk.Persistent|zk.Parents)
+		must(t, err)
+		if n, err := recipes.NewLatch(s, "/gates", 3).CountDown(ctx); n != 2 || err != nil {
+			t.Errorf("%d, %v", n, err)
+		}
+		text := recipes.NewValue[string](s, "/text")
+		text.Default = "default"
+		for _, set := range []func() error{
+			func() error { return text.Set(ctx, "") },
+			func() error { return text.SetIf(ctx, "", zk.Stat{}) },
+			func() error { _, err := text.Update(ctx, func(string) (string, error) { return "", nil }); return err },
+		} {
+			must(t, set())
+			_, err = s.Create(ctx, "/text/below", nil, zk.Persistent)
+			must(t, err)
+			if x, _, err := text.Get(ctx); x != "" || err != nil {
+				t.Errorf("what was set to nothing is %q, %v", x, err)
+			}
+			must(t, s.DeleteTree(ctx, "/text"))
+		}
+		plans := recipes.NewModel[string](s, "/tenants/{tenant}/plan")
+		must(t, plans.Put(ctx, "/tenants/a/plan", "free"))
+		_, err = s.Create(ctx, "/tenants/b/plan/old", nil, zk.Persistent|zk.Parents)
+		must(t, err)
+		_, _, err = plans.Get(ctx, "/tenants/b/plan")
+		wants(t, err, zk.ErrNoNode)
+		for item, err := range plans.All(ctx) {
+			if item.Path != "/tenants/a/plan" || err != nil {
+				t.Errorf("%+v, %v", item, err)
+			}
+		}
+	})
+}
+
+// A program that knows fewer fields than a newer one leaves the others as they are.
+func TestUpdateKeepsUnknownFields(t *testing.T) {
+	type inner struct {
+		A int `json:"a,omitempty"`
+	}
+	type old struct {
+		Workers int `json:"workers"`
+		Inner   inner
+		Labels  map[string]int `json:"labels"`
+	}
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		for _, row := range []struct{ before, after string }{
+			{`{"workers":1,"new":{"x":[1,2.50]},"Inner":{"a":1,"b":"<2>"},"labels":{"gone":1,"stays":2}}`,
+				`{"Inner":{"b":"\u003c2\u003e"},"labels":{"stays":3},"new":{"x":[1,2.50]},"workers":2}`},
+			{`{"WORKERS":1}`, `{"workers":2,"Inner":{},"labels":{"stays":1}}`},
+			{`{}`, `{"workers":1,"Inner":{},"labels":{"stays":1}}`},
+		} {
+			must(t, recipes.NewValue[string](s, "/app").Set(ctx, row.before))
+			_, err := recipes.NewValue[old](s, "/app").Update(ctx, func(x old) (old, error) {
+				x.Workers++
+				x.Inner.A = 0
+				if x.Labels == nil {
+					x.Labels = map[string]int{}
+				}
+				x.Labels["stays"]++
+				delete(x.Labels, "gone")
+				return x, nil
+			})
+			must(t, err)
+			if now, _, _ := s.GetString(ctx, "/app"); now != row.after {
+				t.Errorf("%s became\n%s, want\n%s", row.before, now, row.after)
+			}
+		}
+	})
+}
+
+// A configuration is at hand, through expiries, and bytes that make no sense do not take the last good one away.
+func TestLive(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		v, far := recipes.NewValue[settings](c.Member(0), "/app/conf"), recipes.NewValue[settings](c.Member(1), "/app/conf")
+		v.Default = settings{Workers: 4, Hosts: []string{"a"}}
+		some, stop := context.WithCancel(ctx)
+		live, err := v.Live(some)
+		must(t, err)
+		live.Get().Hosts[0] = "changed"
+		is := func(workers int, bad bool) {
+			t.Helper()
+			eventually(t, fmt.Sprint("it is not ", workers), func() bool { return live.Get().Workers == workers && (live.Err() != nil) == bad })
+		}
+		is(4, false)
+		if live.Get().Hosts[0] != "a" {
+			t.Error("Get returned what is not the caller's own")
+		}
+		changed := live.Changed()
+		must(t, far.Set(ctx, settings{Workers: 5}))
+		soon(t, "nobody is told", changed)
+		is(5, false)
+		_, err = session(t, ctx, c.Member(1)).Set(ctx, "/app/conf", []byte("nonsense"), zk.AnyVersion)
+		must(t, err)
+		is(5, true)
+		late, err := v.Live(some) // a start with nonsense: it is told, and may go on with the default
+		if _, bad := errors.AsType[*recipes.DecodeError](err); !bad || late.Get().Workers != 4 || late.Err() == nil {
+			t.Errorf("%+v, %v", late, err)
+		}
+		must(t, far.Set(ctx, settings{Workers: 6}))
+		is(6, false)
+		eventually(t, "the late one does not follow", func() bool { return late.Get().Workers == 6 && late.Err() == nil })
+		expire(t, ctx, c, 0)
+		must(t, far.Set(ctx, settings{Workers: 7}))
+		is(7, false)
+		stop()
+		synctest.Wait()
+		is(7, true) // the value stays, and Err says that it is no longer followed
 	})
 }

@@ -217,3 +217,37 @@ func TestStopsBetweenSessions(t *testing.T) {
 		})
 	}
 }
+
+// A service that was killed and starts again has its locks and presences at once: nobody but its next process can prove that it is dead.
+func TestRestartTakesOver(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		for range 3 {
+			h, err := recipes.NewLock(c.Member(0), "/app/lock").Acquire(ctx)
+			must(t, err)
+			must(t, recipes.NewPresence(c.Member(0), "/app/here", nil).Start(ctx))
+			own := session(t, ctx, c.Member(0)) // of a client that may come back
+			must(t, c.Crash(0))
+			must(t, c.Restart(ctx, 0))
+			must(t, c.Member(0).Ready(ctx))
+			began := time.Now()
+			again, err := recipes.NewLock(c.Member(0), "/app/lock").Acquire(ctx)
+			must(t, err)
+			here := recipes.NewPresence(c.Member(0), "/app/here", nil)
+			must(t, here.Start(ctx))
+			if took := time.Since(began); took > time.Second || again.Token() <= h.Token() {
+				t.Errorf("it took %v", took)
+			}
+			list, err := c.Member(0).Sessions(ctx)
+			must(t, err)
+			lives := false
+			for _, s := range list {
+				lives = lives || s.ID == own.ID()
+			}
+			if !lives {
+				t.Error("a session of its own was ended too")
+			}
+			must(t, here.Stop(ctx))
+			must(t, again.Release(ctx))
+		}
+	})
+}

@@ -3,42 +3,150 @@
 package recipes_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
 
-// bySnapshot lets something happen while a member is away, and that member hear of it by a snapshot alone. far is on
-// another member.
-func bySnapshot(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, far *zk.Session, meanwhile func()) {
+// restoring runs a recipe over a restore: before is what the backup has, then comes what is undone by it.
+func restoring(t *testing.T, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup func(), restore func())) {
 	t.Helper()
-	leaveBehind(t, ctx, c, at, far, meanwhile)
-	c.Heal()
-	must(t, c.Quiesce(ctx))
-	synctest.Wait()
+	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		var saved bytes.Buffer
+		m := c.Member(follower(t, ctx, c))
+		fn(t, ctx, c, func() {
+			must(t, c.Quiesce(ctx))
+			_, err := m.Backup(ctx, &saved)
+			must(t, err)
+		}, func() {
+			must(t, m.Restore(ctx, bytes.NewReader(saved.Bytes())))
+			must(t, c.Quiesce(ctx))
+		})
+	})
 }
 
-// oneIsAway runs a recipe on three sessions, of which the first is on a member that does not lead; each outlives what happens here.
-func oneIsAway(t *testing.T, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session)) {
-	t.Helper()
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		at := follower(t, ctx, c)
-		var s [3]*zk.Session
-		for i := range s {
-			var err error
-			s[i], err = newSession(ctx, c.Member((at+i)%3), zk.SessionConfig{Timeout: time.Minute})
-			must(t, err)
+// Who leads is told that it does not any more, who waits that its session is over, and tokens go on from far above.
+func TestElectionRestored(t *testing.T) {
+	restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
+		s := session(t, ctx, c.Member(0))
+		e := recipes.NewElection(s, "/e")
+		l := lead(t, ctx, e, "first")
+		next := stand(t, ctx, recipes.NewElection(session(t, ctx, c.Member(1)), "/e"), "second")
+		backup()
+		some, stop := context.WithCancel(ctx)
+		seen := make(chan recipes.Leader, 100)
+		g := &terms{}
+		var all sync.WaitGroup
+		all.Go(func() {
+			var last zk.Token
+			for l, err := range recipes.NewElection(c.Member(2), "/e").Observe(some) {
+				if err == nil {
+					if l.Token != 0 && l.Token < last { // ELEC-S3
+						t.Errorf("token %v after %v", l.Token, last)
+					}
+					last = max(last, l.Token)
+					seen <- l
+				}
+			}
+		})
+		all.Go(func() { g.run(t, some, recipes.NewElection(c.Member(2), "/e"), time.Hour) })
+		time.Sleep(time.Second)
+		restore()
+		wants(t, soon(t, "it waits", next).err, zk.ErrSessionExpired)
+		isLost(t, l.Held, zk.ErrNoNode) // the znode goes first
+		wants(t, l.Proclaim(ctx, []byte("late")), recipes.ErrLost)
+		eventually(t, "nobody leads", func() bool { return g.len() > 0 })
+		g.mu.Lock()
+		n := g.grants[0]
+		g.mu.Unlock()
+		if n.Token() <= l.Token() { // HELD-S2
+			t.Errorf("token %v after %v", n.Token(), l.Token())
 		}
-		fn(t, ctx, c, at, s)
+		for o := range seen {
+			if o.Token == n.Token() {
+				break
+			}
+		}
+		stop()
+		all.Wait()
+		residue(t, ctx, c, "/e")
+	})
+}
+
+// Values and counters are those of the backup, for watchers too; what was read before the restore writes nothing after it.
+func TestValueRestored(t *testing.T) {
+	restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
+		v, n := recipes.NewValue[string](c.Member(0), "/v"), recipes.NewCounter(c.Member(1), "/n")
+		must(t, v.Set(ctx, "old"))
+		must(t, n.Set(ctx, 5))
+		backup()
+		must(t, v.Set(ctx, "new"))
+		must(t, n.Set(ctx, 10))
+		must(t, c.Quiesce(ctx))
+		some, stop := context.WithCancel(ctx)
+		got := stream(some, recipes.NewValue[string](c.Member(2), "/v"))
+		if y := soon(t, "nothing", got); y.v != "new" {
+			t.Errorf("%+v", y)
+		}
+		s, err := c.Member(1).Session(ctx)
+		must(t, err)
+		bound := recipes.NewCounter(s, "/n")
+		latch := recipes.NewLatch(session(t, ctx, c.Member(2)), "/latch", 1)
+		waits := started(1, func(int) error { return latch.Wait(ctx) })
+		k := cached(t, ctx, c.Member(2), "/", 0)
+		mir := &mirrorOf{view: map[string]zk.Znode{}}
+		var all sync.WaitGroup
+		runs := 0
+		err = recipes.Atomically(ctx, s, func(tx *recipes.Tx) error {
+			if _, _, err := tx.Get("/v"); err != nil {
+				return err
+			}
+			if runs++; runs == 1 {
+				restore()
+			}
+			return tx.Set("/v", []byte("of another time"))
+		})
+		wants(t, err, zk.ErrSessionExpired)
+		if zk.MaybeApplied(err) || runs != 1 {
+			t.Errorf("%v after %d runs", err, runs)
+		}
+		if err := soon(t, "it waits", waits); err == nil {
+			t.Error("the latch was opened")
+		}
+		_, _, err = bound.Add(ctx, 1)
+		wants(t, err, zk.ErrSessionExpired)
+		if before, after, err := n.Add(ctx, 1); before != 5 || after != 6 || err != nil {
+			t.Errorf("%d, %d, %v", before, after, err)
+		}
+		if y := soon(t, "nothing", got); y.v != "old" || y.err != nil {
+			t.Errorf("%+v", y)
+		}
+		must(t, c.Quiesce(ctx))
+		eventually(t, "the cache stays behind", func() bool { z, _ := k.Get("/v"); return z.Data == "old" })
+		settled(t, ctx, c.Member(2), k)
+		all.Go(func() { mir.follow(t, ctx, k, 0) })
+		must(t, v.Set(ctx, "newer"))
+		if y := soon(t, "nothing", got); y.v != "newer" || y.err != nil {
+			t.Errorf("%+v", y)
+		}
+		must(t, c.Quiesce(ctx))
+		settled(t, ctx, c.Member(2), k)
+		stop()
+		k.Close()
+		all.Wait()
+		mir.agrees(t, content(k))
+		for range got {
+		}
 	})
 }
 
@@ -130,37 +238,6 @@ func TestBarrierRestored(t *testing.T) {
 	}
 }
 
-// No quorum for longer than the lease: who waits goes on waiting, and is released by the lift that comes after it.
-func TestBarrierWithoutQuorum(t *testing.T) {
-	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		var s [3]*zk.Session
-		for i := range s {
-			s[i] = session(t, ctx, c.Member(i))
-		}
-		must(t, recipes.NewBarrier(s[0], "/b").Set(ctx))
-		done := started(6, func(i int) error { return recipes.NewBarrier(s[i%3], "/b").Wait(ctx) })
-		still(t, "it is up", done)
-		for range 3 {
-			c.Partition([]int{0}, []int{1}, []int{2})
-			time.Sleep(30 * time.Second)
-			for i := range s {
-				if s[i].State() != zk.StateSuspended {
-					t.Fatal(s[i].State())
-				}
-			}
-			still(t, "it is up", done) // BAR-S1
-			c.Heal()
-			eventually(t, "not active", func() bool {
-				return !slices.ContainsFunc(s[:], func(s *zk.Session) bool { return s.State() != zk.StateActive })
-			})
-			still(t, "it is up", done) // BAR-S1
-		}
-		must(t, recipes.NewBarrier(s[1], "/b").Lift(ctx))
-		all(t, "it is lifted", 6, done) // BAR-L1
-		residue(t, ctx, c, "/b")
-	})
-}
-
 // Members that are inside are told, those that wait as well; a ready that the backup has brought back holds nobody up.
 func TestDoubleBarrierRestored(t *testing.T) {
 	for _, during := range []bool{false, true} { // the backup is made during the round
@@ -199,119 +276,6 @@ func TestDoubleBarrierRestored(t *testing.T) {
 				must(t, n.Leave(ctx))
 				all(t, "all have left", 1, done)
 				residue(t, ctx, c, "/db")
-			})
-		})
-	}
-}
-
-// A member that was away hears by a snapshot that its round has begun, that the others have left, or that it was put out.
-func TestDoubleBarrierBySnapshot(t *testing.T) {
-	oneIsAway(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session) {
-		three := func(i int) *recipes.DoubleBarrier { return recipes.NewDoubleBarrier(s[i], "/db", 3) }
-		var others [2]<-chan guest
-		var m [3]*recipes.Membership
-		waits := entering(ctx, three(0))
-		bySnapshot(t, ctx, c, at, s[1], func() {
-			others[0], others[1] = entering(ctx, three(1)), entering(ctx, three(2))
-			m[1], m[2] = admitted(t, others[0]), admitted(t, others[1])
-		})
-		m[0] = admitted(t, waits) // DB-S1, E8
-		var gone [2]<-chan error
-		bySnapshot(t, ctx, c, at, s[1], func() {
-			gone[0], gone[1] = leaving(ctx, m[1]), leaving(ctx, m[2])
-			still(t, "one is inside", gone[0])
-		})
-		if !m[0].Valid() {
-			t.Error(m[0].Err())
-		}
-		must(t, m[0].Leave(ctx)) // waits for nobody
-		all(t, "all have left", 1, gone[0])
-		all(t, "all have left", 1, gone[1])
-		// It waits to leave while the others go.
-		for i := range others {
-			others[i] = entering(ctx, three(i+1))
-		}
-		m[0] = admitted(t, entering(ctx, three(0)))
-		m[1], m[2] = admitted(t, others[0]), admitted(t, others[1])
-		done := leaving(ctx, m[0])
-		still(t, "two are inside", done)
-		bySnapshot(t, ctx, c, at, s[1], func() {
-			must(t, m[1].Release(ctx))
-			must(t, m[2].Release(ctx))
-		})
-		all(t, "the others have left", 1, done) // E8
-		// It is put out, inside and outside.
-		for i := range others {
-			others[i] = entering(ctx, three(i+1))
-		}
-		m[0] = admitted(t, entering(ctx, three(0)))
-		m[1], m[2] = admitted(t, others[0]), admitted(t, others[1])
-		bySnapshot(t, ctx, c, at, s[1], func() { must(t, s[1].Delete(ctx, m[0].Path(), zk.AnyVersion)) })
-		isLost(t, m[0].Held, zk.ErrNoNode)
-		wants(t, m[0].Leave(ctx), recipes.ErrLost)
-		must(t, m[1].Release(ctx))
-		must(t, m[2].Leave(ctx))
-		waits = entering(ctx, three(0))
-		names, _, err := s[1].Children(ctx, "/db", zk.Linearizable)
-		must(t, err)
-		bySnapshot(t, ctx, c, at, s[1], func() { must(t, s[1].Delete(ctx, "/db/"+names[0], zk.AnyVersion)) })
-		wants(t, soon(t, "broken", waits).err, recipes.ErrBroken)
-		residue(t, ctx, c, "/db")
-	})
-}
-
-// A member that is inside when its session is suspended is out, for good. The others go on as soon as its znode is gone: when its
-// member is back, or when its session has expired.
-func TestDoubleBarrierSuspendedInside(t *testing.T) {
-	for _, returns := range []bool{true, false} {
-		t.Run(fmt.Sprint("returns ", returns), func(t *testing.T) {
-			onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
-				three := func(i int) *recipes.DoubleBarrier { return recipes.NewDoubleBarrier(sc.s[i], "/app/lock/db", 3) }
-				var ch [3]<-chan guest
-				for i := range ch {
-					ch[i] = entering(ctx, three(i))
-				}
-				var m [3]*recipes.Membership
-				for i := range ch {
-					m[i] = admitted(t, ch[i])
-				}
-				sc.suspend(t, 0)
-				isLost(t, m[0].Held, zk.ErrSuspended)
-				for _, m := range m[1:] {
-					isHeld(t, m.Held) // DB-L3: it is theirs no less
-				}
-				done := started(2, func(i int) error { return m[1+i].Leave(ctx) })
-				select {
-				case err := <-done:
-					t.Fatalf("one has left while another is inside: %v", err)
-				default:
-				}
-				if returns {
-					sc.c.Heal()
-					sc.active(t, 0)
-					isLost(t, m[0].Held, zk.ErrSuspended) // for good
-				}
-				all(t, "the others have left", 2, done) // DB-L3
-				sc.c.Heal()
-				wants(t, m[0].Leave(ctx), recipes.ErrLost, zk.ErrSuspended)
-				eventually(t, "something is left", func() bool {
-					n, ready := inside(t, ctx, sc.s[1], "/app/lock/db")
-					return n == 0 && !ready
-				})
-				src := zk.SessionSource(sc.s[0])
-				if !returns {
-					soon(t, "its session is not over", sc.s[0].Done())
-					wants(t, sc.s[0].Err(), zk.ErrSessionExpired)
-					src = sc.c.Member(sc.at[0])
-				}
-				again := entering(ctx, recipes.NewDoubleBarrier(src, "/app/lock/db", 3)) // DB-L4
-				still(t, "one alone", again)
-				x, y := entering(ctx, three(1)), entering(ctx, three(2))
-				for _, ch := range []<-chan guest{again, x, y} {
-					must(t, admitted(t, ch).Release(ctx))
-				}
-				last := entering(ctx, recipes.NewDoubleBarrier(sc.s[1], "/app/lock/db", 1)) // clears up after them
-				must(t, admitted(t, last).Leave(ctx))
 			})
 		})
 	}
@@ -498,194 +462,6 @@ func TestTimedLeaseRestored(t *testing.T) {
 	}
 }
 
-// An end that an operator has brought forward is the end; one that was put off is not (TL-S1).
-func TestTimedLeaseShortened(t *testing.T) {
-	testsize.LongOnly(t, "little happens for long")
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
-		a, b := timedLease(sc.s[0], "a"), timedLease(sc.s[1], "b")
-		h := tried(t, ctx, a)
-		write := func(left time.Duration) (end time.Time) {
-			end = sc.s[0].Now().Add(left).UTC().Truncate(time.Second)
-			_, err := sc.s[0].Set(ctx, leaseHolder, fmt.Appendf(nil, `{"version":1,"holder":"a","end":%q}`, end.Format("2006-01-02T15:04:05")), zk.AnyVersion)
-			must(t, err)
-			must(t, sc.c.Quiesce(ctx))
-			synctest.Wait()
-			return end
-		}
-		end := write(time.Minute)
-		isHeld(t, h)
-		refusedLease(t, ctx, b)
-		lost := stopwatch(h.Lost())
-		time.Sleep(end.Sub(sc.s[1].Now()) + time.Second)
-		n := tried(t, ctx, b) // TL-S1
-		isLost(t, h, context.DeadlineExceeded)
-		if took := lost().Sub(end); took > time.Second {
-			t.Errorf("lost %v after its end", took)
-		}
-		must(t, n.Release(ctx))
-		must(t, sc.c.Quiesce(ctx))
-		h = tried(t, ctx, a)
-		end = write(time.Minute)
-		if tried(t, ctx, a) != h { // renewed: it has its time again
-			t.Error("another right")
-		}
-		time.Sleep(end.Sub(sc.s[1].Now()) + time.Minute)
-		isHeld(t, h)
-		refusedLease(t, ctx, b)
-		write(time.Hour)
-		time.Sleep(10 * time.Minute)
-		isLost(t, h, context.DeadlineExceeded)
-		must(t, sc.s[0].DeleteTree(ctx, leasePath))
-	})
-}
-
-// Who has a lease and was away hears by a snapshot that it goes on, or that somebody has taken it by force.
-func TestTimedLeaseBySnapshot(t *testing.T) {
-	oneIsAway(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session) {
-		a, b := timedLease(s[0], "a"), timedLease(s[1], "b")
-		h := tried(t, ctx, a)
-		bySnapshot(t, ctx, c, at, s[1], func() { refusedLease(t, ctx, b) })
-		isHeld(t, h)
-		must(t, h.Verify(ctx))
-		if tried(t, ctx, a) != h {
-			t.Error("renewing it has made another right")
-		}
-		var n *recipes.Held
-		bySnapshot(t, ctx, c, at, s[1], func() {
-			must(t, s[1].Delete(ctx, leaseHolder, zk.AnyVersion))
-			n = tried(t, ctx, b)
-		})
-		isLost(t, h, zk.ErrNoNode) // E8
-		refusedLease(t, ctx, a)
-		bySnapshot(t, ctx, c, at, s[1], func() { must(t, n.Release(ctx)) })
-		must(t, tried(t, ctx, a).Release(ctx))
-		residue(t, ctx, c, "/app")
-	})
-}
-
-// An operator who deletes a lease's znode frees it: whoever had it is told as soon as that is applied there, and the next Try has it.
-func TestTimedLeaseDeleted(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
-		for _, all := range []bool{false, true} {
-			h := tried(t, ctx, timedLease(sc.s[0], "a"))
-			must(t, sc.c.Quiesce(ctx))
-			refusedLease(t, ctx, timedLease(sc.s[1], "b"))
-			if all {
-				must(t, sc.s[0].DeleteTree(ctx, leasePath)) // answered once it is applied here
-			} else {
-				must(t, sc.s[0].Delete(ctx, leaseHolder, zk.AnyVersion))
-			}
-			isLost(t, h, zk.ErrNoNode)
-			must(t, sc.c.Quiesce(ctx))
-			n := tried(t, ctx, timedLease(sc.s[1], "b"))
-			if n.Token() <= h.Token() { // HELD-S2
-				t.Errorf("token %v after %v", n.Token(), h.Token())
-			}
-			_, err := sc.s[0].Txn(ctx, h.Guard())
-			wants(t, err, zk.ErrGuard) // HELD-S3
-			must(t, h.Release(ctx))
-			must(t, n.Verify(ctx)) // HELD-S4
-			must(t, n.Release(ctx))
-		}
-	})
-}
-
-// Who waits at a latch, or counts, while its session is suspended goes on afterwards; each count counts once.
-func TestLatchSuspended(t *testing.T) {
-	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		at := follower(t, ctx, c)
-		s := session(t, ctx, c.Member(at))
-		far, err := newSession(ctx, c.Member((at+1)%3), zk.SessionConfig{Timeout: time.Minute})
-		must(t, err)
-		here, there := recipes.NewLatch(s, "/l", 4), recipes.NewLatch(far, "/l", 4)
-		done := started(3, func(int) error { return here.Wait(ctx) })
-		must(t, c.Quiesce(ctx))
-		for left := 3; left > 0; left-- {
-			c.Isolate(at)
-			eventually(t, "not suspended", func() bool { return s.State() == zk.StateSuspended })
-			var counts <-chan error
-			if left == 2 { // it is the one that is cut off who counts
-				counts = started(1, func(int) error { _, err := here.CountDown(ctx); return err })
-			} else if n, err := there.CountDown(ctx); n != left || err != nil {
-				t.Fatalf("%d, %v", n, err)
-			}
-			select {
-			case err := <-done:
-				t.Fatalf("%d are left: %v", left, err)
-			default:
-			}
-			c.Heal()
-			if counts != nil {
-				all(t, "not counted", 1, counts)
-			}
-			eventually(t, "not active", func() bool { return s.State() == zk.StateActive })
-			still(t, "some are left", done)
-			if data := dataOf(t, ctx, c.Member(at), "/l").Data; data != fmt.Sprint("+", left) { // LATCH-S1
-				t.Fatalf("%s are left, want %d", data, left)
-			}
-		}
-		c.Isolate(at)
-		eventually(t, "not suspended", func() bool { return s.State() == zk.StateSuspended })
-		if n, err := there.CountDown(ctx); n != 0 || err != nil {
-			t.Fatalf("%d, %v", n, err)
-		}
-		c.Heal()
-		all(t, "it is open", 3, done)
-		must(t, s.Err())
-	})
-}
-
-// A candidate that was away hears by a snapshot that it is its turn; a leader that was away leads on, and an observer sees who leads.
-func TestElectionBySnapshot(t *testing.T) {
-	oneIsAway(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session) {
-		e := func(i int) *recipes.Election { return recipes.NewElection(s[i], "/e") }
-		first := lead(t, ctx, e(1), "first")
-		next := stand(t, ctx, e(0), "next")
-		some, stop := context.WithCancel(ctx)
-		seen := follow(t, e(0).Observe(some))
-		observed := func(token zk.Token, value string) {
-			t.Helper()
-			for {
-				o := seen.next()
-				if o.Token > token {
-					t.Fatalf("observed %+v", o)
-				}
-				if o.Token == token && string(o.Value) == value { // ELEC-S3
-					return
-				}
-			}
-		}
-		observed(first.Token(), "first")
-		bySnapshot(t, ctx, c, at, s[1], func() { must(t, first.Proclaim(ctx, []byte("still"))) })
-		observed(first.Token(), "still") // E8
-		select {
-		case b := <-next:
-			t.Fatalf("two lead, or %v", b.err)
-		default:
-		}
-		bySnapshot(t, ctx, c, at, s[1], func() { must(t, first.Resign(ctx)) })
-		l := elected(t, next) // ELEC-L1, E8
-		observed(l.Token(), "next")
-		after := stand(t, ctx, e(2), "after")
-		bySnapshot(t, ctx, c, at, s[1], func() {})
-		isHeld(t, l.Held) // ELEC-L2
-		must(t, l.Proclaim(ctx, []byte("again")))
-		observed(l.Token(), "again")
-		var n *recipes.Leadership
-		bySnapshot(t, ctx, c, at, s[1], func() {
-			must(t, s[1].Delete(ctx, l.Path(), zk.AnyVersion))
-			n = elected(t, after)
-		})
-		isLost(t, l.Held, zk.ErrNoNode)
-		wants(t, l.Proclaim(ctx, nil), recipes.ErrLost)
-		observed(n.Token(), "after")
-		must(t, n.Resign(ctx))
-		stop()
-		seen.end(context.Canceled)
-		residue(t, ctx, c, "/e")
-	})
-}
-
 // A model shows what the backup has, and nothing that came since; what is watched through it goes back too.
 func TestModelRestored(t *testing.T) {
 	restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
@@ -723,40 +499,6 @@ func TestModelRestored(t *testing.T) {
 		must(t, m.Put(ctx, "/app/changed", 13))
 		if y := soon(t, "nothing", got); y.v != 13 || y.err != nil { // VAL-L1
 			t.Errorf("%+v", y)
-		}
-		stop()
-		for range got {
-		}
-	})
-}
-
-// What a snapshot brings to a member is what its models show, and what is watched through them.
-func TestModelBySnapshot(t *testing.T) {
-	oneIsAway(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session) {
-		m, far := recipes.NewModel[int](s[0], "/app/{a}"), recipes.NewModel[int](s[1], "/app/{a}")
-		must(t, m.Put(ctx, "/app/x", 1))
-		must(t, m.Put(ctx, "/app/y", 1))
-		v, err := m.Value("/app/x")
-		must(t, err)
-		some, stop := context.WithCancel(ctx)
-		got := stream(some, v)
-		soon(t, "nothing", got)
-		bySnapshot(t, ctx, c, at, s[1], func() {
-			must(t, s[1].Delete(ctx, "/app/x", zk.AnyVersion))
-			must(t, s[1].Delete(ctx, "/app/y", zk.AnyVersion))
-			must(t, far.Put(ctx, "/app/x", 2)) // in version 0, as before: PEER-56
-			must(t, far.Put(ctx, "/app/z", 3))
-		})
-		if y := soon(t, "nothing", got); y.v != 2 || y.err != nil { // VAL-L1, E8
-			t.Errorf("%+v", y)
-		}
-		all := ""
-		for it, err := range m.All(ctx) { // MODEL-S1
-			must(t, err)
-			all += fmt.Sprintf("%s=%d;", it.Path, it.Value)
-		}
-		if all != "/app/x=2;/app/z=3;" {
-			t.Errorf("%s", all)
 		}
 		stop()
 		for range got {

@@ -5,6 +5,7 @@ package recipes_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -182,6 +183,113 @@ func TestEndedContexts(t *testing.T) {
 			}
 			if after := c.Member(0).Stats().Applied; after != before {
 				t.Errorf("%s wrote: %v after %v", name, after, before)
+			}
+		}
+	})
+}
+
+// The loss of a right is not taken for the end of the caller's context, which lives.
+func TestLossIsNoCancellation(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		real := errors.New("real")
+		lock := recipes.NewLock(c.Member(0), "/app/job")
+		err := lock.Do(ctx, func(ctx context.Context, h *recipes.Held) error {
+			must(t, lock.Break(ctx, inLine(t, ctx, lock)[0]))
+			<-ctx.Done()
+			return fmt.Errorf("%w: %w", real, ctx.Err())
+		})
+		wants(t, err, recipes.ErrLost, real)
+		if errors.Is(err, context.Canceled) {
+			t.Errorf("%v passes for an ended context", err)
+		}
+	})
+}
+
+// What is acknowledged, or lifted, when the program was told to stop is so: nobody has to think of another context.
+func TestGivenUpAtShutdown(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		at := follower(t, ctx, c)
+		jobs, gate := recipes.NewQueue[string](c.Member(at), "/app/jobs"), recipes.NewBarrier(c.Member(at), "/app/gate")
+		must(t, jobs.PutAll(ctx, "a", "b"))
+		must(t, gate.Set(ctx))
+		a, err := jobs.Receive(ctx)
+		must(t, err)
+		b, err := jobs.Receive(ctx)
+		must(t, err)
+		stopped, stop := context.WithCancel(ctx)
+		stop()
+		must(t, a.Ack(stopped))
+		must(t, gate.Lift(stopped))
+		must(t, gate.Wait(ctx))
+		c.Isolate(at)
+		began := time.Now()
+		err = b.Ack(stopped)
+		if took := time.Since(began); !recipes.Ended(stopped, err) || !zk.MaybeApplied(err) || took > 2*time.Second {
+			t.Errorf("%v, after %v", err, took)
+		}
+		c.Heal()
+		must(t, b.Ack(ctx)) // tells
+		if n, err := jobs.Len(ctx); n != 0 || err != nil {
+			t.Errorf("%d are left, %v", n, err)
+		}
+	})
+}
+
+// What is given up without a context is gone when Close has returned, at a shutdown too.
+func TestCloseNeedsNoContext(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		m := c.Member(0)
+		h, err := recipes.NewLock(m, "/app/lock").Acquire(ctx)
+		must(t, err)
+		here, kept := recipes.NewPresence(m, "/app/here", nil), recipes.NewTTLPresence(m, "/app/kept", time.Minute)
+		must(t, here.Start(ctx))
+		must(t, kept.Start(ctx))
+		web, err := recipes.NewRegistry[string](m, "/app/services").Offer(ctx, "web", "[::1]:80", "")
+		must(t, err)
+		for range 2 {
+			for _, end := range []func() error{h.Close, here.Close, kept.Close, web.Close} {
+				must(t, end())
+			}
+		}
+		for _, path := range below(t, ctx, m, "/app") {
+			if path != "/app/lock" && path != "/app/kept" && path != "/app/services" && path != "/app/services/web" {
+				t.Errorf("%s is left", path)
+			}
+		}
+	})
+}
+
+// An error that only says that the caller's context has ended is told from every other.
+func TestEnded(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		m := c.Member(0)
+		h, err := recipes.NewLock(m, "/app/lock").Acquire(ctx)
+		must(t, err)
+		defer h.Release(ctx)
+		real := errors.New("real")
+		stopped, stop := context.WithCancelCause(ctx)
+		live, cancel := context.WithCancel(ctx)
+		defer cancel()
+		waits := make(chan error, 1)
+		go func() { _, err := recipes.NewLock(m, "/app/lock").Acquire(stopped); waits <- err }()
+		time.Sleep(time.Second)
+		stop(errors.New("told to stop"))
+		waited := soon(t, "it waits", waits)
+		wants(t, waited, recipes.ErrNotAcquired, context.Canceled) // somebody else had it all the time
+		_, late := recipes.NewLock(m, "/app/lock").Acquire(stopped)
+		for _, tc := range []struct {
+			ctx  context.Context
+			err  error
+			want bool
+		}{
+			{stopped, waited, true}, {stopped, late, true}, {stopped, stopped.Err(), true}, {stopped, errors.Join(waited, late), true},
+			{stopped, &zk.Error{Op: "job", Code: zk.ErrUnavailable, Err: context.Canceled}, true},
+			{stopped, nil, false}, {stopped, real, false}, {stopped, errors.Join(waited, real), false}, {stopped, recipes.ErrNotAcquired, false},
+			{stopped, context.DeadlineExceeded, false}, {stopped, errors.Join(context.Canceled, recipes.ErrLost), false},
+			{live, context.Canceled, false}, {live, waited, false}, {nil, context.Canceled, false},
+		} {
+			if recipes.Ended(tc.ctx, tc.err) != tc.want {
+				t.Errorf("%v: want %v", tc.err, tc.want)
 			}
 		}
 	})

@@ -1054,3 +1054,68 @@ func paths(list []zk.Znode) func(yield func(string) bool) {
 		}
 	}
 }
+
+// Every right is given back when its function has returned, panicked, or was told to stop.
+func TestDoEveryRight(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		m := c.Member(0)
+		jobs := recipes.NewQueue[string](m, "/app/jobs")
+		must(t, jobs.Put(ctx, "job"))
+		held := func(acquire func(context.Context) (*recipes.Held, error)) func(ctx context.Context, fn func(context.Context) error) error {
+			return func(ctx context.Context, fn func(context.Context) error) error {
+				return recipes.Do(ctx, acquire, func(ctx context.Context, h *recipes.Held) error {
+					if !h.Valid() {
+						t.Error("it is not held")
+					}
+					return fn(ctx)
+				})
+			}
+		}
+		rw := recipes.NewRWLock(m, "/app/rw")
+		gate := recipes.NewBarrier(m, "/app/gate")
+		for name, do := range map[string]func(ctx context.Context, fn func(context.Context) error) error{
+			"Lock":      held(recipes.NewLock(m, "/app/lock").Acquire),
+			"write":     held(rw.Lock),
+			"read":      held(rw.TryRLock),
+			"Semaphore": held(recipes.NewSemaphore(m, "/app/sem", 1).Acquire),
+			"LockAll": held(func(ctx context.Context) (*recipes.Held, error) {
+				return recipes.LockAll(ctx, m, "/app/a", "/app/b")
+			}),
+			"TimedLease": held(recipes.NewTimedLease(m, "/app/lease", "me", time.Hour).Try),
+			"Election": func(ctx context.Context, fn func(context.Context) error) error {
+				campaign := func(ctx context.Context) (*recipes.Leadership, error) {
+					return recipes.NewElection(m, "/app/election").Campaign(ctx, []byte("me"))
+				}
+				return recipes.Do(ctx, campaign, func(ctx context.Context, l *recipes.Leadership) error {
+					return errors.Join(l.Proclaim(ctx, nil), fn(ctx))
+				})
+			},
+			"Queue": func(ctx context.Context, fn func(context.Context) error) error {
+				return recipes.Do(ctx, jobs.Receive, func(ctx context.Context, _ *recipes.Message[string]) error { return fn(ctx) })
+			},
+			"Barrier": gate.Do,
+		} {
+			real := errors.New("real")
+			wants(t, do(ctx, func(context.Context) error { return real }), real)
+			func() {
+				defer func() { recover() }()
+				do(ctx, func(context.Context) error { panic("a bug") })
+			}()
+			some, stop := context.WithCancel(ctx)
+			err := do(some, func(ctx context.Context) error { stop(); <-ctx.Done(); return ctx.Err() })
+			if !recipes.Ended(some, err) {
+				t.Errorf("%s: %v", name, err)
+			}
+			quick, cancel := context.WithTimeout(ctx, time.Second)
+			if err := do(quick, func(context.Context) error { return nil }); err != nil {
+				t.Errorf("%s was not given back: %v", name, err)
+			}
+			cancel()
+		}
+		if _, up, err := session(t, ctx, m).Exists(ctx, "/app/gate"); up || err != nil {
+			t.Error("the gate is shut for everybody")
+		}
+		wants(t, recipes.Do(ctx, rw.Lock, nil), zk.ErrBadArguments)
+		wants(t, gate.Do(ctx, nil), zk.ErrBadArguments)
+	})
+}

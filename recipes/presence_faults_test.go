@@ -3,7 +3,6 @@
 package recipes_test
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"runtime"
@@ -124,38 +123,6 @@ func TestPeerPresenceLeaks(t *testing.T) {
 		}
 		if n := c.Member(0).Stats().Watches; n != watches {
 			t.Errorf("%d watches were %d", n, watches)
-		}
-	})
-}
-
-// Bytes that no codec can like never get further than an error of their own.
-func FuzzRegistryDecode(f *testing.F) {
-	for _, seed := range []string{"", "{}", `{"name":"a","id":"b","serviceType":"DYNAMIC"}`, `{"name":"a","id":"b","serviceType":"STATIC","payload":["x",{"zone":1}],"uriSpec":{"parts":[{}]}}`} {
-		f.Add([]byte(seed))
-	}
-	m, err := zk.Open(f.Context(), zk.Config{})
-	if err != nil {
-		f.Fatal(err)
-	}
-	f.Cleanup(func() { m.Close() })
-	s, err := m.Session(f.Context())
-	if err != nil {
-		f.Fatal(err)
-	}
-	r := recipes.NewRegistry[meta](s, "/r")
-	if _, err := r.Register(f.Context(), recipes.Instance[meta]{Name: "s", ID: "good"}); err != nil {
-		f.Fatal(err)
-	}
-	if _, err := s.Create(f.Context(), "/r/s/odd", nil, zk.Persistent); err != nil {
-		f.Fatal(err)
-	}
-	f.Fuzz(func(t *testing.T, data []byte) {
-		if _, err := s.Set(t.Context(), "/r/s/odd", bytes.Clone(data), zk.AnyVersion); err != nil {
-			t.Fatal(err)
-		}
-		list, err := r.Instances(t.Context(), "s")
-		if err != nil || len(list) == 0 || list[0].ID != "good" { // PEER-62: CURATOR-574
-			t.Fatalf("%+v, %v", list, err)
 		}
 	})
 }

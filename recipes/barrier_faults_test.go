@@ -5,6 +5,7 @@ package recipes_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -237,4 +238,92 @@ func TestPeerEnterWakesLeave(t *testing.T) {
 			eventually(t, "somebody is left", func() bool { return len(below(t, ctx, c.Member(0), "/db")) == 0 })
 		}
 	})
+}
+
+// No quorum for longer than the lease: who waits goes on waiting, and is released by the lift that comes after it.
+func TestBarrierWithoutQuorum(t *testing.T) {
+	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		var s [3]*zk.Session
+		for i := range s {
+			s[i] = session(t, ctx, c.Member(i))
+		}
+		must(t, recipes.NewBarrier(s[0], "/b").Set(ctx))
+		done := started(6, func(i int) error { return recipes.NewBarrier(s[i%3], "/b").Wait(ctx) })
+		still(t, "it is up", done)
+		for range 3 {
+			c.Partition([]int{0}, []int{1}, []int{2})
+			time.Sleep(30 * time.Second)
+			for i := range s {
+				if s[i].State() != zk.StateSuspended {
+					t.Fatal(s[i].State())
+				}
+			}
+			still(t, "it is up", done) // BAR-S1
+			c.Heal()
+			eventually(t, "not active", func() bool {
+				return !slices.ContainsFunc(s[:], func(s *zk.Session) bool { return s.State() != zk.StateActive })
+			})
+			still(t, "it is up", done) // BAR-S1
+		}
+		must(t, recipes.NewBarrier(s[1], "/b").Lift(ctx))
+		all(t, "it is lifted", 6, done) // BAR-L1
+		residue(t, ctx, c, "/b")
+	})
+}
+
+// A member that is inside when its session is suspended is out, for good. The others go on as soon as its znode is gone: when its
+// member is back, or when its session has expired.
+func TestDoubleBarrierSuspendedInside(t *testing.T) {
+	for _, returns := range []bool{true, false} {
+		t.Run(fmt.Sprint("returns ", returns), func(t *testing.T) {
+			onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+				three := func(i int) *recipes.DoubleBarrier { return recipes.NewDoubleBarrier(sc.s[i], "/app/lock/db", 3) }
+				var ch [3]<-chan guest
+				for i := range ch {
+					ch[i] = entering(ctx, three(i))
+				}
+				var m [3]*recipes.Membership
+				for i := range ch {
+					m[i] = admitted(t, ch[i])
+				}
+				sc.suspend(t, 0)
+				isLost(t, m[0].Held, zk.ErrSuspended)
+				for _, m := range m[1:] {
+					isHeld(t, m.Held) // DB-L3: it is theirs no less
+				}
+				done := started(2, func(i int) error { return m[1+i].Leave(ctx) })
+				select {
+				case err := <-done:
+					t.Fatalf("one has left while another is inside: %v", err)
+				default:
+				}
+				if returns {
+					sc.c.Heal()
+					sc.active(t, 0)
+					isLost(t, m[0].Held, zk.ErrSuspended) // for good
+				}
+				all(t, "the others have left", 2, done) // DB-L3
+				sc.c.Heal()
+				wants(t, m[0].Leave(ctx), recipes.ErrLost, zk.ErrSuspended)
+				eventually(t, "something is left", func() bool {
+					n, ready := inside(t, ctx, sc.s[1], "/app/lock/db")
+					return n == 0 && !ready
+				})
+				src := zk.SessionSource(sc.s[0])
+				if !returns {
+					soon(t, "its session is not over", sc.s[0].Done())
+					wants(t, sc.s[0].Err(), zk.ErrSessionExpired)
+					src = sc.c.Member(sc.at[0])
+				}
+				again := entering(ctx, recipes.NewDoubleBarrier(src, "/app/lock/db", 3)) // DB-L4
+				still(t, "one alone", again)
+				x, y := entering(ctx, three(1)), entering(ctx, three(2))
+				for _, ch := range []<-chan guest{again, x, y} {
+					must(t, admitted(t, ch).Release(ctx))
+				}
+				last := entering(ctx, recipes.NewDoubleBarrier(sc.s[1], "/app/lock/db", 1)) // clears up after them
+				must(t, admitted(t, last).Leave(ctx))
+			})
+		})
+	}
 }

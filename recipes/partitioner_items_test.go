@@ -4,7 +4,9 @@ package recipes_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -75,5 +77,34 @@ func TestPartitionerLineBroken(t *testing.T) {
 		cancel()
 		wants(t, soon(t, "Run does not return", done), context.Canceled)
 		residue(t, ctx, sc.c, "/app")
+	})
+}
+
+// Members of two releases with different items each have theirs worked on, all of them, and the log says so.
+func TestPartitionerLists(t *testing.T) {
+	log := &logged{}
+	bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		some, cancel := context.WithCancel(ctx)
+		var mu sync.Mutex
+		at := map[string]int{}
+		done := make(chan error, 4)
+		for i, items := range [][]string{{"a", "b", "c", "d"}, {"a", "b", "c", "d"}, {"c", "d", "e", "f", "g", "h"}, {"c", "d", "e", "f", "g", "h"}} {
+			p := recipes.NewPartitioner(c.Member(0), "/shards", fmt.Sprint(i), items)
+			go func() {
+				done <- p.Run(some, func(ctx context.Context, item string, _ *recipes.Held) error {
+					mu.Lock()
+					at[item]++
+					mu.Unlock()
+					<-ctx.Done()
+					return nil
+				})
+			}()
+		}
+		eventually(t, "some items are nobody's", func() bool { mu.Lock(); defer mu.Unlock(); return len(at) == 8 })
+		eventually(t, "nobody is told", func() bool { return log.has("different items") && log.has("/shards") })
+		cancel()
+		for range cap(done) {
+			wants(t, soon(t, "Run does not return", done), context.Canceled)
+		}
 	})
 }

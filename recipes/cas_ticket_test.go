@@ -4,7 +4,6 @@ package recipes_test
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -143,42 +142,6 @@ func TestTurnTaken(t *testing.T) {
 		must(t, soon(t, "it waits for ever", done))
 		if data, _, err := s.GetString(ctx, "/app/value"); data != "6" || err != nil {
 			t.Errorf("%q, %v", data, err)
-		}
-	})
-}
-
-// An error that only says that the caller's context has ended is told from every other.
-func TestEnded(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		m := c.Member(0)
-		h, err := recipes.NewLock(m, "/app/lock").Acquire(ctx)
-		must(t, err)
-		defer h.Release(ctx)
-		real := errors.New("real")
-		stopped, stop := context.WithCancelCause(ctx)
-		live, cancel := context.WithCancel(ctx)
-		defer cancel()
-		waits := make(chan error, 1)
-		go func() { _, err := recipes.NewLock(m, "/app/lock").Acquire(stopped); waits <- err }()
-		time.Sleep(time.Second)
-		stop(errors.New("told to stop"))
-		waited := soon(t, "it waits", waits)
-		wants(t, waited, recipes.ErrNotAcquired, context.Canceled) // somebody else had it all the time
-		_, late := recipes.NewLock(m, "/app/lock").Acquire(stopped)
-		for _, tc := range []struct {
-			ctx  context.Context
-			err  error
-			want bool
-		}{
-			{stopped, waited, true}, {stopped, late, true}, {stopped, stopped.Err(), true}, {stopped, errors.Join(waited, late), true},
-			{stopped, &zk.Error{Op: "job", Code: zk.ErrUnavailable, Err: context.Canceled}, true},
-			{stopped, nil, false}, {stopped, real, false}, {stopped, errors.Join(waited, real), false}, {stopped, recipes.ErrNotAcquired, false},
-			{stopped, context.DeadlineExceeded, false}, {stopped, errors.Join(context.Canceled, recipes.ErrLost), false},
-			{live, context.Canceled, false}, {live, waited, false}, {nil, context.Canceled, false},
-		} {
-			if recipes.Ended(tc.ctx, tc.err) != tc.want {
-				t.Errorf("%v: want %v", tc.err, tc.want)
-			}
 		}
 	})
 }

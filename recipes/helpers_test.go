@@ -1,0 +1,405 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes_test
+
+import (
+	"context"
+	"errors"
+	"hash/fnv"
+	"io"
+	"iter"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/zktest"
+)
+
+// bubble runs fn on an ensemble in virtual time, beside other tests; whatever the ensemble leaves behind fails the test.
+func bubble(t *testing.T, members int, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster)) {
+	t.Helper()
+	if h := fnv.New32a(); testing.Short() && strings.Contains(t.Name(), "/") {
+		// -short is for the race detector, which sees the same code in each row of a table. A quarter of them is enough for it.
+		if h.Write([]byte(t.Name())); h.Sum32()%4 != 0 {
+			t.Skip("one of four with -short")
+		}
+	}
+	t.Parallel()
+	quietBubble(t, members, cfg, fn)
+}
+
+// quietBubble is a bubble without another test beside it: for those that count goroutines or memory, or compare bubbles.
+func quietBubble(t *testing.T, members int, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster)) {
+	t.Helper()
+	skipOnClients(t)
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), time.Hour)
+		t.Cleanup(cancel) // after what the test has to clean up itself, and after Close
+		if cfg.Base.Logger == nil {
+			cfg.Base.Logger = slog.New(slog.DiscardHandler)
+		}
+		if cfg.Base.ReapInterval == 0 {
+			cfg.Base.ReapInterval = time.Second // residue waits for it
+		}
+		c, err := zktest.Open(ctx, members, cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx = context.WithValue(ctx, clusterKey{}, c)
+		t.Cleanup(func() {
+			if err := c.Close(); err != nil {
+				t.Error(err)
+			}
+		})
+		fn(t, ctx, c)
+	})
+}
+
+func session(t *testing.T, ctx context.Context, m *zk.Member) *zk.Session {
+	t.Helper()
+	s, err := newSession(ctx, m, zk.SessionConfig{})
+	must(t, err)
+	return s
+}
+
+func leader(t *testing.T, ctx context.Context, c *zktest.Cluster) int {
+	t.Helper()
+	i, err := c.Leader(ctx)
+	must(t, err)
+	return i
+}
+
+// follower returns a member that does not lead.
+func follower(t *testing.T, ctx context.Context, c *zktest.Cluster) int {
+	t.Helper()
+	return (leader(t, ctx, c) + 1) % c.Len()
+}
+
+// leaveBehind lets something happen while a member is cut off, and makes the log of the others too short for it: when the
+// network heals, it hears of that by a snapshot alone. far is on another member.
+func leaveBehind(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, far *zk.Session, meanwhile func()) {
+	t.Helper()
+	c.Isolate(at)
+	first(t, ctx, far)
+	meanwhile()
+	outgrow(t, ctx, c, at, far)
+}
+
+// first writes what the leader tries to send to a member that was cut off just now, and so does send once it can.
+func first(t *testing.T, ctx context.Context, far *zk.Session) {
+	t.Helper()
+	_, err := far.Txn(ctx)
+	must(t, err)
+	synctest.Wait()
+}
+
+// outgrow makes the log of all but one member too short for that one, so that it is sent a snapshot before the test ends.
+func outgrow(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, far *zk.Session) {
+	t.Helper()
+	sent := snapshotsSent(c)
+	t.Cleanup(func() {
+		if !t.Failed() {
+			eventually(t, "no snapshot was sent", func() bool { return snapshotsSent(c) > sent })
+		}
+	})
+	for range 200 { // more than the trailing log holds
+		_, err := far.Txn(ctx)
+		must(t, err)
+	}
+	for i := range c.Len() {
+		if i != at {
+			must(t, c.Member(i).Compact(ctx))
+			c.Network().Reset(zktest.Name(i), zktest.Name(at)) // entries are under way
+		}
+	}
+}
+
+func snapshotsSent(c *zktest.Cluster) (n int64) {
+	for i := range c.Len() {
+		n += c.Member(i).Stats().SnapshotsSent
+	}
+	return n
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// wants fails unless err is each of the targets.
+func wants(t *testing.T, err error, targets ...error) {
+	t.Helper()
+	for _, target := range targets {
+		if !errors.Is(err, target) {
+			t.Fatalf("error is %v, want %v", err, target)
+		}
+	}
+}
+
+// eventually lets virtual time pass until ok, ten minutes at most.
+func eventually(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	for range 60000 {
+		if ok() {
+			return
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+	t.Fatal(what)
+}
+
+// soon waits for ch to deliver, or be closed, while virtual time passes.
+func soon[T any](t *testing.T, what string, ch <-chan T) (v T) {
+	t.Helper()
+	select {
+	case v = <-ch:
+	case <-time.After(10 * time.Minute):
+		t.Fatal(what)
+	}
+	return v
+}
+
+// below returns every znode under path, as member m has it, but for the reserved ones.
+func below(t *testing.T, ctx context.Context, m *zk.Member, path string) (names []string) {
+	t.Helper()
+	must(t, m.View(ctx, func(v *zk.View) error {
+		for z, err := range v.Walk(path) {
+			if errors.Is(err, zk.ErrNoNode) {
+				return nil
+			}
+			if err != nil {
+				return err
+			}
+			if z.Path != path && z.Path != "/zookeeper" && !strings.HasPrefix(z.Path, "/zookeeper/") {
+				names = append(names, z.Path)
+			}
+		}
+		return nil
+	}))
+	return names
+}
+
+// residue fails if, after a while, anything is left below path or any watch on a member: the end of every test.
+func residue(t *testing.T, ctx context.Context, c *zktest.Cluster, path string) {
+	t.Helper()
+	for i := range c.Len() {
+		if !c.Up(i) {
+			continue
+		}
+		var left []string
+		var watches int64
+		began, pause := time.Now(), 10*time.Millisecond
+		for ; ; time.Sleep(pause) {
+			if left = below(t, ctx, c.Member(i), path); len(left) == 0 {
+				if watches = c.Member(i).Stats().Watches; watches == 0 {
+					break
+				}
+			}
+			pause = min(2*pause, time.Second)
+			if time.Since(began) > 5*time.Minute {
+				t.Fatalf("member %d has %d watches and %q", i, watches, left)
+			}
+		}
+	}
+}
+
+// started runs fn n times at once, and returns when all of them wait for something.
+func started(n int, fn func(i int) error) <-chan error {
+	done := make(chan error, n)
+	for i := range n {
+		go func() { done <- fn(i) }()
+	}
+	synctest.Wait()
+	return done
+}
+
+// still fails if something has come through ch although it should wait, also when time passes.
+func still[T any](t *testing.T, what string, ch <-chan T) {
+	t.Helper()
+	time.Sleep(3 * time.Second)
+	synctest.Wait()
+	select {
+	case v := <-ch:
+		t.Fatalf("%s: %v", what, v)
+	default:
+	}
+}
+
+// all receives n nils.
+func all(t *testing.T, what string, n int, ch <-chan error) {
+	t.Helper()
+	for range n {
+		if err := soon(t, what, ch); err != nil {
+			t.Fatalf("%s: %v", what, err)
+		}
+	}
+}
+
+// crashLeader makes somebody else the leader while fn's callers wait, and returns who it was.
+func crashLeader(t *testing.T, ctx context.Context, c *zktest.Cluster) int {
+	t.Helper()
+	l := leader(t, ctx, c)
+	must(t, c.Crash(l))
+	leader(t, ctx, c)
+	return l
+}
+
+// stopwatch returns a function that waits for ch to be closed and tells when it was.
+func stopwatch(ch <-chan struct{}) func() time.Time {
+	at := make(chan time.Time, 1)
+	go func() {
+		<-ch
+		at <- time.Now()
+	}()
+	return func() time.Time { return <-at }
+}
+
+// logged keeps what is logged.
+type logged struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (l *logged) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(p)
+}
+
+func (l *logged) has(part string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return strings.Contains(l.text.String(), part)
+}
+
+// logTo configures members that write their warnings and errors to w.
+func logTo(w io.Writer) zktest.Config {
+	return zktest.Config{Base: zk.Config{Logger: slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: slog.LevelWarn}))}}
+}
+
+// expire ends the shared session of a member, as a partition does that lasts too long.
+func expire(t *testing.T, ctx context.Context, c *zktest.Cluster, i int) {
+	t.Helper()
+	s, err := c.Member(i).Session(ctx)
+	must(t, err)
+	must(t, c.Expire(ctx, s))
+}
+
+// bySnapshot lets something happen while a member is away, and that member hear of it by a snapshot alone. far is on
+// another member.
+func bySnapshot(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, far *zk.Session, meanwhile func()) {
+	t.Helper()
+	leaveBehind(t, ctx, c, at, far, meanwhile)
+	c.Heal()
+	must(t, c.Quiesce(ctx))
+	synctest.Wait()
+}
+
+// oneIsAway runs a recipe on three sessions, of which the first is on a member that does not lead; each outlives what happens here.
+func oneIsAway(t *testing.T, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session)) {
+	t.Helper()
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		at := follower(t, ctx, c)
+		var s [3]*zk.Session
+		for i := range s {
+			var err error
+			s[i], err = newSession(ctx, c.Member((at+i)%3), zk.SessionConfig{Timeout: time.Minute})
+			must(t, err)
+		}
+		fn(t, ctx, c, at, s)
+	})
+}
+
+// leaderDiesAfterCommit kills the leader after it has committed what call writes on member 0, before it has answered.
+func leaderDiesAfterCommit(t *testing.T, ctx context.Context, c *zktest.Cluster, what string, call func() error) {
+	t.Helper()
+	if leader(t, ctx, c) == 0 {
+		must(t, c.Member(0).TransferLeadership(ctx, ""))
+	}
+	s, err := c.Member(0).Session(ctx)
+	must(t, err)
+	_, err = s.Txn(ctx) // by the stream that is to be cut
+	must(t, err)
+	must(t, c.Quiesce(ctx))
+	synctest.Wait() // until that has its answer
+	lead := leader(t, ctx, c)
+	z := c.Member(3 - lead).Applied()
+	c.Network().Cut(zktest.Name(lead), zktest.Name(0))
+	done := started(1, func(int) error { return call() })
+	eventually(t, what+" was not committed", func() bool { return c.Member(3-lead).Applied() > z })
+	must(t, c.Crash(lead))
+	c.Heal()
+	if err := soon(t, what+": no answer", done); err != nil {
+		t.Fatalf("%s: %v", what, err)
+	}
+	must(t, c.Restart(ctx, lead))
+	must(t, c.Member(lead).Ready(ctx))
+	must(t, c.Quiesce(ctx))
+}
+
+// following reads an iterator on a goroutine, until ctx ends.
+type following[T any] struct {
+	t    *testing.T
+	got  chan T
+	errs chan error
+}
+
+func (f *following[T]) next() T {
+	f.t.Helper()
+	return soon(f.t, "nothing is yielded", f.got)
+}
+
+// quiet fails if anything was yielded.
+func (f *following[T]) quiet() {
+	f.t.Helper()
+	synctest.Wait()
+	select {
+	case v, ok := <-f.got:
+		if ok {
+			f.t.Fatalf("yielded %v", v)
+		}
+	default:
+	}
+}
+
+// end waits for the end of the iteration, and its last error.
+func (f *following[T]) end(targets ...error) {
+	f.t.Helper()
+	for range f.got {
+	}
+	var last error
+	for len(f.errs) > 0 {
+		last = <-f.errs
+	}
+	wants(f.t, last, targets...)
+}
+
+func follow[T any](t *testing.T, seq iter.Seq2[T, error]) *following[T] {
+	f := &following[T]{t, make(chan T, 100), make(chan error, 100)}
+	go func() {
+		defer close(f.got)
+		for v, err := range seq {
+			if err != nil {
+				f.errs <- err
+			} else {
+				f.got <- v
+			}
+		}
+	}()
+	return f
+}
+
+func names(t *testing.T, ctx context.Context, s *zk.Session, path string) []string {
+	t.Helper()
+	list, _, err := s.Children(ctx, path, zk.Linearizable)
+	if !errors.Is(err, zk.ErrNoNode) {
+		must(t, err)
+	}
+	return list
+}

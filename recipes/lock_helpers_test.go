@@ -1,0 +1,169 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+// short has a lease of 2 s that is expired 4 s after its last heartbeat at the earliest: time to be suspended.
+var short = zktest.Config{Base: zk.Config{SessionTimeout: 4 * time.Second, MinTimeout: 3 * time.Second, LeaseMargin: 2 * time.Second}}
+
+// attempt is how an Acquire ended.
+type attempt struct {
+	h   *recipes.Held
+	err error
+	at  time.Time
+}
+
+func start(ctx context.Context, acquire func(context.Context) (*recipes.Held, error)) <-chan attempt {
+	done := make(chan attempt, 1)
+	go func() {
+		h, err := acquire(ctx)
+		done <- attempt{h, err, time.Now()}
+	}()
+	return done
+}
+
+// queue starts an Acquire and returns once its znode stands in line.
+func queue(t *testing.T, ctx context.Context, l *recipes.Lock) <-chan attempt {
+	t.Helper()
+	n := len(inLine(t, ctx, l))
+	done := start(ctx, l.Acquire)
+	eventually(t, "nobody has joined the line", func() bool { return len(inLineHere(t, ctx, l)) > n })
+	synctest.Wait()
+	return done
+}
+
+// inLine lists who is in line, as new as the call where there is a quorum.
+func inLine(t *testing.T, ctx context.Context, l *recipes.Lock) []recipes.Contender {
+	t.Helper()
+	s, err := l.Session.Session(ctx)
+	must(t, err)
+	some, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	if err := s.Sync(some); err != nil && some.Err() == nil {
+		t.Fatal(err)
+	}
+	return inLineHere(t, ctx, l)
+}
+
+// inLineHere lists who is in line as far as the lock's member has heard.
+func inLineHere(t *testing.T, ctx context.Context, l *recipes.Lock) []recipes.Contender {
+	t.Helper()
+	list, err := l.Contenders(ctx)
+	must(t, err)
+	return list
+}
+
+func acquire(t *testing.T, ctx context.Context, l *recipes.Lock) *recipes.Held {
+	t.Helper()
+	h, err := l.Acquire(ctx)
+	must(t, err)
+	return h
+}
+
+// granted waits for an Acquire that must succeed.
+func granted(t *testing.T, done <-chan attempt) *recipes.Held {
+	t.Helper()
+	a := soon(t, "not granted", done)
+	must(t, a.err)
+	if !a.h.Valid() {
+		t.Fatalf("granted, but %v", a.h.Err())
+	}
+	return a.h
+}
+
+// waiting fails if the Acquire has ended.
+func waiting(t *testing.T, done <-chan attempt) {
+	t.Helper()
+	synctest.Wait()
+	select {
+	case a := <-done:
+		t.Fatalf("it ended with %v", a.err)
+	default:
+	}
+}
+
+func isLost(t *testing.T, h *recipes.Held, cause error) {
+	t.Helper()
+	synctest.Wait()
+	select {
+	case <-h.Lost():
+	default:
+		t.Fatal("not lost")
+	}
+	if h.Valid() {
+		t.Fatal("lost and valid")
+	}
+	wants(t, h.Err(), recipes.ErrLost, cause)
+}
+
+func isHeld(t *testing.T, h *recipes.Held) {
+	t.Helper()
+	select {
+	case <-h.Lost():
+		t.Fatalf("lost: %v", h.Err())
+	default:
+	}
+	must(t, h.Err())
+}
+
+// scene is a lock, contended by three members' sessions of which the first does not lead.
+type scene struct {
+	c     *zktest.Cluster
+	at    [3]int           // the members
+	locks [3]*recipes.Lock // each on a session of its own
+	s     [3]*zk.Session
+}
+
+// suspend cuts member i off until its session is suspended.
+func (sc *scene) suspend(t *testing.T, i int) {
+	t.Helper()
+	sc.c.Isolate(sc.at[i])
+	eventually(t, "not suspended", func() bool { return sc.s[i].State() == zk.StateSuspended })
+}
+
+func (sc *scene) active(t *testing.T, i int) {
+	t.Helper()
+	eventually(t, "not active", func() bool { return sc.s[i].State() == zk.StateActive })
+}
+
+func newScene(t *testing.T, ctx context.Context, c *zktest.Cluster) *scene {
+	t.Helper()
+	f := follower(t, ctx, c)
+	sc := &scene{c: c, at: [3]int{f, (f + 1) % 3, (f + 2) % 3}}
+	for i, m := range sc.at {
+		var timeout time.Duration
+		if i > 0 {
+			timeout = 2 * time.Minute
+		}
+		s, err := newSession(ctx, c.Member(m), zk.SessionConfig{Timeout: timeout})
+		must(t, err)
+		sc.s[i], sc.locks[i] = s, recipes.NewLock(s, "/app/lock")
+	}
+	return sc
+}
+
+// onStage makes a scene. The last two sessions have time to spare: what happens to the first is what counts.
+func onStage(t *testing.T, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, sc *scene)) {
+	t.Helper()
+	bubble(t, 3, cfg, staged(fn))
+}
+
+// staged is what a bubble of three members plays to have fn on a stage.
+func staged(fn func(t *testing.T, ctx context.Context, sc *scene)) func(*testing.T, context.Context, *zktest.Cluster) {
+	return func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		sc := newScene(t, ctx, c)
+		fn(t, ctx, sc)
+		c.Heal()
+		residue(t, ctx, c, "/app/lock")
+	}
+}

@@ -1,0 +1,126 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+// A queue's workers go on after an expiry, and acknowledge what they have done after they were told to stop.
+func TestWork(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		jobs := recipes.NewQueue[int](c.Member(0), "/app/jobs")
+		some, stop := context.WithCancel(ctx)
+		var mu sync.Mutex
+		times := map[int]int{}
+		begun, done := make(chan int, 100), make(chan error, 1)
+		finish := make(chan struct{})
+		go func() {
+			done <- jobs.Work(some, 2, recipes.Retry[int]{}, func(ctx context.Context, m *recipes.Message[int]) error {
+				mu.Lock()
+				times[m.Value]++
+				mu.Unlock()
+				begun <- m.Value
+				switch m.Value {
+				case 1: // is in the middle of it when its session expires, and when it is told to stop
+					<-ctx.Done()
+					return fmt.Errorf("job 1: %w", ctx.Err())
+				case 8: // is told to stop, and comes to an end all the same
+					<-finish
+				}
+				return nil
+			})
+		}()
+		must(t, jobs.Put(ctx, 0))
+		must(t, jobs.Put(ctx, 1))
+		soon(t, "nobody works", begun)
+		soon(t, "nobody works", begun)
+		expire(t, ctx, c, 0)
+		if again := soon(t, "it does not go on", begun); again != 1 {
+			t.Errorf("%d is worked on", again)
+		}
+		other := recipes.NewQueue[int](c.Member(1), "/app/jobs")
+		must(t, other.Put(ctx, 8))
+		soon(t, "nobody works", begun)
+		time.Sleep(time.Minute)
+		stop()
+		close(finish)
+		err := soon(t, "it does not stop", done)
+		if !recipes.Ended(some, err) {
+			t.Errorf("%v", err)
+		}
+		must(t, c.Quiesce(ctx))
+		left, err := other.Len(ctx)
+		must(t, err)
+		if left != 1 { // 1 was given back; 8 is done, although ctx had ended
+			t.Errorf("%d items are left", left)
+		}
+		m, err := other.Receive(ctx) // at once: no claim is left
+		must(t, err)
+		if m.Value != 1 || !m.Redelivered() {
+			t.Errorf("%d is left, redelivered: %v", m.Value, m.Redelivered())
+		}
+		must(t, m.Ack(ctx))
+	})
+}
+
+// What fails is received again, later each time, and goes where it is looked after when it has failed too often.
+func TestWorkRetries(t *testing.T) {
+	for _, layout := range []recipes.Layout{recipes.Kazoo, recipes.Curator, recipes.CuratorDelay} {
+		t.Run(layout.String(), func(t *testing.T) {
+			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				jobs, failed := recipes.NewQueue[string](c.Member(0), "/app/jobs"), recipes.NewQueue[string](c.Member(0), "/app/failed")
+				jobs.Layout = layout
+				some, stop := context.WithCancel(ctx)
+				done := make(chan error, 1)
+				var at []time.Duration
+				var counts []int
+				began := time.Now()
+				go func() {
+					done <- jobs.Work(some, 1, recipes.Retry[string]{After: time.Second, Times: 4, Failed: failed}, func(_ context.Context, m *recipes.Message[string]) error {
+						at, counts = append(at, time.Since(began).Round(time.Second)), append(counts, m.Deliveries())
+						return errors.New("no")
+					})
+				}()
+				must(t, jobs.Put(ctx, "bad"))
+				m, err := failed.Receive(ctx)
+				must(t, err)
+				if m.Value != "bad" || !slices.Equal(at, []time.Duration{0, time.Second, 3 * time.Second, 7 * time.Second}) || !slices.Equal(counts, []int{1, 2, 3, 4}) {
+					t.Errorf("%q after %v, %v", m.Value, at, counts)
+				}
+				if n, err := jobs.Len(ctx); n != 0 || err != nil {
+					t.Errorf("%d are left, %v", n, err)
+				}
+				must(t, m.Close())
+				stop()
+				wants(t, soon(t, "it does not stop", done), context.Canceled)
+			})
+		})
+	}
+}
+
+func TestWorkRejectsBadArguments(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		jobs := recipes.NewQueue[string](c.Member(0), "/app/jobs")
+		none := func(context.Context, *recipes.Message[string]) error { return nil }
+		for _, err := range []error{
+			jobs.Work(ctx, 0, recipes.Retry[string]{}, none), jobs.Work(ctx, 1, recipes.Retry[string]{}, nil),
+			jobs.Work(ctx, 1, recipes.Retry[string]{Times: 1}, none), jobs.Work(ctx, 1, recipes.Retry[string]{After: -1}, none),
+		} {
+			wants(t, err, zk.ErrBadArguments)
+		}
+		s := session(t, ctx, c.Member(0))
+		must(t, s.Close())
+		wants(t, recipes.NewQueue[string](s, "/app/jobs").Work(ctx, 1, recipes.Retry[string]{}, none), zk.ErrClosed)
+	})
+}

@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes_test
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+// Nobody, on whatever member, gets more through than the rate allows; those who wait are let through in time.
+func TestRate(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		const events, per = 20, 2 * time.Second
+		var mu sync.Mutex
+		var at []time.Time
+		during, cancel := context.WithTimeout(ctx, 20*time.Second)
+		defer cancel()
+		var all sync.WaitGroup
+		for i := range 12 {
+			r := recipes.NewRate(c.Member(i%3), "/app/rate", events, per)
+			all.Go(func() {
+				for {
+					n := 1 + rand.IntN(2)
+					err := r.Wait(during, n)
+					if errors.Is(err, context.DeadlineExceeded) {
+						return
+					}
+					must(t, err)
+					mu.Lock()
+					for range n {
+						at = append(at, time.Now())
+					}
+					mu.Unlock()
+				}
+			})
+		}
+		all.Wait()
+		slices.SortFunc(at, time.Time.Compare)
+		for i := range at {
+			for j := i; j < len(at); j++ {
+				if took := at[j].Sub(at[i]); j-i+1 > events+int(float64(events)*(took+100*time.Millisecond).Seconds()/per.Seconds())+1 {
+					t.Fatalf("%d events within %v", j-i+1, took)
+				}
+			}
+		}
+		if len(at) < 200 || len(at) > 221 {
+			t.Errorf("%d events in 20 s", len(at))
+		}
+		time.Sleep(2 * per)
+		r := recipes.NewRate(c.Member(0), "/app/rate", events, per)
+		r.Burst = 3
+		for i := range 4 {
+			if ok, err := r.Take(ctx, 1); ok != (i < 3) || err != nil {
+				t.Errorf("the one after %d: %v, %v", i, ok, err)
+			}
+		}
+		for _, bad := range []*recipes.Rate{{Session: c.Member(0), Path: "/r", Events: 1}, {Session: c.Member(0), Path: "/r", Per: 1}} {
+			wants(t, bad.Wait(ctx, 1), zk.ErrBadArguments)
+		}
+		wants(t, r.Wait(ctx, 0), zk.ErrBadArguments)
+		must(t, recipes.NewValue[string](c.Member(0), "/app/rate").Set(ctx, "soon"))
+		_, err := r.Take(ctx, 1)
+		if _, ok := errors.AsType[*recipes.DecodeError](err); !ok {
+			t.Errorf("%v", err)
+		}
+	})
+}

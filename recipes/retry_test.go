@@ -1,0 +1,106 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes_test
+
+import (
+	"context"
+	"errors"
+	"math"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+// What waits or holds something goes on after it was lost; what can only come again ends it.
+func TestAgain(t *testing.T) {
+	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		some, stop := context.WithCancel(ctx)
+		lock := recipes.NewLock(c.Member(0), "/app/job")
+		begun, done := make(chan bool, 10), make(chan error, 1)
+		go func() {
+			done <- recipes.Again(some, func(ctx context.Context) error {
+				return lock.Do(ctx, func(ctx context.Context, _ *recipes.Held) error {
+					begun <- true
+					<-ctx.Done()
+					return ctx.Err()
+				})
+			})
+		}()
+		for range 3 {
+			soon(t, "the job runs nowhere", begun)
+			expire(t, ctx, c, 0)
+		}
+		soon(t, "the job runs nowhere", begun)
+		line := inLine(t, ctx, lock)
+		must(t, lock.Break(ctx, line[0]))
+		soon(t, "the job runs nowhere", begun)
+		stop()
+		if err := soon(t, "it does not stop", done); !recipes.Ended(some, err) {
+			t.Errorf("%v", err)
+		}
+		eventually(t, "the lock is not free", func() bool { return len(inLine(t, ctx, lock)) == 0 })
+		real, calls := errors.New("real"), 0
+		wants(t, recipes.Again(ctx, func(context.Context) error { calls++; return real }), real)
+		must(t, recipes.Again(ctx, func(context.Context) error { calls++; return nil }))
+		s := session(t, ctx, c.Member(1))
+		must(t, c.Expire(ctx, s))
+		wants(t, recipes.Again(ctx, func(ctx context.Context) error { return recipes.NewBarrier(s, "/gate").Wait(ctx) }), zk.ErrSessionExpired)
+		wants(t, recipes.Again(ctx, nil), zk.ErrBadArguments)
+		wants(t, recipes.Again(ctx, func(context.Context) error { return recipes.ErrBroken }), recipes.ErrBroken) // it is gone for good
+		if calls != 2 {
+			t.Errorf("%d calls", calls)
+		}
+	})
+}
+
+// Backoff waits between nothing and its bound, which doubles up to Max, and ends with ctx.
+func TestBackoff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		for _, tc := range []struct {
+			b       recipes.Backoff
+			attempt int
+			bound   time.Duration
+		}{
+			{recipes.Backoff{}, 0, 10 * time.Millisecond},
+			{recipes.Backoff{}, -1, 10 * time.Millisecond},
+			{recipes.Backoff{}, 1, 20 * time.Millisecond},
+			{recipes.Backoff{}, 6, 640 * time.Millisecond},
+			{recipes.Backoff{}, 7, time.Second},
+			{recipes.Backoff{}, math.MaxInt, time.Second},
+			{recipes.Backoff{Base: time.Minute}, 0, time.Minute},
+			{recipes.Backoff{Base: time.Minute}, 9, time.Minute},
+			{recipes.Backoff{Base: time.Second, Max: time.Hour}, 3, 8 * time.Second},
+			{recipes.Backoff{Base: -1, Max: -1}, 3, 80 * time.Millisecond},
+		} {
+			most := time.Duration(0)
+			for range 50 {
+				some, cancel := context.WithTimeout(ctx, tc.bound)
+				began := time.Now()
+				err := tc.b.Wait(some, tc.attempt)
+				cancel()
+				if err != nil && time.Since(began) < tc.bound {
+					t.Fatal(err)
+				}
+				most = max(most, time.Since(began))
+			}
+			if most > tc.bound || most < tc.bound/2 { // that no wait of 50 reaches half of the bound has a chance of 2^-50
+				t.Errorf("%+v, attempt %d: the longest wait was %v of %v", tc.b, tc.attempt, most, tc.bound)
+			}
+		}
+		for attempt := range 80 { // no bound is too high
+			some, cancel := context.WithTimeout(ctx, time.Second)
+			if err := (recipes.Backoff{Base: 1, Max: math.MaxInt64}).Wait(some, attempt); attempt > 50 {
+				wants(t, err, context.DeadlineExceeded)
+			}
+			cancel()
+		}
+		gone, cancel := context.WithCancelCause(ctx)
+		cancel(zk.ErrNotMember)
+		wants(t, recipes.Backoff{Base: time.Hour}.Wait(gone, 0), context.Canceled, zk.ErrNotMember)
+	})
+}

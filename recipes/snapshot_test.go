@@ -1,0 +1,178 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+// A member that was away hears by a snapshot that its round has begun, that the others have left, or that it was put out.
+func TestDoubleBarrierBySnapshot(t *testing.T) {
+	oneIsAway(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session) {
+		three := func(i int) *recipes.DoubleBarrier { return recipes.NewDoubleBarrier(s[i], "/db", 3) }
+		var others [2]<-chan guest
+		var m [3]*recipes.Membership
+		waits := entering(ctx, three(0))
+		bySnapshot(t, ctx, c, at, s[1], func() {
+			others[0], others[1] = entering(ctx, three(1)), entering(ctx, three(2))
+			m[1], m[2] = admitted(t, others[0]), admitted(t, others[1])
+		})
+		m[0] = admitted(t, waits) // DB-S1, E8
+		var gone [2]<-chan error
+		bySnapshot(t, ctx, c, at, s[1], func() {
+			gone[0], gone[1] = leaving(ctx, m[1]), leaving(ctx, m[2])
+			still(t, "one is inside", gone[0])
+		})
+		if !m[0].Valid() {
+			t.Error(m[0].Err())
+		}
+		must(t, m[0].Leave(ctx)) // waits for nobody
+		all(t, "all have left", 1, gone[0])
+		all(t, "all have left", 1, gone[1])
+		// It waits to leave while the others go.
+		for i := range others {
+			others[i] = entering(ctx, three(i+1))
+		}
+		m[0] = admitted(t, entering(ctx, three(0)))
+		m[1], m[2] = admitted(t, others[0]), admitted(t, others[1])
+		done := leaving(ctx, m[0])
+		still(t, "two are inside", done)
+		bySnapshot(t, ctx, c, at, s[1], func() {
+			must(t, m[1].Release(ctx))
+			must(t, m[2].Release(ctx))
+		})
+		all(t, "the others have left", 1, done) // E8
+		// It is put out, inside and outside.
+		for i := range others {
+			others[i] = entering(ctx, three(i+1))
+		}
+		m[0] = admitted(t, entering(ctx, three(0)))
+		m[1], m[2] = admitted(t, others[0]), admitted(t, others[1])
+		bySnapshot(t, ctx, c, at, s[1], func() { must(t, s[1].Delete(ctx, m[0].Path(), zk.AnyVersion)) })
+		isLost(t, m[0].Held, zk.ErrNoNode)
+		wants(t, m[0].Leave(ctx), recipes.ErrLost)
+		must(t, m[1].Release(ctx))
+		must(t, m[2].Leave(ctx))
+		waits = entering(ctx, three(0))
+		names, _, err := s[1].Children(ctx, "/db", zk.Linearizable)
+		must(t, err)
+		bySnapshot(t, ctx, c, at, s[1], func() { must(t, s[1].Delete(ctx, "/db/"+names[0], zk.AnyVersion)) })
+		wants(t, soon(t, "broken", waits).err, recipes.ErrBroken)
+		residue(t, ctx, c, "/db")
+	})
+}
+
+// Who has a lease and was away hears by a snapshot that it goes on, or that somebody has taken it by force.
+func TestTimedLeaseBySnapshot(t *testing.T) {
+	oneIsAway(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session) {
+		a, b := timedLease(s[0], "a"), timedLease(s[1], "b")
+		h := tried(t, ctx, a)
+		bySnapshot(t, ctx, c, at, s[1], func() { refusedLease(t, ctx, b) })
+		isHeld(t, h)
+		must(t, h.Verify(ctx))
+		if tried(t, ctx, a) != h {
+			t.Error("renewing it has made another right")
+		}
+		var n *recipes.Held
+		bySnapshot(t, ctx, c, at, s[1], func() {
+			must(t, s[1].Delete(ctx, leaseHolder, zk.AnyVersion))
+			n = tried(t, ctx, b)
+		})
+		isLost(t, h, zk.ErrNoNode) // E8
+		refusedLease(t, ctx, a)
+		bySnapshot(t, ctx, c, at, s[1], func() { must(t, n.Release(ctx)) })
+		must(t, tried(t, ctx, a).Release(ctx))
+		residue(t, ctx, c, "/app")
+	})
+}
+
+// A candidate that was away hears by a snapshot that it is its turn; a leader that was away leads on, and an observer sees who leads.
+func TestElectionBySnapshot(t *testing.T) {
+	oneIsAway(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session) {
+		e := func(i int) *recipes.Election { return recipes.NewElection(s[i], "/e") }
+		first := lead(t, ctx, e(1), "first")
+		next := stand(t, ctx, e(0), "next")
+		some, stop := context.WithCancel(ctx)
+		seen := follow(t, e(0).Observe(some))
+		observed := func(token zk.Token, value string) {
+			t.Helper()
+			for {
+				o := seen.next()
+				if o.Token > token {
+					t.Fatalf("observed %+v", o)
+				}
+				if o.Token == token && string(o.Value) == value { // ELEC-S3
+					return
+				}
+			}
+		}
+		observed(first.Token(), "first")
+		bySnapshot(t, ctx, c, at, s[1], func() { must(t, first.Proclaim(ctx, []byte("still"))) })
+		observed(first.Token(), "still") // E8
+		select {
+		case b := <-next:
+			t.Fatalf("two lead, or %v", b.err)
+		default:
+		}
+		bySnapshot(t, ctx, c, at, s[1], func() { must(t, first.Resign(ctx)) })
+		l := elected(t, next) // ELEC-L1, E8
+		observed(l.Token(), "next")
+		after := stand(t, ctx, e(2), "after")
+		bySnapshot(t, ctx, c, at, s[1], func() {})
+		isHeld(t, l.Held) // ELEC-L2
+		must(t, l.Proclaim(ctx, []byte("again")))
+		observed(l.Token(), "again")
+		var n *recipes.Leadership
+		bySnapshot(t, ctx, c, at, s[1], func() {
+			must(t, s[1].Delete(ctx, l.Path(), zk.AnyVersion))
+			n = elected(t, after)
+		})
+		isLost(t, l.Held, zk.ErrNoNode)
+		wants(t, l.Proclaim(ctx, nil), recipes.ErrLost)
+		observed(n.Token(), "after")
+		must(t, n.Resign(ctx))
+		stop()
+		seen.end(context.Canceled)
+		residue(t, ctx, c, "/e")
+	})
+}
+
+// What a snapshot brings to a member is what its models show, and what is watched through them.
+func TestModelBySnapshot(t *testing.T) {
+	oneIsAway(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session) {
+		m, far := recipes.NewModel[int](s[0], "/app/{a}"), recipes.NewModel[int](s[1], "/app/{a}")
+		must(t, m.Put(ctx, "/app/x", 1))
+		must(t, m.Put(ctx, "/app/y", 1))
+		v, err := m.Value("/app/x")
+		must(t, err)
+		some, stop := context.WithCancel(ctx)
+		got := stream(some, v)
+		soon(t, "nothing", got)
+		bySnapshot(t, ctx, c, at, s[1], func() {
+			must(t, s[1].Delete(ctx, "/app/x", zk.AnyVersion))
+			must(t, s[1].Delete(ctx, "/app/y", zk.AnyVersion))
+			must(t, far.Put(ctx, "/app/x", 2)) // in version 0, as before: PEER-56
+			must(t, far.Put(ctx, "/app/z", 3))
+		})
+		if y := soon(t, "nothing", got); y.v != 2 || y.err != nil { // VAL-L1, E8
+			t.Errorf("%+v", y)
+		}
+		all := ""
+		for it, err := range m.All(ctx) { // MODEL-S1
+			must(t, err)
+			all += fmt.Sprintf("%s=%d;", it.Path, it.Value)
+		}
+		if all != "/app/x=2;/app/z=3;" {
+			t.Errorf("%s", all)
+		}
+		stop()
+		for range got {
+		}
+	})
+}

@@ -156,7 +156,7 @@ func uses() map[string]func(ctx context.Context, s *zk.Session, p string) error 
 
 // Every recipe does below a znode what its session may do there: nothing without an identity, nothing with a wrong one, and
 // all of it with the right one.
-func TestAccess(t *testing.T) {
+func TestRecipesObeyACLs(t *testing.T) {
 	all := uses()
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		as := func(cred ...string) *zk.Session {

@@ -29,7 +29,7 @@ func atomically(t *testing.T, ctx context.Context, s zk.SessionSource, fn func(t
 }
 
 // A transaction sees the tree and its own writes; others see all of them at once, or none.
-func TestAtomically(t *testing.T) {
+func TestAtomicallyCommitsAllOrNothing(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		is := func(tx *recipes.Tx, path, want string) {
@@ -125,7 +125,7 @@ func TestAtomically(t *testing.T) {
 }
 
 // What was read and has changed makes fn run again; nothing else does (STM-L1).
-func TestAtomicallyConflicts(t *testing.T) {
+func TestAtomicallyRetriesOnlyAfterConflict(t *testing.T) {
 	set := func(path string) func(s *zk.Session, ctx context.Context) error {
 		return func(s *zk.Session, ctx context.Context) error {
 			_, err := s.Set(ctx, path, []byte("other"), zk.AnyVersion)
@@ -266,7 +266,7 @@ func TestAtomicallyIsNotTorn(t *testing.T) {
 
 // Transactions of all members at once keep what each of them keeps: no money is made, the directory of accounts agrees
 // with the accounts (STM-S1).
-func TestAtomicallyTransfers(t *testing.T) {
+func TestAtomicallyKeepsInvariants(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const accounts, deposit = 5, 100
 		c.Network().Latency(0, 2*time.Millisecond)
@@ -368,7 +368,7 @@ func TestAtomicallyTransfers(t *testing.T) {
 }
 
 // A right that is lost keeps the transaction out.
-func TestAtomicallyGuard(t *testing.T) {
+func TestAtomicallyFailsAfterLockIsLost(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		s := sc.s[0]
 		write := func(h *recipes.Held, during func()) error {
@@ -564,7 +564,7 @@ func TestAtomicallyEvents(t *testing.T) {
 }
 
 // A session with a prefix, and one that may not see everything.
-func TestAtomicallySees(t *testing.T) {
+func TestAtomicallyObeysPrefixAndACLs(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		sub := s.Sub("/app")

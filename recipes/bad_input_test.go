@@ -16,7 +16,7 @@ import (
 )
 
 // Options that make no sense are refused at once, and nothing is written.
-func TestBadOptions(t *testing.T) {
+func TestInvalidOptionsAreRejected(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		s := session(t, ctx, m)
@@ -54,7 +54,7 @@ func TestBadOptions(t *testing.T) {
 }
 
 // What no session owns never goes by itself: no recipe waits for it without a word, or takes it for one of those that it is about.
-func TestStrayZnodes(t *testing.T) {
+func TestPersistentStraysAreReported(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		const id = "00000000-0000-4000-8000-000000000000"

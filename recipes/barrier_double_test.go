@@ -149,7 +149,7 @@ func leaving(ctx context.Context, m *recipes.Membership) <-chan error {
 	return started(1, func(int) error { return m.Leave(ctx) })
 }
 
-func TestDoubleBarrier(t *testing.T) {
+func TestDoubleBarrierEntersAndLeavesTogether(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var s [3]*zk.Session
 		for i := range s {
@@ -729,7 +729,7 @@ func TestDoubleBarrierChecksAgain(t *testing.T) {
 }
 
 // Of several members that see enough the last one begins the round. If that one is gone before it has, another one does.
-func TestDoubleBarrierLastIsGone(t *testing.T) {
+func TestDoubleBarrierStartsWithoutLastMember(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l, f := leader(t, ctx, c), follower(t, ctx, c)
 		s, far := session(t, ctx, c.Member(l)), session(t, ctx, c.Member(f))

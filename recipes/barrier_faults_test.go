@@ -16,7 +16,7 @@ import (
 )
 
 // Writes elsewhere between the set and the wait do not move what the wait looks at.
-func TestPeerUnrelatedWrites(t *testing.T) {
+func TestBarrierIgnoresUnrelatedWrites(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		b := recipes.NewBarrier(s, "/b")
@@ -41,7 +41,7 @@ func TestPeerUnrelatedWrites(t *testing.T) {
 }
 
 // A wake-up alone lets nobody in: whatever happens to the watched znodes, Size members must be there at one moment.
-func TestPeerSpuriousWake(t *testing.T) {
+func TestDoubleBarrierIgnoresSpuriousWakeup(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		u := watchOver(t, ctx, s, "/db", 3, false)
@@ -70,7 +70,7 @@ func TestPeerSpuriousWake(t *testing.T) {
 
 // A cancelled Enter leaves no member behind, even where the answer to its create is lost, and the same session enters
 // again.
-func TestPeerFailedEnter(t *testing.T) {
+func TestCanceledEnterLeavesNoMember(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := follower(t, ctx, c)
 		s, other := session(t, ctx, c.Member(f)), session(t, ctx, c.Member((f+1)%3))
@@ -101,7 +101,7 @@ func TestPeerFailedEnter(t *testing.T) {
 }
 
 // One that has given up and comes again is not two, even where its first znode could not be deleted yet.
-func TestPeerEnterTwice(t *testing.T) {
+func TestDoubleBarrierCountsReturningMemberOnce(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 1 << 12}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l, f := leader(t, ctx, c), follower(t, ctx, c)
 		s, other := session(t, ctx, c.Member(f)), session(t, ctx, c.Member(l))
@@ -154,7 +154,7 @@ func TestPeerEnterTwice(t *testing.T) {
 }
 
 // With more members than Size, and while somebody stays inside, Leave keeps its deadline and looks only when woken.
-func TestPeerLeaveLoops(t *testing.T) {
+func TestLeaveKeepsDeadlineWithoutSpinning(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		b := &recipes.DoubleBarrier{Session: s, Path: "/db", Size: 2, AllowLate: true}
@@ -186,7 +186,7 @@ func TestPeerLeaveLoops(t *testing.T) {
 }
 
 // A ready that stands is no member: one who comes late is one.
-func TestPeerReadyCounted(t *testing.T) {
+func TestReadyZnodeIsNotAMember(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		// Of a round that is over, all of whose members died before they could clear up.
@@ -208,7 +208,7 @@ func TestPeerReadyCounted(t *testing.T) {
 }
 
 // Who enters while others leave neither wakes them for nothing nor holds them up.
-func TestPeerEnterWakesLeave(t *testing.T) {
+func TestEnterDoesNotDisturbLeave(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		two := func(i int) *recipes.DoubleBarrier { return recipes.NewDoubleBarrier(c.Member(i), "/db", 2) }
 		for _, inside := range []bool{true, false} {

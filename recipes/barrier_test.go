@@ -17,7 +17,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-func TestBarrier(t *testing.T) {
+func TestBarrierBlocksUntilLifted(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		here := recipes.NewBarrier(session(t, ctx, c.Member(0)), "/gates/one")
 		must(t, here.Wait(ctx)) // nobody has set it
@@ -54,7 +54,7 @@ func TestBarrierOnMemberThatLags(t *testing.T) {
 }
 
 // Whoever waits is released by a lift even if the barrier is up again before anybody could look.
-func TestBarrierSetAgain(t *testing.T) {
+func TestBarrierLiftIsSeenAfterSetAgain(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		b := recipes.NewBarrier(s, "/b")

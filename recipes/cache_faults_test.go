@@ -19,7 +19,7 @@ import (
 )
 
 // A directory of any size makes a cache, and a change of it costs what a change costs.
-func TestPeer57ManyChildren(t *testing.T) {
+func TestCacheHandlesLargeDirectory(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		n := size(100_000, 10_000)
 		s := session(t, ctx, c.Member(0))
@@ -59,7 +59,7 @@ func TestPeer57ManyChildren(t *testing.T) {
 }
 
 // Caches are opened and closed, of roots that exist and that do not, and leave nothing; a cache of nothing does nothing.
-func TestPeer58LeakedCaches(t *testing.T) {
+func TestClosedCachesLeakNothing(t *testing.T) {
 	quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		_, err := s.Create(ctx, "/there", nil, zk.Persistent)
@@ -102,7 +102,7 @@ func TestPeer58LeakedCaches(t *testing.T) {
 }
 
 // Watching what is deleted, again and again, piles up nothing.
-func TestPeer59WatchOnAbsent(t *testing.T) {
+func TestWatchOfDeletedZnodeLeaksNothing(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		n, v, e := recipes.NewCounter(s, "/n"), recipes.NewValue[int](s, "/v"), recipes.NewElection(s, "/e")
@@ -145,7 +145,7 @@ func TestPeer59WatchOnAbsent(t *testing.T) {
 }
 
 // Each change is told once, whatever else happens beside it (PEER-60).
-func TestPeer60ToldTwice(t *testing.T) {
+func TestCacheReportsEachChangeOnce(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		_, err := s.Create(ctx, "/d", nil, zk.Persistent)
@@ -192,7 +192,7 @@ func TestPeer60ToldTwice(t *testing.T) {
 }
 
 // Consumers that stop reading hold nobody up, and no more than one old version of what they watch.
-func TestPeer65SlowConsumers(t *testing.T) {
+func TestSlowConsumersBlockNobody(t *testing.T) {
 	quietBubble(t, 1, zktest.Config{Base: zk.Config{FeedBytes: 64 << 10}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		v := recipes.NewValue[[]byte](s, "/d/v")
@@ -289,7 +289,7 @@ func TestPeer65SlowConsumers(t *testing.T) {
 
 // While a session ends others write on, and no cache of it shows some of that without the rest (CACHE-S1): what came after
 // the end nobody has told it. It takes chance to look just then, so there are many.
-func TestCacheWhenItsSessionEnds(t *testing.T) {
+func TestCacheStaysConsistentWhenSessionEnds(t *testing.T) {
 	bubble(t, 2, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		var paths []string

@@ -80,7 +80,7 @@ func unlike(got, want map[string]zk.Znode) string {
 	return "alike"
 }
 
-func TestCache(t *testing.T) {
+func TestCacheShowsItsSubtree(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		s := session(t, ctx, m)
@@ -274,7 +274,7 @@ func scribble(ctx context.Context, s *zk.Session, r *rand.Rand) error {
 
 // Whatever is written, a cache is the tree at its zxid, at every moment; what its consumers were told makes the same of
 // nothing, however slow they are.
-func TestCacheFollows(t *testing.T) {
+func TestCacheMatchesTreeAtItsZxid(t *testing.T) {
 	for _, buffer := range []int{8, 128} { // with a small buffer the watch overflows all the time
 		t.Run(fmt.Sprint("buffer=", buffer), func(t *testing.T) {
 			bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: buffer}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -539,7 +539,7 @@ func TestCacheEvents(t *testing.T) {
 }
 
 // What the session may not read is left out, with what is below it.
-func TestCacheSees(t *testing.T) {
+func TestCacheOmitsUnreadableZnodes(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		own, err := newSession(ctx, c.Member(0), zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("a:b")}}})
@@ -590,7 +590,7 @@ func TestCacheSees(t *testing.T) {
 
 // A cache beside a member that does not wait for it: every version of it is that of one moment, and the last is the
 // tree. This one runs in real time, because it takes goroutines that do run at the same time. On a busy machine it has fewer rounds.
-func TestCacheBesideWriters(t *testing.T) {
+func TestCacheIsConsistentUnderConcurrentWrites(t *testing.T) {
 	ctx := t.Context()
 	m, err := zk.Open(ctx, zk.Config{})
 	must(t, err)
@@ -653,7 +653,7 @@ func TestCacheBesideWriters(t *testing.T) {
 
 // Children came and went while a member was away, and it was sent a snapshot: what a cache there has of their parent is what the
 // tree has.
-func TestCacheBehindSnapshot(t *testing.T) {
+func TestCacheCatchesUpFromSnapshot(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		i := follower(t, ctx, c)
 		near, far := session(t, ctx, c.Member(i)), session(t, ctx, c.Member((i+1)%3))

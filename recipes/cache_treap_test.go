@@ -77,7 +77,7 @@ func TestComparePaths(t *testing.T) {
 }
 
 // Against a plain map: every version stays what it was, and what changes lists turns one into another.
-func TestOrdered(t *testing.T) {
+func TestTreapMatchesMap(t *testing.T) {
 	type version struct {
 		tree  *treap
 		model map[string]zk.Znode
@@ -172,7 +172,7 @@ func apply(view map[string]zk.Znode, list []Change, want map[string]zk.Znode) er
 }
 
 // Two versions are compared in the time of what they do not share.
-func TestOrderedSharing(t *testing.T) {
+func TestTreapDiffSkipsSharedNodes(t *testing.T) {
 	var list []zk.Znode
 	for i := range 20000 {
 		list = append(list, zk.Znode{Path: fmt.Sprintf("/%05d", i), Stat: zk.Stat{Czxid: 1}})

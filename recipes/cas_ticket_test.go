@@ -71,7 +71,7 @@ func busy(t *testing.T, ctx context.Context, sources []zk.SessionSource, change 
 }
 
 // Whoever changes the same data gets a turn, however far from the leader it is (CNT-L1).
-func TestTurns(t *testing.T) {
+func TestConcurrentUpdatesAreFair(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(time.Millisecond, 2*time.Millisecond)
 		_, err := session(t, ctx, c.Member(0)).Create(ctx, "/app", nil, zk.Persistent)
@@ -93,7 +93,7 @@ func TestTurns(t *testing.T) {
 
 // Who dies, or hangs, in the middle of a change holds the others up for a moment, not until its session is over; and who may not
 // stand in line goes without.
-func TestTurnsOfTheDead(t *testing.T) {
+func TestCrashedUpdaterDelaysOthersBriefly(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.SlowDisk(0, time.Millisecond) // or time would stand still
 		s, dead := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
@@ -115,7 +115,7 @@ func TestTurnsOfTheDead(t *testing.T) {
 }
 
 // A change whose place in line an operator takes away happens all the same, once.
-func TestTurnTaken(t *testing.T) {
+func TestUpdateSurvivesDeletedQueueZnode(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, other := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
 		_, err := s.Create(ctx, "/app/value", []byte("5"), zk.Persistent|zk.Parents)

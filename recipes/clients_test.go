@@ -22,16 +22,16 @@ var onClients = flag.Bool("recipes.clients", false, "give the tests sessions of 
 var onMembersOnly = map[string]*regexp.Regexp{
 	"the session ends with its member, and a client's does not": regexp.MustCompile(
 		`^TestBarrierEvents/waiter's_process_dies|^TestDoubleBarrierEvents/process_dies_before|^TestLockHolderCrashes|` +
-			`member_closes|/the_member_dies|^TestRightReactions/.*whole_ensemble_restarts`),
+			`member_closes|/the_member_dies|^TestGrantReactions/.*whole_ensemble_restarts`),
 	"it counts what a member does, and a client reads in pages and attaches": regexp.MustCompile(
 		`^Test(AtomicallyCost|TwoPhaseCost|ElectionManyCandidates|LockManyWaiters|SemaphoreManyWaiters|RWLockWakeups|` +
 			`TTLPresenceOfALeaderThatIsBehind)$`),
 	"a member learns outcomes after the session has ended, and a client calls them unknown": regexp.MustCompile(
-		`^TestPeer05AnswerOfValueLost/the_session_`),
+		`^TestValueIsWrittenOnceWhenReplyIsLost/the_session_`),
 	"it needs Session.Listener": regexp.MustCompile(
-		`^Test(CacheWhenItsSessionEnds|PresenceOfAMovedSession|Peer07Throttled)(/|$)`),
+		`^Test(CacheStaysConsistentWhenSessionEnds|PresenceOfAMovedSession|CanceledWaitCleansUpWhenThrottled)(/|$)`),
 	"it depends on when the member renews a lease or sends a write": regexp.MustCompile(
-		`^Test(InvalidAtDeadline|QueueGivesUp|BarrierEvents/waiter_is_suspended)(/|$)`),
+		`^Test(InvalidAtDeadline|CanceledConsumerLeavesJobToOthers|BarrierEvents/waiter_is_suspended)(/|$)`),
 }
 
 func skipOnClients(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 // A call whose context has ended does nothing, also where a goroutine of its own, which is under no caller's context,
 // would do the work: it is never done, and never reported as what may have happened. Each is made several times, because
 // what is a matter of chance is right sometimes (PEER-10).
-func TestEndedContexts(t *testing.T) {
+func TestCanceledCallsChangeNothing(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		presence, expiring := recipes.NewPresence(s, "/presence", nil), recipes.NewTTLPresence(s, "/expiring", time.Hour)
@@ -206,7 +206,7 @@ func TestLossIsNoCancellation(t *testing.T) {
 }
 
 // What is acknowledged, or lifted, when the program was told to stop is so: nobody has to think of another context.
-func TestGivenUpAtShutdown(t *testing.T) {
+func TestCleanupWorksWithCanceledContext(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
 		jobs, gate := recipes.NewQueue[string](c.Member(at), "/app/jobs"), recipes.NewBarrier(c.Member(at), "/app/gate")
@@ -260,7 +260,7 @@ func TestCloseNeedsNoContext(t *testing.T) {
 }
 
 // An error that only says that the caller's context has ended is told from every other.
-func TestEnded(t *testing.T) {
+func TestEndedRecognisesOnlyCancellation(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		h, err := recipes.NewLock(m, "/app/lock").Acquire(ctx)

@@ -735,7 +735,7 @@ func runNightly(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 }
 
 // Everything that the documents show does what they say of it.
-func TestCookbook(t *testing.T) {
+func TestCookbookSnippetsRun(t *testing.T) {
 	run := []string{"nightly"}
 	t.Run("nightly", func(t *testing.T) { bubble(t, 1, zktest.Config{}, runNightly) })
 	for names, fn := range cookbookRuns {

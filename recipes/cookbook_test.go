@@ -13,7 +13,7 @@ import (
 )
 
 // Each Go block of the pages in cookbookDocs is the body of a function of this
-// file, and TestCookbook runs them all.
+// file, and TestCookbookSnippetsRun runs them all.
 
 func oneAtATime(ctx context.Context, m *zk.Member, report func(context.Context) error) error {
 	return recipes.NewLock(m, "/app/report").Do(ctx, func(ctx context.Context, h *recipes.Held) error {

@@ -45,7 +45,7 @@ func count(t *testing.T, ctx context.Context, n *recipes.Counter) int64 {
 	return v
 }
 
-func TestCounter(t *testing.T) {
+func TestCounterStoresEachEncoding(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		for e, stored := range map[recipes.Encoding]string{
@@ -297,7 +297,7 @@ func TestCounterCost(t *testing.T) {
 }
 
 // Blocks do not overlap, with each other nor with what is added; each gives out its own.
-func TestCounterBlock(t *testing.T) {
+func TestCounterBlocksDoNotOverlap(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var mu sync.Mutex
 		seen := map[int64]bool{}
@@ -353,7 +353,7 @@ func TestCounterBlock(t *testing.T) {
 }
 
 // The end of one caller's context is nobody else's; whether it has counted is told.
-func TestCounterContexts(t *testing.T) {
+func TestCounterCancelAffectsOneCaller(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
 		s, err := newSession(ctx, c.Member(at), zk.SessionConfig{Timeout: time.Minute})
@@ -540,7 +540,7 @@ func TestCounterEvents(t *testing.T) {
 }
 
 // Answers are lost and members cut off under load: what was added is the sum, nothing is added twice.
-func TestPeer54AddedTwice(t *testing.T) {
+func TestCounterAddsOnceUnderFaults(t *testing.T) {
 	seeds := size(20, testsize.Pick(2, 1, 2))
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

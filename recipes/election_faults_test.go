@@ -61,7 +61,7 @@ func (g *terms) run(t *testing.T, ctx context.Context, e *recipes.Election, hold
 }
 
 // No two lead, whatever the network does; in the end somebody does.
-func TestPeer34TwoLeaders(t *testing.T) {
+func TestElectionNeverHasTwoLeaders(t *testing.T) {
 	seeds := size(30, 4)
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -109,7 +109,7 @@ func TestPeer34TwoLeaders(t *testing.T) {
 }
 
 // Candidates that are cut off and come back again and again do not delete and create their znodes for it.
-func TestPeer35Livelock(t *testing.T) {
+func TestFlappingCandidatesKeepTheirZnodes(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		rounds := size(100, 30)
 		l := leader(t, ctx, c)
@@ -152,7 +152,7 @@ func TestPeer35Livelock(t *testing.T) {
 }
 
 // The token is there with the grant, and stays when there is nobody to ask any more.
-func TestPeer37TokenAtGrant(t *testing.T) {
+func TestLeadershipKeepsTokenWhenPartitioned(t *testing.T) {
 	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
 		l := lead(t, ctx, h.e[0], "a")
 		path := l.Path()
@@ -170,7 +170,7 @@ func TestPeer37TokenAtGrant(t *testing.T) {
 }
 
 // Asking who leads while that changes gives a leader, or says that there is none: nothing else.
-func TestPeer38AskingDuringChurn(t *testing.T) {
+func TestLeaderQueryDuringChurn(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, time.Millisecond)
 		some, stop := context.WithCancel(ctx)
@@ -208,7 +208,7 @@ func TestPeer38AskingDuringChurn(t *testing.T) {
 }
 
 // An observer that comes late to a change sees who leads, not who came first since it looked last.
-func TestPeer39ObserverComesLate(t *testing.T) {
+func TestLateObserverSeesCurrentLeader(t *testing.T) {
 	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
 		some, stop := context.WithCancel(ctx)
 		defer stop()
@@ -253,7 +253,7 @@ func TestPeer39ObserverComesLate(t *testing.T) {
 }
 
 // An error in the middle of a campaign leaves no candidate behind that would block all others.
-func TestPeer40ErrorLeavesCandidate(t *testing.T) {
+func TestFailedCampaignLeavesNoCandidate(t *testing.T) {
 	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
 		dir := h.e[0].Path
 		_, err := h.s[1].Create(ctx, dir, nil, zk.Parents)
@@ -276,7 +276,7 @@ func TestPeer40ErrorLeavesCandidate(t *testing.T) {
 }
 
 // All candidates are suspended at once, and come back: one of them leads.
-func TestPeer41NobodyLeads(t *testing.T) {
+func TestElectionRecoversAfterAllAreSuspended(t *testing.T) {
 	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		some, stop := context.WithCancel(ctx)
 		g := &terms{}
@@ -308,7 +308,7 @@ func TestPeer41NobodyLeads(t *testing.T) {
 
 // The leader of the ensemble dies after it has committed, before the answer: each write of an election takes effect
 // once, and leaves one znode or none.
-func TestPeer05Election(t *testing.T) {
+func TestElectionWritesOnceWhenLeaderDies(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var l *recipes.Leadership
 		for step, write := range []func(e *recipes.Election) error{

@@ -88,7 +88,7 @@ func onHustings(t *testing.T, cfg zktest.Config, fn func(t *testing.T, ctx conte
 	})
 }
 
-func TestElection(t *testing.T) {
+func TestElectionHasOneLeader(t *testing.T) {
 	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
 		_, err := h.e[0].Leader(ctx)
 		wants(t, err, recipes.ErrNoLeader)
@@ -284,7 +284,7 @@ func TestElectionManyCandidates(t *testing.T) {
 }
 
 // Who is shown is who leads, or leads no more, whatever happens (ELEC-S3); in the end it is who leads.
-func TestObserve(t *testing.T) {
+func TestObserveFollowsLeaders(t *testing.T) {
 	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
 		some, stop := context.WithCancelCause(ctx)
 		seen := make(chan recipes.Leader, 100)
@@ -334,7 +334,7 @@ func TestObserve(t *testing.T) {
 }
 
 // A slow observer skips leaders, and is never shown an older one.
-func TestObserveSlowly(t *testing.T) {
+func TestSlowObserverSkipsLeaders(t *testing.T) {
 	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
 		const rounds = 200
 		var all sync.WaitGroup
@@ -374,7 +374,7 @@ func TestObserveSlowly(t *testing.T) {
 }
 
 // An observer whose member's session expires goes on with the next one; one that was given a session ends with it.
-func TestObserveExpiry(t *testing.T) {
+func TestObserveResumesAfterExpiry(t *testing.T) {
 	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
 		e := recipes.NewElection(session(t, ctx, c.Member((at+1)%3)), "/e")
@@ -594,7 +594,7 @@ func TestElectionEvents(t *testing.T) {
 }
 
 // Run leads, again and again, until it is told to stop.
-func TestRun(t *testing.T) {
+func TestElectionRunLeadsUntilCanceled(t *testing.T) {
 	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
 		e := recipes.NewElection(c.Member(at), "/e")
@@ -665,7 +665,7 @@ func TestRun(t *testing.T) {
 }
 
 // A candidate that cannot do the job rests, so that another gets it.
-func TestRunRests(t *testing.T) {
+func TestElectionRunBacksOff(t *testing.T) {
 	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
 		some, stop := context.WithCancel(ctx)
 		var starts []time.Time
@@ -709,7 +709,7 @@ func TestRunRests(t *testing.T) {
 }
 
 // A panic of lead gives the leadership up, and is the caller's.
-func TestRunPanics(t *testing.T) {
+func TestElectionRunResignsAfterPanic(t *testing.T) {
 	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
 		func() {
 			defer func() {
@@ -724,7 +724,7 @@ func TestRunPanics(t *testing.T) {
 }
 
 // Everything can be called from within lead and from within an observer's loop.
-func TestElectionFromWithin(t *testing.T) {
+func TestElectionCallsAreReentrant(t *testing.T) {
 	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
 		e := h.e[0]
 		enough := errors.New("enough")
@@ -760,7 +760,7 @@ func TestElectionFromWithin(t *testing.T) {
 }
 
 // A leader whose function returns at once does not keep the ensemble busy with its elections.
-func TestRunDoesNotSpin(t *testing.T) {
+func TestElectionRunDoesNotSpin(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		some, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()

@@ -16,7 +16,7 @@ import (
 
 // Every recipe can be used under a right. Once that is lost, nothing of any of them is written: each ends soon, with ErrLost, and takes the refusal
 // for no conflict. Those that only read go on (HELD-S6).
-func TestFenced(t *testing.T) {
+func TestFencedRecipesFailAfterLoss(t *testing.T) {
 	reads := map[string]bool{"OpenQueue": true, "Atomically": true, "NewCache": true, "NewValue": true, "Migrate": true, "NewLatch": true} // the latter two the second time
 	for _, how := range []struct {
 		name  string
@@ -64,7 +64,7 @@ func TestFenced(t *testing.T) {
 
 // A right that is taken away in the middle of its holder's writes, as far as nobody has noticed: the first refusal is ErrLost already, also where the right has
 // several znodes.
-func TestFencedRace(t *testing.T) {
+func TestFencedWriteDetectsLoss(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, far := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(1))
 		written := int64(0)
@@ -95,7 +95,7 @@ func TestFencedRace(t *testing.T) {
 }
 
 // A right that was got under another one: what is written under it depends on both, and it can be given back when the outer one is lost.
-func TestFencedTwice(t *testing.T) {
+func TestNestedFencesNeedBothLocks(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, far := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(1))
 		breaks := func(h *recipes.Held) {
@@ -132,7 +132,7 @@ func TestFencedTwice(t *testing.T) {
 }
 
 // A queue's workers end with the right that they work under, give back what they have, and what is published under it can be taken back.
-func TestFencedWork(t *testing.T) {
+func TestFencedWorkStopsAfterLoss(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		h := acquire(t, ctx, recipes.NewLock(m, "/right"))

@@ -520,7 +520,7 @@ func some(recipe, event int) bool {
 	return *full || recipe == 0 && !testing.Short() || (recipe+event)%testsize.Pick(len(exclusions), 2, 1) == 0
 }
 
-func TestRightReactions(t *testing.T) {
+func TestGrantReactions(t *testing.T) {
 	for i, x := range exclusions {
 		for j, r := range rightReactions {
 			if !some(i, j) {
@@ -536,7 +536,7 @@ func TestRightReactions(t *testing.T) {
 }
 
 // Wherever a context ends, there is a right or an error, and with the error nothing else (PEER-10, PEER-29).
-func TestRightCancelledAtEachStep(t *testing.T) {
+func TestGrantCanceledAtEachStep(t *testing.T) {
 	step := 1500 * time.Microsecond
 	if testing.Short() {
 		step *= 5
@@ -586,7 +586,7 @@ func TestRightCancelledAtEachStep(t *testing.T) {
 }
 
 // Whatever answer is lost, there is one contender, and the call knows of it (PEER-04).
-func TestRightLostAnswers(t *testing.T) {
+func TestGrantSurvivesLostReplies(t *testing.T) {
 	for _, x := range exclusions {
 		t.Run(x.name, func(t *testing.T) {
 			onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
@@ -681,7 +681,7 @@ func faultScene(t *testing.T, ctx context.Context, c *zktest.Cluster) *scene {
 
 // Whatever goes wrong at whatever step of whichever call: there is a right or an error, a right that was got is not valid
 // beside another, whoever waits is let in, and nothing is left (PEER-05, PEER-10, PEER-29).
-func TestRightFaults(t *testing.T) {
+func TestGrantSurvivesFaults(t *testing.T) {
 	rounds := size(20, 1)
 	if testing.Short() {
 		rounds = 1
@@ -774,7 +774,7 @@ func TestRightFaults(t *testing.T) {
 }
 
 // The leader dies after it has committed, before the answer: each write of each recipe takes effect once (PEER-05, E1).
-func TestRightLeaderDiesAfterCommit(t *testing.T) {
+func TestGrantWritesOnceWhenLeaderDies(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, err := newSession(ctx, c.Member(0), zk.SessionConfig{Timeout: 30 * time.Second}) // elections take less
 		must(t, err)
@@ -835,7 +835,7 @@ func TestRightLeaderDiesAfterCommit(t *testing.T) {
 }
 
 // All rights can be asked for, from any session; that alone ends none (REV-S1), and it is heard at once (REV-L1).
-func TestRevokeEveryRight(t *testing.T) {
+func TestEveryGrantCanBeRevoked(t *testing.T) {
 	for _, x := range exclusions {
 		t.Run(x.name, func(t *testing.T) {
 			onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
@@ -866,7 +866,7 @@ func TestRevokeEveryRight(t *testing.T) {
 }
 
 // Costs, by counters, against what the comments of the recipes claim.
-func TestRightCosts(t *testing.T) {
+func TestGrantCosts(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		costs := sc.costs(t, ctx)
 		watches := func(what string, want int64) {
@@ -951,7 +951,7 @@ func TestRightCosts(t *testing.T) {
 }
 
 // Bad arguments are refused with a typed error, before anything is written.
-func TestRightArguments(t *testing.T) {
+func TestGrantRejectsBadArguments(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		rw := recipes.NewRWLock(s, "/l")
@@ -1020,7 +1020,7 @@ func TestRightArguments(t *testing.T) {
 }
 
 // Rights that are had together are given back together, by whichever of several handles is released last (REENT-S1).
-func TestRightRetain(t *testing.T) {
+func TestRetainKeepsAllZnodes(t *testing.T) {
 	for _, x := range exclusions {
 		t.Run(x.name, func(t *testing.T) {
 			onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
@@ -1056,7 +1056,7 @@ func paths(list []zk.Znode) func(yield func(string) bool) {
 }
 
 // Every right is given back when its function has returned, panicked, or was told to stop.
-func TestDoEveryRight(t *testing.T) {
+func TestDoReleasesEveryGrant(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		jobs := recipes.NewQueue[string](m, "/app/jobs")

@@ -35,7 +35,7 @@ func join(t *testing.T, ctx context.Context, g *recipes.Group, id, data string) 
 }
 
 // All three layouts are read by all, and each is written as its programs write it.
-func TestGroup(t *testing.T) {
+func TestGroupReadsAllLayouts(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		s := session(t, ctx, m)
@@ -116,7 +116,7 @@ func TestGroup(t *testing.T) {
 }
 
 // Members are those of one moment: of two that change places in one transaction there is always one (GRP-S1).
-func TestGroupCut(t *testing.T) {
+func TestGroupListingIsConsistent(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	m, err := zk.Open(ctx, zk.Config{})
@@ -193,7 +193,7 @@ func TestGroupSettled(t *testing.T) {
 
 // A watch on a *zk.Member goes on after its session's expiry; one on a *zk.Session ends. A joiner that holds an id is waited
 // for.
-func TestGroupOverSessions(t *testing.T) {
+func TestGroupWatchResumesAfterExpiry(t *testing.T) {
 	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		m := sc.c.Member(sc.at[0])
 		own := session(t, ctx, m)
@@ -234,7 +234,7 @@ func TestGroupOverSessions(t *testing.T) {
 }
 
 // A watcher is woken once for each change, however many there are; a thousand members cost it one watch.
-func TestGroupCrowd(t *testing.T) {
+func TestGroupWatchCostWithManyMembers(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		g := recipes.NewGroup(s, "/g")

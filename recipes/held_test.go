@@ -143,7 +143,7 @@ var reactions = []reaction{
 	}},
 }
 
-func TestReactions(t *testing.T) {
+func TestLockReactions(t *testing.T) {
 	for _, r := range reactions {
 		t.Run(fmt.Sprintf("%s, who %s", r.event, r.who), func(t *testing.T) {
 			onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
@@ -213,7 +213,7 @@ func TestInvalidAtDeadline(t *testing.T) {
 }
 
 // The right ends here before its end is proposed to the ensemble: nobody else can be faster (HELD-S5).
-func TestLocalEndComesFirst(t *testing.T) {
+func TestHeldEndsLocallyBeforeRelease(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, how := range []string{"release", "close"} {
 			h := acquire(t, ctx, sc.locks[0])
@@ -246,7 +246,7 @@ func TestLocalEndComesFirst(t *testing.T) {
 }
 
 // A transaction with the guard commits while the right's znode stands, and never after it (HELD-S3).
-func TestGuard(t *testing.T) {
+func TestGuardFailsAfterLoss(t *testing.T) {
 	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		_, err := sc.s[0].Create(ctx, "/value", nil, zk.Persistent)
 		must(t, err)
@@ -286,7 +286,7 @@ func TestGuard(t *testing.T) {
 }
 
 // Verify asks the leader: it sees what this member has not heard of yet.
-func TestVerify(t *testing.T) {
+func TestVerifyAsksTheLeader(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		must(t, h.Verify(ctx))
@@ -353,7 +353,7 @@ func TestHeldContext(t *testing.T) {
 
 // Release, again and again, frees once, and nobody else's grant (HELD-S4). A release that was not answered is driven on,
 // and asking again waits for it (HELD-L2).
-func TestRelease(t *testing.T) {
+func TestReleaseIsIdempotent(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		next := queue(t, ctx, sc.locks[1])
@@ -402,7 +402,7 @@ func TestRelease(t *testing.T) {
 }
 
 // Several handles on one right: the last release counts (REENT-S1, PEER-24).
-func TestRetain(t *testing.T) {
+func TestRetainKeepsLockUntilLastRelease(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for k := range 4 {
 			h := acquire(t, ctx, sc.locks[0])
@@ -451,7 +451,7 @@ func TestRetain(t *testing.T) {
 }
 
 // A loss is told to all handles, and stays a loss after the release.
-func TestLostIsShared(t *testing.T) {
+func TestLossReachesAllHandles(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		again := h.Retain()

@@ -40,7 +40,7 @@ func held[T any](i idler, acquire func(ctx context.Context) (T, error)) {
 
 // Who waits, watches or holds something writes nothing and asks nobody, however long it takes: an idle minute has no log
 // entry, no round of messages and no read, but for a TTLPresence. And it has as many watches as its comment says.
-func TestIdle(t *testing.T) {
+func TestIdleRecipesCostNothing(t *testing.T) {
 	cached := func(depth int) func(i idler) {
 		return func(i idler) {
 			k := recipes.NewCache(i.s, "/c")

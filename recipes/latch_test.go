@@ -16,7 +16,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-func TestLatch(t *testing.T) {
+func TestLatchOpensAtItsCount(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const count, waiters = 30, 12
 		done := started(waiters, func(i int) error { return recipes.NewLatch(c.Member(i%3), "/latch", count).Wait(ctx) })

@@ -17,7 +17,7 @@ import (
 )
 
 // All locks are had or none, and they are the locks that Lock has.
-func TestLockAll(t *testing.T) {
+func TestLockAllIsAtomic(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		lock := func(i int, name string) *recipes.Lock { return recipes.NewLock(sc.s[i], "/app/lock/"+name) }
 		h, err := recipes.LockAll(ctx, sc.s[0], "/app/lock/b", "/app/lock/a", "/app/lock/b", "/app/lock/c/deep")

@@ -89,7 +89,7 @@ func (g *ledger) work(t *testing.T, ctx context.Context, l *recipes.Lock, try bo
 }
 
 // A holder that is cut off is told so before anybody else is granted the lock.
-func TestPeer01HolderGoesOn(t *testing.T) {
+func TestPartitionedHolderLosesLockBeforeNextGrant(t *testing.T) {
 	seeds := size(1000, 40)
 	if testing.Short() {
 		seeds = 10
@@ -128,7 +128,7 @@ func TestPeer01HolderGoesOn(t *testing.T) {
 }
 
 // Packets vanish without an error: the holder knows within the lease.
-func TestPeer02Silence(t *testing.T) {
+func TestHolderNoticesSilenceWithinLease(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		time.Sleep(time.Minute)
@@ -143,7 +143,7 @@ func TestPeer02Silence(t *testing.T) {
 }
 
 // A new session does not adopt what the dying one has left.
-func TestPeer03DyingSession(t *testing.T) {
+func TestNewSessionDoesNotAdoptOldZnode(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
 		l := recipes.NewLock(c.Member(at), "/l")
@@ -183,7 +183,7 @@ func TestPeer03DyingSession(t *testing.T) {
 }
 
 // A name is not enough: who finds a znode of another session in the place of its own is not in line any more.
-func TestPeer03AnotherInItsPlace(t *testing.T) {
+func TestWaiterDetectsReplacedZnode(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		next := queue(t, ctx, sc.locks[1])
@@ -197,7 +197,7 @@ func TestPeer03AnotherInItsPlace(t *testing.T) {
 }
 
 // The leader dies after it has committed, before the answer: each write takes effect once (E1).
-func TestPeer05LeaderDiesAfterCommit(t *testing.T) {
+func TestLockWritesOnceWhenLeaderDies(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var h *recipes.Held
 		for i, write := range []struct {
@@ -263,7 +263,7 @@ func TestPeer05LeaderDiesAfterCommit(t *testing.T) {
 }
 
 // However many tries fail, and however, they leave nothing.
-func TestPeer06FailedTries(t *testing.T) {
+func TestFailedTriesLeaveNothing(t *testing.T) {
 	n := size(10_000, 2000)
 	if testing.Short() {
 		n = 300
@@ -322,7 +322,7 @@ func TestPeer06FailedTries(t *testing.T) {
 }
 
 // A member that has too much to do when a wait is cancelled does not leave the znode behind (E10).
-func TestPeer07Throttled(t *testing.T) {
+func TestCanceledWaitCleansUpWhenThrottled(t *testing.T) {
 	const queued = 8
 	onStage(t, zktest.Config{Base: zk.Config{MaxQueuedWrites: queued}}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[1])
@@ -351,7 +351,7 @@ func TestPeer07Throttled(t *testing.T) {
 }
 
 // A waiter whose session ends while it is blocked is not granted what is released then, however both are learnt.
-func TestPeer08ExpiredWaiter(t *testing.T) {
+func TestExpiredWaiterIsNotGranted(t *testing.T) {
 	for _, how := range []string{"expires", "suspended", "expires while cut off", "snapshot"} {
 		t.Run(how, func(t *testing.T) {
 			onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
@@ -394,7 +394,7 @@ func TestPeer08ExpiredWaiter(t *testing.T) {
 }
 
 // An expired waiter does not wait for those before it.
-func TestPeer09ExpiredWaiterReturns(t *testing.T) {
+func TestExpiredWaitersReturnAtOnce(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[1])
 		must(t, sc.c.Quiesce(ctx))
@@ -451,7 +451,7 @@ func TestDoCanceledAtEachStep(t *testing.T) {
 }
 
 // A release that comes late, or twice, deletes nobody else's lock.
-func TestPeer11LateRelease(t *testing.T) {
+func TestLateReleaseSparesNextHolder(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		l := leader(t, ctx, sc.c)
 		h := acquire(t, ctx, sc.locks[0])
@@ -497,7 +497,7 @@ func TestPeer11LateRelease(t *testing.T) {
 }
 
 // A release that fails is not forgotten.
-func TestPeer12FailedRelease(t *testing.T) {
+func TestFailedReleaseIsRetried(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		gone, cancel := context.WithCancel(ctx)
 		cancel()
@@ -519,7 +519,7 @@ func TestPeer12FailedRelease(t *testing.T) {
 }
 
 // A suspension at any step of an acquire, and its end, are survived.
-func TestPeer13SuspendedAtEachStep(t *testing.T) {
+func TestAcquireSurvivesSuspensionAtEachStep(t *testing.T) {
 	steps := 24
 	if testing.Short() {
 		steps = 8
@@ -558,7 +558,7 @@ func TestPeer13SuspendedAtEachStep(t *testing.T) {
 }
 
 // The order of numbers holds where an int32 would turn negative, and where they grow past ten digits.
-func TestPeer16LargeNumbers(t *testing.T) {
+func TestLockOrdersLargeSequenceNumbers(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		numbers := []string{"2147483646", "2147483647", "2147483648", "2147483649", "4294967296", "9999999999", "10000000000", "10000000001"}
@@ -589,7 +589,7 @@ func TestPeer16LargeNumbers(t *testing.T) {
 }
 
 // Every call that waits returns as soon as its context ends, whatever it waits for.
-func TestPeer17EveryWaitHasContext(t *testing.T) {
+func TestLockCallsObeyContext(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		must(t, sc.c.Quiesce(ctx))
@@ -644,7 +644,7 @@ func TestPeer17EveryWaitHasContext(t *testing.T) {
 }
 
 // Everything can be called from everywhere: there are no callbacks, and no lock is held while yours run.
-func TestPeer18NoDeadlock(t *testing.T) {
+func TestLockCallsAreSafeWhileHolding(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		l := sc.locks[0]
 		every := func(h *recipes.Held) {
@@ -690,7 +690,7 @@ func TestPeer18NoDeadlock(t *testing.T) {
 }
 
 // No error hides another.
-func TestPeer19BothErrors(t *testing.T) {
+func TestLockJoinsAllErrors(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		mine := errors.New("mine")
 		err := sc.locks[0].Do(ctx, func(under context.Context, h *recipes.Held) error {
@@ -715,7 +715,7 @@ func TestPeer19BothErrors(t *testing.T) {
 }
 
 // The reaper, or an operator, takes the directory away between any two steps: no call fails for it.
-func TestPeer20ParentReaped(t *testing.T) {
+func TestLockSurvivesReapedParent(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{ReapInterval: 100 * time.Millisecond}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, 2*time.Millisecond)
 		reaped := 0
@@ -749,7 +749,7 @@ func TestPeer20ParentReaped(t *testing.T) {
 }
 
 // Locks that were used leave no directories, however many there were (LOCK-L3).
-func TestPeer21NoLitter(t *testing.T) {
+func TestLocksLeaveNoDirectories(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		before := c.Member(0).Stats()
 		for i := range 60 {
@@ -770,7 +770,7 @@ func TestPeer21NoLitter(t *testing.T) {
 }
 
 // Ten changes of the leader, by vote or by death, cost nobody a lock nor a place in line.
-func TestPeer22Elections(t *testing.T) {
+func TestLocksSurviveLeaderChanges(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const home = 0 // where they are: it does not die
 		var held []*recipes.Held
@@ -806,7 +806,7 @@ func TestPeer22Elections(t *testing.T) {
 }
 
 // On a bad network at most one holds it at any time, and tokens increase.
-func TestPeer23BadNetwork(t *testing.T) {
+func TestLockIsExclusiveOnBadNetwork(t *testing.T) {
 	seeds, rounds := size(100, testsize.Pick(2, 1, 3)), size(25, testsize.Pick(10, 10, 25))
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -856,7 +856,7 @@ func TestPeer23BadNetwork(t *testing.T) {
 }
 
 // Half re-entrant is worse than not: only handles count, and a try never blocks on one's own lock.
-func TestPeer24HalfReentrant(t *testing.T) {
+func TestOnlyHandlesAreReentrant(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, ops := range []string{"r", "Rrr", "RRrrr", "RrRrr", "Rrtr", "tRrtr", "RtrRttrr"} {
 			h := acquire(t, ctx, sc.locks[0])
@@ -885,9 +885,9 @@ func TestPeer24HalfReentrant(t *testing.T) {
 	})
 }
 
-// TestRightFaults for the calls that it lacks: TryAcquire, and Acquire with a
+// TestGrantSurvivesFaults for the calls that it lacks: TryAcquire, and Acquire with a
 // grace period. There is never a second holder, and no znode is left.
-func TestLockFaults(t *testing.T) {
+func TestTryAcquireAndGraceSurviveFaults(t *testing.T) {
 	rounds := size(12, testsize.Pick(1, 1, 4))
 	for n, name := range slices.Sorted(maps.Keys(lockFaults)) {
 		fault := lockFaults[name]

@@ -322,7 +322,7 @@ func TestGraceOutlivesDirectory(t *testing.T) {
 }
 
 // What is no record of ours where a grace is kept is no grace.
-func TestGraceOfNobody(t *testing.T) {
+func TestGraceIgnoresForeignRecord(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, data := range []string{"", "x", "{}", "null", "[]", `{"holder":0,"millis":100000}`, `{"holder":5,"millis":0}`, `{"holder":5,"millis":-9223372036854775808}`, `{"holder":-1,"millis":"x"}`} {
 			h := acquire(t, ctx, sc.locks[0])

@@ -104,7 +104,7 @@ func TestRWLockWriterVanishes(t *testing.T) {
 }
 
 // Tries see what is current, and many at once end with one writer or with readers, never both.
-func TestRWLockTryAtOnce(t *testing.T) {
+func TestRWLockConcurrentTries(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for round := range 8 {
 			if round == 4 {
@@ -198,7 +198,7 @@ func TestRWLockContenders(t *testing.T) {
 }
 
 // After a downgrade no writer that was in line before gets in (RW-S2): the reader takes over the writer's place and token.
-func TestPeer25WriterEntersAfterDowngrade(t *testing.T) {
+func TestDowngradeKeepsWritersOut(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, layout := range []recipes.Layout{recipes.Curator, recipes.Kazoo} {
 			lock := func(i int) *recipes.RWLock {
@@ -247,7 +247,7 @@ func TestPeer25WriterEntersAfterDowngrade(t *testing.T) {
 
 // The five steps after which kazoo's reader and its second writer waited for each other: who waits watches only those
 // with a lower number (RW-L2).
-func TestPeer26ReaderAndWriterWaitForEachOther(t *testing.T) {
+func TestReaderDoesNotWaitForLaterWriter(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, layout := range []recipes.Layout{recipes.Curator, recipes.Kazoo} {
 			lock := func(i int) *recipes.RWLock {
@@ -268,7 +268,7 @@ func TestPeer26ReaderAndWriterWaitForEachOther(t *testing.T) {
 }
 
 // Who waits for somebody that is gone does not look again and again.
-func TestPeer27SecondWriterSpins(t *testing.T) {
+func TestWaitingWriterDoesNotSpin(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		reads := func() (sum int64) {
 			synctest.Wait()

@@ -22,7 +22,7 @@ import (
 )
 
 // A lock is had, given back, and leaves nothing: neither a znode nor a watch, and in time no directory (LOCK-L3).
-func TestLock(t *testing.T) {
+func TestLockLeavesNothingAfterRelease(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		var last zk.Token
 		for i, l := range sc.locks {
@@ -65,7 +65,7 @@ func TestLock(t *testing.T) {
 }
 
 // Those who keep waiting are granted in the order of their creates, each at once after a release: no time passes.
-func TestLockOrder(t *testing.T) {
+func TestLockIsGrantedInOrder(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		var line []<-chan attempt
@@ -135,7 +135,7 @@ func TestLockHolderCrashes(t *testing.T) {
 }
 
 // A Lock on a member goes on working after the session has expired, one on a session does not.
-func TestLockSource(t *testing.T) {
+func TestLockOnMemberSurvivesExpiry(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		l := recipes.NewLock(m, "/l")
@@ -261,7 +261,7 @@ func TestLockAtRoot(t *testing.T) {
 }
 
 // TryAcquire gets what is free, and never waits for a holder. Whatever it leaves in line is gone before it returns.
-func TestTryAcquire(t *testing.T) {
+func TestTryAcquireNeverWaits(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for i, l := range sc.locks {
 			h, err := l.TryAcquire(ctx)
@@ -331,7 +331,7 @@ func TestTryAcquireIsCurrent(t *testing.T) {
 }
 
 // Many tries at once: at most one gets it, and the others leave nothing.
-func TestTryAcquireAtOnce(t *testing.T) {
+func TestConcurrentTriesHaveOneWinner(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, foreign := range []bool{false, true} {
 			if foreign {
@@ -501,7 +501,7 @@ func TestLockManyWaiters(t *testing.T) {
 }
 
 // Break takes a contender out of the line, that incarnation only.
-func TestBreak(t *testing.T) {
+func TestBreakRemovesOneContender(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		second, third := queue(t, ctx, sc.locks[1]), queue(t, ctx, sc.locks[2])
@@ -532,7 +532,7 @@ func TestBreak(t *testing.T) {
 }
 
 // Break does not claim success when the operator's own session has ended before anything was done.
-func TestBreakSessionEnds(t *testing.T) {
+func TestBreakFailsWhenSessionEnds(t *testing.T) {
 	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[1])
 		must(t, sc.c.Quiesce(ctx))
@@ -557,7 +557,7 @@ func TestBreakSessionEnds(t *testing.T) {
 }
 
 // Revoke asks; whether the holder listens is up to the holder. Curator's and ZooKeeper's way to ask is understood.
-func TestRevoke(t *testing.T) {
+func TestRevokeOnlyNotifiesHolder(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, how := range []string{"Revoke", "__REVOKE__", "unlock"} {
 			h := acquire(t, ctx, sc.locks[0])
@@ -599,7 +599,7 @@ func TestRevoke(t *testing.T) {
 }
 
 // Do runs under the lock, gives it back whatever happens, and tells everything that went wrong.
-func TestDo(t *testing.T) {
+func TestDoAlwaysReleases(t *testing.T) {
 	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		l, failed := sc.locks[0], errors.New("failed")
 		free := func() {
@@ -671,7 +671,7 @@ func TestDo(t *testing.T) {
 }
 
 // Do does not wait longer than the session's timeout for a release that cannot be had.
-func TestDoGivesUp(t *testing.T) {
+func TestDoBoundsItsRelease(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		var began time.Time
 		err := sc.locks[0].Do(ctx, func(context.Context, *recipes.Held) error {

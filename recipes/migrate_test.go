@@ -74,7 +74,7 @@ func disagrees(t *testing.T, err error, step int, targets ...error) {
 	wants(t, err, targets...)
 }
 
-func TestMigrate(t *testing.T) {
+func TestMigrateAppliesPendingSteps(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		steps := plan(3)
@@ -163,7 +163,7 @@ func TestMigrateBadRecords(t *testing.T) {
 }
 
 // All instances start at once: each step is taken once, and all return when all are (MIG-S1, MIG-L1).
-func TestMigrateAtOnce(t *testing.T) {
+func TestConcurrentMigrationsApplyOnce(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, 3*time.Millisecond)
 		all(t, "it hangs", 12, started(12, func(i int) error {
@@ -180,7 +180,7 @@ func TestMigrateAtOnce(t *testing.T) {
 }
 
 // A step that works outside of the tree does so once: the callers that come later only look at its name.
-func TestMigrateElsewhere(t *testing.T) {
+func TestMigrateRunsExternalStepOnce(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		busy := errors.New("busy")
 		var calls, inside atomic.Int32

@@ -16,7 +16,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-func TestModel(t *testing.T) {
+func TestModelStoresTypedValues(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		m := recipes.NewModel[settings](s, "/app/{tenant}/conf/{part}")

@@ -47,7 +47,7 @@ var passedOver = []string{
 }
 
 // Names that others write are honoured in the order of their numbers, every other one is passed over (PEER-15).
-func TestForeignNames(t *testing.T) {
+func TestLockRecognisesForeignNames(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		s := sc.s[1]
 		make := func(name string) {
@@ -95,7 +95,7 @@ func TestForeignNames(t *testing.T) {
 }
 
 // One of ours waits for others that came before it, whatever their program, and wakes when they go.
-func TestWaitsForOthers(t *testing.T) {
+func TestLockWaitsForForeignContenders(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, name := range []string{"_c_" + someUUID + "-lock-", "_c_" + someHex + "-lock-", someHex + "__lock__"} {
 			first, err := sc.s[1].Create(ctx, "/app/lock/"+name, nil, zk.Ephemeral|zk.Sequential|zk.Parents)
@@ -112,7 +112,7 @@ func TestWaitsForOthers(t *testing.T) {
 }
 
 // Two contenders with the same number, which only a name typed by hand can have, agree on who is first.
-func TestSameNumber(t *testing.T) {
+func TestLockBreaksSequenceTies(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, first := range []string{"0", "f"} { // sorts before or after ours, nearly always
 			number := 0
@@ -140,7 +140,7 @@ func TestSameNumber(t *testing.T) {
 }
 
 // What is written is what the other programs read.
-func TestLayouts(t *testing.T) {
+func TestLockWritesEachLayout(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for layout, want := range map[recipes.Layout]string{
 			0:               `^/app/lock/_c_[0-9a-f-]{36}-lock-\d{10}$`, // the default
@@ -167,7 +167,7 @@ func TestLayouts(t *testing.T) {
 }
 
 // Contenders of both layouts are in one line for us, but not for those programs: that is told, once for each Lock.
-func TestMixedLayouts(t *testing.T) {
+func TestMixedLayoutsAreLogged(t *testing.T) {
 	var log bytes.Buffer
 	quietBubble(t, 3, logTo(&log), staged(func(t *testing.T, ctx context.Context, sc *scene) {
 		kazoo := recipes.NewLock(sc.s[1], "/app/lock")

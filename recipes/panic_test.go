@@ -155,7 +155,7 @@ func (p panicky) Decode(b []byte) (string, error) {
 }
 
 // An item on which a codec has panicked once is received all the same, by whoever waits.
-func TestCodecPanics(t *testing.T) {
+func TestJobSurvivesCodecPanicInReceive(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		queue, sharded := recipes.NewQueue[string](s, "/queue"), recipes.NewShardedQueue[string](s, "/sharded")

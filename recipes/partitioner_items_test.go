@@ -57,7 +57,7 @@ func TestPartitionerAssign(t *testing.T) {
 }
 
 // An operator who takes a member out of the line of an item costs it its place, not the item.
-func TestPartitionerLineBroken(t *testing.T) {
+func TestPartitionerRejoinsAfterBreak(t *testing.T) {
 	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		l := &recipes.Lock{Session: sc.s[1], Path: "/app/shards/locks/a", Layout: recipes.Kazoo}
 		h := acquire(t, ctx, l)
@@ -81,7 +81,7 @@ func TestPartitionerLineBroken(t *testing.T) {
 }
 
 // Members of two releases with different items each have theirs worked on, all of them, and the log says so.
-func TestPartitionerLists(t *testing.T) {
+func TestPartitionerWithDifferentShardLists(t *testing.T) {
 	log := &logged{}
 	bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		some, cancel := context.WithCancel(ctx)

@@ -146,7 +146,7 @@ func onPlant(t *testing.T, items int, fn func(t *testing.T, ctx context.Context,
 }
 
 // Members come and go; each item has one owner, and only what has to move does.
-func TestPartitioner(t *testing.T) {
+func TestPartitionerGivesEachShardOneOwner(t *testing.T) {
 	onPlant(t, 24, func(t *testing.T, ctx context.Context, f *plant) {
 		began := time.Now()
 		a := f.hire(ctx, f.s[1], "a")
@@ -181,7 +181,7 @@ func TestPartitioner(t *testing.T) {
 }
 
 // Of n items one that joins takes about its share, and takes it from the others; nothing else moves (PART-S3).
-func TestRendezvous(t *testing.T) {
+func TestRendezvousMovesFewShards(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range size(2000, 200) {
 		var members, items []string
@@ -221,7 +221,7 @@ func TestRendezvous(t *testing.T) {
 
 // A storm of members costs one assignment for each Quiet (PART-L2), and an item is handed over when its function has
 // returned, not before (PART-S2).
-func TestPartitionerStorm(t *testing.T) {
+func TestPartitionerDebouncesChurn(t *testing.T) {
 	onPlant(t, 8, func(t *testing.T, ctx context.Context, f *plant) {
 		f.linger = 20 * time.Second
 		a := f.hire(ctx, f.s[1], "a")
@@ -420,7 +420,7 @@ func TestPartitionerReactions(t *testing.T) {
 }
 
 // What own returns with, or panics with, is what Run does; everything is given back before.
-func TestPartitionerOwnEnds(t *testing.T) {
+func TestPartitionerRunPassesOnErrorsAndPanics(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		items := []string{"a", "b", "c"}

@@ -17,7 +17,7 @@ import (
 
 // The data of a Set that came while the session was about to expire is what is published under the next one; a loop that
 // creates with what it began with would bring the old one back.
-func TestPeerPresenceStaleData(t *testing.T) {
+func TestPresenceRepublishesNewestData(t *testing.T) {
 	for d := time.Duration(0); d < 8*time.Second; d += time.Second {
 		t.Run(fmt.Sprint(d), func(t *testing.T) {
 			onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
@@ -52,7 +52,7 @@ func TestPeerPresenceStaleData(t *testing.T) {
 }
 
 // A znode with this name that a former session of the same process has left is not taken for ours: it would go with that.
-func TestPeerPresenceOfAFormerSession(t *testing.T) {
+func TestPresenceDoesNotAdoptOldZnode(t *testing.T) {
 	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		former := session(t, ctx, sc.c.Member(sc.at[0]))
 		_, err := former.Create(ctx, "/app/here/p", []byte("former"), zk.Ephemeral|zk.Parents)
@@ -76,7 +76,7 @@ func TestPeerPresenceOfAFormerSession(t *testing.T) {
 }
 
 // Directories are reaped between one member's leaving and the next one's coming.
-func TestPeerPresenceReaped(t *testing.T) {
+func TestPresenceSurvivesReapedParent(t *testing.T) {
 	bubble(t, 1, zktest.Config{Base: zk.Config{ReapInterval: time.Millisecond}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		g, r := recipes.NewGroup(m, "/a/b/group"), recipes.NewRegistry[string](m, "/a/b/services")
@@ -96,7 +96,7 @@ func TestPeerPresenceReaped(t *testing.T) {
 }
 
 // Nothing is left of those that were closed: goroutines, watches, memory.
-func TestPeerPresenceLeaks(t *testing.T) {
+func TestClosedPresencesLeakNothing(t *testing.T) {
 	quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		synctest.Wait()

@@ -590,7 +590,7 @@ func TestPresenceCosts(t *testing.T) {
 }
 
 // NewPresence takes Mode at its word, and what stays is taken over by the next process.
-func TestPresenceMode(t *testing.T) {
+func TestPresenceHonorsMode(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		for _, data := range []string{"version 1", "version 2"} {
@@ -620,7 +620,7 @@ func TestPresenceMode(t *testing.T) {
 }
 
 // Who waits for another's znode for longer than a dead session lives is told so, and so is who registers what nobody picks.
-func TestWaitsAreLogged(t *testing.T) {
+func TestLongWaitsAreLogged(t *testing.T) {
 	log := &logged{}
 	bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		first := recipes.NewPresence(session(t, ctx, c.Member(0)), "/here/me", nil)

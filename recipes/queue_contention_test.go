@@ -22,7 +22,7 @@ type crowd struct {
 
 // A hand-over of an item wakes one consumer on each member, however many wait: so many reads are made for it on all
 // members together, of no list, and so many writes.
-func TestQueueCrowd(t *testing.T) {
+func TestQueueCostWithManyConsumers(t *testing.T) {
 	const items = 40
 	type price struct{ reads, scanned, writes, watches int64 } // for all items
 	// cost puts items one by one, waits for each to be received and acknowledged, and says what that cost.

@@ -153,7 +153,7 @@ func hex(at time.Time) string {
 }
 
 // Curator's producers and consumers on the same path.
-func TestCuratorQueueOthers(t *testing.T) {
+func TestQueueSharesPathWithCurator(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, other := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
 		for _, dir := range []string{"/q", "/q-locks"} { // as its start does

@@ -200,7 +200,7 @@ func naiveCurator(n *curatorNames, names []string, now int64, free map[string]bo
 }
 
 // The entry that is found, by cursors, is the one that looking at all of them finds, whatever else is there.
-func TestCuratorShelfFirst(t *testing.T) {
+func TestCuratorLayoutFindsFirstEntry(t *testing.T) {
 	ctx := t.Context()
 	m, err := zk.Open(ctx, zk.Config{})
 	if err != nil {

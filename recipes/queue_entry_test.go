@@ -169,7 +169,7 @@ func parsed(n queueLayout, names []string) (list []entry) {
 }
 
 // The entry that is found, by cursors, is the one that looking at all of them finds, whatever else is there.
-func TestShelfFirst(t *testing.T) {
+func TestKazooLayoutFindsFirstEntry(t *testing.T) {
 	ctx := t.Context()
 	m, err := zk.Open(ctx, zk.Config{})
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 )
 
 // A queue whose entries are of every kind: finding the next takes as many reads with a few of each as with many.
-func TestPeerBacklogOfAllKinds(t *testing.T) {
+func TestMixedBacklogCostsNoMoreReads(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		s := session(t, ctx, m)
@@ -58,7 +58,7 @@ func TestPeerBacklogOfAllKinds(t *testing.T) {
 }
 
 // A consumer whose member was cut off, and had to be given a snapshot, hears of what was put meanwhile.
-func TestPeerDeafConsumer(t *testing.T) {
+func TestConsumerCatchesUpFromSnapshot(t *testing.T) {
 	for _, kind := range []string{"healed in time", "healed late", "by a snapshot"} {
 		t.Run(kind, func(t *testing.T) {
 			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -93,7 +93,7 @@ func TestPeerDeafConsumer(t *testing.T) {
 
 // What somebody else consumes between the look and the claim leaves no claim behind and stops nobody: the next item is
 // taken instead.
-func TestPeerStaleClaims(t *testing.T) {
+func TestLostClaimRaceLeavesNoClaim(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := follower(t, ctx, c)
 		s, other := session(t, ctx, c.Member(f)), session(t, ctx, c.Member((f+1)%3))
@@ -150,7 +150,7 @@ func TestPeerStaleClaims(t *testing.T) {
 }
 
 // Two items that are put while a consumer waits come in their order, and a watch that ends is an error.
-func TestPeerOutOfOrder(t *testing.T) {
+func TestWaitingConsumerKeepsOrder(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(1))
 		q, far := newQueue(s), newQueue(session(t, ctx, c.Member(0)))
@@ -186,7 +186,7 @@ func TestPeerOutOfOrder(t *testing.T) {
 }
 
 // Consumers that come and go while there is nothing leave no watch, mark or goroutine.
-func TestPeerMemory(t *testing.T) {
+func TestCanceledConsumersLeakNothing(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		q := newQueue(session(t, ctx, m))

@@ -49,7 +49,7 @@ func shardNames(t *testing.T, ctx context.Context, s *zk.Session) (list []string
 }
 
 // One shard is a queue; more are added when those that are there are full, and the least full one is put into.
-func TestShardedQueue(t *testing.T) {
+func TestShardedQueueFillsShardsInTurn(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, far := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(1))
 		q, other := newSharded(s, 10, 3), newSharded(far, 10, 3)
@@ -161,7 +161,7 @@ func TestShardedQueueGrows(t *testing.T) {
 }
 
 // Shards that Curator's QueueSharder has made are ours as well, and what is no shard is passed over.
-func TestShardedQueueOthers(t *testing.T) {
+func TestShardedQueueSharesPathWithCurator(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		const theirs = "/s/queue-7b1cbe92-1c0f-4f0e-8a4c-0123456789ab"

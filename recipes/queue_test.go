@@ -611,7 +611,7 @@ func TestQueueMessages(t *testing.T) {
 }
 
 // kazoo's LockingQueue and ours share one path; what is no entry is passed over.
-func TestQueueOthers(t *testing.T) {
+func TestQueueSharesPathWithKazoo(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, kazoo := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
 		put := func(name, data string) {
@@ -865,7 +865,7 @@ func TestQueueEvents(t *testing.T) {
 }
 
 // A consumer that gives up leaves what it was about to claim to those who wait beside it.
-func TestQueueGivesUp(t *testing.T) {
+func TestCanceledConsumerLeavesJobToOthers(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := follower(t, ctx, c)
 		s, far := session(t, ctx, c.Member(f)), newQueue(session(t, ctx, c.Member((f+1)%3)))
@@ -1197,7 +1197,7 @@ func TestQueueBacklog(t *testing.T) {
 }
 
 // Putting and taking leaves nothing in memory.
-func TestQueueHeap(t *testing.T) {
+func TestQueueLeaksNoMemory(t *testing.T) {
 	if testing.Short() {
 		t.Skip("the race detector needs memory of its own")
 	}
@@ -1258,7 +1258,7 @@ func TestQueueBadArguments(t *testing.T) {
 }
 
 // The consumers that share a Queue are not in each other's way: no claim of theirs is refused.
-func TestQueueShared(t *testing.T) {
+func TestConsumersOfOneQueueDoNotCollide(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const items = 400
 		m := c.Member(follower(t, ctx, c))
@@ -1295,7 +1295,7 @@ func TestQueueShared(t *testing.T) {
 }
 
 // Raw stores bytes as they are.
-func TestRaw(t *testing.T) {
+func TestRawCodecStoresBytesUnchanged(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		q := &recipes.Queue[[]byte]{Session: c.Member(0), Path: "/app/raw", Codec: recipes.Raw{}}
 		must(t, q.Put(ctx, []byte("\x00\xff")))

@@ -17,7 +17,7 @@ import (
 )
 
 // A queue's workers go on after an expiry, and acknowledge what they have done after they were told to stop.
-func TestWork(t *testing.T) {
+func TestWorkResumesAfterExpiry(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		jobs := recipes.NewQueue[int](c.Member(0), "/app/jobs")
 		some, stop := context.WithCancel(ctx)

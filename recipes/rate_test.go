@@ -17,7 +17,7 @@ import (
 )
 
 // Nobody, on whatever member, gets more through than the rate allows; those who wait are let through in time.
-func TestRate(t *testing.T) {
+func TestRateLimitsAcrossInstances(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const events, per = 20, 2 * time.Second
 		var mu sync.Mutex

@@ -26,7 +26,7 @@ type meta struct {
 	Zone string `json:"zone"`
 }
 
-func TestRegistry(t *testing.T) {
+func TestRegistryListsInstances(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		s := session(t, ctx, m)
@@ -102,7 +102,7 @@ func TestRegistry(t *testing.T) {
 }
 
 // What is no instance is told, once, and never keeps the others from being listed.
-func TestRegistryForeign(t *testing.T) {
+func TestRegistrySkipsForeignZnodes(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		r := recipes.NewRegistry[meta](s, "/services")
@@ -321,7 +321,7 @@ func (lines) Decode(b []byte) (in recipes.Instance[string], err error) {
 	return recipes.Instance[string]{Name: f[0], ID: f[1], Payload: f[2], Enabled: true}, nil
 }
 
-func TestProvider(t *testing.T) {
+func TestProviderSkipsFailingInstances(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		r := recipes.NewRegistry[string](s, "/services")
@@ -439,7 +439,7 @@ func (c *blobs) Decode(b []byte) (recipes.Instance[*[1 << 10]byte], error) {
 
 // What a provider has decoded it does not decode again, and it remembers neither instances that have gone nor errors that
 // count no more.
-func TestProviderRemembers(t *testing.T) {
+func TestProviderCacheIsBounded(t *testing.T) {
 	quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		codec := &blobs{}
@@ -528,7 +528,7 @@ func TestProviderPicksTheEnabled(t *testing.T) {
 }
 
 // Pick from a strategy and a consumer that use the provider themselves (PEER-18), and by many at once.
-func TestProviderCalledFromWithin(t *testing.T) {
+func TestProviderIsReentrant(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		r := recipes.NewRegistry[meta](s, "/services")
@@ -555,7 +555,7 @@ func TestProviderCalledFromWithin(t *testing.T) {
 }
 
 // An instance is found where it said it is, in either family of addresses, and one that fails is passed over without further ado.
-func TestOffer(t *testing.T) {
+func TestOfferRegistersUntilClosed(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		services := recipes.NewRegistry[string](c.Member(0), "/app/services")
 		want := []string{"10.0.0.7:80", "[2001:db8::1]:443", "web.example:8080"}

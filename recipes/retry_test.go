@@ -16,7 +16,7 @@ import (
 )
 
 // What waits or holds something goes on after it was lost; what can only come again ends it.
-func TestAgain(t *testing.T) {
+func TestAgainResumesAfterLoss(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		some, stop := context.WithCancel(ctx)
 		lock := recipes.NewLock(c.Member(0), "/app/job")
@@ -58,7 +58,7 @@ func TestAgain(t *testing.T) {
 }
 
 // Backoff waits between nothing and its bound, which doubles up to Max, and ends with ctx.
-func TestBackoff(t *testing.T) {
+func TestBackoffDoublesUpToMax(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		for _, tc := range []struct {

@@ -63,7 +63,7 @@ func (g *gauge) says(t *testing.T, now, most int) {
 }
 
 // So many are in, the others wait in their order, and whoever leaves lets the first one in (SEM-L1).
-func TestSemaphore(t *testing.T) {
+func TestSemaphoreAdmitsInOrder(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		watching, stop := context.WithCancel(ctx)
 		defer stop()
@@ -262,7 +262,7 @@ func TestSemaphoreLimitsDisagree(t *testing.T) {
 }
 
 // A member that has not heard yet that somebody waits, or that the limit was lowered, lets nobody in by what it knows.
-func TestSemaphoreDeafMember(t *testing.T) {
+func TestSemaphoreOnLaggingMember(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		l := leader(t, ctx, sc.c)
 		deaf, other := 0, 1
@@ -317,7 +317,7 @@ func containers(t *testing.T, ctx context.Context, s *zk.Session, paths ...strin
 }
 
 // What Curator's semaphore has on the same path counts: its leases, and who waits in its line.
-func TestSemaphoreBesideCurator(t *testing.T) {
+func TestSemaphoreSharesPathWithCurator(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		const path = "/app/lock/sem"
 		curator := func(dir, name string) zk.Znode {
@@ -357,7 +357,7 @@ func TestSemaphoreBesideCurator(t *testing.T) {
 }
 
 // An acquire that is interrupted at any step, by a cancelled context or a suspension, leaves no lease that nobody owns.
-func TestPeer29OrphanLease(t *testing.T) {
+func TestInterruptedAcquireLeavesNoLease(t *testing.T) {
 	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		for i := range size(60, 16) {
 			r := rand.New(rand.NewPCG(uint64(i), 29))
@@ -392,7 +392,7 @@ func TestPeer29OrphanLease(t *testing.T) {
 }
 
 // Many who try at once never have more leases than there are, at any index of the log.
-func TestPeer30MoreLeasesThanLimit(t *testing.T) {
+func TestSemaphoreNeverExceedsLimit(t *testing.T) {
 	onStage(t, zktest.Config{Base: zk.Config{WatchBuffer: 1 << 16}}, func(t *testing.T, ctx context.Context, sc *scene) {
 		watching, stop := context.WithCancel(ctx)
 		defer stop()
@@ -456,7 +456,7 @@ func TestPeer30MoreLeasesThanLimit(t *testing.T) {
 }
 
 // The first in line whose leaving fails, or who dies, does not stay at the head of the line for ever.
-func TestPeer31ZombieHead(t *testing.T) {
+func TestFailedFirstWaiterDoesNotBlockOthers(t *testing.T) {
 	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, how := range []string{"cancelled, cut off", "cancelled, answers lost", "expired", "suspended"} {
 			h := granted(t, start(ctx, semaphore(sc.s[1], 1).Acquire))
@@ -490,7 +490,7 @@ func TestPeer31ZombieHead(t *testing.T) {
 }
 
 // One value is for all goroutines.
-func TestPeer32NotThreadSafe(t *testing.T) {
+func TestSemaphoreIsSafeForConcurrentUse(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		const limit = 5
 		sem := semaphore(sc.s[0], limit)
@@ -534,7 +534,7 @@ func TestPeer32NotThreadSafe(t *testing.T) {
 }
 
 // After all members were killed and started again, what the dead held is free again.
-func TestPeer33UnitsAreNotFreed(t *testing.T) {
+func TestSemaphoreFreesUnitsAfterRestart(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for i := range 3 {
 			_, err := recipes.NewSemaphore(c.Member(i), "/sem", 3).Acquire(ctx)
@@ -645,7 +645,7 @@ func TestSemaphoreManyWaiters(t *testing.T) {
 }
 
 // Semaphores that were used leave nothing, at all three levels (PEER-21).
-func TestSemaphoreNoLitter(t *testing.T) {
+func TestSemaphoresLeaveNoDirectories(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for i := range 20 {
 			sem := recipes.NewSemaphore(c.Member(i%3), fmt.Sprintf("/sems/%d/deep", i), 1)
@@ -662,7 +662,7 @@ func TestSemaphoreNoLitter(t *testing.T) {
 }
 
 // The reaper takes the directories away between any two steps: no call fails for it (PEER-20).
-func TestSemaphoreReaped(t *testing.T) {
+func TestSemaphoreSurvivesReapedParent(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{ReapInterval: 100 * time.Millisecond}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, 2*time.Millisecond)
 		reaped := 0

@@ -15,7 +15,7 @@ import (
 
 // A call that is made with a member, and gets no right, does not care that its session has expired
 // while this instance was cut off: it is made on the next one, once.
-func TestCallsOutliveSessions(t *testing.T) {
+func TestCallsRetryOnNextSession(t *testing.T) {
 	for name, call := range map[string]func(ctx context.Context, src zk.SessionSource) error{
 		"Value.Set": func(ctx context.Context, src zk.SessionSource) error {
 			return recipes.NewValue[int](src, "/one").Set(ctx, 1)
@@ -131,7 +131,7 @@ func TestCallsOutliveSessions(t *testing.T) {
 }
 
 // A caller of a Tree who has had enough learns whether the write may have happened.
-func TestTreeTellsWhatIsUnknown(t *testing.T) {
+func TestTreeReportsUnknownOutcome(t *testing.T) {
 	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
 		app := recipes.NewTree(c.Member(at), "/app")
@@ -148,7 +148,7 @@ func TestTreeTellsWhatIsUnknown(t *testing.T) {
 }
 
 // Whoever is told to stop while there is no session, because one has expired and the next cannot be opened yet, has nothing to log.
-func TestStopsBetweenSessions(t *testing.T) {
+func TestCancelBetweenSessionsIsGraceful(t *testing.T) {
 	idle := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 	runs := map[string]func(t *testing.T, ctx context.Context, m *zk.Member) error{
 		"Election.Run, leading": func(_ *testing.T, ctx context.Context, m *zk.Member) error {

@@ -117,7 +117,7 @@ func ending(seq told) <-chan []error {
 
 // Each stream ends when what it rests on does, and says why in its one and last error: none is left open, and none ends in silence
 // (PEER-61).
-func TestPeer61EveryStreamEnds(t *testing.T) {
+func TestEveryStreamEndsWithItsCause(t *testing.T) {
 	why := errors.New("why")
 	type life struct {
 		c      *zktest.Cluster
@@ -214,7 +214,7 @@ func TestPeer61EveryStreamEnds(t *testing.T) {
 }
 
 // What ends without an error ends with a last value that says so, and one-shot watches and states are channels that are closed (PEER-61).
-func TestPeer61LastValues(t *testing.T) {
+func TestChannelsCloseAfterLastValue(t *testing.T) {
 	for _, how := range []string{"expires", "closes", "member closes"} {
 		t.Run(fmt.Sprint(how), func(t *testing.T) {
 			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

@@ -61,7 +61,7 @@ func stored(t *testing.T, ctx context.Context, s *zk.Session, path string) (hold
 }
 
 // One has it for its time, and no other, to the second of the ensemble's clock (TL-S1).
-func TestTimedLease(t *testing.T) {
+func TestTimedLeaseHasOneHolderForItsTime(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		a, b := timedLease(sc.s[0], "a"), timedLease(sc.s[1], "b")
@@ -111,7 +111,7 @@ func TestTimedLease(t *testing.T) {
 }
 
 // The lease is not bound to the session, nor to the process (TL-S2); the same holder goes on where it was.
-func TestTimedLeaseSurvives(t *testing.T) {
+func TestTimedLeaseOutlivesSession(t *testing.T) {
 	for _, how := range []string{"session closes", "session expires", "process dies", "member is cut off", "ensemble restarts"} {
 		t.Run(how, func(t *testing.T) {
 			onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
@@ -279,7 +279,7 @@ func TestTimedLeaseSlots(t *testing.T) {
 }
 
 // What kazoo writes is honoured; as long as one of its programs looks, holding its lock, nothing is had here.
-func TestTimedLeaseBesideKazoo(t *testing.T) {
+func TestTimedLeaseSharesPathWithKazoo(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		put := func(data string) {
 			t.Helper()

@@ -16,7 +16,7 @@ import (
 )
 
 // Timings has lock waits and job runs by outcome, with a bounded number of paths.
-func TestTimings(t *testing.T) {
+func TestTimingsRecordOutcomes(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		lock := recipes.NewLock(m, "/app/lock")

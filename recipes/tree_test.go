@@ -14,7 +14,7 @@ import (
 )
 
 // A tree has no session to look after, and recipes take it for one that never ends.
-func TestTree(t *testing.T) {
+func TestTreeSurvivesExpiry(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		app := recipes.NewTree(c.Member(0), "/app")
 		some, stop := context.WithCancel(ctx)

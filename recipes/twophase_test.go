@@ -66,7 +66,7 @@ func asked(t *testing.T, ctx context.Context, p *recipes.TwoPhase, site string, 
 	return list
 }
 
-func TestTwoPhase(t *testing.T) {
+func TestTwoPhaseCommitsOnlyIfAllAgree(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		coordinator := recipes.NewTwoPhase(c.Member(0), "/app/2pc")
 		for round, votes := range []struct{ votes, decision string }{
@@ -121,7 +121,7 @@ func TestTwoPhase(t *testing.T) {
 }
 
 // Votes at one moment are decided upon by whoever sees them all, and by one alone.
-func TestTwoPhaseVotesAtOnce(t *testing.T) {
+func TestTwoPhaseConcurrentVotes(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, 3*time.Millisecond)
 		for round := range size(50, 10) {

@@ -58,7 +58,7 @@ func dataOf(t *testing.T, ctx context.Context, m *zk.Member, path string) (z zk.
 
 // A value is written, and the answer is lost on its way. It is written once; the call says so, or that it does not know:
 // never that it has failed.
-func TestPeer05AnswerOfValueLost(t *testing.T) {
+func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
 	type lost struct {
 		c               *zktest.Cluster
 		s               *zk.Session // of the call
@@ -153,7 +153,7 @@ func TestPeer05AnswerOfValueLost(t *testing.T) {
 }
 
 // One value is used by many goroutines in every way at once; the race detector watches.
-func TestPeer32ManyGoroutines(t *testing.T) {
+func TestValueIsSafeForConcurrentUse(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, time.Millisecond)
 		m := c.Member(0)
@@ -211,7 +211,7 @@ func TestPeer32ManyGoroutines(t *testing.T) {
 }
 
 // A value that is changed while its watcher is suspended is not kept stale; version 0 is a change like any other.
-func TestPeer55StaleValue(t *testing.T) {
+func TestWatchSeesChangeDuringSuspension(t *testing.T) {
 	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
 		own, err := c.Member(at).Session(ctx)

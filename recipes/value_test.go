@@ -52,7 +52,7 @@ func stream[T any](ctx context.Context, v *recipes.Value[T]) (got <-chan yielded
 	return ch
 }
 
-func TestValue(t *testing.T) {
+func TestValueGetSetAndSetIf(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		v := recipes.NewValue[settings](s, "/app/settings")
@@ -109,7 +109,7 @@ func TestValue(t *testing.T) {
 }
 
 // Bytes and strings are stored as they are.
-func TestValuePlain(t *testing.T) {
+func TestValueStoresBytesAndStringsUnchanged(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		for _, data := range []string{"", "x", "\x00\xff", `"json"`, strings.Repeat("long", 1000)} {
@@ -444,7 +444,7 @@ func TestValueRefusalUnconfirmed(t *testing.T) {
 }
 
 // What a recipe returns is the caller's: who changes it changes nobody else's.
-func TestReturnedIsCopied(t *testing.T) {
+func TestReturnedValuesAreCopies(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		type node struct {
@@ -488,7 +488,7 @@ func TestReturnedIsCopied(t *testing.T) {
 }
 
 // What is only the parent of others, or was created without data, has no value yet; what was written has, also if it is empty.
-func TestNoValueYet(t *testing.T) {
+func TestEmptyParentHasNoValue(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		for _, path := range []string{"/above/a/b", "/made"} {
@@ -581,7 +581,7 @@ func TestUpdateKeepsUnknownFields(t *testing.T) {
 }
 
 // A configuration is at hand, through expiries, and bytes that make no sense do not take the last good one away.
-func TestLive(t *testing.T) {
+func TestLiveFollowsValue(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		v, far := recipes.NewValue[settings](c.Member(0), "/app/conf"), recipes.NewValue[settings](c.Member(1), "/app/conf")
 		v.Default = settings{Workers: 4, Hosts: []string{"a"}}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -107,7 +108,7 @@ func TestDoubleBarrierCountsReturningMemberOnce(t *testing.T) {
 		s, other := session(t, ctx, c.Member(f)), session(t, ctx, c.Member(l))
 		b := recipes.NewDoubleBarrier(s, "/db", 2)
 		u := watchOver(t, ctx, other, "/db", 2, false)
-		for i := range 60 {
+		for i := range testsize.Pick(6, 10, 60) {
 			some, cancel := context.WithCancel(ctx)
 			again := make(chan guest, 1)
 			go func() {

@@ -337,9 +337,10 @@ func TestCacheMatchesTreeAtItsZxid(t *testing.T) {
 				}
 				writers.Wait()
 				must(t, c.Quiesce(ctx))
+				time.Sleep(100 * time.Millisecond) // the last state is compared too
+				close(done)
 				time.Sleep(10 * time.Second) // for the slowest consumer
 				synctest.Wait()
-				close(done)
 				resets := 0
 				for i, k := range caches {
 					settled(t, ctx, m, k)

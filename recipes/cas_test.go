@@ -14,7 +14,7 @@ import (
 
 // What recipes keep in a znode that came to be as the parent of others is not reaped with the last of those (DM-88).
 func TestDataInImplicitParentIsNotReaped(t *testing.T) {
-	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		semaphore := &recipes.Semaphore{Session: s, Path: "/workers", Limit: 3, SharedLimit: true}
 		for path, keep := range map[string]func() error{

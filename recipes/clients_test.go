@@ -28,6 +28,9 @@ var onMembersOnly = map[string]*regexp.Regexp{
 			`TTLPresenceOfALeaderThatIsBehind)$`),
 	"a member learns outcomes after the session has ended, and a client calls them unknown": regexp.MustCompile(
 		`^TestValueIsWrittenOnceWhenReplyIsLost/the_session_`),
+	"it uses only the members' shared sessions, so this run would be the same": regexp.MustCompile(
+		`^Test(LockIsExclusiveOnBadNetwork|PartitionedHolderLosesLockBeforeNextGrant|FailedTriesLeaveNothing|` +
+			`CounterAddsOnceUnderFaults|TwoPhaseFaults)(/|$)`),
 	"it needs Session.Listener": regexp.MustCompile(
 		`^Test(CacheStaysConsistentWhenSessionEnds|PresenceOfAMovedSession|CanceledWaitCleansUpWhenThrottled)(/|$)`),
 	"it depends on when the member renews a lease or sends a write": regexp.MustCompile(

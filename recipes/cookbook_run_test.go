@@ -741,7 +741,11 @@ func TestCookbookSnippetsRun(t *testing.T) {
 	for names, fn := range cookbookRuns {
 		run = append(run, strings.Split(names, ", ")...)
 		t.Run(names, func(t *testing.T) {
-			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			members := 3
+			if names == "outliveRestarts" { // it only lets minutes pass
+				members = 1
+			}
+			bubble(t, members, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				fn(t, ctx, c.Member(leader(t, ctx, c)), c.Member(follower(t, ctx, c)))
 			})
 		})

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -219,7 +220,7 @@ func TestElectionCost(t *testing.T) {
 
 // However many candidates there are, a hand-over wakes one, lists nothing and takes one log entry.
 func TestElectionManyCandidates(t *testing.T) {
-	const n = 1000
+	n := testsize.Pick(200, 1000, 1000)
 	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
 		reads := func() (calls, scanned int64) {
 			synctest.Wait()
@@ -244,8 +245,8 @@ func TestElectionManyCandidates(t *testing.T) {
 		}
 		eventually(t, "they do not all stand", func() bool { return h.c.Member(h.at[0]).Stats().Ephemerals == n+1 })
 		must(t, h.c.Quiesce(ctx))
-		if _, over := reads(); over-scanned > 2*n { // who comes looks at the one before it
-			t.Errorf("%.1f siblings looked at by each that came", float64(over-scanned)/n)
+		if _, over := reads(); over-scanned > int64(2*n) { // who comes looks at the one before it
+			t.Errorf("%.1f siblings looked at by each that came", float64(over-scanned)/float64(n))
 		}
 		zxid := h.s[0].LastZxid()
 		before, scanned := reads()
@@ -271,7 +272,7 @@ func TestElectionManyCandidates(t *testing.T) {
 			t.Errorf("%.1f local reads for a hand-over", float64(r)/float64(n))
 		}
 		if over != scanned { // who is elected is the first: nobody is before it, and nobody looks further
-			t.Errorf("%.1f siblings looked at for a hand-over", float64(over-scanned)/n)
+			t.Errorf("%.1f siblings looked at for a hand-over", float64(over-scanned)/float64(n))
 		}
 		if z := h.s[0].LastZxid(); z-zxid != zk.Zxid(n) {
 			t.Errorf("%d log entries for %d hand-overs", z-zxid, n)

@@ -326,7 +326,7 @@ var rightReactions = []struct {
 			some, cancel := context.WithCancel(ctx)
 			h := granted(t, start(some, get(sc.s[0])))
 			cancel()
-			time.Sleep(time.Minute)
+			time.Sleep(2 * sc.s[0].Timeout())
 			isHeld(t, h)
 			must(t, h.Verify(ctx))
 			must(t, h.Release(ctx))
@@ -838,7 +838,7 @@ func TestGrantWritesOnceWhenLeaderDies(t *testing.T) {
 func TestEveryGrantCanBeRevoked(t *testing.T) {
 	for _, x := range exclusions {
 		t.Run(x.name, func(t *testing.T) {
-			onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+			onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 				for i := range x.znodes[0] { // whichever of its znodes
 					h := granted(t, start(ctx, x.holds(sc.s[0])))
 					revoked := h.Revoked()
@@ -855,7 +855,7 @@ func TestEveryGrantCanBeRevoked(t *testing.T) {
 					if took := time.Since(began); took > time.Second {
 						t.Errorf("revoked after %v", took)
 					}
-					time.Sleep(time.Minute)
+					time.Sleep(2 * sc.s[0].Timeout())
 					isHeld(t, h) // REV-S1
 					must(t, h.Verify(ctx))
 					must(t, h.Release(ctx))

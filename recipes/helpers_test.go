@@ -142,14 +142,15 @@ func wants(t *testing.T, err error, targets ...error) {
 	}
 }
 
-// eventually lets virtual time pass until ok, ten minutes at most.
+// eventually lets virtual time pass until ok, ten minutes at most. It polls less
+// often in a long wait, because ok often costs a round of messages.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for range 60000 {
+	for began := time.Now(); time.Since(began) < 10*time.Minute; {
 		if ok() {
 			return
 		}
-		time.Sleep(10 * time.Millisecond)
+		time.Sleep(min(max(time.Since(began)/20, 10*time.Millisecond), 100*time.Millisecond))
 	}
 	t.Fatal(what)
 }

@@ -237,9 +237,9 @@ func TestIdleRecipesCostNothing(t *testing.T) {
 		}},
 	} {
 		t.Run(k.name, func(t *testing.T) {
-			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				some, stop := context.WithCancel(ctx)
-				s := session(t, ctx, c.Member(follower(t, ctx, c)))
+				s := session(t, ctx, c.Member(0))
 				var all sync.WaitGroup
 				k.start(idler{t, some, s, c, &all})
 				synctest.Wait()

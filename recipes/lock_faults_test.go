@@ -270,7 +270,7 @@ func TestFailedTriesLeaveNothing(t *testing.T) {
 	}
 	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 3 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, 3*time.Millisecond)
-		var all sync.WaitGroup
+		var all, faults sync.WaitGroup
 		g := &ledger{}
 		for w := range 10 {
 			r := rand.New(rand.NewPCG(uint64(w), 6))
@@ -292,7 +292,7 @@ func TestFailedTriesLeaveNothing(t *testing.T) {
 			})
 		}
 		chaos, stop := context.WithCancel(ctx)
-		all.Go(func() {
+		faults.Go(func() {
 			r := rand.New(rand.NewPCG(1, 6))
 			for chaos.Err() == nil {
 				at := r.IntN(3)
@@ -310,9 +310,9 @@ func TestFailedTriesLeaveNothing(t *testing.T) {
 				time.Sleep(50 * time.Millisecond)
 			}
 		})
-		time.Sleep(time.Minute)
-		stop()
 		all.Wait()
+		stop()
+		faults.Wait()
 		if len(g.grants) == 0 {
 			t.Error("no try had success")
 		}

@@ -139,7 +139,7 @@ func (sc *scene) active(t *testing.T, i int) {
 func newScene(t *testing.T, ctx context.Context, c *zktest.Cluster) *scene {
 	t.Helper()
 	f := follower(t, ctx, c)
-	sc := &scene{c: c, at: [3]int{f, (f + 1) % 3, (f + 2) % 3}}
+	sc := &scene{c: c, at: [3]int{f, (f + 1) % c.Len(), (f + 2) % c.Len()}}
 	for i, m := range sc.at {
 		var timeout time.Duration
 		if i > 0 {
@@ -156,6 +156,13 @@ func newScene(t *testing.T, ctx context.Context, c *zktest.Cluster) *scene {
 func onStage(t *testing.T, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, sc *scene)) {
 	t.Helper()
 	bubble(t, 3, cfg, staged(fn))
+}
+
+// onOneMember is onStage for tests that mostly let time pass. An idle minute of
+// three members costs twenty times the CPU time.
+func onOneMember(t *testing.T, fn func(t *testing.T, ctx context.Context, sc *scene)) {
+	t.Helper()
+	bubble(t, 1, zktest.Config{}, staged(fn))
 }
 
 // staged is what a bubble of three members plays to have fn on a stage.

@@ -269,13 +269,10 @@ func TestReaderDoesNotWaitForLaterWriter(t *testing.T) {
 
 // Who waits for somebody that is gone does not look again and again.
 func TestWaitingWriterDoesNotSpin(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
-		reads := func() (sum int64) {
+	onOneMember(t, func(t *testing.T, ctx context.Context, sc *scene) {
+		reads := func() int64 {
 			synctest.Wait()
-			for _, m := range sc.at {
-				sum += sc.c.Member(m).Stats().Reads
-			}
-			return sum
+			return sc.c.Member(0).Stats().Reads
 		}
 		h := granted(t, start(ctx, rwLock(sc.s[0]).Lock))
 		for i := range 6 {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -436,7 +437,7 @@ func TestLockCosts(t *testing.T) {
 
 // However many wait, a release wakes one, and who wakes lists nothing; who waits writes nothing.
 func TestLockManyWaiters(t *testing.T) {
-	const n = 1000
+	n := testsize.Pick(200, 1000, 1000)
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		reads := func() (calls, scanned int64) {
 			synctest.Wait()
@@ -463,8 +464,8 @@ func TestLockManyWaiters(t *testing.T) {
 			return sc.c.Member(sc.at[0]).Stats().Ephemerals == n+1
 		})
 		must(t, sc.c.Quiesce(ctx))
-		if _, over := reads(); over-scanned > 2*n { // who comes looks at the one before it
-			t.Errorf("%.1f siblings looked at by each that came", float64(over-scanned)/n)
+		if _, over := reads(); over-scanned > int64(2*n) { // who comes looks at the one before it
+			t.Errorf("%.1f siblings looked at by each that came", float64(over-scanned)/float64(n))
 		}
 		if w := sc.c.Member(sc.at[0]).Stats().Watches + sc.c.Member(sc.at[1]).Stats().Watches + sc.c.Member(sc.at[2]).Stats().Watches; w != int64(2*n+1) {
 			t.Errorf("%d watches of %d waiters", w, n)
@@ -491,7 +492,7 @@ func TestLockManyWaiters(t *testing.T) {
 			t.Errorf("%.1f local reads for a hand-over", float64(r)/float64(n))
 		}
 		if over != scanned { // who is granted is the first: nobody is before it, and nobody looks further
-			t.Errorf("%.1f siblings looked at for a hand-over", float64(over-scanned)/n)
+			t.Errorf("%.1f siblings looked at for a hand-over", float64(over-scanned)/float64(n))
 		}
 		if z := sc.s[0].LastZxid(); z-zxid != zk.Zxid(n) { // one entry for each release
 			t.Errorf("%d log entries for %d hand-overs", z-zxid, n)
@@ -558,7 +559,7 @@ func TestBreakFailsWhenSessionEnds(t *testing.T) {
 
 // Revoke asks; whether the holder listens is up to the holder. Curator's and ZooKeeper's way to ask is understood.
 func TestRevokeOnlyNotifiesHolder(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onOneMember(t, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, how := range []string{"Revoke", "__REVOKE__", "unlock"} {
 			h := acquire(t, ctx, sc.locks[0])
 			must(t, sc.c.Quiesce(ctx))

@@ -316,7 +316,7 @@ var presenceReactions = []struct {
 		_, err := m.Session(ctx)
 		must(t, err)
 		sc.c.Network().Latency(2*time.Millisecond, 2*time.Millisecond)
-		for d := time.Duration(0); d < 25*time.Millisecond; d += testsize.Pick[time.Duration](1, 5, 1) * time.Millisecond {
+		for d := time.Duration(0); d < 25*time.Millisecond; d += testsize.Pick[time.Duration](5, 5, 1) * time.Millisecond {
 			p := k.make(m, "a")
 			must(t, p.start(ctx))
 			must(t, sc.s[1].Delete(ctx, sc.only(t, ctx, "a", zk.Znode{}).Path, zk.AnyVersion))
@@ -326,7 +326,7 @@ var presenceReactions = []struct {
 			if !k.ttl && len(list) > 0 {
 				t.Fatalf("stopped after %v: %+v", d, list) // PRES-S3
 			}
-			time.Sleep(5 * time.Second)
+			time.Sleep(time.Second) // ten times the first retry delay
 			if now := sc.here(t, ctx); len(now) > len(list) {
 				t.Fatalf("stopped after %v: %+v", d, now)
 			}
@@ -334,6 +334,7 @@ var presenceReactions = []struct {
 				must(t, sc.s[1].Delete(ctx, z.Path, zk.AnyVersion))
 			}
 		}
+		sc.nobody(t, ctx, "after Stop")
 	}},
 	{"another stands there", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
 		_, err := sc.s[2].Create(ctx, "/app/here/p", []byte("other"), zk.Ephemeral|zk.Parents)

@@ -135,7 +135,7 @@ func (sc *scene) only(t *testing.T, ctx context.Context, data string, after zk.Z
 func (sc *scene) nobody(t *testing.T, ctx context.Context, what string) {
 	t.Helper()
 	eventually(t, what, func() bool { return len(sc.here(t, ctx)) == 0 })
-	time.Sleep(time.Minute) // PRES-S3: nor does it come back
+	time.Sleep(ttl / 2) // PRES-S3: longer than any retry or renewal waits
 	if list := sc.here(t, ctx); len(list) > 0 {
 		t.Fatalf("%s: %+v", what, list)
 	}
@@ -522,7 +522,7 @@ func TestPresenceArguments(t *testing.T) {
 
 // What it costs to be there is what the comments say.
 func TestPresenceCosts(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onOneMember(t, func(t *testing.T, ctx context.Context, sc *scene) {
 		m := sc.c.Member(sc.at[0])
 		costs := func(what string, entries, mostReads int64, fn func()) {
 			t.Helper()

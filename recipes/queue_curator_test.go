@@ -110,13 +110,14 @@ func TestCuratorQueueWrites(t *testing.T) {
 
 // Items with a delay, as DistributedDelayQueue has them: in the order in which they are due, after those without one.
 func TestCuratorQueueDelays(t *testing.T) {
+	const delay = 10 * time.Second
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(1))
 		q := &intQueue{Session: s, Path: "/q", Layout: recipes.CuratorDelay}
 		began := s.Now()
-		must(t, q.PutAt(ctx, 3, began.Add(3*time.Minute)))
+		must(t, q.PutAt(ctx, 3, began.Add(3*delay)))
 		must(t, q.PutAt(ctx, 99, time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)))
-		must(t, q.PutAfter(ctx, 2, 2*time.Minute))
+		must(t, q.PutAfter(ctx, 2, 2*delay))
 		must(t, q.PutAt(ctx, -2, time.Time{}))
 		must(t, q.PutAt(ctx, -1, began.Add(-time.Hour)))
 		must(t, q.Put(ctx, -3))
@@ -124,17 +125,17 @@ func TestCuratorQueueDelays(t *testing.T) {
 		same(t, "at once", take(t, ctx, q, 4), -3, -4, -2, -1)
 		empty(t, ctx, q)
 		ch := receiving(ctx, q)
-		offer(t, ctx, s, "queue-|"+strings.ToUpper(hex(began.Add(time.Minute)))+"|", "1")
+		offer(t, ctx, s, "queue-|"+strings.ToUpper(hex(began.Add(delay)))+"|", "1")
 		for i := 1; i <= 3; i++ {
 			m := received(t, ch, i)
-			if took, want := s.Now().Sub(began), time.Duration(i)*time.Minute; took < want || took > want+time.Second {
+			if took, want := s.Now().Sub(began), time.Duration(i)*delay; took < want || took > want+time.Second {
 				t.Errorf("item %d after %v", i, took)
 			}
 			must(t, m.Ack(ctx))
 			ch = receiving(ctx, q)
 		}
 		must(t, q.Put(ctx, 4))
-		must(t, received(t, ch, 4).Nack(ctx, time.Minute))
+		must(t, received(t, ch, 4).Nack(ctx, delay))
 		empty(t, ctx, q)
 		must(t, receive(t, ctx, q, 4).Ack(ctx))
 		if n, err := q.Len(ctx); n != 1 || err != nil {

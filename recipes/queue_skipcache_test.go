@@ -141,7 +141,7 @@ func TestQueueClaimedOrder(t *testing.T) {
 				waiting <- m.Value
 				m.Ack(ctx)
 			}()
-			time.Sleep(5 * time.Minute) // what it remembered is forgotten meanwhile
+			time.Sleep(70 * time.Second) // the skip cache expires after a minute
 			must(t, theirs[120].Release(ctx))
 			if v := soon(t, "nobody receives it", waiting); v != 120 {
 				t.Errorf("received %d", v)

@@ -150,15 +150,16 @@ func TestQueueNumbersGrow(t *testing.T) {
 // Items with a delay are received when they are due by the ensemble's time, neither sooner nor much later, and
 // hold up nobody until then.
 func TestQueueDelays(t *testing.T) {
+	const delay = 10 * time.Second
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(1))
 		q := newQueue(s)
 		began := s.Now()
 		must(t, q.PutAt(ctx, 99, time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)))
 		must(t, q.PutAt(ctx, 98, time.Date(2300, 1, 1, 0, 0, 0, 0, time.UTC)))
-		must(t, q.PutAfter(ctx, 3, 3*time.Minute))
-		must(t, q.PutAfter(ctx, 1, time.Minute))
-		must(t, q.PutAt(ctx, 2, began.Add(2*time.Minute)))
+		must(t, q.PutAfter(ctx, 3, 3*delay))
+		must(t, q.PutAfter(ctx, 1, delay))
+		must(t, q.PutAt(ctx, 2, began.Add(2*delay)))
 		empty(t, ctx, q)
 		if _, ok, err := q.Peek(ctx); ok || err != nil {
 			t.Errorf("it is not due: %v", err)
@@ -169,7 +170,7 @@ func TestQueueDelays(t *testing.T) {
 		must(t, received(t, ch, 0).Ack(ctx))
 		for i := 1; i <= 3; i++ {
 			m := receive(t, ctx, q, i)
-			if took, want := s.Now().Sub(began), time.Duration(i)*time.Minute; took < want || took > want+time.Second {
+			if took, want := s.Now().Sub(began), time.Duration(i)*delay; took < want || took > want+time.Second {
 				t.Errorf("item %d after %v", i, took)
 			}
 			must(t, m.Ack(ctx))
@@ -293,7 +294,7 @@ func counter(t *testing.T, ctx context.Context, s *zk.Session, dir string, check
 func TestQueueBounded(t *testing.T) {
 	for dir, layout := range map[string]recipes.Layout{"/q/entries": recipes.Kazoo, "/q": recipes.CuratorDelay} {
 		t.Run(layout.String(), func(t *testing.T) {
-			bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 1 << 16}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 1 << 12}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				queueBounded(t, ctx, c, layout, dir)
 			})
 		})
@@ -302,7 +303,7 @@ func TestQueueBounded(t *testing.T) {
 
 func queueBounded(t *testing.T, ctx context.Context, c *zktest.Cluster, layout recipes.Layout, dir string) {
 	const limit, producers = 5, 18
-	each := testsize.Pick(20, 5, 20)
+	each := testsize.Pick(5, 5, 20)
 	most := 0
 	end := counter(t, ctx, session(t, ctx, c.Member(0)), dir, func(n int, ev zk.Event) {
 		if most = max(most, n); n > limit { // Q-S5

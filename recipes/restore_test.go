@@ -394,14 +394,14 @@ func TestTimedLeaseRestored(t *testing.T) {
 					if bound {
 						src = session(t, ctx, c.Member(0))
 					}
-					a := timedLease(src, "a")
-					b, again := timedLease(c.Member(1), "b"), timedLease(c.Member(2), "a")
+					a := minuteLease(src, "a")
+					b, again := minuteLease(c.Member(1), "b"), minuteLease(c.Member(2), "a")
 					var h *recipes.Held
 					if known != "no" {
 						h = tried(t, ctx, a)
 					}
 					backup()
-					time.Sleep(time.Minute)
+					time.Sleep(10 * time.Second) // so that a renewal moves the end
 					switch known {
 					case "no":
 						h = tried(t, ctx, a)

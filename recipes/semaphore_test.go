@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -173,14 +174,14 @@ func TestSemaphoreSharedLimit(t *testing.T) {
 		f := sc.joins(t, ctx, 0, 1, sem(0, 9).Acquire)
 		_, err = sem(1, 9).TryAcquire(ctx)
 		wants(t, err, recipes.ErrNotAcquired)
-		time.Sleep(time.Minute)
+		time.Sleep(3 * sc.s[0].Timeout())
 		waiting(t, f)
 		must(t, sem(1, 0).SetLimit(ctx, 1))
 		must(t, granted(t, f).Release(ctx))
 		// It outlives a time without users, although what the users left is reaped.
 		must(t, sem(1, 0).SetLimit(ctx, 3))
 		eventually(t, "not reaped", func() bool { return len(below(t, ctx, sc.c.Member(sc.at[0]), "/app/shared")) == 0 })
-		time.Sleep(10 * time.Minute)
+		time.Sleep(20 * time.Second)
 		h := granted(t, start(ctx, sem(0, 1).Acquire))
 		data, _, err := sc.s[0].Get(ctx, "/app/shared")
 		must(t, err)
@@ -565,7 +566,7 @@ func TestSemaphoreFreesUnitsAfterRestart(t *testing.T) {
 
 // However many wait, a release wakes the first in line and, when that is in, the next one; nobody lists the line.
 func TestSemaphoreManyWaiters(t *testing.T) {
-	const n = 1000
+	n := testsize.Pick(200, 1000, 1000)
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		reads := func() (calls, scanned int64) {
 			must(t, sc.c.Quiesce(ctx))
@@ -598,8 +599,8 @@ func TestSemaphoreManyWaiters(t *testing.T) {
 		eventually(t, "they are not all in line", func() bool { return sc.c.Member(sc.at[0]).Stats().Ephemerals == n+limit })
 		must(t, sc.c.Quiesce(ctx))
 		synctest.Wait()
-		if _, over := reads(); over-scanned > 2*n { // who comes looks at the one before it
-			t.Errorf("%.1f siblings looked at by each that came", float64(over-scanned)/n)
+		if _, over := reads(); over-scanned > int64(2*n) { // who comes looks at the one before it
+			t.Errorf("%.1f siblings looked at by each that came", float64(over-scanned)/float64(n))
 		}
 		var watches int64
 		for _, m := range sc.at {
@@ -633,7 +634,7 @@ func TestSemaphoreManyWaiters(t *testing.T) {
 			t.Errorf("%.1f local reads for a hand-over", float64(r)/float64(n))
 		}
 		if over != scanned { // who is let in is the first: nobody is before it, and nobody looks further
-			t.Errorf("%.1f siblings looked at for a hand-over", float64(over-scanned)/n)
+			t.Errorf("%.1f siblings looked at for a hand-over", float64(over-scanned)/float64(n))
 		}
 		if z := sc.s[0].LastZxid(); z-zxid != zk.Zxid(2*n) { // a release and a lease each
 			t.Errorf("%d log entries for %d hand-overs", z-zxid, n)

@@ -28,6 +28,11 @@ func timedLease(s zk.SessionSource, holder string) *recipes.TimedLease {
 	return recipes.NewTimedLease(s, leasePath, holder, 10*time.Minute)
 }
 
+// minuteLease is for tests that wait for the lease's end.
+func minuteLease(s zk.SessionSource, holder string) *recipes.TimedLease {
+	return recipes.NewTimedLease(s, leasePath, holder, time.Minute)
+}
+
 func tried(t *testing.T, ctx context.Context, l *recipes.TimedLease) *recipes.Held {
 	t.Helper()
 	h, err := l.Try(ctx)
@@ -64,13 +69,13 @@ func stored(t *testing.T, ctx context.Context, s *zk.Session, path string) (hold
 func TestTimedLeaseHasOneHolderForItsTime(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
-		a, b := timedLease(sc.s[0], "a"), timedLease(sc.s[1], "b")
+		a, b := minuteLease(sc.s[0], "a"), minuteLease(sc.s[1], "b")
 		began := sc.s[0].Now()
 		h := tried(t, ctx, a)
 		must(t, h.Verify(ctx))
 		must(t, sc.c.Quiesce(ctx))
 		holder, end := stored(t, ctx, sc.s[1], leaseHolder)
-		if over := began.Add(10 * time.Minute); holder != "a" || end.Before(over) || end.After(over.Add(2*time.Second)) {
+		if over := began.Add(time.Minute); holder != "a" || end.Before(over) || end.After(over.Add(2*time.Second)) {
 			t.Errorf("%s has it until %v, from %v", holder, end, began)
 		}
 		lost := stopwatch(h.Lost())
@@ -225,7 +230,7 @@ func TestTimedLeaseRenewal(t *testing.T) {
 func TestTimedLeaseSlots(t *testing.T) {
 	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		lease := func(i int, holder string) *recipes.TimedLease {
-			l := timedLease(sc.s[i], holder)
+			l := minuteLease(sc.s[i], holder)
 			l.Slots = 3
 			return l
 		}
@@ -262,7 +267,7 @@ func TestTimedLeaseSlots(t *testing.T) {
 					must(t, h.Release(ctx))
 				}
 			} else {
-				time.Sleep(11 * time.Minute)
+				time.Sleep(65 * time.Second)
 			}
 		}
 		must(t, sc.c.Quiesce(ctx))
@@ -535,7 +540,7 @@ func TestTimedLeaseClockFallsBehind(t *testing.T) {
 // An end that an operator has brought forward is the end; one that was put off is not (TL-S1).
 func TestTimedLeaseShortened(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onOneMember(t, func(t *testing.T, ctx context.Context, sc *scene) {
 		a, b := timedLease(sc.s[0], "a"), timedLease(sc.s[1], "b")
 		h := tried(t, ctx, a)
 		write := func(left time.Duration) (end time.Time) {

@@ -15,7 +15,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// uses has a use of every recipe, below a znode that is there. A function of the package that takes a session has its row here.
+// uses has a use of every recipe below an existing znode. Every function that
+// takes a session has a row.
 func uses() map[string]func(ctx context.Context, s *zk.Session, p string) error {
 	releases := func(ctx context.Context) func(h *recipes.Held, err error) error {
 		return func(h *recipes.Held, err error) error {
@@ -154,8 +155,8 @@ func uses() map[string]func(ctx context.Context, s *zk.Session, p string) error 
 	}
 }
 
-// Every recipe does below a znode what its session may do there: nothing without an identity, nothing with a wrong one, and
-// all of it with the right one.
+// Every recipe obeys its session's ACLs: it fails without an identity or with a
+// wrong one, and works with the right one.
 func TestRecipesObeyACLs(t *testing.T) {
 	all := uses()
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

@@ -22,12 +22,12 @@ import (
 // Layout: none; it works on any znodes. /atomically-lock has one wait queue for
 // each contended znode, and is reaped when it is empty.
 //
-// Cost: reads are local. The commit is one write of at most Config.MaxTxnOps
-// operations, with one or two guards for each znode read and one for each child
-// listed. If fn wrote nothing, there is no write. A conflict costs one more
-// write. After two conflicts, or if other members are already queued, one more
-// write joins their wait queue. That place serves several transactions of this
-// member.
+// Cost: reads are local on a member. The commit is one write of at most
+// Config.MaxTxnOps operations, with one or two guards for each znode read and
+// one for each child listed. If fn wrote nothing, there is no write. A conflict
+// costs one more write. After two conflicts, or if other members are already
+// queued, one more write joins their wait queue. That place serves several
+// transactions of this member.
 //
 // The first snapshot is this member's state, which may be stale. That can cost
 // a conflict, and an error of fn or a read-only transaction may reflect an
@@ -185,7 +185,8 @@ func (tx *Tx) noteViewError(err error) error {
 	return err
 }
 
-// listChildren reads the children in the snapshot. That each of them exists counts as read.
+// listChildren reads the children in the snapshot. That each of them exists
+// counts as read.
 func (tx *Tx) listChildren(op string, n *txNode) error {
 	if n.listed || !n.existed {
 		return nil
@@ -326,7 +327,8 @@ func (tx *Tx) Set(path string, data []byte) error {
 	return nil
 }
 
-// Delete deletes a znode without children. Errors: zk.ErrNoNode, zk.ErrNotEmpty, zk.ErrNoAuth.
+// Delete deletes a znode without children. Errors: zk.ErrNoNode,
+// zk.ErrNotEmpty, zk.ErrNoAuth.
 func (tx *Tx) Delete(path string) error {
 	n, err := tx.lookupExisting("delete", path)
 	if err == nil {
@@ -386,7 +388,8 @@ func (tx *Tx) guards() []zk.Op {
 	return ops
 }
 
-// commit applies what was written if what was read still holds; otherwise fn is to run again.
+// commit applies what was written if what was read still holds; otherwise fn is
+// to run again.
 func (tx *Tx) commit(ctx context.Context, t *casTicket) (again bool, err error) {
 	for _, h := range tx.held {
 		if err := h.Err(); err != nil {

@@ -28,7 +28,8 @@ func atomically(t *testing.T, ctx context.Context, s zk.SessionSource, fn func(t
 	must(t, recipes.Atomically(ctx, s, fn))
 }
 
-// A transaction sees the tree and its own writes; others see all of them at once, or none.
+// A transaction sees the tree and its own writes; others see all of them at
+// once, or none.
 func TestAtomicallyCommitsAllOrNothing(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -124,7 +125,7 @@ func TestAtomicallyCommitsAllOrNothing(t *testing.T) {
 	})
 }
 
-// What was read and has changed makes fn run again; nothing else does (STM-L1).
+// fn runs again only if something that it read has changed (STM-L1).
 func TestAtomicallyRetriesOnlyAfterConflict(t *testing.T) {
 	set := func(path string) func(s *zk.Session, ctx context.Context) error {
 		return func(s *zk.Session, ctx context.Context) error {
@@ -206,7 +207,7 @@ func TestAtomicallyRetriesOnlyAfterConflict(t *testing.T) {
 	}
 }
 
-// The picture is one moment's, however long fn looks at it (PEER-64).
+// fn sees one snapshot, however long it runs (PEER-64).
 func TestAtomicallyIsNotTorn(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(time.Millisecond, 2*time.Millisecond)
@@ -264,8 +265,8 @@ func TestAtomicallyIsNotTorn(t *testing.T) {
 	})
 }
 
-// Transactions of all members at once keep what each of them keeps: no money is made, the directory of accounts agrees
-// with the accounts (STM-S1).
+// Concurrent transactions on all members keep their invariants: the total is
+// constant, and the index matches the accounts (STM-S1).
 func TestAtomicallyKeepsInvariants(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const accounts, deposit = 5, 100
@@ -367,9 +368,9 @@ func TestAtomicallyKeepsInvariants(t *testing.T) {
 	})
 }
 
-// A right that is lost keeps the transaction out.
+// A transaction that is guarded by a lost lock fails.
 func TestAtomicallyFailsAfterLockIsLost(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		s := sc.s[0]
 		write := func(h *recipes.Held, during func()) error {
 			return recipes.Atomically(ctx, s, func(tx *recipes.Tx) error {
@@ -388,7 +389,7 @@ func TestAtomicallyFailsAfterLockIsLost(t *testing.T) {
 		}
 		must(t, sc.c.Quiesce(ctx))
 		runs := 0
-		err := write(h, func() { // an operator takes it away
+		err := write(h, func() { // an operator force-releases it
 			runs++
 			must(t, sc.s[1].Delete(ctx, h.Path(), zk.AnyVersion))
 		})
@@ -441,7 +442,7 @@ func TestAtomicallyEvents(t *testing.T) {
 			}
 		})
 	})
-	t.Run("an answer is lost, a leader dies", func(t *testing.T) {
+	t.Run("a reply is lost, a leader dies", func(t *testing.T) {
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			at := follower(t, ctx, c)
 			s, err := newSession(ctx, c.Member(at), zk.SessionConfig{Timeout: time.Minute})
@@ -463,13 +464,13 @@ func TestAtomicallyEvents(t *testing.T) {
 			eventually(t, "not committed", func() bool { return c.Member(3-l-at).Applied() > z })
 			must(t, c.Crash(l))
 			c.DropForwards(at, 0)
-			must(t, soon(t, "no answer", done))
+			must(t, soon(t, "no reply", done))
 			if got := value(t, ctx, s); got != "6" {
 				t.Errorf("%s after 6", got)
 			}
 		})
 	})
-	t.Run("ctx ends", func(t *testing.T) {
+	t.Run("ctx is canceled", func(t *testing.T) {
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			at := follower(t, ctx, c)
 			s, err := newSession(ctx, c.Member(at), zk.SessionConfig{Timeout: time.Minute})
@@ -535,7 +536,7 @@ func TestAtomicallyEvents(t *testing.T) {
 			go func() { done <- recipes.Atomically(ctx, s, bump) }()
 			time.Sleep(5 * time.Second)
 			c.Heal()
-			must(t, soon(t, "no answer", done))
+			must(t, soon(t, "no reply", done))
 			if got, err := read(zk.Linearizable); got != "3" || err != nil {
 				t.Errorf("%s, %v", got, err)
 			}
@@ -607,7 +608,7 @@ func TestAtomicallyObeysPrefixAndACLs(t *testing.T) {
 	})
 }
 
-// Whatever transactions do, one at a time, the tree is what a plain map says.
+// After any sequence of transactions, the tree equals a plain map.
 func TestAtomicallyModel(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))

@@ -15,7 +15,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Options that make no sense are refused at once, and nothing is written.
+// Invalid options are rejected at once, and nothing is written.
 func TestInvalidOptionsAreRejected(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
@@ -53,7 +53,8 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 	})
 }
 
-// What no session owns never goes by itself: no recipe waits for it without a word, or takes it for one of those that it is about.
+// A persistent znode never expires. So no recipe waits for one silently, or
+// takes it for a participant.
 func TestPersistentStraysAreReported(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -108,7 +109,7 @@ func TestPersistentStraysAreReported(t *testing.T) {
 				h, err := m.Acquire(ctx)
 				must(t, err)
 				_, err = m.TryAcquire(ctx)
-				wants(t, err, recipes.ErrNotAcquired) // the one who holds the other unit will go
+				wants(t, err, recipes.ErrNotAcquired) // the holder of the other unit will release it
 				must(t, h.Release(ctx))
 				_, err = s.Create(ctx, "/sem5/leases/another", nil, zk.Persistent)
 				must(t, err)
@@ -254,7 +255,8 @@ func TestPersistentStraysAreReported(t *testing.T) {
 				t.Errorf("%s: error is %v, want %v", tc.stray, err, tc.want)
 			}
 		}
-		// A claim that is none is told of once, and keeps back its item alone, as long as it is there (Q-S8).
+		// A claim without an owner is reported once, and blocks only its own
+		// job while it exists (Q-S8).
 		q := recipes.NewQueue[int](s, "/queue")
 		must(t, q.Put(ctx, 2))
 		_, err := q.Receive(ctx)

@@ -35,7 +35,8 @@ type Barrier struct {
 // NewBarrier returns a barrier at path.
 func NewBarrier(s zk.SessionSource, path string) *Barrier { return &Barrier{Session: s, Path: path} }
 
-// Set puts the barrier up. It returns nil if it is already up. Errors: those of every write.
+// Set puts the barrier up. It returns nil if it is already up. Errors: those of
+// every write.
 func (b *Barrier) Set(ctx context.Context) error {
 	mode := zk.Persistent
 	if b.Ephemeral {

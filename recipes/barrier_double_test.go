@@ -19,8 +19,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// usher sees every change of a double barrier, in order, and keeps count.
-type usher struct {
+// barrierObserver observes every change of a double barrier, in order, and
+// counts its members.
+type barrierObserver struct {
 	t     *testing.T
 	dir   string
 	size  int
@@ -31,17 +32,17 @@ type usher struct {
 	mu       sync.Mutex // guards the fields below
 	present  map[string]bool
 	ready    bool
-	invited  map[string]bool // were there when a round began, or came while it was under way if that is allowed
+	invited  map[string]bool // present when a round began, or admitted late
 	rounds   int
-	most     int // were there at a time
+	most     int // present at the same time
 	openings []zk.Zxid
 }
 
-func watchOver(t *testing.T, ctx context.Context, s *zk.Session, dir string, size int, late bool) *usher {
+func watchOver(t *testing.T, ctx context.Context, s *zk.Session, dir string, size int, late bool) *barrierObserver {
 	t.Helper()
 	w, err := s.Watch(ctx, dir, zk.WatchSubtree)
 	must(t, err)
-	u := &usher{t: t, dir: dir, size: size, late: late, watch: w, done: make(chan struct{}), present: map[string]bool{}, invited: map[string]bool{}}
+	u := &barrierObserver{t: t, dir: dir, size: size, late: late, watch: w, done: make(chan struct{}), present: map[string]bool{}, invited: map[string]bool{}}
 	go func() {
 		defer close(u.done)
 		for ev := range w.Events() {
@@ -51,8 +52,8 @@ func watchOver(t *testing.T, ctx context.Context, s *zk.Session, dir string, siz
 	return u
 }
 
-// crowd is how many have been there at a time since it was last asked.
-func (u *usher) crowd() int {
+// crowd returns the most members that were present at once since the last call.
+func (u *barrierObserver) crowd() int {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	n := u.most
@@ -60,7 +61,7 @@ func (u *usher) crowd() int {
 	return n
 }
 
-func (u *usher) see(ev zk.Event) {
+func (u *barrierObserver) see(ev zk.Event) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	created := ev.Type == zk.EventCreated
@@ -92,8 +93,9 @@ func (u *usher) see(ev zk.Event) {
 	}
 }
 
-// close waits until the usher has seen everything, and checks that nobody else than those it counted has entered.
-func (u *usher) close(ctx context.Context, s *zk.Session, entered ...string) {
+// close waits until the barrierObserver has seen all changes, and checks that
+// only the members it counted have entered.
+func (u *barrierObserver) close(ctx context.Context, s *zk.Session, entered ...string) {
 	u.t.Helper()
 	must(u.t, s.Sync(ctx))
 	u.watch.Close()
@@ -122,23 +124,23 @@ func inside(t *testing.T, ctx context.Context, s *zk.Session, dir string) (membe
 	return members, ready
 }
 
-// guests are members of a double barrier that have entered, or wait to.
-type guest struct {
+// enterResult is the result of Enter.
+type enterResult struct {
 	m   *recipes.Membership
 	err error
 }
 
-func entering(ctx context.Context, b *recipes.DoubleBarrier) <-chan guest {
-	ch := make(chan guest, 1)
+func entering(ctx context.Context, b *recipes.DoubleBarrier) <-chan enterResult {
+	ch := make(chan enterResult, 1)
 	go func() {
 		m, err := b.Enter(ctx)
-		ch <- guest{m, err}
+		ch <- enterResult{m, err}
 	}()
 	synctest.Wait()
 	return ch
 }
 
-func admitted(t *testing.T, ch <-chan guest) *recipes.Membership {
+func admitted(t *testing.T, ch <-chan enterResult) *recipes.Membership {
 	t.Helper()
 	g := soon(t, "not admitted", ch)
 	must(t, g.err)
@@ -165,7 +167,7 @@ func TestDoubleBarrierEntersAndLeavesTogether(t *testing.T) {
 		}
 		for range 3 {
 			before := writes()
-			var waits [3]<-chan guest
+			var waits [3]<-chan enterResult
 			var m [3]*recipes.Membership
 			for i := range s {
 				waits[i] = entering(ctx, recipes.NewDoubleBarrier(s[i], "/db", 3))
@@ -254,8 +256,8 @@ func TestDoubleBarrierDo(t *testing.T) {
 	})
 }
 
-// Many rounds with random members, who give up entering or leaving at random, come while a round is under way, lose
-// their sessions, and find their ready deleted.
+// Random members run many rounds. They cancel Enter or Leave, arrive during a
+// round, lose their sessions, and have ready deleted.
 func TestDoubleBarrierRounds(t *testing.T) {
 	for _, late := range []bool{false, true} {
 		for seed := range testsize.Pick[uint64](3, 1, 3) {
@@ -332,7 +334,7 @@ func doubleBarrierRounds(t *testing.T, ctx context.Context, c *zktest.Cluster, s
 					t.Errorf("leave: %v", err)
 				case err == nil && ready && !late:
 					if again, ok, _ := s.Exists(ctx, "/db/ready"); ok && again.Czxid == st.Czxid {
-						t.Error("it left, and its round goes on")
+						t.Error("it left, and its round continues")
 					}
 				}
 				if r.IntN(3) == 0 {
@@ -360,10 +362,10 @@ func TestDoubleBarrierEvents(t *testing.T) {
 		c    *zktest.Cluster
 		s    [3]*zk.Session
 		far  int // the member where s[2] is: it does not lead
-		come func(i int) <-chan guest
+		come func(i int) <-chan enterResult
 	}
 	full := func(t *room) (m [3]*recipes.Membership) {
-		var ch [3]<-chan guest
+		var ch [3]<-chan enterResult
 		for i := range ch {
 			ch[i] = t.come(i)
 		}
@@ -406,12 +408,12 @@ func TestDoubleBarrierEvents(t *testing.T) {
 			crashLeader(t.T, t.ctx, t.c)
 			still(t.T, "too few are there", a)
 			third := entering(t.ctx, recipes.NewDoubleBarrier(t.s[2], "/db", 3))
-			for _, ch := range []<-chan guest{a, b, third} {
+			for _, ch := range []<-chan enterResult{a, b, third} {
 				admitted(t.T, ch)
 			}
 		},
 		"leader changes after ready": func(t *room) {
-			var chs [3]<-chan guest
+			var chs [3]<-chan enterResult
 			for i := range chs { // on the members that stay
 				chs[i] = entering(t.ctx, recipes.NewDoubleBarrier(t.s[1+i%2], "/db", 3))
 			}
@@ -470,7 +472,7 @@ func TestDoubleBarrierEvents(t *testing.T) {
 				wants(t.T, m.Leave(t.ctx), recipes.ErrReleased)
 			}
 		},
-		"ctx ends in Leave, the member is cut off": func(t *room) {
+		"ctx ends in Leave, the member is partitioned": func(t *room) {
 			m := full(t)
 			t.c.Isolate(t.far)
 			some, cancel := context.WithTimeout(t.ctx, 100*time.Millisecond)
@@ -524,14 +526,14 @@ func TestDoubleBarrierEvents(t *testing.T) {
 			end(t, "the dead one has left", a, b) // DB-L3
 		},
 		"all of the round die": func(t *room) {
-			var ch [3]<-chan guest
+			var ch [3]<-chan enterResult
 			for i := range ch {
 				ch[i] = entering(t.ctx, recipes.NewDoubleBarrier(t.s[2], "/db", 3))
 			}
 			for i := range ch {
 				admitted(t.T, ch[i])
 			}
-			next := []<-chan guest{t.come(0), t.come(1), entering(t.ctx, recipes.NewDoubleBarrier(t.s[0], "/db", 3))}
+			next := []<-chan enterResult{t.come(0), t.come(1), entering(t.ctx, recipes.NewDoubleBarrier(t.s[0], "/db", 3))}
 			still(t.T, "a round is under way", next[0]) // DB-S3
 			must(t.T, t.c.Crash(t.far))
 			for _, ch := range next { // DB-L3
@@ -594,7 +596,7 @@ func TestDoubleBarrierEvents(t *testing.T) {
 			time.Sleep(t.s[2].Timeout() * 95 / 100)
 			third := t.come(1)
 			t.c.Heal()
-			for _, ch := range []<-chan guest{b, third, a} {
+			for _, ch := range []<-chan enterResult{b, third, a} {
 				if m := admitted(t.T, ch); !m.Valid() {
 					t.Error(m.Err())
 				}
@@ -608,14 +610,15 @@ func TestDoubleBarrierEvents(t *testing.T) {
 				for i := range r.s {
 					r.s[i] = session(t, ctx, c.Member((l+i)%3))
 				}
-				r.come = func(i int) <-chan guest { return entering(ctx, recipes.NewDoubleBarrier(r.s[i], "/db", 3)) }
+				r.come = func(i int) <-chan enterResult { return entering(ctx, recipes.NewDoubleBarrier(r.s[i], "/db", 3)) }
 				cell(r)
 			})
 		})
 	}
 }
 
-// A member that comes while a round is under way waits for the next one, or is admitted if that is allowed.
+// A member that comes while a round is under way waits for the next one, or is
+// admitted if that is allowed.
 func TestDoubleBarrierLateMembers(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -652,7 +655,8 @@ func TestDoubleBarrierLateMembers(t *testing.T) {
 	})
 }
 
-// Entering wakes each once; leaving wakes two for each that leaves, and all at the end.
+// Entering wakes each once; leaving wakes two for each that leaves, and all at
+// the end.
 func TestDoubleBarrierWakeups(t *testing.T) {
 	reads := func(size int) int64 {
 		var total int64
@@ -686,7 +690,8 @@ func TestDoubleBarrierWakeups(t *testing.T) {
 	}
 }
 
-// What is decided on what a member saw is checked again where it takes effect: here a while passes in between.
+// A decision that rests on a member's view is checked again by its write. Here
+// the write is delayed.
 func TestDoubleBarrierChecksAgain(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l, f := leader(t, ctx, c), follower(t, ctx, c)
@@ -706,7 +711,7 @@ func TestDoubleBarrierChecksAgain(t *testing.T) {
 		still(t, "two are there", last)
 		c.Heal()
 		d := entering(ctx, recipes.NewDoubleBarrier(s, "/db", 3))
-		for _, ch := range []<-chan guest{b, last, d} {
+		for _, ch := range []<-chan enterResult{b, last, d} {
 			admitted(t, ch)
 		}
 		// Somebody comes late when the last one is about to end the round.
@@ -721,14 +726,15 @@ func TestDoubleBarrierChecksAgain(t *testing.T) {
 		gone := leaving(ctx, y)
 		z := admitted(t, entering(ctx, late(s)))
 		still(t, "the late one is inside", gone)
-		w := admitted(t, entering(ctx, late(s))) // the round goes on
+		w := admitted(t, entering(ctx, late(s))) // the round continues
 		must(t, w.Release(ctx))
 		must(t, z.Leave(ctx))
 		all(t, "the round is over", 1, gone)
 	})
 }
 
-// Of several members that see enough the last one begins the round. If that one is gone before it has, another one does.
+// The last member to arrive begins the round. If it is gone before that,
+// another member does.
 func TestDoubleBarrierStartsWithoutLastMember(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l, f := leader(t, ctx, c), follower(t, ctx, c)
@@ -737,7 +743,8 @@ func TestDoubleBarrierStartsWithoutLastMember(t *testing.T) {
 		must(t, far.Sync(ctx))
 		c.Network().Slow(zktest.Name(f), zktest.Name(l), 200*time.Millisecond)
 		busy := started(1, func(int) error { _, err := far.Set(ctx, "/", nil, zk.AnyVersion); return err })
-		// Both wait for that one and travel together: when the one that enters looks, the other is there.
+		// Both writes wait for that one and share a batch, so the entering
+		// member sees the other.
 		second := entering(ctx, recipes.NewDoubleBarrier(far, "/db", 2))
 		silent := started(1, func(int) error { _, err := far.Create(ctx, "/db/zz", nil, zk.Ephemeral); return err })
 		all(t, "written", 1, busy)
@@ -746,7 +753,7 @@ func TestDoubleBarrierStartsWithoutLastMember(t *testing.T) {
 		still(t, "the last one has not begun", first)
 		still(t, "the last one has not begun", second)
 		must(t, far.Delete(ctx, "/db/zz", zk.AnyVersion))
-		for _, ch := range []<-chan guest{first, second} { // DB-L3
+		for _, ch := range []<-chan enterResult{first, second} { // DB-L3
 			defer admitted(t, ch).Release(ctx)
 		}
 	})

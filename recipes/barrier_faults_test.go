@@ -16,7 +16,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Writes elsewhere between the set and the wait do not move what the wait looks at.
+// Unrelated writes between Set and Wait do not affect the wait.
 func TestBarrierIgnoresUnrelatedWrites(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -41,7 +41,7 @@ func TestBarrierIgnoresUnrelatedWrites(t *testing.T) {
 	})
 }
 
-// A wake-up alone lets nobody in: whatever happens to the watched znodes, Size members must be there at one moment.
+// A wake-up alone admits nobody: Size members must be present at one moment.
 func TestDoubleBarrierIgnoresSpuriousWakeup(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -69,8 +69,8 @@ func TestDoubleBarrierIgnoresSpuriousWakeup(t *testing.T) {
 	})
 }
 
-// A cancelled Enter leaves no member behind, even where the answer to its create is lost, and the same session enters
-// again.
+// A canceled Enter leaves no member, even if the reply to its create is lost
+// and the same session enters again.
 func TestCanceledEnterLeavesNoMember(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := follower(t, ctx, c)
@@ -101,7 +101,8 @@ func TestCanceledEnterLeavesNoMember(t *testing.T) {
 	})
 }
 
-// One that has given up and comes again is not two, even where its first znode could not be deleted yet.
+// A member that gives up and returns counts once, even if its first znode is
+// not deleted yet.
 func TestDoubleBarrierCountsReturningMemberOnce(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 1 << 12}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l, f := leader(t, ctx, c), follower(t, ctx, c)
@@ -110,13 +111,13 @@ func TestDoubleBarrierCountsReturningMemberOnce(t *testing.T) {
 		u := watchOver(t, ctx, other, "/db", 2, false)
 		for i := range testsize.Pick(6, 10, 60) {
 			some, cancel := context.WithCancel(ctx)
-			again := make(chan guest, 1)
+			again := make(chan enterResult, 1)
 			go func() {
 				if m, err := b.Enter(some); err == nil {
-					again <- guest{m, nil}
+					again <- enterResult{m, nil}
 				}
 				m, err := b.Enter(ctx) // at once
-				again <- guest{m, err}
+				again <- enterResult{m, err}
 			}()
 			synctest.Wait()
 			if i%2 == 0 { // the deletion takes a while
@@ -132,7 +133,7 @@ func TestDoubleBarrierCountsReturningMemberOnce(t *testing.T) {
 			must(t, y.Leave(ctx))
 			all(t, "all have left", 1, done)
 		}
-		// Cut off, it comes many times; none of it counts.
+		// While partitioned it enters many times, and none of that counts.
 		c.Isolate(f)
 		synctest.Wait() // it has seen all go
 		u.crowd()
@@ -154,7 +155,8 @@ func TestDoubleBarrierCountsReturningMemberOnce(t *testing.T) {
 	})
 }
 
-// With more members than Size, and while somebody stays inside, Leave keeps its deadline and looks only when woken.
+// With more members than Size, and while somebody stays inside, Leave keeps its
+// deadline and looks only when woken.
 func TestLeaveKeepsDeadlineWithoutSpinning(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -186,11 +188,12 @@ func TestLeaveKeepsDeadlineWithoutSpinning(t *testing.T) {
 	})
 }
 
-// A ready that stands is no member: one who comes late is one.
+// A leftover ready znode does not count as a member.
 func TestReadyZnodeIsNotAMember(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
-		// Of a round that is over, all of whose members died before they could clear up.
+		// It is left from a round whose members all died before they cleaned
+		// up.
 		_, err := s.Create(ctx, "/db/ready", nil, zk.Parents)
 		must(t, err)
 		u := watchOver(t, ctx, s, "/db", 2, false)
@@ -208,7 +211,7 @@ func TestReadyZnodeIsNotAMember(t *testing.T) {
 	})
 }
 
-// Who enters while others leave neither wakes them for nothing nor holds them up.
+// A member that enters while others leave neither wakes nor delays them.
 func TestEnterDoesNotDisturbLeave(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		two := func(i int) *recipes.DoubleBarrier { return recipes.NewDoubleBarrier(c.Member(i), "/db", 2) }
@@ -241,7 +244,8 @@ func TestEnterDoesNotDisturbLeave(t *testing.T) {
 	})
 }
 
-// No quorum for longer than the lease: who waits goes on waiting, and is released by the lift that comes after it.
+// Waiters outlast a loss of quorum that is longer than their lease, and a later
+// lift releases them.
 func TestBarrierWithoutQuorum(t *testing.T) {
 	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var s [3]*zk.Session
@@ -272,14 +276,15 @@ func TestBarrierWithoutQuorum(t *testing.T) {
 	})
 }
 
-// A member that is inside when its session is suspended is out, for good. The others go on as soon as its znode is gone: when its
-// member is back, or when its session has expired.
+// A member whose session is suspended inside the barrier is out permanently.
+// The others continue once its znode is gone: when its member returns, or its
+// session expires.
 func TestDoubleBarrierSuspendedInside(t *testing.T) {
 	for _, returns := range []bool{true, false} {
 		t.Run(fmt.Sprint("returns ", returns), func(t *testing.T) {
-			onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+			onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 				three := func(i int) *recipes.DoubleBarrier { return recipes.NewDoubleBarrier(sc.s[i], "/app/lock/db", 3) }
-				var ch [3]<-chan guest
+				var ch [3]<-chan enterResult
 				for i := range ch {
 					ch[i] = entering(ctx, three(i))
 				}
@@ -301,7 +306,7 @@ func TestDoubleBarrierSuspendedInside(t *testing.T) {
 				if returns {
 					sc.c.Heal()
 					sc.active(t, 0)
-					isLost(t, m[0].Held, zk.ErrSuspended) // for good
+					isLost(t, m[0].Held, zk.ErrSuspended) // permanently
 				}
 				all(t, "the others have left", 2, done) // DB-L3
 				sc.c.Heal()
@@ -319,7 +324,7 @@ func TestDoubleBarrierSuspendedInside(t *testing.T) {
 				again := entering(ctx, recipes.NewDoubleBarrier(src, "/app/lock/db", 3)) // DB-L4
 				still(t, "one alone", again)
 				x, y := entering(ctx, three(1)), entering(ctx, three(2))
-				for _, ch := range []<-chan guest{again, x, y} {
+				for _, ch := range []<-chan enterResult{again, x, y} {
 					must(t, admitted(t, ch).Release(ctx))
 				}
 				last := entering(ctx, recipes.NewDoubleBarrier(sc.s[1], "/app/lock/db", 1)) // clears up after them

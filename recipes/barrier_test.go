@@ -53,7 +53,8 @@ func TestBarrierOnMemberThatLags(t *testing.T) {
 	})
 }
 
-// Whoever waits is released by a lift even if the barrier is up again before anybody could look.
+// A lift releases the waiters, even if the barrier is set again before they
+// look.
 func TestBarrierLiftIsSeenAfterSetAgain(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -65,7 +66,7 @@ func TestBarrierLiftIsSeenAfterSetAgain(t *testing.T) {
 			must(t, err)
 			all(t, "lifted and set in one transaction", 30, done) // BAR-S2
 		}
-		// So it is when the member only learns of both by a snapshot.
+		// The same holds if the member learns of both from a snapshot.
 		l, f := leader(t, ctx, c), follower(t, ctx, c)
 		s, far := session(t, ctx, c.Member(l)), session(t, ctx, c.Member(f))
 		done := started(5, func(int) error { return recipes.NewBarrier(far, "/b").Wait(ctx) })
@@ -78,8 +79,8 @@ func TestBarrierLiftIsSeenAfterSetAgain(t *testing.T) {
 	})
 }
 
-// All waiters on the member that lifts return although no time passes and whatever else is written; the others when
-// they have applied it. Nobody reads anything once it is lifted.
+// Waiters return as soon as their member applies the lift, without another
+// read, whatever else is written.
 func TestBarrierReleasesAll(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const each = 300
@@ -194,7 +195,7 @@ func TestBarrierEvents(t *testing.T) {
 			})
 		})
 	}
-	t.Run("ctx ends", func(t *testing.T) {
+	t.Run("ctx is canceled", func(t *testing.T) {
 		bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			s := session(t, ctx, c.Member(0))
 			must(t, recipes.NewBarrier(s, "/b").Set(ctx))

@@ -50,7 +50,8 @@ type Cache struct {
 	done   chan struct{}      // closed when run has returned
 }
 
-// NewCache returns a cache of root and everything below it. Call Start to fill it.
+// NewCache returns a cache of root and everything below it. Call Start to fill
+// it.
 func NewCache(s zk.SessionSource, root string) *Cache { return &Cache{Session: s, Root: root} }
 
 // cacheSnapshot is the copy as of one zxid. It is immutable: the cache replaces
@@ -145,7 +146,8 @@ func (c *Cache) closedError() error {
 	return opError("cache", c.Root, zk.ErrClosed)
 }
 
-// Close stops the cache, and waits until it has stopped. You can still read what it had.
+// Close stops the cache, and waits until it has stopped. You can still read
+// what it had.
 func (c *Cache) Close() {
 	c.mu.Lock()
 	c.closed = true

@@ -18,7 +18,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A directory of any size makes a cache, and a change of it costs what a change costs.
+// A cache handles a large directory, and a change costs the same as in a small
+// one.
 func TestCacheHandlesLargeDirectory(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		n := size(100_000, 10_000)
@@ -58,7 +59,8 @@ func TestCacheHandlesLargeDirectory(t *testing.T) {
 	})
 }
 
-// Caches are opened and closed, of roots that exist and that do not, and leave nothing; a cache of nothing does nothing.
+// Closed caches leave nothing, whether or not their roots exist. A cache of a
+// missing root is idle.
 func TestClosedCachesLeakNothing(t *testing.T) {
 	quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -144,7 +146,7 @@ func TestWatchOfDeletedZnodeLeaksNothing(t *testing.T) {
 	})
 }
 
-// Each change is told once, whatever else happens beside it (PEER-60).
+// Each change is reported once, whatever else happens (PEER-60).
 func TestCacheReportsEachChangeOnce(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -191,7 +193,7 @@ func TestCacheReportsEachChangeOnce(t *testing.T) {
 	})
 }
 
-// Consumers that stop reading hold nobody up, and no more than one old version of what they watch.
+// Consumers that stop reading block nobody, and retain at most one old version.
 func TestSlowConsumersBlockNobody(t *testing.T) {
 	quietBubble(t, 1, zktest.Config{Base: zk.Config{FeedBytes: 64 << 10}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -221,7 +223,8 @@ func TestSlowConsumersBlockNobody(t *testing.T) {
 			})
 		}
 		synctest.Wait()
-		// What others cost: one who writes the same znode, and two who use another one.
+		// The cost for others: one writer of the same znode, and two users of
+		// another.
 		far := session(t, ctx, c.Member(0))
 		same, other := recipes.NewValue[[]byte](far, "/d/v"), recipes.NewValue[int](far, "/other")
 		heard := make(chan int)
@@ -287,8 +290,8 @@ func TestSlowConsumersBlockNobody(t *testing.T) {
 	})
 }
 
-// While a session ends others write on, and no cache of it shows some of that without the rest (CACHE-S1): what came after
-// the end nobody has told it. It takes chance to look just then, so there are many.
+// Others keep writing while a session ends, and none of its caches shows part
+// of those writes (CACHE-S1). The race is rare, so there are many caches.
 func TestCacheStaysConsistentWhenSessionEnds(t *testing.T) {
 	bubble(t, 2, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))

@@ -34,7 +34,7 @@ func cached(t *testing.T, ctx context.Context, s zk.SessionSource, root string, 
 // content is what a cache shows.
 func content(c *recipes.Cache) map[string]zk.Znode { return maps.Collect(c.All()) }
 
-// truth is what belongs into a cache, as of now.
+// truth returns what a cache should hold now.
 func truth(t *testing.T, ctx context.Context, m *zk.Member, root string, depth int) (map[string]zk.Znode, zk.Zxid) {
 	t.Helper()
 	list, zxid := map[string]zk.Znode{}, zk.Zxid(0)
@@ -56,7 +56,7 @@ func truth(t *testing.T, ctx context.Context, m *zk.Member, root string, depth i
 	return list, zxid
 }
 
-// settled checks that a cache has become what the tree is (CACHE-L1).
+// settled waits until a cache equals the tree (CACHE-L1).
 func settled(t *testing.T, ctx context.Context, m *zk.Member, c *recipes.Cache) {
 	t.Helper()
 	synctest.Wait()
@@ -230,7 +230,8 @@ func (m *mirrorOf) follow(t *testing.T, ctx context.Context, c *recipes.Cache, s
 	}
 }
 
-// agrees compares a mirror with what it mirrors, but for what is said of children (CACHE-S2).
+// agrees compares a mirror with its source, apart from the counts of children
+// (CACHE-S2).
 func (m *mirrorOf) agrees(t *testing.T, want map[string]zk.Znode) {
 	t.Helper()
 	m.mu.Lock()
@@ -272,8 +273,8 @@ func scribble(ctx context.Context, s *zk.Session, r *rand.Rand) error {
 	return err
 }
 
-// Whatever is written, a cache is the tree at its zxid, at every moment; what its consumers were told makes the same of
-// nothing, however slow they are.
+// A cache always equals the tree at its zxid. Consumers that apply its changes
+// reach the same state, however slow they are.
 func TestCacheMatchesTreeAtItsZxid(t *testing.T) {
 	for _, buffer := range []int{8, 128} { // with a small buffer the watch overflows all the time
 		t.Run(fmt.Sprint("buffer=", buffer), func(t *testing.T) {
@@ -364,7 +365,7 @@ func TestCacheMatchesTreeAtItsZxid(t *testing.T) {
 	}
 }
 
-// What a cache costs is what its comment says.
+// The cost of a cache matches its comment.
 func TestCacheCost(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
@@ -419,11 +420,11 @@ func TestCacheEvents(t *testing.T) {
 				all.Go(func() { mirrors[i].follow(t, ctx, k, 0) })
 			}
 			must(t, c.Expire(ctx, shared))
-			eventually(t, "it goes on", func() bool { return bound.Err() != nil })
+			eventually(t, "it continues", func() bool { return bound.Err() != nil })
 			wants(t, bound.Err(), zk.ErrSessionExpired)
 			_, err = s.Create(ctx, "/d/y", nil, zk.Parents)
 			must(t, err)
-			eventually(t, "it does not go on", func() bool { _, ok := free.Get("/d/y"); return ok })
+			eventually(t, "it does not continue", func() bool { _, ok := free.Get("/d/y"); return ok })
 			settled(t, ctx, c.Member(at), free)
 			free.Close()
 			bound.Close()
@@ -453,7 +454,8 @@ func TestCacheEvents(t *testing.T) {
 					for range 300 {
 						must(t, scribble(ctx, s, r))
 					}
-					// Deleted and created while it is away: the same version, another znode (PEER-56).
+					// Deleted and created while it is away: the same version,
+					// another znode (PEER-56).
 					_, err := s.Create(ctx, "/r/same", []byte("same"), zk.Parents)
 					if err != nil {
 						_, err = s.Txn(ctx, zk.OpDelete("/r/same", zk.AnyVersion), zk.OpCreate("/r/same", []byte("same"), zk.Persistent))
@@ -476,7 +478,7 @@ func TestCacheEvents(t *testing.T) {
 			all.Wait()
 		})
 	})
-	t.Run("ctx ends", func(t *testing.T) {
+	t.Run("ctx is canceled", func(t *testing.T) {
 		bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			why := errors.New("why")
 			some, cancel := context.WithCancelCause(ctx)
@@ -495,7 +497,7 @@ func TestCacheEvents(t *testing.T) {
 			k.Close()
 		})
 	})
-	t.Run("Start's ctx ends first", func(t *testing.T) {
+	t.Run("Start's ctx is canceled first", func(t *testing.T) {
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			at := follower(t, ctx, c)
 			c.Isolate(at)
@@ -514,7 +516,7 @@ func TestCacheEvents(t *testing.T) {
 		bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			k := cached(t, ctx, c.Member(0), "/", 0)
 			must(t, c.Crash(0))
-			eventually(t, "it goes on", func() bool { return k.Err() != nil })
+			eventually(t, "it continues", func() bool { return k.Err() != nil })
 			wants(t, k.Err(), zk.ErrClosed)
 			wants(t, k.Start(ctx), zk.ErrClosed)
 			k.Close()
@@ -539,7 +541,7 @@ func TestCacheEvents(t *testing.T) {
 	})
 }
 
-// What the session may not read is left out, with what is below it.
+// Znodes that the session may not read are left out, with their subtrees.
 func TestCacheOmitsUnreadableZnodes(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -589,8 +591,9 @@ func TestCacheOmitsUnreadableZnodes(t *testing.T) {
 	})
 }
 
-// A cache beside a member that does not wait for it: every version of it is that of one moment, and the last is the
-// tree. This one runs in real time, because it takes goroutines that do run at the same time. On a busy machine it has fewer rounds.
+// Every version of a cache is a snapshot of the tree, and the last one is
+// current. This test runs in real time, because it needs parallel goroutines.
+// On a busy machine it has fewer rounds.
 func TestCacheIsConsistentUnderConcurrentWrites(t *testing.T) {
 	ctx := t.Context()
 	m, err := zk.Open(ctx, zk.Config{})
@@ -652,8 +655,8 @@ func TestCacheIsConsistentUnderConcurrentWrites(t *testing.T) {
 	}
 }
 
-// Children came and went while a member was away, and it was sent a snapshot: what a cache there has of their parent is what the
-// tree has.
+// Children change while a member is partitioned. After its snapshot, a cache
+// there has the parent's current Stat.
 func TestCacheCatchesUpFromSnapshot(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		i := follower(t, ctx, c)

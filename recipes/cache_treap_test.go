@@ -12,7 +12,7 @@ import (
 	"github.com/zk/zk"
 )
 
-// listed is what a map has, in its order.
+// listed returns the znodes of a treap, in order.
 func (t *treap) listed() (paths []string) {
 	t.ascend(func(z zk.Znode) bool {
 		paths = append(paths, z.Path)
@@ -21,7 +21,8 @@ func (t *treap) listed() (paths []string) {
 	return paths
 }
 
-// sound checks order, heap and shape: what the same paths make when they are put in order.
+// sound checks the order, the heap property, and that the shape depends only on
+// the paths.
 func (t *treap) sound() error {
 	var list []zk.Znode
 	t.ascend(func(z zk.Znode) bool {
@@ -50,7 +51,7 @@ func znodes(paths ...string) (list []zk.Znode) {
 	return list
 }
 
-// The order is that of a walk: parents first, what is below them before what follows.
+// Paths sort in walk order: a parent, its subtree, then its next sibling.
 func TestComparePaths(t *testing.T) {
 	inOrder := []string{"/", "/a", "/a/b", "/a/b/c", "/a/c", "/a ", "/a!", "/a-b", "/a-b/c", "/a.", "/aa", "/b", "/é"}
 	for i, a := range inOrder {
@@ -76,7 +77,8 @@ func TestComparePaths(t *testing.T) {
 	}
 }
 
-// Against a plain map: every version stays what it was, and what changes lists turns one into another.
+// Compared with a plain map, every version is immutable, and changes leads from
+// one version to another.
 func TestTreapMatchesMap(t *testing.T) {
 	type version struct {
 		tree  *treap
@@ -136,7 +138,8 @@ func TestTreapMatchesMap(t *testing.T) {
 	}
 }
 
-// apply does changes to a view and compares it with another, but for what is said of children.
+// apply applies changes to a view and compares it with want, apart from the
+// counts of children.
 func apply(view map[string]zk.Znode, list []Change, want map[string]zk.Znode) error {
 	for _, c := range list {
 		old, had := view[c.Path]
@@ -171,7 +174,7 @@ func apply(view map[string]zk.Znode, list []Change, want map[string]zk.Znode) er
 	return nil
 }
 
-// Two versions are compared in the time of what they do not share.
+// Comparing two versions takes time only for the nodes that they do not share.
 func TestTreapDiffSkipsSharedNodes(t *testing.T) {
 	var list []zk.Znode
 	for i := range 20000 {

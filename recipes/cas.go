@@ -125,8 +125,8 @@ func unchangedOps(path string, created zk.Token, version int32) []zk.Op {
 	return []zk.Op{zk.OpCheckCreated(path, created), zk.OpCheck(path, version)}
 }
 
-// countDeliveryOps returns operations whose only effect is to raise a znode's Cversion
-// by two.
+// countDeliveryOps returns operations whose only effect is to raise a znode's
+// Cversion by two.
 func countDeliveryOps(path string) []zk.Op {
 	mark := join(path, "claimed")
 	return []zk.Op{zk.OpCreate(mark, nil, zk.Persistent), zk.OpDelete(mark, zk.AnyVersion)}

@@ -12,7 +12,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// What recipes keep in a znode that came to be as the parent of others is not reaped with the last of those (DM-88).
+// Data that a recipe stores in an implicit parent is not reaped with the last
+// child (DM-88).
 func TestDataInImplicitParentIsNotReaped(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))

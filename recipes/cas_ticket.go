@@ -10,9 +10,9 @@ import (
 	"github.com/zk/zk"
 )
 
-// casTicket makes concurrent compare-and-set loops on the same data fair. Without
-// it, the member nearest to the leader wins nearly always. It is only a hint:
-// the compare-and-set provides the safety.
+// casTicket makes concurrent compare-and-set loops on the same data fair.
+// Without it, the member nearest to the leader wins nearly always. It is only a
+// hint: the compare-and-set provides the safety.
 type casTicket struct {
 	group    *writerGroup // the group whose turn the call has; nil without contention
 	readAt   time.Time    // when the call last read the data
@@ -113,7 +113,7 @@ func (t *casTicket) await(ctx context.Context, s *zk.Session, dir string, confli
 	if sessionOver(err) {
 		return false, err
 	}
-	t.unqueued = true // the turn is only a hint, so go on without it
+	t.unqueued = true // the turn is only a hint, so continue without it
 	return waited, nil
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// changes make what the goroutines of a program do to data that others change as well.
+// changes are the ways in which goroutines update shared data.
 var changes = map[string]func(src zk.SessionSource) func(ctx context.Context) error{
 	"Counter.Add": func(src zk.SessionSource) func(ctx context.Context) error {
 		c := recipes.NewCounter(src, "/app/counter")
@@ -41,7 +41,8 @@ var changes = map[string]func(src zk.SessionSource) func(ctx context.Context) er
 	},
 }
 
-// busy has several goroutines for each source, changes the same for a while, and tells how often each source did.
+// busy runs change on several goroutines per source for a while, and returns
+// each source's count.
 func busy(t *testing.T, ctx context.Context, sources []zk.SessionSource, change func(src zk.SessionSource) func(ctx context.Context) error) []int64 {
 	t.Helper()
 	during, cancel := context.WithTimeout(ctx, time.Second)
@@ -70,7 +71,8 @@ func busy(t *testing.T, ctx context.Context, sources []zk.SessionSource, change 
 	return n
 }
 
-// Whoever changes the same data gets a turn, however far from the leader it is (CNT-L1).
+// Every writer of the same data gets a turn, however far it is from the leader
+// (CNT-L1).
 func TestConcurrentUpdatesAreFair(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(time.Millisecond, 2*time.Millisecond)
@@ -91,8 +93,9 @@ func TestConcurrentUpdatesAreFair(t *testing.T) {
 	})
 }
 
-// Who dies, or hangs, in the middle of a change holds the others up for a moment, not until its session is over; and who may not
-// stand in line goes without.
+// A writer that dies or hangs during a change delays the others briefly, not
+// until its session ends. A writer that may not join the wait queue writes
+// without it.
 func TestCrashedUpdaterDelaysOthersBriefly(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.SlowDisk(0, time.Millisecond) // or time would stand still
@@ -114,7 +117,8 @@ func TestCrashedUpdaterDelaysOthersBriefly(t *testing.T) {
 	})
 }
 
-// A change whose place in line an operator takes away happens all the same, once.
+// A change takes effect once, even if an operator deletes its znode in the wait
+// queue.
 func TestUpdateSurvivesDeletedQueueZnode(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, other := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
@@ -137,9 +141,9 @@ func TestUpdateSurvivesDeletedQueueZnode(t *testing.T) {
 			})
 			done <- err
 		}()
-		eventually(t, "it is not in line", func() bool { st, _, _ := other.Exists(ctx, "/app/value-lock"); return st.NumChildren == 2 })
+		eventually(t, "it is not in the wait queue", func() bool { st, _, _ := other.Exists(ctx, "/app/value-lock"); return st.NumChildren == 2 })
 		must(t, other.Delete(ctx, first.Path, zk.AnyVersion))
-		must(t, soon(t, "it waits for ever", done))
+		must(t, soon(t, "it waits forever", done))
 		if data, _, err := s.GetString(ctx, "/app/value"); data != "6" || err != nil {
 			t.Errorf("%q, %v", data, err)
 		}

@@ -13,12 +13,14 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// The tests run a second time on the sessions of processes that are not members:
+// The tests run a second time on the sessions of processes that are not
+// members:
 //
 //	go test ./recipes -recipes.clients
 var onClients = flag.Bool("recipes.clients", false, "give the tests sessions of processes that are not members")
 
-// onMembersOnly has the tests that assume what holds only for a member's own session, and says what that is.
+// onMembersOnly has the tests that assume what holds only for a member's own
+// session, and says what that is.
 var onMembersOnly = map[string]*regexp.Regexp{
 	"the session ends with its member, and a client's does not": regexp.MustCompile(
 		`^TestBarrierEvents/waiter's_process_dies|^TestDoubleBarrierEvents/process_dies_before|^TestLockHolderCrashes|` +
@@ -48,8 +50,8 @@ func skipOnClients(t *testing.T) {
 // clusterKey finds a bubble's cluster in its context.
 type clusterKey struct{}
 
-// newSession opens a session on m. With -recipes.clients it belongs to a client that knows only m, so a fault of m hits it
-// as it hits m's own sessions.
+// newSession opens a session on m. With -recipes.clients it belongs to a client
+// that knows only m, so a fault of m hits it as it hits m's own sessions.
 func newSession(ctx context.Context, m *zk.Member, cfg zk.SessionConfig) (*zk.Session, error) {
 	c, ok := ctx.Value(clusterKey{}).(*zktest.Cluster)
 	if !ok || !*onClients {
@@ -73,7 +75,8 @@ func newSession(ctx context.Context, m *zk.Member, cfg zk.SessionConfig) (*zk.Se
 	return r.NewSession(ctx, cfg)
 }
 
-// memberOf returns the member that hosts a session, or the first one if the session is over.
+// memberOf returns the member that hosts a session, or the first one if the
+// session is over.
 func memberOf(ctx context.Context, s *zk.Session) *zk.Member {
 	if m := s.Member(); m != nil {
 		return m

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// Codec turns values into bytes and back. Implementations must be safe for concurrent use.
+// Codec turns values into bytes and back. Implementations must be safe for
+// concurrent use.
 type Codec[T any] interface {
 	// Encode returns the bytes to store, at most zk.Config.MaxValueSize. They are
 	// copied. If it returns an error, nothing is written, and the caller gets an

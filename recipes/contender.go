@@ -302,7 +302,8 @@ func (c *contender) waitError(ctx context.Context, err error) error {
 	return preferContextError(ctx, err)
 }
 
-// awaitActive returns once the session is active. It is the session's error if it ends instead.
+// awaitActive returns once the session is active. It is the session's error if
+// it ends instead.
 func awaitActive(ctx context.Context, s *zk.Session) error {
 	for st, err := range s.States(ctx) {
 		if err != nil {

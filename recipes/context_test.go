@@ -15,9 +15,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A call whose context has ended does nothing, also where a goroutine of its own, which is under no caller's context,
-// would do the work: it is never done, and never reported as what may have happened. Each is made several times, because
-// what is a matter of chance is right sometimes (PEER-10).
+// A call with a canceled context does nothing, and does not report an unknown
+// outcome. That also holds where a background goroutine would do the work. Each
+// call is repeated, because a race could hide the fault (PEER-10).
 func TestCanceledCallsChangeNothing(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -188,13 +188,14 @@ func TestCanceledCallsChangeNothing(t *testing.T) {
 	})
 }
 
-// The loss of a right is not taken for the end of the caller's context, which lives.
+// The loss of a grant is not mistaken for the cancellation of the caller's
+// context.
 func TestLossIsNoCancellation(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		real := errors.New("real")
 		lock := recipes.NewLock(c.Member(0), "/app/job")
 		err := lock.Do(ctx, func(ctx context.Context, h *recipes.Held) error {
-			must(t, lock.Break(ctx, inLine(t, ctx, lock)[0]))
+			must(t, lock.Break(ctx, listContenders(t, ctx, lock)[0]))
 			<-ctx.Done()
 			return fmt.Errorf("%w: %w", real, ctx.Err())
 		})
@@ -205,7 +206,8 @@ func TestLossIsNoCancellation(t *testing.T) {
 	})
 }
 
-// What is acknowledged, or lifted, when the program was told to stop is so: nobody has to think of another context.
+// Acknowledging and lifting work with a canceled context, so a shutdown needs
+// no other.
 func TestCleanupWorksWithCanceledContext(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
@@ -235,7 +237,7 @@ func TestCleanupWorksWithCanceledContext(t *testing.T) {
 	})
 }
 
-// What is given up without a context is gone when Close has returned, at a shutdown too.
+// Close needs no context, and has removed its znode when it returns.
 func TestCloseNeedsNoContext(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
@@ -259,7 +261,7 @@ func TestCloseNeedsNoContext(t *testing.T) {
 	})
 }
 
-// An error that only says that the caller's context has ended is told from every other.
+// Ended accepts only errors that report nothing but the canceled context.
 func TestEndedRecognisesOnlyCancellation(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)

@@ -32,7 +32,7 @@ var (
 	cookbookBlock  = regexp.MustCompile("(?ms)^```go\n(.*?)^```$")
 )
 
-// cookbookLines bounds an answer: who looks one up wants to see it at once.
+// cookbookLines bounds a snippet, so that a reader sees it at once.
 const cookbookLines = 16
 
 // cookbook returns the bodies of the functions of cookbook_test.go, by name.
@@ -54,7 +54,7 @@ func cookbook(t *testing.T) map[string]string {
 	return bodies
 }
 
-// What the documents show is what is compiled here, and all that is compiled here is shown.
+// The guides show exactly the functions that are compiled here.
 func TestCookbookIsShown(t *testing.T) {
 	bodies, shown := cookbook(t), map[string]bool{}
 	for _, doc := range cookbookDocs {
@@ -87,7 +87,7 @@ func TestCookbookIsShown(t *testing.T) {
 	}
 }
 
-// What can be made here, the cookbook has: a block calls it, not a sentence.
+// Every constructor of the package is called in some snippet.
 func TestCookbookIsComplete(t *testing.T) {
 	var doc []byte
 	for _, name := range cookbookGuides {
@@ -134,7 +134,7 @@ func TestCookbookIsComplete(t *testing.T) {
 	}
 }
 
-// cookbookRuns call the functions of the cookbook, each on members of an ensemble of its own.
+// cookbookRuns calls the functions of the cookbook, each on its own ensemble.
 var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *zk.Member){
 	"oneAtATime": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		must(t, oneAtATime(ctx, m, func(ctx context.Context) error {
@@ -277,7 +277,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		var rounds []int // of the second one
 		go func() {
 			first <- leadsAlone(some, m, func(ctx context.Context, round int) error {
-				if round == 2 { // it notices nothing, and goes on when another has led for long
+				if round == 2 { // it notices nothing, and continues when another has led for long
 					close(paused)
 					<-late
 				}
@@ -734,7 +734,7 @@ func runNightly(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 	wants(t, <-stopped, context.Canceled)
 }
 
-// Everything that the documents show does what they say of it.
+// Every snippet does what its guide says.
 func TestCookbookSnippetsRun(t *testing.T) {
 	run := []string{"nightly"}
 	t.Run("nightly", func(t *testing.T) { bubble(t, 1, zktest.Config{}, runNightly) })

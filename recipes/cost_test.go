@@ -20,12 +20,12 @@ type price struct {
 	entries int64 // of the log
 	writes  int64 // requests to change something
 	rounds  int64 // of messages, to read what is current
-	watches int64 // that are there after it and were not before
+	watches int64 // added by the call
 	reads   int64 // of this member's state
-	scanned int64 // siblings and children they went over
+	scanned int64 // siblings and children that were scanned
 }
 
-// spend returns what fn costs, with all that follows of it before time passes.
+// spend returns what fn costs all members, including its immediate effects.
 func spend(t *testing.T, ctx context.Context, c *zktest.Cluster, fn func()) price {
 	t.Helper()
 	total := func() (p price) {
@@ -105,7 +105,7 @@ func spendOn(m *zk.Member, fn func()) price {
 	}
 }
 
-// What a barrier costs is what its comment says.
+// The cost of a barrier matches its comment.
 func TestBarrierCost(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var s [3]*zk.Session
@@ -129,7 +129,7 @@ func TestBarrierCost(t *testing.T) {
 	})
 }
 
-// What a double barrier costs is what its comment says.
+// The cost of a double barrier matches its comment.
 func TestDoubleBarrierCost(t *testing.T) {
 	for _, n := range []int64{1, 2, 3, 10, 100} {
 		for _, together := range []bool{false, true} {
@@ -155,9 +155,9 @@ func TestDoubleBarrierCost(t *testing.T) {
 						}
 						all(t, "all are there", int(n), done)
 					})
-					most := n // is listed by who sees all: by one, unless they come together
+					most := n // the last to arrive lists them; several do if they arrive together
 					if together {
-						most *= n + 1 // who lists late sees ready as well
+						most *= n + 1 // a member that lists late also sees ready
 					}
 					if p.entries != n+1 || p.writes != n+1 || p.rounds != 0 || p.watches != n || p.reads > 6*n || p.scanned > most {
 						t.Errorf("%d enter, together %v: %+v", n, together, p)
@@ -174,10 +174,10 @@ func TestDoubleBarrierCost(t *testing.T) {
 	}
 }
 
-// What a transaction costs is what its comment says.
+// The cost of a transaction matches its comment.
 func TestAtomicallyCost(t *testing.T) {
 	const most = 16
-	// An empty line that is reaped meanwhile would be one read less.
+	// A wait queue that is reaped meanwhile would save one read.
 	bubble(t, 3, zktest.Config{Base: zk.Config{MaxTxnOps: most, ReapInterval: time.Hour}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, other := session(t, ctx, c.Member(follower(t, ctx, c))), session(t, ctx, c.Member(leader(t, ctx, c)))
 		for _, path := range []string{"/d", "/d/a", "/d/b", "/d/c"} {
@@ -207,11 +207,11 @@ func TestAtomicallyCost(t *testing.T) {
 		costs(t, ctx, c, "one that gives up", price{reads: 1}, func() {
 			wants(t, recipes.Atomically(ctx, s, func(tx *recipes.Tx) error { return errors.Join(set(tx), wrong) }), wrong)
 		})
-		for conflicts, reads := range []int64{2, 5, 9, 13} { // each is a write of somebody else's, and one more of ours; after two there is a place in line
+		for conflicts, reads := range []int64{2, 5, 9, 13} { // each conflict costs the other's write and ours; after two we join the wait queue
 			conflicts := int64(conflicts)
 			writes := 2*conflicts + 1 + conflicts/2
 			want := price{entries: writes, writes: writes, reads: reads}
-			time.Sleep(time.Second) // else it goes on with the place in line that the last one has left
+			time.Sleep(time.Second) // otherwise it reuses the last call's place in the wait queue
 			costs(t, ctx, c, fmt.Sprint(conflicts, " conflicts"), want, func() {
 				left := conflicts
 				must(t, recipes.Atomically(ctx, s, func(tx *recipes.Tx) error {
@@ -265,14 +265,15 @@ func TestAtomicallyCost(t *testing.T) {
 	})
 }
 
-// What a sharded queue costs is what its comment says.
+// The cost of a sharded queue matches its comment.
 func TestShardedQueueCost(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const threshold, shards = 2, 3
 		f := follower(t, ctx, c)
 		s := session(t, ctx, c.Member(f))
 		q := newSharded(s, threshold, shards)
-		// check fails unless there were so many writes, no rounds, and few looks at each of so many shards.
+		// check fails unless there were so many writes, no rounds, and few
+		// looks at each of so many shards.
 		check := func(what string, writes int64, looks int64, fn func()) {
 			t.Helper()
 			p := spend(t, ctx, c, fn)
@@ -314,7 +315,8 @@ func TestShardedQueueCost(t *testing.T) {
 			must(t, q.Put(ctx, i))
 			receive(i, 0)
 		}
-		// However many wait, two watches are there, and one of them looks for each item.
+		// Any number of waiters share two watches, and only one scans for each
+		// job.
 		var few int64
 		for _, consumers := range []int{2, 30} {
 			some, stop := context.WithCancel(ctx)

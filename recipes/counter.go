@@ -206,7 +206,8 @@ func (c *Counter) Watch(ctx context.Context) iter.Seq2[int64, error] {
 	return watchDecoded(ctx, c.Session, "watch counter", c.Path, c.decode)
 }
 
-// Block is a range of a counter's values that no other caller gets. It is safe for concurrent use.
+// Block is a range of a counter's values that no other caller gets. It is safe
+// for concurrent use.
 type Block struct {
 	_ noCopy
 

@@ -25,7 +25,8 @@ import (
 // interval is what one Add has counted.
 type interval struct{ before, after int64 }
 
-// sequential checks that intervals of positive deltas lie end to end, from first on (CNT-S1).
+// sequential checks that intervals of positive deltas lie end to end, from
+// first on (CNT-S1).
 func sequential(t *testing.T, first int64, list []interval) (last int64) {
 	t.Helper()
 	slices.SortFunc(list, func(a, b interval) int { return int(a.before - b.before) })
@@ -116,7 +117,8 @@ func TestCounterStoresEachEncoding(t *testing.T) {
 	})
 }
 
-// A value that does not fit is refused, and changes nothing; in a batch it is refused alone.
+// A value that does not fit is refused, and changes nothing; in a batch it is
+// refused alone.
 func TestCounterOverflow(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -169,7 +171,8 @@ func TestCounterOverflow(t *testing.T) {
 	})
 }
 
-// Bytes that are no number are an error that says where, and stay until somebody sets the counter.
+// Data that is not a number gives an error with its path, and stays until the
+// counter is set.
 func TestCounterBadBytes(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -203,7 +206,8 @@ func TestCounterBadBytes(t *testing.T) {
 	})
 }
 
-// Calls on one Counter are combined; those of several processes interfere, and still each counts once.
+// Calls on one Counter are combined; those of several processes interfere, and
+// still each counts once.
 func TestCounterCombines(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(time.Millisecond, 3*time.Millisecond)
@@ -251,11 +255,11 @@ func TestCounterCombines(t *testing.T) {
 			}
 		}
 		s := session(t, ctx, c.Member(0))
-		eventually(t, "somebody is left in line", func() bool { st, _, _ := s.Exists(ctx, "/c3-lock"); return st.NumChildren == 0 })
+		eventually(t, "somebody is left in the wait queue", func() bool { st, _, _ := s.Exists(ctx, "/c3-lock"); return st.NumChildren == 0 })
 	})
 }
 
-// What a counter costs is what its comment says.
+// The cost of a counter matches its comment.
 func TestCounterCost(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
@@ -296,7 +300,7 @@ func TestCounterCost(t *testing.T) {
 	})
 }
 
-// Blocks do not overlap, with each other nor with what is added; each gives out its own.
+// Blocks overlap neither each other nor the results of Add.
 func TestCounterBlocksDoNotOverlap(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var mu sync.Mutex
@@ -333,7 +337,7 @@ func TestCounterBlocksDoNotOverlap(t *testing.T) {
 					}
 					users.Wait()
 					if _, ok := b.Next(); ok {
-						t.Error("a block goes on")
+						t.Error("a block continues")
 					}
 					_, v, err := n.Add(ctx, 1)
 					if err != nil {
@@ -352,7 +356,8 @@ func TestCounterBlocksDoNotOverlap(t *testing.T) {
 	})
 }
 
-// The end of one caller's context is nobody else's; whether it has counted is told.
+// Canceling one caller does not affect the others. Its error says whether it
+// may have counted.
 func TestCounterCancelAffectsOneCaller(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
@@ -379,7 +384,7 @@ func TestCounterCancelAffectsOneCaller(t *testing.T) {
 			}
 			return ch
 		}
-		leaving, staying := adds(some, 1), adds(ctx, 1) // the first travels alone, the second waits with those after it
+		leaving, staying := adds(some, 1), adds(ctx, 1) // the first is written alone, and the second waits with the later ones
 		also := adds(others, 3)
 		time.Sleep(time.Second)
 		began := time.Now()
@@ -391,7 +396,7 @@ func TestCounterCancelAffectsOneCaller(t *testing.T) {
 				t.Errorf("it was not even sent: %v", r.err)
 			}
 		}
-		cancel(why) // when nobody waits for the first any more, the second travels
+		cancel(why) // once no caller waits for the first, the second is written
 		r := soon(t, "it waits", leaving)
 		wants(t, r.err, context.Canceled, why)
 		if !zk.MaybeApplied(r.err) {
@@ -460,7 +465,7 @@ func TestCounterEvents(t *testing.T) {
 				eventually(t, "not committed", func() bool { return c.Member(third).Applied() > z })
 				must(t, c.Crash(l))
 				c.DropForwards(at, 0)
-				must(t, soon(t, "no answer", done))
+				must(t, soon(t, "no reply", done))
 				n++
 				must(t, c.Restart(ctx, l))
 				must(t, c.Member(l).Ready(ctx))
@@ -531,7 +536,7 @@ func TestCounterEvents(t *testing.T) {
 				t.Errorf("%d", v)
 			}
 			c.Heal()
-			must(t, soon(t, "no answer", done))
+			must(t, soon(t, "no reply", done))
 			if v := count(t, ctx, n); v != 2 {
 				t.Errorf("%d", v)
 			}
@@ -539,7 +544,8 @@ func TestCounterEvents(t *testing.T) {
 	})
 }
 
-// Answers are lost and members cut off under load: what was added is the sum, nothing is added twice.
+// Under lost replies and partitions, the counter is the sum of the additions,
+// and none counts twice.
 func TestCounterAddsOnceUnderFaults(t *testing.T) {
 	seeds := size(20, testsize.Pick(2, 1, 2))
 	for seed := range seeds {

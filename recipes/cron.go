@@ -19,7 +19,7 @@ import (
 // should use Tick.Time as its idempotency key. For at most once see
 // MaxAttempts.
 //
-// Runs do not overlap, unless an instance goes on after it has lost the
+// Runs do not overlap, unless an instance continues after it has lost the
 // leadership, for example because it was paused. So write to the tree through
 // Tick.Fenced, and send Tick.Token with everything else. To spread work over
 // instances, let the job put it into a Queue.
@@ -60,10 +60,11 @@ type Cron struct {
 	// Overlap says what happens if a tick comes while the job still runs.
 	Overlap Overlap
 
-	// MaxAttempts is how often a tick is started if its runs are interrupted by a
-	// crash or a lost leadership; 0 means 3. After that it counts as failed. An
-	// attempt that is interrupted because Run's context ends does not count, so a
-	// rolling restart uses up none. But 1 means at most once, with no exception.
+	// MaxAttempts is how often a tick is started if its runs are interrupted by
+	// a crash or a lost leadership; 0 means 3. After that it counts as failed.
+	// An attempt that is interrupted because Run's context is canceled does not
+	// count, so a rolling restart uses up none. But 1 means at most once, with
+	// no exception.
 	MaxAttempts int
 }
 

@@ -24,7 +24,7 @@ type CronStatus struct {
 	Location string    `json:"location"`           // the name of the time zone
 	Next     time.Time `json:"next,omitzero"`      // the next tick; in the past while it is overdue
 
-	// These describe the last run, which may still be going on.
+	// These describe the last run, which may still be running.
 	Last     time.Time `json:"last,omitzero"`     // its tick
 	Attempt  int       `json:"attempt,omitempty"` // 1 for the first attempt at that tick
 	Runner   string    `json:"runner,omitempty"`  // the ids of its member and its session

@@ -104,7 +104,7 @@ func TestCronOncePerTick(t *testing.T) {
 	skewed := zktest.Config{Configure: func(i int, cfg *zk.Config) {
 		cfg.Now = func() time.Time { return time.Now().Add(time.Duration(i+1) * time.Hour) }
 	}}
-	onStage(t, skewed, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, skewed, func(t *testing.T, ctx context.Context, sc *scene) {
 		_, err := newCron(sc.s[0]).Status(ctx)
 		wants(t, err, zk.ErrNoNode)
 		jobs := newCronJobs(t, ctx)
@@ -175,7 +175,7 @@ func TestCronRetryAfterCrash(t *testing.T) {
 // A partitioned instance is told before its run is repeated, and its writes are
 // fenced (CRON-S2, CRON-S3).
 func TestCronPartition(t *testing.T) {
-	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		jobs := newCronJobs(t, ctx)
 		defer jobs.start(0, newCron(sc.s[0]))()
 		first := jobs.next()
@@ -197,7 +197,7 @@ func TestCronPartition(t *testing.T) {
 
 // Graceful shutdowns use up no attempts, unless there is only one (CRON-S2).
 func TestCronShutdown(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		jobs, cron := newCronJobs(t, ctx), newCron(sc.s[0])
 		stop := jobs.start(0, cron)
 		first := jobs.next()
@@ -219,7 +219,7 @@ func TestCronShutdown(t *testing.T) {
 
 // A job that succeeds during the shutdown is not repeated.
 func TestCronFinishesDuringShutdown(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		running, stop := context.WithCancel(ctx)
 		defer stop()
 		err := newCron(sc.s[0]).Run(running, func(context.Context, *recipes.Tick) error { stop(); return nil })
@@ -243,7 +243,7 @@ func TestCronMissedTicks(t *testing.T) {
 		"all of a time": {true, 2 * cronPeriod, []int{3, 4, 5}, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
-			onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+			onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 				jobs, cron := newCronJobs(t, ctx), newCron(sc.s[0])
 				cron.CatchUp, cron.MaxDelay = c.catchUp, c.maxDelay
 				stop := jobs.start(0, cron)
@@ -277,7 +277,7 @@ func TestCronOverlap(t *testing.T) {
 		"cancel":       {recipes.OverlapCancel, false, []int{1, 2, 3}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+			onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 				jobs, cron := newCronJobs(t, ctx), newCron(sc.s[0])
 				cron.Overlap, cron.CatchUp = c.overlap, c.catchUp
 				defer jobs.start(0, cron)()
@@ -298,7 +298,7 @@ func TestCronOverlap(t *testing.T) {
 // An error or a panic is stored and logged, and the next tick runs.
 func TestCronFailures(t *testing.T) {
 	log := &logged{}
-	onStage(t, logTo(log), func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, logTo(log), func(t *testing.T, ctx context.Context, sc *scene) {
 		running, stop := context.WithCancel(ctx)
 		defer stop()
 		calls := 0
@@ -323,7 +323,7 @@ func TestCronFailures(t *testing.T) {
 
 // A release with a denser schedule does not take the past for missed ticks.
 func TestCronScheduleChanges(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		jobs := newCronJobs(t, ctx)
 		stop := jobs.start(0, recipes.NewCron(sc.s[0], cronPath, recipes.Daily(12, 0)))
 		awaitStatus(t, ctx, sc.s[0], func(st recipes.CronStatus) bool { return st.Next.Hour() == 12 })
@@ -365,7 +365,7 @@ func (s ticksAt) Next(t time.Time) time.Time {
 }
 
 func TestCronScheduleEnds(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		jobs := newCronJobs(t, ctx)
 		stop := jobs.start(0, recipes.NewCron(sc.s[0], cronPath, ticksAt{sc.s[0].Now().Add(cronPeriod)}))
 		run := jobs.next()
@@ -381,7 +381,7 @@ func TestCronScheduleEnds(t *testing.T) {
 }
 
 func TestCronBadInput(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		s := sc.s[0]
 		job := func(context.Context, *recipes.Tick) error { return nil }
 		for _, spoil := range []func(*recipes.Cron){

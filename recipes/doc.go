@@ -38,11 +38,17 @@
 // change them afterwards. Give it the *zk.Member: each call then uses the
 // member's live session, and the recipe continues after an expiry. A recipe
 // made with a *zk.Session ends with that session. Path is the znode of the
-// recipe. Znodes below it, and beside it with a suffix, belong to the recipe.
-// All methods are safe for concurrent use. What they return by value, such as a
-// [Contender] or a [Leader], is a copy. A recipe keeps a goroutine only where
-// its comment says so; in the background it removes znodes whose owner is done
-// with them.
+// recipe. Znodes below it, and its siblings with a suffix, belong to the
+// recipe. All methods are safe for concurrent use. What they return by value,
+// such as a [Contender] or a [Leader], is a copy. A recipe keeps a goroutine
+// only where its comment says so; in the background it removes znodes whose
+// owner is done with them.
+//
+// # Costs
+//
+// Each recipe states its cost on a member, where a read or a watch is local and
+// sends no message. On a client, such as a *zk.Remote, each of them is a round
+// trip to a member. So keep hot data in a [Cache] or a [Live] there.
 //
 // # Errors
 //

@@ -25,8 +25,8 @@ import (
 // do not understand each other, so they must not share a path.
 //
 // Cost: one write to become a candidate, and one to resign or to proclaim. All
-// reads are local. A candidate has two local watches and is woken once. An
-// observer has one watch.
+// reads are local on a member. A candidate has two local watches and is woken
+// once. An observer has one watch.
 //
 // If a leader is paused for longer than its lease, it keeps working until it
 // checks. So write to the tree through Leadership.Fenced, and send
@@ -301,7 +301,8 @@ func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 	}
 }
 
-// first returns the first candidate as it is at one moment; Czxid is 0 where there is none.
+// first returns the first candidate as it is at one moment; Czxid is 0 where
+// there is none.
 func (e *Election) first(ctx context.Context, s *zk.Session) (first zk.Znode, err error) {
 	err = forEachSequential(ctx, s, e.Path, func(z zk.Znode) bool {
 		_, ok := candidateLayout(base(z.Path))

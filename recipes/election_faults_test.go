@@ -19,7 +19,7 @@ import (
 
 // terms has every leadership of one path, and checks them against each other.
 type terms struct {
-	ledger
+	grantLog
 	lives map[*recipes.Leadership]context.Context // of lead's contexts
 }
 
@@ -44,7 +44,7 @@ func (g *terms) end(l *recipes.Leadership) {
 	delete(g.lives, l)
 }
 
-// run is a candidate for life.
+// run campaigns until ctx is canceled.
 func (g *terms) run(t *testing.T, ctx context.Context, e *recipes.Election, hold time.Duration) {
 	for ctx.Err() == nil {
 		e.Run(ctx, nil, func(ctx context.Context, l *recipes.Leadership) error {
@@ -60,7 +60,8 @@ func (g *terms) run(t *testing.T, ctx context.Context, e *recipes.Election, hold
 	}
 }
 
-// No two lead, whatever the network does; in the end somebody does.
+// There are never two leaders, whatever the network does, and eventually there
+// is one.
 func TestElectionNeverHasTwoLeaders(t *testing.T) {
 	seeds := size(30, 4)
 	for seed := range seeds {
@@ -108,7 +109,8 @@ func TestElectionNeverHasTwoLeaders(t *testing.T) {
 	}
 }
 
-// Candidates that are cut off and come back again and again do not delete and create their znodes for it.
+// Candidates that are partitioned and come back again and again do not delete
+// and create their znodes for it.
 func TestFlappingCandidatesKeepTheirZnodes(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		rounds := size(100, 30)
@@ -151,9 +153,9 @@ func TestFlappingCandidatesKeepTheirZnodes(t *testing.T) {
 	})
 }
 
-// The token is there with the grant, and stays when there is nobody to ask any more.
+// The token comes with the grant, and needs no quorum later.
 func TestLeadershipKeepsTokenWhenPartitioned(t *testing.T) {
-	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
+	onElectionScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *electionScene) {
 		l := lead(t, ctx, h.e[0], "a")
 		path := l.Path()
 		st, ok, err := h.s[0].Exists(ctx, path)
@@ -169,7 +171,8 @@ func TestLeadershipKeepsTokenWhenPartitioned(t *testing.T) {
 	})
 }
 
-// Asking who leads while that changes gives a leader, or says that there is none: nothing else.
+// During a change of leader, Leader returns a leader or ErrNoLeader, and no
+// other error.
 func TestLeaderQueryDuringChurn(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, time.Millisecond)
@@ -207,9 +210,10 @@ func TestLeaderQueryDuringChurn(t *testing.T) {
 	})
 }
 
-// An observer that comes late to a change sees who leads, not who came first since it looked last.
+// An observer that is late to a change sees the current leader, not an
+// intermediate one.
 func TestLateObserverSeesCurrentLeader(t *testing.T) {
-	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
+	onElectionScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *electionScene) {
 		some, stop := context.WithCancel(ctx)
 		defer stop()
 		seen, goOn := make(chan recipes.Leader), make(chan struct{})
@@ -252,13 +256,14 @@ func TestLateObserverSeesCurrentLeader(t *testing.T) {
 	})
 }
 
-// An error in the middle of a campaign leaves no candidate behind that would block all others.
+// An error in the middle of a campaign leaves no candidate behind that would
+// block all others.
 func TestFailedCampaignLeavesNoCandidate(t *testing.T) {
-	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
+	onElectionScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *electionScene) {
 		dir := h.e[0].Path
 		_, err := h.s[1].Create(ctx, dir, nil, zk.Parents)
 		must(t, err)
-		// Who may create and delete, but not look, cannot wait in line.
+		// A candidate that may create and delete, but not read, cannot wait.
 		_, err = h.s[1].SetACL(ctx, dir, []zk.ACL{{Perm: zk.PermCreate | zk.PermDelete | zk.PermAdmin, Scheme: "world", ID: "anyone"}}, zk.AnyVersion)
 		must(t, err)
 		must(t, h.c.Quiesce(ctx))
@@ -306,8 +311,8 @@ func TestElectionRecoversAfterAllAreSuspended(t *testing.T) {
 	})
 }
 
-// The leader of the ensemble dies after it has committed, before the answer: each write of an election takes effect
-// once, and leaves one znode or none.
+// The ensemble's leader dies between commit and reply. Each write of an
+// election takes effect once, and leaves at most one znode.
 func TestElectionWritesOnceWhenLeaderDies(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var l *recipes.Leadership
@@ -341,7 +346,7 @@ func TestElectionWritesOnceWhenLeaderDies(t *testing.T) {
 			eventually(t, "not committed", func() bool { return c.Member(third).Applied() > z })
 			must(t, c.Crash(ensemble))
 			c.DropForwards(at, 0)
-			must(t, soon(t, fmt.Sprint("step ", step, ": no answer"), done))
+			must(t, soon(t, fmt.Sprint("step ", step, ": no reply"), done))
 			must(t, c.Restart(ctx, ensemble))
 			must(t, c.Member(ensemble).Ready(ctx))
 			must(t, c.Quiesce(ctx))

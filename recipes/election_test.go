@@ -20,24 +20,24 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// ballot is what a Campaign has ended with.
-type ballot struct {
+// campaignResult is the result of Campaign.
+type campaignResult struct {
 	l   *recipes.Leadership
 	err error
 	at  time.Time
 }
 
-func campaigning(ctx context.Context, e *recipes.Election, value string) <-chan ballot {
-	done := make(chan ballot, 1)
+func campaigning(ctx context.Context, e *recipes.Election, value string) <-chan campaignResult {
+	done := make(chan campaignResult, 1)
 	go func() {
 		l, err := e.Campaign(ctx, []byte(value))
-		done <- ballot{l, err, time.Now()}
+		done <- campaignResult{l, err, time.Now()}
 	}()
 	return done
 }
 
 // stand campaigns and returns once the candidate is there.
-func stand(t *testing.T, ctx context.Context, e *recipes.Election, value string) <-chan ballot {
+func stand(t *testing.T, ctx context.Context, e *recipes.Election, value string) <-chan campaignResult {
 	t.Helper()
 	before := len(candidates(t, ctx, e))
 	done := campaigning(ctx, e, value)
@@ -52,7 +52,7 @@ func candidates(t *testing.T, ctx context.Context, e *recipes.Election) []recipe
 	return list
 }
 
-func elected(t *testing.T, ch <-chan ballot) *recipes.Leadership {
+func elected(t *testing.T, ch <-chan campaignResult) *recipes.Leadership {
 	t.Helper()
 	b := soon(t, "not elected", ch)
 	must(t, b.err)
@@ -67,19 +67,20 @@ func lead(t *testing.T, ctx context.Context, e *recipes.Election, value string) 
 	return elected(t, campaigning(ctx, e, value))
 }
 
-// hustings is an election of three sessions, of which the first is on a follower and the others have time to spare.
-type hustings struct {
+// electionScene is an election among three sessions. The first is on a
+// follower, and the others have long timeouts.
+type electionScene struct {
 	c  *zktest.Cluster
 	at [3]int
 	s  [3]*zk.Session
 	e  [3]*recipes.Election
 }
 
-func onHustings(t *testing.T, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, h *hustings)) {
+func onElectionScene(t *testing.T, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, h *electionScene)) {
 	t.Helper()
 	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		sc := newScene(t, ctx, c)
-		h := &hustings{c: c, at: sc.at, s: sc.s}
+		h := &electionScene{c: c, at: sc.at, s: sc.s}
 		for i, s := range h.s {
 			h.e[i] = recipes.NewElection(s, "/app/leader")
 		}
@@ -90,7 +91,7 @@ func onHustings(t *testing.T, cfg zktest.Config, fn func(t *testing.T, ctx conte
 }
 
 func TestElectionHasOneLeader(t *testing.T) {
-	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
+	onElectionScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *electionScene) {
 		_, err := h.e[0].Leader(ctx)
 		wants(t, err, recipes.ErrNoLeader)
 		if len(candidates(t, ctx, h.e[0])) != 0 {
@@ -175,9 +176,9 @@ func TestElectionArguments(t *testing.T) {
 	})
 }
 
-// What a campaign costs is what its comment says.
+// The cost of a campaign matches its comment.
 func TestElectionCost(t *testing.T) {
-	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
+	onElectionScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *electionScene) {
 		m := h.c.Member(h.at[0])
 		costs := func(what string, entries, linear int64, fn func()) {
 			t.Helper()
@@ -204,7 +205,7 @@ func TestElectionCost(t *testing.T) {
 		if n := m.Stats().Watches - watches; n != 1 {
 			t.Errorf("an observer has %d watches", n)
 		}
-		var next <-chan ballot
+		var next <-chan campaignResult
 		costs("stand", 1, 0, func() { next = stand(t, ctx, h.e[0], "c") })
 		if n := m.Stats().Watches - watches; n != 3 {
 			t.Errorf("an observer and a candidate have %d watches", n)
@@ -218,10 +219,11 @@ func TestElectionCost(t *testing.T) {
 	})
 }
 
-// However many candidates there are, a hand-over wakes one, lists nothing and takes one log entry.
+// However many candidates there are, a hand-over wakes one, lists nothing and
+// takes one log entry.
 func TestElectionManyCandidates(t *testing.T) {
 	n := testsize.Pick(200, 1000, 1000)
-	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
+	onElectionScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *electionScene) {
 		reads := func() (calls, scanned int64) {
 			synctest.Wait()
 			for _, m := range h.at {
@@ -245,7 +247,7 @@ func TestElectionManyCandidates(t *testing.T) {
 		}
 		eventually(t, "they do not all stand", func() bool { return h.c.Member(h.at[0]).Stats().Ephemerals == n+1 })
 		must(t, h.c.Quiesce(ctx))
-		if _, over := reads(); over-scanned > int64(2*n) { // who comes looks at the one before it
+		if _, over := reads(); over-scanned > int64(2*n) { // a new waiter looks only at its predecessor
 			t.Errorf("%.1f siblings looked at by each that came", float64(over-scanned)/float64(n))
 		}
 		zxid := h.s[0].LastZxid()
@@ -271,7 +273,7 @@ func TestElectionManyCandidates(t *testing.T) {
 		if r -= before; r > int64(4*n) {
 			t.Errorf("%.1f local reads for a hand-over", float64(r)/float64(n))
 		}
-		if over != scanned { // who is elected is the first: nobody is before it, and nobody looks further
+		if over != scanned { // the new leader is first, so it scans nothing
 			t.Errorf("%.1f siblings looked at for a hand-over", float64(over-scanned)/float64(n))
 		}
 		if z := h.s[0].LastZxid(); z-zxid != zk.Zxid(n) {
@@ -284,9 +286,10 @@ func TestElectionManyCandidates(t *testing.T) {
 	})
 }
 
-// Who is shown is who leads, or leads no more, whatever happens (ELEC-S3); in the end it is who leads.
+// Observe yields only current or former leaders (ELEC-S3), and finally the
+// current one.
 func TestObserveFollowsLeaders(t *testing.T) {
-	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
+	onElectionScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *electionScene) {
 		some, stop := context.WithCancelCause(ctx)
 		seen := make(chan recipes.Leader, 100)
 		ended := make(chan error, 1)
@@ -329,14 +332,14 @@ func TestObserveFollowsLeaders(t *testing.T) {
 		next("c", c.Token())
 		why := errors.New("why")
 		stop(why)
-		wants(t, soon(t, "it goes on", ended), context.Canceled, why)
+		wants(t, soon(t, "it continues", ended), context.Canceled, why)
 		must(t, c.Resign(ctx))
 	})
 }
 
 // A slow observer skips leaders, and is never shown an older one.
 func TestSlowObserverSkipsLeaders(t *testing.T) {
-	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
+	onElectionScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *electionScene) {
 		const rounds = 200
 		var all sync.WaitGroup
 		some, stop := context.WithCancel(ctx)
@@ -374,7 +377,8 @@ func TestSlowObserverSkipsLeaders(t *testing.T) {
 	})
 }
 
-// An observer whose member's session expires goes on with the next one; one that was given a session ends with it.
+// An observer on a member resumes after a session expiry. One on a session ends
+// with it.
 func TestObserveResumesAfterExpiry(t *testing.T) {
 	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
@@ -398,7 +402,7 @@ func TestObserveResumesAfterExpiry(t *testing.T) {
 		}
 		soon(t, "nothing observed", seen)
 		must(t, c.Expire(ctx, shared))
-		wants(t, soon(t, "it goes on", over), zk.ErrSessionExpired)
+		wants(t, soon(t, "it continues", over), zk.ErrSessionExpired)
 		l := lead(t, ctx, e, "x")
 		for ends == 0 {
 			if o := soon(t, "nothing observed", seen); o.Token == l.Token() {
@@ -406,15 +410,15 @@ func TestObserveResumesAfterExpiry(t *testing.T) {
 			}
 		}
 		stop()
-		wants(t, soon(t, "it goes on", over), context.Canceled)
+		wants(t, soon(t, "it continues", over), context.Canceled)
 		must(t, l.Resign(ctx))
 		residue(t, ctx, c, "/e")
 	})
 }
 
-// Candidates of other programs take part, and others are passed over.
+// Candidates of other libraries take part, and unknown children are skipped.
 func TestElectionLayouts(t *testing.T) {
-	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
+	onElectionScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *electionScene) {
 		dir := h.e[0].Path
 		const uuid = "0123abcd-0123-4567-89ab-0123456789ab"
 		for _, name := range []string{"_c_" + uuid + "-latch-", "_c_" + uuid + "-lock-", "0123456789abcdef0123456789abcdef__lock__"} {
@@ -460,10 +464,10 @@ func TestElectionLayouts(t *testing.T) {
 	})
 }
 
-// The rows of the table of reactions, for who leads and for who waits to.
+// The rows of the table of reactions, for the leader and for a candidate.
 func TestElectionEvents(t *testing.T) {
-	for name, row := range map[string]func(t *testing.T, ctx context.Context, h *hustings, l *recipes.Leadership, next <-chan ballot){
-		"the leader is suspended": func(t *testing.T, ctx context.Context, h *hustings, l *recipes.Leadership, next <-chan ballot) {
+	for name, row := range map[string]func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult){
+		"the leader is suspended": func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult) {
 			lost := stopwatch(l.Lost())
 			h.c.Isolate(h.at[0])
 			b := soon(t, "not elected", next)
@@ -476,12 +480,12 @@ func TestElectionEvents(t *testing.T) {
 			h.c.Heal()
 			must(t, b.l.Resign(ctx))
 		},
-		"the leader's session expires": func(t *testing.T, ctx context.Context, h *hustings, l *recipes.Leadership, next <-chan ballot) {
+		"the leader's session expires": func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult) {
 			must(t, h.c.Expire(ctx, h.s[0]))
 			isLost(t, l.Held, zk.ErrSuspended)
 			must(t, elected(t, next).Resign(ctx))
 		},
-		"the leader's session closes": func(t *testing.T, ctx context.Context, h *hustings, l *recipes.Leadership, next <-chan ballot) {
+		"the leader's session closes": func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult) {
 			began := time.Now()
 			must(t, h.s[0].Close())
 			n := elected(t, next)
@@ -493,7 +497,7 @@ func TestElectionEvents(t *testing.T) {
 			}
 			must(t, n.Resign(ctx))
 		},
-		"the leader's process dies": func(t *testing.T, ctx context.Context, h *hustings, l *recipes.Leadership, next <-chan ballot) {
+		"the leader's process dies": func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult) {
 			began := time.Now()
 			must(t, h.c.Crash(h.at[0]))
 			n := elected(t, next)
@@ -502,7 +506,7 @@ func TestElectionEvents(t *testing.T) {
 			}
 			must(t, n.Resign(ctx))
 		},
-		"an operator deletes the leader's znode": func(t *testing.T, ctx context.Context, h *hustings, l *recipes.Leadership, next <-chan ballot) {
+		"an operator deletes the leader's znode": func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult) {
 			must(t, h.s[1].Delete(ctx, l.Path(), zk.AnyVersion))
 			n := elected(t, next)
 			eventually(t, "not lost", func() bool { return !l.Valid() })
@@ -512,13 +516,13 @@ func TestElectionEvents(t *testing.T) {
 			isHeld(t, n.Held) // HELD-S4
 			must(t, n.Resign(ctx))
 		},
-		"an operator deletes the directory": func(t *testing.T, ctx context.Context, h *hustings, l *recipes.Leadership, next <-chan ballot) {
+		"an operator deletes the directory": func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult) {
 			must(t, h.s[1].DeleteTree(ctx, h.e[0].Path))
 			wants(t, soon(t, "it waits", next).err, recipes.ErrBroken)
 			eventually(t, "not lost", func() bool { return !l.Valid() })
 			isLost(t, l.Held, zk.ErrNoNode)
 		},
-		"the ensemble's leader changes": func(t *testing.T, ctx context.Context, h *hustings, l *recipes.Leadership, next <-chan ballot) {
+		"the ensemble's leader changes": func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult) {
 			for range 5 { // ELEC-L2, PEER-22
 				i := leader(t, ctx, h.c)
 				must(t, h.c.Member(i).TransferLeadership(ctx, ""))
@@ -530,7 +534,7 @@ func TestElectionEvents(t *testing.T) {
 			must(t, l.Resign(ctx))
 			must(t, elected(t, next).Resign(ctx))
 		},
-		"a partition shorter than the lease": func(t *testing.T, ctx context.Context, h *hustings, l *recipes.Leadership, next <-chan ballot) {
+		"a partition shorter than the lease": func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult) {
 			h.c.Isolate(h.at[0])
 			time.Sleep(h.s[0].Timeout() / 2)
 			h.c.Heal()
@@ -539,19 +543,19 @@ func TestElectionEvents(t *testing.T) {
 			must(t, l.Resign(ctx))
 			must(t, elected(t, next).Resign(ctx))
 		},
-		"a candidate's znode is deleted": func(t *testing.T, ctx context.Context, h *hustings, l *recipes.Leadership, next <-chan ballot) {
+		"a candidate's znode is deleted": func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult) {
 			must(t, h.s[1].Delete(ctx, candidates(t, ctx, h.e[1])[1].Path, zk.AnyVersion))
 			wants(t, soon(t, "it waits", next).err, recipes.ErrBroken)
 			isHeld(t, l.Held)
 			must(t, l.Resign(ctx))
 		},
-		"a candidate's session expires": func(t *testing.T, ctx context.Context, h *hustings, l *recipes.Leadership, next <-chan ballot) {
+		"a candidate's session expires": func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult) {
 			must(t, h.c.Expire(ctx, h.s[1]))
 			wants(t, soon(t, "it waits", next).err, zk.ErrSessionExpired) // PEER-09
 			isHeld(t, l.Held)
 			must(t, l.Resign(ctx))
 		},
-		"quorum is lost for longer than the lease": func(t *testing.T, ctx context.Context, h *hustings, l *recipes.Leadership, next <-chan ballot) {
+		"quorum is lost for longer than the lease": func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult) {
 			h.c.Partition([]int{0}, []int{1}, []int{2})
 			soon(t, "not lost", l.Lost())
 			time.Sleep(time.Minute)
@@ -563,7 +567,7 @@ func TestElectionEvents(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
+			onElectionScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *electionScene) {
 				l := lead(t, ctx, h.e[0], "first")
 				must(t, h.c.Quiesce(ctx))
 				next := stand(t, ctx, h.e[1], "second")
@@ -572,8 +576,8 @@ func TestElectionEvents(t *testing.T) {
 			})
 		})
 	}
-	t.Run("ctx ends", func(t *testing.T) {
-		onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
+	t.Run("ctx is canceled", func(t *testing.T) {
+		onElectionScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *electionScene) {
 			l := lead(t, ctx, h.e[0], "first")
 			must(t, h.c.Quiesce(ctx))
 			why := errors.New("why")
@@ -618,7 +622,7 @@ func TestElectionRunLeadsUntilCanceled(t *testing.T) {
 				if fail {
 					return broken
 				}
-				if calls++; calls%2 == 0 { // both say that the context has ended
+				if calls++; calls%2 == 0 { // both say that the context is canceled
 					return ctx.Err()
 				}
 				return context.Cause(ctx)
@@ -649,15 +653,15 @@ func TestElectionRunLeadsUntilCanceled(t *testing.T) {
 		}
 		why := errors.New("why")
 		stop(why)
-		wants(t, soon(t, "it goes on", done), context.Canceled, why)
+		wants(t, soon(t, "it continues", done), context.Canceled, why)
 		if l.Valid() {
 			t.Error("still leads")
 		}
-		// An error of lead's own ends it; Run can be called again (PEER-36).
+		// An error of lead ends Run, which can be called again (PEER-36).
 		fail = true
 		some, stop = context.WithCancelCause(ctx)
 		go func() { done <- e.Run(some, nil, func(context.Context, *recipes.Leadership) error { return broken }) }()
-		if err := soon(t, "it goes on", done); !errors.Is(err, broken) {
+		if err := soon(t, "it continues", done); !errors.Is(err, broken) {
 			t.Errorf("it ended with %v", err)
 		}
 		stop(nil)
@@ -667,7 +671,7 @@ func TestElectionRunLeadsUntilCanceled(t *testing.T) {
 
 // A candidate that cannot do the job rests, so that another gets it.
 func TestElectionRunBacksOff(t *testing.T) {
-	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
+	onElectionScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *electionScene) {
 		some, stop := context.WithCancel(ctx)
 		var starts []time.Time
 		done := make(chan error, 2)
@@ -704,14 +708,14 @@ func TestElectionRunBacksOff(t *testing.T) {
 		}
 		stop()
 		for range 2 {
-			wants(t, soon(t, "it goes on", done), context.Canceled)
+			wants(t, soon(t, "it continues", done), context.Canceled)
 		}
 	})
 }
 
-// A panic of lead gives the leadership up, and is the caller's.
+// A panic of lead releases the leadership, and reaches the caller.
 func TestElectionRunResignsAfterPanic(t *testing.T) {
-	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
+	onElectionScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *electionScene) {
 		func() {
 			defer func() {
 				if v := recover(); v != "lead" {
@@ -726,7 +730,7 @@ func TestElectionRunResignsAfterPanic(t *testing.T) {
 
 // Everything can be called from within lead and from within an observer's loop.
 func TestElectionCallsAreReentrant(t *testing.T) {
-	onHustings(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *hustings) {
+	onElectionScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *electionScene) {
 		e := h.e[0]
 		enough := errors.New("enough")
 		err := e.Run(ctx, []byte("a"), func(ctx context.Context, l *recipes.Leadership) error { // PEER-18
@@ -747,7 +751,7 @@ func TestElectionCallsAreReentrant(t *testing.T) {
 			own := ctx
 			ctx = context.WithoutCancel(ctx)
 			must(t, l.Resign(ctx))
-			eventually(t, "lead's context goes on", func() bool { return own.Err() != nil })
+			eventually(t, "lead's context continues", func() bool { return own.Err() != nil })
 			must(t, lead(t, ctx, h.e[0], "c").Resign(ctx))
 			return enough
 		})
@@ -760,7 +764,8 @@ func TestElectionCallsAreReentrant(t *testing.T) {
 	})
 }
 
-// A leader whose function returns at once does not keep the ensemble busy with its elections.
+// A leader whose function returns at once does not keep the ensemble busy with
+// its elections.
 func TestElectionRunDoesNotSpin(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		some, cancel := context.WithTimeout(ctx, 10*time.Second)

@@ -13,8 +13,8 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// Run lets one process at a time do a job. It calls lead in the process that is elected, with a context that ends when the
-// leadership is lost.
+// Run lets one process at a time do a job. It calls lead in the process that is
+// elected, with a context that ends when the leadership is lost.
 func ExampleElection_Run() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -32,7 +32,7 @@ func ExampleElection_Run() {
 			return err
 		}
 		fmt.Printf("%s leads\n", who.Value)
-		// What is written under the guard is written by the leader, or not at all.
+		// A guarded write succeeds only while this process leads.
 		s := l.Session()
 		if _, err := s.Txn(ctx, l.Guard(), zk.OpCreate("/app/schedule", nil, zk.Persistent)); err != nil {
 			return err
@@ -46,7 +46,8 @@ func ExampleElection_Run() {
 	// enough
 }
 
-// Campaign returns the leadership itself, for programs that do not put their work into one function.
+// Campaign returns the leadership itself, for programs that do not put their
+// work into one function.
 func ExampleElection_Campaign() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})
@@ -78,7 +79,8 @@ func ExampleElection_Campaign() {
 	// recipes: no leader
 }
 
-// Observe tells every process who leads, so that it can send its requests there.
+// Observe tells every process who leads, so that it can send its requests
+// there.
 func ExampleElection_Observe() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})

@@ -13,7 +13,8 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// Settled returns once nobody has come or gone for a while. So you see a start of many instances as one change.
+// Settled returns once nobody has come or gone for a while. So you see a start
+// of many instances as one change.
 func ExampleGroup_Settled() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})
@@ -47,7 +48,8 @@ func ExampleGroup_Settled() {
 	// bob
 }
 
-// There are two ways to share items. Deal gives everybody equally many. Rendezvous moves few of them when somebody comes or goes.
+// There are two ways to share items. Deal gives everybody equally many.
+// Rendezvous moves few of them when somebody comes or goes.
 func ExampleDeal() {
 	items := []string{"s0", "s1", "s2", "s3"}
 	fmt.Println(recipes.Deal([]string{"ann", "bob"}, items))

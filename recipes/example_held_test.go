@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// Work that goes on after its caller has released the lock keeps a handle of its own.
+// Work that outlives its caller's release keeps a handle of its own.
 func ExampleHeld_Retain() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})
@@ -78,7 +78,8 @@ func ExampleHeld_Context() {
 	// true true
 }
 
-// After a crash the lock stays closed for a while, because the dead holder may still have requests on their way.
+// After a crash the lock stays unavailable for a while, because the dead holder
+// may still have requests in flight.
 func ExampleLock_grace() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})
@@ -97,7 +98,7 @@ func ExampleLock_grace() {
 		log.Fatal(err)
 	}
 	gone := time.Now()
-	if err := s.Close(); err != nil { // it goes without a release
+	if err := s.Close(); err != nil { // it ends without a release
 		log.Fatal(err)
 	}
 
@@ -135,7 +136,7 @@ func ExampleBackoff_Wait() {
 			break
 		}
 		if err := retry.Wait(ctx, attempt); err != nil {
-			log.Fatal(err) // ctx has ended
+			log.Fatal(err) // ctx is canceled
 		}
 	}
 
@@ -146,7 +147,7 @@ func ExampleBackoff_Wait() {
 	// 3 <nil>
 }
 
-// Whatever you write through Fenced depends on the lock, whichever recipe writes it.
+// Every write through Fenced depends on the lock, whichever recipe makes it.
 func ExampleHeld_Fenced() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})
@@ -168,7 +169,7 @@ func ExampleHeld_Fenced() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	if err := lock.Break(ctx, line[0]); err != nil { // an operator takes it away
+	if err := lock.Break(ctx, line[0]); err != nil { // an operator force-releases it
 		log.Fatal(err)
 	}
 	_, _, err = reports.Add(ctx, 1)

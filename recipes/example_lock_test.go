@@ -13,7 +13,8 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// Many can read at the same time, but only one can write. A writer can go on reading without letting in another writer.
+// Many can read at the same time, but only one can write. A writer can continue
+// reading without letting in another writer.
 func ExampleRWLock() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{}) // volatile, an ensemble of one
@@ -51,7 +52,8 @@ func ExampleRWLock() {
 	// a writer beside readers: recipes: held by another client
 }
 
-// LockAll takes several locks at once. The order in which you name them does not matter, and there is no deadlock.
+// LockAll takes several locks at once. The order in which you name them does
+// not matter, and there is no deadlock.
 func ExampleLockAll() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})
@@ -149,7 +151,8 @@ func ExampleSemaphore_SetLimit() {
 	// both are in: true
 }
 
-// All instances start the same job. One of them does it, and for an hour no other.
+// All instances start the same job. One of them does it, and for an hour no
+// other.
 func ExampleTimedLease() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})
@@ -173,7 +176,7 @@ func ExampleTimedLease() {
 	// host a renews: <nil> true
 }
 
-// You can ask a holder to give back its lock.
+// You can ask a holder to release its lock.
 func ExampleRevoke() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})

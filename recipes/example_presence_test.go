@@ -13,7 +13,8 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// This znode says that the process is there. If somebody deletes it, it comes back with the newest data.
+// This znode says that the process is there. If somebody deletes it, it comes
+// back with the newest data.
 func ExamplePresence() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{}) // volatile, an ensemble of one
@@ -55,7 +56,8 @@ func ExamplePresence() {
 	// stopped: <nil> false
 }
 
-// This znode outlives a restart of its process. If the process does not come back, it goes after its time to live.
+// This znode outlives a restart of its process. If the process does not return,
+// the znode expires.
 func ExampleTTLPresence() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})
@@ -69,7 +71,7 @@ func ExampleTTLPresence() {
 	if err := p.Start(ctx); err != nil {
 		log.Fatal(err)
 	}
-	if err := p.Stop(ctx); err != nil { // the process ends, and begins anew within the time
+	if err := p.Stop(ctx); err != nil { // the process restarts within the time to live
 		log.Fatal(err)
 	}
 	s, err := m.Session(ctx)
@@ -108,7 +110,7 @@ func ExampleGroup() {
 		for _, member := range members {
 			fmt.Printf("%s is %s\n", member.ID, member.Data)
 		}
-		break // or go on: each change is yielded
+		break // or continue: each change is yielded
 	}
 	if err := errors.Join(ann.Stop(ctx), bob.Stop(ctx)); err != nil {
 		log.Fatal(err)
@@ -122,7 +124,8 @@ func ExampleGroup() {
 	// 0 <nil>
 }
 
-// All who take part share the items. Here there is only one member, so it has them all.
+// The members share the shards. Here there is only one member, so it has them
+// all.
 func ExamplePartitioner() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -144,7 +147,7 @@ func ExamplePartitioner() {
 	}()
 	err = p.Run(ctx, func(ctx context.Context, item string, h *recipes.Held) error {
 		working <- item
-		<-ctx.Done() // until the item is another's, or the end
+		<-ctx.Done() // until the shard moves, or Run stops
 		return nil
 	})
 	fmt.Println(err, p.Owned())
@@ -189,7 +192,7 @@ func ExampleRegistry() {
 	// 0 <nil>
 }
 
-// A provider picks an instance for each call, and passes over one that keeps failing.
+// A provider picks an instance for each call, and skips one that keeps failing.
 func ExampleProvider() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})

@@ -45,7 +45,7 @@ func ExampleQueue_PutAt() {
 	// false <nil> 1
 }
 
-// You can take back an item with an id, as long as nobody has received it.
+// You can remove a job by its id, as long as nobody has received it.
 func ExampleQueue_PutID() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})
@@ -73,7 +73,7 @@ func ExampleQueue_PutID() {
 	// a pear <nil>
 }
 
-// PutAll puts several items next to each other, or none.
+// PutAll puts several jobs next to each other, or none.
 func ExampleQueue_PutAll() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})
@@ -126,7 +126,8 @@ func ExampleQueue_maxItems() {
 	// <nil>
 }
 
-// Take removes an item before it returns it. You need not acknowledge it, and nobody gets it again.
+// Take removes a job before it returns it. You need not acknowledge it, and
+// nobody gets it again.
 func ExampleQueue_Take() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})

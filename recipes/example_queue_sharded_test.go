@@ -23,7 +23,7 @@ func ExampleShardedQueue() {
 	defer m.Close()
 
 	jobs := recipes.NewShardedQueue[string](m, "/jobs")
-	jobs.Threshold = 2 // so that three items need two shards
+	jobs.Threshold = 2 // so that three jobs need two shards
 	for _, job := range []string{"a", "b", "c"} {
 		if err := jobs.Put(ctx, job); err != nil {
 			log.Fatal(err)
@@ -36,7 +36,7 @@ func ExampleShardedQueue() {
 	shards, _, err := s.Children(ctx, "/jobs")
 	fmt.Println(len(shards), "shards", err)
 
-	// What is in one shard comes in its order, what is in two does not.
+	// Jobs of one shard arrive in order, and jobs of different shards need not.
 	for range 3 {
 		msg, err := jobs.Receive(ctx)
 		if err != nil {
@@ -68,7 +68,8 @@ func ExampleQueue_layout() {
 		log.Fatal(err)
 	}
 
-	// A program with Curator's DistributedPriorityQueue receives what is put here. It needs the lockPath /mail-locks.
+	// A program with Curator's DistributedPriorityQueue receives what is put
+	// here. It needs the lockPath /mail-locks.
 	mail := recipes.NewQueue[string](m, "/mail")
 	mail.Layout = recipes.Curator
 	if err := mail.PutPriority(ctx, "hello", 5); err != nil {

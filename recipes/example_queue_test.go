@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// An item stays in the queue until a consumer has acknowledged it.
+// A job stays in the queue until a consumer has acknowledged it.
 func ExampleQueue() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -34,7 +34,7 @@ func ExampleQueue() {
 		log.Fatal(err)
 	}
 
-	// Received is not gone: it is acknowledged once it is done, or received again.
+	// A received job is delivered again unless it is acknowledged.
 	for msg, err := range outbox.Messages(ctx) {
 		if err != nil {
 			log.Fatal(err)
@@ -53,7 +53,7 @@ func ExampleQueue() {
 	// cat bye
 }
 
-// The result is stored if, and only if, the item is removed.
+// The result is stored if, and only if, the job is removed.
 func ExampleMessage_AckWith() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

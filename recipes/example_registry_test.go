@@ -27,7 +27,7 @@ func ExampleRegistry_Watch() {
 	}
 	for instances, err := range r.Watch(ctx, "search") {
 		if err != nil {
-			log.Fatal(err) // a *recipes.DecodeError could be logged: the stream goes on
+			log.Fatal(err) // a *recipes.DecodeError could be logged: the stream continues
 		}
 		if len(instances) == 0 {
 			fmt.Println("nobody")

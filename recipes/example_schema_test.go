@@ -87,7 +87,8 @@ func ExampleModel() {
 	// true
 }
 
-// A new release needs changes in the tree. They are made once, whichever instance starts first.
+// A new release needs changes in the tree. They are made once, whichever
+// instance starts first.
 func ExampleMigrate() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})
@@ -112,7 +113,7 @@ func ExampleMigrate() {
 	}
 	greeting, _, err := recipes.NewValue[string](m, "/app/greeting").Get(ctx)
 	fmt.Println(greeting, err)
-	err = recipes.Migrate(ctx, m, "/migrations/app", steps[1:]...) // what was done is not left out
+	err = recipes.Migrate(ctx, m, "/migrations/app", steps[1:]...) // keep the steps that were applied
 	fmt.Println(errors.Is(err, recipes.ErrMismatch))
 
 	// Output:
@@ -120,8 +121,8 @@ func ExampleMigrate() {
 	// true
 }
 
-// Rules can be stored in the tree, as Curator does it. They only name the functions that check data, and the program provides
-// these.
+// Rules can be stored in the tree, as Curator does it. They only name the
+// functions that check data, and the program provides these.
 func ExampleSchemaJSON() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})

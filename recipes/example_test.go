@@ -12,7 +12,8 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// A lock keeps others out until it is released. The same code works on any member of an ensemble.
+// A lock keeps others out until it is released. The same code works on any
+// member of an ensemble.
 func ExampleLock() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{}) // volatile, an ensemble of one
@@ -46,7 +47,8 @@ func ExampleLock() {
 	// without it: true
 }
 
-// Do takes care of the release, and ends the function's context when the lock is lost.
+// Do takes care of the release, and ends the function's context when the lock
+// is lost.
 func ExampleLock_Do() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})
@@ -57,7 +59,7 @@ func ExampleLock_Do() {
 
 	lock := recipes.NewLock(m, "/app/report")
 	err = lock.Do(ctx, func(ctx context.Context, h *recipes.Held) error {
-		// An operator takes the lock away.
+		// An operator force-releases the lock.
 		line, err := lock.Contenders(ctx)
 		if err != nil {
 			return err
@@ -65,7 +67,7 @@ func ExampleLock_Do() {
 		if err := lock.Break(ctx, line[0]); err != nil {
 			return err
 		}
-		<-ctx.Done() // what works here stops
+		<-ctx.Done() // stop the work here
 		return nil
 	})
 	fmt.Println(errors.Is(err, recipes.ErrLost), errors.Is(err, zk.ErrNoNode))

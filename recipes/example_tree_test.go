@@ -12,7 +12,8 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// With a Tree you can read and write znodes, and there is no session to look after.
+// With a Tree you can read and write znodes, and there is no session to look
+// after.
 func ExampleTree() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})
@@ -50,7 +51,8 @@ func ExampleRate() {
 	// false <nil>
 }
 
-// The present configuration is always at hand, without waiting and without an error.
+// The current configuration is always available, without waiting and without an
+// error.
 func ExampleValue_Live() {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
@@ -78,7 +80,7 @@ func ExampleValue_Live() {
 	// 8
 }
 
-// Do takes any right and gives it back. Here it is a unit of a semaphore.
+// Do acquires and releases any kind of lock. Here it is a unit of a semaphore.
 func ExampleDo() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})

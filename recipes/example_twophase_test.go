@@ -61,7 +61,8 @@ func ExampleTwoPhase() {
 	// autumn false <nil>
 }
 
-// After a restart a coordinator finds what it has proposed, and deletes it when all have carried it out.
+// After a restart a coordinator finds what it has proposed, and deletes it when
+// all have carried it out.
 func ExampleTwoPhase_Find() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})

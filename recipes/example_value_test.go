@@ -64,7 +64,7 @@ func ExampleCounter() {
 	_, id, err := orders.Add(ctx, 1)
 	fmt.Println("order", id, err)
 
-	// A block is a range of one's own: no message for each number.
+	// A block is a private range, so its numbers cost no message.
 	block, err := orders.Block(ctx, 3)
 	if err != nil {
 		log.Fatal(err)
@@ -110,7 +110,8 @@ func ExampleLatch() {
 	// all three are ready
 }
 
-// This transaction changes both accounts or none, and nobody can come in between.
+// This transaction changes both accounts or none, and nobody can come in
+// between.
 func ExampleAtomically() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})
@@ -158,7 +159,8 @@ func ExampleAtomically() {
 	// not enough money
 }
 
-// You can read this copy of a subtree at any time, and it tells you what has changed.
+// You can read this copy of a subtree at any time, and it tells you what has
+// changed.
 func ExampleCache() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})
@@ -235,7 +237,7 @@ func ExampleValue_SetIf() {
 	// true
 }
 
-// This state moves on from one number to the next, whoever moves it, and others can watch it.
+// Any process can advance this state by one step, and others can watch it.
 func ExampleCounter_CompareAndSwap() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{})

@@ -13,7 +13,8 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// This worker is told to stop during its last job. A job that fails is put aside.
+// This worker is stopped during its last job. A job that keeps failing moves to
+// the dead-letter queue.
 func ExampleQueue_Work() {
 	ctx, stop := context.WithCancel(context.Background())
 	m, err := zk.Open(ctx, zk.Config{}) // one member, in memory
@@ -47,7 +48,7 @@ func ExampleQueue_Work() {
 	// 0 left, 1 put aside
 }
 
-// This job goes on even if its lock is taken away.
+// This job resumes after its lock is force-released.
 func ExampleAgain() {
 	ctx := context.Background()
 	m, err := zk.Open(ctx, zk.Config{}) // one member, in memory
@@ -63,7 +64,7 @@ func ExampleAgain() {
 			}
 			line, err := lock.Contenders(ctx)
 			if err == nil {
-				err = lock.Break(ctx, line[0]) // an operator takes the lock away
+				err = lock.Break(ctx, line[0]) // an operator force-releases the lock
 			}
 			<-ctx.Done()
 			return err
@@ -73,7 +74,8 @@ func ExampleAgain() {
 	// Output: 2 <nil>
 }
 
-// If an error only says that the program was told to stop, there is nothing to log.
+// If an error only says that the program was told to stop, there is nothing to
+// log.
 func ExampleEnded() {
 	ctx, stop := context.WithCancel(context.Background())
 	m, err := zk.Open(ctx, zk.Config{})

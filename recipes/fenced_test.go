@@ -14,8 +14,9 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Every recipe can be used under a right. Once that is lost, nothing of any of them is written: each ends soon, with ErrLost, and takes the refusal
-// for no conflict. Those that only read go on (HELD-S6).
+// Every recipe works on a fenced session. After the lock is lost, each write
+// fails soon with ErrLost, and is not retried as a conflict. Reads still work
+// (HELD-S6).
 func TestFencedRecipesFailAfterLoss(t *testing.T) {
 	reads := map[string]bool{"OpenQueue": true, "Atomically": true, "NewCache": true, "NewValue": true, "Migrate": true, "NewLatch": true} // the latter two the second time
 	for _, how := range []struct {
@@ -62,8 +63,8 @@ func TestFencedRecipesFailAfterLoss(t *testing.T) {
 	}
 }
 
-// A right that is taken away in the middle of its holder's writes, as far as nobody has noticed: the first refusal is ErrLost already, also where the right has
-// several znodes.
+// A grant is force-released between its holder's writes. The first rejected
+// write returns ErrLost, also if the grant has several znodes.
 func TestFencedWriteDetectsLoss(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, far := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(1))
@@ -94,7 +95,8 @@ func TestFencedWriteDetectsLoss(t *testing.T) {
 	})
 }
 
-// A right that was got under another one: what is written under it depends on both, and it can be given back when the outer one is lost.
+// Writes under nested grants depend on both. The inner grant can be released
+// after the outer one is lost.
 func TestNestedFencesNeedBothLocks(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, far := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(1))
@@ -122,7 +124,7 @@ func TestNestedFencesNeedBothLocks(t *testing.T) {
 			_, _, err = value.Get(ctx)
 			must(t, err)
 			must(t, inner.Release(ctx))
-			must(t, acquire(t, ctx, recipes.NewLock(far, "/inner")).Release(ctx)) // nothing is left in its line
+			must(t, acquire(t, ctx, recipes.NewLock(far, "/inner")).Release(ctx)) // nothing is left in its wait queue
 			must(t, h.Release(ctx))
 		}
 		if names := below(t, ctx, c.Member(0), "/inner"); len(names) != 0 {
@@ -131,7 +133,8 @@ func TestNestedFencesNeedBothLocks(t *testing.T) {
 	})
 }
 
-// A queue's workers end with the right that they work under, give back what they have, and what is published under it can be taken back.
+// A queue's workers stop with the grant that fences them, and release their
+// jobs. A presence under that grant can still be removed.
 func TestFencedWorkStopsAfterLoss(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
@@ -152,7 +155,7 @@ func TestFencedWorkStopsAfterLoss(t *testing.T) {
 		must(t, recipes.NewLock(c.Member(1), "/right").Break(ctx, recipes.Contender{Path: h.Path(), Token: h.Token()}))
 		close(finish)
 		must(t, recipes.NewQueue[int](c.Member(1), "/q").Put(ctx, 2)) // which wakes the other one
-		wants(t, soon(t, "they work without the right", done), recipes.ErrLost)
+		wants(t, soon(t, "they work without the grant", done), recipes.ErrLost)
 		for want := range 2 {
 			item, err := recipes.NewQueue[int](c.Member(2), "/q").Take(ctx)
 			if must(t, err); item != want+1 {

@@ -21,16 +21,16 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// call is a way to get a right.
+// call acquires a grant.
 type call = func(ctx context.Context) (*recipes.Held, error)
 
-// exclusion is a recipe in use by two who keep each other out: what the one holds the other has to wait for.
+// exclusion is a use of a recipe in which a holder keeps a waiter out.
 type exclusion struct {
 	name         string
 	holds, waits func(s *zk.Session) call
-	tries        func(s *zk.Session) call // what waits, without waiting; may be nil
-	znodes       [2]int                   // of who holds, and of who waits
-	line         string                   // where a foreign child may be
+	tries        func(s *zk.Session) call // the non-blocking form of waits; may be nil
+	znodes       [2]int                   // of the holder, and of the waiter
+	waitDir      string                   // where a foreign child may be
 	waitersShare bool                     // waiters do not exclude each other
 }
 
@@ -64,21 +64,21 @@ var exclusions = []exclusion{
 		holds:  func(s *zk.Session) call { return appLock(s).Acquire },
 		waits:  func(s *zk.Session) call { return appLock(s).Acquire },
 		tries:  func(s *zk.Session) call { return appLock(s).TryAcquire },
-		znodes: [2]int{1, 1}, line: "/app/lock",
+		znodes: [2]int{1, 1}, waitDir: "/app/lock",
 	},
 	{
 		name:   "a reader waits for a writer",
 		holds:  func(s *zk.Session) call { return rwLock(s).Lock },
 		waits:  func(s *zk.Session) call { return rwLock(s).RLock },
 		tries:  func(s *zk.Session) call { return rwLock(s).TryRLock },
-		znodes: [2]int{1, 1}, line: "/app/lock/rw", waitersShare: true,
+		znodes: [2]int{1, 1}, waitDir: "/app/lock/rw", waitersShare: true,
 	},
 	{
 		name:   "a writer waits for a reader",
 		holds:  func(s *zk.Session) call { return rwLock(s).RLock },
 		waits:  func(s *zk.Session) call { return rwLock(s).Lock },
 		tries:  func(s *zk.Session) call { return rwLock(s).TryLock },
-		znodes: [2]int{1, 1}, line: "/app/lock/rw",
+		znodes: [2]int{1, 1}, waitDir: "/app/lock/rw",
 	},
 	{
 		name: "a writer waits for one that was downgraded",
@@ -93,36 +93,36 @@ var exclusions = []exclusion{
 		},
 		waits:  func(s *zk.Session) call { return rwLock(s).Lock },
 		tries:  func(s *zk.Session) call { return rwLock(s).TryLock },
-		znodes: [2]int{1, 1}, line: "/app/lock/rw",
+		znodes: [2]int{1, 1}, waitDir: "/app/lock/rw",
 	},
 	{
 		name:   "all locks wait for one of them",
 		holds:  func(s *zk.Session) call { return lockAll(s, "/app/lock/a", "/app/lock/c") },
 		waits:  func(s *zk.Session) call { return lockAll(s, "/app/lock/d", "/app/lock/b", "/app/lock/c") },
-		znodes: [2]int{2, 3}, line: "/app/lock/c",
+		znodes: [2]int{2, 3}, waitDir: "/app/lock/c",
 	},
 	{
 		name:   "a semaphore of one",
 		holds:  func(s *zk.Session) call { return semaphore(s, 1).Acquire },
 		waits:  func(s *zk.Session) call { return semaphore(s, 1).Acquire },
 		tries:  func(s *zk.Session) call { return semaphore(s, 1).TryAcquire },
-		znodes: [2]int{1, 1}, line: "/app/lock/sem/locks",
+		znodes: [2]int{1, 1}, waitDir: "/app/lock/sem/locks",
 	},
 	{
 		name:   "several units of a semaphore",
 		holds:  func(s *zk.Session) call { return units(s, 4, 3) },
 		waits:  func(s *zk.Session) call { return units(s, 4, 2) },
-		znodes: [2]int{3, 1}, line: "/app/lock/sem/locks",
+		znodes: [2]int{3, 1}, waitDir: "/app/lock/sem/locks",
 	},
 }
 
-// joins starts a call and returns once its znodes stand in line.
+// joins starts a call and returns once its znodes are in the wait queue.
 func (sc *scene) joins(t *testing.T, ctx context.Context, i, znodes int, fn call) <-chan attempt {
 	t.Helper()
 	must(t, sc.c.Quiesce(ctx))
 	n := sc.c.Member(sc.at[i]).Stats().Ephemerals
 	done := start(ctx, fn)
-	eventually(t, "nobody has joined the line", func() bool { return sc.c.Member(sc.at[i]).Stats().Ephemerals >= n+znodes })
+	eventually(t, "nobody has joined the wait queue", func() bool { return sc.c.Member(sc.at[i]).Stats().Ephemerals >= n+znodes })
 	synctest.Wait()
 	return done
 }
@@ -150,9 +150,10 @@ func (sc *scene) none(t *testing.T, ctx context.Context, i int) {
 	eventually(t, "something of it is left", func() bool { return len(sc.znodes(t, ctx, i)) == 0 })
 }
 
-// rightReactions is the table "What happens by default" of docs/spec/recipes.md, for everybody who waits and holds. The
-// first session is the one that something happens to.
-var rightReactions = []struct {
+// grantReactions is the table "What happens by default" of
+// docs/spec/recipes.md, for every kind of waiter and holder. The events hit the
+// first session.
+var grantReactions = []struct {
 	event string
 	who   string
 	fn    func(t *testing.T, ctx context.Context, sc *scene, x exclusion)
@@ -167,7 +168,7 @@ var rightReactions = []struct {
 		sc.active(t, 0)
 		waiting(t, next)
 		if now := sc.znodes(t, ctx, 0); len(now) != len(place) || now[0].Path != place[0].Path {
-			t.Fatalf("in line: %+v", now)
+			t.Fatalf("in the wait queue: %+v", now)
 		}
 		must(t, h.Release(ctx))
 		must(t, granted(t, next).Release(ctx))
@@ -195,7 +196,7 @@ var rightReactions = []struct {
 		sc.c.Heal()
 		sc.active(t, 0)
 		must(t, sc.s[0].Err())
-		isLost(t, h, zk.ErrSuspended) // for good
+		isLost(t, h, zk.ErrSuspended) // permanently
 		must(t, granted(t, next).Release(ctx))
 		sc.none(t, ctx, 0)
 	}},
@@ -292,7 +293,7 @@ var rightReactions = []struct {
 		sc.c.Heal()
 		must(t, granted(t, next).Release(ctx))
 	}},
-	{"ctx ends", "waits", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
+	{"ctx is canceled", "waits", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
 		for _, cut := range []bool{false, true} {
 			h := granted(t, start(ctx, x.holds(sc.s[1])))
 			some, cancel := context.WithCancelCause(ctx)
@@ -317,11 +318,11 @@ var rightReactions = []struct {
 				}
 				sc.c.Heal()
 			}
-			must(t, granted(t, after).Release(ctx)) // PEER-07, PEER-29: nothing of it is in anybody's way
+			must(t, granted(t, after).Release(ctx)) // PEER-07, PEER-29: it has left nothing that blocks
 			sc.none(t, ctx, 0)
 		}
 	}},
-	{"ctx ends", "holds", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
+	{"ctx is canceled", "holds", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
 		for _, get := range x.calls(x.holds) {
 			some, cancel := context.WithCancel(ctx)
 			h := granted(t, start(some, get(sc.s[0])))
@@ -385,7 +386,7 @@ var rightReactions = []struct {
 		for i := range x.znodes[0] {
 			h := granted(t, start(ctx, x.holds(sc.s[0])))
 			next := sc.joins(t, ctx, 1, x.znodes[1], x.waits(sc.s[1]))
-			must(t, sc.s[0].Delete(ctx, sc.znodes(t, ctx, 0)[i].Path, zk.AnyVersion)) // answered once it is applied here
+			must(t, sc.s[0].Delete(ctx, sc.znodes(t, ctx, 0)[i].Path, zk.AnyVersion)) // acknowledged once it is applied here
 			isLost(t, h, zk.ErrNoNode)                                                // HELD-L1
 			_, err := sc.s[1].Txn(ctx, h.Guards()...)
 			wants(t, err, zk.ErrGuard) // HELD-S3: of whichever znode
@@ -418,11 +419,11 @@ var rightReactions = []struct {
 		must(t, n.Release(ctx))
 	}},
 	{"foreign child", "both", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
-		if path, ok := strings.CutSuffix(x.line, "/locks"); ok {
+		if path, ok := strings.CutSuffix(x.waitDir, "/locks"); ok {
 			containers(t, ctx, sc.s[2], path) // a semaphore writes its limit there
 		}
 		foreign := func(name string) { // PEER-15
-			_, err := sc.s[2].Create(ctx, x.line+"/"+name, nil, zk.Ephemeral|zk.Sequential|zk.Parents)
+			_, err := sc.s[2].Create(ctx, x.waitDir+"/"+name, nil, zk.Ephemeral|zk.Sequential|zk.Parents)
 			must(t, err)
 		}
 		foreign("x-")
@@ -462,7 +463,7 @@ var rightReactions = []struct {
 		must(t, sc.c.Member(sc.at[2]).Restore(ctx, &backup))
 		wants(t, soon(t, "still waiting", next).err, zk.ErrSessionExpired) // all sessions end
 		soon(t, "not lost", before.Lost())
-		wants(t, before.Err(), recipes.ErrLost) // by its znode's end or its session's, whichever is heard of first
+		wants(t, before.Err(), recipes.ErrLost) // by the deletion of its znode or the end of its session, whichever it sees first
 		for _, s := range sc.s {
 			wants(t, soon(t, "still alive", start(ctx, x.waits(s))).err, zk.ErrSessionExpired)
 		}
@@ -490,7 +491,7 @@ var rightReactions = []struct {
 		for _, m := range sc.at {
 			must(t, sc.c.Member(m).Ready(ctx))
 		}
-		h := granted(t, start(ctx, x.waits(session(t, ctx, sc.c.Member(sc.at[1]))))) // PEER-33: what the dead held comes back
+		h := granted(t, start(ctx, x.waits(session(t, ctx, sc.c.Member(sc.at[1]))))) // PEER-33: the dead holders' grants are freed
 		must(t, h.Release(ctx))
 	}},
 	{"free or not", "tries", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
@@ -522,12 +523,12 @@ func some(recipe, event int) bool {
 
 func TestGrantReactions(t *testing.T) {
 	for i, x := range exclusions {
-		for j, r := range rightReactions {
+		for j, r := range grantReactions {
 			if !some(i, j) {
 				continue
 			}
 			t.Run(fmt.Sprintf("%s/%s, who %s", x.name, r.event, r.who), func(t *testing.T) {
-				onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+				onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 					r.fn(t, ctx, sc, x)
 				})
 			})
@@ -535,7 +536,8 @@ func TestGrantReactions(t *testing.T) {
 	}
 }
 
-// Wherever a context ends, there is a right or an error, and with the error nothing else (PEER-10, PEER-29).
+// Wherever ctx is canceled, the call returns a grant or an error, and an error
+// leaves no znode (PEER-10, PEER-29).
 func TestGrantCanceledAtEachStep(t *testing.T) {
 	step := 1500 * time.Microsecond
 	if testing.Short() {
@@ -543,7 +545,7 @@ func TestGrantCanceledAtEachStep(t *testing.T) {
 	}
 	for _, x := range exclusions {
 		t.Run(x.name, func(t *testing.T) {
-			onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+			onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 				for _, busy := range []bool{false, true} {
 					for i, get := range x.calls(x.holds, x.waits) {
 						var h *recipes.Held
@@ -573,7 +575,7 @@ func TestGrantCanceledAtEachStep(t *testing.T) {
 						if outcomes[false] == 0 || !busy && outcomes[true] == 0 {
 							t.Errorf("outcomes %v", outcomes)
 						}
-						sc.none(t, ctx, 0) // PEER-29, SEM-L2: neither a place in line nor a lease
+						sc.none(t, ctx, 0) // PEER-29, SEM-L2: neither a place in the wait queue nor a lease
 						if busy {
 							must(t, h.Verify(ctx))
 							must(t, h.Release(ctx))
@@ -585,11 +587,12 @@ func TestGrantCanceledAtEachStep(t *testing.T) {
 	}
 }
 
-// Whatever answer is lost, there is one contender, and the call knows of it (PEER-04).
+// Whichever reply is lost, there is one contender, and the call knows it
+// (PEER-04).
 func TestGrantSurvivesLostReplies(t *testing.T) {
 	for _, x := range exclusions {
 		t.Run(x.name, func(t *testing.T) {
-			onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+			onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 				for n := range 6 {
 					for i, get := range x.calls(x.holds) {
 						sc.c.DropForwards(sc.at[0], n)
@@ -638,7 +641,7 @@ var lockFaults = map[string]func(t *testing.T, ctx context.Context, sc *scene, r
 		must(t, sc.c.Restart(ctx, l))
 		must(t, sc.c.Member(l).Ready(ctx))
 	},
-	"lose answers": func(_ *testing.T, _ context.Context, sc *scene, r *rand.Rand) {
+	"lose replies": func(_ *testing.T, _ context.Context, sc *scene, r *rand.Rand) {
 		sc.c.DropForwards(sc.at[0], 1+r.IntN(4))
 	},
 	"change leader": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
@@ -658,7 +661,7 @@ var lockFaults = map[string]func(t *testing.T, ctx context.Context, sc *scene, r
 	},
 	"snapshot": func(t *testing.T, ctx context.Context, sc *scene, _ *rand.Rand) {
 		sc.c.Isolate(sc.at[0])
-		outgrow(t, ctx, sc.c, sc.at[0], sc.s[1])
+		forceSnapshot(t, ctx, sc.c, sc.at[0], sc.s[1])
 	},
 }
 
@@ -679,8 +682,9 @@ func faultScene(t *testing.T, ctx context.Context, c *zktest.Cluster) *scene {
 	return sc
 }
 
-// Whatever goes wrong at whatever step of whichever call: there is a right or an error, a right that was got is not valid
-// beside another, whoever waits is let in, and nothing is left (PEER-05, PEER-10, PEER-29).
+// Whatever fails at any step of any call, the result is a grant or an error. No
+// two grants are valid at once, waiters are granted, and nothing is left
+// (PEER-05, PEER-10, PEER-29).
 func TestGrantSurvivesFaults(t *testing.T) {
 	rounds := size(20, 1)
 	if testing.Short() {
@@ -699,11 +703,11 @@ func TestGrantSurvivesFaults(t *testing.T) {
 						what := []string{"hold", "wait", "wait for who leaves", "release"}[round%4]
 						r := rand.New(rand.NewPCG(uint64(round), uint64(len(name)+100*len(x.name))))
 						sc := faultScene(t, ctx, c)
-						var rival, mine *recipes.Held
+						var competitor, mine *recipes.Held
 						call := x.holds(sc.s[0])
 						switch what {
 						case "wait", "wait for who leaves":
-							call, rival = x.waits(sc.s[0]), granted(t, start(ctx, x.holds(sc.s[1])))
+							call, competitor = x.waits(sc.s[0]), granted(t, start(ctx, x.holds(sc.s[1])))
 						case "release":
 							mine = granted(t, start(ctx, x.holds(sc.s[0])))
 							call = func(ctx context.Context) (*recipes.Held, error) { return nil, mine.Release(ctx) }
@@ -714,7 +718,7 @@ func TestGrantSurvivesFaults(t *testing.T) {
 						done := start(some, call)
 						time.Sleep(time.Duration(r.IntN(15000)) * time.Microsecond)
 						if what == "wait for who leaves" { // at any step
-							left := start(ctx, func(ctx context.Context) (*recipes.Held, error) { return nil, rival.Release(ctx) })
+							left := start(ctx, func(ctx context.Context) (*recipes.Held, error) { return nil, competitor.Release(ctx) })
 							time.Sleep(time.Duration(r.IntN(15000)) * time.Microsecond)
 							defer func() { must(t, soon(t, "not released", left).err) }()
 						}
@@ -724,8 +728,8 @@ func TestGrantSurvivesFaults(t *testing.T) {
 							fault(t, ctx, sc, r)
 						}
 						c.Heal()
-						if rival != nil {
-							must(t, rival.Release(ctx))
+						if competitor != nil {
+							must(t, competitor.Release(ctx))
 						}
 						a := soon(t, what+" hangs", done)
 						cancel()
@@ -754,7 +758,7 @@ func TestGrantSurvivesFaults(t *testing.T) {
 							must(t, a.h.Release(ctx))
 						}
 						last := granted(t, next) // PEER-29
-						for _, earlier := range []*recipes.Held{rival, mine, a.h} {
+						for _, earlier := range []*recipes.Held{competitor, mine, a.h} {
 							if earlier != nil && earlier.Token() >= last.Token() { // HELD-S2
 								t.Errorf("token %v after %v", last.Token(), earlier.Token())
 							}
@@ -773,7 +777,8 @@ func TestGrantSurvivesFaults(t *testing.T) {
 	}
 }
 
-// The leader dies after it has committed, before the answer: each write of each recipe takes effect once (PEER-05, E1).
+// The leader dies after it has committed, before the reply: each write of each
+// recipe takes effect once (PEER-05, E1).
 func TestGrantWritesOnceWhenLeaderDies(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, err := newSession(ctx, c.Member(0), zk.SessionConfig{Timeout: 30 * time.Second}) // elections take less
@@ -803,7 +808,7 @@ func TestGrantWritesOnceWhenLeaderDies(t *testing.T) {
 			{"joining, the limit raised", func() error {
 				in = h
 				next := start(ctx, shared.Acquire)
-				eventually(t, "not in line", func() bool { return c.Member(0).Stats().Ephemerals == 4 })
+				eventually(t, "not in the wait queue", func() bool { return c.Member(0).Stats().Ephemerals == 4 })
 				must(t, shared.SetLimit(ctx, 4))
 				a := <-next
 				h = a.h
@@ -834,11 +839,12 @@ func TestGrantWritesOnceWhenLeaderDies(t *testing.T) {
 	})
 }
 
-// All rights can be asked for, from any session; that alone ends none (REV-S1), and it is heard at once (REV-L1).
+// Any session can revoke any grant. The holder is notified at once (REV-L1),
+// and keeps the grant (REV-S1).
 func TestEveryGrantCanBeRevoked(t *testing.T) {
 	for _, x := range exclusions {
 		t.Run(x.name, func(t *testing.T) {
-			onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+			onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 				for i := range x.znodes[0] { // whichever of its znodes
 					h := granted(t, start(ctx, x.holds(sc.s[0])))
 					revoked := h.Revoked()
@@ -865,9 +871,9 @@ func TestEveryGrantCanBeRevoked(t *testing.T) {
 	}
 }
 
-// Costs, by counters, against what the comments of the recipes claim.
+// The costs match the comments of the recipes.
 func TestGrantCosts(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		costs := sc.costs(t, ctx)
 		watches := func(what string, want int64) {
 			t.Helper()
@@ -912,11 +918,11 @@ func TestGrantCosts(t *testing.T) {
 		sem := one(0)
 		get(sem.Acquire)()
 		costs("busy try of a unit", 0, 1, 8, func() { _, err := sem.TryAcquire(ctx); wants(t, err, recipes.ErrNotAcquired) })
-		costs("joining the line for a unit", 1, 0, 12, func() { next = sc.joins(t, ctx, 1, 1, one(1).Acquire) })
-		watches("a unit is waited for", 4) // the holder's, three of the first in line
+		costs("joining the wait queue for a unit", 1, 0, 12, func() { next = sc.joins(t, ctx, 1, 1, one(1).Acquire) })
+		watches("a unit is waited for", 4) // the holder's, three of the first waiter
 		after := sc.joins(t, ctx, 2, 1, one(2).Acquire)
 		watches("a unit is waited for by two", 6)       // and two of the other one
-		costs("hand-over of a unit", 2, 0, 16, func() { // the release, and the lease of the first in line
+		costs("hand-over of a unit", 2, 0, 16, func() { // the release, and the lease of the first waiter
 			release()
 			h = granted(t, next)
 		})
@@ -1019,11 +1025,11 @@ func TestGrantRejectsBadArguments(t *testing.T) {
 	})
 }
 
-// Rights that are had together are given back together, by whichever of several handles is released last (REENT-S1).
+// All znodes of a grant are released together, by its last handle (REENT-S1).
 func TestRetainKeepsAllZnodes(t *testing.T) {
 	for _, x := range exclusions {
 		t.Run(x.name, func(t *testing.T) {
-			onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+			onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 				h := granted(t, start(ctx, x.holds(sc.s[0])))
 				before := slices.Collect(paths(sc.znodes(t, ctx, 0)))
 				if len(before) != x.znodes[0] || len(h.Guards()) != x.znodes[0] || !slices.Contains(before, h.Path()) {
@@ -1055,7 +1061,8 @@ func paths(list []zk.Znode) func(yield func(string) bool) {
 	}
 }
 
-// Every right is given back when its function has returned, panicked, or was told to stop.
+// Do releases every kind of grant when its function returns, panics or is
+// canceled.
 func TestDoReleasesEveryGrant(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
@@ -1108,7 +1115,7 @@ func TestDoReleasesEveryGrant(t *testing.T) {
 			}
 			quick, cancel := context.WithTimeout(ctx, time.Second)
 			if err := do(quick, func(context.Context) error { return nil }); err != nil {
-				t.Errorf("%s was not given back: %v", name, err)
+				t.Errorf("%s was not released: %v", name, err)
 			}
 			cancel()
 		}

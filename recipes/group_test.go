@@ -34,7 +34,7 @@ func join(t *testing.T, ctx context.Context, g *recipes.Group, id, data string) 
 	return p
 }
 
-// All three layouts are read by all, and each is written as its programs write it.
+// Every layout can be read by all, and is written as its library writes it.
 func TestGroupReadsAllLayouts(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
@@ -115,7 +115,8 @@ func TestGroupReadsAllLayouts(t *testing.T) {
 	})
 }
 
-// Members are those of one moment: of two that change places in one transaction there is always one (GRP-S1).
+// Members returns a snapshot: if one transaction replaces a member by another,
+// exactly one is listed (GRP-S1).
 func TestGroupListingIsConsistent(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -152,7 +153,8 @@ func TestGroupListingIsConsistent(t *testing.T) {
 	}
 }
 
-// Settled waits until nobody comes or goes; what the members say of themselves does not matter.
+// Settled waits until no member joins or leaves. Changes of their data do not
+// count.
 func TestGroupSettled(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		g := recipes.NewGroup(c.Member(0), "/g")
@@ -191,10 +193,10 @@ func TestGroupSettled(t *testing.T) {
 	})
 }
 
-// A watch on a *zk.Member goes on after its session's expiry; one on a *zk.Session ends. A joiner that holds an id is waited
-// for.
+// A watch on a *zk.Member continues after its session's expiry; one on a
+// *zk.Session ends. A joiner that holds an id is waited for.
 func TestGroupWatchResumesAfterExpiry(t *testing.T) {
-	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		m := sc.c.Member(sc.at[0])
 		own := session(t, ctx, m)
 		other := recipes.NewGroup(sc.s[1], "/app/here")
@@ -233,7 +235,8 @@ func TestGroupWatchResumesAfterExpiry(t *testing.T) {
 	})
 }
 
-// A watcher is woken once for each change, however many there are; a thousand members cost it one watch.
+// A watcher is woken once for each change, however many there are; a thousand
+// members cost it one watch.
 func TestGroupWatchCostWithManyMembers(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))

@@ -188,7 +188,8 @@ func (h *Held) Err() error {
 	return nil
 }
 
-// Valid reports whether you still hold it. It only looks at the local clock and lease, without I/O.
+// Valid reports whether you still hold it. It only looks at the local clock and
+// lease, without I/O.
 func (h *Held) Valid() bool { return h.Err() == nil }
 
 // Token returns the fencing token, which is the zxid of the grant's znode. It
@@ -228,7 +229,8 @@ func (h *Held) Guards() []zk.Op { return h.grant.guards() }
 // through it. If you take a lock through it, the Fenced of that lock checks
 // both. Its Close does nothing.
 //
-// Cost: one more operation in each write for each znode of the Held, and no message.
+// Cost: one more operation in each write for each znode of the Held, and no
+// message.
 func (h *Held) Fenced() *zk.Session {
 	r := h.grant
 	return r.s.Guarded(func(refused bool) error {

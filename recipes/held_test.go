@@ -15,7 +15,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// reaction is what happens to who waits, or holds, when something else does.
+// reaction is how a waiter or a holder reacts to an event.
 type reaction struct {
 	event string
 	who   string
@@ -23,7 +23,8 @@ type reaction struct {
 }
 
 // reactions has the cells of the table "What happens by default" in
-// docs/spec/recipes.md that only Lock is tested for. rightReactions has the rest.
+// docs/spec/recipes.md that only Lock is tested for. grantReactions has the
+// rest.
 var reactions = []reaction{
 	{"session suspended", "tries", func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[1])
@@ -32,7 +33,7 @@ var reactions = []reaction{
 		try := start(ctx, sc.locks[0].TryAcquire)
 		waiting(t, try)
 		sc.c.Heal()
-		wants(t, soon(t, "no answer", try).err, recipes.ErrNotAcquired)
+		wants(t, soon(t, "no reply", try).err, recipes.ErrNotAcquired)
 		must(t, h.Release(ctx))
 	}},
 	{"session expired", "tries", func(t *testing.T, ctx context.Context, sc *scene) {
@@ -70,7 +71,7 @@ var reactions = []reaction{
 		sc.c.Heal()
 		must(t, granted(t, try).Release(ctx))
 	}},
-	{"ctx ends", "tries", func(t *testing.T, ctx context.Context, sc *scene) {
+	{"ctx is canceled", "tries", func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[1])
 		must(t, sc.c.Quiesce(ctx))
 		sc.c.Isolate(sc.at[0])
@@ -136,7 +137,7 @@ var reactions = []reaction{
 	{"snapshot installed", "has its znode deleted while it waits", func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[1])
 		next := queue(t, ctx, sc.locks[0])
-		mine := inLine(t, ctx, sc.locks[1])[1].Path
+		mine := listContenders(t, ctx, sc.locks[1])[1].Path
 		bySnapshot(t, ctx, sc.c, sc.at[0], sc.s[1], func() { must(t, sc.s[1].Delete(ctx, mine, zk.AnyVersion)) })
 		wants(t, soon(t, "still waiting", next).err, recipes.ErrBroken)
 		must(t, h.Release(ctx))
@@ -146,14 +147,15 @@ var reactions = []reaction{
 func TestLockReactions(t *testing.T) {
 	for _, r := range reactions {
 		t.Run(fmt.Sprintf("%s, who %s", r.event, r.who), func(t *testing.T) {
-			onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+			onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 				r.fn(t, ctx, sc)
 			})
 		})
 	}
 }
 
-// Lost closes by a local timer: no later than the lease's end, whatever the network does (HELD-L1).
+// Lost closes by a local timer: no later than the lease's end, whatever the
+// network does (HELD-L1).
 func TestLostByTimer(t *testing.T) {
 	for name, cut := range map[string]func(sc *scene){
 		"isolated":   func(sc *scene) { sc.c.Isolate(sc.at[0]) },
@@ -162,7 +164,7 @@ func TestLostByTimer(t *testing.T) {
 		"others die": func(sc *scene) { sc.c.Crash(sc.at[1]); sc.c.Crash(sc.at[2]) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+			onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 				h := acquire(t, ctx, sc.locks[0])
 				time.Sleep(time.Minute)
 				isHeld(t, h)
@@ -187,9 +189,10 @@ func TestLostByTimer(t *testing.T) {
 	}
 }
 
-// Who looks at the lease's end, by the local clock, sees no valid right, whoever else was told by then (HELD-L1, E2).
+// At the lease's end by the local clock, the grant is invalid, even if no timer
+// has fired yet (HELD-L1, E2).
 func TestInvalidAtDeadline(t *testing.T) {
-	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		for range 20 {
 			h := acquire(t, ctx, sc.locks[0])
 			sc.c.Isolate(sc.at[0])
@@ -212,9 +215,10 @@ func TestInvalidAtDeadline(t *testing.T) {
 	})
 }
 
-// The right ends here before its end is proposed to the ensemble: nobody else can be faster (HELD-S5).
+// A grant ends locally before its release is proposed, so no other can be
+// granted first (HELD-S5).
 func TestHeldEndsLocallyBeforeRelease(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, how := range []string{"release", "close"} {
 			h := acquire(t, ctx, sc.locks[0])
 			must(t, sc.c.Quiesce(ctx))
@@ -228,7 +232,7 @@ func TestHeldEndsLocallyBeforeRelease(t *testing.T) {
 					done <- sc.s[0].Close()
 				}
 			}()
-			synctest.Wait() // HELD-S5: the proposal gets nowhere, and the right is over
+			synctest.Wait() // HELD-S5: the proposal is not committed, and the grant has ended
 			if h.Valid() {
 				t.Errorf("%s: valid", how)
 			}
@@ -239,15 +243,15 @@ func TestHeldEndsLocallyBeforeRelease(t *testing.T) {
 			}
 			waiting(t, next)
 			sc.c.Heal()
-			must(t, soon(t, "no answer", done))
+			must(t, soon(t, "no reply", done))
 			must(t, granted(t, next).Release(ctx))
 		}
 	})
 }
 
-// A transaction with the guard commits while the right's znode stands, and never after it (HELD-S3).
+// A guarded transaction commits only while the grant's znode exists (HELD-S3).
 func TestGuardFailsAfterLoss(t *testing.T) {
-	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		_, err := sc.s[0].Create(ctx, "/value", nil, zk.Persistent)
 		must(t, err)
 		h := acquire(t, ctx, sc.locks[0])
@@ -257,7 +261,7 @@ func TestGuardFailsAfterLoss(t *testing.T) {
 		}
 		must(t, write(sc.s[0], h))
 		must(t, write(sc.s[1], h)) // any session of the same prefix
-		// Another incarnation of the same name is another one.
+		// A new znode with the same name does not satisfy the guard.
 		other := h.Path()
 		must(t, sc.s[1].Delete(ctx, other, zk.AnyVersion))
 		_, err = sc.s[1].Create(ctx, other, nil, zk.Ephemeral)
@@ -269,7 +273,8 @@ func TestGuardFailsAfterLoss(t *testing.T) {
 		}
 		wants(t, h.Verify(ctx), recipes.ErrLost)
 		must(t, sc.s[1].Delete(ctx, other, zk.AnyVersion))
-		// A holder that is cut off has its write refused once another was granted.
+		// A holder that is partitioned has its write refused once another was
+		// granted.
 		h = acquire(t, ctx, sc.locks[0])
 		next := queue(t, ctx, sc.locks[1])
 		sc.c.Isolate(sc.at[0])
@@ -278,7 +283,7 @@ func TestGuardFailsAfterLoss(t *testing.T) {
 		n := granted(t, next)
 		must(t, write(sc.s[1], n))
 		sc.c.Heal()
-		if err := soon(t, "no answer", late); err == nil {
+		if err := soon(t, "no reply", late); err == nil {
 			t.Fatal("a write under a lost right was committed")
 		}
 		must(t, n.Release(ctx))
@@ -287,7 +292,7 @@ func TestGuardFailsAfterLoss(t *testing.T) {
 
 // Verify asks the leader: it sees what this member has not heard of yet.
 func TestVerifyAsksTheLeader(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		must(t, h.Verify(ctx))
 		must(t, sc.c.Quiesce(ctx))
@@ -306,7 +311,7 @@ func TestVerifyAsksTheLeader(t *testing.T) {
 		some, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		wants(t, h.Verify(some), context.DeadlineExceeded)
-		isHeld(t, h) // not to know is no loss
+		isHeld(t, h) // an unknown result is not a loss
 		soon(t, "not lost", h.Lost())
 		some, cancel = context.WithTimeout(ctx, time.Second)
 		defer cancel()
@@ -315,9 +320,10 @@ func TestVerifyAsksTheLeader(t *testing.T) {
 	})
 }
 
-// A context under a right ends with it, with its parent, and with its own cancel.
+// A grant's context ends with the grant, with its parent, and with its cancel
+// function.
 func TestHeldContext(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		type key struct{}
 		h := acquire(t, ctx, sc.locks[0])
 		parent, end := context.WithCancelCause(context.WithValue(ctx, key{}, 1))
@@ -351,10 +357,11 @@ func TestHeldContext(t *testing.T) {
 	})
 }
 
-// Release, again and again, frees once, and nobody else's grant (HELD-S4). A release that was not answered is driven on,
-// and asking again waits for it (HELD-L2).
+// Repeated releases free the lock once, and never another holder's (HELD-S4).
+// An unacknowledged release continues, and the next call waits for it
+// (HELD-L2).
 func TestReleaseIsIdempotent(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		next := queue(t, ctx, sc.locks[1])
 		sc.c.Isolate(sc.at[0])
@@ -374,7 +381,7 @@ func TestReleaseIsIdempotent(t *testing.T) {
 		default:
 		}
 		sc.c.Heal()
-		must(t, soon(t, "no answer", again))
+		must(t, soon(t, "no reply", again))
 		n := granted(t, next)
 		writes := sc.c.Member(sc.at[0]).Stats().Writes
 		for range 3 {
@@ -386,7 +393,7 @@ func TestReleaseIsIdempotent(t *testing.T) {
 		isHeld(t, n)
 		must(t, n.Verify(ctx))
 		must(t, n.Release(ctx))
-		// Of many releases at once each waits for the same.
+		// Concurrent releases wait for the same write.
 		h = acquire(t, ctx, sc.locks[0])
 		all := make(chan error, 10)
 		for range 10 {
@@ -395,28 +402,28 @@ func TestReleaseIsIdempotent(t *testing.T) {
 		for range 10 {
 			must(t, <-all)
 		}
-		if len(inLine(t, ctx, sc.locks[0])) != 0 {
+		if len(listContenders(t, ctx, sc.locks[0])) != 0 {
 			t.Error("answered before it was gone")
 		}
 	})
 }
 
-// Several handles on one right: the last release counts (REENT-S1, PEER-24).
+// Several handles on one grant: the last release counts (REENT-S1, PEER-24).
 func TestRetainKeepsLockUntilLastRelease(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for k := range 4 {
 			h := acquire(t, ctx, sc.locks[0])
 			handles := []*recipes.Held{h}
 			for i := range k {
 				again := handles[i].Retain()
 				if again.Token() != h.Token() || again.Path() != h.Path() || again.Lost() != h.Lost() {
-					t.Error("not the same right")
+					t.Error("not the same grant")
 				}
 				handles = append(handles, again)
 			}
 			for i, one := range handles {
-				if n := len(inLine(t, ctx, sc.locks[0])); n != 1 { // REENT-S1
-					t.Fatalf("%d in line before release %d of %d", n, i, len(handles))
+				if n := len(listContenders(t, ctx, sc.locks[0])); n != 1 { // REENT-S1
+					t.Fatalf("%d in the wait queue before release %d of %d", n, i, len(handles))
 				}
 				must(t, one.Verify(ctx))
 				must(t, one.Release(ctx))
@@ -431,8 +438,8 @@ func TestRetainKeepsLockUntilLastRelease(t *testing.T) {
 			default:
 				t.Error("not lost")
 			}
-			if n := len(inLine(t, ctx, sc.locks[0])); n != 0 { // REENT-S1
-				t.Fatalf("%d in line after %d releases", n, len(handles))
+			if n := len(listContenders(t, ctx, sc.locks[0])); n != 0 { // REENT-S1
+				t.Fatalf("%d in the wait queue after %d releases", n, len(handles))
 			}
 			// What has ended cannot be retained.
 			dead := h.Retain()
@@ -450,9 +457,9 @@ func TestRetainKeepsLockUntilLastRelease(t *testing.T) {
 	})
 }
 
-// A loss is told to all handles, and stays a loss after the release.
+// A loss reaches all handles, and stays a loss after the release.
 func TestLossReachesAllHandles(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		again := h.Retain()
 		must(t, sc.s[0].Delete(ctx, h.Path(), zk.AnyVersion))

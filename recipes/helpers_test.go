@@ -19,11 +19,13 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// bubble runs fn on an ensemble in virtual time, beside other tests; whatever the ensemble leaves behind fails the test.
+// bubble runs fn on an ensemble in virtual time, in parallel with other tests.
+// A leaked goroutine fails the test.
 func bubble(t *testing.T, members int, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster)) {
 	t.Helper()
 	if h := fnv.New32a(); testing.Short() && strings.Contains(t.Name(), "/") {
-		// -short is for the race detector, which sees the same code in each row of a table. A quarter of them is enough for it.
+		// -short is for the race detector, which sees the same code in each row
+		// of a table. A quarter of them is enough for it.
 		if h.Write([]byte(t.Name())); h.Sum32()%4 != 0 {
 			t.Skip("one of four with -short")
 		}
@@ -32,7 +34,8 @@ func bubble(t *testing.T, members int, cfg zktest.Config, fn func(t *testing.T, 
 	quietBubble(t, members, cfg, fn)
 }
 
-// quietBubble is a bubble without another test beside it: for those that count goroutines or memory, or compare bubbles.
+// quietBubble is bubble without parallel tests, for those that count goroutines
+// or memory, or compare bubbles.
 func quietBubble(t *testing.T, members int, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster)) {
 	t.Helper()
 	skipOnClients(t)
@@ -79,17 +82,19 @@ func follower(t *testing.T, ctx context.Context, c *zktest.Cluster) int {
 	return (leader(t, ctx, c) + 1) % c.Len()
 }
 
-// leaveBehind lets something happen while a member is cut off, and makes the log of the others too short for it: when the
-// network heals, it hears of that by a snapshot alone. far is on another member.
+// leaveBehind partitions a member, calls meanwhile, and compacts the others'
+// logs. After Heal the member learns of the changes only from a snapshot. far
+// is on another member.
 func leaveBehind(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, far *zk.Session, meanwhile func()) {
 	t.Helper()
 	c.Isolate(at)
 	first(t, ctx, far)
 	meanwhile()
-	outgrow(t, ctx, c, at, far)
+	forceSnapshot(t, ctx, c, at, far)
 }
 
-// first writes what the leader tries to send to a member that was cut off just now, and so does send once it can.
+// first makes a write that the leader will resend to a member that was just
+// partitioned, so that later writes are not in that message.
 func first(t *testing.T, ctx context.Context, far *zk.Session) {
 	t.Helper()
 	_, err := far.Txn(ctx)
@@ -97,8 +102,9 @@ func first(t *testing.T, ctx context.Context, far *zk.Session) {
 	synctest.Wait()
 }
 
-// outgrow makes the log of all but one member too short for that one, so that it is sent a snapshot before the test ends.
-func outgrow(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, far *zk.Session) {
+// forceSnapshot compacts the logs of the other members, so that member at needs
+// a snapshot. The test fails if none is sent.
+func forceSnapshot(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, far *zk.Session) {
 	t.Helper()
 	sent := snapshotsSent(c)
 	t.Cleanup(func() {
@@ -113,7 +119,7 @@ func outgrow(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, far *
 	for i := range c.Len() {
 		if i != at {
 			must(t, c.Member(i).Compact(ctx))
-			c.Network().Reset(zktest.Name(i), zktest.Name(at)) // entries are under way
+			c.Network().Reset(zktest.Name(i), zktest.Name(at)) // entries are in flight
 		}
 	}
 }
@@ -142,8 +148,8 @@ func wants(t *testing.T, err error, targets ...error) {
 	}
 }
 
-// eventually lets virtual time pass until ok, ten minutes at most. It polls less
-// often in a long wait, because ok often costs a round of messages.
+// eventually lets virtual time pass until ok, ten minutes at most. It polls
+// less often in a long wait, because ok often costs a round of messages.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for began := time.Now(); time.Since(began) < 10*time.Minute; {
@@ -166,7 +172,8 @@ func soon[T any](t *testing.T, what string, ch <-chan T) (v T) {
 	return v
 }
 
-// below returns every znode under path, as member m has it, but for the reserved ones.
+// below returns every znode under path, as member m has it, but for the
+// reserved ones.
 func below(t *testing.T, ctx context.Context, m *zk.Member, path string) (names []string) {
 	t.Helper()
 	must(t, m.View(ctx, func(v *zk.View) error {
@@ -186,7 +193,8 @@ func below(t *testing.T, ctx context.Context, m *zk.Member, path string) (names 
 	return names
 }
 
-// residue fails if, after a while, anything is left below path or any watch on a member: the end of every test.
+// residue fails unless the znodes below path and all watches are eventually
+// gone.
 func residue(t *testing.T, ctx context.Context, c *zktest.Cluster, path string) {
 	t.Helper()
 	for i := range c.Len() {
@@ -210,7 +218,8 @@ func residue(t *testing.T, ctx context.Context, c *zktest.Cluster, path string) 
 	}
 }
 
-// started runs fn n times at once, and returns when all of them wait for something.
+// started runs fn n times concurrently, and returns when all calls are blocked
+// or done.
 func started(n int, fn func(i int) error) <-chan error {
 	done := make(chan error, n)
 	for i := range n {
@@ -220,7 +229,7 @@ func started(n int, fn func(i int) error) <-chan error {
 	return done
 }
 
-// still fails if something has come through ch although it should wait, also when time passes.
+// still fails if ch delivers anything within three seconds.
 func still[T any](t *testing.T, what string, ch <-chan T) {
 	t.Helper()
 	time.Sleep(3 * time.Second)
@@ -242,7 +251,8 @@ func all(t *testing.T, what string, n int, ch <-chan error) {
 	}
 }
 
-// crashLeader makes somebody else the leader while fn's callers wait, and returns who it was.
+// crashLeader crashes the leader, waits for the next one, and returns the old
+// one.
 func crashLeader(t *testing.T, ctx context.Context, c *zktest.Cluster) int {
 	t.Helper()
 	l := leader(t, ctx, c)
@@ -251,7 +261,8 @@ func crashLeader(t *testing.T, ctx context.Context, c *zktest.Cluster) int {
 	return l
 }
 
-// stopwatch returns a function that waits for ch to be closed and tells when it was.
+// stopwatch returns a function that waits for ch to be closed, and returns when
+// that was.
 func stopwatch(ch <-chan struct{}) func() time.Time {
 	at := make(chan time.Time, 1)
 	go func() {
@@ -261,7 +272,7 @@ func stopwatch(ch <-chan struct{}) func() time.Time {
 	return func() time.Time { return <-at }
 }
 
-// logged keeps what is logged.
+// logged collects a log.
 type logged struct {
 	mu   sync.Mutex
 	text strings.Builder
@@ -284,7 +295,7 @@ func logTo(w io.Writer) zktest.Config {
 	return zktest.Config{Base: zk.Config{Logger: slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: slog.LevelWarn}))}}
 }
 
-// expire ends the shared session of a member, as a partition does that lasts too long.
+// expire ends a member's shared session, as a long partition would.
 func expire(t *testing.T, ctx context.Context, c *zktest.Cluster, i int) {
 	t.Helper()
 	s, err := c.Member(i).Session(ctx)
@@ -292,8 +303,8 @@ func expire(t *testing.T, ctx context.Context, c *zktest.Cluster, i int) {
 	must(t, c.Expire(ctx, s))
 }
 
-// bySnapshot lets something happen while a member is away, and that member hear of it by a snapshot alone. far is on
-// another member.
+// bySnapshot calls meanwhile during a partition of member at, which then learns
+// of the changes only from a snapshot. far is on another member.
 func bySnapshot(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, far *zk.Session, meanwhile func()) {
 	t.Helper()
 	leaveBehind(t, ctx, c, at, far, meanwhile)
@@ -302,8 +313,9 @@ func bySnapshot(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, fa
 	synctest.Wait()
 }
 
-// oneIsAway runs a recipe on three sessions, of which the first is on a member that does not lead; each outlives what happens here.
-func oneIsAway(t *testing.T, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session)) {
+// onThreeSessions runs fn with three sessions that outlive its faults. The
+// first is on a follower.
+func onThreeSessions(t *testing.T, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session)) {
 	t.Helper()
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
@@ -317,7 +329,8 @@ func oneIsAway(t *testing.T, fn func(t *testing.T, ctx context.Context, c *zktes
 	})
 }
 
-// leaderDiesAfterCommit kills the leader after it has committed what call writes on member 0, before it has answered.
+// leaderDiesAfterCommit crashes the leader after it has committed call's write
+// on member 0, and before it replies.
 func leaderDiesAfterCommit(t *testing.T, ctx context.Context, c *zktest.Cluster, what string, call func() error) {
 	t.Helper()
 	if leader(t, ctx, c) == 0 {
@@ -328,7 +341,7 @@ func leaderDiesAfterCommit(t *testing.T, ctx context.Context, c *zktest.Cluster,
 	_, err = s.Txn(ctx) // by the stream that is to be cut
 	must(t, err)
 	must(t, c.Quiesce(ctx))
-	synctest.Wait() // until that has its answer
+	synctest.Wait() // until that has its reply
 	lead := leader(t, ctx, c)
 	z := c.Member(3 - lead).Applied()
 	c.Network().Cut(zktest.Name(lead), zktest.Name(0))
@@ -336,7 +349,7 @@ func leaderDiesAfterCommit(t *testing.T, ctx context.Context, c *zktest.Cluster,
 	eventually(t, what+" was not committed", func() bool { return c.Member(3-lead).Applied() > z })
 	must(t, c.Crash(lead))
 	c.Heal()
-	if err := soon(t, what+": no answer", done); err != nil {
+	if err := soon(t, what+": no reply", done); err != nil {
 		t.Fatalf("%s: %v", what, err)
 	}
 	must(t, c.Restart(ctx, lead))
@@ -344,7 +357,7 @@ func leaderDiesAfterCommit(t *testing.T, ctx context.Context, c *zktest.Cluster,
 	must(t, c.Quiesce(ctx))
 }
 
-// following reads an iterator on a goroutine, until ctx ends.
+// following reads an iterator on a goroutine, until ctx is canceled.
 type following[T any] struct {
 	t    *testing.T
 	got  chan T

@@ -14,7 +14,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// idler is what stands idle in a test. What it is given to do in the background ends with ctx, and is awaited.
+// idler sets up an idle recipe. Its background calls end with ctx, and are
+// awaited.
 type idler struct {
 	t   *testing.T
 	ctx context.Context
@@ -23,7 +24,8 @@ type idler struct {
 	all *sync.WaitGroup
 }
 
-// waits calls fn in the background; it must not return before the idle time is over.
+// waits calls fn in the background; it must not return before the idle time is
+// over.
 func (i idler) waits(fn func(ctx context.Context) error) {
 	i.all.Go(func() {
 		if err := fn(i.ctx); i.ctx.Err() == nil {
@@ -32,14 +34,15 @@ func (i idler) waits(fn func(ctx context.Context) error) {
 	})
 }
 
-// held is a right that somebody has all the time.
+// held acquires a grant that is held throughout.
 func held[T any](i idler, acquire func(ctx context.Context) (T, error)) {
 	_, err := acquire(i.ctx)
 	must(i.t, err)
 }
 
-// Who waits, watches or holds something writes nothing and asks nobody, however long it takes: an idle minute has no log
-// entry, no round of messages and no read, but for a TTLPresence. And it has as many watches as its comment says.
+// Waiting, watching and holding cost nothing: an idle minute has no log entry,
+// round of messages or read, except for a TTLPresence. Each recipe has the
+// documented number of watches.
 func TestIdleRecipesCostNothing(t *testing.T) {
 	cached := func(depth int) func(i idler) {
 		return func(i idler) {
@@ -115,7 +118,7 @@ func TestIdleRecipesCostNothing(t *testing.T) {
 		{"DoubleBarrier, to end", 1 + 1, 0, func(i idler) {
 			a, b := entering(i.ctx, recipes.NewDoubleBarrier(i.s, "/db", 2)), entering(i.ctx, recipes.NewDoubleBarrier(i.s, "/db", 2))
 			stays, goes := admitted(i.t, a), admitted(i.t, b)
-			if goes.Path() < stays.Path() { // who has the lowest name stays inside until the others have left
+			if goes.Path() < stays.Path() { // the member with the lowest name stays inside until the others have left
 				stays, goes = goes, stays
 			}
 			i.waits(goes.Leave)
@@ -243,7 +246,7 @@ func TestIdleRecipesCostNothing(t *testing.T) {
 				var all sync.WaitGroup
 				k.start(idler{t, some, s, c, &all})
 				synctest.Wait()
-				time.Sleep(30 * time.Second) // what begins is over
+				time.Sleep(30 * time.Second) // until the start has settled
 				p := spend(t, ctx, c, func() { time.Sleep(time.Minute) })
 				if p.entries != k.entries || p.writes != k.entries || p.rounds != 0 || p.watches != 0 || p.reads > 2*k.entries {
 					t.Errorf("an idle minute costs %+v, want %d entries", p, k.entries)

@@ -59,7 +59,7 @@ func TestLatchOpensAtItsCount(t *testing.T) {
 	})
 }
 
-// What is stored and makes no sense is told, and left alone.
+// Invalid stored data is reported, and left unchanged.
 func TestLatchBadBytes(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -155,7 +155,7 @@ func TestLatchEvents(t *testing.T) {
 			})
 		})
 	}
-	t.Run("ctx ends", func(t *testing.T) {
+	t.Run("ctx is canceled", func(t *testing.T) {
 		bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			why := errors.New("why")
 			some, cancel := context.WithCancelCause(ctx)
@@ -172,7 +172,7 @@ func TestLatchEvents(t *testing.T) {
 			}
 		})
 	})
-	t.Run("an answer is lost", func(t *testing.T) {
+	t.Run("a reply is lost", func(t *testing.T) {
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			at := follower(t, ctx, c)
 			l := recipes.NewLatch(session(t, ctx, c.Member(at)), "/latch", 10)
@@ -207,7 +207,8 @@ func TestLatchCost(t *testing.T) {
 	})
 }
 
-// What was counted counts when a new release gives a latch another count; earlier releases count on in their own way.
+// A latch keeps its progress when a new release changes its count. Older
+// releases keep counting their way.
 func TestLatchCountChanges(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -231,7 +232,8 @@ func TestLatchCountChanges(t *testing.T) {
 	})
 }
 
-// Who waits at a latch, or counts, while its session is suspended goes on afterwards; each count counts once.
+// Waiting and counting resume after a suspension, and each count takes effect
+// once.
 func TestLatchSuspended(t *testing.T) {
 	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
@@ -245,7 +247,7 @@ func TestLatchSuspended(t *testing.T) {
 			c.Isolate(at)
 			eventually(t, "not suspended", func() bool { return s.State() == zk.StateSuspended })
 			var counts <-chan error
-			if left == 2 { // it is the one that is cut off who counts
+			if left == 2 { // the partitioned member is the one that counts
 				counts = started(1, func(int) error { _, err := here.CountDown(ctx); return err })
 			} else if n, err := there.CountDown(ctx); n != left || err != nil {
 				t.Fatalf("%d, %v", n, err)

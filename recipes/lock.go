@@ -21,9 +21,9 @@ import (
 // part. With kazoo, set Layout: Kazoo here, or extra_lock_patterns=["-lock-"]
 // there. Curator and kazoo must not share a path with each other.
 //
-// Cost: one write to acquire and one to release. All reads are local. A waiter
-// has two local watches and is woken once. A TryAcquire of a busy lock costs
-// one round trip and no write.
+// Cost: one write to acquire and one to release. Reads are local on a member;
+// on a client each is a round trip. A waiter has two watches and is woken once.
+// A TryAcquire of a busy lock costs one round trip and no write.
 //
 // It is not reentrant: a second Acquire waits for the first, even on the same
 // goroutine. Pass the Held on, or use Held.Retain. If a holder is paused for

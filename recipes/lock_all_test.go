@@ -16,16 +16,16 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// All locks are had or none, and they are the locks that Lock has.
+// LockAll acquires all locks or none, and they are the same as Lock's.
 func TestLockAllIsAtomic(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		lock := func(i int, name string) *recipes.Lock { return recipes.NewLock(sc.s[i], "/app/lock/"+name) }
 		h, err := recipes.LockAll(ctx, sc.s[0], "/app/lock/b", "/app/lock/a", "/app/lock/b", "/app/lock/c/deep")
 		must(t, err)
 		must(t, h.Verify(ctx))
 		must(t, sc.c.Quiesce(ctx))
 		for _, name := range []string{"a", "b", "c/deep"} {
-			list := inLineHere(t, ctx, lock(1, name))
+			list := localContenders(t, ctx, lock(1, name))
 			if len(list) != 1 || list[0].Token != h.Token() { // MULTI-S1: one znode each, of one zxid
 				t.Errorf("%s: %+v", name, list)
 			}
@@ -55,10 +55,10 @@ func TestLockAllIsAtomic(t *testing.T) {
 	})
 }
 
-// Calls whose paths overlap in whatever way, listed in whatever order, never wait for each other for ever (MULTI-L1), and
-// on every path at most one is in (MULTI-S1).
+// Calls with overlapping paths, in any order, never deadlock (MULTI-L1), and
+// each path has at most one holder (MULTI-S1).
 func TestLockAllNoDeadlock(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		sc.c.Network().Latency(0, 2*time.Millisecond)
 		const places = 6
 		var mu sync.Mutex
@@ -112,9 +112,9 @@ func TestLockAllNoDeadlock(t *testing.T) {
 	})
 }
 
-// If one lock is lost all are, and the others are free for whoever waits.
+// If one lock is lost, all are, and waiters get the others.
 func TestLockAllLosesAll(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for i := range 3 {
 			h, err := recipes.LockAll(ctx, sc.s[0], "/app/lock/a", "/app/lock/b", "/app/lock/c")
 			must(t, err)
@@ -134,9 +134,9 @@ func TestLockAllLosesAll(t *testing.T) {
 	})
 }
 
-// A holder that crashed is mourned by who takes its lock among others, too.
+// LockAll waits for the grace period of a crashed holder too.
 func TestLockAllGrace(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.graceful(0))
 		next := sc.joins(t, ctx, 1, 2, lockAll(sc.s[1], "/app/lock", "/app/other"))
 		must(t, sc.c.Crash(sc.at[0]))

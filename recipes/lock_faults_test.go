@@ -21,15 +21,15 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// ledger has every grant of one path, and checks them against each other.
-type ledger struct {
+// grantLog has every grant of one path, and checks them against each other.
+type grantLog struct {
 	mu       sync.Mutex
 	grants   []*recipes.Held
 	operator bool // somebody deletes znodes by hand: until that is applied two may be valid (HELD-S1)
 }
 
-// enter notes a grant as soon as it is had.
-func (g *ledger) enter(t *testing.T, h *recipes.Held) {
+// enter records a grant as soon as it is acquired.
+func (g *grantLog) enter(t *testing.T, h *recipes.Held) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, o := range g.grants {
@@ -50,14 +50,15 @@ func (g *ledger) enter(t *testing.T, h *recipes.Held) {
 	g.grants = append(g.grants, h)
 }
 
-func (g *ledger) len() int {
+func (g *grantLog) len() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return len(g.grants)
 }
 
-// work acquires and releases until ctx ends; what else goes wrong is none of its business.
-func (g *ledger) work(t *testing.T, ctx context.Context, l *recipes.Lock, try bool, hold time.Duration) {
+// work acquires and releases until ctx is canceled. It tolerates the errors
+// that faults cause.
+func (g *grantLog) work(t *testing.T, ctx context.Context, l *recipes.Lock, try bool, hold time.Duration) {
 	for ctx.Err() == nil {
 		acquire := l.Acquire
 		if try {
@@ -88,7 +89,7 @@ func (g *ledger) work(t *testing.T, ctx context.Context, l *recipes.Lock, try bo
 	}
 }
 
-// A holder that is cut off is told so before anybody else is granted the lock.
+// A partitioned holder loses the lock before another is granted it.
 func TestPartitionedHolderLosesLockBeforeNextGrant(t *testing.T) {
 	seeds := size(1000, 40)
 	if testing.Short() {
@@ -129,7 +130,7 @@ func TestPartitionedHolderLosesLockBeforeNextGrant(t *testing.T) {
 
 // Packets vanish without an error: the holder knows within the lease.
 func TestHolderNoticesSilenceWithinLease(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		time.Sleep(time.Minute)
 		sc.c.Network().Drop(1)
@@ -147,12 +148,12 @@ func TestNewSessionDoesNotAdoptOldZnode(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
 		l := recipes.NewLock(c.Member(at), "/l")
-		rival := recipes.NewLock(session(t, ctx, c.Member((at+1)%3)), "/l")
+		competitor := recipes.NewLock(session(t, ctx, c.Member((at+1)%3)), "/l")
 		for _, waits := range []bool{false, true} {
 			var first <-chan attempt
 			var h *recipes.Held
 			if waits {
-				h = acquire(t, ctx, rival)
+				h = acquire(t, ctx, competitor)
 				must(t, c.Quiesce(ctx))
 				first = queue(t, ctx, l)
 			} else {
@@ -172,9 +173,9 @@ func TestNewSessionDoesNotAdoptOldZnode(t *testing.T) {
 			}
 			n := granted(t, again)
 			must(t, c.Quiesce(ctx))
-			list := inLine(t, ctx, rival)
+			list := listContenders(t, ctx, competitor)
 			if n.Session() == old || len(list) != 1 || list[0].Session == old.ID() || list[0].Session != n.Session().ID() || n.Token() <= h.Token() { // PEER-03, E3
-				t.Fatalf("granted to %v, in line %+v", n.Session().ID(), list)
+				t.Fatalf("granted to %v, in the wait queue %+v", n.Session().ID(), list)
 			}
 			must(t, n.Release(ctx))
 		}
@@ -182,12 +183,13 @@ func TestNewSessionDoesNotAdoptOldZnode(t *testing.T) {
 	})
 }
 
-// A name is not enough: who finds a znode of another session in the place of its own is not in line any more.
+// A waiter whose znode is replaced by another session's, under the same name,
+// has lost its place.
 func TestWaiterDetectsReplacedZnode(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		next := queue(t, ctx, sc.locks[1])
-		path := inLine(t, ctx, sc.locks[0])[1].Path
+		path := listContenders(t, ctx, sc.locks[0])[1].Path
 		_, err := sc.s[2].Txn(ctx, zk.OpDelete(path, zk.AnyVersion), zk.OpCreate(path, nil, zk.Ephemeral))
 		must(t, err)
 		wants(t, soon(t, "waits by the znode of another", next).err, recipes.ErrBroken) // PEER-03
@@ -196,7 +198,8 @@ func TestWaiterDetectsReplacedZnode(t *testing.T) {
 	})
 }
 
-// The leader dies after it has committed, before the answer: each write takes effect once (E1).
+// The leader dies after it has committed, before the reply: each write takes
+// effect once (E1).
 func TestLockWritesOnceWhenLeaderDies(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var h *recipes.Held
@@ -207,8 +210,8 @@ func TestLockWritesOnceWhenLeaderDies(t *testing.T) {
 			{"acquire", func(l *recipes.Lock) (err error) { h, err = l.Acquire(ctx); return err }},
 			{"release", func(l *recipes.Lock) error { return h.Release(ctx) }},
 			{"try", func(l *recipes.Lock) (err error) { h, err = l.TryAcquire(ctx); return err }},
-			{"revoke", func(l *recipes.Lock) error { return recipes.Revoke(ctx, h.Session(), inLineHere(t, ctx, l)[0]) }},
-			{"break", func(l *recipes.Lock) error { return l.Break(ctx, inLineHere(t, ctx, l)[0]) }},
+			{"revoke", func(l *recipes.Lock) error { return recipes.Revoke(ctx, h.Session(), localContenders(t, ctx, l)[0]) }},
+			{"break", func(l *recipes.Lock) error { return l.Break(ctx, localContenders(t, ctx, l)[0]) }},
 			{"grace", func(l *recipes.Lock) (err error) { l.Grace = time.Second; h, err = l.Acquire(ctx); return err }},
 			{"release", func(l *recipes.Lock) error { return h.Release(ctx) }},
 		} {
@@ -235,7 +238,7 @@ func TestLockWritesOnceWhenLeaderDies(t *testing.T) {
 			must(t, c.Quiesce(ctx))
 			before, _, err = s.Exists(ctx, "/l")
 			must(t, err)
-			synctest.Wait() // until the stream that is to be cut has its answer
+			synctest.Wait() // until the stream that is to be cut has its reply
 			z = c.Member(third).Applied()
 			c.Network().Cut(zktest.Name(lead), zktest.Name(at))
 			done := make(chan error, 1)
@@ -243,7 +246,7 @@ func TestLockWritesOnceWhenLeaderDies(t *testing.T) {
 			eventually(t, write.name+" was not committed", func() bool { return c.Member(third).Applied() > z })
 			must(t, c.Crash(lead))
 			c.Heal()
-			must(t, soon(t, write.name+": no answer", done))
+			must(t, soon(t, write.name+": no reply", done))
 			must(t, c.Restart(ctx, lead))
 			must(t, c.Member(lead).Ready(ctx))
 			must(t, c.Quiesce(ctx))
@@ -251,18 +254,18 @@ func TestLockWritesOnceWhenLeaderDies(t *testing.T) {
 			must(t, err)
 			changes := map[string]int32{"revoke": 0}
 			if want, ok := changes[write.name]; ok && after.Cversion != before.Cversion+want || !ok && i > 0 && after.Cversion != before.Cversion+1 { // PEER-05
-				t.Errorf("%s: %d changes of the line", write.name, after.Cversion-before.Cversion)
+				t.Errorf("%s: %d changes of the wait queue", write.name, after.Cversion-before.Cversion)
 			}
 			wantLine := map[string]int{"acquire": 1, "try": 1, "revoke": 1, "grace": 1}[write.name]
-			if list := inLine(t, ctx, recipes.NewLock(s, "/l")); len(list) != wantLine { // PEER-04
-				t.Errorf("%s: in line %+v", write.name, list)
+			if list := listContenders(t, ctx, recipes.NewLock(s, "/l")); len(list) != wantLine { // PEER-04
+				t.Errorf("%s: in the wait queue %+v", write.name, list)
 			}
 		}
 		residue(t, ctx, c, "/")
 	})
 }
 
-// However many tries fail, and however, they leave nothing.
+// Failed tries leave nothing, however many there are and however they fail.
 func TestFailedTriesLeaveNothing(t *testing.T) {
 	n := size(10_000, 2000)
 	if testing.Short() {
@@ -271,7 +274,7 @@ func TestFailedTriesLeaveNothing(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 3 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, 3*time.Millisecond)
 		var all, faults sync.WaitGroup
-		g := &ledger{}
+		g := &grantLog{}
 		for w := range 10 {
 			r := rand.New(rand.NewPCG(uint64(w), 6))
 			all.Go(func() {
@@ -321,10 +324,11 @@ func TestFailedTriesLeaveNothing(t *testing.T) {
 	})
 }
 
-// A member that has too much to do when a wait is cancelled does not leave the znode behind (E10).
+// A canceled wait deletes its znode even if the member's write queue is full
+// (E10).
 func TestCanceledWaitCleansUpWhenThrottled(t *testing.T) {
 	const queued = 8
-	onStage(t, zktest.Config{Base: zk.Config{MaxQueuedWrites: queued}}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{Base: zk.Config{MaxQueuedWrites: queued}}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[1])
 		must(t, sc.c.Quiesce(ctx))
 		some, cancel := context.WithCancel(ctx)
@@ -346,15 +350,16 @@ func TestCanceledWaitCleansUpWhenThrottled(t *testing.T) {
 			<-done
 		}
 		must(t, h.Release(ctx))
-		eventually(t, "a ghost is in line", func() bool { return len(inLine(t, ctx, sc.locks[1])) == 0 }) // PEER-07
+		eventually(t, "a ghost is in the wait queue", func() bool { return len(listContenders(t, ctx, sc.locks[1])) == 0 }) // PEER-07
 	})
 }
 
-// A waiter whose session ends while it is blocked is not granted what is released then, however both are learnt.
+// A waiter whose session has ended is not granted the lock, in whatever order
+// it learns of the expiry and the release.
 func TestExpiredWaiterIsNotGranted(t *testing.T) {
-	for _, how := range []string{"expires", "suspended", "expires while cut off", "snapshot"} {
+	for _, how := range []string{"expires", "suspended", "expires while partitioned", "snapshot"} {
 		t.Run(how, func(t *testing.T) {
-			onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+			onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 				h := acquire(t, ctx, sc.locks[1])
 				must(t, sc.c.Quiesce(ctx))
 				next := queue(t, ctx, sc.locks[0])
@@ -366,7 +371,7 @@ func TestExpiredWaiterIsNotGranted(t *testing.T) {
 				}
 				expire := func() {
 					must(t, sc.c.Member(sc.at[1]).KillSession(ctx, sc.s[0].ID()))
-					eventually(t, "not expired", func() bool { return len(inLine(t, ctx, sc.locks[1])) == 1 })
+					eventually(t, "not expired", func() bool { return len(listContenders(t, ctx, sc.locks[1])) == 1 })
 				}
 				switch how {
 				case "suspended":
@@ -395,7 +400,7 @@ func TestExpiredWaiterIsNotGranted(t *testing.T) {
 
 // An expired waiter does not wait for those before it.
 func TestExpiredWaitersReturnAtOnce(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[1])
 		must(t, sc.c.Quiesce(ctx))
 		second := queue(t, ctx, sc.locks[2])
@@ -424,7 +429,7 @@ func TestExpiredWaitersReturnAtOnce(t *testing.T) {
 // Wherever ctx is canceled, Do either runs its function or fails, and leaves no
 // znode (PEER-10).
 func TestDoCanceledAtEachStep(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, busy := range []bool{false, true} {
 			if busy {
 				defer acquire(t, ctx, sc.locks[1]).Close()
@@ -452,13 +457,13 @@ func TestDoCanceledAtEachStep(t *testing.T) {
 
 // A release that comes late, or twice, deletes nobody else's lock.
 func TestLateReleaseSparesNextHolder(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		l := leader(t, ctx, sc.c)
 		h := acquire(t, ctx, sc.locks[0])
 		must(t, sc.c.Quiesce(ctx))
 		next := queue(t, ctx, sc.locks[1])
-		synctest.Wait()                                           // until the stream that is to be cut has its answer
-		sc.c.Network().Cut(zktest.Name(l), zktest.Name(sc.at[0])) // the answer does not arrive
+		synctest.Wait()                                           // until the stream that is to be cut has its reply
+		sc.c.Network().Cut(zktest.Name(l), zktest.Name(sc.at[0])) // the reply does not arrive
 		some, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		wants(t, h.Release(some), context.DeadlineExceeded)
@@ -467,7 +472,7 @@ func TestLateReleaseSparesNextHolder(t *testing.T) {
 		go func() { late <- h.Release(ctx) }()
 		synctest.Wait()
 		sc.c.Heal()
-		must(t, soon(t, "no answer", late))
+		must(t, soon(t, "no reply", late))
 		must(t, h.Release(ctx))
 		must(t, n.Verify(ctx)) // PEER-11, HELD-S4
 		isHeld(t, n)
@@ -477,7 +482,8 @@ func TestLateReleaseSparesNextHolder(t *testing.T) {
 		must(t, h.Release(ctx))
 		must(t, again.Verify(ctx)) // PEER-11
 		must(t, again.Release(ctx))
-		// Even the name may be taken again while a release is on its way: it deletes the incarnation that it holds.
+		// Even the name may be taken again while a release is on its way: it
+		// deletes the incarnation that it holds.
 		h = acquire(t, ctx, sc.locks[0])
 		must(t, sc.c.Quiesce(ctx))
 		sc.c.Network().Isolate(zktest.Name(sc.at[0]))
@@ -498,7 +504,7 @@ func TestLateReleaseSparesNextHolder(t *testing.T) {
 
 // A release that fails is not forgotten.
 func TestFailedReleaseIsRetried(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		gone, cancel := context.WithCancel(ctx)
 		cancel()
 		for _, again := range []bool{true, false} {
@@ -509,8 +515,8 @@ func TestFailedReleaseIsRetried(t *testing.T) {
 			sc.c.Heal()
 			if again {
 				must(t, h.Release(ctx)) // PEER-12, HELD-L2
-				if n := len(inLine(t, ctx, sc.locks[0])); n != 1 {
-					t.Errorf("%d in line", n)
+				if n := len(listContenders(t, ctx, sc.locks[0])); n != 1 {
+					t.Errorf("%d in the wait queue", n)
 				}
 			}
 			must(t, granted(t, next).Release(ctx)) // PEER-12: also where nobody asks again
@@ -518,13 +524,13 @@ func TestFailedReleaseIsRetried(t *testing.T) {
 	})
 }
 
-// A suspension at any step of an acquire, and its end, are survived.
+// An acquire survives a suspension at any step.
 func TestAcquireSurvivesSuspensionAtEachStep(t *testing.T) {
 	steps := 24
 	if testing.Short() {
 		steps = 8
 	}
-	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		for i := range steps {
 			acquire := sc.locks[0].Acquire
 			if i%2 == 1 {
@@ -552,14 +558,15 @@ func TestAcquireSurvivesSuspensionAtEachStep(t *testing.T) {
 				isLost(t, a.h, zk.ErrSuspended)
 			}
 			must(t, a.h.Release(ctx))
-			eventually(t, "it is still in line", func() bool { return len(inLine(t, ctx, sc.locks[1])) == 0 })
+			eventually(t, "it is still in the wait queue", func() bool { return len(listContenders(t, ctx, sc.locks[1])) == 0 })
 		}
 	})
 }
 
-// The order of numbers holds where an int32 would turn negative, and where they grow past ten digits.
+// The order of numbers holds where an int32 would turn negative, and where they
+// grow past ten digits.
 func TestLockOrdersLargeSequenceNumbers(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		numbers := []string{"2147483646", "2147483647", "2147483648", "2147483649", "4294967296", "9999999999", "10000000000", "10000000001"}
 		for i := range numbers {
@@ -567,9 +574,9 @@ func TestLockOrdersLargeSequenceNumbers(t *testing.T) {
 			_, err := sc.s[0].Create(ctx, name, nil, zk.Ephemeral)
 			must(t, err)
 		}
-		list := inLine(t, ctx, sc.locks[0])
+		list := listContenders(t, ctx, sc.locks[0])
 		if len(list) != len(numbers)+1 || list[0].Token != h.Token() {
-			t.Fatalf("in line: %+v", list)
+			t.Fatalf("in the wait queue: %+v", list)
 		}
 		for i, c := range list[1:] {
 			if fmt.Sprintf("%010d", c.Seq) != numbers[i] || !strings.HasSuffix(c.Path, numbers[i]) { // PEER-16, E11
@@ -588,12 +595,13 @@ func TestLockOrdersLargeSequenceNumbers(t *testing.T) {
 	})
 }
 
-// Every call that waits returns as soon as its context ends, whatever it waits for.
+// Every call that waits returns as soon as its context is canceled, whatever it
+// waits for.
 func TestLockCallsObeyContext(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		must(t, sc.c.Quiesce(ctx))
-		holder := inLine(t, ctx, sc.locks[0])[0]
+		holder := listContenders(t, ctx, sc.locks[0])[0]
 		nothing := func(context.Context, *recipes.Held) error { return nil }
 		calls := map[string]func(ctx context.Context) error{
 			"acquire":     func(ctx context.Context) error { _, err := sc.locks[0].Acquire(ctx); return err },
@@ -637,20 +645,21 @@ func TestLockCallsObeyContext(t *testing.T) {
 			case err := <-done: // PEER-17
 				wants(t, err, context.Canceled, cause)
 			default:
-				t.Errorf("%s goes on waiting", name)
+				t.Errorf("%s continues waiting", name)
 			}
 		}
 	})
 }
 
-// Everything can be called from everywhere: there are no callbacks, and no lock is held while yours run.
+// Every method can be called while holding the lock, or on a loss: zk holds no
+// mutex while user code runs.
 func TestLockCallsAreSafeWhileHolding(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		l := sc.locks[0]
 		every := func(h *recipes.Held) {
-			list := inLine(t, ctx, l)
+			list := listContenders(t, ctx, l)
 			if len(list) == 0 {
-				t.Fatal("nobody is in line")
+				t.Fatal("nobody is in the wait queue")
 			}
 			_, err := l.TryAcquire(ctx)
 			wants(t, err, recipes.ErrNotAcquired)
@@ -678,7 +687,7 @@ func TestLockCallsAreSafeWhileHolding(t *testing.T) {
 		wants(t, err, recipes.ErrLost, zk.ErrNoNode)
 		h := acquire(t, ctx, l)
 		done := make(chan struct{})
-		go func() { // on whose goroutine the loss is learnt makes no difference
+		go func() { // it does not matter which goroutine learns of the loss
 			defer close(done)
 			<-h.Lost()
 			n := acquire(t, ctx, l)
@@ -691,7 +700,7 @@ func TestLockCallsAreSafeWhileHolding(t *testing.T) {
 
 // No error hides another.
 func TestLockJoinsAllErrors(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		mine := errors.New("mine")
 		err := sc.locks[0].Do(ctx, func(under context.Context, h *recipes.Held) error {
 			must(t, sc.s[0].Delete(ctx, h.Path(), zk.AnyVersion))
@@ -714,12 +723,13 @@ func TestLockJoinsAllErrors(t *testing.T) {
 	})
 }
 
-// The reaper, or an operator, takes the directory away between any two steps: no call fails for it.
+// The reaper, or an operator, takes the directory away between any two steps:
+// no call fails for it.
 func TestLockSurvivesReapedParent(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{ReapInterval: 100 * time.Millisecond}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, 2*time.Millisecond)
 		reaped := 0
-		g := &ledger{}
+		g := &grantLog{}
 		for i := range 120 {
 			r := rand.New(rand.NewPCG(uint64(i), 20))
 			l := recipes.NewLock(c.Member(i%3), "/a/b/l")
@@ -769,10 +779,11 @@ func TestLocksLeaveNoDirectories(t *testing.T) {
 	})
 }
 
-// Ten changes of the leader, by vote or by death, cost nobody a lock nor a place in line.
+// Ten changes of leader, by transfer or by crash, cost no lock and no place in
+// a wait queue.
 func TestLocksSurviveLeaderChanges(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		const home = 0 // where they are: it does not die
+		const home = 0 // it hosts the sessions, and does not crash
 		var held []*recipes.Held
 		var lines []<-chan attempt
 		for i := range 5 {
@@ -811,7 +822,7 @@ func TestLockIsExclusiveOnBadNetwork(t *testing.T) {
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			bubble(t, 3, zktest.Config{Seed: uint64(seed), Base: zk.Config{SessionTimeout: 2 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				g := &ledger{}
+				g := &grantLog{}
 				working, stop := context.WithCancel(ctx)
 				var all sync.WaitGroup
 				for i := range 6 {
@@ -855,9 +866,9 @@ func TestLockIsExclusiveOnBadNetwork(t *testing.T) {
 	}
 }
 
-// Half re-entrant is worse than not: only handles count, and a try never blocks on one's own lock.
+// Only handles are reentrant, and a try never blocks on the caller's own lock.
 func TestOnlyHandlesAreReentrant(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, ops := range []string{"r", "Rrr", "RRrrr", "RrRrr", "Rrtr", "tRrtr", "RtrRttrr"} {
 			h := acquire(t, ctx, sc.locks[0])
 			handles, released := []*recipes.Held{h}, 0
@@ -876,7 +887,7 @@ func TestOnlyHandlesAreReentrant(t *testing.T) {
 						t.Errorf("%s: a try took %v", ops, took)
 					}
 				}
-				free := len(inLine(t, ctx, sc.locks[0])) == 0
+				free := len(listContenders(t, ctx, sc.locks[0])) == 0
 				if last := i == len(ops)-1; free != last { // PEER-24, REENT-S1
 					t.Fatalf("%s: free after step %d: %v", ops, i, free)
 				}
@@ -885,8 +896,8 @@ func TestOnlyHandlesAreReentrant(t *testing.T) {
 	})
 }
 
-// TestGrantSurvivesFaults for the calls that it lacks: TryAcquire, and Acquire with a
-// grace period. There is never a second holder, and no znode is left.
+// TestGrantSurvivesFaults for the calls that it lacks: TryAcquire, and Acquire
+// with a grace period. There is never a second holder, and no znode is left.
 func TestTryAcquireAndGraceSurviveFaults(t *testing.T) {
 	rounds := size(12, testsize.Pick(1, 1, 4))
 	for n, name := range slices.Sorted(maps.Keys(lockFaults)) {
@@ -897,20 +908,20 @@ func TestTryAcquireAndGraceSurviveFaults(t *testing.T) {
 			}
 			t.Run(name+" during "+what, func(t *testing.T) {
 				bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 3 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-					g := &ledger{operator: strings.HasPrefix(name, "delete")}
+					g := &grantLog{operator: strings.HasPrefix(name, "delete")}
 					for round := range rounds {
 						r := rand.New(rand.NewPCG(uint64(round), uint64(len(name)+100*len(what))))
 						sc := faultScene(t, ctx, c)
 						if what == "grace" {
 							sc.locks[0].Grace = 100 * time.Millisecond
 						}
-						var rival *recipes.Held
+						var competitor *recipes.Held
 						if strings.HasSuffix(what, "busy") {
-							rival = acquire(t, ctx, sc.locks[1])
-							g.enter(t, rival)
+							competitor = acquire(t, ctx, sc.locks[1])
+							g.enter(t, competitor)
 						}
 						var other <-chan attempt // comes before the call under test where that has to wait anyway
-						if rival != nil {
+						if competitor != nil {
 							other = queue(t, ctx, sc.locks[2])
 						}
 						must(t, c.Quiesce(ctx))
@@ -936,8 +947,8 @@ func TestTryAcquireAndGraceSurviveFaults(t *testing.T) {
 							fault(t, ctx, sc, r)
 						}
 						c.Heal()
-						if rival != nil {
-							must(t, rival.Release(ctx))
+						if competitor != nil {
+							must(t, competitor.Release(ctx))
 						}
 						if other == nil {
 							other = start(ctx, sc.locks[2].Acquire)
@@ -954,7 +965,7 @@ func TestTryAcquireAndGraceSurviveFaults(t *testing.T) {
 							must(t, a.h.Release(ctx))
 						}
 						var a attempt
-						select { // whoever is first in line is waited for first
+						select { // in whichever order they queued
 						case a = <-done:
 						case b := <-other:
 							first := make(chan attempt, 1)
@@ -979,7 +990,7 @@ func TestTryAcquireAndGraceSurviveFaults(t *testing.T) {
 							take(other) // whatever became of the first
 						}
 						cancel()
-						eventually(t, "somebody is left in line", func() bool { return len(inLine(t, ctx, sc.locks[1])) == 0 })
+						eventually(t, "somebody is left in the wait queue", func() bool { return len(listContenders(t, ctx, sc.locks[1])) == 0 })
 						for _, s := range sc.s {
 							must(t, s.Close())
 						}

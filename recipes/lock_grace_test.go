@@ -17,14 +17,15 @@ import (
 
 const grace = 30 * time.Second
 
-// graceful is a lock of i's session whose holder is mourned.
+// graceful returns a lock of session i that has a grace period.
 func (sc *scene) graceful(i int) *recipes.Lock {
 	l := recipes.NewLock(sc.s[i], "/app/lock")
 	l.Grace = grace
 	return l
 }
 
-// vacancy waits until the holder's znode is gone, as i's member knows it, and returns the ensemble's time then.
+// vacancy waits until member i sees no znode of the holder, and returns the
+// ensemble's time then.
 func (sc *scene) vacancy(t *testing.T, i int, h *recipes.Held) time.Time {
 	t.Helper()
 	eventually(t, "the znode is still there", func() bool {
@@ -35,7 +36,7 @@ func (sc *scene) vacancy(t *testing.T, i int, h *recipes.Held) time.Time {
 	return sc.s[i].Now()
 }
 
-// lasts fails unless what began at a moment was over a grace later.
+// lasts fails unless over is one grace period after began.
 func lasts(t *testing.T, began, over time.Time) {
 	t.Helper()
 	if took := over.Sub(began); took < grace-20*time.Millisecond || took > grace+time.Second {
@@ -43,12 +44,12 @@ func lasts(t *testing.T, began, over time.Time) {
 	}
 }
 
-// A holder that vanishes is mourned: the next in line waits for the holder's grace, in the ensemble's time, whether it
-// has one itself or not.
+// After a holder crashes, the next waiter waits for the holder's grace period
+// by the ensemble's time, whether or not it has one itself.
 func TestGraceAfterCrash(t *testing.T) {
 	for _, heir := range []bool{false, true} {
 		t.Run(fmt.Sprint("heir has one ", heir), func(t *testing.T) {
-			onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+			onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 				h := acquire(t, ctx, sc.graceful(0))
 				l := sc.locks[1]
 				if heir {
@@ -76,9 +77,9 @@ func TestGraceAfterCrash(t *testing.T) {
 	}
 }
 
-// An orderly release, the giving up of a waiter, and a failed try leave no grace.
+// A release, a canceled wait and a failed try start no grace period.
 func TestNoGraceAfterRelease(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for i, end := range []func(h *recipes.Held, next <-chan attempt) *recipes.Held{
 			func(h *recipes.Held, next <-chan attempt) *recipes.Held {
 				must(t, h.Release(ctx))
@@ -122,11 +123,12 @@ func TestNoGraceAfterRelease(t *testing.T) {
 	})
 }
 
-// TryAcquire refuses as long as the grace goes on. The first refusal leaves word of when it is over, and no znode.
+// TryAcquire fails during the grace period. The first failure records the
+// period's end, and leaves no contender.
 func TestGraceTryAcquire(t *testing.T) {
 	for _, foreign := range []bool{false, true} {
 		t.Run(fmt.Sprint("foreign ", foreign), func(t *testing.T) {
-			onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+			onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 				if foreign {
 					_, err := sc.s[1].Create(ctx, "/app/lock/foreign", nil, zk.Ephemeral|zk.Parents)
 					must(t, err)
@@ -142,8 +144,8 @@ func TestGraceTryAcquire(t *testing.T) {
 					l := sc.locks[1+i%2]
 					_, err := l.TryAcquire(ctx)
 					wants(t, err, recipes.ErrNotAcquired)
-					if n := len(inLine(t, ctx, l)); n != 0 { // LOCK-S3
-						t.Fatalf("%d left in line", n)
+					if n := len(listContenders(t, ctx, l)); n != 0 { // LOCK-S3
+						t.Fatalf("%d left in the wait queue", n)
 					}
 					time.Sleep(grace / 5 * 9 / 10)
 				}
@@ -164,9 +166,10 @@ func TestGraceTryAcquire(t *testing.T) {
 	}
 }
 
-// Who comes while somebody else waits for the grace does not prolong it, and if that one gives up the next goes on.
+// A later waiter does not prolong the grace period, and takes over if the first
+// one gives up.
 func TestGraceIsSeenOnce(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.graceful(0))
 		next := queue(t, ctx, sc.locks[1])
 		must(t, sc.c.Crash(sc.at[0]))
@@ -178,7 +181,7 @@ func TestGraceIsSeenOnce(t *testing.T) {
 			_, err := sc.locks[2].TryAcquire(ctx)
 			wants(t, err, recipes.ErrNotAcquired)
 			// Its own znode is touched: it wakes, and waits for the same moment.
-			_, err = sc.s[2].Set(ctx, inLine(t, ctx, sc.locks[2])[0].Path, nil, zk.AnyVersion)
+			_, err = sc.s[2].Set(ctx, listContenders(t, ctx, sc.locks[2])[0].Path, nil, zk.AnyVersion)
 			must(t, err)
 			waiting(t, next)
 		}
@@ -191,9 +194,10 @@ func TestGraceIsSeenOnce(t *testing.T) {
 	})
 }
 
-// Who waits for a grace keeps all the promises of a wait: it ends with ctx, with the session, with its znode.
+// A wait for the grace period ends with ctx, the session or the waiter's znode,
+// like any other wait.
 func TestGraceWaitEnds(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.graceful(0))
 		must(t, sc.c.Quiesce(ctx))
 		must(t, sc.c.Crash(sc.at[0]))
@@ -203,26 +207,27 @@ func TestGraceWaitEnds(t *testing.T) {
 		waiting(t, next)
 		cancel()
 		wants(t, soon(t, "still waiting", next).err, context.Canceled)
-		eventually(t, "it has left something", func() bool { return len(inLine(t, ctx, sc.locks[1])) == 0 })
+		eventually(t, "it has left something", func() bool { return len(listContenders(t, ctx, sc.locks[1])) == 0 })
 		next = queue(t, ctx, sc.locks[1])
 		waiting(t, next)
-		must(t, sc.locks[2].Break(ctx, inLine(t, ctx, sc.locks[1])[0]))
+		must(t, sc.locks[2].Break(ctx, listContenders(t, ctx, sc.locks[1])[0]))
 		wants(t, soon(t, "still waiting", next).err, recipes.ErrBroken)
 		dying, err := newSession(ctx, sc.c.Member(sc.at[1]), zk.SessionConfig{Timeout: time.Second})
 		must(t, err)
 		next = queue(t, ctx, recipes.NewLock(dying, "/app/lock"))
 		must(t, sc.c.Expire(ctx, dying))
 		wants(t, soon(t, "still waiting", next).err, zk.ErrSessionExpired)
-		began := sc.s[1].Now() // the vacancy was seen by those who are gone, but they told nobody
+		began := sc.s[1].Now() // the waiters that saw the vacancy are gone, and did not record it
 		n := acquire(t, ctx, sc.locks[1])
 		lasts(t, began, n.Session().Now())
 		must(t, n.Release(ctx))
 	})
 }
 
-// A loss is no release: a holder that was suspended is mourned, although it deletes its znode itself.
+// A loss is not a release: the grace period of a suspended holder applies,
+// although it deletes its own znode.
 func TestGraceAfterLoss(t *testing.T) {
-	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.graceful(0))
 		next := queue(t, ctx, sc.locks[1])
 		sc.suspend(t, 0)
@@ -233,10 +238,11 @@ func TestGraceAfterLoss(t *testing.T) {
 		n := granted(t, next)
 		lasts(t, began, n.Session().Now())
 		must(t, n.Release(ctx))
-		// So is one whose znode an operator has deleted, and one whose session is closed.
+		// The same holds if an operator deletes its znode, or its session is
+		// closed.
 		acquire(t, ctx, sc.graceful(0))
 		must(t, sc.c.Quiesce(ctx))
-		must(t, sc.locks[1].Break(ctx, inLine(t, ctx, sc.locks[1])[0]))
+		must(t, sc.locks[1].Break(ctx, listContenders(t, ctx, sc.locks[1])[0]))
 		began = sc.s[1].Now()
 		n = acquire(t, ctx, sc.locks[1])
 		lasts(t, began, n.Session().Now())
@@ -250,9 +256,10 @@ func TestGraceAfterLoss(t *testing.T) {
 	})
 }
 
-// A context that ends while the grace is recorded leaves neither a contender nor a grace.
+// A context that ends while the grace is recorded leaves neither a contender
+// nor a grace.
 func TestGraceRecordCancelled(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		must(t, h.Release(ctx))
 		sc.c.Network().Latency(5*time.Millisecond, 5*time.Millisecond)
@@ -284,9 +291,10 @@ func TestGraceRecordCancelled(t *testing.T) {
 	})
 }
 
-// While the session is suspended the grace can be recorded for nobody; the place in line is kept.
+// A suspended session cannot record its grace period, and keeps its place in
+// the wait queue.
 func TestGraceRecordSuspended(t *testing.T) {
-	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[1])
 		next := queue(t, ctx, sc.graceful(0))
 		l := leader(t, ctx, sc.c)
@@ -300,9 +308,10 @@ func TestGraceRecordSuspended(t *testing.T) {
 	})
 }
 
-// A grace is kept although nobody is in line when the holder dies and the lock's directory is reaped.
+// A grace is kept although nobody is in the wait queue when the holder dies and
+// the lock's directory is reaped.
 func TestGraceOutlivesDirectory(t *testing.T) {
-	onStage(t, zktest.Config{Base: zk.Config{ReapInterval: time.Second}}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{Base: zk.Config{ReapInterval: time.Second}}, func(t *testing.T, ctx context.Context, sc *scene) {
 		acquire(t, ctx, sc.graceful(0))
 		must(t, sc.c.Quiesce(ctx))
 		must(t, sc.c.Crash(sc.at[0]))
@@ -321,9 +330,9 @@ func TestGraceOutlivesDirectory(t *testing.T) {
 	})
 }
 
-// What is no record of ours where a grace is kept is no grace.
+// Foreign data in the grace znode starts no grace period.
 func TestGraceIgnoresForeignRecord(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, data := range []string{"", "x", "{}", "null", "[]", `{"holder":0,"millis":100000}`, `{"holder":5,"millis":0}`, `{"holder":5,"millis":-9223372036854775808}`, `{"holder":-1,"millis":"x"}`} {
 			h := acquire(t, ctx, sc.locks[0])
 			_, err := sc.s[0].Create(ctx, "/app/lock-grace", []byte(data), zk.Persistent)

@@ -13,10 +13,11 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// short has a lease of 2 s that is expired 4 s after its last heartbeat at the earliest: time to be suspended.
+// short has a lease of 2 s and a timeout of 4 s, which leaves time to be
+// suspended without expiring.
 var short = zktest.Config{Base: zk.Config{SessionTimeout: 4 * time.Second, MinTimeout: 3 * time.Second, LeaseMargin: 2 * time.Second}}
 
-// attempt is how an Acquire ended.
+// attempt is the result of Acquire.
 type attempt struct {
 	h   *recipes.Held
 	err error
@@ -32,18 +33,18 @@ func start(ctx context.Context, acquire func(context.Context) (*recipes.Held, er
 	return done
 }
 
-// queue starts an Acquire and returns once its znode stands in line.
+// queue starts an Acquire and returns once its znode is in the wait queue.
 func queue(t *testing.T, ctx context.Context, l *recipes.Lock) <-chan attempt {
 	t.Helper()
-	n := len(inLine(t, ctx, l))
+	n := len(listContenders(t, ctx, l))
 	done := start(ctx, l.Acquire)
-	eventually(t, "nobody has joined the line", func() bool { return len(inLineHere(t, ctx, l)) > n })
+	eventually(t, "nobody has joined the wait queue", func() bool { return len(localContenders(t, ctx, l)) > n })
 	synctest.Wait()
 	return done
 }
 
-// inLine lists who is in line, as new as the call where there is a quorum.
-func inLine(t *testing.T, ctx context.Context, l *recipes.Lock) []recipes.Contender {
+// listContenders lists the contenders, after a Sync if there is a quorum.
+func listContenders(t *testing.T, ctx context.Context, l *recipes.Lock) []recipes.Contender {
 	t.Helper()
 	s, err := l.Session.Session(ctx)
 	must(t, err)
@@ -52,11 +53,11 @@ func inLine(t *testing.T, ctx context.Context, l *recipes.Lock) []recipes.Conten
 	if err := s.Sync(some); err != nil && some.Err() == nil {
 		t.Fatal(err)
 	}
-	return inLineHere(t, ctx, l)
+	return localContenders(t, ctx, l)
 }
 
-// inLineHere lists who is in line as far as the lock's member has heard.
-func inLineHere(t *testing.T, ctx context.Context, l *recipes.Lock) []recipes.Contender {
+// localContenders lists the contenders that the lock's member knows.
+func localContenders(t *testing.T, ctx context.Context, l *recipes.Lock) []recipes.Contender {
 	t.Helper()
 	list, err := l.Contenders(ctx)
 	must(t, err)
@@ -116,7 +117,8 @@ func isHeld(t *testing.T, h *recipes.Held) {
 	must(t, h.Err())
 }
 
-// scene is a lock, contended by three members' sessions of which the first does not lead.
+// scene has a session and a Lock on each of three members. The first member
+// does not lead.
 type scene struct {
 	c     *zktest.Cluster
 	at    [3]int           // the members
@@ -152,21 +154,23 @@ func newScene(t *testing.T, ctx context.Context, c *zktest.Cluster) *scene {
 	return sc
 }
 
-// onStage makes a scene. The last two sessions have time to spare: what happens to the first is what counts.
-func onStage(t *testing.T, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, sc *scene)) {
+// onScene runs fn on a scene. Faults hit the first session, and the other two
+// have long timeouts.
+func onScene(t *testing.T, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, sc *scene)) {
 	t.Helper()
-	bubble(t, 3, cfg, staged(fn))
+	bubble(t, 3, cfg, withScene(fn))
 }
 
-// onOneMember is onStage for tests that mostly let time pass. An idle minute of
+// onOneMember is onScene for tests that mostly let time pass. An idle minute of
 // three members costs twenty times the CPU time.
 func onOneMember(t *testing.T, fn func(t *testing.T, ctx context.Context, sc *scene)) {
 	t.Helper()
-	bubble(t, 1, zktest.Config{}, staged(fn))
+	bubble(t, 1, zktest.Config{}, withScene(fn))
 }
 
-// staged is what a bubble of three members plays to have fn on a stage.
-func staged(fn func(t *testing.T, ctx context.Context, sc *scene)) func(*testing.T, context.Context, *zktest.Cluster) {
+// withScene turns fn into the function of a bubble, which checks for residue at
+// its end.
+func withScene(fn func(t *testing.T, ctx context.Context, sc *scene)) func(*testing.T, context.Context, *zktest.Cluster) {
 	return func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		sc := newScene(t, ctx, c)
 		fn(t, ctx, sc)

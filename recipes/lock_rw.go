@@ -26,10 +26,11 @@ import (
 // for the readers (kazoo #649). PATH is a container, created with the first
 // contender and reaped after the last.
 //
-// Cost: one write to acquire, to release and to downgrade. All reads are local.
-// A waiter has two local watches. A writer's release wakes the readers up to
-// the next writer, who may all go in. Every other release wakes one contender
-// at most. A reader skips the readers before it one by one, in memory.
+// Cost: one write to acquire, to release and to downgrade. Reads cost what they
+// do for a Lock. A waiter has two watches. A writer's release wakes the readers
+// up to the next writer, who may all go in. Every other release wakes one
+// contender at most. A reader skips the readers before it one by one, in
+// memory.
 //
 // A read lock cannot become a write lock, because two readers who both wanted
 // that would wait for each other forever. Release the read lock, acquire the

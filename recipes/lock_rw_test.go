@@ -18,9 +18,10 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A line of readers and writers is worked off in its order: a writer alone, the readers between two writers together.
+// The wait queue is served in order: a writer alone, and the readers between
+// two writers together.
 func TestRWLockOrder(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := granted(t, start(ctx, rwLock(sc.s[0]).Lock))
 		const kinds = "rrwrwwrrr"
 		var line []<-chan attempt
@@ -44,7 +45,7 @@ func TestRWLockOrder(t *testing.T) {
 			held = nil
 			for first := kinds[at]; at < len(line) && kinds[at] == first && (first == 'r' || len(held) == 0); at++ {
 				h := granted(t, line[at])
-				if h.Token() <= highest { // RW-S3: of a writer it exceeds all earlier ones; of readers too, in the order of the line
+				if h.Token() <= highest { // RW-S3: tokens increase in the order of the wait queue
 					t.Errorf("%d: token %v after %v", at, h.Token(), highest)
 				}
 				held, highest = append(held, h), h.Token()
@@ -56,11 +57,12 @@ func TestRWLockOrder(t *testing.T) {
 	})
 }
 
-// A reader that comes while a writer waits does not overtake it, however long there are other readers (RW-L1).
+// A reader that comes while a writer waits does not overtake it, however long
+// there are other readers (RW-L1).
 func TestRWLockWriterIsNotStarved(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		first := granted(t, start(ctx, rwLock(sc.s[0]).RLock))
-		second := granted(t, start(ctx, rwLock(sc.s[1]).RLock)) // beside it
+		second := granted(t, start(ctx, rwLock(sc.s[1]).RLock)) // shared with the first
 		writer := sc.joins(t, ctx, 1, 1, rwLock(sc.s[1]).Lock)
 		late := sc.joins(t, ctx, 2, 1, rwLock(sc.s[2]).RLock)
 		_, err := rwLock(sc.s[2]).TryRLock(ctx)
@@ -78,7 +80,7 @@ func TestRWLockWriterIsNotStarved(t *testing.T) {
 
 // Readers behind a writer that gives up, or dies, go in together.
 func TestRWLockWriterVanishes(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, dies := range []bool{false, true} {
 			h := granted(t, start(ctx, rwLock(sc.s[1]).RLock))
 			some, cancel := context.WithCancel(ctx)
@@ -95,7 +97,7 @@ func TestRWLockWriterVanishes(t *testing.T) {
 			}
 			cancel()
 			for _, r := range readers {
-				must(t, granted(t, r).Release(ctx)) // RW-L1: while the first reader goes on
+				must(t, granted(t, r).Release(ctx)) // RW-L1: while the first reader continues
 			}
 			isHeld(t, h)
 			must(t, h.Release(ctx))
@@ -103,9 +105,10 @@ func TestRWLockWriterVanishes(t *testing.T) {
 	})
 }
 
-// Tries see what is current, and many at once end with one writer or with readers, never both.
+// Tries decide on current state. Concurrent ones end with one writer or with
+// readers, never both.
 func TestRWLockConcurrentTries(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for round := range 8 {
 			if round == 4 {
 				_, err := sc.s[0].Create(ctx, "/app/lock/rw/foreign", nil, zk.Ephemeral|zk.Parents)
@@ -145,7 +148,7 @@ func TestRWLockConcurrentTries(t *testing.T) {
 			list, err := rwLock(sc.s[0]).Contenders(ctx)
 			must(t, err)
 			if len(list) != len(writers)+len(readers) { // LOCK-S3
-				t.Fatalf("%d in line, %d hold", len(list), len(writers)+len(readers))
+				t.Fatalf("%d in the wait queue, %d hold", len(list), len(writers)+len(readers))
 			}
 			for _, h := range append(writers, readers...) {
 				must(t, h.Release(ctx))
@@ -155,9 +158,9 @@ func TestRWLockConcurrentTries(t *testing.T) {
 	})
 }
 
-// Contenders tells who holds.
+// Contenders marks the holders.
 func TestRWLockContenders(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		l := rwLock(sc.s[0])
 		l.Data = []byte("me")
 		holding := func() (holding string) {
@@ -197,9 +200,10 @@ func TestRWLockContenders(t *testing.T) {
 	})
 }
 
-// After a downgrade no writer that was in line before gets in (RW-S2): the reader takes over the writer's place and token.
+// A downgrade admits no waiting writer (RW-S2): the reader takes over the
+// writer's place and token.
 func TestDowngradeKeepsWritersOut(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, layout := range []recipes.Layout{recipes.Curator, recipes.Kazoo} {
 			lock := func(i int) *recipes.RWLock {
 				l := recipes.NewRWLock(sc.s[i], fmt.Sprint("/app/lock/", layout))
@@ -245,10 +249,10 @@ func TestDowngradeKeepsWritersOut(t *testing.T) {
 	})
 }
 
-// The five steps after which kazoo's reader and its second writer waited for each other: who waits watches only those
-// with a lower number (RW-L2).
+// These five steps made kazoo's reader and second writer wait for each other. A
+// waiter must watch only lower numbers (RW-L2).
 func TestReaderDoesNotWaitForLaterWriter(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, layout := range []recipes.Layout{recipes.Curator, recipes.Kazoo} {
 			lock := func(i int) *recipes.RWLock {
 				l := recipes.NewRWLock(sc.s[i], fmt.Sprint("/app/lock/", layout))
@@ -267,7 +271,7 @@ func TestReaderDoesNotWaitForLaterWriter(t *testing.T) {
 	})
 }
 
-// Who waits for somebody that is gone does not look again and again.
+// A waiter does not poll.
 func TestWaitingWriterDoesNotSpin(t *testing.T) {
 	onOneMember(t, func(t *testing.T, ctx context.Context, sc *scene) {
 		reads := func() int64 {
@@ -292,11 +296,12 @@ func TestWaitingWriterDoesNotSpin(t *testing.T) {
 	})
 }
 
-// A writer behind k readers wakes once for each change of who is right before it, k times at most; a writer's release
-// wakes exactly the readers up to the next writer.
+// A writer behind k readers wakes at most k times, once for each change of its
+// predecessor. A writer's release wakes exactly the readers up to the next
+// writer.
 func TestRWLockWakeups(t *testing.T) {
 	k := size(1000, 60)
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		reads := func() (sum int64) {
 			must(t, sc.c.Quiesce(ctx))
 			synctest.Wait()
@@ -305,7 +310,7 @@ func TestRWLockWakeups(t *testing.T) {
 			}
 			return sum
 		}
-		const each = 3 // reads of who wakes: its own znode, who precedes it, and that one
+		const each = 3 // reads per wake-up: its own znode, the search for its predecessor, and that znode
 		first := granted(t, start(ctx, rwLock(sc.s[0]).Lock))
 		held := make(chan *recipes.Held, k)
 		var all sync.WaitGroup
@@ -318,7 +323,7 @@ func TestRWLockWakeups(t *testing.T) {
 				held <- h
 			})
 		}
-		eventually(t, "they are not all in line", func() bool { return sc.c.Member(sc.at[1]).Stats().Ephemerals == k+1 })
+		eventually(t, "they are not all in the wait queue", func() bool { return sc.c.Member(sc.at[1]).Stats().Ephemerals == k+1 })
 		writer := sc.joins(t, ctx, 1, 1, rwLock(sc.s[1]).Lock)
 		behind := sc.joins(t, ctx, 2, 1, rwLock(sc.s[2]).RLock)
 		zxid, before := sc.s[1].LastZxid(), reads()
@@ -326,7 +331,7 @@ func TestRWLockWakeups(t *testing.T) {
 		all.Wait()
 		waiting(t, writer)
 		waiting(t, behind)
-		if n := reads() - before; n > int64(each*k) { // who waits behind does not wake
+		if n := reads() - before; n > int64(each*k) { // later waiters do not wake
 			t.Errorf("%d reads to let in %d readers", n, k)
 		}
 		before = reads()
@@ -345,9 +350,10 @@ func TestRWLockWakeups(t *testing.T) {
 	})
 }
 
-// What Curator and kazoo write is honoured, and every other child is passed over (PEER-15).
+// What Curator and kazoo write is honoured, and every other child is skipped
+// (PEER-15).
 func TestRWLockForeignNames(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		create := func(name string) zk.Znode {
 			t.Helper()
 			z, err := sc.s[1].Create(ctx, "/app/lock/rw/"+name, nil, zk.Ephemeral|zk.Sequential|zk.Parents)
@@ -362,7 +368,7 @@ func TestRWLockForeignNames(t *testing.T) {
 		l := rwLock(sc.s[0])
 		for _, tc := range []struct {
 			name           string
-			readers, alone bool // are readers, is a writer let in beside it?
+			readers, alone bool // whether a reader and a writer are admitted while it exists
 		}{
 			{"_c_" + someUUID + "-__READ__", true, false},
 			{"_c_" + someUUID + "-__WRIT__", false, false},
@@ -411,16 +417,17 @@ func TestRWLockForeignNames(t *testing.T) {
 	})
 }
 
-// Whatever happens during a downgrade: there is a read lock, or an error and nothing is left; and no writer came between.
+// Whatever happens during a downgrade, the result is a read lock, or an error
+// that leaves nothing. No writer gets in between.
 func TestDowngradeFaults(t *testing.T) {
 	for name, fault := range map[string]func(t *testing.T, ctx context.Context, sc *scene, r *rand.Rand, cancel func()){
 		"cancel": func(t *testing.T, _ context.Context, _ *scene, _ *rand.Rand, cancel func()) { cancel() },
-		"cancel, cut off": func(t *testing.T, _ context.Context, sc *scene, _ *rand.Rand, cancel func()) {
+		"cancel, partitioned": func(t *testing.T, _ context.Context, sc *scene, _ *rand.Rand, cancel func()) {
 			sc.c.Isolate(sc.at[0])
 			time.Sleep(time.Second)
 			cancel()
 		},
-		"lose answers": func(_ *testing.T, _ context.Context, sc *scene, r *rand.Rand, _ func()) {
+		"lose replies": func(_ *testing.T, _ context.Context, sc *scene, r *rand.Rand, _ func()) {
 			sc.c.DropForwards(sc.at[0], 1+r.IntN(3))
 		},
 		"change leader": func(_ *testing.T, ctx context.Context, sc *scene, _ *rand.Rand, _ func()) {
@@ -446,7 +453,7 @@ func TestDowngradeFaults(t *testing.T) {
 			}
 			for round := range rounds {
 				t.Run(fmt.Sprint(round), func(t *testing.T) {
-					onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+					onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 						r := rand.New(rand.NewPCG(uint64(round), 25))
 						w := granted(t, start(ctx, rwLock(sc.s[0]).Lock))
 						writer := sc.joins(t, ctx, 1, 1, rwLock(sc.s[1]).Lock)
@@ -482,16 +489,17 @@ func TestDowngradeFaults(t *testing.T) {
 	}
 }
 
-// One value is for all goroutines (PEER-32), and readers and writers exclude each other whatever the order.
+// One value is for all goroutines (PEER-32), and readers and writers exclude
+// each other whatever the order.
 func TestRWLockManyGoroutines(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		var locks [3]*recipes.RWLock
 		for i := range locks {
 			locks[i] = rwLock(sc.s[i])
 		}
 		var mu sync.Mutex
 		readers, writers := 0, 0
-		highest := zk.Token(0) // of writers and of who came before them
+		highest := zk.Token(0) // of writers and their predecessors
 		enter := func(write bool, h *recipes.Held) {
 			mu.Lock()
 			defer mu.Unlock()

@@ -22,9 +22,10 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A lock is had, given back, and leaves nothing: neither a znode nor a watch, and in time no directory (LOCK-L3).
+// A released lock leaves no znode, no watch, and eventually no directory
+// (LOCK-L3).
 func TestLockLeavesNothingAfterRelease(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		var last zk.Token
 		for i, l := range sc.locks {
 			h := acquire(t, ctx, l)
@@ -34,9 +35,9 @@ func TestLockLeavesNothingAfterRelease(t *testing.T) {
 			last = h.Token()
 			isHeld(t, h)
 			must(t, h.Verify(ctx))
-			list := inLine(t, ctx, l)
+			list := listContenders(t, ctx, l)
 			if len(list) != 1 || !list[0].Holding || list[0].Path != h.Path() || list[0].Token != h.Token() || list[0].Session != sc.s[i].ID() {
-				t.Fatalf("in line: %+v", list)
+				t.Fatalf("in the wait queue: %+v", list)
 			}
 			if want := fmt.Sprintf("%s %v", hostName(sc.s[i]), sc.s[i].ID()); string(list[0].Data) != want {
 				t.Errorf("data %q, want %q", list[0].Data, want)
@@ -50,8 +51,8 @@ func TestLockLeavesNothingAfterRelease(t *testing.T) {
 			if errors.Is(h.Err(), recipes.ErrLost) {
 				t.Error("released is not lost")
 			}
-			if list := inLine(t, ctx, l); len(list) != 0 {
-				t.Fatalf("left in line: %+v", list)
+			if list := listContenders(t, ctx, l); len(list) != 0 {
+				t.Fatalf("left in the wait queue: %+v", list)
 			}
 		}
 		eventually(t, "the container was not reaped", func() bool { // LOCK-L3
@@ -59,29 +60,30 @@ func TestLockLeavesNothingAfterRelease(t *testing.T) {
 			must(t, err)
 			return !ok
 		})
-		if list := inLine(t, ctx, sc.locks[0]); list != nil {
+		if list := listContenders(t, ctx, sc.locks[0]); list != nil {
 			t.Fatalf("without a directory: %+v", list)
 		}
 	})
 }
 
-// Those who keep waiting are granted in the order of their creates, each at once after a release: no time passes.
+// Waiters are granted in the order of their creates, each right after a
+// release.
 func TestLockIsGrantedInOrder(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		var line []<-chan attempt
 		for i := range 12 {
 			line = append(line, queue(t, ctx, sc.locks[i%3])) // the third and fourth on one Lock value: two contenders
 		}
 		give := make([]context.CancelFunc, 0)
-		for _, i := range []int{3, 4, 9} { // some give up: the line closes
+		for _, i := range []int{3, 4, 9} { // some give up
 			gone, cancel := context.WithCancel(ctx)
 			give = append(give, cancel)
 			line = slices.Insert(line, i, queue(t, gone, sc.locks[1]))
 		}
 		for i, cancel := range give {
 			cancel()
-			wants(t, soon(t, "not cancelled", line[[]int{3, 4, 9}[i]]).err, context.Canceled)
+			wants(t, soon(t, "not canceled", line[[]int{3, 4, 9}[i]]).err, context.Canceled)
 		}
 		for _, i := range []int{9, 4, 3} {
 			line = slices.Delete(line, i, i+1)
@@ -104,7 +106,8 @@ func TestLockIsGrantedInOrder(t *testing.T) {
 	})
 }
 
-// A crashed holder's successor is granted within timeout, margin and an election (LOCK-L2).
+// A crashed holder's successor is granted within timeout, margin and an
+// election (LOCK-L2).
 func TestLockHolderCrashes(t *testing.T) {
 	for _, leads := range []bool{false, true} {
 		t.Run(fmt.Sprint("leader ", leads), func(t *testing.T) {
@@ -135,7 +138,8 @@ func TestLockHolderCrashes(t *testing.T) {
 	}
 }
 
-// A Lock on a member goes on working after the session has expired, one on a session does not.
+// A Lock on a member continues working after the session has expired, one on a
+// session does not.
 func TestLockOnMemberSurvivesExpiry(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
@@ -191,7 +195,7 @@ func TestLockArguments(t *testing.T) {
 		s := session(t, ctx, c.Member(0))
 		h := acquire(t, ctx, recipes.NewLock(s, "/l"))
 		before := c.Member(0).Stats().Writes
-		fine := inLine(t, ctx, recipes.NewLock(s, "/l"))[0]
+		fine := listContenders(t, ctx, recipes.NewLock(s, "/l"))[0]
 		nothing := func(context.Context, *recipes.Held) error { return nil }
 		for name, call := range map[string]func(ctx context.Context, l *recipes.Lock) error{
 			"acquire":    func(ctx context.Context, l *recipes.Lock) error { _, err := l.Acquire(ctx); return err },
@@ -242,7 +246,7 @@ func TestLockArguments(t *testing.T) {
 	})
 }
 
-// A lock can live at the root, beside everything else.
+// A lock can live at the root, among other znodes.
 func TestLockAtRoot(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -261,9 +265,10 @@ func TestLockAtRoot(t *testing.T) {
 	})
 }
 
-// TryAcquire gets what is free, and never waits for a holder. Whatever it leaves in line is gone before it returns.
+// TryAcquire gets a free lock, never waits for a holder, and leaves no znode
+// when it fails.
 func TestTryAcquireNeverWaits(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for i, l := range sc.locks {
 			h, err := l.TryAcquire(ctx)
 			must(t, err)
@@ -271,8 +276,8 @@ func TestTryAcquireNeverWaits(t *testing.T) {
 				_, err := o.TryAcquire(ctx)
 				wants(t, err, recipes.ErrNotAcquired)
 			}
-			if list := inLine(t, ctx, l); len(list) != 1 { // LOCK-S3
-				t.Fatalf("in line: %+v", list)
+			if list := listContenders(t, ctx, l); len(list) != 1 { // LOCK-S3
+				t.Fatalf("in the wait queue: %+v", list)
 			}
 			// A foreign child makes no difference (PEER-15).
 			_, err = sc.s[0].Create(ctx, "/app/lock/foreign", nil, zk.Ephemeral)
@@ -290,42 +295,43 @@ func TestTryAcquireNeverWaits(t *testing.T) {
 	})
 }
 
-// What a member has not heard of yet is no reason to refuse, nor to grant: the answer is as new as the call.
+// TryAcquire decides on current state, even on a member that lags.
 func TestTryAcquireIsCurrent(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		l := leader(t, ctx, sc.c)
-		deaf := 1
+		lagging := 1
 		if sc.at[1] == l {
-			deaf = 2
+			lagging = 2
 		}
-		// The first holds and releases; the deaf one learns of neither until it asks.
+		// The first holds and releases; the lagging one learns of neither until
+		// it asks.
 		hold := func() *recipes.Held {
 			h := acquire(t, ctx, sc.locks[0])
 			must(t, sc.c.Quiesce(ctx))
 			return h
 		}
 		h := hold()
-		sc.c.Network().Slow(zktest.Name(l), zktest.Name(sc.at[deaf]), 300*time.Millisecond)
+		sc.c.Network().Slow(zktest.Name(l), zktest.Name(sc.at[lagging]), 300*time.Millisecond)
 		must(t, h.Release(ctx))
-		if len(inLineHere(t, ctx, sc.locks[deaf])) != 1 {
+		if len(localContenders(t, ctx, sc.locks[lagging])) != 1 {
 			t.Fatal("it has heard of the release already")
 		}
-		h, err := sc.locks[deaf].TryAcquire(ctx)
+		h, err := sc.locks[lagging].TryAcquire(ctx)
 		must(t, err)
 		must(t, h.Release(ctx))
 		must(t, sc.c.Quiesce(ctx))
 		h = acquire(t, ctx, sc.locks[0])
-		if len(inLineHere(t, ctx, sc.locks[deaf])) != 0 {
+		if len(localContenders(t, ctx, sc.locks[lagging])) != 0 {
 			t.Fatal("it has heard of the grant already")
 		}
 		before, _, err := sc.s[0].Exists(ctx, "/app/lock")
 		must(t, err)
-		_, err = sc.locks[deaf].TryAcquire(ctx)
+		_, err = sc.locks[lagging].TryAcquire(ctx)
 		wants(t, err, recipes.ErrNotAcquired)
 		sc.c.Heal()
 		must(t, sc.c.Quiesce(ctx))
 		if after, _, err := sc.s[0].Exists(ctx, "/app/lock"); err != nil || after.Cversion != before.Cversion { // LOCK-S3
-			t.Errorf("the line was changed: %+v, %v", after, err)
+			t.Errorf("the wait queue was changed: %+v, %v", after, err)
 		}
 		must(t, h.Release(ctx))
 	})
@@ -333,7 +339,7 @@ func TestTryAcquireIsCurrent(t *testing.T) {
 
 // Many tries at once: at most one gets it, and the others leave nothing.
 func TestConcurrentTriesHaveOneWinner(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, foreign := range []bool{false, true} {
 			if foreign {
 				_, err := sc.s[0].Create(ctx, "/app/lock/foreign", nil, zk.Ephemeral|zk.Parents)
@@ -361,11 +367,11 @@ func TestConcurrentTriesHaveOneWinner(t *testing.T) {
 				t.Fatalf("%d got it", len(got))
 			}
 			must(t, sc.c.Quiesce(ctx))
-			if n := len(inLine(t, ctx, sc.locks[0])); n != len(got) { // LOCK-S3
-				t.Fatalf("%d in line, %d got it", n, len(got))
+			if n := len(listContenders(t, ctx, sc.locks[0])); n != len(got) { // LOCK-S3
+				t.Fatalf("%d in the wait queue, %d got it", n, len(got))
 			}
-			if st, _, err := sc.s[0].Exists(ctx, "/app/lock"); err != nil || !foreign && st.Cversion != 1 { // LOCK-S3: nobody made a znode in vain
-				t.Fatalf("%d changes of the line, %v", st.Cversion, err)
+			if st, _, err := sc.s[0].Exists(ctx, "/app/lock"); err != nil || !foreign && st.Cversion != 1 { // LOCK-S3: no loser created a znode
+				t.Fatalf("%d changes of the wait queue, %v", st.Cversion, err)
 			}
 			for _, h := range got {
 				must(t, h.Release(ctx))
@@ -375,9 +381,9 @@ func TestConcurrentTriesHaveOneWinner(t *testing.T) {
 	})
 }
 
-// Costs, by counters: a change that makes something dearer fails here.
+// A change that makes an operation more expensive fails here.
 func TestLockCosts(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		costs := sc.costs(t, ctx)
 		l := sc.locks[0]
 		h := acquire(t, ctx, l)
@@ -403,14 +409,14 @@ func TestLockCosts(t *testing.T) {
 		})
 		costs("verify", 0, 1, 1, func() { must(t, h.Verify(ctx)) })
 		var next <-chan attempt
-		costs("joining the line", 1, 0, 10, func() {
+		costs("joining the wait queue", 1, 0, 10, func() {
 			next = start(ctx, sc.locks[1].Acquire)
-			eventually(t, "not in line", func() bool { return sc.c.Member(sc.at[1]).Stats().Watches == 2 })
+			eventually(t, "not in the wait queue", func() bool { return sc.c.Member(sc.at[1]).Stats().Watches == 2 })
 		})
 		if n := sc.total().Watches; n != 3 { // the holder's, and two of the waiter
 			t.Errorf("%d watches", n)
 		}
-		own := inLine(t, ctx, sc.locks[1])[1].Path
+		own := listContenders(t, ctx, sc.locks[1])[1].Path
 		costs("waking for nothing", 50, 0, 150, func() {
 			for range 50 {
 				_, err := sc.s[1].Set(ctx, own, nil, zk.AnyVersion)
@@ -435,10 +441,11 @@ func TestLockCosts(t *testing.T) {
 	})
 }
 
-// However many wait, a release wakes one, and who wakes lists nothing; who waits writes nothing.
+// With any number of waiters, a release wakes one. Waking lists nothing, and
+// waiting writes nothing.
 func TestLockManyWaiters(t *testing.T) {
 	n := testsize.Pick(200, 1000, 1000)
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		reads := func() (calls, scanned int64) {
 			synctest.Wait()
 			for _, m := range sc.at {
@@ -460,11 +467,11 @@ func TestLockManyWaiters(t *testing.T) {
 				held <- h
 			})
 		}
-		eventually(t, "they are not all in line", func() bool {
+		eventually(t, "they are not all in the wait queue", func() bool {
 			return sc.c.Member(sc.at[0]).Stats().Ephemerals == n+1
 		})
 		must(t, sc.c.Quiesce(ctx))
-		if _, over := reads(); over-scanned > int64(2*n) { // who comes looks at the one before it
+		if _, over := reads(); over-scanned > int64(2*n) { // a new waiter looks only at its predecessor
 			t.Errorf("%.1f siblings looked at by each that came", float64(over-scanned)/float64(n))
 		}
 		if w := sc.c.Member(sc.at[0]).Stats().Watches + sc.c.Member(sc.at[1]).Stats().Watches + sc.c.Member(sc.at[2]).Stats().Watches; w != int64(2*n+1) {
@@ -491,7 +498,7 @@ func TestLockManyWaiters(t *testing.T) {
 		if r -= before; r > int64(4*n) {
 			t.Errorf("%.1f local reads for a hand-over", float64(r)/float64(n))
 		}
-		if over != scanned { // who is granted is the first: nobody is before it, and nobody looks further
+		if over != scanned { // the new holder is first, so it scans nothing
 			t.Errorf("%.1f siblings looked at for a hand-over", float64(over-scanned)/float64(n))
 		}
 		if z := sc.s[0].LastZxid(); z-zxid != zk.Zxid(n) { // one entry for each release
@@ -501,22 +508,22 @@ func TestLockManyWaiters(t *testing.T) {
 	})
 }
 
-// Break takes a contender out of the line, that incarnation only.
+// Break removes that incarnation of a contender, and no other.
 func TestBreakRemovesOneContender(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
 		second, third := queue(t, ctx, sc.locks[1]), queue(t, ctx, sc.locks[2])
 		operator := recipes.NewLock(sc.s[1], "/app/lock")
-		list := inLine(t, ctx, operator)
+		list := listContenders(t, ctx, operator)
 		if len(list) != 3 || !list[0].Holding || list[1].Holding || list[2].Holding {
-			t.Fatalf("in line: %+v", list)
+			t.Fatalf("in the wait queue: %+v", list)
 		}
 		other := list[1]
 		other.Token++ // another incarnation of the name
 		must(t, operator.Break(ctx, other))
 		waiting(t, second)
 		must(t, operator.Break(ctx, list[1]))
-		wants(t, soon(t, "still in line", second).err, recipes.ErrBroken)
+		wants(t, soon(t, "still in the wait queue", second).err, recipes.ErrBroken)
 		must(t, operator.Break(ctx, list[0]))
 		n := granted(t, third)
 		if n.Token() <= h.Token() { // HELD-S2
@@ -532,12 +539,13 @@ func TestBreakRemovesOneContender(t *testing.T) {
 	})
 }
 
-// Break does not claim success when the operator's own session has ended before anything was done.
+// Break does not claim success when the operator's own session has ended before
+// anything was done.
 func TestBreakFailsWhenSessionEnds(t *testing.T) {
-	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[1])
 		must(t, sc.c.Quiesce(ctx))
-		list := inLine(t, ctx, sc.locks[0])
+		list := listContenders(t, ctx, sc.locks[0])
 		sc.c.Isolate(sc.at[0])
 		done := make(chan error, 1)
 		go func() {
@@ -551,13 +559,14 @@ func TestBreakFailsWhenSessionEnds(t *testing.T) {
 			return !slices.ContainsFunc(all, func(i zk.SessionInfo) bool { return i.ID == sc.s[0].ID() })
 		})
 		sc.c.Heal()
-		wants(t, soon(t, "no answer", done), zk.ErrSessionExpired)
+		wants(t, soon(t, "no reply", done), zk.ErrSessionExpired)
 		isHeld(t, h)
 		must(t, h.Release(ctx))
 	})
 }
 
-// Revoke asks; whether the holder listens is up to the holder. Curator's and ZooKeeper's way to ask is understood.
+// Revoke only notifies the holder. Requests in Curator's and ZooKeeper's
+// formats are recognised.
 func TestRevokeOnlyNotifiesHolder(t *testing.T) {
 	onOneMember(t, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, how := range []string{"Revoke", "__REVOKE__", "unlock"} {
@@ -567,7 +576,7 @@ func TestRevokeOnlyNotifiesHolder(t *testing.T) {
 			revoked := h.Revoked()
 			again := h.Retain()
 			if h.Revoked() != revoked || again.Revoked() != revoked {
-				t.Error("another channel for the same right")
+				t.Error("another channel for the same grant")
 			}
 			must(t, again.Release(ctx))
 			_, err := sc.s[1].Set(ctx, h.Path(), []byte("something else"), zk.AnyVersion)
@@ -579,7 +588,7 @@ func TestRevokeOnlyNotifiesHolder(t *testing.T) {
 				t.Fatal("revoked by other data")
 			default:
 			}
-			list := inLine(t, ctx, sc.locks[1])
+			list := listContenders(t, ctx, sc.locks[1])
 			other := list[0]
 			other.Token--
 			must(t, recipes.Revoke(ctx, sc.s[1], other)) // another incarnation: nobody is asked
@@ -599,14 +608,14 @@ func TestRevokeOnlyNotifiesHolder(t *testing.T) {
 	})
 }
 
-// Do runs under the lock, gives it back whatever happens, and tells everything that went wrong.
+// Do runs fn under the lock, always releases it, and returns all errors.
 func TestDoAlwaysReleases(t *testing.T) {
-	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		l, failed := sc.locks[0], errors.New("failed")
 		free := func() {
 			t.Helper()
-			if list := inLine(t, ctx, l); len(list) != 0 {
-				t.Fatalf("in line: %+v", list)
+			if list := listContenders(t, ctx, l); len(list) != 0 {
+				t.Fatalf("in the wait queue: %+v", list)
 			}
 		}
 		must(t, l.Do(ctx, func(under context.Context, h *recipes.Held) error {
@@ -619,7 +628,7 @@ func TestDoAlwaysReleases(t *testing.T) {
 			t.Errorf("%v", err)
 		}
 		free()
-		// A panic goes on, after the lock was given back.
+		// A panic is passed on after the release.
 		func() {
 			defer func() {
 				if p := recover(); p != failed {
@@ -629,7 +638,7 @@ func TestDoAlwaysReleases(t *testing.T) {
 			}()
 			l.Do(ctx, func(context.Context, *recipes.Held) error { panic(failed) })
 		}()
-		// It may be given back early, or kept longer by Retain.
+		// It may be released early, or kept longer by Retain.
 		must(t, l.Do(ctx, func(under context.Context, h *recipes.Held) error {
 			must(t, h.Release(ctx))
 			<-under.Done()
@@ -645,7 +654,7 @@ func TestDoAlwaysReleases(t *testing.T) {
 		isHeld(t, kept)
 		must(t, kept.Release(ctx))
 		free()
-		// The caller's context ends fn's, and not the release.
+		// Canceling the caller's context cancels fn's, but not the release.
 		some, cancel := context.WithCancelCause(ctx)
 		wants(t, l.Do(some, func(under context.Context, h *recipes.Held) error {
 			cancel(failed)
@@ -655,7 +664,8 @@ func TestDoAlwaysReleases(t *testing.T) {
 		}), failed)
 		free()
 		wants(t, l.Do(some, func(context.Context, *recipes.Held) error { t.Error("called"); return nil }), failed, context.Canceled)
-		// The loss is told beside fn's own error, and ends fn's context (PEER-19, PEER-14).
+		// A loss cancels fn's context, and is returned with fn's error
+		// (PEER-19, PEER-14).
 		sc.suspend(t, 0)
 		sc.c.Heal()
 		sc.active(t, 0)
@@ -667,13 +677,13 @@ func TestDoAlwaysReleases(t *testing.T) {
 			return failed
 		})
 		wants(t, err, failed, recipes.ErrLost, zk.ErrSuspended)
-		eventually(t, "it is still there", func() bool { return len(inLine(t, ctx, sc.locks[1])) == 0 })
+		eventually(t, "it is still there", func() bool { return len(listContenders(t, ctx, sc.locks[1])) == 0 })
 	})
 }
 
-// Do does not wait longer than the session's timeout for a release that cannot be had.
+// Do waits at most one session timeout for its release.
 func TestDoBoundsItsRelease(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		var began time.Time
 		err := sc.locks[0].Do(ctx, func(context.Context, *recipes.Held) error {
 			sc.c.Isolate(sc.at[0])

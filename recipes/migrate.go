@@ -38,7 +38,8 @@ type Step struct {
 	Reads bool
 }
 
-// StepError says which step of a migration has failed, or does not match its record.
+// StepError says which step of a migration has failed, or does not match its
+// record.
 type StepError struct {
 	Path string // of the record, whether it is there or not
 	Step string // its name; that of the record, where the program has no such step

@@ -24,12 +24,13 @@ import (
 
 const migrations = "/app/migrations"
 
-// makes is a step that does always the same.
+// makes returns a step with fixed operations.
 func makes(name string, ops ...zk.Op) recipes.Step {
 	return recipes.Step{Name: name, Ops: func(context.Context, *zk.Session) ([]zk.Op, error) { return ops, nil }}
 }
 
-// increments is a step that is seen to be taken twice: it adds one to what it reads, unguarded.
+// increments returns a step that adds one without a guard, so that a repetition
+// shows.
 func increments(name string, during func(ctx context.Context, s *zk.Session)) recipes.Step {
 	return recipes.Step{Name: name, Reads: true, Ops: func(ctx context.Context, s *zk.Session) ([]zk.Op, error) {
 		if during != nil {
@@ -52,7 +53,7 @@ func plan(n int) (steps []recipes.Step) {
 	return steps
 }
 
-// taken checks what the steps of a plan have left.
+// taken checks that exactly n steps of a plan were applied.
 func taken(t *testing.T, ctx context.Context, s *zk.Session, n int) {
 	t.Helper()
 	data, st, err := s.GetString(ctx, "/data/n", zk.Linearizable)
@@ -90,7 +91,8 @@ func TestMigrateAppliesPendingSteps(t *testing.T) {
 		must(t, recipes.Migrate(ctx, c.Member(1), migrations, steps...))
 		taken(t, ctx, s, 3)
 
-		// What was taken is not changed, left out, moved or forgotten (MIG-S2).
+		// An applied step cannot be changed, left out, moved or dropped
+		// (MIG-S2).
 		disagrees(t, migrate(steps[:3]...), 3, recipes.ErrMismatch)
 		disagrees(t, migrate(append([]recipes.Step{makes("make", zk.OpCreate("/data", []byte{}, zk.Persistent))}, steps[1:]...)...), 0, recipes.ErrMismatch)
 		disagrees(t, migrate(append([]recipes.Step{steps[0], makes("other")}, steps[2:]...)...), 1, recipes.ErrMismatch)
@@ -122,7 +124,8 @@ func TestMigrateAppliesPendingSteps(t *testing.T) {
 	})
 }
 
-// A record that cannot be read, or is gone, is told of by its path, and nothing is done.
+// An unreadable or missing record is reported with its path, and nothing is
+// done.
 func TestMigrateBadRecords(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -162,7 +165,8 @@ func TestMigrateBadRecords(t *testing.T) {
 	})
 }
 
-// All instances start at once: each step is taken once, and all return when all are (MIG-S1, MIG-L1).
+// All instances start at once: each step is taken once, and all return when all
+// are (MIG-S1, MIG-L1).
 func TestConcurrentMigrationsApplyOnce(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, 3*time.Millisecond)
@@ -179,7 +183,8 @@ func TestConcurrentMigrationsApplyOnce(t *testing.T) {
 	})
 }
 
-// A step that works outside of the tree does so once: the callers that come later only look at its name.
+// A step that works outside the tree runs once. Later callers only compare its
+// name.
 func TestMigrateRunsExternalStepOnce(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		busy := errors.New("busy")
@@ -210,8 +215,8 @@ func TestMigrateRunsExternalStepOnce(t *testing.T) {
 	})
 }
 
-// Who has lost the lock and does not know it yet does not take a step that another has taken meanwhile: its transaction is the one
-// that creates the record (PEER-68, MIG-S1).
+// An instance that has lost the lock unawares cannot repeat a step, because the
+// step's transaction also creates the record (PEER-68, MIG-S1).
 func TestMigrateLockLost(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
@@ -241,7 +246,8 @@ func TestMigrateLockLost(t *testing.T) {
 	})
 }
 
-// What goes wrong at whatever step: in the end each step was taken once (MIG-S1, PEER-05).
+// Each step is applied once, whatever fails at whatever point (MIG-S1,
+// PEER-05).
 func TestMigrateFaults(t *testing.T) {
 	for seed := range uint64(size(40, 6)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -288,7 +294,8 @@ func TestMigrateFaults(t *testing.T) {
 	}
 }
 
-// The table of docs/spec/recipes.md, for who waits for another's migration, and for who makes one.
+// The table of docs/spec/recipes.md, for the instance that migrates and for one
+// that waits.
 func TestMigrateReactions(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := (leader(t, ctx, c) + 1) % 3
@@ -319,7 +326,8 @@ func TestMigrateReactions(t *testing.T) {
 			return makes, waits
 		}
 
-		// Expiry of who waits, and of who makes it.
+		// The session of the waiter expires, and that of the migrating
+		// instance.
 		s := session(t, ctx, c.Member(at))
 		makes, waits := begin(ctx, other, s)
 		must(t, c.Expire(ctx, s))
@@ -332,12 +340,12 @@ func TestMigrateReactions(t *testing.T) {
 		s = session(t, ctx, c.Member(at))
 		makes, waits = begin(ctx, s, other)
 		must(t, c.Expire(ctx, s))
-		wants(t, soon(t, "it goes on without a session", makes), recipes.ErrLost)
+		wants(t, soon(t, "it continues without a session", makes), recipes.ErrLost)
 		close(stop)
 		must(t, soon(t, "it hangs", waits))
 		must(t, other.Delete(ctx, migrations+"/meta-0000000001", -1))
 
-		// The leader changes, and then ctx ends.
+		// The leader changes, and then ctx is canceled.
 		s = session(t, ctx, c.Member(at))
 		must(t, c.Quiesce(ctx))
 		some, cancel := context.WithCancel(ctx)
@@ -346,12 +354,12 @@ func TestMigrateReactions(t *testing.T) {
 		still(t, "it ends", makes)
 		still(t, "it ends", waits)
 		cancel()
-		wants(t, soon(t, "it goes on", makes), context.Canceled) // PEER-17
+		wants(t, soon(t, "it continues", makes), context.Canceled) // PEER-17
 		wants(t, soon(t, "it waits", waits), context.Canceled)
 		must(t, c.Quiesce(ctx))
-		eventually(t, "somebody is left in line", func() bool { return len(below(t, ctx, c.Member(at), migrations+"-lock")) == 0 }) // PEER-07
+		eventually(t, "somebody is left in the wait queue", func() bool { return len(below(t, ctx, c.Member(at), migrations+"-lock")) == 0 }) // PEER-07
 
-		// An operator deletes what stands in line.
+		// An operator deletes what waits in the queue.
 		makes, waits = begin(ctx, s, other)
 		line := below(t, ctx, c.Member(at), migrations+"-lock")
 		slices.SortFunc(line, func(a, b string) int {
@@ -362,7 +370,7 @@ func TestMigrateReactions(t *testing.T) {
 		must(t, other.Delete(ctx, line[1], -1))
 		wants(t, soon(t, "it waits", waits), recipes.ErrBroken)
 		must(t, other.Delete(ctx, line[0], -1))
-		wants(t, soon(t, "it goes on", makes), recipes.ErrLost)
+		wants(t, soon(t, "it continues", makes), recipes.ErrLost)
 		close(stop)
 		must(t, recipes.Migrate(ctx, s, migrations, slow...))
 		must(t, other.DeleteTree(ctx, migrations))
@@ -371,7 +379,8 @@ func TestMigrateReactions(t *testing.T) {
 	})
 }
 
-// Each write takes effect once, whoever dies between commit and answer.
+// Each write takes effect once, even if the leader dies between commit and
+// reply.
 func TestMigrateLeaderDiesAfterCommit(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 30 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		steps := plan(3)
@@ -396,7 +405,7 @@ func TestMigrateRestored(t *testing.T) {
 	})
 }
 
-// What a migration costs is what its comment says.
+// The cost of a migration matches its comment.
 func TestMigrateCost(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)

@@ -83,8 +83,9 @@ func TestModelStoresTypedValues(t *testing.T) {
 	})
 }
 
-// All has everything that fits, in order, as of one moment; what cannot be decoded is told by its path and zxid, and keeps nothing
-// else back (MODEL-S1, MODEL-S2).
+// All yields every matching znode, in order, from one snapshot. An undecodable
+// one is reported with its path and zxid, and hides no other (MODEL-S1,
+// MODEL-S2).
 func TestModelAll(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -111,7 +112,7 @@ func TestModelAll(t *testing.T) {
 					}
 					continue
 				}
-				must(t, m.Put(ctx, "/app/x/n/3", 100)) // it is not of this picture, or has its old value
+				must(t, m.Put(ctx, "/app/x/n/3", 100)) // it is not in this snapshot, or has its old value
 				got += fmt.Sprintf("%s=%d;", it.Path, it.Value)
 				seen = max(seen, it.Stat.Mzxid)
 			}
@@ -136,7 +137,7 @@ func TestModelAll(t *testing.T) {
 	})
 }
 
-// What a model costs is what its comment says.
+// The cost of a model matches its comment.
 func TestModelCost(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		member := c.Member(0)
@@ -166,8 +167,9 @@ func TestModelCost(t *testing.T) {
 	})
 }
 
-// Expiry, a lost leader and an ended context are those of a Value: what is written is written once, or the error says what is not
-// known (PEER-05); a Model on a member goes on with its next session.
+// A Model handles an expiry, a lost leader and a canceled context like a Value.
+// A write takes effect once, or its outcome is reported as unknown (PEER-05).
+// On a member it resumes with the next session.
 func TestModelReactions(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := recipes.NewModel[int](c.Member(0), "/app/{a}")
@@ -186,7 +188,7 @@ func TestModelReactions(t *testing.T) {
 		some, cancel := context.WithCancel(ctx)
 		done := started(1, func(int) error { return m.Put(some, "/app/a", 4) })
 		synctest.Wait()
-		if x, _, err := m.Get(ctx, "/app/a"); x != 3 || err != nil { // local reads go on
+		if x, _, err := m.Get(ctx, "/app/a"); x != 3 || err != nil { // local reads continue
 			t.Error(x, err)
 		}
 		cancel()

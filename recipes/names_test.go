@@ -46,9 +46,10 @@ var passedOver = []string{
 	someHex + "__rlock__0000000001", someHex + "__lock__", "замок-0000000001", "锁0000000001", strings.Repeat("z", 31) + "g__lock__0000000001",
 }
 
-// Names that others write are honoured in the order of their numbers, every other one is passed over (PEER-15).
+// Other libraries' contenders count in the order of their numbers, and all
+// other children are skipped (PEER-15).
 func TestLockRecognisesForeignNames(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		s := sc.s[1]
 		make := func(name string) {
 			t.Helper()
@@ -57,7 +58,7 @@ func TestLockRecognisesForeignNames(t *testing.T) {
 		}
 		for _, name := range passedOver {
 			make(name)
-			if list := inLine(t, ctx, sc.locks[1]); len(list) != 0 { // PEER-15
+			if list := listContenders(t, ctx, sc.locks[1]); len(list) != 0 { // PEER-15
 				t.Errorf("%q contends", name)
 			}
 		}
@@ -69,7 +70,7 @@ func TestLockRecognisesForeignNames(t *testing.T) {
 		for _, i := range []int{3, 0, 6, 4, 2, 5, 1} {
 			make(contends[i])
 		}
-		list := inLine(t, ctx, sc.locks[1])
+		list := listContenders(t, ctx, sc.locks[1])
 		var names []string
 		for i, c := range list {
 			names = append(names, strings.TrimPrefix(c.Path, "/app/lock/"))
@@ -78,9 +79,9 @@ func TestLockRecognisesForeignNames(t *testing.T) {
 			}
 		}
 		if !slices.Equal(names, contends) { // PEER-16: by number, not by name
-			t.Errorf("in line are\n%s", strings.Join(names, "\n"))
+			t.Errorf("in the wait queue are\n%s", strings.Join(names, "\n"))
 		}
-		// A foreign holder is waited for like one of ours: tell ours to come first, then wait for the others.
+		// A foreign holder is waited for like one of ours.
 		_, err = sc.locks[0].TryAcquire(ctx)
 		wants(t, err, recipes.ErrNotAcquired)
 		for _, c := range list {
@@ -94,9 +95,10 @@ func TestLockRecognisesForeignNames(t *testing.T) {
 	})
 }
 
-// One of ours waits for others that came before it, whatever their program, and wakes when they go.
+// A Lock waits for earlier contenders of any library, and wakes when they
+// leave.
 func TestLockWaitsForForeignContenders(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, name := range []string{"_c_" + someUUID + "-lock-", "_c_" + someHex + "-lock-", someHex + "__lock__"} {
 			first, err := sc.s[1].Create(ctx, "/app/lock/"+name, nil, zk.Ephemeral|zk.Sequential|zk.Parents)
 			must(t, err)
@@ -111,9 +113,10 @@ func TestLockWaitsForForeignContenders(t *testing.T) {
 	})
 }
 
-// Two contenders with the same number, which only a name typed by hand can have, agree on who is first.
+// Two contenders with the same number, which takes a name typed by hand, agree
+// on their order.
 func TestLockBreaksSequenceTies(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, first := range []string{"0", "f"} { // sorts before or after ours, nearly always
 			number := 0
 			if st, ok, err := sc.s[0].Exists(ctx, "/app/lock"); err == nil && ok {
@@ -124,11 +127,11 @@ func TestLockBreaksSequenceTies(t *testing.T) {
 			must(t, err)
 			must(t, sc.c.Quiesce(ctx))
 			try := start(ctx, sc.locks[0].Acquire)
-			eventually(t, "not two in line", func() bool { return len(inLine(t, ctx, sc.locks[0])) == 2 })
+			eventually(t, "not two in the wait queue", func() bool { return len(listContenders(t, ctx, sc.locks[0])) == 2 })
 			synctest.Wait()
-			list := inLine(t, ctx, sc.locks[0])
+			list := listContenders(t, ctx, sc.locks[0])
 			if list[0].Seq != list[1].Seq {
-				t.Fatalf("in line: %+v", list)
+				t.Fatalf("in the wait queue: %+v", list)
 			}
 			if list[0].Path == name {
 				waiting(t, try)
@@ -139,9 +142,9 @@ func TestLockBreaksSequenceTies(t *testing.T) {
 	})
 }
 
-// What is written is what the other programs read.
+// A Lock writes the names that the other libraries read.
 func TestLockWritesEachLayout(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for layout, want := range map[recipes.Layout]string{
 			0:               `^/app/lock/_c_[0-9a-f-]{36}-lock-\d{10}$`, // the default
 			recipes.Curator: `^/app/lock/_c_[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}-lock-\d{10}$`,
@@ -153,8 +156,8 @@ func TestLockWritesEachLayout(t *testing.T) {
 			if !regexp.MustCompile(want).MatchString(h.Path()) {
 				t.Errorf("%v: path %s", layout, h.Path())
 			}
-			if list := inLine(t, ctx, sc.locks[1]); len(list) != 1 || string(list[0].Data) != "me" {
-				t.Errorf("%v: in line %+v", layout, list)
+			if list := listContenders(t, ctx, sc.locks[1]); len(list) != 1 || string(list[0].Data) != "me" {
+				t.Errorf("%v: in the wait queue %+v", layout, list)
 			}
 			must(t, h.Release(ctx))
 		}
@@ -166,10 +169,11 @@ func TestLockWritesEachLayout(t *testing.T) {
 	})
 }
 
-// Contenders of both layouts are in one line for us, but not for those programs: that is told, once for each Lock.
+// Contenders of both layouts exclude each other for us, but not for those
+// libraries. Each Lock logs that once.
 func TestMixedLayoutsAreLogged(t *testing.T) {
 	var log bytes.Buffer
-	quietBubble(t, 3, logTo(&log), staged(func(t *testing.T, ctx context.Context, sc *scene) {
+	quietBubble(t, 3, logTo(&log), withScene(func(t *testing.T, ctx context.Context, sc *scene) {
 		kazoo := recipes.NewLock(sc.s[1], "/app/lock")
 		kazoo.Layout = recipes.Kazoo
 		h := acquire(t, ctx, sc.locks[0])
@@ -211,7 +215,7 @@ func TestMixedLayoutsAreLogged(t *testing.T) {
 	}))
 }
 
-// Names of one lock never meet.
+// Contenders of one lock never have the same name.
 func TestNamesAreUnique(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -231,7 +235,7 @@ func TestNamesAreUnique(t *testing.T) {
 	})
 }
 
-// Names of every layout tell what their znodes are for; other names tell nothing.
+// PartOf recognises the names of every layout, and no others.
 func TestPartOf(t *testing.T) {
 	const id, hex = "_c_0f8fad5b-d9cb-469f-a165-70867728950e", "0f8fad5bd9cb469fa16570867728950e"
 	for name, want := range map[string]recipes.Part{

@@ -154,7 +154,7 @@ func (p panicky) Decode(b []byte) (string, error) {
 	return p.JSON.Decode(b)
 }
 
-// An item on which a codec has panicked once is received all the same, by whoever waits.
+// If a codec panics once in Receive, another waiting consumer gets the job.
 func TestJobSurvivesCodecPanicInReceive(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))

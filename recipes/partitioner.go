@@ -17,9 +17,9 @@ import (
 	"github.com/zk/zk"
 )
 
-// Partitioner shares a set of items, such as shards or tenants, among the
-// members of a group. One member works on each item. When a member joins or
-// leaves, only those items move that have to. Every key belongs to an item:
+// Partitioner shares a set of shards, which its fields call items, among the
+// members of a group. One member works on each shard. When a member joins or
+// leaves, only those shards move that have to. Every key belongs to a shard:
 // Route finds its owner, and there Do serves the request.
 //
 // Layout, kazoo's SetPartitioner: PATH/party/HEX-ID, a Group of layout Shallow,
@@ -27,40 +27,40 @@ import (
 // address as JSON. kazoo's programs take part if both sides assign in the same
 // way: kazoo's default is Deal.
 //
-// Cost: one write to join and one to leave, one to get an item and one to let
-// go of it. A member has two local watches, one for each item that it has (two with Addr), and
-// two for each item that it waits for. A change of the party costs each member
-// one assignment, and no message.
+// Cost: one write to join and one to leave, one to get a shard and one to let
+// go of it. A member has two local watches, one for each shard that it has (two
+// with Addr), and two for each shard that it waits for. A change of the group
+// costs each member one assignment, and no message.
 //
-// Give all members the same items; they must have the same Assign. While a new
-// release with other items replaces the old one, each list is shared among
-// those who have it, and the log says so. If an item is in both lists, one of
+// Give all members the same shards; they must have the same Assign. While a new
+// release with other shards replaces the old one, each list is shared among
+// those who have it, and the log says so. If a shard is in both lists, one of
 // them works on it. Only the locks decide who owns what. Members that see
 // different parties, because one is behind or partitioned, wait for each
-// other's items. If the work on an item is paused for longer than its lease, it
-// goes on until it checks. So send the token of its Held with everything that
-// it does, or use the guard.
+// other's shards. If the work on a shard is paused for longer than its lease,
+// it continues until it checks. So send the token of its Held with everything
+// that it does, or use the guard.
 type Partitioner struct {
 	_ noCopy
 
 	Session zk.SessionSource // a *zk.Member survives expiry; with a *zk.Session Run returns when that ends
 	Path    string
-	ID      string   // of this member, unique in the party
+	ID      string   // of this member, unique in the group
 	Items   []string // each a name that a znode may have; SetItems changes them
 
-	// Addr is where the others reach this member, in any form, such as host:port.
-	// Owner and Route report it. It is kept in the data of each lock, which Revoke
-	// overwrites. So a member with an Addr releases a revoked item, and queues for
-	// it again.
+	// Addr is where the others reach this member, in any form, such as
+	// host:port. Owner and Route report it. It is kept in the data of each
+	// lock, which Revoke overwrites. So a member with an Addr releases a
+	// revoked shard, and queues for it again.
 	Addr string
 
-	// Assign returns for each item the id of the member that should have it. It
-	// gets both lists sorted and without duplicates. The default is Rendezvous. It
-	// is called on Run's goroutine, and must give the same result on all members.
-	// It may leave out items, which then have no owner.
+	// Assign returns for each shard the id of the member that should have it.
+	// It gets both lists sorted and without duplicates. The default is
+	// Rendezvous. It is called on Run's goroutine, and must give the same
+	// result on all members. It may leave out shards, which then have no owner.
 	Assign func(members, items []string) map[string]string
 
-	// Quiet is a debounce: the items are assigned again once no member has
+	// Quiet is a debounce: the shards are assigned again once no member has
 	// joined or left for that long; 0 means 1 s. There is at most one
 	// assignment in that time.
 	Quiet time.Duration
@@ -74,20 +74,20 @@ type Partitioner struct {
 	owned    map[string]*shardOwnership
 }
 
-// NewPartitioner returns a member of the party at path. Call Run to take part.
+// NewPartitioner returns a member of the group at path. Call Run to take part.
 func NewPartitioner(s zk.SessionSource, path, id string, items []string) *Partitioner {
 	return &Partitioner{Session: s, Path: path, ID: id, Items: items}
 }
 
-// Rendezvous is the default of Partitioner.Assign. It gives each item to the
-// member whose hash together with the item is the highest. A new member takes
-// items from the others, a member that goes leaves its own to them, and no
-// other item moves. Shares are equal only on average. If two hashes of 64 bits
-// are the same, the member that is listed first gets the item, so all who use
-// the same order agree. Listing a member or an item twice changes nothing.
+// Rendezvous is the default of Partitioner.Assign. It gives each shard to the
+// member whose hash together with the shard is the highest. A new member takes
+// shards from the others, a member that goes leaves its own to them, and no
+// other shard moves. Shares are equal only on average. If two hashes of 64 bits
+// are the same, the member that is listed first gets the shard, so all who use
+// the same order agree. Listing a member or a shard twice changes nothing.
 // Without members the result is empty. It takes time in proportion to members
-// times items, and gives the same result in every version and on every machine.
-// It is a pure function, and safe for concurrent use.
+// times shards, and gives the same result in every version and on every
+// machine. It is a pure function, and safe for concurrent use.
 func Rendezvous(members, items []string) map[string]string {
 	owners := make(map[string]string, len(items))
 	for _, item := range items {
@@ -105,7 +105,7 @@ func Rendezvous(members, items []string) map[string]string {
 }
 
 // weight is FNV-1a, mixed so that names with a common end differ in all bits.
-// It must be the same on all members for ever.
+// It must be the same on all members forever.
 func weight(member, item string) uint64 {
 	h := fnv.New64a()
 	h.Write([]byte(member))
@@ -121,14 +121,14 @@ func mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// Deal is an Assign that deals the items out to the members in turn, as kazoo's
-// SetPartitioner does. Shares differ by one item at most, but most items move
-// when a member comes or goes. It depends on the order of both lists, which has
-// to be the same for all: a Partitioner sorts them, and lists nothing twice. A
-// member that is listed twice has two shares. An item that is listed twice
-// moves those that follow it, and its last place counts. Without members the
-// result is empty. It takes time in proportion to the items. It is a pure
-// function, and safe for concurrent use.
+// Deal is an Assign that deals the shards out to the members in turn, as
+// kazoo's SetPartitioner does. Shares differ by one shard at most, but most
+// shards move when a member comes or goes. It depends on the order of both
+// lists, which has to be the same for all: a Partitioner sorts them, and lists
+// nothing twice. A member that is listed twice has two shares. A shard that is
+// listed twice moves those that follow it, and its last place counts. Without
+// members the result is empty. It takes time in proportion to the shards. It is
+// a pure function, and safe for concurrent use.
 func Deal(members, items []string) map[string]string {
 	owners := make(map[string]string, len(items))
 	for i, item := range items {
@@ -139,27 +139,27 @@ func Deal(members, items []string) map[string]string {
 	return owners
 }
 
-// errMoved is why an item's context ends when another member is to have it.
+// errMoved is why a shard's context ends when another member is to have it.
 var errMoved = errors.New("recipes: the item is another member's now")
 
-// Run joins the party. It calls own for each item that is assigned to this
-// member, as soon as it has the item's lock, each on a goroutine of its own.
-// own's context ends when the lock is lost, when the item goes to another
-// member, or when ctx ends; in the last two cases once the item's calls of Do
-// have finished. The lock is released when own has returned, and not
-// before. If own returns nil while the item still belongs to this member, the
-// member keeps the item. own is then called again only if the lock is lost. If
-// an item is lost with a session, or because of an operator, Run gets it back.
+// Run joins the group. It calls own for each shard that is assigned to this
+// member, as soon as it has the shard's lock, each on a goroutine of its own.
+// own's context is canceled when the lock is lost, when the shard goes to
+// another member, or when ctx is; in the last two cases once the shard's calls
+// of Do have finished. The lock is released when own has returned, and not
+// before. If own returns nil while the shard still belongs to this member, the
+// member keeps the shard. own is then called again only if the lock is lost. If
+// a shard is lost with a session, or because of an operator, Run gets it back.
 // Items that stay are not disturbed when others move.
 //
-// Run returns ctx's error when ctx ends. It returns an error of own, unless
-// that comes from the end of its context. If own panics, Run logs own's stack
-// and panics with the same value; a crash prints that stack too. If own calls
-// runtime.Goexit, Run returns an error. It also returns an error of writing or
-// reading that is not the end of a session. What the other functions then
-// return is joined to it. When Run returns, all functions have returned. All
-// items have been released and the group has been left, or that continues in
-// the background.
+// Run returns ctx's error when ctx is canceled. It returns an error of own,
+// unless that comes from the end of its context. If own panics, Run logs own's
+// stack and panics with the same value; a crash prints that stack too. If own
+// calls runtime.Goexit, Run returns an error. It also returns an error of
+// writing or reading that is not the end of a session. What the other functions
+// then return is joined to it. When Run returns, all functions have returned.
+// All shards have been released and the group has been left, or that continues
+// in the background.
 func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, item string, h *Held) error) error {
 	s, err := session(ctx, p.Session, "partition", p.Path)
 	if err != nil {
@@ -197,7 +197,7 @@ func (p *Partitioner) group() *Group {
 	return &Group{Session: p.Session, Path: join(p.Path, "party"), Layout: Shallow}
 }
 
-// begin marks p as running, and returns its items.
+// begin marks p as running, and returns its shards.
 func (p *Partitioner) begin() (*itemList, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -212,12 +212,13 @@ func (p *Partitioner) begin() (*itemList, error) {
 	return items, err
 }
 
-// maxItemDebounces is for how many times Quiet changes of the items can put off
-// an assignment. Otherwise items that change all the time would never get one.
+// maxItemDebounces is for how many times Quiet changes of the shards can put
+// off an assignment. Otherwise shards that change all the time would never get
+// one.
 const maxItemDebounces = 10
 
-// share follows the group's members and the items, and runs the workers of the
-// items that are assigned to this member.
+// share follows the group's members and the shards, and runs the workers of the
+// shards that are assigned to this member.
 func (p *Partitioner) share(
 	ctx context.Context,
 	s *zk.Session,
@@ -251,7 +252,7 @@ func (p *Partitioner) share(
 	quiet := cmp.Or(p.Quiet, time.Second)
 	still := time.NewTimer(quiet)
 	defer still.Stop()
-	var changingSince time.Time // zero if the items have not changed since the last assignment
+	var changingSince time.Time // zero if the shards have not changed since the last assignment
 	debounceItems := func() {
 		if changingSince.IsZero() {
 			changingSince = time.Now()
@@ -311,7 +312,7 @@ func (p *Partitioner) share(
 	}
 }
 
-// assigned returns the items that this member should have.
+// assigned returns the shards that this member should have.
 func (p *Partitioner) assigned(members []string, items *itemList) map[string]bool {
 	assign := p.Assign
 	if assign == nil {
@@ -326,7 +327,7 @@ func (p *Partitioner) assigned(members []string, items *itemList) map[string]boo
 	return wants
 }
 
-// sharing returns the ids of the members that have these items, and those of
+// sharing returns the ids of the members that have these shards, and those of
 // all members, each sorted and distinct. Members of earlier releases and of
 // kazoo publish no digest, and count as sharing. So does this member, whose new
 // digest may not be visible yet.
@@ -341,7 +342,7 @@ func (p *Partitioner) sharing(members []Member, items *itemList) (same, all []st
 	return distinct(same), distinct(all)
 }
 
-// workers runs one goroutine for each item of this member.
+// workers runs one goroutine for each shard of this member.
 type workers struct {
 	p       *Partitioner
 	own     func(ctx context.Context, item string, h *Held) error
@@ -353,14 +354,14 @@ type workers struct {
 	panicked *panicError // the first
 }
 
-// shardExit reports how an item's goroutine ended.
+// shardExit reports how a shard's goroutine ended.
 type shardExit struct {
 	item string
 	err  error
 }
 
-// reconcile cancels the workers of unwanted items and starts the missing ones.
-// An item that is wanted again while its worker is stopping starts after that
+// reconcile cancels the workers of unwanted shards and starts the missing ones.
+// A shard that is wanted again while its worker is stopping starts after that
 // worker's exit.
 func (f *workers) reconcile(ctx context.Context) {
 	for item, end := range f.cancels {
@@ -373,7 +374,7 @@ func (f *workers) reconcile(ctx context.Context) {
 	}
 }
 
-// start starts the worker of an item that is wanted and has none.
+// start starts the worker of a shard that is wanted and has none.
 func (f *workers) start(ctx context.Context, item string) {
 	if f.wants[item] && f.cancels[item] == nil {
 		ctx, end := context.WithCancelCause(ctx)
@@ -405,7 +406,7 @@ func (f *workers) stopAll() (panicked *panicError, err error) {
 	return f.panicked, err
 }
 
-// work has an item's lock, again and again, until ctx ends.
+// work has a shard's lock, again and again, until ctx is canceled.
 func (f *workers) work(ctx context.Context, item string) {
 	runAndReport(func() error { return f.repeat(ctx, item) }, func(err error) {
 		if p, ok := err.(*panicError); ok {
@@ -438,7 +439,7 @@ func (f *workers) repeat(ctx context.Context, item string) error {
 	return nil
 }
 
-// hold calls the item's function under its lock. The error is the function's,
+// hold calls the shard's function under its lock. The error is the function's,
 // unless it comes of the end of its context.
 func (f *workers) hold(ctx context.Context, item string, h *Held) error {
 	_, err := h.serve(ctx, func(under context.Context) error {
@@ -449,7 +450,7 @@ func (f *workers) hold(ctx context.Context, item string, h *Held) error {
 		defer f.p.endOwnership(item, t)
 		err := f.own(t.ctx, item, h)
 		if err == nil {
-			<-t.ctx.Done() // the item stays ours
+			<-t.ctx.Done() // the shard stays ours
 		}
 		if t.ctx.Err() != nil && (errors.Is(err, context.Canceled) || errors.Is(err, context.Cause(t.ctx))) {
 			return nil
@@ -459,7 +460,7 @@ func (f *workers) hold(ctx context.Context, item string, h *Held) error {
 	return err
 }
 
-// Owned returns the items that this member works on, sorted.
+// Owned returns the shards that this member works on, sorted.
 func (p *Partitioner) Owned() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -11,10 +11,10 @@ import (
 	"github.com/zk/zk"
 )
 
-// itemsMark separates, in a member's data, its id from a digest of its items.
+// itemsMark separates, in a member's data, its id from a digest of its shards.
 const itemsMark = " items:"
 
-// itemList is the items of a Partitioner. It is immutable.
+// itemList is the shards of a Partitioner. It is immutable.
 type itemList struct {
 	names  []string // sorted and distinct
 	hashes []uint64 // of each name
@@ -39,8 +39,8 @@ func (l *itemList) has(item string) bool {
 	return found
 }
 
-// of returns the item of a key, or "" if there are no items. It uses rendezvous
-// hashing, and must give the same result in every release.
+// of returns the shard of a key, or "" if there are no shards. It uses
+// rendezvous hashing, and must give the same result in every release.
 func (l *itemList) of(key string) (item string) {
 	if l.has(key) {
 		return key
@@ -54,17 +54,17 @@ func (l *itemList) of(key string) (item string) {
 	return item
 }
 
-// SetItems replaces the items, before Run or while it runs; the field Items no
+// SetItems replaces the shards, before Run or while it runs; the field Items no
 // longer counts. Call it on every member at about the same time, for example
-// whenever a Live that holds the list has changed. After Quiet, new items get
-// an owner and removed ones are released. With Rendezvous no other item moves.
+// whenever a Live that holds the list has changed. After Quiet, new shards get
+// an owner and removed ones are released. With Rendezvous no other shard moves.
 //
-// Keys belong to the new items at once. So while two members have different
+// Keys belong to the new shards at once. So while two members have different
 // lists, a key can belong to a different item on each. Items themselves never
 // have two owners.
 //
 // It does not wait, and costs Run one write. The error is zk.ErrBadArguments
-// for an item that cannot be the name of a znode, and nothing changes then.
+// for a shard that cannot be the name of a znode, and nothing changes then.
 func (p *Partitioner) SetItems(items []string) error {
 	list, err := newItemList(p.Path, items)
 	if err != nil {

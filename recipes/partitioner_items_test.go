@@ -15,8 +15,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Assign is given sorted lists without doubles, which it may write to, each time; what it says of other items counts for
-// nothing.
+// Assign gets sorted, distinct lists that it may modify. Unknown shards in its
+// result are ignored.
 func TestPartitionerAssign(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -56,9 +56,10 @@ func TestPartitionerAssign(t *testing.T) {
 	})
 }
 
-// An operator who takes a member out of the line of an item costs it its place, not the item.
+// A member whose znode an operator deletes from a shard's wait queue joins it
+// again.
 func TestPartitionerRejoinsAfterBreak(t *testing.T) {
-	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		l := &recipes.Lock{Session: sc.s[1], Path: "/app/shards/locks/a", Layout: recipes.Kazoo}
 		h := acquire(t, ctx, l)
 		p := recipes.NewPartitioner(sc.s[0], "/app/shards", "me", []string{"a"})
@@ -69,7 +70,7 @@ func TestPartitionerRejoinsAfterBreak(t *testing.T) {
 		}()
 		for range 3 {
 			var line []recipes.Contender
-			eventually(t, "it is not in line", func() bool { line = inLine(t, ctx, l); return len(line) == 2 })
+			eventually(t, "it is not in the wait queue", func() bool { line = listContenders(t, ctx, l); return len(line) == 2 })
 			must(t, sc.s[1].Delete(ctx, line[1].Path, zk.AnyVersion))
 		}
 		must(t, h.Release(ctx))
@@ -80,7 +81,8 @@ func TestPartitionerRejoinsAfterBreak(t *testing.T) {
 	})
 }
 
-// Members of two releases with different items each have theirs worked on, all of them, and the log says so.
+// If two releases have different lists of shards, every shard of both is
+// served, and the log has a warning.
 func TestPartitionerWithDifferentShardLists(t *testing.T) {
 	log := &logged{}
 	bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

@@ -8,12 +8,12 @@ import (
 	"time"
 )
 
-// shardOwnership is the time in which a member holds an item's lock. It orders a
-// handover: first Do refuses new calls, then the running ones finish, and only
-// then is the item's function told to stop.
+// shardOwnership is the time in which a member holds a shard's lock. It orders
+// a handover: first Do refuses new calls, then the running ones finish, and
+// only then is the shard's function told to stop.
 type shardOwnership struct {
 	held    *Held
-	ctx     context.Context         // of the item's function, and of calls of Do
+	ctx     context.Context         // of the shard's function, and of calls of Do
 	end     context.CancelCauseFunc // begins the handover
 	ending  context.Context         // canceled when the handover begins
 	stopped chan struct{}           // closed when handOver has returned
@@ -23,7 +23,7 @@ type shardOwnership struct {
 	calls  sync.WaitGroup
 }
 
-// beginOwnership makes an item available to Do, until ctx ends.
+// beginOwnership makes a shard available to Do, until ctx is canceled.
 func (p *Partitioner) beginOwnership(ctx context.Context, item string, h *Held) *shardOwnership {
 	t := &shardOwnership{held: h, stopped: make(chan struct{})}
 	t.ending, t.end = context.WithCancelCause(ctx)
@@ -42,7 +42,7 @@ func (p *Partitioner) beginOwnership(ctx context.Context, item string, h *Held) 
 	return t
 }
 
-// endOwnership returns when no call of Do uses the item any more.
+// endOwnership returns when no call of Do uses the shard any more.
 func (p *Partitioner) endOwnership(item string, t *shardOwnership) {
 	t.end(errMoved)
 	<-t.stopped
@@ -51,7 +51,8 @@ func (p *Partitioner) endOwnership(item string, t *shardOwnership) {
 	delete(p.owned, item)
 }
 
-// obeyRevoke ends the ownership when Revoke has overwritten the owner's address.
+// obeyRevoke ends the ownership when Revoke has overwritten the owner's
+// address.
 func (t *shardOwnership) obeyRevoke() {
 	select {
 	case <-t.held.Revoked():

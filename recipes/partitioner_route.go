@@ -15,13 +15,13 @@ import (
 
 // Owner says who works on a key, as of one moment. It is a plain value.
 type Owner struct {
-	Item  string   // that the key belongs to; "" if there are no items
+	Item  string   // that the key belongs to; "" if there are no shards
 	ID    string   // the owner's Partitioner.ID
 	Addr  string   // its Partitioner.Addr; "" for an earlier release, or kazoo
-	Token zk.Token // of the item's lock; 0: the item has no owner
+	Token zk.Token // of the shard's lock; 0: the shard has no owner
 }
 
-// ownerData is the data of a contender for an item's lock.
+// ownerData is the data of a contender for a shard's lock.
 type ownerData struct {
 	ID   string `json:"id"`
 	Addr string `json:"addr,omitempty"`
@@ -34,14 +34,14 @@ func (p *Partitioner) lockData() []byte {
 	return data
 }
 
-// Owner returns the item that a key belongs to, and the member that holds its
-// lock. A key that is the name of an item belongs to that item. Any other key
-// is hashed to one, in the same way in every release. If items are added or
+// Owner returns the shard that a key belongs to, and the member that holds its
+// lock. A key that is the name of a shard belongs to that shard. Any other key
+// is hashed to one, in the same way in every release. If shards are added or
 // removed, only their keys move.
 //
-// It needs only Session, Path and the items, so a process that never calls Run
+// It needs only Session, Path and the shards, so a process that never calls Run
 // can ask too. The answer is what this member knows, and may be out of date. It
-// costs one local read, and time in proportion to the items. Errors: those of
+// costs one local read, and time in proportion to the shards. Errors: those of
 // every read.
 func (p *Partitioner) Owner(ctx context.Context, key string) (o Owner, err error) {
 	err = eachSession(ctx, p.Session, "owner", p.Path, func(s *zk.Session) error {
@@ -75,7 +75,7 @@ func (p *Partitioner) Owner(ctx context.Context, key string) (o Owner, err error
 	return o, nil
 }
 
-// idOf returns the id under which a session is in the party, or "" unless there
+// idOf returns the id under which a session is in the group, or "" unless there
 // is exactly one. Earlier releases do not put their id into their locks.
 func (p *Partitioner) idOf(ctx context.Context, s *zk.Session, owner zk.SessionID) (id string, err error) {
 	group := p.group()
@@ -95,19 +95,19 @@ func (p *Partitioner) idOf(ctx context.Context, s *zk.Session, owner zk.SessionI
 var routeBackoff = Backoff{Base: 5 * time.Millisecond, Max: 200 * time.Millisecond}
 
 // Route calls send with the owner of a key, which may be this member. While the
-// key's item has no owner, it waits. It looks the owner up again, and calls
-// send again, if send returns ErrNotOwner or a failure to dial (a *net.OpError).
-// So let the receiver call Do, and let send turn its refusal back into
-// ErrNotOwner. Requests are then delayed by a handover, but do not fail: for
-// about Quiet after a graceful shutdown, and for a session timeout more after a
-// crash.
+// key's shard has no owner, it waits. It looks the owner up again, and calls
+// send again, if send returns ErrNotOwner or a failure to dial (a
+// *net.OpError). So let the receiver call Do, and let send turn its refusal
+// back into ErrNotOwner. Requests are then delayed by a handover, but do not
+// fail: for about Quiet after a graceful shutdown, and for a session timeout
+// more after a crash.
 //
 // Route returns any other result of send, because the request may have had its
 // effect. If the request is idempotent, wrap ErrNotOwner around every error of
 // the connection, and it survives a crash of the owner too.
 //
-// Give ctx a deadline. When ctx ends during a wait, the error wraps ctx's and
-// that of the last attempt. Other errors: those of Owner. Like Owner, Route
+// Give ctx a deadline. When ctx is done during a wait, the error wraps ctx's
+// and that of the last attempt. Other errors: those of Owner. Like Owner, Route
 // also works before and after Run.
 func (p *Partitioner) Route(ctx context.Context, key string, send func(ctx context.Context, o Owner) error) error {
 	if send == nil {
@@ -135,13 +135,13 @@ func undelivered(err error) bool {
 	return ok && op.Op == "dial" || errors.Is(err, ErrNotOwner)
 }
 
-// Do calls fn with the key's item and its lock, if this member owns the item.
-// Otherwise it returns ErrNotOwner at once. The item is not handed over before
+// Do calls fn with the key's shard and its lock, if this member owns the shard.
+// Otherwise it returns ErrNotOwner at once. The shard is not handed over before
 // fn has returned. fn's context is canceled when ctx is, when the lock is lost,
 // or when a handover has waited for a session timeout. fn must not release h.
 //
 // Calls of Do run concurrently, with each other and with Run's function for the
-// item. If that is still loading the item's state, let fn return ErrNotOwner.
+// shard. If that is still loading the shard's state, let fn return ErrNotOwner.
 //
 // The error is fn's, joined with ErrLost if the lock was lost meanwhile. Do
 // costs no read and no message.

@@ -54,7 +54,7 @@ func ownerOf(t *testing.T, ctx context.Context, p *recipes.Partitioner, key stri
 }
 
 // Keys are spread evenly, stay where they are if they can, and belong to the
-// same items in every release (PART-S5).
+// same shards in every release (PART-S5).
 func TestPartitionerKeys(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		ten, eleven := routable(c.Member(0), "a", itemNames(10)), routable(c.Member(0), "b", itemNames(11))
@@ -84,14 +84,14 @@ func TestPartitionerKeys(t *testing.T) {
 
 // Owner names the holder of the lock, even if that is of an earlier release.
 func TestPartitionerOwner(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		seat := join(t, ctx, &recipes.Group{Session: sc.s[1], Path: "/shards/party", Layout: recipes.Shallow}, "old", "old")
 		lock := &recipes.Lock{Session: sc.s[1], Path: "/shards/locks/a", Layout: recipes.Kazoo}
 		old := acquire(t, ctx, lock)
 		p, router := routable(sc.s[0], "new", []string{"a"}), routable(sc.s[1], "router", []string{"a"})
 		defer runShards(t, ctx, p, keepItem)()
 		must(t, seat.Set(ctx, []byte("old items:1")))
-		eventually(t, "the new one does not wait", func() bool { return len(inLine(t, ctx, lock)) == 2 })
+		eventually(t, "the new one does not wait", func() bool { return len(listContenders(t, ctx, lock)) == 2 })
 		if o := ownerOf(t, ctx, router, "key"); o != (recipes.Owner{Item: "a", ID: "old", Token: old.Token()}) {
 			t.Errorf("%+v", o)
 		}
@@ -102,7 +102,7 @@ func TestPartitionerOwner(t *testing.T) {
 		if o.ID != "new" || o.Addr != "new:80" || o.Token <= old.Token() {
 			t.Errorf("%+v", o)
 		}
-		must(t, recipes.Revoke(ctx, sc.s[1], inLine(t, ctx, lock)[0]))
+		must(t, recipes.Revoke(ctx, sc.s[1], listContenders(t, ctx, lock)[0]))
 		eventually(t, "Revoke has erased the address", func() bool {
 			now := ownerOf(t, ctx, router, "key")
 			return now.Addr == o.Addr && now.Token > o.Token
@@ -111,11 +111,11 @@ func TestPartitionerOwner(t *testing.T) {
 }
 
 // A handover refuses new calls, waits for running ones, and only then stops the
-// item's function (PART-S4).
+// shard's function (PART-S4).
 func TestPartitionerDo(t *testing.T) {
 	for _, how := range []string{"finishes", "hangs", "lost"} {
 		t.Run(how, func(t *testing.T) {
-			onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+			onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 				p, owning := routable(sc.s[0], "me", []string{"a"}), make(chan context.Context, 10)
 				running, stop := context.WithCancel(ctx)
 				defer stop()
@@ -149,7 +149,7 @@ func TestPartitionerDo(t *testing.T) {
 				case "lost":
 					must(t, sc.s[0].DeleteTree(ctx, "/shards/locks"))
 					if synctest.Wait(); request.Err() == nil {
-						t.Error("the call goes on without the lock")
+						t.Error("the call continues without the lock")
 					}
 					want = recipes.ErrLost
 				}
@@ -163,7 +163,7 @@ func TestPartitionerDo(t *testing.T) {
 
 // Route repeats only what has had no effect.
 func TestPartitionerRouteErrors(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		p := routable(sc.s[0], "me", []string{"a"})
 		reset := &net.OpError{Op: "read", Err: errors.New("reset")}
 		results := []error{recipes.ErrNotOwner, fmt.Errorf("post: %w", &net.OpError{Op: "dial", Err: errors.New("refused")}), reset, nil}
@@ -182,7 +182,7 @@ func TestPartitionerRouteErrors(t *testing.T) {
 // Members restart one after the other under requests that take a while. None
 // fails, and no shard is served in two places (PART-L3, PART-S4).
 func TestPartitionerRollingRestart(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		items := itemNames(size(1000, 100))
 		var members, serving sync.Map // by address; by item
 		var stops [3]func()
@@ -236,10 +236,10 @@ func TestPartitionerRollingRestart(t *testing.T) {
 	})
 }
 
-// New items get an owner, removed ones are released, and the others are not
+// New shards get an owner, removed ones are released, and the others are not
 // disturbed, even if the list never stops changing (PART-L4).
 func TestPartitionerSetItems(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		a, b := routable(sc.s[0], "a", nil), routable(sc.s[1], "b", nil)
 		set := func(items []string) {
 			must(t, a.SetItems(items))

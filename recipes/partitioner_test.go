@@ -23,43 +23,44 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// plant is a party that works on some items, and is watched over.
-type plant struct {
+// shardFleet is a group that works on shards, and records who does.
+type shardFleet struct {
 	*scene
 	t     *testing.T
 	items []string
 
 	mu     sync.Mutex
-	owner  map[string]string // of each item, by the function that runs
+	owner  map[string]string // of each shard, by the function that runs
 	last   map[string]zk.Token
 	begun  map[string]int // how often
-	linger time.Duration  // how long a function goes on after its context has ended
+	linger time.Duration  // how long a function continues after its context is canceled
 }
 
-func newPlant(t *testing.T, sc *scene, items int) *plant {
-	f := &plant{scene: sc, t: t, owner: map[string]string{}, last: map[string]zk.Token{}, begun: map[string]int{}}
+func newShardFleet(t *testing.T, sc *scene, items int) *shardFleet {
+	f := &shardFleet{scene: sc, t: t, owner: map[string]string{}, last: map[string]zk.Token{}, begun: map[string]int{}}
 	for i := range items {
 		f.items = append(f.items, fmt.Sprintf("item-%02d", i))
 	}
 	return f
 }
 
-// worker is a member of the party.
+// worker is a member of the group.
 type worker struct {
-	f    *plant
+	f    *shardFleet
 	p    *recipes.Partitioner
 	quit context.CancelFunc
 	done chan error
 }
 
-func (f *plant) hire(ctx context.Context, src zk.SessionSource, id string) *worker {
+func (f *shardFleet) hire(ctx context.Context, src zk.SessionSource, id string) *worker {
 	ctx, quit := context.WithCancel(ctx)
 	w := &worker{f: f, p: recipes.NewPartitioner(src, "/app/shards", id, f.items), quit: quit, done: make(chan error, 1)}
 	go func() { w.done <- w.p.Run(ctx, w.own) }()
 	return w
 }
 
-// own notes who works on what. As long as the right is valid nobody else does, and tokens increase (PART-S1).
+// own records who works on which shard. While its lock is valid no other member
+// does, and tokens increase (PART-S1).
 func (w *worker) own(ctx context.Context, item string, h *recipes.Held) error {
 	f := w.f
 	f.mu.Lock()
@@ -77,13 +78,13 @@ func (w *worker) own(ctx context.Context, item string, h *recipes.Held) error {
 	<-ctx.Done()
 	time.Sleep(linger)
 	f.release(item, w.p.ID)
-	if item < "item-04" { // both say that the context has ended
+	if item < "item-04" { // both say that the context is canceled
 		return context.Cause(ctx)
 	}
 	return ctx.Err()
 }
 
-func (f *plant) release(item, id string) {
+func (f *shardFleet) release(item, id string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.owner[item] == id {
@@ -91,8 +92,8 @@ func (f *plant) release(item, id string) {
 	}
 }
 
-// owners returns who owns what, once each item has an owner among the workers.
-func (f *plant) shared(workers ...*worker) map[string]string {
+// owners returns who owns what, once each shard has an owner among the workers.
+func (f *shardFleet) shared(workers ...*worker) map[string]string {
 	f.t.Helper()
 	var all map[string]string
 	eventually(f.t, "some item has no owner", func() bool {
@@ -117,15 +118,15 @@ func (w *worker) retire() {
 	}
 }
 
-// count is how often each item was begun.
-func (f *plant) count() map[string]int {
+// count is how often each shard was begun.
+func (f *shardFleet) count() map[string]int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return maps.Clone(f.begun)
 }
 
-// want is what the items' owners are to be.
-func (f *plant) want(ids ...string) map[string]string { return recipes.Rendezvous(ids, f.items) }
+// want returns the expected owner of each shard.
+func (f *shardFleet) want(ids ...string) map[string]string { return recipes.Rendezvous(ids, f.items) }
 
 func moved(a, b map[string]string) (n int) {
 	for item := range a {
@@ -136,18 +137,19 @@ func moved(a, b map[string]string) (n int) {
 	return n
 }
 
-func onPlant(t *testing.T, items int, fn func(t *testing.T, ctx context.Context, f *plant)) {
+func onShardFleet(t *testing.T, items int, fn func(t *testing.T, ctx context.Context, f *shardFleet)) {
 	t.Helper()
-	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
-		fn(t, ctx, newPlant(t, sc, items))
+	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+		fn(t, ctx, newShardFleet(t, sc, items))
 		sc.c.Heal()
 		residue(t, ctx, sc.c, "/app")
 	})
 }
 
-// Members come and go; each item has one owner, and only what has to move does.
+// Members come and go; each shard has one owner, and only what has to move
+// does.
 func TestPartitionerGivesEachShardOneOwner(t *testing.T) {
-	onPlant(t, 24, func(t *testing.T, ctx context.Context, f *plant) {
+	onShardFleet(t, 24, func(t *testing.T, ctx context.Context, f *shardFleet) {
 		began := time.Now()
 		a := f.hire(ctx, f.s[1], "a")
 		one := f.shared(a)
@@ -164,7 +166,7 @@ func TestPartitionerGivesEachShardOneOwner(t *testing.T) {
 		eventually(t, "c gets nothing", func() bool { return maps.Equal(f.shared(a, b, c), f.want("a", "b", "c")) })
 		three := f.shared(a, b, c)
 		begun := f.count()
-		for _, item := range f.items { // who stays is not disturbed
+		for _, item := range f.items { // remaining members are not disturbed
 			if times := map[bool]int{true: 1, false: 2}[one[item] == two[item]] + moved(map[string]string{"": two[item]}, map[string]string{"": three[item]}); begun[item] != times {
 				t.Errorf("%s was begun %d times, want %d: %s, %s, %s", item, begun[item], times, one[item], two[item], three[item])
 			}
@@ -180,7 +182,8 @@ func TestPartitionerGivesEachShardOneOwner(t *testing.T) {
 	})
 }
 
-// Of n items one that joins takes about its share, and takes it from the others; nothing else moves (PART-S3).
+// A new member takes about its share from the others, and nothing else moves
+// (PART-S3).
 func TestRendezvousMovesFewShards(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range size(2000, 200) {
@@ -205,7 +208,7 @@ func TestRendezvousMovesFewShards(t *testing.T) {
 			}
 		}
 	}
-	// All members must agree for ever: it is a format.
+	// The assignment is a format: all releases must agree on it.
 	got := recipes.Rendezvous([]string{"a", "b", "c"}, []string{"0", "1", "2", "3", "4", "5", "6", "7"})
 	want := "map[0:a 1:c 2:a 3:b 4:c 5:b 6:c 7:a]"
 	if fmt.Sprint(got) != want {
@@ -219,10 +222,10 @@ func TestRendezvousMovesFewShards(t *testing.T) {
 	}
 }
 
-// A storm of members costs one assignment for each Quiet (PART-L2), and an item is handed over when its function has
-// returned, not before (PART-S2).
+// Churn costs one assignment for each Quiet (PART-L2), and a shard moves only
+// after its function has returned (PART-S2).
 func TestPartitionerDebouncesChurn(t *testing.T) {
-	onPlant(t, 8, func(t *testing.T, ctx context.Context, f *plant) {
+	onShardFleet(t, 8, func(t *testing.T, ctx context.Context, f *shardFleet) {
 		f.linger = 20 * time.Second
 		a := f.hire(ctx, f.s[1], "a")
 		f.shared(a)
@@ -261,15 +264,15 @@ func TestPartitionerDebouncesChurn(t *testing.T) {
 	})
 }
 
-// What becomes of the items of a member that something happens to.
+// What happens to a member's shards after each event.
 func TestPartitionerReactions(t *testing.T) {
-	for event, fn := range map[string]func(t *testing.T, ctx context.Context, f *plant, m *zk.Member, a, b *worker){
-		"session expired": func(t *testing.T, ctx context.Context, f *plant, m *zk.Member, a, b *worker) {
+	for event, fn := range map[string]func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker){
+		"session expired": func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker) {
 			s, err := m.Session(ctx)
 			must(t, err)
 			must(t, f.c.Expire(ctx, s))
 		},
-		"session suspended": func(t *testing.T, ctx context.Context, f *plant, m *zk.Member, a, b *worker) {
+		"session suspended": func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker) {
 			s, err := m.Session(ctx)
 			must(t, err)
 			f.c.Network().Cut(zktest.Name(f.at[0]), zktest.Name(leader(t, ctx, f.c)))
@@ -280,20 +283,20 @@ func TestPartitionerReactions(t *testing.T) {
 			}
 			f.c.Heal()
 		},
-		"cut off": func(t *testing.T, ctx context.Context, f *plant, m *zk.Member, a, b *worker) {
+		"partitioned": func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker) {
 			f.c.Isolate(f.at[0])
 			f.shared(b) // it has all, because a has none
 			if left := a.p.Owned(); len(left) > 0 {
-				t.Errorf("cut off and works on %q", left)
+				t.Errorf("partitioned and works on %q", left)
 			}
 			f.c.Heal()
 		},
-		"no quorum": func(t *testing.T, ctx context.Context, f *plant, m *zk.Member, a, b *worker) {
+		"no quorum": func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker) {
 			f.c.Partition([]int{0}, []int{1}, []int{2})
-			eventually(t, "a goes on", func() bool { return len(a.p.Owned()) == 0 })
+			eventually(t, "a continues", func() bool { return len(a.p.Owned()) == 0 })
 			f.c.Heal()
 		},
-		"leader changes": func(t *testing.T, ctx context.Context, f *plant, m *zk.Member, a, b *worker) {
+		"leader changes": func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker) {
 			before := f.count()
 			for range 3 {
 				must(t, m.TransferLeadership(ctx, ""))
@@ -303,7 +306,7 @@ func TestPartitionerReactions(t *testing.T) {
 				t.Errorf("begun %v, before %v", now, before)
 			}
 		},
-		"operator deletes an item's lock": func(t *testing.T, ctx context.Context, f *plant, m *zk.Member, a, b *worker) {
+		"operator deletes an item's lock": func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker) {
 			for _, item := range f.items {
 				before := f.count()[item]
 				list, err := (&recipes.Lock{Session: f.s[1], Path: "/app/shards/locks/" + item}).Contenders(ctx)
@@ -312,7 +315,7 @@ func TestPartitionerReactions(t *testing.T) {
 				eventually(t, "not begun again", func() bool { return f.count()[item] > before })
 			}
 		},
-		"operator deletes the seats": func(t *testing.T, ctx context.Context, f *plant, m *zk.Member, a, b *worker) {
+		"operator deletes the seats": func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker) {
 			before := f.count()
 			for range 3 {
 				names, _, err := f.s[1].Children(ctx, "/app/shards/party")
@@ -322,14 +325,14 @@ func TestPartitionerReactions(t *testing.T) {
 				}
 				time.Sleep(5 * time.Second)
 			}
-			if now := f.count(); !maps.Equal(now, before) { // a blink moves nothing
+			if now := f.count(); !maps.Equal(now, before) { // a short absence moves nothing
 				t.Errorf("begun %v, before %v", now, before)
 			}
 		},
-		"operator deletes the tree": func(t *testing.T, ctx context.Context, f *plant, m *zk.Member, a, b *worker) {
+		"operator deletes the tree": func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker) {
 			must(t, f.s[1].DeleteTree(ctx, "/app"))
 		},
-		"foreign children": func(t *testing.T, ctx context.Context, f *plant, m *zk.Member, a, b *worker) {
+		"foreign children": func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker) {
 			for _, path := range []string{"/app/shards/party/x", "/app/shards/locks/x", "/app/shards/locks/item-00/x"} {
 				_, err := f.s[2].Create(ctx, path, nil, zk.Ephemeral)
 				must(t, err)
@@ -340,7 +343,7 @@ func TestPartitionerReactions(t *testing.T) {
 			}
 			must(t, f.s[2].Close())
 		},
-		"snapshot installed": func(t *testing.T, ctx context.Context, f *plant, m *zk.Member, a, b *worker) {
+		"snapshot installed": func(t *testing.T, ctx context.Context, f *shardFleet, m *zk.Member, a, b *worker) {
 			g := &recipes.Group{Session: f.s[2], Path: "/app/shards/party", Layout: recipes.Shallow}
 			var p *recipes.Presence
 			leaveBehind(t, ctx, f.c, f.at[0], f.s[1], func() { p = join(t, ctx, g, "z", "") })
@@ -350,7 +353,7 @@ func TestPartitionerReactions(t *testing.T) {
 		},
 	} {
 		t.Run(event, func(t *testing.T) {
-			onPlant(t, 8, func(t *testing.T, ctx context.Context, f *plant) {
+			onShardFleet(t, 8, func(t *testing.T, ctx context.Context, f *shardFleet) {
 				m := f.c.Member(f.at[0])
 				a := f.hire(ctx, m, "a")
 				b := f.hire(ctx, f.s[1], "b")
@@ -367,7 +370,7 @@ func TestPartitionerReactions(t *testing.T) {
 		})
 	}
 	t.Run("process dies", func(t *testing.T) {
-		onPlant(t, 8, func(t *testing.T, ctx context.Context, f *plant) {
+		onShardFleet(t, 8, func(t *testing.T, ctx context.Context, f *shardFleet) {
 			a, b := f.hire(ctx, f.c.Member(f.at[0]), "a"), f.hire(ctx, f.s[1], "b")
 			eventually(t, "not settled", func() bool { return maps.Equal(f.shared(a, b), f.want("a", "b")) })
 			must(t, f.c.Crash(f.at[0]))
@@ -377,7 +380,7 @@ func TestPartitionerReactions(t *testing.T) {
 		})
 	})
 	t.Run("session of its own expires", func(t *testing.T) {
-		onPlant(t, 8, func(t *testing.T, ctx context.Context, f *plant) {
+		onShardFleet(t, 8, func(t *testing.T, ctx context.Context, f *shardFleet) {
 			a, b := f.hire(ctx, f.s[0], "a"), f.hire(ctx, f.s[1], "b")
 			eventually(t, "not settled", func() bool { return maps.Equal(f.shared(a, b), f.want("a", "b")) })
 			must(t, f.c.Expire(ctx, f.s[0]))
@@ -387,7 +390,7 @@ func TestPartitionerReactions(t *testing.T) {
 		})
 	})
 	t.Run("backup restored", func(t *testing.T) {
-		onPlant(t, 8, func(t *testing.T, ctx context.Context, f *plant) {
+		onShardFleet(t, 8, func(t *testing.T, ctx context.Context, f *shardFleet) {
 			m0, m1 := f.c.Member(f.at[0]), f.c.Member(f.at[1])
 			a, b := f.hire(ctx, m0, "a"), f.hire(ctx, m1, "b")
 			settled := func() {
@@ -404,8 +407,8 @@ func TestPartitionerReactions(t *testing.T) {
 			b.retire()
 		})
 	})
-	t.Run("ctx ends at each step", func(t *testing.T) {
-		onPlant(t, 4, func(t *testing.T, ctx context.Context, f *plant) {
+	t.Run("ctx is canceled at each step", func(t *testing.T) {
+		onShardFleet(t, 4, func(t *testing.T, ctx context.Context, f *shardFleet) {
 			f.c.Network().Latency(2*time.Millisecond, 2*time.Millisecond)
 			for d := time.Duration(0); d < 60*time.Millisecond; d += 3 * time.Millisecond {
 				some, cancel := context.WithTimeout(ctx, d)
@@ -419,7 +422,7 @@ func TestPartitionerReactions(t *testing.T) {
 	})
 }
 
-// What own returns with, or panics with, is what Run does; everything is given back before.
+// Run passes on own's error or panic, after it has released everything.
 func TestPartitionerRunPassesOnErrorsAndPanics(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -443,7 +446,7 @@ func TestPartitionerRunPassesOnErrorsAndPanics(t *testing.T) {
 		done := func() {
 			t.Helper()
 			if len(running) > 0 {
-				t.Error("a function goes on")
+				t.Error("a function continues")
 			}
 			synctest.Wait()
 			if n := c.Member(0).Stats().Ephemerals; n != 0 {
@@ -468,7 +471,7 @@ func TestPartitionerRunPassesOnErrorsAndPanics(t *testing.T) {
 		done()
 		some, cancel := context.WithTimeout(ctx, time.Minute)
 		calls := 0
-		wants(t, run(some, func(context.Context) error { calls++; return nil }), context.DeadlineExceeded) // the item stays
+		wants(t, run(some, func(context.Context) error { calls++; return nil }), context.DeadlineExceeded) // the shard stays
 		cancel()
 		if calls != 1 {
 			t.Errorf("called %d times", calls)
@@ -495,7 +498,7 @@ func TestPartitionerRunPassesOnErrorsAndPanics(t *testing.T) {
 	})
 }
 
-// What it costs to take part is what its comment says.
+// The costs match the comments.
 func TestPartitionerCost(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)

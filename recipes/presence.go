@@ -112,7 +112,8 @@ func (p *Presence) Stop(ctx context.Context) error {
 	return p.publisher.finish(ctx, "stop presence")
 }
 
-// Close is Stop for callers whose context is already done. It waits for at most 10 s.
+// Close is Stop for callers whose context is already done. It waits for at most
+// 10 s.
 func (p *Presence) Close() error { return withTimeout(closeTimeout, p.Stop) }
 
 // TTLPresence keeps a znode in the tree that does not belong to a session.
@@ -152,7 +153,8 @@ func NewTTLPresence(s zk.SessionSource, path string, ttl time.Duration) *TTLPres
 
 const minTTL = 100 * time.Millisecond
 
-// Start publishes the znode as Presence.Start does, and then keeps it alive until Stop.
+// Start publishes the znode as Presence.Start does, and then keeps it alive
+// until Stop.
 func (p *TTLPresence) Start(ctx context.Context) error {
 	if _, err := session(ctx, p.Session, "start presence", p.Path); err != nil {
 		return err
@@ -172,7 +174,8 @@ func (p *TTLPresence) Set(ctx context.Context, data []byte) error {
 	return p.publisher.set(ctx, "set presence", p.Path, data)
 }
 
-// Err returns nil while the znode is there, and otherwise says why not, as Presence.Err does.
+// Err returns nil while the znode is there, and otherwise says why not, as
+// Presence.Err does.
 func (p *TTLPresence) Err() error { return p.publisher.lastError() }
 
 // Stop no longer keeps the znode, which stays until its time to live is over.
@@ -184,5 +187,6 @@ func (p *TTLPresence) Stop(ctx context.Context) error {
 	return p.publisher.finish(ctx, "stop presence")
 }
 
-// Close is Stop for callers whose context is already done. It waits for at most 10 s.
+// Close is Stop for callers whose context is already done. It waits for at most
+// 10 s.
 func (p *TTLPresence) Close() error { return withTimeout(closeTimeout, p.Stop) }

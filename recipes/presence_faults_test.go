@@ -15,12 +15,12 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// The data of a Set that came while the session was about to expire is what is published under the next one; a loop that
-// creates with what it began with would bring the old one back.
+// A Set just before an expiry is what the next session publishes, not the
+// initial data.
 func TestPresenceRepublishesNewestData(t *testing.T) {
 	for d := time.Duration(0); d < 8*time.Second; d += time.Second {
 		t.Run(fmt.Sprint(d), func(t *testing.T) {
-			onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+			onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 				m := sc.c.Member(sc.at[0])
 				p := recipes.NewPresence(m, "/app/here/p", []byte("old"))
 				must(t, p.Start(ctx))
@@ -51,9 +51,10 @@ func TestPresenceRepublishesNewestData(t *testing.T) {
 	}
 }
 
-// A znode with this name that a former session of the same process has left is not taken for ours: it would go with that.
+// A znode that an earlier session of this process left is not adopted, because
+// it would expire with that session.
 func TestPresenceDoesNotAdoptOldZnode(t *testing.T) {
-	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		former := session(t, ctx, sc.c.Member(sc.at[0]))
 		_, err := former.Create(ctx, "/app/here/p", []byte("former"), zk.Ephemeral|zk.Parents)
 		must(t, err)
@@ -75,7 +76,8 @@ func TestPresenceDoesNotAdoptOldZnode(t *testing.T) {
 	})
 }
 
-// Directories are reaped between one member's leaving and the next one's coming.
+// Directories are reaped between one member's leaving and the next one's
+// coming.
 func TestPresenceSurvivesReapedParent(t *testing.T) {
 	bubble(t, 1, zktest.Config{Base: zk.Config{ReapInterval: time.Millisecond}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
@@ -95,7 +97,7 @@ func TestPresenceSurvivesReapedParent(t *testing.T) {
 	})
 }
 
-// Nothing is left of those that were closed: goroutines, watches, memory.
+// Closed presences leave no goroutine, watch or memory.
 func TestClosedPresencesLeakNothing(t *testing.T) {
 	quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))

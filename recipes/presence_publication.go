@@ -57,7 +57,7 @@ type setRequest struct {
 	err  error
 }
 
-// run publishes until it is stopped, or cannot go on.
+// run publishes until it is stopped, or cannot continue.
 func (p *publication) run() {
 	defer close(p.done)
 	err := eachSession(p.stop, p.src, p.op, p.path, p.runSession)
@@ -390,7 +390,7 @@ func (k *publisher) start(ctx context.Context, fresh func() *publication) error 
 }
 
 // finish stops what is published and returns once its znode is gone. If ctx is
-// done first that goes on.
+// done first that continues.
 func (k *publisher) finish(ctx context.Context, op string) error {
 	p := k.current()
 	if p == nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// presenceReactions is what becomes of who is there, on the first member of the stage, of which the shared session has a
-// timeout of a few seconds.
+// presenceReactions is what happens to a presence on the scene's first member,
+// whose shared session has a timeout of a few seconds.
 var presenceReactions = []struct {
 	event string
 	fn    func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member)
@@ -108,7 +108,7 @@ var presenceReactions = []struct {
 		sc.only(t, ctx, "b", zk.Znode{})
 		must(t, p.stop(ctx))
 	}},
-	{"cut off", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
+	{"partitioned", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
 		p := k.make(m, "a")
 		must(t, p.start(ctx))
 		z := sc.only(t, ctx, "a", zk.Znode{})
@@ -123,7 +123,7 @@ var presenceReactions = []struct {
 		sc.only(t, ctx, "a", z)
 		must(t, p.stop(ctx))
 	}},
-	{"ctx ends", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
+	{"ctx is canceled", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
 		_, err := m.Session(ctx)
 		must(t, err)
 		sc.c.Network().Latency(2*time.Millisecond, 2*time.Millisecond)
@@ -152,7 +152,7 @@ var presenceReactions = []struct {
 		}
 		sc.nobody(t, ctx, "left by one who gave up")
 	}},
-	{"ctx ends while cut off", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
+	{"ctx is canceled while partitioned", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
 		_, err := m.Session(ctx)
 		must(t, err)
 		sc.c.Isolate(sc.at[0])
@@ -180,7 +180,7 @@ var presenceReactions = []struct {
 			if took := time.Since(began); took < ttl-ttl/3 {
 				t.Errorf("gone after %v", took)
 			}
-		case k.stays: // PEER-62: it outlives who has registered it (REG-S4)
+		case k.stays: // PEER-62: it outlives its process (REG-S4)
 			time.Sleep(3 * s.Timeout())
 			must(t, sc.s[1].Delete(ctx, sc.only(t, ctx, "a", zk.Znode{}).Path, zk.AnyVersion))
 		default: // GRP-L1
@@ -292,7 +292,7 @@ var presenceReactions = []struct {
 			eventually(t, "it is still there", func() bool { return len(sc.here(t, ctx)) == 0 })
 		}
 	}},
-	{"stopped while cut off", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
+	{"stopped while partitioned", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
 		p := k.make(m, "a")
 		must(t, p.start(ctx))
 		sc.c.Isolate(sc.at[0])
@@ -366,7 +366,7 @@ func TestPresenceReactions(t *testing.T) {
 				continue
 			}
 			t.Run(fmt.Sprintf("%s/%s", k.name, r.event), func(t *testing.T) {
-				onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+				onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 					r.fn(t, ctx, sc, k, sc.c.Member(sc.at[0]))
 					sc.c.Heal()
 					residue(t, ctx, sc.c, "/app")

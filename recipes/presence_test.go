@@ -18,7 +18,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// shown is something that is kept in the tree.
+// shown is the common interface of the recipes that keep a znode.
 type shown struct {
 	start func(ctx context.Context) error
 	set   func(ctx context.Context, data string) error
@@ -94,7 +94,7 @@ var keepers = []keeper{
 	{name: "Permanent", stays: true, make: registration(recipes.Permanent)},
 }
 
-// here are the znodes of who is there, as the ensemble has them.
+// here returns the znodes of the presences, after a Sync.
 func (sc *scene) here(t *testing.T, ctx context.Context) (list []zk.Znode) {
 	t.Helper()
 	must(t, sc.s[1].Sync(ctx))
@@ -115,7 +115,8 @@ func (sc *scene) here(t *testing.T, ctx context.Context) (list []zk.Znode) {
 	return list
 }
 
-// only waits until exactly one is there, after a znode, with some data.
+// only waits until there is exactly one znode, newer than after and with that
+// data.
 func (sc *scene) only(t *testing.T, ctx context.Context, data string, after zk.Znode) (z zk.Znode) {
 	t.Helper()
 	eventually(t, "it is not there", func() bool {
@@ -141,9 +142,10 @@ func (sc *scene) nobody(t *testing.T, ctx context.Context, what string) {
 	}
 }
 
-// A session that was attached elsewhere goes on, and its znode with it: the next session puts its own in that place.
+// A session that is attached elsewhere keeps its znode. The next session
+// replaces that znode with its own.
 func TestPresenceOfAMovedSession(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		next := session(t, ctx, sc.c.Member(sc.at[0]))
 		p := recipes.NewPresence(sourceFunc(func(context.Context) (*zk.Session, error) {
 			if sc.s[0].Err() == nil {
@@ -169,7 +171,8 @@ type sourceFunc func(context.Context) (*zk.Session, error)
 
 func (f sourceFunc) Session(ctx context.Context) (*zk.Session, error) { return f(ctx) }
 
-// Stop deletes what Start has created and nothing else: neither a parent nor what another has put in its place.
+// Stop deletes only the znode that Start created: not its parent, and not a
+// replacement.
 func TestPresenceStopDeletesItsOwn(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -245,7 +248,8 @@ func TestPresencePublished(t *testing.T) {
 	})
 }
 
-// Two that replace each other do not go on for ever, and no state is without one (REG: no gap).
+// Two presences that replace each other do not do so forever, and there is
+// always one znode.
 func TestPresenceReplace(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		a, b, watcher := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
@@ -277,7 +281,7 @@ func TestPresenceReplace(t *testing.T) {
 	})
 }
 
-// What is refused changes nothing, and what is published stays so.
+// A rejected write changes nothing, and the znode stays published.
 func TestPresenceRefused(t *testing.T) {
 	bubble(t, 1, zktest.Config{Base: zk.Config{MaxValueSize: 1000}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -323,7 +327,7 @@ func TestPresenceRefused(t *testing.T) {
 	})
 }
 
-// A znode with a time to live stays as long as somebody keeps it, whoever that is, and goes when nobody does.
+// A TTL znode stays while any process renews it, and expires when none does.
 func TestTTLPresence(t *testing.T) {
 	bubble(t, 1, zktest.Config{Base: zk.Config{ReapInterval: time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
@@ -357,7 +361,7 @@ func TestTTLPresence(t *testing.T) {
 		if !there() {
 			t.Error("it does not outlive who kept it")
 		}
-		eventually(t, "it stays for ever", func() bool { return !there() }) // PEER-63, though there never was a child
+		eventually(t, "it stays forever", func() bool { return !there() }) // PEER-63, though there never was a child
 		if took := time.Since(began); took < ttl-ttl/3 || took > ttl+5*time.Second {
 			t.Errorf("it went after %v", took)
 		}
@@ -371,9 +375,9 @@ func TestTTLPresence(t *testing.T) {
 		if !there() {
 			t.Error("the child does not count")
 		}
-		eventually(t, "it stays for ever", func() bool { return !there() })
+		eventually(t, "it stays forever", func() bool { return !there() })
 
-		// One that is there is kept, and what was found is deleted by no one.
+		// An existing znode is renewed, and is not deleted.
 		_, err = s.Do(ctx, zk.OpCreate("/p", []byte("old"), zk.Persistent).WithTTL(ttl))
 		must(t, err)
 		must(t, a.Start(ctx))
@@ -386,13 +390,14 @@ func TestTTLPresence(t *testing.T) {
 			t.Errorf("%q, %v", data, err)
 		}
 		must(t, a.Stop(ctx))
-		eventually(t, "it stays for ever", func() bool { return !there() })
+		eventually(t, "it stays forever", func() bool { return !there() })
 		residue(t, ctx, c, "/")
 	})
 }
 
-// The time of a new leader may be behind what the members have made of the last one's, because nobody told it how long there
-// was none. A keeper does not take its own write for old by that, and write again and again.
+// A new leader's time may be behind the members' estimate, because the time
+// without a leader is not counted. A TTLPresence must not take its own write
+// for old and repeat it.
 func TestTTLPresenceOfALeaderThatIsBehind(t *testing.T) {
 	const ttl = 3 * time.Second
 	behind := func(i int, cfg *zk.Config) {
@@ -520,7 +525,7 @@ func TestPresenceArguments(t *testing.T) {
 	})
 }
 
-// What it costs to be there is what the comments say.
+// The costs match the comments.
 func TestPresenceCosts(t *testing.T) {
 	onOneMember(t, func(t *testing.T, ctx context.Context, sc *scene) {
 		m := sc.c.Member(sc.at[0])
@@ -589,7 +594,8 @@ func TestPresenceCosts(t *testing.T) {
 	})
 }
 
-// NewPresence takes Mode at its word, and what stays is taken over by the next process.
+// NewPresence uses Mode as it is, and the next process takes over a persistent
+// znode.
 func TestPresenceHonorsMode(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -619,7 +625,8 @@ func TestPresenceHonorsMode(t *testing.T) {
 	})
 }
 
-// Who waits for another's znode for longer than a dead session lives is told so, and so is who registers what nobody picks.
+// Waiting for another's znode for longer than a session timeout is logged. So
+// is registering an instance that nobody would pick.
 func TestLongWaitsAreLogged(t *testing.T) {
 	log := &logged{}
 	bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -633,7 +640,7 @@ func TestLongWaitsAreLogged(t *testing.T) {
 		}
 		eventually(t, "nobody is told", func() bool { return log.has("path=/here/me") })
 		must(t, first.Stop(ctx))
-		must(t, soon(t, "it waits for ever", done))
+		must(t, soon(t, "it waits forever", done))
 		must(t, second.Stop(ctx))
 		some, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()

@@ -14,14 +14,14 @@ import (
 	"github.com/zk/zk"
 )
 
-// Queue passes items from producers to consumers, each item to one of them.
-// Items wait in the order of their priority, then of their number. Items with a
-// delay wait until they are due, and are then in that order among themselves.
+// Queue passes jobs from producers to consumers, each job to one of them. Jobs
+// wait in the order of their priority, then of their number. Jobs with a delay
+// wait until they are due, and are then in that order among themselves.
 //
-// Consumers may crash. Receive claims an item, other consumers then skip it, and
+// Consumers may crash. Receive claims a job, other consumers then skip it, and
 // Message.Ack removes it. If a consumer dies or loses its session, it loses its
-// claims, and the items are received again. So Receive delivers at least
-// once. Take removes an item before it returns it, so it delivers at most once.
+// claims, and the jobs are received again. So Receive delivers at least once.
+// Take removes a job before it returns it, so it delivers at most once.
 //
 // Most programs need only Enqueue and Work, which add deduplication, retries
 // and a dead-letter queue. Jobs, Stats, Redrive and Delete are for operators.
@@ -37,25 +37,25 @@ import (
 // Layout Curator is that of Curator's DistributedQueue,
 // DistributedPriorityQueue and DistributedIdQueue, and CuratorDelay that of its
 // DistributedDelayQueue: PATH/queue-SEQ and the like, persistent, each with one
-// or more items in Curator's frame, and for each claim PATH-locks/ with the
-// same name, ephemeral. Give Curator's consumers that lockPath, because those
-// without one take claimed items too. They look for items when entries come and
+// or more jobs in Curator's frame, and for each claim PATH-locks/ with the same
+// name, ephemeral. Give Curator's consumers that lockPath, because those
+// without one take claimed jobs too. They look for jobs when entries come and
 // go, but not when a claim goes. Items without a priority come before those
 // with one. Ids and priorities follow Curator: its priorities may be negative,
-// and in an id / and | become _. A Queue does not see items that were put in
+// and in an id / and | become _. A Queue does not see jobs that were put in
 // another layout.
 //
 // Deduplication keys are in PATH/keys/, and the errors of dead letters in
 // PATH/errors/. In Curator's layouts they are in PATH-keys/ and PATH-errors/.
-// An entry's data is always the item alone, so other consumers need neither.
+// An entry's data is always the job alone, so other consumers need neither.
 //
 // Cost: one write to put, two to receive and acknowledge, one to take. No list
 // is read, however long the queue is. In Curator's layouts the first claim
 // costs two more writes: it is refused, and then the directory for it is made.
-// If others have claimed many items, two more watches, which stay for a minute
+// If others have claimed many jobs, two more watches, which stay for a minute
 // after the last call, save it from looking at those again. Share one Queue
 // among the consumers of a process: while they are idle, one of them watches
-// for all, so a new item wakes one goroutine on each member.
+// for all, so a new job wakes one goroutine on each member.
 type Queue[T any] struct {
 	_ noCopy
 
@@ -159,10 +159,10 @@ func (q *Queue[T]) dir(s *zk.Session) entryDir {
 	return entryDir{s: s, path: q.entries(), names: q.names()}
 }
 
-// Put puts an item at the end of the queue, in layout Kazoo with priority 100.
-// If the queue is full, it waits for room until ctx is done. Errors: the codec's,
+// Put puts a job at the end of the queue, in layout Kazoo with priority 100. If
+// the queue is full, it waits for room until ctx is done. Errors: the codec's,
 // ctx's, and those of every write; ErrMismatch if the queue is full of znodes
-// that are not items. zk.MaybeApplied tells you whether the item may be in the
+// that are not jobs. zk.MaybeApplied tells you whether the job may be in the
 // queue.
 func (q *Queue[T]) Put(ctx context.Context, item T) error {
 	return q.put(ctx, placement{prio: noPriority}, item)
@@ -177,7 +177,7 @@ func (q *Queue[T]) PutPriority(ctx context.Context, item T, prio int) error {
 	return q.put(ctx, placement{prio: prio}, item)
 }
 
-// PutAt is Put for an item that cannot be received before a time, by the
+// PutAt is Put for a job that cannot be received before a time, by the
 // ensemble's clock (zk.Session.Now). Error: zk.ErrBadArguments in layout
 // Curator, which has no delays.
 func (q *Queue[T]) PutAt(ctx context.Context, item T, notBefore time.Time) error {
@@ -187,8 +187,8 @@ func (q *Queue[T]) PutAt(ctx context.Context, item T, notBefore time.Time) error
 	return q.put(ctx, placement{prio: noPriority, due: notBefore}, item)
 }
 
-// PutAfter is PutAt for a time d from now. With a d of 0 or less the item is
-// due at once, but still counts as one with a delay. Only the ensemble's clock
+// PutAfter is PutAt for a time d from now. With a d of 0 or less the job is due
+// at once, but still counts as one with a delay. Only the ensemble's clock
 // matters. Errors: those of PutAt.
 func (q *Queue[T]) PutAfter(ctx context.Context, item T, d time.Duration) error {
 	s, err := q.session(ctx, "put")
@@ -198,7 +198,7 @@ func (q *Queue[T]) PutAfter(ctx context.Context, item T, d time.Duration) error 
 	return q.PutAt(ctx, item, s.Now().Add(d))
 }
 
-// PutID is Put for an item that Remove can find by its id, which has 1 to 512
+// PutID is Put for a job that Remove can find by its id, which has 1 to 512
 // bytes. Ids need not be unique. Error: zk.ErrBadArguments in layout
 // CuratorDelay, which has no ids.
 func (q *Queue[T]) PutID(ctx context.Context, item T, id string) error {
@@ -212,17 +212,17 @@ func (q *Queue[T]) PutID(ctx context.Context, item T, id string) error {
 	return q.put(ctx, p, item)
 }
 
-// PutAll puts items in one transaction, next to each other: all or none. There
+// PutAll puts jobs in one transaction, next to each other: all or none. There
 // may be as many as a transaction has room for (zk.Config.MaxTxnOps). Errors:
-// those of Put, and zk.ErrBadArguments for more items than MaxItems. Without
-// items it does nothing.
+// those of Put, and zk.ErrBadArguments for more jobs than MaxItems. Without
+// jobs it does nothing.
 func (q *Queue[T]) PutAll(ctx context.Context, items ...T) error {
 	return q.put(ctx, placement{prio: noPriority}, items...)
 }
 
-// PutOps returns the steps of PutAll, for a transaction of your own. If
+// PutOps returns the operations of PutAll, for a transaction of your own. If
 // MaxItems is set, the first is a guard that there is room. Then comes one
-// create for each item. In Curator's layouts it creates PATH as a container if
+// create for each job. In Curator's layouts it creates PATH as a container if
 // it is missing, but Curator's programs want one that stays.
 func (q *Queue[T]) PutOps(items ...T) ([]zk.Op, error) {
 	names := q.names()
@@ -255,7 +255,7 @@ func (q *Queue[T]) encode(item T) ([]byte, error) {
 	return data, nil
 }
 
-// createOps returns the operations that add encoded items, if there is room.
+// createOps returns the operations that add encoded jobs, if there is room.
 func (q *Queue[T]) createOps(prefix string, missing zk.CreateMode, items ...[]byte) (ops []zk.Op) {
 	if q.MaxItems > 0 {
 		ops = append(ops, zk.OpCheckChildren(q.entries(), zk.LessEq, q.MaxItems-len(items)))
@@ -283,7 +283,7 @@ func (q *Queue[T]) put(ctx context.Context, p placement, items ...T) error {
 	})
 }
 
-// placeOps returns the operations for insert that add items at p.
+// placeOps returns the operations for insert that add jobs at p.
 func (q *Queue[T]) placeOps(s *zk.Session, p placement, items ...T) ([]zk.Op, error) {
 	prefix, err := q.names().prefix(p, s.Now())
 	if err != nil {
@@ -355,9 +355,9 @@ func (q *Queue[T]) Len(ctx context.Context) (int, error) {
 	return st.NumChildren, err
 }
 
-// Peek returns the item that would be received next, as far as this member
-// knows, without receiving it. It is false if no item is free and due. Another
-// consumer may have the item by the time Peek returns. It only takes local
+// Peek returns the job that would be received next, as far as this member
+// knows, without receiving it. It is false if no job is free and due. Another
+// consumer may have the job by the time Peek returns. It only takes local
 // reads. Errors: *DecodeError, as for Receive, and those of every read.
 func (q *Queue[T]) Peek(ctx context.Context) (item T, ok bool, err error) {
 	s, err := q.session(ctx, "peek")

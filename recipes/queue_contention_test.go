@@ -17,15 +17,16 @@ import (
 // crowd is a queue with many consumers.
 type crowd struct {
 	open  func(m *zk.Member) (put func(context.Context, int) error, receive func(context.Context) (*recipes.Message[int], error))
-	later func(ctx context.Context, m *zk.Member) error // puts an item that nobody gets before the test is over
+	later func(ctx context.Context, m *zk.Member) error // puts a job that nobody gets before the test is over
 }
 
-// A hand-over of an item wakes one consumer on each member, however many wait: so many reads are made for it on all
-// members together, of no list, and so many writes.
+// A job wakes one consumer on each member, however many wait. The reads and
+// writes per job are bounded, and nothing is listed.
 func TestQueueCostWithManyConsumers(t *testing.T) {
 	const items = 40
-	type price struct{ reads, scanned, writes, watches int64 } // for all items
-	// cost puts items one by one, waits for each to be received and acknowledged, and says what that cost.
+	type price struct{ reads, scanned, writes, watches int64 } // for all jobs
+	// cost puts jobs one by one, waits for each to be received and
+	// acknowledged, and says what that cost.
 	cost := func(consumers int, k crowd) (p price) {
 		quietBubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			total := func() (p price) {
@@ -43,7 +44,7 @@ func TestQueueCostWithManyConsumers(t *testing.T) {
 			}
 			put, _ := k.open(c.Member(0))
 			must(t, put(ctx, 0))
-			for range 300 { // who listed them all would show it
+			for range 300 { // listing them all would show in the cost
 				must(t, k.later(ctx, c.Member(0)))
 			}
 			done := started(consumers, func(i int) error {
@@ -95,14 +96,14 @@ func TestQueueCostWithManyConsumers(t *testing.T) {
 				q := curatorQueue(m)
 				return q.Put, q.Receive
 			},
-			none, // in this layout all items are due
+			none, // in this layout all jobs are due
 		},
 		"sharded queue": {
 			func(m *zk.Member) (func(context.Context, int) error, func(context.Context) (*recipes.Message[int], error)) {
 				q := newSharded(m, 0, 0)
 				return q.Put, q.Receive
 			},
-			none, // all items are due
+			none, // all jobs are due
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -111,7 +112,8 @@ func TestQueueCostWithManyConsumers(t *testing.T) {
 			if many.watches > 6 || many.watches != few.watches { // two where the others of a member wait
 				t.Errorf("%d watches", many.watches)
 			}
-			// A refused claim, of two members that want the same item, is a write more.
+			// A refused claim, of two members that want the same job, is a
+			// write more.
 			if many.writes > 5*items || many.reads > few.reads*5/4+50 || many.reads > 120*items ||
 				many.scanned > few.scanned*5/4+50 || many.scanned > 1000*items {
 				t.Errorf("%d items cost %+v with 6 consumers, %+v with many", items, few, many)

@@ -38,7 +38,8 @@ func offer(t *testing.T, ctx context.Context, s *zk.Session, prefix string, item
 	return z.Path
 }
 
-// What is written is what Curator's consumers read: names, frames, claims, and directories that stay.
+// We write what Curator's consumers read: names, framing, claims and persistent
+// directories.
 func TestCuratorQueueWrites(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -75,7 +76,8 @@ func TestCuratorQueueWrites(t *testing.T) {
 			}
 		}
 
-		// What a layout has no names for is refused, and nothing is changed.
+		// An option that the layout cannot express is rejected, and nothing
+		// changes.
 		wants(t, q.PutAt(ctx, 1, time.Now()), zk.ErrBadArguments)
 		wants(t, q.PutAfter(ctx, 1, 0), zk.ErrBadArguments)
 		later := &intQueue{Session: s, Path: "/q", Layout: recipes.CuratorDelay}
@@ -108,7 +110,8 @@ func TestCuratorQueueWrites(t *testing.T) {
 	})
 }
 
-// Items with a delay, as DistributedDelayQueue has them: in the order in which they are due, after those without one.
+// Jobs with a delay, as DistributedDelayQueue has them: in the order in which
+// they are due, after those without one.
 func TestCuratorQueueDelays(t *testing.T) {
 	const delay = 10 * time.Second
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -213,7 +216,8 @@ func TestQueueSharesPathWithCurator(t *testing.T) {
 	})
 }
 
-// Several items in one entry are received one by one, in order, and each is acknowledged for itself.
+// Several items in one entry are received one by one, in order, and each is
+// acknowledged for itself.
 func TestCuratorQueueMultiItem(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, other := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(1))
@@ -276,8 +280,8 @@ func TestCuratorQueueMultiItem(t *testing.T) {
 	})
 }
 
-// An entry that is damaged is reported with its path and zxid, and kept; an item that is damaged does not hold up the
-// others of its entry.
+// An entry that is damaged is reported with its path and zxid, and kept; an
+// item that is damaged does not hold up the others of its entry.
 func TestCuratorQueueDamaged(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -337,7 +341,8 @@ func TestCuratorQueueDamaged(t *testing.T) {
 	})
 }
 
-// Curator's layout costs what kazoo's does: a write to put, two to receive, one to take, no round to the leader.
+// Curator's layout costs what kazoo's does: a write to put, two to receive, one
+// to take, no round to the leader.
 func TestCuratorQueueCost(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const n = 30

@@ -97,8 +97,8 @@ func (r *failureRecord) sourcePath(deadLetters string) string {
 	return source
 }
 
-// recode converts an item of from into one of to. It reports false, and returns
-// the item unchanged, if both have the same codec or it cannot be decoded. So
+// recode converts a job of from into one of to. It reports false, and returns
+// the job unchanged, if both have the same codec or it cannot be decoded. So
 // fields that this program does not know survive.
 func recode[T any](from, to *Queue[T], item []byte) (data []byte, recoded bool, err error) {
 	if c := from.codec(); reflect.ValueOf(c).Comparable() && c == to.codec() {

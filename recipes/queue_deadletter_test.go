@@ -36,7 +36,7 @@ func eachLayout(t *testing.T, fn func(t *testing.T, ctx context.Context, c *zkte
 }
 
 func withQueues(t *testing.T, fn func(t *testing.T, ctx context.Context, sc *scene, jobs, dead *textQueue)) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		fn(t, ctx, sc, recipes.NewQueue[string](sc.s[0], "/app/jobs"), recipes.NewQueue[string](sc.s[0], "/app/dead"))
 	})
 }
@@ -94,7 +94,8 @@ func wantNoRecords(t *testing.T, ctx context.Context, m *zk.Member) {
 	}
 }
 
-// Q-S9: a job whose workers die runs Times times, and then becomes a dead letter.
+// Q-S9: a job whose workers die runs Times times, and then becomes a dead
+// letter.
 func TestWorkCrashesAreCounted(t *testing.T) {
 	eachLayout(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, jobs, dead *textQueue) {
 		must(t, jobs.Put(ctx, "poison"))
@@ -190,7 +191,8 @@ func TestWorkStoppedWhilePartitioned(t *testing.T) {
 	})
 }
 
-// Q-S10: undecodable jobs keep their bytes, and decodable ones their unknown fields.
+// Q-S10: undecodable jobs keep their bytes, and decodable ones their unknown
+// fields.
 func TestDeadLettersKeepTheirBytes(t *testing.T) {
 	eachLayout(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, jobs, dead *textQueue) {
 		raw, err := recipes.OpenQueue(ctx, c.Member(0), jobs.Path, jobs.Layout)
@@ -231,7 +233,7 @@ func TestDeadLettersKeepTheirBytes(t *testing.T) {
 	})
 }
 
-// Q-S10: each item of one of Curator's entries is dead-lettered by itself.
+// Q-S10: each job of one of Curator's entries is dead-lettered by itself.
 func TestDeadLettersOfCuratorEntries(t *testing.T) {
 	withQueues(t, func(t *testing.T, ctx context.Context, sc *scene, jobs, dead *textQueue) {
 		jobs.Layout = recipes.Curator

@@ -71,7 +71,8 @@ type entryDir struct {
 	skip  *skipCache // entries that need not be looked at; nil: none
 }
 
-// from yields the entries whose names follow after, in the order of their names.
+// from yields the entries whose names follow after, in the order of their
+// names.
 func (h entryDir) from(ctx context.Context, after string, fn func(entry) bool) error {
 	begin := after
 	if h.skip != nil && h.skip.upto[begin] != "" {
@@ -104,7 +105,8 @@ func (h entryDir) from(ctx context.Context, after string, fn func(entry) bool) e
 	return nil
 }
 
-// numbered yields the entries in the order of their numbers, whatever they are called.
+// numbered yields the entries in the order of their numbers, whatever they are
+// called.
 func (h entryDir) numbered(ctx context.Context, fn func(entry) bool) error {
 	return forEachSequential(ctx, h.s, h.path, func(z zk.Znode) bool {
 		e, ok := h.names.parse(base(z.Path))

@@ -71,7 +71,8 @@ func hexMillis(due, now time.Time) int64 {
 	return max(due.UnixMilli(), low)
 }
 
-// id is Curator's way to keep bars and slashes out of a name: two ids may become the same.
+// id is Curator's way to keep bars and slashes out of a name: two ids may
+// become the same.
 func (curatorNames) id(id string) string { return strings.NewReplacer("/", "_", "|", "_").Replace(id) }
 
 func (n curatorNames) parse(name string) (e entry, ok bool) {

@@ -17,8 +17,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Names as Curator 5 makes them: DistributedQueue, DistributedPriorityQueue (5, 0, -5, the largest and the smallest int),
-// DistributedIdQueue and DistributedDelayQueue (1, the year 2001, the year 2033).
+// Names as Curator 5 makes them: DistributedQueue, DistributedPriorityQueue (5,
+// 0, -5, the largest and the smallest int), DistributedIdQueue and
+// DistributedDelayQueue (1, the year 2001, the year 2033).
 func TestCuratorNames(t *testing.T) {
 	ids, delays := &curatorNames{}, &curatorNames{delays: true}
 	for name, want := range map[string]entry{
@@ -115,7 +116,7 @@ func TestCuratorFrames(t *testing.T) {
 	}
 }
 
-// FuzzCuratorItems: what is taken apart is what makes the same again.
+// Unpacking and packing an entry gives the same bytes.
 func FuzzCuratorItems(f *testing.F) {
 	var n curatorNames
 	for _, data := range []string{"", "\x00\x01\x00\x01\x02", string(n.pack([]byte("ab"))), string(n.pack(nil, []byte("x"), nil)), "\x00\x01\x00\x01\x01\x7f\xff\xff\xff"} {
@@ -139,7 +140,8 @@ func FuzzCuratorItems(f *testing.F) {
 	})
 }
 
-// FuzzCuratorNames: what is accepted is what would be written, and stands where it is looked for.
+// An accepted name is one that we would write, and sorts where a scan looks for
+// it.
 func FuzzCuratorNames(f *testing.F) {
 	for _, name := range []string{"queue-0000000007", "queue-1000000050000000007", "queue-0FFFFFFFB0000000007", "queue-|x|0000000007", "queue-|1D1A94A2000|0000000007", "queue-||0000000000", "queue-|a|b|0000000007"} {
 		f.Add(name, false)
@@ -161,8 +163,9 @@ func FuzzCuratorNames(f *testing.F) {
 	})
 }
 
-// naiveCurator is what first must find: by name, but by number among those that differ in nothing else; ids among those
-// that have neither id nor priority; with delays the others first.
+// naiveCurator is the reference for first. It orders by name, and by number
+// among equal prefixes. Entries with ids sort among the plain ones, and delayed
+// entries come last.
 func naiveCurator(n *curatorNames, names []string, now int64, free map[string]bool) (best string, next int64) {
 	var plain, ids, due []entry
 	first := entry{}
@@ -199,7 +202,7 @@ func naiveCurator(n *curatorNames, names []string, now int64, free map[string]bo
 	return "", next
 }
 
-// The entry that is found, by cursors, is the one that looking at all of them finds, whatever else is there.
+// A scan with cursors finds the same entry as a look at all of them.
 func TestCuratorLayoutFindsFirstEntry(t *testing.T) {
 	ctx := t.Context()
 	m, err := zk.Open(ctx, zk.Config{})

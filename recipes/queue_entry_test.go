@@ -38,7 +38,7 @@ func dueRun(prio int, due time.Time) string {
 	return namePrefix(prio, fmt.Sprintf("@%013d-", dueMillis(due)))
 }
 
-// What is put under an id is found under it again, and under no other.
+// A job is found under its id, and under no other.
 func TestEntryIDs(t *testing.T) {
 	for _, id := range append(oddIDs, strings.Repeat("/", maxIDBytes)) {
 		name := idRun(100, id) + "0000000007"
@@ -57,7 +57,7 @@ func TestEntryIDs(t *testing.T) {
 	}
 }
 
-// Moments have 13 digits, however far away they are, so that their order is that of the names.
+// Times always have 13 digits, so that names sort by time.
 func TestEntryDue(t *testing.T) {
 	last := ""
 	for _, at := range []time.Time{{}, time.UnixMilli(1), time.UnixMilli(999), time.UnixMilli(1e12), time.UnixMilli(2e12), time.Date(2286, 1, 1, 0, 0, 0, 0, time.UTC),
@@ -71,7 +71,8 @@ func TestEntryDue(t *testing.T) {
 	}
 }
 
-// FuzzParseEntry: what is accepted can be told apart by what was parsed, and stands in the run where it is looked for.
+// An accepted name is determined by its parsed parts, and sorts where a scan
+// looks for it.
 func FuzzParseEntry(f *testing.F) {
 	for _, name := range []string{
 		"", "entry-", "entry-100-", "entry-100-0000000000", "entry-100-4294967296", "entry-000-00000000001", "entry-1000-0000000000", "entry--10-0000000000",
@@ -116,8 +117,9 @@ func FuzzParseEntry(f *testing.F) {
 	})
 }
 
-// naive is what first must find: of the entries of the first priority that has one which is due and free, the lowest
-// number of its plain and named ones, or that of its first delayed one, which go by the moment they are due.
+// naive is the reference for first. It takes the best priority that has a due,
+// unclaimed entry. There it compares the numbers of the plain entries, those
+// with ids, and the earliest delayed one.
 func naive(names []string, now int64, free map[string]bool) (best, next string) {
 	list := parsed(kz, names)
 	prio := -1
@@ -143,7 +145,7 @@ func naive(names []string, now int64, free map[string]bool) (best, next string) 
 	return slices.MinFunc(head, lowest).name, "0"
 }
 
-// lowest prefers those that have no id, where somebody has given two the same number.
+// lowest orders by number, and prefers an entry without an id.
 func lowest(a, b entry) int {
 	named := func(e entry) int {
 		if e.id != "" && e.due == 0 {
@@ -154,7 +156,7 @@ func lowest(a, b entry) int {
 	return cmp.Or(cmp.Compare(a.seq, b.seq), named(a)-named(b))
 }
 
-// parsed returns the entries among names, in the order of what comes before their numbers, then of those.
+// parsed returns the entries among names, sorted by prefix and then by number.
 func parsed(n queueLayout, names []string) (list []entry) {
 	for _, name := range names {
 		if e, ok := n.parse(name); ok {
@@ -168,7 +170,7 @@ func parsed(n queueLayout, names []string) (list []entry) {
 	return list
 }
 
-// The entry that is found, by cursors, is the one that looking at all of them finds, whatever else is there.
+// A scan with cursors finds the same entry as a look at all of them.
 func TestKazooLayoutFindsFirstEntry(t *testing.T) {
 	ctx := t.Context()
 	m, err := zk.Open(ctx, zk.Config{})

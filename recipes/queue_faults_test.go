@@ -14,7 +14,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A queue whose entries are of every kind: finding the next takes as many reads with a few of each as with many.
+// With entries of every kind, finding the next one takes as many reads for many
+// as for few.
 func TestMixedBacklogCostsNoMoreReads(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
@@ -41,7 +42,8 @@ func TestMixedBacklogCostsNoMoreReads(t *testing.T) {
 		if many := steps(); many != few || many > 5*10 { // PEER-48, Q-L3
 			t.Errorf("%d reads for five takes with 4,000 entries, %d with 40", many, few)
 		}
-		// Those that are claimed are passed over one by one, and no further.
+		// Claimed entries are skipped one by one, and the scan stops after
+		// them.
 		var held []*recipes.Message[int]
 		for range 20 {
 			held = append(held, receive(t, ctx, q, 2))
@@ -57,7 +59,8 @@ func TestMixedBacklogCostsNoMoreReads(t *testing.T) {
 	})
 }
 
-// A consumer whose member was cut off, and had to be given a snapshot, hears of what was put meanwhile.
+// A consumer whose member catches up from a snapshot gets the jobs that were
+// put meanwhile.
 func TestConsumerCatchesUpFromSnapshot(t *testing.T) {
 	for _, kind := range []string{"healed in time", "healed late", "by a snapshot"} {
 		t.Run(kind, func(t *testing.T) {
@@ -91,8 +94,8 @@ func TestConsumerCatchesUpFromSnapshot(t *testing.T) {
 	}
 }
 
-// What somebody else consumes between the look and the claim leaves no claim behind and stops nobody: the next item is
-// taken instead.
+// If another consumer takes a job between the scan and the claim, no claim is
+// left, and the next job is taken.
 func TestLostClaimRaceLeavesNoClaim(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := follower(t, ctx, c)
@@ -149,7 +152,8 @@ func TestLostClaimRaceLeavesNoClaim(t *testing.T) {
 	})
 }
 
-// Two items that are put while a consumer waits come in their order, and a watch that ends is an error.
+// Two jobs that are put while a consumer waits come in their order, and a watch
+// that ends is an error.
 func TestWaitingConsumerKeepsOrder(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(1))
@@ -159,7 +163,8 @@ func TestWaitingConsumerKeepsOrder(t *testing.T) {
 			if i%2 == 0 {
 				must(t, far.PutAll(ctx, 1, 2))
 			} else {
-				// Both are applied before the consumer can look; the one with the better priority comes later.
+				// Both are applied before the consumer can look; the one with
+				// the better priority comes later.
 				put := started(2, func(k int) error { return far.PutPriority(ctx, 2-k, 100-k) })
 				all(t, "put", 2, put)
 				r := soon(t, "nothing received", ch)
@@ -173,19 +178,20 @@ func TestWaitingConsumerKeepsOrder(t *testing.T) {
 		}
 		ch := receiving(ctx, q)
 		must(t, s.Close())
-		r := soon(t, "it waits for ever", ch)
+		r := soon(t, "it waits forever", ch)
 		if wants(t, r.err, zk.ErrClosed); r.m != nil { // PEER-51
 			t.Error(r.m.Value)
 		}
 		ch = receiving(ctx, newQueue(c.Member(2)))
 		must(t, c.Crash(2))
-		if r := soon(t, "it waits for ever", ch); r.err == nil || r.m != nil { // PEER-51
+		if r := soon(t, "it waits forever", ch); r.err == nil || r.m != nil { // PEER-51
 			t.Errorf("%+v", r)
 		}
 	})
 }
 
-// Consumers that come and go while there is nothing leave no watch, mark or goroutine.
+// Consumers that wait on an empty queue and give up leave no watch, mark or
+// goroutine.
 func TestCanceledConsumersLeakNothing(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)

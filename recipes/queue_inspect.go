@@ -23,7 +23,8 @@ import (
 // The queue has no MaxItems, because that is not stored.
 //
 // It only reads. Errors: ErrMismatch if the znodes show another layout, or if
-// path is a ShardedQueue or the entries directory of a queue; and those of every read.
+// path is a ShardedQueue or the entries directory of a queue; and those of
+// every read.
 func OpenQueue(ctx context.Context, src zk.SessionSource, path string, layout Layout) (*Queue[[]byte], error) {
 	q := &Queue[[]byte]{Session: src, Path: path, Codec: Raw{}, Layout: layout}
 	s, err := q.session(ctx, "open queue")
@@ -81,7 +82,7 @@ func storedLayout(ctx context.Context, s *zk.Session, queue string) (Layout, err
 	return 0, nil
 }
 
-// Job describes an item of a queue, as of the moment when it was listed.
+// Job describes a job of a queue, as of the moment when it was listed.
 type Job[T any] struct {
 	// Name is the name of the job's znode. It changes when the job is retried
 	// with a delay. Items that Curator has put into one entry share it.
@@ -142,7 +143,7 @@ func (q *Queue[T]) Jobs(ctx context.Context, after string) iter.Seq2[Job[T], err
 	}
 }
 
-// describe returns what the items of an entry have in common.
+// describe returns what the jobs of an entry have in common.
 func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Job[T], z storedEntry, err error) {
 	if z, err = q.load(ctx, s, e); err != nil {
 		return job, z, err
@@ -162,7 +163,7 @@ func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Jo
 }
 
 // QueueStats are the depth and the age of a queue. An entry in which Curator
-// has put several items counts once.
+// has put several jobs counts once.
 type QueueStats struct {
 	Jobs        int // all, including claimed and delayed ones
 	Claimed     int
@@ -177,9 +178,9 @@ type QueueStats struct {
 const maxAgeScan = 1000
 
 // Stats returns the depth and the age of the queue, as far as this member
-// knows. Its cost grows with the claimed jobs, not with the backlog. The numbers
-// are not from one instant. DeadLetters can be too high for a while if kazoo or
-// Curator consume dead letters. Errors: those of every read.
+// knows. Its cost grows with the claimed jobs, not with the backlog. The
+// numbers are not from one instant. DeadLetters can be too high for a while if
+// kazoo or Curator consume dead letters. Errors: those of every read.
 func (q *Queue[T]) Stats(ctx context.Context) (QueueStats, error) {
 	s, err := q.session(ctx, "queue stats")
 	if err != nil {

@@ -12,18 +12,19 @@ import (
 	"github.com/zk/zk"
 )
 
-// Message is an item that was received. It is claimed until Ack or Nack, or
-// until the claim is lost: then another consumer may receive it. Releasing it
-// returns it to the queue at once.
+// Message is a job that was received. It is claimed until Ack or Nack, or until
+// the claim is lost: then another consumer may receive it. Releasing it returns
+// it to the queue at once.
 //
-// Layout: the claim is the ephemeral znode at Path. The item itself stays where
+// Layout: the claim is the ephemeral znode at Path. The job itself stays where
 // it was put until Ack. See Queue.
 //
 // Cost: claiming it took one write. Ack, AckWith, Nack and Release are one
-// write each, however long the queue is, and all reads are local. While it is
-// claimed, it costs what every Held costs: no message and no goroutine.
+// write each, however long the queue is, and on a member all reads are local.
+// While it is claimed, it costs what every Held costs: no message and no
+// goroutine.
 //
-// An item may have been received before, and its work may be done already. A
+// A job may have been received before, and its work may be done already. A
 // consumer that dies, or is partitioned for longer than its lease, loses its
 // claims without knowing in time. So put effects into AckWith, or send the
 // claim's Token with them. Redelivered is a hint. A message that you neither
@@ -50,28 +51,29 @@ type ack struct {
 	err  error
 }
 
-// Redelivered reports whether the item was claimed before by a consumer that
-// did not acknowledge it. It is only a hint. Claims of kazoo's and Curator's
+// Redelivered reports whether the job was claimed before by a consumer that did
+// not acknowledge it. It is only a hint. Claims of kazoo's and Curator's
 // consumers leave no trace and are not counted, so one of those may have done
 // the work even if it is false.
 func (m *Message[T]) Redelivered() bool { return m.deliveries > 1 }
 
-// Deliveries returns how often the item was claimed, including this time, with
+// Deliveries returns how often the job was claimed, including this time, with
 // the limits that Redelivered mentions. A Nack with a delay keeps the count,
-// except for items that Curator has put into one entry with others. It then
+// except for jobs that Curator has put into one entry with others. It then
 // counts up to 100, and no further.
 func (m *Message[T]) Deliveries() int { return m.deliveries }
 
-// Ack removes the item permanently. Errors: ErrLost if the claim was lost, so
-// that the item will be received again, or has been; ErrBroken if another
-// client has deleted the entry; and ctx's, with zk.MaybeApplied set if the
-// outcome is unknown: call Ack again to find out. If ctx is already done, as
-// during shutdown, Ack still tries for one second.
+// Ack removes the job permanently. Errors: ErrLost if the claim was lost, so
+// that the job will be received again, or has been; ErrBroken if another client
+// has deleted the entry; and ctx's, with zk.MaybeApplied set if the outcome is
+// unknown: call Ack again to find out. If ctx is already done, as during
+// shutdown, Ack still tries for one second.
 func (m *Message[T]) Ack(ctx context.Context) error { return m.AckWith(ctx) }
 
-// AckWith is Ack together with further steps, in one transaction: the item is
-// removed if, and only if, they are done. If one of them fails, the claim stays
-// as it is, and the error is that of a transaction with only those steps.
+// AckWith is Ack together with further operations, in one transaction: the job
+// is removed if, and only if, they are done. If one of them fails, the claim
+// stays as it is, and the error is that of a transaction with only those
+// operations.
 func (m *Message[T]) AckWith(ctx context.Context, steps ...zk.Op) error {
 	if ctx == nil {
 		return badArgument("ack", m.Path(), "nil context")
@@ -154,10 +156,10 @@ func (m *Message[T]) ackError(err error, own int) error {
 	}
 }
 
-// Nack returns the item to the queue. It can be received again at once, or after some
-// time by the ensemble's clock, with the number, priority and id that it had.
-// In layout Curator, which has no delays, a delay is zk.ErrBadArguments, and
-// the claim stays.
+// Nack returns the job to the queue. It can be received again at once, or after
+// some time by the ensemble's clock, with the number, priority and id that it
+// had. In layout Curator, which has no delays, a delay is zk.ErrBadArguments,
+// and the claim stays.
 func (m *Message[T]) Nack(ctx context.Context, after time.Duration) error {
 	if ctx == nil {
 		return badArgument("nack", m.Path(), "nil context")
@@ -186,11 +188,11 @@ func (m *Message[T]) nack(ctx context.Context, after time.Duration, refund bool)
 	return m.Release(ctx)
 }
 
-// maxDeliveries bounds the delivery count that a delayed item keeps.
+// maxDeliveries bounds the delivery count that a delayed job keeps.
 const maxDeliveries = 100
 
-// delayOps returns the operations that put the item again, with a delay and
-// that many attempts.
+// delayOps returns the operations that put the job again, with a delay and that
+// many attempts.
 func (m *Message[T]) delayOps(after time.Duration, attempts int) ([]zk.Op, error) {
 	q, z, now := m.queue, m.stored, m.grant.s.Now()
 	prefix, err := q.names().prefix(placement{prio: m.entry.prio, due: now.Add(after), id: m.entry.id}, now)

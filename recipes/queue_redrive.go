@@ -21,13 +21,13 @@ import (
 //
 // names are those of Job.Name. Without names it moves every job that is in the
 // queue when it starts, except claimed ones. Each job moves in one transaction,
-// so it is never lost or duplicated, even if Redrive is called twice at once. If
-// the destination is full, Redrive waits for room until ctx is done.
+// so it is never lost or duplicated, even if Redrive is called twice at once.
+// If the destination is full, Redrive waits for room until ctx is done.
 //
 // It stops at the first error. Jobs that were moved stay moved, and so may one
-// more if zk.MaybeApplied is true. Errors: zk.ErrNoNode if a named job is not in
-// the queue; ErrNotAcquired if it is claimed; ErrMismatch if a job's source is
-// unknown and to is nil, which without names comes after all other jobs have
+// more if zk.MaybeApplied is true. Errors: zk.ErrNoNode if a named job is not
+// in the queue; ErrNotAcquired if it is claimed; ErrMismatch if a job's source
+// is unknown and to is nil, which without names comes after all other jobs have
 // moved; and those of every write.
 func (q *Queue[T]) Redrive(ctx context.Context, to *Queue[T], names ...string) (moved int, err error) {
 	s, err := q.session(ctx, "redrive")
@@ -76,7 +76,7 @@ func (q *Queue[T]) Redrive(ctx context.Context, to *Queue[T], names ...string) (
 
 var errNoSource = errors.New("its source queue is unknown, so it needs a destination")
 
-// redriveEntry moves all items of an entry, and returns their number. It treats
+// redriveEntry moves all jobs of an entry, and returns their number. It treats
 // an entry that was created after newest as missing, so that a job which fails
 // again at once is not redriven in circles.
 func (q *Queue[T]) redriveEntry(

@@ -13,13 +13,13 @@ import (
 	"github.com/zk/zk"
 )
 
-// ShardedQueue spreads items over several queues, its shards. Use it only to
+// ShardedQueue spreads jobs over several queues, its shards. Use it only to
 // share PATH with Curator's QueueSharder. A Queue does not get slower with its
 // backlog, so there is no other reason for shards.
 //
-// Items of one shard are received in the order in which they were put, and
-// those of different shards in any order. As with Queue, one consumer receives
-// a message, Message.Ack removes it, and a consumer that dies loses its claims.
+// Jobs of one shard are received in the order in which they were put, and those
+// of different shards in any order. As with Queue, one consumer receives a
+// message, Message.Ack removes it, and a consumer that dies loses its claims.
 // Message.Nack with a delay is refused with zk.ErrBadArguments.
 //
 // Layout: PATH/queue-UUID for each shard, persistent, with the entries of a
@@ -39,7 +39,7 @@ import (
 // before the directory for it is made. Receiving looks at the shards one after
 // another, on this member. Share one ShardedQueue among the consumers of a
 // process: while they are idle, one of them has two watches for all, and a new
-// item wakes one goroutine on each member.
+// job wakes one goroutine on each member.
 type ShardedQueue[T any] struct {
 	_ noCopy
 
@@ -75,8 +75,8 @@ func (q *ShardedQueue[T]) onSession(ctx context.Context, op string, fn func(s *z
 
 func (q *ShardedQueue[T]) locks() string { return q.Path + "-locks" }
 
-// Put puts an item at the end of a shard. Errors: the codec's, ctx's, and those
-// of every write. zk.MaybeApplied tells you whether the item may be in the
+// Put puts a job at the end of a shard. Errors: the codec's, ctx's, and those
+// of every write. zk.MaybeApplied tells you whether the job may be in the
 // queue.
 func (q *ShardedQueue[T]) Put(ctx context.Context, item T) error {
 	return q.onShard(ctx, func(shard *Queue[T]) error { return shard.Put(ctx, item) })
@@ -98,7 +98,7 @@ func (q *ShardedQueue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOption
 	return added, err
 }
 
-// onShard calls put with the shard that is to get a new item.
+// onShard calls put with the shard that is to get a new job.
 func (q *ShardedQueue[T]) onShard(ctx context.Context, put func(shard *Queue[T]) error) error {
 	return q.onSession(ctx, "put", func(s *zk.Session) error {
 		for {
@@ -113,7 +113,7 @@ func (q *ShardedQueue[T]) onShard(ctx context.Context, put func(shard *Queue[T])
 	})
 }
 
-// choose returns the shard to put an item into. The error is zk.ErrGuard if
+// choose returns the shard to put a job into. The error is zk.ErrGuard if
 // another client has changed the shards.
 func (q *ShardedQueue[T]) choose(ctx context.Context, s *zk.Session) (*Queue[T], error) {
 	shards, children, err := q.list(ctx, s)
@@ -155,7 +155,8 @@ func (q *ShardedQueue[T]) choose(ctx context.Context, s *zk.Session) (*Queue[T],
 	return q.named(name), nil
 }
 
-// list returns the shards as this member has them, and how many children the directory has.
+// list returns the shards as this member has them, and how many children the
+// directory has.
 func (q *ShardedQueue[T]) list(ctx context.Context, s *zk.Session) (shards []*Queue[T], children int, err error) {
 	names, _, err := s.Children(ctx, q.Path)
 	if err != nil && !noNode(err) {
@@ -196,10 +197,10 @@ func (q *ShardedQueue[T]) named(name string) *Queue[T] {
 	return one
 }
 
-// Receive waits for an item in any of the shards, and claims it. Errors: ctx's;
+// Receive waits for a job in any of the shards, and claims it. Errors: ctx's;
 // that of a *zk.Session if it ends; *DecodeError for an entry that cannot be
-// decoded, which is reported once and then skipped; and those of every
-// write. After an error no claim is left.
+// decoded, which is reported once and then skipped; and those of every write.
+// After an error no claim is left.
 func (q *ShardedQueue[T]) Receive(ctx context.Context) (*Message[T], error) {
 	return q.receive(ctx, pickDecodable)
 }

@@ -48,7 +48,8 @@ func shardNames(t *testing.T, ctx context.Context, s *zk.Session) (list []string
 	return list
 }
 
-// One shard is a queue; more are added when those that are there are full, and the least full one is put into.
+// A shard is added when the existing ones are full, and a job goes to the
+// emptiest.
 func TestShardedQueueFillsShardsInTurn(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, far := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(1))
@@ -79,7 +80,7 @@ func TestShardedQueueFillsShardsInTurn(t *testing.T) {
 			}
 			last[dir] = -1
 		}
-		// Of a shard they come in their order (Q-S4), whoever receives.
+		// Jobs of one shard arrive in order (Q-S4), whoever receives.
 		must(t, far.Sync(ctx))
 		var all []int
 		for i := range 60 {
@@ -117,7 +118,8 @@ func TestShardedQueueFillsShardsInTurn(t *testing.T) {
 	})
 }
 
-// However many put at once on however many members, there are never more than MaxShards, nor more than are asked for.
+// Concurrent producers on all members create no more shards than are needed,
+// and at most MaxShards.
 func TestShardedQueueGrows(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 1 << 14}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const limit, producers, each = 4, 12, 20
@@ -160,7 +162,8 @@ func TestShardedQueueGrows(t *testing.T) {
 	})
 }
 
-// Shards that Curator's QueueSharder has made are ours as well, and what is no shard is passed over.
+// Shards that Curator's QueueSharder has made are ours as well, and what is no
+// shard is skipped.
 func TestShardedQueueSharesPathWithCurator(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -250,7 +253,7 @@ func TestShardedQueueEvents(t *testing.T) {
 			must(t.T, again.Ack(t.ctx))
 			lost(t, m) // Q-S1
 		},
-		"cut off, claimed": func(t *scene) {
+		"partitioned, claimed": func(t *scene) {
 			m := claimed(t)
 			t.c.Isolate(t.f)
 			lost(t, m, zk.ErrSuspended) // Q-S1
@@ -258,7 +261,7 @@ func TestShardedQueueEvents(t *testing.T) {
 			t.c.Heal()
 			must(t.T, received(t.T, ch, 1).Ack(t.ctx))
 		},
-		"cut off, waiting": func(t *scene) {
+		"partitioned, waiting": func(t *scene) {
 			ch := receiving(t.ctx, t.q)
 			t.c.Isolate(t.f)
 			time.Sleep(t.s.Timeout() * 95 / 100)
@@ -266,7 +269,7 @@ func TestShardedQueueEvents(t *testing.T) {
 			t.c.Heal()
 			must(t.T, received(t.T, ch, 1).Ack(t.ctx))
 		},
-		"cut off, putting": func(t *scene) {
+		"partitioned, putting": func(t *scene) {
 			t.c.Isolate(t.f)
 			some, cancel := context.WithTimeout(t.ctx, time.Second)
 			defer cancel()
@@ -300,7 +303,7 @@ func TestShardedQueueEvents(t *testing.T) {
 			must(t.T, received(t.T, ch, 3).Ack(t.ctx)) // Q-L2
 			must(t.T, m.Ack(t.ctx))
 		},
-		"ctx ends, waiting": func(t *scene) {
+		"ctx is canceled, waiting": func(t *scene) {
 			why := errors.New("why")
 			some, cancel := context.WithCancelCause(t.ctx)
 			done := started(40, func(int) error { _, err := t.q.Receive(some); return err })
@@ -313,7 +316,7 @@ func TestShardedQueueEvents(t *testing.T) {
 				t.Errorf("%d watches", n)
 			}
 		},
-		"ctx ends, claiming": func(t *scene) {
+		"ctx is canceled, claiming": func(t *scene) {
 			must(t.T, t.alt.Put(t.ctx, 1))
 			must(t.T, t.s.Sync(t.ctx))
 			t.c.Isolate(t.f)
@@ -409,8 +412,8 @@ func TestShardedQueueEvents(t *testing.T) {
 	}
 }
 
-// Producers and consumers on all members, while a leader dies, members are cut off and sessions expire: what was put is
-// acknowledged, each item once.
+// Each job is acknowledged once, while a leader dies, members are partitioned
+// and sessions expire.
 func TestShardedQueueFaults(t *testing.T) {
 	for seed := range uint64(size(20, 2)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

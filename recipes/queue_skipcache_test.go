@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// each runs a test for both layouts, and for items without and with ids.
+// each runs a test for both layouts, and for jobs without and with ids.
 func each(t *testing.T, test func(t *testing.T, layout recipes.Layout, ids bool)) {
 	for _, layout := range []recipes.Layout{recipes.Kazoo, recipes.Curator} {
 		t.Run(layout.String(), func(t *testing.T) { test(t, layout, false) })
@@ -21,7 +21,8 @@ func each(t *testing.T, test func(t *testing.T, layout recipes.Layout, ids bool)
 	}
 }
 
-// put puts an item, if need be with an id; by their names those are in another order than by their numbers.
+// put puts a job, with an id if asked. The ids sort differently from the
+// numbers.
 func put(ctx context.Context, q *recipes.Queue[int], ids bool, i int) error {
 	if ids {
 		return q.PutID(ctx, i, fmt.Sprint("id", (i+1)*7919%1000))
@@ -29,7 +30,8 @@ func put(ctx context.Context, q *recipes.Queue[int], ids bool, i int) error {
 	return q.Put(ctx, i)
 }
 
-// claimed is a queue of which others have claimed the first n items; they are what it returns.
+// claimed fills a queue with n jobs, claims them on another session, and
+// returns those messages.
 func claimed(t *testing.T, ctx context.Context, m *zk.Member, layout recipes.Layout, ids bool, n int) (theirs []*recipes.Message[int]) {
 	t.Helper()
 	q := &recipes.Queue[int]{Session: session(t, ctx, m), Path: "/q", Layout: layout}
@@ -53,8 +55,8 @@ func claimed(t *testing.T, ctx context.Context, m *zk.Member, layout recipes.Lay
 	return theirs
 }
 
-// However many items others have claimed, a receive looks at as many as where they have none (Q-L3); to claim them all takes time for each, not for each
-// pair of them.
+// A receive scans as few entries with many claimed jobs as with none (Q-L3). So
+// claiming all jobs takes linear time.
 func TestQueueClaimedCost(t *testing.T) {
 	each(t, func(t *testing.T, layout recipes.Layout, ids bool) {
 		const items = 50
@@ -93,7 +95,8 @@ func TestQueueClaimedCost(t *testing.T) {
 	})
 }
 
-// What is given back is received again at once and in its place, be it one of many that were passed over; and so is what comes to stand before them.
+// A released job is received again at once and in order, even among many
+// skipped ones. So is a new job that sorts before them.
 func TestQueueClaimedOrder(t *testing.T) {
 	each(t, func(t *testing.T, layout recipes.Layout, ids bool) {
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -123,7 +126,7 @@ func TestQueueClaimedOrder(t *testing.T) {
 				must(t, recipes.NewQueue[int](c.Member(2), "/q").PutPriority(ctx, -1, 5))
 				receives(-1)
 			}
-			m, err := q.Receive(ctx) // which is given back here
+			m, err := q.Receive(ctx) // which is released here
 			if must(t, err); m.Value != 200 {
 				t.Fatalf("received %d", m.Value)
 			}

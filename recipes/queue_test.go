@@ -27,7 +27,7 @@ type intQueue = recipes.Queue[int]
 
 func newQueue(s zk.SessionSource) *intQueue { return recipes.NewQueue[int](s, "/q") }
 
-// take takes n items that are there.
+// take takes n jobs that are already in the queue.
 func take(t *testing.T, ctx context.Context, q *intQueue, n int) (items []int) {
 	t.Helper()
 	for range n {
@@ -122,7 +122,8 @@ func TestQueueOrder(t *testing.T) {
 	})
 }
 
-// Numbers that have grown past ten digits follow the others, although by name they come first.
+// Numbers that have grown past ten digits follow the others, although by name
+// they come first.
 func TestQueueNumbersGrow(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -147,8 +148,8 @@ func TestQueueNumbersGrow(t *testing.T) {
 	})
 }
 
-// Items with a delay are received when they are due by the ensemble's time, neither sooner nor much later, and
-// hold up nobody until then.
+// Delayed jobs are received when they are due by the ensemble's time, and block
+// no other job until then.
 func TestQueueDelays(t *testing.T) {
 	const delay = 10 * time.Second
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -212,7 +213,7 @@ func TestQueueIDs(t *testing.T) {
 		if n, err := q.Remove(ctx, "a"); n != 0 || err != nil {
 			t.Errorf("%d removed, %v", n, err)
 		}
-		// What is given back with a delay keeps its id.
+		// What is released with a delay keeps its id.
 		for i, id := range ids {
 			must(t, q.PutID(ctx, i, id))
 			must(t, receive(t, ctx, q, i).Nack(ctx, time.Minute))
@@ -236,7 +237,8 @@ func TestQueueIDs(t *testing.T) {
 	})
 }
 
-// A removal whose context ends on its way is told as unknown, beside the count of those that are certain.
+// A Remove that is canceled in flight reports an unknown outcome, with the
+// number of confirmed removals.
 func TestQueueRemoveUnknown(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
@@ -290,7 +292,8 @@ func counter(t *testing.T, ctx context.Context, s *zk.Session, dir string, check
 	}
 }
 
-// However many put at once, there are never more than MaxItems entries, and everybody gets room in the end.
+// Concurrent producers never exceed MaxItems, and all of them get room
+// eventually.
 func TestQueueBounded(t *testing.T) {
 	for dir, layout := range map[string]recipes.Layout{"/q/entries": recipes.Kazoo, "/q": recipes.CuratorDelay} {
 		t.Run(layout.String(), func(t *testing.T) {
@@ -376,7 +379,8 @@ func (unencodable) Encode(v int) ([]byte, error) {
 
 func (unencodable) Decode([]byte) (int, error) { return 0, errors.New("no") }
 
-// Items that are put together stand together, whoever else puts, and go in together or not at all.
+// The jobs of PutAll are adjacent, whoever else puts, and are added all or
+// none.
 func TestQueuePutAll(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := follower(t, ctx, c)
@@ -439,7 +443,8 @@ func TestQueueMessage(t *testing.T) {
 		must(t, m.Ack(ctx))
 		wants(t, m.Ack(ctx), recipes.ErrReleased) // Q-S1
 		wants(t, m.Err(), recipes.ErrReleased)
-		// A step of the caller's that fails leaves everything as it is; its error is the caller's.
+		// If one of the caller's operations fails, nothing changes, and its
+		// error is returned.
 		_, err := other.Session().Create(ctx, "/there", nil, zk.Persistent)
 		must(t, err)
 		err = other.AckWith(ctx, zk.OpSet("/there", []byte("done"), zk.AnyVersion), zk.OpCreate("/there", nil, zk.Persistent))
@@ -454,7 +459,7 @@ func TestQueueMessage(t *testing.T) {
 		if data, _, _ := s.Get(ctx, "/there", zk.Linearizable); string(data) != "done" {
 			t.Errorf("%q", data)
 		}
-		// Given back, it is the next one again, and known to have been claimed.
+		// Once released, it is the next job again, and counts as redelivered.
 		m = receive(t, ctx, q, 3)
 		put(4)
 		must(t, m.Release(ctx))
@@ -481,7 +486,8 @@ func TestQueueMessage(t *testing.T) {
 	})
 }
 
-// An acknowledgement whose caller stopped waiting goes on, and whoever asks again is told.
+// An acknowledgement continues after its caller stops waiting, and the next
+// call gets its result.
 func TestQueueAckAgain(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := follower(t, ctx, c)
@@ -525,7 +531,7 @@ func TestQueueTryTake(t *testing.T) {
 		some, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		if v, ok, err := far.TryTake(some); err == nil {
-			t.Errorf("cut off, it says %d, %v", v, ok)
+			t.Errorf("partitioned, it says %d, %v", v, ok)
 		}
 		c.Heal()
 		same(t, "healed", take(t, ctx, far, 1), 50)
@@ -538,7 +544,7 @@ func TestQueueTryTake(t *testing.T) {
 	})
 }
 
-// What cannot be decoded is reported once by each consumer's Queue, passed over, and kept.
+// An undecodable entry is reported once by each Queue, then skipped and kept.
 func TestQueueDecodeError(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -568,7 +574,7 @@ func TestQueueDecodeError(t *testing.T) {
 				}
 			}
 		}
-		same(t, "the stream goes on", got, 1, 2)
+		same(t, "the stream continues", got, 1, 2)
 		if bad != 1 {
 			t.Errorf("%d reports", bad)
 		}
@@ -611,7 +617,7 @@ func TestQueueMessages(t *testing.T) {
 	})
 }
 
-// kazoo's LockingQueue and ours share one path; what is no entry is passed over.
+// kazoo's LockingQueue and ours share one path; what is no entry is skipped.
 func TestQueueSharesPathWithKazoo(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, kazoo := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
@@ -629,7 +635,7 @@ func TestQueueSharesPathWithKazoo(t *testing.T) {
 		put("entry-050-0000000012", "0")
 		q := newQueue(s)
 		same(t, "kazoo's entries", take(t, ctx, q, 2), 0, 1)
-		// Its consumers claim by the same znode: an entry they have is not ours, and one we have is not theirs.
+		// Its consumers use the same claim znodes, so we exclude each other.
 		_, err := kazoo.Create(ctx, "/q/taken/entry-100-0000000011", []byte("kazoo"), zk.Ephemeral|zk.Parents)
 		must(t, err)
 		empty(t, ctx, q)
@@ -726,7 +732,7 @@ func TestQueueEvents(t *testing.T) {
 			must(t.T, received(t.T, ch, 3).Ack(t.ctx)) // Q-L2
 			must(t.T, m.Ack(t.ctx))
 		},
-		"ctx ends, waiting": func(t *scene) {
+		"ctx is canceled, waiting": func(t *scene) {
 			why := errors.New("why")
 			some, cancel := context.WithCancelCause(t.ctx)
 			done := started(40, func(i int) error {
@@ -745,7 +751,7 @@ func TestQueueEvents(t *testing.T) {
 				t.Errorf("%d watches", n)
 			}
 		},
-		"ctx ends, claiming": func(t *scene) {
+		"ctx is canceled, claiming": func(t *scene) {
 			must(t.T, t.alt.Put(t.ctx, 1))
 			must(t.T, t.s.Sync(t.ctx))
 			t.c.Isolate(t.f)
@@ -756,7 +762,7 @@ func TestQueueEvents(t *testing.T) {
 			t.c.Heal()
 			must(t.T, receive(t.T, t.ctx, t.alt, 1).Ack(t.ctx))
 		},
-		"ctx ends, taking": func(t *scene) {
+		"ctx is canceled, taking": func(t *scene) {
 			must(t.T, t.alt.Put(t.ctx, 1))
 			must(t.T, t.s.Sync(t.ctx))
 			t.c.Isolate(t.f)
@@ -865,7 +871,8 @@ func TestQueueEvents(t *testing.T) {
 	}
 }
 
-// A consumer that gives up leaves what it was about to claim to those who wait beside it.
+// A consumer that gives up leaves the job that it was about to claim to the
+// other waiters.
 func TestCanceledConsumerLeavesJobToOthers(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := follower(t, ctx, c)
@@ -903,8 +910,8 @@ func TestCanceledConsumerLeavesJobToOthers(t *testing.T) {
 	})
 }
 
-// Several consumers on each of several members, while leaders die, members are cut off, answers are lost and sessions
-// expire: what was put is acknowledged, each item once.
+// Consumers on all members acknowledge each job once, while leaders die,
+// members are partitioned, replies are lost and sessions expire.
 func TestQueueFaults(t *testing.T) {
 	for seed := range uint64(3) {
 		for _, layout := range []recipes.Layout{recipes.Kazoo, recipes.CuratorDelay} {
@@ -1035,7 +1042,7 @@ func queueFaults(t *testing.T, ctx context.Context, c *zktest.Cluster, layout re
 	t.Logf("put %d and perhaps %d, acknowledged %d and perhaps %d", len(sure), len(unsure), len(acked), len(told))
 }
 
-// Each item is taken at most once whoever takes, and each that was put is taken.
+// Each job is taken exactly once, by any consumer.
 func TestQueueTakeOnce(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const items = 300
@@ -1074,7 +1081,8 @@ func TestQueueTakeOnce(t *testing.T) {
 	})
 }
 
-// A put is one write, a receive with its acknowledgement two, a take one; none asks the leader.
+// A put is one write, a receive with its acknowledgement two, a take one; none
+// asks the leader.
 func TestQueueCost(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const n = 50
@@ -1107,7 +1115,7 @@ func TestQueueCost(t *testing.T) {
 	})
 }
 
-// Of many idle consumers on a member one put wakes one, with all that follows of it.
+// One put wakes one of a member's idle consumers.
 func TestQueueWakesOne(t *testing.T) {
 	reads := func(consumers int) (reads, watches int64) {
 		quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -1142,7 +1150,7 @@ func TestQueueWakesOne(t *testing.T) {
 	}
 }
 
-// What dequeuing costs does not depend on how much there is.
+// The cost of dequeuing does not depend on the backlog.
 func TestQueueBacklog(t *testing.T) {
 	backlog := size(1_000_000, 100_000)
 	if testing.Short() {
@@ -1258,7 +1266,8 @@ func TestQueueBadArguments(t *testing.T) {
 	})
 }
 
-// The consumers that share a Queue are not in each other's way: no claim of theirs is refused.
+// Consumers that share a Queue do not collide: none of their claims is
+// rejected.
 func TestConsumersOfOneQueueDoNotCollide(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const items = 400

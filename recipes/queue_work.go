@@ -47,17 +47,17 @@ func (r *Retry[T]) attemptsLeft(m *Message[T]) int {
 }
 
 // Work receives jobs until ctx is done, n at a time, and calls do for each. If
-// do returns nil, the job is acknowledged, even if ctx is done. If do fails, the
-// job is retried as retry says, by any worker. Delivery is at least once. do may
-// acknowledge the job itself with Message.AckWith, so that its effect is stored
-// if, and only if, the job is gone.
+// do returns nil, the job is acknowledged, even if ctx is done. If do fails,
+// the job is retried as retry says, by any worker. Delivery is at least once.
+// do may acknowledge the job itself with Message.AckWith, so that its effect is
+// stored if, and only if, the job is gone.
 //
-// do's context is canceled when ctx is, or when the claim is lost. If do returns
-// ctx's error, as in a graceful shutdown, the job is released at once, and that
-// delivery does not count as an attempt. Every other delivery counts, also one
-// that ends because the process crashes or loses its session. So a job that
-// crashes its worker runs at most retry.Times times. A crash uses up an attempt
-// of every job that the process was running.
+// do's context is canceled when ctx is, or when the claim is lost. If do
+// returns ctx's error, as in a graceful shutdown, the job is released at once,
+// and that delivery does not count as an attempt. Every other delivery counts,
+// also one that ends because the process crashes or loses its session. So a job
+// that crashes its worker runs at most retry.Times times. A crash uses up an
+// attempt of every job that the process was running.
 //
 // If do panics or calls runtime.Goexit, the attempt has failed. That is logged
 // with do's stack, and Work continues.

@@ -16,7 +16,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A queue's workers go on after an expiry, and acknowledge what they have done after they were told to stop.
+// Workers resume after an expiry, and acknowledge finished jobs during a
+// shutdown.
 func TestWorkResumesAfterExpiry(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		jobs := recipes.NewQueue[int](c.Member(0), "/app/jobs")
@@ -35,7 +36,7 @@ func TestWorkResumesAfterExpiry(t *testing.T) {
 				case 1: // is in the middle of it when its session expires, and when it is told to stop
 					<-ctx.Done()
 					return fmt.Errorf("job 1: %w", ctx.Err())
-				case 8: // is told to stop, and comes to an end all the same
+				case 8: // it is told to stop, and still finishes
 					<-finish
 				}
 				return nil
@@ -46,7 +47,7 @@ func TestWorkResumesAfterExpiry(t *testing.T) {
 		soon(t, "nobody works", begun)
 		soon(t, "nobody works", begun)
 		expire(t, ctx, c, 0)
-		if again := soon(t, "it does not go on", begun); again != 1 {
+		if again := soon(t, "it does not continue", begun); again != 1 {
 			t.Errorf("%d is worked on", again)
 		}
 		other := recipes.NewQueue[int](c.Member(1), "/app/jobs")
@@ -62,7 +63,7 @@ func TestWorkResumesAfterExpiry(t *testing.T) {
 		must(t, c.Quiesce(ctx))
 		left, err := other.Len(ctx)
 		must(t, err)
-		if left != 1 { // 1 was given back; 8 is done, although ctx had ended
+		if left != 1 { // 1 was released; 8 is done, although ctx had ended
 			t.Errorf("%d items are left", left)
 		}
 		m, err := other.Receive(ctx) // at once: no claim is left
@@ -74,7 +75,8 @@ func TestWorkResumesAfterExpiry(t *testing.T) {
 	})
 }
 
-// What fails is received again, later each time, and goes where it is looked after when it has failed too often.
+// A failed job is retried with growing delays, and moves to the dead-letter
+// queue after its last attempt.
 func TestWorkRetries(t *testing.T) {
 	for _, layout := range []recipes.Layout{recipes.Kazoo, recipes.Curator, recipes.CuratorDelay} {
 		t.Run(layout.String(), func(t *testing.T) {

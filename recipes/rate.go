@@ -10,7 +10,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// Rate is a rate limiter that all instances share, for example for calls to an API with a quota.
+// Rate is a rate limiter that all instances share, for example for calls to an
+// API with a quota.
 //
 // Layout: the znode PATH itself. Its data is the time up to which all events
 // are reserved, in microseconds of the ensemble's time.
@@ -58,7 +59,8 @@ func (r *Rate) Wait(ctx context.Context, n int) error {
 	return nil
 }
 
-// Take is Wait without waiting. It is false, and uses nothing up, if n events may not happen now.
+// Take is Wait without waiting. It is false, and uses nothing up, if n events
+// may not happen now.
 func (r *Rate) Take(ctx context.Context, n int) (ok bool, err error) {
 	at, _, err := r.reserve(ctx, "take from rate", n, false)
 	return err == nil && !at.IsZero(), err

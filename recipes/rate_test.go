@@ -16,7 +16,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Nobody, on whatever member, gets more through than the rate allows; those who wait are let through in time.
+// All members together stay within the rate, and waiters are admitted in time.
 func TestRateLimitsAcrossInstances(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const events, per = 20, 2 * time.Second

@@ -70,7 +70,8 @@ func (in Instance[T]) HostPort() string {
 	return net.JoinHostPort(strings.Trim(in.Address, "[]"), strconv.Itoa(in.Port))
 }
 
-// InstanceType says how long an instance stays registered. The types are Curator's.
+// InstanceType says how long an instance stays registered. The types are
+// Curator's.
 type InstanceType uint8
 
 const (
@@ -259,7 +260,8 @@ func (k *Registration[T]) Deregister(ctx context.Context) error {
 	return k.publisher.finish(ctx, "deregister")
 }
 
-// Close is Deregister for callers whose context is already done. It waits for at most 10 s.
+// Close is Deregister for callers whose context is already done. It waits for
+// at most 10 s.
 func (k *Registration[T]) Close() error { return withTimeout(closeTimeout, k.Deregister) }
 
 // Services returns the names of the services that have an instance, in byte

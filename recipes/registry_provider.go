@@ -55,7 +55,8 @@ type decoded[T any] struct {
 	err error
 }
 
-// incarnation names an instance since it was registered: one that was restarted has no errors yet.
+// incarnation names an instance since it was registered: one that was restarted
+// has no errors yet.
 type incarnation struct {
 	id         string
 	registered int64
@@ -210,7 +211,7 @@ type Strategy[T any] func(instances []Instance[T]) int
 
 // RoundRobin picks the instances in turn. As long as they do not change, each
 // is picked equally often, give or take one. When one comes or goes, the turn
-// goes on from another. Its only state is a count in this process, so several
+// continues from another. Its only state is a count in this process, so several
 // processes all begin with the same instance. It takes constant time and no
 // lock, and is safe for concurrent use.
 func RoundRobin[T any]() Strategy[T] {

@@ -101,7 +101,8 @@ func TestRegistryListsInstances(t *testing.T) {
 	})
 }
 
-// What is no instance is told, once, and never keeps the others from being listed.
+// A znode that is not an instance is reported once, and does not hide the
+// others.
 func TestRegistrySkipsForeignZnodes(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -111,7 +112,7 @@ func TestRegistrySkipsForeignZnodes(t *testing.T) {
 		bad := map[string]string{ // PEER-62: CURATOR-574
 			"empty": "", "null": "null", "text": "hello", "array": "[]", "object": "{}", "no id": `{"name":"web"}`, "other type": `{"name":"web","id":"x","serviceType":"ODD"}`,
 			"payload": `{"name":"web","id":"x","serviceType":"STATIC","payload":"text"}`, "port": `{"name":"web","id":"x","serviceType":"STATIC","port":"http"}`,
-			"cut off": `{"name":"web","id":"x","servi`, "two": `{"name":"web","id":"x","serviceType":"STATIC"}{}`,
+			"partitioned": `{"name":"web","id":"x","servi`, "two": `{"name":"web","id":"x","serviceType":"STATIC"}{}`,
 		}
 		made := map[string]zk.Zxid{}
 		for name, data := range bad {
@@ -160,7 +161,8 @@ func TestRegistrySkipsForeignZnodes(t *testing.T) {
 	})
 }
 
-// What Curator writes is understood: payloads with their class, fields that are absent or null.
+// What Curator writes is understood: payloads with their class, fields that are
+// absent or null.
 func TestRegistryReadsCurator(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -199,9 +201,10 @@ func TestRegistryReadsCurator(t *testing.T) {
 	})
 }
 
-// An id that is taken is taken over in one step, and one that has failed to register can register again.
+// An id that is taken is taken over in one step, and one that has failed to
+// register can register again.
 func TestRegistryTakesOver(t *testing.T) {
-	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		in := recipes.Instance[string]{Name: "here", ID: "p", Enabled: true}
 		old, err := recipes.NewRegistry[string](sc.s[1], "/app").Register(ctx, in)
 		must(t, err)
@@ -263,9 +266,10 @@ func TestRegistrySequential(t *testing.T) {
 	})
 }
 
-// What an update of unknown outcome was about is what the instance will be, and what Instance says it is.
+// What an update of unknown outcome was about is what the instance will be, and
+// what Instance says it is.
 func TestRegistrationUpdateUnknown(t *testing.T) {
-	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		r := recipes.NewRegistry[int](sc.c.Member(sc.at[0]), "/app")
 		reg, err := r.Register(ctx, recipes.Instance[int]{Name: "web", ID: "a", Payload: 1})
 		must(t, err)
@@ -273,7 +277,7 @@ func TestRegistrationUpdateUnknown(t *testing.T) {
 		some, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		if err := reg.Update(some, recipes.Instance[int]{Payload: 2}); !zk.MaybeApplied(err) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Fatalf("cut off: %v", err)
+			t.Fatalf("partitioned: %v", err)
 		}
 		if got := reg.Instance().Payload; got != 2 {
 			t.Errorf("the payload is %d", got)
@@ -290,7 +294,7 @@ func TestRegistrationUpdateUnknown(t *testing.T) {
 	})
 }
 
-// When an instance was registered is told by the ensemble's time, not by that of its host.
+// The time of registration is the ensemble's, not the host's.
 func TestRegisteredTime(t *testing.T) {
 	slow := func(i int, cfg *zk.Config) {
 		cfg.Now = func() time.Time { return time.Now().Add(-time.Hour) }
@@ -422,7 +426,8 @@ func TestProviderSkipsFailingInstances(t *testing.T) {
 	})
 }
 
-// blobs is a codec of instances whose payload is large, which knows how often it has decoded, and what is still in use.
+// blobs is a codec of instances whose payload is large, which knows how often
+// it has decoded, and what is still in use.
 type blobs struct {
 	decodes int
 	blobs   []weak.Pointer[[1 << 10]byte]
@@ -437,8 +442,8 @@ func (c *blobs) Decode(b []byte) (recipes.Instance[*[1 << 10]byte], error) {
 	return recipes.Instance[*[1 << 10]byte]{ID: string(b), Payload: blob, Enabled: true}, nil
 }
 
-// What a provider has decoded it does not decode again, and it remembers neither instances that have gone nor errors that
-// count no more.
+// What a provider has decoded it does not decode again, and it remembers
+// neither instances that have gone nor errors that count no more.
 func TestProviderCacheIsBounded(t *testing.T) {
 	quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -495,7 +500,8 @@ func TestProviderCacheIsBounded(t *testing.T) {
 	})
 }
 
-// Those that are not enabled are listed and not picked; a restarted instance begins without errors.
+// Those that are not enabled are listed and not picked; a restarted instance
+// begins without errors.
 func TestProviderPicksTheEnabled(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -527,7 +533,8 @@ func TestProviderPicksTheEnabled(t *testing.T) {
 	})
 }
 
-// Pick from a strategy and a consumer that use the provider themselves (PEER-18), and by many at once.
+// Pick from a strategy and a consumer that use the provider themselves
+// (PEER-18), and by many at once.
 func TestProviderIsReentrant(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -554,7 +561,8 @@ func TestProviderIsReentrant(t *testing.T) {
 	})
 }
 
-// An instance is found where it said it is, in either family of addresses, and one that fails is passed over without further ado.
+// An instance is found at its IPv4 or IPv6 address, and one that fails is
+// skipped.
 func TestOfferRegistersUntilClosed(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		services := recipes.NewRegistry[string](c.Member(0), "/app/services")
@@ -596,7 +604,7 @@ func TestOfferRegistersUntilClosed(t *testing.T) {
 	})
 }
 
-// Bytes that no codec can like never get further than an error of their own.
+// Arbitrary bytes give at most a decoding error for their own instance.
 func FuzzRegistryDecode(f *testing.F) {
 	for _, seed := range []string{"", "{}", `{"name":"a","id":"b","serviceType":"DYNAMIC"}`, `{"name":"a","id":"b","serviceType":"STATIC","payload":["x",{"zone":1}],"uriSpec":{"parts":[{}]}}`} {
 		f.Add([]byte(seed))

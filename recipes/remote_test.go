@@ -21,7 +21,8 @@ func client(t *testing.T, ctx context.Context, c *zktest.Cluster) *zk.Remote {
 	return r
 }
 
-// A consumer remembers the claimed items that it has skipped. It must look at them again if it was offline when one was released.
+// A consumer remembers the claimed jobs that it has skipped. It must check them
+// again if it was offline when one was released.
 func TestClientSeesItemReleasedWhileOffline(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		r := client(t, ctx, c)
@@ -48,7 +49,8 @@ func TestClientSeesItemReleasedWhileOffline(t *testing.T) {
 	})
 }
 
-// Wherever a client loses its member, each call returns at its own deadline, and leaves nothing behind.
+// Wherever a client loses its member, each call returns at its own deadline,
+// and leaves nothing behind.
 func TestClientCallsKeepTheirDeadlines(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		r := client(t, ctx, c)

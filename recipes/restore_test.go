@@ -18,7 +18,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// restoring runs a recipe over a restore: before is what the backup has, then comes what is undone by it.
+// restoring gives fn two functions: one takes a backup, and the other restores
+// it.
 func restoring(t *testing.T, cfg zktest.Config, fn func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup func(), restore func())) {
 	t.Helper()
 	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -35,7 +36,8 @@ func restoring(t *testing.T, cfg zktest.Config, fn func(t *testing.T, ctx contex
 	})
 }
 
-// Who leads is told that it does not any more, who waits that its session is over, and tokens go on from far above.
+// A restore ends the leadership and the candidates' sessions, and tokens keep
+// increasing.
 func TestElectionRestored(t *testing.T) {
 	restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
 		s := session(t, ctx, c.Member(0))
@@ -83,7 +85,8 @@ func TestElectionRestored(t *testing.T) {
 	})
 }
 
-// Values and counters are those of the backup, for watchers too; what was read before the restore writes nothing after it.
+// Values and counters return to the backup's, for watchers too. A write that
+// rests on a read before the restore fails.
 func TestValueRestored(t *testing.T) {
 	restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
 		v, n := recipes.NewValue[string](c.Member(0), "/v"), recipes.NewCounter(c.Member(1), "/n")
@@ -150,8 +153,8 @@ func TestValueRestored(t *testing.T) {
 	})
 }
 
-// A restore ends the right without a release. The grace that the backup tells of is waited for, whoever has left it, and
-// one that it does not know is not.
+// A restore ends a grant without a release. The next holder waits for a grace
+// period only if the backup records one.
 func TestGraceRestored(t *testing.T) {
 	for _, told := range []bool{true, false} {
 		t.Run(fmt.Sprint(told), func(t *testing.T) {
@@ -188,7 +191,8 @@ func TestGraceRestored(t *testing.T) {
 	}
 }
 
-// A barrier is up after a restore if it was in the backup. Who waited is let through only if it was down at some moment.
+// After a restore a barrier is up if it was in the backup. Waiters pass only if
+// it was down at some moment.
 func TestBarrierRestored(t *testing.T) {
 	for name, cell := range map[string]struct {
 		before, after bool // the barrier is up in the backup, and when that is restored
@@ -238,7 +242,8 @@ func TestBarrierRestored(t *testing.T) {
 	}
 }
 
-// Members that are inside are told, those that wait as well; a ready that the backup has brought back holds nobody up.
+// A restore ends the membership of those inside and those waiting. A restored
+// ready znode blocks nobody.
 func TestDoubleBarrierRestored(t *testing.T) {
 	for _, during := range []bool{false, true} { // the backup is made during the round
 		t.Run(fmt.Sprint("during the round ", during), func(t *testing.T) {
@@ -281,8 +286,8 @@ func TestDoubleBarrierRestored(t *testing.T) {
 	}
 }
 
-// What was put since the backup is gone, what was acknowledged since comes back, and no claim stands: those who had one are told, and
-// each item is received again. So it is in every layout.
+// In every layout, a restore drops newer jobs, brings back acknowledged ones,
+// and ends all claims. Their holders are told, and each job is received again.
 func TestQueueRestored(t *testing.T) {
 	for _, layout := range []recipes.Layout{recipes.Kazoo, recipes.Curator, recipes.CuratorDelay} {
 		t.Run(layout.String(), func(t *testing.T) {
@@ -313,7 +318,7 @@ func TestQueueRestored(t *testing.T) {
 					each := on(c.Member(2))
 					for {
 						for m, err := range each.Messages(some) {
-							if errors.Is(err, zk.ErrSessionExpired) { // calling it again goes on with the next session
+							if errors.Is(err, zk.ErrSessionExpired) { // calling it again continues with the next session
 								break
 							}
 							if err != nil {
@@ -337,9 +342,9 @@ func TestQueueRestored(t *testing.T) {
 				}
 				same(t, "as in the backup", seen, 1, 2, 3) // Q-S2, Q-S4
 				must(t, far.Put(ctx, 5))
-				same(t, "it goes on", []int{soon(t, "nothing received", list)}, 5) // Q-L2
+				same(t, "it continues", []int{soon(t, "nothing received", list)}, 5) // Q-L2
 				stop()
-				wants(t, soon(t, "it goes on", ended), context.Canceled)
+				wants(t, soon(t, "it continues", ended), context.Canceled)
 				empty(t, ctx, far)
 				if n := c.Member(1).Stats().Ephemerals; n != 0 {
 					t.Errorf("%d claims are left", n)
@@ -349,7 +354,8 @@ func TestQueueRestored(t *testing.T) {
 	}
 }
 
-// So it is for a sharded queue, also where shards were added since the backup.
+// The same holds for a sharded queue, even if shards were added after the
+// backup.
 func TestShardedQueueRestored(t *testing.T) {
 	restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
 		q, far := newSharded(session(t, ctx, c.Member(0)), 1, 2), newSharded(c.Member(1), 1, 2)
@@ -379,12 +385,12 @@ func TestShardedQueueRestored(t *testing.T) {
 		ch := receiving(ctx, far)
 		still(t, "nothing else is there", ch)
 		must(t, newSharded(c.Member(2), 1, 2).Put(ctx, 4))
-		same(t, "it goes on", []int{soon(t, "nothing received", ch).m.Value}, 4)
+		same(t, "it continues", []int{soon(t, "nothing received", ch).m.Value}, 4)
 	})
 }
 
-// A lease that was got since the backup ends with the restore, also where its session does; one that the backup has goes on, with
-// its token, even if it was released since.
+// A restore ends a lease that was acquired after the backup. A lease in the
+// backup continues with its token, even if it was released since.
 func TestTimedLeaseRestored(t *testing.T) {
 	for _, bound := range []bool{true, false} { // to a session
 		for _, known := range []string{"yes", "no", "renewed", "released", "taken"} {
@@ -407,7 +413,7 @@ func TestTimedLeaseRestored(t *testing.T) {
 						h = tried(t, ctx, a)
 					case "renewed":
 						if tried(t, ctx, a) != h {
-							t.Fatal("another right")
+							t.Fatal("another grant")
 						}
 					case "released", "taken":
 						must(t, h.Release(ctx))
@@ -462,7 +468,7 @@ func TestTimedLeaseRestored(t *testing.T) {
 	}
 }
 
-// A model shows what the backup has, and nothing that came since; what is watched through it goes back too.
+// After a restore, a model and its watchers show what the backup has.
 func TestModelRestored(t *testing.T) {
 	restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
 		m := recipes.NewModel[int](c.Member(0), "/app/{a}")
@@ -506,8 +512,8 @@ func TestModelRestored(t *testing.T) {
 	})
 }
 
-// A provider picks what is there after a restore: instances that live are registered again, those that the backup has brought back and
-// that outlive who registered them are there, and what was registered since and died is not.
+// After a restore, live instances register again, permanent ones in the backup
+// are back, and those that registered later and died are gone.
 func TestProviderRestored(t *testing.T) {
 	restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
 		r := recipes.NewRegistry[string](c.Member(0), "/r")
@@ -544,7 +550,8 @@ func TestProviderRestored(t *testing.T) {
 			t.Errorf("%s", got)
 		}
 		restore()
-		// REG-L1, REG-S3: with what was updated last. REG-S2 cannot hold for what the backup has; REG-S4.
+		// REG-L1, REG-S3: with what was updated last. REG-S2 cannot hold for
+		// what the backup has; REG-S4.
 		eventually(t, "not registered again", func() bool { return fmt.Sprint(picks()) == "[live new static old]" })
 		time.Sleep(time.Minute)
 		if got := fmt.Sprint(picks()); got != "[live new static old]" { // REG-S1

@@ -15,7 +15,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// What waits or holds something goes on after it was lost; what can only come again ends it.
+// Again resumes after a loss, and returns an error that would only recur.
 func TestAgainResumesAfterLoss(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		some, stop := context.WithCancel(ctx)
@@ -35,14 +35,14 @@ func TestAgainResumesAfterLoss(t *testing.T) {
 			expire(t, ctx, c, 0)
 		}
 		soon(t, "the job runs nowhere", begun)
-		line := inLine(t, ctx, lock)
+		line := listContenders(t, ctx, lock)
 		must(t, lock.Break(ctx, line[0]))
 		soon(t, "the job runs nowhere", begun)
 		stop()
 		if err := soon(t, "it does not stop", done); !recipes.Ended(some, err) {
 			t.Errorf("%v", err)
 		}
-		eventually(t, "the lock is not free", func() bool { return len(inLine(t, ctx, lock)) == 0 })
+		eventually(t, "the lock is not free", func() bool { return len(listContenders(t, ctx, lock)) == 0 })
 		real, calls := errors.New("real"), 0
 		wants(t, recipes.Again(ctx, func(context.Context) error { calls++; return real }), real)
 		must(t, recipes.Again(ctx, func(context.Context) error { calls++; return nil }))
@@ -50,14 +50,15 @@ func TestAgainResumesAfterLoss(t *testing.T) {
 		must(t, c.Expire(ctx, s))
 		wants(t, recipes.Again(ctx, func(ctx context.Context) error { return recipes.NewBarrier(s, "/gate").Wait(ctx) }), zk.ErrSessionExpired)
 		wants(t, recipes.Again(ctx, nil), zk.ErrBadArguments)
-		wants(t, recipes.Again(ctx, func(context.Context) error { return recipes.ErrBroken }), recipes.ErrBroken) // it is gone for good
+		wants(t, recipes.Again(ctx, func(context.Context) error { return recipes.ErrBroken }), recipes.ErrBroken) // it is gone permanently
 		if calls != 2 {
 			t.Errorf("%d calls", calls)
 		}
 	})
 }
 
-// Backoff waits between nothing and its bound, which doubles up to Max, and ends with ctx.
+// Backoff waits between nothing and its bound, which doubles up to Max, and
+// ends with ctx.
 func TestBackoffDoublesUpToMax(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()

@@ -92,7 +92,8 @@ func (a *Allowance) UnmarshalText(b []byte) error {
 
 var errAllowance = errors.New("neither can, must nor cannot")
 
-// Rule is what a Schema says about some paths. A Rule that has only a Pattern allows everything.
+// Rule is what a Schema says about some paths. A Rule that has only a Pattern
+// allows everything.
 type Rule struct {
 	// Pattern is a path in which a name in braces, as in /app/{tenant}/conf,
 	// stands for any one name, a star within a name for anything, and /** at the
@@ -192,7 +193,8 @@ func (x *Schema) compile() error {
 	return x.err
 }
 
-// rule finds the rule for a path: nil if there is none, which is an error if the schema is closed.
+// rule finds the rule for a path: nil if there is none, which is an error if
+// the schema is closed.
 func (x *Schema) rule(op, path string) (*Rule, error) {
 	if err := x.compile(); err != nil {
 		return nil, err
@@ -216,7 +218,7 @@ func (x *Schema) rule(op, path string) (*Rule, error) {
 // data and delete nothing are always allowed.
 func (x *Schema) Validate(op zk.Op) error { return x.validate(op, op.Path()) }
 
-// validate is Validate of a step at another path than its own.
+// validate is Validate of an operation at another path than its own.
 func (x *Schema) validate(op zk.Op, path string) error {
 	switch op.Name() {
 	case "create", "set", "delete":
@@ -323,7 +325,8 @@ func patternRegexp(pattern string) (string, error) {
 	return b.String(), nil
 }
 
-// compileAnchored compiles a regular expression that has to match all of a path.
+// compileAnchored compiles a regular expression that has to match all of a
+// path.
 func compileAnchored(expression string) (*regexp.Regexp, error) {
 	if _, err := regexp.Compile(expression); err != nil { // by itself, so that no parenthesis of it closes ours
 		return nil, err

@@ -22,10 +22,12 @@ type SchemaSession struct {
 	prefix string // of Sub
 }
 
-// On returns a session that obeys the schema. The paths of the rules are those of s.
+// On returns a session that obeys the schema. The paths of the rules are those
+// of s.
 func (x *Schema) On(s *zk.Session) *SchemaSession { return &SchemaSession{Session: s, schema: x} }
 
-// Sub is zk.Session.Sub. Paths then start below prefix, but those of the rules stay the same.
+// Sub is zk.Session.Sub. Paths then start below prefix, but those of the rules
+// stay the same.
 func (s *SchemaSession) Sub(prefix string) *SchemaSession {
 	return &SchemaSession{Session: s.Session.Sub(prefix), schema: s.schema, prefix: s.at(prefix)}
 }

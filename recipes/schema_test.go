@@ -44,13 +44,13 @@ func violated(t *testing.T, what string, err error, rule string) {
 	}
 }
 
-// Each step is what its rule says (SCHEMA-S1).
+// Each operation is checked against its rule (SCHEMA-S1).
 func TestSchemaValidate(t *testing.T) {
 	const none = "allowed"
 	create, set, del := zk.OpCreate, zk.OpSet, zk.OpDelete
 	for i, c := range []struct {
 		op   zk.Op
-		rule string // against which it is
+		rule string // that it violates
 	}{
 		{create("/app/hosts/a", nil, zk.Ephemeral), none},
 		{create("/app/hosts/a", nil, zk.Persistent), "hosts"},
@@ -117,7 +117,7 @@ func TestSchemaValidate(t *testing.T) {
 	}
 }
 
-// Behind a schema nothing is sent that it does not allow, by whatever method (SCHEMA-S1).
+// No method of a SchemaSession sends what the schema forbids (SCHEMA-S1).
 func TestSchemaSession(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		raw := session(t, ctx, c.Member(0))
@@ -232,13 +232,14 @@ const curatorSchema = `[
 	{"name": "b", "path": "/a/.*", "isRegex": true, "schemaValidator": "even", "documentation": "words", "ephemeral": "CAN", "watched": "cannot", "canBeDeleted": true}
 ]`
 
-// The format is that of Curator's SchemaSetLoader; internal/e2e has it read what is written here.
+// The format is that of Curator's SchemaSetLoader; internal/e2e has it read
+// what is written here.
 func TestSchemaJSON(t *testing.T) {
 	codec := recipes.SchemaJSON{Checks: map[string]func(string, []byte) error{"even": schema().Rules[2].Check}}
 	x, err := codec.Decode([]byte(curatorSchema))
 	must(t, err)
 	violated(t, "a", x.Validate(zk.OpCreate("/a/b/c", nil, zk.Persistent)), "a")
-	violated(t, "a", x.Validate(zk.OpDelete("/a/b/c", 0)), "a") // what is not said to be deletable is not
+	violated(t, "a", x.Validate(zk.OpDelete("/a/b/c", 0)), "a") // a znode is not deletable unless the rule says so
 	violated(t, "b", x.Validate(zk.OpSet("/a/b/d", []byte("1"), 0)), "b")
 	must(t, x.Validate(zk.OpDelete("/a/b/d", 0)))
 	if r := x.Rules; r[0].Metadata["two"] != "2" || r[1].Doc != "words" || r[1].Validator != "even" || r[1].Watched != recipes.Cannot {
@@ -292,7 +293,8 @@ func TestSchemaJSON(t *testing.T) {
 	}
 }
 
-// A schema that is kept in the tree is followed like any value; one that cannot be read says where it is.
+// A schema that is kept in the tree is followed like any value; one that cannot
+// be read says where it is.
 func TestSchemaStored(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))

@@ -32,8 +32,8 @@ import (
 // to remain for an hour without users.
 //
 // Cost: one write to acquire if there is room and no waiter, two if you have to
-// wait, and one to release. All reads are local. A waiter has two local
-// watches, and the first waiter has three. A release wakes only the first
+// wait, and one to release. Reads cost what they do for a Lock. A waiter has
+// two watches, and the first waiter has three. A release wakes only the first
 // waiter. When that one goes in, the next becomes the first, and is woken for
 // it. A TryAcquire without success costs one round trip and no write.
 type Semaphore struct {
@@ -58,7 +58,8 @@ type Semaphore struct {
 
 var leaseKind = kind{curator: "-lease-"}
 
-// NewSemaphore returns a semaphore on path. All its users have to give the same limit.
+// NewSemaphore returns a semaphore on path. All its users have to give the same
+// limit.
 func NewSemaphore(s zk.SessionSource, path string, limit int) *Semaphore {
 	return &Semaphore{Session: s, Path: path, Limit: limit}
 }

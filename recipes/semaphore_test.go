@@ -21,13 +21,15 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// gauge follows the leases of a semaphore through every change, and has the most that there ever were.
+// gauge follows every change of a semaphore's leases, and records their
+// maximum.
 type gauge struct {
 	mu        sync.Mutex
 	now, most int
 }
 
-// measure counts the leases at path at every index of the log (SEM-S1), as long as ctx lasts.
+// measure counts the leases at path at every index of the log (SEM-S1), as long
+// as ctx lasts.
 func measure(t *testing.T, ctx context.Context, s *zk.Session, path string, limit int) *gauge {
 	t.Helper()
 	g := &gauge{}
@@ -63,9 +65,10 @@ func (g *gauge) says(t *testing.T, now, most int) {
 	}
 }
 
-// So many are in, the others wait in their order, and whoever leaves lets the first one in (SEM-L1).
+// At most Limit hold it, the others wait in order, and any release admits the
+// first waiter (SEM-L1).
 func TestSemaphoreAdmitsInOrder(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		watching, stop := context.WithCancel(ctx)
 		defer stop()
 		g := measure(t, watching, sc.s[2], "/app/lock/sem", 3)
@@ -112,7 +115,7 @@ func TestSemaphoreAdmitsInOrder(t *testing.T) {
 
 // AcquireN takes all its units at one moment or none, in its turn.
 func TestSemaphoreSeveralUnits(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		watching, stop := context.WithCancel(ctx)
 		defer stop()
 		g := measure(t, watching, sc.s[2], "/app/lock/sem", 4)
@@ -138,9 +141,9 @@ func TestSemaphoreSeveralUnits(t *testing.T) {
 	})
 }
 
-// A limit that is shared is what everybody goes by, at once; lowering it takes nothing away (SEM-S3).
+// A shared limit applies to all at once. Lowering it revokes nothing (SEM-S3).
 func TestSemaphoreSharedLimit(t *testing.T) {
-	onStage(t, zktest.Config{Base: zk.Config{ReapInterval: time.Second}}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{Base: zk.Config{ReapInterval: time.Second}}, func(t *testing.T, ctx context.Context, sc *scene) {
 		sem := func(i, initial int) *recipes.Semaphore {
 			return &recipes.Semaphore{Session: sc.s[i], Path: "/app/shared", Limit: initial, SharedLimit: true}
 		}
@@ -192,10 +195,11 @@ func TestSemaphoreSharedLimit(t *testing.T) {
 	})
 }
 
-// The limit in the path's data is kazoo's decimal text; Curator leaves it empty, and it is filled in. Who has another one
-// is told so, on every call, and nothing is changed.
+// The limit is stored as kazoo's decimal text. Curator leaves it empty, and we
+// fill it in. A caller with another limit gets an error on every call, and
+// changes nothing.
 func TestSemaphoreLimitsDisagree(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		const path = "/app/lock/sem"
 		try := func(i, limit int) error {
 			h, err := recipes.NewSemaphore(sc.s[i], path, limit).Acquire(ctx)
@@ -251,7 +255,7 @@ func TestSemaphoreLimitsDisagree(t *testing.T) {
 			}
 			must(t, sc.s[0].Delete(ctx, path, zk.AnyVersion))
 		}
-		// Who waits learns of what is no limit that somebody changes under it.
+		// A waiter gets an error if the limit is overwritten with invalid data.
 		h := granted(t, start(ctx, recipes.NewSemaphore(sc.s[0], path, 1).Acquire))
 		next := sc.joins(t, ctx, 1, 1, recipes.NewSemaphore(sc.s[1], path, 1).Acquire)
 		_, err = sc.s[2].Set(ctx, path, []byte("two"), zk.AnyVersion)
@@ -262,15 +266,16 @@ func TestSemaphoreLimitsDisagree(t *testing.T) {
 	})
 }
 
-// A member that has not heard yet that somebody waits, or that the limit was lowered, lets nobody in by what it knows.
+// A lagging member admits nobody on stale knowledge of the waiters or the
+// limit.
 func TestSemaphoreOnLaggingMember(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		l := leader(t, ctx, sc.c)
-		deaf, other := 0, 1
+		lagging, other := 0, 1
 		if sc.at[1] != l {
 			other = 2
 		}
-		if sc.at[other] != l || sc.at[deaf] == l {
+		if sc.at[other] != l || sc.at[lagging] == l {
 			t.Fatal("the stage is not as it should be")
 		}
 		sem := func(i int) *recipes.Semaphore {
@@ -280,7 +285,7 @@ func TestSemaphoreOnLaggingMember(t *testing.T) {
 			"somebody waits for two": func() func() {
 				some, cancel := context.WithCancel(ctx)
 				next := start(some, func(ctx context.Context) (*recipes.Held, error) { return sem(other).AcquireN(ctx, 2) })
-				eventually(t, "not in line", func() bool { return sc.c.Member(l).Stats().Ephemerals == 2 })
+				eventually(t, "not in the wait queue", func() bool { return sc.c.Member(l).Stats().Ephemerals == 2 })
 				return func() { cancel(); <-next }
 			},
 			"the limit was lowered": func() func() {
@@ -290,12 +295,12 @@ func TestSemaphoreOnLaggingMember(t *testing.T) {
 		} {
 			h := granted(t, start(ctx, sem(other).Acquire))
 			must(t, sc.c.Quiesce(ctx))
-			sc.c.Network().Slow(zktest.Name(l), zktest.Name(sc.at[deaf]), 300*time.Millisecond)
+			sc.c.Network().Slow(zktest.Name(l), zktest.Name(sc.at[lagging]), 300*time.Millisecond)
 			undo := change()
-			if n := sc.c.Member(sc.at[deaf]).Stats().Ephemerals; n != 1 {
+			if n := sc.c.Member(sc.at[lagging]).Stats().Ephemerals; n != 1 {
 				t.Fatalf("%s: it has heard of %d", what, n)
 			}
-			if _, err := sem(deaf).TryAcquire(ctx); !errors.Is(err, recipes.ErrNotAcquired) { // SEM-S1, SEM-L1
+			if _, err := sem(lagging).TryAcquire(ctx); !errors.Is(err, recipes.ErrNotAcquired) { // SEM-S1, SEM-L1
 				t.Errorf("%s: %v", what, err)
 			}
 			sc.c.Heal()
@@ -317,9 +322,9 @@ func containers(t *testing.T, ctx context.Context, s *zk.Session, paths ...strin
 	}
 }
 
-// What Curator's semaphore has on the same path counts: its leases, and who waits in its line.
+// Curator's leases and waiters on the same path count.
 func TestSemaphoreSharesPathWithCurator(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		const path = "/app/lock/sem"
 		curator := func(dir, name string) zk.Znode {
 			containers(t, ctx, sc.s[1], path, path+"/"+dir)
@@ -342,7 +347,8 @@ func TestSemaphoreSharesPathWithCurator(t *testing.T) {
 		remove(lease)
 		n := granted(t, next)
 		must(t, n.Release(ctx))
-		// Curator's program holds its lock while it waits for its lease: we stand behind it, although there is room.
+		// Curator's program holds its lock while it waits for its lease: we
+		// stand behind it, although there is room.
 		lock := curator("locks", "lock")
 		_, err := semaphore(sc.s[0], 2).TryAcquire(ctx)
 		wants(t, err, recipes.ErrNotAcquired)
@@ -357,9 +363,10 @@ func TestSemaphoreSharesPathWithCurator(t *testing.T) {
 	})
 }
 
-// An acquire that is interrupted at any step, by a cancelled context or a suspension, leaves no lease that nobody owns.
+// An acquire that is interrupted at any step, by a canceled context or a
+// suspension, leaves no lease that nobody owns.
 func TestInterruptedAcquireLeavesNoLease(t *testing.T) {
-	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		for i := range size(60, 16) {
 			r := rand.New(rand.NewPCG(uint64(i), 29))
 			h := granted(t, start(ctx, semaphore(sc.s[1], 1).Acquire))
@@ -392,9 +399,9 @@ func TestInterruptedAcquireLeavesNoLease(t *testing.T) {
 	})
 }
 
-// Many who try at once never have more leases than there are, at any index of the log.
+// Concurrent tries never exceed the limit, at any index of the log.
 func TestSemaphoreNeverExceedsLimit(t *testing.T) {
-	onStage(t, zktest.Config{Base: zk.Config{WatchBuffer: 1 << 16}}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{Base: zk.Config{WatchBuffer: 1 << 16}}, func(t *testing.T, ctx context.Context, sc *scene) {
 		watching, stop := context.WithCancel(ctx)
 		defer stop()
 		const limit = 3
@@ -456,18 +463,19 @@ func TestSemaphoreNeverExceedsLimit(t *testing.T) {
 	})
 }
 
-// The first in line whose leaving fails, or who dies, does not stay at the head of the line for ever.
+// A first waiter that dies, or fails to leave, does not block the wait queue
+// forever.
 func TestFailedFirstWaiterDoesNotBlockOthers(t *testing.T) {
-	onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
-		for _, how := range []string{"cancelled, cut off", "cancelled, answers lost", "expired", "suspended"} {
+	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+		for _, how := range []string{"canceled, partitioned", "canceled, answers lost", "expired", "suspended"} {
 			h := granted(t, start(ctx, semaphore(sc.s[1], 1).Acquire))
 			some, cancel := context.WithCancel(ctx)
 			head := sc.joins(t, some, 0, 1, semaphore(sc.s[0], 1).Acquire)
 			next := sc.joins(t, ctx, 2, 1, semaphore(sc.s[2], 1).Acquire)
 			switch how {
-			case "cancelled, cut off":
+			case "canceled, partitioned":
 				sc.c.Isolate(sc.at[0])
-			case "cancelled, answers lost":
+			case "canceled, answers lost":
 				sc.c.DropForwards(sc.at[0], 4)
 			case "suspended":
 				sc.suspend(t, 0)
@@ -492,7 +500,7 @@ func TestFailedFirstWaiterDoesNotBlockOthers(t *testing.T) {
 
 // One value is for all goroutines.
 func TestSemaphoreIsSafeForConcurrentUse(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		const limit = 5
 		sem := semaphore(sc.s[0], limit)
 		lock := recipes.NewLock(sc.s[0], "/app/lock/l")
@@ -534,7 +542,7 @@ func TestSemaphoreIsSafeForConcurrentUse(t *testing.T) {
 	})
 }
 
-// After all members were killed and started again, what the dead held is free again.
+// After all members restart, the units of the dead holders are freed.
 func TestSemaphoreFreesUnitsAfterRestart(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for i := range 3 {
@@ -564,10 +572,11 @@ func TestSemaphoreFreesUnitsAfterRestart(t *testing.T) {
 	})
 }
 
-// However many wait, a release wakes the first in line and, when that is in, the next one; nobody lists the line.
+// With any number of waiters, a release wakes the first, which then wakes the
+// next. Nobody lists the wait queue.
 func TestSemaphoreManyWaiters(t *testing.T) {
 	n := testsize.Pick(200, 1000, 1000)
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		reads := func() (calls, scanned int64) {
 			must(t, sc.c.Quiesce(ctx))
 			synctest.Wait()
@@ -596,20 +605,20 @@ func TestSemaphoreManyWaiters(t *testing.T) {
 				held <- h
 			})
 		}
-		eventually(t, "they are not all in line", func() bool { return sc.c.Member(sc.at[0]).Stats().Ephemerals == n+limit })
+		eventually(t, "they are not all in the wait queue", func() bool { return sc.c.Member(sc.at[0]).Stats().Ephemerals == n+limit })
 		must(t, sc.c.Quiesce(ctx))
 		synctest.Wait()
-		if _, over := reads(); over-scanned > int64(2*n) { // who comes looks at the one before it
+		if _, over := reads(); over-scanned > int64(2*n) { // a new waiter looks only at its predecessor
 			t.Errorf("%.1f siblings looked at by each that came", float64(over-scanned)/float64(n))
 		}
 		var watches int64
 		for _, m := range sc.at {
 			watches += sc.c.Member(m).Stats().Watches
 		}
-		if watches != int64(2*n+1+limit) { // two of each, one more of the first in line, one of each holder
+		if watches != int64(2*n+1+limit) { // two of each, one more of the first waiter, one of each holder
 			t.Errorf("%d watches of %d waiters", watches, n)
 		}
-		time.Sleep(time.Minute) // the first in line looks once whether those who are in will ever go
+		time.Sleep(time.Minute) // the first waiter checks once that the holders' znodes are ephemeral
 		zxid := sc.s[0].LastZxid()
 		before, scanned := reads()
 		time.Sleep(time.Minute)
@@ -628,12 +637,13 @@ func TestSemaphoreManyWaiters(t *testing.T) {
 			in[i%limit], highest = h, h.Token()
 		}
 		all.Wait()
-		// The first in line wakes and goes in: 2 reads for its place, 5 for the room; the next one becomes the first: as many.
+		// The first waiter wakes and goes in: 2 reads for its place, 5 for the
+		// room; the next one becomes the first: as many.
 		r, over := reads()
 		if r -= before; r > int64(16*n) {
 			t.Errorf("%.1f local reads for a hand-over", float64(r)/float64(n))
 		}
-		if over != scanned { // who is let in is the first: nobody is before it, and nobody looks further
+		if over != scanned { // the admitted waiter is first, so it scans nothing
 			t.Errorf("%.1f siblings looked at for a hand-over", float64(over-scanned)/float64(n))
 		}
 		if z := sc.s[0].LastZxid(); z-zxid != zk.Zxid(2*n) { // a release and a lease each
@@ -662,7 +672,8 @@ func TestSemaphoresLeaveNoDirectories(t *testing.T) {
 	})
 }
 
-// The reaper takes the directories away between any two steps: no call fails for it (PEER-20).
+// The reaper takes the directories away between any two steps: no call fails
+// for it (PEER-20).
 func TestSemaphoreSurvivesReapedParent(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{ReapInterval: 100 * time.Millisecond}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, 2*time.Millisecond)

@@ -13,8 +13,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A call that is made with a member, and gets no right, does not care that its session has expired
-// while this instance was cut off: it is made on the next one, once.
+// A call on a member that acquires no grant survives an expiry during a
+// partition: it takes effect once, on the next session.
 func TestCallsRetryOnNextSession(t *testing.T) {
 	for name, call := range map[string]func(ctx context.Context, src zk.SessionSource) error{
 		"Value.Set": func(ctx context.Context, src zk.SessionSource) error {
@@ -130,7 +130,7 @@ func TestCallsRetryOnNextSession(t *testing.T) {
 	}
 }
 
-// A caller of a Tree who has had enough learns whether the write may have happened.
+// A canceled write of a Tree reports whether it may have happened.
 func TestTreeReportsUnknownOutcome(t *testing.T) {
 	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
@@ -147,7 +147,8 @@ func TestTreeReportsUnknownOutcome(t *testing.T) {
 	})
 }
 
-// Whoever is told to stop while there is no session, because one has expired and the next cannot be opened yet, has nothing to log.
+// A call that is canceled between two sessions returns an error that Ended
+// recognises.
 func TestCancelBetweenSessionsIsGraceful(t *testing.T) {
 	idle := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 	runs := map[string]func(t *testing.T, ctx context.Context, m *zk.Member) error{
@@ -218,7 +219,8 @@ func TestCancelBetweenSessionsIsGraceful(t *testing.T) {
 	}
 }
 
-// A service that was killed and starts again has its locks and presences at once: nobody but its next process can prove that it is dead.
+// A restarted service gets its locks and presences back at once, because only
+// its successor can prove that it died.
 func TestRestartTakesOver(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for range 3 {

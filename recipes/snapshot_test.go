@@ -12,11 +12,12 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A member that was away hears by a snapshot that its round has begun, that the others have left, or that it was put out.
+// A partitioned member learns from a snapshot that its round has begun, that
+// the others have left, or that it was removed.
 func TestDoubleBarrierBySnapshot(t *testing.T) {
-	oneIsAway(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session) {
+	onThreeSessions(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session) {
 		three := func(i int) *recipes.DoubleBarrier { return recipes.NewDoubleBarrier(s[i], "/db", 3) }
-		var others [2]<-chan guest
+		var others [2]<-chan enterResult
 		var m [3]*recipes.Membership
 		waits := entering(ctx, three(0))
 		bySnapshot(t, ctx, c, at, s[1], func() {
@@ -48,7 +49,7 @@ func TestDoubleBarrierBySnapshot(t *testing.T) {
 			must(t, m[2].Release(ctx))
 		})
 		all(t, "the others have left", 1, done) // E8
-		// It is put out, inside and outside.
+		// It is removed, both inside and while it waits.
 		for i := range others {
 			others[i] = entering(ctx, three(i+1))
 		}
@@ -68,16 +69,17 @@ func TestDoubleBarrierBySnapshot(t *testing.T) {
 	})
 }
 
-// Who has a lease and was away hears by a snapshot that it goes on, or that somebody has taken it by force.
+// A partitioned holder learns from a snapshot whether its lease continues or
+// was taken by force.
 func TestTimedLeaseBySnapshot(t *testing.T) {
-	oneIsAway(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session) {
+	onThreeSessions(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session) {
 		a, b := timedLease(s[0], "a"), timedLease(s[1], "b")
 		h := tried(t, ctx, a)
 		bySnapshot(t, ctx, c, at, s[1], func() { refusedLease(t, ctx, b) })
 		isHeld(t, h)
 		must(t, h.Verify(ctx))
 		if tried(t, ctx, a) != h {
-			t.Error("renewing it has made another right")
+			t.Error("renewing it has made another grant")
 		}
 		var n *recipes.Held
 		bySnapshot(t, ctx, c, at, s[1], func() {
@@ -92,9 +94,10 @@ func TestTimedLeaseBySnapshot(t *testing.T) {
 	})
 }
 
-// A candidate that was away hears by a snapshot that it is its turn; a leader that was away leads on, and an observer sees who leads.
+// After a snapshot, a partitioned candidate learns that it is elected, a
+// partitioned leader still leads, and an observer sees the leader.
 func TestElectionBySnapshot(t *testing.T) {
-	oneIsAway(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session) {
+	onThreeSessions(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session) {
 		e := func(i int) *recipes.Election { return recipes.NewElection(s[i], "/e") }
 		first := lead(t, ctx, e(1), "first")
 		next := stand(t, ctx, e(0), "next")
@@ -143,9 +146,9 @@ func TestElectionBySnapshot(t *testing.T) {
 	})
 }
 
-// What a snapshot brings to a member is what its models show, and what is watched through them.
+// Models and their watchers show what a snapshot brings.
 func TestModelBySnapshot(t *testing.T) {
-	oneIsAway(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session) {
+	onThreeSessions(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session) {
 		m, far := recipes.NewModel[int](s[0], "/app/{a}"), recipes.NewModel[int](s[1], "/app/{a}")
 		must(t, m.Put(ctx, "/app/x", 1))
 		must(t, m.Put(ctx, "/app/y", 1))

@@ -16,10 +16,10 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// told is what a stream does but for what it yields: a nil for each value, then its error.
-type told = iter.Seq[error]
+// errorStream is a stream without its values: a nil for each, then its error.
+type errorStream = iter.Seq[error]
 
-func errorsOf[T any](seq iter.Seq2[T, error]) told {
+func errorsOf[T any](seq iter.Seq2[T, error]) errorStream {
 	return func(yield func(error) bool) {
 		for _, err := range seq {
 			if !yield(err) {
@@ -29,20 +29,21 @@ func errorsOf[T any](seq iter.Seq2[T, error]) told {
 	}
 }
 
-// streams are all that yields until something ends it. Those that are made with a source have a next session where that is a member.
-// own ends a stream by its own means, where there are any.
+// streams lists all iterators that run until something ends them. On a member
+// they resume with the next session. own ends a stream by its own method, if it
+// has one.
 var streams = []struct {
 	name   string
 	source bool
-	start  func(t *testing.T, ctx context.Context, src zk.SessionSource) (seq told, own func())
+	start  func(t *testing.T, ctx context.Context, src zk.SessionSource) (seq errorStream, own func())
 }{
-	{"Value.Watch", true, func(_ *testing.T, ctx context.Context, src zk.SessionSource) (told, func()) {
+	{"Value.Watch", true, func(_ *testing.T, ctx context.Context, src zk.SessionSource) (errorStream, func()) {
 		return errorsOf(recipes.NewValue[int](src, "/v").Watch(ctx)), nil
 	}},
-	{"Counter.Watch", true, func(_ *testing.T, ctx context.Context, src zk.SessionSource) (told, func()) {
+	{"Counter.Watch", true, func(_ *testing.T, ctx context.Context, src zk.SessionSource) (errorStream, func()) {
 		return errorsOf(recipes.NewCounter(src, "/n").Watch(ctx)), nil
 	}},
-	{"Cache.Changes", true, func(t *testing.T, ctx context.Context, src zk.SessionSource) (told, func()) {
+	{"Cache.Changes", true, func(t *testing.T, ctx context.Context, src zk.SessionSource) (errorStream, func()) {
 		k := recipes.NewCache(src, "/")
 		t.Cleanup(k.Close)
 		return func(yield func(error) bool) {
@@ -53,31 +54,31 @@ var streams = []struct {
 			errorsOf(k.Changes(ctx))(yield)
 		}, k.Close
 	}},
-	{"Group.Watch", true, func(_ *testing.T, ctx context.Context, src zk.SessionSource) (told, func()) {
+	{"Group.Watch", true, func(_ *testing.T, ctx context.Context, src zk.SessionSource) (errorStream, func()) {
 		return errorsOf(recipes.NewGroup(src, "/g").Watch(ctx)), nil
 	}},
-	{"Registry.Watch", true, func(_ *testing.T, ctx context.Context, src zk.SessionSource) (told, func()) {
+	{"Registry.Watch", true, func(_ *testing.T, ctx context.Context, src zk.SessionSource) (errorStream, func()) {
 		return errorsOf(recipes.NewRegistry[int](src, "/r").Watch(ctx, "web")), nil
 	}},
-	{"Election.Observe", true, func(_ *testing.T, ctx context.Context, src zk.SessionSource) (told, func()) {
+	{"Election.Observe", true, func(_ *testing.T, ctx context.Context, src zk.SessionSource) (errorStream, func()) {
 		return errorsOf(recipes.NewElection(src, "/e").Observe(ctx)), nil
 	}},
-	{"TwoPhase.Proposals", true, func(_ *testing.T, ctx context.Context, src zk.SessionSource) (told, func()) {
+	{"TwoPhase.Proposals", true, func(_ *testing.T, ctx context.Context, src zk.SessionSource) (errorStream, func()) {
 		return errorsOf(recipes.NewTwoPhase(src, "/2pc").Proposals(ctx, "a")), nil
 	}},
-	{"Queue.Messages", true, func(_ *testing.T, ctx context.Context, src zk.SessionSource) (told, func()) {
+	{"Queue.Messages", true, func(_ *testing.T, ctx context.Context, src zk.SessionSource) (errorStream, func()) {
 		return errorsOf(recipes.NewQueue[int](src, "/q").Messages(ctx)), nil
 	}},
-	{"Session.WatchValue", false, func(t *testing.T, ctx context.Context, src zk.SessionSource) (told, func()) {
+	{"Session.WatchValue", false, func(t *testing.T, ctx context.Context, src zk.SessionSource) (errorStream, func()) {
 		return errorsOf(sessionOf(t, src).WatchValue(ctx, "/v")), nil
 	}},
-	{"Session.WatchChildren", false, func(t *testing.T, ctx context.Context, src zk.SessionSource) (told, func()) {
+	{"Session.WatchChildren", false, func(t *testing.T, ctx context.Context, src zk.SessionSource) (errorStream, func()) {
 		return errorsOf(sessionOf(t, src).WatchChildren(ctx, "/")), nil
 	}},
-	{"SchemaSession.WatchValue", false, func(t *testing.T, ctx context.Context, src zk.SessionSource) (told, func()) {
+	{"SchemaSession.WatchValue", false, func(t *testing.T, ctx context.Context, src zk.SessionSource) (errorStream, func()) {
 		return errorsOf(schema().On(sessionOf(t, src)).WatchValue(ctx, "/anything")), nil
 	}},
-	{"Session.Watch", false, func(t *testing.T, ctx context.Context, src zk.SessionSource) (told, func()) {
+	{"Session.Watch", false, func(t *testing.T, ctx context.Context, src zk.SessionSource) (errorStream, func()) {
 		w, err := sessionOf(t, src).Watch(ctx, "/", zk.WatchSubtree)
 		return func(yield func(error) bool) {
 			if err != nil {
@@ -99,8 +100,9 @@ func sessionOf(t *testing.T, src zk.SessionSource) *zk.Session {
 	return s
 }
 
-// ending reads a stream to its end. The result has the errors in their order, what followed the last one if anything did.
-func ending(seq told) <-chan []error {
+// ending reads a stream to its end, and returns its errors and anything that
+// followed them.
+func ending(seq errorStream) <-chan []error {
 	done := make(chan []error, 1)
 	go func() {
 		var list []error
@@ -115,8 +117,8 @@ func ending(seq told) <-chan []error {
 	return done
 }
 
-// Each stream ends when what it rests on does, and says why in its one and last error: none is left open, and none ends in silence
-// (PEER-61).
+// Each stream ends with its session or context, and its single, last error says
+// why (PEER-61).
 func TestEveryStreamEndsWithItsCause(t *testing.T) {
 	why := errors.New("why")
 	type life struct {
@@ -132,8 +134,8 @@ func TestEveryStreamEndsWithItsCause(t *testing.T) {
 		do     func(t *testing.T, ctx context.Context, l life)
 		want   []error
 	}{
-		{"ctx ends", false, false, func(_ *testing.T, _ context.Context, l life) { l.cancel(why) }, []error{context.Canceled, why}},
-		{"ctx ends, of a member", true, false, func(_ *testing.T, _ context.Context, l life) { l.cancel(why) }, []error{context.Canceled, why}},
+		{"ctx is canceled", false, false, func(_ *testing.T, _ context.Context, l life) { l.cancel(why) }, []error{context.Canceled, why}},
+		{"ctx is canceled, of a member", true, false, func(_ *testing.T, _ context.Context, l life) { l.cancel(why) }, []error{context.Canceled, why}},
 		{"ctx ends without a quorum", false, false, func(_ *testing.T, _ context.Context, l life) {
 			l.c.Isolate(l.at)
 			l.cancel(why)
@@ -177,7 +179,7 @@ func TestEveryStreamEndsWithItsCause(t *testing.T) {
 					} else {
 						end.do(t, ctx, l)
 					}
-					list := soon(t, "it goes on", ended)
+					list := soon(t, "it continues", ended)
 					if len(list) != 1 || list[0] == nil { // PEER-61
 						t.Fatalf("it ended with %v", list)
 					}
@@ -186,7 +188,7 @@ func TestEveryStreamEndsWithItsCause(t *testing.T) {
 			})
 		}
 	}
-	// With a member it goes on under the next session, and ends with ctx.
+	// With a member it continues under the next session, and ends with ctx.
 	for _, stream := range streams {
 		t.Run("session expires, of a member/"+stream.name, func(t *testing.T) {
 			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -198,7 +200,7 @@ func TestEveryStreamEndsWithItsCause(t *testing.T) {
 					still(t, "it has ended", ended)
 					cancel(why)
 				}
-				list := soon(t, "it goes on", ended)
+				list := soon(t, "it continues", ended)
 				cancel(why)
 				if len(list) != 1 || list[0] == nil { // PEER-61
 					t.Fatalf("it ended with %v", list)
@@ -213,7 +215,8 @@ func TestEveryStreamEndsWithItsCause(t *testing.T) {
 	}
 }
 
-// What ends without an error ends with a last value that says so, and one-shot watches and states are channels that are closed (PEER-61).
+// A stream without errors ends with a last value that says so. One-shot watches
+// and state channels are closed (PEER-61).
 func TestChannelsCloseAfterLastValue(t *testing.T) {
 	for _, how := range []string{"expires", "closes", "member closes"} {
 		t.Run(fmt.Sprint(how), func(t *testing.T) {

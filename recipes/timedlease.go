@@ -253,7 +253,8 @@ func (p *slot) fetchTime(ctx context.Context, s *zk.Session) (time.Time, error) 
 	return results[len(results)-2].Stat.Ctime, nil
 }
 
-// get writes our name into a slot. It is nil without an error if the lease was renewed too late.
+// get writes our name into a slot. It is nil without an error if the lease was
+// renewed too late.
 func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, error) {
 	end := s.Now().Add(t.For).UTC()
 	if whole := end.Truncate(time.Second); whole.Before(end) {

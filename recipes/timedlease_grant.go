@@ -72,7 +72,8 @@ func (t *TimedLease) newTimedGrant(
 	return nil, uncertain(c.path, err)
 }
 
-// uncertain is the error of a Try that has written the lease and cannot tell whose it is now.
+// uncertain is the error of a Try that has written the lease and cannot tell
+// whose it is now.
 func uncertain(path string, err error) error {
 	code := zk.ErrUnavailable
 	errors.As(err, &code)

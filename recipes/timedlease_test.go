@@ -65,10 +65,11 @@ func stored(t *testing.T, ctx context.Context, s *zk.Session, path string) (hold
 	return v["holder"].(string), end
 }
 
-// One has it for its time, and no other, to the second of the ensemble's clock (TL-S1).
+// A lease has one holder for its duration, to the second by the ensemble's
+// clock (TL-S1).
 func TestTimedLeaseHasOneHolderForItsTime(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		a, b := minuteLease(sc.s[0], "a"), minuteLease(sc.s[1], "b")
 		began := sc.s[0].Now()
 		h := tried(t, ctx, a)
@@ -115,13 +116,14 @@ func TestTimedLeaseHasOneHolderForItsTime(t *testing.T) {
 	})
 }
 
-// The lease is not bound to the session, nor to the process (TL-S2); the same holder goes on where it was.
+// A lease is bound to neither session nor process (TL-S2), so the same holder
+// can resume it.
 func TestTimedLeaseOutlivesSession(t *testing.T) {
-	for _, how := range []string{"session closes", "session expires", "process dies", "member is cut off", "ensemble restarts"} {
+	for _, how := range []string{"session closes", "session expires", "process dies", "member is partitioned", "ensemble restarts"} {
 		t.Run(how, func(t *testing.T) {
-			onStage(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
+			onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 				first := zk.SessionSource(sc.s[0])
-				if how == "member is cut off" {
+				if how == "member is partitioned" {
 					first = sc.c.Member(sc.at[0]) // its next session sees what has become of it
 				}
 				h := tried(t, ctx, timedLease(first, "a"))
@@ -136,7 +138,7 @@ func TestTimedLeaseOutlivesSession(t *testing.T) {
 					isHeld(t, h)
 				case "process dies":
 					must(t, sc.c.Crash(sc.at[0]))
-				case "member is cut off":
+				case "member is partitioned":
 					sc.suspend(t, 0)
 					isHeld(t, h)
 				case "ensemble restarts":
@@ -158,7 +160,7 @@ func TestTimedLeaseOutlivesSession(t *testing.T) {
 					t.Errorf("token %v after %v", n.Token(), h.Token())
 				}
 				sc.c.Heal()
-				if how == "member is cut off" {
+				if how == "member is partitioned" {
 					began := time.Now()
 					soon(t, "two have it", h.Lost())
 					if took := time.Since(began); took > time.Minute {
@@ -173,10 +175,10 @@ func TestTimedLeaseOutlivesSession(t *testing.T) {
 	}
 }
 
-// Renewing makes the same right last longer: its token, its context and its guard go on.
+// A renewal extends the same grant, with its token, context and guard.
 func TestTimedLeaseRenewal(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		a, b := timedLease(sc.c.Member(sc.at[0]), "a"), timedLease(sc.s[1], "b")
 		a.For, b.For = time.Minute, time.Minute
 		h := tried(t, ctx, a)
@@ -187,7 +189,7 @@ func TestTimedLeaseRenewal(t *testing.T) {
 			time.Sleep(50 * time.Second)
 			refusedLease(t, ctx, b)
 			if again := tried(t, ctx, a); again != h {
-				t.Fatal("another right")
+				t.Fatal("another grant")
 			}
 			must(t, under.Err())
 			_, err := sc.s[1].Txn(ctx, guard)
@@ -207,14 +209,14 @@ func TestTimedLeaseRenewal(t *testing.T) {
 		if m == n || m.Token() <= n.Token() {
 			t.Errorf("token %v after %v", m.Token(), n.Token())
 		}
-		// A session that ended since does not keep anybody from giving it back.
+		// It can be released after its session has ended.
 		s, err := sc.c.Member(sc.at[0]).Session(ctx)
 		must(t, err)
 		must(t, sc.c.Expire(ctx, s))
 		isHeld(t, m)
 		must(t, m.Release(ctx))
 		must(t, tried(t, ctx, b).Release(ctx))
-		// Without another one nobody can: it is not said that it was given back.
+		// Without a next session, Release fails.
 		c := timedLease(sc.s[0], "c")
 		n = tried(t, ctx, c)
 		must(t, sc.s[0].Close())
@@ -226,9 +228,10 @@ func TestTimedLeaseRenewal(t *testing.T) {
 	})
 }
 
-// There are so many holders at a time as there are slots, of kazoo's layout (TL-S1).
+// There are so many holders at a time as there are slots, of kazoo's layout
+// (TL-S1).
 func TestTimedLeaseSlots(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		lease := func(i int, holder string) *recipes.TimedLease {
 			l := minuteLease(sc.s[i], holder)
 			l.Slots = 3
@@ -283,9 +286,10 @@ func TestTimedLeaseSlots(t *testing.T) {
 	})
 }
 
-// What kazoo writes is honoured; as long as one of its programs looks, holding its lock, nothing is had here.
+// kazoo's leases are honoured. While one of its programs holds the lease's
+// lock, Try fails.
 func TestTimedLeaseSharesPathWithKazoo(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		put := func(data string) {
 			t.Helper()
 			if err := sc.s[1].Delete(ctx, leaseHolder, zk.AnyVersion); err != nil && !errors.Is(err, zk.ErrNoNode) {
@@ -363,11 +367,13 @@ func TestTimedLeaseSharesPathWithKazoo(t *testing.T) {
 	})
 }
 
-// A context that ends at any step, and lost answers, leave one holder or none, and the holder can tell.
+// A context that ends at any step, and lost replies, leave one holder or none,
+// and the holder can tell.
 func TestTimedLeaseFaults(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		outcomes, unknown := map[bool]int{}, map[bool]int{}
-		// The scheduler decides which step a deadline hits, so the rounds go on until each outcome has occurred.
+		// The scheduler decides which step a deadline hits, so the rounds
+		// continue until each outcome has occurred.
 		covered := func() bool { return len(outcomes) == 2 && len(unknown) == 2 }
 		for i := 0; i < size(100, 30) || !covered() && i < 2000; i++ {
 			r := rand.New(rand.NewPCG(uint64(i), 19))
@@ -405,9 +411,9 @@ func TestTimedLeaseFaults(t *testing.T) {
 	})
 }
 
-// One value is for all goroutines: they renew one right.
+// One value is for all goroutines: they renew one grant.
 func TestTimedLeaseManyGoroutines(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		a := timedLease(sc.s[0], "a")
 		got := make(chan *recipes.Held, 16)
 		var all sync.WaitGroup
@@ -428,7 +434,8 @@ func TestTimedLeaseManyGoroutines(t *testing.T) {
 			}
 		}
 		must(t, first.Release(ctx))
-		// Who waits for another call of the same value does not wait longer than its context.
+		// A call that waits for another call on the same value obeys its
+		// context.
 		sc.c.Isolate(sc.at[0])
 		slow := start(ctx, a.Try)
 		synctest.Wait()
@@ -442,8 +449,8 @@ func TestTimedLeaseManyGoroutines(t *testing.T) {
 	})
 }
 
-// The ensemble's time may leap, where most of its clocks do: that leaves at most one valid holder as far as members have
-// heard of it.
+// If the ensemble's time jumps, there is at most one valid holder once the
+// members have learnt of it.
 func TestTimedLeaseClockJumps(t *testing.T) {
 	ahead := make([]time.Duration, 3)
 	var mu sync.Mutex
@@ -479,8 +486,9 @@ func TestTimedLeaseClockJumps(t *testing.T) {
 	})
 }
 
-// What a member carries on by its own clock while nobody leads is ahead of a next leader whose clock is behind. The lease is
-// over by the ensemble's time, and not by what that member takes for it (TL-S1).
+// Without a leader a member extrapolates the time, and may get ahead of a next
+// leader whose clock is behind. The lease ends by the ensemble's time, not by
+// that estimate (TL-S1).
 func TestTimedLeaseClockFallsBehind(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	ahead := time.Hour
@@ -500,7 +508,7 @@ func TestTimedLeaseClockFallsBehind(t *testing.T) {
 		must(t, c.Crash(1))
 		began := b.Session.(*zk.Session).Now()
 		time.Sleep(time.Minute)
-		if early := b.Session.(*zk.Session).Now(); early.Sub(began) < time.Minute { // what it has said it does not take back
+		if early := b.Session.(*zk.Session).Now(); early.Sub(began) < time.Minute { // Now never goes back
 			t.Fatalf("%v, and a minute later %v", began, early)
 		}
 		mu.Lock()
@@ -537,7 +545,7 @@ func TestTimedLeaseClockFallsBehind(t *testing.T) {
 	})
 }
 
-// An end that an operator has brought forward is the end; one that was put off is not (TL-S1).
+// An operator can shorten a lease, but cannot extend it for its holder (TL-S1).
 func TestTimedLeaseShortened(t *testing.T) {
 	testsize.LongOnly(t, "little happens for long")
 	onOneMember(t, func(t *testing.T, ctx context.Context, sc *scene) {
@@ -566,7 +574,7 @@ func TestTimedLeaseShortened(t *testing.T) {
 		h = tried(t, ctx, a)
 		end = write(time.Minute)
 		if tried(t, ctx, a) != h { // renewed: it has its time again
-			t.Error("another right")
+			t.Error("another grant")
 		}
 		time.Sleep(end.Sub(sc.s[1].Now()) + time.Minute)
 		isHeld(t, h)
@@ -578,15 +586,16 @@ func TestTimedLeaseShortened(t *testing.T) {
 	})
 }
 
-// An operator who deletes a lease's znode frees it: whoever had it is told as soon as that is applied there, and the next Try has it.
+// Deleting a lease's znode frees it. The holder learns of it when its member
+// applies that, and the next Try succeeds.
 func TestTimedLeaseDeleted(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, all := range []bool{false, true} {
 			h := tried(t, ctx, timedLease(sc.s[0], "a"))
 			must(t, sc.c.Quiesce(ctx))
 			refusedLease(t, ctx, timedLease(sc.s[1], "b"))
 			if all {
-				must(t, sc.s[0].DeleteTree(ctx, leasePath)) // answered once it is applied here
+				must(t, sc.s[0].DeleteTree(ctx, leasePath)) // acknowledged once it is applied here
 			} else {
 				must(t, sc.s[0].Delete(ctx, leaseHolder, zk.AnyVersion))
 			}

@@ -15,7 +15,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Timings has lock waits and job runs by outcome, with a bounded number of paths.
+// Timings has lock waits and job runs by outcome, with a bounded number of
+// paths.
 func TestTimingsRecordOutcomes(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)

@@ -36,7 +36,8 @@ type Tree struct {
 // NewTree returns the tree below path, or all of it for "/".
 func NewTree(s zk.SessionSource, path string) *Tree { return &Tree{src: s, path: path} }
 
-// Session returns the present session, with paths that start below the tree's own. Recipes call it.
+// Session returns the present session, with paths that start below the tree's
+// own. Recipes call it.
 func (t *Tree) Session(ctx context.Context) (*zk.Session, error) {
 	s, err := session(ctx, t.src, "session", t.path)
 	if err != nil {
@@ -77,7 +78,8 @@ func (t *Tree) Children(ctx context.Context, path string, opt ...zk.ReadOption) 
 	return names, err
 }
 
-// Put writes data, whatever is there. It creates the znode if it is missing, with its parents.
+// Put writes data, whatever is there. It creates the znode if it is missing,
+// with its parents.
 func (t *Tree) Put(ctx context.Context, path string, data []byte) error {
 	return putOn(ctx, t, "put", path, data)
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A tree has no session to look after, and recipes take it for one that never ends.
+// A Tree has no session to manage, and recipes treat it as one that never ends.
 func TestTreeSurvivesExpiry(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		app := recipes.NewTree(c.Member(0), "/app")

@@ -249,7 +249,8 @@ func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Propos
 	}
 }
 
-// list lists the proposals that name the site and are not known, and forgets those that are gone.
+// list lists the proposals that name the site and are not known, and forgets
+// those that are gone.
 func (t *TwoPhase) list(
 	ctx context.Context, s *zk.Session, site string, known map[string]zk.Token,
 ) (list []*Proposal, err error) {
@@ -318,7 +319,8 @@ func (p *Proposal) ID() string { return p.id }
 // Request returns a copy of what was proposed.
 func (p *Proposal) Request() []byte { return []byte(p.request) }
 
-// Deadline returns when the time for votes is over, by the ensemble's time: see zk.Session.Now.
+// Deadline returns when the time for votes is over, by the ensemble's time: see
+// zk.Session.Now.
 func (p *Proposal) Deadline() time.Time {
 	d := p.of.Timeout
 	if d == 0 {
@@ -335,7 +337,8 @@ type poll struct {
 	expected int     // sites, if nothing is decided
 }
 
-// read reads the poll. It is ErrBroken where the decision's znode is gone, and with it all else.
+// read reads the poll. It is ErrBroken where the decision's znode is gone, and
+// with it all else.
 func (p *Proposal) read(ctx context.Context, s *zk.Session, opt ...zk.ReadOption) (l poll, err error) {
 	err = s.View(ctx, func(v *zk.View) error {
 		l.decision, err = v.Get(p.at(decisionName))

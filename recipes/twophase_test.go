@@ -22,23 +22,23 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// verdict is what Decision has returned.
-type verdict struct {
+// decisionResult is what Decision has returned.
+type decisionResult struct {
 	commit bool
 	err    error
 	at     time.Time
 }
 
-func deciding(ctx context.Context, p *recipes.Proposal) <-chan verdict {
-	ch := make(chan verdict, 1)
+func deciding(ctx context.Context, p *recipes.Proposal) <-chan decisionResult {
+	ch := make(chan decisionResult, 1)
 	go func() {
 		commit, err := p.Decision(ctx)
-		ch <- verdict{commit, err, time.Now()}
+		ch <- decisionResult{commit, err, time.Now()}
 	}()
 	return ch
 }
 
-func decided(t *testing.T, commit bool, list ...<-chan verdict) {
+func decided(t *testing.T, commit bool, list ...<-chan decisionResult) {
 	t.Helper()
 	for _, ch := range list {
 		if v := soon(t, "no decision", ch); v.err != nil || v.commit != commit {
@@ -80,7 +80,7 @@ func TestTwoPhaseCommitsOnlyIfAllAgree(t *testing.T) {
 			if p.ID() != id || string(p.Request()) != "request of "+id {
 				t.Errorf("%s, %s", p.ID(), p.Request())
 			}
-			list := []<-chan verdict{deciding(ctx, p)}
+			list := []<-chan decisionResult{deciding(ctx, p)}
 			for i, vote := range strings.Fields(votes.votes) {
 				site := string(rune('a' + i))
 				own := asked(t, ctx, recipes.NewTwoPhase(c.Member(i), "/app/2pc"), site, round+1)[round] // those before are told again
@@ -120,7 +120,7 @@ func TestTwoPhaseCommitsOnlyIfAllAgree(t *testing.T) {
 	})
 }
 
-// Votes at one moment are decided upon by whoever sees them all, and by one alone.
+// Concurrent votes lead to one decision, written once.
 func TestTwoPhaseConcurrentVotes(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, 3*time.Millisecond)
@@ -134,7 +134,7 @@ func TestTwoPhaseConcurrentVotes(t *testing.T) {
 			must(t, c.Quiesce(ctx))
 			began := time.Now()
 			done := deciding(ctx, p)
-			list := make([]<-chan verdict, len(sites))
+			list := make([]<-chan decisionResult, len(sites))
 			all(t, "a vote hangs", len(sites), started(len(sites), func(i int) error {
 				for own, err := range recipes.NewTwoPhase(c.Member(i%3), "/2pc").Proposals(ctx, sites[i]) {
 					if err != nil {
@@ -157,7 +157,8 @@ func TestTwoPhaseConcurrentVotes(t *testing.T) {
 	})
 }
 
-// Nobody waits for who does not vote: whoever takes part decides when the time is over (2PC-L1, PEER-69).
+// A site that does not vote blocks nobody: any participant decides at the
+// deadline (2PC-L1, PEER-69).
 func TestTwoPhaseDeadline(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
@@ -169,7 +170,7 @@ func TestTwoPhaseDeadline(t *testing.T) {
 		began := time.Now()
 		own := asked(t, ctx, there, "a", 1)[0]
 		must(t, own.Vote(ctx, true))
-		list := []<-chan verdict{deciding(ctx, own), deciding(ctx, own)}
+		list := []<-chan decisionResult{deciding(ctx, own), deciding(ctx, own)}
 		must(t, c.Crash(gone)) // it would have decided, where sites only wait
 		for _, ch := range list {
 			v := soon(t, "it waits for the coordinator", ch)
@@ -181,7 +182,8 @@ func TestTwoPhaseDeadline(t *testing.T) {
 		late := asked(t, ctx, recipes.NewTwoPhase(c.Member(gone), "/2pc"), "b", 1)[0]
 		wants(t, late.Vote(ctx, true), recipes.ErrDecided)
 		decided(t, false, deciding(ctx, late))
-		// All have voted, and who was to write the decision died before it could.
+		// All have voted, and the site that should write the decision dies
+		// first.
 		p := propose(t, ctx, there, "u", "a", "b")
 		s := session(t, ctx, c.Member(at))
 		for _, site := range []string{"a", "b"} {
@@ -193,7 +195,7 @@ func TestTwoPhaseDeadline(t *testing.T) {
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("decided after %v", took)
 		}
-		// And again, but they came after those who wait have looked.
+		// The same, but the votes arrive after the waiters have looked.
 		p = propose(t, ctx, there, "v", "a", "b")
 		ch := deciding(ctx, p)
 		synctest.Wait()
@@ -211,7 +213,8 @@ func TestTwoPhaseDeadline(t *testing.T) {
 	})
 }
 
-// Sites come and go: alive says which, and a site that comes back is told of everything again.
+// Sites come and go. alive lists them, and a site that returns gets every
+// proposal again.
 func TestTwoPhaseSites(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		p := propose(t, ctx, recipes.NewTwoPhase(c.Member(0), "/2pc"), "t", "b", "a", "c")
@@ -242,7 +245,8 @@ func TestTwoPhaseSites(t *testing.T) {
 		}
 		wants(t, own.Vote(ctx, true), zk.ErrClosed)
 
-		// On a Member it goes on with the next session, and says again that it is there, but not what was told.
+		// On a Member it resumes with the next session and announces itself
+		// again, but repeats no proposal.
 		some, stop := context.WithCancel(ctx)
 		next, end := iter.Pull2(recipes.NewTwoPhase(m, "/2pc").Proposals(some, "a"))
 		own, err, _ := next()
@@ -287,7 +291,7 @@ func TestTwoPhaseSites(t *testing.T) {
 	})
 }
 
-// What goes wrong while somebody waits, or votes: the table of docs/spec/recipes.md.
+// Faults while a site waits or votes: the table of docs/spec/recipes.md.
 func TestTwoPhaseReactions(t *testing.T) {
 	for _, r := range []struct {
 		event string
@@ -320,7 +324,7 @@ func TestTwoPhaseReactions(t *testing.T) {
 			others(true)
 			decided(t, true, deciding(ctx, own))
 		}},
-		{"ctx ends", func(t *testing.T, ctx context.Context, c *zktest.Cluster, m *zk.Member, own *recipes.Proposal, others func(bool)) {
+		{"ctx is canceled", func(t *testing.T, ctx context.Context, c *zktest.Cluster, m *zk.Member, own *recipes.Proposal, others func(bool)) {
 			some, cancel := context.WithCancelCause(ctx)
 			ch := deciding(some, own)
 			synctest.Wait()
@@ -336,7 +340,7 @@ func TestTwoPhaseReactions(t *testing.T) {
 			others(false)
 			decided(t, false, deciding(ctx, own))
 		}},
-		{"cut off while it votes", func(t *testing.T, ctx context.Context, c *zktest.Cluster, m *zk.Member, own *recipes.Proposal, others func(bool)) {
+		{"partitioned while it votes", func(t *testing.T, ctx context.Context, c *zktest.Cluster, m *zk.Member, own *recipes.Proposal, others func(bool)) {
 			c.Isolate(follower(t, ctx, c))
 			some, cancel := context.WithTimeout(ctx, time.Second)
 			defer cancel()
@@ -350,7 +354,7 @@ func TestTwoPhaseReactions(t *testing.T) {
 			others(true)
 			decided(t, true, deciding(ctx, own))
 		}},
-		{"decided while cut off", func(t *testing.T, ctx context.Context, c *zktest.Cluster, m *zk.Member, own *recipes.Proposal, others func(bool)) {
+		{"decided while partitioned", func(t *testing.T, ctx context.Context, c *zktest.Cluster, m *zk.Member, own *recipes.Proposal, others func(bool)) {
 			c.Isolate(follower(t, ctx, c))
 			synctest.Wait()
 			ch := started(1, func(int) error { return own.Vote(ctx, true) }) // it knows of no decision, and of no vote
@@ -360,7 +364,7 @@ func TestTwoPhaseReactions(t *testing.T) {
 			wants(t, soon(t, "it votes on", ch), recipes.ErrDecided)
 			decided(t, false, deciding(ctx, own))
 		}},
-		{"another's vote deleted while cut off", func(t *testing.T, ctx context.Context, c *zktest.Cluster, m *zk.Member, own *recipes.Proposal, others func(bool)) {
+		{"another's vote deleted while partitioned", func(t *testing.T, ctx context.Context, c *zktest.Cluster, m *zk.Member, own *recipes.Proposal, others func(bool)) {
 			others(true)
 			must(t, c.Quiesce(ctx))
 			i := follower(t, ctx, c)
@@ -468,7 +472,8 @@ func TestTwoPhaseReactions(t *testing.T) {
 	}
 }
 
-// Each write takes effect once, whoever dies between commit and answer (PEER-04, PEER-05, E1).
+// Each write takes effect once, even if the leader dies between commit and
+// reply (PEER-04, PEER-05, E1).
 func TestTwoPhaseLeaderDiesAfterCommit(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 30 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		tp := recipes.NewTwoPhase(c.Member(0), "/2pc")
@@ -502,7 +507,8 @@ func TestTwoPhaseLeaderDiesAfterCommit(t *testing.T) {
 	})
 }
 
-// A restore takes back what came after the backup, for who waits too; it is then decided anew.
+// A restore undoes what came after the backup, for waiters too. The proposal is
+// then decided again.
 func TestTwoPhaseRestored(t *testing.T) {
 	restoring(t, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster, backup, restore func()) {
 		p := propose(t, ctx, recipes.NewTwoPhase(c.Member(0), "/2pc"), "t", "a", "b")
@@ -510,7 +516,7 @@ func TestTwoPhaseRestored(t *testing.T) {
 		must(t, a.Vote(ctx, true))
 		backup()
 		later := propose(t, ctx, recipes.NewTwoPhase(c.Member(2), "/2pc"), "later", "b")
-		list := []<-chan verdict{deciding(ctx, p), deciding(ctx, a)}
+		list := []<-chan decisionResult{deciding(ctx, p), deciding(ctx, a)}
 		gone := deciding(ctx, later)
 		synctest.Wait()
 		restore()
@@ -523,7 +529,7 @@ func TestTwoPhaseRestored(t *testing.T) {
 	})
 }
 
-// What it costs is what its comment says.
+// The costs match the comments.
 func TestTwoPhaseCost(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
@@ -542,13 +548,13 @@ func TestTwoPhaseCost(t *testing.T) {
 		}
 		var p *recipes.Proposal
 		var own []*recipes.Proposal
-		var list []<-chan verdict
+		var list []<-chan decisionResult
 		costs("propose", 1, 0, func() { p = propose(t, ctx, tp, "t", sites...) })
 		some, stop := context.WithCancel(ctx)
 		for _, site := range sites[:2] {
 			next, end := iter.Pull2(tp.Proposals(some, site))
 			defer end()
-			costs("be asked", 1, 2, func() { // one watch, for data and for children, for as long as it goes on
+			costs("be asked", 1, 2, func() { // one watch, for data and for children, for as long as it continues
 				got, err, _ := next()
 				must(t, err)
 				own = append(own, got)
@@ -584,7 +590,8 @@ func TestTwoPhaseCost(t *testing.T) {
 	})
 }
 
-// Whatever goes wrong, all who learn of a decision learn the same, and it is true to the votes (2PC-S1, 2PC-S2).
+// Whatever fails, all participants learn the same decision, and it matches the
+// votes (2PC-S1, 2PC-S2).
 func TestTwoPhaseFaults(t *testing.T) {
 	for seed := range uint64(size(40, testsize.Pick(6, 2, 6))) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -700,7 +707,8 @@ func TestTwoPhaseArguments(t *testing.T) {
 		wants(t, err, zk.ErrBadArguments)
 		_, err = tp.Propose(nil, "t", nil, "a")
 		wants(t, err, zk.ErrBadArguments)
-		// What could not be decided is not proposed: a decision has two steps for each site, and three.
+		// A proposal too large to decide is rejected: a decision takes two
+		// operations for each site, plus three.
 		_, err = tp.Propose(ctx, "t", nil, strings.Split("abcdefghij", "")...)
 		wants(t, err, zk.ErrTooLarge)
 		if _, ok, _ := s.Exists(ctx, "/2pc"); ok {

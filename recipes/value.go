@@ -238,14 +238,15 @@ func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err 
 // Watch yields the value as it is now, and again after it has changed. You only
 // get the newest: a slow consumer skips values, and never falls behind. It
 // yields Default while the znode does not exist. If the stored data cannot be
-// decoded, it yields a *DecodeError and goes on. It ends with ctx, and with an
-// error of reading. It ends with the session only if the value was made with a
-// *zk.Session; a *zk.Member opens another one.
+// decoded, it yields a *DecodeError and continues. It ends with ctx, and with
+// an error of reading. It ends with the session only if the value was made with
+// a *zk.Session; a *zk.Member opens another one.
 func (v *Value[T]) Watch(ctx context.Context) iter.Seq2[T, error] {
 	return watchDecoded(ctx, v.Session, "watch value", v.Path, v.decode)
 }
 
-// watchDecoded yields what decode makes of a znode each time it has changed, as Value.Watch says.
+// watchDecoded yields what decode makes of a znode each time it has changed, as
+// Value.Watch says.
 func watchDecoded[T any](
 	ctx context.Context, src zk.SessionSource, op, path string, decode func(zk.Znode) (T, error),
 ) iter.Seq2[T, error] {

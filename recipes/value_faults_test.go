@@ -16,7 +16,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// valueWrites are the ways to write a value; each is of one write. Those on what exists find "0" there.
+// valueWrites are the ways to write a value, each with one write. Those that
+// need an existing znode find "0".
 var valueWrites = []struct {
 	name string
 	on   bool // what exists
@@ -56,8 +57,8 @@ func dataOf(t *testing.T, ctx context.Context, m *zk.Member, path string) (z zk.
 	return z
 }
 
-// A value is written, and the answer is lost on its way. It is written once; the call says so, or that it does not know:
-// never that it has failed.
+// The reply to a write is lost. The value is written once, and the call reports
+// success or an unknown outcome, never a failure.
 func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
 	type lost struct {
 		c               *zktest.Cluster
@@ -67,12 +68,12 @@ func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
 	}
 	for _, fault := range []struct {
 		name   string
-		drop   int   // answers that are lost; 0: everything that the leader sends to the call's member
-		target error // of the call, which does not know; nil: it knows
+		drop   int   // replies that are lost; 0: everything that the leader sends to the call's member
+		target error // of a call whose outcome is unknown; nil if it succeeds
 		do     func(t *testing.T, ctx context.Context, x lost)
 	}{
-		{"one answer", 1, nil, func(*testing.T, context.Context, lost) {}},
-		{"three answers", 3, nil, func(*testing.T, context.Context, lost) {}},
+		{"one reply", 1, nil, func(*testing.T, context.Context, lost) {}},
+		{"three replies", 3, nil, func(*testing.T, context.Context, lost) {}},
 		{"the leader dies", 0, nil, func(t *testing.T, ctx context.Context, x lost) { must(t, x.c.Crash(x.lead)) }},
 		{"the leader hands over", 0, nil, func(t *testing.T, ctx context.Context, x lost) {
 			must(t, x.c.Member(x.lead).TransferLeadership(ctx, zktest.Name(x.third)))
@@ -85,13 +86,13 @@ func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
 		{"the session expires and a snapshot tells", 0, nil, func(t *testing.T, ctx context.Context, x lost) {
 			must(t, x.c.Member(x.third).KillSession(ctx, x.s.ID()))
 			time.Sleep(2 * x.s.Timeout())
-			outgrow(t, ctx, x.c, x.at, session(t, ctx, x.c.Member(x.lead)))
+			forceSnapshot(t, ctx, x.c, x.at, session(t, ctx, x.c.Member(x.lead)))
 			x.c.Heal()
 		}},
 		{"a snapshot tells", 0, nil, func(t *testing.T, ctx context.Context, x lost) {
-			outgrow(t, ctx, x.c, x.at, session(t, ctx, x.c.Member(x.lead)))
+			forceSnapshot(t, ctx, x.c, x.at, session(t, ctx, x.c.Member(x.lead)))
 		}},
-		{"ctx ends", 0, context.Canceled, func(_ *testing.T, _ context.Context, x lost) { x.cancel() }},
+		{"ctx is canceled", 0, context.Canceled, func(_ *testing.T, _ context.Context, x lost) { x.cancel() }},
 		{"the session is closed", 0, nil, func(t *testing.T, _ context.Context, x lost) {
 			wants(t, x.s.Close(), zk.ErrUnavailable)
 		}},
@@ -113,7 +114,7 @@ func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
 					_, err = x.s.Txn(ctx) // by the stream that is to be cut
 					must(t, err)
 					must(t, c.Quiesce(ctx))
-					synctest.Wait() // until that has its answer
+					synctest.Wait() // until that has its reply
 					if c.DropForwards(x.at, fault.drop); fault.drop == 0 {
 						c.Network().Cut(zktest.Name(x.lead), zktest.Name(x.at))
 						first(t, ctx, session(t, ctx, c.Member(x.lead)))
@@ -127,9 +128,9 @@ func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
 					fault.do(t, ctx, x)
 					if fault.target == nil {
 						c.Heal()
-						must(t, soon(t, "no answer", done))
+						must(t, soon(t, "no reply", done))
 					} else {
-						err := soon(t, "no answer", done)
+						err := soon(t, "no reply", done)
 						if wants(t, err, fault.target); !zk.MaybeApplied(err) { // PEER-05
 							t.Errorf("it failed with %v", err)
 						}
@@ -152,7 +153,8 @@ func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
 	}
 }
 
-// One value is used by many goroutines in every way at once; the race detector watches.
+// One value is used by many goroutines in every way at once; the race detector
+// watches.
 func TestValueIsSafeForConcurrentUse(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, time.Millisecond)
@@ -210,7 +212,8 @@ func TestValueIsSafeForConcurrentUse(t *testing.T) {
 	})
 }
 
-// A value that is changed while its watcher is suspended is not kept stale; version 0 is a change like any other.
+// A value that is changed while its watcher is suspended is not kept stale;
+// version 0 is a change like any other.
 func TestWatchSeesChangeDuringSuspension(t *testing.T) {
 	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)

@@ -25,9 +25,9 @@ type liveSnapshot[T any] struct {
 	replaced chan struct{}
 }
 
-// Live reads the value and follows it until ctx ends, on a goroutine of its
-// own. After that the last value stays, and Live.Err says that it is no longer
-// followed. If the stored value cannot be decoded or is invalid (see
+// Live reads the value and follows it until ctx is canceled, on a goroutine of
+// its own. After that the last value stays, and Live.Err says that it is no
+// longer followed. If the stored value cannot be decoded or is invalid (see
 // ValidateWith), the log says so, and the last good value stays. The same holds
 // if the codec or the check panics on it.
 //
@@ -88,8 +88,8 @@ func (l *Live[T]) follow(ctx context.Context, v *Value[T], log *slog.Logger, fir
 	return nil
 }
 
-// decodeIsolated is decode, but returns a panic as a *DecodeError. Otherwise one
-// bad write would crash all instances at once.
+// decodeIsolated is decode, but returns a panic as a *DecodeError. Otherwise
+// one bad write would crash all instances at once.
 func (v *Value[T]) decodeIsolated(z zk.Znode) (x T, err error) {
 	err = isolate(func() (err error) {
 		x, err = v.decode(z)

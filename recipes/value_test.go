@@ -24,10 +24,10 @@ type settings struct {
 	Hosts   []string `json:"hosts"`
 }
 
-// superstitious is a codec that refuses a number.
-type superstitious struct{ recipes.JSON[int] }
+// pickyCodec is a codec that rejects one number.
+type pickyCodec struct{ recipes.JSON[int] }
 
-func (c superstitious) Encode(v int) ([]byte, error) {
+func (c pickyCodec) Encode(v int) ([]byte, error) {
 	if v == 13 {
 		return nil, errors.New("not that")
 	}
@@ -133,7 +133,8 @@ func TestValueStoresBytesAndStringsUnchanged(t *testing.T) {
 	})
 }
 
-// Bytes that the codec refuses are an error that says where; watchers go on, Update refuses, SetIf repairs.
+// Undecodable data gives an error with its path. Watchers continue, Update
+// fails, and SetIf repairs it.
 func TestValueBadBytes(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -165,7 +166,7 @@ func TestValueBadBytes(t *testing.T) {
 				t.Errorf("%+v", y)
 			}
 		}
-		odd := &recipes.Value[int]{Session: s, Path: "/odd", Codec: superstitious{}}
+		odd := &recipes.Value[int]{Session: s, Path: "/odd", Codec: pickyCodec{}}
 		if odd.Set(ctx, 13) == nil {
 			t.Error("what cannot be encoded was set")
 		}
@@ -181,7 +182,7 @@ func TestValueBadBytes(t *testing.T) {
 	})
 }
 
-// Updates by all members at once are each made of what the one before has left (VAL-S2).
+// Concurrent updates on all members each build on the previous one (VAL-S2).
 func TestValueUpdate(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, 2*time.Millisecond)
@@ -215,7 +216,8 @@ func TestValueUpdate(t *testing.T) {
 	})
 }
 
-// A watch shows states in order, the last one always, and nothing twice; it leaves no watch behind (VAL-S1, VAL-L1).
+// A watch shows states in order, the last one always, and nothing twice; it
+// leaves no watch behind (VAL-S1, VAL-L1).
 func TestValueWatch(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
@@ -282,16 +284,16 @@ func TestValueEvents(t *testing.T) {
 			soon(t, "nothing", bound)
 			soon(t, "nothing", free)
 			must(t, c.Expire(ctx, shared))
-			wants(t, soon(t, "it goes on", bound).err, zk.ErrSessionExpired)
+			wants(t, soon(t, "it continues", bound).err, zk.ErrSessionExpired)
 			if _, ok := <-bound; ok {
-				t.Error("it goes on")
+				t.Error("it continues")
 			}
 			must(t, other.Set(ctx, 2))
 			if y := soon(t, "nothing", free); y.v != 2 || y.err != nil { // once: 1 was yielded before
 				t.Errorf("%+v", y)
 			}
 			stop()
-			wants(t, soon(t, "it goes on", free).err, context.Canceled)
+			wants(t, soon(t, "it continues", free).err, context.Canceled)
 		})
 	})
 	t.Run("an operator deletes the znode", func(t *testing.T) {
@@ -313,7 +315,7 @@ func TestValueEvents(t *testing.T) {
 			}
 			soon(t, "nothing", got)
 			stop()
-			wants(t, soon(t, "it goes on", got).err, context.Canceled)
+			wants(t, soon(t, "it continues", got).err, context.Canceled)
 			synctest.Wait()
 			if n := c.Member(0).Stats().Watches; n != 0 { // VAL-L2, PEER-59
 				t.Errorf("%d watches", n)
@@ -340,7 +342,7 @@ func TestValueEvents(t *testing.T) {
 				t.Errorf("%+v", y)
 			}
 			stop()
-			wants(t, soon(t, "it goes on", got).err, context.Canceled)
+			wants(t, soon(t, "it continues", got).err, context.Canceled)
 		})
 	})
 	t.Run("ctx ends in the middle of a write", func(t *testing.T) {
@@ -376,7 +378,7 @@ func TestValueEvents(t *testing.T) {
 	})
 }
 
-// What a value costs is what its comment says.
+// The cost of a value matches its comment.
 func TestValueCost(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
@@ -414,7 +416,8 @@ func TestValueCost(t *testing.T) {
 	})
 }
 
-// What a function says of data that could not be confirmed is no answer: a newer value may have been written before the call.
+// A function's refusal does not count if its input could not be confirmed,
+// because a newer value may have been written before the call.
 func TestValueRefusalUnconfirmed(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := follower(t, ctx, c)
@@ -443,7 +446,7 @@ func TestValueRefusalUnconfirmed(t *testing.T) {
 	})
 }
 
-// What a recipe returns is the caller's: who changes it changes nobody else's.
+// A recipe returns copies, so a caller that changes one affects no other.
 func TestReturnedValuesAreCopies(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
@@ -454,7 +457,7 @@ func TestReturnedValuesAreCopies(t *testing.T) {
 		}
 		v := recipes.NewValue[*node](m, "/value")
 		v.Default = &node{Tags: map[string][]string{"a": {"b"}}, Any: []any{map[string]any{"n": 1}}}
-		v.Default.Next = v.Default // a codec of the caller's own may store that
+		v.Default.Next = v.Default // a custom codec may store that
 		for range 2 {
 			x, _, err := v.Get(ctx)
 			must(t, err)
@@ -487,7 +490,8 @@ func TestReturnedValuesAreCopies(t *testing.T) {
 	})
 }
 
-// What is only the parent of others, or was created without data, has no value yet; what was written has, also if it is empty.
+// An implicit parent, or a znode that was created without data, has no value.
+// One that was written has a value, even an empty one.
 func TestEmptyParentHasNoValue(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -543,7 +547,8 @@ func TestEmptyParentHasNoValue(t *testing.T) {
 	})
 }
 
-// A program that knows fewer fields than a newer one leaves the others as they are.
+// A program that knows fewer fields than a newer one leaves the others as they
+// are.
 func TestUpdateKeepsUnknownFields(t *testing.T) {
 	type inner struct {
 		A int `json:"a,omitempty"`
@@ -580,7 +585,8 @@ func TestUpdateKeepsUnknownFields(t *testing.T) {
 	})
 }
 
-// A configuration is at hand, through expiries, and bytes that make no sense do not take the last good one away.
+// A Live survives expiries, and keeps the last good value if the data cannot be
+// decoded.
 func TestLiveFollowsValue(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		v, far := recipes.NewValue[settings](c.Member(0), "/app/conf"), recipes.NewValue[settings](c.Member(1), "/app/conf")
@@ -604,7 +610,7 @@ func TestLiveFollowsValue(t *testing.T) {
 		_, err = session(t, ctx, c.Member(1)).Set(ctx, "/app/conf", []byte("nonsense"), zk.AnyVersion)
 		must(t, err)
 		is(5, true)
-		late, err := v.Live(some) // a start with nonsense: it is told, and may go on with the default
+		late, err := v.Live(some) // undecodable at startup: it gets an error, and may continue with the default
 		if _, bad := errors.AsType[*recipes.DecodeError](err); !bad || late.Get().Workers != 4 || late.Err() == nil {
 			t.Errorf("%+v, %v", late, err)
 		}

@@ -28,7 +28,7 @@ func validPool(s zk.SessionSource) *recipes.Value[poolSettings] {
 // An invalid value is neither written nor returned, and Update can repair one
 // that another client has stored (VAL-S3).
 func TestValueValidation(t *testing.T) {
-	onStage(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		v := validPool(sc.s[0])
 		_, _, err := v.Get(ctx)
 		wants(t, err, errNoWorkers) // Default is invalid
@@ -61,7 +61,7 @@ func TestValueValidation(t *testing.T) {
 // no longer follows (VAL-S3).
 func TestLiveKeepsLastGood(t *testing.T) {
 	log := &logged{}
-	onStage(t, logTo(log), func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, logTo(log), func(t *testing.T, ctx context.Context, sc *scene) {
 		s := sc.s[0]
 		v := validPool(s)
 		must(t, v.Set(ctx, poolSettings{4}))

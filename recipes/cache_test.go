@@ -638,6 +638,7 @@ func TestCacheIsConsistentUnderConcurrentWrites(t *testing.T) {
 				t.Fatalf("round %d: a version of several moments: %v", round, seen)
 			}
 			done = last == fmt.Sprint(round)
+			runtime.Gosched() // on a busy machine the writers may have no other core
 		}
 		writers.Wait()
 		st, _, err := s.Exists(ctx, "/s/0")

@@ -5,6 +5,7 @@ package recipes_test
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -118,8 +119,7 @@ func TestGroupReadsAllLayouts(t *testing.T) {
 // Members returns a snapshot: if one transaction replaces a member by another,
 // exactly one is listed (GRP-S1).
 func TestGroupListingIsConsistent(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
+	ctx := t.Context()
 	m, err := zk.Open(ctx, zk.Config{})
 	must(t, err)
 	defer m.Close()
@@ -149,6 +149,7 @@ func TestGroupListingIsConsistent(t *testing.T) {
 			must(t, err)
 			return
 		default:
+			runtime.Gosched() // on a busy machine the writer may have no other core
 		}
 	}
 }

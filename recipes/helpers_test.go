@@ -152,11 +152,17 @@ func wants(t *testing.T, err error, targets ...error) {
 // less often in a long wait, because ok often costs a round of messages.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
+	poll(t, what, 100*time.Millisecond, ok)
+}
+
+// poll is eventually with a bound on how late it notices ok.
+func poll(t *testing.T, what string, maxPause time.Duration, ok func() bool) {
+	t.Helper()
 	for began := time.Now(); time.Since(began) < 10*time.Minute; {
 		if ok() {
 			return
 		}
-		time.Sleep(min(max(time.Since(began)/20, 10*time.Millisecond), 100*time.Millisecond))
+		time.Sleep(min(max(time.Since(began)/20, 10*time.Millisecond), maxPause))
 	}
 	t.Fatal(what)
 }

@@ -28,7 +28,7 @@ func (sc *scene) graceful(i int) *recipes.Lock {
 // ensemble's time then.
 func (sc *scene) vacancy(t *testing.T, i int, h *recipes.Held) time.Time {
 	t.Helper()
-	eventually(t, "the znode is still there", func() bool {
+	poll(t, "the znode is still there", 10*time.Millisecond, func() bool {
 		_, ok, err := sc.s[i].Exists(t.Context(), h.Path())
 		must(t, err)
 		return !ok
@@ -149,7 +149,7 @@ func TestGraceTryAcquire(t *testing.T) {
 					}
 					time.Sleep(grace / 5 * 9 / 10)
 				}
-				eventually(t, "never granted", func() bool {
+				poll(t, "never granted", 10*time.Millisecond, func() bool {
 					h, err = sc.locks[2].TryAcquire(ctx)
 					if err != nil && !errors.Is(err, recipes.ErrNotAcquired) {
 						t.Fatal(err)
@@ -207,7 +207,7 @@ func TestGraceWaitEnds(t *testing.T) {
 		waiting(t, next)
 		cancel()
 		wants(t, soon(t, "still waiting", next).err, context.Canceled)
-		eventually(t, "it has left something", func() bool { return len(listContenders(t, ctx, sc.locks[1])) == 0 })
+		poll(t, "it has left something", 10*time.Millisecond, func() bool { return len(listContenders(t, ctx, sc.locks[1])) == 0 })
 		next = queue(t, ctx, sc.locks[1])
 		waiting(t, next)
 		must(t, sc.locks[2].Break(ctx, listContenders(t, ctx, sc.locks[1])[0]))
@@ -300,7 +300,7 @@ func TestGraceRecordSuspended(t *testing.T) {
 		l := leader(t, ctx, sc.c)
 		sc.c.Network().Cut(zktest.Name(sc.at[0]), zktest.Name(l))
 		must(t, h.Release(ctx))
-		eventually(t, "not suspended", func() bool { return sc.s[0].State() == zk.StateSuspended })
+		poll(t, "not suspended", 10*time.Millisecond, func() bool { return sc.s[0].State() == zk.StateSuspended })
 		synctest.Wait()
 		waiting(t, next)
 		sc.c.Heal()
@@ -315,7 +315,7 @@ func TestGraceOutlivesDirectory(t *testing.T) {
 		acquire(t, ctx, sc.graceful(0))
 		must(t, sc.c.Quiesce(ctx))
 		must(t, sc.c.Crash(sc.at[0]))
-		eventually(t, "not reaped", func() bool {
+		poll(t, "not reaped", 10*time.Millisecond, func() bool {
 			_, ok, err := sc.s[1].Exists(ctx, "/app/lock")
 			must(t, err)
 			return !ok
